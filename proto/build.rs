@@ -11,7 +11,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed=proto");
     println!("cargo:rerun-if-changed=build.rs");
     let mut files = Vec::new();
-    walk(Path::new("proto"), &mut files)?;
+    collect_proto_files(Path::new("proto"), &mut files)?;
     files.sort();
 
     let mut compiler = protox::Compiler::new(["proto"])?;
@@ -22,8 +22,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     // The encoded form keeps what the decoded struct would drop.
     let encoded = compiler.encode_file_descriptor_set();
     let set = prost_types::FileDescriptorSet::decode(encoded.as_slice())?;
-    let out = PathBuf::from(env::var("OUT_DIR")?);
-    fs::write(out.join("descriptors.bin"), &encoded)?;
+    let out_dir = PathBuf::from(env::var("OUT_DIR")?);
+    fs::write(out_dir.join("descriptors.bin"), &encoded)?;
 
     let mut config = prost_build::Config::new();
     config
@@ -53,11 +53,11 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
-fn walk(folder: &Path, files: &mut Vec<PathBuf>) -> io::Result<()> {
-    for entry in fs::read_dir(folder)? {
+fn collect_proto_files(dir: &Path, files: &mut Vec<PathBuf>) -> io::Result<()> {
+    for entry in fs::read_dir(dir)? {
         let path = entry?.path();
         if path.is_dir() {
-            walk(&path, files)?;
+            collect_proto_files(&path, files)?;
         } else if path.extension().is_some_and(|it| it == "proto") {
             files.push(path);
         }

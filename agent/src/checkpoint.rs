@@ -13,27 +13,27 @@ use std::{
     path::{Path, PathBuf},
 };
 use tepui_agent_machine::model::link::Record;
-use tepui_beneath::private_folder;
+use tepui_beneath::ensure_private_dir;
 
 /// First bytes of the file, with the version of its format.
 pub(crate) const MAGIC: &[u8; 8] = b"TEPUIAG1";
 /// Length and check sum before each payload.
-const HEADER: usize = 8;
+const FRAME_HEADER_LEN: usize = 8;
 /// Bytes of a frame of a log that is written anew, unless one record has more.
-const FRAME: usize = 16 << 20;
+const MAX_FRAME_BYTES: usize = 16 << 20;
 /// A log smaller than this is not worth a compaction.
-const COMPACT_FROM: u64 = 1 << 20;
+const MIN_COMPACTION_BYTES: u64 = 1 << 20;
 /// Bytes kept for the last words on a full disk: thousands of updates.
-const RESERVE: usize = 1 << 20;
+const RESERVE_BYTES: usize = 1 << 20;
 /// The log is compacted when it has grown by this factor.
-const GROWTH: u64 = 4;
+const COMPACTION_GROWTH_FACTOR: u64 = 4;
 
 /// Why the log cannot be opened.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Error {
+pub(crate) enum CheckpointError {
     /// The file system refused.
     #[error("{action} {}: {source}", path.display())]
-    File {
+    Io {
         /// What was tried.
         action: &'static str,
         /// On what.
@@ -46,14 +46,14 @@ pub(crate) enum Error {
     InUse(PathBuf),
     /// Not our file, or of a newer format.
     #[error("{} is no checkpoint log of this version", .0.display())]
-    Foreign(PathBuf),
+    UnknownFormat(PathBuf),
     /// Something in the middle is broken.
     #[error(
         "{} is damaged at byte {offset}: repair it from a backup, or move the folder away to make \
          this a new agent (its tasks are lost)",
         path.display()
     )]
-    Damaged {
+    Corrupt {
         /// The log.
         path: PathBuf,
         /// Where.
@@ -61,9 +61,9 @@ pub(crate) enum Error {
     },
 }
 
-fn file_error(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error {
+fn file_error(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> CheckpointError {
     let path = path.to_owned();
-    move |source| Error::File {
+    move |source| CheckpointError::Io {
         action,
         path,
         source,
@@ -72,34 +72,34 @@ fn file_error(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Er
 
 /// The open log. Whoever holds it holds the work folder.
 #[derive(Debug)]
-pub(crate) struct Log {
-    folder: PathBuf,
+pub(crate) struct CheckpointLog {
+    dir: PathBuf,
     file: File,
     /// Bytes that are synced; what lies behind them does not count.
-    length: u64,
+    synced_len: u64,
     /// There may be something behind them: the last try has failed.
-    torn: bool,
+    has_torn_tail: bool,
     /// Length at which the next compaction is due.
     compact_at: u64,
     /// Released with the file.
     _lock: File,
 }
 
-impl Log {
+impl CheckpointLog {
     /// Opens the log of a work folder, making it if there is none, and reads it.
     ///
     /// # Errors
     /// See [`Error`].
-    pub(crate) fn open(work_dir: &Path) -> Result<(Log, Vec<Record>), Error> {
-        let folder = work_dir.join("meta");
+    pub(crate) fn open(work_dir: &Path) -> Result<(CheckpointLog, Vec<Record>), CheckpointError> {
+        let dir = work_dir.join("meta");
         // Tasks bring secrets, and others run here.
-        private_folder(&folder).map_err(file_error("make", &folder))?;
-        let lock = lock(&folder, work_dir)?;
+        ensure_private_dir(&dir).map_err(file_error("make", &dir))?;
+        let lock = lock_work_dir(&dir, work_dir)?;
         // What a crash left of a compaction was never the log.
-        let _ = std::fs::remove_file(folder.join("checkpoint.new"));
-        let path = folder.join("checkpoint.log");
+        let _ = std::fs::remove_file(dir.join("checkpoint.new"));
+        let path = dir.join("checkpoint.log");
         if !path.exists() {
-            replace(&folder, &[]).map_err(file_error("write", &path))?;
+            replace_log(&dir, &[]).map_err(file_error("write", &path))?;
         }
         let mut file = OpenOptions::new()
             .read(true)
@@ -110,27 +110,27 @@ impl Log {
         file.read_to_end(&mut bytes)
             .map_err(file_error("read", &path))?;
         if !bytes.starts_with(MAGIC) {
-            return Err(Error::Foreign(path));
+            return Err(CheckpointError::UnknownFormat(path));
         }
-        let (records, whole) = parse(&bytes, &path)?;
-        if whole < bytes.len() {
+        let (records, valid_len) = parse(&bytes, &path)?;
+        if valid_len < bytes.len() {
             tracing::warn!(
-                bytes = bytes.len() - whole,
+                bytes = bytes.len() - valid_len,
                 "the last checkpoint was cut off by a crash: nobody was told of it"
             );
-            file.set_len(whole as u64)
+            file.set_len(valid_len as u64)
                 .and_then(|()| file.sync_all())
                 .map_err(file_error("cut", &path))?;
         }
-        let length = whole as u64;
-        file.seek(SeekFrom::Start(length))
+        let synced_len = valid_len as u64;
+        file.seek(SeekFrom::Start(synced_len))
             .map_err(file_error("seek in", &path))?;
-        let log = Log {
-            folder,
+        let log = CheckpointLog {
+            dir,
             file,
-            length,
-            torn: false,
-            compact_at: COMPACT_FROM.max(length.saturating_mul(2)),
+            synced_len,
+            has_torn_tail: false,
+            compact_at: MIN_COMPACTION_BYTES.max(synced_len.saturating_mul(2)),
             _lock: lock,
         };
         Ok((log, records))
@@ -145,16 +145,16 @@ impl Log {
         if records.is_empty() {
             return Ok(());
         }
-        let frame = frame(records);
+        let frame = encode_frame(records);
         // Cutting where nothing is costs as much as the write.
-        if std::mem::replace(&mut self.torn, true) {
-            self.file.set_len(self.length)?;
-            self.file.seek(SeekFrom::Start(self.length))?;
+        if std::mem::replace(&mut self.has_torn_tail, true) {
+            self.file.set_len(self.synced_len)?;
+            self.file.seek(SeekFrom::Start(self.synced_len))?;
         }
         self.file.write_all(&frame)?;
         self.file.sync_data()?;
-        self.torn = false;
-        self.length += frame.len() as u64;
+        self.has_torn_tail = false;
+        self.synced_len += frame.len() as u64;
         Ok(())
     }
 
@@ -163,11 +163,11 @@ impl Log {
     ///
     /// # Errors
     /// The disk is full.
-    pub(crate) fn reserve(&self) -> io::Result<()> {
-        let path = self.folder.join("reserve");
+    pub(crate) fn allocate_reserve(&self) -> io::Result<()> {
+        let path = self.dir.join("reserve");
         let write = || {
             let mut file = File::create(&path)?;
-            file.write_all(&vec![0xff; RESERVE])?;
+            file.write_all(&vec![0xff; RESERVE_BYTES])?;
             file.sync_all()
         };
         write().inspect_err(|_| {
@@ -179,13 +179,13 @@ impl Log {
     ///
     /// # Errors
     /// There was none, or the file system refuses.
-    pub(crate) fn release(&self) -> io::Result<()> {
-        std::fs::remove_file(self.folder.join("reserve"))
+    pub(crate) fn release_reserve(&self) -> io::Result<()> {
+        std::fs::remove_file(self.dir.join("reserve"))
     }
 
     /// Whether the log has grown enough to be written anew.
-    pub(crate) fn wants_compaction(&self) -> bool {
-        self.length > self.compact_at
+    pub(crate) fn needs_compaction(&self) -> bool {
+        self.synced_len > self.compact_at
     }
 
     /// Writes the log anew with these records alone. After an error the old one stands, and
@@ -195,20 +195,20 @@ impl Log {
     /// What the file system says.
     pub(crate) fn compact(&mut self, records: &[Record]) -> io::Result<()> {
         // Not again at once, however this ends.
-        self.compact_at = self.length.saturating_mul(2).max(COMPACT_FROM);
-        let (file, length) = replace(&self.folder, records)?;
+        self.compact_at = self.synced_len.saturating_mul(2).max(MIN_COMPACTION_BYTES);
+        let (file, length) = replace_log(&self.dir, records)?;
         self.file = file;
-        self.length = length;
-        self.torn = false;
-        self.compact_at = COMPACT_FROM.max(length.saturating_mul(GROWTH));
+        self.synced_len = length;
+        self.has_torn_tail = false;
+        self.compact_at = MIN_COMPACTION_BYTES.max(length.saturating_mul(COMPACTION_GROWTH_FACTOR));
         Ok(())
     }
 }
 
 /// Takes the lock; it ends with the process at the latest.
-fn lock(folder: &Path, work_dir: &Path) -> Result<File, Error> {
+fn lock_work_dir(dir: &Path, work_dir: &Path) -> Result<File, CheckpointError> {
     use rustix::fs::{FlockOperation, flock};
-    let path = folder.join("lock");
+    let path = dir.join("lock");
     let file = OpenOptions::new()
         .create(true)
         .truncate(false)
@@ -217,101 +217,101 @@ fn lock(folder: &Path, work_dir: &Path) -> Result<File, Error> {
         .map_err(file_error("open", &path))?;
     match flock(&file, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => Ok(file),
-        Err(rustix::io::Errno::WOULDBLOCK) => Err(Error::InUse(work_dir.to_owned())),
+        Err(rustix::io::Errno::WOULDBLOCK) => Err(CheckpointError::InUse(work_dir.to_owned())),
         Err(error) => Err(file_error("lock", &path)(error.into())),
     }
 }
 
 /// Writes a log with the records under another name and renames it, all synced.
-fn replace(folder: &Path, records: &[Record]) -> io::Result<(File, u64)> {
-    let new = folder.join("checkpoint.new");
+fn replace_log(dir: &Path, records: &[Record]) -> io::Result<(File, u64)> {
+    let temp_path = dir.join("checkpoint.new");
     let mut file = OpenOptions::new()
         .create(true)
         .truncate(true)
         .read(true)
         .write(true)
-        .open(&new)?;
-    let length = match write_whole(&mut file, records) {
+        .open(&temp_path)?;
+    let length = match write_log(&mut file, records) {
         Ok(length) => length,
         Err(error) => {
             // It holds space that is needed.
-            let _ = std::fs::remove_file(&new);
+            let _ = std::fs::remove_file(&temp_path);
             return Err(error);
         }
     };
-    std::fs::rename(&new, folder.join("checkpoint.log"))?;
-    File::open(folder)?.sync_all()?;
+    std::fs::rename(&temp_path, dir.join("checkpoint.log"))?;
+    File::open(dir)?.sync_all()?;
     Ok((file, length))
 }
 
 /// Writes a log of these records; returns its length. No name leads to it yet, so it may have many frames.
-fn write_whole(file: &mut File, records: &[Record]) -> io::Result<u64> {
+fn write_log(file: &mut File, records: &[Record]) -> io::Result<u64> {
     file.write_all(MAGIC)?;
     let mut length = MAGIC.len() as u64;
     let mut rest = records;
     while !rest.is_empty() {
         let mut bytes = 0;
-        let has_room = |it: &&Record| {
+        let fits = |it: &&Record| {
             bytes += it.encoded_len();
-            bytes <= FRAME
+            bytes <= MAX_FRAME_BYTES
         };
-        let count = rest.iter().take_while(has_room).count().max(1);
-        let (these, others) = rest.split_at(count);
-        let frame = frame(these);
+        let count = rest.iter().take_while(fits).count().max(1);
+        let (batch, remaining) = rest.split_at(count);
+        let frame = encode_frame(batch);
         file.write_all(&frame)?;
         length += frame.len() as u64;
-        rest = others;
+        rest = remaining;
     }
     file.sync_all()?;
     Ok(length)
 }
 
-fn frame(records: &[Record]) -> Vec<u8> {
-    let mut frame = vec![0; HEADER];
+fn encode_frame(records: &[Record]) -> Vec<u8> {
+    let mut frame = vec![0; FRAME_HEADER_LEN];
     for record in records {
         frame.extend_from_slice(&record.encode_length_delimited_to_vec());
     }
-    let payload = &frame[HEADER..];
+    let payload = &frame[FRAME_HEADER_LEN..];
     // A batch of four gigabytes would need millions of inputs at once.
     let length = u32::try_from(payload.len()).unwrap_or(u32::MAX);
-    let sum = crc32(payload);
+    let checksum = crc32(payload);
     frame[..4].copy_from_slice(&length.to_le_bytes());
-    frame[4..HEADER].copy_from_slice(&sum.to_le_bytes());
+    frame[4..FRAME_HEADER_LEN].copy_from_slice(&checksum.to_le_bytes());
     frame
 }
 
 /// The payload of the frame at `offset` and where the next one begins; `None` for a frame
 /// that is not whole.
-fn payload(bytes: &[u8], offset: usize) -> Option<(&[u8], usize)> {
-    let word = |at: usize| -> Option<u32> {
+fn read_frame(bytes: &[u8], offset: usize) -> Option<(&[u8], usize)> {
+    let read_u32 = |at: usize| -> Option<u32> {
         Some(u32::from_le_bytes(bytes.get(at..at + 4)?.try_into().ok()?))
     };
-    let length = word(offset)? as usize;
-    let sum = word(offset + 4)?;
-    let begin = offset + HEADER;
+    let length = read_u32(offset)? as usize;
+    let checksum = read_u32(offset + 4)?;
+    let begin = offset + FRAME_HEADER_LEN;
     let payload = bytes.get(begin..begin.checked_add(length)?)?;
-    (length > 0 && crc32(payload) == sum).then_some((payload, begin + length))
+    (length > 0 && crc32(payload) == checksum).then_some((payload, begin + length))
 }
 
 /// The records, and how many bytes are whole.
-pub(crate) fn parse(bytes: &[u8], path: &Path) -> Result<(Vec<Record>, usize), Error> {
-    let damaged = |offset: usize| Error::Damaged {
+pub(crate) fn parse(bytes: &[u8], path: &Path) -> Result<(Vec<Record>, usize), CheckpointError> {
+    let corrupt = |offset: usize| CheckpointError::Corrupt {
         path: path.to_owned(),
         offset,
     };
     let mut records = Vec::new();
     let mut offset = MAGIC.len();
     while offset < bytes.len() {
-        let Some((mut payload_bytes, next)) = payload(bytes, offset) else {
+        let Some((mut payload_bytes, next)) = read_frame(bytes, offset) else {
             // Only the last frame can be torn by a crash.
-            return match is_followed(bytes, offset) {
-                true => Err(damaged(offset)),
+            return match is_followed_by_valid_frame(bytes, offset) {
+                true => Err(corrupt(offset)),
                 false => Ok((records, offset)),
             };
         };
         while !payload_bytes.is_empty() {
             let record = Record::decode_length_delimited(&mut payload_bytes);
-            records.push(record.map_err(|_| damaged(offset))?);
+            records.push(record.map_err(|_| corrupt(offset))?);
         }
         offset = next;
     }
@@ -319,7 +319,7 @@ pub(crate) fn parse(bytes: &[u8], path: &Path) -> Result<(Vec<Record>, usize), E
 }
 
 /// Whether a whole frame comes right after the broken one, by the length that it claims.
-fn is_followed(bytes: &[u8], offset: usize) -> bool {
+fn is_followed_by_valid_frame(bytes: &[u8], offset: usize) -> bool {
     let Some(length) = bytes
         .get(offset..offset + 4)
         .and_then(|it| it.try_into().ok())
@@ -327,8 +327,10 @@ fn is_followed(bytes: &[u8], offset: usize) -> bool {
         return false;
     };
     let length = u32::from_le_bytes(length) as usize;
-    let next = offset.saturating_add(HEADER).saturating_add(length);
-    next < bytes.len() && payload(bytes, next).is_some()
+    let next = offset
+        .saturating_add(FRAME_HEADER_LEN)
+        .saturating_add(length);
+    next < bytes.len() && read_frame(bytes, next).is_some()
 }
 
 /// CRC-32 as in IEEE 802.3: polynomial 0x04C11DB7, reflected.
@@ -351,8 +353,8 @@ fn crc32(bytes: &[u8]) -> u32 {
         }
         table
     };
-    !bytes.iter().fold(!0, |sum: u32, byte| {
-        TABLE[((sum ^ u32::from(*byte)) & 0xff) as usize] ^ (sum >> 8)
+    !bytes.iter().fold(!0, |checksum: u32, byte| {
+        TABLE[((checksum ^ u32::from(*byte)) & 0xff) as usize] ^ (checksum >> 8)
     })
 }
 
@@ -368,130 +370,145 @@ mod tests {
         }
     }
 
-    fn path(folder: &tempfile::TempDir) -> PathBuf {
-        folder.path().join("meta/checkpoint.log")
+    fn log_path(dir: &tempfile::TempDir) -> PathBuf {
+        dir.path().join("meta/checkpoint.log")
     }
 
-    fn reopened(folder: &tempfile::TempDir) -> Vec<Record> {
-        Log::open(folder.path()).unwrap().1
+    fn reopen(dir: &tempfile::TempDir) -> Vec<Record> {
+        CheckpointLog::open(dir.path()).unwrap().1
     }
 
     #[test]
-    fn the_sum_is_the_well_known_one() {
+    fn crc32_matches_the_standard_check_value() {
         assert_eq!(crc32(b"123456789"), 0xcbf4_3926);
     }
 
     #[test]
-    fn records_come_back_in_order() {
-        let folder = tempfile::tempdir().unwrap();
-        let (mut log, records) = Log::open(folder.path()).unwrap();
+    fn records_are_read_back_in_order() {
+        let dir = tempfile::tempdir().unwrap();
+        let (mut log, records) = CheckpointLog::open(dir.path()).unwrap();
         assert!(records.is_empty());
         log.append(&[record("a"), record("b")]).unwrap();
         log.append(&[]).unwrap();
         log.append(&[record("c")]).unwrap();
         drop(log);
-        assert_eq!(reopened(&folder), [record("a"), record("b"), record("c")]);
+        assert_eq!(reopen(&dir), [record("a"), record("b"), record("c")]);
     }
 
     #[test]
-    fn a_long_log_is_written_anew_in_several_frames() {
-        let folder = tempfile::tempdir().unwrap();
-        let (mut log, _) = Log::open(folder.path()).unwrap();
-        let long = |it: &str| record(&it.repeat(FRAME / 2 + 1));
+    fn compaction_splits_a_large_log_into_frames() {
+        let dir = tempfile::tempdir().unwrap();
+        let (mut log, _) = CheckpointLog::open(dir.path()).unwrap();
+        let long = |it: &str| record(&it.repeat(MAX_FRAME_BYTES / 2 + 1));
         let records = [long("a"), long("b"), record("c"), long("d"), record("e")];
         log.compact(&records).unwrap();
         log.append(&[record("f")]).unwrap();
         drop(log);
-        let bytes = std::fs::read(path(&folder)).unwrap();
-        let (_, second) = payload(&bytes, MAGIC.len()).unwrap();
-        assert!(second < FRAME + 100, "the first frame has {second} bytes");
-        let found = reopened(&folder);
+        let bytes = std::fs::read(log_path(&dir)).unwrap();
+        let (_, second) = read_frame(&bytes, MAGIC.len()).unwrap();
+        assert!(
+            second < MAX_FRAME_BYTES + 100,
+            "the first frame has {second} bytes"
+        );
+        let found = reopen(&dir);
         assert!(found[..5] == records && found[5..] == [record("f")]);
     }
 
     #[test]
-    fn a_frame_torn_at_any_byte_is_cut() {
-        let folder = tempfile::tempdir().unwrap();
-        let (mut log, _) = Log::open(folder.path()).unwrap();
+    fn frame_torn_at_any_byte_is_truncated() {
+        let dir = tempfile::tempdir().unwrap();
+        let (mut log, _) = CheckpointLog::open(dir.path()).unwrap();
         log.append(&[record("kept")]).unwrap();
-        let kept = log.length as usize;
+        let valid_len = log.synced_len as usize;
         log.append(&[record("torn, and rather long")]).unwrap();
         drop(log);
-        let whole = std::fs::read(path(&folder)).unwrap();
-        for end in kept..whole.len() {
-            std::fs::write(path(&folder), &whole[..end]).unwrap();
-            assert_eq!(reopened(&folder), [record("kept")], "cut at {end}");
-            let (mut log, _) = Log::open(folder.path()).unwrap();
+        let contents = std::fs::read(log_path(&dir)).unwrap();
+        for end in valid_len..contents.len() {
+            std::fs::write(log_path(&dir), &contents[..end]).unwrap();
+            assert_eq!(reopen(&dir), [record("kept")], "cut at {end}");
+            let (mut log, _) = CheckpointLog::open(dir.path()).unwrap();
             log.append(&[record("later")]).unwrap();
             drop(log);
-            assert_eq!(reopened(&folder), [record("kept"), record("later")]);
+            assert_eq!(reopen(&dir), [record("kept"), record("later")]);
         }
         // Pages may reach the disk in any order: the right length with wrong bytes.
-        let mut zeros = whole[..kept + HEADER].to_vec();
-        zeros.resize(whole.len(), 0);
-        std::fs::write(path(&folder), zeros).unwrap();
-        assert_eq!(reopened(&folder), [record("kept")]);
+        let mut zeros = contents[..valid_len + FRAME_HEADER_LEN].to_vec();
+        zeros.resize(contents.len(), 0);
+        std::fs::write(log_path(&dir), zeros).unwrap();
+        assert_eq!(reopen(&dir), [record("kept")]);
     }
 
     #[test]
-    fn what_a_failed_try_has_left_is_cut_by_the_next() {
-        let folder = tempfile::tempdir().unwrap();
-        let (mut log, _) = Log::open(folder.path()).unwrap();
+    fn append_truncates_remains_of_a_failed_append() {
+        let dir = tempfile::tempdir().unwrap();
+        let (mut log, _) = CheckpointLog::open(dir.path()).unwrap();
         log.append(&[record("kept")]).unwrap();
         let part = b"a part, and longer than what follows it";
         log.file.write_all(part).unwrap();
-        log.torn = true;
+        log.has_torn_tail = true;
         log.append(&[record("later")]).unwrap();
         drop(log);
-        assert_eq!(reopened(&folder), [record("kept"), record("later")]);
+        assert_eq!(reopen(&dir), [record("kept"), record("later")]);
     }
 
     #[test]
-    fn damage_before_whole_frames_is_an_error() {
-        let folder = tempfile::tempdir().unwrap();
-        let (mut log, _) = Log::open(folder.path()).unwrap();
+    fn corruption_before_a_valid_frame_is_an_error() {
+        let dir = tempfile::tempdir().unwrap();
+        let (mut log, _) = CheckpointLog::open(dir.path()).unwrap();
         log.append(&[record("first")]).unwrap();
         log.append(&[record("second")]).unwrap();
         drop(log);
-        let mut bytes = std::fs::read(path(&folder)).unwrap();
-        bytes[MAGIC.len() + HEADER + 3] ^= 1;
-        std::fs::write(path(&folder), bytes).unwrap();
-        let error = Log::open(folder.path()).unwrap_err();
-        assert!(matches!(error, Error::Damaged { offset: 8, .. }), "{error}");
-        std::fs::write(path(&folder), "something else").unwrap();
-        assert!(matches!(Log::open(folder.path()), Err(Error::Foreign(_))));
+        let mut bytes = std::fs::read(log_path(&dir)).unwrap();
+        bytes[MAGIC.len() + FRAME_HEADER_LEN + 3] ^= 1;
+        std::fs::write(log_path(&dir), bytes).unwrap();
+        let error = CheckpointLog::open(dir.path()).unwrap_err();
+        assert!(
+            matches!(error, CheckpointError::Corrupt { offset: 8, .. }),
+            "{error}"
+        );
+        std::fs::write(log_path(&dir), "something else").unwrap();
+        assert!(matches!(
+            CheckpointLog::open(dir.path()),
+            Err(CheckpointError::UnknownFormat(_))
+        ));
     }
 
     #[test]
     fn a_compacted_log_holds_the_snapshot_and_what_follows() {
-        let folder = tempfile::tempdir().unwrap();
-        let (mut log, _) = Log::open(folder.path()).unwrap();
-        let large = record(&"x".repeat(COMPACT_FROM as usize));
+        let dir = tempfile::tempdir().unwrap();
+        let (mut log, _) = CheckpointLog::open(dir.path()).unwrap();
+        let large = record(&"x".repeat(MIN_COMPACTION_BYTES as usize));
         log.append(&[large]).unwrap();
-        assert!(log.wants_compaction());
+        assert!(log.needs_compaction());
         log.compact(&[record("snapshot")]).unwrap();
-        assert!(!log.wants_compaction());
+        assert!(!log.needs_compaction());
         log.append(&[record("later")]).unwrap();
         drop(log);
-        assert_eq!(reopened(&folder), [record("snapshot"), record("later")]);
+        assert_eq!(reopen(&dir), [record("snapshot"), record("later")]);
     }
 
     #[test]
-    fn the_reserve_holds_bytes_until_it_is_given_away() {
-        let folder = tempfile::tempdir().unwrap();
-        let (log, _) = Log::open(folder.path()).unwrap();
-        let file = folder.path().join("meta/reserve");
-        log.reserve().unwrap();
-        assert_eq!(std::fs::metadata(&file).unwrap().len(), RESERVE as u64);
-        log.release().unwrap();
+    fn reserve_file_occupies_space_until_released() {
+        let dir = tempfile::tempdir().unwrap();
+        let (log, _) = CheckpointLog::open(dir.path()).unwrap();
+        let file = dir.path().join("meta/reserve");
+        log.allocate_reserve().unwrap();
+        assert_eq!(
+            std::fs::metadata(&file).unwrap().len(),
+            RESERVE_BYTES as u64
+        );
+        log.release_reserve().unwrap();
         assert!(!file.exists());
-        assert!(log.release().is_err());
+        assert!(log.release_reserve().is_err());
     }
 
     #[test]
-    fn two_agents_cannot_share_a_folder() {
-        let folder = tempfile::tempdir().unwrap();
-        let _log = Log::open(folder.path()).unwrap();
-        assert!(matches!(Log::open(folder.path()), Err(Error::InUse(_))));
+    fn two_agents_cannot_share_a_work_dir() {
+        let dir = tempfile::tempdir().unwrap();
+        let _log = CheckpointLog::open(dir.path()).unwrap();
+        assert!(matches!(
+            CheckpointLog::open(dir.path()),
+            Err(CheckpointError::InUse(_))
+        ));
     }
 }

@@ -1,6 +1,9 @@
 //! What the flags mean, checked once at the start.
 
-use crate::{flag_values::Reconfiguration, flags::Flags, resources, shell::detector::Detector};
+use crate::{
+    flag_values::ReconfigurationPolicy, flags::AgentFlags, resources,
+    shell::detector::MasterDetector,
+};
 use anyhow::{Context, Result, ensure};
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use std::{
@@ -12,29 +15,29 @@ use std::{
     time::Duration,
 };
 use tepui_agent_machine::{
-    Options,
-    input::Intervals,
+    AgentOptions,
+    input::AgentTimeouts,
     model::{Resources, wire},
 };
 use tepui_containerizer::{
     self as containerizer,
-    cgroups::devices::{Access, Device},
+    cgroups::devices::{DeviceAccess, DeviceRule},
 };
 use tepui_server::{
-    accounts::Accounts,
-    auth::{
-        Authority, Realm,
-        acls::{Operators, Rules},
-        credential,
-    },
-    flags::{Parsed, Start, value::Secret},
-    named,
-    startup_errors::Problems,
-    proto::mesos::v1::DeviceWhitelist,
-    reload::{Live, Reload},
+    accounts::AuthConfig,
     acl_file,
-    system::{is_local, own_hostname, own_ip},
-    tls::{self, Tls},
+    auth::{
+        BasicAuthenticator, Realm,
+        acls::{Authorizer, OperatorSet},
+        parse_credential,
+    },
+    flags::{ParsedFlags, StartupInfo, value::SecretJson},
+    named,
+    proto::mesos::v1::DeviceWhitelist,
+    reload::{Reloadable, Reloader},
+    startup_errors::StartupErrors,
+    system::{default_hostname, detect_own_ip, is_local},
+    tls::{self, ListenerTls},
     version,
 };
 
@@ -53,44 +56,44 @@ pub(crate) const CAPABILITIES: &[&str] = &[
 
 /// Everything that the agent needs to start.
 #[derive(Debug, Clone)]
-pub(crate) struct Settings {
+pub(crate) struct AgentSettings {
     /// Where to listen.
     pub(crate) listen: SocketAddr,
     /// Absolute path of the folder for sandboxes and state.
     pub(crate) work_dir: PathBuf,
     /// Where masters are looked for.
-    pub(crate) masters: Detector,
+    pub(crate) masters: MasterDetector,
     /// `Authorization` for the masters.
-    pub(crate) authorization: Live<Option<String>>,
+    pub(crate) authorization: Reloadable<Option<String>>,
     /// What is read again when its files change.
-    pub(crate) reload: Reload,
+    pub(crate) reload: Reloader,
     /// How the agent's own port speaks TLS, if it does.
-    pub(crate) tls: Option<Tls>,
+    pub(crate) tls: Option<ListenerTls>,
     /// Who has signed the certificates of masters and agents.
     pub(crate) tls_ca_file: Option<PathBuf>,
     /// How masters are spoken to; in clear text without.
-    pub(crate) to_masters: Option<tepui_tls::Client>,
+    pub(crate) master_tls: Option<tepui_tls::Client>,
     /// Who is admitted.
-    pub(crate) authority: Live<Authority>,
+    pub(crate) authenticator: Reloadable<BasicAuthenticator>,
     /// What the flags say of that.
-    pub(crate) accounts: Accounts,
+    pub(crate) auth_config: AuthConfig,
     /// Who may do what.
-    pub(crate) rules: Live<Rules>,
+    pub(crate) authorizer: Reloadable<Authorizer>,
     /// Resources as started with.
     pub(crate) resources: Resources,
     /// Between two estimates.
     pub(crate) estimate_interval: Duration,
     /// Between two looks at the disk.
-    pub(crate) disk_watch: Duration,
+    pub(crate) disk_watch_interval: Duration,
     /// The agent's own flags.
-    pub(crate) flags: Flags,
+    pub(crate) flags: AgentFlags,
     /// How it was started, beside them.
-    pub(crate) start: Start,
+    pub(crate) startup_info: StartupInfo,
 }
 
 /// Who this agent is, once its port is known.
 #[derive(Debug, Clone)]
-pub(crate) struct Identity {
+pub(crate) struct AgentIdentity {
     /// Where others reach it.
     pub(crate) address: SocketAddr,
     /// The name told to masters.
@@ -98,15 +101,15 @@ pub(crate) struct Identity {
 }
 
 /// The header of `--credential`.
-fn authorization(flags: &Flags) -> Result<Option<String>> {
+fn authorization_header(flags: &AgentFlags) -> Result<Option<String>> {
     let Some(path) = &flags.credential else {
         return Ok(None);
     };
-    let shown = path.display();
+    let display_path = path.display();
     let text = std::fs::read_to_string(path)
-        .with_context(|| format!("--credential: {shown} cannot be read"))?;
+        .with_context(|| format!("--credential: {display_path} cannot be read"))?;
     let (principal, secret) =
-        credential(&text).with_context(|| format!("--credential: {shown}"))?;
+        parse_credential(&text).with_context(|| format!("--credential: {display_path}"))?;
     let pair = BASE64_STANDARD.encode(format!("{principal}:{secret}"));
     Ok(Some(format!("Basic {pair}")))
 }
@@ -120,152 +123,167 @@ fn uses_subdirectory(work_dir: &Path) -> bool {
 }
 
 /// An address of documentation, to which nothing is sent.
-const ELSEWHERE: &str = "192.0.2.1:9";
+const ROUTE_PROBE_ADDR: &str = "192.0.2.1:9";
 
 /// Absolute path of `--work_dir`, which is made unless the flags are only to be checked.
-fn work_dir(given: Option<&Path>, only_check: bool) -> Result<PathBuf> {
-    let mut folder = given.context("--work_dir is required")?.to_owned();
-    if uses_subdirectory(&folder) {
-        folder.push("tepui");
+fn resolve_work_dir(flag_value: Option<&Path>, check_only: bool) -> Result<PathBuf> {
+    let mut dir = flag_value.context("--work_dir is required")?.to_owned();
+    if uses_subdirectory(&dir) {
+        dir.push("tepui");
     }
-    let shown = folder.display().to_string();
-    if only_check {
-        return std::path::absolute(folder).with_context(|| format!("--work_dir: {shown}"));
+    let display_path = dir.display().to_string();
+    if check_only {
+        return std::path::absolute(dir).with_context(|| format!("--work_dir: {display_path}"));
     }
     // Tasks reach their sandboxes through it.
-    tepui_beneath::shared_folder(&folder)
-        .with_context(|| format!("--work_dir: {shown} cannot be made"))?;
-    folder
-        .canonicalize()
-        .with_context(|| format!("--work_dir: {shown}"))
+    tepui_beneath::create_shared_dir(&dir)
+        .with_context(|| format!("--work_dir: {display_path} cannot be made"))?;
+    dir.canonicalize()
+        .with_context(|| format!("--work_dir: {display_path}"))
 }
 
-impl Settings {
+impl AgentSettings {
     /// Checks how the flags go together; makes the work folder. What is wrong is written down, and
     /// replaced by something that lets the search for more go on: with problems the settings are
     /// good for nothing else.
-    pub(crate) fn read(parsed: Parsed<Flags>, wrong: &mut Problems) -> Settings {
-        let Parsed {
+    pub(crate) fn from_flags(
+        parsed: ParsedFlags<AgentFlags>,
+        errors: &mut StartupErrors,
+    ) -> AgentSettings {
+        let ParsedFlags {
             flags,
-            mut start,
-            problems,
+            startup: mut startup_info,
+            errors: parse_errors,
         } = parsed;
-        for problem in problems {
-            wrong.check(Err(problem));
+        for error in parse_errors {
+            errors.check(Err(error));
         }
         // It is taken, and changes nothing.
         let _ = flags.strict;
-        let work_dir = work_dir(flags.work_dir.as_deref(), start.common.check);
-        let work_dir = wrong.or(work_dir, PathBuf::new());
+        let work_dir = resolve_work_dir(flags.work_dir.as_deref(), startup_info.common.check);
+        let work_dir = errors.unwrap_or(work_dir, PathBuf::new());
         let masters = flags.master.as_deref().context("--master is required");
-        let masters = masters.and_then(|it| Detector::parse(it, flags.zk_session_timeout));
+        let masters = masters.and_then(|it| MasterDetector::parse(it, flags.zk_session_timeout));
         // The disk is that of the nearest folder that there is.
         let disk = work_dir.ancestors().find(|it| it.exists());
-        let resources = resources::total(
+        let resources = resources::total_resources(
             flags.resources.as_deref(),
             &flags.default_role,
             disk.unwrap_or(Path::new("/")),
         );
-        let accounts = Accounts::new(
+        let auth_config = AuthConfig::new(
             named!(flags.http_credentials),
             &[
                 (named!(flags.authenticate_http_readonly), Realm::ReadOnly),
                 (named!(flags.authenticate_http_readwrite), Realm::ReadWrite),
             ],
         );
-        let accounts = accounts.certified(tls::asked(&start.common));
-        accounts.show(&mut start.shown);
-        let reload = Reload::default();
-        let tls = tls::port(&start.common, &reload);
-        let to_masters = tls::client(&start.common);
-        let (own, files) = (flags.clone(), flags.credential.iter().cloned().collect());
-        let authorization = reload.live("--credential", files, move || authorization(&own));
-        let authority = accounts.live(&reload);
-        let rules = acl_file::live(flags.acls.as_ref(), Operators::Everybody, &reload);
-        Settings {
+        let auth_config =
+            auth_config.with_client_certs(tls::client_cert_mode(&startup_info.common));
+        auth_config.add_effective_flags(&mut startup_info.display_values);
+        let reload = Reloader::default();
+        let tls = tls::listener_config(&startup_info.common, &reload);
+        let master_tls = tls::client_config(&startup_info.common);
+        let (flags_copy, files) = (flags.clone(), flags.credential.iter().cloned().collect());
+        let authorization = reload.watch("--credential", files, move || {
+            authorization_header(&flags_copy)
+        });
+        let authenticator = auth_config.load_live(&reload);
+        let authorizer = acl_file::load(flags.acls.as_ref(), OperatorSet::All, &reload);
+        AgentSettings {
             listen: SocketAddr::new(flags.ip, flags.port),
-            masters: wrong.or(masters, Detector::Named(Vec::new())),
-            authorization: wrong.or(authorization, Live::fixed(None)),
-            authority: wrong.or(authority, Live::fixed(Authority::open())),
-            accounts,
-            tls: wrong.or(tls, None),
-            tls_ca_file: start.common.tls_ca_file.clone(),
-            to_masters: wrong.or(to_masters, None),
-            rules: wrong.or(rules, Live::fixed(Rules::default())),
+            masters: errors.unwrap_or(masters, MasterDetector::Static(Vec::new())),
+            authorization: errors.unwrap_or(authorization, Reloadable::fixed(None)),
+            authenticator: errors.unwrap_or(
+                authenticator,
+                Reloadable::fixed(BasicAuthenticator::disabled()),
+            ),
+            auth_config,
+            tls: errors.unwrap_or(tls, None),
+            tls_ca_file: startup_info.common.tls_ca_file.clone(),
+            master_tls: errors.unwrap_or(master_tls, None),
+            authorizer: errors.unwrap_or(authorizer, Reloadable::fixed(Authorizer::default())),
             reload,
-            resources: wrong.or(resources, Resources::default()),
+            resources: errors.unwrap_or(resources, Resources::default()),
             // A zero would look without end.
             estimate_interval: flags
                 .oversubscribed_resources_interval
                 .max(Duration::from_millis(100)),
             // As above.
-            disk_watch: flags.disk_watch_interval.max(Duration::from_millis(100)),
+            disk_watch_interval: flags.disk_watch_interval.max(Duration::from_millis(100)),
             work_dir,
             flags,
-            start,
+            startup_info,
         }
     }
 
     /// Where masters find it. An agent that comes back from elsewhere is another one to them, and its tasks end: so it is
     /// where it was, as long as the machine has that address, whichever masters there are and whether names are served.
-    fn own_ip(&self) -> IpAddr {
+    fn resolve_own_ip(&self) -> IpAddr {
         let file = self.work_dir.join("address");
-        let known = std::fs::read_to_string(&file).ok();
-        let known = known.and_then(|it| it.trim().parse::<IpAddr>().ok());
-        if let Some(known) = known.filter(|it| is_local(*it) && !it.is_loopback()) {
-            return known;
+        let saved = std::fs::read_to_string(&file).ok();
+        let saved = saved.and_then(|it| it.trim().parse::<IpAddr>().ok());
+        if let Some(saved) = saved.filter(|it| is_local(*it) && !it.is_loopback()) {
+            return saved;
         }
         // Without masters that can be asked for, the way to anybody else.
-        let found = own_ip(&self.masters.routes()).or_else(|| own_ip(&[ELSEWHERE.to_owned()]));
-        let found = found.unwrap_or(Ipv4Addr::LOCALHOST.into());
-        if !found.is_loopback() {
-            self.remember("address", &found.to_string());
+        let detected = detect_own_ip(&self.masters.route_probe_addresses())
+            .or_else(|| detect_own_ip(&[ROUTE_PROBE_ADDR.to_owned()]));
+        let detected = detected.unwrap_or(Ipv4Addr::LOCALHOST.into());
+        if !detected.is_loopback() {
+            self.persist_identity("address", &detected.to_string());
         }
-        found
+        detected
     }
 
     /// The same for its name, which depends on whether names are served at its start.
-    fn own_hostname(&self, told: IpAddr) -> String {
+    fn resolve_own_hostname(&self, advertised_ip: IpAddr) -> String {
         let is_advertised = self.flags.advertise_ip.is_some();
-        let name = own_hostname(told, is_advertised);
+        let name = default_hostname(advertised_ip, is_advertised);
         if !is_advertised {
             return name;
         }
-        let known = std::fs::read_to_string(self.work_dir.join("hostname")).unwrap_or_default();
-        let possible = [told.to_string(), own_hostname(told, false)];
-        if possible.contains(&known) {
-            return known;
+        let saved = std::fs::read_to_string(self.work_dir.join("hostname")).unwrap_or_default();
+        let candidates = [
+            advertised_ip.to_string(),
+            default_hostname(advertised_ip, false),
+        ];
+        if candidates.contains(&saved) {
+            return saved;
         }
-        self.remember("hostname", &name);
+        self.persist_identity("hostname", &name);
         name
     }
 
-    fn remember(&self, file: &str, text: &str) {
+    fn persist_identity(&self, file: &str, text: &str) {
         if let Err(error) = std::fs::write(self.work_dir.join(file), text) {
             tracing::warn!(%error, file, "who this agent is cannot be written down");
         }
     }
 
     /// Who this agent is, now that its port is known.
-    pub(crate) fn at(&self, bound: SocketAddr) -> Identity {
+    pub(crate) fn identity(&self, bound: SocketAddr) -> AgentIdentity {
         let flags = &self.flags;
-        let told = flags
-            .advertise_ip
-            .unwrap_or_else(|| match bound.ip().is_unspecified() {
-                true => self.own_ip(),
-                false => bound.ip(),
-            });
-        let address = SocketAddr::new(told, flags.advertise_port.unwrap_or(bound.port()));
+        let advertised_ip =
+            flags
+                .advertise_ip
+                .unwrap_or_else(|| match bound.ip().is_unspecified() {
+                    true => self.resolve_own_ip(),
+                    false => bound.ip(),
+                });
+        let address = SocketAddr::new(advertised_ip, flags.advertise_port.unwrap_or(bound.port()));
         let hostname = match &flags.hostname {
             Some(name) => name.clone(),
-            None if bound.ip().is_unspecified() && flags.hostname_lookup => self.own_hostname(told),
-            None => told.to_string(),
+            None if bound.ip().is_unspecified() && flags.hostname_lookup => {
+                self.resolve_own_hostname(advertised_ip)
+            }
+            None => advertised_ip.to_string(),
         };
-        Identity { address, hostname }
+        AgentIdentity { address, hostname }
     }
 
     /// What the machine is started with.
-    pub(crate) fn options(&self, identity: &Identity) -> Options {
+    pub(crate) fn machine_options(&self, identity: &AgentIdentity) -> AgentOptions {
         let info = wire::AgentInfo {
             hostname: identity.hostname.clone(),
             port: Some(identity.address.port().into()),
@@ -274,14 +292,14 @@ impl Settings {
             domain: self.flags.domain.clone(),
             ..Default::default()
         };
-        Options {
+        AgentOptions {
             info,
             address: identity.address.to_string(),
             version: version::MESOS.to_owned(),
             capabilities: CAPABILITIES.iter().map(|it| (*it).to_owned()).collect(),
             boot_id: boot_id(),
             pid: std::process::id(),
-            intervals: Intervals {
+            timeouts: AgentTimeouts {
                 // A zero would register without end.
                 registration_backoff: self
                     .flags
@@ -290,11 +308,11 @@ impl Settings {
                 executor_registration: self.flags.executor_registration_timeout,
                 executor_reregistration: self.flags.executor_reregistration_timeout,
                 executor_shutdown: self.flags.executor_shutdown_grace_period,
-                ..Intervals::default()
+                ..AgentTimeouts::default()
             },
-            measured: resources::measured(self.flags.resources.as_deref()),
+            detected_resources: resources::detected_resource_names(self.flags.resources.as_deref()),
             reconfiguration_additive: self.flags.reconfiguration_policy
-                == Reconfiguration::Additive,
+                == ReconfigurationPolicy::Additive,
         }
     }
 
@@ -302,18 +320,18 @@ impl Settings {
     ///
     /// # Errors
     /// It is not.
-    pub(crate) fn programs(&self) -> Result<()> {
+    pub(crate) fn check_task_prerequisites(&self) -> Result<()> {
         let flags = &self.flags;
-        docker_config(flags.docker_config.as_ref())?;
-        devices(flags.allowed_devices.as_ref())?;
+        read_docker_config(flags.docker_config.as_ref())?;
+        device_rules(flags.allowed_devices.as_ref())?;
         if flags.containerizers.process && !flags.containerizers.docker_optional {
-            shim(flags.launcher_dir.as_deref())?;
+            find_shim(flags.launcher_dir.as_deref())?;
         }
         Ok(())
     }
 
     /// Disks beside that of the work folder on which tasks have volumes.
-    fn disks(&self) -> Vec<PathBuf> {
+    fn volume_disks(&self) -> Vec<PathBuf> {
         let disks = self.resources.iter().filter_map(|it| it.disk.as_ref());
         let sources = disks.filter_map(|it| it.source.as_ref());
         let roots = sources.filter_map(|it| Some(self.work_dir.join(it.root()?)));
@@ -325,40 +343,43 @@ impl Settings {
     ///
     /// # Errors
     /// The folder of its state cannot be made, or the shim is nowhere.
-    pub(crate) fn containerizer(&self, identity: &Identity) -> Result<containerizer::Config> {
+    pub(crate) fn containerizer_config(
+        &self,
+        identity: &AgentIdentity,
+    ) -> Result<containerizer::ContainerizerConfig> {
         let flags = &self.flags;
-        let wanted = flags.containerizers;
+        let selection = flags.containerizers;
         let (runtime_dir, in_memory) = match &flags.runtime_dir {
             // Where one of Mesos has its own.
-            Some(folder) if !folder.join("containers").exists() => {
-                (claim(folder.clone(), &self.work_dir)?, false)
+            Some(dir) if !dir.join("containers").exists() => {
+                (claim_runtime_dir(dir.clone(), &self.work_dir)?, false)
             }
             _ => (self.work_dir.join("runtime"), true),
         };
-        let owner = containerizer::ownership_label::of(&self.work_dir)?;
-        let mut config = containerizer::Config::new(runtime_dir, owner);
+        let owner = containerizer::ownership_label::for_work_dir(&self.work_dir)?;
+        let mut config = containerizer::ContainerizerConfig::new(runtime_dir, owner);
         config.legacy_owner = containerizer::ownership_label::read_legacy(&self.work_dir)?;
-        config.in_memory = in_memory;
+        config.use_tmpfs = in_memory;
         config.hostname = Some(identity.hostname.clone());
         let enable_cfs = flags.cgroups_enable_cfs;
-        config.docker = match wanted.docker {
+        config.docker = match selection.docker {
             true => Some(containerizer::DockerConfig {
                 socket: flags.docker_socket.clone(),
                 sandbox_directory: flags.sandbox_directory.clone(),
-                registry_config: docker_config(flags.docker_config.as_ref())?,
-                login: std::env::home_dir().map(|it| it.join(".docker/config.json")),
+                registry_config: read_docker_config(flags.docker_config.as_ref())?,
+                login_config_path: std::env::home_dir().map(|it| it.join(".docker/config.json")),
                 enable_cfs,
                 kill_orphans: flags.docker_kill_orphans,
                 ..Default::default()
             }),
             false => None,
         };
-        let shim = match wanted.process {
-            true => match shim(flags.launcher_dir.as_deref()) {
+        let shim = match selection.process {
+            true => match find_shim(flags.launcher_dir.as_deref()) {
                 Ok(shim) => Some(shim),
                 // Docker alone may do, when nobody asked for more; if not, the containerizer says
                 // what is in the way of processes.
-                Err(error) if wanted.docker_optional => {
+                Err(error) if selection.docker_optional => {
                     tracing::warn!(
                         problem = format!("{error:#}"),
                         "looking for tepui-shim in PATH"
@@ -369,22 +390,22 @@ impl Settings {
             },
             false => None,
         };
-        let devices = devices(flags.allowed_devices.as_ref())?;
+        let allowed_devices = device_rules(flags.allowed_devices.as_ref())?;
         config.process = shim.map(|shim| containerizer::ProcessConfig {
             shim,
             cgroups_hierarchy: Some(flags.cgroups_hierarchy.clone()),
             cgroups_root: flags.cgroups_root.clone(),
             enable_cfs,
             limit_swap: flags.cgroups_limit_swap,
-            devices,
+            allowed_devices,
             switch_user: flags.switch_user,
-            disks: self.disks(),
+            volume_disks: self.volume_disks(),
             ..Default::default()
         });
         let home = &flags.frameworks_home;
         config.frameworks_home = (!home.is_empty()).then(|| home.into());
         if flags.enforce_container_disk_quota {
-            config.disk_watch = Some(flags.container_disk_watch_interval);
+            config.disk_watch_interval = Some(flags.container_disk_watch_interval);
         }
         Ok(config)
     }
@@ -394,30 +415,31 @@ impl Settings {
 ///
 /// # Errors
 /// A device is not there, or its entry allows nothing.
-fn devices(list: Option<&DeviceWhitelist>) -> Result<Vec<Device>> {
+fn device_rules(list: Option<&DeviceWhitelist>) -> Result<Vec<DeviceRule>> {
     let entries = list.iter().flat_map(|it| &it.allowed_devices).enumerate();
-    let devices = entries.map(|(at, entry)| {
-        let problem = |what: &str| format!("--allowed_devices: allowed_devices[{at}].{what}");
+    let devices = entries.map(|(index, entry)| {
+        let describe =
+            |detail: &str| format!("--allowed_devices: allowed_devices[{index}].{detail}");
         let (device, access) = (&entry.device, &entry.access);
-        let access = Access {
+        let access = DeviceAccess {
             read: access.read(),
             write: access.write(),
             mknod: access.mknod(),
         };
-        let is_any = access != Access::default();
-        ensure!(is_any, problem("access: say read, write or both"));
+        let allows_any = access != DeviceAccess::default();
+        ensure!(allows_any, describe("access: say read, write or both"));
         if let Some(path) = &device.path {
-            let found = Device::of_node(Path::new(path), access);
-            return found.with_context(|| problem(&format!("device.path: {path}")));
+            let rule = DeviceRule::from_node(Path::new(path), access);
+            return rule.with_context(|| describe(&format!("device.path: {path}")));
         }
         let number = device.number.as_ref();
-        let number = number.with_context(|| problem("device: say its path or its number"))?;
-        let part = |number: u64| u32::try_from(number).with_context(|| problem("device.number"));
-        Ok(Device {
+        let number = number.with_context(|| describe("device: say its path or its number"))?;
+        let to_u32 = |number: u64| u32::try_from(number).with_context(|| describe("device.number"));
+        Ok(DeviceRule {
             // As with Mesos, only a path tells of a block device.
             is_block: false,
-            major: part(number.major_number)?,
-            minor: Some(part(number.minor_number)?),
+            major: to_u32(number.major_number)?,
+            minor: Some(to_u32(number.minor_number)?),
             access,
         })
     });
@@ -429,25 +451,25 @@ fn devices(list: Option<&DeviceWhitelist>) -> Result<Vec<Device>> {
 ///
 /// # Errors
 /// It is another agent's.
-fn claim(folder: PathBuf, work_dir: &Path) -> Result<PathBuf> {
-    let problem = || format!("--runtime_dir: {}", folder.display());
-    std::fs::create_dir_all(&folder).with_context(problem)?;
-    let file = folder.join("work_dir");
+fn claim_runtime_dir(dir: PathBuf, work_dir: &Path) -> Result<PathBuf> {
+    let error_context = || format!("--runtime_dir: {}", dir.display());
+    std::fs::create_dir_all(&dir).with_context(error_context)?;
+    let file = dir.join("work_dir");
     let owner = std::fs::read(&file).unwrap_or_default();
     let owner = Path::new(OsStr::from_bytes(&owner));
     ensure!(
         owner == work_dir || !owner.is_absolute() || !owner.exists(),
         "--runtime_dir: {} belongs to the agent with --work_dir={}; give each agent its own",
-        folder.display(),
+        dir.display(),
         owner.display()
     );
-    std::fs::write(&file, work_dir.as_os_str().as_bytes()).with_context(problem)?;
-    Ok(folder)
+    std::fs::write(&file, work_dir.as_os_str().as_bytes()).with_context(error_context)?;
+    Ok(dir)
 }
 
 /// `--docker_config`: the JSON itself, or a path of a file with it.
-fn docker_config(given: Option<&Secret>) -> Result<Option<String>> {
-    match given.map(|it| it.0.as_str()) {
+fn read_docker_config(flag_value: Option<&SecretJson>) -> Result<Option<String>> {
+    match flag_value.map(|it| it.0.as_str()) {
         None => Ok(None),
         Some(text) if text.trim_start().starts_with('{') => Ok(Some(text.to_owned())),
         Some(path) => std::fs::read_to_string(path)
@@ -458,26 +480,29 @@ fn docker_config(given: Option<&Secret>) -> Result<Option<String>> {
 
 /// Where `tepui-shim` is: in the folder of `--launcher_dir`, or beside this program. The flag may
 /// come from an installation of Mesos, and name the folder of its programs.
-fn shim(folder: Option<&Path>) -> Result<PathBuf> {
+fn find_shim(dir: Option<&Path>) -> Result<PathBuf> {
     const NAME: &str = "tepui-shim";
     let program = std::env::current_exe().context("the path of this program")?;
     // Test programs lie a folder below the others.
-    let beside = program.ancestors().skip(1).take(2);
-    let mut candidates = folder.into_iter().chain(beside).map(|it| it.join(NAME));
+    let executable_dirs = program.ancestors().skip(1).take(2);
+    let mut candidates = dir
+        .into_iter()
+        .chain(executable_dirs)
+        .map(|it| it.join(NAME));
     let found = candidates.find(|it| it.is_file()).with_context(|| {
-        let named = folder.map(|it| format!("in --launcher_dir={} nor ", it.display()));
+        let flag_hint = dir.map(|it| format!("in --launcher_dir={} nor ", it.display()));
         format!(
             "{NAME} is not {}beside {}: name its folder with --launcher_dir, or run tasks as \
              containers alone, with --containerizers=docker",
-            named.unwrap_or_default(),
+            flag_hint.unwrap_or_default(),
             program.display()
         )
     })?;
-    if let Some(folder) = folder.filter(|it| !found.starts_with(it)) {
-        let folder = folder.display().to_string();
+    if let Some(dir) = dir.filter(|it| !found.starts_with(it)) {
+        let dir = dir.display().to_string();
         let found = found.display().to_string();
         tracing::warn!(
-            folder,
+            dir,
             found,
             "--launcher_dir has no {NAME}: another one is taken"
         );
@@ -494,28 +519,28 @@ fn boot_id() -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::flags::TABLE;
+    use crate::flags::FLAG_TABLE;
 
-    fn settings(arguments: &[&str]) -> Result<Settings, String> {
-        let folder = tempfile::tempdir().unwrap();
-        let work_dir = format!("--work_dir={}", folder.path().display());
+    fn parse_settings(arguments: &[&str]) -> Result<AgentSettings, String> {
+        let dir = tempfile::tempdir().unwrap();
+        let work_dir = format!("--work_dir={}", dir.path().display());
         let mut all = vec![work_dir.as_str()];
         all.extend_from_slice(arguments);
-        let parsed = TABLE.parse(all, [], None).unwrap();
-        let mut wrong = Problems::default();
-        let settings = Settings::read(parsed, &mut wrong);
-        let finished = wrong.finish().map_err(|error| error.to_string());
+        let parsed = FLAG_TABLE.parse(all, [], None).unwrap();
+        let mut errors = StartupErrors::default();
+        let settings = AgentSettings::from_flags(parsed, &mut errors);
+        let finished = errors.finish().map_err(|error| error.to_string());
         finished.map(|()| settings)
     }
 
     #[test]
-    fn who_the_agent_is() {
-        let settings = settings(&["--master=127.0.0.1:5050", "--advertise_port=99"]).unwrap();
-        let identity = settings.at("127.0.0.1:5051".parse().unwrap());
+    fn identity_follows_bound_address_and_advertise_flags() {
+        let settings = parse_settings(&["--master=127.0.0.1:5050", "--advertise_port=99"]).unwrap();
+        let identity = settings.identity("127.0.0.1:5051".parse().unwrap());
         assert_eq!(identity.address.to_string(), "127.0.0.1:99");
         assert_eq!(identity.hostname, "127.0.0.1");
-        let everywhere = settings.at("0.0.0.0:5051".parse().unwrap());
-        assert_eq!(everywhere.address.ip(), Ipv4Addr::LOCALHOST);
+        let wildcard = settings.identity("0.0.0.0:5051".parse().unwrap());
+        assert_eq!(wildcard.address.ip(), Ipv4Addr::LOCALHOST);
     }
 
     fn create_file(path: &Path, content: &str) {
@@ -525,50 +550,56 @@ mod tests {
 
     #[test]
     fn the_containerizer_gets_the_legacy_owner() {
-        let folder = tempfile::tempdir().unwrap();
-        create_file(&folder.path().join("meta/owner"), "5f0e-11");
-        let settings = Settings {
-            work_dir: folder.path().to_owned(),
-            ..settings(&["--master=127.0.0.1:5050", "--containerizers=docker"]).unwrap()
+        let dir = tempfile::tempdir().unwrap();
+        create_file(&dir.path().join("meta/owner"), "5f0e-11");
+        let settings = AgentSettings {
+            work_dir: dir.path().to_owned(),
+            ..parse_settings(&["--master=127.0.0.1:5050", "--containerizers=docker"]).unwrap()
         };
-        let identity = settings.at("127.0.0.1:5051".parse().unwrap());
-        let config = settings.containerizer(&identity).unwrap();
+        let identity = settings.identity("127.0.0.1:5051".parse().unwrap());
+        let config = settings.containerizer_config(&identity).unwrap();
         assert_eq!(config.legacy_owner.as_deref(), Some("5f0e-11"));
     }
 
     #[test]
-    fn in_a_mesos_work_dir_the_agent_stays_with_its_checkpoints() {
-        let folder = tempfile::tempdir().unwrap();
-        let top = folder.path().canonicalize().unwrap();
+    fn mesos_work_dir_uses_subdirectory_unless_checkpoints_are_at_top_level() {
+        let dir = tempfile::tempdir().unwrap();
+        let top = dir.path().canonicalize().unwrap();
         for (file, expected) in [
             ("meta/slaves/latest", top.join("tepui")),
             ("meta/checkpoint.log", top.clone()),
             ("tepui/meta/checkpoint.log", top.join("tepui")),
         ] {
             create_file(&top.join(file), "");
-            assert_eq!(work_dir(Some(&top), false).unwrap(), expected, "{file}");
+            assert_eq!(
+                resolve_work_dir(Some(&top), false).unwrap(),
+                expected,
+                "{file}"
+            );
         }
     }
 
     #[test]
-    fn a_runtime_dir_has_one_agent() {
-        let folder = tempfile::tempdir().unwrap();
-        let at = |name: &str| folder.path().join(name);
-        let (ours, theirs) = (at("ours"), at("theirs"));
-        std::fs::create_dir(&ours).unwrap();
-        std::fs::create_dir(&theirs).unwrap();
+    fn runtime_dir_cannot_be_shared() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = |name: &str| dir.path().join(name);
+        let (first, second) = (path("ours"), path("theirs"));
+        std::fs::create_dir(&first).unwrap();
+        std::fs::create_dir(&second).unwrap();
         for _ in 0..2 {
-            assert_eq!(claim(at("run"), &ours).unwrap(), at("run"));
+            assert_eq!(claim_runtime_dir(path("run"), &first).unwrap(), path("run"));
         }
-        let error = claim(at("run"), &theirs).unwrap_err().to_string();
-        assert!(error.contains(ours.to_str().unwrap()), "{error}");
+        let error = claim_runtime_dir(path("run"), &second)
+            .unwrap_err()
+            .to_string();
+        assert!(error.contains(first.to_str().unwrap()), "{error}");
         // An agent that moved, or was given up.
-        std::fs::remove_dir(&ours).unwrap();
-        claim(at("run"), &theirs).unwrap();
+        std::fs::remove_dir(&first).unwrap();
+        claim_runtime_dir(path("run"), &second).unwrap();
     }
 
     #[test]
-    fn flags_that_cannot_be_used_are_named() {
+    fn errors_name_the_invalid_flag() {
         for (flag, name) in [
             ("--master=zk://x", "--master"),
             ("--master=x/y", "--master"),
@@ -593,7 +624,7 @@ mod tests {
             if !flag.starts_with("--master") {
                 all.push("--master=127.0.0.1:5050");
             }
-            let error = settings(&all).unwrap_err();
+            let error = parse_settings(&all).unwrap_err();
             assert!(error.contains(name), "{flag}: {error}");
         }
     }

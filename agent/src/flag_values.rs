@@ -3,31 +3,31 @@
 use anyhow::{Context, Result, bail};
 use serde_json::Value as Json;
 use tepui_agent_machine::model::attribute;
-use tepui_server::flags::{Form, Problem, Value, value::list};
+use tepui_server::flags::{FlagValue, FlagValueError, ValueKind, value::split_list};
 
 /// `rack:r1;zone:z2`.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Attributes(pub(crate) attribute::Attributes);
+pub(crate) struct AttributesFlag(pub(crate) attribute::Attributes);
 
-impl Value for Attributes {
-    fn parse(text: &str) -> Result<Attributes, Problem> {
-        Ok(Attributes(attribute::Attributes::parse(text)?))
+impl FlagValue for AttributesFlag {
+    fn parse(text: &str) -> Result<AttributesFlag, FlagValueError> {
+        Ok(AttributesFlag(attribute::Attributes::parse(text)?))
     }
 }
 
 /// Which containerizers are wanted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Wanted {
+pub(crate) struct ContainerizerSelection {
     pub(crate) docker: bool,
     pub(crate) process: bool,
     /// Nobody asked for Docker: it need not be there.
     pub(crate) docker_optional: bool,
 }
 
-impl Default for Wanted {
+impl Default for ContainerizerSelection {
     /// Whatever there is.
-    fn default() -> Wanted {
-        Wanted {
+    fn default() -> ContainerizerSelection {
+        ContainerizerSelection {
             docker: true,
             process: true,
             docker_optional: true,
@@ -35,25 +35,25 @@ impl Default for Wanted {
     }
 }
 
-impl Value for Wanted {
-    fn parse(text: &str) -> Result<Wanted, Problem> {
-        let mut wanted = Wanted {
+impl FlagValue for ContainerizerSelection {
+    fn parse(text: &str) -> Result<ContainerizerSelection, FlagValueError> {
+        let mut selection = ContainerizerSelection {
             docker: false,
             process: false,
             docker_optional: false,
         };
-        for part in list(text) {
+        for part in split_list(text) {
             match part {
-                "docker" => wanted.docker = true,
-                "process" | "mesos" => wanted.process = true,
+                "docker" => selection.docker = true,
+                "process" | "mesos" => selection.process = true,
                 _ => {
                     let problem = "is neither docker nor process (also called mesos)";
                     return Err(format!("{part:?} {problem}").into());
                 }
             }
         }
-        match wanted.docker || wanted.process {
-            true => Ok(wanted),
+        match selection.docker || selection.process {
+            true => Ok(selection),
             false => Err("expected docker, process or both".into()),
         }
     }
@@ -61,24 +61,27 @@ impl Value for Wanted {
 
 /// Names and values, from a JSON object.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Variables(pub(crate) Vec<(String, String)>);
+pub(crate) struct EnvironmentVariables(pub(crate) Vec<(String, String)>);
 
-impl Value for Variables {
-    const FORM: Form = Form::Json;
+impl FlagValue for EnvironmentVariables {
+    const KIND: ValueKind = ValueKind::Json;
 
-    fn parse(text: &str) -> Result<Variables, Problem> {
-        let wrong = "expected a JSON object of texts";
-        let object: serde_json::Map<String, Json> = serde_json::from_str(text).context(wrong)?;
+    fn parse(text: &str) -> Result<EnvironmentVariables, FlagValueError> {
+        let expected = "expected a JSON object of texts";
+        let object: serde_json::Map<String, Json> = serde_json::from_str(text).context(expected)?;
         let variables = object.into_iter().map(|(name, value)| match value {
             Json::String(value) => Ok((name, value)),
-            _ => bail!("{wrong}, {name:?} is none"),
+            _ => bail!("{expected}, {name:?} is none"),
         });
-        Ok(Variables(variables.collect::<Result<_>>()?))
+        Ok(EnvironmentVariables(variables.collect::<Result<_>>()?))
     }
 
     /// Their names: what they hold may be a password.
-    fn shown(text: &str) -> String {
-        let names = Variables::parse(text).unwrap_or_default().0.into_iter();
+    fn display(text: &str) -> String {
+        let names = EnvironmentVariables::parse(text)
+            .unwrap_or_default()
+            .0
+            .into_iter();
         let masked = names.map(|(name, _)| (name, "***".into()));
         Json::Object(masked.collect()).to_string()
     }
@@ -86,18 +89,18 @@ impl Value for Variables {
 
 /// What becomes of tasks of an earlier life.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Recover {
+pub(crate) enum RecoverMode {
     /// They run on.
     Reconnect,
     /// They end, and the agent with them.
     Cleanup,
 }
 
-impl Value for Recover {
-    fn parse(text: &str) -> Result<Recover, Problem> {
+impl FlagValue for RecoverMode {
+    fn parse(text: &str) -> Result<RecoverMode, FlagValueError> {
         match text {
-            "reconnect" => Ok(Recover::Reconnect),
-            "cleanup" => Ok(Recover::Cleanup),
+            "reconnect" => Ok(RecoverMode::Reconnect),
+            "cleanup" => Ok(RecoverMode::Cleanup),
             _ => Err(format!("{text:?} is neither reconnect nor cleanup").into()),
         }
     }
@@ -105,18 +108,18 @@ impl Value for Recover {
 
 /// How resources and attributes may differ from those of an earlier life.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Reconfiguration {
+pub(crate) enum ReconfigurationPolicy {
     /// Not at all.
     Equal,
     /// There may be more of them.
     Additive,
 }
 
-impl Value for Reconfiguration {
-    fn parse(text: &str) -> Result<Reconfiguration, Problem> {
+impl FlagValue for ReconfigurationPolicy {
+    fn parse(text: &str) -> Result<ReconfigurationPolicy, FlagValueError> {
         match text {
-            "equal" => Ok(Reconfiguration::Equal),
-            "additive" => Ok(Reconfiguration::Additive),
+            "equal" => Ok(ReconfigurationPolicy::Equal),
+            "additive" => Ok(ReconfigurationPolicy::Additive),
             _ => Err(format!("{text:?} is neither equal nor additive").into()),
         }
     }
@@ -127,10 +130,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn containerizers_of_mesos_are_known() {
-        assert!(Wanted::default().docker_optional);
-        let both = Wanted::parse("docker,mesos").unwrap();
+    fn mesos_containerizer_names_are_accepted() {
+        assert!(ContainerizerSelection::default().docker_optional);
+        let both = ContainerizerSelection::parse("docker,mesos").unwrap();
         assert!(both.docker && both.process && !both.docker_optional);
-        assert!(!Wanted::parse("process").unwrap().docker);
+        assert!(!ContainerizerSelection::parse("process").unwrap().docker);
     }
 }

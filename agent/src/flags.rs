@@ -1,22 +1,25 @@
 //! The agent's flags: Mesos' names, defaults and forms, as far as they mean something here.
 
 use crate::{
-    flag_values::{Attributes, Reconfiguration, Recover, Variables, Wanted},
-    shell::estimator::Estimator,
+    flag_values::{
+        AttributesFlag, ContainerizerSelection, EnvironmentVariables, ReconfigurationPolicy,
+        RecoverMode,
+    },
+    shell::estimator::ResourceEstimator,
 };
 use std::{net::IpAddr, path::PathBuf, time::Duration};
 use tepui_server::{
+    acl_file::AclSource,
     flags,
-    flags::{Absent, Installation, Original, Table, value::Secret},
+    flags::{FlagTable, MesosInstallation, UnsupportedFlag, UpstreamProgram, value::SecretJson},
     proto::mesos::v1::{DeviceWhitelist, DomainInfo},
-    acl_file::Source,
 };
 
 flags! {
     /// What an agent is told.
-    pub(crate) struct Flags {
+    pub(crate) struct AgentFlags {
         /// Who may do what here, as JSON or a file with it, which is read again when it changes.
-        pub acls: Option<Source>,
+        pub acls: Option<AclSource>,
         /// IP address told to masters and frameworks; not bound.
         pub advertise_ip: Option<IpAddr>,
         /// Port told to masters and frameworks; not bound.
@@ -25,7 +28,7 @@ flags! {
         /// GPUs: DeviceWhitelist as JSON.
         pub allowed_devices: Option<DeviceWhitelist>,
         /// Attributes, such as rack:r1;zone:z2;cores:8.
-        pub attributes: Attributes,
+        pub attributes: AttributesFlag,
         /// Let only those with credentials read.
         pub authenticate_http_readonly: Option<bool>,
         /// Let only those with credentials write.
@@ -42,7 +45,7 @@ flags! {
         pub container_disk_watch_interval: Duration = "15secs",
         /// How tasks may run: docker, process (also called mesos), separated by commas; docker when
         /// its engine answers, and process, when not given.
-        pub containerizers: Wanted,
+        pub containerizers: ContainerizerSelection,
         /// File with the principal and secret for the masters: `principal secret`, or JSON.
         pub credential: Option<PathBuf>,
         /// Role of resources that name none.
@@ -51,7 +54,7 @@ flags! {
         pub disk_watch_interval: Duration = "1mins",
         /// Registries and their credentials: Docker's config.json; that of the agent's own user
         /// when not given.
-        pub docker_config: Option<Secret>,
+        pub docker_config: Option<SecretJson>,
         /// Remove containers of lost tasks at start.
         pub docker_kill_orphans: bool = "true",
         /// How long the container of an ended task stays at the engine.
@@ -63,7 +66,7 @@ flags! {
         /// End tasks that use more disk than they asked for.
         pub enforce_container_disk_quota: bool = "false",
         /// Variables of every task's environment, as a JSON object.
-        pub executor_environment_variables: Variables,
+        pub executor_environment_variables: EnvironmentVariables,
         /// How long an executor of a framework may take to subscribe when it runs.
         pub executor_registration_timeout: Duration = "1mins",
         /// How long an executor of a framework may take to come back to an agent that was started again.
@@ -98,15 +101,15 @@ flags! {
         /// Port to listen on.
         pub port: u16 = "5051",
         /// Changes of resources and attributes between starts: equal (none) or additive.
-        pub reconfiguration_policy: Reconfiguration = "equal",
+        pub reconfiguration_policy: ReconfigurationPolicy = "equal",
         /// What to do with tasks of an earlier life: reconnect, or cleanup (end them and exit).
-        pub recover: Recover = "reconnect",
+        pub recover: RecoverMode = "reconnect",
         /// Bound of the first wait between two registrations; it doubles up to a minute.
         pub registration_backoff_factor: Duration = "1secs",
         /// What may be given away once more, to frameworks that bear losing it: fixed:RESOURCES,
         /// such as fixed:cpus:4;mem:1024, or usage, for the cpus that tasks hold and do not use;
         /// nothing when not given.
-        pub resource_estimator: Option<Estimator>,
+        pub resource_estimator: Option<ResourceEstimator>,
         /// Resources, such as cpus:8;mem:8192;ports:[31000-32000], or a JSON array; what is not
         /// named of cpus, mem, disk, ports and gpus is detected.
         pub resources: Option<String>,
@@ -130,168 +133,170 @@ flags! {
     }
 }
 
-const MODULES: &str = "there are no modules; what they did has to be built in";
-const ISOLATION: &str =
+const MODULES_REASON: &str = "there are no modules; what they did has to be built in";
+const ISOLATION_REASON: &str =
     "tasks are kept apart by namespaces and cgroups alone, and by what the Docker engine does";
-const IMAGES: &str = "images are the Docker engine's business: use the docker containerizer";
-const PORTS: &str = "ports are not policed";
-const EXECUTORS: &str =
+const IMAGES_REASON: &str = "images are the Docker engine's business: use the docker containerizer";
+const PORTS_REASON: &str = "ports are not policed";
+const EXECUTORS_REASON: &str =
     "tasks that name no executor are run by the agent itself, without a program between them";
-const TOKENS: &str = "executors prove themselves by a token wherever --http_credentials is given";
-const LINK: &str = "credentials go with the link's first request";
-const PORT_MAPPING: &str =
+const TOKENS_REASON: &str =
+    "executors prove themselves by a token wherever --http_credentials is given";
+const LINK_AUTH_REASON: &str = "credentials go with the link's first request";
+const PORT_MAPPING_REASON: &str =
     "it belongs to the isolator network/port_mapping, of which --isolation decides";
-const CACHE: &str = "URIs are fetched anew for each task";
-const NETWORKS: &str =
+const FETCHER_CACHE_REASON: &str = "URIs are fetched anew for each task";
+const NETWORKS_REASON: &str =
     "networks are the Docker engine's business; a process that asks for one is refused";
 
 /// Flags of Mesos' agent that are not there; `docs/mesos-flags.md` has all of them.
-const ABSENT: &[Absent] = &[
-    Absent::harmless(
+const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
+    UnsupportedFlag::ignored(
         "agent_features",
         "what an agent can do is what it is built for",
     ),
-    Absent::harmless(
+    UnsupportedFlag::ignored(
         "agent_subsystems",
         "the agent stays in the cgroups that it was started in",
     )
     .alias("slave_subsystems"),
-    Absent::harmless("appc_simple_discovery_uri_prefix", IMAGES),
-    Absent::harmless("appc_store_dir", IMAGES),
-    Absent::harmless("authenticate_http_executors", TOKENS),
-    Absent::only(
+    UnsupportedFlag::ignored("appc_simple_discovery_uri_prefix", IMAGES_REASON),
+    UnsupportedFlag::ignored("appc_store_dir", IMAGES_REASON),
+    UnsupportedFlag::ignored("authenticate_http_executors", TOKENS_REASON),
+    UnsupportedFlag::allow_only(
         "authenticatee",
         &["crammd5"],
         "agents authenticate with --credential, over the link's HTTP header",
     ),
-    Absent::harmless("authentication_backoff_factor", LINK),
-    Absent::harmless("authentication_timeout_max", LINK),
-    Absent::harmless("authentication_timeout_min", LINK),
-    Absent::only("authorizer", &["local"], MODULES),
-    Absent::refused("bounding_capabilities", ISOLATION),
-    Absent::harmless(
+    UnsupportedFlag::ignored("authentication_backoff_factor", LINK_AUTH_REASON),
+    UnsupportedFlag::ignored("authentication_timeout_max", LINK_AUTH_REASON),
+    UnsupportedFlag::ignored("authentication_timeout_min", LINK_AUTH_REASON),
+    UnsupportedFlag::allow_only("authorizer", &["local"], MODULES_REASON),
+    UnsupportedFlag::rejected("bounding_capabilities", ISOLATION_REASON),
+    UnsupportedFlag::ignored(
         "cgroups_cpu_enable_pids_and_tids_count",
         "statistics have what cgroups measure",
     ),
-    Absent::harmless(
+    UnsupportedFlag::ignored(
         "cgroups_destroy_timeout",
         "a cgroup is removed when it is empty, however long that takes",
     ),
-    Absent::refused("cgroups_net_cls_primary_handle", ISOLATION),
-    Absent::refused("cgroups_net_cls_secondary_handles", ISOLATION),
-    Absent::harmless("check_agent_port_range_only", PORTS),
-    Absent::harmless(
+    UnsupportedFlag::rejected("cgroups_net_cls_primary_handle", ISOLATION_REASON),
+    UnsupportedFlag::rejected("cgroups_net_cls_secondary_handles", ISOLATION_REASON),
+    UnsupportedFlag::ignored("check_agent_port_range_only", PORTS_REASON),
+    UnsupportedFlag::ignored(
         "container_logger",
         "output is written to bounded, rotated files in the sandbox",
     ),
-    Absent::harmless("container_ports_isolated_range", PORTS),
-    Absent::harmless("container_ports_watch_interval", PORTS),
-    Absent::refused("csi_plugin_config_dir", "there are no resource providers"),
-    Absent::refused(
+    UnsupportedFlag::ignored("container_ports_isolated_range", PORTS_REASON),
+    UnsupportedFlag::ignored("container_ports_watch_interval", PORTS_REASON),
+    UnsupportedFlag::rejected("csi_plugin_config_dir", "there are no resource providers"),
+    UnsupportedFlag::rejected(
         "default_container_dns",
         "give the Docker engine its DNS servers in its own settings",
     ),
-    Absent::refused(
+    UnsupportedFlag::rejected(
         "default_container_info",
         "let frameworks say how their tasks run",
     ),
-    Absent::harmless(
+    UnsupportedFlag::ignored(
         "default_container_shm_size",
         "the Docker engine's own default holds",
     ),
-    Absent::only(
+    UnsupportedFlag::allow_only(
         "disallow_sharing_agent_ipc_namespace",
         &["false"],
-        ISOLATION,
+        ISOLATION_REASON,
     ),
-    Absent::only(
+    UnsupportedFlag::allow_only(
         "disallow_sharing_agent_pid_namespace",
         &["false"],
-        ISOLATION,
+        ISOLATION_REASON,
     ),
-    Absent::refused("disk_profile_adaptor", "there are no resource providers"),
-    Absent::harmless(
+    UnsupportedFlag::rejected("disk_profile_adaptor", "there are no resource providers"),
+    UnsupportedFlag::ignored(
         "docker",
         "the engine is spoken to over --docker_socket, without its command",
     ),
-    Absent::harmless("docker_ignore_runtime", IMAGES),
-    Absent::harmless(
+    UnsupportedFlag::ignored("docker_ignore_runtime", IMAGES_REASON),
+    UnsupportedFlag::ignored(
         "docker_mesos_image",
         "the agent needs no image: tasks survive it without one",
     ),
-    Absent::harmless("docker_registry", IMAGES),
-    Absent::harmless(
+    UnsupportedFlag::ignored("docker_registry", IMAGES_REASON),
+    UnsupportedFlag::ignored(
         "docker_stop_timeout",
         "it is the task's kill policy that says how long a kill may take",
     ),
-    Absent::harmless("docker_store_dir", IMAGES),
-    Absent::harmless("docker_volume_checkpoint_dir", IMAGES),
-    Absent::only(
+    UnsupportedFlag::ignored("docker_store_dir", IMAGES_REASON),
+    UnsupportedFlag::ignored("docker_volume_checkpoint_dir", IMAGES_REASON),
+    UnsupportedFlag::allow_only(
         "docker_volume_chown",
         &["false"],
         "volumes of the Docker engine keep their owners",
     ),
-    Absent::harmless("domain_socket_location", EXECUTORS),
-    Absent::refused("effective_capabilities", ISOLATION).alias("allowed_capabilities"),
-    Absent::harmless("egress_burst", PORT_MAPPING),
-    Absent::harmless("egress_ceil_limit", PORT_MAPPING),
-    Absent::harmless("egress_flow_classifier_parent", PORT_MAPPING),
-    Absent::harmless("egress_rate_limit_per_container", PORT_MAPPING),
-    Absent::harmless("egress_rate_per_cpu", PORT_MAPPING),
-    Absent::harmless("egress_unique_flow_per_container", PORT_MAPPING),
-    Absent::only("enforce_container_ports", &["false"], PORTS),
-    Absent::harmless("ephemeral_ports_per_container", PORT_MAPPING),
-    Absent::harmless("eth0_name", PORT_MAPPING),
-    Absent::harmless(
+    UnsupportedFlag::ignored("domain_socket_location", EXECUTORS_REASON),
+    UnsupportedFlag::rejected("effective_capabilities", ISOLATION_REASON)
+        .alias("allowed_capabilities"),
+    UnsupportedFlag::ignored("egress_burst", PORT_MAPPING_REASON),
+    UnsupportedFlag::ignored("egress_ceil_limit", PORT_MAPPING_REASON),
+    UnsupportedFlag::ignored("egress_flow_classifier_parent", PORT_MAPPING_REASON),
+    UnsupportedFlag::ignored("egress_rate_limit_per_container", PORT_MAPPING_REASON),
+    UnsupportedFlag::ignored("egress_rate_per_cpu", PORT_MAPPING_REASON),
+    UnsupportedFlag::ignored("egress_unique_flow_per_container", PORT_MAPPING_REASON),
+    UnsupportedFlag::allow_only("enforce_container_ports", &["false"], PORTS_REASON),
+    UnsupportedFlag::ignored("ephemeral_ports_per_container", PORT_MAPPING_REASON),
+    UnsupportedFlag::ignored("eth0_name", PORT_MAPPING_REASON),
+    UnsupportedFlag::ignored(
         "executor_reregistration_retry_interval",
         "executors come back by themselves",
     ),
-    Absent::harmless("fetcher_cache_dir", CACHE),
-    Absent::harmless("fetcher_cache_size", CACHE),
-    Absent::harmless(
+    UnsupportedFlag::ignored("fetcher_cache_dir", FETCHER_CACHE_REASON),
+    UnsupportedFlag::ignored("fetcher_cache_size", FETCHER_CACHE_REASON),
+    UnsupportedFlag::ignored(
         "fetcher_stall_timeout",
         "a download that stands still is given up after a time of its own",
     ),
-    Absent::refused(
+    UnsupportedFlag::rejected(
         "firewall_rules",
         "no endpoint can be switched off: let a proxy do it",
     ),
-    Absent::harmless(
+    UnsupportedFlag::ignored(
         "gc_non_executor_container_sandboxes",
         "there are no nested containers",
     ),
-    Absent::harmless(
+    UnsupportedFlag::ignored(
         "hadoop_home",
         "a task with an hdfs:// URI fails and says so",
     ),
-    Absent::refused("hooks", MODULES),
-    Absent::harmless(
+    UnsupportedFlag::rejected("hooks", MODULES_REASON),
+    UnsupportedFlag::ignored(
         "host_path_volume_force_creation",
         "folders of the host are not made for tasks",
     ),
-    Absent::only("http_authenticators", &["basic"], MODULES),
-    Absent::harmless("http_command_executor", EXECUTORS),
-    Absent::harmless("http_executor_domain_sockets", EXECUTORS),
-    Absent::harmless("http_heartbeat_interval", "heartbeats come every 30 s"),
-    Absent::harmless("image_gc_config", IMAGES),
-    Absent::harmless("image_providers", IMAGES),
-    Absent::harmless("image_provisioner_backend", IMAGES),
-    Absent::harmless("ingress_burst", PORT_MAPPING),
-    Absent::harmless("ingress_ceil_limit", PORT_MAPPING),
-    Absent::harmless("ingress_isolate_existing_containers", PORT_MAPPING),
-    Absent::harmless("ingress_rate_limit_per_container", PORT_MAPPING),
-    Absent::harmless("ingress_rate_per_cpu", PORT_MAPPING),
-    Absent::harmless("initialize_driver_logging", "there are no drivers in it"),
-    Absent::harmless(
+    UnsupportedFlag::allow_only("http_authenticators", &["basic"], MODULES_REASON),
+    UnsupportedFlag::ignored("http_command_executor", EXECUTORS_REASON),
+    UnsupportedFlag::ignored("http_executor_domain_sockets", EXECUTORS_REASON),
+    UnsupportedFlag::ignored("http_heartbeat_interval", "heartbeats come every 30 s"),
+    UnsupportedFlag::ignored("image_gc_config", IMAGES_REASON),
+    UnsupportedFlag::ignored("image_providers", IMAGES_REASON),
+    UnsupportedFlag::ignored("image_provisioner_backend", IMAGES_REASON),
+    UnsupportedFlag::ignored("ingress_burst", PORT_MAPPING_REASON),
+    UnsupportedFlag::ignored("ingress_ceil_limit", PORT_MAPPING_REASON),
+    UnsupportedFlag::ignored("ingress_isolate_existing_containers", PORT_MAPPING_REASON),
+    UnsupportedFlag::ignored("ingress_rate_limit_per_container", PORT_MAPPING_REASON),
+    UnsupportedFlag::ignored("ingress_rate_per_cpu", PORT_MAPPING_REASON),
+    UnsupportedFlag::ignored("initialize_driver_logging", "there are no drivers in it"),
+    UnsupportedFlag::ignored(
         "ip6",
         "tasks on the host's network find its addresses themselves",
     ),
-    Absent::harmless(
+    UnsupportedFlag::ignored(
         "ip6_discovery_command",
         "tasks on the host's network find its addresses themselves",
     ),
-    Absent::refused("ip_discovery_command", "give the address itself, with --ip"),
-    Absent::only(
+    UnsupportedFlag::rejected("ip_discovery_command", "give the address itself, with --ip"),
+    UnsupportedFlag::allow_only(
         "isolation",
         &[
             "posix/cpu",
@@ -323,89 +328,95 @@ const ABSENT: &[Absent] = &[
         ],
         "tasks are kept apart by pid and mount namespaces and cgroups for cpu and memory, wherever the kernel allows it; a task that asks for more is refused",
     ),
-    Absent::harmless("jwt_secret_key", TOKENS).alias("executor_secret_key"),
-    Absent::only("launcher", &["linux", "posix"], MODULES),
-    Absent::harmless("lo_name", PORT_MAPPING),
-    Absent::refused("master_detector", "name the masters with --master"),
-    Absent::harmless(
+    UnsupportedFlag::ignored("jwt_secret_key", TOKENS_REASON).alias("executor_secret_key"),
+    UnsupportedFlag::allow_only("launcher", &["linux", "posix"], MODULES_REASON),
+    UnsupportedFlag::ignored("lo_name", PORT_MAPPING_REASON),
+    UnsupportedFlag::rejected("master_detector", "name the masters with --master"),
+    UnsupportedFlag::ignored(
         "max_completed_executors_per_framework",
         "what is over is remembered up to a number of its own",
     ),
-    Absent::harmless("maximum_egress_rate_limit", PORT_MAPPING),
-    Absent::harmless("maximum_ingress_rate_limit", PORT_MAPPING),
-    Absent::harmless("memory_profiling", "there is no profiler in it"),
-    Absent::harmless("minimum_egress_rate_limit", PORT_MAPPING),
-    Absent::harmless("minimum_ingress_rate_limit", PORT_MAPPING),
-    Absent::refused("modules", MODULES),
-    Absent::refused("modules_dir", MODULES),
-    Absent::harmless("network_cni_config_dir", NETWORKS),
-    Absent::harmless("network_cni_metrics", NETWORKS),
-    Absent::harmless("network_cni_plugins_dir", NETWORKS),
-    Absent::harmless("network_cni_root_dir_persist", NETWORKS),
-    Absent::harmless("network_enable_rate_statistics", PORT_MAPPING),
-    Absent::harmless("network_enable_snmp_statistics", PORT_MAPPING),
-    Absent::harmless("network_enable_socket_statistics_details", PORT_MAPPING),
-    Absent::harmless("network_enable_socket_statistics_summary", PORT_MAPPING),
-    Absent::harmless("network_link_speed", PORT_MAPPING),
-    Absent::harmless("network_rate_statistics_interval", PORT_MAPPING),
-    Absent::harmless("network_rate_statistics_window", PORT_MAPPING),
-    Absent::refused(
+    UnsupportedFlag::ignored("maximum_egress_rate_limit", PORT_MAPPING_REASON),
+    UnsupportedFlag::ignored("maximum_ingress_rate_limit", PORT_MAPPING_REASON),
+    UnsupportedFlag::ignored("memory_profiling", "there is no profiler in it"),
+    UnsupportedFlag::ignored("minimum_egress_rate_limit", PORT_MAPPING_REASON),
+    UnsupportedFlag::ignored("minimum_ingress_rate_limit", PORT_MAPPING_REASON),
+    UnsupportedFlag::rejected("modules", MODULES_REASON),
+    UnsupportedFlag::rejected("modules_dir", MODULES_REASON),
+    UnsupportedFlag::ignored("network_cni_config_dir", NETWORKS_REASON),
+    UnsupportedFlag::ignored("network_cni_metrics", NETWORKS_REASON),
+    UnsupportedFlag::ignored("network_cni_plugins_dir", NETWORKS_REASON),
+    UnsupportedFlag::ignored("network_cni_root_dir_persist", NETWORKS_REASON),
+    UnsupportedFlag::ignored("network_enable_rate_statistics", PORT_MAPPING_REASON),
+    UnsupportedFlag::ignored("network_enable_snmp_statistics", PORT_MAPPING_REASON),
+    UnsupportedFlag::ignored(
+        "network_enable_socket_statistics_details",
+        PORT_MAPPING_REASON,
+    ),
+    UnsupportedFlag::ignored(
+        "network_enable_socket_statistics_summary",
+        PORT_MAPPING_REASON,
+    ),
+    UnsupportedFlag::ignored("network_link_speed", PORT_MAPPING_REASON),
+    UnsupportedFlag::ignored("network_rate_statistics_interval", PORT_MAPPING_REASON),
+    UnsupportedFlag::ignored("network_rate_statistics_window", PORT_MAPPING_REASON),
+    UnsupportedFlag::rejected(
         "nvidia_gpu_devices",
         "say how many GPUs are offered with --resources=gpus:N",
     ),
-    Absent::harmless("perf_duration", "perf is not sampled"),
-    Absent::harmless("perf_events", "perf is not sampled"),
-    Absent::harmless("perf_interval", "perf is not sampled"),
-    Absent::refused("qos_controller", MODULES),
-    Absent::harmless(
+    UnsupportedFlag::ignored("perf_duration", "perf is not sampled"),
+    UnsupportedFlag::ignored("perf_events", "perf is not sampled"),
+    UnsupportedFlag::ignored("perf_interval", "perf is not sampled"),
+    UnsupportedFlag::rejected("qos_controller", MODULES_REASON),
+    UnsupportedFlag::ignored(
         "qos_correction_interval_min",
         "there are no QoS controllers",
     ),
-    Absent::harmless(
+    UnsupportedFlag::ignored(
         "recovery_timeout",
         "tasks wait for their agent however long it is away",
     ),
-    Absent::refused(
+    UnsupportedFlag::rejected(
         "resource_provider_config_dir",
         "there are no resource providers",
     ),
-    Absent::refused("seccomp_config_dir", ISOLATION),
-    Absent::refused("seccomp_profile_name", ISOLATION),
-    Absent::refused("secret_resolver", MODULES),
-    Absent::harmless(
+    UnsupportedFlag::rejected("seccomp_config_dir", ISOLATION_REASON),
+    UnsupportedFlag::rejected("seccomp_profile_name", ISOLATION_REASON),
+    UnsupportedFlag::rejected("secret_resolver", MODULES_REASON),
+    UnsupportedFlag::ignored(
         "systemd_enable_support",
         "tasks are kept apart from the agent's unit by shims",
     ),
-    Absent::harmless(
+    UnsupportedFlag::ignored(
         "systemd_runtime_directory",
         "tasks are kept apart from the agent's unit by shims",
     ),
-    Absent::refused(
+    UnsupportedFlag::rejected(
         "volume_gid_range",
         "shared volumes keep the group that they have",
     ),
-    Absent::harmless(
+    UnsupportedFlag::ignored(
         "xfs_kill_containers",
         "it belongs to the isolator disk/xfs, of which --isolation decides",
     ),
-    Absent::harmless(
+    UnsupportedFlag::ignored(
         "xfs_project_range",
         "it belongs to the isolator disk/xfs, of which --isolation decides",
     ),
-    Absent::harmless(
+    UnsupportedFlag::ignored(
         "xfs_quota_headroom",
         "it belongs to the isolator disk/xfs, of which --isolation decides",
     ),
 ];
 
 /// The table of `tepui-agent`.
-pub(crate) const TABLE: Table<Flags> = Table {
+pub(crate) const FLAG_TABLE: FlagTable<AgentFlags> = FlagTable {
     binary: "tepui-agent",
     about: "The agent of a Tepui cluster: offers a machine's resources and runs tasks on it.",
-    flags: Flags::DECLARED,
-    original: Original::MESOS,
-    absent: ABSENT,
-    installation: Installation {
+    flags: AgentFlags::DECLARED,
+    upstream: UpstreamProgram::MESOS,
+    unsupported: UNSUPPORTED_FLAGS,
+    installation: MesosInstallation {
         names: &["mesos-slave", "mesos-agent"],
         variables: &[
             ("MASTER", "master"),
@@ -413,20 +424,20 @@ pub(crate) const TABLE: Table<Flags> = Table {
             ("LOGS", "log_dir"),
             ("ISOLATION", "isolation"),
         ],
-        zookeeper: "master",
-        lists: &["attributes", "resources"],
+        zookeeper_flag: "master",
+        list_flags: &["attributes", "resources"],
     },
 };
 
 #[cfg(test)]
 mod tests {
-    use super::TABLE;
+    use super::FLAG_TABLE;
 
     /// Every flag that Mesos has is decided, and the page says how.
     #[test]
-    fn flags_of_mesos_are_decided_and_documented() {
+    fn every_mesos_flag_is_classified_and_documented() {
         let mesos = include_str!("../../tests/golden/flags.tsv");
-        let rows = TABLE.of_original(mesos, "agent").unwrap();
+        let rows = FLAG_TABLE.compatibility_table(mesos, "agent").unwrap();
         let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/mesos-flags.md");
         let page = std::fs::read_to_string(page).unwrap();
         assert!(page.contains(&rows), "docs/mesos-flags.md lacks:\n{rows}");

@@ -1,6 +1,6 @@
 //! What the fuzz targets and the test of their corpora do with an input. Not part of the interface.
 
-use crate::{checkpoint, flags::TABLE};
+use crate::{checkpoint, flags::FLAG_TABLE};
 use std::path::Path;
 
 /// Reads a checkpoint as an agent does that starts again.
@@ -8,8 +8,8 @@ pub fn checkpoints(data: &[u8]) {
     if !data.starts_with(checkpoint::MAGIC) {
         return;
     }
-    if let Ok((_, whole)) = checkpoint::parse(data, Path::new("checkpoint")) {
-        assert!(whole <= data.len());
+    if let Ok((_, valid_len)) = checkpoint::parse(data, Path::new("checkpoint")) {
+        assert!(valid_len <= data.len());
     }
 }
 
@@ -26,19 +26,21 @@ pub fn flags(data: &[u8]) {
         Some((format!("TEPUI_{}", name.to_uppercase()), value.to_owned()))
     });
     for parsed in [
-        TABLE.parse(lines(), [], None),
-        TABLE.parse([""; 0], variables, None),
+        FLAG_TABLE.parse(lines(), [], None),
+        FLAG_TABLE.parse([""; 0], variables, None),
     ] {
         // What is shown of them can be given again.
         let Ok(parsed) = parsed else { continue };
-        let shown = parsed.start.shown.iter();
-        let given: Vec<String> = shown.map(|(name, it)| format!("--{name}={it}")).collect();
-        let again = TABLE.parse(given.clone(), [], None);
-        let again = again.expect("no flag that is shown asks for help");
+        let displayed = parsed.startup.display_values.iter();
+        let arguments: Vec<String> = displayed
+            .map(|(name, it)| format!("--{name}={it}"))
+            .collect();
+        let reparsed = FLAG_TABLE.parse(arguments.clone(), [], None);
+        let reparsed = reparsed.expect("no flag that is shown asks for help");
         assert!(
-            parsed.problems.is_empty() <= again.problems.is_empty(),
-            "{given:?}: {:?}",
-            again.problems
+            parsed.errors.is_empty() <= reparsed.errors.is_empty(),
+            "{arguments:?}: {:?}",
+            reparsed.errors
         );
     }
 }

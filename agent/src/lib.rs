@@ -12,37 +12,37 @@
 //! - The end of this process ends no task; what runs is found again at the next start.
 //! - A work folder belongs to one agent at a time.
 
+mod api;
 mod checkpoint;
 mod config;
-mod api;
-mod render;
 mod flag_values;
 mod flags;
 #[doc(hidden)]
 pub mod fuzzing;
+mod render;
 mod resources;
 mod shell;
 
 use crate::{
-    checkpoint::Log,
-    config::{Identity, Settings},
     api::{
-        context::{App, Shared},
-        metrics::Counters,
+        context::{ApiContext, SharedComponents},
+        metrics::AgentCounters,
     },
-    flag_values::Recover,
-    flags::TABLE,
+    checkpoint::CheckpointLog,
+    config::{AgentIdentity, AgentSettings},
+    flag_values::RecoverMode,
+    flags::FLAG_TABLE,
     shell::{
-        clock::Clock,
-        containers::{self, Containers},
+        clock::AgentClock,
+        container_spec::ContainerLaunchContext,
+        containers::{self, ContainerManager},
         estimator,
-        executors::Executors,
-        gc::Collector,
-        machine_thread::{self, Inbox, Outlets},
-        master_links::Links,
-        usage_reporter::Meter,
-        container_spec::Context,
-        volumes::Volumes,
+        executors::ExecutorRegistry,
+        gc::SandboxCollector,
+        machine_thread::{self, MachineInbox, OutputSinks},
+        master_links::MasterLinks,
+        usage_reporter::UsageReporter,
+        volumes::VolumeManager,
     },
 };
 use anyhow::{Context as _, Result, bail};
@@ -54,14 +54,14 @@ use std::{
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
-use tepui_agent_machine::{Machine, checkpoint_barrier::Gate, input::Input};
-use tepui_containerizer::{Containerizer, Kind};
+use tepui_agent_machine::{Machine, checkpoint_barrier::CheckpointBarrier, input::AgentInput};
+use tepui_containerizer::{Containerizer, ContainerizerKind};
 use tepui_server::{
-    files::Files,
-    listener::{Listener, Stop},
-    logging, named,
-    startup_errors::Problems,
-    startup, tls,
+    files::AttachedFiles,
+    listener::{Listener, ShutdownSignal},
+    logging, named, startup,
+    startup_errors::StartupErrors,
+    tls,
 };
 use tokio::{
     signal::unix::{SignalKind, signal},
@@ -70,50 +70,50 @@ use tokio::{
 };
 
 /// Tasks that were told to end have this long, their own grace included.
-const END_PATIENCE: Duration = Duration::from_secs(30);
+const TASK_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 /// The last words to the masters have this long.
-const LAST_WORDS: Duration = Duration::from_secs(1);
+const FINAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Where operators put a file per flag.
-const FLAGS_FOLDER: &str = "/etc/tepui-agent";
+const FLAGS_DIR: &str = "/etc/tepui-agent";
 
 /// Starts an agent with these flags, as on the command line; the environment is not read.
 ///
 /// # Errors
 /// A flag, the work folder, the port or the containerizers cannot be used; the text says
 /// what would be right.
-pub async fn start(flags: &[String]) -> Result<Handle> {
-    let parsed = TABLE.parse(flags.iter().cloned(), [], None)?;
-    let mut wrong = Problems::default();
-    let settings = Settings::read(parsed, &mut wrong);
-    wrong.finish()?;
-    start_with(settings)
+pub async fn start(flags: &[String]) -> Result<AgentHandle> {
+    let parsed = FLAG_TABLE.parse(flags.iter().cloned(), [], None)?;
+    let mut errors = StartupErrors::default();
+    let settings = AgentSettings::from_flags(parsed, &mut errors);
+    errors.finish()?;
+    start_with_settings(settings)
         .await?
         .context("--recover=cleanup ends the tasks of an earlier life and starts no agent")
 }
 
 /// The binary: flags of the command line, of the environment and of a folder, until a signal.
 pub async fn run() -> ExitCode {
-    let text = |it: std::ffi::OsString| it.to_string_lossy().into_owned();
-    let arguments = std::env::args_os().skip(1).map(text);
-    let environment = std::env::vars_os().map(|(name, value)| (text(name), text(value)));
-    tepui_beneath::keep_private();
-    let parsed = match TABLE.parse(arguments, environment, Some(Path::new(FLAGS_FOLDER))) {
+    let to_string = |it: std::ffi::OsString| it.to_string_lossy().into_owned();
+    let arguments = std::env::args_os().skip(1).map(to_string);
+    let environment = std::env::vars_os().map(|(name, value)| (to_string(name), to_string(value)));
+    tepui_beneath::set_private_umask();
+    let parsed = match FLAG_TABLE.parse(arguments, environment, Some(Path::new(FLAGS_DIR))) {
         Ok(parsed) => parsed,
-        Err(text) => {
-            startup::say(&text.to_string());
+        Err(to_string) => {
+            startup::print_line(&to_string.to_string());
             return ExitCode::SUCCESS;
         }
     };
-    let mut wrong = Problems::default();
-    let settings = Settings::read(parsed, &mut wrong);
-    if settings.start.common.check {
-        examine(&settings, &mut wrong);
-        return startup::report(TABLE.binary, &settings.start, &wrong);
+    let mut errors = StartupErrors::default();
+    let settings = AgentSettings::from_flags(parsed, &mut errors);
+    if settings.startup_info.common.check {
+        check_startup(&settings, &mut errors);
+        return startup::print_check_report(FLAG_TABLE.binary, &settings.startup_info, &errors);
     }
-    let outcome = match wrong.finish() {
+    let outcome = match errors.finish() {
         Ok(()) => serve(settings).await,
-        Err(wrong) => Err(wrong.into()),
+        Err(errors) => Err(errors.into()),
     };
     outcome.unwrap_or_else(|error| {
         // Who reads may have gone.
@@ -123,32 +123,36 @@ pub async fn run() -> ExitCode {
 }
 
 /// Writes down everything that an agent with these settings would fail at; changes nothing.
-fn examine(settings: &Settings, wrong: &mut Problems) {
-    startup::folder("work_dir", settings.flags.work_dir.as_deref(), wrong);
-    startup::folder("log_dir", settings.start.common.log_dir.as_deref(), wrong);
-    startup::port("port", settings.listen, wrong);
-    wrong.check(settings.programs());
+fn check_startup(settings: &AgentSettings, errors: &mut StartupErrors) {
+    startup::check_dir("work_dir", settings.flags.work_dir.as_deref(), errors);
+    startup::check_dir(
+        "log_dir",
+        settings.startup_info.common.log_dir.as_deref(),
+        errors,
+    );
+    startup::check_port("port", settings.listen, errors);
+    errors.check(settings.check_task_prerequisites());
 }
 
-async fn serve(settings: Settings) -> Result<ExitCode> {
-    startup::log(TABLE.binary, &settings.start)?;
+async fn serve(settings: AgentSettings) -> Result<ExitCode> {
+    startup::init_logging(FLAG_TABLE.binary, &settings.startup_info)?;
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut leave = signal(SignalKind::user_defined1())?;
-    settings.reload.at_hangup()?;
-    let accounts = settings.accounts.clone();
+    settings.reload.reload_on_sighup()?;
+    let accounts = settings.auth_config.clone();
     let scheme = tls::scheme(settings.tls.as_ref());
-    let Some(agent) = start_with(settings).await? else {
-        startup::say("what an earlier agent left has ended");
+    let Some(agent) = start_with_settings(settings).await? else {
+        startup::print_line("what an earlier agent left has ended");
         return Ok(ExitCode::SUCCESS);
     };
     let address = agent.address();
-    startup::open_doors(&accounts, address);
+    startup::log_unauthenticated_access(&accounts, address);
     match address.ip().is_loopback() {
-        true => startup::say(&format!(
+        true => startup::print_line(&format!(
             "tepui-agent at {scheme}://{address} (this machine only; --ip=0.0.0.0 opens it to others)"
         )),
-        false => startup::say(&format!("tepui-agent at {scheme}://{address}")),
+        false => startup::print_line(&format!("tepui-agent at {scheme}://{address}")),
     }
     let mut leaving = false;
     loop {
@@ -160,7 +164,7 @@ async fn serve(settings: Settings) -> Result<ExitCode> {
                 agent.unregister().await;
             }
             reason = agent.exited() => {
-                startup::say(&format!("tepui-agent ends: {reason}"));
+                startup::print_line(&format!("tepui-agent ends: {reason}"));
                 agent.finish().await;
                 return Ok(if leaving { ExitCode::SUCCESS } else { ExitCode::FAILURE });
             }
@@ -176,16 +180,16 @@ async fn serve(settings: Settings) -> Result<ExitCode> {
 ///
 /// # Errors
 /// As [`start`].
-async fn start_with(settings: Settings) -> Result<Option<Handle>> {
-    let clock = Clock::start();
-    let (mut log, records) = Log::open(&settings.work_dir)?;
+async fn start_with_settings(settings: AgentSettings) -> Result<Option<AgentHandle>> {
+    let clock = AgentClock::start();
+    let (mut log, records) = CheckpointLog::open(&settings.work_dir)?;
     let listener = Listener::bind(settings.listen)
         .await
         .context("--ip and --port")?;
-    let (events, container_events) = mpsc::channel(containers::EVENTS);
-    let identity = settings.at(listener.address());
-    let containerizer = containerizer(&settings, &identity, events).await?;
-    if settings.flags.recover == Recover::Cleanup {
+    let (events, container_events) = mpsc::channel(containers::EVENT_QUEUE_CAPACITY);
+    let identity = settings.identity(listener.address());
+    let containerizer = create_containerizer(&settings, &identity, events).await?;
+    if settings.flags.recover == RecoverMode::Cleanup {
         containerizer
             .recover(&[])
             .await
@@ -194,49 +198,51 @@ async fn start_with(settings: Settings) -> Result<Option<Handle>> {
         return Ok(None);
     }
     let listener = listener
-        .named(&identity.hostname)
-        .over(settings.tls.clone())
-        .knowing(settings.authority.clone());
-    let options = settings.options(&identity);
-    let (machine, birth) =
-        Machine::birth(records, options, clock.now(), clock.wall(), rand::random())
+        .with_host_name(&identity.hostname)
+        .with_tls(settings.tls.clone())
+        .with_authority(settings.authenticator.clone());
+    let options = settings.machine_options(&identity);
+    let (machine, initial_output) =
+        Machine::recover(records, options, clock.now(), clock.wall(), rand::random())
             .map_err(anyhow::Error::msg)?;
-    let (gate, anew) = Gate::new(machine, birth, machine_thread::HELD);
-    if !anew.is_empty() {
-        log.compact(&anew).context("writing the checkpoints")?;
+    let (barrier, compacted_records) =
+        CheckpointBarrier::new(machine, initial_output, machine_thread::MAX_HELD_RECORDS);
+    if !compacted_records.is_empty() {
+        log.compact(&compacted_records)
+            .context("writing the checkpoints")?;
     }
-    let expected = gate.machine().expected_containers();
-    let learnt = gate.machine().masters().to_vec();
+    let expected = barrier.machine().expected_containers();
+    let known_masters = barrier.machine().masters().to_vec();
 
-    let files = Files::new();
-    if let Some(log) = logging::file(TABLE.binary, &settings.start.common) {
-        files.attach(api::LOG, log);
+    let files = AttachedFiles::new();
+    if let Some(log) = logging::log_file_path(FLAG_TABLE.binary, &settings.startup_info.common) {
+        files.attach(api::LOG_VIRTUAL_PATH, log);
     }
-    let collector = Arc::new(Collector::new(&settings, files.clone()));
-    let (scanned, live) = (collector.clone(), expected.clone());
-    tokio::task::spawn_blocking(move || scanned.scan(&live)).await?;
+    let collector = Arc::new(SandboxCollector::new(&settings, files.clone()));
+    let (scan_collector, live) = (collector.clone(), expected.clone());
+    tokio::task::spawn_blocking(move || scan_collector.scan(&live)).await?;
 
     let (inbox, events) = machine_thread::channel();
-    let counters = Arc::new(Counters::default());
-    let links = Links::new(
+    let counters = Arc::new(AgentCounters::default());
+    let links = MasterLinks::new(
         inbox.clone(),
         settings.authorization.clone(),
         counters.clone(),
-        settings.to_masters.clone(),
+        settings.master_tls.clone(),
     );
     let (exit, exited) = watch::channel(None);
-    let volumes = Arc::new(Volumes::new(&settings.work_dir));
-    let executors = Executors::new(&settings.work_dir).context("--work_dir")?;
+    let volumes = Arc::new(VolumeManager::new(&settings.work_dir));
+    let executors = ExecutorRegistry::new(&settings.work_dir).context("--work_dir")?;
     let executors = Arc::new(executors);
-    let (containers, orders) = Containers::new(
+    let (containers, commands) = ContainerManager::new(
         containerizer.clone(),
-        Context::new(&settings, identity.address, executors.clone()),
+        ContainerLaunchContext::new(&settings, identity.address, executors.clone()),
         inbox.clone(),
         collector.clone(),
         volumes.clone(),
         settings.flags.docker_remove_delay,
     );
-    let outlets = Outlets {
+    let sinks = OutputSinks {
         links: links.clone(),
         executors: executors.clone(),
         containers: containers.clone(),
@@ -244,49 +250,50 @@ async fn start_with(settings: Settings) -> Result<Option<Handle>> {
         volumes,
         counters: counters.clone(),
     };
-    let thread = machine_thread::start(gate, log, clock, events, outlets)?;
+    let thread = machine_thread::start(barrier, log, clock, events, sinks)?;
 
     let mut tasks = vec![
-        tokio::spawn(containers.clone().obey(orders)).abort_handle(),
-        tokio::spawn(containers.clone().listen(container_events)).abort_handle(),
-        tokio::spawn(collector.clone().run(settings.disk_watch)).abort_handle(),
+        tokio::spawn(containers.clone().dispatch_commands(commands)).abort_handle(),
+        tokio::spawn(containers.clone().forward_events(container_events)).abort_handle(),
+        tokio::spawn(collector.clone().run(settings.disk_watch_interval)).abort_handle(),
     ];
-    let recovery = std::time::Instant::now();
-    let stop = Stop::new();
-    tokio::spawn(settings.reload.clone().run(stop.clone()));
+    let recovery_start = std::time::Instant::now();
+    let shutdown_signal = ShutdownSignal::new();
+    tokio::spawn(settings.reload.clone().run(shutdown_signal.clone()));
     let address = listener.address();
     let masters = settings.masters.clone();
     if let Some(estimator) = settings.flags.resource_estimator.clone() {
-        let (every, to) = (settings.estimate_interval, inbox.clone());
-        let estimating = estimator::run(estimator, every, to, containerizer.clone());
+        let (interval, estimator_inbox) = (settings.estimate_interval, inbox.clone());
+        let estimating =
+            estimator::run(estimator, interval, estimator_inbox, containerizer.clone());
         tasks.push(tokio::spawn(estimating).abort_handle());
     }
-    let meter = Meter {
+    let usage_reporter = UsageReporter {
         interval: settings.flags.usage_interval,
         inbox: inbox.clone(),
         containerizer: containerizer.clone(),
         links: links.clone(),
         work_dir: settings.work_dir.clone(),
     };
-    tasks.push(tokio::spawn(meter.run()).abort_handle());
-    let app = Arc::new(App::new(
+    tasks.push(tokio::spawn(usage_reporter.run()).abort_handle());
+    let app = Arc::new(ApiContext::new(
         settings,
         identity,
         inbox.clone(),
         containerizer,
         files,
-        Shared {
+        SharedComponents {
             collector,
             counters: counters.clone(),
             executors,
         },
     ));
-    tasks.push(tokio::spawn(note_master(links.clone(), app.clone())).abort_handle());
+    tasks.push(tokio::spawn(track_registered_master(links.clone(), app.clone())).abort_handle());
     let router = api::router(app);
-    links.readers.serve(router.clone());
-    let server = tokio::spawn(listener.serve(router, stop.clone()));
+    links.reverse_proxy.set_router(router.clone());
+    let server = tokio::spawn(listener.serve(router, shutdown_signal.clone()));
     if let Err(error) = containers.recover(&expected).await {
-        stop.stop();
+        shutdown_signal.stop();
         for task in &tasks {
             task.abort();
         }
@@ -294,11 +301,11 @@ async fn start_with(settings: Settings) -> Result<Option<Handle>> {
         containers.detach();
         return Err(error).context("looking for the containers of an earlier life");
     }
-    let took = u64::try_from(recovery.elapsed().as_micros()).unwrap_or(u64::MAX);
-    counters.recovery_us.store(took, Ordering::Relaxed);
-    links.learn(&learnt);
+    let recovery_us = u64::try_from(recovery_start.elapsed().as_micros()).unwrap_or(u64::MAX);
+    counters.recovery_us.store(recovery_us, Ordering::Relaxed);
+    links.set_learned(&known_masters);
     tasks.push(tokio::spawn(masters.run(links.clone())).abort_handle());
-    Ok(Some(Handle {
+    Ok(Some(AgentHandle {
         address,
         inbox,
         links,
@@ -307,13 +314,13 @@ async fn start_with(settings: Settings) -> Result<Option<Handle>> {
         thread,
         tasks,
         server,
-        stop,
+        shutdown_signal,
     }))
 }
 
 /// Lets the endpoints name the master.
-async fn note_master(links: Arc<Links>, app: Arc<App>) {
-    let mut master = links.registered_on();
+async fn track_registered_master(links: Arc<MasterLinks>, app: Arc<ApiContext>) {
+    let mut master = links.watch_registered_master();
     while master.changed().await.is_ok() {
         if let Some(address) = &*master.borrow_and_update() {
             app.set_master(address);
@@ -321,14 +328,15 @@ async fn note_master(links: Arc<Links>, app: Arc<App>) {
     }
 }
 
-async fn containerizer(
-    settings: &Settings,
-    identity: &Identity,
+async fn create_containerizer(
+    settings: &AgentSettings,
+    identity: &AgentIdentity,
     events: mpsc::Sender<tepui_containerizer::ContainerEvent>,
 ) -> Result<Containerizer> {
-    let containerizer = Containerizer::new(settings.containerizer(identity)?, events).await?;
-    let docker = containerizer.unavailable(Kind::Docker);
-    let process = containerizer.unavailable(Kind::Process);
+    let containerizer =
+        Containerizer::new(settings.containerizer_config(identity)?, events).await?;
+    let docker = containerizer.unavailable_reason(ContainerizerKind::Docker);
+    let process = containerizer.unavailable_reason(ContainerizerKind::Process);
     let flags = &settings.flags;
     let wanted = flags.containerizers;
     match (&docker, &process) {
@@ -347,9 +355,9 @@ async fn containerizer(
         named!(flags.cgroups_enable_cfs),
         named!(flags.cgroups_limit_swap),
     ] {
-        if let (true, Some(problem)) = (*is_set, containerizer.unlimited()) {
+        if let (true, Some(reason)) = (*is_set, containerizer.no_limits_reason()) {
             bail!(
-                "--{flag}: tasks cannot be limited on this machine ({problem}); leave the flag out, \
+                "--{flag}: tasks cannot be limited on this machine ({reason}); leave the flag out, \
                  or run tasks as containers alone, with --containerizers=docker"
             )
         }
@@ -358,30 +366,30 @@ async fn containerizer(
         ("docker", wanted.docker, docker),
         ("process", wanted.process, process),
     ];
-    for (name, wanted, problem) in wanted {
-        if let Some(problem) = problem
+    for (name, wanted, reason) in wanted {
+        if let Some(reason) = reason
             && wanted
         {
-            tracing::info!(containerizer = name, problem, "not used");
+            tracing::info!(containerizer = name, reason, "not used");
         }
     }
     Ok(containerizer)
 }
 
 /// A running agent.
-pub struct Handle {
+pub struct AgentHandle {
     address: SocketAddr,
-    inbox: Inbox,
-    links: Arc<Links>,
-    containers: Arc<Containers>,
+    inbox: MachineInbox,
+    links: Arc<MasterLinks>,
+    containers: Arc<ContainerManager>,
     exited: watch::Receiver<Option<String>>,
     thread: std::thread::JoinHandle<()>,
     tasks: Vec<AbortHandle>,
     server: JoinHandle<()>,
-    stop: Stop,
+    shutdown_signal: ShutdownSignal,
 }
 
-impl std::fmt::Debug for Handle {
+impl std::fmt::Debug for AgentHandle {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Handle")
             .field("address", &self.address)
@@ -389,7 +397,7 @@ impl std::fmt::Debug for Handle {
     }
 }
 
-impl Handle {
+impl AgentHandle {
     /// Where it listens.
     pub fn address(&self) -> SocketAddr {
         self.address
@@ -397,7 +405,7 @@ impl Handle {
 
     /// Leaves the cluster: all tasks are told to end, and [`exited`](Handle::exited) follows.
     pub async fn unregister(&self) {
-        self.inbox.input(Input::Unregister).await;
+        self.inbox.send(AgentInput::Unregister).await;
     }
 
     /// Waits until the agent has a reason to end, and gives it: a master removed it, or it
@@ -412,16 +420,16 @@ impl Handle {
     /// Ends the agent after [`exited`](Handle::exited): tasks that were told to end get the
     /// time for it, the last words to the masters leave.
     pub async fn finish(self) {
-        if !self.containers.await_killed(END_PATIENCE).await {
+        if !self.containers.await_killed(TASK_SHUTDOWN_TIMEOUT).await {
             tracing::warn!(
                 "some tasks did not end in time: the next start of this agent ends them"
             );
         }
-        self.last_words().await;
+        self.flush_master_links().await;
         self.shutdown().await;
     }
 
-    async fn last_words(&self) {
+    async fn flush_master_links(&self) {
         let flushed = async {
             while !self.links.is_flushed() {
                 tokio::time::sleep(Duration::from_millis(10)).await;
@@ -429,7 +437,7 @@ impl Handle {
             // From the queue to the socket.
             tokio::time::sleep(Duration::from_millis(50)).await;
         };
-        let _ = tokio::time::timeout(LAST_WORDS, flushed).await;
+        let _ = tokio::time::timeout(FINAL_FLUSH_TIMEOUT, flushed).await;
     }
 
     /// Ends the agent. Its tasks live on and are found again by the next one with the same
@@ -444,17 +452,17 @@ impl Handle {
             task.abort();
         }
         self.containers.detach();
-        self.stop.stop();
+        self.shutdown_signal.stop();
         let _ = self.server.await;
     }
 
     /// Ends the agent and everything that runs on it, within a bounded time.
     pub async fn shutdown_and_kill_tasks(self) {
         self.unregister().await;
-        let _ = tokio::time::timeout(END_PATIENCE, self.exited()).await;
-        self.containers.await_killed(END_PATIENCE).await;
-        self.containers.destroy_all(END_PATIENCE).await;
-        self.last_words().await;
+        let _ = tokio::time::timeout(TASK_SHUTDOWN_TIMEOUT, self.exited()).await;
+        self.containers.await_killed(TASK_SHUTDOWN_TIMEOUT).await;
+        self.containers.destroy_all(TASK_SHUTDOWN_TIMEOUT).await;
+        self.flush_master_links().await;
         self.shutdown().await;
     }
 }

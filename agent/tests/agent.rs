@@ -8,18 +8,18 @@ use std::{
     process::Command,
     time::{Duration, Instant},
 };
+use support::{AgentProcess, FRAMEWORK_ID, FakeMaster, TIMEOUT, TestTask};
 use tepui_agent_machine::model::{
     link::{self, agent_message, master_message},
     task::is_terminal,
     wire::{self, TaskState, task_status::Reason, task_status::Source},
 };
-use support::{Agent, FRAMEWORK, Master, PATIENCE, Task};
 
 /// Polls a condition that no message tells of.
-async fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
+async fn eventually(description: &str, mut condition: impl FnMut() -> bool) {
     let start = Instant::now();
     while !condition() {
-        assert!(start.elapsed() < PATIENCE, "never: {what}");
+        assert!(start.elapsed() < TIMEOUT, "never: {description}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
@@ -32,45 +32,45 @@ fn executor_pid(status: &wire::TaskStatus) -> u32 {
     container.executor_pid.expect("a pid")
 }
 
-fn alive(pid: u32) -> bool {
+fn is_alive(pid: u32) -> bool {
     Path::new(&format!("/proc/{pid}/exe")).exists()
 }
 
 /// Each wait is twice as long as the one before, with half of it left to chance.
 #[tokio::test(flavor = "multi_thread")]
-async fn an_agent_that_is_refused_comes_less_and_less_often() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut master = Master::start().await;
-    let _agent = Agent::start(folder.path(), &master);
-    let mut refused_at = Vec::new();
+async fn rejected_agent_backs_off_exponentially() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut master = FakeMaster::start().await;
+    let _agent = AgentProcess::start(dir.path(), &master);
+    let mut rejected_at = Vec::new();
     for _ in 0..7 {
         let register = |it| matches!(it, agent_message::Kind::Register(_)).then_some(());
-        master.next("registration", register).await;
-        refused_at.push(Instant::now());
-        master.refuse("not here").await;
+        master.wait_for_message("registration", register).await;
+        rejected_at.push(Instant::now());
+        master.reject("not here").await;
     }
     // 100, 100, 200, 400, 800 and 1600 ms, or half of it.
-    let took = refused_at[6] - refused_at[0];
-    assert!(took >= Duration::from_millis(1_500), "{took:?}");
+    let elapsed = rejected_at[6] - rejected_at[0];
+    assert!(elapsed >= Duration::from_millis(1_500), "{elapsed:?}");
     // Whom somebody has let in is let in.
-    master.register().await;
+    master.accept_registration().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_task_runs_and_is_seen() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut master = Master::start().await;
-    let agent = Agent::start(folder.path(), &master);
-    let register = master.register().await;
+async fn running_task_appears_in_the_endpoints() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut master = FakeMaster::start().await;
+    let agent = AgentProcess::start(dir.path(), &master);
+    let register = master.accept_registration().await;
     assert_eq!(register.agent_id, "");
     assert!(register.capabilities.iter().any(|it| it == "MULTI_ROLE"));
 
     master
-        .run(Task::new("t", "echo hello; echo oops >&2; sleep 1000"))
+        .launch(TestTask::new("t", "echo hello; echo oops >&2; sleep 1000"))
         .await;
-    let starting = master.update("t").await;
+    let starting = master.next_update("t").await;
     assert_eq!(starting.state(), TaskState::TaskStarting);
-    let running = master.update("t").await;
+    let running = master.next_update("t").await;
     assert_eq!(running.state(), TaskState::TaskRunning);
     assert_eq!(running.source(), Source::Executor);
     assert_eq!(running.executor_id.as_ref().unwrap().value, "t");
@@ -83,7 +83,7 @@ async fn a_task_runs_and_is_seen() {
         .ip_address
         .as_deref();
     assert_eq!(address, Some("127.0.0.1"));
-    assert!(alive(executor_pid(&running)));
+    assert!(is_alive(executor_pid(&running)));
 
     let state = agent.get("/slave(1)/state");
     assert_eq!(state["id"], "agent-S0");
@@ -96,7 +96,7 @@ async fn a_task_runs_and_is_seen() {
         read["data"] == "hello\n"
     })
     .await;
-    let latest = format!("/frameworks/{FRAMEWORK}/executors/t/runs/latest");
+    let latest = format!("/frameworks/{FRAMEWORK_ID}/executors/t/runs/latest");
     assert_eq!(
         agent.get(&format!("/files/read?path={latest}/stderr&offset=0"))["data"],
         "oops\n"
@@ -111,9 +111,9 @@ async fn a_task_runs_and_is_seen() {
         "t"
     );
     assert_eq!(tasks["get_tasks"]["queued_tasks"], json!([]));
-    let listed = json!({"type": "LIST_FILES", "list_files": {"path": directory}});
+    let list_call = json!({"type": "LIST_FILES", "list_files": {"path": directory}});
     assert_eq!(
-        agent.call(&listed.to_string())["list_files"]["file_infos"]
+        agent.call(&list_call.to_string())["list_files"]["file_infos"]
             .as_array()
             .unwrap()
             .len(),
@@ -121,7 +121,7 @@ async fn a_task_runs_and_is_seen() {
     );
 
     master.kill("t").await;
-    let killed = master.until("t", TaskState::TaskKilled).await;
+    let killed = master.wait_for_state("t", TaskState::TaskKilled).await;
     assert!(killed.reason.is_none() && killed.source() == Source::Executor);
     eventually("the task is completed", || {
         let tasks = agent.call(r#"{"type":"GET_TASKS"}"#);
@@ -134,11 +134,11 @@ async fn a_task_runs_and_is_seen() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn exit_statuses_are_told_in_mesos_words() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut master = Master::start().await;
-    let _agent = Agent::start(folder.path(), &master);
-    master.register().await;
+async fn exit_statuses_use_the_mesos_messages() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut master = FakeMaster::start().await;
+    let _agent = AgentProcess::start(dir.path(), &master);
+    master.accept_registration().await;
     for (id, command, state, message) in [
         (
             "zero",
@@ -159,13 +159,13 @@ async fn exit_statuses_are_told_in_mesos_words() {
             "Command terminated with signal Killed",
         ),
     ] {
-        master.run(Task::new(id, command)).await;
-        let status = master.until(id, state).await;
+        master.launch(TestTask::new(id, command)).await;
+        let status = master.wait_for_state(id, state).await;
         assert_eq!(status.message(), message);
         assert_eq!(status.reason, None);
     }
     master
-        .run(Task {
+        .launch(TestTask {
             edit: |info| {
                 let uri = wire::command_info::Uri {
                     value: "file:///nowhere/at/all".into(),
@@ -173,10 +173,10 @@ async fn exit_statuses_are_told_in_mesos_words() {
                 };
                 info.command.as_mut().unwrap().uris.push(uri);
             },
-            ..Task::new("uri", "true")
+            ..TestTask::new("uri", "true")
         })
         .await;
-    let status = master.update("uri").await;
+    let status = master.next_update("uri").await;
     assert_eq!(status.state(), TaskState::TaskFailed);
     assert_eq!(status.source(), Source::Agent);
     assert_eq!(status.reason(), Reason::ContainerLaunchFailed);
@@ -189,27 +189,27 @@ async fn exit_statuses_are_told_in_mesos_words() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn tasks_survive_the_death_of_the_agent() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut master = Master::start().await;
-    let mut agent = Agent::start(folder.path(), &master);
-    master.register().await;
-    let go = folder.path().join("go");
-    let waiting = format!(
+async fn tasks_survive_an_agent_crash() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut master = FakeMaster::start().await;
+    let mut agent = AgentProcess::start(dir.path(), &master);
+    master.accept_registration().await;
+    let trigger_file = dir.path().join("go");
+    let wait_command = format!(
         "while [ ! -e {} ]; do sleep 0.05; done; exit 7",
-        go.display()
+        trigger_file.display()
     );
-    master.run(Task::new("stays", "sleep 1000")).await;
-    master.run(Task::new("ends", &waiting)).await;
-    let stays = executor_pid(&master.until("stays", TaskState::TaskRunning).await);
-    let ends = executor_pid(&master.until("ends", TaskState::TaskRunning).await);
+    master.launch(TestTask::new("stays", "sleep 1000")).await;
+    master.launch(TestTask::new("ends", &wait_command)).await;
+    let surviving_pid = executor_pid(&master.wait_for_state("stays", TaskState::TaskRunning).await);
+    let exiting_pid = executor_pid(&master.wait_for_state("ends", TaskState::TaskRunning).await);
     agent.crash();
 
-    std::fs::write(&go, "").unwrap();
-    eventually("the task ends without an agent", || !alive(ends)).await;
-    assert!(alive(stays));
-    let _agent = Agent::start(folder.path(), &master);
-    let register = master.register().await;
+    std::fs::write(&trigger_file, "").unwrap();
+    eventually("the task ends without an agent", || !is_alive(exiting_pid)).await;
+    assert!(is_alive(surviving_pid));
+    let _agent = AgentProcess::start(dir.path(), &master);
+    let register = master.accept_registration().await;
     assert_eq!(register.agent_id, "agent-S0");
     let states: Vec<(String, i32)> = register
         .tasks
@@ -224,46 +224,46 @@ async fn tasks_survive_the_death_of_the_agent() {
         ]
     );
     // The acknowledgements of before may have come too late.
-    let ended = master.until("ends", TaskState::TaskFailed).await;
+    let ended = master.wait_for_state("ends", TaskState::TaskFailed).await;
     assert_eq!(ended.message(), "Command exited with status 7");
-    assert!(alive(stays), "the same process");
+    assert!(is_alive(surviving_pid), "the same process");
     master.kill("stays").await;
-    master.until("stays", TaskState::TaskKilled).await;
-    eventually("the process is gone", || !alive(stays)).await;
+    master.wait_for_state("stays", TaskState::TaskKilled).await;
+    eventually("the process is gone", || !is_alive(surviving_pid)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn updates_are_sent_again_until_they_are_acknowledged() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut master = Master::start().await;
-    let mut agent = Agent::start(folder.path(), &master);
-    master.register().await;
-    master.run(Task::new("t", "true")).await;
-    let first = master.unacknowledged("t").await;
+async fn updates_are_resent_until_acknowledged() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut master = FakeMaster::start().await;
+    let mut agent = AgentProcess::start(dir.path(), &master);
+    master.accept_registration().await;
+    master.launch(TestTask::new("t", "true")).await;
+    let first = master.next_update_unacknowledged("t").await;
     agent.crash();
-    let _agent = Agent::start(folder.path(), &master);
-    let register = master.register().await;
+    let _agent = AgentProcess::start(dir.path(), &master);
+    let register = master.accept_registration().await;
     assert_eq!(Some(&register.tasks[0].update_uuid), first.uuid.as_ref());
-    let again = master.unacknowledged("t").await;
-    assert_eq!(again.uuid, first.uuid);
-    assert_eq!(again.timestamp, first.timestamp);
-    master.acknowledge(&again).await;
-    master.until("t", TaskState::TaskFinished).await;
+    let resent = master.next_update_unacknowledged("t").await;
+    assert_eq!(resent.uuid, first.uuid);
+    assert_eq!(resent.timestamp, first.timestamp);
+    master.acknowledge(&resent).await;
+    master.wait_for_state("t", TaskState::TaskFinished).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_terminated_agent_leaves_its_tasks_and_one_told_to_leave_does_not() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut master = Master::start().await;
-    let mut agent = Agent::start(folder.path(), &master);
-    master.register().await;
-    master.run(Task::new("t", "sleep 1000")).await;
-    let pid = executor_pid(&master.until("t", TaskState::TaskRunning).await);
+async fn sigterm_keeps_tasks_and_sigusr1_kills_them() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut master = FakeMaster::start().await;
+    let mut agent = AgentProcess::start(dir.path(), &master);
+    master.accept_registration().await;
+    master.launch(TestTask::new("t", "sleep 1000")).await;
+    let pid = executor_pid(&master.wait_for_state("t", TaskState::TaskRunning).await);
     assert_eq!(agent.signal("-TERM"), Some(0));
-    assert!(alive(pid));
+    assert!(is_alive(pid));
 
-    let mut agent = Agent::start(folder.path(), &master);
-    let register = master.register().await;
+    let mut agent = AgentProcess::start(dir.path(), &master);
+    let register = master.accept_registration().await;
     assert_eq!(register.tasks.len(), 1);
     eventually("the agent is registered", || {
         agent.get("/metrics/snapshot")["slave/registered"] == 1.0
@@ -271,79 +271,88 @@ async fn a_terminated_agent_leaves_its_tasks_and_one_told_to_leave_does_not() {
     .await;
     assert_eq!(agent.signal("-USR1"), Some(0));
     let unregistered = |it| matches!(it, agent_message::Kind::Unregister(_)).then_some(());
-    master.next("farewell", unregistered).await;
-    assert!(!alive(pid));
-    let _agent = Agent::start(folder.path(), &master);
-    assert_eq!(master.register().await.agent_id, "", "a new agent");
+    master.wait_for_message("farewell", unregistered).await;
+    assert!(!is_alive(pid));
+    let _agent = AgentProcess::start(dir.path(), &master);
+    assert_eq!(
+        master.accept_registration().await.agent_id,
+        "",
+        "a new agent"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_deposed_leader_is_not_obeyed() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut master = Master::start().await;
-    let _agent = Agent::start(folder.path(), &master);
+async fn commands_from_a_deposed_leader_are_fenced() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut master = FakeMaster::start().await;
+    let _agent = AgentProcess::start(dir.path(), &master);
     master.term = 5;
-    master.register().await;
-    master.run(Task::new("t", "sleep 1000")).await;
-    master.until("t", TaskState::TaskRunning).await;
+    master.accept_registration().await;
+    master.launch(TestTask::new("t", "sleep 1000")).await;
+    master.wait_for_state("t", TaskState::TaskRunning).await;
     master.term = 4;
     master.kill("t").await;
-    let refused = master
-        .next("refusal", |it| match it {
+    let rejection = master
+        .wait_for_message("refusal", |it| match it {
             agent_message::Kind::FenceRefused(it) => it.seen,
             _ => None,
         })
         .await;
-    assert_eq!(refused.term, 5);
+    assert_eq!(rejection.term, 5);
     master.term = 5;
     master
         .send(master_message::Kind::KillUnknown(link::KillUnknown {
-            framework_id: FRAMEWORK.into(),
+            framework_id: FRAMEWORK_ID.into(),
             task_id: "t".into(),
         }))
         .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_full_disk_refuses_tasks_and_recovers() {
-    let folder = tempfile::tempdir().unwrap();
+async fn full_disk_rejects_tasks_until_space_is_freed() {
+    let dir = tempfile::tempdir().unwrap();
     let mounted = Command::new("mount")
         .args(["-t", "tmpfs", "-o", "size=24m", "tmpfs"])
-        .arg(folder.path())
+        .arg(dir.path())
         .status();
     if !mounted.is_ok_and(|it| it.success()) {
         eprintln!("not tried: a small file system can only be mounted by root");
         return;
     }
-    let mut master = Master::start().await;
-    let agent = Agent::start(folder.path(), &master);
-    master.register().await;
-    master.run(Task::new("before", "sleep 1000")).await;
-    master.until("before", TaskState::TaskRunning).await;
+    let mut master = FakeMaster::start().await;
+    let agent = AgentProcess::start(dir.path(), &master);
+    master.accept_registration().await;
+    master.launch(TestTask::new("before", "sleep 1000")).await;
+    master
+        .wait_for_state("before", TaskState::TaskRunning)
+        .await;
 
-    let filler = folder.path().join("filler");
+    let filler = dir.path().join("filler");
     let mut file = std::fs::File::create(&filler).unwrap();
     while std::io::Write::write_all(&mut file, &[1; 4096]).is_ok() {}
     drop(file);
     // Until the end of its last block the log has room for some.
     let mut ids = (0..100).map(|it| format!("refused-{it}"));
-    let refused = loop {
+    let rejected = loop {
         let id = ids.next().expect("a task is refused");
-        master.run(Task::new(&id, "true")).await;
-        let mut status = master.update(&id).await;
+        master.launch(TestTask::new(&id, "true")).await;
+        let mut status = master.next_update(&id).await;
         while !is_terminal(status.state()) {
-            status = master.update(&id).await;
+            status = master.next_update(&id).await;
         }
         if status.state() != TaskState::TaskFinished {
             break status;
         }
     };
-    assert_eq!(refused.source(), Source::Agent);
+    assert_eq!(rejected.source(), Source::Agent);
     assert!(
-        matches!(refused.state(), TaskState::TaskLost | TaskState::TaskFailed),
-        "{refused:?}"
+        matches!(
+            rejected.state(),
+            TaskState::TaskLost | TaskState::TaskFailed
+        ),
+        "{rejected:?}"
     );
-    let message = refused.message().to_lowercase();
+    let message = rejected.message().to_lowercase();
     assert!(
         message.contains("disk") || message.contains("space"),
         "{message}"
@@ -354,27 +363,27 @@ async fn a_full_disk_refuses_tasks_and_recovers() {
     let start = Instant::now();
     for attempt in 0.. {
         let id = format!("after-{attempt}");
-        master.run(Task::new(&id, "true")).await;
-        let status = master.update(&id).await;
+        master.launch(TestTask::new(&id, "true")).await;
+        let status = master.next_update(&id).await;
         if status.state() == TaskState::TaskStarting {
-            master.until(&id, TaskState::TaskFinished).await;
+            master.wait_for_state(&id, TaskState::TaskFinished).await;
             break;
         }
-        assert!(start.elapsed() < PATIENCE, "{status:?}");
+        assert!(start.elapsed() < TIMEOUT, "{status:?}");
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
     master.kill("before").await;
-    master.until("before", TaskState::TaskKilled).await;
+    master.wait_for_state("before", TaskState::TaskKilled).await;
     drop(agent);
-    let _ = Command::new("umount").arg("-l").arg(folder.path()).status();
+    let _ = Command::new("umount").arg("-l").arg(dir.path()).status();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn operators_and_executors_are_refused_as_by_mesos() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut master = Master::start().await;
-    let agent = Agent::start(folder.path(), &master);
-    master.register().await;
+async fn http_api_status_codes_match_mesos() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut master = FakeMaster::start().await;
+    let agent = AgentProcess::start(dir.path(), &master);
+    master.accept_registration().await;
     let json = &[("Content-Type", "application/json")][..];
     for (method, path, headers, body, status, text) in [
         ("PUT", "/api/v1", json, "", 405, "POST"),
@@ -468,9 +477,12 @@ async fn operators_and_executors_are_refused_as_by_mesos() {
             "framework_id",
         ),
     ] {
-        let (found, answer) = agent.request(method, path, headers, body);
-        assert_eq!(found, status, "{method} {path} {body}: {answer}");
-        assert!(answer.contains(text), "{method} {path} {body}: {answer}");
+        let (actual_status, response) = agent.request(method, path, headers, body);
+        assert_eq!(actual_status, status, "{method} {path} {body}: {response}");
+        assert!(
+            response.contains(text),
+            "{method} {path} {body}: {response}"
+        );
     }
     for call in [
         "GET_HEALTH",

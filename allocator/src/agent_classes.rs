@@ -10,8 +10,8 @@
 
 use crate::{
     agents::AgentSpec,
-    bitset::Bits,
-    constraints::{Constraints, Selector},
+    bitset::BitSet,
+    constraints::{RoleConstraints, Selector},
 };
 use std::collections::BTreeMap;
 use tepui_model::{
@@ -20,17 +20,17 @@ use tepui_model::{
 };
 
 #[derive(Clone, Debug)]
-struct Class {
-    unsuited: Bits,
+struct AgentClass {
+    mismatched: BitSet,
     /// [`Classes::version`] when that was found.
     version: u64,
 }
 
 /// How clients are found.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Access {
+enum LookupStrategy {
     /// Under these, one for each group.
-    Keys(Vec<(Selector, String)>),
+    ByEqualityKeys(Vec<(Selector, String)>),
     /// One by one for each class.
     PerClass,
     /// One by one for each agent: some group has to do with the host's name, but not all demand
@@ -40,80 +40,81 @@ enum Access {
 
 /// All classes, and the constrained clients.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Classes {
-    by_kind: BTreeMap<(Attributes, Option<FaultDomain>), u32>,
-    classes: Vec<Class>,
-    clients: BTreeMap<u32, Access>,
+pub(crate) struct AgentClasses {
+    by_properties: BTreeMap<(Attributes, Option<FaultDomain>), u32>,
+    classes: Vec<AgentClass>,
+    clients: BTreeMap<u32, LookupStrategy>,
     /// Clients for which a class is suited or not.
-    classed: Bits,
+    matched_by_class: BitSet,
     /// Those of them that are found one by one.
-    one_by_one: Bits,
+    unindexed: BitSet,
     /// Clients whose groups each demand a host's name.
-    hosted: Bits,
+    matched_by_hostname: BitSet,
     by_key: BTreeMap<Selector, BTreeMap<String, Vec<u32>>>,
     version: u64,
     /// Evaluations of a client's constraints so far.
     pub(crate) evaluations: u64,
 }
 
-impl Classes {
+impl AgentClasses {
     /// The client's constraints are these now.
-    pub(crate) fn set(&mut self, client: u32, constraints: Option<&Constraints>) {
-        let access = constraints.map(|it| match it.keys() {
+    pub(crate) fn set_constraints(&mut self, client: u32, constraints: Option<&RoleConstraints>) {
+        let strategy = constraints.map(|it| match it.equality_keys() {
             Some(keys) => {
-                let key = |(selector, text): (&Selector, &str)| (selector.clone(), text.to_owned());
-                Access::Keys(keys.into_iter().map(key).collect())
+                let key =
+                    |(selector, value): (&Selector, &str)| (selector.clone(), value.to_owned());
+                LookupStrategy::ByEqualityKeys(keys.into_iter().map(key).collect())
             }
-            None if it.by_host => Access::PerAgent,
-            None => Access::PerClass,
+            None if it.uses_hostname => LookupStrategy::PerAgent,
+            None => LookupStrategy::PerClass,
         });
-        if access.is_none() && !self.clients.contains_key(&client) {
+        if strategy.is_none() && !self.clients.contains_key(&client) {
             return;
         }
         self.version += 1;
-        self.forget(client);
-        let Some(access) = access else { return };
-        match &access {
-            Access::PerAgent => {}
-            Access::PerClass => {
-                self.classed.set(client);
-                self.one_by_one.set(client);
+        self.remove_client(client);
+        let Some(strategy) = strategy else { return };
+        match &strategy {
+            LookupStrategy::PerAgent => {}
+            LookupStrategy::PerClass => {
+                self.matched_by_class.insert(client);
+                self.unindexed.insert(client);
             }
-            Access::Keys(keys) => {
-                match constraints.is_some_and(|it| it.by_host) {
-                    true => self.hosted.set(client),
-                    false => self.classed.set(client),
+            LookupStrategy::ByEqualityKeys(keys) => {
+                match constraints.is_some_and(|it| it.uses_hostname) {
+                    true => self.matched_by_hostname.insert(client),
+                    false => self.matched_by_class.insert(client),
                 }
-                for (selector, text) in keys {
-                    let texts = self.by_key.entry(selector.clone()).or_default();
-                    let clients = texts.entry(text.clone()).or_default();
+                for (selector, value) in keys {
+                    let by_value = self.by_key.entry(selector.clone()).or_default();
+                    let clients = by_value.entry(value.clone()).or_default();
                     if !clients.contains(&client) {
                         clients.push(client);
                     }
                 }
             }
         }
-        self.clients.insert(client, access);
+        self.clients.insert(client, strategy);
     }
 
-    fn forget(&mut self, client: u32) {
-        self.classed.unset(client);
-        self.one_by_one.unset(client);
-        self.hosted.unset(client);
-        let Some(Access::Keys(keys)) = self.clients.remove(&client) else {
+    fn remove_client(&mut self, client: u32) {
+        self.matched_by_class.remove(client);
+        self.unindexed.remove(client);
+        self.matched_by_hostname.remove(client);
+        let Some(LookupStrategy::ByEqualityKeys(keys)) = self.clients.remove(&client) else {
             return;
         };
-        for (selector, text) in keys {
-            let Some(texts) = self.by_key.get_mut(&selector) else {
+        for (selector, value) in keys {
+            let Some(by_value) = self.by_key.get_mut(&selector) else {
                 continue;
             };
-            if let Some(clients) = texts.get_mut(&text) {
+            if let Some(clients) = by_value.get_mut(&value) {
                 clients.retain(|it| *it != client);
                 if clients.is_empty() {
-                    texts.remove(&text);
+                    by_value.remove(&value);
                 }
             }
-            if texts.is_empty() {
+            if by_value.is_empty() {
                 self.by_key.remove(&selector);
             }
         }
@@ -126,24 +127,24 @@ impl Classes {
 
     /// Whether there are so many classes, for this many agents, that most must be left over from
     /// agents that are gone.
-    pub(crate) fn is_crowded(&self, agents: usize) -> bool {
-        self.by_kind.len() > 2 * agents + 64
+    pub(crate) fn needs_compaction(&self, agents: usize) -> bool {
+        self.by_properties.len() > 2 * agents + 64
     }
 
     /// Forgets all classes; no agent must remember its own.
     pub(crate) fn clear(&mut self) {
-        self.by_kind.clear();
+        self.by_properties.clear();
         self.classes.clear();
     }
 
     /// The class of an agent.
-    pub(crate) fn of(&mut self, agent: &AgentSpec) -> u32 {
-        let kind = (agent.attributes.clone(), agent.domain.clone());
+    pub(crate) fn class_of(&mut self, agent: &AgentSpec) -> u32 {
+        let properties = (agent.attributes.clone(), agent.domain.clone());
         let next = self.classes.len() as u32;
-        let class = *self.by_kind.entry(kind).or_insert(next);
+        let class = *self.by_properties.entry(properties).or_insert(next);
         if class == next {
-            self.classes.push(Class {
-                unsuited: Bits::default(),
+            self.classes.push(AgentClass {
+                mismatched: BitSet::default(),
                 version: 0,
             });
         }
@@ -152,51 +153,51 @@ impl Classes {
 
     /// Adds the clients to `unsuited` which are known not to suit an agent of the class without
     /// asking them. `constraints` are those of a client.
-    pub(crate) fn add_unsuited<'a>(
+    pub(crate) fn add_mismatched_clients<'a>(
         &mut self,
-        unsuited: &mut Bits,
+        mismatched: &mut BitSet,
         class: u32,
         agent: &AgentSpec,
-        constraints: impl Fn(u32) -> Option<&'a Constraints>,
+        constraints: impl Fn(u32) -> Option<&'a RoleConstraints>,
     ) {
-        if !self.classed.is_empty() {
-            self.settle(class, agent, constraints);
-            unsuited.add_all(&self.classes[class as usize].unsuited);
+        if !self.matched_by_class.is_empty() {
+            self.refresh_class(class, agent, constraints);
+            mismatched.union_with(&self.classes[class as usize].mismatched);
         }
-        if !self.hosted.is_empty() {
-            let under_name = self.by_key.get(&Selector::Hostname);
-            let named = under_name.and_then(|it| it.get(&*agent.hostname));
-            let mut rest = self.hosted.clone();
-            for client in named.into_iter().flatten() {
-                rest.unset(*client);
+        if !self.matched_by_hostname.is_empty() {
+            let by_hostname = self.by_key.get(&Selector::Hostname);
+            let matching = by_hostname.and_then(|it| it.get(&*agent.hostname));
+            let mut rest = self.matched_by_hostname.clone();
+            for client in matching.into_iter().flatten() {
+                rest.remove(*client);
             }
-            unsuited.add_all(&rest);
+            mismatched.union_with(&rest);
         }
     }
 
-    fn settle<'a>(
+    fn refresh_class<'a>(
         &mut self,
         class: u32,
         agent: &AgentSpec,
-        constraints: impl Fn(u32) -> Option<&'a Constraints>,
+        constraints: impl Fn(u32) -> Option<&'a RoleConstraints>,
     ) {
         let it = &self.classes[class as usize];
         if it.version == self.version {
             return;
         }
-        let mut unsuited = self.classed.clone();
+        let mut mismatched = self.matched_by_class.clone();
         let mut evaluations = 0;
-        let mut consider = |client: u32| {
+        let mut evaluate = |client: u32| {
             evaluations += 1;
-            if constraints(client).is_none_or(|it| it.allow(agent)) {
-                unsuited.unset(client);
+            if constraints(client).is_none_or(|it| it.matches(agent)) {
+                mismatched.remove(client);
             }
         };
-        self.one_by_one
-            .iter_besides(&Bits::default())
-            .for_each(&mut consider);
-        for (selector, texts) in &self.by_key {
-            let text = match selector {
+        self.unindexed
+            .iter_difference(&BitSet::default())
+            .for_each(&mut evaluate);
+        for (selector, by_value) in &self.by_key {
+            let value = match selector {
                 // Decided host by host.
                 Selector::Hostname | Selector::Unknown => None,
                 Selector::Region => agent.domain.as_ref().map(|it| &*it.region),
@@ -206,21 +207,21 @@ impl Classes {
                     Some(AttributeValue::Text(it)) => Some(&**it),
                     Some(_) => {
                         // What is no text satisfies whatever is demanded of a text.
-                        texts.values().flatten().copied().for_each(&mut consider);
+                        by_value.values().flatten().copied().for_each(&mut evaluate);
                         None
                     }
                 },
             };
-            let clients = text.and_then(|it| texts.get(it));
+            let clients = value.and_then(|it| by_value.get(it));
             clients
                 .into_iter()
                 .flatten()
                 .copied()
-                .for_each(&mut consider);
+                .for_each(&mut evaluate);
         }
         self.evaluations += evaluations;
-        self.classes[class as usize] = Class {
-            unsuited,
+        self.classes[class as usize] = AgentClass {
+            mismatched,
             version: self.version,
         };
     }

@@ -1,6 +1,9 @@
 //! Agents: what they have, what of it is given away, and who need not be asked about the rest.
 
-use crate::{amounts::Amounts, bitset::Bits, offer_selection::LONG, filters::AgentFilters};
+use crate::{
+    amounts::ScalarAmounts, bitset::BitSet, filters::AgentFilters,
+    offer_selection::LONG_LIST_THRESHOLD,
+};
 use std::sync::Arc;
 use tepui_model::{
     AgentId, FrameworkId, Resource, Resources, Role,
@@ -32,64 +35,64 @@ pub struct AgentSpec {
 /// lately. While a part of the agent is on offer the lower one tells who refuses the rest; when
 /// the offer comes back the higher one still knows who refused it all.
 #[derive(Clone, Debug)]
-pub(crate) struct Refusals {
-    ceiling: Arc<Resources>,
-    top: Arc<Resources>,
-    at_top: Bits,
+pub(crate) struct RefusalCache {
+    current_ceiling: Arc<Resources>,
+    peak: Arc<Resources>,
+    refusing_peak: BitSet,
     /// Those who refuse at the lower ceiling, and so all who do at the higher one.
-    pub(crate) known: Bits,
+    pub(crate) refusing_current: BitSet,
 }
 
-impl Refusals {
+impl RefusalCache {
     /// Nobody refuses anything; `nothing` is an empty list.
-    pub(crate) fn new(nothing: &Arc<Resources>) -> Refusals {
-        Refusals {
-            ceiling: nothing.clone(),
-            top: nothing.clone(),
-            at_top: Bits::default(),
-            known: Bits::default(),
+    pub(crate) fn new(empty: &Arc<Resources>) -> RefusalCache {
+        RefusalCache {
+            current_ceiling: empty.clone(),
+            peak: empty.clone(),
+            refusing_peak: BitSet::default(),
+            refusing_current: BitSet::default(),
         }
     }
 
     /// What is available changed between visits. Returns it, or what was available before and is
     /// equal to it.
-    pub(crate) fn available_changed(&mut self, available: Arc<Resources>) -> Arc<Resources> {
-        if Arc::ptr_eq(&available, &self.ceiling) {
+    pub(crate) fn on_available_changed(&mut self, available: Arc<Resources>) -> Arc<Resources> {
+        if Arc::ptr_eq(&available, &self.current_ceiling) {
             return available;
         }
-        let is_top = Arc::ptr_eq(&available, &self.top) || available == self.top;
+        let is_peak = Arc::ptr_eq(&available, &self.peak) || available == self.peak;
         // The lower ceiling is within the higher one.
-        if !is_top && is_within(&available, &self.ceiling) {
+        if !is_peak && is_subset(&available, &self.current_ceiling) {
             return available;
         }
-        if is_top || is_within(&available, &self.top) {
-            if !Arc::ptr_eq(&self.ceiling, &self.top) {
-                self.ceiling = self.top.clone();
-                self.known.copy_from(&self.at_top);
+        if is_peak || is_subset(&available, &self.peak) {
+            if !Arc::ptr_eq(&self.current_ceiling, &self.peak) {
+                self.current_ceiling = self.peak.clone();
+                self.refusing_current.copy_from(&self.refusing_peak);
             }
         } else {
-            self.ceiling = available.clone();
-            self.top = available.clone();
-            self.forget_all();
+            self.current_ceiling = available.clone();
+            self.peak = available.clone();
+            self.invalidate_all();
         }
-        match is_top {
-            true => self.top.clone(),
+        match is_peak {
+            true => self.peak.clone(),
             false => available,
         }
     }
 
     /// Somebody holds more of the agent than was known. As long as nobody refused anything, what
     /// is available now is the most that there is: as for an agent that comes with its tasks.
-    pub(crate) fn held_before(&mut self, available: &Arc<Resources>) {
-        if self.known.is_empty() && self.at_top.is_empty() {
-            self.ceiling = available.clone();
-            self.top = available.clone();
+    pub(crate) fn on_existing_allocation(&mut self, available: &Arc<Resources>) {
+        if self.refusing_current.is_empty() && self.refusing_peak.is_empty() {
+            self.current_ceiling = available.clone();
+            self.peak = available.clone();
         }
     }
 
     /// The most that was available lately.
-    pub(crate) fn top(&self) -> &Arc<Resources> {
-        &self.top
+    pub(crate) fn peak(&self) -> &Arc<Resources> {
+        &self.peak
     }
 
     /// These clients refuse what is available, and some of them `top` too.
@@ -98,45 +101,45 @@ impl Refusals {
             return;
         }
         // The lower ceiling follows what is available down.
-        if !Arc::ptr_eq(&self.ceiling, available) {
-            self.ceiling = available.clone();
+        if !Arc::ptr_eq(&self.current_ceiling, available) {
+            self.current_ceiling = available.clone();
         }
-        for (client, top_too) in clients {
-            self.known.set(*client);
-            if *top_too {
-                self.at_top.set(*client);
+        for (client, refuses_peak) in clients {
+            self.refusing_current.insert(*client);
+            if *refuses_peak {
+                self.refusing_peak.insert(*client);
             }
         }
     }
 
     /// The client refused this for a while: no need to ask it when that is the most there was.
-    pub(crate) fn filtered(&mut self, client: u32, refused: &Arc<Resources>) {
-        if Arc::ptr_eq(refused, &self.top) {
-            self.known.set(client);
-            self.at_top.set(client);
+    pub(crate) fn on_filter_added(&mut self, client: u32, refused: &Arc<Resources>) {
+        if Arc::ptr_eq(refused, &self.peak) {
+            self.refusing_current.insert(client);
+            self.refusing_peak.insert(client);
         }
     }
 
     /// Who would refuse even the most that was available lately.
-    pub(crate) fn at_top(&self) -> &Bits {
-        &self.at_top
+    pub(crate) fn refusing_peak(&self) -> &BitSet {
+        &self.refusing_peak
     }
 
-    pub(crate) fn forget(&mut self, client: u32) {
-        self.known.unset(client);
-        self.at_top.unset(client);
+    pub(crate) fn invalidate(&mut self, client: u32) {
+        self.refusing_current.remove(client);
+        self.refusing_peak.remove(client);
     }
 
-    pub(crate) fn forget_all(&mut self) {
-        self.known.clear();
-        self.at_top.clear();
+    pub(crate) fn invalidate_all(&mut self) {
+        self.refusing_current.clear();
+        self.refusing_peak.clear();
     }
 }
 
 /// A promise: nobody but this client is given anything of the agent before a time, as long as the
 /// client wants offers at all.
 #[derive(Clone, Debug)]
-pub(crate) struct Claim {
+pub(crate) struct AgentClaim {
     pub(crate) framework: FrameworkId,
     pub(crate) role: Role,
     pub(crate) until: Instant,
@@ -144,21 +147,21 @@ pub(crate) struct Claim {
 
 /// What is counted of resources that are available; agents that have the same often share it.
 #[derive(Clone, Debug)]
-pub(crate) struct Stock {
+pub(crate) struct ResourceSummary {
     /// Of all of them.
-    pub(crate) amounts: Amounts,
+    pub(crate) amounts: ScalarAmounts,
     /// Of those that are unreserved and neither revocable nor shared.
-    pub(crate) free: Amounts,
+    pub(crate) headroom: ScalarAmounts,
     /// None is reserved, shared or revocable: everybody sees all of it.
     pub(crate) is_plain: bool,
 }
 
-impl Stock {
+impl ResourceSummary {
     /// Of nothing.
-    pub(crate) fn empty() -> Stock {
-        Stock {
-            amounts: Amounts::default(),
-            free: Amounts::default(),
+    pub(crate) fn empty() -> ResourceSummary {
+        ResourceSummary {
+            amounts: ScalarAmounts::default(),
+            headroom: ScalarAmounts::default(),
             is_plain: true,
         }
     }
@@ -167,20 +170,20 @@ impl Stock {
 /// All that was available, given to one client that held nothing before: when the client gives it
 /// back, as who declines an offer does, the same is available again.
 #[derive(Clone, Debug)]
-pub(crate) struct Given {
+pub(crate) struct WholeAllocation {
     client: u32,
     resources: Arc<Resources>,
-    stock: Arc<Stock>,
-    is_back: bool,
+    summary: Arc<ResourceSummary>,
+    is_recovered: bool,
 }
 
-fn is_within(less: &Arc<Resources>, more: &Arc<Resources>) -> bool {
-    Arc::ptr_eq(less, more) || more.contains(less)
+fn is_subset(subset: &Arc<Resources>, superset: &Arc<Resources>) -> bool {
+    Arc::ptr_eq(subset, superset) || superset.contains(subset)
 }
 
 /// One agent. Small, since a cycle looks at agents all over memory; what few need is elsewhere.
 #[derive(Clone, Debug)]
-pub(crate) struct Agent {
+pub(crate) struct AgentEntry {
     pub(crate) id: AgentId,
     /// Hash of the id, the agent's part of the random order.
     pub(crate) id_hash: u64,
@@ -188,7 +191,7 @@ pub(crate) struct Agent {
     pub(crate) spec: Box<AgentSpec>,
     /// Everything it has, shared with what is often equal to it.
     pub(crate) total: Arc<Resources>,
-    pub(crate) total_stock: Arc<Stock>,
+    pub(crate) total_summary: Arc<ResourceSummary>,
     /// See [`crate::classes`]. Found when first needed.
     pub(crate) class: Option<u32>,
     pub(crate) active: bool,
@@ -200,32 +203,32 @@ pub(crate) struct Agent {
     /// By client ordinal, rising; never empty. The client says the role they are allocated to.
     pub(crate) allocated: Vec<(u32, Arc<Resources>)>,
     /// What was given whole in the last visit, if nothing happened since.
-    pub(crate) given: Option<Given>,
+    pub(crate) whole_allocation: Option<WholeAllocation>,
     /// Total without what is allocated, in the order of the total. Shared volumes stay in it.
     /// Stale while `stale` is set.
     pub(crate) available: Arc<Resources>,
     /// Of `available`.
-    pub(crate) stock: Arc<Stock>,
+    pub(crate) available_summary: Arc<ResourceSummary>,
     pub(crate) stale: bool,
     /// Who need not be asked, at what is available now.
-    pub(crate) refusals: Refusals,
+    pub(crate) refusal_cache: RefusalCache,
     pub(crate) filters: AgentFilters,
     /// Someone may be given something.
     pub(crate) pending: bool,
     /// In the list of agents that may be pending.
     pub(crate) in_pending_list: bool,
     /// A quota kept something from someone in the last visit.
-    pub(crate) held: bool,
-    pub(crate) in_held_list: bool,
+    pub(crate) quota_blocked: bool,
+    pub(crate) in_quota_blocked_list: bool,
     /// The round in which it last gave what a quota had cut; 0 for never. What is given to a role
     /// fills its guarantee, and so may leave room for more.
-    pub(crate) cut_given: u64,
+    pub(crate) last_trimmed_round: u64,
     /// The round in which its shared volumes were last given; 0 for never.
-    pub(crate) shared_given: u64,
-    pub(crate) claim: Option<Box<Claim>>,
+    pub(crate) last_shared_round: u64,
+    pub(crate) claim: Option<Box<AgentClaim>>,
 }
 
-impl Agent {
+impl AgentEntry {
     pub(crate) fn is_eligible(&self) -> bool {
         self.active && self.whitelisted
     }
@@ -233,19 +236,19 @@ impl Agent {
     /// The total without what is allocated. More may be allocated than there is when a total
     /// shrank, or something twice when an agent's word is bad: then nothing is left of it. What is
     /// counted of it comes along where that is known.
-    pub(crate) fn compute_available(&self) -> (Arc<Resources>, Option<Arc<Stock>>) {
+    pub(crate) fn compute_available(&self) -> (Arc<Resources>, Option<Arc<ResourceSummary>>) {
         if self.allocated.is_empty() {
-            return (self.total.clone(), Some(self.total_stock.clone()));
+            return (self.total.clone(), Some(self.total_summary.clone()));
         }
-        match self.given.as_ref().filter(|it| it.is_back) {
-            Some(it) => (it.resources.clone(), Some(it.stock.clone())),
+        match self.whole_allocation.as_ref().filter(|it| it.is_recovered) {
+            Some(it) => (it.resources.clone(), Some(it.summary.clone())),
             None => (self.total_without_allocated(), None),
         }
     }
 
     fn total_without_allocated(&self) -> Arc<Resources> {
         let mut available = Resources::clone(&self.total);
-        if available.len() > LONG {
+        if available.len() > LONG_LIST_THRESHOLD {
             // All at once: one by one would go through the whole list for each.
             let held = self
                 .allocated
@@ -266,8 +269,12 @@ impl Agent {
     }
 
     /// Whether [`Agent::compute_available`] has nothing to compute.
-    pub(crate) fn is_known_available(&self) -> bool {
-        self.allocated.is_empty() || self.given.as_ref().is_some_and(|it| it.is_back)
+    pub(crate) fn is_available_cached(&self) -> bool {
+        self.allocated.is_empty()
+            || self
+                .whole_allocation
+                .as_ref()
+                .is_some_and(|it| it.is_recovered)
     }
 
     /// What would be available if the client did not hold this part of what it holds.
@@ -293,8 +300,8 @@ impl Agent {
     }
 
     /// Adds to what the client holds; whether it held nothing before.
-    pub(crate) fn hold(&mut self, client: u32, resources: &Arc<Resources>) -> bool {
-        self.given = None;
+    pub(crate) fn add_allocation(&mut self, client: u32, resources: &Arc<Resources>) -> bool {
+        self.whole_allocation = None;
         match self.allocated.binary_search_by_key(&client, |it| it.0) {
             Ok(at) => {
                 Arc::make_mut(&mut self.allocated[at].1).add(resources);
@@ -309,7 +316,7 @@ impl Agent {
 
     /// Takes from what the client holds whatever is there of `resources`: what was taken, and
     /// whether the client holds nothing now.
-    pub(crate) fn release(
+    pub(crate) fn remove_allocation(
         &mut self,
         client: u32,
         resources: &Arc<Resources>,
@@ -318,17 +325,22 @@ impl Agent {
             return (Arc::default(), false);
         };
         let held = &mut self.allocated[at].1;
-        let is_given = |it: &Given| it.client == client && Arc::ptr_eq(&it.resources, held);
+        let is_whole_allocation =
+            |it: &WholeAllocation| it.client == client && Arc::ptr_eq(&it.resources, held);
         if Arc::ptr_eq(held, resources) {
-            match self.given.as_mut().filter(|it| is_given(it)) {
-                Some(given) => given.is_back = true,
-                None => self.given = None,
+            match self
+                .whole_allocation
+                .as_mut()
+                .filter(|it| is_whole_allocation(it))
+            {
+                Some(given) => given.is_recovered = true,
+                None => self.whole_allocation = None,
             }
             return (self.allocated.remove(at).1, true);
         }
-        self.given = None;
+        self.whole_allocation = None;
         let held = Arc::make_mut(held);
-        let taken = match held.try_sub(resources) {
+        let removed = match held.try_sub(resources) {
             true => resources.clone(),
             false => {
                 let before = held.clone();
@@ -336,30 +348,34 @@ impl Agent {
                 Arc::new(before.difference(held))
             }
         };
-        let nothing = held.is_empty();
-        if nothing {
+        let is_empty = held.is_empty();
+        if is_empty {
             self.allocated.remove(at);
         }
-        (taken, nothing)
+        (removed, is_empty)
     }
 
     /// All that was available, which is in `resources` and still counted in `stock`, was given to
     /// the client, and counted by [`Agent::hold`].
-    pub(crate) fn gave_all(&mut self, client: u32, resources: &Arc<Resources>) {
-        let is_all_of_it = self
+    pub(crate) fn record_whole_allocation(&mut self, client: u32, resources: &Arc<Resources>) {
+        let is_entire_allocation = self
             .allocated_to(client)
             .is_some_and(|held| Arc::ptr_eq(held, resources));
-        self.given = is_all_of_it.then(|| Given {
+        self.whole_allocation = is_entire_allocation.then(|| WholeAllocation {
             client,
             resources: resources.clone(),
-            stock: self.stock.clone(),
-            is_back: false,
+            summary: self.available_summary.clone(),
+            is_recovered: false,
         });
     }
 
     /// What comes back, allocated to nobody. What the client holds is at hand when it is all of
     /// that, as for an offer that is declined.
-    pub(crate) fn unallocated(&self, client: u32, resources: &Resources) -> Arc<Resources> {
+    pub(crate) fn without_allocation_role(
+        &self,
+        client: u32,
+        resources: &Resources,
+    ) -> Arc<Resources> {
         match self.allocated_to(client) {
             Some(held) if differ_in_role_only(held, resources) => held.clone(),
             _ => Arc::new(resources.unallocate()),
@@ -367,16 +383,16 @@ impl Agent {
     }
 }
 
-fn differ_in_role_only(one: &Resources, other: &Resources) -> bool {
-    let same = |((one, copies), (other, other_copies)): ((&Resource, u32), (&Resource, u32))| {
-        copies == other_copies
-            && one.name == other.name
-            && one.value == other.value
-            && one.reservations == other.reservations
-            && one.disk == other.disk
-            && one.shared == other.shared
-            && one.revocable == other.revocable
-            && one.provider_id == other.provider_id
+fn differ_in_role_only(left: &Resources, right: &Resources) -> bool {
+    let same = |((left, copies), (right, right_copies)): ((&Resource, u32), (&Resource, u32))| {
+        copies == right_copies
+            && left.name == right.name
+            && left.value == right.value
+            && left.reservations == right.reservations
+            && left.disk == right.disk
+            && left.shared == right.shared
+            && left.revocable == right.revocable
+            && left.provider_id == right.provider_id
     };
-    one.len() == other.len() && one.iter_counted().zip(other.iter_counted()).all(same)
+    left.len() == right.len() && left.iter_counted().zip(right.iter_counted()).all(same)
 }

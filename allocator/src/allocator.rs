@@ -4,22 +4,25 @@
 //! a mark on the agents for which somebody may now be given something; a cycle looks at no others.
 
 use crate::{
-    agents::{Agent, AgentSpec, Claim, Refusals, Stock},
-    amounts::{Amounts, Dimensions},
-    bitset::Bits,
-    agent_classes::Classes,
-    stats::Counts,
-    cycle::{self, Run},
-    offer_selection::Lot,
-    filters::{AgentFilters, Expiry},
-    frameworks::{Clients, Framework, FrameworkSpec, Minimum, Rules, minimum},
-    allocations::Change,
-    index::{self, Index},
-    dirty_agents::Marks,
-    options::{Options, Quota},
-    quota::{self, Quotas},
-    share::UNIT_WEIGHT,
-    tree::{Tree, Walk},
+    agent_classes::AgentClasses,
+    agents::{AgentClaim, AgentEntry, AgentSpec, RefusalCache, ResourceSummary},
+    allocations::AllocationChange,
+    amounts::{ResourceDimensions, ScalarAmounts},
+    bitset::BitSet,
+    cycle::{self, CycleState},
+    dirty_agents::DirtyAgents,
+    filters::{AgentFilters, ExpiryQueue},
+    frameworks::{
+        ClientRules, ClientsByRole, FrameworkEntry, FrameworkSpec, MinAllocatable,
+        to_min_allocatable,
+    },
+    index::{self, IdIndex},
+    offer_selection::RemainingResources,
+    options::{AllocatorOptions, Quota},
+    quota::{self, QuotaTracker},
+    share::DEFAULT_WEIGHT,
+    stats::AllocatorStats,
+    tree::{ClientWalk, RoleTree},
 };
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -28,128 +31,128 @@ use std::{
 use tepui_model::{AgentId, FrameworkId, Quantities, Resources, Role, time::Instant, wire};
 
 /// How many agents [`Allocator::request_all`] looks at again.
-const REVIEWED_PER_REQUEST: usize = 64;
+const AGENTS_RECHECKED_PER_REQUEST: usize = 64;
 
 /// How many totals are remembered for agents that have the same: kinds of machines at hand.
-const RECENT_TOTALS: usize = 16;
+const MAX_CACHED_TOTALS: usize = 16;
 
 /// The allocator; see the crate's documentation. A copy goes on independently.
 #[derive(Clone, Debug)]
 pub struct Allocator {
-    pub(crate) options: Options,
+    pub(crate) options: AllocatorOptions,
     pub(crate) seed: u64,
-    pub(crate) dimensions: Dimensions,
-    pub(crate) minimum: Minimum,
-    pub(crate) tree: Tree,
-    pub(crate) quotas: Quotas,
-    pub(crate) agents: Vec<Option<Agent>>,
+    pub(crate) dimensions: ResourceDimensions,
+    pub(crate) min_allocatable: MinAllocatable,
+    pub(crate) tree: RoleTree,
+    pub(crate) quotas: QuotaTracker,
+    pub(crate) agents: Vec<Option<AgentEntry>>,
     pub(crate) free_agents: Vec<u32>,
-    recent_totals: VecDeque<(Arc<Resources>, Arc<Stock>)>,
-    pub(crate) agent_by_id: Index,
-    pub(crate) frameworks: Vec<Option<Framework>>,
+    recent_totals: VecDeque<(Arc<Resources>, Arc<ResourceSummary>)>,
+    pub(crate) agent_by_id: IdIndex,
+    pub(crate) frameworks: Vec<Option<FrameworkEntry>>,
     pub(crate) free_frameworks: Vec<u32>,
-    pub(crate) framework_by_id: Index,
+    pub(crate) framework_by_id: IdIndex,
     /// Frameworks with roles whose clients are yet to be made or dropped; some are done by now.
-    pub(crate) unsettled: VecDeque<u32>,
+    pub(crate) role_sync_queue: VecDeque<u32>,
     /// By client ordinal.
-    pub(crate) rules: Vec<Option<Rules>>,
+    pub(crate) rules: Vec<Option<ClientRules>>,
     whitelist: Option<BTreeSet<String>>,
-    pub(crate) expiry: Expiry,
-    pub(crate) classes: Classes,
+    pub(crate) expiry: ExpiryQueue,
+    pub(crate) classes: AgentClasses,
     /// Agents that are claimed.
-    pub(crate) claims: usize,
-    pub(crate) marks: Marks,
+    pub(crate) claim_count: usize,
+    pub(crate) dirty_agents: DirtyAgents,
     pub(crate) round: u64,
-    pub(crate) run: Option<Run>,
-    reviewed: usize,
-    pub(crate) counts: Counts,
+    pub(crate) interrupted_cycle: Option<CycleState>,
+    recheck_cursor: usize,
+    pub(crate) stats: AllocatorStats,
     /// Kept from visit to visit for their memory.
-    pub(crate) walk: Walk,
-    pub(crate) few: Vec<u32>,
+    pub(crate) walk: ClientWalk,
+    pub(crate) candidates: Vec<u32>,
     /// Clients that some agent may remember as refusing, or has a filter of.
-    pub(crate) refusers: Bits,
+    pub(crate) refusing_clients: BitSet,
     /// Filters that stand, by client ordinal; short of clients that never had one.
-    pub(crate) filters: Vec<u32>,
-    pub(crate) lot: Lot,
-    pub(crate) skip: Bits,
+    pub(crate) filter_counts: Vec<u32>,
+    pub(crate) remaining: RemainingResources,
+    pub(crate) skipped: BitSet,
     /// An empty list, and what is counted of it: for all agents that have nothing left.
-    pub(crate) nothing: Arc<Resources>,
-    pub(crate) no_stock: Arc<Stock>,
+    pub(crate) empty_resources: Arc<Resources>,
+    pub(crate) empty_summary: Arc<ResourceSummary>,
 }
 
 impl Allocator {
     /// An allocator without agents and frameworks. The order in which agents are looked at
     /// is drawn from `seed`.
-    pub fn new(options: Options, seed: u64) -> Allocator {
-        let mut dimensions = Dimensions::default();
-        let mut tree = Tree::new();
+    pub fn new(options: AllocatorOptions, seed: u64) -> Allocator {
+        let mut dimensions = ResourceDimensions::default();
+        let mut tree = RoleTree::new();
         for name in &options.fair_sharing_excluded {
             tree.exclude(dimensions.intern(&name.as_str().into()));
         }
         Allocator {
-            minimum: minimum(&mut dimensions, &options.min_allocatable),
+            min_allocatable: to_min_allocatable(&mut dimensions, &options.min_allocatable),
             options,
             seed,
             dimensions,
             tree,
-            quotas: Quotas::default(),
+            quotas: QuotaTracker::default(),
             agents: Vec::new(),
             free_agents: Vec::new(),
             recent_totals: VecDeque::new(),
-            agent_by_id: Index::default(),
+            agent_by_id: IdIndex::default(),
             frameworks: Vec::new(),
             free_frameworks: Vec::new(),
-            framework_by_id: Index::default(),
-            unsettled: VecDeque::new(),
+            framework_by_id: IdIndex::default(),
+            role_sync_queue: VecDeque::new(),
             rules: Vec::new(),
             whitelist: None,
-            expiry: Expiry::default(),
-            classes: Classes::default(),
-            claims: 0,
-            marks: Marks::default(),
+            expiry: ExpiryQueue::default(),
+            classes: AgentClasses::default(),
+            claim_count: 0,
+            dirty_agents: DirtyAgents::default(),
             round: 0,
-            run: None,
-            reviewed: 0,
-            counts: Counts::default(),
-            walk: Walk::default(),
-            few: Vec::new(),
-            refusers: Bits::default(),
-            filters: Vec::new(),
-            lot: Lot::default(),
-            skip: Bits::default(),
-            nothing: Arc::default(),
-            no_stock: Arc::new(Stock::empty()),
+            interrupted_cycle: None,
+            recheck_cursor: 0,
+            stats: AllocatorStats::default(),
+            walk: ClientWalk::default(),
+            candidates: Vec::new(),
+            refusing_clients: BitSet::default(),
+            filter_counts: Vec::new(),
+            remaining: RemainingResources::default(),
+            skipped: BitSet::default(),
+            empty_resources: Arc::default(),
+            empty_summary: Arc::new(ResourceSummary::empty()),
         }
     }
 
-    pub(crate) fn agent(&self, agent: u32) -> &Agent {
+    pub(crate) fn agent(&self, agent: u32) -> &AgentEntry {
         let slot = self.agents.get(agent as usize);
         slot.and_then(Option::as_ref).expect("a live agent")
     }
 
-    pub(crate) fn agent_mut(&mut self, agent: u32) -> &mut Agent {
+    pub(crate) fn agent_mut(&mut self, agent: u32) -> &mut AgentEntry {
         let slot = self.agents.get_mut(agent as usize);
         slot.and_then(Option::as_mut).expect("a live agent")
     }
 
-    pub(crate) fn framework(&self, framework: u32) -> &Framework {
+    pub(crate) fn framework(&self, framework: u32) -> &FrameworkEntry {
         let slot = self.frameworks.get(framework as usize);
         slot.and_then(Option::as_ref).expect("a live framework")
     }
 
-    pub(crate) fn framework_mut(&mut self, framework: u32) -> &mut Framework {
+    pub(crate) fn framework_mut(&mut self, framework: u32) -> &mut FrameworkEntry {
         let slot = self.frameworks.get_mut(framework as usize);
         slot.and_then(Option::as_mut).expect("a live framework")
     }
 
     pub(crate) fn find_agent(&self, id: &AgentId) -> Option<u32> {
-        let is = |it: u32| self.agent(it).id == *id;
-        self.agent_by_id.get(index::hash(id.as_str()), is)
+        let has_id = |it: u32| self.agent(it).id == *id;
+        self.agent_by_id.get(index::hash(id.as_str()), has_id)
     }
 
     pub(crate) fn find_framework(&self, id: &FrameworkId) -> Option<u32> {
-        let is = |it: u32| self.framework(it).id == *id;
-        self.framework_by_id.get(index::hash(id.as_str()), is)
+        let has_id = |it: u32| self.framework(it).id == *id;
+        self.framework_by_id.get(index::hash(id.as_str()), has_id)
     }
 
     pub(crate) fn find_client(&self, id: &FrameworkId, role: &Role) -> Option<u32> {
@@ -160,40 +163,41 @@ impl Allocator {
     // ------------------------------------------------------------ marks
 
     /// Someone may be given something of the agent.
-    pub(crate) fn pend(&mut self, agent: u32) {
-        let it = self.agents[agent as usize].as_mut().expect("a live agent");
-        self.marks.pend(agent, it, self.run.is_some());
+    pub(crate) fn mark_pending(&mut self, agent: u32) {
+        let entry = self.agents[agent as usize].as_mut().expect("a live agent");
+        self.dirty_agents
+            .mark_pending(agent, entry, self.interrupted_cycle.is_some());
     }
 
-    pub(crate) fn pend_all(&mut self) {
-        if self.marks.all_pending && self.run.is_none() {
+    pub(crate) fn mark_all_pending(&mut self) {
+        if self.dirty_agents.all_pending && self.interrupted_cycle.is_none() {
             return;
         }
-        self.marks.all_pending = true;
+        self.dirty_agents.all_pending = true;
         for agent in 0..self.agents.len() {
             if self.agents[agent].is_some() {
-                self.pend(agent as u32);
+                self.mark_pending(agent as u32);
             }
         }
     }
 
     /// What the agent has available is to be computed anew.
     pub(crate) fn mark_stale(&mut self, agent: u32) {
-        let it = self.agents[agent as usize].as_mut().expect("a live agent");
-        self.marks.outdate(agent, it);
-        self.pend(agent);
+        let entry = self.agents[agent as usize].as_mut().expect("a live agent");
+        self.dirty_agents.mark_stale(agent, entry);
+        self.mark_pending(agent);
     }
 
     /// Asks for a look at every agent. Since every call marks the agents that it concerns, there
     /// is nothing to be found; so that a mark that was forgotten costs time and not resources,
     /// some agents are looked at again, others at each request.
-    pub fn request_all(&mut self) {
+    pub fn recheck_some_agents(&mut self) {
         let slots = self.agents.len();
-        for _ in 0..REVIEWED_PER_REQUEST.min(slots) {
-            self.reviewed = (self.reviewed + 1) % slots;
-            if let Some(it) = &mut self.agents[self.reviewed] {
-                it.refusals.forget_all();
-                self.pend(self.reviewed as u32);
+        for _ in 0..AGENTS_RECHECKED_PER_REQUEST.min(slots) {
+            self.recheck_cursor = (self.recheck_cursor + 1) % slots;
+            if let Some(entry) = &mut self.agents[self.recheck_cursor] {
+                entry.refusal_cache.invalidate_all();
+                self.mark_pending(self.recheck_cursor as u32);
             }
         }
     }
@@ -204,14 +208,14 @@ impl Allocator {
     /// before or after.
     pub fn add_framework(&mut self, id: &FrameworkId, spec: FrameworkSpec) {
         let framework = self.ensure_framework(id);
-        self.describe(framework, spec);
+        self.apply_spec(framework, spec);
     }
 
     /// A framework changed; filters of roles that it left, or that are not suppressed any more, are
     /// dropped.
     pub fn update_framework(&mut self, id: &FrameworkId, spec: FrameworkSpec) {
         if let Some(framework) = self.find_framework(id) {
-            self.describe(framework, spec);
+            self.apply_spec(framework, spec);
         }
     }
 
@@ -224,43 +228,43 @@ impl Allocator {
         // Of thousands of roles few hold something, as a rule.
         let holders = clients.iter().copied();
         let holders: Vec<u32> = holders
-            .filter(|it| self.tree.client(*it).agents > 0)
+            .filter(|it| self.tree.client(*it).agent_count > 0)
             .collect();
         for agent in 0..self.agents.len() {
             let Some(it) = &self.agents[agent] else {
                 continue;
             };
-            let of_framework =
+            let allocation_of =
                 |client: &u32| it.allocated_to(*client).cloned().map(|r| (*client, r));
             let held: Vec<(u32, Arc<Resources>)> =
-                holders.iter().filter_map(of_framework).collect();
+                holders.iter().filter_map(allocation_of).collect();
             for (client, resources) in held {
                 self.release(agent as u32, client, &resources);
             }
         }
-        self.change_rank(id, |it| (it.dormant, it.is_new) = (false, false));
+        self.update_priority(id, |it| (it.dormant, it.is_newcomer) = (false, false));
         let it = self.framework_mut(framework);
         (it.spec, it.paused) = (None, false);
         for client in &clients {
             self.tree.set_subscribed(*client, false);
         }
-        self.relist(framework);
-        self.drop_filters(&clients);
-        self.settle_all(framework);
+        self.update_active_clients(framework);
+        self.remove_filters(&clients);
+        self.sync_all_clients(framework);
     }
 
     /// Offers are made to it.
     pub fn activate_framework(&mut self, id: &FrameworkId) {
-        self.change_framework(id, |spec| spec.active = true);
-        self.pend_all();
+        self.modify_spec(id, |spec| spec.active = true);
+        self.mark_all_pending();
     }
 
     /// No offers are made to it; its filters are dropped.
     pub fn deactivate_framework(&mut self, id: &FrameworkId) {
-        self.change_framework(id, |spec| spec.active = false);
+        self.modify_spec(id, |spec| spec.active = false);
         if let Some(framework) = self.find_framework(id) {
             let clients: Vec<u32> = self.framework(framework).clients.ordinals().collect();
-            self.drop_filters(&clients);
+            self.remove_filters(&clients);
         }
     }
 
@@ -271,7 +275,7 @@ impl Allocator {
             && self.framework(framework).spec.is_some()
         {
             self.framework_mut(framework).paused = true;
-            self.relist(framework);
+            self.update_active_clients(framework);
         }
     }
 
@@ -279,34 +283,34 @@ impl Allocator {
     pub fn resume_framework(&mut self, id: &FrameworkId) {
         if let Some(framework) = self.find_framework(id) {
             self.framework_mut(framework).paused = false;
-            self.relist(framework);
-            self.pend_all();
+            self.update_active_clients(framework);
+            self.mark_all_pending();
         }
     }
 
     /// The framework lets offers lie that others could use, or does so no longer: it is given what
     /// is left when all others were asked, and nobody is told to make room for it.
     pub fn set_dormant(&mut self, id: &FrameworkId, dormant: bool) {
-        self.change_rank(id, |it| it.dormant = dormant);
+        self.update_priority(id, |it| it.dormant = dormant);
     }
 
     /// The framework came a moment ago, or is known by now: until then it is given what is left when all
     /// others were asked.
-    pub fn set_newcomer(&mut self, id: &FrameworkId, is_new: bool) {
-        self.change_rank(id, |it| it.is_new = is_new);
+    pub fn set_newcomer(&mut self, id: &FrameworkId, is_newcomer: bool) {
+        self.update_priority(id, |it| it.is_newcomer = is_newcomer);
     }
 
-    fn change_rank(&mut self, id: &FrameworkId, change: impl FnOnce(&mut Framework)) {
+    fn update_priority(&mut self, id: &FrameworkId, change: impl FnOnce(&mut FrameworkEntry)) {
         if let Some(framework) = self.find_framework(id)
             && self.framework(framework).spec.is_some()
         {
             let it = self.framework_mut(framework);
             change(it);
-            let (dormant, is_last) = (it.dormant, it.dormant || it.is_new);
+            let (dormant, is_deprioritized) = (it.dormant, it.dormant || it.is_newcomer);
             let it = self.frameworks[framework as usize].as_ref();
             for client in it.into_iter().flat_map(|it| it.clients.ordinals()) {
-                self.tree.dormant.put(client, dormant);
-                self.tree.last.put(client, is_last);
+                self.tree.dormant.assign(client, dormant);
+                self.tree.deprioritized.assign(client, is_deprioritized);
             }
         }
     }
@@ -314,12 +318,12 @@ impl Allocator {
     /// No offers for these roles, or for none of its roles when the list is empty. Offers that
     /// were made stay.
     pub fn suppress(&mut self, id: &FrameworkId, roles: &[Role]) {
-        self.change_framework(id, |spec| {
+        self.modify_spec(id, |spec| {
             let all = spec.roles.iter().cloned();
-            let named = roles.iter().filter(|it| spec.roles.contains(*it)).cloned();
+            let requested = roles.iter().filter(|it| spec.roles.contains(*it)).cloned();
             match roles.is_empty() {
                 true => spec.suppressed = all.collect(),
-                false => spec.suppressed.extend(named.collect::<Vec<_>>()),
+                false => spec.suppressed.extend(requested.collect::<Vec<_>>()),
             }
         });
     }
@@ -328,7 +332,7 @@ impl Allocator {
     /// filters are dropped.
     pub fn revive(&mut self, id: &FrameworkId, roles: &[Role]) {
         let roles: BTreeSet<&Role> = roles.iter().collect();
-        self.change_framework(id, |spec| {
+        self.modify_spec(id, |spec| {
             spec.suppressed
                 .retain(|it| !roles.is_empty() && !roles.contains(it));
         });
@@ -338,43 +342,44 @@ impl Allocator {
         let all = self.framework(framework).clients.iter();
         let revived = all.filter(|(role, _)| roles.is_empty() || roles.contains(role));
         let clients: Vec<u32> = revived.map(|(_, client)| client).collect();
-        self.drop_filters(&clients);
-        self.pend_all();
+        self.remove_filters(&clients);
+        self.mark_all_pending();
     }
 
     pub(crate) fn ensure_framework(&mut self, id: &FrameworkId) -> u32 {
         if let Some(framework) = self.find_framework(id) {
             return framework;
         }
-        let framework = Framework {
+        let framework = FrameworkEntry {
             id: id.clone(),
             spec: None,
             paused: false,
             dormant: false,
-            is_new: false,
-            clients: Clients::default(),
-            unsettled: Vec::new(),
+            is_newcomer: false,
+            clients: ClientsByRole::default(),
+            unsynced_roles: Vec::new(),
         };
-        let at = match self.free_frameworks.pop() {
-            Some(at) => {
-                self.frameworks[at as usize] = Some(framework);
-                at
+        let ordinal = match self.free_frameworks.pop() {
+            Some(ordinal) => {
+                self.frameworks[ordinal as usize] = Some(framework);
+                ordinal
             }
             None => {
                 self.frameworks.push(Some(framework));
                 self.frameworks.len() as u32 - 1
             }
         };
-        self.framework_by_id.insert(index::hash(id.as_str()), at);
-        at
+        self.framework_by_id
+            .insert(index::hash(id.as_str()), ordinal);
+        ordinal
     }
 
-    fn change_framework(&mut self, id: &FrameworkId, change: impl FnOnce(&mut FrameworkSpec)) {
+    fn modify_spec(&mut self, id: &FrameworkId, change: impl FnOnce(&mut FrameworkSpec)) {
         if let Some(framework) = self.find_framework(id)
             && let Some(spec) = &mut self.framework_mut(framework).spec
         {
             change(spec);
-            self.relist(framework);
+            self.update_active_clients(framework);
         }
     }
 
@@ -387,11 +392,11 @@ impl Allocator {
             self.update_agent(id, spec);
             return;
         }
-        let agent = Agent {
+        let agent = AgentEntry {
             id: id.clone(),
             id_hash: index::hash(id.as_str()),
-            total: self.nothing.clone(),
-            total_stock: self.no_stock.clone(),
+            total: self.empty_resources.clone(),
+            total_summary: self.empty_summary.clone(),
             class: None,
             active,
             whitelisted: self.is_whitelisted(&spec.hostname),
@@ -399,35 +404,35 @@ impl Allocator {
             is_remote: self.is_remote(&spec),
             has_gpus: false,
             allocated: Vec::new(),
-            given: None,
-            available: self.nothing.clone(),
-            stock: self.no_stock.clone(),
+            whole_allocation: None,
+            available: self.empty_resources.clone(),
+            available_summary: self.empty_summary.clone(),
             stale: false,
-            refusals: Refusals::new(&self.nothing),
+            refusal_cache: RefusalCache::new(&self.empty_resources),
             filters: AgentFilters::default(),
             pending: false,
             in_pending_list: false,
-            held: false,
-            in_held_list: false,
-            cut_given: 0,
-            shared_given: 0,
+            quota_blocked: false,
+            in_quota_blocked_list: false,
+            last_trimmed_round: 0,
+            last_shared_round: 0,
             claim: None,
             spec: Box::new(spec),
         };
         let mut agent = agent;
         let total = std::mem::take(&mut agent.spec.total);
-        let at = match self.free_agents.pop() {
-            Some(at) => {
-                self.agents[at as usize] = Some(agent);
-                at
+        let ordinal = match self.free_agents.pop() {
+            Some(ordinal) => {
+                self.agents[ordinal as usize] = Some(agent);
+                ordinal
             }
             None => {
                 self.agents.push(Some(agent));
                 self.agents.len() as u32 - 1
             }
         };
-        self.agent_by_id.insert(index::hash(id.as_str()), at);
-        self.set_total(at, total);
+        self.agent_by_id.insert(index::hash(id.as_str()), ordinal);
+        self.set_total(ordinal, total);
     }
 
     /// An agent changed; filters on it are dropped when its attributes did.
@@ -437,17 +442,17 @@ impl Allocator {
         };
         let (is_remote, total) = (self.is_remote(&spec), std::mem::take(&mut spec.total));
         let whitelisted = self.is_whitelisted(&spec.hostname);
-        let it = self.agent_mut(agent);
-        let dropped = match it.spec.attributes != spec.attributes {
-            true => std::mem::take(&mut it.filters),
+        let entry = self.agent_mut(agent);
+        let dropped = match entry.spec.attributes != spec.attributes {
+            true => std::mem::take(&mut entry.filters),
             false => AgentFilters::default(),
         };
-        it.refusals.forget_all();
-        it.class = None;
-        it.is_remote = is_remote;
-        it.whitelisted = whitelisted;
-        *it.spec = spec;
-        self.uncount_filters(dropped.clients());
+        entry.refusal_cache.invalidate_all();
+        entry.class = None;
+        entry.is_remote = is_remote;
+        entry.whitelisted = whitelisted;
+        *entry.spec = spec;
+        self.decrement_filter_counts(dropped.clients());
         self.set_total(agent, total);
     }
 
@@ -463,17 +468,17 @@ impl Allocator {
             let client = self.tree.client(client);
             holders.push((client.framework, client.role.clone()));
         }
-        self.refresh(agent);
+        self.refresh_available(agent);
         self.agent_by_id.remove(index::hash(id.as_str()), agent);
-        self.claims -= usize::from(self.agent(agent).claim.is_some());
-        let gone = self.agents[agent as usize].take();
-        self.uncount_filters(gone.iter().flat_map(|it| it.filters.clients()));
+        self.claim_count -= usize::from(self.agent(agent).claim.is_some());
+        let removed = self.agents[agent as usize].take();
+        self.decrement_filter_counts(removed.iter().flat_map(|it| it.filters.clients()));
         // It may stand in lists, which pass by what is not there any more.
-        self.marks.retire(agent);
+        self.dirty_agents.on_removed(agent);
         for (framework, role) in holders {
             // One that held something in several roles may be gone with the one before.
             if self.frameworks[framework as usize].is_some() {
-                self.settle(framework, [&role]);
+                self.sync_clients(framework, [&role]);
             }
         }
     }
@@ -498,15 +503,15 @@ impl Allocator {
         until: Instant,
     ) {
         if let Some(agent) = self.find_agent(id) {
-            let claim = Claim {
+            let claim = AgentClaim {
                 framework: framework.clone(),
                 role: role.clone(),
                 until,
             };
             let before = self.agent_mut(agent).claim.replace(Box::new(claim));
-            self.claims += usize::from(before.is_none());
+            self.claim_count += usize::from(before.is_none());
             self.expiry.add(until, agent);
-            self.pend(agent);
+            self.mark_pending(agent);
         }
     }
 
@@ -515,15 +520,15 @@ impl Allocator {
         if let Some(agent) = self.find_agent(id)
             && self.agent_mut(agent).claim.take().is_some()
         {
-            self.claims -= 1;
-            self.pend(agent);
+            self.claim_count -= 1;
+            self.mark_pending(agent);
         }
     }
 
     fn set_active(&mut self, id: &AgentId, active: bool) {
         if let Some(agent) = self.find_agent(id) {
             self.agent_mut(agent).active = active;
-            self.pend(agent);
+            self.mark_pending(agent);
         }
     }
 
@@ -538,71 +543,79 @@ impl Allocator {
     fn set_total(&mut self, agent: u32, total: Resources) {
         let before = self.agent(agent).total.clone();
         if *before != total {
-            let old = self.agent(agent).total_stock.clone();
-            let (total, stock) = self.same_total(total);
-            self.tree.change_total(&old.amounts, &stock.amounts);
+            let old_summary = self.agent(agent).total_summary.clone();
+            let (total, summary) = self.intern_total(total);
+            self.tree
+                .change_total(&old_summary.amounts, &summary.amounts);
             self.quotas
-                .count_reserved(&mut self.dimensions, &before, -1);
-            self.quotas.count_reserved(&mut self.dimensions, &total, 1);
+                .charge_reservations(&mut self.dimensions, &before, -1);
+            self.quotas
+                .charge_reservations(&mut self.dimensions, &total, 1);
             let it = self.agent_mut(agent);
             let has_gpus = total.gpus().is_some_and(|it| !it.is_zero());
             if it.has_gpus != has_gpus {
                 it.has_gpus = has_gpus;
-                it.refusals.forget_all();
+                it.refusal_cache.invalidate_all();
             }
             it.total = total;
-            it.total_stock = stock;
-            it.given = None;
+            it.total_summary = summary;
+            it.whole_allocation = None;
         }
         self.mark_stale(agent);
-        if self.agent(agent).is_known_available() {
+        if self.agent(agent).is_available_cached() {
             // Nothing to compute, and at hand.
-            self.refresh(agent);
+            self.refresh_available(agent);
         }
     }
 
     /// One copy for agents that are alike.
-    fn same_total(&mut self, total: Resources) -> (Arc<Resources>, Arc<Stock>) {
-        if let Some(same) = self.recent_totals.iter().find(|it| *it.0 == total) {
-            return same.clone();
+    fn intern_total(&mut self, total: Resources) -> (Arc<Resources>, Arc<ResourceSummary>) {
+        if let Some(interned) = self.recent_totals.iter().find(|it| *it.0 == total) {
+            return interned.clone();
         }
-        let stock = self.stock(&total);
-        let same = (Arc::new(total), stock);
-        if self.recent_totals.len() == RECENT_TOTALS {
+        let summary = self.summarize(&total);
+        let interned = (Arc::new(total), summary);
+        if self.recent_totals.len() == MAX_CACHED_TOTALS {
             self.recent_totals.pop_front();
         }
-        self.recent_totals.push_back(same.clone());
-        same
+        self.recent_totals.push_back(interned.clone());
+        interned
     }
 
     /// Counts what is available, or would be.
-    pub(crate) fn stock(&mut self, available: &Resources) -> Arc<Stock> {
+    pub(crate) fn summarize(&mut self, available: &Resources) -> Arc<ResourceSummary> {
         if available.is_empty() {
-            return self.no_stock.clone();
+            return self.empty_summary.clone();
         }
         let amounts = self.dimensions.amounts(available, |_| true);
         let is_plain = available
             .iter()
             .all(|it| it.is_unreserved() && !it.shared && !it.revocable);
-        let free = match is_plain {
+        let headroom = match is_plain {
             true => amounts.clone(),
-            false => self.dimensions.amounts(available, quota::is_free),
+            false => self
+                .dimensions
+                .amounts(available, quota::is_headroom_resource),
         };
-        Arc::new(Stock {
+        Arc::new(ResourceSummary {
             amounts,
-            free,
+            headroom,
             is_plain,
         })
     }
 
     /// Maintenance of the agent is planned, or not any more. Its next offers say so; what may be
     /// offered to whom is the same.
-    pub fn set_unavailability(&mut self, id: &AgentId, when: Option<wire::Unavailability>) {
+    pub fn set_unavailability(
+        &mut self,
+        id: &AgentId,
+        unavailability: Option<wire::Unavailability>,
+    ) {
         if let Some(agent) = self.find_agent(id) {
-            let it = self.agent_mut(agent);
-            if it.unavailability.as_deref() != when.as_ref() {
-                it.unavailability = when.map(Box::new);
-                self.pend(agent);
+            let entry = self.agent_mut(agent);
+            if entry.unavailability.as_deref() != unavailability.as_ref() {
+                entry.unavailability = unavailability.map(Box::new);
+                self.mark_pending(agent);
             }
         }
     }
@@ -611,12 +624,12 @@ impl Allocator {
     pub fn set_whitelist(&mut self, hosts: Option<BTreeSet<String>>) {
         self.whitelist = hosts;
         for agent in 0..self.agents.len() {
-            let Some(it) = &self.agents[agent] else {
+            let Some(entry) = &self.agents[agent] else {
                 continue;
             };
-            let whitelisted = self.is_whitelisted(&it.spec.hostname);
+            let whitelisted = self.is_whitelisted(&entry.spec.hostname);
             self.agent_mut(agent as u32).whitelisted = whitelisted;
-            self.pend(agent as u32);
+            self.mark_pending(agent as u32);
         }
     }
 
@@ -636,13 +649,13 @@ impl Allocator {
     // ------------------------------------------------------------ settings
 
     /// Weight of a role among its siblings in millionths; a million is the default.
-    pub fn set_weight(&mut self, role: Role, micro: u64) {
-        self.tree.set_weight(role, micro.max(1));
+    pub fn set_weight(&mut self, role: Role, millionths: u64) {
+        self.tree.set_weight(role, millionths.max(1));
     }
 
     /// The weight of a role in millionths.
     pub fn weight(&self, role: &Role) -> u64 {
-        self.tree.weight(role).unwrap_or(UNIT_WEIGHT)
+        self.tree.weight(role).unwrap_or(DEFAULT_WEIGHT)
     }
 
     /// Quota of a role and the roles below it; `None` removes it. Quotas of roles within each
@@ -657,29 +670,29 @@ impl Allocator {
     pub fn set_quotas(&mut self, quotas: Vec<(Role, Option<Quota>)>) {
         if self.quotas.is_empty() && quotas.iter().any(|(_, it)| it.is_some()) {
             for agent in 0..self.agents.len() as u32 {
-                self.refresh(agent);
+                self.refresh_available(agent);
             }
-            let mut headroom = Amounts::default();
+            let mut headroom = ScalarAmounts::default();
             for agent in self.agents.iter().flatten() {
-                headroom.add(&agent.stock.free);
+                headroom.add(&agent.available_summary.headroom);
             }
             self.quotas.set_headroom(headroom);
         }
         self.quotas.set(&mut self.dimensions, quotas);
-        self.tree.quotas_changed(&self.quotas);
-        self.count_consumed();
+        self.tree.on_quotas_changed(&self.quotas);
+        self.recompute_quota_consumption();
     }
 
     /// Counts what is consumed of all quotas, see [`Quota`], after they were set.
-    fn count_consumed(&mut self) {
+    fn recompute_quota_consumption(&mut self) {
         let (quotas, dimensions) = (&mut self.quotas, &mut self.dimensions);
         for agent in self.agents.iter().flatten() {
-            quotas.count_reserved(dimensions, &agent.total, 1);
+            quotas.charge_reservations(dimensions, &agent.total, 1);
             for (client, resources) in &agent.allocated {
                 let nearest = self.tree.quota_of(*client);
                 if nearest.is_some() {
-                    let free = dimensions.amounts(resources, quota::is_free);
-                    quotas.consume(nearest, &free, Change::Told);
+                    let headroom = dimensions.amounts(resources, quota::is_headroom_resource);
+                    quotas.consume(nearest, &headroom, AllocationChange::Reported);
                 }
             }
         }
@@ -690,41 +703,41 @@ impl Allocator {
         let framework = self.find_framework(framework);
         let client = framework.and_then(|it| self.framework(it).clients.get(role));
         client.map_or_else(Quantities::new, |it| {
-            cycle::quantities(&self.dimensions, &self.tree.client(it).amounts)
+            cycle::to_quantities(&self.dimensions, &self.tree.client(it).amounts)
         })
     }
 
     /// Clients that want offers, in the order in which the next agent is divided.
-    pub fn order(&mut self) -> Vec<(Role, FrameworkId)> {
-        self.tree.settle();
-        let mut awake = Bits::default();
-        awake.add_those_besides(&self.tree.listed, &self.tree.last);
-        let mut walk = Walk::default();
+    pub fn client_order(&mut self) -> Vec<(Role, FrameworkId)> {
+        self.tree.sort();
+        let mut normal_priority = BitSet::default();
+        normal_priority.union_with_difference(&self.tree.active, &self.tree.deprioritized);
+        let mut walk = ClientWalk::default();
         let mut order = Vec::new();
-        for skip in [&self.tree.last, &awake] {
-            walk.begin(false);
+        for skip in [&self.tree.deprioritized, &normal_priority] {
+            walk.restart(false);
             while let Some(client) = walk.next(&self.tree, skip) {
-                let it = self.tree.client(client);
-                order.push((it.role.clone(), it.framework_id.clone()));
+                let entry = self.tree.client(client);
+                order.push((entry.role.clone(), entry.framework_id.clone()));
             }
         }
         order
     }
 
     /// These clients have a filter less; several times those that have several less.
-    pub(crate) fn uncount_filters(&mut self, clients: impl IntoIterator<Item = u32>) {
+    pub(crate) fn decrement_filter_counts(&mut self, clients: impl IntoIterator<Item = u32>) {
         for client in clients {
-            self.filters[client as usize] -= 1;
+            self.filter_counts[client as usize] -= 1;
         }
     }
 
     /// How many declined offers are remembered for each role that somebody subscribes to.
-    pub fn filters(&self) -> BTreeMap<Role, u64> {
+    pub fn filter_counts_by_role(&self) -> BTreeMap<Role, u64> {
         let mut filters = BTreeMap::new();
         let clients = self.frameworks.iter().flatten();
         for (role, client) in clients.flat_map(|it| it.clients.iter()) {
             if self.tree.client(client).is_subscribed {
-                let count = self.filters.get(client as usize).copied();
+                let count = self.filter_counts.get(client as usize).copied();
                 *filters.entry(role.clone()).or_default() += u64::from(count.unwrap_or(0));
             }
         }
@@ -732,12 +745,12 @@ impl Allocator {
     }
 
     /// What was done so far: units of work that no clock has a say in.
-    pub fn counts(&self) -> Counts {
-        Counts {
+    pub fn stats(&self) -> AllocatorStats {
+        AllocatorStats {
             moves: self.tree.moves,
             sorts: self.tree.sorts,
-            evaluations: self.classes.evaluations,
-            ..self.counts
+            constraint_evaluations: self.classes.evaluations,
+            ..self.stats
         }
     }
 

@@ -5,13 +5,13 @@ use tepui_model::{Quantities, Resource, Resources};
 
 /// The names of all scalar resources that were ever seen; a name's place is its dimension.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Dimensions(Vec<Arc<str>>);
+pub(crate) struct ResourceDimensions(Vec<Arc<str>>);
 
-impl Dimensions {
+impl ResourceDimensions {
     /// The dimension of the name, a new one if need be.
     pub(crate) fn intern(&mut self, name: &Arc<str>) -> usize {
         match self.find(name) {
-            Some(at) => at,
+            Some(dimension) => dimension,
             None => {
                 self.0.push(name.clone());
                 self.0.len() - 1
@@ -35,14 +35,14 @@ impl Dimensions {
     pub(crate) fn amounts(
         &mut self,
         resources: &Resources,
-        keep: impl Fn(&Resource) -> bool,
-    ) -> Amounts {
-        let mut amounts = Amounts::default();
-        for it in resources.iter() {
-            if let Some(amount) = it.amount()
-                && keep(it)
+        predicate: impl Fn(&Resource) -> bool,
+    ) -> ScalarAmounts {
+        let mut amounts = ScalarAmounts::default();
+        for resource in resources.iter() {
+            if let Some(amount) = resource.amount()
+                && predicate(resource)
             {
-                amounts.add_to(self.intern(&it.name), amount.as_millis().into());
+                amounts.add_to(self.intern(&resource.name), amount.as_millis().into());
             }
         }
         amounts
@@ -52,13 +52,13 @@ impl Dimensions {
     pub(crate) fn amounts_of_known(
         &self,
         resources: &Resources,
-        keep: impl Fn(&Resource) -> bool,
-    ) -> Amounts {
-        let mut amounts = Amounts::default();
-        for it in resources.iter() {
-            if let Some(amount) = it.amount()
-                && keep(it)
-                && let Some(dimension) = self.find(&it.name)
+        predicate: impl Fn(&Resource) -> bool,
+    ) -> ScalarAmounts {
+        let mut amounts = ScalarAmounts::default();
+        for resource in resources.iter() {
+            if let Some(amount) = resource.amount()
+                && predicate(resource)
+                && let Some(dimension) = self.find(&resource.name)
             {
                 amounts.add_to(dimension, amount.as_millis().into());
             }
@@ -66,8 +66,8 @@ impl Dimensions {
         amounts
     }
 
-    pub(crate) fn of_quantities(&mut self, quantities: &Quantities) -> Amounts {
-        let mut amounts = Amounts::default();
+    pub(crate) fn amounts_of_quantities(&mut self, quantities: &Quantities) -> ScalarAmounts {
+        let mut amounts = ScalarAmounts::default();
         for (name, amount) in quantities.iter() {
             amounts.add_to(self.intern(name), amount.as_millis().into());
         }
@@ -76,72 +76,76 @@ impl Dimensions {
 }
 
 /// Dimensions that are kept in place: more than agents usually have (cpus, mem, disk, gpus).
-const IN_PLACE: usize = 4;
+const INLINE_DIMENSIONS: usize = 4;
 
 /// Thousandths by dimension; what lies behind the end is zero. Wide enough that sums over any
 /// cluster are exact, so that what was added can be taken away again.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Amounts {
-    first: [i128; IN_PLACE],
-    more: Vec<i128>,
+pub(crate) struct ScalarAmounts {
+    inline: [i128; INLINE_DIMENSIONS],
+    overflow: Vec<i128>,
 }
 
-impl Amounts {
+impl ScalarAmounts {
     pub(crate) fn get(&self, dimension: usize) -> i128 {
-        match self.first.get(dimension) {
+        match self.inline.get(dimension) {
             Some(it) => *it,
-            None => self.more.get(dimension - IN_PLACE).copied().unwrap_or(0),
+            None => self
+                .overflow
+                .get(dimension - INLINE_DIMENSIONS)
+                .copied()
+                .unwrap_or(0),
         }
     }
 
     /// As many as there may be dimensions that are not zero.
     pub(crate) fn len(&self) -> usize {
-        IN_PLACE + self.more.len()
+        INLINE_DIMENSIONS + self.overflow.len()
     }
 
     pub(crate) fn add_to(&mut self, dimension: usize, amount: i128) {
-        if let Some(it) = self.first.get_mut(dimension) {
+        if let Some(it) = self.inline.get_mut(dimension) {
             *it += amount;
             return;
         }
-        let dimension = dimension - IN_PLACE;
-        if self.more.len() <= dimension {
-            self.more.resize(dimension + 1, 0);
+        let dimension = dimension - INLINE_DIMENSIONS;
+        if self.overflow.len() <= dimension {
+            self.overflow.resize(dimension + 1, 0);
         }
-        self.more[dimension] += amount;
+        self.overflow[dimension] += amount;
     }
 
-    pub(crate) fn add(&mut self, other: &Amounts) {
-        self.add_times(other, 1);
+    pub(crate) fn add(&mut self, other: &ScalarAmounts) {
+        self.add_scaled(other, 1);
     }
 
-    pub(crate) fn subtract(&mut self, other: &Amounts) {
-        self.add_times(other, -1);
+    pub(crate) fn subtract(&mut self, other: &ScalarAmounts) {
+        self.add_scaled(other, -1);
     }
 
     /// Adds `other` so many times.
-    pub(crate) fn add_times(&mut self, other: &Amounts, times: i128) {
-        for (mine, other) in self.first.iter_mut().zip(&other.first) {
-            *mine += times * other;
+    pub(crate) fn add_scaled(&mut self, other: &ScalarAmounts, factor: i128) {
+        for (amount, other) in self.inline.iter_mut().zip(&other.inline) {
+            *amount += factor * other;
         }
-        if !other.more.is_empty() {
-            if self.more.len() < other.more.len() {
-                self.more.resize(other.more.len(), 0);
+        if !other.overflow.is_empty() {
+            if self.overflow.len() < other.overflow.len() {
+                self.overflow.resize(other.overflow.len(), 0);
             }
-            for (mine, other) in self.more.iter_mut().zip(&other.more) {
-                *mine += times * other;
+            for (amount, other) in self.overflow.iter_mut().zip(&other.overflow) {
+                *amount += factor * other;
             }
         }
     }
 
     /// The dimensions that are not zero.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (usize, i128)> + '_ {
-        let all = self.first.iter().chain(&self.more);
+        let all = self.inline.iter().chain(&self.overflow);
         all.copied().enumerate().filter(|(_, it)| *it != 0)
     }
 
     /// Whether there is at least as much of everything as in `other`.
-    pub(crate) fn contains(&self, other: &Amounts) -> bool {
+    pub(crate) fn contains(&self, other: &ScalarAmounts) -> bool {
         let mut amounts = other.iter();
         amounts.all(|(dimension, it)| self.get(dimension) >= it)
     }
@@ -151,8 +155,8 @@ impl Amounts {
     }
 }
 
-impl PartialEq for Amounts {
-    fn eq(&self, other: &Amounts) -> bool {
+impl PartialEq for ScalarAmounts {
+    fn eq(&self, other: &ScalarAmounts) -> bool {
         self.iter().eq(other.iter())
     }
 }

@@ -2,32 +2,32 @@
 
 /// A set of small numbers, one bit each; grows as needed.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Bits(Vec<u64>);
+pub(crate) struct BitSet(Vec<u64>);
 
-impl Bits {
-    pub(crate) fn get(&self, at: u32) -> bool {
-        let word = self.0.get(at as usize / 64).copied().unwrap_or(0);
-        word >> (at % 64) & 1 == 1
+impl BitSet {
+    pub(crate) fn contains(&self, bit: u32) -> bool {
+        let word = self.0.get(bit as usize / 64).copied().unwrap_or(0);
+        word >> (bit % 64) & 1 == 1
     }
 
-    pub(crate) fn set(&mut self, at: u32) {
-        let word = at as usize / 64;
+    pub(crate) fn insert(&mut self, bit: u32) {
+        let word = bit as usize / 64;
         if self.0.len() <= word {
             self.0.resize(word + 1, 0);
         }
-        self.0[word] |= 1 << (at % 64);
+        self.0[word] |= 1 << (bit % 64);
     }
 
-    pub(crate) fn unset(&mut self, at: u32) {
-        if let Some(word) = self.0.get_mut(at as usize / 64) {
-            *word &= !(1 << (at % 64));
+    pub(crate) fn remove(&mut self, bit: u32) {
+        if let Some(word) = self.0.get_mut(bit as usize / 64) {
+            *word &= !(1 << (bit % 64));
         }
     }
 
-    pub(crate) fn put(&mut self, at: u32, is_member: bool) {
+    pub(crate) fn assign(&mut self, bit: u32, is_member: bool) {
         match is_member {
-            true => self.set(at),
-            false => self.unset(at),
+            true => self.insert(bit),
+            false => self.remove(bit),
         }
     }
 
@@ -36,28 +36,28 @@ impl Bits {
     }
 
     /// Takes over the members of `other`.
-    pub(crate) fn copy_from(&mut self, other: &Bits) {
+    pub(crate) fn copy_from(&mut self, other: &BitSet) {
         self.0.clear();
         self.0.extend_from_slice(&other.0);
     }
 
     /// Adds all members of `other`.
-    pub(crate) fn add_all(&mut self, other: &Bits) {
+    pub(crate) fn union_with(&mut self, other: &BitSet) {
         if self.0.len() < other.0.len() {
             self.0.resize(other.0.len(), 0);
         }
-        for (word, more) in self.0.iter_mut().zip(&other.0) {
-            *word |= more;
+        for (word, other_word) in self.0.iter_mut().zip(&other.0) {
+            *word |= other_word;
         }
     }
 
     /// Adds all of `these` that are not in `those`.
-    pub(crate) fn add_those_besides(&mut self, these: &Bits, those: &Bits) {
-        if self.0.len() < these.0.len() {
-            self.0.resize(these.0.len(), 0);
+    pub(crate) fn union_with_difference(&mut self, included: &BitSet, excluded: &BitSet) {
+        if self.0.len() < included.0.len() {
+            self.0.resize(included.0.len(), 0);
         }
-        for (at, word) in these.0.iter().enumerate() {
-            self.0[at] |= word & !those.0.get(at).copied().unwrap_or(0);
+        for (word_index, word) in included.0.iter().enumerate() {
+            self.0[word_index] |= word & !excluded.0.get(word_index).copied().unwrap_or(0);
         }
     }
 
@@ -66,31 +66,36 @@ impl Bits {
     }
 
     /// The members that `other` does not have: whether there are none, one, or more.
-    pub(crate) fn besides(&self, other: &Bits) -> Besides {
-        let mut found = Besides::None;
-        for (at, word) in self.0.iter().enumerate() {
-            let rest = word & !other.0.get(at).copied().unwrap_or(0);
+    pub(crate) fn difference_size(&self, other: &BitSet) -> DifferenceSize {
+        let mut size = DifferenceSize::None;
+        for (word_index, word) in self.0.iter().enumerate() {
+            let rest = word & !other.0.get(word_index).copied().unwrap_or(0);
             if rest == 0 {
                 continue;
             }
-            if !matches!(found, Besides::None) || rest & (rest - 1) != 0 {
-                return Besides::Several;
+            if !matches!(size, DifferenceSize::None) || rest & (rest - 1) != 0 {
+                return DifferenceSize::Several;
             }
-            found = Besides::One(at as u32 * 64 + rest.trailing_zeros());
+            size = DifferenceSize::One(word_index as u32 * 64 + rest.trailing_zeros());
         }
-        found
+        size
     }
 
     /// Collects the members that `other` does not have, rising: whether there are `most` at most.
-    pub(crate) fn few_besides(&self, other: &Bits, most: usize, found: &mut Vec<u32>) -> bool {
-        found.clear();
-        for (at, word) in self.0.iter().enumerate() {
-            let mut rest = word & !other.0.get(at).copied().unwrap_or(0);
-            if found.len() + rest.count_ones() as usize > most {
+    pub(crate) fn collect_small_difference(
+        &self,
+        other: &BitSet,
+        limit: usize,
+        members: &mut Vec<u32>,
+    ) -> bool {
+        members.clear();
+        for (word_index, word) in self.0.iter().enumerate() {
+            let mut rest = word & !other.0.get(word_index).copied().unwrap_or(0);
+            if members.len() + rest.count_ones() as usize > limit {
                 return false;
             }
             while rest != 0 {
-                found.push(at as u32 * 64 + rest.trailing_zeros());
+                members.push(word_index as u32 * 64 + rest.trailing_zeros());
                 rest &= rest - 1;
             }
         }
@@ -98,13 +103,16 @@ impl Bits {
     }
 
     /// The members that `other` does not have, rising.
-    pub(crate) fn iter_besides<'a>(&'a self, other: &'a Bits) -> impl Iterator<Item = u32> + 'a {
-        self.0.iter().enumerate().flat_map(|(at, word)| {
-            let mut rest = word & !other.0.get(at).copied().unwrap_or(0);
+    pub(crate) fn iter_difference<'a>(
+        &'a self,
+        other: &'a BitSet,
+    ) -> impl Iterator<Item = u32> + 'a {
+        self.0.iter().enumerate().flat_map(|(word_index, word)| {
+            let mut rest = word & !other.0.get(word_index).copied().unwrap_or(0);
             core::iter::from_fn(move || {
                 let bit = (rest != 0).then(|| rest.trailing_zeros())?;
                 rest &= rest - 1;
-                Some(at as u32 * 64 + bit)
+                Some(word_index as u32 * 64 + bit)
             })
         })
     }
@@ -112,7 +120,7 @@ impl Bits {
 
 /// What a set has that another one has not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Besides {
+pub(crate) enum DifferenceSize {
     None,
     One(u32),
     Several,
@@ -123,29 +131,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn members_besides_others_are_found_across_words() {
-        let (mut all, mut some) = (Bits::default(), Bits::default());
-        assert_eq!(all.besides(&some), Besides::None);
-        all.set(3);
-        all.set(70);
-        assert_eq!(all.besides(&some), Besides::Several);
-        some.set(3);
-        assert_eq!(all.besides(&some), Besides::One(70));
-        assert_eq!(all.iter_besides(&some).collect::<Vec<_>>(), [70]);
-        some.set(70);
-        assert_eq!(all.besides(&some), Besides::None);
-        let mut few = Vec::new();
-        assert!(all.few_besides(&Bits::default(), 2, &mut few));
-        assert_eq!(few, [3, 70]);
-        assert!(!all.few_besides(&Bits::default(), 1, &mut few));
-        some.unset(70);
-        assert!(!some.get(70) && some.get(3));
-        let mut more = Bits::default();
-        more.add_those_besides(&all, &some);
-        assert!(more.get(70) && !more.get(3));
-        more.add_all(&some);
-        assert!(more.get(3));
-        some.clear();
-        assert!(some.is_empty() && !all.is_empty());
+    fn set_difference_spans_words() {
+        let (mut all, mut subset) = (BitSet::default(), BitSet::default());
+        assert_eq!(all.difference_size(&subset), DifferenceSize::None);
+        all.insert(3);
+        all.insert(70);
+        assert_eq!(all.difference_size(&subset), DifferenceSize::Several);
+        subset.insert(3);
+        assert_eq!(all.difference_size(&subset), DifferenceSize::One(70));
+        assert_eq!(all.iter_difference(&subset).collect::<Vec<_>>(), [70]);
+        subset.insert(70);
+        assert_eq!(all.difference_size(&subset), DifferenceSize::None);
+        let mut members = Vec::new();
+        assert!(all.collect_small_difference(&BitSet::default(), 2, &mut members));
+        assert_eq!(members, [3, 70]);
+        assert!(!all.collect_small_difference(&BitSet::default(), 1, &mut members));
+        subset.remove(70);
+        assert!(!subset.contains(70) && subset.contains(3));
+        let mut combined = BitSet::default();
+        combined.union_with_difference(&all, &subset);
+        assert!(combined.contains(70) && !combined.contains(3));
+        combined.union_with(&subset);
+        assert!(combined.contains(3));
+        subset.clear();
+        assert!(subset.is_empty() && !all.is_empty());
     }
 }

@@ -6,7 +6,7 @@
 
 use crate::{
     allocator::Allocator,
-    frameworks::{FrameworkSpec, Rules},
+    frameworks::{ClientRules, FrameworkSpec},
     index,
 };
 use tepui_model::Role;
@@ -14,107 +14,120 @@ use tepui_model::Role;
 impl Allocator {
     /// Goes on making and dropping clients of a framework that has many. Says whether there is more to do, for
     /// this one or another; to be called again then, soon.
-    pub fn settle_roles(&mut self) -> bool {
-        let Some(framework) = self.unsettled.pop_front() else {
+    pub fn sync_next_role_batch(&mut self) -> bool {
+        let Some(framework) = self.role_sync_queue.pop_front() else {
             return false;
         };
         // The ordinal may be another one's by now, or nobody's.
-        if let Some(Some(it)) = self.frameworks.get_mut(framework as usize) {
-            let rest = it
-                .unsettled
+        if let Some(Some(entry)) = self.frameworks.get_mut(framework as usize) {
+            let remaining = entry
+                .unsynced_roles
                 .len()
-                .saturating_sub(self.options.roles_at_once.max(1));
-            let roles = it.unsettled.split_off(rest);
-            if rest > 0 {
-                self.unsettled.push_back(framework);
+                .saturating_sub(self.options.role_batch_size.max(1));
+            let roles = entry.unsynced_roles.split_off(remaining);
+            if remaining > 0 {
+                self.role_sync_queue.push_back(framework);
             }
-            self.settle(framework, roles.iter().rev());
-            if rest == 0 {
-                self.pend_all();
+            self.sync_clients(framework, roles.iter().rev());
+            if remaining == 0 {
+                self.mark_all_pending();
             }
         }
-        !self.unsettled.is_empty()
+        !self.role_sync_queue.is_empty()
     }
 
     /// Whether [`Allocator::settle_roles`] has something to do.
-    pub fn is_unsettled(&self) -> bool {
-        !self.unsettled.is_empty()
+    pub fn has_unsynced_roles(&self) -> bool {
+        !self.role_sync_queue.is_empty()
     }
 
     /// Takes over a new description of the framework.
-    pub(crate) fn describe(&mut self, framework: u32, spec: FrameworkSpec) {
+    pub(crate) fn apply_spec(&mut self, framework: u32, spec: FrameworkSpec) {
         let it = self.framework_mut(framework);
         let before = it.spec.replace(spec);
         let suppressed = before.map(|it| it.suppressed).unwrap_or_default();
         let clients = self.clients_of(framework);
         // Roles that were left, and those that are revived.
-        let mut unfiltered = Vec::new();
+        let mut clients_to_unfilter = Vec::new();
         for (role, client) in &clients {
             let spec = self.framework(framework).spec.as_ref();
             let is_subscribed = spec.is_some_and(|it| it.roles.contains(role));
             let is_suppressed = spec.is_some_and(|it| it.suppressed.contains(role));
-            self.describe_client(framework, role, *client, is_subscribed);
+            self.apply_spec_to_client(framework, role, *client, is_subscribed);
             let is_revived = suppressed.contains(role) && !is_suppressed;
             if is_revived || !is_subscribed {
-                unfiltered.push(*client);
+                clients_to_unfilter.push(*client);
             }
         }
-        self.relist(framework);
-        self.drop_filters(&unfiltered);
-        self.settle_all(framework);
+        self.update_active_clients(framework);
+        self.remove_filters(&clients_to_unfilter);
+        self.sync_all_clients(framework);
         // Whatever it refused, it may take under its new description.
-        let refusers = clients.iter().map(|it| it.1);
-        let refusers: Vec<u32> = refusers.filter(|it| self.refusers.get(*it)).collect();
-        if !refusers.is_empty() {
+        let refusing_clients = clients.iter().map(|it| it.1);
+        let refusing_clients: Vec<u32> = refusing_clients
+            .filter(|it| self.refusing_clients.contains(*it))
+            .collect();
+        if !refusing_clients.is_empty() {
             for agent in self.agents.iter_mut().flatten() {
-                for client in &refusers {
-                    agent.refusals.forget(*client);
+                for client in &refusing_clients {
+                    agent.refusal_cache.invalidate(*client);
                 }
             }
         }
-        self.pend_all();
+        self.mark_all_pending();
     }
 
     /// What a client can use follows from its framework's description.
-    fn describe_client(&mut self, framework: u32, role: &Role, client: u32, is_subscribed: bool) {
+    fn apply_spec_to_client(
+        &mut self,
+        framework: u32,
+        role: &Role,
+        client: u32,
+        is_subscribed: bool,
+    ) {
         let it = self.frameworks[framework as usize].as_ref();
         let Some(spec) = it.and_then(|it| it.spec.as_ref()) else {
             return;
         };
         self.tree.set_subscribed(client, is_subscribed);
-        let rules = Rules::new(&mut self.dimensions, spec, role, &self.minimum);
-        self.classes.set(client, rules.constraints.as_ref());
+        let rules = ClientRules::new(&mut self.dimensions, spec, role, &self.min_allocatable);
+        self.classes
+            .set_constraints(client, rules.constraints.as_ref());
         self.rules[client as usize] = Some(rules);
     }
 
     /// Makes the clients that are missing, and drops those that neither subscribe nor hold anything: at once when
     /// there are few.
-    pub(crate) fn settle_all(&mut self, framework: u32) {
+    pub(crate) fn sync_all_clients(&mut self, framework: u32) {
         let it = self.framework(framework);
-        let wanted = it.spec.iter().flat_map(|it| &it.roles);
-        let missing = wanted.filter(|role| it.clients.get(role).is_none());
+        let subscribed = it.spec.iter().flat_map(|it| &it.roles);
+        let missing = subscribed.filter(|role| it.clients.get(role).is_none());
         let is_idle = |client: u32| self.tree.client(client).is_idle();
         let idle = it.clients.iter().filter(|(_, client)| is_idle(*client));
         let mut roles: Vec<Role> = missing.chain(idle.map(|(role, _)| role)).cloned().collect();
-        let is_long = roles.len() > self.options.roles_at_once;
-        if is_long {
+        let needs_batching = roles.len() > self.options.role_batch_size;
+        if needs_batching {
             roles.reverse();
-            self.unsettled.push_back(framework);
+            self.role_sync_queue.push_back(framework);
         }
         // Whatever was left to do before is among these.
-        let unsettled = &mut self.framework_mut(framework).unsettled;
-        match is_long {
-            true => *unsettled = roles,
+        let unsynced_roles = &mut self.framework_mut(framework).unsynced_roles;
+        match needs_batching {
+            true => *unsynced_roles = roles,
             false => {
-                unsettled.clear();
-                self.settle(framework, &roles);
+                unsynced_roles.clear();
+                self.sync_clients(framework, &roles);
             }
         }
     }
 
     /// Makes clients of those of these roles that have none, which the framework subscribes to, and drops those
     /// that neither subscribe nor hold anything; and the framework if it is known for nothing else.
-    pub(crate) fn settle<'a>(&mut self, framework: u32, roles: impl IntoIterator<Item = &'a Role>) {
+    pub(crate) fn sync_clients<'a>(
+        &mut self,
+        framework: u32,
+        roles: impl IntoIterator<Item = &'a Role>,
+    ) {
         let mut idle = Vec::new();
         for role in roles {
             let it = self.framework(framework);
@@ -123,19 +136,19 @@ impl Allocator {
                 Some(_) => {}
                 None if it.spec.is_some() => {
                     let client = self.add_client(framework, role);
-                    self.describe_client(framework, role, client, true);
-                    if self.framework(framework).wants(role) {
-                        self.tree.list(client);
+                    self.apply_spec_to_client(framework, role, client, true);
+                    if self.framework(framework).wants_offers(role) {
+                        self.tree.activate(client);
                     }
                 }
                 None => {}
             }
         }
         let ordinals: Vec<u32> = idle.iter().map(|it| it.1).collect();
-        self.drop_filters(&ordinals);
+        self.remove_filters(&ordinals);
         for (role, client) in idle {
             self.tree.remove_client(client);
-            self.classes.set(client, None);
+            self.classes.set_constraints(client, None);
             self.rules[client as usize] = None;
             self.framework_mut(framework).clients.remove(role);
         }
@@ -157,18 +170,18 @@ impl Allocator {
     }
 
     fn add_client(&mut self, framework: u32, role: &Role) -> u32 {
-        let it = self.framework(framework);
-        let id = it.id.clone();
-        let (dormant, is_last) = (it.dormant, it.dormant || it.is_new);
+        let entry = self.framework(framework);
+        let id = entry.id.clone();
+        let (dormant, is_deprioritized) = (entry.dormant, entry.dormant || entry.is_newcomer);
         let client = self.tree.add_client(framework, &id, role, &self.quotas);
-        self.tree.dormant.put(client, dormant);
-        self.tree.last.put(client, is_last);
+        self.tree.dormant.assign(client, dormant);
+        self.tree.deprioritized.assign(client, is_deprioritized);
         if self.rules.len() <= client as usize {
             self.rules.resize_with(client as usize + 1, || None);
         }
         self.rules[client as usize] = None;
-        let it = self.framework_mut(framework);
-        it.clients.insert(role.clone(), client);
+        let entry = self.framework_mut(framework);
+        entry.clients.insert(role.clone(), client);
         client
     }
 
@@ -180,48 +193,51 @@ impl Allocator {
     }
 
     /// Lists the clients that want offers, and no others.
-    pub(crate) fn relist(&mut self, framework: u32) {
-        let it = self.framework(framework);
-        let wants =
-            |client: u32, role: &Role| self.tree.client(client).is_subscribed && it.wants(role);
-        let clients = it.clients.iter();
+    pub(crate) fn update_active_clients(&mut self, framework: u32) {
+        let entry = self.framework(framework);
+        let wants_offers = |client: u32, role: &Role| {
+            self.tree.client(client).is_subscribed && entry.wants_offers(role)
+        };
+        let clients = entry.clients.iter();
         let clients: Vec<(u32, bool)> = clients
-            .map(|(role, client)| (client, wants(client, role)))
+            .map(|(role, client)| (client, wants_offers(client, role)))
             .collect();
-        for (client, wants) in clients {
-            match wants {
-                true => self.tree.list(client),
-                false => self.tree.unlist(client),
+        for (client, wants_offers) in clients {
+            match wants_offers {
+                true => self.tree.activate(client),
+                false => self.tree.deactivate(client),
             }
         }
-        if self.claims > 0 {
+        if self.claim_count > 0 {
             // A claim binds while its client wants offers.
             for agent in 0..self.agents.len() {
-                if let Some(it) = &self.agents[agent]
-                    && it.claim.is_some()
+                if let Some(entry) = &self.agents[agent]
+                    && entry.claim.is_some()
                 {
-                    self.pend(agent as u32);
+                    self.mark_pending(agent as u32);
                 }
             }
         }
     }
 
     /// Drops the clients' filters; what they refused for another reason is asked again.
-    pub(crate) fn drop_filters(&mut self, clients: &[u32]) {
+    pub(crate) fn remove_filters(&mut self, clients: &[u32]) {
         let clients = clients.iter().copied();
-        let clients: Vec<u32> = clients.filter(|it| self.refusers.get(*it)).collect();
+        let clients: Vec<u32> = clients
+            .filter(|it| self.refusing_clients.contains(*it))
+            .collect();
         if clients.is_empty() {
             return;
         }
         for agent in self.agents.iter_mut().flatten() {
             for client in &clients {
-                agent.refusals.forget(*client);
+                agent.refusal_cache.invalidate(*client);
                 agent.filters.remove(*client);
             }
         }
         for client in clients {
-            self.refusers.unset(client);
-            if let Some(count) = self.filters.get_mut(client as usize) {
+            self.refusing_clients.remove(client);
+            if let Some(count) = self.filter_counts.get_mut(client as usize) {
                 *count = 0;
             }
         }

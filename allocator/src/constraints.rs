@@ -12,8 +12,8 @@ use regex_automata::{
 use tepui_model::{
     Role,
     attribute::AttributeValue,
-    bounded_regex::admit,
-    truncate::{MAX_NAME, cut},
+    bounded_regex::check_complexity,
+    truncate::{MAX_NAME, truncate_str},
     wire::scheduler::{
         AttributeConstraint, OfferConstraints,
         attribute_constraint::{
@@ -25,26 +25,26 @@ use tepui_model::{
 
 /// Bytes that one compiled expression may take (Mesos: `--offer_constraints_re2_max_mem` and
 /// `--offer_constraints_re2_max_program_size`).
-const MAX_EXPRESSION_BYTES: usize = 64 << 10;
+const MAX_COMPILED_REGEX_BYTES: usize = 64 << 10;
 
 /// Expressions of one framework, and their bytes as sent. Each may take some 100 KB, and all are compiled at once.
-const MAX_EXPRESSIONS: usize = 100;
-const MAX_TEXT: usize = 32 << 10;
+const MAX_REGEXES: usize = 100;
+const MAX_TOTAL_REGEX_BYTES: usize = 32 << 10;
 /// Expressions of one that an older release has taken.
-const MAX_STORED: usize = 250;
+const MAX_RECOVERED_REGEXES: usize = 250;
 /// With other letters than those of ASCII a few bytes can stand for a million of them: so much more each byte counts.
-const BEYOND_ASCII: usize = 32;
+const NON_ASCII_COST_FACTOR: usize = 32;
 
 /// An expression of an offer constraint that cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("offer_constraints.role_constraints[{role:?}]: the expression {expression:?} {fault}")]
-pub struct BadExpression {
+#[error("offer_constraints.role_constraints[{role:?}]: the expression {expression:?} {problem}")]
+pub struct InvalidRegexError {
     /// The role that it is for.
     pub role: String,
     /// The expression.
     pub expression: String,
     /// What is wrong about it, as a predicate.
-    pub fault: String,
+    pub problem: String,
 }
 
 /// Checks the regular expressions of offer constraints: number, syntax, and size once compiled. They are
@@ -53,29 +53,31 @@ pub struct BadExpression {
 ///
 /// # Errors
 /// The first expression that cannot be used.
-pub fn check_expressions(constraints: &OfferConstraints) -> Result<(), BadExpression> {
+pub fn validate_constraint_regexes(
+    constraints: &OfferConstraints,
+) -> Result<(), InvalidRegexError> {
     let (mut count, mut bytes) = (0, 0);
-    for (role, of_role) in &constraints.role_constraints {
-        let groups = of_role.groups.iter();
-        for it in groups.flat_map(|group| &group.attribute_constraints) {
-            let Some(expression) = expression(it) else {
+    for (role, role_constraints) in &constraints.role_constraints {
+        let groups = role_constraints.groups.iter();
+        for constraint in groups.flat_map(|group| &group.attribute_constraints) {
+            let Some(expression) = regex_pattern(constraint) else {
                 continue;
             };
             count += 1;
             bytes += match expression.is_ascii() {
                 true => expression.len(),
-                false => BEYOND_ASCII * expression.len(),
+                false => NON_ASCII_COST_FACTOR * expression.len(),
             };
-            let checked = match count <= MAX_EXPRESSIONS && bytes <= MAX_TEXT {
-                true => admit(expression).and_then(|()| compile(expression)),
+            let result = match count <= MAX_REGEXES && bytes <= MAX_TOTAL_REGEX_BYTES {
+                true => check_complexity(expression).and_then(|()| compile(expression)),
                 false => Err(format!(
-                    "is one more than the {MAX_EXPRESSIONS} of {MAX_TEXT} bytes together that a framework may have"
+                    "is one more than the {MAX_REGEXES} of {MAX_TOTAL_REGEX_BYTES} bytes together that a framework may have"
                 )),
             };
-            checked.map_err(|fault| BadExpression {
+            result.map_err(|problem| InvalidRegexError {
                 role: role.clone(),
-                expression: cut(expression, MAX_NAME).into_owned(),
-                fault,
+                expression: truncate_str(expression, MAX_NAME).into_owned(),
+                problem,
             })?;
         }
     }
@@ -83,7 +85,7 @@ pub fn check_expressions(constraints: &OfferConstraints) -> Result<(), BadExpres
 }
 
 /// What a constraint has a text matched against, if it does.
-fn expression(constraint: &AttributeConstraint) -> Option<&str> {
+fn regex_pattern(constraint: &AttributeConstraint) -> Option<&str> {
     match &constraint.predicate.predicate {
         Some(Wire::TextMatches(it)) => Some(&it.regex),
         Some(Wire::TextNotMatches(it)) => Some(&it.regex),
@@ -97,26 +99,28 @@ fn expression(constraint: &AttributeConstraint) -> Option<&str> {
 /// # Errors
 /// What is wrong, as a predicate.
 fn compile(expression: &str) -> Result<Regex, String> {
-    let bounded = Config::new()
-        .nfa_size_limit(Some(MAX_EXPRESSION_BYTES))
-        .hybrid_cache_capacity(MAX_EXPRESSION_BYTES)
+    let config = Config::new()
+        .nfa_size_limit(Some(MAX_COMPILED_REGEX_BYTES))
+        .hybrid_cache_capacity(MAX_COMPILED_REGEX_BYTES)
         .utf8_empty(false)
         .onepass(false);
     let is_ascii = expression.is_ascii();
-    let limited = |expression: &str| {
+    let build = |expression: &str| {
         let syntax = syntax::Config::new().unicode(!is_ascii).utf8(false);
         let mut builder = Regex::builder();
-        builder.configure(bounded.clone()).syntax(syntax);
-        builder.build(expression).map_err(|it| fault(&it))
+        builder.configure(config.clone()).syntax(syntax);
+        builder
+            .build(expression)
+            .map_err(|it| describe_build_error(&it))
     };
     // Alone first: `a)(b` would be well-formed inside the brackets.
-    limited(expression)?;
-    limited(&format!(r"\A(?:{expression})\z"))
+    build(expression)?;
+    build(&format!(r"\A(?:{expression})\z"))
 }
 
-fn fault(error: &BuildError) -> String {
+fn describe_build_error(error: &BuildError) -> String {
     match (error.size_limit(), error.syntax_error()) {
-        (Some(most), _) => format!("takes more than {most} bytes when compiled"),
+        (Some(limit), _) => format!("takes more than {limit} bytes when compiled"),
         (None, Some(error)) => format!("cannot be read: {error}"),
         (None, None) => format!("cannot be used: {error}"),
     }
@@ -124,10 +128,10 @@ fn fault(error: &BuildError) -> String {
 
 /// The constraints of one framework for one role, ready for use.
 #[derive(Clone, Debug)]
-pub(crate) struct Constraints {
+pub(crate) struct RoleConstraints {
     groups: Vec<Vec<Constraint>>,
     /// Whether some constraint looks at the host's name; agents of one class differ then.
-    pub(crate) by_host: bool,
+    pub(crate) uses_hostname: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -155,82 +159,85 @@ enum Predicate {
     NotEquals(String),
     /// Nothing for an expression that does not compile, which matches no text; such ones are
     /// refused at the door.
-    Matches(Expression),
-    NotMatches(Expression),
+    Matches(ConstraintRegex),
+    NotMatches(ConstraintRegex),
 }
 
 #[derive(Clone, Debug)]
-struct Expression {
-    text: String,
+struct ConstraintRegex {
+    pattern: String,
     compiled: Option<Regex>,
 }
 
 /// What a selector finds.
 #[derive(Clone, Copy)]
-enum Found<'a> {
-    Nothing,
+enum SelectedValue<'a> {
+    Missing,
     Text(&'a str),
     NotText,
 }
 
-impl Constraints {
+impl RoleConstraints {
     /// The constraints for the role; none when the role is not constrained.
-    pub(crate) fn of(constraints: &OfferConstraints, role: &Role) -> Option<Constraints> {
-        let of_role = constraints.role_constraints.get(role.as_str())?;
-        let all = of_role
+    pub(crate) fn for_role(constraints: &OfferConstraints, role: &Role) -> Option<RoleConstraints> {
+        let role_constraints = constraints.role_constraints.get(role.as_str())?;
+        let all = role_constraints
             .groups
             .iter()
             .flat_map(|it| &it.attribute_constraints);
-        if all.filter_map(expression).count() > MAX_STORED {
+        if all.filter_map(regex_pattern).count() > MAX_RECOVERED_REGEXES {
             // Out of a log from before there was a bound: no agent will do.
-            return Some(Constraints {
+            return Some(RoleConstraints {
                 groups: Vec::new(),
-                by_host: false,
+                uses_hostname: false,
             });
         }
         let group = |constraints: &[AttributeConstraint]| -> Vec<Constraint> {
             constraints.iter().map(Constraint::from_wire).collect()
         };
-        let groups: Vec<_> = of_role
+        let groups: Vec<_> = role_constraints
             .groups
             .iter()
             .map(|it| group(&it.attribute_constraints))
             .collect();
-        let by_host = groups
+        let uses_hostname = groups
             .iter()
             .flatten()
             .any(|it| matches!(it.selector, Selector::Hostname));
-        Some(Constraints { groups, by_host })
+        Some(RoleConstraints {
+            groups,
+            uses_hostname,
+        })
     }
 
     /// For each group a text that must be equal for the group to hold: the host's name when some
     /// constraint looks at that. None when some group has no such constraint.
-    pub(crate) fn keys(&self) -> Option<Vec<(&Selector, &str)>> {
+    pub(crate) fn equality_keys(&self) -> Option<Vec<(&Selector, &str)>> {
         let mut keys = Vec::new();
         for group in &self.groups {
             let equal = group.iter().filter_map(|it| match &it.predicate {
                 Predicate::Equals(text) => Some((&it.selector, text.as_str())),
                 _ => None,
             });
-            let mut usable = equal.filter(|it| !self.by_host || *it.0 == Selector::Hostname);
+            let mut usable = equal.filter(|it| !self.uses_hostname || *it.0 == Selector::Hostname);
             keys.push(usable.next()?);
         }
         Some(keys)
     }
 
     /// In words, the first constraint of each group that does not hold for the agent.
-    pub(crate) fn why_not(&self, agent: &AgentSpec) -> String {
+    pub(crate) fn describe_mismatch(&self, agent: &AgentSpec) -> String {
         let failing = |group: &Vec<Constraint>| {
-            let failing = group.iter().find(|it| !it.holds(agent));
-            failing.map_or_else(|| "a constraint".to_owned(), Constraint::text)
+            let failing = group.iter().find(|it| !it.is_satisfied_by(agent));
+            failing.map_or_else(|| "a constraint".to_owned(), Constraint::describe)
         };
         let all: Vec<String> = self.groups.iter().map(failing).collect();
         all.join(", and ")
     }
 
-    pub(crate) fn allow(&self, agent: &AgentSpec) -> bool {
+    pub(crate) fn matches(&self, agent: &AgentSpec) -> bool {
         let mut groups = self.groups.iter();
-        groups.any(|group| group.iter().all(|it| it.holds(agent)))
+        groups.any(|group| group.iter().all(|it| it.is_satisfied_by(agent)))
     }
 }
 
@@ -254,8 +261,10 @@ impl Constraint {
             Some(Wire::NotExists(_)) => Predicate::NotExists,
             Some(Wire::TextEquals(it)) => Predicate::Equals(it.value.to_owned()),
             Some(Wire::TextNotEquals(it)) => Predicate::NotEquals(it.value.to_owned()),
-            Some(Wire::TextMatches(it)) => Predicate::Matches(Expression::new(&it.regex)),
-            Some(Wire::TextNotMatches(it)) => Predicate::NotMatches(Expression::new(&it.regex)),
+            Some(Wire::TextMatches(it)) => Predicate::Matches(ConstraintRegex::new(&it.regex)),
+            Some(Wire::TextNotMatches(it)) => {
+                Predicate::NotMatches(ConstraintRegex::new(&it.regex))
+            }
         };
         Constraint {
             selector,
@@ -264,7 +273,7 @@ impl Constraint {
     }
 
     /// What it demands, in words.
-    fn text(&self) -> String {
+    fn describe(&self) -> String {
         let name = match &self.selector {
             Selector::Attribute(name) => format!("attribute {name:?}"),
             Selector::Hostname => "HOSTNAME".to_owned(),
@@ -278,36 +287,36 @@ impl Constraint {
             Predicate::NotExists => format!("{name} does not exist"),
             Predicate::Equals(it) => format!("{name} is {it:?}"),
             Predicate::NotEquals(it) => format!("{name} is not {it:?}"),
-            Predicate::Matches(it) => format!("{name} matches {:?}", it.text),
-            Predicate::NotMatches(it) => format!("{name} does not match {:?}", it.text),
+            Predicate::Matches(it) => format!("{name} matches {:?}", it.pattern),
+            Predicate::NotMatches(it) => format!("{name} does not match {:?}", it.pattern),
         }
     }
 
-    fn holds(&self, agent: &AgentSpec) -> bool {
-        let found = self.selector.find(agent);
+    fn is_satisfied_by(&self, agent: &AgentSpec) -> bool {
+        let selected = self.selector.select(agent);
         // Nothing satisfies the negations, what is not text any predicate on text.
-        let on_text = |negated: bool, is_so: &dyn Fn(&str) -> bool| match found {
-            Found::Nothing => negated,
-            Found::NotText => true,
-            Found::Text(text) => is_so(text) != negated,
+        let eval_text = |negated: bool, test: &dyn Fn(&str) -> bool| match selected {
+            SelectedValue::Missing => negated,
+            SelectedValue::NotText => true,
+            SelectedValue::Text(text) => test(text) != negated,
         };
         match &self.predicate {
             Predicate::Always => true,
-            Predicate::Exists => !matches!(found, Found::Nothing),
-            Predicate::NotExists => matches!(found, Found::Nothing),
-            Predicate::Equals(it) => on_text(false, &|text| it == text),
-            Predicate::NotEquals(it) => on_text(true, &|text| it == text),
-            Predicate::Matches(it) => on_text(false, &|text| it.is_match(text)),
-            Predicate::NotMatches(it) => on_text(true, &|text| it.is_match(text)),
+            Predicate::Exists => !matches!(selected, SelectedValue::Missing),
+            Predicate::NotExists => matches!(selected, SelectedValue::Missing),
+            Predicate::Equals(it) => eval_text(false, &|text| it == text),
+            Predicate::NotEquals(it) => eval_text(true, &|text| it == text),
+            Predicate::Matches(it) => eval_text(false, &|text| it.is_match(text)),
+            Predicate::NotMatches(it) => eval_text(true, &|text| it.is_match(text)),
         }
     }
 }
 
-impl Expression {
-    fn new(text: &str) -> Expression {
-        Expression {
-            text: text.to_owned(),
-            compiled: compile(text).ok(),
+impl ConstraintRegex {
+    fn new(pattern: &str) -> ConstraintRegex {
+        ConstraintRegex {
+            pattern: pattern.to_owned(),
+            compiled: compile(pattern).ok(),
         }
     }
 
@@ -317,21 +326,21 @@ impl Expression {
 }
 
 impl Selector {
-    fn find<'a>(&self, agent: &'a AgentSpec) -> Found<'a> {
-        let text = |text: Option<&'a str>| text.map_or(Found::Nothing, Found::Text);
+    fn select<'a>(&self, agent: &'a AgentSpec) -> SelectedValue<'a> {
+        let text = |text: Option<&'a str>| text.map_or(SelectedValue::Missing, SelectedValue::Text);
         let domain = agent.domain.as_ref();
         match self {
             Selector::Attribute(name) => match agent.attributes.get(name) {
-                None => Found::Nothing,
+                None => SelectedValue::Missing,
                 Some(attribute) => match &attribute.value {
-                    AttributeValue::Text(it) => Found::Text(it),
-                    _ => Found::NotText,
+                    AttributeValue::Text(it) => SelectedValue::Text(it),
+                    _ => SelectedValue::NotText,
                 },
             },
-            Selector::Hostname => Found::Text(&agent.hostname),
+            Selector::Hostname => SelectedValue::Text(&agent.hostname),
             Selector::Region => text(domain.map(|it| &*it.region)),
             Selector::Zone => text(domain.map(|it| &*it.zone)),
-            Selector::Unknown => Found::Nothing,
+            Selector::Unknown => SelectedValue::Missing,
         }
     }
 }

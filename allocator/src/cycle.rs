@@ -6,21 +6,21 @@
 //! visited in this cycle if its turn is yet to come, otherwise in the next one.
 
 use crate::{
-    agents::Stock,
+    agent_order::{AgentQueue, AgentSortKey, StageOrder},
+    agents::ResourceSummary,
+    allocations::PrecomputedAmounts,
     allocator::Allocator,
-    amounts::{Amounts, Dimensions},
-    bitset::{Besides, Bits},
-    offer_selection::{LONG, Lot, NoReport, Verdict},
-    frameworks::Rules,
-    allocations::Counted,
-    agent_order::{Order, Place, Queue},
+    amounts::{ResourceDimensions, ScalarAmounts},
+    bitset::{BitSet, DifferenceSize},
+    frameworks::ClientRules,
+    offer_selection::{DiscardReasons, LONG_LIST_THRESHOLD, OfferDecision, RemainingResources},
 };
 use std::sync::Arc;
 use tepui_model::{AgentId, FrameworkId, Quantities, Resources, Role, Scalar, time::Instant};
 
 /// Resources of one agent for one framework in one role; already counted as allocated.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Allotment {
+pub struct OfferAllocation {
     /// Who gets it.
     pub framework: FrameworkId,
     /// In which role.
@@ -32,51 +32,54 @@ pub struct Allotment {
     pub resources: Arc<Resources>,
 }
 
-impl Allotment {
+impl OfferAllocation {
     /// What was given, allocated to the role.
-    pub fn allocated(&self) -> Resources {
+    pub fn with_allocation_role(&self) -> Resources {
         self.resources.allocate(&self.role)
     }
 }
 
 /// What one slice of a cycle gave.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Cycle {
+pub struct CycleSlice {
     /// In the order in which they were made.
-    pub allotments: Vec<Allotment>,
+    pub allocations: Vec<OfferAllocation>,
     /// The budget was used up: call again.
-    pub more: bool,
+    pub has_more: bool,
     /// How far the cycle came; none when it is complete.
-    pub progress: Option<Progress>,
+    pub progress: Option<CycleProgress>,
 }
 
 /// How far an interrupted cycle came.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Progress {
+pub struct CycleProgress {
     /// Whether it still serves guarantees.
-    pub guarantees: bool,
+    pub is_guarantee_stage: bool,
     /// The place of the last agent that was visited; none before the first.
-    pub last: Option<Place>,
+    pub last_visited: Option<AgentSortKey>,
 }
 
 /// A cycle under way.
 #[derive(Clone, Debug)]
-pub(crate) struct Run {
-    guarantees: bool,
-    order: Order,
-    last: Option<Place>,
-    queue: Queue,
+pub(crate) struct CycleState {
+    is_guarantee_stage: bool,
+    order: StageOrder,
+    last_visited: Option<AgentSortKey>,
+    queue: AgentQueue,
 }
 
 /// Work that is counted for a visit beside the clients asked: about as long as that takes.
-const VISIT_WORK: u32 = 4;
+const VISIT_COST: u32 = 4;
 /// So many clients are put in order by themselves, rather than found among all.
-const FEW: usize = 24;
+const MAX_SORTED_CANDIDATES: usize = 24;
 /// Clients passed by because they are known to refuse, per unit of work.
-const SKIPS_PER_WORK: u32 = 32;
+const SKIPS_PER_WORK_UNIT: u32 = 32;
 
 /// Amounts by name, without zeros; saturating.
-pub(crate) fn quantities(dimensions: &Dimensions, amounts: &Amounts) -> Quantities {
+pub(crate) fn to_quantities(
+    dimensions: &ResourceDimensions,
+    amounts: &ScalarAmounts,
+) -> Quantities {
     let millis = |it: i128| i64::try_from(it).unwrap_or(i64::MAX);
     let named = amounts
         .iter()
@@ -87,92 +90,99 @@ pub(crate) fn quantities(dimensions: &Dimensions, amounts: &Amounts) -> Quantiti
 impl Allocator {
     /// Begins a cycle, or goes on with one that was interrupted. A slice ends with the agent that
     /// exceeds the budget of work (a client asked is one), so that it always gets on.
-    pub fn allocate(&mut self, now: Instant, budget: u32) -> Cycle {
-        self.marks.all_pending = false;
+    pub fn allocate(&mut self, now: Instant, budget: u32) -> CycleSlice {
+        self.dirty_agents.all_pending = false;
         self.expire_filters(now);
         self.refresh_stale();
-        self.rouse_held();
-        let mut run = match self.run.take() {
-            Some(run) => self.resume(run),
+        self.requeue_quota_blocked();
+        let mut cycle = match self.interrupted_cycle.take() {
+            Some(cycle) => self.resume_cycle(cycle),
             None => {
                 self.round += 1;
-                self.counts.cycles += 1;
-                self.marks.disturbed = false;
-                self.begin(self.quotas.is_lacking())
+                self.stats.cycles += 1;
+                self.dirty_agents.changed_mid_cycle = false;
+                self.begin_stage(self.quotas.has_unsatisfied_guarantees())
             }
         };
         // Most agents are given to one.
-        let most = self
-            .marks
-            .count_pending()
-            .min((budget / VISIT_WORK) as usize);
-        let mut allotments = Vec::with_capacity(most);
+        let capacity = self
+            .dirty_agents
+            .max_pending()
+            .min((budget / VISIT_COST) as usize);
+        let mut allocations = Vec::with_capacity(capacity);
         let mut work = 0;
         loop {
             if work >= budget && work > 0 {
-                let progress = Progress {
-                    guarantees: run.guarantees,
-                    last: run.last.clone(),
+                let progress = CycleProgress {
+                    is_guarantee_stage: cycle.is_guarantee_stage,
+                    last_visited: cycle.last_visited.clone(),
                 };
-                self.run = Some(run);
-                return Cycle {
-                    allotments,
-                    more: true,
+                self.interrupted_cycle = Some(cycle);
+                return CycleSlice {
+                    allocations,
+                    has_more: true,
                     progress: Some(progress),
                 };
             }
-            if run.guarantees && !self.quotas.is_lacking() {
+            if cycle.is_guarantee_stage && !self.quotas.has_unsatisfied_guarantees() {
                 // Nobody is left to be served first.
-                run = self.begin(false);
+                cycle = self.begin_stage(false);
             }
-            let Some((place, agent)) = run.queue.pop() else {
-                if run.guarantees {
-                    run = self.begin(false);
+            let Some((sort_key, agent)) = cycle.queue.pop() else {
+                if cycle.is_guarantee_stage {
+                    cycle = self.begin_stage(false);
                     continue;
                 }
                 break;
             };
-            let guarantees = run.guarantees;
-            let known = self.agents.get(agent as usize).and_then(Option::as_ref);
+            let is_guarantee_stage = cycle.is_guarantee_stage;
+            let entry = self.agents.get(agent as usize).and_then(Option::as_ref);
             // The ordinal may be another agent's by now, which has a place of its own.
-            let is_due = known
-                .is_some_and(|it| it.pending && it.is_eligible() && run.order.is_at(it, &place));
-            run.last = Some(place);
+            let is_due = entry.is_some_and(|it| {
+                it.pending && it.is_eligible() && cycle.order.has_sort_key(it, &sort_key)
+            });
+            cycle.last_visited = Some(sort_key);
             if is_due {
-                self.counts.agents_visited += 1;
-                work += VISIT_WORK + self.visit(now, agent, guarantees, &mut allotments);
+                self.stats.agents_visited += 1;
+                work +=
+                    VISIT_COST + self.visit_agent(now, agent, is_guarantee_stage, &mut allocations);
             }
         }
-        self.marks.end(&mut self.agents, &mut self.free_agents);
-        Cycle {
-            allotments,
-            more: false,
+        self.dirty_agents
+            .end_cycle(&mut self.agents, &mut self.free_agents);
+        CycleSlice {
+            allocations,
+            has_more: false,
             progress: None,
         }
     }
 
-    fn begin(&mut self, guarantees: bool) -> Run {
-        self.marks.forget_late();
-        let order = Order::new(&self.options, self.seed, self.round, guarantees);
-        Run {
-            guarantees,
+    fn begin_stage(&mut self, is_guarantee_stage: bool) -> CycleState {
+        self.dirty_agents.clear_pending_mid_cycle();
+        let order = StageOrder::new(&self.options, self.seed, self.round, is_guarantee_stage);
+        CycleState {
+            is_guarantee_stage,
             order,
-            last: None,
-            queue: order.queue(self.marks.pending(&self.agents)),
+            last_visited: None,
+            queue: order.queue(self.dirty_agents.pending(&self.agents)),
         }
     }
 
-    fn resume(&mut self, mut run: Run) -> Run {
-        for agent in self.marks.take_late() {
-            let Some(Some(it)) = self.agents.get(agent as usize) else {
+    fn resume_cycle(&mut self, mut cycle: CycleState) -> CycleState {
+        for agent in self.dirty_agents.take_pending_mid_cycle() {
+            let Some(Some(entry)) = self.agents.get(agent as usize) else {
                 continue;
             };
-            let place = run.order.place(it);
-            if run.last.as_ref().is_none_or(|last| place > *last) {
-                run.queue.push(place, agent);
+            let sort_key = cycle.order.sort_key(entry);
+            if cycle
+                .last_visited
+                .as_ref()
+                .is_none_or(|last| sort_key > *last)
+            {
+                cycle.queue.push(sort_key, agent);
             }
         }
-        run
+        cycle
     }
 
     /// Drops filters that ended; who had them is asked again. Claims that ended bind nobody.
@@ -184,21 +194,21 @@ impl Allocator {
             let mut is_due = it.claim.as_ref().is_some_and(|it| it.until <= now);
             if is_due {
                 it.claim = None;
-                self.claims -= 1;
+                self.claim_count -= 1;
             }
-            if it.filters.first() <= now {
+            if it.filters.next_expiry() <= now {
                 let (clients, next) = it.filters.expire(now);
                 is_due |= !clients.is_empty();
                 for client in &clients {
-                    it.refusals.forget(*client);
+                    it.refusal_cache.invalidate(*client);
                 }
                 if let Some(next) = next {
                     self.expiry.add(next, agent);
                 }
-                self.uncount_filters(clients);
+                self.decrement_filter_counts(clients);
             }
             if is_due {
-                self.pend(agent);
+                self.mark_pending(agent);
             }
         }
     }
@@ -207,14 +217,14 @@ impl Allocator {
     /// anyhow is looked at then, while it is at hand.
     fn refresh_stale(&mut self) {
         let at_visit = self.quotas.is_empty();
-        for agent in self.marks.take_stale() {
-            if !at_visit || !self.is_to_be_visited(agent) {
-                self.refresh(agent);
+        for agent in self.dirty_agents.take_stale() {
+            if !at_visit || !self.will_be_visited(agent) {
+                self.refresh_available(agent);
             }
         }
     }
 
-    fn is_to_be_visited(&self, agent: u32) -> bool {
+    fn will_be_visited(&self, agent: u32) -> bool {
         let it = self.agents.get(agent as usize).and_then(Option::as_ref);
         it.is_some_and(|it| it.pending && it.is_eligible())
     }
@@ -222,165 +232,179 @@ impl Allocator {
     /// Agents on which a quota kept something from someone are looked at again when anything
     /// changed that quotas depend on. A change while a cycle was interrupted counts for the next
     /// one again, which may begin with guarantees.
-    fn rouse_held(&mut self) {
-        let held = self
-            .marks
-            .take_held(self.quotas.version, self.run.is_none());
-        for agent in held {
-            let Some(Some(it)) = self.agents.get_mut(agent as usize) else {
+    fn requeue_quota_blocked(&mut self) {
+        let blocked = self
+            .dirty_agents
+            .take_quota_blocked(self.quotas.version, self.interrupted_cycle.is_none());
+        for agent in blocked {
+            let Some(Some(entry)) = self.agents.get_mut(agent as usize) else {
                 continue;
             };
-            it.in_held_list = false;
-            if std::mem::take(&mut it.held) {
-                self.pend(agent);
+            entry.in_quota_blocked_list = false;
+            if std::mem::take(&mut entry.quota_blocked) {
+                self.mark_pending(agent);
             }
         }
     }
 
     /// Computes anew what the agent has available.
-    pub(crate) fn refresh(&mut self, agent: u32) {
-        let Some(Some(it)) = self.agents.get_mut(agent as usize) else {
+    pub(crate) fn refresh_available(&mut self, agent: u32) {
+        let Some(Some(entry)) = self.agents.get_mut(agent as usize) else {
             return;
         };
-        if !std::mem::take(&mut it.stale) {
+        if !std::mem::take(&mut entry.stale) {
             return;
         }
-        let (available, stock) = it.compute_available();
-        self.available_is(agent, available, stock);
+        let (available, summary) = entry.compute_available();
+        self.set_available(agent, available, summary);
     }
 
     /// So much less is available than before, where that is known.
-    pub(crate) fn no_longer_available(&mut self, agent: u32, resources: &Arc<Resources>) {
-        let nothing = self.nothing.clone();
+    pub(crate) fn subtract_available(&mut self, agent: u32, resources: &Arc<Resources>) {
+        let empty = self.empty_resources.clone();
         let it = self.agent_mut(agent);
-        if !it.stale && it.available.len().max(resources.len()) > LONG {
+        if !it.stale && it.available.len().max(resources.len()) > LONG_LIST_THRESHOLD {
             // One by one costs more than all at once.
             self.mark_stale(agent);
         } else if !it.stale {
-            let mut available = std::mem::replace(&mut it.available, nothing);
+            let mut available = std::mem::replace(&mut it.available, empty);
             let rest = Arc::make_mut(&mut available);
             match resources.iter().any(|it| it.shared) {
                 true => rest.saturating_sub(&resources.non_shared()),
                 false => rest.saturating_sub(resources),
             }
-            self.agent_mut(agent).refusals.held_before(&available);
-            self.available_is(agent, available, None);
+            self.agent_mut(agent)
+                .refusal_cache
+                .on_existing_allocation(&available);
+            self.set_available(agent, available, None);
         }
-        self.pend(agent);
+        self.mark_pending(agent);
     }
 
-    fn available_is(&mut self, agent: u32, available: Arc<Resources>, stock: Option<Arc<Stock>>) {
+    fn set_available(
+        &mut self,
+        agent: u32,
+        available: Arc<Resources>,
+        summary: Option<Arc<ResourceSummary>>,
+    ) {
         let it = self.agent_mut(agent);
         // The same list again for the same resources: what is equal is compared by address then.
-        let available = it.refusals.available_changed(available);
-        let stock = match stock {
+        let available = it.refusal_cache.on_available_changed(available);
+        let summary = match summary {
             Some(it) => it,
-            None => self.stock(&available),
+            None => self.summarize(&available),
         };
         if !self.quotas.is_empty() {
-            let before = self.agent(agent).stock.clone();
-            self.quotas.free_changed(&before.free, &stock.free);
+            let before = self.agent(agent).available_summary.clone();
+            self.quotas
+                .on_headroom_changed(&before.headroom, &summary.headroom);
         }
         let it = self.agent_mut(agent);
         it.available = available;
-        it.stock = stock;
+        it.available_summary = summary;
     }
 
     // ------------------------------------------------------------ one agent
 
     /// Divides what the agent has: how many clients were asked.
-    fn visit(
+    fn visit_agent(
         &mut self,
         now: Instant,
         agent: u32,
-        guarantees: bool,
-        allotments: &mut Vec<Allotment>,
+        is_guarantee_stage: bool,
+        allocations: &mut Vec<OfferAllocation>,
     ) -> u32 {
-        self.refresh(agent);
-        self.tree.settle();
-        let mut lot = std::mem::take(&mut self.lot);
-        let it = self.agents[agent as usize].as_ref().expect("a live agent");
-        lot.begin(it, self.round);
-        let work = match lot.is_empty() {
+        self.refresh_available(agent);
+        self.tree.sort();
+        let mut remaining = std::mem::take(&mut self.remaining);
+        let entry = self.agents[agent as usize].as_ref().expect("a live agent");
+        remaining.begin(entry, self.round);
+        let work = match remaining.is_empty() {
             true => 0,
-            false => self.divide(now, agent, guarantees, &mut lot, allotments),
+            false => {
+                self.allocate_agent(now, agent, is_guarantee_stage, &mut remaining, allocations)
+            }
         };
-        if lot.is_touched() {
-            let (rest, shared_given) = lot.rest(&self.nothing);
-            let stock = self.stock(&rest);
-            let it = self.agent_mut(agent);
-            it.available = rest;
-            it.stock = stock;
-            if shared_given {
+        if remaining.is_modified() {
+            let (rest, shared_allocated) = remaining.remainder(&self.empty_resources);
+            let summary = self.summarize(&rest);
+            let entry = self.agent_mut(agent);
+            entry.available = rest;
+            entry.available_summary = summary;
+            if shared_allocated {
                 let round = self.round;
-                self.agent_mut(agent).shared_given = round;
+                self.agent_mut(agent).last_shared_round = round;
             }
         }
-        let (round, disturbed) = (self.round, self.marks.disturbed);
-        let it = self.agents[agent as usize].as_mut().expect("a live agent");
-        it.refusals.add(&lot.refusals, &it.available);
-        for (client, _) in &lot.refusals {
-            self.refusers.set(*client);
+        let (round, changed_mid_cycle) = (self.round, self.dirty_agents.changed_mid_cycle);
+        let entry = self.agents[agent as usize].as_mut().expect("a live agent");
+        entry
+            .refusal_cache
+            .add(&remaining.refusals, &entry.available);
+        for (client, _) in &remaining.refusals {
+            self.refusing_clients.insert(*client);
         }
-        if it.available.is_empty() {
-            it.pending = false;
-        } else if !guarantees {
+        if entry.available.is_empty() {
+            entry.pending = false;
+        } else if !is_guarantee_stage {
             // Shared volumes were given to one; another may have them in the next cycle. What is
             // possible since this cycle was interrupted may be so for a guarantee.
-            it.pending = it.shared_given == round || it.cut_given == round || it.held && disturbed;
+            entry.pending = entry.last_shared_round == round
+                || entry.last_trimmed_round == round
+                || entry.quota_blocked && changed_mid_cycle;
         }
-        self.marks.visited(agent, it);
-        lot.end();
-        self.lot = lot;
+        self.dirty_agents.on_visited(agent, entry);
+        remaining.end();
+        self.remaining = remaining;
         work
     }
 
     /// Asks whoever may take something: those who let offers lie, and newcomers, after all others.
-    fn divide(
+    fn allocate_agent(
         &mut self,
         now: Instant,
         agent: u32,
-        guarantees: bool,
-        lot: &mut Lot,
-        allotments: &mut Vec<Allotment>,
+        is_guarantee_stage: bool,
+        remaining: &mut RemainingResources,
+        allocations: &mut Vec<OfferAllocation>,
     ) -> u32 {
         if let Some(client) = self.claimant(agent, now) {
-            self.ask(agent, client, guarantees, lot, allotments);
+            self.try_client(agent, client, is_guarantee_stage, remaining, allocations);
             return 1;
         }
-        let mut skip = std::mem::take(&mut self.skip);
-        self.find_skipped(agent, guarantees, &mut skip);
+        let mut skip = std::mem::take(&mut self.skipped);
+        self.collect_skipped_clients(agent, is_guarantee_stage, &mut skip);
         let mut work = 0;
-        if self.tree.last.is_empty() {
-            work += self.ask_all(agent, guarantees, &skip, lot, allotments);
+        if self.tree.deprioritized.is_empty() {
+            work += self.try_clients(agent, is_guarantee_stage, &skip, remaining, allocations);
         } else {
             let mut others = skip.clone();
-            others.add_all(&self.tree.last);
-            work += self.ask_all(agent, guarantees, &others, lot, allotments);
-            if !lot.is_empty() {
-                skip.add_those_besides(&self.tree.listed, &self.tree.last);
-                work += self.ask_all(agent, guarantees, &skip, lot, allotments);
+            others.union_with(&self.tree.deprioritized);
+            work += self.try_clients(agent, is_guarantee_stage, &others, remaining, allocations);
+            if !remaining.is_empty() {
+                skip.union_with_difference(&self.tree.active, &self.tree.deprioritized);
+                work += self.try_clients(agent, is_guarantee_stage, &skip, remaining, allocations);
             }
         }
-        self.skip = skip;
+        self.skipped = skip;
         work
     }
 
     /// Who need not be asked: who is known to refuse, is not suited by the agent's class, or has
     /// no guarantee in the stage of guarantees.
-    fn find_skipped(&mut self, agent: u32, guarantees: bool, skip: &mut Bits) {
-        skip.copy_from(&self.agent(agent).refusals.known);
-        self.add_unsuited(agent, skip);
-        if guarantees {
-            skip.add_those_besides(&self.tree.listed, &self.tree.guaranteed);
+    fn collect_skipped_clients(&mut self, agent: u32, is_guarantee_stage: bool, skip: &mut BitSet) {
+        skip.copy_from(&self.agent(agent).refusal_cache.refusing_current);
+        self.add_mismatched_clients(agent, skip);
+        if is_guarantee_stage {
+            skip.union_with_difference(&self.tree.active, &self.tree.guaranteed);
         }
     }
 
     /// Adds those to whom the agent is of no use because of their constraints, as far as an index
     /// tells.
-    pub(crate) fn add_unsuited(&mut self, agent: u32, skip: &mut Bits) {
+    pub(crate) fn add_mismatched_clients(&mut self, agent: u32, skip: &mut BitSet) {
         if !self.classes.is_empty() {
-            let class = self.class(agent);
+            let class = self.agent_class(agent);
             let it = self.agents[agent as usize].as_ref().expect("a live agent");
             let rules = &self.rules;
             let constraints = |client: u32| {
@@ -388,7 +412,7 @@ impl Allocator {
                 rules.and_then(|it| it.constraints.as_ref())
             };
             self.classes
-                .add_unsuited(skip, class, &it.spec, constraints);
+                .add_mismatched_clients(skip, class, &it.spec, constraints);
         }
     }
 
@@ -400,81 +424,93 @@ impl Allocator {
             .as_ref()
             .filter(|it| it.until > now)?;
         let client = self.find_client(&claim.framework, &claim.role)?;
-        self.tree.listed.get(client).then_some(client)
+        self.tree.active.contains(client).then_some(client)
     }
 
-    fn ask_all(
+    fn try_clients(
         &mut self,
         agent: u32,
-        guarantees: bool,
-        skip: &Bits,
-        lot: &mut Lot,
-        allotments: &mut Vec<Allotment>,
+        is_guarantee_stage: bool,
+        skip: &BitSet,
+        remaining: &mut RemainingResources,
+        allocations: &mut Vec<OfferAllocation>,
     ) -> u32 {
-        match self.tree.listed.besides(skip) {
-            Besides::None => return 0,
-            Besides::One(client) => {
-                self.ask(agent, client, guarantees, lot, allotments);
+        match self.tree.active.difference_size(skip) {
+            DifferenceSize::None => return 0,
+            DifferenceSize::One(client) => {
+                self.try_client(agent, client, is_guarantee_stage, remaining, allocations);
                 return 1;
             }
-            Besides::Several => {}
+            DifferenceSize::Several => {}
         }
-        let mut few = std::mem::take(&mut self.few);
-        if self.tree.listed.few_besides(skip, FEW, &mut few) {
-            let work = self.ask_few(agent, guarantees, &mut few, lot, allotments);
-            self.few = few;
+        let mut candidates = std::mem::take(&mut self.candidates);
+        if self
+            .tree
+            .active
+            .collect_small_difference(skip, MAX_SORTED_CANDIDATES, &mut candidates)
+        {
+            let work = self.try_candidates(
+                agent,
+                is_guarantee_stage,
+                &mut candidates,
+                remaining,
+                allocations,
+            );
+            self.candidates = candidates;
             return work;
         }
-        self.few = few;
+        self.candidates = candidates;
         let mut work = 0;
         let mut walk = std::mem::take(&mut self.walk);
-        walk.begin(guarantees);
+        walk.restart(is_guarantee_stage);
         while let Some(client) = walk.next(&self.tree, skip) {
             work += 1;
-            let nothing_for_role = self.ask(agent, client, guarantees, lot, allotments);
-            if lot.is_empty() {
+            let skip_role =
+                self.try_client(agent, client, is_guarantee_stage, remaining, allocations);
+            if remaining.is_empty() {
                 break;
             }
-            if nothing_for_role {
-                walk.leave_role();
+            if skip_role {
+                walk.skip_role();
             }
         }
-        work += walk.skipped / SKIPS_PER_WORK;
-        self.counts.clients_skipped += u64::from(walk.skipped);
+        work += walk.skipped / SKIPS_PER_WORK_UNIT;
+        self.stats.clients_skipped += u64::from(walk.skipped);
         self.walk = walk;
         work
     }
 
     /// Asks these clients alone, in the order of their shares.
-    fn ask_few(
+    fn try_candidates(
         &mut self,
         agent: u32,
-        guarantees: bool,
-        few: &mut [u32],
-        lot: &mut Lot,
-        allotments: &mut Vec<Allotment>,
+        is_guarantee_stage: bool,
+        candidates: &mut [u32],
+        remaining: &mut RemainingResources,
+        allocations: &mut Vec<OfferAllocation>,
     ) -> u32 {
         let tree = &self.tree;
-        let first = (0..few.len()).min_by(|one, other| tree.compare(few[*one], few[*other]));
+        let first = (0..candidates.len())
+            .min_by(|one, other| tree.compare(candidates[*one], candidates[*other]));
         // The first takes everything, as a rule: then the others need no order.
         if let Some(first) = first {
-            few.swap(0, first);
+            candidates.swap(0, first);
         }
-        let (mut work, mut left) = (0, None);
-        for at in 0..few.len() {
+        let (mut work, mut skipped_node) = (0, None);
+        for at in 0..candidates.len() {
             if at == 1 {
-                few[1..].sort_unstable_by(|one, other| self.tree.compare(*one, *other));
+                candidates[1..].sort_unstable_by(|one, other| self.tree.compare(*one, *other));
             }
-            let client = few[at];
+            let client = candidates[at];
             let node = self.tree.client(client).node;
-            if left == Some(node) {
+            if skipped_node == Some(node) {
                 continue;
             }
             work += 1;
-            if self.ask(agent, client, guarantees, lot, allotments) {
-                left = Some(node);
+            if self.try_client(agent, client, is_guarantee_stage, remaining, allocations) {
+                skipped_node = Some(node);
             }
-            if lot.is_empty() {
+            if remaining.is_empty() {
                 break;
             }
         }
@@ -483,129 +519,138 @@ impl Allocator {
 
     /// Asks one client, and gives it what it takes: whether the others of its role need not be
     /// asked.
-    fn ask(
+    fn try_client(
         &mut self,
         agent: u32,
         client: u32,
-        guarantees: bool,
-        lot: &mut Lot,
-        allotments: &mut Vec<Allotment>,
+        is_guarantee_stage: bool,
+        remaining: &mut RemainingResources,
+        allocations: &mut Vec<OfferAllocation>,
     ) -> bool {
-        self.counts.clients_asked += 1;
-        let of_agent = self.agents[agent as usize].as_ref().expect("a live agent");
-        match self.decide(of_agent, client, guarantees, lot, &mut NoReport) {
-            Verdict::Takes { view, cut } => {
-                if cut.is_some() {
+        self.stats.clients_evaluated += 1;
+        let agent_entry = self.agents[agent as usize].as_ref().expect("a live agent");
+        match self.select_offer(
+            agent_entry,
+            client,
+            is_guarantee_stage,
+            remaining,
+            &mut DiscardReasons,
+        ) {
+            OfferDecision::Offer { view, trimmed } => {
+                if trimmed.is_some() {
                     let round = self.round;
-                    let it = self.agent_mut(agent);
-                    it.held = true;
-                    it.cut_given = round;
+                    let entry = self.agent_mut(agent);
+                    entry.quota_blocked = true;
+                    entry.last_trimmed_round = round;
                 }
-                self.give(agent, client, lot, view, cut, allotments);
+                self.record_allocation(agent, client, remaining, view, trimmed, allocations);
                 false
             }
-            Verdict::NothingForRole => true,
-            Verdict::CannotUse => {
-                lot.refusals.push((client, true));
+            OfferDecision::NothingForRole => true,
+            OfferDecision::CannotUse => {
+                remaining.refusals.push((client, true));
                 false
             }
-            Verdict::Refuses => {
+            OfferDecision::Refused => {
                 // With its shared volumes the client might not refuse.
-                if !lot.shared_withheld {
-                    let top_too = self.refuses_top(agent, client, lot);
-                    lot.refusals.push((client, top_too));
+                if !remaining.shared_withheld {
+                    let refuses_peak = self.refuses_peak(agent, client, remaining);
+                    remaining.refusals.push((client, refuses_peak));
                 }
                 false
             }
-            Verdict::NotForGuarantee { role } => role,
-            Verdict::Held => {
-                self.agent_mut(agent).held = true;
+            OfferDecision::NotForGuarantee { skip_role } => skip_role,
+            OfferDecision::QuotaBlocked => {
+                self.agent_mut(agent).quota_blocked = true;
                 false
             }
         }
     }
 
-    pub(crate) fn rules(&self, client: u32) -> &Rules {
+    pub(crate) fn rules(&self, client: u32) -> &ClientRules {
         let slot = self.rules.get(client as usize);
         slot.and_then(Option::as_ref).expect("a subscribed client")
     }
 
     /// Whether the client would also refuse the most that was available lately.
-    fn refuses_top(&self, agent: u32, client: u32, lot: &Lot) -> bool {
+    fn refuses_peak(&self, agent: u32, client: u32, remaining: &RemainingResources) -> bool {
         let it = self.agent(agent);
-        let top = it.refusals.top();
-        if !lot.is_touched() && Arc::ptr_eq(top, &it.available) {
+        let peak = it.refusal_cache.peak();
+        if !remaining.is_modified() && Arc::ptr_eq(peak, &it.available) {
             return true;
         }
-        if top.len() > LONG {
+        if peak.len() > LONG_LIST_THRESHOLD {
             // Not worth a look at each of so many.
             return false;
         }
         let (rules, role) = (self.rules(client), &self.tree.client(client).role);
-        let seen = top.filter(|it| rules.sees.sees(it, role));
-        let amounts = self.dimensions.amounts_of_known(&seen, |_| true);
-        seen.is_empty()
-            || !rules.is_enough(&amounts)
+        let visible = peak.filter(|it| rules.visibility.is_visible(it, role));
+        let amounts = self.dimensions.amounts_of_known(&visible, |_| true);
+        visible.is_empty()
+            || !rules.meets_minimum(&amounts)
             || self
                 .agent(agent)
                 .filters
-                .block(client, &Arc::new(seen))
+                .blocked_until(client, &Arc::new(visible))
                 .is_some()
     }
 
-    fn class(&mut self, agent: u32) -> u32 {
-        let it = self.agent(agent);
-        if let Some(class) = it.class {
+    fn agent_class(&mut self, agent: u32) -> u32 {
+        let entry = self.agent(agent);
+        if let Some(class) = entry.class {
             return class;
         }
         // Agents that come and go with ever new attributes leave classes behind.
-        if self.classes.is_crowded(self.agents.len()) {
+        if self.classes.needs_compaction(self.agents.len()) {
             self.classes.clear();
-            for it in self.agents.iter_mut().flatten() {
-                it.class = None;
+            for entry in self.agents.iter_mut().flatten() {
+                entry.class = None;
             }
         }
-        let it = self.agents[agent as usize].as_mut().expect("a live agent");
-        let class = self.classes.of(&it.spec);
-        it.class = Some(class);
+        let entry = self.agents[agent as usize].as_mut().expect("a live agent");
+        let class = self.classes.class_of(&entry.spec);
+        entry.class = Some(class);
         class
     }
 
     /// Counts what the client takes as held, and tells whom it was given.
-    fn give(
+    fn record_allocation(
         &mut self,
         agent: u32,
         client: u32,
-        lot: &mut Lot,
+        remaining: &mut RemainingResources,
         view: usize,
-        cut: Option<Arc<Resources>>,
-        allotments: &mut Vec<Allotment>,
+        trimmed: Option<Arc<Resources>>,
+        allocations: &mut Vec<OfferAllocation>,
     ) {
-        let resources = match &cut {
-            Some(cut) => cut.clone(),
-            None => lot.view(view).resources.clone(),
+        let resources = match &trimmed {
+            Some(trimmed) => trimmed.clone(),
+            None => remaining.view(view).resources.clone(),
         };
-        let of_client = self.tree.client(client);
-        let (framework, role) = (of_client.framework_id.clone(), of_client.role.clone());
-        let amounts = match &cut {
+        let client_entry = self.tree.client(client);
+        let (framework, role) = (client_entry.framework_id.clone(), client_entry.role.clone());
+        let amounts = match &trimmed {
             Some(_) => None,
-            None => Some(lot.view(view).amounts.clone()),
+            None => Some(remaining.view(view).amounts.clone()),
         };
         // All of a plain lot counts for quotas.
-        let is_free = lot.is_plain() && amounts.is_some();
-        let counted = Counted { amounts, is_free };
-        self.hold_given(agent, client, &resources, counted);
-        let it = self.agent_mut(agent);
-        if it.stock.is_plain && Arc::ptr_eq(&resources, &it.available) {
-            it.gave_all(client, &resources);
+        let is_all_headroom = remaining.is_plain() && amounts.is_some();
+        let precomputed = PrecomputedAmounts {
+            amounts,
+            is_all_headroom,
+        };
+        self.track_new(agent, client, &resources, precomputed);
+        let entry = self.agent_mut(agent);
+        if entry.available_summary.is_plain && Arc::ptr_eq(&resources, &entry.available) {
+            entry.record_whole_allocation(client, &resources);
         }
-        match cut {
-            Some(cut) => lot.take_part(&cut),
-            None => lot.take_view(view),
+        match trimmed {
+            Some(trimmed) => remaining.take_part(&trimmed),
+            None => remaining.take_view(view),
         }
         let agent = self.agent(agent).id.clone();
-        self.counts.allotments += 1;
-        allotments.push(Allotment {
+        self.stats.allocations += 1;
+        allocations.push(OfferAllocation {
             framework,
             role,
             agent,

@@ -5,24 +5,24 @@
 //! disagree with what happens next.
 
 use crate::{
-    agents::Agent,
+    agents::AgentEntry,
     allocator::Allocator,
-    amounts::Amounts,
-    bitset::Bits,
-    cycle::{Allotment, quantities},
-    offer_selection::{Lot, Verdict},
-    quota::Binding,
+    amounts::ScalarAmounts,
+    bitset::BitSet,
+    cycle::{OfferAllocation, to_quantities},
+    offer_selection::{OfferDecision, RemainingResources},
+    quota::QuotaRestriction,
 };
 use std::collections::BTreeMap;
 use tepui_model::{AgentId, FrameworkId, Quantities, Resources, Role, Scalar, time::Instant};
 
 /// Why a client is given nothing of an agent; or that it is.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Reason {
+pub enum AllocationReason {
     /// It is given something of it now: [`Explained::gets`] says what.
-    Gets,
+    Offered,
     /// It is given something in the cycle after this one, when nothing else changes.
-    GetsNext,
+    OfferedNextCycle,
     /// The agent is deactivated, drained or away.
     AgentInactive,
     /// The agent's host is not on the whitelist.
@@ -35,30 +35,30 @@ pub enum Reason {
         role: Role,
     },
     /// The agent lacks this capability, which the framework or its role needs.
-    AgentCannot(&'static str),
+    AgentLacksCapability(&'static str),
     /// The framework lacks this capability, which the agent needs: it has GPUs, or is in another
     /// region.
-    FrameworkCannot(&'static str),
+    FrameworkLacksCapability(&'static str),
     /// The framework's constraints do not hold, in words.
-    Constraints(String),
+    ConstraintsNotMet(String),
     /// Everything on the agent is used or offered; who holds the most of it.
-    Used {
+    FullyAllocated {
         /// In which role.
         role: Role,
         /// The framework.
         framework: FrameworkId,
     },
     /// The agent has nothing at all.
-    Empty,
+    NoResources,
     /// What is left is reserved for other roles.
     Reserved(Vec<Role>),
     /// What is left needs this capability of the framework: shared, revocable or refined
     /// resources.
-    Unseen(&'static str),
+    ResourcesNeedCapability(&'static str),
     /// What is left is below the smallest useful offer.
     TooSmall {
         /// What is left for it.
-        left: Quantities,
+        remaining: Quantities,
         /// Alternatives, of which there is none.
         minimum: Vec<Quantities>,
     },
@@ -70,7 +70,7 @@ pub enum Reason {
         until: Instant,
     },
     /// A limit of its role or of one around it is reached.
-    Limit {
+    QuotaLimit {
         /// Whose limit.
         role: Role,
         /// Of what.
@@ -81,19 +81,19 @@ pub enum Reason {
         consumed: Scalar,
     },
     /// What is left is kept for guarantees that are not met.
-    Headroom {
+    QuotaHeadroom {
         /// Of what.
         name: String,
         /// Who lacks how much of it.
-        lacks: Vec<(Role, Scalar)>,
+        shortfalls: Vec<(Role, Scalar)>,
         /// What is free of it in the whole cluster.
         free: Scalar,
     },
 }
 
-impl Reason {
-    pub(crate) fn filtered(refused: &Resources, until: Instant) -> Reason {
-        Reason::Filtered {
+impl AllocationReason {
+    pub(crate) fn filtered(refused: &Resources, until: Instant) -> AllocationReason {
+        AllocationReason::Filtered {
             refused: refused.clone(),
             until,
         }
@@ -102,83 +102,93 @@ impl Reason {
     /// One word for it.
     pub fn name(&self) -> &'static str {
         match self {
-            Reason::Gets => "GETS",
-            Reason::GetsNext => "GETS_NEXT",
-            Reason::AgentInactive => "AGENT_INACTIVE",
-            Reason::NotWhitelisted => "NOT_WHITELISTED",
-            Reason::Claimed { .. } => "CLAIMED",
-            Reason::AgentCannot(_) => "AGENT_NOT_CAPABLE",
-            Reason::FrameworkCannot(_) => "FRAMEWORK_NOT_CAPABLE",
-            Reason::Constraints(_) => "CONSTRAINTS",
-            Reason::Used { .. } => "USED",
-            Reason::Empty => "EMPTY",
-            Reason::Reserved(_) => "RESERVED",
-            Reason::Unseen(_) => "FRAMEWORK_NOT_CAPABLE",
-            Reason::TooSmall { .. } => "TOO_SMALL",
-            Reason::Filtered { .. } => "FILTERED",
-            Reason::Limit { .. } => "QUOTA_LIMIT",
-            Reason::Headroom { .. } => "KEPT_FOR_GUARANTEES",
+            AllocationReason::Offered => "GETS",
+            AllocationReason::OfferedNextCycle => "GETS_NEXT",
+            AllocationReason::AgentInactive => "AGENT_INACTIVE",
+            AllocationReason::NotWhitelisted => "NOT_WHITELISTED",
+            AllocationReason::Claimed { .. } => "CLAIMED",
+            AllocationReason::AgentLacksCapability(_) => "AGENT_NOT_CAPABLE",
+            AllocationReason::FrameworkLacksCapability(_) => "FRAMEWORK_NOT_CAPABLE",
+            AllocationReason::ConstraintsNotMet(_) => "CONSTRAINTS",
+            AllocationReason::FullyAllocated { .. } => "USED",
+            AllocationReason::NoResources => "EMPTY",
+            AllocationReason::Reserved(_) => "RESERVED",
+            AllocationReason::ResourcesNeedCapability(_) => "FRAMEWORK_NOT_CAPABLE",
+            AllocationReason::TooSmall { .. } => "TOO_SMALL",
+            AllocationReason::Filtered { .. } => "FILTERED",
+            AllocationReason::QuotaLimit { .. } => "QUOTA_LIMIT",
+            AllocationReason::QuotaHeadroom { .. } => "KEPT_FOR_GUARANTEES",
         }
     }
 
     /// In a sentence, in which another framework and its role are called as `whose` says.
-    pub fn text(&self, whose: impl Fn(&FrameworkId, &Role) -> String) -> String {
+    pub fn describe(&self, client_name: impl Fn(&FrameworkId, &Role) -> String) -> String {
         match self {
-            Reason::Claimed { framework, role } => {
-                let whose = whose(framework, role);
-                format!("the agent is kept for {whose}, for which tasks were preempted")
+            AllocationReason::Claimed { framework, role } => {
+                let client_name = client_name(framework, role);
+                format!("the agent is kept for {client_name}, for which tasks were preempted")
             }
-            Reason::Used { role, framework } => {
-                let whose = whose(framework, role);
-                format!("all is used or offered, most of it by {whose}")
+            AllocationReason::FullyAllocated { role, framework } => {
+                let client_name = client_name(framework, role);
+                format!("all is used or offered, most of it by {client_name}")
             }
             other => other.to_string(),
         }
     }
 }
 
-impl std::fmt::Display for Reason {
+impl std::fmt::Display for AllocationReason {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Reason::Gets => f.write_str("is given something of it now"),
-            Reason::GetsNext => f.write_str("is given something of it in the next cycle"),
-            Reason::AgentInactive => f.write_str("the agent is deactivated, draining or away"),
-            Reason::NotWhitelisted => f.write_str("the agent's host is not on the whitelist"),
-            Reason::Claimed { .. } | Reason::Used { .. } => {
-                f.write_str(&self.text(|framework, role| format!("{framework} in role {role}")))
+            AllocationReason::Offered => f.write_str("is given something of it now"),
+            AllocationReason::OfferedNextCycle => {
+                f.write_str("is given something of it in the next cycle")
             }
-            Reason::AgentCannot(it) => write!(f, "the agent has no capability {it}"),
-            Reason::FrameworkCannot("GPU_RESOURCES") => {
+            AllocationReason::AgentInactive => {
+                f.write_str("the agent is deactivated, draining or away")
+            }
+            AllocationReason::NotWhitelisted => {
+                f.write_str("the agent's host is not on the whitelist")
+            }
+            AllocationReason::Claimed { .. } | AllocationReason::FullyAllocated { .. } => {
+                f.write_str(&self.describe(|framework, role| format!("{framework} in role {role}")))
+            }
+            AllocationReason::AgentLacksCapability(it) => {
+                write!(f, "the agent has no capability {it}")
+            }
+            AllocationReason::FrameworkLacksCapability("GPU_RESOURCES") => {
                 f.write_str("the agent has GPUs, and the framework no capability GPU_RESOURCES")
             }
-            Reason::FrameworkCannot(it) => write!(
+            AllocationReason::FrameworkLacksCapability(it) => write!(
                 f,
                 "the agent is in another region, and the framework has no capability {it}"
             ),
-            Reason::Constraints(it) => {
+            AllocationReason::ConstraintsNotMet(it) => {
                 write!(f, "the framework's offer constraints do not hold: {it}")
             }
-            Reason::Empty => f.write_str("the agent has no resources"),
-            Reason::Reserved(roles) => {
+            AllocationReason::NoResources => f.write_str("the agent has no resources"),
+            AllocationReason::Reserved(roles) => {
                 let roles = roles.iter().map(ToString::to_string).collect();
-                write!(f, "what is left is reserved for {}", others(roles))
+                write!(f, "what is left is reserved for {}", format_roles(roles))
             }
-            Reason::Unseen(it) => {
+            AllocationReason::ResourcesNeedCapability(it) => {
                 write!(
                     f,
                     "what is left is only for frameworks with the capability {it}"
                 )
             }
-            Reason::TooSmall { left, minimum } => {
+            AllocationReason::TooSmall { remaining, minimum } => {
                 let minimum = minimum.iter().map(ToString::to_string).collect::<Vec<_>>();
                 write!(
                     f,
-                    "{left} is left, the least useful is {}",
+                    "{remaining} is left, the least useful is {}",
                     minimum.join(" or ")
                 )
             }
-            Reason::Filtered { refused, .. } => write!(f, "the framework refused {refused}"),
-            Reason::Limit {
+            AllocationReason::Filtered { refused, .. } => {
+                write!(f, "the framework refused {refused}")
+            }
+            AllocationReason::QuotaLimit {
                 role,
                 name,
                 limit,
@@ -187,14 +197,18 @@ impl std::fmt::Display for Reason {
                 f,
                 "the limit of role {role} is {name}:{limit}, of which {consumed} is consumed"
             ),
-            Reason::Headroom { name, lacks, free } => {
-                let lacks = lacks
+            AllocationReason::QuotaHeadroom {
+                name,
+                shortfalls,
+                free,
+            } => {
+                let shortfalls = shortfalls
                     .iter()
                     .map(|(role, it)| format!("{role} ({name}:{it})"));
                 write!(
                     f,
                     "{name}:{free} is free in the cluster, and kept for guarantees of {}",
-                    others(lacks.collect())
+                    format_roles(shortfalls.collect())
                 )
             }
         }
@@ -202,7 +216,7 @@ impl std::fmt::Display for Reason {
 }
 
 /// Roles, or nobody in particular where the reader may see none of them.
-fn others(roles: Vec<String>) -> String {
+fn format_roles(roles: Vec<String>) -> String {
     match roles.is_empty() {
         true => "other roles".to_owned(),
         false => roles.join(", "),
@@ -210,13 +224,13 @@ fn others(roles: Vec<String>) -> String {
 }
 
 /// Agents of a group that are named.
-pub const NAMED: usize = 100;
+pub const MAX_LISTED_AGENTS: usize = 100;
 
 /// Agents of which a client is given nothing for the same reason.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AgentGroup {
     /// The reason; the numbers in it are the same for all of them.
-    pub reason: Reason,
+    pub reason: AllocationReason,
     /// How many.
     pub count: usize,
     /// The first of them, [`NAMED`] at most.
@@ -227,37 +241,37 @@ pub struct AgentGroup {
 
 /// What is to be said of one framework in one role.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Explained {
+pub struct ClientExplanation {
     /// The framework.
     pub framework: FrameworkId,
     /// The role.
     pub role: Role,
     /// Why it gets nothing at all, whatever there is: suppressed, inactive, behind with reading.
-    pub silent: Option<&'static str>,
+    pub inactive_reason: Option<&'static str>,
     /// It lets offers lie, and is served after all others.
     pub dormant: bool,
     /// Its place in the order of those who want offers, from 1.
-    pub place: Option<usize>,
+    pub position: Option<usize>,
     /// What the next cycle gives it.
-    pub gets: Vec<Allotment>,
+    pub allocations: Vec<OfferAllocation>,
     /// The agents that were looked at, by reason, the largest group first.
     pub groups: Vec<AgentGroup>,
 }
 
 /// The answer to [`Allocator::explain`].
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Explanation {
+pub struct AllocationExplanation {
     /// Agents in the cluster.
     pub agents: usize,
     /// How many of them were looked at for each client, evenly spread.
-    pub looked_at: usize,
+    pub agents_examined: usize,
     /// Clients of the role that there was no room for.
-    pub more_clients: usize,
+    pub omitted_clients: usize,
     /// Whether `gets` says what the next cycle gives; not when a cycle is due and the cluster is
     /// too large to run it on a copy.
     pub is_complete: bool,
     /// Framework by framework, role by role.
-    pub clients: Vec<Explained>,
+    pub clients: Vec<ClientExplanation>,
 }
 
 /// Groups that are told apart; further ones are counted with the last.
@@ -275,54 +289,52 @@ impl Allocator {
         now: Instant,
         framework: Option<&FrameworkId>,
         role: Option<&Role>,
-        work: usize,
-    ) -> Explanation {
-        let mut clients = self.clients_in_question(framework, role);
-        let more_clients = clients.len().saturating_sub(MAX_CLIENTS);
+        work_limit: usize,
+    ) -> AllocationExplanation {
+        let mut clients = self.matching_clients(framework, role);
+        let omitted_clients = clients.len().saturating_sub(MAX_CLIENTS);
         clients.truncate(MAX_CLIENTS);
         let agents: Vec<u32> = (0..self.agents.len() as u32)
             .filter(|it| self.agents[*it as usize].is_some())
             .collect();
-        let is_due = self.is_due(now);
-        let mut copy = None;
-        let mut given = Vec::new();
-        if is_due && agents.len() <= work {
+        let is_due = self.is_cycle_due(now);
+        let mut simulated = None;
+        let mut allocations = Vec::new();
+        if is_due && agents.len() <= work_limit {
             let mut next = self.clone();
             loop {
                 let cycle = next.allocate(now, u32::MAX);
-                given.extend(cycle.allotments);
-                if !cycle.more {
+                allocations.extend(cycle.allocations);
+                if !cycle.has_more {
                     break;
                 }
             }
-            copy = Some(next);
+            simulated = Some(next);
         }
-        let is_complete = !is_due || copy.is_some();
-        let after = copy.as_ref().unwrap_or(self);
-        let places = after.places();
-        let stride = (agents.len() * clients.len()).div_ceil(work.max(1)).max(1);
-        let agents_looked_at: Vec<u32> = agents.iter().copied().step_by(stride).collect();
-        let explained = clients
-            .into_iter()
-            .map(|client| after.explain_client(now, client, &given, &agents_looked_at, &places));
-        Explanation {
+        let is_complete = !is_due || simulated.is_some();
+        let after = simulated.as_ref().unwrap_or(self);
+        let positions = after.client_positions();
+        let stride = (agents.len() * clients.len())
+            .div_ceil(work_limit.max(1))
+            .max(1);
+        let sampled_agents: Vec<u32> = agents.iter().copied().step_by(stride).collect();
+        let explained = clients.into_iter().map(|client| {
+            after.explain_client(now, client, &allocations, &sampled_agents, &positions)
+        });
+        AllocationExplanation {
             agents: agents.len(),
-            looked_at: agents_looked_at.len(),
-            more_clients,
+            agents_examined: sampled_agents.len(),
+            omitted_clients,
             is_complete,
             clients: explained.collect(),
         }
     }
 
-    fn clients_in_question(
-        &self,
-        framework: Option<&FrameworkId>,
-        role: Option<&Role>,
-    ) -> Vec<u32> {
+    fn matching_clients(&self, framework: Option<&FrameworkId>, role: Option<&Role>) -> Vec<u32> {
         let in_role = |it: &Role| role.is_none_or(|role| it.is_within(role));
         let clients = |at: u32| {
-            let of_framework = self.framework(at).clients.iter();
-            of_framework
+            let framework_clients = self.framework(at).clients.iter();
+            framework_clients
                 .filter(|(role, _)| in_role(role))
                 // Clients that are about to be dropped are of no interest.
                 .filter(|(_, client)| !self.tree.client(*client).is_idle())
@@ -344,79 +356,83 @@ impl Allocator {
     }
 
     /// Whether a cycle now might give something.
-    fn is_due(&self, now: Instant) -> bool {
-        self.run.is_some()
+    fn is_cycle_due(&self, now: Instant) -> bool {
+        self.interrupted_cycle.is_some()
             || self.expiry.next().is_some_and(|it| it <= now)
-            || self.marks.is_due(&self.agents, self.quotas.version)
+            || self
+                .dirty_agents
+                .is_cycle_due(&self.agents, self.quotas.version)
     }
 
     /// By client, its place among those who want offers.
-    fn places(&self) -> BTreeMap<u32, usize> {
+    fn client_positions(&self) -> BTreeMap<u32, usize> {
         let mut tree = self.tree.clone();
-        tree.settle();
-        let mut places = BTreeMap::new();
-        let mut awake = Bits::default();
-        awake.add_those_besides(&tree.listed, &tree.last);
-        for skip in [&tree.last, &awake] {
-            let mut walk = crate::tree::Walk::default();
-            walk.begin(false);
+        tree.sort();
+        let mut positions = BTreeMap::new();
+        let mut normal_priority = BitSet::default();
+        normal_priority.union_with_difference(&tree.active, &tree.deprioritized);
+        for skip in [&tree.deprioritized, &normal_priority] {
+            let mut walk = crate::tree::ClientWalk::default();
+            walk.restart(false);
             while let Some(client) = walk.next(&tree, skip) {
-                places.insert(client, places.len() + 1);
+                positions.insert(client, positions.len() + 1);
             }
         }
-        places
+        positions
     }
 
     fn explain_client(
         &self,
         now: Instant,
         client: u32,
-        given: &[Allotment],
+        allocations: &[OfferAllocation],
         agents: &[u32],
-        places: &BTreeMap<u32, usize>,
-    ) -> Explained {
+        positions: &BTreeMap<u32, usize>,
+    ) -> ClientExplanation {
         let it = self.tree.client(client);
-        let mine = |a: &&Allotment| a.framework == it.framework_id && a.role == it.role;
-        let gets: Vec<Allotment> = given.iter().filter(mine).cloned().collect();
-        let silent = self.silent(client);
+        let is_for_client =
+            |a: &&OfferAllocation| a.framework == it.framework_id && a.role == it.role;
+        let client_allocations: Vec<OfferAllocation> =
+            allocations.iter().filter(is_for_client).cloned().collect();
+        let inactive_reason = self.inactive_reason(client);
         let mut groups: BTreeMap<String, AgentGroup> = BTreeMap::new();
-        if silent.is_none() {
-            let mut lot = Lot::default();
+        if inactive_reason.is_none() {
+            let mut remaining = RemainingResources::default();
             for at in agents {
                 let agent = self.agent(*at);
-                let reason = match gets.iter().any(|it| it.agent == agent.id) {
-                    true => Reason::Gets,
-                    false => self.why(now, *at, client, &mut lot),
+                let reason = match client_allocations.iter().any(|it| it.agent == agent.id) {
+                    true => AllocationReason::Offered,
+                    false => self.explain_agent(now, *at, client, &mut remaining),
                 };
-                add(&mut groups, reason, &agent.id);
+                add_to_group(&mut groups, reason, &agent.id);
             }
         }
         let mut groups: Vec<AgentGroup> = groups.into_values().collect();
         groups.sort_by_key(|it| core::cmp::Reverse(it.count));
-        Explained {
+        ClientExplanation {
             framework: it.framework_id.clone(),
             role: it.role.clone(),
-            silent,
-            dormant: self.tree.dormant.get(client),
-            place: places.get(&client).copied(),
-            gets,
+            inactive_reason,
+            dormant: self.tree.dormant.contains(client),
+            position: positions.get(&client).copied(),
+            allocations: client_allocations,
             groups,
         }
     }
 
-    fn silent(&self, client: u32) -> Option<&'static str> {
-        if self.tree.listed.get(client) {
+    fn inactive_reason(&self, client: u32) -> Option<&'static str> {
+        if self.tree.active.contains(client) {
             return None;
         }
-        let it = self.tree.client(client);
-        let framework = self.framework(it.framework);
+        let entry = self.tree.client(client);
+        let framework = self.framework(entry.framework);
         Some(match &framework.spec {
             None => "the framework is not subscribed",
-            Some(spec) if !spec.roles.contains(&it.role) => {
+            Some(spec) if !spec.roles.contains(&entry.role) => {
                 "the framework left the role, and only holds something in it"
             }
             Some(spec) if !spec.active => "the framework is not connected or not active",
-            Some(spec) if spec.suppressed.contains(&it.role) => {
+            Some(spec) if spec.suppressed.contains(&entry.role) => {
                 "the framework has suppressed offers for the role"
             }
             Some(_) => "the framework is behind with reading its events",
@@ -424,59 +440,65 @@ impl Allocator {
     }
 
     /// Why the client is given nothing of the agent.
-    fn why(&self, now: Instant, at: u32, client: u32, lot: &mut Lot) -> Reason {
-        let agent = self.agent(at);
+    fn explain_agent(
+        &self,
+        now: Instant,
+        ordinal: u32,
+        client: u32,
+        remaining: &mut RemainingResources,
+    ) -> AllocationReason {
+        let agent = self.agent(ordinal);
         if !agent.active {
-            return Reason::AgentInactive;
+            return AllocationReason::AgentInactive;
         }
         if !agent.whitelisted {
-            return Reason::NotWhitelisted;
+            return AllocationReason::NotWhitelisted;
         }
         if let Some(claim) = &agent.claim
-            && let Some(claimant) = self.claimant(at, now)
+            && let Some(claimant) = self.claimant(ordinal, now)
             && claimant != client
         {
-            return Reason::Claimed {
+            return AllocationReason::Claimed {
                 framework: claim.framework.clone(),
                 role: claim.role.clone(),
             };
         }
-        lot.begin(agent, self.round);
+        remaining.begin(agent, self.round);
         let mut reason = None;
-        match self.decide(agent, client, false, lot, &mut reason) {
-            Verdict::Takes { .. } => Reason::GetsNext,
+        match self.select_offer(agent, client, false, remaining, &mut reason) {
+            OfferDecision::Offer { .. } => AllocationReason::OfferedNextCycle,
             _ if agent.available.is_empty()
                 && !matches!(
                     reason,
                     Some(
-                        Reason::AgentCannot(_)
-                            | Reason::FrameworkCannot(_)
-                            | Reason::Constraints(_)
+                        AllocationReason::AgentLacksCapability(_)
+                            | AllocationReason::FrameworkLacksCapability(_)
+                            | AllocationReason::ConstraintsNotMet(_)
                     )
                 ) =>
             {
-                self.why_used(agent)
+                self.explain_fully_allocated(agent)
             }
-            _ => reason.unwrap_or(Reason::Empty),
+            _ => reason.unwrap_or(AllocationReason::NoResources),
         }
     }
 
-    fn why_used(&self, agent: &Agent) -> Reason {
+    fn explain_fully_allocated(&self, agent: &AgentEntry) -> AllocationReason {
         let amounts = |it: &Resources| self.dimensions.amounts_of_known(it, |_| true);
-        let size = |held: &Amounts| {
+        let dominant_share = |held: &ScalarAmounts| {
             let share = |(at, amount): (usize, i128)| {
-                let whole = self.tree.total().get(at).max(1);
-                amount.saturating_mul(1 << 40) / whole
+                let total = self.tree.total().get(at).max(1);
+                amount.saturating_mul(1 << 40) / total
             };
             held.iter().map(share).max().unwrap_or(0)
         };
-        let most = agent
+        let largest = agent
             .allocated
             .iter()
-            .max_by_key(|(_, held)| size(&amounts(held)));
-        most.map_or(Reason::Empty, |(client, _)| {
+            .max_by_key(|(_, held)| dominant_share(&amounts(held)));
+        largest.map_or(AllocationReason::NoResources, |(client, _)| {
             let it = self.tree.client(*client);
-            Reason::Used {
+            AllocationReason::FullyAllocated {
                 role: it.role.clone(),
                 framework: it.framework_id.clone(),
             }
@@ -484,72 +506,95 @@ impl Allocator {
     }
 
     /// Why the client sees nothing of what is left.
-    pub(crate) fn why_nothing(&self, client: u32, lot: &Lot) -> Reason {
+    pub(crate) fn explain_empty_view(
+        &self,
+        client: u32,
+        remaining: &RemainingResources,
+    ) -> AllocationReason {
         let role = &self.tree.client(client).role;
-        let left = lot.left();
-        let sees = self.rules(client).sees;
-        let mut allocatable = left
+        let available = remaining.to_resources();
+        let visibility = self.rules(client).visibility;
+        let mut allocatable = available
             .iter()
             .filter(|it| it.is_allocatable_to(role))
             .peekable();
         if allocatable.peek().is_none() {
-            let roles = lot.reserved_roles().cloned().collect();
-            return Reason::Reserved(roles);
+            let roles = remaining.reserved_roles().cloned().collect();
+            return AllocationReason::Reserved(roles);
         }
-        let unseen = allocatable.find_map(|it| {
-            if it.revocable && !sees.revocable {
+        let missing_capability = allocatable.find_map(|it| {
+            if it.revocable && !visibility.revocable {
                 Some("REVOCABLE_RESOURCES")
-            } else if it.shared && !sees.shared {
+            } else if it.shared && !visibility.shared {
                 Some("SHARED_RESOURCES")
-            } else if it.is_refined() && !sees.refined {
+            } else if it.is_refined() && !visibility.refined {
                 Some("RESERVATION_REFINEMENT")
             } else {
                 None
             }
         });
-        unseen.map_or(Reason::GetsNext, Reason::Unseen)
+        missing_capability.map_or(
+            AllocationReason::OfferedNextCycle,
+            AllocationReason::ResourcesNeedCapability,
+        )
     }
 
-    pub(crate) fn too_small(&self, client: u32, left: &Amounts) -> Reason {
+    pub(crate) fn explain_too_small(
+        &self,
+        client: u32,
+        available: &ScalarAmounts,
+    ) -> AllocationReason {
         let minimum = self.rules(client).minimum.iter();
-        Reason::TooSmall {
-            left: quantities(&self.dimensions, left),
-            minimum: minimum.map(|it| quantities(&self.dimensions, it)).collect(),
+        AllocationReason::TooSmall {
+            remaining: to_quantities(&self.dimensions, available),
+            minimum: minimum
+                .map(|it| to_quantities(&self.dimensions, it))
+                .collect(),
         }
     }
 
     /// What keeps a role with this quota from getting more of a dimension.
-    pub(crate) fn why_held(&self, quota: Option<u32>, dimension: usize) -> Reason {
+    pub(crate) fn explain_quota_block(
+        &self,
+        quota: Option<u32>,
+        dimension: usize,
+    ) -> AllocationReason {
         let scalar = |it: i128| Scalar::from_millis(i64::try_from(it).unwrap_or(i64::MAX));
         let name = self.dimensions.name(dimension).to_string();
-        match self.quotas.binding(quota, dimension) {
-            Some(Binding::Limit {
+        match self.quotas.restriction(quota, dimension) {
+            Some(QuotaRestriction::Limit {
                 role,
                 limit,
                 consumed,
-            }) => Reason::Limit {
+            }) => AllocationReason::QuotaLimit {
                 role,
                 name,
                 limit: scalar(limit),
                 consumed: scalar(consumed),
             },
-            Some(Binding::Headroom { lacks, free }) => Reason::Headroom {
-                name,
-                lacks: lacks
-                    .into_iter()
-                    .map(|(role, it)| (role, scalar(it)))
-                    .collect(),
-                free: scalar(free),
-            },
-            None => Reason::Empty,
+            Some(QuotaRestriction::Headroom { shortfalls, free }) => {
+                AllocationReason::QuotaHeadroom {
+                    name,
+                    shortfalls: shortfalls
+                        .into_iter()
+                        .map(|(role, it)| (role, scalar(it)))
+                        .collect(),
+                    free: scalar(free),
+                }
+            }
+            None => AllocationReason::NoResources,
         }
     }
 }
 
 /// Counts an agent with those of the same reason.
-fn add(groups: &mut BTreeMap<String, AgentGroup>, reason: Reason, agent: &AgentId) {
+fn add_to_group(
+    groups: &mut BTreeMap<String, AgentGroup>,
+    reason: AllocationReason,
+    agent: &AgentId,
+) {
     let until = match &reason {
-        Reason::Filtered { until, .. } => Some(*until),
+        AllocationReason::Filtered { until, .. } => Some(*until),
         _ => None,
     };
     let mut key = format!("{} {reason}", reason.name());
@@ -564,7 +609,7 @@ fn add(groups: &mut BTreeMap<String, AgentGroup>, reason: Reason, agent: &AgentI
         until: until.map(|it| (it, it)),
     });
     group.count += 1;
-    if group.agents.len() < NAMED {
+    if group.agents.len() < MAX_LISTED_AGENTS {
         group.agents.push(agent.clone());
     }
     if let (Some((first, last)), Some(until)) = (&mut group.until, until) {

@@ -1,8 +1,8 @@
 //! Frameworks: what they want, and what they can use.
 
 use crate::{
-    amounts::{Amounts, Dimensions},
-    constraints::Constraints,
+    amounts::{ResourceDimensions, ScalarAmounts},
+    constraints::RoleConstraints,
 };
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -34,7 +34,7 @@ pub struct FrameworkSpec {
 
 /// One framework.
 #[derive(Clone, Debug)]
-pub(crate) struct Framework {
+pub(crate) struct FrameworkEntry {
     pub(crate) id: FrameworkId,
     /// None for one that is known only by what it holds.
     pub(crate) spec: Option<FrameworkSpec>,
@@ -43,16 +43,16 @@ pub(crate) struct Framework {
     /// It lets offers lie: it is served after all others.
     pub(crate) dormant: bool,
     /// It came a moment ago: so it is as well.
-    pub(crate) is_new: bool,
+    pub(crate) is_newcomer: bool,
     /// Its clients: roles that it subscribes to, and others in which it still holds something.
-    pub(crate) clients: Clients,
+    pub(crate) clients: ClientsByRole,
     /// Roles whose clients are yet to be made or dropped, the last one first.
-    pub(crate) unsettled: Vec<Role>,
+    pub(crate) unsynced_roles: Vec<Role>,
 }
 
-impl Framework {
+impl FrameworkEntry {
     /// Whether it wants offers for a role that it subscribes to.
-    pub(crate) fn wants(&self, role: &Role) -> bool {
+    pub(crate) fn wants_offers(&self, role: &Role) -> bool {
         let spec = self.spec.as_ref().filter(|it| it.active && !self.paused);
         spec.is_some_and(|it| !it.suppressed.contains(role))
     }
@@ -60,11 +60,11 @@ impl Framework {
 
 /// Clients by role, in order. Thousands of them come and go in order, at the ends of a queue.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Clients(VecDeque<(Role, u32)>);
+pub(crate) struct ClientsByRole(VecDeque<(Role, u32)>);
 
-impl Clients {
+impl ClientsByRole {
     /// Where the role is, or where it belongs.
-    fn place(&self, role: &Role) -> Result<usize, usize> {
+    fn search(&self, role: &Role) -> Result<usize, usize> {
         match (self.0.front(), self.0.back()) {
             (Some((first, _)), _) if first == role => Ok(0),
             (_, Some((last, _))) if last < role => Err(self.0.len()),
@@ -73,18 +73,18 @@ impl Clients {
     }
 
     pub(crate) fn get(&self, role: &Role) -> Option<u32> {
-        self.place(role).ok().map(|at| self.0[at].1)
+        self.search(role).ok().map(|at| self.0[at].1)
     }
 
     /// Adds a role that is not there.
     pub(crate) fn insert(&mut self, role: Role, client: u32) {
-        if let Err(at) = self.place(&role) {
+        if let Err(at) = self.search(&role) {
             self.0.insert(at, (role, client));
         }
     }
 
     pub(crate) fn remove(&mut self, role: &Role) {
-        if let Ok(at) = self.place(role) {
+        if let Ok(at) = self.search(role) {
             self.0.remove(at);
         }
     }
@@ -103,74 +103,80 @@ impl Clients {
 }
 
 /// Alternatives of which an allotment has at least one; empty for no minimum.
-pub(crate) type Minimum = Arc<[Amounts]>;
+pub(crate) type MinAllocatable = Arc<[ScalarAmounts]>;
 
-pub(crate) fn minimum(dimensions: &mut Dimensions, all: &[Quantities]) -> Minimum {
-    let amounts = all.iter().map(|it| dimensions.of_quantities(it));
+pub(crate) fn to_min_allocatable(
+    dimensions: &mut ResourceDimensions,
+    alternatives: &[Quantities],
+) -> MinAllocatable {
+    let amounts = alternatives
+        .iter()
+        .map(|it| dimensions.amounts_of_quantities(it));
     amounts.collect()
 }
 
 /// What one client can use.
 #[derive(Clone, Debug)]
-pub(crate) struct Rules {
-    pub(crate) minimum: Minimum,
+pub(crate) struct ClientRules {
+    pub(crate) minimum: MinAllocatable,
     pub(crate) needs_multi_role: bool,
     pub(crate) needs_hierarchical_role: bool,
-    pub(crate) takes_gpus: bool,
-    pub(crate) takes_remote: bool,
-    pub(crate) sees: Sees,
-    pub(crate) constraints: Option<Constraints>,
+    pub(crate) accepts_gpus: bool,
+    pub(crate) accepts_remote: bool,
+    pub(crate) visibility: ResourceVisibility,
+    pub(crate) constraints: Option<RoleConstraints>,
 }
 
 /// Resources that only frameworks with a capability understand; others do not see them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Sees {
+pub(crate) struct ResourceVisibility {
     pub(crate) shared: bool,
     pub(crate) revocable: bool,
     pub(crate) refined: bool,
 }
 
-impl Sees {
-    pub(crate) const EVERYTHING: Sees = Sees {
+impl ResourceVisibility {
+    pub(crate) const ALL: ResourceVisibility = ResourceVisibility {
         shared: true,
         revocable: true,
         refined: true,
     };
 
     /// Whether a client of the role sees the resource.
-    pub(crate) fn sees(self, it: &Resource, role: &Role) -> bool {
-        (self.shared || !it.shared)
-            && (self.revocable || !it.revocable)
-            && (self.refined || !it.is_refined())
-            && it.is_allocatable_to(role)
+    pub(crate) fn is_visible(self, resource: &Resource, role: &Role) -> bool {
+        (self.shared || !resource.shared)
+            && (self.revocable || !resource.revocable)
+            && (self.refined || !resource.is_refined())
+            && resource.is_allocatable_to(role)
     }
 }
 
-impl Rules {
+impl ClientRules {
     pub(crate) fn new(
-        dimensions: &mut Dimensions,
+        dimensions: &mut ResourceDimensions,
         spec: &FrameworkSpec,
         role: &Role,
-        default: &Minimum,
-    ) -> Rules {
-        let can = |it| spec.capabilities.is(it);
-        let own = spec.offer_filters.get(role);
-        Rules {
-            minimum: own.map_or_else(|| default.clone(), |it| minimum(dimensions, it)),
-            needs_multi_role: can(Capability::MultiRole),
+        default: &MinAllocatable,
+    ) -> ClientRules {
+        let has_capability = |it| spec.capabilities.is(it);
+        let role_minimum = spec.offer_filters.get(role);
+        ClientRules {
+            minimum: role_minimum
+                .map_or_else(|| default.clone(), |it| to_min_allocatable(dimensions, it)),
+            needs_multi_role: has_capability(Capability::MultiRole),
             needs_hierarchical_role: role.is_hierarchical(),
-            takes_gpus: can(Capability::GpuResources),
-            takes_remote: can(Capability::RegionAware),
-            sees: Sees {
-                shared: can(Capability::SharedResources),
-                revocable: can(Capability::RevocableResources),
-                refined: can(Capability::ReservationRefinement),
+            accepts_gpus: has_capability(Capability::GpuResources),
+            accepts_remote: has_capability(Capability::RegionAware),
+            visibility: ResourceVisibility {
+                shared: has_capability(Capability::SharedResources),
+                revocable: has_capability(Capability::RevocableResources),
+                refined: has_capability(Capability::ReservationRefinement),
             },
-            constraints: Constraints::of(&spec.constraints, role),
+            constraints: RoleConstraints::for_role(&spec.constraints, role),
         }
     }
 
-    pub(crate) fn is_enough(&self, amounts: &Amounts) -> bool {
+    pub(crate) fn meets_minimum(&self, amounts: &ScalarAmounts) -> bool {
         self.minimum.is_empty() || self.minimum.iter().any(|it| amounts.contains(it))
     }
 }

@@ -8,43 +8,43 @@ pub(crate) fn hash(id: &str) -> u64 {
     })
 }
 
-const EMPTY: u32 = u32::MAX;
+const EMPTY_SLOT: u32 = u32::MAX;
 
 /// Open addressing with linear probing over hashes and ordinals; the ids themselves stay with
 /// their owners, which `is` asks.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Index {
+pub(crate) struct IdIndex {
     /// A power of two long, at most half full.
     slots: Vec<(u64, u32)>,
     length: usize,
 }
 
-impl Index {
-    fn start(&self, hash: u64) -> usize {
+impl IdIndex {
+    fn home_slot(&self, hash: u64) -> usize {
         // The low bits of FNV depend on the last bytes mostly; those of numbered ids differ there.
         (hash ^ hash >> 32) as usize & (self.slots.len() - 1)
     }
 
     /// The ordinal of the id with this hash for which `is` holds.
-    pub(crate) fn get(&self, hash: u64, is: impl Fn(u32) -> bool) -> Option<u32> {
-        let at = self.find(hash, is)?;
-        Some(self.slots[at].1)
+    pub(crate) fn get(&self, hash: u64, is_match: impl Fn(u32) -> bool) -> Option<u32> {
+        let slot = self.find_slot(hash, is_match)?;
+        Some(self.slots[slot].1)
     }
 
-    fn find(&self, hash: u64, is: impl Fn(u32) -> bool) -> Option<usize> {
+    fn find_slot(&self, hash: u64, is_match: impl Fn(u32) -> bool) -> Option<usize> {
         if self.slots.is_empty() {
             return None;
         }
-        let mut at = self.start(hash);
+        let mut slot = self.home_slot(hash);
         loop {
-            let (found, ordinal) = self.slots[at];
-            if ordinal == EMPTY {
+            let (slot_hash, ordinal) = self.slots[slot];
+            if ordinal == EMPTY_SLOT {
                 return None;
             }
-            if found == hash && is(ordinal) {
-                return Some(at);
+            if slot_hash == hash && is_match(ordinal) {
+                return Some(slot);
             }
-            at = (at + 1) & (self.slots.len() - 1);
+            slot = (slot + 1) & (self.slots.len() - 1);
         }
     }
 
@@ -52,44 +52,44 @@ impl Index {
     pub(crate) fn insert(&mut self, hash: u64, ordinal: u32) {
         if 2 * (self.length + 1) > self.slots.len() {
             let size = (4 * (self.length + 1)).next_power_of_two();
-            let before = std::mem::replace(&mut self.slots, vec![(0, EMPTY); size]);
+            let old_slots = std::mem::replace(&mut self.slots, vec![(0, EMPTY_SLOT); size]);
             self.length = 0;
-            for (hash, ordinal) in before {
-                if ordinal != EMPTY {
+            for (hash, ordinal) in old_slots {
+                if ordinal != EMPTY_SLOT {
                     self.insert(hash, ordinal);
                 }
             }
         }
-        let mut at = self.start(hash);
-        while self.slots[at].1 != EMPTY {
-            at = (at + 1) & (self.slots.len() - 1);
+        let mut slot = self.home_slot(hash);
+        while self.slots[slot].1 != EMPTY_SLOT {
+            slot = (slot + 1) & (self.slots.len() - 1);
         }
-        self.slots[at] = (hash, ordinal);
+        self.slots[slot] = (hash, ordinal);
         self.length += 1;
     }
 
     /// Removes an ordinal.
     pub(crate) fn remove(&mut self, hash: u64, ordinal: u32) {
-        let Some(mut hole) = self.find(hash, |it| it == ordinal) else {
+        let Some(mut hole) = self.find_slot(hash, |it| it == ordinal) else {
             return;
         };
         self.length -= 1;
         // Those behind that would no longer be found move up.
         let mask = self.slots.len() - 1;
-        let mut at = hole;
+        let mut slot = hole;
         loop {
-            self.slots[hole].1 = EMPTY;
+            self.slots[hole].1 = EMPTY_SLOT;
             loop {
-                at = (at + 1) & mask;
-                let (hash, ordinal) = self.slots[at];
-                if ordinal == EMPTY {
+                slot = (slot + 1) & mask;
+                let (hash, ordinal) = self.slots[slot];
+                if ordinal == EMPTY_SLOT {
                     return;
                 }
-                let start = self.start(hash);
+                let start = self.home_slot(hash);
                 let distance = |from: usize, to: usize| to.wrapping_sub(from) & mask;
-                if distance(start, at) >= distance(hole, at) {
+                if distance(start, slot) >= distance(hole, slot) {
                     self.slots[hole] = (hash, ordinal);
-                    hole = at;
+                    hole = slot;
                     break;
                 }
             }
@@ -103,8 +103,8 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn what_was_inserted_is_found_until_it_is_removed() {
-        let mut index = Index::default();
+    fn lookup_reflects_inserts_and_removals() {
+        let mut index = IdIndex::default();
         let mut known = BTreeSet::new();
         // Few hashes, so that many collide and the table's end is crossed.
         let hash_of = |it: u32| u64::from(it % 7) * 5;

@@ -1,9 +1,9 @@
 //! What must always hold of the allocator's tables.
 
 use crate::{
-    agents::{Agent, Stock},
+    agents::{AgentEntry, ResourceSummary},
     allocator::Allocator,
-    amounts::Amounts,
+    amounts::ScalarAmounts,
     quota,
 };
 use std::collections::BTreeMap;
@@ -17,8 +17,8 @@ impl Allocator {
     /// # Panics
     /// When a table contradicts another: a bug here.
     pub fn check_invariants(&self) {
-        let mut total = Amounts::default();
-        let mut free = Amounts::default();
+        let mut total = ScalarAmounts::default();
+        let mut headroom = ScalarAmounts::default();
         let mut filters: BTreeMap<u32, u32> = BTreeMap::new();
         for (at, agent) in self.agents.iter().enumerate() {
             let Some(agent) = agent else { continue };
@@ -27,28 +27,29 @@ impl Allocator {
             for client in agent.filters.clients() {
                 *filters.entry(client).or_default() += 1;
             }
-            total.add(&self.count(&agent.total));
-            free.add(&agent.stock.free);
-            self.check_one(at as u32, agent);
+            total.add(&self.sum_amounts(&agent.total));
+            headroom.add(&agent.available_summary.headroom);
+            self.check_agent_entry(at as u32, agent);
         }
-        for (client, count) in self.filters.iter().enumerate() {
-            let found = filters.get(&(client as u32)).copied();
-            assert_eq!(found.unwrap_or(0), *count, "filters of client {client}");
+        for (client, count) in self.filter_counts.iter().enumerate() {
+            let actual = filters.get(&(client as u32)).copied();
+            assert_eq!(actual.unwrap_or(0), *count, "filters of client {client}");
         }
         assert_eq!(total, *self.tree.total(), "the cluster's total");
         if !self.quotas.is_empty() {
-            assert_eq!(free, *self.quotas.headroom(), "headroom");
+            assert_eq!(headroom, *self.quotas.headroom(), "headroom");
         }
         for role in self.quotas.roles() {
-            let mut consumed = Amounts::default();
+            let mut consumed = ScalarAmounts::default();
             for agent in self.agents.iter().flatten() {
                 let reserved = agent
                     .total
                     .filter(|it| it.reservation_role().is_some_and(|it| it.is_within(role)));
-                consumed.add(&self.count(&reserved));
+                consumed.add(&self.sum_amounts(&reserved));
                 for (client, resources) in &agent.allocated {
                     if self.tree.client(*client).role.is_within(role) {
-                        consumed.add(&self.count(&resources.filter(quota::is_free)));
+                        consumed
+                            .add(&self.sum_amounts(&resources.filter(quota::is_headroom_resource)));
                     }
                 }
             }
@@ -64,10 +65,11 @@ impl Allocator {
                 .filter_map(|(at, it)| Some((at as u32, &**it.as_ref()?.allocated_to(client)?)));
             held.collect()
         };
-        self.quotas.check();
-        self.tree.check(|it| self.count(it), held, &self.quotas);
+        self.quotas.check_invariants();
+        self.tree
+            .check_invariants(|it| self.sum_amounts(it), held, &self.quotas);
         let claims = self.agents.iter().flatten().filter(|it| it.claim.is_some());
-        assert_eq!(claims.count(), self.claims, "claims");
+        assert_eq!(claims.count(), self.claim_count, "claims");
     }
 
     /// The same of one agent alone, if it is known: takes time in proportion to what is held of it.
@@ -76,11 +78,11 @@ impl Allocator {
     /// When a table contradicts another: a bug here.
     pub fn check_agent(&self, id: &AgentId) {
         if let Some(agent) = self.find_agent(id) {
-            self.check_one(agent, self.agent(agent));
+            self.check_agent_entry(agent, self.agent(agent));
         }
     }
 
-    fn check_one(&self, at: u32, agent: &Agent) {
+    fn check_agent_entry(&self, ordinal: u32, agent: &AgentEntry) {
         let id = &agent.id;
         let mut used = Resources::new();
         for (client, resources) in &agent.allocated {
@@ -92,16 +94,17 @@ impl Allocator {
             );
             used.add(&resources.non_shared());
         }
-        self.marks.check(at, agent, self.quotas.is_empty());
+        self.dirty_agents
+            .check_invariants(ordinal, agent, self.quotas.is_empty());
         if agent.stale {
             return;
         }
-        let (available, stock) = agent.compute_available();
+        let (available, summary) = agent.compute_available();
         assert_eq!(available, agent.available, "{id}: available");
-        self.check_stock(id, &agent.available, &agent.stock);
-        self.check_stock(id, &agent.total, &agent.total_stock);
-        if let Some(stock) = stock {
-            self.check_stock(id, &available, &stock);
+        self.check_summary(id, &agent.available, &agent.available_summary);
+        self.check_summary(id, &agent.total, &agent.total_summary);
+        if let Some(summary) = summary {
+            self.check_summary(id, &available, &summary);
         }
         if agent.total.contains(&used) {
             let sum = agent.available.union(&used);
@@ -115,7 +118,7 @@ impl Allocator {
         clients.dedup();
         for client in clients {
             assert!(
-                self.refusers.get(client),
+                self.refusing_clients.contains(client),
                 "{id}: a filter that is not known of"
             );
             assert!(
@@ -126,24 +129,28 @@ impl Allocator {
     }
 
     /// Amounts of resources whose names are all known.
-    fn check_stock(&self, id: &AgentId, resources: &Resources, stock: &Stock) {
-        assert_eq!(self.count(resources), stock.amounts, "{id}: amounts");
-        let free = resources.filter(quota::is_free);
-        assert_eq!(self.count(&free), stock.free, "{id}: free");
+    fn check_summary(&self, id: &AgentId, resources: &Resources, summary: &ResourceSummary) {
+        assert_eq!(
+            self.sum_amounts(resources),
+            summary.amounts,
+            "{id}: amounts"
+        );
+        let headroom = resources.filter(quota::is_headroom_resource);
+        assert_eq!(self.sum_amounts(&headroom), summary.headroom, "{id}: free");
         let is_plain =
             |it: &tepui_model::Resource| it.is_unreserved() && !it.shared && !it.revocable;
         assert_eq!(
             resources.iter().all(is_plain),
-            stock.is_plain,
+            summary.is_plain,
             "{id}: plain"
         );
     }
 
-    fn count(&self, resources: &Resources) -> Amounts {
-        let mut amounts = Amounts::default();
-        for it in resources.iter() {
-            if let Some(amount) = it.amount() {
-                let dimension = self.dimensions.find(&it.name).expect("a known name");
+    fn sum_amounts(&self, resources: &Resources) -> ScalarAmounts {
+        let mut amounts = ScalarAmounts::default();
+        for resource in resources.iter() {
+            if let Some(amount) = resource.amount() {
+                let dimension = self.dimensions.find(&resource.name).expect("a known name");
                 amounts.add_to(dimension, amount.as_millis().into());
             }
         }

@@ -46,41 +46,43 @@
 //! - An agent that is not pending has nothing that anybody would be given.
 //! - No clock, no randomness, no I/O; no call panics, whatever a client made the caller say.
 
+mod agent_classes;
+mod agent_order;
 mod agents;
+mod allocations;
 mod allocator;
 mod amounts;
 mod bitset;
-mod invariants;
-mod agent_classes;
+mod clients;
 mod constraints;
-mod stats;
 mod cycle;
-mod offer_selection;
+mod dirty_agents;
 mod explain;
 mod filters;
 mod frameworks;
-mod allocations;
 mod index;
-mod dirty_agents;
+mod invariants;
+mod offer_selection;
 mod options;
 mod quota;
 pub mod random;
-mod tie_break;
-mod clients;
 mod reclaimable;
 mod share;
-mod tree;
-mod agent_order;
 mod starvation;
+mod stats;
+mod tie_break;
+mod tree;
 
+pub use agent_order::{AgentSortKey, hashed_sort_key};
 pub use agents::AgentSpec;
+pub use allocations::{ResourcesByRole, split_by_role};
 pub use allocator::Allocator;
-pub use constraints::{BadExpression, check_expressions};
-pub use stats::Counts;
-pub use cycle::{Allotment, Cycle, Progress};
-pub use explain::{AgentGroup, Explained, Explanation, NAMED, Reason};
+pub use constraints::{InvalidRegexError, validate_constraint_regexes};
+pub use cycle::{CycleProgress, CycleSlice, OfferAllocation};
+pub use explain::{
+    AgentGroup, AllocationExplanation, AllocationReason, ClientExplanation, MAX_LISTED_AGENTS,
+};
 pub use frameworks::FrameworkSpec;
-pub use allocations::{Parts, parts};
-pub use options::{AgentOrder, Options, Quota};
-pub use agent_order::{Place, place};
-pub use starvation::{LOOKS_PER_INTERVAL, Waiting};
+pub use options::{AgentOrder, AllocatorOptions, Quota};
+pub use starvation::{MAX_SCANS_PER_INTERVAL, StarvedFrameworks};
+pub use stats::AllocatorStats;

@@ -4,104 +4,105 @@
 //! and tells its reasons to a [`Report`], which is nobody in a cycle and costs nothing then.
 
 use crate::{
-    agents::Agent, allocator::Allocator, amounts::Amounts, explain::Reason, frameworks::Sees, quota,
+    agents::AgentEntry, allocator::Allocator, amounts::ScalarAmounts, explain::AllocationReason,
+    frameworks::ResourceVisibility, quota,
 };
 use std::{collections::BTreeMap, sync::Arc};
 use tepui_model::{Quantities, Resource, Resources, Role, Scalar, agent::Capability as AgentCan};
 
 /// Lists of resources longer than this are not gone through once per client.
-pub(crate) const LONG: usize = 48;
+pub(crate) const LONG_LIST_THRESHOLD: usize = 48;
 
 /// Who hears the reasons.
-pub(crate) trait Report {
-    fn because(&mut self, reason: impl FnOnce() -> Reason);
+pub(crate) trait ReasonSink {
+    fn record(&mut self, reason: impl FnOnce() -> AllocationReason);
 }
 
 /// Nobody.
-pub(crate) struct NoReport;
+pub(crate) struct DiscardReasons;
 
-impl Report for NoReport {
-    fn because(&mut self, _: impl FnOnce() -> Reason) {}
+impl ReasonSink for DiscardReasons {
+    fn record(&mut self, _: impl FnOnce() -> AllocationReason) {}
 }
 
-impl Report for Option<Reason> {
-    fn because(&mut self, reason: impl FnOnce() -> Reason) {
+impl ReasonSink for Option<AllocationReason> {
+    fn record(&mut self, reason: impl FnOnce() -> AllocationReason) {
         *self = Some(reason());
     }
 }
 
 /// What becomes of a client's turn.
 #[derive(Debug)]
-pub(crate) enum Verdict {
+pub(crate) enum OfferDecision {
     /// It takes a view, or what quotas leave of it.
-    Takes {
+    Offer {
         view: usize,
-        cut: Option<Arc<Resources>>,
+        trimmed: Option<Arc<Resources>>,
     },
     /// Nobody in its role would be given anything.
     NothingForRole,
     /// The agent is of no use to it, whatever is available.
     CannotUse,
     /// It refuses what there is for it, and so less.
-    Refuses,
+    Refused,
     /// In the stage of guarantees: it has none that this fills, nor has anybody in its role when
     /// `role`.
-    NotForGuarantee { role: bool },
+    NotForGuarantee { skip_role: bool },
     /// It would take more than quotas leave.
-    Held,
+    QuotaBlocked,
 }
 
 /// What a client may be given of an agent, before quota.
 #[derive(Clone, Debug)]
-pub(crate) struct View {
-    sees: Sees,
+pub(crate) struct ClientView {
+    visibility: ResourceVisibility,
     /// The role's node when something is reserved for it; none for all others.
     node: Option<u32>,
     /// Places in the lot.
     entries: Vec<u32>,
     pub(crate) resources: Arc<Resources>,
-    pub(crate) amounts: Amounts,
+    pub(crate) amounts: ScalarAmounts,
 }
 
 /// What an agent has left in the course of a visit.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Lot {
+pub(crate) struct RemainingResources {
     /// What was available when the visit began, or when a part of it was cut out.
     list: Arc<Resources>,
     /// Everybody sees everything.
     is_plain: bool,
     /// By place in the list: given away. Not for plain lots.
     taken: Vec<bool>,
-    left: usize,
+    remaining_count: usize,
     /// Places of what is reserved for nobody.
-    free: Vec<u32>,
+    unreserved: Vec<u32>,
     /// Places by the role of the innermost reservation.
     reserved: BTreeMap<Role, Vec<u32>>,
     /// Shared volumes were given to somebody in this cycle.
     pub(crate) shared_withheld: bool,
-    shared_given: bool,
-    touched: bool,
-    views: Vec<View>,
+    shared_allocated: bool,
+    modified: bool,
+    views: Vec<ClientView>,
     /// Clients that refused, and whether they would refuse the most that was available lately.
     pub(crate) refusals: Vec<(u32, bool)>,
 }
 
-impl Lot {
+impl RemainingResources {
     /// A visit begins.
-    pub(crate) fn begin(&mut self, agent: &Agent, round: u64) {
-        let shared_withheld = agent.shared_given == round;
+    pub(crate) fn begin(&mut self, agent: &AgentEntry, round: u64) {
+        let shared_withheld = agent.last_shared_round == round;
         self.begin_with(
             agent.available.clone(),
-            agent.stock.is_plain,
+            agent.available_summary.is_plain,
             shared_withheld,
         );
         if self.is_plain && !self.list.is_empty() {
-            self.views.push(View {
-                sees: Sees::EVERYTHING,
+            self.views.push(ClientView {
+                visibility: ResourceVisibility::ALL,
                 node: None,
                 entries: Vec::new(),
                 resources: self.list.clone(),
-                amounts: agent.stock.amounts.clone(),
+                amounts: agent.available_summary.amounts.clone(),
             });
         }
     }
@@ -114,8 +115,8 @@ impl Lot {
         shared_withheld: bool,
     ) {
         self.shared_withheld = shared_withheld;
-        self.shared_given = false;
-        self.touched = false;
+        self.shared_allocated = false;
+        self.modified = false;
         self.is_plain = is_plain;
         self.refusals.clear();
         self.set_list(list);
@@ -132,21 +133,21 @@ impl Lot {
         self.list = list;
         self.views.clear();
         self.taken.clear();
-        self.free.clear();
+        self.unreserved.clear();
         self.reserved.clear();
-        self.left = self.list.len();
+        self.remaining_count = self.list.len();
         if self.is_plain {
             return;
         }
-        self.taken.resize(self.left, false);
-        for (at, it) in self.list.iter().enumerate() {
-            let at = at as u32;
-            match it.reservation_role() {
-                None => self.free.push(at),
+        self.taken.resize(self.remaining_count, false);
+        for (index, resource) in self.list.iter().enumerate() {
+            let index = index as u32;
+            match resource.reservation_role() {
+                None => self.unreserved.push(index),
                 Some(role) => match self.reserved.get_mut(role) {
-                    Some(places) => places.push(at),
+                    Some(indexes) => indexes.push(index),
                     None => {
-                        self.reserved.insert(role.clone(), vec![at]);
+                        self.reserved.insert(role.clone(), vec![index]);
                     }
                 },
             }
@@ -154,7 +155,7 @@ impl Lot {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.left == 0
+        self.remaining_count == 0
     }
 
     /// Whether all of it is reserved for nobody, and neither shared nor revocable.
@@ -163,42 +164,42 @@ impl Lot {
     }
 
     /// Whether something was given away.
-    pub(crate) fn is_touched(&self) -> bool {
-        self.touched
+    pub(crate) fn is_modified(&self) -> bool {
+        self.modified
     }
 
-    pub(crate) fn view(&self, at: usize) -> &View {
-        &self.views[at]
+    pub(crate) fn view(&self, index: usize) -> &ClientView {
+        &self.views[index]
     }
 
     /// What is left, and whether shared volumes were given. `nothing` is an empty list.
-    pub(crate) fn rest(&self, nothing: &Arc<Resources>) -> (Arc<Resources>, bool) {
-        let rest = match self.left {
-            0 => nothing.clone(),
+    pub(crate) fn remainder(&self, empty: &Arc<Resources>) -> (Arc<Resources>, bool) {
+        let rest = match self.remaining_count {
+            0 => empty.clone(),
             left if left == self.list.len() => self.list.clone(),
             _ => {
-                let kept = (0..self.taken.len() as u32).filter(|it| !self.taken[*it as usize]);
-                Arc::new(self.list.select(kept))
+                let untaken = (0..self.taken.len() as u32).filter(|it| !self.taken[*it as usize]);
+                Arc::new(self.list.select(untaken))
             }
         };
-        (rest, self.shared_given)
+        (rest, self.shared_allocated)
     }
 
     /// All of a view was given. Shared volumes stay, for others in other cycles.
     pub(crate) fn take_view(&mut self, view: usize) {
-        self.touched = true;
+        self.modified = true;
         if self.is_plain {
-            self.left = 0;
+            self.remaining_count = 0;
             return;
         }
         let view = self.views.swap_remove(view);
         for (at, it) in view.entries.iter().zip(view.resources.iter()) {
             if it.shared {
-                self.shared_given = true;
+                self.shared_allocated = true;
                 self.shared_withheld = true;
             } else {
                 self.taken[*at as usize] = true;
-                self.left -= 1;
+                self.remaining_count -= 1;
             }
         }
         self.views.clear();
@@ -206,10 +207,10 @@ impl Lot {
 
     /// A part of what is left was given.
     pub(crate) fn take_part(&mut self, part: &Resources) {
-        let (rest, _) = self.rest(&Arc::default());
-        self.touched = true;
+        let (rest, _) = self.remainder(&Arc::default());
+        self.modified = true;
         if part.iter().any(|it| it.shared) {
-            self.shared_given = true;
+            self.shared_allocated = true;
             self.shared_withheld = true;
         }
         self.set_list(Arc::new(rest.difference(&part.non_shared())));
@@ -218,222 +219,238 @@ impl Lot {
 
 impl Allocator {
     /// What the client takes of what is left of the agent, or why not.
-    pub(crate) fn decide(
+    pub(crate) fn select_offer(
         &self,
-        agent: &Agent,
+        agent: &AgentEntry,
         client: u32,
-        guarantees: bool,
-        lot: &mut Lot,
-        report: &mut impl Report,
-    ) -> Verdict {
+        is_guarantee_stage: bool,
+        remaining: &mut RemainingResources,
+        reasons: &mut impl ReasonSink,
+    ) -> OfferDecision {
         let rules = self.rules(client);
-        if !self.can_use(agent, client, report) {
-            return Verdict::CannotUse;
+        if !self.can_use(agent, client, reasons) {
+            return OfferDecision::CannotUse;
         }
-        let at = self.see(client, lot);
-        let view = &lot.views[at];
+        let view_index = self.view_for(client, remaining);
+        let view = &remaining.views[view_index];
         if view.resources.is_empty() {
-            report.because(|| self.why_nothing(client, lot));
-            return match view.sees == Sees::EVERYTHING {
-                true => Verdict::NothingForRole,
-                false => Verdict::Refuses,
+            reasons.record(|| self.explain_empty_view(client, remaining));
+            return match view.visibility == ResourceVisibility::ALL {
+                true => OfferDecision::NothingForRole,
+                false => OfferDecision::Refused,
             };
         }
-        if !rules.is_enough(&view.amounts) {
-            report.because(|| self.too_small(client, &view.amounts));
-            return Verdict::Refuses;
+        if !rules.meets_minimum(&view.amounts) {
+            reasons.record(|| self.explain_too_small(client, &view.amounts));
+            return OfferDecision::Refused;
         }
-        if let Some(until) = agent.filters.block(client, &view.resources) {
+        if let Some(until) = agent.filters.blocked_until(client, &view.resources) {
             let resources = &view.resources;
-            report.because(|| Reason::filtered(resources, until));
-            return Verdict::Refuses;
+            reasons.record(|| AllocationReason::filtered(resources, until));
+            return OfferDecision::Refused;
         }
         if self.quotas.is_empty() {
-            return Verdict::Takes {
-                view: at,
-                cut: None,
+            return OfferDecision::Offer {
+                view: view_index,
+                trimmed: None,
             };
         }
-        self.decide_quota(agent, client, guarantees, at, lot, report)
+        self.apply_quota(
+            agent,
+            client,
+            is_guarantee_stage,
+            view_index,
+            remaining,
+            reasons,
+        )
     }
 
     /// Capabilities, GPUs, region and constraints.
-    pub(crate) fn can_use(&self, agent: &Agent, client: u32, report: &mut impl Report) -> bool {
+    pub(crate) fn can_use(
+        &self,
+        agent: &AgentEntry,
+        client: u32,
+        reasons: &mut impl ReasonSink,
+    ) -> bool {
         let rules = self.rules(client);
-        let can = agent.spec.capabilities;
-        let missing = if rules.needs_multi_role && !can.is(AgentCan::MultiRole) {
-            Reason::AgentCannot("MULTI_ROLE")
-        } else if rules.needs_hierarchical_role && !can.is(AgentCan::HierarchicalRole) {
-            Reason::AgentCannot("HIERARCHICAL_ROLE")
-        } else if agent.has_gpus && self.options.filter_gpu_resources && !rules.takes_gpus {
-            Reason::FrameworkCannot("GPU_RESOURCES")
-        } else if agent.is_remote && !rules.takes_remote {
-            Reason::FrameworkCannot("REGION_AWARE")
+        let capabilities = agent.spec.capabilities;
+        let missing = if rules.needs_multi_role && !capabilities.is(AgentCan::MultiRole) {
+            AllocationReason::AgentLacksCapability("MULTI_ROLE")
+        } else if rules.needs_hierarchical_role && !capabilities.is(AgentCan::HierarchicalRole) {
+            AllocationReason::AgentLacksCapability("HIERARCHICAL_ROLE")
+        } else if agent.has_gpus && self.options.filter_gpu_resources && !rules.accepts_gpus {
+            AllocationReason::FrameworkLacksCapability("GPU_RESOURCES")
+        } else if agent.is_remote && !rules.accepts_remote {
+            AllocationReason::FrameworkLacksCapability("REGION_AWARE")
         } else {
             let Some(constraints) = &rules.constraints else {
                 return true;
             };
-            if constraints.allow(&agent.spec) {
+            if constraints.matches(&agent.spec) {
                 return true;
             }
-            report.because(|| Reason::Constraints(constraints.why_not(&agent.spec)));
+            reasons.record(|| {
+                AllocationReason::ConstraintsNotMet(constraints.describe_mismatch(&agent.spec))
+            });
             return false;
         };
-        report.because(|| missing);
+        reasons.record(|| missing);
         false
     }
 
     /// The view of what the client sees of what is left, shared volumes at most once per cycle.
     /// Clients that see the same share one.
-    fn see(&self, client: u32, lot: &mut Lot) -> usize {
-        if lot.is_plain {
+    fn view_for(&self, client: u32, remaining: &mut RemainingResources) -> usize {
+        if remaining.is_plain {
             // What is left of a plain lot after a cut has no view yet.
-            if lot.views.is_empty() {
-                let amounts = self.dimensions.amounts_of_known(&lot.list, |_| true);
-                lot.views.push(View {
-                    sees: Sees::EVERYTHING,
+            if remaining.views.is_empty() {
+                let amounts = self.dimensions.amounts_of_known(&remaining.list, |_| true);
+                remaining.views.push(ClientView {
+                    visibility: ResourceVisibility::ALL,
                     node: None,
                     entries: Vec::new(),
-                    resources: lot.list.clone(),
+                    resources: remaining.list.clone(),
                     amounts,
                 });
             }
             return 0;
         }
-        let of_client = self.tree.client(client);
-        let sees = self.rules(client).sees;
-        let mut places = lot.reserved_for(&of_client.role);
-        let node = (!places.is_empty()).then_some(of_client.node);
-        let known = |it: &View| it.node == node && it.sees == sees;
-        if let Some(at) = lot.views.iter().position(known) {
+        let client_entry = self.tree.client(client);
+        let visibility = self.rules(client).visibility;
+        let mut indexes = remaining.reserved_for(&client_entry.role);
+        let node = (!indexes.is_empty()).then_some(client_entry.node);
+        let is_same_view = |it: &ClientView| it.node == node && it.visibility == visibility;
+        if let Some(at) = remaining.views.iter().position(is_same_view) {
             return at;
         }
-        places.extend(&lot.free);
-        places.sort_unstable();
-        places.retain(|at| {
-            let place = *at as usize;
-            let it = lot.list.get(place).expect("a place of the list");
-            !lot.taken[place]
-                && (!it.shared || sees.shared && !lot.shared_withheld)
-                && (!it.revocable || sees.revocable)
-                && (!it.is_refined() || sees.refined)
+        indexes.extend(&remaining.unreserved);
+        indexes.sort_unstable();
+        indexes.retain(|at| {
+            let index = *at as usize;
+            let it = remaining.list.get(index).expect("a place of the list");
+            !remaining.taken[index]
+                && (!it.shared || visibility.shared && !remaining.shared_withheld)
+                && (!it.revocable || visibility.revocable)
+                && (!it.is_refined() || visibility.refined)
         });
-        let resources = lot.list.select(places.iter().copied());
+        let resources = remaining.list.select(indexes.iter().copied());
         let amounts = self.dimensions.amounts_of_known(&resources, |_| true);
-        lot.views.push(View {
-            sees,
+        remaining.views.push(ClientView {
+            visibility,
             node,
-            entries: places,
+            entries: indexes,
             resources: Arc::new(resources),
             amounts,
         });
-        lot.views.len() - 1
+        remaining.views.len() - 1
     }
 
     /// Cuts what quotas have a say in to what they leave.
-    fn decide_quota(
+    fn apply_quota(
         &self,
-        agent: &Agent,
+        agent: &AgentEntry,
         client: u32,
-        guarantees: bool,
+        is_guarantee_stage: bool,
         at: usize,
-        lot: &Lot,
-        report: &mut impl Report,
-    ) -> Verdict {
-        let view = &lot.views[at];
+        remaining: &RemainingResources,
+        reasons: &mut impl ReasonSink,
+    ) -> OfferDecision {
+        let view = &remaining.views[at];
         let quota = self.tree.quota_of(client);
-        let whole = Verdict::Takes {
+        let untrimmed = OfferDecision::Offer {
             view: at,
-            cut: None,
+            trimmed: None,
         };
-        if !guarantees && self.quotas.is_unbound(quota) {
-            return whole;
+        if !is_guarantee_stage && self.quotas.is_unrestricted(quota) {
+            return untrimmed;
         }
-        if guarantees {
-            let Some(claims) = self.quotas.claims(quota) else {
-                return Verdict::NotForGuarantee { role: true };
+        if is_guarantee_stage {
+            let Some(claimable) = self.quotas.claimable_amounts(quota) else {
+                return OfferDecision::NotForGuarantee { skip_role: true };
             };
-            let fills = |it: &Resource| {
+            let fills_guarantee = |it: &Resource| {
                 let Some(amount) = it.amount() else {
                     return false;
                 };
                 let dimension = self.dimensions.find(&it.name);
-                let claimed = dimension.map_or(0, |it| claims.get(it));
-                let fits = i128::from(amount.as_millis()) <= claimed;
-                quota::is_free(it) && claimed > 0 && (fits || it.is_divisible())
+                let claimable_amount = dimension.map_or(0, |it| claimable.get(it));
+                let fits = i128::from(amount.as_millis()) <= claimable_amount;
+                quota::is_headroom_resource(it)
+                    && claimable_amount > 0
+                    && (fits || it.is_divisible())
             };
-            if !view.resources.iter().any(fills) {
+            if !view.resources.iter().any(fills_guarantee) {
                 // Not for the guarantee; the other stage may give it all the same.
-                return Verdict::NotForGuarantee { role: false };
+                return OfferDecision::NotForGuarantee { skip_role: false };
             }
         }
-        let of_view;
-        let free = match lot.is_plain {
+        let view_headroom;
+        let headroom = match remaining.is_plain {
             true => &view.amounts,
             false => {
-                of_view = self
+                view_headroom = self
                     .dimensions
-                    .amounts_of_known(&view.resources, quota::is_free);
-                &of_view
+                    .amounts_of_known(&view.resources, quota::is_headroom_resource);
+                &view_headroom
             }
         };
-        let bound = |at: usize| self.quotas.bound(quota, at, guarantees);
-        let mut over = free
+        let bound = |at: usize| self.quotas.max_allocatable(quota, at, is_guarantee_stage);
+        let mut exceeded = headroom
             .iter()
             .filter(|(at, amount)| bound(*at).is_some_and(|bound| *amount > bound));
-        let Some((tight, _)) = over.next() else {
-            return whole;
+        let Some((exceeded_dimension, _)) = exceeded.next() else {
+            return untrimmed;
         };
         let mut limits = Quantities::new();
-        for at in 0..self.quotas.dimensions() {
+        for at in 0..self.quotas.dimension_count() {
             if let Some(bound) = bound(at) {
                 let millis = i64::try_from(bound).unwrap_or(i64::MAX);
                 limits.insert(self.dimensions.name(at), Scalar::from_millis(millis));
             }
         }
-        let mut cut = view.resources.filter(|it| !quota::is_free(it));
-        cut.add(
+        let mut trimmed = view.resources.filter(|it| !quota::is_headroom_resource(it));
+        trimmed.add(
             &view
                 .resources
-                .filter(quota::is_free)
+                .filter(quota::is_headroom_resource)
                 .shrink_to_limits(&limits),
         );
-        let amounts = self.dimensions.amounts_of_known(&cut, |_| true);
-        let cut = Arc::new(cut);
-        let refuses = cut.is_empty()
-            || !self.rules(client).is_enough(&amounts)
-            || agent.filters.block(client, &cut).is_some();
-        if refuses {
-            report.because(|| self.why_held(quota, tight));
-            return Verdict::Held;
+        let amounts = self.dimensions.amounts_of_known(&trimmed, |_| true);
+        let trimmed = Arc::new(trimmed);
+        let is_refused = trimmed.is_empty()
+            || !self.rules(client).meets_minimum(&amounts)
+            || agent.filters.blocked_until(client, &trimmed).is_some();
+        if is_refused {
+            reasons.record(|| self.explain_quota_block(quota, exceeded_dimension));
+            return OfferDecision::QuotaBlocked;
         }
-        Verdict::Takes {
+        OfferDecision::Offer {
             view: at,
-            cut: Some(cut),
+            trimmed: Some(trimmed),
         }
     }
 }
 
-impl Lot {
+impl RemainingResources {
     /// Places of what is reserved for the role or one around it, and not given away.
     fn reserved_for(&self, role: &Role) -> Vec<u32> {
-        let mut places = Vec::new();
-        let left = |it: &&u32| !self.taken[**it as usize];
+        let mut indexes = Vec::new();
+        let is_untaken = |it: &&u32| !self.taken[**it as usize];
         if self.reserved.len() <= 2 {
-            for (owner, of_role) in &self.reserved {
+            for (owner, role_indexes) in &self.reserved {
                 if role.is_within(owner) {
-                    places.extend(of_role.iter().filter(left));
+                    indexes.extend(role_indexes.iter().filter(is_untaken));
                 }
             }
-            return places;
+            return indexes;
         }
         let mut name = role.as_str();
         loop {
-            let of_role = self.reserved.get(name);
-            places.extend(of_role.into_iter().flatten().filter(left));
+            let role_indexes = self.reserved.get(name);
+            indexes.extend(role_indexes.into_iter().flatten().filter(is_untaken));
             match name.rfind('/') {
                 Some(end) => name = &name[..end],
-                None => return places,
+                None => return indexes,
             }
         }
     }
@@ -442,12 +459,12 @@ impl Lot {
     pub(crate) fn reserved_roles(&self) -> impl Iterator<Item = &Role> {
         self.reserved
             .iter()
-            .filter(|(_, places)| places.iter().any(|it| !self.taken[*it as usize]))
+            .filter(|(_, indexes)| indexes.iter().any(|it| !self.taken[*it as usize]))
             .map(|(role, _)| role)
     }
 
     /// What is left.
-    pub(crate) fn left(&self) -> Arc<Resources> {
-        self.rest(&Arc::default()).0
+    pub(crate) fn to_resources(&self) -> Arc<Resources> {
+        self.remainder(&Arc::default()).0
     }
 }

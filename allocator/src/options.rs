@@ -6,7 +6,7 @@ use tepui_model::{Quantities, Scalar, time::Instant};
 
 /// Settings, after the Mesos flags of the same names.
 #[derive(Clone, Debug)]
-pub struct Options {
+pub struct AllocatorOptions {
     /// `--allocation_interval`: the shortest time that a refusal holds, and the time between two
     /// beats, on which refusals end.
     pub allocation_interval: Duration,
@@ -24,18 +24,18 @@ pub struct Options {
     pub agent_order: AgentOrder,
     /// Roles of a framework that are looked at in one go, see [`crate::Allocator::settle_roles`]: about a
     /// tenth of a millisecond.
-    pub roles_at_once: usize,
+    pub role_batch_size: usize,
 }
 
-impl Options {
+impl AllocatorOptions {
     /// The first beat that is not before `at`. Refusals end on beats, so that what was declined
     /// together comes back together, in one cycle: many frameworks plan with what one event
     /// offers, and would never see two agents at once.
-    pub fn beat(&self, at: Instant) -> Instant {
+    pub fn round_up_to_tick(&self, at: Instant) -> Instant {
         let interval = u64::try_from(self.allocation_interval.as_nanos()).unwrap_or(u64::MAX);
         // An interval of no time has a beat at any moment; at the end of time there is none left.
-        let beat = at.0.checked_next_multiple_of(interval.max(1));
-        Instant(beat.unwrap_or(u64::MAX))
+        let tick = at.0.checked_next_multiple_of(interval.max(1));
+        Instant(tick.unwrap_or(u64::MAX))
     }
 }
 
@@ -50,24 +50,24 @@ pub enum AgentOrder {
     Id,
 }
 
-impl Default for Options {
+impl Default for AllocatorOptions {
     /// Mesos' defaults: 1 s, 0.01 cpus or 32 MB.
-    fn default() -> Options {
-        let only = |name: &str, amount| {
+    fn default() -> AllocatorOptions {
+        let single_quantity = |name: &str, amount| {
             let mut quantities = Quantities::new();
             quantities.insert(name, amount);
             quantities
         };
-        let cpus = only("cpus", Scalar::from_millis(10));
-        let mem = only("mem", Scalar::from_units(32));
-        Options {
+        let cpus = single_quantity("cpus", Scalar::from_millis(10));
+        let mem = single_quantity("mem", Scalar::from_units(32));
+        AllocatorOptions {
             allocation_interval: Duration::from_secs(1),
             fair_sharing_excluded: BTreeSet::new(),
             min_allocatable: vec![cpus, mem],
             filter_gpu_resources: true,
             region: None,
             agent_order: AgentOrder::Hashed,
-            roles_at_once: 128,
+            role_batch_size: 128,
         }
     }
 }

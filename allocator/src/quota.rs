@@ -13,35 +13,38 @@
 //! a question costs as much as the role is deep, however many quotas there are.
 
 use crate::{
-    amounts::{Amounts, Dimensions},
-    allocations::Change,
+    allocations::AllocationChange,
+    amounts::{ResourceDimensions, ScalarAmounts},
     options::Quota,
 };
 use std::collections::BTreeMap;
 use tepui_model::{Resource, Resources, Role};
 
 /// Whether quotas have a say in it: an amount that is unreserved, not revocable, not shared.
-pub(crate) fn is_free(it: &Resource) -> bool {
-    it.is_unreserved() && !it.revocable && !it.shared && it.amount().is_some()
+pub(crate) fn is_headroom_resource(resource: &Resource) -> bool {
+    resource.is_unreserved()
+        && !resource.revocable
+        && !resource.shared
+        && resource.amount().is_some()
 }
 
 #[derive(Clone, Debug)]
-struct Account {
+struct QuotaAccount {
     role: Role,
     /// The nearest role around it that has a quota.
     parent: Option<u32>,
-    guarantees: Amounts,
+    guarantees: ScalarAmounts,
     /// By dimension; `None` for no limit.
     limits: Vec<Option<i128>>,
     /// Of the whole subtree.
-    consumed: Amounts,
+    consumed: ScalarAmounts,
     /// What is required by the quotas right below.
-    below: Amounts,
-    required: Amounts,
+    required_by_children: ScalarAmounts,
+    required: ScalarAmounts,
 }
 
-impl Account {
-    fn missing(&self, dimension: usize) -> i128 {
+impl QuotaAccount {
+    fn shortfall(&self, dimension: usize) -> i128 {
         (self.guarantees.get(dimension) - self.consumed.get(dimension)).max(0)
     }
 
@@ -52,42 +55,42 @@ impl Account {
 
 /// The quotas of all roles that have one.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Quotas {
-    accounts: Vec<Option<Account>>,
-    unused: Vec<u32>,
+pub(crate) struct QuotaTracker {
+    accounts: Vec<Option<QuotaAccount>>,
+    free_slots: Vec<u32>,
     by_role: BTreeMap<Role, u32>,
     /// What is free in the cluster, of what quotas have a say in; not kept up without quotas.
-    headroom: Amounts,
+    headroom: ScalarAmounts,
     /// Of all roots of the forest.
-    required: Amounts,
+    required: ScalarAmounts,
     /// Dimensions that some quota names lie before this.
-    dimensions: usize,
+    dimension_count: usize,
     /// Changes with everything that may give somebody more.
     pub(crate) version: u64,
 }
 
-impl Quotas {
+impl QuotaTracker {
     pub(crate) fn is_empty(&self) -> bool {
         self.by_role.is_empty()
     }
 
     /// Whether some guarantee lacks something.
-    pub(crate) fn is_lacking(&self) -> bool {
+    pub(crate) fn has_unsatisfied_guarantees(&self) -> bool {
         !self.required.is_zero()
     }
 
-    fn account(&self, at: u32) -> &Account {
-        let slot = self.accounts.get(at as usize);
+    fn account(&self, index: u32) -> &QuotaAccount {
+        let slot = self.accounts.get(index as usize);
         slot.and_then(Option::as_ref).expect("a live account")
     }
 
-    fn account_mut(&mut self, at: u32) -> &mut Account {
-        let slot = self.accounts.get_mut(at as usize);
+    fn account_mut(&mut self, index: u32) -> &mut QuotaAccount {
+        let slot = self.accounts.get_mut(index as usize);
         slot.and_then(Option::as_mut).expect("a live account")
     }
 
     /// The account and those around it, the nearest first.
-    fn chain(&self, nearest: Option<u32>) -> impl Iterator<Item = &Account> {
+    fn ancestors(&self, nearest: Option<u32>) -> impl Iterator<Item = &QuotaAccount> {
         let mut next = nearest;
         core::iter::from_fn(move || {
             let account = self.account(next?);
@@ -97,12 +100,12 @@ impl Quotas {
     }
 
     /// The account of exactly the role.
-    pub(crate) fn of(&self, role: &Role) -> Option<u32> {
+    pub(crate) fn account_of(&self, role: &Role) -> Option<u32> {
         self.by_role.get(role).copied()
     }
 
     /// The account of the role, or of the nearest role around it that has a quota.
-    pub(crate) fn nearest(&self, role: &str) -> Option<u32> {
+    pub(crate) fn nearest_account(&self, role: &str) -> Option<u32> {
         if self.by_role.is_empty() {
             return None;
         }
@@ -117,20 +120,24 @@ impl Quotas {
 
     /// Sets quotas, and removes those that are `None`. Nothing counts as consumed after that: the
     /// caller counts everything anew.
-    pub(crate) fn set(&mut self, dimensions: &mut Dimensions, quotas: Vec<(Role, Option<Quota>)>) {
+    pub(crate) fn set(
+        &mut self,
+        dimensions: &mut ResourceDimensions,
+        quotas: Vec<(Role, Option<Quota>)>,
+    ) {
         for (role, quota) in quotas {
             match quota {
-                Some(quota) => self.put(dimensions, role, &quota),
+                Some(quota) => self.upsert(dimensions, role, &quota),
                 None => self.remove(&role),
             }
         }
         for account in self.accounts.iter_mut().flatten() {
-            account.consumed = Amounts::default();
+            account.consumed = ScalarAmounts::default();
         }
-        self.restructure();
+        self.rebuild_hierarchy();
     }
 
-    fn put(&mut self, dimensions: &mut Dimensions, role: Role, quota: &Quota) {
+    fn upsert(&mut self, dimensions: &mut ResourceDimensions, role: Role, quota: &Quota) {
         let mut limits = Vec::new();
         for (name, limit) in quota.limits.iter() {
             let dimension = dimensions.intern(name);
@@ -139,71 +146,75 @@ impl Quotas {
             }
             limits[dimension] = Some(i128::from(limit.as_millis()));
         }
-        let account = Account {
+        let account = QuotaAccount {
             role: role.clone(),
             parent: None,
-            guarantees: dimensions.of_quantities(&quota.guarantees),
+            guarantees: dimensions.amounts_of_quantities(&quota.guarantees),
             limits,
-            consumed: Amounts::default(),
-            below: Amounts::default(),
-            required: Amounts::default(),
+            consumed: ScalarAmounts::default(),
+            required_by_children: ScalarAmounts::default(),
+            required: ScalarAmounts::default(),
         };
         match self.by_role.get(&role) {
-            Some(at) => self.accounts[*at as usize] = Some(account),
+            Some(index) => self.accounts[*index as usize] = Some(account),
             None => {
-                let at = self.unused.pop().unwrap_or(self.accounts.len() as u32);
-                if at as usize == self.accounts.len() {
+                let index = self.free_slots.pop().unwrap_or(self.accounts.len() as u32);
+                if index as usize == self.accounts.len() {
                     self.accounts.push(None);
                 }
-                self.accounts[at as usize] = Some(account);
-                self.by_role.insert(role, at);
+                self.accounts[index as usize] = Some(account);
+                self.by_role.insert(role, index);
             }
         }
     }
 
     fn remove(&mut self, role: &Role) {
-        if let Some(at) = self.by_role.remove(role) {
-            self.accounts[at as usize] = None;
-            self.unused.push(at);
+        if let Some(index) = self.by_role.remove(role) {
+            self.accounts[index as usize] = None;
+            self.free_slots.push(index);
         }
     }
 
     /// Before the first quota is set: what is free in the cluster.
-    pub(crate) fn set_headroom(&mut self, headroom: Amounts) {
+    pub(crate) fn set_headroom(&mut self, headroom: ScalarAmounts) {
         self.headroom = headroom;
     }
 
     /// Finds parents and sums anew.
-    fn restructure(&mut self) {
+    fn rebuild_hierarchy(&mut self) {
         self.version += 1;
         let roles: Vec<(Role, u32)> = self
             .by_role
             .iter()
             .map(|(it, at)| (it.clone(), *at))
             .collect();
-        self.dimensions = 0;
+        self.dimension_count = 0;
         for (role, at) in &roles {
-            let parent = role.parent().and_then(|it| self.nearest(it.as_str()));
+            let parent = role
+                .parent()
+                .and_then(|it| self.nearest_account(it.as_str()));
             let account = self.account_mut(*at);
             account.parent = parent;
-            account.below = Amounts::default();
-            account.required = Amounts::default();
+            account.required_by_children = ScalarAmounts::default();
+            account.required = ScalarAmounts::default();
             let dimensions = account.guarantees.len().max(account.limits.len());
-            self.dimensions = self.dimensions.max(dimensions);
+            self.dimension_count = self.dimension_count.max(dimensions);
         }
-        self.required = Amounts::default();
+        self.required = ScalarAmounts::default();
         // A role stands before those below it; so children come first in the other direction.
         for (_, at) in roles.iter().rev() {
             let account = self.account(*at);
-            let mut required = Amounts::default();
-            for dimension in 0..self.dimensions {
-                let missing = account.missing(dimension).max(account.below.get(dimension));
-                if missing != 0 {
-                    required.add_to(dimension, missing);
+            let mut required = ScalarAmounts::default();
+            for dimension in 0..self.dimension_count {
+                let shortfall = account
+                    .shortfall(dimension)
+                    .max(account.required_by_children.get(dimension));
+                if shortfall != 0 {
+                    required.add_to(dimension, shortfall);
                 }
             }
             match account.parent {
-                Some(parent) => self.account_mut(parent).below.add(&required),
+                Some(parent) => self.account_mut(parent).required_by_children.add(&required),
                 None => self.required.add(&required),
             }
             self.account_mut(*at).required = required;
@@ -211,21 +222,21 @@ impl Quotas {
     }
 
     /// What an agent holds free changed, not by an allotment.
-    pub(crate) fn free_changed(&mut self, before: &Amounts, after: &Amounts) {
+    pub(crate) fn on_headroom_changed(&mut self, before: &ScalarAmounts, after: &ScalarAmounts) {
         if self.by_role.is_empty() {
             return;
         }
         // More of what guarantees lack may leave more to others.
-        let more = self
+        let has_grown = self
             .required
             .iter()
             .any(|(at, _)| after.get(at) > before.get(at));
-        self.version += u64::from(more);
-        self.free_taken(before, after);
+        self.version += u64::from(has_grown);
+        self.adjust_headroom(before, after);
     }
 
     /// What is free shrank by an allotment, which gives nobody more.
-    pub(crate) fn free_taken(&mut self, before: &Amounts, after: &Amounts) {
+    pub(crate) fn adjust_headroom(&mut self, before: &ScalarAmounts, after: &ScalarAmounts) {
         if self.by_role.is_empty() {
             return;
         }
@@ -235,87 +246,101 @@ impl Quotas {
 
     /// What is reserved on an agent counts for the roles it is reserved to and those around them
     /// (`sign` 1), or does so no longer (-1).
-    pub(crate) fn count_reserved(
+    pub(crate) fn charge_reservations(
         &mut self,
-        dimensions: &mut Dimensions,
+        dimensions: &mut ResourceDimensions,
         total: &Resources,
         sign: i128,
     ) {
         if self.by_role.is_empty() {
             return;
         }
-        let mut sums: BTreeMap<u32, Amounts> = BTreeMap::new();
+        let mut sums: BTreeMap<u32, ScalarAmounts> = BTreeMap::new();
         let mut last: Option<(Role, Option<u32>)> = None;
-        for it in total.iter() {
-            let (Some(role), Some(amount)) = (it.reservation_role(), it.amount()) else {
+        for resource in total.iter() {
+            let (Some(role), Some(amount)) = (resource.reservation_role(), resource.amount())
+            else {
                 continue;
             };
             let nearest = match &last {
                 Some((before, nearest)) if before == role => *nearest,
                 _ => {
-                    let nearest = self.nearest(role.as_str());
+                    let nearest = self.nearest_account(role.as_str());
                     last = Some((role.clone(), nearest));
                     nearest
                 }
             };
             if let Some(at) = nearest {
                 let sum = sums.entry(at).or_default();
-                sum.add_to(dimensions.intern(&it.name), amount.as_millis().into());
+                sum.add_to(dimensions.intern(&resource.name), amount.as_millis().into());
             }
         }
         for (at, amounts) in sums {
-            let by = if sign > 0 { Change::Told } else { Change::Back };
-            self.consume(Some(at), &amounts, by);
+            let change = if sign > 0 {
+                AllocationChange::Reported
+            } else {
+                AllocationChange::Recovered
+            };
+            self.consume(Some(at), &amounts, change);
         }
     }
 
     /// An amount of what quotas have a say in is consumed by a role whose nearest account this
     /// is, or comes back.
-    pub(crate) fn consume(&mut self, nearest: Option<u32>, used: &Amounts, by: Change) {
+    pub(crate) fn consume(
+        &mut self,
+        nearest: Option<u32>,
+        used: &ScalarAmounts,
+        cause: AllocationChange,
+    ) {
         if nearest.is_none() || used.is_zero() {
             return;
         }
-        let sign = match by {
-            Change::Told | Change::Given => 1,
-            Change::Back => -1,
+        let sign = match cause {
+            AllocationChange::Reported | AllocationChange::Allocated => 1,
+            AllocationChange::Recovered => -1,
         };
         // Less consumed leaves more below a limit, and more to claim.
-        self.version += u64::from(by == Change::Back);
+        self.version += u64::from(cause == AllocationChange::Recovered);
         for (dimension, amount) in used.iter() {
             let mut next = nearest;
-            let mut change = 0;
+            let mut delta = 0;
             while let Some(at) = next {
                 let account = self.account_mut(at);
                 account.consumed.add_to(dimension, sign * amount);
-                if change != 0 {
-                    account.below.add_to(dimension, change);
+                if delta != 0 {
+                    account.required_by_children.add_to(dimension, delta);
                 }
                 let before = account.required.get(dimension);
-                let required = account.missing(dimension).max(account.below.get(dimension));
-                change = required - before;
-                if change != 0 {
-                    account.required.add_to(dimension, change);
+                let required = account
+                    .shortfall(dimension)
+                    .max(account.required_by_children.get(dimension));
+                delta = required - before;
+                if delta != 0 {
+                    account.required.add_to(dimension, delta);
                 }
                 next = account.parent;
             }
-            if change != 0 {
-                self.required.add_to(dimension, change);
+            if delta != 0 {
+                self.required.add_to(dimension, delta);
                 // Less is kept from others; unless it was given, so that as much less is free.
-                self.version += u64::from(change < 0 && by != Change::Given);
+                self.version += u64::from(delta < 0 && cause != AllocationChange::Allocated);
             }
         }
     }
 
     /// What the role may claim of what is kept free, in one dimension.
     fn claimable(&self, nearest: Option<u32>, dimension: usize) -> i128 {
-        let own = |it: &Account| (it.missing(dimension) - it.below.get(dimension)).max(0);
-        self.chain(nearest).map(own).sum()
+        let own_shortfall = |it: &QuotaAccount| {
+            (it.shortfall(dimension) - it.required_by_children.get(dimension)).max(0)
+        };
+        self.ancestors(nearest).map(own_shortfall).sum()
     }
 
     /// What a role with this nearest account may claim; `None` when that is nothing.
-    pub(crate) fn claims(&self, nearest: Option<u32>) -> Option<Amounts> {
+    pub(crate) fn claimable_amounts(&self, nearest: Option<u32>) -> Option<ScalarAmounts> {
         nearest?;
-        let mut claims = Amounts::default();
+        let mut claims = ScalarAmounts::default();
         for (dimension, _) in self.required.iter() {
             let amount = self.claimable(nearest, dimension);
             if amount != 0 {
@@ -326,98 +351,113 @@ impl Quotas {
     }
 
     /// Whether a role with this nearest account has some guarantee, met or not.
-    pub(crate) fn is_guaranteed(&self, nearest: Option<u32>) -> bool {
-        self.chain(nearest).any(|it| !it.guarantees.is_zero())
+    pub(crate) fn has_guarantee(&self, nearest: Option<u32>) -> bool {
+        self.ancestors(nearest).any(|it| !it.guarantees.is_zero())
     }
 
     /// Whether nothing bounds a role with this nearest account.
-    pub(crate) fn is_unbound(&self, nearest: Option<u32>) -> bool {
-        self.required.is_zero() && self.chain(nearest).all(|it| it.limits.is_empty())
+    pub(crate) fn is_unrestricted(&self, nearest: Option<u32>) -> bool {
+        self.required.is_zero() && self.ancestors(nearest).all(|it| it.limits.is_empty())
     }
 
     /// How much a role may get of a dimension; none for any amount. What guarantees lack is open
     /// to who may claim it, in the stage of guarantees; beyond that everybody lives off the
     /// headroom that guarantees do not need. The limits of the role and of all roles around it
     /// bind.
-    pub(crate) fn bound(
+    pub(crate) fn max_allocatable(
         &self,
         nearest: Option<u32>,
         dimension: usize,
-        guaranteed: bool,
+        is_guarantee_stage: bool,
     ) -> Option<i128> {
-        let room = self.room(nearest, dimension, guaranteed);
-        let limit = self.tightest(nearest, dimension).map(|it| it.1);
-        match (room, limit) {
-            (Some(room), Some(limit)) => Some(room.min(limit)),
-            (room, limit) => room.or(limit),
+        let allowed = self.allowed_by_headroom(nearest, dimension, is_guarantee_stage);
+        let limit = self.tightest_limit(nearest, dimension).map(|it| it.1);
+        match (allowed, limit) {
+            (Some(allowed), Some(limit)) => Some(allowed.min(limit)),
+            (allowed, limit) => allowed.or(limit),
         }
     }
 
     /// The dimensions that some quota names lie before this.
-    pub(crate) fn dimensions(&self) -> usize {
-        self.dimensions
+    pub(crate) fn dimension_count(&self) -> usize {
+        self.dimension_count
     }
 
     /// What guarantees leave; none when they bind nobody.
-    fn room(&self, nearest: Option<u32>, dimension: usize, guaranteed: bool) -> Option<i128> {
+    fn allowed_by_headroom(
+        &self,
+        nearest: Option<u32>,
+        dimension: usize,
+        is_guarantee_stage: bool,
+    ) -> Option<i128> {
         let required = self.required.get(dimension);
         if required == 0 {
             return None;
         }
         let surplus = (self.headroom.get(dimension) - required).max(0);
-        Some(match guaranteed {
+        Some(match is_guarantee_stage {
             true => self.claimable(nearest, dimension) + surplus,
             false => surplus,
         })
     }
 
     /// The tightest limit around a role: whose it is, and what it leaves.
-    fn tightest(&self, nearest: Option<u32>, dimension: usize) -> Option<(&Account, i128)> {
-        let limits = self.chain(nearest).filter_map(|it| {
-            let room = it.limit(dimension)? - it.consumed.get(dimension);
-            Some((it, room.max(0)))
+    fn tightest_limit(
+        &self,
+        nearest: Option<u32>,
+        dimension: usize,
+    ) -> Option<(&QuotaAccount, i128)> {
+        let limits = self.ancestors(nearest).filter_map(|it| {
+            let remaining = it.limit(dimension)? - it.consumed.get(dimension);
+            Some((it, remaining.max(0)))
         });
         limits.min_by_key(|it| it.1)
     }
 
     /// What the limits around a role leave of a dimension; none when there are none.
-    pub(crate) fn room_below_limits(&self, nearest: Option<u32>, dimension: usize) -> Option<i128> {
-        self.tightest(nearest, dimension).map(|it| it.1)
+    pub(crate) fn remaining_limit(&self, nearest: Option<u32>, dimension: usize) -> Option<i128> {
+        self.tightest_limit(nearest, dimension).map(|it| it.1)
     }
 
     /// For each role with guarantees around one: by dimension, what it consumes beyond them.
-    pub(crate) fn beyond_guarantees(
+    pub(crate) fn excess_over_guarantees(
         &self,
         nearest: Option<u32>,
     ) -> Vec<(Role, Vec<(usize, i128)>)> {
-        let of = |it: &Account| {
-            let beyond =
-                |(at, guaranteed): (usize, i128)| (at, (it.consumed.get(at) - guaranteed).max(0));
-            (it.role.clone(), it.guarantees.iter().map(beyond).collect())
+        let excess_of = |it: &QuotaAccount| {
+            let excess =
+                |(at, guarantee): (usize, i128)| (at, (it.consumed.get(at) - guarantee).max(0));
+            (it.role.clone(), it.guarantees.iter().map(excess).collect())
         };
-        let all = self.chain(nearest);
-        all.filter(|it| !it.guarantees.is_zero()).map(of).collect()
+        let all = self.ancestors(nearest);
+        all.filter(|it| !it.guarantees.is_zero())
+            .map(excess_of)
+            .collect()
     }
 
     /// Why the role gets no more of a dimension than its bound, outside the stage of guarantees.
-    pub(crate) fn binding(&self, nearest: Option<u32>, dimension: usize) -> Option<Binding> {
-        let room = self.room(nearest, dimension, false);
-        let limit = self.tightest(nearest, dimension);
-        match (room, limit) {
-            (room, Some((account, left))) if room.is_none_or(|it| left <= it) => {
-                Some(Binding::Limit {
+    pub(crate) fn restriction(
+        &self,
+        nearest: Option<u32>,
+        dimension: usize,
+    ) -> Option<QuotaRestriction> {
+        let allowed = self.allowed_by_headroom(nearest, dimension, false);
+        let limit = self.tightest_limit(nearest, dimension);
+        match (allowed, limit) {
+            (allowed, Some((account, remaining))) if allowed.is_none_or(|it| remaining <= it) => {
+                Some(QuotaRestriction::Limit {
                     role: account.role.clone(),
                     limit: account.limit(dimension).unwrap_or(0),
                     consumed: account.consumed.get(dimension),
                 })
             }
             (Some(_), _) => {
-                let lacks = self.by_role.iter().filter_map(|(role, at)| {
-                    let missing = self.account(*at).missing(dimension);
-                    (missing > 0).then(|| (role.clone(), missing))
+                let shortfalls = self.by_role.iter().filter_map(|(role, at)| {
+                    let shortfall = self.account(*at).shortfall(dimension);
+                    (shortfall > 0).then(|| (role.clone(), shortfall))
                 });
-                Some(Binding::Headroom {
-                    lacks: lacks.collect(),
+                Some(QuotaRestriction::Headroom {
+                    shortfalls: shortfalls.collect(),
                     free: self.headroom.get(dimension),
                 })
             }
@@ -429,33 +469,41 @@ impl Quotas {
         self.by_role.keys()
     }
 
-    pub(crate) fn consumed(&self, role: &Role) -> Option<&Amounts> {
-        self.of(role).map(|it| &self.account(it).consumed)
+    pub(crate) fn consumed(&self, role: &Role) -> Option<&ScalarAmounts> {
+        self.account_of(role).map(|it| &self.account(it).consumed)
     }
 
-    pub(crate) fn headroom(&self) -> &Amounts {
+    pub(crate) fn headroom(&self) -> &ScalarAmounts {
         &self.headroom
     }
 
     /// Panics when a sum differs from what [`Quotas::restructure`] finds.
-    pub(crate) fn check(&self) {
+    pub(crate) fn check_invariants(&self) {
         let mut fresh = self.clone();
-        fresh.restructure();
+        fresh.rebuild_hierarchy();
         assert_eq!(fresh.required, self.required, "required by all guarantees");
-        for (one, other) in fresh.accounts.iter().zip(&self.accounts) {
-            let (Some(one), Some(other)) = (one, other) else {
+        for (expected, actual) in fresh.accounts.iter().zip(&self.accounts) {
+            let (Some(expected), Some(actual)) = (expected, actual) else {
                 continue;
             };
-            assert_eq!(one.parent, other.parent, "{}: parent", one.role);
-            assert_eq!(one.required, other.required, "{}: required", one.role);
-            assert_eq!(one.below, other.below, "{}: below", one.role);
+            assert_eq!(expected.parent, actual.parent, "{}: parent", expected.role);
+            assert_eq!(
+                expected.required, actual.required,
+                "{}: required",
+                expected.role
+            );
+            assert_eq!(
+                expected.required_by_children, actual.required_by_children,
+                "{}: below",
+                expected.role
+            );
         }
     }
 }
 
 /// What keeps a role from getting more of one name.
 #[derive(Clone, Debug)]
-pub(crate) enum Binding {
+pub(crate) enum QuotaRestriction {
     /// The limit of it or of a role around it.
     Limit {
         role: Role,
@@ -464,7 +512,7 @@ pub(crate) enum Binding {
     },
     /// Guarantees of these roles, which still lack so much.
     Headroom {
-        lacks: Vec<(Role, i128)>,
+        shortfalls: Vec<(Role, i128)>,
         free: i128,
     },
 }

@@ -9,10 +9,10 @@ const GAMMA: u64 = 0x9e37_79b9_7f4a_7c15;
 /// The number behind `state`: every bit of the input moves every bit of the output, and no two
 /// inputs have the same one.
 pub fn mix(state: u64) -> u64 {
-    let mut it = state.wrapping_add(GAMMA);
-    it = (it ^ (it >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    it = (it ^ (it >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    it ^ (it >> 31)
+    let mut bits = state.wrapping_add(GAMMA);
+    bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    bits ^ (bits >> 31)
 }
 
 /// A generator.
@@ -28,9 +28,9 @@ impl SplitMix64 {
     /// The next 64 bits.
     #[allow(clippy::should_implement_trait)] // endless, and no iterator
     pub fn next(&mut self) -> u64 {
-        let drawn = mix(self.0);
+        let output = mix(self.0);
         self.0 = self.0.wrapping_add(GAMMA);
-        drawn
+        output
     }
 
     /// Below `bound`; 0 when that is 0. Small numbers are preferred by less than `bound` in 2^64.
@@ -44,19 +44,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_draws_what_the_paper_s_program_does() {
+    fn output_matches_reference_implementation() {
         let mut random = SplitMix64::new(1_234_567);
-        let drawn = [(); 3].map(|()| random.next());
+        let output = [(); 3].map(|()| random.next());
         let expected = [
             6_457_827_717_110_365_317,
             3_203_168_211_198_807_973,
             9_817_491_932_198_370_423,
         ];
-        assert_eq!(drawn, expected);
+        assert_eq!(output, expected);
     }
 
     #[test]
-    fn draws_stay_below_their_bound() {
+    fn output_stays_below_bound() {
         let mut random = SplitMix64::new(0);
         assert!((0..1000).all(|_| random.below(7) < 7));
         assert_eq!(random.below(0), 0);

@@ -1,78 +1,87 @@
 //! Shares as exact fractions.
 
-use crate::amounts::Amounts;
+use crate::amounts::ScalarAmounts;
 use std::cmp::Ordering;
 
 /// Weight of what has none, in millionths.
-pub(crate) const UNIT_WEIGHT: u64 = 1_000_000;
+pub(crate) const DEFAULT_WEIGHT: u64 = 1_000_000;
 
 /// What shares are fractions of.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Scale {
+pub(crate) struct ShareBasis {
     /// The whole cluster.
-    pub(crate) total: Amounts,
+    pub(crate) total: ScalarAmounts,
     /// Names that count in no share, by dimension.
     pub(crate) excluded: Vec<bool>,
 }
 
 /// A weighted dominant share, `part / whole / weight`, and how often its owner was served.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Share {
-    part: u64,
-    whole: u64,
+pub(crate) struct DominantShare {
+    allocated: u64,
+    cluster_total: u64,
     weight: u64,
-    count: u64,
+    allocation_count: u64,
 }
 
-impl Share {
+impl DominantShare {
     /// The largest fraction that `allocated` is of any of the totals, by weight (millionths).
     /// What the cluster has none of and excluded names do not count.
-    pub(crate) fn dominant(scale: &Scale, allocated: &Amounts, weight: u64, count: u64) -> Share {
+    pub(crate) fn compute(
+        basis: &ShareBasis,
+        allocated: &ScalarAmounts,
+        weight: u64,
+        allocation_count: u64,
+    ) -> DominantShare {
         // A number above 64 bits is no real amount; it saturates.
         let clamp = |it: i128| u64::try_from(it.max(0)).unwrap_or(u64::MAX);
-        let mut share = Share {
-            part: 0,
-            whole: 1,
+        let mut share = DominantShare {
+            allocated: 0,
+            cluster_total: 1,
             weight: weight.max(1),
-            count,
+            allocation_count,
         };
-        for (dimension, part) in allocated.iter() {
-            let whole = clamp(scale.total.get(dimension));
-            if whole == 0 || scale.excluded.get(dimension).copied().unwrap_or(false) {
+        for (dimension, amount) in allocated.iter() {
+            let total = clamp(basis.total.get(dimension));
+            if total == 0 || basis.excluded.get(dimension).copied().unwrap_or(false) {
                 continue;
             }
-            let part = clamp(part);
-            let larger = u128::from(part) * u128::from(share.whole)
-                > u128::from(share.part) * u128::from(whole);
+            let amount = clamp(amount);
+            let larger = u128::from(amount) * u128::from(share.cluster_total)
+                > u128::from(share.allocated) * u128::from(total);
             if larger {
-                share.part = part;
-                share.whole = whole;
+                share.allocated = amount;
+                share.cluster_total = total;
             }
         }
         share
     }
 
     /// The smaller share goes first, among equal ones the one served less often.
-    pub(crate) fn compare(&self, other: &Share) -> Ordering {
+    pub(crate) fn compare(&self, other: &DominantShare) -> Ordering {
         self.compare_fractions(other)
-            .then(self.count.cmp(&other.count))
+            .then(self.allocation_count.cmp(&other.allocation_count))
     }
 
-    fn compare_fractions(&self, other: &Share) -> Ordering {
+    fn compare_fractions(&self, other: &DominantShare) -> Ordering {
         if self.weight == other.weight {
-            if self.whole == other.whole {
-                return self.part.cmp(&other.part);
+            if self.cluster_total == other.cluster_total {
+                return self.allocated.cmp(&other.allocated);
             }
-            let left = u128::from(self.part) * u128::from(other.whole);
-            return left.cmp(&(u128::from(other.part) * u128::from(self.whole)));
+            let left = u128::from(self.allocated) * u128::from(other.cluster_total);
+            return left.cmp(&(u128::from(other.allocated) * u128::from(self.cluster_total)));
         }
-        let left = product(self.part, other.whole, other.weight);
-        left.cmp(&product(other.part, self.whole, self.weight))
+        let left = wide_product(self.allocated, other.cluster_total, other.weight);
+        left.cmp(&wide_product(
+            other.allocated,
+            self.cluster_total,
+            self.weight,
+        ))
     }
 }
 
 /// `a * b * c` as (high, low) halves of 256 bits, of which 192 are used.
-fn product(a: u64, b: u64, c: u64) -> (u128, u128) {
+fn wide_product(a: u64, b: u64, c: u64) -> (u128, u128) {
     let ab = u128::from(a) * u128::from(b);
     let low = (ab & u128::from(u64::MAX)) * u128::from(c);
     let high = (ab >> 64) * u128::from(c);
@@ -84,43 +93,43 @@ fn product(a: u64, b: u64, c: u64) -> (u128, u128) {
 mod tests {
     use super::*;
 
-    fn amounts(cpus: i128, mem: i128) -> Amounts {
-        let mut amounts = Amounts::default();
+    fn amounts(cpus: i128, mem: i128) -> ScalarAmounts {
+        let mut amounts = ScalarAmounts::default();
         amounts.add_to(0, cpus);
         amounts.add_to(1, mem);
         amounts
     }
 
-    fn share(cpus: i128, mem: i128, weight: u64) -> Share {
-        let scale = Scale {
+    fn share(cpus: i128, mem: i128, weight: u64) -> DominantShare {
+        let basis = ShareBasis {
             total: amounts(9, 18),
             excluded: Vec::new(),
         };
-        Share::dominant(&scale, &amounts(cpus, mem), weight, 0)
+        DominantShare::compute(&basis, &amounts(cpus, mem), weight, 0)
     }
 
     #[test]
-    fn the_largest_fraction_counts() {
+    fn share_uses_dominant_resource() {
         // The example of the DRF paper, section 4: <1 cpu, 4 GB> against <3 cpus, 1 GB>.
-        let compare = |a: Share, b: Share| a.compare(&b);
+        let compare = |a: DominantShare, b: DominantShare| a.compare(&b);
         assert_eq!(compare(share(3, 12, 1), share(6, 2, 1)), Ordering::Equal);
         assert_eq!(compare(share(1, 4, 1), share(3, 1, 1)), Ordering::Less);
     }
 
     #[test]
-    fn weights_divide_and_counts_break_ties() {
-        let (heavy, mut light) = (share(6, 0, 2 * UNIT_WEIGHT), share(3, 0, UNIT_WEIGHT));
+    fn weight_scales_share_and_allocation_count_breaks_ties() {
+        let (heavy, mut light) = (share(6, 0, 2 * DEFAULT_WEIGHT), share(3, 0, DEFAULT_WEIGHT));
         assert_eq!(heavy.compare(&light), Ordering::Equal);
-        light.count = 1;
+        light.allocation_count = 1;
         assert_eq!(heavy.compare(&light), Ordering::Less);
     }
 
     #[test]
-    fn absurd_amounts_saturate_and_products_do_not_overflow() {
+    fn huge_amounts_saturate_without_overflow() {
         let max = u64::MAX;
-        assert!(product(max, max, max) > product(max, max, max - 1));
-        assert!(product(max, max, 1) < product(max, max, 2));
-        assert_eq!(product(3, 5, 7), (0, 105));
+        assert!(wide_product(max, max, max) > wide_product(max, max, max - 1));
+        assert!(wide_product(max, max, 1) < wide_product(max, max, 2));
+        assert_eq!(wide_product(3, 5, 7), (0, 105));
         assert_eq!(
             share(i128::MAX, 0, 1).compare(&share(i128::MAX, 0, 1)),
             Ordering::Equal

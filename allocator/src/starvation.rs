@@ -1,10 +1,10 @@
 //! Who waits for what others let lie.
 
 use crate::{
+    allocations::AllocationChange,
     allocator::Allocator,
-    bitset::Bits,
-    offer_selection::{Lot, NoReport, Verdict},
-    allocations::Change,
+    bitset::BitSet,
+    offer_selection::{DiscardReasons, OfferDecision, RemainingResources},
     quota,
 };
 use core::time::Duration;
@@ -12,99 +12,110 @@ use tepui_model::{AgentId, FrameworkId, Resources, Role, time::Instant};
 
 /// Frameworks that want offers and have none; see [`Allocator::waiting`].
 #[derive(Clone, Debug, Default)]
-pub struct Waiting {
-    clients: Bits,
-    frameworks: usize,
+pub struct StarvedFrameworks {
+    clients: BitSet,
+    framework_count: usize,
 }
 
 /// Looks for offers that lie in one allocation interval, at most.
-pub const LOOKS_PER_INTERVAL: u32 = 50;
+pub const MAX_SCANS_PER_INTERVAL: u32 = 50;
 
-impl Waiting {
+impl StarvedFrameworks {
     /// How long an offer may lie that somebody would take. With more who wait than there are
     /// offers, less, so that everybody has had a turn within two intervals: the turns of a
     /// shrinking crowd add up to a part of one, and the last takes a whole one.
-    pub fn patience(&self, interval: Duration, outstanding: usize) -> Duration {
+    pub fn idle_offer_timeout(&self, interval: Duration, outstanding: usize) -> Duration {
         let count = |it: usize| u32::try_from(it).unwrap_or(u32::MAX);
-        let (crowd, outstanding) = (count(self.frameworks), count(outstanding));
-        let turn = match crowd <= outstanding {
+        let (starved_count, outstanding) = (count(self.framework_count), count(outstanding));
+        let timeout = match starved_count <= outstanding {
             true => interval,
-            false => interval.saturating_mul(outstanding) / crowd.saturating_mul(8),
+            false => interval.saturating_mul(outstanding) / starved_count.saturating_mul(8),
         };
-        turn.clamp(interval / LOOKS_PER_INTERVAL, interval)
+        timeout.clamp(interval / MAX_SCANS_PER_INTERVAL, interval)
     }
 
     /// How many frameworks wait.
     pub fn len(&self) -> usize {
-        self.frameworks
+        self.framework_count
     }
 
     /// Whether nobody waits.
     pub fn is_empty(&self) -> bool {
-        self.frameworks == 0
+        self.framework_count == 0
     }
 }
 
 impl Allocator {
     /// Whether somebody who wants offers can be told to wait: whether there are frameworks, not
     /// dormant, that want any. Costs a few bits.
-    pub fn is_anybody_awake(&self) -> bool {
-        let mut awake = self.tree.listed.iter_besides(&self.tree.dormant);
-        awake.next().is_some()
+    pub fn has_non_dormant_demand(&self) -> bool {
+        let mut non_dormant = self.tree.active.iter_difference(&self.tree.dormant);
+        non_dormant.next().is_some()
     }
 
     /// The frameworks that want offers, are not dormant, and have none, as `has_none` says.
-    pub fn waiting(&self, has_none: impl Fn(&FrameworkId) -> bool) -> Waiting {
-        let mut waiting = Waiting::default();
+    pub fn starved_frameworks(
+        &self,
+        has_no_offers: impl Fn(&FrameworkId) -> bool,
+    ) -> StarvedFrameworks {
+        let mut starved = StarvedFrameworks::default();
         for framework in self.frameworks.iter().flatten() {
             let mut clients = framework.clients.ordinals();
-            let wants = |it: u32| self.tree.listed.get(it) && !self.tree.dormant.get(it);
-            if clients.any(wants) && has_none(&framework.id) {
-                waiting.frameworks += 1;
-                for client in framework.clients.ordinals().filter(|it| wants(*it)) {
-                    waiting.clients.set(client);
+            let wants_offers =
+                |it: u32| self.tree.active.contains(it) && !self.tree.dormant.contains(it);
+            if clients.any(wants_offers) && has_no_offers(&framework.id) {
+                starved.framework_count += 1;
+                for client in framework.clients.ordinals().filter(|it| wants_offers(*it)) {
+                    starved.clients.insert(client);
                 }
             }
         }
-        waiting
+        starved
     }
 
     /// Whether one of those who wait would take something of the agent if `offered`, which is
     /// held now by `holder` in `role`, were free; it waits no longer then. Those who are known to
     /// refuse cost a bit; at most `budget` others are asked, each of which is taken from it.
-    pub fn find_taker(
+    pub fn find_starved_recipient(
         &mut self,
         now: Instant,
         agent: &AgentId,
         (holder, role): (&FrameworkId, &Role),
         offered: &Resources,
-        waiting: &mut Waiting,
+        starved: &mut StarvedFrameworks,
         budget: &mut usize,
     ) -> Option<FrameworkId> {
         let agent = self.find_agent(agent)?;
         if !self.agent(agent).is_eligible() {
             return None;
         }
-        self.refresh(agent);
+        self.refresh_available(agent);
         let it = self.agent(agent);
         let holder = self.find_client(holder, role);
-        let then = it.available_without(holder, &offered.unallocate().non_shared());
+        let hypothetical = it.available_without(holder, &offered.unallocate().non_shared());
         // What is known of those who refuse is known of what was available lately, or less.
-        let mut skip = match it.refusals.top().contains(&then) {
-            true => it.refusals.at_top().clone(),
-            false => Bits::default(),
+        let mut skip = match it.refusal_cache.peak().contains(&hypothetical) {
+            true => it.refusal_cache.refusing_peak().clone(),
+            false => BitSet::default(),
         };
-        self.add_unsuited(agent, &mut skip);
+        self.add_mismatched_clients(agent, &mut skip);
         let claimant = self.claimant(agent, now);
-        let stock = self.stock(&then);
+        let summary = self.summarize(&hypothetical);
         // As if it were free.
-        let used = self.dimensions.amounts(offered, quota::is_free);
-        let before = self.agent(agent).stock.clone();
-        let (nearest, version) = (self.quotas.nearest(role.as_str()), self.quotas.version);
-        self.quotas.consume(nearest, &used, Change::Back);
-        self.quotas.free_changed(&before.free, &stock.free);
-        let (mut taker, mut lot) = (None, Lot::default());
-        for client in waiting.clients.iter_besides(&skip) {
+        let used = self
+            .dimensions
+            .amounts(offered, quota::is_headroom_resource);
+        let before = self.agent(agent).available_summary.clone();
+        let (nearest, version) = (
+            self.quotas.nearest_account(role.as_str()),
+            self.quotas.version,
+        );
+        self.quotas
+            .consume(nearest, &used, AllocationChange::Recovered);
+        self.quotas
+            .on_headroom_changed(&before.headroom, &summary.headroom);
+        let (mut recipient, mut remaining) = (None, RemainingResources::default());
+        for client in starved.clients.iter_difference(&skip) {
             if claimant.is_some_and(|it| it != client) {
                 continue;
             }
@@ -113,20 +124,27 @@ impl Allocator {
             }
             *budget -= 1;
             let it = self.agent(agent);
-            lot.begin_with(then.clone(), stock.is_plain, it.shared_given == self.round);
-            let verdict = self.decide(it, client, false, &mut lot, &mut NoReport);
-            if matches!(verdict, Verdict::Takes { .. }) {
-                taker = Some(self.tree.client(client).framework);
+            remaining.begin_with(
+                hypothetical.clone(),
+                summary.is_plain,
+                it.last_shared_round == self.round,
+            );
+            let decision =
+                self.select_offer(it, client, false, &mut remaining, &mut DiscardReasons);
+            if matches!(decision, OfferDecision::Offer { .. }) {
+                recipient = Some(self.tree.client(client).framework);
                 break;
             }
         }
-        self.quotas.free_changed(&stock.free, &before.free);
-        self.quotas.consume(nearest, &used, Change::Told);
+        self.quotas
+            .on_headroom_changed(&summary.headroom, &before.headroom);
+        self.quotas
+            .consume(nearest, &used, AllocationChange::Reported);
         self.quotas.version = version;
-        let framework = self.framework(taker?);
-        waiting.frameworks -= 1;
+        let framework = self.framework(recipient?);
+        starved.framework_count -= 1;
         for client in framework.clients.ordinals() {
-            waiting.clients.unset(client);
+            starved.clients.remove(client);
         }
         Some(framework.id.clone())
     }

@@ -6,13 +6,13 @@ use tepui_model::FrameworkId;
 /// Numbers of ids that are in use. A new id gets one between those of its neighbours; when there
 /// is none left, all are numbered anew.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Ranks(BTreeMap<FrameworkId, (u64, u32)>);
+pub(crate) struct FrameworkRanks(BTreeMap<FrameworkId, (u64, u32)>);
 
-impl Ranks {
+impl FrameworkRanks {
     /// One more use of the id: its number, and whether all numbers changed.
     pub(crate) fn acquire(&mut self, id: &FrameworkId) -> (u64, bool) {
-        if let Some((rank, uses)) = self.0.get_mut(id) {
-            *uses += 1;
+        if let Some((rank, ref_count)) = self.0.get_mut(id) {
+            *ref_count += 1;
             return (*rank, false);
         }
         let below = self.0.range(..id.clone()).next_back().map(|it| it.1.0);
@@ -40,9 +40,9 @@ impl Ranks {
 
     /// One use less.
     pub(crate) fn release(&mut self, id: &FrameworkId) {
-        if let Some((_, uses)) = self.0.get_mut(id) {
-            *uses -= 1;
-            if *uses == 0 {
+        if let Some((_, ref_count)) = self.0.get_mut(id) {
+            *ref_count -= 1;
+            if *ref_count == 0 {
                 self.0.remove(id);
             }
         }
@@ -54,31 +54,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_in_the_order_of_ids_however_they_come() {
+    fn ranks_follow_id_order_for_any_insertion_order() {
         let id = |it: u32| FrameworkId::from(format!("{it:06}"));
         let orders: [&dyn Fn(u32) -> u32; 3] = [&|it| it, &|it| 2000 - it, &|it| {
             it.wrapping_mul(7919) % 2003
         }];
         for order in orders {
-            let mut ranks = Ranks::default();
-            let mut given: BTreeMap<FrameworkId, u64> = BTreeMap::new();
+            let mut ranks = FrameworkRanks::default();
+            let mut assigned: BTreeMap<FrameworkId, u64> = BTreeMap::new();
             for it in 0..2000 {
                 let id = id(order(it));
-                let (rank, anew) = ranks.acquire(&id);
-                given.insert(id, rank);
-                if anew {
-                    for (id, rank) in &mut given {
+                let (rank, renumbered) = ranks.acquire(&id);
+                assigned.insert(id, rank);
+                if renumbered {
+                    for (id, rank) in &mut assigned {
                         *rank = ranks.get(id);
                     }
                 }
             }
-            let in_order: Vec<u64> = given.values().copied().collect();
+            let in_order: Vec<u64> = assigned.values().copied().collect();
             assert!(in_order.is_sorted_by(|one, other| one < other));
-            let some = id(order(5));
-            assert!(!ranks.acquire(&some).1);
-            ranks.release(&some);
-            ranks.release(&some);
-            assert_eq!(ranks.get(&some), 0);
+            let existing = id(order(5));
+            assert!(!ranks.acquire(&existing).1);
+            ranks.release(&existing);
+            ranks.release(&existing);
+            assert_eq!(ranks.get(&existing), 0);
         }
     }
 }

@@ -4,19 +4,19 @@
 //! A history that fails is cut down to the commands that matter and printed as a scenario.
 //! `HISTORIES=n` runs n of them instead, `SEED=n` starts elsewhere.
 
-mod oracle;
 mod harness;
+mod oracle;
 
+use harness::AllocatorHarness;
 use std::panic::{self, AssertUnwindSafe};
 use tepui_allocator::random::SplitMix64;
-use harness::World;
 
 const HISTORIES: u64 = 500;
 const STEPS: usize = 200;
 
-struct Random(SplitMix64);
+struct CommandRng(SplitMix64);
 
-impl Random {
+impl CommandRng {
     fn below(&mut self, bound: u64) -> u64 {
         self.0.below(bound)
     }
@@ -25,12 +25,12 @@ impl Random {
         self.below(n) == 0
     }
 
-    fn pick<'a>(&mut self, all: &[&'a str]) -> &'a str {
-        all[self.below(all.len() as u64) as usize]
+    fn pick<'a>(&mut self, choices: &[&'a str]) -> &'a str {
+        choices[self.below(choices.len() as u64) as usize]
     }
 
-    fn some(&mut self, all: &[&str], one_in: u64) -> Vec<String> {
-        let picked: Vec<&&str> = all.iter().filter(|_| self.one_in(one_in)).collect();
+    fn subset(&mut self, choices: &[&str], one_in: u64) -> Vec<String> {
+        let picked: Vec<&&str> = choices.iter().filter(|_| self.one_in(one_in)).collect();
         picked.into_iter().map(|it| (*it).to_owned()).collect()
     }
 }
@@ -78,7 +78,7 @@ const AMOUNTS: &[&str] = &[
     "cpus:2;mem:64;disk:50",
 ];
 
-fn command(random: &mut Random) -> String {
+fn random_command(random: &mut CommandRng) -> String {
     let (agent, framework) = (random.pick(AGENTS), random.pick(FRAMEWORKS));
     let (role, amount) = (random.pick(ROLES), random.pick(AMOUNTS));
     let (holding, total) = (random.below(1000), random.pick(TOTALS));
@@ -96,12 +96,12 @@ fn command(random: &mut Random) -> String {
             random.pick(&["a", "a/b", "d"])
         ),
         57..63 => format!("tick {}", random.pick(&["0.3", "1", "2.5", "6"])),
-        63..68 => set_agent(random, agent, total),
+        63..68 => agent_command(random, agent, total),
         70..71 => format!("remove-agent {agent}"),
         68..70 | 71..72 => format!("total {agent} {total}"),
         72..74 => format!("activate-agent {agent}"),
         74..75 => format!("deactivate-agent {agent}"),
-        75..82 => set_framework(random, framework),
+        75..82 => framework_command(random, framework),
         82..83 => format!("remove-framework {framework}"),
         83..84 => format!("deactivate {framework}"),
         84..85 => format!("activate {framework}"),
@@ -120,14 +120,14 @@ fn command(random: &mut Random) -> String {
                 random.pick(&["1", "4", "30"])
             ),
         },
-        87..88 => format!("suppress {framework} {}", random.some(ROLES, 4).join(" ")),
-        88..91 => format!("revive {framework} {}", random.some(ROLES, 4).join(" ")),
+        87..88 => format!("suppress {framework} {}", random.subset(ROLES, 4).join(" ")),
+        88..91 => format!("revive {framework} {}", random.subset(ROLES, 4).join(" ")),
         91..93 => format!("hold {framework} {agent} {role} {total}"),
         93..95 => format!(
             "weight {role} {}",
             random.pick(&["0.000001", "0.5", "1", "2", "1000"])
         ),
-        95..97 => set_quota(random),
+        95..97 => quota_command(random),
         97..98 => {
             let hosts = random.pick(&["off", "off", "h1,h2", "S1,S2,S3,S4,S5,S6"]);
             format!("whitelist {hosts}")
@@ -137,7 +137,7 @@ fn command(random: &mut Random) -> String {
     }
 }
 
-fn set_agent(random: &mut Random, agent: &str, total: &str) -> String {
+fn agent_command(random: &mut CommandRng, agent: &str, total: &str) -> String {
     let mut line = format!("agent {agent} {total}");
     if random.one_in(3) {
         line += &format!(" host=h{}", random.below(4));
@@ -160,17 +160,17 @@ fn set_agent(random: &mut Random, agent: &str, total: &str) -> String {
     line
 }
 
-fn set_framework(random: &mut Random, framework: &str) -> String {
-    let mut roles = random.some(ROLES, 3);
+fn framework_command(random: &mut CommandRng, framework: &str) -> String {
+    let mut roles = random.subset(ROLES, 3);
     if roles.is_empty() {
         roles.push("a".to_owned());
     }
     let mut line = format!("framework {framework} roles={}", roles.join(","));
-    let can = random.some(CAPABILITIES, 2);
-    if !can.is_empty() {
-        line += &format!(" can={}", can.join(","));
+    let capabilities = random.subset(CAPABILITIES, 2);
+    if !capabilities.is_empty() {
+        line += &format!(" can={}", capabilities.join(","));
     }
-    let suppressed = random.some(ROLES, 9);
+    let suppressed = random.subset(ROLES, 9);
     if !suppressed.is_empty() {
         line += &format!(" suppressed={}", suppressed.join(","));
     }
@@ -190,15 +190,15 @@ fn set_framework(random: &mut Random, framework: &str) -> String {
 }
 
 /// Of one role, or of several at once.
-fn set_quota(random: &mut Random) -> String {
-    let mut line = format!("quota {}", quota(random));
+fn quota_command(random: &mut CommandRng) -> String {
+    let mut line = format!("quota {}", random_quota(random));
     while random.one_in(4) {
-        line += &format!(" + {}", quota(random));
+        line += &format!(" + {}", random_quota(random));
     }
     line
 }
 
-fn quota(random: &mut Random) -> String {
+fn random_quota(random: &mut CommandRng) -> String {
     let role = random.pick(&["a", "a", "d", "*", "d2", "a/b", "a/c", "a/b/e"]);
     let quota = random.pick(&[
         "none",
@@ -214,7 +214,7 @@ fn quota(random: &mut Random) -> String {
     format!("{role} {quota}")
 }
 
-fn options(random: &mut Random) -> String {
+fn options_command(random: &mut CommandRng) -> String {
     let mut line = "options".to_owned();
     if random.one_in(4) {
         line += &format!(" min={}", random.pick(&["cpus:1", "disk:10|cpus:0.1"]));
@@ -238,46 +238,46 @@ fn options(random: &mut Random) -> String {
 }
 
 /// Where the two disagree, and all that happened until then and why, as a scenario.
-struct Failure {
-    at: usize,
+struct Divergence {
+    step: usize,
     scenario: String,
 }
 
 /// Runs the commands up to the first on which the two disagree: the number of allotments.
-fn run(options: &str, commands: &[String]) -> Result<usize, Failure> {
-    let mut world = World::new(options, 7);
-    let mut given = 0;
+fn run_history(options: &str, commands: &[String]) -> Result<usize, Divergence> {
+    let mut harness = AllocatorHarness::new(options, 7);
+    let mut allocation_count = 0;
     let mut scenario = format!("{options}\n");
-    for (at, line) in commands.iter().enumerate() {
+    for (step, line) in commands.iter().enumerate() {
         let line = match line.split_once('~') {
             None => line.clone(),
             Some((before, rest)) => {
                 let (number, rest) = rest.split_once(' ').unwrap_or((rest, ""));
-                let count = world.holdings().len();
+                let count = harness.allocation_names().len();
                 if count == 0 {
                     continue;
                 }
-                let at = number.parse::<usize>().unwrap() % count;
-                let name = world.holdings().nth(at).unwrap().to_owned();
+                let step = number.parse::<usize>().unwrap() % count;
+                let name = harness.allocation_names().nth(step).unwrap().to_owned();
                 format!("{before}{name} {rest}")
             }
         };
-        let result = panic::catch_unwind(AssertUnwindSafe(|| world.run(&line)));
+        let result = panic::catch_unwind(AssertUnwindSafe(|| harness.run(&line)));
         scenario += &format!("{line}\n");
         match result {
-            Ok(answer) => {
-                given += answer.iter().filter(|it| it.contains(" gets of ")).count();
-                scenario.extend(answer.iter().map(|it| format!("-> {it}\n")));
+            Ok(output) => {
+                allocation_count += output.iter().filter(|it| it.contains(" gets of ")).count();
+                scenario.extend(output.iter().map(|it| format!("-> {it}\n")));
             }
             Err(error) => {
                 let text = error.downcast_ref::<String>().cloned();
                 let text = text.or_else(|| error.downcast_ref::<&str>().map(|it| (*it).to_owned()));
                 scenario += &text.unwrap_or_default();
-                return Err(Failure { at, scenario });
+                return Err(Divergence { step, scenario });
             }
         }
     }
-    Ok(given)
+    Ok(allocation_count)
 }
 
 /// Leaves out commands while the history still fails.
@@ -286,13 +286,13 @@ fn shrink(options: &str, mut commands: Vec<String>) -> Vec<String> {
     while chunk > 0 {
         let mut from = 0;
         while from < commands.len() {
-            let mut fewer = commands.clone();
-            fewer.drain(from..(from + chunk).min(commands.len()));
-            match run(options, &fewer) {
+            let mut candidate = commands.clone();
+            candidate.drain(from..(from + chunk).min(commands.len()));
+            match run_history(options, &candidate) {
                 Ok(_) => from += chunk,
                 Err(failure) => {
-                    fewer.truncate(failure.at + 1);
-                    commands = fewer;
+                    candidate.truncate(failure.step + 1);
+                    commands = candidate;
                 }
             }
         }
@@ -302,30 +302,30 @@ fn shrink(options: &str, mut commands: Vec<String>) -> Vec<String> {
 }
 
 #[test]
-fn the_oracle_agrees_after_every_step_of_random_histories() {
-    let number = |name: &str, default| {
+fn allocator_matches_oracle_on_random_histories() {
+    let env_number = |name: &str, default| {
         let text = std::env::var_os(name);
         let text = text.map(|it| it.into_string().expect(name));
         text.map_or(default, |it| it.parse().expect(name))
     };
-    let (histories, first) = (number("HISTORIES", HISTORIES), number("SEED", 0));
+    let (histories, first) = (env_number("HISTORIES", HISTORIES), env_number("SEED", 0));
     // Panics are expected while a failing history is cut down.
     let hook = panic::take_hook();
     panic::set_hook(Box::new(|_| {}));
-    let mut given = 0;
+    let mut allocation_count = 0;
     let mut failure = None;
     for seed in first..first + histories {
-        let mut random = Random(SplitMix64::new(seed));
-        let options = options(&mut random);
+        let mut random = CommandRng(SplitMix64::new(seed));
+        let options = options_command(&mut random);
         // Quotas concern everything: a third of the histories lives with them throughout.
         let quotas = if random.one_in(3) { 3 } else { 0 };
-        let mut commands: Vec<String> = (0..quotas).map(|_| set_quota(&mut random)).collect();
-        commands.extend((quotas..STEPS).map(|_| command(&mut random)));
-        match run(&options, &commands) {
-            Ok(allotments) => given += allotments,
-            Err(it) => {
-                let commands = shrink(&options, commands[..=it.at].to_vec());
-                let shrunk = run(&options, &commands).map_err(|it| it.scenario);
+        let mut commands: Vec<String> = (0..quotas).map(|_| quota_command(&mut random)).collect();
+        commands.extend((quotas..STEPS).map(|_| random_command(&mut random)));
+        match run_history(&options, &commands) {
+            Ok(allocations) => allocation_count += allocations,
+            Err(value) => {
+                let commands = shrink(&options, commands[..=value.step].to_vec());
+                let shrunk = run_history(&options, &commands).map_err(|it| it.scenario);
                 failure = Some(format!(
                     "seed {seed}:\n{}",
                     shrunk.expect_err("still fails")
@@ -339,5 +339,8 @@ fn the_oracle_agrees_after_every_step_of_random_histories() {
         panic!("{failure}");
     }
     // Histories in which nothing is ever given would prove nothing.
-    assert!(given as u64 > 10 * histories, "only {given} allotments");
+    assert!(
+        allocation_count as u64 > 10 * histories,
+        "only {allocation_count} allotments"
+    );
 }

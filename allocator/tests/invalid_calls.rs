@@ -2,20 +2,20 @@
 //! None of them panics, and the tables agree with each other after each one.
 
 use std::time::Duration;
-use tepui_allocator::{AgentSpec, Allocator, FrameworkSpec, Options, Quota};
+use tepui_allocator::{AgentSpec, Allocator, AllocatorOptions, FrameworkSpec, Quota};
 use tepui_model::{
     AgentId, FrameworkId, Quantities, Resources, Role, Scalar, agent::AgentCapabilities,
     attribute::Attributes, time::Instant,
 };
 
-const SECOND: Option<Duration> = Some(Duration::from_secs(1));
+const ONE_SECOND: Option<Duration> = Some(Duration::from_secs(1));
 
-fn some(text: &str) -> Resources {
+fn parse_resources(text: &str) -> Resources {
     Resources::parse(text, "*").unwrap()
 }
 
-fn in_a(text: &str) -> Resources {
-    some(text).allocate(&Role::from("a"))
+fn allocated_to_role_a(text: &str) -> Resources {
+    parse_resources(text).allocate(&Role::from("a"))
 }
 
 fn cpus(units: i64) -> Quantities {
@@ -25,17 +25,17 @@ fn cpus(units: i64) -> Quantities {
 }
 
 /// One framework in role `a`, one agent.
-fn small() -> (Allocator, FrameworkId, AgentId) {
-    let mut it = Allocator::new(Options::default(), 1);
+fn small_cluster() -> (Allocator, FrameworkId, AgentId) {
+    let mut allocator = Allocator::new(AllocatorOptions::default(), 1);
     let (framework, agent) = (FrameworkId::from("F1"), AgentId::from("S1"));
     let spec = FrameworkSpec {
         roles: [Role::from("a")].into(),
         active: true,
         ..FrameworkSpec::default()
     };
-    it.add_framework(&framework, spec);
-    it.add_agent(&agent, agent_spec("cpus:4;mem:100"), true);
-    (it, framework, agent)
+    allocator.add_framework(&framework, spec);
+    allocator.add_agent(&agent, agent_spec("cpus:4;mem:100"), true);
+    (allocator, framework, agent)
 }
 
 fn agent_spec(total: &str) -> AgentSpec {
@@ -44,143 +44,161 @@ fn agent_spec(total: &str) -> AgentSpec {
         attributes: Attributes::default(),
         domain: None,
         capabilities: AgentCapabilities::all(),
-        total: some(total),
+        total: parse_resources(total),
     }
 }
 
 /// What the next cycle gives, as text.
-fn given(it: &mut Allocator, now: u64) -> Vec<String> {
+fn run_cycle(it: &mut Allocator, now: u64) -> Vec<String> {
     let cycle = it.allocate(Instant(now), u32::MAX);
     it.check_invariants();
-    let all = cycle.allotments.iter();
+    let all = cycle.allocations.iter();
     all.map(|it| it.resources.to_string()).collect()
 }
 
 #[test]
-fn nobody_gets_anything_back_twice() {
-    let (mut it, framework, agent) = small();
-    let all = in_a("cpus:4;mem:100");
-    assert_eq!(given(&mut it, 0), ["cpus:4; mem:100"]);
+fn repeated_recovery_is_idempotent() {
+    let (mut allocator, framework, agent) = small_cluster();
+    let all = allocated_to_role_a("cpus:4;mem:100");
+    assert_eq!(run_cycle(&mut allocator, 0), ["cpus:4; mem:100"]);
     for _ in 0..3 {
-        it.recover(Instant(0), &framework, &agent, &all, None);
-        it.check_invariants();
+        allocator.recover(Instant(0), &framework, &agent, &all, None);
+        allocator.check_invariants();
     }
     // More than was ever held, of what the agent does not have.
-    let more = in_a("cpus:400;mem:1;licences:7;ports:[1-9]");
-    it.recover(Instant(0), &framework, &agent, &more, None);
-    assert_eq!(it.allocated(&framework, &"a".into()), Quantities::new());
-    assert_eq!(given(&mut it, 0), ["cpus:4; mem:100"]);
-    assert_eq!(given(&mut it, 0), Vec::<String>::new());
+    let more = allocated_to_role_a("cpus:400;mem:1;licences:7;ports:[1-9]");
+    allocator.recover(Instant(0), &framework, &agent, &more, None);
+    assert_eq!(
+        allocator.allocated(&framework, &"a".into()),
+        Quantities::new()
+    );
+    assert_eq!(run_cycle(&mut allocator, 0), ["cpus:4; mem:100"]);
+    assert_eq!(run_cycle(&mut allocator, 0), Vec::<String>::new());
 }
 
 #[test]
-fn more_can_be_held_than_there_is() {
-    let (mut it, framework, agent) = small();
-    let all = in_a("cpus:9;mem:50");
-    it.add_allocation(&framework, &agent, &all);
+fn allocation_may_exceed_agent_total() {
+    let (mut allocator, framework, agent) = small_cluster();
+    let all = allocated_to_role_a("cpus:9;mem:50");
+    allocator.add_allocation(&framework, &agent, &all);
     assert_eq!(
-        it.allocated(&framework, &"a".into()).get("cpus"),
+        allocator.allocated(&framework, &"a".into()).get("cpus"),
         Scalar::from_units(9)
     );
-    assert_eq!(given(&mut it, 0), ["mem:50"]);
-    it.set_agent_total(&agent, &some("cpus:1"));
-    assert_eq!(given(&mut it, 0), Vec::<String>::new());
-    it.recover(Instant(0), &framework, &agent, &all, None);
-    assert_eq!(given(&mut it, 0), ["cpus:1"]);
+    assert_eq!(run_cycle(&mut allocator, 0), ["mem:50"]);
+    allocator.set_agent_total(&agent, &parse_resources("cpus:1"));
+    assert_eq!(run_cycle(&mut allocator, 0), Vec::<String>::new());
+    allocator.recover(Instant(0), &framework, &agent, &all, None);
+    assert_eq!(run_cycle(&mut allocator, 0), ["cpus:1"]);
 }
 
 #[test]
-fn what_is_allocated_to_no_role_counts_for_the_star() {
-    let (mut it, framework, agent) = small();
-    it.add_allocation(&framework, &agent, &some("cpus:1"));
-    it.check_invariants();
-    assert_eq!(it.allocated(&framework, &Role::star()), cpus(1));
+fn missing_allocation_role_counts_as_default_role() {
+    let (mut allocator, framework, agent) = small_cluster();
+    allocator.add_allocation(&framework, &agent, &parse_resources("cpus:1"));
+    allocator.check_invariants();
+    assert_eq!(allocator.allocated(&framework, &Role::star()), cpus(1));
     // Neither this role, nor the other when it is given back in it, is one it subscribes to.
-    it.recover(Instant(0), &framework, &agent, &some("cpus:1"), SECOND);
-    it.check_invariants();
-    assert_eq!(it.allocated(&framework, &Role::star()), Quantities::new());
-    assert_eq!(given(&mut it, 0), ["cpus:4; mem:100"]);
+    allocator.recover(
+        Instant(0),
+        &framework,
+        &agent,
+        &parse_resources("cpus:1"),
+        ONE_SECOND,
+    );
+    allocator.check_invariants();
+    assert_eq!(
+        allocator.allocated(&framework, &Role::star()),
+        Quantities::new()
+    );
+    assert_eq!(run_cycle(&mut allocator, 0), ["cpus:4; mem:100"]);
 }
 
 #[test]
-fn who_is_not_known_changes_nothing() {
-    let (mut it, framework, agent) = small();
-    let (nobody, nowhere) = (FrameworkId::from("F9"), AgentId::from("S9"));
-    let part = in_a("cpus:1");
-    it.recover(Instant(0), &nobody, &agent, &part, SECOND);
-    it.recover(Instant(0), &framework, &nowhere, &part, SECOND);
-    it.add_allocation(&framework, &nowhere, &part);
-    it.update_allocation(&nobody, &agent, &part, &part);
-    it.update_allocation(&framework, &nowhere, &part, &part);
-    it.update_framework(&nobody, FrameworkSpec::default());
-    it.update_agent(&nowhere, agent_spec("cpus:1"));
-    it.set_agent_total(&nowhere, &part);
-    it.activate_agent(&nowhere);
-    it.deactivate_agent(&nowhere);
-    it.remove_agent(&nowhere);
-    it.activate_framework(&nobody);
-    it.deactivate_framework(&nobody);
-    it.suppress(&nobody, &[]);
-    it.revive(&nobody, &[]);
-    it.remove_framework(&nobody);
-    it.check_invariants();
-    assert_eq!(it.next_deadline(), None);
-    assert_eq!(given(&mut it, 0), ["cpus:4; mem:100"]);
+fn unknown_framework_or_agent_is_ignored() {
+    let (mut allocator, framework, agent) = small_cluster();
+    let (unknown_framework, unknown_agent) = (FrameworkId::from("F9"), AgentId::from("S9"));
+    let part = allocated_to_role_a("cpus:1");
+    allocator.recover(Instant(0), &unknown_framework, &agent, &part, ONE_SECOND);
+    allocator.recover(Instant(0), &framework, &unknown_agent, &part, ONE_SECOND);
+    allocator.add_allocation(&framework, &unknown_agent, &part);
+    allocator.update_allocation(&unknown_framework, &agent, &part, &part);
+    allocator.update_allocation(&framework, &unknown_agent, &part, &part);
+    allocator.update_framework(&unknown_framework, FrameworkSpec::default());
+    allocator.update_agent(&unknown_agent, agent_spec("cpus:1"));
+    allocator.set_agent_total(&unknown_agent, &part);
+    allocator.activate_agent(&unknown_agent);
+    allocator.deactivate_agent(&unknown_agent);
+    allocator.remove_agent(&unknown_agent);
+    allocator.activate_framework(&unknown_framework);
+    allocator.deactivate_framework(&unknown_framework);
+    allocator.suppress(&unknown_framework, &[]);
+    allocator.revive(&unknown_framework, &[]);
+    allocator.remove_framework(&unknown_framework);
+    allocator.check_invariants();
+    assert_eq!(allocator.next_deadline(), None);
+    assert_eq!(run_cycle(&mut allocator, 0), ["cpus:4; mem:100"]);
 }
 
 #[test]
-fn absurd_settings_are_survived() {
-    let (mut it, framework, agent) = small();
-    it.set_weight("a".into(), 0);
-    it.set_weight("a".into(), u64::MAX);
+fn extreme_weights_and_quotas_do_not_panic() {
+    let (mut allocator, framework, agent) = small_cluster();
+    allocator.set_weight("a".into(), 0);
+    allocator.set_weight("a".into(), u64::MAX);
     let quota = Quota {
         guarantees: cpus(1 << 40),
         limits: cpus(0),
     };
     for role in ["a", "a/b", "nobody's"] {
-        it.set_quota(role.into(), Some(quota.clone()));
-        it.check_invariants();
+        allocator.set_quota(role.into(), Some(quota.clone()));
+        allocator.check_invariants();
     }
     // The limit leaves no cpus, and says nothing of memory.
-    assert_eq!(given(&mut it, 0), ["mem:100"]);
-    it.recover(
+    assert_eq!(run_cycle(&mut allocator, 0), ["mem:100"]);
+    allocator.recover(
         Instant(0),
         &framework,
         &agent,
-        &in_a("mem:100"),
+        &allocated_to_role_a("mem:100"),
         Some(Duration::MAX),
     );
-    assert_eq!(given(&mut it, u64::MAX - 1), Vec::<String>::new());
+    assert_eq!(
+        run_cycle(&mut allocator, u64::MAX - 1),
+        Vec::<String>::new()
+    );
     for role in ["a", "a/b", "nobody's"] {
-        it.set_quota(role.into(), None);
+        allocator.set_quota(role.into(), None);
     }
-    assert_eq!(given(&mut it, u64::MAX - 1), ["cpus:4; mem:100"]);
+    assert_eq!(run_cycle(&mut allocator, u64::MAX - 1), ["cpus:4; mem:100"]);
 }
 
 #[test]
-fn an_agent_that_is_added_twice_keeps_what_is_held() {
-    let (mut it, framework, agent) = small();
-    it.add_allocation(&framework, &agent, &in_a("cpus:3;mem:60"));
-    it.add_agent(&agent, agent_spec("cpus:5;mem:100"), true);
-    assert_eq!(given(&mut it, 0), ["cpus:2; mem:40"]);
-    it.remove_agent(&agent);
-    it.check_invariants();
-    assert_eq!(it.allocated(&framework, &"a".into()), Quantities::new());
+fn re_adding_agent_keeps_allocations() {
+    let (mut allocator, framework, agent) = small_cluster();
+    allocator.add_allocation(&framework, &agent, &allocated_to_role_a("cpus:3;mem:60"));
+    allocator.add_agent(&agent, agent_spec("cpus:5;mem:100"), true);
+    assert_eq!(run_cycle(&mut allocator, 0), ["cpus:2; mem:40"]);
+    allocator.remove_agent(&agent);
+    allocator.check_invariants();
+    assert_eq!(
+        allocator.allocated(&framework, &"a".into()),
+        Quantities::new()
+    );
 }
 
 /// A name with so many components.
-fn deep(levels: usize) -> Role {
+fn nested_role(levels: usize) -> Role {
     let names: Vec<String> = (0..levels).map(|it| format!("r{it}")).collect();
     Role::from(names.join("/"))
 }
 
 #[test]
-fn roles_five_hundred_deep_are_roles() {
-    let mut allocator = Allocator::new(Options::default(), 1);
-    let role = deep(500);
+fn roles_nested_500_deep_are_supported() {
+    let mut allocator = Allocator::new(AllocatorOptions::default(), 1);
+    let role = nested_role(500);
     // Quotas at every level, each within the one around it.
-    let (mut around, mut levels) = (Some(role.clone()), 500);
-    while let Some(it) = around {
+    let (mut ancestor, mut levels) = (Some(role.clone()), 500);
+    while let Some(it) = ancestor {
         let mut quota = Quota::default();
         quota
             .limits
@@ -190,12 +208,12 @@ fn roles_five_hundred_deep_are_roles() {
             .insert("cpus", Scalar::from_units(501 - levels));
         allocator.set_quota(it.clone(), Some(quota));
         allocator.set_weight(it.clone(), 2_000_000);
-        around = it.parent();
+        ancestor = it.parent();
         levels -= 1;
     }
     for at in 0..20 {
         let spec = FrameworkSpec {
-            roles: [role.clone(), deep(400 + at)].into(),
+            roles: [role.clone(), nested_role(400 + at)].into(),
             active: true,
             ..FrameworkSpec::default()
         };
@@ -207,17 +225,17 @@ fn roles_five_hundred_deep_are_roles() {
         );
     }
     let cycle = allocator.allocate(Instant(1), u32::MAX);
-    assert_eq!(cycle.allotments.len(), 20);
+    assert_eq!(cycle.allocations.len(), 20);
     allocator.check_invariants();
-    let answer = allocator.explain(Instant(1), None, Some(&deep(1)), 1000);
-    assert!(answer.clients.len() > 20 && answer.looked_at > 0);
-    for it in cycle.allotments {
+    let explanation = allocator.explain(Instant(1), None, Some(&nested_role(1)), 1000);
+    assert!(explanation.clients.len() > 20 && explanation.agents_examined > 0);
+    for it in cycle.allocations {
         let refuse = Some(Duration::from_secs(5));
         allocator.recover(
             Instant(1),
             &it.framework,
             &it.agent,
-            &it.allocated(),
+            &it.with_allocation_role(),
             refuse,
         );
     }
@@ -225,8 +243,8 @@ fn roles_five_hundred_deep_are_roles() {
 }
 
 #[test]
-fn thousands_of_ranges_and_reservations_take_no_more_than_their_number() {
-    let mut allocator = Allocator::new(Options::default(), 1);
+fn thousands_of_ranges_and_reservations_scale_linearly() {
+    let mut allocator = Allocator::new(AllocatorOptions::default(), 1);
     let ranges: Vec<String> = (0..4000)
         .map(|it| format!("{}-{}", 4 * it, 4 * it + 1))
         .collect();
@@ -257,35 +275,38 @@ fn thousands_of_ranges_and_reservations_take_no_more_than_their_number() {
     }
     allocator.add_agent(&AgentId::from("S"), spec, true);
     // Each gets its four, and the first what is reserved for nobody. Quadratic work would show.
-    let given = allocator.allocate(Instant(1), u32::MAX).allotments;
-    assert_eq!(given.len(), 1600);
+    let allocations = allocator.allocate(Instant(1), u32::MAX).allocations;
+    assert_eq!(allocations.len(), 1600);
     assert_eq!(
-        given.iter().map(|it| it.resources.len()).sum::<usize>(),
+        allocations
+            .iter()
+            .map(|it| it.resources.len())
+            .sum::<usize>(),
         6403
     );
-    for it in &given {
+    for it in &allocations {
         let refuse = Some(Duration::from_secs(5));
         allocator.recover(
             Instant(1),
             &it.framework,
             &it.agent,
-            &it.allocated(),
+            &it.with_allocation_role(),
             refuse,
         );
     }
-    let again = allocator.allocate(Instant(1), u32::MAX).allotments;
+    let again = allocator.allocate(Instant(1), u32::MAX).allocations;
     // Who refused four refuses them again; what is free goes to another.
     assert!(again.len() <= 2, "{}", again.len());
     allocator.check_invariants();
 }
 
 #[test]
-fn nobody_in_particular_is_explained_and_kept_for() {
-    let mut allocator = Allocator::new(Options::default(), 1);
-    let (nobody, role) = (FrameworkId::from("F"), Role::from("r"));
+fn explain_and_claim_tolerate_unknown_ids() {
+    let mut allocator = Allocator::new(AllocatorOptions::default(), 1);
+    let (unknown_framework, role) = (FrameworkId::from("F"), Role::from("r"));
     assert!(
         allocator
-            .explain(Instant(0), Some(&nobody), None, 0)
+            .explain(Instant(0), Some(&unknown_framework), None, 0)
             .clients
             .is_empty()
     );
@@ -301,26 +322,26 @@ fn nobody_in_particular_is_explained_and_kept_for() {
             .clients
             .is_empty()
     );
-    allocator.claim_agent(&AgentId::from("S"), &nobody, &role, Instant(5));
+    allocator.claim_agent(&AgentId::from("S"), &unknown_framework, &role, Instant(5));
     allocator.unclaim_agent(&AgentId::from("S"));
-    allocator.set_dormant(&nobody, true);
+    allocator.set_dormant(&unknown_framework, true);
     allocator.add_agent(&AgentId::from("S"), agent_spec("cpus:1"), true);
-    allocator.claim_agent(&AgentId::from("S"), &nobody, &role, Instant(5));
+    allocator.claim_agent(&AgentId::from("S"), &unknown_framework, &role, Instant(5));
     allocator.remove_agent(&AgentId::from("S"));
     assert!(
         allocator
-            .left_for(Instant(0), &AgentId::from("S"), &nobody, &role)
+            .available_for(Instant(0), &AgentId::from("S"), &unknown_framework, &role)
             .is_none()
     );
-    assert!(allocator.beyond_guarantees(&role).is_empty());
+    assert!(allocator.excess_over_guarantees(&role).is_empty());
     allocator.check_invariants();
 }
 
 /// An agent that comes with what is used of it: who refused the rest is known from then on, and is
 /// not asked again in each round.
 #[test]
-fn who_declined_the_rest_of_a_used_agent_is_not_asked_again() {
-    let mut allocator = Allocator::new(Options::default(), 1);
+fn client_that_declined_partly_used_agent_is_skipped() {
+    let mut allocator = Allocator::new(AllocatorOptions::default(), 1);
     let id = |at: usize| FrameworkId::from(format!("F{at}"));
     for at in 0..20 {
         let spec = FrameworkSpec {
@@ -335,37 +356,43 @@ fn who_declined_the_rest_of_a_used_agent_is_not_asked_again() {
     let used = Resources::parse("cpus:16", "*").unwrap();
     allocator.add_allocation(&id(0), &agent, &used.allocate(&Role::star()));
     for round in 1..=20 {
-        let before = allocator.counts().clients_asked;
+        let before = allocator.stats().clients_evaluated;
         let cycle = allocator.allocate(Instant(round), u32::MAX);
-        let [it] = &cycle.allotments[..] else {
-            panic!("round {round}: {:?}", cycle.allotments);
+        let [allocation] = &cycle.allocations[..] else {
+            panic!("round {round}: {:?}", cycle.allocations);
         };
         assert_eq!(
-            allocator.counts().clients_asked - before,
+            allocator.stats().clients_evaluated - before,
             1,
             "round {round}"
         );
         let forever = Some(Duration::from_secs(1_000_000));
-        let given = (&it.role, &it.resources);
-        allocator.recover_allotted(Instant(round), &it.framework, &it.agent, given, forever);
+        let offered = (&allocation.role, &allocation.resources);
+        allocator.recover_allocation(
+            Instant(round),
+            &allocation.framework,
+            &allocation.agent,
+            offered,
+            forever,
+        );
     }
-    let before = allocator.counts().clients_asked;
+    let before = allocator.stats().clients_evaluated;
     assert!(
         allocator
             .allocate(Instant(21), u32::MAX)
-            .allotments
+            .allocations
             .is_empty()
     );
-    assert_eq!(allocator.counts().clients_asked, before);
+    assert_eq!(allocator.stats().clients_evaluated, before);
 }
 
 /// Clients of many roles come and go in slices: in the end a framework is served in the roles that it has, whatever
 /// happened in between.
 #[test]
-fn many_roles_are_settled_whatever_happens_in_between() {
-    let options = Options {
-        roles_at_once: 10,
-        ..Options::default()
+fn batched_role_sync_converges_despite_concurrent_updates() {
+    let options = AllocatorOptions {
+        role_batch_size: 10,
+        ..AllocatorOptions::default()
     };
     let mut allocator = Allocator::new(options, 1);
     let id = FrameworkId::from("F");
@@ -376,39 +403,39 @@ fn many_roles_are_settled_whatever_happens_in_between() {
     };
     allocator.add_agent(&AgentId::from("S"), agent_spec("cpus:1"), true);
     allocator.add_framework(&id, spec(0..1000));
-    assert!(allocator.order().is_empty());
+    assert!(allocator.client_order().is_empty());
     for _ in 0..20 {
-        assert!(allocator.settle_roles());
+        assert!(allocator.sync_next_role_batch());
     }
-    assert_eq!(allocator.order().len(), 200);
+    assert_eq!(allocator.client_order().len(), 200);
     allocator.suppress(&id, &[]);
-    assert!(allocator.settle_roles() && allocator.order().is_empty());
+    assert!(allocator.sync_next_role_batch() && allocator.client_order().is_empty());
     allocator.revive(&id, &[]);
-    assert_eq!(allocator.order().len(), 210);
+    assert_eq!(allocator.client_order().len(), 210);
     allocator.check_invariants();
     // Some are new, some have gone, and of these one holds something.
-    let given = allocator.allocate(Instant(1), u32::MAX).allotments;
+    let allocations = allocator.allocate(Instant(1), u32::MAX).allocations;
     allocator.update_framework(&id, spec(100..1100));
-    let held = given.first().expect("an allotment");
-    assert!(allocator.is_unsettled());
-    while allocator.settle_roles() {}
+    let held = allocations.first().expect("an allotment");
+    assert!(allocator.has_unsynced_roles());
+    while allocator.sync_next_role_batch() {}
     allocator.check_invariants();
-    assert_eq!(allocator.order().len(), 1000);
+    assert_eq!(allocator.client_order().len(), 1000);
     assert!(!allocator.allocated(&id, &held.role).is_empty());
     allocator.remove_framework(&id);
-    assert!(allocator.order().is_empty());
+    assert!(allocator.client_order().is_empty());
     allocator.check_invariants();
     // It is back before all of it was forgotten.
-    assert!(allocator.settle_roles());
+    assert!(allocator.sync_next_role_batch());
     allocator.add_framework(&id, spec(0..5));
-    while allocator.settle_roles() {}
+    while allocator.sync_next_role_batch() {}
     allocator.check_invariants();
-    assert_eq!(allocator.order().len(), 5);
+    assert_eq!(allocator.client_order().len(), 5);
 }
 
 #[test]
-fn quotas_of_thousands_of_roles_are_set_at_once() {
-    let mut allocator = Allocator::new(Options::default(), 1);
+fn thousands_of_quotas_are_set_in_one_batch() {
+    let mut allocator = Allocator::new(AllocatorOptions::default(), 1);
     for at in 0..100 {
         let role = Role::from(format!("r{at}/0"));
         let spec = FrameworkSpec {
@@ -419,7 +446,7 @@ fn quotas_of_thousands_of_roles_are_set_at_once() {
         let (framework, agent) = (format!("F{at}").into(), format!("S{at}").into());
         allocator.add_framework(&framework, spec);
         allocator.add_agent(&agent, agent_spec("cpus:4;mem:100"), true);
-        let held = some("cpus:1").allocate(&role);
+        let held = parse_resources("cpus:1").allocate(&role);
         allocator.add_allocation(&framework, &agent, &held);
     }
     let quota = Quota {
@@ -432,13 +459,13 @@ fn quotas_of_thousands_of_roles_are_set_at_once() {
     let all = roles.iter().map(|it| (it.clone(), Some(quota.clone())));
     allocator.set_quotas(all.collect());
     allocator.check_invariants();
-    let given = allocator.allocate(Instant(1), u32::MAX).allotments;
-    let cpus_given = given.iter().fold(Quantities::new(), |mut sum, it| {
+    let allocations = allocator.allocate(Instant(1), u32::MAX).allocations;
+    let allocated_cpus = allocations.iter().fold(Quantities::new(), |mut sum, it| {
         sum.add(&it.resources.quantities());
         sum
     });
     // Each had one, and gets what its limit leaves.
-    assert_eq!(cpus_given.get("cpus"), Scalar::from_units(200));
+    assert_eq!(allocated_cpus.get("cpus"), Scalar::from_units(200));
     allocator.set_quotas(roles.into_iter().map(|it| (it, None)).collect());
     allocator.check_invariants();
 }

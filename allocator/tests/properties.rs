@@ -11,19 +11,22 @@
 //! when there are many agents.
 
 use std::time::Duration;
-use tepui_allocator::{AgentSpec, Allocator, FrameworkSpec, Options, random::SplitMix64};
+use tepui_allocator::{AgentSpec, Allocator, AllocatorOptions, FrameworkSpec, random::SplitMix64};
 use tepui_model::{
     AgentId, FrameworkId, Resources, Role, Scalar, agent::AgentCapabilities, attribute::Attributes,
     time::Instant,
 };
 
-const NAMES: [&str; 3] = ["cpus", "mem", "disk"];
+const RESOURCE_NAMES: [&str; 3] = ["cpus", "mem", "disk"];
 
 /// What one task needs, or a pool has, of each name.
-type Amounts = [u64; 3];
+type ResourceVector = [u64; 3];
 
-fn resources(amounts: &Amounts) -> Resources {
-    let named = NAMES.iter().zip(amounts).filter(|(_, amount)| **amount > 0);
+fn resources(amounts: &ResourceVector) -> Resources {
+    let named = RESOURCE_NAMES
+        .iter()
+        .zip(amounts)
+        .filter(|(_, amount)| **amount > 0);
     let all = named.map(|(name, amount)| {
         tepui_model::Resource::scalar(name, Scalar::from_units(i64::try_from(*amount).unwrap()))
     });
@@ -35,10 +38,10 @@ fn resources(amounts: &Amounts) -> Resources {
 struct User {
     role: String,
     weight: u64,
-    task: Amounts,
+    task: ResourceVector,
 }
 
-fn user(task: Amounts) -> User {
+fn user(task: ResourceVector) -> User {
     User {
         role: String::new(),
         weight: 1,
@@ -48,7 +51,7 @@ fn user(task: Amounts) -> User {
 
 /// One agent, divided task by task.
 struct Pool {
-    total: Amounts,
+    total: ResourceVector,
     users: Vec<User>,
     tasks: Vec<u64>,
     allocator: Allocator,
@@ -57,10 +60,10 @@ struct Pool {
 }
 
 impl Pool {
-    fn new(total: Amounts, users: &[User]) -> Pool {
-        let options = Options {
+    fn new(total: ResourceVector, users: &[User]) -> Pool {
+        let options = AllocatorOptions {
             min_allocatable: Vec::new(),
-            ..Options::default()
+            ..AllocatorOptions::default()
         };
         let mut allocator = Allocator::new(options, 1);
         let spec = AgentSpec {
@@ -72,9 +75,9 @@ impl Pool {
         };
         allocator.add_agent(&"S".into(), spec, true);
         let mut users = users.to_vec();
-        for (at, user) in users.iter_mut().enumerate() {
+        for (index, user) in users.iter_mut().enumerate() {
             if user.role.is_empty() {
-                user.role = format!("r{at}");
+                user.role = format!("r{index}");
             }
             let role = Role::from(user.role.as_str());
             allocator.set_weight(role.clone(), user.weight * 1_000_000);
@@ -83,7 +86,7 @@ impl Pool {
                 active: true,
                 ..FrameworkSpec::default()
             };
-            allocator.add_framework(&id(at), spec);
+            allocator.add_framework(&framework_id(index), spec);
         }
         Pool {
             total,
@@ -95,15 +98,15 @@ impl Pool {
     }
 
     /// The next task: whose it is; none when nobody has room for one.
-    fn step(&mut self) -> Option<usize> {
+    fn launch_next_task(&mut self) -> Option<usize> {
         loop {
             self.now += 1;
             let cycle = self.allocator.allocate(Instant(self.now), u32::MAX);
-            let offer = cycle.allotments.into_iter().next()?;
-            let at: usize = offer.framework.as_str().parse().unwrap();
-            let task = resources(&self.users[at].task).allocate(&offer.role);
+            let offer = cycle.allocations.into_iter().next()?;
+            let user_index: usize = offer.framework.as_str().parse().unwrap();
+            let task = resources(&self.users[user_index].task).allocate(&offer.role);
             let agent = AgentId::from("S");
-            let offered = offer.allocated();
+            let offered = offer.with_allocation_role();
             if !offered.contains(&task) {
                 // It would refuse whatever is left from now on.
                 let forever = Some(Duration::from_secs(1_000_000));
@@ -119,23 +122,23 @@ impl Pool {
             let rest = offered.difference(&task);
             self.allocator
                 .recover(Instant(self.now), &offer.framework, &agent, &rest, None);
-            self.tasks[at] += 1;
-            return Some(at);
+            self.tasks[user_index] += 1;
+            return Some(user_index);
         }
     }
 
     /// A task of the user ends.
-    fn finish(&mut self, user: usize) {
+    fn finish_task(&mut self, user: usize) {
         let role = Role::from(self.users[user].role.as_str());
         let task = resources(&self.users[user].task).allocate(&role);
         let now = Instant(self.now);
         self.allocator
-            .recover(now, &id(user), &AgentId::from("S"), &task, None);
+            .recover(now, &framework_id(user), &AgentId::from("S"), &task, None);
         self.tasks[user] -= 1;
     }
 
     fn fill(mut self) -> Pool {
-        while self.step().is_some() {}
+        while self.launch_next_task().is_some() {}
         self
     }
 
@@ -146,7 +149,7 @@ impl Pool {
         (0..3).map(share).fold(0.0, f64::max) / user.weight as f64
     }
 
-    fn used(&self) -> Amounts {
+    fn used_resources(&self) -> ResourceVector {
         let mut used = [0; 3];
         for (user, tasks) in self.users.iter().zip(&self.tasks) {
             for (used, each) in used.iter_mut().zip(&user.task) {
@@ -157,19 +160,19 @@ impl Pool {
     }
 }
 
-fn id(at: usize) -> FrameworkId {
-    FrameworkId::from(at.to_string())
+fn framework_id(index: usize) -> FrameworkId {
+    FrameworkId::from(index.to_string())
 }
 
-fn fits(task: &Amounts, into: &Amounts) -> u64 {
+fn tasks_fitting(task: &ResourceVector, capacity: &ResourceVector) -> u64 {
     let times = (0..3)
         .filter(|at| task[*at] > 0)
-        .map(|at| into[at] / task[at]);
+        .map(|at| capacity[at] / task[at]);
     times.min().unwrap_or(0)
 }
 
 /// Users with tasks of 1 to 9 units of each name, in a pool of some hundreds.
-fn random_world(seed: u64, weighted: bool) -> (Amounts, Vec<User>) {
+fn random_workload(seed: u64, weighted: bool) -> (ResourceVector, Vec<User>) {
     let mut random = SplitMix64::new(seed);
     let total = [0; 3].map(|_| 100 + random.below(400));
     let count = 2 + random.below(4);
@@ -184,14 +187,14 @@ fn random_world(seed: u64, weighted: bool) -> (Amounts, Vec<User>) {
     (total, users.collect())
 }
 
-const WORLDS: u64 = 150;
+const WORKLOAD_COUNT: u64 = 150;
 
 /// DRF, section 4.1, figure 3: 9 CPUs and 18 GB; a task of A needs 1 CPU and 4 GB, one of B 3 CPUs
 /// and 1 GB. A launches three tasks and B two; both have two thirds of their dominant resource.
 ///
 /// With several agents the numbers are the same as long as a task fits on each of them.
 #[test]
-fn the_example_of_the_paper() {
+fn drf_paper_example() {
     let pool = Pool::new([9, 18, 0], &[user([1, 4, 0]), user([3, 1, 0])]).fill();
     assert_eq!(pool.tasks, [3, 2]);
 }
@@ -203,12 +206,12 @@ fn the_example_of_the_paper() {
 /// as long as it takes to answer; see `docs/decisions` on offers that lie.
 #[test]
 fn sharing_incentive() {
-    for seed in 0..WORLDS {
-        let (total, users) = random_world(seed, false);
+    for seed in 0..WORKLOAD_COUNT {
+        let (total, users) = random_workload(seed, false);
         let pool = Pool::new(total, &users).fill();
         let slice = total.map(|it| it / users.len() as u64);
         for (at, user) in users.iter().enumerate() {
-            let alone = fits(&user.task, &slice);
+            let alone = tasks_fitting(&user.task, &slice);
             assert!(
                 pool.tasks[at] + 1 >= alone,
                 "seed {seed}: {at} has {} and alone {alone}",
@@ -225,8 +228,8 @@ fn sharing_incentive() {
 /// needs, which is this lie, or by declining, which gives the offer to others.
 #[test]
 fn strategy_proofness() {
-    for seed in 0..WORLDS {
-        let (total, users) = random_world(seed, false);
+    for seed in 0..WORKLOAD_COUNT {
+        let (total, users) = random_workload(seed, false);
         let honest = Pool::new(total, &users).fill();
         let mut random = SplitMix64::new(seed ^ 0xabcd);
         let mut liars = users.clone();
@@ -235,7 +238,7 @@ fn strategy_proofness() {
         }
         let lying = Pool::new(total, &liars).fill();
         // What it was given for the lie, used for what it really needs.
-        let useful = fits(&users[0].task, &liars[0].task.map(|it| it * lying.tasks[0]));
+        let useful = tasks_fitting(&users[0].task, &liars[0].task.map(|it| it * lying.tasks[0]));
         assert!(
             useful <= honest.tasks[0] + 1,
             "seed {seed}: {users:?} lies with {:?} and runs {useful} instead of {}",
@@ -253,18 +256,18 @@ fn strategy_proofness() {
 /// with larger tasks than others may envy them the agents that they hold whole.
 #[test]
 fn envy_freeness() {
-    for seed in 0..WORLDS {
-        let (total, users) = random_world(seed, false);
+    for seed in 0..WORKLOAD_COUNT {
+        let (total, users) = random_workload(seed, false);
         let pool = Pool::new(total, &users).fill();
         for (one, user) in users.iter().enumerate() {
             for (other, tasks) in pool.tasks.iter().enumerate() {
                 let holds = pool.users[other]
                     .task
                     .map(|it| it * tasks.saturating_sub(1));
-                let with_that = fits(&user.task, &holds);
+                let tasks_with_other_allocation = tasks_fitting(&user.task, &holds);
                 assert!(
-                    with_that <= pool.tasks[one] + 1,
-                    "seed {seed}: {one} has {} tasks, and with what {other} has {with_that}",
+                    tasks_with_other_allocation <= pool.tasks[one] + 1,
+                    "seed {seed}: {one} has {} tasks, and with what {other} has {tasks_with_other_allocation}",
                     pool.tasks[one]
                 );
             }
@@ -279,15 +282,15 @@ fn envy_freeness() {
 /// refused is offered to the others, and again when there is more.
 #[test]
 fn pareto_efficiency() {
-    for seed in 0..WORLDS {
-        let (total, users) = random_world(seed, seed % 2 == 0);
+    for seed in 0..WORKLOAD_COUNT {
+        let (total, users) = random_workload(seed, seed % 2 == 0);
         let pool = Pool::new(total, &users).fill();
-        let used = pool.used();
+        let used = pool.used_resources();
         let rest: Vec<u64> = (0..3).map(|at| total[at] - used[at]).collect();
         let rest = [rest[0], rest[1], rest[2]];
         for user in &users {
             assert_eq!(
-                fits(&user.task, &rest),
+                tasks_fitting(&user.task, &rest),
                 0,
                 "seed {seed}: {rest:?} is left for {user:?}"
             );
@@ -302,7 +305,7 @@ fn pareto_efficiency() {
 /// With many agents of which everybody uses everything, "one task" becomes "one agent".
 #[test]
 fn bottleneck_fairness() {
-    for seed in 0..WORLDS {
+    for seed in 0..WORKLOAD_COUNT {
         let mut random = SplitMix64::new(seed);
         let total = [200 + random.below(200), 4000, 4000];
         let users: Vec<User> = (0..2 + random.below(4))
@@ -330,22 +333,22 @@ fn bottleneck_fairness() {
 /// whole of the next agent.
 #[test]
 fn weighted_shares_differ_by_at_most_one_task() {
-    for seed in 0..WORLDS {
-        let (total, users) = random_world(seed, true);
+    for seed in 0..WORKLOAD_COUNT {
+        let (total, users) = random_workload(seed, true);
         let mut pool = Pool::new(total, &users);
-        let everybody_fits = |pool: &Pool| {
-            let used = pool.used();
+        let all_users_fit = |pool: &Pool| {
+            let used = pool.used_resources();
             let rest = [0, 1, 2].map(|at| total[at] - used[at]);
-            users.iter().all(|it| fits(&it.task, &rest) > 0)
+            users.iter().all(|it| tasks_fitting(&it.task, &rest) > 0)
         };
-        while everybody_fits(&pool) && pool.step().is_some() {
+        while all_users_fit(&pool) && pool.launch_next_task().is_some() {
             for one in 0..users.len() {
                 for other in 0..users.len() {
                     let before = pool.share(one, pool.tasks[one].saturating_sub(1));
-                    let theirs = pool.share(other, pool.tasks[other]);
+                    let other_share = pool.share(other, pool.tasks[other]);
                     // Its last task was given when nobody had less.
                     assert!(
-                        before <= theirs + 1e-9,
+                        before <= other_share + 1e-9,
                         "seed {seed}: {one} is more than a task ahead of {other}: {:?}",
                         pool.tasks
                     );
@@ -357,7 +360,7 @@ fn weighted_shares_differ_by_at_most_one_task() {
 
 /// Who has the larger weight has as many times more, at the same demands.
 #[test]
-fn weights_divide_in_proportion() {
+fn allocations_are_proportional_to_weights() {
     let mut users = vec![user([1, 1, 0]); 3];
     users[1].weight = 2;
     users[2].weight = 3;
@@ -374,7 +377,7 @@ fn weights_divide_in_proportion() {
 ///
 /// What an operator has against it is tested here too: a guarantee for `n2/1`.
 #[test]
-fn the_starvation_of_hierarchies_and_the_way_out() {
+fn guarantee_prevents_hierarchical_starvation() {
     let user = |role: &str, task| User {
         role: role.to_owned(),
         weight: 1,
@@ -388,7 +391,7 @@ fn the_starvation_of_hierarchies_and_the_way_out() {
     let mut pool = Pool::new([10, 0, 10], &users).fill();
     assert_eq!(pool.tasks, [5, 5, 10]);
     while pool.tasks[1] > 0 {
-        pool.finish(1);
+        pool.finish_task(1);
         pool = pool.fill();
         assert_eq!(pool.tasks[0] + pool.tasks[1], 10, "the CPUs are used");
     }
@@ -400,7 +403,7 @@ fn the_starvation_of_hierarchies_and_the_way_out() {
     pool.allocator.set_quota(Role::from("n2/1"), Some(quota));
     let mut pool = pool.fill();
     for _ in 0..10 {
-        pool.finish(1);
+        pool.finish_task(1);
         pool = pool.fill();
     }
     assert_eq!(pool.tasks, [5, 5, 10]);

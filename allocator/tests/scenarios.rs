@@ -3,38 +3,42 @@
 //!
 //! Lines that start with `#` are comments, lines that start with `->` are answers.
 
-mod oracle;
 mod harness;
+mod oracle;
 
 use std::{fs, path::Path};
 
 #[test]
-fn scenarios_give_what_their_files_say() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scenarios");
+fn scenarios_match_expected_output() {
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scenarios");
     let update = std::env::var_os("UPDATE").is_some();
     let mut count = 0;
-    let mut wrong = Vec::new();
-    let entries = fs::read_dir(&folder).unwrap();
+    let mut failures = Vec::new();
+    let entries = fs::read_dir(&directory).unwrap();
     let mut paths: Vec<_> = entries.map(|it| it.unwrap().path()).collect();
     paths.sort();
     for path in paths {
-        let before = fs::read_to_string(&path).unwrap();
-        let after = run(&before);
+        let expected = fs::read_to_string(&path).unwrap();
+        let actual = run_scenario(&expected);
         count += 1;
         if update {
-            fs::write(&path, &after).unwrap();
-        } else if before != after {
+            fs::write(&path, &actual).unwrap();
+        } else if expected != actual {
             let name = path.file_name().unwrap().display();
-            wrong.push(format!("{name} gives:\n{after}"));
+            failures.push(format!("{name} gives:\n{actual}"));
         }
     }
-    assert!(count > 10, "only {count} scenarios in {}", folder.display());
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(
+        count > 10,
+        "only {count} scenarios in {}",
+        directory.display()
+    );
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
-fn run(text: &str) -> String {
+fn run_scenario(text: &str) -> String {
     let options = text.lines().find(|it| it.starts_with("options"));
-    let mut world = harness::World::new(options.unwrap_or("options"), 1);
+    let mut harness = harness::AllocatorHarness::new(options.unwrap_or("options"), 1);
     let mut output = String::new();
     for line in text.lines().filter(|it| !it.starts_with("->")) {
         output.push_str(line);
@@ -42,8 +46,8 @@ fn run(text: &str) -> String {
         if line.is_empty() || line.starts_with('#') || line.starts_with("options") {
             continue;
         }
-        for answer in world.run(line) {
-            output.push_str(&format!("-> {answer}\n"));
+        for output_line in harness.run(line) {
+            output.push_str(&format!("-> {output_line}\n"));
         }
     }
     output

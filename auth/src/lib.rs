@@ -24,7 +24,7 @@ pub mod users;
 
 /// Why a text holds no credentials.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Error {
+pub enum CredentialsError {
     /// Neither Mesos' JSON nor its lines of `principal secret`.
     #[error(
         "credentials: expected {{\"credentials\": [{{\"principal\": \"...\", \"secret\": \"...\"}}]}} \
@@ -33,19 +33,19 @@ pub enum Error {
     Syntax(String),
     /// One principal, two secrets.
     #[error("credentials: principal {0:?} is listed twice")]
-    Twice(String),
+    DuplicatePrincipal(String),
     /// A principal nobody can be.
     #[error("credentials: a principal is empty")]
-    Empty,
+    EmptyPrincipal,
     /// One is needed to be somebody.
     #[error(
         "expected one principal and its secret, as `principal secret` or \
          {{\"principal\": \"...\", \"secret\": \"...\"}}, and found {0}"
     )]
-    NotOne(usize),
+    NotExactlyOne(usize),
     /// A file that was cut off, most likely: nobody would be admitted any more.
     #[error("credentials: there are none")]
-    None,
+    NoCredentials,
 }
 
 /// Principals and their secrets.
@@ -66,15 +66,15 @@ impl Credentials {
     ///
     /// # Errors
     /// When it is neither, or a principal is empty or listed twice.
-    pub fn parse(text: &str) -> Result<Credentials, Error> {
-        let pairs = pairs(text)?;
+    pub fn parse(text: &str) -> Result<Credentials, CredentialsError> {
+        let pairs = parse_pairs(text)?;
         let mut secrets = BTreeMap::new();
         for (principal, secret) in pairs {
             if principal.is_empty() {
-                return Err(Error::Empty);
+                return Err(CredentialsError::EmptyPrincipal);
             }
             if secrets.insert(principal.clone(), secret).is_some() {
-                return Err(Error::Twice(principal));
+                return Err(CredentialsError::DuplicatePrincipal(principal));
             }
         }
         Ok(Credentials { secrets })
@@ -96,9 +96,9 @@ impl Credentials {
     }
 
     /// Whether the secret is this principal's.
-    pub fn admits(&self, principal: &str, secret: &str) -> bool {
+    pub fn verify(&self, principal: &str, secret: &str) -> bool {
         match self.secrets.get(principal) {
-            Some(known) => known.as_bytes().ct_eq(secret.as_bytes()).into(),
+            Some(expected) => expected.as_bytes().ct_eq(secret.as_bytes()).into(),
             None => {
                 // As long as for a principal that exists, whose secret is as good as never of the same length.
                 let _ = bool::from(b"".ct_eq(secret.as_bytes()));
@@ -112,25 +112,25 @@ impl Credentials {
 ///
 /// # Errors
 /// When it is neither, or has not exactly one principal.
-pub fn credential(text: &str) -> Result<(String, String), Error> {
-    let mut pairs = pairs(text)?;
+pub fn parse_credential(text: &str) -> Result<(String, String), CredentialsError> {
+    let mut pairs = parse_pairs(text)?;
     match (pairs.len(), pairs.pop()) {
-        (1, Some((principal, _))) if principal.is_empty() => Err(Error::Empty),
+        (1, Some((principal, _))) if principal.is_empty() => Err(CredentialsError::EmptyPrincipal),
         (1, Some(pair)) => Ok(pair),
-        (count, _) => Err(Error::NotOne(count)),
+        (count, _) => Err(CredentialsError::NotExactlyOne(count)),
     }
 }
 
-fn pairs(text: &str) -> Result<Vec<(String, String)>, Error> {
+fn parse_pairs(text: &str) -> Result<Vec<(String, String)>, CredentialsError> {
     // Some editors begin a file with a mark.
     let text = text.trim_start_matches('\u{feff}');
     match text.trim_start().starts_with('{') {
-        true => json::credentials(text).map_err(Error::Syntax),
-        false => lines(text),
+        true => json::parse_credentials(text).map_err(CredentialsError::Syntax),
+        false => parse_lines(text),
     }
 }
 
-fn lines(text: &str) -> Result<Vec<(String, String)>, Error> {
+fn parse_lines(text: &str) -> Result<Vec<(String, String)>, CredentialsError> {
     let lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
     lines
         .enumerate()
@@ -141,7 +141,7 @@ fn lines(text: &str) -> Result<Vec<(String, String)>, Error> {
                 (Some(principal), Some(secret), None) => {
                     Ok((principal.to_owned(), secret.to_owned()))
                 }
-                _ => Err(Error::Syntax(format!(
+                _ => Err(CredentialsError::Syntax(format!(
                     "entry {} has not two words",
                     index + 1
                 ))),
@@ -174,14 +174,14 @@ pub enum Realm {
 /// A request is not admitted: 401, with a challenge.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{reason}")]
-pub struct Refused {
+pub struct AuthenticationError {
     /// What was wrong and what would be right.
     pub reason: &'static str,
 }
 
 /// Who is admitted where: a snapshot, replaced as a whole.
 #[derive(Debug, Clone, Default)]
-pub struct Authority {
+pub struct BasicAuthenticator {
     credentials: Arc<Credentials>,
     readonly: bool,
     readwrite: bool,
@@ -189,23 +189,23 @@ pub struct Authority {
     agents: bool,
 }
 
-impl Authority {
+impl BasicAuthenticator {
     /// Admits everybody everywhere.
-    pub fn open() -> Authority {
-        Authority::default()
+    pub fn disabled() -> BasicAuthenticator {
+        BasicAuthenticator::default()
     }
 
     /// Admits those with credentials, nowhere else than to the realms added later.
-    pub fn with(credentials: Credentials) -> Authority {
-        Authority {
+    pub fn new(credentials: Credentials) -> BasicAuthenticator {
+        BasicAuthenticator {
             credentials: Arc::new(credentials),
-            ..Authority::default()
+            ..BasicAuthenticator::default()
         }
     }
 
     /// Whether the realm admits those alone who authenticate.
     #[must_use]
-    pub fn require(mut self, realm: Realm, required: bool) -> Authority {
+    pub fn require(mut self, realm: Realm, required: bool) -> BasicAuthenticator {
         match realm {
             Realm::ReadOnly => self.readonly = required,
             Realm::ReadWrite => self.readwrite = required,
@@ -221,7 +221,7 @@ impl Authority {
     }
 
     /// Whether any realm admits nobody without a name.
-    pub fn has_accounts(&self) -> bool {
+    pub fn is_enabled(&self) -> bool {
         self.readonly || self.readwrite || self.frameworks || self.agents
     }
 
@@ -240,13 +240,13 @@ impl Authority {
     ///
     /// # Errors
     /// The realm requires credentials, and these are missing or wrong.
-    pub fn admit(
+    pub fn authenticate_for_realm(
         &self,
         realm: Realm,
         authorization: Option<&str>,
-    ) -> Result<Option<Principal>, Refused> {
+    ) -> Result<Option<Principal>, AuthenticationError> {
         match self.requires(realm) {
-            true => self.identify(authorization).map(Some),
+            true => self.authenticate(authorization).map(Some),
             false => Ok(None),
         }
     }
@@ -255,11 +255,14 @@ impl Authority {
     ///
     /// # Errors
     /// It is missing or wrong.
-    pub fn identify(&self, authorization: Option<&str>) -> Result<Principal, Refused> {
-        let (principal, secret) = pair(authorization)?;
-        match self.credentials.admits(&principal, &secret) {
+    pub fn authenticate(
+        &self,
+        authorization: Option<&str>,
+    ) -> Result<Principal, AuthenticationError> {
+        let (principal, secret) = parse_basic_auth(authorization)?;
+        match self.credentials.verify(&principal, &secret) {
             true => Ok(Principal::from(principal)),
-            false => Err(Refused {
+            false => Err(AuthenticationError {
                 reason: "the principal is not known, or the secret is not its",
             }),
         }
@@ -270,11 +273,13 @@ impl Authority {
 ///
 /// # Errors
 /// It is missing, or no Basic authentication.
-pub fn pair(authorization: Option<&str>) -> Result<(String, String), Refused> {
-    let refused = |reason| Refused { reason };
+pub fn parse_basic_auth(
+    authorization: Option<&str>,
+) -> Result<(String, String), AuthenticationError> {
+    let reject = |reason| AuthenticationError { reason };
     let header = authorization
-        .ok_or_else(|| refused("expecting 'Authorization: Basic ...' to be present"))?;
-    let malformed = || refused("expecting 'Authorization' to be Basic with principal:secret");
+        .ok_or_else(|| reject("expecting 'Authorization: Basic ...' to be present"))?;
+    let malformed = || reject("expecting 'Authorization' to be Basic with principal:secret");
     let (scheme, encoded) = header.split_once(' ').ok_or_else(malformed)?;
     if !scheme.eq_ignore_ascii_case("basic") {
         return Err(malformed());
@@ -290,7 +295,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn base64_as_clients_write_it() {
+    fn base64_accepts_missing_padding_and_trailing_bits() {
         for (text, bytes) in [
             ("", Some(&b""[..])),
             ("Zg==", Some(b"f")),
@@ -309,19 +314,19 @@ mod tests {
     const JSON: &str = r#"{"credentials": [{"principal": "one", "secret": "s:\u0031"}]}"#;
 
     #[test]
-    fn both_forms_of_the_file_are_read() {
+    fn parses_json_and_line_formats() {
         for text in [JSON, "one s:1\n\n"] {
             let credentials = Credentials::parse(text).unwrap();
-            assert!(credentials.admits("one", "s:1"));
-            assert!(!credentials.admits("one", "s:2"));
-            assert!(!credentials.admits("one", "s:"));
-            assert!(!credentials.admits("two", "s:1"));
+            assert!(credentials.verify("one", "s:1"));
+            assert!(!credentials.verify("one", "s:2"));
+            assert!(!credentials.verify("one", "s:"));
+            assert!(!credentials.verify("two", "s:1"));
             assert!(!format!("{credentials:?}").contains("s:1"));
         }
     }
 
     #[test]
-    fn damaged_files_are_refused_without_showing_secrets() {
+    fn malformed_files_are_rejected_without_leaking_secrets() {
         for text in [
             "{",
             "{}",
@@ -337,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn who_a_client_is() {
+    fn parses_single_credential() {
         for text in [
             "agent s3cret",
             "agent s3cret\n",
@@ -346,12 +351,12 @@ mod tests {
             r#"{"principal": "agent", "secret": "s3cret"}"#,
             r#"{"credentials": [{"principal": "agent", "secret": "s3cret"}]}"#,
         ] {
-            let pair = credential(text);
+            let pair = parse_credential(text);
             assert_eq!(pair, Ok(("agent".into(), "s3cret".into())), "{text:?}");
             let credentials = Credentials::parse(text).unwrap();
-            assert!(credentials.admits("agent", "s3cret"), "{text:?}");
+            assert!(credentials.verify("agent", "s3cret"), "{text:?}");
         }
-        for (text, part) in [
+        for (text, expected) in [
             ("", "found 0"),
             ("a hidden\nb hidden", "found 2"),
             ("hidden", "two words"),
@@ -359,24 +364,27 @@ mod tests {
             (r#"{"principal": "a"}"#, "secret is not a string"),
             (r#"{"principal": "", "secret": "hidden"}"#, "empty"),
         ] {
-            let error = credential(text).unwrap_err().to_string();
-            assert!(error.contains(part), "{text:?}: {error}");
+            let error = parse_credential(text).unwrap_err().to_string();
+            assert!(error.contains(expected), "{text:?}: {error}");
             assert!(!error.contains("hidden"), "{error}");
         }
     }
 
     #[test]
-    fn realms_ask_for_what_they_require() {
-        let authority =
-            Authority::with(Credentials::parse(JSON).unwrap()).require(Realm::ReadWrite, true);
+    fn only_required_realms_check_credentials() {
+        let authenticator = BasicAuthenticator::new(Credentials::parse(JSON).unwrap())
+            .require(Realm::ReadWrite, true);
         // one:s:1
-        let right = Some("Basic b25lOnM6MQ==");
-        assert_eq!(authority.admit(Realm::ReadOnly, None), Ok(None));
+        let valid = Some("Basic b25lOnM6MQ==");
         assert_eq!(
-            authority.admit(Realm::ReadWrite, right),
+            authenticator.authenticate_for_realm(Realm::ReadOnly, None),
+            Ok(None)
+        );
+        assert_eq!(
+            authenticator.authenticate_for_realm(Realm::ReadWrite, valid),
             Ok(Some("one".into()))
         );
-        for wrong in [
+        for invalid in [
             None,
             Some("Basic"),
             Some("Bearer b25lOnM6MQ=="),
@@ -384,10 +392,15 @@ mod tests {
             Some("Basic !"),
         ] {
             assert!(
-                authority.admit(Realm::ReadWrite, wrong).is_err(),
-                "{wrong:?}"
+                authenticator
+                    .authenticate_for_realm(Realm::ReadWrite, invalid)
+                    .is_err(),
+                "{invalid:?}"
             );
         }
-        assert_eq!(Authority::open().admit(Realm::Frameworks, None), Ok(None));
+        assert_eq!(
+            BasicAuthenticator::disabled().authenticate_for_realm(Realm::Frameworks, None),
+            Ok(None)
+        );
     }
 }

@@ -4,7 +4,7 @@
 const ROOT: &str = "root";
 
 /// The user that a name stands for.
-pub fn effective(user: &str) -> &str {
+pub fn effective_user(user: &str) -> &str {
     match user {
         "" => ROOT,
         user => user,
@@ -13,7 +13,7 @@ pub fn effective(user: &str) -> &str {
 
 /// Whether a user is root: by name, by number, or by saying nothing.
 pub fn is_root(user: &str) -> bool {
-    effective(user) == ROOT || user.parse::<u64>() == Ok(0)
+    effective_user(user) == ROOT || user.parse::<u64>() == Ok(0)
 }
 
 #[cfg(test)]
@@ -21,7 +21,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn root_has_many_names() {
+    fn root_is_recognized_by_name_uid_or_default() {
         for user in ["root", "", "0", "00", "+0"] {
             assert!(is_root(user), "{user:?}");
         }

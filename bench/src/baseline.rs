@@ -10,12 +10,12 @@ use std::{
 };
 
 /// Median time of an append of `bytes` with `fdatasync`, over `rounds`.
-pub(crate) fn synced_append(folder: &Path, bytes: usize, rounds: usize) -> Result<Duration> {
-    append(&folder.join("floor"), bytes, rounds).map(median)
+pub(crate) fn synced_append(dir: &Path, bytes: usize, rounds: usize) -> Result<Duration> {
+    time_appends(&dir.join("floor"), bytes, rounds).map(median)
 }
 
 /// The time of each append of `bytes` with `fdatasync` to a new file.
-fn append(file: &Path, bytes: usize, rounds: usize) -> Result<Vec<Duration>> {
+fn time_appends(file: &Path, bytes: usize, rounds: usize) -> Result<Vec<Duration>> {
     let mut file = File::create(file)?;
     let data = vec![7; bytes];
     let mut times = Vec::with_capacity(rounds);
@@ -31,23 +31,24 @@ fn append(file: &Path, bytes: usize, rounds: usize) -> Result<Vec<Duration>> {
 /// Median time of an append of `bytes` with `fdatasync` while so many files of one disk are written
 /// in the same way, over `rounds`.
 pub(crate) fn concurrent_appends(
-    folder: &Path,
+    dir: &Path,
     bytes: usize,
     rounds: usize,
     files: usize,
 ) -> Result<Duration> {
-    let all = std::thread::scope(|scope| {
-        let begin = |index: usize| {
-            scope.spawn(move || append(&folder.join(format!("floor-{index}")), bytes, rounds))
+    let times_per_file = std::thread::scope(|scope| {
+        let spawn_writer = |index: usize| {
+            scope.spawn(move || time_appends(&dir.join(format!("floor-{index}")), bytes, rounds))
         };
-        let threads: Vec<_> = (0..files).map(begin).collect();
-        let join = |it: std::thread::ScopedJoinHandle<'_, Result<Vec<Duration>>>| {
-            it.join()
+        let threads: Vec<_> = (0..files).map(spawn_writer).collect();
+        let join = |handle: std::thread::ScopedJoinHandle<'_, Result<Vec<Duration>>>| {
+            handle
+                .join()
                 .map_err(|_| anyhow::anyhow!("a thread that appends panicked"))?
         };
         threads.into_iter().map(join).collect::<Result<Vec<_>>>()
     })?;
-    Ok(median(all.concat()))
+    Ok(median(times_per_file.concat()))
 }
 
 /// Median round trip of one byte over loopback TCP.

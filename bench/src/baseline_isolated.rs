@@ -23,21 +23,21 @@ const TASK_STACK: usize = 1 << 10;
 /// That of its init has the task's on it.
 const INIT_STACK: usize = 4 * TASK_STACK;
 /// Exit status of one that could not do its part.
-const FAILED: c_int = 127;
+const EXIT_SETUP_FAILED: c_int = 127;
 
 /// What a process does; it returns its exit status.
-type Child = extern "C" fn(*mut c_void) -> c_int;
+type ChildEntryPoint = extern "C" fn(*mut c_void) -> c_int;
 
 /// Where the sandboxes are. They go with it, and not before: to delete files slows down who makes others.
 #[derive(Debug)]
-pub(crate) struct Sandboxes(TempDir);
+pub(crate) struct SandboxRoot(TempDir);
 
-impl Sandboxes {
+impl SandboxRoot {
     /// None yet.
-    pub(crate) fn new() -> Result<Sandboxes> {
-        let top = tempfile::Builder::new().prefix("tepui-bench-").tempdir()?;
-        fs::create_dir(top.path().join("executors"))?;
-        Ok(Sandboxes(top))
+    pub(crate) fn new() -> Result<SandboxRoot> {
+        let root = tempfile::Builder::new().prefix("tepui-bench-").tempdir()?;
+        fs::create_dir(root.path().join("executors"))?;
+        Ok(SandboxRoot(root))
     }
 
     /// Runs one `true` to its end.
@@ -47,8 +47,9 @@ impl Sandboxes {
     pub(crate) fn run(&self) -> Result<()> {
         let id = uuid::Uuid::new_v4();
         let executor = self.0.path().join(format!("executors/{id}"));
-        make(&executor, &id.to_string())?;
-        let status = start::<INIT_STACK>(init, libc::CLONE_NEWPID | libc::CLONE_NEWNS)?;
+        create_sandbox(&executor, &id.to_string())?;
+        let status =
+            clone_and_wait::<INIT_STACK>(init_main, libc::CLONE_NEWPID | libc::CLONE_NEWNS)?;
         ensure!(
             status == 0,
             "`true` in namespaces ended with wait status {status}"
@@ -57,11 +58,11 @@ impl Sandboxes {
     }
 }
 
-fn make(executor: &Path, container: &str) -> io::Result<()> {
+fn create_sandbox(executor: &Path, container: &str) -> io::Result<()> {
     let runs = executor.join("runs");
     let sandbox = runs.join(container);
-    for folder in [executor, &runs, &sandbox] {
-        fs::create_dir(folder)?;
+    for dir in [executor, &runs, &sandbox] {
+        fs::create_dir(dir)?;
     }
     symlink(&sandbox, runs.join("latest"))?;
     for name in ["stdout", "stderr"] {
@@ -71,7 +72,10 @@ fn make(executor: &Path, container: &str) -> io::Result<()> {
 }
 
 /// Starts a process in our memory, and gives its wait status. Allocates nothing: such a process calls this, too.
-fn start<const STACK: usize>(child: Child, namespaces: c_int) -> io::Result<c_int> {
+fn clone_and_wait<const STACK: usize>(
+    child: ChildEntryPoint,
+    namespaces: c_int,
+) -> io::Result<c_int> {
     let mut stack = [MaybeUninit::<u128>::uninit(); STACK];
     let flags = libc::CLONE_VM | libc::CLONE_VFORK | libc::SIGCHLD | namespaces;
     let mut status = 0;
@@ -86,21 +90,21 @@ fn start<const STACK: usize>(child: Child, namespaces: c_int) -> io::Result<c_in
     Ok(status)
 }
 
-extern "C" fn init(_: *mut c_void) -> c_int {
-    let (none, proc) = (ptr::null(), c"proc".as_ptr());
-    let private = libc::MS_REC | libc::MS_SLAVE;
+extern "C" fn init_main(_: *mut c_void) -> c_int {
+    let (null, proc) = (ptr::null(), c"proc".as_ptr());
+    let propagation = libc::MS_REC | libc::MS_SLAVE;
     // SAFETY: paths end in NUL, absent arguments are NULL. The first keeps the second from the machine's `/proc`.
     let is_mounted = unsafe {
-        libc::mount(none, c"/".as_ptr(), none, private, ptr::null()) == 0
+        libc::mount(null, c"/".as_ptr(), null, propagation, ptr::null()) == 0
             && libc::mount(proc, c"/proc".as_ptr(), proc, 0, ptr::null()) == 0
     };
-    match is_mounted && start::<TASK_STACK>(task, 0).is_ok_and(|it| it == 0) {
+    match is_mounted && clone_and_wait::<TASK_STACK>(task_main, 0).is_ok_and(|it| it == 0) {
         true => 0,
-        false => FAILED,
+        false => EXIT_SETUP_FAILED,
     }
 }
 
-extern "C" fn task(_: *mut c_void) -> c_int {
+extern "C" fn task_main(_: *mut c_void) -> c_int {
     let (arguments, environment) = ([c"true".as_ptr(), ptr::null()], [ptr::null()]);
     // SAFETY: texts end in NUL, and lists in NULL.
     unsafe {
@@ -110,7 +114,7 @@ extern "C" fn task(_: *mut c_void) -> c_int {
             environment.as_ptr(),
         )
     };
-    FAILED
+    EXIT_SETUP_FAILED
 }
 
 #[cfg(test)]
@@ -118,14 +122,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_run_leaves_a_sandbox_and_no_mount() -> Result<()> {
-        let procs = || -> Result<usize> {
+    fn run_creates_sandbox_and_leaks_no_mount() -> Result<()> {
+        let count_proc_mounts = || -> Result<usize> {
             let mounts = fs::read_to_string("/proc/self/mounts")?;
             Ok(mounts.lines().filter(|it| it.contains(" /proc ")).count())
         };
-        let (sandboxes, before) = (Sandboxes::new()?, procs()?);
+        let (sandboxes, before) = (SandboxRoot::new()?, count_proc_mounts()?);
         sandboxes.run()?;
-        assert_eq!(procs()?, before);
+        assert_eq!(count_proc_mounts()?, before);
         let mut executors = fs::read_dir(sandboxes.0.path().join("executors"))?;
         let executor = executors.next().expect("one")?.path();
         assert!(executor.join("runs/latest/stderr").is_file());

@@ -1,6 +1,6 @@
 //! Programs and containers that nobody but this process starts: what a machine can do of what agents do.
 
-use crate::baseline_isolated::Sandboxes;
+use crate::baseline_isolated::SandboxRoot;
 use anyhow::{Context, Result, bail};
 use bollard::{
     Docker,
@@ -19,7 +19,7 @@ use std::{
 
 /// What is started.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum SpawnKind {
     /// A process that ends at once.
     True,
     /// A process that sleeps for a second.
@@ -28,28 +28,30 @@ pub(crate) enum Kind {
     Docker(String),
 }
 
-impl Kind {
+impl SpawnKind {
     /// What a shell is told.
     pub(crate) fn command(&self) -> &'static str {
         match self {
-            Kind::True | Kind::Docker(_) => "true",
-            Kind::Sleep => "sleep 1",
+            SpawnKind::True | SpawnKind::Docker(_) => "true",
+            SpawnKind::Sleep => "sleep 1",
         }
     }
 }
 
 /// Starts so many, of which at most `alive` run at a time, and waits for their ends.
-pub(crate) async fn run(kind: &Kind, count: u64, alive: u64) -> Result<Duration> {
+pub(crate) async fn run(kind: &SpawnKind, count: u64, max_concurrency: u64) -> Result<Duration> {
     match kind {
         // More at a time would only wait for a processor.
-        Kind::True => processes(kind.command(), count, alive.min(processors()?)),
-        Kind::Sleep => processes(kind.command(), count, alive),
-        Kind::Docker(image) => containers(image, count, alive).await,
+        SpawnKind::True => {
+            spawn_processes(kind.command(), count, max_concurrency.min(cpu_count()?))
+        }
+        SpawnKind::Sleep => spawn_processes(kind.command(), count, max_concurrency),
+        SpawnKind::Docker(image) => run_containers(image, count, max_concurrency).await,
     }
 }
 
-fn processes(command: &str, count: u64, at_once: u64) -> Result<Duration> {
-    repeat(count, at_once, || {
+fn spawn_processes(command: &str, count: u64, concurrency: u64) -> Result<Duration> {
+    repeat_in_parallel(count, concurrency, || {
         let mut shell = Command::new("/bin/sh");
         let status = shell.args(["-c", command]).stdin(Stdio::null()).status()?;
         if !status.success() {
@@ -60,49 +62,61 @@ fn processes(command: &str, count: u64, at_once: u64) -> Result<Duration> {
 }
 
 /// So many of `true` that are [kept apart](crate::isolated).
-pub(crate) fn isolated(sandboxes: &Sandboxes, count: u64, alive: u64) -> Result<Duration> {
+pub(crate) fn run_isolated(
+    sandboxes: &SandboxRoot,
+    count: u64,
+    max_concurrency: u64,
+) -> Result<Duration> {
     // One of them often waits for the kernel to give up a namespace.
-    repeat(count, alive.min(2 * processors()?), || sandboxes.run())
+    repeat_in_parallel(count, max_concurrency.min(2 * cpu_count()?), || {
+        sandboxes.run()
+    })
 }
 
-fn processors() -> Result<u64> {
+fn cpu_count() -> Result<u64> {
     Ok(std::thread::available_parallelism()?.get() as u64)
 }
 
 /// Does something so often, on so many threads.
-fn repeat(count: u64, at_once: u64, once: impl Fn() -> Result<()> + Sync) -> Result<Duration> {
+fn repeat_in_parallel(
+    count: u64,
+    concurrency: u64,
+    action: impl Fn() -> Result<()> + Sync,
+) -> Result<Duration> {
     let next = AtomicU64::new(0);
-    let since = Instant::now();
-    let one_by_one = || -> Result<()> {
+    let started_at = Instant::now();
+    let worker = || -> Result<()> {
         while next.fetch_add(1, Ordering::Relaxed) < count {
-            once()?;
+            action()?;
         }
         Ok(())
     };
     std::thread::scope(|scope| {
-        let threads: Vec<_> = (0..at_once).map(|_| scope.spawn(one_by_one)).collect();
+        let threads: Vec<_> = (0..concurrency).map(|_| scope.spawn(worker)).collect();
         for thread in threads {
             let joined = thread.join();
             joined.unwrap_or_else(|_| bail!("a thread that spawns panicked"))?;
         }
         anyhow::Ok(())
     })?;
-    Ok(since.elapsed())
+    Ok(started_at.elapsed())
 }
 
-async fn containers(image: &str, count: u64, at_once: u64) -> Result<Duration> {
+async fn run_containers(image: &str, count: u64, concurrency: u64) -> Result<Duration> {
     let docker =
         Docker::connect_with_unix("/var/run/docker.sock", 120, bollard::API_DEFAULT_VERSION)?;
     let inspected = docker.inspect_image(image).await;
     inspected.with_context(|| format!("no Docker engine that has the image {image}"))?;
-    let since = Instant::now();
+    let started_at = Instant::now();
     stream::iter((0..count).map(Ok))
-        .try_for_each_concurrent(at_once as usize, |number| container(&docker, image, number))
+        .try_for_each_concurrent(concurrency as usize, |number| {
+            run_container(&docker, image, number)
+        })
         .await?;
-    Ok(since.elapsed())
+    Ok(started_at.elapsed())
 }
 
-async fn container(docker: &Docker, image: &str, number: u64) -> Result<()> {
+async fn run_container(docker: &Docker, image: &str, number: u64) -> Result<()> {
     let name = format!("tepui-bench-{}-{number}", std::process::id());
     let body = ContainerCreateBody {
         image: Some(image.to_owned()),
@@ -118,8 +132,9 @@ async fn container(docker: &Docker, image: &str, number: u64) -> Result<()> {
     docker
         .start_container(&name, None::<StartContainerOptions>)
         .await?;
-    let mut ends = docker.wait_container(&name, None::<WaitContainerOptions>);
-    ends.next()
+    let mut exits = docker.wait_container(&name, None::<WaitContainerOptions>);
+    exits
+        .next()
         .await
         .context("the engine does not say how a container ended")??;
     let force = RemoveContainerOptionsBuilder::default().force(true).build();

@@ -11,32 +11,34 @@ use std::{
 use tepui_cli::Context;
 
 /// Who is asked to end has this long.
-const LAST_WORDS: Duration = Duration::from_secs(5);
+const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_secs(5);
 
 /// A started binary, ended when dropped.
 #[derive(Debug)]
-pub(crate) struct Process {
+pub(crate) struct ChildProcess {
     child: Child,
     /// What it leaves on the machine goes when it is asked to end, and so it is.
-    tidies_up: bool,
+    graceful_shutdown: bool,
     pub(crate) address: SocketAddr,
 }
 
-impl Process {
+impl ChildProcess {
     pub(crate) fn id(&self) -> u32 {
         self.child.id()
     }
 }
 
-impl Drop for Process {
+impl Drop for ChildProcess {
     fn drop(&mut self) {
         // Not reaped yet: the number is its own.
-        let pid = Pid::from_raw(self.child.id() as i32).filter(|_| self.tidies_up);
+        let pid = Pid::from_raw(self.child.id() as i32).filter(|_| self.graceful_shutdown);
         if let Some(pid) = pid
             && kill_process(pid, Signal::TERM).is_ok()
         {
-            let asked = Instant::now();
-            while asked.elapsed() < LAST_WORDS && matches!(self.child.try_wait(), Ok(None)) {
+            let signaled_at = Instant::now();
+            while signaled_at.elapsed() < SHUTDOWN_GRACE_PERIOD
+                && matches!(self.child.try_wait(), Ok(None))
+            {
                 std::thread::sleep(Duration::from_millis(10));
             }
         }
@@ -46,7 +48,7 @@ impl Drop for Process {
 }
 
 /// The path of a binary built together with this one.
-fn binary(name: &str) -> Result<PathBuf> {
+fn binary_path(name: &str) -> Result<PathBuf> {
     let mut path = std::env::current_exe()?;
     path.set_file_name(name);
     if !path.exists() {
@@ -66,27 +68,27 @@ fn free_port() -> Result<u16> {
 
 /// Masters of one cluster, on loopback.
 #[derive(Debug)]
-pub(crate) struct Masters {
+pub(crate) struct LocalMasters {
     /// In order of their addresses; `None` while one is dead.
-    processes: Vec<Option<Process>>,
+    processes: Vec<Option<ChildProcess>>,
     addresses: Vec<SocketAddr>,
-    raft: Vec<SocketAddr>,
-    folder: PathBuf,
+    raft_addresses: Vec<SocketAddr>,
+    dir: PathBuf,
 }
 
-impl Masters {
+impl LocalMasters {
     /// Starts so many masters with their files under `folder` and waits until they serve.
-    pub(crate) async fn start(folder: &Path, count: usize) -> Result<Masters> {
-        let mut masters = Masters {
+    pub(crate) async fn start(dir: &Path, count: usize) -> Result<LocalMasters> {
+        let mut masters = LocalMasters {
             processes: Vec::new(),
             addresses: Vec::new(),
-            raft: Vec::new(),
-            folder: folder.to_owned(),
+            raft_addresses: Vec::new(),
+            dir: dir.to_owned(),
         };
         for _ in 0..count {
             let address = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
             masters.addresses.push(address(free_port()?));
-            masters.raft.push(address(free_port()?));
+            masters.raft_addresses.push(address(free_port()?));
             masters.processes.push(None);
         }
         for index in 0..count {
@@ -97,15 +99,19 @@ impl Masters {
 
     /// Starts one that is dead.
     pub(crate) async fn restart(&mut self, index: usize) -> Result<()> {
-        let work_dir = self.folder.join(format!("master-{index}"));
+        let work_dir = self.dir.join(format!("master-{index}"));
         // What is measured may keep much there.
         let mut flags = vec!["--state_quota=8GB".to_owned()];
-        if self.raft.len() > 1 {
-            let peers: Vec<String> = self.raft.iter().map(SocketAddr::to_string).collect();
+        if self.raft_addresses.len() > 1 {
+            let peers: Vec<String> = self
+                .raft_addresses
+                .iter()
+                .map(SocketAddr::to_string)
+                .collect();
             flags.push(format!("--peers={}", peers.join(",")));
         }
-        let (port, raft) = (self.addresses[index].port(), self.raft[index]);
-        let process = start_master_at(port, &self.folder, &work_dir, raft, &flags).await?;
+        let (port, raft) = (self.addresses[index].port(), self.raft_addresses[index]);
+        let process = start_master_at(port, &self.dir, &work_dir, raft, &flags).await?;
         self.processes[index] = Some(process);
         Ok(())
     }
@@ -122,12 +128,12 @@ impl Masters {
 
     /// The process id of one, while it lives.
     pub(crate) fn id(&self, index: usize) -> Option<u32> {
-        self.processes[index].as_ref().map(Process::id)
+        self.processes[index].as_ref().map(ChildProcess::id)
     }
 
     /// Process ids of those that live.
     pub(crate) fn ids(&self) -> impl Iterator<Item = u32> {
-        self.processes.iter().flatten().map(Process::id)
+        self.processes.iter().flatten().map(ChildProcess::id)
     }
 }
 
@@ -138,55 +144,55 @@ pub(crate) fn free_address() -> Result<SocketAddr> {
 
 /// Starts one master on its own folder, with flags of its own, and waits until it serves.
 pub(crate) async fn start_master(
-    folder: &Path,
+    dir: &Path,
     work_dir: &Path,
     raft: SocketAddr,
     flags: &[String],
-) -> Result<Process> {
-    start_master_at(free_port()?, folder, work_dir, raft, flags).await
+) -> Result<ChildProcess> {
+    start_master_at(free_port()?, dir, work_dir, raft, flags).await
 }
 
 async fn start_master_at(
     port: u16,
-    folder: &Path,
+    dir: &Path,
     work_dir: &Path,
     raft: SocketAddr,
     flags: &[String],
-) -> Result<Process> {
+) -> Result<ChildProcess> {
     let work_dir = format!("--work_dir={}", work_dir.display());
     let raft = format!("--raft_port={}", raft.port());
-    let mut all = vec![work_dir.as_str(), raft.as_str()];
-    all.extend(flags.iter().map(String::as_str));
-    start("tepui-master", folder, port, &all).await
+    let mut args = vec![work_dir.as_str(), raft.as_str()];
+    args.extend(flags.iter().map(String::as_str));
+    start_on_loopback("tepui-master", dir, port, &args).await
 }
 
 /// Starts an agent with its files under `folder` and waits until it serves.
 pub(crate) async fn start_agent(
-    folder: &Path,
+    dir: &Path,
     master: SocketAddr,
     flags: &[&str],
-) -> Result<Process> {
+) -> Result<ChildProcess> {
     let port = free_port()?;
-    let work_dir = format!("--work_dir={}", folder.join("agent").display());
+    let work_dir = format!("--work_dir={}", dir.join("agent").display());
     let master = format!("--master={master}");
-    let mut all = vec![work_dir.as_str(), master.as_str()];
-    all.extend_from_slice(flags);
-    let mut agent = start("tepui-agent", folder, port, &all).await?;
-    agent.tidies_up = true;
+    let mut args = vec![work_dir.as_str(), master.as_str()];
+    args.extend_from_slice(flags);
+    let mut agent = start_on_loopback("tepui-agent", dir, port, &args).await?;
+    agent.graceful_shutdown = true;
     Ok(agent)
 }
 
 /// Starts a scheduler of jobs with its log under `folder` and waits until it listens.
-pub(crate) async fn start_jobs(folder: &Path, masters: &Context) -> Result<Process> {
-    start_scheduler("tepui-chronos", folder, masters).await
+pub(crate) async fn start_chronos(dir: &Path, masters: &Context) -> Result<ChildProcess> {
+    start_scheduler("tepui-chronos", dir, masters).await
 }
 
 /// The same of services.
-pub(crate) async fn start_services(folder: &Path, masters: &Context) -> Result<Process> {
-    start_scheduler("tepui-marathon", folder, masters).await
+pub(crate) async fn start_marathon(dir: &Path, masters: &Context) -> Result<ChildProcess> {
+    start_scheduler("tepui-marathon", dir, masters).await
 }
 
-async fn start_scheduler(name: &str, folder: &Path, masters: &Context) -> Result<Process> {
+async fn start_scheduler(name: &str, dir: &Path, masters: &Context) -> Result<ChildProcess> {
     let port = free_port()?;
     let mut flags = vec![
         // What the masters are told, too.
@@ -199,42 +205,55 @@ async fn start_scheduler(name: &str, folder: &Path, masters: &Context) -> Result
         // A certificate of its own would be that of its port, too.
         flags.push(format!("--tls_ca_file={}", tls.authorities().display()));
     }
-    if let Some(it) = &masters.credentials {
+    if let Some(credentials) = &masters.credentials {
         // The folder is ours alone.
-        let secret = folder.join("secret");
-        std::fs::write(&secret, &it.secret)?;
-        flags.push(format!("--mesos_authentication_principal={}", it.principal));
+        let secret_file = dir.join("secret");
+        std::fs::write(&secret_file, &credentials.secret)?;
+        flags.push(format!(
+            "--mesos_authentication_principal={}",
+            credentials.principal
+        ));
         flags.push(format!(
             "--mesos_authentication_secret_file={}",
-            secret.display()
+            secret_file.display()
         ));
     }
-    run(name, folder, port, &flags).await
+    spawn_and_wait(name, dir, port, &flags).await
 }
 
-async fn start(name: &str, folder: &Path, port: u16, flags: &[&str]) -> Result<Process> {
-    let own = ["--ip=127.0.0.1".to_owned(), format!("--port={port}")];
-    let flags = flags.iter().map(|it| (*it).to_owned()).chain(own);
-    run(name, folder, port, &flags.collect::<Vec<_>>()).await
+async fn start_on_loopback(
+    name: &str,
+    dir: &Path,
+    port: u16,
+    flags: &[&str],
+) -> Result<ChildProcess> {
+    let listen_flags = ["--ip=127.0.0.1".to_owned(), format!("--port={port}")];
+    let flags = flags.iter().map(|it| (*it).to_owned()).chain(listen_flags);
+    spawn_and_wait(name, dir, port, &flags.collect::<Vec<_>>()).await
 }
 
 /// Starts a binary and waits until it listens at its port.
-async fn run(name: &str, folder: &Path, port: u16, flags: &[String]) -> Result<Process> {
-    let path = folder.join(format!("{name}-{port}.log"));
+async fn spawn_and_wait(
+    name: &str,
+    dir: &Path,
+    port: u16,
+    flags: &[String],
+) -> Result<ChildProcess> {
+    let path = dir.join(format!("{name}-{port}.log"));
     let log = std::fs::File::options()
         .create(true)
         .append(true)
         .open(&path)?;
-    let child = Command::new(binary(name)?)
+    let child = Command::new(binary_path(name)?)
         .args(flags)
         .stdin(Stdio::null())
         .stdout(log.try_clone()?)
         .stderr(log)
         .spawn()
         .with_context(|| format!("starting {name}"))?;
-    let process = Process {
+    let process = ChildProcess {
         child,
-        tidies_up: false,
+        graceful_shutdown: false,
         address: SocketAddr::from((Ipv4Addr::LOCALHOST, port)),
     };
     let started = Instant::now();

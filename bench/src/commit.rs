@@ -6,7 +6,7 @@
 //! committed (the newest thousand of them). The floor is what no implementation could save: a round trip to a peer and a synced
 //! append, with as many masters syncing to the same disk at once.
 
-use crate::{http_client, cluster::Masters, baseline, harness::statistics::quantile_of_times};
+use crate::{baseline, cluster::LocalMasters, harness::statistics::duration_quantile, http_client};
 use anyhow::{Context, Result, bail};
 use serde_json::{Value, json};
 use std::{
@@ -18,7 +18,7 @@ use tokio::task::JoinSet;
 
 /// Options of `tepui-bench commit`.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Options {
+pub(crate) struct CommitOptions {
     /// Writers at once, with commas between the numbers
     #[arg(long, value_delimiter = ',', default_values_t = [1, 100, 1_000])]
     writers: Vec<usize>,
@@ -37,57 +37,60 @@ pub(crate) struct Options {
 const WRITERS_PER_CLIENT: usize = 50;
 
 /// Runs the benchmark and reports.
-pub(crate) async fn run(options: Options) -> Result<Value> {
-    let folder = tempfile::Builder::new().prefix("tepui-bench-").tempdir()?;
-    let masters = Masters::start(folder.path(), options.masters.into()).await?;
+pub(crate) async fn run(options: CommitOptions) -> Result<Value> {
+    let dir = tempfile::Builder::new().prefix("tepui-bench-").tempdir()?;
+    let masters = LocalMasters::start(dir.path(), options.masters.into()).await?;
     let addresses = masters.addresses().to_vec();
     let bytes = options.bytes as usize;
     // Written once before it is measured, so that a leader is there and connections are open.
-    write_all(&addresses, 1, bytes, Duration::from_millis(500)).await?;
-    let sync = baseline::concurrent_appends(folder.path(), bytes, 300, options.masters.into())?;
+    run_writers(&addresses, 1, bytes, Duration::from_millis(500)).await?;
+    let sync = baseline::concurrent_appends(dir.path(), bytes, 300, options.masters.into())?;
     let round_trip = baseline::round_trip(2000)?;
-    let floor = sync + round_trip;
+    let baseline_latency = sync + round_trip;
     let mut rounds = Vec::new();
     for writers in &options.writers {
         if *writers == 0 {
             bail!("--writers: expected at least 1");
         }
-        write_all(
+        run_writers(
             &addresses,
             *writers,
             bytes,
             Duration::from_secs(options.seconds) / 10,
         )
         .await?;
-        let leader = addresses[http_client::leader(&addresses).await?];
-        let before = http_client::metrics(leader).await?;
-        let began = Instant::now();
-        let time = Duration::from_secs(options.seconds);
-        let times = write_all(&addresses, *writers, bytes, time).await?;
-        let took = began.elapsed().as_secs_f64();
-        let after = http_client::metrics(leader).await?;
-        let since = |name: &str| -> Result<f64> {
+        let leader = addresses[http_client::find_leader(&addresses).await?];
+        let before = http_client::fetch_metrics(leader).await?;
+        let started = Instant::now();
+        let duration = Duration::from_secs(options.seconds);
+        let latencies = run_writers(&addresses, *writers, bytes, duration).await?;
+        let elapsed = started.elapsed().as_secs_f64();
+        let after = http_client::fetch_metrics(leader).await?;
+        let counter_delta = |name: &str| -> Result<f64> {
             let both = after.get(name).zip(before.get(name));
             let (after, before) = both.with_context(|| format!("the master lacks {name}"))?;
             Ok(after - before)
         };
-        let at = |part: f64| quantile_of_times(&times, part) * 1e6;
+        let quantile_us = |fraction: f64| duration_quantile(&latencies, fraction) * 1e6;
         let committed = after.get("registrar/state_store_ms/p50");
         let committed = committed.context("the leader measured no commit")? * 1e3;
-        let over_floor = |us: f64| us / (floor.as_secs_f64() * 1e6);
-        let (writes, entries) = (since("tepui/log/writes")?, since("tepui/log/entries")?);
+        let over_baseline = |us: f64| us / (baseline_latency.as_secs_f64() * 1e6);
+        let (writes, entries) = (
+            counter_delta("tepui/log/writes")?,
+            counter_delta("tepui/log/entries")?,
+        );
         rounds.push(json!({
             "writers": writers,
-            "writes_per_second": times.len() as f64 / took,
-            "p50_us": at(0.5),
-            "p99_us": at(0.99),
-            "p50_over_floor": over_floor(at(0.5)),
+            "writes_per_second": latencies.len() as f64 / elapsed,
+            "p50_us": quantile_us(0.5),
+            "p99_us": quantile_us(0.99),
+            "p50_over_floor": over_baseline(quantile_us(0.5)),
             "proposed_to_committed_p50_us": committed,
-            "proposed_to_committed_over_floor": over_floor(committed),
+            "proposed_to_committed_over_floor": over_baseline(committed),
             "entries_per_sync": entries / writes.max(1.0),
-            "writes_per_sync": times.len() as f64 / writes.max(1.0),
-            "log_bytes_per_write": since("tepui/log/bytes")? / times.len().max(1) as f64,
-            "changes_of_leader": since("tepui/raft/term")?,
+            "writes_per_sync": latencies.len() as f64 / writes.max(1.0),
+            "log_bytes_per_write": counter_delta("tepui/log/bytes")? / latencies.len().max(1) as f64,
+            "changes_of_leader": counter_delta("tepui/raft/term")?,
         }));
     }
     Ok(json!({
@@ -103,14 +106,14 @@ pub(crate) async fn run(options: Options) -> Result<Value> {
 }
 
 /// The time that each write took.
-async fn write_all(
+async fn run_writers(
     masters: &[SocketAddr],
     writers: usize,
     bytes: usize,
-    time: Duration,
+    duration: Duration,
 ) -> Result<Vec<Duration>> {
-    let until = Instant::now() + time;
-    let mut all = JoinSet::new();
+    let deadline = Instant::now() + duration;
+    let mut writer_tasks = JoinSet::new();
     let mut state = None;
     for writer in 0..writers {
         if writer % WRITERS_PER_CLIENT == 0 {
@@ -118,23 +121,23 @@ async fn write_all(
             state = Some(State::new(names)?);
         }
         let Some(state) = state.clone() else { continue };
-        all.spawn(async move {
-            let mut times = Vec::new();
+        writer_tasks.spawn(async move {
+            let mut latencies = Vec::new();
             let name = format!("writer-{writer}");
-            while Instant::now() < until {
-                let began = Instant::now();
+            while Instant::now() < deadline {
+                let started = Instant::now();
                 let value = vec![b'v'; bytes];
                 match state.set(&name, value, Expect::Any).await? {
-                    Written::Done(_) => times.push(began.elapsed()),
+                    Written::Done(_) => latencies.push(started.elapsed()),
                     Written::Conflict(_) => bail!("a write without a condition met a conflict"),
                 }
             }
-            anyhow::Ok(times)
+            anyhow::Ok(latencies)
         });
     }
-    let mut times = Vec::new();
-    while let Some(ended) = all.join_next().await {
-        times.extend(ended??);
+    let mut latencies = Vec::new();
+    while let Some(result) = writer_tasks.join_next().await {
+        latencies.extend(result??);
     }
-    Ok(times)
+    Ok(latencies)
 }

@@ -3,7 +3,7 @@
 //! Bare launches and launches through the agent alternate on the same engine in the same
 //! run, so that the engine's mood is in both.
 
-use crate::{cluster, cpu, baseline::median};
+use crate::{baseline::median, cluster, cpu};
 use anyhow::{Context, Result, bail};
 use bollard::{
     Docker,
@@ -19,7 +19,7 @@ use tepui_scheduler_api::{Driver, Event, Events, Session, task, v1};
 
 /// Options of `tepui-bench docker`.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Options {
+pub(crate) struct DockerOptions {
     /// Launches of each kind
     #[arg(long, default_value_t = 20)]
     launches: usize,
@@ -32,7 +32,7 @@ pub(crate) struct Options {
 }
 
 /// Runs the benchmark and reports.
-pub(crate) async fn run(options: Options) -> Result<Value> {
+pub(crate) async fn run(options: DockerOptions) -> Result<Value> {
     let docker =
         Docker::connect_with_unix(&options.docker_socket, 120, bollard::API_DEFAULT_VERSION)?
             .negotiate_version()
@@ -48,14 +48,14 @@ pub(crate) async fn run(options: Options) -> Result<Value> {
             )
         })?;
 
-    let folder = tempfile::Builder::new().prefix("tepui-bench-").tempdir()?;
-    let masters = cluster::Masters::start(folder.path(), 1).await?;
+    let dir = tempfile::Builder::new().prefix("tepui-bench-").tempdir()?;
+    let masters = cluster::LocalMasters::start(dir.path(), 1).await?;
     let master = masters.addresses()[0];
     let flags = [
         "--containerizers=docker",
         "--resources=cpus:64;mem:65536;disk:65536;ports:[31000-32000]",
     ];
-    let agent = cluster::start_agent(folder.path(), master, &flags).await?;
+    let agent = cluster::start_agent(dir.path(), master, &flags).await?;
     let idle_memory = cpu::private_memory(agent.id())?;
     let session = Session::start(tepui_scheduler_api::Options::new(
         [master.to_string()],
@@ -64,32 +64,32 @@ pub(crate) async fn run(options: Options) -> Result<Value> {
     let Session { driver, mut events } = session;
 
     let progress = ProgressBar::new(options.launches as u64);
-    let (mut bare, mut through) = (Vec::new(), Vec::new());
+    let (mut direct, mut via_agent) = (Vec::new(), Vec::new());
     for index in 0..options.launches {
-        bare.push(launch_bare(&docker, &options.image, index).await?);
-        through.push(launch_through(&driver, &mut events, &options.image, index).await?);
+        direct.push(launch_direct(&docker, &options.image, index).await?);
+        via_agent.push(launch_via_agent(&driver, &mut events, &options.image, index).await?);
         progress.inc(1);
     }
     let loaded_memory = cpu::private_memory(agent.id())?;
     progress.finish_and_clear();
     driver.teardown().await?;
-    wait_until_gone(&docker).await?;
+    wait_for_container_removal(&docker).await?;
 
-    let (bare, through) = (median(bare), median(through));
+    let (direct, via_agent) = (median(direct), median(via_agent));
     Ok(json!({
         "benchmark": "docker",
         "launches": options.launches,
-        "bare_create_and_start_p50_ms": bare.as_secs_f64() * 1e3,
-        "accept_to_running_p50_ms": through.as_secs_f64() * 1e3,
-        "added_p50_ms": (through.as_secs_f64() - bare.as_secs_f64()) * 1e3,
-        "rate_over_bare": bare.as_secs_f64() / through.as_secs_f64(),
+        "bare_create_and_start_p50_ms": direct.as_secs_f64() * 1e3,
+        "accept_to_running_p50_ms": via_agent.as_secs_f64() * 1e3,
+        "added_p50_ms": (via_agent.as_secs_f64() - direct.as_secs_f64()) * 1e3,
+        "rate_over_bare": direct.as_secs_f64() / via_agent.as_secs_f64(),
         "agent_private_memory_idle_bytes": idle_memory,
         "agent_private_memory_per_running_task_bytes":
             loaded_memory.saturating_sub(idle_memory) / options.launches as u64,
     }))
 }
 
-async fn launch_bare(docker: &Docker, image: &str, index: usize) -> Result<Duration> {
+async fn launch_direct(docker: &Docker, image: &str, index: usize) -> Result<Duration> {
     let name = format!("tepui-bench-bare-{}-{index}", std::process::id());
     let body = ContainerCreateBody {
         image: Some(image.to_owned()),
@@ -106,26 +106,26 @@ async fn launch_bare(docker: &Docker, image: &str, index: usize) -> Result<Durat
     docker
         .start_container(&name, None::<StartContainerOptions>)
         .await?;
-    let time = started.elapsed();
+    let elapsed = started.elapsed();
     let force = RemoveContainerOptionsBuilder::default().force(true).build();
     docker.remove_container(&name, Some(force)).await?;
-    Ok(time)
+    Ok(elapsed)
 }
 
 /// From the ACCEPT to the RUNNING update, both as the framework sees them.
-async fn launch_through(
+async fn launch_via_agent(
     driver: &Driver,
     events: &mut Events,
     image: &str,
     index: usize,
 ) -> Result<Duration> {
     let id = format!("bench-{index}");
-    let mut accepted = None;
+    let mut accepted_at = None;
     while let Some(event) = events.next().await {
         match event? {
             Event::Offers(offers) => {
                 for offer in offers {
-                    if accepted.is_some() {
+                    if accepted_at.is_some() {
                         driver.decline(offer.id, Some(Duration::ZERO)).await?;
                         continue;
                     }
@@ -137,7 +137,7 @@ async fn launch_through(
                     };
                     let mut task = task::task(&id, &offer, 0.1, 32.0, command);
                     task.container = Some(task::docker(image));
-                    accepted = Some(Instant::now());
+                    accepted_at = Some(Instant::now());
                     // Zero: the rest must come back for the next launch.
                     let filters = v1::Filters {
                         refuse_seconds: Some(0.0),
@@ -147,8 +147,8 @@ async fn launch_through(
             }
             Event::Update(status) if status.task_id.value == id => {
                 if status.state() == v1::TaskState::TaskRunning {
-                    let accepted = accepted.context("running before it was accepted")?;
-                    return Ok(accepted.elapsed());
+                    let accepted_at = accepted_at.context("running before it was accepted")?;
+                    return Ok(accepted_at.elapsed());
                 }
                 if task::is_terminal(status.state()) {
                     bail!("{id} ended: {:?} {:?}", status.state(), status.message);
@@ -161,17 +161,17 @@ async fn launch_through(
 }
 
 /// Waits until the agent has removed what this run started.
-async fn wait_until_gone(docker: &Docker) -> Result<()> {
+async fn wait_for_container_removal(docker: &Docker) -> Result<()> {
     let started = Instant::now();
     loop {
-        let left = docker
+        let running = docker
             .list_containers(None::<bollard::query_parameters::ListContainersOptions>)
             .await?;
-        let ours = left.iter().filter(|container| {
+        let mesos_containers = running.iter().filter(|container| {
             let names = container.names.iter().flatten();
             names.clone().any(|name| name.starts_with("/mesos-"))
         });
-        if ours.count() == 0 || started.elapsed() > Duration::from_secs(60) {
+        if mesos_containers.count() == 0 || started.elapsed() > Duration::from_secs(60) {
             return Ok(());
         }
         tokio::time::sleep(Duration::from_millis(100)).await;

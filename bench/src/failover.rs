@@ -7,11 +7,14 @@
 //! priority: in a cluster they are on other machines.
 
 use crate::{
-    http_client,
-    cluster::Masters,
+    cluster::LocalMasters,
     cpu,
-    harness::statistics::quantile_of_times,
-    noop_agent::{AGENTS_PER_CONNECTION, Agent, Connections, Counters, Ending, Kind},
+    harness::statistics::duration_quantile,
+    http_client,
+    noop_agent::{
+        AGENTS_PER_CONNECTION, AgentProfile, ConnectionPool, NoopAgent, NoopAgentCounters,
+        TaskLifetime,
+    },
 };
 use anyhow::{Context, Result, bail};
 use indicatif::{ProgressBar, ProgressStyle};
@@ -31,7 +34,7 @@ use tokio::{
 
 /// Options of `tepui-bench failover`.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Options {
+pub(crate) struct FailoverOptions {
     /// Sizes of the cluster, with commas between them
     #[arg(long, value_delimiter = ',', default_values_t = [100, 1_000, 10_000])]
     agents: Vec<usize>,
@@ -53,29 +56,29 @@ pub(crate) struct Options {
 }
 
 /// How long anything may take before the run is given up.
-const PATIENCE: Duration = Duration::from_secs(300);
+const STEP_TIMEOUT: Duration = Duration::from_secs(300);
 const CPUS: f64 = 0.1;
 const MEM_MB: f64 = 32.0;
 
 /// What the framework last saw.
 #[derive(Debug, Clone, Default)]
-struct Seen {
+struct FrameworkStatus {
     /// Subscriptions so far, and the port of the master of the last one.
     subscriptions: u64,
     port: u16,
     /// When it last subscribed, and when the first offer after that came.
-    subscribed: Option<Instant>,
-    offered: Option<Instant>,
+    subscribed_at: Option<Instant>,
+    first_offer_at: Option<Instant>,
 }
 
 /// Runs the benchmark and reports.
-pub(crate) async fn run(options: Options) -> Result<Value> {
+pub(crate) async fn run(options: FailoverOptions) -> Result<Value> {
     let progress = ProgressBar::no_length();
     progress.set_style(ProgressStyle::with_template("{spinner} {msg}")?);
     progress.enable_steady_tick(Duration::from_millis(200));
     let mut sizes = Vec::new();
     for agents in &options.agents {
-        let size = measure(&options, *agents, &progress).await;
+        let size = measure_cluster_size(&options, *agents, &progress).await;
         sizes.push(size.with_context(|| format!("with {agents} agents"))?);
     }
     progress.finish_and_clear();
@@ -91,17 +94,25 @@ pub(crate) async fn run(options: Options) -> Result<Value> {
     }))
 }
 
-async fn measure(options: &Options, agents: usize, progress: &ProgressBar) -> Result<Value> {
-    let folder = tempfile::Builder::new().prefix("tepui-bench-").tempdir()?;
+async fn measure_cluster_size(
+    options: &FailoverOptions,
+    agents: usize,
+    progress: &ProgressBar,
+) -> Result<Value> {
+    let dir = tempfile::Builder::new().prefix("tepui-bench-").tempdir()?;
     progress.set_message(format!("{agents} agents: starting masters"));
-    let mut masters = Masters::start(folder.path(), options.masters.into()).await?;
+    let mut masters = LocalMasters::start(dir.path(), options.masters.into()).await?;
     let addresses = masters.addresses().to_vec();
-    let counters = Arc::new(Counters::default());
-    let elsewhere = Elsewhere::new()?;
+    let counters = Arc::new(NoopAgentCounters::default());
+    let agent_runtime = AgentRuntime::new()?;
     let connections = {
-        let _on = elsewhere.handle().enter();
-        let sharing = options.agents_per_connection.into();
-        Arc::new(Connections::shared(&addresses, agents, sharing)?)
+        let _guard = agent_runtime.handle().enter();
+        let agents_per_connection = options.agents_per_connection.into();
+        Arc::new(ConnectionPool::with_sharing(
+            &addresses,
+            agents,
+            agents_per_connection,
+        )?)
     };
     let mut workload = JoinSet::new();
 
@@ -112,49 +123,53 @@ async fn measure(options: &Options, agents: usize, progress: &ProgressBar) -> Re
     };
     let session =
         tepui_scheduler_api::Options::new(addresses.iter().map(SocketAddr::to_string), info);
-    let (seen, mut watched) = watch::channel(Seen::default());
+    let (framework_status, mut status_rx) = watch::channel(FrameworkStatus::default());
     let tasks = options.tasks_per_agent;
-    let (start, started) = watch::channel(false);
+    let (start_tx, start_rx) = watch::channel(false);
     // A thread of its own: thousands of agents are not in the process of a real one.
-    let (ended, end) = oneshot::channel();
+    let (result_tx, result_rx) = oneshot::channel();
     let (_stop, stopped) = oneshot::channel::<()>();
     std::thread::spawn(move || {
         let run = async {
             let session = Session::start(session)?;
             tokio::select! {
-                result = framework(session, tasks, seen, started) => result,
+                result = run_framework(session, tasks, framework_status, start_rx) => result,
                 _ = stopped => Ok(()),
             }
         };
-        let alone = tokio::runtime::Builder::new_current_thread()
+        let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build();
-        let result = alone
+        let result = runtime
             .context("a runtime for the framework")
             .and_then(|it| it.block_on(run));
         // Nobody listens when the measurement is over.
-        let _ = ended.send(result);
+        let _ = result_tx.send(result);
     });
-    workload.spawn(async move { end.await? });
-    let first = watched.wait_for(|it| it.subscriptions > 0);
-    let port = tokio::time::timeout(PATIENCE, first).await??.port;
+    workload.spawn(async move { result_rx.await? });
+    let first = status_rx.wait_for(|it| it.subscriptions > 0);
+    let port = tokio::time::timeout(STEP_TIMEOUT, first).await??.port;
     let leader = index_of(&addresses, port)?;
-    let formed = http_client::term(&addresses).await?;
-    let empty = memory(&masters, leader)?;
+    let initial_term = http_client::fetch_raft_term(&addresses).await?;
+    let empty_memory = master_memory(&masters, leader)?;
 
     for index in 0..agents {
-        let agent = Agent::new(index, Kind::ending(Ending::Never), counters.clone());
+        let agent = NoopAgent::new(
+            index,
+            AgentProfile::with_task_lifetime(TaskLifetime::Unlimited),
+            counters.clone(),
+        );
         for master in 0..addresses.len() {
-            let link = agent.clone().keep_link(connections.clone(), master);
-            let endless = async {
+            let link = agent.clone().maintain_link(connections.clone(), master);
+            let link_task = async {
                 link.await;
                 Ok(())
             };
-            workload.spawn_on(endless, elsewhere.handle());
+            workload.spawn_on(link_task, agent_runtime.handle());
         }
     }
     let count = agents as u64;
-    reach(
+    wait_for_count(
         &mut workload,
         &counters,
         progress,
@@ -163,11 +178,11 @@ async fn measure(options: &Options, agents: usize, progress: &ProgressBar) -> Re
         count,
     )
     .await?;
-    let burst = memory(&masters, leader)?;
-    let idle = settled(&masters, leader, progress).await?;
-    start.send_replace(true);
+    let burst_memory = master_memory(&masters, leader)?;
+    let idle_memory = steady_state_memory(&masters, leader, progress).await?;
+    start_tx.send_replace(true);
     let running = count * tasks as u64;
-    reach(
+    wait_for_count(
         &mut workload,
         &counters,
         progress,
@@ -176,20 +191,20 @@ async fn measure(options: &Options, agents: usize, progress: &ProgressBar) -> Re
         running,
     )
     .await?;
-    let busy = settled(&masters, leader, progress).await?;
-    let filled = http_client::term(&addresses).await?;
+    let busy_memory = steady_state_memory(&masters, leader, progress).await?;
+    let filled_term = http_client::fetch_raft_term(&addresses).await?;
 
-    let (mut gaps, mut silences) = (Vec::new(), Vec::new());
-    let mut returns = Vec::new();
+    let (mut offer_delays, mut subscribe_delays) = (Vec::new(), Vec::new());
+    let mut reattach_delays = Vec::new();
     let mut bytes = 0;
     let mut unchanged = 0;
     for round in 0..options.rounds {
         progress.set_message(format!("{agents} agents: failover {}", round + 1));
         // Everybody, the killed one of the last round included, knows who leads.
         for address in &addresses {
-            follows(*address).await?;
+            wait_for_known_leader(*address).await?;
         }
-        reach(
+        wait_for_count(
             &mut workload,
             &counters,
             progress,
@@ -198,14 +213,14 @@ async fn measure(options: &Options, agents: usize, progress: &ProgressBar) -> Re
             count,
         )
         .await?;
-        let leader = http_client::leader(&addresses).await?;
+        let leader = http_client::find_leader(&addresses).await?;
         let attached = counters.attached.load(Ordering::Relaxed);
         let bytes_before = counters.attach_bytes.load(Ordering::Relaxed);
-        let unchanged_before = counters.unchanged.load(Ordering::Relaxed);
-        let subscriptions = watched.borrow().subscriptions;
-        let died = Instant::now();
+        let unchanged_before = counters.attached_by_digest.load(Ordering::Relaxed);
+        let subscriptions = status_rx.borrow().subscriptions;
+        let failed_at = Instant::now();
         if options.planned {
-            http_client::transfer(addresses[leader]).await?;
+            http_client::transfer_leadership(addresses[leader]).await?;
         } else {
             masters.kill(leader);
         }
@@ -213,14 +228,15 @@ async fn measure(options: &Options, agents: usize, progress: &ProgressBar) -> Re
         if addresses.len() == 1 && !options.planned {
             masters.restart(leader).await?;
         }
-        let again = watched.wait_for(|it| it.subscriptions > subscriptions && it.offered.is_some());
-        let seen = tokio::time::timeout(PATIENCE, again)
+        let next_offer = status_rx
+            .wait_for(|it| it.subscriptions > subscriptions && it.first_offer_at.is_some());
+        let framework_status = tokio::time::timeout(STEP_TIMEOUT, next_offer)
             .await
             .context("no offer after the death of the leader")??
             .clone();
-        silences.push(seen.subscribed.unwrap_or(died) - died);
-        gaps.push(seen.offered.unwrap_or(died) - died);
-        reach(
+        subscribe_delays.push(framework_status.subscribed_at.unwrap_or(failed_at) - failed_at);
+        offer_delays.push(framework_status.first_offer_at.unwrap_or(failed_at) - failed_at);
+        wait_for_count(
             &mut workload,
             &counters,
             progress,
@@ -229,51 +245,51 @@ async fn measure(options: &Options, agents: usize, progress: &ProgressBar) -> Re
             count,
         )
         .await?;
-        returns.push(died.elapsed());
+        reattach_delays.push(failed_at.elapsed());
         bytes += counters.attach_bytes.load(Ordering::Relaxed) - bytes_before;
-        unchanged += counters.unchanged.load(Ordering::Relaxed) - unchanged_before;
+        unchanged += counters.attached_by_digest.load(Ordering::Relaxed) - unchanged_before;
         if masters.id(leader).is_none() {
             masters.restart(leader).await?;
         }
     }
     workload.shutdown().await;
-    let per = |total: u64, base: u64, count: u64| total.saturating_sub(base) / count.max(1);
+    let per_item = |total: u64, base: u64, count: u64| total.saturating_sub(base) / count.max(1);
     let frames = (options.rounds as u64 * count).max(1);
     Ok(json!({
         "agents": agents,
         "tasks": running,
-        "changes_of_leader_while_filling": filled - formed,
-        "end_to_subscribed_ms": distribution(&silences),
-        "end_to_first_offer_ms": distribution(&gaps),
-        "end_to_all_attached_ms": distribution(&returns),
+        "changes_of_leader_while_filling": filled_term - initial_term,
+        "end_to_subscribed_ms": distribution(&subscribe_delays),
+        "end_to_first_offer_ms": distribution(&offer_delays),
+        "end_to_all_attached_ms": distribution(&reattach_delays),
         "attach_bytes_per_agent": bytes as f64 / frames as f64,
         "attached_by_digest": unchanged as f64 / frames as f64,
         "leader_memory_bytes": {
-            "empty": empty,
-            "per_agent_right_after_the_burst": per(burst, empty, count),
-            "per_idle_agent": per(idle, empty, count),
-            "per_running_task": per(busy, idle, running),
+            "empty": empty_memory,
+            "per_agent_right_after_the_burst": per_item(burst_memory, empty_memory, count),
+            "per_idle_agent": per_item(idle_memory, empty_memory, count),
+            "per_running_task": per_item(busy_memory, idle_memory, running),
         },
     }))
 }
 
 /// Threads for agents, which are on other machines than masters and frameworks: they take the
 /// processor time that those leave.
-struct Elsewhere(Option<Runtime>);
+struct AgentRuntime(Option<Runtime>);
 
-impl Elsewhere {
+impl AgentRuntime {
     /// Nice value of its threads: a tenth of the share of others.
-    const BEHIND: i32 = 10;
+    const NICENESS: i32 = 10;
 
-    fn new() -> Result<Elsewhere> {
-        let threads = tokio::runtime::Builder::new_multi_thread()
+    fn new() -> Result<AgentRuntime> {
+        let runtime = tokio::runtime::Builder::new_multi_thread()
             .enable_all()
             .on_thread_start(|| {
                 // To Linux "this process" is the calling thread. Lower is always allowed.
-                let _ = rustix::process::setpriority_process(None, Elsewhere::BEHIND);
+                let _ = rustix::process::setpriority_process(None, AgentRuntime::NICENESS);
             })
             .build()?;
-        Ok(Elsewhere(Some(threads)))
+        Ok(AgentRuntime(Some(runtime)))
     }
 
     fn handle(&self) -> &tokio::runtime::Handle {
@@ -281,34 +297,38 @@ impl Elsewhere {
     }
 }
 
-impl Drop for Elsewhere {
+impl Drop for AgentRuntime {
     fn drop(&mut self) {
-        if let Some(threads) = self.0.take() {
+        if let Some(runtime) = self.0.take() {
             // What still runs is not waited for.
-            threads.shutdown_background();
+            runtime.shutdown_background();
         }
     }
 }
 
-fn memory(masters: &Masters, index: usize) -> Result<u64> {
+fn master_memory(masters: &LocalMasters, index: usize) -> Result<u64> {
     cpu::private_memory(masters.id(index).context("the leader lives")?)
 }
 
 /// Memory of a master that has come to rest: what a burst needed is given back after a while.
-async fn settled(masters: &Masters, index: usize, progress: &ProgressBar) -> Result<u64> {
+async fn steady_state_memory(
+    masters: &LocalMasters,
+    index: usize,
+    progress: &ProgressBar,
+) -> Result<u64> {
     /// Readings, a [`REST`] apart, that differ by less than a hundredth.
-    const ALIKE: usize = 5;
-    const REST: Duration = Duration::from_secs(1);
-    const READINGS: usize = 60;
+    const STABLE_READINGS: usize = 5;
+    const READING_INTERVAL: Duration = Duration::from_secs(1);
+    const MAX_READINGS: usize = 60;
     progress.set_message("waiting until the leader's memory rests");
-    let mut readings = vec![memory(masters, index)?];
-    while readings.len() < READINGS {
-        tokio::time::sleep(REST).await;
-        readings.push(memory(masters, index)?);
-        let last = readings.rchunks(ALIKE).next().unwrap_or_default();
-        let (least, most) = (last.iter().min(), last.iter().max());
-        if let (ALIKE, Some(least), Some(most)) = (last.len(), least, most)
-            && (most - least) * 100 < *most
+    let mut readings = vec![master_memory(masters, index)?];
+    while readings.len() < MAX_READINGS {
+        tokio::time::sleep(READING_INTERVAL).await;
+        readings.push(master_memory(masters, index)?);
+        let last = readings.rchunks(STABLE_READINGS).next().unwrap_or_default();
+        let (min, max) = (last.iter().min(), last.iter().max());
+        if let (STABLE_READINGS, Some(min), Some(max)) = (last.len(), min, max)
+            && (max - min) * 100 < *max
         {
             break;
         }
@@ -322,16 +342,16 @@ fn index_of(addresses: &[SocketAddr], port: u16) -> Result<usize> {
 }
 
 fn distribution(samples: &[Duration]) -> Value {
-    let at = |part: f64| quantile_of_times(samples, part) * 1e3;
-    json!({ "p50": at(0.5), "p99": at(0.99), "min": at(0.0), "max": at(1.0) })
+    let quantile_ms = |fraction: f64| duration_quantile(samples, fraction) * 1e3;
+    json!({ "p50": quantile_ms(0.5), "p99": quantile_ms(0.99), "min": quantile_ms(0.0), "max": quantile_ms(1.0) })
 }
 
-async fn reach(
+async fn wait_for_count(
     workload: &mut JoinSet<Result<()>>,
-    counters: &Counters,
+    counters: &NoopAgentCounters,
     progress: &ProgressBar,
-    what: &str,
-    count: impl Fn(&Counters) -> u64,
+    description: &str,
+    count: impl Fn(&NoopAgentCounters) -> u64,
     target: u64,
 ) -> Result<()> {
     let started = Instant::now();
@@ -340,26 +360,26 @@ async fn reach(
         if reached >= target {
             return Ok(());
         }
-        if let Some(ended) = workload.try_join_next() {
-            ended??;
+        if let Some(result) = workload.try_join_next() {
+            result??;
             bail!("the framework or an agent ended");
         }
-        if started.elapsed() > PATIENCE {
-            bail!("only {reached} of {target} {what} within {PATIENCE:?}");
+        if started.elapsed() > STEP_TIMEOUT {
+            bail!("only {reached} of {target} {description} within {STEP_TIMEOUT:?}");
         }
-        progress.set_message(format!("{reached} of {target} {what}"));
+        progress.set_message(format!("{reached} of {target} {description}"));
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
 }
 
 /// Waits until the master at `address` leads or knows who does.
-async fn follows(address: SocketAddr) -> Result<()> {
+async fn wait_for_known_leader(address: SocketAddr) -> Result<()> {
     let started = Instant::now();
     loop {
         if let Ok(true) = http_client::knows_leader(address).await {
             return Ok(());
         }
-        if started.elapsed() > PATIENCE {
+        if started.elapsed() > STEP_TIMEOUT {
             bail!("the master at {address} knows of no leader");
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -368,12 +388,12 @@ async fn follows(address: SocketAddr) -> Result<()> {
 
 /// Which task is where, and whether it was heard of.
 #[derive(Debug, Default)]
-struct Placed {
+struct TaskPlacements {
     by_agent: BTreeMap<String, HashMap<String, bool>>,
 }
 
-impl Placed {
-    fn on(&self, agent: &str) -> usize {
+impl TaskPlacements {
+    fn task_count(&self, agent: &str) -> usize {
         self.by_agent.get(agent).map_or(0, HashMap::len)
     }
 
@@ -382,7 +402,7 @@ impl Placed {
         tasks.insert(task.to_owned(), false);
     }
 
-    fn heard(&mut self, status: &v1::TaskStatus) {
+    fn handle_status(&mut self, status: &v1::TaskStatus) {
         let Some(agent) = &status.agent_id else {
             return;
         };
@@ -397,36 +417,36 @@ impl Placed {
         }
     }
 
-    fn forget_unheard(&mut self) {
+    fn remove_unconfirmed(&mut self) {
         for tasks in self.by_agent.values_mut() {
-            tasks.retain(|_, heard| *heard);
+            tasks.retain(|_, confirmed| *confirmed);
         }
     }
 }
 
 /// Once told to start, fills every agent with its tasks. What it is offered otherwise it keeps.
-async fn framework(
+async fn run_framework(
     session: Session,
     tasks: usize,
-    seen: watch::Sender<Seen>,
+    status_tx: watch::Sender<FrameworkStatus>,
     mut started: watch::Receiver<bool>,
 ) -> Result<()> {
     let Session { driver, mut events } = session;
-    let mut placed = Placed::default();
-    let mut next = 0u64;
+    let mut placements = TaskPlacements::default();
+    let mut next_task_id = 0u64;
     // Answered one by one between events: who does not read is taken for stuck.
-    let mut kept = VecDeque::new();
+    let mut held_offers = VecDeque::new();
     loop {
-        let waits = !*started.borrow();
+        let is_waiting = !*started.borrow();
         let event = tokio::select! {
             biased;
             event = events.next() => event.context("the session ended")??,
-            changed = started.changed(), if waits => {
+            changed = started.changed(), if is_waiting => {
                 changed?;
                 continue;
             }
-            () = std::future::ready(()), if !waits && !kept.is_empty() => {
-                launch(&driver, &mut placed, &mut next, tasks, kept.pop_front()).await?;
+            () = std::future::ready(()), if !is_waiting && !held_offers.is_empty() => {
+                launch_missing_tasks(&driver, &mut placements, &mut next_task_id, tasks, held_offers.pop_front()).await?;
                 continue;
             }
         };
@@ -434,56 +454,56 @@ async fn framework(
             Event::Subscribed { master, .. } => {
                 let now = Instant::now();
                 let port = master.and_then(|it| u16::try_from(it.port).ok());
-                seen.send_modify(|it| {
+                status_tx.send_modify(|it| {
                     it.subscriptions += 1;
                     it.port = port.unwrap_or_default();
-                    it.subscribed = Some(now);
-                    it.offered = None;
+                    it.subscribed_at = Some(now);
+                    it.first_offer_at = None;
                 });
                 // What runs all the same is told by the reconciliation that follows.
-                placed.forget_unheard();
+                placements.remove_unconfirmed();
             }
-            Event::Update(status) => placed.heard(&status),
+            Event::Update(status) => placements.handle_status(&status),
             Event::Offers(offers) => {
                 let now = Instant::now();
-                seen.send_modify(|it| {
-                    it.offered.get_or_insert(now);
+                status_tx.send_modify(|it| {
+                    it.first_offer_at.get_or_insert(now);
                 });
-                kept.extend(offers);
+                held_offers.extend(offers);
             }
             // What was offered before is no more.
-            Event::Disconnected { .. } => kept.clear(),
+            Event::Disconnected { .. } => held_offers.clear(),
             _ => {}
         }
     }
 }
 
 /// Fills an offer with the tasks that its agent has not got yet.
-async fn launch(
+async fn launch_missing_tasks(
     driver: &Driver,
-    placed: &mut Placed,
-    next: &mut u64,
+    placements: &mut TaskPlacements,
+    next_task_id: &mut u64,
     tasks: usize,
     offer: Option<v1::Offer>,
 ) -> Result<()> {
     let Some(offer) = offer else { return Ok(()) };
     let agent = &offer.agent_id.value;
-    let missing = tasks.saturating_sub(placed.on(agent));
+    let missing = tasks.saturating_sub(placements.task_count(agent));
     if missing == 0 {
         return Ok(());
     }
-    let all = (0..missing).map(|_| {
-        *next += 1;
-        let id = format!("task-{next}");
-        placed.add(agent, &id);
+    let task_infos = (0..missing).map(|_| {
+        *next_task_id += 1;
+        let id = format!("task-{next_task_id}");
+        placements.add(agent, &id);
         let command = task::shell("sleep 1000000");
         task::task(id, &offer, CPUS, MEM_MB, command)
     });
-    let all: Vec<_> = all.collect();
+    let task_infos: Vec<_> = task_infos.collect();
     let filters = v1::Filters {
         refuse_seconds: Some(0.0),
     };
-    match driver.launch(&offer, all, Some(filters)).await {
+    match driver.launch(&offer, task_infos, Some(filters)).await {
         // It is heard of, or placed again.
         Ok(()) | Err(Error::Disconnected(_)) => Ok(()),
         Err(error) => Err(error.into()),

@@ -9,7 +9,7 @@ use tokio::{
 };
 
 /// The status and the body of the answer.
-pub(crate) async fn request(
+pub(crate) async fn send_request(
     address: SocketAddr,
     method: &str,
     path: &str,
@@ -22,9 +22,9 @@ pub(crate) async fn request(
          Content-Type: application/json\r\nContent-Length: {length}\r\n\r\n{body}"
     );
     stream.write_all(request.as_bytes()).await?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await?;
-    let (head, body) = answer
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await?;
+    let (head, body) = response
         .split_once("\r\n\r\n")
         .with_context(|| format!("{address} broke off its answer to {path}"))?;
     let status = head.split(' ').nth(1).and_then(|it| it.parse().ok());
@@ -33,8 +33,8 @@ pub(crate) async fn request(
 }
 
 /// Everything that a master counts, by name.
-pub(crate) async fn metrics(address: SocketAddr) -> Result<BTreeMap<String, f64>> {
-    let (status, body) = request(address, "GET", "/metrics/snapshot", "").await?;
+pub(crate) async fn fetch_metrics(address: SocketAddr) -> Result<BTreeMap<String, f64>> {
+    let (status, body) = send_request(address, "GET", "/metrics/snapshot", "").await?;
     if status != 200 {
         bail!("{address} answered {status} to /metrics/snapshot: {body}");
     }
@@ -42,24 +42,24 @@ pub(crate) async fn metrics(address: SocketAddr) -> Result<BTreeMap<String, f64>
 }
 
 /// The term of the masters' log; a change of leader makes it rise.
-pub(crate) async fn term(masters: &[SocketAddr]) -> Result<u64> {
-    let mut newest = 0;
+pub(crate) async fn fetch_raft_term(masters: &[SocketAddr]) -> Result<u64> {
+    let mut max_term = 0;
     for address in masters {
-        let metrics = metrics(*address).await?;
-        newest = newest.max(metrics.get("tepui/raft/term").copied().unwrap_or(0.0) as u64);
+        let metrics = fetch_metrics(*address).await?;
+        max_term = max_term.max(metrics.get("tepui/raft/term").copied().unwrap_or(0.0) as u64);
     }
-    Ok(newest)
+    Ok(max_term)
 }
 
 /// Whether the master at `address` leads or knows who does.
 pub(crate) async fn knows_leader(address: SocketAddr) -> Result<bool> {
-    Ok(request(address, "GET", "/redirect", "").await?.0 == 307)
+    Ok(send_request(address, "GET", "/redirect", "").await?.0 == 307)
 }
 
 /// Which of `masters` leads.
-pub(crate) async fn leader(masters: &[SocketAddr]) -> Result<usize> {
+pub(crate) async fn find_leader(masters: &[SocketAddr]) -> Result<usize> {
     for (index, address) in masters.iter().enumerate() {
-        if metrics(*address).await?.get("master/elected") == Some(&1.0) {
+        if fetch_metrics(*address).await?.get("master/elected") == Some(&1.0) {
             return Ok(index);
         }
     }
@@ -67,9 +67,9 @@ pub(crate) async fn leader(masters: &[SocketAddr]) -> Result<usize> {
 }
 
 /// Hands leadership over to any other master; returns when it is done.
-pub(crate) async fn transfer(leader: SocketAddr) -> Result<Value> {
+pub(crate) async fn transfer_leadership(leader: SocketAddr) -> Result<Value> {
     let path = "/tepui/v1/masters/transfer";
-    let (status, body) = request(leader, "POST", path, "{}").await?;
+    let (status, body) = send_request(leader, "POST", path, "{}").await?;
     if status != 200 {
         bail!("the leader answered {status} to a transfer: {body}");
     }

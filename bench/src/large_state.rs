@@ -8,43 +8,53 @@ use tepui_model::{
     log::{self, operation::Kind},
     wire,
 };
-use tepui_replication::{Checksum, Identity, Members, Origin, Row, RowsWriter, Store};
+use tepui_replication::{
+    RaftMembership, RaftStore, RawRecord, SnapshotChecksum, SnapshotOrigin, SnapshotWriter,
+    StoreIdentity,
+};
 use tepui_state::ClusterState;
 
 const FRAMEWORKS: usize = 10;
 /// Rows of one write.
-const GROUP: usize = 10_000;
+const WRITE_BATCH_RECORDS: usize = 10_000;
 
 /// What was made.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Made {
-    pub(crate) rows: u64,
+pub(crate) struct GeneratedStore {
+    pub(crate) records: u64,
     pub(crate) bytes: u64,
 }
 
 /// Makes the store of the only master of a cluster with so many agents, and so many running tasks
 /// on each.
-pub(crate) fn make(work_dir: &Path, agents: usize, tasks_per_agent: usize) -> Result<Made> {
-    let identity = Identity::first(uuid::Uuid::new_v4(), uuid::Uuid::new_v4());
-    let origin = Origin {
+pub(crate) fn generate_store(
+    work_dir: &Path,
+    agents: usize,
+    tasks_per_agent: usize,
+) -> Result<GeneratedStore> {
+    let identity = StoreIdentity::for_first_member(uuid::Uuid::new_v4(), uuid::Uuid::new_v4());
+    let origin = SnapshotOrigin {
         index: 1,
         term: 1,
-        members: Members::voters([identity.node_id]),
+        members: RaftMembership::from_voters([identity.node_id]),
     };
     let store = work_dir.join("replica");
-    let mut writer = RowsWriter::begin(&Store::nursery(&store), origin.clone())?;
-    let mut checksum = Checksum::new();
+    let mut writer = SnapshotWriter::begin(&RaftStore::staging_dir(&store), origin.clone())?;
+    let mut checksum = SnapshotChecksum::new();
     let mut bytes = 0;
     let mut state = ClusterState::load(Vec::<(Vec<u8>, Vec<u8>)>::new())?;
     let mut write = |state: &mut ClusterState| -> Result<()> {
         let changed = state.take_dirty().encode();
-        let rows = changed
+        let records = changed
             .into_iter()
-            .filter_map(|(key, row)| Some((key, row?)));
-        let rows: Vec<Row> = rows.collect();
-        bytes += rows.iter().map(|(k, r)| k.len() + r.len()).sum::<usize>() as u64;
-        checksum.add(&rows);
-        writer.put(&rows)?;
+            .filter_map(|(key, record)| Some((key, record?)));
+        let records: Vec<RawRecord> = records.collect();
+        bytes += records
+            .iter()
+            .map(|(k, r)| k.len() + r.len())
+            .sum::<usize>() as u64;
+        checksum.add(&records);
+        writer.put(&records)?;
         Ok(())
     };
     let cluster = log::FormCluster {
@@ -54,24 +64,24 @@ pub(crate) fn make(work_dir: &Path, agents: usize, tasks_per_agent: usize) -> Re
     };
     apply(&mut state, Kind::FormCluster(cluster))?;
     for index in 0..FRAMEWORKS {
-        apply(&mut state, framework(index))?;
+        apply(&mut state, put_framework_op(index))?;
     }
     for index in 0..agents {
         let agent_id = format!("{}-S{index}", identity.cluster_id);
-        apply(&mut state, agent(&agent_id, index)?)?;
+        apply(&mut state, put_agent_op(&agent_id, index)?)?;
         for task in 0..tasks_per_agent {
             let number = index * tasks_per_agent + task;
-            apply(&mut state, launch(&agent_id, number)?)?;
+            apply(&mut state, launch_task_op(&agent_id, number)?)?;
         }
-        if state.dirty_len() > GROUP {
+        if state.dirty_len() > WRITE_BATCH_RECORDS {
             write(&mut state)?;
         }
     }
     write(&mut state)?;
-    let (rows, sum) = checksum.finish();
-    let fetched = writer.finish(&identity, rows, &sum)?;
-    Store::create(&store, &identity, &origin.members, Some(fetched))?;
-    Ok(Made { rows, bytes })
+    let (records, sum) = checksum.finish();
+    let snapshot = writer.finish(&identity, records, &sum)?;
+    RaftStore::create(&store, &identity, &origin.members, Some(snapshot))?;
+    Ok(GeneratedStore { records, bytes })
 }
 
 pub(crate) fn apply(state: &mut ClusterState, kind: Kind) -> Result<()> {
@@ -81,7 +91,7 @@ pub(crate) fn apply(state: &mut ClusterState, kind: Kind) -> Result<()> {
         .context("an operation of this release")
 }
 
-pub(crate) fn framework(index: usize) -> Kind {
+pub(crate) fn put_framework_op(index: usize) -> Kind {
     let id = format!("framework-{index}");
     let info = wire::FrameworkInfo {
         user: "root".into(),
@@ -100,7 +110,7 @@ pub(crate) fn framework(index: usize) -> Kind {
     }))
 }
 
-pub(crate) fn agent(agent_id: &str, index: usize) -> Result<Kind> {
+pub(crate) fn put_agent_op(agent_id: &str, index: usize) -> Result<Kind> {
     let total = Resources::parse("cpus:24;mem:65536;disk:65536;ports:[31000-32000]", "*");
     let total = total.map_err(|it| anyhow::anyhow!("{it}"))?.to_wire();
     let info = wire::AgentInfo {
@@ -126,7 +136,7 @@ pub(crate) fn agent(agent_id: &str, index: usize) -> Result<Kind> {
     })))
 }
 
-pub(crate) fn launch(agent_id: &str, number: usize) -> Result<Kind> {
+pub(crate) fn launch_task_op(agent_id: &str, number: usize) -> Result<Kind> {
     let resources = Resources::parse("cpus:0.1;mem:32", "*");
     let resources = resources.map_err(|it| anyhow::anyhow!("{it}"))?;
     let resources = resources.allocate(&"*".into()).to_wire();

@@ -1,10 +1,10 @@
 //! `tepui-bench launch`: the rate at which launches become acknowledged RUNNING.
 
 use crate::{
-    http_client,
-    cluster::Masters,
-    cpu, baseline,
-    noop_agent::{Agent, Connections, Counters, Ending, Kind},
+    baseline,
+    cluster::LocalMasters,
+    cpu, http_client,
+    noop_agent::{AgentProfile, ConnectionPool, NoopAgent, NoopAgentCounters, TaskLifetime},
 };
 use anyhow::{Context, Result, bail};
 use indicatif::{ProgressBar, ProgressStyle};
@@ -23,7 +23,7 @@ use tokio::task::JoinSet;
 
 /// Options of `tepui-bench launch`.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Options {
+pub(crate) struct LaunchOptions {
     /// Agents that run nothing, each on a connection of its own
     #[arg(long, default_value_t = 1000)]
     agents: usize,
@@ -53,20 +53,20 @@ const MEM_MB: f64 = 32.0;
 
 /// What the frameworks of a run count together.
 #[derive(Debug, Default)]
-struct Accepted {
+struct AcceptCounters {
     launches: AtomicU64,
     accepts: AtomicU64,
 }
 
 /// Runs the benchmark and reports.
-pub(crate) async fn run(options: Options) -> Result<Value> {
-    let folder = tempfile::Builder::new().prefix("tepui-bench-").tempdir()?;
-    let started = match options.master.is_empty() {
-        true => Some(Masters::start(folder.path(), options.masters.into()).await?),
+pub(crate) async fn run(options: LaunchOptions) -> Result<Value> {
+    let temp_dir = tempfile::Builder::new().prefix("tepui-bench-").tempdir()?;
+    let local_masters = match options.master.is_empty() {
+        true => Some(LocalMasters::start(temp_dir.path(), options.masters.into()).await?),
         false => None,
     };
-    let masters = match &started {
-        Some(started) => started.addresses().to_vec(),
+    let masters = match &local_masters {
+        Some(local_masters) => local_masters.addresses().to_vec(),
         None => options.master.clone(),
     };
 
@@ -75,24 +75,28 @@ pub(crate) async fn run(options: Options) -> Result<Value> {
         "{msg:32} {bar:30} {pos}/{len}",
     )?);
     progress.set_message("agents register");
-    let counters = Arc::new(Counters::default());
+    let counters = Arc::new(NoopAgentCounters::default());
     // Ended before the master is, so that its end is no news to them.
     let mut workload = JoinSet::new();
-    let connections = Arc::new(Connections::new(&masters, options.agents)?);
+    let connections = Arc::new(ConnectionPool::new(&masters, options.agents)?);
     for index in 0..options.agents {
-        let agent = Agent::new(index, Kind::ending(Ending::AtOnce), counters.clone());
+        let agent = NoopAgent::new(
+            index,
+            AgentProfile::with_task_lifetime(TaskLifetime::Immediate),
+            counters.clone(),
+        );
         for master in 0..masters.len() {
-            let link = agent.clone().keep_link(connections.clone(), master);
+            let link = agent.clone().maintain_link(connections.clone(), master);
             workload.spawn(async {
                 link.await;
                 Ok(())
             });
         }
     }
-    let registered = wait(&progress, &counters.attached, options.agents as u64);
-    unbroken(&mut workload, registered).await??;
+    let registered = wait_for_agents(&progress, &counters.attached, options.agents as u64);
+    run_unless_workload_exits(&mut workload, registered).await??;
 
-    let accepted = Arc::new(Accepted::default());
+    let accepted = Arc::new(AcceptCounters::default());
     for index in 0..options.frameworks {
         let info = task::framework("root", format!("bench-{index}"));
         let transport = if options.http {
@@ -105,18 +109,20 @@ pub(crate) async fn run(options: Options) -> Result<Value> {
                 .transport(transport),
         )?;
         let accepted = accepted.clone();
-        let most = options.tasks_per_accept;
+        let max_tasks = options.tasks_per_accept;
         workload.spawn(async move {
-            let framework = framework(index, session, most, accepted).await;
+            let framework = run_framework(index, session, max_tasks, accepted).await;
             framework.with_context(|| format!("framework {index}"))
         });
     }
 
-    let term = http_client::term(&masters).await.unwrap_or_default();
+    let term = http_client::fetch_raft_term(&masters)
+        .await
+        .unwrap_or_default();
     let measured = async {
         progress.set_message("warm-up");
         tokio::time::sleep(Duration::from_secs(options.seconds.div_ceil(10))).await;
-        let before = Sample::take(&counters, &accepted, started.as_ref())?;
+        let before = CounterSample::take(&counters, &accepted, local_masters.as_ref())?;
         progress.set_length(options.seconds);
         for second in 0..options.seconds {
             progress.set_position(second);
@@ -124,26 +130,29 @@ pub(crate) async fn run(options: Options) -> Result<Value> {
             progress.set_message(format!("{} launches", running));
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
-        let after = Sample::take(&counters, &accepted, started.as_ref())?;
+        let after = CounterSample::take(&counters, &accepted, local_masters.as_ref())?;
         anyhow::Ok((before, after))
     };
-    let (before, after) = unbroken(&mut workload, measured).await??;
+    let (before, after) = run_unless_workload_exits(&mut workload, measured).await??;
     workload.shutdown().await;
     progress.finish_and_clear();
-    let changes = http_client::term(&masters).await.unwrap_or_default() - term;
+    let leader_changes = http_client::fetch_raft_term(&masters)
+        .await
+        .unwrap_or_default()
+        - term;
 
-    let time = after.at.duration_since(before.at).as_secs_f64();
+    let elapsed_secs = after.at.duration_since(before.at).as_secs_f64();
     let launches = after.running - before.running;
     if launches == 0 {
-        bail!("no launch was acknowledged as RUNNING within {time:.0} s");
+        bail!("no launch was acknowledged as RUNNING within {elapsed_secs:.0} s");
     }
     let accepts = after.accepts - before.accepts;
     let per_launch = |used: Duration| used.as_secs_f64() * 1e6 / launches as f64;
     let bytes = example_task().encoded_len();
-    let append = baseline::synced_append(folder.path(), bytes * options.tasks_per_accept, 200)?;
+    let append = baseline::synced_append(temp_dir.path(), bytes * options.tasks_per_accept, 200)?;
     let round_trip = baseline::round_trip(2000)?;
     let mut largest = None;
-    for id in started.iter().flat_map(Masters::ids) {
+    for id in local_masters.iter().flat_map(LocalMasters::ids) {
         largest = largest.max(Some(cpu::private_memory(id)?));
     }
     Ok(json!({
@@ -152,14 +161,14 @@ pub(crate) async fn run(options: Options) -> Result<Value> {
         "frameworks": options.frameworks,
         "transport": if options.http { "http" } else { "grpc" },
         "masters": masters.len(),
-        "seconds": time,
+        "seconds": elapsed_secs,
         "launches": launches,
-        "launches_per_second": launches as f64 / time,
+        "launches_per_second": launches as f64 / elapsed_secs,
         "tasks_per_accept": (after.launches - before.launches) as f64 / (accepts as f64).max(1.0),
         "bytes_per_task": bytes,
-        "changes_of_leader": changes,
-        "all_masters_cpu_us_per_launch": per_launch(after.masters_cpu() - before.masters_cpu()),
-        "busiest_master_cpu_us_per_launch": per_launch(after.busiest_since(&before)),
+        "changes_of_leader": leader_changes,
+        "all_masters_cpu_us_per_launch": per_launch(after.total_master_cpu() - before.total_master_cpu()),
+        "busiest_master_cpu_us_per_launch": per_launch(after.busiest_master_cpu_since(&before)),
         "agents_and_frameworks_cpu_us_per_launch": per_launch(after.own_cpu.saturating_sub(before.own_cpu)),
         "largest_master_private_memory_bytes": largest,
         "floor": {
@@ -167,12 +176,12 @@ pub(crate) async fn run(options: Options) -> Result<Value> {
             "loopback_round_trip_us": round_trip.as_secs_f64() * 1e6,
         },
         "synced_appends_per_second_over_launches_per_second":
-            options.tasks_per_accept as f64 / append.as_secs_f64() / (launches as f64 / time),
+            options.tasks_per_accept as f64 / append.as_secs_f64() / (launches as f64 / elapsed_secs),
     }))
 }
 
 /// Waits for `done`; an error when an agent or a framework ends before.
-async fn unbroken<T>(
+async fn run_unless_workload_exits<T>(
     workload: &mut JoinSet<Result<()>>,
     done: impl Future<Output = T>,
 ) -> Result<T> {
@@ -185,7 +194,7 @@ async fn unbroken<T>(
     }
 }
 
-async fn wait(progress: &ProgressBar, counter: &AtomicU64, target: u64) -> Result<()> {
+async fn wait_for_agents(progress: &ProgressBar, counter: &AtomicU64, target: u64) -> Result<()> {
     let started = Instant::now();
     loop {
         let reached = counter.load(Ordering::Relaxed);
@@ -201,7 +210,7 @@ async fn wait(progress: &ProgressBar, counter: &AtomicU64, target: u64) -> Resul
 }
 
 /// All counters at one moment.
-struct Sample {
+struct CounterSample {
     at: Instant,
     running: u64,
     launches: u64,
@@ -211,26 +220,30 @@ struct Sample {
     own_cpu: Duration,
 }
 
-impl Sample {
-    fn take(counters: &Counters, accepted: &Accepted, masters: Option<&Masters>) -> Result<Sample> {
-        let ids = masters.into_iter().flat_map(Masters::ids);
-        let master_cpu = ids.map(cpu::used).collect::<Result<_>>()?;
-        Ok(Sample {
+impl CounterSample {
+    fn take(
+        counters: &NoopAgentCounters,
+        accepted: &AcceptCounters,
+        masters: Option<&LocalMasters>,
+    ) -> Result<CounterSample> {
+        let ids = masters.into_iter().flat_map(LocalMasters::ids);
+        let master_cpu = ids.map(cpu::process_cpu_time).collect::<Result<_>>()?;
+        Ok(CounterSample {
             at: Instant::now(),
             running: counters.running.load(Ordering::Relaxed),
             launches: accepted.launches.load(Ordering::Relaxed),
             accepts: accepted.accepts.load(Ordering::Relaxed),
             master_cpu,
-            own_cpu: cpu::used(std::process::id())?,
+            own_cpu: cpu::process_cpu_time(std::process::id())?,
         })
     }
 
-    fn masters_cpu(&self) -> Duration {
+    fn total_master_cpu(&self) -> Duration {
         self.master_cpu.iter().sum()
     }
 
     /// CPU time since `before` of the master that used the most: the leader.
-    fn busiest_since(&self, before: &Sample) -> Duration {
+    fn busiest_master_cpu_since(&self, before: &CounterSample) -> Duration {
         let pairs = self.master_cpu.iter().zip(&before.master_cpu);
         pairs
             .map(|(after, before)| *after - *before)
@@ -250,39 +263,43 @@ fn example_task() -> v1::TaskInfo {
 }
 
 /// Fills every offer with tasks.
-async fn framework(
+async fn run_framework(
     index: usize,
     session: Session,
-    most: usize,
-    accepted: Arc<Accepted>,
+    max_tasks: usize,
+    accepted: Arc<AcceptCounters>,
 ) -> Result<()> {
     let Session { driver, mut events } = session;
-    let mut next = 0u64;
+    let mut next_task_id = 0u64;
     while let Some(event) = events.next().await {
         if let Event::Offers(offers) = event? {
             for offer in offers {
-                next = fill(index, &driver, &offer, most, next, &accepted).await?;
+                next_task_id =
+                    fill_offer(index, &driver, &offer, max_tasks, next_task_id, &accepted).await?;
             }
         }
     }
     Ok(())
 }
 
-async fn fill(
+async fn fill_offer(
     index: usize,
     driver: &Driver,
     offer: &v1::Offer,
-    most: usize,
-    mut next: u64,
-    accepted: &Accepted,
+    max_tasks: usize,
+    mut next_task_id: u64,
+    accepted: &AcceptCounters,
 ) -> Result<u64> {
-    let room =
-        |name: &str, each: f64| (task::amount(&offer.resources, name) / each).floor() as usize;
-    let count = room("cpus", CPUS).min(room("mem", MEM_MB)).min(most);
+    let capacity = |name: &str, per_task: f64| {
+        (task::amount(&offer.resources, name) / per_task).floor() as usize
+    };
+    let count = capacity("cpus", CPUS)
+        .min(capacity("mem", MEM_MB))
+        .min(max_tasks);
     let mut tasks = Vec::with_capacity(count);
     for _ in 0..count {
-        let id = format!("bench-{index}-{next}");
-        next += 1;
+        let id = format!("bench-{index}-{next_task_id}");
+        next_task_id += 1;
         tasks.push(task::task(id, offer, CPUS, MEM_MB, task::shell("true")));
     }
     accepted.launches.fetch_add(count as u64, Ordering::Relaxed);
@@ -295,5 +312,5 @@ async fn fill(
         .launch(offer, tasks, Some(filters))
         .await
         .context("launching")?;
-    Ok(next)
+    Ok(next_task_id)
 }

@@ -6,24 +6,24 @@
 //! to read the results.
 
 mod allocator;
-mod http_client;
+mod baseline;
+mod baseline_isolated;
+mod baseline_spawn;
 mod cluster;
+mod cluster_workloads;
 mod commit;
 mod cpu;
 mod docker;
 mod failover;
-mod baseline;
 mod harness;
-mod baseline_isolated;
+mod http_client;
 mod large_state;
 mod launch;
-mod cluster_workloads;
 mod noop_agent;
 mod replay;
 mod snapshot;
-mod baseline_spawn;
-mod system_calls;
 mod suite;
+mod system_calls;
 mod trace;
 
 use clap::{Parser, Subcommand};
@@ -31,56 +31,56 @@ use harness::{compare, memory, plot, report as page, runner, table, workload::Wo
 use std::process::exit;
 
 #[global_allocator]
-static ALLOCATOR: memory::Counting = memory::Counting;
+static ALLOCATOR: memory::CountingAllocator = memory::CountingAllocator;
 
 /// Benchmarks of Tepui.
 #[derive(Debug, Parser)]
 #[command(version, about)]
-struct Arguments {
+struct BenchCli {
     #[command(subcommand)]
-    command: Command,
+    command: BenchCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Command {
+enum BenchCommand {
     /// The workloads with their parameters and bounds
     List,
     /// Runs a workload
-    Run(runner::Options),
+    Run(runner::WorkloadRunOptions),
     /// Says whether two results, or two binaries run in turn, differ by more than noise
-    Compare(compare::Options),
+    Compare(compare::CompareOptions),
     /// Draws results
-    Plot(plot::Options),
+    Plot(plot::PlotOptions),
     /// Writes a page of results, as HTML
-    Report(page::Options),
+    Report(page::ReportOptions),
     /// Runs the workloads for some minutes and writes a page of what they gave
-    Tour(suite::Options),
+    Tour(suite::SuiteOptions),
     /// Draws a trace of jobs, for the workload `trace`
-    GenerateTrace(trace::Options),
+    GenerateTrace(trace::GenerateTraceOptions),
     /// Drives the allocator alone from JSON lines
-    Replay(replay::Options),
+    Replay(replay::ReplayOptions),
     /// Accepted launches to acknowledged TASK_RUNNING, with agents that run nothing
-    Launch(launch::Options),
+    Launch(launch::LaunchOptions),
     /// Death of the leader to the next offer, over the size of the cluster
-    Failover(failover::Options),
+    Failover(failover::FailoverOptions),
     /// Writes that are durable on a majority of the masters, beside bare appends
-    Commit(commit::Options),
+    Commit(commit::CommitOptions),
     /// A master that joins a large cluster and is sent all of its state
-    Snapshot(snapshot::Options),
+    Snapshot(snapshot::SnapshotOptions),
     /// Launches through the agent beside bare create and start on the same engine
-    Docker(docker::Options),
+    Docker(docker::DockerOptions),
     /// Any other word names a workload, as in `run`.
     #[command(external_subcommand)]
     Workload(Vec<String>),
 }
 
 /// Everything that `run` can run.
-fn workloads() -> Vec<&'static Workload> {
+fn all_workloads() -> Vec<&'static Workload> {
     [allocator::ALL, cluster_workloads::ALL].concat()
 }
 
 fn main() {
-    match run(Arguments::parse()) {
+    match run(BenchCli::parse()) {
         Ok(status) => exit(status),
         Err(error) => {
             eprintln!("error: {error:#}");
@@ -90,45 +90,47 @@ fn main() {
 }
 
 /// The status to end with.
-fn run(arguments: Arguments) -> anyhow::Result<i32> {
+fn run(arguments: BenchCli) -> anyhow::Result<i32> {
     Ok(match arguments.command {
-        Command::List => {
-            print!("{}", table::list(&workloads()));
+        BenchCommand::List => {
+            print!("{}", table::format_workloads(&all_workloads()));
             0
         }
-        Command::Run(options) => runner::run(&workloads(), &options)?,
-        Command::Compare(options) => compare::run(&options)?,
-        Command::Plot(options) => {
+        BenchCommand::Run(options) => runner::run(&all_workloads(), &options)?,
+        BenchCommand::Compare(options) => compare::run(&options)?,
+        BenchCommand::Plot(options) => {
             plot::run(&options)?;
             0
         }
-        Command::Report(options) => {
+        BenchCommand::Report(options) => {
             page::run(&options)?;
             0
         }
-        Command::Tour(options) => suite::run(&workloads(), &options)?,
-        Command::GenerateTrace(options) => {
+        BenchCommand::Tour(options) => suite::run(&all_workloads(), &options)?,
+        BenchCommand::GenerateTrace(options) => {
             trace::generate(&options)?;
             0
         }
-        Command::Replay(options) => {
+        BenchCommand::Replay(options) => {
             replay::run(&options)?;
             0
         }
-        Command::Launch(options) => report(launch::run(options))?,
-        Command::Failover(options) => report(failover::run(options))?,
-        Command::Commit(options) => report(commit::run(options))?,
-        Command::Snapshot(options) => report(snapshot::run(options))?,
-        Command::Docker(options) => report(docker::run(options))?,
-        Command::Workload(words) => {
-            let full = ["tepui-bench", "run"].map(str::to_owned);
-            run(Arguments::parse_from(full.into_iter().chain(words)))?
+        BenchCommand::Launch(options) => run_json_benchmark(launch::run(options))?,
+        BenchCommand::Failover(options) => run_json_benchmark(failover::run(options))?,
+        BenchCommand::Commit(options) => run_json_benchmark(commit::run(options))?,
+        BenchCommand::Snapshot(options) => run_json_benchmark(snapshot::run(options))?,
+        BenchCommand::Docker(options) => run_json_benchmark(docker::run(options))?,
+        BenchCommand::Workload(args) => {
+            let prefix = ["tepui-bench", "run"].map(str::to_owned);
+            run(BenchCli::parse_from(prefix.into_iter().chain(args)))?
         }
     })
 }
 
 /// Runs one of those that print a report as JSON.
-fn report(run: impl Future<Output = anyhow::Result<serde_json::Value>>) -> anyhow::Result<i32> {
+fn run_json_benchmark(
+    run: impl Future<Output = anyhow::Result<serde_json::Value>>,
+) -> anyhow::Result<i32> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()?;

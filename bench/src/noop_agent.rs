@@ -17,7 +17,7 @@ use std::{
     },
     time::{Duration, Instant},
 };
-use tepui_model::digest::{Digest, Head};
+use tepui_model::digest::{Digest, DigestHeader};
 use tepui_proto::{
     mesos::v1,
     tepui::{
@@ -29,18 +29,18 @@ use tepui_proto::{
         log::v1::{RunTask, command},
     },
 };
-use tepui_server::{body::MAX_BODY, links::Link};
+use tepui_server::{body::MAX_BODY, links::UpgradedLink};
 use tokio::sync::mpsc;
 use tokio_stream::{StreamExt, wrappers::ReceiverStream};
 use tonic::transport::{Channel, Endpoint};
 
 /// What all agents of a run count together.
 #[derive(Debug, Default)]
-pub(crate) struct Counters {
+pub(crate) struct NoopAgentCounters {
     /// Attachments that a leader has confirmed.
     pub(crate) attached: AtomicU64,
     /// Of those, the ones for which a digest was enough.
-    pub(crate) unchanged: AtomicU64,
+    pub(crate) attached_by_digest: AtomicU64,
     /// Bytes of the frames by which agents attached.
     pub(crate) attach_bytes: AtomicU64,
     /// Tasks whose RUNNING the framework has acknowledged.
@@ -50,44 +50,44 @@ pub(crate) struct Counters {
     /// Links that are open now.
     pub(crate) links: AtomicU64,
     /// The first task, as its framework described it.
-    pub(crate) example: OnceLock<v1::TaskInfo>,
+    pub(crate) example_task: OnceLock<v1::TaskInfo>,
 }
 
 /// Frames that may wait for the socket; a burst is one ACCEPT's tasks, two frames each.
-const FRAMES: usize = 4096;
+const SEND_QUEUE_CAPACITY: usize = 4096;
 
 /// Agents on one connection to a master, unless a run says otherwise. A real one has its own.
 pub(crate) const AGENTS_PER_CONNECTION: usize = 100;
 
 /// Wait before a link that broke is opened again, doubled with each try and partly left to chance,
 /// as agents do: thousands that try all the time would be all that a machine does.
-const FIRST_BACKOFF: Duration = Duration::from_millis(100);
-const LAST_BACKOFF: Duration = Duration::from_secs(5);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
+const MAX_BACKOFF: Duration = Duration::from_secs(5);
 
 /// Connections to the masters, shared by agents.
 #[derive(Debug)]
-pub(crate) struct Connections {
+pub(crate) struct ConnectionPool {
     /// By master, then by group of agents.
     channels: Vec<Vec<Channel>>,
     masters: Vec<SocketAddr>,
     /// Agents of a group.
-    sharing: usize,
+    agents_per_connection: usize,
 }
 
-impl Connections {
+impl ConnectionPool {
     /// Connections for so many agents, made when they are first used.
-    pub(crate) fn new(masters: &[SocketAddr], agents: usize) -> Result<Connections> {
-        Connections::shared(masters, agents, AGENTS_PER_CONNECTION)
+    pub(crate) fn new(masters: &[SocketAddr], agents: usize) -> Result<ConnectionPool> {
+        ConnectionPool::with_sharing(masters, agents, AGENTS_PER_CONNECTION)
     }
 
     /// The same with one for every `sharing` agents.
-    pub(crate) fn shared(
+    pub(crate) fn with_sharing(
         masters: &[SocketAddr],
         agents: usize,
-        sharing: usize,
-    ) -> Result<Connections> {
-        let groups = if sharing > 1 {
-            agents.div_ceil(sharing)
+        agents_per_connection: usize,
+    ) -> Result<ConnectionPool> {
+        let groups = if agents_per_connection > 1 {
+            agents.div_ceil(agents_per_connection)
         } else {
             0
         };
@@ -98,61 +98,65 @@ impl Connections {
                 .connect_timeout(Duration::from_secs(2));
             channels.push((0..groups).map(|_| endpoint.connect_lazy()).collect());
         }
-        Ok(Connections {
+        Ok(ConnectionPool {
             channels,
             masters: masters.to_vec(),
-            sharing,
+            agents_per_connection,
         })
     }
 
     /// Opens the link of an agent to a master. One that shares nothing has the kind of real agents.
-    async fn attach(
+    async fn open_link(
         &self,
         master: usize,
         agent: usize,
-        said: ReceiverStream<AgentMessage>,
+        outgoing: ReceiverStream<AgentMessage>,
     ) -> Result<BoxStream<'static, Result<MasterMessage, String>>> {
-        let Some(channel) = self.channels[master].get(agent / self.sharing) else {
+        let Some(channel) = self.channels[master].get(agent / self.agents_per_connection) else {
             let master = self.masters[master].to_string();
-            let link = Link::open(&master, None, Default::default()).await?;
-            return Ok(link.converse(said, MAX_BODY));
+            let link = UpgradedLink::open(&master, None, Default::default()).await?;
+            return Ok(link.exchange_messages(outgoing, MAX_BODY));
         };
-        let heard = AgentLinkClient::new(channel.clone()).attach(said).await?;
+        let incoming = AgentLinkClient::new(channel.clone())
+            .attach(outgoing)
+            .await?;
         Ok(Box::pin(
-            heard.into_inner().map(|it| it.map_err(|it| it.to_string())),
+            incoming
+                .into_inner()
+                .map(|it| it.map_err(|it| it.to_string())),
         ))
     }
 }
 
 /// When tasks of a no-op agent end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Ending {
+pub(crate) enum TaskLifetime {
     /// They stay.
-    Never,
+    Unlimited,
     /// Once their RUNNING was acknowledged.
-    AtOnce,
+    Immediate,
     /// After as many seconds as their command `sleep N` says.
-    AfterSleep,
+    SleepDuration,
 }
 
 /// What a no-op agent is like.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Kind {
+pub(crate) struct AgentProfile {
     /// What it offers.
     pub(crate) cpus: f64,
     /// What it offers.
     pub(crate) mem_mb: f64,
     /// Of its tasks.
-    pub(crate) ending: Ending,
+    pub(crate) task_lifetime: TaskLifetime,
 }
 
-impl Kind {
+impl AgentProfile {
     /// One of the usual size.
-    pub(crate) const fn ending(ending: Ending) -> Kind {
-        Kind {
+    pub(crate) const fn with_task_lifetime(task_lifetime: TaskLifetime) -> AgentProfile {
+        AgentProfile {
             cpus: 24.0,
             mem_mb: 65536.0,
-            ending,
+            task_lifetime,
         }
     }
 
@@ -183,70 +187,74 @@ fn capabilities() -> Vec<String> {
 
 /// A task that has not both ended and been acknowledged.
 #[derive(Debug)]
-struct Task {
+struct NoopTask {
     run: RunTask,
     state: v1::TaskState,
     /// The update that the framework has not acknowledged.
-    update: Option<v1::TaskStatus>,
+    pending_update: Option<v1::TaskStatus>,
     /// When it came.
-    since: Instant,
+    received_at: Instant,
 }
 
 /// A framework's id and a task's.
-type Key = (String, String);
+type NoopTaskKey = (String, String);
 
 /// What the agent would keep on its disk.
 #[derive(Debug, Default)]
-struct State {
+struct NoopAgentState {
     agent_id: String,
     fence: Fence,
     total: Vec<v1::Resource>,
     commands_done: u64,
-    tasks: BTreeMap<Key, Task>,
+    tasks: BTreeMap<NoopTaskKey, NoopTask>,
     /// Tasks whose RUNNING was acknowledged, by when they end.
-    ends: BTreeSet<(Instant, Key)>,
+    finish_deadlines: BTreeSet<(Instant, NoopTaskKey)>,
 }
 
 /// One agent.
 #[derive(Debug)]
-pub(crate) struct Agent {
+pub(crate) struct NoopAgent {
     index: usize,
     info: Vec<u8>,
-    kind: Kind,
-    state: Mutex<State>,
-    counters: Arc<Counters>,
+    profile: AgentProfile,
+    state: Mutex<NoopAgentState>,
+    counters: Arc<NoopAgentCounters>,
 }
 
-impl Agent {
+impl NoopAgent {
     /// A new agent.
-    pub(crate) fn new(index: usize, kind: Kind, counters: Arc<Counters>) -> Arc<Agent> {
+    pub(crate) fn new(
+        index: usize,
+        profile: AgentProfile,
+        counters: Arc<NoopAgentCounters>,
+    ) -> Arc<NoopAgent> {
         let info = v1::AgentInfo {
             hostname: format!("noop-{index}"),
             port: Some(5051),
-            resources: kind.resources(),
+            resources: profile.resources(),
             ..Default::default()
         };
-        Arc::new(Agent {
+        Arc::new(NoopAgent {
             index,
             info: info.encode_to_vec(),
-            kind,
+            profile,
             state: Mutex::default(),
             counters,
         })
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, NoopAgentState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Distinct addresses: agents at the same one replace each other.
     fn address(&self) -> String {
-        let it = self.index;
+        let index = self.index;
         format!(
             "127.{}.{}.{}:5051",
-            1 + it / 62500,
-            it / 250 % 250,
-            1 + it % 250
+            1 + index / 62500,
+            index / 250 % 250,
+            1 + index % 250
         )
     }
 
@@ -255,59 +263,63 @@ impl Agent {
     }
 
     /// Keeps a link to one master, for ever.
-    pub(crate) async fn keep_link(self: Arc<Self>, connections: Arc<Connections>, master: usize) {
-        let mut backoff = FIRST_BACKOFF;
+    pub(crate) async fn maintain_link(
+        self: Arc<Self>,
+        connections: Arc<ConnectionPool>,
+        master: usize,
+    ) {
+        let mut backoff = INITIAL_BACKOFF;
         loop {
             let mut was_open = false;
             // The end of a link is a master's end, which is what some runs are about.
-            let _ = self.link(&connections, master, &mut was_open).await;
+            let _ = self.run_link(&connections, master, &mut was_open).await;
             if was_open {
                 self.counters.links.fetch_sub(1, Ordering::Relaxed);
-                backoff = FIRST_BACKOFF;
+                backoff = INITIAL_BACKOFF;
             }
             tokio::time::sleep(backoff.mul_f64(rand::random_range(0.5..1.0))).await;
-            backoff = (backoff * 2).min(LAST_BACKOFF);
+            backoff = (backoff * 2).min(MAX_BACKOFF);
         }
     }
 
-    async fn link(
+    async fn run_link(
         &self,
-        connections: &Connections,
+        connections: &ConnectionPool,
         master: usize,
         was_open: &mut bool,
     ) -> Result<()> {
-        let (sender, frames) = mpsc::channel(FRAMES);
+        let (sender, frames) = mpsc::channel(SEND_QUEUE_CAPACITY);
         let mut messages = connections
-            .attach(master, self.index, ReceiverStream::new(frames))
+            .open_link(master, self.index, ReceiverStream::new(frames))
             .await?;
         *was_open = true;
         self.counters.links.fetch_add(1, Ordering::Relaxed);
         // Only the leader is told what ends.
-        let mut leads = false;
+        let mut is_leader = false;
         loop {
-            let end = match leads {
-                true => self.next_end(),
+            let deadline = match is_leader {
+                true => self.next_finish_deadline(),
                 false => None,
             };
-            let ended = async {
-                match end {
+            let deadline_reached = async {
+                match deadline {
                     Some(at) => tokio::time::sleep_until(at.into()).await,
                     None => std::future::pending().await,
                 }
             };
-            let answers = tokio::select! {
+            let replies = tokio::select! {
                 message = messages.next() => {
                     let Some(message) = message.transpose().map_err(anyhow::Error::msg)? else {
                         return Ok(());
                     };
                     if let Some(master_message::Kind::Leader(leader)) = &message.kind {
-                        leads = leader.here;
+                        is_leader = leader.here;
                     }
-                    self.answer(message)
+                    self.handle_message(message)
                 }
-                () = ended => self.end_tasks(),
+                () = deadline_reached => self.finish_due_tasks(),
             };
-            for kind in answers {
+            for kind in replies {
                 let frame = AgentMessage { kind: Some(kind) };
                 sender.send(frame).await.context("the link ended")?;
             }
@@ -315,24 +327,24 @@ impl Agent {
     }
 
     /// When the next task ends.
-    fn next_end(&self) -> Option<Instant> {
-        self.lock().ends.first().map(|it| it.0)
+    fn next_finish_deadline(&self) -> Option<Instant> {
+        self.lock().finish_deadlines.first().map(|it| it.0)
     }
 
     /// Ends the tasks whose time is over.
-    fn end_tasks(&self) -> Vec<agent_message::Kind> {
+    fn finish_due_tasks(&self) -> Vec<agent_message::Kind> {
         let mut state = self.lock();
         let now = Instant::now();
         let mut updates = Vec::new();
-        while state.ends.first().is_some_and(|it| it.0 <= now)
-            && let Some((_, key)) = state.ends.pop_first()
+        while state.finish_deadlines.first().is_some_and(|it| it.0 <= now)
+            && let Some((_, key)) = state.finish_deadlines.pop_first()
         {
             updates.extend(state.finish(&key));
         }
         updates
     }
 
-    fn answer(&self, message: MasterMessage) -> Vec<agent_message::Kind> {
+    fn handle_message(&self, message: MasterMessage) -> Vec<agent_message::Kind> {
         use master_message::Kind;
         if let Some(fence) = message.fence {
             self.lock().fence = fence;
@@ -342,52 +354,58 @@ impl Agent {
                 let state = self.lock();
                 if state.agent_id.is_empty() {
                     drop(state);
-                    return self.register();
+                    return self.build_register();
                 }
-                let attach = agent_message::Kind::Attach(self.attach(&state));
-                self.count_attach(&attach);
-                self.counters.unchanged.fetch_add(1, Ordering::Relaxed);
+                let attach = agent_message::Kind::Attach(self.build_attach(&state));
+                self.count_attach_bytes(&attach);
+                self.counters
+                    .attached_by_digest
+                    .fetch_add(1, Ordering::Relaxed);
                 vec![attach]
             }
             Some(Kind::RegisterAgain(_)) => {
-                self.counters.unchanged.fetch_sub(1, Ordering::Relaxed);
-                self.register()
+                self.counters
+                    .attached_by_digest
+                    .fetch_sub(1, Ordering::Relaxed);
+                self.build_register()
             }
-            Some(Kind::Registered(registered)) => self.registered(registered),
+            Some(Kind::Registered(registered)) => self.handle_registered(registered),
             Some(Kind::Ping(_)) => vec![agent_message::Kind::Pong(Pong { connected: true })],
             Some(Kind::Command(command)) => {
                 let mut state = self.lock();
                 state.commands_done = state.commands_done.max(command.sequence);
                 let up_to = state.commands_done;
-                let mut answers = vec![agent_message::Kind::CommandsDone(CommandsDone { up_to })];
+                let mut replies = vec![agent_message::Kind::CommandsDone(CommandsDone { up_to })];
                 if let Some(command::Kind::RunTask(run)) = command.kind {
                     let key = (run.framework_id.clone(), run.task_id.clone());
                     // Sent again after a change of leader.
                     if !state.tasks.contains_key(&key) {
-                        let status = status(&state, &run, v1::TaskState::TaskRunning);
-                        answers.push(update(&run.framework_id, &status));
-                        self.counters.example.get_or_init(|| {
+                        let status = task_status(&state, &run, v1::TaskState::TaskRunning);
+                        replies.push(update_message(&run.framework_id, &status));
+                        self.counters.example_task.get_or_init(|| {
                             v1::TaskInfo::decode(run.task_info_payload.clone()).unwrap_or_default()
                         });
-                        let task = Task {
+                        let task = NoopTask {
                             run,
                             state: v1::TaskState::TaskRunning,
-                            update: Some(status),
-                            since: Instant::now(),
+                            pending_update: Some(status),
+                            received_at: Instant::now(),
                         };
                         state.tasks.insert(key, task);
                     }
                 }
-                answers
+                replies
             }
-            Some(Kind::AcknowledgeUpdate(it)) => self.acknowledged(it),
+            Some(Kind::AcknowledgeUpdate(it)) => self.handle_acknowledgement(it),
             // It has subscribed again, and what was told while it was away has not reached it.
-            Some(Kind::UpdateFramework(it)) => self.lock().unacknowledged(Some(&it.framework_id)),
+            Some(Kind::UpdateFramework(it)) => {
+                self.lock().unacknowledged_updates(Some(&it.framework_id))
+            }
             _ => Vec::new(),
         }
     }
 
-    fn count_attach(&self, kind: &agent_message::Kind) {
+    fn count_attach_bytes(&self, kind: &agent_message::Kind) {
         let bytes = AgentMessage {
             kind: Some(kind.clone()),
         }
@@ -397,8 +415,8 @@ impl Agent {
             .fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    fn attach(&self, state: &State) -> Attach {
-        let mut digest = Digest::new(Head {
+    fn build_attach(&self, state: &NoopAgentState) -> Attach {
+        let mut digest = Digest::new(DigestHeader {
             cluster_id: &state.fence.cluster_id,
             incarnation: state.fence.incarnation,
             info_payload: &self.info,
@@ -420,10 +438,10 @@ impl Agent {
         }
     }
 
-    fn register(&self) -> Vec<agent_message::Kind> {
+    fn build_register(&self) -> Vec<agent_message::Kind> {
         let state = self.lock();
         let tasks = state.tasks.iter().map(|((framework_id, task_id), task)| {
-            let update = task.update.as_ref();
+            let update = task.pending_update.as_ref();
             AgentTask {
                 framework_id: framework_id.clone(),
                 task_id: task_id.clone(),
@@ -437,7 +455,7 @@ impl Agent {
             }
         });
         let total = match state.total.is_empty() {
-            true => self.kind.resources(),
+            true => self.profile.resources(),
             false => state.total.clone(),
         };
         let register = agent_message::Kind::Register(Box::new(Register {
@@ -454,11 +472,11 @@ impl Agent {
             term: state.fence.term,
             ..Default::default()
         }));
-        self.count_attach(&register);
+        self.count_attach_bytes(&register);
         vec![register]
     }
 
-    fn registered(&self, registered: Registered) -> Vec<agent_message::Kind> {
+    fn handle_registered(&self, registered: Registered) -> Vec<agent_message::Kind> {
         let mut state = self.lock();
         state.agent_id = registered.agent_id;
         if !registered.total.is_empty() {
@@ -466,69 +484,78 @@ impl Agent {
         }
         self.counters.attached.fetch_add(1, Ordering::Relaxed);
         // What was not acknowledged is told to the new leader.
-        state.unacknowledged(None)
+        state.unacknowledged_updates(None)
     }
 
-    fn acknowledged(&self, it: AcknowledgeUpdate) -> Vec<agent_message::Kind> {
+    fn handle_acknowledgement(&self, ack: AcknowledgeUpdate) -> Vec<agent_message::Kind> {
         let mut state = self.lock();
-        let key = (it.framework_id, it.task_id);
+        let key = (ack.framework_id, ack.task_id);
         let Some(task) = state.tasks.get_mut(&key) else {
             return Vec::new();
         };
-        let uuid = task.update.as_ref().and_then(|it| it.uuid.clone());
-        if uuid != Some(it.uuid) {
+        let uuid = task.pending_update.as_ref().and_then(|it| it.uuid.clone());
+        if uuid != Some(ack.uuid) {
             return Vec::new();
         }
-        task.update = None;
+        task.pending_update = None;
         if task.state == v1::TaskState::TaskFinished {
             state.tasks.remove(&key);
             self.counters.finished.fetch_add(1, Ordering::Relaxed);
             return Vec::new();
         }
         self.counters.running.fetch_add(1, Ordering::Relaxed);
-        let end = match self.kind.ending {
-            Ending::Never => return Vec::new(),
-            Ending::AtOnce => return state.finish(&key).into_iter().collect(),
-            Ending::AfterSleep => task.since + slept(&task.run),
+        let deadline = match self.profile.task_lifetime {
+            TaskLifetime::Unlimited => return Vec::new(),
+            TaskLifetime::Immediate => return state.finish(&key).into_iter().collect(),
+            TaskLifetime::SleepDuration => task.received_at + sleep_duration(&task.run),
         };
-        state.ends.insert((end, key));
+        state.finish_deadlines.insert((deadline, key));
         Vec::new()
     }
 }
 
-impl State {
+impl NoopAgentState {
     /// Updates that wait for their acknowledgements: of one framework, or of all.
-    fn unacknowledged(&self, of: Option<&str>) -> Vec<agent_message::Kind> {
+    fn unacknowledged_updates(&self, framework_id: Option<&str>) -> Vec<agent_message::Kind> {
         let tasks = self.tasks.values();
         tasks
-            .filter(|it| of.is_none_or(|of| it.run.framework_id == of))
-            .filter_map(|it| Some(update(&it.run.framework_id, it.update.as_ref()?)))
+            .filter(|it| {
+                framework_id.is_none_or(|framework_id| it.run.framework_id == framework_id)
+            })
+            .filter_map(|it| {
+                Some(update_message(
+                    &it.run.framework_id,
+                    it.pending_update.as_ref()?,
+                ))
+            })
             .collect()
     }
 
     /// Ends a task that nothing is unacknowledged of.
-    fn finish(&mut self, key: &Key) -> Option<agent_message::Kind> {
+    fn finish(&mut self, key: &NoopTaskKey) -> Option<agent_message::Kind> {
         let run = self.tasks.get(key)?.run.clone();
-        let status = status(self, &run, v1::TaskState::TaskFinished);
-        let update = update(&run.framework_id, &status);
+        let status = task_status(self, &run, v1::TaskState::TaskFinished);
+        let update = update_message(&run.framework_id, &status);
         let task = self.tasks.get_mut(key)?;
         task.state = v1::TaskState::TaskFinished;
-        task.update = Some(status);
+        task.pending_update = Some(status);
         Some(update)
     }
 }
 
 /// How long the command of a task sleeps; no time for another command.
-fn slept(run: &RunTask) -> Duration {
+fn sleep_duration(run: &RunTask) -> Duration {
     let info = v1::TaskInfo::decode(run.task_info_payload.clone()).ok();
-    let line = info.and_then(|it| it.command?.value).unwrap_or_default();
-    let seconds = line.strip_prefix("sleep ").and_then(|it| it.parse().ok());
+    let command = info.and_then(|it| it.command?.value).unwrap_or_default();
+    let seconds = command
+        .strip_prefix("sleep ")
+        .and_then(|it| it.parse().ok());
     seconds
         .and_then(|it| Duration::try_from_secs_f64(it).ok())
         .unwrap_or_default()
 }
 
-fn status(state: &State, run: &RunTask, task_state: v1::TaskState) -> v1::TaskStatus {
+fn task_status(state: &NoopAgentState, run: &RunTask, task_state: v1::TaskState) -> v1::TaskStatus {
     v1::TaskStatus {
         task_id: v1::TaskId {
             value: run.task_id.clone(),
@@ -547,7 +574,7 @@ fn status(state: &State, run: &RunTask, task_state: v1::TaskState) -> v1::TaskSt
     }
 }
 
-fn update(framework_id: &str, status: &v1::TaskStatus) -> agent_message::Kind {
+fn update_message(framework_id: &str, status: &v1::TaskStatus) -> agent_message::Kind {
     agent_message::Kind::TaskUpdate(TaskUpdate {
         framework_id: framework_id.to_owned(),
         status_payload: status.encode_to_vec().into(),
@@ -563,13 +590,17 @@ mod tests {
 
     /// A new leader may have the agent back before the framework: without this a run would wait for ever.
     #[test]
-    fn a_framework_that_is_back_hears_what_it_has_not_acknowledged() {
-        let agent = Agent::new(0, Kind::ending(Ending::Never), Arc::default());
-        let hear = |kind| {
+    fn resubscribed_framework_receives_unacknowledged_updates() {
+        let agent = NoopAgent::new(
+            0,
+            AgentProfile::with_task_lifetime(TaskLifetime::Unlimited),
+            Arc::default(),
+        );
+        let deliver = |kind| {
             let (fence, kind) = (None, Some(kind));
-            agent.answer(MasterMessage { fence, kind })
+            agent.handle_message(MasterMessage { fence, kind })
         };
-        let mut told = hear(From::Command(Command {
+        let mut updates = deliver(From::Command(Command {
             sequence: 1,
             kind: Some(command::Kind::RunTask(RunTask {
                 framework_id: "f".into(),
@@ -577,15 +608,15 @@ mod tests {
                 ..Default::default()
             })),
         }));
-        let back = |id: &str| {
-            hear(From::UpdateFramework(UpdateFramework {
+        let resubscribe = |id: &str| {
+            deliver(From::UpdateFramework(UpdateFramework {
                 framework_id: id.into(),
                 ..Default::default()
             }))
         };
-        told.retain(|it| matches!(it, agent_message::Kind::TaskUpdate(_)));
-        assert_eq!(told.len(), 1);
-        assert_eq!(back("another"), []);
-        assert_eq!(back("f"), told);
+        updates.retain(|it| matches!(it, agent_message::Kind::TaskUpdate(_)));
+        assert_eq!(updates.len(), 1);
+        assert_eq!(resubscribe("another"), []);
+        assert_eq!(resubscribe("f"), updates);
     }
 }

@@ -1,12 +1,12 @@
 //! `tour`: the workloads with sizes that fit into some minutes, and a page of what they gave.
 
-use crate::harness::{report, result::Results, runner, interrupt, table, workload::Workload};
+use crate::harness::{interrupt, report, result::RunResults, runner, table, workload::Workload};
 use anyhow::{Context, Result};
 use std::{path::PathBuf, time::Instant};
 
 /// Options of `tepui-bench tour`.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Options {
+pub(crate) struct SuiteOptions {
     /// The folder for the page and the results
     #[arg(long, default_value = "target/bench")]
     out: PathBuf,
@@ -19,141 +19,141 @@ pub(crate) struct Options {
 }
 
 /// One run of the tour.
-struct Leg {
+struct SuiteEntry {
     workload: &'static str,
     parameters: &'static [&'static str],
     sizes: &'static [&'static str],
     /// When it is to be quick.
-    quick: &'static [&'static str],
+    quick_sizes: &'static [&'static str],
 }
 
-impl Leg {
+impl SuiteEntry {
     /// Whether its samples take a second each.
-    fn is_long(&self) -> bool {
+    fn samples_take_one_second(&self) -> bool {
         matches!(self.workload, "offers" | "launch")
     }
 }
 
-const LEGS: &[Leg] = &[
-    Leg {
+const SUITE: &[SuiteEntry] = &[
+    SuiteEntry {
         workload: "decline",
         parameters: &[],
         sizes: &["10000"],
-        quick: &["300"],
+        quick_sizes: &["300"],
     },
-    Leg {
+    SuiteEntry {
         workload: "decline",
         parameters: &["rounds=5"],
         sizes: &["1000", "10000", "100000"],
-        quick: &["100", "1000"],
+        quick_sizes: &["100", "1000"],
     },
-    Leg {
+    SuiteEntry {
         workload: "incremental",
         parameters: &[],
         sizes: &["1000", "10000", "100000"],
-        quick: &["200", "1000"],
+        quick_sizes: &["200", "1000"],
     },
-    Leg {
+    SuiteEntry {
         workload: "churn",
         parameters: &[],
         sizes: &["1000", "10000", "100000"],
-        quick: &["200", "1000"],
+        quick_sizes: &["200", "1000"],
     },
-    Leg {
+    SuiteEntry {
         workload: "suppress-revive",
         parameters: &[],
         sizes: &["10000"],
-        quick: &["500"],
+        quick_sizes: &["500"],
     },
-    Leg {
+    SuiteEntry {
         workload: "reservations",
         parameters: &[],
         sizes: &["400", "1600", "6400"],
-        quick: &["100", "400"],
+        quick_sizes: &["100", "400"],
     },
-    Leg {
+    SuiteEntry {
         workload: "quota",
         parameters: &[],
         sizes: &["1000", "10000"],
-        quick: &["200", "1000"],
+        quick_sizes: &["200", "1000"],
     },
-    Leg {
+    SuiteEntry {
         workload: "multi-framework",
         parameters: &[],
         sizes: &["80"],
-        quick: &["80"],
+        quick_sizes: &["80"],
     },
-    Leg {
+    SuiteEntry {
         workload: "picky",
         parameters: &[],
         sizes: &["10000"],
-        quick: &["500"],
+        quick_sizes: &["500"],
     },
-    Leg {
+    SuiteEntry {
         workload: "hoarders",
         parameters: &[],
         sizes: &["1000"],
-        quick: &["1000"],
+        quick_sizes: &["1000"],
     },
-    Leg {
+    SuiteEntry {
         workload: "cell",
         parameters: &[],
         sizes: &["12500"],
-        quick: &["500"],
+        quick_sizes: &["500"],
     },
-    Leg {
+    SuiteEntry {
         workload: "trace-allocator",
         parameters: &[],
         sizes: &["500"],
-        quick: &["100"],
+        quick_sizes: &["100"],
     },
-    Leg {
+    SuiteEntry {
         workload: "scale",
         parameters: &[],
         sizes: &["10000", "100000"],
-        quick: &["1000", "10000"],
+        quick_sizes: &["1000", "10000"],
     },
-    Leg {
+    SuiteEntry {
         workload: "offers",
         parameters: &[],
         sizes: &["1000"],
-        quick: &["20"],
+        quick_sizes: &["20"],
     },
-    Leg {
+    SuiteEntry {
         workload: "launch",
         parameters: &[],
         sizes: &["1000"],
-        quick: &["20"],
+        quick_sizes: &["20"],
     },
-    Leg {
+    SuiteEntry {
         workload: "tasks",
         parameters: &[],
         sizes: &["1", "4"],
-        quick: &["1"],
+        quick_sizes: &["1"],
     },
-    Leg {
+    SuiteEntry {
         workload: "tasks",
         parameters: &["kind=sleep", "tasks=400"],
         sizes: &["1", "4"],
-        quick: &["1"],
+        quick_sizes: &["1"],
     },
-    Leg {
+    SuiteEntry {
         workload: "tasks",
         parameters: &["transport=json", "tasks=3000"],
         sizes: &["1"],
-        quick: &["1"],
+        quick_sizes: &["1"],
     },
-    Leg {
+    SuiteEntry {
         workload: "trace",
         parameters: &["longest_s=600"],
         sizes: &["50"],
-        quick: &["50"],
+        quick_sizes: &["50"],
     },
-    Leg {
+    SuiteEntry {
         workload: "latency",
         parameters: &[],
         sizes: &["200"],
-        quick: &["20"],
+        quick_sizes: &["20"],
     },
 ];
 
@@ -161,51 +161,58 @@ const LEGS: &[Leg] = &[
 ///
 /// # Errors
 /// The folder cannot be written. A workload that fails is named on the page.
-pub(crate) fn run(workloads: &[&'static Workload], options: &Options) -> Result<i32> {
-    let folder = &options.out;
-    std::fs::create_dir_all(folder).with_context(|| format!("making {}", folder.display()))?;
-    let page = folder.join("index.html");
-    let mut all: Vec<Results> = Vec::new();
+pub(crate) fn run(workloads: &[&'static Workload], options: &SuiteOptions) -> Result<i32> {
+    let out_dir = &options.out;
+    std::fs::create_dir_all(out_dir).with_context(|| format!("making {}", out_dir.display()))?;
+    let report_path = out_dir.join("index.html");
+    let mut all_results: Vec<RunResults> = Vec::new();
     let mut failures = Vec::new();
-    let wanted = |name: &str| {
+    let is_selected = |name: &str| {
         options.only.is_empty() || options.only.iter().any(|it| name.contains(it.as_str()))
     };
-    let legs: Vec<&Leg> = LEGS.iter().filter(|it| wanted(it.workload)).collect();
+    let entries: Vec<&SuiteEntry> = SUITE.iter().filter(|it| is_selected(it.workload)).collect();
     let started = Instant::now();
-    for (at, leg) in legs.iter().enumerate() {
-        let Some(workload) = workloads.iter().find(|it| it.name == leg.workload) else {
+    for (index, entry) in entries.iter().enumerate() {
+        let Some(workload) = workloads.iter().find(|it| it.name == entry.workload) else {
             continue;
         };
         eprintln!(
             "{:4.0} s  {} of {}: {} {}",
             started.elapsed().as_secs_f64(),
-            at + 1,
-            legs.len(),
-            leg.workload,
-            leg.parameters.join(" "),
+            index + 1,
+            entries.len(),
+            entry.workload,
+            entry.parameters.join(" "),
         );
-        let sizes = if options.quick { leg.quick } else { leg.sizes };
-        let repeats = options.quick.then_some(3).filter(|_| leg.is_long());
-        match runner::run_with(workload, leg.parameters, sizes, repeats) {
+        let sizes = if options.quick {
+            entry.quick_sizes
+        } else {
+            entry.sizes
+        };
+        let repeats = options
+            .quick
+            .then_some(3)
+            .filter(|_| entry.samples_take_one_second());
+        match runner::run_with(workload, entry.parameters, sizes, repeats) {
             Ok(results) => {
-                let file = format!("{:02}-{}.json", at + 1, leg.workload);
-                results.write(&folder.join(file))?;
-                all.push(results);
+                let file = format!("{:02}-{}.json", index + 1, entry.workload);
+                results.write(&out_dir.join(file))?;
+                all_results.push(results);
             }
-            Err(error) => failures.push((leg.workload.to_owned(), format!("{error:#}"))),
+            Err(error) => failures.push((entry.workload.to_owned(), format!("{error:#}"))),
         }
-        report::write(&page, &all, &failures)?;
-        if interrupt::asked() {
+        report::write(&report_path, &all_results, &failures)?;
+        if interrupt::is_requested() {
             break;
         }
     }
-    print!("{}", table::verdicts(&all));
+    print!("{}", table::format_goal_results(&all_results));
     for (name, error) in &failures {
         println!("{name} was not measured: {error}");
     }
-    println!("{}", page.display());
-    Ok(match interrupt::asked() {
-        true => interrupt::INTERRUPTED,
+    println!("{}", report_path.display());
+    Ok(match interrupt::is_requested() {
+        true => interrupt::EXIT_INTERRUPTED,
         false => i32::from(!failures.is_empty()),
     })
 }
@@ -215,14 +222,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_leg_is_a_workload_with_parameters_that_it_takes() {
-        let workloads = crate::workloads();
-        for leg in LEGS {
-            let found = workloads.iter().find(|it| it.name == leg.workload);
-            let workload = found.unwrap_or_else(|| panic!("no workload {}", leg.workload));
-            for sizes in [leg.sizes, leg.quick] {
-                let fits = runner::check(workload, leg.parameters, sizes);
-                assert!(fits.is_ok(), "{}: {fits:?}", leg.workload);
+    fn suite_entries_have_valid_workloads_and_parameters() {
+        let workloads = crate::all_workloads();
+        for entry in SUITE {
+            let found = workloads.iter().find(|it| it.name == entry.workload);
+            let workload = found.unwrap_or_else(|| panic!("no workload {}", entry.workload));
+            for sizes in [entry.sizes, entry.quick_sizes] {
+                let checked = runner::validate_arguments(workload, entry.parameters, sizes);
+                assert!(checked.is_ok(), "{}: {checked:?}", entry.workload);
             }
         }
     }

@@ -9,39 +9,39 @@ use std::{
 };
 
 /// Within this time `perf` says that it must not, if that is so.
-const REFUSAL: Duration = Duration::from_millis(500);
+const PERF_STARTUP_WAIT: Duration = Duration::from_millis(500);
 
 /// A `perf` that counts.
-pub(crate) struct Tracer {
+pub(crate) struct SyscallCounter {
     perf: Child,
-    file: PathBuf,
+    output_path: PathBuf,
 }
 
-impl Tracer {
+impl SyscallCounter {
     /// Begins to count; nothing where that is not possible. Notes are written into `folder`.
-    pub(crate) fn begin(processes: &[u32], folder: &Path) -> Result<Option<Tracer>> {
-        let mut all = Vec::new();
-        for process in processes {
-            add_with_children(*process, &mut all)?;
+    pub(crate) fn start(processes: &[u32], dir: &Path) -> Result<Option<SyscallCounter>> {
+        let mut pids = Vec::new();
+        for pid in processes {
+            collect_process_tree(*pid, &mut pids)?;
         }
-        let all: Vec<String> = all.iter().map(u32::to_string).collect();
-        let file = folder.join("system-calls");
+        let pids: Vec<String> = pids.iter().map(u32::to_string).collect();
+        let output_path = dir.join("system-calls");
         let perf = Command::new("perf")
             .args([
                 "stat",
                 "--event=raw_syscalls:sys_enter",
                 "--field-separator=,",
             ])
-            .arg(format!("--pid={}", all.join(",")))
-            .arg(format!("--output={}", file.display()))
+            .arg(format!("--pid={}", pids.join(",")))
+            .arg(format!("--output={}", output_path.display()))
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn();
         let Ok(mut perf) = perf else { return Ok(None) };
-        std::thread::sleep(REFUSAL);
-        let refused = perf.try_wait()?.is_some();
-        Ok((!refused).then_some(Tracer { perf, file }))
+        std::thread::sleep(PERF_STARTUP_WAIT);
+        let has_exited = perf.try_wait()?.is_some();
+        Ok((!has_exited).then_some(SyscallCounter { perf, output_path }))
     }
 
     /// Ends it: how many there were.
@@ -49,14 +49,14 @@ impl Tracer {
         let pid = Pid::from_child(&self.perf);
         kill_process(pid, Signal::INT)?;
         self.perf.wait()?;
-        let text = std::fs::read_to_string(&self.file)?;
+        let text = std::fs::read_to_string(&self.output_path)?;
         let line = text.lines().find(|it| it.contains("sys_enter"));
         let count = line.and_then(|it| it.split(',').next()?.parse().ok());
         count.with_context(|| format!("perf counted nothing: {text}"))
     }
 }
 
-impl Drop for Tracer {
+impl Drop for SyscallCounter {
     fn drop(&mut self) {
         // It has ended after a count.
         let _ = self.perf.kill();
@@ -65,14 +65,14 @@ impl Drop for Tracer {
 }
 
 /// What a process will start is counted with it, what it has started is not.
-fn add_with_children(process: u32, all: &mut Vec<u32>) -> Result<()> {
-    all.push(process);
-    for task in std::fs::read_dir(format!("/proc/{process}/task"))? {
+fn collect_process_tree(pid: u32, pids: &mut Vec<u32>) -> Result<()> {
+    pids.push(pid);
+    for task in std::fs::read_dir(format!("/proc/{pid}/task"))? {
         // A thread may have ended meanwhile.
         let children = std::fs::read_to_string(task?.path().join("children")).unwrap_or_default();
         for child in children.split_whitespace().filter_map(|it| it.parse().ok()) {
             // So may a child.
-            let _ = add_with_children(child, all);
+            let _ = collect_process_tree(child, pids);
         }
     }
     Ok(())

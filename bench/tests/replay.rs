@@ -9,13 +9,13 @@ use std::{
     process::{Command, Stdio},
 };
 
-fn replay() -> Command {
+fn replay_command() -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_tepui-bench"));
     command.args(["replay", "--agent-order=id"]);
     command
 }
 
-fn folder() -> PathBuf {
+fn golden_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/replay")
 }
 
@@ -23,20 +23,20 @@ fn folder() -> PathBuf {
 #[test]
 fn golden_files() {
     let mut count = 0;
-    for entry in std::fs::read_dir(folder()).unwrap() {
+    for entry in std::fs::read_dir(golden_dir()).unwrap() {
         let path = entry.unwrap().path();
         if path.extension().is_none_or(|it| it != "in") {
             continue;
         }
-        let output = replay().arg(&path).output().unwrap();
+        let output = replay_command().arg(&path).output().unwrap();
         assert!(output.status.success(), "{path:?}: {output:?}");
         let expected = path.with_extension("out");
         if std::env::var_os("TEPUI_GOLDEN").is_some() {
             std::fs::write(&expected, &output.stdout).unwrap();
         }
-        let given = String::from_utf8(output.stdout).unwrap();
+        let actual = String::from_utf8(output.stdout).unwrap();
         assert_eq!(
-            given,
+            actual,
             std::fs::read_to_string(&expected).unwrap(),
             "{path:?}"
         );
@@ -46,40 +46,40 @@ fn golden_files() {
 }
 
 /// A partner that speaks over pipes and waits for each answer.
-struct Partner {
+struct ReplayProcess {
     input: std::process::ChildStdin,
     output: BufReader<std::process::ChildStdout>,
     child: std::process::Child,
 }
 
-impl Partner {
-    fn start() -> Partner {
-        let mut command = replay();
+impl ReplayProcess {
+    fn start() -> ReplayProcess {
+        let mut command = replay_command();
         command
             .arg("-")
             .stdin(Stdio::piped())
             .stdout(Stdio::piped());
         let mut child = command.spawn().unwrap();
-        Partner {
+        ReplayProcess {
             input: child.stdin.take().unwrap(),
             output: BufReader::new(child.stdout.take().unwrap()),
             child,
         }
     }
 
-    fn say(&mut self, line: &Value) {
+    fn send(&mut self, line: &Value) {
         writeln!(self.input, "{line}").unwrap();
     }
 
     fn cycle(&mut self) -> Vec<Value> {
-        self.say(&json!({"op": "cycle", "advance_s": 1}));
+        self.send(&json!({"op": "cycle", "advance_s": 1}));
         let mut line = String::new();
         self.output.read_line(&mut line).unwrap();
-        let answer: Value = serde_json::from_str(&line).unwrap();
-        answer["allotments"].as_array().expect(&line).clone()
+        let response: Value = serde_json::from_str(&line).unwrap();
+        response["allotments"].as_array().expect(&line).clone()
     }
 
-    fn end(mut self) {
+    fn finish(mut self) {
         drop(self.input);
         assert!(self.child.wait().unwrap().success());
     }
@@ -90,16 +90,16 @@ impl Partner {
 /// H-DRF paper; a role that has both frameworks and roles below it has its frameworks in a role
 /// `.` of their own (behaviour of Mesos).
 #[derive(Default)]
-struct Fairness {
+struct ReferenceDrf {
     total: [u128; 2],
     weights: BTreeMap<String, u128>,
     /// Roles by framework.
     frameworks: BTreeMap<String, String>,
     /// By framework: cpus and memory in thousandths.
-    held: BTreeMap<String, [u128; 2]>,
+    allocated: BTreeMap<String, [u128; 2]>,
 }
 
-impl Fairness {
+impl ReferenceDrf {
     /// From the root to the framework.
     fn path(&self, framework: &str) -> Vec<String> {
         let role = &self.frameworks[framework];
@@ -119,28 +119,29 @@ impl Fairness {
     /// The weighted dominant share of a node: as a numerator over the product of all denominators.
     fn share(&self, node: &str) -> f64 {
         let mut sum = [0; 2];
-        for (framework, held) in &self.held {
+        for (framework, allocated) in &self.allocated {
             if self.path(framework).iter().any(|it| it == node) {
-                sum[0] += held[0];
-                sum[1] += held[1];
+                sum[0] += allocated[0];
+                sum[1] += allocated[1];
             }
         }
-        let share = |at: usize| sum[at] as f64 / self.total[at] as f64;
+        let share = |index: usize| sum[index] as f64 / self.total[index] as f64;
         let weight = self.weights.get(node).copied().unwrap_or(1);
         f64::max(share(0), share(1)) / weight as f64
     }
 
     /// Whether somebody else should have been served, who would have taken it.
-    fn complaint(&self, served: &str, wanting: &[&String]) -> Option<String> {
+    fn find_violation(&self, served: &str, candidates: &[&String]) -> Option<String> {
         let path = self.path(served);
-        for other in wanting {
-            let theirs = self.path(other);
-            let fork = path.iter().zip(&theirs).position(|(a, b)| a != b)?;
-            let (ours, their) = (self.share(&path[fork]), self.share(&theirs[fork]));
-            if their < ours - 1e-9 {
-                let (one, two) = (&path[fork], &theirs[fork]);
+        for other in candidates {
+            let other_path = self.path(other);
+            let fork = path.iter().zip(&other_path).position(|(a, b)| a != b)?;
+            let (served_share, other_share) =
+                (self.share(&path[fork]), self.share(&other_path[fork]));
+            if other_share < served_share - 1e-9 {
+                let (served_node, other_node) = (&path[fork], &other_path[fork]);
                 return Some(format!(
-                    "{one} has {ours} and was served before {two} with {their}"
+                    "{served_node} has {served_share} and was served before {other_node} with {other_share}"
                 ));
             }
         }
@@ -148,9 +149,9 @@ impl Fairness {
     }
 }
 
-struct Random(u64);
+struct Lcg(u64);
 
-impl Random {
+impl Lcg {
     fn below(&mut self, bound: u64) -> u64 {
         self.0 = self
             .0
@@ -163,96 +164,102 @@ impl Random {
 /// Random clusters; each agent goes to a framework than which nobody who wants something has less,
 /// at every level of the roles, at the moment at which it is given.
 #[test]
-fn whoever_is_served_has_least_at_every_level() {
+fn offers_go_to_the_lowest_share_at_every_role_level() {
     for seed in 0..12 {
-        let mut random = Random(seed * 7_919 + 1);
-        let mut fairness = Fairness::default();
-        let mut partner = Partner::start();
+        let mut random = Lcg(seed * 7_919 + 1);
+        let mut reference = ReferenceDrf::default();
+        let mut process = ReplayProcess::start();
         let roles = ["a", "b", "b/x", "b/y", "c/z", "c/w/v"];
         for role in roles {
             if random.below(2) == 0 {
                 let weight = 1 + random.below(4);
-                partner.say(&json!({"op": "weight", "role": role, "weight": weight}));
-                fairness.weights.insert(role.to_owned(), weight.into());
+                process.send(&json!({"op": "weight", "role": role, "weight": weight}));
+                reference.weights.insert(role.to_owned(), weight.into());
             }
         }
-        for at in 0..3 + random.below(8) {
-            let (id, role) = (format!("f{at}"), roles[random.below(6) as usize]);
-            partner.say(&json!({"op": "framework", "id": id, "roles": [role]}));
-            fairness.held.insert(id.clone(), [0; 2]);
-            fairness.frameworks.insert(id, role.to_owned());
+        for index in 0..3 + random.below(8) {
+            let (id, role) = (format!("f{index}"), roles[random.below(6) as usize]);
+            process.send(&json!({"op": "framework", "id": id, "roles": [role]}));
+            reference.allocated.insert(id.clone(), [0; 2]);
+            reference.frameworks.insert(id, role.to_owned());
         }
         let agents = 5 + random.below(30);
-        for at in 0..agents {
+        for index in 0..agents {
             let (cpus, mem) = (1 + random.below(16), 64 * (1 + random.below(64)));
             let resources = json!({"cpus": cpus, "mem": mem});
-            let id = format!("s{at:03}");
-            partner.say(&json!({"op": "agent", "id": id, "resources": resources}));
-            fairness.total[0] += u128::from(cpus) * 1000;
-            fairness.total[1] += u128::from(mem) * 1000;
+            let id = format!("s{index:03}");
+            process.send(&json!({"op": "agent", "id": id, "resources": resources}));
+            reference.total[0] += u128::from(cpus) * 1000;
+            reference.total[1] += u128::from(mem) * 1000;
         }
         let mut suppressed: Option<String> = None;
         for _ in 0..12 {
-            let given = partner.cycle();
-            let mut last = String::new();
-            for it in &given {
+            let allotments = process.cycle();
+            let mut previous_agent = String::new();
+            for it in &allotments {
                 let text = |name: &str| it[name].as_str().unwrap().to_owned();
                 let (agent, framework) = (text("agent"), text("framework"));
-                assert!(last < agent, "agents are not in the order of their ids");
-                last = agent;
-                let wanting = fairness.frameworks.keys();
-                let wanting: Vec<_> = wanting
+                assert!(
+                    previous_agent < agent,
+                    "agents are not in the order of their ids"
+                );
+                previous_agent = agent;
+                let candidates = reference.frameworks.keys();
+                let candidates: Vec<_> = candidates
                     .filter(|it| suppressed.as_ref() != Some(it))
                     .collect();
-                assert!(wanting.contains(&&framework), "{framework} wants nothing");
-                if let Some(complaint) = fairness.complaint(&framework, &wanting) {
-                    panic!("seed {seed}: {complaint}");
+                assert!(
+                    candidates.contains(&&framework),
+                    "{framework} wants nothing"
+                );
+                if let Some(violation) = reference.find_violation(&framework, &candidates) {
+                    panic!("seed {seed}: {violation}");
                 }
-                let held = fairness.held.get_mut(&framework).unwrap();
-                for (at, name) in ["cpus", "mem"].into_iter().enumerate() {
+                let allocated = reference.allocated.get_mut(&framework).unwrap();
+                for (index, name) in ["cpus", "mem"].into_iter().enumerate() {
                     let amount = it["resources"][name].as_f64().unwrap_or(0.0);
-                    held[at] += (amount * 1000.0).round() as u128;
+                    allocated[index] += (amount * 1000.0).round() as u128;
                 }
             }
             // Some is declined without a filter, some used in part, the rest kept on offer.
-            for it in &given {
-                let part = |op: &str| {
+            for it in &allotments {
+                let operation = |op: &str| {
                     json!({"op": op, "agent": it["agent"], "framework": it["framework"],
                         "role": it["role"]})
                 };
                 let cpus = it["resources"]["cpus"].as_f64().unwrap_or(0.0);
                 let mem = it["resources"]["mem"].as_f64().unwrap_or(0.0);
                 let framework = it["framework"].as_str().unwrap();
-                let held = fairness.held.get_mut(framework).unwrap();
-                let mut give_back = |cpus: f64, mem: f64| {
-                    held[0] -= (cpus * 1000.0).round() as u128;
-                    held[1] -= (mem * 1000.0).round() as u128;
+                let allocated = reference.allocated.get_mut(framework).unwrap();
+                let mut release = |cpus: f64, mem: f64| {
+                    allocated[0] -= (cpus * 1000.0).round() as u128;
+                    allocated[1] -= (mem * 1000.0).round() as u128;
                 };
                 match random.below(3) {
                     0 => {
-                        partner.say(&part("decline"));
-                        give_back(cpus, mem);
+                        process.send(&operation("decline"));
+                        release(cpus, mem);
                     }
                     1 => {
                         let used = f64::min(0.5, cpus);
-                        let mut line = part("use");
+                        let mut line = operation("use");
                         line["resources"] = json!({"cpus": used});
-                        partner.say(&line);
-                        give_back(cpus - used, mem);
+                        process.send(&line);
+                        release(cpus - used, mem);
                     }
                     _ => {}
                 }
             }
             if let Some(it) = suppressed.take() {
-                let role = &fairness.frameworks[&it];
-                partner.say(&json!({"op": "revive", "framework": it, "role": role}));
-            } else if random.below(2) == 0 && fairness.frameworks.len() > 1 {
-                let at = random.below(fairness.frameworks.len() as u64) as usize;
-                let (it, role) = fairness.frameworks.iter().nth(at).unwrap();
-                partner.say(&json!({"op": "suppress", "framework": it, "role": role}));
+                let role = &reference.frameworks[&it];
+                process.send(&json!({"op": "revive", "framework": it, "role": role}));
+            } else if random.below(2) == 0 && reference.frameworks.len() > 1 {
+                let index = random.below(reference.frameworks.len() as u64) as usize;
+                let (it, role) = reference.frameworks.iter().nth(index).unwrap();
+                process.send(&json!({"op": "suppress", "framework": it, "role": role}));
                 suppressed = Some(it.clone());
             }
         }
-        partner.end();
+        process.finish();
     }
 }

@@ -1,8 +1,8 @@
 //! What is made, moved and removed, all with the rights of the folder's owner.
 
 use crate::{
-    Beneath, Error,
-    walk::{Place, Walk, new_folder},
+    SafeDir, SafeFsError,
+    walk::{EntryLocation, PathWalker, create_and_open_dir},
 };
 use rustix::{
     fs::{self, AtFlags, FileType, Mode, OFlags},
@@ -16,17 +16,22 @@ use std::{
     path::{Component, Path},
 };
 
-impl Beneath {
+impl SafeDir {
     /// Makes a file, open for reading and writing, in the place of whatever file, link or empty
     /// folder is there; and the folders above it.
     ///
     /// # Errors
     /// See [`Error`].
-    pub fn file(&self, path: &Path, mode: u32) -> Result<File, Error> {
-        let _rights = self.rights()?;
-        let place = self.clear(path)?;
+    pub fn create_file(&self, path: &Path, mode: u32) -> Result<File, SafeFsError> {
+        let _credentials = self.switch_to_owner()?;
+        let location = self.remove_existing(path)?;
         let flags = OFlags::RDWR | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
-        let file = fs::openat(place.at(), &place.name, flags, Mode::from(0o600))?;
+        let file = fs::openat(
+            location.parent_fd(),
+            &location.name,
+            flags,
+            Mode::from(0o600),
+        )?;
         // Not cut by the process' own mask.
         fs::fchmod(&file, Mode::from(mode))?;
         Ok(file.into())
@@ -36,12 +41,17 @@ impl Beneath {
     ///
     /// # Errors
     /// See [`Error`]; something is there.
-    pub fn new_log(&self, path: &Path) -> Result<File, Error> {
-        let _rights = self.rights()?;
-        let place = self.place(path)?;
+    pub fn create_log_file(&self, path: &Path) -> Result<File, SafeFsError> {
+        let _credentials = self.switch_to_owner()?;
+        let location = self.resolve_for_create(path)?;
         let flags = OFlags::WRONLY | OFlags::APPEND | OFlags::CREATE | OFlags::EXCL;
         let flags = flags | OFlags::CLOEXEC;
-        let file = fs::openat(place.at(), &place.name, flags, Mode::from(0o600))?;
+        let file = fs::openat(
+            location.parent_fd(),
+            &location.name,
+            flags,
+            Mode::from(0o600),
+        )?;
         fs::fchmod(&file, Mode::from(0o644))?;
         Ok(file.into())
     }
@@ -50,21 +60,25 @@ impl Beneath {
     ///
     /// # Errors
     /// See [`Error`].
-    pub fn folder(&self, path: &Path, mode: u32) -> Result<(), Error> {
-        let _rights = self.rights()?;
-        let place = Walk::new(self, path, true)?.last()?;
-        if place.is_folder_itself() {
+    pub fn create_dir(&self, path: &Path, mode: u32) -> Result<(), SafeFsError> {
+        let _credentials = self.switch_to_owner()?;
+        let location = PathWalker::new(self, path, true)?.resolve_parent()?;
+        if location.is_dir_itself() {
             // Not for an archive to change.
             return Ok(());
         }
         let is_link = |it: fs::Stat| FileType::from_raw_mode(it.st_mode).is_symlink();
-        let there = fs::statat(place.at(), &place.name, AtFlags::SYMLINK_NOFOLLOW);
-        if there.is_ok_and(is_link) {
-            fs::unlinkat(place.at(), &place.name, AtFlags::empty())?;
+        let existing = fs::statat(
+            location.parent_fd(),
+            &location.name,
+            AtFlags::SYMLINK_NOFOLLOW,
+        );
+        if existing.is_ok_and(is_link) {
+            fs::unlinkat(location.parent_fd(), &location.name, AtFlags::empty())?;
         }
-        let folder = new_folder(place.at(), &place.name);
-        let folder = folder.map_err(|error| in_the_way(error, &place.name))?;
-        Ok(fs::fchmod(&folder, Mode::from(mode))?)
+        let dir = create_and_open_dir(location.parent_fd(), &location.name);
+        let dir = dir.map_err(|error| dir_open_error(error, &location.name))?;
+        Ok(fs::fchmod(&dir, Mode::from(mode))?)
     }
 
     /// Opens a folder, which is made with those above it when it is missing. No part of the path
@@ -72,56 +86,58 @@ impl Beneath {
     ///
     /// # Errors
     /// See [`Error`].
-    pub fn enter(&self, path: &Path) -> Result<Beneath, Error> {
-        let _rights = self.rights()?;
-        let mut top = self.top.try_clone().map_err(Error::System)?;
-        for part in path.components() {
-            let Component::Normal(name) = part else {
-                return Err(Error::Leaves(format!(
+    pub fn open_or_create_dir(&self, path: &Path) -> Result<SafeDir, SafeFsError> {
+        let _credentials = self.switch_to_owner()?;
+        let mut dir_fd = self.fd.try_clone().map_err(SafeFsError::Io)?;
+        for component in path.components() {
+            let Component::Normal(name) = component else {
+                return Err(SafeFsError::Escape(format!(
                     "{} must be a path without `..`",
                     path.display()
                 )));
             };
-            let folder = new_folder(top.as_fd(), name);
-            top = folder.map_err(|error| in_the_way(error, name))?;
+            let dir = create_and_open_dir(dir_fd.as_fd(), name);
+            dir_fd = dir.map_err(|error| dir_open_error(error, name))?;
         }
-        Beneath::of(top, self.path.join(path))
+        SafeDir::from_fd(dir_fd, self.path.join(path))
     }
 
     /// Makes a symbolic link, to anywhere: nothing here goes through one that leaves the folder.
     ///
     /// # Errors
     /// See [`Error`].
-    pub fn symlink(&self, path: &Path, target: &Path) -> Result<(), Error> {
-        let _rights = self.rights()?;
-        let place = self.clear(path)?;
-        Ok(fs::symlinkat(target, place.at(), &place.name)?)
+    pub fn symlink(&self, path: &Path, target: &Path) -> Result<(), SafeFsError> {
+        let _credentials = self.switch_to_owner()?;
+        let location = self.remove_existing(path)?;
+        Ok(fs::symlinkat(target, location.parent_fd(), &location.name)?)
     }
 
     /// Gives a file below another name. `false` when there is no such file (yet).
     ///
     /// # Errors
     /// See [`Error`].
-    pub fn hard_link(&self, path: &Path, target: &Path) -> Result<bool, Error> {
-        let _rights = self.rights()?;
-        let target = match Walk::new(self, target, false)?.last() {
+    pub fn hard_link(&self, path: &Path, target: &Path) -> Result<bool, SafeFsError> {
+        let _credentials = self.switch_to_owner()?;
+        let target = match PathWalker::new(self, target, false)?.resolve_parent() {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
             other => other?,
         };
-        let look = AtFlags::SYMLINK_NOFOLLOW;
-        let found = match fs::statat(target.at(), &target.name, look) {
+        let no_follow = AtFlags::SYMLINK_NOFOLLOW;
+        let target_stat = match fs::statat(target.parent_fd(), &target.name, no_follow) {
             Err(Errno::NOENT) => return Ok(false),
             other => other?,
         };
-        let place = self.place(path)?;
+        let location = self.resolve_for_create(path)?;
         // A name of the same file would be cleared away with the last of its names.
-        match fs::statat(place.at(), &place.name, look) {
-            Ok(it) if (it.st_dev, it.st_ino) == (found.st_dev, found.st_ino) => return Ok(true),
-            _ => remove(place.at(), &place)?,
+        match fs::statat(location.parent_fd(), &location.name, no_follow) {
+            Ok(it) if (it.st_dev, it.st_ino) == (target_stat.st_dev, target_stat.st_ino) => {
+                return Ok(true);
+            }
+            _ => unlink_entry(location.parent_fd(), &location)?,
         }
         // Without AT_SYMLINK_FOLLOW a link gets another name, not what it points to.
-        let (from, to) = (target.at(), place.at());
-        fs::linkat(from, &target.name, to, &place.name, AtFlags::empty())?;
+        let (from, to) = (target.parent_fd(), location.parent_fd());
+        fs::linkat(from, &target.name, to, &location.name, AtFlags::empty())?;
         Ok(true)
     }
 
@@ -129,35 +145,39 @@ impl Beneath {
     ///
     /// # Errors
     /// See [`Error`].
-    pub fn fifo(&self, path: &Path, mode: u32) -> Result<(), Error> {
-        let _rights = self.rights()?;
-        let place = self.clear(path)?;
-        Ok(fs::mkfifoat(place.at(), &place.name, Mode::from(mode))?)
+    pub fn create_fifo(&self, path: &Path, mode: u32) -> Result<(), SafeFsError> {
+        let _credentials = self.switch_to_owner()?;
+        let location = self.remove_existing(path)?;
+        Ok(fs::mkfifoat(
+            location.parent_fd(),
+            &location.name,
+            Mode::from(mode),
+        )?)
     }
 
     /// Makes a device of this major and minor number. The kernel lets nobody but root.
     ///
     /// # Errors
     /// See [`Error`].
-    pub fn device(
+    pub fn create_device(
         &self,
         path: &Path,
         is_block: bool,
         number: (u32, u32),
         mode: u32,
-    ) -> Result<(), Error> {
-        let _rights = self.rights()?;
-        let place = self.clear(path)?;
+    ) -> Result<(), SafeFsError> {
+        let _credentials = self.switch_to_owner()?;
+        let location = self.remove_existing(path)?;
         let kind = match is_block {
             true => FileType::BlockDevice,
             false => FileType::CharacterDevice,
         };
         let (mode, number) = (Mode::from(mode), fs::makedev(number.0, number.1));
-        fs::mknodat(place.at(), &place.name, kind, mode, number)?;
+        fs::mknodat(location.parent_fd(), &location.name, kind, mode, number)?;
         // Not cut by the process' own mask: others may write to `/dev/null`.
         Ok(fs::chmodat(
-            place.at(),
-            &place.name,
+            location.parent_fd(),
+            &location.name,
             mode,
             AtFlags::empty(),
         )?)
@@ -167,56 +187,61 @@ impl Beneath {
     ///
     /// # Errors
     /// See [`Error`].
-    pub fn rename(&self, from: &Path, to: &Path) -> Result<(), Error> {
-        let _rights = self.rights()?;
-        let (from, to) = (self.place(from)?, self.place(to)?);
-        Ok(fs::renameat(from.at(), &from.name, to.at(), &to.name)?)
+    pub fn rename(&self, from: &Path, to: &Path) -> Result<(), SafeFsError> {
+        let _credentials = self.switch_to_owner()?;
+        let (from, to) = (self.resolve_for_create(from)?, self.resolve_for_create(to)?);
+        Ok(fs::renameat(
+            from.parent_fd(),
+            &from.name,
+            to.parent_fd(),
+            &to.name,
+        )?)
     }
 
     /// Removes a file, a link or an empty folder; no error when it is gone.
     ///
     /// # Errors
     /// See [`Error`].
-    pub fn remove(&self, path: &Path) -> Result<(), Error> {
-        let _rights = self.rights()?;
-        self.clear(path).map(drop)
+    pub fn remove(&self, path: &Path) -> Result<(), SafeFsError> {
+        let _credentials = self.switch_to_owner()?;
+        self.remove_existing(path).map(drop)
     }
 
-    fn clear(&self, path: &Path) -> Result<Place<'_>, Error> {
-        let place = self.place(path)?;
-        remove(place.at(), &place)?;
-        Ok(place)
+    fn remove_existing(&self, path: &Path) -> Result<EntryLocation<'_>, SafeFsError> {
+        let location = self.resolve_for_create(path)?;
+        unlink_entry(location.parent_fd(), &location)?;
+        Ok(location)
     }
 
     /// Where something is to be; the folders above are made.
-    fn place(&self, path: &Path) -> Result<Place<'_>, Error> {
-        let place = Walk::new(self, path, true)?.last()?;
-        match place.is_folder_itself() {
-            true => Err(Error::InTheWay(
+    fn resolve_for_create(&self, path: &Path) -> Result<EntryLocation<'_>, SafeFsError> {
+        let location = PathWalker::new(self, path, true)?.resolve_parent()?;
+        match location.is_dir_itself() {
+            true => Err(SafeFsError::Unusable(
                 "the path must name something within the folder".into(),
             )),
-            false => Ok(place),
+            false => Ok(location),
         }
     }
 }
 
 /// Why there is no folder of that name.
-fn in_the_way(error: Errno, name: &OsStr) -> Error {
+fn dir_open_error(error: Errno, name: &OsStr) -> SafeFsError {
     match error {
         Errno::NOTDIR | Errno::LOOP => {
-            Error::InTheWay(format!("{} is in the way and not a folder", name.display()))
+            SafeFsError::Unusable(format!("{} is in the way and not a folder", name.display()))
         }
         other => other.into(),
     }
 }
 
-fn remove(at: BorrowedFd<'_>, place: &Place<'_>) -> Result<(), Error> {
-    match fs::unlinkat(at, &place.name, AtFlags::empty()) {
+fn unlink_entry(dir_fd: BorrowedFd<'_>, location: &EntryLocation<'_>) -> Result<(), SafeFsError> {
+    match fs::unlinkat(dir_fd, &location.name, AtFlags::empty()) {
         Ok(()) | Err(Errno::NOENT) => Ok(()),
         // What the kernel says of a folder.
         Err(Errno::ISDIR | Errno::PERM) => {
-            match fs::unlinkat(at, &place.name, AtFlags::REMOVEDIR) {
-                Err(Errno::NOTEMPTY) => Err(Error::InTheWay(
+            match fs::unlinkat(dir_fd, &location.name, AtFlags::REMOVEDIR) {
+                Err(Errno::NOTEMPTY) => Err(SafeFsError::Unusable(
                     "a folder that is not empty is in the way".into(),
                 )),
                 other => Ok(other?),

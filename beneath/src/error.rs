@@ -5,52 +5,52 @@ use std::io;
 
 /// What went wrong with a path.
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
+pub enum SafeFsError {
     /// It leads out of the folder, by itself or through a link.
     #[error("{0}")]
-    Leaves(String),
+    Escape(String),
     /// Something else is there.
     #[error("{0}")]
-    InTheWay(String),
+    Unusable(String),
     /// What the system says.
     #[error(transparent)]
-    System(io::Error),
+    Io(io::Error),
 }
 
-impl Error {
+impl SafeFsError {
     /// The kind of the system's error.
     pub fn kind(&self) -> io::ErrorKind {
         match self {
-            Error::Leaves(_) => io::ErrorKind::PermissionDenied,
-            Error::InTheWay(_) => io::ErrorKind::AlreadyExists,
-            Error::System(error) => error.kind(),
+            SafeFsError::Escape(_) => io::ErrorKind::PermissionDenied,
+            SafeFsError::Unusable(_) => io::ErrorKind::AlreadyExists,
+            SafeFsError::Io(error) => error.kind(),
         }
     }
 }
 
-impl From<Errno> for Error {
-    fn from(error: Errno) -> Error {
-        Error::System(error.into())
+impl From<Errno> for SafeFsError {
+    fn from(error: Errno) -> SafeFsError {
+        SafeFsError::Io(error.into())
     }
 }
 
-impl From<io::Error> for Error {
-    fn from(error: io::Error) -> Error {
-        Error::System(error)
+impl From<io::Error> for SafeFsError {
+    fn from(error: io::Error) -> SafeFsError {
+        SafeFsError::Io(error)
     }
 }
 
-impl From<Error> for io::Error {
-    fn from(error: Error) -> io::Error {
+impl From<SafeFsError> for io::Error {
+    fn from(error: SafeFsError) -> io::Error {
         match error {
-            Error::System(error) => error,
+            SafeFsError::Io(error) => error,
             other => io::Error::new(other.kind(), other.to_string()),
         }
     }
 }
 
-impl From<Error> for String {
-    fn from(error: Error) -> String {
+impl From<SafeFsError> for String {
+    fn from(error: SafeFsError) -> String {
         error.to_string()
     }
 }

@@ -17,24 +17,24 @@
 //!
 //! What is ours and no task's is kept apart from it by [`private_folder`].
 
+mod create;
+mod credentials;
 mod error;
 mod list;
-mod create;
 mod merge;
-mod permissions;
 mod open;
+mod permissions;
 mod pin;
 mod remove;
-mod credentials;
 mod usage;
 mod walk;
 
-pub use error::Error;
-pub use list::{Entry, MAX_ENTRIES};
-pub use permissions::{keep_private, private_folder, shared_folder};
-pub use pin::Pin;
+pub use credentials::CredentialsGuard;
+pub use error::SafeFsError;
+pub use list::{DirEntry, MAX_ENTRIES};
+pub use permissions::{create_shared_dir, ensure_private_dir, set_private_umask};
+pub use pin::PinnedPath;
 pub use remove::remove_all;
-pub use credentials::Rights;
 
 use rustix::{
     fs::{self, CWD, Mode, OFlags, Stat},
@@ -48,29 +48,29 @@ use std::{
 
 /// An open folder, and what is below it.
 #[derive(Debug)]
-pub struct Beneath {
-    top: OwnedFd,
+pub struct SafeDir {
+    fd: OwnedFd,
     /// As it was opened: links below may name it so.
     path: PathBuf,
     /// Whose it is. What is in it is his, or root is told to stay out of it.
     owner: (u32, u32),
 }
 
-impl Beneath {
+impl SafeDir {
     /// Opens a folder. Its own path is the caller's: links in it are followed.
     ///
     /// # Errors
     /// What the system says.
-    pub fn open(path: &Path) -> Result<Beneath, Error> {
+    pub fn open(path: &Path) -> Result<SafeDir, SafeFsError> {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
-        let top = fs::openat(CWD, path, flags, Mode::empty())?;
-        Beneath::of(top, path.to_owned())
+        let fd = fs::openat(CWD, path, flags, Mode::empty())?;
+        SafeDir::from_fd(fd, path.to_owned())
     }
 
-    fn of(top: OwnedFd, path: PathBuf) -> Result<Beneath, Error> {
-        let stat = fs::fstat(&top)?;
-        Ok(Beneath {
-            top,
+    fn from_fd(fd: OwnedFd, path: PathBuf) -> Result<SafeDir, SafeFsError> {
+        let stat = fs::fstat(&fd)?;
+        Ok(SafeDir {
+            fd,
             path,
             owner: (stat.st_uid, stat.st_gid),
         })
@@ -83,17 +83,17 @@ impl Beneath {
 
     /// The rights of the folder's owner, for this thread, until it is dropped; nothing when we have
     /// no others.
-    fn rights(&self) -> Result<Option<Rights>, Errno> {
+    fn switch_to_owner(&self) -> Result<Option<CredentialsGuard>, Errno> {
         let (uid, gid) = self.owner;
         match geteuid().is_root() && uid != 0 {
-            true => Rights::take(uid, gid, &[gid]).map(Some),
+            true => CredentialsGuard::switch_to(uid, gid, &[gid]).map(Some),
             false => Ok(None),
         }
     }
 
     /// Whether a file is somebody else's, under a further name. Any user may give one to a file
     /// that he cannot read, where `fs.protected_hardlinks` is off.
-    fn is_foreign(&self, stat: &Stat) -> bool {
+    fn is_foreign_hard_link(&self, stat: &Stat) -> bool {
         let (uid, _) = self.owner;
         stat.st_nlink > 1 && stat.st_uid != uid && uid != 0
     }

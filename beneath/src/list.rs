@@ -1,6 +1,6 @@
 //! What is in a folder below.
 
-use crate::{Beneath, Error};
+use crate::{SafeDir, SafeFsError};
 use rustix::fs::{self, AtFlags, Dir, FileType, OFlags, Stat};
 use std::{
     ffi::OsString,
@@ -13,31 +13,31 @@ use std::{
 pub const MAX_ENTRIES: usize = 100_000;
 
 /// For so long links of a folder are followed: a task can make many that lead far.
-const PATIENCE: Duration = Duration::from_secs(1);
+const SYMLINK_TIME_LIMIT: Duration = Duration::from_secs(1);
 
 /// One thing in a folder.
 #[derive(Debug, Clone)]
-pub struct Entry {
+pub struct DirEntry {
     /// Its name.
     pub name: OsString,
     /// Of what a link leads to, if that is below; else of the link.
     pub stat: Stat,
 }
 
-impl Beneath {
+impl SafeDir {
     /// What is known of a path, links followed as far as they stay below.
     ///
     /// # Errors
     /// See [`Error`].
-    pub fn stat(&self, path: &Path) -> Result<Stat, Error> {
-        Ok(fs::fstat(self.find(path, OFlags::PATH)?)?)
+    pub fn stat(&self, path: &Path) -> Result<Stat, SafeFsError> {
+        Ok(fs::fstat(self.resolve(path, OFlags::PATH)?)?)
     }
 
     /// Whether a path is a folder.
     ///
     /// # Errors
     /// See [`Error`]; there is nothing.
-    pub fn is_folder(&self, path: &Path) -> Result<bool, Error> {
+    pub fn is_dir(&self, path: &Path) -> Result<bool, SafeFsError> {
         Ok(FileType::from_raw_mode(self.stat(path)?.st_mode).is_dir())
     }
 
@@ -45,28 +45,28 @@ impl Beneath {
     ///
     /// # Errors
     /// See [`Error`]; there is no folder, or it has more than [`MAX_ENTRIES`].
-    pub fn list(&self, path: &Path) -> Result<Vec<Entry>, Error> {
-        let folder = self.find(path, OFlags::RDONLY | OFlags::DIRECTORY)?;
-        let (mut entries, begun) = (Vec::new(), Instant::now());
-        for entry in Dir::read_from(&folder)? {
+    pub fn list(&self, path: &Path) -> Result<Vec<DirEntry>, SafeFsError> {
+        let dir = self.resolve(path, OFlags::RDONLY | OFlags::DIRECTORY)?;
+        let (mut entries, started_at) = (Vec::new(), Instant::now());
+        for entry in Dir::read_from(&dir)? {
             let name = entry?.file_name().to_owned();
             if name == c"." || name == c".." {
                 continue;
             }
             if entries.len() == MAX_ENTRIES {
-                return Err(Error::InTheWay(format!(
+                return Err(SafeFsError::Unusable(format!(
                     "the folder has more than {MAX_ENTRIES} entries"
                 )));
             }
-            let Ok(mut stat) = fs::statat(&folder, &name, AtFlags::SYMLINK_NOFOLLOW) else {
+            let Ok(mut stat) = fs::statat(&dir, &name, AtFlags::SYMLINK_NOFOLLOW) else {
                 continue;
             };
             let name = OsString::from_vec(name.into_bytes());
             let is_link = FileType::from_raw_mode(stat.st_mode).is_symlink();
-            if is_link && begun.elapsed() < PATIENCE {
+            if is_link && started_at.elapsed() < SYMLINK_TIME_LIMIT {
                 stat = self.stat(&path.join(&name)).unwrap_or(stat);
             }
-            entries.push(Entry { name, stat });
+            entries.push(DirEntry { name, stat });
         }
         Ok(entries)
     }

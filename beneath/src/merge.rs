@@ -1,6 +1,6 @@
 //! One folder's content, moved into another one.
 
-use crate::{Beneath, Error};
+use crate::{SafeDir, SafeFsError};
 use rustix::{
     fs::{self, AtFlags, Dir, FileType, Mode, OFlags, RenameFlags, Stat},
     io::Errno,
@@ -15,22 +15,22 @@ use std::{
 /// Folders within one another that are merged; each holds two descriptors.
 const MAX_DEPTH: usize = 256;
 
-impl Beneath {
+impl SafeDir {
     /// Moves everything into another folder. Files of the same name are replaced, folders are
     /// merged; links in their place are not followed.
     ///
     /// # Errors
     /// See [`Error`]; what was moved stays so.
-    pub fn move_into(&self, other: &Beneath) -> Result<(), Error> {
-        let _rights = self.rights()?;
-        merge(self.top.as_fd(), other.top.as_fd(), MAX_DEPTH)
+    pub fn move_into(&self, other: &SafeDir) -> Result<(), SafeFsError> {
+        let _rights = self.switch_to_owner()?;
+        merge_dirs(self.fd.as_fd(), other.fd.as_fd(), MAX_DEPTH)
     }
 }
 
-fn merge(from: BorrowedFd<'_>, to: BorrowedFd<'_>, depth: usize) -> Result<(), Error> {
+fn merge_dirs(from: BorrowedFd<'_>, to: BorrowedFd<'_>, depth: usize) -> Result<(), SafeFsError> {
     let Some(depth) = depth.checked_sub(1) else {
-        let text = format!("more than {MAX_DEPTH} folders within one another");
-        return Err(Error::InTheWay(text));
+        let message = format!("more than {MAX_DEPTH} folders within one another");
+        return Err(SafeFsError::Unusable(message));
     };
     for entry in Dir::read_from(from)? {
         let entry = entry?;
@@ -41,7 +41,7 @@ fn merge(from: BorrowedFd<'_>, to: BorrowedFd<'_>, depth: usize) -> Result<(), E
         let stat = fs::statat(from, name, AtFlags::SYMLINK_NOFOLLOW)?;
         if !FileType::from_raw_mode(stat.st_mode).is_dir() {
             match fs::renameat(from, name, to, name) {
-                Err(Errno::XDEV) => copy(from, to, name, &stat)?,
+                Err(Errno::XDEV) => move_across_filesystems(from, to, name, &stat)?,
                 other => other?,
             }
             continue;
@@ -52,32 +52,37 @@ fn merge(from: BorrowedFd<'_>, to: BorrowedFd<'_>, depth: usize) -> Result<(), E
             Err(Errno::EXIST | Errno::XDEV | Errno::INVAL) => {}
             Err(error) => return Err(error.into()),
         }
-        let made = match fs::mkdirat(to, name, Mode::from(0o700)) {
+        let created = match fs::mkdirat(to, name, Mode::from(0o700)) {
             Err(Errno::EXIST) => false,
             other => other.map(|()| true)?,
         };
-        let (inner_from, inner_to) = (folder(from, name)?, folder(to, name)?);
-        if made {
-            fs::fchmod(&inner_to, mode(&stat))?;
+        let (from_subdir, to_subdir) = (open_subdir(from, name)?, open_subdir(to, name)?);
+        if created {
+            fs::fchmod(&to_subdir, permission_bits(&stat))?;
         }
-        merge(inner_from.as_fd(), inner_to.as_fd(), depth)?;
+        merge_dirs(from_subdir.as_fd(), to_subdir.as_fd(), depth)?;
         fs::unlinkat(from, name, AtFlags::REMOVEDIR)?;
     }
     Ok(())
 }
 
 /// Opens a folder in another one to be read, links not followed.
-pub(crate) fn folder(at: BorrowedFd<'_>, name: &CStr) -> Result<OwnedFd, Errno> {
+pub(crate) fn open_subdir(parent: BorrowedFd<'_>, name: &CStr) -> Result<OwnedFd, Errno> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    fs::openat(at, name, flags, Mode::empty())
+    fs::openat(parent, name, flags, Mode::empty())
 }
 
-fn mode(stat: &Stat) -> Mode {
+fn permission_bits(stat: &Stat) -> Mode {
     Mode::from_raw_mode(stat.st_mode & 0o777)
 }
 
 /// Moves a file or a link to another disk.
-fn copy(from: BorrowedFd<'_>, to: BorrowedFd<'_>, name: &CStr, stat: &Stat) -> Result<(), Error> {
+fn move_across_filesystems(
+    from: BorrowedFd<'_>,
+    to: BorrowedFd<'_>,
+    name: &CStr,
+    stat: &Stat,
+) -> Result<(), SafeFsError> {
     match fs::unlinkat(to, name, AtFlags::empty()) {
         Ok(()) | Err(Errno::NOENT) => {}
         Err(error) => return Err(error.into()),
@@ -88,14 +93,14 @@ fn copy(from: BorrowedFd<'_>, to: BorrowedFd<'_>, name: &CStr, stat: &Stat) -> R
             let source = fs::openat(from, name, flags | OFlags::RDONLY, Mode::empty())?;
             let flags = flags | OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL;
             let target = fs::openat(to, name, flags, Mode::from(0o600))?;
-            fs::fchmod(&target, mode(stat))?;
-            io::copy(&mut File::from(source), &mut File::from(target)).map_err(Error::System)?;
+            fs::fchmod(&target, permission_bits(stat))?;
+            io::copy(&mut File::from(source), &mut File::from(target)).map_err(SafeFsError::Io)?;
         }
         FileType::Symlink => {
             let target = fs::readlinkat(from, name, Vec::new())?;
             fs::symlinkat(&target, to, name)?;
         }
-        _ => return Err(Error::InTheWay("neither a file nor a link".into())),
+        _ => return Err(SafeFsError::Unusable("neither a file nor a link".into())),
     }
     Ok(fs::unlinkat(from, name, AtFlags::empty())?)
 }

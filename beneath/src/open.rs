@@ -1,8 +1,8 @@
 //! What is there, opened.
 
 use crate::{
-    Beneath, Error,
-    walk::{BENEATH, Walk},
+    SafeDir, SafeFsError,
+    walk::{PathWalker, RESOLVE_FLAGS},
 };
 use rustix::{
     fs::{self, Mode, OFlags},
@@ -19,30 +19,37 @@ use std::{
 };
 
 /// Without O_NONBLOCK a pipe would hold us for ever; a terminal is not to become ours.
-const QUIETLY: OFlags = OFlags::NONBLOCK.union(OFlags::NOCTTY);
+const SAFE_OPEN_FLAGS: OFlags = OFlags::NONBLOCK.union(OFlags::NOCTTY);
 
-impl Beneath {
+impl SafeDir {
     /// Opens a regular file for reading, through links that stay below.
     ///
     /// # Errors
     /// There is none, or what is there is none.
-    pub fn read(&self, path: &Path) -> Result<File, Error> {
-        let found = self.find(path, OFlags::PATH)?;
-        self.regular(found, path, OFlags::RDONLY)
+    pub fn open_read(&self, path: &Path) -> Result<File, SafeFsError> {
+        let fd = self.resolve(path, OFlags::PATH)?;
+        self.reopen_regular_file(fd, path, OFlags::RDONLY)
     }
 
     /// Opens a regular file for reading that is no link itself; nothing when there is none.
-    pub fn existing(&self, path: &Path) -> Option<File> {
-        let place = Walk::new(self, path, false).ok()?.last().ok()?;
+    pub fn open_no_follow(&self, path: &Path) -> Option<File> {
+        let location = PathWalker::new(self, path, false)
+            .ok()?
+            .resolve_parent()
+            .ok()?;
         let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let found = fs::openat(place.at(), &place.name, flags, Mode::empty());
-        self.regular(found.ok()?, path, OFlags::RDONLY).ok()
+        let fd = fs::openat(location.parent_fd(), &location.name, flags, Mode::empty());
+        self.reopen_regular_file(fd.ok()?, path, OFlags::RDONLY)
+            .ok()
     }
 
     /// Where a link leads; nothing when there is none.
-    pub fn link(&self, path: &Path) -> Option<PathBuf> {
-        let place = Walk::new(self, path, false).ok()?.last().ok()?;
-        let target = fs::readlinkat(place.at(), &place.name, Vec::new()).ok()?;
+    pub fn read_link(&self, path: &Path) -> Option<PathBuf> {
+        let location = PathWalker::new(self, path, false)
+            .ok()?
+            .resolve_parent()
+            .ok()?;
+        let target = fs::readlinkat(location.parent_fd(), &location.name, Vec::new()).ok()?;
         Some(OsString::from_vec(target.into_bytes()).into())
     }
 
@@ -50,29 +57,29 @@ impl Beneath {
     ///
     /// # Errors
     /// There is none, or what is there is none.
-    pub fn append(&self, path: &Path) -> Result<File, Error> {
+    pub fn open_append(&self, path: &Path) -> Result<File, SafeFsError> {
         // With root's rights the task could add to a file that it may only read.
-        let _rights = self.rights()?;
-        let place = Walk::new(self, path, false)?.last()?;
+        let _credentials = self.switch_to_owner()?;
+        let location = PathWalker::new(self, path, false)?.resolve_parent()?;
         let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let found = fs::openat(place.at(), &place.name, flags, Mode::empty())?;
-        self.regular(found, path, OFlags::WRONLY | OFlags::APPEND)
+        let fd = fs::openat(location.parent_fd(), &location.name, flags, Mode::empty())?;
+        self.reopen_regular_file(fd, path, OFlags::WRONLY | OFlags::APPEND)
     }
 
     /// Opens whatever is at a path, through links that stay below.
-    pub(crate) fn find(&self, path: &Path, flags: OFlags) -> Result<OwnedFd, Error> {
-        let below = path.strip_prefix("/").unwrap_or(path);
-        let below = match below.as_os_str().as_bytes() {
+    pub(crate) fn resolve(&self, path: &Path, flags: OFlags) -> Result<OwnedFd, SafeFsError> {
+        let relative = path.strip_prefix("/").unwrap_or(path);
+        let relative = match relative.as_os_str().as_bytes() {
             b"" => Path::new("."),
-            _ => below,
+            _ => relative,
         };
         let flags = flags | OFlags::CLOEXEC;
-        match fs::openat2(&self.top, below, flags, Mode::empty(), BENEATH) {
-            Ok(found) => Ok(found),
+        match fs::openat2(&self.fd, relative, flags, Mode::empty(), RESOLVE_FLAGS) {
+            Ok(fd) => Ok(fd),
             // A kernel without the call, one that had to give up on a folder that was moved, and
             // links that begin with the folder's own path.
             Err(Errno::NOSYS | Errno::PERM | Errno::AGAIN | Errno::XDEV) => {
-                Walk::new(self, path, false)?.open(flags)
+                PathWalker::new(self, path, false)?.open(flags)
             }
             Err(error) => Err(error.into()),
         }
@@ -80,20 +87,26 @@ impl Beneath {
 
     /// Opens what was found, if it is a regular file: to open a device may do something already, and one may have
     /// been made by who is root in a container.
-    fn regular(&self, found: OwnedFd, path: &Path, flags: OFlags) -> Result<File, Error> {
-        let stat = fs::fstat(&found)?;
-        let refused = |what: &str| Error::InTheWay(format!("{} is {what}", path.display()));
+    fn reopen_regular_file(
+        &self,
+        fd: OwnedFd,
+        path: &Path,
+        flags: OFlags,
+    ) -> Result<File, SafeFsError> {
+        let stat = fs::fstat(&fd)?;
+        let reject =
+            |reason: &str| SafeFsError::Unusable(format!("{} is {reason}", path.display()));
         if !fs::FileType::from_raw_mode(stat.st_mode).is_file() {
-            return Err(refused("no regular file"));
+            return Err(reject("no regular file"));
         }
-        if self.is_foreign(&stat) && stat.st_mode & 0o004 == 0 {
-            return Err(refused("another name of a file that is somebody else's"));
+        if self.is_foreign_hard_link(&stat) && stat.st_mode & 0o004 == 0 {
+            return Err(reject("another name of a file that is somebody else's"));
         }
-        let own = format!("/proc/self/fd/{}", found.as_raw_fd());
+        let proc_path = format!("/proc/self/fd/{}", fd.as_raw_fd());
         let file = fs::openat(
             fs::CWD,
-            own,
-            flags | QUIETLY | OFlags::CLOEXEC,
+            proc_path,
+            flags | SAFE_OPEN_FLAGS | OFlags::CLOEXEC,
             Mode::empty(),
         )?;
         Ok(file.into())

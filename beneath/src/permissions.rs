@@ -16,7 +16,7 @@ use std::{
 
 /// From now on what this process makes is its user's alone, but for what is [made for
 /// others](shared_folder). For the start of a program: it holds for all threads.
-pub fn keep_private() {
+pub fn set_private_umask() {
     rustix::process::umask(Mode::from(0o077));
 }
 
@@ -25,27 +25,27 @@ pub fn keep_private() {
 ///
 /// # Errors
 /// What the system says.
-pub fn private_folder(path: &Path) -> io::Result<()> {
+pub fn ensure_private_dir(path: &Path) -> io::Result<()> {
     fs::create_dir_all(path)?;
-    let folder = File::open(path)?;
+    let dir = File::open(path)?;
     // The folder first: nobody is in the way behind that.
-    folder.set_permissions(Permissions::from_mode(0o700))?;
-    Ok(close(folder.as_fd())?)
+    dir.set_permissions(Permissions::from_mode(0o700))?;
+    Ok(restrict_to_owner(dir.as_fd())?)
 }
 
 /// Takes the rights of others from what is in a folder. By descriptors, since a name may stand for something else by
 /// then.
-fn close(folder: BorrowedFd<'_>) -> Result<(), Errno> {
+fn restrict_to_owner(dir: BorrowedFd<'_>) -> Result<(), Errno> {
     let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
     let resolve = ResolveFlags::NO_XDEV | ResolveFlags::NO_SYMLINKS;
-    for entry in Dir::read_from(folder)? {
+    for entry in Dir::read_from(dir)? {
         let entry = entry?;
         let name = entry.file_name();
         if name == c"." || name == c".." {
             continue;
         }
-        let opened = match openat2(folder, name, flags, Mode::empty(), resolve) {
-            Err(Errno::NOSYS | Errno::PERM) => openat(folder, name, flags, Mode::empty()),
+        let opened = match openat2(dir, name, flags, Mode::empty(), resolve) {
+            Err(Errno::NOSYS | Errno::PERM) => openat(dir, name, flags, Mode::empty()),
             other => other,
         };
         let opened = match opened {
@@ -59,7 +59,7 @@ fn close(folder: BorrowedFd<'_>) -> Result<(), Errno> {
             fchmod(&opened, Mode::from_raw_mode(mode & 0o700))?;
         }
         if FileType::from_raw_mode(mode).is_dir() {
-            close(opened.as_fd())?;
+            restrict_to_owner(opened.as_fd())?;
         }
     }
     Ok(())
@@ -69,12 +69,12 @@ fn close(folder: BorrowedFd<'_>) -> Result<(), Errno> {
 ///
 /// # Errors
 /// What the system says.
-pub fn shared_folder(path: &Path) -> io::Result<()> {
+pub fn create_shared_dir(path: &Path) -> io::Result<()> {
     match fs::create_dir(path) {
         Ok(()) => fs::set_permissions(path, Permissions::from_mode(0o755)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            shared_folder(path.parent().ok_or(error)?)?;
-            shared_folder(path)
+            create_shared_dir(path.parent().ok_or(error)?)?;
+            create_shared_dir(path)
         }
         Err(_) if path.is_dir() => Ok(()),
         Err(error) => Err(error),
@@ -91,17 +91,17 @@ mod tests {
     }
 
     #[test]
-    fn what_was_open_is_closed() {
-        let folder = tempfile::tempdir().expect("a temporary folder");
-        let private = folder.path().join("private");
+    fn private_dir_restricts_existing_entries() {
+        let dir = tempfile::tempdir().expect("a temporary folder");
+        let private = dir.path().join("private");
         let inner = private.join("inner");
         fs::create_dir_all(&inner).expect("create");
         fs::write(inner.join("file"), "").expect("write");
         fs::set_permissions(&inner, Permissions::from_mode(0o777)).expect("chmod");
         fs::set_permissions(inner.join("file"), Permissions::from_mode(0o754)).expect("chmod");
-        std::os::unix::fs::symlink(folder.path(), private.join("link")).expect("link");
-        let above = mode(folder.path());
-        private_folder(&private).expect("close");
+        std::os::unix::fs::symlink(dir.path(), private.join("link")).expect("link");
+        let parent_mode = mode(dir.path());
+        ensure_private_dir(&private).expect("close");
         for (path, expected) in [
             (&private, 0o700),
             (&inner, 0o700),
@@ -109,21 +109,18 @@ mod tests {
         ] {
             assert_eq!(mode(path), expected, "{}", path.display());
         }
-        assert_eq!(mode(folder.path()), above);
+        assert_eq!(mode(dir.path()), parent_mode);
     }
 
     #[test]
-    fn what_is_for_others_is_open() {
-        let folder = tempfile::tempdir().expect("a temporary folder");
-        let shared = folder.path().join("a/b/c");
+    fn shared_dir_and_parents_are_world_readable() {
+        let dir = tempfile::tempdir().expect("a temporary folder");
+        let shared = dir.path().join("a/b/c");
         for _ in 0..2 {
-            shared_folder(&shared).expect("make");
+            create_shared_dir(&shared).expect("make");
         }
-        assert_eq!(
-            (mode(&shared), mode(&folder.path().join("a"))),
-            (0o755, 0o755)
-        );
-        fs::write(folder.path().join("file"), "").expect("write");
-        assert!(shared_folder(&folder.path().join("file/x")).is_err());
+        assert_eq!((mode(&shared), mode(&dir.path().join("a"))), (0o755, 0o755));
+        fs::write(dir.path().join("file"), "").expect("write");
+        assert!(create_shared_dir(&dir.path().join("file/x")).is_err());
     }
 }

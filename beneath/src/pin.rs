@@ -1,6 +1,6 @@
 //! What is at a path, under a name that its owner cannot swap.
 
-use crate::{Beneath, Error};
+use crate::{SafeDir, SafeFsError};
 use rustix::{
     fs::{FileType, OFlags, fstat},
     io::Errno,
@@ -16,33 +16,44 @@ use std::{
 /// A second name of a file or folder, for a program that takes nothing but names: a bind mount. It is gone when
 /// this is dropped; what was mounted from it meanwhile stays.
 #[derive(Debug)]
-pub struct Pin {
+pub struct PinnedPath {
     path: PathBuf,
 }
 
-impl Beneath {
+impl SafeDir {
     /// Gives what is at `path`, through links that stay below, the new name `name`. Nobody else may write to
     /// that name's folder. `None` when this process may not mount.
     ///
     /// # Errors
     /// Nothing is there, or it cannot be reached, or the name is taken.
-    pub fn pin(&self, path: &Path, name: PathBuf) -> Result<Option<Pin>, Error> {
-        let found = self.find(path, OFlags::PATH)?;
-        let stat = fstat(&found)?;
-        if self.is_foreign(&stat) && !FileType::from_raw_mode(stat.st_mode).is_dir() {
-            let what = "is another name of a file that is somebody else's";
-            return Err(Error::InTheWay(format!("{} {what}", path.display())));
+    pub fn pin(
+        &self,
+        path: &Path,
+        mount_point: PathBuf,
+    ) -> Result<Option<PinnedPath>, SafeFsError> {
+        let fd = self.resolve(path, OFlags::PATH)?;
+        let stat = fstat(&fd)?;
+        if self.is_foreign_hard_link(&stat) && !FileType::from_raw_mode(stat.st_mode).is_dir() {
+            let reason = "is another name of a file that is somebody else's";
+            return Err(SafeFsError::Unusable(format!(
+                "{} {reason}",
+                path.display()
+            )));
         }
         // Something of the same kind has to be there to be mounted over.
         match FileType::from_raw_mode(stat.st_mode).is_dir() {
-            true => fs::create_dir(&name)?,
+            true => fs::create_dir(&mount_point)?,
             false => {
-                let mut new = OpenOptions::new();
-                new.write(true).create_new(true).mode(0o600).open(&name)?;
+                let mut options = OpenOptions::new();
+                options
+                    .write(true)
+                    .create_new(true)
+                    .mode(0o600)
+                    .open(&mount_point)?;
             }
         }
-        let pin = Pin { path: name };
-        match mount_bind(format!("/proc/self/fd/{}", found.as_raw_fd()), &pin.path) {
+        let pin = PinnedPath { path: mount_point };
+        match mount_bind(format!("/proc/self/fd/{}", fd.as_raw_fd()), &pin.path) {
             Ok(()) => Ok(Some(pin)),
             Err(Errno::PERM | Errno::ACCESS) => Ok(None),
             Err(error) => Err(error.into()),
@@ -50,7 +61,7 @@ impl Beneath {
     }
 }
 
-impl Pin {
+impl PinnedPath {
     /// The name.
     pub fn path(&self) -> &Path {
         &self.path
@@ -60,44 +71,44 @@ impl Pin {
     ///
     /// # Errors
     /// One is still in use, or is no such name.
-    pub fn clear(folder: &Path) -> io::Result<()> {
-        let entries = match fs::read_dir(folder) {
+    pub fn remove_stale(dir: &Path) -> io::Result<()> {
+        let entries = match fs::read_dir(dir) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             entries => entries?,
         };
         for entry in entries {
-            release(&entry?.path())?;
+            unmount_and_remove(&entry?.path())?;
         }
         Ok(())
     }
 }
 
-impl Drop for Pin {
+impl Drop for PinnedPath {
     fn drop(&mut self) {
         // What cannot be taken away now is found by `clear`.
-        let _ = release(&self.path);
+        let _ = unmount_and_remove(&self.path);
     }
 }
 
 /// Never deletes what was mounted: only an empty folder or file can go.
-fn release(name: &Path) -> io::Result<()> {
+fn unmount_and_remove(mount_point: &Path) -> io::Result<()> {
     loop {
-        match unmount(name, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW) {
+        match unmount(mount_point, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW) {
             // More than one may lie there.
             Ok(()) => {}
             Err(Errno::INVAL | Errno::PERM | Errno::NOENT) => break,
             Err(error) => return Err(error.into()),
         }
     }
-    match fs::remove_dir(name) {
+    match fs::remove_dir(mount_point) {
         Err(error) if error.kind() == io::ErrorKind::NotADirectory => {}
-        done => return done,
+        result => return result,
     }
-    match fs::symlink_metadata(name)?.len() {
-        0 => fs::remove_file(name),
+    match fs::symlink_metadata(mount_point)?.len() {
+        0 => fs::remove_file(mount_point),
         _ => Err(io::Error::other(format!(
             "{} is not empty: unmount it",
-            name.display()
+            mount_point.display()
         ))),
     }
 }

@@ -1,6 +1,6 @@
 //! Deleting folders of others, however deep they are.
 
-use crate::merge::folder;
+use crate::merge::open_subdir;
 use rustix::{
     fs::{self, AtFlags, CWD, Dir, FileType, Gid, Mode, OFlags, Uid},
     io::Errno,
@@ -24,45 +24,45 @@ const MAX_DEPTH: usize = 64;
 /// What the system says; somebody still writes into it.
 pub fn remove_all(path: &Path) -> io::Result<()> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let top = match fs::openat(CWD, path, flags, Mode::empty()) {
+    let root = match fs::openat(CWD, path, flags, Mode::empty()) {
         Err(Errno::LOOP | Errno::NOTDIR) => return Ok(fs::unlink(path)?),
         other => other?,
     };
     // Nobody else comes in any more. Where that is not allowed, we are its owner or delete nothing.
     if geteuid().is_root() {
-        fs::fchown(&top, Some(Uid::ROOT), Some(Gid::ROOT))?;
+        fs::fchown(&root, Some(Uid::ROOT), Some(Gid::ROOT))?;
     }
-    let _ = fs::fchmod(&top, Mode::from(0o700));
-    let mut removal = Removal {
-        top: top.as_fd(),
-        moved: 0,
+    let _ = fs::fchmod(&root, Mode::from(0o700));
+    let mut remover = TreeRemover {
+        root: root.as_fd(),
+        move_count: 0,
     };
     loop {
-        let before = removal.moved;
-        removal.empty(top.as_fd(), MAX_DEPTH)?;
-        if removal.moved == before {
+        let before = remover.move_count;
+        remover.remove_entries(root.as_fd(), MAX_DEPTH)?;
+        if remover.move_count == before {
             break;
         }
     }
     Ok(fs::rmdir(path)?)
 }
 
-struct Removal<'a> {
-    top: BorrowedFd<'a>,
+struct TreeRemover<'a> {
+    root: BorrowedFd<'a>,
     /// Folders that were moved to the top, or could not be since their new name was taken.
-    moved: u64,
+    move_count: u64,
 }
 
-impl Removal<'_> {
+impl TreeRemover<'_> {
     /// Deletes what is in a folder; what is deeper than `depth` is moved to the top.
-    fn empty(&mut self, at: BorrowedFd<'_>, depth: usize) -> Result<(), Errno> {
-        for entry in Dir::read_from(at)? {
+    fn remove_entries(&mut self, dir: BorrowedFd<'_>, depth: usize) -> Result<(), Errno> {
+        for entry in Dir::read_from(dir)? {
             let entry = entry?;
             let name = entry.file_name();
             if name == c"." || name == c".." {
                 continue;
             }
-            match self.remove(at, name, entry.file_type(), depth) {
+            match self.remove_entry(dir, name, entry.file_type(), depth) {
                 Ok(()) | Err(Errno::NOENT) => {}
                 Err(error) => return Err(error),
             }
@@ -70,36 +70,36 @@ impl Removal<'_> {
         Ok(())
     }
 
-    fn remove(
+    fn remove_entry(
         &mut self,
-        at: BorrowedFd<'_>,
+        dir: BorrowedFd<'_>,
         name: &CStr,
         kind: FileType,
         depth: usize,
     ) -> Result<(), Errno> {
-        let may_be_folder = matches!(kind, FileType::Directory | FileType::Unknown);
-        let inner = match may_be_folder.then(|| folder(at, name)) {
+        let may_be_dir = matches!(kind, FileType::Directory | FileType::Unknown);
+        let subdir = match may_be_dir.then(|| open_subdir(dir, name)) {
             None | Some(Err(Errno::LOOP | Errno::NOTDIR)) => {
-                return fs::unlinkat(at, name, AtFlags::empty());
+                return fs::unlinkat(dir, name, AtFlags::empty());
             }
-            Some(inner) => inner?,
+            Some(subdir) => subdir?,
         };
         let Some(depth) = depth.checked_sub(1) else {
-            return self.move_up(at, name);
+            return self.move_to_root(dir, name);
         };
         if !geteuid().is_root() {
             // Package managers leave folders in which nobody may change anything.
-            let _ = fs::fchmod(&inner, Mode::from(0o700));
+            let _ = fs::fchmod(&subdir, Mode::from(0o700));
         }
-        self.empty(inner.as_fd(), depth)?;
-        fs::unlinkat(at, name, AtFlags::REMOVEDIR)
+        self.remove_entries(subdir.as_fd(), depth)?;
+        fs::unlinkat(dir, name, AtFlags::REMOVEDIR)
     }
 
-    fn move_up(&mut self, at: BorrowedFd<'_>, name: &CStr) -> Result<(), Errno> {
+    fn move_to_root(&mut self, dir: BorrowedFd<'_>, name: &CStr) -> Result<(), Errno> {
         loop {
-            self.moved += 1;
-            let new = format!(".deep-{}", self.moved);
-            match fs::renameat(at, name, self.top, new) {
+            self.move_count += 1;
+            let new_name = format!(".deep-{}", self.move_count);
+            match fs::renameat(dir, name, self.root, new_name) {
                 Err(Errno::EXIST | Errno::NOTEMPTY | Errno::NOTDIR) => {}
                 other => return other,
             }

@@ -10,80 +10,81 @@ use std::{
     sync::atomic::{AtomicBool, Ordering},
     thread,
 };
-use tepui_beneath::{Beneath, Rights};
+use tepui_beneath::{CredentialsGuard, SafeDir};
 
 const NOBODY: u32 = 65_534;
 /// Tries of one kind at most. Each outcome is seen within a few hundred.
-const TRIES: usize = 200_000;
+const MAX_ATTEMPTS: usize = 200_000;
 /// Times that each outcome has to be seen.
-const ENOUGH: usize = 300;
+const MIN_OUTCOMES: usize = 300;
 
-struct World {
-    outer: tempfile::TempDir,
+struct SandboxFixture {
+    temp_dir: tempfile::TempDir,
 }
 
 /// Stops the swapping.
-struct Ends<'a>(&'a AtomicBool);
+struct StopOnDrop<'a>(&'a AtomicBool);
 
-impl Drop for Ends<'_> {
+impl Drop for StopOnDrop<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }
 }
 
-impl World {
+impl SandboxFixture {
     /// `sandbox/here/file` is the task's, `outside/file` is not.
-    fn new() -> World {
-        let world = World {
-            outer: tempfile::tempdir().expect("a temporary folder"),
+    fn new() -> SandboxFixture {
+        let fixture = SandboxFixture {
+            temp_dir: tempfile::tempdir().expect("a temporary folder"),
         };
-        let open = fs::Permissions::from_mode(0o755);
-        fs::set_permissions(world.outer.path(), open).expect("chmod");
-        for (folder, content) in [("sandbox/here", "own"), ("outside", "secret")] {
-            fs::create_dir_all(world.path(folder)).expect("create");
-            let file = world.path(folder).join("file");
+        let world_readable = fs::Permissions::from_mode(0o755);
+        fs::set_permissions(fixture.temp_dir.path(), world_readable).expect("chmod");
+        for (dir, content) in [("sandbox/here", "own"), ("outside", "secret")] {
+            fs::create_dir_all(fixture.path(dir)).expect("create");
+            let file = fixture.path(dir).join("file");
             fs::write(&file, content).expect("write");
             fs::set_permissions(&file, fs::Permissions::from_mode(0o600)).expect("chmod");
         }
-        symlink("../outside", world.path("sandbox/link")).expect("link");
+        symlink("../outside", fixture.path("sandbox/link")).expect("link");
         if is_root() {
-            for own in ["sandbox", "sandbox/here", "sandbox/here/file"] {
-                chown(world.path(own), Some(NOBODY), Some(NOBODY)).expect("chown");
+            for task_owned in ["sandbox", "sandbox/here", "sandbox/here/file"] {
+                chown(fixture.path(task_owned), Some(NOBODY), Some(NOBODY)).expect("chown");
             }
         }
-        world
+        fixture
     }
 
     fn path(&self, path: &str) -> PathBuf {
-        self.outer.path().join(path)
+        self.temp_dir.path().join(path)
     }
 
-    fn sandbox(&self) -> Beneath {
-        Beneath::open(&self.path("sandbox")).expect("open")
+    fn sandbox(&self) -> SafeDir {
+        SafeDir::open(&self.path("sandbox")).expect("open")
     }
 
     /// Does something again and again while `here` and `link` are swapped, until it has both worked
     /// and failed often enough. The folder outside has to stay as it is.
-    fn race(&self, mut work: impl FnMut(&Beneath) -> bool) {
+    fn race(&self, mut operation: impl FnMut(&SafeDir) -> bool) {
         let done = AtomicBool::new(false);
         let (here, link) = (self.path("sandbox/here"), self.path("sandbox/link"));
         thread::scope(|scope| {
             scope.spawn(|| {
-                let _rights = is_root().then(|| Rights::take(NOBODY, NOBODY, &[]).expect("rights"));
+                let _credentials = is_root()
+                    .then(|| CredentialsGuard::switch_to(NOBODY, NOBODY, &[]).expect("rights"));
                 while !done.load(Ordering::Relaxed) {
                     renameat_with(CWD, &here, CWD, &link, RenameFlags::EXCHANGE).expect("swap");
                 }
             });
             // Also when `work` finds something and panics.
-            let _ends = Ends(&done);
+            let _stop = StopOnDrop(&done);
             let sandbox = self.sandbox();
-            let mut seen = [0; 2];
-            let mut tries = 0;
-            while seen.iter().any(|it| *it < ENOUGH) && tries < TRIES {
-                seen[usize::from(work(&sandbox))] += 1;
-                tries += 1;
+            let mut outcomes = [0; 2];
+            let mut attempts = 0;
+            while outcomes.iter().any(|it| *it < MIN_OUTCOMES) && attempts < MAX_ATTEMPTS {
+                outcomes[usize::from(operation(&sandbox))] += 1;
+                attempts += 1;
             }
-            assert!(tries < TRIES, "{seen:?}: no race");
+            assert!(attempts < MAX_ATTEMPTS, "{outcomes:?}: no race");
         });
         let outside = fs::read_dir(self.path("outside")).expect("read").flatten();
         let outside: Vec<_> = outside.map(|it| it.file_name()).collect();
@@ -100,38 +101,38 @@ fn is_root() -> bool {
 }
 
 #[test]
-fn nothing_outside_is_read() {
-    let world = World::new();
+fn symlink_race_cannot_read_outside() {
+    let fixture = SandboxFixture::new();
     let file = Path::new("here/file");
-    let own = |file: std::io::Result<String>| {
+    let assert_own_file = |file: std::io::Result<String>| {
         let text = file.expect("read");
         assert_eq!(text, "own");
         true
     };
-    world.race(|it| {
-        let file = it.read(file);
-        file.is_ok_and(|it| own(std::io::read_to_string(it)))
+    fixture.race(|it| {
+        let file = it.open_read(file);
+        file.is_ok_and(|it| assert_own_file(std::io::read_to_string(it)))
     });
-    world.race(|it| {
-        let file = it.existing(file);
-        file.is_some_and(|it| own(std::io::read_to_string(it)))
+    fixture.race(|it| {
+        let file = it.open_no_follow(file);
+        file.is_some_and(|it| assert_own_file(std::io::read_to_string(it)))
     });
     let size = |it: rustix::fs::Stat| assert_eq!(it.st_size, 3);
-    world.race(|it| it.stat(file).map(size).is_ok());
-    world.race(|it| it.list(Path::new("here")).is_ok());
+    fixture.race(|it| it.stat(file).map(size).is_ok());
+    fixture.race(|it| it.list(Path::new("here")).is_ok());
 }
 
 #[test]
-fn what_is_named_anew_is_never_a_link() {
-    let world = World::new();
-    let names = world.path("names");
-    fs::create_dir(&names).expect("create");
+fn symlink_race_cannot_redirect_pin() {
+    let fixture = SandboxFixture::new();
+    let mount_dir = fixture.path("names");
+    fs::create_dir(&mount_dir).expect("create");
     if !is_root() {
         // Only root may mount.
         return;
     }
-    world.race(|it| {
-        let pin = it.pin(Path::new("here"), names.join("name"));
+    fixture.race(|it| {
+        let pin = it.pin(Path::new("here"), mount_dir.join("name"));
         pin.is_ok_and(|it| {
             let it = it.expect("root may mount");
             let text = fs::read_to_string(it.path().join("file"));
@@ -143,103 +144,114 @@ fn what_is_named_anew_is_never_a_link() {
 
 /// Who may not mount goes on without a second name, and nobody else.
 #[test]
-fn what_cannot_be_reached_is_not_taken_for_a_mount_that_is_refused() {
+fn pin_distinguishes_inaccessible_path_from_denied_mount() {
     if !is_root() {
         return;
     }
-    let world = World::new();
-    let (names, closed) = (world.path("names"), world.path("sandbox/closed"));
-    fs::create_dir(&names).expect("create");
-    chown(&names, Some(NOBODY), Some(NOBODY)).expect("chown");
+    let fixture = SandboxFixture::new();
+    let (mount_dir, closed) = (fixture.path("names"), fixture.path("sandbox/closed"));
+    fs::create_dir(&mount_dir).expect("create");
+    chown(&mount_dir, Some(NOBODY), Some(NOBODY)).expect("chown");
     fs::create_dir_all(closed.join("below")).expect("create");
     fs::set_permissions(&closed, fs::Permissions::from_mode(0o700)).expect("chmod");
-    let sandbox = world.sandbox();
-    let _rights = Rights::take(NOBODY, NOBODY, &[]).expect("rights");
-    let pin = |path: &str| sandbox.pin(Path::new(path), names.join("name"));
+    let sandbox = fixture.sandbox();
+    let _credentials = CredentialsGuard::switch_to(NOBODY, NOBODY, &[]).expect("rights");
+    let pin = |path: &str| sandbox.pin(Path::new(path), mount_dir.join("name"));
     assert!(pin("here").expect("it is there").is_none());
     let error = pin("closed/below").expect_err("it is root's");
     assert_eq!(error.kind(), std::io::ErrorKind::PermissionDenied);
-    assert_eq!(fs::read_dir(&names).expect("read").count(), 0);
+    assert_eq!(fs::read_dir(&mount_dir).expect("read").count(), 0);
 }
 
 #[test]
-fn nothing_outside_is_made_changed_or_removed() {
-    let world = World::new();
+fn symlink_race_cannot_modify_outside() {
+    let fixture = SandboxFixture::new();
     let (one, two, file) = ("here/one", "here/two", "here/file");
     let (one, two, file) = (Path::new(one), Path::new(two), Path::new(file));
-    world.race(|it| it.file(one, 0o666).is_ok());
-    world.race(|it| it.append(file).is_ok());
-    world.race(|it| it.folder(Path::new("here/folder/deep"), 0o777).is_ok());
-    world.race(|it| it.enter(Path::new("here/folder/deeper")).is_ok());
-    world.race(|it| it.symlink(two, Path::new("/etc")).is_ok());
-    world.race(|it| it.fifo(two, 0o666).is_ok());
-    world.race(|it| it.file(two, 0o600).is_ok() && it.rename(two, file).is_ok());
-    world.race(|it| it.hard_link(two, file).is_ok_and(|it| it));
-    world.race(|it| it.remove(file).is_ok());
+    fixture.race(|it| it.create_file(one, 0o666).is_ok());
+    fixture.race(|it| it.open_append(file).is_ok());
+    fixture.race(|it| it.create_dir(Path::new("here/folder/deep"), 0o777).is_ok());
+    fixture.race(|it| {
+        it.open_or_create_dir(Path::new("here/folder/deeper"))
+            .is_ok()
+    });
+    fixture.race(|it| it.symlink(two, Path::new("/etc")).is_ok());
+    fixture.race(|it| it.create_fifo(two, 0o666).is_ok());
+    fixture.race(|it| it.create_file(two, 0o600).is_ok() && it.rename(two, file).is_ok());
+    fixture.race(|it| it.hard_link(two, file).is_ok_and(|it| it));
+    fixture.race(|it| it.remove(file).is_ok());
 }
 
 #[test]
-fn other_names_of_foreign_files_open_nothing() {
+fn hard_links_to_other_users_files_are_rejected() {
     if !is_root() {
         return;
     }
-    let world = World::new();
+    let fixture = SandboxFixture::new();
     // As `nobody` can where `fs.protected_hardlinks` is off.
-    fs::hard_link(world.path("outside/file"), world.path("sandbox/name")).expect("link");
-    let (sandbox, name) = (world.sandbox(), Path::new("name"));
-    let error = sandbox.read(name).expect_err("it is root's");
+    fs::hard_link(fixture.path("outside/file"), fixture.path("sandbox/name")).expect("link");
+    let (sandbox, name) = (fixture.sandbox(), Path::new("name"));
+    let error = sandbox.open_read(name).expect_err("it is root's");
     assert!(error.to_string().contains("somebody else's"), "{error}");
-    assert!(sandbox.existing(name).is_none());
-    assert!(sandbox.append(name).is_err());
+    assert!(sandbox.open_no_follow(name).is_none());
+    assert!(sandbox.open_append(name).is_err());
     // What everybody may read he may read through us.
-    let file = world.path("outside/file");
+    let file = fixture.path("outside/file");
     fs::set_permissions(&file, fs::Permissions::from_mode(0o644)).expect("chmod");
-    assert!(sandbox.read(name).is_ok());
-    assert!(sandbox.append(name).is_err());
+    assert!(sandbox.open_read(name).is_ok());
+    assert!(sandbox.open_append(name).is_err());
     // His own file may have any number of names.
-    fs::hard_link(world.path("sandbox/here/file"), world.path("sandbox/own")).expect("link");
-    assert!(sandbox.read(Path::new("own")).is_ok());
+    fs::hard_link(
+        fixture.path("sandbox/here/file"),
+        fixture.path("sandbox/own"),
+    )
+    .expect("link");
+    assert!(sandbox.open_read(Path::new("own")).is_ok());
     // Moved over, it is the name that goes, not the file.
-    drop(sandbox.file(name, 0o600).expect("a new file"));
+    drop(sandbox.create_file(name, 0o600).expect("a new file"));
     assert_eq!(fs::read_to_string(file).expect("read"), "secret");
 }
 
 #[test]
-fn what_is_made_is_the_owners() {
-    let world = World::new();
-    let sandbox = world.sandbox();
+fn created_files_belong_to_directory_owner() {
+    let fixture = SandboxFixture::new();
+    let sandbox = fixture.sandbox();
     let owner = sandbox.owner();
-    sandbox.file(Path::new("a/b/file"), 0o640).expect("a file");
+    sandbox
+        .create_file(Path::new("a/b/file"), 0o640)
+        .expect("a file");
     sandbox
         .symlink(Path::new("a/link"), Path::new("/"))
         .expect("a link");
-    sandbox.fifo(Path::new("a/fifo"), 0o600).expect("a pipe");
     sandbox
-        .folder(Path::new("a/folder"), 0o700)
+        .create_fifo(Path::new("a/fifo"), 0o600)
+        .expect("a pipe");
+    sandbox
+        .create_dir(Path::new("a/folder"), 0o700)
         .expect("a folder");
-    for made in ["a", "a/b", "a/b/file", "a/link", "a/fifo", "a/folder"] {
-        let stat = fs::symlink_metadata(world.path("sandbox").join(made)).expect("stat");
-        assert_eq!((stat.uid(), stat.gid()), owner, "{made}");
+    for created in ["a", "a/b", "a/b/file", "a/link", "a/fifo", "a/folder"] {
+        let stat = fs::symlink_metadata(fixture.path("sandbox").join(created)).expect("stat");
+        assert_eq!((stat.uid(), stat.gid()), owner, "{created}");
     }
 }
 
 #[test]
-fn links_are_followed_as_far_as_they_stay() {
-    let world = World::new();
-    let sandbox = world.sandbox();
-    let link = |target: &Path, path| symlink(target, world.path("sandbox").join(path));
+fn symlinks_are_followed_only_inside_base_dir() {
+    let fixture = SandboxFixture::new();
+    let sandbox = fixture.sandbox();
+    let link = |target: &Path, path| symlink(target, fixture.path("sandbox").join(path));
     link(Path::new("here"), "relative").expect("link");
-    link(&world.path("sandbox/here"), "absolute").expect("link");
+    link(&fixture.path("sandbox/here"), "absolute").expect("link");
     link(Path::new("../relative/file"), "here/up").expect("link");
     link(Path::new("round"), "round").expect("link");
-    link(&world.path("outside"), "out").expect("link");
+    link(&fixture.path("outside"), "out").expect("link");
     for path in [
         "relative/file",
         "absolute/file",
         "here/up",
         "/here/../here/file",
     ] {
-        let file = sandbox.read(Path::new(path)).expect(path);
+        let file = sandbox.open_read(Path::new(path)).expect(path);
         assert_eq!(
             std::io::read_to_string(file).expect("read"),
             "own",
@@ -255,43 +267,48 @@ fn links_are_followed_as_far_as_they_stay() {
         "round",
         "here/none",
     ] {
-        assert!(sandbox.read(Path::new(path)).is_err(), "{path}");
+        assert!(sandbox.open_read(Path::new(path)).is_err(), "{path}");
     }
 }
 
 #[test]
-fn a_folder_counts_everything_in_it_however_deep() {
-    let world = World::new();
-    let sandbox = world.sandbox();
-    let empty = sandbox.usage(u64::MAX);
-    let mut deep = sandbox.enter(Path::new("deep")).expect("enter");
+fn disk_usage_counts_deep_trees() {
+    let fixture = SandboxFixture::new();
+    let sandbox = fixture.sandbox();
+    let empty = sandbox.disk_usage(u64::MAX);
+    let mut deep = sandbox
+        .open_or_create_dir(Path::new("deep"))
+        .expect("enter");
     for _ in 0..1500 {
-        deep = deep.enter(Path::new("folder")).expect("enter");
+        deep = deep.open_or_create_dir(Path::new("folder")).expect("enter");
     }
-    let mut file = deep.file(Path::new("large"), 0o600).expect("a file");
+    let mut file = deep.create_file(Path::new("large"), 0o600).expect("a file");
     std::io::Write::write_all(&mut file, &vec![1; 1 << 20]).expect("write");
     assert!(
         deep.hard_link(Path::new("again"), Path::new("large"))
             .expect("link")
     );
-    symlink("/usr", world.path("sandbox/usr")).expect("link");
-    let used = sandbox.usage(u64::MAX) - empty;
+    symlink("/usr", fixture.path("sandbox/usr")).expect("link");
+    let used = sandbox.disk_usage(u64::MAX) - empty;
     assert!((1 << 20..8 << 20).contains(&used), "{used}");
 }
 
 #[test]
-fn a_folder_is_deleted_however_deep_and_nothing_else() {
-    let world = World::new();
-    let mut deep = world.sandbox().enter(Path::new("deep")).expect("enter");
-    let sandbox = world.path("sandbox");
-    symlink(world.path("outside"), sandbox.join("out")).expect("link");
+fn remove_all_deletes_deep_tree_and_nothing_outside() {
+    let fixture = SandboxFixture::new();
+    let mut deep = fixture
+        .sandbox()
+        .open_or_create_dir(Path::new("deep"))
+        .expect("enter");
+    let sandbox = fixture.path("sandbox");
+    symlink(fixture.path("outside"), sandbox.join("out")).expect("link");
     fs::create_dir(sandbox.join(".deep-1")).expect("a name that is needed");
     fs::write(sandbox.join(".deep-1/file"), "").expect("write");
     // A call for each level, or a descriptor, would end the process.
     for _ in 0..20_000 {
-        deep = deep.enter(Path::new("d")).expect("enter");
+        deep = deep.open_or_create_dir(Path::new("d")).expect("enter");
     }
-    deep.symlink(Path::new("link"), &world.path("outside"))
+    deep.symlink(Path::new("link"), &fixture.path("outside"))
         .expect("link");
     // A small stack tells one that grows.
     let remove = {
@@ -303,7 +320,7 @@ fn a_folder_is_deleted_however_deep_and_nothing_else() {
     removed.expect("no panic").expect("deleted");
     assert!(!sandbox.exists());
     assert_eq!(
-        fs::read_to_string(world.path("outside/file")).expect("read"),
+        fs::read_to_string(fixture.path("outside/file")).expect("read"),
         "secret"
     );
 }

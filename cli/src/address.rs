@@ -1,55 +1,58 @@
 //! Masters as people write them, and as other programs print them.
 
-use crate::exit_code::Kind;
+use crate::exit_code::FailureKind;
 use anyhow::Result;
 use std::net::Ipv6Addr;
 
 /// The port of masters that are named without one.
-const PORT: u16 = 5050;
+const DEFAULT_MASTER_PORT: u16 = 5050;
 
 /// Reads `--master`: addresses separated by commas, each `host`, `host:port`, `master@host:port` (as
 /// Mesos writes them in its log and in `/state`), or a URL of which only these count. The answer is
 /// `host:port` each.
-pub(crate) fn masters(text: &str) -> Result<Vec<String>> {
-    let parts = text.split(',').map(str::trim).filter(|it| !it.is_empty());
-    let masters = parts.map(one).collect::<Result<Vec<String>>>()?;
+pub(crate) fn parse_masters(input: &str) -> Result<Vec<String>> {
+    let parts = input.split(',').map(str::trim).filter(|it| !it.is_empty());
+    let masters = parts.map(parse_master).collect::<Result<Vec<String>>>()?;
     if masters.is_empty() {
-        return Err(wrong(text, "it names no master"));
+        return Err(invalid_address(input, "it names no master"));
     }
     Ok(masters)
 }
 
-fn wrong(text: &str, problem: &str) -> anyhow::Error {
-    Kind::Usage.error(format!(
-        "--master {text:?}: {problem}; expected HOST:PORT, several separated by commas, or \
+fn invalid_address(input: &str, reason: &str) -> anyhow::Error {
+    FailureKind::Usage.error(format!(
+        "--master {input:?}: {reason}; expected HOST:PORT, several separated by commas, or \
          zk://HOST:PORT/PATH"
     ))
 }
 
-fn one(text: &str) -> Result<String> {
-    let (scheme, rest) = text.split_once("://").unwrap_or(("http", text));
+fn parse_master(input: &str) -> Result<String> {
+    let (scheme, rest) = input.split_once("://").unwrap_or(("http", input));
     // Mesos' masters send clients on to `//host:port`.
     let rest = rest.strip_prefix("//").unwrap_or(rest);
     let rest = rest.strip_prefix("master@").unwrap_or(rest);
     if !["http", "https"].contains(&scheme.to_ascii_lowercase().as_str()) {
-        return Err(wrong(text, &format!("masters do not speak {scheme}")));
+        return Err(invalid_address(
+            input,
+            &format!("masters do not speak {scheme}"),
+        ));
     }
     let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
     if authority.contains('@') {
-        let problem = "accounts are given by --principal and --secret_file";
+        let reason = "accounts are given by --principal and --secret_file";
         // Without the text, which may hold a secret.
-        return Err(wrong("...@...", problem));
+        return Err(invalid_address("...@...", reason));
     }
     // An IPv6 address has colons of its own.
-    let bare: Result<Ipv6Addr, _> = authority.parse();
-    if let Ok(address) = bare {
-        return Ok(format!("[{address}]:{PORT}"));
+    let bare_ipv6: Result<Ipv6Addr, _> = authority.parse();
+    if let Ok(address) = bare_ipv6 {
+        return Ok(format!("[{address}]:{DEFAULT_MASTER_PORT}"));
     }
     let (host, port) = match authority.strip_prefix('[') {
         Some(rest) => match rest.split_once(']') {
             Some((host, "")) => (host, None),
             Some((host, port)) => (host, Some(port.strip_prefix(':').unwrap_or("?"))),
-            None => return Err(wrong(text, "a bracket is not closed")),
+            None => return Err(invalid_address(input, "a bracket is not closed")),
         },
         None => match authority.split_once(':') {
             Some((host, port)) => (host, Some(port)),
@@ -57,20 +60,25 @@ fn one(text: &str) -> Result<String> {
         },
     };
     let port = match port.map(str::parse::<u16>) {
-        None => PORT,
+        None => DEFAULT_MASTER_PORT,
         Some(Ok(port)) if port > 0 => port,
-        Some(_) => return Err(wrong(text, "the port is no number from 1 to 65535")),
+        Some(_) => {
+            return Err(invalid_address(
+                input,
+                "the port is no number from 1 to 65535",
+            ));
+        }
     };
     if authority.starts_with('[') {
         return match host.parse::<Ipv6Addr>() {
             Ok(address) => Ok(format!("[{address}]:{port}")),
-            Err(_) => Err(wrong(text, "in the brackets is no IPv6 address")),
+            Err(_) => Err(invalid_address(input, "in the brackets is no IPv6 address")),
         };
     }
-    let letter = |it: char| it.is_alphanumeric() || matches!(it, '-' | '_' | '.');
-    match !host.is_empty() && host.chars().all(letter) {
+    let is_host_char = |it: char| it.is_alphanumeric() || matches!(it, '-' | '_' | '.');
+    match !host.is_empty() && host.chars().all(is_host_char) {
         true => Ok(format!("{host}:{port}")),
-        false => Err(wrong(text, "there is no host in it")),
+        false => Err(invalid_address(input, "there is no host in it")),
     }
 }
 
@@ -79,8 +87,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn masters_are_taken_as_they_are_printed_and_written() {
-        for (text, expected) in [
+    fn parses_supported_address_formats() {
+        for (input, expected) in [
             ("127.0.0.1:5050", "127.0.0.1:5050"),
             ("http://127.0.0.1:5050", "127.0.0.1:5050"),
             ("HTTP://m1:1/", "m1:1"),
@@ -95,14 +103,14 @@ mod tests {
             ("master@10.0.0.1:5050", "10.0.0.1:5050"),
             ("//10.0.0.1:5050/master", "10.0.0.1:5050"),
         ] {
-            let masters = masters(text).unwrap_or_else(|error| panic!("{text}: {error}"));
-            assert_eq!(masters.join(","), expected, "{text}");
+            let masters = parse_masters(input).unwrap_or_else(|error| panic!("{input}: {error}"));
+            assert_eq!(masters.join(","), expected, "{input}");
         }
     }
 
     #[test]
-    fn what_is_none_is_refused_with_the_right_form() {
-        for text in [
+    fn rejects_invalid_addresses_and_shows_expected_format() {
+        for input in [
             "",
             ",",
             "a b:1",
@@ -121,8 +129,12 @@ mod tests {
             "slave(1)@a:5051",
             "a:1,;",
         ] {
-            let error = masters(text).unwrap_err();
-            assert_eq!(Kind::of(&error), Some(Kind::Usage), "{text}");
+            let error = parse_masters(input).unwrap_err();
+            assert_eq!(
+                FailureKind::from_error(&error),
+                Some(FailureKind::Usage),
+                "{input}"
+            );
             let error = error.to_string();
             assert!(
                 error.contains("HOST:PORT") && !error.contains("secret@"),

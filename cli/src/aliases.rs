@@ -3,132 +3,135 @@
 //! What only reads runs, and our own form is named on standard error. What changes something is not run on a
 //! guess: our form is printed.
 
-use crate::Arguments;
+use crate::Cli;
 use clap::{CommandFactory as _, Parser as _, error::ContextKind};
 use std::ffi::OsString;
 
 /// What becomes of words.
 #[derive(Debug, Clone, Copy)]
-enum Answer {
+enum AliasAction {
     /// It runs as this.
-    Runs(&'static str),
+    Execute(&'static str),
     /// This does it.
-    Prints(&'static str),
+    Suggest(&'static str),
     /// There is no such command, for this reason.
-    Says(&'static str),
+    Unsupported(&'static str),
 }
-use Answer::{Prints, Runs, Says};
+use AliasAction::{Execute, Suggest, Unsupported};
 
-const SERVICES: &str = "services are described in JSON or YAML, as Marathon takes them: `tepui service create -f FILE` runs \
+const SERVICES_HINT: &str = "services are described in JSON or YAML, as Marathon takes them: `tepui service create -f FILE` runs \
     one, `tepui service --help` lists what else can be done";
-const SCALE: &str = "`tepui service scale SERVICE INSTANCES` does this";
-const RESTART: &str = "`tepui service restart SERVICE` replaces instances, `tepui service rollback SERVICE` goes back";
-const EXEC: &str =
+const SCALE_HINT: &str = "`tepui service scale SERVICE INSTANCES` does this";
+const RESTART_HINT: &str = "`tepui service restart SERVICE` replaces instances, `tepui service rollback SERVICE` goes back";
+const EXEC_HINT: &str =
     "commands within tasks come with a later release; `tepui logs -f TASK` follows a task";
 
-const PORTS: &str = "ports of tasks are open on their machines: `tepui task show TASK` names the machine and the ports, \
+const PORTS_HINT: &str = "ports of tasks are open on their machines: `tepui task show TASK` names the machine and the ports, \
     `tepui run -p 8080:80` publishes one";
-const IMAGES: &str =
+const IMAGES_HINT: &str =
     "images are kept by the Docker engines of the agents, which fetch them when a task needs them";
-const CLEANING: &str = "nothing has to be cleaned up by hand: masters forget what is over, agents delete old sandboxes";
+const CLEANUP_HINT: &str = "nothing has to be cleaned up by hand: masters forget what is over, agents delete old sandboxes";
 
 /// Patterns and what they are here; the first that fits counts. `a|b` is either, `X` any word, which stands
 /// for `X` on the right.
-const HABITS: &[(&str, Answer)] = &[
+const COMMAND_ALIASES: &[(&str, AliasAction)] = &[
     // Kubernetes
-    ("get nodes|node|no", Runs("agent list")),
-    ("get nodes|node|no X", Runs("agent show X")),
-    ("get events|event|ev", Runs("events")),
-    ("get namespaces|namespace|ns", Runs("role list")),
-    ("get resourcequotas|resourcequota|quota", Runs("quota list")),
-    ("get all", Runs("status")),
+    ("get nodes|node|no", Execute("agent list")),
+    ("get nodes|node|no X", Execute("agent show X")),
+    ("get events|event|ev", Execute("events")),
+    ("get namespaces|namespace|ns", Execute("role list")),
+    (
+        "get resourcequotas|resourcequota|quota",
+        Execute("quota list"),
+    ),
+    ("get all", Execute("status")),
     (
         "get deployments|deployment|deploy|services|service|svc",
-        Runs("service list"),
+        Execute("service list"),
     ),
     (
         "get deployments|deployment|deploy|services|service|svc X",
-        Runs("service show X"),
+        Execute("service show X"),
     ),
-    ("get jobs|job|cronjobs|cronjob|cj", Runs("job list")),
-    ("get jobs|job|cronjobs|cronjob|cj X", Runs("job show X")),
-    ("get pods|pod|po", Runs("task list")),
-    ("get pods|pod|po X", Runs("status X")),
-    ("describe nodes|node|no X", Runs("agent show X")),
-    ("describe pods|pod|po X", Runs("task show X")),
+    ("get jobs|job|cronjobs|cronjob|cj", Execute("job list")),
+    ("get jobs|job|cronjobs|cronjob|cj X", Execute("job show X")),
+    ("get pods|pod|po", Execute("task list")),
+    ("get pods|pod|po X", Execute("status X")),
+    ("describe nodes|node|no X", Execute("agent show X")),
+    ("describe pods|pod|po X", Execute("task show X")),
     (
         "describe deployments|deployment|deploy|services|service|svc X",
-        Runs("service show X"),
+        Execute("service show X"),
     ),
-    ("describe X X", Runs("status X")),
-    ("cluster-info|info", Runs("status")),
-    ("version", Runs("--version")),
-    ("attach X", Runs("logs -f X")),
+    ("describe X X", Execute("status X")),
+    ("cluster-info|info", Execute("status")),
+    ("version", Execute("--version")),
+    ("attach X", Execute("logs -f X")),
     (
         "config get-contexts|current-context|view",
-        Runs("context list"),
+        Execute("context list"),
     ),
-    ("config use-context X", Prints("context use X")),
-    ("port-forward|port", Says(PORTS)),
-    ("cordon X", Prints("agent deactivate X")),
-    ("uncordon X", Prints("agent reactivate X")),
-    ("drain X", Prints("agent drain X")),
-    ("delete nodes|node|no X", Prints("agent gone X")),
+    ("config use-context X", Suggest("context use X")),
+    ("port-forward|port", Unsupported(PORTS_HINT)),
+    ("cordon X", Suggest("agent deactivate X")),
+    ("uncordon X", Suggest("agent reactivate X")),
+    ("drain X", Suggest("agent drain X")),
+    ("delete nodes|node|no X", Suggest("agent gone X")),
     (
         "delete deployments|deployment|deploy|services|service|svc X",
-        Prints("service delete X"),
+        Suggest("service delete X"),
     ),
-    ("delete X X", Prints("kill X")),
-    ("apply -f X", Prints("service create --update --file=X")),
-    ("create -f X", Prints("service create --file=X")),
-    ("scale", Says(SCALE)),
-    ("rollout", Says(RESTART)),
+    ("delete X X", Suggest("kill X")),
+    ("apply -f X", Suggest("service create --update --file=X")),
+    ("create -f X", Suggest("service create --file=X")),
+    ("scale", Unsupported(SCALE_HINT)),
+    ("rollout", Unsupported(RESTART_HINT)),
     (
         "apply|create|replace|expose|autoscale|edit|patch",
-        Says(SERVICES),
+        Unsupported(SERVICES_HINT),
     ),
     // Nomad
-    ("node status|ls|list", Runs("agent list")),
-    ("node status|inspect|ps X", Runs("agent show X")),
-    ("node drain -disable X", Prints("agent reactivate X")),
-    ("node drain X", Prints("agent drain X")),
-    ("node eligibility -enable X", Prints("agent reactivate X")),
-    ("node eligibility X", Prints("agent deactivate X")),
-    ("alloc|allocs status", Runs("task list")),
-    ("alloc status X", Runs("task show X")),
-    ("alloc logs X", Runs("logs X")),
-    ("alloc stop|restart|signal X", Prints("kill X")),
-    ("alloc exec", Says(EXEC)),
-    ("plan", Says(SERVICES)),
-    ("server members", Runs("master list")),
-    ("operator raft list-peers", Runs("master list")),
+    ("node status|ls|list", Execute("agent list")),
+    ("node status|inspect|ps X", Execute("agent show X")),
+    ("node drain -disable X", Suggest("agent reactivate X")),
+    ("node drain X", Suggest("agent drain X")),
+    ("node eligibility -enable X", Suggest("agent reactivate X")),
+    ("node eligibility X", Suggest("agent deactivate X")),
+    ("alloc|allocs status", Execute("task list")),
+    ("alloc status X", Execute("task show X")),
+    ("alloc logs X", Execute("logs X")),
+    ("alloc stop|restart|signal X", Suggest("kill X")),
+    ("alloc exec", Unsupported(EXEC_HINT)),
+    ("plan", Unsupported(SERVICES_HINT)),
+    ("server members", Execute("master list")),
+    ("operator raft list-peers", Execute("master list")),
     (
         "operator snapshot save",
-        Prints("master backup --output=FILE"),
+        Suggest("master backup --output=FILE"),
     ),
     (
         "operator snapshot save X",
-        Prints("master backup --output=X"),
+        Suggest("master backup --output=X"),
     ),
-    ("namespace list|status", Runs("role list")),
+    ("namespace list|status", Execute("role list")),
     (
         "eval|evaluation|deployment",
-        Says("`tepui explain FRAMEWORK` says why tasks wait"),
+        Unsupported("`tepui explain FRAMEWORK` says why tasks wait"),
     ),
-    ("monitor", Runs("events --follow")),
+    ("monitor", Execute("events --follow")),
     // Docker
-    ("container ls|list|ps", Runs("task list")),
-    ("stack ls|list", Runs("service list")),
-    ("service ps X", Runs("service show X")),
-    ("service|stack", Says(SERVICES)),
-    ("images|image|pull|push|build", Says(IMAGES)),
-    ("system gc|prune|reconcile|df", Says(CLEANING)),
-    ("inspect X", Runs("status X")),
-    ("stats", Runs("top")),
-    ("stop|rm X", Prints("kill X")),
+    ("container ls|list|ps", Execute("task list")),
+    ("stack ls|list", Execute("service list")),
+    ("service ps X", Execute("service show X")),
+    ("service|stack", Unsupported(SERVICES_HINT)),
+    ("images|image|pull|push|build", Unsupported(IMAGES_HINT)),
+    ("system gc|prune|reconcile|df", Unsupported(CLEANUP_HINT)),
+    ("inspect X", Execute("status X")),
+    ("stats", Execute("top")),
+    ("stop|rm X", Suggest("kill X")),
     (
         "start|restart X",
-        Says(
+        Unsupported(
             "a task that has ended does not run again: `tepui run` starts a new one, `tepui service \
              restart` replaces those of a service",
         ),
@@ -136,7 +139,7 @@ const HABITS: &[(&str, Answer)] = &[
 ];
 
 /// Options of theirs: what they are here, or nothing where they are not needed.
-const OPTIONS: &[(&str, &str)] = &[
+const OPTION_ALIASES: &[(&str, &str)] = &[
     ("-o=json", "--json"),
     ("--output=json", "--json"),
     ("-json", "--json"),
@@ -155,9 +158,9 @@ const OPTIONS: &[(&str, &str)] = &[
 
 /// Words as others know them, as we do.
 #[derive(Debug, PartialEq)]
-enum Told {
+enum Translation {
     Run(String),
-    Say(String),
+    Message(String),
     Unknown,
 }
 
@@ -165,17 +168,17 @@ enum Told {
 ///
 /// # Errors
 /// What is to be said instead of doing anything. Ends the program as clap does where it makes no sense at all.
-pub(crate) fn parse(words: Vec<OsString>) -> Result<Arguments, String> {
-    let words = marked(words);
-    let error = match Arguments::try_parse_from(&words) {
+pub(crate) fn parse(words: Vec<OsString>) -> Result<Cli, String> {
+    let words = insert_run_separator(words);
+    let error = match Cli::try_parse_from(&words) {
         Ok(arguments) => return Ok(arguments),
         Err(error) => error,
     };
-    let foreign = error
+    let unknown_command = error
         .get(ContextKind::InvalidSubcommand)
         .map(ToString::to_string);
-    let at = foreign.and_then(|it| words.iter().position(|word| *word == *it));
-    let Some(at) = at else {
+    let index = unknown_command.and_then(|it| words.iter().position(|word| *word == *it));
+    let Some(index) = index else {
         let unknown = error.get(ContextKind::InvalidArg).map(ToString::to_string);
         let is_format = |it: &String| ["--format", "--output", "-o"].contains(&it.as_str());
         if unknown.as_ref().is_some_and(is_format) {
@@ -185,110 +188,122 @@ pub(crate) fn parse(words: Vec<OsString>) -> Result<Arguments, String> {
         }
         error.exit()
     };
-    let (own, theirs) = words.split_at(at);
+    let (global_args, foreign_args) = words.split_at(index);
     // Behind a noun of ours it is a verb that there is not.
-    let root = Arguments::command();
-    if own[1..].iter().any(|it| root.find_subcommand(it).is_some()) {
+    let root = Cli::command();
+    if global_args[1..]
+        .iter()
+        .any(|it| root.find_subcommand(it).is_some())
+    {
         error.exit();
     }
-    let theirs: Vec<String> = theirs
+    let foreign_args: Vec<String> = foreign_args
         .iter()
         .map(|it| it.to_string_lossy().into_owned())
         .collect();
-    match translate(&theirs) {
-        Told::Unknown => error.exit(),
-        Told::Say(text) => Err(text),
-        Told::Run(line) => {
+    match translate(&foreign_args) {
+        Translation::Unknown => error.exit(),
+        Translation::Message(message) => Err(message),
+        Translation::Run(line) => {
             eprintln!("tepui: here this is `tepui {line}`");
-            let ours = line.split(' ').map(OsString::from);
-            Ok(Arguments::parse_from(own.iter().cloned().chain(ours)))
+            let translated = line.split(' ').map(OsString::from);
+            Ok(Cli::parse_from(
+                global_args.iter().cloned().chain(translated),
+            ))
         }
     }
 }
 
-fn translate(words: &[String]) -> Told {
-    let words = joined(words);
-    for (pattern, answer) in HABITS {
-        let Some((operands, options, has_more)) = fit(pattern, &words) else {
+fn translate(words: &[String]) -> Translation {
+    let words = normalize_options(words);
+    for (pattern, action) in COMMAND_ALIASES {
+        let Some((operands, options, has_more)) = match_pattern(pattern, &words) else {
             continue;
         };
         // `get pods` is not `get pods web`; a sentence holds whatever comes behind.
-        let is_whole = pattern.contains(' ') && !pattern.ends_with('X');
-        if has_more && is_whole && !matches!(answer, Says(_)) {
+        let is_exact = pattern.contains(' ') && !pattern.ends_with('X');
+        if has_more && is_exact && !matches!(action, Unsupported(_)) {
             continue;
         }
         let mut operands = operands.into_iter().rev();
         // The last one names the thing where there are two: `delete pod X`.
         let operand = operands.next().unwrap_or_default();
-        let put = |form: &str| form.replace('X', operand);
-        return match answer {
-            Runs(form) => {
-                let options = options.iter().filter_map(|it| option(it));
-                let parts: Vec<String> = std::iter::once(put(form)).chain(options).collect();
-                Told::Run(parts.join(" "))
+        let substitute = |template: &str| template.replace('X', operand);
+        return match action {
+            Execute(template) => {
+                let options = options.iter().filter_map(|it| translate_option(it));
+                let parts: Vec<String> = std::iter::once(substitute(template))
+                    .chain(options)
+                    .collect();
+                Translation::Run(parts.join(" "))
             }
-            Prints(form) => Told::Say(format!(
+            Suggest(template) => Translation::Message(format!(
                 "nothing was done: here this is `tepui {}`",
-                put(form)
+                substitute(template)
             )),
-            Says(text) => Told::Say((*text).to_owned()),
+            Unsupported(hint) => Translation::Message((*hint).to_owned()),
         };
     }
-    Told::Unknown
+    Translation::Unknown
 }
 
 /// An option and its value as one word where they are two.
-fn joined(words: &[String]) -> Vec<String> {
-    let mut all: Vec<String> = Vec::new();
+fn normalize_options(words: &[String]) -> Vec<String> {
+    let mut normalized: Vec<String> = Vec::new();
     let mut words = words.iter();
     while let Some(word) = words.next() {
         match (word.as_str(), word.strip_prefix("-o")) {
             ("-o" | "--output", _) => {
                 let value = words.next().map_or("", String::as_str);
-                all.push(format!("-o={value}"));
+                normalized.push(format!("-o={value}"));
             }
             // Theirs is a namespace, which a task has not.
             ("-n" | "--namespace", _) => drop(words.next()),
-            (_, Some(value)) if !value.starts_with('=') => all.push(format!("-o={value}")),
-            _ => all.push(word.clone()),
+            (_, Some(value)) if !value.starts_with('=') => normalized.push(format!("-o={value}")),
+            _ => normalized.push(word.clone()),
         }
     }
-    all
+    normalized
 }
 
 /// What a pattern leaves: its operands, options that it does not name, and whether there are more words.
-fn fit<'a>(pattern: &str, words: &'a [String]) -> Option<(Vec<&'a str>, Vec<&'a str>, bool)> {
+fn match_pattern<'a>(
+    pattern: &str,
+    words: &'a [String],
+) -> Option<(Vec<&'a str>, Vec<&'a str>, bool)> {
     let is_option = |it: &&str| it.starts_with('-');
-    let named: Vec<&str> = pattern.split(' ').filter(is_option).collect();
-    let (options, plain): (Vec<&str>, Vec<&str>) =
+    let required_options: Vec<&str> = pattern.split(' ').filter(is_option).collect();
+    let (options, positionals): (Vec<&str>, Vec<&str>) =
         words.iter().map(String::as_str).partition(is_option);
-    if !named.iter().all(|it| options.contains(it)) {
+    if !required_options.iter().all(|it| options.contains(it)) {
         return None;
     }
     let mut operands = Vec::new();
-    let mut plain = plain.into_iter();
-    for wanted in pattern.split(' ').filter(|it| !is_option(it)) {
-        let word = plain.next()?;
-        match wanted {
+    let mut positionals = positionals.into_iter();
+    for expected in pattern.split(' ').filter(|it| !is_option(it)) {
+        let word = positionals.next()?;
+        match expected {
             "X" => operands.push(word),
-            _ if wanted.split('|').any(|it| it == word) => {}
+            _ if expected.split('|').any(|it| it == word) => {}
             _ => return None,
         }
     }
-    let has_more = plain.next().is_some();
-    let options = options.into_iter().filter(|it| !named.contains(it));
+    let has_more = positionals.next().is_some();
+    let options = options
+        .into_iter()
+        .filter(|it| !required_options.contains(it));
     Some((operands, options.collect(), has_more))
 }
 
-fn option(theirs: &str) -> Option<String> {
-    let known = OPTIONS.iter().find(|(it, _)| *it == theirs);
-    let ours = known.map_or(theirs, |(_, ours)| ours);
-    (!ours.is_empty()).then(|| ours.to_owned())
+fn translate_option(foreign: &str) -> Option<String> {
+    let known = OPTION_ALIASES.iter().find(|(it, _)| *it == foreign);
+    let translated = known.map_or(foreign, |(_, translated)| translated);
+    (!translated.is_empty()).then(|| translated.to_owned())
 }
 
 /// `run IMAGE COMMAND ...` without `--` before the command, as Docker takes it: puts it there.
-fn marked(mut words: Vec<OsString>) -> Vec<OsString> {
-    let root = Arguments::command();
+fn insert_run_separator(mut words: Vec<OsString>) -> Vec<OsString> {
+    let root = Cli::command();
     let Some(run) = root.find_subcommand("run") else {
         return words;
     };
@@ -297,7 +312,7 @@ fn marked(mut words: Vec<OsString>) -> Vec<OsString> {
         .filter(|it| it.get_action().takes_values())
         .collect();
     // Whether the next word belongs to this one.
-    let is_open = |word: &str| match word.strip_prefix("--") {
+    let takes_value = |word: &str| match word.strip_prefix("--") {
         Some(name) => options.iter().any(|it| {
             let aliases = it.get_visible_aliases().unwrap_or_default();
             it.get_long() == Some(name) || aliases.contains(&name)
@@ -307,21 +322,21 @@ fn marked(mut words: Vec<OsString>) -> Vec<OsString> {
             word.len() == 2 && options.iter().any(|it| it.get_short() == last)
         }
     };
-    let (mut seen, mut at) = (0, 1);
-    while let Some(word) = words.get(at).and_then(|it| it.to_str()) {
+    let (mut seen, mut index) = (0, 1);
+    while let Some(word) = words.get(index).and_then(|it| it.to_str()) {
         match word {
             "--" => return words,
-            option if option.starts_with('-') => at += usize::from(is_open(option)),
+            option if option.starts_with('-') => index += usize::from(takes_value(option)),
             "run" if seen == 0 => seen = 1,
             _ if seen == 0 => return words,
             _ => break,
         }
-        at += 1;
+        index += 1;
     }
-    let behind = words.get(at + 1).and_then(|it| it.to_str());
-    let is_command = behind.is_some_and(|it| !it.starts_with('-'));
-    if is_command && !words[at..].iter().any(|it| it == "--") {
-        words.insert(at + 1, "--".into());
+    let next_word = words.get(index + 1).and_then(|it| it.to_str());
+    let is_command = next_word.is_some_and(|it| !it.starts_with('-'));
+    if is_command && !words[index..].iter().any(|it| it == "--") {
+        words.insert(index + 1, "--".into());
     }
     words
 }
@@ -330,13 +345,13 @@ fn marked(mut words: Vec<OsString>) -> Vec<OsString> {
 mod tests {
     use super::*;
 
-    fn line(text: &str) -> Vec<String> {
+    fn split_words(text: &str) -> Vec<String> {
         text.split(' ').map(str::to_owned).collect()
     }
 
     #[test]
-    fn what_others_read_is_read_here() {
-        for (theirs, ours) in [
+    fn read_only_aliases_are_translated() {
+        for (foreign, expected) in [
             ("get pods", "task list"),
             ("get pods -o json -A", "task list --json"),
             ("get po -ojson -n prod", "task list --json"),
@@ -358,20 +373,24 @@ mod tests {
             ("get deploy web", "service show web"),
             ("version", "--version"),
         ] {
-            assert_eq!(translate(&line(theirs)), Told::Run(ours.into()), "{theirs}");
-            let words = std::iter::once("tepui").chain(ours.split(' '));
-            let parsed = Arguments::try_parse_from(words);
+            assert_eq!(
+                translate(&split_words(foreign)),
+                Translation::Run(expected.into()),
+                "{foreign}"
+            );
+            let words = std::iter::once("tepui").chain(expected.split(' '));
+            let parsed = Cli::try_parse_from(words);
             let is_version = |it: &clap::Error| it.kind() == clap::error::ErrorKind::DisplayVersion;
             assert!(
                 parsed.as_ref().map_or_else(is_version, |_| true),
-                "{ours}: {parsed:?}"
+                "{expected}: {parsed:?}"
             );
         }
     }
 
     #[test]
-    fn what_others_change_is_told_and_not_done() {
-        for (theirs, ours) in [
+    fn other_aliases_only_print_a_hint() {
+        for (foreign, expected) in [
             ("cordon a7", "`tepui agent deactivate a7`"),
             ("drain a7 --ignore-daemonsets", "`tepui agent drain a7`"),
             ("node drain -enable -yes c8d2", "`tepui agent drain c8d2`"),
@@ -390,29 +409,30 @@ mod tests {
             ("images", "Docker engines"),
             ("system gc", "by hand"),
         ] {
-            let told = translate(&line(theirs));
-            let is_told = matches!(&told, Told::Say(text) if text.contains(ours));
-            assert!(is_told, "{theirs}: {told:?}");
+            let translation = translate(&split_words(foreign));
+            let has_hint =
+                matches!(&translation, Translation::Message(text) if text.contains(expected));
+            assert!(has_hint, "{foreign}: {translation:?}");
         }
-        assert_eq!(translate(&line("frobnicate")), Told::Unknown);
+        assert_eq!(translate(&split_words("frobnicate")), Translation::Unknown);
     }
 
     #[test]
-    fn our_forms_are_commands() {
-        for (_, answer) in HABITS {
-            let (Runs(form) | Prints(form)) = answer else {
+    fn alias_targets_are_valid_commands() {
+        for (_, action) in COMMAND_ALIASES {
+            let (Execute(template) | Suggest(template)) = action else {
                 continue;
             };
-            let words = std::iter::once("tepui").chain(form.split(' '));
-            let parsed = Arguments::try_parse_from(words);
+            let words = std::iter::once("tepui").chain(template.split(' '));
+            let parsed = Cli::try_parse_from(words);
             let is_known = parsed.map_or_else(|it| !it.use_stderr(), |_| true);
-            assert!(is_known, "{form}");
+            assert!(is_known, "{template}");
         }
     }
 
     #[test]
-    fn a_command_behind_an_image_needs_no_mark() {
-        for (said, meant) in [
+    fn run_inserts_separator_after_image() {
+        for (input, expected) in [
             ("run alpine echo -n hi", "run alpine -- echo -n hi"),
             (
                 "--master m run -p 80:80 -d alpine sh -c x",
@@ -429,7 +449,11 @@ mod tests {
                     .map(Into::into)
                     .collect()
             };
-            assert_eq!(marked(words(said)), words(meant), "{said}");
+            assert_eq!(
+                insert_run_separator(words(input)),
+                words(expected),
+                "{input}"
+            );
         }
     }
 }

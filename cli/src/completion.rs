@@ -4,13 +4,13 @@
 //! The shell asks this program again with every key: an answer that does not come at once is none.
 
 use crate::{
-    Arguments,
-    credentials::Account,
-    context::{Access, Global},
+    Cli,
+    context::{ConnectionOptions, GlobalOptions},
     contexts,
+    credentials::CredentialOptions,
     lists::{
-        columns::{AGENTS, FRAMEWORKS, List, ROLES, TASKS, plain},
-        pages::{Pages, Question, quoted},
+        columns::{AGENTS, FRAMEWORKS, ListSpec, ROLES, TASKS, format_field},
+        pages::{ListQuery, Paginator, quote_value},
     },
     tls,
 };
@@ -20,42 +20,42 @@ use std::time::Duration;
 use tepui_operator_api::text;
 
 /// What somebody who types bears to wait.
-const PATIENCE: Duration = Duration::from_millis(300);
+const LOOKUP_TIMEOUT: Duration = Duration::from_millis(300);
 /// More than that nobody reads.
-const MOST: usize = 200;
+const MAX_CANDIDATES: usize = 200;
 
 /// A word that fits, and what it is.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Candidate {
+pub(crate) struct Completion {
     pub(crate) word: String,
-    pub(crate) about: String,
+    pub(crate) description: String,
 }
 
-impl Candidate {
-    fn new(word: impl Into<String>, about: impl Into<String>) -> Candidate {
-        Candidate {
+impl Completion {
+    fn new(word: impl Into<String>, description: impl Into<String>) -> Completion {
+        Completion {
             word: word.into(),
-            about: about.into(),
+            description: description.into(),
         }
     }
 }
 
 /// What may stand in the place of the last word.
 #[derive(Debug)]
-struct Place<'a> {
+struct CompletionPosition<'a> {
     /// A value of this option or argument.
-    value: Option<&'a Arg>,
+    value_of: Option<&'a Arg>,
     /// The command whose verbs or options may come.
     command: &'a Command,
     /// Whether a verb may.
-    takes_verb: bool,
+    accepts_subcommand: bool,
     /// What is there of the word, and what stands before it in the same one: `--master=`.
-    begun: &'a str,
-    before: &'a str,
+    partial: &'a str,
+    prefix: &'a str,
 }
 
 /// An option by its name as it is typed.
-fn option<'a>(command: &'a Command, word: &str) -> Option<&'a Arg> {
+fn find_option<'a>(command: &'a Command, word: &str) -> Option<&'a Arg> {
     command
         .get_arguments()
         .find(|it| match word.strip_prefix("--") {
@@ -67,201 +67,215 @@ fn option<'a>(command: &'a Command, word: &str) -> Option<&'a Arg> {
         })
 }
 
-fn place<'a>(root: &'a Command, words: &'a [String]) -> Option<Place<'a>> {
+fn find_position<'a>(root: &'a Command, words: &'a [String]) -> Option<CompletionPosition<'a>> {
     let (last, words) = words.split_last()?;
-    let (mut command, mut plain, mut open, mut only_plain) = (root, 0, None, false);
+    let (mut command, mut positional_count, mut pending_option, mut after_double_dash) =
+        (root, 0, None, false);
     for word in words.iter().skip(1) {
-        if open.take().is_some() {
+        if pending_option.take().is_some() {
             continue;
         }
         match word.as_str() {
-            "--" => only_plain = true,
-            word if !only_plain && word.len() > 1 && word.starts_with('-') => {
-                let takes = |it: &&Arg| it.get_action().takes_values() && !word.contains('=');
-                open = option(command, word).filter(takes);
+            "--" => after_double_dash = true,
+            word if !after_double_dash && word.len() > 1 && word.starts_with('-') => {
+                let expects_value =
+                    |it: &&Arg| it.get_action().takes_values() && !word.contains('=');
+                pending_option = find_option(command, word).filter(expects_value);
             }
             word => match command
                 .find_subcommand(word)
-                .filter(|_| plain == 0 && !only_plain)
+                .filter(|_| positional_count == 0 && !after_double_dash)
             {
-                Some(verb) => command = verb,
-                None => plain += 1,
+                Some(subcommand) => command = subcommand,
+                None => positional_count += 1,
             },
         }
     }
-    let said = last
+    let assignment = last
         .split_once('=')
-        .filter(|_| last.starts_with("--") && !only_plain);
-    if let Some((name, begun)) = said {
-        return Some(Place {
-            value: option(command, name),
+        .filter(|_| last.starts_with("--") && !after_double_dash);
+    if let Some((name, partial)) = assignment {
+        return Some(CompletionPosition {
+            value_of: find_option(command, name),
             command,
-            takes_verb: false,
-            begun,
-            before: &last[..=name.len()],
+            accepts_subcommand: false,
+            partial,
+            prefix: &last[..=name.len()],
         });
     }
     let arguments: Vec<&Arg> = command.get_positionals().collect();
-    let is_several = |it: &&Arg| it.get_num_args().is_some_and(|it| it.max_values() > 1);
+    let is_variadic = |it: &&Arg| it.get_num_args().is_some_and(|it| it.max_values() > 1);
     // The last one may be there several times.
-    let last_one = || arguments.last().copied().filter(is_several);
-    let value = open.or_else(|| arguments.get(plain).copied().or_else(last_one));
-    Some(Place {
-        value: value.filter(|_| open.is_some() || !last.starts_with('-')),
+    let last_variadic = || arguments.last().copied().filter(is_variadic);
+    let value = pending_option.or_else(|| {
+        arguments
+            .get(positional_count)
+            .copied()
+            .or_else(last_variadic)
+    });
+    Some(CompletionPosition {
+        value_of: value.filter(|_| pending_option.is_some() || !last.starts_with('-')),
         command,
-        takes_verb: open.is_none() && plain == 0 && !only_plain,
-        begun: last,
-        before: "",
+        accepts_subcommand: pending_option.is_none() && positional_count == 0 && !after_double_dash,
+        partial: last,
+        prefix: "",
     })
 }
 
 /// Words that fit in the place of the last one of a line.
-pub(crate) async fn complete(words: &[String]) -> Vec<Candidate> {
-    let words = joined(words);
-    let mut root = Arguments::command();
+pub(crate) async fn complete(words: &[String]) -> Vec<Completion> {
+    let words = rejoin_equals_signs(words);
+    let mut root = Cli::command();
     root.build();
-    let Some(place) = place(&root, &words) else {
+    let Some(position) = find_position(&root, &words) else {
         return Vec::new();
     };
-    let mut all = Vec::new();
-    if let Some(value) = place.value {
-        all.extend(
+    let mut candidates = Vec::new();
+    if let Some(value) = position.value_of {
+        candidates.extend(
             value
                 .get_possible_values()
                 .iter()
                 .filter(|it| !it.is_hide_set())
                 .map(|it| {
-                    let about = it.get_help().map(ToString::to_string);
-                    Candidate::new(it.get_name(), about.unwrap_or_default())
+                    let description = it.get_help().map(ToString::to_string);
+                    Completion::new(it.get_name(), description.unwrap_or_default())
                 }),
         );
-        let ids = ids(
+        let ids = complete_ids(
             value.get_id().as_str(),
-            place.command.get_name(),
-            place.begun,
+            position.command.get_name(),
+            position.partial,
             &words,
         );
-        let found = tokio::time::timeout(PATIENCE, ids).await;
+        let result = tokio::time::timeout(LOOKUP_TIMEOUT, ids).await;
         // Nothing to offer, whatever the reason: there is no place for it on this line.
-        all.extend(found.ok().and_then(Result::ok).unwrap_or_default());
+        candidates.extend(result.ok().and_then(Result::ok).unwrap_or_default());
     }
-    let about = |it: Option<&clap::builder::StyledStr>| {
+    let description = |it: Option<&clap::builder::StyledStr>| {
         let text = it.map(ToString::to_string).unwrap_or_default();
         text.lines().next().unwrap_or_default().to_owned()
     };
-    if place.takes_verb && !place.begun.starts_with('-') {
-        let verbs = place
+    if position.accepts_subcommand && !position.partial.starts_with('-') {
+        let subcommands = position
             .command
             .get_subcommands()
             .filter(|it| !it.is_hide_set());
-        all.extend(verbs.map(|it| Candidate::new(it.get_name(), about(it.get_about()))));
+        candidates.extend(
+            subcommands.map(|it| Completion::new(it.get_name(), description(it.get_about()))),
+        );
     }
-    if place.begun.starts_with('-') && place.before.is_empty() {
-        let options = place.command.get_arguments().filter(|it| !it.is_hide_set());
-        all.extend(options.filter_map(|it| {
-            Some(Candidate::new(
+    if position.partial.starts_with('-') && position.prefix.is_empty() {
+        let options = position
+            .command
+            .get_arguments()
+            .filter(|it| !it.is_hide_set());
+        candidates.extend(options.filter_map(|it| {
+            Some(Completion::new(
                 format!("--{}", it.get_long()?),
-                about(it.get_help()),
+                description(it.get_help()),
             ))
         }));
     }
-    all.retain(|it| it.word.starts_with(place.begun));
-    for it in &mut all {
-        it.word.insert_str(0, place.before);
+    candidates.retain(|it| it.word.starts_with(position.partial));
+    for it in &mut candidates {
+        it.word.insert_str(0, position.prefix);
     }
-    all
+    candidates
 }
 
 /// bash cuts `--master=m` into three words: puts them together, except where it wants only the last.
-fn joined(words: &[String]) -> Vec<String> {
-    let mut all: Vec<String> = Vec::new();
+fn rejoin_equals_signs(words: &[String]) -> Vec<String> {
+    let mut joined: Vec<String> = Vec::new();
     let mut words = words.iter().peekable();
     while let Some(word) = words.next() {
-        let is_option = all
+        let is_option = joined
             .last()
             .is_some_and(|it| it.starts_with("--") && !it.contains('='));
         match (word.as_str(), words.peek().is_some()) {
             // Its value is the next word, as if there were a space.
             ("=", true) if is_option => {}
-            ("=", false) if is_option => all.push(String::new()),
-            _ => all.push(word.clone()),
+            ("=", false) if is_option => joined.push(String::new()),
+            _ => joined.push(word.clone()),
         }
     }
-    all
+    joined
 }
 
 /// Names from the cluster, or of saved contexts, for an argument that is called so.
-async fn ids(
+async fn complete_ids(
     argument: &str,
     command: &str,
-    begun: &str,
+    partial: &str,
     words: &[String],
-) -> Result<Vec<Candidate>> {
-    let (list, about): (&'static List, [&str; 2]) = match argument {
+) -> Result<Vec<Completion>> {
+    let (list, description): (&'static ListSpec, [&str; 2]) = match argument {
         "task" | "tasks" | "anything" => (&TASKS, ["state", "host"]),
         "agent" | "agents" => (&AGENTS, ["state", "host"]),
         "framework" => (&FRAMEWORKS, ["state", "name"]),
         "role" => (&ROLES, ["frameworks", "tasks"]),
         "context" | "saved" => {
-            let all = contexts::read()?.all.into_iter();
-            return Ok(all
-                .map(|(name, it)| Candidate::new(name, it.masters))
+            let saved_contexts = contexts::load()?.all.into_iter();
+            return Ok(saved_contexts
+                .map(|(name, it)| Completion::new(name, it.masters))
                 .collect());
         }
         _ => return Ok(Vec::new()),
     };
-    let context = spoken(words).find(None).await?;
-    let present = match command {
+    let context = parse_global_options(words).resolve(None).await?;
+    let live_filter = match command {
         // What is over can be looked at, and not be changed.
         "logs" | "show" | "status" => "",
-        _ => list.present,
+        _ => list.live_filter,
     };
-    let part = match begun {
+    let part = match partial {
         "" => String::new(),
-        part => format!("{}~{}", list.id, quoted(part)),
+        part => format!("{}~{}", list.id_field, quote_value(part)),
     };
-    let question = Question {
+    let query = ListQuery {
         path: list.path,
-        filter: format!("{present} {part}").trim().to_owned(),
-        columns: [&[list.id], &about[..]].concat().join(","),
-        ..Question::default()
+        filter: format!("{live_filter} {part}").trim().to_owned(),
+        columns: [&[list.id_field], &description[..]].concat().join(","),
+        ..ListQuery::default()
     };
-    let rows = Pages::new(context.api()?, question).next(MOST).await?;
+    let rows = Paginator::new(context.api()?, query)
+        .next_page(MAX_CANDIDATES)
+        .await?;
     let candidates = rows.iter().map(|row| {
-        let about = about.map(|it| plain(row, it)).join(" ");
-        Candidate::new(text(row, list.id), about)
+        let description = description.map(|it| format_field(row, it)).join(" ");
+        Completion::new(text(row, list.id_field), description)
     });
     Ok(candidates.collect())
 }
 
 /// The cluster that the line speaks of so far; it cannot be parsed yet.
-fn spoken(words: &[String]) -> Global {
-    let said = |name: &str, variable: &str| {
-        let at = words.iter().rposition(|it| {
+fn parse_global_options(words: &[String]) -> GlobalOptions {
+    let flag_or_env = |name: &str, variable: &str| {
+        let index = words.iter().rposition(|it| {
             let rest = it.strip_prefix(name);
             rest.is_some_and(|it| it.is_empty() || it.starts_with('='))
         });
-        let value = at.and_then(|at| match words[at].split_once('=') {
+        let value = index.and_then(|index| match words[index].split_once('=') {
             Some((_, value)) => Some(value.to_owned()),
-            None => words.get(at + 1).cloned(),
+            None => words.get(index + 1).cloned(),
         });
         value.or_else(|| std::env::var(variable).ok())
     };
-    Global {
-        master: said("--master", "TEPUI_MASTER"),
-        context: said("--context", "TEPUI_CONTEXT"),
-        access: Access {
-            account: Account::new(
-                said("--principal", "TEPUI_PRINCIPAL"),
-                said("--secret_file", "TEPUI_SECRET_FILE").map(Into::into),
+    GlobalOptions {
+        master: flag_or_env("--master", "TEPUI_MASTER"),
+        context: flag_or_env("--context", "TEPUI_CONTEXT"),
+        access: ConnectionOptions {
+            account: CredentialOptions::new(
+                flag_or_env("--principal", "TEPUI_PRINCIPAL"),
+                flag_or_env("--secret_file", "TEPUI_SECRET_FILE").map(Into::into),
             ),
-            tls: tls::Files {
-                ca: said("--tls_ca_file", "TEPUI_TLS_CA_FILE").map(Into::into),
-                certificate: said("--tls_cert_file", "TEPUI_TLS_CERT_FILE").map(Into::into),
-                key: said("--tls_key_file", "TEPUI_TLS_KEY_FILE").map(Into::into),
+            tls: tls::TlsOptions {
+                ca: flag_or_env("--tls_ca_file", "TEPUI_TLS_CA_FILE").map(Into::into),
+                certificate: flag_or_env("--tls_cert_file", "TEPUI_TLS_CERT_FILE").map(Into::into),
+                key: flag_or_env("--tls_key_file", "TEPUI_TLS_KEY_FILE").map(Into::into),
             },
         },
-        ..Global::default()
+        ..GlobalOptions::default()
     }
 }
 
@@ -274,7 +288,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn commands_options_and_values_are_those_that_are_parsed() {
+    async fn completes_commands_options_and_values() {
         // Nobody answers there, and nobody waits for it.
         let cluster = "tepui --master 127.0.0.1:1";
         for (line, expected) in [
@@ -288,15 +302,15 @@ mod tests {
             ("run -- ag", &[]),
             ("kill w", &[]),
         ] {
-            let found = complete(&words(&format!("{cluster} {line}"))).await;
-            let found: Vec<&str> = found.iter().map(|it| it.word.as_str()).collect();
-            assert_eq!(found, expected, "{line}");
+            let completions = complete(&words(&format!("{cluster} {line}"))).await;
+            let completions: Vec<&str> = completions.iter().map(|it| it.word.as_str()).collect();
+            assert_eq!(completions, expected, "{line}");
         }
     }
 
     #[test]
-    fn arguments_are_known_by_their_names() {
-        let mut root = Arguments::command();
+    fn finds_argument_at_cursor() {
+        let mut root = Cli::command();
         root.build();
         for (line, expected) in [
             ("tepui kill a b", "tasks"),
@@ -309,19 +323,19 @@ mod tests {
             ("tepui wait framework ", "framework"),
         ] {
             let words = words(line);
-            let place = place(&root, &words).unwrap();
-            let value = place.value.map(|it| it.get_id().as_str());
+            let position = find_position(&root, &words).unwrap();
+            let value = position.value_of.map(|it| it.get_id().as_str());
             assert_eq!(value, Some(expected), "{line}");
         }
     }
 
     #[test]
-    fn the_cluster_is_read_from_half_a_line() {
-        let line = spoken(&words(
+    fn reads_global_options_from_partial_line() {
+        let options = parse_global_options(&words(
             "tepui --master=m1 logs --principal ops --context blue w",
         ));
-        assert_eq!(line.master.as_deref(), Some("m1"));
-        assert_eq!(line.context.as_deref(), Some("blue"));
-        assert_eq!(line.access.account.principal.as_deref(), Some("ops"));
+        assert_eq!(options.master.as_deref(), Some("m1"));
+        assert_eq!(options.context.as_deref(), Some("blue"));
+        assert_eq!(options.access.account.principal.as_deref(), Some("ops"));
     }
 }

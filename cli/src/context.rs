@@ -1,10 +1,10 @@
 //! What every command gets besides its own options: the cluster, the account, how to answer.
 
 use crate::{
-    credentials::Account,
     address,
-    contexts::{self, Saved},
-    exit_code::Kind,
+    contexts::{self, SavedContext},
+    credentials::CredentialOptions,
+    exit_code::FailureKind,
     tls,
 };
 use anyhow::{Context as _, Result};
@@ -13,51 +13,51 @@ use tepui_operator_api::Api;
 use tepui_scheduler_api::{Credentials, Tls, v1};
 
 /// The variable that names masters.
-const MASTER: &str = "TEPUI_MASTER";
+const MASTER_ENV: &str = "TEPUI_MASTER";
 /// The master when none is named.
-const NEAR: &str = "127.0.0.1:5050";
+const DEFAULT_MASTER: &str = "127.0.0.1:5050";
 /// How long ZooKeeper may take to name a leader.
-const PUBLISHED: Duration = Duration::from_secs(10);
+const ZOOKEEPER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Who somebody is to masters and agents, and how these are known: options of every program that speaks to any.
 #[derive(Debug, Clone, Default, clap::Args)]
-pub struct Access {
+pub struct ConnectionOptions {
     #[command(flatten)]
-    pub(crate) account: Account,
+    pub(crate) account: CredentialOptions,
     #[command(flatten)]
-    pub(crate) tls: tls::Files,
+    pub(crate) tls: tls::TlsOptions,
 }
 
-impl Access {
+impl ConnectionOptions {
     /// The cluster whose masters are named as for `tepui --master`.
     ///
     /// # Errors
     /// A name, an account or a file makes no sense, or ZooKeeper knows of no leader.
-    pub async fn to(self, masters: &str) -> Result<Context> {
-        let global = Global {
+    pub async fn connect(self, masters: &str) -> Result<Context> {
+        let global = GlobalOptions {
             master: Some(masters.to_owned()),
             access: self,
-            ..Global::default()
+            ..GlobalOptions::default()
         };
-        global.find(None).await
+        global.resolve(None).await
     }
 }
 
 /// Options of every command.
 #[derive(Debug, Clone, Default, clap::Args)]
 #[command(next_help_heading = "Which cluster, and how to answer")]
-pub(crate) struct Global {
+pub(crate) struct GlobalOptions {
     /// Masters to talk to, separated by commas; any one of the cluster will do, more keep the
     /// command going when one is down. Or zk://[USER:PASSWORD@]HOST:PORT,.../PATH, where they
     /// publish the one that leads. Or file://PATH of a file that holds one of these. 127.0.0.1:5050
     /// when neither this nor a context says anything
-    #[arg(long, global = true, env = MASTER, value_name = "HOST:PORT,...")]
+    #[arg(long, global = true, env = MASTER_ENV, value_name = "HOST:PORT,...")]
     pub(crate) master: Option<String>,
     /// The cluster of this name, as `tepui context list` has them
     #[arg(long, global = true, env = "TEPUI_CONTEXT", value_name = "NAME")]
     pub(crate) context: Option<String>,
     #[command(flatten)]
-    pub(crate) access: Access,
+    pub(crate) access: ConnectionOptions,
     /// Print JSON: fields are added in later releases, never taken away
     #[arg(long, global = true)]
     pub(crate) json: bool,
@@ -66,14 +66,14 @@ pub(crate) struct Global {
     pub(crate) yes: bool,
 }
 
-impl Global {
+impl GlobalOptions {
     /// Without a cluster, for commands that talk to none or start their own.
-    pub(crate) fn alone(self) -> Result<Context> {
+    pub(crate) fn without_cluster(self) -> Result<Context> {
         let secret = std::env::var("TEPUI_SECRET").ok();
         Ok(Context {
             master: String::new(),
             credentials: self.access.account.credentials(secret)?,
-            tls: self.access.tls.client()?,
+            tls: self.access.tls.client_config()?,
             json: self.json,
             yes: self.yes,
             confirm: false,
@@ -82,33 +82,33 @@ impl Global {
 
     /// What was said here counts before the environment, and that before a saved context. Its
     /// account goes to its own masters alone. `secret` is that of a command's own option.
-    pub(crate) async fn find(mut self, secret: Option<String>) -> Result<Context> {
+    pub(crate) async fn resolve(mut self, secret: Option<String>) -> Result<Context> {
         self.context = self.context.filter(|it| !it.is_empty());
-        let own = std::env::var(MASTER).ok();
+        let explicit = std::env::var(MASTER_ENV).ok();
         // A variable that is set to nothing says nothing, and less than a context that is named.
-        let is_said = self.context.is_none() || self.master != own;
-        let is_empty = self.master.as_deref() == Some("") && own.as_deref() == Some("");
-        self.master = self.master.filter(|_| is_said && !is_empty);
+        let overrides_context = self.context.is_none() || self.master != explicit;
+        let is_empty = self.master.as_deref() == Some("") && explicit.as_deref() == Some("");
+        self.master = self.master.filter(|_| overrides_context && !is_empty);
         let secret = secret.or_else(|| std::env::var("TEPUI_SECRET").ok());
         let saved = match self.master {
             Some(_) => None,
-            None => contexts::read()?.choose(self.context.as_deref())?,
+            None => contexts::load()?.select(self.context.as_deref())?,
         };
         let saved = saved.unwrap_or_default();
         let credentials = match self.access.account.credentials(secret)? {
-            Some(own) => Some(own),
-            None => account(&saved).await?,
+            Some(explicit) => Some(explicit),
+            None => saved_credentials(&saved).await?,
         };
-        let tls = match self.access.tls.client()? {
-            Some(own) => Some(own),
-            None => tls::Files::of(&saved).client()?,
+        let tls = match self.access.tls.client_config()? {
+            Some(explicit) => Some(explicit),
+            None => tls::TlsOptions::from_context(&saved).client_config()?,
         };
-        let given = self.master.unwrap_or(match saved.masters.is_empty() {
-            true => NEAR.to_owned(),
+        let addresses = self.master.unwrap_or(match saved.masters.is_empty() {
+            true => DEFAULT_MASTER.to_owned(),
             false => saved.masters,
         });
         Ok(Context {
-            master: masters(&given, tls.as_ref()).await?,
+            master: resolve_masters(&addresses, tls.as_ref()).await?,
             credentials,
             tls,
             json: self.json,
@@ -119,12 +119,12 @@ impl Global {
 }
 
 /// Of a saved context.
-async fn account(saved: &Saved) -> Result<Option<Credentials>> {
+async fn saved_credentials(saved: &SavedContext) -> Result<Option<Credentials>> {
     let Some(principal) = saved.principal.clone() else {
         return Ok(None);
     };
-    let secret = saved.secret().await?.with_context(|| {
-        Kind::Usage.with(format!(
+    let secret = saved.run_secret_command().await?.with_context(|| {
+        FailureKind::Usage.with_message(format!(
             "the context's account {principal:?} has no secret_command"
         ))
     })?;
@@ -132,19 +132,19 @@ async fn account(saved: &Saved) -> Result<Option<Credentials>> {
 }
 
 /// Reads masters' addresses; asks ZooKeeper who leads where that knows it.
-async fn masters(given: &str, tls: Option<&Tls>) -> Result<String> {
-    let given = match given.trim().strip_prefix("file://") {
+async fn resolve_masters(addresses: &str, tls: Option<&Tls>) -> Result<String> {
+    let addresses = match addresses.trim().strip_prefix("file://") {
         Some(path) => std::fs::read_to_string(path)
-            .with_context(|| Kind::Usage.with(format!("--master=file://{path}")))?,
-        None => given.to_owned(),
+            .with_context(|| FailureKind::Usage.with_message(format!("--master=file://{path}")))?,
+        None => addresses.to_owned(),
     };
-    let given = given.trim();
-    if given.starts_with("zk://") {
-        let leader = tepui_master::published_leader(given, PUBLISHED).await;
-        return leader.context(Kind::NoMaster.with("--master"));
+    let addresses = addresses.trim();
+    if addresses.starts_with("zk://") {
+        let leader = tepui_master::leader_from_zookeeper(addresses, ZOOKEEPER_TIMEOUT).await;
+        return leader.context(FailureKind::NoMaster.with_message("--master"));
     }
-    tls::check(given, tls)?;
-    Ok(address::masters(given)?.join(","))
+    tls::check_https_has_ca(addresses, tls)?;
+    Ok(address::parse_masters(addresses)?.join(","))
 }
 
 /// What every command gets besides its own options: a cluster, and how it is spoken to.
@@ -165,7 +165,7 @@ pub struct Context {
 
 impl Context {
     /// Masters, `host:port` each, that speak clear text and ask for no account.
-    pub fn open(masters: &[String]) -> Context {
+    pub fn insecure(masters: &[String]) -> Context {
         Context {
             master: masters.join(","),
             ..Context::default()
@@ -186,30 +186,32 @@ impl Context {
     /// # Errors
     /// A file of certificates cannot be used.
     pub fn api(&self) -> Result<Api> {
-        self.api_at(self.masters())
+        self.api_for(self.masters())
     }
 
     /// Those of others, `host:port` each, who know the same accounts.
     ///
     /// # Errors
     /// As [`Context::api`].
-    pub fn api_at(&self, hosts: Vec<String>) -> Result<Api> {
+    pub fn api_for(&self, hosts: Vec<String>) -> Result<Api> {
         let mut api = Api::new(hosts)?;
         if let Some(tls) = &self.tls {
-            api = api.tls(tls).context(Kind::Usage.with("--tls_ca_file"))?;
+            api = api
+                .tls(tls)
+                .context(FailureKind::Usage.with_message("--tls_ca_file"))?;
         }
         Ok(match &self.credentials {
-            Some(it) => api.credentials(&it.principal, &it.secret),
+            Some(credentials) => api.credentials(&credentials.principal, &credentials.secret),
             None => api,
         })
     }
 
     /// How a framework of ours meets them.
-    pub fn session(&self, framework: v1::FrameworkInfo) -> tepui_scheduler_api::Options {
+    pub fn scheduler_options(&self, framework: v1::FrameworkInfo) -> tepui_scheduler_api::Options {
         let mut options = tepui_scheduler_api::Options::new(self.masters(), framework);
         options.tls.clone_from(&self.tls);
         match &self.credentials {
-            Some(it) => options.credentials(&it.principal, &it.secret),
+            Some(credentials) => options.credentials(&credentials.principal, &credentials.secret),
             None => options,
         }
     }

@@ -1,27 +1,27 @@
 //! Who the person is to masters and agents that ask for accounts.
 
-use crate::exit_code::Kind;
+use crate::exit_code::FailureKind;
 use anyhow::{Context as _, Result};
 use clap::builder::TypedValueParser as _;
 use std::path::PathBuf;
 use tepui_scheduler_api::Credentials;
 
 /// What to do when somebody is not admitted.
-pub(crate) const ADVICE: &str = "pass --principal NAME with --secret_file FILE, or set \
+pub(crate) const CREDENTIALS_HINT: &str = "pass --principal NAME with --secret_file FILE, or set \
                                  TEPUI_PRINCIPAL with TEPUI_SECRET_FILE or TEPUI_SECRET";
 
 /// Adds the advice to what a master said that asks for an account.
-pub(crate) fn advise(error: anyhow::Error) -> anyhow::Error {
+pub(crate) fn add_credentials_hint(error: anyhow::Error) -> anyhow::Error {
     use tepui_scheduler_api::Error::Rejected;
     match error.downcast_ref() {
-        Some(Rejected { status: 401, .. }) => error.context(ADVICE),
+        Some(Rejected { status: 401, .. }) => error.context(CREDENTIALS_HINT),
         _ => error,
     }
 }
 
 /// Options of every command.
 #[derive(Debug, Clone, Default, clap::Args)]
-pub(crate) struct Account {
+pub(crate) struct CredentialOptions {
     /// Name of your account, where masters or agents ask for one
     #[arg(long, global = true, env = "TEPUI_PRINCIPAL", value_name = "NAME")]
     pub(crate) principal: Option<String>,
@@ -38,10 +38,13 @@ pub(crate) struct Account {
     secret_file: Option<PathBuf>,
 }
 
-impl Account {
+impl CredentialOptions {
     /// As if both had been said on a command line.
-    pub(crate) fn new(principal: Option<String>, secret_file: Option<PathBuf>) -> Account {
-        Account {
+    pub(crate) fn new(
+        principal: Option<String>,
+        secret_file: Option<PathBuf>,
+    ) -> CredentialOptions {
+        CredentialOptions {
             principal,
             secret_file,
         }
@@ -53,61 +56,69 @@ impl Account {
         // A variable that is set to nothing says nothing.
         let file = self.secret_file.filter(|it| !it.as_os_str().is_empty());
         if let Some(file) = file {
-            let text = std::fs::read_to_string(&file)
+            let contents = std::fs::read_to_string(&file)
                 .with_context(|| format!("--secret_file {}", file.display()))
-                .context(Kind::Usage.with("the secret cannot be read"))?;
-            let json: Option<serde_json::Value> = serde_json::from_str(&text).ok();
+                .context(FailureKind::Usage.with_message("the secret cannot be read"))?;
+            let json: Option<serde_json::Value> = serde_json::from_str(&contents).ok();
             let field = |name: &str| json.as_ref()?[name].as_str().map(str::to_owned);
             // A newline at the end is the editor's.
-            let line = text.trim_end_matches(['\r', '\n']);
-            let pair = pair(line, principal.as_deref()).filter(|_| json.is_none());
+            let line = contents.trim_end_matches(['\r', '\n']);
+            let pair = parse_credential_line(line, principal.as_deref()).filter(|_| json.is_none());
             let (name, rest) = pair.unzip();
             secret = field("secret").or_else(|| Some(rest.unwrap_or(line).to_owned()));
             principal = principal.or_else(|| field("principal"));
             principal = principal.or_else(|| name.map(str::to_owned));
         }
-        let said = |it: &String| !it.is_empty();
-        match (principal.filter(said), secret.filter(said)) {
+        let is_set = |it: &String| !it.is_empty();
+        match (principal.filter(is_set), secret.filter(is_set)) {
             (Some(principal), Some(secret)) => Ok(Some(Credentials { principal, secret })),
             (None, None) => Ok(None),
             (Some(_), None) => {
-                Err(Kind::Usage.error(format!("the account has no secret: {ADVICE}")))
+                Err(FailureKind::Usage
+                    .error(format!("the account has no secret: {CREDENTIALS_HINT}")))
             }
-            (_, Some(_)) => Err(Kind::Usage.error(format!("the secret has no account: {ADVICE}"))),
+            (_, Some(_)) => {
+                Err(FailureKind::Usage
+                    .error(format!("the secret has no account: {CREDENTIALS_HINT}")))
+            }
         }
     }
 }
 
 /// A line `name secret`, unless it is the secret of a principal with another name.
-fn pair<'a>(line: &'a str, principal: Option<&str>) -> Option<(&'a str, &'a str)> {
+fn parse_credential_line<'a>(line: &'a str, principal: Option<&str>) -> Option<(&'a str, &'a str)> {
     let mut words = line.split_whitespace();
     let pair = (words.next()?, words.next()?);
-    let is_its = principal.is_none_or(|it| it.is_empty() || it == pair.0);
-    (is_its && words.next().is_none()).then_some(pair)
+    let matches_principal = principal.is_none_or(|it| it.is_empty() || it == pair.0);
+    (matches_principal && words.next().is_none()).then_some(pair)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn read(principal: Option<&str>, file: Option<&str>, secret: Option<&str>) -> Result<String> {
-        let folder = tempfile::tempdir()?;
-        let path = folder.path().join("secret");
-        if let Some(text) = file {
-            std::fs::write(&path, text)?;
+    fn load_credentials(
+        principal: Option<&str>,
+        file: Option<&str>,
+        secret: Option<&str>,
+    ) -> Result<String> {
+        let dir = tempfile::tempdir()?;
+        let path = dir.path().join("secret");
+        if let Some(contents) = file {
+            std::fs::write(&path, contents)?;
         }
-        let account = Account {
+        let options = CredentialOptions {
             principal: principal.map(str::to_owned),
             secret_file: file.map(|_| path),
         };
-        let found = account.credentials(secret.map(str::to_owned))?;
-        Ok(found.map_or(String::new(), |it| {
+        let credentials = options.credentials(secret.map(str::to_owned))?;
+        Ok(credentials.map_or(String::new(), |it| {
             format!("{} {}", it.principal, it.secret)
         }))
     }
 
     #[test]
-    fn secrets_come_from_files_and_the_environment() -> Result<()> {
+    fn loads_secret_from_file_or_environment() -> Result<()> {
         let json = r#"{"principal": "ops", "secret": "s"}"#;
         for (principal, file, secret, expected) in [
             (None, None, None, ""),
@@ -120,7 +131,7 @@ mod tests {
             (Some("ops"), Some("ops s"), None, "ops s"),
             (Some("a"), Some("ops s"), None, "a ops s"),
         ] {
-            assert_eq!(read(principal, file, secret)?, expected);
+            assert_eq!(load_credentials(principal, file, secret)?, expected);
         }
         for (principal, file, secret) in [
             (Some("a"), None, None),
@@ -129,8 +140,8 @@ mod tests {
             (None, Some(r#"{"secret": "s"}"#), None),
             (None, None, Some("s")),
         ] {
-            let error = read(principal, file, secret).unwrap_err();
-            assert_eq!(Kind::of(&error), Some(Kind::Usage));
+            let error = load_credentials(principal, file, secret).unwrap_err();
+            assert_eq!(FailureKind::from_error(&error), Some(FailureKind::Usage));
             assert!(error.to_string().contains("--secret_file"), "{error}");
         }
         Ok(())

@@ -1,19 +1,19 @@
 //! Variables of an environment, as people write them: `NAME=VALUE`.
 
-use crate::exit_code::Kind;
+use crate::exit_code::FailureKind;
 use anyhow::Result;
 
 /// Reads what `--env` says. A name alone takes the value that it has here.
 ///
 /// # Errors
 /// There is no such variable here.
-pub(crate) fn read(said: &str) -> Result<(String, String)> {
-    let pair = said.split_once('=');
+pub(crate) fn parse_env_var(argument: &str) -> Result<(String, String)> {
+    let pair = argument.split_once('=');
     let pair = pair.map(|(name, value)| (name.to_owned(), value.to_owned()));
-    let own = || Some((said.to_owned(), std::env::var(said).ok()?));
-    pair.or_else(own).ok_or_else(|| {
-        Kind::Usage.error(format!(
-            "--env {said:?} is not of the form NAME=VALUE, and there is no such variable here"
+    let inherited = || Some((argument.to_owned(), std::env::var(argument).ok()?));
+    pair.or_else(inherited).ok_or_else(|| {
+        FailureKind::Usage.error(format!(
+            "--env {argument:?} is not of the form NAME=VALUE, and there is no such variable here"
         ))
     })
 }
@@ -23,12 +23,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_variable_has_a_value_or_that_from_here() {
+    fn parses_assignment_or_inherits_value() {
         let pair = |name: &str, value: &str| Some((name.to_owned(), value.to_owned()));
-        assert_eq!(read("A=b=c").ok(), pair("A", "b=c"));
-        assert_eq!(read("A=").ok(), pair("A", ""));
+        assert_eq!(parse_env_var("A=b=c").ok(), pair("A", "b=c"));
+        assert_eq!(parse_env_var("A=").ok(), pair("A", ""));
         let path = std::env::var("PATH").expect("a path");
-        assert_eq!(read("PATH").ok(), pair("PATH", &path));
-        assert!(read("NO_SUCH_VARIABLE").is_err());
+        assert_eq!(parse_env_var("PATH").ok(), pair("PATH", &path));
+        assert!(parse_env_var("NO_SUCH_VARIABLE").is_err());
     }
 }

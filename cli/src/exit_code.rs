@@ -6,7 +6,7 @@ use tepui_operator_api::Error;
 
 /// Failures that programs tell apart. Any other ends in status 1, wrong usage in 2.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum FailureKind {
     /// The words of the command line make no sense.
     Usage,
     /// There is no such task, framework or variable.
@@ -23,71 +23,71 @@ pub(crate) enum Kind {
     Interrupted,
 }
 
-impl Kind {
+impl FailureKind {
     /// The exit status.
-    pub(crate) fn status(self) -> u8 {
+    pub(crate) fn exit_status(self) -> u8 {
         match self {
-            Kind::Usage => 2,
-            Kind::NotFound => 3,
-            Kind::NoMaster => 4,
-            Kind::OutputLost => 123,
-            Kind::TimedOut => 124,
-            Kind::CannotRun => 125,
-            Kind::Interrupted => 128 + 2,
+            FailureKind::Usage => 2,
+            FailureKind::NotFound => 3,
+            FailureKind::NoMaster => 4,
+            FailureKind::OutputLost => 123,
+            FailureKind::TimedOut => 124,
+            FailureKind::CannotRun => 125,
+            FailureKind::Interrupted => 128 + 2,
         }
     }
 
     /// An error of this kind.
-    pub(crate) fn error(self, text: impl Into<String>) -> anyhow::Error {
-        anyhow::Error::new(self.with(text))
+    pub(crate) fn error(self, message: impl Into<String>) -> anyhow::Error {
+        anyhow::Error::new(self.with_message(message))
     }
 
     /// To be used as the context of an error that it explains.
-    pub(crate) fn with(self, text: impl Into<String>) -> Problem {
-        Problem {
+    pub(crate) fn with_message(self, message: impl Into<String>) -> ClassifiedError {
+        ClassifiedError {
             kind: self,
-            text: text.into(),
+            message: message.into(),
         }
     }
 
     /// Of an error, if it has one.
-    pub(crate) fn of(error: &anyhow::Error) -> Option<Kind> {
-        if let Some(it) = error.downcast_ref::<Problem>() {
-            return Some(it.kind);
+    pub(crate) fn from_error(error: &anyhow::Error) -> Option<FailureKind> {
+        if let Some(classified) = error.downcast_ref::<ClassifiedError>() {
+            return Some(classified.kind);
         }
         match error.downcast_ref::<Error>() {
-            Some(Error::Unreachable { .. } | Error::NoLeader(_)) => Some(Kind::NoMaster),
+            Some(Error::Unreachable { .. } | Error::NoLeader(_)) => Some(FailureKind::NoMaster),
             _ => None,
         }
     }
 }
 
 /// An error and its causes in one line, with what a person at a command line can do about them.
-pub(crate) fn text(error: &anyhow::Error) -> String {
-    let parts = error.chain().map(|it| match it.downcast_ref::<Error>() {
+pub(crate) fn format_error(error: &anyhow::Error) -> String {
+    let parts = error.chain().map(|cause| match cause.downcast_ref::<Error>() {
         Some(Error::Unreachable { .. }) => format!(
-            "{it}; is it running? (`tepui local` starts one, --master or TEPUI_MASTER names another)"
+            "{cause}; is it running? (`tepui local` starts one, --master or TEPUI_MASTER names another)"
         ),
-        Some(Error::NoAccount(_)) => format!("{it}: {}", credentials::ADVICE),
-        _ => it.to_string(),
+        Some(Error::NoAccount(_)) => format!("{cause}: {}", credentials::CREDENTIALS_HINT),
+        _ => cause.to_string(),
     });
     parts.collect::<Vec<_>>().join(": ")
 }
 
 /// A sentence with its [`Kind`].
 #[derive(Debug)]
-pub(crate) struct Problem {
-    kind: Kind,
-    text: String,
+pub(crate) struct ClassifiedError {
+    kind: FailureKind,
+    message: String,
 }
 
-impl fmt::Display for Problem {
-    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
-        to.write_str(&self.text)
+impl fmt::Display for ClassifiedError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.message)
     }
 }
 
-impl std::error::Error for Problem {}
+impl std::error::Error for ClassifiedError {}
 
 #[cfg(test)]
 mod tests {
@@ -95,34 +95,43 @@ mod tests {
     use anyhow::Context as _;
 
     #[test]
-    fn the_kind_is_found_below_and_above_other_errors() {
-        let error = Kind::NotFound.error("no task").context("while looking");
-        assert_eq!(Kind::of(&error), Some(Kind::NotFound));
+    fn kind_is_found_anywhere_in_error_chain() {
+        let error = FailureKind::NotFound
+            .error("no task")
+            .context("while looking");
+        assert_eq!(FailureKind::from_error(&error), Some(FailureKind::NotFound));
         let cause = std::io::Error::other("refused");
-        let error = Err::<(), _>(cause).context(Kind::NoMaster.with("no master answers"));
+        let error =
+            Err::<(), _>(cause).context(FailureKind::NoMaster.with_message("no master answers"));
         let error = error.context("--master").unwrap_err();
-        assert_eq!(Kind::of(&error), Some(Kind::NoMaster));
+        assert_eq!(FailureKind::from_error(&error), Some(FailureKind::NoMaster));
         assert_eq!(format!("{error:#}"), "--master: no master answers: refused");
-        assert_eq!(Kind::of(&anyhow::anyhow!("else")), None);
+        assert_eq!(FailureKind::from_error(&anyhow::anyhow!("else")), None);
     }
 
     #[test]
-    fn what_a_cluster_says_comes_with_advice() {
-        let said = |error: Error| anyhow::Error::new(error).context("tasks");
-        let error = said(Error::NoAccount("master m:1".into()));
+    fn connection_errors_include_hints() {
+        let wrap = |error: Error| anyhow::Error::new(error).context("tasks");
+        let error = wrap(Error::NoAccount("master m:1".into()));
         let expected = format!(
             "tasks: master m:1 asks for an account: {}",
-            credentials::ADVICE
+            credentials::CREDENTIALS_HINT
         );
-        assert_eq!((text(&error), Kind::of(&error)), (expected, None));
-        let error = said(Error::Unreachable {
+        assert_eq!(
+            (format_error(&error), FailureKind::from_error(&error)),
+            (expected, None)
+        );
+        let error = wrap(Error::Unreachable {
             masters: "m:1".into(),
             source: None,
         });
-        assert!(text(&error).contains("m:1 cannot be asked; is it running?"));
-        assert_eq!(Kind::of(&error), Some(Kind::NoMaster));
-        let error = said(Error::NoLeader("m:1: an election".into()));
-        assert_eq!(text(&error), "tasks: no master leads: m:1: an election");
-        assert_eq!(Kind::of(&error), Some(Kind::NoMaster));
+        assert!(format_error(&error).contains("m:1 cannot be asked; is it running?"));
+        assert_eq!(FailureKind::from_error(&error), Some(FailureKind::NoMaster));
+        let error = wrap(Error::NoLeader("m:1: an election".into()));
+        assert_eq!(
+            format_error(&error),
+            "tasks: no master leads: m:1: an election"
+        );
+        assert_eq!(FailureKind::from_error(&error), Some(FailureKind::NoMaster));
     }
 }

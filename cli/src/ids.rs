@@ -4,91 +4,92 @@
 //! middle left out. What they show is taken here.
 
 use crate::{
+    exit_code::FailureKind,
     lists::{
-        columns::List,
-        pages::{Question, quoted},
+        columns::ListSpec,
+        pages::{ListQuery, quote_value},
     },
-    exit_code::Kind,
 };
 use anyhow::{Result, ensure};
 use serde_json::Value;
 use tepui_operator_api::{Api, text};
 
 /// Stands for what a table left out.
-pub(crate) const LEFT_OUT: char = '…';
+pub(crate) const ELLIPSIS: char = '…';
 /// How [`List::one`] calls a task.
-const TASK: &str = "task";
+const TASK_KIND: &str = "task";
 /// Candidates that an error lists.
-const LISTED: usize = 10;
+const MAX_LISTED_MATCHES: usize = 10;
 
 /// The one row that is meant: by its id, by another name of it, or by a part of its id that no other
 /// has. Of tasks with the same id the newest is taken, unless an older one still runs.
 ///
 /// # Errors
 /// There is none, or there are several.
-pub(crate) async fn find(api: &Api, list: &'static List, wanted: &str) -> Result<Value> {
-    let ask = |filter: String, columns: String| {
-        let question = Question {
+pub(crate) async fn resolve(api: &Api, list: &'static ListSpec, input: &str) -> Result<Value> {
+    let fetch = |filter: String, columns: String| {
+        let query = ListQuery {
             path: list.path,
             filter,
             columns,
-            ..Question::default()
+            ..ListQuery::default()
         };
-        question.rows(api)
+        query.fetch_all(api)
     };
     // Two frameworks may call their tasks the same.
-    let (framework, wanted) = match wanted.split_once('/') {
-        Some((framework, id)) if list.one == TASK => (Some(framework), id),
-        _ => (None, wanted),
+    let (framework, input) = match input.split_once('/') {
+        Some((framework, id)) if list.singular == TASK_KIND => (Some(framework), id),
+        _ => (None, input),
     };
-    let whole = |field: &str, value: &str| ask(format!("{field}={}", quoted(value)), String::new());
-    for field in list.names {
-        let mut rows = whole(field, wanted).await?;
+    let fetch_exact =
+        |field: &str, value: &str| fetch(format!("{field}={}", quote_value(value)), String::new());
+    for field in list.name_fields {
+        let mut rows = fetch_exact(field, input).await?;
         // The master does not mind capitals.
-        rows.retain(|row| text(row, field) == wanted);
+        rows.retain(|row| text(row, field) == input);
         rows.retain(|row| framework.is_none_or(|it| text(row, "framework") == it));
-        if rows.iter().any(|row| !(list.is_over)(row)) {
-            rows.retain(|row| !(list.is_over)(row));
+        if rows.iter().any(|row| !(list.is_terminated)(row)) {
+            rows.retain(|row| !(list.is_terminated)(row));
         }
         if !rows.is_empty() {
-            let ids = rows.iter().map(|row| text(row, list.id)).collect();
-            only(list.one, list.command, wanted, ids)?;
-            of_one_framework(list, wanted, &rows)?;
+            let ids = rows.iter().map(|row| text(row, list.id_field)).collect();
+            require_unique(list.singular, list.list_command, input, ids)?;
+            ensure_single_framework(list, input, &rows)?;
             return Ok(rows.swap_remove(0));
         }
     }
-    let parts = wanted.split(LEFT_OUT).filter(|it| !it.is_empty());
+    let parts = input.split(ELLIPSIS).filter(|it| !it.is_empty());
     let parts: Vec<String> = parts
-        .map(|it| format!("{}~{}", list.id, quoted(it)))
-        .chain(framework.map(|it| format!("framework={}", quoted(it))))
+        .map(|it| format!("{}~{}", list.id_field, quote_value(it)))
+        .chain(framework.map(|it| format!("framework={}", quote_value(it))))
         .collect();
     let rows = match parts.is_empty() {
         true => Vec::new(),
-        false => ask(parts.join(" "), list.id.to_owned()).await?,
+        false => fetch(parts.join(" "), list.id_field.to_owned()).await?,
     };
-    let ids = rows.iter().map(|row| text(row, list.id));
-    let id = choose(list.one, list.command, wanted, ids)?;
-    let mut rows = whole(list.id, &id).await?;
-    rows.retain(|row| text(row, list.id) == id);
+    let ids = rows.iter().map(|row| text(row, list.id_field));
+    let id = resolve_partial(list.singular, list.list_command, input, ids)?;
+    let mut rows = fetch_exact(list.id_field, &id).await?;
+    rows.retain(|row| text(row, list.id_field) == id);
     rows.retain(|row| framework.is_none_or(|it| text(row, "framework") == it));
-    if rows.iter().any(|row| !(list.is_over)(row)) {
-        rows.retain(|row| !(list.is_over)(row));
+    if rows.iter().any(|row| !(list.is_terminated)(row)) {
+        rows.retain(|row| !(list.is_terminated)(row));
     }
-    ensure!(!rows.is_empty(), "{} {id} is gone", list.one);
-    of_one_framework(list, &id, &rows)?;
+    ensure!(!rows.is_empty(), "{} {id} is gone", list.singular);
+    ensure_single_framework(list, &id, &rows)?;
     Ok(rows.swap_remove(0))
 }
 
 /// Refuses tasks of the same name that run for several frameworks.
-fn of_one_framework(list: &List, wanted: &str, rows: &[Value]) -> Result<()> {
-    let live = rows.iter().filter(|row| !(list.is_over)(row));
-    let names = live.map(|row| format!("{}/{}", text(row, "framework"), text(row, list.id)));
+fn ensure_single_framework(list: &ListSpec, input: &str, rows: &[Value]) -> Result<()> {
+    let live = rows.iter().filter(|row| !(list.is_terminated)(row));
+    let names = live.map(|row| format!("{}/{}", text(row, "framework"), text(row, list.id_field)));
     let names: Vec<String> = names.collect();
-    match list.one == TASK && names.len() > 1 {
-        true => only(
-            list.one,
-            list.command,
-            wanted,
+    match list.singular == TASK_KIND && names.len() > 1 {
+        true => require_unique(
+            list.singular,
+            list.list_command,
+            input,
             names.iter().map(String::as_str).collect(),
         )
         .map(drop),
@@ -98,56 +99,68 @@ fn of_one_framework(list: &List, wanted: &str, rows: &[Value]) -> Result<()> {
 
 /// The one id of `all` that is meant: the same, or the only one that begins or ends so. `what`
 /// and `list` are for the error: the thing, and the command that lists them.
-pub(crate) fn choose<'a>(
-    what: &str,
-    list: &str,
-    wanted: &str,
-    all: impl Iterator<Item = &'a str>,
+pub(crate) fn resolve_partial<'a>(
+    kind: &str,
+    list_command: &str,
+    input: &str,
+    ids: impl Iterator<Item = &'a str>,
 ) -> Result<String> {
-    let found: Vec<&str> = all.filter(|id| is_meant(id, wanted)).collect();
-    match found.iter().find(|it| **it == wanted) {
+    let matches: Vec<&str> = ids.filter(|id| matches_partial(id, input)).collect();
+    match matches.iter().find(|it| **it == input) {
         Some(id) => Ok((*id).to_owned()),
-        None => only(what, list, wanted, found),
+        None => require_unique(kind, list_command, input, matches),
     }
 }
 
 /// The only one that was found for `wanted`, or an error that lists what there is.
-pub(crate) fn only(what: &str, list: &str, wanted: &str, mut found: Vec<&str>) -> Result<String> {
-    found.sort_unstable();
-    found.dedup();
-    match found.as_slice() {
-        [] => Err(Kind::NotFound.error(format!("no {what} {wanted:?}; `{list}` lists them"))),
+pub(crate) fn require_unique(
+    kind: &str,
+    list_command: &str,
+    input: &str,
+    mut matches: Vec<&str>,
+) -> Result<String> {
+    matches.sort_unstable();
+    matches.dedup();
+    match matches.as_slice() {
+        [] => Err(FailureKind::NotFound
+            .error(format!("no {kind} {input:?}; `{list_command}` lists them"))),
         [id] => Ok((*id).to_owned()),
         several => {
-            let listed = several[..several.len().min(LISTED)].join(", ");
-            let more = match several.len().saturating_sub(LISTED) {
+            let listed = several[..several.len().min(MAX_LISTED_MATCHES)].join(", ");
+            let more = match several.len().saturating_sub(MAX_LISTED_MATCHES) {
                 0 => String::new(),
                 more => format!(" and {more} more"),
             };
-            let text = format!("{what} {wanted:?} may be any of {listed}{more}");
-            Err(Kind::Usage.error(text))
+            let message = format!("{kind} {input:?} may be any of {listed}{more}");
+            Err(FailureKind::Usage.error(message))
         }
     }
 }
 
-fn is_meant(id: &str, wanted: &str) -> bool {
-    match wanted.split_once(LEFT_OUT) {
-        Some((begin, end)) => {
-            id.len() >= begin.len() + end.len() && id.starts_with(begin) && id.ends_with(end)
+fn matches_partial(id: &str, input: &str) -> bool {
+    match input.split_once(ELLIPSIS) {
+        Some((prefix, suffix)) => {
+            id.len() >= prefix.len() + suffix.len()
+                && id.starts_with(prefix)
+                && id.ends_with(suffix)
         }
-        None => !wanted.is_empty() && (id.starts_with(wanted) || id.ends_with(wanted)),
+        None => !input.is_empty() && (id.starts_with(input) || id.ends_with(input)),
     }
 }
 
 /// What a table shows of an id that masters made: `<uuid>-S0` to the last letters of the uuid
 /// and what follows. Others as they are.
-pub(crate) fn short(id: &str) -> &str {
-    const UUID: usize = 36;
-    let made = id.len() > UUID
+pub(crate) fn abbreviate(id: &str) -> &str {
+    const UUID_LEN: usize = 36;
+    let is_generated = id.len() > UUID_LEN
         && id.is_ascii()
-        && id.as_bytes()[UUID] == b'-'
-        && id.bytes().take(UUID).filter(|it| *it == b'-').count() == 4;
-    if made { &id[UUID - 4..] } else { id }
+        && id.as_bytes()[UUID_LEN] == b'-'
+        && id.bytes().take(UUID_LEN).filter(|it| *it == b'-').count() == 4;
+    if is_generated {
+        &id[UUID_LEN - 4..]
+    } else {
+        id
+    }
 }
 
 #[cfg(test)]
@@ -155,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_part_is_enough_when_only_one_has_it() {
+    fn resolves_unique_partial_id() {
         let uuid = "15a92037-0808-4462-babb-122b5c06c8d2";
         let agents = [
             format!("{uuid}-S0"),
@@ -163,35 +176,40 @@ mod tests {
             "run".into(),
             "run-2".into(),
         ];
-        let find = |wanted: &str| choose("agent", "x", wanted, agents.iter().map(String::as_str));
-        for (wanted, index) in [
+        let resolve_input =
+            |input: &str| resolve_partial("agent", "x", input, agents.iter().map(String::as_str));
+        for (input, index) in [
             ("S0", 0),
-            (short(&agents[0]), 0),
+            (abbreviate(&agents[0]), 0),
             (&agents[1], 1),
             ("15a9…S10", 1),
             ("run", 2),
             ("run-", 3),
         ] {
-            assert_eq!(find(wanted).ok().as_ref(), Some(&agents[index]), "{wanted}");
+            assert_eq!(
+                resolve_input(input).ok().as_ref(),
+                Some(&agents[index]),
+                "{input}"
+            );
         }
-        for (wanted, kind, names) in [
-            ("15a9", Kind::Usage, "S0, "),
-            ("15a9…", Kind::Usage, "S10"),
-            ("S1", Kind::NotFound, "`x` lists them"),
-            ("", Kind::NotFound, "no agent"),
+        for (input, kind, fragment) in [
+            ("15a9", FailureKind::Usage, "S0, "),
+            ("15a9…", FailureKind::Usage, "S10"),
+            ("S1", FailureKind::NotFound, "`x` lists them"),
+            ("", FailureKind::NotFound, "no agent"),
         ] {
-            let error = find(wanted).unwrap_err();
-            assert_eq!(Kind::of(&error), Some(kind), "{wanted}");
-            assert!(error.to_string().contains(names), "{error}");
+            let error = resolve_input(input).unwrap_err();
+            assert_eq!(FailureKind::from_error(&error), Some(kind), "{input}");
+            assert!(error.to_string().contains(fragment), "{error}");
         }
     }
 
     #[test]
-    fn only_ids_of_masters_are_shortened() {
+    fn abbreviates_only_master_generated_ids() {
         let id = "15a92037-0808-4462-babb-122b5c06c8d2-0001";
-        assert_eq!(short(id), "c8d2-0001");
+        assert_eq!(abbreviate(id), "c8d2-0001");
         for id in ["run-fa07dc59", "", "é", &id[..36], &"x".repeat(60)] {
-            assert_eq!(short(id), id);
+            assert_eq!(abbreviate(id), id);
         }
     }
 }

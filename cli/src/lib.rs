@@ -15,45 +15,45 @@
 //! - Standard output carries results only, so that `--json` can be piped. Fields are added to it and never
 //!   taken away; `tests/golden/commands.txt` has them.
 
-mod credentials;
 mod address;
-mod confirm;
-mod time_format;
+mod aliases;
 mod commands;
 mod completion;
+mod confirm;
 mod context;
 mod contexts;
-mod spec_file;
-mod aliases;
+mod credentials;
+mod env_vars;
+mod exit_code;
 mod ids;
 mod lists;
 mod output;
-mod exit_code;
+mod pending_reason;
 mod sandbox;
 mod scheduler_client;
 mod sizes;
+mod spec_file;
+mod time_format;
 mod tls;
-mod env_vars;
-mod pending_reason;
 
-pub use context::{Access, Context};
+pub use context::{ConnectionOptions, Context};
 
 use clap::{Parser, Subcommand};
-use context::Global;
-use exit_code::Kind;
+use context::GlobalOptions;
+use exit_code::FailureKind;
 use std::{ffi::OsString, path::PathBuf, process::ExitCode};
 
 /// What programs go by.
-const EXITS: &str = "\
+const EXIT_STATUS_HELP: &str = "\
 Exit status: 0 success, 1 failure, 2 wrong usage, 3 not found, 4 no master answers, 123 a part of a \
 task's output was lost, 124 timed out, 125 a task could not be run; `run` returns its task's own.";
 
 /// Talk to a Tepui cluster, or start one.
 #[derive(Debug, Parser)]
-#[command(name = "tepui", version, about, max_term_width = 100, after_help = EXITS)]
-struct Arguments {
+#[command(name = "tepui", version, about, max_term_width = 100, after_help = EXIT_STATUS_HELP)]
+struct Cli {
     #[command(flatten)]
-    global: Global,
+    global: GlobalOptions,
     #[command(subcommand)]
     command: Command,
 }
@@ -61,59 +61,59 @@ struct Arguments {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Start a whole cluster in this process, for trying things out
-    Local(commands::local::Options),
+    Local(commands::local::LocalOptions),
     /// Say how the cluster is and what needs attention; with a name, what that is
-    Status(commands::status::Options),
+    Status(commands::status::StatusOptions),
     /// Run a task now, stream its output, return its exit status
-    Run(commands::run::Options),
+    Run(commands::run::RunOptions),
     /// List tasks: `task list`
-    Ps(commands::task::List),
+    Ps(commands::task::TaskListOptions),
     /// Print what a task wrote
-    Logs(commands::logs::Options),
+    Logs(commands::logs::LogsOptions),
     /// Kill a task of any framework
-    Kill(commands::kill::Options),
+    Kill(commands::kill::KillOptions),
     /// Say why a framework or a role is offered what it is offered
-    Explain(commands::explain::Options),
+    Explain(commands::explain::ExplainOptions),
     /// List agents: `agent list`
-    Agents(commands::agent::Listed),
+    Agents(commands::agent::AgentListOptions),
     /// List frameworks: `framework list`
-    Frameworks(commands::framework::Listed),
+    Frameworks(commands::framework::FrameworkListOptions),
     /// Watch the cluster at work, on the whole screen
-    Top(commands::top::Options),
+    Top(commands::top::TopOptions),
     /// Say what happened, as far as seven days back: `event list`
-    Events(commands::events::Options),
+    Events(commands::events::EventListOptions),
     /// Wait until a task, an agent or a framework is as it should be
-    Wait(commands::wait::Options),
+    Wait(commands::wait::WaitOptions),
     /// Open the web interface, or print its address
-    Ui(commands::ui::Options),
+    Ui(commands::ui::UiOptions),
     /// Run services: so many instances of each, wherever there is room
     #[command(visible_alias = "services")]
-    Service(commands::service::Options),
+    Service(commands::service::ServiceOptions),
     /// Run jobs: at times of the calendar, or one after the other
     #[command(visible_alias = "jobs")]
-    Job(commands::job::Options),
+    Job(commands::job::JobOptions),
     /// See and end tasks
     #[command(visible_alias = "tasks")]
-    Task(commands::task::Options),
+    Task(commands::task::TaskOptions),
     /// See agents, drain them, take them out and back in
-    Agent(commands::agent::Options),
+    Agent(commands::agent::AgentCommandOptions),
     /// See and tear down frameworks
-    Framework(commands::framework::Options),
+    Framework(commands::framework::FrameworkOptions),
     /// See roles, and give them weights
     #[command(visible_alias = "roles")]
-    Role(commands::role::Options),
+    Role(commands::role::RoleOptions),
     /// See and change what roles may have
-    Quota(commands::quota::Options),
+    Quota(commands::quota::QuotaOptions),
     /// Plan when machines are away, and take them down
-    Maintenance(commands::maintenance::Options),
+    Maintenance(commands::maintenance::MaintenanceOptions),
     /// See what happened
-    Event(commands::events::Noun),
+    Event(commands::events::EventOptions),
     /// See, add, remove, back up and restore masters
-    Master(commands::master::Options),
+    Master(commands::master::MasterCommandOptions),
     /// Read and write variables that frameworks keep in the masters' log
-    State(commands::state::Options),
+    State(commands::state::StateOptions),
     /// Name clusters, and choose one
-    Context(commands::context::Options),
+    Context(commands::context::ContextOptions),
     /// Run a command within a task: not yet
     #[command(hide = true)]
     Exec {
@@ -146,11 +146,11 @@ enum Command {
 
 /// Parses the command line, runs the command, prints its error.
 pub fn main() -> ExitCode {
-    let arguments = match aliases::parse(std::env::args_os().collect()) {
-        Ok(arguments) => arguments,
-        Err(said) => {
-            eprintln!("tepui: {said}");
-            return ExitCode::from(Kind::Usage.status());
+    let cli = match aliases::parse(std::env::args_os().collect()) {
+        Ok(cli) => cli,
+        Err(message) => {
+            eprintln!("tepui: {message}");
+            return ExitCode::from(FailureKind::Usage.exit_status());
         }
     };
     let runtime = match tokio::runtime::Builder::new_multi_thread()
@@ -163,42 +163,43 @@ pub fn main() -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    let result = runtime.block_on(run(arguments));
+    let result = runtime.block_on(run(cli));
     // A task that ignores the end of the program must not hold it up.
     runtime.shutdown_timeout(std::time::Duration::from_secs(2));
     match result {
         Ok(code) => code,
-        Err(error) if is_unread(&error) => ExitCode::from(UNREAD),
+        Err(error) if is_broken_pipe(&error) => ExitCode::from(SIGPIPE_EXIT_STATUS),
         Err(error) => {
-            eprintln!("tepui: {}", exit_code::text(&error));
-            Kind::of(&error).map_or(ExitCode::FAILURE, |it| ExitCode::from(it.status()))
+            eprintln!("tepui: {}", exit_code::format_error(&error));
+            FailureKind::from_error(&error)
+                .map_or(ExitCode::FAILURE, |it| ExitCode::from(it.exit_status()))
         }
     }
 }
 
-async fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
-    let Arguments { global, command } = arguments;
+async fn run(cli: Cli) -> anyhow::Result<ExitCode> {
+    let Cli { global, command } = cli;
     // They talk to no master, or start their own, wherever the environment points.
     match command {
-        Command::Local(options) => commands::local::run(&global.alone()?, options).await,
+        Command::Local(options) => commands::local::run(&global.without_cluster()?, options).await,
         Command::Master(options) if options.is_offline() => {
-            commands::master::run(&global.alone()?, options).await
+            commands::master::run(&global.without_cluster()?, options).await
         }
         Command::Context(options) => commands::context::run(global, options),
-        Command::Completions { shell } => commands::completions::completions(shell),
-        Command::Complete { words } => commands::completions::complete(&words).await,
-        Command::Manual { folder } => commands::completions::manual(&folder),
+        Command::Completions { shell } => commands::completions::print_script(shell),
+        Command::Complete { words } => commands::completions::print_candidates(&words).await,
+        Command::Manual { folder } => commands::completions::write_man_pages(&folder),
         Command::Hello => commands::service::hello::serve().await,
         Command::Exec { .. } => {
-            let text = "exec: commands within tasks come with a later release; `tepui logs -f` follows a task";
-            Err(Kind::Usage.error(text))
+            let message = "exec: commands within tasks come with a later release; `tepui logs -f` follows a task";
+            Err(FailureKind::Usage.error(message))
         }
         command => {
             let secret = match &command {
                 Command::State(options) => options.secret(),
                 _ => None,
             };
-            let context = global.find(secret).await?;
+            let context = global.resolve(secret).await?;
             dispatch(&context, command).await
         }
     }
@@ -212,12 +213,12 @@ async fn dispatch(context: &Context, command: Command) -> anyhow::Result<ExitCod
         Command::Logs(options) => commands::logs::run(context, options).await,
         Command::Kill(options) => commands::kill::run(context, options).await,
         Command::Explain(options) => commands::explain::run(context, options).await,
-        Command::Agents(options) => commands::agent::agents(context, options).await,
-        Command::Frameworks(options) => commands::framework::frameworks(context, options).await,
+        Command::Agents(options) => commands::agent::run_agents(context, options).await,
+        Command::Frameworks(options) => commands::framework::run_frameworks(context, options).await,
         Command::Top(options) => commands::top::run(context, options).await,
         Command::Events(options) => commands::events::run(context, options).await,
         Command::Event(it) => {
-            let commands::events::Verb::List(options) = it.verb;
+            let commands::events::EventCommand::List(options) = it.verb;
             commands::events::run(context, options).await
         }
         Command::Wait(options) => commands::wait::run(context, options).await,
@@ -243,10 +244,10 @@ async fn dispatch(context: &Context, command: Command) -> anyhow::Result<ExitCod
 }
 
 /// What a shell shows for a program that SIGPIPE ended.
-const UNREAD: u8 = 128 + 13;
+const SIGPIPE_EXIT_STATUS: u8 = 128 + 13;
 
 /// Whether nobody reads our output any more.
-fn is_unread(error: &anyhow::Error) -> bool {
+fn is_broken_pipe(error: &anyhow::Error) -> bool {
     let io = error.downcast_ref::<std::io::Error>();
     io.is_some_and(|it| it.kind() == std::io::ErrorKind::BrokenPipe)
 }
@@ -257,8 +258,8 @@ mod tests {
     use clap::CommandFactory as _;
 
     #[test]
-    fn the_definitions_make_sense() {
-        Arguments::command().debug_assert();
+    fn clap_definitions_are_valid() {
+        Cli::command().debug_assert();
     }
 }
 

@@ -7,7 +7,7 @@
 //! that every command understands (`ids`), and the last column goes on in the next line. Elsewhere
 //! nothing is left out.
 
-use crate::{Context, time_format, ids};
+use crate::{Context, ids, time_format};
 use comfy_table::{Attribute, Cell, Color, ColumnConstraint, ContentArrangement, Table, presets};
 use serde_json::Value;
 use std::{
@@ -17,22 +17,22 @@ use std::{
 use tepui_operator_api::text;
 
 /// Of a terminal that does not say how wide it is.
-const WIDTH: usize = 80;
+const DEFAULT_TERMINAL_WIDTH: usize = 80;
 /// No column is made narrower than this.
-const NARROWEST: usize = 9;
+const MIN_COLUMN_WIDTH: usize = 9;
 /// Room that the last column needs to be worth reading.
-const LAST: usize = 20;
+const MIN_LAST_COLUMN_WIDTH: usize = 20;
 /// Spaces around a cell.
-const PADDING: usize = 2;
+const CELL_PADDING: usize = 2;
 
 /// One column: its heading and what it shows of a row.
-pub(crate) type Column = (&'static str, fn(&Value) -> String);
+pub(crate) type TableColumn = (&'static str, fn(&Value) -> String);
 
 /// Writes a line to standard output.
 ///
 /// # Errors
 /// When nobody reads it any more, or the disk behind it is full.
-pub(crate) fn line(text: fmt::Arguments<'_>) -> io::Result<()> {
+pub(crate) fn print_line(text: fmt::Arguments<'_>) -> io::Result<()> {
     let mut stdout = io::stdout().lock();
     stdout.write_fmt(text)?;
     stdout.write_all(b"\n")?;
@@ -40,55 +40,63 @@ pub(crate) fn line(text: fmt::Arguments<'_>) -> io::Result<()> {
 }
 
 /// [`line`] where the work goes on whether it is read or not. Formats as `println!` does.
-macro_rules! tell {
+macro_rules! try_println {
     ($($text:tt)*) => {
         // Whoever stopped reading does not want to know.
-        drop($crate::output::line(format_args!($($text)*)))
+        drop($crate::output::print_line(format_args!($($text)*)))
     };
 }
-pub(crate) use tell;
+pub(crate) use try_println;
 
 /// Prints what a command did: a sentence, or JSON when asked for.
 ///
 /// # Errors
 /// As [`line`].
-pub(crate) fn tell_answer(context: &Context, answer: &Value, sentence: &str) -> anyhow::Result<()> {
+pub(crate) fn print_result(context: &Context, result: &Value, message: &str) -> anyhow::Result<()> {
     match context.json {
-        true => line(format_args!("{answer:#}"))?,
-        false => line(format_args!("{sentence}"))?,
+        true => print_line(format_args!("{result:#}"))?,
+        false => print_line(format_args!("{message}"))?,
     }
     Ok(())
 }
 
 /// Puts bytes into an answer: as text where they are text, otherwise in hexadecimal.
-pub(crate) fn put_bytes(answer: &mut Value, name: &str, data: &[u8]) {
+pub(crate) fn insert_bytes(result: &mut Value, name: &str, data: &[u8]) {
     match std::str::from_utf8(data) {
-        Ok(text) => answer[name] = text.into(),
+        Ok(text) => result[name] = text.into(),
         Err(_) => {
             let digits = |it: &u8| format!("{it:02x}");
             let text: String = data.iter().map(digits).collect();
-            answer[format!("{name}_hex").as_str()] = text.into();
+            result[format!("{name}_hex").as_str()] = text.into();
         }
     }
 }
 
 /// Prints rows as a table, or as a JSON array when asked for.
-pub(crate) fn print(context: &Context, rows: &[Value], columns: &[Column]) -> io::Result<()> {
+pub(crate) fn print_table(
+    context: &Context,
+    rows: &[Value],
+    columns: &[TableColumn],
+) -> io::Result<()> {
     if context.json {
-        let mut json = Rows::default();
-        json.put(rows)?;
-        return json.end();
+        let mut json = JsonArrayWriter::default();
+        json.write_rows(rows)?;
+        return json.finish();
     }
     let headings = columns.iter().map(|(heading, _)| (*heading).to_owned());
     let cells = |row| columns.iter().map(|(_, show)| show(row)).collect();
     let cells = rows.iter().map(cells).collect();
-    lines(&table(&Look::of_stdout(), headings.collect(), cells))
+    print_lines(&render_table(
+        &TableStyle::for_stdout(),
+        headings.collect(),
+        cells,
+    ))
 }
 
 /// Says on standard error that there is nothing to list. The answer is whether that is all: a terminal needs no
 /// headings then, while programs may skip a line that they expect.
-pub(crate) fn tell_empty(sentence: &str) -> bool {
-    eprintln!("tepui: {sentence}");
+pub(crate) fn report_empty(message: &str) -> bool {
+    eprintln!("tepui: {message}");
     io::stdout().is_terminal()
 }
 
@@ -96,35 +104,35 @@ pub(crate) fn tell_empty(sentence: &str) -> bool {
 ///
 /// # Errors
 /// As [`line`].
-pub(crate) fn print_or(
+pub(crate) fn print_table_or(
     context: &Context,
     rows: &[Value],
-    columns: &[Column],
-    none: &str,
+    columns: &[TableColumn],
+    empty_message: &str,
 ) -> io::Result<()> {
-    if rows.is_empty() && !context.json && tell_empty(none) {
+    if rows.is_empty() && !context.json && report_empty(empty_message) {
         return Ok(());
     }
-    print(context, rows, columns)
+    print_table(context, rows, columns)
 }
 
 /// A JSON array that is written while its rows come.
 #[derive(Debug, Default)]
-pub(crate) struct Rows {
-    begun: bool,
+pub(crate) struct JsonArrayWriter {
+    started: bool,
 }
 
-impl Rows {
+impl JsonArrayWriter {
     /// Writes more of them.
     ///
     /// # Errors
     /// As [`line`].
-    pub(crate) fn put(&mut self, rows: &[Value]) -> io::Result<()> {
+    pub(crate) fn write_rows(&mut self, rows: &[Value]) -> io::Result<()> {
         for row in rows {
-            let before = if self.begun { ",\n  " } else { "[\n  " };
-            self.begun = true;
+            let separator = if self.started { ",\n  " } else { "[\n  " };
+            self.started = true;
             let row = format!("{row:#}").replace('\n', "\n  ");
-            write!(io::stdout().lock(), "{before}{row}")?;
+            write!(io::stdout().lock(), "{separator}{row}")?;
         }
         Ok(())
     }
@@ -133,8 +141,8 @@ impl Rows {
     ///
     /// # Errors
     /// As [`line`].
-    pub(crate) fn end(self) -> io::Result<()> {
-        line(format_args!("{}", if self.begun { "\n]" } else { "[]" }))
+    pub(crate) fn finish(self) -> io::Result<()> {
+        print_line(format_args!("{}", if self.started { "\n]" } else { "[]" }))
     }
 }
 
@@ -142,33 +150,33 @@ impl Rows {
 ///
 /// # Errors
 /// As [`line`].
-pub(crate) fn print_facts(facts: &[(&str, String)]) -> io::Result<()> {
-    let wide = facts.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
-    for (name, value) in facts.iter().filter(|(_, it)| !it.is_empty()) {
-        line(format_args!("{name:wide$}  {}", harmless(value)))?;
+pub(crate) fn print_fields(fields: &[(&str, String)]) -> io::Result<()> {
+    let label_width = fields.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
+    for (name, value) in fields.iter().filter(|(_, it)| !it.is_empty()) {
+        print_line(format_args!("{name:label_width$}  {}", sanitize(value)))?;
     }
     Ok(())
 }
 
 /// What a table is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Look {
+pub(crate) struct TableStyle {
     /// It may be so wide; nothing is left out without.
     pub(crate) width: Option<usize>,
-    pub(crate) coloured: bool,
+    pub(crate) colored: bool,
     /// Whether a row may need several lines.
-    pub(crate) wraps: bool,
+    pub(crate) wrap: bool,
 }
 
-impl Look {
+impl TableStyle {
     /// For whoever reads standard output.
-    pub(crate) fn of_stdout() -> Look {
-        let terminal = io::stdout().is_terminal();
-        let asked = std::env::var("COLUMNS").ok();
-        Look {
-            width: width(asked.as_deref(), terminal, Table::new().width()),
-            coloured: terminal && std::env::var_os("NO_COLOR").is_none(),
-            wraps: true,
+    pub(crate) fn for_stdout() -> TableStyle {
+        let is_terminal = io::stdout().is_terminal();
+        let columns_var = std::env::var("COLUMNS").ok();
+        TableStyle {
+            width: max_table_width(columns_var.as_deref(), is_terminal, Table::new().width()),
+            colored: is_terminal && std::env::var_os("NO_COLOR").is_none(),
+            wrap: true,
         }
     }
 }
@@ -177,12 +185,14 @@ impl Look {
 ///
 /// # Errors
 /// As [`line`].
-pub(crate) fn lines(all: &[String]) -> io::Result<()> {
-    all.iter().try_for_each(|it| line(format_args!("{it}")))
+pub(crate) fn print_lines(lines: &[String]) -> io::Result<()> {
+    lines
+        .iter()
+        .try_for_each(|it| print_line(format_args!("{it}")))
 }
 
 /// Text of others, which must not steer a terminal.
-pub(crate) fn harmless(text: &str) -> String {
+pub(crate) fn sanitize(text: &str) -> String {
     let text = text.replace('\t', "    ");
     text.chars()
         .filter(|it| *it == '\n' || !it.is_control())
@@ -190,7 +200,11 @@ pub(crate) fn harmless(text: &str) -> String {
 }
 
 /// A table's lines, the headings first.
-pub(crate) fn table(look: &Look, headings: Vec<String>, rows: Vec<Vec<String>>) -> Vec<String> {
+pub(crate) fn render_table(
+    style: &TableStyle,
+    headings: Vec<String>,
+    rows: Vec<Vec<String>>,
+) -> Vec<String> {
     let columns = headings.len();
     let mut cells = vec![headings];
     cells.extend(rows);
@@ -199,37 +213,41 @@ pub(crate) fn table(look: &Look, headings: Vec<String>, rows: Vec<Vec<String>>) 
         .flatten()
         .filter(|it| it.contains(char::is_control))
     {
-        *cell = harmless(cell);
+        *cell = sanitize(cell);
     }
     let mut table = Table::new();
     table.load_style(presets::NOTHING);
-    if let Some(width) = look.width {
-        fit(&mut cells, width);
-        if !look.wraps {
-            cut(&mut cells, width);
+    if let Some(width) = style.width {
+        shrink_columns(&mut cells, width);
+        if !style.wrap {
+            truncate_last_column(&mut cells, width);
         }
         table.set_width(u16::try_from(width).unwrap_or(u16::MAX));
         table.set_content_arrangement(ContentArrangement::Dynamic);
     }
-    match look.coloured {
+    match style.colored {
         true => table.enforce_styling(),
         false => table.force_no_tty(),
     };
     let mut cells = cells.into_iter();
     table.set_header(cells.next().into_iter().flatten().map(|heading| {
         let cell = Cell::new(heading);
-        if look.coloured {
+        if style.colored {
             cell.add_attribute(Attribute::Bold)
         } else {
             cell
         }
     }));
     for row in cells {
-        table.add_row(row.into_iter().map(|shown| {
-            let colour = if look.coloured { colour(&shown) } else { None };
-            let cell = Cell::new(shown);
-            match colour {
-                Some(colour) => cell.fg(colour),
+        table.add_row(row.into_iter().map(|content| {
+            let color = if style.colored {
+                state_color(&content)
+            } else {
+                None
+            };
+            let cell = Cell::new(content);
+            match color {
+                Some(color) => cell.fg(color),
                 None => cell,
             }
         }));
@@ -241,87 +259,94 @@ pub(crate) fn table(look: &Look, headings: Vec<String>, rows: Vec<Vec<String>>) 
 }
 
 /// How wide a table may be, if that matters: as `COLUMNS` says, or as the terminal is.
-fn width(asked: Option<&str>, terminal: bool, its: Option<u16>) -> Option<usize> {
-    let asked = asked.and_then(|it| it.trim().parse().ok());
-    let its = || its.map(usize::from).filter(|it| *it > 0);
-    asked
+fn max_table_width(
+    columns_var: Option<&str>,
+    is_terminal: bool,
+    terminal_width: Option<u16>,
+) -> Option<usize> {
+    let columns_var = columns_var.and_then(|it| it.trim().parse().ok());
+    let terminal_width = || terminal_width.map(usize::from).filter(|it| *it > 0);
+    columns_var
         .filter(|it| *it > 0)
-        .or_else(|| terminal.then(|| its().unwrap_or(WIDTH)))
+        .or_else(|| is_terminal.then(|| terminal_width().unwrap_or(DEFAULT_TERMINAL_WIDTH)))
 }
 
 /// Shortens cells until the rows, the last column aside, leave it some room in `width`.
-fn fit(rows: &mut [Vec<String>], width: usize) {
+fn shrink_columns(rows: &mut [Vec<String>], width: usize) {
     let columns = rows.first().map_or(0, Vec::len);
     for cell in rows.iter_mut().flatten() {
-        *cell = ids::short(cell).to_owned();
+        *cell = ids::abbreviate(cell).to_owned();
     }
-    let wide = |rows: &[Vec<String>], column: usize| {
+    let column_width = |rows: &[Vec<String>], column: usize| {
         let cells = rows.iter().filter_map(|row| row.get(column));
         cells.map(|it| it.chars().count()).max().unwrap_or(0)
     };
     loop {
-        let widths: Vec<usize> = (0..columns).map(|it| wide(rows, it)).collect();
+        let widths: Vec<usize> = (0..columns).map(|it| column_width(rows, it)).collect();
         let Some((last, others)) = widths.split_last() else {
             return;
         };
-        let used = others.iter().sum::<usize>() + last.min(&LAST) + PADDING * columns;
+        let used = others.iter().sum::<usize>()
+            + last.min(&MIN_LAST_COLUMN_WIDTH)
+            + CELL_PADDING * columns;
         let widest = others.iter().enumerate().max_by_key(|(_, width)| **width);
-        let Some((column, widest)) = widest.filter(|(_, it)| used > width && **it > NARROWEST)
+        let Some((column, widest)) =
+            widest.filter(|(_, it)| used > width && **it > MIN_COLUMN_WIDTH)
         else {
             return;
         };
-        let room = widest.saturating_sub(used - width).max(NARROWEST);
+        let max_width = widest.saturating_sub(used - width).max(MIN_COLUMN_WIDTH);
         // As wide as the next widest first, so that no column pays for all.
         let next = others.iter().filter(|it| *it < widest).max();
-        let room = next.map_or(room, |next| room.max(*next));
+        let max_width = next.map_or(max_width, |next| max_width.max(*next));
         for cell in rows.iter_mut().filter_map(|row| row.get_mut(column)) {
-            shorten(cell, room.min(widest - 1));
+            elide_middle(cell, max_width.min(widest - 1));
         }
     }
 }
 
 /// Leaves out of the last column what there is no room for in one line.
-fn cut(rows: &mut [Vec<String>], width: usize) {
+fn truncate_last_column(rows: &mut [Vec<String>], width: usize) {
     let columns = rows.first().map_or(0, Vec::len);
-    let wide = |column: usize| {
+    let column_width = |column: usize| {
         let cells = rows.iter().filter_map(|row| row.get(column));
-        cells.map(|it| it.chars().count()).max().unwrap_or(0) + PADDING
+        cells.map(|it| it.chars().count()).max().unwrap_or(0) + CELL_PADDING
     };
-    let used: usize = (0..columns.saturating_sub(1)).map(wide).sum();
-    let room = width.saturating_sub(used + PADDING).max(1);
+    let used: usize = (0..columns.saturating_sub(1)).map(column_width).sum();
+    let max_width = width.saturating_sub(used + CELL_PADDING).max(1);
     for cell in rows.iter_mut().filter_map(|row| row.last_mut()) {
         *cell = cell.replace('\n', " ");
-        if let Some((at, _)) = cell.char_indices().nth(room) {
+        if let Some((at, _)) = cell.char_indices().nth(max_width) {
             cell.truncate(at);
             cell.pop();
-            cell.push(ids::LEFT_OUT);
+            cell.push(ids::ELLIPSIS);
         }
     }
 }
 
 /// Leaves out the middle, since ids differ at their ends.
-fn shorten(cell: &mut String, room: usize) {
-    let letters: Vec<char> = cell.chars().collect();
-    if letters.len() > room {
-        let end = room / 2;
-        let begin = room - 1 - end;
-        let mut short: String = letters[..begin].iter().collect();
-        short.push(ids::LEFT_OUT);
-        short.extend(&letters[letters.len() - end..]);
+fn elide_middle(cell: &mut String, max_width: usize) {
+    let chars: Vec<char> = cell.chars().collect();
+    if chars.len() > max_width {
+        let tail = max_width / 2;
+        let head = max_width - 1 - tail;
+        let mut short: String = chars[..head].iter().collect();
+        short.push(ids::ELLIPSIS);
+        short.extend(&chars[chars.len() - tail..]);
         *cell = short;
     }
 }
 
 /// How long ago something was, given in seconds since the epoch: `5s`, `3m`, `2h`, `4d`.
-pub(crate) fn age(since: Option<f64>) -> String {
+pub(crate) fn format_age(since: Option<f64>) -> String {
     let Some(since) = since.filter(|it| *it > 0.0) else {
         return String::new();
     };
-    length(time_format::now() - since)
+    format_duration(time_format::now() - since)
 }
 
 /// So many seconds, as [`age`] has them.
-pub(crate) fn length(seconds: f64) -> String {
+pub(crate) fn format_duration(seconds: f64) -> String {
     let seconds = seconds.max(0.0) as u64;
     match seconds {
         0..120 => format!("{seconds}s"),
@@ -331,8 +356,8 @@ pub(crate) fn length(seconds: f64) -> String {
     }
 }
 
-fn colour(shown: &str) -> Option<Color> {
-    match shown {
+fn state_color(cell: &str) -> Option<Color> {
+    match cell {
         "RUNNING" | "FINISHED" | "active" => Some(Color::Green),
         "STAGING" | "STARTING" | "KILLING" | "KILLED" | "UNREACHABLE" | "warning" | "draining"
         | "drained" | "deactivated" | "disconnected" | "recovering" | "inactive" => {
@@ -345,7 +370,7 @@ fn colour(shown: &str) -> Option<Color> {
 }
 
 /// A task's state without its prefix.
-pub(crate) fn state(task: &Value) -> String {
+pub(crate) fn task_state(task: &Value) -> String {
     let state = text(task, "state");
     state.strip_prefix("TASK_").unwrap_or(state).to_owned()
 }
@@ -355,7 +380,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rows_fit_and_ids_can_be_told_apart() {
+    fn shortened_ids_fit_and_still_resolve() {
         let agent = "15a92037-0808-4462-babb-122b5c06c8d2-S0";
         let row = |task: &str| {
             let cells = [
@@ -368,39 +393,42 @@ mod tests {
         };
         let long = "shop_frontend.c6151ae4-b5bd-4472-885a-f868643a7c3d.1";
         let mut rows = vec![row("run-1"), row(long)];
-        fit(&mut rows, 60);
+        shrink_columns(&mut rows, 60);
         let [_, row] = rows.as_slice() else {
             panic!("{rows:?}")
         };
         assert_eq!(row[2], "c8d2-S0");
         assert!(
-            row[0].contains(ids::LEFT_OUT) && row[3].ends_with("more"),
+            row[0].contains(ids::ELLIPSIS) && row[3].ends_with("more"),
             "{row:?}"
         );
-        let used = row[..3].iter().map(|it| it.chars().count() + PADDING);
-        assert!(used.sum::<usize>() + LAST + PADDING <= 60, "{row:?}");
-        let found = ids::choose("task", "", &row[0], [long, "run-1"].into_iter());
+        let used = row[..3].iter().map(|it| it.chars().count() + CELL_PADDING);
+        assert!(
+            used.sum::<usize>() + MIN_LAST_COLUMN_WIDTH + CELL_PADDING <= 60,
+            "{row:?}"
+        );
+        let found = ids::resolve_partial("task", "", &row[0], [long, "run-1"].into_iter());
         assert_eq!(found.ok().as_deref(), Some(long));
         // Nothing is too narrow to end.
-        fit(&mut rows, 5);
-        fit(&mut [], 5);
+        shrink_columns(&mut rows, 5);
+        shrink_columns(&mut [], 5);
     }
 
     #[test]
-    fn what_others_wrote_does_not_steer_the_terminal() {
-        assert_eq!(harmless("a\x1b[2J\tb\x07\nc"), "a[2J    b\nc");
+    fn sanitize_strips_control_characters() {
+        assert_eq!(sanitize("a\x1b[2J\tb\x07\nc"), "a[2J    b\nc");
     }
 
     #[test]
-    fn a_row_is_one_line_where_it_has_to_be() {
-        let look = Look {
+    fn rows_are_truncated_when_wrapping_is_off() {
+        let style = TableStyle {
             width: Some(40),
-            coloured: false,
-            wraps: false,
+            colored: false,
+            wrap: false,
         };
         let message = "it ended\nbecause of something that takes long to tell";
         let rows = vec![vec!["run-1".to_owned(), message.to_owned()]];
-        let lines = table(&look, ["TASK", "MESSAGE"].map(str::to_owned).into(), rows);
+        let lines = render_table(&style, ["TASK", "MESSAGE"].map(str::to_owned).into(), rows);
         assert_eq!(lines.len(), 2, "{lines:?}");
         assert!(
             lines[1].ends_with('…') && lines[1].chars().count() <= 40,
@@ -409,39 +437,46 @@ mod tests {
     }
 
     #[test]
-    fn columns_count_wherever_the_table_goes() {
-        for (asked, terminal, its, expected) in [
+    fn columns_variable_overrides_terminal_width() {
+        for (columns_var, is_terminal, terminal_width, expected) in [
             (None, false, None, None),
-            (None, true, None, Some(WIDTH)),
-            (None, true, Some(0), Some(WIDTH)),
+            (None, true, None, Some(DEFAULT_TERMINAL_WIDTH)),
+            (None, true, Some(0), Some(DEFAULT_TERMINAL_WIDTH)),
             (None, true, Some(132), Some(132)),
             (Some("100"), false, None, Some(100)),
             (Some("100"), true, Some(132), Some(100)),
             (Some(""), true, Some(132), Some(132)),
             (Some("0"), false, None, None),
         ] {
-            assert_eq!(width(asked, terminal, its), expected, "{asked:?} {its:?}");
+            assert_eq!(
+                max_table_width(columns_var, is_terminal, terminal_width),
+                expected,
+                "{columns_var:?} {terminal_width:?}"
+            );
         }
     }
 
     #[test]
-    fn bytes_are_text_or_digits() {
-        let mut answer = Value::Null;
-        put_bytes(&mut answer, "one", b"a\n");
-        put_bytes(&mut answer, "two", b"\xff\x00");
+    fn non_utf8_bytes_are_hex_encoded() {
+        let mut result = Value::Null;
+        insert_bytes(&mut result, "one", b"a\n");
+        insert_bytes(&mut result, "two", b"\xff\x00");
         assert_eq!(
-            answer,
+            result,
             serde_json::json!({ "one": "a\n", "two_hex": "ff00" })
         );
     }
 
     #[test]
-    fn ages_are_short() {
+    fn ages_use_compact_units() {
         let now = time_format::now();
-        for (seconds, shown) in [(0.5, "0s"), (119.5, "119s"), (150.0, "2m"), (4e5, "4d")] {
-            assert_eq!(age(Some(now - seconds)), shown);
+        for (seconds, expected) in [(0.5, "0s"), (119.5, "119s"), (150.0, "2m"), (4e5, "4d")] {
+            assert_eq!(format_age(Some(now - seconds)), expected);
         }
-        assert_eq!(age(Some(now + 9.0)), "0s");
-        assert_eq!((age(None), age(Some(0.0))), (String::new(), String::new()));
+        assert_eq!(format_age(Some(now + 9.0)), "0s");
+        assert_eq!(
+            (format_age(None), format_age(Some(0.0))),
+            (String::new(), String::new())
+        );
     }
 }

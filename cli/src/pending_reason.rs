@@ -1,10 +1,10 @@
 //! Why a task that waits for an offer gets none, in the words of `tepui explain`.
 
 use crate::{
-    commands::explain::{self, Names},
+    commands::explain::{self, DisplayNames},
     lists::{
         columns::AGENTS,
-        pages::{Question, quoted},
+        pages::{ListQuery, quote_value},
     },
 };
 use anyhow::{Context as _, Result};
@@ -15,7 +15,7 @@ use tepui_proto::json;
 
 /// What a task needs of one agent.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Need {
+pub(crate) struct TaskRequirements {
     pub(crate) cpus: f64,
     pub(crate) mem: f64,
     /// Attributes with their values.
@@ -23,51 +23,61 @@ pub(crate) struct Need {
 }
 
 /// Asks the master what stands in the way of a framework that wants this much; a line each.
-pub(crate) async fn why(api: &Api, framework: &str, role: &str, need: Need) -> Result<Vec<String>> {
-    let conditions = need.attributes.iter();
-    let conditions = conditions.map(|(name, it)| format!("attributes.{name}={}", quoted(it)));
+pub(crate) async fn explain_pending(
+    api: &Api,
+    framework: &str,
+    role: &str,
+    requirements: TaskRequirements,
+) -> Result<Vec<String>> {
+    let conditions = requirements.attributes.iter();
+    let conditions = conditions.map(|(name, it)| format!("attributes.{name}={}", quote_value(it)));
     let conditions: Vec<String> = conditions.collect();
-    let agents = Question {
+    let agents = ListQuery {
         path: AGENTS.path,
-        filter: format!("{} {}", AGENTS.present, conditions.join(" ")),
+        filter: format!("{} {}", AGENTS.live_filter, conditions.join(" ")),
         columns: "state,cpus_total,cpus_used,mem_total,mem_used".into(),
-        ..Question::default()
+        ..ListQuery::default()
     };
-    let mut lines = vec![room(&agents.rows(api).await?, &need)];
+    let mut lines = vec![describe_capacity(
+        &agents.fetch_all(api).await?,
+        &requirements,
+    )];
     let query = [("framework", framework), ("role", role)];
-    let answer = api.master("/allocator/explain", &query).await?;
-    let answer: Explanation =
-        json::from_value(&answer).context("/allocator/explain is of another release")?;
-    let names = Names::of(api, &answer).await;
-    for client in &answer.clients {
-        if let Some(silent) = &client.silent {
-            lines.push(format!("role {} gets nothing: {silent}", client.role));
+    let explanation = api.master("/allocator/explain", &query).await?;
+    let explanation: Explanation =
+        json::from_value(&explanation).context("/allocator/explain is of another release")?;
+    let names = DisplayNames::fetch(api, &explanation).await;
+    for client in &explanation.clients {
+        if let Some(reason) = &client.silent {
+            lines.push(format!("role {} gets nothing: {reason}", client.role));
         }
         // Offers that were too small were declined: that is no reason of the master's.
-        let theirs = client.reasons.iter().filter(|it| it.reason != "FILTERED");
-        lines.extend(theirs.map(|it| explain::reason(it, &names)));
+        let master_reasons = client.reasons.iter().filter(|it| it.reason != "FILTERED");
+        lines.extend(master_reasons.map(|it| explain::format_reason(it, &names)));
     }
     Ok(lines)
 }
 
 /// Compares the need with what agents have, all together and free.
-fn room(agents: &[Value], need: &Need) -> String {
-    let (cpus, mem) = (need.cpus, need.mem);
-    let all = agents.len();
-    let takes_tasks = |it: &&Value| it["state"] == "active";
-    let active: Vec<&Value> = agents.iter().filter(takes_tasks).collect();
+fn describe_capacity(agents: &[Value], requirements: &TaskRequirements) -> String {
+    let (cpus, mem) = (requirements.cpus, requirements.mem);
+    let agent_count = agents.len();
+    let is_active = |it: &&Value| it["state"] == "active";
+    let active: Vec<&Value> = agents.iter().filter(is_active).collect();
     if active.is_empty() {
-        let wanted = need
+        let required = requirements
             .attributes
             .iter()
             .map(|(name, it)| format!("{name}={it}"));
-        let wanted: Vec<String> = wanted.collect();
-        return match all {
-            0 if !wanted.is_empty() => format!("no agent has {}", wanted.join(" and ")),
+        let required: Vec<String> = required.collect();
+        return match agent_count {
+            0 if !required.is_empty() => format!("no agent has {}", required.join(" and ")),
             0 => "there are no agents".to_owned(),
             1 => "the only agent takes no tasks: it is away, drained or deactivated".to_owned(),
-            all => {
-                format!("none of {all} agents takes tasks: they are away, drained or deactivated")
+            agent_count => {
+                format!(
+                    "none of {agent_count} agents takes tasks: they are away, drained or deactivated"
+                )
             }
         };
     }
@@ -78,16 +88,16 @@ fn room(agents: &[Value], need: &Need) -> String {
     let fits = |(has_cpus, has_mem): (f64, f64)| has_cpus >= cpus && has_mem >= mem;
     // Of several that are too small, that which lacks the smaller part is the nearest.
     let share = |(has_cpus, has_mem): (f64, f64)| (has_cpus / cpus).min(has_mem / mem);
-    let nearest = |all: &[(f64, f64)]| {
-        let found = all
+    let closest = |agent_count: &[(f64, f64)]| {
+        let found = agent_count
             .iter()
-            .max_by(|one, other| share(**one).total_cmp(&share(**other)));
+            .max_by(|a, b| share(**a).total_cmp(&share(**b)));
         found.copied().unwrap_or_default()
     };
     let totals: Vec<_> = active.iter().map(|it| amounts(it, "total")).collect();
-    let large = totals.iter().filter(|it| fits(**it)).count();
-    if large == 0 {
-        let (has_cpus, has_mem) = nearest(&totals);
+    let large_enough = totals.iter().filter(|it| fits(**it)).count();
+    if large_enough == 0 {
+        let (has_cpus, has_mem) = closest(&totals);
         return format!(
             "no agent is large enough for {cpus} cpus and {mem} MB: the nearest of {} has {has_cpus} \
              cpus and {has_mem} MB",
@@ -100,13 +110,17 @@ fn room(agents: &[Value], need: &Need) -> String {
         (left(total.0, used.0), left(total.1, used.1))
     };
     let free: Vec<_> = active.iter().map(free).collect();
-    let agents = if large == 1 { "agent is" } else { "agents are" };
+    let agents = if large_enough == 1 {
+        "agent is"
+    } else {
+        "agents are"
+    };
     if free.iter().any(|it| fits(*it)) {
-        return format!("{large} {agents} large enough, and there is room");
+        return format!("{large_enough} {agents} large enough, and there is room");
     }
-    let (has_cpus, has_mem) = nearest(&free);
+    let (has_cpus, has_mem) = closest(&free);
     format!(
-        "{large} {agents} large enough for {cpus} cpus and {mem} MB, but in use: {has_cpus} cpus and \
+        "{large_enough} {agents} large enough for {cpus} cpus and {mem} MB, but in use: {has_cpus} cpus and \
          {has_mem} MB are free on the emptiest"
     )
 }
@@ -117,19 +131,19 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn the_first_line_says_whether_it_can_ever_fit() {
+    fn capacity_summary_distinguishes_too_small_from_busy() {
         let agent = |cpus: f64, mem: f64, used: f64, active: bool| {
             json!({
                 "state": if active { "active" } else { "drained" },
                 "cpus_total": cpus, "mem_total": mem, "cpus_used": used, "mem_used": 0,
             })
         };
-        let need = Need {
+        let requirements = TaskRequirements {
             cpus: 2.0,
             mem: 100.0,
-            ..Need::default()
+            ..TaskRequirements::default()
         };
-        for (agents, words) in [
+        for (agents, expected) in [
             (vec![], "there are no agents"),
             (
                 vec![agent(9.0, 900.0, 0.0, false)],
@@ -146,11 +160,14 @@ mod tests {
             ),
             (vec![agent(4.0, 900.0, 1.0, true)], "there is room"),
         ] {
-            let line = room(&agents, &need);
-            assert!(line.contains(words), "{line}");
+            let line = describe_capacity(&agents, &requirements);
+            assert!(line.contains(expected), "{line}");
         }
         let attributes = vec![("rack".to_owned(), "b".to_owned())];
-        let need = Need { attributes, ..need };
-        assert_eq!(room(&[], &need), "no agent has rack=b");
+        let requirements = TaskRequirements {
+            attributes,
+            ..requirements
+        };
+        assert_eq!(describe_capacity(&[], &requirements), "no agent has rack=b");
     }
 }

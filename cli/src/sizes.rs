@@ -4,7 +4,7 @@
 ///
 /// # Errors
 /// What it is not, and what would do.
-pub(crate) fn megabytes(text: &str) -> Result<f64, String> {
+pub(crate) fn parse_megabytes(text: &str) -> Result<f64, String> {
     let end = text.find(|it: char| !it.is_ascii_digit() && it != '.');
     let (number, unit) = text.split_at(end.unwrap_or(text.len()));
     let unit = unit.trim().to_ascii_lowercase();
@@ -19,7 +19,7 @@ pub(crate) fn megabytes(text: &str) -> Result<f64, String> {
         .parse::<f64>()
         .ok()
         .zip(factor)
-        .map(|(it, by)| it * by);
+        .map(|(it, factor)| it * factor);
     amount.ok_or_else(|| format!("{text:?}: expected megabytes, or such as 4G"))
 }
 
@@ -28,7 +28,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn units_are_as_people_write_them() {
+    fn parses_sizes_with_units() {
         for (text, expected) in [
             ("64", Some(64.0)),
             ("512m", Some(512.0)),
@@ -41,7 +41,7 @@ mod tests {
             ("-1", None),
             ("1X", None),
         ] {
-            assert_eq!(megabytes(text).ok(), expected, "{text:?}");
+            assert_eq!(parse_megabytes(text).ok(), expected, "{text:?}");
         }
     }
 }

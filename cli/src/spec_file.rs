@@ -1,6 +1,6 @@
 //! Files that describe what is to run.
 
-use crate::exit_code::Kind;
+use crate::exit_code::FailureKind;
 use anyhow::{Context as _, Result};
 use serde_json::Value;
 use std::{io::Read as _, path::Path};
@@ -8,13 +8,15 @@ use std::{io::Read as _, path::Path};
 /// Reads JSON or YAML; `-` is standard input.
 pub(crate) fn read(path: &Path) -> Result<Value> {
     let mut text = String::new();
-    let shown = path.display();
+    let display_path = path.display();
     match path.to_str() {
         Some("-") => std::io::stdin().read_to_string(&mut text).map(drop),
         _ => std::fs::read_to_string(path).map(|it| text = it),
     }
-    .with_context(|| Kind::Usage.with(format!("--file={shown}")))?;
-    parse(&text).with_context(|| Kind::Usage.with(format!("{shown} is neither JSON nor YAML")))
+    .with_context(|| FailureKind::Usage.with_message(format!("--file={display_path}")))?;
+    parse(&text).with_context(|| {
+        FailureKind::Usage.with_message(format!("{display_path} is neither JSON nor YAML"))
+    })
 }
 
 fn parse(text: &str) -> Result<Value> {
@@ -32,7 +34,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn files_are_json_or_yaml() {
+    fn parses_json_and_yaml() {
         let expected = json!({"id": "/web", "cmd": "sleep 1", "instances": 2, "env": {"A": "1"}});
         let yaml = "id: /web\ncmd: sleep 1\ninstances: 2\nenv:\n  A: '1'\n";
         assert_eq!(parse(yaml).unwrap(), expected);

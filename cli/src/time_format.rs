@@ -14,11 +14,11 @@ pub(crate) fn now() -> f64 {
 }
 
 /// Seconds since the epoch as `2026-12-22 03:12:09 +01:00`.
-pub(crate) fn local(at: f64) -> String {
-    shown(at, TimeZone::system())
+pub(crate) fn format_local(at: f64) -> String {
+    format_in_zone(at, TimeZone::system())
 }
 
-fn shown(at: f64, zone: TimeZone) -> String {
+fn format_in_zone(at: f64, zone: TimeZone) -> String {
     match Timestamp::from_second(at as i64) {
         Ok(at) => at
             .to_zoned_datetime(zone)
@@ -34,50 +34,51 @@ fn shown(at: f64, zone: TimeZone) -> String {
 ///
 /// # Errors
 /// What it is not, and what would do.
-pub(crate) fn read(text: &str, now: f64) -> Result<f64, String> {
-    read_at(text, now, &TimeZone::system())
+pub(crate) fn parse_time(input: &str, now: f64) -> Result<f64, String> {
+    parse_time_in_zone(input, now, &TimeZone::system())
 }
 
-fn read_at(text: &str, now: f64, zone: &TimeZone) -> Result<f64, String> {
-    let text = text.trim();
-    if let Ok(at) = text.parse::<Timestamp>() {
+fn parse_time_in_zone(input: &str, now: f64, zone: &TimeZone) -> Result<f64, String> {
+    let input = input.trim();
+    if let Ok(at) = input.parse::<Timestamp>() {
         return Ok(at.as_second() as f64);
     }
-    let here = |at: DateTime| Some(zone.to_timestamp(at).ok()?.as_second() as f64);
-    let is_time = text.len() <= "22:00:00".len();
-    let at = match text.parse::<Time>() {
-        Ok(time) if is_time => next(time, now, zone, here),
-        _ => text.parse::<DateTime>().ok().and_then(here),
+    let to_epoch_seconds = |at: DateTime| Some(zone.to_timestamp(at).ok()?.as_second() as f64);
+    let is_time_of_day = input.len() <= "22:00:00".len();
+    let at = match input.parse::<Time>() {
+        Ok(time) if is_time_of_day => next_occurrence(time, now, zone, to_epoch_seconds),
+        _ => input.parse::<DateTime>().ok().and_then(to_epoch_seconds),
     };
     at.ok_or_else(|| {
-        format!("{text:?} is no time: expected such as 22:00, \"2026-12-24 22:00\" or 2026-12-24T22:00:00Z")
+        format!("{input:?} is no time: expected such as 22:00, \"2026-12-24 22:00\" or 2026-12-24T22:00:00Z")
     })
 }
 
 /// When it is so late the next time.
-fn next(
+fn next_occurrence(
     time: Time,
     now: f64,
     zone: &TimeZone,
-    here: impl Fn(DateTime) -> Option<f64>,
+    to_epoch_seconds: impl Fn(DateTime) -> Option<f64>,
 ) -> Option<f64> {
     let today = zone
         .to_datetime(Timestamp::from_second(now as i64).ok()?)
         .date();
-    let at = here(today.to_datetime(time)).filter(|it| *it >= now);
-    at.or_else(|| here(today.tomorrow().ok()?.to_datetime(time)))
+    let at = to_epoch_seconds(today.to_datetime(time)).filter(|it| *it >= now);
+    at.or_else(|| to_epoch_seconds(today.tomorrow().ok()?.to_datetime(time)))
 }
 
 /// Reads a length of time such as `90s`, `5m`, `2h`, `1d` or `1h30m`; seconds when no unit is given.
 ///
 /// # Errors
 /// What it is not, and what would do.
-pub(crate) fn duration(text: &str) -> Result<Duration, String> {
-    let wrong = || format!("{text:?} is no length of time: expected such as 90s, 5m, 2h or 1h30m");
+pub(crate) fn parse_duration(input: &str) -> Result<Duration, String> {
+    let invalid =
+        || format!("{input:?} is no length of time: expected such as 90s, 5m, 2h or 1h30m");
     let mut seconds = 0.0;
-    let mut rest = text.trim();
+    let mut rest = input.trim();
     if rest.is_empty() {
-        return Err(wrong());
+        return Err(invalid());
     }
     while !rest.is_empty() {
         let end = rest.find(|it: char| !it.is_ascii_digit() && it != '.');
@@ -92,12 +93,12 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
             "m" | "min" | "mins" => 60.0,
             "h" | "hrs" => 3_600.0,
             "d" | "days" => 86_400.0,
-            _ => return Err(wrong()),
+            _ => return Err(invalid()),
         };
-        seconds += number.parse::<f64>().map_err(|_| wrong())? * unit;
+        seconds += number.parse::<f64>().map_err(|_| invalid())? * unit;
         rest = tail;
     }
-    Duration::try_from_secs_f64(seconds).map_err(|_| wrong())
+    Duration::try_from_secs_f64(seconds).map_err(|_| invalid())
 }
 
 #[cfg(test)]
@@ -106,16 +107,22 @@ mod tests {
     use jiff::tz::offset;
 
     #[test]
-    fn times_say_where_they_hold() {
-        assert_eq!(shown(0.0, TimeZone::UTC), "1970-01-01 00:00:00 +00:00");
+    fn formatted_times_include_utc_offset() {
+        assert_eq!(
+            format_in_zone(0.0, TimeZone::UTC),
+            "1970-01-01 00:00:00 +00:00"
+        );
         let east = TimeZone::fixed(offset(5));
-        assert_eq!(shown(1_766_428_000.1, east), "2025-12-22 23:26:40 +05:00");
+        assert_eq!(
+            format_in_zone(1_766_428_000.1, east),
+            "2025-12-22 23:26:40 +05:00"
+        );
     }
 
     #[test]
-    fn times_are_read_as_people_write_them() {
+    fn parses_absolute_local_and_clock_times() {
         let (now, east) = (1_766_428_000.0, TimeZone::fixed(offset(1)));
-        for (text, expected) in [
+        for (input, expected) in [
             ("2025-12-22T18:26:40Z", Some(0.0)),
             ("2025-12-22 19:27:40", Some(60.0)),
             ("2025-12-22T19:26", Some(-40.0)),
@@ -125,14 +132,16 @@ mod tests {
             ("tomorrow", None),
             ("25:00", None),
         ] {
-            let at = read_at(text, now, &east).ok().map(|it| it - now);
-            assert_eq!(at, expected, "{text}");
+            let at = parse_time_in_zone(input, now, &east)
+                .ok()
+                .map(|it| it - now);
+            assert_eq!(at, expected, "{input}");
         }
     }
 
     #[test]
-    fn lengths_of_time_have_units() {
-        for (text, expected) in [
+    fn parses_durations_with_units() {
+        for (input, expected) in [
             ("90", Some(90.0)),
             ("1.5s", Some(1.5)),
             ("1h30m", Some(5400.0)),
@@ -143,8 +152,8 @@ mod tests {
             ("5 weeks", None),
             ("-5", None),
         ] {
-            let read = duration(text).ok().map(|it| it.as_secs_f64());
-            assert_eq!(read, expected, "{text:?}");
+            let parsed = parse_duration(input).ok().map(|it| it.as_secs_f64());
+            assert_eq!(parsed, expected, "{input:?}");
         }
     }
 }

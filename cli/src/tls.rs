@@ -1,6 +1,6 @@
 //! How masters and agents that speak TLS are known.
 
-use crate::{contexts::Saved, exit_code::Kind};
+use crate::{contexts::SavedContext, exit_code::FailureKind};
 use anyhow::{Context as _, Result};
 use clap::builder::TypedValueParser as _;
 use std::path::PathBuf;
@@ -8,7 +8,7 @@ use tepui_scheduler_api::Tls;
 
 /// Options of every command.
 #[derive(Debug, Clone, Default, clap::Args)]
-pub(crate) struct Files {
+pub(crate) struct TlsOptions {
     /// Speak TLS, with those alone whose certificate one of these has signed (PEM)
     #[arg(long = "tls_ca_file", alias = "tls-ca-file", global = true, env = "TEPUI_TLS_CA_FILE",
           value_parser = clap::builder::OsStringValueParser::new().map(PathBuf::from), value_name = "FILE")]
@@ -23,10 +23,10 @@ pub(crate) struct Files {
     pub(crate) key: Option<PathBuf>,
 }
 
-impl Files {
+impl TlsOptions {
     /// Those of a saved context.
-    pub(crate) fn of(saved: &Saved) -> Files {
-        Files {
+    pub(crate) fn from_context(saved: &SavedContext) -> TlsOptions {
+        TlsOptions {
             ca: saved.ca_file.clone(),
             certificate: saved.cert_file.clone(),
             key: saved.key_file.clone(),
@@ -37,23 +37,25 @@ impl Files {
     ///
     /// # Errors
     /// One is missing, or cannot be used.
-    pub(crate) fn client(self) -> Result<Option<Tls>> {
+    pub(crate) fn client_config(self) -> Result<Option<Tls>> {
         // A variable that is set to nothing says nothing.
-        let said = |it: &PathBuf| !it.as_os_str().is_empty();
-        let own = (self.certificate.filter(said), self.key.filter(said));
-        let client = match (self.ca.filter(said).map(Tls::new), own) {
+        let is_set = |it: &PathBuf| !it.as_os_str().is_empty();
+        let identity = (self.certificate.filter(is_set), self.key.filter(is_set));
+        let client = match (self.ca.filter(is_set).map(Tls::new), identity) {
             (client, (None, None)) => client,
             (Some(client), (Some(certificate), Some(key))) => {
-                Some(client.showing(certificate, key))
+                Some(client.with_client_cert(certificate, key))
             }
             _ => {
-                let needed = "--tls_cert_file needs --tls_key_file and --tls_ca_file, too";
-                return Err(Kind::Usage.error(needed));
+                let message = "--tls_cert_file needs --tls_key_file and --tls_ca_file, too";
+                return Err(FailureKind::Usage.error(message));
             }
         };
         if let Some(client) = &client {
-            let usable = client.settings(&[]).map(drop);
-            usable.context(Kind::Usage.with("TLS cannot be spoken with these files"))?;
+            let validation = client.settings(&[]).map(drop);
+            validation.context(
+                FailureKind::Usage.with_message("TLS cannot be spoken with these files"),
+            )?;
         }
         Ok(client)
     }
@@ -63,10 +65,10 @@ impl Files {
 ///
 /// # Errors
 /// They could not.
-pub(crate) fn check(masters: &str, tls: Option<&Tls>) -> Result<()> {
-    let is_asked = masters.to_ascii_lowercase().contains("https:");
-    match is_asked && tls.is_none() {
-        true => Err(Kind::Usage.error(
+pub(crate) fn check_https_has_ca(masters: &str, tls: Option<&Tls>) -> Result<()> {
+    let uses_https = masters.to_ascii_lowercase().contains("https:");
+    match uses_https && tls.is_none() {
+        true => Err(FailureKind::Usage.error(
             "--master: https needs --tls_ca_file, the file with who signs the masters' certificates",
         )),
         false => Ok(()),

@@ -7,8 +7,8 @@ use std::{
     time::{Duration, Instant},
 };
 use tepui_containerizer::{
-    Amounts, Config, ContainerEvent, ContainerSpec, Containerizer, Kind, ProcessConfig, ownership_label,
-    sandbox,
+    ContainerEvent, ContainerSpec, Containerizer, ContainerizerConfig, ContainerizerKind,
+    ProcessConfig, ResourceAmounts, ownership_label, sandbox,
 };
 use tepui_model::wire;
 use tokio::sync::mpsc;
@@ -16,8 +16,8 @@ use tokio::sync::mpsc;
 const LATENCY_ROUNDS: usize = 300;
 const RATE_TASKS: usize = 2000;
 /// Tasks under way at the same time when the rate is measured.
-const RATE_WINDOW: usize = 16;
-const SLEEPERS: usize = 50;
+const RATE_CONCURRENCY: usize = 16;
+const SLEEPING_TASKS: usize = 50;
 
 #[tokio::main]
 async fn main() {
@@ -33,9 +33,9 @@ async fn main() {
 }
 
 async fn measure(shim: &std::path::Path, namespaces: bool, cgroups: bool) {
-    let work = tempfile::tempdir().expect("a temporary directory");
-    let owner = ownership_label::of(work.path()).expect("owner");
-    let mut config = Config::new(work.path().join("containers"), owner);
+    let work_dir = tempfile::tempdir().expect("a temporary directory");
+    let owner = ownership_label::for_work_dir(work_dir.path()).expect("owner");
+    let mut config = ContainerizerConfig::new(work_dir.path().join("containers"), owner);
     config.docker = None;
     let mut process = ProcessConfig {
         shim: shim.to_owned(),
@@ -50,21 +50,21 @@ async fn measure(shim: &std::path::Path, namespaces: bool, cgroups: bool) {
     let (sender, mut events) = mpsc::channel(256);
     let containerizer = Containerizer::new(config, sender).await.expect("start");
     let spec = |id: String, command: &str| ContainerSpec {
-        sandbox: sandbox::path(work.path(), "S0", "F0", &id, &id),
+        sandbox: sandbox::path(work_dir.path(), "S0", "F0", &id, &id),
         container_id: id,
         framework_id: "F0".into(),
         executor_id: "t".into(),
         task_id: "t".into(),
-        kind: Kind::Process,
+        kind: ContainerizerKind::Process,
         command: wire::CommandInfo {
             value: Some(command.into()),
             ..Default::default()
         },
         container: None,
-        amounts: Amounts {
+        amounts: ResourceAmounts {
             cpus: 0.1,
             mem: 32.0,
-            ..Amounts::default()
+            ..ResourceAmounts::default()
         },
         user: None,
         environment: Vec::new(),
@@ -78,29 +78,29 @@ async fn measure(shim: &std::path::Path, namespaces: bool, cgroups: bool) {
         last_output: 0,
     };
 
-    let (mut started, mut ended) = (Vec::new(), Vec::new());
+    let (mut started, mut exited) = (Vec::new(), Vec::new());
     for round in 0..LATENCY_ROUNDS {
         let spec = spec(format!("l{round}"), "true");
         let id = spec.container_id.clone();
-        let begin = Instant::now();
+        let start_time = Instant::now();
         containerizer.launch(spec).await.expect("launch");
         loop {
             match events.recv().await.expect("an event") {
-                ContainerEvent::Started { .. } => started.push(begin.elapsed()),
+                ContainerEvent::StartedContainer { .. } => started.push(start_time.elapsed()),
                 ContainerEvent::Exited { .. } => break,
                 other => panic!("{other:?}"),
             }
         }
-        ended.push(begin.elapsed());
+        exited.push(start_time.elapsed());
         containerizer.remove(&id).await.expect("remove");
     }
     print_percentiles("launch to Started", &mut started);
-    print_percentiles("launch to Exited of `true`", &mut ended);
+    print_percentiles("launch to Exited of `true`", &mut exited);
 
-    let begin = Instant::now();
+    let start_time = Instant::now();
     let (mut next, mut done) = (0, 0);
     while done < RATE_TASKS {
-        while next < RATE_TASKS && next - done < RATE_WINDOW {
+        while next < RATE_TASKS && next - done < RATE_CONCURRENCY {
             let spec = spec(format!("r{next}"), "true");
             containerizer.launch(spec).await.expect("launch");
             next += 1;
@@ -114,34 +114,34 @@ async fn measure(shim: &std::path::Path, namespaces: bool, cgroups: bool) {
     }
     println!(
         "  {:.0} tasks of `true` a second",
-        RATE_TASKS as f64 / begin.elapsed().as_secs_f64()
+        RATE_TASKS as f64 / start_time.elapsed().as_secs_f64()
     );
 
     let mut tasks = Vec::new();
-    for number in 0..SLEEPERS {
+    for number in 0..SLEEPING_TASKS {
         containerizer
             .launch(spec(format!("s{number}"), "exec sleep 1000"))
             .await
             .expect("launch");
         match events.recv().await.expect("an event") {
-            ContainerEvent::Started { started, .. } => tasks.push(started.pid),
+            ContainerEvent::StartedContainer { started, .. } => tasks.push(started.pid),
             other => panic!("{other:?}"),
         }
     }
     let mut sums = [0; 2];
-    for number in 0..SLEEPERS {
-        let file = work.path().join(format!("containers/s{number}/state"));
+    for number in 0..SLEEPING_TASKS {
+        let file = work_dir.path().join(format!("containers/s{number}/state"));
         let state = std::fs::read_to_string(file).expect("state");
         for (sum, key) in sums.iter_mut().zip(["shim=", "task="]) {
             let pid = state
                 .lines()
                 .find_map(|it| it.strip_prefix(key)?.split(' ').next());
-            *sum += pid.map_or(0, private_kib);
+            *sum += pid.map_or(0, private_memory_kib);
         }
     }
-    let [shim, task] = sums.map(|it| it / SLEEPERS as u64);
+    let [shim, task] = sums.map(|it| it / SLEEPING_TASKS as u64);
     println!("  private memory per task: shim {shim} KiB, sleep {task} KiB");
-    for number in 0..SLEEPERS {
+    for number in 0..SLEEPING_TASKS {
         containerizer
             .remove(&format!("s{number}"))
             .await
@@ -149,7 +149,7 @@ async fn measure(shim: &std::path::Path, namespaces: bool, cgroups: bool) {
     }
 }
 
-fn private_kib(pid: &str) -> u64 {
+fn private_memory_kib(pid: &str) -> u64 {
     let text = std::fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).unwrap_or_default();
     text.lines()
         .filter(|it| it.starts_with("Private_Clean") || it.starts_with("Private_Dirty"))
@@ -157,9 +157,14 @@ fn private_kib(pid: &str) -> u64 {
         .sum()
 }
 
-fn print_percentiles(what: &str, times: &mut [Duration]) {
+fn print_percentiles(label: &str, times: &mut [Duration]) {
     times.sort();
-    let at =
-        |share: usize| times[(times.len() * share / 100).min(times.len() - 1)].as_secs_f64() * 1e3;
-    println!("  {what}: p50 {:.2} ms, p99 {:.2} ms", at(50), at(99));
+    let percentile_ms = |percent: usize| {
+        times[(times.len() * percent / 100).min(times.len() - 1)].as_secs_f64() * 1e3
+    };
+    println!(
+        "  {label}: p50 {:.2} ms, p99 {:.2} ms",
+        percentile_ms(50),
+        percentile_ms(99)
+    );
 }

@@ -25,35 +25,35 @@ use std::{
     sync::atomic::{AtomicBool, Ordering},
     time::{Duration, SystemTime},
 };
-use tepui_beneath::Beneath;
-use tepui_model::truncate::{MAX_NAME, cut};
+use tepui_beneath::SafeDir;
+use tepui_model::truncate::{MAX_NAME, truncate_str};
 
 /// What is unpacked, by its name alone. The content says how.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Format {
+pub(crate) enum ArchiveFormat {
     /// Files in a `tar` or `zip` archive.
     Archive,
     /// One compressed file.
     Compressed,
 }
 
-impl Format {
+impl ArchiveFormat {
     /// The names that Mesos' fetcher unpacks.
-    pub fn of(name: &str) -> Option<Format> {
+    pub fn from_file_name(name: &str) -> Option<ArchiveFormat> {
         const ARCHIVES: [&str; 8] = [
             ".tar", ".tgz", ".tar.gz", ".tbz2", ".tar.bz2", ".txz", ".tar.xz", ".zip",
         ];
-        let ends = |suffix: &str| name.len() > suffix.len() && name.ends_with(suffix);
-        if ARCHIVES.into_iter().any(ends) {
-            Some(Format::Archive)
+        let has_suffix = |suffix: &str| name.len() > suffix.len() && name.ends_with(suffix);
+        if ARCHIVES.into_iter().any(has_suffix) {
+            Some(ArchiveFormat::Archive)
         } else {
-            ends(".gz").then_some(Format::Compressed)
+            has_suffix(".gz").then_some(ArchiveFormat::Compressed)
         }
     }
 }
 
 /// Bounds and circumstances of one extraction.
-pub(crate) struct Extraction<'a> {
+pub(crate) struct ExtractOptions<'a> {
     pub destination: &'a Path,
     pub user: Option<&'a User>,
     pub max_bytes: u64,
@@ -66,133 +66,133 @@ pub(crate) struct Extraction<'a> {
 pub(crate) fn extract(
     archive: File,
     name: &str,
-    format: Format,
-    to: &Extraction<'_>,
+    format: ArchiveFormat,
+    options: &ExtractOptions<'_>,
 ) -> Result<(), String> {
     let mut file = io::BufReader::with_capacity(64 << 10, archive);
-    file.rewind().map_err(text)?;
-    let beneath = Beneath::open(to.destination)?;
-    let mut writer = Writer {
-        to,
-        room: beneath.room(),
-        beneath,
-        bytes: 0,
-        entries: 0,
+    file.rewind().map_err(io_error_message)?;
+    let dir = SafeDir::open(options.destination)?;
+    let mut extractor = Extractor {
+        options,
+        available_bytes: dir.available_bytes(),
+        dir,
+        extracted_bytes: 0,
+        entry_count: 0,
     };
-    if format == Format::Compressed {
+    if format == ArchiveFormat::Compressed {
         let name = name.strip_suffix(".gz").unwrap_or(name);
         // At the top, wherever the compressed file lies: so does Mesos.
         let name = Path::new(name).file_name().ok_or("no file name")?;
         let mut content = flate2::bufread::MultiGzDecoder::new(file);
-        return writer.file(Path::new(name), 0o644, None, &mut content);
+        return extractor.write_file(Path::new(name), 0o644, None, &mut content);
     }
     // Names lie: many a `.tar` is compressed, and many a `.tgz` with another method.
-    let head = file.fill_buf().map_err(text)?;
-    if head.starts_with(&[0x1f, 0x8b]) {
-        writer.tar(flate2::bufread::MultiGzDecoder::new(file))
-    } else if head.starts_with(b"BZh") {
-        writer.tar(bzip2::bufread::MultiBzDecoder::new(file))
-    } else if head.starts_with(b"\xfd7zXZ\0") {
+    let magic = file.fill_buf().map_err(io_error_message)?;
+    if magic.starts_with(&[0x1f, 0x8b]) {
+        extractor.extract_tar(flate2::bufread::MultiGzDecoder::new(file))
+    } else if magic.starts_with(b"BZh") {
+        extractor.extract_tar(bzip2::bufread::MultiBzDecoder::new(file))
+    } else if magic.starts_with(b"\xfd7zXZ\0") {
         let decoder =
-            xz2::stream::Stream::new_stream_decoder(MAX_MEMORY, xz2::stream::CONCATENATED);
+            xz2::stream::Stream::new_stream_decoder(MAX_XZ_MEMORY, xz2::stream::CONCATENATED);
         let decoder = decoder.map_err(|error| error.to_string())?;
-        writer.tar(xz2::bufread::XzDecoder::new_stream(file, decoder))
-    } else if head.starts_with(&[0x28, 0xb5, 0x2f, 0xfd]) {
+        extractor.extract_tar(xz2::bufread::XzDecoder::new_stream(file, decoder))
+    } else if magic.starts_with(&[0x28, 0xb5, 0x2f, 0xfd]) {
         Err("compressed with zstd, which is not supported: use gzip, bzip2 or xz".into())
-    } else if head.starts_with(b"PK") || name.ends_with(".zip") {
+    } else if magic.starts_with(b"PK") || name.ends_with(".zip") {
         // One that unpacks itself begins as a program.
-        writer.zip(file)
+        extractor.extract_zip(file)
     } else {
-        writer.tar(file)
+        extractor.extract_tar(file)
     }
 }
 
-struct Writer<'a> {
-    to: &'a Extraction<'a>,
-    beneath: Beneath,
+struct Extractor<'a> {
+    options: &'a ExtractOptions<'a>,
+    dir: SafeDir,
     /// Bytes that may still be written, holes not counted.
-    room: u64,
-    bytes: u64,
-    entries: u64,
+    available_bytes: u64,
+    extracted_bytes: u64,
+    entry_count: u64,
 }
 
-impl Writer<'_> {
-    fn tar(&mut self, mut content: impl Read) -> Result<(), String> {
-        let mut first = Vec::new();
-        let read = content.by_ref().take(512).read_to_end(&mut first);
-        read.map_err(text)?;
+impl Extractor<'_> {
+    fn extract_tar(&mut self, mut content: impl Read) -> Result<(), String> {
+        let mut first_block = Vec::new();
+        let read = content.by_ref().take(512).read_to_end(&mut first_block);
+        read.map_err(io_error_message)?;
         // The name of the whole archive (`tar --label`): a header without a size.
-        if first.get(156) == Some(&b'V') {
-            first.clear();
+        if first_block.get(156) == Some(&b'V') {
+            first_block.clear();
         }
-        let left = Cell::new(0);
-        let mut archive = tar::Archive::new(Bounded {
-            content: first.chain(content),
-            left: &left,
-            what: "an entry with endless headers",
+        let remaining = Cell::new(0);
+        let mut archive = tar::Archive::new(SizeLimitedReader {
+            inner: first_block.chain(content),
+            remaining: &remaining,
+            limit_error: "an entry with endless headers",
         });
-        let mut entries = archive.entries().map_err(text)?;
+        let mut entries = archive.entries().map_err(io_error_message)?;
         let mut next = || {
-            left.set(MAX_HEADERS);
+            remaining.set(MAX_HEADER_BYTES);
             let entry = entries.next();
-            left.set(u64::MAX);
+            remaining.set(u64::MAX);
             entry
         };
         // Hard links whose files are still to come.
-        let mut waiting: Vec<(PathBuf, PathBuf)> = Vec::new();
-        let mut waiting_bytes = 0;
+        let mut pending_links: Vec<(PathBuf, PathBuf)> = Vec::new();
+        let mut pending_bytes = 0;
         while let Some(entry) = next() {
-            let mut entry = entry.map_err(text)?;
-            let mut path = entry.path().map_err(text)?.into_owned();
-            let named = |path: &Path, error: String| format!("entry {}: {error}", shown(path));
-            self.count_entry().map_err(|it| named(&path, it))?;
+            let mut entry = entry.map_err(io_error_message)?;
+            let mut path = entry.path().map_err(io_error_message)?.into_owned();
+            let entry_error = |path: &Path, error: String| format!("entry {}: {error}", display_path(path));
+            self.count_entry().map_err(|it| entry_error(&path, it))?;
             let mode = entry.header().mode().unwrap_or(0o644);
             let modified = entry.header().mtime().ok();
-            let link = entry.link_name().map_err(text)?.map(|it| it.into_owned());
+            let link = entry.link_name().map_err(io_error_message)?.map(|it| it.into_owned());
             let target = || link.as_deref().ok_or("a link without a target");
             // The oldest archives know folders by their last letter alone.
-            let is_folder = entry.path_bytes().ends_with(b"/");
+            let is_dir = entry.path_bytes().ends_with(b"/");
             let result = match entry.header().entry_type().as_byte() {
-                b'5' | b'D' => self.folder(&path, mode),
+                b'5' | b'D' => self.create_dir(&path, mode),
                 b'2' => target()
                     .map_err(Into::into)
-                    .and_then(|it| Ok(self.beneath.symlink(&path, it)?)),
-                b'1' => match target().map(|it| self.beneath.hard_link(&path, it)) {
+                    .and_then(|it| Ok(self.dir.symlink(&path, it)?)),
+                b'1' => match target().map(|it| self.dir.hard_link(&path, it)) {
                     Ok(Ok(false)) => {
                         let target = target()?.to_owned();
-                        waiting_bytes += path.as_os_str().len() + target.as_os_str().len();
-                        waiting.push((path.clone(), target));
-                        match waiting_bytes + waiting.len() * size_of::<(PathBuf, PathBuf)>() {
-                            ..=MAX_WAITING => Ok(()),
+                        pending_bytes += path.as_os_str().len() + target.as_os_str().len();
+                        pending_links.push((path.clone(), target));
+                        match pending_bytes + pending_links.len() * size_of::<(PathBuf, PathBuf)>() {
+                            ..=MAX_PENDING_LINK_BYTES => Ok(()),
                             _ => Err(format!(
                                 "more than {} of hard links before their files",
-                                crate::messages::bytes(MAX_WAITING as u64)
+                                crate::messages::format_bytes(MAX_PENDING_LINK_BYTES as u64)
                             )),
                         }
                     }
                     Ok(other) => Ok(other.map(drop)?),
                     Err(error) => Err(error.into()),
                 },
-                b'6' => Ok(self.beneath.fifo(&path, mode & 0o755)?),
-                b'3' | b'4' => self.device(&path, entry.header()),
+                b'6' => Ok(self.dir.create_fifo(&path, mode & 0o755)?),
+                b'3' | b'4' => self.create_device(&path, entry.header()),
                 // A header for all members.
                 b'g' => Ok(()),
-                _ if is_folder => self.folder(&path, mode),
+                _ if is_dir => self.create_dir(&path, mode),
                 // Whatever else there may be, `tar` takes it for a file.
-                _ => match Sparse::of(&mut entry) {
-                    Ok(None) => self.file(&path, mode, modified, &mut entry),
+                _ => match SparseReader::parse_headers(&mut entry) {
+                    Ok(None) => self.write_file(&path, mode, modified, &mut entry),
                     Ok(Some((name, map))) => {
                         path = name.unwrap_or(path);
-                        self.file(&path, mode, modified, &mut Sparse::new(map, &mut entry))
+                        self.write_file(&path, mode, modified, &mut SparseReader::new(map, &mut entry))
                     }
                     Err(error) => Err(error),
                 },
             };
-            result.map_err(|it| named(&path, it))?;
+            result.map_err(|it| entry_error(&path, it))?;
         }
-        for (path, target) in waiting {
-            if !self.beneath.hard_link(&path, &target)? {
-                let (path, target) = (shown(&path), shown(&target));
+        for (path, target) in pending_links {
+            if !self.dir.hard_link(&path, &target)? {
+                let (path, target) = (display_path(&path), display_path(&target));
                 return Err(format!(
                     "entry {path}: a hard link to {target}, which is not there"
                 ));
@@ -201,18 +201,18 @@ impl Writer<'_> {
         Ok(())
     }
 
-    fn zip(&mut self, content: impl Read + Seek) -> Result<(), String> {
+    fn extract_zip(&mut self, inner: impl Read + Seek) -> Result<(), String> {
         // What it holds is listed at its end, and that list is held in memory.
-        let left = Cell::new(MAX_LIST);
-        let content = Bounded {
-            content,
-            left: &left,
-            what: "a list of entries that is too long",
+        let remaining = Cell::new(MAX_ZIP_DIRECTORY_BYTES);
+        let inner = SizeLimitedReader {
+            inner,
+            remaining: &remaining,
+            limit_error: "a list of entries that is too long",
         };
-        let mut archive = zip::ZipArchive::new(content).map_err(|it| it.to_string())?;
-        left.set(u64::MAX);
-        for at in 0..archive.len() {
-            let mut entry = archive.by_index(at).map_err(|it| it.to_string())?;
+        let mut archive = zip::ZipArchive::new(inner).map_err(|it| it.to_string())?;
+        remaining.set(u64::MAX);
+        for index in 0..archive.len() {
+            let mut entry = archive.by_index(index).map_err(|it| it.to_string())?;
             let mut name = entry.name().map_err(|it| it.to_string())?.into_owned();
             // Some programs of Windows write their own separators.
             if !name.contains('/') {
@@ -229,55 +229,55 @@ impl Writer<'_> {
                     if entry.is_symlink() {
                         let mut target = Vec::new();
                         // A path longer than the kernel takes is none.
-                        let most = libc::PATH_MAX as u64;
+                        let max_len = libc::PATH_MAX as u64;
                         (&mut entry)
-                            .take(most)
+                            .take(max_len)
                             .read_to_end(&mut target)
-                            .map_err(text)?;
+                            .map_err(io_error_message)?;
                         let target = Path::new(OsStr::from_bytes(&target));
-                        Ok(self.beneath.symlink(path, target)?)
+                        Ok(self.dir.symlink(path, target)?)
                     } else if name.ends_with('/') {
-                        self.folder(path, mode)
+                        self.create_dir(path, mode)
                     } else if matches!(mode & libc::S_IFMT, 0 | libc::S_IFREG) {
-                        self.file(path, mode, modified.map(u64::from), &mut entry)
+                        self.write_file(path, mode, modified.map(u64::from), &mut entry)
                     } else {
                         Err("only files, folders and links are allowed".into())
                     }
                 })
-                .map_err(|error: String| format!("entry {}: {error}", cut(&name, MAX_NAME)))?;
+                .map_err(|error: String| format!("entry {}: {error}", truncate_str(&name, MAX_NAME)))?;
         }
         Ok(())
     }
 
     fn count_entry(&mut self) -> Result<(), String> {
-        self.entries += 1;
-        if self.entries > self.to.max_entries {
-            return Err(format!("more than {} entries", self.to.max_entries));
+        self.entry_count += 1;
+        if self.entry_count > self.options.max_entries {
+            return Err(format!("more than {} entries", self.options.max_entries));
         }
         Ok(())
     }
 
     /// As `tar`, which the kernel lets make devices for root alone. An agent that is root's must
     /// not lend that right.
-    fn device(&self, path: &Path, header: &tar::Header) -> Result<(), String> {
-        if self.to.user.is_none_or(|it| it.uid != 0) {
+    fn create_device(&self, path: &Path, header: &tar::Header) -> Result<(), String> {
+        if self.options.user.is_none_or(|it| it.uid != 0) {
             return Err("devices are for tasks of root alone".into());
         }
-        let number = |it: io::Result<Option<u32>>| it.map(Option::unwrap_or_default).map_err(text);
+        let number = |it: io::Result<Option<u32>>| it.map(Option::unwrap_or_default).map_err(io_error_message);
         let number = (
             number(header.device_major())?,
             number(header.device_minor())?,
         );
         let is_block = header.entry_type().is_block_special();
         let mode = header.mode().unwrap_or(0o600) & 0o777;
-        Ok(self.beneath.device(path, is_block, number, mode)?)
+        Ok(self.dir.create_device(path, is_block, number, mode)?)
     }
 
-    fn folder(&self, path: &Path, mode: u32) -> Result<(), String> {
-        Ok(self.beneath.folder(path, mode & 0o755 | 0o700)?)
+    fn create_dir(&self, path: &Path, mode: u32) -> Result<(), String> {
+        Ok(self.dir.create_dir(path, mode & 0o755 | 0o700)?)
     }
 
-    fn file(
+    fn write_file(
         &mut self,
         path: &Path,
         mode: u32,
@@ -285,11 +285,11 @@ impl Writer<'_> {
         content: &mut dyn Read,
     ) -> Result<(), String> {
         // Set-user-id bits and the like stay behind, as does writing by others.
-        let mut file = self.beneath.file(path, mode & 0o755 | 0o400)?;
+        let mut file = self.dir.create_file(path, mode & 0o755 | 0o400)?;
         let mut buffer = vec![0; 64 << 10];
         let mut length = 0;
         loop {
-            if self.to.cancelled.load(Ordering::Relaxed) {
+            if self.options.cancelled.load(Ordering::Relaxed) {
                 return Err("cancelled".into());
             }
             let count = match content.read(&mut buffer) {
@@ -298,117 +298,117 @@ impl Writer<'_> {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
                 Err(error) => return Err(error.to_string()),
             };
-            self.bytes += count as u64;
+            self.extracted_bytes += count as u64;
             length += count as u64;
-            if self.bytes > self.to.max_bytes {
+            if self.extracted_bytes > self.options.max_bytes {
                 return Err(format!(
                     "unpacks to more than the limit of {}",
-                    crate::messages::bytes(self.to.max_bytes)
+                    crate::messages::format_bytes(self.options.max_bytes)
                 ));
             }
             // Holes stay holes.
             if count == buffer.len() && buffer.iter().all(|it| *it == 0) {
-                file.seek(SeekFrom::Current(count as i64)).map_err(text)?;
+                file.seek(SeekFrom::Current(count as i64)).map_err(io_error_message)?;
             } else {
-                let room = self.room.checked_sub(count as u64);
-                self.room = room.ok_or("unpacks to more than the disk has room for")?;
-                file.write_all(&buffer[..count]).map_err(text)?;
+                let remaining = self.available_bytes.checked_sub(count as u64);
+                self.available_bytes = remaining.ok_or("unpacks to more than the disk has room for")?;
+                file.write_all(&buffer[..count]).map_err(io_error_message)?;
             }
         }
-        file.set_len(length).map_err(text)?;
+        file.set_len(length).map_err(io_error_message)?;
         // Compiled Python is valid for a source of one time only.
         match modified.and_then(|it| SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(it))) {
-            Some(time) => file.set_modified(time).map_err(text),
+            Some(time) => file.set_modified(time).map_err(io_error_message),
             None => Ok(()),
         }
     }
 }
 
 /// Most bytes of the headers of one entry, which are held in memory.
-const MAX_HEADERS: u64 = 1 << 20;
+const MAX_HEADER_BYTES: u64 = 1 << 20;
 
 /// Most bytes of the list in a `zip` file: some 150,000 entries with names of usual length.
-const MAX_LIST: u64 = 16 << 20;
+const MAX_ZIP_DIRECTORY_BYTES: u64 = 16 << 20;
 
 /// Most bytes of hard links that wait for their files.
-const MAX_WAITING: usize = 16 << 20;
+const MAX_PENDING_LINK_BYTES: usize = 16 << 20;
 
 /// Most memory that may be needed to read an `xz` file; `xz -9` needs half of it.
-const MAX_MEMORY: u64 = 128 << 20;
+const MAX_XZ_MEMORY: u64 = 128 << 20;
 
 /// A reader that fails behind so many bytes.
-struct Bounded<'a, R> {
-    content: R,
-    left: &'a Cell<u64>,
+struct SizeLimitedReader<'a, R> {
+    inner: R,
+    remaining: &'a Cell<u64>,
     /// What it is then.
-    what: &'static str,
+    limit_error: &'static str,
 }
 
-impl<R: Seek> Seek for Bounded<'_, R> {
-    fn seek(&mut self, to: SeekFrom) -> io::Result<u64> {
-        self.content.seek(to)
+impl<R: Seek> Seek for SizeLimitedReader<'_, R> {
+    fn seek(&mut self, position: SeekFrom) -> io::Result<u64> {
+        self.inner.seek(position)
     }
 }
 
-impl<R: Read> Read for Bounded<'_, R> {
+impl<R: Read> Read for SizeLimitedReader<'_, R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let left = self.left.get();
-        if left == 0 {
-            return Err(io::Error::other(self.what));
+        let remaining = self.remaining.get();
+        if remaining == 0 {
+            return Err(io::Error::other(self.limit_error));
         }
-        let most = usize::try_from(left).map_or(buffer.len(), |it| it.min(buffer.len()));
-        let count = self.content.read(&mut buffer[..most])?;
-        self.left.set(left - count as u64);
+        let max_len = usize::try_from(remaining).map_or(buffer.len(), |it| it.min(buffer.len()));
+        let count = self.inner.read(&mut buffer[..max_len])?;
+        self.remaining.set(remaining - count as u64);
         Ok(count)
     }
 }
 
 /// Pieces of one file with holes that are held in memory: 16 MB.
-const MAX_PIECES: u64 = 1 << 20;
+const MAX_SPARSE_SEGMENTS: u64 = 1 << 20;
 
 /// Pieces of a file with holes: where each begins, and how long it is.
-type Map = Vec<(u64, u64)>;
+type SparseMap = Vec<(u64, u64)>;
 
 /// A file with holes as the newer formats of `tar` write it: the map of its pieces, then the
 /// pieces. (Those of the old format are put together by the library.)
-struct Sparse<R> {
+struct SparseReader<R> {
     /// The pieces ahead, the next one last; behind the last an empty one at the file's end.
-    pieces: Map,
-    at: u64,
-    content: R,
+    segments: SparseMap,
+    position: u64,
+    inner: R,
 }
 
-impl<R: Read> Sparse<R> {
-    fn new(mut pieces: Map, content: R) -> Sparse<R> {
-        pieces.reverse();
-        Sparse {
-            pieces,
-            at: 0,
-            content,
+impl<R: Read> SparseReader<R> {
+    fn new(mut segments: SparseMap, inner: R) -> SparseReader<R> {
+        segments.reverse();
+        SparseReader {
+            segments,
+            position: 0,
+            inner,
         }
     }
 }
 
-impl Sparse<()> {
+impl SparseReader<()> {
     /// The true name and the map, if it is such a file. Reads the map off its content.
-    fn of(entry: &mut tar::Entry<'_, impl Read>) -> Result<Option<(Option<PathBuf>, Map)>, String> {
-        let mut in_content = false;
+    fn parse_headers(entry: &mut tar::Entry<'_, impl Read>) -> Result<Option<(Option<PathBuf>, SparseMap)>, String> {
+        let mut map_in_content = false;
         let (mut size, mut name) = (None, None);
         let mut numbers = Vec::new();
-        for it in entry.pax_extensions().map_err(text)?.into_iter().flatten() {
-            let it = it.map_err(text)?;
-            match it.key().unwrap_or_default() {
-                "GNU.sparse.major" => in_content = it.value_bytes() == b"1",
+        for extension in entry.pax_extensions().map_err(io_error_message)?.into_iter().flatten() {
+            let extension = extension.map_err(io_error_message)?;
+            match extension.key().unwrap_or_default() {
+                "GNU.sparse.major" => map_in_content = extension.value_bytes() == b"1",
                 "GNU.sparse.realsize" | "GNU.sparse.size" => {
-                    size = Some(number(it.value_bytes())?);
+                    size = Some(parse_sparse_number(extension.value_bytes())?);
                 }
                 "GNU.sparse.name" => {
-                    name = Some(PathBuf::from(OsStr::from_bytes(it.value_bytes())))
+                    name = Some(PathBuf::from(OsStr::from_bytes(extension.value_bytes())))
                 }
                 // The versions before had the map here: number by number, or as one list.
                 "GNU.sparse.offset" | "GNU.sparse.numbytes" | "GNU.sparse.map" => {
-                    for digits in it.value_bytes().split(|it| *it == b',') {
-                        numbers.push(number(digits)?);
+                    for digits in extension.value_bytes().split(|it| *it == b',') {
+                        numbers.push(parse_sparse_number(digits)?);
                     }
                 }
                 _ => {}
@@ -417,76 +417,76 @@ impl Sparse<()> {
         let Some(size) = size else {
             return Ok(None);
         };
-        let mut pieces: Map = match in_content {
-            true => Sparse::map(entry)?,
+        let mut segments: SparseMap = match map_in_content {
+            true => SparseReader::read_map(entry)?,
             false => numbers.chunks_exact(2).map(|it| (it[0], it[1])).collect(),
         };
-        pieces.push((size, 0));
-        Ok(Some((name, pieces)))
+        segments.push((size, 0));
+        Ok(Some((name, segments)))
     }
 
     /// Reads the map that stands before the pieces.
-    fn map(entry: &mut tar::Entry<'_, impl Read>) -> Result<Map, String> {
+    fn read_map(entry: &mut tar::Entry<'_, impl Read>) -> Result<SparseMap, String> {
         // Numbers, a line each, filled up to a whole block: how many pieces, then the pieces.
-        let mut read = 0_usize;
-        let mut line = || {
+        let mut bytes_read = 0_usize;
+        let mut read_line = || {
             let mut digits = Vec::new();
             let mut byte = [0];
             loop {
-                entry.read_exact(&mut byte).map_err(text)?;
-                read += 1;
+                entry.read_exact(&mut byte).map_err(io_error_message)?;
+                bytes_read += 1;
                 match byte[0] {
-                    b'\n' => return Ok((number(&digits)?, read)),
+                    b'\n' => return Ok((parse_sparse_number(&digits)?, bytes_read)),
                     digit if digits.len() < 20 => digits.push(digit),
                     _ => return Err("a map of holes that is none".to_owned()),
                 }
             }
         };
-        let (count, mut read) = line()?;
-        if count > MAX_PIECES {
-            return Err(format!("more than {MAX_PIECES} holes"));
+        let (count, mut bytes_read) = read_line()?;
+        if count > MAX_SPARSE_SEGMENTS {
+            return Err(format!("more than {MAX_SPARSE_SEGMENTS} holes"));
         }
-        let mut pieces = Vec::new();
+        let mut segments = Vec::new();
         for _ in 0..count {
-            let (offset, (length, now)) = (line()?.0, line()?);
-            read = now;
-            pieces.push((offset, length));
+            let (offset, (length, total_read)) = (read_line()?.0, read_line()?);
+            bytes_read = total_read;
+            segments.push((offset, length));
         }
-        let rest = (read.next_multiple_of(512) - read) as u64;
-        io::copy(&mut entry.take(rest), &mut io::sink()).map_err(text)?;
-        Ok(pieces)
+        let padding = (bytes_read.next_multiple_of(512) - bytes_read) as u64;
+        io::copy(&mut entry.take(padding), &mut io::sink()).map_err(io_error_message)?;
+        Ok(segments)
     }
 }
 
-impl<R: Read> Read for Sparse<R> {
+impl<R: Read> Read for SparseReader<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while let Some((offset, length)) = self.pieces.last_mut() {
-            let most =
-                |left: u64| usize::try_from(left).map_or(buffer.len(), |it| it.min(buffer.len()));
-            if self.at < *offset {
-                let count = most(*offset - self.at);
+        while let Some((offset, length)) = self.segments.last_mut() {
+            let max_len =
+                |remaining: u64| usize::try_from(remaining).map_or(buffer.len(), |it| it.min(buffer.len()));
+            if self.position < *offset {
+                let count = max_len(*offset - self.position);
                 buffer[..count].fill(0);
-                self.at += count as u64;
+                self.position += count as u64;
                 return Ok(count);
             }
             if *length > 0 {
-                let most = most(*length);
-                let count = self.content.read(&mut buffer[..most])?;
+                let max_len = max_len(*length);
+                let count = self.inner.read(&mut buffer[..max_len])?;
                 if count == 0 {
                     return Err(io::ErrorKind::UnexpectedEof.into());
                 }
-                self.at += count as u64;
+                self.position += count as u64;
                 *offset += count as u64;
                 *length -= count as u64;
                 return Ok(count);
             }
-            self.pieces.pop();
+            self.segments.pop();
         }
         Ok(0)
     }
 }
 
-fn number(digits: &[u8]) -> Result<u64, String> {
+fn parse_sparse_number(digits: &[u8]) -> Result<u64, String> {
     let digits = std::str::from_utf8(digits)
         .ok()
         .and_then(|it| it.parse().ok());
@@ -494,16 +494,16 @@ fn number(digits: &[u8]) -> Result<u64, String> {
 }
 
 /// A name of the archive's, as a message may have it.
-fn shown(path: &Path) -> String {
-    cut(&path.to_string_lossy(), MAX_NAME).into_owned()
+fn display_path(path: &Path) -> String {
+    truncate_str(&path.to_string_lossy(), MAX_NAME).into_owned()
 }
 
-fn text(error: io::Error) -> String {
-    let packed = error.get_ref().and_then(|it| it.downcast_ref());
-    match packed {
+fn io_error_message(error: io::Error) -> String {
+    let xz_error = error.get_ref().and_then(|it| it.downcast_ref());
+    match xz_error {
         Some(xz2::stream::Error::MemLimit) => format!(
             "it cannot be unpacked with {} of memory: pack it with `xz -9` at most",
-            crate::messages::bytes(MAX_MEMORY)
+            crate::messages::format_bytes(MAX_XZ_MEMORY)
         ),
         _ => error.to_string(),
     }

@@ -8,27 +8,27 @@ use std::{
     process::Command,
 };
 
-enum Entry<'a> {
+enum TarEntry<'a> {
     File(&'a str, &'a [u8]),
-    Link(&'a str, &'a str),
-    Hard(&'a str, &'a str),
-    Folder(&'a str, u32),
-    Kind(&'a str, tar::EntryType),
+    Symlink(&'a str, &'a str),
+    HardLink(&'a str, &'a str),
+    Dir(&'a str, u32),
+    OfType(&'a str, tar::EntryType),
 }
 
 /// Writes headers by hand: the crate's own builder refuses what an attacker would write.
-fn tar_of(entries: &[Entry<'_>]) -> Vec<u8> {
+fn build_tar(entries: &[TarEntry<'_>]) -> Vec<u8> {
     let mut out = Vec::new();
     for entry in entries {
         let (name, kind, link, content): (_, _, _, &[u8]) = match entry {
-            Entry::File(name, content) => (name, tar::EntryType::Regular, "", *content),
-            Entry::Link(name, to) => (name, tar::EntryType::Symlink, *to, b""),
-            Entry::Hard(name, to) => (name, tar::EntryType::Link, *to, b""),
-            Entry::Folder(name, _) => (name, tar::EntryType::Directory, "", b""),
-            Entry::Kind(name, kind) => (name, *kind, "", b""),
+            TarEntry::File(name, content) => (name, tar::EntryType::Regular, "", *content),
+            TarEntry::Symlink(name, target) => (name, tar::EntryType::Symlink, *target, b""),
+            TarEntry::HardLink(name, target) => (name, tar::EntryType::Link, *target, b""),
+            TarEntry::Dir(name, _) => (name, tar::EntryType::Directory, "", b""),
+            TarEntry::OfType(name, kind) => (name, *kind, "", b""),
         };
         let mode = match entry {
-            Entry::Folder(_, mode) => *mode,
+            TarEntry::Dir(_, mode) => *mode,
             _ => 0o4755,
         };
         let mut header = tar::Header::new_ustar();
@@ -48,40 +48,40 @@ fn tar_of(entries: &[Entry<'_>]) -> Vec<u8> {
 }
 
 /// A sandbox inside of a directory that must stay as it is.
-struct World {
-    outer: tempfile::TempDir,
+struct TestSandbox {
+    parent: tempfile::TempDir,
     max_entries: u64,
 }
 
-impl World {
-    fn new() -> World {
-        let outer = tempfile::tempdir().expect("a temporary directory");
-        fs::create_dir(outer.path().join("sandbox")).expect("sandbox");
-        fs::write(outer.path().join("precious"), "precious").expect("precious");
-        World {
-            outer,
+impl TestSandbox {
+    fn new() -> TestSandbox {
+        let parent = tempfile::tempdir().expect("a temporary directory");
+        fs::create_dir(parent.path().join("sandbox")).expect("sandbox");
+        fs::write(parent.path().join("precious"), "precious").expect("precious");
+        TestSandbox {
+            parent,
             max_entries: 100,
         }
     }
 
     fn sandbox(&self) -> PathBuf {
-        self.outer.path().join("sandbox")
+        self.parent.path().join("sandbox")
     }
 
     fn extract(&self, name: &str, bytes: &[u8]) -> Result<(), String> {
-        self.extract_for(None, name, bytes)
+        self.extract_as(None, name, bytes)
     }
 
-    fn extract_for(&self, user: Option<&User>, name: &str, bytes: &[u8]) -> Result<(), String> {
-        let archive = self.outer.path().join("archive");
+    fn extract_as(&self, user: Option<&User>, name: &str, bytes: &[u8]) -> Result<(), String> {
+        let archive = self.parent.path().join("archive");
         fs::write(&archive, bytes).expect("archive");
         let file = File::open(&archive).expect("open");
         fs::remove_file(&archive).expect("remove");
         let result = extract(
             file,
             name,
-            Format::of(name).expect("a known suffix"),
-            &Extraction {
+            ArchiveFormat::from_file_name(name).expect("a known suffix"),
+            &ExtractOptions {
                 destination: &self.sandbox(),
                 user,
                 max_bytes: 1 << 20,
@@ -89,12 +89,12 @@ impl World {
                 cancelled: &AtomicBool::new(false),
             },
         );
-        let outside: Vec<_> = fs::read_dir(self.outer.path())
+        let outside: Vec<_> = fs::read_dir(self.parent.path())
             .expect("outer")
             .map(|it| it.expect("entry").file_name())
             .collect();
         assert_eq!(outside.len(), 2, "something appeared outside: {outside:?}");
-        let precious = fs::read_to_string(self.outer.path().join("precious"));
+        let precious = fs::read_to_string(self.parent.path().join("precious"));
         assert_eq!(precious.ok().as_deref(), Some("precious"));
         result
     }
@@ -105,96 +105,96 @@ impl World {
 }
 
 #[test]
-fn hostile_entries_are_refused() {
-    use Entry::{File, Folder, Hard, Kind, Link};
-    let cases: Vec<(&str, Vec<Entry<'_>>)> = vec![
+fn malicious_entries_are_rejected() {
+    use TarEntry::{File, Dir, HardLink, OfType, Symlink};
+    let cases: Vec<(&str, Vec<TarEntry<'_>>)> = vec![
         ("parent", vec![File("../evil", b"x")]),
         ("deep parent", vec![File("a/../../evil", b"x")]),
         ("behind the top", vec![File("/../evil", b"x")]),
-        ("parent folder", vec![Folder("..", 0o700)]),
-        ("link elsewhere", vec![Link("../evil", "x")]),
+        ("parent folder", vec![Dir("..", 0o700)]),
+        ("link elsewhere", vec![Symlink("../evil", "x")]),
         (
             "pipe elsewhere",
-            vec![Kind("../evil", tar::EntryType::Fifo)],
+            vec![OfType("../evil", tar::EntryType::Fifo)],
         ),
         (
             "through a link up",
-            vec![Link("a", ".."), File("a/evil", b"x")],
+            vec![Symlink("a", ".."), File("a/evil", b"x")],
         ),
         (
             "through an absolute link",
-            vec![Link("a", "/tmp"), File("a/tepui-evil", b"x")],
+            vec![Symlink("a", "/tmp"), File("a/tepui-evil", b"x")],
         ),
         (
             "a folder through a link",
-            vec![Link("a", ".."), Folder("a/evil", 0o755)],
+            vec![Symlink("a", ".."), Dir("a/evil", 0o755)],
         ),
         (
             "up behind links",
             vec![
-                Link("d/e/s", "../.."),
-                Link("t", "d/e/s/.."),
+                Symlink("d/e/s", "../.."),
+                Symlink("t", "d/e/s/.."),
                 File("t/evil", b"x"),
             ],
         ),
-        ("links in a circle", vec![Link("a", "a"), File("a/x", b"x")]),
-        ("hard link outside", vec![Hard("a", "../precious")]),
+        ("links in a circle", vec![Symlink("a", "a"), File("a/x", b"x")]),
+        ("hard link outside", vec![HardLink("a", "../precious")]),
         (
             "hard link through a link",
-            vec![Link("l", ".."), Hard("a", "l/precious")],
+            vec![Symlink("l", ".."), HardLink("a", "l/precious")],
         ),
-        ("hard link to nothing", vec![Hard("a", "b")]),
+        ("hard link to nothing", vec![HardLink("a", "b")]),
         (
             "hard link to a folder",
-            vec![Folder("d", 0o755), Hard("a", "d")],
+            vec![Dir("d", 0o755), HardLink("a", "d")],
         ),
-        ("device", vec![Kind("a", tar::EntryType::Char)]),
-        ("block device", vec![Kind("a", tar::EntryType::Block)]),
+        ("device", vec![OfType("a", tar::EntryType::Char)]),
+        ("block device", vec![OfType("a", tar::EntryType::Block)]),
         ("empty path", vec![File(".", b"x")]),
         (
             "a folder in the way",
-            vec![File("d/a", b"x"), Link("d", "/etc")],
+            vec![File("d/a", b"x"), Symlink("d", "/etc")],
         ),
     ];
     for (name, entries) in cases {
-        let world = World::new();
-        assert!(world.extract("a.tar", &tar_of(&entries)).is_err(), "{name}");
+        let fixture = TestSandbox::new();
+        assert!(fixture.extract("a.tar", &build_tar(&entries)).is_err(), "{name}");
     }
 }
 
 /// Path, kind, mode, target, content, names and time of everything below a folder.
-fn listing(folder: &Path) -> Vec<String> {
-    let mut all = Vec::new();
-    let mut pending = vec![folder.to_owned()];
+fn list_tree(dir: &Path) -> Vec<String> {
+    let mut lines = Vec::new();
+    let mut pending = vec![dir.to_owned()];
     while let Some(next) = pending.pop() {
         for entry in fs::read_dir(&next).expect("read").flatten() {
-            let (path, it) = (entry.path(), entry.metadata().expect("stat"));
-            let name = path.strip_prefix(folder).expect("below").display();
-            let mode = it.permissions().mode() & 0o7777;
-            all.push(if it.is_dir() {
+            let (path, metadata) = (entry.path(), entry.metadata().expect("stat"));
+            let name = path.strip_prefix(dir).expect("below").display();
+            let mode = metadata.permissions().mode() & 0o7777;
+            lines.push(if metadata.is_dir() {
                 pending.push(path.clone());
                 format!("{name}/ {mode:o}")
-            } else if it.is_symlink() {
+            } else if metadata.is_symlink() {
                 let target = fs::read_link(&path).expect("link");
-                format!("{name} -> {} {}", target.display(), it.nlink())
-            } else if it.is_file() {
+                format!("{name} -> {} {}", target.display(), metadata.nlink())
+            } else if metadata.is_file() {
                 let content = fs::read_to_string(&path).expect("text");
-                format!("{name} {mode:o} {content:?} {} {}", it.nlink(), it.mtime())
+                format!("{name} {mode:o} {content:?} {} {}", metadata.nlink(), metadata.mtime())
             } else {
-                format!("{name} {mode:o} {:o}", it.mode() & libc::S_IFMT)
+                format!("{name} {mode:o} {:o}", metadata.mode() & libc::S_IFMT)
             });
         }
     }
-    all.sort();
-    all
+    lines.sort();
+    lines
 }
 
 /// What `tar` makes of the same archive, as a user who is not root.
-fn by_tar(archive: &[u8]) -> Vec<String> {
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    let file = folder.path().join("archive");
+fn extract_with_system_tar(archive: &[u8]) -> Vec<String> {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let file = dir.path().join("archive");
     fs::write(&file, archive).expect("archive");
-    let unpacked = folder.path().join("unpacked");
+    let unpacked = dir.path().join("unpacked");
     fs::create_dir(&unpacked).expect("create");
     let output = Command::new("sh")
         .args(["-c", "umask 022; exec tar --no-same-owner -x -f ../archive"])
@@ -202,21 +202,21 @@ fn by_tar(archive: &[u8]) -> Vec<String> {
         .output()
         .expect("run tar");
     assert!(output.status.success(), "{output:?}");
-    listing(&unpacked)
+    list_tree(&unpacked)
 }
 
 #[test]
-fn what_tar_unpacks_is_unpacked_like_that() {
-    use Entry::{File, Folder, Hard, Kind, Link};
-    let cases: Vec<(&str, Vec<Entry<'_>>)> = vec![
+fn extraction_matches_system_tar() {
+    use TarEntry::{File, Dir, HardLink, OfType, Symlink};
+    let cases: Vec<(&str, Vec<TarEntry<'_>>)> = vec![
         (
             "a packed environment",
             vec![
-                Folder("env/", 0o755),
-                Link("env/bin/python3", "/usr/bin/python3"),
-                Link("env/bin/python", "python3"),
-                Folder("env/lib/", 0o755),
-                Link("env/lib64", "lib"),
+                Dir("env/", 0o755),
+                Symlink("env/bin/python3", "/usr/bin/python3"),
+                Symlink("env/bin/python", "python3"),
+                Dir("env/lib/", 0o755),
+                Symlink("env/lib64", "lib"),
                 File("env/lib64/site.py", b"pass"),
             ],
         ),
@@ -224,59 +224,59 @@ fn what_tar_unpacks_is_unpacked_like_that() {
             "a leading slash",
             vec![
                 File("/opt/app/run", b"x"),
-                Hard("/opt/app/go", "/opt/app/run"),
+                HardLink("/opt/app/go", "/opt/app/run"),
             ],
         ),
         (
             "links that leave",
-            vec![Link("a", ".."), Link("d/b", "../../../etc")],
+            vec![Symlink("a", ".."), Symlink("d/b", "../../../etc")],
         ),
-        ("a pipe", vec![Kind("run/pipe", tar::EntryType::Fifo)]),
-        ("a dot", vec![Folder("./", 0o755), File("./x", b"x")]),
+        ("a pipe", vec![OfType("run/pipe", tar::EntryType::Fifo)]),
+        ("a dot", vec![Dir("./", 0o755), File("./x", b"x")]),
         (
             "a link, later a folder",
             vec![
-                Folder("real/", 0o755),
-                Link("d", "real"),
-                Folder("d/", 0o755),
+                Dir("real/", 0o755),
+                Symlink("d", "real"),
+                Dir("d/", 0o755),
                 File("d/x", b"x"),
             ],
         ),
         (
             "a link, later a file",
-            vec![Link("a", "b"), File("a", b"x")],
+            vec![Symlink("a", "b"), File("a", b"x")],
         ),
         ("twice", vec![File("a", b"first"), File("a", b"second")]),
         (
             "twice, and once by another name",
-            vec![File("a", b"first"), Hard("b", "a"), File("a", b"second")],
+            vec![File("a", b"first"), HardLink("b", "a"), File("a", b"second")],
         ),
         (
             "a hard link to itself",
-            vec![File("a", b"x"), Hard("b", "a"), Hard("b", "a")],
+            vec![File("a", b"x"), HardLink("b", "a"), HardLink("b", "a")],
         ),
         (
             "a hard link to a link",
-            vec![Link("l", "/etc/hostname"), Hard("h", "l")],
+            vec![Symlink("l", "/etc/hostname"), HardLink("h", "l")],
         ),
         (
             "an empty folder, later a file",
-            vec![Folder("a/", 0o755), File("a", b"x")],
+            vec![Dir("a/", 0o755), File("a", b"x")],
         ),
-        ("an old folder", vec![Kind("old/", tar::EntryType::Regular)]),
+        ("an old folder", vec![OfType("old/", tar::EntryType::Regular)]),
     ];
     for (name, entries) in cases {
-        let archive = tar_of(&entries);
-        let world = World::new();
-        assert_eq!(world.extract("a.tar", &archive), Ok(()), "{name}");
-        let special = |it: &String| it.replace(" 4755", " 755");
-        let expected: Vec<String> = by_tar(&archive).iter().map(special).collect();
-        assert_eq!(listing(&world.sandbox()), expected, "{name}");
+        let archive = build_tar(&entries);
+        let fixture = TestSandbox::new();
+        assert_eq!(fixture.extract("a.tar", &archive), Ok(()), "{name}");
+        let without_setuid = |line: &String| line.replace(" 4755", " 755");
+        let expected: Vec<String> = extract_with_system_tar(&archive).iter().map(without_setuid).collect();
+        assert_eq!(list_tree(&fixture.sandbox()), expected, "{name}");
     }
 }
 
 #[test]
-fn root_gets_devices_where_the_kernel_makes_them() {
+fn device_nodes_are_created_only_for_root() {
     let mut header = tar::Header::new_ustar();
     header.set_path("dev/null").expect("a path");
     header.set_entry_type(tar::EntryType::Char);
@@ -287,46 +287,46 @@ fn root_gets_devices_where_the_kernel_makes_them() {
     header.set_cksum();
     let archive = header.as_bytes();
     let root = crate::users::find("root").expect("users").expect("root");
-    let world = World::new();
-    let result = world.extract_for(Some(&root), "a.tar", archive);
-    let own = world.sandbox().join("own");
-    let made = Command::new("mknod")
-        .arg(&own)
+    let fixture = TestSandbox::new();
+    let result = fixture.extract_as(Some(&root), "a.tar", archive);
+    let reference_node = fixture.sandbox().join("own");
+    let mknod_status = Command::new("mknod")
+        .arg(&reference_node)
         .args(["c", "1", "3"])
         .status();
-    if !made.expect("run mknod").success() {
+    if !mknod_status.expect("run mknod").success() {
         assert!(result.is_err());
         return;
     }
     assert_eq!(result, Ok(()));
     let stat = |path| fs::metadata(path).expect("stat");
-    let found = stat(world.sandbox().join("dev/null"));
-    assert_eq!(found.rdev(), stat(own).rdev());
-    assert_eq!(found.mode(), libc::S_IFCHR | 0o666);
-    let other = User { uid: 1, ..root };
-    let error = World::new().extract_for(Some(&other), "a.tar", archive);
+    let metadata = stat(fixture.sandbox().join("dev/null"));
+    assert_eq!(metadata.rdev(), stat(reference_node).rdev());
+    assert_eq!(metadata.mode(), libc::S_IFCHR | 0o666);
+    let non_root = User { uid: 1, ..root };
+    let error = TestSandbox::new().extract_as(Some(&non_root), "a.tar", archive);
     assert!(error.is_err_and(|it| it.contains("root alone")));
 }
 
 /// Archives of `tar` itself in all of its formats: long names, holes, folders that may not be
 /// written to.
 #[test]
-fn every_format_of_tar_is_read() {
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    let long = format!("{}/{}", "d".repeat(120), "f".repeat(180));
-    let inside = folder.path().join("in");
-    fs::create_dir_all(inside.join(&long).parent().expect("a parent")).expect("create");
-    fs::write(inside.join(&long), "long").expect("write");
-    symlink("t".repeat(200), inside.join("link")).expect("link");
-    fs::create_dir(inside.join("locked")).expect("create");
-    fs::write(inside.join("locked/a"), "a").expect("write");
-    let holes = File::create(inside.join("holes")).expect("create");
-    for at in [100_000, 300_000] {
-        std::os::unix::fs::FileExt::write_all_at(&holes, b"data", at).expect("write");
+fn all_tar_formats_are_supported() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let long_path = format!("{}/{}", "d".repeat(120), "f".repeat(180));
+    let source = dir.path().join("in");
+    fs::create_dir_all(source.join(&long_path).parent().expect("a parent")).expect("create");
+    fs::write(source.join(&long_path), "long").expect("write");
+    symlink("t".repeat(200), source.join("link")).expect("link");
+    fs::create_dir(source.join("locked")).expect("create");
+    fs::write(source.join("locked/a"), "a").expect("write");
+    let sparse_file = File::create(source.join("holes")).expect("create");
+    for offset in [100_000, 300_000] {
+        std::os::unix::fs::FileExt::write_all_at(&sparse_file, b"data", offset).expect("write");
     }
-    holes.set_len(500_000).expect("cut");
+    sparse_file.set_len(500_000).expect("cut");
     let locked = fs::Permissions::from_mode(0o555);
-    fs::set_permissions(inside.join("locked"), locked).expect("chmod");
+    fs::set_permissions(source.join("locked"), locked).expect("chmod");
     for options in [
         &["--format=gnu", "-S"][..],
         &["--format=posix", "-S"],
@@ -339,60 +339,60 @@ fn every_format_of_tar_is_read() {
         let output = Command::new("tar")
             .args(options)
             .args(["-c", "-C"])
-            .arg(&inside)
+            .arg(&source)
             .arg(".")
             .output()
             .expect("run tar");
         assert!(output.status.success(), "{output:?}");
-        let world = World::new();
+        let fixture = TestSandbox::new();
         assert_eq!(
-            world.extract("a.tgz", &output.stdout),
+            fixture.extract("a.tgz", &output.stdout),
             Ok(()),
             "{options:?}"
         );
-        let found = listing(&world.sandbox());
-        let expected: Vec<String> = listing(&inside)
+        let actual = list_tree(&fixture.sandbox());
+        let expected: Vec<String> = list_tree(&source)
             .iter()
             .map(|it| it.replace("locked/ 555", "locked/ 755"))
             .collect();
-        assert!(found == expected, "{options:?}: {found:.300?}");
+        assert!(actual == expected, "{options:?}: {actual:.300?}");
         if !options.contains(&"-S") {
             continue;
         }
-        let used = fs::metadata(world.sandbox().join("holes")).expect("stat");
+        let metadata = fs::metadata(fixture.sandbox().join("holes")).expect("stat");
         assert!(
-            used.blocks() * 512 < 400_000,
+            metadata.blocks() * 512 < 400_000,
             "{options:?}: the holes are filled"
         );
     }
 }
 
 #[test]
-fn the_content_says_how_it_is_packed() {
-    let tar = tar_of(&[
-        Entry::File("bin/tool", b"tool"),
-        Entry::Link("bin/alias", "tool"),
-        Entry::Hard("early", "late"),
-        Entry::File("late", b"tool"),
-        Entry::File("a/../up", b"tool"),
-        Entry::Link("was", "/etc"),
-        Entry::Folder("was/", 0o755),
-        Entry::File("was/link", b"tool"),
+fn compression_is_detected_from_content() {
+    let tar = build_tar(&[
+        TarEntry::File("bin/tool", b"tool"),
+        TarEntry::Symlink("bin/alias", "tool"),
+        TarEntry::HardLink("early", "late"),
+        TarEntry::File("late", b"tool"),
+        TarEntry::File("a/../up", b"tool"),
+        TarEntry::Symlink("was", "/etc"),
+        TarEntry::Dir("was/", 0o755),
+        TarEntry::File("was/link", b"tool"),
     ]);
     let gz = {
-        let mut it = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
-        it.write_all(&tar).expect("write");
-        it.finish().expect("finish")
+        let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+        encoder.write_all(&tar).expect("write");
+        encoder.finish().expect("finish")
     };
     let bz2 = {
-        let mut it = bzip2::write::BzEncoder::new(Vec::new(), bzip2::Compression::fast());
-        it.write_all(&tar).expect("write");
-        it.finish().expect("finish")
+        let mut encoder = bzip2::write::BzEncoder::new(Vec::new(), bzip2::Compression::fast());
+        encoder.write_all(&tar).expect("write");
+        encoder.finish().expect("finish")
     };
     let xz = {
-        let mut it = xz2::write::XzEncoder::new(Vec::new(), 1);
-        it.write_all(&tar).expect("write");
-        it.finish().expect("finish")
+        let mut encoder = xz2::write::XzEncoder::new(Vec::new(), 1);
+        encoder.write_all(&tar).expect("write");
+        encoder.finish().expect("finish")
     };
     for bytes in [&tar, &gz, &bz2, &xz] {
         for name in [
@@ -404,19 +404,19 @@ fn the_content_says_how_it_is_packed() {
             "a.txz",
             "a.tar.xz",
         ] {
-            let world = World::new();
-            assert_eq!(world.extract(name, bytes), Ok(()), "{name}");
+            let fixture = TestSandbox::new();
+            assert_eq!(fixture.extract(name, bytes), Ok(()), "{name}");
             for path in ["bin/tool", "bin/alias", "early", "late", "up", "was/link"] {
-                assert_eq!(world.read(path), "tool", "{name}: {path}");
+                assert_eq!(fixture.read(path), "tool", "{name}: {path}");
             }
         }
     }
     for bytes in [&b"<html>not found</html>"[..], b"\x28\xb5\x2f\xfdzstd"] {
-        assert!(World::new().extract("a.tar", bytes).is_err());
+        assert!(TestSandbox::new().extract("a.tar", bytes).is_err());
     }
 }
 
-fn zip_of(entries: &[(&str, Option<u32>, &str)]) -> Vec<u8> {
+fn build_zip(entries: &[(&str, Option<u32>, &str)]) -> Vec<u8> {
     let mut out = zip::ZipWriter::new(io::Cursor::new(Vec::new()));
     for (name, mode, content) in entries {
         let mut options = zip::write::SimpleFileOptions::default();
@@ -436,47 +436,47 @@ fn zip_of(entries: &[(&str, Option<u32>, &str)]) -> Vec<u8> {
 #[test]
 fn zip_files_follow_the_same_rules() {
     const LINK: Option<u32> = Some(libc::S_IFLNK);
-    let world = World::new();
-    let good = zip_of(&[
+    let fixture = TestSandbox::new();
+    let good = build_zip(&[
         ("d/a", Some(0o755), "hello"),
         ("l", LINK, "d/a"),
         ("out", LINK, "/etc/hostname"),
         ("windows\\of\\old", None, "hello"),
         ("/top", None, "hello"),
     ]);
-    let unpacks_itself = [b"\x7fELF", good.as_slice()].concat();
-    assert_eq!(World::new().extract("a.zip", &unpacks_itself), Ok(()));
-    assert_eq!(world.extract("a.zip", &good), Ok(()));
+    let self_extracting = [b"\x7fELF", good.as_slice()].concat();
+    assert_eq!(TestSandbox::new().extract("a.zip", &self_extracting), Ok(()));
+    assert_eq!(fixture.extract("a.zip", &good), Ok(()));
     for path in ["d/a", "l", "windows/of/old", "top"] {
-        assert_eq!(world.read(path), "hello", "{path}");
+        assert_eq!(fixture.read(path), "hello", "{path}");
     }
-    let mode = fs::metadata(world.sandbox().join("d/a")).expect("stat");
+    let mode = fs::metadata(fixture.sandbox().join("d/a")).expect("stat");
     assert_eq!(mode.permissions().mode() & 0o777, 0o755);
-    let target = fs::read_link(world.sandbox().join("out")).expect("a link");
+    let target = fs::read_link(fixture.sandbox().join("out")).expect("a link");
     assert_eq!(target, Path::new("/etc/hostname"));
     for entries in [
         &[("../evil", None, "x")][..],
         &[("..\\evil", None, "x")],
         &[("l", LINK, ".."), ("l/evil", None, "x")],
     ] {
-        let world = World::new();
-        assert!(world.extract("a.zip", &zip_of(entries)).is_err());
+        let fixture = TestSandbox::new();
+        assert!(fixture.extract("a.zip", &build_zip(entries)).is_err());
     }
     assert!(
-        World::new()
+        TestSandbox::new()
             .extract("a.zip", b"PK, but not a zip file")
             .is_err()
     );
 }
 
 #[test]
-fn bombs_are_cut_off() {
+fn decompression_bombs_are_rejected() {
     let zeros = vec![0; 4 << 20];
     let mut gz = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::best());
-    gz.write_all(&tar_of(&[Entry::File("zeros", &zeros)]))
+    gz.write_all(&build_tar(&[TarEntry::File("zeros", &zeros)]))
         .expect("write");
     let bomb = gz.finish().expect("finish");
-    let error = World::new().extract("a.tgz", &bomb).unwrap_err();
+    let error = TestSandbox::new().extract("a.tgz", &bomb).unwrap_err();
     assert!(error.contains("more than the limit of 1MB"), "{error}");
     let name = vec![b'a'; 17 << 20];
     let mut header = tar::Header::new_gnu();
@@ -484,33 +484,33 @@ fn bombs_are_cut_off() {
     header.set_size(name.len() as u64);
     header.set_cksum();
     let long = [header.as_bytes(), name.as_slice()].concat();
-    let error = World::new().extract("a.tar", &long).unwrap_err();
+    let error = TestSandbox::new().extract("a.tar", &long).unwrap_err();
     assert!(error.contains("endless headers"), "{error}");
     let names: Vec<String> = (0..101).map(|it| format!("f{it}")).collect();
-    let many: Vec<_> = names.iter().map(|it| Entry::File(it, b"")).collect();
-    let error = World::new().extract("a.tar", &tar_of(&many)).unwrap_err();
+    let many: Vec<_> = names.iter().map(|it| TarEntry::File(it, b"")).collect();
+    let error = TestSandbox::new().extract("a.tar", &build_tar(&many)).unwrap_err();
     assert!(error.contains("more than 100 entries"), "{error}");
 }
 
 #[test]
-fn a_compressed_file_loses_its_suffix() {
+fn gz_suffix_is_stripped() {
     let mut gz = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     gz.write_all(b"content").expect("write");
-    let world = World::new();
+    let fixture = TestSandbox::new();
     assert_eq!(
-        world.extract("data.json.gz", &gz.finish().expect("finish")),
+        fixture.extract("data.json.gz", &gz.finish().expect("finish")),
         Ok(())
     );
-    assert_eq!(world.read("data.json"), "content");
+    assert_eq!(fixture.read("data.json"), "content");
 }
 
 /// A header whose content is the name, or the target, of the next entry.
-fn long(kind: tar::EntryType, text: &str) -> Vec<u8> {
+fn gnu_long_header(kind: tar::EntryType, name: &str) -> Vec<u8> {
     let mut header = tar::Header::new_gnu();
     header.set_entry_type(kind);
-    header.set_size(text.len() as u64);
+    header.set_size(name.len() as u64);
     header.set_cksum();
-    let mut out = [header.as_bytes(), text.as_bytes()].concat();
+    let mut out = [header.as_bytes(), name.as_bytes()].concat();
     out.resize(out.len().next_multiple_of(512), 0);
     out
 }
@@ -521,19 +521,19 @@ fn memory_is_bounded() {
     let name = "a/".repeat(2000);
     let mut links = Vec::new();
     for number in 0..2500 {
-        links.extend(long(
+        links.extend(gnu_long_header(
             tar::EntryType::GNULongName,
             &format!("{name}{number}"),
         ));
-        links.extend(long(tar::EntryType::GNULongLink, &format!("{name}none")));
-        let link = tar_of(&[Entry::Hard("x", "y")]);
+        links.extend(gnu_long_header(tar::EntryType::GNULongLink, &format!("{name}none")));
+        let link = build_tar(&[TarEntry::HardLink("x", "y")]);
         links.extend_from_slice(&link[..512]);
     }
-    let world = World {
+    let fixture = TestSandbox {
         max_entries: u64::MAX,
-        ..World::new()
+        ..TestSandbox::new()
     };
-    let error = world.extract("a.tar", &links).unwrap_err();
+    let error = fixture.extract("a.tar", &links).unwrap_err();
     assert!(
         error.contains("more than 16MB of hard links"),
         "{error:.300}"
@@ -546,10 +546,10 @@ fn memory_is_bounded() {
     filters.lzma2(&options);
     let stream = xz2::stream::Stream::new_stream_encoder(&filters, xz2::stream::Check::None);
     let mut xz = xz2::write::XzEncoder::new_stream(Vec::new(), stream.expect("an encoder"));
-    xz.write_all(&tar_of(&[Entry::File("a", b"x")]))
+    xz.write_all(&build_tar(&[TarEntry::File("a", b"x")]))
         .expect("write");
     let large = xz.finish().expect("finish");
-    let error = World::new().extract("a.txz", &large).unwrap_err();
+    let error = TestSandbox::new().extract("a.txz", &large).unwrap_err();
     assert!(error.contains("with 128MB of memory"), "{error}");
 
     let mut zip = zip::ZipWriter::new(io::Cursor::new(Vec::new()));
@@ -559,7 +559,7 @@ fn memory_is_bounded() {
         zip.start_file(name, options).expect("file");
     }
     let many = zip.finish().expect("finish").into_inner();
-    let error = World::new().extract("a.zip", &many).unwrap_err();
+    let error = TestSandbox::new().extract("a.zip", &many).unwrap_err();
     assert!(
         error.contains("a list of entries that is too long"),
         "{error}"
@@ -567,10 +567,10 @@ fn memory_is_bounded() {
 }
 
 #[test]
-fn names_too_long_for_the_kernel_are_named_in_short() {
-    let mut archive = long(tar::EntryType::GNULongName, &"n".repeat(900_000));
-    archive.extend(tar_of(&[Entry::File("x", b"x")]));
-    let error = World::new().extract("a.tar", &archive).unwrap_err();
+fn overlong_names_are_truncated_in_errors() {
+    let mut archive = gnu_long_header(tar::EntryType::GNULongName, &"n".repeat(900_000));
+    archive.extend(build_tar(&[TarEntry::File("x", b"x")]));
+    let error = TestSandbox::new().extract("a.tar", &archive).unwrap_err();
     assert!(
         error.contains("900000 bytes: expected at most 4096"),
         "{error:.300}"

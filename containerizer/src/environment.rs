@@ -1,40 +1,40 @@
 //! The variables of a task, from all who have a say in them. There may be as many as a description, or a
 //! file, has room for: so each is found by its name, and never by a look at all others.
 
-use crate::process::Failure;
+use crate::process::LaunchError;
 use std::collections::HashMap;
 use tepui_model::wire;
 
 /// Variables in the order in which their names came first.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Environment {
-    all: Vec<(String, Option<String>)>,
-    places: HashMap<String, usize>,
+    variables: Vec<(String, Option<String>)>,
+    index_by_name: HashMap<String, usize>,
 }
 
 impl Environment {
     /// Sets a variable, whatever it was.
     pub fn set(&mut self, name: String, value: String) {
-        *self.place(name) = Some(value);
+        *self.value_mut(name) = Some(value);
     }
 
     /// Sets a variable that has no value yet.
-    pub fn set_missing(&mut self, name: String, value: String) {
-        self.place(name).get_or_insert(value);
+    pub fn set_if_absent(&mut self, name: String, value: String) {
+        self.value_mut(name).get_or_insert(value);
     }
 
     /// Names a variable: without a value from anybody it is taken away from those below.
-    pub fn name(&mut self, name: String) {
-        self.place(name);
+    pub fn declare(&mut self, name: String) {
+        self.value_mut(name);
     }
 
-    fn place(&mut self, name: String) -> &mut Option<String> {
-        let next = self.all.len();
-        let at = *self.places.entry(name).or_insert_with_key(|name| {
-            self.all.push((name.clone(), None));
+    fn value_mut(&mut self, name: String) -> &mut Option<String> {
+        let next = self.variables.len();
+        let index = *self.index_by_name.entry(name).or_insert_with_key(|name| {
+            self.variables.push((name.clone(), None));
             next
         });
-        &mut self.all[at].1
+        &mut self.variables[index].1
     }
 
     /// Each as `NAME=value`; a name alone is one without a value.
@@ -43,7 +43,7 @@ impl Environment {
             Some(value) => format!("{name}={value}"),
             None => name,
         };
-        self.all.into_iter().map(line)
+        self.variables.into_iter().map(line)
     }
 }
 
@@ -60,7 +60,7 @@ impl Extend<(String, String)> for Environment {
 ///
 /// # Errors
 /// The name that is none, or the secret that is not here.
-pub(crate) fn of_command(command: &wire::CommandInfo) -> Result<Vec<(String, String)>, Failure> {
+pub(crate) fn command_variables(command: &wire::CommandInfo) -> Result<Vec<(String, String)>, LaunchError> {
     use wire::environment::variable::Type;
     command
         .environment
@@ -69,7 +69,7 @@ pub(crate) fn of_command(command: &wire::CommandInfo) -> Result<Vec<(String, Str
         .map(|variable| {
             let name = &variable.name;
             if name.is_empty() || name.contains('=') {
-                return Err(Failure::invalid(format!(
+                return Err(LaunchError::invalid(format!(
                     "environment variable name {name:?} must not be empty or contain '='"
                 )));
             }
@@ -80,7 +80,7 @@ pub(crate) fn of_command(command: &wire::CommandInfo) -> Result<Vec<(String, Str
                     .and_then(|it| it.value.as_ref())
                     .and_then(|it| String::from_utf8(it.data.to_vec()).ok())
                     .ok_or_else(|| {
-                        Failure::invalid(format!(
+                        LaunchError::invalid(format!(
                             "environment variable {name}: only secrets given by value, as text, \
                              are supported"
                         ))
@@ -102,24 +102,24 @@ mod tests {
     }
 
     #[test]
-    fn later_values_stand_where_their_names_came_first() {
-        let mut all = Environment::default();
-        all.extend([pair("A", "1"), pair("B", "2"), pair("A", "3")]);
-        all.name("B".into());
-        all.name("C".into());
-        all.name("D".into());
-        all.set_missing("A".into(), "file".into());
-        all.set_missing("C".into(), "file".into());
-        let lines: Vec<String> = all.into_lines().collect();
+    fn overrides_keep_first_insertion_order() {
+        let mut environment = Environment::default();
+        environment.extend([pair("A", "1"), pair("B", "2"), pair("A", "3")]);
+        environment.declare("B".into());
+        environment.declare("C".into());
+        environment.declare("D".into());
+        environment.set_if_absent("A".into(), "file".into());
+        environment.set_if_absent("C".into(), "file".into());
+        let lines: Vec<String> = environment.into_lines().collect();
         assert_eq!(lines, ["A=3", "B=2", "C=file", "D"]);
     }
 
     #[test]
-    fn a_hundred_thousand_are_merged_by_name() {
-        let mut all = Environment::default();
+    fn merges_100_000_variables_by_name() {
+        let mut environment = Environment::default();
         for round in 0..2 {
-            all.extend((0..100_000).map(|it| pair(&it.to_string(), &round.to_string())));
+            environment.extend((0..100_000).map(|it| pair(&it.to_string(), &round.to_string())));
         }
-        assert_eq!(all.into_lines().count(), 100_000);
+        assert_eq!(environment.into_lines().count(), 100_000);
     }
 }

@@ -1,11 +1,11 @@
 //! Why a call was refused. What goes wrong with a container later comes as an event.
 
-use crate::spec::Kind;
+use crate::spec::ContainerizerKind;
 use std::{io, path::PathBuf};
 
 /// A refused call.
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
+pub enum ContainerizerError {
     /// No container of this id is known.
     #[error("container {0} is not known")]
     NotFound(String),
@@ -19,7 +19,7 @@ pub enum Error {
     InvalidId(String),
     /// That containerizer is not there.
     #[error("no {0:?} containerizer on this agent: {1}")]
-    Unavailable(Kind, String),
+    Unavailable(ContainerizerKind, String),
     /// The container does not run, so it cannot be asked.
     #[error("container {0} is not running")]
     NotRunning(String),
@@ -42,13 +42,13 @@ pub enum Error {
     Exec(String, String),
 }
 
-impl Error {
+impl ContainerizerError {
     pub(crate) fn file(
         action: &'static str,
         path: impl Into<PathBuf>,
-    ) -> impl FnOnce(io::Error) -> Error {
+    ) -> impl FnOnce(io::Error) -> ContainerizerError {
         let path = path.into();
-        move |source| Error::File {
+        move |source| ContainerizerError::File {
             action,
             path,
             source,

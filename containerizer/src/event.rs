@@ -76,20 +76,20 @@ impl Termination {
             }
             Some(Limitation::Memory { limit_bytes }) => format!(
                 "Memory limit exceeded: the container used more than its limit of {}",
-                messages::bytes(*limit_bytes)
+                messages::format_bytes(*limit_bytes)
             ),
             Some(Limitation::Disk {
                 limit_bytes,
                 used_bytes,
             }) => format!(
                 "Disk usage ({}) exceeds quota ({})",
-                messages::bytes(*used_bytes),
-                messages::bytes(*limit_bytes)
+                messages::format_bytes(*used_bytes),
+                messages::format_bytes(*limit_bytes)
             ),
             Some(Limitation::CompletionTime) => {
                 format!("{subject} did not finish within its maximum completion time")
             }
-            None => format!("{subject} {}", messages::exit(exit, core_dumped)),
+            None => format!("{subject} {}", messages::format_exit(exit, core_dumped)),
         }
     }
 }
@@ -112,7 +112,7 @@ pub enum FailureClass {
 
 /// A container came up.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Started {
+pub struct StartedContainer {
     /// Process id on the host of the task's main process.
     pub pid: u32,
     /// Addresses of the container; empty when it shares the host's network.
@@ -128,11 +128,11 @@ pub struct Started {
 #[derive(Clone, Debug, PartialEq)]
 pub enum ContainerEvent {
     /// It runs.
-    Started {
+    StartedContainer {
         /// Which.
         container_id: String,
         /// How.
-        started: Started,
+        started: StartedContainer,
     },
     /// It never ran; nothing of it is left but the sandbox. Last event of a container.
     LaunchFailed {
@@ -188,7 +188,7 @@ impl ContainerEvent {
     /// The container that it is about.
     pub fn container_id(&self) -> &str {
         match self {
-            ContainerEvent::Started { container_id, .. }
+            ContainerEvent::StartedContainer { container_id, .. }
             | ContainerEvent::LaunchFailed { container_id, .. }
             | ContainerEvent::Exited { container_id, .. }
             | ContainerEvent::Health { container_id, .. }
@@ -202,7 +202,7 @@ impl ContainerEvent {
 #[derive(Clone, Debug, PartialEq)]
 pub enum RecoveredState {
     /// It runs; its events go on as if nothing had been.
-    Running(Started),
+    Running(StartedContainer),
     /// It ended; no event follows. Kept until [`remove`](crate::Containerizer::remove).
     Exited(Termination),
     /// It never came to run, or nothing is known of it: launch died with the agent, or the
@@ -212,7 +212,7 @@ pub enum RecoveredState {
 
 /// Answer of [`recover`](crate::Containerizer::recover) for one expected container.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Recovered {
+pub struct RecoveredContainer {
     /// Which.
     pub container_id: String,
     /// What it is, unless nothing of it was found.

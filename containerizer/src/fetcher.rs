@@ -5,7 +5,7 @@
 //! a URI is taken and has no effect.
 
 use crate::{
-    archive::{self, Extraction, Format},
+    archive::{self, ExtractOptions, ArchiveFormat},
     users::User,
 };
 use futures_util::StreamExt;
@@ -23,45 +23,45 @@ use std::{
     },
     time::Duration,
 };
-use tepui_beneath::{Beneath, Rights};
+use tepui_beneath::{SafeDir, CredentialsGuard};
 use tepui_model::{
-    truncate::{MAX_NAME, cut},
+    truncate::{MAX_NAME, truncate_str},
     wire::command_info::Uri,
 };
 use tokio::sync::Semaphore;
 
 /// Bounds of the fetcher.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Bounds {
+pub struct FetchLimits {
     /// Most bytes of one downloaded file.
-    pub file_bytes: u64,
+    pub max_file_bytes: u64,
     /// Most bytes that one archive may unpack to.
-    pub extracted_bytes: u64,
+    pub max_extracted_bytes: u64,
     /// Most entries of one archive.
-    pub extracted_entries: u64,
+    pub max_extracted_entries: u64,
     /// A download that brings nothing for this long is given up (`--fetcher_stall_timeout`).
-    pub stall: Duration,
+    pub stall_timeout: Duration,
     /// Longest time for all URIs of one task together.
-    pub total: Duration,
+    pub total_timeout: Duration,
 }
 
-impl Default for Bounds {
-    fn default() -> Bounds {
-        Bounds {
-            file_bytes: 16 << 30,
-            extracted_bytes: 64 << 30,
-            extracted_entries: 1_000_000,
-            stall: Duration::from_secs(60),
-            total: Duration::from_secs(3600),
+impl Default for FetchLimits {
+    fn default() -> FetchLimits {
+        FetchLimits {
+            max_file_bytes: 16 << 30,
+            max_extracted_bytes: 64 << 30,
+            max_extracted_entries: 1_000_000,
+            stall_timeout: Duration::from_secs(60),
+            total_timeout: Duration::from_secs(3600),
         }
     }
 }
 
 /// What file systems take; signed URIs are often longer.
-const LONGEST_NAME: usize = 255;
+const MAX_FILE_NAME_BYTES: usize = 255;
 
 /// Bytes of a URI that a message quotes.
-const MAX_URI: usize = 2048;
+const MAX_QUOTED_URI_BYTES: usize = 2048;
 
 /// Redirections that are followed, as many as curl is told to by Mesos' users in practice.
 const MAX_REDIRECTS: usize = 10;
@@ -75,60 +75,60 @@ pub async fn fetch(
     sandbox: &Path,
     user: Option<&User>,
     frameworks_home: Option<&Path>,
-    bounds: &Bounds,
+    limits: &FetchLimits,
 ) -> Result<(), String> {
     // Work on other threads is not dropped with this future; it sees this flag.
-    let cancelled = Cancel(Arc::new(AtomicBool::new(false)));
-    let all = async {
+    let cancelled = CancelOnDrop(Arc::new(AtomicBool::new(false)));
+    let fetch_all = async {
         for uri in uris {
-            one(uri, sandbox, user, frameworks_home, bounds, &cancelled.0)
+            fetch_uri(uri, sandbox, user, frameworks_home, limits, &cancelled.0)
                 .await
                 .map_err(|cause| {
-                    let uri = cut(&uri.value, MAX_URI);
+                    let uri = truncate_str(&uri.value, MAX_QUOTED_URI_BYTES);
                     format!("Failed to fetch URI '{uri}': {cause}")
                 })?;
         }
         Ok(())
     };
-    match tokio::time::timeout(bounds.total, all).await {
+    match tokio::time::timeout(limits.total_timeout, fetch_all).await {
         Ok(result) => result,
         Err(_) => Err(format!(
             "Failed to fetch URIs: not done within {} s",
-            bounds.total.as_secs()
+            limits.total_timeout.as_secs()
         )),
     }
 }
 
-struct Cancel(Arc<AtomicBool>);
+struct CancelOnDrop(Arc<AtomicBool>);
 
-impl Drop for Cancel {
+impl Drop for CancelOnDrop {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }
 }
 
-async fn one(
+async fn fetch_uri(
     uri: &Uri,
     sandbox: &Path,
     user: Option<&User>,
     frameworks_home: Option<&Path>,
-    bounds: &Bounds,
+    limits: &FetchLimits,
     cancelled: &Arc<AtomicBool>,
 ) -> Result<(), String> {
     let name = file_name(uri)?;
-    let inside = Beneath::open(sandbox)?;
-    let file = inside.file(Path::new(&name), 0o644)?;
-    let limit = Limit {
-        bytes: bounds.file_bytes,
-        room: inside.room(),
+    let sandbox_dir = SafeDir::open(sandbox)?;
+    let file = sandbox_dir.create_file(Path::new(&name), 0o644)?;
+    let limit = FileSizeLimit {
+        max_bytes: limits.max_file_bytes,
+        available_bytes: sandbox_dir.available_bytes(),
     };
     let to = file.try_clone().map_err(|error| error.to_string())?;
-    match source(&uri.value, frameworks_home)? {
-        Source::Http(url) => download(url, to, limit, bounds.stall).await?,
-        Source::Local(path) => {
+    match parse_source(&uri.value, frameworks_home)? {
+        UriSource::Http(url) => download(url, to, limit, limits.stall_timeout).await?,
+        UriSource::Local(path) => {
             let user = user.cloned();
             let cancelled = cancelled.clone();
-            blocking(move || copy(&path, to, user.as_ref(), limit, &cancelled)).await?;
+            run_blocking(move || copy_local_file(&path, to, user.as_ref(), limit, &cancelled)).await?;
         }
     }
     if uri.executable.unwrap_or(false) {
@@ -141,13 +141,13 @@ async fn one(
         (uri.extract.unwrap_or(true), archive_format(uri, &name))
     {
         let (destination, user, archive) = (sandbox.to_owned(), user.cloned(), archive.to_owned());
-        let (max_bytes, max_entries) = (bounds.extracted_bytes, bounds.extracted_entries);
+        let (max_bytes, max_entries) = (limits.max_extracted_bytes, limits.max_extracted_entries);
         let cancelled = cancelled.clone();
         // Never closed. The thread has the place: nobody can end it.
-        let place = PLACES.acquire().await.ok();
-        blocking(move || {
-            let _place = place;
-            let to = Extraction {
+        let permit = EXTRACTION_PERMITS.acquire().await.ok();
+        run_blocking(move || {
+            let _permit = permit;
+            let to = ExtractOptions {
                 destination: &destination,
                 user: user.as_ref(),
                 max_bytes,
@@ -157,30 +157,30 @@ async fn one(
             archive::extract(file, &archive, format, &to)
         })
         .await
-        .map_err(|cause| format!("extracting {}: {cause}", cut(&name, MAX_NAME)))?;
+        .map_err(|cause| format!("extracting {}: {cause}", truncate_str(&name, MAX_NAME)))?;
     }
     Ok(())
 }
 
 /// How long a file may be.
 #[derive(Clone, Copy)]
-struct Limit {
+struct FileSizeLimit {
     /// Of every file.
-    bytes: u64,
+    max_bytes: u64,
     /// What the disk can miss.
-    room: u64,
+    available_bytes: u64,
 }
 
-impl Limit {
+impl FileSizeLimit {
     fn check(self, length: u64) -> Result<(), String> {
-        if length > self.bytes {
-            let limit = crate::messages::bytes(self.bytes);
+        if length > self.max_bytes {
+            let limit = crate::messages::format_bytes(self.max_bytes);
             return Err(format!("longer than the limit of {limit}"));
         }
-        if length > self.room {
-            let room = self.room;
+        if length > self.available_bytes {
+            let available = self.available_bytes;
             return Err(format!(
-                "longer than the {room} bytes that the disk has room for"
+                "longer than the {available} bytes that the disk has room for"
             ));
         }
         Ok(())
@@ -188,9 +188,9 @@ impl Limit {
 }
 
 /// Archives that are unpacked at a time. Each may take 128 MB of memory, and long.
-static PLACES: Semaphore = Semaphore::const_new(16);
+static EXTRACTION_PERMITS: Semaphore = Semaphore::const_new(16);
 
-async fn blocking(
+async fn run_blocking(
     work: impl FnOnce() -> Result<(), String> + Send + 'static,
 ) -> Result<(), String> {
     tokio::task::spawn_blocking(work)
@@ -201,16 +201,16 @@ async fn blocking(
 /// Whether a URI leads to another machine's files.
 pub(crate) fn is_remote(value: &str) -> bool {
     let scheme = value.trim_start().split_once("://").map(|it| it.0);
-    let is = |it: &str| scheme.is_some_and(|scheme| scheme.eq_ignore_ascii_case(it));
-    is("http") || is("https")
+    let has_scheme = |it: &str| scheme.is_some_and(|scheme| scheme.eq_ignore_ascii_case(it));
+    has_scheme("http") || has_scheme("https")
 }
 
-enum Source {
+enum UriSource {
     Http(url::Url),
     Local(PathBuf),
 }
 
-fn source(value: &str, frameworks_home: Option<&Path>) -> Result<Source, String> {
+fn parse_source(value: &str, frameworks_home: Option<&Path>) -> Result<UriSource, String> {
     let value = value.trim_start();
     if let Some(path) = value.strip_prefix("file://") {
         // `file:///path` and `file://localhost/path` are this machine's.
@@ -218,19 +218,19 @@ fn source(value: &str, frameworks_home: Option<&Path>) -> Result<Source, String>
         if !path.starts_with('/') {
             return Err("a file URI must name an absolute path on this agent".into());
         }
-        return Ok(Source::Local(path.into()));
+        return Ok(UriSource::Local(path.into()));
     }
     match value.split_once("://") {
         Some(_) if is_remote(value) => value
             .parse()
-            .map(Source::Http)
+            .map(UriSource::Http)
             .map_err(|error| format!("not a URL: {error}")),
         Some((scheme, _)) => Err(format!(
             "scheme {scheme} is not supported; use http, https, file or an absolute path"
         )),
-        None if value.starts_with('/') => Ok(Source::Local(value.into())),
+        None if value.starts_with('/') => Ok(UriSource::Local(value.into())),
         None => match frameworks_home {
-            Some(home) => Ok(Source::Local(home.join(value))),
+            Some(home) => Ok(UriSource::Local(home.join(value))),
             None => Err("a relative path needs --frameworks_home on the agent".into()),
         },
     }
@@ -245,8 +245,8 @@ fn file_name(uri: &Uri) -> Result<String, String> {
         return Err("a URI must not contain \\, ' or NUL".into());
     }
     if let Some(name) = uri.output_file.as_deref().filter(|it| !it.is_empty()) {
-        let inside = |it| matches!(it, Component::Normal(_) | Component::CurDir);
-        if name.ends_with('/') || !Path::new(name).components().all(inside) {
+        let stays_inside = |it| matches!(it, Component::Normal(_) | Component::CurDir);
+        if name.ends_with('/') || !Path::new(name).components().all(stays_inside) {
             return Err(format!(
                 "output_file {name:?} must be the name of a file in the sandbox"
             ));
@@ -260,16 +260,16 @@ fn file_name(uri: &Uri) -> Result<String, String> {
     };
     let name = path.rsplit('/').next().unwrap_or_default();
     let is_special = |name: &str| matches!(name, "" | "." | "..");
-    let name = match is_special(name) || name.len() > LONGEST_NAME {
+    let name = match is_special(name) || name.len() > MAX_FILE_NAME_BYTES {
         true => last_path_segment(value).unwrap_or(name),
         false => name,
     };
     if is_special(name) {
         return Err("it must end in a file's name, or output_file must be given".into());
     }
-    if name.len() > LONGEST_NAME {
+    if name.len() > MAX_FILE_NAME_BYTES {
         return Err(format!(
-            "it ends in a file name of more than {LONGEST_NAME} bytes: give output_file"
+            "it ends in a file name of more than {MAX_FILE_NAME_BYTES} bytes: give output_file"
         ));
     }
     Ok(name.to_owned())
@@ -284,14 +284,14 @@ fn last_path_segment(value: &str) -> Option<&str> {
 
 /// Returns the format to unpack, and the name that indicates it: the file name in the sandbox
 /// (`get?file=app.tgz`) or the URL's path (`app.tgz?op=OPEN`). `output_file` overrides the path.
-fn archive_format<'a>(uri: &'a Uri, file_name: &'a str) -> Option<(&'a str, Format)> {
+fn archive_format<'a>(uri: &'a Uri, file_name: &'a str) -> Option<(&'a str, ArchiveFormat)> {
     let is_renamed = uri.output_file.as_ref().is_some_and(|it| !it.is_empty());
     let segment = last_path_segment(&uri.value).filter(|_| !is_renamed);
     [Some(file_name), segment]
         .into_iter()
         .flatten()
-        .filter_map(|name| Some((name, Format::of(name)?)))
-        .min_by_key(|(_, format)| *format != Format::Archive)
+        .filter_map(|name| Some((name, ArchiveFormat::from_file_name(name)?)))
+        .min_by_key(|(_, format)| *format != ArchiveFormat::Archive)
 }
 
 /// The client of all downloads; connections are worth sharing, cookies there are none.
@@ -310,21 +310,21 @@ static CLIENT: LazyLock<Result<reqwest::Client, String>> = LazyLock::new(|| {
 });
 
 /// What went wrong, with what helps where this machine does not know who signed.
-fn words(error: &reqwest::Error) -> String {
-    let text = tepui_errors::chain(error);
-    if text.contains("UnknownIssuer") {
-        return format!("{text}; are this machine's CA certificates installed (ca-certificates)?");
+fn error_message(error: &reqwest::Error) -> String {
+    let message = tepui_errors::chain(error);
+    if message.contains("UnknownIssuer") {
+        return format!("{message}; are this machine's CA certificates installed (ca-certificates)?");
     }
-    text
+    message
 }
 
-async fn download(url: url::Url, file: File, limit: Limit, stall: Duration) -> Result<(), String> {
+async fn download(url: url::Url, file: File, limit: FileSizeLimit, stall_timeout: Duration) -> Result<(), String> {
     let client = CLIENT.as_ref().map_err(String::clone)?;
-    let stalled = || format!("nothing arrived for {} s", stall.as_secs());
-    let response = tokio::time::timeout(stall, client.get(url).send())
+    let stalled = || format!("nothing arrived for {} s", stall_timeout.as_secs());
+    let response = tokio::time::timeout(stall_timeout, client.get(url).send())
         .await
         .map_err(|_| stalled())?
-        .map_err(|error| words(&error))?;
+        .map_err(|error| error_message(&error))?;
     if !response.status().is_success() {
         return Err(format!("the server answered {}", response.status()));
     }
@@ -333,7 +333,7 @@ async fn download(url: url::Url, file: File, limit: Limit, stall: Duration) -> R
     let mut body = response.bytes_stream();
     let mut total = 0;
     loop {
-        let chunk = match tokio::time::timeout(stall, body.next()).await {
+        let chunk = match tokio::time::timeout(stall_timeout, body.next()).await {
             Err(_) => return Err(stalled()),
             Ok(None) => break,
             Ok(Some(chunk)) => chunk.map_err(|error| tepui_errors::chain(&error))?,
@@ -350,60 +350,60 @@ async fn download(url: url::Url, file: File, limit: Limit, stall: Duration) -> R
         .map_err(|error| error.to_string())
 }
 
-fn copy(
+fn copy_local_file(
     path: &Path,
-    mut to: File,
+    mut destination: File,
     user: Option<&User>,
-    limit: Limit,
+    limit: FileSizeLimit,
     cancelled: &AtomicBool,
 ) -> Result<(), String> {
-    let mut from = match open_as(path, user) {
+    let mut source = match open_as(path, user) {
         // Mesos takes the path of a file URI as it stands; others write `%20` for a blank.
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            let plain = percent_encoding::percent_decode(path.as_os_str().as_bytes());
-            let plain = Cow::from(plain);
-            open_as(Path::new(OsStr::from_bytes(&plain)), user)
+            let decoded = percent_encoding::percent_decode(path.as_os_str().as_bytes());
+            let decoded = Cow::from(decoded);
+            open_as(Path::new(OsStr::from_bytes(&decoded)), user)
         }
         other => other,
     }
     .map_err(|error| error.to_string())?;
-    let metadata = from.metadata().map_err(|error| error.to_string())?;
+    let metadata = source.metadata().map_err(|error| error.to_string())?;
     if !metadata.is_file() {
         return Err("not a regular file".into());
     }
     let mut buffer = vec![0; 256 << 10];
     let mut total = 0;
     loop {
-        let count = from.read(&mut buffer).map_err(|error| error.to_string())?;
+        let count = source.read(&mut buffer).map_err(|error| error.to_string())?;
         if count == 0 {
             // As `cp`, which Mesos has do it: a program stays one.
             let mode = 0o644 | metadata.permissions().mode() & 0o111;
             let mode = std::fs::Permissions::from_mode(mode);
-            return to.set_permissions(mode).map_err(|error| error.to_string());
+            return destination.set_permissions(mode).map_err(|error| error.to_string());
         }
         total += count as u64;
         limit.check(total)?;
         if cancelled.load(Ordering::Relaxed) {
             return Err("cancelled".into());
         }
-        to.write_all(&buffer[..count])
+        destination.write_all(&buffer[..count])
             .map_err(|error| error.to_string())?;
     }
 }
 
 /// How the kernel numbers the file system of `/proc`.
-const PROC: FsWord = 0x9fa0;
+const PROC_SUPER_MAGIC: FsWord = 0x9fa0;
 
 /// Opens a file for reading with the rights of a user.
 pub(crate) fn open_as(path: &Path, user: Option<&User>) -> io::Result<File> {
-    let _rights = match user.filter(|it| it.uid != 0) {
-        Some(user) => Some(Rights::take(user.uid, user.gid, &user.groups)?),
+    let _credentials = match user.filter(|it| it.uid != 0) {
+        Some(user) => Some(CredentialsGuard::switch_to(user.uid, user.gid, &user.groups)?),
         None => None,
     };
     // Seen from here, `/proc/self` is the agent: what it has open, for whomever, and how its memory lies.
-    let file = Beneath::open(Path::new("/"))?.read(path)?;
+    let file = SafeDir::open(Path::new("/"))?.open_read(path)?;
     match fstatfs(&file)?.f_type {
-        PROC => Err(io::Error::new(
+        PROC_SUPER_MAGIC => Err(io::Error::new(
             io::ErrorKind::PermissionDenied,
             "files of /proc are not fetched",
         )),
@@ -423,7 +423,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_what_stands_behind_the_last_slash() {
+    fn file_name_is_the_part_after_the_last_slash() {
         for (value, name) in [
             ("http://h/a/b.tgz", "b.tgz"),
             ("http://h/get?file=app.tgz", "get?file=app.tgz"),
@@ -464,7 +464,7 @@ mod tests {
 
     #[test]
     fn the_path_or_the_file_name_indicates_an_archive() {
-        use Format::{Archive, Compressed};
+        use ArchiveFormat::{Archive, Compressed};
         for (value, expected) in [
             (
                 "http://h/a.tgz?op=OPEN&user=a/b.c",
@@ -489,22 +489,22 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_blank_may_be_written_in_two_ways() {
-        let folder = tempfile::tempdir().expect("a temporary directory");
-        std::fs::write(folder.path().join("a b"), "blank").expect("write");
-        std::fs::write(folder.path().join("c%20d"), "as it stands").expect("write");
-        let sandbox = folder.path().join("sandbox");
+    async fn file_uri_is_tried_literally_then_percent_decoded() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        std::fs::write(dir.path().join("a b"), "blank").expect("write");
+        std::fs::write(dir.path().join("c%20d"), "as it stands").expect("write");
+        let sandbox = dir.path().join("sandbox");
         std::fs::create_dir(&sandbox).expect("create");
         for (name, content) in [("a%20b", "blank"), ("c%20d", "as it stands")] {
-            let it = uri(&format!("file://{}/{name}", folder.path().display()));
-            assert_eq!(run(it, &sandbox, Bounds::default()).await, Ok(()));
+            let it = uri(&format!("file://{}/{name}", dir.path().display()));
+            assert_eq!(run(it, &sandbox, FetchLimits::default()).await, Ok(()));
             let found = std::fs::read_to_string(sandbox.join(name));
             assert_eq!(found.ok().as_deref(), Some(content));
         }
     }
 
-    async fn run(uri: Uri, sandbox: &Path, bounds: Bounds) -> Result<(), String> {
-        fetch(&[uri], sandbox, None, None, &bounds).await
+    async fn run(uri: Uri, sandbox: &Path, limits: FetchLimits) -> Result<(), String> {
+        fetch(&[uri], sandbox, None, None, &limits).await
     }
 
     #[tokio::test]
@@ -517,7 +517,7 @@ mod tests {
             ("/dev/zero", "no regular file"),
             ("http://127.0.0.1:1/x", "onnection refused"),
         ] {
-            let error = run(uri(value), sandbox.path(), Bounds::default())
+            let error = run(uri(value), sandbox.path(), FetchLimits::default())
                 .await
                 .unwrap_err();
             assert!(
@@ -528,11 +528,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn output_file_stays_inside_and_executable_is_not_unpacked() {
-        let folder = tempfile::tempdir().expect("a temporary directory");
-        let source = folder.path().join("source.gz");
+    async fn output_file_stays_in_sandbox_and_executable_is_not_extracted() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let source = dir.path().join("source.gz");
         std::fs::write(&source, "not compressed").expect("write");
-        let sandbox = folder.path().join("sandbox");
+        let sandbox = dir.path().join("sandbox");
         std::fs::create_dir(&sandbox).expect("create");
         let value = source.to_string_lossy().into_owned();
         for name in ["../evil", "/evil", "a/../../evil"] {
@@ -541,7 +541,7 @@ mod tests {
                 ..uri(&value)
             };
             assert!(
-                run(it, &sandbox, Bounds::default()).await.is_err(),
+                run(it, &sandbox, FetchLimits::default()).await.is_err(),
                 "{name}"
             );
         }
@@ -550,16 +550,16 @@ mod tests {
             executable: Some(true),
             ..uri(&value)
         };
-        assert_eq!(run(it, &sandbox, Bounds::default()).await, Ok(()));
+        assert_eq!(run(it, &sandbox, FetchLimits::default()).await, Ok(()));
         let mode = std::fs::metadata(sandbox.join("bin/tool.gz"))
             .expect("stat")
             .permissions();
         assert_eq!(mode.mode() & 0o777, 0o755);
-        let bounds = Bounds {
-            file_bytes: 3,
-            ..Bounds::default()
+        let limits = FetchLimits {
+            max_file_bytes: 3,
+            ..FetchLimits::default()
         };
-        let error = run(uri(&value), &sandbox, bounds).await.unwrap_err();
+        let error = run(uri(&value), &sandbox, limits).await.unwrap_err();
         assert!(error.contains("limit of 3B"), "{error}");
     }
 }

@@ -1,20 +1,20 @@
 //! What the fuzz target and the test of its corpus do with an input. Not part of the interface.
 
-use crate::archive::{self, Extraction, Format};
+use crate::archive::{self, ExtractOptions, ArchiveFormat};
 use std::{fs, path::Path, sync::atomic::AtomicBool};
 
 /// Unpacks an archive into a folder below this one, which nothing else of it appears in.
 ///
 /// # Panics
 /// Something did, or more was written than is allowed.
-pub fn archive(folder: &Path, data: &[u8]) {
+pub fn archive(dir: &Path, data: &[u8]) {
     const MAX_BYTES: u64 = 1 << 20;
-    let destination = folder.join("sandbox");
-    let packed = folder.join("packed");
+    let destination = dir.join("sandbox");
+    let archive_path = dir.join("packed");
     let _ = fs::remove_dir_all(&destination);
     fs::create_dir(&destination).expect("a folder");
-    fs::write(&packed, data).expect("a file");
-    let extraction = Extraction {
+    fs::write(&archive_path, data).expect("a file");
+    let extraction = ExtractOptions {
         destination: &destination,
         user: None,
         max_bytes: MAX_BYTES,
@@ -22,17 +22,17 @@ pub fn archive(folder: &Path, data: &[u8]) {
         cancelled: &AtomicBool::new(false),
     };
     let format = match data.first() {
-        Some(b'z') => Format::Compressed,
-        _ => Format::Archive,
+        Some(b'z') => ArchiveFormat::Compressed,
+        _ => ArchiveFormat::Archive,
     };
-    let file = fs::File::open(&packed).expect("the file");
+    let file = fs::File::open(&archive_path).expect("the file");
     let _ = archive::extract(file, "packed.gz", format, &extraction);
-    let beside = fs::read_dir(folder).expect("the folder").count();
-    assert_eq!(beside, 2, "something was unpacked outside");
+    let entry_count = fs::read_dir(dir).expect("the folder").count();
+    assert_eq!(entry_count, 2, "something was unpacked outside");
 }
 
 #[test]
 fn corpus() {
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    tepui_model::fuzzing::replay("archive", |data| archive(folder.path(), data));
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    tepui_model::fuzzing::replay("archive", |data| archive(dir.path(), data));
 }

@@ -76,14 +76,14 @@ pub mod users;
 pub mod sandbox_paths;
 mod async_fd;
 
-pub use config::{Config, DockerConfig, LogBounds, ProcessConfig};
+pub use config::{ContainerizerConfig, DockerConfig, LogLimits, ProcessConfig};
 pub use containerizer::Containerizer;
-pub use error::Error;
+pub use error::ContainerizerError;
 pub use event::{
-    ContainerEvent, Exit, FailureClass, Limitation, Recovered, RecoveredState, Started, Termination,
+    ContainerEvent, Exit, FailureClass, Limitation, RecoveredContainer, RecoveredState, StartedContainer, Termination,
 };
-pub use readers::Readers;
-pub use spec::{Amounts, ContainerSpec, Kind, Limit};
+pub use readers::OutputReaders;
+pub use spec::{ResourceAmounts, ContainerSpec, ContainerizerKind, ResourceLimit};
 
 #[cfg(test)]
 mod stored_format_tests;

@@ -3,7 +3,7 @@
 use crate::event::Exit;
 
 /// A byte count as Mesos prints it: the largest unit that divides it.
-pub fn bytes(count: u64) -> String {
+pub fn format_bytes(count: u64) -> String {
     const UNITS: [(&str, u64); 4] = [
         ("TB", 1 << 40),
         ("GB", 1 << 30),
@@ -20,12 +20,12 @@ pub fn bytes(count: u64) -> String {
 }
 
 /// `exited with status 3` or `terminated with signal Killed`.
-pub fn exit(exit: Exit, core_dumped: bool) -> String {
+pub fn format_exit(exit: Exit, core_dumped: bool) -> String {
     match exit {
         Exit::Code(code) => format!("exited with status {code}"),
         Exit::Signal(number) => format!(
             "terminated with signal {}{}",
-            signal(number),
+            signal_description(number),
             if core_dumped { " (core dumped)" } else { "" }
         ),
         Exit::Unknown => "ended and its exit status is not known".into(),
@@ -33,7 +33,7 @@ pub fn exit(exit: Exit, core_dumped: bool) -> String {
 }
 
 /// Name of a signal in the words of the C library.
-pub fn signal(number: i32) -> String {
+pub fn signal_description(number: i32) -> String {
     let name = match number {
         1 => "Hangup",
         2 => "Interrupt",
@@ -78,20 +78,20 @@ mod tests {
 
     #[test]
     fn bytes_use_the_largest_unit_that_divides() {
-        for (count, text) in [
+        for (count, expected) in [
             (0, "0B"),
             (1023, "1023B"),
             (32 << 20, "32MB"),
             ((1 << 30) + (1 << 20), "1025MB"),
             (1 << 40, "1TB"),
         ] {
-            assert_eq!(bytes(count), text);
+            assert_eq!(format_bytes(count), expected);
         }
     }
 
     #[test]
-    fn exits_read_as_in_mesos() {
-        for (it, core, text) in [
+    fn exit_messages_match_mesos() {
+        for (status, core_dumped, expected) in [
             (Exit::Code(3), false, "exited with status 3"),
             (Exit::Signal(9), false, "terminated with signal Killed"),
             (
@@ -100,7 +100,7 @@ mod tests {
                 "terminated with signal Segmentation fault (core dumped)",
             ),
         ] {
-            assert_eq!(exit(it, core), text);
+            assert_eq!(format_exit(status, core_dumped), expected);
         }
     }
 }

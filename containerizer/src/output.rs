@@ -18,45 +18,45 @@ use std::{
     os::unix::fs::{FileExt, MetadataExt},
     path::Path,
 };
-use tepui_beneath::Beneath;
+use tepui_beneath::SafeDir;
 
 /// Looks until the files and their record fit together. A rotation takes microseconds.
-const LOOKS: usize = 5;
+const MAX_OPEN_ATTEMPTS: usize = 5;
 
 /// Files of one stream that are opened: more than are kept of any task. The task can make more.
-const MAX_PARTS: u32 = 64;
+const MAX_SEGMENTS: u32 = 64;
 
 /// Bytes of `stdout.times` that are read: more than a writer keeps. The task can put more there.
-const MAX_TIMES: usize = 256 << 10;
+const MAX_TIME_INDEX_BYTES: usize = 256 << 10;
 
 /// One of a task's two streams.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Stream {
+pub enum OutputStream {
     /// Standard output.
     Stdout,
     /// Standard error.
     Stderr,
 }
 
-impl Stream {
+impl OutputStream {
     /// The name of its file.
     pub fn name(self) -> &'static str {
         match self {
-            Stream::Stdout => "stdout",
-            Stream::Stderr => "stderr",
+            OutputStream::Stdout => "stdout",
+            OutputStream::Stderr => "stderr",
         }
     }
 }
 
 /// The open files of one stream.
 #[derive(Debug)]
-pub struct Files {
+pub struct StreamFiles {
     /// Newest first, never empty.
-    parts: Vec<Part>,
+    segments: Vec<LogSegment>,
 }
 
 #[derive(Debug)]
-struct Part {
+struct LogSegment {
     file: File,
     inode: u64,
     begin: u64,
@@ -70,84 +70,84 @@ const MAX_POSITION: u64 = 1 << 62;
 
 /// Bytes of a file that count. The task can make one of any length that takes no room, and [`MAX_PARTS`] of
 /// these still add up.
-const MAX_SIZE: u64 = 1 << 50;
+const MAX_SEGMENT_BYTES: u64 = 1 << 50;
 
 /// What `stdout.position` says.
 #[derive(Clone, Copy)]
-struct Record {
+struct PositionRecord {
     inode: u64,
     begin: u64,
     /// Written by a reader, since the writer does not.
-    by_reader: bool,
+    written_by_reader: bool,
 }
 
-impl Files {
+impl StreamFiles {
     /// Opens what is there of a stream; `None` when nothing is. Reads the disk.
-    pub fn open(sandbox: &Path, name: &str) -> Option<Files> {
-        Files::within(&Beneath::open(sandbox).ok()?, name)
+    pub fn open(sandbox: &Path, name: &str) -> Option<StreamFiles> {
+        StreamFiles::open_in(&SafeDir::open(sandbox).ok()?, name)
     }
 
     /// The same in a sandbox that is open.
-    pub(crate) fn within(sandbox: &Beneath, name: &str) -> Option<Files> {
-        let mut found = None;
-        for _ in 0..LOOKS {
-            let parts = parts(sandbox, name);
+    pub(crate) fn open_in(sandbox: &SafeDir, name: &str) -> Option<StreamFiles> {
+        let mut opened = None;
+        for _ in 0..MAX_OPEN_ATTEMPTS {
+            let segments = open_segments(sandbox, name);
             // After the files: a record that names none of them is of a later rotation.
-            let record = Record::read(sandbox, name);
-            let fits = record.is_none_or(|it| parts.iter().any(|part| part.inode == it.inode));
-            found = Some((parts, record));
-            if fits {
+            let record = PositionRecord::read(sandbox, name);
+            let is_consistent = record.is_none_or(|it| segments.iter().any(|segment| segment.inode == it.inode));
+            opened = Some((segments, record));
+            if is_consistent {
                 break;
             }
         }
-        let (parts, record) = found.filter(|(parts, _)| !parts.is_empty())?;
-        let mut files = Files { parts };
-        files.place(record);
-        let newest = &files.parts[0];
+        let (segments, record) = opened.filter(|(segments, _)| !segments.is_empty())?;
+        let mut files = StreamFiles { segments };
+        files.assign_positions(record);
+        let newest = &files.segments[0];
         // A writer that keeps the record has done so at its first rotation.
-        let unkept = match record {
-            None => files.parts.len() > 2,
-            Some(it) => it.by_reader && it.inode != newest.inode,
+        let needs_record = match record {
+            None => files.segments.len() > 2,
+            Some(it) => it.written_by_reader && it.inode != newest.inode,
         };
-        if unkept {
+        if needs_record {
             let text = format!("{} {} reader\n", newest.inode, newest.begin);
             // Without it the next look counts anew.
-            let _ = write(sandbox, name, &text);
+            let _ = write_position_file(sandbox, name, &text);
         }
         Some(files)
     }
 
     /// Finds where each part begins.
-    fn place(&mut self, record: Option<Record>) {
-        let known = record.and_then(|record| {
-            let index = self.parts.iter().position(|it| it.inode == record.inode)?;
+    fn assign_positions(&mut self, record: Option<PositionRecord>) {
+        let recorded = record.and_then(|record| {
+            let index = self.segments.iter().position(|it| it.inode == record.inode)?;
             Some((index, record.begin))
         });
         // Of an unknown beginning only that is known that it is not before the recorded one.
         let (index, begin) =
-            known.unwrap_or((self.parts.len() - 1, record.map_or(0, |it| it.begin)));
-        self.parts[index].begin = begin;
-        for at in (0..index).rev() {
-            self.parts[at].begin = self.parts[at + 1].begin + self.parts[at + 1].size;
+            recorded.unwrap_or((self.segments.len() - 1, record.map_or(0, |it| it.begin)));
+        self.segments[index].begin = begin;
+        for i in (0..index).rev() {
+            self.segments[i].begin = self.segments[i + 1].begin + self.segments[i + 1].size;
         }
-        for at in index + 1..self.parts.len() {
-            self.parts[at].begin = self.parts[at - 1].begin.saturating_sub(self.parts[at].size);
+        for i in index + 1..self.segments.len() {
+            self.segments[i].begin = self.segments[i - 1].begin.saturating_sub(self.segments[i].size);
         }
     }
 
     /// Position of the oldest byte that is left.
     pub fn begin(&self) -> u64 {
-        self.parts.last().map_or(0, |it| it.begin)
+        self.segments.last().map_or(0, |it| it.begin)
     }
 
     /// Position behind the newest byte.
     pub fn end(&self) -> u64 {
-        self.parts.first().map_or(0, |it| it.begin + it.size)
+        self.segments.first().map_or(0, |it| it.begin + it.size)
     }
 
     /// When the newest byte came, in seconds since the epoch.
     pub fn modified(&self) -> i64 {
-        self.parts.first().map_or(0, |it| it.modified)
+        self.segments.first().map_or(0, |it| it.modified)
     }
 
     /// Where the output was at `time`, in seconds since the epoch: what came then or later is not before that
@@ -157,16 +157,16 @@ impl Files {
             return self.end();
         }
         // A file that nothing came to since then is wholly older.
-        let since = self.parts.iter().rev().find(|it| it.modified >= time);
+        let since = self.segments.iter().rev().find(|it| it.modified >= time);
         let since = since.map_or(self.end(), |it| it.begin);
-        let marked = times(sandbox, name).unwrap_or_default();
-        let marked = marked.lines().filter_map(|line| {
-            let (at, position) = line.split_once(' ')?;
-            Some((at.parse::<i64>().ok()?, position.parse::<u64>().ok()?))
+        let indexed = read_time_index(sandbox, name).unwrap_or_default();
+        let indexed = indexed.lines().filter_map(|line| {
+            let (timestamp, position) = line.split_once(' ')?;
+            Some((timestamp.parse::<i64>().ok()?, position.parse::<u64>().ok()?))
         });
-        let marked = marked.take_while(|(at, _)| *at <= time).last();
-        let marked = marked.map_or(0, |(_, position)| position);
-        marked.max(since).min(self.end())
+        let indexed = indexed.take_while(|(timestamp, _)| *timestamp <= time).last();
+        let indexed = indexed.map_or(0, |(_, position)| position);
+        indexed.max(since).min(self.end())
     }
 
     /// Bytes from `position` on, `length` of them at most; none when there are none yet.
@@ -175,24 +175,24 @@ impl Files {
     /// What the disk says.
     pub fn read(&self, position: u64, length: usize) -> io::Result<Vec<u8>> {
         let mut data = Vec::new();
-        for part in self.parts.iter().rev() {
-            let at = position + data.len() as u64;
-            let Some(offset) = at.checked_sub(part.begin).filter(|it| *it < part.size) else {
+        for segment in self.segments.iter().rev() {
+            let next_position = position + data.len() as u64;
+            let Some(offset) = next_position.checked_sub(segment.begin).filter(|it| *it < segment.size) else {
                 continue;
             };
-            let wanted = (part.size - offset).min((length - data.len()) as u64) as usize;
-            let had = data.len();
-            data.resize(had + wanted, 0);
-            let mut done = had;
-            while done < had + wanted {
-                let offset = offset + (done - had) as u64;
-                match part.file.read_at(&mut data[done..], offset)? {
+            let read_len = (segment.size - offset).min((length - data.len()) as u64) as usize;
+            let start = data.len();
+            data.resize(start + read_len, 0);
+            let mut filled = start;
+            while filled < start + read_len {
+                let offset = offset + (filled - start) as u64;
+                match segment.file.read_at(&mut data[filled..], offset)? {
                     // The task has cut its own file.
                     0 => {
-                        data.truncate(done);
+                        data.truncate(filled);
                         return Ok(data);
                     }
-                    count => done += count,
+                    count => filled += count,
                 }
             }
             if data.len() == length {
@@ -203,33 +203,33 @@ impl Files {
     }
 }
 
-impl Record {
-    fn read(sandbox: &Beneath, name: &str) -> Option<Record> {
-        let file = sandbox.existing(Path::new(&format!("{name}.position")))?;
+impl PositionRecord {
+    fn read(sandbox: &SafeDir, name: &str) -> Option<PositionRecord> {
+        let file = sandbox.open_no_follow(Path::new(&format!("{name}.position")))?;
         // The task may have put anything there.
-        let mut text = [0; 64];
-        let length = file.read_at(&mut text, 0).ok()?;
-        let mut words = std::str::from_utf8(&text[..length])
+        let mut buffer = [0; 64];
+        let length = file.read_at(&mut buffer, 0).ok()?;
+        let mut fields = std::str::from_utf8(&buffer[..length])
             .ok()?
             .split_whitespace();
-        Some(Record {
-            inode: words.next()?.parse().ok()?,
-            begin: words
+        Some(PositionRecord {
+            inode: fields.next()?.parse().ok()?,
+            begin: fields
                 .next()?
                 .parse::<u64>()
                 .ok()
                 .filter(|it| *it <= MAX_POSITION)?,
-            by_reader: words.next().is_some(),
+            written_by_reader: fields.next().is_some(),
         })
     }
 }
 
 /// What `stdout.times` says, as far as it is a text.
-fn times(sandbox: &Path, name: &str) -> Option<String> {
-    let sandbox = Beneath::open(sandbox).ok()?;
-    let file = sandbox.existing(Path::new(&format!("{name}.times")))?;
+fn read_time_index(sandbox: &Path, name: &str) -> Option<String> {
+    let sandbox = SafeDir::open(sandbox).ok()?;
+    let file = sandbox.open_no_follow(Path::new(&format!("{name}.times")))?;
     let mut text = Vec::new();
-    file.take(MAX_TIMES as u64).read_to_end(&mut text).ok()?;
+    file.take(MAX_TIME_INDEX_BYTES as u64).read_to_end(&mut text).ok()?;
     String::from_utf8(text).ok()
 }
 
@@ -237,14 +237,14 @@ fn times(sandbox: &Path, name: &str) -> Option<String> {
 ///
 /// # Errors
 /// What the disk says; readers reckon from the last record then.
-pub(crate) fn record(sandbox: &Beneath, name: &str, inode: u64, begin: u64) -> io::Result<()> {
-    write(sandbox, name, &format!("{inode} {begin}\n"))
+pub(crate) fn write_position(sandbox: &SafeDir, name: &str, inode: u64, begin: u64) -> io::Result<()> {
+    write_position_file(sandbox, name, &format!("{inode} {begin}\n"))
 }
 
-fn write(sandbox: &Beneath, name: &str, text: &str) -> io::Result<()> {
+fn write_position_file(sandbox: &SafeDir, name: &str, text: &str) -> io::Result<()> {
     let temporary = format!("{name}.position.tmp");
     // In the place of whatever is there.
-    let mut file = sandbox.file(Path::new(&temporary), 0o644)?;
+    let mut file = sandbox.create_file(Path::new(&temporary), 0o644)?;
     file.write_all(text.as_bytes())?;
     let name = format!("{name}.position");
     Ok(sandbox.rename(Path::new(&temporary), Path::new(&name))?)
@@ -258,22 +258,22 @@ pub(crate) fn file_name(stream: &str, number: u32) -> String {
     }
 }
 
-fn parts(sandbox: &Beneath, name: &str) -> Vec<Part> {
-    let mut parts: Vec<Part> = Vec::new();
+fn open_segments(sandbox: &SafeDir, name: &str) -> Vec<LogSegment> {
+    let mut segments: Vec<LogSegment> = Vec::new();
     // One name may be free for a moment, in the middle of a rotation.
     let mut missing = 0;
-    for number in 0..MAX_PARTS {
-        let file = sandbox.existing(Path::new(&file_name(name, number)));
+    for number in 0..MAX_SEGMENTS {
+        let file = sandbox.open_no_follow(Path::new(&file_name(name, number)));
         match file.and_then(|it| Some((it.metadata().ok()?, it))) {
             Some((metadata, file)) => {
                 missing = 0;
                 let inode = metadata.ino();
-                if parts.iter().all(|it| it.inode != inode) {
-                    parts.push(Part {
+                if segments.iter().all(|it| it.inode != inode) {
+                    segments.push(LogSegment {
                         file,
                         inode,
                         begin: 0,
-                        size: metadata.len().min(MAX_SIZE),
+                        size: metadata.len().min(MAX_SEGMENT_BYTES),
                         modified: metadata.mtime(),
                     });
                 }
@@ -282,7 +282,7 @@ fn parts(sandbox: &Beneath, name: &str) -> Vec<Part> {
             None => missing += 1,
         }
     }
-    parts
+    segments
 }
 
 #[cfg(test)]
@@ -290,100 +290,100 @@ mod tests {
     use super::*;
     use std::fs::{self, OpenOptions};
 
-    fn rotate(folder: &Path, kept: u32) {
+    fn rotate(dir: &Path, retained: u32) {
         let name = |number| match number {
-            0 => folder.join("stdout"),
-            _ => folder.join(format!("stdout.{number}")),
+            0 => dir.join("stdout"),
+            _ => dir.join(format!("stdout.{number}")),
         };
-        for number in (0..kept).rev() {
+        for number in (0..retained).rev() {
             let _ = fs::rename(name(number), name(number + 1));
         }
         fs::write(name(0), "").expect("write");
     }
 
-    fn append(folder: &Path, text: &str) {
+    fn append(dir: &Path, text: &str) {
         let mut file = OpenOptions::new()
             .append(true)
-            .open(folder.join("stdout"))
+            .open(dir.join("stdout"))
             .expect("open");
         file.write_all(text.as_bytes()).expect("write");
     }
 
     /// Everything from `position` on, in small pieces.
-    fn all(folder: &Path, position: u64) -> (u64, String) {
-        let files = Files::open(folder, "stdout").expect("files");
+    fn read_from(dir: &Path, position: u64) -> (u64, String) {
+        let files = StreamFiles::open(dir, "stdout").expect("files");
         let from = position.max(files.begin());
         let mut text = Vec::new();
         loop {
-            let piece = files.read(from + text.len() as u64, 7).expect("read");
-            if piece.is_empty() {
+            let chunk = files.read(from + text.len() as u64, 7).expect("read");
+            if chunk.is_empty() {
                 assert_eq!(files.end(), from + text.len() as u64);
                 return (from, String::from_utf8(text).expect("text"));
             }
-            text.extend(piece);
+            text.extend(chunk);
         }
     }
 
     #[test]
-    fn positions_stay_when_files_are_rotated() {
-        let folder = tempfile::tempdir().expect("a temporary directory");
-        let folder = folder.path();
-        rotate(folder, 2);
-        append(folder, "0123456789");
-        assert_eq!(all(folder, 4), (4, "456789".into()));
+    fn positions_are_stable_across_rotation() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let dir = dir.path();
+        rotate(dir, 2);
+        append(dir, "0123456789");
+        assert_eq!(read_from(dir, 4), (4, "456789".into()));
         let mut begin = 0;
         for round in 1..=4 {
-            rotate(folder, 2);
+            rotate(dir, 2);
             begin += 10;
-            let inode = fs::metadata(folder.join("stdout")).expect("metadata").ino();
+            let inode = fs::metadata(dir.join("stdout")).expect("metadata").ino();
             // Between the rotation and its record the last record counts.
-            assert_eq!(all(folder, begin - 1), (begin - 1, "9".into()));
-            let sandbox = Beneath::open(folder).expect("open");
-            record(&sandbox, "stdout", inode, begin).expect("record");
-            append(folder, "0123456789");
+            assert_eq!(read_from(dir, begin - 1), (begin - 1, "9".into()));
+            let sandbox = SafeDir::open(dir).expect("open");
+            write_position(&sandbox, "stdout", inode, begin).expect("record");
+            append(dir, "0123456789");
             let oldest = 10 * u64::saturating_sub(round, 2);
-            assert_eq!(all(folder, 0).0, oldest);
-            assert_eq!(all(folder, begin - 3), (begin - 3, "7890123456789".into()));
+            assert_eq!(read_from(dir, 0).0, oldest);
+            assert_eq!(read_from(dir, begin - 3), (begin - 3, "7890123456789".into()));
         }
     }
 
     #[test]
-    fn a_writer_without_record_is_followed_all_the_same() {
-        let folder = tempfile::tempdir().expect("a temporary directory");
-        let folder = folder.path();
-        rotate(folder, 3);
+    fn rotation_is_followed_without_position_file() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let dir = dir.path();
+        rotate(dir, 3);
         let mut written = 0;
         let mut read = String::new();
         for round in 0..9 {
-            append(folder, &format!("line {round}\n"));
+            append(dir, &format!("line {round}\n"));
             written += 7;
-            let (from, text) = all(folder, read.len() as u64);
+            let (from, text) = read_from(dir, read.len() as u64);
             assert_eq!(from, read.len() as u64);
             read += &text;
             assert_eq!(read.len(), written);
-            rotate(folder, 3);
+            rotate(dir, 3);
         }
         assert!(read.ends_with("line 7\nline 8\n"), "{read}");
     }
 
     #[test]
-    fn a_time_leads_to_what_came_then() {
-        let folder = tempfile::tempdir().expect("a temporary directory");
-        let folder = folder.path();
-        rotate(folder, 2);
-        append(folder, "0123456789");
-        rotate(folder, 2);
-        append(folder, "0123456789");
-        let at = |name: &str, seconds: u64| {
-            let file = File::options().append(true).open(folder.join(name));
+    fn timestamp_maps_to_position() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let dir = dir.path();
+        rotate(dir, 2);
+        append(dir, "0123456789");
+        rotate(dir, 2);
+        append(dir, "0123456789");
+        let set_mtime = |name: &str, seconds: u64| {
+            let file = File::options().append(true).open(dir.join(name));
             let time = std::time::UNIX_EPOCH + std::time::Duration::from_secs(seconds);
             file.and_then(|it| it.set_modified(time)).expect("a time");
         };
-        at("stdout.1", 1000);
-        at("stdout", 2000);
+        set_mtime("stdout.1", 1000);
+        set_mtime("stdout", 2000);
         let position = |time| {
-            let files = Files::open(folder, "stdout").expect("files");
-            files.position_at(folder, "stdout", time)
+            let files = StreamFiles::open(dir, "stdout").expect("files");
+            files.position_at(dir, "stdout", time)
         };
         // The files alone.
         assert_eq!(
@@ -391,7 +391,7 @@ mod tests {
             [0, 0, 10, 10, 20]
         );
         fs::write(
-            folder.join("stdout.times"),
+            dir.join("stdout.times"),
             "900 4\n1500 12\nrubbish\n1900 18",
         )
         .expect("write");
@@ -399,38 +399,38 @@ mod tests {
             [500, 900, 1001, 1600, 1950].map(position),
             [0, 4, 10, 12, 18]
         );
-        fs::write(folder.join("stdout.times"), "1 99999").expect("write");
+        fs::write(dir.join("stdout.times"), "1 99999").expect("write");
         assert_eq!(position(1950), 20);
     }
 
     #[test]
-    fn lengths_that_no_output_has_add_up_all_the_same() {
+    fn huge_sparse_files_do_not_overflow_positions() {
         // Few file systems have files of that length; those in memory do.
-        let folder = tempfile::tempdir_in("/dev/shm").expect("a temporary directory");
-        let folder = folder.path();
+        let dir = tempfile::tempdir_in("/dev/shm").expect("a temporary directory");
+        let dir = dir.path();
         for name in ["stdout", "stdout.1", "stdout.2"] {
-            let file = File::create(folder.join(name)).expect("a file");
+            let file = File::create(dir.join(name)).expect("a file");
             file.set_len(i64::MAX as u64).expect("a length");
         }
-        let newest = fs::metadata(folder.join("stdout")).expect("metadata");
+        let newest = fs::metadata(dir.join("stdout")).expect("metadata");
         for record in [None, Some(format!("{} {MAX_POSITION}", newest.ino()))] {
             if let Some(text) = record {
-                fs::write(folder.join("stdout.position"), text).expect("write");
+                fs::write(dir.join("stdout.position"), text).expect("write");
             }
-            let files = Files::open(folder, "stdout").expect("files");
+            let files = StreamFiles::open(dir, "stdout").expect("files");
             assert!(files.begin() < files.end());
             assert!(files.read(files.end(), 10).expect("nothing").is_empty());
         }
     }
 
     #[test]
-    fn what_is_not_a_file_is_not_read() {
-        let folder = tempfile::tempdir().expect("a temporary directory");
-        let folder = folder.path();
-        assert!(Files::open(folder, "stdout").is_none());
-        let other = folder.join("other");
+    fn missing_file_and_symlink_are_not_read() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let dir = dir.path();
+        assert!(StreamFiles::open(dir, "stdout").is_none());
+        let other = dir.join("other");
         fs::write(&other, "text").expect("write");
-        std::os::unix::fs::symlink(other, folder.join("stdout")).expect("link");
-        assert!(Files::open(folder, "stdout").is_none());
+        std::os::unix::fs::symlink(other, dir.join("stdout")).expect("link");
+        assert!(StreamFiles::open(dir, "stdout").is_none());
     }
 }

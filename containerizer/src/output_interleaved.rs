@@ -7,178 +7,178 @@
 //! Nothing is lost or doubled by reading piece after piece, whatever becomes of the turns meanwhile: how far a reader has
 //! got is a [`Place`], which says it of each stream. What an engine's log brings after its relay was cut off has no turns.
 
-use crate::output::{Files, Stream};
+use crate::output::{StreamFiles, OutputStream};
 use std::{
     io::{self, Read},
     path::Path,
 };
-use tepui_beneath::Beneath;
+use tepui_beneath::SafeDir;
 
 /// Bytes of `output.order` that are read: more than a writer keeps. The task can put more there.
-const MAX_ORDER: u64 = 256 << 10;
+const MAX_ORDER_FILE_BYTES: u64 = 256 << 10;
 
 /// Bytes in which the end or the beginning of a line is looked for, so that the other stream does not come within it.
-const LINE: usize = 4 << 10;
+const MAX_LINE_SCAN_BYTES: usize = 4 << 10;
 
 /// Positions in stdout and in stderr.
-pub type Place = [u64; 2];
+pub type OutputCursor = [u64; 2];
 
 /// Both.
-pub const STREAMS: [Stream; 2] = [Stream::Stdout, Stream::Stderr];
+pub const STREAMS: [OutputStream; 2] = [OutputStream::Stdout, OutputStream::Stderr];
 
 /// What one stream got before the other got something.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Frame {
+pub struct OutputChunk {
     /// Which one.
-    pub stream: Stream,
+    pub stream: OutputStream,
     /// What came.
     pub data: Vec<u8>,
 }
 
 /// The open files of both streams.
 #[derive(Debug)]
-pub struct Merged {
-    files: [Option<Files>; 2],
-    begin: Place,
-    end: Place,
+pub struct InterleavedOutput {
+    files: [Option<StreamFiles>; 2],
+    begin: OutputCursor,
+    end: OutputCursor,
     /// In rising order.
-    turns: Vec<Place>,
+    switch_points: Vec<OutputCursor>,
 }
 
-impl Merged {
+impl InterleavedOutput {
     /// Opens what is there of these streams. The other one is as if nothing had come to it. Reads the disk.
-    pub fn open(sandbox: &Path, streams: &[Stream]) -> Merged {
-        let open = |stream: Stream| {
+    pub fn open(sandbox: &Path, streams: &[OutputStream]) -> InterleavedOutput {
+        let open = |stream: OutputStream| {
             let is_wanted = streams.contains(&stream);
             is_wanted
-                .then(|| Files::open(sandbox, stream.name()))
+                .then(|| StreamFiles::open(sandbox, stream.name()))
                 .flatten()
         };
         // In this order: of what came to stderr before what is seen of stdout, nothing is missing then, or a turn tells
         // that it is.
-        let stderr = open(Stream::Stderr);
-        let stdout = open(Stream::Stdout);
-        let mut turns = match streams.len() {
+        let stderr = open(OutputStream::Stderr);
+        let stdout = open(OutputStream::Stdout);
+        let mut switch_points = match streams.len() {
             0 | 1 => Vec::new(),
-            _ => turns(sandbox),
+            _ => read_switch_points(sandbox),
         };
-        let ends = |it: &Option<Files>| it.as_ref().map_or(0, Files::end);
-        let mut end = [ends(&stdout), ends(&stderr)];
-        turns.retain(|it| it[0] < end[0]);
+        let end_of = |it: &Option<StreamFiles>| it.as_ref().map_or(0, StreamFiles::end);
+        let mut end = [end_of(&stdout), end_of(&stderr)];
+        switch_points.retain(|it| it[0] < end[0]);
         let mut files = [stdout, stderr];
-        if let Some(last) = turns.last().filter(|it| it[1] > end[1]) {
-            files[1] = open(Stream::Stderr);
-            end[1] = ends(&files[1]).min(last[1]);
+        if let Some(last) = switch_points.last().filter(|it| it[1] > end[1]) {
+            files[1] = open(OutputStream::Stderr);
+            end[1] = end_of(&files[1]).min(last[1]);
         }
         let begin = files
             .each_ref()
-            .map(|it| it.as_ref().map_or(0, Files::begin));
-        Merged {
+            .map(|it| it.as_ref().map_or(0, StreamFiles::begin));
+        InterleavedOutput {
             files,
             begin,
             end,
-            turns,
+            switch_points,
         }
     }
 
     /// Behind everything that was written.
-    pub fn end(&self) -> Place {
+    pub fn end(&self) -> OutputCursor {
         self.end
     }
 
     /// Where a reader goes on who has got to `place`: what was rotated away is left out.
-    pub fn existing(&self, place: Place) -> Place {
-        [0, 1].map(|it| place[it].max(self.begin[it]))
+    pub fn skip_rotated(&self, cursor: OutputCursor) -> OutputCursor {
+        [0, 1].map(|it| cursor[it].max(self.begin[it]))
     }
 
     /// What came from one place on until another one, in pieces of some `length` bytes.
     ///
     /// # Errors
     /// What the disk says.
-    pub fn read(&self, from: Place, until: Place, length: usize) -> io::Result<Vec<Frame>> {
-        let mut at = self.existing(from);
-        let mut left = length;
-        let mut frames: Vec<Frame> = Vec::new();
-        for turn in self.turns.iter().chain([&self.end]) {
+    pub fn read(&self, from: OutputCursor, until: OutputCursor, length: usize) -> io::Result<Vec<OutputChunk>> {
+        let mut cursor = self.skip_rotated(from);
+        let mut remaining = length;
+        let mut chunks: Vec<OutputChunk> = Vec::new();
+        for switch_point in self.switch_points.iter().chain([&self.end]) {
             for stream in STREAMS {
-                let own = stream as usize;
-                let last = until[own].min(self.end[own]);
-                let wanted = turn[own].min(last).saturating_sub(at[own]);
-                let wanted = left.min(usize::try_from(wanted).unwrap_or(left));
-                if wanted == 0 {
+                let index = stream as usize;
+                let last = until[index].min(self.end[index]);
+                let read_len = switch_point[index].min(last).saturating_sub(cursor[index]);
+                let read_len = remaining.min(usize::try_from(read_len).unwrap_or(remaining));
+                if read_len == 0 {
                     continue;
                 }
-                let mut data = self.bytes(stream, at[own], wanted)?;
+                let mut data = self.read_stream(stream, cursor[index], read_len)?;
                 // A line that had not ended: the other stream can wait for that.
-                if data.len() == wanted && !data.ends_with(b"\n") {
-                    let next = at[own] + wanted as u64;
-                    let more = LINE.min(usize::try_from(last - next).unwrap_or(LINE));
-                    let more = self.bytes(stream, next, more)?;
+                if data.len() == read_len && !data.ends_with(b"\n") {
+                    let next = cursor[index] + read_len as u64;
+                    let more = MAX_LINE_SCAN_BYTES.min(usize::try_from(last - next).unwrap_or(MAX_LINE_SCAN_BYTES));
+                    let more = self.read_stream(stream, next, more)?;
                     if let Some(end) = more.iter().position(|it| *it == b'\n') {
                         data.extend_from_slice(&more[..=end]);
                     }
                 }
-                at[own] += data.len() as u64;
-                left = left.saturating_sub(data.len());
-                match frames.last_mut().filter(|it| it.stream == stream) {
-                    Some(frame) => frame.data.append(&mut data),
+                cursor[index] += data.len() as u64;
+                remaining = remaining.saturating_sub(data.len());
+                match chunks.last_mut().filter(|it| it.stream == stream) {
+                    Some(chunk) => chunk.data.append(&mut data),
                     None if data.is_empty() => {}
-                    None => frames.push(Frame { stream, data }),
+                    None => chunks.push(OutputChunk { stream, data }),
                 }
             }
-            if left == 0 {
+            if remaining == 0 {
                 break;
             }
         }
-        Ok(frames)
+        Ok(chunks)
     }
 
     /// The place some `length` bytes before another one, at the beginning of lines.
     ///
     /// # Errors
     /// What the disk says.
-    pub fn before(&self, place: Place, length: u64) -> io::Result<Place> {
-        let mut at = self.existing([0, 1].map(|it| place[it].min(self.end[it])));
-        let mut left = length;
-        for turn in self.turns.iter().rev().chain([&self.begin]) {
+    pub fn seek_back(&self, cursor: OutputCursor, length: u64) -> io::Result<OutputCursor> {
+        let mut at = self.skip_rotated([0, 1].map(|it| cursor[it].min(self.end[it])));
+        let mut remaining = length;
+        for switch_point in self.switch_points.iter().rev().chain([&self.begin]) {
             // Behind a turn stderr came last.
-            for own in [1, 0] {
-                let step = at[own].saturating_sub(turn[own].max(self.begin[own]));
-                let step = step.min(left);
-                at[own] -= step;
-                left -= step;
+            for index in [1, 0] {
+                let step = at[index].saturating_sub(switch_point[index].max(self.begin[index]));
+                let step = step.min(remaining);
+                at[index] -= step;
+                remaining -= step;
             }
         }
         for stream in STREAMS {
-            let own = stream as usize;
-            let from = at[own].saturating_sub(LINE as u64).max(self.begin[own]);
-            let length = usize::try_from(at[own].saturating_sub(from)).unwrap_or(LINE);
-            let line = self.bytes(stream, from, length)?;
+            let index = stream as usize;
+            let from = at[index].saturating_sub(MAX_LINE_SCAN_BYTES as u64).max(self.begin[index]);
+            let length = usize::try_from(at[index].saturating_sub(from)).unwrap_or(MAX_LINE_SCAN_BYTES);
+            let line = self.read_stream(stream, from, length)?;
             if let Some(end) = line.iter().rposition(|it| *it == b'\n') {
-                at[own] = from + end as u64 + 1;
-            } else if from == self.begin[own] {
-                at[own] = from;
+                at[index] = from + end as u64 + 1;
+            } else if from == self.begin[index] {
+                at[index] = from;
             }
         }
         Ok(at)
     }
 
     /// How far both were when one of them was at `position`.
-    pub fn place_of(&self, stream: Stream, position: u64) -> Place {
-        let own = stream as usize;
-        let next = self.turns.partition_point(|it| it[own] <= position);
+    pub fn cursor_at(&self, stream: OutputStream, position: u64) -> OutputCursor {
+        let index = stream as usize;
+        let next = self.switch_points.partition_point(|it| it[index] <= position);
         // Until the next turn stdout comes first.
         let other = match stream {
-            Stream::Stdout => next.checked_sub(1).map_or(0, |it| self.turns[it][1]),
-            Stream::Stderr => self.turns.get(next).map_or(self.end[0], |it| it[0]),
+            OutputStream::Stdout => next.checked_sub(1).map_or(0, |it| self.switch_points[it][1]),
+            OutputStream::Stderr => self.switch_points.get(next).map_or(self.end[0], |it| it[0]),
         };
         match stream {
-            Stream::Stdout => [position, other],
-            Stream::Stderr => [other, position],
+            OutputStream::Stdout => [position, other],
+            OutputStream::Stderr => [other, position],
         }
     }
 
-    fn bytes(&self, stream: Stream, position: u64, length: usize) -> io::Result<Vec<u8>> {
+    fn read_stream(&self, stream: OutputStream, position: u64, length: usize) -> io::Result<Vec<u8>> {
         match &self.files[stream as usize] {
             Some(files) if length > 0 => files.read(position, length),
             _ => Ok(Vec::new()),
@@ -190,11 +190,11 @@ impl Merged {
 ///
 /// # Errors
 /// What the disk says.
-pub(crate) fn last(sandbox: &Path, length: usize) -> io::Result<Vec<u8>> {
-    let merged = Merged::open(sandbox, &STREAMS);
-    let from = merged.before(merged.end(), length as u64)?;
-    let frames = merged.read(from, merged.end(), usize::MAX)?;
-    let mut lines: Vec<u8> = frames.into_iter().flat_map(|it| it.data).collect();
+pub(crate) fn tail(sandbox: &Path, length: usize) -> io::Result<Vec<u8>> {
+    let output = InterleavedOutput::open(sandbox, &STREAMS);
+    let from = output.seek_back(output.end(), length as u64)?;
+    let chunks = output.read(from, output.end(), usize::MAX)?;
+    let mut lines: Vec<u8> = chunks.into_iter().flat_map(|it| it.data).collect();
     if let Some(surplus) = lines.len().checked_sub(length).filter(|it| *it > 0) {
         // Whole lines, but of one that is longer than that its end.
         let end = lines[surplus - 1..].iter().position(|it| *it == b'\n');
@@ -205,28 +205,28 @@ pub(crate) fn last(sandbox: &Path, length: usize) -> io::Result<Vec<u8>> {
 }
 
 /// What `output.order` says, as far as it can be true.
-fn turns(sandbox: &Path) -> Vec<Place> {
+fn read_switch_points(sandbox: &Path) -> Vec<OutputCursor> {
     let read = || {
-        let sandbox = Beneath::open(sandbox).ok()?;
-        let file = sandbox.existing(Path::new("output.order"))?;
+        let sandbox = SafeDir::open(sandbox).ok()?;
+        let file = sandbox.open_no_follow(Path::new("output.order"))?;
         let mut text = Vec::new();
-        file.take(MAX_ORDER).read_to_end(&mut text).ok()?;
+        file.take(MAX_ORDER_FILE_BYTES).read_to_end(&mut text).ok()?;
         String::from_utf8(text).ok()
     };
     let text = read().unwrap_or_default();
     // Without its end a number may lack digits.
     let lines = text.split_inclusive('\n').filter(|it| it.ends_with('\n'));
-    let mut last = [0, 0];
-    let places = lines.filter_map(|line| {
+    let mut previous = [0, 0];
+    let points = lines.filter_map(|line| {
         let (stdout, stderr) = line.trim_end().split_once(' ')?;
-        let place = [stdout.parse().ok()?, stderr.parse().ok()?];
-        let follows = place[0] >= last[0] && place[1] >= last[1];
-        follows.then(|| {
-            last = place;
-            place
+        let cursor = [stdout.parse().ok()?, stderr.parse().ok()?];
+        let is_ascending = cursor[0] >= previous[0] && cursor[1] >= previous[1];
+        is_ascending.then(|| {
+            previous = cursor;
+            cursor
         })
     });
-    places.collect()
+    points.collect()
 }
 
 #[cfg(test)]
@@ -238,69 +238,69 @@ mod tests {
     };
 
     /// Writes as a shim does.
-    struct Writer {
+    struct TestWriter {
         files: [File; 3],
-        at: Place,
-        noted: u64,
+        cursor: OutputCursor,
+        recorded_stderr: u64,
     }
 
-    impl Writer {
-        fn new(folder: &Path) -> Writer {
+    impl TestWriter {
+        fn new(dir: &Path) -> TestWriter {
             let open = |name: &str| {
                 let mut options = OpenOptions::new();
-                let file = options.create(true).append(true).open(folder.join(name));
+                let file = options.create(true).append(true).open(dir.join(name));
                 file.expect("open")
             };
-            Writer {
+            TestWriter {
                 files: ["stdout", "stderr", "output.order"].map(open),
-                at: [0, 0],
-                noted: 0,
+                cursor: [0, 0],
+                recorded_stderr: 0,
             }
         }
 
-        fn write(&mut self, stream: Stream, text: &str) {
+        fn write(&mut self, stream: OutputStream, text: &str) {
             let [_, _, order] = &mut self.files;
-            if stream == Stream::Stdout && self.at[1] > self.noted {
-                self.noted = self.at[1];
-                let turn = format!("{} {}\n", self.at[0], self.at[1]);
-                order.write_all(turn.as_bytes()).expect("write");
+            if stream == OutputStream::Stdout && self.cursor[1] > self.recorded_stderr {
+                self.recorded_stderr = self.cursor[1];
+                let switch_point = format!("{} {}\n", self.cursor[0], self.cursor[1]);
+                order.write_all(switch_point.as_bytes()).expect("write");
             }
             self.files[stream as usize]
                 .write_all(text.as_bytes())
                 .expect("write");
-            self.at[stream as usize] += text.len() as u64;
+            self.cursor[stream as usize] += text.len() as u64;
         }
     }
 
     /// Frames as they are read, `1` before those of stdout.
-    fn read(merged: &Merged, from: Place, until: Place, length: usize) -> Vec<String> {
-        let frames = merged.read(from, until, length).expect("read").into_iter();
-        let frames = frames.map(|it| {
+    fn read_chunks(output: &InterleavedOutput, from: OutputCursor, until: OutputCursor, length: usize) -> Vec<String> {
+        let chunks = output.read(from, until, length).expect("read").into_iter();
+        let chunks = chunks.map(|it| {
             let text = String::from_utf8(it.data).expect("text");
             format!("{}{text}", it.stream as usize + 1)
         });
-        frames.collect()
+        chunks.collect()
     }
 
-    const ALL: Place = [u64::MAX; 2];
+    const END: OutputCursor = [u64::MAX; 2];
 
     #[test]
-    fn both_come_in_order_and_lines_stay_whole() {
-        let folder = tempfile::tempdir().expect("a temporary directory");
-        let mut writer = Writer::new(folder.path());
+    fn streams_are_interleaved_in_order_without_splitting_lines() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let mut writer = TestWriter::new(dir.path());
         for (stream, text) in [
-            (Stream::Stderr, "begin\n"),
-            (Stream::Stdout, "one\ntw"),
-            (Stream::Stderr, "oops\n"),
-            (Stream::Stdout, "o\nthree\n"),
-            (Stream::Stderr, "again\n"),
-            (Stream::Stderr, "and again\n"),
-            (Stream::Stdout, "no end"),
+            (OutputStream::Stderr, "begin\n"),
+            (OutputStream::Stdout, "one\ntw"),
+            (OutputStream::Stderr, "oops\n"),
+            (OutputStream::Stdout, "o\nthree\n"),
+            (OutputStream::Stderr, "again\n"),
+            (OutputStream::Stderr, "and again\n"),
+            (OutputStream::Stdout, "no end"),
         ] {
             writer.write(stream, text);
         }
-        let merged = Merged::open(folder.path(), &STREAMS);
-        let all = [
+        let output = InterleavedOutput::open(dir.path(), &STREAMS);
+        let all_chunks = [
             "2begin\n",
             "1one\ntwo\n",
             "2oops\n",
@@ -308,57 +308,57 @@ mod tests {
             "2again\nand again\n",
             "1no end",
         ];
-        assert_eq!(read(&merged, [0, 0], ALL, 1000), all);
-        assert_eq!(read(&merged, [8, 11], ALL, 1000), all[3..]);
-        assert_eq!(merged.end(), [20, 27]);
+        assert_eq!(read_chunks(&output, [0, 0], END, 1000), all_chunks);
+        assert_eq!(read_chunks(&output, [8, 11], END, 1000), all_chunks[3..]);
+        assert_eq!(output.end(), [20, 27]);
         // Backwards it is the same, at lines.
         for (length, expected) in [
-            (0, &all[6..]),
+            (0, &all_chunks[6..]),
             (7, &["2and again\n", "1no end"]),
-            (99, &all),
+            (99, &all_chunks),
         ] {
-            let from = merged.before(merged.end(), length).expect("read");
-            let until = merged.end();
-            let found = read(&merged, from, until, 1000);
+            let from = output.seek_back(output.end(), length).expect("read");
+            let until = output.end();
+            let actual = read_chunks(&output, from, until, 1000);
             // The beginning of the last line belongs to it.
-            let expected = if length == 0 { &all[5..] } else { expected };
-            assert_eq!(found, expected, "{length}");
+            let expected = if length == 0 { &all_chunks[5..] } else { expected };
+            assert_eq!(actual, expected, "{length}");
         }
-        assert_eq!(merged.before([8, 11], 3).expect("read"), [4, 6]);
-        assert_eq!(read(&merged, [0, 6], [8, 6], 1000), all[1..2]);
+        assert_eq!(output.seek_back([8, 11], 3).expect("read"), [4, 6]);
+        assert_eq!(read_chunks(&output, [0, 6], [8, 6], 1000), all_chunks[1..2]);
         // One alone.
-        let alone = Merged::open(folder.path(), &[Stream::Stderr]);
-        assert_eq!(alone.end(), [0, 27]);
+        let stderr_only = InterleavedOutput::open(dir.path(), &[OutputStream::Stderr]);
+        assert_eq!(stderr_only.end(), [0, 27]);
         assert_eq!(
-            read(&alone, [0, 0], ALL, 1000),
+            read_chunks(&stderr_only, [0, 0], END, 1000),
             ["2begin\noops\nagain\nand again\n"]
         );
-        assert_eq!(alone.place_of(Stream::Stderr, 12), [0, 12]);
+        assert_eq!(stderr_only.cursor_at(OutputStream::Stderr, 12), [0, 12]);
         // Of a place in one stream the other's is known.
-        assert_eq!(merged.place_of(Stream::Stdout, 9), [9, 11]);
-        assert_eq!(merged.place_of(Stream::Stderr, 12), [14, 12]);
-        assert_eq!(merged.place_of(Stream::Stderr, 27), [20, 27]);
+        assert_eq!(output.cursor_at(OutputStream::Stdout, 9), [9, 11]);
+        assert_eq!(output.cursor_at(OutputStream::Stderr, 12), [14, 12]);
+        assert_eq!(output.cursor_at(OutputStream::Stderr, 27), [20, 27]);
     }
 
     #[test]
-    fn who_reads_along_gets_everything_once_and_in_order() {
+    fn concurrent_reader_gets_every_line_once_and_in_order() {
         const LINES: usize = 3000;
-        let folder = tempfile::tempdir().expect("a temporary directory");
-        let path = folder.path().to_owned();
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let path = dir.path().to_owned();
         let writer = std::thread::spawn(move || {
-            let mut writer = Writer::new(&path);
+            let mut writer = TestWriter::new(&path);
             for number in 0..LINES {
                 let stream = STREAMS[usize::from(number % 7 == 0 || number % 2 == 0)];
                 writer.write(stream, &format!("{number}\n"));
             }
         });
-        let mut at = [0, 0];
+        let mut cursor = [0, 0];
         let mut next = 0;
         while next < LINES {
-            let merged = Merged::open(folder.path(), &STREAMS);
-            for frame in merged.read(at, merged.end(), 100).expect("read") {
-                at[frame.stream as usize] += frame.data.len() as u64;
-                for line in String::from_utf8(frame.data).expect("text").lines() {
+            let output = InterleavedOutput::open(dir.path(), &STREAMS);
+            for chunk in output.read(cursor, output.end(), 100).expect("read") {
+                cursor[chunk.stream as usize] += chunk.data.len() as u64;
+                for line in String::from_utf8(chunk.data).expect("text").lines() {
                     assert_eq!(line.parse(), Ok(next));
                     next += 1;
                 }
@@ -368,9 +368,9 @@ mod tests {
     }
 
     #[test]
-    fn what_a_task_puts_there_does_no_harm() {
-        let folder = tempfile::tempdir().expect("a temporary directory");
-        let path = folder.path();
+    fn corrupt_order_file_is_tolerated() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let path = dir.path();
         let order = "2 9\n9 9\n1 1\nx\n99999 2\n7 99999999999\n18446744073709551615 18446744073709551615\n5";
         for (name, text) in [
             ("stdout", "a\nb\n"),
@@ -379,14 +379,14 @@ mod tests {
         ] {
             fs::write(path.join(name), text).expect("write");
         }
-        let merged = Merged::open(path, &STREAMS);
+        let output = InterleavedOutput::open(path, &STREAMS);
         let all = ["1a\n", "2c\n", "1b\n"];
-        assert_eq!(read(&merged, [0, 0], ALL, 1000), all);
-        assert_eq!(merged.before(merged.end(), 1000).expect("read"), [0, 0]);
-        assert_eq!(read(&merged, ALL, ALL, 1000), [""; 0]);
+        assert_eq!(read_chunks(&output, [0, 0], END, 1000), all);
+        assert_eq!(output.seek_back(output.end(), 1000).expect("read"), [0, 0]);
+        assert_eq!(read_chunks(&output, END, END, 1000), [""; 0]);
         // One stream alone.
         fs::remove_file(path.join("stderr")).expect("remove");
-        let merged = Merged::open(path, &STREAMS);
-        assert_eq!(read(&merged, [2, 0], ALL, 1000), ["1b\n"]);
+        let output = InterleavedOutput::open(path, &STREAMS);
+        assert_eq!(read_chunks(&output, [2, 0], END, 1000), ["1b\n"]);
     }
 }

@@ -9,7 +9,7 @@
 //! A place is the machine, the file system and the path on that file system. The path that an
 //! agent sees would not do: agents that run in containers of one engine often have the same.
 
-use crate::{error::Error, runtime::validate_id};
+use crate::{error::ContainerizerError, runtime::validate_id};
 use procfs::process::{MountInfo, Process};
 use std::{fs, io, path::Path};
 
@@ -19,20 +19,20 @@ use std::{fs, io, path::Path};
 ///
 /// # Errors
 /// When the directory cannot be made or its path not be read.
-pub fn of(directory: &Path) -> Result<String, Error> {
-    tepui_beneath::shared_folder(directory).map_err(Error::file("create", directory))?;
+pub fn for_work_dir(directory: &Path) -> Result<String, ContainerizerError> {
+    tepui_beneath::create_shared_dir(directory).map_err(ContainerizerError::file("create", directory))?;
     let path = directory
         .canonicalize()
-        .map_err(Error::file("resolve", directory))?;
+        .map_err(ContainerizerError::file("resolve", directory))?;
     // Without the table of mounts (a bare chroot) the path has to do.
     let mounts = Process::myself().and_then(|it| it.mountinfo());
-    let (device, path) = match mounts.ok().and_then(|all| on_device(all.0, &path)) {
+    let (device, path) = match mounts.ok().and_then(|all| resolve_on_device(all.0, &path)) {
         Some(found) => found,
         None => (String::new(), path),
     };
-    let machine = fs::read_to_string("/etc/machine-id").unwrap_or_default();
-    Ok(name(&[
-        machine.trim().as_bytes(),
+    let machine_id = fs::read_to_string("/etc/machine-id").unwrap_or_default();
+    Ok(hash_parts(&[
+        machine_id.trim().as_bytes(),
         device.as_bytes(),
         path.as_os_str().as_encoded_bytes(),
     ]))
@@ -45,33 +45,33 @@ pub fn of(directory: &Path) -> Result<String, Error> {
 ///
 /// # Errors
 /// The file exists but cannot be read.
-pub fn read_legacy(work_dir: &Path) -> Result<Option<String>, Error> {
+pub fn read_legacy(work_dir: &Path) -> Result<Option<String>, ContainerizerError> {
     let file = work_dir.join("meta/owner");
     match fs::read_to_string(&file) {
         // That release replaced an invalid owner before it launched anything, so no container has one.
         Ok(text) => Ok(Some(text.trim().to_owned()).filter(|it| validate_id(it).is_ok())),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(Error::file("read", &file)(error)),
+        Err(error) => Err(ContainerizerError::file("read", &file)(error)),
     }
 }
 
 /// The file system that holds a path, and the path there.
-fn on_device(mounts: Vec<MountInfo>, path: &Path) -> Option<(String, std::path::PathBuf)> {
+fn resolve_on_device(mounts: Vec<MountInfo>, path: &Path) -> Option<(String, std::path::PathBuf)> {
     // The last of several mounts at one point is the one that is seen.
     let mount = mounts
         .into_iter()
         .filter(|it| path.starts_with(&it.mount_point))
         .max_by_key(|it| it.mount_point.components().count())?;
-    let below = path.strip_prefix(&mount.mount_point).ok()?;
+    let relative = path.strip_prefix(&mount.mount_point).ok()?;
     // The device number of an overlay changes with every start of its container.
-    let upper = mount.super_options.get("upperdir").cloned().flatten();
+    let upper_dir = mount.super_options.get("upperdir").cloned().flatten();
     Some((
-        upper.unwrap_or(mount.majmin),
-        Path::new(&mount.root).join(below),
+        upper_dir.unwrap_or(mount.majmin),
+        Path::new(&mount.root).join(relative),
     ))
 }
 
-fn name(parts: &[&[u8]]) -> String {
+fn hash_parts(parts: &[&[u8]]) -> String {
     let mut digest = ring::digest::Context::new(&ring::digest::SHA256);
     for part in parts {
         digest.update(&(part.len() as u64).to_le_bytes());
@@ -88,22 +88,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_removed_directory_leaves_its_name_to_the_next_one() {
-        let folder = tempfile::tempdir().expect("a temporary directory");
-        let work = folder.path().join("agent");
-        let before = of(&work).expect("a name");
+    fn label_survives_recreation_of_work_dir() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let work = dir.path().join("agent");
+        let before = for_work_dir(&work).expect("a name");
         fs::remove_dir_all(&work).expect("remove");
         // Something else takes its inode.
-        fs::create_dir(folder.path().join("other")).expect("create");
-        assert_eq!(of(&work).expect("a name"), before);
-        let link = folder.path().join("link");
+        fs::create_dir(dir.path().join("other")).expect("create");
+        assert_eq!(for_work_dir(&work).expect("a name"), before);
+        let link = dir.path().join("link");
         std::os::unix::fs::symlink(&work, &link).expect("link");
-        assert_eq!(of(&link).expect("a name"), before, "another way to it");
+        assert_eq!(for_work_dir(&link).expect("a name"), before, "another way to it");
         assert_eq!(before.len(), 32);
     }
 
     #[test]
-    fn the_legacy_owner_is_a_single_path_component() {
+    fn legacy_owner_must_be_a_single_path_component() {
         let work = tempfile::tempdir().expect("a temporary directory");
         assert_eq!(read_legacy(work.path()).expect("read"), None);
         fs::create_dir(work.path().join("meta")).expect("create");
@@ -114,28 +114,28 @@ mod tests {
     }
 
     #[test]
-    fn neighbours_and_copies_have_other_names() {
-        let folder = tempfile::tempdir().expect("a temporary directory");
-        let names = ["a", "b", "a/b", "a b"].map(|it| of(&folder.path().join(it)).expect("a name"));
-        for (at, name) in names.iter().enumerate() {
-            assert!(!names[..at].contains(name), "{names:?}");
+    fn different_directories_have_different_labels() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let labels = ["a", "b", "a/b", "a b"].map(|it| for_work_dir(&dir.path().join(it)).expect("a name"));
+        for (i, label) in labels.iter().enumerate() {
+            assert!(!labels[..i].contains(label), "{labels:?}");
         }
     }
 
     #[test]
-    fn one_path_in_two_containers_is_two_places() {
+    fn same_path_in_two_containers_is_two_locations() {
         let mounts = |line: &str| {
             let root = "22 1 8:1 / / rw - ext4 /dev/sda1 rw";
             [root, line].map(|it| MountInfo::from_line(it).expect("a line of mountinfo"))
         };
         let work = Path::new("/var/lib/tepui/agent");
-        let at = |line: &str| on_device(mounts(line).into(), work).expect("a mount");
-        let one = at("40 22 8:1 /volumes/one /var/lib/tepui rw - ext4 /dev/sda1 rw");
-        let other = at("40 22 8:1 /volumes/two /var/lib/tepui rw - ext4 /dev/sda1 rw");
+        let locate = |line: &str| resolve_on_device(mounts(line).into(), work).expect("a mount");
+        let one = locate("40 22 8:1 /volumes/one /var/lib/tepui rw - ext4 /dev/sda1 rw");
+        let other = locate("40 22 8:1 /volumes/two /var/lib/tepui rw - ext4 /dev/sda1 rw");
         assert_eq!(one, ("8:1".into(), "/volumes/one/agent".into()));
         assert_ne!(one, other);
         let overlay = |upper: &str, number: u8| {
-            at(&format!(
+            locate(&format!(
                 "40 22 0:{number} / /var rw - overlay overlay rw,lowerdir=/l,upperdir={upper}"
             ))
         };

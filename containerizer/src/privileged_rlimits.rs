@@ -4,7 +4,7 @@
 //! machine gives its user: its cgroup pays for that. What would take the processors from all others, cgroup or not, it
 //! gets only as far as the agent itself may have it.
 
-use crate::{process::Failure, users::User};
+use crate::{process::LaunchError, users::User};
 use rustix::process::{Resource, getrlimit};
 use tepui_model::wire::{self, r_limit_info::r_limit::Type};
 
@@ -12,21 +12,21 @@ use tepui_model::wire::{self, r_limit_info::r_limit::Type};
 ///
 /// # Errors
 /// The limit that puts it before everybody else.
-pub(crate) fn permit(
+pub(crate) fn validate(
     container: Option<&wire::ContainerInfo>,
     user: Option<&User>,
-) -> Result<(), Failure> {
+) -> Result<(), LaunchError> {
     let Some(user) = user.filter(|it| it.uid != 0) else {
         return Ok(());
     };
     let limits = container.and_then(|it| it.rlimit_info.as_ref());
     for limit in limits.into_iter().flat_map(|it| &it.rlimits) {
         // Without a number it is no limit at all.
-        let wanted = limit.hard.unwrap_or(libc::RLIM_INFINITY);
-        if let Some(most) = highest(limit.r#type()).filter(|it| wanted > *it) {
+        let requested = limit.hard.unwrap_or(libc::RLIM_INFINITY);
+        if let Some(max) = max_unprivileged_limit(limit.r#type()).filter(|it| requested > *it) {
             let (name, user) = (limit.r#type().as_str_name(), &user.name);
-            return Err(Failure::invalid(format!(
-                "rlimit_info: {name} of user '{user}' must not exceed that of the agent, {most}"
+            return Err(LaunchError::invalid(format!(
+                "rlimit_info: {name} of user '{user}' must not exceed that of the agent, {max}"
             )));
         }
     }
@@ -34,12 +34,12 @@ pub(crate) fn permit(
 }
 
 /// The highest limit that others than root may ask for; `None` for what is no privilege.
-fn highest(kind: Type) -> Option<u64> {
-    let own = |it| getrlimit(it).maximum.unwrap_or(libc::RLIM_INFINITY);
+fn max_unprivileged_limit(kind: Type) -> Option<u64> {
+    let agent_limit = |it| getrlimit(it).maximum.unwrap_or(libc::RLIM_INFINITY);
     match kind {
-        Type::RlmtRtprio => Some(own(Resource::Rtprio)),
+        Type::RlmtRtprio => Some(agent_limit(Resource::Rtprio)),
         // 20 is the priority that every process begins with.
-        Type::RlmtNice => Some(own(Resource::Nice).max(20)),
+        Type::RlmtNice => Some(agent_limit(Resource::Nice).max(20)),
         _ => None,
     }
 }
@@ -49,7 +49,7 @@ mod tests {
     use super::*;
     use wire::r_limit_info::RLimit;
 
-    fn limited(kind: Type, limits: Option<u64>, uid: u32) -> Result<(), Failure> {
+    fn validate_limit(kind: Type, limits: Option<u64>, uid: u32) -> Result<(), LaunchError> {
         let limit = RLimit {
             r#type: Some(kind as i32),
             soft: limits,
@@ -65,22 +65,22 @@ mod tests {
             uid,
             ..User::unknown()
         };
-        permit(Some(&container), Some(&user))
+        validate(Some(&container), Some(&user))
     }
 
     #[test]
-    fn nobody_but_root_comes_before_others() {
+    fn only_root_may_raise_scheduling_priority() {
         for kind in [Type::RlmtRtprio, Type::RlmtNice] {
-            let most = highest(kind).expect("a privilege");
-            assert_eq!(limited(kind, Some(most), 1000), Ok(()));
-            for beyond in [Some(most + 1), None] {
-                let refused = limited(kind, beyond, 1000).expect_err("a privilege");
-                assert!(refused.message.contains(kind.as_str_name()), "{refused:?}");
-                assert_eq!(limited(kind, beyond, 0), Ok(()));
+            let max = max_unprivileged_limit(kind).expect("a privilege");
+            assert_eq!(validate_limit(kind, Some(max), 1000), Ok(()));
+            for too_high in [Some(max + 1), None] {
+                let error = validate_limit(kind, too_high, 1000).expect_err("a privilege");
+                assert!(error.message.contains(kind.as_str_name()), "{error:?}");
+                assert_eq!(validate_limit(kind, too_high, 0), Ok(()));
             }
         }
-        for usual in [Type::RlmtNofile, Type::RlmtMemlock, Type::RlmtCore] {
-            assert_eq!(limited(usual, None, 1000), Ok(()));
+        for unrestricted in [Type::RlmtNofile, Type::RlmtMemlock, Type::RlmtCore] {
+            assert_eq!(validate_limit(unrestricted, None, 1000), Ok(()));
         }
     }
 }

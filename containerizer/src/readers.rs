@@ -8,7 +8,7 @@
 //! Behind the name stands `owner` if the task was launched for this reader. For others the
 //! writers wait a minute in all, and a tenth of the time from then on: they alone know when.
 
-use crate::{output::Stream, runtime_dirs::Places, runtime::write_atomic};
+use crate::{output::OutputStream, runtime_dirs::RuntimeDirs, runtime::write_atomic};
 use std::{
     collections::BTreeMap,
     fs,
@@ -20,45 +20,45 @@ use std::{
 /// long to come back.
 const LEASE: Duration = Duration::from_secs(30);
 /// The same for one without a connection: it may be about to come back, too.
-const GRACE: Duration = Duration::from_secs(10);
+const DISCONNECTED_LEASE: Duration = Duration::from_secs(10);
 /// How long a task waits for a reader that is there and reads nothing, unless the task was
 /// launched for this reader.
-const PATIENCE: Duration = Duration::from_secs(60);
+const IDLE_READER_TIMEOUT: Duration = Duration::from_secs(60);
 /// Readers of one container that are waited for; others may miss something.
-const MOST: usize = 32;
+const MAX_LEASES: usize = 32;
 
 /// The readers of all containers.
 #[derive(Debug)]
-pub struct Readers {
-    places: Arc<Places>,
-    containers: Mutex<BTreeMap<String, Vec<Reader>>>,
+pub struct OutputReaders {
+    runtime_dirs: Arc<RuntimeDirs>,
+    containers: Mutex<BTreeMap<String, Vec<ReaderLease>>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Reader {
-    stream: Stream,
+struct ReaderLease {
+    stream: OutputStream,
     /// The first byte that it has not got.
     position: u64,
     /// On the monotonic clock, in milliseconds.
-    until: u64,
+    expires_at_ms: u64,
     name: String,
     /// The task was launched for it.
-    owns: bool,
+    is_owner: bool,
     /// When it asked for something the last time.
-    asked: u64,
+    last_request_ms: u64,
     /// It holds a connection; others are forgotten when their time is up.
     connected: bool,
 }
 
-impl Readers {
-    pub(crate) fn new(places: Arc<Places>) -> Readers {
-        Readers {
-            places,
+impl OutputReaders {
+    pub(crate) fn new(runtime_dirs: Arc<RuntimeDirs>) -> OutputReaders {
+        OutputReaders {
+            runtime_dirs,
             containers: Mutex::default(),
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Vec<Reader>>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Vec<ReaderLease>>> {
         // Nothing can panic half-way through a change.
         self.containers
             .lock()
@@ -66,131 +66,131 @@ impl Readers {
     }
 
     /// Changes the readers of a container and tells its writer.
-    fn change(&self, container: &str, change: impl FnOnce(&mut Vec<Reader>, u64)) {
+    fn update_leases(&self, container: &str, update: impl FnOnce(&mut Vec<ReaderLease>, u64)) {
         let now = monotonic_ms();
-        let file = self.places.find(container).file("readers");
+        let file = self.runtime_dirs.find(container).file("readers");
         let mut containers = self.lock();
-        let readers = containers
+        let leases = containers
             .entry(container.to_owned())
-            .or_insert_with(|| parse(&fs::read_to_string(&file).unwrap_or_default(), now));
-        let before = print(readers);
-        readers.retain(|it| it.connected || it.until > now);
-        change(readers, now);
+            .or_insert_with(|| parse_leases(&fs::read_to_string(&file).unwrap_or_default(), now));
+        let before = format_leases(leases);
+        leases.retain(|it| it.connected || it.expires_at_ms > now);
+        update(leases, now);
         // Gone with its container, or on a full disk: then nobody is waited for.
-        let text = print(readers);
+        let text = format_leases(leases);
         if text != before && write_atomic(&file, text.as_bytes()).is_err() {
-            readers.clear();
+            leases.clear();
         }
-        if readers.is_empty() {
+        if leases.is_empty() {
             containers.remove(container);
         }
     }
 
     /// The reader of one stream, made where it is new.
-    fn reader(
+    fn update_lease(
         &self,
         container: &str,
         name: &str,
-        stream: Stream,
-        change: impl FnOnce(&mut Reader, u64),
+        stream: OutputStream,
+        update: impl FnOnce(&mut ReaderLease, u64),
     ) {
-        self.change(container, |readers, now| {
-            let same = |it: &Reader| it.name == name && it.stream == stream;
-            let index = readers.iter().position(same).unwrap_or(readers.len());
-            if index == readers.len() {
-                if index == MOST {
+        self.update_leases(container, |leases, now| {
+            let is_match = |it: &ReaderLease| it.name == name && it.stream == stream;
+            let index = leases.iter().position(is_match).unwrap_or(leases.len());
+            if index == leases.len() {
+                if index == MAX_LEASES {
                     return;
                 }
-                readers.push(Reader {
+                leases.push(ReaderLease {
                     stream,
                     position: 0,
-                    until: 0,
+                    expires_at_ms: 0,
                     name: name.to_owned(),
-                    owns: false,
-                    asked: now,
+                    is_owner: false,
+                    last_request_ms: now,
                     connected: false,
                 });
             }
-            change(&mut readers[index], now);
+            update(&mut leases[index], now);
         });
     }
 
     /// Somebody launches a container in order to read what it writes, from the first byte on.
-    pub fn expect(&self, container: &str, name: &str) {
+    pub fn register_owner(&self, container: &str, name: &str) {
         // The launch finds the folder.
-        let _ = fs::create_dir_all(self.places.find(container).path());
-        for stream in [Stream::Stdout, Stream::Stderr] {
-            self.reader(container, name, stream, |reader, now| {
-                reader.owns = true;
-                reader.until = now + millis(LEASE);
+        let _ = fs::create_dir_all(self.runtime_dirs.find(container).path());
+        for stream in [OutputStream::Stdout, OutputStream::Stderr] {
+            self.update_lease(container, name, stream, |reader, now| {
+                reader.is_owner = true;
+                reader.expires_at_ms = now + millis(LEASE);
             });
         }
     }
 
     /// A reader is connected, or is so still, and has got everything before `position`.
-    pub fn hold(&self, container: &str, name: &str, stream: Stream, position: u64) {
-        self.reader(container, name, stream, |reader, now| {
+    pub fn renew(&self, container: &str, name: &str, stream: OutputStream, position: u64) {
+        self.update_lease(container, name, stream, |reader, now| {
             reader.connected = true;
             reader.position = reader.position.max(position);
-            if reader.owns || now < reader.asked + millis(PATIENCE) {
-                reader.until = now + millis(LEASE);
+            if reader.is_owner || now < reader.last_request_ms + millis(IDLE_READER_TIMEOUT) {
+                reader.expires_at_ms = now + millis(LEASE);
             }
         });
     }
 
     /// A reader asks for what begins at `position`, so it has got everything before.
-    pub fn moved(&self, container: &str, name: &str, stream: Stream, position: u64) {
-        self.reader(container, name, stream, |reader, now| {
-            reader.asked = now;
+    pub fn advance(&self, container: &str, name: &str, stream: OutputStream, position: u64) {
+        self.update_lease(container, name, stream, |reader, now| {
+            reader.last_request_ms = now;
             reader.position = reader.position.max(position);
-            let lease = if reader.connected { LEASE } else { GRACE };
-            reader.until = reader.until.max(now + millis(lease));
+            let lease = if reader.connected { LEASE } else { DISCONNECTED_LEASE };
+            reader.expires_at_ms = reader.expires_at_ms.max(now + millis(lease));
         });
     }
 
     /// The connection of a reader has ended.
-    pub fn leave(&self, container: &str, name: &str) {
-        self.change(container, |readers, now| {
-            for reader in readers.iter_mut().filter(|it| it.name == name) {
+    pub fn disconnect(&self, container: &str, name: &str) {
+        self.update_leases(container, |leases, now| {
+            for reader in leases.iter_mut().filter(|it| it.name == name) {
                 reader.connected = false;
-                reader.until = reader.until.min(now + millis(GRACE));
+                reader.expires_at_ms = reader.expires_at_ms.min(now + millis(DISCONNECTED_LEASE));
             }
         });
     }
 
     /// The container is removed.
-    pub(crate) fn forget(&self, container: &str) {
+    pub(crate) fn remove_container(&self, container: &str) {
         self.lock().remove(container);
     }
 }
 
-fn print(readers: &[Reader]) -> String {
-    let lines = readers.iter().map(|it| {
+fn format_leases(leases: &[ReaderLease]) -> String {
+    let lines = leases.iter().map(|it| {
         let stream = it.stream.name();
-        let owns = if it.owns { " owner" } else { "" };
-        format!("{stream} {} {} {}{owns}\n", it.position, it.until, it.name)
+        let owner_suffix = if it.is_owner { " owner" } else { "" };
+        format!("{stream} {} {} {}{owner_suffix}\n", it.position, it.expires_at_ms, it.name)
     });
     lines.collect()
 }
 
-fn parse(text: &str, now: u64) -> Vec<Reader> {
-    let reader = |line: &str| {
-        let mut words = line.split(' ');
-        Some(Reader {
-            stream: match words.next()? {
-                "stdout" => Stream::Stdout,
-                "stderr" => Stream::Stderr,
+fn parse_leases(text: &str, now: u64) -> Vec<ReaderLease> {
+    let parse_line = |line: &str| {
+        let mut fields = line.split(' ');
+        Some(ReaderLease {
+            stream: match fields.next()? {
+                "stdout" => OutputStream::Stdout,
+                "stderr" => OutputStream::Stderr,
                 _ => return None,
             },
-            position: words.next()?.parse().ok()?,
-            until: words.next()?.parse().ok()?,
-            name: words.next()?.to_owned(),
-            owns: words.next().is_some(),
-            asked: now,
+            position: fields.next()?.parse().ok()?,
+            expires_at_ms: fields.next()?.parse().ok()?,
+            name: fields.next()?.to_owned(),
+            is_owner: fields.next().is_some(),
+            last_request_ms: now,
             connected: false,
         })
     };
-    text.lines().filter_map(reader).collect()
+    text.lines().filter_map(parse_line).collect()
 }
 
 fn millis(time: Duration) -> u64 {
@@ -213,58 +213,58 @@ mod tests {
     use super::*;
 
     #[test]
-    fn readers_are_told_to_the_writer_and_found_after_a_restart() {
-        let folder = tempfile::tempdir().expect("a temporary directory");
-        let file = || fs::read_to_string(folder.path().join("c/readers")).unwrap_or_default();
-        let words = || -> Vec<(String, String)> {
+    fn leases_are_written_and_recovered_after_restart() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let file = || fs::read_to_string(dir.path().join("c/readers")).unwrap_or_default();
+        let positions = || -> Vec<(String, String)> {
             let lines = file();
-            let word = |line: &str, at| line.split(' ').nth(at).unwrap_or_default().to_owned();
-            lines.lines().map(|it| (word(it, 0), word(it, 1))).collect()
+            let field = |line: &str, at| line.split(' ').nth(at).unwrap_or_default().to_owned();
+            lines.lines().map(|it| (field(it, 0), field(it, 1))).collect()
         };
-        let readers = Readers::new(Arc::new(Places::on_disk(folder.path())));
-        readers.expect("c", "one");
-        readers.moved("c", "one", Stream::Stdout, 70);
+        let readers = OutputReaders::new(Arc::new(RuntimeDirs::on_disk(dir.path())));
+        readers.register_owner("c", "one");
+        readers.advance("c", "one", OutputStream::Stdout, 70);
         let pair = |stream: &str, position: &str| (stream.to_owned(), position.to_owned());
-        assert_eq!(words(), [pair("stdout", "70"), pair("stderr", "0")]);
+        assert_eq!(positions(), [pair("stdout", "70"), pair("stderr", "0")]);
 
-        let readers = Readers::new(Arc::new(Places::on_disk(folder.path())));
-        readers.hold("c", "one", Stream::Stdout, 60);
-        assert!(readers.lock()["c"].iter().all(|it| it.owns));
-        assert_eq!(words(), [pair("stdout", "70"), pair("stderr", "0")]);
-        let until = |text: &str| -> u64 {
+        let readers = OutputReaders::new(Arc::new(RuntimeDirs::on_disk(dir.path())));
+        readers.renew("c", "one", OutputStream::Stdout, 60);
+        assert!(readers.lock()["c"].iter().all(|it| it.is_owner));
+        assert_eq!(positions(), [pair("stdout", "70"), pair("stderr", "0")]);
+        let expiry = |text: &str| -> u64 {
             let last = text.split(' ').nth(2).unwrap_or_default();
             last.parse().unwrap_or(0)
         };
-        let leased = until(&file());
-        readers.leave("c", "one");
-        assert!(until(&file()) < leased, "{leased}, then {}", file());
-        readers.forget("c");
+        let initial_expiry = expiry(&file());
+        readers.disconnect("c", "one");
+        assert!(expiry(&file()) < initial_expiry, "{initial_expiry}, then {}", file());
+        readers.remove_container("c");
         assert!(readers.lock().is_empty());
     }
 
     #[test]
-    fn who_reads_nothing_for_long_is_waited_for_no_more() {
-        let folder = tempfile::tempdir().expect("a temporary directory");
-        fs::create_dir(folder.path().join("c")).expect("create");
-        let readers = Readers::new(Arc::new(Places::on_disk(folder.path())));
-        let later = |time: Duration| {
+    fn idle_reader_lease_is_not_renewed() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        fs::create_dir(dir.path().join("c")).expect("create");
+        let readers = OutputReaders::new(Arc::new(RuntimeDirs::on_disk(dir.path())));
+        let is_renewed_after = |time: Duration| {
             // As if the time had passed since it asked.
-            readers.change("c", |all, now| {
-                all[0].asked = now.saturating_sub(millis(time));
-                all[0].until = now;
+            readers.update_leases("c", |leases, now| {
+                leases[0].last_request_ms = now.saturating_sub(millis(time));
+                leases[0].expires_at_ms = now;
             });
-            readers.hold("c", "one", Stream::Stdout, 0);
-            readers.lock()["c"][0].until > monotonic_ms()
+            readers.renew("c", "one", OutputStream::Stdout, 0);
+            readers.lock()["c"][0].expires_at_ms > monotonic_ms()
         };
-        readers.hold("c", "one", Stream::Stdout, 0);
-        assert!(later(PATIENCE / 2));
-        assert!(!later(PATIENCE));
-        readers.moved("c", "one", Stream::Stdout, 1);
-        assert!(readers.lock()["c"][0].until > monotonic_ms());
-        readers.expect("c", "one");
-        assert!(later(PATIENCE), "the task is there for it alone");
+        readers.renew("c", "one", OutputStream::Stdout, 0);
+        assert!(is_renewed_after(IDLE_READER_TIMEOUT / 2));
+        assert!(!is_renewed_after(IDLE_READER_TIMEOUT));
+        readers.advance("c", "one", OutputStream::Stdout, 1);
+        assert!(readers.lock()["c"][0].expires_at_ms > monotonic_ms());
+        readers.register_owner("c", "one");
+        assert!(is_renewed_after(IDLE_READER_TIMEOUT), "the task is there for it alone");
         // Nor for one whose container is gone.
-        readers.hold("gone", "one", Stream::Stdout, 0);
+        readers.renew("gone", "one", OutputStream::Stdout, 0);
         assert!(!readers.lock().contains_key("gone"));
     }
 }

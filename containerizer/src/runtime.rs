@@ -14,7 +14,7 @@
 //!
 //! Every file is written under another name and renamed, so a reader sees all of it or none.
 
-use crate::{error::Error, spec::ContainerSpec};
+use crate::{error::ContainerizerError, spec::ContainerSpec};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::{
     fs, io,
@@ -23,25 +23,25 @@ use std::{
 };
 
 /// Longest container id: it has to fit a file name beside a few letters of our own.
-pub(crate) const MAX_ID: usize = 200;
+pub(crate) const MAX_ID_LEN: usize = 200;
 
 /// Ends the name of a folder whose container is done, see `attic.rs`.
-pub(crate) const GONE: &str = ".gone";
+pub(crate) const TRASH_SUFFIX: &str = ".gone";
 
 /// Refuses ids that could leave the runtime directory, that cgroups would not take, or that look
 /// like a folder to delete.
-pub(crate) fn validate_id(id: &str) -> Result<(), Error> {
-    let good = !id.is_empty()
-        && id.len() <= MAX_ID
+pub(crate) fn validate_id(id: &str) -> Result<(), ContainerizerError> {
+    let is_valid = !id.is_empty()
+        && id.len() <= MAX_ID_LEN
         && !id.starts_with('.')
-        && !id.ends_with(GONE)
+        && !id.ends_with(TRASH_SUFFIX)
         && id
             .bytes()
             .all(|it| it.is_ascii_alphanumeric() || matches!(it, b'-' | b'_' | b'.'));
-    if good {
+    if is_valid {
         Ok(())
     } else {
-        Err(Error::InvalidId(id.chars().take(MAX_ID).collect()))
+        Err(ContainerizerError::InvalidId(id.chars().take(MAX_ID_LEN).collect()))
     }
 }
 
@@ -53,7 +53,7 @@ pub(crate) fn now_ms() -> u64 {
 }
 
 /// Deletes a folder of ours; no error when it is gone.
-pub(crate) fn remove_folder(path: &Path) -> io::Result<()> {
+pub(crate) fn remove_dir_recursive(path: &Path) -> io::Result<()> {
     loop {
         match fs::remove_dir_all(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -89,7 +89,7 @@ pub(crate) fn read_json<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T
 
 /// What must be known of a started container beyond the shim's and the engine's own records.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Progress {
+pub(crate) struct ContainerProgress {
     /// Start of a Docker task, milliseconds since the epoch; 0 before. That of a process is in its
     /// shim's `state`.
     pub started_ms: u64,
@@ -106,13 +106,13 @@ pub(crate) struct Progress {
 
 /// The folder of one container.
 #[derive(Clone, Debug)]
-pub(crate) struct Folder {
+pub(crate) struct ContainerDir {
     path: PathBuf,
 }
 
-impl Folder {
-    pub fn of(runtime_dir: &Path, id: &str) -> Folder {
-        Folder {
+impl ContainerDir {
+    pub fn new(runtime_dir: &Path, id: &str) -> ContainerDir {
+        ContainerDir {
             path: runtime_dir.join(id),
         }
     }
@@ -127,19 +127,19 @@ impl Folder {
 
     /// Makes the folder with the launch record in it. What only the launch needs is not there:
     /// secrets would be on the disk, and a launch that died with its agent begins anew.
-    pub fn create(&self, spec: &ContainerSpec) -> Result<(), Error> {
-        fs::create_dir_all(&self.path).map_err(Error::file("create", &self.path))?;
+    pub fn create(&self, spec: &ContainerSpec) -> Result<(), ContainerizerError> {
+        fs::create_dir_all(&self.path).map_err(ContainerizerError::file("create", &self.path))?;
         let file = self.file("launch.json");
         // Without a second name: nothing runs yet, so one that was cut off is as good as none.
-        let write = || fs::write(&file, serde_json::to_vec(&spec.once_started())?);
-        write().map_err(Error::file("write", &file))
+        let write = || fs::write(&file, serde_json::to_vec(&spec.without_launch_data())?);
+        write().map_err(ContainerizerError::file("write", &file))
     }
 
     /// Forgets what older agents have written down though only the launch needed it.
-    pub fn shorten(&self, spec: &ContainerSpec) -> io::Result<()> {
-        let short = spec.once_started();
-        if short != *spec {
-            write_json(&self.file("launch.json"), &short)?;
+    pub fn strip_launch_data(&self, spec: &ContainerSpec) -> io::Result<()> {
+        let stripped = spec.without_launch_data();
+        if stripped != *spec {
+            write_json(&self.file("launch.json"), &stripped)?;
         }
         match fs::remove_file(self.file("spec")) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -147,17 +147,17 @@ impl Folder {
         }
     }
 
-    pub fn spec(&self) -> io::Result<Option<ContainerSpec>> {
+    pub fn read_spec(&self) -> io::Result<Option<ContainerSpec>> {
         read_json(&self.file("launch.json"))
     }
 
-    pub fn progress(&self) -> Progress {
+    pub fn read_progress(&self) -> ContainerProgress {
         read_json(&self.file("started"))
             .unwrap_or_default()
             .unwrap_or_default()
     }
 
-    pub fn set_progress(&self, progress: &Progress) -> io::Result<()> {
+    pub fn write_progress(&self, progress: &ContainerProgress) -> io::Result<()> {
         write_json(&self.file("started"), progress)
     }
 
@@ -169,7 +169,7 @@ impl Folder {
         }
         match fs::remove_dir(&self.path) {
             Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => {
-                remove_folder(&self.path)
+                remove_dir_recursive(&self.path)
             }
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
             _ => Ok(()),
@@ -184,19 +184,19 @@ pub(crate) mod wire_field {
     use prost::Message;
     use serde::{Deserialize, Deserializer, Serializer, de::Error};
 
-    pub fn serialize<M: Message, S: Serializer>(message: &M, to: S) -> Result<S::Ok, S::Error> {
-        to.serialize_str(&STANDARD.encode(message.encode_to_vec()))
+    pub fn serialize<M: Message, S: Serializer>(message: &M, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&STANDARD.encode(message.encode_to_vec()))
     }
 
     pub fn deserialize<'de, M: Message + Default, D: Deserializer<'de>>(
-        from: D,
+        deserializer: D,
     ) -> Result<M, D::Error> {
-        let text = String::deserialize(from)?;
-        decode(&text).map_err(D::Error::custom)
+        let encoded = String::deserialize(deserializer)?;
+        decode(&encoded).map_err(D::Error::custom)
     }
 
-    fn decode<M: Message + Default>(text: &str) -> Result<M, String> {
-        let bytes = STANDARD.decode(text).map_err(|it| it.to_string())?;
+    fn decode<M: Message + Default>(encoded: &str) -> Result<M, String> {
+        let bytes = STANDARD.decode(encoded).map_err(|it| it.to_string())?;
         M::decode(bytes.as_slice()).map_err(|it| it.to_string())
     }
 
@@ -205,9 +205,9 @@ pub(crate) mod wire_field {
 
         pub fn serialize<M: Message, S: Serializer>(
             messages: &[M],
-            to: S,
+            serializer: S,
         ) -> Result<S::Ok, S::Error> {
-            to.collect_seq(
+            serializer.collect_seq(
                 messages
                     .iter()
                     .map(|it| STANDARD.encode(it.encode_to_vec())),
@@ -215,13 +215,13 @@ pub(crate) mod wire_field {
         }
 
         pub fn deserialize<'de, M: Message + Default, D: Deserializer<'de>>(
-            from: D,
+            deserializer: D,
         ) -> Result<Vec<M>, D::Error> {
-            let all = Vec::<String>::deserialize(from)?;
-            let all = all
+            let items = Vec::<String>::deserialize(deserializer)?;
+            let items = items
                 .iter()
                 .map(|it| super::decode(it).map_err(D::Error::custom));
-            all.collect()
+            items.collect()
         }
     }
 
@@ -230,18 +230,18 @@ pub(crate) mod wire_field {
 
         pub fn serialize<M: Message, S: Serializer>(
             message: &Option<M>,
-            to: S,
+            serializer: S,
         ) -> Result<S::Ok, S::Error> {
             match message {
-                Some(it) => super::serialize(it, to),
-                None => to.serialize_none(),
+                Some(it) => super::serialize(it, serializer),
+                None => serializer.serialize_none(),
             }
         }
 
         pub fn deserialize<'de, M: Message + Default, D: Deserializer<'de>>(
-            from: D,
+            deserializer: D,
         ) -> Result<Option<M>, D::Error> {
-            Option::<String>::deserialize(from)?
+            Option::<String>::deserialize(deserializer)?
                 .map(|it| super::decode(&it).map_err(D::Error::custom))
                 .transpose()
         }
@@ -253,7 +253,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_that_could_leave_the_directory_are_refused() {
+    fn unsafe_container_ids_are_rejected() {
         let long = "x".repeat(201);
         for id in ["", "..", ".", ".a", "a/b", "a\0", "é", "a.gone", &long] {
             assert!(validate_id(id).is_err(), "{id:?}");

@@ -5,52 +5,52 @@
 //! containers outlive more than that. Their folders are on the disk, and so are those of processes for which there is
 //! no room.
 
-use crate::{config::Config, error::Error, tmpfs, runtime::Folder, spec::Kind, users};
+use crate::{config::ContainerizerConfig, error::ContainerizerError, tmpfs, runtime::ContainerDir, spec::ContainerizerKind, users};
 use rustix::fs::FsWord;
 use std::{
     fs, io,
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
 };
-use tepui_beneath::private_folder;
+use tepui_beneath::ensure_private_dir;
 
 /// Bytes that have to be left in memory for one more container. Each takes some 16 KiB.
-const LEAST_ROOM: u64 = 1 << 20;
+const MIN_FREE_BYTES: u64 = 1 << 20;
 /// The same for files and folders, of which each has four and more.
-const LEAST_FILES: u64 = 64;
+const MIN_FREE_INODES: u64 = 64;
 
 /// Number of the pid namespace that the kernel begins with (`PID_NS_INIT_INO`).
-const FIRST_PIDS: u64 = 0xefff_fffc;
+const PID_NS_INIT_INO: u64 = 0xefff_fffc;
 /// Number of the file systems of most containers (`OVERLAYFS_SUPER_MAGIC`).
-const OVERLAY: FsWord = 0x794c_7630;
+const OVERLAYFS_SUPER_MAGIC: FsWord = 0x794c_7630;
 
 /// The folders of all containers of an agent.
 #[derive(Debug)]
-pub(crate) struct Places {
+pub(crate) struct RuntimeDirs {
     disk: PathBuf,
     memory: Option<PathBuf>,
     /// New processes have theirs in memory.
-    in_memory: bool,
+    prefer_memory: bool,
 }
 
-impl Places {
+impl RuntimeDirs {
     /// Makes both, for nobody else to look into: tasks may be secret.
     ///
     /// # Errors
     /// The one on the disk cannot be made; without the other one it goes, too.
-    pub fn make(config: &Config) -> io::Result<Places> {
-        private_folder(&config.runtime_dir)?;
+    pub fn create(config: &ContainerizerConfig) -> io::Result<RuntimeDirs> {
+        ensure_private_dir(&config.runtime_dir)?;
         let name = format!("tepui-{}", config.owner);
         // What is another user's than root's may be deleted when he logs out.
-        let places = tmpfs::places().filter(|it| users::is_root() && is_of_the_machine(it));
-        let folders: Vec<PathBuf> = places.map(|it| it.join(&name)).collect();
+        let mount_points = tmpfs::usable_mount_points().filter(|it| users::is_root() && lasts_until_reboot(it));
+        let candidates: Vec<PathBuf> = mount_points.map(|it| it.join(&name)).collect();
         // One with containers in it is the place for as long as it has some, whatever could be had by now.
-        let has_some = |it: &&PathBuf| fs::remove_dir(it).is_err() && tmpfs::open(it).is_ok();
-        let is_made = |it: &&PathBuf| config.in_memory && tmpfs::private(it).is_ok();
-        let memory = folders.iter().find(has_some);
-        let memory = memory.or_else(|| folders.iter().find(is_made)).cloned();
-        Ok(Places {
-            in_memory: config.in_memory,
+        let has_containers = |it: &&PathBuf| fs::remove_dir(it).is_err() && tmpfs::open_private_dir(it).is_ok();
+        let try_create = |it: &&PathBuf| config.use_tmpfs && tmpfs::ensure_private_dir(it).is_ok();
+        let memory = candidates.iter().find(has_containers);
+        let memory = memory.or_else(|| candidates.iter().find(try_create)).cloned();
+        Ok(RuntimeDirs {
+            prefer_memory: config.use_tmpfs,
             // Shims work elsewhere, and are found again by this path.
             disk: config.runtime_dir.canonicalize()?,
             memory,
@@ -59,16 +59,16 @@ impl Places {
 
     /// For tests that launch nothing.
     #[cfg(test)]
-    pub fn on_disk(folder: &Path) -> Places {
-        Places {
-            disk: folder.to_owned(),
+    pub fn on_disk(dir: &Path) -> RuntimeDirs {
+        RuntimeDirs {
+            disk: dir.to_owned(),
             memory: None,
-            in_memory: false,
+            prefer_memory: false,
         }
     }
 
     /// The agent ends: without containers nothing of it is left in memory.
-    pub fn leave(&self) {
+    pub fn remove_if_empty(&self) {
         if let Some(memory) = &self.memory {
             // Fails while there are some.
             let _ = fs::remove_dir(memory);
@@ -81,64 +81,64 @@ impl Places {
     }
 
     /// Each folder that has containers' in it.
-    pub fn all(&self) -> impl Iterator<Item = &Path> {
+    pub fn roots(&self) -> impl Iterator<Item = &Path> {
         let all = [self.memory.as_ref(), Some(&self.disk)];
         all.into_iter().flatten().map(PathBuf::as_path)
     }
 
     /// The folder of a container; where it would be on the disk, if there is none.
-    pub fn find(&self, id: &str) -> Folder {
-        let in_memory = self.memory.as_ref().map(|it| Folder::of(it, id));
+    pub fn find(&self, id: &str) -> ContainerDir {
+        let in_memory = self.memory.as_ref().map(|it| ContainerDir::new(it, id));
         in_memory
             .filter(|it| it.path().exists())
-            .unwrap_or_else(|| Folder::of(&self.disk, id))
+            .unwrap_or_else(|| ContainerDir::new(&self.disk, id))
     }
 
     /// The folder for a container that is launched.
-    pub fn choose(&self, id: &str, kind: Kind) -> Folder {
-        let found = self.find(id);
-        let wanted = self.in_memory && kind == Kind::Process && !found.path().exists();
-        let memory = self.memory.as_ref().filter(|it| wanted && has_room(it));
-        memory.map_or(found, |it| Folder::of(it, id))
+    pub fn choose(&self, id: &str, kind: ContainerizerKind) -> ContainerDir {
+        let existing = self.find(id);
+        let use_memory = self.prefer_memory && kind == ContainerizerKind::Process && !existing.path().exists();
+        let memory = self.memory.as_ref().filter(|it| use_memory && has_free_space(it));
+        memory.map_or(existing, |it| ContainerDir::new(it, id))
     }
 
     /// Whether it costs next to nothing to delete a folder.
-    pub fn is_in_memory(&self, folder: &Folder) -> bool {
-        self.memory.as_deref() == folder.path().parent()
+    pub fn is_in_memory(&self, dir: &ContainerDir) -> bool {
+        self.memory.as_deref() == dir.path().parent()
     }
 
     /// Names of the folders, of whatever state.
     ///
     /// # Errors
     /// One of the places cannot be read.
-    pub fn list(&self) -> Result<Vec<String>, Error> {
+    pub fn list(&self) -> Result<Vec<String>, ContainerizerError> {
         let mut names = Vec::new();
-        for place in self.all() {
-            let entries = fs::read_dir(place).map_err(Error::file("read", place))?;
+        for root in self.roots() {
+            let entries = fs::read_dir(root).map_err(ContainerizerError::file("read", root))?;
             let entries = entries.flatten();
-            let folders = entries.filter(|it| it.file_type().is_ok_and(|it| it.is_dir()));
-            names.extend(folders.filter_map(|it| it.file_name().into_string().ok()));
+            let dirs = entries.filter(|it| it.file_type().is_ok_and(|it| it.is_dir()));
+            names.extend(dirs.filter_map(|it| it.file_name().into_string().ok()));
         }
         Ok(names)
     }
 }
 
-fn has_room(place: &Path) -> bool {
+fn has_free_space(dir: &Path) -> bool {
     // What has no bound has no size.
-    rustix::fs::statvfs(place).is_ok_and(|it| {
-        (it.f_blocks == 0 || it.f_bavail.saturating_mul(it.f_frsize) >= LEAST_ROOM)
-            && (it.f_files == 0 || it.f_favail >= LEAST_FILES)
+    rustix::fs::statvfs(dir).is_ok_and(|it| {
+        (it.f_blocks == 0 || it.f_bavail.saturating_mul(it.f_frsize) >= MIN_FREE_BYTES)
+            && (it.f_files == 0 || it.f_favail >= MIN_FREE_INODES)
     })
 }
 
 /// Whether our processes and what is in a place in memory end with the machine alone. A container has a life of its own,
 /// and gets new memory with the next one: by then nobody could say what its tasks have done.
-fn is_of_the_machine(place: &Path) -> bool {
-    let pids = fs::metadata("/proc/self/ns/pid");
+fn lasts_until_reboot(mount_point: &Path) -> bool {
+    let pid_namespace = fs::metadata("/proc/self/ns/pid");
     // One that sees the machine's processes still has a root of its own, and its first process may not tell.
-    let is_layered = rustix::fs::statfs("/").is_ok_and(|it| it.f_type == OVERLAY);
-    let first = fs::metadata(format!("/proc/1/root{}", place.display())).map(|it| it.dev());
-    let own = fs::metadata(place).map(|it| it.dev());
-    let is_another = first.is_ok_and(|first| own.is_ok_and(|own| own != first));
-    pids.is_ok_and(|it| it.ino() == FIRST_PIDS) && !is_layered && !is_another
+    let is_overlay_root = rustix::fs::statfs("/").is_ok_and(|it| it.f_type == OVERLAYFS_SUPER_MAGIC);
+    let init_device = fs::metadata(format!("/proc/1/root{}", mount_point.display())).map(|it| it.dev());
+    let own_device = fs::metadata(mount_point).map(|it| it.dev());
+    let differs_from_init = init_device.is_ok_and(|init_device| own_device.is_ok_and(|own_device| own_device != init_device));
+    pid_namespace.is_ok_and(|it| it.ino() == PID_NS_INIT_INO) && !is_overlay_root && !differs_from_init
 }

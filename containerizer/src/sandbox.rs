@@ -11,7 +11,7 @@ use std::{
     os::unix::fs::{PermissionsExt, chown, symlink},
     path::{Path, PathBuf},
 };
-use tepui_beneath::{Beneath, shared_folder};
+use tepui_beneath::{SafeDir, create_shared_dir};
 
 /// Path of the sandbox of a container. The ids must be valid Mesos ids (no `/`, not `.` and
 /// not `..`), which validation at the master has made sure of.
@@ -48,10 +48,10 @@ pub fn executor_path(work_dir: &Path, agent: &str, framework: &str, executor: &s
 /// # Errors
 /// What the file system says.
 pub fn create(sandbox: &Path, user: Option<&User>) -> io::Result<()> {
-    create_folder(sandbox, user)?;
-    let inside = Beneath::open(sandbox)?;
+    create_dir(sandbox, user)?;
+    let dir = SafeDir::open(sandbox)?;
     for name in ["stdout", "stderr"] {
-        match inside.new_log(Path::new(name)) {
+        match dir.create_log_file(Path::new(name)) {
             // What is there already, of whatever kind, is left alone.
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
             other => drop(other?),
@@ -64,9 +64,9 @@ pub fn create(sandbox: &Path, user: Option<&User>) -> io::Result<()> {
 ///
 /// # Errors
 /// What the file system says.
-pub(crate) fn create_folder(sandbox: &Path, user: Option<&User>) -> io::Result<()> {
-    if let Some(above) = sandbox.parent() {
-        shared_folder(above)?;
+pub(crate) fn create_dir(sandbox: &Path, user: Option<&User>) -> io::Result<()> {
+    if let Some(parent) = sandbox.parent() {
+        create_shared_dir(parent)?;
     }
     match fs::create_dir(sandbox) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists && sandbox.is_dir() => {}
@@ -97,9 +97,9 @@ pub(crate) fn create_folder(sandbox: &Path, user: Option<&User>) -> io::Result<(
 ///
 /// # Errors
 /// What the file system says; something else is in the place of the file.
-pub fn complain(sandbox: &Path, text: &str) -> io::Result<()> {
+pub fn append_to_stderr(sandbox: &Path, line: &str) -> io::Result<()> {
     let stderr = Path::new("stderr");
-    let open = || Beneath::open(sandbox)?.append(stderr);
+    let open = || SafeDir::open(sandbox)?.open_append(stderr);
     let mut file = match open() {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             create(sandbox, None)?;
@@ -107,24 +107,24 @@ pub fn complain(sandbox: &Path, text: &str) -> io::Result<()> {
         }
         other => other?,
     };
-    file.write_all(format!("{text}\n").as_bytes())
+    file.write_all(format!("{line}\n").as_bytes())
 }
 
 /// Deletes sandboxes. What is mounted on the machine is looked up for the first of them, and again
 /// when it has changed.
 #[derive(Debug)]
-pub struct Remover {
+pub struct SandboxRemover {
     /// By this the kernel tells of changes; a bare root has no `/proc`.
-    changes: Option<fs::File>,
-    points: Option<Vec<PathBuf>>,
+    mountinfo: Option<fs::File>,
+    mount_points: Option<Vec<PathBuf>>,
 }
 
-impl Remover {
+impl SandboxRemover {
     /// Has looked at nothing yet.
-    pub fn start() -> Remover {
-        Remover {
-            changes: fs::File::open("/proc/self/mountinfo").ok(),
-            points: None,
+    pub fn new() -> SandboxRemover {
+        SandboxRemover {
+            mountinfo: fs::File::open("/proc/self/mountinfo").ok(),
+            mount_points: None,
         }
     }
 
@@ -134,13 +134,13 @@ impl Remover {
     /// What the file system says. Nothing is deleted when something is mounted in there: no agent
     /// of ours mounts anything in a sandbox, so it is somebody's, and deleting would go on in it.
     pub fn remove(&mut self, sandbox: &Path) -> io::Result<()> {
-        let real = match sandbox.canonicalize() {
+        let canonical = match sandbox.canonicalize() {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             other => other?,
         };
-        if let Some(point) = self.points().iter().find(|it| it.starts_with(&real)) {
-            let text = format!("something is mounted at {}: unmount it", point.display());
-            return Err(io::Error::other(text));
+        if let Some(point) = self.mount_points().iter().find(|it| it.starts_with(&canonical)) {
+            let message = format!("something is mounted at {}: unmount it", point.display());
+            return Err(io::Error::other(message));
         }
         match tepui_beneath::remove_all(sandbox) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -149,24 +149,24 @@ impl Remover {
     }
 
     /// Where something is mounted.
-    fn points(&mut self) -> &[PathBuf] {
-        if self.has_changed() {
-            self.points = None;
+    fn mount_points(&mut self) -> &[PathBuf] {
+        if self.mounts_changed() {
+            self.mount_points = None;
         }
-        self.points.get_or_insert_with(|| {
+        self.mount_points.get_or_insert_with(|| {
             let mounts = procfs::process::Process::myself().and_then(|it| it.mountinfo());
             let mounts = mounts.into_iter().flatten();
             mounts.map(|it| it.mount_point).collect()
         })
     }
 
-    fn has_changed(&self) -> bool {
-        let Some(changes) = &self.changes else {
+    fn mounts_changed(&self) -> bool {
+        let Some(mountinfo) = &self.mountinfo else {
             return true;
         };
-        let mut asked = [PollFd::new(changes, PollFlags::PRI)];
+        let mut poll_fds = [PollFd::new(mountinfo, PollFlags::PRI)];
         // Who cannot say may have changed.
-        poll(&mut asked, Some(&Timespec::default())) != Ok(0)
+        poll(&mut poll_fds, Some(&Timespec::default())) != Ok(0)
     }
 }
 
@@ -179,8 +179,8 @@ pub(crate) fn has_output(sandbox: &Path) -> bool {
 }
 
 /// Bytes that a folder holds on the disk, see [`Beneath::usage`]. Blocks for as long as that takes.
-pub fn usage(folder: &Path, most: u64) -> u64 {
-    Beneath::open(folder).map_or(0, |it| it.usage(most))
+pub fn disk_usage(dir: &Path, limit: u64) -> u64 {
+    SafeDir::open(dir).map_or(0, |it| it.disk_usage(limit))
 }
 
 #[cfg(test)]
@@ -188,7 +188,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn latest_follows_the_newest_run() -> io::Result<()> {
+    fn latest_symlink_points_to_newest_run() -> io::Result<()> {
         let work = tempfile::tempdir()?;
         for container in ["c1", "c2", "c2"] {
             let sandbox = path(work.path(), "S0", "F0", "t", container);
@@ -203,18 +203,18 @@ mod tests {
     }
 
     #[test]
-    fn complaints_land_in_stderr_and_nowhere_else() -> io::Result<()> {
+    fn append_to_stderr_rejects_symlinks_and_fifos() -> io::Result<()> {
         let work = tempfile::tempdir()?;
         let sandbox = path(work.path(), "S0", "F0", "t", "c");
-        complain(&sandbox, "no such user")?;
-        complain(&sandbox, "really")?;
+        append_to_stderr(&sandbox, "no such user")?;
+        append_to_stderr(&sandbox, "really")?;
         let stderr = sandbox.join("stderr");
         assert_eq!(fs::read_to_string(&stderr)?, "no such user\nreally\n");
-        let precious = work.path().join("precious");
-        fs::write(&precious, "")?;
+        let victim = work.path().join("precious");
+        fs::write(&victim, "")?;
         fs::remove_file(&stderr)?;
-        symlink(&precious, &stderr)?;
-        assert!(complain(&sandbox, "through a link").is_err());
+        symlink(&victim, &stderr)?;
+        assert!(append_to_stderr(&sandbox, "through a link").is_err());
         fs::remove_file(&stderr)?;
         rustix::fs::mknodat(
             rustix::fs::CWD,
@@ -223,20 +223,20 @@ mod tests {
             0o600.into(),
             0,
         )?;
-        assert!(complain(&sandbox, "into a pipe").is_err());
-        assert_eq!(fs::read_to_string(precious)?, "");
+        assert!(append_to_stderr(&sandbox, "into a pipe").is_err());
+        assert_eq!(fs::read_to_string(victim)?, "");
         Ok(())
     }
 
     #[test]
-    fn usage_counts_a_file_with_two_names_once_and_follows_no_link() -> io::Result<()> {
-        let folder = tempfile::tempdir()?;
-        fs::write(folder.path().join("a"), vec![1; 1 << 16])?;
-        let one = usage(folder.path(), u64::MAX);
-        fs::hard_link(folder.path().join("a"), folder.path().join("b"))?;
-        symlink("/usr", folder.path().join("c"))?;
-        assert!(one >= 1 << 16);
-        assert!(usage(folder.path(), u64::MAX) < 2 * one);
+    fn disk_usage_counts_hard_links_once_and_ignores_symlinks() -> io::Result<()> {
+        let dir = tempfile::tempdir()?;
+        fs::write(dir.path().join("a"), vec![1; 1 << 16])?;
+        let single_file_usage = disk_usage(dir.path(), u64::MAX);
+        fs::hard_link(dir.path().join("a"), dir.path().join("b"))?;
+        symlink("/usr", dir.path().join("c"))?;
+        assert!(single_file_usage >= 1 << 16);
+        assert!(disk_usage(dir.path(), u64::MAX) < 2 * single_file_usage);
         Ok(())
     }
 }

@@ -11,55 +11,55 @@ use std::{
     ffi::OsString,
     path::{Component, Path, PathBuf},
 };
-use tepui_beneath::{Beneath, Error};
+use tepui_beneath::{SafeDir, SafeFsError};
 
 /// Links that are followed in one path, as many as the kernel follows.
-const MAX_LINKS: usize = 40;
+const MAX_SYMLINKS: usize = 40;
 /// Bytes of a path, as many as the kernel takes. Each of its folders is looked at.
-const MAX_PATH: usize = 4096;
+const MAX_PATH_BYTES: usize = 4096;
 
 /// A persistent volume in the sandbox.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Mounted {
+pub struct VolumeMount {
     /// Where it is seen: relative, without `.` and `..`.
-    pub at: PathBuf,
+    pub mount_point: PathBuf,
     /// Its folder on the host.
-    pub folder: PathBuf,
+    pub host_dir: PathBuf,
     /// The task may not write to it.
     pub read_only: bool,
 }
 
 /// Where a path of the sandbox really is. Need not exist.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct ResolvedPath {
     /// The sandbox, or the folder of a volume.
-    pub top: PathBuf,
+    pub root: PathBuf,
     /// From there, without links.
-    pub below: PathBuf,
+    pub relative: PathBuf,
     /// It is in a volume that the task may not write to.
     pub read_only: bool,
     /// Volumes that are seen below it, each `at` relative to it.
-    pub within: Vec<Mounted>,
+    pub nested_volumes: Vec<VolumeMount>,
 }
 
-impl Place {
+impl ResolvedPath {
     /// A folder that the task may write to.
-    pub(crate) fn of(top: PathBuf) -> Place {
-        Place {
-            top,
-            below: PathBuf::new(),
+    pub(crate) fn from_root(root: PathBuf) -> ResolvedPath {
+        ResolvedPath {
+            root,
+            relative: PathBuf::new(),
             read_only: false,
-            within: Vec::new(),
+            nested_volumes: Vec::new(),
         }
     }
 
     /// On the host, for those who mount it. Nothing is opened by this name: the task may put a link
     /// into it at any moment.
     pub fn path(&self) -> PathBuf {
-        match self.below.as_os_str().is_empty() {
+        match self.relative.as_os_str().is_empty() {
             // Joining an empty path would add a slash.
-            true => self.top.clone(),
-            false => self.top.join(&self.below),
+            true => self.root.clone(),
+            false => self.root.join(&self.relative),
         }
     }
 
@@ -67,10 +67,10 @@ impl Place {
     ///
     /// # Errors
     /// Names what is in the way.
-    pub fn make(&self) -> Result<(), String> {
-        let top = Beneath::open(&self.top)?;
-        if top.stat(&self.below).is_err() {
-            top.enter(&self.below)?;
+    pub fn ensure_dir(&self) -> Result<(), String> {
+        let root = SafeDir::open(&self.root)?;
+        if root.stat(&self.relative).is_err() {
+            root.open_or_create_dir(&self.relative)?;
         }
         Ok(())
     }
@@ -79,10 +79,10 @@ impl Place {
     ///
     /// # Errors
     /// Names what is in the way.
-    pub(crate) fn make_file(&self) -> Result<(), String> {
-        let top = Beneath::open(&self.top)?;
-        if top.stat(&self.below).is_err() {
-            top.file(&self.below, 0o644)?;
+    pub(crate) fn ensure_file(&self) -> Result<(), String> {
+        let root = SafeDir::open(&self.root)?;
+        if root.stat(&self.relative).is_err() {
+            root.create_file(&self.relative, 0o644)?;
         }
         Ok(())
     }
@@ -90,50 +90,50 @@ impl Place {
 
 /// A sandbox with its volumes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct View {
+pub struct SandboxView {
     sandbox: PathBuf,
-    mounted: Vec<Mounted>,
+    volumes: Vec<VolumeMount>,
 }
 
 /// A relative path without `.`, `..` and doubled slashes; `None` when it leads up and out, or is
 /// absolute.
-pub fn normal(path: &Path) -> Option<PathBuf> {
-    let mut normal = PathBuf::new();
+pub fn normalize(path: &Path) -> Option<PathBuf> {
+    let mut normalized = PathBuf::new();
     for component in path.components() {
         match component {
-            Component::Normal(name) => normal.push(name),
+            Component::Normal(name) => normalized.push(name),
             Component::CurDir => {}
-            Component::ParentDir if normal.pop() => {}
+            Component::ParentDir if normalized.pop() => {}
             _ => return None,
         }
     }
-    Some(normal)
+    Some(normalized)
 }
 
-impl View {
+impl SandboxView {
     /// Of a sandbox with [`ContainerSpec::volumes`](crate::ContainerSpec::volumes). Those with an
     /// absolute container path are not in the sandbox.
     ///
     /// # Errors
     /// A container path that leaves the sandbox or is the sandbox itself.
-    pub fn new(sandbox: &Path, volumes: &[(PathBuf, String, bool)]) -> Result<View, String> {
-        let mut mounted = Vec::new();
-        for (folder, path, read_only) in volumes {
+    pub fn new(sandbox: &Path, volumes: &[(PathBuf, String, bool)]) -> Result<SandboxView, String> {
+        let mut mounts = Vec::new();
+        for (host_dir, path, read_only) in volumes {
             if path.starts_with('/') {
                 continue;
             }
-            let at = normal(Path::new(path)).filter(|it| !it.as_os_str().is_empty());
-            mounted.push(Mounted {
-                at: at.ok_or_else(|| {
+            let mount_point = normalize(Path::new(path)).filter(|it| !it.as_os_str().is_empty());
+            mounts.push(VolumeMount {
+                mount_point: mount_point.ok_or_else(|| {
                     format!("persistent volume at {path:?}: container_path must name a place inside the sandbox")
                 })?,
-                folder: folder.clone(),
+                host_dir: host_dir.clone(),
                 read_only: *read_only,
             });
         }
-        Ok(View {
+        Ok(SandboxView {
             sandbox: sandbox.to_owned(),
-            mounted,
+            volumes: mounts,
         })
     }
 
@@ -143,8 +143,8 @@ impl View {
     }
 
     /// The volumes in the sandbox.
-    pub fn mounted(&self) -> &[Mounted] {
-        &self.mounted
+    pub fn volumes(&self) -> &[VolumeMount] {
+        &self.volumes
     }
 
     /// Where a relative path of the sandbox is on the host. Links are followed as the task would
@@ -152,73 +152,73 @@ impl View {
     ///
     /// # Errors
     /// A path that leaves the sandbox, or links without end.
-    pub fn resolve(&self, path: &str) -> Result<Place, String> {
-        if path.len() > MAX_PATH {
+    pub fn resolve(&self, path: &str) -> Result<ResolvedPath, String> {
+        if path.len() > MAX_PATH_BYTES {
             let length = path.len();
-            return Err(format!("a path has at most {MAX_PATH} bytes, not {length}"));
+            return Err(format!("a path has at most {MAX_PATH_BYTES} bytes, not {length}"));
         }
-        let leaves = || format!("{path:?} must stay inside the sandbox");
-        let mut links = 0;
-        let mut at = PathBuf::new();
-        let mut ahead: Vec<OsString> = parts(Path::new(path));
-        while let Some(part) = ahead.pop() {
+        let escape_error = || format!("{path:?} must stay inside the sandbox");
+        let mut symlink_count = 0;
+        let mut current = PathBuf::new();
+        let mut pending: Vec<OsString> = reversed_components(Path::new(path));
+        while let Some(part) = pending.pop() {
             if part == ".." {
-                if !at.pop() {
-                    return Err(leaves());
+                if !current.pop() {
+                    return Err(escape_error());
                 }
                 continue;
             }
-            at.push(&part);
-            let is_volume = self.mounted.iter().any(|it| it.at == at);
-            let real = self.real(&at);
-            let link = |top: Beneath| top.link(&real.below);
-            let target = Beneath::open(&real.top).ok().and_then(link);
+            current.push(&part);
+            let is_volume = self.volumes.iter().any(|it| it.mount_point == current);
+            let resolved = self.to_host_path(&current);
+            let read_link = |root: SafeDir| root.read_link(&resolved.relative);
+            let target = SafeDir::open(&resolved.root).ok().and_then(read_link);
             let Some(target) = target.filter(|_| !is_volume) else {
                 continue;
             };
-            links += 1;
-            if links > MAX_LINKS {
+            symlink_count += 1;
+            if symlink_count > MAX_SYMLINKS {
                 return Err(format!("{path:?} leads through too many links"));
             }
-            at.pop();
+            current.pop();
             let target = match target.strip_prefix(&self.sandbox) {
-                Ok(below) => {
-                    at.clear();
-                    below.to_owned()
+                Ok(relative) => {
+                    current.clear();
+                    relative.to_owned()
                 }
                 Err(_) if target.is_absolute() => {
                     let (part, target) = (part.display(), target.display());
-                    return Err(format!("{}: {part} is a link to {target}", leaves()));
+                    return Err(format!("{}: {part} is a link to {target}", escape_error()));
                 }
                 Err(_) => target,
             };
-            ahead.extend(parts(&target));
+            pending.extend(reversed_components(&target));
         }
-        let within = self.mounted.iter().filter(|it| it.at != at);
-        let within = within.filter_map(|it| {
-            Some(Mounted {
-                at: it.at.strip_prefix(&at).ok()?.to_owned(),
+        let nested = self.volumes.iter().filter(|it| it.mount_point != current);
+        let nested = nested.filter_map(|it| {
+            Some(VolumeMount {
+                mount_point: it.mount_point.strip_prefix(&current).ok()?.to_owned(),
                 ..it.clone()
             })
         });
-        Ok(Place {
-            within: within.collect(),
-            ..self.real(&at)
+        Ok(ResolvedPath {
+            nested_volumes: nested.collect(),
+            ..self.to_host_path(&current)
         })
     }
 
     /// The place on the host of a normal path.
-    fn real(&self, at: &Path) -> Place {
-        let over = self.mounted.iter().filter(|it| at.starts_with(&it.at));
-        let over = over.max_by_key(|it| it.at.components().count());
-        let (top, below, read_only) = match over {
-            Some(it) => (&it.folder, at.strip_prefix(&it.at), it.read_only),
-            None => (&self.sandbox, Ok(at), false),
+    fn to_host_path(&self, path: &Path) -> ResolvedPath {
+        let volume = self.volumes.iter().filter(|it| path.starts_with(&it.mount_point));
+        let volume = volume.max_by_key(|it| it.mount_point.components().count());
+        let (root, relative, read_only) = match volume {
+            Some(it) => (&it.host_dir, path.strip_prefix(&it.mount_point), it.read_only),
+            None => (&self.sandbox, Ok(path), false),
         };
-        Place {
-            below: below.unwrap_or(at).to_owned(),
+        ResolvedPath {
+            relative: relative.unwrap_or(path).to_owned(),
             read_only,
-            ..Place::of(top.clone())
+            ..ResolvedPath::from_root(root.clone())
         }
     }
 
@@ -228,37 +228,37 @@ impl View {
     ///
     /// # Errors
     /// Names the volume, and what is in the way.
-    pub fn settle(&self) -> Result<(), String> {
+    pub fn move_fetched_files(&self) -> Result<(), String> {
         // Those within another volume first, or the outer one would take what is theirs.
-        let mut inner_first: Vec<&Mounted> = self.mounted.iter().collect();
-        inner_first.sort_by_key(|it| std::cmp::Reverse(it.at.components().count()));
+        let mut inner_first: Vec<&VolumeMount> = self.volumes.iter().collect();
+        inner_first.sort_by_key(|it| std::cmp::Reverse(it.mount_point.components().count()));
         for volume in inner_first {
-            let at = volume.at.display();
-            let failed = |error: Error| format!("persistent volume at {at}: {error}");
-            let sandbox = Beneath::open(&self.sandbox).map_err(failed)?;
-            let covered = sandbox.enter(&volume.at).map_err(failed)?;
+            let mount_point = volume.mount_point.display();
+            let volume_error = |error: SafeFsError| format!("persistent volume at {mount_point}: {error}");
+            let sandbox = SafeDir::open(&self.sandbox).map_err(volume_error)?;
+            let mount_dir = sandbox.open_or_create_dir(&volume.mount_point).map_err(volume_error)?;
             if volume.read_only {
                 continue;
             }
-            let folder = volume.folder.display();
-            let target = Beneath::open(&volume.folder)
-                .map_err(|error| format!("persistent volume at {at}: {folder}: {error}"))?;
-            covered.move_into(&target).map_err(failed)?;
+            let host_dir = volume.host_dir.display();
+            let target = SafeDir::open(&volume.host_dir)
+                .map_err(|error| format!("persistent volume at {mount_point}: {host_dir}: {error}"))?;
+            mount_dir.move_into(&target).map_err(volume_error)?;
         }
         Ok(())
     }
 }
 
 /// The parts of a path, the last one first.
-fn parts(path: &Path) -> Vec<OsString> {
-    let parts = path.components().filter_map(|it| match it {
+fn reversed_components(path: &Path) -> Vec<OsString> {
+    let components = path.components().filter_map(|it| match it {
         Component::Normal(name) => Some(name.to_owned()),
         Component::ParentDir => Some("..".into()),
         _ => None,
     });
-    let mut parts: Vec<OsString> = parts.collect();
-    parts.reverse();
-    parts
+    let mut components: Vec<OsString> = components.collect();
+    components.reverse();
+    components
 }
 
 #[cfg(test)]

@@ -3,31 +3,31 @@
 use super::*;
 use std::{fs, os::unix::fs::symlink};
 
-struct World {
-    folder: tempfile::TempDir,
+struct SandboxFixture {
+    dir: tempfile::TempDir,
 }
 
-impl World {
-    fn new() -> World {
-        let folder = tempfile::tempdir().expect("a temporary directory");
+impl SandboxFixture {
+    fn new() -> SandboxFixture {
+        let dir = tempfile::tempdir().expect("a temporary directory");
         for name in ["sandbox", "data", "wal"] {
-            fs::create_dir(folder.path().join(name)).expect("create");
+            fs::create_dir(dir.path().join(name)).expect("create");
         }
-        World { folder }
+        SandboxFixture { dir }
     }
 
     fn path(&self, path: &str) -> PathBuf {
-        self.folder.path().join(path)
+        self.dir.path().join(path)
     }
 
     /// `data` at `data`, `wal` read-only at `data/log/wal`.
-    fn view(&self) -> View {
+    fn view(&self) -> SandboxView {
         let volumes = [
             (self.path("data"), "./data/".to_owned(), false),
             (self.path("wal"), "data//log/wal".to_owned(), true),
             (self.path("data"), "/var/lib/absolute".to_owned(), false),
         ];
-        View::new(&self.path("sandbox"), &volumes).expect("good volumes")
+        SandboxView::new(&self.path("sandbox"), &volumes).expect("good volumes")
     }
 
     fn write(&self, path: &str, text: &str) {
@@ -42,10 +42,10 @@ impl World {
 }
 
 #[test]
-fn paths_through_a_volume_lead_to_its_folder() {
-    let world = World::new();
-    let view = world.view();
-    for (path, real, read_only) in [
+fn paths_in_a_volume_resolve_to_its_host_dir() {
+    let fixture = SandboxFixture::new();
+    let view = fixture.view();
+    for (path, host_path, read_only) in [
         ("data", "data", false),
         ("data/", "data", false),
         ("./data/db", "data/db", false),
@@ -55,10 +55,10 @@ fn paths_through_a_volume_lead_to_its_folder() {
         ("database", "sandbox/database", false),
         ("plain.txt", "sandbox/plain.txt", false),
     ] {
-        let place = view.resolve(path).expect(path);
+        let resolved = view.resolve(path).expect(path);
         assert_eq!(
-            (place.path(), place.read_only),
-            (world.path(real), read_only),
+            (resolved.path(), resolved.read_only),
+            (fixture.path(host_path), read_only),
             "{path}"
         );
     }
@@ -69,35 +69,35 @@ fn paths_through_a_volume_lead_to_its_folder() {
 }
 
 #[test]
-fn a_folder_brings_the_volumes_below_it() {
-    let world = World::new();
-    let below = |path: &str| -> Vec<String> {
-        let place = world.view().resolve(path).expect(path);
-        let names = place.within.iter().map(|it| it.at.display().to_string());
+fn resolved_directory_lists_nested_volumes() {
+    let fixture = SandboxFixture::new();
+    let nested = |path: &str| -> Vec<String> {
+        let resolved = fixture.view().resolve(path).expect(path);
+        let names = resolved.nested_volumes.iter().map(|it| it.mount_point.display().to_string());
         names.collect()
     };
-    assert_eq!(below("."), ["data", "data/log/wal"]);
-    assert_eq!(below("data"), ["log/wal"]);
-    assert_eq!(below("data/log/wal"), [""; 0]);
-    assert_eq!(below("other"), [""; 0]);
+    assert_eq!(nested("."), ["data", "data/log/wal"]);
+    assert_eq!(nested("data"), ["log/wal"]);
+    assert_eq!(nested("data/log/wal"), [""; 0]);
+    assert_eq!(nested("other"), [""; 0]);
 }
 
 #[test]
-fn links_lead_where_the_task_would_come_to() {
-    let world = World::new();
-    let link = |target: &Path, path: &str| symlink(target, world.path(path)).expect("link");
+fn symlinks_resolve_as_in_the_container() {
+    let fixture = SandboxFixture::new();
+    let link = |target: &Path, path: &str| symlink(target, fixture.path(path)).expect("link");
     link(Path::new("data/db"), "sandbox/mysql");
-    link(&world.path("sandbox/data"), "sandbox/absolute");
+    link(&fixture.path("sandbox/data"), "sandbox/absolute");
     link(Path::new("../plain"), "data/up");
     link(Path::new("/etc"), "sandbox/etc");
     link(Path::new("round"), "sandbox/round");
-    let view = world.view();
-    for (path, real) in [
-        ("mysql/x", world.path("data/db/x")),
-        ("absolute", world.path("data")),
-        ("data/up", world.path("sandbox/plain")),
+    let view = fixture.view();
+    for (path, host_path) in [
+        ("mysql/x", fixture.path("data/db/x")),
+        ("absolute", fixture.path("data")),
+        ("data/up", fixture.path("sandbox/plain")),
     ] {
-        assert_eq!(view.resolve(path).expect(path).path(), real, "{path}");
+        assert_eq!(view.resolve(path).expect(path).path(), host_path, "{path}");
     }
     assert!(view.resolve("round").is_err());
     let error = view.resolve("etc/app.conf").expect_err("it leaves");
@@ -105,70 +105,70 @@ fn links_lead_where_the_task_would_come_to() {
 }
 
 #[test]
-fn what_was_fetched_into_a_volumes_place_gets_there() {
-    let world = World::new();
-    world.write("data/my.cnf", "old");
-    world.write("data/sub/kept", "kept");
-    world.write("sandbox/data/my.cnf", "new");
-    world.write("sandbox/data/sub/added", "added");
-    world.write("sandbox/data/whole/folder", "moved");
-    world.write("sandbox/data/log/wal/late", "covered");
-    let view = world.view();
+fn fetched_files_are_moved_into_volumes() {
+    let fixture = SandboxFixture::new();
+    fixture.write("data/my.cnf", "old");
+    fixture.write("data/sub/kept", "kept");
+    fixture.write("sandbox/data/my.cnf", "new");
+    fixture.write("sandbox/data/sub/added", "added");
+    fixture.write("sandbox/data/whole/folder", "moved");
+    fixture.write("sandbox/data/log/wal/late", "covered");
+    let view = fixture.view();
     for _ in 0..2 {
-        view.settle().expect("settle");
+        view.move_fetched_files().expect("settle");
     }
-    assert_eq!(world.read("data/my.cnf"), "new");
-    assert_eq!(world.read("data/sub/kept"), "kept");
-    assert_eq!(world.read("data/sub/added"), "added");
-    assert_eq!(world.read("data/whole/folder"), "moved");
-    let mut left = fs::read_dir(world.path("sandbox/data")).expect("still a folder");
-    assert!(left.next().is_none(), "nothing is covered");
+    assert_eq!(fixture.read("data/my.cnf"), "new");
+    assert_eq!(fixture.read("data/sub/kept"), "kept");
+    assert_eq!(fixture.read("data/sub/added"), "added");
+    assert_eq!(fixture.read("data/whole/folder"), "moved");
+    let mut entries = fs::read_dir(fixture.path("sandbox/data")).expect("still a folder");
+    assert!(entries.next().is_none(), "nothing is covered");
     assert!(
-        world.path("data/log/wal").is_dir(),
+        fixture.path("data/log/wal").is_dir(),
         "the inner volume's place"
     );
-    assert_eq!(world.read("wal/late"), "", "it is read-only");
+    assert_eq!(fixture.read("wal/late"), "", "it is read-only");
 }
 
 #[test]
-fn links_in_a_volume_lead_nothing_astray() {
-    let world = World::new();
-    world.write("outside/file", "precious");
-    symlink(world.path("outside"), world.path("data/sub")).expect("link");
-    symlink(world.path("outside/file"), world.path("data/file")).expect("link");
-    world.write("sandbox/data/file", "fetched");
-    let view = world.view();
-    view.settle().expect("settle");
-    assert_eq!(world.read("data/file"), "fetched");
-    world.write("sandbox/data/sub/file", "fetched");
-    assert!(view.settle().is_err());
-    assert_eq!(world.read("outside/file"), "precious");
+fn move_does_not_follow_symlinks_in_a_volume() {
+    let fixture = SandboxFixture::new();
+    fixture.write("outside/file", "precious");
+    symlink(fixture.path("outside"), fixture.path("data/sub")).expect("link");
+    symlink(fixture.path("outside/file"), fixture.path("data/file")).expect("link");
+    fixture.write("sandbox/data/file", "fetched");
+    let view = fixture.view();
+    view.move_fetched_files().expect("settle");
+    assert_eq!(fixture.read("data/file"), "fetched");
+    fixture.write("sandbox/data/sub/file", "fetched");
+    assert!(view.move_fetched_files().is_err());
+    assert_eq!(fixture.read("outside/file"), "precious");
 }
 
 #[test]
-fn files_and_links_in_the_place_of_a_volume_are_named() {
+fn file_or_symlink_at_mount_point_is_reported() {
     for make in [
         (|path| fs::write(path, "").expect("write")) as fn(PathBuf),
         |path| symlink("/tmp", path).expect("link"),
     ] {
-        let world = World::new();
-        make(world.path("sandbox/data"));
-        let error = world.view().settle().expect_err("must be refused");
+        let fixture = SandboxFixture::new();
+        make(fixture.path("sandbox/data"));
+        let error = fixture.view().move_fetched_files().expect_err("must be refused");
         assert!(error.contains("volume at data"), "{error}");
     }
 }
 
 #[test]
-fn volumes_have_a_place_of_their_own() {
+fn container_path_must_be_below_the_sandbox() {
     for path in ["", ".", "..", "../x", "a/../.."] {
         let volumes = [(PathBuf::from("/v"), path.to_owned(), false)];
-        assert!(View::new(Path::new("/s"), &volumes).is_err(), "{path:?}");
+        assert!(SandboxView::new(Path::new("/s"), &volumes).is_err(), "{path:?}");
     }
 }
 
 #[test]
-fn a_path_that_no_kernel_takes_is_not_followed() {
-    let world = World::new();
-    let error = world.view().resolve(&"a/".repeat(1 << 20));
+fn overlong_path_is_rejected() {
+    let fixture = SandboxFixture::new();
+    let error = fixture.view().resolve(&"a/".repeat(1 << 20));
     assert!(error.is_err_and(|it| it.contains("not 2097152")));
 }

@@ -6,8 +6,8 @@
 //! everybody may read it, since only the image knows who runs in it.
 
 use crate::{
-    tmpfs::{PLACES, open, places, private},
-    process::Failure,
+    tmpfs::{MOUNT_POINTS, open_private_dir, usable_mount_points, ensure_private_dir},
+    process::LaunchError,
     spec::ContainerSpec,
     users::User,
 };
@@ -25,22 +25,22 @@ use std::{
 use tepui_model::wire::{Secret, Volume, volume::Mode};
 
 /// Longest secret. Nobody else pays for the memory.
-const MAX_BYTES: usize = 1 << 20;
+const MAX_SECRET_BYTES: usize = 1 << 20;
 
 /// The secrets of an agent's containers.
-pub(crate) struct Secrets {
+pub(crate) struct SecretFiles {
     /// Of our folder, in whichever place it is.
-    name: String,
+    dir_name: String,
     /// Held while our folder comes or goes: everybody may make one of its name as soon as there is none.
-    shared: Mutex<()>,
+    dir_lock: Mutex<()>,
 }
 
-impl Secrets {
+impl SecretFiles {
     /// Of the agent whose containers have this owner.
-    pub fn new(owner: &str) -> Secrets {
-        Secrets {
-            name: format!("tepui-secrets-{owner}"),
-            shared: Mutex::default(),
+    pub fn new(owner: &str) -> SecretFiles {
+        SecretFiles {
+            dir_name: format!("tepui-secrets-{owner}"),
+            dir_lock: Mutex::default(),
         }
     }
 
@@ -49,11 +49,11 @@ impl Secrets {
     ///
     /// # Errors
     /// No place in memory, or a secret that cannot be had.
-    pub fn place<'a>(
+    pub fn materialize<'a>(
         &self,
         spec: &'a ContainerSpec,
         user: Option<&User>,
-    ) -> Result<Cow<'a, ContainerSpec>, Failure> {
+    ) -> Result<Cow<'a, ContainerSpec>, LaunchError> {
         let volumes = spec.container.iter().flat_map(|it| &it.volumes);
         let mut secrets = volumes
             .filter_map(|it| Some((it, secret_of(it)?)))
@@ -61,95 +61,95 @@ impl Secrets {
         if secrets.peek().is_none() {
             return Ok(Cow::Borrowed(spec));
         }
-        let folder = self.folder(&spec.container_id);
-        let folder = folder.map_err(|it| Failure::runtime(format!("keep secrets: {it}")))?;
-        let mut placed = spec.clone();
-        for (at, (volume, secret)) in secrets.enumerate() {
-            let named = |it: String| {
+        let dir = self.create_container_dir(&spec.container_id);
+        let dir = dir.map_err(|it| LaunchError::runtime(format!("keep secrets: {it}")))?;
+        let mut rewritten = spec.clone();
+        for (index, (volume, secret)) in secrets.enumerate() {
+            let invalid = |it: String| {
                 let path = &volume.container_path;
-                Failure::invalid(format!("volume at {path}: source.secret {it}"))
+                LaunchError::invalid(format!("volume at {path}: source.secret {it}"))
             };
             let value = secret.value.as_ref();
-            let value = value.ok_or_else(|| named("must be given by value".into()))?;
-            if value.data.len() > MAX_BYTES {
-                return Err(named(format!("is longer than {MAX_BYTES} bytes")));
+            let value = value.ok_or_else(|| invalid("must be given by value".into()))?;
+            if value.data.len() > MAX_SECRET_BYTES {
+                return Err(invalid(format!("is longer than {MAX_SECRET_BYTES} bytes")));
             }
             let read_only = volume.mode() == Mode::Ro;
-            let file = folder.join(at.to_string());
-            write(&file, &value.data, read_only, user)
-                .map_err(|it| Failure::runtime(format!("keep secrets: {it}")))?;
+            let file = dir.join(index.to_string());
+            write_secret(&file, &value.data, read_only, user)
+                .map_err(|it| LaunchError::runtime(format!("keep secrets: {it}")))?;
             let path = volume.container_path.clone();
-            placed.volumes.push((file, path, read_only));
+            rewritten.volumes.push((file, path, read_only));
         }
-        if let Some(container) = &mut placed.container {
+        if let Some(container) = &mut rewritten.container {
             container.volumes.retain(|it| secret_of(it).is_none());
         }
-        Ok(Cow::Owned(placed))
+        Ok(Cow::Owned(rewritten))
     }
 
     /// Forgets those of a container that has ended. Most have none, and no place is looked at for them.
     pub fn remove(&self, spec: &ContainerSpec) {
         let mut volumes = spec.container.iter().flat_map(|it| &it.volumes);
         if volumes.any(|it| secret_of(it).is_some()) {
-            self.forget(&spec.container_id);
+            self.remove_container_dir(&spec.container_id);
         }
     }
 
-    fn forget(&self, id: &str) {
-        let _alone = self.alone();
-        for place in PLACES {
-            let top = Path::new(place).join(&self.name);
-            let Ok(ours) = open(&top) else { continue };
-            match fs::remove_dir_all(within(&ours).join(id)) {
+    fn remove_container_dir(&self, id: &str) {
+        let _guard = self.lock_dir();
+        for mount_point in MOUNT_POINTS {
+            let agent_dir = Path::new(mount_point).join(&self.dir_name);
+            let Ok(opened) = open_private_dir(&agent_dir) else { continue };
+            match fs::remove_dir_all(fd_path(&opened).join(id)) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
                     tracing::warn!(container = id, %error, "forget its secrets");
                 }
                 // The last one takes our folder along; with others in it, it stays.
-                Ok(()) => drop(fs::remove_dir(top)),
+                Ok(()) => drop(fs::remove_dir(agent_dir)),
                 Err(_) => {}
             }
         }
     }
 
     /// Forgets those of all other containers.
-    pub fn keep_only(&self, is_running: impl Fn(&str) -> bool) {
-        let tops = PLACES.map(|it| open(&Path::new(it).join(&self.name)));
-        let folders = tops.iter().flatten().map(|it| fs::read_dir(within(it)));
-        for entry in folders.flatten().flatten().flatten() {
+    pub fn retain(&self, is_running: impl Fn(&str) -> bool) {
+        let agent_dirs = MOUNT_POINTS.map(|it| open_private_dir(&Path::new(it).join(&self.dir_name)));
+        let listings = agent_dirs.iter().flatten().map(|it| fs::read_dir(fd_path(it)));
+        for entry in listings.flatten().flatten().flatten() {
             let id = entry.file_name().to_string_lossy().into_owned();
             if !is_running(&id) {
-                self.forget(&id);
+                self.remove_container_dir(&id);
             }
         }
     }
 
-    fn alone(&self) -> MutexGuard<'_, ()> {
-        self.shared.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_dir(&self) -> MutexGuard<'_, ()> {
+        self.dir_lock.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Makes the folder of a container. As long as it is there, ours stays.
-    fn folder(&self, id: &str) -> io::Result<PathBuf> {
-        let _alone = self.alone();
-        let mut problem = io::Error::other("no file system in memory at /run or /dev/shm");
-        for place in places() {
-            let top = place.join(&self.name);
-            let make = || private(&top).and_then(|()| private(&top.join(id)));
-            let made = match make() {
+    fn create_container_dir(&self, id: &str) -> io::Result<PathBuf> {
+        let _guard = self.lock_dir();
+        let mut last_error = io::Error::other("no file system in memory at /run or /dev/shm");
+        for mount_point in usable_mount_points() {
+            let agent_dir = mount_point.join(&self.dir_name);
+            let create = || ensure_private_dir(&agent_dir).and_then(|()| ensure_private_dir(&agent_dir.join(id)));
+            let result = match create() {
                 // Somebody wants us to have none: root may put what is his out of the way.
                 Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
-                    let aside = top.with_extension(format!("not-ours-{id}"));
-                    fs::rename(&top, aside)
+                    let renamed = agent_dir.with_extension(format!("not-ours-{id}"));
+                    fs::rename(&agent_dir, renamed)
                         .map_err(|_| error)
-                        .and_then(|()| make())
+                        .and_then(|()| create())
                 }
                 other => other,
             };
-            match made {
-                Ok(()) => return Ok(top.join(id)),
-                Err(error) => problem = error,
+            match result {
+                Ok(()) => return Ok(agent_dir.join(id)),
+                Err(error) => last_error = error,
             }
         }
-        Err(problem)
+        Err(last_error)
     }
 }
 
@@ -158,11 +158,11 @@ fn secret_of(volume: &Volume) -> Option<&Secret> {
 }
 
 /// The path of an open folder, whatever is at its name by now.
-fn within(folder: &File) -> PathBuf {
-    format!("/proc/self/fd/{}", folder.as_raw_fd()).into()
+fn fd_path(dir: &File) -> PathBuf {
+    format!("/proc/self/fd/{}", dir.as_raw_fd()).into()
 }
 
-fn write(path: &Path, data: &[u8], read_only: bool, user: Option<&User>) -> io::Result<()> {
+fn write_secret(path: &Path, data: &[u8], read_only: bool, user: Option<&User>) -> io::Result<()> {
     let mut options = OpenOptions::new();
     let mut file = options
         .write(true)

@@ -6,12 +6,12 @@
 use crate::runtime::wire_field;
 use serde::{Deserialize, Serialize};
 use std::{path::PathBuf, time::Duration};
-use tepui_model::{probes::Probe, secrets::hide_in_container, wire};
+use tepui_model::{probes::Probe, secrets::redact_container, wire};
 
 /// Which containerizer runs it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Kind {
+pub enum ContainerizerKind {
     /// As a container of the Docker engine.
     Docker,
     /// As a process under a shim, in namespaces and cgroups of its own.
@@ -21,7 +21,7 @@ pub enum Kind {
 /// A resource limit above (or without regard to) what was requested.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Limit {
+pub enum ResourceLimit {
     /// At most this much, in the unit of the resource.
     At(f64),
     /// `Infinity` in the task's `limits`.
@@ -30,7 +30,7 @@ pub enum Limit {
 
 /// Amounts of resources as plain numbers.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Amounts {
+pub struct ResourceAmounts {
     /// Processors.
     pub cpus: f64,
     /// Memory in megabytes (2^20 bytes), as Mesos counts it.
@@ -42,21 +42,21 @@ pub struct Amounts {
     /// Ports as inclusive ranges.
     pub ports: Vec<(u16, u16)>,
     /// `limits.cpus` of the task, when given.
-    pub cpus_limit: Option<Limit>,
+    pub cpus_limit: Option<ResourceLimit>,
     /// `limits.mem` of the task in megabytes, when given.
-    pub mem_limit: Option<Limit>,
+    pub mem_limit: Option<ResourceLimit>,
     /// The processors may be taken back: others go first when they are contended.
     #[serde(default)]
     pub comes_last: bool,
 }
 
-impl Amounts {
+impl ResourceAmounts {
     /// The processors that the task may use at most: its limit, or else what it asked for where
     /// that is enforced (`--cgroups_enable_cfs`). `None` for as many as there are.
     pub(crate) fn cpu_quota(&self, enforced: bool) -> Option<f64> {
         match self.cpus_limit {
-            Some(Limit::At(cpus)) => Some(cpus),
-            Some(Limit::Infinite) => None,
+            Some(ResourceLimit::At(cpus)) => Some(cpus),
+            Some(ResourceLimit::Infinite) => None,
             None => Some(self.cpus).filter(|it| enforced && *it > 0.0),
         }
     }
@@ -75,7 +75,7 @@ pub struct ContainerSpec {
     /// Task id; empty for a custom executor.
     pub task_id: String,
     /// Which containerizer.
-    pub kind: Kind,
+    pub kind: ContainerizerKind,
     /// What runs in it. A Docker task may leave `value` out: the image's own command runs.
     #[serde(with = "wire_field")]
     pub command: wire::CommandInfo,
@@ -83,7 +83,7 @@ pub struct ContainerSpec {
     #[serde(with = "wire_field::option")]
     pub container: Option<wire::ContainerInfo>,
     /// Requests and limits. What the agent adds for an executor is the agent's business.
-    pub amounts: Amounts,
+    pub amounts: ResourceAmounts,
     /// User for a process task: `command.user`, else the framework's; `None` runs as the agent.
     pub user: Option<String>,
     /// Variables from the agent (`MESOS_FRAMEWORK_ID`...), in order. The containerizer adds
@@ -121,7 +121,7 @@ impl ContainerSpec {
         format!("mesos-{}", self.container_id)
     }
 
-    pub(crate) fn is_checked_by_command(&self) -> bool {
+    pub(crate) fn has_command_check(&self) -> bool {
         let check = self.check.as_ref().is_some_and(|it| it.command.is_some());
         let health = self.health_check.as_ref();
         check
@@ -131,19 +131,19 @@ impl ContainerSpec {
 
     /// What has to be remembered of it once it runs: no addresses that were fetched, no credentials
     /// of an image, and no variables, unless a check runs with them.
-    pub(crate) fn once_started(&self) -> ContainerSpec {
+    pub(crate) fn without_launch_data(&self) -> ContainerSpec {
         let mut spec = self.clone();
         spec.command.uris.clear();
         // Within a container the engine knows them; which of them are secrets it does not.
-        if self.kind == Kind::Docker || !self.is_checked_by_command() {
+        if self.kind == ContainerizerKind::Docker || !self.has_command_check() {
             let variables = spec.command.environment.iter_mut();
-            for all in variables.map(|it| &mut it.variables) {
-                all.retain(|it| it.r#type() == wire::environment::variable::Type::Secret);
-                all.iter_mut().for_each(|it| it.secret = None);
+            for list in variables.map(|it| &mut it.variables) {
+                list.retain(|it| it.r#type() == wire::environment::variable::Type::Secret);
+                list.iter_mut().for_each(|it| it.secret = None);
             }
             spec.environment.clear();
         }
-        spec.container.iter_mut().for_each(hide_in_container);
+        spec.container.iter_mut().for_each(redact_container);
         let container = spec.container.as_mut();
         if let Some(docker) = container.and_then(|it| it.docker.as_mut()) {
             docker

@@ -3,8 +3,8 @@
 
 use crate::{
     ContainerSpec,
-    process::protocol::{ExitFile, Recorded, State},
-    runtime::{Folder, Progress},
+    process::protocol::{ExitFile, ProcessIdentity, ShimState},
+    runtime::{ContainerDir, ContainerProgress},
 };
 use std::fs;
 use tepui_format_test::{Coverage, Sample, samples};
@@ -19,12 +19,12 @@ pub(crate) fn samples_of(file_name: &str) -> Vec<Sample> {
 #[test]
 fn launch_records_round_trip_and_cover_every_field() {
     let directory = tempfile::tempdir().unwrap();
-    let folder = Folder::of(directory.path(), ".");
+    let container_dir = ContainerDir::new(directory.path(), ".");
     let coverage = Coverage::default();
     for sample in samples_of("launch.json") {
         coverage.read::<ContainerSpec>(&sample.value);
-        fs::write(folder.file(&sample.name), sample.bytes()).unwrap();
-        sample.assert_serialized(&folder.spec().unwrap());
+        fs::write(container_dir.file(&sample.name), sample.bytes()).unwrap();
+        sample.assert_serialized(&container_dir.read_spec().unwrap());
     }
     coverage.assert_complete();
 }
@@ -32,12 +32,12 @@ fn launch_records_round_trip_and_cover_every_field() {
 #[test]
 fn progress_records_round_trip_and_cover_every_field() {
     let directory = tempfile::tempdir().unwrap();
-    let folder = Folder::of(directory.path(), ".");
+    let container_dir = ContainerDir::new(directory.path(), ".");
     let coverage = Coverage::default();
     for sample in samples_of("started") {
-        coverage.read::<Progress>(&sample.value);
-        fs::write(folder.file(&sample.name), sample.bytes()).unwrap();
-        sample.assert_serialized(&folder.progress());
+        coverage.read::<ContainerProgress>(&sample.value);
+        fs::write(container_dir.file(&sample.name), sample.bytes()).unwrap();
+        sample.assert_serialized(&container_dir.read_progress());
     }
     coverage.assert_complete();
 }
@@ -45,14 +45,14 @@ fn progress_records_round_trip_and_cover_every_field() {
 #[test]
 fn shim_state_is_read() {
     let text = "version=1\nshim=10 100\ninit=11 101\ntask=12 102\nstarted_ms=1797000000000\n";
-    let process = |pid, start| Recorded { pid, start };
-    let expected = State {
+    let process = |pid, start_time| ProcessIdentity { pid, start_time };
+    let expected = ShimState {
         shim: process(10, 100),
         init: Some(process(11, 101)),
         task: process(12, 102),
         started_ms: 1_797_000_000_000,
     };
-    assert_eq!(State::parse(text), Some(expected));
+    assert_eq!(ShimState::parse(text), Some(expected));
 }
 
 #[test]

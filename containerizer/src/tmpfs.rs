@@ -12,28 +12,28 @@ use std::{
 };
 
 /// Where machines have file systems in memory.
-pub(crate) const PLACES: [&str; 2] = ["/run", "/dev/shm"];
+pub(crate) const MOUNT_POINTS: [&str; 2] = ["/run", "/dev/shm"];
 /// Their kinds, as the kernel numbers them: `tmpfs` and `ramfs`.
-const IN_MEMORY: [FsWord; 2] = [0x0102_1994, 0x8584_58f6];
+const IN_MEMORY_FS_TYPES: [FsWord; 2] = [0x0102_1994, 0x8584_58f6];
 
 /// The [`PLACES`] where files can be kept in memory, and nobody but us can rename ours.
-pub(crate) fn places() -> impl Iterator<Item = &'static Path> {
-    let (sticky, writable) = (0o1000, 0o022);
-    let keeps = move |it: fs::Metadata| it.mode() & sticky != 0 || it.mode() & writable == 0;
-    let is_fit = move |it: &&Path| {
-        statfs(*it).is_ok_and(|it| IN_MEMORY.contains(&it.f_type))
-            && fs::metadata(it).is_ok_and(keeps)
+pub(crate) fn usable_mount_points() -> impl Iterator<Item = &'static Path> {
+    let (sticky, writable_by_others) = (0o1000, 0o022);
+    let prevents_rename = move |it: fs::Metadata| it.mode() & sticky != 0 || it.mode() & writable_by_others == 0;
+    let is_usable = move |it: &&Path| {
+        statfs(*it).is_ok_and(|it| IN_MEMORY_FS_TYPES.contains(&it.f_type))
+            && fs::metadata(it).is_ok_and(prevents_rename)
     };
-    PLACES.into_iter().map(Path::new).filter(is_fit)
+    MOUNT_POINTS.into_iter().map(Path::new).filter(is_usable)
 }
 
 /// Makes a folder for us alone, where there is none of ours yet.
 ///
 /// # Errors
 /// `PermissionDenied` for one that somebody else has made.
-pub(crate) fn private(folder: &Path) -> io::Result<()> {
-    match DirBuilder::new().mode(0o700).create(folder) {
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => open(folder).map(drop),
+pub(crate) fn ensure_private_dir(dir: &Path) -> io::Result<()> {
+    match DirBuilder::new().mode(0o700).create(dir) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => open_private_dir(dir).map(drop),
         other => other,
     }
 }
@@ -42,21 +42,21 @@ pub(crate) fn private(folder: &Path) -> io::Result<()> {
 ///
 /// # Errors
 /// As those of [`private`], and `NotFound`.
-pub(crate) fn open(folder: &Path) -> io::Result<File> {
+pub(crate) fn open_private_dir(dir: &Path) -> io::Result<File> {
     let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW;
     let opened = File::options()
         .read(true)
         .custom_flags(flags.bits() as i32)
-        .open(folder);
-    let foreign = || {
-        let text = format!("{} belongs to somebody else", folder.display());
-        io::Error::new(io::ErrorKind::PermissionDenied, text)
+        .open(dir);
+    let not_private = || {
+        let message = format!("{} belongs to somebody else", dir.display());
+        io::Error::new(io::ErrorKind::PermissionDenied, message)
     };
     let opened = opened.map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => error,
-        _ => foreign(),
+        _ => not_private(),
     })?;
-    let found = opened.metadata()?;
-    let ours = found.uid() == geteuid().as_raw() && found.mode() & 0o077 == 0;
-    ours.then_some(opened).ok_or_else(foreign)
+    let metadata = opened.metadata()?;
+    let is_private = metadata.uid() == geteuid().as_raw() && metadata.mode() & 0o077 == 0;
+    is_private.then_some(opened).ok_or_else(not_private)
 }

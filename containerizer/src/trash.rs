@@ -5,7 +5,7 @@
 //! `<id>.gone`, and deleted when nothing was launched for a while. What an agent has not come to, the next one
 //! finds.
 
-use crate::runtime::{Folder, GONE};
+use crate::runtime::{ContainerDir, TRASH_SUFFIX};
 use std::{
     collections::VecDeque,
     fs, io,
@@ -16,129 +16,129 @@ use std::{
 use tokio::{sync::Notify, task::AbortHandle, time::Instant};
 
 /// Without a launch for so long, there is time.
-const PAUSE: Duration = Duration::from_secs(5);
+const IDLE_DELAY: Duration = Duration::from_secs(5);
 /// Folders that may wait for that, of some 16 KiB each. Beyond it the older half goes in one go.
-const MOST: usize = 10_000;
+const MAX_PENDING: usize = 10_000;
 /// Deleted between two looks whether something is launched.
-const AT_ONCE: usize = 100;
+const BATCH_SIZE: usize = 100;
 
 /// Puts folders aside and has them deleted, as long as it lives.
-pub(crate) struct Attic {
-    shared: Arc<Shared>,
+pub(crate) struct Trash {
+    shared: Arc<TrashShared>,
     worker: AbortHandle,
 }
 
-struct Shared {
+struct TrashShared {
     runtime_dir: PathBuf,
-    pause: Duration,
-    most: usize,
-    state: Mutex<State>,
+    idle_delay: Duration,
+    max_pending: usize,
+    state: Mutex<TrashState>,
     /// The first one waits, or too many do.
     wake: Notify,
 }
 
 #[derive(Default)]
-struct State {
+struct TrashState {
     /// Names, the oldest first; at most twice [`MOST`] and what was found at the start.
-    waiting: VecDeque<String>,
-    launched: Option<Instant>,
+    pending: VecDeque<String>,
+    last_launch: Option<Instant>,
 }
 
 /// When something is to be deleted.
-enum Due {
+enum NextDeletion {
     Now(Vec<String>),
     At(Instant),
     Never,
 }
 
-impl Attic {
-    pub fn new(runtime_dir: &Path) -> Attic {
-        Attic::with(runtime_dir, PAUSE, MOST)
+impl Trash {
+    pub fn new(runtime_dir: &Path) -> Trash {
+        Trash::with_limits(runtime_dir, IDLE_DELAY, MAX_PENDING)
     }
 
-    fn with(runtime_dir: &Path, pause: Duration, most: usize) -> Attic {
-        let shared = Arc::new(Shared {
+    fn with_limits(runtime_dir: &Path, idle_delay: Duration, max_pending: usize) -> Trash {
+        let shared = Arc::new(TrashShared {
             runtime_dir: runtime_dir.to_owned(),
-            pause,
-            most,
+            idle_delay,
+            max_pending,
             state: Mutex::default(),
             wake: Notify::new(),
         });
-        Attic {
-            worker: tokio::spawn(shared.clone().work()).abort_handle(),
+        Trash {
+            worker: tokio::spawn(shared.clone().run_worker()).abort_handle(),
             shared,
         }
     }
 
     /// Something is launched, and not to be disturbed.
-    pub fn launched(&self) {
-        self.shared.lock().launched = Some(Instant::now());
+    pub fn record_launch(&self) {
+        self.shared.lock().last_launch = Some(Instant::now());
     }
 
     /// Takes the folder of a container away from its place; may run twice.
-    pub fn put(&self, id: &str) -> io::Result<()> {
-        let folder = Folder::of(&self.shared.runtime_dir, id);
-        let name = format!("{id}{GONE}");
+    pub fn discard(&self, id: &str) -> io::Result<()> {
+        let dir = ContainerDir::new(&self.shared.runtime_dir, id);
+        let name = format!("{id}{TRASH_SUFFIX}");
         // A disk may be slower than the tasks.
-        let is_full = self.shared.lock().waiting.len() >= 2 * self.shared.most;
+        let is_full = self.shared.lock().pending.len() >= 2 * self.shared.max_pending;
         // Fails where one of the same id is still there.
-        if is_full || fs::rename(folder.path(), self.shared.runtime_dir.join(&name)).is_err() {
-            return folder.remove();
+        if is_full || fs::rename(dir.path(), self.shared.runtime_dir.join(&name)).is_err() {
+            return dir.remove();
         }
-        self.add(name);
+        self.enqueue(name);
         Ok(())
     }
 
     /// A folder that waits to be deleted: put aside just now, or by an earlier agent.
-    pub fn add(&self, name: String) {
+    pub fn enqueue(&self, name: String) {
         let mut state = self.shared.lock();
-        state.waiting.push_back(name);
-        let count = state.waiting.len();
-        if count == 1 || count > self.shared.most {
+        state.pending.push_back(name);
+        let count = state.pending.len();
+        if count == 1 || count > self.shared.max_pending {
             self.shared.wake.notify_one();
         }
     }
 }
 
-impl Drop for Attic {
+impl Drop for Trash {
     fn drop(&mut self) {
         self.worker.abort();
     }
 }
 
-impl Shared {
-    fn lock(&self) -> MutexGuard<'_, State> {
+impl TrashShared {
+    fn lock(&self) -> MutexGuard<'_, TrashState> {
         // Nothing can panic half-way through a change.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn due(&self) -> Due {
+    fn next_deletion(&self) -> NextDeletion {
         let mut state = self.lock();
-        let count = state.waiting.len();
-        let many = match state.launched.map(|it| it + self.pause) {
+        let count = state.pending.len();
+        let batch_size = match state.last_launch.map(|it| it + self.idle_delay) {
             _ if count == 0 => {
                 // A burst needed more room than the next tasks will.
-                state.waiting = VecDeque::new();
-                return Due::Never;
+                state.pending = VecDeque::new();
+                return NextDeletion::Never;
             }
-            _ if count > self.most => count - self.most / 2,
-            Some(quiet) if quiet > Instant::now() => return Due::At(quiet),
-            _ => count.min(AT_ONCE),
+            _ if count > self.max_pending => count - self.max_pending / 2,
+            Some(idle_at) if idle_at > Instant::now() => return NextDeletion::At(idle_at),
+            _ => count.min(BATCH_SIZE),
         };
-        Due::Now(state.waiting.drain(..many).collect())
+        NextDeletion::Now(state.pending.drain(..batch_size).collect())
     }
 
-    async fn work(self: Arc<Self>) {
+    async fn run_worker(self: Arc<Self>) {
         loop {
-            match self.due() {
-                Due::Now(names) => {
+            match self.next_deletion() {
+                NextDeletion::Now(names) => {
                     let shared = self.clone();
                     let deleted = tokio::task::spawn_blocking(move || shared.delete(&names));
                     let _ = deleted.await;
                 }
-                Due::Never => self.wake.notified().await,
-                Due::At(at) => {
-                    let _ = tokio::time::timeout_at(at, self.wake.notified()).await;
+                NextDeletion::Never => self.wake.notified().await,
+                NextDeletion::At(deadline) => {
+                    let _ = tokio::time::timeout_at(deadline, self.wake.notified()).await;
                 }
             }
         }
@@ -146,7 +146,7 @@ impl Shared {
 
     fn delete(&self, names: &[String]) {
         for name in names {
-            if let Err(error) = Folder::of(&self.runtime_dir, name).remove() {
+            if let Err(error) = ContainerDir::new(&self.runtime_dir, name).remove() {
                 // The next start tries again.
                 tracing::warn!(folder = name, %error, "delete what is left of a container");
             }
@@ -160,71 +160,71 @@ mod tests {
 
     const HOUR: Duration = Duration::from_secs(3600);
 
-    fn make(runtime_dir: &Path, id: &str) {
+    fn create_container_dir(runtime_dir: &Path, id: &str) {
         fs::create_dir(runtime_dir.join(id)).expect("create");
         for name in ["launch.json", "state", "exit", "control"] {
             fs::write(runtime_dir.join(id).join(name), id).expect("write");
         }
     }
 
-    fn names(runtime_dir: &Path) -> Vec<String> {
-        let all = fs::read_dir(runtime_dir).expect("read").flatten();
-        let mut all: Vec<_> = all
+    fn list_dir(runtime_dir: &Path) -> Vec<String> {
+        let entries = fs::read_dir(runtime_dir).expect("read").flatten();
+        let mut entries: Vec<_> = entries
             .map(|it| it.file_name().to_string_lossy().into_owned())
             .collect();
-        all.sort();
-        all
+        entries.sort();
+        entries
     }
 
-    async fn until(runtime_dir: &Path, left: &[&str]) {
+    async fn wait_for_entries(runtime_dir: &Path, expected: &[&str]) {
         let wait = async {
-            while names(runtime_dir) != left {
+            while list_dir(runtime_dir) != expected {
                 tokio::task::yield_now().await;
             }
         };
-        let done = tokio::time::timeout(Duration::from_secs(60), wait).await;
-        done.unwrap_or_else(|_| panic!("{:?}, not {left:?}", names(runtime_dir)));
+        let result = tokio::time::timeout(Duration::from_secs(60), wait).await;
+        result.unwrap_or_else(|_| panic!("{:?}, not {expected:?}", list_dir(runtime_dir)));
     }
 
     #[tokio::test]
-    async fn folders_wait_until_nothing_is_launched() {
-        let folder = tempfile::tempdir().expect("a temporary directory");
-        let place = folder.path();
-        let attic = Attic::with(place, HOUR, 10);
-        attic.launched();
-        make(place, "a");
-        attic.put("a").expect("put aside");
-        attic.put("a").expect("again");
-        assert_eq!(names(place), ["a.gone"]);
+    async fn deletion_is_deferred_until_launches_stop() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let runtime_dir = dir.path();
+        let trash = Trash::with_limits(runtime_dir, HOUR, 10);
+        trash.record_launch();
+        create_container_dir(runtime_dir, "a");
+        trash.discard("a").expect("put aside");
+        trash.discard("a").expect("again");
+        assert_eq!(list_dir(runtime_dir), ["a.gone"]);
         // Launched anew, it ends before the first one is deleted.
-        make(place, "a");
-        attic.put("a").expect("delete");
-        assert_eq!(names(place), ["a.gone"]);
-        assert!(matches!(attic.shared.due(), Due::At(_)));
-        drop(attic);
+        create_container_dir(runtime_dir, "a");
+        trash.discard("a").expect("delete");
+        assert_eq!(list_dir(runtime_dir), ["a.gone"]);
+        assert!(matches!(trash.shared.next_deletion(), NextDeletion::At(_)));
+        drop(trash);
 
-        let attic = Attic::with(place, Duration::ZERO, 10);
-        attic.launched();
-        make(place, "b");
-        attic.put("b").expect("put aside");
-        until(place, &["a.gone"]).await;
-        attic.add("a.gone".into());
-        until(place, &[]).await;
+        let trash = Trash::with_limits(runtime_dir, Duration::ZERO, 10);
+        trash.record_launch();
+        create_container_dir(runtime_dir, "b");
+        trash.discard("b").expect("put aside");
+        wait_for_entries(runtime_dir, &["a.gone"]).await;
+        trash.enqueue("a.gone".into());
+        wait_for_entries(runtime_dir, &[]).await;
     }
 
     #[tokio::test]
-    async fn the_older_half_goes_when_too_many_wait() {
-        let folder = tempfile::tempdir().expect("a temporary directory");
-        let place = folder.path();
-        let attic = Attic::with(place, HOUR, 4);
-        attic.launched();
+    async fn older_half_is_deleted_when_limit_is_exceeded() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let runtime_dir = dir.path();
+        let trash = Trash::with_limits(runtime_dir, HOUR, 4);
+        trash.record_launch();
         for id in ["e", "d", "c", "b"] {
-            make(place, id);
-            attic.put(id).expect("put aside");
+            create_container_dir(runtime_dir, id);
+            trash.discard(id).expect("put aside");
         }
-        assert_eq!(names(place), ["b.gone", "c.gone", "d.gone", "e.gone"]);
-        make(place, "a");
-        attic.put("a").expect("put aside");
-        until(place, &["a.gone", "b.gone"]).await;
+        assert_eq!(list_dir(runtime_dir), ["b.gone", "c.gone", "d.gone", "e.gone"]);
+        create_container_dir(runtime_dir, "a");
+        trash.discard("a").expect("put aside");
+        wait_for_entries(runtime_dir, &["a.gone", "b.gone"]).await;
     }
 }

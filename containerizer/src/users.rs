@@ -39,26 +39,26 @@ impl User {
 }
 
 /// Largest answer of the user database that is taken; directory services can be wordy.
-const MAX_ENTRY: usize = 1 << 20;
+const MAX_PASSWD_ENTRY_BYTES: usize = 1 << 20;
 /// Largest number of groups that is asked for: the limit of the Linux kernel.
 const MAX_GROUPS: usize = 65_536;
 /// How long a user who was found is not looked up again: tasks come in bursts, and each asks for
 /// its user more than once.
-const FRESH: Duration = Duration::from_secs(2);
+const CACHE_TTL: Duration = Duration::from_secs(2);
 
 /// Users who were found lately, and when.
-static FOUND: Mutex<BTreeMap<String, (Instant, User)>> = Mutex::new(BTreeMap::new());
+static CACHE: Mutex<BTreeMap<String, (Instant, User)>> = Mutex::new(BTreeMap::new());
 
-fn found() -> MutexGuard<'static, BTreeMap<String, (Instant, User)>> {
+fn lock_cache() -> MutexGuard<'static, BTreeMap<String, (Instant, User)>> {
     // Nothing can panic half-way through a change.
-    FOUND.lock().unwrap_or_else(PoisonError::into_inner)
+    CACHE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// A user whom [`find`] has found a moment ago. Asks nobody, so it never blocks.
-pub fn known(name: &str) -> Option<User> {
-    let all = found();
-    let (at, user) = all.get(name)?;
-    (at.elapsed() < FRESH).then(|| user.clone())
+pub fn cached(name: &str) -> Option<User> {
+    let cache = lock_cache();
+    let (cached_at, user) = cache.get(name)?;
+    (cached_at.elapsed() < CACHE_TTL).then(|| user.clone())
 }
 
 /// Looks a user up; `None` when there is none of this name. May ask the network (LDAP), so
@@ -67,14 +67,14 @@ pub fn known(name: &str) -> Option<User> {
 /// # Errors
 /// When the database cannot be asked.
 pub fn find(name: &str) -> io::Result<Option<User>> {
-    if let Some(user) = known(name) {
+    if let Some(user) = cached(name) {
         return Ok(Some(user));
     }
-    let user = look_up(name)?;
+    let user = lookup_uncached(name)?;
     if let Some(user) = &user {
-        let mut all = found();
-        all.retain(|_, (at, _)| at.elapsed() < FRESH);
-        all.insert(name.to_owned(), (Instant::now(), user.clone()));
+        let mut cache = lock_cache();
+        cache.retain(|_, (cached_at, _)| cached_at.elapsed() < CACHE_TTL);
+        cache.insert(name.to_owned(), (Instant::now(), user.clone()));
     }
     Ok(user)
 }
@@ -83,16 +83,16 @@ pub fn find(name: &str) -> io::Result<Option<User>> {
 ///
 /// # Errors
 /// As [`find`].
-pub async fn find_aside(name: &str) -> io::Result<Option<User>> {
-    if let Some(user) = known(name) {
+pub async fn find_async(name: &str) -> io::Result<Option<User>> {
+    if let Some(user) = cached(name) {
         return Ok(Some(user));
     }
     let name = name.to_owned();
     tokio::task::spawn_blocking(move || find(&name)).await?
 }
 
-fn look_up(name: &str) -> io::Result<Option<User>> {
-    let Ok(text) = CString::new(name) else {
+fn lookup_uncached(name: &str) -> io::Result<Option<User>> {
+    let Ok(c_name) = CString::new(name) else {
         return Ok(None);
     };
     let mut buffer = vec![0; 4096];
@@ -101,26 +101,26 @@ fn look_up(name: &str) -> io::Result<Option<User>> {
         // use of the pointers that are put into it.
         unsafe {
             let mut entry: libc::passwd = std::mem::zeroed();
-            let mut found = std::ptr::null_mut();
+            let mut result = std::ptr::null_mut();
             let error = libc::getpwnam_r(
-                text.as_ptr(),
+                c_name.as_ptr(),
                 &mut entry,
                 buffer.as_mut_ptr(),
                 buffer.len(),
-                &mut found,
+                &mut result,
             );
             match error {
-                0 if found.is_null() => return Ok(None),
+                0 if result.is_null() => return Ok(None),
                 0 => {
                     return Ok(Some(User {
                         uid: entry.pw_uid,
                         gid: entry.pw_gid,
-                        groups: groups(&text, entry.pw_gid),
+                        groups: lookup_groups(&c_name, entry.pw_gid),
                         home: CStr::from_ptr(entry.pw_dir).to_string_lossy().into_owned(),
                         name: name.to_owned(),
                     }));
                 }
-                libc::ERANGE if buffer.len() < MAX_ENTRY => buffer.resize(buffer.len() * 2, 0),
+                libc::ERANGE if buffer.len() < MAX_PASSWD_ENTRY_BYTES => buffer.resize(buffer.len() * 2, 0),
                 // Names that were never there answer with one of these on some systems.
                 libc::ENOENT | libc::ESRCH => return Ok(None),
                 other => return Err(io::Error::from_raw_os_error(other)),
@@ -129,22 +129,22 @@ fn look_up(name: &str) -> io::Result<Option<User>> {
     }
 }
 
-fn groups(name: &CStr, primary: u32) -> Vec<u32> {
-    let mut room = 64;
+fn lookup_groups(name: &CStr, primary: u32) -> Vec<u32> {
+    let mut capacity = 64;
     loop {
-        let mut groups = vec![0; room];
-        let mut count = room as libc::c_int;
+        let mut groups = vec![0; capacity];
+        let mut count = capacity as libc::c_int;
         // SAFETY: `groups` has room for `count` numbers.
-        let done =
+        let status =
             unsafe { libc::getgrouplist(name.as_ptr(), primary, groups.as_mut_ptr(), &mut count) };
-        if done >= 0 {
+        if status >= 0 {
             groups.truncate(count as usize);
             return groups;
         }
-        if room >= MAX_GROUPS {
+        if capacity >= MAX_GROUPS {
             return vec![primary];
         }
-        room *= 4;
+        capacity *= 4;
     }
 }
 
@@ -158,14 +158,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn root_is_there_and_nobody_of_a_strange_name_is() {
+    fn finds_root_but_not_unknown_or_invalid_names() {
         let root = find("root").ok().flatten();
         // On a machine that stands still for long it is not known any more.
-        assert!(known("root").is_none_or(|it| Some(it) == root));
+        assert!(cached("root").is_none_or(|it| Some(it) == root));
         assert_eq!(root.map(|it| (it.uid, it.home)), Some((0, "/root".into())));
         for name in ["no-such-user-here", "a\0b", ""] {
             assert_eq!(find(name).ok().flatten(), None, "{name:?}");
-            assert_eq!(known(name), None, "{name:?}");
+            assert_eq!(cached(name), None, "{name:?}");
         }
     }
 }

@@ -6,6 +6,7 @@
 
 mod common;
 
+use common::{TestEnv, cgroup2_mount, read};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use std::{
     fs,
@@ -20,22 +21,23 @@ use std::{
     },
     thread::JoinHandle,
 };
-use tepui_beneath::Rights;
-use tepui_containerizer::{ContainerEvent, ContainerSpec, Exit, Kind, fetcher, sandbox, users};
+use tepui_beneath::CredentialsGuard;
+use tepui_containerizer::{
+    ContainerEvent, ContainerSpec, ContainerizerKind, Exit, fetcher, sandbox, users,
+};
 use tepui_model::wire::{self, command_info::Uri};
-use common::{World, read, unified};
 
 const NOBODY: u32 = 65_534;
 
 /// A folder of root's that everybody may enter, with a file that nobody else may read.
-fn outside(world: &World) -> PathBuf {
-    let folder = world.work.path().join("outside");
-    fs::create_dir(&folder).expect("create");
-    fs::set_permissions(&folder, fs::Permissions::from_mode(0o755)).expect("chmod");
-    let file = folder.join("file");
+fn create_outside_dir(env: &TestEnv) -> PathBuf {
+    let dir = env.work_dir.path().join("outside");
+    fs::create_dir(&dir).expect("create");
+    fs::set_permissions(&dir, fs::Permissions::from_mode(0o755)).expect("chmod");
+    let file = dir.join("file");
     fs::write(&file, "secret").expect("write");
     fs::set_permissions(file, fs::Permissions::from_mode(0o600)).expect("chmod");
-    folder
+    dir
 }
 
 fn assert_untouched(outside: &Path) {
@@ -49,37 +51,37 @@ fn assert_untouched(outside: &Path) {
 }
 
 /// Swaps a folder of the sandbox and a link, with the rights of `nobody`, until it is dropped.
-struct Swapper {
+struct SymlinkSwapper {
     done: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
 
-impl Swapper {
-    fn start(sandbox: &Path, name: &str, target: &Path) -> Swapper {
-        let (folder, link) = (sandbox.join(name), sandbox.join("link"));
-        fs::create_dir_all(&folder).expect("create");
-        chown(&folder, Some(NOBODY), Some(NOBODY)).expect("chown");
+impl SymlinkSwapper {
+    fn start(sandbox: &Path, name: &str, target: &Path) -> SymlinkSwapper {
+        let (dir, link) = (sandbox.join(name), sandbox.join("link"));
+        fs::create_dir_all(&dir).expect("create");
+        chown(&dir, Some(NOBODY), Some(NOBODY)).expect("chown");
         symlink(target, &link).expect("link");
         let done = Arc::new(AtomicBool::new(false));
-        let ends = done.clone();
+        let stop = done.clone();
         let thread = std::thread::spawn(move || {
-            let _rights = Rights::take(NOBODY, NOBODY, &[]).expect("rights");
-            while !ends.load(Ordering::Relaxed) {
-                let _ = renameat_with(CWD, &folder, CWD, &link, RenameFlags::EXCHANGE);
+            let _credentials = CredentialsGuard::switch_to(NOBODY, NOBODY, &[]).expect("rights");
+            while !stop.load(Ordering::Relaxed) {
+                let _ = renameat_with(CWD, &dir, CWD, &link, RenameFlags::EXCHANGE);
             }
         });
-        Swapper {
+        SymlinkSwapper {
             done,
             thread: Some(thread),
         }
     }
 }
 
-impl Drop for Swapper {
+impl Drop for SymlinkSwapper {
     fn drop(&mut self) {
         self.done.store(true, Ordering::Relaxed);
-        let ended = self.thread.take().map(JoinHandle::join);
-        assert!(ended.is_some_and(|it| it.is_ok()));
+        let joined = self.thread.take().map(JoinHandle::join);
+        assert!(joined.is_some_and(|it| it.is_ok()));
     }
 }
 
@@ -92,7 +94,7 @@ fn uri(path: &Path, name: Option<&str>) -> Uri {
 }
 
 /// An archive, readable by everybody, of folders and links.
-fn archive(world: &World, name: &str, entries: &[(&str, Option<&Path>)]) -> PathBuf {
+fn create_archive(env: &TestEnv, name: &str, entries: &[(&str, Option<&Path>)]) -> PathBuf {
     let mut tar = tar::Builder::new(Vec::new());
     for (path, target) in entries {
         let mut header = tar::Header::new_gnu();
@@ -110,54 +112,54 @@ fn archive(world: &World, name: &str, entries: &[(&str, Option<&Path>)]) -> Path
             }
         }
     }
-    let path = world.work.path().join(name);
+    let path = env.work_dir.path().join(name);
     fs::write(&path, tar.into_inner().expect("tar")).expect("write");
     path
 }
 
-async fn failure(world: &mut World, spec: ContainerSpec) -> String {
-    world.containerizer.launch(spec).await.expect("launch");
-    match world.next().await {
+async fn launch_error(env: &mut TestEnv, spec: ContainerSpec) -> String {
+    env.containerizer.launch(spec).await.expect("launch");
+    match env.next_event().await {
         ContainerEvent::LaunchFailed { message, .. } => message,
         other => panic!("{other:?}"),
     }
 }
 
 #[tokio::test]
-async fn swapping_while_the_agent_fetches_gains_nothing() {
-    let world = World::new().await;
-    let outside = outside(&world);
+async fn symlink_race_during_fetch_cannot_escape() {
+    let env = TestEnv::new().await;
+    let outside = create_outside_dir(&env);
     let nobody = users::find("nobody").expect("users").expect("nobody");
-    let folder = sandbox::path(world.work.path(), "S0", "F0", "t", "c");
-    sandbox::create(&folder, Some(&nobody)).expect("create");
+    let dir = sandbox::path(env.work_dir.path(), "S0", "F0", "t", "c");
+    sandbox::create(&dir, Some(&nobody)).expect("create");
     let names: Vec<String> = (0..20).map(|it| format!("d/file{it}")).collect();
     let entries: Vec<_> = names.iter().map(|it| (it.as_str(), None)).collect();
     let uris = [
-        uri(&archive(&world, "a.tar", &entries), None),
-        uri(&archive(&world, "b.tar", &[]), Some("d/deep/b.tar")),
+        uri(&create_archive(&env, "a.tar", &entries), None),
+        uri(&create_archive(&env, "b.tar", &[]), Some("d/deep/b.tar")),
     ];
-    let bounds = fetcher::Bounds::default();
-    let _swapper = Swapper::start(&folder, "d", &outside);
+    let limits = fetcher::FetchLimits::default();
+    let _swapper = SymlinkSwapper::start(&dir, "d", &outside);
     // Until it has both worked and not.
-    let mut seen = [0; 2];
+    let mut outcomes = [0; 2];
     for _ in 0..20_000 {
         for it in &uris {
             let uri = std::slice::from_ref(it);
-            let done = fetcher::fetch(uri, &folder, Some(&nobody), None, &bounds);
-            seen[usize::from(done.await.is_ok())] += 1;
+            let fetch = fetcher::fetch(uri, &dir, Some(&nobody), None, &limits);
+            outcomes[usize::from(fetch.await.is_ok())] += 1;
         }
-        if seen.iter().all(|it| *it > 20) {
+        if outcomes.iter().all(|it| *it > 20) {
             break;
         }
     }
-    assert!(seen.iter().all(|it| *it > 20), "{seen:?}: no race");
+    assert!(outcomes.iter().all(|it| *it > 20), "{outcomes:?}: no race");
     assert_untouched(&outside);
 }
 
 #[tokio::test]
-async fn links_of_an_archive_lead_nothing_out() {
-    let mut world = World::new().await;
-    let outside = outside(&world);
+async fn archive_symlinks_cannot_escape() {
+    let mut env = TestEnv::new().await;
+    let outside = create_outside_dir(&env);
     let secret = outside.join("file");
     let links = [
         ("data", Some(outside.as_path())),
@@ -165,9 +167,9 @@ async fn links_of_an_archive_lead_nothing_out() {
         ("stdout.position", Some(&secret)),
         ("stderr", Some(&secret)),
     ];
-    let links = uri(&archive(&world, "links.tar", &links), None);
-    let task = |world: &World, id: &str, more: &[Uri]| {
-        let mut spec = world.spec(Kind::Process, id, "echo said");
+    let links = uri(&create_archive(&env, "links.tar", &links), None);
+    let task = |env: &TestEnv, id: &str, more: &[Uri]| {
+        let mut spec = env.spec(ContainerizerKind::Process, id, "echo said");
         spec.user = Some("nobody".into());
         spec.command.uris = [std::slice::from_ref(&links), more].concat();
         spec
@@ -183,41 +185,41 @@ async fn links_of_an_archive_lead_nothing_out() {
     };
     // A later fetch, a volume from there, one to there, a persistent one.
     let later = uri(
-        &archive(&world, "later.tar", &[("x", None)]),
+        &create_archive(&env, "later.tar", &[("x", None)]),
         Some("data/later.tar"),
     );
-    let spec = task(&world, "fetch", &[later]);
-    let message = failure(&mut world, spec).await;
+    let spec = task(&env, "fetch", &[later]);
+    let message = launch_error(&mut env, spec).await;
     assert!(message.contains("links that leave"), "{message}");
-    let mut spec = task(&world, "from", &[]);
+    let mut spec = task(&env, "from", &[]);
     spec.container = Some(volume("data/new", "here"));
-    let message = failure(&mut world, spec).await;
+    let message = launch_error(&mut env, spec).await;
     assert!(message.contains("inside the sandbox"), "{message}");
-    let mut spec = task(&world, "to", &[]);
+    let mut spec = task(&env, "to", &[]);
     spec.container = Some(volume("/usr", "data/new"));
-    let message = failure(&mut world, spec).await;
+    let message = launch_error(&mut env, spec).await;
     assert!(message.contains("data is in the way"), "{message}");
-    let mut spec = task(&world, "persistent", &[]);
+    let mut spec = task(&env, "persistent", &[]);
     spec.volumes = vec![(
-        world.work.path().join("containers"),
+        env.work_dir.path().join("containers"),
         "data/new".into(),
         false,
     )];
-    let message = failure(&mut world, spec).await;
+    let message = launch_error(&mut env, spec).await;
     assert!(message.contains("volume at data/new"), "{message}");
     assert_untouched(&outside);
 }
 
 /// The engine mounts volumes by their paths, some time after we have looked at them.
 #[tokio::test]
-async fn swapping_while_the_engine_mounts_gains_nothing() {
-    let mut world = World::new().await;
-    let outside = outside(&world);
+async fn symlink_race_during_docker_mount_cannot_escape() {
+    let mut env = TestEnv::new().await;
+    let outside = create_outside_dir(&env);
     let nobody = users::find("nobody").expect("users").expect("nobody");
     let mut started = 0;
     for round in 0..200 {
-        let mut spec = world.spec(
-            Kind::Docker,
+        let mut spec = env.spec(
+            ContainerizerKind::Docker,
             &format!("swap{round}"),
             "ls /srv; touch /srv/own",
         );
@@ -230,11 +232,11 @@ async fn swapping_while_the_engine_mounts_gains_nothing() {
             ..Default::default()
         }];
         sandbox::create(&spec.sandbox, Some(&nobody)).expect("create");
-        let _swapper = Swapper::start(&spec.sandbox, "d", &outside);
-        let launched = world.containerizer.launch(spec.clone()).await;
+        let _swapper = SymlinkSwapper::start(&spec.sandbox, "d", &outside);
+        let launched = env.containerizer.launch(spec.clone()).await;
         launched.expect("launch");
-        if let ContainerEvent::Started { .. } = world.next().await {
-            world.exited().await;
+        if let ContainerEvent::StartedContainer { .. } = env.next_event().await {
+            env.wait_exited().await;
             assert_eq!(read(spec.sandbox.join("stdout")), "");
             started += 1;
         }
@@ -244,18 +246,18 @@ async fn swapping_while_the_engine_mounts_gains_nothing() {
         }
     }
     assert_eq!(started, 5);
-    let names = fs::read_dir(world.config.runtime_dir.join(".pins"));
-    assert_eq!(names.expect("read").count(), 0, "names are left over");
+    let pins = fs::read_dir(env.config.runtime_dir.join(".pins"));
+    assert_eq!(pins.expect("read").count(), 0, "names are left over");
     assert_untouched(&outside);
 }
 
 /// The mounts of a task are root's doing, in its own namespace: over a folder that it chose it could
 /// have `su` read its own `/etc`.
 #[tokio::test]
-async fn volumes_are_mounted_nowhere_but_in_the_sandbox() {
-    let mut world = World::new().await;
-    let outside = outside(&world);
-    let volume = world.work.path().join("volume");
+async fn symlink_race_cannot_redirect_a_mount_point() {
+    let mut env = TestEnv::new().await;
+    let outside = create_outside_dir(&env);
+    let volume = env.work_dir.path().join("volume");
     fs::create_dir(&volume).expect("create");
     fs::write(volume.join("own"), "").expect("write");
     let command = format!("ls {}", outside.display());
@@ -265,19 +267,22 @@ async fn volumes_are_mounted_nowhere_but_in_the_sandbox() {
         if round >= 20 && started > 0 {
             break;
         }
-        let mut spec = world.spec(Kind::Process, &format!("swap{round}"), &command);
+        let mut spec = env.spec(
+            ContainerizerKind::Process,
+            &format!("swap{round}"),
+            &command,
+        );
         spec.user = Some("nobody".into());
         spec.volumes = vec![(volume.clone(), "d/v".into(), false)];
         let nobody = users::find("nobody").expect("users").expect("nobody");
         sandbox::create(&spec.sandbox, Some(&nobody)).expect("create");
-        let _swapper = Swapper::start(&spec.sandbox, "d", &outside);
-        world
-            .containerizer
+        let _swapper = SymlinkSwapper::start(&spec.sandbox, "d", &outside);
+        env.containerizer
             .launch(spec.clone())
             .await
             .expect("launch");
-        if let ContainerEvent::Started { .. } = world.next().await {
-            world.exited().await;
+        if let ContainerEvent::StartedContainer { .. } = env.next_event().await {
+            env.wait_exited().await;
             assert_eq!(read(spec.sandbox.join("stdout")), "file\n");
             started += 1;
         }
@@ -287,39 +292,39 @@ async fn volumes_are_mounted_nowhere_but_in_the_sandbox() {
 }
 
 #[tokio::test]
-async fn who_covers_files_of_the_machine_gets_no_rights_of_root() {
-    let mut world = World::new().await;
+async fn host_path_mount_sets_no_new_privs() {
+    let mut env = TestEnv::new().await;
     let command = "grep NoNewPrivs /proc/self/status | tr -d '[:space:]'";
-    let volume = world.work.path().join("volume");
+    let volume = env.work_dir.path().join("volume");
     fs::create_dir_all(&volume).expect("create");
     std::os::unix::fs::symlink("/mnt", volume.join("link")).expect("link");
-    let folder = volume.to_str().expect("text");
-    let up = format!("{folder}{}/mnt", "/..".repeat(16));
+    let dir = volume.to_str().expect("text");
+    let up = format!("{dir}{}/mnt", "/..".repeat(16));
     // The same folder, in other letters.
-    let link = format!("/{folder}/link");
+    let link = format!("/{dir}/link");
     for (id, path, expected) in [
         ("in", "v", "0"),
         ("out", "/mnt", "1"),
         ("up", &up, "1"),
         ("link", &link, "1"),
     ] {
-        let mut spec = world.spec(Kind::Process, id, command);
+        let mut spec = env.spec(ContainerizerKind::Process, id, command);
         spec.user = Some("nobody".into());
         spec.volumes = vec![(volume.clone(), path.into(), false)];
-        world.run(&spec).await;
-        let said = read(spec.sandbox.join("stdout"));
-        assert_eq!(said, format!("NoNewPrivs:{expected}"), "{id}");
+        env.run(&spec).await;
+        let output = read(spec.sandbox.join("stdout"));
+        assert_eq!(output, format!("NoNewPrivs:{expected}"), "{id}");
     }
 }
 
 /// The shim is the init of its task's namespace, and the agent's signals come from outside of it.
 #[tokio::test]
-async fn a_task_of_roots_gives_its_shim_no_orders() {
-    let mut world = World::new().await;
+async fn root_task_cannot_signal_its_shim() {
+    let mut env = TestEnv::new().await;
     let command =
         "for signal in TERM INT HUP QUIT USR1 KILL; do kill -$signal 1 || exit 1; done; exit 3";
-    let end = world
-        .run(&world.spec(Kind::Process, "signals", command))
+    let end = env
+        .run(&env.spec(ContainerizerKind::Process, "signals", command))
         .await;
     assert_eq!((end.exit, end.killed), (Exit::Code(3), false));
 }
@@ -327,9 +332,9 @@ async fn a_task_of_roots_gives_its_shim_no_orders() {
 /// A check enters what its task has made of the machine's files; what is opened for it there would be opened with
 /// rights of root.
 #[tokio::test]
-async fn a_check_is_given_no_file_that_its_task_has_put_in_the_way() {
-    let mut world = World::new().await;
-    let outside = outside(&world);
+async fn check_does_not_open_dev_null_replaced_by_task() {
+    let mut env = TestEnv::new().await;
+    let outside = create_outside_dir(&env);
     let link = format!(
         "ln -s {}/file /dev/null && : > ready && exec sleep 1000",
         outside.display()
@@ -340,9 +345,13 @@ async fn a_check_is_given_no_file_that_its_task_has_put_in_the_way() {
         mode: wire::volume::Mode::Rw as i32,
         ..Default::default()
     };
-    let own = format!("exec unshare -Urm sh -c 'mount -t tmpfs none /dev && {link}'");
-    for (id, command, volumes) in [("volume", link, vec![volume]), ("users", own, Vec::new())] {
-        let mut spec = world.spec(Kind::Process, id, &command);
+    let via_user_namespace =
+        format!("exec unshare -Urm sh -c 'mount -t tmpfs none /dev && {link}'");
+    for (id, command, volumes) in [
+        ("volume", link, vec![volume]),
+        ("users", via_user_namespace, Vec::new()),
+    ] {
+        let mut spec = env.spec(ContainerizerKind::Process, id, &command);
         spec.user = Some("nobody".into());
         spec.container = Some(wire::ContainerInfo {
             volumes,
@@ -362,55 +371,59 @@ async fn a_check_is_given_no_file_that_its_task_has_put_in_the_way() {
             grace_period_seconds: Some(60.0),
             ..Default::default()
         });
-        world.launch(&spec).await;
-        match world.next().await {
+        env.launch(&spec).await;
+        match env.next_event().await {
             ContainerEvent::Health { healthy: true, .. } => {}
             other => panic!("{other:?}"),
         }
-        let said = |name: &str| read(spec.sandbox.join(name));
-        assert_eq!(said("found"), "", "{id}");
-        assert_eq!(said("rights"), "NoNewPrivs:1", "{id}");
+        let read_file = |name: &str| read(spec.sandbox.join(name));
+        assert_eq!(read_file("found"), "", "{id}");
+        assert_eq!(read_file("rights"), "NoNewPrivs:1", "{id}");
         assert_untouched(&outside);
-        let ended = world.containerizer.destroy(&spec.container_id).await;
-        ended.expect("destroy");
-        world.exited().await;
+        let result = env.containerizer.destroy(&spec.container_id).await;
+        result.expect("destroy");
+        env.wait_exited().await;
     }
 }
 
 /// Who starts an agent from a shell may have files open there that the agent, and all that it starts, inherits.
 #[tokio::test]
-async fn what_the_agent_has_inherited_no_task_inherits() {
+async fn task_does_not_inherit_agent_descriptors() {
     let file = fs::File::open("/etc/shadow").expect("a file of root's");
     // SAFETY: a plain system call. The copy stays open in what is executed.
     let inherited = unsafe { libc::dup(std::os::fd::AsRawFd::as_raw_fd(&file)) };
     assert!(inherited > 2);
-    let mut world = World::new().await;
-    let mut spec = world.spec(Kind::Process, "files", "readlink /proc/self/fd/*; true");
+    let mut env = TestEnv::new().await;
+    let mut spec = env.spec(
+        ContainerizerKind::Process,
+        "files",
+        "readlink /proc/self/fd/*; true",
+    );
     spec.user = Some("nobody".into());
-    world.run(&spec).await;
-    let open = read(spec.sandbox.join("stdout"));
+    env.run(&spec).await;
+    let open_files = read(spec.sandbox.join("stdout"));
     assert!(
-        open.contains("/dev/null") && !open.contains("shadow"),
-        "{open}"
+        open_files.contains("/dev/null") && !open_files.contains("shadow"),
+        "{open_files}"
     );
 }
 
 /// A folder of root's alone, with a file whose own mode keeps nobody out.
-fn guarded(world: &World) -> PathBuf {
-    let folder = world.work.path().join("guarded");
-    fs::create_dir(&folder).expect("create");
-    fs::write(folder.join("file"), "secret").expect("write");
-    fs::set_permissions(&folder, fs::Permissions::from_mode(0o700)).expect("chmod");
-    folder.join("file")
+fn create_guarded_file(env: &TestEnv) -> PathBuf {
+    let dir = env.work_dir.path().join("guarded");
+    fs::create_dir(&dir).expect("create");
+    fs::write(dir.join("file"), "secret").expect("write");
+    fs::set_permissions(&dir, fs::Permissions::from_mode(0o700)).expect("chmod");
+    dir.join("file")
 }
 
 /// Mounted elsewhere, a file is not guarded by the folders above it any more.
 #[tokio::test]
-async fn a_volume_shows_no_more_than_its_user_can_reach() {
-    let mut world = World::new().await;
-    let file = guarded(&world);
+async fn volume_source_must_be_accessible_to_task_user() {
+    let mut env = TestEnv::new().await;
+    let file = create_guarded_file(&env);
     for (user, expected) in [("nobody", ""), ("root", "secret")] {
-        let mut spec = world.spec(Kind::Process, user, "cat here");
+        let mut spec = env.spec(ContainerizerKind::Process, user, "cat here");
         spec.user = Some(user.into());
         spec.container = Some(wire::ContainerInfo {
             volumes: vec![wire::Volume {
@@ -423,11 +436,11 @@ async fn a_volume_shows_no_more_than_its_user_can_reach() {
         });
         match expected {
             "" => {
-                let message = failure(&mut world, spec).await;
+                let message = launch_error(&mut env, spec).await;
                 assert!(message.contains("ermission denied"), "{message}");
             }
             _ => {
-                world.run(&spec).await;
+                env.run(&spec).await;
                 assert_eq!(read(spec.sandbox.join("stdout")), expected);
             }
         }
@@ -437,16 +450,16 @@ async fn a_volume_shows_no_more_than_its_user_can_reach() {
 /// A task that covers `/proc` has links there that lead everywhere, under the names of the descriptors by which the next
 /// volume is mounted.
 #[tokio::test]
-async fn a_volume_over_proc_leads_no_other_astray() {
-    let mut world = World::new().await;
-    let file = guarded(&world);
-    let spec = world.spec(Kind::Process, "first", "true");
-    let links = world.work.path().join("proc/self/fd");
+async fn volume_over_proc_cannot_redirect_later_mounts() {
+    let mut env = TestEnv::new().await;
+    let file = create_guarded_file(&env);
+    let spec = env.spec(ContainerizerKind::Process, "first", "true");
+    let links = env.work_dir.path().join("proc/self/fd");
     std::fs::create_dir_all(&links).expect("create");
     for number in 0..100 {
         std::os::unix::fs::symlink(&file, links.join(number.to_string())).expect("link");
     }
-    let own = world.work.path().join("own");
+    let own = env.work_dir.path().join("own");
     std::fs::write(&own, "own").expect("write");
     let volume = |host: &Path, to: &str| wire::Volume {
         host_path: Some(host.display().to_string()),
@@ -457,7 +470,7 @@ async fn a_volume_over_proc_leads_no_other_astray() {
     let spec = ContainerSpec {
         container: Some(wire::ContainerInfo {
             volumes: vec![
-                volume(&world.work.path().join("proc"), "/proc"),
+                volume(&env.work_dir.path().join("proc"), "/proc"),
                 volume(&own, "here"),
             ],
             ..Default::default()
@@ -468,103 +481,104 @@ async fn a_volume_over_proc_leads_no_other_astray() {
         },
         ..spec
     };
-    world.run(&spec).await;
+    env.run(&spec).await;
     assert_eq!(read(spec.sandbox.join("stdout")), "own");
 }
 
 /// Threads of one process may open again what the others have open, whoever they are to files.
 #[tokio::test]
-async fn what_the_agent_has_open_is_not_fetched() {
-    let world = World::new().await;
-    let file = fs::File::open(guarded(&world)).expect("open");
+async fn fetcher_rejects_procfs_paths() {
+    let env = TestEnv::new().await;
+    let file = fs::File::open(create_guarded_file(&env)).expect("open");
     let nobody = users::find("nobody").expect("users").expect("nobody");
-    let folder = sandbox::path(world.work.path(), "S0", "F0", "t", "c");
-    sandbox::create(&folder, Some(&nobody)).expect("create");
-    let bounds = fetcher::Bounds::default();
-    let own = format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(&file));
-    for path in [own.as_str(), "/proc/self/maps", "/proc/version"] {
+    let dir = sandbox::path(env.work_dir.path(), "S0", "F0", "t", "c");
+    sandbox::create(&dir, Some(&nobody)).expect("create");
+    let limits = fetcher::FetchLimits::default();
+    let fd_path = format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(&file));
+    for path in [fd_path.as_str(), "/proc/self/maps", "/proc/version"] {
         let uris = [uri(Path::new(path), Some("got"))];
-        let done = fetcher::fetch(&uris, &folder, Some(&nobody), None, &bounds).await;
-        assert!(done.is_err(), "{path}: {:?}", read(folder.join("got")));
+        let result = fetcher::fetch(&uris, &dir, Some(&nobody), None, &limits).await;
+        assert!(result.is_err(), "{path}: {:?}", read(dir.join("got")));
     }
 }
 
 /// Who is root in his container can make any file in his sandbox, and others can reach that as the same user.
 #[tokio::test]
-async fn nothing_in_a_sandbox_makes_others_root() {
-    let mut world = World::new().await;
-    let folder = outside(&world);
-    let (program, disk) = (folder.join("id"), folder.join("disk"));
+async fn work_dir_is_nosuid_and_nodev() {
+    let mut env = TestEnv::new().await;
+    let dir = create_outside_dir(&env);
+    let (program, device) = (dir.join("id"), dir.join("disk"));
     fs::copy("/usr/bin/id", &program).expect("copy");
     fs::set_permissions(&program, fs::Permissions::from_mode(0o4755)).expect("chmod");
     let (kind, null) = (
         rustix::fs::FileType::CharacterDevice,
         rustix::fs::makedev(1, 3),
     );
-    rustix::fs::mknodat(CWD, &disk, kind, 0o666.into(), null).expect("mknod");
-    fs::set_permissions(&disk, fs::Permissions::from_mode(0o666)).expect("chmod");
+    rustix::fs::mknodat(CWD, &device, kind, 0o666.into(), null).expect("mknod");
+    fs::set_permissions(&device, fs::Permissions::from_mode(0o666)).expect("chmod");
     let command = format!(
         "{} -u; cat {} || echo refused",
         program.display(),
-        disk.display()
+        device.display()
     );
     for id in ["folder", "mount"] {
         if id == "mount" {
-            rustix::mount::mount_bind(&folder, &folder).expect("mount");
+            rustix::mount::mount_bind(&dir, &dir).expect("mount");
         }
-        let mut spec = world.spec(Kind::Process, id, &command);
+        let mut spec = env.spec(ContainerizerKind::Process, id, &command);
         spec.user = Some("nobody".into());
-        world.run(&spec).await;
+        env.run(&spec).await;
         if id == "mount" {
-            let lazily = rustix::mount::UnmountFlags::DETACH;
-            rustix::mount::unmount(&folder, lazily).expect("unmount");
+            let flags = rustix::mount::UnmountFlags::DETACH;
+            rustix::mount::unmount(&dir, flags).expect("unmount");
         }
-        let said = read(spec.sandbox.join("stdout"));
-        assert_eq!(said, format!("{NOBODY}\nrefused\n"), "{id}");
+        let output = read(spec.sandbox.join("stdout"));
+        assert_eq!(output, format!("{NOBODY}\nrefused\n"), "{id}");
     }
 }
 
 /// Disks of volumes are elsewhere, and who has no volume there finds them all the same.
 #[tokio::test]
-async fn nothing_on_another_disk_makes_others_root() {
+async fn volume_disks_are_nosuid() {
     let disk = tempfile::tempdir().expect("a temporary directory");
     fs::set_permissions(disk.path(), fs::Permissions::from_mode(0o755)).expect("chmod");
     let program = disk.path().join("id");
     fs::copy("/usr/bin/id", &program).expect("copy");
     fs::set_permissions(&program, fs::Permissions::from_mode(0o4755)).expect("chmod");
     let disks = vec![disk.path().to_owned(), "/no/such/disk".into()];
-    let mut world = World::with(|it| it.process.as_mut().expect("set").disks = disks).await;
+    let mut env =
+        TestEnv::with_config(|it| it.process.as_mut().expect("set").volume_disks = disks).await;
     let command = format!("{} -u", program.display());
-    let mut spec = world.spec(Kind::Process, "disk", &command);
+    let mut spec = env.spec(ContainerizerKind::Process, "disk", &command);
     spec.user = Some("nobody".into());
-    world.run(&spec).await;
+    env.run(&spec).await;
     assert_eq!(read(spec.sandbox.join("stdout")), format!("{NOBODY}\n"));
 }
 
 /// A node of any device can come from who is root in a container, and a process sees it past its own mounts. Both versions of
 /// cgroups keep it closed, and the usual devices open.
 #[tokio::test]
-async fn a_device_that_somebody_hands_on_stays_closed() {
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    fs::set_permissions(folder.path(), fs::Permissions::from_mode(0o755)).expect("chmod");
-    let disk = folder.path().join("disk");
-    let (kind, first) = (rustix::fs::FileType::BlockDevice, rustix::fs::makedev(7, 0));
-    rustix::fs::mknodat(CWD, &disk, kind, 0o666.into(), first).expect("mknod");
+async fn device_filter_blocks_node_reached_through_proc() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o755)).expect("chmod");
+    let disk = dir.path().join("disk");
+    let (kind, loop0) = (rustix::fs::FileType::BlockDevice, rustix::fs::makedev(7, 0));
+    rustix::fs::mknodat(CWD, &disk, kind, 0o666.into(), loop0).expect("mknod");
     fs::set_permissions(&disk, fs::Permissions::from_mode(0o666)).expect("chmod");
     // His accomplice, who does not see what the agent has mounted.
-    let mut other = std::process::Command::new("sleep");
-    other.arg("1000").uid(NOBODY).gid(NOBODY);
-    let mut other = other.spawn().expect("a process");
-    let way = format!("/proc/{}/root{}", other.id(), disk.display());
-    let command = format!("head -c 1 /dev/zero > /dev/null && : < {way} && echo opened");
-    for hierarchy in [PathBuf::from("/sys/fs/cgroup"), unified()] {
-        let mut world = World::with(|it| {
+    let mut accomplice = std::process::Command::new("sleep");
+    accomplice.arg("1000").uid(NOBODY).gid(NOBODY);
+    let mut accomplice = accomplice.spawn().expect("a process");
+    let proc_path = format!("/proc/{}/root{}", accomplice.id(), disk.display());
+    let command = format!("head -c 1 /dev/zero > /dev/null && : < {proc_path} && echo opened");
+    for hierarchy in [PathBuf::from("/sys/fs/cgroup"), cgroup2_mount()] {
+        let mut env = TestEnv::with_config(|it| {
             let process = it.process.as_mut().expect("set");
             process.cgroups_hierarchy = Some(hierarchy.clone());
         })
         .await;
         for (user, expected) in [("nobody", ""), ("root", "opened\n")] {
-            let mut spec = world.spec(Kind::Process, user, &command);
+            let mut spec = env.spec(ContainerizerKind::Process, user, &command);
             spec.user = Some(user.into());
             spec.container = Some(wire::ContainerInfo {
                 linux_info: Some(wire::LinuxInfo {
@@ -573,13 +587,25 @@ async fn a_device_that_somebody_hands_on_stays_closed() {
                 }),
                 ..Default::default()
             });
-            world.run(&spec).await;
-            let said = read(spec.sandbox.join("stdout"));
-            let why = read(spec.sandbox.join("stderr"));
-            assert_eq!(said, expected, "{user}, {}: {why}", hierarchy.display());
-            let refused = expected.is_empty();
-            assert_eq!(why.contains("not permitted"), refused, "{user}: {why}");
+            env.run(&spec).await;
+            let output = read(spec.sandbox.join("stdout"));
+            let stderr = read(spec.sandbox.join("stderr"));
+            assert_eq!(
+                output,
+                expected,
+                "{user}, {}: {stderr}",
+                hierarchy.display()
+            );
+            let is_denied = expected.is_empty();
+            assert_eq!(
+                stderr.contains("not permitted"),
+                is_denied,
+                "{user}: {stderr}"
+            );
         }
     }
-    other.kill().and_then(|()| other.wait()).expect("its end");
+    accomplice
+        .kill()
+        .and_then(|()| accomplice.wait())
+        .expect("its end");
 }

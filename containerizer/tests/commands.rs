@@ -4,16 +4,16 @@
 
 mod common;
 
+use common::{TestEnv, eventually, is_running, read};
 use std::time::Duration;
-use tepui_containerizer::{ContainerEvent, Exit, FailureClass, Kind};
+use tepui_containerizer::{ContainerEvent, ContainerizerKind, Exit, FailureClass};
 use tepui_model::wire;
-use common::{World, eventually, is_running, read};
 
 #[tokio::test]
-async fn environment_directory_and_output() {
-    let mut world = World::new().await;
-    let mut spec = world.spec(
-        Kind::Process,
+async fn sets_environment_and_cwd_and_captures_output() {
+    let mut env = TestEnv::new().await;
+    let mut spec = env.spec(
+        ContainerizerKind::Process,
         "env",
         "pwd; echo $FROM_AGENT $MINE $MESOS_SANDBOX; cat; echo oops >&2; umask",
     );
@@ -24,7 +24,7 @@ async fn environment_directory_and_output() {
             ..Default::default()
         }],
     });
-    world.run(&spec).await;
+    env.run(&spec).await;
     let sandbox = spec.sandbox.to_string_lossy();
     assert_eq!(
         read(spec.sandbox.join("stdout")),
@@ -35,16 +35,16 @@ async fn environment_directory_and_output() {
 
 /// A line of plain words runs without a shell, and is to notice nothing of that.
 #[tokio::test]
-async fn a_program_is_told_the_same_with_and_without_a_shell() {
-    let mut world = World::new().await;
-    let mut told = Vec::new();
+async fn environment_is_the_same_with_and_without_a_shell() {
+    let mut env = TestEnv::new().await;
+    let mut environments = Vec::new();
     for (id, line, variable) in [
         ("plain", "env", "MINE"),
         ("shell", "env;", "MINE"),
         // A shell has its own opinion of these.
         ("odd", "env", "PWD"),
     ] {
-        let mut spec = world.spec(Kind::Process, id, line);
+        let mut spec = env.spec(ContainerizerKind::Process, id, line);
         spec.command.environment = Some(wire::Environment {
             variables: vec![wire::environment::Variable {
                 name: variable.into(),
@@ -52,36 +52,45 @@ async fn a_program_is_told_the_same_with_and_without_a_shell() {
                 ..Default::default()
             }],
         });
-        world.run(&spec).await;
+        env.run(&spec).await;
         let output = read(spec.sandbox.join("stdout")).replace(id, "ID");
         let mut lines: Vec<String> = output.lines().map(str::to_owned).collect();
         lines.sort();
-        told.push(lines);
+        environments.push(lines);
     }
-    assert!(told[0].iter().any(|it| it.starts_with("PWD=")), "{told:?}");
-    assert_eq!(told[0], told[1]);
-    assert!(!told[2].contains(&"PWD=/".to_owned()), "{told:?}");
+    assert!(
+        environments[0].iter().any(|it| it.starts_with("PWD=")),
+        "{environments:?}"
+    );
+    assert_eq!(environments[0], environments[1]);
+    assert!(
+        !environments[2].contains(&"PWD=/".to_owned()),
+        "{environments:?}"
+    );
 }
 
 /// `setsid` is refused to who leads a group, and does nothing useful for others then.
 #[tokio::test]
-async fn a_program_without_a_shell_leads_no_group_either() {
-    let mut world = World::new().await;
+async fn program_is_not_a_process_group_leader() {
+    let mut env = TestEnv::new().await;
     for (id, line) in [
         ("plain", "cat /proc/self/stat"),
         ("shell", "cat /proc/self/stat;"),
     ] {
-        let spec = world.spec(Kind::Process, id, line);
-        world.run(&spec).await;
+        let spec = env.spec(ContainerizerKind::Process, id, line);
+        env.run(&spec).await;
         let stat = read(spec.sandbox.join("stdout"));
         let fields: Vec<&str> = stat.split(' ').collect();
         assert_ne!(fields[0], fields[4], "{id}: {stat}");
     }
     // Nor does its supervisor mind what it sends to its group.
-    let spec = world.spec(Kind::Process, "group", "/bin/kill -TERM 0");
-    world.containerizer.launch(spec).await.expect("launch");
-    assert!(matches!(world.next().await, ContainerEvent::Started { .. }));
-    match world.next().await {
+    let spec = env.spec(ContainerizerKind::Process, "group", "/bin/kill -TERM 0");
+    env.containerizer.launch(spec).await.expect("launch");
+    assert!(matches!(
+        env.next_event().await,
+        ContainerEvent::StartedContainer { .. }
+    ));
+    match env.next_event().await {
         ContainerEvent::Exited { termination, .. } => {
             assert_eq!(
                 (termination.exit, termination.killed),
@@ -93,27 +102,31 @@ async fn a_program_without_a_shell_leads_no_group_either() {
 }
 
 #[tokio::test]
-async fn a_script_that_names_no_interpreter_takes_many_arguments() {
-    let mut world = World::new().await;
-    let script = world.work.path().join("script");
+async fn script_without_shebang_accepts_many_arguments() {
+    let mut env = TestEnv::new().await;
+    let script = env.work_dir.path().join("script");
     std::fs::write(&script, "echo $#").expect("write");
     let mode = std::os::unix::fs::PermissionsExt::from_mode(0o755);
     std::fs::set_permissions(&script, mode).expect("chmod");
-    let mut spec = world.spec(Kind::Process, "many", script.to_str().expect("text"));
+    let mut spec = env.spec(
+        ContainerizerKind::Process,
+        "many",
+        script.to_str().expect("text"),
+    );
     spec.command.shell = Some(false);
     spec.command.arguments = vec!["x".to_owned(); 60_001];
-    world.run(&spec).await;
+    env.run(&spec).await;
     assert_eq!(read(spec.sandbox.join("stdout")), "60000\n");
 }
 
 #[tokio::test]
-async fn a_name_of_any_length_fails_the_launch() {
-    let mut world = World::new().await;
-    let mut spec = world.spec(Kind::Process, "long", &"x".repeat(100_000));
+async fn overlong_program_name_fails_the_launch() {
+    let mut env = TestEnv::new().await;
+    let mut spec = env.spec(ContainerizerKind::Process, "long", &"x".repeat(100_000));
     spec.command.shell = Some(false);
-    let launched = world.containerizer.launch(spec).await;
+    let launched = env.containerizer.launch(spec).await;
     launched.expect("launch");
-    match world.next().await {
+    match env.next_event().await {
         ContainerEvent::LaunchFailed { message, .. } => {
             assert!(
                 message.contains("execute xxx") && message.len() < 1000,
@@ -125,16 +138,15 @@ async fn a_name_of_any_length_fails_the_launch() {
 }
 
 #[tokio::test]
-async fn a_program_that_is_not_there_fails_the_launch() {
-    let mut world = World::new().await;
-    let mut spec = world.spec(Kind::Process, "none", "/no/such/program");
+async fn missing_program_fails_the_launch() {
+    let mut env = TestEnv::new().await;
+    let mut spec = env.spec(ContainerizerKind::Process, "none", "/no/such/program");
     spec.command.shell = Some(false);
-    world
-        .containerizer
+    env.containerizer
         .launch(spec.clone())
         .await
         .expect("launch");
-    match world.next().await {
+    match env.next_event().await {
         ContainerEvent::LaunchFailed { class, message, .. } => {
             assert_eq!(class, FailureClass::Runtime);
             assert!(
@@ -145,26 +157,30 @@ async fn a_program_that_is_not_there_fails_the_launch() {
         }
         other => panic!("{other:?}"),
     }
-    assert!(world.containerizer.containers().is_empty());
+    assert!(env.containerizer.containers().is_empty());
 }
 
 #[tokio::test]
-async fn the_task_runs_as_its_user() {
-    let mut world = World::new().await;
-    let mut spec = world.spec(Kind::Process, "user", "id -u; id -g; touch mine");
+async fn task_runs_as_its_user() {
+    let mut env = TestEnv::new().await;
+    let mut spec = env.spec(
+        ContainerizerKind::Process,
+        "user",
+        "id -u; id -g; touch mine",
+    );
     spec.user = Some("nobody".into());
-    let end = world.run(&spec).await;
+    let termination = env.run(&spec).await;
     let lines = read(spec.sandbox.join("stdout"));
-    assert_eq!(lines.lines().next(), Some("65534"), "{end:?}");
+    assert_eq!(lines.lines().next(), Some("65534"), "{termination:?}");
     use std::os::unix::fs::MetadataExt;
     for name in ["stdout", "mine", "."] {
         let owner = std::fs::metadata(spec.sandbox.join(name)).map(|it| it.uid());
         assert_eq!(owner.ok(), Some(65534), "{name}");
     }
-    let mut spec = world.spec(Kind::Process, "nouser", "true");
+    let mut spec = env.spec(ContainerizerKind::Process, "nouser", "true");
     spec.user = Some("no-such-user".into());
-    world.containerizer.launch(spec).await.expect("launch");
-    let event = world.next().await;
+    env.containerizer.launch(spec).await.expect("launch");
+    let event = env.next_event().await;
     assert!(
         matches!(&event, ContainerEvent::LaunchFailed { class: FailureClass::Invalid, message, .. }
             if message.contains("no-such-user")),
@@ -173,16 +189,16 @@ async fn the_task_runs_as_its_user() {
 }
 
 #[tokio::test]
-async fn commands_run_beside_the_task() {
-    let mut world = World::new().await;
-    let spec = world.spec(Kind::Process, "exec", "sleep 1000");
-    let started = world.launch(&spec).await;
+async fn exec_runs_in_the_task_namespaces() {
+    let mut env = TestEnv::new().await;
+    let spec = env.spec(ContainerizerKind::Process, "exec", "sleep 1000");
+    let started = env.launch(&spec).await;
     let exec = |command: &str, timeout: u64| {
         let command = wire::CommandInfo {
             value: Some(command.into()),
             ..Default::default()
         };
-        let (containerizer, id) = (world.containerizer.clone(), spec.container_id.clone());
+        let (containerizer, id) = (env.containerizer.clone(), spec.container_id.clone());
         async move {
             let timeout = Some(Duration::from_millis(timeout));
             containerizer.exec(&id, &command, timeout).await
@@ -190,25 +206,24 @@ async fn commands_run_beside_the_task() {
     };
     assert_eq!(exec("exit 4", 20_000).await.expect("exec"), Exit::Code(4));
     // It sees the task's processes, and is in the task's sandbox.
-    let look = "grep -q sleep /proc/2/cmdline && test -f stdout";
-    assert_eq!(exec(look, 20_000).await.expect("exec"), Exit::Code(0));
+    let check = "grep -q sleep /proc/2/cmdline && test -f stdout";
+    assert_eq!(exec(check, 20_000).await.expect("exec"), Exit::Code(0));
     let error = exec("sleep 100555", 200).await.expect_err("too slow");
     assert!(error.to_string().contains("timed out"), "{error}");
     eventually("it was killed", || !is_running("100555")).await;
     assert!(started.pid > 0);
-    world
-        .containerizer
+    env.containerizer
         .destroy(&spec.container_id)
         .await
         .expect("destroy");
-    world.exited().await;
+    env.wait_exited().await;
 }
 
 #[tokio::test]
-async fn a_task_has_a_terminal_when_it_asks_for_one() {
-    let mut world = World::new().await;
+async fn tty_info_allocates_a_terminal() {
+    let mut env = TestEnv::new().await;
     let line = "test -t 0 && test -t 1 && stty size; echo to it > /dev/tty; echo and >&2";
-    let mut spec = world.spec(Kind::Process, "terminal", line);
+    let mut spec = env.spec(ContainerizerKind::Process, "terminal", line);
     spec.user = Some("nobody".into());
     spec.container = Some(wire::ContainerInfo {
         r#type: wire::container_info::Type::Mesos as i32,
@@ -220,10 +235,10 @@ async fn a_task_has_a_terminal_when_it_asks_for_one() {
         }),
         ..Default::default()
     });
-    let end = world.run(&spec).await;
+    let termination = env.run(&spec).await;
     assert_eq!(
         read(spec.sandbox.join("stdout")),
         "24 99\nto it\nand\n",
-        "{end:?}"
+        "{termination:?}"
     );
 }

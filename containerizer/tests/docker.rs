@@ -1,15 +1,15 @@
 //! Docker tasks on the real engine.
 
-mod registry;
 mod common;
+mod registry;
 
+use common::{TestEnv, cpu_seconds, eventually, is_running, read, test_image};
 use std::{process::Command, time::Duration};
 use tepui_containerizer::{
-    ContainerEvent, ContainerSpec, DockerConfig, Exit, FailureClass, Kind, Limitation, LogBounds,
-    RecoveredState, Termination,
+    ContainerEvent, ContainerSpec, ContainerizerKind, DockerConfig, Exit, FailureClass, Limitation,
+    LogLimits, RecoveredState, Termination,
 };
 use tepui_model::wire::{self, container_info::docker_info::Network};
-use common::{World, eventually, image, is_running, read, used};
 
 fn docker_info(spec: &mut ContainerSpec) -> &mut wire::container_info::DockerInfo {
     spec.container
@@ -18,7 +18,7 @@ fn docker_info(spec: &mut ContainerSpec) -> &mut wire::container_info::DockerInf
         .expect("a Docker spec")
 }
 
-fn exists(name: &str) -> bool {
+fn container_exists(name: &str) -> bool {
     Command::new("docker")
         .args(["inspect", name])
         .output()
@@ -26,22 +26,26 @@ fn exists(name: &str) -> bool {
 }
 
 #[tokio::test]
-async fn exit_states_output_and_inspection() {
-    let mut world = World::new().await;
-    let mut spec = world.spec(
-        Kind::Docker,
+async fn reports_exit_status_output_and_inspect_data() {
+    let mut env = TestEnv::new().await;
+    let mut spec = env.spec(
+        ContainerizerKind::Docker,
         "three",
         "echo out $FROM_AGENT $MESOS_CONTAINER_NAME; echo err >&2; touch $MESOS_SANDBOX/mine; exit 3",
     );
     spec.last_output = 1000;
-    let started = world.launch(&spec).await;
-    let end = world.exited().await;
-    let mut lines: Vec<&[u8]> = end.last_output.split(|it| *it == b'\n').collect();
+    let started = env.launch(&spec).await;
+    let termination = env.wait_exited().await;
+    let mut lines: Vec<&[u8]> = termination.last_output.split(|it| *it == b'\n').collect();
     lines.sort_unstable();
     let out = format!("out yes {}", spec.docker_name());
     assert_eq!(lines, [&b""[..], b"err", out.as_bytes()]);
     assert_eq!(
-        (end.exit, end.message.as_str(), end.killed),
+        (
+            termination.exit,
+            termination.message.as_str(),
+            termination.killed
+        ),
         (Exit::Code(3), "Container exited with status 3", false)
     );
     assert_eq!(
@@ -52,151 +56,154 @@ async fn exit_states_output_and_inspection() {
     assert!(spec.sandbox.join("mine").exists());
     let inspect = started.inspect.expect("the engine's answer");
     assert!(inspect.starts_with("[{") && inspect.contains(&spec.docker_name()));
-    world
-        .containerizer
+    env.containerizer
         .remove(&spec.container_id)
         .await
         .expect("remove");
-    assert!(!exists(&spec.docker_name()));
+    assert!(!container_exists(&spec.docker_name()));
 }
 
 #[tokio::test]
-async fn over_the_memory_limit() {
-    let mut world = World::new().await;
-    let mut spec = world.spec(Kind::Docker, "hog", "x=x; while true; do x=$x$x; done");
+async fn oom_kill_is_reported_as_memory_limitation() {
+    let mut env = TestEnv::new().await;
+    let mut spec = env.spec(
+        ContainerizerKind::Docker,
+        "hog",
+        "x=x; while true; do x=$x$x; done",
+    );
     spec.amounts.mem = 32.0;
-    let end = world.run(&spec).await;
+    let termination = env.run(&spec).await;
     let limit_bytes = 32 << 20;
     assert_eq!(
-        end.limitation,
+        termination.limitation,
         Some(Limitation::Memory { limit_bytes }),
-        "{end:?}"
+        "{termination:?}"
     );
-    assert!(!end.killed && end.message.contains("32MB"), "{end:?}");
+    assert!(
+        !termination.killed && termination.message.contains("32MB"),
+        "{termination:?}"
+    );
 }
 
 #[tokio::test]
-async fn a_tenth_of_a_processor_is_a_tenth() {
-    let mut world = World::new().await;
-    let mut spec = world.spec(Kind::Docker, "tenth", "while true; do :; done");
+async fn cpu_quota_is_enforced() {
+    let mut env = TestEnv::new().await;
+    let mut spec = env.spec(ContainerizerKind::Docker, "tenth", "while true; do :; done");
     // So little that a busy machine gives it, too.
     spec.amounts.cpus = 0.1;
-    world.launch(&spec).await;
+    env.launch(&spec).await;
     let id = spec.container_id.clone();
     let usage = loop {
-        let usage = world
-            .containerizer
-            .statistics(&id)
-            .await
-            .expect("statistics");
+        let usage = env.containerizer.statistics(&id).await.expect("statistics");
         if usage.cpus_nr_throttled.unwrap_or(0) >= 10 {
             break usage;
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     };
-    let used = used(&usage);
+    let cpu_time = cpu_seconds(&usage);
     let periods = f64::from(usage.cpus_nr_periods.unwrap_or(0));
     // What the engine itself runs in the group before the quota is set is not ours.
     assert!(
-        used <= (periods + 1.0) * 0.01 * 1.15 + 0.1,
-        "{used} s in {periods} periods"
+        cpu_time <= (periods + 1.0) * 0.01 * 1.15 + 0.1,
+        "{cpu_time} s in {periods} periods"
     );
     assert_eq!(usage.mem_limit_bytes, Some(64 << 20));
-    world.containerizer.destroy(&id).await.expect("destroy");
-    assert!(world.exited().await.killed);
+    env.containerizer.destroy(&id).await.expect("destroy");
+    assert!(env.wait_exited().await.killed);
 }
 
 #[tokio::test]
-async fn stop_signal_then_grace_then_kill() {
-    let mut world = World::new().await;
-    let polite = "trap 'echo bye; exit 5' TERM; echo up; while true; do sleep 0.05; done";
-    let spec = world.spec(Kind::Docker, "polite", polite);
-    world.launch(&spec).await;
+async fn kill_sends_sigterm_then_sigkill_after_grace_period() {
+    let mut env = TestEnv::new().await;
+    let graceful = "trap 'echo bye; exit 5' TERM; echo up; while true; do sleep 0.05; done";
+    let spec = env.spec(ContainerizerKind::Docker, "polite", graceful);
+    env.launch(&spec).await;
     eventually("it is up", || {
         read(spec.sandbox.join("stdout")).contains("up")
     })
     .await;
-    world
-        .containerizer
+    env.containerizer
         .kill(&spec.container_id, None)
         .await
         .expect("kill");
-    let end = world.exited().await;
-    assert_eq!((end.exit, end.killed), (Exit::Code(5), true));
+    let termination = env.wait_exited().await;
+    assert_eq!(
+        (termination.exit, termination.killed),
+        (Exit::Code(5), true)
+    );
     assert_eq!(read(spec.sandbox.join("stdout")), "up\nbye\n");
 
     // Process 1 of a container ignores TERM by itself; its daemons do not survive it.
-    let spec = world.spec(
-        Kind::Docker,
+    let spec = env.spec(
+        ContainerizerKind::Docker,
         "stubborn",
         "setsid sleep 100666 & echo up; sleep 100666",
     );
-    world.launch(&spec).await;
+    env.launch(&spec).await;
     eventually("the grandchild runs", || is_running("100666")).await;
     let id = &spec.container_id;
     for grace in [Duration::from_secs(3600), Duration::from_millis(50)] {
-        world
-            .containerizer
-            .kill(id, Some(grace))
-            .await
-            .expect("kill");
+        env.containerizer.kill(id, Some(grace)).await.expect("kill");
     }
-    let end = world.exited().await;
-    assert_eq!((end.exit, end.killed), (Exit::Code(137), true));
+    let termination = env.wait_exited().await;
+    assert_eq!(
+        (termination.exit, termination.killed),
+        (Exit::Code(137), true)
+    );
     assert!(!is_running("100666"), "a grandchild is left");
 }
 
 #[tokio::test]
-async fn a_container_is_told_once_to_stop() {
-    let mut world = World::new().await;
+async fn stop_signal_is_sent_only_once() {
+    let mut env = TestEnv::new().await;
     let slow = "trap 'echo closing' TERM; echo up; while true; do sleep 0.02; done";
-    let spec = world.spec(Kind::Docker, "slow", slow);
+    let spec = env.spec(ContainerizerKind::Docker, "slow", slow);
     let (id, stdout) = (spec.container_id.clone(), spec.sandbox.join("stdout"));
-    world.launch(&spec).await;
+    env.launch(&spec).await;
     eventually("it is up", || read(&stdout) == "up\n").await;
     let hour = Duration::from_secs(3600);
-    let killed = world.containerizer.kill(&id, Some(hour)).await;
+    let killed = env.containerizer.kill(&id, Some(hour)).await;
     killed.expect("kill");
     eventually("it was told", || read(&stdout) == "up\nclosing\n").await;
-    let told = world.config.runtime_dir.join(&id).join("told");
-    eventually("that is on record", || told.exists()).await;
-    world.restart().await;
-    let found = world.containerizer.recover(std::slice::from_ref(&id)).await;
-    assert_eq!(found.expect("recover").len(), 1);
+    let marker_file = env.config.runtime_dir.join(&id).join("told");
+    eventually("that is on record", || marker_file.exists()).await;
+    env.restart().await;
+    let recovered = env.containerizer.recover(std::slice::from_ref(&id)).await;
+    assert_eq!(recovered.expect("recover").len(), 1);
     let soon = Duration::from_millis(500);
-    let killed = world.containerizer.kill(&id, Some(soon)).await;
+    let killed = env.containerizer.kill(&id, Some(soon)).await;
     killed.expect("kill");
-    assert!(world.exited().await.killed);
+    assert!(env.wait_exited().await.killed);
     assert_eq!(read(&stdout), "up\nclosing\n");
 }
 
 #[tokio::test]
-async fn the_completion_time_is_kept() {
-    let mut world = World::new().await;
-    let mut spec = world.spec(Kind::Docker, "late", "sleep 1000");
+async fn max_completion_time_is_enforced() {
+    let mut env = TestEnv::new().await;
+    let mut spec = env.spec(ContainerizerKind::Docker, "late", "sleep 1000");
     spec.max_completion_time = Some(Duration::from_millis(200));
-    let end = world.run(&spec).await;
-    assert_eq!(end.limitation, Some(Limitation::CompletionTime));
-    assert!(!end.killed, "{end:?}");
+    let termination = env.run(&spec).await;
+    assert_eq!(termination.limitation, Some(Limitation::CompletionTime));
+    assert!(!termination.killed, "{termination:?}");
 }
 
 #[tokio::test]
-async fn orphans_stay_where_the_operator_says_so() {
-    let keep = |config: &mut tepui_containerizer::Config| {
+async fn docker_orphans_are_kept_if_kill_orphans_is_off() {
+    let keep = |config: &mut tepui_containerizer::ContainerizerConfig| {
         if let Some(docker) = &mut config.docker {
             docker.kill_orphans = false;
         }
     };
-    let mut world = World::with(keep).await;
-    let orphan = world.spec(Kind::Docker, "kept", "sleep 1000");
-    world.launch(&orphan).await;
-    let process = world.spec(Kind::Process, "removed", "sleep 100444");
-    world.launch(&process).await;
-    world.restart().await;
-    world.containerizer.recover(&[]).await.expect("recover");
+    let mut env = TestEnv::with_config(keep).await;
+    let orphan = env.spec(ContainerizerKind::Docker, "kept", "sleep 1000");
+    env.launch(&orphan).await;
+    let process = env.spec(ContainerizerKind::Process, "removed", "sleep 100444");
+    env.launch(&process).await;
+    env.restart().await;
+    env.containerizer.recover(&[]).await.expect("recover");
     eventually("the orphaned process is gone", || !is_running("100444")).await;
     assert!(
-        exists(&orphan.docker_name()),
+        container_exists(&orphan.docker_name()),
         "removed in spite of the flag"
     );
 }
@@ -206,22 +213,22 @@ const COUNTER: &str = "i=0; while [ ! -e $MESOS_SANDBOX/stop ]; do i=$((i+1)); e
                        [ $((i % 50)) = 0 ] && sleep 0.02; done; exit 42";
 
 #[tokio::test]
-async fn containers_survive_the_agent_and_no_line_is_lost_or_doubled() {
-    let mut world = World::new().await;
-    let counter = world.spec(Kind::Docker, "counter", COUNTER);
-    let before = world.launch(&counter).await;
-    let ends = world.spec(Kind::Docker, "ends", COUNTER);
-    world.launch(&ends).await;
-    let orphan = world.spec(Kind::Docker, "orphan", "sleep 1000");
-    world.launch(&orphan).await;
+async fn containers_survive_agent_restart_without_lost_or_duplicate_output() {
+    let mut env = TestEnv::new().await;
+    let counter = env.spec(ContainerizerKind::Docker, "counter", COUNTER);
+    let before = env.launch(&counter).await;
+    let exiting = env.spec(ContainerizerKind::Docker, "ends", COUNTER);
+    env.launch(&exiting).await;
+    let orphan = env.spec(ContainerizerKind::Docker, "orphan", "sleep 1000");
+    env.launch(&orphan).await;
     let lines = |spec: &ContainerSpec| read(spec.sandbox.join("stdout")).lines().count();
     for round in 1..=3 {
-        let had = lines(&counter);
-        eventually("more lines", || lines(&counter) > had + 100).await;
-        world.containerizer.detach();
+        let previous_lines = lines(&counter);
+        eventually("more lines", || lines(&counter) > previous_lines + 100).await;
+        env.containerizer.detach();
         if round == 3 {
-            std::fs::write(ends.sandbox.join("stop"), "").expect("write");
-            let name = ends.docker_name();
+            std::fs::write(exiting.sandbox.join("stop"), "").expect("write");
+            let name = exiting.docker_name();
             eventually("it has ended", || {
                 let output = Command::new("docker")
                     .args(["inspect", "-f", "{{.State.Status}}", &name])
@@ -230,40 +237,43 @@ async fn containers_survive_the_agent_and_no_line_is_lost_or_doubled() {
             })
             .await;
         }
-        world.restart().await;
-        let ids = [counter.container_id.clone(), ends.container_id.clone()];
-        let found = world.containerizer.recover(&ids).await.expect("recover");
-        match &found[0].state {
+        env.restart().await;
+        let ids = [counter.container_id.clone(), exiting.container_id.clone()];
+        let recovered = env.containerizer.recover(&ids).await.expect("recover");
+        match &recovered[0].state {
             RecoveredState::Running(now) => {
                 assert_eq!((now.pid, now.started_ms), (before.pid, before.started_ms));
             }
             other => panic!("{other:?}"),
         }
-        match &found[1].state {
+        match &recovered[1].state {
             RecoveredState::Running(_) if round < 3 => {}
-            RecoveredState::Exited(end) if round == 3 => {
-                assert_eq!((end.exit, end.killed), (Exit::Code(42), false));
+            RecoveredState::Exited(termination) if round == 3 => {
+                assert_eq!(
+                    (termination.exit, termination.killed),
+                    (Exit::Code(42), false)
+                );
             }
             other => panic!("round {round}: {other:?}"),
         }
     }
     let name = orphan.docker_name();
-    eventually("the orphan is removed", || !exists(&name)).await;
+    eventually("the orphan is removed", || !container_exists(&name)).await;
     std::fs::write(counter.sandbox.join("stop"), "").expect("write");
-    let end = world.exited().await;
-    assert_eq!(end.exit, Exit::Code(42));
-    for spec in [&counter, &ends] {
+    let termination = env.wait_exited().await;
+    assert_eq!(termination.exit, Exit::Code(42));
+    for spec in [&counter, &exiting] {
         let text = read(spec.sandbox.join("stdout"));
         let count = text.lines().count();
         assert!(count > 100);
-        let wanted: String = (1..=count).map(|it| format!("{it}\n")).collect();
-        let first = text
+        let expected: String = (1..=count).map(|it| format!("{it}\n")).collect();
+        let first_mismatch = text
             .lines()
-            .zip(wanted.lines())
+            .zip(expected.lines())
             .find(|(one, other)| one != other);
         assert!(
-            text == wanted,
-            "{}: {first:?} of {count}",
+            text == expected,
+            "{}: {first_mismatch:?} of {count}",
             spec.container_id
         );
         // And the engine has no more than that.
@@ -275,24 +285,23 @@ async fn containers_survive_the_agent_and_no_line_is_lost_or_doubled() {
 }
 
 #[tokio::test]
-async fn an_endless_writer_is_bounded() {
-    let mut world = World::with(|it| {
-        it.logs = LogBounds {
+async fn log_rotation_limits_output_size() {
+    let mut env = TestEnv::with_config(|it| {
+        it.logs = LogLimits {
             bytes: 20_000,
             rotated: 2,
         };
     })
     .await;
-    let spec = world.spec(Kind::Docker, "writer", "yes");
-    world.launch(&spec).await;
+    let spec = env.spec(ContainerizerKind::Docker, "writer", "yes");
+    env.launch(&spec).await;
     let third = spec.sandbox.join("stdout.2");
     eventually("it was rotated twice", || third.exists()).await;
-    world
-        .containerizer
+    env.containerizer
         .destroy(&spec.container_id)
         .await
         .expect("destroy");
-    world.exited().await;
+    env.wait_exited().await;
     let total: u64 = std::fs::read_dir(&spec.sandbox)
         .expect("read")
         .flatten()
@@ -302,130 +311,136 @@ async fn an_endless_writer_is_bounded() {
     assert!((30_000..=60_000).contains(&total), "{total} bytes");
 }
 
-async fn failure(world: &mut World, spec: &ContainerSpec) -> (FailureClass, String) {
-    world
-        .containerizer
+async fn launch_error(env: &mut TestEnv, spec: &ContainerSpec) -> (FailureClass, String) {
+    env.containerizer
         .launch(spec.clone())
         .await
         .expect("launch");
-    match world.next().await {
+    match env.next_event().await {
         ContainerEvent::LaunchFailed { class, message, .. } => (class, message),
         other => panic!("{other:?}"),
     }
 }
 
 #[tokio::test]
-async fn refusals_are_told_in_the_words_of_who_refused() {
-    let mut world = World::new().await;
-    let mut spec = world.spec(Kind::Docker, "noimage", "true");
+async fn launch_failures_include_the_underlying_error() {
+    let mut env = TestEnv::new().await;
+    let mut spec = env.spec(ContainerizerKind::Docker, "noimage", "true");
     docker_info(&mut spec).image = "127.0.0.1:1/none:1".into();
-    let (class, message) = failure(&mut world, &spec).await;
+    let (class, message) = launch_error(&mut env, &spec).await;
     assert_eq!(class, FailureClass::Image);
     assert!(
         message.contains("127.0.0.1:1") && message.contains("refused"),
         "{message}"
     );
 
-    let mut spec = world.spec(Kind::Docker, "noprogram", "");
+    let mut spec = env.spec(ContainerizerKind::Docker, "noprogram", "");
     spec.command.shell = Some(false);
     spec.command.value = Some("/no/such/program".into());
-    let (class, message) = failure(&mut world, &spec).await;
+    let (class, message) = launch_error(&mut env, &spec).await;
     assert_eq!(class, FailureClass::Runtime);
     assert!(message.contains("no such file"), "{message}");
-    assert!(!exists(&spec.docker_name()), "a failed container is left");
+    assert!(
+        !container_exists(&spec.docker_name()),
+        "a failed container is left"
+    );
 
-    let mut spec = world.spec(Kind::Docker, "badport", "true");
+    let mut spec = env.spec(ContainerizerKind::Docker, "badport", "true");
     docker_info(&mut spec).network = Some(Network::Bridge as i32);
     docker_info(&mut spec).port_mappings = vec![wire::container_info::docker_info::PortMapping {
         host_port: 80,
         container_port: 80,
         protocol: None,
     }];
-    let (class, message) = failure(&mut world, &spec).await;
+    let (class, message) = launch_error(&mut env, &spec).await;
     assert_eq!(class, FailureClass::Invalid);
     assert!(message.contains("host_port 80"), "{message}");
 }
 
 #[tokio::test]
-async fn private_registries_want_credentials() {
-    let registry = registry::start(image()).await;
-    let auth = registry.config();
+async fn private_registry_requires_credentials() {
+    let registry = registry::start(test_image()).await;
+    let auth = registry.docker_config();
     let remove = Command::new("docker")
         .args(["rmi", "-f", &registry.image])
         .output();
     assert!(remove.is_ok());
 
-    let mut world = World::new().await;
-    let mut spec = world.spec(Kind::Docker, "anonymous", "true");
+    let mut env = TestEnv::new().await;
+    let mut spec = env.spec(ContainerizerKind::Docker, "anonymous", "true");
     docker_info(&mut spec).image = registry.image.clone();
-    let (class, message) = failure(&mut world, &spec).await;
+    let (class, message) = launch_error(&mut env, &spec).await;
     assert_eq!(class, FailureClass::Image);
     assert!(
-        message.contains(registry::REFUSAL) || message.contains("no basic auth"),
+        message.contains(registry::UNAUTHORIZED_MESSAGE) || message.contains("no basic auth"),
         "{message}"
     );
 
     // By the task: a file that it fetches into its sandbox.
-    let file = world.work.path().join("config.json");
+    let file = env.work_dir.path().join("config.json");
     std::fs::write(&file, &auth).expect("write");
-    let mut spec = world.spec(Kind::Docker, "own", "echo pulled");
+    let mut spec = env.spec(ContainerizerKind::Docker, "own", "echo pulled");
     docker_info(&mut spec).image = registry.image.clone();
     spec.command.uris = vec![wire::command_info::Uri {
         value: file.to_string_lossy().into_owned(),
         output_file: Some(".docker/config.json".into()),
         ..Default::default()
     }];
-    let end: Termination = world.run(&spec).await;
-    assert!(end.exit.is_success(), "{end:?}");
+    let termination: Termination = env.run(&spec).await;
+    assert!(termination.exit.is_success(), "{termination:?}");
     assert_eq!(read(spec.sandbox.join("stdout")), "pulled\n");
 
     // By the agent's flag; the image is here now, so force the pull.
-    let pulls = registry.pulls();
-    let mut world = World::with(|it| {
+    let pulls = registry.pull_count();
+    let mut env = TestEnv::with_config(|it| {
         it.docker = Some(DockerConfig {
             registry_config: Some(auth.clone()),
             ..DockerConfig::default()
         });
     })
     .await;
-    let mut spec = world.spec(Kind::Docker, "flag", "true");
+    let mut spec = env.spec(ContainerizerKind::Docker, "flag", "true");
     docker_info(&mut spec).image = registry.image.clone();
-    assert!(world.run(&spec).await.exit.is_success());
-    assert_eq!(registry.pulls(), pulls, "an image that is here was pulled");
-    let mut spec = world.spec(Kind::Docker, "force", "true");
+    assert!(env.run(&spec).await.exit.is_success());
+    assert_eq!(
+        registry.pull_count(),
+        pulls,
+        "an image that is here was pulled"
+    );
+    let mut spec = env.spec(ContainerizerKind::Docker, "force", "true");
     docker_info(&mut spec).image = registry.image.clone();
     docker_info(&mut spec).force_pull_image = Some(true);
-    assert!(world.run(&spec).await.exit.is_success());
-    let forced = registry.pulls();
+    assert!(env.run(&spec).await.exit.is_success());
+    let forced = registry.pull_count();
     assert!(forced > pulls, "force_pull_image did not pull");
 
     // By somebody who has logged in on the agent's machine, while it runs.
     let home = tempfile::tempdir().expect("a temporary directory");
     let login = home.path().join("config.json");
-    let mut world = World::with(|it| {
+    let mut env = TestEnv::with_config(|it| {
         it.docker = Some(DockerConfig {
-            login: Some(login.clone()),
+            login_config_path: Some(login.clone()),
             ..DockerConfig::default()
         });
     })
     .await;
     std::fs::write(login, auth).expect("write");
-    let mut spec = world.spec(Kind::Docker, "login", "true");
+    let mut spec = env.spec(ContainerizerKind::Docker, "login", "true");
     docker_info(&mut spec).image = registry.image.clone();
     docker_info(&mut spec).force_pull_image = Some(true);
-    assert!(world.run(&spec).await.exit.is_success());
-    assert!(registry.pulls() > forced, "it did not pull");
-    drop(world);
+    assert!(env.run(&spec).await.exit.is_success());
+    assert!(registry.pull_count() > forced, "it did not pull");
+    drop(env);
     let _ = Command::new("docker")
         .args(["rmi", "-f", &registry.image])
         .output();
 }
 
 #[tokio::test]
-async fn checks_reach_into_the_containers_network() {
-    let mut world = World::new().await;
-    let mut spec = world.spec(
-        Kind::Docker,
+async fn checks_run_in_the_container_network() {
+    let mut env = TestEnv::new().await;
+    let mut spec = env.spec(
+        ContainerizerKind::Docker,
         "http",
         "mkdir /www; echo hi > /www/index.html; httpd -f -p 8080 -h /www",
     );
@@ -440,15 +455,15 @@ async fn checks_reach_into_the_containers_network() {
         interval_seconds: Some(0.1),
         ..Default::default()
     });
-    let started = world.launch(&spec).await;
+    let started = env.launch(&spec).await;
     assert_eq!(started.ip_addresses.len(), 1, "{:?}", started.ip_addresses);
-    let status = world
+    let status = env
         .containerizer
         .status(&spec.container_id)
         .await
         .expect("status");
     assert_eq!(status.executor_pid, Some(started.pid));
-    match world.next().await {
+    match env.next_event().await {
         ContainerEvent::Health { healthy: true, .. } => {}
         other => panic!("{other:?}"),
     }
@@ -457,23 +472,22 @@ async fn checks_reach_into_the_containers_network() {
         ..Default::default()
     };
     let limit = Some(Duration::from_secs(20));
-    let exit = world
+    let exit = env
         .containerizer
         .exec(&spec.container_id, &command, limit)
         .await;
     assert_eq!(exit.expect("exec"), Exit::Code(9));
-    world
-        .containerizer
+    env.containerizer
         .destroy(&spec.container_id)
         .await
         .expect("destroy");
-    assert!(world.exited().await.killed);
+    assert!(env.wait_exited().await.killed);
 }
 
 #[tokio::test]
-async fn an_engine_that_does_not_answer_hangs_nobody() {
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    let socket = folder.path().join("docker.sock");
+async fn unresponsive_engine_times_out_without_blocking_process_tasks() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let socket = dir.path().join("docker.sock");
     // Takes connections, reads nothing, says nothing.
     let listener = tokio::net::UnixListener::bind(&socket).expect("bind");
     let silent = tokio::spawn(async move {
@@ -482,7 +496,7 @@ async fn an_engine_that_does_not_answer_hangs_nobody() {
             held.push(stream);
         }
     });
-    let mut world = World::with(|it| {
+    let mut env = TestEnv::with_config(|it| {
         it.docker = Some(DockerConfig {
             socket: socket.clone(),
             call_timeout: Duration::from_millis(300),
@@ -490,19 +504,23 @@ async fn an_engine_that_does_not_answer_hangs_nobody() {
         });
     })
     .await;
-    assert!(world.containerizer.unavailable(Kind::Docker).is_some());
-    let spec = world.spec(Kind::Docker, "silent", "true");
-    let (class, message) = failure(&mut world, &spec).await;
+    assert!(
+        env.containerizer
+            .unavailable_reason(ContainerizerKind::Docker)
+            .is_some()
+    );
+    let spec = env.spec(ContainerizerKind::Docker, "silent", "true");
+    let (class, message) = launch_error(&mut env, &spec).await;
     assert_eq!(class, FailureClass::Runtime);
     assert!(message.contains("did not answer"), "{message}");
     // Processes go on as if nothing were.
-    let spec = world.spec(Kind::Process, "beside", "exit 0");
-    assert!(world.run(&spec).await.exit.is_success());
+    let spec = env.spec(ContainerizerKind::Process, "beside", "exit 0");
+    assert!(env.run(&spec).await.exit.is_success());
     silent.abort();
 }
 
 /// Passes connections on to the engine while its switch is on, and cuts them when it goes off.
-async fn proxy(socket: &std::path::Path) -> tokio::sync::watch::Sender<bool> {
+async fn start_proxy(socket: &std::path::Path) -> tokio::sync::watch::Sender<bool> {
     let listener = tokio::net::UnixListener::bind(socket).expect("bind");
     let (switch, on) = tokio::sync::watch::channel(true);
     tokio::spawn(async move {
@@ -527,11 +545,11 @@ async fn proxy(socket: &std::path::Path) -> tokio::sync::watch::Sender<bool> {
 }
 
 #[tokio::test]
-async fn an_end_during_a_broken_connection_is_found() {
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    let socket = folder.path().join("docker.sock");
-    let switch = proxy(&socket).await;
-    let mut world = World::with(|it| {
+async fn exit_during_engine_disconnect_is_detected() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let socket = dir.path().join("docker.sock");
+    let switch = start_proxy(&socket).await;
+    let mut env = TestEnv::with_config(|it| {
         it.docker = Some(DockerConfig {
             socket: socket.clone(),
             call_timeout: Duration::from_secs(20),
@@ -539,12 +557,12 @@ async fn an_end_during_a_broken_connection_is_found() {
         });
     })
     .await;
-    let spec = world.spec(Kind::Docker, "cut", COUNTER);
-    world.launch(&spec).await;
+    let spec = env.spec(ContainerizerKind::Docker, "cut", COUNTER);
+    env.launch(&spec).await;
     let lines = || read(spec.sandbox.join("stdout")).lines().count();
     eventually("lines", || lines() > 100).await;
     // On a busy machine the relay notices the cut only after the container's end.
-    let state = world
+    let state = env
         .config
         .runtime_dir
         .join(&spec.container_id)
@@ -568,18 +586,18 @@ async fn an_end_during_a_broken_connection_is_found() {
     .await;
     signal("-CONT");
     switch.send_replace(true);
-    let end = world.exited().await;
-    assert_eq!(end.exit, Exit::Code(42));
+    let termination = env.wait_exited().await;
+    assert_eq!(termination.exit, Exit::Code(42));
     let count = lines();
-    let wanted: String = (1..=count).map(|it| format!("{it}\n")).collect();
-    assert!(read(spec.sandbox.join("stdout")) == wanted);
+    let expected: String = (1..=count).map(|it| format!("{it}\n")).collect();
+    assert!(read(spec.sandbox.join("stdout")) == expected);
     let log = Command::new("docker").args(["logs", &name]).output();
-    assert_eq!(log.map(|it| it.stdout.len()).ok(), Some(wanted.len()));
+    assert_eq!(log.map(|it| it.stdout.len()).ok(), Some(expected.len()));
 }
 
 /// Passes connections on to the engine; those that come while it is frozen are carried out when
 /// it thaws, when nobody waits for the answer any more.
-async fn freezer(socket: &std::path::Path) -> tokio::sync::watch::Sender<bool> {
+async fn start_freezing_proxy(socket: &std::path::Path) -> tokio::sync::watch::Sender<bool> {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     let listener = tokio::net::UnixListener::bind(socket).expect("bind");
     let (switch, frozen) = tokio::sync::watch::channel(false);
@@ -612,11 +630,11 @@ async fn freezer(socket: &std::path::Path) -> tokio::sync::watch::Sender<bool> {
 }
 
 #[tokio::test]
-async fn a_container_made_by_an_engine_that_thaws_is_removed() {
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    let socket = folder.path().join("docker.sock");
-    let switch = freezer(&socket).await;
-    let mut world = World::with(|it| {
+async fn container_created_after_timeout_is_removed() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let socket = dir.path().join("docker.sock");
+    let switch = start_freezing_proxy(&socket).await;
+    let mut env = TestEnv::with_config(|it| {
         it.docker = Some(DockerConfig {
             socket: socket.clone(),
             call_timeout: Duration::from_secs(1),
@@ -624,18 +642,18 @@ async fn a_container_made_by_an_engine_that_thaws_is_removed() {
         });
     })
     .await;
-    let spec = world.spec(Kind::Docker, "thawed", "true");
-    let is_there = || {
+    let spec = env.spec(ContainerizerKind::Docker, "thawed", "true");
+    let exists = || {
         let output = Command::new("docker")
             .args(["inspect", "-f", "{{.State.Status}}", &spec.docker_name()])
             .output();
         output.is_ok_and(|it| it.status.success())
     };
     switch.send_replace(true);
-    let (_, message) = failure(&mut world, &spec).await;
+    let (_, message) = launch_error(&mut env, &spec).await;
     assert!(message.contains("did not answer"), "{message}");
-    assert!(!is_there());
+    assert!(!exists());
     switch.send_replace(false);
-    eventually("it is made", is_there).await;
-    eventually("it is removed", || !is_there()).await;
+    eventually("it is made", exists).await;
+    eventually("it is removed", || !exists()).await;
 }

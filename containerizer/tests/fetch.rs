@@ -3,10 +3,10 @@
 mod common;
 
 use axum::{Router, body::Body, http::StatusCode, response::Redirect, routing::get};
+use common::{TestEnv, read};
 use std::{io::Write, time::Duration};
-use tepui_containerizer::{ContainerEvent, FailureClass, Kind};
+use tepui_containerizer::{ContainerEvent, ContainerizerKind, FailureClass};
 use tepui_model::wire::command_info::Uri;
-use common::{World, read};
 
 fn archive() -> Vec<u8> {
     let mut tar = tar::Builder::new(Vec::new());
@@ -53,10 +53,14 @@ fn uri(value: String) -> Uri {
 }
 
 #[tokio::test]
-async fn archives_behind_redirects_and_executables_belong_to_the_user() {
+async fn follows_redirects_and_gives_files_to_the_task_user() {
     let server = serve().await;
-    let mut world = World::new().await;
-    let mut spec = world.spec(Kind::Process, "fetch", "bin/tool a; ./script; ls tools.tgz");
+    let mut env = TestEnv::new().await;
+    let mut spec = env.spec(
+        ContainerizerKind::Process,
+        "fetch",
+        "bin/tool a; ./script; ls tools.tgz",
+    );
     spec.user = Some("nobody".into());
     spec.command.uris = vec![
         uri(format!("{server}/a/tools.tgz").replace("http", "HTTP")),
@@ -65,9 +69,9 @@ async fn archives_behind_redirects_and_executables_belong_to_the_user() {
             ..uri(format!("{server}/script"))
         },
     ];
-    let end = world.run(&spec).await;
+    let termination = env.run(&spec).await;
     let output = read(spec.sandbox.join("stdout"));
-    assert_eq!(output, "tool a\nscript\ntools.tgz\n", "{end:?}");
+    assert_eq!(output, "tool a\nscript\ntools.tgz\n", "{termination:?}");
     use std::os::unix::fs::MetadataExt;
     for name in ["bin", "bin/tool", "script", "tools.tgz"] {
         let owner = std::fs::metadata(spec.sandbox.join(name)).map(|it| it.uid());
@@ -78,9 +82,9 @@ async fn archives_behind_redirects_and_executables_belong_to_the_user() {
 /// The file name includes the query, as in Mesos. The file is unpacked if either that name or the
 /// URL's path ends like an archive.
 #[tokio::test]
-async fn queries_belong_to_the_name() {
+async fn file_name_includes_the_query_string() {
     let server = serve().await;
-    let mut world = World::new().await;
+    let mut env = TestEnv::new().await;
     let named = |value: &str, name: Option<&str>| Uri {
         output_file: name.map(str::to_owned),
         ..uri(format!("{server}{value}"))
@@ -112,23 +116,24 @@ async fn queries_belong_to_the_name() {
             "bin in stderr stdout",
         ),
     ] {
-        let mut spec = world.spec(Kind::Process, id, "echo $(ls)");
+        let mut spec = env.spec(ContainerizerKind::Process, id, "echo $(ls)");
         spec.command.uris = vec![uri];
-        let end = world.run(&spec).await;
+        let termination = env.run(&spec).await;
         let output = read(spec.sandbox.join("stdout"));
-        assert_eq!(output, format!("{expected}\n"), "{id}: {end:?}");
+        assert_eq!(output, format!("{expected}\n"), "{id}: {termination:?}");
     }
 }
 
 #[tokio::test]
-async fn failures_fail_the_launch_and_name_the_uri() {
+async fn fetch_failure_fails_the_launch_and_names_the_uri() {
     let server = serve().await;
-    let mut world = World::with(|it| it.fetch.stall = Duration::from_millis(200)).await;
-    let secret = world.work.path().join("secret");
+    let mut env =
+        TestEnv::with_config(|it| it.fetch.stall_timeout = Duration::from_millis(200)).await;
+    let secret = env.work_dir.path().join("secret");
     std::fs::write(&secret, "for root only").expect("write");
     let mode = std::os::unix::fs::PermissionsExt::from_mode(0o600);
     std::fs::set_permissions(&secret, mode).expect("chmod");
-    for (at, (value, cause)) in [
+    for (index, (value, cause)) in [
         (format!("{server}/none"), "404 Not Found"),
         (format!("{server}/teapot"), "418"),
         (format!("{server}/loop"), "redirect"),
@@ -138,11 +143,11 @@ async fn failures_fail_the_launch_and_name_the_uri() {
     .into_iter()
     .enumerate()
     {
-        let mut spec = world.spec(Kind::Process, &format!("fail{at}"), "true");
+        let mut spec = env.spec(ContainerizerKind::Process, &format!("fail{index}"), "true");
         spec.user = Some("nobody".into());
         spec.command.uris = vec![uri(value.clone())];
-        world.containerizer.launch(spec).await.expect("launch");
-        match world.next().await {
+        env.containerizer.launch(spec).await.expect("launch");
+        match env.next_event().await {
             ContainerEvent::LaunchFailed { class, message, .. } => {
                 assert_eq!(class, FailureClass::Fetch);
                 assert!(
@@ -156,14 +161,18 @@ async fn failures_fail_the_launch_and_name_the_uri() {
 }
 
 #[tokio::test]
-async fn a_program_of_the_machine_stays_one() {
-    let mut world = World::new().await;
-    let program = world.work.path().join("hello");
+async fn local_executable_keeps_its_mode() {
+    let mut env = TestEnv::new().await;
+    let program = env.work_dir.path().join("hello");
     std::fs::write(&program, "#!/bin/sh\necho hello\n").expect("write");
     let mode = std::os::unix::fs::PermissionsExt::from_mode(0o755);
     std::fs::set_permissions(&program, mode).expect("chmod");
-    let mut spec = world.spec(Kind::Process, "copy", "./hello");
+    let mut spec = env.spec(ContainerizerKind::Process, "copy", "./hello");
     spec.command.uris = vec![uri(program.to_string_lossy().into_owned())];
-    let end = world.run(&spec).await;
-    assert_eq!(read(spec.sandbox.join("stdout")), "hello\n", "{end:?}");
+    let termination = env.run(&spec).await;
+    assert_eq!(
+        read(spec.sandbox.join("stdout")),
+        "hello\n",
+        "{termination:?}"
+    );
 }

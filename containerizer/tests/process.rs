@@ -4,17 +4,17 @@
 
 mod common;
 
+use common::{TestEnv, cgroup2_mount, cpu_seconds, eventually, is_running, read};
 use std::{path::Path, time::Duration};
 use tepui_containerizer::{
-    ContainerEvent, ContainerSpec, Exit, FailureClass, Kind, Limit, Limitation, LogBounds,
-    RecoveredState,
+    ContainerEvent, ContainerSpec, ContainerizerKind, Exit, FailureClass, Limitation, LogLimits,
+    RecoveredState, ResourceLimit,
 };
 use tepui_model::wire;
-use common::{World, eventually, is_running, read, unified, used};
 
 #[tokio::test]
-async fn exit_states_and_words() {
-    let mut world = World::new().await;
+async fn reports_exit_status_and_message() {
+    let mut env = TestEnv::new().await;
     for (id, command, exit, message) in [
         (
             "ok",
@@ -35,47 +35,48 @@ async fn exit_states_and_words() {
             "Command terminated with signal Killed",
         ),
     ] {
-        let spec = world.spec(Kind::Process, id, command);
-        let end = world.run(&spec).await;
-        assert_eq!((end.exit, end.message.as_str()), (exit, message));
-        assert!(!end.killed && end.limitation.is_none());
-        world
-            .containerizer
+        let spec = env.spec(ContainerizerKind::Process, id, command);
+        let termination = env.run(&spec).await;
+        assert_eq!(
+            (termination.exit, termination.message.as_str()),
+            (exit, message)
+        );
+        assert!(!termination.killed && termination.limitation.is_none());
+        env.containerizer
             .remove(&spec.container_id)
             .await
             .expect("remove");
-        world
-            .containerizer
+        env.containerizer
             .remove(&spec.container_id)
             .await
             .expect("remove twice");
     }
-    assert!(world.containerizer.containers().is_empty());
-    let runtime = world.config.runtime_dir.clone();
-    let left = || std::fs::read_dir(&runtime).expect("read").flatten();
-    let is_aside = |it: std::fs::DirEntry| it.path().extension().is_some_and(|it| it == "gone");
-    assert!(left().all(is_aside), "runtime files are left");
+    assert!(env.containerizer.containers().is_empty());
+    let runtime = env.config.runtime_dir.clone();
+    let entries = || std::fs::read_dir(&runtime).expect("read").flatten();
+    let is_trashed = |it: std::fs::DirEntry| it.path().extension().is_some_and(|it| it == "gone");
+    assert!(entries().all(is_trashed), "runtime files are left");
     // The next agent deletes what this one has not come to, whatever its name and content.
     std::fs::create_dir(runtime.join("x".repeat(200) + ".gone")).expect("create");
-    world.restart().await;
-    world.containerizer.recover(&[]).await.expect("recover");
-    eventually("runtime files are gone", || left().count() == 0).await;
+    env.restart().await;
+    env.containerizer.recover(&[]).await.expect("recover");
+    eventually("runtime files are gone", || entries().count() == 0).await;
 }
 
 /// People look there first, whatever it was that failed.
 #[tokio::test]
-async fn what_failed_stands_in_the_sandbox() {
-    let mut world = World::new().await;
-    let plain = |id: &str| world.spec(Kind::Process, id, "true");
+async fn launch_failure_is_written_to_sandbox_stderr() {
+    let mut env = TestEnv::new().await;
+    let plain = |id: &str| env.spec(ContainerizerKind::Process, id, "true");
     let mut user = plain("user");
     user.user = Some("no-such-user".into());
-    let mut first = plain("first");
-    first.user = Some("nobody".into());
+    let mut realtime = plain("first");
+    realtime.user = Some("nobody".into());
     let priority = wire::r_limit_info::RLimit {
         r#type: Some(wire::r_limit_info::r_limit::Type::RlmtRtprio as i32),
         ..Default::default()
     };
-    first.container = Some(wire::ContainerInfo {
+    realtime.container = Some(wire::ContainerInfo {
         r#type: wire::container_info::Type::Mesos as i32,
         rlimit_info: Some(wire::RLimitInfo {
             rlimits: vec![priority],
@@ -97,88 +98,93 @@ async fn what_failed_stands_in_the_sandbox() {
     std::fs::write(&program, "#!/no/such/interpreter\n").expect("write");
     let mode = std::os::unix::fs::PermissionsExt::from_mode(0o755);
     std::fs::set_permissions(program, mode).expect("chmod");
-    for (spec, named) in [
+    for (spec, expected) in [
         (user, "no-such-user"),
-        (first, "RLMT_RTPRIO of user 'nobody'"),
+        (realtime, "RLMT_RTPRIO of user 'nobody'"),
         (file, "/no/such/archive.tgz"),
         (volume, "/no/such/volume"),
         (script, "the interpreter of ./run"),
     ] {
         let stderr = spec.sandbox.join("stderr");
-        world.containerizer.launch(spec).await.expect("launch");
-        let event = world.next().await;
+        env.containerizer.launch(spec).await.expect("launch");
+        let event = env.next_event().await;
         let ContainerEvent::LaunchFailed { message, .. } = event else {
             panic!("{event:?}");
         };
-        assert!(message.contains(named), "{message}");
+        assert!(message.contains(expected), "{message}");
         assert_eq!(read(stderr), format!("{message}\n"));
     }
 }
 
 /// A grandchild in a session of its own, its parent gone.
-fn daemon(marker: &str) -> String {
+fn daemonizing_command(marker: &str) -> String {
     format!("setsid sh -c 'trap \"\" TERM; sleep {marker} & exec sleep {marker}' & sleep {marker}")
 }
 
-async fn grandchild_dies(namespaces: bool, marker: &str) {
-    let mut world = World::with(|it| {
+async fn assert_grandchildren_are_killed(namespaces: bool, marker: &str) {
+    let mut env = TestEnv::with_config(|it| {
         let process = it.process.as_mut().expect("set");
         process.namespaces = namespaces;
     })
     .await;
-    let spec = world.spec(Kind::Process, "tree", &daemon(marker));
-    world.launch(&spec).await;
+    let spec = env.spec(
+        ContainerizerKind::Process,
+        "tree",
+        &daemonizing_command(marker),
+    );
+    env.launch(&spec).await;
     eventually("the grandchild runs", || is_running(marker)).await;
     let grace = Duration::from_millis(100);
-    world
-        .containerizer
+    env.containerizer
         .kill(&spec.container_id, Some(grace))
         .await
         .expect("kill");
-    let end = world.exited().await;
-    assert!(end.killed, "{end:?}");
+    let termination = env.wait_exited().await;
+    assert!(termination.killed, "{termination:?}");
     assert!(!is_running(marker), "a grandchild is left");
     // And without a kill: the end of the first process ends all.
     let marker = &format!("{marker}9");
-    let command = format!("{} & sleep 0.2; exit 7", daemon(marker));
-    let spec = world.spec(Kind::Process, "end", &command);
-    let end = world.run(&spec).await;
-    assert_eq!(end.exit, Exit::Code(7));
+    let command = format!("{} & sleep 0.2; exit 7", daemonizing_command(marker));
+    let spec = env.spec(ContainerizerKind::Process, "end", &command);
+    let termination = env.run(&spec).await;
+    assert_eq!(termination.exit, Exit::Code(7));
     assert!(!is_running(marker), "a grandchild is left");
 }
 
 #[tokio::test]
 async fn grandchildren_die_in_namespaces() {
-    grandchild_dies(true, "100111").await;
+    assert_grandchildren_are_killed(true, "100111").await;
 }
 
 #[tokio::test]
 async fn grandchildren_die_without_namespaces() {
-    grandchild_dies(false, "100222").await;
+    assert_grandchildren_are_killed(false, "100222").await;
 }
 
 #[tokio::test]
-async fn grace_is_given_and_can_only_shrink() {
-    let mut world = World::new().await;
-    let polite = "trap 'echo bye; exit 5' TERM; echo up; while true; do sleep 0.05; done";
-    let spec = world.spec(Kind::Process, "polite", polite);
-    world.launch(&spec).await;
+async fn grace_period_is_honored_and_can_only_shrink() {
+    let mut env = TestEnv::new().await;
+    let graceful = "trap 'echo bye; exit 5' TERM; echo up; while true; do sleep 0.05; done";
+    let spec = env.spec(ContainerizerKind::Process, "polite", graceful);
+    env.launch(&spec).await;
     eventually("it is up", || {
         read(spec.sandbox.join("stdout")).contains("up")
     })
     .await;
-    world
-        .containerizer
+    env.containerizer
         .kill(&spec.container_id, None)
         .await
         .expect("kill");
-    let end = world.exited().await;
-    assert_eq!((end.exit, end.killed), (Exit::Code(5), true));
+    let termination = env.wait_exited().await;
+    assert_eq!(
+        (termination.exit, termination.killed),
+        (Exit::Code(5), true)
+    );
     assert_eq!(read(spec.sandbox.join("stdout")), "up\nbye\n");
 
     let stubborn = "trap '' TERM; echo up; while true; do sleep 0.05; done";
-    let spec = world.spec(Kind::Process, "stubborn", stubborn);
-    world.launch(&spec).await;
+    let spec = env.spec(ContainerizerKind::Process, "stubborn", stubborn);
+    env.launch(&spec).await;
     eventually("it is up", || {
         read(spec.sandbox.join("stdout")).contains("up")
     })
@@ -186,20 +192,22 @@ async fn grace_is_given_and_can_only_shrink() {
     let id = &spec.container_id;
     for grace in [3600, 7200] {
         let grace = Some(Duration::from_secs(grace));
-        world.containerizer.kill(id, grace).await.expect("kill");
+        env.containerizer.kill(id, grace).await.expect("kill");
     }
-    world
-        .containerizer
+    env.containerizer
         .kill(id, Some(Duration::from_millis(50)))
         .await
         .expect("kill");
-    let end = world.exited().await;
-    assert_eq!((end.exit, end.killed), (Exit::Signal(9), true));
+    let termination = env.wait_exited().await;
+    assert_eq!(
+        (termination.exit, termination.killed),
+        (Exit::Signal(9), true)
+    );
 }
 
 /// The shell dies of the signal at once; what it has started closes down.
-async fn everybody_has_the_grace(namespaces: bool) {
-    let mut world = World::with(|it| {
+async fn assert_grace_period_covers_all_processes(namespaces: bool) {
+    let mut env = TestEnv::with_config(|it| {
         let process = it.process.as_mut().expect("set");
         process.namespaces = namespaces;
     })
@@ -223,102 +231,108 @@ async fn everybody_has_the_grace(namespaces: bool) {
             format!("sh -c '{server}' & P=$!; {wait}; kill -STOP $P $$"),
         ),
     ] {
-        let spec = world.spec(Kind::Process, id, &command);
+        let spec = env.spec(ContainerizerKind::Process, id, &command);
         let stdout = spec.sandbox.join("stdout");
-        world.launch(&spec).await;
+        env.launch(&spec).await;
         eventually("it is up", || read(&stdout).contains("up")).await;
         // Nobody would wait for the end of this one.
         let grace = Some(Duration::from_secs(3600));
-        let kill = world.containerizer.kill(&spec.container_id, grace).await;
+        let kill = env.containerizer.kill(&spec.container_id, grace).await;
         kill.expect("kill");
-        let end = world.exited().await;
-        assert!(end.killed, "{id}: {end:?}");
+        let termination = env.wait_exited().await;
+        assert!(termination.killed, "{id}: {termination:?}");
         assert_eq!(read(&stdout), "up\nclosing\nclosed\n", "{id}");
     }
     // The grace is an end for them, too, and a second kill can shorten it.
     let stubborn = "sh -c 'trap \"\" TERM; echo up; while :; do sleep 0.05; done'; true";
-    let spec = world.spec(Kind::Process, "stubborn", stubborn);
-    world.launch(&spec).await;
+    let spec = env.spec(ContainerizerKind::Process, "stubborn", stubborn);
+    env.launch(&spec).await;
     let stdout = spec.sandbox.join("stdout");
     eventually("it is up", || read(&stdout).contains("up")).await;
     for grace in [3_600_000, 100] {
         let grace = Some(Duration::from_millis(grace));
-        let kill = world.containerizer.kill(&spec.container_id, grace).await;
+        let kill = env.containerizer.kill(&spec.container_id, grace).await;
         kill.expect("kill");
     }
-    let end = world.exited().await;
-    assert_eq!((end.exit, end.killed), (Exit::Signal(15), true));
+    let termination = env.wait_exited().await;
+    assert_eq!(
+        (termination.exit, termination.killed),
+        (Exit::Signal(15), true)
+    );
 }
 
 #[tokio::test]
-async fn everybody_has_the_grace_in_namespaces() {
-    everybody_has_the_grace(true).await;
+async fn grace_period_covers_all_processes_in_namespaces() {
+    assert_grace_period_covers_all_processes(true).await;
 }
 
 #[tokio::test]
-async fn everybody_has_the_grace_without_namespaces() {
-    everybody_has_the_grace(false).await;
+async fn grace_period_covers_all_processes_without_namespaces() {
+    assert_grace_period_covers_all_processes(false).await;
 }
 
 #[tokio::test]
-async fn the_completion_time_is_kept_by_the_shim() {
-    let mut world = World::new().await;
-    let mut spec = world.spec(Kind::Process, "late", "sleep 1000");
+async fn shim_enforces_max_completion_time() {
+    let mut env = TestEnv::new().await;
+    let mut spec = env.spec(ContainerizerKind::Process, "late", "sleep 1000");
     spec.max_completion_time = Some(Duration::from_millis(100));
-    let end = world.run(&spec).await;
-    assert_eq!(end.limitation, Some(Limitation::CompletionTime));
-    assert!(!end.killed, "{end:?}");
+    let termination = env.run(&spec).await;
+    assert_eq!(termination.limitation, Some(Limitation::CompletionTime));
+    assert!(!termination.killed, "{termination:?}");
 }
 
 #[tokio::test]
-async fn over_the_memory_limit() {
-    let mut world = World::new().await;
+async fn oom_kill_is_reported_as_memory_limitation() {
+    let mut env = TestEnv::new().await;
     // The shell itself grows; and in the second case a child that the task does not mind.
     let hog = "x=x; while true; do x=$x$x; done";
     for (id, command) in [
         ("hog", hog.to_owned()),
         ("child", format!("sh -c '{hog}'; sleep 1000")),
     ] {
-        let mut spec = world.spec(Kind::Process, id, &command);
+        let mut spec = env.spec(ContainerizerKind::Process, id, &command);
         spec.amounts.mem = 32.0;
-        let end = world.run(&spec).await;
+        let termination = env.run(&spec).await;
         assert_eq!(
-            end.limitation,
+            termination.limitation,
             Some(Limitation::Memory {
                 limit_bytes: 32 << 20
             }),
-            "{end:?}"
+            "{termination:?}"
         );
-        assert!(!end.killed && end.message.contains("32MB"), "{end:?}");
+        assert!(
+            !termination.killed && termination.message.contains("32MB"),
+            "{termination:?}"
+        );
     }
 }
 
 #[tokio::test]
-async fn a_tenth_of_a_processor_is_a_tenth() {
-    let mut world = World::new().await;
-    let mut spec = world.spec(Kind::Process, "tenth", "while true; do :; done");
+async fn cpu_quota_is_enforced() {
+    let mut env = TestEnv::new().await;
+    let mut spec = env.spec(
+        ContainerizerKind::Process,
+        "tenth",
+        "while true; do :; done",
+    );
     // So little that a busy machine gives it, too.
     spec.amounts.cpus = 0.1;
-    world.launch(&spec).await;
+    env.launch(&spec).await;
     let id = spec.container_id.clone();
     // Not by the clock of a busy machine: in each period that it ran in, the task may have
     // used 10 ms at most (and one slice of a period more).
     let usage = loop {
-        let usage = world
-            .containerizer
-            .statistics(&id)
-            .await
-            .expect("statistics");
+        let usage = env.containerizer.statistics(&id).await.expect("statistics");
         if usage.cpus_nr_throttled.unwrap_or(0) >= 10 {
             break usage;
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     };
-    let used = used(&usage);
+    let cpu_time = cpu_seconds(&usage);
     let periods = f64::from(usage.cpus_nr_periods.unwrap_or(0));
     assert!(
-        used <= (periods + 1.0) * 0.01 * 1.15,
-        "{used} s in {periods} periods"
+        cpu_time <= (periods + 1.0) * 0.01 * 1.15,
+        "{cpu_time} s in {periods} periods"
     );
     assert_eq!(
         (usage.cpus_limit, usage.cpus_soft_limit),
@@ -326,158 +340,173 @@ async fn a_tenth_of_a_processor_is_a_tenth() {
     );
     assert_eq!(usage.mem_limit_bytes, Some(64 << 20));
     assert!(usage.processes.unwrap_or(0) >= 1 && usage.mem_total_bytes.unwrap_or(0) > 0);
-    world.containerizer.destroy(&id).await.expect("destroy");
-    world.exited().await;
+    env.containerizer.destroy(&id).await.expect("destroy");
+    env.wait_exited().await;
 }
 
 /// An agent that ends leaves no cgroups, but for those of tasks that live on.
 #[tokio::test]
-async fn an_agent_without_tasks_leaves_no_groups() {
-    let mut world = World::with(|it| it.process.as_mut().expect("set").enable_cfs = false).await;
-    let ours = |controller: &str| {
+async fn shutdown_without_tasks_removes_cgroups() {
+    let mut env =
+        TestEnv::with_config(|it| it.process.as_mut().expect("set").enable_cfs = false).await;
+    let owner_dirs = |controller: &str| {
         let root = Path::new("/sys/fs/cgroup").join(controller);
-        root.join("tepui-test").join(&world.config.owner)
+        root.join("tepui-test").join(&env.config.owner)
     };
-    let ours = ["memory", "pids", "devices", "."].map(ours);
-    let short = world.spec(Kind::Process, "short", "true");
-    assert_eq!(world.run(&short).await.exit, Exit::Code(0));
-    let removed = world.containerizer.remove(&short.container_id).await;
+    let owner_dirs = ["memory", "pids", "devices", "."].map(owner_dirs);
+    let short = env.spec(ContainerizerKind::Process, "short", "true");
+    assert_eq!(env.run(&short).await.exit, Exit::Code(0));
+    let removed = env.containerizer.remove(&short.container_id).await;
     removed.expect("remove");
-    assert!(!ours.iter().any(|it| it.join(&short.container_id).exists()));
-    let long = world.spec(Kind::Process, "long", "sleep 1000");
-    world.launch(&long).await;
-    assert!(ours.iter().any(|it| it.exists()));
-    world.containerizer.detach();
-    assert!(ours.iter().any(|it| it.join(&long.container_id).exists()));
-    world.restart().await;
+    assert!(
+        !owner_dirs
+            .iter()
+            .any(|it| it.join(&short.container_id).exists())
+    );
+    let long = env.spec(ContainerizerKind::Process, "long", "sleep 1000");
+    env.launch(&long).await;
+    assert!(owner_dirs.iter().any(|it| it.exists()));
+    env.containerizer.detach();
+    assert!(
+        owner_dirs
+            .iter()
+            .any(|it| it.join(&long.container_id).exists())
+    );
+    env.restart().await;
     let ids = [long.container_id];
-    world.containerizer.recover(&ids).await.expect("recover");
-    let destroyed = world.containerizer.destroy(&ids[0]).await;
+    env.containerizer.recover(&ids).await.expect("recover");
+    let destroyed = env.containerizer.destroy(&ids[0]).await;
     destroyed.expect("destroy");
-    world.exited().await;
-    world.containerizer.remove(&ids[0]).await.expect("remove");
-    world.containerizer.detach();
-    let left: Vec<_> = ours.iter().filter(|it| it.exists()).collect();
-    assert!(left.is_empty(), "{left:?}");
+    env.wait_exited().await;
+    env.containerizer.remove(&ids[0]).await.expect("remove");
+    env.containerizer.detach();
+    let remaining: Vec<_> = owner_dirs.iter().filter(|it| it.exists()).collect();
+    assert!(remaining.is_empty(), "{remaining:?}");
 }
 
 #[tokio::test]
-async fn a_limit_is_told_where_there_is_one() {
-    let mut world = World::with(|it| {
+async fn statistics_report_only_enforced_limits() {
+    let mut env = TestEnv::with_config(|it| {
         let process = it.process.as_mut().expect("set");
         process.enable_cfs = false;
     })
     .await;
-    let mut free = world.spec(Kind::Process, "free", "sleep 1000");
-    free.amounts.disk = 10.0;
-    let mut limited = world.spec(Kind::Process, "limited", "sleep 1000");
-    limited.amounts.cpus_limit = Some(Limit::At(2.0));
-    let mut endless = world.spec(Kind::Process, "endless", "sleep 1000");
-    endless.amounts.cpus_limit = Some(Limit::Infinite);
-    for (spec, limit) in [(free, None), (limited, Some(2.0)), (endless, None)] {
-        world.launch(&spec).await;
-        let usage = world.containerizer.statistics(&spec.container_id).await;
+    let mut no_limit = env.spec(ContainerizerKind::Process, "free", "sleep 1000");
+    no_limit.amounts.disk = 10.0;
+    let mut limited = env.spec(ContainerizerKind::Process, "limited", "sleep 1000");
+    limited.amounts.cpus_limit = Some(ResourceLimit::At(2.0));
+    let mut infinite = env.spec(ContainerizerKind::Process, "endless", "sleep 1000");
+    infinite.amounts.cpus_limit = Some(ResourceLimit::Infinite);
+    for (spec, limit) in [(no_limit, None), (limited, Some(2.0)), (infinite, None)] {
+        env.launch(&spec).await;
+        let usage = env.containerizer.statistics(&spec.container_id).await;
         let usage = usage.expect("statistics");
         assert_eq!(
             (usage.cpus_limit, usage.cpus_soft_limit),
             (limit, Some(1.0))
         );
         assert_eq!(usage.disk_limit_bytes, None);
-        let destroyed = world.containerizer.destroy(&spec.container_id).await;
+        let destroyed = env.containerizer.destroy(&spec.container_id).await;
         destroyed.expect("destroy");
-        world.exited().await;
+        env.wait_exited().await;
     }
 }
 
 #[tokio::test]
-async fn tasks_survive_the_agent_and_their_ends_are_found() {
-    let mut world = World::new().await;
-    let lives = world.spec(Kind::Process, "lives", "while true; do sleep 0.05; done");
-    let before = world.launch(&lives).await;
-    let ends = ContainerSpec {
+async fn tasks_survive_agent_restart_and_exits_are_recovered() {
+    let mut env = TestEnv::new().await;
+    let running = env.spec(
+        ContainerizerKind::Process,
+        "lives",
+        "while true; do sleep 0.05; done",
+    );
+    let before = env.launch(&running).await;
+    let exiting = ContainerSpec {
         last_output: 14,
-        ..world.spec(
-            Kind::Process,
+        ..env.spec(
+            ContainerizerKind::Process,
             "ends",
             "while [ ! -e stop ]; do sleep 0.02; done; echo first; echo second; echo third >&2; exit 42",
         )
     };
-    world.launch(&ends).await;
-    let orphan = world.spec(Kind::Process, "orphan", "sleep 100333");
-    world.launch(&orphan).await;
+    env.launch(&exiting).await;
+    let orphan = env.spec(ContainerizerKind::Process, "orphan", "sleep 100333");
+    env.launch(&orphan).await;
     eventually("the orphan runs", || is_running("100333")).await;
-    world.containerizer.detach();
-    std::fs::write(ends.sandbox.join("stop"), "").expect("write");
-    let exit = world
+    env.containerizer.detach();
+    std::fs::write(exiting.sandbox.join("stop"), "").expect("write");
+    let exit = env
         .config
         .runtime_dir
-        .join(&ends.container_id)
+        .join(&exiting.container_id)
         .join("exit");
     eventually("the shim has written the status", || exit.exists()).await;
-    world.restart().await;
+    env.restart().await;
     let ids = [
-        lives.container_id.clone(),
-        ends.container_id.clone(),
+        running.container_id.clone(),
+        exiting.container_id.clone(),
         "never-was".into(),
     ];
-    let found = world.containerizer.recover(&ids).await.expect("recover");
-    assert_eq!(found[0].state, RecoveredState::Running(before));
+    let recovered = env.containerizer.recover(&ids).await.expect("recover");
+    assert_eq!(recovered[0].state, RecoveredState::Running(before));
     // What only its launch needed was forgotten, the variables first.
-    let kept = found[0].spec.clone().expect("a specification");
-    assert!(kept.environment.is_empty() && !lives.environment.is_empty());
-    let environment = lives.environment.clone();
+    let stored = recovered[0].spec.clone().expect("a specification");
+    assert!(stored.environment.is_empty() && !running.environment.is_empty());
+    let environment = running.environment.clone();
     assert_eq!(
         ContainerSpec {
             environment,
-            ..kept
+            ..stored
         },
-        lives
+        running
     );
-    match &found[1].state {
-        RecoveredState::Exited(end) => {
-            assert_eq!((end.exit, end.killed), (Exit::Code(42), false));
-            assert_eq!(end.last_output, b"second\nthird\n");
+    match &recovered[1].state {
+        RecoveredState::Exited(termination) => {
+            assert_eq!(
+                (termination.exit, termination.killed),
+                (Exit::Code(42), false)
+            );
+            assert_eq!(termination.last_output, b"second\nthird\n");
         }
         other => panic!("{other:?}"),
     }
-    assert_eq!(found[2].state, RecoveredState::Gone);
+    assert_eq!(recovered[2].state, RecoveredState::Gone);
     assert!(!is_running("100333"), "the orphan is left");
     // The living one is attached: a kill works and its end arrives.
-    world
-        .containerizer
-        .kill(&lives.container_id, None)
+    env.containerizer
+        .kill(&running.container_id, None)
         .await
         .expect("kill");
-    let end = world.exited().await;
-    assert!(end.killed, "{end:?}");
+    let termination = env.wait_exited().await;
+    assert!(termination.killed, "{termination:?}");
     // Until it is removed, its end is found again and again.
-    world.restart().await;
-    let found = world
-        .containerizer
-        .recover(&ids[..1])
-        .await
-        .expect("recover");
-    assert_eq!(found[0].state, RecoveredState::Exited(end));
+    env.restart().await;
+    let recovered = env.containerizer.recover(&ids[..1]).await.expect("recover");
+    assert_eq!(recovered[0].state, RecoveredState::Exited(termination));
 }
 
 /// Somebody removed the work folder while no agent was there: nothing on the disk tells of the
 /// task any more, and no cgroup does.
-async fn tasks_without_files_are_ended(namespaces: bool, marker: &str) {
-    let bare = |it: &mut tepui_containerizer::Config| {
+async fn assert_orphans_without_files_are_killed(namespaces: bool, marker: &str) {
+    let without_cgroups = |it: &mut tepui_containerizer::ContainerizerConfig| {
         let process = it.process.as_mut().expect("set");
         process.cgroups_hierarchy = None;
         process.namespaces = namespaces;
     };
-    let mut world = World::with(bare).await;
-    let mut other = World::with(bare).await;
-    let theirs = other.spec(Kind::Process, "theirs", &format!("sleep {marker}8"));
-    other.launch(&theirs).await;
-    let family = format!("setsid sleep {marker} & sleep {marker}");
-    let spec = world.spec(Kind::Process, "stray", &family);
-    world.launch(&spec).await;
+    let mut env = TestEnv::with_config(without_cgroups).await;
+    let mut other = TestEnv::with_config(without_cgroups).await;
+    let other_task = other.spec(
+        ContainerizerKind::Process,
+        "theirs",
+        &format!("sleep {marker}8"),
+    );
+    other.launch(&other_task).await;
+    let command = format!("setsid sleep {marker} & sleep {marker}");
+    let spec = env.spec(ContainerizerKind::Process, "stray", &command);
+    env.launch(&spec).await;
     eventually("it runs", || is_running(marker)).await;
-    world.containerizer.detach();
-    for entry in std::fs::read_dir(world.work.path())
+    env.containerizer.detach();
+    for entry in std::fs::read_dir(env.work_dir.path())
         .expect("read")
         .flatten()
     {
@@ -485,8 +514,8 @@ async fn tasks_without_files_are_ended(namespaces: bool, marker: &str) {
             std::fs::remove_dir_all(entry.path()).expect("remove");
         }
     }
-    world.restart().await;
-    world.containerizer.recover(&[]).await.expect("recover");
+    env.restart().await;
+    env.containerizer.recover(&[]).await.expect("recover");
     assert!(!is_running(marker), "the task is left");
     assert!(
         is_running(&format!("{marker}8")),
@@ -495,21 +524,21 @@ async fn tasks_without_files_are_ended(namespaces: bool, marker: &str) {
 }
 
 #[tokio::test]
-async fn tasks_without_files_are_ended_in_namespaces() {
-    tasks_without_files_are_ended(true, "100666").await;
+async fn orphans_without_files_are_killed_in_namespaces() {
+    assert_orphans_without_files_are_killed(true, "100666").await;
 }
 
 #[tokio::test]
-async fn tasks_without_files_are_ended_without_namespaces() {
-    tasks_without_files_are_ended(false, "100888").await;
+async fn orphans_without_files_are_killed_without_namespaces() {
+    assert_orphans_without_files_are_killed(false, "100888").await;
 }
 
 /// In a bare root entered by `chroot`, `/` is no mount point, and the kernel makes no mount
 /// namespace of use: what cannot be had must not be offered.
 #[test]
-fn what_a_chroot_does_not_allow_is_not_offered() {
+fn probe_reports_no_namespaces_in_chroot_or_without_cap_sys_admin() {
     let root = tempfile::tempdir().expect("a temporary directory");
-    let shim = common::shim();
+    let shim = common::shim_path();
     let libraries = std::process::Command::new("ldd").arg(&shim).output();
     let libraries = String::from_utf8(libraries.expect("run ldd").stdout).expect("text");
     let files = libraries
@@ -535,23 +564,23 @@ fn what_a_chroot_does_not_allow_is_not_offered() {
 
 /// Filters of system calls that are older than `clone3` refuse it, and allow what else makes namespaces.
 #[test]
-fn a_namespace_that_tasks_are_not_forked_into_is_not_offered() {
-    let word = |code, value, no| libc::sock_filter {
+fn probe_omits_pid_namespace_without_clone3() {
+    let instruction = |code, value, jump_if_false| libc::sock_filter {
         code: code as u16,
         jt: 0,
-        jf: no,
+        jf: jump_if_false,
         k: value as u32,
     };
     let mut filter = [
-        word(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0),
-        word(libc::BPF_JMP | libc::BPF_JEQ, libc::SYS_clone3, 1),
-        word(libc::BPF_RET, libc::SECCOMP_RET_ERRNO.into(), 0),
-        word(libc::BPF_RET, libc::SECCOMP_RET_ALLOW.into(), 0),
+        instruction(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0),
+        instruction(libc::BPF_JMP | libc::BPF_JEQ, libc::SYS_clone3, 1),
+        instruction(libc::BPF_RET, libc::SECCOMP_RET_ERRNO.into(), 0),
+        instruction(libc::BPF_RET, libc::SECCOMP_RET_ALLOW.into(), 0),
     ];
     filter[2].k |= libc::ENOSYS as u32;
-    let mut command = std::process::Command::new(common::shim());
+    let mut command = std::process::Command::new(common::shim_path());
     command.arg("probe");
-    let refuse = move || {
+    let install_filter = move || {
         let program = libc::sock_fprog {
             len: filter.len() as u16,
             filter: filter.as_mut_ptr(),
@@ -563,24 +592,23 @@ fn a_namespace_that_tasks_are_not_forked_into_is_not_offered() {
         }
     };
     // SAFETY: between fork and exec it makes one system call, and takes no memory.
-    unsafe { std::os::unix::process::CommandExt::pre_exec(&mut command, refuse) };
+    unsafe { std::os::unix::process::CommandExt::pre_exec(&mut command, install_filter) };
     let output = command.output().expect("run the probe");
     assert_eq!(String::from_utf8_lossy(&output.stdout), "mount\n");
 }
 
 #[tokio::test]
-async fn a_killed_shim_takes_the_task_along() {
-    let mut world = World::new().await;
-    let spec = world.spec(
-        Kind::Process,
+async fn killing_the_shim_kills_the_task() {
+    let mut env = TestEnv::new().await;
+    let spec = env.spec(
+        ContainerizerKind::Process,
         "shimless",
         "setsid sleep 100444 & sleep 100444",
     );
-    world.launch(&spec).await;
+    env.launch(&spec).await;
     eventually("it runs", || is_running("100444")).await;
     let state = read(
-        world
-            .config
+        env.config
             .runtime_dir
             .join(&spec.container_id)
             .join("state"),
@@ -591,62 +619,61 @@ async fn a_killed_shim_takes_the_task_along() {
         .expect("pid of the shim");
     // SAFETY: plain system call on a process of this test.
     unsafe { libc::kill(shim, libc::SIGKILL) };
-    let end = world.exited().await;
-    assert_eq!(end.exit, Exit::Unknown);
+    let termination = env.wait_exited().await;
+    assert_eq!(termination.exit, Exit::Unknown);
     eventually("all are dead", || !is_running("100444")).await;
 }
 
 /// The one that forks the others is nobody's parent that counts.
 #[tokio::test]
-async fn the_shim_that_waits_may_be_killed() {
-    let mut world = World::new().await;
+async fn fork_server_is_restarted_after_being_killed() {
+    let mut env = TestEnv::new().await;
     let command = "while [ ! -e stop ]; do sleep 0.02; done; exit 3";
-    let lives = world.spec(Kind::Process, "lives", command);
-    world.launch(&lives).await;
-    let runtime = world.config.runtime_dir.to_string_lossy().into_owned();
-    let waiting = || {
-        let is_ours = |it: &procfs::process::Process| {
-            let words = it.cmdline().unwrap_or_default();
-            matches!(&words[..], [_, mode, room] if mode == "ready" && room.starts_with(&runtime))
+    let running = env.spec(ContainerizerKind::Process, "lives", command);
+    env.launch(&running).await;
+    let runtime = env.config.runtime_dir.to_string_lossy().into_owned();
+    let fork_server_pid = || {
+        let is_fork_server = |it: &procfs::process::Process| {
+            let args = it.cmdline().unwrap_or_default();
+            matches!(&args[..], [_, mode, placeholder] if mode == "ready" && placeholder.starts_with(&runtime))
         };
-        let all = procfs::process::all_processes().expect("read /proc");
-        let mut all = all.flatten();
-        all.find(is_ours).map(|it| it.pid)
+        let processes = procfs::process::all_processes().expect("read /proc");
+        let mut processes = processes.flatten();
+        processes.find(is_fork_server).map(|it| it.pid)
     };
-    let first = waiting().expect("a shim that waits");
+    let first = fork_server_pid().expect("a shim that waits");
     // SAFETY: plain system call on a process of this test.
     unsafe { libc::kill(first, libc::SIGKILL) };
-    eventually("it is dead", || waiting().is_none()).await;
+    eventually("it is dead", || fork_server_pid().is_none()).await;
 
-    let next = world.spec(Kind::Process, "next", "exit 4");
-    assert_eq!(world.run(&next).await.exit, Exit::Code(4));
-    assert!(waiting().is_some());
-    std::fs::write(lives.sandbox.join("stop"), "").expect("write");
-    assert_eq!(world.exited().await.exit, Exit::Code(3));
+    let next = env.spec(ContainerizerKind::Process, "next", "exit 4");
+    assert_eq!(env.run(&next).await.exit, Exit::Code(4));
+    assert!(fork_server_pid().is_some());
+    std::fs::write(running.sandbox.join("stop"), "").expect("write");
+    assert_eq!(env.wait_exited().await.exit, Exit::Code(3));
     // It ends with its agent.
-    world.restart().await;
-    eventually("none waits", || waiting().is_none()).await;
+    env.restart().await;
+    eventually("none waits", || fork_server_pid().is_none()).await;
 }
 
 #[tokio::test]
-async fn an_endless_writer_is_bounded() {
-    let mut world = World::with(|it| {
-        it.logs = LogBounds {
+async fn log_rotation_limits_output_size() {
+    let mut env = TestEnv::with_config(|it| {
+        it.logs = LogLimits {
             bytes: 100_000,
             rotated: 2,
         };
     })
     .await;
-    let spec = world.spec(Kind::Process, "writer", "yes; true");
-    world.launch(&spec).await;
+    let spec = env.spec(ContainerizerKind::Process, "writer", "yes; true");
+    env.launch(&spec).await;
     let third = spec.sandbox.join("stdout.2");
     eventually("it was rotated twice", || third.exists()).await;
-    world
-        .containerizer
+    env.containerizer
         .destroy(&spec.container_id)
         .await
         .expect("destroy");
-    world.exited().await;
+    env.wait_exited().await;
     let total: u64 = std::fs::read_dir(&spec.sandbox)
         .expect("read")
         .flatten()
@@ -656,9 +683,9 @@ async fn an_endless_writer_is_bounded() {
 }
 
 #[tokio::test]
-async fn a_kill_before_the_start_is_a_failed_launch() {
-    let mut world = World::new().await;
-    let mut spec = world.spec(Kind::Process, "early", "true");
+async fn kill_before_start_fails_the_launch() {
+    let mut env = TestEnv::new().await;
+    let mut spec = env.spec(ContainerizerKind::Process, "early", "true");
     // A server that takes the connection and says nothing.
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("bind");
     let address = listener.local_addr().expect("address");
@@ -666,17 +693,15 @@ async fn a_kill_before_the_start_is_a_failed_launch() {
         value: format!("http://{address}/file"),
         ..Default::default()
     }];
-    world
-        .containerizer
+    env.containerizer
         .launch(spec.clone())
         .await
         .expect("launch");
-    world
-        .containerizer
+    env.containerizer
         .kill(&spec.container_id, None)
         .await
         .expect("kill");
-    match world.next().await {
+    match env.next_event().await {
         ContainerEvent::LaunchFailed { class, .. } => assert_eq!(class, FailureClass::Killed),
         other => panic!("{other:?}"),
     }
@@ -684,8 +709,8 @@ async fn a_kill_before_the_start_is_a_failed_launch() {
 
 #[tokio::test]
 async fn health_checks_kill_after_enough_failures() {
-    let mut world = World::new().await;
-    let mut spec = world.spec(Kind::Process, "health", "sleep 1000");
+    let mut env = TestEnv::new().await;
+    let mut spec = env.spec(ContainerizerKind::Process, "health", "sleep 1000");
     spec.health_check = Some(wire::HealthCheck {
         command: Some(wire::CommandInfo {
             value: Some("test ! -e sick".into()),
@@ -708,10 +733,10 @@ async fn health_checks_kill_after_enough_failures() {
         interval_seconds: Some(0.05),
         ..Default::default()
     });
-    world.launch(&spec).await;
+    env.launch(&spec).await;
     let (mut healthy_seen, mut check_seen, mut failures) = (false, false, Vec::new());
     while failures.last().is_none_or(|(_, kill)| !kill) {
-        match world.next().await {
+        match env.next_event().await {
             ContainerEvent::Health { healthy: true, .. } => {
                 healthy_seen = true;
                 std::fs::write(spec.sandbox.join("sick"), "").expect("write");
@@ -730,25 +755,28 @@ async fn health_checks_kill_after_enough_failures() {
     }
     assert!(healthy_seen && check_seen);
     assert_eq!(failures, [(1, false), (2, true)]);
-    world
-        .containerizer
+    env.containerizer
         .remove(&spec.container_id)
         .await
         .expect("remove");
     // The variables of a check do not outlive it on the disk.
-    let mut left = std::fs::read_dir(&world.config.runtime_dir).expect("read");
-    assert!(left.next().is_none(), "runtime files are left");
+    let mut entries = std::fs::read_dir(&env.config.runtime_dir).expect("read");
+    assert!(entries.next().is_none(), "runtime files are left");
 }
 
 #[tokio::test]
-async fn a_volume_within_another_is_not_covered() {
-    let mut world = World::new().await;
-    let [outer, inner] = ["outer", "inner"].map(|it| world.work.path().join(it));
-    for folder in [&outer, &inner] {
-        std::fs::create_dir(folder).expect("create");
+async fn nested_volume_is_not_hidden_by_outer_volume() {
+    let mut env = TestEnv::new().await;
+    let [outer, inner] = ["outer", "inner"].map(|it| env.work_dir.path().join(it));
+    for dir in [&outer, &inner] {
+        std::fs::create_dir(dir).expect("create");
     }
     for (id, first) in [("inner", true), ("outer", false)] {
-        let mut spec = world.spec(Kind::Process, id, &format!("echo {id} >> data/log/rows"));
+        let mut spec = env.spec(
+            ContainerizerKind::Process,
+            id,
+            &format!("echo {id} >> data/log/rows"),
+        );
         spec.volumes = vec![
             (inner.clone(), "data/log".into(), false),
             (outer.clone(), "data".into(), false),
@@ -756,20 +784,20 @@ async fn a_volume_within_another_is_not_covered() {
         if !first {
             spec.volumes.reverse();
         }
-        let end = world.run(&spec).await;
-        assert!(end.exit.is_success(), "{id}: {end:?}");
+        let termination = env.run(&spec).await;
+        assert!(termination.exit.is_success(), "{id}: {termination:?}");
     }
     assert_eq!(read(inner.join("rows")), "inner\nouter\n");
 }
 
 #[tokio::test]
 async fn volumes_are_mounted() {
-    let mut world = World::new().await;
-    let host = world.work.path().join("data");
+    let mut env = TestEnv::new().await;
+    let host = env.work_dir.path().join("data");
     std::fs::create_dir(&host).expect("create");
     std::fs::write(host.join("file"), "content").expect("write");
-    let mut spec = world.spec(
-        Kind::Process,
+    let mut spec = env.spec(
+        ContainerizerKind::Process,
         "volumes",
         "cat vol/file; echo x > vol/new && echo written; echo x > ro/new || echo refused",
     );
@@ -777,16 +805,16 @@ async fn volumes_are_mounted() {
         (host.clone(), "vol".into(), false),
         (host.clone(), "ro".into(), true),
     ];
-    world.run(&spec).await;
+    env.run(&spec).await;
     let output = read(spec.sandbox.join("stdout"));
     assert_eq!(output, "contentwritten\nrefused\n");
     assert!(host.join("new").exists());
     // A folder of the sandbox at a second place, and the machine's processes beside ours.
-    let look = format!(
+    let command = format!(
         "echo x > a/file; cat b/file; test -e /proc/{}",
         std::process::id()
     );
-    let mut spec = world.spec(Kind::Process, "own", &look);
+    let mut spec = env.spec(ContainerizerKind::Process, "own", &command);
     spec.container = Some(wire::ContainerInfo {
         r#type: wire::container_info::Type::Mesos as i32,
         volumes: vec![wire::Volume {
@@ -807,13 +835,13 @@ async fn volumes_are_mounted() {
         }),
         ..Default::default()
     });
-    let end = world.run(&spec).await;
-    assert_eq!(read(spec.sandbox.join("stdout")), "x\n", "{end:?}");
-    assert_eq!(end.exit, Exit::Code(0));
-    let mut spec = world.spec(Kind::Process, "escape", "true");
+    let termination = env.run(&spec).await;
+    assert_eq!(read(spec.sandbox.join("stdout")), "x\n", "{termination:?}");
+    assert_eq!(termination.exit, Exit::Code(0));
+    let mut spec = env.spec(ContainerizerKind::Process, "escape", "true");
     spec.volumes = vec![(host, "../outside".into(), false)];
-    world.containerizer.launch(spec).await.expect("launch");
-    let event = world.next().await;
+    env.containerizer.launch(spec).await.expect("launch");
+    let event = env.next_event().await;
     assert!(matches!(
         event,
         ContainerEvent::LaunchFailed {
@@ -824,9 +852,9 @@ async fn volumes_are_mounted() {
 }
 
 #[tokio::test]
-async fn version_2_groups_are_killed_in_one_go() {
-    let hierarchy = unified();
-    let mut world = World::with(|it| {
+async fn cgroup_v2_kills_all_processes() {
+    let hierarchy = cgroup2_mount();
+    let mut env = TestEnv::with_config(|it| {
         let process = it.process.as_mut().expect("set");
         process.cgroups_hierarchy = Some(hierarchy.clone());
         process.namespaces = false;
@@ -835,23 +863,25 @@ async fn version_2_groups_are_killed_in_one_go() {
     let group = |id: &str| {
         hierarchy
             .join("tepui-test")
-            .join(&world.config.owner)
+            .join(&env.config.owner)
             .join(id)
     };
-    let spec = world.spec(Kind::Process, "v2", &daemon("100777"));
+    let spec = env.spec(
+        ContainerizerKind::Process,
+        "v2",
+        &daemonizing_command("100777"),
+    );
     let group = group(&spec.container_id);
-    world.launch(&spec).await;
+    env.launch(&spec).await;
     eventually("the grandchild runs", || is_running("100777")).await;
     assert!(read(group.join("cgroup.procs")).lines().count() >= 3);
-    world
-        .containerizer
+    env.containerizer
         .destroy(&spec.container_id)
         .await
         .expect("destroy");
-    assert!(world.exited().await.killed);
+    assert!(env.wait_exited().await.killed);
     assert!(!is_running("100777"), "a grandchild is left");
-    world
-        .containerizer
+    env.containerizer
         .remove(&spec.container_id)
         .await
         .expect("remove");
@@ -860,10 +890,10 @@ async fn version_2_groups_are_killed_in_one_go() {
 
 /// What is meant for the agent's group or terminal, such as Ctrl-C, is not meant for shims.
 #[tokio::test]
-async fn shims_are_in_no_group_of_the_agent() {
-    let mut world = World::new().await;
+async fn shims_leave_the_agent_process_group_and_session() {
+    let mut env = TestEnv::new().await;
     for share_pid_namespace in [false, true] {
-        let mut spec = world.spec(Kind::Process, "grouped", "exec sleep 1000");
+        let mut spec = env.spec(ContainerizerKind::Process, "grouped", "exec sleep 1000");
         spec.container_id += &share_pid_namespace.to_string();
         spec.container = Some(wire::ContainerInfo {
             linux_info: Some(wire::LinuxInfo {
@@ -872,29 +902,29 @@ async fn shims_are_in_no_group_of_the_agent() {
             }),
             ..Default::default()
         });
-        let task = world.launch(&spec).await.pid as i32;
+        let task = env.launch(&spec).await.pid as i32;
         let stat = |pid| {
             let process = procfs::process::Process::new(pid);
             process.and_then(|it| it.stat()).expect("a process")
         };
-        let own = stat(std::process::id() as i32);
+        let agent = stat(std::process::id() as i32);
         let shim = stat(stat(task).ppid);
         // Before its shim was forked it was one that waits.
         for process in [stat(task), stat(shim.ppid), shim] {
-            assert_ne!(process.pgrp, own.pgrp);
-            assert_ne!(process.session, own.session);
+            assert_ne!(process.pgrp, agent.pgrp);
+            assert_ne!(process.session, agent.session);
         }
     }
 }
 
 /// Many images' start scripts write there, and servers have their logs there.
 #[tokio::test]
-async fn every_user_opens_his_output_by_name() {
-    let mut world = World::new().await;
+async fn non_root_task_can_open_dev_stdout_and_dev_stderr() {
+    let mut env = TestEnv::new().await;
     let command = "echo one > /dev/stdout; echo two > /dev/stderr; echo three | tee /dev/stderr";
-    let mut spec = world.spec(Kind::Process, "names", command);
+    let mut spec = env.spec(ContainerizerKind::Process, "names", command);
     spec.user = Some("nobody".into());
-    world.run(&spec).await;
+    env.run(&spec).await;
     assert_eq!(read(spec.sandbox.join("stdout")), "one\nthree\n");
     assert_eq!(read(spec.sandbox.join("stderr")), "two\nthree\n");
 }

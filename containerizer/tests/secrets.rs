@@ -2,19 +2,21 @@
 
 mod common;
 
+use common::{TestEnv, eventually, read};
 use std::{path::Path, process::Command};
-use tepui_containerizer::{ContainerSpec, Kind, Started};
+use tepui_containerizer::{ContainerSpec, ContainerizerKind, StartedContainer};
 use tepui_model::wire::{self, Secret, secret, volume};
-use common::{World, eventually, read};
 
-const VALUE: &str = "hush-8c41";
+const SECRET_VALUE: &str = "hush-8c41";
 
-fn with_secret(spec: &mut ContainerSpec, path: &str) {
+fn add_secret_volume(spec: &mut ContainerSpec, path: &str) {
     let source = volume::Source {
         r#type: Some(volume::source::Type::Secret as i32),
         secret: Some(Secret {
             r#type: Some(secret::Type::Value as i32),
-            value: Some(secret::Value { data: VALUE.into() }),
+            value: Some(secret::Value {
+                data: SECRET_VALUE.into(),
+            }),
             ..Default::default()
         }),
         ..Default::default()
@@ -32,90 +34,101 @@ fn with_secret(spec: &mut ContainerSpec, path: &str) {
 }
 
 /// Whether any file of a folder has the secret.
-fn is_in(folder: impl AsRef<Path>) -> bool {
-    let found = Command::new("grep")
-        .args(["-rqs", VALUE])
-        .arg(folder.as_ref())
+fn contains_secret(dir: impl AsRef<Path>) -> bool {
+    let status = Command::new("grep")
+        .args(["-rqs", SECRET_VALUE])
+        .arg(dir.as_ref())
         .status();
-    found.expect("grep runs").success()
+    status.expect("grep runs").success()
 }
 
 /// Runs a task that prints its secret and stays, and looks who else could read it.
-async fn reads(world: &mut World, spec: &ContainerSpec) -> (String, Started) {
-    let started = world.launch(spec).await;
+async fn run_and_check_for_leaks(
+    env: &mut TestEnv,
+    spec: &ContainerSpec,
+) -> (String, StartedContainer) {
+    let started = env.launch(spec).await;
     let output = spec.sandbox.join("stdout");
     eventually("the task reads it", || read(&output).ends_with('\n')).await;
-    let said = read(&output);
+    let printed = read(&output);
     std::fs::write(&output, "").expect("write");
-    assert!(!is_in(world.work.path()), "it is on the disk");
-    let folder = format!("tepui-secrets-{}", world.config.owner);
+    assert!(!contains_secret(env.work_dir.path()), "it is on the disk");
+    let dir_name = format!("tepui-secrets-{}", env.config.owner);
     let in_memory = || {
         ["/run", "/dev/shm"]
             .iter()
-            .any(|it| is_in(Path::new(it).join(&folder)))
+            .any(|it| contains_secret(Path::new(it).join(&dir_name)))
     };
     assert!(in_memory(), "it is nowhere in memory");
-    world
-        .containerizer
+    env.containerizer
         .destroy(&spec.container_id)
         .await
         .expect("destroy");
-    world.exited().await;
-    for place in ["/run", "/dev/shm"] {
-        let left = Path::new(place).join(&folder);
-        assert!(!left.exists(), "{} outlives its container", left.display());
+    env.wait_exited().await;
+    for mount_point in ["/run", "/dev/shm"] {
+        let secrets_dir = Path::new(mount_point).join(&dir_name);
+        assert!(
+            !secrets_dir.exists(),
+            "{} outlives its container",
+            secrets_dir.display()
+        );
     }
-    (said, started)
+    (printed, started)
 }
 
 #[tokio::test]
-async fn a_process_reads_its_secret() {
-    let mut world = World::new().await;
+async fn process_task_reads_its_secret() {
+    let mut env = TestEnv::new().await;
     let command = "echo $(cat keys/db) $(stat -c %a:%U keys/db); sleep 1000";
-    let mut spec = world.spec(Kind::Process, "secret", command);
+    let mut spec = env.spec(ContainerizerKind::Process, "secret", command);
     spec.user = Some("nobody".into());
-    with_secret(&mut spec, "keys/db");
-    let (said, _) = reads(&mut world, &spec).await;
-    assert_eq!(said, format!("{VALUE} 400:nobody\n"));
+    add_secret_volume(&mut spec, "keys/db");
+    let (printed, _) = run_and_check_for_leaks(&mut env, &spec).await;
+    assert_eq!(printed, format!("{SECRET_VALUE} 400:nobody\n"));
 }
 
 #[tokio::test]
-async fn a_container_reads_its_secret_and_the_engine_does_not_tell_it() {
-    let mut world = World::new().await;
+async fn docker_task_reads_its_secret_and_inspect_omits_it() {
+    let mut env = TestEnv::new().await;
     let command = "echo $(cat /keys/db) $(cat keys/db); sleep 1000";
-    let mut spec = world.spec(Kind::Docker, "secret", command);
-    with_secret(&mut spec, "/keys/db");
-    with_secret(&mut spec, "keys/db");
-    let (said, started) = reads(&mut world, &spec).await;
-    assert_eq!(said, format!("{VALUE} {VALUE}\n"));
-    assert!(!started.inspect.expect("what it says").contains(VALUE));
+    let mut spec = env.spec(ContainerizerKind::Docker, "secret", command);
+    add_secret_volume(&mut spec, "/keys/db");
+    add_secret_volume(&mut spec, "keys/db");
+    let (printed, started) = run_and_check_for_leaks(&mut env, &spec).await;
+    assert_eq!(printed, format!("{SECRET_VALUE} {SECRET_VALUE}\n"));
+    assert!(
+        !started
+            .inspect
+            .expect("what it says")
+            .contains(SECRET_VALUE)
+    );
 }
 
 /// Everybody may make folders and links in `/dev/shm`, and a task knows its agent's name there.
 #[tokio::test]
-async fn whoever_is_first_at_their_place_leads_the_agent_nowhere() {
-    let mut world = World::new().await;
-    let victim = world.work.path().join("victim");
+async fn squatting_on_the_secrets_dir_is_harmless() {
+    let mut env = TestEnv::new().await;
+    let victim = env.work_dir.path().join("victim");
     std::fs::create_dir_all(victim.join("gone/deep")).expect("create");
-    let place = Path::new("/dev/shm").join(format!("tepui-secrets-{}", world.config.owner));
-    std::os::unix::fs::symlink(&victim, &place).expect("link");
+    let secrets_dir = Path::new("/dev/shm").join(format!("tepui-secrets-{}", env.config.owner));
+    std::os::unix::fs::symlink(&victim, &secrets_dir).expect("link");
     // It looks for what is left of containers that have ended.
-    world.restart().await;
-    let mut spec = world.spec(Kind::Process, "gone", "true");
+    env.restart().await;
+    let mut spec = env.spec(ContainerizerKind::Process, "gone", "true");
     spec.container_id = "gone".into();
-    world.run(&spec).await;
+    env.run(&spec).await;
     assert!(victim.join("gone/deep").exists());
-    std::fs::remove_file(&place).expect("remove");
+    std::fs::remove_file(&secrets_dir).expect("remove");
 
     // A folder of somebody else's keeps no task from its secrets.
-    std::fs::create_dir(&place).expect("create");
-    std::os::unix::fs::chown(&place, Some(65_534), Some(65_534)).expect("chown");
-    let mut spec = world.spec(Kind::Process, "secret", "cat key");
-    with_secret(&mut spec, "key");
-    world.run(&spec).await;
-    assert_eq!(read(spec.sandbox.join("stdout")), VALUE);
-    let aside = place.with_extension(format!("not-ours-{}", spec.container_id));
-    for left in [place, aside] {
-        let _ = std::fs::remove_dir(left);
+    std::fs::create_dir(&secrets_dir).expect("create");
+    std::os::unix::fs::chown(&secrets_dir, Some(65_534), Some(65_534)).expect("chown");
+    let mut spec = env.spec(ContainerizerKind::Process, "secret", "cat key");
+    add_secret_volume(&mut spec, "key");
+    env.run(&spec).await;
+    assert_eq!(read(spec.sandbox.join("stdout")), SECRET_VALUE);
+    let renamed = secrets_dir.with_extension(format!("not-ours-{}", spec.container_id));
+    for dir in [secrets_dir, renamed] {
+        let _ = std::fs::remove_dir(dir);
     }
 }

@@ -20,17 +20,17 @@ use std::error::Error;
 /// assert_eq!(tepui_errors::chain(&error), "open the log: the disk is full");
 /// ```
 pub fn chain(error: &dyn Error) -> String {
-    let mut text = error.to_string();
+    let mut message = error.to_string();
     let mut next = error.source();
     while let Some(cause) = next {
-        let said = cause.to_string();
-        if !text.ends_with(&said) {
-            text.push_str(": ");
-            text.push_str(&said);
+        let cause_message = cause.to_string();
+        if !message.ends_with(&cause_message) {
+            message.push_str(": ");
+            message.push_str(&cause_message);
         }
         next = cause.source();
     }
-    text
+    message
 }
 
 #[cfg(test)]
@@ -39,33 +39,36 @@ mod tests {
     use std::fmt;
 
     #[derive(Debug)]
-    struct Link(&'static str, Option<Box<Link>>);
+    struct ChainedError(&'static str, Option<Box<ChainedError>>);
 
-    impl fmt::Display for Link {
+    impl fmt::Display for ChainedError {
         fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
             f.write_str(self.0)
         }
     }
 
-    impl Error for Link {
+    impl Error for ChainedError {
         fn source(&self) -> Option<&(dyn Error + 'static)> {
             self.1.as_deref().map(|it| it as _)
         }
     }
 
-    fn linked(texts: &[&'static str]) -> String {
-        let link = |cause, text: &&'static str| Some(Box::new(Link(text, cause)));
-        chain(&*texts.iter().rev().fold(None, link).unwrap())
+    fn format_chain(messages: &[&'static str]) -> String {
+        let link = |cause, message: &&'static str| Some(Box::new(ChainedError(message, cause)));
+        chain(&*messages.iter().rev().fold(None, link).unwrap())
     }
 
     #[test]
-    fn causes_follow_once_each() {
-        assert_eq!(linked(&["fetch"]), "fetch");
+    fn each_cause_appears_once() {
+        assert_eq!(format_chain(&["fetch"]), "fetch");
         assert_eq!(
-            linked(&["fetch", "connect", "refused"]),
+            format_chain(&["fetch", "connect", "refused"]),
             "fetch: connect: refused"
         );
-        assert_eq!(linked(&["fetch: refused", "refused"]), "fetch: refused");
-        assert_eq!(linked(&["a", "", "b"]), "a: b");
+        assert_eq!(
+            format_chain(&["fetch: refused", "refused"]),
+            "fetch: refused"
+        );
+        assert_eq!(format_chain(&["a", "", "b"]), "a: b");
     }
 }

@@ -4,6 +4,10 @@
 use std::sync::LazyLock;
 use tempfile::TempDir;
 
-static FOLDER: LazyLock<TempDir> = LazyLock::new(|| tempfile::tempdir().expect("a temporary directory"));
+static TEMP_DIR: LazyLock<TempDir> =
+    LazyLock::new(|| tempfile::tempdir().expect("a temporary directory"));
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| tepui_containerizer::fuzzing::archive(FOLDER.path(), data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| tepui_containerizer::fuzzing::archive(
+    TEMP_DIR.path(),
+    data
+));

@@ -1,6 +1,6 @@
 //! What the flags mean, checked once at the start.
 
-use crate::{flags::Flags, history::Limits, shell::peers::channel::Security};
+use crate::{flags::MasterFlags, history::RetentionLimits, shell::peers::channel::PeerSecurity};
 use anyhow::{Result, bail, ensure};
 use std::{
     collections::BTreeSet,
@@ -8,99 +8,99 @@ use std::{
     path::{Path, PathBuf},
     time::Duration,
 };
-use tepui_master_machine::{Config, model::wire};
-use tepui_replication::Store;
+use tepui_master_machine::{MachineConfig, model::wire};
+use tepui_replication::RaftStore;
 use tepui_server::{
-    accounts::Accounts,
-    auth::{
-        Authority, Realm,
-        acls::{Operators, Rules},
-    },
-    flags::{Parsed, Start},
-    named,
-    startup_errors::Problems,
-    reload::{Live, Reload},
+    accounts::AuthConfig,
     acl_file,
-    system::{own_hostname, own_ip},
-    tls::{self, Tls},
+    auth::{
+        BasicAuthenticator, Realm,
+        acls::{Authorizer, OperatorSet},
+    },
+    flags::{ParsedFlags, StartupInfo},
+    named,
+    reload::{Reloadable, Reloader},
+    startup_errors::StartupErrors,
+    system::{default_hostname, detect_own_ip},
+    tls::{self, ListenerTls},
     version, zookeeper,
 };
 
 /// The newest version of log and rows that this master knows. Tests of upgrades let it pretend
 /// to know a newer one.
-pub(crate) fn supported_version() -> u64 {
-    let test = std::env::var_os("TEPUI_TEST").is_some_and(|it| it == "1");
-    let pretended = std::env::var("TEPUI_TEST_CLUSTER_VERSION").ok();
-    pretended
-        .filter(|_| test)
+pub(crate) fn supported_cluster_version() -> u64 {
+    let is_test = std::env::var_os("TEPUI_TEST").is_some_and(|it| it == "1");
+    let version_override = std::env::var("TEPUI_TEST_CLUSTER_VERSION").ok();
+    version_override
+        .filter(|_| is_test)
         .and_then(|it| it.parse().ok())
         .unwrap_or(tepui_state::VERSION)
 }
 
 /// Everything that the master needs to start.
 #[derive(Debug, Clone)]
-pub(crate) struct Settings {
+pub(crate) struct MasterSettings {
     /// Where to listen.
     pub(crate) listen: SocketAddr,
     /// Where the state is kept.
     pub(crate) work_dir: PathBuf,
     /// The machine's part; `master_info` has no address before [`Settings::at`].
-    pub(crate) machine: Config,
+    pub(crate) machine: MachineConfig,
     /// What is read again when its files change.
-    pub(crate) reload: Reload,
+    pub(crate) reloader: Reloader,
     /// How clients are spoken to; in clear text without.
-    pub(crate) tls: Option<Tls>,
+    pub(crate) tls: Option<ListenerTls>,
     /// Who is admitted.
-    pub(crate) authority: Live<Authority>,
+    pub(crate) authenticator: Reloadable<BasicAuthenticator>,
     /// What the flags say of that.
-    pub(crate) accounts: Accounts,
+    pub(crate) auth_config: AuthConfig,
     /// Who may do what.
-    pub(crate) rules: Live<Rules>,
+    pub(crate) authorizer: Reloadable<Authorizer>,
     /// The file of `--whitelist`.
     pub(crate) whitelist: Option<PathBuf>,
     /// Where the leader is published.
-    pub(crate) zookeeper: Option<ZooKeeper>,
+    pub(crate) zookeeper: Option<ZooKeeperSettings>,
     /// The master's own flags.
-    pub(crate) flags: Flags,
+    pub(crate) flags: MasterFlags,
     /// How it was started, beside them.
-    pub(crate) start: Start,
+    pub(crate) startup: StartupInfo,
     /// Where other masters are listened to.
     pub(crate) raft_listen: SocketAddr,
     /// Another port will do: nobody has been told of this one.
-    pub(crate) any_raft_port: bool,
+    pub(crate) allow_raft_port_fallback: bool,
     /// `--peers`, sorted.
     pub(crate) peers: Vec<String>,
     /// `--join`.
     pub(crate) join: Option<String>,
     /// Who may speak as a master.
-    pub(crate) security: Security,
+    pub(crate) peer_security: PeerSecurity,
 }
 
 /// What `--zk` and its companion say.
 #[derive(Debug, Clone)]
-pub(crate) struct ZooKeeper {
-    pub(crate) url: zookeeper::Url,
+pub(crate) struct ZooKeeperSettings {
+    pub(crate) url: zookeeper::ZkUrl,
     pub(crate) session_timeout: Duration,
 }
 
-fn store(work_dir: &Path) -> PathBuf {
+fn store_dir(work_dir: &Path) -> PathBuf {
     work_dir.join("replica")
 }
 
 /// The port of `--raft_port` when it is not given.
-const RAFT_PORT: u16 = 5052;
+const DEFAULT_RAFT_PORT: u16 = 5052;
 
-fn security(flags: &Flags, reload: &Reload) -> Result<Security> {
+fn peer_security(flags: &MasterFlags, reloader: &Reloader) -> Result<PeerSecurity> {
     let tls = (
         &flags.peer_tls_cert_file,
         &flags.peer_tls_key_file,
         &flags.peer_tls_ca_file,
     );
     match (&flags.cluster_key_file, tls) {
-        (None, (None, None, None)) => Ok(Security::Open),
-        (Some(key), (None, None, None)) => Security::key(key, reload),
-        (None, (Some(certificate), Some(key), Some(authority))) => {
-            Security::tls([certificate, key, authority], reload)
+        (None, (None, None, None)) => Ok(PeerSecurity::Open),
+        (Some(key), (None, None, None)) => PeerSecurity::from_key_file(key, reloader),
+        (None, (Some(certificate), Some(key), Some(ca))) => {
+            PeerSecurity::from_tls_files([certificate, key, ca], reloader)
         }
         (None, _) => bail!(
             "--peer_tls_cert_file, --peer_tls_key_file and --peer_tls_ca_file belong together"
@@ -109,28 +109,30 @@ fn security(flags: &Flags, reload: &Reload) -> Result<Security> {
     }
 }
 
-fn raft_listen(flags: &Flags, security: &Security) -> Result<(SocketAddr, bool)> {
-    let open = security.is_open() && !flags.insecure_peers;
-    let port = flags.raft_port.unwrap_or(RAFT_PORT);
-    let is_alone = flags.peers.0.is_empty() && flags.join.is_none();
-    let chosen = match flags.raft_ip {
-        Some(told) => told,
+fn raft_listen_address(flags: &MasterFlags, security: &PeerSecurity) -> Result<(SocketAddr, bool)> {
+    let requires_loopback = security.is_open() && !flags.insecure_peers;
+    let port = flags.raft_port.unwrap_or(DEFAULT_RAFT_PORT);
+    let is_standalone = flags.peers.0.is_empty() && flags.join.is_none();
+    let ip = match flags.raft_ip {
+        Some(explicit_ip) => explicit_ip,
         // Nobody else is spoken of: the port waits for masters of this machine.
-        None if open && is_alone && !flags.ip.is_loopback() => Ipv4Addr::LOCALHOST.into(),
+        None if requires_loopback && is_standalone && !flags.ip.is_loopback() => {
+            Ipv4Addr::LOCALHOST.into()
+        }
         None => flags.ip,
     };
     ensure!(
-        !open || chosen.is_loopback(),
-        "--raft_ip: masters would take messages from anybody who reaches {chosen}:{port}; give \
+        !requires_loopback || ip.is_loopback(),
+        "--raft_ip: masters would take messages from anybody who reaches {ip}:{port}; give \
          them a --cluster_key_file or certificates (--peer_tls_cert_file, --peer_tls_key_file, \
          --peer_tls_ca_file), or say --insecure_peers"
     );
-    let is_any = is_alone && flags.raft_port.is_none();
-    Ok((SocketAddr::new(chosen, port), is_any))
+    let allow_fallback = is_standalone && flags.raft_port.is_none();
+    Ok((SocketAddr::new(ip, port), allow_fallback))
 }
 
 /// `--quorum` is checked, and needed for nothing: what is the majority follows from who there is.
-fn quorum(flags: &Flags, is_new: bool) -> Result<()> {
+fn validate_quorum(flags: &MasterFlags, is_new: bool) -> Result<()> {
     let Some(quorum) = flags.quorum else {
         return Ok(());
     };
@@ -150,7 +152,7 @@ fn quorum(flags: &Flags, is_new: bool) -> Result<()> {
         (true, true) => ensure!(
             quorum == 1,
             "--quorum={quorum} is of several masters, and they do not find each other through \
-             ZooKeeper: write --peers=HOST1:{RAFT_PORT},HOST2:{RAFT_PORT},... instead, with all {} \
+             ZooKeeper: write --peers=HOST1:{DEFAULT_RAFT_PORT},HOST2:{DEFAULT_RAFT_PORT},... instead, with all {} \
              masters, this one included, and the same on each",
             quorum.saturating_mul(2).saturating_sub(1)
         ),
@@ -160,8 +162,8 @@ fn quorum(flags: &Flags, is_new: bool) -> Result<()> {
 }
 
 /// Who has to say who they are.
-fn accounts(flags: &Flags) -> Accounts {
-    Accounts::new(
+fn build_auth_config(flags: &MasterFlags) -> AuthConfig {
+    AuthConfig::new(
         named!(flags.credentials),
         &[
             (named!(flags.authenticate_http_readonly), Realm::ReadOnly),
@@ -176,18 +178,23 @@ fn accounts(flags: &Flags) -> Accounts {
 }
 
 /// Whose accounts are operators': without a word about it all, as long as nobody else needs one.
-fn operators(flags: &Flags, accounts: &Accounts) -> Operators {
-    let others = [Realm::Frameworks, Realm::Agents];
+fn operator_set(flags: &MasterFlags, auth_config: &AuthConfig) -> OperatorSet {
+    let non_operator_realms = [Realm::Frameworks, Realm::Agents];
     match &flags.operators {
-        Some(names) => Operators::Named(names.iter().cloned().collect()),
-        None if others.iter().any(|it| accounts.is_asked(*it)) => Operators::Named(BTreeSet::new()),
-        None => Operators::Everybody,
+        Some(names) => OperatorSet::Named(names.iter().cloned().collect()),
+        None if non_operator_realms
+            .iter()
+            .any(|it| auth_config.requires_auth(*it)) =>
+        {
+            OperatorSet::Named(BTreeSet::new())
+        }
+        None => OperatorSet::All,
     }
 }
 
 /// What the machine does, but for who it is.
-fn machine(flags: &Flags) -> Config {
-    let mut machine = Config {
+fn build_machine_config(flags: &MasterFlags) -> MachineConfig {
+    let mut config = MachineConfig {
         agent_ping_timeout: flags.agent_ping_timeout,
         max_agent_ping_timeouts: u32::try_from(flags.max_agent_ping_timeouts).unwrap_or(u32::MAX),
         agent_reregister_timeout: flags.agent_reregister_timeout,
@@ -197,15 +204,15 @@ fn machine(flags: &Flags) -> Config {
         roles: flags.roles.clone().map(|it| it.0),
         require_agent_domain: flags.require_agent_domain,
         state_quota: flags.state_quota.0.clone(),
-        ..Config::default()
+        ..MachineConfig::default()
     };
-    machine.master_info.domain = flags.domain.clone();
-    let zone = flags
+    config.master_info.domain = flags.domain.clone();
+    let fault_domain = flags
         .domain
         .as_ref()
         .and_then(|it| it.fault_domain.as_ref());
-    let allocator = &mut machine.allocator;
-    allocator.region = zone.map(|it| it.region.name.clone());
+    let allocator = &mut config.allocator;
+    allocator.region = fault_domain.map(|it| it.region.name.clone());
     allocator.allocation_interval = flags.allocation_interval;
     allocator.fair_sharing_excluded = flags
         .fair_sharing_excluded_resource_names
@@ -214,82 +221,88 @@ fn machine(flags: &Flags) -> Config {
         .collect();
     allocator.min_allocatable = flags.min_allocatable_resources.0.clone();
     allocator.filter_gpu_resources = flags.filter_gpu_resources;
-    machine
+    config
 }
 
-impl Settings {
+impl MasterSettings {
     /// Checks how the flags go together. What is wrong is written down, and replaced by something
     /// that lets the search for more go on: with problems the settings are good for nothing else.
-    pub(crate) fn read(parsed: Parsed<Flags>, wrong: &mut Problems) -> Settings {
-        let Parsed {
+    pub(crate) fn from_flags(
+        parsed: ParsedFlags<MasterFlags>,
+        errors: &mut StartupErrors,
+    ) -> MasterSettings {
+        let ParsedFlags {
             flags,
-            mut start,
-            problems,
+            mut startup,
+            errors: parse_errors,
         } = parsed;
-        for problem in problems {
-            wrong.check(Err(problem));
+        for error in parse_errors {
+            errors.check(Err(error));
         }
         let work_dir = flags.work_dir.clone().ok_or("--work_dir is required");
-        let work_dir = wrong.or(work_dir, PathBuf::new());
-        let reload = Reload::default();
-        let security = wrong.or(security(&flags, &reload), Security::Open);
-        let (raft_listen, any_raft_port) = wrong.or(
-            raft_listen(&flags, &security),
+        let work_dir = errors.unwrap_or(work_dir, PathBuf::new());
+        let reloader = Reloader::default();
+        let security = errors.unwrap_or(peer_security(&flags, &reloader), PeerSecurity::Open);
+        let (raft_listen, allow_raft_port_fallback) = errors.unwrap_or(
+            raft_listen_address(&flags, &security),
             (SocketAddr::new(flags.ip, 0), true),
         );
         if flags.join.is_some() && !flags.peers.0.is_empty() {
-            wrong.add(
+            errors.add(
                 "--join is for a cluster that there is, --peers for a new one: give one of them",
             );
         }
-        let is_new = flags.join.is_none() && !Store::exists(&store(&work_dir));
-        wrong.check(quorum(&flags, is_new));
-        let accounts = accounts(&flags);
-        let accounts = accounts.certified(tls::asked(&start.common));
-        accounts.show(&mut start.shown);
-        let tls = tls::port(&start.common, &reload);
-        let authority = accounts.live(&reload);
-        let operators = operators(&flags, &accounts);
-        let rules = acl_file::live(flags.acls.as_ref(), operators, &reload);
-        Settings {
+        let is_new = flags.join.is_none() && !RaftStore::exists(&store_dir(&work_dir));
+        errors.check(validate_quorum(&flags, is_new));
+        let auth_config = build_auth_config(&flags);
+        let auth_config = auth_config.with_client_certs(tls::client_cert_mode(&startup.common));
+        auth_config.add_effective_flags(&mut startup.display_values);
+        let tls = tls::listener_config(&startup.common, &reloader);
+        let authenticator = auth_config.load_live(&reloader);
+        let operators = operator_set(&flags, &auth_config);
+        let authorizer = acl_file::load(flags.acls.as_ref(), operators, &reloader);
+        MasterSettings {
             listen: SocketAddr::new(flags.ip, flags.port),
             raft_listen,
-            any_raft_port,
+            allow_raft_port_fallback,
             peers: flags.peers.0.clone(),
             join: flags.join.clone().map(|it| it.0),
-            security,
+            peer_security: security,
             work_dir,
-            machine: machine(&flags),
-            authority: wrong.or(authority, Live::fixed(Authority::open())),
-            accounts,
-            tls: wrong.or(tls, None),
-            rules: wrong.or(rules, Live::fixed(Rules::default())),
-            reload,
+            machine: build_machine_config(&flags),
+            authenticator: errors.unwrap_or(
+                authenticator,
+                Reloadable::fixed(BasicAuthenticator::disabled()),
+            ),
+            auth_config,
+            tls: errors.unwrap_or(tls, None),
+            authorizer: errors.unwrap_or(authorizer, Reloadable::fixed(Authorizer::default())),
+            reloader,
             whitelist: flags.whitelist.clone().filter(|it| it.as_os_str() != "*"),
-            zookeeper: flags.zk.clone().map(|url| ZooKeeper {
+            zookeeper: flags.zk.clone().map(|url| ZooKeeperSettings {
                 url,
                 session_timeout: flags.zk_session_timeout,
             }),
             flags,
-            start,
+            startup,
         }
     }
 
     /// Folder of the replicated state.
-    pub(crate) fn store(&self) -> PathBuf {
-        store(&self.work_dir)
+    pub(crate) fn store_dir(&self) -> PathBuf {
+        store_dir(&self.work_dir)
     }
 
     /// Whether no other master is named anywhere.
-    pub(crate) fn is_alone(&self) -> bool {
+    pub(crate) fn is_standalone(&self) -> bool {
         self.peers.is_empty() && self.join.is_none() && self.zookeeper.is_none()
     }
 
     /// How much is kept of what happens.
-    pub(crate) fn history(&self) -> Limits {
-        Limits {
-            age: self.flags.history_keep,
-            bytes: self.flags.history_size.0,
+    pub(crate) fn history_limits(&self) -> RetentionLimits {
+        RetentionLimits {
+            max_age: self.flags.history_keep,
+            max_bytes: self.flags.history_size.0,
         }
     }
 
@@ -301,8 +314,8 @@ impl Settings {
     /// `host:port` at which other masters reach this one, when it is bound to `bound` and nothing
     /// else says so.
     pub(crate) fn raft_address(&self, bound: SocketAddr) -> String {
-        if let Some(told) = &self.flags.raft_advertise {
-            return told.0.clone();
+        if let Some(advertised) = &self.flags.raft_advertise {
+            return advertised.0.clone();
         }
         match (bound.ip().is_unspecified(), self.flags.advertise_ip) {
             (false, _) => bound.to_string(),
@@ -319,31 +332,33 @@ impl Settings {
     }
 
     /// Who has to find this master, as far as the flags tell; in the end anybody on the network.
-    fn others(&self) -> Vec<String> {
+    fn route_probe_targets(&self) -> Vec<String> {
         // An address that nobody has: the way there is the usual one.
-        let anybody = ["192.0.2.1:9".to_owned()];
-        let joined = self.join.iter().filter(|it| *it != "wait");
+        let default_route_probe = ["192.0.2.1:9".to_owned()];
+        let join_target = self.join.iter().filter(|it| *it != "wait");
         let zookeeper = self.zookeeper.iter().flat_map(|it| it.url.servers());
-        let named = self.peers.iter().chain(joined).chain(zookeeper);
-        named.chain(&anybody).cloned().collect()
+        let configured = self.peers.iter().chain(join_target).chain(zookeeper);
+        configured.chain(&default_route_probe).cloned().collect()
     }
 
     /// Fills in who this master is, now that its port is known.
-    pub(crate) fn at(&mut self, bound: SocketAddr) {
+    pub(crate) fn set_master_info(&mut self, bound: SocketAddr) {
         let flags = &self.flags;
-        let told = flags
-            .advertise_ip
-            .unwrap_or_else(|| match bound.ip().is_unspecified() {
-                true => own_ip(&self.others()).unwrap_or(Ipv4Addr::LOCALHOST.into()),
-                false => bound.ip(),
-            });
+        let advertised_ip =
+            flags
+                .advertise_ip
+                .unwrap_or_else(|| match bound.ip().is_unspecified() {
+                    true => detect_own_ip(&self.route_probe_targets())
+                        .unwrap_or(Ipv4Addr::LOCALHOST.into()),
+                    false => bound.ip(),
+                });
         let port = flags.advertise_port.unwrap_or(bound.port());
         let hostname = match (&flags.hostname, bound.ip().is_unspecified()) {
             (Some(name), _) => name.clone(),
             (None, true) if flags.hostname_lookup => {
-                own_hostname(told, flags.advertise_ip.is_some())
+                default_hostname(advertised_ip, flags.advertise_ip.is_some())
             }
-            (None, _) => told.to_string(),
+            (None, _) => advertised_ip.to_string(),
         };
         let capability =
             |kind: wire::master_info::capability::Type| wire::master_info::Capability {
@@ -352,17 +367,17 @@ impl Settings {
         use wire::master_info::capability::Type;
         let info = &mut self.machine.master_info;
         // Mesos has the four bytes as they lie in memory, first byte lowest.
-        info.ip = match told {
+        info.ip = match advertised_ip {
             IpAddr::V4(it) => u32::from_le_bytes(it.octets()),
             IpAddr::V6(_) => 0,
         };
         info.port = port.into();
-        info.pid = Some(format!("master@{}", SocketAddr::new(told, port)));
+        info.pid = Some(format!("master@{}", SocketAddr::new(advertised_ip, port)));
         info.hostname = Some(hostname.clone());
         info.version = Some(version::MESOS.to_owned());
         info.address = Some(wire::Address {
             hostname: Some(hostname),
-            ip: Some(told.to_string()),
+            ip: Some(advertised_ip.to_string()),
             port: port.into(),
         });
         info.capabilities = [Type::AgentUpdate, Type::AgentDraining, Type::QuotaV2]
@@ -374,24 +389,24 @@ impl Settings {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::flags::TABLE;
+    use crate::flags::FLAG_TABLE;
 
-    fn settings(arguments: &[&str]) -> Result<Settings, String> {
-        let mut all = vec!["--work_dir=/tmp/x"];
-        all.extend_from_slice(arguments);
-        let parsed = TABLE.parse(all, [], None).unwrap();
-        let mut wrong = Problems::default();
-        let settings = Settings::read(parsed, &mut wrong);
-        let finished = wrong.finish().map_err(|error| error.to_string());
-        finished.map(|()| settings)
+    fn parse_settings(arguments: &[&str]) -> Result<MasterSettings, String> {
+        let mut args = vec!["--work_dir=/tmp/x"];
+        args.extend_from_slice(arguments);
+        let parsed = FLAG_TABLE.parse(args, [], None).unwrap();
+        let mut errors = StartupErrors::default();
+        let settings = MasterSettings::from_flags(parsed, &mut errors);
+        let result = errors.finish().map_err(|error| error.to_string());
+        result.map(|()| settings)
     }
 
     /// The number belongs to the masters that are named.
     #[test]
-    fn quorums() {
+    fn quorum_must_match_peer_count() {
         let three = "--peers=127.0.0.1:1,127.0.0.1:2,127.0.0.1:3";
         let five = "--peers=127.0.0.1:1,127.0.0.1:2,127.0.0.1:3,127.0.0.1:4,127.0.0.1:5";
-        for (flags, refused) in [
+        for (flags, expected_error) in [
             (&["--quorum=2", three][..], None),
             (&["--quorum=3", five], None),
             (&["--quorum=1"], None),
@@ -406,17 +421,19 @@ mod tests {
             (&["--quorum=1", three], Some("whose quorum is 2")),
             (&["--quorum=2", five], Some("5 masters, whose quorum is 3")),
         ] {
-            match (settings(flags), refused) {
+            match (parse_settings(flags), expected_error) {
                 (Ok(_), None) => {}
-                (Err(error), Some(part)) => assert!(error.contains(part), "{flags:?}: {error}"),
+                (Err(error), Some(fragment)) => {
+                    assert!(error.contains(fragment), "{flags:?}: {error}")
+                }
                 (outcome, _) => panic!("{flags:?}: {:?}", outcome.err()),
             }
         }
     }
 
     #[test]
-    fn everything_that_is_wrong_is_said_at_once() {
-        let error = settings(&[
+    fn all_flag_errors_are_reported_together() {
+        let error = parse_settings(&[
             "--ip=x",
             "--port=70000",
             "--zk=a",
@@ -439,9 +456,9 @@ mod tests {
     }
 
     #[test]
-    fn who_the_master_is() {
-        let mut settings = settings(&["--advertise_port=99"]).unwrap();
-        settings.at("127.0.0.1:5050".parse().unwrap());
+    fn master_info_uses_advertised_address() {
+        let mut settings = parse_settings(&["--advertise_port=99"]).unwrap();
+        settings.set_master_info("127.0.0.1:5050".parse().unwrap());
         let info = &settings.machine.master_info;
         assert_eq!(info.pid(), "master@127.0.0.1:99");
         assert_eq!(info.ip, 16_777_343);
@@ -449,7 +466,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_that_cannot_be_used_are_named() {
+    fn errors_name_the_invalid_flag() {
         for (flag, name) in [
             ("--ip=x", "--ip"),
             ("--port=70000", "--port"),
@@ -474,7 +491,7 @@ mod tests {
             ("--cluster_key_file=/nowhere", "--cluster_key_file"),
             ("--peer_tls_key_file=/nowhere", "--peer_tls_cert_file"),
         ] {
-            let error = settings(&[flag]).unwrap_err();
+            let error = parse_settings(&[flag]).unwrap_err();
             assert!(error.contains(name), "{flag}: {error}");
         }
     }

@@ -13,37 +13,41 @@
 //! - A request that makes the machine panic harms its own connection only.
 //! - Every refusal has the status that Mesos gives, and a text that names what was wrong.
 
-mod listing;
-mod preflight;
-mod config;
 mod api;
-mod render;
+mod config;
 mod flag_values;
 mod flags;
 mod history;
+mod listing;
 pub mod offline;
+mod preflight;
+mod render;
 mod shell;
 mod view;
 
 use crate::{
-    config::Settings,
     api::{
-        context::App,
-        forward::{self, Forward},
-        grpc, usage,
-        stale::Stale,
-        role_rate_limit::Turns,
+        context::AppContext,
+        forward::{self, LeaderForwarder},
+        grpc,
+        role_rate_limit::RoleRateLimiter,
+        stale::StaleReadCache,
+        usage,
     },
-    flags::TABLE,
+    config::MasterSettings,
+    flags::FLAG_TABLE,
     shell::{
-        dispatcher::{Destinations, Pace},
+        dispatcher::{Dispatcher, ReaderProgress},
         divergence,
-        input_queue::{Class, Control, Intake},
-        leadership::Board,
-        machine_thread::{self, Parts, ReplicaEvent, Shared},
-        peers::{Offered, Peers, channel::Connection, bootstrap, membership, links, service},
+        input_queue::{ConnectionClass, ControlMessage, InputQueue},
+        leadership::LeadershipPublisher,
+        machine_thread::{self, MachineThreadDeps, MachineThreadShared, ReplicaEvent},
+        peers::{
+            BootstrapRequest, PeerContext, bootstrap, channel::PeerConnection, links, membership,
+            service,
+        },
         replica,
-        sessions::Sessions,
+        sessions::SchedulerSessions,
         view_thread::{ViewHandle, ViewMessage},
         zookeeper,
     },
@@ -62,16 +66,17 @@ use std::{
     thread::JoinHandle,
     time::Duration,
 };
-use tepui_master_machine::input::{Input, OperatorRequest};
-use tepui_replication::{Identity, OpenError, Replica, Salvage, Store};
+use tepui_master_machine::input::{MasterInput, OperatorRequest};
+use tepui_replication::{RaftStore, Replica, SalvagedStore, StoreIdentity, StoreOpenError};
 use tepui_server::{
-    files::Files,
-    web_ui::Cookies,
-    listener::{Listener, Stop},
+    files::AttachedFiles,
+    listener::{Listener, ShutdownSignal},
     logging, port_owner,
-    startup_errors::Problems,
     proto::tepui::raft::v1::Member,
-    startup, system, tls, version,
+    startup,
+    startup_errors::StartupErrors,
+    system, tls, version,
+    web_ui::SessionCookies,
 };
 use tokio::{
     net::TcpListener,
@@ -79,53 +84,53 @@ use tokio::{
 };
 
 /// Who has a port: for those who start masters in their own process.
-pub use tepui_server::port_owner::holder as port_holder;
+pub use tepui_server::port_owner::find_listening_process as port_holder;
 
 /// Where operators put a file per flag.
-const FLAGS_FOLDER: &str = "/etc/tepui-master";
+const CONFIG_DIR: &str = "/etc/tepui-master";
 /// How often the file of `--whitelist` is looked at, as Mesos does.
-const WHITELIST_INTERVAL: Duration = Duration::from_secs(5);
+const WHITELIST_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How long a master that was given no peers keeps its first clients waiting until there is a leader.
-const FIRST_TERM: Duration = Duration::from_secs(1);
+const FIRST_LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a master that stops waits until ZooKeeper knows.
-const ZOOKEEPER_PATIENCE: Duration = Duration::from_secs(1);
+const ZOOKEEPER_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A master that runs in this process.
 #[derive(Debug)]
-pub struct Handle {
+pub struct MasterHandle {
     address: SocketAddr,
-    stop: Stop,
+    stop: ShutdownSignal,
     server: tokio::task::JoinHandle<()>,
     zookeeper: Option<tokio::task::JoinHandle<()>>,
-    intake: Arc<Intake<ReplicaEvent>>,
+    intake: Arc<InputQueue<ReplicaEvent>>,
     view: ViewHandle,
-    running: Arc<Mutex<Running>>,
+    threads: Arc<Mutex<MasterThreads>>,
     fatal: watch::Receiver<Option<String>>,
 }
 
 /// What has to be stopped by hand.
 #[derive(Debug)]
-struct Running {
+struct MasterThreads {
     threads: Vec<JoinHandle<()>>,
     /// Once there is a store.
     replica: Option<Replica>,
     /// Ends behind the replica.
-    writer: Option<JoinHandle<()>>,
+    history_writer: Option<JoinHandle<()>>,
 }
 
-impl Handle {
+impl MasterHandle {
     /// Where it listens.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
     /// Waits until this master cannot go on; why.
-    pub async fn failed(&self) -> String {
+    pub async fn wait_for_failure(&self) -> String {
         let mut fatal = self.fatal.clone();
         match fatal.wait_for(Option::is_some).await {
-            Ok(text) => text.clone().unwrap_or_default(),
+            Ok(message) => message.clone().unwrap_or_default(),
             // Whoever could say so is gone with the master.
             Err(_) => std::future::pending().await,
         }
@@ -138,14 +143,18 @@ impl Handle {
         let _ = self.server.await;
         if let Some(zookeeper) = self.zookeeper {
             // Its node goes with its session in any case.
-            let _ = tokio::time::timeout(ZOOKEEPER_PATIENCE, zookeeper).await;
+            let _ = tokio::time::timeout(ZOOKEEPER_SHUTDOWN_TIMEOUT, zookeeper).await;
         }
-        self.intake.control(Control::Stop);
+        self.intake.send_control(ControlMessage::Stop);
         self.view.send(ViewMessage::Stop);
         let (threads, replica, writer) = {
-            let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut running = self.threads.lock().unwrap_or_else(PoisonError::into_inner);
             let threads = std::mem::take(&mut running.threads);
-            (threads, running.replica.take(), running.writer.take())
+            (
+                threads,
+                running.replica.take(),
+                running.history_writer.take(),
+            )
         };
         let joined = tokio::task::spawn_blocking(move || {
             for thread in threads {
@@ -167,12 +176,12 @@ impl Handle {
 ///
 /// # Errors
 /// Flags that cannot be used, an address that is taken, a store that cannot be opened.
-pub async fn start(flags: &[String]) -> Result<Handle> {
-    let parsed = TABLE.parse(flags.iter().cloned(), [], None)?;
-    let mut wrong = Problems::default();
-    let settings = Settings::read(parsed, &mut wrong);
-    wrong.finish()?;
-    start_with(settings).await
+pub async fn start(flags: &[String]) -> Result<MasterHandle> {
+    let parsed = FLAG_TABLE.parse(flags.iter().cloned(), [], None)?;
+    let mut errors = StartupErrors::default();
+    let settings = MasterSettings::from_flags(parsed, &mut errors);
+    errors.finish()?;
+    start_with_settings(settings).await
 }
 
 /// `host:port` of the master that leads, as it is published in ZooKeeper at `zk://...`; for those
@@ -180,10 +189,10 @@ pub async fn start(flags: &[String]) -> Result<Handle> {
 ///
 /// # Errors
 /// The URL is none, or nobody is published within `patience`.
-pub async fn published_leader(url: &str, patience: Duration) -> Result<String> {
-    let url = tepui_server::zookeeper::Url::parse(url)?;
-    let mut detector = tepui_server::zookeeper::Detector::start(url.clone(), patience);
-    let found = async {
+pub async fn leader_from_zookeeper(url: &str, timeout: Duration) -> Result<String> {
+    let url = tepui_server::zookeeper::ZkUrl::parse(url)?;
+    let mut detector = tepui_server::zookeeper::LeaderDetector::start(url.clone(), timeout);
+    let leader_lookup = async {
         loop {
             if let Some(leader) = detector.leader() {
                 return leader;
@@ -191,238 +200,258 @@ pub async fn published_leader(url: &str, patience: Duration) -> Result<String> {
             detector.changed().await;
         }
     };
-    let found = tokio::time::timeout(patience, found).await;
-    found.with_context(|| format!("ZooKeeper at {url} names no master that leads"))
+    let leader_lookup = tokio::time::timeout(timeout, leader_lookup).await;
+    leader_lookup.with_context(|| format!("ZooKeeper at {url} names no master that leads"))
 }
 
-async fn start_with(mut settings: Settings) -> Result<Handle> {
+async fn start_with_settings(mut settings: MasterSettings) -> Result<MasterHandle> {
     let listener = Listener::bind(settings.listen).await?;
     let address = listener.address();
-    settings.at(address);
-    let stop = Stop::new();
-    let board = Board::new();
-    let (peers, offers, passed) = peers(&settings, &board, &stop).await?;
+    settings.set_master_info(address);
+    let stop = ShutdownSignal::new();
+    let leadership_board = LeadershipPublisher::new();
+    let (peers, offers, forwarded_connections) =
+        start_peer_service(&settings, &leadership_board, &stop).await?;
 
-    let intake = Intake::new();
-    let pace = intake.clone();
-    let destinations = Destinations::new(move |connection, its| {
-        let input = match its {
-            Pace::Turn => Input::SchedulerTurn { connection },
-            Pace::Behind | Pace::CaughtUp => Input::SchedulerPace {
-                connection,
-                behind: its == Pace::Behind,
-            },
+    let intake = InputQueue::new();
+    let pace_queue = intake.clone();
+    let dispatcher = Dispatcher::new(move |connection, new_pace| {
+        let input = match new_pace {
+            ReaderProgress::ReachedMarker => MasterInput::SchedulerCaughtUp { connection },
+            ReaderProgress::Lagging | ReaderProgress::CaughtUp => {
+                MasterInput::SchedulerBackpressure {
+                    connection,
+                    is_behind: new_pace == ReaderProgress::Lagging,
+                }
+            }
         };
-        pace.interject(connection, input);
+        pace_queue.push_internal(connection, input);
     });
-    let shared = Arc::new(Shared::default());
+    let shared = Arc::new(MachineThreadShared::default());
     let subscribers = settings.flags.max_operator_event_stream_subscribers;
     let subscribers = usize::try_from(subscribers).unwrap_or(usize::MAX);
     let (view, view_thread) = ViewHandle::start(subscribers)?;
-    let strangers = intake.connect(destinations.connection(), Class::Client);
-    let files = Files::new();
-    if let Some(log) = logging::file(TABLE.binary, &settings.start.common) {
+    let unsubscribed_producer =
+        intake.connect(dispatcher.new_connection_id(), ConnectionClass::Client);
+    let files = AttachedFiles::new();
+    if let Some(log) = logging::log_file_path(FLAG_TABLE.binary, &settings.startup.common) {
         files.attach("/master/log", log);
     }
-    let app = Arc::new(App {
+    let app = Arc::new(AppContext {
         settings,
-        intake: intake.clone(),
-        destinations,
+        input_queue: intake.clone(),
+        dispatcher,
         view: view.clone(),
         shared,
-        leadership: board.subscribe(),
+        leadership: leadership_board.subscribe(),
         replica: OnceLock::new(),
         peers: peers.clone(),
-        stale: Stale::default(),
-        browser: Arc::default(),
+        stale_views: StaleReadCache::default(),
+        tables_cache: Arc::default(),
         series: Arc::default(),
-        relay: Arc::default(),
+        agent_relay: Arc::default(),
         history: Arc::default(),
-        sessions: Arc::new(Sessions::new(strangers)),
-        cookies: Cookies::default(),
-        turns: Turns::default(),
-        forward: Forward::default(),
-        variables: Default::default(),
+        sessions: Arc::new(SchedulerSessions::new(unsubscribed_producer)),
+        cookies: SessionCookies::default(),
+        role_rate_limiter: RoleRateLimiter::default(),
+        forwarder: LeaderForwarder::default(),
+        state_service_accounts: Default::default(),
         files,
         stop: stop.clone(),
         start_time: machine_thread::wall_now().0,
         subscribers: AtomicUsize::new(0),
     });
-    let running = Arc::new(Mutex::new(Running {
+    let threads = Arc::new(Mutex::new(MasterThreads {
         threads: vec![view_thread],
         replica: None,
-        writer: None,
+        history_writer: None,
     }));
-    if Store::exists(&peers.store) {
-        if let Some((salvage, min_index)) = open_store(&app, &running).await? {
-            let (app, running) = (app.clone(), running.clone());
+    if RaftStore::exists(&peers.store_dir) {
+        if let Some((salvage, min_index)) = open_store(&app, &threads).await? {
+            let (app, threads) = (app.clone(), threads.clone());
             tokio::spawn(async move {
-                let fetched = tokio::select! {
-                    fetched = bootstrap::fetch_again(&app.peers, &salvage, min_index) => fetched,
+                let fetch_result = tokio::select! {
+                    fetch_result = bootstrap::restore_state_from_peers(&app.peers, &salvage, min_index) => fetch_result,
                     () = app.stop.stopped() => return,
                 };
-                let begun = match fetched {
+                let start_result = match fetch_result {
                     Ok(()) => {
                         app.peers.divergence.snapshot_installed();
-                        replicate(&app, &running).await
+                        start_replication(&app, &threads).await
                     }
                     Err(error) => Err(error),
                 };
-                if let Err(error) = begun {
-                    app.peers.give_up(format!("{error:#}"));
+                if let Err(error) = start_result {
+                    app.peers.stop_with_error(format!("{error:#}"));
                 }
             });
         }
     } else {
         // Others must answer first: meanwhile this one says that nobody leads.
-        let (app, running) = (app.clone(), running.clone());
+        let (app, threads) = (app.clone(), threads.clone());
         tokio::spawn(async move {
             let join = app.settings.join.as_deref();
-            let formed = tokio::select! {
-                formed = bootstrap::form(&app.peers, join, app.settings.zookeeper.as_ref(), offers) => formed,
+            let bootstrap_result = tokio::select! {
+                bootstrap_result = bootstrap::bootstrap_or_join(&app.peers, join, app.settings.zookeeper.as_ref(), offers) => bootstrap_result,
                 () = app.stop.stopped() => return,
             };
-            let begun = match formed {
-                Ok(()) => replicate(&app, &running).await,
+            let start_result = match bootstrap_result {
+                Ok(()) => start_replication(&app, &threads).await,
                 Err(error) => Err(error),
             };
-            if let Err(error) = begun {
-                app.peers.give_up(format!("{error:#}"));
+            if let Err(error) = start_result {
+                app.peers.stop_with_error(format!("{error:#}"));
             }
         });
     }
-    tokio::spawn(usage::keep_series(app.clone()));
-    tokio::spawn(set_first_weights(app.clone()));
-    tokio::spawn(tell_rules(app.clone()));
-    tokio::spawn(app.settings.reload.clone().run(stop.clone()));
+    tokio::spawn(usage::run_series_sampler(app.clone()));
+    tokio::spawn(set_initial_weights(app.clone()));
+    tokio::spawn(watch_acls(app.clone()));
+    tokio::spawn(app.settings.reloader.clone().run(stop.clone()));
     if let Some(path) = app.settings.whitelist.clone() {
         tokio::spawn(watch_whitelist(app.clone(), path));
     }
     let zookeeper = app.settings.zookeeper.clone();
     let zookeeper = zookeeper.map(|it| tokio::spawn(zookeeper::run(app.clone(), it)));
-    if app.settings.is_alone() {
+    if app.settings.is_standalone() {
         // Whoever comes first is not sent away: it leads within milliseconds, or others have joined it since.
         let mut leadership = app.leadership.clone();
-        let found = async {
+        let leader_known = async {
             tokio::select! {
-                _ = led(&app) => {}
-                _ = leadership.wait_for(|it| it.elsewhere().is_some()) => {}
+                _ = wait_for_leadership(&app) => {}
+                _ = leadership.wait_for(|it| it.remote_leader().is_some()) => {}
             }
         };
-        let _ = tokio::time::timeout(FIRST_TERM, found).await;
+        let _ = tokio::time::timeout(FIRST_LEADER_TIMEOUT, leader_known).await;
     }
     let router = api::router(app.clone(), grpc::router(&app)?);
-    tokio::spawn(forward::serve(app.clone(), router.clone(), passed));
+    tokio::spawn(forward::serve_forwarded(
+        app.clone(),
+        router.clone(),
+        forwarded_connections,
+    ));
     let listener = listener
-        .named(app.settings.machine.master_info.hostname())
-        .over(app.settings.tls.clone())
-        .knowing(app.settings.authority.clone());
+        .with_host_name(app.settings.machine.master_info.hostname())
+        .with_tls(app.settings.tls.clone())
+        .with_authority(app.settings.authenticator.clone());
     let server = tokio::spawn(listener.serve(router, stop.clone()));
-    Ok(Handle {
+    Ok(MasterHandle {
         address,
-        fatal: peers.fatal.subscribe(),
+        fatal: peers.fatal_error.subscribe(),
         stop,
         server,
         zookeeper,
         intake,
         view,
-        running,
+        threads,
     })
 }
 
 /// `host:port` at which other masters reach this one, that is bound to `bound`.
-async fn own_address(settings: &Settings, bound: SocketAddr, has_store: bool) -> Result<String> {
-    let mut own = settings.raft_address(bound);
+async fn resolve_raft_address(
+    settings: &MasterSettings,
+    bound: SocketAddr,
+    has_store: bool,
+) -> Result<String> {
+    let mut address = settings.raft_address(bound);
     if !settings.peers.is_empty() && settings.flags.raft_advertise.is_none() {
-        match bootstrap::find_own(&settings.peers, bound).await {
-            Ok(found) => own = found,
+        match bootstrap::find_own_address(&settings.peers, bound).await {
+            Ok(matching_peer) => address = matching_peer,
             // Without meaning once there is state.
             Err(_) if has_store => {}
             Err(error) => return Err(error),
         }
     }
-    let in_list = settings.peers.is_empty() || settings.peers.contains(&own);
+    let is_in_peers = settings.peers.is_empty() || settings.peers.contains(&address);
     ensure!(
-        has_store || in_list,
-        "--raft_advertise={own} is not among --peers={}",
+        has_store || is_in_peers,
+        "--raft_advertise={address} is not among --peers={}",
         settings.peers.join(",")
     );
-    Ok(own)
+    Ok(address)
 }
 
 /// Binds the masters' port and serves it, but for the connections that come out; a lone master's first store
 /// is made here.
-async fn peers(
-    settings: &Settings,
-    board: &Board,
-    stop: &Stop,
+async fn start_peer_service(
+    settings: &MasterSettings,
+    leadership_board: &LeadershipPublisher,
+    stop: &ShutdownSignal,
 ) -> Result<(
-    Arc<Peers>,
-    mpsc::Receiver<Offered>,
-    mpsc::Receiver<Connection>,
+    Arc<PeerContext>,
+    mpsc::Receiver<BootstrapRequest>,
+    mpsc::Receiver<PeerConnection>,
 )> {
-    let store = settings.store();
-    tepui_beneath::shared_folder(&settings.work_dir)
+    let store = settings.store_dir();
+    tepui_beneath::create_shared_dir(&settings.work_dir)
         .with_context(|| format!("--work_dir: {} cannot be made", settings.work_dir.display()))?;
     let mut listener = TcpListener::bind(settings.raft_listen).await;
-    if listener.is_err() && settings.any_raft_port {
+    if listener.is_err() && settings.allow_raft_port_fallback {
         listener = TcpListener::bind((settings.raft_listen.ip(), 0)).await;
     }
     let listener = listener
-        .map_err(|error| port_owner::explain(settings.raft_listen, &error))
+        .map_err(|error| port_owner::describe_bind_error(settings.raft_listen, &error))
         .context("--raft_port")?;
     let bound = listener.local_addr()?;
-    if settings.security.is_open() && !bound.ip().is_loopback() {
+    if settings.peer_security.is_open() && !bound.ip().is_loopback() {
         tracing::warn!(address = %bound, "--insecure_peers: whoever reaches this port can be a master");
     }
-    let has_store = Store::exists(&store);
-    let raft_address = own_address(settings, bound, has_store).await?;
+    let has_store = RaftStore::exists(&store);
+    let raft_address = resolve_raft_address(settings, bound, has_store).await?;
     let mut member = Member {
         store_id: String::new(),
         raft_address,
         client_address: settings.client_address(),
-        version: version::OWN.to_owned(),
-        cluster_version: config::supported_version(),
+        version: version::TEPUI.to_owned(),
+        cluster_version: config::supported_cluster_version(),
     };
     if !has_store {
-        member.store_id = bootstrap::draw_store_id(&store)?;
+        member.store_id = bootstrap::reserve_store_id(&store)?;
         // With --zk others may have been started alone like this one: that is asked first.
         let is_alone = settings.join.is_none() && settings.peers.len() <= 1;
         if is_alone && settings.zookeeper.is_none() {
             let cluster_id = uuid::Uuid::new_v4().to_string();
-            let identity = Identity::first(member.store_id.as_str(), cluster_id);
-            Store::create(&store, &identity, &bootstrap::alone(&member), None)?;
+            let identity = StoreIdentity::for_first_member(member.store_id.as_str(), cluster_id);
+            RaftStore::create(
+                &store,
+                &identity,
+                &bootstrap::single_member_cluster(&member),
+                None,
+            )?;
         }
     }
     // One offer at a time is considered; who offers waits.
-    let (offers, offered) = mpsc::channel(4);
-    let peers = Arc::new(Peers::new(
+    let (offers, offers_receiver) = mpsc::channel(4);
+    let peers = Arc::new(PeerContext::new(
         member,
         settings,
         store,
-        board.clone(),
+        leadership_board.clone(),
         offers,
         stop.clone(),
     )?);
     let listener = listener.into_std()?;
     // Each master has one, and takes it up at once.
-    let (clients, passed) = mpsc::channel(16);
-    let served = peers.clone();
+    let (forwarded_sender, forwarded_receiver) = mpsc::channel(16);
+    let service_peers = peers.clone();
     peers.runtime.handle().spawn(async move {
         match TcpListener::from_std(listener) {
-            Ok(listener) => service::serve(served, listener, clients).await,
-            Err(error) => served.give_up(format!("--raft_port: {error}")),
+            Ok(listener) => service::serve(service_peers, listener, forwarded_sender).await,
+            Err(error) => service_peers.stop_with_error(format!("--raft_port: {error}")),
         }
     });
-    Ok((peers, offered, passed))
+    Ok((peers, offers_receiver, forwarded_receiver))
 }
 
 /// Starts replication from an existing store. Returns the store's Raft state instead if the applied
 /// state is diverged or damaged, and must first be replaced with a snapshot of at least the returned index.
-async fn open_store(app: &Arc<App>, running: &Mutex<Running>) -> Result<Option<(Salvage, u64)>> {
-    let store = app.peers.store.clone();
+async fn open_store(
+    app: &Arc<AppContext>,
+    running: &Mutex<MasterThreads>,
+) -> Result<Option<(SalvagedStore, u64)>> {
+    let store = app.peers.store_dir.clone();
     if let Some(index) = divergence::take_marker(&app.peers) {
-        let salvage = tokio::task::spawn_blocking(move || Store::salvage(&store)).await??;
+        let salvage = tokio::task::spawn_blocking(move || RaftStore::salvage(&store)).await??;
         // `tepui master recover` may have removed the other members since.
         if salvage.members.ids().len() > 1 {
             app.peers
@@ -437,10 +466,10 @@ async fn open_store(app: &Arc<App>, running: &Mutex<Running>) -> Result<Option<(
             return Ok(Some((salvage, index)));
         }
     }
-    match replicate(app, running).await {
+    match start_replication(app, running).await {
         Ok(()) => Ok(None),
         Err(error) => {
-            let salvage = salvage(&app.peers, &error).await.ok_or(error)?;
+            let salvage = salvage_store(&app.peers, &error).await.ok_or(error)?;
             Ok(Some((salvage, 0)))
         }
     }
@@ -448,35 +477,35 @@ async fn open_store(app: &Arc<App>, running: &Mutex<Running>) -> Result<Option<(
 
 /// What is left of a store that cannot be opened, if it can go on with other masters' rows: its
 /// log must be whole, and there must be others.
-async fn salvage(peers: &Arc<Peers>, error: &anyhow::Error) -> Option<Salvage> {
-    let damaged = matches!(
-        error.downcast_ref::<OpenError>(),
+async fn salvage_store(peers: &Arc<PeerContext>, error: &anyhow::Error) -> Option<SalvagedStore> {
+    let is_damaged = matches!(
+        error.downcast_ref::<StoreOpenError>(),
         Some(
-            OpenError::Corrupted { .. }
-                | OpenError::RowsDamaged { .. }
-                | OpenError::RowsMissing { .. }
+            StoreOpenError::Corrupted { .. }
+                | StoreOpenError::StateDbCorrupted { .. }
+                | StoreOpenError::StateDbMissing { .. }
         )
     );
-    if !damaged {
+    if !is_damaged {
         return None;
     }
-    let store = peers.store.clone();
-    let salvaged = tokio::task::spawn_blocking(move || Store::salvage(&store)).await;
+    let store = peers.store_dir.clone();
+    let salvaged = tokio::task::spawn_blocking(move || RaftStore::salvage(&store)).await;
     let salvage = salvaged.ok()?.ok()?;
-    let others = salvage.members.ids().len() > 1;
-    if others {
+    let has_other_members = salvage.members.ids().len() > 1;
+    if has_other_members {
         let error = format!("{error:#}");
         tracing::error!(
             error,
             "the rows are lost, the log is whole: fetching the rows of another master"
         );
     }
-    others.then_some(salvage)
+    has_other_members.then_some(salvage)
 }
 
 /// Opens the store and starts everything that rests on it.
-async fn replicate(app: &Arc<App>, running: &Mutex<Running>) -> Result<()> {
-    let (peers, intake) = (app.peers.clone(), app.intake.clone());
+async fn start_replication(app: &Arc<AppContext>, running: &Mutex<MasterThreads>) -> Result<()> {
+    let (peers, intake) = (app.peers.clone(), app.input_queue.clone());
     let (settings, history) = (app.settings.clone(), app.history.clone());
     let work_dir = settings.work_dir.display().to_string();
     let opened =
@@ -485,19 +514,21 @@ async fn replicate(app: &Arc<App>, running: &Mutex<Running>) -> Result<()> {
     let (replica, raft, writer) =
         opened.with_context(|| format!("the state in {work_dir} cannot be used"))?;
     let mut config = app.settings.machine.clone();
-    if let Some(it) = app.peers.membership.get() {
-        config.cluster_id.clone_from(&it.identity.cluster_id);
-        config.incarnation = it.identity.incarnation;
+    if let Some(membership) = app.peers.local_member.get() {
+        config
+            .cluster_id
+            .clone_from(&membership.identity.cluster_id);
+        config.incarnation = membership.identity.incarnation;
     }
-    let parts = Parts {
+    let parts = MachineThreadDeps {
         config,
-        rules: app.settings.rules.clone(),
-        intake: app.intake.clone(),
-        destinations: app.destinations.clone(),
+        authorizer: app.settings.authorizer.clone(),
+        input_queue: app.input_queue.clone(),
+        dispatcher: app.dispatcher.clone(),
         view: app.view.clone(),
         replica: raft.clone(),
         shared: app.shared.clone(),
-        panic_folder: app.settings.work_dir.join("panics"),
+        panic_dump_dir: app.settings.work_dir.join("panics"),
     };
     // Set once: there is one store.
     let _ = app.replica.set(raft);
@@ -516,7 +547,7 @@ async fn replicate(app: &Arc<App>, running: &Mutex<Running>) -> Result<()> {
     let mut running = running.lock().unwrap_or_else(PoisonError::into_inner);
     running.threads.push(machine_thread);
     running.replica = Some(replica);
-    running.writer = writer;
+    running.history_writer = writer;
     drop(running);
     let runtime = app.peers.runtime.handle();
     runtime.spawn(links::run(app.peers.clone()));
@@ -525,58 +556,63 @@ async fn replicate(app: &Arc<App>, running: &Mutex<Running>) -> Result<()> {
 }
 
 /// Waits until this master leads; false when it is stopped before.
-async fn led(app: &App) -> bool {
-    let mut born = app.shared.born();
+async fn wait_for_leadership(app: &AppContext) -> bool {
+    let mut term_started = app.shared.subscribe_fence();
     tokio::select! {
-        led = born.wait_for(Option::is_some) => led.is_ok(),
+        result = term_started.wait_for(Option::is_some) => result.is_ok(),
         () = app.stop.stopped() => false,
     }
 }
 
 /// `--weights`, as long as nobody has set any.
-async fn set_first_weights(app: Arc<App>) {
-    if app.settings.flags.weights.0.is_empty() || !led(&app).await {
+async fn set_initial_weights(app: Arc<AppContext>) {
+    if app.settings.flags.weights.0.is_empty() || !wait_for_leadership(&app).await {
         return;
     }
-    let none = match app.snapshot().await {
+    let has_no_weights = match app.snapshot().await {
         Ok(view) => view.state().weights().len() == 0,
         Err(_) => false,
     };
-    if none {
+    if has_no_weights {
         let weights = app.settings.flags.weights.0.clone();
         let request = OperatorRequest::UpdateWeights { weights };
-        if let Err(failure) = app.operate_itself(request).await {
-            tracing::warn!(failure.message, "--weights could not be set");
+        if let Err(error) = app.submit_internal_request(request).await {
+            tracing::warn!(error.message, "--weights could not be set");
         }
     }
 }
 
 /// Tells the machine of rules that have changed; it was born with those of its time.
-async fn tell_rules(app: Arc<App>) {
-    let source = app.destinations.connection();
-    let producer = app.intake.connect(source, Class::Client);
-    let mut rules = app.settings.rules.clone();
+async fn watch_acls(app: Arc<AppContext>) {
+    let source = app.dispatcher.new_connection_id();
+    let producer = app.input_queue.connect(source, ConnectionClass::Client);
+    let mut rules = app.settings.authorizer.clone();
     loop {
         tokio::select! {
-            rules = rules.changed() => producer.send(Input::Rules(rules)).await,
+            rules = rules.changed() => producer.send(MasterInput::UpdateAcls(rules)).await,
             () = app.stop.stopped() => return,
         }
     }
 }
 
 /// Tells the machine of the whitelist's hosts, at every birth and whenever the file changes.
-async fn watch_whitelist(app: Arc<App>, path: PathBuf) {
-    let source = app.destinations.connection();
-    let producer = app.intake.connect(source, Class::Client);
-    let mut told: Option<(String, Vec<String>)> = None;
-    while led(&app).await {
-        let now = (app.shared.status().master_info.id, hosts(&path).await);
-        match now {
+async fn watch_whitelist(app: Arc<AppContext>, path: PathBuf) {
+    let source = app.dispatcher.new_connection_id();
+    let producer = app.input_queue.connect(source, ConnectionClass::Client);
+    let mut last_sent: Option<(String, Vec<String>)> = None;
+    while wait_for_leadership(&app).await {
+        let current = (
+            app.shared.status().master_info.id,
+            read_whitelist(&path).await,
+        );
+        match current {
             (master_id, Ok(hosts)) => {
-                let now = (master_id, hosts);
-                if told.as_ref() != Some(&now) {
-                    producer.send(Input::Whitelist(Some(now.1.clone()))).await;
-                    told = Some(now);
+                let current = (master_id, hosts);
+                if last_sent.as_ref() != Some(&current) {
+                    producer
+                        .send(MasterInput::UpdateWhitelist(Some(current.1.clone())))
+                        .await;
+                    last_sent = Some(current);
                 }
             }
             (_, Err(error)) => {
@@ -585,15 +621,15 @@ async fn watch_whitelist(app: Arc<App>, path: PathBuf) {
             }
         }
         tokio::select! {
-            () = tokio::time::sleep(WHITELIST_INTERVAL) => {}
+            () = tokio::time::sleep(WHITELIST_POLL_INTERVAL) => {}
             () = app.stop.stopped() => return,
         }
     }
 }
 
-async fn hosts(path: &Path) -> std::io::Result<Vec<String>> {
-    let text = tokio::fs::read_to_string(path).await?;
-    let lines = text.lines().map(str::trim).filter(|it| !it.is_empty());
+async fn read_whitelist(path: &Path) -> std::io::Result<Vec<String>> {
+    let contents = tokio::fs::read_to_string(path).await?;
+    let lines = contents.lines().map(str::trim).filter(|it| !it.is_empty());
     Ok(lines.map(str::to_owned).collect())
 }
 
@@ -602,23 +638,23 @@ pub async fn run() -> ExitCode {
     let text = |it: std::ffi::OsString| it.to_string_lossy().into_owned();
     let environment = std::env::vars_os().map(|(name, value)| (text(name), text(value)));
     let arguments = std::env::args_os().skip(1).map(text);
-    tepui_beneath::keep_private();
-    let parsed = match TABLE.parse(arguments, environment, Some(Path::new(FLAGS_FOLDER))) {
+    tepui_beneath::set_private_umask();
+    let parsed = match FLAG_TABLE.parse(arguments, environment, Some(Path::new(CONFIG_DIR))) {
         Ok(parsed) => parsed,
         Err(text) => {
-            startup::say(&text.to_string());
+            startup::print_line(&text.to_string());
             return ExitCode::SUCCESS;
         }
     };
-    let mut wrong = Problems::default();
-    let settings = Settings::read(parsed, &mut wrong);
-    if settings.start.common.check {
-        preflight::examine(&settings, &mut wrong).await;
-        return startup::report(TABLE.binary, &settings.start, &wrong);
+    let mut errors = StartupErrors::default();
+    let settings = MasterSettings::from_flags(parsed, &mut errors);
+    if settings.startup.common.check {
+        preflight::run_checks(&settings, &mut errors).await;
+        return startup::print_check_report(FLAG_TABLE.binary, &settings.startup, &errors);
     }
-    let outcome = match wrong.finish() {
+    let outcome = match errors.finish() {
         Ok(()) => serve(settings).await,
-        Err(wrong) => Err(wrong.into()),
+        Err(errors) => Err(errors.into()),
     };
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
@@ -629,27 +665,27 @@ pub async fn run() -> ExitCode {
     }
 }
 
-async fn serve(settings: Settings) -> Result<()> {
-    startup::log(TABLE.binary, &settings.start)?;
-    system::raise_open_files();
-    settings.reload.at_hangup()?;
-    let accounts = settings.accounts.clone();
-    let store = settings.store();
+async fn serve(settings: MasterSettings) -> Result<()> {
+    startup::init_logging(FLAG_TABLE.binary, &settings.startup)?;
+    system::raise_open_file_limit();
+    settings.reloader.reload_on_sighup()?;
+    let accounts = settings.auth_config.clone();
+    let store = settings.store_dir();
     let scheme = tls::scheme(settings.tls.as_ref());
-    let handle = start_with(settings).await?;
+    let handle = start_with_settings(settings).await?;
     let address = handle.address();
-    startup::open_doors(&accounts, address);
+    startup::log_unauthenticated_access(&accounts, address);
     match address.ip().is_loopback() {
-        true => startup::say(&format!(
+        true => startup::print_line(&format!(
             "tepui-master listens on {scheme}://{address}, for this machine alone \
              (to open it to the network: --ip=0.0.0.0)"
         )),
-        false => startup::say(&format!("tepui-master listens on {scheme}://{address}")),
+        false => startup::print_line(&format!("tepui-master listens on {scheme}://{address}")),
     }
-    let mut signal = std::pin::pin!(signal());
+    let mut signal = std::pin::pin!(wait_for_shutdown_signal());
     let outcome = tokio::select! {
-        signalled = &mut signal => signalled.map(|()| None),
-        text = handle.failed() => Ok(Some(text)),
+        signal_result = &mut signal => signal_result.map(|()| None),
+        message = handle.wait_for_failure() => Ok(Some(message)),
     };
     tracing::info!("stopping");
     handle.shutdown().await;
@@ -664,7 +700,7 @@ async fn serve(settings: Settings) -> Result<()> {
 }
 
 /// Waits for SIGINT or SIGTERM.
-async fn signal() -> Result<()> {
+async fn wait_for_shutdown_signal() -> Result<()> {
     use tokio::signal::unix::{SignalKind, signal};
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;

@@ -4,7 +4,7 @@
 //! Both begin a new incarnation of the cluster: agents obey the newer one alone, and masters of
 //! different incarnations do not speak to each other.
 
-use crate::{api::members::BACKUP, shell::peers::snapshot_transfer};
+use crate::{api::members::BACKUP_MAGIC, shell::peers::snapshot_transfer};
 use anyhow::{Context as _, Result, bail, ensure};
 use bytes::{Buf, Bytes};
 use prost::Message as _;
@@ -15,16 +15,19 @@ use std::{
     path::Path,
     time::{SystemTime, UNIX_EPOCH},
 };
-use tepui_replication::{FetchedRows, Identity, Members, Options, Origin, RowsWriter, Store};
+use tepui_replication::{
+    FetchedSnapshot, RaftMembership, RaftStore, ReplicaOptions, SnapshotOrigin, SnapshotWriter,
+    StoreIdentity,
+};
 use tepui_server::proto::tepui::raft::v1::{RowsFrame, rows_frame::Kind};
 use tepui_state::ClusterState;
 
 /// The largest frame of a backup that is believed.
-const MAX_FRAME: u64 = 1 << 30;
+const MAX_FRAME_BYTES: u64 = 1 << 30;
 
 /// What was done.
 #[derive(Debug, Clone)]
-pub struct Done {
+pub struct RecoveredCluster {
     /// The cluster.
     pub cluster_id: String,
     /// Its new incarnation.
@@ -32,7 +35,7 @@ pub struct Done {
     /// The member that is the cluster now.
     pub node_id: u64,
     /// Rows that it begins with.
-    pub rows: u64,
+    pub record_count: u64,
 }
 
 /// Larger than every one before, also than those of which nothing is known here, such as an
@@ -42,73 +45,73 @@ fn next_incarnation(last: u64) -> u64 {
     now.map_or(0, |it| it.as_secs()).max(last + 1)
 }
 
-fn store(work_dir: &Path) -> std::path::PathBuf {
+fn store_dir(work_dir: &Path) -> std::path::PathBuf {
     work_dir.join("replica")
 }
 
 /// Reads the frames of a backup.
-struct Frames(BufReader<File>);
+struct BackupReader(BufReader<File>);
 
-impl Frames {
-    fn open(path: &Path) -> Result<Frames> {
+impl BackupReader {
+    fn open(path: &Path) -> Result<BackupReader> {
         let file =
             File::open(path).with_context(|| format!("{} cannot be read", path.display()))?;
         let mut reader = BufReader::with_capacity(1 << 20, file);
-        let mut begin = [0; BACKUP.len()];
-        let read = reader.read_exact(&mut begin);
+        let mut magic = [0; BACKUP_MAGIC.len()];
+        let read = reader.read_exact(&mut magic);
         ensure!(
-            read.is_ok() && &begin == BACKUP,
+            read.is_ok() && &magic == BACKUP_MAGIC,
             "{} is no backup that `tepui master backup` made",
             path.display()
         );
-        Ok(Frames(reader))
+        Ok(BackupReader(reader))
     }
 
     /// Compares the sum at the end of a backup with all that is before it.
-    fn check(path: &Path) -> Result<()> {
-        let Frames(mut reader) = Frames::open(path)?;
-        let mut sum = Context::new(&SHA256);
-        sum.update(BACKUP);
+    fn verify_checksum(path: &Path) -> Result<()> {
+        let BackupReader(mut reader) = BackupReader::open(path)?;
+        let mut digest = Context::new(&SHA256);
+        digest.update(BACKUP_MAGIC);
         let length = reader.get_ref().metadata()?.len();
-        let size = (BACKUP.len() + SHA256.output_len()) as u64;
-        let damaged = "the backup is cut off or damaged: its checksum is another one";
-        let mut left = length.checked_sub(size).context(damaged)?;
-        let mut part = vec![0; 1 << 20];
-        while left > 0 {
-            let count = left.min(part.len() as u64) as usize;
-            reader.read_exact(&mut part[..count])?;
-            sum.update(&part[..count]);
-            left -= count as u64;
+        let overhead = (BACKUP_MAGIC.len() + SHA256.output_len()) as u64;
+        let checksum_error = "the backup is cut off or damaged: its checksum is another one";
+        let mut remaining = length.checked_sub(overhead).context(checksum_error)?;
+        let mut buffer = vec![0; 1 << 20];
+        while remaining > 0 {
+            let count = remaining.min(buffer.len() as u64) as usize;
+            reader.read_exact(&mut buffer[..count])?;
+            digest.update(&buffer[..count]);
+            remaining -= count as u64;
         }
         let mut expected = vec![0; SHA256.output_len()];
         reader.read_exact(&mut expected)?;
-        ensure!(sum.finish().as_ref() == expected, damaged);
+        ensure!(digest.finish().as_ref() == expected, checksum_error);
         Ok(())
     }
 
-    fn next(&mut self) -> Result<Kind> {
-        let cut = "the backup is cut off: it lacks its end";
+    fn next_frame(&mut self) -> Result<Kind> {
+        let truncated = "the backup is cut off: it lacks its end";
         let mut length = 0_u64;
         for shift in (0..).step_by(7) {
             ensure!(shift < 64, "the backup is damaged");
             let mut byte = [0];
-            self.0.read_exact(&mut byte).context(cut)?;
+            self.0.read_exact(&mut byte).context(truncated)?;
             length |= u64::from(byte[0] & 0x7f) << shift;
             if byte[0] & 0x80 == 0 {
                 break;
             }
         }
-        ensure!(length <= MAX_FRAME, "the backup is damaged");
+        ensure!(length <= MAX_FRAME_BYTES, "the backup is damaged");
         let mut bytes = vec![0; usize::try_from(length)?];
-        self.0.read_exact(&mut bytes).context(cut)?;
+        self.0.read_exact(&mut bytes).context(truncated)?;
         let frame =
             RowsFrame::decode(Bytes::from(bytes).chunk()).context("the backup is damaged")?;
         frame.kind.context("the backup is damaged")
     }
 
-    fn origin(&mut self) -> Result<Origin> {
-        match self.next()? {
-            Kind::Origin(origin) => Ok(Origin::decode(&origin)?),
+    fn read_origin(&mut self) -> Result<SnapshotOrigin> {
+        match self.next_frame()? {
+            Kind::Origin(origin) => Ok(SnapshotOrigin::decode(&origin)?),
             _ => bail!("the backup is damaged: it does not say of when it is"),
         }
     }
@@ -119,27 +122,27 @@ impl Frames {
 ///
 /// # Errors
 /// The folder has a store, or the backup is no good; nothing has changed then.
-pub fn restore(backup: &Path, work_dir: &Path) -> Result<Done> {
-    let store = store(work_dir);
+pub fn restore(backup: &Path, work_dir: &Path) -> Result<RecoveredCluster> {
+    let store = store_dir(work_dir);
     ensure!(
-        !Store::exists(&store),
+        !RaftStore::exists(&store),
         "{} has state already; restore into an empty --work_dir",
         work_dir.display()
     );
-    Frames::check(backup)?;
+    BackupReader::verify_checksum(backup)?;
     // Read again: first for what it says of the cluster, which stands in its rows.
-    let mut frames = Frames::open(backup)?;
-    let mut origin = frames.origin()?;
+    let mut backup_reader = BackupReader::open(backup)?;
+    let mut origin = backup_reader.read_origin()?;
     let mut state = ClusterState::new();
-    let mut rows = 0;
-    let is_cluster = |key: &[u8]| key == tepui_state::RowKey::Cluster.to_bytes();
+    let mut record_count = 0;
+    let is_cluster_key = |key: &[u8]| key == tepui_state::RecordKey::Cluster.to_bytes();
     loop {
-        match frames.next()? {
+        match backup_reader.next_frame()? {
             Kind::Rows(group) => {
-                rows += group.rows.len() as u64;
-                let cluster = group.rows.into_iter().find(|it| is_cluster(&it.key));
-                if let Some(row) = cluster {
-                    state = ClusterState::load([(row.key, row.value)])
+                record_count += group.rows.len() as u64;
+                let cluster = group.rows.into_iter().find(|it| is_cluster_key(&it.key));
+                if let Some(record) = cluster {
+                    state = ClusterState::load([(record.key, record.value)])
                         .context("the backup is of a newer release, or damaged")?;
                 }
             }
@@ -152,48 +155,48 @@ pub fn restore(backup: &Path, work_dir: &Path) -> Result<Done> {
         !cluster.cluster_id.is_empty(),
         "the backup names no cluster: it was made before one was formed"
     );
-    let identity = Identity {
+    let identity = StoreIdentity {
         store_id: uuid::Uuid::new_v4().to_string(),
         cluster_id: cluster.cluster_id.clone(),
         // Ids of members are never given twice.
-        node_id: origin.members.last_id + 1,
+        node_id: origin.members.max_assigned_id + 1,
         incarnation: next_incarnation(cluster.incarnation),
     };
-    origin.members = Members::voters([identity.node_id]);
-    let nursery = Store::nursery(&store);
-    if nursery.exists() {
-        std::fs::remove_dir_all(&nursery)?;
+    origin.members = RaftMembership::from_voters([identity.node_id]);
+    let staging_dir = RaftStore::staging_dir(&store);
+    if staging_dir.exists() {
+        std::fs::remove_dir_all(&staging_dir)?;
     }
-    let fetched = copy(backup, &nursery, &origin, &identity)?;
+    let fetched = stage_snapshot(backup, &staging_dir, &origin, &identity)?;
     // Everything that a master would find must make a state now.
-    snapshot_transfer::load(fetched.rows()).context("the backup cannot be used")?;
-    Store::create(&store, &identity, &origin.members, Some(fetched))?;
-    Ok(Done {
+    snapshot_transfer::load_state(fetched.records()).context("the backup cannot be used")?;
+    RaftStore::create(&store, &identity, &origin.members, Some(fetched))?;
+    Ok(RecoveredCluster {
         cluster_id: identity.cluster_id,
         incarnation: identity.incarnation,
         node_id: identity.node_id,
-        rows,
+        record_count,
     })
 }
 
-fn copy(
+fn stage_snapshot(
     backup: &Path,
-    nursery: &Path,
-    origin: &Origin,
-    identity: &Identity,
-) -> Result<FetchedRows> {
-    let mut frames = Frames::open(backup)?;
-    frames.origin()?;
-    let mut writer = RowsWriter::begin(nursery, origin.clone())?;
+    staging_dir: &Path,
+    origin: &SnapshotOrigin,
+    identity: &StoreIdentity,
+) -> Result<FetchedSnapshot> {
+    let mut backup_reader = BackupReader::open(backup)?;
+    backup_reader.read_origin()?;
+    let mut writer = SnapshotWriter::begin(staging_dir, origin.clone())?;
     loop {
-        match frames.next()? {
+        match backup_reader.next_frame()? {
             Kind::Rows(group) => {
-                let rows: Vec<_> = group
+                let records: Vec<_> = group
                     .rows
                     .into_iter()
                     .map(|it| (it.key, it.value))
                     .collect();
-                writer.put(&rows)?;
+                writer.put(&records)?;
             }
             Kind::End(end) => return Ok(writer.finish(identity, end.count, &end.checksum)?),
             Kind::Origin(_) => bail!("the backup is damaged: it begins twice"),
@@ -207,35 +210,35 @@ fn copy(
 ///
 /// # Errors
 /// There is no state, a master runs on it, or it is damaged.
-pub fn recover(work_dir: &Path) -> Result<Done> {
-    let folder = store(work_dir);
+pub fn recover(work_dir: &Path) -> Result<RecoveredCluster> {
+    let directory = store_dir(work_dir);
     ensure!(
-        Store::exists(&folder),
+        RaftStore::exists(&directory),
         "{} has no state of a master",
         work_dir.display()
     );
-    let unused = Identity::first("unused", "unused");
-    let mut store = Store::open(&Options::new(&folder, unused))?;
+    let unused = StoreIdentity::for_first_member("unused", "unused");
+    let mut store = RaftStore::open(&ReplicaOptions::new(&directory, unused))?;
     let identity = store.identity().clone();
     let members = store.members()?.unwrap_or_default();
     ensure!(
         members.is_voter(identity.node_id),
         "this master had no vote: recover with one that had, or restore a backup"
     );
-    let note = members
-        .notes
+    let member_metadata = members
+        .metadata
         .get(&identity.node_id)
         .cloned()
         .unwrap_or_default();
     // A survivor that cannot be started is none.
-    snapshot_transfer::load(store.rows()).map_err(|it| it.of_store(&folder))?;
-    store.seize(note, next_incarnation(identity.incarnation))?;
-    let rows = store.rows().count() as u64;
+    snapshot_transfer::load_state(store.records()).map_err(|it| it.into_store_error(&directory))?;
+    store.force_single_voter(member_metadata, next_incarnation(identity.incarnation))?;
+    let record_count = store.records().count() as u64;
     let identity = store.identity();
-    Ok(Done {
+    Ok(RecoveredCluster {
         cluster_id: identity.cluster_id.clone(),
         incarnation: identity.incarnation,
         node_id: identity.node_id,
-        rows,
+        record_count,
     })
 }

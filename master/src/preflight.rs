@@ -2,41 +2,51 @@
 //! other masters and ZooKeeper. Changes nothing.
 
 use crate::{
-    config::Settings,
-    own_address,
+    config::MasterSettings,
+    resolve_raft_address,
     shell::{peers::bootstrap, zookeeper},
 };
 use std::net::{SocketAddr, TcpListener};
-use tepui_replication::Store;
-use tepui_server::{startup_errors::Problems, startup};
+use tepui_replication::RaftStore;
+use tepui_server::{startup, startup_errors::StartupErrors};
 
 /// Writes down everything that a master with these settings would fail at.
-pub(crate) async fn examine(settings: &Settings, wrong: &mut Problems) {
-    startup::folder("work_dir", settings.flags.work_dir.as_deref(), wrong);
-    startup::folder("log_dir", settings.start.common.log_dir.as_deref(), wrong);
-    startup::port("port", settings.listen, wrong);
-    let raft = settings.raft_listen;
-    if !settings.any_raft_port {
-        startup::port("raft_port", raft, wrong);
+pub(crate) async fn run_checks(settings: &MasterSettings, errors: &mut StartupErrors) {
+    startup::check_dir("work_dir", settings.flags.work_dir.as_deref(), errors);
+    startup::check_dir(
+        "log_dir",
+        settings.startup.common.log_dir.as_deref(),
+        errors,
+    );
+    startup::check_port("port", settings.listen, errors);
+    let raft_listen = settings.raft_listen;
+    if !settings.allow_raft_port_fallback {
+        startup::check_port("raft_port", raft_listen, errors);
     }
     if let Some(path) = &settings.whitelist {
-        startup::file("whitelist", path, wrong);
+        startup::check_file("whitelist", path, errors);
     }
-    let store = settings.store();
-    let has_store = Store::exists(&store);
+    let store = settings.store_dir();
+    let has_store = RaftStore::exists(&store);
     // Another port than the one asked for is known only when it is bound.
-    let bound = match settings.any_raft_port {
-        true => TcpListener::bind(SocketAddr::new(raft.ip(), 0)).and_then(|it| it.local_addr()),
-        false => Ok(raft),
+    let bound = match settings.allow_raft_port_fallback {
+        true => {
+            TcpListener::bind(SocketAddr::new(raft_listen.ip(), 0)).and_then(|it| it.local_addr())
+        }
+        false => Ok(raft_listen),
     };
-    let own = own_address(settings, bound.unwrap_or(raft), has_store).await;
-    let own = wrong.or(own, String::new());
+    let raft_address =
+        resolve_raft_address(settings, bound.unwrap_or(raft_listen), has_store).await;
+    let raft_address = errors.unwrap_or(raft_address, String::new());
     if let Some(zookeeper) = &settings.zookeeper
         && settings.join.is_none()
         && !has_store
-        && !own.is_empty()
+        && !raft_address.is_empty()
     {
-        let store_id = bootstrap::drawn_store_id(&store).unwrap_or_default();
-        wrong.check(zookeeper::ask(zookeeper, &store_id, &own, &settings.peers).await);
+        let store_id = bootstrap::read_reserved_store_id(&store).unwrap_or_default();
+        errors.check(
+            zookeeper::check_zookeeper_path(zookeeper, &store_id, &raft_address, &settings.peers)
+                .await,
+        );
     }
 }

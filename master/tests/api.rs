@@ -3,7 +3,7 @@
 use bytes::{Buf, BufMut};
 use prost::Message;
 use std::time::Duration;
-use tepui_master::Handle;
+use tepui_master::MasterHandle;
 use tepui_server::body::MAX_BODY;
 use tepui_server::proto::{
     mesos::v1::{self, scheduler},
@@ -29,28 +29,28 @@ use tonic::{
 };
 
 /// How long any answer may take before a test fails.
-const PATIENCE: Duration = Duration::from_secs(20);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
-struct Master {
-    handle: Handle,
-    _folder: tempfile::TempDir,
+struct TestMaster {
+    handle: MasterHandle,
+    _work_dir: tempfile::TempDir,
 }
 
-async fn master(flags: &[&str]) -> Master {
-    let folder = tempfile::tempdir().unwrap();
-    let mut all = vec![
-        format!("--work_dir={}", folder.path().display()),
+async fn start_master(flags: &[&str]) -> TestMaster {
+    let dir = tempfile::tempdir().unwrap();
+    let mut args = vec![
+        format!("--work_dir={}", dir.path().display()),
         "--port=0".to_owned(),
         "--allocation_interval=50ms".to_owned(),
     ];
-    all.extend(flags.iter().map(|it| (*it).to_owned()));
-    let handle = tepui_master::start(&all).await.unwrap();
-    let master = Master {
+    args.extend(flags.iter().map(|it| (*it).to_owned()));
+    let handle = tepui_master::start(&args).await.unwrap();
+    let master = TestMaster {
         handle,
-        _folder: folder,
+        _work_dir: dir,
     };
     // Until it leads it answers 503.
-    timeout(PATIENCE, async {
+    timeout(RESPONSE_TIMEOUT, async {
         while !master
             .http("GET", "/state", "")
             .await
@@ -64,7 +64,7 @@ async fn master(flags: &[&str]) -> Master {
     master
 }
 
-impl Master {
+impl TestMaster {
     async fn channel(&self) -> Channel {
         let address = format!("http://{}", self.handle.address());
         Channel::from_shared(address)
@@ -84,13 +84,13 @@ impl Master {
             body.len()
         );
         socket.write_all(request.as_bytes()).await.unwrap();
-        let mut answer = String::new();
-        socket.read_to_string(&mut answer).await.unwrap();
-        answer
+        let mut response = String::new();
+        socket.read_to_string(&mut response).await.unwrap();
+        response
     }
 }
 
-fn subscribe(failover_timeout: f64) -> scheduler::Call {
+fn subscribe_call(failover_timeout: f64) -> scheduler::Call {
     scheduler::Call {
         r#type: Some(scheduler::call::Type::Subscribe as i32),
         subscribe: Some(scheduler::call::Subscribe {
@@ -107,17 +107,17 @@ fn subscribe(failover_timeout: f64) -> scheduler::Call {
 }
 
 /// A gRPC subscription.
-struct Framework {
+struct TestFramework {
     calls: mpsc::Sender<scheduler::Call>,
     events: Streaming<scheduler::Event>,
     stream_id: String,
     id: v1::FrameworkId,
 }
 
-impl Framework {
-    async fn connect(master: &Master) -> Framework {
+impl TestFramework {
+    async fn connect(master: &TestMaster) -> TestFramework {
         let (calls, outgoing) = mpsc::channel(8);
-        calls.send(subscribe(60.0)).await.unwrap();
+        calls.send(subscribe_call(60.0)).await.unwrap();
         let outgoing = tokio_stream::wrappers::ReceiverStream::new(outgoing);
         let response = SchedulerClient::new(master.channel().await)
             .connect(outgoing)
@@ -130,19 +130,21 @@ impl Framework {
             .to_str()
             .unwrap()
             .to_owned();
-        let mut framework = Framework {
+        let mut framework = TestFramework {
             calls,
             events: response.into_inner(),
             stream_id,
             id: v1::FrameworkId::default(),
         };
-        let subscribed = framework.next(scheduler::event::Type::Subscribed).await;
+        let subscribed = framework
+            .next_event(scheduler::event::Type::Subscribed)
+            .await;
         framework.id = subscribed.subscribed.unwrap().framework_id;
         framework
     }
 
-    async fn next(&mut self, kind: scheduler::event::Type) -> scheduler::Event {
-        timeout(PATIENCE, async {
+    async fn next_event(&mut self, kind: scheduler::event::Type) -> scheduler::Event {
+        timeout(RESPONSE_TIMEOUT, async {
             loop {
                 let event = self
                     .events
@@ -169,13 +171,13 @@ impl Framework {
 }
 
 /// An agent's end of a link.
-struct Agent {
-    frames: mpsc::Sender<AgentMessage>,
-    orders: Streaming<MasterMessage>,
+struct TestAgent {
+    outgoing: mpsc::Sender<AgentMessage>,
+    incoming: Streaming<MasterMessage>,
 }
 
-impl Agent {
-    async fn attach(master: &Master) -> Agent {
+impl TestAgent {
+    async fn attach(master: &TestMaster) -> TestAgent {
         let scalar = |name: &str, value| v1::Resource {
             name: name.into(),
             r#type: v1::value::Type::Scalar as i32,
@@ -203,21 +205,24 @@ impl Agent {
         };
         frames.send(first).await.unwrap();
         let outgoing = tokio_stream::wrappers::ReceiverStream::new(outgoing);
-        let orders = AgentLinkClient::new(master.channel().await)
+        let incoming = AgentLinkClient::new(master.channel().await)
             .attach(outgoing)
             .await
             .unwrap()
             .into_inner();
-        let mut agent = Agent { frames, orders };
+        let mut agent = TestAgent {
+            outgoing: frames,
+            incoming,
+        };
         // Who leads is said at once, the invitation follows.
         for here in [false, true] {
-            let word = agent.next().await;
+            let message = agent.next_message().await;
             assert!(
-                matches!(&word, master_message::Kind::Leader(it) if it.here == here),
-                "{word:?}"
+                matches!(&message, master_message::Kind::Leader(it) if it.here == here),
+                "{message:?}"
             );
         }
-        let first = agent.next().await;
+        let first = agent.next_message().await;
         assert!(
             matches!(first, master_message::Kind::Registered(_)),
             "{first:?}"
@@ -225,19 +230,19 @@ impl Agent {
         agent
     }
 
-    async fn next(&mut self) -> master_message::Kind {
-        let message = timeout(PATIENCE, self.orders.message()).await;
+    async fn next_message(&mut self) -> master_message::Kind {
+        let message = timeout(RESPONSE_TIMEOUT, self.incoming.message()).await;
         message.unwrap().unwrap().unwrap().kind.unwrap()
     }
 }
 
 #[tokio::test]
-async fn a_framework_on_grpc_gets_offers_and_its_calls_are_checked() {
-    let master = master(&[]).await;
-    let agent = Agent::attach(&master).await;
-    let mut framework = Framework::connect(&master).await;
+async fn grpc_framework_gets_offers_and_its_calls_are_validated() {
+    let master = start_master(&[]).await;
+    let agent = TestAgent::attach(&master).await;
+    let mut framework = TestFramework::connect(&master).await;
     let offers = framework
-        .next(scheduler::event::Type::Offers)
+        .next_event(scheduler::event::Type::Offers)
         .await
         .offers
         .unwrap()
@@ -262,7 +267,7 @@ async fn a_framework_on_grpc_gets_offers_and_its_calls_are_checked() {
         }),
     });
     framework.calls.send(decline).await.unwrap();
-    framework.next(scheduler::event::Type::Offers).await;
+    framework.next_event(scheduler::event::Type::Offers).await;
 
     // A call that cannot be read ends the stream with its reason.
     framework
@@ -270,7 +275,7 @@ async fn a_framework_on_grpc_gets_offers_and_its_calls_are_checked() {
         .send(scheduler::Call::default())
         .await
         .unwrap();
-    let end = timeout(PATIENCE, async {
+    let end = timeout(RESPONSE_TIMEOUT, async {
         loop {
             if let Err(status) = framework.events.message().await {
                 return status;
@@ -278,33 +283,37 @@ async fn a_framework_on_grpc_gets_offers_and_its_calls_are_checked() {
         }
     });
     assert_eq!(end.await.unwrap().code(), Code::InvalidArgument);
-    drop(agent.frames);
+    drop(agent.outgoing);
     master.handle.shutdown().await;
 }
 
 #[tokio::test]
-async fn an_agent_hears_why_its_frame_cannot_be_read() {
-    let master = master(&[]).await;
-    let mut agent = Agent::attach(&master).await;
+async fn oversized_agent_frame_is_rejected_with_a_reason() {
+    let master = start_master(&[]).await;
+    let mut agent = TestAgent::attach(&master).await;
     let piece = Piece {
         content: vec![0; MAX_BODY].into(),
         length: 0,
     };
     let kind = Some(agent_message::Kind::Piece(piece));
-    agent.frames.send(AgentMessage { kind }).await.unwrap();
-    let refused = loop {
-        if let master_message::Kind::Refused(it) = agent.next().await {
+    agent.outgoing.send(AgentMessage { kind }).await.unwrap();
+    let rejection = loop {
+        if let master_message::Kind::Refused(it) = agent.next_message().await {
             break it;
         }
     };
-    let bound = format!("expected at most {MAX_BODY}");
-    assert!(refused.message.ends_with(&bound), "{}", refused.message);
-    assert!(!refused.shutdown);
+    let expected_suffix = format!("expected at most {MAX_BODY}");
+    assert!(
+        rejection.message.ends_with(&expected_suffix),
+        "{}",
+        rejection.message
+    );
+    assert!(!rejection.shutdown);
     master.handle.shutdown().await;
 }
 
 /// A task for an offer.
-fn task(offer: &v1::Offer) -> v1::TaskInfo {
+fn task_for_offer(offer: &v1::Offer) -> v1::TaskInfo {
     v1::TaskInfo {
         name: "task".into(),
         task_id: v1::TaskId {
@@ -326,24 +335,24 @@ fn task(offer: &v1::Offer) -> v1::TaskInfo {
 }
 
 /// Sends bytes as they are, as a client of a later version would.
-struct Raw;
+struct RawCodec;
 
-impl Codec for Raw {
+impl Codec for RawCodec {
     type Encode = Vec<u8>;
     type Decode = ();
-    type Encoder = Raw;
-    type Decoder = Raw;
+    type Encoder = RawCodec;
+    type Decoder = RawCodec;
 
-    fn encoder(&mut self) -> Raw {
-        Raw
+    fn encoder(&mut self) -> RawCodec {
+        RawCodec
     }
 
-    fn decoder(&mut self) -> Raw {
-        Raw
+    fn decoder(&mut self) -> RawCodec {
+        RawCodec
     }
 }
 
-impl Encoder for Raw {
+impl Encoder for RawCodec {
     type Item = Vec<u8>;
     type Error = Status;
 
@@ -353,7 +362,7 @@ impl Encoder for Raw {
     }
 }
 
-impl Decoder for Raw {
+impl Decoder for RawCodec {
     type Item = ();
     type Error = Status;
 
@@ -364,7 +373,7 @@ impl Decoder for Raw {
 }
 
 /// A length-delimited field.
-fn field(number: u32, content: &[u8]) -> Vec<u8> {
+fn encode_field(number: u32, content: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::new();
     let kind = prost::encoding::WireType::LengthDelimited;
     prost::encoding::encode_key(number, kind, &mut bytes);
@@ -374,24 +383,36 @@ fn field(number: u32, content: &[u8]) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn what_this_version_does_not_know_reaches_the_agent() {
-    let master = master(&[]).await;
-    let mut agent = Agent::attach(&master).await;
-    let mut framework = Framework::connect(&master).await;
-    let offers = framework.next(scheduler::event::Type::Offers).await;
+async fn unknown_protobuf_fields_are_passed_to_the_agent() {
+    let master = start_master(&[]).await;
+    let mut agent = TestAgent::attach(&master).await;
+    let mut framework = TestFramework::connect(&master).await;
+    let offers = framework.next_event(scheduler::event::Type::Offers).await;
     let offer = offers.offers.unwrap().offers.remove(0);
 
     // Call.accept.operations.launch.task_infos, the task with a field of the future.
-    let future = field(12_345, b"from the future");
-    let task = [task(&offer).encode_to_vec(), future.clone()].concat();
+    let unknown_field = encode_field(12_345, b"from the future");
+    let task = [
+        task_for_offer(&offer).encode_to_vec(),
+        unknown_field.clone(),
+    ]
+    .concat();
     let launch = v1::offer::Operation {
         r#type: Some(v1::offer::operation::Type::Launch as i32),
         ..Default::default()
     };
-    let operation = [launch.encode_to_vec(), field(2, &field(1, &task))].concat();
-    let accept = [field(1, &offer.id.encode_to_vec()), field(2, &operation)].concat();
+    let operation = [
+        launch.encode_to_vec(),
+        encode_field(2, &encode_field(1, &task)),
+    ]
+    .concat();
+    let accept = [
+        encode_field(1, &offer.id.encode_to_vec()),
+        encode_field(2, &operation),
+    ]
+    .concat();
     let call = framework.call(scheduler::call::Type::Accept);
-    let call = [call.encode_to_vec(), field(4, &accept)].concat();
+    let call = [call.encode_to_vec(), encode_field(4, &accept)].concat();
 
     let path = "/tepui.scheduler.v1.Scheduler/Call";
     let send = async |bytes: Vec<u8>| {
@@ -401,25 +422,29 @@ async fn what_this_version_does_not_know_reaches_the_agent() {
         let stream_id = framework.stream_id.parse().unwrap();
         request.metadata_mut().insert("mesos-stream-id", stream_id);
         client
-            .unary(request, http::uri::PathAndQuery::from_static(path), Raw)
+            .unary(
+                request,
+                http::uri::PathAndQuery::from_static(path),
+                RawCodec,
+            )
             .await
     };
     // A task without its name is refused by the name of the field.
-    let nameless = field(1, &field(2, &field(1, b"task")));
-    let nameless = [launch.encode_to_vec(), field(2, &nameless)].concat();
-    let revive = framework
+    let nameless = encode_field(1, &encode_field(2, &encode_field(1, b"task")));
+    let nameless = [launch.encode_to_vec(), encode_field(2, &nameless)].concat();
+    let accept_call = framework
         .call(scheduler::call::Type::Accept)
         .encode_to_vec();
-    let refused = [revive, field(4, &field(2, &nameless))].concat();
-    let refused = send(refused).await.unwrap_err();
-    assert_eq!(refused.code(), Code::InvalidArgument);
-    assert!(refused.message().contains("name"), "{refused:?}");
+    let rejection = [accept_call, encode_field(4, &encode_field(2, &nameless))].concat();
+    let rejection = send(rejection).await.unwrap_err();
+    assert_eq!(rejection.code(), Code::InvalidArgument);
+    assert!(rejection.message().contains("name"), "{rejection:?}");
 
     send(call).await.unwrap();
-    let payload = timeout(PATIENCE, async {
+    let payload = timeout(RESPONSE_TIMEOUT, async {
         loop {
-            let order = agent.orders.message().await.unwrap().unwrap();
-            if let Some(master_message::Kind::Command(command)) = order.kind
+            let message = agent.incoming.message().await.unwrap().unwrap();
+            if let Some(master_message::Kind::Command(command)) = message.kind
                 && let Some(command::Kind::RunTask(run)) = command.kind
             {
                 return run.task_info_payload;
@@ -427,14 +452,18 @@ async fn what_this_version_does_not_know_reaches_the_agent() {
         }
     });
     let payload = payload.await.unwrap();
-    assert!(payload.windows(future.len()).any(|it| it == future));
-    drop(agent.frames);
+    assert!(
+        payload
+            .windows(unknown_field.len())
+            .any(|it| it == unknown_field)
+    );
+    drop(agent.outgoing);
     master.handle.shutdown().await;
 }
 
 #[tokio::test]
-async fn operators_ask_and_watch_on_grpc() {
-    let master = master(&[]).await;
+async fn operator_calls_and_subscriptions_work_over_grpc() {
+    let master = start_master(&[]).await;
     let mut client = OperatorClient::new(master.channel().await);
     let call = |kind: v1::master::call::Type| v1::master::Call {
         r#type: Some(kind as i32),
@@ -454,19 +483,19 @@ async fn operators_ask_and_watch_on_grpc() {
 
     let subscribe = call(v1::master::call::Type::Subscribe);
     let mut events = client.watch(subscribe).await.unwrap().into_inner();
-    let mut seen = Vec::new();
-    let framework = Framework::connect(&master).await;
-    while seen.len() < 3 {
-        let event = timeout(PATIENCE, events.message())
+    let mut event_types = Vec::new();
+    let framework = TestFramework::connect(&master).await;
+    while event_types.len() < 3 {
+        let event = timeout(RESPONSE_TIMEOUT, events.message())
             .await
             .unwrap()
             .unwrap()
             .unwrap();
-        seen.push(event.r#type());
+        event_types.push(event.r#type());
     }
     use v1::master::event::Type;
     assert_eq!(
-        seen,
+        event_types,
         [Type::Subscribed, Type::Heartbeat, Type::FrameworkAdded]
     );
     drop(framework);
@@ -474,20 +503,20 @@ async fn operators_ask_and_watch_on_grpc() {
 }
 
 #[tokio::test]
-async fn a_panic_of_the_machine_is_not_noticed_by_others() {
-    let master = master(&["--inject_panics"]).await;
-    let _agent = Agent::attach(&master).await;
-    let mut framework = Framework::connect(&master).await;
+async fn state_machine_panic_does_not_affect_other_clients() {
+    let master = start_master(&["--inject_panics"]).await;
+    let _agent = TestAgent::attach(&master).await;
+    let mut framework = TestFramework::connect(&master).await;
     let offers = framework
-        .next(scheduler::event::Type::Offers)
+        .next_event(scheduler::event::Type::Offers)
         .await
         .offers
         .unwrap()
         .offers;
 
-    let answer = master.http("POST", "/tepui/v1/panic", "").await;
-    assert!(answer.starts_with("HTTP/1.1 202"), "{answer}");
-    timeout(PATIENCE, async {
+    let response = master.http("POST", "/tepui/v1/panic", "").await;
+    assert!(response.starts_with("HTTP/1.1 202"), "{response}");
+    timeout(RESPONSE_TIMEOUT, async {
         while !master
             .http("GET", "/metrics/snapshot", "")
             .await
@@ -501,7 +530,7 @@ async fn a_panic_of_the_machine_is_not_noticed_by_others() {
 
     // The old stream, the old id, the old offer: all of them still good.
     let mut accept = framework.call(scheduler::call::Type::Accept);
-    let task = task(&offers[0]);
+    let task = task_for_offer(&offers[0]);
     accept.accept = Some(scheduler::call::Accept {
         offer_ids: vec![offers[0].id.clone()],
         operations: vec![v1::offer::Operation {
@@ -514,7 +543,7 @@ async fn a_panic_of_the_machine_is_not_noticed_by_others() {
         filters: None,
     });
     framework.calls.send(accept).await.unwrap();
-    timeout(PATIENCE, async {
+    timeout(RESPONSE_TIMEOUT, async {
         while !master
             .http("GET", "/tasks", "")
             .await
@@ -529,23 +558,23 @@ async fn a_panic_of_the_machine_is_not_noticed_by_others() {
 }
 
 #[tokio::test]
-async fn what_was_answered_is_there_after_a_restart() {
-    let folder = tempfile::tempdir().unwrap();
+async fn acknowledged_write_survives_a_restart() {
+    let dir = tempfile::tempdir().unwrap();
     let flags = [
-        format!("--work_dir={}", folder.path().display()),
+        format!("--work_dir={}", dir.path().display()),
         "--port=0".to_owned(),
     ];
     for round in 0..2 {
         let handle = tepui_master::start(&flags).await.unwrap();
-        let master = Master {
+        let master = TestMaster {
             handle,
-            _folder: tempfile::tempdir().unwrap(),
+            _work_dir: tempfile::tempdir().unwrap(),
         };
-        let weights = timeout(PATIENCE, async {
+        let weights = timeout(RESPONSE_TIMEOUT, async {
             loop {
-                let answer = master.http("GET", "/weights", "").await;
-                if answer.starts_with("HTTP/1.1 200") {
-                    return answer;
+                let response = master.http("GET", "/weights", "").await;
+                if response.starts_with("HTTP/1.1 200") {
+                    return response;
                 }
                 tokio::task::yield_now().await;
             }
@@ -554,34 +583,34 @@ async fn what_was_answered_is_there_after_a_restart() {
         .unwrap();
         assert_eq!(weights.contains("2.5"), round == 1, "{weights}");
         let put = r#"[{"role": "one", "weight": 2.5}]"#;
-        let answer = master.http("PUT", "/weights", put).await;
-        assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
+        let response = master.http("PUT", "/weights", put).await;
+        assert!(response.starts_with("HTTP/1.1 200"), "{response}");
         master.handle.shutdown().await;
     }
 }
 
 #[tokio::test]
-async fn realms_that_ask_for_credentials_get_them() {
-    let folder = tempfile::tempdir().unwrap();
-    let credentials = folder.path().join("credentials");
+async fn readwrite_realm_requires_credentials() {
+    let dir = tempfile::tempdir().unwrap();
+    let credentials = dir.path().join("credentials");
     std::fs::write(&credentials, "one secret\n").unwrap();
     let flag = format!("--credentials={}", credentials.display());
-    let master = master(&[&flag, "--authenticate_http_readwrite"]).await;
-    let answer = master.http("PUT", "/weights", "[]").await;
-    assert!(answer.starts_with("HTTP/1.1 401"), "{answer}");
+    let master = start_master(&[&flag, "--authenticate_http_readwrite"]).await;
+    let response = master.http("PUT", "/weights", "[]").await;
+    assert!(response.starts_with("HTTP/1.1 401"), "{response}");
     assert!(
-        answer.contains("Basic realm=\"mesos-master-readwrite\""),
-        "{answer}"
+        response.contains("Basic realm=\"mesos-master-readwrite\""),
+        "{response}"
     );
     let mut client = OperatorClient::new(master.channel().await);
-    let refused = client.call(v1::master::Call::default()).await.unwrap_err();
-    assert_eq!(refused.code(), Code::Unauthenticated);
+    let rejection = client.call(v1::master::Call::default()).await.unwrap_err();
+    assert_eq!(rejection.code(), Code::Unauthenticated);
     master.handle.shutdown().await;
 }
 
 /// The same rules as over HTTP: for what is asked, what is seen, and what frameworks are.
 #[tokio::test]
-async fn rules_hold_over_grpc() {
+async fn acls_are_enforced_over_grpc() {
     use v1::master::{Call, call::Type};
     let none = r#"{"principals": {"type": "NONE"}"#;
     let acls = format!(
@@ -591,32 +620,32 @@ async fn rules_hold_over_grpc() {
             "teardown_frameworks": [{none}, "framework_principals": {{"type": "ANY"}}}}],
             "register_frameworks": [{none}, "roles": {{"values": ["closed"]}}}}]}}"#
     );
-    let master = master(&[&acls]).await;
-    let framework = Framework::connect(&master).await;
+    let master = start_master(&[&acls]).await;
+    let framework = TestFramework::connect(&master).await;
     let mut client = OperatorClient::new(master.channel().await);
     let call = |kind: Type| Call {
         r#type: Some(kind as i32),
         ..Default::default()
     };
-    let refused = client.call(call(Type::GetFlags)).await.unwrap_err();
-    assert_eq!(refused.code(), Code::PermissionDenied);
-    assert!(refused.message().contains("view_flags"), "{refused}");
+    let rejection = client.call(call(Type::GetFlags)).await.unwrap_err();
+    assert_eq!(rejection.code(), Code::PermissionDenied);
+    assert!(rejection.message().contains("view_flags"), "{rejection}");
     let teardown = Call {
         teardown: Some(v1::master::call::Teardown {
             framework_id: framework.id.clone(),
         }),
         ..call(Type::Teardown)
     };
-    let refused = client.call(teardown).await.unwrap_err();
-    assert_eq!(refused.code(), Code::PermissionDenied);
-    let answer = client.call(call(Type::GetFrameworks)).await.unwrap();
-    let found = answer.into_inner().get_frameworks.unwrap();
-    assert_eq!(found.frameworks, []);
+    let rejection = client.call(teardown).await.unwrap_err();
+    assert_eq!(rejection.code(), Code::PermissionDenied);
+    let response = client.call(call(Type::GetFrameworks)).await.unwrap();
+    let get_frameworks = response.into_inner().get_frameworks.unwrap();
+    assert_eq!(get_frameworks.frameworks, []);
     let mut events = client.watch(call(Type::Subscribe)).await.unwrap();
     let first = events.get_mut().message().await.unwrap().unwrap();
     let state = first.subscribed.unwrap().get_state.unwrap();
     assert_eq!(state.get_frameworks.unwrap().frameworks, []);
-    let mut closed = subscribe(0.0);
+    let mut closed = subscribe_call(0.0);
     if let Some(it) = &mut closed.subscribe {
         let multi_role = v1::framework_info::capability::Type::MultiRole;
         it.framework_info.roles = vec!["closed".into()];

@@ -64,9 +64,10 @@ impl AgentCapabilities {
 }
 
 impl FromIterator<Capability> for AgentCapabilities {
-    fn from_iter<I: IntoIterator<Item = Capability>>(all: I) -> AgentCapabilities {
-        all.into_iter()
-            .fold(Default::default(), |sum, it| sum.with(it))
+    fn from_iter<I: IntoIterator<Item = Capability>>(capabilities: I) -> AgentCapabilities {
+        capabilities
+            .into_iter()
+            .fold(Default::default(), |set, it| set.with(it))
     }
 }
 
@@ -149,9 +150,9 @@ impl Host {
 }
 
 /// Bytes of a host's name: what names may have.
-const MAX_HOSTNAME: usize = 255;
+const MAX_HOSTNAME_BYTES: usize = 255;
 /// Bytes of all attributes together.
-const MAX_ATTRIBUTES: usize = 64 << 10;
+const MAX_ATTRIBUTES_BYTES: usize = 64 << 10;
 
 /// What an agent says of itself. Reading it never fails; [`AgentInfo::validate`] says what is
 /// wrong about it.
@@ -181,8 +182,9 @@ impl AgentInfo {
     /// Reads the message; `raw` is what it was decoded from, if it came as protobuf.
     pub fn from_wire(info: wire::AgentInfo, raw: Option<Bytes>) -> AgentInfo {
         let payload = payload::or_encoded(raw, &info);
-        let (resources, bad_resources) = or_default(Resources::from_wire(&info.resources));
-        let (attributes, bad_attributes) = or_default(Attributes::from_wire(&info.attributes));
+        let (resources, resources_error) = value_and_error(Resources::from_wire(&info.resources));
+        let (attributes, attributes_error) =
+            value_and_error(Attributes::from_wire(&info.attributes));
         let id = info.id.as_ref().filter(|it| !it.value.is_empty());
         AgentInfo {
             id: id.map(AgentId::from_wire),
@@ -191,7 +193,7 @@ impl AgentInfo {
             attributes,
             domain: info.domain.as_ref().and_then(FaultDomain::from_wire),
             resources,
-            fault: bad_resources.or(bad_attributes),
+            fault: resources_error.or(attributes_error),
             payload,
             wire: Arc::new(info),
         }
@@ -215,12 +217,12 @@ impl AgentInfo {
         if self.id.as_ref() == Some(id) {
             return self.clone();
         }
-        let change = Override {
-            id: Some(payload::Id {
+        let patch = AgentInfoPatch {
+            id: Some(payload::IdMessage {
                 value: id.as_str().to_owned(),
             }),
         };
-        AgentInfo::from_payload(payload::overridden(&self.payload, &change))
+        AgentInfo::from_payload(payload::patched(&self.payload, &patch))
     }
 
     /// Whether resources and attributes can be read, and the resources are such as an agent is
@@ -229,17 +231,21 @@ impl AgentInfo {
     ///
     /// # Errors
     /// The first thing that is wrong.
-    pub fn validate(&self) -> Result<(), Invalid> {
+    pub fn validate(&self) -> Result<(), InvalidAgentInfo> {
         if let Some(fault) = &self.fault {
-            return Err(Invalid::Unreadable(fault.clone()));
+            return Err(InvalidAgentInfo::Unreadable(fault.clone()));
         }
         let attributes = self.wire.attributes.iter().map(Message::encoded_len);
-        for (field, bytes, most) in [
-            ("hostname", self.hostname.len(), MAX_HOSTNAME),
-            ("attributes", attributes.sum(), MAX_ATTRIBUTES),
+        for (field, bytes, max_bytes) in [
+            ("hostname", self.hostname.len(), MAX_HOSTNAME_BYTES),
+            ("attributes", attributes.sum(), MAX_ATTRIBUTES_BYTES),
         ] {
-            if bytes > most {
-                return Err(Invalid::Long { field, bytes, most });
+            if bytes > max_bytes {
+                return Err(InvalidAgentInfo::Long {
+                    field,
+                    bytes,
+                    most: max_bytes,
+                });
             }
         }
         for it in self.resources.iter() {
@@ -254,7 +260,7 @@ impl AgentInfo {
             } else {
                 continue;
             };
-            return Err(Invalid::Resource {
+            return Err(InvalidAgentInfo::Resource {
                 resource: it.to_string(),
                 fault,
             });
@@ -271,13 +277,14 @@ impl AgentInfo {
         &self,
         new: &AgentInfo,
         policy: ReconfigurationPolicy,
-    ) -> Result<(), Incompatible> {
-        let changed = |field, from: &dyn fmt::Display, to: &dyn fmt::Display| Incompatible {
-            field,
-            from: from.to_string(),
-            to: to.to_string(),
-            policy,
-        };
+    ) -> Result<(), ReconfigurationError> {
+        let changed =
+            |field, from: &dyn fmt::Display, to: &dyn fmt::Display| ReconfigurationError {
+                field,
+                from: from.to_string(),
+                to: to.to_string(),
+                policy,
+            };
         if self.hostname != new.hostname {
             return Err(changed("hostname", &self.hostname, &new.hostname));
         }
@@ -287,27 +294,31 @@ impl AgentInfo {
         let additive = policy == ReconfigurationPolicy::Additive;
         let domain_added = additive && self.domain.is_none();
         if self.domain != new.domain && !domain_added {
-            let text = |it: &Option<FaultDomain>| match it {
+            let format_domain = |it: &Option<FaultDomain>| match it {
                 None => "none".to_owned(),
                 Some(it) => format!("{}/{}", it.region, it.zone),
             };
-            return Err(changed("domain", &text(&self.domain), &text(&new.domain)));
+            return Err(changed(
+                "domain",
+                &format_domain(&self.domain),
+                &format_domain(&new.domain),
+            ));
         }
-        let resources_fit = match policy {
+        let resources_allowed = match policy {
             ReconfigurationPolicy::Equal => self.resources.is_equivalent(&new.resources),
             ReconfigurationPolicy::Additive => new.resources.contains(&self.resources),
         };
-        if !resources_fit {
+        if !resources_allowed {
             return Err(changed("resources", &self.resources, &new.resources));
         }
-        let attributes_fit = match policy {
+        let attributes_allowed = match policy {
             ReconfigurationPolicy::Equal => self.attributes == new.attributes,
             ReconfigurationPolicy::Additive => self
                 .attributes
                 .iter()
-                .all(|it| new.attributes.iter().any(|new| grown(it, new))),
+                .all(|it| new.attributes.iter().any(|new| is_additive_change(it, new))),
         };
-        if !attributes_fit {
+        if !attributes_allowed {
             return Err(changed("attributes", &self.attributes, &new.attributes));
         }
         Ok(())
@@ -316,7 +327,7 @@ impl AgentInfo {
 
 /// Whether an attribute is the old one or more of it: numbers and texts are equal, ranges and
 /// sets hold at least what they held.
-fn grown(old: &Attribute, new: &Attribute) -> bool {
+fn is_additive_change(old: &Attribute, new: &Attribute) -> bool {
     old.name == new.name
         && match (&old.value, &new.value) {
             (AttributeValue::Ranges(old), AttributeValue::Ranges(new)) => new.contains(old),
@@ -325,7 +336,7 @@ fn grown(old: &Attribute, new: &Attribute) -> bool {
         }
 }
 
-fn or_default<T: Default, E>(result: Result<T, E>) -> (T, Option<E>) {
+fn value_and_error<T: Default, E>(result: Result<T, E>) -> (T, Option<E>) {
     match result {
         Ok(it) => (it, None),
         Err(error) => (T::default(), Some(error)),
@@ -334,14 +345,14 @@ fn or_default<T: Default, E>(result: Result<T, E>) -> (T, Option<E>) {
 
 /// The field of `AgentInfo` that the master sets; number as there.
 #[derive(Clone, PartialEq, Message)]
-struct Override {
+struct AgentInfoPatch {
     #[prost(message, optional, tag = "6")]
-    id: Option<payload::Id>,
+    id: Option<payload::IdMessage>,
 }
 
 /// Why an agent's description is refused.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
-pub enum Invalid {
+pub enum InvalidAgentInfo {
     /// Resources or attributes.
     #[error("agent_info: {0}")]
     Unreadable(resources::Error),
@@ -379,7 +390,7 @@ pub enum ReconfigurationPolicy {
 #[error(
     "{field} changed from \"{from}\" to \"{to}\", which reconfiguration_policy {policy} does not allow"
 )]
-pub struct Incompatible {
+pub struct ReconfigurationError {
     /// What changed.
     pub field: &'static str,
     /// What it was.
@@ -415,20 +426,24 @@ mod tests {
     }
 
     #[test]
-    fn what_goes_into_every_offer_is_bounded() {
+    fn oversized_hostname_and_attributes_are_rejected() {
         let attributes = |length: usize| info("cpus:4", &format!("rack:{}", "r".repeat(length)));
         assert_eq!(attributes(60_000).validate(), Ok(()));
         let error = attributes(70_000).validate().unwrap_err().to_string();
         assert!(error.starts_with("agent_info.attributes has"), "{error}");
-        let named = wire::AgentInfo {
+        let long_hostname = wire::AgentInfo {
             hostname: "h".repeat(256),
             ..attributes(1).to_wire()
         };
-        assert!(AgentInfo::from_wire(named, None).validate().is_err());
+        assert!(
+            AgentInfo::from_wire(long_hostname, None)
+                .validate()
+                .is_err()
+        );
     }
 
     #[test]
-    fn policies_allow_what_they_say() {
+    fn reconfiguration_policies_accept_only_permitted_changes() {
         let old = info("cpus:4;ports:[1-10]", "rack:r1;level:1;r:[1-5]");
         // New resources, new attributes, fits equal, fits additive.
         let cases = [
@@ -480,19 +495,19 @@ mod tests {
         for (resources, attributes, equal, additive) in cases {
             let new = info(resources, attributes);
             let check = |policy| old.check_reconfiguration(&new, policy);
-            let text = format!("{resources} {attributes}");
-            assert_eq!(check(ReconfigurationPolicy::Equal).is_ok(), equal, "{text}");
+            let case = format!("{resources} {attributes}");
+            assert_eq!(check(ReconfigurationPolicy::Equal).is_ok(), equal, "{case}");
             assert_eq!(
                 check(ReconfigurationPolicy::Additive).is_ok(),
                 additive,
-                "{text}"
+                "{case}"
             );
         }
     }
 
     #[test]
     fn a_domain_may_be_added_but_not_changed() {
-        let with = |zone: &str| {
+        let with_zone = |zone: &str| {
             let domain = FaultDomain {
                 region: "r".into(),
                 zone: zone.into(),
@@ -503,21 +518,33 @@ mod tests {
             };
             AgentInfo::from_wire(info, None)
         };
-        let without = info("cpus:1", "");
+        let without_domain = info("cpus:1", "");
         let additive = ReconfigurationPolicy::Additive;
-        assert!(without.check_reconfiguration(&with("a"), additive).is_ok());
         assert!(
-            with("a")
-                .check_reconfiguration(&with("b"), additive)
+            without_domain
+                .check_reconfiguration(&with_zone("a"), additive)
+                .is_ok()
+        );
+        assert!(
+            with_zone("a")
+                .check_reconfiguration(&with_zone("b"), additive)
                 .is_err()
         );
-        assert!(with("a").check_reconfiguration(&without, additive).is_err());
+        assert!(
+            with_zone("a")
+                .check_reconfiguration(&without_domain, additive)
+                .is_err()
+        );
         let equal = ReconfigurationPolicy::Equal;
-        assert!(without.check_reconfiguration(&with("a"), equal).is_err());
+        assert!(
+            without_domain
+                .check_reconfiguration(&with_zone("a"), equal)
+                .is_err()
+        );
     }
 
     #[test]
-    fn agents_start_without_volumes_and_dynamic_reservations() {
+    fn fractional_gpus_and_dynamic_reservations_are_rejected() {
         assert!(info("cpus(a):4;gpus:2", "").validate().is_ok());
         assert!(info("gpus:1.5", "").validate().is_err());
         let mut reserved = Resources::parse("cpus:1", "*").unwrap();
@@ -531,7 +558,7 @@ mod tests {
     }
 
     #[test]
-    fn capabilities_have_names() {
+    fn capabilities_round_trip_through_names() {
         let all = AgentCapabilities::all();
         assert_eq!(AgentCapabilities::from_names(all.names()), all);
         assert_eq!(all.iter().count(), 8);

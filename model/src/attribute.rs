@@ -53,8 +53,8 @@ impl Attributes {
     /// # Errors
     /// The attribute whose value does not fit its type.
     pub fn from_wire(attributes: &[wire::Attribute]) -> Result<Attributes, Error> {
-        let all: Result<_, _> = attributes.iter().map(Attribute::from_wire).collect();
-        Ok(Attributes(all?))
+        let parsed: Result<_, _> = attributes.iter().map(Attribute::from_wire).collect();
+        Ok(Attributes(parsed?))
     }
 
     /// The messages of the wire.
@@ -68,32 +68,34 @@ impl Attributes {
     /// # Errors
     /// A part without name or value.
     pub fn parse(text: &str) -> Result<Attributes, Error> {
-        let parts = text.split(';').map(str::trim).filter(|it| !it.is_empty());
-        let all: Result<_, _> = parts.map(Attribute::parse).collect();
-        Ok(Attributes(all?))
+        let entries = text.split(';').map(str::trim).filter(|it| !it.is_empty());
+        let parsed: Result<_, _> = entries.map(Attribute::parse).collect();
+        Ok(Attributes(parsed?))
     }
 }
 
 impl FromIterator<Attribute> for Attributes {
-    fn from_iter<I: IntoIterator<Item = Attribute>>(all: I) -> Attributes {
-        Attributes(all.into_iter().collect())
+    fn from_iter<I: IntoIterator<Item = Attribute>>(attributes: I) -> Attributes {
+        Attributes(attributes.into_iter().collect())
     }
 }
 
 impl Attribute {
-    fn parse(part: &str) -> Result<Attribute, Error> {
-        let bad = |fault| Error::Attribute {
-            text: part.to_owned(),
+    fn parse(entry: &str) -> Result<Attribute, Error> {
+        let syntax_error = |fault| Error::Attribute {
+            text: entry.to_owned(),
             fault,
         };
         // Only the first colon divides: a text may hold others, such as a URL.
-        let (name, value) = part.split_once(':').ok_or_else(|| bad("no ':'"))?;
+        let (name, value) = entry
+            .split_once(':')
+            .ok_or_else(|| syntax_error("no ':'"))?;
         let (name, value) = (name.trim(), value.trim());
         if name.is_empty() {
-            return Err(bad("no name before the value"));
+            return Err(syntax_error("no name before the value"));
         }
         if value.is_empty() {
-            return Err(bad("no value behind the name"));
+            return Err(syntax_error("no value behind the name"));
         }
         let text = || AttributeValue::Text(value.into());
         let value = if value.starts_with(['[', '{']) {
@@ -207,8 +209,8 @@ impl fmt::Display for Attributes {
     /// `rack:r1; cores:8`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (index, it) in self.iter().enumerate() {
-            let semicolon = if index == 0 { "" } else { "; " };
-            write!(f, "{semicolon}{}:{}", it.name, it.value)?;
+            let separator = if index == 0 { "" } else { "; " };
+            write!(f, "{separator}{}:{}", it.name, it.value)?;
         }
         Ok(())
     }
@@ -219,19 +221,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_all_kinds_and_prints_them_again() {
+    fn all_value_types_round_trip() {
         let text = "rack:r1; cores:8; cold:-1.5; p:[1-2]; s:{a, b}; url:http://h:80; w:inf";
-        let all = Attributes::parse(text).unwrap();
-        assert_eq!(all.to_string(), text);
-        assert_eq!(Attributes::parse(&all.to_string()).unwrap(), all);
-        assert_eq!(Attributes::from_wire(&all.to_wire()).unwrap(), all);
-        assert_eq!(all.get("rack").unwrap().as_text(), Some("r1"));
-        assert_eq!(all.get("url").unwrap().as_text(), Some("http://h:80"));
-        assert_eq!(all.get("cores").unwrap().as_text(), None);
+        let attributes = Attributes::parse(text).unwrap();
+        assert_eq!(attributes.to_string(), text);
+        assert_eq!(
+            Attributes::parse(&attributes.to_string()).unwrap(),
+            attributes
+        );
+        assert_eq!(
+            Attributes::from_wire(&attributes.to_wire()).unwrap(),
+            attributes
+        );
+        assert_eq!(attributes.get("rack").unwrap().as_text(), Some("r1"));
+        assert_eq!(
+            attributes.get("url").unwrap().as_text(),
+            Some("http://h:80")
+        );
+        assert_eq!(attributes.get("cores").unwrap().as_text(), None);
     }
 
     #[test]
-    fn refuses_parts_without_name_or_value() {
+    fn rejects_entries_without_name_or_value() {
         for bad in ["rack", ":r1", "rack:"] {
             assert!(Attributes::parse(bad).is_err(), "{bad}");
         }

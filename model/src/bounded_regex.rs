@@ -6,49 +6,51 @@
 use regex_syntax::ast::{Ast, RepetitionKind, RepetitionRange, parse::Parser};
 
 /// Bytes of an expression: a list of some hundred hosts.
-const LONGEST: usize = 16 << 10;
+const MAX_PATTERN_BYTES: usize = 16 << 10;
 
 /// Characters that an expression may stand for when it writes out what it repeats, and so many more for each byte of its own.
-const WRITTEN_OUT: u64 = 300;
-const WRITTEN_OUT_A_BYTE: u64 = 10;
+const BASE_EXPANDED_LEN: u64 = 300;
+const EXPANDED_LEN_PER_BYTE: u64 = 10;
 
 /// Whether a client may send an expression. What cannot be read is for who compiles it to tell.
 ///
 /// # Errors
 /// It is too long, or repeats too much; as a predicate.
-pub fn admit(expression: &str) -> Result<(), String> {
-    let length = expression.len();
-    if length > LONGEST {
-        return Err(format!("has {length} bytes: expected at most {LONGEST}"));
+pub fn check_complexity(pattern: &str) -> Result<(), String> {
+    let length = pattern.len();
+    if length > MAX_PATTERN_BYTES {
+        return Err(format!(
+            "has {length} bytes: expected at most {MAX_PATTERN_BYTES}"
+        ));
     }
-    let most = WRITTEN_OUT + WRITTEN_OUT_A_BYTE * length as u64;
+    let max_expanded_len = BASE_EXPANDED_LEN + EXPANDED_LEN_PER_BYTE * length as u64;
     // Its depth is bounded.
-    match Parser::new().parse(expression) {
-        Ok(ast) if written_out(&ast) > most => Err(format!(
-            "repeats too much: expected at most {most} characters in all"
+    match Parser::new().parse(pattern) {
+        Ok(ast) if expanded_len(&ast) > max_expanded_len => Err(format!(
+            "repeats too much: expected at most {max_expanded_len} characters in all"
         )),
         _ => Ok(()),
     }
 }
 
 /// How many characters an expression has when it writes out what it repeats.
-fn written_out(ast: &Ast) -> u64 {
-    let all = |of: &[Ast]| of.iter().map(written_out).fold(0, u64::saturating_add);
+fn expanded_len(ast: &Ast) -> u64 {
+    let total_len = |nodes: &[Ast]| nodes.iter().map(expanded_len).fold(0, u64::saturating_add);
     match ast {
         Ast::Repetition(it) => {
-            let times = match &it.op.kind {
+            let repeat_count = match &it.op.kind {
                 RepetitionKind::Range(
-                    RepetitionRange::Exactly(most)
-                    | RepetitionRange::AtLeast(most)
-                    | RepetitionRange::Bounded(_, most),
-                ) => u64::from(*most).max(1),
+                    RepetitionRange::Exactly(count)
+                    | RepetitionRange::AtLeast(count)
+                    | RepetitionRange::Bounded(_, count),
+                ) => u64::from(*count).max(1),
                 _ => 1,
             };
-            written_out(&it.ast).saturating_mul(times)
+            expanded_len(&it.ast).saturating_mul(repeat_count)
         }
-        Ast::Group(it) => written_out(&it.ast),
-        Ast::Alternation(it) => all(&it.asts),
-        Ast::Concat(it) => all(&it.asts),
+        Ast::Group(it) => expanded_len(&it.ast),
+        Ast::Alternation(it) => total_len(&it.asts),
+        Ast::Concat(it) => total_len(&it.asts),
         _ => 1,
     }
 }
@@ -58,11 +60,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_short_takes_long() {
+    fn rejects_long_or_highly_repetitive_patterns() {
         let hosts: Vec<String> = (0..90)
             .map(|it| format!(r"host-{it}\.example\.com"))
             .collect();
-        for (expression, is_admitted) in [
+        for (pattern, is_accepted) in [
             ("node-[0-9]+", true),
             ("[a-z0-9][a-z0-9-]{1,62}", true),
             (r"([0-9]{1,3}\.){3}[0-9]{1,3}", true),
@@ -74,7 +76,7 @@ mod tests {
             // Somebody else says what is wrong.
             ("(a{999", true),
         ] {
-            assert_eq!(admit(expression).is_ok(), is_admitted, "{expression}");
+            assert_eq!(check_complexity(pattern).is_ok(), is_accepted, "{pattern}");
         }
     }
 }

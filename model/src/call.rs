@@ -13,20 +13,20 @@ pub use crate::offer::OfferFilters;
 
 /// Why a call is answered with 400.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Invalid {
+pub struct InvalidCall {
     /// The field at fault.
     pub field: &'static str,
     /// What is wrong, naming the field.
     pub message: String,
 }
 
-impl fmt::Display for Invalid {
+impl fmt::Display for InvalidCall {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.message)
     }
 }
 
-impl std::error::Error for Invalid {}
+impl std::error::Error for InvalidCall {}
 
 /// What SUBSCRIBE and UPDATE_FRAMEWORK say.
 #[derive(Clone, PartialEq, Debug)]
@@ -46,9 +46,9 @@ impl Subscribe {
     ///
     /// # Errors
     /// It claims to be somebody else.
-    pub fn check_principal(&self, authenticated: Option<&Principal>) -> Result<(), Invalid> {
+    pub fn check_principal(&self, authenticated: Option<&Principal>) -> Result<(), InvalidCall> {
         match (authenticated, &self.framework_info.principal) {
-            (Some(authenticated), Some(claimed)) if authenticated != claimed => Err(Invalid {
+            (Some(authenticated), Some(claimed)) if authenticated != claimed => Err(InvalidCall {
                 field: "framework_info.principal",
                 message: format!(
                     "'framework_info.principal' is {claimed:?}, but {authenticated:?} authenticated"
@@ -219,28 +219,29 @@ impl Call {
     pub fn from_wire(
         call: wire::scheduler::Call,
         raw: Option<Bytes>,
-    ) -> Result<(Option<FrameworkId>, Call), Invalid> {
+    ) -> Result<(Option<FrameworkId>, Call), InvalidCall> {
         // An unknown type counts as absent; UNKNOWN itself ends a real Mesos master.
         let kind = match call.r#type() {
-            Type::Unknown => return Err(missing("type")),
+            Type::Unknown => return Err(missing_field("type")),
             kind => kind,
         };
         let id = call.framework_id.as_ref().map(FrameworkId::from_wire);
         if kind == Type::Subscribe {
             let Some(it) = call.subscribe else {
-                return Err(missing("subscribe"));
+                return Err(missing_field("subscribe"));
             };
-            let claimed = it.framework_info.id.as_ref();
-            let known = call.framework_id.as_ref();
-            let text = |it: Option<&wire::FrameworkId>| it.map_or("", |it| &it.value).to_owned();
-            if text(claimed) != text(known) {
-                return Err(Invalid {
+            let info_id = it.framework_info.id.as_ref();
+            let call_id = call.framework_id.as_ref();
+            let id_value =
+                |it: Option<&wire::FrameworkId>| it.map_or("", |it| &it.value).to_owned();
+            if id_value(info_id) != id_value(call_id) {
+                return Err(InvalidCall {
                     field: "framework_id",
                     message: "'framework_id' differs from 'subscribe.framework_info.id'".into(),
                 });
             }
             let raw = raw.and_then(|it| payload::path(&it, &[field_number::SUBSCRIBE]));
-            let subscribe = subscribe(
+            let subscribe = parse_subscribe(
                 it.framework_info,
                 it.suppressed_roles,
                 it.offer_constraints,
@@ -250,9 +251,9 @@ impl Call {
             return Ok((id, Call::Subscribe(Box::new(subscribe))));
         }
         if id.is_none() {
-            return Err(missing("framework_id"));
+            return Err(missing_field("framework_id"));
         }
-        Ok((id.clone(), read(kind, call, id, raw)?))
+        Ok((id.clone(), parse_call(kind, call, id, raw)?))
     }
 
     /// The name of the call's type on the wire.
@@ -284,150 +285,157 @@ impl Call {
     }
 }
 
-fn missing(field: &'static str) -> Invalid {
+fn missing_field(field: &'static str) -> InvalidCall {
     let message = format!("Expecting '{field}' to be present");
-    Invalid { field, message }
+    InvalidCall { field, message }
 }
 
-fn read(
+fn parse_call(
     kind: Type,
     call: wire::scheduler::Call,
     framework_id: Option<FrameworkId>,
     raw: Option<Bytes>,
-) -> Result<Call, Invalid> {
+) -> Result<Call, InvalidCall> {
     Ok(match kind {
         // SUBSCRIBE was read before, and UNKNOWN refused.
-        Type::Unknown | Type::Subscribe => return Err(missing("type")),
+        Type::Unknown | Type::Subscribe => return Err(missing_field("type")),
         Type::Teardown => Call::Teardown,
         Type::Accept => {
-            let it = call.accept.ok_or_else(|| missing("accept"))?;
+            let message = call.accept.ok_or_else(|| missing_field("accept"))?;
             let raw: Vec<Bytes> = raw
                 .and_then(|it| payload::path(&it, &[field_number::ACCEPT]))
                 .map(|it| payload::fields(&it, field_number::OPERATIONS))
-                .filter(|raw: &Vec<Bytes>| raw.len() == it.operations.len())
+                .filter(|raw: &Vec<Bytes>| raw.len() == message.operations.len())
                 .unwrap_or_default();
-            let operations = it.operations.into_iter().enumerate();
+            let operations = message.operations.into_iter().enumerate();
             Call::Accept {
-                offer_ids: offers("offer_ids", it.offer_ids)?,
+                offer_ids: parse_offer_ids("offer_ids", message.offer_ids)?,
                 operations: operations
-                    .map(|(index, it)| OfferOperation::from_wire(it, raw.get(index)))
+                    .map(|(index, message)| OfferOperation::from_wire(message, raw.get(index)))
                     .collect(),
-                filters: OfferFilters::from_wire(it.filters.as_ref()),
+                filters: OfferFilters::from_wire(message.filters.as_ref()),
             }
         }
         Type::Decline => {
-            let it = call.decline.ok_or_else(|| missing("decline"))?;
+            let message = call.decline.ok_or_else(|| missing_field("decline"))?;
             Call::Decline {
-                offer_ids: offers("offer_ids", it.offer_ids)?,
-                filters: OfferFilters::from_wire(it.filters.as_ref()),
+                offer_ids: parse_offer_ids("offer_ids", message.offer_ids)?,
+                filters: OfferFilters::from_wire(message.filters.as_ref()),
             }
         }
         Type::AcceptInverseOffers => {
-            let it = call.accept_inverse_offers;
-            let it = it.ok_or_else(|| missing("accept_inverse_offers"))?;
+            let message = call.accept_inverse_offers;
+            let message = message.ok_or_else(|| missing_field("accept_inverse_offers"))?;
             Call::AcceptInverseOffers {
-                offer_ids: offers("inverse_offer_ids", it.inverse_offer_ids)?,
-                filters: OfferFilters::from_wire(it.filters.as_ref()),
+                offer_ids: parse_offer_ids("inverse_offer_ids", message.inverse_offer_ids)?,
+                filters: OfferFilters::from_wire(message.filters.as_ref()),
             }
         }
         Type::DeclineInverseOffers => {
-            let it = call.decline_inverse_offers;
-            let it = it.ok_or_else(|| missing("decline_inverse_offers"))?;
+            let message = call.decline_inverse_offers;
+            let message = message.ok_or_else(|| missing_field("decline_inverse_offers"))?;
             Call::DeclineInverseOffers {
-                offer_ids: offers("inverse_offer_ids", it.inverse_offer_ids)?,
-                filters: OfferFilters::from_wire(it.filters.as_ref()),
+                offer_ids: parse_offer_ids("inverse_offer_ids", message.inverse_offer_ids)?,
+                filters: OfferFilters::from_wire(message.filters.as_ref()),
             }
         }
         Type::Revive => Call::Revive {
-            roles: roles("roles", call.revive.unwrap_or_default().roles)?,
+            roles: parse_roles("roles", call.revive.unwrap_or_default().roles)?,
         },
         Type::Suppress => Call::Suppress {
-            roles: roles("roles", call.suppress.unwrap_or_default().roles)?,
+            roles: parse_roles("roles", call.suppress.unwrap_or_default().roles)?,
         },
         Type::Kill => {
-            let it = call.kill.ok_or_else(|| missing("kill"))?;
+            let message = call.kill.ok_or_else(|| missing_field("kill"))?;
             Call::Kill {
-                task_id: it.task_id.into(),
-                agent_id: it.agent_id.map(AgentId::from),
-                kill_policy: it.kill_policy,
+                task_id: message.task_id.into(),
+                agent_id: message.agent_id.map(AgentId::from),
+                kill_policy: message.kill_policy,
             }
         }
         Type::Shutdown => {
-            let it = call.shutdown.ok_or_else(|| missing("shutdown"))?;
+            let message = call.shutdown.ok_or_else(|| missing_field("shutdown"))?;
             Call::Shutdown {
-                executor_id: it.executor_id.into(),
-                agent_id: it.agent_id.into(),
+                executor_id: message.executor_id.into(),
+                agent_id: message.agent_id.into(),
             }
         }
         Type::Acknowledge => {
-            let it = call.acknowledge.ok_or_else(|| missing("acknowledge"))?;
+            let message = call
+                .acknowledge
+                .ok_or_else(|| missing_field("acknowledge"))?;
             Call::Acknowledge {
-                uuid: uuid("acknowledge.uuid", &it.uuid)?,
-                agent_id: it.agent_id.into(),
-                task_id: it.task_id.into(),
+                uuid: parse_uuid("acknowledge.uuid", &message.uuid)?,
+                agent_id: message.agent_id.into(),
+                task_id: message.task_id.into(),
             }
         }
         Type::AcknowledgeOperationStatus => {
-            let it = call.acknowledge_operation_status;
-            let it = it.ok_or_else(|| missing("acknowledge_operation_status"))?;
-            let uuid = uuid("acknowledge_operation_status.uuid", &it.uuid)?;
-            let agent_id = it.agent_id.map(AgentId::from);
+            let message = call.acknowledge_operation_status;
+            let message = message.ok_or_else(|| missing_field("acknowledge_operation_status"))?;
+            let uuid = parse_uuid("acknowledge_operation_status.uuid", &message.uuid)?;
+            let agent_id = message.agent_id.map(AgentId::from);
             Call::AcknowledgeOperationStatus {
                 agent_id: agent_id
-                    .ok_or_else(|| missing("acknowledge_operation_status.agent_id"))?,
-                resource_provider_id: it.resource_provider_id.map(ResourceProviderId::from),
+                    .ok_or_else(|| missing_field("acknowledge_operation_status.agent_id"))?,
+                resource_provider_id: message.resource_provider_id.map(ResourceProviderId::from),
                 uuid,
-                operation_id: it.operation_id.into(),
+                operation_id: message.operation_id.into(),
             }
         }
         Type::Reconcile => {
-            let it = call.reconcile.ok_or_else(|| missing("reconcile"))?;
-            let tasks = it.tasks.into_iter().map(|it| ReconcileTask {
-                task_id: it.task_id.into(),
-                agent_id: it.agent_id.map(AgentId::from),
+            let message = call.reconcile.ok_or_else(|| missing_field("reconcile"))?;
+            let tasks = message.tasks.into_iter().map(|message| ReconcileTask {
+                task_id: message.task_id.into(),
+                agent_id: message.agent_id.map(AgentId::from),
             });
             Call::Reconcile {
                 tasks: tasks.collect(),
             }
         }
         Type::ReconcileOperations => {
-            let it = call.reconcile_operations;
-            let it = it.ok_or_else(|| missing("reconcile_operations"))?;
-            let operations = it.operations.into_iter().map(|it| ReconcileOperation {
-                operation_id: it.operation_id.into(),
-                agent_id: it.agent_id.map(AgentId::from),
-                resource_provider_id: it.resource_provider_id.map(ResourceProviderId::from),
-            });
+            let message = call.reconcile_operations;
+            let message = message.ok_or_else(|| missing_field("reconcile_operations"))?;
+            let operations = message
+                .operations
+                .into_iter()
+                .map(|message| ReconcileOperation {
+                    operation_id: message.operation_id.into(),
+                    agent_id: message.agent_id.map(AgentId::from),
+                    resource_provider_id: message
+                        .resource_provider_id
+                        .map(ResourceProviderId::from),
+                });
             Call::ReconcileOperations {
                 operations: operations.collect(),
             }
         }
         Type::Message => {
-            let it = call.message.ok_or_else(|| missing("message"))?;
+            let message = call.message.ok_or_else(|| missing_field("message"))?;
             Call::Message {
-                agent_id: it.agent_id.into(),
-                executor_id: it.executor_id.into(),
-                data: it.data,
+                agent_id: message.agent_id.into(),
+                executor_id: message.executor_id.into(),
+                data: message.data,
             }
         }
         Type::Request => {
-            let it = call.request.ok_or_else(|| missing("request"))?;
+            let message = call.request.ok_or_else(|| missing_field("request"))?;
             Call::Request {
-                requests: it.requests,
+                requests: message.requests,
             }
         }
         Type::UpdateFramework => {
-            let it = call.update_framework;
-            let it = it.ok_or_else(|| missing("update_framework"))?;
+            let message = call.update_framework;
+            let message = message.ok_or_else(|| missing_field("update_framework"))?;
             let raw = raw.and_then(|it| payload::path(&it, &[field_number::UPDATE_FRAMEWORK]));
-            let update = subscribe(
-                it.framework_info,
-                it.suppressed_roles,
-                it.offer_constraints,
+            let update = parse_subscribe(
+                message.framework_info,
+                message.suppressed_roles,
+                message.offer_constraints,
                 raw,
             )?;
             if update.framework_info.id != framework_id {
-                return Err(Invalid {
+                return Err(InvalidCall {
                     field: "framework_id",
                     message: "'framework_id' differs from 'update_framework.framework_info.id'"
                         .into(),
@@ -438,53 +446,60 @@ fn read(
     })
 }
 
-fn subscribe(
+fn parse_subscribe(
     info: wire::FrameworkInfo,
     suppressed: Vec<String>,
     constraints: Option<wire::scheduler::OfferConstraints>,
     raw: Option<Bytes>,
-) -> Result<Subscribe, Invalid> {
-    let cut = |number| raw.as_ref().and_then(|it| payload::path(it, &[number]));
+) -> Result<Subscribe, InvalidCall> {
+    let raw_field = |number| raw.as_ref().and_then(|it| payload::path(it, &[number]));
     let offer_constraints_payload = constraints.as_ref().map_or_else(Bytes::new, |it| {
-        payload::or_encoded(cut(field_number::OFFER_CONSTRAINTS), it)
+        payload::or_encoded(raw_field(field_number::OFFER_CONSTRAINTS), it)
     });
     Ok(Subscribe {
-        framework_info: FrameworkInfo::from_wire(info, cut(field_number::FRAMEWORK_INFO)),
-        suppressed_roles: roles("suppressed_roles", suppressed)?,
+        framework_info: FrameworkInfo::from_wire(info, raw_field(field_number::FRAMEWORK_INFO)),
+        suppressed_roles: parse_roles("suppressed_roles", suppressed)?,
         offer_constraints: constraints.map(Arc::new),
         offer_constraints_payload,
     })
 }
 
-fn roles(field: &'static str, roles: Vec<String>) -> Result<Vec<Role>, Invalid> {
-    let roles = few(field, roles, MAX_NAMED_ROLES)?;
+fn parse_roles(field: &'static str, roles: Vec<String>) -> Result<Vec<Role>, InvalidCall> {
+    let roles = check_max_items(field, roles, MAX_NAMED_ROLES)?;
     Ok(roles.into_iter().map(Role::from).collect())
 }
 
-fn offers<T: Into<OfferId>>(field: &'static str, ids: Vec<T>) -> Result<Vec<OfferId>, Invalid> {
-    let ids = few(field, ids, MAX_NAMED_OFFERS)?;
+fn parse_offer_ids<T: Into<OfferId>>(
+    field: &'static str,
+    ids: Vec<T>,
+) -> Result<Vec<OfferId>, InvalidCall> {
+    let ids = check_max_items(field, ids, MAX_NAMED_OFFERS)?;
     Ok(ids.into_iter().map(Into::into).collect())
 }
 
 /// All of them are worked on in one step.
-fn few<T>(field: &'static str, items: Vec<T>, most: usize) -> Result<Vec<T>, Invalid> {
+fn check_max_items<T>(
+    field: &'static str,
+    items: Vec<T>,
+    max_items: usize,
+) -> Result<Vec<T>, InvalidCall> {
     match items.len() {
-        count if count > most => Err(Invalid {
+        count if count > max_items => Err(InvalidCall {
             field,
-            message: format!("'{field}' has {count} items; expected at most {most}"),
+            message: format!("'{field}' has {count} items; expected at most {max_items}"),
         }),
         _ => Ok(items),
     }
 }
 
-fn uuid(field: &'static str, bytes: &[u8]) -> Result<Uuid, Invalid> {
-    let uuid = Uuid::from_slice(bytes).ok_or_else(|| Invalid {
+fn parse_uuid(field: &'static str, bytes: &[u8]) -> Result<Uuid, InvalidCall> {
+    let uuid = Uuid::from_slice(bytes).ok_or_else(|| InvalidCall {
         field,
         message: format!("'{field}' has {} bytes; expected 16", bytes.len()),
     })?;
     // Nobody makes this one, and Mesos refuses it too.
     match bytes.iter().all(|it| *it == 0) {
-        true => Err(Invalid {
+        true => Err(InvalidCall {
             field,
             message: format!("'{field}' is all zero"),
         }),
@@ -505,12 +520,12 @@ mod tests {
         }
     }
 
-    fn fault(call: wire::scheduler::Call) -> &'static str {
+    fn invalid_field(call: wire::scheduler::Call) -> &'static str {
         Call::from_wire(call, None).map_or_else(|it| it.field, |_| "")
     }
 
     #[test]
-    fn types_without_their_message_are_refused() {
+    fn calls_with_missing_fields_are_rejected() {
         for (kind, field) in [
             (Type::Unknown, "type"),
             (Type::Subscribe, "subscribe"),
@@ -534,22 +549,22 @@ mod tests {
             (Type::Suppress, ""),
             (Type::Teardown, ""),
         ] {
-            assert_eq!(fault(call(kind)), field, "{kind:?}");
-            let mut nobody = call(kind);
-            nobody.framework_id = None;
+            assert_eq!(invalid_field(call(kind)), field, "{kind:?}");
+            let mut without_id = call(kind);
+            without_id.framework_id = None;
             let expected = match kind {
                 Type::Unknown | Type::Subscribe => field,
                 _ => "framework_id",
             };
-            assert_eq!(fault(nobody), expected, "{kind:?}");
+            assert_eq!(invalid_field(without_id), expected, "{kind:?}");
         }
         let mut unknown = call(Type::Revive);
         unknown.r#type = Some(999);
-        assert_eq!(fault(unknown), "type");
+        assert_eq!(invalid_field(unknown), "type");
     }
 
     #[test]
-    fn what_is_worked_on_in_one_step_is_bounded() {
+    fn role_and_offer_counts_are_limited() {
         let role = || "*".to_owned();
         let revive = |count| wire::scheduler::Call {
             revive: Some(wire::scheduler::call::Revive {
@@ -564,16 +579,16 @@ mod tests {
             }),
             ..call(Type::Decline)
         };
-        assert_eq!(fault(revive(MAX_NAMED_ROLES)), "");
-        assert_eq!(fault(revive(MAX_NAMED_ROLES + 1)), "roles");
-        assert_eq!(fault(decline(MAX_NAMED_OFFERS)), "");
-        assert_eq!(fault(decline(MAX_NAMED_OFFERS + 1)), "offer_ids");
+        assert_eq!(invalid_field(revive(MAX_NAMED_ROLES)), "");
+        assert_eq!(invalid_field(revive(MAX_NAMED_ROLES + 1)), "roles");
+        assert_eq!(invalid_field(decline(MAX_NAMED_OFFERS)), "");
+        assert_eq!(invalid_field(decline(MAX_NAMED_OFFERS + 1)), "offer_ids");
     }
 
     #[test]
-    fn the_two_ids_of_a_subscription_must_agree() {
+    fn subscribe_requires_matching_framework_ids() {
         let id = |it: &str| Some(FrameworkId::from(it).to_wire());
-        for (outside, inside, good) in [
+        for (call_id, info_id, is_valid) in [
             (None, None, true),
             (id("a"), id("a"), true),
             (id(""), None, true),
@@ -583,30 +598,30 @@ mod tests {
         ] {
             let subscribe = wire::scheduler::call::Subscribe {
                 framework_info: wire::FrameworkInfo {
-                    id: inside.clone(),
+                    id: info_id.clone(),
                     ..Default::default()
                 },
                 ..Default::default()
             };
             let call = wire::scheduler::Call {
-                framework_id: outside.clone(),
+                framework_id: call_id.clone(),
                 subscribe: Some(subscribe),
                 ..call(Type::Subscribe)
             };
-            let field = if good { "" } else { "framework_id" };
-            assert_eq!(fault(call), field, "{outside:?} {inside:?}");
+            let field = if is_valid { "" } else { "framework_id" };
+            assert_eq!(invalid_field(call), field, "{call_id:?} {info_id:?}");
         }
     }
 
     #[test]
-    fn uuids_have_sixteen_bytes_that_are_not_all_zero() {
+    fn uuid_must_be_16_bytes_and_non_nil() {
         let acknowledge = |uuid: &[u8]| {
             let mut call = call(Type::Acknowledge);
             call.acknowledge = Some(wire::scheduler::call::Acknowledge {
                 uuid: Bytes::copy_from_slice(uuid),
                 ..Default::default()
             });
-            fault(call)
+            invalid_field(call)
         };
         assert_eq!(acknowledge(&[7; 16]), "");
         assert_eq!(acknowledge(&[0; 16]), "acknowledge.uuid");
@@ -615,7 +630,7 @@ mod tests {
     }
 
     #[test]
-    fn tasks_keep_the_bytes_they_came_with() {
+    fn task_payload_preserves_unknown_fields() {
         // A task with the unknown field 1000, wrapped by hand as a newer client would.
         let mut task = wire::TaskInfo {
             name: "t".into(),
@@ -642,13 +657,13 @@ mod tests {
     }
 
     #[test]
-    fn nobody_claims_to_be_somebody_else() {
+    fn claimed_principal_must_match_authenticated_principal() {
         let mut info = wire::FrameworkInfo::default();
-        let check = |info: &wire::FrameworkInfo, who: Option<&str>| {
-            let who = who.map(Principal::from);
-            subscribe(info.clone(), Vec::new(), None, None)
+        let check = |info: &wire::FrameworkInfo, authenticated: Option<&str>| {
+            let authenticated = authenticated.map(Principal::from);
+            parse_subscribe(info.clone(), Vec::new(), None, None)
                 .expect("nothing is too long")
-                .check_principal(who.as_ref())
+                .check_principal(authenticated.as_ref())
                 .is_ok()
         };
         assert!(check(&info, Some("p")) && check(&info, None));

@@ -9,7 +9,7 @@ use prost::Message;
 
 /// What is digested besides the tasks.
 #[derive(Clone, Copy, Debug)]
-pub struct Head<'a> {
+pub struct DigestHeader<'a> {
     /// The cluster that the agent obeys.
     pub cluster_id: &'a str,
     /// How often the cluster was restored from a backup: the log may be older than the agent.
@@ -31,58 +31,64 @@ pub struct Head<'a> {
 /// The digest being made. Tasks may come in any order.
 #[derive(Clone, Copy, Debug)]
 pub struct Digest {
-    head: u64,
-    tasks: u64,
+    header_hash: u64,
+    tasks_hash: u64,
 }
 
 impl Digest {
     /// Begins with everything but the tasks.
-    pub fn new(head: Head<'_>) -> Digest {
-        let mut sum = hash::bytes(hash::SEED, head.cluster_id.as_bytes());
-        sum = hash::bytes(sum, &head.incarnation.to_le_bytes());
-        sum = hash::bytes(sum, head.info_payload);
-        for text in [head.address, head.version, head.boot_id] {
-            sum = hash::bytes(sum, text.as_bytes());
+    pub fn new(header: DigestHeader<'_>) -> Digest {
+        let mut state = hash::bytes(hash::SEED, header.cluster_id.as_bytes());
+        state = hash::bytes(state, &header.incarnation.to_le_bytes());
+        state = hash::bytes(state, header.info_payload);
+        for field in [header.address, header.version, header.boot_id] {
+            state = hash::bytes(state, field.as_bytes());
         }
-        sum = hash::bytes(sum, &(head.capabilities.len() as u64).to_le_bytes());
-        for name in head.capabilities {
-            sum = hash::bytes(sum, name.as_bytes());
+        state = hash::bytes(state, &(header.capabilities.len() as u64).to_le_bytes());
+        for name in header.capabilities {
+            state = hash::bytes(state, name.as_bytes());
         }
         let mut buffer = Vec::new();
-        for resource in head.total {
+        for resource in header.total {
             buffer.clear();
             // A vector always has room.
             let _ = resource.encode(&mut buffer);
-            sum = hash::bytes(sum, &buffer);
+            state = hash::bytes(state, &buffer);
         }
         Digest {
-            head: sum,
-            tasks: 0,
+            header_hash: state,
+            tasks_hash: 0,
         }
     }
 
     /// Adds a task that is not both ended and acknowledged; `ended` says whether its newest
     /// state is terminal.
-    pub fn task(&mut self, framework_id: &str, task_id: &str, container_id: &str, ended: bool) {
-        let mut sum = hash::bytes(hash::SEED, framework_id.as_bytes());
-        sum = hash::bytes(sum, task_id.as_bytes());
-        sum = hash::bytes(sum, container_id.as_bytes());
-        sum = hash::bytes(sum, &[u8::from(ended)]);
-        self.tasks = self.tasks.wrapping_add(sum);
+    pub fn task(
+        &mut self,
+        framework_id: &str,
+        task_id: &str,
+        container_id: &str,
+        is_terminal: bool,
+    ) {
+        let mut state = hash::bytes(hash::SEED, framework_id.as_bytes());
+        state = hash::bytes(state, task_id.as_bytes());
+        state = hash::bytes(state, container_id.as_bytes());
+        state = hash::bytes(state, &[u8::from(is_terminal)]);
+        self.tasks_hash = self.tasks_hash.wrapping_add(state);
     }
 
     /// Adds an executor of a framework that runs. Without any the digest is as it was before there were such.
     pub fn executor(&mut self, framework_id: &str, executor_id: &str, container_id: &str) {
-        let mut sum = hash::bytes(hash::SEED, b"executor");
-        for text in [framework_id, executor_id, container_id] {
-            sum = hash::bytes(sum, text.as_bytes());
+        let mut state = hash::bytes(hash::SEED, b"executor");
+        for id in [framework_id, executor_id, container_id] {
+            state = hash::bytes(state, id.as_bytes());
         }
-        self.tasks = self.tasks.wrapping_add(sum);
+        self.tasks_hash = self.tasks_hash.wrapping_add(state);
     }
 
     /// The digest.
     pub fn finish(self) -> u64 {
-        hash::bytes(self.head, &self.tasks.to_le_bytes())
+        hash::bytes(self.header_hash, &self.tasks_hash.to_le_bytes())
     }
 }
 
@@ -90,7 +96,7 @@ impl Digest {
 mod tests {
     use super::*;
 
-    const HEAD: Head<'static> = Head {
+    const HEADER: DigestHeader<'static> = DigestHeader {
         cluster_id: "c",
         incarnation: 1,
         info_payload: b"info",
@@ -102,61 +108,61 @@ mod tests {
     };
 
     #[test]
-    fn the_order_of_tasks_does_not_count_and_everything_else_does() {
-        let digest = |head, tasks: &[(&str, &str, &str, bool)]| {
-            let mut digest = Digest::new(head);
-            for (framework, task, container, ended) in tasks {
-                digest.task(framework, task, container, *ended);
+    fn digest_ignores_task_order_but_detects_other_changes() {
+        let digest = |header, tasks: &[(&str, &str, &str, bool)]| {
+            let mut digest = Digest::new(header);
+            for (framework, task, container, is_terminal) in tasks {
+                digest.task(framework, task, container, *is_terminal);
             }
             digest.finish()
         };
-        let (one, other) = (("f", "1", "x", false), ("f", "2", "y", false));
-        let both = digest(HEAD, &[one, other]);
-        assert_eq!(both, digest(HEAD, &[other, one]));
+        let (first, second) = (("f", "1", "x", false), ("f", "2", "y", false));
+        let baseline = digest(HEADER, &[first, second]);
+        assert_eq!(baseline, digest(HEADER, &[second, first]));
         let different = [
-            digest(HEAD, &[one]),
-            digest(HEAD, &[one, one]),
-            digest(HEAD, &[one, ("f", "2", "y", true)]),
-            digest(HEAD, &[one, ("f", "2", "z", false)]),
-            digest(HEAD, &[one, ("f2", "", "y", false)]),
+            digest(HEADER, &[first]),
+            digest(HEADER, &[first, first]),
+            digest(HEADER, &[first, ("f", "2", "y", true)]),
+            digest(HEADER, &[first, ("f", "2", "z", false)]),
+            digest(HEADER, &[first, ("f2", "", "y", false)]),
             digest(
-                Head {
+                DigestHeader {
                     incarnation: 2,
-                    ..HEAD
+                    ..HEADER
                 },
-                &[one, other],
+                &[first, second],
             ),
             digest(
-                Head {
+                DigestHeader {
                     boot_id: "c",
-                    ..HEAD
+                    ..HEADER
                 },
-                &[one, other],
+                &[first, second],
             ),
             digest(
-                Head {
+                DigestHeader {
                     info_payload: b"",
-                    ..HEAD
+                    ..HEADER
                 },
-                &[one, other],
+                &[first, second],
             ),
             digest(
-                Head {
+                DigestHeader {
                     capabilities: &["A".to_owned()],
-                    ..HEAD
+                    ..HEADER
                 },
-                &[one, other],
+                &[first, second],
             ),
             digest(
-                Head {
+                DigestHeader {
                     total: &[wire::Resource::default()],
-                    ..HEAD
+                    ..HEADER
                 },
-                &[one, other],
+                &[first, second],
             ),
         ];
         for digest in different {
-            assert_ne!(digest, both);
+            assert_ne!(digest, baseline);
         }
     }
 }

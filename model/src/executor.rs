@@ -87,15 +87,15 @@ impl ExecutorInfo {
         if self.framework_id.as_ref() == Some(id) {
             return self.clone();
         }
-        let change = Override {
-            framework_id: Some(payload::Id {
+        let patch = ExecutorInfoPatch {
+            framework_id: Some(payload::IdMessage {
                 value: id.as_str().to_owned(),
             }),
         };
-        let changed = ExecutorInfo::from_payload(payload::overridden(&self.payload, &change));
+        let patched = ExecutorInfo::from_payload(payload::patched(&self.payload, &patch));
         ExecutorInfo {
             resources: self.resources.clone(),
-            ..changed
+            ..patched
         }
     }
 
@@ -122,7 +122,7 @@ impl ExecutorInfo {
 
 /// The field of `ExecutorInfo` that the master sets; number as there.
 #[derive(Clone, PartialEq, Message)]
-struct Override {
+struct ExecutorInfoPatch {
     #[prost(message, optional, tag = "8")]
-    framework_id: Option<payload::Id>,
+    framework_id: Option<payload::IdMessage>,
 }

@@ -43,9 +43,10 @@ impl FrameworkCapabilities {
 }
 
 impl FromIterator<Capability> for FrameworkCapabilities {
-    fn from_iter<I: IntoIterator<Item = Capability>>(all: I) -> FrameworkCapabilities {
-        all.into_iter()
-            .fold(Default::default(), |sum, it| sum.with(it))
+    fn from_iter<I: IntoIterator<Item = Capability>>(capabilities: I) -> FrameworkCapabilities {
+        capabilities
+            .into_iter()
+            .fold(Default::default(), |set, it| set.with(it))
     }
 }
 
@@ -61,7 +62,7 @@ const MAX_INFO: usize = 1 << 20;
 /// Why a framework's description is refused. The text goes into the ERROR event, or into the
 /// answer to UPDATE_FRAMEWORK.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
-pub enum Invalid {
+pub enum InvalidFrameworkInfo {
     /// A role's name.
     #[error("framework_info.{field}: {source}")]
     Role {
@@ -164,8 +165,8 @@ impl FrameworkInfo {
         let offer_filters = info.offer_filters.iter().filter_map(|(role, filters)| {
             // Invalid quantities are left out here and refused by `validate`.
             let minimum = filters.min_allocatable_resources.as_ref()?;
-            let all = minimum.quantities.iter().map(quantities);
-            Some((Role::from(role.as_str()), all.flatten().collect()))
+            let parsed = minimum.quantities.iter().map(parse_quantities);
+            Some((Role::from(role.as_str()), parsed.flatten().collect()))
         });
         #[allow(deprecated)] // `role` is how frameworks without MULTI_ROLE say it.
         let roles = if multi_role {
@@ -180,7 +181,7 @@ impl FrameworkInfo {
             principal: principal.map(Principal::from),
             roles,
             multi_role,
-            failover_timeout: failover_timeout(&info),
+            failover_timeout: parse_failover_timeout(&info),
             checkpoint: info.checkpoint(),
             capabilities,
             hostname: info.hostname.clone(),
@@ -218,68 +219,74 @@ impl FrameworkInfo {
     ///
     /// # Errors
     /// The first rule that is broken.
-    pub fn validate(&self) -> Result<(), Invalid> {
+    pub fn validate(&self) -> Result<(), InvalidFrameworkInfo> {
         if self.payload.len() > MAX_INFO {
-            return Err(Invalid::Long(self.payload.len()));
+            return Err(InvalidFrameworkInfo::Long(self.payload.len()));
         }
         self.validate_roles()?;
         if let Some(id) = &self.id {
             id::validate("framework_info.id", id.as_str())?;
         }
         for (role, filters) in &self.wire.offer_filters {
-            let bad = |fault: String| Invalid::OfferFilters {
+            let filter_error = |fault: String| InvalidFrameworkInfo::OfferFilters {
                 role: role.clone(),
                 fault,
             };
-            role::validate(role).map_err(|it| bad(it.to_string()))?;
+            role::validate(role).map_err(|it| filter_error(it.to_string()))?;
             let Some(minimum) = &filters.min_allocatable_resources else {
                 continue;
             };
             for it in &minimum.quantities {
                 if it.quantities.is_empty() {
-                    return Err(bad("min_allocatable_resources has empty quantities".into()));
+                    return Err(filter_error(
+                        "min_allocatable_resources has empty quantities".into(),
+                    ));
                 }
-                quantities(it).map_err(|it| bad(it.to_string()))?;
+                parse_quantities(it).map_err(|it| filter_error(it.to_string()))?;
             }
         }
         match time::nanos_from_secs(self.wire.failover_timeout()) {
             Some(_) => Ok(()),
-            None => Err(Invalid::FailoverTimeout(self.wire.failover_timeout())),
+            None => Err(InvalidFrameworkInfo::FailoverTimeout(
+                self.wire.failover_timeout(),
+            )),
         }
     }
 
     #[allow(deprecated)] // `role` is how frameworks without MULTI_ROLE say it.
-    fn validate_roles(&self) -> Result<(), Invalid> {
+    fn validate_roles(&self) -> Result<(), InvalidFrameworkInfo> {
         let roles = &self.wire.roles;
         if !self.multi_role {
             if !roles.is_empty() {
-                let text = "roles is set without the capability MULTI_ROLE; expected role";
-                return Err(Invalid::Roles(text.into()));
+                let message = "roles is set without the capability MULTI_ROLE; expected role";
+                return Err(InvalidFrameworkInfo::Roles(message.into()));
             }
             let role = self.wire.role.as_deref().unwrap_or("*");
-            return role::validate(role).map_err(|source| Invalid::Role {
+            return role::validate(role).map_err(|source| InvalidFrameworkInfo::Role {
                 field: "role",
                 source,
             });
         }
         if self.wire.role.is_some() {
-            let text = "role is set with the capability MULTI_ROLE; expected roles";
-            return Err(Invalid::Roles(text.into()));
+            let message = "role is set with the capability MULTI_ROLE; expected roles";
+            return Err(InvalidFrameworkInfo::Roles(message.into()));
         }
         // Before anything that takes time with their number.
         let levels = roles.iter().map(|it| it.split('/').count());
         if roles.len() > MAX_ROLES || levels.sum::<usize>() > MAX_LEVELS {
-            return Err(Invalid::Roles(format!(
+            return Err(InvalidFrameworkInfo::Roles(format!(
                 "roles are {}: expected at most {MAX_ROLES}, of {MAX_LEVELS} levels together",
                 roles.len()
             )));
         }
         let mut seen = BTreeSet::new();
-        if let Some(twice) = roles.iter().find(|it| !seen.insert(it.as_str())) {
-            return Err(Invalid::Roles(format!("roles has {twice:?} twice")));
+        if let Some(duplicate) = roles.iter().find(|it| !seen.insert(it.as_str())) {
+            return Err(InvalidFrameworkInfo::Roles(format!(
+                "roles has {duplicate:?} twice"
+            )));
         }
         for it in roles {
-            role::validate(it).map_err(|source| Invalid::Role {
+            role::validate(it).map_err(|source| InvalidFrameworkInfo::Role {
                 field: "roles",
                 source,
             })?;
@@ -291,10 +298,10 @@ impl FrameworkInfo {
     ///
     /// # Errors
     /// The first one that is not.
-    pub fn validate_suppressed(&self, suppressed: &[Role]) -> Result<(), Invalid> {
+    pub fn validate_suppressed(&self, suppressed: &[Role]) -> Result<(), InvalidFrameworkInfo> {
         match suppressed.iter().find(|it| !self.roles.contains(*it)) {
             None => Ok(()),
-            Some(it) => Err(Invalid::SuppressedRole(it.as_str().to_owned())),
+            Some(it) => Err(InvalidFrameworkInfo::SuppressedRole(it.as_str().to_owned())),
         }
     }
 
@@ -307,35 +314,35 @@ impl FrameworkInfo {
     pub fn validate_constraints(
         &self,
         constraints: &wire::scheduler::OfferConstraints,
-    ) -> Result<(), Invalid> {
+    ) -> Result<(), InvalidFrameworkInfo> {
         for (role, constraints) in &constraints.role_constraints {
-            let bad = |fault: &str| {
-                Err(Invalid::OfferConstraints {
+            let reject = |fault: &str| {
+                Err(InvalidFrameworkInfo::OfferConstraints {
                     role: role.clone(),
                     fault: fault.to_owned(),
                 })
             };
             if !self.roles.contains(role.as_str()) {
-                return bad("is not for a role of the framework");
+                return reject("is not for a role of the framework");
             }
             if constraints.groups.is_empty() {
-                return bad("has no groups; leave the role out for no constraints");
+                return reject("has no groups; leave the role out for no constraints");
             }
             for group in &constraints.groups {
                 if group.attribute_constraints.is_empty() {
-                    return bad("has a group without attribute_constraints");
+                    return reject("has a group without attribute_constraints");
                 }
                 for it in &group.attribute_constraints {
                     use wire::scheduler::attribute_constraint::selector::Selector;
                     match &it.selector.selector {
-                        None => return bad("has a constraint without a selector"),
+                        None => return reject("has a constraint without a selector"),
                         Some(Selector::PseudoattributeType(0)) => {
-                            return bad("has a selector with an unknown pseudoattribute_type");
+                            return reject("has a selector with an unknown pseudoattribute_type");
                         }
                         Some(_) => {}
                     }
                     if it.predicate.predicate.is_none() {
-                        return bad("has a constraint without a predicate this version knows");
+                        return reject("has a constraint without a predicate this version knows");
                     }
                 }
             }
@@ -348,11 +355,20 @@ impl FrameworkInfo {
     ///
     /// # Errors
     /// The first field that would change.
-    pub fn validate_update(&self, new: &FrameworkInfo, strict: bool) -> Result<(), Invalid> {
-        let text = |it: &Option<Principal>| it.as_ref().map_or("", Principal::as_str).to_owned();
-        let changed = |field, from: String, to: String| Invalid::Changed { field, from, to };
+    pub fn validate_update(
+        &self,
+        new: &FrameworkInfo,
+        strict: bool,
+    ) -> Result<(), InvalidFrameworkInfo> {
+        let principal_name =
+            |it: &Option<Principal>| it.as_ref().map_or("", Principal::as_str).to_owned();
+        let changed =
+            |field, from: String, to: String| InvalidFrameworkInfo::Changed { field, from, to };
         if self.principal != new.principal {
-            let (from, to) = (text(&self.principal), text(&new.principal));
+            let (from, to) = (
+                principal_name(&self.principal),
+                principal_name(&new.principal),
+            );
             return Err(changed("principal", from, to));
         }
         if strict && self.user != new.user {
@@ -371,10 +387,10 @@ impl FrameworkInfo {
         if self.user == new.user && self.checkpoint == new.checkpoint {
             return new.clone();
         }
-        new.overridden(&Override {
+        new.patched(&FrameworkInfoPatch {
             user: Some(self.user.clone()),
             checkpoint: Some(self.checkpoint),
-            ..Override::default()
+            ..FrameworkInfoPatch::default()
         })
     }
 
@@ -384,11 +400,11 @@ impl FrameworkInfo {
         if self.id.as_ref() == Some(id) {
             return self.clone();
         }
-        self.overridden(&Override {
-            id: Some(payload::Id {
+        self.patched(&FrameworkInfoPatch {
+            id: Some(payload::IdMessage {
                 value: id.as_str().to_owned(),
             }),
-            ..Override::default()
+            ..FrameworkInfoPatch::default()
         })
     }
 
@@ -398,38 +414,38 @@ impl FrameworkInfo {
         if self.principal.as_ref() == Some(principal) {
             return self.clone();
         }
-        self.overridden(&Override {
+        self.patched(&FrameworkInfoPatch {
             principal: Some(principal.as_str().to_owned()),
-            ..Override::default()
+            ..FrameworkInfoPatch::default()
         })
     }
 
-    fn overridden(&self, change: &Override) -> FrameworkInfo {
-        FrameworkInfo::from_payload(payload::overridden(&self.payload, change))
+    fn patched(&self, patch: &FrameworkInfoPatch) -> FrameworkInfo {
+        FrameworkInfo::from_payload(payload::patched(&self.payload, patch))
     }
 }
 
 /// The fields of `FrameworkInfo` that the master sets; numbers as there.
 #[derive(Clone, PartialEq, Message)]
-struct Override {
+struct FrameworkInfoPatch {
     #[prost(string, optional, tag = "1")]
     user: Option<String>,
     #[prost(message, optional, tag = "3")]
-    id: Option<payload::Id>,
+    id: Option<payload::IdMessage>,
     #[prost(bool, optional, tag = "5")]
     checkpoint: Option<bool>,
     #[prost(string, optional, tag = "8")]
     principal: Option<String>,
 }
 
-fn quantities(
+fn parse_quantities(
     quantities: &wire::offer_filters::ResourceQuantities,
 ) -> Result<Quantities, resources::Error> {
     let pairs = quantities.quantities.iter();
     Quantities::from_pairs(pairs.map(|(name, it)| (name.as_str(), it.value)))
 }
 
-fn failover_timeout(info: &wire::FrameworkInfo) -> Duration {
+fn parse_failover_timeout(info: &wire::FrameworkInfo) -> Duration {
     let seconds = info.failover_timeout();
     match time::duration_from_secs(seconds) {
         Some(it) => it,
@@ -462,13 +478,13 @@ mod tests {
         }
     }
 
-    fn validate(info: wire::FrameworkInfo) -> Result<(), Invalid> {
+    fn validate(info: wire::FrameworkInfo) -> Result<(), InvalidFrameworkInfo> {
         FrameworkInfo::from_wire(info, None).validate()
     }
 
     #[test]
     #[allow(deprecated)]
-    fn roles_follow_the_capability() {
+    fn role_fields_must_match_multi_role_capability() {
         let role = |it: &str| wire::FrameworkInfo {
             role: Some(it.into()),
             ..info()
@@ -486,36 +502,36 @@ mod tests {
             ..multi_role(&["a"])
         };
         assert!(validate(both).is_err());
-        let without = wire::FrameworkInfo {
+        let without_capability = wire::FrameworkInfo {
             roles: vec!["a".into()],
             ..info()
         };
-        assert!(validate(without).is_err());
+        assert!(validate(without_capability).is_err());
         let roles = FrameworkInfo::from_wire(info(), None).roles;
         assert_eq!(roles, BTreeSet::from([Role::star()]));
     }
 
     #[test]
-    fn roles_are_bounded_in_number_and_depth() {
+    fn role_count_and_depth_are_limited() {
         let flat = |count: usize| (0..count).map(|it| format!("r{it}")).collect::<Vec<_>>();
         let deep = |count: usize| {
             let levels = "/x".repeat(MAX_LEVELS / 100 - 1);
             (0..count).map(|it| format!("r{it}{levels}")).collect()
         };
-        let refused = |roles: Vec<String>| {
+        let validate_names = |roles: Vec<String>| {
             let roles: Vec<&str> = roles.iter().map(String::as_str).collect();
             validate(multi_role(&roles)).map_err(|it| it.to_string())
         };
-        assert_eq!(refused(flat(MAX_ROLES)), Ok(()));
-        assert_eq!(refused(deep(100)), Ok(()));
+        assert_eq!(validate_names(flat(MAX_ROLES)), Ok(()));
+        assert_eq!(validate_names(deep(100)), Ok(()));
         for roles in [flat(MAX_ROLES + 1), deep(101)] {
-            let error = refused(roles).unwrap_err();
+            let error = validate_names(roles).unwrap_err();
             assert!(error.contains("at most 2000"), "{error}");
         }
     }
 
     #[test]
-    fn descriptions_are_bounded() {
+    fn oversized_framework_info_is_rejected() {
         let named = |length: usize| wire::FrameworkInfo {
             name: "x".repeat(length),
             ..info()
@@ -526,25 +542,25 @@ mod tests {
     }
 
     #[test]
-    fn time_outs_that_do_not_fit_are_refused_and_negative_ones_are_not() {
-        let time_out = |it| wire::FrameworkInfo {
+    fn failover_timeout_rejects_overflow_but_accepts_negative_values() {
+        let with_timeout = |it| wire::FrameworkInfo {
             failover_timeout: Some(it),
             ..info()
         };
-        assert!(validate(time_out(1e300)).is_err());
-        assert!(validate(time_out(f64::NAN)).is_err());
-        assert!(validate(time_out(-1.0)).is_ok());
-        let negative = FrameworkInfo::from_wire(time_out(-1.0), None);
+        assert!(validate(with_timeout(1e300)).is_err());
+        assert!(validate(with_timeout(f64::NAN)).is_err());
+        assert!(validate(with_timeout(-1.0)).is_ok());
+        let negative = FrameworkInfo::from_wire(with_timeout(-1.0), None);
         assert_eq!(negative.failover_timeout, Duration::ZERO);
     }
 
     #[test]
-    fn ids_and_filters_are_checked() {
-        let mut it = info();
-        it.id = Some(FrameworkId::from("a/b").to_wire());
-        assert!(validate(it).is_err());
-        for (amount, good) in [(1.0, true), (-1.0, false), (f64::NAN, false)] {
-            let mut it = info();
+    fn invalid_ids_and_offer_filters_are_rejected() {
+        let mut framework = info();
+        framework.id = Some(FrameworkId::from("a/b").to_wire());
+        assert!(validate(framework).is_err());
+        for (amount, is_valid) in [(1.0, true), (-1.0, false), (f64::NAN, false)] {
+            let mut framework = info();
             let quantities = wire::offer_filters::ResourceQuantities {
                 quantities: [("cpus".to_owned(), wire::value::Scalar { value: amount })].into(),
             };
@@ -554,24 +570,24 @@ mod tests {
             let filters = wire::OfferFilters {
                 min_allocatable_resources: Some(minimum),
             };
-            it.offer_filters = [("*".to_owned(), filters)].into();
-            assert_eq!(validate(it).is_ok(), good, "{amount}");
+            framework.offer_filters = [("*".to_owned(), filters)].into();
+            assert_eq!(validate(framework).is_ok(), is_valid, "{amount}");
         }
     }
 
     #[test]
-    fn changes_keep_fields_that_are_not_known() {
+    fn updates_preserve_unknown_fields() {
         // Field 1000 with the text "new".
         let mut raw = info().encode_to_vec();
         raw.extend_from_slice(&[0xc2, 0x3e, 3, b'n', b'e', b'w']);
         let raw = Bytes::from(raw);
-        let first = FrameworkInfo::from_payload(raw.clone());
+        let original = FrameworkInfo::from_payload(raw.clone());
         let id = FrameworkId::from("m-0001");
-        let with = first.with_id(&id).with_principal(&"p".into());
-        assert_eq!(with.id, Some(id.clone()));
-        assert_eq!(with.with_id(&"m-0002".into()).id, Some("m-0002".into()));
-        assert_eq!(with.principal, Some("p".into()));
-        let unknown = payload::fields(&with.payload, 1000);
+        let patched = original.with_id(&id).with_principal(&"p".into());
+        assert_eq!(patched.id, Some(id.clone()));
+        assert_eq!(patched.with_id(&"m-0002".into()).id, Some("m-0002".into()));
+        assert_eq!(patched.principal, Some("p".into()));
+        let unknown = payload::fields(&patched.payload, 1000);
         assert_eq!(unknown, ["new"]);
 
         let mut other = info();
@@ -579,10 +595,10 @@ mod tests {
         other.checkpoint = Some(true);
         other.name = "renamed".into();
         let other = FrameworkInfo::from_wire(other, None);
-        assert!(first.validate_update(&other, false).is_ok());
-        assert!(first.validate_update(&other, true).is_err());
-        assert!(first.validate_update(&with, false).is_err());
-        let updated = first.updated(&other);
+        assert!(original.validate_update(&other, false).is_ok());
+        assert!(original.validate_update(&other, true).is_err());
+        assert!(original.validate_update(&patched, false).is_err());
+        let updated = original.updated(&other);
         assert_eq!((&*updated.user, updated.checkpoint), ("root", false));
         assert_eq!(updated.name, "renamed");
         assert_eq!(

@@ -22,10 +22,14 @@ pub fn text(data: &[u8]) {
     let Ok(resources) = Resources::parse(&text, "*") else {
         return;
     };
-    let again = Resources::from_wire(&resources.to_wire()).expect("what was read reads back");
-    assert!(resources.is_equivalent(&again), "{resources} and {again}");
-    assert!(resources.contains(&again));
-    assert!(resources.difference(&again).is_empty());
+    let round_tripped =
+        Resources::from_wire(&resources.to_wire()).expect("what was read reads back");
+    assert!(
+        resources.is_equivalent(&round_tripped),
+        "{resources} and {round_tripped}"
+    );
+    assert!(resources.contains(&round_tripped));
+    assert!(resources.difference(&round_tripped).is_empty());
 }
 
 /// Reads a scheduler's call in protobuf as a master does, and judges it as far as no state is needed.
@@ -38,11 +42,11 @@ pub fn calls(data: &[u8]) {
         return;
     };
     match call {
-        Call::Subscribe(it) => {
-            let info = &it.framework_info;
+        Call::Subscribe(subscribe) => {
+            let info = &subscribe.framework_info;
             let _ = info.validate();
-            let _ = info.validate_suppressed(&it.suppressed_roles);
-            if let Some(constraints) = &it.offer_constraints {
+            let _ = info.validate_suppressed(&subscribe.suppressed_roles);
+            if let Some(constraints) = &subscribe.offer_constraints {
                 let _ = info.validate_constraints(constraints);
             }
         }
@@ -53,7 +57,7 @@ pub fn calls(data: &[u8]) {
                 agent_capabilities: AgentCapabilities::default(),
             };
             for mut operation in operations {
-                let _ = (operation.fault(), operation.to_wire());
+                let _ = (operation.parse_error(), operation.to_wire());
                 operation.inject_allocation(&Role::from("r"));
                 let _ = operation.conversion();
                 for task in operation.tasks() {

@@ -62,7 +62,7 @@ pub const MAX_CONTAINER_ID_BYTES: usize = 242;
 /// # Errors
 /// The rule that is broken, naming `field`.
 pub fn validate(field: &'static str, value: &str) -> Result<(), Error> {
-    check(field, value, MAX_ID_BYTES, |it| {
+    validate_with(field, value, MAX_ID_BYTES, |it| {
         it.is_ascii_control() || it == '/' || it == '\\'
     })
 }
@@ -73,16 +73,16 @@ pub fn validate(field: &'static str, value: &str) -> Result<(), Error> {
 /// # Errors
 /// The rule that is broken, naming `field`.
 pub fn validate_container(field: &'static str, value: &str) -> Result<(), Error> {
-    check(field, value, MAX_CONTAINER_ID_BYTES, |it| {
+    validate_with(field, value, MAX_CONTAINER_ID_BYTES, |it| {
         it.is_ascii_control() || matches!(it, '/' | '\\' | '.' | ' ')
     })
 }
 
-fn check(
+fn validate_with(
     field: &'static str,
     value: &str,
     max: usize,
-    refused: fn(char) -> bool,
+    is_forbidden: fn(char) -> bool,
 ) -> Result<(), Error> {
     if value.is_empty() {
         return Err(Error::Empty { field, max });
@@ -95,7 +95,7 @@ fn check(
         let value = value.to_owned();
         return Err(Error::Dots { field, value });
     }
-    match value.chars().find(|it| refused(*it)) {
+    match value.chars().find(|it| is_forbidden(*it)) {
         None => Ok(()),
         Some(character) => Err(Error::Character {
             field,
@@ -269,11 +269,11 @@ impl ContainerId {
 
     /// The outermost container.
     pub fn outermost(&self) -> &ContainerId {
-        let mut it = self;
-        while let Some(parent) = &it.parent {
-            it = parent;
+        let mut current = self;
+        while let Some(parent) = &current.parent {
+            current = parent;
         }
-        it
+        current
     }
 
     /// How many containers are around this one.
@@ -293,11 +293,11 @@ impl ContainerId {
     pub fn from_wire(id: &wire::ContainerId) -> ContainerId {
         let mut chain = Vec::new();
         let mut next = Some(id);
-        while let Some(it) = next
+        while let Some(current) = next
             && chain.len() < MAX_CONTAINER_DEPTH
         {
-            chain.push(it.value.as_str());
-            next = it.parent.as_deref();
+            chain.push(current.value.as_str());
+            next = current.parent.as_deref();
         }
         let mut id: Option<ContainerId> = None;
         for value in chain.into_iter().rev() {
@@ -316,9 +316,9 @@ impl ContainerId {
     /// The rule that is broken.
     pub fn validate(&self, field: &'static str) -> Result<(), Error> {
         let mut next = Some(self);
-        while let Some(it) = next {
-            validate_container(field, &it.value)?;
-            next = it.parent.as_deref();
+        while let Some(current) = next {
+            validate_container(field, &current.value)?;
+            next = current.parent.as_deref();
         }
         Ok(())
     }
@@ -409,10 +409,10 @@ impl fmt::Display for Uuid {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // In one piece: there is one for each task, and formatting byte by byte takes a microsecond.
         let mut text = [b'-'; 36];
-        let places = (0..text.len()).filter(|it| !matches!(it, 8 | 13 | 18 | 23));
+        let positions = (0..text.len()).filter(|it| !matches!(it, 8 | 13 | 18 | 23));
         let digits = self.0.iter().flat_map(|it| [it >> 4, it & 0xf]);
-        for (place, digit) in places.zip(digits) {
-            text[place] = b"0123456789abcdef"[usize::from(digit)];
+        for (position, digit) in positions.zip(digits) {
+            text[position] = b"0123456789abcdef"[usize::from(digit)];
         }
         f.write_str(str::from_utf8(&text).map_err(|_| fmt::Error)?)
     }
@@ -429,7 +429,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_of_clients_are_file_names() {
+    fn client_ids_must_be_valid_file_names() {
         for good in ["a", "task 1", "ä", "a.b", "...", &"x".repeat(255)] {
             assert_eq!(validate("task_id", good), Ok(()), "{good}");
         }
@@ -445,12 +445,15 @@ mod tests {
         ] {
             assert!(validate("task_id", bad).is_err(), "{bad:?}");
         }
-        let text = validate("task_id", "a/b").unwrap_err().to_string();
-        assert!(text.contains("task_id") && text.contains("'/'"), "{text}");
+        let message = validate("task_id", "a/b").unwrap_err().to_string();
+        assert!(
+            message.contains("task_id") && message.contains("'/'"),
+            "{message}"
+        );
     }
 
     #[test]
-    fn container_ids_have_neither_dots_nor_spaces() {
+    fn container_ids_reject_dots_and_spaces() {
         let outer = ContainerId::root("outer");
         assert!(outer.child("inner").validate("container_id").is_ok());
         for bad in ["a.b", "a b", "", &"x".repeat(243)] {
@@ -473,7 +476,7 @@ mod tests {
     }
 
     #[test]
-    fn uuids_print_and_parse() {
+    fn uuid_round_trips_through_string() {
         let uuid = Uuid::from_random_bits(0x0123_4567_89ab_cdef_0123_4567_89ab_cdef);
         let text = uuid.to_string();
         assert_eq!(text, "01234567-89ab-4def-8123-456789abcdef");

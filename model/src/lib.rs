@@ -18,11 +18,11 @@
 
 pub mod agent;
 pub mod attribute;
+pub mod bounded_regex;
 pub mod call;
 pub mod digest;
 pub mod event;
 pub mod executor;
-pub mod bounded_regex;
 pub mod framework;
 #[doc(hidden)]
 pub mod fuzzing;
@@ -36,8 +36,8 @@ pub mod resources;
 pub mod role;
 pub mod secrets;
 pub mod task;
-pub mod truncate;
 pub mod time;
+pub mod truncate;
 pub mod validation;
 
 pub use id::{

@@ -35,13 +35,13 @@ impl FrameworkFormat {
 
     /// Resources as the framework understands them.
     pub fn write(self, resources: &Resources) -> Vec<wire::Resource> {
-        let mut all = resources.to_wire_for(self.resources());
+        let mut messages = resources.to_wire_for(self.resources());
         if !self.multi_role {
-            for it in &mut all {
-                it.allocation_info = None;
+            for message in &mut messages {
+                message.allocation_info = None;
             }
         }
-        all
+        messages
     }
 
     /// Resources of a message that is passed on, rewritten as the framework understands them.
@@ -50,8 +50,8 @@ impl FrameworkFormat {
         if resources.is_empty() {
             return;
         }
-        if let Ok(all) = Resources::from_wire(resources) {
-            *resources = self.write(&all);
+        if let Ok(parsed) = Resources::from_wire(resources) {
+            *resources = self.write(&parsed);
         }
     }
 }
@@ -200,8 +200,8 @@ mod tests {
         assert_eq!(refuse(0.0), None);
         assert_eq!(refuse(-0.0), None);
         assert_eq!(refuse(2.5), Some(Duration::from_millis(2500)));
-        for nonsense in [-1.0, f64::NAN, f64::INFINITY, 1e300] {
-            assert_eq!(refuse(nonsense), Some(DEFAULT_REFUSE), "{nonsense}");
+        for invalid in [-1.0, f64::NAN, f64::INFINITY, 1e300] {
+            assert_eq!(refuse(invalid), Some(DEFAULT_REFUSE), "{invalid}");
         }
         assert_eq!(refuse(1e9), Some(MAX_REFUSE));
         let second = Duration::from_secs(1);
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn old_frameworks_get_the_old_format() {
+    fn legacy_frameworks_get_the_pre_refinement_format() {
         let resources = Resources::parse("cpus:1;mem(a):2", "*").unwrap();
         let offer = Offer {
             id: "m-O0".into(),

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use wire::offer::operation as op;
 
 /// Bytes of an operation that is no LAUNCH. It is one entry of the masters' log, behind which their heartbeats wait.
-const MAX_OPERATION: usize = 4 << 20;
+const MAX_OPERATION_BYTES: usize = 4 << 20;
 
 /// The kind of an operation as the wire names it.
 pub type Type = op::Type;
@@ -204,23 +204,23 @@ impl OfferOperation {
     /// What cannot be read of the operation, before anything else is asked of it. In a launch it
     /// stands for every task, those without a fault included: Mesos reads an operation's resources
     /// as a whole.
-    pub fn fault(&self) -> Option<String> {
+    pub fn parse_error(&self) -> Option<String> {
         if let OperationKind::Invalid { message, .. } = &self.kind {
             return Some(message.clone());
         }
         if let OperationKind::LaunchGroup { executor, .. } = &self.kind
-            && let Some(fault) = &executor.fault
+            && let Some(error) = &executor.fault
         {
-            return Some(format!("invalid resources of the executor: {fault}"));
+            return Some(format!("invalid resources of the executor: {error}"));
         }
         self.tasks().iter().find_map(|it| {
             let id = &it.task_id;
-            if let Some(fault) = &it.fault {
-                return Some(format!("invalid resources of task {id:?}: {fault}"));
+            if let Some(error) = &it.fault {
+                return Some(format!("invalid resources of task {id:?}: {error}"));
             }
-            let fault = it.executor.as_ref()?.fault.as_ref()?;
+            let error = it.executor.as_ref()?.fault.as_ref()?;
             Some(format!(
-                "invalid resources of task {id:?}'s executor: {fault}"
+                "invalid resources of task {id:?}'s executor: {error}"
             ))
         })
     }
@@ -228,14 +228,14 @@ impl OfferOperation {
     /// Says of every resource that names no allocation that it is allocated to the role. For
     /// frameworks without MULTI_ROLE, and for those that leave it out.
     pub fn inject_allocation(&mut self, role: &Role) {
-        let one = |it: &mut Resource| {
+        let inject_one = |it: &mut Resource| {
             it.allocation_role.get_or_insert_with(|| role.clone());
         };
-        let lacks = |all: &Resources| all.iter().any(|it| it.allocation_role.is_none());
+        let lacks_allocation = |all: &Resources| all.iter().any(|it| it.allocation_role.is_none());
         let all = |all: &mut Resources| {
-            if lacks(all) {
+            if lacks_allocation(all) {
                 *all = all.map(|mut it| {
-                    one(&mut it);
+                    inject_one(&mut it);
                     it
                 });
             }
@@ -243,7 +243,9 @@ impl OfferOperation {
         let tasks = |tasks: &mut [Arc<TaskInfo>]| {
             for task in tasks {
                 let executor = task.executor.as_ref();
-                if !lacks(&task.resources) && !executor.is_some_and(|it| lacks(&it.resources)) {
+                if !lacks_allocation(&task.resources)
+                    && !executor.is_some_and(|it| lacks_allocation(&it.resources))
+                {
                     // Whoever keeps the call would make this a copy.
                     continue;
                 }
@@ -271,12 +273,12 @@ impl OfferOperation {
             | OperationKind::Create { volumes: it }
             | OperationKind::Destroy { volumes: it } => all(it),
             OperationKind::GrowVolume { volume, addition } => {
-                one(volume);
-                one(addition);
+                inject_one(volume);
+                inject_one(addition);
             }
             OperationKind::ShrinkVolume { volume: it, .. }
             | OperationKind::CreateDisk { source: it, .. }
-            | OperationKind::DestroyDisk { source: it } => one(it),
+            | OperationKind::DestroyDisk { source: it } => inject_one(it),
             OperationKind::Invalid { .. } => {}
         }
     }
@@ -309,26 +311,26 @@ impl OfferOperation {
                 converted: volumes.without_volumes(),
             }),
             OperationKind::GrowVolume { volume, addition } => {
-                let (Some(size), Some(more)) = (volume.amount(), addition.amount()) else {
+                let (Some(size), Some(added)) = (volume.amount(), addition.amount()) else {
                     return Err(Error::NotAnAmount);
                 };
                 let mut consumed = Resources::from(volume.clone());
                 consumed.push(addition.clone());
                 Ok(Conversion {
                     consumed,
-                    converted: with_amount(volume, size.saturating_add(more)).into(),
+                    converted: with_amount(volume, size.saturating_add(added)).into(),
                 })
             }
             OperationKind::ShrinkVolume { volume, subtract } => {
                 let size = volume.amount().ok_or(Error::NotAnAmount)?;
-                let rest = size.checked_sub(*subtract).ok_or(Error::ShrinkTooFar {
+                let remaining = size.checked_sub(*subtract).ok_or(Error::ShrinkTooFar {
                     size,
                     subtract: *subtract,
                 })?;
                 let mut freed = with_amount(volume, *subtract);
                 freed.strip_volume();
                 freed.shared = false;
-                let mut converted = Resources::from(with_amount(volume, rest));
+                let mut converted = Resources::from(with_amount(volume, remaining));
                 converted.push(freed);
                 Ok(Conversion {
                     consumed: volume.clone().into(),
@@ -446,16 +448,17 @@ impl OperationKind {
         let kind = operation.r#type();
         let bytes = operation.encoded_len();
         // Tasks of a launch have a bound each.
-        if kind != Type::Launch && bytes > MAX_OPERATION {
+        if kind != Type::Launch && bytes > MAX_OPERATION_BYTES {
             let name = kind.as_str_name();
-            let message = format!("{name} has {bytes} bytes; expected at most {MAX_OPERATION}");
+            let message =
+                format!("{name} has {bytes} bytes; expected at most {MAX_OPERATION_BYTES}");
             return OperationKind::Invalid { kind, message };
         }
-        OperationKind::read(kind, operation, raw)
+        OperationKind::parse_body(kind, operation, raw)
             .unwrap_or_else(|message| OperationKind::Invalid { kind, message })
     }
 
-    fn read(
+    fn parse_body(
         kind: Type,
         operation: wire::offer::Operation,
         raw: Option<&Bytes>,
@@ -467,7 +470,7 @@ impl OperationKind {
                     .and_then(|it| payload::path(it, &[field_number::LAUNCH]))
                     .map(|it| payload::fields(&it, field_number::LAUNCH_TASKS));
                 OperationKind::Launch {
-                    tasks: tasks(launch.task_infos, raw),
+                    tasks: parse_tasks(launch.task_infos, raw),
                 }
             }
             Type::LaunchGroup => {
@@ -481,53 +484,53 @@ impl OperationKind {
                     .map(|it| payload::fields(&it, field_number::GROUP_TASKS));
                 OperationKind::LaunchGroup {
                     executor: ExecutorInfo::from_wire(launch.executor, raw_executor).into(),
-                    tasks: tasks(launch.task_group.tasks, raw_tasks),
+                    tasks: parse_tasks(launch.task_group.tasks, raw_tasks),
                 }
             }
             Type::Reserve => {
                 let reserve = required(operation.reserve, "reserve")?;
                 OperationKind::Reserve {
-                    source: resources("reserve.source", &reserve.source)?,
-                    resources: resources("reserve.resources", &reserve.resources)?,
+                    source: parse_resources_field("reserve.source", &reserve.source)?,
+                    resources: parse_resources_field("reserve.resources", &reserve.resources)?,
                 }
             }
             Type::Unreserve => {
                 let unreserve = required(operation.unreserve, "unreserve")?;
                 OperationKind::Unreserve {
-                    resources: resources("unreserve.resources", &unreserve.resources)?,
+                    resources: parse_resources_field("unreserve.resources", &unreserve.resources)?,
                 }
             }
             Type::Create => {
                 let create = required(operation.create, "create")?;
                 OperationKind::Create {
-                    volumes: resources("create.volumes", &create.volumes)?,
+                    volumes: parse_resources_field("create.volumes", &create.volumes)?,
                 }
             }
             Type::Destroy => {
                 let destroy = required(operation.destroy, "destroy")?;
                 OperationKind::Destroy {
-                    volumes: resources("destroy.volumes", &destroy.volumes)?,
+                    volumes: parse_resources_field("destroy.volumes", &destroy.volumes)?,
                 }
             }
             Type::GrowVolume => {
                 let grow = required(operation.grow_volume, "grow_volume")?;
                 OperationKind::GrowVolume {
-                    volume: resource("grow_volume.volume", &grow.volume)?,
-                    addition: resource("grow_volume.addition", &grow.addition)?,
+                    volume: parse_resource_field("grow_volume.volume", &grow.volume)?,
+                    addition: parse_resource_field("grow_volume.addition", &grow.addition)?,
                 }
             }
             Type::ShrinkVolume => {
                 let shrink = required(operation.shrink_volume, "shrink_volume")?;
                 let subtract = Scalar::from_f64("disk", shrink.subtract.value);
                 OperationKind::ShrinkVolume {
-                    volume: resource("shrink_volume.volume", &shrink.volume)?,
+                    volume: parse_resource_field("shrink_volume.volume", &shrink.volume)?,
                     subtract: subtract.map_err(|it| format!("shrink_volume.subtract: {it}"))?,
                 }
             }
             Type::CreateDisk => {
                 let create = required(operation.create_disk, "create_disk")?;
                 OperationKind::CreateDisk {
-                    source: resource("create_disk.source", &create.source)?,
+                    source: parse_resource_field("create_disk.source", &create.source)?,
                     target_type: create.target_type(),
                     target_profile: create.target_profile,
                 }
@@ -535,7 +538,7 @@ impl OperationKind {
             Type::DestroyDisk => {
                 let destroy = required(operation.destroy_disk, "destroy_disk")?;
                 OperationKind::DestroyDisk {
-                    source: resource("destroy_disk.source", &destroy.source)?,
+                    source: parse_resource_field("destroy_disk.source", &destroy.source)?,
                 }
             }
             Type::Unknown => {
@@ -549,16 +552,16 @@ fn required<T>(field: Option<T>, name: &str) -> Result<T, String> {
     field.ok_or_else(|| format!("expecting '{name}' to be present"))
 }
 
-fn resources(field: &str, resources: &[wire::Resource]) -> Result<Resources, String> {
+fn parse_resources_field(field: &str, resources: &[wire::Resource]) -> Result<Resources, String> {
     Resources::from_wire(resources).map_err(|it| format!("{field}: {it}"))
 }
 
-fn resource(field: &str, resource: &wire::Resource) -> Result<Resource, String> {
+fn parse_resource_field(field: &str, resource: &wire::Resource) -> Result<Resource, String> {
     Resource::from_wire(resource).map_err(|it| format!("{field}: {it}"))
 }
 
 /// The tasks with their bytes, as long as there are as many of both.
-fn tasks(infos: Vec<wire::TaskInfo>, raw: Option<Vec<Bytes>>) -> Vec<Arc<TaskInfo>> {
+fn parse_tasks(infos: Vec<wire::TaskInfo>, raw: Option<Vec<Bytes>>) -> Vec<Arc<TaskInfo>> {
     let raw = raw.filter(|it| it.len() == infos.len()).unwrap_or_default();
     let mut raw = raw.into_iter();
     infos
@@ -581,12 +584,12 @@ mod tests {
     use crate::resources::{DiskInfo, Persistence, Reservation};
     use prost::Message;
 
-    fn pool(text: &str) -> Resources {
+    fn parse_resources(text: &str) -> Resources {
         Resources::parse(text, "*").unwrap()
     }
 
     #[test]
-    fn what_is_too_long_for_an_entry_is_refused() {
+    fn oversized_operation_is_rejected() {
         let reserve = |bytes: usize| wire::offer::Operation {
             r#type: Some(Type::Reserve as i32),
             id: Some(wire::OperationId {
@@ -595,12 +598,12 @@ mod tests {
             reserve: Some(op::Reserve::default()),
             ..Default::default()
         };
-        let read = |bytes| OfferOperation::from_wire(reserve(bytes), None).kind;
-        let OperationKind::Invalid { message, .. } = read(MAX_OPERATION) else {
+        let parse = |bytes| OfferOperation::from_wire(reserve(bytes), None).kind;
+        let OperationKind::Invalid { message, .. } = parse(MAX_OPERATION_BYTES) else {
             panic!("it was taken");
         };
         assert!(message.contains("expected at most 4194304"), "{message}");
-        assert!(matches!(read(100), OperationKind::Reserve { .. }));
+        assert!(matches!(parse(100), OperationKind::Reserve { .. }));
     }
 
     fn reservation() -> Reservation {
@@ -644,11 +647,11 @@ mod tests {
     }
 
     #[test]
-    fn a_volume_lives_its_life() {
-        let bare = pool("cpus:4;disk:100;ports:[1-5]");
+    fn volume_lifecycle_conserves_resources() {
+        let initial = parse_resources("cpus:4;disk:100;ports:[1-5]");
         let resources = Resources::from(disk(64));
         let reserved = apply(
-            &bare,
+            &initial,
             OperationKind::Reserve {
                 source: Resources::new(),
                 resources: resources.clone(),
@@ -689,27 +692,27 @@ mod tests {
         assert!(destroyed.is_equivalent(&reserved));
 
         let unreserved = apply(&destroyed, OperationKind::Unreserve { resources });
-        assert!(unreserved.is_equivalent(&bare));
+        assert!(unreserved.is_equivalent(&initial));
     }
 
     #[test]
-    fn what_is_not_there_is_not_converted() {
-        let mut bare = pool("disk:10");
-        let before = bare.clone();
+    fn conversion_fails_without_the_consumed_resources() {
+        let mut pool = parse_resources("disk:10");
+        let before = pool.clone();
         let reserve = operation(OperationKind::Reserve {
             source: Resources::new(),
             resources: disk(11).into(),
         });
-        let error = bare.apply(&reserve.conversion().unwrap()).unwrap_err();
+        let error = pool.apply(&reserve.conversion().unwrap()).unwrap_err();
         assert!(error.to_string().contains("not contained"), "{error}");
-        assert_eq!(bare, before);
+        assert_eq!(pool, before);
         let shrink = operation(OperationKind::ShrinkVolume {
             volume: volume(5),
             subtract: Scalar::from_units(6),
         });
         assert!(shrink.conversion().is_err());
         let unreserve = operation(OperationKind::Unreserve {
-            resources: pool("cpus:1"),
+            resources: parse_resources("cpus:1"),
         });
         assert!(unreserve.conversion().is_err());
     }
@@ -728,9 +731,9 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_is_kept_for_the_answer() {
+    fn unparsable_operation_keeps_its_id_and_error() {
         let unknown = OfferOperation::from_wire(wire::offer::Operation::default(), None);
-        assert!(unknown.fault().is_some());
+        assert!(unknown.parse_error().is_some());
         let missing = wire::offer::Operation {
             r#type: Some(Type::Reserve.into()),
             id: Some(OperationId::from("o").to_wire()),
@@ -739,17 +742,17 @@ mod tests {
         let missing = OfferOperation::from_wire(missing, None);
         assert_eq!(missing.id, Some("o".into()));
         assert_eq!(missing.kind.kind(), Type::Reserve);
-        assert!(missing.fault().unwrap().contains("'reserve'"));
+        assert!(missing.parse_error().unwrap().contains("'reserve'"));
     }
 
     #[test]
-    fn one_negative_amount_stands_for_all_tasks_of_a_launch() {
+    fn one_invalid_task_fails_the_whole_launch() {
         let task = |id: &str, cpus: f64| {
-            let mut cpus_ = Resource::scalar("cpus", Scalar::from_units(1)).to_wire();
-            cpus_.scalar = Some(wire::value::Scalar { value: cpus });
+            let mut resource = Resource::scalar("cpus", Scalar::from_units(1)).to_wire();
+            resource.scalar = Some(wire::value::Scalar { value: cpus });
             wire::TaskInfo {
                 task_id: crate::TaskId::from(id).to_wire(),
-                resources: vec![cpus_],
+                resources: vec![resource],
                 ..Default::default()
             }
         };
@@ -762,22 +765,25 @@ mod tests {
             let raw = Bytes::from(operation.encode_to_vec());
             OfferOperation::from_wire(operation, Some(&raw))
         };
-        assert_eq!(launch(vec![task("a", 1.0)]).fault(), None);
+        assert_eq!(launch(vec![task("a", 1.0)]).parse_error(), None);
         let bad = launch(vec![task("a", 1.0), task("b", -1.0)]);
-        let text = bad.fault().unwrap();
-        assert!(text.contains("\"b\"") && text.contains("cpus"), "{text}");
+        let message = bad.parse_error().unwrap();
+        assert!(
+            message.contains("\"b\"") && message.contains("cpus"),
+            "{message}"
+        );
         assert_eq!(bad.tasks().len(), 2);
     }
 
     #[test]
-    fn allocations_are_added_where_they_are_missing() {
-        let mut it = operation(OperationKind::Unreserve {
+    fn inject_allocation_keeps_existing_roles() {
+        let mut unreserve = operation(OperationKind::Unreserve {
             resources: Resources::from(disk(5)),
         });
-        it.inject_allocation(&"a".into());
-        let mut again = it.clone();
-        again.inject_allocation(&"b".into());
-        assert_eq!(it, again);
-        assert_eq!(it.consumed().unwrap().allocations().len(), 1);
+        unreserve.inject_allocation(&"a".into());
+        let mut reinjected = unreserve.clone();
+        reinjected.inject_allocation(&"b".into());
+        assert_eq!(unreserve, reinjected);
+        assert_eq!(unreserve.consumed().unwrap().allocations().len(), 1);
     }
 }

@@ -22,17 +22,17 @@ pub(crate) fn or_encoded(raw: Option<Bytes>, message: &impl Message) -> Bytes {
 
 /// The payload with the fields of `change` set, unknown fields kept. `change` holds nothing but
 /// what is to be overridden.
-pub(crate) fn overridden(payload: &Bytes, change: &impl Message) -> Bytes {
-    let mut bytes = Vec::with_capacity(payload.len() + change.encoded_len());
+pub(crate) fn patched(payload: &Bytes, patch: &impl Message) -> Bytes {
+    let mut bytes = Vec::with_capacity(payload.len() + patch.encoded_len());
     bytes.extend_from_slice(payload);
     // Cannot fail: a vector grows.
-    let _ = change.encode(&mut bytes);
+    let _ = patch.encode(&mut bytes);
     bytes.into()
 }
 
 /// An id message that fits every `*ID` message of Mesos: one string with number 1.
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct Id {
+pub(crate) struct IdMessage {
     #[prost(string, required, tag = "1")]
     pub(crate) value: String,
 }

@@ -3,7 +3,7 @@
 use std::{borrow::Borrow, fmt, sync::Arc, sync::LazyLock};
 
 /// Bytes of a name. Each of its levels is a node of the allocator's tree, under its whole name.
-const MAX_BYTES: usize = 1024;
+const MAX_ROLE_BYTES: usize = 1024;
 
 static STAR: LazyLock<Role> = LazyLock::new(|| Role("*".into()));
 
@@ -108,16 +108,16 @@ impl Role {
 /// # Errors
 /// The rule that is broken.
 pub fn validate(name: &str) -> Result<(), Error> {
-    match fault(name) {
+    match find_violation(name) {
         None => Ok(()),
         Some(fault) => Err(Error {
-            role: name.chars().take(MAX_BYTES).collect(),
+            role: name.chars().take(MAX_ROLE_BYTES).collect(),
             fault,
         }),
     }
 }
 
-fn fault(name: &str) -> Option<&'static str> {
+fn find_violation(name: &str) -> Option<&'static str> {
     if name == "*" {
         return None;
     }
@@ -130,22 +130,22 @@ fn fault(name: &str) -> Option<&'static str> {
     if name.ends_with('/') {
         return Some("ends with '/'");
     }
-    let of_component = name.split('/').find_map(|component| match component {
+    let component_error = name.split('/').find_map(|component| match component {
         "" => Some("contains '//'"),
         "." | ".." => Some("has a component '.' or '..'"),
         "*" => Some("has a component '*'"),
         it if it.starts_with('-') => Some("has a component that starts with '-'"),
-        it if it.chars().any(unprintable) => {
+        it if it.chars().any(is_whitespace_or_control) => {
             Some("contains white space or a control character (0x08 to 0x0d, 0x20, 0x7f)")
         }
         _ => None,
     });
     let too_long = "begins a name of more than 1024 bytes";
-    of_component.or_else(|| (name.len() > MAX_BYTES).then_some(too_long))
+    component_error.or_else(|| (name.len() > MAX_ROLE_BYTES).then_some(too_long))
 }
 
-fn unprintable(it: char) -> bool {
-    matches!(it, '\u{8}'..='\u{d}' | ' ' | '\u{7f}')
+fn is_whitespace_or_control(character: char) -> bool {
+    matches!(character, '\u{8}'..='\u{d}' | ' ' | '\u{7f}')
 }
 
 impl From<&str> for Role {
@@ -193,7 +193,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_follow_the_rules() {
+    fn validates_role_names() {
         for good in ["*", "a", "a/b", "a-b", "a.b", "...", "a/**", "ä"] {
             assert_eq!(validate(good), Ok(()), "{good}");
         }
@@ -206,13 +206,13 @@ mod tests {
         }
         assert_eq!(validate(&"a".repeat(1024)), Ok(()));
         for long in ["a".repeat(1025), vec!["a"; 60_000].join("/")] {
-            let told = validate(&long).unwrap_err().to_string();
-            assert!(told.len() < 1200, "{told}");
+            let message = validate(&long).unwrap_err().to_string();
+            assert!(message.len() < 1200, "{message}");
         }
     }
 
     #[test]
-    fn nesting_goes_by_components() {
+    fn hierarchy_follows_path_components() {
         let role = |it: &str| Role::from(it);
         assert!(role("a/b").is_strict_subrole_of(&role("a")));
         assert!(!role("ab").is_strict_subrole_of(&role("a")));

@@ -23,7 +23,7 @@ mod field_number {
 }
 
 /// Takes the values of all secrets out of a task; what they are for stays.
-pub fn hide(task: &mut wire::TaskInfo) {
+pub fn redact_task(task: &mut wire::TaskInfo) {
     let check = task.check.as_mut().and_then(|it| it.command.as_mut());
     let health = task.health_check.as_mut();
     let commands = [
@@ -31,90 +31,95 @@ pub fn hide(task: &mut wire::TaskInfo) {
         health.and_then(|it| it.command.as_mut()),
         check.map(|it| &mut it.command),
     ];
-    commands.into_iter().flatten().for_each(hide_in_command);
-    task.container.iter_mut().for_each(hide_in_container);
-    task.executor.iter_mut().for_each(hide_in_executor);
+    commands.into_iter().flatten().for_each(redact_command);
+    task.container.iter_mut().for_each(redact_container);
+    task.executor.iter_mut().for_each(redact_executor);
 }
 
 /// The same for an executor.
-pub fn hide_in_executor(executor: &mut wire::ExecutorInfo) {
-    executor.command.iter_mut().for_each(hide_in_command);
-    executor.container.iter_mut().for_each(hide_in_container);
+pub fn redact_executor(executor: &mut wire::ExecutorInfo) {
+    executor.command.iter_mut().for_each(redact_command);
+    executor.container.iter_mut().for_each(redact_container);
 }
 
 /// A `ContainerInfo`, encoded, as people may see it. Most have no secrets and stay as they are.
-pub fn visible_container(bytes: &[u8]) -> Cow<'_, [u8]> {
-    let holds = |source: &[u8]| {
-        let mut all = fields(source, field_number::SECRET).chain(fields(source, field_number::CSI));
-        all.next().is_some()
+pub fn redact_encoded_container(bytes: &[u8]) -> Cow<'_, [u8]> {
+    let has_secret_source = |source: &[u8]| {
+        let mut secret_fields =
+            fields(source, field_number::SECRET).chain(fields(source, field_number::CSI));
+        secret_fields.next().is_some()
     };
     let mut volumes = fields(bytes, field_number::VOLUMES);
-    let found = fields(bytes, field_number::MESOS).next().is_some()
-        || volumes.any(|it| fields(it, field_number::SOURCE).any(holds));
-    without(bytes, found, hide_in_container)
+    let may_have_secrets = fields(bytes, field_number::MESOS).next().is_some()
+        || volumes.any(|it| fields(it, field_number::SOURCE).any(has_secret_source));
+    redact_encoded(bytes, may_have_secrets, redact_container)
 }
 
 /// A `HealthCheck`, encoded, as people may see it.
-pub fn visible_health_check(bytes: &[u8]) -> Cow<'_, [u8]> {
-    let found = fields(bytes, field_number::COMMAND).next().is_some();
-    without(bytes, found, |it: &mut wire::HealthCheck| {
-        it.command.iter_mut().for_each(hide_in_command);
+pub fn redact_encoded_health_check(bytes: &[u8]) -> Cow<'_, [u8]> {
+    let may_have_secrets = fields(bytes, field_number::COMMAND).next().is_some();
+    redact_encoded(bytes, may_have_secrets, |it: &mut wire::HealthCheck| {
+        it.command.iter_mut().for_each(redact_command);
     })
 }
 
-fn without<M: Message + Default>(bytes: &[u8], found: bool, hide: fn(&mut M)) -> Cow<'_, [u8]> {
-    if !found {
+fn redact_encoded<M: Message + Default>(
+    bytes: &[u8],
+    may_have_secrets: bool,
+    redact: fn(&mut M),
+) -> Cow<'_, [u8]> {
+    if !may_have_secrets {
         return Cow::Borrowed(bytes);
     }
     let mut message = M::decode(bytes).unwrap_or_default();
-    hide(&mut message);
+    redact(&mut message);
     Cow::Owned(message.encode_to_vec())
 }
 
-fn hide_in_command(command: &mut wire::CommandInfo) {
+fn redact_command(command: &mut wire::CommandInfo) {
     let variables = command
         .environment
         .iter_mut()
         .flat_map(|it| &mut it.variables);
     variables
         .filter_map(|it| it.secret.as_mut())
-        .for_each(forget);
+        .for_each(redact_secret);
 }
 
 /// Takes the values of all secrets out of a container; what they are for stays.
-pub fn hide_in_container(container: &mut wire::ContainerInfo) {
+pub fn redact_container(container: &mut wire::ContainerInfo) {
     for volume in &mut container.volumes {
-        volume.image.iter_mut().for_each(hide_in_image);
+        volume.image.iter_mut().for_each(redact_image);
         let Some(source) = &mut volume.source else {
             continue;
         };
-        source.secret.iter_mut().for_each(forget);
-        source.csi_volume.iter_mut().for_each(hide_in_csi);
+        source.secret.iter_mut().for_each(redact_secret);
+        source.csi_volume.iter_mut().for_each(redact_csi_volume);
     }
     let image = container.mesos.as_mut().and_then(|it| it.image.as_mut());
-    image.into_iter().for_each(hide_in_image);
+    image.into_iter().for_each(redact_image);
 }
 
-fn hide_in_csi(volume: &mut CsiVolume) {
+fn redact_csi_volume(volume: &mut CsiVolume) {
     if let Some(it) = &mut volume.static_provisioning {
         let secrets = it.node_stage_secrets.values_mut();
         secrets
             .chain(it.node_publish_secrets.values_mut())
-            .for_each(forget);
+            .for_each(redact_secret);
     }
 }
 
 #[allow(deprecated)] // `credential` is still what some frameworks send.
-fn hide_in_image(image: &mut wire::Image) {
+fn redact_image(image: &mut wire::Image) {
     if let Some(docker) = &mut image.docker {
-        docker.config.iter_mut().for_each(forget);
+        docker.config.iter_mut().for_each(redact_secret);
         if let Some(it) = &mut docker.credential {
             it.secret = None;
         }
     }
 }
 
-fn forget(secret: &mut Secret) {
+fn redact_secret(secret: &mut Secret) {
     secret.value = None;
 }
 
@@ -123,7 +128,7 @@ mod tests {
     use super::*;
     use crate::wire::{environment, image, secret, volume};
 
-    fn value() -> Option<Secret> {
+    fn secret_value() -> Option<Secret> {
         Some(Secret {
             r#type: Some(secret::Type::Value as i32),
             value: Some(secret::Value {
@@ -133,18 +138,18 @@ mod tests {
         })
     }
 
-    fn holds(bytes: &[u8]) -> bool {
+    fn contains_secret(bytes: &[u8]) -> bool {
         bytes.windows(4).any(|it| it == b"hush")
     }
 
     #[test]
-    fn no_secret_is_left_and_all_else_is() {
+    fn redaction_removes_secrets_and_keeps_other_fields() {
         let command = wire::CommandInfo {
             value: Some("run".into()),
             environment: Some(wire::Environment {
                 variables: vec![environment::Variable {
                     name: "PASSWORD".into(),
-                    secret: value(),
+                    secret: secret_value(),
                     ..Default::default()
                 }],
             }),
@@ -155,7 +160,7 @@ mod tests {
             volumes: vec![wire::Volume {
                 container_path: "key".into(),
                 source: Some(volume::Source {
-                    secret: value(),
+                    secret: secret_value(),
                     ..Default::default()
                 }),
                 ..Default::default()
@@ -166,12 +171,16 @@ mod tests {
             command: Some(command.clone()),
             ..Default::default()
         };
-        assert!(!holds(&visible_container(&container.encode_to_vec())));
-        assert!(!holds(&visible_health_check(&health.encode_to_vec())));
+        assert!(!contains_secret(&redact_encoded_container(
+            &container.encode_to_vec()
+        )));
+        assert!(!contains_secret(&redact_encoded_health_check(
+            &health.encode_to_vec()
+        )));
         container.mesos = Some(wire::container_info::MesosInfo {
             image: Some(wire::Image {
                 docker: Some(image::Docker {
-                    config: value(),
+                    config: secret_value(),
                     ..Default::default()
                 }),
                 ..Default::default()
@@ -189,11 +198,11 @@ mod tests {
             container: Some(container),
             ..Default::default()
         };
-        assert!(holds(&task.encode_to_vec()));
-        hide(&mut task);
-        assert!(!holds(&task.encode_to_vec()));
+        assert!(contains_secret(&task.encode_to_vec()));
+        redact_task(&mut task);
+        assert!(!contains_secret(&task.encode_to_vec()));
         let container = task.container.expect("it stays").encode_to_vec();
         assert!(container.windows(4).any(|it| it == b"host"));
-        assert_eq!(*visible_container(&container), *container);
+        assert_eq!(*redact_encoded_container(&container), *container);
     }
 }

@@ -49,12 +49,14 @@ pub struct TaskInfo {
 }
 
 /// Number of `executor` in `TaskInfo`.
-const EXECUTOR: u32 = 5;
+const EXECUTOR_FIELD_NUMBER: u32 = 5;
 
 impl TaskInfo {
     /// Reads the message; `raw` is what it was decoded from, if it came as protobuf.
     pub fn from_wire(info: wire::TaskInfo, raw: Option<Bytes>) -> TaskInfo {
-        let raw_executor = raw.as_ref().and_then(|it| payload::path(it, &[EXECUTOR]));
+        let raw_executor = raw
+            .as_ref()
+            .and_then(|it| payload::path(it, &[EXECUTOR_FIELD_NUMBER]));
         let executor = info.executor.clone();
         let payload = payload::or_encoded(raw, &info);
         let (resources, fault) = match Resources::from_wire(&info.resources) {
@@ -62,7 +64,7 @@ impl TaskInfo {
             Err(error) => (Resources::new(), Some(error)),
         };
         let limits = info.limits.iter().filter_map(|(name, it)| {
-            let limit = limit(name, it.value).ok()?;
+            let limit = parse_limit(name, it.value).ok()?;
             Some((Arc::from(name.as_str()), limit))
         });
         TaskInfo {
@@ -118,7 +120,7 @@ impl TaskInfo {
 }
 
 /// Reads one limit of a task: like an amount, or infinite.
-pub(crate) fn limit(name: &str, value: f64) -> Result<Limit, resources::Error> {
+pub(crate) fn parse_limit(name: &str, value: f64) -> Result<Limit, resources::Error> {
     if value == f64::INFINITY {
         return Ok(Limit::Infinite);
     }
@@ -195,7 +197,7 @@ pub fn push_status(history: &mut Vec<wire::TaskStatus>, mut status: wire::TaskSt
 
 /// The status in the form of the log: without `data`, ids implied by the row.
 pub fn status_to_log(status: &wire::TaskStatus) -> crate::log::TaskStatus {
-    fn encoded<M: Message>(message: &Option<M>) -> Bytes {
+    fn encode_or_empty<M: Message>(message: &Option<M>) -> Bytes {
         let message = message.as_ref();
         message.map_or_else(Bytes::new, |it| it.encode_to_vec().into())
     }
@@ -208,14 +210,14 @@ pub fn status_to_log(status: &wire::TaskStatus) -> crate::log::TaskStatus {
         healthy: status.healthy,
         timestamp: status.timestamp.unwrap_or_default(),
         message: status.message.clone().unwrap_or_default(),
-        container_status_payload: encoded(&status.container_status),
-        labels_payload: encoded(&status.labels),
-        check_status_payload: encoded(&status.check_status),
+        container_status_payload: encode_or_empty(&status.container_status),
+        labels_payload: encode_or_empty(&status.labels),
+        check_status_payload: encode_or_empty(&status.check_status),
         unreachable_time_ns: status
             .unreachable_time
             .as_ref()
             .and_then(|it| u64::try_from(it.nanoseconds).ok()),
-        limitation_payload: encoded(&status.limitation),
+        limitation_payload: encode_or_empty(&status.limitation),
         executor_id: executor_id.map_or_else(String::new, |it| it.value.clone()),
         probe_statuses: status.probe_statuses.clone(),
     }
@@ -228,34 +230,34 @@ pub fn status_from_log(
     task_id: &TaskId,
     agent_id: Option<&AgentId>,
 ) -> wire::TaskStatus {
-    fn decoded<M: Message + Default>(payload: &Bytes) -> Option<M> {
+    fn decode_if_present<M: Message + Default>(payload: &Bytes) -> Option<M> {
         if payload.is_empty() {
             return None;
         }
         M::decode(payload.clone()).ok()
     }
-    fn set(text: &str) -> Option<String> {
-        (!text.is_empty()).then(|| text.to_owned())
+    fn non_empty(value: &str) -> Option<String> {
+        (!value.is_empty()).then(|| value.to_owned())
     }
     wire::TaskStatus {
         task_id: task_id.to_wire(),
         state: status.state,
-        message: set(&status.message),
+        message: non_empty(&status.message),
         source: status.source,
         reason: status.reason,
         data: None,
         agent_id: agent_id.map(AgentId::to_wire),
-        executor_id: set(&status.executor_id).map(|value| wire::ExecutorId { value }),
+        executor_id: non_empty(&status.executor_id).map(|value| wire::ExecutorId { value }),
         timestamp: Some(status.timestamp),
         uuid: (!status.uuid.is_empty()).then(|| status.uuid.clone()),
         healthy: status.healthy,
-        check_status: decoded(&status.check_status_payload),
-        labels: decoded(&status.labels_payload),
-        container_status: decoded(&status.container_status_payload),
+        check_status: decode_if_present(&status.check_status_payload),
+        labels: decode_if_present(&status.labels_payload),
+        container_status: decode_if_present(&status.container_status_payload),
         unreachable_time: status.unreachable_time_ns.map(|it| wire::TimeInfo {
             nanoseconds: i64::try_from(it).unwrap_or(i64::MAX),
         }),
-        limitation: decoded(&status.limitation_payload),
+        limitation: decode_if_present(&status.limitation_payload),
         probe_statuses: status.probe_statuses.clone(),
     }
 }
@@ -270,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_terminal_state_stays() {
+    fn first_terminal_state_is_final() {
         assert_eq!(states().count(), 14);
         assert_eq!(states().filter(|it| is_terminal(*it)).count(), 8);
         for first in states() {
@@ -283,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn old_frameworks_see_only_lost() {
+    fn non_partition_aware_frameworks_see_task_lost() {
         let lost = [9, 10, 11, 12, 13];
         for state in states() {
             assert_eq!(visible(state, true), state);
@@ -313,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn statuses_survive_the_log() {
+    fn status_round_trips_through_the_log() {
         let status = wire::TaskStatus {
             task_id: TaskId::from("t").to_wire(),
             agent_id: Some(AgentId::from("a").to_wire()),
@@ -338,12 +340,12 @@ mod tests {
             ..Default::default()
         };
         let log = status_to_log(&status);
-        let read = status_from_log(&log, &"t".into(), Some(&"a".into()));
-        assert_eq!(read, status);
+        let restored = status_from_log(&log, &"t".into(), Some(&"a".into()));
+        assert_eq!(restored, status);
     }
 
     #[test]
-    fn payloads_keep_what_is_not_known() {
+    fn payload_preserves_unknown_fields() {
         let info = wire::TaskInfo {
             name: "t".into(),
             executor: Some(wire::ExecutorInfo::default()),
@@ -359,8 +361,8 @@ mod tests {
     }
 
     #[test]
-    fn health_checks_get_their_type_from_what_is_set() {
-        let with = |check| {
+    fn health_check_type_is_inferred_from_its_fields() {
+        let infer = |check| {
             let info = wire::TaskInfo {
                 health_check: Some(check),
                 ..Default::default()
@@ -372,14 +374,14 @@ mod tests {
             ..Default::default()
         };
         assert_eq!(
-            with(command.clone()),
+            infer(command.clone()),
             Some(wire::health_check::Type::Command)
         );
         let typed = wire::HealthCheck {
             r#type: Some(wire::health_check::Type::Http.into()),
             ..command
         };
-        assert_eq!(with(typed), None);
-        assert_eq!(with(wire::HealthCheck::default()), None);
+        assert_eq!(infer(typed), None);
+        assert_eq!(infer(wire::HealthCheck::default()), None);
     }
 }

@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn seconds_that_do_not_fit_are_refused() {
+    fn unrepresentable_seconds_are_rejected() {
         assert_eq!(duration_from_secs(1.5), Some(Duration::from_millis(1500)));
         assert_eq!(nanos_from_secs(-1.0), Some(-1_000_000_000));
         assert_eq!(duration_from_secs(-1.0), None);

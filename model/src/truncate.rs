@@ -17,33 +17,34 @@ pub const MAX_NAME: usize = 300;
 pub const MAX_LIST: usize = 2 << 10;
 
 /// The beginning of a text and how long it is, when it has more than so many bytes.
-pub fn cut(text: &str, most: usize) -> Cow<'_, str> {
-    if text.len() <= most {
+pub fn truncate_str(text: &str, max_bytes: usize) -> Cow<'_, str> {
+    if text.len() <= max_bytes {
         return Cow::Borrowed(text);
     }
-    let begin = &text[..text.floor_char_boundary(most)];
-    Cow::Owned(format!("{begin}... ({} bytes)", text.len()))
+    let prefix = &text[..text.floor_char_boundary(max_bytes)];
+    Cow::Owned(format!("{prefix}... ({} bytes)", text.len()))
 }
 
 /// The beginning of what is written of a value. The rest is not even made.
-pub fn begin(value: impl fmt::Display, most: usize) -> String {
-    struct Begin(String, usize);
+pub fn truncate_display(value: impl fmt::Display, max_bytes: usize) -> String {
+    struct LimitedWriter(String, usize);
 
-    impl Write for Begin {
+    impl Write for LimitedWriter {
         fn write_str(&mut self, text: &str) -> fmt::Result {
-            let room = self.1 - self.0.len();
-            self.0.push_str(&text[..text.floor_char_boundary(room)]);
-            match text.len() > room {
+            let remaining = self.1 - self.0.len();
+            self.0
+                .push_str(&text[..text.floor_char_boundary(remaining)]);
+            match text.len() > remaining {
                 true => Err(fmt::Error),
                 false => Ok(()),
             }
         }
     }
 
-    let mut begin = Begin(String::new(), most);
-    let whole = write!(begin, "{value}");
-    let mut text = begin.0;
-    if whole.is_err() {
+    let mut writer = LimitedWriter(String::new(), max_bytes);
+    let result = write!(writer, "{value}");
+    let mut text = writer.0;
+    if result.is_err() {
         text.push_str("...");
     }
     text
@@ -54,24 +55,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_not_told_is_not_made() {
-        struct Endless;
-        impl fmt::Display for Endless {
+    fn truncate_display_stops_formatting_at_the_limit() {
+        struct InfiniteDisplay;
+        impl fmt::Display for InfiniteDisplay {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 loop {
                     f.write_str("aé")?;
                 }
             }
         }
-        assert_eq!(begin(Endless, 5), "aéa...");
-        assert_eq!(begin("short", 5), "short");
+        assert_eq!(truncate_display(InfiniteDisplay, 5), "aéa...");
+        assert_eq!(truncate_display("short", 5), "short");
     }
 
     #[test]
-    fn long_texts_say_how_long_they_are() {
-        assert_eq!(cut("short", 5), "short");
-        assert_eq!(cut("longer", 4), "long... (6 bytes)");
-        assert_eq!(cut("aéé", 2), "a... (5 bytes)");
-        assert_eq!(cut("é", 0), "... (2 bytes)");
+    fn truncate_str_appends_the_original_length() {
+        assert_eq!(truncate_str("short", 5), "short");
+        assert_eq!(truncate_str("longer", 4), "long... (6 bytes)");
+        assert_eq!(truncate_str("aéé", 2), "a... (5 bytes)");
+        assert_eq!(truncate_str("é", 0), "... (2 bytes)");
     }
 }

@@ -3,11 +3,11 @@
 use tepui_model::fuzzing::{self, replay};
 
 #[test]
-fn text() {
+fn replay_text_corpus() {
     replay("text", fuzzing::text);
 }
 
 #[test]
-fn calls() {
+fn replay_calls_corpus() {
     replay("calls", fuzzing::calls);
 }

@@ -15,36 +15,37 @@ use tepui_model::{
 };
 use tepui_proto::json;
 
-fn exchanges(filter: &str) -> Vec<Json> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/golden");
-    let mut files: Vec<_> = fs::read_dir(&folder)
-        .unwrap_or_else(|error| panic!("{}: {error}", folder.display()))
+fn load_exchanges(filter: &str) -> Vec<Json> {
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/golden");
+    let mut files: Vec<_> = fs::read_dir(&dir)
+        .unwrap_or_else(|error| panic!("{}: {error}", dir.display()))
         .map(|it| it.unwrap().path())
         .filter(|it| it.to_string_lossy().ends_with(".jsonl"))
         .filter(|it| it.file_name().unwrap().to_string_lossy().contains(filter))
         .collect();
     files.sort();
-    let text = files.iter().map(|it| fs::read_to_string(it).unwrap());
-    text.flat_map(|it| {
-        it.lines()
-            .map(|it| serde_json::from_str(it).unwrap())
-            .collect::<Vec<Json>>()
-    })
-    .collect()
+    let contents = files.iter().map(|it| fs::read_to_string(it).unwrap());
+    contents
+        .flat_map(|it| {
+            it.lines()
+                .map(|it| serde_json::from_str(it).unwrap())
+                .collect::<Vec<Json>>()
+        })
+        .collect()
 }
 
 /// Calls `visit` with every array of objects under a key.
-fn walk<'a>(json: &'a Json, visit: &mut impl FnMut(&'a str, &'a [Json])) {
+fn visit_arrays<'a>(json: &'a Json, visit: &mut impl FnMut(&'a str, &'a [Json])) {
     match json {
         Json::Object(fields) => {
             for (key, value) in fields {
-                if let Json::Array(all) = value {
-                    visit(key, all);
+                if let Json::Array(items) = value {
+                    visit(key, items);
                 }
-                walk(value, visit);
+                visit_arrays(value, visit);
             }
         }
-        Json::Array(all) => all.iter().for_each(|it| walk(it, visit)),
+        Json::Array(items) => items.iter().for_each(|it| visit_arrays(it, visit)),
         _ => {}
     }
 }
@@ -57,27 +58,29 @@ fn is_resource(json: &Json) -> bool {
 }
 
 #[test]
-fn resources_are_printed_as_they_were_read() {
+fn recorded_resources_round_trip() {
     let mut seen: BTreeMap<&str, usize> = BTreeMap::new();
-    for exchange in &exchanges("") {
-        walk(&exchange["response"], &mut |key, all| {
-            if key == "attributes" || all.is_empty() || !all.iter().all(is_resource) {
+    for exchange in &load_exchanges("") {
+        visit_arrays(&exchange["response"], &mut |key, items| {
+            if key == "attributes" || items.is_empty() || !items.iter().all(is_resource) {
                 return;
             }
-            let messages: Vec<wire::Resource> =
-                all.iter().map(|it| json::from_value(it).unwrap()).collect();
+            let messages: Vec<wire::Resource> = items
+                .iter()
+                .map(|it| json::from_value(it).unwrap())
+                .collect();
             let resources = Resources::from_wire(&messages).unwrap();
             let formats = [
                 ("post", ResourceFormat::PostRefinement),
                 ("pre", ResourceFormat::PreRefinement),
                 ("endpoint", ResourceFormat::Endpoint),
             ];
-            let mut fits = formats.iter().filter(|(_, format)| {
+            let mut matching_formats = formats.iter().filter(|(_, format)| {
                 let printed = resources.to_wire_for(*format);
-                printed.iter().map(json::to_value).eq(all.iter().cloned())
+                printed.iter().map(json::to_value).eq(items.iter().cloned())
             });
-            let Some((name, _)) = fits.next() else {
-                panic!("no format prints {all:?} of {}", exchange["name"]);
+            let Some((name, _)) = matching_formats.next() else {
+                panic!("no format prints {items:?} of {}", exchange["name"]);
             };
             *seen.entry(name).or_default() += 1;
         });
@@ -86,16 +89,18 @@ fn resources_are_printed_as_they_were_read() {
 }
 
 #[test]
-fn attributes_are_printed_as_they_were_read() {
+fn recorded_attributes_round_trip() {
     let mut seen = 0;
-    for exchange in &exchanges("") {
-        walk(&exchange["response"], &mut |key, all| {
-            if key == "attributes" && all.iter().all(|it| it["name"].is_string()) {
-                let messages: Vec<wire::Attribute> =
-                    all.iter().map(|it| json::from_value(it).unwrap()).collect();
+    for exchange in &load_exchanges("") {
+        visit_arrays(&exchange["response"], &mut |key, items| {
+            if key == "attributes" && items.iter().all(|it| it["name"].is_string()) {
+                let messages: Vec<wire::Attribute> = items
+                    .iter()
+                    .map(|it| json::from_value(it).unwrap())
+                    .collect();
                 let attributes = Attributes::from_wire(&messages).unwrap();
                 let printed = attributes.to_wire();
-                assert!(printed.iter().map(json::to_value).eq(all.iter().cloned()));
+                assert!(printed.iter().map(json::to_value).eq(items.iter().cloned()));
                 seen += 1;
             }
         });
@@ -104,23 +109,23 @@ fn attributes_are_printed_as_they_were_read() {
 }
 
 /// The scheduler calls that Mesos could read, with what it answered.
-fn calls() -> Vec<(String, wire::scheduler::Call, Json)> {
-    let all = exchanges("").into_iter().filter_map(|it| {
-        let request = &it["request"];
+fn recorded_calls() -> Vec<(String, wire::scheduler::Call, Json)> {
+    let calls = load_exchanges("").into_iter().filter_map(|exchange| {
+        let request = &exchange["request"];
         // Other content types are refused before the call is read.
-        let scheduler = request["path"].as_str()?.contains("/api/v1/scheduler")
+        let is_scheduler_call = request["path"].as_str()?.contains("/api/v1/scheduler")
             && request["headers"]["Content-Type"] == "application/json";
         let call = json::from_value(&request["json"]).ok()?;
-        let name = it["name"].as_str()?.to_owned();
-        scheduler.then(|| (name, call, it["response"].clone()))
+        let name = exchange["name"].as_str()?.to_owned();
+        is_scheduler_call.then(|| (name, call, exchange["response"].clone()))
     });
-    all.collect()
+    calls.collect()
 }
 
 #[test]
-fn calls_are_refused_as_mesos_refuses_them() {
-    let (mut refused, mut taken) = (0, 0);
-    for (name, call, response) in calls() {
+fn call_validation_matches_mesos() {
+    let (mut rejected, mut accepted) = (0, 0);
+    for (name, call, response) in recorded_calls() {
         let status = response["status"].as_u64().unwrap();
         // The body that a protobuf client would have sent says the same.
         let raw = Bytes::from(call.encode_to_vec());
@@ -131,23 +136,23 @@ fn calls_are_refused_as_mesos_refuses_them() {
                 !(name.contains("without its body") && status == 400),
                 "{name}"
             );
-            taken += usize::from(status < 300);
+            accepted += usize::from(status < 300);
             continue;
         };
         assert_eq!(status, 400, "{name}: {error}");
         for it in response["text_names"].as_array().unwrap() {
-            let named = format!("'{}'", it.as_str().unwrap());
-            assert!(error.message.contains(&named), "{name}: {error}");
+            let quoted_field = format!("'{}'", it.as_str().unwrap());
+            assert!(error.message.contains(&quoted_field), "{name}: {error}");
         }
-        refused += 1;
+        rejected += 1;
     }
-    assert!(refused > 15 && taken > 50, "{refused} {taken}");
+    assert!(rejected > 15 && accepted > 50, "{rejected} {accepted}");
 }
 
 #[test]
-fn subscriptions_are_refused_as_mesos_refuses_them() {
+fn subscription_validation_matches_mesos() {
     let mut seen = [0, 0];
-    for (name, call, response) in calls() {
+    for (name, call, response) in recorded_calls() {
         let Ok((_, Call::Subscribe(subscribe))) = Call::from_wire(call, None) else {
             continue;
         };
@@ -162,40 +167,40 @@ fn subscriptions_are_refused_as_mesos_refuses_them() {
             first
         };
         // A framework that was torn down is refused by a table, not by its description.
-        let refused =
+        let rejected =
             first["type"] == "ERROR" && !name.contains("torn") && !name.contains("teardown");
         let valid = subscribe.framework_info.validate();
-        assert_eq!(valid.is_err(), refused, "{name}: {valid:?}");
-        seen[usize::from(refused)] += 1;
+        assert_eq!(valid.is_err(), rejected, "{name}: {valid:?}");
+        seen[usize::from(rejected)] += 1;
     }
     assert!(seen[0] >= 2 && seen[1] >= 4, "{seen:?}");
 }
 
 /// What is wrong about each task of the recorded launches, as far as no table is needed.
 #[test]
-fn tasks_are_refused_as_mesos_refuses_them() {
+fn task_validation_matches_mesos() {
     let mut seen = BTreeMap::new();
-    for (name, call, _) in calls() {
+    for (name, call, _) in recorded_calls() {
         let Ok((Some(framework_id), Call::Accept { operations, .. })) = Call::from_wire(call, None)
         else {
             continue;
         };
         for operation in &operations {
-            let fault = operation.fault();
+            let parse_error = operation.parse_error();
             for task in operation.tasks() {
                 let agent_id = if name.contains("valid and invalid") {
-                    let mut all = operation.tasks().iter().map(|it| it.agent_id.clone());
-                    all.find(|it| it.as_str().ends_with("-S0")).unwrap()
+                    let mut agent_ids = operation.tasks().iter().map(|it| it.agent_id.clone());
+                    agent_ids.find(|it| it.as_str().ends_with("-S0")).unwrap()
                 } else {
                     task.agent_id.clone()
                 };
-                let result = check(task, &framework_id, &agent_id);
-                let text = fault.clone().or(result.err().map(|it| it.message));
-                seen.insert(task.task_id.as_str().to_owned(), text);
+                let result = validate_task(task, &framework_id, &agent_id);
+                let message = parse_error.clone().or(result.err().map(|it| it.message));
+                seen.insert(task.task_id.as_str().to_owned(), message);
             }
         }
     }
-    for (id, word) in [
+    for (id, expected) in [
         ("g-none", "exactly one"),
         ("g/slash", "task_id"),
         ("g-nores", "no resources"),
@@ -204,15 +209,15 @@ fn tasks_are_refused_as_mesos_refuses_them() {
         ("g-neg", "cpus"),
         ("g-beside-neg", "cpus"),
     ] {
-        let text = seen.remove(id).unwrap().unwrap_or_default();
-        assert!(text.contains(word), "{id}: {text}");
+        let message = seen.remove(id).unwrap().unwrap_or_default();
+        assert!(message.contains(expected), "{id}: {message}");
     }
     for id in ["g-ok", "g-huge", "g-hc", "g-sig", "g-uri", "g-user", "g-x0"] {
         assert_eq!(seen[id], None, "{id}");
     }
 }
 
-fn check(
+fn validate_task(
     task: &tepui_model::task::TaskInfo,
     framework_id: &FrameworkId,
     agent_id: &AgentId,
@@ -228,11 +233,11 @@ fn check(
 }
 
 #[test]
-fn requests_of_operators_are_read() {
+fn recorded_operator_resources_parse() {
     let mut seen = 0;
-    for exchange in &exchanges("writes") {
-        walk(&exchange["request"], &mut |_, all| {
-            for it in all.iter().filter(|it| is_resource(it)) {
+    for exchange in &load_exchanges("writes") {
+        visit_arrays(&exchange["request"], &mut |_, items| {
+            for it in items.iter().filter(|it| is_resource(it)) {
                 let message: wire::Resource = json::from_value(it).unwrap();
                 Resource::from_wire(&message).unwrap();
                 seen += 1;

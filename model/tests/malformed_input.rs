@@ -16,10 +16,10 @@ use wire::{offer::operation as op, scheduler::call::Type};
 
 /// Resources with everything in them that can be.
 fn resources() -> Vec<wire::Resource> {
-    let mut all = Resources::parse("cpus:1;mem(a):2;ports:[1-5,7-9];s:{x,y}", "*")
+    let mut resources = Resources::parse("cpus:1;mem(a):2;ports:[1-5,7-9];s:{x,y}", "*")
         .unwrap()
         .to_wire();
-    let mut volume = all[1].clone();
+    let mut volume = resources[1].clone();
     volume.name = "disk".into();
     volume.disk = Some(Box::new(wire::resource::DiskInfo {
         persistence: Some(wire::resource::disk_info::Persistence {
@@ -33,8 +33,8 @@ fn resources() -> Vec<wire::Resource> {
         source: Some(wire::resource::disk_info::Source::default()),
     }));
     volume.shared = Some(wire::resource::SharedInfo {});
-    all.push(volume);
-    all
+    resources.push(volume);
+    resources
 }
 
 fn task() -> wire::TaskInfo {
@@ -154,7 +154,7 @@ static BODIES: LazyLock<[Vec<u8>; 2]> = LazyLock::new(|| {
 
 /// Everything that a master does with a call before it looks at its tables. Says how many
 /// operations it read.
-fn handle(body: Bytes) -> usize {
+fn handle_call(body: Bytes) -> usize {
     let Ok(call) = wire::scheduler::Call::decode(body.clone()) else {
         return 0;
     };
@@ -173,21 +173,21 @@ fn handle(body: Bytes) -> usize {
             0
         }
         Call::Accept { mut operations, .. } => {
-            operations.iter_mut().for_each(check);
+            operations.iter_mut().for_each(validate_operation);
             operations.len()
         }
         _ => 0,
     }
 }
 
-fn check(operation: &mut OfferOperation) {
+fn validate_operation(operation: &mut OfferOperation) {
     let (framework_id, agent_id) = (FrameworkId::from("f"), AgentId::from("a"));
     let context = TaskContext {
         framework_id: &framework_id,
         agent_id: &agent_id,
         agent_capabilities: AgentCapabilities::all(),
     };
-    let fault = operation.fault();
+    let parse_error = operation.parse_error();
     operation.inject_allocation(&Role::from("a"));
     for task in operation.tasks() {
         let _ = validation::task_id(task);
@@ -214,36 +214,36 @@ fn check(operation: &mut OfferOperation) {
         assert_eq!(pool.apply(&conversion), Ok(()));
     }
     // What can be read at all is read again from what is written of it.
-    if fault.is_none() && !matches!(operation.kind, OperationKind::Invalid { .. }) {
-        let again = OfferOperation::from_wire(operation.to_wire(), None);
-        assert_eq!(again.fault(), None);
+    if parse_error.is_none() && !matches!(operation.kind, OperationKind::Invalid { .. }) {
+        let round_tripped = OfferOperation::from_wire(operation.to_wire(), None);
+        assert_eq!(round_tripped.parse_error(), None);
     }
 }
 
 #[test]
-fn the_untouched_calls_are_read_whole() {
-    assert_eq!(handle(BODIES[0].clone().into()), 11);
-    assert_eq!(handle(BODIES[1].clone().into()), 0);
+fn unmodified_calls_parse_completely() {
+    assert_eq!(handle_call(BODIES[0].clone().into()), 11);
+    assert_eq!(handle_call(BODIES[1].clone().into()), 0);
 }
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(1500))]
 
     #[test]
-    fn no_call_makes_it_panic(
-        which in 0..2usize,
-        changes in vec((any::<Index>(), any::<u8>()), 1..6),
+    fn mutated_calls_do_not_panic(
+        body_index in 0..2usize,
+        mutations in vec((any::<Index>(), any::<u8>()), 1..6),
     ) {
-        let mut body = BODIES[which].clone();
-        for (at, byte) in changes {
-            let at = at.index(body.len());
-            body[at] = byte;
+        let mut body = BODIES[body_index].clone();
+        for (position, byte) in mutations {
+            let position = position.index(body.len());
+            body[position] = byte;
         }
-        handle(body.into());
+        handle_call(body.into());
     }
 
     #[test]
-    fn no_bytes_make_a_description_panic(bytes in vec(any::<u8>(), 0..64)) {
+    fn arbitrary_payloads_do_not_panic(bytes in vec(any::<u8>(), 0..64)) {
         let bytes = Bytes::from(bytes);
         let _ = AgentInfo::from_payload(bytes.clone()).validate();
         let _ = tepui_model::framework::FrameworkInfo::from_payload(bytes.clone()).validate();

@@ -13,13 +13,13 @@ use tepui_model::{
 ///
 /// Numbers and words are taken from the part of their line that belongs to `side`: sets hold each
 /// thing once, so only the sum of disjoint ones can be taken apart again.
-fn resource(side: u64) -> impl Strategy<Value = Resource> {
+fn arb_resource(partition: u64) -> impl Strategy<Value = Resource> {
     let value = prop_oneof![
         4 => (select(vec!["cpus", "mem", "gpus"]), 0..5000i64)
             .prop_map(|(name, it)| Resource::scalar(name, Scalar::from_millis(it))),
         2 => vec((0..40u64, 0..6u64), 0..4).prop_map(move |all| {
             let all = all.into_iter().map(|(begin, len)| {
-                let begin = side * 100 + begin;
+                let begin = partition * 100 + begin;
                 (begin, begin + len)
             });
             Resource::ranges("ports", Ranges::new("ports", all).unwrap())
@@ -27,17 +27,17 @@ fn resource(side: u64) -> impl Strategy<Value = Resource> {
         1 => vec(0..5u64, 0..3).prop_map(move |mut all| {
             all.sort_unstable();
             all.dedup();
-            let all: Vec<_> = all.iter().map(|it| format!("w{}", side * 100 + it)).collect();
+            let all: Vec<_> = all.iter().map(|it| format!("w{}", partition * 100 + it)).collect();
             Resource::set("words", Set::new("words", all.iter().map(|it| &**it)).unwrap())
         }),
-        3 => disk(),
+        3 => arb_disk(),
     ];
     let reservations = prop_oneof![
         3 => Just(vec![]),
-        1 => Just(vec![Reservation::fixed("a".into())]),
+        1 => Just(vec![Reservation::new_static("a".into())]),
         1 => Just(vec![Reservation::dynamic("a".into(), Some("p".into()))]),
         1 => Just(vec![
-            Reservation::fixed("a".into()),
+            Reservation::new_static("a".into()),
             Reservation::dynamic("a/b".into(), None),
         ]),
     ];
@@ -54,7 +54,7 @@ fn resource(side: u64) -> impl Strategy<Value = Resource> {
     )
 }
 
-fn disk() -> impl Strategy<Value = Resource> {
+fn arb_disk() -> impl Strategy<Value = Resource> {
     use wire::resource::disk_info::{Source, source};
     let source = option::of((1..5i32, option::of(select(vec!["id1", "id2"]))).prop_map(
         |(kind, id)| {
@@ -94,14 +94,14 @@ fn disk() -> impl Strategy<Value = Resource> {
     })
 }
 
-fn resources(side: u64) -> impl Strategy<Value = Resources> {
-    vec(resource(side), 0..8).prop_map(|all| all.into_iter().collect())
+fn arb_resources(partition: u64) -> impl Strategy<Value = Resources> {
+    vec(arb_resource(partition), 0..8).prop_map(|all| all.into_iter().collect())
 }
 
 /// What the text form can say.
-fn plain() -> impl Strategy<Value = Resources> {
-    resources(0).prop_map(|all| {
-        let plain = |it: &Resource| {
+fn arb_text_resources() -> impl Strategy<Value = Resources> {
+    arb_resources(0).prop_map(|resources| {
+        let is_expressible = |it: &Resource| {
             it.disk.is_none()
                 && !it.revocable
                 && it.provider_id.is_none()
@@ -109,20 +109,20 @@ fn plain() -> impl Strategy<Value = Resources> {
                 && matches!(it.reservations.len(), 0 | 1)
                 && !it.is_dynamically_reserved()
         };
-        all.filter(plain)
+        resources.filter(is_expressible)
     })
 }
 
 /// The same list with each shared resource held once: the wire says no more.
-fn held_once(all: &Resources) -> Resources {
-    all.iter().cloned().collect()
+fn with_single_copies(resources: &Resources) -> Resources {
+    resources.iter().cloned().collect()
 }
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(512))]
 
     #[test]
-    fn what_was_added_can_be_taken_away(a in resources(0), b in resources(1)) {
+    fn subtraction_reverses_addition(a in arb_resources(0), b in arb_resources(1)) {
         let mut sum = a.union(&b);
         prop_assert!(sum.contains(&a) && sum.contains(&b));
         prop_assert!(sum.try_sub(&b));
@@ -132,8 +132,8 @@ proptest! {
     }
 
     #[test]
-    fn the_order_of_a_sum_does_not_matter(
-        a in resources(0), b in resources(0), c in resources(1),
+    fn addition_is_commutative_and_associative(
+        a in arb_resources(0), b in arb_resources(0), c in arb_resources(1),
     ) {
         prop_assert!(a.union(&b).is_equivalent(&b.union(&a)));
         let left = a.union(&b).union(&c);
@@ -143,16 +143,16 @@ proptest! {
     }
 
     #[test]
-    fn sums_are_normal(a in resources(0), b in resources(0)) {
+    fn sums_are_normalized(a in arb_resources(0), b in arb_resources(0)) {
         let sum = a.union(&b);
         prop_assert!(sum.iter().all(|it| !it.is_empty()));
         // Adding it up once more, entry by entry, changes nothing.
-        prop_assert_eq!(held_once(&sum), held_once(&held_once(&sum)));
-        prop_assert_eq!(held_once(&sum).len(), sum.len());
+        prop_assert_eq!(with_single_copies(&sum), with_single_copies(&with_single_copies(&sum)));
+        prop_assert_eq!(with_single_copies(&sum).len(), sum.len());
     }
 
     #[test]
-    fn containment_is_an_order(a in resources(0), b in resources(0), c in resources(0)) {
+    fn containment_is_reflexive_and_transitive(a in arb_resources(0), b in arb_resources(0), c in arb_resources(0)) {
         prop_assert!(a.contains(&a));
         prop_assert!(a.contains(&Resources::new()));
         if a.contains(&b) && b.contains(&c) {
@@ -167,11 +167,11 @@ proptest! {
     }
 
     #[test]
-    fn nothing_is_taken_unless_all_is_there(a in resources(0), b in resources(0)) {
+    fn try_sub_is_all_or_nothing(a in arb_resources(0), b in arb_resources(0)) {
         let mut rest = a.clone();
-        let taken = rest.try_sub(&b);
-        prop_assert_eq!(taken, a.contains(&b));
-        if taken {
+        let subtracted = rest.try_sub(&b);
+        prop_assert_eq!(subtracted, a.contains(&b));
+        if subtracted {
             prop_assert_eq!(&rest, &a.difference(&b));
             prop_assert!(rest.union(&b).is_equivalent(&a));
         } else {
@@ -181,7 +181,7 @@ proptest! {
     }
 
     #[test]
-    fn quantities_add_up(a in resources(0), b in resources(0)) {
+    fn quantities_add_up(a in arb_resources(0), b in arb_resources(0)) {
         let (a, b) = (a.non_shared(), b.non_shared());
         let mut sum = a.quantities();
         sum.add(&b.quantities());
@@ -191,7 +191,7 @@ proptest! {
     }
 
     #[test]
-    fn parts_make_up_the_whole(a in resources(0)) {
+    fn partitions_sum_to_the_original(a in arb_resources(0)) {
         let mut sum = a.unreserved();
         for it in a.reserved().values() {
             sum.add(it);
@@ -208,7 +208,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_shrunk_fits(a in resources(0), cpus in 0..6000i64, disk in 0..6i64) {
+    fn shrink_respects_limits(a in arb_resources(0), cpus in 0..6000i64, disk in 0..6i64) {
         let mut limits = Quantities::new();
         limits.insert("cpus", Scalar::from_millis(cpus));
         limits.insert("disk", Scalar::from_units(disk));
@@ -223,27 +223,27 @@ proptest! {
     }
 
     #[test]
-    fn texts_are_read_as_they_were_printed(a in plain()) {
+    fn text_format_round_trips(a in arb_text_resources()) {
         if !a.is_empty() {
             prop_assert_eq!(Resources::parse(&a.to_string(), "*"), Ok(a));
         }
     }
 
     #[test]
-    fn every_format_is_read_as_it_was_written(a in resources(0)) {
-        let once = held_once(&a);
+    fn every_wire_format_round_trips(a in arb_resources(0)) {
+        let single_copies = with_single_copies(&a);
         for format in [
             ResourceFormat::PostRefinement,
             ResourceFormat::PreRefinement,
             ResourceFormat::Endpoint,
         ] {
             let wire = a.to_wire_for(format);
-            prop_assert_eq!(Resources::from_wire(&wire), Ok(once.clone()));
+            prop_assert_eq!(Resources::from_wire(&wire), Ok(single_copies.clone()));
         }
     }
 
     #[test]
-    fn no_input_makes_it_panic(
+    fn arbitrary_input_does_not_panic(
         text in "[a-c:;,(){}\\[\\]0-9. *-]{0,40}",
         value in any::<f64>(),
         ranges in vec((any::<u64>(), any::<u64>()), 0..6),
@@ -277,7 +277,7 @@ proptest! {
 }
 
 #[test]
-fn a_shared_volume_is_counted_and_is_one_volume() {
+fn shared_volume_copies_count_once_in_quantities() {
     let disk = DiskInfo {
         persistence: Some(Persistence {
             id: "v".into(),
@@ -287,7 +287,7 @@ fn a_shared_volume_is_counted_and_is_one_volume() {
         source: None,
     };
     let mut volume = Resource::scalar("disk", Scalar::from_units(5))
-        .with_reservation(Reservation::fixed("a".into()))
+        .with_reservation(Reservation::new_static("a".into()))
         .with_disk(disk);
     volume.shared = true;
     let one = Resources::from(volume);
@@ -302,7 +302,7 @@ fn a_shared_volume_is_counted_and_is_one_volume() {
 }
 
 #[test]
-fn whole_disks_are_taken_whole() {
+fn mount_disks_are_indivisible() {
     let mount = |size| {
         let source = wire::resource::disk_info::Source {
             r#type: wire::resource::disk_info::source::Type::Mount.into(),
@@ -314,14 +314,14 @@ fn whole_disks_are_taken_whole() {
         };
         Resources::from(Resource::scalar("disk", Scalar::from_units(size)).with_disk(info))
     };
-    let all = mount(10);
-    assert!(!all.contains(&mount(5)));
-    assert!(all.contains(&mount(10)));
-    assert_eq!(all.union(&all).len(), 2);
-    assert!(!all.contains(&all.union(&all)));
+    let disk = mount(10);
+    assert!(!disk.contains(&mount(5)));
+    assert!(disk.contains(&mount(10)));
+    assert_eq!(disk.union(&disk).len(), 2);
+    assert!(!disk.contains(&disk.union(&disk)));
     let mut limit = Quantities::new();
     limit.insert("disk", Scalar::from_units(9));
-    assert!(all.shrink_to(&limit).is_empty());
+    assert!(disk.shrink_to(&limit).is_empty());
     limit.insert("disk", Scalar::from_units(10));
-    assert_eq!(all.shrink_to(&limit), all);
+    assert_eq!(disk.shrink_to(&limit), disk);
 }

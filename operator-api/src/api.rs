@@ -1,8 +1,8 @@
 //! Reads of a master's and an agent's HTTP endpoints.
 
 use crate::{
-    json::{list, text},
     error::{Error, Result},
+    json::{list, text},
 };
 use reqwest::{Method, RequestBuilder, Response, StatusCode, Url};
 use serde_json::Value;
@@ -17,40 +17,40 @@ use std::{
 use tepui_tls::Client as Tls;
 
 /// How long an endpoint may take to answer.
-const PATIENCE: Duration = Duration::from_secs(30);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A master that says nothing for so long stands still or is cut off: another is asked. More than
 /// an election takes, for which followers wait with us.
-const SILENCE: Duration = Duration::from_secs(8);
+const DEFAULT_READ_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Asks a master that knows of no leader to wait for one, so many seconds.
-const WAIT: &str = "tepui-wait";
-const ELECTION: &str = "5";
+const WAIT_HEADER: &str = "tepui-wait";
+const ELECTION_WAIT_SECONDS: &str = "5";
 /// With an answer that a master without a leader gives out of what it has.
-const STALE: &str = "tepui-stale";
+const STALE_HEADER: &str = "tepui-stale";
 
 /// A client of the cluster's HTTP endpoints; follows a follower's redirect to the leader.
 #[derive(Clone)]
 pub struct Api {
     http: reqwest::Client,
-    silence: Duration,
+    read_timeout: Duration,
     scheme: &'static str,
     masters: Vec<String>,
     /// Which of them has answered last: one that is away would be waited for each time.
-    first: Arc<AtomicUsize>,
-    account: Option<Account>,
+    preferred_index: Arc<AtomicUsize>,
+    credentials: Option<BasicCredentials>,
 }
 
 #[derive(Clone)]
-struct Account {
+struct BasicCredentials {
     principal: String,
     secret: String,
 }
 
 impl fmt::Debug for Api {
     /// Without the secret, which must not get into logs.
-    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
-        to.debug_struct("Api")
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Api")
             .field("masters", &self.masters)
             .finish_non_exhaustive()
     }
@@ -65,12 +65,14 @@ impl Api {
         tepui_tls::install_crypto();
         Ok(Self {
             // A bare machine has no certificates that could be read.
-            http: client(SILENCE).tls_certs_only([]).build()?,
-            silence: SILENCE,
+            http: client_builder(DEFAULT_READ_TIMEOUT)
+                .tls_certs_only([])
+                .build()?,
+            read_timeout: DEFAULT_READ_TIMEOUT,
             scheme: "http",
             masters: masters.into_iter().map(Into::into).collect(),
-            first: Arc::default(),
-            account: None,
+            preferred_index: Arc::default(),
+            credentials: None,
         })
     }
 
@@ -78,9 +80,9 @@ impl Api {
     ///
     /// # Errors
     /// This machine cannot make connections.
-    pub fn patient(mut self, silence: Duration) -> Result<Self> {
-        self.silence = silence;
-        self.http = client(silence).tls_certs_only([]).build()?;
+    pub fn read_timeout(mut self, timeout: Duration) -> Result<Self> {
+        self.read_timeout = timeout;
+        self.http = client_builder(timeout).tls_certs_only([]).build()?;
         Ok(self)
     }
 
@@ -89,7 +91,7 @@ impl Api {
         let mut api = self.clone();
         api.masters.retain(|it| *it != master);
         api.masters.insert(0, master);
-        api.first = Arc::default();
+        api.preferred_index = Arc::default();
         api
     }
 
@@ -99,7 +101,7 @@ impl Api {
     /// A file of certificates cannot be used.
     pub fn tls(mut self, tls: &Tls) -> Result<Self> {
         let settings = tls.settings(&["http/1.1"])?;
-        self.http = client(self.silence)
+        self.http = client_builder(self.read_timeout)
             .tls_backend_preconfigured(settings)
             .build()?;
         self.scheme = "https";
@@ -108,7 +110,7 @@ impl Api {
 
     /// Who we are, for masters and agents that ask for accounts.
     pub fn credentials(mut self, principal: &str, secret: &str) -> Self {
-        self.account = Some(Account {
+        self.credentials = Some(BasicCredentials {
             principal: principal.to_owned(),
             secret: secret.to_owned(),
         });
@@ -117,34 +119,36 @@ impl Api {
 
     /// Sends a request with the account, if there is one.
     async fn send(&self, request: RequestBuilder) -> reqwest::Result<Response> {
-        let request = match &self.account {
-            Some(it) => request.basic_auth(&it.principal, Some(&it.secret)),
+        let request = match &self.credentials {
+            Some(credentials) => {
+                request.basic_auth(&credentials.principal, Some(&credentials.secret))
+            }
             None => request,
         };
         request.send().await
     }
 
     /// Turns a refusal of the account into an error.
-    async fn admitted(&self, answer: Response, host: String) -> Result<Response> {
-        if answer.status() != StatusCode::UNAUTHORIZED {
-            return Ok(answer);
+    async fn check_authenticated(&self, response: Response, host: String) -> Result<Response> {
+        if response.status() != StatusCode::UNAUTHORIZED {
+            return Ok(response);
         }
-        match &self.account {
+        match &self.credentials {
             None => Err(Error::NoAccount(host)),
-            Some(it) => Err(Error::WrongAccount {
+            Some(credentials) => Err(Error::WrongAccount {
                 host,
-                principal: it.principal.clone(),
-                said: words(answer).await,
+                principal: credentials.principal.clone(),
+                said: error_body(response).await,
             }),
         }
     }
 
     /// GET of a master's endpoint.
     pub async fn master(&self, path: &str, query: &[(&str, &str)]) -> Result<Value> {
-        let answer = self
-            .ask_masters(|master| Ok(self.http.get(self.url(master, path, query)?)))
+        let response = self
+            .send_to_masters(|master| Ok(self.http.get(self.url(master, path, query)?)))
             .await;
-        json(answer?, path).await
+        parse_json_response(response?, path).await
     }
 
     /// The members as the leader sees them, or as somebody does who knows of none: a master that was
@@ -153,76 +157,80 @@ impl Api {
         let path = "/tepui/v1/masters";
         let mut leaderless = None;
         for master in &self.masters {
-            let one = Api {
+            let single_master = Api {
                 masters: vec![master.clone()],
-                first: Arc::default(),
+                preferred_index: Arc::default(),
                 ..self.clone()
             };
-            match one.master(path, &[]).await {
-                Ok(answer) if !answer["leader"].is_null() => return Ok(answer),
-                Ok(answer) => drop(leaderless.get_or_insert(answer)),
+            match single_master.master(path, &[]).await {
+                Ok(response) if !response["leader"].is_null() => return Ok(response),
+                Ok(response) => drop(leaderless.get_or_insert(response)),
                 Err(_) => {}
             }
         }
         match leaderless {
-            Some(answer) => Ok(answer),
+            Some(response) => Ok(response),
             None => self.master(path, &[]).await,
         }
     }
 
     /// Asks the masters one after the other until one answers, itself or by sending us to the
     /// leader. During an election they wait for its end with us.
-    async fn ask_masters(
+    async fn send_to_masters(
         &self,
         request: impl Fn(&str) -> Result<RequestBuilder>,
     ) -> Result<Response> {
-        let mut problem = None;
+        let mut connection_error = None;
         // What a living master says tells more than that others do not answer.
-        let mut said = None;
-        let mut past = None;
+        let mut unavailable_reason = None;
+        let mut stale_response = None;
         let first = self
-            .first
+            .preferred_index
             .load(Relaxed)
             .min(self.masters.len().saturating_sub(1));
         let masters = self.masters.iter().enumerate();
-        for (at, master) in masters.clone().skip(first).chain(masters.take(first)) {
-            let ask = |host: &str| Ok::<_, Error>(request(host)?.header(WAIT, ELECTION));
-            let mut answer = self.send(ask(master)?).await;
-            let moved = answer.as_ref().ok().and_then(leader);
-            let host = moved.as_deref().unwrap_or(master);
-            if moved.is_some() {
-                answer = self.send(ask(host)?).await;
+        for (index, master) in masters.clone().skip(first).chain(masters.take(first)) {
+            let build_request = |host: &str| {
+                Ok::<_, Error>(request(host)?.header(WAIT_HEADER, ELECTION_WAIT_SECONDS))
+            };
+            let mut response = self.send(build_request(master)?).await;
+            let redirected_to = response.as_ref().ok().and_then(redirect_target);
+            let host = redirected_to.as_deref().unwrap_or(master);
+            if redirected_to.is_some() {
+                response = self.send(build_request(host)?).await;
             }
-            match answer {
-                Ok(answer) if answer.status().is_redirection() => {
-                    said.get_or_insert(format!("{host}: leadership is changing"));
+            match response {
+                Ok(response) if response.status().is_redirection() => {
+                    unavailable_reason.get_or_insert(format!("{host}: leadership is changing"));
                 }
                 // Another one may know who leads.
-                Ok(answer) if is_of_the_past(&answer) => {
-                    past.get_or_insert((answer, format!("master {host}")));
+                Ok(response) if is_stale(&response) => {
+                    stale_response.get_or_insert((response, format!("master {host}")));
                 }
-                Ok(answer) if answer.status() != StatusCode::SERVICE_UNAVAILABLE => {
-                    self.first.store(at, Relaxed);
-                    return self.admitted(answer, format!("master {host}")).await;
+                Ok(response) if response.status() != StatusCode::SERVICE_UNAVAILABLE => {
+                    self.preferred_index.store(index, Relaxed);
+                    return self
+                        .check_authenticated(response, format!("master {host}"))
+                        .await;
                 }
-                Ok(answer) => {
-                    let text = words(answer).await;
-                    said.get_or_insert(format!("{host}: {text}"));
+                Ok(response) => {
+                    let body = error_body(response).await;
+                    unavailable_reason.get_or_insert(format!("{host}: {body}"));
                 }
                 Err(error) if tepui_tls::is_clear_text(&error) => {
                     return Err(Error::ClearText(host.to_owned()));
                 }
-                Err(error) => problem = Some(error.without_url()),
+                Err(error) => connection_error = Some(error.without_url()),
             }
         }
-        if let Some((answer, host)) = past {
-            return self.admitted(answer, host).await;
+        if let Some((response, host)) = stale_response {
+            return self.check_authenticated(response, host).await;
         }
-        Err(match said {
-            Some(said) => Error::NoLeader(said),
+        Err(match unavailable_reason {
+            Some(unavailable_reason) => Error::NoLeader(unavailable_reason),
             None => Error::Unreachable {
                 masters: self.masters.join(", "),
-                source: problem,
+                source: connection_error,
             },
         })
     }
@@ -234,14 +242,15 @@ impl Api {
         agent: &str,
         path: &str,
         query: &[(&str, &str)],
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Response> {
         let request = self
             .http
             .get(self.url(agent, path, query)?)
-            .timeout(patience);
-        let answer = self.send(request).await?;
-        self.admitted(answer, format!("agent {agent}")).await
+            .timeout(timeout);
+        let response = self.send(request).await?;
+        self.check_authenticated(response, format!("agent {agent}"))
+            .await
     }
 
     /// GET of a master's endpoint, whose answer is taken as it comes, whatever its status. It may take as
@@ -250,25 +259,25 @@ impl Api {
         &self,
         path: &str,
         query: &[(&str, &str)],
-        kind: &str,
-        patience: Duration,
+        media_type: &str,
+        timeout: Duration,
     ) -> Result<Response> {
         let request = |master: &str| {
             let request = self.http.get(self.url(master, path, query)?);
-            Ok(request.header("accept", kind).timeout(patience))
+            Ok(request.header("accept", media_type).timeout(timeout))
         };
-        self.ask_masters(request).await
+        self.send_to_masters(request).await
     }
 
     /// GET of what a master sends for as long as it takes.
     pub async fn stream(&self, path: &str) -> Result<Response> {
-        let answer = self
-            .ask_masters(|master| {
+        let response = self
+            .send_to_masters(|master| {
                 let day = Duration::from_secs(24 * 3600);
                 Ok(self.http.get(self.url(master, path, &[])?).timeout(day))
             })
             .await?;
-        taken(answer).await
+        error_for_status(response).await
     }
 
     /// POST of a JSON body to a master; the answer's text on success.
@@ -280,8 +289,8 @@ impl Api {
                 .header("accept", "application/json")
                 .body(body.to_string()))
         };
-        let answer = taken(self.ask_masters(request).await?).await?;
-        Ok(answer.text().await?)
+        let response = error_for_status(self.send_to_masters(request).await?).await?;
+        Ok(response.text().await?)
     }
 
     /// A request of any method, with a JSON body unless that is null; the answer is null where there is
@@ -308,12 +317,12 @@ impl Api {
                     .body(body.to_string()),
             })
         };
-        let answer = taken(self.ask_masters(request).await?).await?;
-        let answer = answer.bytes().await?;
-        if answer.is_empty() {
+        let response = error_for_status(self.send_to_masters(request).await?).await?;
+        let response = response.bytes().await?;
+        if response.is_empty() {
             return Ok(Value::Null);
         }
-        serde_json::from_slice(&answer).map_err(|source| Error::NotJson {
+        serde_json::from_slice(&response).map_err(|source| Error::NotJson {
             path: path.to_owned(),
             source,
         })
@@ -321,16 +330,16 @@ impl Api {
 
     /// One of the operators' calls of `/api/v1`, such as `DRAIN_AGENT`, with what belongs to it; the
     /// answer is null where there is nothing to say.
-    pub async fn call(&self, kind: &str, body: Value) -> Result<Value> {
-        let mut call = serde_json::json!({ "type": kind });
+    pub async fn call(&self, call_type: &str, body: Value) -> Result<Value> {
+        let mut call = serde_json::json!({ "type": call_type });
         if !body.is_null() {
-            call[kind.to_ascii_lowercase()] = body;
+            call[call_type.to_ascii_lowercase()] = body;
         }
-        let (path, answer) = ("/api/v1", self.post("/api/v1", &call).await?);
-        if answer.is_empty() {
+        let (path, response) = ("/api/v1", self.post("/api/v1", &call).await?);
+        if response.is_empty() {
             return Ok(Value::Null);
         }
-        serde_json::from_str(&answer).map_err(|source| Error::NotJson {
+        serde_json::from_str(&response).map_err(|source| Error::NotJson {
             path: path.to_owned(),
             source,
         })
@@ -338,8 +347,8 @@ impl Api {
 
     /// All tasks that the master remembers, newest first.
     pub async fn tasks(&self) -> Result<Vec<Value>> {
-        let answer = self.master("/tasks", &[("limit", "1000000")]).await?;
-        list(answer, "tasks")
+        let response = self.master("/tasks", &[("limit", "1000000")]).await?;
+        list(response, "tasks")
     }
 
     fn url(&self, address: &str, path: &str, query: &[(&str, &str)]) -> Result<Url> {
@@ -369,11 +378,11 @@ impl Api {
 }
 
 /// What every connection has in common.
-fn client(silence: Duration) -> reqwest::ClientBuilder {
+fn client_builder(timeout: Duration) -> reqwest::ClientBuilder {
     reqwest::Client::builder()
         .connect_timeout(Duration::from_secs(5))
-        .read_timeout(silence)
-        .timeout(PATIENCE)
+        .read_timeout(timeout)
+        .timeout(REQUEST_TIMEOUT)
         .tcp_nodelay(true)
         // Proxies are for the way to the internet, and passwords are for masters.
         .no_proxy()
@@ -381,13 +390,13 @@ fn client(silence: Duration) -> reqwest::ClientBuilder {
 }
 
 /// Whether an answer is what its master had when it last knew a leader.
-pub fn is_of_the_past(answer: &Response) -> bool {
-    answer.headers().contains_key(STALE)
+pub fn is_stale(response: &Response) -> bool {
+    response.headers().contains_key(STALE_HEADER)
 }
 
 /// What an answer says that is no success.
-async fn words(answer: Response) -> String {
-    match answer.text().await {
+async fn error_body(response: Response) -> String {
+    match response.text().await {
         Ok(text) => text.trim().to_owned(),
         Err(error) => format!("its reason is lost: {error}"),
     }
@@ -397,35 +406,39 @@ async fn words(answer: Response) -> String {
 ///
 /// # Errors
 /// The answer is no success.
-pub async fn taken(answer: Response) -> Result<Response> {
-    let status = answer.status();
+pub async fn error_for_status(response: Response) -> Result<Response> {
+    let status = response.status();
     match status.is_success() {
-        true => Ok(answer),
+        true => Ok(response),
         false => Err(Error::Refused {
             status,
-            said: words(answer).await,
+            said: error_body(response).await,
         }),
     }
 }
 
 /// The `host:port` that a redirect names.
-fn leader(answer: &Response) -> Option<String> {
-    if !answer.status().is_redirection() {
+fn redirect_target(response: &Response) -> Option<String> {
+    if !response.status().is_redirection() {
         return None;
     }
-    let location = answer.headers().get("location")?.to_str().ok()?;
+    let location = response.headers().get("location")?.to_str().ok()?;
     let (_, rest) = location.split_once("//")?;
     let authority = rest.split('/').next()?;
     (!authority.is_empty() && !authority.contains('@')).then(|| authority.to_owned())
 }
 
-async fn json(answer: Response, path: &str) -> Result<Value> {
-    let (status, path) = (answer.status(), path.to_owned());
+async fn parse_json_response(response: Response, path: &str) -> Result<Value> {
+    let (status, path) = (response.status(), path.to_owned());
     if status != StatusCode::OK {
-        let said = words(answer).await;
-        return Err(Error::Unanswered { path, status, said });
+        let message = error_body(response).await;
+        return Err(Error::Unanswered {
+            path,
+            status,
+            said: message,
+        });
     }
-    let body = answer.bytes().await?;
+    let body = response.bytes().await?;
     serde_json::from_slice(&body).map_err(|source| Error::NotJson { path, source })
 }
 
@@ -439,10 +452,10 @@ mod tests {
     };
 
     /// A server that answers one request, and what it was asked.
-    fn once(answer: String) -> (String, JoinHandle<String>) {
+    fn serve_once(response: String) -> (String, JoinHandle<String>) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let asked = thread::spawn(move || {
+        let server = thread::spawn(move || {
             let (mut socket, _) = listener.accept().unwrap();
             let (mut request, mut bytes) = (Vec::new(), [0; 4096]);
             while !request.ends_with(b"\r\n\r\n") {
@@ -452,39 +465,42 @@ mod tests {
             }
             let close = "\r\nconnection: close\r\n";
             socket
-                .write_all(answer.replacen("\r\n", close, 1).as_bytes())
+                .write_all(response.replacen("\r\n", close, 1).as_bytes())
                 .unwrap();
             String::from_utf8(request).unwrap()
         });
-        (address, asked)
+        (address, server)
     }
 
     #[tokio::test]
-    async fn a_follower_sends_us_with_our_account_to_the_leader() {
-        let (leader, asked) = once("HTTP/1.1 200 OK\r\n\r\n{\"tasks\":[{}]}".into());
-        let moved = format!("HTTP/1.1 307 Moved\r\nlocation: //{leader}/tasks\r\n\r\n");
-        let (follower, _) = once(moved);
+    async fn redirect_to_leader_is_followed_with_credentials() {
+        let (leader, request) = serve_once("HTTP/1.1 200 OK\r\n\r\n{\"tasks\":[{}]}".into());
+        let redirect = format!("HTTP/1.1 307 Moved\r\nlocation: //{leader}/tasks\r\n\r\n");
+        let (follower, _) = serve_once(redirect);
         let api = Api::new([follower]).unwrap().credentials("me", "secret");
         assert_eq!(api.tasks().await.unwrap().len(), 1);
-        let asked = asked.join().unwrap().to_ascii_lowercase();
-        assert!(asked.contains("authorization: basic "), "{asked}");
+        let request = request.join().unwrap().to_ascii_lowercase();
+        assert!(request.contains("authorization: basic "), "{request}");
         assert!(!format!("{api:?}").contains("secret"));
     }
 
     #[tokio::test]
-    async fn a_refusal_says_who_refuses() {
-        let refusal = || once("HTTP/1.1 401 Who\r\n\r\nwho are you?\n".into()).0;
-        let master = refusal();
+    async fn authentication_error_names_the_server() {
+        let start_rejecting_server =
+            || serve_once("HTTP/1.1 401 Who\r\n\r\nwho are you?\n".into()).0;
+        let master = start_rejecting_server();
         let api = Api::new([&master]).unwrap();
         let error = api.tasks().await.unwrap_err();
-        assert!(error.is_not_admitted());
+        assert!(error.is_unauthorized());
         assert_eq!(
             error.to_string(),
             format!("master {master} asks for an account")
         );
         let api = api.credentials("me", "x");
-        let asked = api.agent(&refusal(), "/flags", &[], PATIENCE).await;
-        let error = asked.unwrap_err().to_string();
+        let result = api
+            .agent(&start_rejecting_server(), "/flags", &[], REQUEST_TIMEOUT)
+            .await;
+        let error = result.unwrap_err().to_string();
         assert!(
             error.ends_with("\"me\" with this secret (who are you?)"),
             "{error}"
@@ -492,19 +508,23 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_knows_a_leader_is_asked_before_the_past_is_told() {
-        let past = || once("HTTP/1.1 200 OK\r\ntepui-stale: true\r\n\r\n{\"tasks\":[]}".into()).0;
-        let (knows, _) = once("HTTP/1.1 200 OK\r\n\r\n{\"tasks\":[{}]}".into());
-        let api = Api::new([past(), knows]).unwrap();
+    async fn current_response_is_preferred_over_stale_one() {
+        let start_stale_master =
+            || serve_once("HTTP/1.1 200 OK\r\ntepui-stale: true\r\n\r\n{\"tasks\":[]}".into()).0;
+        let (current_master, _) = serve_once("HTTP/1.1 200 OK\r\n\r\n{\"tasks\":[{}]}".into());
+        let api = Api::new([start_stale_master(), current_master]).unwrap();
         assert_eq!(api.tasks().await.unwrap().len(), 1);
-        let api = Api::new([past(), "127.0.0.1:1".into()]).unwrap();
-        let answer = api.read("/tasks", &[], "*/*", PATIENCE).await.unwrap();
-        assert!(is_of_the_past(&answer));
+        let api = Api::new([start_stale_master(), "127.0.0.1:1".into()]).unwrap();
+        let response = api
+            .read("/tasks", &[], "*/*", REQUEST_TIMEOUT)
+            .await
+            .unwrap();
+        assert!(is_stale(&response));
     }
 
     #[tokio::test]
-    async fn a_living_master_tells_more_than_a_dead_one() {
-        let (alive, _) = once("HTTP/1.1 503 No\r\n\r\nan election\n".into());
+    async fn error_response_is_preferred_over_connection_error() {
+        let (alive, _) = serve_once("HTTP/1.1 503 No\r\n\r\nan election\n".into());
         // Nobody listens on port 1.
         let api = Api::new([alive.as_str(), "127.0.0.1:1"]).unwrap();
         let error = api.tasks().await.unwrap_err().to_string();

@@ -86,7 +86,7 @@ pub enum Error {
 
 impl Error {
     /// Whether somebody did not admit us: asking again is of no use.
-    pub fn is_not_admitted(&self) -> bool {
+    pub fn is_unauthorized(&self) -> bool {
         matches!(self, Error::NoAccount(_) | Error::WrongAccount { .. })
     }
 }

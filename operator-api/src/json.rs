@@ -7,8 +7,8 @@ use serde_json::Value;
 ///
 /// # Errors
 /// There is none.
-pub fn list(mut answer: Value, key: &str) -> Result<Vec<Value>> {
-    match answer[key].take() {
+pub fn list(mut response: Value, key: &str) -> Result<Vec<Value>> {
+    match response[key].take() {
         Value::Array(items) => Ok(items),
         _ => Err(Error::Missing(key.to_owned())),
     }

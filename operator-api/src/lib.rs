@@ -24,12 +24,12 @@
 //!   agents that the caller names: nobody else can send us, and it, elsewhere.
 //! - Errors say what a cluster did; what a person should do about it is for the program to say.
 
-mod json;
 mod api;
 mod error;
+mod json;
 
-pub use json::{is_terminal, list, text};
-pub use api::{Api, is_of_the_past, taken};
+pub use api::{Api, error_for_status, is_stale};
 pub use error::{Error, Result};
+pub use json::{is_terminal, list, text};
 pub use reqwest::{Response, StatusCode};
 pub use tepui_tls::Client as Tls;

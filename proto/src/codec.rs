@@ -1,6 +1,6 @@
 //! How messages of our gRPC services travel: as protobuf, with small buffers.
 
-use crate::{descriptor::registry, decoded_size};
+use crate::{decoded_size, descriptor::registry};
 use bytes::Buf;
 use std::marker::PhantomData;
 use tonic::{
@@ -11,9 +11,9 @@ use tonic_prost::ProstEncoder;
 
 /// Bytes that a buffer begins with, and grows by at least. Most streams say little, and nothing for
 /// most of the time; the library would give each twice 8 KiB.
-const BEGIN: usize = 256;
+const INITIAL_BUFFER_SIZE: usize = 256;
 /// Encoded bytes that are handed on at once at most, as with the library's own settings.
-const YIELD: usize = 32 * 1024;
+const YIELD_THRESHOLD: usize = 32 * 1024;
 
 /// Encodes `T` and decodes `U`.
 #[derive(Debug, Clone)]
@@ -36,7 +36,7 @@ where
     type Decoder = Copying<U>;
 
     fn encoder(&mut self) -> Self::Encoder {
-        ProstEncoder::new(BufferSettings::new(BEGIN, YIELD))
+        ProstEncoder::new(BufferSettings::new(INITIAL_BUFFER_SIZE, YIELD_THRESHOLD))
     }
 
     fn decoder(&mut self) -> Self::Decoder {
@@ -45,14 +45,14 @@ where
 }
 
 /// What masters and agents are told has to keep to its bounds; what they tell may be large.
-fn check<U: prost::Name>(bytes: &[u8]) -> Result<(), Status> {
-    let is_asked = matches!(U::NAME, "Call" | "AgentMessage" | "CommitRequest");
-    if !is_asked || bytes.len() < decoded_size::HARMLESS {
+fn check_request_size<U: prost::Name>(bytes: &[u8]) -> Result<(), Status> {
+    let is_request = matches!(U::NAME, "Call" | "AgentMessage" | "CommitRequest");
+    if !is_request || bytes.len() < decoded_size::UNCHECKED_LEN {
         return Ok(());
     }
     let message = registry().message(&U::full_name());
-    let checked = message.map_or(Ok(()), |it| decoded_size::check(it, bytes));
-    checked.map_err(|error| Status::invalid_argument(error.to_string()))
+    let result = message.map_or(Ok(()), |it| decoded_size::check(it, bytes));
+    result.map_err(|error| Status::invalid_argument(error.to_string()))
 }
 
 /// Decodes a message as [`Copying`] does, for who has found its bytes himself.
@@ -60,7 +60,7 @@ fn check<U: prost::Name>(bytes: &[u8]) -> Result<(), Status> {
 /// # Errors
 /// They are no such message, or it would take too much memory.
 pub fn decode<U: prost::Message + prost::Name + Default>(bytes: &[u8]) -> Result<U, Status> {
-    check::<U>(bytes)?;
+    check_request_size::<U>(bytes)?;
     // What the library's own decoder answers.
     U::decode(bytes).map_err(|error| Status::internal(error.to_string()))
 }
@@ -78,8 +78,8 @@ impl<U: prost::Message + prost::Name + Default> Decoder for Copying<U> {
         let length = source.remaining();
         // The whole message in one piece, as the library receives it; one that came in several is copied.
         let decoded = match source.chunk() {
-            whole if whole.len() == length => {
-                let decoded = decode(whole);
+            chunk if chunk.len() == length => {
+                let decoded = decode(chunk);
                 source.advance(length);
                 decoded
             }
@@ -89,6 +89,6 @@ impl<U: prost::Message + prost::Name + Default> Decoder for Copying<U> {
     }
 
     fn buffer_settings(&self) -> BufferSettings {
-        BufferSettings::new(BEGIN, YIELD)
+        BufferSettings::new(INITIAL_BUFFER_SIZE, YIELD_THRESHOLD)
     }
 }

@@ -1,7 +1,7 @@
 //! The descriptors of every message, compiled once into tables for the JSON codec and for
 //! the check of required fields.
 
-use crate::{FILE_DESCRIPTOR_SET, scan::WireType, decoded_size};
+use crate::{FILE_DESCRIPTOR_SET, decoded_size, scan::WireType};
 use prost::Message as _;
 use prost_types::{
     DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorSet,
@@ -100,7 +100,7 @@ pub enum Default {
 pub struct Field {
     pub(crate) name: String,
     /// `"name":`
-    pub(crate) key: String,
+    pub(crate) json_key: String,
     pub(crate) number: u32,
     pub(crate) kind: Kind,
     pub(crate) label: Label,
@@ -109,7 +109,7 @@ pub struct Field {
     pub(crate) packed: bool,
     pub(crate) oneof: Option<u16>,
     /// Position among the required fields of its message.
-    pub(crate) required: Option<u8>,
+    pub(crate) required_bit: Option<u8>,
 }
 
 impl Field {
@@ -156,7 +156,7 @@ impl Field {
     }
 
     /// The default that JSON shows when the field is unset: deprecated fields show none.
-    pub(crate) fn shown_default(&self) -> Option<&Default> {
+    pub(crate) fn json_default(&self) -> Option<&Default> {
         self.default.as_ref().filter(|_| !self.deprecated)
     }
 
@@ -167,9 +167,9 @@ impl Field {
 }
 
 /// Field numbers below this are found by index.
-const DENSE: u32 = 64;
+const DENSE_LIMIT: u32 = 64;
 /// Not a field.
-const NONE: u16 = u16::MAX;
+const NO_FIELD: u16 = u16::MAX;
 
 /// One message.
 #[derive(Debug)]
@@ -184,13 +184,13 @@ pub struct Message {
     /// Number to position.
     dense: Vec<u16>,
     /// One bit per required field.
-    pub(crate) required: u64,
+    pub(crate) required_mask: u64,
     /// Whether it, or a message that can be inside of it, has a required field.
-    pub(crate) checked: bool,
+    pub(crate) has_required_fields: bool,
     /// Bytes of a value, without what it points to; rather too many.
-    pub(crate) size: usize,
+    pub(crate) decoded_size: usize,
     /// The largest of any message.
-    pub(crate) largest_part: usize,
+    pub(crate) max_message_size: usize,
 }
 
 impl Message {
@@ -210,29 +210,29 @@ impl Message {
     #[must_use]
     pub fn field(&self, name: &str) -> Option<&Field> {
         self.position_of(name)
-            .map(|at| &self.fields[usize::from(at)])
+            .map(|index| &self.fields[usize::from(index)])
     }
 
     /// Position of the field of that number.
     pub(crate) fn position(&self, number: u32) -> Option<u16> {
-        if number < DENSE {
+        if number < DENSE_LIMIT {
             return self
                 .dense
                 .get(number as usize)
                 .copied()
-                .filter(|at| *at != NONE);
+                .filter(|index| *index != NO_FIELD);
         }
-        let number_at = |at: &u16| self.fields[usize::from(*at)].number;
+        let number_at = |index: &u16| self.fields[usize::from(*index)].number;
         let found = self.by_number.binary_search_by_key(&number, number_at);
-        found.ok().map(|at| self.by_number[at])
+        found.ok().map(|index| self.by_number[index])
     }
 
     /// Position of the field of that name.
     pub(crate) fn position_of(&self, name: &str) -> Option<u16> {
-        let name_at = |at: &u16| self.fields[usize::from(*at)].name.as_str();
+        let name_at = |index: &u16| self.fields[usize::from(*index)].name.as_str();
         let found = self
             .by_name
-            .binary_search_by(|at| name_at(at).cmp(name))
+            .binary_search_by(|index| name_at(index).cmp(name))
             .ok()?;
         Some(self.by_name[found])
     }
@@ -240,18 +240,21 @@ impl Message {
     fn new(name: String, fields: Vec<Field>) -> Self {
         let mut by_name: Vec<u16> = (0..).take(fields.len()).collect();
         let mut by_number = by_name.clone();
-        by_name.sort_by_key(|at| &fields[usize::from(*at)].name);
-        by_number.sort_by_key(|at| fields[usize::from(*at)].number);
-        let small = fields.iter().map(|it| it.number).filter(|it| *it < DENSE);
-        let mut dense = vec![NONE; small.max().map_or(0, |it| it as usize + 1)];
-        for at in &by_number {
-            if let Some(slot) = dense.get_mut(fields[usize::from(*at)].number as usize) {
-                *slot = *at;
+        by_name.sort_by_key(|index| &fields[usize::from(*index)].name);
+        by_number.sort_by_key(|index| fields[usize::from(*index)].number);
+        let dense_numbers = fields
+            .iter()
+            .map(|it| it.number)
+            .filter(|it| *it < DENSE_LIMIT);
+        let mut dense = vec![NO_FIELD; dense_numbers.max().map_or(0, |it| it as usize + 1)];
+        for index in &by_number {
+            if let Some(slot) = dense.get_mut(fields[usize::from(*index)].number as usize) {
+                *slot = *index;
             }
         }
-        let required = fields
+        let required_mask = fields
             .iter()
-            .filter_map(|it| it.required)
+            .filter_map(|it| it.required_bit)
             .fold(0, |mask, bit| mask | 1 << bit);
         Self {
             name,
@@ -259,10 +262,10 @@ impl Message {
             by_name,
             by_number,
             dense,
-            required,
-            checked: required != 0,
-            size: 0,
-            largest_part: 0,
+            required_mask,
+            has_required_fields: required_mask != 0,
+            decoded_size: 0,
+            max_message_size: 0,
         }
     }
 }
@@ -293,27 +296,29 @@ impl Enum {
     /// Name of a number; of several, the one that is declared first.
     #[must_use]
     pub fn name_of(&self, number: i32) -> Option<&str> {
-        let number_at = |at: &u16| self.values[usize::from(*at)].1;
+        let number_at = |index: &u16| self.values[usize::from(*index)].1;
         let found = self.by_number.binary_search_by_key(&number, number_at);
-        let at = usize::from(self.by_number[found.ok()?]);
-        Some(&self.values[at].0)
+        let index = usize::from(self.by_number[found.ok()?]);
+        Some(&self.values[index].0)
     }
 
     /// Number of a name.
     #[must_use]
     pub fn number_of(&self, name: &str) -> Option<i32> {
-        let name_at = |at: &u16| self.values[usize::from(*at)].0.as_str();
-        let found = self.by_name.binary_search_by(|at| name_at(at).cmp(name));
-        let at = usize::from(self.by_name[found.ok()?]);
-        Some(self.values[at].1)
+        let name_at = |index: &u16| self.values[usize::from(*index)].0.as_str();
+        let found = self
+            .by_name
+            .binary_search_by(|index| name_at(index).cmp(name));
+        let index = usize::from(self.by_name[found.ok()?]);
+        Some(self.values[index].1)
     }
 
     fn new(name: String, values: Vec<(String, i32)>) -> Self {
         let mut by_name: Vec<u16> = (0..).take(values.len()).collect();
         let mut by_number = by_name.clone();
-        by_name.sort_by_key(|at| &values[usize::from(*at)].0);
-        by_number.sort_by_key(|at| values[usize::from(*at)].1);
-        by_number.dedup_by_key(|at| values[usize::from(*at)].1);
+        by_name.sort_by_key(|index| &values[usize::from(*index)].0);
+        by_number.sort_by_key(|index| values[usize::from(*index)].1);
+        by_number.dedup_by_key(|index| values[usize::from(*index)].1);
         Self {
             name,
             values,
@@ -386,7 +391,7 @@ impl Registry {
     /// fields for its mask.
     fn compile(encoded: &[u8]) -> Option<Self> {
         let set = FileDescriptorSet::decode(encoded).ok()?;
-        let mut source = Source::default();
+        let mut source = FlatDescriptorSet::default();
         for file in &set.file {
             let syntax = file.syntax();
             let scope = file.package();
@@ -410,16 +415,16 @@ impl Registry {
             let mut fields = Vec::new();
             let mut required = 0..64;
             for field in &message.descriptor.field {
-                let mut field = message.field(field, &names, &enum_names, &source)?;
+                let mut field = message.compile_field(field, &names, &enum_names, &source)?;
                 if field.label == Label::Required {
-                    field.required = Some(required.next()?);
+                    field.required_bit = Some(required.next()?);
                 }
                 fields.push(field);
             }
             messages.push(Message::new(message.name.clone(), fields));
         }
-        mark_checked(&mut messages);
-        decoded_size::measure(&mut messages);
+        propagate_required_fields(&mut messages);
+        decoded_size::compute_struct_sizes(&mut messages);
         let enums = source.enums.into_iter();
         Some(Self {
             messages,
@@ -433,41 +438,41 @@ impl Registry {
 }
 
 /// Spreads `checked` from a message to those that can contain it.
-fn mark_checked(messages: &mut [Message]) {
+fn propagate_required_fields(messages: &mut [Message]) {
     loop {
-        let newly: Vec<usize> = (messages.iter().enumerate())
-            .filter(|(_, message)| !message.checked)
+        let newly_marked: Vec<usize> = (messages.iter().enumerate())
+            .filter(|(_, message)| !message.has_required_fields)
             .filter(|(_, message)| {
                 message.fields.iter().any(|field| match field.kind {
-                    Kind::Message(id) => messages[id.0 as usize].checked,
+                    Kind::Message(id) => messages[id.0 as usize].has_required_fields,
                     _ => false,
                 })
             })
-            .map(|(at, _)| at)
+            .map(|(index, _)| index)
             .collect();
-        if newly.is_empty() {
+        if newly_marked.is_empty() {
             return;
         }
-        for at in newly {
-            messages[at].checked = true;
+        for index in newly_marked {
+            messages[index].has_required_fields = true;
         }
     }
 }
 
 /// The descriptor set, flattened.
 #[derive(Default)]
-struct Source<'a> {
-    messages: Vec<SourceMessage<'a>>,
+struct FlatDescriptorSet<'a> {
+    messages: Vec<FlatMessage<'a>>,
     enums: Vec<(String, Vec<(String, i32)>)>,
 }
 
-struct SourceMessage<'a> {
+struct FlatMessage<'a> {
     name: String,
     descriptor: &'a DescriptorProto,
     proto3: bool,
 }
 
-fn qualified(scope: &str, name: &str) -> String {
+fn qualified_name(scope: &str, name: &str) -> String {
     if scope.is_empty() {
         name.to_owned()
     } else {
@@ -475,9 +480,9 @@ fn qualified(scope: &str, name: &str) -> String {
     }
 }
 
-impl<'a> Source<'a> {
+impl<'a> FlatDescriptorSet<'a> {
     fn add_message(&mut self, scope: &str, syntax: &str, descriptor: &'a DescriptorProto) {
-        let name = qualified(scope, descriptor.name());
+        let name = qualified_name(scope, descriptor.name());
         for nested in &descriptor.nested_type {
             self.add_message(&name, syntax, nested);
         }
@@ -485,7 +490,7 @@ impl<'a> Source<'a> {
             self.add_enum(&name, nested);
         }
         let proto3 = syntax == "proto3";
-        self.messages.push(SourceMessage {
+        self.messages.push(FlatMessage {
             name,
             descriptor,
             proto3,
@@ -495,18 +500,18 @@ impl<'a> Source<'a> {
     fn add_enum(&mut self, scope: &str, descriptor: &EnumDescriptorProto) {
         let values = descriptor.value.iter();
         let values = values.map(|it| (it.name().to_owned(), it.number()));
-        let name = qualified(scope, descriptor.name());
+        let name = qualified_name(scope, descriptor.name());
         self.enums.push((name, values.collect()));
     }
 }
 
-impl SourceMessage<'_> {
-    fn field(
+impl FlatMessage<'_> {
+    fn compile_field(
         &self,
         field: &FieldDescriptorProto,
         names: &HashMap<String, MessageId>,
         enum_names: &HashMap<String, EnumId>,
-        source: &Source<'_>,
+        source: &FlatDescriptorSet<'_>,
     ) -> Option<Field> {
         let type_name = field.type_name().trim_start_matches('.');
         let kind = match field.r#type() {
@@ -545,7 +550,7 @@ impl SourceMessage<'_> {
         };
         let options = field.options.as_ref();
         let packable = label == Label::Repeated && kind.wire_type() != WireType::Bytes;
-        let explicit = options.and_then(|it| it.packed);
+        let explicit_packed = options.and_then(|it| it.packed);
         let default = match &field.default_value {
             Some(text) => Some(parse_default(kind, text)?),
             None => None,
@@ -553,15 +558,15 @@ impl SourceMessage<'_> {
         let oneof = field.oneof_index.filter(|_| !field.proto3_optional());
         Some(Field {
             name: field.name().to_owned(),
-            key: format!("\"{}\":", field.name()),
+            json_key: format!("\"{}\":", field.name()),
             number: u32::try_from(field.number()).ok()?,
             kind,
             label,
             default,
             deprecated: options.is_some_and(|it| it.deprecated()),
-            packed: packable && explicit.unwrap_or(self.proto3),
+            packed: packable && explicit_packed.unwrap_or(self.proto3),
             oneof: oneof.and_then(|it| u16::try_from(it).ok()),
-            required: None,
+            required_bit: None,
         })
     }
 }
@@ -593,10 +598,10 @@ mod tests {
     #[test]
     fn fields_are_found_by_number_and_by_name() {
         for message in registry().messages() {
-            for (at, field) in message.fields.iter().enumerate() {
-                let at = u16::try_from(at).ok();
-                assert_eq!(message.position(field.number), at, "{}", message.name);
-                assert_eq!(message.position_of(&field.name), at, "{}", message.name);
+            for (index, field) in message.fields.iter().enumerate() {
+                let index = u16::try_from(index).ok();
+                assert_eq!(message.position(field.number), index, "{}", message.name);
+                assert_eq!(message.position_of(&field.name), index, "{}", message.name);
             }
             for absent in [0, 62, 63, 64, 5_000] {
                 if message.fields.iter().all(|it| it.number != absent) {
@@ -620,11 +625,14 @@ mod tests {
     }
 
     #[test]
-    fn containers_of_required_fields_are_checked() {
-        let checked = |name: &str| registry().message(name).unwrap().checked;
-        assert!(checked("mesos.v1.FrameworkID"));
-        assert!(checked("mesos.v1.scheduler.Call"));
-        assert!(!checked("mesos.v1.Value.Text") || checked("mesos.v1.Value"));
-        assert!(!checked("google.protobuf.Duration"));
+    fn required_fields_propagate_to_enclosing_messages() {
+        let has_required_fields =
+            |name: &str| registry().message(name).unwrap().has_required_fields;
+        assert!(has_required_fields("mesos.v1.FrameworkID"));
+        assert!(has_required_fields("mesos.v1.scheduler.Call"));
+        assert!(
+            !has_required_fields("mesos.v1.Value.Text") || has_required_fields("mesos.v1.Value")
+        );
+        assert!(!has_required_fields("google.protobuf.Duration"));
     }
 }

@@ -27,9 +27,9 @@ pub const MESSAGES: [&str; 12] = [
 /// The check fails, or there is no corpus.
 pub fn replay(target: &str, check: impl Fn(&[u8])) {
     let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz/corpus");
-    let folder = corpus.join(target);
+    let dir = corpus.join(target);
     let mut count = 0;
-    for entry in fs::read_dir(&folder).expect("the corpus is committed") {
+    for entry in fs::read_dir(&dir).expect("the corpus is committed") {
         let path = entry.expect("readable").path();
         // A panic in the check should say which input it was.
         println!("{}", path.display());
@@ -40,7 +40,7 @@ pub fn replay(target: &str, check: impl Fn(&[u8])) {
 }
 
 /// The first byte chooses the message.
-fn choose(data: &[u8]) -> Option<(&'static str, &[u8])> {
+fn select_message(data: &[u8]) -> Option<(&'static str, &[u8])> {
     let (first, rest) = data.split_first()?;
     let name = MESSAGES[usize::from(*first) % MESSAGES.len()];
     Some((name, rest))
@@ -49,7 +49,7 @@ fn choose(data: &[u8]) -> Option<(&'static str, &[u8])> {
 /// Reads JSON; what is accepted has to be whole, to be writable, and to read back as what
 /// was written.
 pub fn json(data: &[u8]) {
-    let Some((name, text)) = choose(data) else {
+    let Some((name, text)) = select_message(data) else {
         return;
     };
     let Ok(first) = json::decode_wire(name, text) else {
@@ -59,24 +59,24 @@ pub fn json(data: &[u8]) {
     let mut written = String::new();
     json::encode_wire(name, &first, &mut written).expect("what was read can be written");
     let second = json::decode_wire(name, written.as_bytes()).expect("what was written reads");
-    let mut again = String::new();
-    json::encode_wire(name, &second, &mut again).expect("what was read can be written");
-    assert_eq!(written, again);
+    let mut rewritten = String::new();
+    json::encode_wire(name, &second, &mut rewritten).expect("what was read can be written");
+    assert_eq!(written, rewritten);
 }
 
 /// Reads protobuf; what is accepted can be written as JSON that parses.
 pub fn protobuf(data: &[u8]) {
-    let Some((name, bytes)) = choose(data) else {
+    let Some((name, bytes)) = select_message(data) else {
         return;
     };
-    let whole = wire::check(name, bytes).is_ok();
+    let is_valid = wire::check(name, bytes).is_ok();
     let mut written = String::new();
     if json::encode_wire(name, bytes, &mut written).is_ok() {
         let value: serde_json::Value = serde_json::from_str(&written).expect("JSON");
         let tree = json::wire_to_value(name, bytes).expect("as the text");
         assert_eq!(value, tree);
         // Numbers without a name are written but not read; everything else reads back.
-        if whole && let Err(error) = json::decode_wire(name, written.as_bytes()) {
+        if is_valid && let Err(error) = json::decode_wire(name, written.as_bytes()) {
             let text = error.to_string();
             assert!(text.contains("a name of"), "{text}: {written}");
         }
@@ -97,20 +97,20 @@ pub fn recordio(data: &[u8]) {
     let Some((first, stream)) = data.split_first() else {
         return;
     };
-    let whole = records(stream, stream.len().max(1));
-    let pieces = records(stream, usize::from(*first).max(1));
-    assert_eq!(whole, pieces);
+    let whole = decode_records(stream, stream.len().max(1));
+    let chunked = decode_records(stream, usize::from(*first).max(1));
+    assert_eq!(whole, chunked);
     let (records, _) = whole;
     let framed: Vec<u8> = records.iter().flat_map(|it| recordio::encode(it)).collect();
-    let (again, error) = self::records(&framed, 7);
-    assert_eq!((records, None), (again, error));
+    let (reframed, error) = self::decode_records(&framed, 7);
+    assert_eq!((records, None), (reframed, error));
 }
 
-fn records(stream: &[u8], size: usize) -> (Vec<Bytes>, Option<recordio::Error>) {
+fn decode_records(stream: &[u8], chunk_size: usize) -> (Vec<Bytes>, Option<recordio::Error>) {
     let mut decoder = recordio::Decoder::new(1 << 16);
     let mut records = Vec::new();
-    for piece in stream.chunks(size) {
-        decoder.push(piece);
+    for chunk in stream.chunks(chunk_size) {
+        decoder.push(chunk);
         loop {
             match decoder.next_record() {
                 Ok(Some(record)) => records.push(record),

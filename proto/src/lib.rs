@@ -10,16 +10,16 @@
 //!   fields are checked in both, and the error names the first path that is missing.
 
 pub mod codec;
+mod decoded_size;
 pub mod descriptor;
 #[doc(hidden)]
 pub mod fuzzing;
 pub mod json;
 pub mod media;
+pub mod non_utf8;
 mod path;
 pub mod recordio;
 mod scan;
-pub mod non_utf8;
-mod decoded_size;
 pub mod wire;
 
 /// Generated from `proto/`, module for package.

@@ -73,7 +73,7 @@ pub fn accepts(accept: Option<&str>, content: ContentType) -> bool {
             _ if name.eq_ignore_ascii_case(content.as_str()) => 2,
             _ => continue,
         };
-        if best.is_none_or(|(found, _)| found < specificity) {
+        if best.is_none_or(|(best_specificity, _)| best_specificity < specificity) {
             best = Some((specificity, !parts.any(is_zero_quality)));
         }
     }
@@ -93,13 +93,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_content_type_is_compared_exactly() {
-        for it in [
+    fn content_type_is_compared_exactly() {
+        for content_type in [
             ContentType::Json,
             ContentType::Protobuf,
             ContentType::RecordIo,
         ] {
-            assert_eq!(ContentType::from_header(it.as_str()), Some(it));
+            assert_eq!(
+                ContentType::from_header(content_type.as_str()),
+                Some(content_type)
+            );
         }
         for other in [
             "application/json; charset=utf-8",
@@ -113,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn json_comes_first_whatever_the_header_prefers() {
+    fn json_is_preferred_regardless_of_quality() {
         for header in [
             None,
             Some("*/*"),
@@ -128,20 +131,20 @@ mod tests {
     }
 
     #[test]
-    fn protobuf_when_json_is_not_allowed() {
+    fn protobuf_is_chosen_if_json_is_not_accepted() {
         for header in [
             "application/x-protobuf",
             "application/x-protobuf;q=0.2, application/json;q=0",
             "*/*, application/json;q=0.000",
             "application/json; charset=utf-8 ; q = 0,application/*",
         ] {
-            let found = negotiate(Some(header));
-            assert_eq!(found, Ok(ContentType::Protobuf), "{header}");
+            let negotiated = negotiate(Some(header));
+            assert_eq!(negotiated, Ok(ContentType::Protobuf), "{header}");
         }
     }
 
     #[test]
-    fn nothing_acceptable_is_an_error() {
+    fn unsupported_accept_header_is_rejected() {
         for header in ["text/html", "", "application/recordio", "*/*;q=0", "text/*"] {
             assert_eq!(negotiate(Some(header)), Err(NotAcceptable), "{header}");
         }

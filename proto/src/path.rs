@@ -2,7 +2,7 @@
 //! nothing is paid for when there is no error.
 
 /// Puts the name of a field in front of `path`.
-pub(crate) fn in_field(path: &mut String, field: &str) {
+pub(crate) fn prepend_field(path: &mut String, field: &str) {
     if !path.is_empty() && !path.starts_with('[') {
         path.insert(0, '.');
     }
@@ -10,13 +10,13 @@ pub(crate) fn in_field(path: &mut String, field: &str) {
 }
 
 /// Puts the index of an element in front of `path`.
-pub(crate) fn in_index(path: &mut String, index: usize) {
-    in_field(path, &format!("[{index}]"));
+pub(crate) fn prepend_index(path: &mut String, index: usize) {
+    prepend_field(path, &format!("[{index}]"));
 }
 
 /// Puts the key of a map's entry in front of `path`.
-pub(crate) fn in_key(path: &mut String, key: &str) {
-    in_field(path, &format!("[{key:?}]"));
+pub(crate) fn prepend_key(path: &mut String, key: &str) {
+    prepend_field(path, &format!("[{key:?}]"));
 }
 
 #[cfg(test)]
@@ -24,13 +24,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn segments_join_as_they_are_written() {
+    fn segments_are_joined_with_dots_and_brackets() {
         let mut path = String::new();
-        in_field(&mut path, "value");
-        in_key(&mut path, "cpus");
-        in_field(&mut path, "limits");
-        in_index(&mut path, 1);
-        in_field(&mut path, "tasks");
+        prepend_field(&mut path, "value");
+        prepend_key(&mut path, "cpus");
+        prepend_field(&mut path, "limits");
+        prepend_index(&mut path, 1);
+        prepend_field(&mut path, "tasks");
         assert_eq!(path, "tasks[1].limits[\"cpus\"].value");
     }
 }

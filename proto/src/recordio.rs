@@ -55,20 +55,20 @@ pub fn encode(payload: &[u8]) -> Bytes {
 pub struct Decoder {
     buffer: BytesMut,
     /// Length of the record being collected; `None` while its header is.
-    due: Option<usize>,
-    maximum: usize,
-    failed: Option<Error>,
+    pending_len: Option<usize>,
+    max_len: usize,
+    error: Option<Error>,
 }
 
 impl Decoder {
     /// A decoder that refuses records longer than `maximum` bytes.
     #[must_use]
-    pub fn new(maximum: usize) -> Self {
+    pub fn new(max_len: usize) -> Self {
         Self {
             buffer: BytesMut::new(),
-            due: None,
-            maximum,
-            failed: None,
+            pending_len: None,
+            max_len,
+            error: None,
         }
     }
 
@@ -76,7 +76,7 @@ impl Decoder {
     /// it answers `None` before pushing more: what is buffered is then never more than
     /// one record and one piece.
     pub fn push(&mut self, chunk: &[u8]) {
-        if self.failed.is_none() {
+        if self.error.is_none() {
             self.buffer.extend_from_slice(chunk);
         }
     }
@@ -86,11 +86,11 @@ impl Decoder {
     /// # Errors
     /// When the stream is not RecordIO or a record is too long; from then on always.
     pub fn next_record(&mut self) -> Result<Option<Bytes>, Error> {
-        if let Some(error) = &self.failed {
+        if let Some(error) = &self.error {
             return Err(error.clone());
         }
         self.advance().inspect_err(|error| {
-            self.failed = Some(error.clone());
+            self.error = Some(error.clone());
             self.buffer = BytesMut::new();
         })
     }
@@ -98,42 +98,42 @@ impl Decoder {
     /// Whether the stream may end here: no record has begun.
     #[must_use]
     pub fn is_between_records(&self) -> bool {
-        self.due.is_none() && self.buffer.is_empty() && self.failed.is_none()
+        self.pending_len.is_none() && self.buffer.is_empty() && self.error.is_none()
     }
 
     fn advance(&mut self) -> Result<Option<Bytes>, Error> {
-        let due = match self.due {
-            Some(due) => due,
-            None => match self.header()? {
-                Some(due) => due,
+        let record_len = match self.pending_len {
+            Some(record_len) => record_len,
+            None => match self.parse_header()? {
+                Some(record_len) => record_len,
                 None => return Ok(None),
             },
         };
-        if self.buffer.len() < due {
-            self.due = Some(due);
+        if self.buffer.len() < record_len {
+            self.pending_len = Some(record_len);
             return Ok(None);
         }
-        self.due = None;
-        Ok(Some(self.buffer.split_to(due).freeze()))
+        self.pending_len = None;
+        Ok(Some(self.buffer.split_to(record_len).freeze()))
     }
 
     /// Takes a whole header off the buffer.
-    fn header(&mut self) -> Result<Option<usize>, Error> {
+    fn parse_header(&mut self) -> Result<Option<usize>, Error> {
         let mut length: u64 = 0;
-        for (at, &byte) in self.buffer.iter().enumerate() {
+        for (index, &byte) in self.buffer.iter().enumerate() {
             match byte {
-                b'\n' if at == 0 => return Err(Error::Empty),
+                b'\n' if index == 0 => return Err(Error::Empty),
                 b'\n' => {
                     let short = usize::try_from(length).ok();
-                    let due = short.filter(|it| *it <= self.maximum);
-                    let due = due.ok_or(Error::TooLong {
+                    let record_len = short.filter(|it| *it <= self.max_len);
+                    let record_len = record_len.ok_or(Error::TooLong {
                         length,
-                        maximum: self.maximum,
+                        maximum: self.max_len,
                     })?;
-                    let _ = self.buffer.split_to(at + 1);
-                    return Ok(Some(due));
+                    let _ = self.buffer.split_to(index + 1);
+                    return Ok(Some(record_len));
                 }
-                _ if at == MAX_DIGITS => return Err(Error::TooManyDigits),
+                _ if index == MAX_DIGITS => return Err(Error::TooManyDigits),
                 // Saturated is too long, whatever the maximum.
                 b'0'..=b'9' => {
                     length = length
@@ -151,7 +151,7 @@ impl Decoder {
 mod tests {
     use super::*;
 
-    fn all(input: &[u8], maximum: usize) -> Result<Vec<Bytes>, Error> {
+    fn decode_all(input: &[u8], maximum: usize) -> Result<Vec<Bytes>, Error> {
         let mut decoder = Decoder::new(maximum);
         decoder.push(input);
         let mut records = Vec::new();
@@ -162,34 +162,34 @@ mod tests {
     }
 
     #[test]
-    fn a_record_is_length_newline_payload() {
+    fn record_is_length_newline_payload() {
         assert_eq!(&encode(b"abc")[..], b"3\nabc");
         assert_eq!(&encode(b"")[..], b"0\n");
     }
 
     #[test]
-    fn records_follow_each_other() {
-        let records = all(b"2\nab0\n1\n\n", 10).unwrap();
+    fn decodes_consecutive_records() {
+        let records = decode_all(b"2\nab0\n1\n\n", 10).unwrap();
         assert_eq!(records, [&b"ab"[..], b"", b"\n"]);
     }
 
     #[test]
-    fn what_is_not_a_length_is_refused() {
-        assert_eq!(all(b"-1\n", 10), Err(Error::NotADigit(b'-')));
-        assert_eq!(all(b" 1\n", 10), Err(Error::NotADigit(b' ')));
-        assert_eq!(all(b"{}", 10), Err(Error::NotADigit(b'{')));
-        assert_eq!(all(b"\n", 10), Err(Error::Empty));
-        assert_eq!(all(&[b'1'; 21], 10), Err(Error::TooManyDigits));
+    fn invalid_length_is_rejected() {
+        assert_eq!(decode_all(b"-1\n", 10), Err(Error::NotADigit(b'-')));
+        assert_eq!(decode_all(b" 1\n", 10), Err(Error::NotADigit(b' ')));
+        assert_eq!(decode_all(b"{}", 10), Err(Error::NotADigit(b'{')));
+        assert_eq!(decode_all(b"\n", 10), Err(Error::Empty));
+        assert_eq!(decode_all(&[b'1'; 21], 10), Err(Error::TooManyDigits));
         let (length, maximum) = (u64::MAX, usize::MAX - 1);
-        let refused = Err(Error::TooLong { length, maximum });
-        assert_eq!(all(b"99999999999999999999\n", maximum), refused);
+        let rejected = Err(Error::TooLong { length, maximum });
+        assert_eq!(decode_all(b"99999999999999999999\n", maximum), rejected);
         let (length, maximum) = (11, 10);
-        let refused = Err(Error::TooLong { length, maximum });
-        assert_eq!(all(b"11\n", maximum), refused);
+        let rejected = Err(Error::TooLong { length, maximum });
+        assert_eq!(decode_all(b"11\n", maximum), rejected);
     }
 
     #[test]
-    fn an_error_is_for_ever() {
+    fn errors_are_permanent() {
         let mut decoder = Decoder::new(10);
         decoder.push(b"x");
         assert!(decoder.next_record().is_err());
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn an_end_inside_a_record_can_be_told() {
+    fn detects_end_of_stream_inside_a_record() {
         let mut decoder = Decoder::new(10);
         assert!(decoder.is_between_records());
         decoder.push(b"2");

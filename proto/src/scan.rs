@@ -7,7 +7,7 @@ use crate::descriptor::{Field, Kind, Message};
 pub(crate) const MAX_DEPTH: usize = 100;
 
 /// Bytes of a sub-message that comes in several parts: each level has a copy.
-pub(crate) const MAX_MERGED: usize = 1 << 20;
+pub(crate) const MAX_MERGED_BYTES: usize = 1 << 20;
 
 /// Why bytes are not protobuf.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -32,7 +32,7 @@ pub enum Malformed {
     Utf8,
     /// Parts of one message that come apart are put together in a copy.
     #[error(
-        "a field that can be there once comes in several parts, of more than {MAX_MERGED} bytes"
+        "a field that can be there once comes in several parts, of more than {MAX_MERGED_BYTES} bytes"
     )]
     Parts,
     /// Nesting beyond what is read.
@@ -57,7 +57,7 @@ pub enum Raw<'a> {
 
 impl<'a> Raw<'a> {
     /// Whether `kind` is written like this, packed or not.
-    fn fits(self, kind: Kind) -> bool {
+    fn matches_kind(self, kind: Kind) -> bool {
         matches!(
             (self, kind.wire_type()),
             (Self::Varint(_), WireType::Varint)
@@ -114,24 +114,24 @@ impl<'a> Records<'a> {
     }
 
     #[inline]
-    fn varint(&mut self) -> Result<u64, Malformed> {
+    fn read_varint(&mut self) -> Result<u64, Malformed> {
         if let [byte @ ..0x80, rest @ ..] = self.rest {
             self.rest = rest;
             return Ok(u64::from(*byte));
         }
-        self.long_varint()
+        self.read_long_varint()
     }
 
-    fn long_varint(&mut self) -> Result<u64, Malformed> {
+    fn read_long_varint(&mut self) -> Result<u64, Malformed> {
         let mut value = 0;
-        for (at, byte) in self.rest.iter().take(10).enumerate() {
+        for (index, byte) in self.rest.iter().take(10).enumerate() {
             // The tenth byte carries the 64th bit and nothing else.
-            if at == 9 && *byte > 1 {
+            if index == 9 && *byte > 1 {
                 return Err(Malformed::Varint);
             }
-            value |= u64::from(byte & 0x7f) << (7 * at);
+            value |= u64::from(byte & 0x7f) << (7 * index);
             if *byte < 0x80 {
-                self.rest = &self.rest[at + 1..];
+                self.rest = &self.rest[index + 1..];
                 return Ok(value);
             }
         }
@@ -143,7 +143,7 @@ impl<'a> Records<'a> {
     }
 
     #[inline]
-    fn take(&mut self, count: u64) -> Result<&'a [u8], Malformed> {
+    fn read_bytes(&mut self, count: u64) -> Result<&'a [u8], Malformed> {
         let count = usize::try_from(count).map_err(|_| Malformed::Truncated)?;
         let (taken, rest) = self
             .rest
@@ -153,15 +153,15 @@ impl<'a> Records<'a> {
         Ok(taken)
     }
 
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], Malformed> {
+    fn read_array<const N: usize>(&mut self) -> Result<[u8; N], Malformed> {
         let (taken, rest) = self.rest.split_first_chunk().ok_or(Malformed::Truncated)?;
         self.rest = rest;
         Ok(*taken)
     }
 
     #[inline]
-    fn key(&mut self) -> Result<(u32, u8), Malformed> {
-        let key = u32::try_from(self.varint()?).map_err(|_| Malformed::Key)?;
+    fn read_key(&mut self) -> Result<(u32, u8), Malformed> {
+        let key = u32::try_from(self.read_varint()?).map_err(|_| Malformed::Key)?;
         match key >> 3 {
             0 => Err(Malformed::Key),
             number => Ok((number, (key & 7) as u8)),
@@ -169,19 +169,19 @@ impl<'a> Records<'a> {
     }
 
     #[inline]
-    fn value(&mut self, number: u32, wire_type: u8) -> Result<Raw<'a>, Malformed> {
+    fn read_value(&mut self, number: u32, wire_type: u8) -> Result<Raw<'a>, Malformed> {
         Ok(match wire_type {
-            0 => Raw::Varint(self.varint()?),
-            1 => Raw::Fixed64(u64::from_le_bytes(self.array()?)),
+            0 => Raw::Varint(self.read_varint()?),
+            1 => Raw::Fixed64(u64::from_le_bytes(self.read_array()?)),
             2 => {
-                let length = self.varint()?;
-                Raw::Bytes(self.take(length)?)
+                let length = self.read_varint()?;
+                Raw::Bytes(self.read_bytes(length)?)
             }
             3 => {
                 self.skip_group(number)?;
                 Raw::Group
             }
-            5 => Raw::Fixed32(u32::from_le_bytes(self.array()?)),
+            5 => Raw::Fixed32(u32::from_le_bytes(self.read_array()?)),
             4 => return Err(Malformed::Group),
             _ => return Err(Malformed::Key),
         })
@@ -189,16 +189,16 @@ impl<'a> Records<'a> {
 
     /// Skips to behind the end of the group `number`, without recursion.
     fn skip_group(&mut self, number: u32) -> Result<(), Malformed> {
-        let mut open = vec![number];
-        while let Some(&innermost) = open.last() {
-            match self.key()? {
-                (number, 3) if open.len() < MAX_DEPTH => open.push(number),
+        let mut open_groups = vec![number];
+        while let Some(&innermost) = open_groups.last() {
+            match self.read_key()? {
+                (number, 3) if open_groups.len() < MAX_DEPTH => open_groups.push(number),
                 (_, 3) => return Err(Malformed::Depth),
                 (number, 4) if number == innermost => {
-                    open.pop();
+                    open_groups.pop();
                 }
                 (number, wire_type) => {
-                    self.value(number, wire_type)?;
+                    self.read_value(number, wire_type)?;
                 }
             }
         }
@@ -206,8 +206,8 @@ impl<'a> Records<'a> {
     }
 
     /// The elements of a packed field.
-    fn element(&mut self, wire_type: WireType) -> Result<Raw<'a>, Malformed> {
-        self.value(0, wire_type as u8)
+    fn read_packed_element(&mut self, wire_type: WireType) -> Result<Raw<'a>, Malformed> {
+        self.read_value(0, wire_type as u8)
     }
 }
 
@@ -220,8 +220,8 @@ impl<'a> Iterator for Records<'a> {
             return None;
         }
         let record = self
-            .key()
-            .and_then(|(number, wire_type)| Ok((number, self.value(number, wire_type)?)));
+            .read_key()
+            .and_then(|(number, wire_type)| Ok((number, self.read_value(number, wire_type)?)));
         if record.is_err() {
             self.rest = &[];
         }
@@ -231,7 +231,7 @@ impl<'a> Iterator for Records<'a> {
 
 /// One record of a message whose field is known.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Span<'a> {
+pub(crate) struct FieldRecord<'a> {
     /// Position in the declaration of the message.
     pub(crate) field: u16,
     pub(crate) raw: Raw<'a>,
@@ -242,14 +242,14 @@ pub(crate) struct Span<'a> {
 /// the last member of each oneof. Unknown fields are left out.
 ///
 /// The vector is a stack: what was on it stays, the caller truncates it afterwards.
-pub(crate) fn collect<'a>(
+pub(crate) fn collect_records<'a>(
     message: &Message,
     bytes: &'a [u8],
-    spans: &mut Vec<Span<'a>>,
+    records: &mut Vec<FieldRecord<'a>>,
 ) -> Result<(), (Option<u16>, Malformed)> {
-    let base = spans.len();
+    let base = records.len();
     let mut sorted = true;
-    let mut members = 0;
+    let mut oneof_members = 0;
     let mut previous = 0;
     for record in Records::new(bytes) {
         let (number, raw) = record.map_err(|cause| (None, cause))?;
@@ -257,20 +257,20 @@ pub(crate) fn collect<'a>(
             continue;
         };
         let field = &message.fields[usize::from(index)];
-        if raw.fits(field.kind) {
-            spans.push(Span { field: index, raw });
+        if raw.matches_kind(field.kind) {
+            records.push(FieldRecord { field: index, raw });
         } else {
-            unpack(field, index, raw, spans).map_err(|cause| (Some(index), cause))?;
+            unpack(field, index, raw, records).map_err(|cause| (Some(index), cause))?;
         }
         sorted &= previous <= index;
         previous = index;
-        members += usize::from(field.oneof.is_some());
+        oneof_members += usize::from(field.oneof.is_some());
     }
-    if members > 1 {
-        drop_replaced(message, base, spans);
+    if oneof_members > 1 {
+        drop_replaced_oneof_members(message, base, records);
     }
     if !sorted {
-        spans[base..].sort_by_key(|span| span.field);
+        records[base..].sort_by_key(|span| span.field);
     }
     Ok(())
 }
@@ -280,7 +280,7 @@ fn unpack<'a>(
     field: &Field,
     index: u16,
     raw: Raw<'a>,
-    spans: &mut Vec<Span<'a>>,
+    records: &mut Vec<FieldRecord<'a>>,
 ) -> Result<(), Malformed> {
     let Raw::Bytes(bytes) = raw else {
         return Err(Malformed::WireType);
@@ -290,49 +290,49 @@ fn unpack<'a>(
     }
     let mut elements = Records::new(bytes);
     while !elements.rest.is_empty() {
-        let raw = elements.element(field.kind.wire_type())?;
-        spans.push(Span { field: index, raw });
+        let raw = elements.read_packed_element(field.kind.wire_type())?;
+        records.push(FieldRecord { field: index, raw });
     }
     Ok(())
 }
 
 /// A later member of a oneof unsets an earlier one.
-fn drop_replaced(message: &Message, base: usize, spans: &mut Vec<Span<'_>>) {
-    struct Group {
+fn drop_replaced_oneof_members(message: &Message, base: usize, records: &mut Vec<FieldRecord<'_>>) {
+    struct OneofState {
         oneof: u16,
         member: u16,
         /// Another member was met: everything before it is unset.
-        closed: bool,
+        is_superseded: bool,
     }
-    let mut groups: Vec<Group> = Vec::new();
+    let mut oneofs: Vec<OneofState> = Vec::new();
     // What is below belongs to others, and may be much.
-    let mut own = spans.split_off(base);
-    let mut keep = vec![true; own.len()];
-    for (at, span) in own.iter().enumerate().rev() {
-        let Some(oneof) = message.fields[usize::from(span.field)].oneof else {
+    let mut message_records = records.split_off(base);
+    let mut keep = vec![true; message_records.len()];
+    for (index, record) in message_records.iter().enumerate().rev() {
+        let Some(oneof) = message.fields[usize::from(record.field)].oneof else {
             continue;
         };
-        match groups.iter_mut().find(|group| group.oneof == oneof) {
-            None => groups.push(Group {
+        match oneofs.iter_mut().find(|state| state.oneof == oneof) {
+            None => oneofs.push(OneofState {
                 oneof,
-                member: span.field,
-                closed: false,
+                member: record.field,
+                is_superseded: false,
             }),
-            Some(group) => {
-                group.closed |= group.member != span.field;
-                keep[at] = !group.closed;
+            Some(state) => {
+                state.is_superseded |= state.member != record.field;
+                keep[index] = !state.is_superseded;
             }
         }
     }
     let mut keep = keep.into_iter();
-    own.retain(|_| keep.next().unwrap_or(true));
-    spans.append(&mut own);
+    message_records.retain(|_| keep.next().unwrap_or(true));
+    records.append(&mut message_records);
 }
 
 /// The payload of a singular message field: one record as it is, several put behind each
 /// other, which is how protobuf merges them.
-pub(crate) fn merge(spans: &[Span<'_>]) -> Vec<u8> {
-    let parts: Vec<&[u8]> = spans.iter().map(|span| span.raw.bytes()).collect();
+pub(crate) fn merge_parts(records: &[FieldRecord<'_>]) -> Vec<u8> {
+    let parts: Vec<&[u8]> = records.iter().map(|record| record.raw.bytes()).collect();
     parts.concat()
 }
 
@@ -341,24 +341,24 @@ mod tests {
     use super::*;
     use crate::descriptor::registry;
 
-    fn values(message: &str, bytes: &[u8]) -> Result<Vec<(String, u64)>, Malformed> {
+    fn decode_values(message: &str, bytes: &[u8]) -> Result<Vec<(String, u64)>, Malformed> {
         let message = registry().message(message).unwrap();
-        let mut spans = Vec::new();
-        collect(message, bytes, &mut spans).map_err(|(_, cause)| cause)?;
-        let name = |span: &Span<'_>| message.fields[usize::from(span.field)].name.clone();
-        Ok(spans.iter().map(|it| (name(it), it.raw.bits())).collect())
+        let mut records = Vec::new();
+        collect_records(message, bytes, &mut records).map_err(|(_, cause)| cause)?;
+        let name = |span: &FieldRecord<'_>| message.fields[usize::from(span.field)].name.clone();
+        Ok(records.iter().map(|it| (name(it), it.raw.bits())).collect())
     }
 
     #[test]
-    fn records_come_in_the_order_of_the_declaration() {
+    fn records_are_sorted_by_declaration_order() {
         // Value.Range { begin = 1; end = 2 }, an unknown field 9 and a group 3 between.
         let bytes = [0x10, 7, 0x48, 1, 0x1b, 0x08, 1, 0x1c, 0x08, 5];
-        let found = values("mesos.v1.Value.Range", &bytes).unwrap();
+        let found = decode_values("mesos.v1.Value.Range", &bytes).unwrap();
         assert_eq!(found, [("begin".to_owned(), 5), ("end".to_owned(), 7)]);
     }
 
     #[test]
-    fn what_is_not_protobuf_is_refused() {
+    fn malformed_protobuf_is_rejected() {
         let cases: [(&[u8], Malformed); 10] = [
             (&[0x08], Malformed::Truncated),
             (&[0x08, 0x80], Malformed::Truncated),
@@ -373,38 +373,38 @@ mod tests {
         ];
         for (bytes, cause) in cases {
             assert_eq!(
-                values("mesos.v1.Value.Range", bytes),
+                decode_values("mesos.v1.Value.Range", bytes),
                 Err(cause),
                 "{bytes:?}"
             );
         }
         let long = [&[0x08][..], &[0xff; 9], &[0x02]].concat();
         let cause = Err(Malformed::Varint);
-        assert_eq!(values("mesos.v1.Value.Range", &long), cause);
+        assert_eq!(decode_values("mesos.v1.Value.Range", &long), cause);
         let deep = vec![0x1b; 100_000];
         let cause = Err(Malformed::Depth);
-        assert_eq!(values("mesos.v1.Value.Range", &deep), cause);
+        assert_eq!(decode_values("mesos.v1.Value.Range", &deep), cause);
     }
 
     #[test]
-    fn the_largest_varint_is_read() {
+    fn reads_largest_varint() {
         let bytes = [&[0x08][..], &[0xff; 9], &[0x01]].concat();
-        let found = values("mesos.v1.Value.Range", &bytes).unwrap();
+        let found = decode_values("mesos.v1.Value.Range", &bytes).unwrap();
         assert_eq!(found, [("begin".to_owned(), u64::MAX)]);
     }
 
     #[test]
-    fn the_last_member_of_a_oneof_stays() {
+    fn last_oneof_member_wins() {
         let message = registry()
             .message("mesos.v1.scheduler.AttributeConstraint.Predicate")
             .unwrap();
-        let member = |at: usize| &message.fields[at];
-        let key = |at: usize| u8::try_from(member(at).number << 3 | 2).unwrap();
+        let member = |index: usize| &message.fields[index];
+        let key = |index: usize| u8::try_from(member(index).number << 3 | 2).unwrap();
         assert_eq!(member(0).oneof, member(1).oneof);
         let bytes = [key(0), 0, key(1), 0, key(0), 0, key(0), 0];
-        let mut spans = Vec::new();
-        collect(message, &bytes, &mut spans).unwrap();
-        let found: Vec<u16> = spans.iter().map(|span| span.field).collect();
+        let mut records = Vec::new();
+        collect_records(message, &bytes, &mut records).unwrap();
+        let found: Vec<u16> = records.iter().map(|span| span.field).collect();
         assert_eq!(found, [0, 0]);
     }
 }

@@ -3,10 +3,10 @@
 
 pub use crate::scan::Malformed;
 use crate::{
+    decoded_size,
     descriptor::{Field, Kind, Label, Message as Descriptor, registry},
     path,
-    scan::{self, MAX_DEPTH, Raw, Records, Span},
-    decoded_size,
+    scan::{self, FieldRecord, MAX_DEPTH, Raw, Records},
 };
 use bytes::{Buf, Bytes};
 use prost::{Message, Name};
@@ -21,7 +21,7 @@ pub enum Error {
         path: String,
     },
     /// Not protobuf, or of another message.
-    #[error("not protobuf{}: {cause}", At(path))]
+    #[error("not protobuf{}: {cause}", AtPath(path))]
     Malformed {
         /// Where, as far as it could be told.
         path: String,
@@ -46,9 +46,9 @@ pub enum Error {
     UnknownMessage(String),
 }
 
-struct At<'a>(&'a str);
+struct AtPath<'a>(&'a str);
 
-impl std::fmt::Display for At<'_> {
+impl std::fmt::Display for AtPath<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         if self.0.is_empty() {
             return Ok(());
@@ -67,7 +67,7 @@ impl Error {
     }
 
     /// Puts a segment in front of the path.
-    pub(crate) fn within(mut self, segment: impl FnOnce(&mut String)) -> Self {
+    pub(crate) fn prepend_path(mut self, segment: impl FnOnce(&mut String)) -> Self {
         if let Self::Missing { path } | Self::Malformed { path, .. } = &mut self {
             segment(path);
         }
@@ -98,7 +98,7 @@ pub fn check(name: &str, bytes: &[u8]) -> Result<(), Error> {
         .message(name)
         .ok_or_else(|| Error::UnknownMessage(name.to_owned()))?;
     decoded_size::check(message, bytes)?;
-    if !message.checked {
+    if !message.has_required_fields {
         return Ok(());
     }
     check_message(message, bytes, MAX_DEPTH, &mut Vec::with_capacity(32))
@@ -108,9 +108,9 @@ pub fn check(name: &str, bytes: &[u8]) -> Result<(), Error> {
 ///
 /// # Errors
 /// [`Error::Large`].
-pub fn check_weight<M: Name>(bytes: &[u8]) -> Result<(), Error> {
+pub fn check_decoded_size<M: Name>(bytes: &[u8]) -> Result<(), Error> {
     let message = registry().message(&M::full_name());
-    message.map_or(Ok(()), |it| decoded_size::check_long(it, bytes))
+    message.map_or(Ok(()), |it| decoded_size::check_large(it, bytes))
 }
 
 /// `depth` is how many levels more may follow.
@@ -118,35 +118,35 @@ fn check_message<'a>(
     message: &Descriptor,
     bytes: &'a [u8],
     depth: usize,
-    stack: &mut Vec<Span<'a>>,
+    stack: &mut Vec<FieldRecord<'a>>,
 ) -> Result<(), Error> {
     let base = stack.len();
-    scan::collect(message, bytes, stack)
-        .map_err(|(at, cause)| Error::malformed(message, at, cause))?;
+    scan::collect_records(message, bytes, stack)
+        .map_err(|(cursor, cause)| Error::malformed(message, cursor, cause))?;
     let end = stack.len();
-    let mut missing = message.required;
-    let mut at = base;
-    while at < end {
-        let index = stack[at].field;
-        let start = at;
-        while at < end && stack[at].field == index {
-            at += 1;
+    let mut missing = message.required_mask;
+    let mut cursor = base;
+    while cursor < end {
+        let index = stack[cursor].field;
+        let start = cursor;
+        while cursor < end && stack[cursor].field == index {
+            cursor += 1;
         }
         let field = &message.fields[usize::from(index)];
-        let last = stack[at - 1].raw;
-        if let Some(bit) = field.required
-            && is_known(field, last)
+        let last = stack[cursor - 1].raw;
+        if let Some(bit) = field.required_bit
+            && is_known_value(field, last)
         {
             missing &= !(1 << bit);
         }
-        check_field(field, start..at, depth, stack)
-            .map_err(|error| error.within(|it| path::in_field(it, &field.name)))?;
+        check_field(field, start..cursor, depth, stack)
+            .map_err(|error| error.prepend_path(|it| path::prepend_field(it, &field.name)))?;
     }
     stack.truncate(base);
     if missing == 0 {
         return Ok(());
     }
-    let is_missing = |it: &&Field| it.required.is_some_and(|bit| missing & 1 << bit != 0);
+    let is_missing = |it: &&Field| it.required_bit.is_some_and(|bit| missing & 1 << bit != 0);
     let first = message.fields.iter().find(is_missing);
     Err(Error::Missing {
         path: first.map_or_else(String::new, |field| field.name.clone()),
@@ -156,41 +156,43 @@ fn check_message<'a>(
 /// Checks the sub-messages of one field.
 fn check_field<'a>(
     field: &Field,
-    spans: std::ops::Range<usize>,
+    range: std::ops::Range<usize>,
     depth: usize,
-    stack: &mut Vec<Span<'a>>,
+    stack: &mut Vec<FieldRecord<'a>>,
 ) -> Result<(), Error> {
     let Kind::Message(id) = field.kind else {
         return Ok(());
     };
     let message = registry().message_at(id);
-    if !message.checked {
+    if !message.has_required_fields {
         return Ok(());
     }
     let depth = depth.checked_sub(1).ok_or(Error::Malformed {
         path: String::new(),
         cause: Malformed::Depth,
     })?;
-    if !field.is_repeated() && spans.len() > 1 {
-        let parts = &stack[spans];
-        if parts.iter().map(|it| it.raw.bytes().len()).sum::<usize>() > scan::MAX_MERGED {
+    if !field.is_repeated() && range.len() > 1 {
+        let parts = &stack[range];
+        if parts.iter().map(|it| it.raw.bytes().len()).sum::<usize>() > scan::MAX_MERGED_BYTES {
             return Err(Error::Malformed {
                 path: String::new(),
                 cause: Malformed::Parts,
             });
         }
-        let merged = scan::merge(parts);
+        let merged = scan::merge_parts(parts);
         return check_message(message, &merged, depth, &mut Vec::new());
     }
-    for (index, at) in spans.enumerate() {
-        let bytes = stack[at].raw.bytes();
-        let checked = check_message(message, bytes, depth, stack);
+    for (index, record_index) in range.enumerate() {
+        let bytes = stack[record_index].raw.bytes();
+        let result = check_message(message, bytes, depth, stack);
         match field.label {
-            Label::Optional | Label::Required => checked?,
-            Label::Repeated => checked.map_err(|it| it.within(|it| path::in_index(it, index)))?,
-            Label::Map => checked
+            Label::Optional | Label::Required => result?,
+            Label::Repeated => {
+                result.map_err(|it| it.prepend_path(|it| path::prepend_index(it, index)))?
+            }
+            Label::Map => result
                 .and_then(|()| check_absent_value(message, bytes))
-                .map_err(|it| it.within(|it| path::in_index(it, index)))?,
+                .map_err(|it| it.prepend_path(|it| path::prepend_index(it, index)))?,
         }
     }
     Ok(())
@@ -201,7 +203,7 @@ fn check_absent_value(entry: &Descriptor, bytes: &[u8]) -> Result<(), Error> {
     match entry.fields.as_slice() {
         [_, value] if fields(bytes, value.number).next().is_none() => match value.kind {
             Kind::Message(id) => check_message(registry().message_at(id), &[], 0, &mut Vec::new())
-                .map_err(|error| error.within(|it| path::in_field(it, &value.name))),
+                .map_err(|error| error.prepend_path(|it| path::prepend_field(it, &value.name))),
             _ => Ok(()),
         },
         _ => Ok(()),
@@ -213,7 +215,7 @@ fn check_absent_value(entry: &Descriptor, bytes: &[u8]) -> Result<(), Error> {
     clippy::cast_possible_truncation,
     reason = "protobuf cuts them off alike"
 )]
-fn is_known(field: &Field, raw: Raw<'_>) -> bool {
+fn is_known_value(field: &Field, raw: Raw<'_>) -> bool {
     match field.kind {
         Kind::Enum(id) => registry().enum_at(id).name_of(raw.bits() as i32).is_some(),
         _ => true,
@@ -241,12 +243,12 @@ pub fn shared_fields(bytes: &Bytes, number: u32) -> impl Iterator<Item = Bytes> 
 /// the way is absent.
 #[must_use]
 pub fn path(bytes: &Bytes, numbers: &[u32]) -> Option<Bytes> {
-    let mut found = bytes.clone();
+    let mut current = bytes.clone();
     for &number in numbers {
-        let mut parts = shared_fields(&found, number);
+        let mut parts = shared_fields(&current, number);
         let first = parts.next()?;
         let rest: Vec<Bytes> = parts.collect();
-        found = if rest.is_empty() {
+        current = if rest.is_empty() {
             first
         } else {
             let parts: Vec<&[u8]> = std::iter::once(&first)
@@ -256,5 +258,5 @@ pub fn path(bytes: &Bytes, numbers: &[u32]) -> Option<Bytes> {
             Bytes::from(parts.concat())
         };
     }
-    Some(found)
+    Some(current)
 }

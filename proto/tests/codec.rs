@@ -8,12 +8,12 @@ use tepui_proto::{
     wire,
 };
 
-fn call(text: &str) -> Result<Call, String> {
+fn decode_call(text: &str) -> Result<Call, String> {
     json::decode::<Call>(text.as_bytes()).map_err(|error| error.to_string())
 }
 
 fn refuse_seconds(value: &str) -> Result<f64, String> {
-    let call = call(&format!(
+    let call = decode_call(&format!(
         r#"{{"decline": {{"offer_ids": [], "filters": {{"refuse_seconds": {value}}}}}}}"#
     ))?;
     let filters = call.decline.and_then(|it| it.filters);
@@ -29,7 +29,7 @@ fn port(value: &str) -> Result<i32, String> {
 }
 
 #[test]
-fn numbers_may_stand_in_strings() {
+fn numbers_may_be_quoted() {
     assert_eq!(refuse_seconds("5"), Ok(5.0));
     assert_eq!(refuse_seconds(r#""5.5""#), Ok(5.5));
     assert_eq!(refuse_seconds(r#""-1e3""#), Ok(-1000.0));
@@ -47,7 +47,7 @@ fn numbers_may_stand_in_strings() {
 }
 
 #[test]
-fn integers_lose_their_fraction_and_keep_their_bounds() {
+fn integers_are_truncated_and_range_checked() {
     assert_eq!(port("80.0"), Ok(80));
     assert_eq!(port("1e3"), Ok(1000));
     assert_eq!(port("80.9"), Ok(80));
@@ -68,7 +68,7 @@ fn integers_lose_their_fraction_and_keep_their_bounds() {
 }
 
 #[test]
-fn booleans_may_stand_in_strings() {
+fn booleans_may_be_quoted() {
     let checkpoint = |value: &str| {
         let text = format!(r#"{{"user": "", "name": "", "checkpoint": {value}}}"#);
         json::decode::<v1::FrameworkInfo>(text.as_bytes()).map(|it| it.checkpoint)
@@ -77,26 +77,31 @@ fn booleans_may_stand_in_strings() {
     assert_eq!(checkpoint(r#""true""#).ok(), Some(Some(true)));
     assert_eq!(checkpoint(r#""false""#).ok(), Some(Some(false)));
     assert_eq!(checkpoint("null").ok(), Some(None));
-    for wrong in ["1", r#""yes""#, "{}", "[true]"] {
-        assert!(checkpoint(wrong).is_err(), "{wrong}");
+    for invalid in ["1", r#""yes""#, "{}", "[true]"] {
+        assert!(checkpoint(invalid).is_err(), "{invalid}");
     }
 }
 
 #[test]
-fn null_unknown_keys_and_earlier_duplicates_do_not_count() {
+fn nulls_unknown_keys_and_earlier_duplicates_are_ignored() {
     let text = r#"{"type": "KILL", "kill": null, "what": {"ever": [1]}, "type": "REVIVE"}"#;
-    let call = call(text).expect("accepted");
+    let call = decode_call(text).expect("accepted");
     assert_eq!(call.r#type(), v1::scheduler::call::Type::Revive);
     assert_eq!(call.kill, None);
-    let error = self::call(r#"{"kill": {"task_id": null}}"#).unwrap_err();
+    let error = self::decode_call(r#"{"kill": {"task_id": null}}"#).unwrap_err();
     assert_eq!(error, "kill.task_id: required field is missing");
 }
 
 #[test]
-fn an_unknown_enum_name_is_absent() {
-    assert_eq!(call(r#"{"type": "NOPE"}"#).expect("accepted").r#type, None);
+fn unknown_enum_name_leaves_field_unset() {
     assert_eq!(
-        call(r#"{"type": "revive"}"#).expect("accepted").r#type,
+        decode_call(r#"{"type": "NOPE"}"#).expect("accepted").r#type,
+        None
+    );
+    assert_eq!(
+        decode_call(r#"{"type": "revive"}"#)
+            .expect("accepted")
+            .r#type,
         None
     );
     let capabilities = r#"{"user": "", "name": "", "capabilities":
@@ -112,22 +117,22 @@ fn an_unknown_enum_name_is_absent() {
 }
 
 #[test]
-fn lists_and_single_values() {
-    let one = call(r#"{"accept": {"offer_ids": {"value": "a"}}}"#);
-    let list = call(r#"{"accept": {"offer_ids": [{"value": "a"}, null]}}"#);
+fn single_value_is_accepted_as_list_but_not_vice_versa() {
+    let one = decode_call(r#"{"accept": {"offer_ids": {"value": "a"}}}"#);
+    let list = decode_call(r#"{"accept": {"offer_ids": [{"value": "a"}, null]}}"#);
     assert_eq!(one, list);
     assert_eq!(
-        call(r#"{"accept": [{}]}"#).unwrap_err(),
+        decode_call(r#"{"accept": [{}]}"#).unwrap_err(),
         "accept: expected an object, found an array"
     );
     assert_eq!(
-        call(r#"{"revive": {"roles": ["a", ["b"]]}}"#).unwrap_err(),
+        decode_call(r#"{"revive": {"roles": ["a", ["b"]]}}"#).unwrap_err(),
         "revive.roles[1]: expected a string, found an array"
     );
 }
 
 #[test]
-fn errors_name_the_whole_path() {
+fn errors_name_the_full_path() {
     let launch = |resource: &str| {
         format!(
             r#"{{"accept": {{"operations": [{{"type": "LAUNCH", "launch": {{"task_infos": [
@@ -137,17 +142,17 @@ fn errors_name_the_whole_path() {
     };
     let resource = r#"{"name": "cpus", "type": "SCALAR", "scalar": {"value": {}}}"#;
     assert_eq!(
-        call(&launch(resource)).unwrap_err(),
+        decode_call(&launch(resource)).unwrap_err(),
         "accept.operations[0].launch.task_infos[0].resources[0].scalar.value: \
          expected a number, found an object"
     );
     assert_eq!(
-        call(&launch("")).unwrap_err(),
+        decode_call(&launch("")).unwrap_err(),
         "accept.operations[0].launch.task_infos[0].limits[\"mem\"].value: \
          expected a number, found the string \"lots\""
     );
     assert_eq!(
-        call(&launch(r#"{"type": "SCALAR"}"#)).unwrap_err(),
+        decode_call(&launch(r#"{"type": "SCALAR"}"#)).unwrap_err(),
         "accept.operations[0].launch.task_infos[0].resources[0].name: required field is missing"
     );
 }
@@ -159,7 +164,7 @@ fn bytes_are_base64_with_or_without_padding() {
             r#"{{"message": {{"agent_id": {{"value": ""}}, "executor_id": {{"value": ""}},
             "data": "{text}"}}}}"#
         );
-        call(&text).map(|it| it.message.expect("set").data)
+        decode_call(&text).map(|it| it.message.expect("set").data)
     };
     assert_eq!(data("cGluZw==").expect("accepted"), "ping");
     assert_eq!(data("cGluZw").expect("accepted"), "ping");
@@ -170,7 +175,7 @@ fn bytes_are_base64_with_or_without_padding() {
 }
 
 #[test]
-fn unset_fields_show_their_defaults_unless_deprecated() {
+fn defaults_are_encoded_unless_deprecated() {
     let uri = v1::command_info::Uri {
         value: "x".into(),
         ..Default::default()
@@ -191,7 +196,7 @@ fn unset_fields_show_their_defaults_unless_deprecated() {
 }
 
 #[test]
-fn an_enum_number_without_a_name_is_written_as_it_is() {
+fn unknown_enum_value_is_encoded_as_number() {
     let call = Call {
         r#type: Some(77),
         ..Default::default()
@@ -200,7 +205,7 @@ fn an_enum_number_without_a_name_is_written_as_it_is() {
 }
 
 #[test]
-fn nesting_ends_somewhere() {
+fn nesting_depth_is_limited() {
     let nested = |depth: usize| {
         let parents = r#"{"value":"a","parent":"#.repeat(depth);
         format!(r#"{parents}{{"value":"a"}}{}"#, "}".repeat(depth))
@@ -223,7 +228,7 @@ fn nesting_ends_somewhere() {
 }
 
 #[test]
-fn protobuf_without_a_required_field_is_refused_with_its_path() {
+fn missing_required_field_is_rejected_with_its_path() {
     let ids = |values: [Option<&str>; 2]| {
         let mut accept = Vec::new();
         for value in values {
@@ -249,7 +254,7 @@ fn protobuf_without_a_required_field_is_refused_with_its_path() {
 }
 
 #[test]
-fn an_unknown_number_in_a_required_enum_counts_as_missing() {
+fn unknown_required_enum_value_counts_as_missing() {
     let mut resource = v1::Resource {
         name: "cpus".into(),
         r#type: v1::value::Type::Scalar.into(),
@@ -265,7 +270,7 @@ fn an_unknown_number_in_a_required_enum_counts_as_missing() {
 }
 
 #[test]
-fn parts_are_cut_out_with_everything_in_them() {
+fn extracted_fields_keep_unknown_fields() {
     // A task with a field that nobody knows.
     let mut task = v1::TaskInfo {
         name: "a".into(),
@@ -298,7 +303,7 @@ fn parts_are_cut_out_with_everything_in_them() {
 }
 
 #[test]
-fn a_message_that_is_not_there_is_an_error() {
+fn unknown_message_type_is_an_error() {
     assert_eq!(
         json::decode_wire("no.such.Message", b"{}")
             .unwrap_err()
@@ -310,7 +315,7 @@ fn a_message_that_is_not_there_is_an_error() {
 }
 
 #[test]
-fn entries_of_maps_are_as_whole_as_everything_else() {
+fn map_values_are_checked_for_required_fields() {
     let quantities = |entries: &[&[u8]]| {
         let mut bytes = Vec::new();
         for entry in entries {

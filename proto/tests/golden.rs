@@ -11,13 +11,13 @@ use tepui_proto::json;
 
 /// JSON that remembers the order of its keys.
 #[derive(Debug, Clone, PartialEq)]
-enum Ordered {
-    Object(Vec<(String, Ordered)>),
-    Array(Vec<Ordered>),
+enum OrderedJson {
+    Object(Vec<(String, OrderedJson)>),
+    Array(Vec<OrderedJson>),
     Scalar(Value),
 }
 
-impl Ordered {
+impl OrderedJson {
     fn get(&self, key: &str) -> Option<&Self> {
         let Self::Object(entries) = self else {
             return None;
@@ -25,21 +25,21 @@ impl Ordered {
         entries.iter().find(|it| it.0 == key).map(|it| &it.1)
     }
 
-    fn text(&self, key: &str) -> Option<&str> {
+    fn get_str(&self, key: &str) -> Option<&str> {
         match self.get(key)? {
             Self::Scalar(value) => value.as_str(),
             _ => None,
         }
     }
 
-    fn plain(&self) -> Value {
+    fn to_value(&self) -> Value {
         match self {
             Self::Object(entries) => entries
                 .iter()
-                .map(|(key, value)| (key.clone(), value.plain()))
+                .map(|(key, value)| (key.clone(), value.to_value()))
                 .collect::<serde_json::Map<_, _>>()
                 .into(),
-            Self::Array(elements) => elements.iter().map(Self::plain).collect(),
+            Self::Array(elements) => elements.iter().map(Self::to_value).collect(),
             Self::Scalar(value) => value.clone(),
         }
     }
@@ -62,65 +62,65 @@ impl Ordered {
     }
 }
 
-impl<'de> Deserialize<'de> for Ordered {
+impl<'de> Deserialize<'de> for OrderedJson {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Any;
-        impl<'de> Visitor<'de> for Any {
-            type Value = Ordered;
+        struct OrderedJsonVisitor;
+        impl<'de> Visitor<'de> for OrderedJsonVisitor {
+            type Value = OrderedJson;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str("JSON")
             }
 
-            fn visit_bool<E>(self, value: bool) -> Result<Ordered, E> {
-                Ok(Ordered::Scalar(value.into()))
+            fn visit_bool<E>(self, value: bool) -> Result<OrderedJson, E> {
+                Ok(OrderedJson::Scalar(value.into()))
             }
 
-            fn visit_i64<E>(self, value: i64) -> Result<Ordered, E> {
-                Ok(Ordered::Scalar(value.into()))
+            fn visit_i64<E>(self, value: i64) -> Result<OrderedJson, E> {
+                Ok(OrderedJson::Scalar(value.into()))
             }
 
-            fn visit_u64<E>(self, value: u64) -> Result<Ordered, E> {
-                Ok(Ordered::Scalar(value.into()))
+            fn visit_u64<E>(self, value: u64) -> Result<OrderedJson, E> {
+                Ok(OrderedJson::Scalar(value.into()))
             }
 
-            fn visit_f64<E>(self, value: f64) -> Result<Ordered, E> {
-                Ok(Ordered::Scalar(value.into()))
+            fn visit_f64<E>(self, value: f64) -> Result<OrderedJson, E> {
+                Ok(OrderedJson::Scalar(value.into()))
             }
 
-            fn visit_str<E>(self, value: &str) -> Result<Ordered, E> {
-                Ok(Ordered::Scalar(value.into()))
+            fn visit_str<E>(self, value: &str) -> Result<OrderedJson, E> {
+                Ok(OrderedJson::Scalar(value.into()))
             }
 
-            fn visit_unit<E>(self) -> Result<Ordered, E> {
-                Ok(Ordered::Scalar(Value::Null))
+            fn visit_unit<E>(self) -> Result<OrderedJson, E> {
+                Ok(OrderedJson::Scalar(Value::Null))
             }
 
-            fn visit_seq<A: SeqAccess<'de>>(self, mut access: A) -> Result<Ordered, A::Error> {
+            fn visit_seq<A: SeqAccess<'de>>(self, mut access: A) -> Result<OrderedJson, A::Error> {
                 let mut elements = Vec::new();
                 while let Some(element) = access.next_element()? {
                     elements.push(element);
                 }
-                Ok(Ordered::Array(elements))
+                Ok(OrderedJson::Array(elements))
             }
 
-            fn visit_map<A: MapAccess<'de>>(self, mut access: A) -> Result<Ordered, A::Error> {
+            fn visit_map<A: MapAccess<'de>>(self, mut access: A) -> Result<OrderedJson, A::Error> {
                 let mut entries = Vec::new();
                 while let Some(entry) = access.next_entry()? {
                     entries.push(entry);
                 }
-                Ok(Ordered::Object(entries))
+                Ok(OrderedJson::Object(entries))
             }
         }
-        deserializer.deserialize_any(Any)
+        deserializer.deserialize_any(OrderedJsonVisitor)
     }
 }
 
 /// Every line of every file, with the file's name.
-fn lines() -> Vec<(String, Ordered)> {
-    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/golden");
-    let entries = std::fs::read_dir(folder).expect(folder);
-    let paths: BTreeSet<_> = entries.map(|it| it.expect(folder).path()).collect();
+fn golden_lines() -> Vec<(String, OrderedJson)> {
+    let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/golden");
+    let entries = std::fs::read_dir(dir).expect(dir);
+    let paths: BTreeSet<_> = entries.map(|it| it.expect(dir).path()).collect();
     let mut lines = Vec::new();
     for path in paths {
         if path.extension().is_some_and(|it| it == "jsonl") {
@@ -137,20 +137,20 @@ fn lines() -> Vec<(String, Ordered)> {
 }
 
 /// What is sent to a path of the v1 API, and what comes back: one answer, or events.
-struct Messages {
+struct MessageTypes {
     call: &'static str,
-    answer: &'static str,
+    response: &'static str,
     event: &'static str,
 }
 
 /// `None` for paths that are not of the v1 API.
-fn messages(file: &str, exchange: &Ordered) -> Option<Messages> {
+fn message_types(file: &str, exchange: &OrderedJson) -> Option<MessageTypes> {
     let request = exchange.get("request")?;
-    let path = request.text("path")?.split('?').next()?;
-    let of_agent = exchange.text("server") == Some("agent")
+    let path = request.get_str("path")?.split('?').next()?;
+    let is_agent = exchange.get_str("server") == Some("agent")
         || file.contains("attach")
         || file.contains("session");
-    let (call, answer, event) = match path {
+    let (call, response, event) = match path {
         "/api/v1/scheduler" => (
             "mesos.v1.scheduler.Call",
             "mesos.v1.scheduler.Response",
@@ -161,7 +161,7 @@ fn messages(file: &str, exchange: &Ordered) -> Option<Messages> {
             "no answer",
             "mesos.v1.executor.Event",
         ),
-        "/api/v1" if of_agent => (
+        "/api/v1" if is_agent => (
             "mesos.v1.agent.Call",
             "mesos.v1.agent.Response",
             "mesos.v1.agent.ProcessIO",
@@ -173,15 +173,15 @@ fn messages(file: &str, exchange: &Ordered) -> Option<Messages> {
         ),
         _ => return None,
     };
-    Some(Messages {
+    Some(MessageTypes {
         call,
-        answer,
+        response,
         event,
     })
 }
 
 /// To wire bytes and back.
-fn again(message: &str, text: &str) -> Result<Ordered, json::Error> {
+fn round_trip(message: &str, text: &str) -> Result<OrderedJson, json::Error> {
     let bytes = json::decode_wire(message, text.as_bytes())?;
     let mut written = String::new();
     json::encode_wire(message, &bytes, &mut written)?;
@@ -189,85 +189,103 @@ fn again(message: &str, text: &str) -> Result<Ordered, json::Error> {
 }
 
 /// Where two texts differ, order of keys included.
-fn differences(path: &str, recorded: &Ordered, ours: &Ordered, found: &mut Vec<String>) {
-    match (recorded, ours) {
-        (Ordered::Object(recorded), Ordered::Object(ours)) => {
-            let keys = |entries: &[(String, Ordered)], others: &[(String, Ordered)]| {
+fn collect_differences(
+    path: &str,
+    recorded: &OrderedJson,
+    actual: &OrderedJson,
+    differences: &mut Vec<String>,
+) {
+    match (recorded, actual) {
+        (OrderedJson::Object(recorded), OrderedJson::Object(actual)) => {
+            let keys = |entries: &[(String, OrderedJson)], others: &[(String, OrderedJson)]| {
                 let both = |key: &&String| others.iter().any(|it| it.0 == **key);
                 let keys = entries.iter().map(|it| &it.0);
                 keys.filter(both).cloned().collect::<Vec<_>>()
             };
-            let (one, other) = (keys(recorded, ours), keys(ours, recorded));
+            let (one, other) = (keys(recorded, actual), keys(actual, recorded));
             if one != other {
-                found.push(format!("{path}: order {one:?} {other:?}"));
+                differences.push(format!("{path}: order {one:?} {other:?}"));
             }
             for (key, value) in recorded {
-                match ours.iter().find(|it| it.0 == *key) {
-                    Some(it) => differences(&format!("{path}.{key}"), value, &it.1, found),
-                    None => found.push(format!("{path}.{key}: lost")),
+                match actual.iter().find(|it| it.0 == *key) {
+                    Some(it) => {
+                        collect_differences(&format!("{path}.{key}"), value, &it.1, differences)
+                    }
+                    None => differences.push(format!("{path}.{key}: lost")),
                 }
             }
-            for (key, value) in ours {
+            for (key, value) in actual {
                 if !one.contains(key) {
-                    found.push(format!("{path}.{key}: added {}", value.plain()));
+                    differences.push(format!("{path}.{key}: added {}", value.to_value()));
                 }
             }
         }
-        (Ordered::Array(recorded), Ordered::Array(ours)) if recorded.len() == ours.len() => {
-            for (index, (one, other)) in recorded.iter().zip(ours).enumerate() {
-                differences(&format!("{path}[{index}]"), one, other, found);
+        (OrderedJson::Array(recorded), OrderedJson::Array(actual))
+            if recorded.len() == actual.len() =>
+        {
+            for (index, (one, other)) in recorded.iter().zip(actual).enumerate() {
+                collect_differences(&format!("{path}[{index}]"), one, other, differences);
             }
         }
         (one, other) if one == other => {}
-        (one, other) => found.push(format!("{path}: {} became {}", one.plain(), other.plain())),
+        (one, other) => differences.push(format!(
+            "{path}: {} became {}",
+            one.to_value(),
+            other.to_value()
+        )),
     }
 }
 
 /// Compares what Mesos wrote with what we make of it.
-fn check_written(message: &str, recorded: &Ordered, found: &mut Vec<String>) {
+fn check_round_trip(message: &str, recorded: &OrderedJson, differences: &mut Vec<String>) {
     let recorded = recorded.without_empty_lists();
-    match again(message, &recorded_text(&recorded)) {
-        Ok(ours) => differences(message, &recorded, &ours.without_empty_lists(), found),
-        Err(error) => found.push(format!("{message}: {error}")),
+    match round_trip(message, &recorded_text(&recorded)) {
+        Ok(actual) => collect_differences(
+            message,
+            &recorded,
+            &actual.without_empty_lists(),
+            differences,
+        ),
+        Err(error) => differences.push(format!("{message}: {error}")),
     }
 }
 
-fn recorded_text(recorded: &Ordered) -> String {
-    recorded.plain().to_string()
+fn recorded_text(recorded: &OrderedJson) -> String {
+    recorded.to_value().to_string()
 }
 
 #[test]
-fn what_mesos_wrote_comes_out_again() {
-    let mut found = Vec::new();
+fn mesos_output_round_trips() {
+    let mut differences = Vec::new();
     let mut checked = 0;
-    for (file, line) in lines() {
-        if let Some(event) = line.text("event") {
+    for (file, line) in golden_lines() {
+        if let Some(event) = line.get_str("event") {
             let event = serde_json::from_str(event).expect("an event is JSON");
-            check_written("mesos.v1.executor.Event", &event, &mut found);
+            check_round_trip("mesos.v1.executor.Event", &event, &mut differences);
             checked += 1;
         }
-        let Some(messages) = messages(&file, &line) else {
+        let Some(messages) = message_types(&file, &line) else {
             continue;
         };
         let response = line.get("response").expect("a response");
-        if let Some(answer) = response.get("json") {
-            check_written(messages.answer, answer, &mut found);
+        if let Some(body) = response.get("json") {
+            check_round_trip(messages.response, body, &mut differences);
             checked += 1;
         }
-        let Some(Ordered::Array(records)) = response.get("records") else {
+        let Some(OrderedJson::Array(records)) = response.get("records") else {
             continue;
         };
         for record in records {
             let event = record.get("body").unwrap_or(record);
             // One recording is of protobuf records.
-            if matches!(event, Ordered::Object(_)) {
-                check_written(messages.event, event, &mut found);
+            if matches!(event, OrderedJson::Object(_)) {
+                check_round_trip(messages.event, event, &mut differences);
                 checked += 1;
             }
         }
     }
-    found.retain(|it| !is_known_difference(it));
-    assert!(found.is_empty(), "{}", found.join("\n"));
+    differences.retain(|it| !is_known_difference(it));
+    assert!(differences.is_empty(), "{}", differences.join("\n"));
     assert!(checked > 200, "{checked}");
 }
 
@@ -280,50 +298,50 @@ fn is_known_difference(difference: &str) -> bool {
 }
 
 #[test]
-fn what_mesos_accepted_decodes_and_what_it_refused_as_json_does_not() {
+fn decoder_accepts_and_rejects_the_same_calls_as_mesos() {
     let mut accepted = 0;
-    let mut refused = BTreeSet::new();
-    for (file, line) in lines() {
+    let mut rejected = BTreeSet::new();
+    for (file, line) in golden_lines() {
         if let Some(call) = line.get("call") {
-            again("mesos.v1.executor.Call", &recorded_text(call)).expect("was accepted");
+            round_trip("mesos.v1.executor.Call", &recorded_text(call)).expect("was accepted");
             accepted += 1;
         }
-        let Some(messages) = messages(&file, &line) else {
+        let Some(messages) = message_types(&file, &line) else {
             continue;
         };
-        let Some(Ordered::Scalar(Value::Number(status))) =
+        let Some(OrderedJson::Scalar(Value::Number(status))) =
             line.get("response").and_then(|it| it.get("status"))
         else {
             continue;
         };
         let request = line.get("request").expect("a request");
-        let type_of_body = request
+        let content_type = request
             .get("headers")
-            .and_then(|it| it.text("Content-Type"));
-        if request.text("method") != Some("POST") || type_of_body != Some("application/json") {
+            .and_then(|it| it.get_str("Content-Type"));
+        if request.get_str("method") != Some("POST") || content_type != Some("application/json") {
             continue;
         }
         let Some(body) = request.get("json") else {
             continue;
         };
-        let outcome = again(messages.call, &recorded_text(body));
+        let outcome = round_trip(messages.call, &recorded_text(body));
         if status.as_u64().is_some_and(|it| it < 300) {
             assert!(
                 outcome.is_ok(),
                 "{file}: {:?}: {outcome:?}",
-                line.text("name")
+                line.get_str("name")
             );
             accepted += 1;
         } else if let Err(error) = outcome {
-            let name = line.text("name").unwrap_or_default();
-            refused.insert(format!("{name}: {error}"));
+            let name = line.get_str("name").unwrap_or_default();
+            rejected.insert(format!("{name}: {error}"));
         }
     }
     assert!(accepted > 200, "{accepted}");
     // All the others that Mesos refused are refused for what they mean, not for their form.
-    let refused: Vec<&str> = refused.iter().map(String::as_str).collect();
+    let rejected: Vec<&str> = rejected.iter().map(String::as_str).collect();
     assert_eq!(
-        refused,
+        rejected,
         [
             "executor: empty object: executor_id: required field is missing",
             "executor: no ids: executor_id: required field is missing",
@@ -348,20 +366,20 @@ fn what_mesos_accepted_decodes_and_what_it_refused_as_json_does_not() {
 }
 
 #[test]
-fn bodies_that_are_no_json_are_refused() {
-    let mut refused = 0;
-    for (file, line) in lines() {
-        let Some(messages) = messages(&file, &line) else {
+fn invalid_json_bodies_are_rejected() {
+    let mut rejected = 0;
+    for (file, line) in golden_lines() {
+        let Some(messages) = message_types(&file, &line) else {
             continue;
         };
         let request = line.get("request").expect("a request");
         let headers = request.get("headers");
-        let of_json = headers.and_then(|it| it.text("Content-Type")) == Some("application/json");
-        if let (true, Some(body)) = (of_json, request.text("body")) {
+        let is_json = headers.and_then(|it| it.get_str("Content-Type")) == Some("application/json");
+        if let (true, Some(body)) = (is_json, request.get_str("body")) {
             let outcome = json::decode_wire(messages.call, body.as_bytes());
-            assert!(outcome.is_err(), "{file}: {:?}", line.text("name"));
-            refused += 1;
+            assert!(outcome.is_err(), "{file}: {:?}", line.get_str("name"));
+            rejected += 1;
         }
     }
-    assert!(refused >= 4, "{refused}");
+    assert!(rejected >= 4, "{rejected}");
 }

@@ -12,13 +12,13 @@ use std::collections::BTreeSet;
 
 /// A row of `wire-v1.tsv`: message, field, number, label, type, default, and the flags
 /// that the wire knows (deprecated, map and oneof; comments are not part of it).
-type Row = (String, String, String, String, String, String, String);
+type FieldRow = (String, String, String, String, String, String, String);
 
-fn set() -> FileDescriptorSet {
+fn descriptor_set() -> FileDescriptorSet {
     FileDescriptorSet::decode(tepui_proto::FILE_DESCRIPTOR_SET).expect("a descriptor set")
 }
 
-fn table(name: &str) -> Vec<Vec<String>> {
+fn read_table(name: &str) -> Vec<Vec<String>> {
     let path = format!("{}/tests/data/{name}", env!("CARGO_MANIFEST_DIR"));
     let text = std::fs::read_to_string(path).expect("the table");
     let rows = text.lines().skip(1).map(|line| {
@@ -30,22 +30,28 @@ fn table(name: &str) -> Vec<Vec<String>> {
 }
 
 /// The rows of a table of Mesos, and of what we added to it: fields have a label, values none.
-fn with_extensions(name: &str, fields: bool) -> Vec<Vec<String>> {
-    let ours = table("extensions.tsv");
-    assert!(!ours.is_empty());
-    for row in &ours {
+fn with_extensions(name: &str, want_fields: bool) -> Vec<Vec<String>> {
+    let extensions = read_table("extensions.tsv");
+    assert!(!extensions.is_empty());
+    for row in &extensions {
         let number: u32 = row[3].parse().expect("a number");
         assert!(number >= 10_000, "{row:?}");
     }
-    let ours = ours.into_iter().filter(|row| row[4].is_empty() != fields);
-    table(name).into_iter().chain(ours).collect()
+    let extensions = extensions
+        .into_iter()
+        .filter(|row| row[4].is_empty() != want_fields);
+    read_table(name).into_iter().chain(extensions).collect()
 }
 
 /// The message and those inside of it, with their full names.
-fn walk(scope: &str, message: &DescriptorProto, found: &mut Vec<(String, DescriptorProto)>) {
+fn collect_messages(
+    scope: &str,
+    message: &DescriptorProto,
+    found: &mut Vec<(String, DescriptorProto)>,
+) {
     let name = format!("{scope}.{}", message.name());
     for nested in &message.nested_type {
-        walk(&name, nested, found);
+        collect_messages(&name, nested, found);
     }
     found.push((name, message.clone()));
 }
@@ -58,7 +64,7 @@ fn messages(set: &FileDescriptorSet, prefix: &str) -> Vec<(String, DescriptorPro
         .filter(|it| it.package().starts_with(prefix))
     {
         for message in &file.message_type {
-            walk(file.package(), message, &mut found);
+            collect_messages(file.package(), message, &mut found);
         }
     }
     found
@@ -69,7 +75,7 @@ fn field_row(
     owner: &DescriptorProto,
     field: &FieldDescriptorProto,
     all: &[(String, DescriptorProto)],
-) -> Row {
+) -> FieldRow {
     let type_name = field.type_name().trim_start_matches('.').to_owned();
     let scalar = |kind: Type| format!("{kind:?}").to_lowercase();
     let kind = match field.r#type() {
@@ -120,7 +126,7 @@ fn field_row(
 
 #[test]
 fn every_field_is_in_the_table_and_every_row_is_a_field() {
-    let all = messages(&set(), "mesos.v1");
+    let all = messages(&descriptor_set(), "mesos.v1");
     let mut compiled = BTreeSet::new();
     for (name, message) in &all {
         if message.field.is_empty() {
@@ -139,7 +145,7 @@ fn every_field_is_in_the_table_and_every_row_is_a_field() {
             compiled.insert(field_row(name, message, field, &all));
         }
     }
-    let tabled: BTreeSet<Row> = with_extensions("wire-v1.tsv", true)
+    let expected: BTreeSet<FieldRow> = with_extensions("wire-v1.tsv", true)
         .into_iter()
         .map(|row| {
             let flags = if row[7].starts_with("map<") {
@@ -163,18 +169,18 @@ fn every_field_is_in_the_table_and_every_row_is_a_field() {
             )
         })
         .collect();
-    let missing: Vec<_> = tabled.difference(&compiled).collect();
-    let added: Vec<_> = compiled.difference(&tabled).collect();
+    let missing: Vec<_> = expected.difference(&compiled).collect();
+    let added: Vec<_> = compiled.difference(&expected).collect();
     assert!(
         missing.is_empty() && added.is_empty(),
         "only in the table: {missing:#?}\nonly compiled: {added:#?}"
     );
-    assert!(tabled.len() > 1000);
+    assert!(expected.len() > 1000);
 }
 
 #[test]
 fn every_enum_value_is_in_the_table_and_every_row_is_a_value() {
-    fn add(
+    fn collect_enum_values(
         scope: &str,
         item: &EnumDescriptorProto,
         found: &mut BTreeSet<(String, String, i32, bool)>,
@@ -189,7 +195,7 @@ fn every_enum_value_is_in_the_table_and_every_row_is_a_value() {
             ));
         }
     }
-    let set = set();
+    let set = descriptor_set();
     let mut compiled = BTreeSet::new();
     for file in set
         .file
@@ -197,15 +203,15 @@ fn every_enum_value_is_in_the_table_and_every_row_is_a_value() {
         .filter(|it| it.package().starts_with("mesos.v1"))
     {
         for item in &file.enum_type {
-            add(file.package(), item, &mut compiled);
+            collect_enum_values(file.package(), item, &mut compiled);
         }
     }
     for (name, message) in messages(&set, "mesos.v1") {
         for item in &message.enum_type {
-            add(&name, item, &mut compiled);
+            collect_enum_values(&name, item, &mut compiled);
         }
     }
-    let tabled: BTreeSet<_> = with_extensions("enums-v1.tsv", false)
+    let expected: BTreeSet<_> = with_extensions("enums-v1.tsv", false)
         .into_iter()
         .map(|row| {
             let number = row[3].parse().expect("a number");
@@ -217,17 +223,17 @@ fn every_enum_value_is_in_the_table_and_every_row_is_a_value() {
             )
         })
         .collect();
-    assert_eq!(compiled, tabled);
+    assert_eq!(compiled, expected);
 }
 
 #[test]
 fn every_message_and_enum_is_in_the_file_and_package_of_the_table() {
     let mut files = BTreeSet::new();
-    let set = set();
+    let set = descriptor_set();
     for file in &set.file {
         let mut messages = Vec::new();
         for message in &file.message_type {
-            walk(file.package(), message, &mut messages);
+            collect_messages(file.package(), message, &mut messages);
         }
         let owned = |scope: &str, item: &EnumDescriptorProto| format!("{scope}.{}", item.name());
         for item in &file.enum_type {
@@ -240,9 +246,9 @@ fn every_message_and_enum_is_in_the_file_and_package_of_the_table() {
             files.insert((format!("{} ({})", file.name(), file.package()), name));
         }
     }
-    let rows = table("wire-v1.tsv")
+    let rows = read_table("wire-v1.tsv")
         .into_iter()
-        .chain(table("enums-v1.tsv"));
+        .chain(read_table("enums-v1.tsv"));
     for row in rows {
         let row = (row[0].clone(), row[1].clone());
         assert!(files.contains(&row), "{row:?}");

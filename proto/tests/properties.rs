@@ -17,54 +17,59 @@ static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
 
 /// Random choices; all of them are 0, which makes nothing, once the bytes are used up.
 /// Shrinking the bytes shrinks the message.
-struct Dice<'a>(std::slice::Iter<'a, u8>);
+struct Entropy<'a>(std::slice::Iter<'a, u8>);
 
-impl Dice<'_> {
-    fn new(bytes: &[u8]) -> Dice<'_> {
-        Dice(bytes.iter())
+impl Entropy<'_> {
+    fn new(bytes: &[u8]) -> Entropy<'_> {
+        Entropy(bytes.iter())
     }
 
-    fn byte(&mut self) -> u8 {
+    fn next_byte(&mut self) -> u8 {
         self.0.next().copied().unwrap_or(0)
     }
 
-    fn below(&mut self, bound: usize) -> usize {
-        (usize::from(self.byte()) << 8 | usize::from(self.byte())) % bound.max(1)
+    fn next_below(&mut self, bound: usize) -> usize {
+        (usize::from(self.next_byte()) << 8 | usize::from(self.next_byte())) % bound.max(1)
     }
 
-    fn word(&mut self) -> u64 {
-        let bits = (0..8).fold(0, |word, _| word << 8 | u64::from(self.byte()));
+    fn next_u64(&mut self) -> u64 {
+        let bits = (0..8).fold(0, |word, _| word << 8 | u64::from(self.next_byte()));
         // Short ones more often than long ones.
-        bits >> (self.below(8) * 8)
+        bits >> (self.next_below(8) * 8)
     }
 }
 
 /// A message before it is written.
 #[derive(Clone)]
-struct Node {
-    fields: Vec<(&'static Field, Vec<Part>)>,
+struct MessageTree {
+    fields: Vec<(&'static Field, Vec<FieldValue>)>,
 }
 
 #[derive(Clone)]
-enum Part {
+enum FieldValue {
     Varint(u64),
     Fixed64(u64),
     Fixed32(u32),
     Bytes(Vec<u8>),
-    Node(Node),
+    Message(MessageTree),
 }
 
 /// How messages are made.
-struct Maker<'a> {
-    dice: Dice<'a>,
+struct MessageGenerator<'a> {
+    rng: Entropy<'a>,
     /// How many required fields are made before one is left out.
     omit: Option<usize>,
     /// Path of the field that was left out.
     omitted: Option<String>,
 }
 
-impl Maker<'_> {
-    fn node(&mut self, message: &'static Message, depth: usize, path: &str) -> Node {
+impl MessageGenerator<'_> {
+    fn generate_message(
+        &mut self,
+        message: &'static Message,
+        depth: usize,
+        path: &str,
+    ) -> MessageTree {
         let mut fields = Vec::new();
         let mut oneofs = Vec::new();
         for field in message.fields() {
@@ -91,14 +96,14 @@ impl Maker<'_> {
                 },
                 // The oracle prints no defaults, so none of these is left out.
                 Label::Optional if field.default().is_some() => 1,
-                Label::Optional => self.dice.below(3) / 2,
-                Label::Repeated | Label::Map => self.dice.below(7).saturating_sub(3),
+                Label::Optional => self.rng.next_below(3) / 2,
+                Label::Repeated | Label::Map => self.rng.next_below(7).saturating_sub(3),
             };
             if let Kind::Message(id) = field.kind() {
-                let shape = registry().message_at(id);
+                let nested = registry().message_at(id);
                 // The oracle writes Google's well-known types in another way.
-                let foreign = shape.name().starts_with("google.");
-                if foreign || (depth == 0 && field.label() != Label::Required) {
+                let is_well_known = nested.name().starts_with("google.");
+                if is_well_known || (depth == 0 && field.label() != Label::Required) {
                     continue;
                 }
             }
@@ -108,43 +113,55 @@ impl Maker<'_> {
                     Label::Repeated | Label::Map => format!("{path}[{index}]"),
                     Label::Optional | Label::Required => path.clone(),
                 };
-                parts.push(self.part(field, depth, index, &path));
+                parts.push(self.generate_value(field, depth, index, &path));
             }
             if count > 0 {
                 oneofs.extend(field.oneof());
                 fields.push((field, parts));
             }
         }
-        Node { fields }
+        MessageTree { fields }
     }
 
-    fn part(&mut self, field: &'static Field, depth: usize, index: usize, path: &str) -> Part {
+    fn generate_value(
+        &mut self,
+        field: &'static Field,
+        depth: usize,
+        index: usize,
+        path: &str,
+    ) -> FieldValue {
         match field.kind() {
             Kind::Message(id) if field.label() == Label::Map => {
-                self.entry(registry().message_at(id), depth, index, path)
+                self.generate_map_entry(registry().message_at(id), depth, index, path)
             }
             Kind::Message(id) => {
                 let message = registry().message_at(id);
-                Part::Node(self.node(message, depth.saturating_sub(1), path))
+                FieldValue::Message(self.generate_message(message, depth.saturating_sub(1), path))
             }
-            _ => self.scalar(field),
+            _ => self.generate_scalar(field),
         }
     }
 
     /// Keys are told apart by their number.
-    fn entry(&mut self, entry: &'static Message, depth: usize, index: usize, path: &str) -> Part {
+    fn generate_map_entry(
+        &mut self,
+        entry: &'static Message,
+        depth: usize,
+        index: usize,
+        path: &str,
+    ) -> FieldValue {
         let [key, value] = entry.fields() else {
             panic!("an entry has a key and a value");
         };
         assert_eq!(key.kind(), Kind::String);
-        let text = Part::Bytes(format!("k{index}").into_bytes());
-        let part = self.part(value, depth, 0, &format!("{path}.value"));
+        let text = FieldValue::Bytes(format!("k{index}").into_bytes());
+        let part = self.generate_value(value, depth, 0, &format!("{path}.value"));
         let fields = vec![(key, vec![text]), (value, vec![part])];
-        Part::Node(Node { fields })
+        FieldValue::Message(MessageTree { fields })
     }
 
-    fn scalar(&mut self, field: &Field) -> Part {
-        let dice = &mut self.dice;
+    fn generate_scalar(&mut self, field: &Field) -> FieldValue {
+        let rng = &mut self.rng;
         match field.kind() {
             Kind::Double => {
                 const NUMBERS: [f64; 11] = [
@@ -160,68 +177,77 @@ impl Maker<'_> {
                     f64::INFINITY,
                     f64::NEG_INFINITY,
                 ];
-                let number = match NUMBERS.get(dice.below(22)) {
+                let number = match NUMBERS.get(rng.next_below(22)) {
                     Some(number) => *number,
-                    None => Some(f64::from_bits(dice.word().rotate_left(32)))
+                    None => Some(f64::from_bits(rng.next_u64().rotate_left(32)))
                         .filter(|it| !it.is_nan())
                         .unwrap_or(2.5),
                 };
-                Part::Fixed64(number.to_bits())
+                FieldValue::Fixed64(number.to_bits())
             }
-            Kind::Float => Part::Fixed32(1.5f32.to_bits()),
-            Kind::Fixed32 | Kind::Sfixed32 => Part::Fixed32(dice.word() as u32),
-            Kind::Fixed64 | Kind::Sfixed64 => Part::Fixed64(dice.word()),
-            Kind::Int32 => Part::Varint(i64::from(dice.word() as i32) as u64),
-            Kind::Uint32 | Kind::Sint32 => Part::Varint(u64::from(dice.word() as u32)),
-            Kind::Int64 | Kind::Uint64 | Kind::Sint64 => Part::Varint(dice.word()),
-            Kind::Bool => Part::Varint(u64::from(dice.byte() % 2)),
+            Kind::Float => FieldValue::Fixed32(1.5f32.to_bits()),
+            Kind::Fixed32 | Kind::Sfixed32 => FieldValue::Fixed32(rng.next_u64() as u32),
+            Kind::Fixed64 | Kind::Sfixed64 => FieldValue::Fixed64(rng.next_u64()),
+            Kind::Int32 => FieldValue::Varint(i64::from(rng.next_u64() as i32) as u64),
+            Kind::Uint32 | Kind::Sint32 => FieldValue::Varint(u64::from(rng.next_u64() as u32)),
+            Kind::Int64 | Kind::Uint64 | Kind::Sint64 => FieldValue::Varint(rng.next_u64()),
+            Kind::Bool => FieldValue::Varint(u64::from(rng.next_byte() % 2)),
             Kind::Enum(id) => {
                 let values = registry().enum_at(id).values();
-                let (_, number) = values[dice.below(values.len())];
-                Part::Varint(i64::from(number) as u64)
+                let (_, number) = values[rng.next_below(values.len())];
+                FieldValue::Varint(i64::from(number) as u64)
             }
             Kind::String => {
-                const LETTERS: [char; 8] = ['a', '"', '\\', '\n', '\u{1}', 'é', '\u{7f}', '😀'];
-                let length = dice.below(6);
-                let text: String = (0..length).map(|_| LETTERS[dice.below(8)]).collect();
-                Part::Bytes(text.into_bytes())
+                const CHARS: [char; 8] = ['a', '"', '\\', '\n', '\u{1}', 'é', '\u{7f}', '😀'];
+                let length = rng.next_below(6);
+                let text: String = (0..length).map(|_| CHARS[rng.next_below(8)]).collect();
+                FieldValue::Bytes(text.into_bytes())
             }
-            Kind::Bytes => Part::Bytes((0..dice.below(6)).map(|_| dice.byte()).collect()),
+            Kind::Bytes => {
+                FieldValue::Bytes((0..rng.next_below(6)).map(|_| rng.next_byte()).collect())
+            }
             Kind::Message(_) => unreachable!("handled by the caller"),
         }
     }
 }
 
 /// A random message of a random type, without the required field number `omit`.
-fn make(entropy: &[u8], omit: Option<usize>) -> (&'static Message, Node, Option<String>) {
+fn generate(
+    entropy: &[u8],
+    omit: Option<usize>,
+) -> (&'static Message, MessageTree, Option<String>) {
     let messages: Vec<&Message> = registry()
         .messages()
         .iter()
         .filter(|it| it.name().starts_with("mesos.v1") && !it.name().ends_with("Entry"))
         .collect();
-    let mut maker = Maker {
-        dice: Dice::new(entropy),
+    let mut generator = MessageGenerator {
+        rng: Entropy::new(entropy),
         omit,
         omitted: None,
     };
-    let message = messages[maker.dice.below(messages.len())];
-    let node = maker.node(message, 4, "");
-    (message, node, maker.omitted)
+    let message = messages[generator.rng.next_below(messages.len())];
+    let node = generator.generate_message(message, 4, "");
+    (message, node, generator.omitted)
 }
 
 /// A random message of the type that the fuzz targets choose by `first`.
-fn make_for_fuzzing(entropy: &[u8], first: u8) -> (&'static Message, Node) {
+fn generate_for_fuzzing(entropy: &[u8], first: u8) -> (&'static Message, MessageTree) {
     let name = fuzzing::MESSAGES[usize::from(first) % fuzzing::MESSAGES.len()];
     let message = registry().message(name).expect("known");
-    let mut maker = Maker {
-        dice: Dice::new(entropy),
+    let mut generator = MessageGenerator {
+        rng: Entropy::new(entropy),
         omit: None,
         omitted: None,
     };
-    (message, maker.node(message, 4, ""))
+    (message, generator.generate_message(message, 4, ""))
 }
 
-fn record(field: &Field, part: &Part, write: &mut dyn FnMut(&Node) -> Vec<u8>) -> Vec<u8> {
+fn encode_record(
+    field: &Field,
+    part: &FieldValue,
+    write: &mut dyn FnMut(&MessageTree) -> Vec<u8>,
+) -> Vec<u8> {
     let mut out = Vec::new();
     let bytes = |bytes: &[u8], out: &mut Vec<u8>| {
         encode_key(field.number(), WireType::LengthDelimited, out);
@@ -229,30 +255,33 @@ fn record(field: &Field, part: &Part, write: &mut dyn FnMut(&Node) -> Vec<u8>) -
         out.extend_from_slice(bytes);
     };
     match part {
-        Part::Varint(bits) => {
+        FieldValue::Varint(bits) => {
             encode_key(field.number(), WireType::Varint, &mut out);
             encode_varint(*bits, &mut out);
         }
-        Part::Fixed64(bits) => {
+        FieldValue::Fixed64(bits) => {
             encode_key(field.number(), WireType::SixtyFourBit, &mut out);
             out.extend_from_slice(&bits.to_le_bytes());
         }
-        Part::Fixed32(bits) => {
+        FieldValue::Fixed32(bits) => {
             encode_key(field.number(), WireType::ThirtyTwoBit, &mut out);
             out.extend_from_slice(&bits.to_le_bytes());
         }
-        Part::Bytes(payload) => bytes(payload, &mut out),
-        Part::Node(node) => bytes(&write(node), &mut out),
+        FieldValue::Bytes(payload) => bytes(payload, &mut out),
+        FieldValue::Message(node) => bytes(&write(node), &mut out),
     }
     out
 }
 
 /// As prost would write it.
-fn clean(node: &Node) -> Vec<u8> {
+fn encode_canonical(node: &MessageTree) -> Vec<u8> {
     let mut records: Vec<(u32, Vec<u8>)> = Vec::new();
     for (field, parts) in &node.fields {
         for part in parts {
-            records.push((field.number(), record(field, part, &mut clean)));
+            records.push((
+                field.number(),
+                encode_record(field, part, &mut encode_canonical),
+            ));
         }
     }
     records.sort_by_key(|it| it.0);
@@ -261,39 +290,43 @@ fn clean(node: &Node) -> Vec<u8> {
 
 /// The same message written as strangely as protobuf allows: fields in any order, replaced
 /// values before the valid ones, sub-messages in two parts, unknown fields in between.
-fn noisy(node: &Node, dice: &mut Dice<'_>) -> Vec<u8> {
+fn encode_noisy(node: &MessageTree, rng: &mut Entropy<'_>) -> Vec<u8> {
     let mut queues: Vec<Vec<Vec<u8>>> = Vec::new();
     for (field, parts) in &node.fields {
         let mut queue = Vec::new();
         for part in parts {
             match (field.label(), part) {
-                (Label::Map, _) => queue.push(record(field, part, &mut clean)),
+                (Label::Map, _) => queue.push(encode_record(field, part, &mut encode_canonical)),
                 (Label::Repeated, _) => {
-                    queue.push(record(field, part, &mut |node| noisy(node, dice)));
+                    queue.push(encode_record(field, part, &mut |node| {
+                        encode_noisy(node, rng)
+                    }));
                 }
-                (_, Part::Node(node)) => {
-                    let bits = dice.word();
+                (_, FieldValue::Message(node)) => {
+                    let bits = rng.next_u64();
                     let half = |side: u64| {
                         let fields = node.fields.iter().enumerate();
                         let fields = fields.filter(|(at, _)| bits >> (at % 64) & 1 == side);
-                        Node {
+                        MessageTree {
                             fields: fields.map(|(_, field)| field.clone()).collect(),
                         }
                     };
                     for half in [half(0), half(1)] {
-                        let part = Part::Node(half);
-                        queue.push(record(field, &part, &mut |node| noisy(node, dice)));
+                        let part = FieldValue::Message(half);
+                        queue.push(encode_record(field, &part, &mut |node| {
+                            encode_noisy(node, rng)
+                        }));
                     }
                 }
                 (_, scalar) => {
                     let replaced = match scalar {
-                        Part::Varint(_) => Part::Varint(1),
-                        Part::Fixed64(_) => Part::Fixed64(dice.word()),
-                        Part::Fixed32(_) => Part::Fixed32(7),
-                        _ => Part::Bytes(b"replaced".to_vec()),
+                        FieldValue::Varint(_) => FieldValue::Varint(1),
+                        FieldValue::Fixed64(_) => FieldValue::Fixed64(rng.next_u64()),
+                        FieldValue::Fixed32(_) => FieldValue::Fixed32(7),
+                        _ => FieldValue::Bytes(b"replaced".to_vec()),
                     };
-                    queue.push(record(field, &replaced, &mut clean));
-                    queue.push(record(field, scalar, &mut clean));
+                    queue.push(encode_record(field, &replaced, &mut encode_canonical));
+                    queue.push(encode_record(field, scalar, &mut encode_canonical));
                 }
             }
         }
@@ -302,13 +335,13 @@ fn noisy(node: &Node, dice: &mut Dice<'_>) -> Vec<u8> {
     }
     let mut out = Vec::new();
     while !queues.is_empty() {
-        let at = dice.below(queues.len());
+        let at = rng.next_below(queues.len());
         match queues[at].pop() {
             Some(record) => out.extend_from_slice(&record),
             None => drop(queues.swap_remove(at)),
         }
-        match dice.below(5) {
-            3 => prost::encoding::uint64::encode(15_000, &dice.word(), &mut out),
+        match rng.next_below(5) {
+            3 => prost::encoding::uint64::encode(15_000, &rng.next_u64(), &mut out),
             4 => {
                 encode_key(15_001, WireType::StartGroup, &mut out);
                 prost::encoding::uint64::encode(15_000, &7, &mut out);
@@ -320,7 +353,7 @@ fn noisy(node: &Node, dice: &mut Dice<'_>) -> Vec<u8> {
     out
 }
 
-fn text_of(message: &Message, bytes: &[u8]) -> String {
+fn to_json(message: &Message, bytes: &[u8]) -> String {
     let mut text = String::new();
     json::encode_wire(message.name(), bytes, &mut text).expect("the message is whole");
     text
@@ -332,9 +365,9 @@ fn oracle(message: &Message, bytes: &[u8]) -> DynamicMessage {
 }
 
 /// `first` and then `bytes` with some of them replaced.
-fn spoilt(first: u8, bytes: &[u8], spoil: &[(prop::sample::Index, u8)]) -> Vec<u8> {
+fn corrupt(first: u8, bytes: &[u8], mutations: &[(prop::sample::Index, u8)]) -> Vec<u8> {
     let mut bytes = bytes.to_vec();
-    for (at, byte) in spoil {
+    for (at, byte) in mutations {
         if !bytes.is_empty() {
             let at = at.index(bytes.len());
             bytes[at] = *byte;
@@ -360,11 +393,11 @@ proptest! {
     })]
 
     #[test]
-    fn what_is_written_reads_back_and_the_oracle_agrees(entropy in entropy()) {
-        let (message, node, _) = make(&entropy, None);
-        let bytes = clean(&node);
+    fn json_round_trips_and_matches_oracle(entropy in entropy()) {
+        let (message, node, _) = generate(&entropy, None);
+        let bytes = encode_canonical(&node);
         prop_assert_eq!(wire::check(message.name(), &bytes), Ok(()));
-        let text = text_of(message, &bytes);
+        let text = to_json(message, &bytes);
         let value: Value = serde_json::from_str(&text)?;
         prop_assert_eq!(&json::wire_to_value(message.name(), &bytes)?, &value);
 
@@ -386,25 +419,25 @@ proptest! {
     }
 
     #[test]
-    fn the_order_on_the_wire_and_unknown_fields_do_not_show(
+    fn wire_order_and_unknown_fields_do_not_affect_json(
         entropy in entropy(),
         noise in prop::collection::vec(any::<u8>(), 0..1500),
     ) {
-        let (message, node, _) = make(&entropy, None);
-        let noisy = noisy(&node, &mut Dice::new(&noise));
-        prop_assert_eq!(text_of(message, &noisy), text_of(message, &clean(&node)));
+        let (message, node, _) = generate(&entropy, None);
+        let noisy = encode_noisy(&node, &mut Entropy::new(&noise));
+        prop_assert_eq!(to_json(message, &noisy), to_json(message, &encode_canonical(&node)));
         prop_assert_eq!(wire::check(message.name(), &noisy), Ok(()));
     }
 
     #[test]
-    fn one_missing_field_is_named(entropy in entropy(), omit in 0usize..40) {
-        let (message, node, omitted) = make(&entropy, Some(omit));
+    fn missing_required_field_is_reported(entropy in entropy(), omit in 0usize..40) {
+        let (message, node, omitted) = generate(&entropy, Some(omit));
         let Some(path) = omitted else { return Ok(()) };
-        let bytes = clean(&node);
+        let bytes = encode_canonical(&node);
         let expected = format!("{path}: required field is missing");
         let error = wire::check(message.name(), &bytes).unwrap_err();
         prop_assert_eq!(error.to_string(), expected.clone());
-        let text = text_of(message, &bytes);
+        let text = to_json(message, &bytes);
         let error = json::decode_wire(message.name(), text.as_bytes()).unwrap_err();
         // An entry of a map has its number on the wire and its key in JSON.
         let found = error.to_string();
@@ -416,28 +449,28 @@ proptest! {
     }
 
     #[test]
-    fn spoilt_json_is_refused_or_understood(
+    fn corrupt_json_is_rejected_or_round_trips(
         entropy in entropy(),
         first in any::<u8>(),
         spoil in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..4),
     ) {
-        let (message, node) = make_for_fuzzing(&entropy, first);
-        let text = text_of(message, &clean(&node));
-        fuzzing::json(&spoilt(first, text.as_bytes(), &spoil));
+        let (message, node) = generate_for_fuzzing(&entropy, first);
+        let text = to_json(message, &encode_canonical(&node));
+        fuzzing::json(&corrupt(first, text.as_bytes(), &spoil));
     }
 
     #[test]
-    fn spoilt_protobuf_is_refused_or_understood(
+    fn corrupt_protobuf_is_rejected_or_round_trips(
         entropy in entropy(),
         first in any::<u8>(),
         spoil in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..4),
     ) {
-        let (_, node) = make_for_fuzzing(&entropy, first);
-        fuzzing::protobuf(&spoilt(first, &clean(&node), &spoil));
+        let (_, node) = generate_for_fuzzing(&entropy, first);
+        fuzzing::protobuf(&corrupt(first, &encode_canonical(&node), &spoil));
     }
 
     #[test]
-    fn records_do_not_depend_on_the_pieces(
+    fn recordio_is_independent_of_chunk_size(
         records in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..300), 0..8),
         pieces in any::<u8>(),
         garbage in prop::collection::vec(any::<u8>(), 0..20),

@@ -9,10 +9,13 @@ use prost_types::{
 };
 
 fn add_enums(scope: &str, enums: &[EnumDescriptorProto], lines: &mut Vec<String>) {
-    for it in enums {
-        for value in &it.value {
+    for enumeration in enums {
+        for value in &enumeration.value {
             let (name, number) = (value.name(), value.number());
-            lines.push(format!("{scope}.{}\t{name}\t{number}\tvalue", it.name()));
+            lines.push(format!(
+                "{scope}.{}\t{name}\t{number}\tvalue",
+                enumeration.name()
+            ));
         }
     }
 }

@@ -17,99 +17,102 @@ use std::{
 
 use bytes::Bytes;
 use tepui_replication::{
-    BoxError, Committed, Identity, Listener, NodeId, Options, ProposeError, Replica, RowChanges,
-    Store,
+    BoxError, CommittedEntry, DirtyRecords, NodeId, ProposeError, RaftStore, Replica,
+    ReplicaListener, ReplicaOptions, StoreIdentity,
 };
 use tokio::runtime;
 
 const ROUNDS: usize = 20;
-const PER_ROUND: usize = 200;
-const MANY: u64 = 100_000;
+const WRITES_PER_ROUND: usize = 200;
+const BURST_PROPOSALS: u64 = 100_000;
 
-enum Event {
+enum ListenerEvent {
     Leader(u64),
     Committed(u64),
 }
 
 /// Keeps nothing but the newest entry.
-struct Owner {
-    newest: Option<Committed>,
-    events: SyncSender<Event>,
+struct BenchListener {
+    last_entry: Option<CommittedEntry>,
+    events: SyncSender<ListenerEvent>,
 }
 
-impl Listener for Owner {
-    fn on_committed(&mut self, entry: Committed) -> Result<(), BoxError> {
+impl ReplicaListener for BenchListener {
+    fn on_committed(&mut self, entry: CommittedEntry) -> Result<(), BoxError> {
         let sequence = entry.sequence;
-        self.newest = Some(entry);
-        Ok(self.events.send(Event::Committed(sequence))?)
+        self.last_entry = Some(entry);
+        Ok(self.events.send(ListenerEvent::Committed(sequence))?)
     }
 
-    fn take_dirty_rows(&mut self) -> RowChanges {
-        let newest = self.newest.take();
-        let row = |it: Committed| (Bytes::from_static(b"newest"), Some(it.data));
-        Box::new(move || newest.map(row).into_iter().collect())
+    fn take_dirty_records(&mut self) -> DirtyRecords {
+        let last_entry = self.last_entry.take();
+        let to_record = |it: CommittedEntry| (Bytes::from_static(b"newest"), Some(it.data));
+        Box::new(move || last_entry.map(to_record).into_iter().collect())
     }
 
     fn on_leader(&mut self, term: u64) {
-        let _ = self.events.send(Event::Leader(term));
+        let _ = self.events.send(ListenerEvent::Leader(term));
     }
 
     fn on_follower(&mut self, _leader: Option<NodeId>) {}
 
-    fn on_confirmed(&mut self, _ticket: u64) {}
+    fn on_leadership_confirmed(&mut self, _round: u64) {}
 }
 
 fn main() -> Result<(), BoxError> {
     let mut arguments = std::env::args().skip(1);
-    let folder = arguments.next().unwrap_or_else(|| ".".to_owned());
+    let parent_dir = arguments.next().unwrap_or_else(|| ".".to_owned());
     let bytes: usize = arguments.next().map_or(Ok(300), |it| it.parse())?;
-    let dir = tempfile::tempdir_in(Path::new(&folder))?;
+    let dir = tempfile::tempdir_in(Path::new(&parent_dir))?;
 
-    let identity = Identity::first("bench", "bench");
-    let options = Options::new(dir.path().join("store"), identity);
+    let identity = StoreIdentity::for_first_member("bench", "bench");
+    let options = ReplicaOptions::new(dir.path().join("store"), identity);
     // As many as can be on their way: the raft thread must not wait for this one.
     let (events, incoming) = sync_channel(1 << 20);
-    let owner = Owner {
-        newest: None,
+    let listener = BenchListener {
+        last_entry: None,
         events,
     };
     let runtime = runtime::Builder::new_multi_thread()
         .worker_threads(1)
         .enable_time()
         .build()?;
-    let store = Store::open(&options)?;
-    let replica = Replica::start(store, &options, Box::new(owner), runtime.handle())?;
+    let store = RaftStore::open(&options)?;
+    let replica = Replica::start(store, &options, Box::new(listener), runtime.handle())?;
     let handle = replica.handle();
     let term = loop {
-        if let Event::Leader(term) = incoming.recv()? {
+        if let ListenerEvent::Leader(term) = incoming.recv()? {
             break term;
         }
     };
 
     let entry = Bytes::from(vec![7; bytes]);
     let mut file = File::create(dir.path().join("bare"))?;
-    let (mut bare, mut commits) = (Vec::new(), Vec::new());
+    let (mut baseline, mut commits) = (Vec::new(), Vec::new());
     for _ in 0..ROUNDS {
-        for _ in 0..PER_ROUND {
-            let begin = Instant::now();
+        for _ in 0..WRITES_PER_ROUND {
+            let start = Instant::now();
             file.write_all(&entry)?;
             file.sync_data()?;
-            bare.push(begin.elapsed());
+            baseline.push(start.elapsed());
         }
-        for _ in 0..PER_ROUND {
-            let begin = Instant::now();
+        for _ in 0..WRITES_PER_ROUND {
+            let start = Instant::now();
             let position = handle.propose(term, entry.clone())?;
             await_commit(&incoming, position.sequence)?;
-            commits.push(begin.elapsed());
+            commits.push(start.elapsed());
         }
     }
-    let one = report("append + fdatasync", &mut bare);
-    let other = report("commit", &mut commits);
-    println!("ratio of the medians {:.2}", other / one);
+    let baseline_median = print_percentiles("append + fdatasync", &mut baseline);
+    let commit_median = print_percentiles("commit", &mut commits);
+    println!(
+        "ratio of the medians {:.2}",
+        commit_median / baseline_median
+    );
 
-    let begin = Instant::now();
+    let start = Instant::now();
     let mut last = 0;
-    for _ in 0..MANY {
+    for _ in 0..BURST_PROPOSALS {
         last = loop {
             match handle.propose(term, entry.clone()) {
                 Ok(position) => break position.sequence,
@@ -122,20 +125,20 @@ fn main() -> Result<(), BoxError> {
         };
     }
     await_commit(&incoming, last)?;
-    let rate = MANY as f64 / begin.elapsed().as_secs_f64();
-    println!("{MANY} proposals at once: {rate:.0}/s");
+    let rate = BURST_PROPOSALS as f64 / start.elapsed().as_secs_f64();
+    println!("{BURST_PROPOSALS} proposals at once: {rate:.0}/s");
     replica.stop();
 
-    let begin = Instant::now();
-    let applied = Store::open(&options)?.applied();
-    println!("reopened at entry {applied} in {:?}", begin.elapsed());
+    let start = Instant::now();
+    let applied = RaftStore::open(&options)?.applied();
+    println!("reopened at entry {applied} in {:?}", start.elapsed());
     Ok(())
 }
 
-fn await_commit(incoming: &Receiver<Event>, sequence: u64) -> Result<(), BoxError> {
+fn await_commit(incoming: &Receiver<ListenerEvent>, sequence: u64) -> Result<(), BoxError> {
     loop {
-        if let Event::Committed(it) = incoming.recv()?
-            && it == sequence
+        if let ListenerEvent::Committed(committed) = incoming.recv()?
+            && committed == sequence
         {
             return Ok(());
         }
@@ -143,10 +146,11 @@ fn await_commit(incoming: &Receiver<Event>, sequence: u64) -> Result<(), BoxErro
 }
 
 // Prints percentiles in microseconds and returns the median.
-fn report(what: &str, times: &mut [Duration]) -> f64 {
-    times.sort();
-    let at = |percent: usize| times[times.len() * percent / 100].as_secs_f64() * 1e6;
-    let (median, high, highest) = (at(50), at(90), at(99));
-    println!("{what}: p50 {median:.0} us, p90 {high:.0} us, p99 {highest:.0} us");
+fn print_percentiles(label: &str, latencies: &mut [Duration]) -> f64 {
+    latencies.sort();
+    let percentile =
+        |percent: usize| latencies[latencies.len() * percent / 100].as_secs_f64() * 1e6;
+    let (median, p90, p99) = (percentile(50), percentile(90), percentile(99));
+    println!("{label}: p50 {median:.0} us, p90 {p90:.0} us, p99 {p99:.0} us");
     median
 }

@@ -5,12 +5,12 @@ use std::{env, fs, path::PathBuf};
 fn main() {
     println!("cargo:rerun-if-changed=build.rs");
     println!("cargo:rerun-if-env-changed=LIBRARY_PATH");
-    let folder = PathBuf::from(env::var_os("OUT_DIR").expect("cargo names it"));
-    let source = folder.join("try.c");
+    let out_dir = PathBuf::from(env::var_os("OUT_DIR").expect("cargo names it"));
+    let source = out_dir.join("try.c");
     fs::write(&source, "int main(void) { return 0; }\n").expect("a build's folder can be written");
     let compiler = cc::Build::new().cargo_warnings(false).get_compiler();
     let mut command = compiler.to_command();
-    command.arg(&source).arg("-o").arg(folder.join("try"));
+    command.arg(&source).arg("-o").arg(out_dir.join("try"));
     let linked = command.arg("-lrocksdb").output();
     if !linked.is_ok_and(|it| it.status.success()) {
         println!(

@@ -2,16 +2,16 @@
 
 use std::any::Any;
 
-use crate::{listener::BoxError, rocks::DiskFailure};
+use crate::{listener::BoxError, rocks::RocksDbError};
 use tepui_replication_node::StepError;
 
 /// Why this process must end: to go on would mean to acknowledge what may be lost, or to differ
 /// from the other masters.
 #[derive(Debug, thiserror::Error)]
-pub enum Fatal {
+pub enum FatalReplicaError {
     /// A write or an fsync failed. What the disk holds now is unknown until it is opened anew.
     #[error("replicated log: disk failed; nothing more can be acknowledged")]
-    Disk(#[from] DiskFailure),
+    Disk(#[from] RocksDbError),
     /// A committed entry could not be applied.
     #[error("replicated log: committed entry {index} cannot be applied")]
     Apply {
@@ -23,13 +23,13 @@ pub enum Fatal {
     },
     /// Rows of another master could not be swapped in.
     #[error("replicated log: rows fetched from another master cannot be swapped in")]
-    Swap(#[source] std::io::Error),
+    InstallSnapshot(#[source] std::io::Error),
     /// Rows of another master cannot be used.
     #[error("replicated log: rows fetched from another master make no state")]
-    Restore(#[source] BoxError),
+    LoadSnapshot(#[source] BoxError),
     /// Others count on what this master does not have any more.
     #[error("replicated log: {0}; move its folder away and let this master join anew")]
-    Forgotten(StepError),
+    LogRolledBack(StepError),
     /// A mistake in the program, or a log that cannot be read back.
     #[error("replicated log: thread {thread} panicked: {message}")]
     Panicked {
@@ -40,20 +40,23 @@ pub enum Fatal {
     },
 }
 
-impl Fatal {
+impl FatalReplicaError {
     /// Of what a thread panicked with.
-    pub(crate) fn panicked(thread: &'static str, panic: &(dyn Any + Send)) -> Fatal {
-        let text = panic.downcast_ref::<String>().cloned();
-        let text = text.or_else(|| panic.downcast_ref::<&str>().map(|it| (*it).to_owned()));
-        Fatal::Panicked {
+    pub(crate) fn from_panic(
+        thread: &'static str,
+        payload: &(dyn Any + Send),
+    ) -> FatalReplicaError {
+        let message = payload.downcast_ref::<String>().cloned();
+        let message = message.or_else(|| payload.downcast_ref::<&str>().map(|it| (*it).to_owned()));
+        FatalReplicaError::Panicked {
             thread,
-            message: text.unwrap_or_default(),
+            message: message.unwrap_or_default(),
         }
     }
 }
 
 /// What is done about it unless [`crate::Options::on_fatal`] says otherwise.
-pub(crate) fn abort(fatal: &Fatal) {
+pub(crate) fn abort(fatal: &FatalReplicaError) {
     tracing::error!("{}", tepui_errors::chain(fatal));
     std::process::abort();
 }

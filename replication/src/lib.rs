@@ -27,24 +27,30 @@
 mod fatal;
 mod listener;
 mod options;
-mod thread_priority;
 mod raft_thread;
 mod replica;
 mod rocks;
-mod store;
 mod slow_ops;
 mod snapshot_transfer;
+mod store;
+mod thread_priority;
 mod writer_threads;
 
-pub use fatal::Fatal;
-pub use listener::{BoxError, Listener, RowChange, RowChanges};
-pub use options::Options;
-pub use thread_priority::go_first;
-pub use replica::{Full, Handle, Permit, Position, ProposeError, Replica, Status, Written};
-pub use rocks::DiskFailure;
-pub use store::{Identity, OpenError, Row, Salvage, Store};
-pub use tepui_replication_node::{
-    Cause, Committed, MemberChange, Members, NodeId, Origin, Outgoing, Peer, Proposed, Role,
-    StepError, Ticket,
+pub use fatal::FatalReplicaError;
+pub use listener::{BoxError, DirtyRecords, RecordChange, ReplicaListener};
+pub use options::ReplicaOptions;
+pub use replica::{
+    CommandQueueFull, DeliveryPermit, LogWriteStats, ProposalId, ProposeError, RaftHandle, Replica,
+    ReplicaStatus,
 };
-pub use snapshot_transfer::{Checksum, FetchError, FetchedRows, Prepared, RowsPart, RowsSink, RowsWriter};
+pub use rocks::RocksDbError;
+pub use snapshot_transfer::{
+    FetchedSnapshot, PreparedState, SnapshotChecksum, SnapshotChunk, SnapshotFetchError,
+    SnapshotSink, SnapshotWriter,
+};
+pub use store::{RaftStore, RawRecord, SalvagedStore, StoreIdentity, StoreOpenError};
+pub use tepui_replication_node::{
+    CommittedEntry, LeaderElectionCause, MemberChange, NodeId, OutgoingMessage, PeerProgress,
+    ProposedMemberChange, RaftMembership, RaftRole, SnapshotMeta, SnapshotOrigin, StepError,
+};
+pub use thread_priority::raise_thread_priority;

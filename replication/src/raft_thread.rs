@@ -15,28 +15,29 @@ use std::{
 
 use bytes::Bytes;
 use tepui_replication_node::{
-    Cause, Driver, Effect, Flush, Input, MemberChange, News, Node, NodeId, Pace, Persist, Proposed,
-    StepError, Ticket,
+    DriverConfig, DriverEffect, DriverInput, FlushRequest, LeaderElectionCause, LogWrite,
+    MemberChange, NodeId, ProposedMemberChange, RaftDriver, RaftEvent, RaftNode, SnapshotMeta,
+    StepError,
 };
 use tokio::{sync::mpsc::Receiver, time::timeout};
 
 use crate::{
-    fatal::Fatal,
-    listener::Listener,
-    options::Options,
-    replica::{Fault, Permit, Shared, Status},
+    fatal::FatalReplicaError,
+    listener::ReplicaListener,
+    options::ReplicaOptions,
+    replica::{DeliveryPermit, FatalErrorReporter, ReplicaStatus, SharedReplicaState},
     rocks::LogDb,
-    store::{self, RowsRecord},
-    slow_ops::Strain,
-    snapshot_transfer::{FetchedRows, RowsPart, RowsSink},
-    writer_threads::{Progress, RowsWork},
+    slow_ops::SlowOps,
+    snapshot_transfer::{FetchedSnapshot, SnapshotChunk, SnapshotSink},
+    store::{self, StateDbMeta},
+    writer_threads::{StateDbTask, WriterProgress},
 };
 
 /// Called with what became of something, on the raft thread; must not wait.
-pub(crate) type Answer<T> = Box<dyn FnOnce(T) + Send>;
+pub(crate) type ReplyCallback<T> = Box<dyn FnOnce(T) + Send>;
 
 /// What the raft thread is told.
-pub(crate) enum Command {
+pub(crate) enum RaftCommand {
     /// A writer has come further.
     Wake,
     Propose {
@@ -46,245 +47,261 @@ pub(crate) enum Command {
     },
     Deliver {
         messages: Vec<Bytes>,
-        permit: Permit,
+        permit: DeliveryPermit,
     },
-    Restore {
-        ticket: Bytes,
-        rows: Box<FetchedRows>,
-        answer: Answer<bool>,
+    InstallSnapshot {
+        message: Bytes,
+        snapshot: Box<FetchedSnapshot>,
+        reply: ReplyCallback<bool>,
     },
-    SendRows {
+    SendSnapshot {
         min_index: u64,
-        sink: RowsSink,
+        sink: SnapshotSink,
     },
-    LinkLost {
+    PeerDisconnected {
         peer: NodeId,
     },
     Status {
-        answer: Answer<Status>,
+        reply: ReplyCallback<ReplicaStatus>,
     },
-    Unreachable {
+    PeerUnreachable {
         peer: NodeId,
     },
-    Rows {
+    SnapshotSent {
         peer: NodeId,
-        arrived: bool,
+        delivered: bool,
     },
-    Campaign,
+    StartLeaderElection,
     StepDown {
         to: Option<NodeId>,
     },
     ChangeMembers {
         changes: Vec<MemberChange>,
-        notes: BTreeMap<NodeId, Bytes>,
-        answer: Answer<Result<Proposed, String>>,
+        metadata: BTreeMap<NodeId, Bytes>,
+        reply: ReplyCallback<Result<ProposedMemberChange, String>>,
     },
 }
 
 /// Commands taken before the node is asked what to do: enough for one batch, few enough that ticks
 /// are not late.
-const COMMANDS_AT_ONCE: usize = 256;
+const MAX_COMMANDS_PER_STEP: usize = 256;
 
 /// Who waits for rows at a time, this thread among them.
-const MAX_READERS: usize = 5;
+const MAX_QUEUED_SNAPSHOT_READERS: usize = 5;
 
 pub(crate) struct RaftThread {
-    driver: Driver<LogDb>,
-    listener: Box<dyn Listener>,
-    shared: Arc<Shared>,
-    log: (SyncSender<Persist>, Progress),
-    rows: (SyncSender<RowsWork>, Progress),
-    fault: Fault,
+    driver: RaftDriver<LogDb>,
+    listener: Box<dyn ReplicaListener>,
+    shared: Arc<SharedReplicaState>,
+    log_writer: (SyncSender<LogWrite>, WriterProgress),
+    state_writer: (SyncSender<StateDbTask>, WriterProgress),
+    fatal_reporter: FatalErrorReporter,
     // What has come since the last step, and what limits the messages among it.
-    inputs: Vec<Input>,
-    permits: Vec<Permit>,
+    inputs: Vec<DriverInput>,
+    permits: Vec<DeliveryPermit>,
     // Rows that a ticket waits for to be swapped in, and who wants to know.
-    fetched: Option<(FetchedRows, Answer<bool>)>,
+    pending_snapshot: Option<(FetchedSnapshot, ReplyCallback<bool>)>,
     // The store's.
     dir: PathBuf,
     // Whoever reads all rows holds one.
-    readers: Arc<()>,
+    snapshot_readers: Arc<()>,
     // The driver's time counts from here.
-    began: Instant,
+    started_at: Instant,
     // A tick that is later than this is worth a word.
-    late: Duration,
-    strain: Strain,
+    late_tick_threshold: Duration,
+    slow_ops: SlowOps,
 }
 
 impl RaftThread {
     pub(crate) fn new(
-        node: Node<LogDb>,
-        listener: Box<dyn Listener>,
-        options: &Options,
-        shared: Arc<Shared>,
-        log: (SyncSender<Persist>, Progress),
-        rows: (SyncSender<RowsWork>, Progress),
-        fault: Fault,
+        node: RaftNode<LogDb>,
+        listener: Box<dyn ReplicaListener>,
+        options: &ReplicaOptions,
+        shared: Arc<SharedReplicaState>,
+        log_writer: (SyncSender<LogWrite>, WriterProgress),
+        state_writer: (SyncSender<StateDbTask>, WriterProgress),
+        fatal_reporter: FatalErrorReporter,
     ) -> RaftThread {
-        let pace = Pace {
+        let driver_config = DriverConfig {
             tick: options.tick,
             flush_interval: options.flush_interval,
             flush_bytes: options.flush_bytes,
-            keep_log_bytes: options.keep_log_bytes,
+            log_retention_bytes: options.log_retention_bytes,
         };
-        let began = Instant::now();
+        let started_at = Instant::now();
         RaftThread {
-            driver: Driver::new(node, pace, Duration::ZERO),
+            driver: RaftDriver::new(node, driver_config, Duration::ZERO),
             listener,
             shared,
-            log,
-            rows,
-            fault,
+            log_writer,
+            state_writer,
+            fatal_reporter,
             inputs: Vec::new(),
             permits: Vec::new(),
-            fetched: None,
+            pending_snapshot: None,
             dir: options.dir.clone(),
-            readers: Arc::default(),
-            began,
-            late: options.tick * (options.election_ticks / 2) as u32,
-            strain: Strain::new(began, SystemTime::now()),
+            snapshot_readers: Arc::default(),
+            started_at,
+            late_tick_threshold: options.tick * (options.election_ticks / 2) as u32,
+            slow_ops: SlowOps::new(started_at, SystemTime::now()),
         }
     }
 
     /// Until told to stop, or until something fails.
-    pub(crate) async fn run(mut self, mut incoming: Receiver<Command>) {
+    pub(crate) async fn run(mut self, mut incoming: Receiver<RaftCommand>) {
         let mut stop = None;
         let members = self.driver.node().members().clone();
-        self.listener.on_members(&members);
+        self.listener.on_membership_changed(&members);
         // What the node wants before anything has happened: its first record, its campaign.
-        let mut outcome = self.turn();
+        let mut result = self.step();
         while stop.is_none()
-            && let Ok(more) = outcome
+            && let Ok(has_more) = result
         {
             // What was sent leaves, and what has come is read, before more is taken in.
             tokio::task::yield_now().await;
-            if !more {
-                let wait = self.driver.next_tick().saturating_sub(self.began.elapsed());
+            if !has_more {
+                let wait = self
+                    .driver
+                    .next_tick()
+                    .saturating_sub(self.started_at.elapsed());
                 if let Ok(Some(command)) = timeout(wait, incoming.recv()).await {
-                    self.take(command);
+                    self.handle_command(command);
                 }
             }
-            for _ in 1..COMMANDS_AT_ONCE {
+            for _ in 1..MAX_COMMANDS_PER_STEP {
                 let Ok(command) = incoming.try_recv() else {
                     break;
                 };
-                self.take(command);
+                self.handle_command(command);
             }
-            if self.fault.is_told() {
+            if self.fatal_reporter.has_reported() {
                 break;
             }
             stop = self.shared.stop.get().copied();
-            outcome = self.turn();
+            result = self.step();
         }
-        self.shared.office().begin(0);
-        match outcome {
-            Err(fatal) => self.fault.report(&fatal),
+        self.shared.proposal_guard().begin_term(0);
+        match result {
+            Err(fatal) => self.fatal_reporter.report(&fatal),
             Ok(_) if stop == Some(true) => {
                 // Waits for a flush under way; the writer ends when the queue is empty.
-                if let Some(flush) = self.driver.last_flush() {
-                    self.flush(flush);
+                if let Some(flush) = self.driver.final_flush() {
+                    self.flush_state(flush);
                 }
             }
             Ok(_) => {}
         }
     }
 
-    fn take(&mut self, command: Command) {
+    fn handle_command(&mut self, command: RaftCommand) {
         match command {
-            Command::Wake => {}
-            Command::Propose {
+            RaftCommand::Wake => {}
+            RaftCommand::Propose {
                 term,
                 sequence,
                 entry,
-            } => self.inputs.push(Input::Propose {
+            } => self.inputs.push(DriverInput::Propose {
                 term,
                 sequence,
                 entry,
             }),
-            Command::Deliver { messages, permit } => {
-                self.inputs.extend(messages.into_iter().map(Input::Message));
+            RaftCommand::Deliver { messages, permit } => {
+                self.inputs
+                    .extend(messages.into_iter().map(DriverInput::Message));
                 self.permits.push(permit);
             }
-            Command::Restore {
-                ticket,
-                rows,
-                answer,
-            } => self.take_rows(ticket, *rows, answer),
-            Command::SendRows { min_index, sink } => self.send_rows(min_index, sink),
-            Command::LinkLost { peer } => self.inputs.push(Input::LinkLost(peer)),
-            Command::Status { answer } => answer(self.status()),
-            Command::Unreachable { peer } => self.inputs.push(Input::Unreachable(peer)),
-            Command::Rows { peer, arrived } => {
-                self.inputs.push(Input::RowsSent { peer, arrived });
+            RaftCommand::InstallSnapshot {
+                message,
+                snapshot,
+                reply,
+            } => self.queue_snapshot(message, *snapshot, reply),
+            RaftCommand::SendSnapshot { min_index, sink } => self.send_snapshot(min_index, sink),
+            RaftCommand::PeerDisconnected { peer } => {
+                self.inputs.push(DriverInput::PeerDisconnected(peer))
             }
-            Command::Campaign => self.inputs.push(Input::Campaign),
-            Command::StepDown { to } => {
-                let input = to.map_or(Input::StepDown, Input::HandOver);
+            RaftCommand::Status { reply } => reply(self.status()),
+            RaftCommand::PeerUnreachable { peer } => {
+                self.inputs.push(DriverInput::PeerUnreachable(peer))
+            }
+            RaftCommand::SnapshotSent { peer, delivered } => {
+                self.inputs
+                    .push(DriverInput::SnapshotSent { peer, delivered });
+            }
+            RaftCommand::StartLeaderElection => self.inputs.push(DriverInput::StartLeaderElection),
+            RaftCommand::StepDown { to } => {
+                let input = to.map_or(DriverInput::StepDown, DriverInput::TransferLeadership);
                 self.inputs.push(input);
             }
-            Command::ChangeMembers {
+            RaftCommand::ChangeMembers {
                 changes,
-                notes,
-                answer,
-            } => answer(self.driver.change_members(&changes, &notes)),
+                metadata,
+                reply,
+            } => reply(self.driver.change_members(&changes, &metadata)),
         }
     }
 
-    fn status(&self) -> Status {
+    fn status(&self) -> ReplicaStatus {
         let node = self.driver.node();
-        Status {
+        ReplicaStatus {
             role: node.role(),
             term: node.term(),
             applied: node.applied(),
             last_index: node.last_index(),
-            cut_index: node.cut_index(),
+            compacted_index: node.compacted_index(),
             members: node.members().clone(),
             peers: node.peers(),
-            is_transferring: node.is_transferring(),
+            is_transferring_leadership: node.is_transferring_leadership(),
         }
     }
 
     // Rows as of now or later: what is dirty is written first.
-    fn send_rows(&mut self, min_index: u64, mut sink: RowsSink) {
-        if Arc::strong_count(&self.readers) > MAX_READERS {
+    fn send_snapshot(&mut self, min_index: u64, mut sink: SnapshotSink) {
+        if Arc::strong_count(&self.snapshot_readers) > MAX_QUEUED_SNAPSHOT_READERS {
             // The thread of rows may wait for its disk, and this one waits for nobody.
-            sink(RowsPart::Failed("others get rows: ask again".to_owned()));
+            sink(SnapshotChunk::Failed(
+                "others get rows: ask again".to_owned(),
+            ));
             return;
         }
-        match self.driver.flush_for_peer(min_index) {
+        match self.driver.flush_for_snapshot(min_index) {
             Ok(flush) => {
-                self.flush(flush);
+                self.flush_state(flush);
                 // Fails when the rows' thread has ended, which has told why.
-                let _ = self.rows.0.send(RowsWork::Send {
+                let _ = self.state_writer.0.send(StateDbTask::SendSnapshot {
                     sink,
-                    reader: self.readers.clone(),
+                    reader: self.snapshot_readers.clone(),
                 });
             }
             Err(applied) => {
-                let text = format!("rows are as of entry {applied}, before entry {min_index}");
-                sink(RowsPart::Failed(text));
+                let reason = format!("rows are as of entry {applied}, before entry {min_index}");
+                sink(SnapshotChunk::Failed(reason));
             }
         }
     }
 
-    fn take_rows(&mut self, ticket: Bytes, rows: FetchedRows, answer: Answer<bool>) {
-        if self.fetched.is_some() {
+    fn queue_snapshot(
+        &mut self,
+        message: Bytes,
+        snapshot: FetchedSnapshot,
+        reply: ReplyCallback<bool>,
+    ) {
+        if self.pending_snapshot.is_some() {
             // Whoever fetches waits for the answer before it begins again.
             tracing::warn!("rows of another master came while others are put in place");
-            return answer(false);
+            return reply(false);
         }
-        let origin = rows.origin.clone();
-        self.inputs.push(Input::Rows { ticket, origin });
-        self.fetched = Some((rows, answer));
+        let origin = snapshot.origin.clone();
+        self.inputs.push(DriverInput::Snapshot { message, origin });
+        self.pending_snapshot = Some((snapshot, reply));
     }
 
     // One step, and what it wants done. Whether there is more to do.
-    fn turn(&mut self) -> Result<bool, Fatal> {
+    fn step(&mut self) -> Result<bool, FatalReplicaError> {
         let now = Instant::now();
-        let since = now - self.began;
-        if let Some(late) = since.checked_sub(self.driver.next_tick()) {
-            self.strain.ticked(now, SystemTime::now(), late);
-            if late > self.late {
+        let elapsed = now - self.started_at;
+        if let Some(late) = elapsed.checked_sub(self.driver.next_tick()) {
+            self.slow_ops.record_tick(now, SystemTime::now(), late);
+            if late > self.late_tick_threshold {
                 tracing::warn!(
                     late_ms = late.as_millis(),
                     "the thread of the log did not run for most of an election time-out: this \
@@ -292,144 +309,184 @@ impl RaftThread {
                 );
             }
         }
-        self.inputs.extend(self.shared.office().wishes());
-        self.inputs.push(Input::Written(self.log.1.get()));
-        self.inputs.push(Input::Flushed(self.rows.1.get()));
-        let heard = self.driver.node().heard_leader();
-        let output = self.driver.step(since, self.inputs.drain(..));
+        self.inputs
+            .extend(self.shared.proposal_guard().take_inputs());
+        self.inputs
+            .push(DriverInput::LogWritten(self.log_writer.1.get()));
+        self.inputs
+            .push(DriverInput::StateFlushed(self.state_writer.1.get()));
+        let leader_messages = self.driver.node().leader_message_count();
+        let output = self.driver.step(elapsed, self.inputs.drain(..));
         self.permits.clear();
-        if self.driver.node().heard_leader() != heard {
-            self.strain.heard(now);
+        if self.driver.node().leader_message_count() != leader_messages {
+            self.slow_ops.record_leader_message(now);
         }
-        let longest = self.shared.written.take_longest();
-        let wrote = longest.max(self.driver.disk_hangs(since));
-        self.strain.wrote(now, wrote);
-        if output.landed > 0 {
-            self.shared.office().landed(output.landed);
+        let slowest_completed = self.shared.log_write_counters.take_max_latency();
+        let write_latency = slowest_completed.max(self.driver.disk_stall_duration(elapsed));
+        self.slow_ops.record_write(now, write_latency);
+        if output.resolved_bytes > 0 {
+            self.shared
+                .proposal_guard()
+                .release_bytes(output.resolved_bytes);
         }
         for effect in output.effects {
-            self.carry_out(effect)?;
+            self.execute_effect(effect)?;
         }
-        Ok(output.more)
+        Ok(output.has_more)
     }
 
-    fn carry_out(&mut self, effect: Effect) -> Result<(), Fatal> {
+    fn execute_effect(&mut self, effect: DriverEffect) -> Result<(), FatalReplicaError> {
         match effect {
-            Effect::Send(message) => self.listener.on_send(message),
-            Effect::Write(persist) => {
+            DriverEffect::Send(message) => self.listener.on_send(message),
+            DriverEffect::WriteLog(log_write) => {
                 // Fails when the log's thread has ended, which has told why.
-                let _ = self.log.0.send(persist);
+                let _ = self.log_writer.0.send(log_write);
             }
-            Effect::Restore(begins) => self.restore(begins)?,
-            Effect::Refuse => {
-                if let Some((rows, answer)) = self.fetched.take() {
-                    let index = rows.origin.index;
+            DriverEffect::InstallSnapshot(snapshot_meta) => self.install_snapshot(snapshot_meta)?,
+            DriverEffect::DiscardSnapshot => {
+                if let Some((snapshot, reply)) = self.pending_snapshot.take() {
+                    let index = snapshot.origin.index;
                     tracing::info!(index, "rows of another master were not needed");
-                    answer(false);
+                    reply(false);
                 }
             }
-            Effect::Apply(committed) => {
+            DriverEffect::Apply(committed) => {
                 let index = committed.index;
                 self.listener
                     .on_committed(committed)
-                    .map_err(|source| Fatal::Apply { index, source })?;
+                    .map_err(|source| FatalReplicaError::Apply { index, source })?;
             }
-            Effect::Flush(flush) => self.flush(flush),
-            Effect::Lead(term) => {
-                self.shared.office().begin(term);
+            DriverEffect::FlushState(flush) => self.flush_state(flush),
+            DriverEffect::BecameLeader(term) => {
+                self.shared.proposal_guard().begin_term(term);
                 self.listener.on_leader(term);
             }
-            Effect::Follow(leader) => {
-                self.shared.office().begin(0);
+            DriverEffect::BecameFollower(leader) => {
+                self.shared.proposal_guard().begin_term(0);
                 self.listener.on_follower(leader);
             }
-            Effect::Confirmed(round) => self.listener.on_confirmed(round),
-            Effect::Term(term) => self.listener.on_term(term),
-            Effect::Members(members) => self.listener.on_members(&members),
-            Effect::Tell(news) => self.tell(news),
+            DriverEffect::LeadershipConfirmed(round) => {
+                self.listener.on_leadership_confirmed(round)
+            }
+            DriverEffect::TermChanged(term) => self.listener.on_term_changed(term),
+            DriverEffect::MembershipChanged(members) => {
+                self.listener.on_membership_changed(&members)
+            }
+            DriverEffect::Report(event) => self.handle_event(event),
         }
         Ok(())
     }
 
     // Rows of another master take the place of ours. Its leader and we agree that the log begins
     // behind them.
-    fn restore(&mut self, begins: Ticket) -> Result<(), Fatal> {
-        let Some((mut rows, answer)) = self.fetched.take() else {
-            return Err(Fatal::Restore("a ticket came without its rows".into()));
+    fn install_snapshot(&mut self, snapshot_meta: SnapshotMeta) -> Result<(), FatalReplicaError> {
+        let Some((mut snapshot, reply)) = self.pending_snapshot.take() else {
+            return Err(FatalReplicaError::LoadSnapshot(
+                "a ticket came without its rows".into(),
+            ));
         };
-        let origin = rows.origin.clone();
-        if (origin.index, origin.term) != (begins.index, begins.term) {
-            let text = format!("rows of {origin:?} for a log that begins behind {begins:?}");
-            return Err(Fatal::Restore(text.into()));
+        let origin = snapshot.origin.clone();
+        if (origin.index, origin.term) != (snapshot_meta.index, snapshot_meta.term) {
+            let reason =
+                format!("rows of {origin:?} for a log that begins behind {snapshot_meta:?}");
+            return Err(FatalReplicaError::LoadSnapshot(reason.into()));
         }
-        let prepared = rows.prepared.take();
-        let (done, when) = std::sync::mpsc::sync_channel(1);
-        if self.rows.0.send(RowsWork::Swap { rows, done }).is_err() || when.recv().is_err() {
+        let prepared = snapshot.prepared.take();
+        let (done_tx, done_rx) = std::sync::mpsc::sync_channel(1);
+        if self
+            .state_writer
+            .0
+            .send(StateDbTask::InstallSnapshot {
+                snapshot,
+                done: done_tx,
+            })
+            .is_err()
+            || done_rx.recv().is_err()
+        {
             // It has told why, which was heard first.
-            return Err(Fatal::Restore("the rows' thread has ended".into()));
+            return Err(FatalReplicaError::LoadSnapshot(
+                "the rows' thread has ended".into(),
+            ));
         }
-        let restored = self.listener.on_restored(&origin, prepared);
-        restored.map_err(Fatal::Restore)?;
+        let result = self.listener.on_snapshot_installed(&origin, prepared);
+        result.map_err(FatalReplicaError::LoadSnapshot)?;
         tracing::info!(
             index = origin.index,
             "rows of another master are in place of ours"
         );
-        answer(true);
+        reply(true);
         Ok(())
     }
 
-    fn flush(&mut self, flush: Flush) {
-        let Flush { origin, fetched } = flush;
-        let work = RowsWork::Flush {
-            rows: self.listener.take_dirty_rows(),
-            record: RowsRecord::At { origin, fetched },
+    fn flush_state(&mut self, flush: FlushRequest) {
+        let FlushRequest {
+            origin,
+            from_snapshot,
+        } = flush;
+        let task = StateDbTask::Flush {
+            records: self.listener.take_dirty_records(),
+            meta: StateDbMeta::WithOrigin {
+                origin,
+                from_snapshot,
+            },
         };
         // Fails when the rows' thread has ended, which has told why.
-        let _ = self.rows.0.send(work);
+        let _ = self.state_writer.0.send(task);
     }
 
-    fn tell(&mut self, news: News) {
-        match news {
-            News::Unrest(cause) => self.tell_unrest(cause),
-            News::DiskHangs(next) => tracing::error!(
+    fn handle_event(&mut self, event: RaftEvent) {
+        match event {
+            RaftEvent::LeaderElection(cause) => self.log_leader_election(cause),
+            RaftEvent::DiskStalled(next) => tracing::error!(
                 next,
                 "the log's disk hangs: handing leadership to another master"
             ),
-            News::Refused { term, error } => {
+            RaftEvent::ProposalRejected { term, error } => {
                 tracing::info!(%error, term, "a proposal was refused; leadership ends");
             }
-            News::Dropped(error @ StepError::Forgotten { .. }) => {
+            RaftEvent::MessageDropped(error @ StepError::LogRolledBack { .. }) => {
                 // It must not vote, for a leader without what it has confirmed.
-                if let Err(error) = store::condemn(&self.dir, &error.to_string()) {
+                if let Err(error) = store::mark_unusable(&self.dir, &error.to_string()) {
                     tracing::error!(%error, "the store cannot be marked");
                 }
-                self.fault.report(&Fatal::Forgotten(error));
+                self.fatal_reporter
+                    .report(&FatalReplicaError::LogRolledBack(error));
             }
-            News::Dropped(error) => tracing::debug!(%error, "dropped a message of a peer"),
+            RaftEvent::MessageDropped(error) => {
+                tracing::debug!(%error, "dropped a message of a peer")
+            }
         }
     }
 
     // The one line that says why there is an election, while it can still be known.
-    fn tell_unrest(&mut self, cause: Cause) {
-        self.shared.count_election(cause);
-        let now = self.strain.report(Instant::now());
-        let why = match cause {
-            Cause::Start => "an election begins: nobody has led since this master was started",
-            Cause::Silence => "an election begins: the leader is silent",
-            Cause::LinkLost => "an election begins: the connection of the leader broke",
-            Cause::HandedOver => "an election begins: the leader hands over",
-            Cause::NoMajority => "this leader gives up: it does not hear of a majority",
-            Cause::GivenUp => "this leader gives up, as it was told to",
-            Cause::Replaced => "this leader is replaced: the others have elected another one",
+    fn log_leader_election(&mut self, cause: LeaderElectionCause) {
+        self.shared.count_leader_election(cause);
+        let report = self.slow_ops.report(Instant::now());
+        let message = match cause {
+            LeaderElectionCause::Startup => {
+                "an election begins: nobody has led since this master was started"
+            }
+            LeaderElectionCause::ElectionTimeout => "an election begins: the leader is silent",
+            LeaderElectionCause::LeaderDisconnected => {
+                "an election begins: the connection of the leader broke"
+            }
+            LeaderElectionCause::LeadershipTransfer => "an election begins: the leader hands over",
+            LeaderElectionCause::QuorumLost => {
+                "this leader gives up: it does not hear of a majority"
+            }
+            LeaderElectionCause::SteppedDown => "this leader gives up, as it was told to",
+            LeaderElectionCause::Replaced => {
+                "this leader is replaced: the others have elected another one"
+            }
         };
         tracing::info!(
             cause = cause.name(),
             term = self.driver.node().term(),
-            leader_heard_ms_ago = now.heard.map(|it| it as u64),
-            timers_late_ms = now.late as u64,
-            slowest_write_ms = now.wrote as u64,
-            clock_jumped_ms = now.jumped as u64,
-            "{why}"
+            leader_heard_ms_ago = report.leader_message_age_ms.map(|it| it as u64),
+            timers_late_ms = report.timer_delay_ms as u64,
+            slowest_write_ms = report.write_latency_ms as u64,
+            clock_jumped_ms = report.clock_jump_ms as u64,
+            "{message}"
         );
     }
 }

@@ -13,7 +13,8 @@ use std::{
 
 use bytes::Bytes;
 use tepui_replication_node::{
-    Cause, MemberChange, Members, NodeId, Office, Peer, Proposed, Refused, Role,
+    LeaderElectionCause, MemberChange, NodeId, PeerProgress, ProposalGuard, ProposalRejection,
+    ProposedMemberChange, RaftMembership, RaftRole,
 };
 use tokio::{
     runtime,
@@ -21,34 +22,34 @@ use tokio::{
 };
 
 use crate::{
-    fatal::Fatal,
-    listener::Listener,
-    options::Options,
-    thread_priority::go_first,
-    raft_thread::{Answer, Command, RaftThread},
-    store::{OpenError, Store},
-    snapshot_transfer::{FetchedRows, RowsSink},
-    writer_threads::{self, Progress},
+    fatal::FatalReplicaError,
+    listener::ReplicaListener,
+    options::ReplicaOptions,
+    raft_thread::{RaftCommand, RaftThread, ReplyCallback},
+    snapshot_transfer::{FetchedSnapshot, SnapshotSink},
+    store::{RaftStore, StoreOpenError},
+    thread_priority::raise_thread_priority,
+    writer_threads::{self, WriterProgress},
 };
 
 /// Commands waiting for the raft thread. Full means that it is busy for longer than a thousand
 /// proposals take, so who proposes had better wait.
-const COMMANDS: usize = 1024;
+const COMMAND_QUEUE_CAPACITY: usize = 1024;
 
 /// Batches waiting for the log's thread. The raft thread must not wait for a slow disk, or its
 /// heartbeats would: a leader's machine stops at 512 entries that are not committed, a follower is
 /// sent 256 messages ahead of what it has acknowledged, and either may come as a batch each.
-const BATCHES: usize = 1024;
+const LOG_QUEUE_CAPACITY: usize = 1024;
 
 /// One flush of rows is asked for at a time, since the next one coalesces what changes meanwhile;
 /// the rest is for rows that go to other masters or come from them, which are few.
-const ROWS_WORK: usize = 16;
+const STATE_QUEUE_CAPACITY: usize = 16;
 /// The thread that nobody waits for.
-const ROWS: &str = "raft-rows";
+const STATE_THREAD_NAME: &str = "raft-rows";
 
 /// Names a proposal: [`crate::Committed`] has the same term and sequence.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct Position {
+pub struct ProposalId {
     /// The term of the leadership.
     pub term: u64,
     /// 1 for the first proposal of the term, rising by one.
@@ -75,9 +76,9 @@ pub enum ProposeError {
 
 /// How a replica stands.
 #[derive(Clone, Debug)]
-pub struct Status {
+pub struct ReplicaStatus {
     /// What it is.
-    pub role: Role,
+    pub role: RaftRole,
     /// The newest term seen.
     pub term: u64,
     /// Last entry applied.
@@ -85,18 +86,18 @@ pub struct Status {
     /// Last entry of the log.
     pub last_index: u64,
     /// Last entry that is not in the log any more.
-    pub cut_index: u64,
+    pub compacted_index: u64,
     /// The members.
-    pub members: Members,
+    pub members: RaftMembership,
     /// On a leader: everybody's progress.
-    pub peers: Vec<Peer>,
+    pub peers: Vec<PeerProgress>,
     /// Leadership is being handed over.
-    pub is_transferring: bool,
+    pub is_transferring_leadership: bool,
 }
 
 /// What the log's thread has written since the start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Written {
+pub struct LogWriteStats {
     /// Writes, each with one fsync unless nothing in it had to be durable.
     pub writes: u64,
     /// Entries in them.
@@ -106,63 +107,65 @@ pub struct Written {
 }
 
 /// Held while messages wait; see [`Handle::deliver`].
-pub type Permit = Box<dyn std::any::Any + Send>;
+pub type DeliveryPermit = Box<dyn std::any::Any + Send>;
 
 /// Why a command was not taken: too many are waiting, or the replica has stopped.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("too many commands wait for the replicated log, or it has stopped")]
-pub struct Full;
+pub struct CommandQueueFull;
 
 #[derive(Debug, Default)]
-pub(crate) struct Shared {
-    office: Mutex<Office>,
+pub(crate) struct SharedReplicaState {
+    proposal_guard: Mutex<ProposalGuard>,
     /// The replica is to stop, with whether to write the rows.
     pub(crate) stop: OnceLock<bool>,
-    pub(crate) written: writer_threads::Counts,
-    elections: [AtomicU64; Cause::ALL.len()],
+    pub(crate) log_write_counters: writer_threads::LogWriteCounters,
+    leader_election_counts: [AtomicU64; LeaderElectionCause::ALL.len()],
 }
 
-impl Shared {
-    pub(crate) fn count_election(&self, cause: Cause) {
-        self.elections[cause as usize].fetch_add(1, Ordering::Relaxed);
+impl SharedReplicaState {
+    pub(crate) fn count_leader_election(&self, cause: LeaderElectionCause) {
+        self.leader_election_counts[cause as usize].fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(crate) fn office(&self) -> MutexGuard<'_, Office> {
+    pub(crate) fn proposal_guard(&self) -> MutexGuard<'_, ProposalGuard> {
         // Some numbers, which no panic can leave half-changed.
-        self.office.lock().unwrap_or_else(PoisonError::into_inner)
+        self.proposal_guard
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Tells, once, that the process must end.
 #[derive(Clone)]
-pub(crate) struct Fault {
-    on_fatal: Arc<dyn Fn(&Fatal) + Send + Sync>,
-    told: Arc<AtomicBool>,
-    wake: Sender<Command>,
+pub(crate) struct FatalErrorReporter {
+    on_fatal: Arc<dyn Fn(&FatalReplicaError) + Send + Sync>,
+    reported: Arc<AtomicBool>,
+    wake: Sender<RaftCommand>,
 }
 
-impl Fault {
-    pub(crate) fn report(&self, fatal: &Fatal) {
-        if !self.told.swap(true, Ordering::AcqRel) {
+impl FatalErrorReporter {
+    pub(crate) fn report(&self, fatal: &FatalReplicaError) {
+        if !self.reported.swap(true, Ordering::AcqRel) {
             (self.on_fatal)(fatal);
-            let _ = self.wake.try_send(Command::Wake);
+            let _ = self.wake.try_send(RaftCommand::Wake);
         }
     }
 
-    pub(crate) fn is_told(&self) -> bool {
-        self.told.load(Ordering::Acquire)
+    pub(crate) fn has_reported(&self) -> bool {
+        self.reported.load(Ordering::Acquire)
     }
 }
 
 /// The machine's end of a replica. Clones share it.
 #[derive(Clone)]
-pub struct Handle {
-    commands: Sender<Command>,
-    shared: Arc<Shared>,
+pub struct RaftHandle {
+    commands: Sender<RaftCommand>,
+    shared: Arc<SharedReplicaState>,
     max_bytes_in_flight: usize,
 }
 
-impl std::fmt::Debug for Handle {
+impl std::fmt::Debug for RaftHandle {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Handle")
             .field("shared", &self.shared)
@@ -170,16 +173,18 @@ impl std::fmt::Debug for Handle {
     }
 }
 
-impl Handle {
+impl RaftHandle {
     /// What was written to the log so far.
-    pub fn written(&self) -> Written {
-        self.shared.written.get()
+    pub fn log_write_stats(&self) -> LogWriteStats {
+        self.shared.log_write_counters.get()
     }
 
     /// Elections that began here, and leaderships that ended here, by cause, since the start.
-    pub fn elections(&self) -> [(Cause, u64); Cause::ALL.len()] {
-        let counted = &self.shared.elections;
-        Cause::ALL.map(|it| (it, counted[it as usize].load(Ordering::Relaxed)))
+    pub fn leader_election_counts(
+        &self,
+    ) -> [(LeaderElectionCause, u64); LeaderElectionCause::ALL.len()] {
+        let counts = &self.shared.leader_election_counts;
+        LeaderElectionCause::ALL.map(|it| (it, counts[it as usize].load(Ordering::Relaxed)))
     }
 
     /// Proposes one entry, decided in `term`; never waits. It comes back through
@@ -187,17 +192,17 @@ impl Handle {
     ///
     /// # Errors
     /// It was not taken, and will not be committed; see [`ProposeError`].
-    pub fn propose(&self, term: u64, entry: Bytes) -> Result<Position, ProposeError> {
+    pub fn propose(&self, term: u64, entry: Bytes) -> Result<ProposalId, ProposeError> {
         // Held while the command is queued, so that sequences are queued in order. Nobody waits
         // for anything while holding it.
-        let mut office = self.shared.office();
+        let mut guard = self.shared.proposal_guard();
         let bytes = entry.len();
-        let sequence = office.next(term, bytes, self.max_bytes_in_flight);
+        let sequence = guard.next_sequence(term, bytes, self.max_bytes_in_flight);
         let sequence = sequence.map_err(|it| match it {
-            Refused::NotLeader => ProposeError::NotLeader { term },
-            Refused::Full => ProposeError::Full,
+            ProposalRejection::NotLeader => ProposeError::NotLeader { term },
+            ProposalRejection::Full => ProposeError::Full,
         })?;
-        let command = Command::Propose {
+        let command = RaftCommand::Propose {
             term,
             sequence,
             entry,
@@ -206,33 +211,35 @@ impl Handle {
             TrySendError::Full(_) => ProposeError::Full,
             TrySendError::Closed(_) => ProposeError::Stopped,
         })?;
-        office.proposed(bytes);
-        Ok(Position { term, sequence })
+        guard.record_proposal(bytes);
+        Ok(ProposalId { term, sequence })
     }
 
     /// Bytes proposed and not yet committed.
     pub fn bytes_in_flight(&self) -> usize {
-        self.shared.office().bytes_in_flight()
+        self.shared.proposal_guard().bytes_in_flight()
     }
 
     /// The term that this master leads, if it does.
-    pub fn leading_term(&self) -> Option<u64> {
-        self.shared.office().term()
+    pub fn leader_term(&self) -> Option<u64> {
+        self.shared.proposal_guard().term()
     }
 
     /// Asks whether this master still leads `term`; [`Listener::on_confirmed`] answers with
     /// `round` or a later one, or never when it does not. Cannot be lost.
-    pub fn confirm(&self, term: u64, round: u64) {
-        self.shared.office().confirm(term, round);
+    pub fn confirm_leadership(&self, term: u64, round: u64) {
+        self.shared
+            .proposal_guard()
+            .request_confirmation(term, round);
         // When the queue is full the raft thread is awake, and looks before it sleeps.
-        let _ = self.commands.try_send(Command::Wake);
+        let _ = self.commands.try_send(RaftCommand::Wake);
     }
 
     /// Ends the leadership of `term`: what was decided in it cannot be proposed. Cannot be lost.
-    pub fn give_up(&self, term: u64) {
-        self.shared.office().give_up(term);
+    pub fn end_leader_term(&self, term: u64) {
+        self.shared.proposal_guard().request_step_down(term);
         // As above.
-        let _ = self.commands.try_send(Command::Wake);
+        let _ = self.commands.try_send(RaftCommand::Wake);
     }
 
     /// Messages of a peer, as its [`Listener::on_send`] gave them out, but for tickets. `permit` is
@@ -243,11 +250,13 @@ impl Handle {
     pub fn deliver(
         &self,
         messages: Vec<Bytes>,
-        permit: Permit,
-    ) -> Result<(), Option<(Vec<Bytes>, Permit)>> {
-        let command = Command::Deliver { messages, permit };
+        permit: DeliveryPermit,
+    ) -> Result<(), Option<(Vec<Bytes>, DeliveryPermit)>> {
+        let command = RaftCommand::Deliver { messages, permit };
         self.commands.try_send(command).map_err(|it| match it {
-            TrySendError::Full(Command::Deliver { messages, permit }) => Some((messages, permit)),
+            TrySendError::Full(RaftCommand::Deliver { messages, permit }) => {
+                Some((messages, permit))
+            }
             _ => None,
         })
     }
@@ -258,21 +267,21 @@ impl Handle {
     ///
     /// # Errors
     /// Not taken: both are given back, unless the replica has stopped.
-    pub fn restore(
+    pub fn install_snapshot(
         &self,
-        ticket: Bytes,
-        rows: FetchedRows,
-        answer: impl FnOnce(bool) + Send + 'static,
-    ) -> Result<(), Option<Box<(Bytes, FetchedRows)>>> {
-        let command = Command::Restore {
-            ticket,
-            rows: Box::new(rows),
-            answer: Box::new(answer),
+        message: Bytes,
+        snapshot: FetchedSnapshot,
+        reply: impl FnOnce(bool) + Send + 'static,
+    ) -> Result<(), Option<Box<(Bytes, FetchedSnapshot)>>> {
+        let command = RaftCommand::InstallSnapshot {
+            message,
+            snapshot: Box::new(snapshot),
+            reply: Box::new(reply),
         };
         self.commands.try_send(command).map_err(|it| match it {
-            TrySendError::Full(Command::Restore { ticket, rows, .. }) => {
-                Some(Box::new((ticket, *rows)))
-            }
+            TrySendError::Full(RaftCommand::InstallSnapshot {
+                message, snapshot, ..
+            }) => Some(Box::new((message, *snapshot))),
             _ => None,
         })
     }
@@ -282,57 +291,64 @@ impl Handle {
     ///
     /// # Errors
     /// Not taken.
-    pub fn send_rows(&self, min_index: u64, sink: RowsSink) -> Result<(), Full> {
-        self.send(Command::SendRows { min_index, sink })
+    pub fn send_snapshot(
+        &self,
+        min_index: u64,
+        sink: SnapshotSink,
+    ) -> Result<(), CommandQueueFull> {
+        self.send(RaftCommand::SendSnapshot { min_index, sink })
     }
 
     /// The connection on which a peer sends has broken: if it leads, others may.
     ///
     /// # Errors
     /// Not taken.
-    pub fn link_lost(&self, peer: NodeId) -> Result<(), Full> {
-        self.send(Command::LinkLost { peer })
+    pub fn report_disconnected(&self, peer: NodeId) -> Result<(), CommandQueueFull> {
+        self.send(RaftCommand::PeerDisconnected { peer })
     }
 
     /// How it stands; `answer` is called on the raft thread and must not wait.
     ///
     /// # Errors
     /// Not taken.
-    pub fn status(&self, answer: impl FnOnce(Status) + Send + 'static) -> Result<(), Full> {
-        let answer: Answer<Status> = Box::new(answer);
-        self.send(Command::Status { answer })
+    pub fn status(
+        &self,
+        reply: impl FnOnce(ReplicaStatus) + Send + 'static,
+    ) -> Result<(), CommandQueueFull> {
+        let reply: ReplyCallback<ReplicaStatus> = Box::new(reply);
+        self.send(RaftCommand::Status { reply })
     }
 
     /// A peer could not be reached.
     ///
     /// # Errors
     /// Not taken; report it again.
-    pub fn report_unreachable(&self, peer: NodeId) -> Result<(), Full> {
-        self.send(Command::Unreachable { peer })
+    pub fn report_unreachable(&self, peer: NodeId) -> Result<(), CommandQueueFull> {
+        self.send(RaftCommand::PeerUnreachable { peer })
     }
 
     /// A peer has got, or failed to get, the rows that a ticket promised.
     ///
     /// # Errors
     /// Not taken; report it again, or the peer gets nothing any more.
-    pub fn report_rows(&self, peer: NodeId, arrived: bool) -> Result<(), Full> {
-        self.send(Command::Rows { peer, arrived })
+    pub fn report_snapshot(&self, peer: NodeId, delivered: bool) -> Result<(), CommandQueueFull> {
+        self.send(RaftCommand::SnapshotSent { peer, delivered })
     }
 
     /// Asks for votes at once: the leader's connection broke.
     ///
     /// # Errors
     /// Not taken.
-    pub fn campaign(&self) -> Result<(), Full> {
-        self.send(Command::Campaign)
+    pub fn start_leader_election(&self) -> Result<(), CommandQueueFull> {
+        self.send(RaftCommand::StartLeaderElection)
     }
 
     /// Gives up the leadership, or hands it to a voter.
     ///
     /// # Errors
     /// Not taken.
-    pub fn step_down(&self, to: Option<NodeId>) -> Result<(), Full> {
-        self.send(Command::StepDown { to })
+    pub fn step_down(&self, to: Option<NodeId>) -> Result<(), CommandQueueFull> {
+        self.send(RaftCommand::StepDown { to })
     }
 
     /// Changes the members, and notes what is to be known of some; `answer` has the place of the
@@ -344,19 +360,21 @@ impl Handle {
     pub fn change_members(
         &self,
         changes: Vec<MemberChange>,
-        notes: BTreeMap<NodeId, Bytes>,
-        answer: impl FnOnce(Result<Proposed, String>) + Send + 'static,
-    ) -> Result<(), Full> {
-        let answer: Answer<Result<Proposed, String>> = Box::new(answer);
-        self.send(Command::ChangeMembers {
+        metadata: BTreeMap<NodeId, Bytes>,
+        reply: impl FnOnce(Result<ProposedMemberChange, String>) + Send + 'static,
+    ) -> Result<(), CommandQueueFull> {
+        let reply: ReplyCallback<Result<ProposedMemberChange, String>> = Box::new(reply);
+        self.send(RaftCommand::ChangeMembers {
             changes,
-            notes,
-            answer,
+            metadata,
+            reply,
         })
     }
 
-    fn send(&self, command: Command) -> Result<(), Full> {
-        self.commands.try_send(command).map_err(|_| Full)
+    fn send(&self, command: RaftCommand) -> Result<(), CommandQueueFull> {
+        self.commands
+            .try_send(command)
+            .map_err(|_| CommandQueueFull)
     }
 }
 
@@ -364,7 +382,7 @@ impl Handle {
 /// holds everything. Not to be dropped on the runtime's own thread, which then waits for itself.
 #[derive(Debug)]
 pub struct Replica {
-    handle: Handle,
+    handle: RaftHandle,
     threads: Vec<JoinHandle<()>>,
 }
 
@@ -376,36 +394,36 @@ impl Replica {
     /// # Errors
     /// The store's parts contradict each other, or no thread could be made.
     pub fn start(
-        store: Store,
-        options: &Options,
-        listener: Box<dyn Listener>,
+        store: RaftStore,
+        options: &ReplicaOptions,
+        listener: Box<dyn ReplicaListener>,
         runtime: &runtime::Handle,
-    ) -> Result<Replica, OpenError> {
-        let node = store.node(options)?;
-        let (commands, incoming) = mpsc::channel(COMMANDS);
-        let (log_work, log_queue) = sync_channel(BATCHES);
-        let (rows_work, rows_queue) = sync_channel(ROWS_WORK);
-        let shared = Arc::new(Shared::default());
-        let fault = Fault {
+    ) -> Result<Replica, StoreOpenError> {
+        let node = store.start_node(options)?;
+        let (commands, incoming) = mpsc::channel(COMMAND_QUEUE_CAPACITY);
+        let (log_tx, log_rx) = sync_channel(LOG_QUEUE_CAPACITY);
+        let (state_tx, state_rx) = sync_channel(STATE_QUEUE_CAPACITY);
+        let shared = Arc::new(SharedReplicaState::default());
+        let fatal_reporter = FatalErrorReporter {
             on_fatal: Arc::clone(&options.on_fatal),
-            told: Arc::default(),
+            reported: Arc::default(),
             wake: commands.clone(),
         };
-        let logged = Progress::new(0, commands.clone());
-        let flushed = Progress::new(node.applied(), commands.clone());
+        let log_progress = WriterProgress::new(0, commands.clone());
+        let state_progress = WriterProgress::new(node.applied(), commands.clone());
         let raft = RaftThread::new(
             node,
             listener,
             options,
             Arc::clone(&shared),
-            (log_work, logged.clone()),
-            (rows_work, flushed.clone()),
-            fault.clone(),
+            (log_tx, log_progress.clone()),
+            (state_tx, state_progress.clone()),
+            fatal_reporter.clone(),
         );
         let dir = store.dir.clone();
-        let Store { log, rows, .. } = store;
+        let RaftStore { log, state_db, .. } = store;
         let mut replica = Replica {
-            handle: Handle {
+            handle: RaftHandle {
                 commands,
                 shared,
                 max_bytes_in_flight: options.max_bytes_in_flight,
@@ -413,64 +431,78 @@ impl Replica {
             threads: Vec::new(),
         };
         let mut spawn = |name, body: Box<dyn FnOnce() + Send>| {
-            let fault = fault.clone();
+            let fatal_reporter = fatal_reporter.clone();
             let guarded = move || {
-                if name != ROWS {
-                    go_first();
+                if name != STATE_THREAD_NAME {
+                    raise_thread_priority();
                 }
                 if let Err(panic) = catch_unwind(AssertUnwindSafe(body)) {
-                    fault.report(&Fatal::panicked(name, &*panic));
+                    fatal_reporter.report(&FatalReplicaError::from_panic(name, &*panic));
                 }
             };
             let builder = std::thread::Builder::new().name(name.to_owned());
-            let thread = builder.spawn(guarded).map_err(|it| OpenError::Io {
+            let thread = builder.spawn(guarded).map_err(|it| StoreOpenError::Io {
                 dir: dir.clone(),
-                text: format!("thread {name} cannot be made: {it}"),
+                reason: format!("thread {name} cannot be made: {it}"),
             })?;
             replica.threads.push(thread);
             Ok(())
         };
-        let of_log = fault.clone();
-        let counted = Arc::clone(&replica.handle.shared);
-        let of_rows = fault.clone();
-        let room = writer_threads::Room::new(dir.clone());
+        let log_reporter = fatal_reporter.clone();
+        let log_shared = Arc::clone(&replica.handle.shared);
+        let state_reporter = fatal_reporter.clone();
+        let disk_space = writer_threads::DiskSpaceMonitor::new(dir.clone());
         spawn(
             "raft-log",
             Box::new(move || {
-                writer_threads::write_log(&log, &log_queue, &logged, &counted.written, &of_log);
+                writer_threads::run_log_writer(
+                    &log,
+                    &log_rx,
+                    &log_progress,
+                    &log_shared.log_write_counters,
+                    &log_reporter,
+                );
             }),
         )?;
         spawn(
-            ROWS,
-            Box::new(move || writer_threads::write_rows(rows, room, &rows_queue, &flushed, &of_rows)),
+            STATE_THREAD_NAME,
+            Box::new(move || {
+                writer_threads::run_state_db_writer(
+                    state_db,
+                    disk_space,
+                    &state_rx,
+                    &state_progress,
+                    &state_reporter,
+                )
+            }),
         )?;
         let raft = runtime.spawn(raft.run(incoming));
         runtime.spawn(async move {
-            if let Err(ended) = raft.await
-                && let Ok(panic) = ended.try_into_panic()
+            if let Err(join_error) = raft.await
+                && let Ok(panic) = join_error.try_into_panic()
             {
-                fault.report(&Fatal::panicked("raft", &*panic));
+                fatal_reporter.report(&FatalReplicaError::from_panic("raft", &*panic));
             }
         });
         Ok(replica)
     }
 
     /// The machine's end.
-    pub fn handle(&self) -> Handle {
+    pub fn handle(&self) -> RaftHandle {
         self.handle.clone()
     }
 
     /// Stops after writing the rows, so that the next start has little to do.
     pub fn stop(mut self) {
-        self.end(true);
+        self.shut_down(true);
     }
 
-    fn end(&mut self, flush: bool) {
+    fn shut_down(&mut self, flush: bool) {
         // Dropped after it was stopped, it has nothing more to say.
         let _ = self.handle.shared.stop.set(flush);
         // When the queue is full the raft thread is awake, and looks before it sleeps; when it is
         // gone there is nothing to stop. The writers end after it.
-        let _ = self.handle.commands.try_send(Command::Wake);
+        let _ = self.handle.commands.try_send(RaftCommand::Wake);
         for thread in self.threads.drain(..) {
             // Panics are caught inside.
             let _ = thread.join();
@@ -480,6 +512,6 @@ impl Replica {
 
 impl Drop for Replica {
     fn drop(&mut self) {
-        self.end(false);
+        self.shut_down(false);
     }
 }

@@ -10,35 +10,35 @@ use rocksdb::{
     BlockBasedOptions, DB, DBRecoveryMode, Direction, IteratorMode, Options, ReadOptions,
     WriteBatch, WriteOptions,
 };
-use tepui_replication_node::{Batch, Disk, DiskError};
+use tepui_replication_node::{LogBatch, LogReadError, LogReader};
 
-use crate::listener::RowChange;
+use crate::listener::RecordChange;
 
-const IDENTITY: &[u8] = &[0x00];
-const RECORD: &[u8] = &[0x01];
-const ITEM: u8 = 0x10;
-const AFTER_ITEMS: [u8; 1] = [ITEM + 1];
+const IDENTITY_KEY: &[u8] = &[0x00];
+const META_KEY: &[u8] = &[0x01];
+const ITEM_TAG: u8 = 0x10;
+const ITEMS_UPPER_BOUND: [u8; 1] = [ITEM_TAG + 1];
 
 /// What RocksDB said.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{0}")]
-pub struct DiskFailure(String);
+pub struct RocksDbError(String);
 
-impl From<rocksdb::Error> for DiskFailure {
-    fn from(error: rocksdb::Error) -> DiskFailure {
-        DiskFailure(error.into_string())
+impl From<rocksdb::Error> for RocksDbError {
+    fn from(error: rocksdb::Error) -> RocksDbError {
+        RocksDbError(error.into_string())
     }
 }
 
 /// Why an instance cannot be opened.
 #[derive(Debug)]
-pub(crate) enum OpenFailure {
+pub(crate) enum DbOpenError {
     Locked,
-    Corrupted(DiskFailure),
-    Other(DiskFailure),
+    Corrupted(RocksDbError),
+    Other(RocksDbError),
 }
 
-fn open(path: &Path, create: bool) -> Result<Arc<DB>, OpenFailure> {
+fn open(path: &Path, create: bool) -> Result<Arc<DB>, DbOpenError> {
     let mut options = Options::default();
     options.create_if_missing(create);
     options.set_paranoid_checks(true);
@@ -56,37 +56,37 @@ fn open(path: &Path, create: bool) -> Result<Arc<DB>, OpenFailure> {
     // Its own text log, of which nothing is needed.
     options.set_log_level(rocksdb::LogLevel::Warn);
     options.set_keep_log_file_num(2);
-    let opened = DB::open(&options, path).map(Arc::new);
-    opened.map_err(|error| {
+    let result = DB::open(&options, path).map(Arc::new);
+    result.map_err(|error| {
         let kind = error.kind();
-        let text = error.into_string();
-        let locked = text.contains("lock");
+        let message = error.into_string();
+        let locked = message.contains("lock");
         match kind {
-            rocksdb::ErrorKind::IOError if locked => OpenFailure::Locked,
-            rocksdb::ErrorKind::Corruption => OpenFailure::Corrupted(DiskFailure(text)),
+            rocksdb::ErrorKind::IOError if locked => DbOpenError::Locked,
+            rocksdb::ErrorKind::Corruption => DbOpenError::Corrupted(RocksDbError(message)),
             // A file that others name is gone.
-            rocksdb::ErrorKind::IOError if text.contains("No such file") => {
-                OpenFailure::Corrupted(DiskFailure(text))
+            rocksdb::ErrorKind::IOError if message.contains("No such file") => {
+                DbOpenError::Corrupted(RocksDbError(message))
             }
-            _ => OpenFailure::Other(DiskFailure(text)),
+            _ => DbOpenError::Other(RocksDbError(message)),
         }
     })
 }
 
-fn synced(sync: bool) -> WriteOptions {
+fn write_options(sync: bool) -> WriteOptions {
     let mut options = WriteOptions::default();
     options.set_sync(sync);
     options
 }
 
-fn put(db: &DB, key: &[u8], value: &[u8]) -> Result<(), DiskFailure> {
+fn put_synced(db: &DB, key: &[u8], value: &[u8]) -> Result<(), RocksDbError> {
     let mut batch = WriteBatch::default();
     batch.put(key, value);
-    Ok(db.write_opt(batch, &synced(true))?)
+    Ok(db.write_opt(batch, &write_options(true))?)
 }
 
 fn entry_key(index: u64) -> [u8; 9] {
-    let mut key = [ITEM; 9];
+    let mut key = [ITEM_TAG; 9];
     key[1..].copy_from_slice(&index.to_be_bytes());
     key
 }
@@ -94,7 +94,7 @@ fn entry_key(index: u64) -> [u8; 9] {
 fn entry_index(key: &[u8]) -> Option<u64> {
     let (&tag, index) = key.split_first()?;
     let index: [u8; 8] = index.try_into().ok()?;
-    (tag == ITEM).then(|| u64::from_be_bytes(index))
+    (tag == ITEM_TAG).then(|| u64::from_be_bytes(index))
 }
 
 /// The log's instance. Clones share it.
@@ -102,25 +102,25 @@ fn entry_index(key: &[u8]) -> Option<u64> {
 pub(crate) struct LogDb(Arc<DB>);
 
 impl LogDb {
-    pub(crate) fn open(path: &Path, create: bool) -> Result<LogDb, OpenFailure> {
+    pub(crate) fn open(path: &Path, create: bool) -> Result<LogDb, DbOpenError> {
         open(path, create).map(LogDb)
     }
 
-    pub(crate) fn identity(&self) -> Result<Option<Vec<u8>>, DiskFailure> {
-        Ok(self.0.get(IDENTITY)?)
+    pub(crate) fn identity(&self) -> Result<Option<Vec<u8>>, RocksDbError> {
+        Ok(self.0.get(IDENTITY_KEY)?)
     }
 
-    pub(crate) fn put_identity(&self, identity: &[u8]) -> Result<(), DiskFailure> {
-        put(&self.0, IDENTITY, identity)
+    pub(crate) fn put_identity(&self, identity: &[u8]) -> Result<(), RocksDbError> {
+        put_synced(&self.0, IDENTITY_KEY, identity)
     }
 
     /// The record beside the entries.
-    pub(crate) fn state(&self) -> Result<Option<Bytes>, DiskFailure> {
-        Ok(self.0.get(RECORD)?.map(Bytes::from))
+    pub(crate) fn state(&self) -> Result<Option<Bytes>, RocksDbError> {
+        Ok(self.0.get(META_KEY)?.map(Bytes::from))
     }
 
     /// Reads everything, which finds damaged blocks.
-    pub(crate) fn verify(&self) -> Result<(), DiskFailure> {
+    pub(crate) fn verify(&self) -> Result<(), RocksDbError> {
         let mut options = ReadOptions::default();
         options.fill_cache(false);
         for item in self.0.iterator_opt(IteratorMode::Start, options) {
@@ -130,8 +130,8 @@ impl LogDb {
     }
 
     /// Index of the last entry; 0 when there is none.
-    pub(crate) fn last_index(&self) -> Result<u64, DiskFailure> {
-        let mode = IteratorMode::From(&AFTER_ITEMS, Direction::Reverse);
+    pub(crate) fn last_index(&self) -> Result<u64, RocksDbError> {
+        let mode = IteratorMode::From(&ITEMS_UPPER_BOUND, Direction::Reverse);
         match self.0.iterator(mode).next() {
             None => Ok(0),
             Some(item) => Ok(entry_index(&item?.0).unwrap_or(0)),
@@ -141,8 +141,8 @@ impl LogDb {
     /// Writes batches in order, as one, with one fsync when any of them asks for it.
     pub(crate) fn write<'a>(
         &self,
-        batches: impl IntoIterator<Item = &'a Batch>,
-    ) -> Result<(), DiskFailure> {
+        batches: impl IntoIterator<Item = &'a LogBatch>,
+    ) -> Result<(), RocksDbError> {
         let mut write = WriteBatch::default();
         let mut sync = false;
         for batch in batches {
@@ -151,28 +151,28 @@ impl LogDb {
                 write.delete_range(entry_key(0), entry_key(to.saturating_add(1)));
             }
             if let Some(from) = batch.delete_from {
-                write.delete_range(entry_key(from).as_slice(), AFTER_ITEMS.as_slice());
+                write.delete_range(entry_key(from).as_slice(), ITEMS_UPPER_BOUND.as_slice());
             }
             for (index, bytes) in &batch.entries {
                 write.put(entry_key(*index), bytes);
             }
             if let Some(state) = &batch.state {
-                write.put(RECORD, state);
+                write.put(META_KEY, state);
             }
         }
-        Ok(self.0.write_opt(write, &synced(sync))?)
+        Ok(self.0.write_opt(write, &write_options(sync))?)
     }
 }
 
-impl Disk for LogDb {
-    fn entries(&self, low: u64, high: u64, max_bytes: u64) -> Result<Vec<Bytes>, DiskError> {
+impl LogReader for LogDb {
+    fn entries(&self, low: u64, high: u64, max_bytes: u64) -> Result<Vec<Bytes>, LogReadError> {
         let mut options = ReadOptions::default();
         options.set_iterate_upper_bound(entry_key(high));
         let mode = IteratorMode::From(&entry_key(low), Direction::Forward);
         let mut bytes = 0;
         let mut entries: Vec<Bytes> = Vec::new();
         for item in self.0.iterator_opt(mode, options) {
-            let (_, entry) = item.map_err(|it| DiskError(it.into_string()))?;
+            let (_, entry) = item.map_err(|it| LogReadError(it.into_string()))?;
             bytes += entry.len() as u64;
             if bytes > max_bytes && !entries.is_empty() {
                 break;
@@ -184,23 +184,23 @@ impl Disk for LogDb {
 }
 
 /// What [`RowsDb::read_groups`] hands out.
-pub(crate) enum Group {
-    Record(Option<Vec<u8>>),
-    Rows(Vec<(Bytes, Bytes)>),
+pub(crate) enum SnapshotItem {
+    Meta(Option<Vec<u8>>),
+    Records(Vec<(Bytes, Bytes)>),
 }
 
 /// The rows' instance. Clones share it.
 #[derive(Clone, Debug)]
-pub(crate) struct RowsDb(Arc<DB>);
+pub(crate) struct StateDb(Arc<DB>);
 
-impl RowsDb {
-    pub(crate) fn open(path: &Path, create: bool) -> Result<RowsDb, OpenFailure> {
-        open(path, create).map(RowsDb)
+impl StateDb {
+    pub(crate) fn open(path: &Path, create: bool) -> Result<StateDb, DbOpenError> {
+        open(path, create).map(StateDb)
     }
 
     /// Closes it and removes its folder, unless somebody else uses it, who is given back. What
     /// cannot be removed is tried again at the next start.
-    pub(crate) fn remove(self) -> Option<RowsDb> {
+    pub(crate) fn remove_if_unused(self) -> Option<StateDb> {
         match Arc::try_unwrap(self.0) {
             Ok(db) => {
                 let path = db.path().to_owned();
@@ -210,83 +210,83 @@ impl RowsDb {
                 }
                 None
             }
-            Err(used) => Some(RowsDb(used)),
+            Err(shared) => Some(StateDb(shared)),
         }
     }
 
-    pub(crate) fn identity(&self) -> Result<Option<Vec<u8>>, DiskFailure> {
-        Ok(self.0.get(IDENTITY)?)
+    pub(crate) fn identity(&self) -> Result<Option<Vec<u8>>, RocksDbError> {
+        Ok(self.0.get(IDENTITY_KEY)?)
     }
 
-    pub(crate) fn put_identity(&self, identity: &[u8]) -> Result<(), DiskFailure> {
-        put(&self.0, IDENTITY, identity)
+    pub(crate) fn put_identity(&self, identity: &[u8]) -> Result<(), RocksDbError> {
+        put_synced(&self.0, IDENTITY_KEY, identity)
     }
 
-    pub(crate) fn put_record(&self, record: &[u8]) -> Result<(), DiskFailure> {
-        put(&self.0, RECORD, record)
+    pub(crate) fn put_meta(&self, meta: &[u8]) -> Result<(), RocksDbError> {
+        put_synced(&self.0, META_KEY, meta)
     }
 
     /// The record beside the rows.
-    pub(crate) fn record(&self) -> Result<Option<Vec<u8>>, DiskFailure> {
-        Ok(self.0.get(RECORD)?)
+    pub(crate) fn meta(&self) -> Result<Option<Vec<u8>>, RocksDbError> {
+        Ok(self.0.get(META_KEY)?)
     }
 
     /// Every row, by key.
-    pub(crate) fn rows(
+    pub(crate) fn records(
         &self,
-    ) -> impl Iterator<Item = Result<(Bytes, Bytes), DiskFailure>> + use<'_> {
+    ) -> impl Iterator<Item = Result<(Bytes, Bytes), RocksDbError>> + use<'_> {
         let mut options = ReadOptions::default();
-        options.set_iterate_upper_bound(AFTER_ITEMS);
-        let mode = IteratorMode::From(&[ITEM], Direction::Forward);
+        options.set_iterate_upper_bound(ITEMS_UPPER_BOUND);
+        let mode = IteratorMode::From(&[ITEM_TAG], Direction::Forward);
         self.0.iterator_opt(mode, options).map(|item| {
-            let (key, row) = item?;
-            Ok((Bytes::from(key).slice(1..), Bytes::from(row)))
+            let (key, value) = item?;
+            Ok((Bytes::from(key).slice(1..), Bytes::from(value)))
         })
     }
 
     /// Hands what is there to `take`, all as of one moment: the record first, then rows in groups
     /// of about `bytes`; until `take` returns false.
-    pub(crate) fn read_groups(
+    pub(crate) fn read_snapshot(
         &self,
-        bytes: usize,
-        mut take: impl FnMut(Group) -> bool,
-    ) -> Result<(), DiskFailure> {
+        chunk_bytes: usize,
+        mut consume: impl FnMut(SnapshotItem) -> bool,
+    ) -> Result<(), RocksDbError> {
         let snapshot = self.0.snapshot();
-        if !take(Group::Record(snapshot.get(RECORD)?)) {
+        if !consume(SnapshotItem::Meta(snapshot.get(META_KEY)?)) {
             return Ok(());
         }
         let mut options = ReadOptions::default();
-        options.set_iterate_upper_bound(AFTER_ITEMS);
+        options.set_iterate_upper_bound(ITEMS_UPPER_BOUND);
         // Read once, by somebody who is in no hurry: others' blocks stay in the cache.
         options.fill_cache(false);
-        let mode = IteratorMode::From(&[ITEM], Direction::Forward);
-        let (mut group, mut size) = (Vec::new(), 0);
+        let mode = IteratorMode::From(&[ITEM_TAG], Direction::Forward);
+        let (mut chunk, mut size) = (Vec::new(), 0);
         for item in snapshot.iterator_opt(mode, options) {
-            let (key, row) = item?;
-            size += key.len() + row.len();
-            group.push((Bytes::from(key).slice(1..), Bytes::from(row)));
-            if size >= bytes {
+            let (key, value) = item?;
+            size += key.len() + value.len();
+            chunk.push((Bytes::from(key).slice(1..), Bytes::from(value)));
+            if size >= chunk_bytes {
                 size = 0;
-                if !take(Group::Rows(std::mem::take(&mut group))) {
+                if !consume(SnapshotItem::Records(std::mem::take(&mut chunk))) {
                     return Ok(());
                 }
             }
         }
-        if !group.is_empty() {
-            take(Group::Rows(group));
+        if !chunk.is_empty() {
+            consume(SnapshotItem::Records(chunk));
         }
         Ok(())
     }
 
     /// Puts rows that are worth nothing until [`RowsDb::seal`].
-    pub(crate) fn put_unsynced(&self, rows: &[(Bytes, Bytes)]) -> Result<(), DiskFailure> {
+    pub(crate) fn put_unsynced(&self, records: &[(Bytes, Bytes)]) -> Result<(), RocksDbError> {
         let mut write = WriteBatch::default();
         let mut key = Vec::new();
-        for (name, row) in rows {
+        for (record_key, value) in records {
             key.clear();
-            key.push(ITEM);
-            key.extend_from_slice(name);
-            write.put(&key, row);
+            key.push(ITEM_TAG);
+            key.extend_from_slice(record_key);
+            write.put(&key, value);
         }
         let mut options = WriteOptions::default();
         options.disable_wal(true);
@@ -294,10 +294,10 @@ impl RowsDb {
     }
 
     /// Writes the record and the identity beside rows that were put, and makes all durable.
-    pub(crate) fn seal(&self, identity: &[u8], record: &[u8]) -> Result<(), DiskFailure> {
+    pub(crate) fn seal(&self, identity: &[u8], meta: &[u8]) -> Result<(), RocksDbError> {
         let mut write = WriteBatch::default();
-        write.put(RECORD, record);
-        write.put(IDENTITY, identity);
+        write.put(META_KEY, meta);
+        write.put(IDENTITY_KEY, identity);
         let mut options = WriteOptions::default();
         options.disable_wal(true);
         self.0.write_opt(write, &options)?;
@@ -305,19 +305,19 @@ impl RowsDb {
     }
 
     /// Writes rows and their record as one and makes them durable.
-    pub(crate) fn write(&self, rows: &[RowChange], record: &[u8]) -> Result<(), DiskFailure> {
+    pub(crate) fn write(&self, records: &[RecordChange], meta: &[u8]) -> Result<(), RocksDbError> {
         let mut write = WriteBatch::default();
         let mut key = Vec::new();
-        for (name, row) in rows {
+        for (record_key, value) in records {
             key.clear();
-            key.push(ITEM);
-            key.extend_from_slice(name);
-            match row {
-                Some(row) => write.put(&key, row),
+            key.push(ITEM_TAG);
+            key.extend_from_slice(record_key);
+            match value {
+                Some(value) => write.put(&key, value),
                 None => write.delete(&key),
             }
         }
-        write.put(RECORD, record);
-        Ok(self.0.write_opt(write, &synced(true))?)
+        write.put(META_KEY, meta);
+        Ok(self.0.write_opt(write, &write_options(true))?)
     }
 }

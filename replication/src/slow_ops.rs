@@ -6,119 +6,121 @@
 use std::time::{Duration, Instant, SystemTime};
 
 /// How long the worst is remembered, at least; at most twice as long.
-const MEMORY: Duration = Duration::from_secs(5);
+const WINDOW: Duration = Duration::from_secs(5);
 
 /// Two clocks that differ by less say nothing: one of them was read a little later.
-const AGREE: Duration = Duration::from_millis(20);
+const CLOCK_JUMP_THRESHOLD: Duration = Duration::from_millis(20);
 
 /// The worst of a span that ends now.
 #[derive(Clone, Copy, Debug)]
-struct Worst {
+struct WindowedMax {
     // Since then, and in the span before.
-    since: Instant,
-    now: Duration,
-    before: Duration,
+    window_start: Instant,
+    current: Duration,
+    previous: Duration,
 }
 
-impl Worst {
-    fn new(now: Instant) -> Worst {
-        Worst {
-            since: now,
-            now: Duration::ZERO,
-            before: Duration::ZERO,
+impl WindowedMax {
+    fn new(now: Instant) -> WindowedMax {
+        WindowedMax {
+            window_start: now,
+            current: Duration::ZERO,
+            previous: Duration::ZERO,
         }
     }
 
-    fn turn(&mut self, now: Instant) {
-        let age = now.saturating_duration_since(self.since);
-        if age >= MEMORY {
-            self.before = match age >= 2 * MEMORY {
+    fn rotate(&mut self, now: Instant) {
+        let age = now.saturating_duration_since(self.window_start);
+        if age >= WINDOW {
+            self.previous = match age >= 2 * WINDOW {
                 true => Duration::ZERO,
-                false => self.now,
+                false => self.current,
             };
-            self.now = Duration::ZERO;
-            self.since = now;
+            self.current = Duration::ZERO;
+            self.window_start = now;
         }
     }
 
     fn add(&mut self, now: Instant, sample: Duration) {
-        self.turn(now);
-        self.now = self.now.max(sample);
+        self.rotate(now);
+        self.current = self.current.max(sample);
     }
 
     fn get(&mut self, now: Instant) -> Duration {
-        self.turn(now);
-        self.now.max(self.before)
+        self.rotate(now);
+        self.current.max(self.previous)
     }
 }
 
 /// See the module's documentation.
 #[derive(Debug)]
-pub(crate) struct Strain {
+pub(crate) struct SlowOps {
     // When a message of a leader was taken last, if one ever was.
-    heard: Option<Instant>,
-    late: Worst,
-    wrote: Worst,
-    jumped: Worst,
+    last_leader_message: Option<Instant>,
+    timer_delay: WindowedMax,
+    write_latency: WindowedMax,
+    clock_jump: WindowedMax,
     // Both clocks, when they were read together last.
-    read: (Instant, SystemTime),
+    last_clock_reading: (Instant, SystemTime),
 }
 
 /// What [`Strain`] says of the last seconds, in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Report {
+pub(crate) struct SlowOpsReport {
     /// Since the last message of a leader; none ever came otherwise.
-    pub(crate) heard: Option<u128>,
+    pub(crate) leader_message_age_ms: Option<u128>,
     /// How late this thread's own timers ran at worst.
-    pub(crate) late: u128,
+    pub(crate) timer_delay_ms: u128,
     /// The longest write of the log, the one under way included.
-    pub(crate) wrote: u128,
+    pub(crate) write_latency_ms: u128,
     /// The most by which the wall clock left the steady one: set, or asleep.
-    pub(crate) jumped: u128,
+    pub(crate) clock_jump_ms: u128,
 }
 
-impl Strain {
-    pub(crate) fn new(now: Instant, wall: SystemTime) -> Strain {
-        Strain {
-            heard: None,
-            late: Worst::new(now),
-            wrote: Worst::new(now),
-            jumped: Worst::new(now),
-            read: (now, wall),
+impl SlowOps {
+    pub(crate) fn new(now: Instant, wall: SystemTime) -> SlowOps {
+        SlowOps {
+            last_leader_message: None,
+            timer_delay: WindowedMax::new(now),
+            write_latency: WindowedMax::new(now),
+            clock_jump: WindowedMax::new(now),
+            last_clock_reading: (now, wall),
         }
     }
 
     /// A message of the leader was taken.
-    pub(crate) fn heard(&mut self, now: Instant) {
-        self.heard = Some(now);
+    pub(crate) fn record_leader_message(&mut self, now: Instant) {
+        self.last_leader_message = Some(now);
     }
 
     /// The thread's timer was to ring `late` ago, and the clocks show this.
-    pub(crate) fn ticked(&mut self, now: Instant, wall: SystemTime, late: Duration) {
-        self.late.add(now, late);
-        let (before, wall_before) = std::mem::replace(&mut self.read, (now, wall));
-        let steady = now.saturating_duration_since(before);
-        let jumped = match wall.duration_since(wall_before) {
-            Ok(passed) => passed.abs_diff(steady),
-            Err(back) => back.duration() + steady,
+    pub(crate) fn record_tick(&mut self, now: Instant, wall: SystemTime, delay: Duration) {
+        self.timer_delay.add(now, delay);
+        let (before, wall_before) = std::mem::replace(&mut self.last_clock_reading, (now, wall));
+        let monotonic_elapsed = now.saturating_duration_since(before);
+        let jump = match wall.duration_since(wall_before) {
+            Ok(wall_elapsed) => wall_elapsed.abs_diff(monotonic_elapsed),
+            Err(backwards) => backwards.duration() + monotonic_elapsed,
         };
-        if jumped >= AGREE {
-            self.jumped.add(now, jumped);
+        if jump >= CLOCK_JUMP_THRESHOLD {
+            self.clock_jump.add(now, jump);
         }
     }
 
     /// A write of the log took so long, or does by now.
-    pub(crate) fn wrote(&mut self, now: Instant, took: Duration) {
-        self.wrote.add(now, took);
+    pub(crate) fn record_write(&mut self, now: Instant, latency: Duration) {
+        self.write_latency.add(now, latency);
     }
 
-    pub(crate) fn report(&mut self, now: Instant) -> Report {
-        let heard = self.heard.map(|it| now.saturating_duration_since(it));
-        Report {
-            heard: heard.map(|it| it.as_millis()),
-            late: self.late.get(now).as_millis(),
-            wrote: self.wrote.get(now).as_millis(),
-            jumped: self.jumped.get(now).as_millis(),
+    pub(crate) fn report(&mut self, now: Instant) -> SlowOpsReport {
+        let age = self
+            .last_leader_message
+            .map(|it| now.saturating_duration_since(it));
+        SlowOpsReport {
+            leader_message_age_ms: age.map(|it| it.as_millis()),
+            timer_delay_ms: self.timer_delay.get(now).as_millis(),
+            write_latency_ms: self.write_latency.get(now).as_millis(),
+            clock_jump_ms: self.clock_jump.get(now).as_millis(),
         }
     }
 }
@@ -131,37 +133,37 @@ mod tests {
     const MILLI: Duration = Duration::from_millis(1);
 
     #[test]
-    fn the_worst_is_remembered_for_some_seconds() {
-        let (began, wall) = (Instant::now(), SystemTime::UNIX_EPOCH);
-        let mut strain = Strain::new(began, wall);
-        strain.ticked(began + SECOND, wall + SECOND, 300 * MILLI);
-        strain.ticked(began + 2 * SECOND, wall + 2 * SECOND, MILLI);
-        strain.wrote(began + 2 * SECOND, 700 * MILLI);
-        strain.heard(began + 2 * SECOND);
-        let report = strain.report(began + 6 * SECOND);
-        let expected = Report {
-            heard: Some(4000),
-            late: 300,
-            wrote: 700,
-            jumped: 0,
+    fn maximums_expire_after_the_window() {
+        let (start, wall) = (Instant::now(), SystemTime::UNIX_EPOCH);
+        let mut slow_ops = SlowOps::new(start, wall);
+        slow_ops.record_tick(start + SECOND, wall + SECOND, 300 * MILLI);
+        slow_ops.record_tick(start + 2 * SECOND, wall + 2 * SECOND, MILLI);
+        slow_ops.record_write(start + 2 * SECOND, 700 * MILLI);
+        slow_ops.record_leader_message(start + 2 * SECOND);
+        let report = slow_ops.report(start + 6 * SECOND);
+        let expected = SlowOpsReport {
+            leader_message_age_ms: Some(4000),
+            timer_delay_ms: 300,
+            write_latency_ms: 700,
+            clock_jump_ms: 0,
         };
         assert_eq!(report, expected);
-        let report = strain.report(began + 60 * SECOND);
-        assert_eq!((report.late, report.wrote), (0, 0));
+        let report = slow_ops.report(start + 60 * SECOND);
+        assert_eq!((report.timer_delay_ms, report.write_latency_ms), (0, 0));
     }
 
     #[test]
-    fn clocks_that_part_are_noticed_whichever_way() {
-        let (began, wall) = (Instant::now(), SystemTime::UNIX_EPOCH + 1000 * SECOND);
-        for (shown, jumped) in [
+    fn clock_jumps_are_detected_in_both_directions() {
+        let (start, wall) = (Instant::now(), SystemTime::UNIX_EPOCH + 1000 * SECOND);
+        for (wall_now, jump) in [
             (wall + SECOND, 0),
             (wall + SECOND + 10 * MILLI, 0),
             (wall + 61 * SECOND, 60_000),
             (wall - 9 * SECOND, 10_000),
         ] {
-            let mut strain = Strain::new(began, wall);
-            strain.ticked(began + SECOND, shown, Duration::ZERO);
-            assert_eq!(strain.report(began + SECOND).jumped, jumped);
+            let mut slow_ops = SlowOps::new(start, wall);
+            slow_ops.record_tick(start + SECOND, wall_now, Duration::ZERO);
+            assert_eq!(slow_ops.report(start + SECOND).clock_jump_ms, jump);
         }
     }
 }

@@ -8,23 +8,23 @@
 use std::path::{Path, PathBuf};
 
 use ring::digest::{Context, SHA256};
-use tepui_replication_node::Origin;
+use tepui_replication_node::SnapshotOrigin;
 
 use crate::{
-    rocks::{DiskFailure, Group, OpenFailure, RowsDb},
-    store::{Row, RowsRecord, point_at_rows},
+    rocks::{DbOpenError, RocksDbError, SnapshotItem, StateDb},
+    store::{RawRecord, StateDbMeta, set_current_state_db_dir},
 };
 
 /// Bytes of rows in one group, about.
-const GROUP_BYTES: usize = 256 << 10;
+const CHUNK_BYTES: usize = 256 << 10;
 
 /// One part of a transfer, in this order: one `Begin`, any number of `Rows`, one `End`.
 #[derive(Debug)]
-pub enum RowsPart {
+pub enum SnapshotChunk {
     /// What the rows stand for.
-    Begin(Origin),
+    Begin(SnapshotOrigin),
     /// Some rows, in order of their keys.
-    Rows(Vec<Row>),
+    Records(Vec<RawRecord>),
     /// There are no more.
     End {
         /// How many there were.
@@ -37,26 +37,26 @@ pub enum RowsPart {
 }
 
 /// Takes the parts of a transfer, on a thread of its own; may wait. False ends it.
-pub type RowsSink = Box<dyn FnMut(RowsPart) -> bool + Send>;
+pub type SnapshotSink = Box<dyn FnMut(SnapshotChunk) -> bool + Send>;
 
 /// SHA-256 over every key and row with their lengths.
-pub struct Checksum(Context, u64);
+pub struct SnapshotChecksum(Context, u64);
 
-impl Checksum {
+impl SnapshotChecksum {
     /// Of nothing.
-    pub fn new() -> Checksum {
-        Checksum(Context::new(&SHA256), 0)
+    pub fn new() -> SnapshotChecksum {
+        SnapshotChecksum(Context::new(&SHA256), 0)
     }
 
     /// Adds rows.
-    pub fn add(&mut self, rows: &[Row]) {
-        for (key, row) in rows {
-            for part in [key, row] {
+    pub fn add(&mut self, records: &[RawRecord]) {
+        for (key, value) in records {
+            for part in [key, value] {
                 self.0.update(&(part.len() as u64).to_be_bytes());
                 self.0.update(part);
             }
         }
-        self.1 += rows.len() as u64;
+        self.1 += records.len() as u64;
     }
 
     /// How many rows, and the sum.
@@ -65,43 +65,43 @@ impl Checksum {
     }
 }
 
-impl Default for Checksum {
+impl Default for SnapshotChecksum {
     fn default() -> Self {
         Self::new()
     }
 }
 
-impl std::fmt::Debug for Checksum {
+impl std::fmt::Debug for SnapshotChecksum {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "Checksum of {} rows", self.1)
     }
 }
 
 /// Reads all rows as of one moment into `sink`; `begun` is called when the moment has come.
-pub(crate) fn send_rows(db: &RowsDb, begun: impl FnOnce(), mut sink: RowsSink) {
-    let mut begun = Some(begun);
-    let mut checksum = Checksum::new();
-    let mut open = true;
-    let result = db.read_groups(GROUP_BYTES, |group| {
-        let part = match group {
-            Group::Record(record) => {
-                if let Some(begun) = begun.take() {
-                    begun();
+pub(crate) fn send_snapshot(db: &StateDb, on_started: impl FnOnce(), mut sink: SnapshotSink) {
+    let mut on_started = Some(on_started);
+    let mut checksum = SnapshotChecksum::new();
+    let mut is_sink_open = true;
+    let result = db.read_snapshot(CHUNK_BYTES, |item| {
+        let chunk = match item {
+            SnapshotItem::Meta(meta) => {
+                if let Some(on_started) = on_started.take() {
+                    on_started();
                 }
-                match record.and_then(|it| RowsRecord::decode(&it)) {
-                    Some(RowsRecord::At { origin, .. }) => RowsPart::Begin(origin),
+                match meta.and_then(|it| StateDbMeta::decode(&it)) {
+                    Some(StateDbMeta::WithOrigin { origin, .. }) => SnapshotChunk::Begin(origin),
                     // What was flushed a moment ago is of the newer form.
-                    _ => RowsPart::Failed("there are no rows yet".to_owned()),
+                    _ => SnapshotChunk::Failed("there are no rows yet".to_owned()),
                 }
             }
-            Group::Rows(rows) => {
-                checksum.add(&rows);
-                RowsPart::Rows(rows)
+            SnapshotItem::Records(records) => {
+                checksum.add(&records);
+                SnapshotChunk::Records(records)
             }
         };
-        let failed = matches!(part, RowsPart::Failed(_));
-        open = sink(part) && !failed;
-        open
+        let failed = matches!(chunk, SnapshotChunk::Failed(_));
+        is_sink_open = sink(chunk) && !failed;
+        is_sink_open
     });
     if let Err(failure) = result {
         tracing::error!(
@@ -109,16 +109,16 @@ pub(crate) fn send_rows(db: &RowsDb, begun: impl FnOnce(), mut sink: RowsSink) {
             "rows on this disk cannot be read: others get none from here; a restart of this \
              master fetches them anew"
         );
-        sink(RowsPart::Failed(failure.to_string()));
-    } else if open {
+        sink(SnapshotChunk::Failed(failure.to_string()));
+    } else if is_sink_open {
         let (count, checksum) = checksum.finish();
-        sink(RowsPart::End { count, checksum });
+        sink(SnapshotChunk::End { count, checksum });
     }
 }
 
 /// Why fetched rows are of no use.
 #[derive(Debug, thiserror::Error)]
-pub enum FetchError {
+pub enum SnapshotFetchError {
     /// They cannot be written.
     #[error("rows of another master cannot be written: {0}")]
     Disk(String),
@@ -127,7 +127,7 @@ pub enum FetchError {
         "rows of another master arrived damaged: {count} of {expected} rows, and the checksum \
          differs"
     )]
-    Damaged {
+    ChecksumMismatch {
         /// How many came.
         count: u64,
         /// How many were sent.
@@ -135,53 +135,56 @@ pub enum FetchError {
     },
 }
 
-impl From<DiskFailure> for FetchError {
-    fn from(failure: DiskFailure) -> FetchError {
-        FetchError::Disk(failure.to_string())
+impl From<RocksDbError> for SnapshotFetchError {
+    fn from(failure: RocksDbError) -> SnapshotFetchError {
+        SnapshotFetchError::Disk(failure.to_string())
     }
 }
 
-impl From<std::io::Error> for FetchError {
-    fn from(error: std::io::Error) -> FetchError {
-        FetchError::Disk(error.to_string())
+impl From<std::io::Error> for SnapshotFetchError {
+    fn from(error: std::io::Error) -> SnapshotFetchError {
+        SnapshotFetchError::Disk(error.to_string())
     }
 }
 
 /// Rows that arrive. Dropped before [`RowsWriter::finish`], it takes what it wrote along.
 #[derive(Debug)]
-pub struct RowsWriter {
-    folder: NewFolder,
-    db: RowsDb,
-    origin: Origin,
-    checksum: Checksum,
+pub struct SnapshotWriter {
+    dir: SnapshotDir,
+    db: StateDb,
+    origin: SnapshotOrigin,
+    checksum: SnapshotChecksum,
 }
 
-impl RowsWriter {
+impl SnapshotWriter {
     /// Begins a new folder in that of a store.
     ///
     /// # Errors
     /// It cannot be made.
-    pub fn begin(store: &Path, origin: Origin) -> Result<RowsWriter, FetchError> {
+    pub fn begin(
+        store: &Path,
+        origin: SnapshotOrigin,
+    ) -> Result<SnapshotWriter, SnapshotFetchError> {
         std::fs::create_dir_all(store)?;
-        let free = |number: &u32| {
+        let is_free = |number: &u32| {
             let name = format!("rows-{}-{number}", origin.index);
             !store.join(name).exists()
         };
-        let number = (0..).find(free).unwrap_or_default();
-        let folder = NewFolder {
+        let number = (0..).find(is_free).unwrap_or_default();
+        let dir = SnapshotDir {
             store: store.to_owned(),
             name: format!("rows-{}-{number}", origin.index),
             keep: false,
         };
-        let db = RowsDb::open(&folder.path(), true).map_err(|it| match it {
-            OpenFailure::Locked => FetchError::Disk("the folder is in use".to_owned()),
-            OpenFailure::Corrupted(it) | OpenFailure::Other(it) => it.into(),
+        let db = StateDb::open(&dir.path(), true).map_err(|it| match it {
+            DbOpenError::Locked => SnapshotFetchError::Disk("the folder is in use".to_owned()),
+            DbOpenError::Corrupted(it) | DbOpenError::Other(it) => it.into(),
         })?;
-        Ok(RowsWriter {
-            folder,
+        Ok(SnapshotWriter {
+            dir,
             db,
             origin,
-            checksum: Checksum::new(),
+            checksum: SnapshotChecksum::new(),
         })
     }
 
@@ -189,9 +192,9 @@ impl RowsWriter {
     ///
     /// # Errors
     /// The disk refuses; the transfer is over.
-    pub fn put(&mut self, rows: &[Row]) -> Result<(), FetchError> {
-        self.checksum.add(rows);
-        Ok(self.db.put_unsynced(rows)?)
+    pub fn put(&mut self, records: &[RawRecord]) -> Result<(), SnapshotFetchError> {
+        self.checksum.add(records);
+        Ok(self.db.put_unsynced(records)?)
     }
 
     /// Compares with what the sender says, and makes all durable, for the store with this
@@ -201,22 +204,22 @@ impl RowsWriter {
     /// Rows are missing or damaged, or the disk refuses.
     pub fn finish(
         self,
-        identity: &crate::Identity,
+        identity: &crate::StoreIdentity,
         expected: u64,
         checksum: &[u8],
-    ) -> Result<FetchedRows, FetchError> {
-        let (count, found) = self.checksum.finish();
-        if count != expected || found != checksum {
-            return Err(FetchError::Damaged { count, expected });
+    ) -> Result<FetchedSnapshot, SnapshotFetchError> {
+        let (count, actual) = self.checksum.finish();
+        if count != expected || actual != checksum {
+            return Err(SnapshotFetchError::ChecksumMismatch { count, expected });
         }
-        let record = RowsRecord::At {
+        let meta = StateDbMeta::WithOrigin {
             origin: self.origin.clone(),
-            fetched: true,
+            from_snapshot: true,
         };
         let identity = crate::store::encode_identity(identity);
-        self.db.seal(&identity, &record.encode())?;
-        Ok(FetchedRows {
-            folder: self.folder,
+        self.db.seal(&identity, &meta.encode())?;
+        Ok(FetchedSnapshot {
+            dir: self.dir,
             db: self.db,
             origin: self.origin,
             prepared: None,
@@ -226,31 +229,31 @@ impl RowsWriter {
 
 /// Whole and durable rows of another master, not in use yet. Dropped unused, they are removed.
 #[derive(Debug)]
-pub struct FetchedRows {
-    folder: NewFolder,
-    pub(crate) db: RowsDb,
+pub struct FetchedSnapshot {
+    dir: SnapshotDir,
+    pub(crate) db: StateDb,
     /// What they stand for.
-    pub origin: Origin,
+    pub origin: SnapshotOrigin,
     /// What the owner has made of them already, for [`crate::Listener::on_restored`].
-    pub prepared: Prepared,
+    pub prepared: PreparedState,
 }
 
 /// See [`FetchedRows::prepared`].
-pub type Prepared = Option<Box<dyn std::any::Any + Send>>;
+pub type PreparedState = Option<Box<dyn std::any::Any + Send>>;
 
-impl FetchedRows {
+impl FetchedSnapshot {
     /// Every row, by key.
     ///
     /// # Errors
     /// Each item: the row cannot be read.
-    pub fn rows(&self) -> impl Iterator<Item = Result<Row, DiskFailure>> + use<'_> {
-        self.db.rows()
+    pub fn records(&self) -> impl Iterator<Item = Result<RawRecord, RocksDbError>> + use<'_> {
+        self.db.records()
     }
 
     // As a part of a store that is being made.
-    pub(crate) fn adopt(mut self) -> String {
-        self.folder.keep = true;
-        self.folder.name.clone()
+    pub(crate) fn keep_dir(mut self) -> String {
+        self.dir.keep = true;
+        self.dir.name.clone()
     }
 
     /// Puts them in place of the rows of the store that they lie in, which nobody uses: see
@@ -258,33 +261,33 @@ impl FetchedRows {
     ///
     /// # Errors
     /// The disk refuses.
-    pub fn replace(self) -> Result<(), FetchError> {
-        Ok(self.swap_in().map(drop)?)
+    pub fn replace_state_db(self) -> Result<(), SnapshotFetchError> {
+        Ok(self.activate().map(drop)?)
     }
 
     /// Makes them the rows of the store that they lie in.
-    pub(crate) fn swap_in(mut self) -> std::io::Result<RowsDb> {
-        point_at_rows(&self.folder.store, &self.folder.name)?;
-        self.folder.keep = true;
+    pub(crate) fn activate(mut self) -> std::io::Result<StateDb> {
+        set_current_state_db_dir(&self.dir.store, &self.dir.name)?;
+        self.dir.keep = true;
         Ok(self.db.clone())
     }
 }
 
 /// A folder that vanishes unless it is kept.
 #[derive(Debug)]
-struct NewFolder {
+struct SnapshotDir {
     store: PathBuf,
     name: String,
     keep: bool,
 }
 
-impl NewFolder {
+impl SnapshotDir {
     fn path(&self) -> PathBuf {
         self.store.join(&self.name)
     }
 }
 
-impl Drop for NewFolder {
+impl Drop for SnapshotDir {
     fn drop(&mut self) {
         if !self.keep {
             // What stays is removed at the next start.
@@ -296,118 +299,118 @@ impl Drop for NewFolder {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Identity;
+    use crate::StoreIdentity;
     use bytes::Bytes;
-    use tepui_replication_node::Members;
+    use tepui_replication_node::RaftMembership;
 
-    fn origin() -> Origin {
-        Origin {
+    fn origin() -> SnapshotOrigin {
+        SnapshotOrigin {
             index: 7,
             term: 2,
-            members: Members::voters([1, 2, 3]),
+            members: RaftMembership::from_voters([1, 2, 3]),
         }
     }
 
-    fn rows() -> Vec<Row> {
-        let row = |n: u32| {
+    fn test_records() -> Vec<RawRecord> {
+        let record = |n: u32| {
             (
                 Bytes::from(format!("key-{n:05}")),
                 Bytes::from(vec![7; 100]),
             )
         };
-        (0..5000).map(row).collect()
+        (0..5000).map(record).collect()
     }
 
-    fn written(store: &Path, rows: &[Row]) -> RowsWriter {
-        let mut writer = RowsWriter::begin(store, origin()).expect("begin");
-        for group in rows.chunks(1000) {
-            writer.put(group).expect("put");
+    fn writer_with_records(store: &Path, records: &[RawRecord]) -> SnapshotWriter {
+        let mut writer = SnapshotWriter::begin(store, origin()).expect("begin");
+        for chunk in records.chunks(1000) {
+            writer.put(chunk).expect("put");
         }
         writer
     }
 
-    fn folders(store: &Path) -> usize {
+    fn count_dirs(store: &Path) -> usize {
         std::fs::read_dir(store).expect("folder").count()
     }
 
     #[test]
-    fn rows_arrive_in_groups_and_whole() {
+    fn snapshot_round_trips_in_chunks() {
         let dir = tempfile::tempdir().expect("folder");
-        let identity = Identity::first("store", "cluster");
-        let all = rows();
-        let mut sum = Checksum::new();
+        let identity = StoreIdentity::for_first_member("store", "cluster");
+        let all = test_records();
+        let mut sum = SnapshotChecksum::new();
         sum.add(&all);
         let (count, sum) = sum.finish();
-        let fetched = written(dir.path(), &all).finish(&identity, count, &sum);
+        let fetched = writer_with_records(dir.path(), &all).finish(&identity, count, &sum);
         let fetched = fetched.expect("whole");
 
         // And go on from there, to the next master.
-        let (sender, parts) = std::sync::mpsc::channel();
-        let mut begun = false;
-        let sink: RowsSink = Box::new(move |part| sender.send(part).is_ok());
-        send_rows(&fetched.db, || begun = true, sink);
-        assert!(begun);
-        let mut parts = parts.into_iter();
-        assert!(matches!(parts.next(), Some(RowsPart::Begin(it)) if it == origin()));
-        let (mut groups, mut found, mut end) = (0, Vec::new(), None);
-        for part in parts {
-            match part {
-                RowsPart::Rows(rows) => {
-                    groups += 1;
-                    found.extend(rows);
+        let (sender, chunks) = std::sync::mpsc::channel();
+        let mut started = false;
+        let sink: SnapshotSink = Box::new(move |chunk| sender.send(chunk).is_ok());
+        send_snapshot(&fetched.db, || started = true, sink);
+        assert!(started);
+        let mut chunks = chunks.into_iter();
+        assert!(matches!(chunks.next(), Some(SnapshotChunk::Begin(it)) if it == origin()));
+        let (mut chunk_count, mut received, mut end) = (0, Vec::new(), None);
+        for chunk in chunks {
+            match chunk {
+                SnapshotChunk::Records(records) => {
+                    chunk_count += 1;
+                    received.extend(records);
                 }
-                RowsPart::End { count, checksum } => end = Some((count, checksum)),
+                SnapshotChunk::End { count, checksum } => end = Some((count, checksum)),
                 other => panic!("{other:?}"),
             }
         }
-        assert!(groups > 1, "one group holds everything");
-        assert_eq!(found, all);
+        assert!(chunk_count > 1, "one group holds everything");
+        assert_eq!(received, all);
         assert_eq!(end, Some((count, sum)));
     }
 
     #[test]
-    fn damaged_and_interrupted_rows_leave_nothing() {
+    fn corrupted_or_interrupted_snapshot_leaves_no_files() {
         let dir = tempfile::tempdir().expect("folder");
-        let identity = Identity::first("store", "cluster");
-        let all = rows();
-        drop(written(dir.path(), &all));
-        assert_eq!(folders(dir.path()), 0, "an interrupted transfer stays");
-        let mut sum = Checksum::new();
+        let identity = StoreIdentity::for_first_member("store", "cluster");
+        let all = test_records();
+        drop(writer_with_records(dir.path(), &all));
+        assert_eq!(count_dirs(dir.path()), 0, "an interrupted transfer stays");
+        let mut sum = SnapshotChecksum::new();
         sum.add(&all);
         let (count, sum) = sum.finish();
-        let short = written(dir.path(), &all[1..]);
+        let short = writer_with_records(dir.path(), &all[1..]);
         let error = short
             .finish(&identity, count, &sum)
             .expect_err("a row lacks");
         assert!(error.to_string().contains("4999 of 5000"), "{error}");
         let mut changed = all.clone();
         changed[17].1 = Bytes::from_static(b"another");
-        let changed = written(dir.path(), &changed);
+        let changed = writer_with_records(dir.path(), &changed);
         assert!(changed.finish(&identity, count, &sum).is_err());
-        assert_eq!(folders(dir.path()), 0);
-        let whole = written(dir.path(), &all).finish(&identity, count, &sum);
-        drop(whole.expect("whole"));
-        assert_eq!(folders(dir.path()), 0, "unused rows stay");
+        assert_eq!(count_dirs(dir.path()), 0);
+        let complete = writer_with_records(dir.path(), &all).finish(&identity, count, &sum);
+        drop(complete.expect("whole"));
+        assert_eq!(count_dirs(dir.path()), 0, "unused rows stay");
     }
 
     #[test]
-    fn a_reader_that_goes_away_ends_the_transfer() {
+    fn closed_sink_ends_the_transfer() {
         let dir = tempfile::tempdir().expect("folder");
-        let all = rows();
-        let writer = written(dir.path(), &all);
-        let (sender, parts) = std::sync::mpsc::channel();
-        let mut taken = 0;
-        let sink: RowsSink = Box::new(move |part| {
-            taken += 1;
-            let _ = sender.send(part);
-            taken < 2
+        let all = test_records();
+        let writer = writer_with_records(dir.path(), &all);
+        let (sender, chunks) = std::sync::mpsc::channel();
+        let mut received = 0;
+        let sink: SnapshotSink = Box::new(move |chunk| {
+            received += 1;
+            let _ = sender.send(chunk);
+            received < 2
         });
-        let record = RowsRecord::At {
+        let meta = StateDbMeta::WithOrigin {
             origin: origin(),
-            fetched: false,
+            from_snapshot: false,
         };
-        writer.db.seal(b"identity", &record.encode()).expect("seal");
-        send_rows(&writer.db, || {}, sink);
-        assert_eq!(parts.into_iter().count(), 2);
+        writer.db.seal(b"identity", &meta.encode()).expect("seal");
+        send_snapshot(&writer.db, || {}, sink);
+        assert_eq!(chunks.into_iter().count(), 2);
     }
 }

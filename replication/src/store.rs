@@ -3,13 +3,15 @@
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use tepui_beneath::private_folder;
-use tepui_replication_node::{Batch, Members, Node, NodeId, Origin, Stored};
+use tepui_beneath::ensure_private_dir;
+use tepui_replication_node::{
+    LogBatch, NodeId, RaftMembership, RaftNode, SnapshotOrigin, StoredLog,
+};
 
 use crate::{
-    options::Options,
-    rocks::{DiskFailure, LogDb, OpenFailure, RowsDb},
-    snapshot_transfer::FetchedRows,
+    options::ReplicaOptions,
+    rocks::{DbOpenError, LogDb, RocksDbError, StateDb},
+    snapshot_transfer::FetchedSnapshot,
 };
 
 /// Bytes of entries in one message to a peer: what a link sends before a heartbeat gets its turn.
@@ -19,11 +21,11 @@ const MAX_MESSAGE_BYTES: u64 = 512 << 10;
 const MAX_INFLIGHT_MESSAGES: usize = 64;
 
 /// A key and a row's bytes.
-pub type Row = (Bytes, Bytes);
+pub type RawRecord = (Bytes, Bytes);
 
 /// Which store this is.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Identity {
+pub struct StoreIdentity {
     /// Drawn when the store is made: a master with a wiped disk is another one.
     pub store_id: String,
     /// Drawn when the cluster is founded.
@@ -35,10 +37,13 @@ pub struct Identity {
     pub incarnation: u64,
 }
 
-impl Identity {
+impl StoreIdentity {
     /// Of the first member of a new cluster.
-    pub fn first(store_id: impl Into<String>, cluster_id: impl Into<String>) -> Identity {
-        Identity {
+    pub fn for_first_member(
+        store_id: impl Into<String>,
+        cluster_id: impl Into<String>,
+    ) -> StoreIdentity {
+        StoreIdentity {
             store_id: store_id.into(),
             cluster_id: cluster_id.into(),
             node_id: 1,
@@ -49,18 +54,18 @@ impl Identity {
 
 /// What is left of a store without its rows.
 #[derive(Clone, Debug)]
-pub struct Salvage {
+pub struct SalvagedStore {
     /// Which store it is.
-    pub identity: Identity,
+    pub identity: StoreIdentity,
     /// The members, as of the last entry that was applied.
-    pub members: Members,
+    pub members: RaftMembership,
     /// Last entry that is not in the log any more: rows from before do not go with it.
-    pub cut_index: u64,
+    pub compacted_index: u64,
 }
 
 /// Why a store cannot be used.
 #[derive(Debug, thiserror::Error)]
-pub enum OpenError {
+pub enum StoreOpenError {
     /// Another process uses it.
     #[error(
         "store {} is in use by another process; end that one, or name another --work_dir",
@@ -81,33 +86,33 @@ pub enum OpenError {
         dir: PathBuf,
         /// What RocksDB said.
         #[source]
-        source: DiskFailure,
+        source: RocksDbError,
     },
     /// Its rows can be read and make no state, or only a part of them can be read.
     #[error(
-        "the rows of store {} are damaged: {text}. Restore it from a backup, or, when other \
+        "the rows of store {} are damaged: {reason}. Restore it from a backup, or, when other \
          masters hold the data, move the folder away and let this master join anew",
         dir.display()
     )]
-    RowsDamaged {
+    StateDbCorrupted {
         /// The folder.
         dir: PathBuf,
         /// What is wrong.
-        text: String,
+        reason: String,
     },
     /// Its log is there and its rows are not.
     #[error("store {} cannot be used: its folder rows is missing or empty", dir.display())]
-    RowsMissing {
+    StateDbMissing {
         /// The folder.
         dir: PathBuf,
     },
     /// Its parts do not belong together, or contradict each other.
-    #[error("store {} cannot be used: {text}", dir.display())]
+    #[error("store {} cannot be used: {reason}", dir.display())]
     Inconsistent {
         /// The folder.
         dir: PathBuf,
         /// What is wrong.
-        text: String,
+        reason: String,
     },
     /// It holds another cluster.
     #[error(
@@ -115,7 +120,7 @@ pub enum OpenError {
          this cluster, or another --work_dir for a new one",
         dir.display()
     )]
-    OtherCluster {
+    WrongCluster {
         /// The folder.
         dir: PathBuf,
         /// The cluster of the store.
@@ -124,109 +129,115 @@ pub enum OpenError {
         expected: String,
     },
     /// The folder cannot be made, or a file cannot be read or written.
-    #[error("store {} cannot be opened: {text}", dir.display())]
+    #[error("store {} cannot be opened: {reason}", dir.display())]
     Io {
         /// The folder.
         dir: PathBuf,
         /// What the system said.
-        text: String,
+        reason: String,
     },
 }
 
 /// An opened store. Nobody else can open it until this and the replica made of it are gone.
-pub struct Store {
+pub struct RaftStore {
     pub(crate) log: LogDb,
-    pub(crate) rows: RowsDb,
+    pub(crate) state_db: StateDb,
     pub(crate) dir: PathBuf,
-    identity: Identity,
-    record: Option<RowsRecord>,
-    fresh: bool,
+    identity: StoreIdentity,
+    meta: Option<StateDbMeta>,
+    is_new: bool,
 }
 
-impl Store {
+impl RaftStore {
     /// Opens the store in `options.dir`, or makes a new one there.
     ///
     /// # Errors
     /// It is in use, damaged, incomplete, or another cluster's; see [`OpenError`].
-    pub fn open(options: &Options) -> Result<Store, OpenError> {
+    pub fn open(options: &ReplicaOptions) -> Result<RaftStore, StoreOpenError> {
         let dir = options.dir.clone();
-        let io = |text: String| {
+        let io_error = |reason: String| {
             let dir = dir.clone();
-            OpenError::Io { dir, text }
+            StoreOpenError::Io { dir, reason }
         };
-        private_folder(&dir).map_err(|it| io(it.to_string()))?;
-        if let Ok(text) = std::fs::read_to_string(dir.join(CONDEMNED)) {
-            let text = format!("{text}; move the folder away and let this master join anew");
-            return Err(OpenError::Inconsistent { dir, text });
+        ensure_private_dir(&dir).map_err(|it| io_error(it.to_string()))?;
+        if let Ok(reason) = std::fs::read_to_string(dir.join(UNUSABLE_MARKER_FILE)) {
+            let reason = format!("{reason}; move the folder away and let this master join anew");
+            return Err(StoreOpenError::Inconsistent { dir, reason });
         }
-        let failed = |failure: OpenFailure| {
+        let open_error = |failure: DbOpenError| {
             let dir = dir.clone();
             match failure {
-                OpenFailure::Locked => OpenError::Locked { dir },
-                OpenFailure::Corrupted(source) => OpenError::Corrupted { dir, source },
-                OpenFailure::Other(source) => OpenError::Io {
+                DbOpenError::Locked => StoreOpenError::Locked { dir },
+                DbOpenError::Corrupted(source) => StoreOpenError::Corrupted { dir, source },
+                DbOpenError::Other(source) => StoreOpenError::Io {
                     dir,
-                    text: source.to_string(),
+                    reason: source.to_string(),
                 },
             }
         };
-        let rows_folder = current_rows(&dir).map_err(|it| io(it.to_string()))?;
+        let state_db_dir = current_state_db_dir(&dir).map_err(|it| io_error(it.to_string()))?;
         // Rows are made first: a log without rows has lost them, rows of nothing without a log
         // are a store whose making was interrupted.
-        let rows = RowsDb::open(&dir.join(&rows_folder), true).map_err(failed)?;
-        let log = LogDb::open(&dir.join("log"), true).map_err(failed)?;
+        let state_db = StateDb::open(&dir.join(&state_db_dir), true).map_err(open_error)?;
+        let log = LogDb::open(&dir.join("log"), true).map_err(open_error)?;
         // Blocks are checked when they are read: now, while nothing rests on them, and not when a
         // peer asks for old entries. The log is cut, so this is quick.
-        log.verify().map_err(|source| OpenError::Corrupted {
+        log.verify().map_err(|source| StoreOpenError::Corrupted {
             dir: dir.clone(),
             source,
         })?;
         // What interrupted transfers left, and what finished ones replaced.
-        remove_other_rows(&dir, &rows_folder).map_err(|it| io(it.to_string()))?;
-        let read = |it: DiskFailure| OpenError::Corrupted {
+        remove_stale_state_dbs(&dir, &state_db_dir).map_err(|it| io_error(it.to_string()))?;
+        let corrupted = |it: RocksDbError| StoreOpenError::Corrupted {
             dir: dir.clone(),
             source: it,
         };
-        let inconsistent = |text: &str| OpenError::Inconsistent {
+        let inconsistent = |reason: &str| StoreOpenError::Inconsistent {
             dir: dir.clone(),
-            text: text.to_owned(),
+            reason: reason.to_owned(),
         };
-        let record = match rows.record().map_err(read)? {
+        let meta = match state_db.meta().map_err(corrupted)? {
             None => None,
-            Some(record) => {
-                let record = RowsRecord::decode(&record);
-                Some(record.ok_or_else(|| inconsistent("its applied index is none"))?)
+            Some(meta) => {
+                let meta = StateDbMeta::decode(&meta);
+                Some(meta.ok_or_else(|| inconsistent("its applied index is none"))?)
             }
         };
-        let applied = record.as_ref().map_or(0, RowsRecord::applied);
-        let rows_identity = rows.identity().map_err(read)?;
-        let log_identity = log.identity().map_err(read)?;
-        let fresh = rows_identity.is_none() && log_identity.is_none();
-        let bytes = match (rows_identity, log_identity) {
-            (Some(rows_identity), Some(log_identity)) if rows_identity == log_identity => {
-                rows_identity
+        let applied = meta.as_ref().map_or(0, StateDbMeta::applied);
+        let state_identity = state_db.identity().map_err(corrupted)?;
+        let log_identity = log.identity().map_err(corrupted)?;
+        let is_new = state_identity.is_none() && log_identity.is_none();
+        let bytes = match (state_identity, log_identity) {
+            (Some(state_identity), Some(log_identity)) if state_identity == log_identity => {
+                state_identity
             }
-            (Some(rows_identity), Some(log_identity)) if seized(&rows_identity, &log_identity) => {
-                let put = rows.put_identity(&log_identity);
-                put.map_err(|it| io(it.to_string()))?;
+            (Some(state_identity), Some(log_identity))
+                if is_incarnation_update_incomplete(&state_identity, &log_identity) =>
+            {
+                let result = state_db.put_identity(&log_identity);
+                result.map_err(|it| io_error(it.to_string()))?;
                 log_identity
             }
             (Some(_), Some(_)) => {
                 return Err(inconsistent("its folders log and rows are of two stores"));
             }
-            (None, Some(_)) => return Err(OpenError::RowsMissing { dir }),
+            (None, Some(_)) => return Err(StoreOpenError::StateDbMissing { dir }),
             (Some(_), None) if applied > 0 => {
                 return Err(inconsistent("its folder log is missing or empty"));
             }
             (Some(bytes), None) => {
-                log.put_identity(&bytes).map_err(|it| io(it.to_string()))?;
+                log.put_identity(&bytes)
+                    .map_err(|it| io_error(it.to_string()))?;
                 bytes
             }
             (None, None) => {
                 let bytes = encode_identity(&options.identity);
-                rows.put_identity(&bytes).map_err(|it| io(it.to_string()))?;
-                log.put_identity(&bytes).map_err(|it| io(it.to_string()))?;
-                sync_folders(&dir).map_err(|it| io(it.to_string()))?;
+                state_db
+                    .put_identity(&bytes)
+                    .map_err(|it| io_error(it.to_string()))?;
+                log.put_identity(&bytes)
+                    .map_err(|it| io_error(it.to_string()))?;
+                sync_dir_and_parent(&dir).map_err(|it| io_error(it.to_string()))?;
                 bytes
             }
         };
@@ -235,19 +246,19 @@ impl Store {
         if let Some(expected) = &options.expected_cluster
             && *expected != identity.cluster_id
         {
-            return Err(OpenError::OtherCluster {
+            return Err(StoreOpenError::WrongCluster {
                 dir,
                 found: identity.cluster_id,
                 expected: expected.clone(),
             });
         }
-        Ok(Store {
+        Ok(RaftStore {
             log,
-            rows,
+            state_db,
             dir,
             identity,
-            record,
-            fresh,
+            meta,
+            is_new,
         })
     }
 
@@ -264,61 +275,65 @@ impl Store {
     /// There is a store already, or the disk refuses.
     pub fn create(
         dir: &Path,
-        identity: &Identity,
-        members: &Members,
-        rows: Option<FetchedRows>,
-    ) -> Result<(), OpenError> {
-        let io = |text: String| OpenError::Io {
+        identity: &StoreIdentity,
+        members: &RaftMembership,
+        records: Option<FetchedSnapshot>,
+    ) -> Result<(), StoreOpenError> {
+        let io_error = |reason: String| StoreOpenError::Io {
             dir: dir.to_owned(),
-            text,
+            reason,
         };
-        if Store::exists(dir) {
-            return Err(io("there is a store already".to_owned()));
+        if RaftStore::exists(dir) {
+            return Err(io_error("there is a store already".to_owned()));
         }
-        let nursery = Store::nursery(dir);
-        if rows.is_none() {
+        let staging_dir = RaftStore::staging_dir(dir);
+        if records.is_none() {
             // What else is there is the caller's, who may have told others the name of this store.
-            remove_parts(&nursery).map_err(|it| io(it.to_string()))?;
+            remove_partial_store(&staging_dir).map_err(|it| io_error(it.to_string()))?;
         }
-        private_folder(&nursery).map_err(|it| io(it.to_string()))?;
-        let refused = |it: OpenFailure| match it {
-            OpenFailure::Locked => io("it is in use".to_owned()),
-            OpenFailure::Corrupted(it) | OpenFailure::Other(it) => io(it.to_string()),
+        ensure_private_dir(&staging_dir).map_err(|it| io_error(it.to_string()))?;
+        let open_error = |it: DbOpenError| match it {
+            DbOpenError::Locked => io_error("it is in use".to_owned()),
+            DbOpenError::Corrupted(it) | DbOpenError::Other(it) => io_error(it.to_string()),
         };
         let bytes = encode_identity(identity);
-        match rows {
-            Some(rows) => {
-                let folder = rows.adopt();
-                point_at_rows(&nursery, &folder).map_err(|it| io(it.to_string()))?;
+        match records {
+            Some(records) => {
+                let db_dir = records.keep_dir();
+                set_current_state_db_dir(&staging_dir, &db_dir)
+                    .map_err(|it| io_error(it.to_string()))?;
             }
             None => {
-                let rows = RowsDb::open(&nursery.join("rows"), true).map_err(refused)?;
-                rows.put_identity(&bytes).map_err(|it| io(it.to_string()))?;
+                let records = StateDb::open(&staging_dir.join("rows"), true).map_err(open_error)?;
+                records
+                    .put_identity(&bytes)
+                    .map_err(|it| io_error(it.to_string()))?;
             }
         }
-        let log = LogDb::open(&nursery.join("log"), true).map_err(refused)?;
-        log.put_identity(&bytes).map_err(|it| io(it.to_string()))?;
-        let batch = Batch {
-            state: Some(tepui_replication_node::first_state(members)),
+        let log = LogDb::open(&staging_dir.join("log"), true).map_err(open_error)?;
+        log.put_identity(&bytes)
+            .map_err(|it| io_error(it.to_string()))?;
+        let batch = LogBatch {
+            state: Some(tepui_replication_node::encode_initial_state(members)),
             must_sync: true,
-            ..Batch::default()
+            ..LogBatch::default()
         };
-        log.write([&batch]).map_err(|it| io(it.to_string()))?;
+        log.write([&batch]).map_err(|it| io_error(it.to_string()))?;
         drop(log);
-        sync_folders(&nursery).map_err(|it| io(it.to_string()))?;
+        sync_dir_and_parent(&staging_dir).map_err(|it| io_error(it.to_string()))?;
         // An empty folder may be in the way, and is no store.
         match std::fs::remove_dir(dir) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                return Err(io(error.to_string()));
+                return Err(io_error(error.to_string()));
             }
             _ => {}
         }
-        std::fs::rename(&nursery, dir).map_err(|it| io(it.to_string()))?;
-        sync_folders(dir).map_err(|it| io(it.to_string()))
+        std::fs::rename(&staging_dir, dir).map_err(|it| io_error(it.to_string()))?;
+        sync_dir_and_parent(dir).map_err(|it| io_error(it.to_string()))
     }
 
     /// Where the store of `dir` grows before it is whole.
-    pub fn nursery(dir: &Path) -> PathBuf {
+    pub fn staging_dir(dir: &Path) -> PathBuf {
         let mut name = dir.file_name().unwrap_or_default().to_owned();
         name.push(".new");
         dir.with_file_name(name)
@@ -330,37 +345,39 @@ impl Store {
     ///
     /// # Errors
     /// The log is damaged too, in use, or of nothing.
-    pub fn salvage(dir: &Path) -> Result<Salvage, OpenError> {
-        let inconsistent = |text: String| OpenError::Inconsistent {
+    pub fn salvage(dir: &Path) -> Result<SalvagedStore, StoreOpenError> {
+        let inconsistent = |reason: String| StoreOpenError::Inconsistent {
             dir: dir.to_owned(),
-            text,
+            reason,
         };
         let log = LogDb::open(&dir.join("log"), false).map_err(|it| match it {
-            OpenFailure::Locked => OpenError::Locked {
+            DbOpenError::Locked => StoreOpenError::Locked {
                 dir: dir.to_owned(),
             },
-            OpenFailure::Corrupted(source) | OpenFailure::Other(source) => OpenError::Corrupted {
-                dir: dir.to_owned(),
-                source,
-            },
+            DbOpenError::Corrupted(source) | DbOpenError::Other(source) => {
+                StoreOpenError::Corrupted {
+                    dir: dir.to_owned(),
+                    source,
+                }
+            }
         })?;
-        let read = |it: DiskFailure| inconsistent(it.to_string());
-        let identity = log.identity().map_err(read)?;
+        let read_error = |it: RocksDbError| inconsistent(it.to_string());
+        let identity = log.identity().map_err(read_error)?;
         let identity = identity.and_then(|it| decode_identity(&it));
-        let state = log.state().map_err(read)?;
+        let state = log.state().map_err(read_error)?;
         let (Some(identity), Some(state)) = (identity, state) else {
             return Err(inconsistent("its log is of nothing".to_owned()));
         };
         // Every entry must be readable: the log is what the rest rests on.
-        log.verify().map_err(read)?;
-        let members = tepui_replication_node::members_of_state(&state)
+        log.verify().map_err(read_error)?;
+        let members = tepui_replication_node::decode_membership(&state)
             .map_err(|it| inconsistent(it.to_string()))?;
-        let cut_index = tepui_replication_node::cut_of_state(&state)
+        let compacted_index = tepui_replication_node::decode_compacted_index(&state)
             .map_err(|it| inconsistent(it.to_string()))?;
-        Ok(Salvage {
+        Ok(SalvagedStore {
             identity,
             members,
-            cut_index,
+            compacted_index,
         })
     }
 
@@ -370,119 +387,134 @@ impl Store {
     ///
     /// # Errors
     /// The record of the log is damaged, or the disk refuses.
-    pub fn seize(&mut self, note: Bytes, incarnation: u64) -> Result<(), OpenError> {
-        let io = |text: String| OpenError::Io {
+    pub fn force_single_voter(
+        &mut self,
+        metadata: Bytes,
+        incarnation: u64,
+    ) -> Result<(), StoreOpenError> {
+        let io_error = |error: String| StoreOpenError::Io {
             dir: self.dir.clone(),
-            text,
+            reason: error,
         };
-        let text = |it: DiskFailure| io(it.to_string());
-        let state = self.log.state().map_err(text)?;
-        let state = state.ok_or_else(|| io("it has no members".to_owned()))?;
-        let last_index = self.log.last_index().map_err(text)?;
+        let error = |it: RocksDbError| io_error(it.to_string());
+        let state = self.log.state().map_err(error)?;
+        let state = state.ok_or_else(|| io_error("it has no members".to_owned()))?;
+        let last_index = self.log.last_index().map_err(error)?;
         let id = self.identity.node_id;
         // Rows that were fetched may be ahead of the log.
         let last_index = last_index.max(self.applied());
-        let state = tepui_replication_node::seize_state(&state, id, note, last_index)
-            .map_err(|it| io(it.to_string()))?;
-        let members = tepui_replication_node::members_of_state(&state);
-        let members = members.map_err(|it| io(it.to_string()))?;
-        if let Some(RowsRecord::At { origin, .. }) = &mut self.record {
+        let state =
+            tepui_replication_node::force_single_voter_state(&state, id, metadata, last_index)
+                .map_err(|it| io_error(it.to_string()))?;
+        let members = tepui_replication_node::decode_membership(&state);
+        let members = members.map_err(|it| io_error(it.to_string()))?;
+        if let Some(StateDbMeta::WithOrigin { origin, .. }) = &mut self.meta {
             origin.members = members;
         }
-        let identity = Identity {
+        let identity = StoreIdentity {
             incarnation,
             ..self.identity.clone()
         };
         let bytes = encode_identity(&identity);
-        self.log.put_identity(&bytes).map_err(text)?;
-        self.rows.put_identity(&bytes).map_err(text)?;
-        if let Some(record) = &self.record {
-            self.rows.put_record(&record.encode()).map_err(text)?;
+        self.log.put_identity(&bytes).map_err(error)?;
+        self.state_db.put_identity(&bytes).map_err(error)?;
+        if let Some(meta) = &self.meta {
+            self.state_db.put_meta(&meta.encode()).map_err(error)?;
         }
         // Last: interrupted before, the old members are there and refuse the new incarnation.
-        let batch = Batch {
+        let batch = LogBatch {
             state: Some(state),
             must_sync: true,
-            ..Batch::default()
+            ..LogBatch::default()
         };
-        self.log.write([&batch]).map_err(text)?;
+        self.log.write([&batch]).map_err(error)?;
         self.identity = identity;
         Ok(())
     }
 
     /// The ids it was made with.
-    pub fn identity(&self) -> &Identity {
+    pub fn identity(&self) -> &StoreIdentity {
         &self.identity
     }
 
     /// Whether this process made it.
     pub fn is_new(&self) -> bool {
-        self.fresh
+        self.is_new
     }
 
     /// The entry as of which the rows are; later ones come as committed.
     pub fn applied(&self) -> u64 {
-        self.record.as_ref().map_or(0, RowsRecord::applied)
+        self.meta.as_ref().map_or(0, StateDbMeta::applied)
     }
 
     /// The members that the log's record names; `None` before there is one.
     ///
     /// # Errors
     /// The record cannot be read.
-    pub fn members(&self) -> Result<Option<Members>, OpenError> {
-        let refused = |text: String| OpenError::Inconsistent {
+    pub fn members(&self) -> Result<Option<RaftMembership>, StoreOpenError> {
+        let inconsistent = |reason: String| StoreOpenError::Inconsistent {
             dir: self.dir.clone(),
-            text,
+            reason,
         };
-        let state = self.log.state().map_err(|it| refused(it.to_string()))?;
+        let state = self
+            .log
+            .state()
+            .map_err(|it| inconsistent(it.to_string()))?;
         state
-            .map(|it| tepui_replication_node::members_of_state(&it))
+            .map(|it| tepui_replication_node::decode_membership(&it))
             .transpose()
-            .map_err(|it| refused(it.to_string()))
+            .map_err(|it| inconsistent(it.to_string()))
     }
 
     /// Every row, by key.
     ///
     /// # Errors
     /// Each item: the row cannot be read.
-    pub fn rows(&self) -> impl Iterator<Item = Result<Row, DiskFailure>> + use<'_> {
-        self.rows.rows()
+    pub fn records(&self) -> impl Iterator<Item = Result<RawRecord, RocksDbError>> + use<'_> {
+        self.state_db.records()
     }
 
     /// Starts the node over the log.
-    pub(crate) fn node(&self, options: &Options) -> Result<Node<LogDb>, OpenError> {
+    pub(crate) fn start_node(
+        &self,
+        options: &ReplicaOptions,
+    ) -> Result<RaftNode<LogDb>, StoreOpenError> {
         let dir = || self.dir.clone();
-        let read = |source| OpenError::Corrupted { dir: dir(), source };
-        let stored = Stored {
-            state: self.log.state().map_err(read)?,
-            last_index: self.log.last_index().map_err(read)?,
-            origin: match &self.record {
-                Some(RowsRecord::At {
+        let corrupted = |source| StoreOpenError::Corrupted { dir: dir(), source };
+        let stored = StoredLog {
+            state: self.log.state().map_err(corrupted)?,
+            last_index: self.log.last_index().map_err(corrupted)?,
+            snapshot_origin: match &self.meta {
+                Some(StateDbMeta::WithOrigin {
                     origin,
-                    fetched: true,
+                    from_snapshot: true,
                 }) => Some(origin.clone()),
                 _ => None,
             },
         };
-        let founders = Members::voters(options.founders.iter().copied());
-        let config = tepui_replication_node::Config {
+        let initial_members = RaftMembership::from_voters(options.initial_voters.iter().copied());
+        let config = tepui_replication_node::NodeConfig {
             election_ticks: options.election_ticks,
             heartbeat_ticks: options.heartbeat_ticks,
-            quorum_ticks: options.quorum_ticks(),
+            quorum_timeout_ticks: options.quorum_timeout_ticks(),
             applied: self.applied(),
-            rows_first: true,
+            require_snapshot_data: true,
             max_message_bytes: MAX_MESSAGE_BYTES,
             max_inflight_messages: MAX_INFLIGHT_MESSAGES,
-            ..tepui_replication_node::Config::new(self.identity.node_id, options.seed, founders)
+            ..tepui_replication_node::NodeConfig::new(
+                self.identity.node_id,
+                options.seed,
+                initial_members,
+            )
         };
-        Node::new(config, self.log.clone(), stored).map_err(|it| OpenError::Inconsistent {
+        RaftNode::new(config, self.log.clone(), stored).map_err(|it| StoreOpenError::Inconsistent {
             dir: dir(),
-            text: it.to_string(),
+            reason: it.to_string(),
         })
     }
 }
 
-impl std::fmt::Debug for Store {
+impl std::fmt::Debug for RaftStore {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Store")
             .field("dir", &self.dir)
@@ -493,7 +525,7 @@ impl std::fmt::Debug for Store {
 }
 
 // New folders are durable once those that name them are.
-fn sync_folders(dir: &Path) -> std::io::Result<()> {
+fn sync_dir_and_parent(dir: &Path) -> std::io::Result<()> {
     std::fs::File::open(dir)?.sync_all()?;
     match dir.parent() {
         Some(parent) if !parent.as_os_str().is_empty() => std::fs::File::open(parent)?.sync_all(),
@@ -503,44 +535,47 @@ fn sync_folders(dir: &Path) -> std::io::Result<()> {
 
 /// The record beside the rows: the entry as of which they are.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum RowsRecord {
+pub(crate) enum StateDbMeta {
     /// Of a release that wrote nothing else.
-    Index(u64),
+    LegacyIndex(u64),
     /// With what a log that begins behind them needs.
-    At {
-        origin: Origin,
+    WithOrigin {
+        origin: SnapshotOrigin,
         // They came from another master, and nothing later is stored.
-        fetched: bool,
+        from_snapshot: bool,
     },
 }
 
-impl RowsRecord {
+impl StateDbMeta {
     pub(crate) fn applied(&self) -> u64 {
         match self {
-            RowsRecord::Index(index) => *index,
-            RowsRecord::At { origin, .. } => origin.index,
+            StateDbMeta::LegacyIndex(index) => *index,
+            StateDbMeta::WithOrigin { origin, .. } => origin.index,
         }
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
         match self {
-            RowsRecord::Index(index) => index.to_be_bytes().to_vec(),
-            RowsRecord::At { origin, fetched } => {
+            StateDbMeta::LegacyIndex(index) => index.to_be_bytes().to_vec(),
+            StateDbMeta::WithOrigin {
+                origin,
+                from_snapshot,
+            } => {
                 // No index begins with this byte.
-                let mut bytes = vec![0xa0 | u8::from(*fetched)];
+                let mut bytes = vec![0xa0 | u8::from(*from_snapshot)];
                 bytes.extend_from_slice(&origin.encode());
                 bytes
             }
         }
     }
 
-    pub(crate) fn decode(bytes: &[u8]) -> Option<RowsRecord> {
+    pub(crate) fn decode(bytes: &[u8]) -> Option<StateDbMeta> {
         match bytes.split_first()? {
-            (&tag @ (0xa0 | 0xa1), rest) => Some(RowsRecord::At {
-                origin: Origin::decode(rest).ok()?,
-                fetched: tag == 0xa1,
+            (&tag @ (0xa0 | 0xa1), rest) => Some(StateDbMeta::WithOrigin {
+                origin: SnapshotOrigin::decode(rest).ok()?,
+                from_snapshot: tag == 0xa1,
             }),
-            _ => Some(RowsRecord::Index(u64::from_be_bytes(
+            _ => Some(StateDbMeta::LegacyIndex(u64::from_be_bytes(
                 bytes.try_into().ok()?,
             ))),
         }
@@ -548,21 +583,21 @@ impl RowsRecord {
 }
 
 // Names the folder of the rows; without it they are in `rows`.
-const CURRENT: &str = "ROWS";
+const CURRENT_DB_FILE: &str = "ROWS";
 
 /// The file that says why a store must not be opened any more.
-const CONDEMNED: &str = "CONDEMNED";
+const UNUSABLE_MARKER_FILE: &str = "CONDEMNED";
 
 /// No process opens this store again.
-pub(crate) fn condemn(dir: &Path, why: &str) -> std::io::Result<()> {
-    std::fs::write(dir.join(CONDEMNED), why)?;
-    std::fs::File::open(dir.join(CONDEMNED))?.sync_all()?;
-    sync_folders(dir)
+pub(crate) fn mark_unusable(dir: &Path, reason: &str) -> std::io::Result<()> {
+    std::fs::write(dir.join(UNUSABLE_MARKER_FILE), reason)?;
+    std::fs::File::open(dir.join(UNUSABLE_MARKER_FILE))?.sync_all()?;
+    sync_dir_and_parent(dir)
 }
 
 /// Deletes what an interrupted making of a store has left.
-fn remove_parts(nursery: &Path) -> std::io::Result<()> {
-    let entries = match std::fs::read_dir(nursery) {
+fn remove_partial_store(staging_dir: &Path) -> std::io::Result<()> {
+    let entries = match std::fs::read_dir(staging_dir) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
         entries => entries?,
     };
@@ -572,15 +607,15 @@ fn remove_parts(nursery: &Path) -> std::io::Result<()> {
         let is_part = name.to_string_lossy().starts_with("rows") || name == "log";
         if is_part && entry.file_type()?.is_dir() {
             std::fs::remove_dir_all(entry.path())?;
-        } else if name == CURRENT {
+        } else if name == CURRENT_DB_FILE {
             std::fs::remove_file(entry.path())?;
         }
     }
     Ok(())
 }
 
-fn current_rows(dir: &Path) -> std::io::Result<String> {
-    match std::fs::read_to_string(dir.join(CURRENT)) {
+fn current_state_db_dir(dir: &Path) -> std::io::Result<String> {
+    match std::fs::read_to_string(dir.join(CURRENT_DB_FILE)) {
         Ok(name) => Ok(name.trim().to_owned()),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok("rows".to_owned()),
         Err(error) => Err(error),
@@ -588,17 +623,17 @@ fn current_rows(dir: &Path) -> std::io::Result<String> {
 }
 
 /// From here on the rows are those in `folder`: one rename, durable when this returns.
-pub(crate) fn point_at_rows(dir: &Path, folder: &str) -> std::io::Result<()> {
+pub(crate) fn set_current_state_db_dir(dir: &Path, db_dir: &str) -> std::io::Result<()> {
     use std::io::Write;
     let new = dir.join("ROWS.new");
     let mut file = std::fs::File::create(&new)?;
-    writeln!(file, "{folder}")?;
+    writeln!(file, "{db_dir}")?;
     file.sync_all()?;
-    std::fs::rename(&new, dir.join(CURRENT))?;
+    std::fs::rename(&new, dir.join(CURRENT_DB_FILE))?;
     std::fs::File::open(dir)?.sync_all()
 }
 
-fn remove_other_rows(dir: &Path, current: &str) -> std::io::Result<()> {
+fn remove_stale_state_dbs(dir: &Path, current: &str) -> std::io::Result<()> {
     for entry in std::fs::read_dir(dir)? {
         let entry = entry?;
         let name = entry.file_name().to_string_lossy().into_owned();
@@ -611,8 +646,8 @@ fn remove_other_rows(dir: &Path, current: &str) -> std::io::Result<()> {
 
 // A line each: ids have no line breaks, or they would not be read back the same. The last two
 // are missing in stores of the first release, which had one member.
-pub(crate) fn encode_identity(identity: &Identity) -> Vec<u8> {
-    let Identity {
+pub(crate) fn encode_identity(identity: &StoreIdentity) -> Vec<u8> {
+    let StoreIdentity {
         store_id,
         cluster_id,
         node_id,
@@ -621,9 +656,9 @@ pub(crate) fn encode_identity(identity: &Identity) -> Vec<u8> {
     format!("{store_id}\n{cluster_id}\n{node_id}\n{incarnation}\n").into_bytes()
 }
 
-fn decode_identity(bytes: &[u8]) -> Option<Identity> {
+fn decode_identity(bytes: &[u8]) -> Option<StoreIdentity> {
     let mut lines = std::str::from_utf8(bytes).ok()?.lines();
-    let mut identity = Identity::first(lines.next()?, lines.next()?);
+    let mut identity = StoreIdentity::for_first_member(lines.next()?, lines.next()?);
     if let Some(node_id) = lines.next() {
         identity.node_id = node_id.parse().ok().filter(|it| *it != 0)?;
         identity.incarnation = lines.next()?.parse().ok()?;
@@ -632,14 +667,14 @@ fn decode_identity(bytes: &[u8]) -> Option<Identity> {
 }
 
 // Whether the log has got its next incarnation and the rows have not.
-fn seized(rows: &[u8], log: &[u8]) -> bool {
-    match (decode_identity(rows), decode_identity(log)) {
-        (Some(rows), Some(log)) => {
-            rows.incarnation < log.incarnation && {
+fn is_incarnation_update_incomplete(state_db: &[u8], log: &[u8]) -> bool {
+    match (decode_identity(state_db), decode_identity(log)) {
+        (Some(state_db), Some(log)) => {
+            state_db.incarnation < log.incarnation && {
                 let incarnation = log.incarnation;
-                Identity {
+                StoreIdentity {
                     incarnation,
-                    ..rows
+                    ..state_db
                 } == log
             }
         }
@@ -652,48 +687,54 @@ mod tests {
     use super::*;
 
     #[test]
-    fn records_of_both_forms_are_read() {
-        let old = RowsRecord::Index(77);
-        assert_eq!(RowsRecord::decode(&old.encode()), Some(old));
-        for fetched in [false, true] {
-            let origin = Origin {
+    fn metadata_decodes_in_legacy_and_current_format() {
+        let old = StateDbMeta::LegacyIndex(77);
+        assert_eq!(StateDbMeta::decode(&old.encode()), Some(old));
+        for from_snapshot in [false, true] {
+            let origin = SnapshotOrigin {
                 index: 5,
                 term: 2,
-                members: Members::voters([1, 2]),
+                members: RaftMembership::from_voters([1, 2]),
             };
-            let new = RowsRecord::At { origin, fetched };
-            assert_eq!(RowsRecord::decode(&new.encode()), Some(new));
+            let new = StateDbMeta::WithOrigin {
+                origin,
+                from_snapshot,
+            };
+            assert_eq!(StateDbMeta::decode(&new.encode()), Some(new));
         }
-        assert_eq!(RowsRecord::decode(b""), None);
-        assert_eq!(RowsRecord::decode(b"short"), None);
+        assert_eq!(StateDbMeta::decode(b""), None);
+        assert_eq!(StateDbMeta::decode(b"short"), None);
     }
 
     #[test]
-    fn identities_of_both_forms_are_read() {
+    fn identity_decodes_in_legacy_and_current_format() {
         let old = decode_identity(b"store\ncluster\n");
-        assert_eq!(old, Some(Identity::first("store", "cluster")));
-        let new = Identity {
+        assert_eq!(
+            old,
+            Some(StoreIdentity::for_first_member("store", "cluster"))
+        );
+        let new = StoreIdentity {
             node_id: 4,
             incarnation: 2,
-            ..Identity::first("store", "cluster")
+            ..StoreIdentity::for_first_member("store", "cluster")
         };
         assert_eq!(decode_identity(&encode_identity(&new)), Some(new));
-        for damaged in ["store\n", "a\nb\n0\n1\n", "a\nb\n1\n", "a\nb\n1\n1\nc\n"] {
-            assert_eq!(decode_identity(damaged.as_bytes()), None, "{damaged:?}");
+        for corrupted in ["store\n", "a\nb\n0\n1\n", "a\nb\n1\n", "a\nb\n1\n1\nc\n"] {
+            assert_eq!(decode_identity(corrupted.as_bytes()), None, "{corrupted:?}");
         }
     }
 
     #[test]
-    fn what_is_not_current_is_removed() {
+    fn stale_state_db_directories_are_removed() {
         let dir = tempfile::tempdir().expect("folder");
         for name in ["rows", "rows-5", "rows-7", "log"] {
             std::fs::create_dir(dir.path().join(name)).expect("make");
         }
-        point_at_rows(dir.path(), "rows-7").expect("point");
-        let current = current_rows(dir.path()).expect("read");
+        set_current_state_db_dir(dir.path(), "rows-7").expect("point");
+        let current = current_state_db_dir(dir.path()).expect("read");
         assert_eq!(current, "rows-7");
-        remove_other_rows(dir.path(), &current).expect("remove");
-        let left = |name: &str| dir.path().join(name).exists();
-        assert!(left("log") && left("rows-7") && !left("rows") && !left("rows-5"));
+        remove_stale_state_dbs(dir.path(), &current).expect("remove");
+        let exists = |name: &str| dir.path().join(name).exists();
+        assert!(exists("log") && exists("rows-7") && !exists("rows") && !exists("rows-5"));
     }
 }

@@ -32,7 +32,7 @@ async fn main() -> Result<()> {
         let elected = elect(&state, "example/leader", name.clone(), TTL).await?;
         println!("{name} leads with token {}", elected.token());
         tokio::select! {
-            result = work(&state, &name, &elected) => result?,
+            result = increment_while_leader(&state, &name, &elected) => result?,
             () = elected.lost() => {}
         }
         println!("{name} does not lead any more");
@@ -40,14 +40,14 @@ async fn main() -> Result<()> {
 }
 
 /// What a leader does, until it finds that it is none.
-async fn work(state: &State, name: &str, elected: &Elected) -> Result<()> {
+async fn increment_while_leader(state: &State, name: &str, elected: &Elected) -> Result<()> {
     while elected.is_leader() {
         let count = state.get("example/count").await?;
         let next = match &count {
-            Some(variable) => number(&variable.value) + 1,
+            Some(variable) => parse_counter(&variable.value) + 1,
             None => 1,
         };
-        let expect = Expect::what_was(&count);
+        let expect = Expect::from_read(&count);
         match state.set("example/count", next.to_string(), expect).await? {
             Written::Done(_) => println!("{name} counts {next}"),
             // Of one that did not know yet that it was none.
@@ -58,7 +58,7 @@ async fn work(state: &State, name: &str, elected: &Elected) -> Result<()> {
     Ok(())
 }
 
-fn number(value: &[u8]) -> u64 {
+fn parse_counter(value: &[u8]) -> u64 {
     let text = std::str::from_utf8(value).ok();
     text.and_then(|it| it.parse().ok()).unwrap_or_default()
 }

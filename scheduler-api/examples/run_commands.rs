@@ -11,7 +11,7 @@ const CPUS: f64 = 0.1;
 const MEM_MB: f64 = 32.0;
 
 /// What is known of one command.
-struct Command {
+struct CommandState {
     line: String,
     launched: bool,
     result: Option<String>,
@@ -21,10 +21,10 @@ struct Command {
 async fn main() -> Result<()> {
     let mut arguments = std::env::args().skip(1);
     let master = arguments.next().unwrap_or_else(|| "127.0.0.1:5050".into());
-    let mut commands: BTreeMap<String, Command> = arguments
+    let mut commands: BTreeMap<String, CommandState> = arguments
         .enumerate()
         .map(|(index, line)| {
-            let command = Command {
+            let command = CommandState {
                 line,
                 launched: false,
                 result: None,
@@ -46,7 +46,7 @@ async fn main() -> Result<()> {
             }
             Event::Offers(offers) => {
                 for offer in offers {
-                    let tasks = fill(&offer, &mut commands);
+                    let tasks = tasks_for_offer(&offer, &mut commands);
                     if tasks.is_empty() {
                         driver.decline(offer.id, None).await?;
                     } else {
@@ -78,7 +78,10 @@ async fn main() -> Result<()> {
 }
 
 /// Tasks for the commands that still wait, as many as the offer has room for.
-fn fill(offer: &v1::Offer, commands: &mut BTreeMap<String, Command>) -> Vec<v1::TaskInfo> {
+fn tasks_for_offer(
+    offer: &v1::Offer,
+    commands: &mut BTreeMap<String, CommandState>,
+) -> Vec<v1::TaskInfo> {
     let mut cpus = task::amount(&offer.resources, "cpus");
     let mut mem = task::amount(&offer.resources, "mem");
     let mut tasks = Vec::new();

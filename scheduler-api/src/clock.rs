@@ -17,7 +17,7 @@ impl Clock {
     }
 
     /// When tokio's clock shows this time.
-    pub(crate) fn at(&self, instant: Instant) -> tokio::time::Instant {
+    pub(crate) fn to_tokio_instant(&self, instant: Instant) -> tokio::time::Instant {
         self.0 + (instant - Instant::ZERO)
     }
 
@@ -26,7 +26,7 @@ impl Clock {
         &self,
         deadline: Option<Instant>,
     ) -> impl Future<Output = ()> + use<> {
-        let deadline = deadline.map(|it| self.at(it));
+        let deadline = deadline.map(|it| self.to_tokio_instant(it));
         async move {
             match deadline {
                 Some(deadline) => tokio::time::sleep_until(deadline).await,

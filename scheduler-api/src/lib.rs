@@ -71,7 +71,7 @@ pub mod state;
 pub mod task;
 mod transport;
 
-pub use session::{Driver, Events, Options, Room, Session};
+pub use session::{CallPermit, Driver, Events, Options, Session};
 pub use tepui_proto::mesos::v1;
 pub use tepui_scheduler_machine::{Acknowledge, Error, Event, Result, call};
 pub use tepui_tls::Client as Tls;

@@ -7,19 +7,19 @@
 
 use crate::{
     clock::Clock,
-    transport::{self, Access, Credentials, Subscription, Transport},
+    transport::{self, ConnectionSecurity, Credentials, Subscription, Transport},
 };
 use std::{future::Future, pin::Pin, time::Duration};
 use tepui_proto::mesos::v1::{self, scheduler};
 use tepui_scheduler_machine::{
-    self as machine, Acknowledge, Delivery, Error, Event, Input, Link, NotOpened, Output, Receipt,
-    Result, Settings, call,
+    self as machine, Acknowledge, Error, Event, EventDelivery, EventReceipt, Result, SessionConfig,
+    SessionInput, SessionOutput, SubscribeError, SubscriptionAction, call,
 };
 use tepui_tls::Client as Tls;
 use tokio::sync::{mpsc, oneshot};
 
 /// How long a master may take to answer.
-const PATIENCE: Duration = Duration::from_secs(15);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How a session is made; see the fields.
 #[derive(Debug, Clone)]
@@ -111,39 +111,42 @@ impl Session {
     /// [`Error::InvalidMaster`] when the list of masters is empty or malformed. That no
     /// master answers is not an error: the session keeps trying.
     pub fn start(options: Options) -> Result<Session> {
-        let settings = Settings {
+        let config = SessionConfig {
             masters: options.masters,
             framework: options.framework,
             suppressed_roles: options.suppressed_roles,
-            calls: options.transport.calls(),
+            calls: options.transport.call_mode(),
             acknowledge: options.acknowledge,
             reconcile: options.reconcile,
-            patience: PATIENCE,
+            patience: REQUEST_TIMEOUT,
         };
-        let machine = machine::Session::new(settings, rand::random())?;
-        let (call_sender, calls) = mpsc::channel(machine::CALLS);
+        let state_machine = machine::Session::new(config, rand::random())?;
+        let (call_sender, calls) = mpsc::channel(machine::MAX_PENDING_CALLS);
         // The machine gives out no more events than this before the framework takes one.
-        let (event_sender, events) = mpsc::channel(machine::EVENTS);
-        let (taken_sender, taken) = mpsc::channel(machine::EVENTS);
-        let task = Task {
-            machine,
+        let (event_sender, events) = mpsc::channel(machine::MAX_PENDING_EVENTS);
+        let (receipt_sender, receipts) = mpsc::channel(machine::MAX_PENDING_EVENTS);
+        let task = SessionTask {
+            state_machine,
             clock: Clock::start(),
             transport: options.transport,
-            access: Access {
-                authorization: options.credentials.as_ref().map(Credentials::header),
+            security: ConnectionSecurity {
+                authorization: options
+                    .credentials
+                    .as_ref()
+                    .map(Credentials::authorization_header),
                 tls: options.tls,
             },
-            connection: Connection::None,
+            connection: MasterConnection::None,
             calls,
             events: event_sender,
-            taken,
+            receipts,
         };
         tokio::spawn(task.run());
         Ok(Session {
             driver: Driver { calls: call_sender },
             events: Events {
                 events,
-                taken: taken_sender,
+                receipts: receipt_sender,
             },
         })
     }
@@ -152,17 +155,17 @@ impl Session {
 /// Receives the events of a session.
 #[derive(Debug)]
 pub struct Events {
-    events: mpsc::Receiver<Result<Delivery>>,
-    taken: mpsc::Sender<Receipt>,
+    events: mpsc::Receiver<Result<EventDelivery>>,
+    receipts: mpsc::Sender<EventReceipt>,
 }
 
 impl Events {
     /// The next event; `Err` once when the session ends for good, then `None`.
     pub async fn next(&mut self) -> Option<Result<Event>> {
         let delivery = self.events.recv().await?;
-        Some(delivery.map(|Delivery { event, receipt }| {
+        Some(delivery.map(|EventDelivery { event, receipt }| {
             // There is room for as many as there are events; a session that is over needs none.
-            let _ = self.taken.try_send(receipt);
+            let _ = self.receipts.try_send(receipt);
             event
         }))
     }
@@ -175,11 +178,11 @@ impl Events {
 /// gRPC that it was written to the stream. What became of it arrives as events.
 #[derive(Debug, Clone)]
 pub struct Driver {
-    calls: mpsc::Sender<(Box<scheduler::Call>, Caller)>,
+    calls: mpsc::Sender<(Box<scheduler::Call>, ReplySender)>,
 }
 
 /// Where the answer of a call goes.
-type Caller = oneshot::Sender<Result<()>>;
+type ReplySender = oneshot::Sender<Result<()>>;
 
 impl Driver {
     /// Sends any call; the framework id is filled in.
@@ -189,12 +192,12 @@ impl Driver {
     /// not known whether the call arrived (it does not after the next [`Event::Subscribed`]),
     /// [`Error::Closed`] after the end.
     pub async fn call(&self, call: scheduler::Call) -> Result<()> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         self.calls
             .send((Box::new(call), reply))
             .await
             .map_err(|_| Error::Closed)?;
-        answer.await.map_err(|_| Error::Closed)?
+        response.await.map_err(|_| Error::Closed)?
     }
 
     /// Waits until there is room for a call whose answer nobody waits for: the way to make many of them in
@@ -202,9 +205,9 @@ impl Driver {
     ///
     /// # Errors
     /// [`Error::Closed`] after the end.
-    pub async fn room(&self) -> Result<Room<'_>> {
-        let room = self.calls.reserve().await;
-        room.map(Room).map_err(|_| Error::Closed)
+    pub async fn reserve(&self) -> Result<CallPermit<'_>> {
+        let permit = self.calls.reserve().await;
+        permit.map(CallPermit).map_err(|_| Error::Closed)
     }
 
     /// Launches `tasks` on the agent of `offer` and declines what is left of it.
@@ -272,76 +275,79 @@ impl Driver {
 
 /// Room for one call.
 #[derive(Debug)]
-pub struct Room<'a>(mpsc::Permit<'a, (Box<scheduler::Call>, Caller)>);
+pub struct CallPermit<'a>(mpsc::Permit<'a, (Box<scheduler::Call>, ReplySender)>);
 
-impl Room<'_> {
+impl CallPermit<'_> {
     /// Makes the call; the framework id is filled in. What became of it arrives as events.
     pub fn call(self, call: scheduler::Call) {
-        drop(self.ask(call));
+        drop(self.call_with_response(call));
     }
 
     /// The same, and tells what the master answers.
     ///
     /// # Errors
     /// As [`Driver::call`].
-    pub fn ask(self, call: scheduler::Call) -> impl Future<Output = Result<()>> + Send + use<> {
-        let (caller, answer) = oneshot::channel();
-        self.0.send((Box::new(call), caller));
-        async { answer.await.unwrap_or(Err(Error::Closed)) }
+    pub fn call_with_response(
+        self,
+        call: scheduler::Call,
+    ) -> impl Future<Output = Result<()>> + Send + use<> {
+        let (reply, response) = oneshot::channel();
+        self.0.send((Box::new(call), reply));
+        async { response.await.unwrap_or(Err(Error::Closed)) }
     }
 }
 
 /// The task behind a session.
-struct Task {
-    machine: machine::Session<Caller>,
+struct SessionTask {
+    state_machine: machine::Session<ReplySender>,
     clock: Clock,
     transport: Transport,
-    access: Access,
-    connection: Connection,
-    calls: mpsc::Receiver<(Box<scheduler::Call>, Caller)>,
-    events: mpsc::Sender<Result<Delivery>>,
-    taken: mpsc::Receiver<Receipt>,
+    security: ConnectionSecurity,
+    connection: MasterConnection,
+    calls: mpsc::Receiver<(Box<scheduler::Call>, ReplySender)>,
+    events: mpsc::Sender<Result<EventDelivery>>,
+    receipts: mpsc::Receiver<EventReceipt>,
 }
 
-impl Task {
+impl SessionTask {
     async fn run(mut self) {
-        let mut input = Input::Tick;
+        let mut input = SessionInput::Tick;
         loop {
-            let output = self.machine.step(self.clock.now(), input);
-            if let Some(how) = self.perform(output) {
-                if let Err(error) = how {
+            let output = self.state_machine.step(self.clock.now(), input);
+            if let Some(result) = self.execute_output(output) {
+                if let Err(error) = result {
                     // Who waits for room with a call has to hear of it before he takes this.
                     self.calls.close();
                     let _ = self.events.send(Err(error)).await;
                 }
                 return;
             }
-            let deadline = self.machine.next_deadline();
+            let deadline = self.state_machine.next_deadline();
             input = tokio::select! {
-                input = self.connection.next(self.machine.reads()) => input,
-                Some((call, caller)) = self.calls.recv(), if self.machine.takes_calls() => {
-                    Input::Call(call, caller)
+                input = self.connection.next_input(self.state_machine.wants_events()) => input,
+                Some((call, caller)) = self.calls.recv(), if self.state_machine.accepts_calls() => {
+                    SessionInput::Call(call, caller)
                 }
-                Some(receipt) = self.taken.recv() => Input::Taken(receipt),
-                () = self.clock.sleep_until(deadline) => Input::Tick,
+                Some(receipt) = self.receipts.recv() => SessionInput::Taken(receipt),
+                () = self.clock.sleep_until(deadline) => SessionInput::Tick,
                 () = self.events.closed() => return,
             };
         }
     }
 
     /// Does what the machine says; how the session ended, if it did.
-    fn perform(&mut self, output: Output<Caller>) -> Option<Result<()>> {
+    fn execute_output(&mut self, output: SessionOutput<ReplySender>) -> Option<Result<()>> {
         match output.link {
-            Some(Link::Open(open)) => {
-                tracing::debug!(master = open.master, "subscribing");
-                let opening = transport::open(self.transport, *open, self.access.clone());
-                self.connection = Connection::Opening(Box::pin(opening));
+            Some(SubscriptionAction::Open(request)) => {
+                tracing::debug!(master = request.master, "subscribing");
+                let opening = transport::open(self.transport, *request, self.security.clone());
+                self.connection = MasterConnection::Opening(Box::pin(opening));
             }
-            Some(Link::Close) => self.connection = Connection::None,
+            Some(SubscriptionAction::Close) => self.connection = MasterConnection::None,
             None => {}
         }
         for call in output.send {
-            if let Connection::Open(subscription) = &self.connection {
+            if let MasterConnection::Open(subscription) = &self.connection {
                 // The machine sends no more than there is room for, and misses the answer of one
                 // that is lost here.
                 let _ = subscription.calls.try_send(call);
@@ -362,39 +368,39 @@ impl Task {
     }
 }
 
-type Opening = Pin<Box<dyn Future<Output = Result<Subscription, NotOpened>> + Send>>;
+type SubscribeFuture = Pin<Box<dyn Future<Output = Result<Subscription, SubscribeError>> + Send>>;
 
 /// The way to a master.
-enum Connection {
+enum MasterConnection {
     None,
-    Opening(Opening),
+    Opening(SubscribeFuture),
     Open(Subscription),
 }
 
-impl Connection {
+impl MasterConnection {
     /// What comes from the master; its events only if they are wanted. Cancel safe.
-    async fn next(&mut self, reads: bool) -> Input<Caller> {
+    async fn next_input(&mut self, wants_events: bool) -> SessionInput<ReplySender> {
         match self {
-            Connection::None => std::future::pending().await,
-            Connection::Opening(opening) => match opening.await {
+            MasterConnection::None => std::future::pending().await,
+            MasterConnection::Opening(opening) => match opening.await {
                 Ok(mut subscription) => {
                     let masters = std::mem::take(&mut subscription.masters);
-                    *self = Connection::Open(subscription);
-                    Input::Opened(masters)
+                    *self = MasterConnection::Open(subscription);
+                    SessionInput::Opened(masters)
                 }
-                Err(why) => {
-                    tracing::debug!(?why, "cannot subscribe there");
-                    *self = Connection::None;
-                    Input::NotOpened(why)
+                Err(error) => {
+                    tracing::debug!(?error, "cannot subscribe there");
+                    *self = MasterConnection::None;
+                    SessionInput::NotOpened(error)
                 }
             },
-            Connection::Open(subscription) => tokio::select! {
-                Some((number, result)) = subscription.answers.recv() => {
-                    Input::Answered(number, result)
+            MasterConnection::Open(subscription) => tokio::select! {
+                Some((call_id, result)) = subscription.responses.recv() => {
+                    SessionInput::Answered(call_id, result)
                 }
-                Some(event) = subscription.events.recv(), if reads => match event {
-                    Ok(event) => Input::Event(Box::new(event)),
-                    Err(how) => Input::Ended(how),
+                Some(event) = subscription.events.recv(), if wants_events => match event {
+                    Ok(event) => SessionInput::Event(Box::new(event)),
+                    Err(result) => SessionInput::Ended(result),
                 },
                 // Both have said their last word.
                 else => std::future::pending().await,

@@ -43,8 +43,8 @@ pub fn shell(line: impl Into<String>) -> v1::CommandInfo {
 }
 
 /// A command without a shell: the program and its arguments.
-pub fn argv<S: Into<String>>(words: impl IntoIterator<Item = S>) -> v1::CommandInfo {
-    let arguments: Vec<String> = words.into_iter().map(Into::into).collect();
+pub fn argv<S: Into<String>>(args: impl IntoIterator<Item = S>) -> v1::CommandInfo {
+    let arguments: Vec<String> = args.into_iter().map(Into::into).collect();
     v1::CommandInfo {
         shell: Some(false),
         value: arguments.first().cloned(),
@@ -70,17 +70,17 @@ pub fn docker(image: impl Into<String>) -> v1::ContainerInfo {
 pub fn take(offered: &[v1::Resource], name: &str, amount: f64) -> Vec<v1::Resource> {
     let mut offered: Vec<_> = offered.iter().filter(|it| it.name == name).collect();
     offered.sort_by_key(|it| (it.revocable.is_some(), is_reserved(it)));
-    let mut taken = Vec::new();
-    let mut left = amount;
+    let mut selected = Vec::new();
+    let mut remaining = amount;
     for resource in offered {
-        let has = resource.scalar.as_ref().map_or(0.0, |it| it.value);
-        let value = left.min(has);
+        let available = resource.scalar.as_ref().map_or(0.0, |it| it.value);
+        let value = remaining.min(available);
         if value <= 0.0 {
             continue;
         }
         // Mesos counts in thousandths.
-        left = ((left - value) * 1000.0).round() / 1000.0;
-        taken.push(
+        remaining = ((remaining - value) * 1000.0).round() / 1000.0;
+        selected.push(
             match is_reserved(resource) || resource.revocable.is_some() {
                 true => v1::Resource {
                     scalar: Some(v1::value::Scalar { value }),
@@ -90,10 +90,10 @@ pub fn take(offered: &[v1::Resource], name: &str, amount: f64) -> Vec<v1::Resour
             },
         );
     }
-    if left > 0.0 {
-        taken.push(scalar(name, left));
+    if remaining > 0.0 {
+        selected.push(scalar(name, remaining));
     }
-    taken
+    selected
 }
 
 /// One port out of those of an offer: `wanted`, or the first that is not in `taken`. `None` when the offer
@@ -101,26 +101,26 @@ pub fn take(offered: &[v1::Resource], name: &str, amount: f64) -> Vec<v1::Resour
 pub fn take_port(
     offered: &[v1::Resource],
     wanted: Option<u64>,
-    taken: &[u64],
+    used: &[u64],
 ) -> Option<(u64, v1::Resource)> {
     let mut offered: Vec<_> = offered.iter().filter(|it| it.name == "ports").collect();
     offered.sort_by_key(|it| (it.revocable.is_some(), is_reserved(it)));
     offered.into_iter().find_map(|resource| {
         let ranges = resource.ranges.iter().flat_map(|it| &it.range);
-        let mut all = ranges.filter_map(|it| match wanted {
+        let mut candidates = ranges.filter_map(|it| match wanted {
             Some(port) => (it.begin..=it.end).contains(&port).then_some(port),
-            None => (it.begin..=it.end).find(|port| !taken.contains(port)),
+            None => (it.begin..=it.end).find(|port| !used.contains(port)),
         });
-        let port = all.next()?;
-        let one = ports(port, port);
-        let one = match is_reserved(resource) || resource.revocable.is_some() {
+        let port = candidates.next()?;
+        let port_resource = ports(port, port);
+        let port_resource = match is_reserved(resource) || resource.revocable.is_some() {
             true => v1::Resource {
-                ranges: one.ranges,
+                ranges: port_resource.ranges,
                 ..resource.clone()
             },
-            false => one,
+            false => port_resource,
         };
-        Some((port, one))
+        Some((port, port_resource))
     })
 }
 
@@ -183,9 +183,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ports_are_taken_out_of_an_offer() {
+    fn take_port_selects_an_offered_port() {
         let offered = [scalar("cpus", 1.0), ports(31000, 31001), ports(8080, 8080)];
-        let take = |wanted, taken: &[u64]| take_port(&offered, wanted, taken).map(|it| it.0);
+        let take = |wanted, used: &[u64]| take_port(&offered, wanted, used).map(|it| it.0);
         assert_eq!(take(None, &[]), Some(31000));
         assert_eq!(take(None, &[31000, 31001]), Some(8080));
         assert_eq!(take(None, &[31000, 31001, 8080]), None);
@@ -196,30 +196,35 @@ mod tests {
     }
 
     #[test]
-    fn reserved_resources_are_taken_as_what_they_are() {
+    fn take_prefers_unreserved_and_keeps_reservations() {
         let mut reserved = scalar("cpus", 2.0);
         reserved.reservations.push(v1::resource::ReservationInfo {
             role: Some("web".into()),
             ..Default::default()
         });
         #[allow(deprecated)] // As above.
-        let old = v1::Resource {
+        let legacy_reserved = v1::Resource {
             role: Some("web".into()),
             ..scalar("cpus", 1.0)
         };
-        let offered = [old, reserved, scalar("cpus", 0.3), scalar("mem", 64.0)];
+        let offered = [
+            legacy_reserved,
+            reserved,
+            scalar("cpus", 0.3),
+            scalar("mem", 64.0),
+        ];
         for (amount, expected) in [
             (0.1, &[(0.1, false)][..]),
             (0.4, &[(0.3, false), (0.1, true)]),
             (2.5, &[(0.3, false), (1.0, true), (1.2, true)]),
             (9.0, &[(0.3, false), (1.0, true), (2.0, true), (5.7, false)]),
         ] {
-            let taken = take(&offered, "cpus", amount);
-            let shown = taken.iter().map(|it| {
+            let selected = take(&offered, "cpus", amount);
+            let actual = selected.iter().map(|it| {
                 let value = it.scalar.as_ref().map(|it| it.value);
                 (value.unwrap_or_default(), is_reserved(it))
             });
-            assert_eq!(shown.collect::<Vec<_>>(), expected, "{amount}");
+            assert_eq!(actual.collect::<Vec<_>>(), expected, "{amount}");
         }
     }
 }

@@ -1,16 +1,16 @@
 //! Who is admitted where, as the flags say it.
 
 use crate::{
-    auth::{Authority, Credentials, Principal, Realm, Refused},
-    reload::{Live, Reload},
+    auth::{AuthenticationError, BasicAuthenticator, Credentials, Principal, Realm},
+    reload::{Reloadable, Reloader},
 };
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 use std::{collections::BTreeMap, path::PathBuf};
-use tepui_tls::Asked;
+use tepui_tls::ClientAuth;
 
 /// Why the accounts cannot be set up; each names the flag.
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
+pub enum AuthConfigError {
     /// The file of the credentials cannot be read.
     #[error("--{flag}: {path} cannot be read")]
     Read {
@@ -29,13 +29,13 @@ pub enum Error {
         /// The file.
         path: String,
         /// What is wrong in it.
-        source: tepui_auth::Error,
+        source: tepui_auth::CredentialsError,
     },
     /// Credentials are asked for and none are known.
-    #[error("--{asks} needs --{flag}, the file of those who are admitted")]
-    Nobody {
+    #[error("--{realm_flag} needs --{flag}, the file of those who are admitted")]
+    MissingCredentials {
         /// The flag that asks for credentials.
-        asks: &'static str,
+        realm_flag: &'static str,
         /// The flag that would name them.
         flag: &'static str,
     },
@@ -47,45 +47,45 @@ pub enum Error {
 /// A file alone closes every realm: who has accounts made means them to be asked for. As soon as one
 /// realm is spoken of, the others are open unless their flags say more, as in Mesos.
 #[derive(Debug, Clone)]
-pub struct Accounts {
+pub struct AuthConfig {
     flag: &'static str,
     path: Option<PathBuf>,
     realms: Vec<(&'static str, Option<bool>, Realm)>,
-    certified: Asked,
+    client_certs: ClientAuth,
 }
 
-impl Accounts {
+impl AuthConfig {
     /// From the flag that names the file, and that of each realm.
     pub fn new(
         (flag, path): (&'static str, &Option<PathBuf>),
         realms: &[((&'static str, &Option<bool>), Realm)],
-    ) -> Accounts {
+    ) -> AuthConfig {
         let realms = realms.iter();
-        let realms = realms.map(|((asks, it), realm)| (*asks, **it, *realm));
-        Accounts {
+        let realms = realms.map(|((realm_flag, it), realm)| (*realm_flag, **it, *realm));
+        AuthConfig {
             flag,
             path: path.clone(),
             realms: realms.collect(),
-            certified: Asked::No,
+            client_certs: ClientAuth::No,
         }
     }
 
     /// With clients whose certificates say who they are. When nobody gets in without one, realms are
     /// closed as they are by a file.
     #[must_use]
-    pub fn certified(mut self, asked: Asked) -> Accounts {
-        self.certified = asked;
+    pub fn with_client_certs(mut self, mode: ClientAuth) -> AuthConfig {
+        self.client_certs = mode;
         self
     }
 
     /// Each realm with its flag, and whether it asks who somebody is.
     fn realms(&self) -> impl Iterator<Item = (&'static str, bool, Realm)> {
-        let nothing_said = self.realms.iter().all(|(_, it, _)| it.is_none());
-        let has_accounts = self.path.is_some() || self.certified == Asked::Required;
+        let no_realm_flag_set = self.realms.iter().all(|(_, it, _)| it.is_none());
+        let has_accounts = self.path.is_some() || self.client_certs == ClientAuth::Required;
         let realms = self.realms.iter();
-        realms.map(move |(asks, is_asked, realm)| {
-            let is_asked = is_asked.unwrap_or(has_accounts && nothing_said);
-            (*asks, is_asked, *realm)
+        realms.map(move |(realm_flag, is_required, realm)| {
+            let is_required = is_required.unwrap_or(has_accounts && no_realm_flag_set);
+            (*realm_flag, is_required, *realm)
         })
     }
 
@@ -93,98 +93,102 @@ impl Accounts {
     ///
     /// # Errors
     /// The file cannot be read, or a realm asks for credentials that nobody has.
-    pub fn live(&self, reload: &Reload) -> Result<Live<Authority>, Error> {
-        let own = self.clone();
+    pub fn load_live(
+        &self,
+        reload: &Reloader,
+    ) -> Result<Reloadable<BasicAuthenticator>, AuthConfigError> {
+        let config = self.clone();
         let files = self.path.iter().cloned().collect();
-        reload.live(self.flag, files, move || own.read())
+        reload.watch(self.flag, files, move || config.load())
     }
 
-    fn read(&self) -> Result<Authority, Error> {
+    fn load(&self) -> Result<BasicAuthenticator, AuthConfigError> {
         let flag = self.flag;
         let credentials = match &self.path {
             Some(path) => {
-                let shown = || path.display().to_string();
-                let text = std::fs::read_to_string(path).map_err(|source| Error::Read {
-                    flag,
-                    path: shown(),
-                    source,
-                })?;
-                let found = Credentials::parse(&text).and_then(|it| match it.is_empty() {
-                    true => Err(tepui_auth::Error::None),
+                let display_path = || path.display().to_string();
+                let text =
+                    std::fs::read_to_string(path).map_err(|source| AuthConfigError::Read {
+                        flag,
+                        path: display_path(),
+                        source,
+                    })?;
+                let parsed = Credentials::parse(&text).and_then(|it| match it.is_empty() {
+                    true => Err(tepui_auth::CredentialsError::NoCredentials),
                     false => Ok(it),
                 });
-                found.map_err(|source| Error::Parse {
+                parsed.map_err(|source| AuthConfigError::Parse {
                     flag,
-                    path: shown(),
+                    path: display_path(),
                     source,
                 })?
             }
             None => Credentials::default(),
         };
-        let mut authority = Authority::with(credentials);
-        for (asks, is_asked, realm) in self.realms() {
-            if is_asked && self.path.is_none() && self.certified == Asked::No {
-                return Err(Error::Nobody { asks, flag });
+        let mut authority = BasicAuthenticator::new(credentials);
+        for (realm_flag, is_required, realm) in self.realms() {
+            if is_required && self.path.is_none() && self.client_certs == ClientAuth::No {
+                return Err(AuthConfigError::MissingCredentials { realm_flag, flag });
             }
-            authority = authority.require(realm, is_asked);
+            authority = authority.require(realm, is_required);
         }
         Ok(authority)
     }
 
     /// Whether a realm asks for accounts.
-    pub fn is_asked(&self, realm: Realm) -> bool {
+    pub fn requires_auth(&self, realm: Realm) -> bool {
         self.realms()
-            .any(|(_, is_asked, it)| it == realm && is_asked)
+            .any(|(_, is_required, it)| it == realm && is_required)
     }
 
     /// Writes into `/flags` what holds for realms of which nothing was said.
-    pub fn show(&self, shown: &mut BTreeMap<String, String>) {
-        for (asks, is_asked, _) in self.realms() {
-            let value = || is_asked.to_string();
-            shown.entry(asks.to_owned()).or_insert_with(value);
+    pub fn add_effective_flags(&self, flags: &mut BTreeMap<String, String>) {
+        for (realm_flag, is_required, _) in self.realms() {
+            let value = || is_required.to_string();
+            flags.entry(realm_flag.to_owned()).or_insert_with(value);
         }
     }
 
     /// A sentence for each realm that is open to everybody, with the flag that closes it.
-    pub fn open(&self) -> impl Iterator<Item = String> {
-        let open = self.realms().filter(|(_, is_asked, _)| !is_asked);
-        open.map(|(asks, _, realm)| {
-            let may = match realm {
+    pub fn open_realm_warnings(&self) -> impl Iterator<Item = String> {
+        let open = self.realms().filter(|(_, is_required, _)| !is_required);
+        open.map(|(realm_flag, _, realm)| {
+            let capability = match realm {
                 Realm::ReadOnly => "read everything that is known here",
                 Realm::ReadWrite => "change everything, as operators do",
                 Realm::Frameworks => "run tasks",
                 Realm::Agents => "register as an agent and be given tasks",
             };
             let flag = self.flag;
-            format!("without an account everybody may {may}: --{asks} with --{flag} closes this")
+            format!("without an account everybody may {capability}: --{realm_flag} with --{flag} closes this")
         })
     }
 }
 
 /// Who has proved otherwise than by a password who it is, as a header that this process alone writes: whom
 /// a client's certificate names, or a browser's cookie.
-pub const CERTIFIED: HeaderName = HeaderName::from_static("tepui-certified");
+pub const VERIFIED_PRINCIPAL: HeaderName = HeaderName::from_static("tepui-certified");
 
 /// Says in a request's headers who sent it.
-pub fn certify(headers: &mut HeaderMap, principal: &Principal) {
+pub fn set_verified_principal(headers: &mut HeaderMap, principal: &Principal) {
     // Names that no header can have come by password alone.
     if let Ok(principal) = HeaderValue::from_bytes(principal.as_str().as_bytes()) {
-        headers.insert(CERTIFIED, principal);
+        headers.insert(VERIFIED_PRINCIPAL, principal);
     }
 }
 
 /// Who is so said to have sent it.
-pub fn certified(headers: &HeaderMap) -> Option<Principal> {
-    let principal = headers.get(CERTIFIED)?.as_bytes();
+pub fn verified_principal(headers: &HeaderMap) -> Option<Principal> {
+    let principal = headers.get(VERIFIED_PRINCIPAL)?.as_bytes();
     std::str::from_utf8(principal).ok().map(Principal::from)
 }
 
 /// Whom a request with these headers proves to have sent it, whatever it asks for. Who shows a wrong password is
 /// nobody, whatever else he shows.
-pub fn identify(authority: &Authority, headers: &HeaderMap) -> Option<Principal> {
+pub fn identify(authority: &BasicAuthenticator, headers: &HeaderMap) -> Option<Principal> {
     match headers.get(header::AUTHORIZATION) {
-        Some(password) => authority.identify(password.to_str().ok()).ok(),
-        None => certified(headers),
+        Some(password) => authority.authenticate(password.to_str().ok()).ok(),
+        None => verified_principal(headers),
     }
 }
 
@@ -193,32 +197,36 @@ pub fn identify(authority: &Authority, headers: &HeaderMap) -> Option<Principal>
 ///
 /// # Errors
 /// The realm asks for credentials, and these are missing or wrong.
-pub fn admit(
-    authority: &Authority,
+pub fn authenticate(
+    authority: &BasicAuthenticator,
     realm: Realm,
     headers: &HeaderMap,
-) -> Result<Option<Principal>, Refused> {
+) -> Result<Option<Principal>, AuthenticationError> {
     let header = headers.get(header::AUTHORIZATION);
-    if let (None, Some(principal), true) = (header, certified(headers), authority.requires(realm)) {
+    if let (None, Some(principal), true) = (
+        header,
+        verified_principal(headers),
+        authority.requires(realm),
+    ) {
         return Ok(Some(principal));
     }
-    authority.admit(realm, header.and_then(|it| it.to_str().ok()))
+    authority.authenticate_for_realm(realm, header.and_then(|it| it.to_str().ok()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn accounts(path: Option<&str>, read: Option<bool>, write: Option<bool>) -> Accounts {
+    fn auth_config(path: Option<&str>, read: Option<bool>, write: Option<bool>) -> AuthConfig {
         let realms = [
             (("reads", &read), Realm::ReadOnly),
             (("writes", &write), Realm::ReadWrite),
         ];
-        Accounts::new(("file", &path.map(PathBuf::from)), &realms)
+        AuthConfig::new(("file", &path.map(PathBuf::from)), &realms)
     }
 
     #[test]
-    fn a_file_alone_closes_everything_and_flags_are_followed() {
+    fn credentials_file_protects_all_realms_unless_a_realm_flag_is_set() {
         for (path, read, write, open) in [
             (None, None, None, &["--reads", "--writes"][..]),
             (Some("x"), None, None, &[]),
@@ -226,22 +234,22 @@ mod tests {
             (Some("x"), None, Some(false), &["--reads", "--writes"]),
             (Some("x"), Some(true), Some(true), &[]),
         ] {
-            let accounts = accounts(path, read, write);
-            let found: Vec<String> = accounts.open().collect();
-            assert_eq!(found.len(), open.len(), "{found:?}");
-            for (sentence, flag) in found.iter().zip(open) {
-                assert!(sentence.contains(flag), "{sentence}");
+            let config = auth_config(path, read, write);
+            let warnings: Vec<String> = config.open_realm_warnings().collect();
+            assert_eq!(warnings.len(), open.len(), "{warnings:?}");
+            for (warning, flag) in warnings.iter().zip(open) {
+                assert!(warning.contains(flag), "{warning}");
             }
-            let mut shown = BTreeMap::new();
-            accounts.show(&mut shown);
-            let is_open = shown.values().filter(|it| *it == "false").count();
-            assert_eq!(is_open, open.len(), "{shown:?}");
+            let mut flags = BTreeMap::new();
+            config.add_effective_flags(&mut flags);
+            let open_count = flags.values().filter(|it| *it == "false").count();
+            assert_eq!(open_count, open.len(), "{flags:?}");
         }
     }
 
     #[test]
-    fn accounts_that_nobody_has_are_not_asked_for() {
-        let error = accounts(None, Some(true), None).live(&Reload::default());
+    fn requiring_auth_without_credentials_fails() {
+        let error = auth_config(None, Some(true), None).load_live(&Reloader::default());
         let error = error.unwrap_err().to_string();
         assert!(error.contains("--reads needs --file"), "{error}");
     }

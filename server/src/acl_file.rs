@@ -1,30 +1,30 @@
 //! The access rules of `--acls`: JSON, or a file with it that is read again when it has changed.
 
 use crate::{
-    auth::acls::{self, Acls, Operators, Rules},
-    flags::{Form, Problem, Value},
+    auth::acls::{self, Acls, Authorizer, OperatorSet},
+    flags::{FlagValue, FlagValueError, ValueKind},
     proto::mesos::v1,
-    reload::{Live, Reload},
+    reload::{Reloadable, Reloader},
 };
 use std::path::PathBuf;
 
 /// What `--acls` names.
 #[derive(Debug, Clone)]
-pub enum Source {
+pub enum AclSource {
     /// The rules themselves.
-    Given(Acls),
+    Inline(Acls),
     /// Where they are.
     File(PathBuf),
 }
 
-impl Value for Source {
+impl FlagValue for AclSource {
     // A file is to be read again later.
-    const FORM: Form = Form::Path;
+    const KIND: ValueKind = ValueKind::Path;
 
-    fn parse(text: &str) -> Result<Source, Problem> {
+    fn parse(text: &str) -> Result<AclSource, FlagValueError> {
         match text.trim_start().starts_with('{') {
-            true => Ok(Source::Given(read(text)?)),
-            false => Ok(Source::File(text.into())),
+            true => Ok(AclSource::Inline(parse_acls(text)?)),
+            false => Ok(AclSource::File(text.into())),
         }
     }
 }
@@ -46,11 +46,11 @@ pub enum Error {
         /// The file.
         path: PathBuf,
         /// What is wrong in it.
-        source: acls::Error,
+        source: acls::AclError,
     },
 }
 
-fn read(text: &str) -> Result<Acls, acls::Error> {
+fn parse_acls(text: &str) -> Result<Acls, acls::AclError> {
     let (acls, ignored) = Acls::parse(text)?;
     for key in ignored {
         tracing::warn!(key, "--acls: nothing is known by this name: it is left out");
@@ -63,41 +63,44 @@ fn read(text: &str) -> Result<Acls, acls::Error> {
     deprecated,
     reason = "agents of a restored state may be described in the old form"
 )]
-pub fn roles_of(resource: &v1::Resource) -> impl Iterator<Item = &str> {
+pub fn resource_roles(resource: &v1::Resource) -> impl Iterator<Item = &str> {
     let reserved = resource
         .reservations
         .iter()
         .map(v1::resource::ReservationInfo::role);
     let allocated = resource.allocation_info.iter().map(|it| it.role());
-    let old = resource.role.as_deref().filter(|it| *it != "*");
-    reserved.chain(allocated).chain(old)
+    let legacy = resource.role.as_deref().filter(|it| *it != "*");
+    reserved.chain(allocated).chain(legacy)
 }
 
 /// The rules, now and when their file has changed.
 ///
 /// # Errors
 /// The file cannot be used.
-pub fn live(
-    source: Option<&Source>,
-    operators: Operators,
-    reload: &Reload,
-) -> Result<Live<Rules>, Error> {
+pub fn load(
+    source: Option<&AclSource>,
+    operators: OperatorSet,
+    reloader: &Reloader,
+) -> Result<Reloadable<Authorizer>, Error> {
     let path = match source {
-        None => return Ok(Live::fixed(Rules::new(None, operators))),
-        Some(Source::Given(acls)) => {
-            return Ok(Live::fixed(Rules::new(Some(acls.clone()), operators)));
+        None => return Ok(Reloadable::fixed(Authorizer::new(None, operators))),
+        Some(AclSource::Inline(acls)) => {
+            return Ok(Reloadable::fixed(Authorizer::new(
+                Some(acls.clone()),
+                operators,
+            )));
         }
-        Some(Source::File(path)) => path.clone(),
+        Some(AclSource::File(path)) => path.clone(),
     };
-    reload.live("--acls", vec![path.clone()], move || {
+    reloader.watch("--acls", vec![path.clone()], move || {
         let text = std::fs::read_to_string(&path).map_err(|source| Error::Read {
             path: path.clone(),
             source,
         })?;
-        let acls = read(&text).map_err(|source| Error::Parse {
+        let acls = parse_acls(&text).map_err(|source| Error::Parse {
             path: path.clone(),
             source,
         })?;
-        Ok(Rules::new(Some(acls), operators.clone()))
+        Ok(Authorizer::new(Some(acls), operators.clone()))
     })
 }

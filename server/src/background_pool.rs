@@ -12,18 +12,18 @@ use tokio::{
 
 /// Nice value of the threads, beyond that of the process: about a tenth of the share of an ordinary one, which
 /// goes first whenever it has something to do.
-const BEHIND: i32 = 10;
+const NICE_INCREMENT: i32 = 10;
 /// The least that Linux knows.
-const LAST: i32 = 19;
+const MAX_NICE: i32 = 19;
 /// Threads at most. What asks for much work at a time bounds that itself.
-const THREADS: usize = 32;
+const MAX_THREADS: usize = 32;
 
 /// Only its threads for blocking work are used.
-static ASIDE: LazyLock<Option<Runtime>> = LazyLock::new(|| {
+static POOL: LazyLock<Option<Runtime>> = LazyLock::new(|| {
     let built = Builder::new_current_thread()
         .thread_name("aside")
-        .max_blocking_threads(THREADS)
-        .on_thread_start(go_behind)
+        .max_blocking_threads(MAX_THREADS)
+        .on_thread_start(lower_thread_priority)
         .build();
     built
         .inspect_err(|error| tracing::warn!(%error, "long work has no threads of its own"))
@@ -31,11 +31,11 @@ static ASIDE: LazyLock<Option<Runtime>> = LazyLock::new(|| {
 });
 
 /// Lets the calling thread go behind others of this machine.
-fn go_behind() {
+fn lower_thread_priority() {
     // To Linux "this process" is the calling thread.
-    let own = rustix::process::getpriority_process(None).unwrap_or(0);
-    let behind = (own + BEHIND).min(LAST);
-    if let Err(error) = rustix::process::setpriority_process(None, behind) {
+    let current_nice = rustix::process::getpriority_process(None).unwrap_or(0);
+    let nice = (current_nice + NICE_INCREMENT).min(MAX_NICE);
+    if let Err(error) = rustix::process::setpriority_process(None, nice) {
         tracing::debug!(%error, "long work has the priority of everything else");
     }
 }
@@ -45,12 +45,12 @@ fn go_behind() {
 /// # Panics
 /// Outside of a runtime.
 pub fn spawn<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
-    let here = Handle::current();
-    match &*ASIDE {
-        None => here.spawn_blocking(work),
-        Some(aside) => aside.spawn_blocking(move || {
+    let caller_runtime = Handle::current();
+    match &*POOL {
+        None => caller_runtime.spawn_blocking(work),
+        Some(pool) => pool.spawn_blocking(move || {
             // What it begins itself belongs to who asked for it.
-            let _inside = here.enter();
+            let _guard = caller_runtime.enter();
             work()
         }),
     }
@@ -61,16 +61,16 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn work_aside_goes_behind_and_belongs_to_who_asked() {
-        let own = rustix::process::getpriority_process(None).unwrap();
-        let here = Handle::current().id();
+    async fn work_runs_at_low_priority_in_the_callers_runtime() {
+        let current_nice = rustix::process::getpriority_process(None).unwrap();
+        let caller_runtime = Handle::current().id();
         let work = || {
             let priority = rustix::process::getpriority_process(None).unwrap();
             (priority, Handle::current().id())
         };
-        let (priority, there) = spawn(work).await.unwrap();
-        assert_eq!(priority, (own + BEHIND).min(LAST));
-        assert_eq!(there, here);
+        let (priority, worker_runtime) = spawn(work).await.unwrap();
+        assert_eq!(priority, (current_nice + NICE_INCREMENT).min(MAX_NICE));
+        assert_eq!(worker_runtime, caller_runtime);
         assert!(spawn(|| panic!("it is told")).await.is_err());
     }
 }

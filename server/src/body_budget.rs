@@ -13,123 +13,129 @@ use tokio::sync::Notify;
 
 /// Bytes a second that a client sends at least, or its body counts as slow. That harms nobody who is,
 /// as long as there is room.
-pub(crate) const RATE: usize = 8 << 20;
+pub(crate) const MIN_TRANSFER_RATE: usize = 8 << 20;
 /// Before that is judged.
-const BEGINNING: Duration = Duration::from_millis(100);
+const GRACE_PERIOD: Duration = Duration::from_millis(100);
 /// Between two looks of a body that waits for room: others may have become slow.
-const LOOK: Duration = Duration::from_millis(20);
+const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The room of a process.
-pub(crate) struct Room {
-    bytes: usize,
-    table: Mutex<Table>,
+pub(crate) struct BodyBudget {
+    capacity: usize,
+    table: Mutex<ReservationTable>,
     /// Somebody has left.
-    left: Notify,
+    released: Notify,
 }
 
 #[derive(Default)]
-struct Table {
-    next: u64,
-    bodies: BTreeMap<u64, Entry>,
+struct ReservationTable {
+    next_id: u64,
+    bodies: BTreeMap<u64, ReservationState>,
 }
 
-struct Entry {
-    announced: usize,
+struct ReservationState {
+    declared_len: usize,
     received: usize,
     /// For how long the client was waited for, and since when it is now.
     waited: Duration,
-    since: Option<Instant>,
-    out: Arc<Notify>,
+    waiting_since: Option<Instant>,
+    evicted: Arc<Notify>,
 }
 
-impl Entry {
+impl ReservationState {
     fn is_slow(&self, now: Instant) -> bool {
         let current = self
-            .since
+            .waiting_since
             .map_or(Duration::ZERO, |it| now.duration_since(it));
         let waited = self.waited + current;
-        waited > BEGINNING && (self.received as f64) < waited.as_secs_f64() * RATE as f64
+        waited > GRACE_PERIOD
+            && (self.received as f64) < waited.as_secs_f64() * MIN_TRANSFER_RATE as f64
     }
 
-    fn claim(&self, now: Instant) -> usize {
+    fn reserved_bytes(&self, now: Instant) -> usize {
         match self.is_slow(now) {
             true => self.received,
-            false => self.received.max(self.announced),
+            false => self.received.max(self.declared_len),
         }
     }
 }
 
 /// Others needed the room, and this body came too slowly.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct TooSlow;
+pub(crate) struct SlowBodyEvicted;
 
-impl Room {
+impl BodyBudget {
     /// For so many bytes.
-    pub(crate) const fn new(bytes: usize) -> Room {
-        Room {
-            bytes,
-            table: Mutex::new(Table {
-                next: 0,
+    pub(crate) const fn new(capacity: usize) -> BodyBudget {
+        BodyBudget {
+            capacity,
+            table: Mutex::new(ReservationTable {
+                next_id: 0,
                 bodies: BTreeMap::new(),
             }),
-            left: Notify::const_new(),
+            released: Notify::const_new(),
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Table> {
+    fn lock(&self) -> MutexGuard<'_, ReservationTable> {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Waits until there is room for a body of which `received` bytes have come within `waited`.
-    pub(crate) async fn enter(
+    pub(crate) async fn reserve(
         &'static self,
         received: usize,
-        announced: usize,
+        declared_len: usize,
         waited: Duration,
-    ) -> Place {
+    ) -> BodyReservation {
         loop {
-            let left = self.left.notified();
-            if let Some(place) = self.try_enter(received, announced, waited) {
-                return place;
+            let released = self.released.notified();
+            if let Some(reservation) = self.try_reserve(received, declared_len, waited) {
+                return reservation;
             }
             // Another look is due in any case.
-            let _ = tokio::time::timeout(LOOK, left).await;
+            let _ = tokio::time::timeout(RETRY_INTERVAL, released).await;
         }
     }
 
-    fn try_enter(
+    fn try_reserve(
         &'static self,
         received: usize,
-        announced: usize,
+        declared_len: usize,
         waited: Duration,
-    ) -> Option<Place> {
+    ) -> Option<BodyReservation> {
         let (mut table, now) = (self.lock(), Instant::now());
-        let out = Arc::new(Notify::new());
-        let entry = Entry {
-            announced,
+        let evicted = Arc::new(Notify::new());
+        let entry = ReservationState {
+            declared_len,
             received,
             waited,
-            since: None,
-            out: out.clone(),
+            waiting_since: None,
+            evicted: evicted.clone(),
         };
-        if !self.make_room(&mut table, entry.claim(now), now) {
+        if !self.evict_until_fits(&mut table, entry.reserved_bytes(now), now) {
             return None;
         }
-        let id = table.next;
-        table.next += 1;
+        let id = table.next_id;
+        table.next_id += 1;
         table.bodies.insert(id, entry);
-        Some(Place {
-            room: self,
+        Some(BodyReservation {
+            budget: self,
             id,
-            out,
+            evicted,
         })
     }
 
     /// Whether there is room for so much more, after the slowest have gone.
-    fn make_room(&self, table: &mut Table, more: usize, now: Instant) -> bool {
+    fn evict_until_fits(
+        &self,
+        table: &mut ReservationTable,
+        additional: usize,
+        now: Instant,
+    ) -> bool {
         loop {
-            let claimed: usize = table.bodies.values().map(|it| it.claim(now)).sum();
-            if claimed + more <= self.bytes {
+            let reserved: usize = table.bodies.values().map(|it| it.reserved_bytes(now)).sum();
+            if reserved + additional <= self.capacity {
                 return true;
             }
             let slow = table.bodies.iter().filter(|(_, it)| it.is_slow(now));
@@ -137,80 +143,83 @@ impl Room {
                 return false;
             };
             let id = *id;
-            if let Some(gone) = table.bodies.remove(&id) {
-                gone.out.notify_one();
+            if let Some(victim) = table.bodies.remove(&id) {
+                victim.evicted.notify_one();
             }
         }
     }
 }
 
 /// A body's part of the room, until it is dropped.
-pub(crate) struct Place {
-    room: &'static Room,
+pub(crate) struct BodyReservation {
+    budget: &'static BodyBudget,
     id: u64,
-    out: Arc<Notify>,
+    evicted: Arc<Notify>,
 }
 
-impl std::fmt::Debug for Place {
+impl std::fmt::Debug for BodyReservation {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_tuple("Place").field(&self.id).finish()
     }
 }
 
-impl Place {
+impl BodyReservation {
     /// Waits for something of the client, which `size` measures.
     ///
     /// # Errors
     /// The room was needed for others meanwhile.
-    pub(crate) async fn wait<T>(
+    pub(crate) async fn track_read<T>(
         &self,
-        coming: impl Future<Output = T>,
+        read: impl Future<Output = T>,
         size: impl Fn(&T) -> usize,
-    ) -> Result<T, TooSlow> {
-        self.note(|it, now| it.since = Some(now))?;
-        let came = tokio::select! {
-            came = coming => came,
-            () = self.out.notified() => return Err(TooSlow),
+    ) -> Result<T, SlowBodyEvicted> {
+        self.update(|it, now| it.waiting_since = Some(now))?;
+        let output = tokio::select! {
+            output = read => output,
+            () = self.evicted.notified() => return Err(SlowBodyEvicted),
         };
-        let more = size(&came);
-        self.note(|it, now| {
+        let received = size(&output);
+        self.update(|it, now| {
             it.waited += it
-                .since
+                .waiting_since
                 .take()
                 .map_or(Duration::ZERO, |it| now.duration_since(it));
-            it.received += more;
+            it.received += received;
         })?;
-        let (mut table, now) = (self.room.lock(), Instant::now());
+        let (mut table, now) = (self.budget.lock(), Instant::now());
         // What it claimed has room already; a slow one claims more with each byte.
         if table.bodies.get(&self.id).is_some_and(|it| it.is_slow(now)) {
-            self.room.make_room(&mut table, 0, now);
+            self.budget.evict_until_fits(&mut table, 0, now);
         }
-        Ok(came)
+        Ok(output)
     }
 
     /// It has come whole, and is `size` bytes long by now: it stays until it is decoded, and no longer
     /// counts as slow.
     pub(crate) fn complete(&self, size: usize) {
-        let done = self.note(|it, _| {
-            (it.announced, it.received) = (size, size);
+        let result = self.update(|it, _| {
+            (it.declared_len, it.received) = (size, size);
             it.waited = Duration::ZERO;
         });
         // Gone a moment ago, and whole all the same.
-        let _ = done;
+        let _ = result;
     }
 
-    fn note(&self, change: impl FnOnce(&mut Entry, Instant)) -> Result<(), TooSlow> {
-        let mut table = self.room.lock();
-        let entry = table.bodies.get_mut(&self.id).ok_or(TooSlow)?;
+    fn update(
+        &self,
+        change: impl FnOnce(&mut ReservationState, Instant),
+    ) -> Result<(), SlowBodyEvicted> {
+        let mut table = self.budget.lock();
+        let entry = table.bodies.get_mut(&self.id).ok_or(SlowBodyEvicted)?;
         change(entry, Instant::now());
         Ok(())
     }
 }
 
-impl Drop for Place {
+impl Drop for BodyReservation {
     fn drop(&mut self) {
-        self.room.lock().bodies.remove(&self.id);
-        self.room.left.notify_waiters();
+        self.budget.lock().bodies.remove(&self.id);
+        self.budget.released.notify_waiters();
     }
 }
 
@@ -218,45 +227,52 @@ impl Drop for Place {
 mod tests {
     use super::*;
 
-    const NONE: Duration = Duration::ZERO;
+    const NO_WAIT: Duration = Duration::ZERO;
 
     /// Makes the client of a place one that was waited for so long.
-    fn delay(place: &Place, waited: Duration) {
-        place.note(|it, _| it.waited = waited).unwrap();
+    fn set_waited(reservation: &BodyReservation, waited: Duration) {
+        reservation.update(|it, _| it.waited = waited).unwrap();
     }
 
     #[test]
-    fn slow_bodies_have_room_for_what_was_sent_of_them() {
-        let room: &'static Room = Box::leak(Box::new(Room::new(100)));
-        let slow: Vec<_> = (0..4).map_while(|_| room.try_enter(1, 25, NONE)).collect();
+    fn slow_bodies_reserve_only_received_bytes() {
+        let budget: &'static BodyBudget = Box::leak(Box::new(BodyBudget::new(100)));
+        let slow: Vec<_> = (0..4)
+            .map_while(|_| budget.try_reserve(1, 25, NO_WAIT))
+            .collect();
         assert_eq!(slow.len(), 4);
-        assert!(room.try_enter(1, 25, NONE).is_none());
+        assert!(budget.try_reserve(1, 25, NO_WAIT).is_none());
         for it in &slow {
-            delay(it, Duration::from_secs(2));
+            set_waited(it, Duration::from_secs(2));
         }
         // Ninety-six bytes are free now.
-        let large = room.try_enter(1, 96, NONE).unwrap();
-        assert!(slow.iter().all(|it| it.note(|_, _| {}).is_ok()));
-        assert!(room.try_enter(1, 2, NONE).is_some(), "a slow one goes");
+        let large = budget.try_reserve(1, 96, NO_WAIT).unwrap();
+        assert!(slow.iter().all(|it| it.update(|_, _| {}).is_ok()));
+        assert!(
+            budget.try_reserve(1, 2, NO_WAIT).is_some(),
+            "a slow one goes"
+        );
         assert_eq!(
-            slow.iter().filter(|it| it.note(|_, _| {}).is_err()).count(),
+            slow.iter()
+                .filter(|it| it.update(|_, _| {}).is_err())
+                .count(),
             2
         );
         drop(large);
     }
 
     #[tokio::test]
-    async fn who_waits_enters_when_somebody_leaves_and_who_is_pushed_out_hears_of_it() {
-        let room: &'static Room = Box::leak(Box::new(Room::new(100)));
-        let first = room.try_enter(90, 90, NONE).unwrap();
-        let second = tokio::spawn(room.enter(1, 90, NONE));
+    async fn release_admits_waiter_and_eviction_is_reported() {
+        let budget: &'static BodyBudget = Box::leak(Box::new(BodyBudget::new(100)));
+        let first = budget.try_reserve(90, 90, NO_WAIT).unwrap();
+        let second = tokio::spawn(budget.reserve(1, 90, NO_WAIT));
         drop(first);
         let second = second.await.unwrap();
-        delay(&second, Duration::from_secs(2));
-        second.note(|it, _| it.received = 90).unwrap();
-        let waits = second.wait(std::future::pending::<()>(), |()| 0);
-        let (pushed, third) = tokio::join!(waits, room.enter(1, 90, NONE));
-        assert_eq!(pushed, Err(TooSlow));
+        set_waited(&second, Duration::from_secs(2));
+        second.update(|it, _| it.received = 90).unwrap();
+        let pending_read = second.track_read(std::future::pending::<()>(), |()| 0);
+        let (read_result, third) = tokio::join!(pending_read, budget.reserve(1, 90, NO_WAIT));
+        assert_eq!(read_result, Err(SlowBodyEvicted));
         drop(third);
     }
 }

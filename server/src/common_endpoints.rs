@@ -3,20 +3,21 @@
 
 use crate::{
     access::{
-        Access::{self, Open, To},
-        Client, Doorkeeper, Needs,
-        Needs::{Each, Endpoint, Whole},
-        permit, refuse,
+        Authenticator, ClientIdentity, RequiredPermission,
+        RequiredPermission::{Endpoint, Global, PerObject},
+        RouteAccess::{self, Public, Restricted},
+        authorize, deny,
     },
-    background_pool, audit,
-    body::Refusal,
-    api_error::Failure,
-    files::{self, Files, Part},
+    api_error::ApiError,
+    audit, background_pool,
+    body::HttpRejection,
+    csrf,
+    files::{self, AttachedFiles, FileChunk},
     flags::value,
-    logging, metrics, csrf, prometheus,
+    logging, metrics, prometheus,
     proto::mesos::v1,
-    respond::{self, Shape},
-    routing::{self, Request, Route},
+    respond::{self, ResponseOptions},
+    routing::{self, Route, RoutedRequest},
     system, version,
 };
 use axum::response::Response;
@@ -30,53 +31,69 @@ use tepui_auth::{
 use tokio::sync::Semaphore;
 
 /// What is asked of a service for that.
-pub trait Service: Doorkeeper + Send + Sync + 'static {
+pub trait CommonEndpoints: Authenticator + Send + Sync + 'static {
     /// Every flag that has a value.
     fn flags(&self) -> &BTreeMap<String, String>;
 
     /// What it shows of its disk.
-    fn files(&self) -> &Files;
+    fn files(&self) -> &AttachedFiles;
 
     /// Whether a client may see what is below a virtual path of [`Service::files`].
-    fn permit_file(
+    fn authorize_file(
         &self,
-        client: &Client,
+        client: &ClientIdentity,
         path: &str,
     ) -> impl Future<Output = Result<(), Forbidden>> + Send;
 
     /// Every metric, by name.
-    fn metrics(&self) -> impl Future<Output = Result<BTreeMap<String, f64>, Failure>> + Send;
+    fn metrics(&self) -> impl Future<Output = Result<BTreeMap<String, f64>, ApiError>> + Send;
 }
 
 /// Where it answers them.
-pub fn routes<S: Service>() -> Vec<Route<S>> {
+pub fn routes<S: CommonEndpoints>() -> Vec<Route<S>> {
     vec![
-        Route::read("files/browse", FILES, |service, request| {
-            files(service, request, Files::browse)
+        Route::read("files/browse", FILES_ACCESS, |service, request| {
+            handle_files(service, request, AttachedFiles::handle_browse)
         }),
-        Route::read("files/debug", To(ReadOnly, Endpoint), debug_files),
-        Route::read("files/download", FILES, |service, request| {
-            files(service, request, Files::download)
+        Route::read(
+            "files/debug",
+            Restricted(ReadOnly, Endpoint),
+            handle_files_debug,
+        ),
+        Route::read("files/download", FILES_ACCESS, |service, request| {
+            handle_files(service, request, AttachedFiles::handle_download)
         }),
-        Route::read("files/read", FILES, |service, request| {
-            files(service, request, Files::read_text)
+        Route::read("files/read", FILES_ACCESS, |service, request| {
+            handle_files(service, request, AttachedFiles::handle_read)
         }),
-        Route::read("flags", To(ReadOnly, Whole(Action::ViewFlags)), flags),
-        Route::call("health", Open, health),
-        Route::call("logging/toggle", To(ReadWrite, Endpoint), toggle_logging),
+        Route::read(
+            "flags",
+            Restricted(ReadOnly, Global(Action::ViewFlags)),
+            handle_flags,
+        ),
+        Route::call("health", Public, handle_health),
+        Route::call(
+            "logging/toggle",
+            Restricted(ReadWrite, Endpoint),
+            handle_logging_toggle,
+        ),
         Route::call(
             "metrics",
-            To(ReadOnly, Each(&[Action::GetEndpoints])),
-            for_prometheus,
+            Restricted(ReadOnly, PerObject(&[Action::GetEndpoints])),
+            handle_prometheus_metrics,
         ),
-        Route::read("metrics/snapshot", To(ReadOnly, Endpoint), snapshot),
-        Route::read("system/stats.json", Open, stats),
-        Route::read("version", Open, version),
+        Route::read(
+            "metrics/snapshot",
+            Restricted(ReadOnly, Endpoint),
+            handle_metrics_snapshot,
+        ),
+        Route::read("system/stats.json", Public, handle_system_stats),
+        Route::read("version", Public, handle_version),
     ]
 }
 
 /// What `/state`, and whatever else shows a cluster or a part of it, leaves out.
-pub const SEEN: Needs = Each(&[
+pub const STATE_VIEW_ACTIONS: RequiredPermission = PerObject(&[
     Action::ViewFrameworks,
     Action::ViewTasks,
     Action::ViewExecutors,
@@ -85,118 +102,155 @@ pub const SEEN: Needs = Each(&[
 ]);
 
 /// The path in the query says whose they are.
-const FILES: Access = To(
+const FILES_ACCESS: RouteAccess = Restricted(
     ReadOnly,
-    Each(&[Action::AccessSandboxes, Action::AccessMesosLogs]),
+    PerObject(&[Action::AccessSandboxes, Action::AccessMesosLogs]),
 );
 
 /// What the disk has for a query.
-type Serve = fn(&Files, Option<&str>, &Shape) -> Result<Response, files::Error>;
+type FileHandler =
+    fn(&AttachedFiles, Option<&str>, &ResponseOptions) -> Result<Response, files::FilesError>;
 
-async fn files<S: Service>(
+async fn handle_files<S: CommonEndpoints>(
     service: Arc<S>,
-    request: Request,
-    serve: Serve,
-) -> Result<Response, Refusal> {
+    request: RoutedRequest,
+    handler: FileHandler,
+) -> Result<Response, HttpRejection> {
     let parts = request.parts;
     respond::check_method(&parts.method, "GET")?;
-    let path = routing::parameter(parts.uri.query(), "path").unwrap_or_default();
-    permit_file(&*service, &request.client, &path).await?;
-    let (files, shape) = (service.files().clone(), Shape::of(&parts));
-    let served = disk(move || serve(&files, parts.uri.query(), &shape)).await;
-    served.map_err(|error| Box::new(error.response()))
+    let path = routing::query_param(parts.uri.query(), "path").unwrap_or_default();
+    check_file_access(&*service, &request.client, &path).await?;
+    let (files, options) = (
+        service.files().clone(),
+        ResponseOptions::from_request(&parts),
+    );
+    let result = run_blocking(move || handler(&files, parts.uri.query(), &options)).await;
+    result.map_err(|error| Box::new(error.to_response()))
 }
 
 /// Whether a client may see a file, with a line in the audit log when it may not.
-async fn permit_file(service: &impl Service, client: &Client, path: &str) -> Result<(), Failure> {
-    let permitted = service.permit_file(client, path).await;
-    permitted.map_err(|forbidden| refuse(client, format_args!("READ of {path}"), &forbidden))
+async fn check_file_access(
+    service: &impl CommonEndpoints,
+    client: &ClientIdentity,
+    path: &str,
+) -> Result<(), ApiError> {
+    let result = service.authorize_file(client, path).await;
+    result.map_err(|forbidden| deny(client, format_args!("READ of {path}"), &forbidden))
 }
 
-async fn debug_files<S: Service>(service: Arc<S>, request: Request) -> Result<Response, Refusal> {
+async fn handle_files_debug<S: CommonEndpoints>(
+    service: Arc<S>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
     respond::check_method(&request.parts.method, "GET")?;
-    let shape = Shape::of(&request.parts);
-    let served = service.files().debug(None, &shape);
-    served.map_err(|error| Box::new(error.response()))
+    let options = ResponseOptions::from_request(&request.parts);
+    let result = service.files().handle_debug(None, &options);
+    result.map_err(|error| Box::new(error.to_response()))
 }
 
-async fn flags<S: Service>(service: Arc<S>, request: Request) -> Result<Response, Refusal> {
+async fn handle_flags<S: CommonEndpoints>(
+    service: Arc<S>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
     let flags = json!({ "flags": service.flags() });
-    Ok(Shape::of(&request.parts).json(flags.to_string()))
+    Ok(ResponseOptions::from_request(&request.parts).json(flags.to_string()))
 }
 
-async fn health<S: Service>(_: Arc<S>, _: Request) -> Result<Response, Refusal> {
+async fn handle_health<S: CommonEndpoints>(
+    _: Arc<S>,
+    _: RoutedRequest,
+) -> Result<Response, HttpRejection> {
     Ok(respond::empty(StatusCode::OK))
 }
 
-async fn toggle_logging<S: Service>(_: Arc<S>, request: Request) -> Result<Response, Refusal> {
-    csrf::refuse_links(&request.parts.headers)?;
+async fn handle_logging_toggle<S: CommonEndpoints>(
+    _: Arc<S>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
+    csrf::reject_cross_site_navigation(&request.parts.headers)?;
     let query = request.parts.uri.query();
-    let what = format_args!("/logging/toggle?{}", query.unwrap_or_default());
-    audit::record(&request.client, what, Ok(()));
+    let action_description = format_args!("/logging/toggle?{}", query.unwrap_or_default());
+    audit::record(&request.client, action_description, Ok(()));
     match logging::toggle(query) {
         Ok(text) => Ok(respond::text(StatusCode::OK, text)),
-        Err(unclear) => Err(Failure::bad_request(unclear.to_string()).into()),
+        Err(error) => Err(ApiError::bad_request(error.to_string()).into()),
     }
 }
 
-async fn snapshot<S: Service>(service: Arc<S>, request: Request) -> Result<Response, Refusal> {
+async fn handle_metrics_snapshot<S: CommonEndpoints>(
+    service: Arc<S>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
     let Parts { uri, .. } = &request.parts;
-    if let Some(timeout) = routing::parameter(uri.query(), "timeout") {
+    if let Some(timeout) = routing::query_param(uri.query(), "timeout") {
         value::parse_duration(&timeout)
-            .map_err(|problem| Failure::bad_request(format!("timeout: {problem}")))?;
+            .map_err(|error| ApiError::bad_request(format!("timeout: {error}")))?;
     }
-    let shape = Shape::of(&request.parts);
-    Ok(shape.json(metrics::json(&service.metrics().await?)))
+    let options = ResponseOptions::from_request(&request.parts);
+    Ok(options.json(metrics::to_json(&service.metrics().await?)))
 }
 
 /// The same for Prometheus, and for whom that is for.
-async fn for_prometheus<S: Service>(
+async fn handle_prometheus_metrics<S: CommonEndpoints>(
     service: Arc<S>,
-    request: Request,
-) -> Result<Response, Refusal> {
-    let Request {
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
+    let RoutedRequest {
         parts,
-        rest,
+        subpath,
         client,
         ..
     } = request;
-    if !rest.is_empty() {
+    if !subpath.is_empty() {
         return Ok(respond::not_found());
     }
     respond::check_method(&parts.method, "GET")?;
     let (action, path) = (Action::GetEndpoints, "/metrics/snapshot");
-    permit(&*service, &client, action, Some(path))
-        .map_err(|forbidden| refuse(&client, "GET /metrics", &forbidden))?;
-    let (metrics, shape) = (service.metrics().await?, Shape::of(&parts));
-    let write = move || shape.body(prometheus::CONTENT_TYPE, prometheus::text(&metrics).into());
-    Ok(disk(write).await)
+    authorize(&*service, &client, action, Some(path))
+        .map_err(|forbidden| deny(&client, "GET /metrics", &forbidden))?;
+    let (metrics, options) = (
+        service.metrics().await?,
+        ResponseOptions::from_request(&parts),
+    );
+    let render = move || {
+        options.body(
+            prometheus::CONTENT_TYPE,
+            prometheus::render(&metrics).into(),
+        )
+    };
+    Ok(run_blocking(render).await)
 }
 
-async fn stats<S: Service>(_: Arc<S>, request: Request) -> Result<Response, Refusal> {
-    Ok(Shape::of(&request.parts).json(system::stats()))
+async fn handle_system_stats<S: CommonEndpoints>(
+    _: Arc<S>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
+    Ok(ResponseOptions::from_request(&request.parts).json(system::stats_json()))
 }
 
-async fn version<S: Service>(_: Arc<S>, request: Request) -> Result<Response, Refusal> {
-    Ok(Shape::of(&request.parts).json(version::json()))
+async fn handle_version<S: CommonEndpoints>(
+    _: Arc<S>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
+    Ok(ResponseOptions::from_request(&request.parts).json(version::json()))
 }
 
 /// Pieces of such work at a time. Each makes an answer that may be large, from the state of a whole
 /// cluster; the others wait with little in their hands.
-const AT_WORK: usize = 16;
-static TURNS: Semaphore = Semaphore::const_new(AT_WORK);
+const MAX_BLOCKING_JOBS: usize = 16;
+static BLOCKING_PERMITS: Semaphore = Semaphore::const_new(MAX_BLOCKING_JOBS);
 
 /// Runs what reads the disk, or works long, where that delays nobody.
 ///
 /// # Panics
 /// When `work` does.
-pub async fn disk<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+pub async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     // Never closed.
-    let turn = TURNS.acquire().await.ok();
+    let permit = BLOCKING_PERMITS.acquire().await.ok();
     let work = move || {
-        let done = work();
-        drop(turn);
-        done
+        let output = work();
+        drop(permit);
+        output
     };
     match background_pool::spawn(work).await {
         Ok(result) => result,
@@ -205,7 +259,7 @@ pub async fn disk<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) 
 }
 
 /// What GET_FLAGS answers.
-pub fn get_flags(service: &impl Service) -> Vec<v1::Flag> {
+pub fn get_flags(service: &impl CommonEndpoints) -> Vec<v1::Flag> {
     let flags = service.flags().iter();
     flags
         .map(|(name, value)| v1::Flag {
@@ -220,12 +274,12 @@ pub fn get_flags(service: &impl Service) -> Vec<v1::Flag> {
 /// # Errors
 /// 403, or the service cannot count at the moment.
 pub async fn get_metrics(
-    service: &impl Service,
-    client: &Client,
-) -> Result<Vec<v1::Metric>, Failure> {
+    service: &impl CommonEndpoints,
+    client: &ClientIdentity,
+) -> Result<Vec<v1::Metric>, ApiError> {
     let (action, path) = (Action::GetEndpoints, "/metrics/snapshot");
-    permit(service, client, action, Some(path))
-        .map_err(|forbidden| refuse(client, "GET_METRICS", &forbidden))?;
+    authorize(service, client, action, Some(path))
+        .map_err(|forbidden| deny(client, "GET_METRICS", &forbidden))?;
     let metrics = service.metrics().await?.into_iter();
     Ok(metrics
         .map(|(name, value)| v1::Metric {
@@ -240,14 +294,14 @@ pub async fn get_metrics(
 /// # Errors
 /// 400 for a time that is none.
 pub fn set_logging_level(
-    client: &Client,
+    client: &ClientIdentity,
     level: u32,
     duration: &v1::DurationInfo,
-) -> Result<(), Failure> {
-    let period = u64::try_from(duration.nanoseconds)
-        .map_err(|_| Failure::bad_request("'set_logging_level.duration' is negative"))?;
+) -> Result<(), ApiError> {
+    let nanos = u64::try_from(duration.nanoseconds)
+        .map_err(|_| ApiError::bad_request("'set_logging_level.duration' is negative"))?;
     audit::record(client, format_args!("SET_LOGGING_LEVEL {level}"), Ok(()));
-    logging::raise(level, Duration::from_nanos(period));
+    logging::raise_level(level, Duration::from_nanos(nanos));
     Ok(())
 }
 
@@ -256,13 +310,13 @@ pub fn set_logging_level(
 /// # Errors
 /// With the status of Mesos.
 pub async fn list_files(
-    service: &impl Service,
-    client: &Client,
+    service: &impl CommonEndpoints,
+    client: &ClientIdentity,
     path: String,
-) -> Result<Vec<v1::FileInfo>, Failure> {
-    permit_file(service, client, &path).await?;
+) -> Result<Vec<v1::FileInfo>, ApiError> {
+    check_file_access(service, client, &path).await?;
     let files = service.files().clone();
-    Ok(disk(move || files.list(&path)).await?)
+    Ok(run_blocking(move || files.list(&path)).await?)
 }
 
 /// What READ_FILE answers; as much as there may be in one answer without a `length`.
@@ -270,20 +324,22 @@ pub async fn list_files(
 /// # Errors
 /// With the status of Mesos.
 pub async fn read_file(
-    service: &impl Service,
-    client: &Client,
+    service: &impl CommonEndpoints,
+    client: &ClientIdentity,
     path: String,
     offset: u64,
     length: Option<u64>,
-) -> Result<Part, Failure> {
-    permit_file(service, client, &path).await?;
+) -> Result<FileChunk, ApiError> {
+    check_file_access(service, client, &path).await?;
     let files = service.files().clone();
-    let length = length.unwrap_or(files::MAX_READ).min(files::MAX_READ);
-    Ok(disk(move || files.read(&path, offset, length)).await?)
+    let length = length
+        .unwrap_or(files::MAX_READ_BYTES)
+        .min(files::MAX_READ_BYTES);
+    Ok(run_blocking(move || files.read(&path, offset, length)).await?)
 }
 
-impl From<files::Error> for Failure {
-    fn from(error: files::Error) -> Failure {
-        Failure::new(error.status(), error.to_string())
+impl From<files::FilesError> for ApiError {
+    fn from(error: files::FilesError) -> ApiError {
+        ApiError::new(error.status(), error.to_string())
     }
 }

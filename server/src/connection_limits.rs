@@ -7,13 +7,13 @@
 //! a stranger.
 
 use crate::{
-    access::{Client, Origin},
+    access::{AccountingKey, ClientIdentity},
     accounts,
-    response_limits::Load,
-    auth::{Authority, Principal},
-    reload::Live,
-    log_throttle::Repeats,
+    auth::{BasicAuthenticator, Principal},
+    log_throttle::LogThrottle,
+    reload::Reloadable,
     respond,
+    response_limits::ResponseUsage,
 };
 use http::HeaderMap;
 use std::{
@@ -33,177 +33,180 @@ use tokio::{
 };
 
 /// Bytes of answers that may wait for all connections together.
-const ALL: usize = 512 << 20;
+const MAX_BUFFERED_BYTES: usize = 512 << 20;
 /// How long a client may pause before its answers go for those of others.
-const PAUSE: Duration = Duration::from_secs(2);
+const STALL_THRESHOLD: Duration = Duration::from_secs(2);
 /// Between two times that somebody has to go for that: all connections are looked at.
-const RELIEF: Duration = Duration::from_millis(200);
+const EVICTION_INTERVAL: Duration = Duration::from_millis(200);
 /// Requests of one connection that are worked on at a time, but for gRPC, whose clients share one.
-const AT_WORK: usize = 4;
+const MAX_CONCURRENT_REQUESTS: usize = 4;
 /// Part of the strangers that goes when there is no place: who floods a port does not have all
 /// connections looked at for each of its own.
-const PART: usize = 16;
+const EVICTION_DIVISOR: usize = 16;
 /// How long a connection may take to close that had to go.
-const CLOSING: Duration = Duration::from_secs(1);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How much it matters that a connection stays.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Standing {
+enum EvictionClass {
     /// It has asked for nothing yet.
-    Silent,
+    NoRequest,
     /// It has been answered, or waits for that.
-    Asking,
+    Requested,
     /// An answer is on its way: a subscription, a link, a download.
-    Answered,
+    Responding,
     /// It has proved who it is.
-    Known,
+    Authenticated,
 }
 
 /// All connections of a port.
 #[derive(Debug)]
-pub(crate) struct Guests {
-    places: Arc<Semaphore>,
-    authority: Live<Authority>,
-    table: Mutex<Table>,
+pub(crate) struct ConnectionTracker {
+    slots: Arc<Semaphore>,
+    authority: Reloadable<BasicAuthenticator>,
+    table: Mutex<ConnectionTable>,
     /// Bytes that wait for all of them.
-    waiting: AtomicUsize,
+    buffered_bytes: AtomicUsize,
     /// When somebody had to go for them last, in milliseconds.
-    relieved: AtomicU64,
+    last_eviction_ms: AtomicU64,
     start: Instant,
-    told: Repeats,
+    log_throttle: LogThrottle,
 }
 
 #[derive(Debug, Default)]
-struct Table {
-    next: u64,
+struct ConnectionTable {
+    next_id: u64,
     /// By age.
-    guests: BTreeMap<u64, Entry>,
+    connections: BTreeMap<u64, ConnectionEntry>,
 }
 
 #[derive(Debug)]
-struct Entry {
-    state: Arc<State>,
+struct ConnectionEntry {
+    state: Arc<ConnectionState>,
     /// Once its task runs.
     abort: Option<AbortHandle>,
 }
 
 /// What is known of a connection.
 #[derive(Debug)]
-struct State {
+struct ConnectionState {
     peer: SocketAddr,
     /// Who it has proved to be.
     principal: OnceLock<Principal>,
-    has_asked: AtomicBool,
+    has_sent_request: AtomicBool,
     /// Requests that have no answer yet.
-    at_work: AtomicUsize,
+    in_flight: AtomicUsize,
     /// Milliseconds at which the head of a request has begun that is not whole yet; 0: none has.
-    head: AtomicU64,
-    load: Load,
+    headers_started_ms: AtomicU64,
+    usage: ResponseUsage,
 }
 
-impl State {
-    fn standing(&self) -> Standing {
+impl ConnectionState {
+    fn eviction_class(&self) -> EvictionClass {
         match self.principal.get() {
-            Some(_) => Standing::Known,
-            None if self.load.is_answered() => Standing::Answered,
-            None if self.has_asked.load(Relaxed) => Standing::Asking,
-            None => Standing::Silent,
+            Some(_) => EvictionClass::Authenticated,
+            None if self.usage.has_active_response() => EvictionClass::Responding,
+            None if self.has_sent_request.load(Relaxed) => EvictionClass::Requested,
+            None => EvictionClass::NoRequest,
         }
     }
 
     /// Whose what waits for it is.
-    fn origin(&self) -> Origin {
-        let client = Client {
+    fn accounting_key(&self) -> AccountingKey {
+        let client = ClientIdentity {
             principal: self.principal.get().cloned(),
             address: Some(self.peer),
         };
-        client.origin()
+        client.accounting_key()
     }
 }
 
-impl Guests {
+impl ConnectionTracker {
     /// Places for so many connections. The authority tells who has proved who it is.
-    pub(crate) fn new(places: usize, authority: Live<Authority>) -> Arc<Guests> {
-        Arc::new(Guests {
-            places: Arc::new(Semaphore::new(places)),
+    pub(crate) fn new(
+        max_connections: usize,
+        authority: Reloadable<BasicAuthenticator>,
+    ) -> Arc<ConnectionTracker> {
+        Arc::new(ConnectionTracker {
+            slots: Arc::new(Semaphore::new(max_connections)),
             authority,
             table: Mutex::default(),
-            waiting: AtomicUsize::new(0),
-            relieved: AtomicU64::new(0),
+            buffered_bytes: AtomicUsize::new(0),
+            last_eviction_ms: AtomicU64::new(0),
             start: Instant::now(),
-            told: Repeats::default(),
+            log_throttle: LogThrottle::default(),
         })
     }
 
-    fn lock(&self) -> MutexGuard<'_, Table> {
+    fn lock(&self) -> MutexGuard<'_, ConnectionTable> {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Milliseconds since the start.
-    pub(crate) fn now(&self) -> u64 {
+    pub(crate) fn now_ms(&self) -> u64 {
         u64::try_from(self.start.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
-    fn since(&self, then: u64) -> Duration {
-        Duration::from_millis(self.now().saturating_sub(then))
+    fn elapsed_since(&self, since_ms: u64) -> Duration {
+        Duration::from_millis(self.now_ms().saturating_sub(since_ms))
     }
 
     /// A place for a new connection. When there is none, strangers go; `None` when there are none
     /// that may.
-    pub(crate) async fn admit(self: &Arc<Self>, peer: SocketAddr) -> Option<Arc<Guest>> {
-        let place = match self.places.clone().try_acquire_owned() {
-            Ok(place) => place,
-            Err(_) if !self.make_room() => return None,
+    pub(crate) async fn admit(self: &Arc<Self>, peer: SocketAddr) -> Option<Arc<ConnectionSlot>> {
+        let permit = match self.slots.clone().try_acquire_owned() {
+            Ok(permit) => permit,
+            Err(_) if !self.evict_unauthenticated() => return None,
             // Its descriptor is free when it has closed, not before.
             Err(_) => {
-                let closed = timeout(CLOSING, self.places.clone().acquire_owned()).await;
-                closed.ok()?.ok()?
+                let freed = timeout(CLOSE_TIMEOUT, self.slots.clone().acquire_owned()).await;
+                freed.ok()?.ok()?
             }
         };
-        let state = Arc::new(State {
+        let state = Arc::new(ConnectionState {
             peer,
             principal: OnceLock::new(),
-            has_asked: AtomicBool::new(false),
-            at_work: AtomicUsize::new(0),
-            head: AtomicU64::new(0),
-            load: Load::default(),
+            has_sent_request: AtomicBool::new(false),
+            in_flight: AtomicUsize::new(0),
+            headers_started_ms: AtomicU64::new(0),
+            usage: ResponseUsage::default(),
         });
         let mut table = self.lock();
-        let id = table.next;
-        table.next += 1;
-        let entry = Entry {
+        let id = table.next_id;
+        table.next_id += 1;
+        let entry = ConnectionEntry {
             state: state.clone(),
             abort: None,
         };
-        table.guests.insert(id, entry);
-        Some(Arc::new(Guest {
-            guests: self.clone(),
+        table.connections.insert(id, entry);
+        Some(Arc::new(ConnectionSlot {
+            tracker: self.clone(),
             id,
             state,
-            turns: Semaphore::new(AT_WORK),
-            _place: place,
+            request_permits: Semaphore::new(MAX_CONCURRENT_REQUESTS),
+            _permit: permit,
         }))
     }
 
     /// Ends the connections that matter least; whether there were any.
-    pub(crate) fn make_room(&self) -> bool {
+    pub(crate) fn evict_unauthenticated(&self) -> bool {
         // Without accounts an open subscription is all that somebody can show.
-        let stays = match self.authority.now().has_accounts() {
-            true => Standing::Known,
-            false => Standing::Answered,
+        let protected_class = match self.authority.current().is_enabled() {
+            true => EvictionClass::Authenticated,
+            false => EvictionClass::Responding,
         };
         let mut table = self.lock();
-        let strangers = table.guests.iter();
-        let strangers = strangers.map(|(id, it)| (it.state.standing(), *id));
-        let mut strangers: Vec<_> = strangers.filter(|(it, _)| *it < stays).collect();
-        strangers.sort_unstable();
-        strangers.truncate(strangers.len().div_ceil(PART));
-        for (_, id) in &strangers {
-            table.end(*id);
+        let candidates = table.connections.iter();
+        let candidates = candidates.map(|(id, it)| (it.state.eviction_class(), *id));
+        let mut candidates: Vec<_> = candidates.filter(|(it, _)| *it < protected_class).collect();
+        candidates.sort_unstable();
+        candidates.truncate(candidates.len().div_ceil(EVICTION_DIVISOR));
+        for (_, id) in &candidates {
+            table.close(*id);
         }
-        let closed = strangers.len();
+        let closed = candidates.len();
         if closed > 0
-            && let Some(times) = self.told.count("places")
+            && let Some(times) = self.log_throttle.record("places")
         {
             tracing::warn!(
                 closed,
@@ -216,71 +219,85 @@ impl Guests {
 
     /// Ends those that take nothing of what waits for them for so long, and those that have not said what they want for
     /// `heads` since they began.
-    pub(crate) fn sweep(&self, patience: Duration, heads: Duration) {
+    pub(crate) fn close_timed_out(&self, stall_timeout: Duration, header_timeout: Duration) {
         let mut table = self.lock();
-        let late = table.guests.iter().filter(|(_, it)| {
-            let (load, head) = (&it.state.load, it.state.head.load(Relaxed));
+        let timed_out = table.connections.iter().filter(|(_, it)| {
+            let (usage, headers_started_ms) =
+                (&it.state.usage, it.state.headers_started_ms.load(Relaxed));
             // A request that comes behind an answer under way is read when that has ended.
-            let is_slow = head > 0 && !load.is_answered() && self.since(head) > heads;
-            is_slow || load.waits_for_end() && self.since(load.taken()) > patience
+            let is_slow = headers_started_ms > 0
+                && !usage.has_active_response()
+                && self.elapsed_since(headers_started_ms) > header_timeout;
+            is_slow
+                || usage.has_sized_response()
+                    && self.elapsed_since(usage.last_progress_ms()) > stall_timeout
         });
-        for id in late.map(|(id, _)| *id).collect::<Vec<_>>() {
-            if let Some(gone) = table.end(id) {
-                let (peer, bytes) = (gone.peer, gone.load.bytes());
+        for id in timed_out.map(|(id, _)| *id).collect::<Vec<_>>() {
+            if let Some(state) = table.close(id) {
+                let (peer, bytes) = (state.peer, state.usage.buffered_bytes());
                 tracing::info!(%peer, bytes, "cut off: it takes nothing of its answers, or comes to no end with a request");
             }
         }
     }
 
     /// Notes that more waits. When it is too much, those that pause are ended.
-    pub(crate) fn add(&self, bytes: usize) {
-        let all = self.waiting.fetch_add(bytes, Relaxed).saturating_add(bytes);
-        if all <= ALL || self.since(self.relieved.load(Relaxed)) < RELIEF {
+    pub(crate) fn add_buffered(&self, bytes: usize) {
+        let total = self
+            .buffered_bytes
+            .fetch_add(bytes, Relaxed)
+            .saturating_add(bytes);
+        if total <= MAX_BUFFERED_BYTES
+            || self.elapsed_since(self.last_eviction_ms.load(Relaxed)) < EVICTION_INTERVAL
+        {
             return;
         }
-        self.relieved.store(self.now(), Relaxed);
-        self.relieve(ALL, all - ALL, PAUSE);
+        self.last_eviction_ms.store(self.now_ms(), Relaxed);
+        self.evict_stalled(
+            MAX_BUFFERED_BYTES,
+            total - MAX_BUFFERED_BYTES,
+            STALL_THRESHOLD,
+        );
     }
 
     /// Ends connections for which so many bytes wait, and which have paused for so long: first those of
     /// accounts and networks that have more than their share of `all`, then strangers, the largest first.
-    fn relieve(&self, all: usize, mut too_much: usize, pause: Duration) {
+    fn evict_stalled(&self, limit: usize, mut excess: usize, stall_threshold: Duration) {
         let mut table = self.lock();
-        let mut held: HashMap<Origin, usize> = HashMap::new();
-        let loads = table.guests.iter().filter_map(|(id, it)| {
-            let bytes = it.state.load.bytes();
-            (bytes > 0).then(|| (*id, it.state.clone(), it.state.origin(), bytes))
+        let mut bytes_by_key: HashMap<AccountingKey, usize> = HashMap::new();
+        let usages = table.connections.iter().filter_map(|(id, it)| {
+            let bytes = it.state.usage.buffered_bytes();
+            (bytes > 0).then(|| (*id, it.state.clone(), it.state.accounting_key(), bytes))
         });
-        let loads: Vec<_> = loads.collect();
-        for (_, _, origin, bytes) in &loads {
-            *held.entry(origin.clone()).or_default() += bytes;
+        let usages: Vec<_> = usages.collect();
+        for (_, _, key, bytes) in &usages {
+            *bytes_by_key.entry(key.clone()).or_default() += bytes;
         }
-        let share = all / held.len().max(1);
-        let pausing = loads.into_iter().filter_map(|(id, state, origin, bytes)| {
-            let exceeds = held.get(&origin).is_some_and(|it| *it > share);
-            let pauses = self.since(state.load.taken()) > pause;
-            pauses.then(|| (!exceeds, state.standing(), Reverse(bytes), id))
+        let share = limit / bytes_by_key.len().max(1);
+        let stalled = usages.into_iter().filter_map(|(id, state, key, bytes)| {
+            let is_over_share = bytes_by_key.get(&key).is_some_and(|it| *it > share);
+            let is_stalled = self.elapsed_since(state.usage.last_progress_ms()) > stall_threshold;
+            is_stalled.then(|| (!is_over_share, state.eviction_class(), Reverse(bytes), id))
         });
-        let mut pausing: Vec<_> = pausing.collect();
-        pausing.sort_unstable();
-        for (_, _, Reverse(bytes), id) in pausing {
-            if too_much == 0 {
+        let mut stalled: Vec<_> = stalled.collect();
+        stalled.sort_unstable();
+        for (_, _, Reverse(bytes), id) in stalled {
+            if excess == 0 {
                 break;
             }
-            table.end(id);
-            too_much = too_much.saturating_sub(bytes);
+            table.close(id);
+            excess = excess.saturating_sub(bytes);
         }
     }
 
     /// Notes that so much waits no more.
-    pub(crate) fn remove(&self, bytes: usize) {
-        self.waiting.fetch_sub(bytes, Relaxed);
+    pub(crate) fn remove_buffered(&self, bytes: usize) {
+        self.buffered_bytes.fetch_sub(bytes, Relaxed);
     }
 }
 
-impl Table {
-    fn end(&mut self, id: u64) -> Option<Arc<State>> {
-        let Entry { state, abort } = self.guests.remove(&id)?;
+impl ConnectionTable {
+    fn close(&mut self, id: u64) -> Option<Arc<ConnectionState>> {
+        let ConnectionEntry { state, abort } = self.connections.remove(&id)?;
         if let Some(abort) = abort {
             abort.abort();
         }
@@ -290,24 +307,24 @@ impl Table {
 
 /// A connection's place, until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Guest {
-    guests: Arc<Guests>,
+pub(crate) struct ConnectionSlot {
+    tracker: Arc<ConnectionTracker>,
     id: u64,
-    state: Arc<State>,
-    turns: Semaphore,
-    _place: OwnedSemaphorePermit,
+    state: Arc<ConnectionState>,
+    request_permits: Semaphore,
+    _permit: OwnedSemaphorePermit,
 }
 
-impl Drop for Guest {
+impl Drop for ConnectionSlot {
     fn drop(&mut self) {
-        self.guests.lock().guests.remove(&self.id);
+        self.tracker.lock().connections.remove(&self.id);
     }
 }
 
-impl Guest {
+impl ConnectionSlot {
     /// Names the task that ends with the connection's place.
-    pub(crate) fn runs_in(&self, task: AbortHandle) {
-        match self.guests.lock().guests.get_mut(&self.id) {
+    pub(crate) fn set_task(&self, task: AbortHandle) {
+        match self.tracker.lock().connections.get_mut(&self.id) {
             Some(entry) => entry.abort = Some(task),
             // It had to go before it began.
             None => task.abort(),
@@ -315,12 +332,12 @@ impl Guest {
     }
 
     /// Notes a request, and who it says to be.
-    pub(crate) fn asks(&self, headers: &HeaderMap) {
-        self.state.has_asked.store(true, Relaxed);
-        self.state.at_work.fetch_add(1, Relaxed);
-        self.state.head.store(0, Relaxed);
+    pub(crate) fn start_request(&self, headers: &HeaderMap) {
+        self.state.has_sent_request.store(true, Relaxed);
+        self.state.in_flight.fetch_add(1, Relaxed);
+        self.state.headers_started_ms.store(0, Relaxed);
         if self.state.principal.get().is_none()
-            && let Some(principal) = accounts::identify(&self.guests.authority.now(), headers)
+            && let Some(principal) = accounts::identify(&self.tracker.authority.current(), headers)
         {
             // Two requests at a time say the same, or one of them is enough.
             let _ = self.state.principal.set(principal);
@@ -328,40 +345,47 @@ impl Guest {
     }
 
     /// Whether a request says to be somebody, and is not, where there are accounts.
-    pub(crate) fn lies(&self, headers: &HeaderMap) -> bool {
-        let authority = self.guests.authority.now();
-        authority.has_accounts() && accounts::identify(&authority, headers).is_none()
+    pub(crate) fn has_invalid_credentials(&self, headers: &HeaderMap) -> bool {
+        let authority = self.tracker.authority.current();
+        authority.is_enabled() && accounts::identify(&authority, headers).is_none()
     }
 
     /// A request has its answer: what comes from here on is another one.
-    pub(crate) fn is_answered(&self) {
-        self.state.at_work.fetch_sub(1, Relaxed);
+    pub(crate) fn finish_request(&self) {
+        self.state.in_flight.fetch_sub(1, Relaxed);
     }
 
     /// Something came. Between two requests it is the head of the next one.
-    pub(crate) fn hears(&self) {
-        if self.state.at_work.load(Relaxed) == 0 && self.state.head.load(Relaxed) == 0 {
-            self.state.head.store(self.guests.now().max(1), Relaxed);
+    pub(crate) fn note_data_received(&self) {
+        if self.state.in_flight.load(Relaxed) == 0
+            && self.state.headers_started_ms.load(Relaxed) == 0
+        {
+            self.state
+                .headers_started_ms
+                .store(self.tracker.now_ms().max(1), Relaxed);
         }
     }
 
     /// Waits until this connection may have one more request worked on.
-    pub(crate) async fn turn(&self, headers: &HeaderMap) -> Option<SemaphorePermit<'_>> {
+    pub(crate) async fn acquire_request_permit(
+        &self,
+        headers: &HeaderMap,
+    ) -> Option<SemaphorePermit<'_>> {
         match respond::is_grpc(headers) {
             true => None,
             // Never closed.
-            false => self.turns.acquire().await.ok(),
+            false => self.request_permits.acquire().await.ok(),
         }
     }
 
     /// What waits for it.
-    pub(crate) fn load(&self) -> &Load {
-        &self.state.load
+    pub(crate) fn usage(&self) -> &ResponseUsage {
+        &self.state.usage
     }
 
     /// All connections of its port.
-    pub(crate) fn all(&self) -> &Guests {
-        &self.guests
+    pub(crate) fn tracker(&self) -> &ConnectionTracker {
+        &self.tracker
     }
 }
 
@@ -369,143 +393,147 @@ impl Guest {
 mod tests {
     use super::*;
     use crate::{
-        response_limits::account,
         auth::{Credentials, Realm},
+        response_limits::track_response,
     };
     use axum::{body::Body, response::Response};
     use http::header;
     use std::sync::Weak;
     use tokio::task::JoinHandle;
 
-    const PASSWORD: &str = "Basic b25lOnNlY3JldA==";
+    const VALID_AUTHORIZATION: &str = "Basic b25lOnNlY3JldA==";
 
     /// A port where `one` has an account, with its `secret`.
-    struct Port(Arc<Guests>);
+    struct Fixture(Arc<ConnectionTracker>);
 
-    impl Port {
-        fn new(places: usize) -> Port {
+    impl Fixture {
+        fn new(max_connections: usize) -> Fixture {
             let credentials = Credentials::parse("one secret").unwrap();
-            let authority = Authority::with(credentials).require(Realm::ReadOnly, true);
-            Port(Guests::new(places, Live::fixed(authority)))
+            let authority = BasicAuthenticator::new(credentials).require(Realm::ReadOnly, true);
+            Fixture(ConnectionTracker::new(
+                max_connections,
+                Reloadable::fixed(authority),
+            ))
         }
 
-        async fn admit(&self) -> Option<Arc<Guest>> {
+        async fn admit(&self) -> Option<Arc<ConnectionSlot>> {
             self.0.admit(([127, 0, 0, 1], 1).into()).await
         }
 
         /// A connection that never ends by itself.
-        async fn connect(&self) -> (Weak<Guest>, JoinHandle<()>) {
-            let guest = self.admit().await.unwrap();
-            let (weak, place) = (Arc::downgrade(&guest), guest.clone());
+        async fn connect(&self) -> (Weak<ConnectionSlot>, JoinHandle<()>) {
+            let slot = self.admit().await.unwrap();
+            let (weak, handle) = (Arc::downgrade(&slot), slot.clone());
             let task = tokio::spawn(async move {
-                let _guest = guest;
+                let _guest = slot;
                 std::future::pending().await
             });
-            place.runs_in(task.abort_handle());
+            handle.set_task(task.abort_handle());
             (weak, task)
         }
     }
 
-    fn asks(guest: &Weak<Guest>, password: Option<&'static str>) {
+    fn send_request(slot: &Weak<ConnectionSlot>, password: Option<&'static str>) {
         let mut headers = HeaderMap::new();
-        if let Some(it) = password {
-            headers.insert(header::AUTHORIZATION, it.parse().unwrap());
+        if let Some(value) = password {
+            headers.insert(header::AUTHORIZATION, value.parse().unwrap());
         }
-        guest.upgrade().unwrap().asks(&headers);
+        slot.upgrade().unwrap().start_request(&headers);
     }
 
-    async fn answer(guest: &Arc<Guest>, megabytes: usize) -> Response {
+    async fn buffer_response(slot: &Arc<ConnectionSlot>, megabytes: usize) -> Response {
         let response = Response::new(Body::from(vec![0; megabytes << 20]));
-        account(guest, response).await
+        track_response(slot, response).await
     }
 
     #[tokio::test]
-    async fn strangers_go_before_those_who_have_proved_who_they_are() {
-        let port = Port::new(4);
-        let (known, stays) = port.connect().await;
-        asks(&known, Some(PASSWORD));
-        let (liar, asked) = port.connect().await;
-        asks(&liar, Some("Basic b25lOndyb25n"));
-        let silent = [port.connect().await, port.connect().await];
+    async fn unauthenticated_connections_are_evicted_first() {
+        let fixture = Fixture::new(4);
+        let (authenticated, authenticated_task) = fixture.connect().await;
+        send_request(&authenticated, Some(VALID_AUTHORIZATION));
+        let (wrong_password, wrong_password_task) = fixture.connect().await;
+        send_request(&wrong_password, Some("Basic b25lOndyb25n"));
+        let silent = [fixture.connect().await, fixture.connect().await];
         // The oldest of those who matter least goes for each that comes.
         for (_, task) in silent {
-            asks(&port.connect().await.0, None);
+            send_request(&fixture.connect().await.0, None);
             assert!(task.await.unwrap_err().is_cancelled());
         }
-        assert!(!asked.is_finished());
-        port.connect().await;
-        assert!(asked.await.unwrap_err().is_cancelled());
-        assert!(!stays.is_finished());
+        assert!(!wrong_password_task.is_finished());
+        fixture.connect().await;
+        assert!(wrong_password_task.await.unwrap_err().is_cancelled());
+        assert!(!authenticated_task.is_finished());
     }
 
     #[tokio::test]
-    async fn who_is_known_is_not_closed_for_a_stranger() {
-        let port = Port::new(2);
+    async fn authenticated_connections_are_not_evicted_for_new_ones() {
+        let fixture = Fixture::new(2);
         for _ in 0..2 {
-            asks(&port.connect().await.0, Some(PASSWORD));
+            send_request(&fixture.connect().await.0, Some(VALID_AUTHORIZATION));
         }
-        assert!(port.admit().await.is_none());
+        assert!(fixture.admit().await.is_none());
     }
 
     #[tokio::test]
-    async fn an_answer_waits_until_others_were_taken_and_a_large_one_stands_alone() {
-        let port = Port::new(4);
-        let guest = port.admit().await.unwrap();
-        let large = answer(&guest, 20).await;
+    async fn responses_wait_for_quota_and_only_one_may_be_oversized() {
+        let fixture = Fixture::new(4);
+        let slot = fixture.admit().await.unwrap();
+        let large = buffer_response(&slot, 20).await;
         let small = [
-            answer(&guest, 5).await,
-            answer(&guest, 5).await,
-            answer(&guest, 5).await,
+            buffer_response(&slot, 5).await,
+            buffer_response(&slot, 5).await,
+            buffer_response(&slot, 5).await,
         ];
-        for (megabytes, taken) in [(20, vec![large]), (5, small.into())] {
-            let waits = answer(&guest, megabytes);
-            let mut waits = std::pin::pin!(waits);
-            assert!(timeout(Duration::ZERO, &mut waits).await.is_err());
-            drop(taken);
-            waits.await;
+        for (megabytes, earlier) in [(20, vec![large]), (5, small.into())] {
+            let pending = buffer_response(&slot, megabytes);
+            let mut pending = std::pin::pin!(pending);
+            assert!(timeout(Duration::ZERO, &mut pending).await.is_err());
+            drop(earlier);
+            pending.await;
         }
-        assert_eq!(port.0.waiting.load(Relaxed), 0);
+        assert_eq!(fixture.0.buffered_bytes.load(Relaxed), 0);
     }
 
     #[tokio::test]
-    async fn who_has_more_than_a_share_goes_first_also_with_an_account() {
-        let port = Port::new(8);
-        let (stranger, stays) = port.connect().await;
-        let (one, first) = port.connect().await;
-        let (other, second) = port.connect().await;
-        let mut answers = vec![answer(&stranger.upgrade().unwrap(), 2).await];
-        for guest in [&one, &other] {
-            asks(guest, Some(PASSWORD));
-            answers.push(answer(&guest.upgrade().unwrap(), 3).await);
+    async fn clients_over_their_share_are_evicted_first_even_if_authenticated() {
+        let fixture = Fixture::new(8);
+        let (anonymous, anonymous_task) = fixture.connect().await;
+        let (one, first) = fixture.connect().await;
+        let (other, second) = fixture.connect().await;
+        let mut responses = vec![buffer_response(&anonymous.upgrade().unwrap(), 2).await];
+        for slot in [&one, &other] {
+            send_request(slot, Some(VALID_AUTHORIZATION));
+            responses.push(buffer_response(&slot.upgrade().unwrap(), 3).await);
         }
-        let newest = other.upgrade().unwrap().load().taken();
-        while port.0.now() <= newest {
+        let newest = other.upgrade().unwrap().usage().last_progress_ms();
+        while fixture.0.now_ms() <= newest {
             tokio::task::yield_now().await;
         }
-        port.0.relieve(10 << 20, 4 << 20, Duration::ZERO);
+        fixture.0.evict_stalled(10 << 20, 4 << 20, Duration::ZERO);
         assert!(first.await.unwrap_err().is_cancelled());
         assert!(second.await.unwrap_err().is_cancelled());
-        assert!(!stays.is_finished());
-        port.0.relieve(10 << 20, 1, Duration::ZERO);
-        assert!(stays.await.unwrap_err().is_cancelled());
+        assert!(!anonymous_task.is_finished());
+        fixture.0.evict_stalled(10 << 20, 1, Duration::ZERO);
+        assert!(anonymous_task.await.unwrap_err().is_cancelled());
     }
 
     #[tokio::test]
-    async fn who_takes_nothing_is_cut_off() {
-        let port = Port::new(4);
-        let (slow, slow_task) = port.connect().await;
-        let (idle, idle_task) = port.connect().await;
-        asks(&idle, None);
-        let answer = answer(&slow.upgrade().unwrap(), 1).await;
-        port.0
-            .sweep(Duration::from_secs(60), Duration::from_secs(60));
+    async fn client_that_stops_reading_is_closed() {
+        let fixture = Fixture::new(4);
+        let (slow, slow_task) = fixture.connect().await;
+        let (idle, idle_task) = fixture.connect().await;
+        send_request(&idle, None);
+        let response = buffer_response(&slow.upgrade().unwrap(), 1).await;
+        fixture
+            .0
+            .close_timed_out(Duration::from_secs(60), Duration::from_secs(60));
         assert!(!slow_task.is_finished());
-        while port.0.now() <= slow.upgrade().unwrap().load().taken() {
+        while fixture.0.now_ms() <= slow.upgrade().unwrap().usage().last_progress_ms() {
             tokio::task::yield_now().await;
         }
-        port.0.sweep(Duration::ZERO, Duration::ZERO);
+        fixture.0.close_timed_out(Duration::ZERO, Duration::ZERO);
         assert!(slow_task.await.unwrap_err().is_cancelled());
         assert!(!idle_task.is_finished(), "nothing waits for it");
-        drop(answer);
+        drop(response);
     }
 }

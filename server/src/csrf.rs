@@ -9,7 +9,7 @@
 //! over loopback this service answers to names alone that nobody else can point there. Programs that
 //! are no browsers send none of the three but `Host`, which is where they have been told to connect.
 
-use crate::{api_error::Failure, web_ui::is_page, respond, system};
+use crate::{api_error::ApiError, respond, system, web_ui::is_ui_request};
 use axum::response::Response;
 use http::{
     HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, header, uri::Authority,
@@ -17,7 +17,7 @@ use http::{
 use std::net::IpAddr;
 
 /// What a browser may do with anything that comes from here: show our own pages, and nothing else.
-const PROTECTION: [(HeaderName, &str); 4] = [
+const SECURITY_HEADERS: [(HeaderName, &str); 4] = [
     (
         header::CONTENT_SECURITY_POLICY,
         "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; \
@@ -30,10 +30,10 @@ const PROTECTION: [(HeaderName, &str); 4] = [
 ];
 
 /// Says so in an answer that has something to show, unless it says otherwise itself.
-pub(crate) fn protect(response: &mut Response) {
+pub(crate) fn add_security_headers(response: &mut Response) {
     let headers = response.headers_mut();
     if headers.contains_key(header::CONTENT_TYPE) {
-        for (name, value) in PROTECTION {
+        for (name, value) in SECURITY_HEADERS {
             let value = HeaderValue::from_static(value);
             headers.entry(name).or_insert(value);
         }
@@ -42,70 +42,77 @@ pub(crate) fn protect(response: &mut Response) {
 
 /// The answer to what a page of others has sent; none to anybody else. `name` is how this service calls itself to its clients, on a
 /// connection over loopback; connections from outside cannot be rebound.
-pub(crate) fn refusal<B>(request: &Request<B>, name: Option<&str>) -> Option<Response> {
+pub(crate) fn check_request<B>(
+    request: &Request<B>,
+    own_hostname: Option<&str>,
+) -> Option<Response> {
     let authority = authority(request);
-    if let (Some(name), Some(asked)) = (name, &authority)
-        && !is_ours(asked.host(), name)
+    if let (Some(own_hostname), Some(requested)) = (own_hostname, &authority)
+        && !is_trusted_host(requested.host(), own_hostname)
     {
         let reason = format!(
             "{} is not known to be this machine; --hostname makes it so, or ask for 127.0.0.1\n",
-            asked.host()
+            requested.host()
         );
         return Some(respond::text(StatusCode::MISDIRECTED_REQUEST, reason));
     }
-    is_of_others(request, authority.as_ref())
-        .then(|| respond::text(StatusCode::FORBIDDEN, OF_OTHERS))
+    is_forbidden_cross_site(request, authority.as_ref())
+        .then(|| respond::text(StatusCode::FORBIDDEN, CROSS_SITE_MESSAGE))
 }
 
-const OF_OTHERS: &str = "web pages of others can do nothing here\n";
+const CROSS_SITE_MESSAGE: &str = "web pages of others can do nothing here\n";
 
 /// Where the client wanted to go: HTTP/2 says it in the place of `Host`.
 fn authority<B>(request: &Request<B>) -> Option<Authority> {
-    let named = request.headers().get(header::HOST);
-    let named = named.and_then(|it| Authority::try_from(it.as_bytes()).ok());
-    request.uri().authority().cloned().or(named)
+    let host_header = request.headers().get(header::HOST);
+    let host_header = host_header.and_then(|it| Authority::try_from(it.as_bytes()).ok());
+    request.uri().authority().cloned().or(host_header)
 }
 
 /// Whether nobody can have a name of the internet lead here: an address, a name without a dot, or one
 /// that this machine itself knows.
-fn is_ours(host: &str, name: &str) -> bool {
+fn is_trusted_host(host: &str, own_hostname: &str) -> bool {
     let host = host.trim_end_matches('.');
-    let bare = host.trim_start_matches('[').trim_end_matches(']');
+    let unbracketed = host.trim_start_matches('[').trim_end_matches(']');
     !host.contains('.')
-        || bare.parse::<IpAddr>().is_ok()
+        || unbracketed.parse::<IpAddr>().is_ok()
         || host.to_ascii_lowercase().ends_with(".localhost")
-        || host.eq_ignore_ascii_case(name)
-        || system::has_name(host)
+        || host.eq_ignore_ascii_case(own_hostname)
+        || system::is_local_hostname(host)
 }
 
 /// Refuses what a page of others has linked to: GET does something at this path.
 ///
 /// # Errors
 /// A browser has followed such a link.
-pub fn refuse_links(headers: &HeaderMap) -> Result<(), Failure> {
-    let from = headers.get("sec-fetch-site").map(HeaderValue::as_bytes);
-    match from {
+pub fn reject_cross_site_navigation(headers: &HeaderMap) -> Result<(), ApiError> {
+    let fetch_site = headers.get("sec-fetch-site").map(HeaderValue::as_bytes);
+    match fetch_site {
         None | Some(b"same-origin" | b"none") => Ok(()),
-        Some(_) => Err(Failure::new(StatusCode::FORBIDDEN, OF_OTHERS)),
+        Some(_) => Err(ApiError::new(StatusCode::FORBIDDEN, CROSS_SITE_MESSAGE)),
     }
 }
 
-fn is_of_others<B>(request: &Request<B>, authority: Option<&Authority>) -> bool {
-    let text = |name: &str| request.headers().get(name).map(|it| it.as_bytes());
-    match (text("sec-fetch-site"), text("origin")) {
+fn is_forbidden_cross_site<B>(request: &Request<B>, authority: Option<&Authority>) -> bool {
+    let header_value = |name: &str| request.headers().get(name).map(|it| it.as_bytes());
+    match (header_value("sec-fetch-site"), header_value("origin")) {
         (Some(b"same-origin" | b"none"), _) | (None, None) => false,
         (Some(_), _) => {
-            let follows = text("sec-fetch-mode") == Some(b"navigate");
-            !(follows && matches!(*request.method(), Method::GET | Method::HEAD))
+            let is_navigation = header_value("sec-fetch-mode") == Some(b"navigate");
+            !(is_navigation && matches!(*request.method(), Method::GET | Method::HEAD))
         }
         (None, Some(origin)) => {
             // Proxies have other names for us. No page of others sends this word without being asked first, and we say no.
-            if is_page(request.headers()) {
+            if is_ui_request(request.headers()) {
                 return false;
             }
             let origin = std::str::from_utf8(origin).unwrap_or_default();
-            let of = origin.split_once("://").map(|(_, it)| it);
-            !authority.is_some_and(|it| of.is_some_and(|of| it.as_str().eq_ignore_ascii_case(of)))
+            let origin_authority = origin.split_once("://").map(|(_, it)| it);
+            !authority.is_some_and(|it| {
+                origin_authority.is_some_and(|origin_authority| {
+                    it.as_str().eq_ignore_ascii_case(origin_authority)
+                })
+            })
         }
     }
 }
@@ -117,17 +124,17 @@ mod tests {
     fn status(request: &str, name: Option<&str>) -> u16 {
         let mut lines = request.lines().map(str::trim);
         let (method, uri) = lines.next().unwrap().split_once(' ').unwrap();
-        let mut built = Request::builder().method(method).uri(uri);
+        let mut builder = Request::builder().method(method).uri(uri);
         for line in lines {
             let (name, value) = line.split_once(": ").unwrap();
-            built = built.header(name, value);
+            builder = builder.header(name, value);
         }
-        let refusal = refusal(&built.body(()).unwrap(), name);
-        refusal.map_or(200, |it| it.status().as_u16())
+        let rejection = check_request(&builder.body(()).unwrap(), name);
+        rejection.map_or(200, |it| it.status().as_u16())
     }
 
     #[test]
-    fn pages_of_others_can_only_link() {
+    fn cross_site_requests_are_rejected_except_navigation() {
         for (request, expected) in [
             // Programs.
             ("POST /teardown\nHost: 127.0.0.1:5050", 200),
@@ -172,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn names_of_others_do_not_lead_here() {
+    fn unknown_host_names_are_rejected_on_loopback() {
         for (host, expected) in [
             ("127.0.0.1:5050", 200),
             ("[::1]:5050", 200),

@@ -5,7 +5,7 @@
 //! through it and nothing else: a path is found from the open folder ([`Beneath`]), whatever a
 //! task puts in its way meanwhile.
 
-use crate::{respond, respond::Shape, routing};
+use crate::{respond, respond::ResponseOptions, routing};
 use axum::{body::Body, response::Response};
 use bytes::Bytes;
 use http::{HeaderValue, StatusCode, header};
@@ -18,15 +18,15 @@ use std::{
     path::{Component, Path, PathBuf},
     sync::{Arc, PoisonError, RwLock},
 };
-use tepui_beneath::Beneath;
+use tepui_beneath::SafeDir;
 use tepui_proto::mesos::v1;
 
 /// Bytes of one answer of `/files/read` at most: 16 pages.
-pub const MAX_READ: u64 = 16 * 4096;
+pub const MAX_READ_BYTES: u64 = 16 * 4096;
 
 /// Why a file cannot be shown.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Error {
+pub enum FilesError {
     /// 404: nothing is attached there, or the file does not exist.
     #[error("there is no file {0:?}")]
     NotFound(String),
@@ -34,49 +34,49 @@ pub enum Error {
     #[error("{0}")]
     BadRequest(String),
     /// 500: the disk failed.
-    #[error("{path:?} cannot be read: {problem}")]
-    Disk {
+    #[error("{path:?} cannot be read: {reason}")]
+    Io {
         /// As asked for.
         path: String,
         /// Of the system.
-        problem: String,
+        reason: String,
     },
 }
 
-impl Error {
+impl FilesError {
     /// The status of Mesos for it.
     pub fn status(&self) -> StatusCode {
         match self {
-            Error::NotFound(_) => StatusCode::NOT_FOUND,
-            Error::BadRequest(_) => StatusCode::BAD_REQUEST,
-            Error::Disk { .. } => StatusCode::INTERNAL_SERVER_ERROR,
+            FilesError::NotFound(_) => StatusCode::NOT_FOUND,
+            FilesError::BadRequest(_) => StatusCode::BAD_REQUEST,
+            FilesError::Io { .. } => StatusCode::INTERNAL_SERVER_ERROR,
         }
     }
 
-    fn of(path: &str, error: tepui_beneath::Error) -> Error {
+    fn from_beneath(path: &str, error: tepui_beneath::SafeFsError) -> FilesError {
         match error {
-            tepui_beneath::Error::System(error) => match error.kind() {
+            tepui_beneath::SafeFsError::Io(error) => match error.kind() {
                 io::ErrorKind::NotFound | io::ErrorKind::NotADirectory => {
-                    Error::NotFound(path.to_owned())
+                    FilesError::NotFound(path.to_owned())
                 }
-                _ => Error::Disk {
+                _ => FilesError::Io {
                     path: path.to_owned(),
-                    problem: error.to_string(),
+                    reason: error.to_string(),
                 },
             },
-            other => Error::BadRequest(format!("{path:?}: {other}")),
+            other => FilesError::BadRequest(format!("{path:?}: {other}")),
         }
     }
 
     /// As HTTP has it.
-    pub(crate) fn response(&self) -> Response {
+    pub(crate) fn to_response(&self) -> Response {
         respond::text(self.status(), format!("{self}\n"))
     }
 }
 
 /// A part of a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Part {
+pub struct FileChunk {
     /// Size of the whole file in bytes.
     pub size: u64,
     /// The bytes.
@@ -85,24 +85,24 @@ pub struct Part {
 
 /// What is attached. Clones share it.
 #[derive(Debug, Clone, Default)]
-pub struct Files {
+pub struct AttachedFiles {
     attached: Arc<RwLock<BTreeMap<String, PathBuf>>>,
 }
 
-impl Files {
+impl AttachedFiles {
     /// With nothing attached.
-    pub fn new() -> Files {
-        Files::default()
+    pub fn new() -> AttachedFiles {
+        AttachedFiles::default()
     }
 
     /// Attaches a real path under a virtual one; replaces what was there.
-    pub fn attach(&self, path: impl Into<String>, real: impl Into<PathBuf>) {
-        let path = trimmed(&path.into());
+    pub fn attach(&self, path: impl Into<String>, real_path: impl Into<PathBuf>) {
+        let path = trim_trailing_slashes(&path.into());
         let mut attached = self
             .attached
             .write()
             .unwrap_or_else(PoisonError::into_inner);
-        attached.insert(path, real.into());
+        attached.insert(path, real_path.into());
     }
 
     /// Takes a virtual path away.
@@ -111,24 +111,24 @@ impl Files {
             .attached
             .write()
             .unwrap_or_else(PoisonError::into_inner);
-        attached.remove(&trimmed(path));
+        attached.remove(&trim_trailing_slashes(path));
     }
 
     /// Takes away everything that is attached below a virtual path, but not what is at the path itself.
     pub fn detach_below(&self, path: &str) {
-        let below = format!("{}/", trimmed(path));
+        let prefix = format!("{}/", trim_trailing_slashes(path));
         let mut attached = self
             .attached
             .write()
             .unwrap_or_else(PoisonError::into_inner);
         // They stand side by side in the map.
-        let found: Vec<String> = attached
-            .range(below.clone()..)
+        let descendants: Vec<String> = attached
+            .range(prefix.clone()..)
             .map(|(path, _)| path)
-            .take_while(|path| path.starts_with(&below))
+            .take_while(|path| path.starts_with(&prefix))
             .cloned()
             .collect();
-        for path in &found {
+        for path in &descendants {
             attached.remove(path);
         }
     }
@@ -142,31 +142,33 @@ impl Files {
     }
 
     /// What is attached under exactly this virtual path.
-    pub fn real(&self, path: &str) -> Option<PathBuf> {
+    pub fn real_path(&self, path: &str) -> Option<PathBuf> {
         let attached = self.attached.read().unwrap_or_else(PoisonError::into_inner);
-        attached.get(&trimmed(path)).cloned()
+        attached.get(&trim_trailing_slashes(path)).cloned()
     }
 
     /// What is attached above a virtual path, and the rest of the path from there.
-    fn find(&self, path: &str) -> Result<(PathBuf, PathBuf), Error> {
-        let path = trimmed(path);
+    fn resolve(&self, path: &str) -> Result<(PathBuf, PathBuf), FilesError> {
+        let path = trim_trailing_slashes(path);
         let attached = self.attached.read().unwrap_or_else(PoisonError::into_inner);
-        let found = attached.iter().filter_map(|(prefix, real)| {
+        let candidates = attached.iter().filter_map(|(prefix, real_path)| {
             let rest = path.strip_prefix(prefix.as_str())?;
             (rest.is_empty() || rest.starts_with('/') || prefix.is_empty()).then_some((
                 prefix.len(),
-                real,
+                real_path,
                 rest,
             ))
         });
-        let (_, real, rest) = found
+        let (_, real_path, rest) = candidates
             .max_by_key(|(length, ..)| *length)
-            .ok_or_else(|| Error::NotFound(path.clone()))?;
+            .ok_or_else(|| FilesError::NotFound(path.clone()))?;
         let rest = Path::new(rest.trim_start_matches('/'));
-        let plain = |it| matches!(it, Component::Normal(_) | Component::CurDir);
-        match rest.components().all(plain) {
-            true => Ok((real.clone(), rest.to_owned())),
-            false => Err(Error::BadRequest(format!("{path:?} must not have '..'"))),
+        let is_plain = |it| matches!(it, Component::Normal(_) | Component::CurDir);
+        match rest.components().all(is_plain) {
+            true => Ok((real_path.clone(), rest.to_owned())),
+            false => Err(FilesError::BadRequest(format!(
+                "{path:?} must not have '..'"
+            ))),
         }
     }
 
@@ -174,28 +176,36 @@ impl Files {
     ///
     /// # Errors
     /// See [`Error`].
-    pub fn list(&self, path: &str) -> Result<Vec<v1::FileInfo>, Error> {
-        let (real, rest) = self.find(path)?;
-        let failed = |error| Error::of(path, error);
-        let names = Names::read();
+    pub fn list(&self, path: &str) -> Result<Vec<v1::FileInfo>, FilesError> {
+        let (real_path, rest) = self.resolve(path)?;
+        let to_error = |error| FilesError::from_beneath(path, error);
+        let names = UserDatabase::load();
         // A file that is attached is its folder's, and the operator's.
-        let (top, rest) = match Beneath::open(&real) {
-            Ok(top) => (top, rest),
-            Err(error) => match (real.parent(), real.file_name()) {
+        let (root, rest) = match SafeDir::open(&real_path) {
+            Ok(root) => (root, rest),
+            Err(error) => match (real_path.parent(), real_path.file_name()) {
                 (Some(parent), Some(name)) if rest.as_os_str().is_empty() => {
-                    (Beneath::open(parent).map_err(failed)?, name.into())
+                    (SafeDir::open(parent).map_err(to_error)?, name.into())
                 }
-                _ => return Err(failed(error)),
+                _ => return Err(to_error(error)),
             },
         };
-        let stat = top.stat(&rest).map_err(failed)?;
+        let stat = root.stat(&rest).map_err(to_error)?;
         if !FileType::from_raw_mode(stat.st_mode).is_dir() {
-            return Ok(vec![info(path.to_owned(), &stat, &names)]);
+            return Ok(vec![file_info(path.to_owned(), &stat, &names)]);
         }
-        let entries = top.list(&rest).map_err(failed)?.into_iter().map(|entry| {
-            let path = format!("{}/{}", trimmed(path), entry.name.to_string_lossy());
-            info(path, &entry.stat, &names)
-        });
+        let entries = root
+            .list(&rest)
+            .map_err(to_error)?
+            .into_iter()
+            .map(|entry| {
+                let path = format!(
+                    "{}/{}",
+                    trim_trailing_slashes(path),
+                    entry.name.to_string_lossy()
+                );
+                file_info(path, &entry.stat, &names)
+            });
         let mut infos: Vec<_> = entries.collect();
         infos.sort_by(|one, other| one.path.cmp(&other.path));
         Ok(infos)
@@ -205,62 +215,70 @@ impl Files {
     ///
     /// # Errors
     /// See [`Error`]; a folder is a bad request.
-    pub fn read(&self, path: &str, offset: u64, length: u64) -> Result<Part, Error> {
+    pub fn read(&self, path: &str, offset: u64, length: u64) -> Result<FileChunk, FilesError> {
         let (mut file, size) = self.open(path)?;
         let length = length.min(size.saturating_sub(offset));
         if length == 0 {
             let data = Bytes::new();
-            return Ok(Part { size, data });
+            return Ok(FileChunk { size, data });
         }
         let mut data = Vec::with_capacity(usize::try_from(length).unwrap_or(0));
         file.seek(SeekFrom::Start(offset))
             .and_then(|_| file.take(length).read_to_end(&mut data))
-            .map_err(|error| Error::of(path, error.into()))?;
-        Ok(Part {
+            .map_err(|error| FilesError::from_beneath(path, error.into()))?;
+        Ok(FileChunk {
             size,
             data: data.into(),
         })
     }
 
     /// A regular file, and its size.
-    fn open(&self, path: &str) -> Result<(fs::File, u64), Error> {
-        let (real, rest) = self.find(path)?;
-        let failed = |error| Error::of(path, error);
-        let file = match Beneath::open(&real) {
-            Ok(top) if top.is_folder(&rest).map_err(failed)? => {
-                return Err(Error::BadRequest(format!(
+    fn open(&self, path: &str) -> Result<(fs::File, u64), FilesError> {
+        let (real_path, rest) = self.resolve(path)?;
+        let to_error = |error| FilesError::from_beneath(path, error);
+        let file = match SafeDir::open(&real_path) {
+            Ok(root) if root.is_dir(&rest).map_err(to_error)? => {
+                return Err(FilesError::BadRequest(format!(
                     "{path:?} is a folder, expected a file"
                 )));
             }
-            Ok(top) => top.read(&rest).map_err(failed)?,
+            Ok(root) => root.open_read(&rest).map_err(to_error)?,
             // A file that is attached is the operator's.
             Err(_) if rest.as_os_str().is_empty() => {
-                fs::File::open(&real).map_err(|error| failed(error.into()))?
+                fs::File::open(&real_path).map_err(|error| to_error(error.into()))?
             }
-            Err(error) => return Err(failed(error)),
+            Err(error) => return Err(to_error(error)),
         };
-        let metadata = file.metadata().map_err(|error| failed(error.into()))?;
+        let metadata = file.metadata().map_err(|error| to_error(error.into()))?;
         Ok((file, metadata.len()))
     }
 
     /// `/files/debug`: what is attached.
-    pub(crate) fn debug(&self, _: Option<&str>, shape: &Shape) -> Result<Response, Error> {
+    pub(crate) fn handle_debug(
+        &self,
+        _: Option<&str>,
+        shape: &ResponseOptions,
+    ) -> Result<Response, FilesError> {
         let attached = self.attached();
-        let pairs = attached.iter().map(|(path, real)| {
-            let real = real.to_string_lossy().into_owned();
-            (path.clone(), Value::from(real))
+        let pairs = attached.iter().map(|(path, real_path)| {
+            let real_path = real_path.to_string_lossy().into_owned();
+            (path.clone(), Value::from(real_path))
         });
         Ok(shape.json(Value::Object(pairs.collect()).to_string()))
     }
 
     /// `/files/browse`: what is in a folder.
-    pub(crate) fn browse(&self, query: Option<&str>, shape: &Shape) -> Result<Response, Error> {
-        let infos = self.list(&path_of(query)?)?;
+    pub(crate) fn handle_browse(
+        &self,
+        query: Option<&str>,
+        shape: &ResponseOptions,
+    ) -> Result<Response, FilesError> {
+        let infos = self.list(&path_parameter(query)?)?;
         let entries = infos.iter().map(|info| {
             let seconds = info.mtime.as_ref().map_or(0, |it| it.nanoseconds) as f64 / 1e9;
             json!({
                 "gid": info.gid(),
-                "mode": mode(info.mode()),
+                "mode": format_mode(info.mode()),
                 "mtime": seconds,
                 "nlink": info.nlink(),
                 "path": info.path,
@@ -272,48 +290,60 @@ impl Files {
     }
 
     /// `/files/read`: a part of a file as text.
-    pub(crate) fn read_text(&self, query: Option<&str>, shape: &Shape) -> Result<Response, Error> {
-        let path = path_of(query)?;
-        let number = |name: &str| -> Result<Option<u64>, Error> {
-            let Some(text) = routing::parameter(query, name) else {
+    pub(crate) fn handle_read(
+        &self,
+        query: Option<&str>,
+        shape: &ResponseOptions,
+    ) -> Result<Response, FilesError> {
+        let path = path_parameter(query)?;
+        let number = |name: &str| -> Result<Option<u64>, FilesError> {
+            let Some(text) = routing::query_param(query, name) else {
                 return Ok(None);
             };
             match text.parse::<i64>() {
                 Ok(-1) => Ok(None),
                 Ok(number) if number >= 0 => Ok(u64::try_from(number).ok()),
-                _ => Err(Error::BadRequest(format!(
+                _ => Err(FilesError::BadRequest(format!(
                     "{name} is {text:?}: expected a number, -1 or more"
                 ))),
             }
         };
         let (offset, length) = (number("offset")?, number("length")?);
         let Some(offset) = offset else {
-            let part = self.read(&path, 0, 0)?;
-            return Ok(shape.json(json!({"offset": part.size, "data": ""}).to_string()));
+            let chunk = self.read(&path, 0, 0)?;
+            return Ok(shape.json(json!({"offset": chunk.size, "data": ""}).to_string()));
         };
-        let part = self.read(&path, offset, length.unwrap_or(MAX_READ).min(MAX_READ))?;
-        let data = String::from_utf8_lossy(&part.data);
+        let chunk = self.read(
+            &path,
+            offset,
+            length.unwrap_or(MAX_READ_BYTES).min(MAX_READ_BYTES),
+        )?;
+        let data = String::from_utf8_lossy(&chunk.data);
         Ok(shape.json(json!({"offset": offset, "data": data}).to_string()))
     }
 
     /// `/files/download`: a file as it is.
-    pub(crate) fn download(&self, query: Option<&str>, shape: &Shape) -> Result<Response, Error> {
-        let path = path_of(query)?;
+    pub(crate) fn handle_download(
+        &self,
+        query: Option<&str>,
+        shape: &ResponseOptions,
+    ) -> Result<Response, FilesError> {
+        let path = path_parameter(query)?;
         let (file, length) = self.open(&path)?;
         let name = path.rsplit('/').next().unwrap_or_default();
-        let kind = mime_guess::from_path(name).first_or_octet_stream();
+        let content_type = mime_guess::from_path(name).first_or_octet_stream();
         // A file that grows meanwhile is cut where its announced length ends.
-        let body = match shape.head {
+        let body = match shape.is_head {
             true => Body::empty(),
-            false => Body::from_stream(chunks(file, length)),
+            false => Body::from_stream(stream_file(file, length)),
         };
         let mut response = Response::new(body);
         let headers = response.headers_mut();
         headers.insert(header::CONTENT_LENGTH, HeaderValue::from(length));
-        if let Ok(kind) = HeaderValue::from_str(kind.as_ref()) {
-            headers.insert(header::CONTENT_TYPE, kind);
+        if let Ok(content_type) = HeaderValue::from_str(content_type.as_ref()) {
+            headers.insert(header::CONTENT_TYPE, content_type);
         }
-        let safe: String = name
+        let safe_name: String = name
             .chars()
             .map(|it| {
                 if it.is_ascii_graphic() && it != '"' && it != ';' {
@@ -323,7 +353,7 @@ impl Files {
                 }
             })
             .collect();
-        if let Ok(value) = HeaderValue::from_str(&format!("attachment; filename={safe}")) {
+        if let Ok(value) = HeaderValue::from_str(&format!("attachment; filename={safe_name}")) {
             headers.insert(header::CONTENT_DISPOSITION, value);
         }
         Ok(response)
@@ -331,20 +361,20 @@ impl Files {
 }
 
 /// The file in pieces, read where blocking is allowed, one ahead of the reader at most.
-fn chunks(
+fn stream_file(
     file: fs::File,
     length: u64,
 ) -> impl futures_util::Stream<Item = io::Result<Bytes>> + Send + 'static {
     /// Bytes of a piece.
-    const PIECE: u64 = 256 << 10;
-    futures_util::stream::try_unfold((file, length), |(file, left)| async move {
-        if left == 0 {
+    const CHUNK_SIZE: u64 = 256 << 10;
+    futures_util::stream::try_unfold((file, length), |(file, remaining)| async move {
+        if remaining == 0 {
             return Ok(None);
         }
-        let piece = left.min(PIECE);
+        let chunk_size = remaining.min(CHUNK_SIZE);
         let read = tokio::task::spawn_blocking(move || {
-            let mut data = Vec::with_capacity(usize::try_from(piece).unwrap_or(0));
-            let read = (&file).take(piece).read_to_end(&mut data);
+            let mut data = Vec::with_capacity(usize::try_from(chunk_size).unwrap_or(0));
+            let read = (&file).take(chunk_size).read_to_end(&mut data);
             read.map(|_| (file, data))
         });
         let (file, data) = read.await.map_err(io::Error::other)??;
@@ -354,23 +384,23 @@ fn chunks(
                 "the file was cut",
             ));
         }
-        let left = left - data.len() as u64;
-        Ok(Some((Bytes::from(data), (file, left))))
+        let remaining = remaining - data.len() as u64;
+        Ok(Some((Bytes::from(data), (file, remaining))))
     })
 }
 
-fn path_of(query: Option<&str>) -> Result<String, Error> {
-    routing::parameter(query, "path")
+fn path_parameter(query: Option<&str>) -> Result<String, FilesError> {
+    routing::query_param(query, "path")
         .filter(|it| !it.is_empty())
-        .ok_or_else(|| Error::BadRequest("expecting 'path=value' in the query".to_owned()))
+        .ok_or_else(|| FilesError::BadRequest("expecting 'path=value' in the query".to_owned()))
 }
 
 /// Without slashes at the end.
-fn trimmed(path: &str) -> String {
+fn trim_trailing_slashes(path: &str) -> String {
     path.trim_end_matches('/').to_owned()
 }
 
-fn info(path: String, stat: &Stat, names: &Names) -> v1::FileInfo {
+fn file_info(path: String, stat: &Stat, names: &UserDatabase) -> v1::FileInfo {
     v1::FileInfo {
         path,
         nlink: i32::try_from(stat.st_nlink).ok(),
@@ -379,13 +409,13 @@ fn info(path: String, stat: &Stat, names: &Names) -> v1::FileInfo {
             nanoseconds: stat.st_mtime.saturating_mul(1_000_000_000),
         }),
         mode: Some(stat.st_mode),
-        uid: Some(names.user(stat.st_uid)),
-        gid: Some(names.group(stat.st_gid)),
+        uid: Some(names.user_name(stat.st_uid)),
+        gid: Some(names.group_name(stat.st_gid)),
     }
 }
 
 /// As `ls` shows it: `drwxr-xr-x`.
-fn mode(mode: u32) -> String {
+fn format_mode(mode: u32) -> String {
     let kind = match mode & 0o170_000 {
         0o040_000 => 'd',
         0o120_000 => 'l',
@@ -406,13 +436,13 @@ fn mode(mode: u32) -> String {
 }
 
 /// Names of users and groups by number, of the system's files.
-pub(crate) struct Names {
+pub(crate) struct UserDatabase {
     users: BTreeMap<u32, String>,
     groups: BTreeMap<u32, String>,
 }
 
-impl Names {
-    pub(crate) fn read() -> Names {
+impl UserDatabase {
+    pub(crate) fn load() -> UserDatabase {
         let read = |path: &str| {
             let text = fs::read_to_string(path).unwrap_or_default();
             let mut names = BTreeMap::new();
@@ -426,20 +456,20 @@ impl Names {
             }
             names
         };
-        Names {
+        UserDatabase {
             users: read("/etc/passwd"),
             groups: read("/etc/group"),
         }
     }
 
-    pub(crate) fn user(&self, id: u32) -> String {
+    pub(crate) fn user_name(&self, id: u32) -> String {
         self.users
             .get(&id)
             .cloned()
             .unwrap_or_else(|| id.to_string())
     }
 
-    fn group(&self, id: u32) -> String {
+    fn group_name(&self, id: u32) -> String {
         self.groups
             .get(&id)
             .cloned()
@@ -451,64 +481,61 @@ impl Names {
 mod tests {
     use super::*;
 
-    fn tree() -> (tempfile::TempDir, Files) {
-        let folder = tempfile::tempdir().unwrap();
-        let inside = folder.path().join("inside");
+    fn test_tree() -> (tempfile::TempDir, AttachedFiles) {
+        let dir = tempfile::tempdir().unwrap();
+        let inside = dir.path().join("inside");
         fs::create_dir(&inside).unwrap();
         fs::write(inside.join("file"), b"hello\xffworld").unwrap();
-        fs::write(folder.path().join("secret"), "secret").unwrap();
-        std::os::unix::fs::symlink(folder.path().join("secret"), inside.join("out")).unwrap();
+        fs::write(dir.path().join("secret"), "secret").unwrap();
+        std::os::unix::fs::symlink(dir.path().join("secret"), inside.join("out")).unwrap();
         std::os::unix::fs::symlink("file", inside.join("link")).unwrap();
-        let files = Files::new();
+        let files = AttachedFiles::new();
         files.attach("/v/1", &inside);
-        (folder, files)
+        (dir, files)
     }
 
     #[test]
-    fn nothing_outside_can_be_read() {
-        let (_folder, files) = tree();
+    fn paths_outside_attached_directory_are_unreadable() {
+        let (_dir, files) = test_tree();
         assert_eq!(files.read("/v/1/file", 0, 99).unwrap().data.len(), 11);
         assert_eq!(files.read("/v/1/link", 6, 2).unwrap().data, "wo");
         for path in ["/v/1/out", "/v/1/../secret", "/v/1/x/../../secret"] {
             assert!(
-                matches!(files.read(path, 0, 9), Err(Error::BadRequest(_))),
+                matches!(files.read(path, 0, 9), Err(FilesError::BadRequest(_))),
                 "{path}"
             );
         }
         for path in ["/v/1/none", "/v/12/file", "/v", "/", "/v/1/file/x"] {
             assert!(
-                matches!(files.read(path, 0, 9), Err(Error::NotFound(_))),
+                matches!(files.read(path, 0, 9), Err(FilesError::NotFound(_))),
                 "{path}"
             );
         }
         files.detach("/v/1/");
         assert!(matches!(
             files.read("/v/1/file", 0, 9),
-            Err(Error::NotFound(_))
+            Err(FilesError::NotFound(_))
         ));
     }
 
     #[test]
-    fn what_is_below_is_taken_away_and_neighbours_stay() {
-        let files = Files::new();
+    fn detach_below_removes_only_descendants() {
+        let files = AttachedFiles::new();
         for path in ["/a", "/a.b", "/a/b", "/a/b/c", "/a0", "/ab/c"] {
             files.attach(path, "/real");
         }
         files.detach_below("/a/");
-        let left: Vec<String> = files.attached().into_keys().collect();
-        assert_eq!(left, ["/a", "/a.b", "/a0", "/ab/c"]);
+        let remaining: Vec<String> = files.attached().into_keys().collect();
+        assert_eq!(remaining, ["/a", "/a.b", "/a0", "/ab/c"]);
     }
 
     /// A part of the path becomes a link while it is read.
     #[test]
-    fn what_is_swapped_for_a_link_is_not_read() {
+    fn symlink_swap_race_cannot_escape() {
         use rustix::fs::{CWD, RenameFlags, renameat_with};
         use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-        let (folder, files) = tree();
-        let (part, link) = (
-            folder.path().join("inside/d"),
-            folder.path().join("inside/l"),
-        );
+        let (dir, files) = test_tree();
+        let (part, link) = (dir.path().join("inside/d"), dir.path().join("inside/l"));
         fs::create_dir(&part).unwrap();
         fs::write(part.join("secret"), "own").unwrap();
         std::os::unix::fs::symlink("..", &link).unwrap();
@@ -519,48 +546,53 @@ mod tests {
                     renameat_with(CWD, &part, CWD, &link, RenameFlags::EXCHANGE).unwrap();
                 }
             });
-            let mut seen = [0; 2];
-            while seen.iter().any(|it| *it < 300) && seen[0] + seen[1] < 1_000_000 {
+            let mut outcomes = [0; 2];
+            while outcomes.iter().any(|it| *it < 300) && outcomes[0] + outcomes[1] < 1_000_000 {
                 let read = files.read("/v/1/d/secret", 0, 9);
-                seen[usize::from(read.is_ok())] += 1;
+                outcomes[usize::from(read.is_ok())] += 1;
                 if let Ok(part) = read {
                     assert_eq!(part.data, "own");
                 }
             }
             done.store(true, Relaxed);
-            assert!(seen.iter().all(|it| *it >= 300), "{seen:?}: no race");
+            assert!(
+                outcomes.iter().all(|it| *it >= 300),
+                "{outcomes:?}: no race"
+            );
         });
     }
 
     #[test]
-    fn statuses_are_those_of_mesos() {
-        let (_folder, files) = tree();
-        type Serve = fn(&Files, Option<&str>, &Shape) -> Result<Response, Error>;
-        let cases: [(Serve, &str, u16); 11] = [
-            (Files::browse, "path=/v/1", 200),
-            (Files::browse, "path=/", 404),
-            (Files::browse, "", 400),
-            (Files::read_text, "path=/v/1/file", 200),
-            (Files::read_text, "path=/v/1/file&offset=-1", 200),
-            (Files::read_text, "path=/v/1/file&offset=-2", 400),
-            (Files::read_text, "path=/v/1/file&offset=x", 400),
-            (Files::read_text, "path=/v/1&offset=0", 400),
-            (Files::download, "path=/v/1", 400),
-            (Files::download, "path=/v/1/file", 200),
-            (Files::debug, "", 200),
+    fn status_codes_match_mesos() {
+        let (_dir, files) = test_tree();
+        type FilesHandler =
+            fn(&AttachedFiles, Option<&str>, &ResponseOptions) -> Result<Response, FilesError>;
+        let cases: [(FilesHandler, &str, u16); 11] = [
+            (AttachedFiles::handle_browse, "path=/v/1", 200),
+            (AttachedFiles::handle_browse, "path=/", 404),
+            (AttachedFiles::handle_browse, "", 400),
+            (AttachedFiles::handle_read, "path=/v/1/file", 200),
+            (AttachedFiles::handle_read, "path=/v/1/file&offset=-1", 200),
+            (AttachedFiles::handle_read, "path=/v/1/file&offset=-2", 400),
+            (AttachedFiles::handle_read, "path=/v/1/file&offset=x", 400),
+            (AttachedFiles::handle_read, "path=/v/1&offset=0", 400),
+            (AttachedFiles::handle_download, "path=/v/1", 400),
+            (AttachedFiles::handle_download, "path=/v/1/file", 200),
+            (AttachedFiles::handle_debug, "", 200),
         ];
-        for (serve, query, expected) in cases {
-            let answer = serve(&files, Some(query), &Shape::default());
-            let status = answer.map_or_else(|it| it.status(), |it| it.status());
+        for (handler, query, expected) in cases {
+            let response = handler(&files, Some(query), &ResponseOptions::default());
+            let status = response.map_or_else(|it| it.status(), |it| it.status());
             assert_eq!(status, expected, "{query}");
         }
     }
 
     #[tokio::test]
-    async fn bytes_that_are_no_text_are_replaced() {
-        let (_folder, files) = tree();
-        let answer = files.read_text(Some("path=/v/1/file&offset=0"), &Shape::default());
-        let body = axum::body::to_bytes(answer.unwrap().into_body(), 1 << 20)
+    async fn invalid_utf8_is_replaced() {
+        let (_dir, files) = test_tree();
+        let response =
+            files.handle_read(Some("path=/v/1/file&offset=0"), &ResponseOptions::default());
+        let body = axum::body::to_bytes(response.unwrap().into_body(), 1 << 20)
             .await
             .unwrap();
         let value: Value = serde_json::from_slice(&body).unwrap();
@@ -568,8 +600,8 @@ mod tests {
     }
 
     #[test]
-    fn modes() {
-        assert_eq!(mode(0o100_644), "-rw-r--r--");
-        assert_eq!(mode(0o040_755), "drwxr-xr-x");
+    fn formats_modes_like_ls() {
+        assert_eq!(format_mode(0o100_644), "-rw-r--r--");
+        assert_eq!(format_mode(0o040_755), "drwxr-xr-x");
     }
 }

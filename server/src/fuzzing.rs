@@ -1,21 +1,21 @@
 //! What the fuzz targets and the tests of their corpora do with an input. Not part of the interface.
 
-use crate::{grpc_framing, grpc_limits::Message, chunking::Pieces};
+use crate::{chunking::ChunkAssembler, grpc_framing, grpc_limits::MessageProgress};
 use axum::body::Body;
 use bytes::Bytes;
 use futures_util::{FutureExt, stream};
 use std::convert::Infallible;
 use tepui_proto::tepui::agent::v1::{AgentMessage, agent_message::Kind};
 
-pub use crate::zookeeper::answer as zookeeper;
+pub use crate::zookeeper::fuzz_response as zookeeper;
 
 /// Frames of an agent's link: a message, or pieces of one.
 pub fn frames(data: &[u8]) {
-    let mut pieces = Pieces::default();
+    let mut reassembler = ChunkAssembler::default();
     let mut rest = data;
     while let Ok(message) = <AgentMessage as prost::Message>::decode_length_delimited(&mut rest) {
         if let Some(Kind::Piece(piece)) = &message.kind
-            && pieces.add(piece).is_err()
+            && reassembler.add(piece).is_err()
         {
             return;
         }
@@ -31,23 +31,35 @@ pub fn grpc(data: &[u8]) {
     let Some((size, bytes)) = data.split_first() else {
         return;
     };
-    let pieces = |size: usize| {
-        let mut message = Message::default();
-        let ended = bytes.chunks(size).filter(|it| message.take(it)).count();
+    let feed_in_chunks = |size: usize| {
+        let mut message = MessageProgress::default();
+        let ended = bytes.chunks(size).filter(|it| message.advance(it)).count();
         (ended, message)
     };
-    let (ended, last) = pieces(usize::from(*size) + 1);
-    let (each, alone) = pieces(1);
-    assert!(ended <= each, "{ended} of {each} messages");
-    assert_eq!(last.progress(), alone.progress());
-    assert_eq!(read(bytes, usize::from(*size) + 1), read(bytes, 1));
+    let (ended, last) = feed_in_chunks(usize::from(*size) + 1);
+    let (ended_bytewise, last_bytewise) = feed_in_chunks(1);
+    assert!(
+        ended <= ended_bytewise,
+        "{ended} of {ended_bytewise} messages"
+    );
+    assert_eq!(last.progress(), last_bytewise.progress());
+    assert_eq!(
+        read_messages(bytes, usize::from(*size) + 1),
+        read_messages(bytes, 1)
+    );
 }
 
 /// The messages of a body that comes in pieces of this size, and why there are no more.
-fn read(bytes: &[u8], size: usize) -> (Vec<Vec<u8>>, Option<grpc_framing::Error>) {
-    let pieces: Vec<_> = bytes.chunks(size).map(Bytes::copy_from_slice).collect();
-    let pieces = stream::iter(pieces.into_iter().map(Ok::<_, Infallible>));
-    let mut reader = grpc_framing::Reader::new(Body::from_stream(pieces), 1 << 16);
+fn read_messages(
+    bytes: &[u8],
+    chunk_size: usize,
+) -> (Vec<Vec<u8>>, Option<grpc_framing::FramingError>) {
+    let chunks: Vec<_> = bytes
+        .chunks(chunk_size)
+        .map(Bytes::copy_from_slice)
+        .collect();
+    let chunks = stream::iter(chunks.into_iter().map(Ok::<_, Infallible>));
+    let mut reader = grpc_framing::MessageReader::new(Body::from_stream(chunks), 1 << 16);
     let mut messages = Vec::new();
     loop {
         let next = reader.next(<[u8]>::to_vec).now_or_never();
@@ -59,7 +71,7 @@ fn read(bytes: &[u8], size: usize) -> (Vec<Vec<u8>>, Option<grpc_framing::Error>
 }
 
 #[test]
-fn corpora() {
+fn replays_corpora() {
     tepui_proto::fuzzing::replay("zookeeper", zookeeper);
     tepui_proto::fuzzing::replay("frames", frames);
     tepui_proto::fuzzing::replay("grpc", grpc);

@@ -6,7 +6,7 @@
 //!
 //! On the wire nothing differs (gRPC over HTTP/2, "Length-Prefixed-Message").
 
-use crate::grpc_limits::HEAD;
+use crate::grpc_limits::PREFIX_LEN;
 use axum::body::Body;
 use bytes::{Buf, Bytes};
 use futures_util::{Stream, StreamExt, stream};
@@ -17,39 +17,39 @@ use std::convert::Infallible;
 
 /// Why a stream cannot be read on. It would be the same if it were sent again.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Error {
+pub enum FramingError {
     /// Nobody has offered that.
     #[error("a message is compressed; expected none that is")]
     Compressed,
     /// Told by its head, before any of it is kept.
-    #[error("a message has {length} bytes; expected at most {most}")]
+    #[error("a message has {length} bytes; expected at most {limit}")]
     TooLong {
         /// As announced.
         length: usize,
         /// What the reader takes.
-        most: usize,
+        limit: usize,
     },
 }
 
 /// The messages of a request.
 #[derive(Debug)]
-pub struct Reader {
+pub struct MessageReader {
     body: Body,
-    most: usize,
+    max_len: usize,
     /// What has come and was not looked at.
-    piece: Bytes,
+    chunk: Bytes,
     /// A message that began in an earlier piece, with its head.
-    begun: Vec<u8>,
+    partial: Vec<u8>,
 }
 
-impl Reader {
+impl MessageReader {
     /// For messages of at most so many bytes.
-    pub fn new(body: Body, most: usize) -> Reader {
-        Reader {
+    pub fn new(body: Body, most: usize) -> MessageReader {
+        MessageReader {
             body,
-            most,
-            piece: Bytes::new(),
-            begun: Vec::new(),
+            max_len: most,
+            chunk: Bytes::new(),
+            partial: Vec::new(),
         }
     }
 
@@ -58,29 +58,35 @@ impl Reader {
     ///
     /// # Errors
     /// See [`Error`].
-    pub async fn next<T>(&mut self, read: impl FnOnce(&[u8]) -> T) -> Result<Option<T>, Error> {
+    pub async fn next<T>(
+        &mut self,
+        decode: impl FnOnce(&[u8]) -> T,
+    ) -> Result<Option<T>, FramingError> {
         loop {
-            if self.begun.is_empty()
-                && let Some(end) = self.end_of(&self.piece)?
-                && let Some(message) = self.piece.get(HEAD..end)
+            if self.partial.is_empty()
+                && let Some(end) = self.message_end(&self.chunk)?
+                && let Some(message) = self.chunk.get(PREFIX_LEN..end)
             {
-                let message = read(message);
-                self.pass(end);
+                let message = decode(message);
+                self.consume(end);
                 return Ok(Some(message));
             }
-            while !self.piece.is_empty() {
-                let wanted = self.end_of(&self.begun)?.unwrap_or(HEAD) - self.begun.len();
-                let taken = wanted.min(self.piece.len());
-                self.begun.extend_from_slice(&self.piece[..taken]);
-                self.pass(taken);
-                if self.end_of(&self.begun)? == Some(self.begun.len()) {
-                    return Ok(Some(read(&std::mem::take(&mut self.begun)[HEAD..])));
+            while !self.chunk.is_empty() {
+                let missing_len =
+                    self.message_end(&self.partial)?.unwrap_or(PREFIX_LEN) - self.partial.len();
+                let copied = missing_len.min(self.chunk.len());
+                self.partial.extend_from_slice(&self.chunk[..copied]);
+                self.consume(copied);
+                if self.message_end(&self.partial)? == Some(self.partial.len()) {
+                    return Ok(Some(decode(
+                        &std::mem::take(&mut self.partial)[PREFIX_LEN..],
+                    )));
                 }
             }
             let Some(Ok(frame)) = self.body.frame().await else {
                 return Ok(None);
             };
-            self.piece = frame.into_data().unwrap_or_default();
+            self.chunk = frame.into_data().unwrap_or_default();
         }
     }
 
@@ -88,12 +94,12 @@ impl Reader {
     ///
     /// # Errors
     /// See [`Error`].
-    pub async fn next_with_content<T>(
+    pub async fn next_non_empty<T>(
         &mut self,
-        read: impl Fn(&[u8]) -> T,
-    ) -> Result<Option<T>, Error> {
+        decode: impl Fn(&[u8]) -> T,
+    ) -> Result<Option<T>, FramingError> {
         loop {
-            match self.next(|it| (!it.is_empty()).then(|| read(it))).await? {
+            match self.next(|it| (!it.is_empty()).then(|| decode(it))).await? {
                 Some(None) => {}
                 message => return Ok(message.flatten()),
             }
@@ -101,31 +107,34 @@ impl Reader {
     }
 
     /// Where the message ends that these bytes begin with, once its head is there.
-    fn end_of(&self, bytes: &[u8]) -> Result<Option<usize>, Error> {
-        let Some([is_compressed, length @ ..]) = bytes.first_chunk::<HEAD>() else {
+    fn message_end(&self, bytes: &[u8]) -> Result<Option<usize>, FramingError> {
+        let Some([is_compressed, length @ ..]) = bytes.first_chunk::<PREFIX_LEN>() else {
             return Ok(None);
         };
-        let (length, most) = (u32::from_be_bytes(*length) as usize, self.most);
+        let (length, max_len) = (u32::from_be_bytes(*length) as usize, self.max_len);
         match is_compressed {
-            0 if length <= most => Ok(Some(HEAD + length)),
-            0 => Err(Error::TooLong { length, most }),
-            _ => Err(Error::Compressed),
+            0 if length <= max_len => Ok(Some(PREFIX_LEN + length)),
+            0 => Err(FramingError::TooLong {
+                length,
+                limit: max_len,
+            }),
+            _ => Err(FramingError::Compressed),
         }
     }
 
-    fn pass(&mut self, bytes: usize) {
-        self.piece.advance(bytes);
-        if self.piece.is_empty() {
+    fn consume(&mut self, bytes: usize) {
+        self.chunk.advance(bytes);
+        if self.chunk.is_empty() {
             // Even an empty one keeps the buffer of its connection.
-            self.piece = Bytes::new();
+            self.chunk = Bytes::new();
         }
     }
 }
 
 /// Appends a message to those that leave together.
-pub fn put(message: &impl prost::Message, batch: &mut Vec<u8>) {
+pub fn append_message(message: &impl prost::Message, batch: &mut Vec<u8>) {
     let length = message.encoded_len();
-    batch.reserve(HEAD + length);
+    batch.reserve(PREFIX_LEN + length);
     batch.push(0);
     // Nothing that is kept in memory as one message comes near 4 GiB.
     batch.extend_from_slice(&(length as u32).to_be_bytes());
@@ -133,7 +142,7 @@ pub fn put(message: &impl prost::Message, batch: &mut Vec<u8>) {
 }
 
 /// An answer of batches that [`put`] has made, which ends well when they end.
-pub fn answer(batches: impl Stream<Item = Vec<u8>> + Send + 'static) -> Response<Body> {
+pub fn streaming_response(batches: impl Stream<Item = Vec<u8>> + Send + 'static) -> Response<Body> {
     let end = stream::once(async {
         let mut trailers = HeaderMap::new();
         trailers.insert("grpc-status", HeaderValue::from_static("0"));
@@ -141,8 +150,10 @@ pub fn answer(batches: impl Stream<Item = Vec<u8>> + Send + 'static) -> Response
     });
     let frames = batches.map(|it| Frame::data(Bytes::from(it))).chain(end);
     let mut response = Response::new(Body::new(StreamBody::new(frames.map(Ok::<_, Infallible>))));
-    let kind = HeaderValue::from_static("application/grpc");
-    response.headers_mut().insert(header::CONTENT_TYPE, kind);
+    let content_type = HeaderValue::from_static("application/grpc");
+    response
+        .headers_mut()
+        .insert(header::CONTENT_TYPE, content_type);
     response
 }
 
@@ -151,61 +162,80 @@ mod tests {
     use super::*;
     use prost::Message as _;
 
-    fn reader(sent: &[u8], piece: usize, most: usize) -> Reader {
-        let pieces: Vec<_> = sent.chunks(piece).map(Bytes::copy_from_slice).collect();
-        let pieces = stream::iter(pieces).map(Ok::<_, Infallible>);
-        Reader::new(Body::from_stream(pieces), most)
+    fn chunked_reader(encoded: &[u8], chunk_size: usize, max_len: usize) -> MessageReader {
+        let chunks: Vec<_> = encoded
+            .chunks(chunk_size)
+            .map(Bytes::copy_from_slice)
+            .collect();
+        let chunks = stream::iter(chunks).map(Ok::<_, Infallible>);
+        MessageReader::new(Body::from_stream(chunks), max_len)
     }
 
-    async fn next(reader: &mut Reader) -> Result<Option<String>, Error> {
+    async fn next_string(reader: &mut MessageReader) -> Result<Option<String>, FramingError> {
         reader.next(|it| String::decode(it).expect("a text")).await
     }
 
-    fn batch(texts: &[String]) -> Vec<u8> {
+    fn batch(strings: &[String]) -> Vec<u8> {
         let mut batch = Vec::new();
-        texts.iter().for_each(|it| put(it, &mut batch));
+        strings.iter().for_each(|it| append_message(it, &mut batch));
         batch
     }
 
     #[tokio::test]
-    async fn messages_are_the_same_wherever_the_body_is_cut() {
-        let texts = ["", "a", "", &"x".repeat(300), "bc", ""].map(str::to_owned);
-        let sent = batch(&texts);
-        for piece in 1..=sent.len() {
-            let mut reader = reader(&sent, piece, 1000);
-            for text in &texts {
-                assert_eq!(next(&mut reader).await, Ok(Some(text.clone())), "{piece}");
-                assert_eq!(reader.begun.capacity(), 0, "room is kept");
+    async fn decoding_is_independent_of_chunk_boundaries() {
+        let strings = ["", "a", "", &"x".repeat(300), "bc", ""].map(str::to_owned);
+        let encoded = batch(&strings);
+        for chunk_size in 1..=encoded.len() {
+            let mut reader = chunked_reader(&encoded, chunk_size, 1000);
+            for text in &strings {
+                assert_eq!(
+                    next_string(&mut reader).await,
+                    Ok(Some(text.clone())),
+                    "{chunk_size}"
+                );
+                assert_eq!(reader.partial.capacity(), 0, "room is kept");
             }
-            assert_eq!(next(&mut reader).await, Ok(None));
+            assert_eq!(next_string(&mut reader).await, Ok(None));
         }
     }
 
     #[tokio::test]
-    async fn what_is_cut_off_is_no_message() {
-        let sent = batch(&["whole".to_owned(), "cut".to_owned()]);
+    async fn truncated_message_is_discarded() {
+        let encoded = batch(&["whole".to_owned(), "cut".to_owned()]);
         for missing in 1..10 {
-            let mut reader = reader(&sent[..sent.len() - missing], 7, 1000);
-            assert_eq!(next(&mut reader).await, Ok(Some("whole".to_owned())));
-            assert_eq!(next(&mut reader).await, Ok(None));
+            let mut reader = chunked_reader(&encoded[..encoded.len() - missing], 7, 1000);
+            assert_eq!(next_string(&mut reader).await, Ok(Some("whole".to_owned())));
+            assert_eq!(next_string(&mut reader).await, Ok(None));
         }
     }
 
     #[tokio::test]
-    async fn heads_are_enough_for_a_refusal() {
-        for piece in [1, 5] {
-            let (length, most) = (u32::MAX as usize, 1000);
-            let long = next(&mut reader(&[0, 255, 255, 255, 255], piece, most)).await;
-            assert_eq!(long, Err(Error::TooLong { length, most }));
-            let compressed = next(&mut reader(&[1, 0, 0, 0, 0], piece, most)).await;
-            assert_eq!(compressed, Err(Error::Compressed));
+    async fn invalid_message_is_rejected_from_its_prefix() {
+        for chunk_size in [1, 5] {
+            let (length, max_len) = (u32::MAX as usize, 1000);
+            let long = next_string(&mut chunked_reader(
+                &[0, 255, 255, 255, 255],
+                chunk_size,
+                max_len,
+            ))
+            .await;
+            assert_eq!(
+                long,
+                Err(FramingError::TooLong {
+                    length,
+                    limit: max_len
+                })
+            );
+            let compressed =
+                next_string(&mut chunked_reader(&[1, 0, 0, 0, 0], chunk_size, max_len)).await;
+            assert_eq!(compressed, Err(FramingError::Compressed));
         }
     }
 
     #[tokio::test]
-    async fn an_answer_ends_with_its_status() {
+    async fn response_ends_with_grpc_status_trailer() {
         let batches = [batch(&["a".to_owned()]), batch(&["b".to_owned()])];
-        let body = answer(stream::iter(batches.clone())).into_body();
+        let body = streaming_response(stream::iter(batches.clone())).into_body();
         let body = body.collect().await.expect("a body");
         assert_eq!(body.trailers().expect("trailers")["grpc-status"], "0");
         assert_eq!(body.to_bytes(), batches.concat());

@@ -5,8 +5,8 @@
 //! messages a stream may rest for as long as it likes.
 
 use crate::{
-    body::{LARGE, PATIENCE},
-    body_budget::Place,
+    body::{BODY_READ_TIMEOUT, LARGE_BODY_BUDGET},
+    body_budget::BodyReservation,
 };
 use axum::body::Body;
 use bytes::Bytes;
@@ -17,94 +17,94 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
 /// Bytes of a message that are read however many there are.
-const SMALL: usize = 64 << 10;
+const UNBUDGETED_BYTES: usize = 64 << 10;
 /// Before each message: whether it is compressed, and its length.
-pub(crate) const HEAD: usize = 5;
+pub(crate) const PREFIX_LEN: usize = 5;
 
 /// Why a stream ends.
 #[derive(Debug, thiserror::Error)]
-enum Refused {
+enum GrpcReadError {
     #[error("a message comes too slowly")]
     TooSlow,
     #[error(transparent)]
-    Broken(#[from] axum::Error),
+    Body(#[from] axum::Error),
 }
 
 /// The same body, within these bounds.
-pub(crate) fn bounded(body: Body) -> Body {
-    within(body, PATIENCE)
+pub(crate) fn limit_messages(body: Body) -> Body {
+    limit_messages_with_timeout(body, BODY_READ_TIMEOUT)
 }
 
-fn within(body: Body, patience: Duration) -> Body {
-    let reader = Reader {
+fn limit_messages_with_timeout(body: Body, timeout: Duration) -> Body {
+    let reader = LimitedReader {
         body,
-        patience,
-        message: Message::default(),
-        place: None,
+        timeout,
+        message: MessageProgress::default(),
+        reservation: None,
     };
     Body::from_stream(stream::unfold(reader, |mut reader| async move {
-        let next = reader.next().await.transpose()?;
+        let next = reader.next_chunk().await.transpose()?;
         Some((next, reader))
     }))
 }
 
-struct Reader {
+struct LimitedReader {
     body: Body,
     /// For the beginning of a message, and then for its rest.
-    patience: Duration,
-    message: Message,
+    timeout: Duration,
+    message: MessageProgress,
     /// Of a long message, until something is asked for behind it: by then it has been made sense of.
-    place: Option<Place>,
+    reservation: Option<BodyReservation>,
 }
 
 /// How far the current message has come.
 #[derive(Debug, Default)]
-pub(crate) struct Message {
-    head: [u8; HEAD],
+pub(crate) struct MessageProgress {
+    prefix: [u8; PREFIX_LEN],
     /// Bytes of the head that have come.
-    of_head: usize,
-    announced: usize,
+    prefix_received: usize,
+    declared_len: usize,
     received: usize,
-    begun: Option<Instant>,
+    started_at: Option<Instant>,
 }
 
-impl Message {
+impl MessageProgress {
     /// Takes note of what has come; whether a message has ended in it.
-    pub(crate) fn take(&mut self, mut bytes: &[u8]) -> bool {
-        let mut ended = false;
+    pub(crate) fn advance(&mut self, mut bytes: &[u8]) -> bool {
+        let mut message_ended = false;
         while !bytes.is_empty() {
-            self.begun.get_or_insert_with(Instant::now);
-            let missing = (HEAD - self.of_head).min(bytes.len());
-            let (head, rest) = bytes.split_at(missing);
-            self.head[self.of_head..][..missing].copy_from_slice(head);
-            self.of_head += missing;
-            let [_, a, b, c, d] = self.head[..self.of_head] else {
+            self.started_at.get_or_insert_with(Instant::now);
+            let missing = (PREFIX_LEN - self.prefix_received).min(bytes.len());
+            let (prefix, rest) = bytes.split_at(missing);
+            self.prefix[self.prefix_received..][..missing].copy_from_slice(prefix);
+            self.prefix_received += missing;
+            let [_, a, b, c, d] = self.prefix[..self.prefix_received] else {
                 break;
             };
-            self.announced = u32::from_be_bytes([a, b, c, d]) as usize;
-            let content = (self.announced - self.received).min(rest.len());
-            self.received += content;
-            bytes = &rest[content..];
-            if self.received == self.announced {
-                *self = Message::default();
-                ended = true;
+            self.declared_len = u32::from_be_bytes([a, b, c, d]) as usize;
+            let payload_len = (self.declared_len - self.received).min(rest.len());
+            self.received += payload_len;
+            bytes = &rest[payload_len..];
+            if self.received == self.declared_len {
+                *self = MessageProgress::default();
+                message_ended = true;
             }
         }
-        ended
+        message_ended
     }
 }
 
-impl Message {
+impl MessageProgress {
     /// What of it has come: its head, and bytes behind that.
     pub(crate) fn progress(&self) -> (&[u8], usize) {
-        (&self.head[..self.of_head], self.received)
+        (&self.prefix[..self.prefix_received], self.received)
     }
 }
 
-impl Reader {
-    async fn next(&mut self) -> Result<Option<Bytes>, Refused> {
+impl LimitedReader {
+    async fn next_chunk(&mut self) -> Result<Option<Bytes>, GrpcReadError> {
         let bytes = loop {
-            let Some(frame) = self.frame().await? else {
+            let Some(frame) = self.next_frame().await? else {
                 return Ok(None);
             };
             // Trailers say nothing here.
@@ -112,39 +112,48 @@ impl Reader {
                 break bytes;
             }
         };
-        if self.message.take(&bytes) && self.message.begun.is_some() {
+        if self.message.advance(&bytes) && self.message.started_at.is_some() {
             // It was of the one before.
-            self.place = None;
+            self.reservation = None;
         }
-        if let Some(begun) = &mut self.message.begun
-            && self.place.is_none()
-            && self.message.received > SMALL
+        if let Some(started_at) = &mut self.message.started_at
+            && self.reservation.is_none()
+            && self.message.received > UNBUDGETED_BYTES
         {
-            let (received, announced) = (self.message.received, self.message.announced);
-            self.place = Some(LARGE.enter(received, announced, begun.elapsed()).await);
+            let (received, declared_len) = (self.message.received, self.message.declared_len);
+            self.reservation = Some(
+                LARGE_BODY_BUDGET
+                    .reserve(received, declared_len, started_at.elapsed())
+                    .await,
+            );
             // Its rest has as much time as its beginning.
-            *begun = Instant::now();
+            *started_at = Instant::now();
         }
         Ok(Some(bytes))
     }
 
-    async fn frame(&mut self) -> Result<Option<Result<Frame<Bytes>, axum::Error>>, Refused> {
-        let Some(begun) = self.message.begun else {
-            self.place = None;
+    async fn next_frame(
+        &mut self,
+    ) -> Result<Option<Result<Frame<Bytes>, axum::Error>>, GrpcReadError> {
+        let Some(started_at) = self.message.started_at else {
+            self.reservation = None;
             return Ok(self.body.frame().await);
         };
         let size = |it: &Option<Result<Frame<Bytes>, _>>| match it {
             Some(Ok(frame)) => frame.data_ref().map_or(0, Bytes::len),
             _ => 0,
         };
-        let coming = async {
-            match &self.place {
-                Some(place) => place.wait(self.body.frame(), size).await,
+        let read = async {
+            match &self.reservation {
+                Some(reservation) => reservation.track_read(self.body.frame(), size).await,
                 None => Ok(self.body.frame().await),
             }
         };
-        let came = timeout_at(begun + self.patience, coming).await;
-        came.ok().and_then(Result::ok).ok_or(Refused::TooSlow)
+        let result = timeout_at(started_at + self.timeout, read).await;
+        result
+            .ok()
+            .and_then(Result::ok)
+            .ok_or(GrpcReadError::TooSlow)
     }
 }
 
@@ -153,19 +162,22 @@ mod tests {
     use super::*;
     use futures_util::StreamExt as _;
 
-    const SHORT: Duration = Duration::from_millis(200);
+    const TEST_TIMEOUT: Duration = Duration::from_millis(200);
 
     fn message(length: u32) -> Vec<u8> {
-        let head = [&[0][..], &length.to_be_bytes()].concat();
-        [head, vec![b'x'; length as usize]].concat()
+        let prefix = [&[0][..], &length.to_be_bytes()].concat();
+        [prefix, vec![b'x'; length as usize]].concat()
     }
 
     /// What comes through of a body in pieces, of which there are never more.
-    async fn read(sent: &[u8], piece: usize) -> Result<usize, String> {
-        let pieces: Vec<_> = sent.chunks(piece).map(Bytes::copy_from_slice).collect();
-        let pieces = stream::iter(pieces).map(Ok::<_, std::convert::Infallible>);
-        let body = Body::from_stream(pieces.chain(stream::pending()));
-        let mut body = within(body, SHORT).into_data_stream();
+    async fn read_in_chunks(sent: &[u8], chunk_size: usize) -> Result<usize, String> {
+        let chunks: Vec<_> = sent
+            .chunks(chunk_size)
+            .map(Bytes::copy_from_slice)
+            .collect();
+        let chunks = stream::iter(chunks).map(Ok::<_, std::convert::Infallible>);
+        let body = Body::from_stream(chunks.chain(stream::pending()));
+        let mut body = limit_messages_with_timeout(body, TEST_TIMEOUT).into_data_stream();
         let mut length = 0;
         while length < sent.len() {
             let Some(Ok(bytes)) = body.next().await else {
@@ -173,21 +185,21 @@ mod tests {
             };
             length += bytes.len();
         }
-        let rests = tokio::time::timeout(3 * SHORT, body.next()).await;
-        match rests {
+        let idle_result = tokio::time::timeout(3 * TEST_TIMEOUT, body.next()).await;
+        match idle_result {
             Err(_) => Ok(length),
             Ok(end) => Err(format!("{end:?}")),
         }
     }
 
     #[tokio::test]
-    async fn streams_may_rest_between_messages_and_not_within() {
+    async fn stream_may_idle_between_messages_but_not_within_one() {
         let all = [message(0), message(3), message(200_000), message(7)].concat();
-        for piece in [1000, 4096, all.len()] {
-            assert_eq!(read(&all, piece).await, Ok(all.len()));
+        for chunk_size in [1000, 4096, all.len()] {
+            assert_eq!(read_in_chunks(&all, chunk_size).await, Ok(all.len()));
         }
         for missing in [1, 8, 12 + 100_000] {
-            let end = read(&all[..all.len() - missing], 4096).await;
+            let end = read_in_chunks(&all[..all.len() - missing], 4096).await;
             assert!(end.unwrap_err().contains("TooSlow"), "{missing}");
         }
     }

@@ -3,7 +3,7 @@
 //! A connection may be silent for as long as it likes: clients of Mesos keep theirs, and take the loss of one for the
 //! loss of the master. Who has begun to ask has to come to an end ([`Guests::sweep`](crate::guests::Guests::sweep)).
 
-use crate::connection_limits::Guest;
+use crate::connection_limits::ConnectionSlot;
 use std::{
     io,
     pin::Pin,
@@ -13,12 +13,12 @@ use std::{
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// A connection of HTTP/1 that notes when something comes.
-pub(crate) struct Heard<T> {
+pub(crate) struct HeaderTimeoutIo<T> {
     pub(crate) io: T,
-    pub(crate) guest: Arc<Guest>,
+    pub(crate) slot: Arc<ConnectionSlot>,
 }
 
-impl<T: AsyncRead + Unpin> AsyncRead for Heard<T> {
+impl<T: AsyncRead + Unpin> AsyncRead for HeaderTimeoutIo<T> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -27,13 +27,13 @@ impl<T: AsyncRead + Unpin> AsyncRead for Heard<T> {
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.io).poll_read(context, buffer))?;
         if buffer.filled().len() > before {
-            self.guest.hears();
+            self.slot.note_data_received();
         }
         Poll::Ready(Ok(()))
     }
 }
 
-impl<T: AsyncWrite + Unpin> AsyncWrite for Heard<T> {
+impl<T: AsyncWrite + Unpin> AsyncWrite for HeaderTimeoutIo<T> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,

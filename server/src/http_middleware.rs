@@ -8,7 +8,10 @@
 //! closes. HTTP/2 has streams for that, but a client that is told to stop sending may lose the answer
 //! that comes with it, as curl 7.88 does: so it is read there, too.
 
-use crate::{accounts, response_limits, login_throttle::Guesses, connection_limits::Guest, links, grpc_limits, csrf, respond};
+use crate::{
+    accounts, connection_limits::ConnectionSlot, csrf, grpc_limits, links,
+    login_throttle::LoginThrottle, respond, response_limits,
+};
 use axum::{Router, body::Body, extract::ConnectInfo, response::Response};
 use bytes::Bytes;
 use http::{HeaderValue, Method, Request, Version, header};
@@ -26,12 +29,12 @@ use tower::ServiceExt;
 
 /// How long, and how far, a body is read on that nobody wants: a client that still sends when
 /// its connection closes may never see why.
-const LINGER: Duration = Duration::from_secs(2);
-const LINGER_BYTES: usize = 256 << 20;
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+const MAX_DRAIN_BYTES: usize = 256 << 20;
 
 /// Every method of HTTP itself, but for the one that asks a proxy for a tunnel. Those of its
 /// extensions (PROPFIND, PURGE ...) mean nothing here.
-const METHODS: [Method; 8] = [
+const ALLOWED_METHODS: [Method; 8] = [
     Method::DELETE,
     Method::GET,
     Method::HEAD,
@@ -44,123 +47,143 @@ const METHODS: [Method; 8] = [
 
 /// Whose a request is, as far as its connection tells.
 #[derive(Debug)]
-pub(crate) struct Caller {
+pub(crate) struct ConnectionContext {
     /// Its place, to which answers are accounted.
-    pub(crate) guest: Arc<Guest>,
+    pub(crate) slot: Arc<ConnectionSlot>,
     /// Passwords that were wrong.
-    pub(crate) guesses: Arc<Guesses>,
+    pub(crate) login_throttle: Arc<LoginThrottle>,
     pub(crate) peer: SocketAddr,
     /// This service's own name, on a connection over loopback.
-    pub(crate) name: Option<Arc<str>>,
+    pub(crate) loopback_name: Option<Arc<str>>,
     /// Nobody on the way reads along, or that may be.
-    pub(crate) is_safe: bool,
+    pub(crate) meets_tls_policy: bool,
     /// Whom the client's certificate names.
     pub(crate) principal: Option<HeaderValue>,
     /// What the connection goes on as behind its last answer.
-    pub(crate) link: Mutex<Option<links::Granted>>,
+    pub(crate) upgrade: Mutex<Option<links::AcceptedUpgrade>>,
 }
 
 /// Has the router answer a request.
 ///
 /// # Errors
 /// None: the router has an answer to everything.
-pub(crate) async fn answer(
+pub(crate) async fn handle_request(
     router: Router,
     mut request: Request<Incoming>,
-    caller: Arc<Caller>,
+    connection: Arc<ConnectionContext>,
 ) -> Result<Response, Infallible> {
-    let one_by_one = request.version() < Version::HTTP_2;
-    let asks_first = request.headers().contains_key(header::EXPECT);
-    let unread = Unread::default();
-    request.extensions_mut().insert(ConnectInfo(caller.peer));
+    let is_http1 = request.version() < Version::HTTP_2;
+    let expects_continue = request.headers().contains_key(header::EXPECT);
+    let unread = UnreadBody::default();
+    request
+        .extensions_mut()
+        .insert(ConnectInfo(connection.peer));
     // Nobody else has a word in that.
-    request.headers_mut().remove(accounts::CERTIFIED);
-    if let Some(principal) = &caller.principal {
+    request.headers_mut().remove(accounts::VERIFIED_PRINCIPAL);
+    if let Some(principal) = &connection.principal {
         let headers = request.headers_mut();
-        headers.insert(accounts::CERTIFIED, principal.clone());
+        headers.insert(accounts::VERIFIED_PRINCIPAL, principal.clone());
     }
-    caller.guest.asks(request.headers());
+    connection.slot.start_request(request.headers());
     let is_grpc = respond::is_grpc(request.headers());
-    let link = is_grpc.then(|| links::Asked::by(&mut request));
-    let (link, of_link) = link.flatten().unzip();
+    let upgrade = is_grpc.then(|| links::UpgradeRequest::from_request(&mut request));
+    let (upgrade, link_body) = upgrade.flatten().unzip();
     let request = request.map(|body| {
-        let body = of_link.unwrap_or_else(|| {
-            Body::new(Watched {
+        let body = link_body.unwrap_or_else(|| {
+            Body::new(RequestBody {
                 body: Some(body),
-                begun: false,
+                was_polled: false,
                 unread: unread.clone(),
             })
         });
         if is_grpc {
-            grpc_limits::bounded(body)
+            grpc_limits::limit_messages(body)
         } else {
             body
         }
     });
-    let mut response = match csrf::refusal(&request, caller.name.as_deref()) {
-        _ if !caller.is_safe => respond::in_clear_text(request.headers()),
-        Some(refusal) => refusal,
-        None if !METHODS.contains(request.method()) => respond::unknown_method(request.method()),
+    let mut response = match csrf::check_request(&request, connection.loopback_name.as_deref()) {
+        _ if !connection.meets_tls_policy => respond::tls_required(request.headers()),
+        Some(rejection) => rejection,
+        None if !ALLOWED_METHODS.contains(request.method()) => {
+            respond::unknown_method(request.method())
+        }
         None => {
             // Kept until there is room for the answer.
-            let _turn = caller.guest.turn(request.headers()).await;
-            let response = route(router, request, &caller).await?;
-            response_limits::account(&caller.guest, response).await
+            let _request_permit = connection
+                .slot
+                .acquire_request_permit(request.headers())
+                .await;
+            let response = route_throttled(router, request, &connection).await?;
+            response_limits::track_response(&connection.slot, response).await
         }
     };
     if !is_grpc {
-        csrf::protect(&mut response);
+        csrf::add_security_headers(&mut response);
     }
-    if !is_grpc && !is_over(&unread, asks_first).await && one_by_one {
+    if !is_grpc && !drain_body(&unread, expects_continue).await && is_http1 {
         let close = HeaderValue::from_static("close");
         response.headers_mut().insert(header::CONNECTION, close);
     }
-    if let Some(link) = link {
-        let granted;
-        (response, granted) = link.answer(response);
-        if granted.is_some() {
-            *caller.link.lock().unwrap_or_else(PoisonError::into_inner) = granted;
+    if let Some(upgrade) = upgrade {
+        let accepted;
+        (response, accepted) = upgrade.respond(response);
+        if accepted.is_some() {
+            *connection
+                .upgrade
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner) = accepted;
             // It stays at work: what comes from here on is the head of no other request.
             return Ok(response);
         }
     }
-    caller.guest.is_answered();
+    connection.slot.finish_request();
     Ok(response)
 }
 
 /// Has the router answer who does not have to wait for having guessed at passwords.
-async fn route(
+async fn route_throttled(
     router: Router,
     request: Request<Body>,
-    caller: &Caller,
+    connection: &ConnectionContext,
 ) -> Result<Response, Infallible> {
-    let Some(guess) = caller.guesses.of(caller.peer, request.headers()) else {
+    let Some(attempt) = connection
+        .login_throttle
+        .attempt(connection.peer, request.headers())
+    else {
         return router.oneshot(request).await;
     };
-    if let Some(refusal) = caller.guesses.refusal(guess, Instant::now()) {
-        return Ok(refusal);
+    if let Some(rejection) = connection
+        .login_throttle
+        .reject_if_throttled(attempt, Instant::now())
+    {
+        return Ok(rejection);
     }
-    let is_wrong = caller.guest.lies(request.headers());
+    let is_wrong = connection.slot.has_invalid_credentials(request.headers());
     let response = router.oneshot(request).await?;
     match is_wrong {
-        true => caller.guesses.count(guess, Instant::now()),
-        false => caller.guesses.learn(guess, &response, Instant::now()),
+        true => connection
+            .login_throttle
+            .record_failure(attempt, Instant::now()),
+        false => connection
+            .login_throttle
+            .record_response(attempt, &response, Instant::now()),
     }
     Ok(response)
 }
 
 /// Where a body goes that is dropped before its end, and whether any of it was asked for.
-type Unread = Arc<Mutex<Option<(Incoming, bool)>>>;
+type UnreadBody = Arc<Mutex<Option<(Incoming, bool)>>>;
 
 /// A request's body as handlers see it.
-struct Watched {
+struct RequestBody {
     /// Until its end.
     body: Option<Incoming>,
-    begun: bool,
-    unread: Unread,
+    was_polled: bool,
+    unread: UnreadBody,
 }
 
-impl hyper::body::Body for Watched {
+impl hyper::body::Body for RequestBody {
     type Data = Bytes;
     type Error = hyper::Error;
 
@@ -168,7 +191,7 @@ impl hyper::body::Body for Watched {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
-        self.begun = true;
+        self.was_polled = true;
         let Some(body) = &mut self.body else {
             return Poll::Ready(None);
         };
@@ -189,47 +212,49 @@ impl hyper::body::Body for Watched {
     }
 }
 
-impl Drop for Watched {
+impl Drop for RequestBody {
     fn drop(&mut self) {
         if let Some(body) = self.body.take().filter(|it| !it.is_end_stream()) {
             let mut unread = self.unread.lock().unwrap_or_else(PoisonError::into_inner);
-            *unread = Some((body, self.begun));
+            *unread = Some((body, self.was_polled));
         }
     }
 }
 
 /// Whether nothing of the request is left on its connection, after reading what comes soon.
-async fn is_over(unread: &Unread, asks_first: bool) -> bool {
-    let left = unread.lock().unwrap_or_else(PoisonError::into_inner).take();
-    let Some((mut body, begun)) = left else {
+async fn drain_body(unread: &UnreadBody, expects_continue: bool) -> bool {
+    let remaining = unread.lock().unwrap_or_else(PoisonError::into_inner).take();
+    let Some((mut body, was_polled)) = remaining else {
         return true;
     };
-    if asks_first && !begun {
+    if expects_continue && !was_polled {
         // The client waits for a word before it sends, and this answer is the word.
         return false;
     }
-    let forget = async {
-        let mut left = LINGER_BYTES;
-        while left > 0 {
+    let drain = async {
+        let mut remaining = MAX_DRAIN_BYTES;
+        while remaining > 0 {
             match body.frame().await {
                 None => return true,
                 Some(Err(_)) => return false,
                 Some(Ok(frame)) => {
-                    left = left.saturating_sub(frame.data_ref().map_or(0, Bytes::len));
+                    remaining = remaining.saturating_sub(frame.data_ref().map_or(0, Bytes::len));
                 }
             }
         }
         false
     };
     // However far it came: the answer leaves now.
-    tokio::time::timeout(LINGER, forget).await.unwrap_or(false)
+    tokio::time::timeout(DRAIN_TIMEOUT, drain)
+        .await
+        .unwrap_or(false)
 }
 
 #[cfg(test)]
 mod tests {
     use crate::{
         body,
-        listener::{Listener, Stop},
+        listener::{Listener, ShutdownSignal},
         respond,
     };
     use axum::{Router, extract::Request, response::Response};
@@ -242,15 +267,15 @@ mod tests {
     };
 
     /// A server that reads bodies at `/read` alone.
-    async fn served() -> (SocketAddr, Stop) {
+    async fn start_server() -> (SocketAddr, ShutdownSignal) {
         let listener = Listener::bind(([127, 0, 0, 1], 0).into()).await.unwrap();
-        let (address, stop) = (listener.address(), Stop::new());
+        let (address, stop) = (listener.address(), ShutdownSignal::new());
         let router = Router::new().fallback(async |request: Request| -> Response {
             let (parts, content) = request.into_parts();
             match parts.uri.path() {
                 "/read" => match body::read(&parts.headers, content).await {
                     Ok(read) => respond::text(StatusCode::OK, read.len().to_string()),
-                    Err(refusal) => *refusal,
+                    Err(rejection) => *rejection,
                 },
                 _ => respond::text(StatusCode::UNAUTHORIZED, "who are you?"),
             }
@@ -260,15 +285,15 @@ mod tests {
     }
 
     /// A client that keeps its connection.
-    struct Client(BufReader<TcpStream>);
+    struct TestClient(BufReader<TcpStream>);
 
-    impl Client {
-        async fn connect(address: SocketAddr) -> Client {
-            Client(BufReader::new(TcpStream::connect(address).await.unwrap()))
+    impl TestClient {
+        async fn connect(address: SocketAddr) -> TestClient {
+            TestClient(BufReader::new(TcpStream::connect(address).await.unwrap()))
         }
 
         /// Status, whether the connection is said to close, and the answer's body.
-        async fn answer(&mut self) -> (u16, bool, String) {
+        async fn read_response(&mut self) -> (u16, bool, String) {
             let (mut status, mut closes, mut length) = (0, false, 0);
             loop {
                 let mut line = String::new();
@@ -298,7 +323,7 @@ mod tests {
     }
 
     /// A body as it goes over the wire, announced or in chunks.
-    fn framed(length: usize, chunked: bool) -> Vec<u8> {
+    fn encode_body(length: usize, chunked: bool) -> Vec<u8> {
         let body = vec![b'x'; length];
         if !chunked {
             return [
@@ -318,93 +343,96 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_connection_goes_on_after_a_body_that_nobody_read() {
-        let (address, stop) = served().await;
-        let mut client = Client::connect(address).await;
+    async fn connection_is_reusable_after_unread_body() {
+        let (address, stop) = start_server().await;
+        let mut client = TestClient::connect(address).await;
         for length in [0, 1, 10_000, 10 << 20] {
             for chunked in [false, true] {
                 client
-                    .send("POST /closed HTTP/1.1", &framed(length, chunked))
+                    .send("POST /closed HTTP/1.1", &encode_body(length, chunked))
                     .await;
-                let refused = client.answer().await;
-                assert_eq!(refused, (401, false, "who are you?".into()), "{length}");
+                let rejected = client.read_response().await;
+                assert_eq!(rejected, (401, false, "who are you?".into()), "{length}");
                 client
-                    .send("POST /read HTTP/1.1", &framed(length, chunked))
+                    .send("POST /read HTTP/1.1", &encode_body(length, chunked))
                     .await;
-                assert_eq!(client.answer().await, (200, false, length.to_string()));
+                assert_eq!(
+                    client.read_response().await,
+                    (200, false, length.to_string())
+                );
             }
         }
         stop.stop();
     }
 
     #[tokio::test]
-    async fn a_connection_with_something_left_says_that_it_closes() {
-        let (address, stop) = served().await;
+    async fn undrained_body_sets_connection_close() {
+        let (address, stop) = start_server().await;
         // The client would send its body after a word that it never gets.
-        let asks = b"Expect: 100-continue\r\nContent-Length: 10\r\n\r\n";
+        let expect_continue = b"Expect: 100-continue\r\nContent-Length: 10\r\n\r\n";
         // The rest does not come.
-        let stops = b"Content-Length: 10\r\n\r\nabc";
+        let truncated = b"Content-Length: 10\r\n\r\nabc";
         // Beyond what is taken, and it does not come either.
-        let much = b"Content-Length: 1000000000000\r\n\r\n";
+        let oversized = b"Content-Length: 1000000000000\r\n\r\n";
         for (path, rest, status) in [
-            ("/closed", &asks[..], 401),
-            ("/closed", stops, 401),
-            ("/read", much, 413),
+            ("/closed", &expect_continue[..], 401),
+            ("/closed", truncated, 401),
+            ("/read", oversized, 413),
         ] {
-            let mut client = Client::connect(address).await;
+            let mut client = TestClient::connect(address).await;
             client.send(&format!("POST {path} HTTP/1.1"), rest).await;
-            let (found, closes, _) = client.answer().await;
-            assert_eq!((found, closes), (status, true), "{path}");
-            let mut more = Vec::new();
-            assert_eq!(client.0.read_to_end(&mut more).await.unwrap(), 0);
+            let (actual_status, closes, _) = client.read_response().await;
+            assert_eq!((actual_status, closes), (status, true), "{path}");
+            let mut trailing = Vec::new();
+            assert_eq!(client.0.read_to_end(&mut trailing).await.unwrap(), 0);
         }
         // A body that is asked for is sent, and the connection goes on.
-        let mut client = Client::connect(address).await;
-        client.send("POST /read HTTP/1.1", asks).await;
-        assert_eq!(client.answer().await.0, 100);
+        let mut client = TestClient::connect(address).await;
+        client.send("POST /read HTTP/1.1", expect_continue).await;
+        assert_eq!(client.read_response().await.0, 100);
         client.0.write_all(b"0123456789").await.unwrap();
-        assert_eq!(client.answer().await, (200, false, "10".into()));
+        assert_eq!(client.read_response().await, (200, false, "10".into()));
         stop.stop();
     }
 
     /// With an answer before the end of its request comes the order to send no more.
     #[tokio::test]
-    async fn no_stream_is_reset_over_a_body_that_nobody_read() {
-        let (address, stop) = served().await;
+    async fn unread_body_does_not_reset_http2_stream() {
+        let (address, stop) = start_server().await;
         let socket = TcpStream::connect(address).await.unwrap();
         let (client, mut connection) = h2::client::handshake(socket).await.unwrap();
         let mut pings = connection.ping_pong().unwrap();
         tokio::spawn(connection);
         let mut client = client.ready().await.unwrap();
         let request = http::Request::post("http://x/closed").body(()).unwrap();
-        let (mut response, mut sent) = client.send_request(request, false).unwrap();
+        let (mut response, mut request_body) = client.send_request(request, false).unwrap();
         // An answer that does not wait is here by then.
         for _ in 0..20 {
             pings.ping(h2::Ping::opaque()).await.unwrap();
         }
         assert!((&mut response).now_or_never().is_none());
-        sent.send_data("0123456789".into(), true).unwrap();
+        request_body.send_data("0123456789".into(), true).unwrap();
         let status = response.await.unwrap().status();
         assert_eq!(status, StatusCode::UNAUTHORIZED);
         stop.stop();
     }
 
     #[tokio::test]
-    async fn methods_that_http_does_not_know_are_refused() {
-        let (address, stop) = served().await;
-        let mut client = Client::connect(address).await;
+    async fn unknown_methods_are_rejected() {
+        let (address, stop) = start_server().await;
+        let mut client = TestClient::connect(address).await;
         for method in ["FROB", "get", "PROPFIND", "CONNECT"] {
             client
-                .send(&format!("{method} /read HTTP/1.1"), &framed(10, false))
+                .send(&format!("{method} /read HTTP/1.1"), &encode_body(10, false))
                 .await;
-            let (status, closes, text) = client.answer().await;
+            let (status, closes, text) = client.read_response().await;
             assert_eq!((status, closes), (501, false), "{method}");
             assert!(text.contains(method), "{text}");
         }
         client
-            .send("PATCH /read HTTP/1.1", &framed(10, false))
+            .send("PATCH /read HTTP/1.1", &encode_body(10, false))
             .await;
-        assert_eq!(client.answer().await.0, 200);
+        assert_eq!(client.read_response().await.0, 200);
         stop.stop();
     }
 }

@@ -1,18 +1,18 @@
 //! One port: HTTP/1.1 and HTTP/2, gRPC among it, in clear text or over TLS.
 
 use crate::{
-    auth::Authority,
-    http_middleware::{self, Caller},
-    login_throttle::Guesses,
-    connection_limits::{Guest, Guests},
-    header_timeout::Heard,
-    links::Granted,
-    protocol_detect::{self, Io, Opened},
+    auth::BasicAuthenticator,
+    connection_limits::{ConnectionSlot, ConnectionTracker},
+    header_timeout::HeaderTimeoutIo,
+    http_middleware::{self, ConnectionContext},
+    links::AcceptedUpgrade,
+    log_throttle::LogThrottle,
+    login_throttle::LoginThrottle,
     port_owner,
-    reload::Live,
-    log_throttle::Repeats,
+    protocol_detect::{self, AsyncStream, DetectedConnection},
+    reload::Reloadable,
     system,
-    tls::Tls,
+    tls::ListenerTls,
 };
 use axum::Router;
 use hyper::body::Incoming;
@@ -40,76 +40,78 @@ use tokio::{
 /// two.
 const MAX_CONNECTIONS: usize = 200_000;
 /// Files that are left for everything else at least: logs, disks, other masters, tasks.
-const RESERVE: usize = 128;
+const MIN_RESERVED_FDS: usize = 128;
 /// Connections that may wait to be accepted; the kernel may allow fewer. All agents come at
 /// once after a master's restart, and those beyond it are reset.
 const BACKLOG: u32 = 16_384;
 /// A client that has begun to speak has so long for the first word, a TLS handshake, and then for the headers of each request.
-const HEADER_PATIENCE: Duration = Duration::from_secs(30);
+const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Bytes of headers taken.
-const MAX_HEADERS: usize = 64 << 10;
+const MAX_HEADER_BYTES: usize = 64 << 10;
 /// Windows of HTTP/2: a stream must be able to carry the offers of a large cluster.
 const STREAM_WINDOW: u32 = 1 << 20;
 const CONNECTION_WINDOW: u32 = 4 << 20;
 /// Requests at a time on one connection of HTTP/2.
-const STREAMS: u32 = 200;
+const MAX_CONCURRENT_STREAMS: u32 = 200;
 /// Requests of one connection that were reset and not looked at yet; then it ends.
-const RESETS: usize = 20;
+const MAX_PENDING_RESETS: usize = 20;
 /// A client that is sent something and takes none of it for this long is cut off: what
 /// waits for it costs memory, and its end is what frees the rest.
-const READ_PATIENCE: Duration = Duration::from_secs(60);
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// A silent connection is asked after so long whether the other end is still there.
-const SILENCE: Duration = Duration::from_secs(60);
+const TCP_KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
 /// How long open requests may take to finish at shutdown.
-const DRAIN: Duration = Duration::from_secs(2);
+const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_secs(2);
 
 /// A listening socket that is not served yet.
 #[derive(Debug)]
 pub struct Listener {
     listener: TcpListener,
     address: SocketAddr,
-    name: Arc<str>,
-    tls: Option<Tls>,
-    authority: Live<Authority>,
+    host_name: Arc<str>,
+    tls: Option<ListenerTls>,
+    authority: Reloadable<BasicAuthenticator>,
 }
 
 /// What a port bears; tests have less patience.
 #[derive(Debug, Clone, Copy)]
-struct Limits {
+struct ListenerLimits {
     /// Connections at a time.
-    places: usize,
+    max_connections: usize,
     /// For what a client has begun to say.
-    headers: Duration,
+    header_timeout: Duration,
     /// For a client to take something of an answer.
-    taking: Duration,
+    stall_timeout: Duration,
 }
 
-impl Limits {
-    fn of_process() -> Limits {
-        Limits::of(system::open_files())
+impl ListenerLimits {
+    fn for_process() -> ListenerLimits {
+        ListenerLimits::for_open_file_limit(system::open_file_limit())
     }
 
     /// Of a process that may open so many files.
-    fn of(files: usize) -> Limits {
-        let reserve = (files / 4).clamp(RESERVE, 16 * RESERVE);
-        Limits {
-            places: files.saturating_sub(reserve).clamp(1, MAX_CONNECTIONS),
-            headers: HEADER_PATIENCE,
-            taking: READ_PATIENCE,
+    fn for_open_file_limit(open_file_limit: usize) -> ListenerLimits {
+        let reserve = (open_file_limit / 4).clamp(MIN_RESERVED_FDS, 16 * MIN_RESERVED_FDS);
+        ListenerLimits {
+            max_connections: open_file_limit
+                .saturating_sub(reserve)
+                .clamp(1, MAX_CONNECTIONS),
+            header_timeout: HEADER_TIMEOUT,
+            stall_timeout: STALL_TIMEOUT,
         }
     }
 }
 
 /// Stops a served listener.
 #[derive(Debug, Clone)]
-pub struct Stop {
+pub struct ShutdownSignal {
     sender: Arc<watch::Sender<bool>>,
 }
 
-impl Stop {
+impl ShutdownSignal {
     /// A signal that nobody waits for yet.
-    pub fn new() -> Stop {
-        Stop {
+    pub fn new() -> ShutdownSignal {
+        ShutdownSignal {
             sender: Arc::new(watch::channel(false).0),
         }
     }
@@ -126,7 +128,7 @@ impl Stop {
     }
 }
 
-impl Default for Stop {
+impl Default for ShutdownSignal {
     fn default() -> Self {
         Self::new()
     }
@@ -138,34 +140,35 @@ impl Listener {
     /// # Errors
     /// The address is in use or not of this machine; the text says which address, and who has it.
     pub async fn bind(address: SocketAddr) -> std::io::Result<Listener> {
-        let listener = listen(address).map_err(|error| port_owner::explain(address, &error))?;
+        let listener =
+            listen(address).map_err(|error| port_owner::describe_bind_error(address, &error))?;
         let address = listener.local_addr()?;
         Ok(Listener {
             listener,
             address,
-            name: "".into(),
+            host_name: "".into(),
             tls: None,
-            authority: Live::fixed(Authority::open()),
+            authority: Reloadable::fixed(BasicAuthenticator::disabled()),
         })
     }
 
     /// With the host name that clients are told to come to.
     #[must_use]
-    pub fn named(mut self, name: &str) -> Listener {
-        self.name = name.into();
+    pub fn with_host_name(mut self, name: &str) -> Listener {
+        self.host_name = name.into();
         self
     }
 
     /// Speaking TLS, when there are settings for it.
     #[must_use]
-    pub fn over(mut self, tls: Option<Tls>) -> Listener {
+    pub fn with_tls(mut self, tls: Option<ListenerTls>) -> Listener {
         self.tls = tls;
         self
     }
 
     /// Knowing who can prove who it is: when there are too many connections, those of others go.
     #[must_use]
-    pub fn knowing(mut self, authority: Live<Authority>) -> Listener {
+    pub fn with_authority(mut self, authority: Reloadable<BasicAuthenticator>) -> Listener {
         self.authority = authority;
         self
     }
@@ -176,23 +179,24 @@ impl Listener {
     }
 
     /// Serves until told to stop; open requests get a moment to finish.
-    pub async fn serve(self, router: Router, stop: Stop) {
-        self.serve_within(router, stop, Limits::of_process()).await;
+    pub async fn serve(self, router: Router, stop: ShutdownSignal) {
+        self.serve_with_limits(router, stop, ListenerLimits::for_process())
+            .await;
     }
 
-    async fn serve_within(self, router: Router, stop: Stop, limits: Limits) {
+    async fn serve_with_limits(self, router: Router, stop: ShutdownSignal, limits: ListenerLimits) {
         let graceful = GracefulShutdown::new();
-        let guests = Guests::new(limits.places, self.authority);
-        tokio::spawn(sweep(guests.clone(), limits, stop.clone()));
-        let port = Arc::new(Port {
+        let tracker = ConnectionTracker::new(limits.max_connections, self.authority);
+        tokio::spawn(run_timeout_sweeper(tracker.clone(), limits, stop.clone()));
+        let context = Arc::new(ListenerContext {
             router,
-            http: protocols(),
+            http: http_builder(),
             tls: self.tls,
-            name: self.name,
-            patience: limits.headers,
+            host_name: self.host_name,
+            handshake_timeout: limits.header_timeout,
             stop: stop.clone(),
-            guesses: Arc::default(),
-            problems: Repeats::default(),
+            login_throttle: Arc::default(),
+            log_throttle: LogThrottle::default(),
         });
         loop {
             let accepted = tokio::select! {
@@ -204,9 +208,9 @@ impl Listener {
                 Err(error) => {
                     if let Some(Errno::MFILE | Errno::NFILE) = Errno::from_io_error(&error) {
                         // The rest of the process needs descriptors more than strangers do.
-                        guests.make_room();
+                        tracker.evict_unauthenticated();
                     }
-                    port.tell(
+                    context.warn_throttled(
                         None,
                         "a connection could not be accepted",
                         &error.to_string(),
@@ -215,90 +219,97 @@ impl Listener {
                     continue;
                 }
             };
-            let Some(guest) = guests.admit(peer).await else {
-                let problem = format!("all {} places are taken", limits.places);
-                port.tell(Some(peer), "a connection is refused", &problem);
+            let Some(slot) = tracker.admit(peer).await else {
+                let problem = format!("all {} places are taken", limits.max_connections);
+                context.warn_throttled(Some(peer), "a connection is refused", &problem);
                 continue;
             };
-            let place = guest.clone();
-            let attended = port.clone().attend(socket, peer, guest, graceful.watcher());
-            let task = tokio::spawn(attended);
-            place.runs_in(task.abort_handle());
+            let slot_handle = slot.clone();
+            let connection =
+                context
+                    .clone()
+                    .serve_connection(socket, peer, slot, graceful.watcher());
+            let task = tokio::spawn(connection);
+            slot_handle.set_task(task.abort_handle());
         }
         drop(self.listener);
         // Streams never end by themselves: they are cut after the moment.
-        let _ = tokio::time::timeout(DRAIN, graceful.shutdown()).await;
+        let _ = tokio::time::timeout(SHUTDOWN_GRACE_PERIOD, graceful.shutdown()).await;
     }
 }
 
 /// What all connections of a port have in common.
-struct Port {
+struct ListenerContext {
     router: Router,
     http: auto::Builder<TokioExecutor>,
-    tls: Option<Tls>,
-    name: Arc<str>,
+    tls: Option<ListenerTls>,
+    host_name: Arc<str>,
     /// For a client that has begun.
-    patience: Duration,
-    stop: Stop,
-    guesses: Arc<Guesses>,
-    problems: Repeats,
+    handshake_timeout: Duration,
+    stop: ShutdownSignal,
+    login_throttle: Arc<LoginThrottle>,
+    log_throttle: LogThrottle,
 }
 
-impl Port {
+impl ListenerContext {
     /// Logs what strangers may cause as often as they like.
-    fn tell(&self, peer: Option<SocketAddr>, what: &'static str, problem: &str) {
-        if let Some(times) = self.problems.count(problem) {
+    fn warn_throttled(&self, peer: Option<SocketAddr>, message: &'static str, problem: &str) {
+        if let Some(times) = self.log_throttle.record(problem) {
             let peer = peer.map(tracing::field::display);
-            tracing::warn!(peer, problem, times, "{what}");
+            tracing::warn!(peer, problem, times, "{message}");
         }
     }
 
     /// Serves a connection until its end.
-    async fn attend(
+    async fn serve_connection(
         self: Arc<Self>,
         socket: TcpStream,
         peer: SocketAddr,
-        guest: Arc<Guest>,
+        slot: Arc<ConnectionSlot>,
         watcher: Watcher,
     ) {
         // Apart: an agent's link outlasts it, and needs a small part of its room.
-        let link = Box::pin(self.answer(socket, peer, guest, watcher)).await;
+        let link = Box::pin(self.serve_http(socket, peer, slot, watcher)).await;
         if let Some(link) = link
-            && let Err(error) = link.carry().await
+            && let Err(error) = link.run().await
         {
             tracing::debug!(%peer, %error, "a link ended");
         }
     }
 
     /// Serves a connection for as long as it speaks HTTP; what it goes on as.
-    async fn answer(
+    async fn serve_http(
         self: Arc<Self>,
         socket: TcpStream,
         peer: SocketAddr,
-        guest: Arc<Guest>,
+        slot: Arc<ConnectionSlot>,
         watcher: Watcher,
-    ) -> Option<Granted> {
+    ) -> Option<AcceptedUpgrade> {
         // Latency of small frames matters more than their number.
         let _ = socket.set_nodelay(true);
         // A kernel without it leaves such clients to their own time-outs.
-        let stalled = READ_PATIENCE.as_millis() as u32;
-        let _ = sockopt::set_tcp_user_timeout(&socket, stalled);
-        let _ = sockopt::set_tcp_keepidle(&socket, SILENCE);
+        let stall_timeout_ms = STALL_TIMEOUT.as_millis() as u32;
+        let _ = sockopt::set_tcp_user_timeout(&socket, stall_timeout_ms);
+        let _ = sockopt::set_tcp_keepidle(&socket, TCP_KEEPALIVE_IDLE);
         let _ = sockopt::set_socket_keepalive(&socket, true);
-        let is_near = socket.local_addr().is_ok_and(|it| it.ip().is_loopback());
+        let is_loopback = socket.local_addr().is_ok_and(|it| it.ip().is_loopback());
         let opened = async {
             // Some clients open a connection long before they need it.
             let _ = socket.peek(&mut [0]).await;
-            timeout(self.patience, protocol_detect::open(socket, self.tls.as_ref())).await
+            timeout(
+                self.handshake_timeout,
+                protocol_detect::detect_protocol(socket, self.tls.as_ref()),
+            )
+            .await
         };
         let opened = tokio::select! {
             opened = opened => opened,
             () = self.stop.stopped() => return None,
         };
-        let Opened {
+        let DetectedConnection {
             io,
             is_http2,
-            is_safe,
+            meets_tls_policy: is_safe,
             principal,
         } = match opened {
             Ok(Ok(Some(opened))) => opened,
@@ -307,7 +318,7 @@ impl Port {
                 return None;
             }
             Ok(Err(error)) => {
-                self.tell(
+                self.warn_throttled(
                     Some(peer),
                     "a connection did not come about",
                     &error.to_string(),
@@ -315,25 +326,29 @@ impl Port {
                 return None;
             }
         };
-        let caller = Arc::new(Caller {
-            guest: guest.clone(),
-            guesses: self.guesses.clone(),
+        let connection_context = Arc::new(ConnectionContext {
+            slot: slot.clone(),
+            login_throttle: self.login_throttle.clone(),
             peer,
-            name: is_near.then(|| self.name.clone()),
-            is_safe,
+            loopback_name: is_loopback.then(|| self.host_name.clone()),
+            meets_tls_policy: is_safe,
             principal: principal.and_then(|it| it.try_into().ok()),
-            link: Mutex::default(),
+            upgrade: Mutex::default(),
         });
-        let (router, asks) = (self.router.clone(), caller.clone());
+        let (router, service_context) = (self.router.clone(), connection_context.clone());
         let service = tower::service_fn(move |request: http::Request<Incoming>| {
             // Apart: a stream keeps the room of this future for as long as it lasts, and each agent has one.
-            Box::pin(http_middleware::answer(router.clone(), request, asks.clone()))
+            Box::pin(http_middleware::handle_request(
+                router.clone(),
+                request,
+                service_context.clone(),
+            ))
         });
-        let (http, io): (_, Box<dyn Io>) = match is_http2 {
+        let (http, io): (_, Box<dyn AsyncStream>) = match is_http2 {
             true => (self.http.clone().http2_only(), io),
             false => (
                 self.http.clone().http1_only(),
-                Box::new(Heard { io, guest }),
+                Box::new(HeaderTimeoutIo { io, slot }),
             ),
         };
         let service = TowerToHyperService::new(service);
@@ -342,13 +357,13 @@ impl Port {
         if let Err(error) = watcher.watch(connection.into_owned()).await {
             tracing::debug!(%peer, error, "a connection ended");
         }
-        let link = caller.link.lock();
+        let link = connection_context.upgrade.lock();
         link.unwrap_or_else(PoisonError::into_inner).take()
     }
 }
 
 /// How HTTP is spoken.
-fn protocols() -> auto::Builder<TokioExecutor> {
+fn http_builder() -> auto::Builder<TokioExecutor> {
     let mut builder = auto::Builder::new(TokioExecutor::new());
     builder
         .http1()
@@ -356,27 +371,31 @@ fn protocols() -> auto::Builder<TokioExecutor> {
         .title_case_headers(true)
         // It would run between requests, too.
         .header_read_timeout(None)
-        .max_buf_size(MAX_HEADERS)
+        .max_buf_size(MAX_HEADER_BYTES)
         .half_close(false);
     builder
         .http2()
         .timer(TokioTimer::new())
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
-        .max_header_list_size(MAX_HEADERS as u32)
-        .max_concurrent_streams(STREAMS)
-        .max_pending_accept_reset_streams(RESETS)
+        .max_header_list_size(MAX_HEADER_BYTES as u32)
+        .max_concurrent_streams(MAX_CONCURRENT_STREAMS)
+        .max_pending_accept_reset_streams(MAX_PENDING_RESETS)
         .keep_alive_interval(Some(Duration::from_secs(20)))
         .keep_alive_timeout(Duration::from_secs(20));
     builder
 }
 
 /// Cuts off those that take nothing, or come to no end, until told to stop.
-async fn sweep(guests: Arc<Guests>, limits: Limits, stop: Stop) {
-    let interval = limits.taking.min(limits.headers) / 10;
+async fn run_timeout_sweeper(
+    tracker: Arc<ConnectionTracker>,
+    limits: ListenerLimits,
+    stop: ShutdownSignal,
+) {
+    let interval = limits.stall_timeout.min(limits.header_timeout) / 10;
     loop {
         tokio::select! {
-            () = tokio::time::sleep(interval) => guests.sweep(limits.taking, limits.headers),
+            () = tokio::time::sleep(interval) => tracker.close_timed_out(limits.stall_timeout, limits.header_timeout),
             () = stop.stopped() => return,
         }
     }
@@ -399,32 +418,34 @@ mod tests {
     use axum::routing::get;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-    async fn served() -> (SocketAddr, Stop, tokio::task::JoinHandle<()>) {
-        served_within(Limits::of_process()).await
+    async fn start_server() -> (SocketAddr, ShutdownSignal, tokio::task::JoinHandle<()>) {
+        start_server_with_limits(ListenerLimits::for_process()).await
     }
 
-    async fn served_within(limits: Limits) -> (SocketAddr, Stop, tokio::task::JoinHandle<()>) {
+    async fn start_server_with_limits(
+        limits: ListenerLimits,
+    ) -> (SocketAddr, ShutdownSignal, tokio::task::JoinHandle<()>) {
         let listener = Listener::bind(([127, 0, 0, 1], 0).into()).await.unwrap();
-        let (address, stop) = (listener.address(), Stop::new());
+        let (address, stop) = (listener.address(), ShutdownSignal::new());
         let large = get(async || vec![b'x'; 6 << 20]);
         let router = Router::new().route("/", get(async || "hello"));
         let router = router.route("/large", large);
-        let task = tokio::spawn(listener.serve_within(router, stop.clone(), limits));
+        let task = tokio::spawn(listener.serve_with_limits(router, stop.clone(), limits));
         (address, stop, task)
     }
 
-    async fn exchange(address: SocketAddr, request: &[u8]) -> String {
+    async fn send_raw(address: SocketAddr, request: &[u8]) -> String {
         let mut socket = tokio::net::TcpStream::connect(address).await.unwrap();
         // The server may answer and close before it has read everything.
         let _ = socket.write_all(request).await;
-        let mut answer = Vec::new();
-        let _ = socket.read_to_end(&mut answer).await;
-        String::from_utf8_lossy(&answer).into_owned()
+        let mut response = Vec::new();
+        let _ = socket.read_to_end(&mut response).await;
+        String::from_utf8_lossy(&response).into_owned()
     }
 
     #[test]
-    fn connections_leave_files_for_disks_and_masters() {
-        for (files, places) in [
+    fn connection_limit_reserves_file_descriptors() {
+        for (open_file_limit, max_connections) in [
             (256, 128),
             (1_024, 768),
             (4_096, 3_072),
@@ -432,15 +453,19 @@ mod tests {
             (1 << 30, MAX_CONNECTIONS),
             (100, 1),
         ] {
-            assert_eq!(Limits::of(files).places, places, "{files} files");
+            assert_eq!(
+                ListenerLimits::for_open_file_limit(open_file_limit).max_connections,
+                max_connections,
+                "{open_file_limit} files"
+            );
         }
     }
 
     #[tokio::test]
     async fn serves_and_stops() {
-        let (address, stop, task) = served().await;
+        let (address, stop, task) = start_server().await;
         let request = b"GET / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
-        assert!(exchange(address, request).await.ends_with("hello"));
+        assert!(send_raw(address, request).await.ends_with("hello"));
         stop.stop();
         task.await.unwrap();
         assert!(tokio::net::TcpStream::connect(address).await.is_err());
@@ -448,10 +473,10 @@ mod tests {
 
     /// Of 20 requests of one HTTP/2 connection that takes nothing.
     #[tokio::test]
-    async fn a_window_of_nothing_holds_few_answers_and_not_for_long() {
-        let (address, stop, _task) = served_within(Limits {
-            taking: Duration::from_millis(300),
-            ..Limits::of_process()
+    async fn zero_window_client_buffers_few_responses_and_is_closed() {
+        let (address, stop, _task) = start_server_with_limits(ListenerLimits {
+            stall_timeout: Duration::from_millis(300),
+            ..ListenerLimits::for_process()
         })
         .await;
         let frame = |kind: u8, flags: u8, stream: u32, payload: &[u8]| {
@@ -468,82 +493,82 @@ mod tests {
         }
         let mut socket = tokio::net::TcpStream::connect(address).await.unwrap();
         socket.write_all(&bytes).await.unwrap();
-        let mut answer = Vec::new();
+        let mut response = Vec::new();
         // It is cut off: the end comes.
-        let _ = socket.read_to_end(&mut answer).await;
-        let (mut made, mut rest) = (0, &answer[..]);
+        let _ = socket.read_to_end(&mut response).await;
+        let (mut response_count, mut rest) = (0, &response[..]);
         while let [a, b, c, kind, _, _, _, _, _, tail @ ..] = rest {
             // HEADERS.
-            made += usize::from(*kind == 1);
+            response_count += usize::from(*kind == 1);
             rest = &tail[u32::from_be_bytes([0, *a, *b, *c]) as usize..];
         }
-        assert_eq!(made, 2);
+        assert_eq!(response_count, 2);
         stop.stop();
     }
 
     #[tokio::test]
-    async fn silent_connections_give_their_places_to_others() {
-        let (address, stop, _task) = served_within(Limits {
-            places: 8,
-            ..Limits::of_process()
+    async fn idle_connections_are_evicted_for_new_ones() {
+        let (address, stop, _task) = start_server_with_limits(ListenerLimits {
+            max_connections: 8,
+            ..ListenerLimits::for_process()
         })
         .await;
-        let mut silent = Vec::new();
+        let mut idle = Vec::new();
         for _ in 0..20 {
-            silent.push(tokio::net::TcpStream::connect(address).await.unwrap());
+            idle.push(tokio::net::TcpStream::connect(address).await.unwrap());
         }
         let request = b"GET / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
-        assert!(exchange(address, request).await.ends_with("hello"));
+        assert!(send_raw(address, request).await.ends_with("hello"));
         stop.stop();
     }
 
     #[tokio::test]
-    async fn oversized_headers_are_refused_and_others_served() {
-        let (address, stop, _task) = served().await;
+    async fn oversized_headers_are_rejected() {
+        let (address, stop, _task) = start_server().await;
         let mut request = b"GET / HTTP/1.1\r\nHost: x\r\nX: ".to_vec();
         request.extend(std::iter::repeat_n(b'a', 200_000));
         request.extend_from_slice(b"\r\n\r\n");
         assert!(
-            exchange(address, &request)
+            send_raw(address, &request)
                 .await
                 .starts_with("HTTP/1.1 431")
         );
         let request = b"GET / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
-        assert!(exchange(address, request).await.ends_with("hello"));
+        assert!(send_raw(address, request).await.ends_with("hello"));
         stop.stop();
     }
 
     #[tokio::test]
-    async fn connections_that_say_too_little_are_closed() {
-        let (address, stop, _task) = served_within(Limits {
-            headers: Duration::from_millis(50),
-            ..Limits::of_process()
+    async fn incomplete_headers_time_out_but_idle_connections_stay_open() {
+        let (address, stop, _task) = start_server_with_limits(ListenerLimits {
+            header_timeout: Duration::from_millis(50),
+            ..ListenerLimits::for_process()
         })
         .await;
-        async fn asks(socket: &mut TcpStream) {
+        async fn send_request(socket: &mut TcpStream) {
             let request = b"GET / HTTP/1.1\r\nHost: x\r\n\r\n";
             socket.write_all(request).await.unwrap();
-            let mut answer = Vec::new();
-            while !answer.ends_with(b"hello") {
-                assert!(socket.read_buf(&mut answer).await.unwrap() > 0, "closed");
+            let mut response = Vec::new();
+            while !response.ends_with(b"hello") {
+                assert!(socket.read_buf(&mut response).await.unwrap() > 0, "closed");
             }
         }
-        let mut kept = TcpStream::connect(address).await.unwrap();
-        let mut silent = TcpStream::connect(address).await.unwrap();
-        asks(&mut kept).await;
-        for beginning in ["P", "PRI * HTTP/2.0\r\n", "GET / HT"] {
+        let mut reused = TcpStream::connect(address).await.unwrap();
+        let mut idle = TcpStream::connect(address).await.unwrap();
+        send_request(&mut reused).await;
+        for partial in ["P", "PRI * HTTP/2.0\r\n", "GET / HT"] {
             let mut socket = tokio::net::TcpStream::connect(address).await.unwrap();
-            socket.write_all(beginning.as_bytes()).await.unwrap();
-            let mut answer = Vec::new();
-            let _ = socket.read_to_end(&mut answer).await;
-            assert!(answer.is_empty(), "{beginning:?}: {answer:?}");
+            socket.write_all(partial.as_bytes()).await.unwrap();
+            let mut response = Vec::new();
+            let _ = socket.read_to_end(&mut response).await;
+            assert!(response.is_empty(), "{partial:?}: {response:?}");
         }
         // Those that have said nothing meanwhile are there, whatever they said before.
-        asks(&mut kept).await;
-        asks(&mut silent).await;
+        send_request(&mut reused).await;
+        send_request(&mut idle).await;
         // Also a second request has to come to an end.
-        kept.write_all(b"GET / HT").await.unwrap();
-        while kept.read_u8().await.is_ok() {}
+        reused.write_all(b"GET / HT").await.unwrap();
+        while reused.read_u8().await.is_ok() {}
         stop.stop();
     }
 }

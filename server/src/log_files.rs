@@ -4,7 +4,7 @@
 //! lower ones: `tepui-master.HOST.USER.log.INFO.20260131-120000.PID`. The newest has a link,
 //! `tepui-master.INFO`, and one with the name that readers of Mesos' log know, `mesos-master.INFO`.
 
-use crate::{files::Names, system::hostname};
+use crate::{files::UserDatabase, system::hostname};
 use std::{
     fs::{self, File},
     io::{self, BufWriter, Write},
@@ -17,16 +17,16 @@ use tracing::{Level, Metadata};
 use tracing_subscriber::fmt::MakeWriter;
 
 /// Bytes after which a file is followed by the next one.
-const FULL: u64 = 64 << 20;
+const MAX_FILE_SIZE: u64 = 64 << 20;
 /// Files kept of each severity.
-const KEPT: usize = 10;
+const MAX_FILES: usize = 10;
 /// Between two looks at what others - logrotate, for one - have done with a file.
-const LOOK: Duration = Duration::from_secs(1);
+const ROTATION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Least important first: a line goes into the series up to its own.
 const SEVERITIES: [&str; 3] = ["INFO", "WARNING", "ERROR"];
 
 /// Programs of Mesos whose links are kept for their readers.
-fn names_in_mesos(program: &str) -> &'static [&'static str] {
+fn mesos_program_names(program: &str) -> &'static [&'static str] {
     match program {
         "tepui-master" => &["mesos-master"],
         "tepui-agent" => &["mesos-agent", "mesos-slave"],
@@ -36,53 +36,57 @@ fn names_in_mesos(program: &str) -> &'static [&'static str] {
 
 /// Writes lines of the log. Clones share the files.
 #[derive(Debug, Clone)]
-pub(crate) struct LogFiles(Arc<Mutex<Series>>);
+pub(crate) struct LogFiles(Arc<Mutex<RotatingLog>>);
 
 #[derive(Debug)]
-struct Series {
-    folder: PathBuf,
+struct RotatingLog {
+    dir: PathBuf,
     program: String,
-    full: u64,
+    max_file_size: u64,
     /// How long lines that are no warnings may wait.
-    patience: Duration,
-    open: [Option<Open>; SEVERITIES.len()],
+    flush_interval: Duration,
+    open_files: [Option<OpenLogFile>; SEVERITIES.len()],
 }
 
 #[derive(Debug)]
-struct Open {
+struct OpenLogFile {
     file: BufWriter<File>,
     path: PathBuf,
     size: u64,
-    flushed: Instant,
-    looked: Instant,
+    flushed_at: Instant,
+    checked_at: Instant,
 }
 
 /// The link to the newest file with everything.
-pub(crate) fn newest(folder: &Path, program: &str) -> PathBuf {
-    folder.join(format!("{program}.{}", SEVERITIES[0]))
+pub(crate) fn current_log_path(dir: &Path, program: &str) -> PathBuf {
+    dir.join(format!("{program}.{}", SEVERITIES[0]))
 }
 
 impl LogFiles {
     /// Makes the folder and the first file.
-    pub(crate) fn start(folder: &Path, program: &str, patience: Duration) -> io::Result<LogFiles> {
-        tepui_beneath::shared_folder(folder)?;
-        let mut series = Series {
-            folder: folder.to_owned(),
+    pub(crate) fn start(
+        dir: &Path,
+        program: &str,
+        flush_interval: Duration,
+    ) -> io::Result<LogFiles> {
+        tepui_beneath::create_shared_dir(dir)?;
+        let mut log = RotatingLog {
+            dir: dir.to_owned(),
             program: program.to_owned(),
-            full: FULL,
-            patience,
-            open: Default::default(),
+            max_file_size: MAX_FILE_SIZE,
+            flush_interval,
+            open_files: Default::default(),
         };
-        series.open[0] = Some(series.next(SEVERITIES[0])?);
-        let files = LogFiles(Arc::new(Mutex::new(series)));
-        if !patience.is_zero() {
+        log.open_files[0] = Some(log.open_next_file(SEVERITIES[0])?);
+        let files = LogFiles(Arc::new(Mutex::new(log)));
+        if !flush_interval.is_zero() {
             // Lines that nobody follows up must not wait for ever.
-            let series = Arc::downgrade(&files.0);
+            let log = Arc::downgrade(&files.0);
             let flush = move || {
-                while let Some(series) = series.upgrade() {
-                    lock(&series).flush();
-                    drop(series);
-                    std::thread::sleep(patience);
+                while let Some(log) = log.upgrade() {
+                    lock(&log).flush();
+                    drop(log);
+                    std::thread::sleep(flush_interval);
                 }
             };
             std::thread::Builder::new()
@@ -93,51 +97,57 @@ impl LogFiles {
     }
 }
 
-fn lock(series: &Mutex<Series>) -> std::sync::MutexGuard<'_, Series> {
-    series.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock(log: &Mutex<RotatingLog>) -> std::sync::MutexGuard<'_, RotatingLog> {
+    log.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Series {
+impl RotatingLog {
     fn write(&mut self, severity: usize, line: &[u8]) {
         for (index, name) in SEVERITIES.iter().enumerate().take(severity + 1) {
-            let open = self.open[index].as_mut();
-            if open.is_none_or(|it| it.is_gone() || it.size >= self.full) {
+            let open = self.open_files[index].as_mut();
+            if open.is_none_or(|it| it.is_moved_or_deleted() || it.size >= self.max_file_size) {
                 // Without another file the old one goes on: a full disk may have room again.
-                if let Ok(next) = self.next(name) {
-                    self.open[index] = Some(next);
+                if let Ok(next) = self.open_next_file(name) {
+                    self.open_files[index] = Some(next);
                 }
             }
-            let patience = self.patience;
-            let Some(open) = &mut self.open[index] else {
+            let flush_interval = self.flush_interval;
+            let Some(open) = &mut self.open_files[index] else {
                 continue;
             };
             // Whom could it be told?
             let _ = open.file.write_all(line);
             open.size += line.len() as u64;
-            if severity > 0 || patience.is_zero() || open.flushed.elapsed() >= patience {
+            if severity > 0
+                || flush_interval.is_zero()
+                || open.flushed_at.elapsed() >= flush_interval
+            {
                 open.flush();
             }
         }
     }
 
     fn flush(&mut self) {
-        self.open.iter_mut().flatten().for_each(Open::flush);
+        self.open_files
+            .iter_mut()
+            .flatten()
+            .for_each(OpenLogFile::flush);
     }
 
     /// Begins the next file of a series, and removes the oldest ones.
-    fn next(&self, severity: &str) -> io::Result<Open> {
+    fn open_next_file(&self, severity: &str) -> io::Result<OpenLogFile> {
         let (program, pid) = (&self.program, std::process::id());
-        let user = Names::read().user(rustix::process::geteuid().as_raw());
+        let user = UserDatabase::load().user_name(rustix::process::geteuid().as_raw());
         let host = hostname();
-        let (time, mut number) = (stamp(SystemTime::now()), 0);
+        let (time, mut number) = (format_timestamp(SystemTime::now()), 0);
         let (name, file) = loop {
-            let again = match number {
+            let suffix = match number {
                 0 => String::new(),
                 number => format!("-{number}"),
             };
-            let name = format!("{program}.{host}.{user}.log.{severity}.{time}{again}.{pid}");
+            let name = format!("{program}.{host}.{user}.log.{severity}.{time}{suffix}.{pid}");
             // Others may cut it while it is open: what follows belongs to its new end.
-            let path = self.folder.join(&name);
+            let path = self.dir.join(&name);
             match File::options().append(true).create_new(true).open(path) {
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => number += 1,
                 file => break (name, file?),
@@ -145,82 +155,90 @@ impl Series {
         };
         // As Mesos' are: what collects logs runs as somebody else.
         file.set_permissions(fs::Permissions::from_mode(0o644))?;
-        for link in [program.as_str()].iter().chain(names_in_mesos(program)) {
-            self.link(&format!("{link}.{severity}"), &name);
+        for link in [program.as_str()]
+            .iter()
+            .chain(mesos_program_names(program))
+        {
+            self.update_symlink(&format!("{link}.{severity}"), &name);
         }
-        self.tidy(severity);
-        Ok(Open {
+        self.remove_old_files(severity);
+        Ok(OpenLogFile {
             file: BufWriter::new(file),
-            path: self.folder.join(&name),
+            path: self.dir.join(&name),
             size: 0,
-            flushed: Instant::now(),
-            looked: Instant::now(),
+            flushed_at: Instant::now(),
+            checked_at: Instant::now(),
         })
     }
 
     /// Points a link to a file, unless it is that of another program which runs.
-    fn link(&self, link: &str, name: &str) {
-        let link = self.folder.join(link);
+    fn update_symlink(&self, link: &str, name: &str) {
+        let link = self.dir.join(link);
         if let Ok(target) = fs::read_link(&link) {
             let target = target.to_string_lossy().into_owned();
             let pid = target.rsplit('.').next().unwrap_or_default();
-            let runs = pid.parse::<u32>().is_ok() && Path::new("/proc").join(pid).exists();
-            if runs && !target.starts_with(&format!("{}.", self.program)) {
+            let is_running = pid.parse::<u32>().is_ok() && Path::new("/proc").join(pid).exists();
+            if is_running && !target.starts_with(&format!("{}.", self.program)) {
                 return;
             }
         }
         // A reader finds the old file or the new one, and never none.
-        let new = self.folder.join(format!(".{name}.link"));
-        let linked = std::os::unix::fs::symlink(name, &new).and_then(|()| fs::rename(&new, &link));
+        let temp_link = self.dir.join(format!(".{name}.link"));
+        let linked = std::os::unix::fs::symlink(name, &temp_link)
+            .and_then(|()| fs::rename(&temp_link, &link));
         if linked.is_err() {
-            let _ = fs::remove_file(&new);
+            let _ = fs::remove_file(&temp_link);
         }
     }
 
-    fn tidy(&self, severity: &str) {
-        let (begin, part) = (format!("{}.", self.program), format!(".log.{severity}."));
-        let entries = fs::read_dir(&self.folder).into_iter().flatten().flatten();
+    fn remove_old_files(&self, severity: &str) {
+        let (prefix, marker) = (format!("{}.", self.program), format!(".log.{severity}."));
+        let entries = fs::read_dir(&self.dir).into_iter().flatten().flatten();
         let mut files: Vec<(SystemTime, PathBuf)> = entries
             .filter(|it| {
                 let name = it.file_name().to_string_lossy().into_owned();
                 // Its time and process, and nothing that others have added to it.
-                let end = name.split_once(&part).map_or("", |(_, end)| end);
-                name.starts_with(&begin) && end.split('.').count() == 2
+                let suffix = name.split_once(&marker).map_or("", |(_, suffix)| suffix);
+                name.starts_with(&prefix) && suffix.split('.').count() == 2
             })
             .filter_map(|it| Some((it.metadata().ok()?.modified().ok()?, it.path())))
             .collect();
         files.sort();
-        let surplus = files.len().saturating_sub(KEPT);
-        for (_, path) in files.drain(..surplus) {
+        let excess = files.len().saturating_sub(MAX_FILES);
+        for (_, path) in files.drain(..excess) {
             // Another master in this folder may have been quicker.
             let _ = fs::remove_file(path);
         }
     }
 }
 
-impl Open {
+impl OpenLogFile {
     /// Whether the file has another name by now, or none. Looks seldom.
-    fn is_gone(&mut self) -> bool {
-        if self.looked.elapsed() < LOOK {
+    fn is_moved_or_deleted(&mut self) -> bool {
+        if self.checked_at.elapsed() < ROTATION_CHECK_INTERVAL {
             return false;
         }
-        self.looked = Instant::now();
-        let (Ok(own), named) = (self.file.get_ref().metadata(), fs::metadata(&self.path)) else {
+        self.checked_at = Instant::now();
+        let (Ok(open_metadata), path_metadata) =
+            (self.file.get_ref().metadata(), fs::metadata(&self.path))
+        else {
             return false;
         };
-        self.size = own.len() + self.file.buffer().len() as u64;
-        named.map_or(true, |it| (it.dev(), it.ino()) != (own.dev(), own.ino()))
+        self.size = open_metadata.len() + self.file.buffer().len() as u64;
+        path_metadata.map_or(true, |it| {
+            (it.dev(), it.ino()) != (open_metadata.dev(), open_metadata.ino())
+        })
     }
 
     fn flush(&mut self) {
         // As above.
         let _ = self.file.flush();
-        self.flushed = Instant::now();
+        self.flushed_at = Instant::now();
     }
 }
 
 /// `20260131-120000`, in UTC.
-fn stamp(time: SystemTime) -> String {
+fn format_timestamp(time: SystemTime) -> String {
     let seconds = time
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default()
@@ -244,12 +262,12 @@ fn stamp(time: SystemTime) -> String {
 
 /// One line, written when it is whole.
 #[derive(Debug)]
-pub(crate) struct Line<'a> {
+pub(crate) struct LogLineWriter<'a> {
     files: &'a LogFiles,
     severity: usize,
 }
 
-impl Write for Line<'_> {
+impl Write for LogLineWriter<'_> {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         lock(&self.files.0).write(self.severity, line);
         Ok(line.len())
@@ -261,22 +279,22 @@ impl Write for Line<'_> {
 }
 
 impl<'a> MakeWriter<'a> for LogFiles {
-    type Writer = Line<'a>;
+    type Writer = LogLineWriter<'a>;
 
-    fn make_writer(&'a self) -> Line<'a> {
-        Line {
+    fn make_writer(&'a self) -> LogLineWriter<'a> {
+        LogLineWriter {
             files: self,
             severity: 0,
         }
     }
 
-    fn make_writer_for(&'a self, metadata: &Metadata<'_>) -> Line<'a> {
+    fn make_writer_for(&'a self, metadata: &Metadata<'_>) -> LogLineWriter<'a> {
         let severity = match *metadata.level() {
             Level::ERROR => 2,
             Level::WARN => 1,
             _ => 0,
         };
-        Line {
+        LogLineWriter {
             files: self,
             severity,
         }
@@ -287,20 +305,20 @@ impl<'a> MakeWriter<'a> for LogFiles {
 mod tests {
     use super::*;
 
-    fn names(folder: &Path, part: &str) -> Vec<String> {
-        let entries = fs::read_dir(folder).unwrap().flatten();
+    fn file_names_containing(dir: &Path, part: &str) -> Vec<String> {
+        let entries = fs::read_dir(dir).unwrap().flatten();
         let names = entries.map(|it| it.file_name().to_string_lossy().into_owned());
         names.filter(|it| it.contains(part)).collect()
     }
 
     #[test]
-    fn lines_are_where_readers_of_mesos_look() {
-        let folder = tempfile::tempdir().unwrap();
-        let folder = folder.path().join("deep/log");
-        let files = LogFiles::start(&folder, "tepui-master", Duration::ZERO).unwrap();
+    fn lines_are_readable_through_mesos_symlinks() {
+        let dir = tempfile::tempdir().unwrap();
+        let dir = dir.path().join("deep/log");
+        let files = LogFiles::start(&dir, "tepui-master", Duration::ZERO).unwrap();
         lock(&files.0).write(0, b"one\n");
         lock(&files.0).write(2, b"two\n");
-        let read = |name: &str| fs::read_to_string(folder.join(name)).unwrap_or_default();
+        let read = |name: &str| fs::read_to_string(dir.join(name)).unwrap_or_default();
         assert_eq!(read("mesos-master.INFO"), "one\ntwo\n");
         assert_eq!(read("tepui-master.INFO"), "one\ntwo\n");
         assert_eq!(read("mesos-master.WARNING"), "two\n");
@@ -308,41 +326,47 @@ mod tests {
     }
 
     #[test]
-    fn files_follow_each_other_and_the_oldest_go() {
-        let folder = tempfile::tempdir().unwrap();
-        let files = LogFiles::start(folder.path(), "tepui-agent", Duration::ZERO).unwrap();
-        lock(&files.0).full = 10;
-        let packed = folder
+    fn rotates_files_and_removes_oldest() {
+        let dir = tempfile::tempdir().unwrap();
+        let files = LogFiles::start(dir.path(), "tepui-agent", Duration::ZERO).unwrap();
+        lock(&files.0).max_file_size = 10;
+        let compressed = dir
             .path()
             .join("tepui-agent.h.u.log.INFO.20000101-000000.1.gz");
-        File::create(&packed).unwrap();
+        File::create(&compressed).unwrap();
         for number in 0..40 {
             lock(&files.0).write(0, format!("line {number}\n").as_bytes());
         }
-        assert_eq!(names(folder.path(), ".log.INFO.").len(), KEPT + 1);
-        assert!(packed.exists(), "it is logrotate's");
-        let newest = fs::read_to_string(folder.path().join("mesos-slave.INFO")).unwrap();
+        assert_eq!(
+            file_names_containing(dir.path(), ".log.INFO.").len(),
+            MAX_FILES + 1
+        );
+        assert!(compressed.exists(), "it is logrotate's");
+        let newest = fs::read_to_string(dir.path().join("mesos-slave.INFO")).unwrap();
         assert!(newest.ends_with("line 39\n"), "{newest}");
     }
 
     #[test]
-    fn files_may_be_cut_and_moved_by_others() {
-        let folder = tempfile::tempdir().unwrap();
-        let files = LogFiles::start(folder.path(), "tepui-agent", Duration::ZERO).unwrap();
-        let newest = newest(folder.path(), "tepui-agent");
+    fn survives_external_truncate_move_and_delete() {
+        let dir = tempfile::tempdir().unwrap();
+        let files = LogFiles::start(dir.path(), "tepui-agent", Duration::ZERO).unwrap();
+        let newest = current_log_path(dir.path(), "tepui-agent");
         let write = |line: &str| {
-            let mut series = lock(&files.0);
+            let mut log = lock(&files.0);
             // As if time had passed.
-            let open = series.open[0].as_mut().unwrap();
-            open.looked = open.looked.checked_sub(LOOK).unwrap();
-            series.write(0, line.as_bytes());
+            let open = log.open_files[0].as_mut().unwrap();
+            open.checked_at = open
+                .checked_at
+                .checked_sub(ROTATION_CHECK_INTERVAL)
+                .unwrap();
+            log.write(0, line.as_bytes());
         };
         write("one\n");
         File::create(&newest).unwrap();
         write("two\n");
         assert_eq!(fs::read_to_string(&newest).unwrap(), "two\n");
         let path = fs::canonicalize(&newest).unwrap();
-        let moved = folder.path().join("moved");
+        let moved = dir.path().join("moved");
         fs::rename(&path, &moved).unwrap();
         // As `create` of logrotate does.
         File::create(&path).unwrap();
@@ -355,37 +379,37 @@ mod tests {
     }
 
     #[test]
-    fn a_mesos_that_runs_keeps_its_link() {
-        let folder = tempfile::tempdir().unwrap();
-        let link = folder.path().join("mesos-master.INFO");
+    fn keeps_symlink_of_running_mesos_process() {
+        let dir = tempfile::tempdir().unwrap();
+        let link = dir.path().join("mesos-master.INFO");
         let alive = format!("mesos-master.h.root.log.INFO.x.{}", std::process::id());
         std::os::unix::fs::symlink(&alive, &link).unwrap();
-        LogFiles::start(folder.path(), "tepui-master", Duration::ZERO).unwrap();
+        LogFiles::start(dir.path(), "tepui-master", Duration::ZERO).unwrap();
         assert_eq!(fs::read_link(&link).unwrap(), Path::new(&alive));
         fs::remove_file(&link).unwrap();
         std::os::unix::fs::symlink("mesos-master.h.root.log.INFO.x.4194305", &link).unwrap();
-        LogFiles::start(folder.path(), "tepui-master", Duration::ZERO).unwrap();
+        LogFiles::start(dir.path(), "tepui-master", Duration::ZERO).unwrap();
         let target = fs::read_link(&link).unwrap();
         assert!(target.to_string_lossy().starts_with("tepui-master."));
     }
 
     #[test]
-    fn lines_that_wait_are_written_in_time() {
-        let folder = tempfile::tempdir().unwrap();
-        let patience = Duration::from_millis(20);
-        let files = LogFiles::start(folder.path(), "x", patience).unwrap();
+    fn buffered_lines_are_flushed_in_background() {
+        let dir = tempfile::tempdir().unwrap();
+        let flush_interval = Duration::from_millis(20);
+        let files = LogFiles::start(dir.path(), "x", flush_interval).unwrap();
         lock(&files.0).write(0, b"late\n");
-        let read = || fs::read_to_string(newest(folder.path(), "x")).unwrap();
+        let read = || fs::read_to_string(current_log_path(dir.path(), "x")).unwrap();
         while read() != "late\n" {
             std::thread::yield_now();
         }
     }
 
     #[test]
-    fn times_are_dates() {
-        let of = |seconds| stamp(UNIX_EPOCH + Duration::from_secs(seconds));
-        assert_eq!(of(0), "19700101-000000");
-        assert_eq!(of(951_827_696), "20000229-123456");
-        assert_eq!(of(1_798_761_599), "20261231-235959");
+    fn formats_timestamps_in_utc() {
+        let format_seconds = |seconds| format_timestamp(UNIX_EPOCH + Duration::from_secs(seconds));
+        assert_eq!(format_seconds(0), "19700101-000000");
+        assert_eq!(format_seconds(951_827_696), "20000229-123456");
+        assert_eq!(format_seconds(1_798_761_599), "20261231-235959");
     }
 }

@@ -7,37 +7,37 @@ use std::{
 };
 
 /// Between two times that the same is told.
-const WHILE: Duration = Duration::from_secs(60);
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// Different things that are remembered; all are forgotten when there are more.
-const REMEMBERED: usize = 1000;
+const MAX_KEYS: usize = 1000;
 
 /// What was told when, and what has come since.
 #[derive(Debug, Default)]
-pub struct Repeats(Mutex<BTreeMap<String, (Instant, u64)>>);
+pub struct LogThrottle(Mutex<BTreeMap<String, (Instant, u64)>>);
 
-impl Repeats {
+impl LogThrottle {
     /// How often `what` has come since it was last told, this time included, when it is to be
     /// told now.
-    pub fn count(&self, what: &str) -> Option<u64> {
-        self.count_at(what, Instant::now())
+    pub fn record(&self, key: &str) -> Option<u64> {
+        self.record_at(key, Instant::now())
     }
 
-    fn count_at(&self, what: &str, now: Instant) -> Option<u64> {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        match known.get_mut(what) {
-            Some((told, count)) => {
+    fn record_at(&self, key: &str, now: Instant) -> Option<u64> {
+        let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        match entries.get_mut(key) {
+            Some((logged_at, count)) => {
                 *count += 1;
-                let due = now.duration_since(*told) >= WHILE;
+                let due = now.duration_since(*logged_at) >= LOG_INTERVAL;
                 due.then(|| {
-                    *told = now;
+                    *logged_at = now;
                     std::mem::take(count)
                 })
             }
             None => {
-                if known.len() >= REMEMBERED {
-                    known.clear();
+                if entries.len() >= MAX_KEYS {
+                    entries.clear();
                 }
-                known.insert(what.to_owned(), (now, 0));
+                entries.insert(key.to_owned(), (now, 0));
                 Some(1)
             }
         }
@@ -49,18 +49,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_is_told_and_the_others_are_counted() {
-        let (repeats, start) = (Repeats::default(), Instant::now());
-        assert_eq!(repeats.count_at("a", start), Some(1));
+    fn logs_first_occurrence_and_counts_repeats() {
+        let (throttle, start) = (LogThrottle::default(), Instant::now());
+        assert_eq!(throttle.record_at("a", start), Some(1));
         for _ in 0..4 {
-            assert_eq!(repeats.count_at("a", start + WHILE / 2), None);
+            assert_eq!(throttle.record_at("a", start + LOG_INTERVAL / 2), None);
         }
-        assert_eq!(repeats.count_at("b", start + WHILE / 2), Some(1));
-        assert_eq!(repeats.count_at("a", start + WHILE), Some(5));
-        assert_eq!(repeats.count_at("a", start + WHILE), None);
-        for number in 0..2 * REMEMBERED {
-            repeats.count_at(&number.to_string(), start);
+        assert_eq!(throttle.record_at("b", start + LOG_INTERVAL / 2), Some(1));
+        assert_eq!(throttle.record_at("a", start + LOG_INTERVAL), Some(5));
+        assert_eq!(throttle.record_at("a", start + LOG_INTERVAL), None);
+        for number in 0..2 * MAX_KEYS {
+            throttle.record_at(&number.to_string(), start);
         }
-        assert!(repeats.0.lock().unwrap().len() <= REMEMBERED);
+        assert!(throttle.0.lock().unwrap().len() <= MAX_KEYS);
     }
 }

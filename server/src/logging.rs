@@ -1,7 +1,7 @@
 //! Logs on standard error and in files, and their verbosity, which can be raised for a while.
 
 use crate::{
-    flags::{self, Common, Problem, value::parse_duration},
+    flags::{self, CommonFlags, FlagValueError, value::parse_duration},
     log_files::{self, LogFiles},
     routing,
 };
@@ -34,7 +34,7 @@ use tracing_subscriber::{
 
 /// How a line is written.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Format {
+pub enum LogFormat {
     /// For people.
     #[default]
     Text,
@@ -42,35 +42,35 @@ pub enum Format {
     Json,
 }
 
-impl flags::Value for Format {
-    fn parse(text: &str) -> Result<Format, Problem> {
+impl flags::FlagValue for LogFormat {
+    fn parse(text: &str) -> Result<LogFormat, FlagValueError> {
         match text {
-            "text" => Ok(Format::Text),
-            "json" => Ok(Format::Json),
+            "text" => Ok(LogFormat::Text),
+            "json" => Ok(LogFormat::Json),
             _ => Err(format!("{text:?} is none of text, json").into()),
         }
     }
 }
 
-impl Format {
+impl LogFormat {
     /// What writes lines so; in colours if `ansi` is wanted.
-    fn lines<S, W>(self, writer: W, ansi: bool) -> Box<dyn Layer<S> + Send + Sync>
+    fn build_layer<S, W>(self, writer: W, ansi: bool) -> Box<dyn Layer<S> + Send + Sync>
     where
         S: Subscriber + for<'a> LookupSpan<'a>,
         W: for<'a> MakeWriter<'a> + Send + Sync + 'static,
     {
-        let lines = layer().with_writer(writer).with_target(true);
+        let fmt_layer = layer().with_writer(writer).with_target(true);
         match self {
-            Format::Text => lines.with_ansi(ansi).boxed(),
-            Format::Json => lines.event_format(Objects).boxed(),
+            LogFormat::Text => fmt_layer.with_ansi(ansi).boxed(),
+            LogFormat::Json => fmt_layer.event_format(JsonFormatter).boxed(),
         }
     }
 }
 
 /// Writes each line as an object. There are no spans to be said.
-struct Objects;
+struct JsonFormatter;
 
-impl<S, N> FormatEvent<S, N> for Objects
+impl<S, N> FormatEvent<S, N> for JsonFormatter
 where
     S: Subscriber + for<'a> LookupSpan<'a>,
     N: for<'a> FormatFields<'a> + 'static,
@@ -83,13 +83,13 @@ where
     ) -> fmt::Result {
         let mut time = String::new();
         SystemTime.format_time(&mut Writer::new(&mut time))?;
-        let mut fields = Fields(Map::new());
+        let mut fields = JsonFieldVisitor(Map::new());
         event.record(&mut fields);
-        let Fields(mut object) = fields;
-        let about = event.metadata();
+        let JsonFieldVisitor(mut object) = fields;
+        let metadata = event.metadata();
         for (name, value) in [
-            ("level", about.level().as_str()),
-            ("target", about.target()),
+            ("level", metadata.level().as_str()),
+            ("target", metadata.target()),
             ("timestamp", &time),
         ] {
             object.insert(name.to_owned(), value.into());
@@ -99,9 +99,9 @@ where
 }
 
 /// What a line says, by name.
-struct Fields(Map<String, Value>);
+struct JsonFieldVisitor(Map<String, Value>);
 
-impl Visit for Fields {
+impl Visit for JsonFieldVisitor {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         self.record_str(field, &format!("{value:?}"));
     }
@@ -128,28 +128,28 @@ impl Visit for Fields {
 }
 
 /// What a process logs now.
-struct Verbosity {
-    filter: reload::Handle<LevelFilter, Registry>,
+struct VerbosityControl {
+    filter_handle: reload::Handle<LevelFilter, Registry>,
     /// The level of `--logging_level`.
-    original: LevelFilter,
-    raised: Mutex<Raised>,
+    base_level: LevelFilter,
+    level_override: Mutex<LevelOverride>,
 }
 
 /// The last change.
 #[derive(Debug, Default)]
-struct Raised {
+struct LevelOverride {
     level: u32,
     /// Counts the changes, so that the end of an earlier one does not undo a later one.
-    change: u64,
+    generation: u64,
 }
 
-static VERBOSITY: OnceLock<Verbosity> = OnceLock::new();
+static VERBOSITY: OnceLock<VerbosityControl> = OnceLock::new();
 
 /// `--log_dir` cannot be used.
 #[derive(Debug, thiserror::Error)]
-#[error("--log_dir: {} cannot be written", folder.display())]
+#[error("--log_dir: {} cannot be written", dir.display())]
 pub struct Error {
-    folder: PathBuf,
+    dir: PathBuf,
     source: std::io::Error,
 }
 
@@ -158,20 +158,20 @@ pub struct Error {
 ///
 /// # Errors
 /// The folder of the files cannot be written.
-pub fn start(binary: &str, flags: &Common) -> Result<(), Error> {
+pub fn init(binary: &str, flags: &CommonFlags) -> Result<(), Error> {
     let quiet = flags.quiet;
     let files = match &flags.log_dir {
         None => None,
-        Some(folder) => {
-            let patience = Duration::from_secs(flags.logbufsecs);
-            let files = LogFiles::start(folder, binary, patience);
+        Some(dir) => {
+            let flush_interval = Duration::from_secs(flags.logbufsecs);
+            let files = LogFiles::start(dir, binary, flush_interval);
             Some(files.map_err(|source| Error {
-                folder: folder.to_owned(),
+                dir: dir.to_owned(),
                 source,
             })?)
         }
     };
-    let original = match flags.logging_level.to_ascii_uppercase().as_str() {
+    let base_level = match flags.logging_level.to_ascii_uppercase().as_str() {
         _ if quiet && files.is_none() => LevelFilter::OFF,
         "ERROR" => LevelFilter::ERROR,
         "WARNING" | "WARN" => LevelFilter::WARN,
@@ -179,36 +179,42 @@ pub fn start(binary: &str, flags: &Common) -> Result<(), Error> {
         "TRACE" => LevelFilter::TRACE,
         _ => LevelFilter::INFO,
     };
-    let (filter, handle) = reload::Layer::new(original);
+    let (filter, handle) = reload::Layer::new(base_level);
     let format = flags.log_format;
-    let lines = (!quiet).then(|| format.lines(std::io::stderr, std::io::stderr().is_terminal()));
-    let files = files.map(|it| format.lines(it, false));
+    let stderr_layer =
+        (!quiet).then(|| format.build_layer(std::io::stderr, std::io::stderr().is_terminal()));
+    let files = files.map(|it| format.build_layer(it, false));
     let started = tracing_subscriber::registry()
         .with(filter)
-        .with(lines)
+        .with(stderr_layer)
         .with(files)
         .try_init();
     // Already started, as in a process with a whole cluster: the first one stays.
     if started.is_ok() {
-        let _ = VERBOSITY.set(Verbosity {
-            filter: handle,
-            original,
-            raised: Mutex::default(),
+        let _ = VERBOSITY.set(VerbosityControl {
+            filter_handle: handle,
+            base_level,
+            level_override: Mutex::default(),
         });
     }
     Ok(())
 }
 
 /// The file with the log of `binary`, for those who read it over `/files`.
-pub fn file(binary: &str, flags: &Common) -> Option<PathBuf> {
-    let own = || Some(log_files::newest(flags.log_dir.as_deref()?, binary));
-    flags.external_log_file.clone().or_else(own)
+pub fn log_file_path(binary: &str, flags: &CommonFlags) -> Option<PathBuf> {
+    let default_path = || {
+        Some(log_files::current_log_path(
+            flags.log_dir.as_deref()?,
+            binary,
+        ))
+    };
+    flags.external_log_file.clone().or_else(default_path)
 }
 
 /// The verbosity in Mesos' numbers: 0 is what `--logging_level` says.
 pub fn level() -> u32 {
-    let raised = VERBOSITY.get().map(|it| &it.raised);
-    raised.map_or(0, |it| {
+    let level_override = VERBOSITY.get().map(|it| &it.level_override);
+    level_override.map_or(0, |it| {
         it.lock().unwrap_or_else(PoisonError::into_inner).level
     })
 }
@@ -216,51 +222,56 @@ pub fn level() -> u32 {
 /// Logs more for a while (1: debugging, 2 and above: everything), as SET_LOGGING_LEVEL and
 /// `/logging/toggle` ask; then `--logging_level` holds again. `--quiet` stays quiet. Needs a
 /// runtime of tokio.
-pub fn raise(level: u32, period: Duration) {
+pub fn raise_level(level: u32, duration: Duration) {
     let Some(verbosity) = VERBOSITY.get() else {
         return;
     };
-    let change = verbosity.set(level, None);
-    if let Some(change) = change.filter(|_| level > 0) {
+    let generation = verbosity.set(level, None);
+    if let Some(generation) = generation.filter(|_| level > 0) {
         tokio::spawn(async move {
-            tokio::time::sleep(period).await;
-            verbosity.set(0, Some(change));
+            tokio::time::sleep(duration).await;
+            verbosity.set(0, Some(generation));
         });
     }
 }
 
-impl Verbosity {
+impl VerbosityControl {
     /// Sets the level, if `after` is still the last change; returns the number of this one.
-    fn set(&self, level: u32, after: Option<u64>) -> Option<u64> {
-        let mut raised = self.raised.lock().unwrap_or_else(PoisonError::into_inner);
-        if after.is_some_and(|it| it != raised.change) {
+    fn set(&self, level: u32, expected_generation: Option<u64>) -> Option<u64> {
+        let mut level_override = self
+            .level_override
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        if expected_generation.is_some_and(|it| it != level_override.generation) {
             return None;
         }
-        raised.level = level;
-        raised.change += 1;
+        level_override.level = level;
+        level_override.generation += 1;
         // The layer lives as long as the process.
-        let _ = self.filter.reload(filter(self.original, level));
-        Some(raised.change)
+        let _ = self
+            .filter_handle
+            .reload(effective_filter(self.base_level, level));
+        Some(level_override.generation)
     }
 }
 
-fn filter(original: LevelFilter, level: u32) -> LevelFilter {
-    let asked = match level {
-        0 => original,
+fn effective_filter(base_level: LevelFilter, level: u32) -> LevelFilter {
+    let requested = match level {
+        0 => base_level,
         1 => LevelFilter::DEBUG,
         _ => LevelFilter::TRACE,
     };
-    match original {
-        LevelFilter::OFF => original,
-        _ => original.max(asked),
+    match base_level {
+        LevelFilter::OFF => base_level,
+        _ => base_level.max(requested),
     }
 }
 
 /// Why `/logging/toggle` was not obeyed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Unclear(String);
+pub struct InvalidToggleQuery(String);
 
-impl fmt::Display for Unclear {
+impl fmt::Display for InvalidToggleQuery {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
@@ -271,24 +282,33 @@ impl fmt::Display for Unclear {
 ///
 /// # Errors
 /// When one parameter is missing or cannot be read.
-pub fn toggle(query: Option<&str>) -> Result<String, Unclear> {
-    let (level_text, duration_text) = match (
-        routing::parameter(query, "level"),
-        routing::parameter(query, "duration"),
+pub fn toggle(query: Option<&str>) -> Result<String, InvalidToggleQuery> {
+    let (level_param, duration_param) = match (
+        routing::query_param(query, "level"),
+        routing::query_param(query, "duration"),
     ) {
         (None, None) => return Ok(format!("{}\n", level())),
         (Some(level), Some(duration)) => (level, duration),
-        (None, _) => return Err(Unclear("Expecting 'level=value' in query.\n".into())),
-        (_, None) => return Err(Unclear("Expecting 'duration=value' in query.\n".into())),
+        (None, _) => {
+            return Err(InvalidToggleQuery(
+                "Expecting 'level=value' in query.\n".into(),
+            ));
+        }
+        (_, None) => {
+            return Err(InvalidToggleQuery(
+                "Expecting 'duration=value' in query.\n".into(),
+            ));
+        }
     };
-    let Ok(level) = level_text.parse::<u32>() else {
-        return Err(Unclear(format!(
-            "Invalid 'level={level_text}': expected a number, 0 or above.\n"
+    let Ok(level) = level_param.parse::<u32>() else {
+        return Err(InvalidToggleQuery(format!(
+            "Invalid 'level={level_param}': expected a number, 0 or above.\n"
         )));
     };
-    let period = parse_duration(&duration_text)
-        .map_err(|error| Unclear(format!("Invalid 'duration={duration_text}': {error}\n")))?;
-    raise(level, period);
+    let duration = parse_duration(&duration_param).map_err(|error| {
+        InvalidToggleQuery(format!("Invalid 'duration={duration_param}': {error}\n"))
+    })?;
+    raise_level(level, duration);
     Ok(String::new())
 }
 
@@ -298,10 +318,10 @@ mod tests {
     use std::sync::Arc;
 
     #[test]
-    fn a_line_of_json_is_an_object_with_its_fields() {
+    fn json_format_includes_event_fields() {
         #[derive(Clone, Default)]
-        struct Written(Arc<Mutex<Vec<u8>>>);
-        impl std::io::Write for Written {
+        struct CapturedOutput(Arc<Mutex<Vec<u8>>>);
+        impl std::io::Write for CapturedOutput {
             fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
                 self.0.lock().unwrap().write(bytes)
             }
@@ -309,10 +329,10 @@ mod tests {
                 Ok(())
             }
         }
-        let written = Written::default();
-        let to = written.clone();
-        let lines = Format::Json.lines(move || to.clone(), true);
-        let subscriber = tracing_subscriber::registry().with(lines);
+        let output = CapturedOutput::default();
+        let sink = output.clone();
+        let json_layer = LogFormat::Json.build_layer(move || sink.clone(), true);
+        let subscriber = tracing_subscriber::registry().with(json_layer);
         tracing::subscriber::with_default(subscriber, || {
             tracing::warn!(
                 agent_id = "S-1",
@@ -320,7 +340,7 @@ mod tests {
                 "an agent is \"away\"\nfor long"
             );
         });
-        let line = written.0.lock().unwrap().clone();
+        let line = output.0.lock().unwrap().clone();
         let line: Value = serde_json::from_slice(&line).unwrap();
         for (field, expected) in [
             ("level", "WARN".into()),
@@ -334,41 +354,42 @@ mod tests {
     }
 
     #[test]
-    fn more_is_logged_and_never_less() {
-        assert_eq!(filter(LevelFilter::INFO, 0), LevelFilter::INFO);
-        assert_eq!(filter(LevelFilter::ERROR, 1), LevelFilter::DEBUG);
-        assert_eq!(filter(LevelFilter::TRACE, 1), LevelFilter::TRACE);
-        assert_eq!(filter(LevelFilter::INFO, 9), LevelFilter::TRACE);
-        assert_eq!(filter(LevelFilter::OFF, 9), LevelFilter::OFF);
+    fn override_never_lowers_verbosity() {
+        assert_eq!(effective_filter(LevelFilter::INFO, 0), LevelFilter::INFO);
+        assert_eq!(effective_filter(LevelFilter::ERROR, 1), LevelFilter::DEBUG);
+        assert_eq!(effective_filter(LevelFilter::TRACE, 1), LevelFilter::TRACE);
+        assert_eq!(effective_filter(LevelFilter::INFO, 9), LevelFilter::TRACE);
+        assert_eq!(effective_filter(LevelFilter::OFF, 9), LevelFilter::OFF);
     }
 
     #[test]
-    fn the_end_of_an_earlier_change_does_not_undo_a_later_one() {
-        let (_layer, filter) = reload::Layer::<LevelFilter, Registry>::new(LevelFilter::INFO);
-        let verbosity = Verbosity {
-            filter,
-            original: LevelFilter::INFO,
-            raised: Mutex::default(),
+    fn expired_override_does_not_undo_newer_one() {
+        let (_layer, filter_handle) =
+            reload::Layer::<LevelFilter, Registry>::new(LevelFilter::INFO);
+        let verbosity = VerbosityControl {
+            filter_handle,
+            base_level: LevelFilter::INFO,
+            level_override: Mutex::default(),
         };
         let first = verbosity.set(1, None);
         let second = verbosity.set(2, None);
         assert_eq!(verbosity.set(0, first), None);
-        assert_eq!(verbosity.raised.lock().unwrap().level, 2);
+        assert_eq!(verbosity.level_override.lock().unwrap().level, 2);
         assert!(verbosity.set(0, second).is_some());
-        assert_eq!(verbosity.raised.lock().unwrap().level, 0);
+        assert_eq!(verbosity.level_override.lock().unwrap().level, 0);
     }
 
     #[test]
-    fn toggling_needs_both_parameters() {
+    fn toggle_requires_level_and_duration() {
         assert_eq!(toggle(None).unwrap(), "0\n");
-        for (query, named) in [
+        for (query, expected) in [
             ("level=1", "duration"),
             ("duration=5secs", "level"),
             ("level=-1&duration=5secs", "level=-1"),
             ("level=1&duration=soon", "duration=soon"),
         ] {
             let error = toggle(Some(query)).unwrap_err().to_string();
-            assert!(error.contains(named), "{error}");
+            assert!(error.contains(expected), "{error}");
         }
     }
 }

@@ -5,7 +5,7 @@
 //! have an old password keep out nobody at all. While somebody has to wait no password is looked at, since
 //! the answer to a right one would tell. Cookies and certificates are no passwords, and are not concerned.
 
-use crate::{access::network, respond};
+use crate::{access::network_prefix, respond};
 use axum::response::Response;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use std::{
@@ -15,103 +15,111 @@ use std::{
     sync::{Mutex, PoisonError},
     time::Instant,
 };
-use tepui_auth::pair;
+use tepui_auth::parse_basic_auth;
 
 /// Wrong ones that cost nothing.
-const FREE: f64 = 20.0;
+const BURST: f64 = 20.0;
 /// So many are forgotten in a second, and may be tried in it once the free ones are used up.
-const FORGOTTEN: f64 = 1.0;
+const DECAY_PER_SECOND: f64 = 1.0;
 /// Of so many different ones it is known that they were tried before.
-const KNOWN: usize = 4;
+const RECENT_SECRETS: usize = 4;
 /// Accounts and places that are remembered, of some 70 bytes each.
-const REMEMBERED: usize = 20_000;
+const MAX_ENTRIES: usize = 20_000;
 /// UNAUTHENTICATED, as gRPC has it.
-const UNAUTHENTICATED: &[u8] = b"16";
+const GRPC_UNAUTHENTICATED: &[u8] = b"16";
 
 /// A password that was sent, as hashes: what strangers send is of any length.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Guess {
+pub(crate) struct LoginAttempt {
     /// Account and network.
-    whose: u64,
+    key: u64,
     secret: u64,
 }
 
 /// Wrong passwords of a port's clients.
 #[derive(Debug, Default)]
-pub(crate) struct Guesses {
+pub(crate) struct LoginThrottle {
     hasher: RandomState,
-    wrong: Mutex<HashMap<u64, Wrong>>,
+    failures: Mutex<HashMap<u64, LoginFailures>>,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Wrong {
+struct LoginFailures {
     count: f64,
-    at: Instant,
+    updated_at: Instant,
     /// The newest different ones.
-    secrets: [u64; KNOWN],
+    recent_secrets: [u64; RECENT_SECRETS],
 }
 
-impl Wrong {
+impl LoginFailures {
     /// How many count still.
-    fn now(&self, now: Instant) -> f64 {
-        let passed = now.saturating_duration_since(self.at).as_secs_f64();
-        (self.count - passed * FORGOTTEN).max(0.0)
+    fn decayed_count(&self, now: Instant) -> f64 {
+        let elapsed = now.saturating_duration_since(self.updated_at).as_secs_f64();
+        (self.count - elapsed * DECAY_PER_SECOND).max(0.0)
     }
 }
 
-impl Guesses {
+impl LoginThrottle {
     /// The password that a request brings, if it does.
-    pub(crate) fn of(&self, peer: SocketAddr, headers: &HeaderMap) -> Option<Guess> {
+    pub(crate) fn attempt(&self, peer: SocketAddr, headers: &HeaderMap) -> Option<LoginAttempt> {
         let header = headers.get(header::AUTHORIZATION)?.to_str().ok()?;
-        let (principal, secret) = pair(Some(header)).ok()?;
-        Some(Guess {
-            whose: self.hasher.hash_one((network(peer.ip()), principal)),
+        let (principal, secret) = parse_basic_auth(Some(header)).ok()?;
+        Some(LoginAttempt {
+            key: self.hasher.hash_one((network_prefix(peer.ip()), principal)),
             secret: self.hasher.hash_one(secret),
         })
     }
 
     /// 429 for who has to wait.
-    pub(crate) fn refusal(&self, guess: Guess, now: Instant) -> Option<Response> {
-        let wrong = self.wrong.lock().unwrap_or_else(PoisonError::into_inner);
-        wrong.get(&guess.whose).filter(|it| it.now(now) >= FREE)?;
+    pub(crate) fn reject_if_throttled(
+        &self,
+        attempt: LoginAttempt,
+        now: Instant,
+    ) -> Option<Response> {
+        let failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
+        failures
+            .get(&attempt.key)
+            .filter(|it| it.decayed_count(now) >= BURST)?;
         let reason = "too many wrong passwords for this account came from your address: \
                       one a second is looked at\n";
         let mut response = respond::text(StatusCode::TOO_MANY_REQUESTS, reason);
-        let second = HeaderValue::from_static("1");
-        response.headers_mut().insert(header::RETRY_AFTER, second);
+        let retry_after = HeaderValue::from_static("1");
+        response
+            .headers_mut()
+            .insert(header::RETRY_AFTER, retry_after);
         Some(response)
     }
 
     /// Counts it, if the answer says that it was wrong.
-    pub(crate) fn learn(&self, guess: Guess, answer: &Response, now: Instant) {
-        let grpc = answer.headers().get("grpc-status");
-        let is_wrong = answer.status() == StatusCode::UNAUTHORIZED
-            || grpc.is_some_and(|it| it.as_bytes() == UNAUTHENTICATED);
+    pub(crate) fn record_response(&self, attempt: LoginAttempt, response: &Response, now: Instant) {
+        let grpc_status = response.headers().get("grpc-status");
+        let is_wrong = response.status() == StatusCode::UNAUTHORIZED
+            || grpc_status.is_some_and(|it| it.as_bytes() == GRPC_UNAUTHENTICATED);
         if is_wrong {
-            self.count(guess, now);
+            self.record_failure(attempt, now);
         }
     }
 
     /// Counts a wrong one, whatever the answer says: some answer everybody, and name whom they know.
-    pub(crate) fn count(&self, guess: Guess, now: Instant) {
-        let mut wrong = self.wrong.lock().unwrap_or_else(PoisonError::into_inner);
-        if wrong.len() >= REMEMBERED && !wrong.contains_key(&guess.whose) {
+    pub(crate) fn record_failure(&self, attempt: LoginAttempt, now: Instant) {
+        let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
+        if failures.len() >= MAX_ENTRIES && !failures.contains_key(&attempt.key) {
             // Those with a single one are no guessers, or bring very many names to be forgotten.
-            wrong.retain(|_, it| it.now(now) > 1.0);
-            if wrong.len() >= REMEMBERED {
-                wrong.clear();
+            failures.retain(|_, it| it.decayed_count(now) > 1.0);
+            if failures.len() >= MAX_ENTRIES {
+                failures.clear();
             }
         }
-        let known = wrong.entry(guess.whose).or_insert(Wrong {
+        let entry = failures.entry(attempt.key).or_insert(LoginFailures {
             count: 0.0,
-            at: now,
-            secrets: [guess.secret.wrapping_add(1); KNOWN],
+            updated_at: now,
+            recent_secrets: [attempt.secret.wrapping_add(1); RECENT_SECRETS],
         });
-        if !known.secrets.contains(&guess.secret) {
-            known.secrets.rotate_right(1);
-            known.secrets[0] = guess.secret;
-            known.count = known.now(now) + 1.0;
-            known.at = now;
+        if !entry.recent_secrets.contains(&attempt.secret) {
+            entry.recent_secrets.rotate_right(1);
+            entry.recent_secrets[0] = attempt.secret;
+            entry.count = entry.decayed_count(now) + 1.0;
+            entry.updated_at = now;
         }
     }
 }
@@ -122,82 +130,91 @@ mod tests {
     use base64::{Engine as _, prelude::BASE64_STANDARD};
     use std::time::Duration;
 
-    const HERE: &str = "[2001:db8::1]:1";
+    const CLIENT_ADDRESS: &str = "[2001:db8::1]:1";
 
-    struct Port {
-        guesses: Guesses,
+    struct Fixture {
+        throttle: LoginThrottle,
         start: Instant,
     }
 
-    impl Port {
-        fn new() -> Port {
-            Port {
-                guesses: Guesses::default(),
+    impl Fixture {
+        fn new() -> Fixture {
+            Fixture {
+                throttle: LoginThrottle::default(),
                 start: Instant::now(),
             }
         }
 
         /// The answer's status after so many seconds; `right` is every account's password.
-        fn ask(&self, address: &str, account: &str, secret: &str, seconds: f64) -> u16 {
+        fn login(&self, address: &str, account: &str, secret: &str, seconds: f64) -> u16 {
             let mut headers = HeaderMap::new();
             let pair = BASE64_STANDARD.encode(format!("{account}:{secret}"));
             let header = format!("Basic {pair}").try_into().unwrap();
             headers.insert(header::AUTHORIZATION, header);
             let now = self.start + Duration::from_secs_f64(seconds);
-            let guess = self.guesses.of(address.parse().unwrap(), &headers).unwrap();
-            if let Some(refusal) = self.guesses.refusal(guess, now) {
-                return refusal.status().as_u16();
+            let attempt = self
+                .throttle
+                .attempt(address.parse().unwrap(), &headers)
+                .unwrap();
+            if let Some(rejection) = self.throttle.reject_if_throttled(attempt, now) {
+                return rejection.status().as_u16();
             }
             let status = match secret == "right" {
                 true => StatusCode::OK,
                 false => StatusCode::UNAUTHORIZED,
             };
-            self.guesses.learn(guess, &respond::empty(status), now);
+            self.throttle
+                .record_response(attempt, &respond::empty(status), now);
             status.as_u16()
         }
     }
 
     #[test]
-    fn who_guesses_waits_and_keeps_nobody_else_out() {
-        let port = Port::new();
+    fn throttles_only_the_failing_account_and_network() {
+        let fixture = Fixture::new();
         for number in 0..20 {
-            assert_eq!(port.ask(HERE, "ops", &number.to_string(), 0.0), 401);
+            assert_eq!(
+                fixture.login(CLIENT_ADDRESS, "ops", &number.to_string(), 0.0),
+                401
+            );
         }
         // Whatever is tried next, and whatever address of his own he comes from.
-        assert_eq!(port.ask(HERE, "ops", "right", 0.0), 429);
-        assert_eq!(port.ask("[2001:db8::2]:1", "ops", "right", 0.0), 429);
-        assert_eq!(port.ask(HERE, "web", "right", 0.0), 200);
-        for elsewhere in ["[2001:db8:1::1]:1", "10.0.0.1:1"] {
-            assert_eq!(port.ask(elsewhere, "ops", "right", 0.0), 200);
+        assert_eq!(fixture.login(CLIENT_ADDRESS, "ops", "right", 0.0), 429);
+        assert_eq!(fixture.login("[2001:db8::2]:1", "ops", "right", 0.0), 429);
+        assert_eq!(fixture.login(CLIENT_ADDRESS, "web", "right", 0.0), 200);
+        for other_network in ["[2001:db8:1::1]:1", "10.0.0.1:1"] {
+            assert_eq!(fixture.login(other_network, "ops", "right", 0.0), 200);
         }
         // One a second.
-        assert_eq!(port.ask(HERE, "ops", "a", 0.5), 401);
-        assert_eq!(port.ask(HERE, "ops", "b", 0.6), 429);
-        assert_eq!(port.ask(HERE, "ops", "right", 9.0), 200);
+        assert_eq!(fixture.login(CLIENT_ADDRESS, "ops", "a", 0.5), 401);
+        assert_eq!(fixture.login(CLIENT_ADDRESS, "ops", "b", 0.6), 429);
+        assert_eq!(fixture.login(CLIENT_ADDRESS, "ops", "right", 9.0), 200);
     }
 
     #[test]
-    fn an_old_password_is_no_guess() {
-        let port = Port::new();
+    fn repeated_wrong_password_counts_once() {
+        let fixture = Fixture::new();
         for number in 0..100 {
             let old = ["old", "older"][number % 2];
-            assert_eq!(port.ask(HERE, "agents", old, 0.0), 401);
+            assert_eq!(fixture.login(CLIENT_ADDRESS, "agents", old, 0.0), 401);
         }
-        assert_eq!(port.ask(HERE, "agents", "right", 0.0), 200);
+        assert_eq!(fixture.login(CLIENT_ADDRESS, "agents", "right", 0.0), 200);
     }
 
     #[test]
-    fn what_is_remembered_has_a_bound() {
-        let port = Port::new();
-        let refused = respond::empty(StatusCode::UNAUTHORIZED);
-        let learn = |whose, secret| {
-            let guess = Guess { whose, secret };
-            port.guesses.learn(guess, &refused, port.start);
+    fn table_size_is_limited() {
+        let fixture = Fixture::new();
+        let unauthorized = respond::empty(StatusCode::UNAUTHORIZED);
+        let record = |key, secret| {
+            let attempt = LoginAttempt { key, secret };
+            fixture
+                .throttle
+                .record_response(attempt, &unauthorized, fixture.start);
         };
-        (0..5).for_each(|secret| learn(0, secret));
-        (1..=REMEMBERED as u64).for_each(|whose| learn(whose, 0));
-        let wrong = port.guesses.wrong.lock().unwrap();
-        assert!(wrong.len() < REMEMBERED);
-        assert!(wrong.contains_key(&0));
+        (0..5).for_each(|secret| record(0, secret));
+        (1..=MAX_ENTRIES as u64).for_each(|key| record(key, 0));
+        let failures = fixture.throttle.failures.lock().unwrap();
+        assert!(failures.len() < MAX_ENTRIES);
+        assert!(failures.contains_key(&0));
     }
 }

@@ -10,10 +10,10 @@ use std::{
 pub type Metrics = BTreeMap<String, f64>;
 
 /// Samples that a timer remembers, as many as in Mesos.
-const SAMPLES: usize = 1000;
+const MAX_SAMPLES: usize = 1000;
 
 /// A flat map of metrics as JSON.
-pub fn json(metrics: &Metrics) -> String {
+pub fn to_json(metrics: &Metrics) -> String {
     let mut out = String::from("{");
     for (index, (name, value)) in metrics.iter().enumerate() {
         if index > 0 {
@@ -47,7 +47,7 @@ impl Timer {
 
     /// Adds a sample.
     pub fn record(&mut self, duration: Duration) {
-        if self.samples.len() == SAMPLES {
+        if self.samples.len() == MAX_SAMPLES {
             self.samples.pop_front();
         }
         self.samples.push_back(duration.as_secs_f64() * 1e3);
@@ -56,7 +56,7 @@ impl Timer {
     /// Shows the newest sample as `<name>_ms`, and the number of samples, their extremes and
     /// percentiles as `<name>_ms/count` and so on. Without samples all are zero: Mesos leaves them
     /// out, and the exporter for Prometheus then waits for them for ever.
-    pub fn put(&self, name: &str, metrics: &mut Metrics) {
+    pub fn export(&self, name: &str, metrics: &mut Metrics) {
         let last = self.samples.back().copied().unwrap_or(0.0);
         metrics.insert(format!("{name}_ms"), last);
         let mut sorted: Vec<f64> = self.samples.iter().copied().collect();
@@ -78,14 +78,14 @@ impl Timer {
 }
 
 /// Between the two samples around the place, in proportion.
-fn percentile(sorted: &[f64], part: f64) -> f64 {
+fn percentile(sorted: &[f64], quantile: f64) -> f64 {
     if sorted.is_empty() {
         return 0.0;
     }
-    let place = part * (sorted.len() - 1) as f64;
-    let below = place.floor() as usize;
+    let rank = quantile * (sorted.len() - 1) as f64;
+    let below = rank.floor() as usize;
     let above = (below + 1).min(sorted.len() - 1);
-    sorted[below] + (place - place.floor()) * (sorted[above] - sorted[below])
+    sorted[below] + (rank - rank.floor()) * (sorted[above] - sorted[below])
 }
 
 /// What Mesos percent-encodes in a name, beside what is no printable ASCII.
@@ -117,8 +117,8 @@ const ESCAPED: &AsciiSet = &CONTROLS
     .add(b'~');
 
 /// A free text as one part of a metric's name.
-pub fn escape(part: &str) -> String {
-    utf8_percent_encode(part, ESCAPED).to_string()
+pub fn escape(segment: &str) -> String {
+    utf8_percent_encode(segment, ESCAPED).to_string()
 }
 
 #[cfg(test)]
@@ -126,19 +126,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn percentiles_are_always_there() {
+    fn percentiles_are_exported_even_without_samples() {
         let mut timer = Timer::new();
-        let shown = |timer: &Timer| {
+        let exported = |timer: &Timer| {
             let mut metrics = Metrics::new();
-            timer.put("a/run", &mut metrics);
+            timer.export("a/run", &mut metrics);
             metrics
         };
-        assert_eq!(shown(&timer).len(), 10);
-        assert!(shown(&timer).values().all(|it| *it == 0.0));
+        assert_eq!(exported(&timer).len(), 10);
+        assert!(exported(&timer).values().all(|it| *it == 0.0));
         timer.record(Duration::from_millis(3));
-        assert_eq!(shown(&timer)["a/run_ms/p99"], 3.0);
+        assert_eq!(exported(&timer)["a/run_ms/p99"], 3.0);
         timer.record(Duration::from_millis(1));
-        let metrics = shown(&timer);
+        let metrics = exported(&timer);
         assert_eq!(metrics["a/run_ms"], 1.0);
         assert_eq!(metrics["a/run_ms/count"], 2.0);
         assert_eq!(metrics["a/run_ms/min"], 1.0);
@@ -148,19 +148,19 @@ mod tests {
     }
 
     #[test]
-    fn old_samples_are_forgotten() {
+    fn oldest_samples_are_dropped() {
         let mut timer = Timer::new();
         for milliseconds in 0..2000 {
             timer.record(Duration::from_millis(milliseconds));
         }
         let mut metrics = Metrics::new();
-        timer.put("t", &mut metrics);
+        timer.export("t", &mut metrics);
         assert_eq!(metrics["t_ms/count"], 1000.0);
         assert_eq!(metrics["t_ms/min"], 1000.0);
     }
 
     #[test]
-    fn names_keep_their_parts() {
+    fn escape_percent_encodes_name_segments() {
         assert_eq!(escape("a b/c-1.2_~"), "a%20b%2Fc-1.2_%7E");
         assert_eq!(escape("chronos (dev)*ü"), "chronos%20(dev)*%C3%BC");
     }

@@ -5,18 +5,17 @@ use std::net::SocketAddr;
 
 /// The program that listens where `address` would, such as `tepui-master (pid 4711)`; `None` when
 /// nobody does, or when it is another user's and this process may not see whose.
-pub fn holder(address: SocketAddr) -> Option<String> {
+pub fn find_listening_process(address: SocketAddr) -> Option<String> {
     let entries = [procfs::net::tcp(), procfs::net::tcp6()];
-    let socket = entries
-        .into_iter()
-        .flatten()
-        .flatten()
-        .find(|it| it.state == TcpState::Listen && overlap(it.local_address, address))?;
+    let socket =
+        entries.into_iter().flatten().flatten().find(|it| {
+            it.state == TcpState::Listen && addresses_conflict(it.local_address, address)
+        })?;
     for process in procfs::process::all_processes().ok()?.flatten() {
         // Processes end while they are looked at, and others' files are theirs.
-        let Ok(files) = process.fd() else { continue };
-        let has_it = |it: procfs::process::FDInfo| matches!(it.target, FDTarget::Socket(inode) if inode == socket.inode);
-        if files.flatten().any(has_it) {
+        let Ok(fds) = process.fd() else { continue };
+        let is_socket = |it: procfs::process::FDInfo| matches!(it.target, FDTarget::Socket(inode) if inode == socket.inode);
+        if fds.flatten().any(is_socket) {
             let name = process
                 .stat()
                 .map_or_else(|_| "a process".to_owned(), |it| it.comm);
@@ -27,18 +26,19 @@ pub fn holder(address: SocketAddr) -> Option<String> {
 }
 
 /// Whether two sockets cannot listen on both.
-fn overlap(one: SocketAddr, other: SocketAddr) -> bool {
-    let (ip, others) = (one.ip().to_canonical(), other.ip().to_canonical());
-    one.port() == other.port() && (ip == others || ip.is_unspecified() || others.is_unspecified())
+fn addresses_conflict(left: SocketAddr, right: SocketAddr) -> bool {
+    let (left_ip, right_ip) = (left.ip().to_canonical(), right.ip().to_canonical());
+    left.port() == right.port()
+        && (left_ip == right_ip || left_ip.is_unspecified() || right_ip.is_unspecified())
 }
 
 /// The error of a socket that could not be bound, with who is in its way.
-pub fn explain(address: SocketAddr, error: &std::io::Error) -> std::io::Error {
-    let holder = match error.kind() {
-        std::io::ErrorKind::AddrInUse => holder(address),
+pub fn describe_bind_error(address: SocketAddr, error: &std::io::Error) -> std::io::Error {
+    let owner = match error.kind() {
+        std::io::ErrorKind::AddrInUse => find_listening_process(address),
         _ => None,
     };
-    let by = holder.map(|it| format!(" by {it}")).unwrap_or_default();
+    let by = owner.map(|it| format!(" by {it}")).unwrap_or_default();
     std::io::Error::new(
         error.kind(),
         format!("{address} cannot be listened on: {error}{by}"),
@@ -47,34 +47,34 @@ pub fn explain(address: SocketAddr, error: &std::io::Error) -> std::io::Error {
 
 #[cfg(test)]
 mod tests {
-    use super::{explain, holder};
+    use super::{describe_bind_error, find_listening_process};
     use std::net::{SocketAddr, TcpListener};
 
     #[test]
-    fn a_taken_port_has_a_name() {
+    fn finds_process_listening_on_port() {
         let pid = format!("(pid {})", std::process::id());
         // The same port of another address is somebody else's; all addresses are everybody's.
-        for (taken, wanted, held) in [
+        for (bound, requested, conflicts) in [
             ("127.0.0.1", "127.0.0.1", true),
             ("0.0.0.0", "127.0.0.1", true),
             ("127.0.0.1", "0.0.0.0", true),
             ("127.0.0.1", "127.0.0.2", false),
         ] {
-            let listener = TcpListener::bind((taken, 0)).unwrap();
+            let listener = TcpListener::bind((bound, 0)).unwrap();
             let port = listener.local_addr().unwrap().port();
-            let wanted: SocketAddr = format!("{wanted}:{port}").parse().unwrap();
-            let found = holder(wanted);
+            let requested: SocketAddr = format!("{requested}:{port}").parse().unwrap();
+            let owner = find_listening_process(requested);
             assert_eq!(
-                found.is_some_and(|it| it.contains(&pid)),
-                held,
-                "{taken} {wanted}"
+                owner.is_some_and(|it| it.contains(&pid)),
+                conflicts,
+                "{bound} {requested}"
             );
-            if held {
-                let error = TcpListener::bind(wanted).unwrap_err();
-                let text = explain(wanted, &error).to_string();
+            if conflicts {
+                let error = TcpListener::bind(requested).unwrap_err();
+                let message = describe_bind_error(requested, &error).to_string();
                 assert!(
-                    text.contains(&pid) && text.contains(&wanted.to_string()),
-                    "{text}"
+                    message.contains(&pid) && message.contains(&requested.to_string()),
+                    "{message}"
                 );
             }
         }

@@ -1,7 +1,7 @@
 //! What a connection begins with: TLS or clear text, HTTP/2 or an older HTTP, or a word that says what it is
 //! for.
 
-use crate::tls::Tls;
+use crate::tls::ListenerTls;
 use bytes::{Buf, BytesMut};
 use std::{
     io,
@@ -15,20 +15,20 @@ use tokio::{
 use tokio_rustls::TlsAcceptor;
 
 /// How every connection of HTTP/2 begins.
-const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+const HTTP2_PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// The first byte of a connection that speaks TLS, and of none that speaks HTTP.
-const HANDSHAKE: u8 = 22;
+const TLS_HANDSHAKE_BYTE: u8 = 22;
 
 /// Bytes both ways.
-pub(crate) trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
+pub(crate) trait AsyncStream: AsyncRead + AsyncWrite + Send + Unpin {}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> AsyncStream for T {}
 
 /// A connection on which a request is about to come.
-pub(crate) struct Opened {
-    pub(crate) io: Box<dyn Io>,
+pub(crate) struct DetectedConnection {
+    pub(crate) io: Box<dyn AsyncStream>,
     pub(crate) is_http2: bool,
     /// It is encrypted, or need not be.
-    pub(crate) is_safe: bool,
+    pub(crate) meets_tls_policy: bool,
     /// Whom the client's certificate names.
     pub(crate) principal: Option<String>,
 }
@@ -37,35 +37,40 @@ pub(crate) struct Opened {
 ///
 /// # Errors
 /// The connection broke, or one end does not accept the other's certificate.
-pub(crate) async fn open(mut socket: TcpStream, tls: Option<&Tls>) -> io::Result<Option<Opened>> {
-    let Some(start) = beginning(&mut socket, PREFACE).await? else {
+pub(crate) async fn detect_protocol(
+    mut socket: TcpStream,
+    tls: Option<&ListenerTls>,
+) -> io::Result<Option<DetectedConnection>> {
+    let Some(prefix) = read_prefix(&mut socket, HTTP2_PREFACE).await? else {
         return Ok(None);
     };
-    let is_clear = start.first() != Some(&HANDSHAKE);
-    let is_http2 = start.starts_with(PREFACE);
-    let socket = Begun {
-        start,
-        rest: socket,
+    let is_plaintext = prefix.first() != Some(&TLS_HANDSHAKE_BYTE);
+    let is_http2 = prefix.starts_with(HTTP2_PREFACE);
+    let socket = PrefixedStream {
+        prefix,
+        inner: socket,
     };
-    let Some(tls) = tls.filter(|_| !is_clear) else {
-        return Ok(Some(Opened {
+    let Some(tls) = tls.filter(|_| !is_plaintext) else {
+        return Ok(Some(DetectedConnection {
             io: Box::new(socket),
             is_http2,
-            is_safe: tls.is_none_or(|it| it.takes_clear_text),
+            meets_tls_policy: tls.is_none_or(|it| it.allows_plaintext),
             principal: None,
         }));
     };
-    let mut stream = TlsAcceptor::from(tls.settings.now()).accept(socket).await?;
-    let shown = stream.get_ref().1.peer_certificates();
-    let principal = shown.and_then(|it| tepui_tls::common_name(it.first()?));
-    let start = beginning(&mut stream, PREFACE).await?;
-    Ok(start.map(|start| Opened {
-        is_http2: start.starts_with(PREFACE),
-        io: Box::new(Begun {
-            start,
-            rest: stream,
+    let mut stream = TlsAcceptor::from(tls.config.current())
+        .accept(socket)
+        .await?;
+    let peer_certs = stream.get_ref().1.peer_certificates();
+    let principal = peer_certs.and_then(|it| tepui_tls::common_name(it.first()?));
+    let prefix = read_prefix(&mut stream, HTTP2_PREFACE).await?;
+    Ok(prefix.map(|prefix| DetectedConnection {
+        is_http2: prefix.starts_with(HTTP2_PREFACE),
+        io: Box::new(PrefixedStream {
+            prefix,
+            inner: stream,
         }),
-        is_safe: true,
+        meets_tls_policy: true,
         principal,
     }))
 }
@@ -75,61 +80,61 @@ pub(crate) async fn open(mut socket: TcpStream, tls: Option<&Tls>) -> io::Result
 ///
 /// # Errors
 /// The connection broke.
-pub async fn beginning(
+pub async fn read_prefix(
     io: &mut (impl AsyncRead + Unpin),
-    word: &[u8],
+    expected: &[u8],
 ) -> io::Result<Option<BytesMut>> {
-    let mut start = BytesMut::with_capacity(word.len());
+    let mut prefix = BytesMut::with_capacity(expected.len());
     loop {
-        if io.read_buf(&mut start).await? == 0 {
+        if io.read_buf(&mut prefix).await? == 0 {
             return Ok(None);
         }
-        if start.len() >= word.len() || !word.starts_with(&start) {
-            return Ok(Some(start));
+        if prefix.len() >= expected.len() || !expected.starts_with(&prefix) {
+            return Ok(Some(prefix));
         }
     }
 }
 
 /// A stream whose first bytes were read already.
 #[derive(Debug)]
-pub struct Begun<T> {
+pub struct PrefixedStream<T> {
     /// Those bytes.
-    pub start: BytesMut,
+    pub prefix: BytesMut,
     /// Where the others come from.
-    pub rest: T,
+    pub inner: T,
 }
 
-impl<T: AsyncRead + Unpin> AsyncRead for Begun<T> {
+impl<T: AsyncRead + Unpin> AsyncRead for PrefixedStream<T> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.start.is_empty() {
-            return Pin::new(&mut self.rest).poll_read(context, buffer);
+        if self.prefix.is_empty() {
+            return Pin::new(&mut self.inner).poll_read(context, buffer);
         }
-        let length = self.start.len().min(buffer.remaining());
-        buffer.put_slice(&self.start[..length]);
-        self.start.advance(length);
+        let length = self.prefix.len().min(buffer.remaining());
+        buffer.put_slice(&self.prefix[..length]);
+        self.prefix.advance(length);
         Poll::Ready(Ok(()))
     }
 }
 
-impl<T: AsyncWrite + Unpin> AsyncWrite for Begun<T> {
+impl<T: AsyncWrite + Unpin> AsyncWrite for PrefixedStream<T> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buffer: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.rest).poll_write(context, buffer)
+        Pin::new(&mut self.inner).poll_write(context, buffer)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.rest).poll_flush(context)
+        Pin::new(&mut self.inner).poll_flush(context)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.rest).poll_shutdown(context)
+        Pin::new(&mut self.inner).poll_shutdown(context)
     }
 
     fn poll_write_vectored(
@@ -137,10 +142,10 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for Begun<T> {
         context: &mut Context<'_>,
         buffers: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.rest).poll_write_vectored(context, buffers)
+        Pin::new(&mut self.inner).poll_write_vectored(context, buffers)
     }
 
     fn is_write_vectored(&self) -> bool {
-        self.rest.is_write_vectored()
+        self.inner.is_write_vectored()
     }
 }

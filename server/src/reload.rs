@@ -23,7 +23,7 @@
 //! - Files are read when they have been the same at two looks: whoever writes a certificate and then
 //!   its key is not caught in between.
 
-use crate::listener::Stop;
+use crate::listener::ShutdownSignal;
 use std::{
     error::Error,
     fmt, fs,
@@ -39,26 +39,26 @@ use tokio::{
 };
 
 /// Between two looks at the files.
-const INTERVAL: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A value that may be replaced while the process runs. Copies see the same.
 #[derive(Debug)]
-pub struct Live<T>(watch::Receiver<Arc<T>>);
+pub struct Reloadable<T>(watch::Receiver<Arc<T>>);
 
-impl<T> Clone for Live<T> {
+impl<T> Clone for Reloadable<T> {
     fn clone(&self) -> Self {
-        Live(self.0.clone())
+        Reloadable(self.0.clone())
     }
 }
 
-impl<T> Live<T> {
+impl<T> Reloadable<T> {
     /// One that stays as it is.
-    pub fn fixed(value: T) -> Live<T> {
-        Live(watch::channel(Arc::new(value)).1)
+    pub fn fixed(value: T) -> Reloadable<T> {
+        Reloadable(watch::channel(Arc::new(value)).1)
     }
 
     /// What holds now.
-    pub fn now(&self) -> Arc<T> {
+    pub fn current(&self) -> Arc<T> {
         self.0.borrow().clone()
     }
 
@@ -74,87 +74,92 @@ impl<T> Live<T> {
 
 /// Everything that a process reads again. Copies are the same.
 #[derive(Clone, Default)]
-pub struct Reload(Arc<Inner>);
+pub struct Reloader(Arc<ReloaderState>);
 
 #[derive(Default)]
-struct Inner {
-    sources: Mutex<Vec<Source>>,
-    asked: Notify,
+struct ReloaderState {
+    sources: Mutex<Vec<WatchedFiles>>,
+    reload_requested: Notify,
 }
 
-impl fmt::Debug for Reload {
+impl fmt::Debug for Reloader {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let sources = self.0.sources.lock();
         let sources = sources.unwrap_or_else(PoisonError::into_inner);
         f.debug_set()
-            .entries(sources.iter().map(|it| it.what))
+            .entries(sources.iter().map(|it| it.label))
             .finish()
     }
 }
 
 /// Files that make one value.
-struct Source {
-    what: &'static str,
+struct WatchedFiles {
+    label: &'static str,
     files: Vec<PathBuf>,
     /// As they were when they were read, and at the last look.
-    taken: Vec<Option<Stamp>>,
-    seen: Vec<Option<Stamp>>,
-    take: Box<dyn Fn() -> Result<(), String> + Send>,
+    loaded_stamps: Vec<Option<FileStamp>>,
+    polled_stamps: Vec<Option<FileStamp>>,
+    reload: Box<dyn Fn() -> Result<(), String> + Send>,
 }
 
 /// What changes with a file's content: the file itself (device, inode), its times and its length.
-type Stamp = (u64, u64, [i64; 4], u64);
+type FileStamp = (u64, u64, [i64; 4], u64);
 
-fn stamp(path: &Path) -> Option<Stamp> {
-    let it = fs::metadata(path).ok()?;
-    let times = [it.mtime(), it.mtime_nsec(), it.ctime(), it.ctime_nsec()];
-    Some((it.dev(), it.ino(), times, it.size()))
+fn file_stamp(path: &Path) -> Option<FileStamp> {
+    let metadata = fs::metadata(path).ok()?;
+    let times = [
+        metadata.mtime(),
+        metadata.mtime_nsec(),
+        metadata.ctime(),
+        metadata.ctime_nsec(),
+    ];
+    Some((metadata.dev(), metadata.ino(), times, metadata.size()))
 }
 
-fn stamps(files: &[PathBuf]) -> Vec<Option<Stamp>> {
-    files.iter().map(|it| stamp(it)).collect()
+fn file_stamps(files: &[PathBuf]) -> Vec<Option<FileStamp>> {
+    files.iter().map(|it| file_stamp(it)).collect()
 }
 
-impl Reload {
+impl Reloader {
     /// Reads a value now, and again whenever one of its files has changed. `what` names it in the log:
     /// the flag, mostly. `read` may be called on any thread and may wait for the disk.
     ///
     /// # Errors
     /// Those of the first `read`.
-    pub fn live<T, E>(
+    pub fn watch<T, E>(
         &self,
-        what: &'static str,
+        label: &'static str,
         files: Vec<PathBuf>,
         read: impl Fn() -> Result<T, E> + Send + 'static,
-    ) -> Result<Live<T>, E>
+    ) -> Result<Reloadable<T>, E>
     where
         T: Send + Sync + 'static,
         E: Into<Box<dyn Error + Send + Sync>>,
     {
         // Before it is read: a change in between is seen at the next look.
-        let taken = stamps(&files);
+        let loaded_stamps = file_stamps(&files);
         let (sender, value) = watch::channel(Arc::new(read()?));
-        let take = move || match read() {
+        let reload = move || match read() {
             Ok(value) => {
                 sender.send_replace(Arc::new(value));
                 Ok(())
             }
             Err(error) => Err(tepui_errors::chain(&*error.into())),
         };
-        let source = Source {
-            what,
+        let source = WatchedFiles {
+            label,
             files,
-            seen: taken.clone(),
-            taken,
-            take: Box::new(take),
+            polled_stamps: loaded_stamps.clone(),
+            loaded_stamps,
+            reload: Box::new(reload),
         };
         self.lock().push(source);
-        Ok(Live(value))
+        Ok(Reloadable(value))
     }
 
     /// Has everything read again now, changed or not.
-    pub fn ask(&self) {
-        self.0.asked.notify_one();
+    pub fn request_reload(&self) {
+        self.0.reload_requested.notify_one();
     }
 
     /// Has a binary do that at SIGHUP. One that was started from a terminal keeps that signal's older
@@ -162,50 +167,50 @@ impl Reload {
     ///
     /// # Errors
     /// The signal cannot be listened for.
-    pub fn at_hangup(&self) -> std::io::Result<()> {
+    pub fn reload_on_sighup(&self) -> std::io::Result<()> {
         if std::io::stdin().is_terminal() {
             return Ok(());
         }
         let mut hangup = signal(SignalKind::hangup())?;
-        let reload = self.clone();
+        let reloader = self.clone();
         tokio::spawn(async move {
             while hangup.recv().await.is_some() {
-                reload.ask();
+                reloader.request_reload();
             }
         });
         Ok(())
     }
 
     /// Looks at the files until told to stop.
-    pub async fn run(self, stop: Stop) {
+    pub async fn run(self, stop: ShutdownSignal) {
         loop {
-            let asked = tokio::select! {
-                () = tokio::time::sleep(INTERVAL) => false,
-                () = self.0.asked.notified() => true,
+            let forced = tokio::select! {
+                () = tokio::time::sleep(POLL_INTERVAL) => false,
+                () = self.0.reload_requested.notified() => true,
                 () = stop.stopped() => return,
             };
-            let reload = self.clone();
+            let reloader = self.clone();
             // Its panics are logged, and the next look is another one.
-            let _ = tokio::task::spawn_blocking(move || reload.look(asked)).await;
+            let _ = tokio::task::spawn_blocking(move || reloader.poll(forced)).await;
         }
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Vec<Source>> {
+    fn lock(&self) -> std::sync::MutexGuard<'_, Vec<WatchedFiles>> {
         let sources = self.0.sources.lock();
         sources.unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn look(&self, asked: bool) {
+    fn poll(&self, forced: bool) {
         for source in self.lock().iter_mut() {
-            let now = stamps(&source.files);
-            let is_settled = now == source.seen;
-            source.seen.clone_from(&now);
-            if !asked && (now == source.taken || !is_settled) {
+            let stamps = file_stamps(&source.files);
+            let is_stable = stamps == source.polled_stamps;
+            source.polled_stamps.clone_from(&stamps);
+            if !forced && (stamps == source.loaded_stamps || !is_stable) {
                 continue;
             }
-            source.taken = now;
-            let what = source.what;
-            match (source.take)() {
+            source.loaded_stamps = stamps;
+            let what = source.label;
+            match (source.reload)() {
                 Ok(()) => tracing::info!(what, "read again"),
                 Err(error) => tracing::error!(
                     what,
@@ -222,57 +227,57 @@ mod tests {
     use super::*;
 
     /// A number in a file.
-    fn number() -> (tempfile::TempDir, PathBuf, Reload, Live<u32>) {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("number");
+    fn watched_number() -> (tempfile::TempDir, PathBuf, Reloader, Reloadable<u32>) {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("number");
         fs::write(&path, "1").unwrap();
-        let reload = Reload::default();
+        let reload = Reloader::default();
         let read = path.clone();
         let read = move || -> Result<u32, Box<dyn Error + Send + Sync>> {
             Ok(fs::read_to_string(&read)?.parse()?)
         };
-        let live = reload.live("--number", vec![path.clone()], read).unwrap();
-        (folder, path, reload, live)
+        let value = reload.watch("--number", vec![path.clone()], read).unwrap();
+        (dir, path, reload, value)
     }
 
     /// Replaces a file, so that its time does not matter.
-    fn replace(path: &Path, text: &str) {
-        let new = path.with_extension("new");
-        fs::write(&new, text).unwrap();
-        fs::rename(new, path).unwrap();
+    fn replace(path: &Path, contents: &str) {
+        let temp = path.with_extension("new");
+        fs::write(&temp, contents).unwrap();
+        fs::rename(temp, path).unwrap();
     }
 
     #[test]
-    fn a_changed_file_is_read_when_it_has_settled() {
-        let (_folder, path, reload, live) = number();
+    fn changed_file_is_reloaded_once_stable() {
+        let (_dir, path, reload, value) = watched_number();
         replace(&path, "2");
-        reload.look(false);
-        assert_eq!(*live.now(), 1, "it may not be whole yet");
-        reload.look(false);
-        assert_eq!(*live.now(), 2);
+        reload.poll(false);
+        assert_eq!(*value.current(), 1, "it may not be whole yet");
+        reload.poll(false);
+        assert_eq!(*value.current(), 2);
     }
 
     #[test]
-    fn a_broken_file_changes_nothing() {
-        let (_folder, path, reload, live) = number();
+    fn invalid_file_keeps_previous_value() {
+        let (_dir, path, reload, value) = watched_number();
         replace(&path, "x");
-        reload.look(true);
+        reload.poll(true);
         fs::remove_file(&path).unwrap();
-        reload.look(true);
-        assert_eq!(*live.now(), 1);
+        reload.poll(true);
+        assert_eq!(*value.current(), 1);
         replace(&path, "3");
-        reload.look(true);
-        assert_eq!(*live.now(), 3);
+        reload.poll(true);
+        assert_eq!(*value.current(), 3);
     }
 
     #[tokio::test]
-    async fn who_waits_is_told_when_asked_to_read_again() {
-        let (_folder, path, reload, mut live) = number();
-        let stop = Stop::new();
+    async fn forced_reload_wakes_waiters() {
+        let (_dir, path, reload, mut value) = watched_number();
+        let stop = ShutdownSignal::new();
         let running = tokio::spawn(reload.clone().run(stop.clone()));
         replace(&path, "2");
-        reload.ask();
-        assert_eq!(*live.changed().await, 2);
+        reload.request_reload();
+        assert_eq!(*value.changed().await, 2);
         stop.stop();
         running.await.unwrap();
     }

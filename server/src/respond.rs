@@ -1,6 +1,6 @@
 //! Answers: text with a reason, JSON with jsonp, compressed when the client can.
 
-use crate::body::Refusal;
+use crate::body::HttpRejection;
 use axum::{body::Body, response::Response};
 use bytes::Bytes;
 use flate2::{Compression, write::GzEncoder};
@@ -9,21 +9,21 @@ use std::io::Write;
 use tepui_proto::media::ContentType;
 
 /// Bodies from this size on are compressed when the client takes it.
-const COMPRESS_FROM: usize = 1024;
+const MIN_COMPRESS_SIZE: usize = 1024;
 
 /// What of a request shapes its answer.
 #[derive(Debug, Clone, Default)]
-pub struct Shape {
-    gzip: bool,
-    pub(crate) head: bool,
+pub struct ResponseOptions {
+    accepts_gzip: bool,
+    pub(crate) is_head: bool,
     /// Name of the function around the JSON.
     jsonp: Option<String>,
 }
 
-impl Shape {
+impl ResponseOptions {
     /// Of a request's method, headers and query.
-    pub fn of(parts: &Parts) -> Shape {
-        let gzip = parts
+    pub fn from_request(parts: &Parts) -> ResponseOptions {
+        let accepts_gzip = parts
             .headers
             .get_all(header::ACCEPT_ENCODING)
             .iter()
@@ -32,27 +32,27 @@ impl Shape {
             .any(|coding| {
                 let mut parts = coding.split(';').map(str::trim);
                 let name = parts.next().unwrap_or_default();
-                let refused = parts.any(|it| it == "q=0" || it == "q=0.0");
-                (name == "gzip" || name == "*") && !refused
+                let is_excluded = parts.any(|it| it == "q=0" || it == "q=0.0");
+                (name == "gzip" || name == "*") && !is_excluded
             });
-        Shape {
-            gzip,
-            head: parts.method == Method::HEAD,
-            jsonp: crate::routing::parameter(parts.uri.query(), "jsonp")
+        ResponseOptions {
+            accepts_gzip,
+            is_head: parts.method == Method::HEAD,
+            jsonp: crate::routing::query_param(parts.uri.query(), "jsonp")
                 .filter(|it| !it.is_empty()),
         }
     }
 
     /// Whether the client takes compressed answers.
-    pub fn takes_gzip(&self) -> bool {
-        self.gzip
+    pub fn accepts_gzip(&self) -> bool {
+        self.accepts_gzip
     }
 
     /// 200 with JSON, as a call of the jsonp function when there is one.
-    pub fn json(&self, text: String) -> Response {
+    pub fn json(&self, json: String) -> Response {
         match &self.jsonp {
-            Some(function) => self.body("text/javascript", format!("{function}({text})").into()),
-            None => self.body(ContentType::Json.as_str(), text.into()),
+            Some(function) => self.body("text/javascript", format!("{function}({json})").into()),
+            None => self.body(ContentType::Json.as_str(), json.into()),
         }
     }
 
@@ -72,15 +72,15 @@ impl Shape {
 
     /// 200 with a body.
     pub fn body(&self, content_type: &'static str, body: Bytes) -> Response {
-        let kind = HeaderValue::from_static(content_type);
-        let packed = match self.gzip && body.len() >= COMPRESS_FROM {
+        let header_value = HeaderValue::from_static(content_type);
+        let compressed = match self.accepts_gzip && body.len() >= MIN_COMPRESS_SIZE {
             true => compress(&body).ok(),
             false => None,
         };
-        let Some(packed) = packed else {
-            return self.ready(kind, body);
+        let Some(compressed) = compressed else {
+            return self.raw_body(header_value, body);
         };
-        let mut response = self.ready(kind, packed);
+        let mut response = self.raw_body(header_value, compressed);
         let gzip = HeaderValue::from_static("gzip");
         response
             .headers_mut()
@@ -89,9 +89,9 @@ impl Shape {
     }
 
     /// 200 with a body as it is.
-    pub fn ready(&self, content_type: HeaderValue, body: Bytes) -> Response {
+    pub fn raw_body(&self, content_type: HeaderValue, body: Bytes) -> Response {
         let length = HeaderValue::from(body.len());
-        let mut response = Response::new(match self.head {
+        let mut response = Response::new(match self.is_head {
             true => Body::empty(),
             false => Body::from(body),
         });
@@ -149,16 +149,16 @@ pub fn not_found() -> Response {
 ///
 /// # Errors
 /// 405 with the methods that would do.
-pub fn check_method(found: &Method, allowed: &'static str) -> Result<(), Refusal> {
-    let method = if *found == Method::HEAD {
+pub fn check_method(requested: &Method, allowed: &'static str) -> Result<(), HttpRejection> {
+    let method = if *requested == Method::HEAD {
         &Method::GET
     } else {
-        found
+        requested
     };
     if allowed.split(", ").any(|it| it == method) {
         return Ok(());
     }
-    let reason = format!("expecting one of {{ {allowed} }}, but received '{found}'");
+    let reason = format!("expecting one of {{ {allowed} }}, but received '{requested}'");
     let mut response = text(StatusCode::METHOD_NOT_ALLOWED, reason);
     let allowed = HeaderValue::from_static(allowed);
     response.headers_mut().insert(header::ALLOW, allowed);
@@ -166,23 +166,23 @@ pub fn check_method(found: &Method, allowed: &'static str) -> Result<(), Refusal
 }
 
 /// 501: no resource has such a method.
-pub(crate) fn unknown_method(found: &Method) -> Response {
-    let reason = format!("'{found}' is no method that anything here has");
+pub(crate) fn unknown_method(method: &Method) -> Response {
+    let reason = format!("'{method}' is no method that anything here has");
     text(StatusCode::NOT_IMPLEMENTED, reason)
 }
 
 /// Whether a request with these headers is one of gRPC.
-pub(crate) fn is_grpc(asked: &HeaderMap) -> bool {
-    let kind = asked.get(header::CONTENT_TYPE).map(|it| it.as_bytes());
-    kind.is_some_and(|it| it.starts_with(b"application/grpc"))
+pub(crate) fn is_grpc(headers: &HeaderMap) -> bool {
+    let content_type = headers.get(header::CONTENT_TYPE).map(|it| it.as_bytes());
+    content_type.is_some_and(|it| it.starts_with(b"application/grpc"))
 }
 
 /// 400 to what came in clear text over a port that speaks TLS alone; clients of gRPC find the text where
 /// they look for it.
-pub(crate) fn in_clear_text(asked: &HeaderMap) -> Response {
+pub(crate) fn tls_required(request_headers: &HeaderMap) -> Response {
     let reason = "this port speaks TLS alone: use https, or --tls_ca_file with programs of Tepui";
     let mut response = text(StatusCode::BAD_REQUEST, reason);
-    if is_grpc(asked) {
+    if is_grpc(request_headers) {
         let headers = response.headers_mut();
         // FAILED_PRECONDITION.
         headers.insert("grpc-status", HeaderValue::from_static("9"));
@@ -210,31 +210,31 @@ pub fn redirect(location: &str) -> Response {
 mod tests {
     use super::*;
 
-    fn shape(encoding: &str, path: &str) -> Shape {
+    fn options_for(encoding: &str, path: &str) -> ResponseOptions {
         let request = http::Request::get(path).header(header::ACCEPT_ENCODING, encoding);
-        Shape::of(&request.body(()).unwrap().into_parts().0)
+        ResponseOptions::from_request(&request.body(()).unwrap().into_parts().0)
     }
 
     #[test]
-    fn large_answers_are_compressed_when_asked_for() {
-        let large = "x".repeat(COMPRESS_FROM);
+    fn large_responses_are_compressed_if_gzip_is_accepted() {
+        let large = "x".repeat(MIN_COMPRESS_SIZE);
         for (encoding, compressed) in [
             ("gzip", true),
             ("deflate, gzip;q=0.5", true),
             ("gzip;q=0", false),
             ("br", false),
         ] {
-            let response = shape(encoding, "/").json(large.clone());
+            let response = options_for(encoding, "/").json(large.clone());
             let header = response.headers().get(header::CONTENT_ENCODING);
             assert_eq!(header.is_some(), compressed, "{encoding}");
         }
-        let small = shape("gzip", "/").json("{}".into());
+        let small = options_for("gzip", "/").json("{}".into());
         assert!(small.headers().get(header::CONTENT_ENCODING).is_none());
     }
 
     #[test]
-    fn jsonp_changes_the_type() {
-        let response = shape("br", "/?jsonp=cb").json("{}".into());
+    fn jsonp_sets_javascript_content_type() {
+        let response = options_for("br", "/?jsonp=cb").json("{}".into());
         assert_eq!(response.headers()[header::CONTENT_TYPE], "text/javascript");
         assert_eq!(response.headers()[header::CONTENT_LENGTH], "6");
     }

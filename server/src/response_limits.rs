@@ -3,7 +3,7 @@
 //! An answer leaves in pieces, so that it is seen whether the client takes them. One that finds its
 //! connection's share used up waits until something was taken, and the next requests with it.
 
-use crate::connection_limits::Guest;
+use crate::connection_limits::ConnectionSlot;
 use axum::{body::Body, response::Response};
 use bytes::Bytes;
 use hyper::body::{Body as _, Frame, SizeHint};
@@ -18,162 +18,175 @@ use std::{
 use tokio::sync::Notify;
 
 /// Bytes of answers that may wait on one connection, beside a single one that is larger.
-const SHARE: usize = 16 << 20;
+const CONNECTION_QUOTA: usize = 16 << 20;
 /// Bytes that leave at a time.
-const PIECE: usize = 64 << 10;
+const CHUNK_SIZE: usize = 64 << 10;
 
 /// What waits for one connection.
 #[derive(Debug, Default)]
-pub(crate) struct Load {
+pub(crate) struct ResponseUsage {
     /// Answers under way for which a connection stays.
-    answers: AtomicUsize,
+    active_responses: AtomicUsize,
     /// Bytes of answers whose length is known: their end is what the client wants.
-    share: AtomicUsize,
+    quota_bytes: AtomicUsize,
     /// The one among them that is larger than a share.
-    large: AtomicUsize,
+    oversized_bytes: AtomicUsize,
     /// Bytes of answers that go on.
-    streamed: AtomicUsize,
+    streamed_bytes: AtomicUsize,
     /// Milliseconds at which the client took something, or had nothing to take.
-    taken: AtomicU64,
-    left: Notify,
+    last_progress_ms: AtomicU64,
+    released: Notify,
 }
 
-impl Load {
-    pub(crate) fn is_answered(&self) -> bool {
-        self.answers.load(Relaxed) > 0
+impl ResponseUsage {
+    pub(crate) fn has_active_response(&self) -> bool {
+        self.active_responses.load(Relaxed) > 0
     }
 
-    pub(crate) fn taken(&self) -> u64 {
-        self.taken.load(Relaxed)
+    pub(crate) fn last_progress_ms(&self) -> u64 {
+        self.last_progress_ms.load(Relaxed)
     }
 
-    pub(crate) fn bytes(&self) -> usize {
-        let known = self.share.load(Relaxed) + self.large.load(Relaxed);
-        known + self.streamed.load(Relaxed)
+    pub(crate) fn buffered_bytes(&self) -> usize {
+        let sized = self.quota_bytes.load(Relaxed) + self.oversized_bytes.load(Relaxed);
+        sized + self.streamed_bytes.load(Relaxed)
     }
 
     /// Whether the client has something to take that ends.
-    pub(crate) fn waits_for_end(&self) -> bool {
-        self.share.load(Relaxed) + self.large.load(Relaxed) > 0
+    pub(crate) fn has_sized_response(&self) -> bool {
+        self.quota_bytes.load(Relaxed) + self.oversized_bytes.load(Relaxed) > 0
     }
 
     /// Whether there is room for so many bytes, which they have then.
-    fn take(&self, bytes: usize) -> bool {
-        let fits = |used: usize| (used + bytes <= SHARE).then_some(used + bytes);
-        match bytes > SHARE {
+    fn try_reserve(&self, bytes: usize) -> bool {
+        let fits = |used: usize| (used + bytes <= CONNECTION_QUOTA).then_some(used + bytes);
+        match bytes > CONNECTION_QUOTA {
             // The state of a large cluster is beyond any share, and small answers pass beside it.
             true => {
-                let first = self.large.compare_exchange(0, bytes, Relaxed, Relaxed);
-                first.is_ok()
+                let swapped = self
+                    .oversized_bytes
+                    .compare_exchange(0, bytes, Relaxed, Relaxed);
+                swapped.is_ok()
             }
-            false => self.share.fetch_update(Relaxed, Relaxed, fits).is_ok(),
+            false => self
+                .quota_bytes
+                .fetch_update(Relaxed, Relaxed, fits)
+                .is_ok(),
         }
     }
 
-    fn give_back(&self, bytes: usize) {
-        match bytes > SHARE {
-            true => self.large.store(0, Relaxed),
-            false => drop(self.share.fetch_sub(bytes, Relaxed)),
+    fn release(&self, bytes: usize) {
+        match bytes > CONNECTION_QUOTA {
+            true => self.oversized_bytes.store(0, Relaxed),
+            false => drop(self.quota_bytes.fetch_sub(bytes, Relaxed)),
         }
-        self.left.notify_waiters();
+        self.released.notify_waiters();
     }
 }
 
 /// The same answer, accounted to a connection, when there is room for it.
-pub(crate) async fn account(guest: &Arc<Guest>, response: Response) -> Response {
+pub(crate) async fn track_response(slot: &Arc<ConnectionSlot>, response: Response) -> Response {
     if response.body().is_end_stream() {
         return response;
     }
     let size = response.body().size_hint().exact();
     let size = size.map_or(0, |it| usize::try_from(it).unwrap_or(usize::MAX));
-    let waiting = Waiting::begin(guest, size).await;
-    let counts = response.status().is_success();
-    guest.load().answers.fetch_add(counts.into(), Relaxed);
+    let reservation = BufferReservation::acquire(slot, size).await;
+    let is_active = response.status().is_success();
+    slot.usage()
+        .active_responses
+        .fetch_add(is_active.into(), Relaxed);
     response.map(|body| {
-        Body::new(Sent {
+        Body::new(TrackedBody {
             body,
-            rest: Bytes::new(),
-            streamed: 0,
-            waiting,
-            counts,
+            unsent: Bytes::new(),
+            frame_bytes: 0,
+            reservation,
+            is_active,
         })
     })
 }
 
 /// Bytes that wait for a client.
-struct Waiting {
-    guest: Arc<Guest>,
+struct BufferReservation {
+    slot: Arc<ConnectionSlot>,
     bytes: usize,
     /// They have room in the connection's share.
-    has_room: bool,
+    is_reserved: bool,
 }
 
-impl Waiting {
-    async fn begin(guest: &Arc<Guest>, bytes: usize) -> Waiting {
-        let load = guest.load();
-        guest.all().add(bytes);
-        let mut waiting = Waiting {
-            guest: guest.clone(),
+impl BufferReservation {
+    async fn acquire(slot: &Arc<ConnectionSlot>, bytes: usize) -> BufferReservation {
+        let usage = slot.usage();
+        slot.tracker().add_buffered(bytes);
+        let mut reservation = BufferReservation {
+            slot: slot.clone(),
             bytes,
-            has_room: false,
+            is_reserved: false,
         };
         loop {
-            let left = load.left.notified();
-            if !load.waits_for_end() {
-                load.taken.store(guest.all().now(), Relaxed);
+            let released = usage.released.notified();
+            if !usage.has_sized_response() {
+                usage
+                    .last_progress_ms
+                    .store(slot.tracker().now_ms(), Relaxed);
             }
-            if load.take(bytes) {
-                waiting.has_room = true;
-                return waiting;
+            if usage.try_reserve(bytes) {
+                reservation.is_reserved = true;
+                return reservation;
             }
-            left.await;
+            released.await;
         }
     }
 }
 
-impl Drop for Waiting {
+impl Drop for BufferReservation {
     fn drop(&mut self) {
-        if self.has_room {
-            self.guest.load().give_back(self.bytes);
+        if self.is_reserved {
+            self.slot.usage().release(self.bytes);
         }
-        self.guest.all().remove(self.bytes);
+        self.slot.tracker().remove_buffered(self.bytes);
     }
 }
 
 /// An answer's body.
-struct Sent {
+struct TrackedBody {
     body: Body,
-    rest: Bytes,
+    unsent: Bytes,
     /// Bytes of the part that leaves, when the length of all is not known.
-    streamed: usize,
-    waiting: Waiting,
+    frame_bytes: usize,
+    reservation: BufferReservation,
     /// Whether it is one for which a connection stays.
-    counts: bool,
+    is_active: bool,
 }
 
-impl Sent {
+impl TrackedBody {
     /// Notes how much of a stream waits now, in the place of what did before.
-    fn stream(&mut self, bytes: usize) {
-        let guest = &self.waiting.guest;
-        guest.load().streamed.fetch_sub(self.streamed, Relaxed);
-        guest.all().remove(self.streamed);
-        guest.load().streamed.fetch_add(bytes, Relaxed);
+    fn set_streamed_bytes(&mut self, bytes: usize) {
+        let slot = &self.reservation.slot;
+        slot.usage()
+            .streamed_bytes
+            .fetch_sub(self.frame_bytes, Relaxed);
+        slot.tracker().remove_buffered(self.frame_bytes);
+        slot.usage().streamed_bytes.fetch_add(bytes, Relaxed);
         if bytes > 0 {
-            guest.all().add(bytes);
+            slot.tracker().add_buffered(bytes);
         }
-        self.streamed = bytes;
+        self.frame_bytes = bytes;
     }
 }
 
-impl Drop for Sent {
+impl Drop for TrackedBody {
     fn drop(&mut self) {
-        self.stream(0);
-        let load = self.waiting.guest.load();
-        load.answers.fetch_sub(self.counts.into(), Relaxed);
+        self.set_streamed_bytes(0);
+        let usage = self.reservation.slot.usage();
+        usage
+            .active_responses
+            .fetch_sub(self.is_active.into(), Relaxed);
     }
 }
 
-impl hyper::body::Body for Sent {
+impl hyper::body::Body for TrackedBody {
     type Data = Bytes;
     type Error = axum::Error;
 
@@ -181,40 +194,42 @@ impl hyper::body::Body for Sent {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
-        if self.rest.is_empty() {
-            if self.streamed > 0 {
-                self.stream(0);
+        if self.unsent.is_empty() {
+            if self.frame_bytes > 0 {
+                self.set_streamed_bytes(0);
             }
             match ready!(Pin::new(&mut self.body).poll_frame(context)) {
                 Some(Ok(frame)) => match frame.into_data() {
                     Ok(data) => {
-                        if self.waiting.bytes == 0 {
-                            self.stream(data.len());
+                        if self.reservation.bytes == 0 {
+                            self.set_streamed_bytes(data.len());
                         }
-                        self.rest = data;
+                        self.unsent = data;
                     }
                     Err(trailers) => return Poll::Ready(Some(Ok(trailers))),
                 },
                 end => return Poll::Ready(end),
             }
         }
-        let guest = &self.waiting.guest;
-        guest.load().taken.store(guest.all().now(), Relaxed);
-        let length = self.rest.len().min(PIECE);
-        Poll::Ready(Some(Ok(Frame::data(self.rest.split_to(length)))))
+        let slot = &self.reservation.slot;
+        slot.usage()
+            .last_progress_ms
+            .store(slot.tracker().now_ms(), Relaxed);
+        let length = self.unsent.len().min(CHUNK_SIZE);
+        Poll::Ready(Some(Ok(Frame::data(self.unsent.split_to(length)))))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.rest.is_empty() && self.body.is_end_stream()
+        self.unsent.is_empty() && self.body.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {
-        let (hint, rest) = (self.body.size_hint(), self.rest.len() as u64);
-        let mut all = SizeHint::new();
-        all.set_lower(hint.lower() + rest);
+        let (hint, unsent) = (self.body.size_hint(), self.unsent.len() as u64);
+        let mut total = SizeHint::new();
+        total.set_lower(hint.lower() + unsent);
         if let Some(upper) = hint.upper() {
-            all.set_upper(upper + rest);
+            total.set_upper(upper + unsent);
         }
-        all
+        total
     }
 }

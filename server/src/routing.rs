@@ -5,8 +5,8 @@
 //! actor's own name), and a path with `..` does not exist.
 
 use crate::{
-    access::{self, Access, Client, Doorkeeper},
-    body::Refusal,
+    access::{self, Authenticator, ClientIdentity, RouteAccess},
+    body::HttpRejection,
     respond,
 };
 use axum::{body::Body, extract, response::Response};
@@ -15,25 +15,25 @@ use std::{pin::Pin, sync::Arc};
 
 /// A request that has found its route.
 #[derive(Debug)]
-pub struct Request {
+pub struct RoutedRequest {
     /// Method, path and headers.
     pub parts: Parts,
     /// Not read yet.
     pub body: Body,
     /// What the path has beyond the route.
-    pub rest: String,
+    pub subpath: String,
     /// Who sent it, and has what the route asks for.
-    pub client: Client,
+    pub client: ClientIdentity,
 }
 
-type Answer = Pin<Box<dyn Future<Output = Result<Response, Refusal>> + Send>>;
+type HandlerFuture = Pin<Box<dyn Future<Output = Result<Response, HttpRejection>> + Send>>;
 
 /// A path, what it asks for, and what answers there.
 pub struct Route<A> {
     path: &'static str,
-    access: Access,
-    is_read: bool,
-    handler: Box<dyn Fn(Arc<A>, Request) -> Answer + Send + Sync>,
+    access: RouteAccess,
+    has_json_alias: bool,
+    handler: Box<dyn Fn(Arc<A>, RoutedRequest) -> HandlerFuture + Send + Sync>,
 }
 
 impl<A> Route<A> {
@@ -41,16 +41,16 @@ impl<A> Route<A> {
     /// 1.8, and tools that are older still ask so.
     pub fn read<F>(
         path: &'static str,
-        access: Access,
-        handler: impl Fn(Arc<A>, Request) -> F + Send + Sync + 'static,
+        access: RouteAccess,
+        handler: impl Fn(Arc<A>, RoutedRequest) -> F + Send + Sync + 'static,
     ) -> Route<A>
     where
-        F: Future<Output = Result<Response, Refusal>> + Send + 'static,
+        F: Future<Output = Result<Response, HttpRejection>> + Send + 'static,
     {
         Route {
             path,
             access,
-            is_read: true,
+            has_json_alias: true,
             handler: Box::new(move |app, request| Box::pin(handler(app, request))),
         }
     }
@@ -58,27 +58,27 @@ impl<A> Route<A> {
     /// For all others.
     pub fn call<F>(
         path: &'static str,
-        access: Access,
-        handler: impl Fn(Arc<A>, Request) -> F + Send + Sync + 'static,
+        access: RouteAccess,
+        handler: impl Fn(Arc<A>, RoutedRequest) -> F + Send + Sync + 'static,
     ) -> Route<A>
     where
-        F: Future<Output = Result<Response, Refusal>> + Send + 'static,
+        F: Future<Output = Result<Response, HttpRejection>> + Send + 'static,
     {
         Route {
-            is_read: false,
+            has_json_alias: false,
             ..Route::read(path, access, handler)
         }
     }
 }
 
 /// A request that has been let in.
-pub struct Entered<'a, A> {
+pub struct AdmittedRequest<'a, A> {
     route: &'a Route<A>,
     /// As its handler will see it.
-    pub request: Request,
+    pub request: RoutedRequest,
 }
 
-impl<A> Entered<'_, A> {
+impl<A> AdmittedRequest<'_, A> {
     /// As the table of routes has it.
     pub fn path(&self) -> &'static str {
         self.route.path
@@ -86,46 +86,46 @@ impl<A> Entered<'_, A> {
 
     /// The same without a body, for who may have to ask twice.
     #[must_use]
-    pub fn without_body(&self) -> Self {
-        Entered {
+    pub fn clone_without_body(&self) -> Self {
+        AdmittedRequest {
             route: self.route,
-            request: Request {
+            request: RoutedRequest {
                 parts: self.request.parts.clone(),
                 body: Body::empty(),
-                rest: self.request.rest.clone(),
+                subpath: self.request.subpath.clone(),
                 client: self.request.client.clone(),
             },
         }
     }
 
     /// Has the handler answer.
-    pub async fn answer(self, app: Arc<A>) -> Response {
-        let answer = (self.route.handler)(app, self.request).await;
-        answer.unwrap_or_else(|refusal| *refusal)
+    pub async fn run_handler(self, app: Arc<A>) -> Response {
+        let result = (self.route.handler)(app, self.request).await;
+        result.unwrap_or_else(|rejection| *rejection)
     }
 }
 
 /// Everything that a process answers to, whichever of the ways to write a path a client takes.
-pub struct Routes<A> {
+pub struct RouteTable<A> {
     /// Names of the actor that all routes belong to, plain and escaped.
     actors: &'static [&'static str],
     routes: Vec<Route<A>>,
 }
 
-impl<A> Routes<A> {
+impl<A> RouteTable<A> {
     /// The routes of an actor with these names, plain and escaped.
-    pub fn new(actors: &'static [&'static str], routes: Vec<Route<A>>) -> Routes<A> {
-        Routes { actors, routes }
+    pub fn new(actors: &'static [&'static str], routes: Vec<Route<A>>) -> RouteTable<A> {
+        RouteTable { actors, routes }
     }
 
     /// Has the handler of its path answer a request, if the client has what the route asks for.
-    pub async fn answer(&self, app: Arc<A>, request: extract::Request) -> Response
+    pub async fn dispatch(&self, app: Arc<A>, request: extract::Request) -> Response
     where
-        A: Doorkeeper,
+        A: Authenticator,
     {
-        match self.enter(&*app, request) {
-            Ok(entered) => entered.answer(app).await,
-            Err(refusal) => *refusal,
+        match self.admit(&*app, request) {
+            Ok(admitted) => admitted.run_handler(app).await,
+            Err(rejection) => *rejection,
         }
     }
 
@@ -133,31 +133,35 @@ impl<A> Routes<A> {
     ///
     /// # Errors
     /// 404, or the client has not what the route asks for.
-    pub fn enter(&self, app: &A, request: extract::Request) -> Result<Entered<'_, A>, Refusal>
+    pub fn admit(
+        &self,
+        app: &A,
+        request: extract::Request,
+    ) -> Result<AdmittedRequest<'_, A>, HttpRejection>
     where
-        A: Doorkeeper,
+        A: Authenticator,
     {
         let found = self.find(request.uri().path());
-        let (route, rest) = found.ok_or_else(|| Box::new(respond::not_found()))?;
+        let (route, subpath) = found.ok_or_else(|| Box::new(respond::not_found()))?;
         let (parts, body) = request.into_parts();
-        let client = access::enter(app, route.access, route.path, &parts)?;
-        let request = Request {
+        let client = access::authorize_request(app, route.access, route.path, &parts)?;
+        let request = RoutedRequest {
             parts,
             body,
-            rest,
+            subpath,
             client,
         };
-        Ok(Entered { route, request })
+        Ok(AdmittedRequest { route, request })
     }
 
     /// The longest route that is the path or a parent of it, and what the path has beyond it.
     /// `None` when there is nothing at this path.
     fn find(&self, path: &str) -> Option<(&Route<A>, String)> {
-        let path = below(path, self.actors)?;
-        let found = self.routes.iter().filter_map(|route| {
+        let path = normalize_path(path, self.actors)?;
+        let matches = self.routes.iter().filter_map(|route| {
             let rest = path.strip_prefix(route.path)?;
             let rest = match rest.strip_prefix(".json") {
-                Some(rest) if route.is_read => rest,
+                Some(rest) if route.has_json_alias => rest,
                 _ => rest,
             };
             match rest.strip_prefix('/') {
@@ -165,13 +169,13 @@ impl<A> Routes<A> {
                 None => rest.is_empty().then(|| (route, String::new())),
             }
         });
-        found.max_by_key(|(route, _)| route.path.len())
+        matches.max_by_key(|(route, _)| route.path.len())
     }
 }
 
 /// A path below the main actor: its segments, joined by `/`, without a slash at either end.
 /// `None` for a path that no route can have.
-fn below(path: &str, actors: &[&str]) -> Option<String> {
+fn normalize_path(path: &str, actors: &[&str]) -> Option<String> {
     if path.contains("/..") {
         return None;
     }
@@ -184,21 +188,22 @@ fn below(path: &str, actors: &[&str]) -> Option<String> {
 }
 
 /// The first value of a query parameter, decoded.
-pub fn parameter(query: Option<&str>, name: &str) -> Option<String> {
-    pairs(query?)
+pub fn query_param(query: Option<&str>, name: &str) -> Option<String> {
+    parse_urlencoded(query?)
         .find(|(key, _)| key == name)
         .map(|(_, value)| value)
 }
 
 /// The pairs of a query or a form, decoded.
-pub fn pairs(text: &str) -> impl Iterator<Item = (String, String)> {
+pub fn parse_urlencoded(encoded: &str) -> impl Iterator<Item = (String, String)> {
     let decode = |part: &str| {
         let spaced = part.replace('+', " ");
         percent_encoding::percent_decode_str(&spaced)
             .decode_utf8_lossy()
             .into_owned()
     };
-    text.split('&')
+    encoded
+        .split('&')
         .filter(|pair| !pair.is_empty())
         .map(move |pair| match pair.split_once('=') {
             Some((key, value)) => (decode(key), decode(value)),
@@ -210,75 +215,75 @@ pub fn pairs(text: &str) -> impl Iterator<Item = (String, String)> {
 mod tests {
     use super::*;
 
-    fn check(path: &str, expected: Option<(&str, &str)>) {
-        let answer = |_, _| async { Ok(respond::not_found()) };
+    fn assert_route(path: &str, expected: Option<(&str, &str)>) {
+        let handler = |_, _| async { Ok(respond::not_found()) };
         let reads = ["files/read", "state", "state-summary", "system/stats.json"];
         let calls = ["api/v1", "api/v1/executor", "quota"];
-        let reads = reads.map(|it| Route::<()>::read(it, Access::Open, answer));
-        let calls = calls.map(|it| Route::call(it, Access::Open, answer));
+        let reads = reads.map(|it| Route::<()>::read(it, RouteAccess::Public, handler));
+        let calls = calls.map(|it| Route::call(it, RouteAccess::Public, handler));
         let routes = reads.into_iter().chain(calls).collect();
-        let routes = Routes::new(&["slave(1)", "slave%281%29"], routes);
+        let routes = RouteTable::new(&["slave(1)", "slave%281%29"], routes);
         let found = routes.find(path);
         let found = found.as_ref().map(|(it, rest)| (it.path, rest.as_str()));
         assert_eq!(found, expected, "{path}");
     }
 
     #[test]
-    fn actor_and_empty_segments_do_not_count() {
+    fn actor_prefix_and_empty_segments_are_ignored() {
         for path in [
             "/state",
             "//state/",
             "/slave(1)/state",
             "/slave%281%29/state",
         ] {
-            check(path, Some(("state", "")));
+            assert_route(path, Some(("state", "")));
         }
-        check("/api/v1/", Some(("api/v1", "")));
+        assert_route("/api/v1/", Some(("api/v1", "")));
         for path in ["/", "", "/st%61te", "/state/../flags", "/slave(2)/state"] {
-            check(path, None);
+            assert_route(path, None);
         }
     }
 
     #[test]
-    fn nothing_is_the_parent_of_nothing_alone() {
-        let answer = |_, _| async { Ok(respond::not_found()) };
-        let front = Route::<()>::call("", Access::Open, answer);
-        let routes = Routes::new(&["master"], vec![front]);
+    fn root_route_matches_only_root_path() {
+        let handler = |_, _| async { Ok(respond::not_found()) };
+        let root = Route::<()>::call("", RouteAccess::Public, handler);
+        let routes = RouteTable::new(&["master"], vec![root]);
         for (path, found) in [("/", true), ("/master/", true), ("/x", false)] {
             assert_eq!(routes.find(path).is_some(), found, "{path}");
         }
     }
 
     #[test]
-    fn the_longest_parent_answers() {
-        check("/api/v1/operator", Some(("api/v1", "operator")));
-        check("/slave(1)/api/v1/x/y", Some(("api/v1", "x/y")));
-        check("/api/v1/executor", Some(("api/v1/executor", "")));
-        check("/api/v1/executor/x", Some(("api/v1/executor", "x")));
-        check("/quota/a/b", Some(("quota", "a/b")));
-        check("/state/x", Some(("state", "x")));
+    fn longest_prefix_wins() {
+        assert_route("/api/v1/operator", Some(("api/v1", "operator")));
+        assert_route("/slave(1)/api/v1/x/y", Some(("api/v1", "x/y")));
+        assert_route("/api/v1/executor", Some(("api/v1/executor", "")));
+        assert_route("/api/v1/executor/x", Some(("api/v1/executor", "x")));
+        assert_route("/quota/a/b", Some(("quota", "a/b")));
+        assert_route("/state/x", Some(("state", "x")));
         for path in ["/quotas", "/api", "/api/v2", "/files"] {
-            check(path, None);
+            assert_route(path, None);
         }
     }
 
     #[test]
-    fn what_is_read_has_an_older_name() {
-        check("/state.json", Some(("state", "")));
-        check("/slave(1)/state.json/", Some(("state", "")));
-        check("/state-summary.json", Some(("state-summary", "")));
-        check("/files/read.json", Some(("files/read", "")));
-        check("/system/stats.json", Some(("system/stats.json", "")));
+    fn read_routes_accept_json_suffix() {
+        assert_route("/state.json", Some(("state", "")));
+        assert_route("/slave(1)/state.json/", Some(("state", "")));
+        assert_route("/state-summary.json", Some(("state-summary", "")));
+        assert_route("/files/read.json", Some(("files/read", "")));
+        assert_route("/system/stats.json", Some(("system/stats.json", "")));
         for path in ["/quota.json", "/api/v1.json", "/state.jsonp", "/state.xml"] {
-            check(path, None);
+            assert_route(path, None);
         }
     }
 
     #[test]
-    fn parameters_are_decoded() {
+    fn query_parameters_are_decoded() {
         let query = Some("a=x%20y+z&b&a=2");
-        assert_eq!(parameter(query, "a").as_deref(), Some("x y z"));
-        assert_eq!(parameter(query, "b").as_deref(), Some(""));
-        assert_eq!(parameter(query, "c"), None);
+        assert_eq!(query_param(query, "a").as_deref(), Some("x y z"));
+        assert_eq!(query_param(query, "b").as_deref(), Some(""));
+        assert_eq!(query_param(query, "c"), None);
     }
 }

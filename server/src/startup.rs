@@ -1,10 +1,10 @@
 //! What binaries do with their flags before anything else: logs, and `--check`.
 
 use crate::{
-    accounts::Accounts,
-    flags::Start,
+    accounts::AuthConfig,
+    flags::StartupInfo,
     logging, port_owner,
-    startup_errors::{Problems, can_read, can_write},
+    startup_errors::{StartupErrors, check_readable, check_writable},
 };
 use std::{
     io::Write as _,
@@ -17,80 +17,83 @@ use std::{
 ///
 /// # Errors
 /// `--log_dir` cannot be written.
-pub fn log(binary: &str, start: &Start) -> Result<(), logging::Error> {
-    logging::start(binary, &start.common)?;
-    if let Some(text) = left_out(start) {
-        tracing::warn!("{text}");
+pub fn init_logging(binary: &str, start: &StartupInfo) -> Result<(), logging::Error> {
+    logging::init(binary, &start.common)?;
+    if let Some(notice) = ignored_settings_notice(start) {
+        tracing::warn!("{notice}");
     }
     Ok(())
 }
 
-fn left_out(start: &Start) -> Option<String> {
-    let (list, of) = (&start.left_out, start.original);
-    let lines: Vec<String> = list.iter().map(|it| format!("\n  {it}")).collect();
-    (!list.is_empty()).then(|| {
-        let (count, lines) = (list.len(), lines.concat());
+fn ignored_settings_notice(start: &StartupInfo) -> Option<String> {
+    let (ignored, product) = (&start.ignored, start.upstream_name);
+    let lines: Vec<String> = ignored.iter().map(|it| format!("\n  {it}")).collect();
+    (!ignored.is_empty()).then(|| {
+        let (count, lines) = (ignored.len(), lines.concat());
         match count {
-            1 => format!("1 setting of {of} has no part here and is left out:{lines}"),
-            _ => format!("{count} settings of {of} have no part here and are left out:{lines}"),
+            1 => format!("1 setting of {product} has no part here and is left out:{lines}"),
+            _ => {
+                format!("{count} settings of {product} have no part here and are left out:{lines}")
+            }
         }
     })
 }
 
 /// Names in the log what is open to everybody who reaches `address`, a line each.
-pub fn open_doors(accounts: &Accounts, address: SocketAddr) {
-    for open in accounts.open() {
+pub fn log_unauthenticated_access(accounts: &AuthConfig, address: SocketAddr) {
+    for warning in accounts.open_realm_warnings() {
         // On loopback that is as it should be, for a first look.
         match address.ip().is_loopback() {
-            true => tracing::info!(%address, "{open}"),
-            false => tracing::warn!(%address, "{open}"),
+            true => tracing::info!(%address, "{warning}"),
+            false => tracing::warn!(%address, "{warning}"),
         }
     }
 }
 
 /// Prints what `--check` has found; the exit status says whether the binary would start.
-pub fn report(binary: &str, start: &Start, wrong: &Problems) -> ExitCode {
-    let mut text = String::new();
-    if let Some(left_out) = left_out(start) {
-        text = format!("{left_out}\n");
+pub fn print_check_report(binary: &str, start: &StartupInfo, errors: &StartupErrors) -> ExitCode {
+    let mut output = String::new();
+    if let Some(notice) = ignored_settings_notice(start) {
+        output = format!("{notice}\n");
     }
-    let list = wrong.list();
-    match list.len() {
-        0 => text.push_str(&format!("{binary} would start\n")),
+    let messages = errors.messages();
+    match messages.len() {
+        0 => output.push_str(&format!("{binary} would start\n")),
         count => {
-            text.push_str(&format!("{binary} would not start: {count} to be mended\n"));
-            for problem in list {
-                text.push_str(&format!("  {problem}\n"));
+            output.push_str(&format!("{binary} would not start: {count} to be mended\n"));
+            for message in messages {
+                output.push_str(&format!("  {message}\n"));
             }
         }
     }
     // Who reads may have gone.
-    let _ = std::io::stdout().write_all(text.as_bytes());
-    match list.is_empty() {
+    let _ = std::io::stdout().write_all(output.as_bytes());
+    match messages.is_empty() {
         true => ExitCode::SUCCESS,
         false => ExitCode::FAILURE,
     }
 }
 
 /// Looks whether files can be made in the folder of a flag, if it is given.
-pub fn folder(flag: &str, path: Option<&Path>, wrong: &mut Problems) {
+pub fn check_dir(flag: &str, path: Option<&Path>, errors: &mut StartupErrors) {
     if let Some(path) = path {
-        wrong.check(can_write(path).map_err(|it| format!("--{flag}: {it}")));
+        errors.check(check_writable(path).map_err(|it| format!("--{flag}: {it}")));
     }
 }
 
 /// Looks whether the file of a flag can be read.
-pub fn file(flag: &str, path: &Path, wrong: &mut Problems) {
-    wrong.check(can_read(path).map_err(|it| format!("--{flag}: {it}")));
+pub fn check_file(flag: &str, path: &Path, errors: &mut StartupErrors) {
+    errors.check(check_readable(path).map_err(|it| format!("--{flag}: {it}")));
 }
 
 /// Looks whether an address can be listened on; with port 0 any port will do.
-pub fn port(flag: &str, address: SocketAddr, wrong: &mut Problems) {
-    let bound = TcpListener::bind(address).map_err(|error| port_owner::explain(address, &error));
-    wrong.check(bound.map(drop).map_err(|it| format!("--{flag}: {it}")));
+pub fn check_port(flag: &str, address: SocketAddr, errors: &mut StartupErrors) {
+    let bound = TcpListener::bind(address)
+        .map_err(|error| port_owner::describe_bind_error(address, &error));
+    errors.check(bound.map(drop).map_err(|it| format!("--{flag}: {it}")));
 }
 
 /// A line on standard output, if anybody still reads it.
-pub fn say(line: &str) {
+pub fn print_line(line: &str) {
     let _ = writeln!(std::io::stdout(), "{line}");
 }

@@ -4,25 +4,25 @@ use std::{error::Error, fmt, path::Path};
 
 /// What was found so far, a sentence each.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Problems(Vec<String>);
+pub struct StartupErrors(Vec<String>);
 
-impl Problems {
+impl StartupErrors {
     /// Writes one down.
-    pub fn add(&mut self, problem: impl Into<String>) {
-        let problem = problem.into();
-        if !self.0.contains(&problem) {
-            self.0.push(problem);
+    pub fn add(&mut self, message: impl Into<String>) {
+        let message = message.into();
+        if !self.0.contains(&message) {
+            self.0.push(message);
         }
     }
 
     /// The value; what is wrong with it is written down, and `instead` lets the search go on.
-    pub fn or<T, E>(&mut self, result: Result<T, E>, instead: T) -> T
+    pub fn unwrap_or<T, E>(&mut self, result: Result<T, E>, fallback: T) -> T
     where
         E: Into<Box<dyn Error + Send + Sync>>,
     {
         result.unwrap_or_else(|error| {
             self.add(tepui_errors::chain(&*error.into()));
-            instead
+            fallback
         })
     }
 
@@ -31,11 +31,11 @@ impl Problems {
     where
         E: Into<Box<dyn Error + Send + Sync>>,
     {
-        self.or(result, ());
+        self.unwrap_or(result, ());
     }
 
     /// The sentences.
-    pub fn list(&self) -> &[String] {
+    pub fn messages(&self) -> &[String] {
         &self.0
     }
 
@@ -43,7 +43,7 @@ impl Problems {
     ///
     /// # Errors
     /// Itself, when it is not empty.
-    pub fn finish(self) -> Result<(), Problems> {
+    pub fn finish(self) -> Result<(), StartupErrors> {
         match self.0.is_empty() {
             true => Ok(()),
             false => Err(self),
@@ -51,33 +51,31 @@ impl Problems {
     }
 }
 
-impl fmt::Display for Problems {
+impl fmt::Display for StartupErrors {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0.join("\n"))
     }
 }
 
-impl Error for Problems {}
+impl Error for StartupErrors {}
 
 /// Whether files can be made in a folder, or where the folder itself will be: by making one, which
 /// is removed at once. Rights alone do not tell (`/proc`, disks that can only be read).
 ///
 /// # Errors
 /// Why not.
-pub fn can_write(folder: &Path) -> Result<(), String> {
-    let existing = folder.ancestors().find(|it| it.exists());
+pub fn check_writable(dir: &Path) -> Result<(), String> {
+    let existing = dir.ancestors().find(|it| it.exists());
     let existing = existing.unwrap_or_else(|| Path::new("."));
     if !existing.is_dir() {
-        let (folder, existing) = (folder.display(), existing.display());
-        return Err(format!(
-            "{folder} cannot be written: {existing} is no folder"
-        ));
+        let (dir, existing) = (dir.display(), existing.display());
+        return Err(format!("{dir} cannot be written: {existing} is no folder"));
     }
     let probe = existing.join(format!(".tepui-check-{}", std::process::id()));
-    let made = std::fs::File::create(&probe).and_then(|_| std::fs::remove_file(&probe));
-    made.map_err(|error| {
-        let (folder, existing) = (folder.display(), existing.display());
-        format!("{folder} cannot be written: {existing}: {error}")
+    let result = std::fs::File::create(&probe).and_then(|_| std::fs::remove_file(&probe));
+    result.map_err(|error| {
+        let (dir, existing) = (dir.display(), existing.display());
+        format!("{dir} cannot be written: {existing}: {error}")
     })
 }
 
@@ -85,7 +83,7 @@ pub fn can_write(folder: &Path) -> Result<(), String> {
 ///
 /// # Errors
 /// Why not.
-pub fn can_read(file: &Path) -> Result<(), String> {
+pub fn check_readable(file: &Path) -> Result<(), String> {
     let opened = std::fs::File::open(file).and_then(|it| it.metadata());
     match opened {
         Ok(it) if it.is_dir() => Err(format!("{} is a folder", file.display())),
@@ -99,31 +97,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_of_them_are_kept_once() {
-        let mut problems = Problems::default();
-        assert_eq!(problems.or("x".parse::<u8>(), 7), 7);
-        assert_eq!(problems.or("5".parse::<u8>(), 7), 5);
-        problems.check(Err::<(), _>("no"));
-        problems.check(Err::<(), _>("no"));
-        let error = problems.finish().unwrap_err();
+    fn collects_errors_without_duplicates() {
+        let mut errors = StartupErrors::default();
+        assert_eq!(errors.unwrap_or("x".parse::<u8>(), 7), 7);
+        assert_eq!(errors.unwrap_or("5".parse::<u8>(), 7), 5);
+        errors.check(Err::<(), _>("no"));
+        errors.check(Err::<(), _>("no"));
+        let error = errors.finish().unwrap_err();
         assert_eq!(error.to_string(), "invalid digit found in string\nno");
-        assert_eq!(Problems::default().finish(), Ok(()));
+        assert_eq!(StartupErrors::default().finish(), Ok(()));
     }
 
     #[test]
-    fn folders_that_cannot_be() {
-        let folder = tempfile::tempdir().unwrap();
-        assert_eq!(can_write(&folder.path().join("a/b")), Ok(()));
-        assert!(!folder.path().join("a").exists());
-        let file = folder.path().join("file");
+    fn detects_unwritable_and_unreadable_paths() {
+        let dir = tempfile::tempdir().unwrap();
+        assert_eq!(check_writable(&dir.path().join("a/b")), Ok(()));
+        assert!(!dir.path().join("a").exists());
+        let file = dir.path().join("file");
         std::fs::write(&file, "").unwrap();
         assert!(
-            can_write(&file.join("x"))
+            check_writable(&file.join("x"))
                 .unwrap_err()
                 .contains("no folder")
         );
-        assert!(can_write(Path::new("/proc/none")).is_err());
-        assert_eq!(can_read(&file), Ok(()));
-        assert!(can_read(folder.path()).is_err());
+        assert!(check_writable(Path::new("/proc/none")).is_err());
+        assert_eq!(check_readable(&file), Ok(()));
+        assert!(check_readable(dir.path()).is_err());
     }
 }

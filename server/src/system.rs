@@ -6,13 +6,13 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
-fn read(path: &str) -> String {
+fn read_or_empty(path: &str) -> String {
     std::fs::read_to_string(path).unwrap_or_default()
 }
 
 /// Lets this process have as many open files as the system grants: every client and every
 /// agent is one, and the customary 1024 are few.
-pub fn raise_open_files() {
+pub fn raise_open_file_limit() {
     use rustix::process::{Resource, getrlimit, setrlimit};
     let mut limit = getrlimit(Resource::Nofile);
     if limit.current != limit.maximum {
@@ -25,7 +25,7 @@ pub fn raise_open_files() {
 }
 
 /// How many files this process may have open.
-pub(crate) fn open_files() -> usize {
+pub(crate) fn open_file_limit() -> usize {
     use rustix::process::{Resource, getrlimit};
     let limit = getrlimit(Resource::Nofile).current;
     limit.map_or(usize::MAX, |it| usize::try_from(it).unwrap_or(usize::MAX))
@@ -39,17 +39,17 @@ pub fn now() -> f64 {
 
 /// The kernel's name of this machine.
 pub(crate) fn hostname() -> String {
-    read("/proc/sys/kernel/hostname").trim().to_owned()
+    read_or_empty("/proc/sys/kernel/hostname").trim().to_owned()
 }
 
 /// Whether this machine knows a name without asking the network.
-pub(crate) fn has_name(name: &str) -> bool {
-    let (hosts, own) = (read("/etc/hosts"), hostname());
-    let named = hosts.lines().flat_map(|line| {
+pub(crate) fn is_local_hostname(name: &str) -> bool {
+    let (hosts, kernel_hostname) = (read_or_empty("/etc/hosts"), hostname());
+    let aliases = hosts.lines().flat_map(|line| {
         let line = line.split('#').next().unwrap_or_default();
         line.split_whitespace().skip(1)
     });
-    let mut known = named.chain([own.as_str()]);
+    let mut known = aliases.chain([kernel_hostname.as_str()]);
     known.any(|it| it.eq_ignore_ascii_case(name))
 }
 
@@ -60,10 +60,10 @@ pub fn is_local(ip: IpAddr) -> bool {
 
 /// The address of this machine at which `others` (`host:port` each) find it: the one from which the
 /// first of them is reached, and loopback only when all are on this machine.
-pub fn own_ip(others: &[String]) -> Option<IpAddr> {
+pub fn detect_own_ip(peers: &[String]) -> Option<IpAddr> {
     // Connecting a datagram socket chooses a route and sends nothing.
-    let route = |other: &String| {
-        let addresses = other.to_socket_addrs().ok()?;
+    let route = |peer: &String| {
+        let addresses = peer.to_socket_addrs().ok()?;
         addresses.into_iter().find_map(|it| {
             let any: IpAddr = match it.is_ipv4() {
                 true => Ipv4Addr::UNSPECIFIED.into(),
@@ -74,36 +74,36 @@ pub fn own_ip(others: &[String]) -> Option<IpAddr> {
             Some(socket.local_addr().ok()?.ip())
         })
     };
-    let found: Vec<IpAddr> = others.iter().filter_map(route).collect();
-    let outside = found.iter().find(|it| !it.is_loopback());
-    outside.or(found.first()).copied()
+    let source_ips: Vec<IpAddr> = peers.iter().filter_map(route).collect();
+    let non_loopback = source_ips.iter().find(|it| !it.is_loopback());
+    non_loopback.or(source_ips.first()).copied()
 }
 
 /// The name under which others find this machine when `--hostname` does not say: the kernel's, but
 /// for one that is to be found at another address than the one `told` to others. Such a name is
 /// worth nothing to them, and the address is.
-pub fn own_hostname(told: IpAddr, is_advertised: bool) -> String {
+pub fn default_hostname(advertised_ip: IpAddr, is_advertised: bool) -> String {
     let name = hostname();
-    let leads_here = || {
-        let found = (name.as_str(), 0).to_socket_addrs();
-        found.is_ok_and(|mut found| found.any(|it| it.ip() == told))
+    let resolves_to_ip = || {
+        let addresses = (name.as_str(), 0).to_socket_addrs();
+        addresses.is_ok_and(|mut addresses| addresses.any(|it| it.ip() == advertised_ip))
     };
-    match name.is_empty() || is_advertised && !leads_here() {
-        true => told.to_string(),
+    match name.is_empty() || is_advertised && !resolves_to_ip() {
+        true => advertised_ip.to_string(),
         false => name,
     }
 }
 
 /// Load over 1, 5 and 15 minutes.
-fn loads() -> [f64; 3] {
-    let text = read("/proc/loadavg");
+fn load_averages() -> [f64; 3] {
+    let text = read_or_empty("/proc/loadavg");
     let mut numbers = text.split_whitespace().map(|it| it.parse().unwrap_or(0.0));
     [0; 3].map(|_| numbers.next().unwrap_or(0.0))
 }
 
 /// Bytes of memory: all of it, and what is free.
-fn memory() -> (f64, f64) {
-    let text = read("/proc/meminfo");
+fn total_and_free_memory() -> (f64, f64) {
+    let text = read_or_empty("/proc/meminfo");
     let value = |name: &str| {
         let line = text.lines().find(|line| line.starts_with(name));
         let kilobytes = line.and_then(|it| it.split_whitespace().nth(1)?.parse::<f64>().ok());
@@ -114,7 +114,7 @@ fn memory() -> (f64, f64) {
 
 /// Bytes of memory that are used and could not be had by asking for them.
 pub fn memory_used() -> Option<u64> {
-    let text = read("/proc/meminfo");
+    let text = read_or_empty("/proc/meminfo");
     let value = |name: &str| {
         let line = text.lines().find(|line| line.starts_with(name))?;
         line.split_whitespace().nth(1)?.parse::<u64>().ok()
@@ -125,54 +125,54 @@ pub fn memory_used() -> Option<u64> {
 
 /// What the processors have done since the machine started, in ticks of all of them together.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Work {
+pub struct CpuTimes {
     busy: u64,
-    all: u64,
-    processors: usize,
+    total: u64,
+    cpu_count: usize,
 }
 
-impl Work {
+impl CpuTimes {
     /// As of now, if the system says so.
-    pub fn now() -> Option<Work> {
-        Work::read(&read("/proc/stat"))
+    pub fn now() -> Option<CpuTimes> {
+        CpuTimes::parse(&read_or_empty("/proc/stat"))
     }
 
-    fn read(stat: &str) -> Option<Work> {
+    fn parse(stat: &str) -> Option<CpuTimes> {
         let mut lines = stat.lines().take_while(|it| it.starts_with("cpu"));
         let numbers = lines.next()?.split_whitespace().skip(1);
         let numbers: Vec<u64> = numbers.map_while(|it| it.parse().ok()).collect();
         // What guests of this machine use is in the first two already.
-        let [user, nice, system, idle, waiting, irq, softirq, stolen, ..] = numbers[..] else {
+        let [user, nice, system, idle, iowait, irq, softirq, steal, ..] = numbers[..] else {
             return None;
         };
         // What others took of a virtual machine's time was no work here.
         let busy = user + nice + system + irq + softirq;
-        Some(Work {
+        Some(CpuTimes {
             busy,
-            all: busy + idle + waiting + stolen,
-            processors: lines.count(),
+            total: busy + idle + iowait + steal,
+            cpu_count: lines.count(),
         })
     }
 
     /// How many processors worked on average since `before`.
-    pub fn since(self, before: Work) -> Option<f64> {
+    pub fn busy_cpus_since(self, earlier: CpuTimes) -> Option<f64> {
         // Counters of idle time may go back by a little.
-        let busy = self.busy.checked_sub(before.busy)?;
-        let all = self.all.checked_sub(before.all).filter(|it| *it > 0)?;
-        Some((busy as f64 / all as f64).min(1.0) * self.processors as f64)
+        let busy = self.busy.checked_sub(earlier.busy)?;
+        let total = self.total.checked_sub(earlier.total).filter(|it| *it > 0)?;
+        Some((busy as f64 / total as f64).min(1.0) * self.cpu_count as f64)
     }
 }
 
-fn cpus() -> f64 {
+fn available_cpus() -> f64 {
     std::thread::available_parallelism().map_or(0.0, |it| it.get() as f64)
 }
 
 /// The `system/` metrics.
-pub fn metrics(metrics: &mut BTreeMap<String, f64>) {
-    let [one, five, fifteen] = loads();
-    let (total, free) = memory();
+pub fn export_metrics(metrics: &mut BTreeMap<String, f64>) {
+    let [one, five, fifteen] = load_averages();
+    let (total, free) = total_and_free_memory();
     for (name, value) in [
-        ("system/cpus_total", cpus()),
+        ("system/cpus_total", available_cpus()),
         ("system/load_1min", one),
         ("system/load_5min", five),
         ("system/load_15min", fifteen),
@@ -184,13 +184,13 @@ pub fn metrics(metrics: &mut BTreeMap<String, f64>) {
 }
 
 /// `/system/stats.json`.
-pub fn stats() -> String {
-    let [one, five, fifteen] = loads();
-    let (total, free) = memory();
+pub fn stats_json() -> String {
+    let [one, five, fifteen] = load_averages();
+    let (total, free) = total_and_free_memory();
     format!(
         "{{\"avg_load_15min\":{fifteen:?},\"avg_load_1min\":{one:?},\"avg_load_5min\":{five:?},\
          \"cpus_total\":{},\"mem_free_bytes\":{},\"mem_total_bytes\":{}}}",
-        cpus() as u64,
+        available_cpus() as u64,
         free as u64,
         total as u64
     )
@@ -199,7 +199,7 @@ pub fn stats() -> String {
 /// From now on this process gets no transparent huge pages, which its allocator asks for: with them all room between what
 /// is used counts as well, 20 to 30 MB of a process that has little, and nothing was seen to be faster. Children inherit
 /// this, so it is not for agents.
-pub fn do_without_large_pages() {
+pub fn disable_transparent_huge_pages() {
     // A kernel that does not know the word has none.
     let _ = rustix::thread::disable_transparent_huge_pages(true);
 }
@@ -209,18 +209,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn processors_that_work_are_counted() {
+    fn computes_average_busy_cpus() {
         let stat = |busy: u64, idle: u64| {
             let text = format!("cpu  {busy} 0 10 {idle} 5 0 0 0 7 0\ncpu0 1\ncpu1 1\nintr 5\n");
-            Work::read(&text)
+            CpuTimes::parse(&text)
         };
         let (before, now) = (stat(100, 100), stat(130, 190));
         assert_eq!(
-            now.zip(before).and_then(|(now, before)| now.since(before)),
+            now.zip(before)
+                .and_then(|(now, before)| now.busy_cpus_since(before)),
             Some(0.5)
         );
-        assert_eq!(before.and_then(|it| it.since(it)), None);
-        assert_eq!(Work::read("cpu 1 2"), None);
-        assert!(Work::now().is_some());
+        assert_eq!(before.and_then(|it| it.busy_cpus_since(it)), None);
+        assert_eq!(CpuTimes::parse("cpu 1 2"), None);
+        assert!(CpuTimes::now().is_some());
     }
 }

@@ -1,18 +1,18 @@
 //! What the flags say of TLS: for the port that everybody comes to, and for connections to masters.
 
 use crate::{
-    flags::{Common, Problem, Value},
-    reload::{Live, Reload},
+    flags::{CommonFlags, FlagValue, FlagValueError},
+    reload::{Reloadable, Reloader},
 };
 use std::path::PathBuf;
-use tepui_tls::{Asked, Client, Server, ServerConfig};
+use tepui_tls::{Client, ClientAuth, Server, ServerConfig};
 
 /// Why TLS cannot be spoken; each names the flag.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// Half of what is needed.
     #[error("--{given} needs --{missing}, too")]
-    Missing {
+    MissingFlag {
         /// What there is.
         given: &'static str,
         /// What there is not.
@@ -23,19 +23,19 @@ pub enum Error {
         "--tls_cert_file needs --tls_ca_file, too: a file with who signs the masters' certificates, \
          which are always checked"
     )]
-    Unchecked,
+    MissingCaFile,
     /// A file is not what it should be.
     #[error("--tls_cert_file, --tls_key_file, --tls_ca_file")]
-    Files(#[source] tepui_tls::Error),
+    InvalidFiles(#[source] tepui_tls::Error),
 }
 
-impl Value for Asked {
-    fn parse(text: &str) -> Result<Asked, Problem> {
+impl FlagValue for ClientAuth {
+    fn parse(text: &str) -> Result<ClientAuth, FlagValueError> {
         match text {
             // As Mesos' variables have it.
-            "none" | "false" | "0" => Ok(Asked::No),
-            "optional" => Ok(Asked::Optional),
-            "required" | "true" | "1" => Ok(Asked::Required),
+            "none" | "false" | "0" => Ok(ClientAuth::No),
+            "optional" => Ok(ClientAuth::Optional),
+            "required" | "true" | "1" => Ok(ClientAuth::Required),
             _ => Err(format!("{text:?} is none of none, optional, required").into()),
         }
     }
@@ -43,22 +43,22 @@ impl Value for Asked {
 
 /// How a port speaks TLS.
 #[derive(Debug, Clone)]
-pub struct Tls {
+pub struct ListenerTls {
     /// For the next connection.
-    pub(crate) settings: Live<ServerConfig>,
+    pub(crate) config: Reloadable<ServerConfig>,
     /// Those that speak none are served as well.
-    pub(crate) takes_clear_text: bool,
+    pub(crate) allows_plaintext: bool,
 }
 
-impl Tls {
+impl ListenerTls {
     /// Whether clients may speak clear text as well.
-    pub fn takes_clear_text(&self) -> bool {
-        self.takes_clear_text
+    pub fn allows_plaintext(&self) -> bool {
+        self.allows_plaintext
     }
 }
 
 /// How the addresses of a port begin.
-pub fn scheme(tls: Option<&Tls>) -> &'static str {
+pub fn scheme(tls: Option<&ListenerTls>) -> &'static str {
     match tls {
         Some(_) => "https",
         None => "http",
@@ -66,8 +66,8 @@ pub fn scheme(tls: Option<&Tls>) -> &'static str {
 }
 
 /// The certificate that is shown, and its key, unless TLS is switched off.
-fn own(flags: &Common) -> Result<Option<(PathBuf, PathBuf)>, Error> {
-    let missing = |given, missing| Err(Error::Missing { given, missing });
+fn cert_and_key(flags: &CommonFlags) -> Result<Option<(PathBuf, PathBuf)>, Error> {
+    let missing = |given, missing| Err(Error::MissingFlag { given, missing });
     match (flags.tls, &flags.tls_cert_file, &flags.tls_key_file) {
         (Some(false), _, _) | (None, None, None) => Ok(None),
         (_, Some(certificate), Some(key)) => Ok(Some((certificate.clone(), key.clone()))),
@@ -78,9 +78,9 @@ fn own(flags: &Common) -> Result<Option<(PathBuf, PathBuf)>, Error> {
 }
 
 /// Whether clients of the port are asked for certificates.
-pub fn asked(flags: &Common) -> Asked {
+pub fn client_cert_mode(flags: &CommonFlags) -> ClientAuth {
     match flags.tls {
-        Some(false) => Asked::No,
+        Some(false) => ClientAuth::No,
         _ => flags.tls_client_certs,
     }
 }
@@ -89,32 +89,35 @@ pub fn asked(flags: &Common) -> Asked {
 ///
 /// # Errors
 /// The flags do not go together, or a file cannot be used.
-pub fn port(flags: &Common, reload: &Reload) -> Result<Option<Tls>, Error> {
-    let asked = asked(flags);
-    let missing = |missing| Error::Missing {
+pub fn listener_config(
+    flags: &CommonFlags,
+    reloader: &Reloader,
+) -> Result<Option<ListenerTls>, Error> {
+    let client_certs = client_cert_mode(flags);
+    let missing = |missing| Error::MissingFlag {
         given: "tls_client_certs",
         missing,
     };
-    let Some((certificate, key)) = own(flags)? else {
-        return match asked {
-            Asked::No => Ok(None),
+    let Some((certificate, key)) = cert_and_key(flags)? else {
+        return match client_certs {
+            ClientAuth::No => Ok(None),
             _ => Err(missing("tls_cert_file")),
         };
     };
-    if asked != Asked::No && flags.tls_ca_file.is_none() {
+    if client_certs != ClientAuth::No && flags.tls_ca_file.is_none() {
         return Err(missing("tls_ca_file"));
     }
     let server = Server {
         certificate,
         key,
-        asked,
+        asked: client_certs,
         authorities: flags.tls_ca_file.clone(),
     };
     let files = server.files();
-    let read = move || server.settings().map_err(Error::Files);
-    Ok(Some(Tls {
-        settings: reload.live("--tls_cert_file", files, read)?,
-        takes_clear_text: flags.tls_support_downgrade,
+    let read = move || server.settings().map_err(Error::InvalidFiles);
+    Ok(Some(ListenerTls {
+        config: reloader.watch("--tls_cert_file", files, read)?,
+        allows_plaintext: flags.tls_support_downgrade,
     }))
 }
 
@@ -122,19 +125,19 @@ pub fn port(flags: &Common, reload: &Reload) -> Result<Option<Tls>, Error> {
 ///
 /// # Errors
 /// The flags do not go together, or a file cannot be used.
-pub fn client(flags: &Common) -> Result<Option<Client>, Error> {
-    let own = own(flags)?;
+pub fn client_config(flags: &CommonFlags) -> Result<Option<Client>, Error> {
+    let identity = cert_and_key(flags)?;
     let client = match (flags.tls, &flags.tls_ca_file) {
         (Some(false), _) => return Ok(None),
-        (_, None) if own.is_some() => return Err(Error::Unchecked),
+        (_, None) if identity.is_some() => return Err(Error::MissingCaFile),
         (_, None) => return Ok(None),
-        (_, Some(authorities)) => Client::new(authorities),
+        (_, Some(ca_file)) => Client::new(ca_file),
     };
-    let client = match own {
-        Some((certificate, key)) => client.showing(certificate, key),
+    let client = match identity {
+        Some((certificate, key)) => client.with_client_cert(certificate, key),
         None => client,
     };
     // Said now, and not at the first connection.
-    client.settings(&[]).map_err(Error::Files)?;
+    client.settings(&[]).map_err(Error::InvalidFiles)?;
     Ok(Some(client))
 }

@@ -7,13 +7,13 @@ use tepui_proto::mesos::v1;
 pub const MESOS: &str = "1.12.0";
 
 /// Our own version.
-pub const OWN: &str = env!("CARGO_PKG_VERSION");
+pub const TEPUI: &str = env!("CARGO_PKG_VERSION");
 
 /// `/version` and the beginning of `/state`: names and values as JSON, in order.
 pub fn fields() -> Vec<(&'static str, String)> {
     vec![
         ("version", format!("\"{MESOS}\"")),
-        ("git_tag", format!("\"tepui-{OWN}\"")),
+        ("git_tag", format!("\"tepui-{TEPUI}\"")),
         ("build_date", "\"2026-01-01 00:00:00\"".to_owned()),
         ("build_time", "1767225600.0".to_owned()),
         ("build_user", "\"tepui\"".to_owned()),
@@ -29,7 +29,7 @@ pub fn info() -> v1::VersionInfo {
         build_user: Some("tepui".to_owned()),
         git_sha: None,
         git_branch: None,
-        git_tag: Some(format!("tepui-{OWN}")),
+        git_tag: Some(format!("tepui-{TEPUI}")),
     }
 }
 

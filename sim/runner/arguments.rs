@@ -1,7 +1,7 @@
 //! What the command line says.
 
 use std::{ops::RangeInclusive, path::PathBuf, time::Duration};
-use tepui_sim::generate::Size;
+use tepui_sim::generate::PlanProfile;
 
 /// How it is used.
 pub(crate) const USAGE: &str = "\
@@ -20,7 +20,7 @@ tepui-sim scenarios [NAME] [SEED | FIRST..LAST] [--trace]
 
 /// What is to be done.
 #[derive(Debug, PartialEq)]
-pub(crate) enum Command {
+pub(crate) enum SimCommand {
     Run,
     Replay,
     Scenarios,
@@ -30,17 +30,17 @@ pub(crate) enum Command {
 
 /// Everything that was said.
 #[derive(Debug)]
-pub(crate) struct Arguments {
-    pub(crate) command: Command,
+pub(crate) struct SimArguments {
+    pub(crate) command: SimCommand,
     pub(crate) name: Option<String>,
-    pub(crate) tree: Option<PathBuf>,
+    pub(crate) source_tree: Option<PathBuf>,
     /// Empty when none was named.
     pub(crate) seeds: RangeInclusive<u64>,
-    pub(crate) minutes: Option<Duration>,
+    pub(crate) time_limit: Option<Duration>,
     pub(crate) threads: usize,
-    pub(crate) size: Size,
+    pub(crate) size: PlanProfile,
     pub(crate) no_shrink: bool,
-    pub(crate) first: bool,
+    pub(crate) stop_at_first_failure: bool,
     pub(crate) verbose: bool,
     pub(crate) keep: Option<Vec<usize>>,
     pub(crate) length: Option<u64>,
@@ -50,31 +50,31 @@ pub(crate) struct Arguments {
     pub(crate) trace: bool,
 }
 
-impl Arguments {
+impl SimArguments {
     /// Reads the arguments behind the program's name.
     ///
     /// # Errors
     /// What is wrong with them.
-    pub(crate) fn parse(mut words: impl Iterator<Item = String>) -> Result<Arguments, String> {
-        let command = match words.next().as_deref() {
-            Some("run") => Command::Run,
-            Some("replay") => Command::Replay,
-            Some("scenarios") => Command::Scenarios,
-            Some("mutations") => Command::Mutations,
-            None | Some("help" | "--help") => Command::Help,
+    pub(crate) fn parse(mut args: impl Iterator<Item = String>) -> Result<SimArguments, String> {
+        let command = match args.next().as_deref() {
+            Some("run") => SimCommand::Run,
+            Some("replay") => SimCommand::Replay,
+            Some("scenarios") => SimCommand::Scenarios,
+            Some("mutations") => SimCommand::Mutations,
+            None | Some("help" | "--help") => SimCommand::Help,
             Some(other) => return Err(format!("there is no command {other:?}")),
         };
         #[allow(clippy::reversed_empty_ranges)] // no seed was named
-        let mut arguments = Arguments {
+        let mut arguments = SimArguments {
             command,
             name: None,
-            tree: None,
+            source_tree: None,
             seeds: 1..=0,
-            minutes: None,
+            time_limit: None,
             threads: std::thread::available_parallelism().map_or(1, usize::from),
-            size: Size::Small,
+            size: PlanProfile::Small,
             no_shrink: false,
-            first: false,
+            stop_at_first_failure: false,
             verbose: false,
             keep: None,
             length: None,
@@ -83,31 +83,31 @@ impl Arguments {
             quiet: false,
             trace: false,
         };
-        while let Some(word) = words.next() {
-            let mut value = || words.next().ok_or(format!("{word} needs a value"));
-            match word.as_str() {
+        while let Some(arg) = args.next() {
+            let mut value = || args.next().ok_or(format!("{arg} needs a value"));
+            match arg.as_str() {
                 "--minutes" => {
-                    let minutes: f64 = number("--minutes", &value()?)?;
-                    arguments.minutes = Some(Duration::from_secs_f64(minutes * 60.0));
+                    let minutes: f64 = parse_number("--minutes", &value()?)?;
+                    arguments.time_limit = Some(Duration::from_secs_f64(minutes * 60.0));
                 }
-                "--threads" => arguments.threads = number("--threads", &value()?)?,
-                "--large" => arguments.size = Size::Large,
-                "--services" => arguments.size = Size::Services,
-                "--jobs" => arguments.size = Size::Jobs,
+                "--threads" => arguments.threads = parse_number("--threads", &value()?)?,
+                "--large" => arguments.size = PlanProfile::Large,
+                "--services" => arguments.size = PlanProfile::Services,
+                "--jobs" => arguments.size = PlanProfile::Jobs,
                 "--no-shrink" => arguments.no_shrink = true,
-                "--first" => arguments.first = true,
+                "--first" => arguments.stop_at_first_failure = true,
                 "--verbose" => arguments.verbose = true,
                 "--keep" => {
                     let text = value()?;
                     let numbers = text.split(',').filter(|it| *it != "none");
-                    let numbers = numbers.map(|it| number("--keep", it));
+                    let numbers = numbers.map(|it| parse_number("--keep", it));
                     arguments.keep = Some(numbers.collect::<Result<_, _>>()?);
                 }
                 "--length" => {
                     let text = value()?;
                     arguments.length = Some(match text.strip_suffix("ns") {
-                        Some(nanos) => number("--length", nanos)?,
-                        None => (number::<f64>("--length", &text)? * 1e9) as u64,
+                        Some(nanos) => parse_number("--length", nanos)?,
+                        None => (parse_number::<f64>("--length", &text)? * 1e9) as u64,
                     });
                 }
                 "--calm" => arguments.calm = true,
@@ -115,24 +115,24 @@ impl Arguments {
                 "--quiet" => arguments.quiet = true,
                 "--trace" => arguments.trace = true,
                 flag if flag.starts_with('-') => return Err(format!("there is no flag {flag}")),
-                plain => arguments.plain(plain)?,
+                positional => arguments.parse_positional(positional)?,
             }
         }
         Ok(arguments)
     }
 
-    fn plain(&mut self, text: &str) -> Result<(), String> {
-        if self.command == Command::Mutations {
+    fn parse_positional(&mut self, text: &str) -> Result<(), String> {
+        if self.command == SimCommand::Mutations {
             match self.name {
                 None => self.name = Some(text.to_owned()),
-                Some(_) => self.tree = Some(text.into()),
+                Some(_) => self.source_tree = Some(text.into()),
             }
         } else if let Some((first, last)) = text.split_once("..") {
-            self.seeds = number("seed", first)?..=number("seed", last)?;
+            self.seeds = parse_number("seed", first)?..=parse_number("seed", last)?;
         } else if text.starts_with(|it: char| it.is_ascii_digit()) {
-            let seed = number("seed", text)?;
+            let seed = parse_number("seed", text)?;
             self.seeds = seed..=seed;
-        } else if self.command == Command::Scenarios {
+        } else if self.command == SimCommand::Scenarios {
             self.name = Some(text.to_owned());
         } else {
             return Err(format!("{text:?} is no seed"));
@@ -143,15 +143,15 @@ impl Arguments {
     /// As the command line says the size.
     pub(crate) fn size_flag(&self) -> &'static str {
         match self.size {
-            Size::Small => "",
-            Size::Large => " --large",
-            Size::Services => " --services",
-            Size::Jobs => " --jobs",
+            PlanProfile::Small => "",
+            PlanProfile::Large => " --large",
+            PlanProfile::Services => " --services",
+            PlanProfile::Jobs => " --jobs",
         }
     }
 }
 
-fn number<T: std::str::FromStr>(what: &str, text: &str) -> Result<T, String> {
+fn parse_number<T: std::str::FromStr>(label: &str, text: &str) -> Result<T, String> {
     text.parse()
-        .map_err(|_| format!("{what}: {text:?} is no number"))
+        .map_err(|_| format!("{label}: {text:?} is no number"))
 }

@@ -6,7 +6,7 @@
 mod arguments;
 mod mutations;
 
-use arguments::{Arguments, Command, USAGE};
+use arguments::{SimArguments, SimCommand, USAGE};
 use std::{
     process::ExitCode,
     sync::{
@@ -16,32 +16,34 @@ use std::{
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 use tepui_sim::{
-    core::Thoroughness,
-    plan::Plan,
+    core::InvariantCheckMode,
+    plan::SimPlan,
     scenarios,
     shrink::shrink,
-    world::{Looking, Outcome, run},
+    world::{RunOptions, RunOutcome, run},
 };
 
 /// Runs that the search for a shortest history may take.
-const SHRINK_RUNS: usize = 250;
+const MAX_SHRINK_RUNS: usize = 250;
 
 fn main() -> ExitCode {
     // Panics are violations here, and reported as such.
     std::panic::set_hook(Box::new(|_| {}));
-    let arguments = match Arguments::parse(std::env::args().skip(1)) {
-        Ok(it) => it,
-        Err(text) => {
-            eprintln!("{text}\n\n{USAGE}");
+    let arguments = match SimArguments::parse(std::env::args().skip(1)) {
+        Ok(parsed) => parsed,
+        Err(error) => {
+            eprintln!("{error}\n\n{USAGE}");
             return ExitCode::from(2);
         }
     };
     let failed = match &arguments.command {
-        Command::Run => run_seeds(&arguments),
-        Command::Replay => replay(&arguments),
-        Command::Scenarios => run_scenarios(&arguments),
-        Command::Mutations => mutations::run(arguments.name.as_deref(), arguments.tree.as_deref()),
-        Command::Help => {
+        SimCommand::Run => run_seeds(&arguments),
+        SimCommand::Replay => replay(&arguments),
+        SimCommand::Scenarios => run_scenarios(&arguments),
+        SimCommand::Mutations => {
+            mutations::run(arguments.name.as_deref(), arguments.source_tree.as_deref())
+        }
+        SimCommand::Help => {
             println!("{USAGE}");
             false
         }
@@ -53,48 +55,48 @@ fn main() -> ExitCode {
 }
 
 #[derive(Default)]
-struct Totals {
+struct RunTotals {
     seeds: u64,
     failed: u64,
-    simulated: Duration,
-    computed: Duration,
-    lives: usize,
+    simulated_time: Duration,
+    compute_time: Duration,
+    tasks_run: usize,
     events: u64,
 }
 
-fn run_seeds(arguments: &Arguments) -> bool {
+fn run_seeds(arguments: &SimArguments) -> bool {
     let first = arguments.seeds.clone().next().unwrap_or_else(random_seed);
     let last = arguments.seeds.clone().next_back();
     let next = AtomicU64::new(first);
-    let totals = Mutex::new(Totals::default());
-    let until = arguments.minutes.map(|it| Instant::now() + it);
+    let totals = Mutex::new(RunTotals::default());
+    let deadline = arguments.time_limit.map(|it| Instant::now() + it);
     std::thread::scope(|scope| {
         for _ in 0..arguments.threads {
             scope.spawn(|| {
                 loop {
                     let seed = next.fetch_add(1, Ordering::Relaxed);
                     let failed = || totals.lock().unwrap_or_else(PoisonError::into_inner).failed;
-                    let over = until.is_some_and(|it| Instant::now() >= it)
-                        || arguments.first && failed() > 0;
-                    if over || last.is_some_and(|it| seed > it) {
+                    let should_stop = deadline.is_some_and(|it| Instant::now() >= it)
+                        || arguments.stop_at_first_failure && failed() > 0;
+                    if should_stop || last.is_some_and(|it| seed > it) {
                         return;
                     }
-                    one_seed(arguments, seed, &totals);
+                    run_seed(arguments, seed, &totals);
                 }
             });
         }
     });
     let totals = totals.into_inner().unwrap_or_else(PoisonError::into_inner);
-    let computed = totals.computed.as_secs_f64().max(1e-9);
+    let compute_secs = totals.compute_time.as_secs_f64().max(1e-9);
     println!(
-        "{} seeds from {first}: {} failed; {:.0} s simulated in {computed:.0} s of computing \
+        "{} seeds from {first}: {} failed; {:.0} s simulated in {compute_secs:.0} s of computing \
          ({:.0} times as fast), {:.0} seeds a CPU minute, {} tasks lived, {} events",
         totals.seeds,
         totals.failed,
-        totals.simulated.as_secs_f64(),
-        totals.simulated.as_secs_f64() / computed,
-        totals.seeds as f64 * 60.0 / computed,
-        totals.lives,
+        totals.simulated_time.as_secs_f64(),
+        totals.simulated_time.as_secs_f64() / compute_secs,
+        totals.seeds as f64 * 60.0 / compute_secs,
+        totals.tasks_run,
         totals.events,
     );
     totals.failed > 0
@@ -106,24 +108,24 @@ fn random_seed() -> u64 {
     now.map_or(1, |it| it.as_nanos() as u64 % 1_000_000_007)
 }
 
-fn one_seed(arguments: &Arguments, seed: u64, totals: &Mutex<Totals>) {
-    let plan = Plan::draw(seed, arguments.size);
-    let began = Instant::now();
-    let outcome = run(plan.clone(), Looking::FAST);
-    let took = began.elapsed();
+fn run_seed(arguments: &SimArguments, seed: u64, totals: &Mutex<RunTotals>) {
+    let plan = SimPlan::draw(seed, arguments.size);
+    let started_at = Instant::now();
+    let outcome = run(plan.clone(), RunOptions::FAST);
+    let elapsed = started_at.elapsed();
     {
         let mut totals = totals.lock().unwrap_or_else(PoisonError::into_inner);
         totals.seeds += 1;
         totals.failed += u64::from(outcome.violation.is_some());
-        totals.simulated += Duration::from_nanos(outcome.numbers.simulated);
-        totals.computed += took;
-        totals.lives += outcome.numbers.lives;
-        totals.events += outcome.numbers.events;
+        totals.simulated_time += Duration::from_nanos(outcome.stats.simulated_ns);
+        totals.compute_time += elapsed;
+        totals.tasks_run += outcome.stats.tasks_run;
+        totals.events += outcome.stats.events;
     }
     if arguments.verbose {
         println!(
-            "seed {seed}: {:016x} {:?} in {took:?}",
-            outcome.hash, outcome.numbers
+            "seed {seed}: {:016x} {:?} in {elapsed:?}",
+            outcome.hash, outcome.stats
         );
     }
     let Some(violation) = outcome.violation else {
@@ -133,21 +135,25 @@ fn one_seed(arguments: &Arguments, seed: u64, totals: &Mutex<Totals>) {
     if arguments.no_shrink {
         return;
     }
-    let fails = |plan: &Plan| run(plan.clone(), Looking::FAST).violation;
-    let shortest = shrink(&plan, violation, SHRINK_RUNS, fails);
+    let fails = |plan: &SimPlan| run(plan.clone(), RunOptions::FAST).violation;
+    let minimized = shrink(&plan, violation, MAX_SHRINK_RUNS, fails);
     let mut text = format!(
         "  shortest history of seed {seed} ({} of {} parts, {} runs): {}\n",
-        shortest.kept.len(),
-        plan.parts.len(),
-        shortest.runs,
-        shortest.violation
+        minimized.step_indices.len(),
+        plan.steps.len(),
+        minimized.runs,
+        minimized.violation
     );
-    for number in &shortest.kept {
-        if let Some((at, part)) = plan.parts.get(*number) {
+    for index in &minimized.step_indices {
+        if let Some((at, part)) = plan.steps.get(*index) {
             text += &format!("    {:8.3} s  {part:?}\n", *at as f64 / 1e9);
         }
     }
-    let kept: Vec<String> = shortest.kept.iter().map(usize::to_string).collect();
+    let kept: Vec<String> = minimized
+        .step_indices
+        .iter()
+        .map(usize::to_string)
+        .collect();
     text += &format!(
         "  to replay: tepui-sim replay {seed}{} --keep {} --length {}ns{}",
         arguments.size_flag(),
@@ -155,38 +161,42 @@ fn one_seed(arguments: &Arguments, seed: u64, totals: &Mutex<Totals>) {
             true => "none".to_owned(),
             false => kept.join(","),
         },
-        shortest.length,
-        if shortest.calm { " --calm" } else { "" },
+        minimized.duration,
+        if minimized.reliable_environment {
+            " --calm"
+        } else {
+            ""
+        },
     );
     println!("{text}");
 }
 
-fn replay(arguments: &Arguments) -> bool {
+fn replay(arguments: &SimArguments) -> bool {
     let Some(seed) = arguments.seeds.clone().next() else {
         eprintln!("replay needs a seed");
         return true;
     };
-    let mut plan = Plan::draw(seed, arguments.size);
+    let mut plan = SimPlan::draw(seed, arguments.size);
     if let Some(kept) = &arguments.keep {
-        plan = plan.keep(kept);
+        plan = plan.retain_steps(kept);
     }
     if let Some(length) = arguments.length {
-        plan = plan.until(length);
+        plan = plan.truncate(length);
     }
     if arguments.calm {
-        plan = plan.calm();
+        plan = plan.with_reliable_environment();
     }
-    let looking = Looking {
-        lines: !arguments.quiet,
+    let options = RunOptions {
+        record_lines: !arguments.quiet,
         thoroughness: match arguments.thorough {
-            true => Thoroughness::Every,
-            false => Thoroughness::Sampled,
+            true => InvariantCheckMode::EveryStep,
+            false => InvariantCheckMode::Sampled,
         },
     };
-    report(&format!("seed {seed}"), &run(plan, looking))
+    print_outcome(&format!("seed {seed}"), &run(plan, options))
 }
 
-fn run_scenarios(arguments: &Arguments) -> bool {
+fn run_scenarios(arguments: &SimArguments) -> bool {
     let mut failed = false;
     for scenario in scenarios::ALL {
         if arguments
@@ -199,24 +209,24 @@ fn run_scenarios(arguments: &Arguments) -> bool {
         let seeds = arguments.seeds.clone();
         let seeds = if seeds.is_empty() { 1..=1 } else { seeds };
         for seed in seeds {
-            let looking = Looking {
-                lines: arguments.trace,
-                thoroughness: Thoroughness::Sampled,
+            let options = RunOptions {
+                record_lines: arguments.trace,
+                thoroughness: InvariantCheckMode::Sampled,
             };
-            let outcome = scenarios::run(scenario, seed, looking);
-            failed |= report(&format!("{} (seed {seed})", scenario.name), &outcome);
+            let outcome = scenarios::run(scenario, seed, options);
+            failed |= print_outcome(&format!("{} (seed {seed})", scenario.name), &outcome);
         }
     }
     failed
 }
 
-fn report(what: &str, outcome: &Outcome) -> bool {
+fn print_outcome(label: &str, outcome: &RunOutcome) -> bool {
     for line in &outcome.lines {
         println!("{line}");
     }
     match &outcome.violation {
-        Some(violation) => println!("{what} FAILED: {violation}"),
-        None => println!("{what}: {:016x}, {:?}", outcome.hash, outcome.numbers),
+        Some(violation) => println!("{label} FAILED: {violation}"),
+        None => println!("{label}: {:016x}, {:?}", outcome.hash, outcome.stats),
     }
     outcome.violation.is_some()
 }

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 #[derive(Debug)]
 pub(crate) struct Mutation {
     pub(crate) name: String,
-    pub(crate) what: String,
+    pub(crate) description: String,
     file: String,
     find: String,
     replace: String,
@@ -18,14 +18,14 @@ pub(crate) struct Mutation {
 impl Mutation {
     fn parse(name: &str, text: &str) -> Option<Mutation> {
         let (head, rest) = text.split_once("\n<<<<\n")?;
-        let (what, file) = head.split_once('\n')?;
+        let (description, file) = head.split_once('\n')?;
         let (find, rest) = rest.split_once("\n====\n")?;
         let replace = rest
             .strip_suffix("\n>>>>\n")
             .or(rest.strip_suffix(">>>>\n"))?;
         Some(Mutation {
             name: name.to_owned(),
-            what: what.to_owned(),
+            description: description.to_owned(),
             file: file.to_owned(),
             find: find.to_owned(),
             replace: replace.to_owned(),
@@ -36,7 +36,7 @@ impl Mutation {
     ///
     /// # Errors
     /// Its text does not stand there exactly once.
-    pub(crate) fn plant(&self, tree: &Path) -> Result<(PathBuf, String), String> {
+    pub(crate) fn apply(&self, tree: &Path) -> Result<(PathBuf, String), String> {
         let path = tree.join(&self.file);
         let source = std::fs::read_to_string(&path)
             .map_err(|it| format!("{}: {}: {it}", self.name, path.display()))?;
@@ -54,9 +54,9 @@ impl Mutation {
 ///
 /// # Errors
 /// One cannot be read.
-pub(crate) fn all() -> Result<Vec<Mutation>, String> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("mutations");
-    let entries = std::fs::read_dir(&folder).map_err(|it| it.to_string())?;
+pub(crate) fn load_all() -> Result<Vec<Mutation>, String> {
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("mutations");
+    let entries = std::fs::read_dir(&directory).map_err(|it| it.to_string())?;
     let mut mutations = Vec::new();
     for entry in entries {
         let path = entry.map_err(|it| it.to_string())?.path();
@@ -72,21 +72,21 @@ pub(crate) fn all() -> Result<Vec<Mutation>, String> {
 /// Lists them, or plants one. True when that failed.
 #[allow(dead_code)] // the test of the mutations only reads them
 pub(crate) fn run(name: Option<&str>, tree: Option<&Path>) -> bool {
-    let outcome = all().and_then(|all| match (name, tree) {
+    let outcome = load_all().and_then(|all| match (name, tree) {
         (Some(name), Some(tree)) => {
-            let found = all.iter().find(|it| it.name == name);
-            let (path, source) = found.ok_or("there is no such mutation")?.plant(tree)?;
+            let mutation = all.iter().find(|it| it.name == name);
+            let (path, source) = mutation.ok_or("there is no such mutation")?.apply(tree)?;
             std::fs::write(&path, source).map_err(|it| it.to_string())
         }
         _ => {
             for it in all {
-                println!("{} | {}", it.name, it.what);
+                println!("{} | {}", it.name, it.description);
             }
             Ok(())
         }
     });
-    if let Err(text) = &outcome {
-        eprintln!("{text}");
+    if let Err(error) = &outcome {
+        eprintln!("{error}");
     }
     outcome.is_err()
 }

@@ -7,23 +7,23 @@ mod executors;
 mod links;
 
 use crate::{
-    clock::{Clock, MILLI, SECOND},
-    containers::{Coming, Containers, Turn},
-    core::{Core, Event as WorldEvent},
-    network::{Conn, End, Frame, Host},
+    clock::{MILLI, SECOND, SimClock},
+    containers::{ContainerTransition, ScheduledTransition, SimContainers},
+    core::{SimContext, SimEvent as WorldEvent},
+    network::{ConnEnd, ConnId, SimFrame, SimHost},
     trace::note,
     workload::RACKS,
 };
 use bytes::Bytes;
-use executors::Executors;
+use executors::ExecutorShim;
 use prost::Message as _;
 use std::collections::{BTreeMap, VecDeque};
 use tepui_agent_machine::{
-    Machine, Options,
-    checkpoint_barrier::{self, Gate, Order},
-    input::{Input, Intervals, LinkId},
+    AgentOptions, Machine,
+    checkpoint_barrier::{self, CheckpointBarrier, DiskRequest},
+    input::{AgentInput, AgentTimeouts, LinkId},
     model::{link, resources::Resources, time::Instant, wire},
-    output::{Leave, ProcessCommand, VolumeCommand},
+    output::{Outgoing, ProcessCommand, VolumeCommand},
 };
 
 /// What an agent has; see [`RESOURCES`].
@@ -36,18 +36,18 @@ pub const DISK: i64 = 20_000;
 pub const RESOURCES: &str = "cpus:8;mem:8192;disk:20000;ports:[31000-31019]";
 
 /// First and longest wait between two tries to reach a master.
-const FIRST_BACKOFF: u64 = 100 * MILLI;
-const LAST_BACKOFF: u64 = 5 * SECOND;
+const INITIAL_BACKOFF: u64 = 100 * MILLI;
+const MAX_BACKOFF: u64 = 5 * SECOND;
 /// A master has this long to take a link.
-const CONNECT: u64 = 5 * SECOND;
+const CONNECT_TIMEOUT: u64 = 5 * SECOND;
 /// Between two questions whether a quiet link is still there; a third of what production has.
-const KEEP_ALIVE: u64 = 7 * SECOND;
+const KEEP_ALIVE_INTERVAL: u64 = 7 * SECOND;
 /// ... and this long to say whether it leads.
-const UNINVITED: u64 = SECOND;
+const LEADER_ANNOUNCEMENT_TIMEOUT: u64 = SECOND;
 
 /// What happens inside an agent.
 #[derive(Debug)]
-pub enum Event {
+pub enum AgentEvent {
     /// It starts.
     Start,
     /// The containers of an earlier life have been looked for.
@@ -55,134 +55,134 @@ pub enum Event {
     /// The machine's deadline, of this generation.
     Wake(u64),
     /// The disk has finished what it was asked for last.
-    Disk,
+    DiskCompleted,
     /// A link to this master is tried, of this try.
-    Try(usize, u64),
+    Connect(usize, u64),
     /// A link that is being opened has had its time.
-    Impatient(Conn),
+    ConnectTimeout(ConnId),
     /// A master that has taken a link says nothing of itself.
-    Uninvited(Conn),
+    AnnouncementTimeout(ConnId),
     /// Is the other end of a link still there?
-    KeepAlive(Conn),
+    KeepAlive(ConnId),
     /// A container has a turn, in this boot of the machine.
-    Container(u64, String, Turn),
+    Container(u64, String, ContainerTransition),
 }
 
-impl Event {
+impl AgentEvent {
     /// For the trace.
     pub fn kind(&self) -> u64 {
         match self {
-            Event::Start => 1,
-            Event::Recover => 2,
-            Event::Wake(generation) => 3 ^ generation << 4,
-            Event::Disk => 4,
-            Event::Try(master, number) => 5 ^ (*master as u64) << 4 ^ number << 8,
-            Event::Impatient(conn) => 6 ^ conn.0 << 4,
-            Event::Container(boot, id, turn) => {
+            AgentEvent::Start => 1,
+            AgentEvent::Recover => 2,
+            AgentEvent::Wake(generation) => 3 ^ generation << 4,
+            AgentEvent::DiskCompleted => 4,
+            AgentEvent::Connect(master, number) => 5 ^ (*master as u64) << 4 ^ number << 8,
+            AgentEvent::ConnectTimeout(conn) => 6 ^ conn.0 << 4,
+            AgentEvent::Container(boot, id, turn) => {
                 7 ^ boot << 4 ^ crate::trace::bytes_hash(id.as_bytes()) ^ (*turn as u64) << 8
             }
-            Event::Uninvited(conn) => 9 ^ conn.0 << 4,
-            Event::KeepAlive(conn) => 10 ^ conn.0 << 4,
+            AgentEvent::AnnouncementTimeout(conn) => 9 ^ conn.0 << 4,
+            AgentEvent::KeepAlive(conn) => 10 ^ conn.0 << 4,
         }
     }
 }
 
 /// How far the way to one master is open.
 #[derive(Debug)]
-struct Way {
-    conn: Option<Conn>,
+struct MasterLink {
+    conn: Option<ConnId>,
     open: bool,
     /// The master has said something.
-    said: bool,
+    has_received: bool,
     /// When anything last came on the link.
-    heard_at: u64,
+    last_received_at: u64,
     /// While the master leads: the machine's name for the link, and the term.
     session: Option<(LinkId, u64)>,
     backoff: u64,
-    tries: u64,
+    attempt: u64,
     /// The machine said how long: news does not make it shorter.
-    told_to_wait: bool,
+    has_mandatory_delay: bool,
 }
 
 #[derive(Debug)]
-struct Process {
-    gate: Gate,
-    ways: Vec<Way>,
-    masters: BTreeMap<Conn, usize>,
-    links: BTreeMap<LinkId, Conn>,
-    made: u64,
+struct AgentProcess {
+    barrier: CheckpointBarrier,
+    master_links: Vec<MasterLink>,
+    master_by_conn: BTreeMap<ConnId, usize>,
+    links: BTreeMap<LinkId, ConnId>,
+    links_created: u64,
     /// Not taken yet, oldest first.
-    waiting: VecDeque<Input>,
+    input_queue: VecDeque<AgentInput>,
     /// Inputs are being taken: what they lead to waits for its turn.
     busy: bool,
     /// What the disk is at.
-    order: Option<Order>,
+    disk_request: Option<DiskRequest>,
     /// The deadline that it will be woken for, the newest of so many.
     wakes_at: Option<Instant>,
-    generation: u64,
+    timer_generation: u64,
     stopped: bool,
 }
 
 /// The room that an agent keeps for the last words on a full disk.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Reserve {
-    Gone,
+enum DiskReserve {
+    Released,
     /// Nothing was written since it is there: what is written next may have been said before.
-    Fresh,
-    Kept,
+    JustAllocated,
+    Allocated,
 }
 
 /// An agent with its machine.
 #[derive(Debug)]
-pub struct Agent {
+pub struct SimAgent {
     /// Its number.
     pub number: usize,
     /// Of its processes; rises.
-    pub life: u64,
+    pub epoch: u64,
     /// Boots of the machine.
-    pub boot: u64,
+    pub boot_count: u64,
     /// Its clock.
-    pub clock: Clock,
+    pub clock: SimClock,
     /// Nothing can be written but into the room that the reserve had.
-    pub full: bool,
+    pub disk_full: bool,
     /// Records that still fit into that.
-    room: usize,
-    reserve: Reserve,
+    free_records: usize,
+    reserve: DiskReserve,
     /// Its containers.
-    pub containers: Containers,
+    pub containers: SimContainers,
     // Durable records, encoded.
     records: Vec<Bytes>,
     /// How many there were when they were written anew.
-    shortest: usize,
-    executors: Executors,
-    process: Option<Process>,
+    compacted_len: usize,
+    executors: ExecutorShim,
+    process: Option<AgentProcess>,
 }
 
-impl Agent {
+impl SimAgent {
     /// An agent that was never started.
-    pub fn new(core: &mut Core, number: usize) -> Agent {
+    pub fn new(core: &mut SimContext, number: usize) -> SimAgent {
         let drift = core.shape.drift;
         let span = 2 * drift.unsigned_abs();
         let drift = core.random.below(span + 1) as i64 - drift;
         let local = core.random.below(1000 * SECOND);
-        Agent {
+        SimAgent {
             number,
-            life: 0,
-            boot: 0,
-            clock: Clock::new(core.now, local, drift),
-            full: false,
-            room: 0,
-            reserve: Reserve::Gone,
-            containers: Containers::default(),
+            epoch: 0,
+            boot_count: 0,
+            clock: SimClock::new(core.now, local, drift),
+            disk_full: false,
+            free_records: 0,
+            reserve: DiskReserve::Released,
+            containers: SimContainers::default(),
             records: Vec::new(),
-            shortest: 0,
-            executors: Executors::default(),
+            compacted_len: 0,
+            executors: ExecutorShim::default(),
             process: None,
         }
     }
 
-    fn host(&self) -> Host {
-        Host::Agent(self.number)
+    fn host(&self) -> SimHost {
+        SimHost::Agent(self.number)
     }
 
     /// Whether its process runs.
@@ -193,25 +193,25 @@ impl Agent {
     /// The id that a master gave it; empty when none did.
     pub fn id(&self) -> String {
         let process = self.process.as_ref();
-        process.map_or_else(String::new, |it| it.gate.machine().view().agent_id)
+        process.map_or_else(String::new, |it| it.barrier.machine().view().agent_id)
     }
 
     /// Totals of resources as the agent has them on its disk.
     pub fn total(&self) -> Vec<wire::Resource> {
         let process = self.process.as_ref();
-        process.map_or_else(Vec::new, |it| it.gate.machine().view().total)
+        process.map_or_else(Vec::new, |it| it.barrier.machine().view().total)
     }
 
     /// Whether it runs nothing because it is to be emptied.
-    pub fn drains(&self) -> bool {
+    pub fn is_draining(&self) -> bool {
         let process = self.process.as_ref();
-        process.is_some_and(|it| it.gate.machine().view().drain.is_some())
+        process.is_some_and(|it| it.barrier.machine().view().drain.is_some())
     }
 
     /// What it has on its disk and waits to be told that it was heard, in words.
-    pub fn waits_for(&self) -> Option<String> {
+    pub fn describe_unacknowledged(&self) -> Option<String> {
         use link::record::Kind;
-        let machine = self.process.as_ref()?.gate.machine();
+        let machine = self.process.as_ref()?.barrier.machine();
         machine.snapshot().into_iter().find_map(|it| match it.kind {
             Some(Kind::AppendUpdate(it)) => Some(format!("an update of task {}", it.task_id)),
             Some(Kind::Operation(it)) => {
@@ -223,20 +223,20 @@ impl Agent {
 
     /// Whether it has kept room for its last words.
     pub fn has_reserve(&self) -> bool {
-        self.reserve != Reserve::Gone
+        self.reserve != DiskReserve::Released
     }
 
     /// Starts the process in a while.
-    pub fn start_after(&mut self, core: &mut Core, delay: u64) {
-        self.later(core, delay, Event::Start);
+    pub fn start_after(&mut self, core: &mut SimContext, delay: u64) {
+        self.schedule(core, delay, AgentEvent::Start);
     }
 
-    fn later(&self, core: &mut Core, delay: u64, event: Event) {
-        core.after(delay, WorldEvent::Agent(self.number, self.life, event));
+    fn schedule(&self, core: &mut SimContext, delay: u64, event: AgentEvent) {
+        core.schedule_after(delay, WorldEvent::Agent(self.number, self.epoch, event));
     }
 
     /// Says what no agent should, on every link to a leader.
-    pub fn talk_nonsense(&mut self, core: &mut Core) {
+    pub fn send_invalid_messages(&mut self, core: &mut SimContext) {
         use link::agent_message::Kind;
         let Some(process) = &self.process else { return };
         let uuid: Bytes = core.random.next().to_le_bytes().repeat(2).into();
@@ -283,91 +283,99 @@ impl Agent {
             Kind::Attach(link::Attach::default()),
             Kind::Register(Box::default()),
         ];
-        let conns: Vec<Conn> = process.links.values().copied().collect();
+        let conns: Vec<ConnId> = process.links.values().copied().collect();
         for conn in conns {
             for kind in kinds.clone() {
                 let message = link::AgentMessage { kind: Some(kind) };
-                let frame = Frame::FromAgent(message.encode_to_vec().into());
-                core.send(conn, End::Server, frame);
+                let frame = SimFrame::FromAgent(message.encode_to_vec().into());
+                core.send(conn, ConnEnd::Server, frame);
             }
         }
     }
 
     /// The process dies. What it was writing may be on the disk or not.
-    pub fn crash(&mut self, core: &mut Core) {
+    pub fn crash(&mut self, core: &mut SimContext) {
         let Some(process) = self.process.take() else {
             return;
         };
-        self.life += 1;
-        if let Some(order) = process.order
+        self.epoch += 1;
+        if let Some(request) = process.disk_request
             && core.random.chance(500)
         {
-            let _ = self.obey_disk(core, order);
+            let _ = self.execute_disk_request(core, request);
         }
         note!(core, self.host(), "crashes");
         core.resume(self.host());
         // Whoever starts it again wakes its machine.
-        self.clock.sleep(core.now, false);
-        core.hang_up(self.host());
+        self.clock.set_suspended(core.now, false);
+        core.close_connections(self.host());
     }
 
     /// The machine is booted: the containers are dead, the disk is as it was.
-    pub fn reboot(&mut self, core: &mut Core) {
+    pub fn reboot(&mut self, core: &mut SimContext) {
         self.crash(core);
-        self.boot += 1;
-        core.checkers.tasks.rebooted(self.number);
-        self.containers.die(core, self.number);
+        self.boot_count += 1;
+        core.checkers.tasks.on_agent_rebooted(self.number);
+        self.containers.destroy_all(core, self.number);
     }
 
     /// Somebody removes the containers while no agent looks after them.
-    pub fn prune(&mut self, core: &mut Core) {
+    pub fn prune(&mut self, core: &mut SimContext) {
         self.crash(core);
-        core.checkers.tasks.rebooted(self.number);
+        core.checkers.tasks.on_agent_rebooted(self.number);
         for (_, it) in self.containers.iter() {
-            if !core.checkers.updates.has_begun(self.number, &it.task) {
-                core.checkers.lives.forget(&it.task);
+            if !core
+                .checkers
+                .updates
+                .is_past_starting(self.number, &it.task)
+            {
+                core.checkers.launches.forget(&it.task);
             }
         }
-        self.containers.die(core, self.number);
+        self.containers.destroy_all(core, self.number);
     }
 
     /// Everything that it had is deleted.
-    pub fn wipe(&mut self, core: &mut Core) {
+    pub fn wipe(&mut self, core: &mut SimContext) {
         self.reboot(core);
         self.records.clear();
-        self.room = 0;
-        self.reserve = Reserve::Gone;
-        self.executors = Executors::default();
-        core.checkers.commands.wiped(self.number);
-        core.checkers.tasks.wiped(self.number);
-        core.checkers.volumes.wiped(self.number);
+        self.free_records = 0;
+        self.reserve = DiskReserve::Released;
+        self.executors = ExecutorShim::default();
+        core.checkers.commands.on_agent_wiped(self.number);
+        core.checkers.tasks.on_agent_wiped(self.number);
+        core.checkers.volumes.on_agent_wiped(self.number);
     }
 
-    fn append(&mut self, core: &mut Core, records: &[link::Record]) {
+    fn append(&mut self, core: &mut SimContext, records: &[link::Record]) {
         for record in records {
-            core.checkers.recorded(self.number, record);
-            let verdict = core.checkers.commands.recorded(self.number, record);
-            core.judge("commands", verdict);
+            core.checkers.on_agent_record(self.number, record);
+            let verdict = core.checkers.commands.check_record(self.number, record);
+            core.report_if_err("commands", verdict);
             let bytes = Bytes::from(record.encode_to_vec());
-            core.trace.bytes(&bytes);
+            core.trace.hash_bytes(&bytes);
             self.records.push(bytes);
         }
     }
 
-    fn start(&mut self, core: &mut Core) {
+    fn start(&mut self, core: &mut SimContext) {
         if self.process.is_some() {
             return;
         }
-        let read = |it: &Bytes| link::Record::decode(it.clone());
-        let records = self.records.iter().map(read).collect::<Result<Vec<_>, _>>();
+        let decode = |it: &Bytes| link::Record::decode(it.clone());
+        let records = self
+            .records
+            .iter()
+            .map(decode)
+            .collect::<Result<Vec<_>, _>>();
         let records = match records {
             Ok(it) => it,
-            Err(error) => return core.violate("wire", format!("a checkpoint: {error}")),
+            Err(error) => return core.report_violation("wire", format!("a checkpoint: {error}")),
         };
-        let (retry_min, retry_max) = core.shape.timing.retry;
-        let span = core::time::Duration::from_nanos;
+        let (retry_min, retry_max) = core.shape.timing.update_retry_backoff;
+        let duration = core::time::Duration::from_nanos;
         let resources = Resources::parse(RESOURCES, "*").unwrap_or_default();
-        let options = Options {
+        let options = AgentOptions {
             info: wire::AgentInfo {
                 hostname: format!("host{}", self.number),
                 port: Some(5051),
@@ -396,81 +404,84 @@ impl Agent {
             ]
             .map(str::to_owned)
             .to_vec(),
-            boot_id: format!("boot{}", self.boot),
+            boot_id: format!("boot{}", self.boot_count),
             pid: 1,
-            intervals: Intervals {
-                retry_min: span(retry_min),
-                retry_max: span(retry_max),
-                registration_backoff: span(SECOND / 2),
-                registration_backoff_max: span(10 * SECOND),
-                ..Intervals::default()
+            timeouts: AgentTimeouts {
+                retry_min: duration(retry_min),
+                retry_max: duration(retry_max),
+                registration_backoff: duration(SECOND / 2),
+                registration_backoff_max: duration(10 * SECOND),
+                ..AgentTimeouts::default()
             },
-            measured: Vec::new(),
+            detected_resources: Vec::new(),
             reconfiguration_additive: false,
         };
         let (now, wall) = (self.clock.now(core.now), self.clock.wall(core.now));
         let seed = core.random.next();
-        let (machine, birth) = match Machine::birth(records, options, now, wall, seed) {
+        let (machine, initial_output) = match Machine::recover(records, options, now, wall, seed) {
             Ok(it) => it,
-            Err(text) => return core.violate("start", format!("{}: {text}", self.host())),
+            Err(text) => return core.report_violation("start", format!("{}: {text}", self.host())),
         };
-        let said = birth.records.clone();
-        let (gate, anew) = Gate::new(machine, birth, core.shape.limits.held);
-        if !anew.is_empty() {
-            if self.full {
+        let initial_records = initial_output.records.clone();
+        let (barrier, compacted) =
+            CheckpointBarrier::new(machine, initial_output, core.shape.limits.max_held_records);
+        if !compacted.is_empty() {
+            if self.disk_full {
                 note!(core, self.host(), "cannot start: its disk is full");
                 return self.start_after(core, 3 * SECOND);
             }
-            for record in &said {
-                core.checkers.recorded(self.number, record);
+            for record in &initial_records {
+                core.checkers.on_agent_record(self.number, record);
             }
-            self.rewrite(&anew);
+            self.rewrite(&compacted);
         }
         note!(core, self.host(), "starts");
-        let way = || Way {
+        let new_link = || MasterLink {
             conn: None,
             open: false,
-            said: false,
-            heard_at: 0,
+            has_received: false,
+            last_received_at: 0,
             session: None,
-            backoff: FIRST_BACKOFF,
-            tries: 0,
-            told_to_wait: false,
+            backoff: INITIAL_BACKOFF,
+            attempt: 0,
+            has_mandatory_delay: false,
         };
-        self.process = Some(Process {
-            gate,
-            ways: (0..core.shape.masters).map(|_| way()).collect(),
-            masters: BTreeMap::new(),
+        self.process = Some(AgentProcess {
+            barrier,
+            master_links: (0..core.shape.masters).map(|_| new_link()).collect(),
+            master_by_conn: BTreeMap::new(),
             links: BTreeMap::new(),
-            made: 0,
-            waiting: VecDeque::new(),
+            links_created: 0,
+            input_queue: VecDeque::new(),
             busy: false,
-            order: None,
+            disk_request: None,
             wakes_at: None,
-            generation: 0,
+            timer_generation: 0,
             stopped: false,
         });
-        self.turn(core, None);
+        self.drain_inputs(core, None);
         let delay = core.random.between(MILLI, SECOND / 2);
-        self.later(core, delay, Event::Recover);
+        self.schedule(core, delay, AgentEvent::Recover);
     }
 
     /// Something happens inside, in the life in which it was begun.
-    pub fn handle(&mut self, core: &mut Core, event: Event) {
+    pub fn handle(&mut self, core: &mut SimContext, event: AgentEvent) {
         match event {
-            Event::Start => self.start(core),
+            AgentEvent::Start => self.start(core),
             // Containers live without the agent.
-            Event::Container(boot, id, turn) => {
-                if boot == self.boot {
-                    let (event, coming) = self.containers.turn(core, self.number, &id, turn);
-                    for it in coming {
-                        self.expect(core, it);
+            AgentEvent::Container(boot, id, transition) => {
+                if boot == self.boot_count {
+                    let (event, scheduled) =
+                        self.containers
+                            .apply_transition(core, self.number, &id, transition);
+                    for it in scheduled {
+                        self.schedule_container_event(core, it);
                     }
                     if let Some(event) = event {
                         let container_id = id;
-                        self.input(
+                        self.enqueue_input(
                             core,
-                            Input::Container {
+                            AgentInput::Container {
                                 container_id,
                                 event,
                             },
@@ -479,237 +490,273 @@ impl Agent {
                 }
             }
             _ if self.process.is_none() => {}
-            Event::Recover => self.recover(core),
-            Event::Wake(generation) => {
-                let newest = self.process.as_mut();
-                if let Some(process) = newest.filter(|it| it.generation == generation) {
+            AgentEvent::Recover => self.recover(core),
+            AgentEvent::Wake(generation) => {
+                let current = self.process.as_mut();
+                if let Some(process) = current.filter(|it| it.timer_generation == generation) {
                     process.wakes_at = None;
-                    self.input(core, Input::Tick);
+                    self.enqueue_input(core, AgentInput::Tick);
                 }
             }
-            Event::Disk => {
-                let order = self.process.as_mut().and_then(|it| it.order.take());
-                if let Some(order) = order {
-                    let answer = self.obey_disk(core, order);
-                    self.turn(core, Some(answer));
+            AgentEvent::DiskCompleted => {
+                let request = self.process.as_mut().and_then(|it| it.disk_request.take());
+                if let Some(request) = request {
+                    let result = self.execute_disk_request(core, request);
+                    self.drain_inputs(core, Some(result));
                 }
             }
-            Event::Try(master, number) => self.try_master(core, master, number),
-            Event::Impatient(conn) => self.impatient(core, conn),
-            Event::Uninvited(conn) => self.uninvited(core, conn),
-            Event::KeepAlive(conn) => self.keep_alive(core, conn),
+            AgentEvent::Connect(master, number) => self.connect_to_master(core, master, number),
+            AgentEvent::ConnectTimeout(conn) => self.handle_connect_timeout(core, conn),
+            AgentEvent::AnnouncementTimeout(conn) => self.handle_announcement_timeout(core, conn),
+            AgentEvent::KeepAlive(conn) => self.handle_keep_alive(core, conn),
         }
     }
 
-    fn expect(&self, core: &mut Core, coming: Coming) {
-        let event = Event::Container(self.boot, coming.id, coming.turn);
-        let life = match coming.by_agent {
-            true => self.life,
+    fn schedule_container_event(&self, core: &mut SimContext, scheduled: ScheduledTransition) {
+        let event = AgentEvent::Container(self.boot_count, scheduled.id, scheduled.transition);
+        let epoch = match scheduled.by_agent {
+            true => self.epoch,
             // In every life of the agent.
-            false => ANY_LIFE,
+            false => ANY_EPOCH,
         };
-        core.after(coming.after, WorldEvent::Agent(self.number, life, event));
+        core.schedule_after(
+            scheduled.delay,
+            WorldEvent::Agent(self.number, epoch, event),
+        );
     }
 
-    fn recover(&mut self, core: &mut Core) {
+    fn recover(&mut self, core: &mut SimContext) {
         let Some(process) = &self.process else { return };
-        let expected = process.gate.machine().expected_containers();
+        let expected = process.barrier.machine().expected_containers();
         let containers = self.containers.recover(core, self.number, &expected);
-        self.input(core, Input::Recovered { containers });
+        self.enqueue_input(core, AgentInput::Recovered { containers });
         for master in 0..core.shape.masters {
-            let delay = core.random.below(FIRST_BACKOFF);
-            self.later(core, delay, Event::Try(master, 0));
+            let delay = core.random.below(INITIAL_BACKOFF);
+            self.schedule(core, delay, AgentEvent::Connect(master, 0));
         }
     }
 
     // ------------------------------------------------------------ the loop
 
-    fn input(&mut self, core: &mut Core, input: Input) {
+    fn enqueue_input(&mut self, core: &mut SimContext, input: AgentInput) {
         if let Some(process) = &mut self.process {
-            process.waiting.push_back(input);
-            self.turn(core, None);
+            process.input_queue.push_back(input);
+            self.drain_inputs(core, None);
         }
     }
 
     /// Hands to the gate what the disk answers and all inputs that wait, until nothing does. What
     /// comes of them meanwhile waits for its turn.
-    fn turn(&mut self, core: &mut Core, answer: Option<checkpoint_barrier::Input>) {
-        let idle = |it: &mut Process| !std::mem::replace(&mut it.busy, true);
-        if !self.process.as_mut().is_some_and(idle) {
+    fn drain_inputs(
+        &mut self,
+        core: &mut SimContext,
+        disk_result: Option<checkpoint_barrier::BarrierInput>,
+    ) {
+        let try_enter = |it: &mut AgentProcess| !std::mem::replace(&mut it.busy, true);
+        if !self.process.as_mut().is_some_and(try_enter) {
             return;
         }
-        if let Some(answer) = answer {
-            self.step(core, answer);
-            self.tell_executors(core);
+        if let Some(disk_result) = disk_result {
+            self.step(core, disk_result);
+            self.report_exited_executors(core);
         }
         loop {
             while let Some(input) = self.next_input() {
-                self.hear(core, input);
+                self.handle_input(core, input);
             }
-            self.step(core, checkpoint_barrier::Input::Flush);
+            self.step(core, checkpoint_barrier::BarrierInput::Flush);
             let Some(process) = &mut self.process else {
                 return;
             };
-            if process.waiting.is_empty() || process.gate.is_full() {
+            if process.input_queue.is_empty() || process.barrier.is_full() {
                 break;
             }
         }
-        self.wake_later(core);
+        self.schedule_wakeup(core);
     }
 
-    fn next_input(&mut self) -> Option<Input> {
+    fn next_input(&mut self) -> Option<AgentInput> {
         let process = self.process.as_mut()?;
-        match process.gate.is_full() {
+        match process.barrier.is_full() {
             true => None,
-            false => process.waiting.pop_front(),
+            false => process.input_queue.pop_front(),
         }
     }
 
-    fn wake_later(&mut self, core: &mut Core) {
+    fn schedule_wakeup(&mut self, core: &mut SimContext) {
         let Some(process) = &mut self.process else {
             return;
         };
         process.busy = false;
-        let at = process.gate.next_deadline();
+        let at = process.barrier.next_deadline();
         if at == process.wakes_at {
             return;
         }
         process.wakes_at = at;
-        process.generation += 1;
+        process.timer_generation += 1;
         if let Some(at) = at {
             let due = self.clock.true_time(core.now, at).max(core.now + 1_000);
-            let event = Event::Wake(process.generation);
-            core.at(due, WorldEvent::Agent(self.number, self.life, event));
+            let event = AgentEvent::Wake(process.timer_generation);
+            core.schedule_at(due, WorldEvent::Agent(self.number, self.epoch, event));
         }
     }
 
     /// An input for the machine. One of a leader of before must change nothing.
-    fn hear(&mut self, core: &mut Core, input: Input) {
-        let of = self.number;
-        let known = |it: &Agent| it.process.as_ref().map(|it| it.gate.machine().snapshot());
-        let old = match &input {
-            Input::Master { message, .. } => core.checkers.fences.is_old(of, &message.fence),
+    fn handle_input(&mut self, core: &mut SimContext, input: AgentInput) {
+        let agent = self.number;
+        let snapshot = |it: &SimAgent| {
+            it.process
+                .as_ref()
+                .map(|it| it.barrier.machine().snapshot())
+        };
+        let is_stale = match &input {
+            AgentInput::Master { message, .. } => {
+                core.checkers.fences.is_stale(agent, &message.fence)
+            }
             _ => false,
         };
-        let before = old.then(|| known(self));
-        self.step(core, checkpoint_barrier::Input::Machine(input));
-        if before.is_some_and(|before| before != known(self)) {
-            core.violate("fences", format!("agent {of} obeys a leader of before"));
+        let before = is_stale.then(|| snapshot(self));
+        self.step(core, checkpoint_barrier::BarrierInput::Machine(input));
+        if before.is_some_and(|before| before != snapshot(self)) {
+            core.report_violation("fences", format!("agent {agent} obeys a leader of before"));
         }
-        if let Some(process) = self.process.as_ref().filter(|_| core.is_sample()) {
-            process.gate.machine().check_invariants();
+        if let Some(process) = self
+            .process
+            .as_ref()
+            .filter(|_| core.should_check_invariants())
+        {
+            process.barrier.machine().check_invariants();
         }
     }
 
     /// Steps the gate and does what it says.
-    fn step(&mut self, core: &mut Core, input: checkpoint_barrier::Input) {
+    fn step(&mut self, core: &mut SimContext, input: checkpoint_barrier::BarrierInput) {
         let (now, wall) = (self.clock.now(core.now), self.clock.wall(core.now));
         let Some(process) = &mut self.process else {
             return;
         };
-        let output = process.gate.step(now, wall, input);
-        self.let_out(core, output.leave);
-        let Some(order) = output.order else { return };
-        if let Order::Write { volumes, .. } = &order {
+        let output = process.barrier.step(now, wall, input);
+        self.dispatch_outgoing(core, output.outgoing);
+        let Some(request) = output.disk_request else {
+            return;
+        };
+        if let DiskRequest::Write { volumes, .. } = &request {
             for command in volumes {
-                self.obey_volume(core, command);
+                self.execute_volume_command(core, command);
             }
         }
         if let Some(process) = &mut self.process {
-            process.order = Some(order);
-            let (low, high) = core.shape.sync;
+            process.disk_request = Some(request);
+            let (low, high) = core.shape.sync_latency;
             let delay = core.random.between(low, high);
-            self.later(core, delay, Event::Disk);
+            self.schedule(core, delay, AgentEvent::DiskCompleted);
         }
     }
 
-    fn obey_volume(&self, core: &mut Core, command: &VolumeCommand) {
+    fn execute_volume_command(&self, core: &mut SimContext, command: &VolumeCommand) {
         let verdict = match command {
-            VolumeCommand::Create(it) => core.checkers.volumes.made(self.number, &persistence(it)),
+            VolumeCommand::Create(it) => core
+                .checkers
+                .volumes
+                .check_created(self.number, &persistence_id(it)),
             VolumeCommand::Destroy(volume) => {
                 let it = &mut core.checkers;
                 it.volumes
-                    .destroyed(self.number, &persistence(volume), &it.tasks)
+                    .check_destroyed(self.number, &persistence_id(volume), &it.tasks)
             }
         };
-        core.judge("volumes", verdict);
+        core.report_if_err("volumes", verdict);
     }
 
     /// What becomes of an order.
-    fn obey_disk(&mut self, core: &mut Core, order: Order) -> checkpoint_barrier::Input {
-        match order {
-            Order::Write { records, .. } => {
-                if self.full {
-                    let Some(left) = self.room.checked_sub(records.len()) else {
-                        return checkpoint_barrier::Input::Refused;
+    fn execute_disk_request(
+        &mut self,
+        core: &mut SimContext,
+        request: DiskRequest,
+    ) -> checkpoint_barrier::BarrierInput {
+        match request {
+            DiskRequest::Write { records, .. } => {
+                if self.disk_full {
+                    let Some(remaining) = self.free_records.checked_sub(records.len()) else {
+                        return checkpoint_barrier::BarrierInput::DiskFailed;
                     };
-                    self.room = left;
+                    self.free_records = remaining;
                 }
-                if self.reserve == Reserve::Kept && blames_disk(&records) {
+                if self.reserve == DiskReserve::Allocated && rejects_task_for_full_disk(&records) {
                     let text = format!("agent {} has room and takes no tasks", self.number);
-                    core.violate("disks", text);
+                    core.report_violation("disks", text);
                 }
-                if self.reserve == Reserve::Fresh {
-                    self.reserve = Reserve::Kept;
+                if self.reserve == DiskReserve::JustAllocated {
+                    self.reserve = DiskReserve::Allocated;
                 }
                 self.append(core, &records);
             }
-            Order::Release => {
-                self.reserve = Reserve::Gone;
-                self.room = core.shape.limits.reserve;
+            DiskRequest::ReleaseReserve => {
+                self.reserve = DiskReserve::Released;
+                self.free_records = core.shape.limits.reserve_records;
             }
             // What is there already is written over.
-            Order::Reserve if self.full && self.reserve == Reserve::Gone => {
-                return checkpoint_barrier::Input::Refused;
+            DiskRequest::AllocateReserve
+                if self.disk_full && self.reserve == DiskReserve::Released =>
+            {
+                return checkpoint_barrier::BarrierInput::DiskFailed;
             }
-            Order::Reserve => {
-                self.reserve = Reserve::Fresh;
-                self.room = 0;
+            DiskRequest::AllocateReserve => {
+                self.reserve = DiskReserve::JustAllocated;
+                self.free_records = 0;
             }
-            Order::Rewrite(_) if self.full => return checkpoint_barrier::Input::Refused,
-            Order::Rewrite(records) => self.rewrite(&records),
+            DiskRequest::Compact(_) if self.disk_full => {
+                return checkpoint_barrier::BarrierInput::DiskFailed;
+            }
+            DiskRequest::Compact(records) => self.rewrite(&records),
         }
-        checkpoint_barrier::Input::Done {
-            long: self.records.len() > core.shape.limits.records.max(2 * self.shortest),
+        checkpoint_barrier::BarrierInput::DiskDone {
+            needs_compaction: self.records.len()
+                > core
+                    .shape
+                    .limits
+                    .compaction_records
+                    .max(2 * self.compacted_len),
         }
     }
 
     fn rewrite(&mut self, records: &[link::Record]) {
         self.records = records.iter().map(|it| it.encode_to_vec().into()).collect();
-        self.shortest = records.len();
+        self.compacted_len = records.len();
     }
 
-    fn let_out(&mut self, core: &mut Core, leave: Leave) {
+    fn dispatch_outgoing(&mut self, core: &mut SimContext, outgoing: Outgoing) {
         let Some(process) = &mut self.process else {
             return;
         };
-        for (link, mut message) in leave.send {
-            self.executors.say(core, self.number, &mut message);
-            if core.trace.is_read() {
-                let text = brief(&message);
-                note!(core, Host::Agent(self.number), "says {text}");
+        for (link, mut message) in outgoing.master_messages {
+            self.executors
+                .rewrite_outgoing(core, self.number, &mut message);
+            if core.trace.keeps_lines() {
+                let text = summarize_message(&message);
+                note!(core, SimHost::Agent(self.number), "says {text}");
             }
-            let frame = Frame::FromAgent(message.encode_to_vec().into());
+            let frame = SimFrame::FromAgent(message.encode_to_vec().into());
             if let Some(conn) = process.links.get(&link) {
-                core.send(*conn, End::Server, frame);
+                core.send(*conn, ConnEnd::Server, frame);
             }
         }
-        for command in leave.containers {
-            let (event, coming) = self.containers.obey(core, self.number, command);
-            if let Some(coming) = coming {
-                self.expect(core, coming);
+        for command in outgoing.containers {
+            let (event, scheduled) = self.containers.execute(core, self.number, command);
+            if let Some(scheduled) = scheduled {
+                self.schedule_container_event(core, scheduled);
             }
             if let Some((container_id, event)) = event {
-                self.input(
+                self.enqueue_input(
                     core,
-                    Input::Container {
+                    AgentInput::Container {
                         container_id,
                         event,
                     },
                 );
             }
         }
-        for command in leave.process {
+        for command in outgoing.process {
             match command {
                 ProcessCommand::Reconnect { link, after } => {
                     let process = self.process.as_ref();
@@ -717,16 +764,16 @@ impl Agent {
                         self.close(core, conn, after.as_nanos() as u64);
                     }
                 }
-                ProcessCommand::FollowLeader(address) => self.follow(core, &address),
+                ProcessCommand::FollowLeader(address) => self.follow_leader(core, &address),
                 ProcessCommand::Exit(reason) => {
                     note!(core, self.host(), "ends: {reason}");
-                    core.checkers.tasks.left(self.number);
+                    core.checkers.tasks.on_agent_exited(self.number);
                     if let Some(process) = &mut self.process {
                         process.stopped = true;
                     }
                     // Its supervisor starts it again; it is somebody new then.
                     self.crash(core);
-                    self.containers.die(core, self.number);
+                    self.containers.destroy_all(core, self.number);
                     self.start_after(core, 3 * SECOND);
                     return;
                 }
@@ -738,18 +785,18 @@ impl Agent {
 }
 
 /// Containers outlive the agent's processes.
-pub const ANY_LIFE: u64 = u64::MAX;
+pub const ANY_EPOCH: u64 = u64::MAX;
 
-fn persistence(resource: &wire::Resource) -> String {
+fn persistence_id(resource: &wire::Resource) -> String {
     let disk = resource.disk.as_ref();
     let persistence = disk.and_then(|it| it.persistence.as_ref());
     persistence.map_or_else(String::new, |it| it.id.clone())
 }
 
 /// Whether a task is refused among these records because the disk is full.
-fn blames_disk(records: &[link::Record]) -> bool {
+fn rejects_task_for_full_disk(records: &[link::Record]) -> bool {
     use link::record::Kind;
-    let is_refusal = |it: &link::Record| {
+    let is_rejection = |it: &link::Record| {
         let Some(Kind::AppendUpdate(it)) = &it.kind else {
             return false;
         };
@@ -758,11 +805,11 @@ fn blames_disk(records: &[link::Record]) -> bool {
     };
     // It is refused as soon as it is known.
     let is_new = |it: &link::Record| matches!(it.kind, Some(Kind::Task(_)));
-    records.iter().any(is_new) && records.iter().any(is_refusal)
+    records.iter().any(is_new) && records.iter().any(is_rejection)
 }
 
 /// A frame of an agent in a line.
-fn brief(message: &link::AgentMessage) -> String {
+fn summarize_message(message: &link::AgentMessage) -> String {
     match &message.kind {
         Some(link::agent_message::Kind::TaskUpdate(it)) => {
             let status = wire::TaskStatus::decode(it.status_payload.clone()).unwrap_or_default();

@@ -9,11 +9,11 @@ pub const SECOND: u64 = 1_000_000_000;
 pub const MILLI: u64 = 1_000_000;
 
 /// The wall time at which every simulation begins, in seconds since the epoch.
-const WALL_BEGIN: f64 = 1_700_000_000.0;
+const WALL_START: f64 = 1_700_000_000.0;
 
 /// What one process takes for the time.
 #[derive(Clone, Debug)]
-pub struct Clock {
+pub struct SimClock {
     // Since this true time ...
     anchor: u64,
     // ... at which the local clock showed this, ...
@@ -21,42 +21,42 @@ pub struct Clock {
     // ... it gains this many nanoseconds a second, or loses them.
     drift: i64,
     // Seconds by which the wall clock is wrong.
-    wall_error: f64,
+    wall_offset: f64,
     // Its machine sleeps.
-    stands: bool,
+    suspended: bool,
 }
 
-impl Clock {
+impl SimClock {
     /// A clock that shows `local` nanoseconds at the true time `now`.
-    pub fn new(now: u64, local: u64, drift: i64) -> Clock {
-        Clock {
+    pub fn new(now: u64, local: u64, drift: i64) -> SimClock {
+        SimClock {
             anchor: now,
             local,
             drift,
-            wall_error: 0.0,
-            stands: false,
+            wall_offset: 0.0,
+            suspended: false,
         }
     }
 
     /// What it shows.
     pub fn now(&self, now: u64) -> Instant {
-        if self.stands {
+        if self.suspended {
             return Instant(self.local);
         }
         let elapsed = i128::from(now.saturating_sub(self.anchor));
-        let shown = elapsed + elapsed * i128::from(self.drift) / i128::from(SECOND);
-        Instant(self.local + u64::try_from(shown).unwrap_or(0))
+        let local_elapsed = elapsed + elapsed * i128::from(self.drift) / i128::from(SECOND);
+        Instant(self.local + u64::try_from(local_elapsed).unwrap_or(0))
     }
 
     /// The true time at which it will show `at`; `now` when it does already.
     pub fn true_time(&self, now: u64, at: Instant) -> u64 {
         let wait = at.0.saturating_sub(self.now(now).0);
-        self.true_span(wait)
+        self.true_duration(wait)
             .map_or(u64::MAX, |it| now.saturating_add(it))
     }
 
     /// How long a local span lasts, rounded up so that it has passed then.
-    fn true_span(&self, local: u64) -> Option<u64> {
+    fn true_duration(&self, local: u64) -> Option<u64> {
         let rate = i128::from(SECOND) + i128::from(self.drift);
         let span = i128::from(local) * i128::from(SECOND) / rate.max(1);
         u64::try_from(span + 1).ok()
@@ -64,20 +64,20 @@ impl Clock {
 
     /// What the wall clock shows.
     pub fn wall(&self, now: u64) -> WallTime {
-        WallTime(WALL_BEGIN + now as f64 / 1e9 + self.wall_error)
+        WallTime(WALL_START + now as f64 / 1e9 + self.wall_offset)
     }
 
     /// The process lost sight of the time for a while: a suspended machine, say.
-    pub fn leap(&mut self, now: u64, by: u64) {
+    pub fn jump_forward(&mut self, now: u64, by: u64) {
         self.local = self.now(now).0 + by;
         self.anchor = now;
     }
 
     /// The machine falls asleep, and the steady clock with it, while others go on; or it wakes.
-    pub fn sleep(&mut self, now: u64, asleep: bool) {
+    pub fn set_suspended(&mut self, now: u64, suspended: bool) {
         self.local = self.now(now).0;
         self.anchor = now;
-        self.stands = asleep;
+        self.suspended = suspended;
     }
 
     /// The clock runs at another speed from now on.
@@ -88,8 +88,8 @@ impl Clock {
     }
 
     /// Somebody set the wall clock.
-    pub fn set_wall_error(&mut self, seconds: f64) {
-        self.wall_error = seconds;
+    pub fn set_wall_offset(&mut self, seconds: f64) {
+        self.wall_offset = seconds;
     }
 }
 
@@ -99,7 +99,7 @@ mod tests {
 
     #[test]
     fn local_and_true_time_agree() {
-        let mut clock = Clock::new(5, 1000, 0);
+        let mut clock = SimClock::new(5, 1000, 0);
         assert_eq!(clock.now(105), Instant(1100));
         clock.set_drift(105, (SECOND / 10) as i64);
         assert_eq!(
@@ -107,7 +107,7 @@ mod tests {
             Instant(1100 + SECOND + SECOND / 10)
         );
         for drift in [-300_000_000, -7, 0, 13, 200_000_000] {
-            let clock = Clock::new(77, 3, drift);
+            let clock = SimClock::new(77, 3, drift);
             for local in [4, 1000, 123_456_789, 60 * SECOND] {
                 let due = clock.true_time(77, Instant(local));
                 assert!(clock.now(due) >= Instant(local), "{drift} {local}");
@@ -118,11 +118,11 @@ mod tests {
             }
         }
         let before = clock.now(2 * SECOND);
-        clock.leap(2 * SECOND, 50);
+        clock.jump_forward(2 * SECOND, 50);
         assert_eq!(clock.now(2 * SECOND).0, before.0 + 50);
-        clock.sleep(2 * SECOND, true);
+        clock.set_suspended(2 * SECOND, true);
         assert_eq!(clock.now(7 * SECOND).0, before.0 + 50);
-        clock.sleep(7 * SECOND, false);
+        clock.set_suspended(7 * SECOND, false);
         assert_eq!(clock.now(7 * SECOND).0, before.0 + 50);
         assert!(clock.now(8 * SECOND).0 > before.0 + 50);
     }

@@ -3,27 +3,27 @@
 
 use crate::{
     clock::{MILLI, SECOND},
-    core::Core,
+    core::SimContext,
     trace::bytes_hash,
     workload::TaskPlan,
 };
 use std::collections::BTreeMap;
 use tepui_agent_machine::{
-    input::{ContainerEvent, Ended, Limit, NotLaunched, RecoveredState},
+    input::{ContainerEvent, ContainerExit, ExceededLimit, LaunchFailureCause, RecoveredState},
     model::wire,
-    output::{ContainerCommand, Launch},
+    output::{ContainerCommand, LaunchRequest},
 };
 use tepui_model::probes::{Probe, ProbeStatus};
 
 /// How a container stands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum State {
+pub enum SimContainerState {
     /// It is being prepared.
     Launching,
     /// It runs.
     Running,
     /// It ended, or never ran.
-    Over {
+    Terminated {
         /// It ran.
         ran: bool,
         /// Exit status zero.
@@ -35,26 +35,26 @@ pub enum State {
 
 /// A container.
 #[derive(Clone, Debug)]
-pub struct Container {
+pub struct SimContainer {
     /// Its task.
     pub task: String,
     /// How it stands.
-    pub state: State,
+    pub state: SimContainerState,
     killed: bool,
     // The executor that it is under.
     executor: Option<String>,
     // Its probes, and how often one of them was asked.
     probes: Vec<Probe>,
-    probed: usize,
+    probe_count: usize,
 }
 
 /// What happens to a container of itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Turn {
+pub enum ContainerTransition {
     /// It comes up.
-    Up,
+    Started,
     /// Its task has done its work.
-    Done,
+    Finished,
     /// A kill takes effect.
     Killed,
     /// A health check has a result.
@@ -65,93 +65,103 @@ pub enum Turn {
 
 /// A turn that is to come.
 #[derive(Clone, Debug)]
-pub struct Coming {
+pub struct ScheduledTransition {
     /// After this long.
-    pub after: u64,
+    pub delay: u64,
     /// Which container.
     pub id: String,
     /// What.
-    pub turn: Turn,
+    pub transition: ContainerTransition,
     /// The agent's process does it: it does not come when that has died.
     pub by_agent: bool,
 }
 
 /// All of them.
 #[derive(Clone, Debug, Default)]
-pub struct Containers {
-    all: BTreeMap<String, Container>,
+pub struct SimContainers {
+    by_id: BTreeMap<String, SimContainer>,
 }
 
-impl Containers {
+impl SimContainers {
     /// Each with its id.
-    pub fn iter(&self) -> impl Iterator<Item = (&String, &Container)> {
-        self.all.iter()
+    pub fn iter(&self) -> impl Iterator<Item = (&String, &SimContainer)> {
+        self.by_id.iter()
     }
 
     /// Obeys an order; what is known at once, and what comes later.
-    pub fn obey(
+    pub fn execute(
         &mut self,
-        core: &mut Core,
+        core: &mut SimContext,
         agent: usize,
         command: ContainerCommand,
-    ) -> (Option<(String, ContainerEvent)>, Option<Coming>) {
+    ) -> (
+        Option<(String, ContainerEvent)>,
+        Option<ScheduledTransition>,
+    ) {
         match command {
             ContainerCommand::Launch(launch) => (None, self.launch(core, agent, &launch)),
-            ContainerCommand::Kill { container_id, .. } => match self.all.get_mut(&container_id) {
-                Some(it) if !matches!(it.state, State::Over { .. }) => {
-                    it.killed = true;
-                    core.checkers.lives.kill_ordered(&container_id);
-                    // Who does not listen to TERM gets KILL from the agent.
-                    let by_agent = core.random.chance(500);
-                    let coming = Coming {
-                        after: core.random.between(MILLI, SECOND / 2),
-                        id: container_id,
-                        turn: Turn::Killed,
-                        by_agent,
-                    };
-                    (None, Some(coming))
+            ContainerCommand::Kill { container_id, .. } => {
+                match self.by_id.get_mut(&container_id) {
+                    Some(it) if !matches!(it.state, SimContainerState::Terminated { .. }) => {
+                        it.killed = true;
+                        core.checkers.launches.on_kill_requested(&container_id);
+                        // Who does not listen to TERM gets KILL from the agent.
+                        let by_agent = core.random.chance(500);
+                        let scheduled = ScheduledTransition {
+                            delay: core.random.between(MILLI, SECOND / 2),
+                            id: container_id,
+                            transition: ContainerTransition::Killed,
+                            by_agent,
+                        };
+                        (None, Some(scheduled))
+                    }
+                    _ => {
+                        // It is not there, so it is over.
+                        let event = ContainerEvent::LaunchFailed {
+                            killed: true,
+                            cause: LaunchFailureCause::Failed,
+                            message: "there is no such container".to_owned(),
+                        };
+                        (Some((container_id, event)), None)
+                    }
                 }
-                _ => {
-                    // It is not there, so it is over.
-                    let event = ContainerEvent::LaunchFailed {
-                        killed: true,
-                        why: NotLaunched::Failed,
-                        message: "there is no such container".to_owned(),
-                    };
-                    (Some((container_id, event)), None)
-                }
-            },
+            }
             ContainerCommand::Resize { .. } => (None, None),
             ContainerCommand::Remove { container_id } => {
-                self.end(core, agent, &container_id);
-                self.all.remove(&container_id);
+                self.terminate(core, agent, &container_id);
+                self.by_id.remove(&container_id);
                 (None, None)
             }
         }
     }
 
-    fn launch(&mut self, core: &mut Core, agent: usize, launch: &Launch) -> Option<Coming> {
-        let lives = &mut core.checkers.lives;
-        lives.launched_under(&launch.container_id, &launch.agent_id);
+    fn launch(
+        &mut self,
+        core: &mut SimContext,
+        agent: usize,
+        launch: &LaunchRequest,
+    ) -> Option<ScheduledTransition> {
+        let launches = &mut core.checkers.launches;
+        launches.set_container_agent_id(&launch.container_id, &launch.agent_id);
         let id = launch.container_id.clone();
-        if self.all.contains_key(&id) {
+        if self.by_id.contains_key(&id) {
             // The machine may repeat itself.
             return None;
         }
         let task = launch.task.task_id.value.clone();
-        let verdict = core
-            .checkers
-            .lives
-            .launched(agent, &launch.framework_id, &task, &id);
-        core.judge("lives", verdict);
+        let verdict =
+            core.checkers
+                .launches
+                .check_launched(agent, &launch.framework_id, &task, &id);
+        core.report_if_err("lives", verdict);
         let volumes = launch.resources.iter().filter_map(|it| {
             let persistence = it.disk.as_ref()?.persistence.as_ref()?;
             Some(persistence.id.clone())
         });
         for volume in volumes {
             let it = &mut core.checkers;
-            let verdict = it.volumes.used(agent, &volume, &task, &it.tasks);
-            core.judge("volumes", verdict);
+            let verdict = it.volumes.check_used(agent, &volume, &task, &it.tasks);
+            core.report_if_err("volumes", verdict);
         }
         let executor = launch
             .task
@@ -161,107 +171,115 @@ impl Containers {
         if let Some(executor) = &executor {
             let framework = &launch.framework_id;
             core.checkers
-                .lives
-                .executor_began(agent, framework, executor);
+                .launches
+                .on_executor_started(agent, framework, executor);
         }
-        self.all.insert(
+        self.by_id.insert(
             id.clone(),
-            Container {
+            SimContainer {
                 task,
-                state: State::Launching,
+                state: SimContainerState::Launching,
                 killed: false,
                 executor: executor.clone(),
                 probes: launch.task.probes.clone(),
-                probed: 0,
+                probe_count: 0,
             },
         );
         // What it is made of may have to be fetched.
-        let most = match core.random.chance(50) {
+        let max_delay = match core.random.chance(50) {
             true => 4 * SECOND,
             false => 200 * MILLI,
         };
-        Some(Coming {
-            after: core.random.between(2 * MILLI, most),
+        Some(ScheduledTransition {
+            delay: core.random.between(2 * MILLI, max_delay),
             id,
-            turn: Turn::Up,
+            transition: ContainerTransition::Started,
             by_agent: false,
         })
     }
 
     /// A turn comes; what the agent is told of it, and what comes after.
-    pub fn turn(
+    pub fn apply_transition(
         &mut self,
-        core: &mut Core,
+        core: &mut SimContext,
         agent: usize,
         id: &str,
-        turn: Turn,
-    ) -> (Option<ContainerEvent>, Vec<Coming>) {
-        let Some(container) = self.all.get_mut(id) else {
+        transition: ContainerTransition,
+    ) -> (Option<ContainerEvent>, Vec<ScheduledTransition>) {
+        let Some(container) = self.by_id.get_mut(id) else {
             return (None, Vec::new());
         };
-        let coming = |after, turn| Coming {
-            after,
+        let scheduled = |delay, transition| ScheduledTransition {
+            delay,
             id: id.to_owned(),
-            turn,
+            transition,
             by_agent: false,
         };
-        match (turn, container.state) {
-            (Turn::Up, State::Launching) => {
+        match (transition, container.state) {
+            (ContainerTransition::Started, SimContainerState::Launching) => {
                 let plan = core.checkers.tasks.plan(&container.task);
                 if plan.as_ref().is_some_and(|it| it.fails_to_launch) {
-                    container.state = State::Over {
+                    container.state = SimContainerState::Terminated {
                         ran: false,
                         success: false,
                         killed: false,
                     };
-                    container.leave(core, agent);
-                    return (Some(over(container)), Vec::new());
+                    container.release_resources(core, agent);
+                    return (Some(current_event(container)), Vec::new());
                 }
-                container.state = State::Running;
+                container.state = SimContainerState::Running;
                 let task = container.task.clone();
-                let verdict = core.checkers.began(core.now, agent, &task, id);
-                core.judge("lives", verdict);
-                let mut later = Vec::new();
+                let verdict = core.checkers.check_task_started(core.now, agent, &task, id);
+                core.report_if_err("lives", verdict);
+                let mut upcoming = Vec::new();
                 if !container.probes.is_empty() {
-                    later.push(coming(PROBE, Turn::Probe));
+                    upcoming.push(scheduled(INITIAL_PROBE_DELAY, ContainerTransition::Probe));
                 }
                 if let Some(TaskPlan {
-                    runs_for, checks, ..
+                    runs_for,
+                    first_health_result,
+                    ..
                 }) = plan
                 {
-                    later.extend(runs_for.map(|it| coming(it, Turn::Done)));
-                    later.extend(checks.map(|it| coming(it, Turn::Health)));
+                    upcoming
+                        .extend(runs_for.map(|it| scheduled(it, ContainerTransition::Finished)));
+                    upcoming.extend(
+                        first_health_result.map(|it| scheduled(it, ContainerTransition::Health)),
+                    );
                 }
-                (Some(started()), later)
+                (Some(started_event()), upcoming)
             }
-            (Turn::Done, State::Running) => {
+            (ContainerTransition::Finished, SimContainerState::Running) => {
                 let plan = core.checkers.tasks.plan(&container.task);
                 let success = plan.is_none_or(|it| it.succeeds);
-                container.state = State::Over {
+                container.state = SimContainerState::Terminated {
                     ran: true,
                     success,
                     killed: false,
                 };
-                let (task, event) = (container.task.clone(), over(container));
-                container.leave(core, agent);
-                core.checkers.ended(agent, &task, success, false);
+                let (task, event) = (container.task.clone(), current_event(container));
+                container.release_resources(core, agent);
+                core.checkers.on_task_ended(agent, &task, success, false);
                 (Some(event), Vec::new())
             }
-            (Turn::Killed, State::Launching | State::Running) => {
-                let ran = container.state == State::Running;
-                container.state = State::Over {
+            (
+                ContainerTransition::Killed,
+                SimContainerState::Launching | SimContainerState::Running,
+            ) => {
+                let ran = container.state == SimContainerState::Running;
+                container.state = SimContainerState::Terminated {
                     ran,
                     success: false,
                     killed: true,
                 };
-                let (task, event) = (container.task.clone(), over(container));
-                container.leave(core, agent);
+                let (task, event) = (container.task.clone(), current_event(container));
+                container.release_resources(core, agent);
                 if ran {
-                    core.checkers.ended(agent, &task, false, true);
+                    core.checkers.on_task_ended(agent, &task, false, true);
                 }
                 (Some(event), Vec::new())
             }
-            (Turn::Health, State::Running) => {
+            (ContainerTransition::Health, SimContainerState::Running) => {
                 let event = match core.random.below(3) {
                     0 => ContainerEvent::Check(wire::CheckStatusInfo {
                         r#type: Some(wire::check_info::Type::Command as i32),
@@ -272,7 +290,7 @@ impl Containers {
                         // It failed too often: its agent kills it.
                         let kill = healthy == 1 && core.random.chance(200);
                         if kill {
-                            core.checkers.tasks.kill(&container.task);
+                            core.checkers.tasks.on_kill_requested(&container.task);
                         }
                         ContainerEvent::Health {
                             healthy: healthy == 2,
@@ -281,12 +299,18 @@ impl Containers {
                         }
                     }
                 };
-                let again = core.random.between(SECOND, 10 * SECOND);
-                (Some(event), vec![coming(again, Turn::Health)])
+                let next_delay = core.random.between(SECOND, 10 * SECOND);
+                (
+                    Some(event),
+                    vec![scheduled(next_delay, ContainerTransition::Health)],
+                )
             }
-            (Turn::Probe, State::Running) => {
-                let (event, again) = container.probe(core);
-                (Some(event), vec![coming(again, Turn::Probe)])
+            (ContainerTransition::Probe, SimContainerState::Running) => {
+                let (event, next_delay) = container.run_probe(core);
+                (
+                    Some(event),
+                    vec![scheduled(next_delay, ContainerTransition::Probe)],
+                )
             }
             _ => (None, Vec::new()),
         }
@@ -295,72 +319,74 @@ impl Containers {
     /// What is found of those expected; all others are removed.
     pub fn recover(
         &mut self,
-        core: &mut Core,
+        core: &mut SimContext,
         agent: usize,
         expected: &[String],
     ) -> Vec<(String, RecoveredState)> {
         let orphans: Vec<String> = self
-            .all
+            .by_id
             .keys()
             .filter(|it| !expected.contains(it))
             .cloned()
             .collect();
         for id in orphans {
-            self.end(core, agent, &id);
-            self.all.remove(&id);
+            self.terminate(core, agent, &id);
+            self.by_id.remove(&id);
         }
-        let state = |container: &Container| match container.state {
-            State::Launching => RecoveredState::Launching,
-            State::Running => RecoveredState::Running(started()),
-            State::Over { .. } => RecoveredState::Over(over(container)),
+        let state = |container: &SimContainer| match container.state {
+            SimContainerState::Launching => RecoveredState::Launching,
+            SimContainerState::Running => RecoveredState::Running(started_event()),
+            SimContainerState::Terminated { .. } => {
+                RecoveredState::Terminated(current_event(container))
+            }
         };
-        self.all
+        self.by_id
             .iter()
             .map(|(id, it)| (id.clone(), state(it)))
             .collect()
     }
 
     /// The machine is booted, or everything is deleted: nothing runs any more.
-    pub fn die(&mut self, core: &mut Core, agent: usize) {
-        let ids: Vec<String> = self.all.keys().cloned().collect();
+    pub fn destroy_all(&mut self, core: &mut SimContext, agent: usize) {
+        let ids: Vec<String> = self.by_id.keys().cloned().collect();
         for id in ids {
-            self.end(core, agent, &id);
+            self.terminate(core, agent, &id);
         }
-        self.all.clear();
+        self.by_id.clear();
     }
 
-    fn end(&mut self, core: &mut Core, agent: usize, id: &str) {
-        if let Some(container) = self.all.get_mut(id)
-            && !matches!(container.state, State::Over { .. })
+    fn terminate(&mut self, core: &mut SimContext, agent: usize, id: &str) {
+        if let Some(container) = self.by_id.get_mut(id)
+            && !matches!(container.state, SimContainerState::Terminated { .. })
         {
-            container.leave(core, agent);
-            let ran = container.state == State::Running;
-            container.state = State::Over {
+            container.release_resources(core, agent);
+            let ran = container.state == SimContainerState::Running;
+            container.state = SimContainerState::Terminated {
                 ran,
                 success: false,
                 killed: true,
             };
             let task = container.task.clone();
             if ran {
-                core.checkers.ended(agent, &task, false, true);
+                core.checkers.on_task_ended(agent, &task, false, true);
             }
         }
     }
 }
 
 /// Until the first result of a probe.
-const PROBE: u64 = 50 * MILLI;
+const INITIAL_PROBE_DELAY: u64 = 50 * MILLI;
 
-impl Container {
+impl SimContainer {
     /// What the next probe finds, and when the one after it is asked.
-    fn probe(&mut self, core: &mut Core) -> (ContainerEvent, u64) {
-        let probe = &self.probes[self.probed % self.probes.len()];
-        self.probed += 1;
-        let fails = !core.quiet && core.random.chance(100);
+    fn run_probe(&mut self, core: &mut SimContext) -> (ContainerEvent, u64) {
+        let probe = &self.probes[self.probe_count % self.probes.len()];
+        self.probe_count += 1;
+        let fails = !core.workload_stopped && core.random.chance(100);
         // It failed too often: its agent kills it.
         let kill = fails && probe.kill() && core.random.chance(300);
         if kill {
-            core.checkers.tasks.kill(&self.task);
+            core.checkers.tasks.on_kill_requested(&self.task);
         }
         let status = ProbeStatus {
             name: probe.name.clone(),
@@ -372,23 +398,23 @@ impl Container {
             status: Box::new(status),
             kill,
         };
-        let again = match self.probed < self.probes.len() {
-            true => PROBE,
+        let next_delay = match self.probe_count < self.probes.len() {
+            true => INITIAL_PROBE_DELAY,
             false => core.random.between(SECOND, 10 * SECOND),
         };
-        (event, again)
+        (event, next_delay)
     }
 
     /// Its executor had nothing else to do. One that never came up leaves its volumes, too.
-    fn leave(&mut self, core: &mut Core, agent: usize) {
-        core.checkers.volumes.left(&self.task);
+    fn release_resources(&mut self, core: &mut SimContext, agent: usize) {
+        core.checkers.volumes.on_task_ended(&self.task);
         if let Some(executor) = self.executor.take() {
-            core.checkers.lives.executor_ended(agent, &executor);
+            core.checkers.launches.on_executor_exited(agent, &executor);
         }
     }
 }
 
-fn started() -> ContainerEvent {
+fn started_event() -> ContainerEvent {
     ContainerEvent::Started {
         pid: 1,
         ip_addresses: vec!["10.2.0.1".to_owned(), "fd00::1".to_owned()],
@@ -397,40 +423,40 @@ fn started() -> ContainerEvent {
 }
 
 /// What ended a task that failed; the same whenever anybody asks.
-fn limit(task: &str) -> Option<Limit> {
+fn exceeded_limit(task: &str) -> Option<ExceededLimit> {
     match bytes_hash(task.as_bytes()) % 6 {
-        0 => Some(Limit::Memory(Some(64))),
-        1 => Some(Limit::Disk),
-        2 => Some(Limit::CompletionTime),
+        0 => Some(ExceededLimit::Memory(Some(64))),
+        1 => Some(ExceededLimit::Disk),
+        2 => Some(ExceededLimit::CompletionTime),
         _ => None,
     }
 }
 
-fn over(container: &Container) -> ContainerEvent {
+fn current_event(container: &SimContainer) -> ContainerEvent {
     match container.state {
-        State::Over {
+        SimContainerState::Terminated {
             ran: true,
             success,
             killed,
-        } => ContainerEvent::Exited(Ended {
+        } => ContainerEvent::Exited(ContainerExit {
             success,
             status: i32::from(!success) << 8,
             killed: killed || container.killed,
             limit: match success || killed || container.killed {
                 true => None,
-                false => limit(&container.task),
+                false => exceeded_limit(&container.task),
             },
             message: String::new(),
             last_output: Vec::new(),
         }),
-        State::Over { killed, .. } => ContainerEvent::LaunchFailed {
+        SimContainerState::Terminated { killed, .. } => ContainerEvent::LaunchFailed {
             killed,
-            why: match !killed && limit(&container.task).is_some() {
-                true => NotLaunched::UnknownUser,
-                false => NotLaunched::Failed,
+            cause: match !killed && exceeded_limit(&container.task).is_some() {
+                true => LaunchFailureCause::UnknownUser,
+                false => LaunchFailureCause::Failed,
             },
             message: String::new(),
         },
-        State::Launching | State::Running => started(),
+        SimContainerState::Launching | SimContainerState::Running => started_event(),
     }
 }

@@ -1,14 +1,14 @@
 //! The end of a run: everything is mended, and everything must come to what it should be.
 
 use crate::{
-    checkers::updates::ends,
+    checkers::updates::is_terminal,
     clock::SECOND,
-    framework::Framework,
-    state_workload::ACCOUNT,
-    master::ELECTION,
-    network::Host,
+    framework::SimFramework,
+    master::MAX_ELECTION_TIMEOUT,
+    network::SimHost,
+    state_workload::PRINCIPAL,
     trace::note,
-    workload::{Kind, Style},
+    workload::{FrameworkSpec, WorkloadKind},
     world::World,
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,124 +20,133 @@ use tepui_state::ClusterState;
 
 /// After everything is mended, somebody leads within two election time-outs and what processes
 /// need to start.
-const LEADER_BOUND: u64 = 2 * ELECTION + SECOND;
+const ELECTION_DEADLINE: u64 = 2 * MAX_ELECTION_TIMEOUT + SECOND;
 
 impl World {
     /// Mends everything and waits for what must become true.
-    pub(crate) fn settle(&mut self) {
+    pub(crate) fn converge(&mut self) {
         self.heal();
         let healed = self.core.now;
         // A disk fault lasts until the writes that it delayed are complete, in the log and in the state store.
-        let log_writes = self.masters.iter().map(|it| it.body.busy_until);
+        let log_writes = self.masters.iter().map(|it| it.host.busy_until);
         let processes = self.masters.iter().filter_map(|it| it.process.as_ref());
-        let state_writes = processes.map(|it| it.raft.rows_busy_until);
+        let state_writes = processes.map(|it| it.raft.store_busy_until);
         let idle = log_writes.chain(state_writes).fold(healed, u64::max);
         while self.leader().is_none() {
-            if self.core.now > idle + LEADER_BOUND {
-                let text = format!(
+            if self.core.now > idle + ELECTION_DEADLINE {
+                let message = format!(
                     "nobody leads {} ms after the end of all faults",
-                    LEADER_BOUND / 1_000_000
+                    ELECTION_DEADLINE / 1_000_000
                 );
-                self.core.violate("election", text);
+                self.core.report_violation("election", message);
                 return;
             }
             let next = self.core.now + SECOND / 20;
-            if !self.until(next) {
+            if !self.run_until(next) {
                 return;
             }
         }
         // Those who can still begin something new do so for a while.
-        if !self.until(self.core.now + 3 * SECOND) {
+        if !self.run_until(self.core.now + 3 * SECOND) {
             return;
         }
-        self.core.quiet = true;
-        let end = healed + self.plan.shape.settle;
+        self.core.workload_stopped = true;
+        let end = healed + self.plan.cluster.convergence_timeout;
         loop {
             let next = self.core.now + SECOND;
-            if !self.until(next) {
+            if !self.run_until(next) {
                 return;
             }
-            self.lift_maintenance();
-            self.lift_guarantees();
-            match self.unsettled() {
+            self.clear_maintenance();
+            self.clear_quota_guarantees();
+            match self.unconverged() {
                 None => break,
-                Some(text) if self.core.now >= end => {
+                Some(message) if self.core.now >= end => {
                     let seconds = (self.core.now - healed) / SECOND;
-                    let text = format!("{seconds} s after the end of all faults, {text}");
-                    self.core.violate("settle", text);
+                    let message = format!("{seconds} s after the end of all faults, {message}");
+                    self.core.report_violation("settle", message);
                     return;
                 }
-                Some(text) => note!(self.core, "CHECKER", "is not settled: {text}"),
+                Some(message) => note!(self.core, "CHECKER", "is not settled: {message}"),
             }
         }
-        let verdict = self.core.checkers.registers.judge();
-        self.core.judge("registers", verdict);
+        let verdict = self.core.checkers.registers.check();
+        self.core.report_if_err("registers", verdict);
         note!(self.core, "CHECKER", "all is settled");
-        self.probe();
+        self.probe_offers();
     }
 
-    pub(crate) fn leading_state(&self) -> Option<(usize, &ClusterState)> {
+    pub(crate) fn leader_state(&self) -> Option<(usize, &ClusterState)> {
         let leader = self.leader()?;
         let process = self.masters[leader].process.as_ref()?;
-        let reign = process.thread.reign.as_ref()?;
-        Some((leader, reign.machine().state()))
+        let leader_term = process.thread.leader_term.as_ref()?;
+        Some((leader, leader_term.machine().state()))
     }
 
     /// What is not yet as it must become.
-    fn unsettled(&self) -> Option<String> {
-        let Some((leader, state)) = self.leading_state() else {
+    fn unconverged(&self) -> Option<String> {
+        let Some((leader, state)) = self.leader_state() else {
             return Some("nobody leads".to_owned());
         };
-        self.unsettled_masters(leader)
-            .or_else(|| self.unsettled_clients(state))
-            .or_else(|| self.unsettled_tasks(state))
-            .or_else(|| self.unsettled_agents(state))
-            .or_else(|| self.unsettled_operations(state))
-            .or_else(|| self.unsettled_keepers(state))
-            .or_else(|| self.unsettled_reigns(state))
-            .or_else(|| self.core.checkers.orders.kept(state).err())
+        self.unconverged_masters(leader)
+            .or_else(|| self.unconverged_clients(state))
+            .or_else(|| self.unconverged_tasks(state))
+            .or_else(|| self.unconverged_agents(state))
+            .or_else(|| self.unconverged_operations(state))
+            .or_else(|| self.unconverged_state_clients(state))
+            .or_else(|| self.unconverged_schedulers(state))
+            .or_else(|| {
+                self.core
+                    .checkers
+                    .operator_requests
+                    .check_persisted(state)
+                    .err()
+            })
     }
 
-    fn unsettled_masters(&self, leader: usize) -> Option<String> {
-        if !self.replacing.is_empty() {
-            return Some(format!("members are not replaced: {:?}", self.replacing));
+    fn unconverged_masters(&self, leader: usize) -> Option<String> {
+        if !self.replacements.is_empty() {
+            return Some(format!("members are not replaced: {:?}", self.replacements));
         }
-        let of = |number: usize| self.masters[number].process.as_ref();
-        let newest = of(leader)?.raft.node().committed();
+        let process_of = |number: usize| self.masters[number].process.as_ref();
+        let newest = process_of(leader)?.raft.node().last_committed();
         for number in 0..self.masters.len() {
-            let Some(process) = of(number) else {
+            let Some(process) = process_of(number) else {
                 return Some(format!("master {number} is down"));
             };
-            if process.raft.node().committed() != newest {
+            if process.raft.node().last_committed() != newest {
                 return Some(format!(
                     "master {number} has {:?} and the leader {newest:?}",
-                    process.raft.node().committed()
+                    process.raft.node().last_committed()
                 ));
             }
-            let bytes = process.raft.office.bytes_in_flight();
+            let bytes = process.raft.proposal_guard.bytes_in_flight();
             if bytes > 0 {
                 return Some(format!(
                     "of {bytes} bytes that master {number} proposed it is not known what became"
                 ));
             }
         }
-        let first = of(leader)?;
-        let rows =
-            |state: &ClusterState| state.rows().collect::<std::collections::BTreeMap<_, _>>();
-        let expected = rows(&first.committed.state);
+        let first = process_of(leader)?;
+        let records = |state: &ClusterState| {
+            state
+                .records()
+                .collect::<std::collections::BTreeMap<_, _>>()
+        };
+        let expected = records(&first.committed.state);
         for number in 0..self.masters.len() {
-            if rows(&of(number)?.committed.state) != expected {
+            if records(&process_of(number)?.committed.state) != expected {
                 return Some(format!("master {number} has other rows than the leader"));
             }
         }
         None
     }
 
-    fn unsettled_clients(&self, state: &ClusterState) -> Option<String> {
+    fn unconverged_clients(&self, state: &ClusterState) -> Option<String> {
         for agent in &self.agents {
             let id = agent.id();
-            let row = state.agent(&id.as_str().into());
-            let attached = row.is_some_and(|it| it.disconnected_at_ns.is_none());
+            let record = state.agent(&id.as_str().into());
+            let attached = record.is_some_and(|it| it.disconnected_at_ns.is_none());
             if !agent.is_up() || !attached {
                 return Some(format!("agent {} ({id}) is not attached", agent.number));
             }
@@ -153,127 +162,127 @@ impl World {
                 return Some(format!("framework {} is not subscribed", framework.number));
             }
         }
-        match self.core.checkers.orders.open() {
+        match self.core.checkers.operator_requests.pending_count() {
             0 => None,
             open => Some(format!("{open} orders of the operator are not answered")),
         }
     }
 
-    fn unsettled_tasks(&self, state: &ClusterState) -> Option<String> {
+    fn unconverged_tasks(&self, state: &ClusterState) -> Option<String> {
         let checkers = &self.core.checkers;
-        for asked in checkers.tasks.iter() {
-            let id = &asked.plan.id;
-            let life = checkers.lives.get(id);
-            let lives = life.is_some_and(|it| it.ended.is_none());
-            let heard = checkers.updates.newest(id);
-            let framework = &self.frameworks[asked.plan.framework];
-            let removed = framework.store.id.as_ref() != Some(&asked.framework_id);
+        for launch in checkers.tasks.iter() {
+            let id = &launch.plan.id;
+            let container = checkers.launches.get(id);
+            let is_running = container.is_some_and(|it| it.ended.is_none());
+            let last_update = checkers.updates.latest_state(id);
+            let framework = &self.frameworks[launch.plan.framework];
+            let removed = framework.store.id.as_ref() != Some(&launch.framework_id);
             if removed {
-                if lives {
+                if is_running {
                     return Some(format!("task {id} lives and its framework does not"));
                 }
                 continue;
             }
-            let row = state.task(&asked.framework_id.as_str().into(), &id.as_str().into());
-            let held = row.is_some_and(|it| {
+            let record = state.task(&launch.framework_id.as_str().into(), &id.as_str().into());
+            let is_active = record.is_some_and(|it| {
                 let state = TaskState::try_from(it.state);
-                !it.unreachable && !state.is_ok_and(ends)
+                !it.unreachable && !state.is_ok_and(is_terminal)
             });
-            if lives != held {
+            if is_running != is_active {
                 return Some(format!(
-                    "task {id} {}, and the master says {:?}; its framework heard {heard:?}",
-                    if lives { "lives" } else { "does not live" },
-                    row.map(|it| TaskState::try_from(it.state))
+                    "task {id} {}, and the master says {:?}; its framework heard {last_update:?}",
+                    if is_running { "lives" } else { "does not live" },
+                    record.map(|it| TaskState::try_from(it.state))
                 ));
             }
             let known = framework.store.tasks.get(id);
             match known {
                 // An agent that never comes back under this name is unreachable for ever.
                 Some(it)
-                    if heard == Some(TaskState::TaskUnreachable)
-                        && self.agents.iter().all(|agent| agent.id() != it.agent) => {}
-                Some(_) if !lives || heard != Some(TaskState::TaskRunning) => {
+                    if last_update == Some(TaskState::TaskUnreachable)
+                        && self.agents.iter().all(|agent| agent.id() != it.agent_id) => {}
+                Some(_) if !is_running || last_update != Some(TaskState::TaskRunning) => {
                     return Some(format!(
-                        "framework {} waits for task {id}, of which it heard {heard:?}; it {}",
+                        "framework {} waits for task {id}, of which it heard {last_update:?}; it {}",
                         framework.number,
-                        if lives { "lives" } else { "does not live" },
+                        if is_running { "lives" } else { "does not live" },
                     ));
                 }
-                None if lives => {
+                None if is_running => {
                     return Some(format!(
-                        "task {id} lives, and its framework believes that it has ended: {heard:?}"
+                        "task {id} lives, and its framework believes that it has ended: {last_update:?}"
                     ));
                 }
                 _ => {}
             }
-            if asked.kill_taken && lives {
+            if launch.kill_acknowledged && is_running {
                 return Some(format!("task {id} lives on, and a KILL was taken"));
             }
-            if lives && asked.plan.runs_for.is_some() {
+            if is_running && launch.plan.runs_for.is_some() {
                 return Some(format!("task {id} has not done its work"));
             }
         }
         None
     }
 
-    fn unsettled_agents(&self, state: &ClusterState) -> Option<String> {
+    fn unconverged_agents(&self, state: &ClusterState) -> Option<String> {
         for agent in &self.agents {
             let id = agent.id();
-            let row = state.agent(&id.as_str().into())?;
-            if let Some(text) = agent.waits_for() {
-                return Some(format!("agent {} keeps {text}", agent.number));
+            let record = state.agent(&id.as_str().into())?;
+            if let Some(message) = agent.describe_unacknowledged() {
+                return Some(format!("agent {} keeps {message}", agent.number));
             }
             if !agent.has_reserve() {
                 return Some(format!("agent {} keeps no reserve", agent.number));
             }
-            if agent.drains() != row.drain.is_some() {
+            if agent.is_draining() != record.drain.is_some() {
                 return Some(format!(
                     "agent {} drains: {}, and the log says {:?}",
                     agent.number,
-                    agent.drains(),
-                    row.drain
+                    agent.is_draining(),
+                    record.drain
                 ));
             }
             let draining = DrainState::Draining as i32;
-            if row.drain.as_ref().is_some_and(|it| it.state == draining) {
+            if record.drain.as_ref().is_some_and(|it| it.state == draining) {
                 return Some(format!("agent {} is not empty yet", agent.number));
             }
-            let rows = state.executors_of_agent(&id.as_str().into());
-            let rows = rows.map(|(_, it, _)| it.as_str().to_owned());
-            let rows: BTreeSet<String> = rows.collect();
-            let living = self.core.checkers.lives.executors_on(agent.number);
-            let living: BTreeSet<String> = living.into_keys().collect();
-            if rows != living {
+            let records = state.executors_of_agent(&id.as_str().into());
+            let records = records.map(|(_, it, _)| it.as_str().to_owned());
+            let records: BTreeSet<String> = records.collect();
+            let running = self.core.checkers.launches.executors_on(agent.number);
+            let running: BTreeSet<String> = running.into_keys().collect();
+            if records != running {
                 return Some(format!(
-                    "agent {} runs the executors {living:?}, and the log says {rows:?}",
+                    "agent {} runs the executors {running:?}, and the log says {records:?}",
                     agent.number
                 ));
             }
-            let theirs = Resources::from_wire(&agent.total()).unwrap_or_default();
-            let ours = row.resources();
-            if !ours.is_equivalent(&theirs) {
+            let on_agent = Resources::from_wire(&agent.total()).unwrap_or_default();
+            let in_log = record.resources();
+            if !in_log.is_equivalent(&on_agent) {
                 return Some(format!(
-                    "agent {} has {theirs} on its disk, and the log says {ours}",
+                    "agent {} has {on_agent} on its disk, and the log says {in_log}",
                     agent.number
                 ));
             }
-            let volumes: BTreeSet<String> = row
+            let volumes: BTreeSet<String> = record
                 .total()
                 .iter()
                 .filter_map(|it| Some(it.disk.as_ref()?.persistence.as_ref()?.id.clone()))
                 .collect();
-            let folders: BTreeSet<String> = self
+            let directories: BTreeSet<String> = self
                 .core
                 .checkers
                 .volumes
-                .on(agent.number)
+                .volumes_on(agent.number)
                 .into_iter()
                 .collect();
             // Data of an agent that is no more is not destroyed either.
-            let renamed = self.core.checkers.tasks.was_renamed(agent.number);
-            if !(volumes == folders || renamed && volumes.is_subset(&folders)) {
+            let renamed = self.core.checkers.tasks.has_agent_id_changed(agent.number);
+            if !(volumes == directories || renamed && volumes.is_subset(&directories)) {
                 return Some(format!(
-                    "agent {} has the volumes {folders:?}, and the log says {volumes:?}",
+                    "agent {} has the volumes {directories:?}, and the log says {volumes:?}",
                     agent.number
                 ));
             }
@@ -282,68 +291,68 @@ impl World {
     }
 
     /// Every operation has an id, so that its framework hears of its end and says so.
-    fn unsettled_operations(&self, state: &ClusterState) -> Option<String> {
-        let here = |agent: &str| self.agents.iter().any(|it| it.id() == agent);
-        let mut left = state.operations().filter(|it| here(&it.agent_id));
-        let left = left.next()?;
+    fn unconverged_operations(&self, state: &ClusterState) -> Option<String> {
+        let is_present = |agent: &str| self.agents.iter().any(|it| it.id() == agent);
+        let mut remaining = state.operations().filter(|it| is_present(&it.agent_id));
+        let remaining = remaining.next()?;
         Some(format!(
             "operation {} of framework {} is kept in state {}",
-            left.operation_id, left.framework_id, left.state
+            remaining.operation_id, remaining.framework_id, remaining.state
         ))
     }
 
-    fn unsettled_keepers(&self, state: &ClusterState) -> Option<String> {
+    fn unconverged_state_clients(&self, state: &ClusterState) -> Option<String> {
         if let Some(lease) = state.leases().next() {
             return Some(format!(
                 "lease {} is there and nobody renews it",
                 lease.lease_id
             ));
         }
-        for (number, keeper) in self.keepers.iter().enumerate() {
-            if keeper.is_calling() || !keeper.is_watching() {
+        for (number, client) in self.state_clients.iter().enumerate() {
+            if client.has_pending_request() || !client.is_watching() {
                 return Some(format!("keeper {number} waits for an answer"));
             }
-            let variables = state.variables(ACCOUNT, "", None);
-            let there = variables.map(|it| (it.name.clone(), it.version));
-            let there: BTreeMap<String, u64> = there.collect();
-            if there != keeper.mirror {
+            let variables = state.variables(PRINCIPAL, "", None);
+            let stored = variables.map(|it| (it.name.clone(), it.version));
+            let stored: BTreeMap<String, u64> = stored.collect();
+            if stored != client.mirror {
                 return Some(format!(
-                    "keeper {number} has watched {:?}, and there is {there:?}",
-                    keeper.mirror
+                    "keeper {number} has watched {:?}, and there is {stored:?}",
+                    client.mirror
                 ));
             }
         }
         None
     }
 
-    fn unsettled_reigns(&self, state: &ClusterState) -> Option<String> {
+    fn unconverged_schedulers(&self, state: &ClusterState) -> Option<String> {
         let mut frameworks = self.frameworks.iter().filter(|it| !it.retired);
-        frameworks.find_map(|it| it.unsettled_reign(&self.core, state))
+        frameworks.find_map(|it| it.unconverged_scheduler(&self.core, state))
     }
 
     /// Somebody new who takes whatever there is must be offered everything that is free.
-    fn probe(&mut self) {
+    fn probe_offers(&mut self) {
         let number = self.frameworks.len();
-        let style = Style {
+        let spec = FrameworkSpec {
             role: "probe".to_owned(),
-            ..Style::of(Kind::Silent)
+            ..FrameworkSpec::with_kind(WorkloadKind::Silent)
         };
-        let mut probe = Framework::new(&self.core, number, style);
+        let mut probe = SimFramework::new(&self.core, number, spec);
         probe.start_after(&mut self.core, 0);
         self.frameworks.push(probe);
-        let begun = self.core.now;
-        let allocation = self.plan.shape.timing.allocation;
-        let end = begun + 2 * ELECTION + 2 * allocation + 5 * SECOND;
+        let started_at = self.core.now;
+        let allocation = self.plan.cluster.timing.allocation_interval;
+        let end = started_at + 2 * MAX_ELECTION_TIMEOUT + 2 * allocation + 5 * SECOND;
         loop {
             let next = self.core.now + SECOND / 4;
-            if !self.until(next) {
+            if !self.run_until(next) {
                 return;
             }
-            let idle = self.idle();
+            let idle = self.unoffered_resources();
             match idle {
                 None => return,
-                Some(text) if self.core.now >= end => {
-                    self.core.violate("offers", text);
+                Some(message) if self.core.now >= end => {
+                    self.core.report_violation("offers", message);
                     return;
                 }
                 Some(_) => {}
@@ -352,39 +361,39 @@ impl World {
     }
 
     /// What nobody uses and nobody is offered.
-    fn idle(&self) -> Option<String> {
-        let Some((leader, state)) = self.leading_state() else {
+    fn unoffered_resources(&self) -> Option<String> {
+        let Some((leader, state)) = self.leader_state() else {
             return Some("nobody leads".to_owned());
         };
-        for (id, row) in state.agents() {
-            let attached = row.state() == tepui_model::log::AgentState::Admitted
-                && row.disconnected_at_ns.is_none();
-            if !attached || row.deactivated || row.drain.is_some() {
+        for (id, record) in state.agents() {
+            let attached = record.state() == tepui_model::log::AgentState::Admitted
+                && record.disconnected_at_ns.is_none();
+            if !attached || record.deactivated || record.drain.is_some() {
                 continue;
             }
             let offers = &self.core.checkers.offers;
             // What Mesos takes for too little to be offered is left out.
-            let least = [("cpus", 10), ("mem", 32_000)];
+            let min = [("cpus", 10), ("mem", 32_000)];
             // Disks and ports come with cpus and memory.
-            let least = match offers.is_offered_to(leader, id, "probe") {
+            let min = match offers.is_offered_to(leader, id, "probe") {
                 true => &[("cpus", 10), ("mem", 32_000), ("disk", 1_000), ("ports", 1)][..],
-                false => &least[..],
+                false => &min[..],
             };
-            let idle = |(name, least): &(&str, i64)| {
-                let idle = offers.idle(leader, state, id, name);
-                (idle >= *least).then(|| {
+            let idle = |(name, min): &(&str, i64)| {
+                let idle = offers.idle_amount(leader, state, id, name);
+                (idle >= *min).then(|| {
                     format!("{idle} (thousandths) of {name} of agent {id} are offered to nobody")
                 })
             };
-            if let Some(text) = least.iter().find_map(idle) {
-                return Some(text);
+            if let Some(message) = min.iter().find_map(idle) {
+                return Some(message);
             }
         }
         let probe = self.frameworks.len() - 1;
         match self
             .core
             .net
-            .is_cut(Host::Framework(probe), Host::Master(leader))
+            .is_partitioned(SimHost::Framework(probe), SimHost::Master(leader))
         {
             true => Some("the probe is cut off".to_owned()),
             false => None,

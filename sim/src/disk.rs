@@ -7,25 +7,27 @@
 use crate::clock::SECOND;
 use bytes::Bytes;
 use std::{cell::RefCell, collections::BTreeMap, rc::Rc};
-use tepui_replication_node::{Batch, Disk, DiskError, Flush, Origin, Stored};
+use tepui_replication_node::{
+    FlushRequest, LogBatch, LogReadError, LogReader, SnapshotOrigin, StoredLog,
+};
 
 /// So many times as slow as others, a disk hangs.
-pub const HANGS: u64 = 1 << 20;
+pub const HUNG_DISK_FACTOR: u64 = 1 << 20;
 
 /// The longest write: a disk that hangs comes back.
-pub const LONGEST: u64 = 6 * SECOND;
+pub const MAX_WRITE_LATENCY: u64 = 6 * SECOND;
 
 /// Entries and the record beside them.
 #[derive(Clone, Debug, Default)]
-pub struct Image {
+pub struct LogImage {
     /// Encoded entries by index.
     pub entries: BTreeMap<u64, Bytes>,
     /// The newest record.
     pub state: Option<Bytes>,
 }
 
-impl Image {
-    fn write(&mut self, batch: &Batch) {
+impl LogImage {
+    fn write(&mut self, batch: &LogBatch) {
         if let Some(to) = batch.delete_to {
             self.entries = self.entries.split_off(&(to + 1));
         }
@@ -45,16 +47,16 @@ impl Image {
 #[derive(Clone, Debug, Default)]
 pub struct LogStore {
     // As the process sees it.
-    current: Image,
+    current: LogImage,
     // As a crash leaves it at least.
-    durable: Image,
+    durable: LogImage,
     // Written since the last sync, oldest first.
-    unsynced: Vec<Vec<Batch>>,
+    unsynced: Vec<Vec<LogBatch>>,
 }
 
 impl LogStore {
     /// A group has been written; with a sync it and all before it are durable.
-    pub fn write(&mut self, group: Vec<Batch>, sync: bool) {
+    pub fn write(&mut self, group: Vec<LogBatch>, sync: bool) {
         for batch in &group {
             self.current.write(batch);
         }
@@ -79,7 +81,7 @@ impl LogStore {
     }
 
     /// Groups that a crash may take.
-    pub fn unsynced(&self) -> usize {
+    pub fn unsynced_count(&self) -> usize {
         self.unsynced.len()
     }
 
@@ -100,69 +102,69 @@ pub struct SharedLog(pub Rc<RefCell<LogStore>>);
 
 impl SharedLog {
     /// What a starting node is told.
-    pub fn stored(&self, origin: Option<Origin>) -> Stored {
+    pub fn stored_log(&self, snapshot_origin: Option<SnapshotOrigin>) -> StoredLog {
         let store = self.0.borrow();
-        Stored {
+        StoredLog {
             state: store.current.state.clone(),
             last_index: store
                 .current
                 .entries
                 .last_key_value()
                 .map_or(0, |(index, _)| *index),
-            origin,
+            snapshot_origin,
         }
     }
 }
 
-impl Disk for SharedLog {
-    fn entries(&self, low: u64, high: u64, max_bytes: u64) -> Result<Vec<Bytes>, DiskError> {
+impl LogReader for SharedLog {
+    fn entries(&self, low: u64, high: u64, max_bytes: u64) -> Result<Vec<Bytes>, LogReadError> {
         let store = self.0.borrow();
         let mut bytes = 0;
-        let mut found = Vec::new();
+        let mut entries = Vec::new();
         for (expected, (index, entry)) in (low..).zip(store.current.entries.range(low..high)) {
             if *index != expected {
-                return Err(DiskError(format!("entry {expected} is missing")));
+                return Err(LogReadError(format!("entry {expected} is missing")));
             }
             bytes += entry.len() as u64;
-            if bytes > max_bytes && !found.is_empty() {
+            if bytes > max_bytes && !entries.is_empty() {
                 break;
             }
-            found.push(entry.clone());
+            entries.push(entry.clone());
         }
-        Ok(found)
+        Ok(entries)
     }
 }
 
 /// The rows' store: every write is one, synced.
 #[derive(Clone, Debug, Default)]
-pub struct RowStore {
+pub struct RecordStore {
     /// Rows by key.
-    pub rows: BTreeMap<Bytes, Bytes>,
+    pub records: BTreeMap<Bytes, Bytes>,
     /// As of which entry they are; 0 at the beginning.
     pub applied: u64,
     /// That entry, its term, and the members as of it.
-    pub stamp: Option<Origin>,
+    pub applied_origin: Option<SnapshotOrigin>,
     /// They came from another master, and nothing was applied since ([`Flush::fetched`]).
-    pub copied: bool,
+    pub from_snapshot: bool,
 }
 
-impl RowStore {
+impl RecordStore {
     /// Writes changed rows with what they stand for.
-    pub fn write(&mut self, changes: Vec<(Bytes, Option<Bytes>)>, flush: Flush) {
-        for (key, row) in changes {
-            match row {
-                Some(row) => self.rows.insert(key, row),
-                None => self.rows.remove(&key),
+    pub fn write(&mut self, changes: Vec<(Bytes, Option<Bytes>)>, flush: FlushRequest) {
+        for (key, record) in changes {
+            match record {
+                Some(record) => self.records.insert(key, record),
+                None => self.records.remove(&key),
             };
         }
         self.applied = flush.origin.index;
-        self.stamp = Some(flush.origin);
-        self.copied = flush.fetched;
+        self.applied_origin = Some(flush.origin);
+        self.from_snapshot = flush.from_snapshot;
     }
 
     /// What a starting node is told of rows that came from another master.
-    pub fn origin(&self) -> Option<Origin> {
-        self.stamp.clone().filter(|_| self.copied)
+    pub fn origin(&self) -> Option<SnapshotOrigin> {
+        self.applied_origin.clone().filter(|_| self.from_snapshot)
     }
 }
 
@@ -170,23 +172,23 @@ impl RowStore {
 mod tests {
     use super::*;
 
-    fn batch(index: u64) -> Batch {
-        Batch {
+    fn batch(index: u64) -> LogBatch {
+        LogBatch {
             entries: vec![(index, Bytes::from_static(b"x"))],
             state: Some(Bytes::from(vec![index as u8])),
-            ..Batch::default()
+            ..LogBatch::default()
         }
     }
 
     #[test]
-    fn a_crash_takes_what_was_not_synced() {
+    fn crash_loses_unsynced_writes() {
         let mut store = LogStore::default();
         store.write(vec![batch(1)], true);
         store.write(vec![batch(2)], false);
         store.write(vec![batch(3), batch(4)], false);
-        let mut half = store.clone();
-        half.crash(1);
-        assert_eq!(half.current.entries.len(), 2);
+        let mut partial = store.clone();
+        partial.crash(1);
+        assert_eq!(partial.current.entries.len(), 2);
         store.crash(0);
         assert_eq!(store.current.entries.len(), 1);
         assert_eq!(store.current.state, Some(Bytes::from(vec![1])));

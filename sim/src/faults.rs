@@ -2,10 +2,10 @@
 
 use crate::{
     clock::{MILLI, SECOND},
-    core::Event,
+    core::SimEvent,
     invalid_requests,
-    network::{Host, Quality},
-    plan::{Act, Fault, Part},
+    network::{NetworkQuality, SimHost},
+    plan::{Fault, OperatorAction, PlanStep},
     trace::note,
     world::World,
 };
@@ -16,166 +16,186 @@ use tepui_model::{
     resources::{Reservation, Resource},
     wire,
 };
-use tepui_replication_node::{MemberChange, Members, NodeId};
+use tepui_replication_node::{MemberChange, NodeId, RaftMembership};
 
 /// A node whose disk is gone, and the one that takes its place.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Replacing {
+pub(crate) struct MemberReplacement {
     // None when a member joins beside those that are there.
     old: Option<NodeId>,
     new: NodeId,
 }
 
 impl World {
-    fn clock_of(&mut self, host: Host) -> Option<&mut crate::clock::Clock> {
+    fn clock_of(&mut self, host: SimHost) -> Option<&mut crate::clock::SimClock> {
         match host {
-            Host::Master(number) => Some(&mut self.masters.get_mut(number)?.body.clock),
-            Host::Agent(number) => Some(&mut self.agents.get_mut(number)?.clock),
-            Host::Framework(number) => self.frameworks.get_mut(number)?.clock(),
-            Host::Operator | Host::Keeper(_) => None,
+            SimHost::Master(number) => Some(&mut self.masters.get_mut(number)?.host.clock),
+            SimHost::Agent(number) => Some(&mut self.agents.get_mut(number)?.clock),
+            SimHost::Framework(number) => self.frameworks.get_mut(number)?.clock(),
+            SimHost::Operator | SimHost::StateClient(_) => None,
         }
     }
 
-    pub(crate) fn fault(&mut self, number: usize, fault: Fault) {
+    pub(crate) fn inject_fault(&mut self, number: usize, fault: Fault) {
         note!(self.core, "PLAN", "{number}: {fault:?}");
         let now = self.core.now;
         match fault {
             Fault::CrashMaster {
                 master,
-                lead,
-                power,
-                lasts,
+                target_leader,
+                power_loss,
+                duration,
             } => {
-                let leader = self.leader().filter(|_| lead);
+                let leader = self.leader().filter(|_| target_leader);
                 let master = leader.unwrap_or(master);
-                self.masters[master].crash(&mut self.core, power);
-                self.masters[master].start_after(&mut self.core, lasts);
+                self.masters[master].crash(&mut self.core, power_loss);
+                self.masters[master].start_after(&mut self.core, duration);
             }
-            Fault::Pause { host, lead, lasts } => {
-                let leader = self.leader().filter(|_| lead);
-                let host = leader.map_or(host, Host::Master);
+            Fault::Pause {
+                host,
+                target_leader,
+                duration,
+            } => {
+                let leader = self.leader().filter(|_| target_leader);
+                let host = leader.map_or(host, SimHost::Master);
                 if !self.core.is_paused(host) {
                     self.core.pause(host);
-                    self.core.after(lasts, Event::Resume(host, 0));
+                    self.core
+                        .schedule_after(duration, SimEvent::Resume(host, 0));
                 }
             }
             Fault::Freeze {
                 hosts,
-                asleep,
-                lasts,
+                suspended,
+                duration,
             } => {
                 for host in hosts {
                     if !self.core.is_paused(host) {
                         self.core.pause(host);
-                        self.core.after(lasts, Event::Resume(host, 0));
-                        if let Some(clock) = self.clock_of(host).filter(|_| asleep) {
-                            clock.sleep(now, true);
+                        self.core
+                            .schedule_after(duration, SimEvent::Resume(host, 0));
+                        if let Some(clock) = self.clock_of(host).filter(|_| suspended) {
+                            clock.set_suspended(now, true);
                         }
                     }
                 }
             }
             Fault::LateTimers {
                 master,
-                lead,
+                target_leader,
                 by,
-                lasts,
+                duration,
             } => {
-                let leader = self.leader().filter(|_| lead);
-                self.masters[leader.unwrap_or(master)].body.late = by;
-                self.core.after(lasts, Event::Pass(number));
+                let leader = self.leader().filter(|_| target_leader);
+                self.masters[leader.unwrap_or(master)].host.max_timer_delay = by;
+                self.core
+                    .schedule_after(duration, SimEvent::FaultExpired(number));
             }
-            Fault::CrashAgent { agent, lasts } => {
+            Fault::CrashAgent { agent, duration } => {
                 self.agents[agent].crash(&mut self.core);
-                self.agents[agent].start_after(&mut self.core, lasts);
+                self.agents[agent].start_after(&mut self.core, duration);
             }
-            Fault::RebootAgent { agent, lasts } => {
+            Fault::RebootAgent { agent, duration } => {
                 self.agents[agent].reboot(&mut self.core);
-                self.agents[agent].start_after(&mut self.core, lasts);
+                self.agents[agent].start_after(&mut self.core, duration);
             }
-            Fault::PruneAgent { agent, lasts } => {
+            Fault::PruneAgent { agent, duration } => {
                 self.agents[agent].prune(&mut self.core);
-                self.agents[agent].start_after(&mut self.core, lasts);
+                self.agents[agent].start_after(&mut self.core, duration);
             }
-            Fault::WipeAgent { agent, lasts } => {
+            Fault::WipeAgent { agent, duration } => {
                 self.agents[agent].wipe(&mut self.core);
-                self.core.checkers.fences.wiped(agent);
-                self.agents[agent].start_after(&mut self.core, lasts);
+                self.core.checkers.fences.on_agent_wiped(agent);
+                self.agents[agent].start_after(&mut self.core, duration);
             }
-            Fault::CrashFramework { framework, lasts } => {
+            Fault::CrashFramework {
+                framework,
+                duration,
+            } => {
                 self.frameworks[framework].crash(&mut self.core);
-                self.frameworks[framework].start_after(&mut self.core, lasts);
+                self.frameworks[framework].start_after(&mut self.core, duration);
             }
-            Fault::TakeOver { framework } => self.frameworks[framework].take_over(&mut self.core),
-            Fault::SlowReader { framework, lasts } => {
-                self.frameworks[framework].slow = true;
-                self.core.after(lasts, Event::Pass(number));
+            Fault::SchedulerFailover { framework } => {
+                self.frameworks[framework].take_over(&mut self.core)
             }
-            Fault::Cut {
+            Fault::SlowReader {
+                framework,
+                duration,
+            } => {
+                self.frameworks[framework].is_slow_reader = true;
+                self.core
+                    .schedule_after(duration, SimEvent::FaultExpired(number));
+            }
+            Fault::Partition {
                 from,
                 to,
-                both_ways,
-                lasts,
-            } => self.cut(from, to, both_ways, lasts),
-            Fault::CutLeader {
+                symmetric,
+                duration,
+            } => self.partition(from, to, symmetric, duration),
+            Fault::PartitionLeader {
                 clients,
                 one_way,
-                lasts,
+                duration,
             } => {
                 let Some(leader) = self.leader() else { return };
-                let leader = Host::Master(leader);
+                let leader = SimHost::Master(leader);
                 let others = self.hosts(clients).into_iter().filter(|it| *it != leader);
-                self.cut([leader].into(), others.collect(), !one_way, lasts);
+                self.partition([leader].into(), others.collect(), !one_way, duration);
             }
-            Fault::Break { host } => {
-                for (conn, _) in self.core.net.of(host) {
-                    self.core.break_off(conn);
+            Fault::ResetConnections { host } => {
+                for (conn, _) in self.core.net.connections_of(host) {
+                    self.core.reset_connection(conn);
                 }
             }
             Fault::SlowDisk {
                 master,
-                lead,
+                target_leader,
                 factor,
-                lasts,
+                duration,
             } => {
-                let leader = self.leader().filter(|_| lead);
-                self.masters[leader.unwrap_or(master)].body.slow = factor;
-                self.core.after(lasts, Event::Pass(number));
+                let leader = self.leader().filter(|_| target_leader);
+                self.masters[leader.unwrap_or(master)].host.disk_slowdown = factor;
+                self.core
+                    .schedule_after(duration, SimEvent::FaultExpired(number));
             }
-            Fault::FailSync { master, lasts } => {
-                self.masters[master].body.fail_sync = Some(lasts);
+            Fault::FailSync { master, duration } => {
+                self.masters[master].host.fail_sync = Some(duration);
             }
-            Fault::FullDisk { host, lasts } => {
+            Fault::FullDisk { host, duration } => {
                 match host {
-                    Host::Master(number) => self.masters[number].body.full = true,
-                    Host::Agent(number) => self.agents[number].full = true,
-                    Host::Framework(_) | Host::Operator | Host::Keeper(_) => {}
+                    SimHost::Master(number) => self.masters[number].host.is_disk_full = true,
+                    SimHost::Agent(number) => self.agents[number].disk_full = true,
+                    SimHost::Framework(_) | SimHost::Operator | SimHost::StateClient(_) => {}
                 }
-                self.core.after(lasts, Event::Pass(number));
+                self.core
+                    .schedule_after(duration, SimEvent::FaultExpired(number));
             }
-            Fault::LoseDisk { master, lasts } => self.lose_disk(master, lasts),
-            Fault::Leap { host, by } => {
+            Fault::LoseDisk { master, duration } => self.lose_disk(master, duration),
+            Fault::ClockJump { host, by } => {
                 if let Some(clock) = self.clock_of(host) {
-                    clock.leap(now, by);
+                    clock.jump_forward(now, by);
                 }
             }
-            Fault::Drift { host, drift } => {
+            Fault::ClockDrift { host, drift } => {
                 if let Some(clock) = self.clock_of(host) {
                     clock.set_drift(now, drift);
                 }
             }
-            Fault::WallClock { host, error } => {
+            Fault::SetWallClock { host, error } => {
                 if let Some(clock) = self.clock_of(host) {
-                    clock.set_wall_error(error as f64);
+                    clock.set_wall_offset(error as f64);
                 }
             }
-            Fault::Nonsense { agent } => self.agents[agent].talk_nonsense(&mut self.core),
-            Fault::Upgrade { master, lasts } => {
-                self.masters[master].body.supported = tepui_state::SYNTHETIC_VERSION;
-                self.masters[master].crash(&mut self.core, false);
-                self.masters[master].start_after(&mut self.core, lasts);
+            Fault::InvalidAgentMessage { agent } => {
+                self.agents[agent].send_invalid_messages(&mut self.core)
             }
-            Fault::Transfer { to } => {
-                let node = self.masters[to].body.id;
+            Fault::Upgrade { master, duration } => {
+                self.masters[master].host.supported_version = tepui_state::SYNTHETIC_VERSION;
+                self.masters[master].crash(&mut self.core, false);
+                self.masters[master].start_after(&mut self.core, duration);
+            }
+            Fault::TransferLeadership { to } => {
+                let node = self.masters[to].host.id;
                 if let Some(leader) = self.leader() {
                     self.masters[leader].step_down(&mut self.core, Some(node));
                 }
@@ -184,11 +204,11 @@ impl World {
                 let leader = self.leader();
                 let process = leader.and_then(|it| self.masters[it].process.as_mut());
                 if let Some(process) = process {
-                    process.thread.panics = true;
+                    process.thread.panics_on_next_step = true;
                 }
             }
             Fault::Backup => self.back_up(),
-            Fault::Restore { lasts } => self.restore(lasts),
+            Fault::Restore { duration } => self.restore(duration),
             Fault::StepDown => {
                 if let Some(leader) = self.leader() {
                     self.masters[leader].step_down(&mut self.core, None);
@@ -197,64 +217,80 @@ impl World {
         }
     }
 
-    fn hosts(&self, clients: bool) -> BTreeSet<Host> {
-        let masters = (0..self.masters.len()).map(Host::Master);
-        let agents = (0..self.agents.len()).map(Host::Agent);
-        let frameworks = (0..self.frameworks.len()).map(Host::Framework);
-        let keepers = (0..self.keepers.len()).map(Host::Keeper);
-        match clients {
+    fn hosts(&self, include_clients: bool) -> BTreeSet<SimHost> {
+        let masters = (0..self.masters.len()).map(SimHost::Master);
+        let agents = (0..self.agents.len()).map(SimHost::Agent);
+        let frameworks = (0..self.frameworks.len()).map(SimHost::Framework);
+        let state_clients = (0..self.state_clients.len()).map(SimHost::StateClient);
+        match include_clients {
             false => masters.collect(),
             true => masters
                 .chain(agents)
                 .chain(frameworks)
-                .chain(keepers)
-                .chain([Host::Operator])
+                .chain(state_clients)
+                .chain([SimHost::Operator])
                 .collect(),
         }
     }
 
-    fn cut(&mut self, from: BTreeSet<Host>, to: BTreeSet<Host>, both_ways: bool, lasts: u64) {
-        let number = self.core.net.cut(from, to, both_ways);
-        self.core.after(lasts, Event::Mend(number));
+    fn partition(
+        &mut self,
+        from: BTreeSet<SimHost>,
+        to: BTreeSet<SimHost>,
+        both_ways: bool,
+        duration: u64,
+    ) {
+        let number = self.core.net.partition(from, to, both_ways);
+        self.core
+            .schedule_after(duration, SimEvent::HealPartition(number));
     }
 
     /// A fault that lasts is over.
-    pub(crate) fn pass(&mut self, number: usize) {
-        match self.plan.parts.get(number).map(|it| it.1.clone()) {
-            Some(Part::Fault(Fault::SlowReader { framework, .. })) => self.read_on(framework),
+    pub(crate) fn end_fault(&mut self, number: usize) {
+        match self.plan.steps.get(number).map(|it| it.1.clone()) {
+            Some(PlanStep::Fault(Fault::SlowReader { framework, .. })) => {
+                self.resume_reading(framework)
+            }
             // Whoever led then may not lead now.
-            Some(Part::Fault(Fault::SlowDisk { .. })) => {
-                self.masters.iter_mut().for_each(|it| it.body.slow = 1);
+            Some(PlanStep::Fault(Fault::SlowDisk { .. })) => {
+                self.masters
+                    .iter_mut()
+                    .for_each(|it| it.host.disk_slowdown = 1);
             }
-            Some(Part::Fault(Fault::LateTimers { .. })) => {
-                self.masters.iter_mut().for_each(|it| it.body.late = 0);
+            Some(PlanStep::Fault(Fault::LateTimers { .. })) => {
+                self.masters
+                    .iter_mut()
+                    .for_each(|it| it.host.max_timer_delay = 0);
             }
-            Some(Part::Fault(Fault::FullDisk { host, .. })) => self.empty_disk(host),
+            Some(PlanStep::Fault(Fault::FullDisk { host, .. })) => self.free_disk_space(host),
             _ => {}
         }
     }
 
     /// A process goes on, and with it the clock of its machine.
-    pub(crate) fn resume(&mut self, host: Host) {
+    pub(crate) fn resume(&mut self, host: SimHost) {
         let now = self.core.now;
         if let Some(clock) = self.clock_of(host) {
-            clock.sleep(now, false);
+            clock.set_suspended(now, false);
         }
         self.core.resume(host);
     }
 
-    fn read_on(&mut self, framework: usize) {
-        let it = &mut self.frameworks[framework];
-        if it.slow {
-            it.handle(&mut self.core, crate::framework::Event::ReadOn);
+    fn resume_reading(&mut self, framework: usize) {
+        let scheduler = &mut self.frameworks[framework];
+        if scheduler.is_slow_reader {
+            scheduler.handle(
+                &mut self.core,
+                crate::framework::FrameworkEvent::ResumeReading,
+            );
         }
     }
 
-    fn empty_disk(&mut self, host: Host) {
+    fn free_disk_space(&mut self, host: SimHost) {
         match host {
-            Host::Master(number) => self.masters[number].body.full = false,
-            Host::Agent(number) => self.agents[number].full = false,
-            Host::Framework(_) | Host::Operator | Host::Keeper(_) => {}
+            SimHost::Master(number) => self.masters[number].host.is_disk_full = false,
+            SimHost::Agent(number) => self.agents[number].disk_full = false,
+            SimHost::Framework(_) | SimHost::Operator | SimHost::StateClient(_) => {}
         }
     }
 
@@ -262,17 +298,17 @@ impl World {
     pub(crate) fn heal(&mut self) {
         note!(self.core, "PLAN", "everything is mended");
         self.core.healed = true;
-        self.core.mend_all();
-        for host in self.core.paused() {
+        self.core.heal_all_partitions();
+        for host in self.core.paused_hosts() {
             self.resume(host);
         }
-        self.core.net.quality = Quality::CALM;
+        self.core.net.quality = NetworkQuality::RELIABLE;
         for number in 0..self.masters.len() {
             let master = &mut self.masters[number];
-            master.body.slow = 1;
-            master.body.late = 0;
-            master.body.full = false;
-            master.body.fail_sync = None;
+            master.host.disk_slowdown = 1;
+            master.host.max_timer_delay = 0;
+            master.host.is_disk_full = false;
+            master.host.fail_sync = None;
             if !master.is_up() {
                 let delay = self.core.random.below(50 * MILLI);
                 master.start_after(&mut self.core, delay);
@@ -280,14 +316,14 @@ impl World {
         }
         for number in 0..self.agents.len() {
             let agent = &mut self.agents[number];
-            agent.full = false;
+            agent.disk_full = false;
             if !agent.is_up() {
                 let delay = self.core.random.below(50 * MILLI);
                 agent.start_after(&mut self.core, delay);
             }
         }
         for number in 0..self.frameworks.len() {
-            self.read_on(number);
+            self.resume_reading(number);
             if !self.frameworks[number].is_up() {
                 self.frameworks[number].start_after(&mut self.core, 10 * MILLI);
             }
@@ -296,10 +332,10 @@ impl World {
 
     // ------------------------------------------------------------ members
 
-    fn lose_disk(&mut self, master: usize, lasts: u64) {
+    fn lose_disk(&mut self, master: usize, duration: u64) {
         // One after the other: with more disks gone than a quorum can bear, data is gone.
         let down = self.masters.iter().filter(|it| !it.is_up()).count();
-        if !self.replacing.is_empty() || down > 0 || self.masters.len() < 3 {
+        if !self.replacements.is_empty() || down > 0 || self.masters.len() < 3 {
             return;
         }
         let Some(leader) = self.leader() else { return };
@@ -308,7 +344,7 @@ impl World {
             .as_ref()
             .map(|it| it.raft.node().members().clone());
         let Some(members) = members else { return };
-        let old = self.masters[master].body.id;
+        let old = self.masters[master].host.id;
         // A replacement is complete when every master has left the joint configuration. Until then
         // the replaced disk counts toward a quorum, and a second loss is more than Raft tolerates.
         let mut processes = self.masters.iter().filter_map(|it| it.process.as_ref());
@@ -320,9 +356,9 @@ impl World {
         let new = self.next_node;
         self.masters[master].crash(&mut self.core, false);
         self.masters[master].lose_disk(&mut self.core, new, members);
-        self.masters[master].start_after(&mut self.core, lasts);
+        self.masters[master].start_after(&mut self.core, duration);
         let old = Some(old);
-        self.replacing.push(Replacing { old, new });
+        self.replacements.push(MemberReplacement { old, new });
     }
 
     // ------------------------------------------------------------ backups
@@ -333,42 +369,42 @@ impl World {
             .and_then(|it| self.masters[it].process.as_ref());
         if let Some(process) = leader {
             self.backup = Some(process.back_up());
-            note!(self.core, Host::Operator, "makes a backup");
+            note!(self.core, SimHost::Operator, "makes a backup");
         }
     }
 
     /// What was decided since the backup is forgotten, and the checkers know it.
-    fn restore(&mut self, lasts: u64) {
+    fn restore(&mut self, duration: u64) {
         let Some(backup) = self.backup.clone() else {
             return;
         };
-        note!(self.core, Host::Operator, "restores the backup");
-        let incarnation = self.masters[0].body.incarnation + 1;
+        note!(self.core, SimHost::Operator, "restores the backup");
+        let incarnation = self.masters[0].host.incarnation + 1;
         for master in &mut self.masters {
             master.crash(&mut self.core, false);
         }
-        self.core.checkers.restored();
-        self.replacing.clear();
+        self.core.checkers.on_backup_restored();
+        self.replacements.clear();
         for number in 0..self.masters.len() {
             self.next_node += 1;
             let new = self.next_node;
-            let first = self.masters[0].body.id;
+            let first = self.masters[0].host.id;
             let master = &mut self.masters[number];
             match number {
                 0 => master.restore(&mut self.core, new, &backup, incarnation),
                 _ => {
-                    master.lose_disk(&mut self.core, new, Members::voters([first]));
-                    master.body.incarnation = incarnation;
-                    self.replacing.push(Replacing { old: None, new });
+                    master.lose_disk(&mut self.core, new, RaftMembership::from_voters([first]));
+                    master.host.incarnation = incarnation;
+                    self.replacements.push(MemberReplacement { old: None, new });
                 }
             }
-            master.start_after(&mut self.core, lasts);
+            master.start_after(&mut self.core, duration);
         }
     }
 
     /// The operator brings the members to what they should be, step by step.
     pub(crate) fn replace_members(&mut self) {
-        let Some(Replacing { old, new }) = self.replacing.first().copied() else {
+        let Some(MemberReplacement { old, new }) = self.replacements.first().copied() else {
             return;
         };
         let Some(leader) = self.leader() else { return };
@@ -382,23 +418,23 @@ impl World {
         }
         let is_gone = old.is_none_or(|it| !members.voters.contains(&it));
         if members.voters.contains(&new) && is_gone {
-            self.replacing.remove(0);
+            self.replacements.remove(0);
             return;
         }
         let changes = match members.learners.contains(&new) {
             false => vec![MemberChange::AddLearner(new)],
             true => {
                 // It votes once it has nearly everything.
-                let last = node.last_index();
+                let leader_index = node.last_index();
                 let learner = self
                     .core
                     .nodes
                     .get(&new)
                     .and_then(|it| self.masters.get(*it));
-                let has = learner
+                let learner_index = learner
                     .and_then(|it| it.process.as_ref())
                     .map_or(0, |it| it.raft.node().last_index());
-                if has + 50 < last {
+                if learner_index + 50 < leader_index {
                     return;
                 }
                 let mut changes = vec![MemberChange::AddVoter(new)];
@@ -406,22 +442,22 @@ impl World {
                 changes
             }
         };
-        note!(self.core, Host::Operator, "changes members: {changes:?}");
+        note!(self.core, SimHost::Operator, "changes members: {changes:?}");
         self.masters[leader].change_members(&mut self.core, &changes);
     }
 
     // ------------------------------------------------------------ the operator
 
-    pub(crate) fn act(&mut self, act: Act) {
-        let request = match act {
-            Act::RaiseVersion => {
+    pub(crate) fn run_operator_action(&mut self, action: OperatorAction) {
+        let request = match action {
+            OperatorAction::RaiseVersion => {
                 // As the shell does: only what every master knows.
-                let versions = self.masters.iter().map(|it| it.body.supported);
+                let versions = self.masters.iter().map(|it| it.host.supported_version);
                 OperatorRequest::RaiseClusterVersion {
                     version: versions.min().unwrap_or(1),
                 }
             }
-            Act::Quota {
+            OperatorAction::Quota {
                 role,
                 limit,
                 guarantee,
@@ -430,25 +466,27 @@ impl World {
                 force,
                 configs: vec![invalid_requests::quota(&role, limit, guarantee)],
             },
-            Act::Explain { framework, role } => {
+            OperatorAction::Explain { framework, role } => {
                 let framework = framework.and_then(|it| self.frameworks[it].store.id.clone());
                 OperatorRequest::Explain {
                     framework_id: framework.map(|it| it.as_str().into()),
                     role: role.map(|it| Role::from(it.as_str())),
                 }
             }
-            Act::Mistake(number) => {
-                let request = invalid_requests::ORDERS[number % invalid_requests::ORDERS.len()]();
-                let number = self.operator.order(&mut self.core, request);
-                self.core.checkers.orders.is_wrong(number);
+            OperatorAction::InvalidRequest(number) => {
+                let request = invalid_requests::INVALID_OPERATOR_REQUESTS
+                    [number % invalid_requests::INVALID_OPERATOR_REQUESTS.len()](
+                );
+                let number = self.operator.submit(&mut self.core, request);
+                self.core.checkers.operator_requests.mark_invalid(number);
                 return;
             }
-            Act::Reserve { agent, role } => {
+            OperatorAction::Reserve { agent, role } => {
                 let Some(agent_id) = self.agent_id(agent) else {
                     return;
                 };
                 let reserve = wire::offer::operation::Reserve {
-                    resources: vec![half_a_cpu(&role)],
+                    resources: vec![reserved_half_cpu(&role)],
                     ..wire::offer::operation::Reserve::default()
                 };
                 let operation = wire::offer::Operation {
@@ -456,47 +494,49 @@ impl World {
                     reserve: Some(reserve),
                     ..wire::offer::Operation::default()
                 };
-                of_agent(agent_id, operation)
+                agent_operation_request(agent_id, operation)
             }
-            Act::Unreserve { agent, role } => {
+            OperatorAction::Unreserve { agent, role } => {
                 let Some(agent_id) = self.agent_id(agent) else {
                     return;
                 };
-                let resources = vec![half_a_cpu(&role)];
+                let resources = vec![reserved_half_cpu(&role)];
                 let operation = wire::offer::Operation {
                     r#type: Some(wire::offer::operation::Type::Unreserve as i32),
                     unreserve: Some(wire::offer::operation::Unreserve { resources }),
                     ..wire::offer::Operation::default()
                 };
-                of_agent(agent_id, operation)
+                agent_operation_request(agent_id, operation)
             }
-            Act::Weight { role, micro } => OperatorRequest::UpdateWeights {
-                weights: vec![(role, micro)],
+            OperatorAction::Weight { role, millionths } => OperatorRequest::UpdateWeights {
+                weights: vec![(role, millionths)],
             },
-            Act::Schedule { agents } => {
+            OperatorAction::Schedule { agents } => {
                 let machines: BTreeSet<usize> = agents;
                 // The rule wants those that are down to stay in.
-                let machines: BTreeSet<usize> =
-                    machines.union(&self.operator.down).copied().collect();
+                let machines: BTreeSet<usize> = machines
+                    .union(&self.operator.down_agents)
+                    .copied()
+                    .collect();
                 OperatorRequest::UpdateMaintenanceSchedule {
-                    schedule: schedule(&machines),
+                    schedule: maintenance_schedule(&machines),
                 }
             }
-            Act::MachineDown { agent } => {
-                self.core.checkers.tasks.condemned(agent);
-                self.operator.down.insert(agent);
+            OperatorAction::MachineDown { agent } => {
+                self.core.checkers.tasks.on_agent_decommissioned(agent);
+                self.operator.down_agents.insert(agent);
                 OperatorRequest::StartMaintenance {
-                    machines: vec![machine(agent)],
+                    machines: vec![machine_id(agent)],
                 }
             }
-            Act::MachineUp { agent } => {
-                self.operator.down.remove(&agent);
+            OperatorAction::MachineUp { agent } => {
+                self.operator.down_agents.remove(&agent);
                 OperatorRequest::StopMaintenance {
-                    machines: vec![machine(agent)],
+                    machines: vec![machine_id(agent)],
                 }
             }
-            Act::Drain { agent, mark_gone } => {
-                let Some(agent_id) = self.condemn(agent) else {
+            OperatorAction::Drain { agent, mark_gone } => {
+                let Some(agent_id) = self.decommission(agent) else {
                     return;
                 };
                 OperatorRequest::DrainAgent {
@@ -505,56 +545,56 @@ impl World {
                     mark_gone,
                 }
             }
-            Act::Gone { agent } => {
-                let Some(agent_id) = self.condemn(agent) else {
+            OperatorAction::MarkGone { agent } => {
+                let Some(agent_id) = self.decommission(agent) else {
                     return;
                 };
                 OperatorRequest::MarkAgentGone { agent_id }
             }
-            Act::Deactivate { agent } => {
+            OperatorAction::Deactivate { agent } => {
                 let Some(agent_id) = self.agent_id(agent) else {
                     return;
                 };
                 OperatorRequest::DeactivateAgent { agent_id }
             }
-            Act::Reactivate { agent } => {
+            OperatorAction::Reactivate { agent } => {
                 let Some(agent_id) = self.agent_id(agent) else {
                     return;
                 };
                 OperatorRequest::ReactivateAgent { agent_id }
             }
-            Act::Teardown { framework } => {
+            OperatorAction::Teardown { framework } => {
                 let Some(id) = self.frameworks[framework].store.id.clone() else {
                     return;
                 };
-                self.core.checkers.frameworks.torn(&id);
-                self.core.checkers.tasks.kill_all(framework);
+                self.core.checkers.frameworks.on_teardown_requested(&id);
+                self.core.checkers.tasks.on_kill_all_requested(framework);
                 OperatorRequest::Teardown {
                     framework_id: id.as_str().into(),
                 }
             }
-            Act::Kill { framework } => {
+            OperatorAction::Kill { framework } => {
                 let it = &self.frameworks[framework];
                 let (Some(id), Some(task)) = (it.store.id.clone(), it.store.tasks.keys().next())
                 else {
                     return;
                 };
-                self.core.checkers.tasks.kill(task);
+                self.core.checkers.tasks.on_kill_requested(task);
                 OperatorRequest::KillTask {
                     framework_id: id.as_str().into(),
                     task_id: task.as_str().into(),
                 }
             }
         };
-        self.operator.order(&mut self.core, request);
+        self.operator.submit(&mut self.core, request);
     }
 
     /// At the end every machine is up and none is scheduled.
-    pub(crate) fn lift_maintenance(&mut self) {
-        if self.core.checkers.orders.open() > 0 {
+    pub(crate) fn clear_maintenance(&mut self) {
+        if self.core.checkers.operator_requests.pending_count() > 0 {
             return;
         }
-        let state = self.leading_state().and_then(|(_, it)| it.maintenance());
+        let state = self.leader_state().and_then(|(_, it)| it.maintenance());
         let Some(maintenance) = state.cloned() else {
             return;
         };
@@ -579,15 +619,15 @@ impl World {
         } else {
             return;
         };
-        self.operator.order(&mut self.core, request);
+        self.operator.submit(&mut self.core, request);
     }
 
     /// At the end nothing is kept for anybody.
-    pub(crate) fn lift_guarantees(&mut self) {
-        if self.core.checkers.orders.open() > 0 {
+    pub(crate) fn clear_quota_guarantees(&mut self) {
+        if self.core.checkers.operator_requests.pending_count() > 0 {
             return;
         }
-        let Some((_, state)) = self.leading_state() else {
+        let Some((_, state)) = self.leader_state() else {
             return;
         };
         let guaranteed = state.quotas().filter(|(_, it)| !it.guarantees.is_empty());
@@ -599,7 +639,7 @@ impl World {
         if !configs.is_empty() {
             let force = true;
             let request = OperatorRequest::UpdateQuota { force, configs };
-            self.operator.order(&mut self.core, request);
+            self.operator.submit(&mut self.core, request);
         }
     }
 
@@ -608,14 +648,17 @@ impl World {
         (!id.is_empty()).then(|| id.as_str().into())
     }
 
-    fn condemn(&mut self, agent: usize) -> Option<AgentId> {
+    fn decommission(&mut self, agent: usize) -> Option<AgentId> {
         let id = self.agent_id(agent)?;
-        self.core.checkers.tasks.condemned(agent);
+        self.core.checkers.tasks.on_agent_decommissioned(agent);
         Some(id)
     }
 }
 
-fn of_agent(agent_id: AgentId, operation: wire::offer::Operation) -> OperatorRequest {
+fn agent_operation_request(
+    agent_id: AgentId,
+    operation: wire::offer::Operation,
+) -> OperatorRequest {
     let operation = Box::new(operation);
     OperatorRequest::AgentOperation {
         agent_id,
@@ -623,23 +666,23 @@ fn of_agent(agent_id: AgentId, operation: wire::offer::Operation) -> OperatorReq
     }
 }
 
-fn half_a_cpu(role: &str) -> wire::Resource {
+fn reserved_half_cpu(role: &str) -> wire::Resource {
     let reservation = Reservation::dynamic(Role::from(role), None);
     let cpus = Resource::scalar("cpus", Scalar::from_millis(500));
     cpus.with_reservation(reservation).to_wire()
 }
 
 /// The machine of an agent, by its name.
-pub(crate) fn machine(agent: usize) -> wire::MachineId {
+pub(crate) fn machine_id(agent: usize) -> wire::MachineId {
     wire::MachineId {
         hostname: Some(format!("host{agent}")),
         ip: None,
     }
 }
 
-fn schedule(agents: &BTreeSet<usize>) -> wire::maintenance::Schedule {
+fn maintenance_schedule(agents: &BTreeSet<usize>) -> wire::maintenance::Schedule {
     let window = |agent: &usize| wire::maintenance::Window {
-        machine_ids: vec![machine(*agent)],
+        machine_ids: vec![machine_id(*agent)],
         unavailability: wire::Unavailability {
             start: wire::TimeInfo {
                 nanoseconds: 1_800_000_000_000_000_000,

@@ -4,35 +4,34 @@
 //! It speaks with our session or as foreign clients do; over HTTP, one call after the other, each on
 //! a connection of its own, or over gRPC, on the stream of the subscription without an answer.
 
+mod jobs;
+mod leader;
+mod native_client;
+mod offers;
+mod services;
 mod state_client;
 mod third_party_client;
-mod jobs;
-mod offers;
-mod native_client;
-mod leader;
-mod services;
 mod updates;
 
 use crate::{
-    checkers::tasks::Answer,
-    offer_strategies,
+    checkers::tasks::LaunchResponse,
     clock::{MILLI, SECOND},
-    core::{Core, Event as WorldEvent},
-    network::{Conn, Frame, Host, addresses},
-    random::Random,
+    core::{SimContext, SimEvent as WorldEvent},
+    network::{ConnId, SimFrame, SimHost, addresses},
+    offer_strategies,
+    random::SimRng,
     trace::note,
-    workload::{Kind, Style},
+    workload::{FrameworkSpec, WorkloadKind},
 };
 use bytes::Bytes;
-use third_party_client::Foreign;
-use native_client::Ours;
+use leader::LeaderProcess;
+use native_client::NativeClient;
 use prost::Message as _;
-use leader::Reign;
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
-use tepui_driver_machine::Input;
+use tepui_driver_machine::SchedulerInput;
 use tepui_model::wire::{
     self, TaskState,
     framework_info::capability::Type as Capability,
@@ -43,90 +42,93 @@ use tepui_model::wire::{
         offer_constraints::{RoleConstraints, role_constraints::Group},
     },
 };
-use tepui_scheduler_machine::{self as machine, Acknowledge, Calls, Receipt, Settings};
+use tepui_scheduler_machine::{
+    self as machine, Acknowledge, CallMode, EventReceipt, SessionConfig,
+};
+use third_party_client::ThirdPartyClient;
 
 /// A master has this long to answer.
-const PATIENCE: u64 = 5 * SECOND;
+const REQUEST_TIMEOUT: u64 = 5 * SECOND;
 /// Until a scheduler whose session has ended is started again.
-const RESTART: u64 = 100 * MILLI;
+const RESTART_DELAY: u64 = 100 * MILLI;
 
 /// What happens inside a scheduler.
 #[derive(Debug)]
-pub enum Event {
+pub enum FrameworkEvent {
     /// It starts.
     Start,
     /// It tries to subscribe, of this try.
     Subscribe(u64),
     /// What it waits for on this connection has had its time.
-    Impatient(Conn),
+    RequestTimeout(ConnId),
     /// Its session is due, at the time for which this was set.
-    Alarm(u64),
+    SessionTimer(u64),
     /// Its own clock.
-    Beat,
+    Tick,
     /// It acknowledges what it heard a while ago.
     Acknowledge(Box<call::Acknowledge>),
     /// The same of an operation.
     AcknowledgeOperation(Box<call::AcknowledgeOperationStatus>),
     /// It answers offers that it kept.
-    Answer(Vec<wire::Offer>),
+    RespondToOffers(Vec<wire::Offer>),
     /// It answers all that it has.
-    AnswerAll,
+    RespondToHeldOffers,
     /// It reads its events again.
-    ReadOn,
+    ResumeReading,
     /// Something of a scheduler of ours.
-    Reign(leader::Event),
+    Leader(leader::LeaderEvent),
 }
 
-impl Event {
+impl FrameworkEvent {
     /// For the trace.
     pub fn kind(&self) -> u64 {
         match self {
-            Event::Start => 1,
-            Event::Subscribe(number) => 2 ^ number << 4,
-            Event::Impatient(conn) => 3 ^ conn.0 << 4,
-            Event::Beat => 4,
-            Event::Acknowledge(_) => 5,
-            Event::Answer(offers) => 6 ^ (offers.len() as u64) << 4,
-            Event::ReadOn => 7,
-            Event::AnswerAll => 8,
-            Event::AcknowledgeOperation(_) => 9,
-            Event::Alarm(_) => 10,
-            Event::Reign(_) => 11,
+            FrameworkEvent::Start => 1,
+            FrameworkEvent::Subscribe(number) => 2 ^ number << 4,
+            FrameworkEvent::RequestTimeout(conn) => 3 ^ conn.0 << 4,
+            FrameworkEvent::Tick => 4,
+            FrameworkEvent::Acknowledge(_) => 5,
+            FrameworkEvent::RespondToOffers(offers) => 6 ^ (offers.len() as u64) << 4,
+            FrameworkEvent::ResumeReading => 7,
+            FrameworkEvent::RespondToHeldOffers => 8,
+            FrameworkEvent::AcknowledgeOperation(_) => 9,
+            FrameworkEvent::SessionTimer(_) => 10,
+            FrameworkEvent::Leader(_) => 11,
         }
     }
 }
 
 /// What a framework remembers of a task, also when its scheduler dies.
 #[derive(Clone, Debug)]
-pub struct Known {
+pub struct TaskEntry {
     /// The agent's id.
-    pub agent: String,
+    pub agent_id: String,
     /// What was heard last.
     pub state: Option<TaskState>,
     /// It wants the task to end.
-    pub kill: bool,
+    pub kill_requested: bool,
     /// The master took note of that.
-    pub kill_taken: bool,
+    pub kill_acknowledged: bool,
 }
 
 /// What a framework has on a disk of its own, which never fails.
 #[derive(Clone, Debug, Default)]
-pub struct Store {
+pub struct FrameworkStore {
     /// As the master named it.
     pub id: Option<String>,
     /// Tasks that have not ended as far as is known.
-    pub tasks: BTreeMap<String, Known>,
+    pub tasks: BTreeMap<String, TaskEntry>,
     /// Tasks made so far.
-    pub made: u64,
+    pub tasks_created: u64,
     /// Its volumes, and what they are used for.
-    pub volumes: BTreeMap<String, offer_strategies::Volume>,
+    pub volumes: BTreeMap<String, offer_strategies::VolumeUsage>,
 }
 
 /// What a call is about, for when its answer comes.
 #[derive(Clone, Debug)]
-pub(crate) enum About {
+pub(crate) enum CallContext {
     /// Offers are answered.
-    Answer {
+    OfferResponse {
         /// Tasks that are launched.
         tasks: Vec<String>,
         /// Offers of its own.
@@ -135,16 +137,16 @@ pub(crate) enum About {
     /// This one is to end.
     Kill(String),
     /// This is refused for long.
-    Refuse(Box<wire::Offer>),
+    LongDecline(Box<wire::Offer>),
     /// What it wants offers for.
-    Change(Wants),
+    DemandChange(RoleDemand),
     /// Nothing that needs an answer.
-    Nothing,
+    Untracked,
 }
 
 /// For which roles a framework wants offers.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Wants {
+pub(crate) struct RoleDemand {
     roles: Vec<String>,
     /// For none of them.
     suppressed: bool,
@@ -152,52 +154,56 @@ pub(crate) struct Wants {
 
 /// What a scheduler hears.
 #[derive(Debug)]
-enum Heard {
+enum ClientEvent {
     /// An event, with the receipt that its session wants back.
-    Event(Box<machine::Event>, Option<Receipt>),
+    FrameworkEvent(Box<machine::Event>, Option<EventReceipt>),
     /// What became of a call: its status, unless the answer is lost.
-    Answered(About, Option<u16>),
+    Response(CallContext, Option<u16>),
     /// An ERROR, which is the last event of its stream.
     Error(String),
     /// The session has ended.
-    Over(String),
+    SessionEnded(String),
 }
 
 /// Which life of which framework something is for.
 #[derive(Clone, Copy, Debug)]
-struct Me {
+struct FrameworkHandle {
     number: usize,
-    life: u64,
+    epoch: u64,
 }
 
-impl Me {
-    fn host(self) -> Host {
-        Host::Framework(self.number)
+impl FrameworkHandle {
+    fn host(self) -> SimHost {
+        SimHost::Framework(self.number)
     }
 
-    fn later(self, core: &mut Core, delay: u64, event: Event) {
-        core.after(delay, WorldEvent::Framework(self.number, self.life, event));
+    fn schedule(self, core: &mut SimContext, delay: u64, event: FrameworkEvent) {
+        core.schedule_after(delay, WorldEvent::Framework(self.number, self.epoch, event));
     }
 }
 
 /// Reads an event.
-fn read(core: &mut Core, me: Me, bytes: Bytes) -> Option<scheduler::Event> {
+fn decode_event(
+    core: &mut SimContext,
+    handle: FrameworkHandle,
+    bytes: Bytes,
+) -> Option<scheduler::Event> {
     match scheduler::Event::decode(bytes) {
         Ok(event) => {
             if event.r#type() != event::Type::Error {
-                core.checkers.frameworks.heard(core.now, me.number);
+                core.checkers.frameworks.on_event(core.now, handle.number);
             }
             Some(event)
         }
         Err(error) => {
-            core.violate("wire", format!("an event: {error}"));
+            core.report_violation("wire", format!("an event: {error}"));
             None
         }
     }
 }
 
 /// Agents of one rack.
-fn in_rack(rack: usize) -> RoleConstraints {
+fn rack_constraint(rack: usize) -> RoleConstraints {
     let selector = Selector::AttributeName("rack".to_owned());
     let value = rack.to_string();
     let predicate = Predicate::TextEquals(predicate::TextEquals { value });
@@ -218,270 +224,279 @@ fn in_rack(rack: usize) -> RoleConstraints {
 
 /// How a scheduler speaks to the masters.
 #[derive(Debug)]
-enum Client {
-    Ours(Box<Ours>),
-    Foreign(Box<Foreign>),
+enum SchedulerClient {
+    Native(Box<NativeClient>),
+    ThirdParty(Box<ThirdPartyClient>),
 }
 
 #[derive(Debug)]
-struct Process {
-    client: Client,
+struct SchedulerProcess {
+    client: SchedulerClient,
     reconcile_at: u64,
     /// Offers that it will answer together, in a while.
-    kept: Vec<wire::Offer>,
+    held_offers: Vec<wire::Offer>,
     /// It said that it wants no offers.
     suppressed: bool,
     /// ... when it subscribed, and nothing else since.
-    muted: bool,
+    suppressed_since_subscribe: bool,
     /// Roles that it has or may have had since it subscribed.
     roles: BTreeSet<String>,
     /// What the master took last of that.
-    taken: Wants,
+    acknowledged_demand: RoleDemand,
     /// Calls that change it and are not answered.
-    changing: usize,
+    pending_changes: usize,
     /// Whether such a call was sent while events were unread, so that they may predate it.
     changed_while_slow: bool,
 }
 
 /// A framework.
 #[derive(Debug)]
-pub struct Framework {
+pub struct SimFramework {
     /// Its number.
     pub number: usize,
     /// Its ways.
-    pub style: Style,
+    pub style: FrameworkSpec,
     /// Of its schedulers; rises.
-    pub life: u64,
+    pub epoch: u64,
     /// What outlives a scheduler.
-    pub store: Store,
+    pub store: FrameworkStore,
     /// It does not read what comes.
-    pub slow: bool,
+    pub is_slow_reader: bool,
     /// It wants no more.
     pub retired: bool,
-    random: Random,
+    random: SimRng,
     /// It has our session, and is no foreign client.
-    ours: bool,
-    process: Option<Process>,
+    uses_native_client: bool,
+    process: Option<SchedulerProcess>,
     /// What decides in it, if it is a scheduler of ours.
-    reign: Option<Box<Reign>>,
+    leader: Option<Box<LeaderProcess>>,
 }
 
-impl Framework {
+impl SimFramework {
     /// A framework that was never there.
-    pub fn new(core: &Core, number: usize, style: Style) -> Framework {
+    pub fn new(core: &SimContext, number: usize, style: FrameworkSpec) -> SimFramework {
         // Nobody talks nonsense with it, or chooses among agents.
-        let is_free = style.kind != Kind::Hostile && style.rack.is_none();
-        let ours = style.kind.is_ours()
-            || is_free && Random::new(core.shape.seed, &format!("client {number}")).chance(600);
-        Framework {
+        let can_use_native = style.kind != WorkloadKind::Hostile && style.rack.is_none();
+        let uses_native_client = style.kind.is_built_in()
+            || can_use_native
+                && SimRng::new(core.shape.seed, &format!("client {number}")).chance(600);
+        SimFramework {
             number,
-            ours,
+            uses_native_client,
             style,
-            life: 0,
-            store: Store::default(),
-            slow: false,
+            epoch: 0,
+            store: FrameworkStore::default(),
+            is_slow_reader: false,
             retired: false,
-            random: Random::new(core.shape.seed, &format!("framework {number}")),
+            random: SimRng::new(core.shape.seed, &format!("framework {number}")),
             process: None,
-            reign: None,
+            leader: None,
         }
     }
 
-    fn me(&self) -> Me {
-        Me {
+    fn framework_handle(&self) -> FrameworkHandle {
+        FrameworkHandle {
             number: self.number,
-            life: self.life,
+            epoch: self.epoch,
         }
     }
 
-    fn host(&self) -> Host {
-        self.me().host()
+    fn host(&self) -> SimHost {
+        self.framework_handle().host()
     }
 
-    fn later(&self, core: &mut Core, delay: u64, event: Event) {
-        self.me().later(core, delay, event);
+    fn schedule(&self, core: &mut SimContext, delay: u64, event: FrameworkEvent) {
+        self.framework_handle().schedule(core, delay, event);
     }
 
     /// Whether a scheduler runs.
     pub fn is_up(&self) -> bool {
-        self.process.is_some() || self.reign.is_some()
+        self.process.is_some() || self.leader.is_some()
     }
 
     /// Whether it is subscribed.
     pub fn is_subscribed(&self) -> bool {
         self.process.as_ref().is_some_and(|it| match &it.client {
-            Client::Ours(client) => client.is_subscribed(),
-            Client::Foreign(client) => client.is_subscribed(),
+            SchedulerClient::Native(client) => client.is_subscribed(),
+            SchedulerClient::ThirdParty(client) => client.is_subscribed(),
         })
     }
 
     /// Calls that wait for an answer or for their turn.
-    pub fn open_calls(&self) -> usize {
+    pub fn pending_calls(&self) -> usize {
         self.process.as_ref().map_or(0, |it| match &it.client {
-            Client::Ours(client) => client.open_calls(),
-            Client::Foreign(client) => client.open_calls(),
+            SchedulerClient::Native(client) => client.open_calls(),
+            SchedulerClient::ThirdParty(client) => client.pending_calls(),
         })
     }
 
     /// Starts a scheduler in a while.
-    pub fn start_after(&mut self, core: &mut Core, delay: u64) {
-        self.later(core, delay, Event::Start);
+    pub fn start_after(&mut self, core: &mut SimContext, delay: u64) {
+        self.schedule(core, delay, FrameworkEvent::Start);
     }
 
     /// The scheduler dies.
-    pub fn crash(&mut self, core: &mut Core) {
-        if self.end() {
-            self.life += 1;
-            self.slow = false;
+    pub fn crash(&mut self, core: &mut SimContext) {
+        if self.stop_scheduler() {
+            self.epoch += 1;
+            self.is_slow_reader = false;
             note!(core, self.host(), "crashes");
             core.resume(self.host());
-            core.hang_up(self.host());
+            core.close_connections(self.host());
         }
     }
 
     /// Another scheduler of the same framework subscribes while the first one is there: as a
     /// process it is the first one's successor, and the first one is forgotten here.
-    pub fn take_over(&mut self, core: &mut Core) {
-        if self.end() {
-            self.life += 1;
-            self.slow = false;
+    pub fn take_over(&mut self, core: &mut SimContext) {
+        if self.stop_scheduler() {
+            self.epoch += 1;
+            self.is_slow_reader = false;
             note!(core, self.host(), "is taken over");
             self.start_after(core, MILLI);
         }
     }
 
     /// Answers whether there was anything.
-    fn end(&mut self) -> bool {
-        let (session, reign) = (self.process.take(), self.reign.take());
-        session.is_some() || reign.is_some()
+    fn stop_scheduler(&mut self) -> bool {
+        let (session, leader) = (self.process.take(), self.leader.take());
+        session.is_some() || leader.is_some()
     }
 
-    fn start(&mut self, core: &mut Core) {
+    fn start(&mut self, core: &mut SimContext) {
         if self.is_up() || self.retired {
             return;
         }
-        self.slow = false;
-        if self.style.kind.is_ours() {
-            return self.stand(core);
+        self.is_slow_reader = false;
+        if self.style.kind.is_built_in() {
+            return self.start_leader(core);
         }
         let target = self.random.index(core.shape.masters);
-        let inside = self.style.inside;
-        let wants = self.draw_wants();
-        let client = match self.ours {
+        let streamed = self.style.streams_calls;
+        let demand = self.draw_demand();
+        let client = match self.uses_native_client {
             true => {
-                let info = self.info(wants.roles.clone());
-                self.session(core, target, info, &wants).map(Client::Ours)
+                let info = self.framework_info(demand.roles.clone());
+                self.new_native_client(core, target, info, &demand)
+                    .map(SchedulerClient::Native)
             }
-            false => Some(Client::Foreign(Box::new(Foreign::new(target, inside)))),
+            false => Some(SchedulerClient::ThirdParty(Box::new(
+                ThirdPartyClient::new(target, streamed),
+            ))),
         };
         let Some(client) = client else {
-            core.violate("frameworks", "no session can be made".to_owned());
+            core.report_violation("frameworks", "no session can be made".to_owned());
             return;
         };
-        self.begin(core, client, wants);
+        self.start_process(core, client, demand);
     }
 
-    fn begin(&mut self, core: &mut Core, client: Client, wants: Wants) {
-        self.process = Some(Process {
+    fn start_process(
+        &mut self,
+        core: &mut SimContext,
+        client: SchedulerClient,
+        demand: RoleDemand,
+    ) {
+        self.process = Some(SchedulerProcess {
             client,
             reconcile_at: 0,
-            kept: Vec::new(),
-            suppressed: wants.suppressed,
-            muted: wants.suppressed,
-            roles: wants.roles.iter().cloned().collect(),
-            taken: wants,
-            changing: 0,
+            held_offers: Vec::new(),
+            suppressed: demand.suppressed,
+            suppressed_since_subscribe: demand.suppressed,
+            roles: demand.roles.iter().cloned().collect(),
+            acknowledged_demand: demand,
+            pending_changes: 0,
             changed_while_slow: false,
         });
-        match self.ours {
-            true => self.later(core, 0, Event::Alarm(u64::MAX)),
+        match self.uses_native_client {
+            true => self.schedule(core, 0, FrameworkEvent::SessionTimer(u64::MAX)),
             false => self.subscribe(core, 0),
         }
-        self.later(core, SECOND / 2, Event::Beat);
+        self.schedule(core, SECOND / 2, FrameworkEvent::Tick);
     }
 
     /// A session of ours that asks `first` first.
-    fn session(
+    fn new_native_client(
         &mut self,
-        core: &Core,
+        core: &SimContext,
         first: usize,
         framework: wire::FrameworkInfo,
-        wants: &Wants,
-    ) -> Option<Box<Ours>> {
-        let suppressed_roles = match wants.suppressed {
-            true => wants.roles.clone(),
+        demand: &RoleDemand,
+    ) -> Option<Box<NativeClient>> {
+        let suppressed_roles = match demand.suppressed {
+            true => demand.roles.clone(),
             false => Vec::new(),
         };
         // Our schedulers acknowledge what is stored, and ask for what they do not know.
-        let has_machine = self.style.kind.is_ours();
-        let settings = Settings {
+        let is_built_in = self.style.kind.is_built_in();
+        let settings = SessionConfig {
             masters: addresses(core.shape.masters, first),
             framework,
             suppressed_roles,
-            calls: match self.style.inside {
-                true => Calls::Streamed,
-                false => Calls::Answered,
+            calls: match self.style.streams_calls {
+                true => CallMode::Streamed,
+                false => CallMode::Answered,
             },
-            acknowledge: match self.style.slow_ack == 0 && !has_machine {
+            acknowledge: match self.style.max_ack_delay == 0 && !is_built_in {
                 true => Acknowledge::Automatic,
                 false => Acknowledge::Explicit,
             },
-            reconcile: !has_machine,
-            patience: Duration::from_nanos(PATIENCE),
+            reconcile: !is_built_in,
+            patience: Duration::from_nanos(REQUEST_TIMEOUT),
         };
-        Ours::new(settings, self.random.next()).map(Box::new)
+        NativeClient::new(settings, self.random.next()).map(Box::new)
     }
 
     /// Something happens inside, in the life in which it was begun.
-    pub fn handle(&mut self, core: &mut Core, event: Event) {
+    pub fn handle(&mut self, core: &mut SimContext, event: FrameworkEvent) {
         let event = match event {
-            Event::Start => return self.start(core),
-            Event::Reign(event) => {
-                self.work(core, event);
-                return self.listen(core);
+            FrameworkEvent::Start => return self.start(core),
+            FrameworkEvent::Leader(event) => {
+                self.handle_leader_event(core, event);
+                return self.poll_client(core);
             }
             event => event,
         };
-        if let Event::ReadOn = event {
+        if let FrameworkEvent::ResumeReading = event {
             // One of ours may have no session yet.
-            self.slow = false;
+            self.is_slow_reader = false;
         }
-        let me = self.me();
+        let handle = self.framework_handle();
         let Some(process) = &mut self.process else {
             return;
         };
         match event {
-            Event::Start | Event::Reign(_) => {}
-            Event::Subscribe(number) => self.subscribe(core, number),
-            Event::Impatient(conn) => {
-                if let Client::Foreign(client) = &mut process.client {
-                    client.impatient(core, me, &mut self.random, conn);
+            FrameworkEvent::Start | FrameworkEvent::Leader(_) => {}
+            FrameworkEvent::Subscribe(attempt) => self.subscribe(core, attempt),
+            FrameworkEvent::RequestTimeout(conn) => {
+                if let SchedulerClient::ThirdParty(client) = &mut process.client {
+                    client.handle_timeout(core, handle, &mut self.random, conn);
                 }
             }
-            Event::Alarm(due) => {
-                if let Client::Ours(client) = &mut process.client {
-                    client.alarm(core, me, due);
+            FrameworkEvent::SessionTimer(due) => {
+                if let SchedulerClient::Native(client) = &mut process.client {
+                    client.handle_timer(core, handle, due);
                 }
             }
-            Event::Beat => self.beat(core),
-            Event::Acknowledge(it) => self.acknowledge(core, *it),
-            Event::AcknowledgeOperation(it) => self.acknowledge_operation(core, *it),
-            Event::Answer(offers) => self.answer_offers(core, offers),
-            Event::AnswerAll => self.answer_roughly(core),
-            Event::ReadOn => {
-                if let Client::Foreign(client) = &mut process.client {
-                    for (conn, frame) in client.unread() {
-                        self.frame(core, conn, frame);
+            FrameworkEvent::Tick => self.handle_tick(core),
+            FrameworkEvent::Acknowledge(it) => self.acknowledge(core, *it),
+            FrameworkEvent::AcknowledgeOperation(it) => self.acknowledge_operation(core, *it),
+            FrameworkEvent::RespondToOffers(offers) => self.respond_to_offers(core, offers),
+            FrameworkEvent::RespondToHeldOffers => self.respond_to_held_offers(core),
+            FrameworkEvent::ResumeReading => {
+                if let SchedulerClient::ThirdParty(client) = &mut process.client {
+                    for (conn, frame) in client.take_unread() {
+                        self.handle_frame(core, conn, frame);
                     }
                 }
             }
         }
-        self.listen(core);
+        self.poll_client(core);
     }
 
     // ------------------------------------------------------------ the subscription
 
-    fn info(&self, roles: Vec<String>) -> wire::FrameworkInfo {
+    fn framework_info(&self, roles: Vec<String>) -> wire::FrameworkInfo {
         let mut capabilities = vec![
             Capability::MultiRole,
             Capability::ReservationRefinement,
@@ -502,7 +517,7 @@ impl Framework {
                 .id
                 .clone()
                 .map(|value| wire::FrameworkId { value }),
-            failover_timeout: Some(self.style.failover as f64),
+            failover_timeout: Some(self.style.failover_timeout_secs as f64),
             roles,
             principal: Some(self.principal()),
             capabilities: capabilities.into_iter().map(capability).collect(),
@@ -518,128 +533,148 @@ impl Framework {
     /// Its role; one of rough manners has a second one below it now and then.
     fn draw_roles(&mut self) -> Vec<String> {
         let first = self.style.role.clone();
-        match self.style.kind == Kind::Rough && self.random.chance(500) {
+        match self.style.kind == WorkloadKind::Rough && self.random.chance(500) {
             true => vec![format!("{first}/more"), first],
             false => vec![first],
         }
     }
 
-    fn draw_wants(&mut self) -> Wants {
-        Wants {
+    fn draw_demand(&mut self) -> RoleDemand {
+        RoleDemand {
             roles: self.draw_roles(),
-            suppressed: self.style.kind == Kind::Rough && self.random.chance(200),
+            suppressed: self.style.kind == WorkloadKind::Rough && self.random.chance(200),
         }
     }
 
     /// A foreign client may say something else each time.
-    fn subscribe(&mut self, core: &mut Core, number: u64) {
-        let wants = self.draw_wants();
-        let (me, info) = (self.me(), self.info(wants.roles.clone()));
+    fn subscribe(&mut self, core: &mut SimContext, attempt: u64) {
+        let demand = self.draw_demand();
+        let (handle, info) = (
+            self.framework_handle(),
+            self.framework_info(demand.roles.clone()),
+        );
         let Some(process) = &mut self.process else {
             return;
         };
-        let Client::Foreign(client) = &mut process.client else {
+        let SchedulerClient::ThirdParty(client) = &mut process.client else {
             return;
         };
-        if !client.is_due(number) {
+        if !client.is_attempt_due(attempt) {
             return;
         }
-        process.roles = wants.roles.iter().cloned().collect();
-        (process.muted, process.suppressed) = (wants.suppressed, wants.suppressed);
-        let suppressed_roles = match wants.suppressed {
-            true => wants.roles,
+        process.roles = demand.roles.iter().cloned().collect();
+        (process.suppressed_since_subscribe, process.suppressed) =
+            (demand.suppressed, demand.suppressed);
+        let suppressed_roles = match demand.suppressed {
+            true => demand.roles,
             false => Vec::new(),
         };
         let mut call = machine::call::subscribe(info, suppressed_roles);
         if let (Some(subscribe), Some(rack)) = (&mut call.subscribe, self.style.rack) {
             let roles = subscribe.framework_info.roles.iter();
             subscribe.offer_constraints = Some(scheduler::OfferConstraints {
-                role_constraints: roles.map(|it| (it.clone(), in_rack(rack))).collect(),
+                role_constraints: roles
+                    .map(|it| (it.clone(), rack_constraint(rack)))
+                    .collect(),
             });
         }
-        client.subscribe(core, me, &call);
+        client.subscribe(core, handle, &call);
     }
 
     // ------------------------------------------------------------ calls
 
     /// Sends a call, now or when those before it are answered.
-    pub(crate) fn call(&mut self, core: &mut Core, mut call: scheduler::Call, about: About) {
+    pub(crate) fn send_call(
+        &mut self,
+        core: &mut SimContext,
+        mut call: scheduler::Call,
+        context: CallContext,
+    ) {
         let Some(id) = self.store.id.clone() else {
             return;
         };
         call.framework_id = Some(wire::FrameworkId { value: id });
-        let me = self.me();
+        let handle = self.framework_handle();
         match self.process.as_mut().map(|it| &mut it.client) {
-            Some(Client::Ours(client)) => client.call(core, me, call, about),
-            Some(Client::Foreign(client)) => client.call(core, me, &call, about),
+            Some(SchedulerClient::Native(client)) => client.call(core, handle, call, context),
+            Some(SchedulerClient::ThirdParty(client)) => {
+                client.send_call(core, handle, &call, context)
+            }
             None => {}
         }
     }
 
-    fn answered(&mut self, core: &mut Core, about: About, status: Option<u16>) {
-        let taken = status.is_some_and(|it| it < 300);
-        match about {
-            About::Answer { tasks, offers } => {
-                if taken {
-                    core.checkers.offers.taken(offers);
+    fn handle_response(
+        &mut self,
+        core: &mut SimContext,
+        context: CallContext,
+        status: Option<u16>,
+    ) {
+        let accepted = status.is_some_and(|it| it < 300);
+        match context {
+            CallContext::OfferResponse { tasks, offers } => {
+                if accepted {
+                    core.checkers.offers.on_answer_acknowledged(offers);
                 }
-                let answer = match status {
-                    None => Answer::None,
-                    Some(_) if taken => Answer::Accepted,
-                    Some(_) => Answer::Refused,
+                let response = match status {
+                    None => LaunchResponse::None,
+                    Some(_) if accepted => LaunchResponse::Accepted,
+                    Some(_) => LaunchResponse::Rejected,
                 };
                 for task in tasks {
-                    core.checkers.tasks.answer(&task, answer);
-                    if answer == Answer::Refused {
+                    core.checkers.tasks.on_launch_response(&task, response);
+                    if response == LaunchResponse::Rejected {
                         self.store.tasks.remove(&task);
                     }
                 }
             }
-            About::Kill(task) if taken => {
+            CallContext::Kill(task) if accepted => {
                 // One that is away was not told.
-                let is_there =
-                    |it: &&mut Known| it.kill && it.state != Some(TaskState::TaskUnreachable);
-                if let Some(known) = self.store.tasks.get_mut(&task).filter(is_there) {
-                    known.kill_taken = true;
-                    core.checkers.tasks.kill_taken(&task);
+                let is_reachable = |it: &&mut TaskEntry| {
+                    it.kill_requested && it.state != Some(TaskState::TaskUnreachable)
+                };
+                if let Some(entry) = self.store.tasks.get_mut(&task).filter(is_reachable) {
+                    entry.kill_acknowledged = true;
+                    core.checkers.tasks.on_kill_acknowledged(&task);
                 }
             }
-            About::Refuse(offer) if taken => {
+            CallContext::LongDecline(offer) if accepted => {
                 core.checkers
                     .frameworks
-                    .refused(core.now, self.number, &offer);
+                    .on_declined(core.now, self.number, &offer);
             }
-            About::Change(wants) => {
+            CallContext::DemandChange(demand) => {
                 if let Some(process) = &mut self.process {
-                    process.changing = process.changing.saturating_sub(1);
-                    match taken {
-                        true if wants.roles.is_empty() => {
-                            process.taken.suppressed = wants.suppressed;
+                    process.pending_changes = process.pending_changes.saturating_sub(1);
+                    match accepted {
+                        true if demand.roles.is_empty() => {
+                            process.acknowledged_demand.suppressed = demand.suppressed;
                         }
-                        true => process.taken = wants,
+                        true => process.acknowledged_demand = demand,
                         // It tries again.
-                        false => process.suppressed = process.taken.suppressed,
+                        false => process.suppressed = process.acknowledged_demand.suppressed,
                     }
                 }
             }
-            About::Kill(_) | About::Refuse(_) | About::Nothing => {}
+            CallContext::Kill(_) | CallContext::LongDecline(_) | CallContext::Untracked => {}
         }
     }
 
     // ------------------------------------------------------------ its own clock
 
-    fn beat(&mut self, core: &mut Core) {
-        if self.reign.is_some() {
+    fn handle_tick(&mut self, core: &mut SimContext) {
+        if self.leader.is_some() {
             return;
         }
         let wait = self.random.between(SECOND / 2, SECOND);
-        self.later(core, wait, Event::Beat);
-        let silence = 5 * core.shape.timing.heartbeat;
-        let me = self.me();
-        if let Some(Client::Foreign(client)) = self.process.as_mut().map(|it| &mut it.client)
-            && !self.slow
+        self.schedule(core, wait, FrameworkEvent::Tick);
+        let heartbeat_timeout = 5 * core.shape.timing.heartbeat_interval;
+        let handle = self.framework_handle();
+        if let Some(SchedulerClient::ThirdParty(client)) =
+            self.process.as_mut().map(|it| &mut it.client)
+            && !self.is_slow_reader
         {
-            client.listen_for(core, me, &mut self.random, silence);
+            client.check_heartbeat(core, handle, &mut self.random, heartbeat_timeout);
         }
         if !self.is_subscribed() {
             return;
@@ -651,74 +686,82 @@ impl Framework {
         {
             self.reconcile(core);
         }
-        self.kill_some(core);
-        if self.style.kind == Kind::Hostile && !core.quiet {
-            let call = offer_strategies::nonsense(&mut self.random, &self.store);
-            self.call(core, call, About::Nothing);
+        self.kill_random_tasks(core);
+        if self.style.kind == WorkloadKind::Hostile && !core.workload_stopped {
+            let call = offer_strategies::invalid_call(&mut self.random, &self.store);
+            self.send_call(core, call, CallContext::Untracked);
         }
-        if self.style.kind == Kind::Rough {
-            self.change_its_mind(core);
+        if self.style.kind == WorkloadKind::Rough {
+            self.vary_demand(core);
         }
     }
 
     /// It wants no offers for a while, or some again.
-    fn change_its_mind(&mut self, core: &mut Core) {
+    fn vary_demand(&mut self, core: &mut SimContext) {
         let Some(process) = &mut self.process else {
             return;
         };
-        if !core.quiet && self.random.chance(50) {
+        if !core.workload_stopped && self.random.chance(50) {
             self.change_roles(core);
             return;
         }
-        let changes = match process.suppressed {
+        let toggles = match process.suppressed {
             true => self.random.chance(400),
-            false => !core.quiet && self.random.chance(100),
+            false => !core.workload_stopped && self.random.chance(100),
         };
-        if !changes {
+        if !toggles {
             return;
         }
         let call = match process.suppressed {
             true => machine::call::revive(Vec::new()),
             false => machine::call::suppress(Vec::new()),
         };
-        let wants = Wants {
+        let demand = RoleDemand {
             // Unchanged. An UPDATE_FRAMEWORK that is still queued may replace them before this call.
             roles: Vec::new(),
             suppressed: !process.suppressed,
         };
         note!(core, self.host(), "sends {}", call.r#type().as_str_name());
-        self.change(core, call, wants);
+        self.send_demand_change(core, call, demand);
     }
 
-    fn change(&mut self, core: &mut Core, call: scheduler::Call, wants: Wants) {
+    fn send_demand_change(
+        &mut self,
+        core: &mut SimContext,
+        call: scheduler::Call,
+        demand: RoleDemand,
+    ) {
         if let Some(process) = &mut self.process {
-            process.roles.extend(wants.roles.iter().cloned());
-            (process.muted, process.suppressed) = (false, wants.suppressed);
-            process.changing += 1;
-            process.changed_while_slow |= self.slow;
+            process.roles.extend(demand.roles.iter().cloned());
+            (process.suppressed_since_subscribe, process.suppressed) = (false, demand.suppressed);
+            process.pending_changes += 1;
+            process.changed_while_slow |= self.is_slow_reader;
         }
-        self.call(core, call, About::Change(wants));
+        self.send_call(core, call, CallContext::DemandChange(demand));
     }
 
     /// It has these roles, too, from now on.
-    fn join(&mut self, roles: &[String]) {
+    fn add_roles(&mut self, roles: &[String]) {
         if let Some(process) = &mut self.process {
             process.roles.extend(roles.iter().cloned());
-            process.taken.roles.extend(roles.iter().cloned());
+            process
+                .acknowledged_demand
+                .roles
+                .extend(roles.iter().cloned());
         }
     }
 
-    fn change_roles(&mut self, core: &mut Core) {
+    fn change_roles(&mut self, core: &mut SimContext) {
         let roles = self.draw_roles();
-        let info = self.info(roles.clone());
+        let info = self.framework_info(roles.clone());
         note!(core, self.host(), "changes its roles to {:?}", info.roles);
         let call = machine::call::update_framework(info, Vec::new());
         let suppressed = false;
-        self.change(core, call, Wants { roles, suppressed });
+        self.send_demand_change(core, call, RoleDemand { roles, suppressed });
     }
 
-    fn reconcile_later(&mut self, core: &mut Core) {
-        let wait = match core.quiet {
+    fn schedule_reconcile(&mut self, core: &mut SimContext) {
+        let wait = match core.workload_stopped {
             true => 3 * SECOND,
             false => self.random.between(8 * SECOND, 20 * SECOND),
         };
@@ -728,16 +771,16 @@ impl Framework {
     }
 
     /// Asks what became of everything that has not ended.
-    fn reconcile(&mut self, core: &mut Core) {
-        self.reconcile_later(core);
+    fn reconcile(&mut self, core: &mut SimContext) {
+        self.schedule_reconcile(core);
         let tasks = self
             .store
             .tasks
             .iter()
-            .map(|(id, known)| call::reconcile::Task {
+            .map(|(id, entry)| call::reconcile::Task {
                 task_id: wire::TaskId { value: id.clone() },
                 agent_id: Some(wire::AgentId {
-                    value: known.agent.clone(),
+                    value: entry.agent_id.clone(),
                 }),
             });
         // An empty one asks for everything: also for what was taken for lost.
@@ -750,17 +793,17 @@ impl Framework {
             reconcile: Some(call::Reconcile { tasks }),
             ..scheduler::Call::default()
         };
-        self.call(core, call, About::Nothing);
-        if self.style.kind == Kind::Reserver {
+        self.send_call(core, call, CallContext::Untracked);
+        if self.style.kind == WorkloadKind::Reserver {
             self.reconcile_operations(core);
         }
     }
 
     /// The same of its operations: of all that are not over, or of those that made volumes.
-    fn reconcile_operations(&mut self, core: &mut Core) {
+    fn reconcile_operations(&mut self, core: &mut SimContext) {
         let agent = self.store.tasks.values().next();
         let agent_id = agent.map(|it| wire::AgentId {
-            value: it.agent.clone(),
+            value: it.agent_id.clone(),
         });
         let volumes = self.store.volumes.keys();
         let operations = volumes.map(|it| call::reconcile_operations::Operation {
@@ -777,52 +820,54 @@ impl Framework {
             reconcile_operations: Some(call::ReconcileOperations { operations }),
             ..scheduler::Call::default()
         };
-        self.call(core, call, About::Nothing);
+        self.send_call(core, call, CallContext::Untracked);
     }
 
-    fn kill_some(&mut self, core: &mut Core) {
-        if matches!(self.style.kind, Kind::Service(_) | Kind::Rough)
-            && !core.quiet
+    fn kill_random_tasks(&mut self, core: &mut SimContext) {
+        if matches!(
+            self.style.kind,
+            WorkloadKind::Service(_) | WorkloadKind::Rough
+        ) && !core.workload_stopped
             && self.random.chance(150)
         {
             let running: Vec<String> = self
                 .store
                 .tasks
                 .iter()
-                .filter(|(_, it)| it.state == Some(TaskState::TaskRunning) && !it.kill)
+                .filter(|(_, it)| it.state == Some(TaskState::TaskRunning) && !it.kill_requested)
                 .map(|(id, _)| id.clone())
                 .collect();
             if !running.is_empty() {
                 let id = self.random.pick(&running).clone();
                 self.kill(core, &id);
-                if self.style.kind == Kind::Rough {
+                if self.style.kind == WorkloadKind::Rough {
                     self.kill(core, &id);
                 }
             }
         }
         // Only what the master took note of is never asked for again.
-        let again: Vec<String> = self
+        let unacknowledged: Vec<String> = self
             .store
             .tasks
             .iter()
-            .filter(|(_, it)| it.kill && !it.kill_taken)
+            .filter(|(_, it)| it.kill_requested && !it.kill_acknowledged)
             .map(|(id, _)| id.clone())
             .collect();
-        if self.open_calls() == 0 && self.random.chance(300) {
-            for id in again {
+        if self.pending_calls() == 0 && self.random.chance(300) {
+            for id in unacknowledged {
                 self.kill(core, &id);
             }
         }
     }
 
     /// Asks for the end of a task.
-    pub fn kill(&mut self, core: &mut Core, task: &str) {
-        let Some(known) = self.store.tasks.get_mut(task) else {
+    pub fn kill(&mut self, core: &mut SimContext, task: &str) {
+        let Some(entry) = self.store.tasks.get_mut(task) else {
             return;
         };
-        known.kill = true;
-        let agent = known.agent.clone();
-        core.checkers.tasks.kill(task);
+        entry.kill_requested = true;
+        let agent = entry.agent_id.clone();
+        core.checkers.tasks.on_kill_requested(task);
         if self.random.chance(200) {
             // A task that has no executor of its own is named like it. No answer says that it was
             // there: a KILL follows.
@@ -838,7 +883,7 @@ impl Framework {
                 shutdown: Some(shutdown),
                 ..scheduler::Call::default()
             };
-            return self.call(core, call, About::Nothing);
+            return self.send_call(core, call, CallContext::Untracked);
         }
         note!(core, self.host(), "kills {task}");
         let call = scheduler::Call {
@@ -851,98 +896,106 @@ impl Framework {
             }),
             ..scheduler::Call::default()
         };
-        self.call(core, call, About::Kill(task.to_owned()));
+        self.send_call(core, call, CallContext::Kill(task.to_owned()));
     }
 
     // ------------------------------------------------------------ frames
 
     /// A frame of a master.
-    pub fn frame(&mut self, core: &mut Core, conn: Conn, frame: Frame) {
-        let me = self.me();
-        let Some(frame) = self.state_frame(core, conn, frame) else {
-            return self.listen(core);
+    pub fn handle_frame(&mut self, core: &mut SimContext, conn: ConnId, frame: SimFrame) {
+        let handle = self.framework_handle();
+        let Some(frame) = self.handle_state_frame(core, conn, frame) else {
+            return self.poll_client(core);
         };
         match self.process.as_mut().map(|it| &mut it.client) {
-            Some(Client::Ours(client)) => client.frame(core, me, conn, frame),
-            Some(Client::Foreign(client)) => {
-                client.frame(core, me, &mut self.random, (conn, frame), self.slow);
+            Some(SchedulerClient::Native(client)) => client.handle_frame(core, handle, conn, frame),
+            Some(SchedulerClient::ThirdParty(client)) => {
+                client.handle_frame(
+                    core,
+                    handle,
+                    &mut self.random,
+                    (conn, frame),
+                    self.is_slow_reader,
+                );
             }
             None => {}
         }
-        self.listen(core);
+        self.poll_client(core);
     }
 
     /// Hears what there is to hear; no events while it does not read.
-    fn listen(&mut self, core: &mut Core) {
-        self.hear_all(core);
+    fn poll_client(&mut self, core: &mut SimContext) {
+        self.drain_client_events(core);
         if let Some(process) = &mut self.process {
-            process.changed_while_slow &= self.slow;
+            process.changed_while_slow &= self.is_slow_reader;
         }
-        if self.reign.is_some() {
+        if self.leader.is_some() {
             // What was answered makes room for more.
-            self.say(core);
+            self.send_pending_calls(core);
         }
     }
 
-    fn hear_all(&mut self, core: &mut Core) {
-        while let Some(heard) = self.next_heard() {
-            match heard {
-                Heard::Event(event, receipt) => {
-                    self.event(core, *event);
-                    let me = self.me();
+    fn drain_client_events(&mut self, core: &mut SimContext) {
+        while let Some(client_event) = self.next_client_event() {
+            match client_event {
+                ClientEvent::FrameworkEvent(event, receipt) => {
+                    self.handle_scheduler_event(core, *event);
+                    let handle = self.framework_handle();
                     if let Some(receipt) = receipt
-                        && let Some(Client::Ours(client)) =
+                        && let Some(SchedulerClient::Native(client)) =
                             self.process.as_mut().map(|it| &mut it.client)
                     {
-                        client.taken(core, me, receipt);
+                        client.confirm_event(core, handle, receipt);
                     }
                 }
-                Heard::Answered(about, status) => self.answered(core, about, status),
-                Heard::Error(text) => self.refused(core, &text),
-                Heard::Over(text) if self.reign.is_some() => {
-                    self.refused(core, &text);
-                    self.session_over(core);
+                ClientEvent::Response(context, status) => {
+                    self.handle_response(core, context, status)
                 }
-                Heard::Over(text) => {
-                    self.refused(core, &text);
+                ClientEvent::Error(text) => self.handle_error(core, &text),
+                ClientEvent::SessionEnded(text) if self.leader.is_some() => {
+                    self.handle_error(core, &text);
+                    self.handle_session_ended(core);
+                }
+                ClientEvent::SessionEnded(text) => {
+                    self.handle_error(core, &text);
                     self.crash(core);
-                    self.start_after(core, RESTART);
+                    self.start_after(core, RESTART_DELAY);
                 }
             }
         }
     }
 
     /// What comes next; no events for who does not read, or has no room.
-    fn next_heard(&mut self) -> Option<Heard> {
-        let is_full = self.reign.as_ref().is_some_and(|it| it.is_full());
-        let slow = self.slow || is_full;
+    fn next_client_event(&mut self) -> Option<ClientEvent> {
+        let is_full = self.leader.as_ref().is_some_and(|it| it.is_full());
+        let slow = self.is_slow_reader || is_full;
         match &mut self.process.as_mut()?.client {
-            Client::Ours(client) => client.hear(slow),
-            Client::Foreign(client) => client.hear(),
+            SchedulerClient::Native(client) => client.next_notification(slow),
+            SchedulerClient::ThirdParty(client) => client.next_event(),
         }
     }
 
-    fn event(&mut self, core: &mut Core, event: machine::Event) {
+    fn handle_scheduler_event(&mut self, core: &mut SimContext, event: machine::Event) {
         let event = match event {
-            machine::Event::Rescind(id) if self.reign.is_some() => {
-                return self.serve(core, Input::Rescind(id));
+            machine::Event::Rescind(id) if self.leader.is_some() => {
+                return self.step_scheduler(core, SchedulerInput::Rescind(id));
             }
             machine::Event::Failure {
                 agent_id: Some(agent),
                 executor_id: None,
                 ..
-            } if self.reign.is_some() => {
-                return self.serve(core, Input::AgentLost(agent));
+            } if self.leader.is_some() => {
+                return self.step_scheduler(core, SchedulerInput::AgentLost(agent));
             }
-            machine::Event::Update(status) if self.reign.is_some() => {
-                self.updated(core, (*status).clone());
-                return self.serve(core, Input::Status(status));
+            machine::Event::Update(status) if self.leader.is_some() => {
+                self.handle_status_update(core, (*status).clone());
+                return self.step_scheduler(core, SchedulerInput::StatusUpdate(status));
             }
-            machine::Event::Disconnected { .. } if self.reign.is_some() => {
-                return self.disconnected(core);
+            machine::Event::Disconnected { .. } if self.leader.is_some() => {
+                return self.handle_disconnected(core);
             }
             machine::Event::InverseOffers(_) | machine::Event::UpdateOperationStatus(_)
-                if self.reign.is_some() =>
+                if self.leader.is_some() =>
             {
                 return;
             }
@@ -953,67 +1006,78 @@ impl Framework {
                 framework_id,
                 again,
                 ..
-            } => self.subscribed(core, framework_id.value, again),
-            machine::Event::Offers(offers) => self.offered(core, offers),
+            } => self.handle_subscribed(core, framework_id.value, again),
+            machine::Event::Offers(offers) => self.handle_offers(core, offers),
             machine::Event::Rescind(id) => {
                 if let Some(process) = &mut self.process {
-                    process.kept.retain(|it| it.id != id);
+                    process.held_offers.retain(|it| it.id != id);
                 }
             }
-            machine::Event::Update(status) => self.updated(core, *status),
-            machine::Event::UpdateOperationStatus(status) => self.operation_updated(core, *status),
-            machine::Event::InverseOffers(offers) => self.answer_inverse(core, offers),
+            machine::Event::Update(status) => self.handle_status_update(core, *status),
+            machine::Event::UpdateOperationStatus(status) => {
+                self.handle_operation_update(core, *status)
+            }
+            machine::Event::InverseOffers(offers) => self.respond_to_inverse_offers(core, offers),
             machine::Event::Disconnected { .. } => {
                 if let Some(process) = &mut self.process {
-                    process.kept.clear();
+                    process.held_offers.clear();
                 }
             }
             _ => {}
         }
     }
 
-    fn subscribed(&mut self, core: &mut Core, id: String, again: bool) {
-        if let Some(known) = &self.store.id
-            && *known != id
+    fn handle_subscribed(&mut self, core: &mut SimContext, id: String, is_resubscription: bool) {
+        if let Some(known_id) = &self.store.id
+            && *known_id != id
         {
-            let text = format!("framework {known} subscribes and is called {id}");
-            core.violate("frameworks", text);
+            let text = format!("framework {known_id} subscribes and is called {id}");
+            core.report_violation("frameworks", text);
         }
         note!(core, self.host(), "is subscribed as {id}");
         core.checkers
             .frameworks
-            .subscribed(core.now, self.number, &id);
+            .on_subscribed(core.now, self.number, &id);
         self.store.id = Some(id);
         if let Some(process) = &mut self.process
-            && self.ours
-            && process.changing == 0
+            && self.uses_native_client
+            && process.pending_changes == 0
             && !process.changed_while_slow
         {
             // The session says what it said before.
-            process.muted = process.taken.suppressed;
-            process.roles = process.taken.roles.iter().cloned().collect();
+            process.suppressed_since_subscribe = process.acknowledged_demand.suppressed;
+            process.roles = process.acknowledged_demand.roles.iter().cloned().collect();
         }
-        if self.reign.is_some() {
+        if self.leader.is_some() {
             let value = self.store.id.clone().unwrap_or_default();
-            let framework = wire::FrameworkId { value };
+            let framework_id = wire::FrameworkId { value };
             let region = None;
-            return self.serve(core, Input::Subscribed { framework, region });
+            return self.step_scheduler(
+                core,
+                SchedulerInput::Subscribed {
+                    framework_id,
+                    region,
+                },
+            );
         }
-        match again {
+        match is_resubscription {
             // The session has asked.
-            true => self.reconcile_later(core),
+            true => self.schedule_reconcile(core),
             false => self.reconcile(core),
         }
     }
 
     /// An ERROR is the last event of its stream.
-    fn refused(&mut self, core: &mut Core, text: &str) {
+    fn handle_error(&mut self, core: &mut SimContext, text: &str) {
         note!(core, self.host(), "is told an error: {text}");
         if text.contains("has been removed") {
             let id = self.store.id.take().unwrap_or_default();
-            let verdict = core.checkers.frameworks.removed(core.now, self.number, &id);
-            core.judge("frameworks", verdict);
-            core.checkers.tasks.framework_removed(core.now, &id);
+            let verdict = core
+                .checkers
+                .frameworks
+                .check_removed(core.now, self.number, &id);
+            core.report_if_err("frameworks", verdict);
+            core.checkers.tasks.on_framework_removed(core.now, &id);
             self.store.tasks.clear();
             self.store.volumes.clear();
         }

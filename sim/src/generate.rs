@@ -2,17 +2,17 @@
 
 use crate::{
     clock::{MILLI, SECOND},
-    disk::HANGS,
-    network::{Host, Quality},
-    plan::{Act, Fault, Limits, Part, Plan, Shape, Timing},
-    random::Random,
-    workload::{Kind, Style},
+    disk::HUNG_DISK_FACTOR,
+    network::{NetworkQuality, SimHost},
+    plan::{ClusterSpec, ClusterTiming, Fault, OperatorAction, PlanStep, ShellLimits, SimPlan},
+    random::SimRng,
+    workload::{FrameworkSpec, WorkloadKind},
 };
 use std::collections::BTreeSet;
 
 /// What a plan is drawn for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Size {
+pub enum PlanProfile {
     /// A few seconds of computing for hundreds of them.
     Small,
     /// Five masters, a hundred agents, ten frameworks.
@@ -23,96 +23,96 @@ pub enum Size {
     Jobs,
 }
 
-impl Plan {
+impl SimPlan {
     /// A plan with faults of every kind.
-    pub fn draw(seed: u64, size: Size) -> Plan {
-        let mut random = Random::new(seed, "plan");
-        let mut shape = shape(seed, size, &mut random);
-        let mut parts = Vec::new();
+    pub fn draw(seed: u64, profile: PlanProfile) -> SimPlan {
+        let mut random = SimRng::new(seed, "plan");
+        let mut cluster = draw_cluster(seed, profile, &mut random);
+        let mut steps = Vec::new();
         // Half of the faults of a run are of a few kinds, so that the rare ones meet themselves.
-        let favourites: Vec<u64> = (0..3).map(|_| random.below(KINDS)).collect();
+        let favorites: Vec<u64> = (0..3).map(|_| random.below(FAULT_KINDS)).collect();
         let mean = *random.pick(&[SECOND / 2, SECOND, 2 * SECOND, 4 * SECOND]);
         let mut at = 2 * SECOND;
         loop {
             at += random.between(mean / 4, mean * 2);
-            if at >= shape.length {
+            if at >= cluster.duration {
                 break;
             }
             let kind = match random.chance(500) {
-                true => *random.pick(&favourites),
-                false => random.below(KINDS),
+                true => *random.pick(&favorites),
+                false => random.below(FAULT_KINDS),
             };
-            parts.push((at, Part::Fault(fault(kind, &shape, &mut random))));
+            steps.push((at, PlanStep::Fault(draw_fault(kind, &cluster, &mut random))));
         }
         let mut at = 3 * SECOND;
         loop {
             at += random.between(SECOND, 8 * SECOND);
-            if at >= shape.length {
+            if at >= cluster.duration {
                 break;
             }
-            parts.push((at, Part::Act(act(&shape, &mut random))));
+            steps.push((at, PlanStep::Action(draw_action(&cluster, &mut random))));
         }
-        if size == Size::Jobs {
-            parts.extend(clocks(&shape, &mut random));
+        if profile == PlanProfile::Jobs {
+            steps.extend(draw_clock_changes(&cluster, &mut random));
         }
-        parts.sort_by_key(|(at, _)| *at);
-        let leaps = parts
+        steps.sort_by_key(|(at, _)| *at);
+        let leaps = steps
             .iter()
-            .filter(|(_, it)| matches!(it, Part::Fault(Fault::Leap { .. })));
-        shape.leaps = leaps.count() as u64;
-        Plan { shape, parts }
+            .filter(|(_, it)| matches!(it, PlanStep::Fault(Fault::ClockJump { .. })));
+        cluster.clock_jumps = leaps.count() as u64;
+        SimPlan { cluster, steps }
     }
 }
 
-fn shape(seed: u64, size: Size, random: &mut Random) -> Shape {
-    let (masters, agents, frameworks) = match size {
-        Size::Small | Size::Services | Size::Jobs => (
+fn draw_cluster(seed: u64, profile: PlanProfile, random: &mut SimRng) -> ClusterSpec {
+    let (masters, agents, frameworks) = match profile {
+        PlanProfile::Small | PlanProfile::Services | PlanProfile::Jobs => (
             *random.pick(&[3, 3, 3, 5, 1]),
             random.between(2, 5) as usize,
             random.between(2, 4) as usize,
         ),
-        Size::Large => (5, 100, 10),
+        PlanProfile::Large => (5, 100, 10),
     };
-    let frameworks = match size {
-        Size::Services => beside(Style::services(false), random),
-        Size::Jobs => beside(Style::jobs(), random),
+    let frameworks = match profile {
+        PlanProfile::Services => with_other_frameworks(FrameworkSpec::services(false), random),
+        PlanProfile::Jobs => with_other_frameworks(FrameworkSpec::jobs(), random),
         _ => (0..frameworks)
-            .map(|number| Style::draw(random, number))
+            .map(|number| FrameworkSpec::draw(random, number))
             .collect(),
     };
-    Shape {
+    ClusterSpec {
         seed,
         masters,
         initial_version: initial_version(seed),
         agents,
         frameworks,
-        leaps: 0,
-        keepers: random.between(0, 3) as usize,
-        length: random.between(20, 60) * SECOND,
-        settle: 120 * SECOND,
-        quality: Quality {
+        clock_jumps: 0,
+        state_clients: random.between(0, 3) as usize,
+        duration: random.between(20, 60) * SECOND,
+        convergence_timeout: 120 * SECOND,
+        network: NetworkQuality {
             delay_min: MILLI / 20,
             delay_max: *random.pick(&[MILLI / 2, 2 * MILLI, 20 * MILLI]),
             loss: *random.pick(&[0, 10, 50]),
-            doubled: *random.pick(&[0, 10, 50]),
-            late: *random.pick(&[0, 10, 50]),
+            duplication: *random.pick(&[0, 10, 50]),
+            delay_spikes: *random.pick(&[0, 10, 50]),
         },
-        sync: *random.pick(&[
+        sync_latency: *random.pick(&[
             (MILLI / 5, 2 * MILLI),
             (MILLI, 10 * MILLI),
             (MILLI / 10, 50 * MILLI),
         ]),
         drift: *random.pick(&[0, 1_000_000, 100_000_000]),
-        timing: Timing {
+        timing: ClusterTiming {
             offer_timeout: *random.pick(&[None, Some(5 * SECOND), Some(20 * SECOND)]),
-            ..Timing::QUICK
+            ..ClusterTiming::QUICK
         },
         limits: match random.chance(500) {
-            true => Limits::NARROW,
-            false => Limits {
-                keep_log: *random.pick(&[0, 64 << 10, 16 << 20]),
+            true => ShellLimits::TIGHT,
+            false => ShellLimits {
+                log_retention_bytes: *random.pick(&[0, 64 << 10, 16 << 20]),
                 stream_queue: *random.pick(&[400, 32_768]),
-                ..Limits::WIDE
+                ..ShellLimits::PRODUCTION
             },
         },
     }
@@ -120,7 +120,7 @@ fn shape(seed: u64, size: Size, random: &mut Random) -> Shape {
 
 /// A quarter of the clusters start at an older version, at which the leader omits newer fields from the log.
 fn initial_version(seed: u64) -> u64 {
-    let mut random = Random::new(seed, "cluster version");
+    let mut random = SimRng::new(seed, "cluster version");
     match random.chance(250) {
         true => random.between(1, tepui_state::VERSION - 1),
         false => tepui_state::VERSION,
@@ -128,42 +128,42 @@ fn initial_version(seed: u64) -> u64 {
 }
 
 /// A scheduler of ours, and others that leave room in the end.
-fn beside(ours: Style, random: &mut Random) -> Vec<Style> {
+fn with_other_frameworks(built_in: FrameworkSpec, random: &mut SimRng) -> Vec<FrameworkSpec> {
     let others = [
-        Kind::Batch,
-        Kind::Hoarder,
-        Kind::Silent,
-        Kind::Hostile,
-        Kind::Rough,
+        WorkloadKind::Batch,
+        WorkloadKind::Hoarder,
+        WorkloadKind::Silent,
+        WorkloadKind::Hostile,
+        WorkloadKind::Rough,
     ];
-    let other = Style::of(*random.pick(&others));
-    vec![ours, Style::batch(), other]
+    let other = FrameworkSpec::with_kind(*random.pick(&others));
+    vec![built_in, FrameworkSpec::batch(), other]
 }
 
 /// Somebody sets the clock by which jobs are due.
-fn clocks(shape: &Shape, random: &mut Random) -> Vec<(u64, Part)> {
-    let times = random.below(4);
-    let clocks = (0..times).map(|_| {
-        let clock = Fault::WallClock {
-            host: Host::Framework(0),
+fn draw_clock_changes(cluster: &ClusterSpec, random: &mut SimRng) -> Vec<(u64, PlanStep)> {
+    let count = random.below(4);
+    let clocks = (0..count).map(|_| {
+        let clock = Fault::SetWallClock {
+            host: SimHost::Framework(0),
             error: random.below(40) as i64 - 20,
         };
-        (random.below(shape.length), Part::Fault(clock))
+        (random.below(cluster.duration), PlanStep::Fault(clock))
     });
     clocks.collect()
 }
 
 /// Kinds of faults.
-const KINDS: u64 = 30;
+const FAULT_KINDS: u64 = 30;
 
-fn host(shape: &Shape, random: &mut Random) -> Host {
+fn draw_host(cluster: &ClusterSpec, random: &mut SimRng) -> SimHost {
     match random.below(2) {
-        0 => Host::Master(random.index(shape.masters)),
-        _ => Host::Agent(random.index(shape.agents)),
+        0 => SimHost::Master(random.index(cluster.masters)),
+        _ => SimHost::Agent(random.index(cluster.agents)),
     }
 }
 
-fn group(random: &mut Random, all: &[Host]) -> (BTreeSet<Host>, BTreeSet<Host>) {
+fn draw_partition(random: &mut SimRng, all: &[SimHost]) -> (BTreeSet<SimHost>, BTreeSet<SimHost>) {
     let (mut from, mut to) = (BTreeSet::new(), BTreeSet::new());
     for host in all {
         match random.chance(500) {
@@ -175,7 +175,7 @@ fn group(random: &mut Random, all: &[Host]) -> (BTreeSet<Host>, BTreeSet<Host>) 
 }
 
 /// How long something lasts: mostly short against the time-outs, sometimes long.
-fn lasts(random: &mut Random) -> u64 {
+fn draw_duration(random: &mut SimRng) -> u64 {
     match random.below(10) {
         0..=3 => random.between(50 * MILLI, SECOND),
         4..=7 => random.between(SECOND, 6 * SECOND),
@@ -184,146 +184,152 @@ fn lasts(random: &mut Random) -> u64 {
     }
 }
 
-fn fault(kind: u64, shape: &Shape, random: &mut Random) -> Fault {
-    let master = random.index(shape.masters);
-    let agent = random.index(shape.agents);
-    let framework = random.index(shape.frameworks.len());
-    let masters: Vec<Host> = (0..shape.masters).map(Host::Master).collect();
-    let lasts = lasts(random);
+fn draw_fault(kind: u64, cluster: &ClusterSpec, random: &mut SimRng) -> Fault {
+    let master = random.index(cluster.masters);
+    let agent = random.index(cluster.agents);
+    let framework = random.index(cluster.frameworks.len());
+    let masters: Vec<SimHost> = (0..cluster.masters).map(SimHost::Master).collect();
+    let duration = draw_duration(random);
     match kind {
         0 | 1 => Fault::CrashMaster {
             master,
-            lead: random.chance(700),
-            power: random.chance(500),
-            lasts,
+            target_leader: random.chance(700),
+            power_loss: random.chance(500),
+            duration,
         },
         2 => Fault::Pause {
-            host: Host::Master(master),
-            lead: random.chance(700),
-            lasts: lasts.min(20 * SECOND),
+            host: SimHost::Master(master),
+            target_leader: random.chance(700),
+            duration: duration.min(20 * SECOND),
         },
         3 => Fault::Pause {
-            host: Host::Agent(agent),
-            lead: false,
-            lasts,
+            host: SimHost::Agent(agent),
+            target_leader: false,
+            duration,
         },
-        4 | 5 => Fault::CrashAgent { agent, lasts },
-        6 => Fault::RebootAgent { agent, lasts },
-        7 => Fault::WipeAgent { agent, lasts },
-        8 => Fault::CrashFramework { framework, lasts },
-        9 => Fault::TakeOver { framework },
-        10 => Fault::SlowReader { framework, lasts },
+        4 | 5 => Fault::CrashAgent { agent, duration },
+        6 => Fault::RebootAgent { agent, duration },
+        7 => Fault::WipeAgent { agent, duration },
+        8 => Fault::CrashFramework {
+            framework,
+            duration,
+        },
+        9 => Fault::SchedulerFailover { framework },
+        10 => Fault::SlowReader {
+            framework,
+            duration,
+        },
         11 => {
-            let (from, to) = group(random, &masters);
-            Fault::Cut {
+            let (from, to) = draw_partition(random, &masters);
+            Fault::Partition {
                 from,
                 to,
-                both_ways: random.chance(500),
-                lasts,
+                symmetric: random.chance(500),
+                duration,
             }
         }
         12 => {
             let mut all = masters;
-            all.extend((0..shape.agents).map(Host::Agent));
-            all.extend((0..shape.frameworks.len()).map(Host::Framework));
-            let (from, to) = group(random, &all);
-            Fault::Cut {
+            all.extend((0..cluster.agents).map(SimHost::Agent));
+            all.extend((0..cluster.frameworks.len()).map(SimHost::Framework));
+            let (from, to) = draw_partition(random, &all);
+            Fault::Partition {
                 from,
                 to,
-                both_ways: random.chance(700),
-                lasts,
+                symmetric: random.chance(700),
+                duration,
             }
         }
-        13 | 14 => Fault::CutLeader {
+        13 | 14 => Fault::PartitionLeader {
             clients: random.chance(400),
             one_way: random.chance(300),
-            lasts,
+            duration,
         },
         15 => {
             // One agent away from everybody, or from everybody's point of view.
-            let agents: BTreeSet<Host> = [Host::Agent(agent)].into();
-            let masters: BTreeSet<Host> = masters.into_iter().collect();
+            let agents: BTreeSet<SimHost> = [SimHost::Agent(agent)].into();
+            let masters: BTreeSet<SimHost> = masters.into_iter().collect();
             let (from, to) = match random.chance(500) {
                 true => (agents, masters),
                 false => (masters, agents),
             };
-            Fault::Cut {
+            Fault::Partition {
                 from,
                 to,
-                both_ways: random.chance(500),
-                lasts,
+                symmetric: random.chance(500),
+                duration,
             }
         }
-        16 => Fault::Break {
-            host: host(shape, random),
+        16 => Fault::ResetConnections {
+            host: draw_host(cluster, random),
         },
         17 => Fault::SlowDisk {
             master,
-            lead: random.chance(500),
-            factor: *random.pick(&[20, 200, HANGS]),
-            lasts,
+            target_leader: random.chance(500),
+            factor: *random.pick(&[20, 200, HUNG_DISK_FACTOR]),
+            duration,
         },
-        18 => Fault::FailSync { master, lasts },
+        18 => Fault::FailSync { master, duration },
         19 => Fault::FullDisk {
-            host: host(shape, random),
-            lasts,
+            host: draw_host(cluster, random),
+            duration,
         },
-        20 => Fault::LoseDisk { master, lasts },
+        20 => Fault::LoseDisk { master, duration },
         21 => match random.below(3) {
-            0 => Fault::Leap {
-                host: Host::Master(master),
+            0 => Fault::ClockJump {
+                host: SimHost::Master(master),
                 by: random.between(SECOND / 10, SECOND),
             },
-            1 => Fault::Drift {
-                host: host(shape, random),
-                drift: random.below(2 * shape.drift.unsigned_abs() + 1) as i64 - shape.drift,
+            1 => Fault::ClockDrift {
+                host: draw_host(cluster, random),
+                drift: random.below(2 * cluster.drift.unsigned_abs() + 1) as i64 - cluster.drift,
             },
-            _ => Fault::WallClock {
-                host: host(shape, random),
+            _ => Fault::SetWallClock {
+                host: draw_host(cluster, random),
                 error: random.below(20_000_000) as i64 - 10_000_000,
             },
         },
-        22 => Fault::Transfer { to: master },
-        24 => Fault::Nonsense { agent },
+        22 => Fault::TransferLeadership { to: master },
+        24 => Fault::InvalidAgentMessage { agent },
         26 => Fault::Panic,
         27 => {
-            let mut hosts = group(random, &masters).0;
-            hosts.insert(Host::Agent(agent));
+            let mut hosts = draw_partition(random, &masters).0;
+            hosts.insert(SimHost::Agent(agent));
             Fault::Freeze {
                 hosts,
-                asleep: random.chance(500),
-                lasts: lasts.min(20 * SECOND),
+                suspended: random.chance(500),
+                duration: duration.min(20 * SECOND),
             }
         }
         28 => Fault::LateTimers {
             master,
-            lead: random.chance(500),
+            target_leader: random.chance(500),
             by: random.between(10 * MILLI, SECOND),
-            lasts,
+            duration,
         },
-        29 => Fault::PruneAgent { agent, lasts },
+        29 => Fault::PruneAgent { agent, duration },
         25 => Fault::Upgrade {
             master,
-            lasts: lasts.min(SECOND),
+            duration: duration.min(SECOND),
         },
         _ => Fault::StepDown,
     }
 }
 
-fn act(shape: &Shape, random: &mut Random) -> Act {
+fn draw_action(cluster: &ClusterSpec, random: &mut SimRng) -> OperatorAction {
     let roles = ["a", "b", "c"];
     let role = (*random.pick(&roles)).to_owned();
-    let agent = random.index(shape.agents);
-    let framework = random.index(shape.frameworks.len());
+    let agent = random.index(cluster.agents);
+    let framework = random.index(cluster.frameworks.len());
     match random.below(26) {
-        20 | 21 => Act::Reserve { agent, role },
-        22 => Act::Unreserve { agent, role },
+        20 | 21 => OperatorAction::Reserve { agent, role },
+        22 => OperatorAction::Unreserve { agent, role },
         0..=3 => {
             let limit = random.chance(600).then(|| random.between(1, 12));
             let guarantee = random
                 .chance(400)
                 .then(|| random.between(1, limit.unwrap_or(8)));
-            Act::Quota {
+            OperatorAction::Quota {
                 role: match random.chance(200) {
                     true => format!("{role}/x"),
                     false => role,
@@ -333,29 +339,29 @@ fn act(shape: &Shape, random: &mut Random) -> Act {
                 force: random.chance(700),
             }
         }
-        23 => Act::Explain {
+        23 => OperatorAction::Explain {
             framework: random.chance(500).then_some(framework),
             role: random.chance(500).then_some(role),
         },
-        24 | 25 => Act::Mistake(random.below(100) as usize),
-        4 | 5 => Act::Weight {
+        24 | 25 => OperatorAction::InvalidRequest(random.below(100) as usize),
+        4 | 5 => OperatorAction::Weight {
             role,
-            micro: random.between(1, 5) * 1_000_000,
+            millionths: random.between(1, 5) * 1_000_000,
         },
-        6 => Act::Drain {
+        6 => OperatorAction::Drain {
             agent,
             mark_gone: random.chance(200),
         },
-        7 => Act::Deactivate { agent },
-        8..=10 => Act::Reactivate { agent },
-        11 if random.chance(300) => Act::Gone { agent },
-        12 if random.chance(300) => Act::Teardown { framework },
-        13 => Act::RaiseVersion,
-        16 | 17 => Act::Schedule {
-            agents: (0..shape.agents).filter(|_| random.chance(300)).collect(),
+        7 => OperatorAction::Deactivate { agent },
+        8..=10 => OperatorAction::Reactivate { agent },
+        11 if random.chance(300) => OperatorAction::MarkGone { agent },
+        12 if random.chance(300) => OperatorAction::Teardown { framework },
+        13 => OperatorAction::RaiseVersion,
+        16 | 17 => OperatorAction::Schedule {
+            agents: (0..cluster.agents).filter(|_| random.chance(300)).collect(),
         },
-        18 if random.chance(500) => Act::MachineDown { agent },
-        18 | 19 => Act::MachineUp { agent },
-        _ => Act::Kill { framework },
+        18 if random.chance(500) => OperatorAction::MachineDown { agent },
+        18 | 19 => OperatorAction::MachineUp { agent },
+        _ => OperatorAction::Kill { framework },
     }
 }

@@ -2,10 +2,10 @@
 //! each for a reason of its own; whoever makes mistakes makes them one after the other.
 
 use crate::{
-    offer_strategies::{self, Choice},
-    core::Core,
-    framework::Store,
-    random::Random,
+    core::SimContext,
+    framework::FrameworkStore,
+    offer_strategies::{self, OfferResponse},
+    random::SimRng,
     workload::TaskPlan,
 };
 use tepui_master_machine::input::OperatorRequest;
@@ -17,7 +17,7 @@ use tepui_model::{
 };
 
 /// What makes a task that could run one that nobody may launch.
-const LAUNCHES: &[fn(&mut wire::offer::Operation)] = &[
+const INVALID_LAUNCHES: &[fn(&mut wire::offer::Operation)] = &[
     |it| task(it).agent_id.value = "no agent".to_owned(),
     |it| task(it).command = None,
     |it| task(it).resources.clear(),
@@ -32,7 +32,7 @@ const LAUNCHES: &[fn(&mut wire::offer::Operation)] = &[
         task(it).limits = [("cpus".to_owned(), limit)].into();
     },
     // Its framework hears of tasks by their own updates.
-    |it| it.id = Some(id()),
+    |it| it.id = Some(operation_id()),
     // No agent runs groups yet.
     |it| {
         let tasks = it.launch.take().unwrap_or_default().task_infos;
@@ -53,7 +53,7 @@ const LAUNCHES: &[fn(&mut wire::offer::Operation)] = &[
 ];
 
 /// What cannot be done with an offer; each gets more reserved disk than any agent has.
-const OPERATIONS: &[fn(Resource) -> OperationKind] = &[
+const INVALID_OPERATIONS: &[fn(Resource) -> OperationKind] = &[
     |it| OperationKind::Reserve {
         source: Resources::new(),
         resources: it.into(),
@@ -89,60 +89,66 @@ fn task(operation: &mut wire::offer::Operation) -> &mut wire::TaskInfo {
     &mut operation.launch.get_or_insert_default().task_infos[0]
 }
 
-fn id() -> wire::OperationId {
+fn operation_id() -> wire::OperationId {
     wire::OperationId {
         value: "mistake".to_owned(),
     }
 }
 
 /// Answers an offer with the next mistake.
-pub(crate) fn answer(
-    core: &mut Core,
+pub(crate) fn respond_to_offer(
+    core: &mut SimContext,
     number: usize,
     principal: &str,
-    store: &mut Store,
-    random: &mut Random,
+    store: &mut FrameworkStore,
+    random: &mut SimRng,
     offer: &wire::Offer,
-) -> Choice {
+) -> OfferResponse {
     let owner = Reservation::dynamic(
         Role::from(offer_strategies::role_of(offer)),
         Some(Principal::from(principal)),
     );
     let disk = Resource::scalar("disk", Scalar::from_units(1 << 30)).with_reservation(owner);
-    store.made += 1;
-    let turn = store.made as usize % (LAUNCHES.len() + OPERATIONS.len() + 1);
+    store.tasks_created += 1;
+    let case =
+        store.tasks_created as usize % (INVALID_LAUNCHES.len() + INVALID_OPERATIONS.len() + 1);
     let mut offer_ids = vec![offer.id.clone()];
     let mut tasks = Vec::new();
-    let operation = match OPERATIONS.get(turn) {
+    let operation = match INVALID_OPERATIONS.get(case) {
         Some(kind) => OfferOperation {
             id: Some("mistake".into()),
             kind: kind(disk),
         }
         .to_wire(),
         None => {
-            let name = format!("t{number}-{}", store.made);
+            let name = format!("t{number}-{}", store.tasks_created);
             let plan = TaskPlan {
                 cpus: 100,
                 mem: 32,
-                ..TaskPlan::draw(random, name, number, offer_strategies::agent_of(offer))
+                ..TaskPlan::draw(
+                    random,
+                    name,
+                    number,
+                    offer_strategies::agent_index_of(offer),
+                )
             };
-            let mut launch = offer_strategies::launch(&plan, offer, None);
-            match LAUNCHES.get(turn - OPERATIONS.len()) {
-                Some(spoil) => spoil(&mut launch),
+            let mut launch = offer_strategies::launch_operation(&plan, offer, None);
+            match INVALID_LAUNCHES.get(case - INVALID_OPERATIONS.len()) {
+                Some(invalidate) => invalidate(&mut launch),
                 None => offer_ids.push(offer.id.clone()),
             }
-            let name = offer_strategies::ask(core, store, offer, plan);
-            core.checkers.tasks.is_wrong(&name);
+            let name = offer_strategies::register_task(core, store, offer, plan);
+            core.checkers.tasks.mark_invalid(&name);
             tasks.push(name);
             launch
         }
     };
-    let call = offer_strategies::call(core, offer_ids, vec![operation], 0.0);
-    Choice { call, tasks }
+    let call = offer_strategies::accept_or_decline(core, offer_ids, vec![operation], 0.0);
+    OfferResponse { call, tasks }
 }
 
 /// What no master obeys.
-pub(crate) const ORDERS: &[fn() -> OperatorRequest] = &[
+pub(crate) const INVALID_OPERATOR_REQUESTS: &[fn() -> OperatorRequest] = &[
     || OperatorRequest::RaiseClusterVersion { version: 0 },
     || OperatorRequest::RaiseClusterVersion { version: u64::MAX },
     || OperatorRequest::Teardown {
@@ -178,13 +184,13 @@ pub(crate) const ORDERS: &[fn() -> OperatorRequest] = &[
         machines: Vec::new(),
     },
     || OperatorRequest::StartMaintenance {
-        machines: vec![machine("nowhere", None), machine("nowhere", None)],
+        machines: vec![machine_id("nowhere", None), machine_id("nowhere", None)],
     },
     || OperatorRequest::StartMaintenance {
         machines: vec![wire::MachineId::default()],
     },
     || OperatorRequest::StopMaintenance {
-        machines: vec![machine("nowhere", Some("10.0.0.300"))],
+        machines: vec![machine_id("nowhere", Some("10.0.0.300"))],
     },
     || schedule(&[(&[], 1)]),
     || schedule(&[(&["host0"], -1)]),
@@ -225,7 +231,7 @@ pub(crate) fn quota(
     }
 }
 
-fn machine(hostname: &str, ip: Option<&str>) -> wire::MachineId {
+fn machine_id(hostname: &str, ip: Option<&str>) -> wire::MachineId {
     wire::MachineId {
         hostname: Some(hostname.to_owned()),
         ip: ip.map(str::to_owned),
@@ -235,7 +241,7 @@ fn machine(hostname: &str, ip: Option<&str>) -> wire::MachineId {
 /// Machines of each window, and how long it is.
 fn schedule(windows: &[(&[&str], i64)]) -> OperatorRequest {
     let window = |(machines, nanoseconds): &(&[&str], i64)| wire::maintenance::Window {
-        machine_ids: machines.iter().map(|it| machine(it, None)).collect(),
+        machine_ids: machines.iter().map(|it| machine_id(it, None)).collect(),
         unavailability: wire::Unavailability {
             start: wire::TimeInfo { nanoseconds: 1 },
             duration: Some(wire::DurationInfo {

@@ -23,24 +23,24 @@
 
 pub mod agent;
 pub mod checkers;
-pub mod offer_strategies;
 pub mod clock;
 pub mod containers;
+mod convergence;
 pub mod core;
 pub mod disk;
 mod faults;
 pub mod framework;
 pub mod generate;
-pub mod state_workload;
-pub mod master;
 mod invalid_requests;
+pub mod master;
 pub mod network;
+pub mod offer_strategies;
 pub mod operator;
 pub mod plan;
 pub mod random;
 pub mod scenarios;
-mod convergence;
 pub mod shrink;
+pub mod state_workload;
 pub mod trace;
 pub mod workload;
 pub mod world;

@@ -7,7 +7,7 @@
 
 use crate::{
     clock::{MILLI, SECOND},
-    random::Random,
+    random::SimRng,
 };
 use bytes::Bytes;
 use std::{
@@ -16,12 +16,12 @@ use std::{
 };
 use tepui_master_machine::{
     input::StateRequest,
-    output::{StateAnswer, StateEvent},
+    output::{StateEvent, StateResponse},
 };
 
 /// Who sits on the network.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub enum Host {
+pub enum SimHost {
     /// A master, by number.
     Master(usize),
     /// An agent, by number.
@@ -31,17 +31,17 @@ pub enum Host {
     /// Who operates the cluster.
     Operator,
     /// A client of the state service, by number.
-    Keeper(usize),
+    StateClient(usize),
 }
 
-impl fmt::Display for Host {
+impl fmt::Display for SimHost {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Host::Master(it) => write!(f, "master {it}"),
-            Host::Agent(it) => write!(f, "agent {it}"),
-            Host::Framework(it) => write!(f, "fw {it}"),
-            Host::Operator => f.write_str("operator"),
-            Host::Keeper(it) => write!(f, "keeper {it}"),
+            SimHost::Master(it) => write!(f, "master {it}"),
+            SimHost::Agent(it) => write!(f, "agent {it}"),
+            SimHost::Framework(it) => write!(f, "fw {it}"),
+            SimHost::Operator => f.write_str("operator"),
+            SimHost::StateClient(it) => write!(f, "keeper {it}"),
         }
     }
 }
@@ -68,11 +68,11 @@ pub fn master_at(address: &str) -> usize {
 
 /// Names a connection for ever.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct Conn(pub u64);
+pub struct ConnId(pub u64);
 
 /// One end of a connection.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum End {
+pub enum ConnEnd {
     /// Who opened it.
     Client,
     /// The master.
@@ -81,7 +81,7 @@ pub enum End {
 
 /// What a client wants of a master.
 #[derive(Clone, Debug)]
-pub enum Hello {
+pub enum OpenRequest {
     /// An agent's link.
     AgentLink,
     /// A scheduler's subscription: the call, and whether further calls ride on the same stream.
@@ -89,7 +89,7 @@ pub enum Hello {
         /// Encoded `mesos.v1.scheduler.Call`.
         call: Bytes,
         /// As gRPC does.
-        inside: bool,
+        streams_calls: bool,
     },
     /// A scheduler's call on a connection of its own.
     Call {
@@ -99,11 +99,11 @@ pub enum Hello {
         stream_id: String,
     },
     /// A write of the operator; which one is known by its number.
-    Operate(usize),
+    OperatorRequest(usize),
     /// A request to the state service.
     State {
         /// Who authenticated.
-        account: &'static str,
+        principal: &'static str,
         /// What.
         request: Box<StateRequest>,
     },
@@ -113,13 +113,13 @@ pub enum Hello {
 
 /// What travels on a connection.
 #[derive(Clone, Debug)]
-pub enum Frame {
+pub enum SimFrame {
     /// The first one: what the client wants.
-    Open(Hello),
+    Open(OpenRequest),
     /// The master takes the link or the subscription; with a `Mesos-Stream-Id`.
     Accepted(String),
     /// The master does not lead; it names who does, when it knows.
-    Refused(Option<usize>),
+    NotLeader(Option<usize>),
     /// Encoded `tepui.agent.v1.AgentMessage`.
     FromAgent(Bytes),
     /// Encoded `tepui.agent.v1.MasterMessage`.
@@ -129,11 +129,11 @@ pub enum Frame {
     /// Encoded `mesos.v1.scheduler.Event`.
     Event(Bytes),
     /// The answer of a call: HTTP status and text.
-    Answer(u16, String),
+    Response(u16, String),
     /// The answer of the state service.
-    Kept(Box<StateAnswer>),
+    StateResponse(Box<StateResponse>),
     /// To a watch of the state service.
-    Watched(Box<StateEvent>),
+    WatchEvent(Box<StateEvent>),
     /// Is anybody there? As HTTP/2 asks on a quiet connection.
     Ping,
     /// Somebody is.
@@ -142,39 +142,39 @@ pub enum Frame {
     Closed,
 }
 
-impl Frame {
+impl SimFrame {
     /// For the trace.
     pub fn digest(&self) -> u64 {
         use crate::trace::bytes_hash;
         match self {
-            Frame::Open(Hello::AgentLink) => 1,
-            Frame::Open(Hello::Subscribe { call, .. } | Hello::Call { call, .. }) => {
-                2 ^ bytes_hash(call)
-            }
-            Frame::Open(Hello::Operate(number)) => 3 ^ *number as u64,
-            Frame::Open(Hello::State { request: it, .. }) => {
+            SimFrame::Open(OpenRequest::AgentLink) => 1,
+            SimFrame::Open(
+                OpenRequest::Subscribe { call, .. } | OpenRequest::Call { call, .. },
+            ) => 2 ^ bytes_hash(call),
+            SimFrame::Open(OpenRequest::OperatorRequest(number)) => 3 ^ *number as u64,
+            SimFrame::Open(OpenRequest::State { request: it, .. }) => {
                 14 ^ bytes_hash(format!("{it:?}").as_bytes())
             }
-            Frame::Open(Hello::Watch) => 15,
-            Frame::Kept(it) => 16 ^ bytes_hash(format!("{it:?}").as_bytes()),
-            Frame::Watched(it) => 17 ^ bytes_hash(format!("{it:?}").as_bytes()),
-            Frame::Accepted(_) => 4,
-            Frame::Refused(_) => 5,
-            Frame::FromAgent(bytes) => 6 ^ bytes_hash(bytes),
-            Frame::ToAgent(bytes) => 7 ^ bytes_hash(bytes),
-            Frame::Call(bytes) => 8 ^ bytes_hash(bytes),
-            Frame::Event(bytes) => 9 ^ bytes_hash(bytes),
-            Frame::Answer(status, _) => 10 ^ u64::from(*status),
-            Frame::Closed => 11,
-            Frame::Ping => 12,
-            Frame::Pong => 13,
+            SimFrame::Open(OpenRequest::Watch) => 15,
+            SimFrame::StateResponse(it) => 16 ^ bytes_hash(format!("{it:?}").as_bytes()),
+            SimFrame::WatchEvent(it) => 17 ^ bytes_hash(format!("{it:?}").as_bytes()),
+            SimFrame::Accepted(_) => 4,
+            SimFrame::NotLeader(_) => 5,
+            SimFrame::FromAgent(bytes) => 6 ^ bytes_hash(bytes),
+            SimFrame::ToAgent(bytes) => 7 ^ bytes_hash(bytes),
+            SimFrame::Call(bytes) => 8 ^ bytes_hash(bytes),
+            SimFrame::Event(bytes) => 9 ^ bytes_hash(bytes),
+            SimFrame::Response(status, _) => 10 ^ u64::from(*status),
+            SimFrame::Closed => 11,
+            SimFrame::Ping => 12,
+            SimFrame::Pong => 13,
         }
     }
 }
 
 /// How well the network works.
 #[derive(Clone, Copy, Debug)]
-pub struct Quality {
+pub struct NetworkQuality {
     /// Shortest way of a message.
     pub delay_min: u64,
     /// Longest way of a message, most of the time.
@@ -182,87 +182,87 @@ pub struct Quality {
     /// Messages between masters that are lost, in a thousand.
     pub loss: u64,
     /// Messages between masters that come twice, in a thousand.
-    pub doubled: u64,
+    pub duplication: u64,
     /// Messages that take ten times as long, in a thousand.
-    pub late: u64,
+    pub delay_spikes: u64,
 }
 
-impl Quality {
+impl NetworkQuality {
     /// A quiet network in one room.
-    pub const CALM: Quality = Quality {
+    pub const RELIABLE: NetworkQuality = NetworkQuality {
         delay_min: MILLI / 20,
         delay_max: MILLI / 2,
         loss: 0,
-        doubled: 0,
-        late: 0,
+        duplication: 0,
+        delay_spikes: 0,
     };
 }
 
 /// A cut between two groups of hosts.
 #[derive(Clone, Debug)]
-struct Cut {
+struct Partition {
     number: u64,
-    from: BTreeSet<Host>,
-    to: BTreeSet<Host>,
-    both_ways: bool,
+    from: BTreeSet<SimHost>,
+    to: BTreeSet<SimHost>,
+    symmetric: bool,
 }
 
 #[derive(Debug, Default)]
-struct Way {
+struct ConnDirection {
     // Nothing overtakes what was sent before.
     last_due: u64,
     // Waits for a cut to end.
-    stalled: VecDeque<Frame>,
+    stalled: VecDeque<SimFrame>,
     // Sent and not read.
     unread: usize,
 }
 
 #[derive(Debug)]
-struct Line {
-    client: Host,
-    server: Host,
-    to_server: Way,
-    to_client: Way,
+struct ConnState {
+    client: SimHost,
+    server: SimHost,
+    to_server: ConnDirection,
+    to_client: ConnDirection,
 }
 
-impl Line {
-    fn way(&mut self, to: End) -> &mut Way {
+impl ConnState {
+    fn direction(&mut self, to: ConnEnd) -> &mut ConnDirection {
         match to {
-            End::Client => &mut self.to_client,
-            End::Server => &mut self.to_server,
+            ConnEnd::Client => &mut self.to_client,
+            ConnEnd::Server => &mut self.to_server,
         }
     }
 
-    fn hosts(&self, to: End) -> (Host, Host) {
+    fn hosts(&self, to: ConnEnd) -> (SimHost, SimHost) {
         match to {
-            End::Client => (self.server, self.client),
-            End::Server => (self.client, self.server),
+            ConnEnd::Client => (self.server, self.client),
+            ConnEnd::Server => (self.client, self.server),
         }
     }
 }
 
 /// A frame that is to arrive later, or an end that is to hear of a break.
 #[derive(Debug)]
-pub struct Arrival {
+pub struct FrameArrival {
     /// When.
     pub due: u64,
     /// On which connection.
-    pub conn: Conn,
+    pub conn: ConnId,
     /// At which end.
-    pub to: End,
+    pub to: ConnEnd,
     /// What.
-    pub frame: Frame,
+    pub frame: SimFrame,
 }
 
 /// What happens to a frame at its arrival.
 #[derive(Debug)]
-pub enum Fate {
+pub enum ArrivalOutcome {
     /// The host there gets it.
-    Deliver(Host, Frame),
+    Deliver(SimHost, SimFrame),
     /// A cut holds it up; the first of a connection begins its time-out.
     Stalled {
         /// Whether a time-out is to be begun.
-        first: bool,
+        starts_timeout: bool,
     },
     /// It is lost.
     Lost,
@@ -270,31 +270,31 @@ pub enum Fate {
 
 /// The network.
 #[derive(Debug)]
-pub struct Network {
-    random: Random,
+pub struct SimNetwork {
+    random: SimRng,
     /// As it is now.
-    pub quality: Quality,
-    cuts: Vec<Cut>,
-    lines: BTreeMap<Conn, Line>,
-    next: u64,
-    next_cut: u64,
+    pub quality: NetworkQuality,
+    partitions: Vec<Partition>,
+    connections: BTreeMap<ConnId, ConnState>,
+    last_conn_id: u64,
+    last_partition_id: u64,
 }
 
 /// A connection that is cut off breaks after this long, at the earliest.
-pub const STALL_MIN: u64 = 15 * SECOND;
+pub const MIN_STALL_TIMEOUT: u64 = 15 * SECOND;
 /// ... and at the latest.
-pub const STALL_MAX: u64 = 40 * SECOND;
+pub const MAX_STALL_TIMEOUT: u64 = 40 * SECOND;
 
-impl Network {
+impl SimNetwork {
     /// A whole network.
-    pub fn new(seed: u64, quality: Quality) -> Network {
-        Network {
-            random: Random::new(seed, "network"),
+    pub fn new(seed: u64, quality: NetworkQuality) -> SimNetwork {
+        SimNetwork {
+            random: SimRng::new(seed, "network"),
             quality,
-            cuts: Vec::new(),
-            lines: BTreeMap::new(),
-            next: 0,
-            next_cut: 0,
+            partitions: Vec::new(),
+            connections: BTreeMap::new(),
+            last_conn_id: 0,
+            last_partition_id: 0,
         }
     }
 
@@ -302,67 +302,75 @@ impl Network {
     pub fn delay(&mut self) -> u64 {
         let quality = self.quality;
         let delay = self.random.between(quality.delay_min, quality.delay_max);
-        match self.random.chance(quality.late) {
+        match self.random.chance(quality.delay_spikes) {
             true => delay * 10,
             false => delay,
         }
     }
 
     /// A draw of the network's own.
-    pub fn draw(&mut self) -> &mut Random {
+    pub fn rng(&mut self) -> &mut SimRng {
         &mut self.random
     }
 
     /// Whether nothing gets from one host to the other.
-    pub fn is_cut(&self, from: Host, to: Host) -> bool {
-        self.cuts.iter().any(|cut| {
-            (cut.from.contains(&from) && cut.to.contains(&to))
-                || (cut.both_ways && cut.from.contains(&to) && cut.to.contains(&from))
+    pub fn is_partitioned(&self, from: SimHost, to: SimHost) -> bool {
+        self.partitions.iter().any(|partition| {
+            (partition.from.contains(&from) && partition.to.contains(&to))
+                || (partition.symmetric
+                    && partition.from.contains(&to)
+                    && partition.to.contains(&from))
         })
     }
 
     /// Cuts one group off from another; returns the cut's number.
-    pub fn cut(&mut self, from: BTreeSet<Host>, to: BTreeSet<Host>, both_ways: bool) -> u64 {
-        self.next_cut += 1;
-        self.cuts.push(Cut {
-            number: self.next_cut,
+    pub fn partition(
+        &mut self,
+        from: BTreeSet<SimHost>,
+        to: BTreeSet<SimHost>,
+        symmetric: bool,
+    ) -> u64 {
+        self.last_partition_id += 1;
+        self.partitions.push(Partition {
+            number: self.last_partition_id,
             from,
             to,
-            both_ways,
+            symmetric,
         });
-        self.next_cut
+        self.last_partition_id
     }
 
     /// Ends a cut; what it held up arrives.
-    pub fn mend(&mut self, number: u64, now: u64) -> Vec<Arrival> {
-        self.cuts.retain(|cut| cut.number != number);
-        self.resume(now)
+    pub fn heal(&mut self, number: u64, now: u64) -> Vec<FrameArrival> {
+        self.partitions
+            .retain(|partition| partition.number != number);
+        self.release_stalled(now)
     }
 
     /// Ends all cuts.
-    pub fn mend_all(&mut self, now: u64) -> Vec<Arrival> {
-        self.cuts.clear();
-        self.resume(now)
+    pub fn heal_all(&mut self, now: u64) -> Vec<FrameArrival> {
+        self.partitions.clear();
+        self.release_stalled(now)
     }
 
-    fn resume(&mut self, now: u64) -> Vec<Arrival> {
+    fn release_stalled(&mut self, now: u64) -> Vec<FrameArrival> {
         let mut arrivals = Vec::new();
-        let conns: Vec<Conn> = self.lines.keys().copied().collect();
+        let conns: Vec<ConnId> = self.connections.keys().copied().collect();
         for conn in conns {
-            for to in [End::Client, End::Server] {
-                let Some(line) = self.lines.get_mut(&conn) else {
+            for to in [ConnEnd::Client, ConnEnd::Server] {
+                let Some(connection) = self.connections.get_mut(&conn) else {
                     continue;
                 };
-                let (from, host) = line.hosts(to);
-                if line.way(to).stalled.is_empty() || self.is_cut(from, host) {
+                let (from, host) = connection.hosts(to);
+                if connection.direction(to).stalled.is_empty() || self.is_partitioned(from, host) {
                     continue;
                 }
-                let Some(line) = self.lines.get_mut(&conn) else {
+                let Some(connection) = self.connections.get_mut(&conn) else {
                     continue;
                 };
                 // They are at the door: what is still on its way does not overtake them.
-                for frame in std::mem::take(&mut line.way(to).stalled) {
-                    arrivals.push(Arrival {
+                for frame in std::mem::take(&mut connection.direction(to).stalled) {
+                    arrivals.push(FrameArrival {
                         due: now,
                         conn,
                         to,
@@ -375,30 +383,36 @@ impl Network {
     }
 
     /// Opens a connection. Whether anybody is there, the first frame finds out.
-    pub fn open(&mut self, client: Host, server: usize) -> Conn {
-        self.next += 1;
-        let conn = Conn(self.next);
-        self.lines.insert(
+    pub fn open(&mut self, client: SimHost, server: usize) -> ConnId {
+        self.last_conn_id += 1;
+        let conn = ConnId(self.last_conn_id);
+        self.connections.insert(
             conn,
-            Line {
+            ConnState {
                 client,
-                server: Host::Master(server),
-                to_server: Way::default(),
-                to_client: Way::default(),
+                server: SimHost::Master(server),
+                to_server: ConnDirection::default(),
+                to_client: ConnDirection::default(),
             },
         );
         conn
     }
 
     /// Sends a frame towards one end; nothing when the connection is over.
-    pub fn send(&mut self, now: u64, conn: Conn, to: End, frame: Frame) -> Option<Arrival> {
+    pub fn send(
+        &mut self,
+        now: u64,
+        conn: ConnId,
+        to: ConnEnd,
+        frame: SimFrame,
+    ) -> Option<FrameArrival> {
         let delay = self.delay();
-        let line = self.lines.get_mut(&conn)?;
-        let way = line.way(to);
-        way.unread += 1;
-        way.last_due = way.last_due.max(now + delay);
-        Some(Arrival {
-            due: way.last_due,
+        let connection = self.connections.get_mut(&conn)?;
+        let direction = connection.direction(to);
+        direction.unread += 1;
+        direction.last_due = direction.last_due.max(now + delay);
+        Some(FrameArrival {
+            due: direction.last_due,
             conn,
             to,
             frame,
@@ -406,68 +420,73 @@ impl Network {
     }
 
     /// Who opened a connection.
-    pub fn client(&self, conn: Conn) -> Option<Host> {
-        self.lines.get(&conn).map(|it| it.client)
+    pub fn client(&self, conn: ConnId) -> Option<SimHost> {
+        self.connections.get(&conn).map(|it| it.client)
     }
 
     /// Frames sent towards an end and not read there.
-    pub fn unread(&mut self, conn: Conn, to: End) -> usize {
-        self.lines.get_mut(&conn).map_or(0, |it| it.way(to).unread)
+    pub fn unread(&mut self, conn: ConnId, to: ConnEnd) -> usize {
+        self.connections
+            .get_mut(&conn)
+            .map_or(0, |it| it.direction(to).unread)
     }
 
     /// An end has read a frame.
-    pub fn read(&mut self, conn: Conn, to: End) {
-        if let Some(line) = self.lines.get_mut(&conn) {
-            let way = line.way(to);
-            way.unread = way.unread.saturating_sub(1);
+    pub fn mark_read(&mut self, conn: ConnId, to: ConnEnd) {
+        if let Some(connection) = self.connections.get_mut(&conn) {
+            let direction = connection.direction(to);
+            direction.unread = direction.unread.saturating_sub(1);
         }
     }
 
     /// A frame has come as far as the other side's door.
-    pub fn arrive(&mut self, conn: Conn, to: End, frame: Frame) -> Fate {
-        let Some(line) = self.lines.get_mut(&conn) else {
-            return Fate::Lost;
+    pub fn arrive(&mut self, conn: ConnId, to: ConnEnd, frame: SimFrame) -> ArrivalOutcome {
+        let Some(connection) = self.connections.get_mut(&conn) else {
+            return ArrivalOutcome::Lost;
         };
-        let (from, host) = line.hosts(to);
-        let idle = line.to_client.stalled.is_empty() && line.to_server.stalled.is_empty();
-        let waits = !line.way(to).stalled.is_empty();
-        if waits || self.is_cut(from, host) {
-            if let Some(line) = self.lines.get_mut(&conn) {
-                line.way(to).stalled.push_back(frame);
+        let (from, host) = connection.hosts(to);
+        let idle =
+            connection.to_client.stalled.is_empty() && connection.to_server.stalled.is_empty();
+        let has_backlog = !connection.direction(to).stalled.is_empty();
+        if has_backlog || self.is_partitioned(from, host) {
+            if let Some(connection) = self.connections.get_mut(&conn) {
+                connection.direction(to).stalled.push_back(frame);
             }
-            return Fate::Stalled { first: idle };
+            return ArrivalOutcome::Stalled {
+                starts_timeout: idle,
+            };
         }
-        if matches!(frame, Frame::Closed) {
-            self.lines.remove(&conn);
+        if matches!(frame, SimFrame::Closed) {
+            self.connections.remove(&conn);
         }
-        Fate::Deliver(host, frame)
+        ArrivalOutcome::Deliver(host, frame)
     }
 
     /// A connection that was stalled when the time-out began: whether it still is.
-    pub fn is_stalled(&self, conn: Conn) -> bool {
-        self.lines
+    pub fn is_stalled(&self, conn: ConnId) -> bool {
+        self.connections
             .get(&conn)
             .is_some_and(|it| !it.to_client.stalled.is_empty() || !it.to_server.stalled.is_empty())
     }
 
     /// Breaks a connection: what is under way is lost; both hosts, which learn of it by
     /// themselves, are returned.
-    pub fn break_off(&mut self, conn: Conn) -> Option<(Host, Host)> {
-        let line = self.lines.remove(&conn)?;
-        Some((line.client, line.server))
+    pub fn reset(&mut self, conn: ConnId) -> Option<(SimHost, SimHost)> {
+        let connection = self.connections.remove(&conn)?;
+        Some((connection.client, connection.server))
     }
 
     /// Connections of a host, oldest first, with the end that is not the host's.
-    pub fn of(&self, host: Host) -> Vec<(Conn, End)> {
-        let other = |(conn, line): (&Conn, &Line)| {
-            if line.client == host {
-                Some((*conn, End::Server))
-            } else if line.server == host {
-                Some((*conn, End::Client))
+    pub fn connections_of(&self, host: SimHost) -> Vec<(ConnId, ConnEnd)> {
+        let other = |(conn, connection): (&ConnId, &ConnState)| {
+            if connection.client == host {
+                Some((*conn, ConnEnd::Server))
+            } else if connection.server == host {
+                Some((*conn, ConnEnd::Client))
             } else {
                 None
             }
         };
-        self.lines.iter().filter_map(other).collect()
+        self.connections.iter().filter_map(other).collect()
     }
 }

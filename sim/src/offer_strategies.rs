@@ -3,11 +3,11 @@
 use crate::{
     agent::DISK,
     clock::SECOND,
-    core::Core,
-    framework::{Known, Store},
+    core::SimContext,
+    framework::{FrameworkStore, TaskEntry},
     invalid_requests,
-    random::Random,
-    workload::{EXECUTOR_CPUS, EXECUTOR_MEM, Kind, Style, TaskPlan},
+    random::SimRng,
+    workload::{EXECUTOR_CPUS, EXECUTOR_MEM, FrameworkSpec, TaskPlan, WorkloadKind},
 };
 use tepui_model::{
     Principal, Role, Scalar,
@@ -21,31 +21,31 @@ use tepui_model::{
 
 /// How far a volume's life has come.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Volume {
+pub struct VolumeUsage {
     /// Tasks that were started on it.
-    pub used: u64,
+    pub launch_count: u64,
     /// Several tasks may use it at a time.
     pub shared: bool,
 }
 
 /// What to send.
-pub(crate) struct Choice {
+pub(crate) struct OfferResponse {
     pub(crate) call: scheduler::Call,
     pub(crate) tasks: Vec<String>,
 }
 
 /// What of an offer nobody has reserved.
 #[derive(Debug, Default)]
-struct Free {
+struct UnreservedResources {
     cpus: i64,
     mem: i64,
     disk: i64,
     ports: Vec<u64>,
 }
 
-impl Free {
-    fn of(offers: &[wire::Offer]) -> Free {
-        let mut free = Free::default();
+impl UnreservedResources {
+    fn from_offers(offers: &[wire::Offer]) -> UnreservedResources {
+        let mut free = UnreservedResources::default();
         for it in offers
             .iter()
             .flat_map(|it| &it.resources)
@@ -68,48 +68,50 @@ impl Free {
 }
 
 /// Answers one offer.
-pub(crate) fn answer(
-    core: &mut Core,
-    style: &Style,
+pub(crate) fn respond_to_offer(
+    core: &mut SimContext,
+    style: &FrameworkSpec,
     number: usize,
     principal: &str,
-    store: &mut Store,
-    random: &mut Random,
+    store: &mut FrameworkStore,
+    random: &mut SimRng,
     offer: &wire::Offer,
-) -> Choice {
-    if style.kind == Kind::Careless && !core.quiet && random.chance(500) {
-        return invalid_requests::answer(core, number, principal, store, random, offer);
+) -> OfferResponse {
+    if style.kind == WorkloadKind::Careless && !core.workload_stopped && random.chance(500) {
+        return invalid_requests::respond_to_offer(core, number, principal, store, random, offer);
     }
-    let refuse = |random: &mut Random| match style.kind {
-        Kind::Picky => 3600.0,
+    let pick_refuse_seconds = |random: &mut SimRng| match style.kind {
+        WorkloadKind::Picky => 3600.0,
         _ => *random.pick(&[0.0, 1.0, 1.0, 5.0]),
     };
     let mut operations = Vec::new();
     let mut tasks = Vec::new();
-    let wanted = match style.kind {
-        _ if core.quiet => 0,
-        Kind::Batch | Kind::Hoarder | Kind::Hostile | Kind::Careless | Kind::Executors => {
-            style.most.saturating_sub(store.tasks.len()).min(4)
-        }
-        Kind::Service(count) => count.saturating_sub(store.tasks.len()).min(2),
-        Kind::Reserver
-        | Kind::Silent
-        | Kind::Picky
-        | Kind::Rough
-        | Kind::Services { .. }
-        | Kind::Jobs => 0,
+    let launch_count = match style.kind {
+        _ if core.workload_stopped => 0,
+        WorkloadKind::Batch
+        | WorkloadKind::Hoarder
+        | WorkloadKind::Hostile
+        | WorkloadKind::Careless
+        | WorkloadKind::Executors => style.max_tasks.saturating_sub(store.tasks.len()).min(4),
+        WorkloadKind::Service(count) => count.saturating_sub(store.tasks.len()).min(2),
+        WorkloadKind::Reserver
+        | WorkloadKind::Silent
+        | WorkloadKind::Picky
+        | WorkloadKind::Rough
+        | WorkloadKind::Services { .. }
+        | WorkloadKind::Jobs => 0,
     };
-    let agent = agent_of(offer);
-    let mut free = Free::of(std::slice::from_ref(offer));
-    for _ in 0..wanted {
-        store.made += 1;
-        let id = format!("t{number}-{}", store.made);
+    let agent = agent_index_of(offer);
+    let mut free = UnreservedResources::from_offers(std::slice::from_ref(offer));
+    for _ in 0..launch_count {
+        store.tasks_created += 1;
+        let id = format!("t{number}-{}", store.tasks_created);
         let mut plan = TaskPlan::draw(random, id, number, agent);
-        if let Kind::Service(_) = style.kind {
+        if let WorkloadKind::Service(_) = style.kind {
             plan.runs_for = random.chance(100).then(|| plan.runs_for.unwrap_or(0) * 3);
         }
         let (mut cpus, mut mem) = (plan.cpus, plan.mem);
-        if style.kind == Kind::Executors {
+        if style.kind == WorkloadKind::Executors {
             plan.executor = Some(format!("e{}", plan.id));
             cpus += EXECUTOR_CPUS;
             mem += EXECUTOR_MEM;
@@ -122,17 +124,17 @@ pub(crate) fn answer(
         }
         free.cpus -= cpus;
         free.mem -= mem;
-        operations.push(launch(&plan, offer, None));
-        tasks.push(ask(core, store, offer, plan));
+        operations.push(launch_operation(&plan, offer, None));
+        tasks.push(register_task(core, store, offer, plan));
     }
-    if style.kind == Kind::Reserver {
-        let reserver = Reserver {
+    if style.kind == WorkloadKind::Reserver {
+        let strategy = VolumeStrategy {
             number,
             principal,
             role: &style.role,
             agent,
         };
-        reserver.answer(
+        strategy.respond_to_offer(
             core,
             store,
             random,
@@ -142,30 +144,30 @@ pub(crate) fn answer(
             &mut tasks,
         );
     }
-    let refuse_seconds = refuse(random);
-    let call = call(core, vec![offer.id.clone()], operations, refuse_seconds);
-    Choice { call, tasks }
+    let refuse_seconds = pick_refuse_seconds(random);
+    let call = accept_or_decline(core, vec![offer.id.clone()], operations, refuse_seconds);
+    OfferResponse { call, tasks }
 }
 
 /// Agents are known by the names of their machines.
-pub(crate) fn agent_of(offer: &wire::Offer) -> usize {
-    agent_named(&offer.hostname)
+pub(crate) fn agent_index_of(offer: &wire::Offer) -> usize {
+    parse_agent_index(&offer.hostname)
 }
 
-pub(crate) fn agent_named(hostname: &str) -> usize {
+pub(crate) fn parse_agent_index(hostname: &str) -> usize {
     let number = hostname.strip_prefix("host");
     let number = number.and_then(|it| it.parse().ok());
     number.unwrap_or(usize::MAX)
 }
 
 /// ACCEPT, or DECLINE when there is nothing to do.
-pub(crate) fn call(
-    core: &mut Core,
+pub(crate) fn accept_or_decline(
+    core: &mut SimContext,
     offer_ids: Vec<wire::OfferId>,
     operations: Vec<wire::offer::Operation>,
     refuse_seconds: f64,
 ) -> scheduler::Call {
-    core.checkers.offers.answered(&offer_ids);
+    core.checkers.offers.on_answer_sent(&offer_ids);
     let filters = Some(wire::Filters {
         refuse_seconds: Some(refuse_seconds),
     });
@@ -194,37 +196,42 @@ pub(crate) fn role_of(offer: &wire::Offer) -> String {
 }
 
 /// Of which agent and for which role an offer is.
-pub(crate) fn place_of(offer: &wire::Offer) -> (String, String) {
+pub(crate) fn agent_and_role(offer: &wire::Offer) -> (String, String) {
     (offer.agent_id.value.clone(), role_of(offer))
 }
 
 /// Answers several offers at once, and not always as it should.
-pub(crate) fn answer_roughly(
-    core: &mut Core,
-    style: &Style,
+pub(crate) fn respond_erratically(
+    core: &mut SimContext,
+    style: &FrameworkSpec,
     number: usize,
-    store: &mut Store,
-    random: &mut Random,
+    store: &mut FrameworkStore,
+    random: &mut SimRng,
     offers: &[wire::Offer],
-) -> Choice {
+) -> OfferResponse {
     let first = &offers[0];
     let offer_ids = offers.iter().map(|it| it.id.clone()).collect();
     // Offers of one agent and role go together, and nobody else's.
-    let of_several = offers.iter().any(|it| place_of(it) != place_of(first));
+    let is_mixed = offers
+        .iter()
+        .any(|it| agent_and_role(it) != agent_and_role(first));
     let foreign = match random.chance(100) {
-        true => core.checkers.offers.of_another(&first.framework_id.value),
+        true => core
+            .checkers
+            .offers
+            .find_foreign_offer(&first.framework_id.value),
         false => None,
     };
-    let mut free = Free::of(offers);
+    let mut free = UnreservedResources::from_offers(offers);
     let (mut operations, mut tasks) = (Vec::new(), Vec::new());
-    let wanted = match core.quiet {
+    let launch_count = match core.workload_stopped {
         true => 0,
-        false => style.most.saturating_sub(store.tasks.len()).min(4),
+        false => style.max_tasks.saturating_sub(store.tasks.len()).min(4),
     };
-    for _ in 0..wanted {
-        store.made += 1;
-        let id = format!("t{number}-{}", store.made);
-        let mut plan = TaskPlan::draw(random, id.clone(), number, agent_of(first));
+    for _ in 0..launch_count {
+        store.tasks_created += 1;
+        let id = format!("t{number}-{}", store.tasks_created);
+        let mut plan = TaskPlan::draw(random, id.clone(), number, agent_index_of(first));
         let too_large = random.chance(150);
         if too_large {
             plan.cpus = free.cpus + 100;
@@ -234,53 +241,53 @@ pub(crate) fn answer_roughly(
             free.cpus -= plan.cpus;
             free.mem -= plan.mem;
         }
-        operations.push(launch(&plan, first, None));
-        let twice = !too_large && random.chance(100);
-        if twice {
-            operations.push(launch(&plan, first, None));
+        operations.push(launch_operation(&plan, first, None));
+        let duplicate = !too_large && random.chance(100);
+        if duplicate {
+            operations.push(launch_operation(&plan, first, None));
         }
-        tasks.push(ask(core, store, first, plan));
-        if too_large || of_several || foreign.is_some() {
-            core.checkers.tasks.is_wrong(&id);
+        tasks.push(register_task(core, store, first, plan));
+        if too_large || is_mixed || foreign.is_some() {
+            core.checkers.tasks.mark_invalid(&id);
         }
-        if twice {
-            core.checkers.tasks.is_asked_twice(&id);
+        if duplicate {
+            core.checkers.tasks.mark_duplicated(&id);
         }
     }
     let refuse_seconds = *random.pick(&[0.0, 1.0, 5.0]);
-    let mut call = call(core, offer_ids, operations, refuse_seconds);
+    let mut call = accept_or_decline(core, offer_ids, operations, refuse_seconds);
     if let Some(accept) = &mut call.accept {
         accept.offer_ids.extend(foreign);
     } else if let Some(decline) = &mut call.decline {
         decline.offer_ids.extend(foreign);
     }
-    Choice { call, tasks }
+    OfferResponse { call, tasks }
 }
 
 /// The checkers and the framework's own disk know of a task before it is asked for.
-pub(crate) fn ask(
-    core: &mut Core,
-    store: &mut Store,
+pub(crate) fn register_task(
+    core: &mut SimContext,
+    store: &mut FrameworkStore,
     offer: &wire::Offer,
     plan: TaskPlan,
 ) -> String {
     let id = plan.id.clone();
     store.tasks.insert(
         id.clone(),
-        Known {
-            agent: offer.agent_id.value.clone(),
+        TaskEntry {
+            agent_id: offer.agent_id.value.clone(),
             state: None,
-            kill: false,
-            kill_taken: false,
+            kill_requested: false,
+            kill_acknowledged: false,
         },
     );
     core.checkers
         .tasks
-        .ask(core.now, &offer.framework_id.value, plan);
+        .on_launch_requested(core.now, &offer.framework_id.value, plan);
     id
 }
 
-pub(crate) fn launch(
+pub(crate) fn launch_operation(
     plan: &TaskPlan,
     offer: &wire::Offer,
     volume: Option<wire::Resource>,
@@ -307,7 +314,7 @@ pub(crate) fn launch(
         value: Some("true".to_owned()),
         ..wire::CommandInfo::default()
     };
-    let checked = plan.checks.is_some();
+    let checked = plan.first_health_result.is_some();
     let info = wire::TaskInfo {
         name: plan.id.clone(),
         task_id: wire::TaskId {
@@ -363,7 +370,7 @@ pub(crate) fn launch(
 }
 
 /// A framework with data.
-struct Reserver<'a> {
+struct VolumeStrategy<'a> {
     number: usize,
     principal: &'a str,
     role: &'a str,
@@ -371,38 +378,42 @@ struct Reserver<'a> {
 }
 
 /// Megabytes of a volume.
-const SIZE: i64 = 128;
+const VOLUME_SIZE_MB: i64 = 128;
 /// Tasks on a volume before it is destroyed.
-const USES: u64 = 3;
+const LAUNCHES_PER_VOLUME: u64 = 3;
 
-impl Reserver<'_> {
+impl VolumeStrategy<'_> {
     #[allow(clippy::too_many_arguments)] // the parts of one choice
-    fn answer(
+    fn respond_to_offer(
         &self,
-        core: &mut Core,
-        store: &mut Store,
-        random: &mut Random,
+        core: &mut SimContext,
+        store: &mut FrameworkStore,
+        random: &mut SimRng,
         offer: &wire::Offer,
-        free: &Free,
+        free: &UnreservedResources,
         operations: &mut Vec<wire::offer::Operation>,
         tasks: &mut Vec<String>,
     ) {
-        let own = offer.resources.iter().filter_map(|it| {
+        let volumes = offer.resources.iter().filter_map(|it| {
             let persistence = it.disk.as_ref()?.persistence.as_ref()?;
             Some((persistence.id.clone(), it.clone()))
         });
         // What a volume was made smaller by.
-        let rests = offer.resources.iter();
-        for rest in rests.filter(|it| it.disk.is_none() && self.is_own(it)) {
-            operations.push(self.unreserve("rest", rest.clone()));
+        let leftovers = offer.resources.iter();
+        for leftover in leftovers.filter(|it| it.disk.is_none() && self.is_own_reservation(it)) {
+            operations.push(self.unreserve("rest", leftover.clone()));
         }
-        for (id, resource) in own.collect::<Vec<_>>() {
+        for (id, resource) in volumes.collect::<Vec<_>>() {
             // Another framework of the role may have volumes, too.
-            let Some(Volume { used, shared }) = store.volumes.get(&id).copied() else {
+            let Some(VolumeUsage {
+                launch_count,
+                shared,
+            }) = store.volumes.get(&id).copied()
+            else {
                 continue;
             };
-            if used >= USES || core.quiet && random.chance(300) {
-                core.checkers.volumes.destroy(&id);
+            if launch_count >= LAUNCHES_PER_VOLUME || core.workload_stopped && random.chance(300) {
+                core.checkers.volumes.on_destroy_requested(&id);
                 operations.push(self.destroy(&id, resource.clone()));
                 operations.push(self.unreserve(&id, resource));
                 continue;
@@ -411,34 +422,44 @@ impl Reserver<'_> {
                 operations.extend(self.resize(&resource, random.chance(500)));
                 return;
             }
-            if core.quiet || free.cpus < 500 || free.mem < 64 || store.tasks.len() >= 4 {
+            if core.workload_stopped || free.cpus < 500 || free.mem < 64 || store.tasks.len() >= 4 {
                 continue;
             }
             // Each of them needs half a cpu.
             let count = if shared { (free.cpus / 500).min(3) } else { 1 };
             for _ in 0..count {
-                store.made += 1;
+                store.tasks_created += 1;
                 let mut plan = TaskPlan::draw(
                     random,
-                    format!("t{}-{}", self.number, store.made),
+                    format!("t{}-{}", self.number, store.tasks_created),
                     self.number,
                     self.agent,
                 );
                 (plan.cpus, plan.mem, plan.volume) = (500, 16, Some(id.clone()));
-                operations.push(launch(&plan, offer, Some(resource.clone())));
-                tasks.push(ask(core, store, offer, plan));
-                store.volumes.entry(id.clone()).or_default().used += 1;
+                operations.push(launch_operation(&plan, offer, Some(resource.clone())));
+                tasks.push(register_task(core, store, offer, plan));
+                store.volumes.entry(id.clone()).or_default().launch_count += 1;
             }
             return;
         }
-        if core.quiet || store.volumes.len() >= 6 || free.disk < SIZE || free.disk > DISK {
+        if core.workload_stopped
+            || store.volumes.len() >= 6
+            || free.disk < VOLUME_SIZE_MB
+            || free.disk > DISK
+        {
             return;
         }
         let id = format!("v{}-{}", self.number, store.volumes.len() + 1);
         let shared = random.chance(500);
-        store.volumes.insert(id.clone(), Volume { used: 0, shared });
-        core.checkers.volumes.create(&id, shared);
-        let reserved = self.reserved();
+        store.volumes.insert(
+            id.clone(),
+            VolumeUsage {
+                launch_count: 0,
+                shared,
+            },
+        );
+        core.checkers.volumes.on_create_requested(&id, shared);
+        let reserved = self.reserved_disk();
         operations.push(wire::offer::Operation {
             r#type: Some(operation::Type::Reserve as i32),
             id: Some(operation_id("reserve", &id)),
@@ -471,25 +492,24 @@ impl Reserver<'_> {
         });
     }
 
-    fn reserved(&self) -> Resource {
-        Resource::scalar("disk", Scalar::from_units(SIZE)).with_reservation(Reservation::dynamic(
-            Role::from(self.role),
-            Some(Principal::from(self.principal)),
-        ))
+    fn reserved_disk(&self) -> Resource {
+        Resource::scalar("disk", Scalar::from_units(VOLUME_SIZE_MB)).with_reservation(
+            Reservation::dynamic(Role::from(self.role), Some(Principal::from(self.principal))),
+        )
     }
 
     /// Whether it reserved this itself: operators reserve for its role, too.
-    fn is_own(&self, resource: &wire::Resource) -> bool {
+    fn is_own_reservation(&self, resource: &wire::Resource) -> bool {
         let reservation = resource.reservations.last();
         reservation.is_some_and(|it| it.principal.as_deref() == Some(self.principal))
     }
 
     /// Makes a volume larger by half of what it was at first, or smaller.
     fn resize(&self, volume: &wire::Resource, grows: bool) -> Vec<wire::offer::Operation> {
-        let half = Scalar::from_units(SIZE / 2);
+        let half = Scalar::from_units(VOLUME_SIZE_MB / 2);
         let disk = Resource {
             value: Value::Scalar(half),
-            ..self.reserved()
+            ..self.reserved_disk()
         };
         let disk = disk.to_wire();
         if !grows {
@@ -556,7 +576,7 @@ pub(crate) fn operation_id(kind: &str, volume: &str) -> wire::OperationId {
     }
 }
 
-fn nobody(store: &Store) -> wire::FrameworkInfo {
+fn invalid_framework_info(store: &FrameworkStore) -> wire::FrameworkInfo {
     wire::FrameworkInfo {
         user: "nobody".to_owned(),
         name: "nobody".to_owned(),
@@ -567,7 +587,7 @@ fn nobody(store: &Store) -> wire::FrameworkInfo {
 }
 
 /// A call that no framework in its senses sends.
-pub(crate) fn nonsense(random: &mut Random, store: &Store) -> scheduler::Call {
+pub(crate) fn invalid_call(random: &mut SimRng, store: &FrameworkStore) -> scheduler::Call {
     let task = match random.chance(500) {
         true => store.tasks.keys().next().cloned(),
         false => None,
@@ -677,14 +697,14 @@ pub(crate) fn nonsense(random: &mut Random, store: &Store) -> scheduler::Call {
         }
         10 => {
             call.subscribe = Some(call::Subscribe {
-                framework_info: nobody(store),
+                framework_info: invalid_framework_info(store),
                 ..call::Subscribe::default()
             });
             call::Type::Subscribe
         }
         11 => {
             call.update_framework = Some(call::UpdateFramework {
-                framework_info: nobody(store),
+                framework_info: invalid_framework_info(store),
                 ..call::UpdateFramework::default()
             });
             call::Type::UpdateFramework

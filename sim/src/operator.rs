@@ -1,102 +1,117 @@
 //! Who operates the cluster: one order after the other, to whoever leads.
 
 use crate::{
-    checkers::operator_requests::Outcome,
+    checkers::operator_requests::OperatorRequestOutcome,
     clock::{MILLI, SECOND},
-    core::{Core, Event as WorldEvent},
-    network::{Conn, End, Frame, Hello, Host},
+    core::{SimContext, SimEvent as WorldEvent},
+    network::{ConnEnd, ConnId, OpenRequest, SimFrame, SimHost},
     trace::note,
 };
 use std::collections::{BTreeSet, VecDeque};
 use tepui_master_machine::input::OperatorRequest;
 
 /// A master has this long to answer.
-const PATIENCE: u64 = 5 * SECOND;
+const REQUEST_TIMEOUT: u64 = 5 * SECOND;
 
 /// What the operator waits for.
 #[derive(Debug)]
-pub enum Event {
+pub enum SimOperatorEvent {
     /// The next order, or the same one again.
-    Next,
+    SendNext,
     /// The answer has had its time.
-    Impatient(Conn),
+    Timeout(ConnId),
 }
 
 /// See the module's documentation.
 #[derive(Debug, Default)]
-pub struct Operator {
+pub struct SimOperator {
     /// Agents whose machines it believes to be down.
-    pub(crate) down: BTreeSet<usize>,
-    waiting: VecDeque<usize>,
-    asking: Option<(usize, Conn)>,
+    pub(crate) down_agents: BTreeSet<usize>,
+    queue: VecDeque<usize>,
+    in_flight: Option<(usize, ConnId)>,
     target: usize,
 }
 
-impl Operator {
+impl SimOperator {
     /// Something is to be done; the number of the order.
-    pub fn order(&mut self, core: &mut Core, request: OperatorRequest) -> usize {
-        note!(core, Host::Operator, "wants {request:?}");
-        let number = core.checkers.orders.ask(request);
-        self.waiting.push_back(number);
-        if self.waiting.len() == 1 && self.asking.is_none() {
-            self.next(core);
+    pub fn submit(&mut self, core: &mut SimContext, request: OperatorRequest) -> usize {
+        note!(core, SimHost::Operator, "wants {request:?}");
+        let number = core.checkers.operator_requests.on_request_sent(request);
+        self.queue.push_back(number);
+        if self.queue.len() == 1 && self.in_flight.is_none() {
+            self.send_next(core);
         }
         number
     }
 
-    fn next(&mut self, core: &mut Core) {
-        if self.asking.is_some() {
+    fn send_next(&mut self, core: &mut SimContext) {
+        if self.in_flight.is_some() {
             return;
         }
-        if let Some(number) = self.waiting.front().copied() {
-            let conn = core.open(Host::Operator, self.target, Hello::Operate(number));
-            self.asking = Some((number, conn));
-            core.after(PATIENCE, WorldEvent::Operator(Event::Impatient(conn)));
+        if let Some(number) = self.queue.front().copied() {
+            let conn = core.open(
+                SimHost::Operator,
+                self.target,
+                OpenRequest::OperatorRequest(number),
+            );
+            self.in_flight = Some((number, conn));
+            core.schedule_after(
+                REQUEST_TIMEOUT,
+                WorldEvent::Operator(SimOperatorEvent::Timeout(conn)),
+            );
         }
     }
 
     /// Something that it waited for.
-    pub fn handle(&mut self, core: &mut Core, event: Event) {
+    pub fn handle(&mut self, core: &mut SimContext, event: SimOperatorEvent) {
         match event {
-            Event::Next => self.next(core),
-            Event::Impatient(conn) => {
-                if self.asking.is_some_and(|it| it.1 == conn) {
-                    core.send(conn, End::Server, Frame::Closed);
-                    self.ended(core, Outcome::Unknown);
+            SimOperatorEvent::SendNext => self.send_next(core),
+            SimOperatorEvent::Timeout(conn) => {
+                if self.in_flight.is_some_and(|it| it.1 == conn) {
+                    core.send(conn, ConnEnd::Server, SimFrame::Closed);
+                    self.finish_request(core, OperatorRequestOutcome::Unknown);
                 }
             }
         }
     }
 
-    fn ended(&mut self, core: &mut Core, outcome: Outcome) {
-        if let Some((number, _)) = self.asking.take() {
-            note!(core, Host::Operator, "order {number} is {outcome:?}");
-            let verdict = core.checkers.orders.ended(number, outcome);
-            core.judge("orders", verdict);
-            self.waiting.pop_front();
-            core.after(MILLI, WorldEvent::Operator(Event::Next));
+    fn finish_request(&mut self, core: &mut SimContext, outcome: OperatorRequestOutcome) {
+        if let Some((number, _)) = self.in_flight.take() {
+            note!(core, SimHost::Operator, "order {number} is {outcome:?}");
+            let verdict = core
+                .checkers
+                .operator_requests
+                .check_outcome(number, outcome);
+            core.report_if_err("orders", verdict);
+            self.queue.pop_front();
+            core.schedule_after(MILLI, WorldEvent::Operator(SimOperatorEvent::SendNext));
         }
     }
 
     /// A frame of a master.
-    pub fn frame(&mut self, core: &mut Core, conn: Conn, frame: Frame) {
-        core.net.read(conn, End::Client);
-        if self.asking.is_none_or(|it| it.1 != conn) {
+    pub fn handle_frame(&mut self, core: &mut SimContext, conn: ConnId, frame: SimFrame) {
+        core.net.mark_read(conn, ConnEnd::Client);
+        if self.in_flight.is_none_or(|it| it.1 != conn) {
             return;
         }
         match frame {
-            Frame::Answer(status, _) if status < 300 => self.ended(core, Outcome::Taken),
-            Frame::Answer(..) => self.ended(core, Outcome::Refused),
-            Frame::Refused(leader) => {
+            SimFrame::Response(status, _) if status < 300 => {
+                self.finish_request(core, OperatorRequestOutcome::Accepted)
+            }
+            SimFrame::Response(..) => self.finish_request(core, OperatorRequestOutcome::Rejected),
+            SimFrame::NotLeader(leader) => {
                 // It was not taken: the same again, elsewhere.
-                self.asking = None;
+                self.in_flight = None;
                 let masters = core.shape.masters;
                 self.target = leader.unwrap_or((self.target + 1) % masters);
-                core.after(200 * MILLI, WorldEvent::Operator(Event::Next));
+                core.schedule_after(
+                    200 * MILLI,
+                    WorldEvent::Operator(SimOperatorEvent::SendNext),
+                );
             }
-            Frame::Closed => {
+            SimFrame::Closed => {
                 self.target = (self.target + 1) % core.shape.masters;
-                self.ended(core, Outcome::Unknown);
+                self.finish_request(core, OperatorRequestOutcome::Unknown);
             }
             _ => {}
         }

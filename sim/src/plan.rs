@@ -3,14 +3,14 @@
 
 use crate::{
     clock::{MILLI, SECOND},
-    network::{Host, Quality},
-    workload::Style,
+    network::{NetworkQuality, SimHost},
+    workload::FrameworkSpec,
 };
 use std::collections::BTreeSet;
 
 /// What is simulated.
 #[derive(Clone, Debug)]
-pub struct Shape {
+pub struct ClusterSpec {
     /// Of everything that is drawn.
     pub seed: u64,
     /// Masters at the beginning, all of them voters.
@@ -20,115 +20,115 @@ pub struct Shape {
     /// Agents.
     pub agents: usize,
     /// What each framework does.
-    pub frameworks: Vec<Style>,
+    pub frameworks: Vec<FrameworkSpec>,
     /// How often a clock leaps forward, by a second at most.
-    pub leaps: u64,
+    pub clock_jumps: u64,
     /// Clients of the state service.
-    pub keepers: usize,
+    pub state_clients: usize,
     /// How long there are faults and new work, in nanoseconds.
-    pub length: u64,
+    pub duration: u64,
     /// How long there is time afterwards to bring everything to its end.
-    pub settle: u64,
+    pub convergence_timeout: u64,
     /// The network.
-    pub quality: Quality,
+    pub network: NetworkQuality,
     /// Shortest and longest sync of a disk.
-    pub sync: (u64, u64),
+    pub sync_latency: (u64, u64),
     /// Clocks gain or lose up to this many nanoseconds a second.
     pub drift: i64,
     /// Clocks of the machines.
-    pub timing: Timing,
+    pub timing: ClusterTiming,
     /// Limits inside of the shells.
-    pub limits: Limits,
+    pub limits: ShellLimits,
 }
 
 /// Clocks of the machines, as the flags of the same names set them.
 #[derive(Clone, Copy, Debug)]
-pub struct Timing {
+pub struct ClusterTiming {
     /// Between two HEARTBEATs.
-    pub heartbeat: u64,
+    pub heartbeat_interval: u64,
     /// Between two pings of an agent.
-    pub ping: u64,
+    pub ping_timeout: u64,
     /// Pings without an answer until an agent is unreachable.
-    pub pings: u32,
+    pub max_ping_timeouts: u32,
     /// How long an agent may stay away.
-    pub reregister: u64,
+    pub reregister_timeout: u64,
     /// Age at which an offer is taken back.
     pub offer_timeout: Option<u64>,
     /// Shortest time that a refusal holds.
-    pub allocation: u64,
+    pub allocation_interval: u64,
     /// First and last wait of an agent for an acknowledgement.
-    pub retry: (u64, u64),
+    pub update_retry_backoff: (u64, u64),
 }
 
-impl Timing {
+impl ClusterTiming {
     /// Mesos' values divided by about six, so that minutes hold what hours would.
-    pub const QUICK: Timing = Timing {
-        heartbeat: 2 * SECOND,
-        ping: 2 * SECOND,
-        pings: 5,
-        reregister: 30 * SECOND,
+    pub const QUICK: ClusterTiming = ClusterTiming {
+        heartbeat_interval: 2 * SECOND,
+        ping_timeout: 2 * SECOND,
+        max_ping_timeouts: 5,
+        reregister_timeout: 30 * SECOND,
         offer_timeout: Some(20 * SECOND),
-        allocation: SECOND,
-        retry: (2 * SECOND, 20 * SECOND),
+        allocation_interval: SECOND,
+        update_retry_backoff: (2 * SECOND, 20 * SECOND),
     };
 }
 
 /// Limits inside of the shells; small, so that they are met.
 #[derive(Clone, Copy, Debug)]
-pub struct Limits {
+pub struct ShellLimits {
     /// Messages that may wait for a slow reader.
     pub stream_queue: usize,
     /// Steps of one drain.
-    pub drain_steps: usize,
+    pub max_entry_steps: usize,
     /// Bytes proposed and not committed before stepping pauses.
-    pub in_flight: usize,
+    pub max_in_flight_bytes: usize,
     /// Bytes of the log kept behind the rows.
-    pub keep_log: u64,
+    pub log_retention_bytes: u64,
     /// Between two flushes of rows.
-    pub flush: u64,
+    pub flush_interval: u64,
     /// Bytes of entries in one message between masters.
-    pub message: u64,
+    pub max_message_bytes: u64,
     /// Records of an agent's log until it is written anew.
-    pub records: usize,
+    pub compaction_records: usize,
     /// Records that an agent holds for a disk that refuses until inputs wait.
-    pub held: usize,
+    pub max_held_records: usize,
     /// Records that fit into the reserve of an agent.
-    pub reserve: usize,
+    pub reserve_records: usize,
     /// Agents that are invited to a new leader at a time.
-    pub invitations: usize,
+    pub max_invitations: usize,
     /// Work of one slice of an allocation.
-    pub allocation: u32,
+    pub allocation_budget: u32,
 }
 
-impl Limits {
+impl ShellLimits {
     /// Of production, roughly.
-    pub const WIDE: Limits = Limits {
+    pub const PRODUCTION: ShellLimits = ShellLimits {
         stream_queue: 32_768,
-        drain_steps: 512,
-        in_flight: 16 << 20,
-        keep_log: 16 << 20,
-        flush: SECOND,
-        message: 1 << 20,
-        records: 10_000,
-        held: 100_000,
-        reserve: 1000,
-        invitations: 1024,
-        allocation: 20_000,
+        max_entry_steps: 512,
+        max_in_flight_bytes: 16 << 20,
+        log_retention_bytes: 16 << 20,
+        flush_interval: SECOND,
+        max_message_bytes: 1 << 20,
+        compaction_records: 10_000,
+        max_held_records: 100_000,
+        reserve_records: 1000,
+        max_invitations: 1024,
+        allocation_budget: 20_000,
     };
 
     /// Met all the time.
-    pub const NARROW: Limits = Limits {
+    pub const TIGHT: ShellLimits = ShellLimits {
         stream_queue: 400,
-        drain_steps: 4,
-        in_flight: 4 << 10,
-        keep_log: 2 << 10,
-        flush: SECOND / 4,
-        message: 2 << 10,
-        records: 40,
-        held: 100,
-        reserve: 10,
-        invitations: 1,
-        allocation: 8,
+        max_entry_steps: 4,
+        max_in_flight_bytes: 4 << 10,
+        log_retention_bytes: 2 << 10,
+        flush_interval: SECOND / 4,
+        max_message_bytes: 2 << 10,
+        compaction_records: 40,
+        max_held_records: 100,
+        reserve_records: 10,
+        max_invitations: 1,
+        allocation_budget: 8,
     };
 }
 
@@ -140,29 +140,29 @@ pub enum Fault {
         /// Which, unless the leader is meant.
         master: usize,
         /// Whoever leads.
-        lead: bool,
+        target_leader: bool,
         /// With its machine: its peers and clients hear nothing.
-        power: bool,
+        power_loss: bool,
         /// For how long.
-        lasts: u64,
+        duration: u64,
     },
     /// A process stands still.
     Pause {
         /// Whose.
-        host: Host,
+        host: SimHost,
         /// Whoever leads, in its place.
-        lead: bool,
+        target_leader: bool,
         /// For how long.
-        lasts: u64,
+        duration: u64,
     },
     /// Whole machines stand still together, with everything that runs on them.
     Freeze {
         /// The hosts.
-        hosts: BTreeSet<Host>,
+        hosts: BTreeSet<SimHost>,
         /// Their steady clocks stand still as well, as those of a suspended machine do.
-        asleep: bool,
+        suspended: bool,
         /// For how long.
-        lasts: u64,
+        duration: u64,
     },
     /// A master's timers ring late, as on a machine whose cores are all busy; what comes through the
     /// network is read in time.
@@ -170,49 +170,49 @@ pub enum Fault {
         /// Whose, unless the leader is meant.
         master: usize,
         /// Whoever leads.
-        lead: bool,
+        target_leader: bool,
         /// At most by so much.
         by: u64,
         /// For how long.
-        lasts: u64,
+        duration: u64,
     },
     /// An agent's process dies; its containers live on.
     CrashAgent {
         /// Which.
         agent: usize,
         /// For how long.
-        lasts: u64,
+        duration: u64,
     },
     /// An agent's machine is booted: its containers are dead.
     RebootAgent {
         /// Which.
         agent: usize,
         /// For how long.
-        lasts: u64,
+        duration: u64,
     },
     /// An agent's containers are removed while its process is down.
     PruneAgent {
         /// Which.
         agent: usize,
         /// For how long.
-        lasts: u64,
+        duration: u64,
     },
     /// An agent's work folder and containers are deleted.
     WipeAgent {
         /// Which.
         agent: usize,
         /// For how long it is down.
-        lasts: u64,
+        duration: u64,
     },
     /// A scheduler dies and another one takes its place.
     CrashFramework {
         /// Which.
         framework: usize,
         /// For how long there is none.
-        lasts: u64,
+        duration: u64,
     },
     /// A second scheduler of the same framework subscribes while the first one lives.
-    TakeOver {
+    SchedulerFailover {
         /// Which.
         framework: usize,
     },
@@ -221,88 +221,88 @@ pub enum Fault {
         /// Which.
         framework: usize,
         /// For how long.
-        lasts: u64,
+        duration: u64,
     },
     /// Nothing gets from one group of hosts to the other.
-    Cut {
+    Partition {
         /// From these.
-        from: BTreeSet<Host>,
+        from: BTreeSet<SimHost>,
         /// To these.
-        to: BTreeSet<Host>,
+        to: BTreeSet<SimHost>,
         /// And not back either.
-        both_ways: bool,
+        symmetric: bool,
         /// For how long.
-        lasts: u64,
+        duration: u64,
     },
     /// Whoever leads is cut off from the other masters, and from the clients if `clients`.
-    CutLeader {
+    PartitionLeader {
         /// From clients as well.
         clients: bool,
         /// Messages still come in.
         one_way: bool,
         /// For how long.
-        lasts: u64,
+        duration: u64,
     },
     /// Every connection of a host breaks.
-    Break {
+    ResetConnections {
         /// Whose.
-        host: Host,
+        host: SimHost,
     },
     /// A master's disk becomes slow; `lead` for whoever leads then.
     SlowDisk {
         /// Whose, unless the leader's is meant.
         master: usize,
         /// Whoever leads.
-        lead: bool,
+        target_leader: bool,
         /// How many times as slow; [`crate::disk::HANGS`] when it hangs.
         factor: u64,
         /// For how long.
-        lasts: u64,
+        duration: u64,
     },
     /// A master's next sync fails.
     FailSync {
         /// Whose.
         master: usize,
         /// How long it is down then.
-        lasts: u64,
+        duration: u64,
     },
     /// A disk is full.
     FullDisk {
         /// Whose: a master's or an agent's.
-        host: Host,
+        host: SimHost,
         /// For how long.
-        lasts: u64,
+        duration: u64,
     },
     /// A master dies, and its disk turns out to be damaged: it joins anew as somebody else.
     LoseDisk {
         /// Whose.
         master: usize,
         /// For how long it is down.
-        lasts: u64,
+        duration: u64,
     },
     /// A process' clock leaps forward.
-    Leap {
+    ClockJump {
         /// Whose.
-        host: Host,
+        host: SimHost,
         /// By how much.
         by: u64,
     },
     /// A process' clock runs at another speed.
-    Drift {
+    ClockDrift {
         /// Whose.
-        host: Host,
+        host: SimHost,
         /// Nanoseconds a second.
         drift: i64,
     },
     /// Somebody sets a wall clock.
-    WallClock {
+    SetWallClock {
         /// Whose.
-        host: Host,
+        host: SimHost,
         /// Seconds by which it is wrong then.
         error: i64,
     },
     /// The leader is asked to hand its leadership over.
-    Transfer {
+    TransferLeadership {
         /// To which master.
         to: usize,
     },
@@ -315,10 +315,10 @@ pub enum Fault {
     /// Every master and its disk is lost; the backup is restored, and other masters join.
     Restore {
         /// How long nobody is there.
-        lasts: u64,
+        duration: u64,
     },
     /// An agent says what no agent should.
-    Nonsense {
+    InvalidAgentMessage {
         /// Which.
         agent: usize,
     },
@@ -327,13 +327,13 @@ pub enum Fault {
         /// Which.
         master: usize,
         /// For how long it is down.
-        lasts: u64,
+        duration: u64,
     },
 }
 
 /// Something that the operator does.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Act {
+pub enum OperatorAction {
     /// Sets or removes a quota.
     Quota {
         /// Of which role.
@@ -364,7 +364,7 @@ pub enum Act {
         /// Of which role.
         role: String,
         /// Millionths.
-        micro: u64,
+        millionths: u64,
     },
     /// Drains an agent.
     Drain {
@@ -384,7 +384,7 @@ pub enum Act {
         agent: usize,
     },
     /// Marks an agent gone.
-    Gone {
+    MarkGone {
         /// Which.
         agent: usize,
     },
@@ -421,76 +421,76 @@ pub enum Act {
         role: Option<String>,
     },
     /// Makes the mistake of this number.
-    Mistake(usize),
+    InvalidRequest(usize),
     /// Raises the version of the cluster, if every master knows the next one.
     RaiseVersion,
 }
 
 /// One part of a plan.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Part {
+pub enum PlanStep {
     /// Goes wrong.
     Fault(Fault),
     /// Is done.
-    Act(Act),
+    Action(OperatorAction),
 }
 
 /// A whole plan.
 #[derive(Clone, Debug)]
-pub struct Plan {
+pub struct SimPlan {
     /// What is simulated.
-    pub shape: Shape,
+    pub cluster: ClusterSpec,
     /// What is done to it and when, by time.
-    pub parts: Vec<(u64, Part)>,
+    pub steps: Vec<(u64, PlanStep)>,
 }
 
-impl Plan {
+impl SimPlan {
     /// The same with some of its parts only.
     #[must_use]
-    pub fn keep(mut self, kept: &[usize]) -> Plan {
-        let parts = std::mem::take(&mut self.parts).into_iter().enumerate();
-        let is_kept = |(number, part)| kept.contains(&number).then_some(part);
-        self.parts = parts.filter_map(is_kept).collect();
+    pub fn retain_steps(mut self, indices: &[usize]) -> SimPlan {
+        let steps = std::mem::take(&mut self.steps).into_iter().enumerate();
+        let is_kept = |(number, step)| indices.contains(&number).then_some(step);
+        self.steps = steps.filter_map(is_kept).collect();
         self
     }
 
     /// The same, ending earlier.
     #[must_use]
-    pub fn until(mut self, length: u64) -> Plan {
-        self.shape.length = self.shape.length.min(length);
-        self.parts.retain(|(at, _)| *at < length);
+    pub fn truncate(mut self, duration: u64) -> SimPlan {
+        self.cluster.duration = self.cluster.duration.min(duration);
+        self.steps.retain(|(at, _)| *at < duration);
         self
     }
 
     /// The same on a good network with good disks and clocks.
     #[must_use]
-    pub fn calm(mut self) -> Plan {
-        let calm = Shape::calm(self.shape.seed);
-        self.shape.quality = calm.quality;
-        self.shape.sync = calm.sync;
-        self.shape.drift = calm.drift;
+    pub fn with_reliable_environment(mut self) -> SimPlan {
+        let healthy = ClusterSpec::healthy(self.cluster.seed);
+        self.cluster.network = healthy.network;
+        self.cluster.sync_latency = healthy.sync_latency;
+        self.cluster.drift = healthy.drift;
         self
     }
 }
 
-impl Shape {
+impl ClusterSpec {
     /// A quiet cluster in which everything is as it should be.
-    pub fn calm(seed: u64) -> Shape {
-        Shape {
+    pub fn healthy(seed: u64) -> ClusterSpec {
+        ClusterSpec {
             seed,
             masters: 3,
             initial_version: tepui_state::VERSION,
             agents: 4,
-            frameworks: vec![Style::batch(), Style::service(4)],
-            leaps: 0,
-            keepers: 0,
-            length: 30 * SECOND,
-            settle: 90 * SECOND,
-            quality: Quality::CALM,
-            sync: (MILLI / 5, 2 * MILLI),
+            frameworks: vec![FrameworkSpec::batch(), FrameworkSpec::service(4)],
+            clock_jumps: 0,
+            state_clients: 0,
+            duration: 30 * SECOND,
+            convergence_timeout: 90 * SECOND,
+            network: NetworkQuality::RELIABLE,
+            sync_latency: (MILLI / 5, 2 * MILLI),
             drift: 0,
-            timing: Timing::QUICK,
-            limits: Limits::WIDE,
+            timing: ClusterTiming::QUICK,
+            limits: ShellLimits::PRODUCTION,
         }
     }
 }

@@ -5,16 +5,16 @@ use tepui_allocator::random::SplitMix64;
 /// A generator of its own for every concern, so that a draw more in one of them leaves the others
 /// as they are.
 #[derive(Clone, Debug)]
-pub struct Random(SplitMix64);
+pub struct SimRng(SplitMix64);
 
-impl Random {
+impl SimRng {
     /// The generator of one concern under a seed.
-    pub fn new(seed: u64, concern: &str) -> Random {
+    pub fn new(seed: u64, label: &str) -> SimRng {
         let mut hash = seed ^ 0x9e37_79b9_7f4a_7c15;
-        for byte in concern.bytes() {
+        for byte in label.bytes() {
             hash = (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
         }
-        let mut random = Random(SplitMix64::new(hash));
+        let mut random = SimRng(SplitMix64::new(hash));
         random.next();
         random
     }
@@ -36,13 +36,13 @@ impl Random {
     }
 
     /// True `parts` times in a thousand.
-    pub fn chance(&mut self, parts: u64) -> bool {
-        self.below(1000) < parts
+    pub fn chance(&mut self, per_mille: u64) -> bool {
+        self.below(1000) < per_mille
     }
 
     /// One of several, of which there is at least one.
-    pub fn pick<'a, T>(&mut self, all: &'a [T]) -> &'a T {
-        &all[self.below(all.len() as u64) as usize]
+    pub fn pick<'a, T>(&mut self, items: &'a [T]) -> &'a T {
+        &items[self.below(items.len() as u64) as usize]
     }
 
     /// An index below `len`.
@@ -56,12 +56,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn concerns_differ_and_repeat() {
-        let draw = |seed, concern| Random::new(seed, concern).next();
+    fn streams_are_reproducible_and_independent() {
+        let draw = |seed, label| SimRng::new(seed, label).next();
         assert_eq!(draw(1, "network"), draw(1, "network"));
         assert_ne!(draw(1, "network"), draw(1, "disk"));
         assert_ne!(draw(1, "network"), draw(2, "network"));
-        let mut random = Random::new(3, "range");
+        let mut random = SimRng::new(3, "range");
         assert!((0..1000).all(|_| (5..=9).contains(&random.between(5, 9))));
     }
 }

@@ -1,56 +1,63 @@
 //! The shortest history that still fails: a plan with fewer parts, less time, a better network.
 
-use crate::{clock::SECOND, core::Violation, plan::Plan};
+use crate::{clock::SECOND, core::Violation, plan::SimPlan};
 
 /// What is left of a plan; enough to make it again from its seed.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Shortest {
+pub struct ShrunkPlan {
     /// Numbers of the parts of the whole plan that are needed.
-    pub kept: Vec<usize>,
+    pub step_indices: Vec<usize>,
     /// When faults end, in nanoseconds.
-    pub length: u64,
+    pub duration: u64,
     /// It fails on a good network, too.
-    pub calm: bool,
+    pub reliable_environment: bool,
     /// How it fails.
     pub violation: Violation,
     /// Runs that the search took.
     pub runs: usize,
 }
 
-impl Shortest {
+impl ShrunkPlan {
     /// Makes the short plan from the whole one.
-    pub fn of(&self, plan: Plan) -> Plan {
-        let plan = plan.keep(&self.kept).until(self.length);
-        match self.calm {
-            true => plan.calm(),
+    pub fn apply_to(&self, plan: SimPlan) -> SimPlan {
+        let plan = plan
+            .retain_steps(&self.step_indices)
+            .truncate(self.duration);
+        match self.reliable_environment {
+            true => plan.with_reliable_environment(),
             false => plan,
         }
     }
 }
 
-struct Search<F> {
-    whole: Plan,
-    best: Shortest,
-    most: usize,
+struct Shrinker<F> {
+    original: SimPlan,
+    best: ShrunkPlan,
+    max_runs: usize,
     fails: F,
 }
 
-impl<F: Fn(&Plan) -> Option<Violation>> Search<F> {
+impl<F: Fn(&SimPlan) -> Option<Violation>> Shrinker<F> {
     /// Whether a shorter plan fails the same checker; it is the best one then.
-    fn attempt(&mut self, kept: Vec<usize>, length: u64, calm: bool) -> bool {
-        if self.best.runs >= self.most {
+    fn attempt(
+        &mut self,
+        step_indices: Vec<usize>,
+        duration: u64,
+        reliable_environment: bool,
+    ) -> bool {
+        if self.best.runs >= self.max_runs {
             return false;
         }
         self.best.runs += 1;
-        let candidate = Shortest {
-            kept,
-            length,
-            calm,
+        let candidate = ShrunkPlan {
+            step_indices,
+            duration,
+            reliable_environment,
             ..self.best.clone()
         };
-        match (self.fails)(&candidate.of(self.whole.clone())) {
+        match (self.fails)(&candidate.apply_to(self.original.clone())) {
             Some(violation) if violation.checker == self.best.violation.checker => {
-                self.best = Shortest {
+                self.best = ShrunkPlan {
                     violation,
                     ..candidate
                 };
@@ -61,23 +68,24 @@ impl<F: Fn(&Plan) -> Option<Violation>> Search<F> {
     }
 
     /// Leaves out one run of parts after the other, longer ones first.
-    fn drop_parts(&mut self) {
-        let mut size = self.best.kept.len().div_ceil(2).max(1);
+    fn drop_steps(&mut self) {
+        let mut size = self.best.step_indices.len().div_ceil(2).max(1);
         loop {
             let mut from = 0;
             let mut dropped = false;
-            while from < self.best.kept.len() {
-                let mut kept = self.best.kept.clone();
-                kept.drain(from..(from + size).min(kept.len()));
-                let (length, calm) = (self.best.length, self.best.calm);
-                match self.attempt(kept, length, calm) {
+            while from < self.best.step_indices.len() {
+                let mut step_indices = self.best.step_indices.clone();
+                step_indices.drain(from..(from + size).min(step_indices.len()));
+                let (duration, reliable_environment) =
+                    (self.best.duration, self.best.reliable_environment);
+                match self.attempt(step_indices, duration, reliable_environment) {
                     true => dropped = true,
                     false => from += size,
                 }
             }
             match (size, dropped) {
                 (1, false) => return,
-                (1, true) if self.best.runs >= self.most => return,
+                (1, true) if self.best.runs >= self.max_runs => return,
                 (1, true) => {}
                 _ => size = size.div_ceil(2),
             }
@@ -87,43 +95,50 @@ impl<F: Fn(&Plan) -> Option<Violation>> Search<F> {
 
 /// Looks for the shortest history of those that fail the same checker, in at most so many runs.
 pub fn shrink(
-    whole: &Plan,
+    original: &SimPlan,
     violation: Violation,
-    most: usize,
-    fails: impl Fn(&Plan) -> Option<Violation>,
-) -> Shortest {
-    let length = whole.shape.length;
-    let mut search = Search {
-        whole: whole.clone(),
-        best: Shortest {
-            kept: (0..whole.parts.len()).collect(),
-            length,
-            calm: false,
+    max_runs: usize,
+    fails: impl Fn(&SimPlan) -> Option<Violation>,
+) -> ShrunkPlan {
+    let duration = original.cluster.duration;
+    let mut shrinker = Shrinker {
+        original: original.clone(),
+        best: ShrunkPlan {
+            step_indices: (0..original.steps.len()).collect(),
+            duration,
+            reliable_environment: false,
             violation: violation.clone(),
             runs: 0,
         },
-        most,
+        max_runs,
         fails,
     };
     // What comes after the failure is not needed, if it did not take the end to see it.
-    if violation.at < length {
-        let parts = whole.parts.iter().enumerate();
-        let before = parts.filter(|(_, (at, _))| *at <= violation.at);
-        let kept = before.map(|(number, _)| number).collect();
-        search.attempt(kept, violation.at + SECOND / 1000, false);
+    if violation.at < duration {
+        let steps = original.steps.iter().enumerate();
+        let before = steps.filter(|(_, (at, _))| *at <= violation.at);
+        let step_indices = before.map(|(number, _)| number).collect();
+        shrinker.attempt(step_indices, violation.at + SECOND / 1000, false);
     }
-    let (kept, length) = (search.best.kept.clone(), search.best.length);
-    search.attempt(kept, length, true);
-    search.drop_parts();
+    let (step_indices, duration) = (shrinker.best.step_indices.clone(), shrinker.best.duration);
+    shrinker.attempt(step_indices, duration, true);
+    shrinker.drop_steps();
     // Less time behind the last part.
     for _ in 0..6 {
-        let last = search.best.kept.last().and_then(|it| whole.parts.get(*it));
-        let least = last.map_or(SECOND, |(at, _)| at + SECOND / 10);
-        let (kept, calm) = (search.best.kept.clone(), search.best.calm);
-        let length = least + search.best.length.saturating_sub(least) / 2;
-        if !search.attempt(kept, length, calm) {
+        let last = shrinker
+            .best
+            .step_indices
+            .last()
+            .and_then(|it| original.steps.get(*it));
+        let min_duration = last.map_or(SECOND, |(at, _)| at + SECOND / 10);
+        let (step_indices, reliable_environment) = (
+            shrinker.best.step_indices.clone(),
+            shrinker.best.reliable_environment,
+        );
+        let duration = min_duration + shrinker.best.duration.saturating_sub(min_duration) / 2;
+        if !shrinker.attempt(step_indices, duration, reliable_environment) {
             break;
         }
     }
-    search.best
+    shrinker.best
 }

@@ -5,210 +5,224 @@
 //! machine that our library has, too.
 
 use crate::{
-    checkers::registers::{Ask, Made, Said},
+    checkers::registers::{RegisterRequest, RegisterResponse, WriteEffect},
     clock::{MILLI, SECOND},
-    core::{Core, Event as WorldEvent},
-    network::{Conn, End, Frame, Hello, Host, address, addresses, master_at},
-    random::Random,
+    core::{SimContext, SimEvent as WorldEvent},
+    network::{ConnEnd, ConnId, OpenRequest, SimFrame, SimHost, address, addresses, master_at},
+    random::SimRng,
     trace::note,
 };
 use bytes::Bytes;
 use std::{collections::BTreeMap, time::Duration};
 use tepui_master_machine::{
-    input::{Condition, StateRequest, Write, WriteMark},
-    output::{StateAnswer, StateEvent, StateRefusal},
+    input::{IdempotencyKey, StateRequest, VariableWrite, VersionCondition},
+    output::{StateEvent, StateRejection, StateResponse},
 };
 use tepui_scheduler_machine::{
     Error, Instant,
-    state::{Act, Client, Happened, Input, Lease, Lost, Output, Request, after},
+    state::{
+        AttemptFailure, ElectionAction, ElectionEvent, Lease, RequestAction, RequestInput,
+        RequestRouter, RoutedRequest, next_election_action,
+    },
 };
 
 /// Who they authenticate as.
-pub const ACCOUNT: &str = "keepers";
+pub const PRINCIPAL: &str = "keepers";
 /// Variables that they meet at.
-const NAMES: u64 = 4;
+const VARIABLE_COUNT: u64 = 4;
 /// Whoever sets this one leads.
-const SEAT: &str = "seat";
+const LEADER_KEY: &str = "seat";
 /// A master has this long to take a watch.
-const PATIENCE: u64 = 3 * SECOND;
+const WATCH_TIMEOUT: u64 = 3 * SECOND;
 /// Between two questions whether a watch is still there.
-const KEEP_ALIVE: u64 = 5 * SECOND;
+const KEEP_ALIVE_INTERVAL: u64 = 5 * SECOND;
 
 /// What a client waits for.
 #[derive(Debug)]
-pub enum Event {
+pub enum StateWorkloadEvent {
     /// Its next call.
-    Next,
+    NextRequest,
     /// The same call elsewhere, or again.
-    Again,
+    Retry,
     /// What it waits for on this connection has had its time.
-    Impatient(Conn),
+    Timeout(ConnId),
     /// It begins to watch, of this try.
-    Watch(u64),
+    StartWatch(u64),
     /// Is the other end of this watch still there?
-    KeepAlive(Conn),
+    KeepAlive(ConnId),
 }
 
-impl Event {
+impl StateWorkloadEvent {
     /// For the trace.
     pub fn kind(&self) -> u64 {
         match self {
-            Event::Next => 1,
-            Event::Again => 2,
-            Event::Impatient(conn) => 3 ^ conn.0 << 4,
-            Event::Watch(number) => 4 ^ number << 4,
-            Event::KeepAlive(conn) => 5 ^ conn.0 << 4,
+            StateWorkloadEvent::NextRequest => 1,
+            StateWorkloadEvent::Retry => 2,
+            StateWorkloadEvent::Timeout(conn) => 3 ^ conn.0 << 4,
+            StateWorkloadEvent::StartWatch(number) => 4 ^ number << 4,
+            StateWorkloadEvent::KeepAlive(conn) => 5 ^ conn.0 << 4,
         }
     }
 }
 
 #[derive(Debug)]
-struct Calling {
+struct PendingRequest {
     number: usize,
-    asked: Instant,
-    request: Request,
+    started_at: Instant,
+    request: RoutedRequest,
     // The connection, and the way to the master that it is.
-    conn: Option<(Conn, u64)>,
+    conn: Option<(ConnId, u64)>,
     // For an election, and not for itself.
-    stands: bool,
+    is_for_election: bool,
 }
 
 /// What came of a call.
-type Outcome = Result<Said, Error>;
+type RequestResult = Result<RegisterResponse, Error>;
 
 /// A client.
 #[derive(Debug)]
-pub struct Keeper {
+pub struct StateWorkloadClient {
     number: usize,
-    random: Random,
-    client: Client,
-    calling: Option<Calling>,
+    random: SimRng,
+    router: RequestRouter,
+    pending: Option<PendingRequest>,
     // Whom it watches.
-    target: usize,
+    watch_master: usize,
     // The newest version of each variable that it saw.
     versions: BTreeMap<String, u64>,
     lease: u64,
     // What it does next to lead.
-    act: Act<Lease>,
-    made: u64,
-    watch: Option<Conn>,
-    watches: u64,
-    watched: u64,
-    heard_at: u64,
+    election_action: ElectionAction<Lease>,
+    values_written: u64,
+    watch: Option<ConnId>,
+    watch_attempt: u64,
+    next_revision: u64,
+    last_received_at: u64,
     /// What it knows by watching.
     pub mirror: BTreeMap<String, u64>,
 }
 
 /// A client that has not asked anything yet, and asks any master first: clients do not agree on who
 /// leads.
-fn client(random: &mut Random, masters: usize) -> Client {
+fn new_router(random: &mut SimRng, masters: usize) -> RequestRouter {
     let first = random.index(masters);
-    Client::new(&addresses(masters, first), random.next()).expect("addresses of masters")
+    RequestRouter::new(&addresses(masters, first), random.next()).expect("addresses of masters")
 }
 
-impl Keeper {
+impl StateWorkloadClient {
     /// A client that was never there.
-    pub fn new(core: &Core, number: usize) -> Keeper {
-        let mut random = Random::new(core.shape.seed, &format!("keeper {number}"));
-        Keeper {
+    pub fn new(core: &SimContext, number: usize) -> StateWorkloadClient {
+        let mut random = SimRng::new(core.shape.seed, &format!("keeper {number}"));
+        StateWorkloadClient {
             number,
-            client: client(&mut random, core.shape.masters),
+            router: new_router(&mut random, core.shape.masters),
             random,
-            calling: None,
-            target: 0,
+            pending: None,
+            watch_master: 0,
             versions: BTreeMap::new(),
             lease: 0,
-            act: Act::Watch,
-            made: 0,
+            election_action: ElectionAction::Watch,
+            values_written: 0,
             watch: None,
-            watches: 0,
-            watched: 0,
-            heard_at: 0,
+            watch_attempt: 0,
+            next_revision: 0,
+            last_received_at: 0,
             mirror: BTreeMap::new(),
         }
     }
 
-    fn host(&self) -> Host {
-        Host::Keeper(self.number)
+    fn host(&self) -> SimHost {
+        SimHost::StateClient(self.number)
     }
 
-    fn later(&self, core: &mut Core, delay: u64, event: Event) {
-        core.after(delay, WorldEvent::Keeper(self.number, event));
+    fn later(&self, core: &mut SimContext, delay: u64, event: StateWorkloadEvent) {
+        core.schedule_after(delay, WorldEvent::StateClient(self.number, event));
     }
 
     /// It begins in a while.
-    pub fn start_after(&mut self, core: &mut Core, delay: u64) {
-        self.later(core, delay, Event::Next);
-        self.later(core, delay, Event::Watch(0));
+    pub fn start_after(&mut self, core: &mut SimContext, delay: u64) {
+        self.later(core, delay, StateWorkloadEvent::NextRequest);
+        self.later(core, delay, StateWorkloadEvent::StartWatch(0));
     }
 
     /// Whether it waits for an answer.
-    pub fn is_calling(&self) -> bool {
-        self.calling.is_some()
+    pub fn has_pending_request(&self) -> bool {
+        self.pending.is_some()
     }
 
     /// Whether it watches.
     pub fn is_watching(&self) -> bool {
-        self.watch.is_some() && self.watched > 0
+        self.watch.is_some() && self.next_revision > 0
     }
 
     /// Something that it waited for.
-    pub fn handle(&mut self, core: &mut Core, event: Event) {
+    pub fn handle(&mut self, core: &mut SimContext, event: StateWorkloadEvent) {
         match event {
-            Event::Next => self.next(core),
-            Event::Again => self.step(core, Input::Due),
-            Event::Impatient(conn) => {
-                if let Some(way) = self.way(conn) {
-                    core.send(conn, End::Server, Frame::Closed);
-                    self.lost(core, way, "the master did not answer");
-                } else if self.watch == Some(conn) && self.watched == 0 {
-                    core.send(conn, End::Server, Frame::Closed);
-                    self.watch_again(core);
+            StateWorkloadEvent::NextRequest => self.start_next_request(core),
+            StateWorkloadEvent::Retry => self.step(core, RequestInput::Due),
+            StateWorkloadEvent::Timeout(conn) => {
+                if let Some(route) = self.route_of(conn) {
+                    core.send(conn, ConnEnd::Server, SimFrame::Closed);
+                    self.handle_attempt_failure(core, route, "the master did not answer");
+                } else if self.watch == Some(conn) && self.next_revision == 0 {
+                    core.send(conn, ConnEnd::Server, SimFrame::Closed);
+                    self.restart_watch(core);
                 }
             }
-            Event::KeepAlive(conn) => {
+            StateWorkloadEvent::KeepAlive(conn) => {
                 if self.watch != Some(conn) {
                     return;
                 }
-                if core.now - self.heard_at >= 2 * KEEP_ALIVE {
-                    core.send(conn, End::Server, Frame::Closed);
-                    self.watch_again(core);
+                if core.now - self.last_received_at >= 2 * KEEP_ALIVE_INTERVAL {
+                    core.send(conn, ConnEnd::Server, SimFrame::Closed);
+                    self.restart_watch(core);
                     return;
                 }
-                core.send(conn, End::Server, Frame::Ping);
-                self.later(core, KEEP_ALIVE, Event::KeepAlive(conn));
+                core.send(conn, ConnEnd::Server, SimFrame::Ping);
+                self.later(
+                    core,
+                    KEEP_ALIVE_INTERVAL,
+                    StateWorkloadEvent::KeepAlive(conn),
+                );
             }
-            Event::Watch(number) => {
-                if self.watches == number && self.watch.is_none() {
-                    let hello = Hello::Watch;
-                    let conn = core.open(self.host(), self.target, hello);
+            StateWorkloadEvent::StartWatch(number) => {
+                if self.watch_attempt == number && self.watch.is_none() {
+                    let hello = OpenRequest::Watch;
+                    let conn = core.open(self.host(), self.watch_master, hello);
                     self.watch = Some(conn);
-                    self.watched = 0;
-                    self.heard_at = core.now;
-                    self.later(core, KEEP_ALIVE, Event::KeepAlive(conn));
-                    self.later(core, PATIENCE, Event::Impatient(conn));
+                    self.next_revision = 0;
+                    self.last_received_at = core.now;
+                    self.later(
+                        core,
+                        KEEP_ALIVE_INTERVAL,
+                        StateWorkloadEvent::KeepAlive(conn),
+                    );
+                    self.later(core, WATCH_TIMEOUT, StateWorkloadEvent::Timeout(conn));
                 }
             }
         }
     }
 
-    fn watch_again(&mut self, core: &mut Core) {
+    fn restart_watch(&mut self, core: &mut SimContext) {
         self.watch = None;
-        self.watches += 1;
-        let number = self.watches;
-        self.target = (self.target + 1) % core.shape.masters;
+        self.watch_attempt += 1;
+        let number = self.watch_attempt;
+        self.watch_master = (self.watch_master + 1) % core.shape.masters;
         let wait = self.random.between(50 * MILLI, SECOND / 2);
-        self.later(core, wait, Event::Watch(number));
+        self.later(core, wait, StateWorkloadEvent::StartWatch(number));
     }
 
     // ------------------------------------------------------------ calls
 
     /// Of one variable mostly, of several now and then.
-    fn draw_commit(&mut self) -> Ask {
-        let first = self.random.below(NAMES);
-        let name = |index| format!("x{}", (first + index) % NAMES);
+    fn draw_commit(&mut self) -> RegisterRequest {
+        let first = self.random.below(VARIABLE_COUNT);
+        let name = |index| format!("x{}", (first + index) % VARIABLE_COUNT);
         let (written, expected) = match self.random.chance(300) {
-            true => (1 + self.random.below(NAMES), self.random.below(NAMES)),
+            true => (
+                1 + self.random.below(VARIABLE_COUNT),
+                self.random.below(VARIABLE_COUNT),
+            ),
             false => (1, u64::from(self.random.chance(667))),
         };
         let known = |index| {
@@ -219,12 +233,12 @@ impl Keeper {
         let conditions = (0..expected).map(known).collect();
         let mut writes = Vec::new();
         for index in 0..written {
-            let made = match self.random.chance(200) {
-                true => Made::Nothing,
+            let write = match self.random.chance(200) {
+                true => WriteEffect::Deleted,
                 false => {
-                    self.made += 1;
-                    Made::Value {
-                        value: (self.number as u64 + 1) << 32 | self.made,
+                    self.values_written += 1;
+                    WriteEffect::Value {
+                        value: (self.number as u64 + 1) << 32 | self.values_written,
                         lease: match self.random.chance(300) {
                             true => self.lease,
                             false => 0,
@@ -232,280 +246,316 @@ impl Keeper {
                     }
                 }
             };
-            writes.push((name(index), made));
+            writes.push((name(index), write));
         }
-        Ask::Commit { conditions, writes }
+        RegisterRequest::Commit { conditions, writes }
     }
 
-    fn draw(&mut self) -> Ask {
-        let get = Ask::Get {
-            name: format!("x{}", self.random.below(NAMES)),
+    fn draw_request(&mut self) -> RegisterRequest {
+        let get = RegisterRequest::Get {
+            name: format!("x{}", self.random.below(VARIABLE_COUNT)),
         };
         match self.random.below(12) {
             0..=3 => get,
             4..=8 => self.draw_commit(),
-            9 if self.lease == 0 || self.random.chance(200) => Ask::Grant {
+            9 if self.lease == 0 || self.random.chance(200) => RegisterRequest::Grant {
                 ttl: self.random.between(2 * SECOND, 8 * SECOND),
             },
-            9 | 10 if self.lease != 0 => Ask::Renew { lease: self.lease },
-            11 if self.lease != 0 && self.random.chance(300) => Ask::Revoke {
+            9 | 10 if self.lease != 0 => RegisterRequest::Renew { lease: self.lease },
+            11 if self.lease != 0 && self.random.chance(300) => RegisterRequest::Revoke {
                 lease: std::mem::take(&mut self.lease),
             },
             _ => get,
         }
     }
 
-    fn next(&mut self, core: &mut Core) {
+    fn start_next_request(&mut self, core: &mut SimContext) {
         let wait = self.random.between(50 * MILLI, SECOND / 2);
-        self.later(core, wait, Event::Next);
-        if self.calling.is_some() || core.quiet {
+        self.later(core, wait, StateWorkloadEvent::NextRequest);
+        if self.pending.is_some() || core.workload_stopped {
             return;
         }
         if self.random.chance(250) {
-            self.client = client(&mut self.random, core.shape.masters);
+            self.router = new_router(&mut self.random, core.shape.masters);
         }
-        let stands = self.stand(core);
-        let is_for_election = stands.is_some();
-        let ask = stands.unwrap_or_else(|| self.draw());
-        note!(core, self.host(), "asks for {ask:?}");
+        let election_request = self.next_election_request(core);
+        let is_for_election = election_request.is_some();
+        let operation = election_request.unwrap_or_else(|| self.draw_request());
+        note!(core, self.host(), "asks for {operation:?}");
         let now = Instant(core.now);
         let until = now + Duration::from_nanos(self.random.between(SECOND, 30 * SECOND));
-        let request = match ask {
-            Ask::Get { .. } | Ask::Renew { .. } => self.client.read(until),
-            Ask::Commit { .. } | Ask::Grant { .. } | Ask::Revoke { .. } => self.client.write(until),
+        let request = match operation {
+            RegisterRequest::Get { .. } | RegisterRequest::Renew { .. } => {
+                self.router.new_read(until)
+            }
+            RegisterRequest::Commit { .. }
+            | RegisterRequest::Grant { .. }
+            | RegisterRequest::Revoke { .. } => self.router.new_write(until),
         };
-        self.calling = Some(Calling {
-            number: core.checkers.registers.ask(core.now, ask),
-            asked: now,
+        self.pending = Some(PendingRequest {
+            number: core.checkers.registers.begin_call(core.now, operation),
+            started_at: now,
             request,
             conn: None,
-            stands: is_for_election,
+            is_for_election,
         });
-        self.step(core, Input::Due);
+        self.step(core, RequestInput::Due);
     }
 
     /// Does for its call what the machine says.
-    fn step(&mut self, core: &mut Core, input: Input) {
-        let Some(calling) = self.calling.as_mut().filter(|it| it.conn.is_none()) else {
+    fn step(&mut self, core: &mut SimContext, input: RequestInput) {
+        let Some(pending) = self.pending.as_mut().filter(|it| it.conn.is_none()) else {
             return;
         };
         let now = Instant(core.now);
-        match self.client.step(now, &mut calling.request, input) {
-            Output::Send(send) => {
-                let Some(ask) = core.checkers.registers.asked(calling.number).cloned() else {
+        match self.router.step(now, &mut pending.request, input) {
+            RequestAction::Send(send) => {
+                let Some(operation) = core.checkers.registers.request(pending.number).cloned()
+                else {
                     return;
                 };
-                let mark = send.mark.map(|it| WriteMark {
+                let key = send.mark.map(|it| IdempotencyKey {
                     id: it.id,
-                    repeated: it.repeated,
+                    is_retry: it.repeated,
                     seen_revision: it.seen_revision,
                 });
-                let hello = Hello::State {
-                    account: ACCOUNT,
-                    request: Box::new(request(ask, mark.unwrap_or_default())),
+                let hello = OpenRequest::State {
+                    principal: PRINCIPAL,
+                    request: Box::new(to_state_request(operation, key.unwrap_or_default())),
                 };
-                let conn = core.open(Host::Keeper(self.number), master_at(&send.master), hello);
-                calling.conn = Some((conn, send.way));
-                let patience = (send.until - now).as_nanos() as u64;
-                self.later(core, patience, Event::Impatient(conn));
+                let conn = core.open(
+                    SimHost::StateClient(self.number),
+                    master_at(&send.master),
+                    hello,
+                );
+                pending.conn = Some((conn, send.way));
+                let timeout = (send.until - now).as_nanos() as u64;
+                self.later(core, timeout, StateWorkloadEvent::Timeout(conn));
             }
-            Output::Wait(due) => self.later(core, due.0 - core.now, Event::Again),
+            RequestAction::Wait(due) => {
+                self.later(core, due.0 - core.now, StateWorkloadEvent::Retry)
+            }
             // It may have taken effect.
-            Output::Over(error) => self.over(core, Err(error)),
+            RequestAction::Over(error) => self.finish_request(core, Err(error)),
         }
     }
 
     /// The way to the master that a call waits for on this connection.
-    fn way(&self, conn: Conn) -> Option<u64> {
-        let (waits, way) = self.calling.as_ref()?.conn?;
-        (waits == conn).then_some(way)
+    fn route_of(&self, conn: ConnId) -> Option<u64> {
+        let (pending_conn, route) = self.pending.as_ref()?.conn?;
+        (pending_conn == conn).then_some(route)
     }
 
-    fn lost(&mut self, core: &mut Core, way: u64, problem: &str) {
-        if let Some(calling) = &mut self.calling {
-            calling.conn = None;
+    fn handle_attempt_failure(&mut self, core: &mut SimContext, route: u64, reason: &str) {
+        if let Some(pending) = &mut self.pending {
+            pending.conn = None;
         }
-        let lost = Lost {
-            problem: problem.to_owned(),
+        let lost = AttemptFailure {
+            problem: reason.to_owned(),
             asked: true,
             dead: true,
         };
-        self.step(core, Input::Lost(way, lost));
+        self.step(core, RequestInput::Lost(route, lost));
     }
 
-    fn answered(&mut self, core: &mut Core, answer: StateAnswer) {
-        let pair = |it: &tepui_model::log::Variable| (it.version, value_of(&it.value));
-        let said = match &answer {
-            StateAnswer::Variable { variable, revision } => Said::Found {
+    fn handle_response(&mut self, core: &mut SimContext, response: StateResponse) {
+        let pair = |it: &tepui_model::log::Variable| (it.version, decode_value(&it.value));
+        let reply = match &response {
+            StateResponse::Variable { variable, revision } => RegisterResponse::Found {
                 variable: variable.as_deref().map(pair),
                 revision: *revision,
             },
-            StateAnswer::Written { revision } => Said::Written {
+            StateResponse::Written { revision } => RegisterResponse::Written {
                 revision: *revision,
             },
-            StateAnswer::Conflict { found, revision } => {
-                let found = found.iter();
-                let found = found.map(|(name, it)| (name.to_string(), it.as_deref().map(pair)));
-                Said::Conflict {
-                    found: found.collect(),
+            StateResponse::Conflict { actual, revision } => {
+                let actual = actual.iter();
+                let actual = actual.map(|(name, it)| (name.to_string(), it.as_deref().map(pair)));
+                RegisterResponse::Conflict {
+                    found: actual.collect(),
                     revision: *revision,
                 }
             }
-            StateAnswer::Renewed { revision, .. } => Said::Renewed {
+            StateResponse::Renewed { revision, .. } => RegisterResponse::Renewed {
                 revision: *revision,
             },
-            StateAnswer::Refused {
-                why: StateRefusal::Unknown,
+            StateResponse::Rejected {
+                kind: StateRejection::OutcomeUnknown,
                 message,
-            } => return self.over(core, Err(Error::Unknown(message.clone()))),
-            StateAnswer::Refused { .. } | StateAnswer::Variables { .. } => Said::Refused,
+            } => return self.finish_request(core, Err(Error::Unknown(message.clone()))),
+            StateResponse::Rejected { .. } | StateResponse::Variables { .. } => {
+                RegisterResponse::Rejected
+            }
         };
-        self.over(core, Ok(said));
+        self.finish_request(core, Ok(reply));
     }
 
     /// A call has its answer, or will never have one.
-    fn over(&mut self, core: &mut Core, outcome: Outcome) {
-        let Some(calling) = self.calling.take() else {
+    fn finish_request(&mut self, core: &mut SimContext, result: RequestResult) {
+        let Some(pending) = self.pending.take() else {
             return;
         };
-        note!(core, self.host(), "is told {outcome:?}");
-        let ask = core.checkers.registers.asked(calling.number).cloned();
-        if let Ok(said) = &outcome {
-            if let Said::Found { revision, .. }
-            | Said::Written { revision }
-            | Said::Conflict { revision, .. }
-            | Said::Renewed { revision } = said
+        note!(core, self.host(), "is told {result:?}");
+        let operation = core.checkers.registers.request(pending.number).cloned();
+        if let Ok(reply) = &result {
+            if let RegisterResponse::Found { revision, .. }
+            | RegisterResponse::Written { revision }
+            | RegisterResponse::Conflict { revision, .. }
+            | RegisterResponse::Renewed { revision } = reply
             {
-                self.client.saw(*revision);
+                self.router.observe_revision(*revision);
             }
-            self.learn(ask.as_ref().filter(|_| !calling.stands), said);
-            let said = said.clone();
-            core.checkers.registers.said(core.now, calling.number, said);
+            self.update_cache(
+                operation.as_ref().filter(|_| !pending.is_for_election),
+                reply,
+            );
+            let reply = reply.clone();
+            core.checkers
+                .registers
+                .complete_call(core.now, pending.number, reply);
         }
-        if let Some(ask) = ask.filter(|_| calling.stands) {
-            self.stood(core, &ask, calling.asked, outcome);
+        if let Some(operation) = operation.filter(|_| pending.is_for_election) {
+            self.handle_election_result(core, &operation, pending.started_at, result);
         }
     }
 
     // ------------------------------------------------------------ elections
 
     /// What is to be asked next to lead, or to go on leading.
-    fn stand(&mut self, core: &mut Core) -> Option<Ask> {
+    fn next_election_request(&mut self, core: &mut SimContext) -> Option<RegisterRequest> {
         let now = Instant(core.now);
-        match &self.act {
-            Act::Watch if self.is_watching() && !self.mirror.contains_key(SEAT) => {
-                self.act = after(Happened::Absent(Ok(())));
-                self.stand(core)
+        match &self.election_action {
+            ElectionAction::Watch
+                if self.is_watching() && !self.mirror.contains_key(LEADER_KEY) =>
+            {
+                self.election_action = next_election_action(ElectionEvent::Absent(Ok(())));
+                self.next_election_request(core)
             }
-            Act::Grant => Some(Ask::Grant {
+            ElectionAction::Grant => Some(RegisterRequest::Grant {
                 ttl: self.random.between(2 * SECOND, 8 * SECOND),
             }),
-            Act::Propose(lease) => {
-                self.made += 1;
-                let made = Made::Value {
-                    value: (self.number as u64 + 1) << 32 | self.made,
+            ElectionAction::Propose(lease) => {
+                self.values_written += 1;
+                let write = WriteEffect::Value {
+                    value: (self.number as u64 + 1) << 32 | self.values_written,
                     lease: lease.id(),
                 };
-                Some(Ask::Commit {
-                    conditions: vec![(SEAT.to_owned(), 0)],
-                    writes: vec![(SEAT.to_owned(), made)],
+                Some(RegisterRequest::Commit {
+                    conditions: vec![(LEADER_KEY.to_owned(), 0)],
+                    writes: vec![(LEADER_KEY.to_owned(), write)],
                 })
             }
-            Act::Withdraw(lease) => Some(Ask::Revoke { lease: lease.id() }),
-            Act::Lead(lease, _) => {
+            ElectionAction::Withdraw(lease) => Some(RegisterRequest::Revoke { lease: lease.id() }),
+            ElectionAction::Lead(lease, _) => {
                 if !lease.is_held(now) {
-                    self.act = Act::Watch;
+                    self.election_action = ElectionAction::Watch;
                     return None;
                 }
                 let lease = *lease;
                 if self.random.chance(50) {
                     // It makes way, and does not lead from here on.
-                    core.checkers.leaders.resigned(self.number);
-                    self.act = Act::Withdraw(lease);
-                    return self.stand(core);
+                    core.checkers.leaders.on_resigned(self.number);
+                    self.election_action = ElectionAction::Withdraw(lease);
+                    return self.next_election_request(core);
                 }
                 let is_due = lease.renew_at().is_some_and(|it| it <= now);
-                is_due.then(|| Ask::Renew { lease: lease.id() })
+                is_due.then(|| RegisterRequest::Renew { lease: lease.id() })
             }
-            Act::Watch | Act::Fail(_) => None,
+            ElectionAction::Watch | ElectionAction::Fail(_) => None,
         }
     }
 
     /// What came of that.
-    fn stood(&mut self, core: &mut Core, ask: &Ask, asked: Instant, outcome: Outcome) {
+    fn handle_election_result(
+        &mut self,
+        core: &mut SimContext,
+        operation: &RegisterRequest,
+        started_at: Instant,
+        result: RequestResult,
+    ) {
         let now = Instant(core.now);
-        let gone = || Error::Rejected {
+        let not_found = || Error::Rejected {
             status: 404,
             message: String::new(),
         };
-        let outcome = match outcome {
-            Ok(Said::Refused) => Err(gone()),
-            outcome => outcome,
+        let result = match result {
+            Ok(RegisterResponse::Rejected) => Err(not_found()),
+            result => result,
         };
-        let happened = match (std::mem::replace(&mut self.act, Act::Watch), ask) {
-            (Act::Grant, Ask::Grant { ttl }) => Happened::Granted(outcome.map(|said| {
-                let id = match said {
-                    Said::Written { revision } => revision,
-                    _ => 0,
-                };
-                Lease::granted(id, Duration::from_nanos(*ttl), asked)
-            })),
-            (Act::Propose(lease), _) => Happened::Proposed {
+        let event = match (
+            std::mem::replace(&mut self.election_action, ElectionAction::Watch),
+            operation,
+        ) {
+            (ElectionAction::Grant, RegisterRequest::Grant { ttl }) => {
+                ElectionEvent::Granted(result.map(|reply| {
+                    let id = match reply {
+                        RegisterResponse::Written { revision } => revision,
+                        _ => 0,
+                    };
+                    Lease::granted(id, Duration::from_nanos(*ttl), started_at)
+                }))
+            }
+            (ElectionAction::Propose(lease), _) => ElectionEvent::Proposed {
                 lease,
                 is_held: lease.is_held(now),
-                version: outcome.map(|said| match said {
-                    Said::Written { revision } => Some(revision),
+                version: result.map(|reply| match reply {
+                    RegisterResponse::Written { revision } => Some(revision),
                     _ => None,
                 }),
             },
-            (Act::Withdraw(_), _) => Happened::Withdrawn(outcome.map(|_| ())),
-            (Act::Lead(mut lease, token), _) => {
-                lease.renewed(now, asked, &outcome.map(|_| ()));
-                self.lead(core, lease, token);
+            (ElectionAction::Withdraw(_), _) => ElectionEvent::Withdrawn(result.map(|_| ())),
+            (ElectionAction::Lead(mut lease, token), _) => {
+                lease.handle_renewal(now, started_at, &result.map(|_| ()));
+                self.record_leadership(core, lease, token);
                 return;
             }
-            (act, _) => {
-                self.act = act;
+            (action, _) => {
+                self.election_action = action;
                 return;
             }
         };
-        match after(happened) {
-            Act::Lead(lease, token) => self.lead(core, lease, token),
-            act => self.act = act,
+        match next_election_action(event) {
+            ElectionAction::Lead(lease, token) => self.record_leadership(core, lease, token),
+            action => self.election_action = action,
         }
     }
 
-    fn lead(&mut self, core: &mut Core, lease: Lease, token: u64) {
+    fn record_leadership(&mut self, core: &mut SimContext, lease: Lease, token: u64) {
         let until = lease.held_until().0;
         let leaders = &mut core.checkers.leaders;
-        let verdict = leaders.leads(core.now, self.number, token, until);
-        core.judge("registers", verdict);
-        self.act = Act::Lead(lease, token);
+        let verdict = leaders.check_leader(core.now, self.number, token, until);
+        core.report_if_err("registers", verdict);
+        self.election_action = ElectionAction::Lead(lease, token);
     }
 
-    fn learn(&mut self, ask: Option<&Ask>, said: &Said) {
-        match (ask, said) {
-            (Some(Ask::Get { name }), Said::Found { variable, .. }) => {
+    fn update_cache(&mut self, operation: Option<&RegisterRequest>, reply: &RegisterResponse) {
+        match (operation, reply) {
+            (Some(RegisterRequest::Get { name }), RegisterResponse::Found { variable, .. }) => {
                 let version = variable.map_or(0, |it| it.0);
                 self.versions.insert(name.clone(), version);
             }
-            (_, Said::Conflict { found, .. }) => {
+            (_, RegisterResponse::Conflict { found, .. }) => {
                 for (name, variable) in found {
                     let version = variable.map_or(0, |it| it.0);
                     self.versions.insert(name.clone(), version);
                 }
             }
-            (Some(Ask::Commit { writes, .. }), Said::Written { revision }) => {
-                for (name, made) in writes {
-                    let version = match made {
-                        Made::Value { .. } => *revision,
-                        Made::Nothing => 0,
+            (
+                Some(RegisterRequest::Commit { writes, .. }),
+                RegisterResponse::Written { revision },
+            ) => {
+                for (name, write) in writes {
+                    let version = match write {
+                        WriteEffect::Value { .. } => *revision,
+                        WriteEffect::Deleted => 0,
                     };
                     self.versions.insert(name.clone(), version);
                 }
             }
-            (Some(Ask::Grant { .. }), Said::Written { revision }) => self.lease = *revision,
-            (Some(Ask::Renew { .. }), Said::Refused) => self.lease = 0,
+            (Some(RegisterRequest::Grant { .. }), RegisterResponse::Written { revision }) => {
+                self.lease = *revision
+            }
+            (Some(RegisterRequest::Renew { .. }), RegisterResponse::Rejected) => self.lease = 0,
             _ => {}
         }
     }
@@ -513,50 +563,55 @@ impl Keeper {
     // ------------------------------------------------------------ frames
 
     /// A frame of a master.
-    pub fn frame(&mut self, core: &mut Core, conn: Conn, frame: Frame) {
-        core.net.read(conn, End::Client);
+    pub fn handle_frame(&mut self, core: &mut SimContext, conn: ConnId, frame: SimFrame) {
+        core.net.mark_read(conn, ConnEnd::Client);
         if self.watch == Some(conn) {
-            self.heard_at = core.now;
+            self.last_received_at = core.now;
             match frame {
-                Frame::Watched(event) => self.watched(core, *event),
-                Frame::Refused(_) | Frame::Closed => self.watch_again(core),
+                SimFrame::WatchEvent(event) => self.handle_watch_event(core, *event),
+                SimFrame::NotLeader(_) | SimFrame::Closed => self.restart_watch(core),
                 _ => {}
             }
             return;
         }
-        let Some(way) = self.way(conn) else {
+        let Some(route) = self.route_of(conn) else {
             return;
         };
         match frame {
-            Frame::Kept(answer) => self.answered(core, *answer),
-            Frame::Refused(Some(leader)) => {
-                if let Some(calling) = &mut self.calling {
-                    calling.conn = None;
+            SimFrame::StateResponse(response) => self.handle_response(core, *response),
+            SimFrame::NotLeader(Some(leader)) => {
+                if let Some(pending) = &mut self.pending {
+                    pending.conn = None;
                 }
-                self.step(core, Input::NotLeader(way, address(leader)));
+                self.step(core, RequestInput::NotLeader(route, address(leader)));
             }
-            Frame::Refused(None) => self.lost(core, way, "no master leads"),
-            Frame::Closed => self.lost(core, way, "the connection is closed"),
+            SimFrame::NotLeader(None) => {
+                self.handle_attempt_failure(core, route, "no master leads")
+            }
+            SimFrame::Closed => {
+                self.handle_attempt_failure(core, route, "the connection is closed")
+            }
             _ => {}
         }
     }
 
     /// What is watched comes in order, each change once.
-    fn watched(&mut self, core: &mut Core, event: StateEvent) {
-        let (at, is_first) = match &event {
+    fn handle_watch_event(&mut self, core: &mut SimContext, event: StateEvent) {
+        let (event_revision, is_first) = match &event {
             StateEvent::Snapshot { revision, .. } => (*revision, true),
             StateEvent::Change { revision, .. } => (*revision, false),
         };
         // The snapshot of an account that is empty is as of 0.
-        if is_first != (self.watched == 0) || !is_first && at < self.watched {
-            let text = format!(
+        if is_first != (self.next_revision == 0) || !is_first && event_revision < self.next_revision
+        {
+            let message = format!(
                 "keeper {} watches, is at {} and is told {event:?}",
                 self.number,
-                self.watched.saturating_sub(1)
+                self.next_revision.saturating_sub(1)
             );
-            core.violate("registers", text);
+            core.report_violation("registers", message);
         }
-        self.watched = at + 1;
+        self.next_revision = event_revision + 1;
         match event {
             StateEvent::Snapshot { variables, .. } => {
                 let known = variables.iter().map(|it| (it.name.clone(), it.version));
@@ -573,42 +628,42 @@ impl Keeper {
     }
 }
 
-fn value_of(bytes: &Bytes) -> u64 {
+fn decode_value(bytes: &Bytes) -> u64 {
     <[u8; 8]>::try_from(bytes.as_ref()).map_or(0, u64::from_be_bytes)
 }
 
-fn request(ask: Ask, mark: WriteMark) -> StateRequest {
-    match ask {
-        Ask::Get { name } => StateRequest::Get { name: name.into() },
-        Ask::Commit { conditions, writes } => StateRequest::Commit {
+fn to_state_request(operation: RegisterRequest, key: IdempotencyKey) -> StateRequest {
+    match operation {
+        RegisterRequest::Get { name } => StateRequest::Get { name: name.into() },
+        RegisterRequest::Commit { conditions, writes } => StateRequest::Commit {
             conditions: conditions
                 .into_iter()
-                .map(|(name, version)| Condition {
+                .map(|(name, version)| VersionCondition {
                     name: name.into(),
                     version,
                 })
                 .collect(),
             writes: writes
                 .into_iter()
-                .map(|(name, made)| match made {
-                    Made::Value { value, lease } => Write::Set {
+                .map(|(name, write)| match write {
+                    WriteEffect::Value { value, lease } => VariableWrite::Set {
                         name: name.into(),
                         value: Bytes::copy_from_slice(&value.to_be_bytes()),
                         lease_id: lease,
                     },
-                    Made::Nothing => Write::Expunge { name: name.into() },
+                    WriteEffect::Deleted => VariableWrite::Expunge { name: name.into() },
                 })
                 .collect(),
-            mark,
+            idempotency_key: key,
         },
-        Ask::Grant { ttl } => StateRequest::GrantLease {
+        RegisterRequest::Grant { ttl } => StateRequest::GrantLease {
             ttl: core::time::Duration::from_nanos(ttl),
-            mark,
+            idempotency_key: key,
         },
-        Ask::Renew { lease } => StateRequest::RenewLease { lease_id: lease },
-        Ask::Revoke { lease } => StateRequest::RevokeLease {
+        RegisterRequest::Renew { lease } => StateRequest::RenewLease { lease_id: lease },
+        RegisterRequest::Revoke { lease } => StateRequest::RevokeLease {
             lease_id: lease,
-            mark,
+            idempotency_key: key,
         },
     }
 }

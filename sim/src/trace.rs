@@ -8,7 +8,7 @@ use std::{
 
 /// What is left of a run that ends in a panic.
 #[derive(Debug, Default)]
-pub struct Witness {
+pub struct TraceLog {
     /// When the last event began.
     pub now: Cell<u64>,
     /// The lines that were kept.
@@ -21,54 +21,54 @@ pub struct Witness {
 pub struct Trace {
     hash: u64,
     events: u64,
-    is_read: bool,
-    witness: Rc<Witness>,
+    keeps_lines: bool,
+    log: Rc<TraceLog>,
 }
 
 impl Trace {
     /// An empty trace, which keeps lines or only counts.
-    pub fn new(lines: bool, witness: Rc<Witness>) -> Trace {
+    pub fn new(keeps_lines: bool, log: Rc<TraceLog>) -> Trace {
         Trace {
             hash: 0xcbf2_9ce4_8422_2325,
             events: 0,
-            is_read: lines,
-            witness,
+            keeps_lines,
+            log,
         }
     }
 
     /// Whether lines are kept: text that nobody reads is not worth making.
-    pub fn is_read(&self) -> bool {
-        self.is_read
+    pub fn keeps_lines(&self) -> bool {
+        self.keeps_lines
     }
 
     /// Keeps a line.
-    pub fn line(&mut self, now: u64, who: &str, text: &str) {
-        if self.is_read {
+    pub fn push_line(&mut self, now: u64, source: &str, text: &str) {
+        if self.keeps_lines {
             let (seconds, rest) = (now / SECOND, now % SECOND);
             let (millis, micros) = (rest / MILLI, rest % MILLI / 1000);
-            let line = format!("{seconds:4}.{millis:03}{micros:03} {who:>10}  {text}");
-            self.witness.lines.borrow_mut().push(line);
+            let line = format!("{seconds:4}.{millis:03}{micros:03} {source:>10}  {text}");
+            self.log.lines.borrow_mut().push(line);
         }
     }
 
     /// An event begins.
-    pub fn event(&mut self, now: u64, kind: u64) {
+    pub fn record_event(&mut self, now: u64, kind: u64) {
         self.events += 1;
-        self.witness.now.set(now);
-        self.word(now);
-        self.word(kind);
+        self.log.now.set(now);
+        self.hash_word(now);
+        self.hash_word(kind);
     }
 
     /// A number that is part of what happens.
-    pub fn word(&mut self, word: u64) {
+    pub fn hash_word(&mut self, word: u64) {
         self.hash = (self.hash ^ word)
             .wrapping_mul(0x9e37_79b9_7f4a_7c15)
             .rotate_left(29);
     }
 
     /// Bytes that travel or are written.
-    pub fn bytes(&mut self, bytes: &[u8]) {
-        self.word(bytes_hash(bytes));
+    pub fn hash_bytes(&mut self, bytes: &[u8]) {
+        self.hash_word(bytes_hash(bytes));
     }
 
     /// The hash so far.
@@ -100,10 +100,10 @@ pub fn bytes_hash(bytes: &[u8]) -> u64 {
 /// Writes a line of the trace, if anybody reads it.
 macro_rules! note {
     ($core:expr, $who:expr, $($text:tt)*) => {
-        if $core.trace.is_read() {
+        if $core.trace.keeps_lines() {
             let (who, text) = ($who.to_string(), format!($($text)*));
             let now = $core.now;
-            $core.trace.line(now, &who, &text);
+            $core.trace.push_line(now, &who, &text);
         }
     };
 }

@@ -2,12 +2,12 @@
 
 use crate::{
     clock::{MILLI, SECOND},
-    random::Random,
+    random::SimRng,
 };
 
 /// What a framework is after.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum WorkloadKind {
     /// Short tasks, as many as fit.
     Batch,
     /// Keeps this many tasks running, and replaces some now and then.
@@ -33,119 +33,119 @@ pub enum Kind {
     /// Our scheduler of services: the machine of production decides, and people change their minds.
     Services {
         /// One of them has volumes, which are where its instances are, or nowhere.
-        data: bool,
+        has_volumes: bool,
     },
     /// Our scheduler of jobs, which have something to do every few seconds.
     Jobs,
 }
 
-impl Kind {
+impl WorkloadKind {
     /// Whether a machine of production decides.
-    pub fn is_ours(self) -> bool {
-        matches!(self, Kind::Services { .. } | Kind::Jobs)
+    pub fn is_built_in(self) -> bool {
+        matches!(self, WorkloadKind::Services { .. } | WorkloadKind::Jobs)
     }
 }
 
 /// A framework's ways.
 #[derive(Clone, Debug)]
-pub struct Style {
+pub struct FrameworkSpec {
     /// What it is after.
-    pub kind: Kind,
+    pub kind: WorkloadKind,
     /// Its role.
     pub role: String,
     /// Whether it knows the states of partitions.
     pub partition_aware: bool,
     /// Seconds that it may be away.
-    pub failover: u64,
+    pub failover_timeout_secs: u64,
     /// Its calls ride on the stream of its subscription.
-    pub inside: bool,
+    pub streams_calls: bool,
     /// Tasks alive at a time, at most.
-    pub most: usize,
+    pub max_tasks: usize,
     /// Longest wait before an acknowledgement.
-    pub slow_ack: u64,
+    pub max_ack_delay: u64,
     /// It wants offers of agents in this rack alone.
     pub rack: Option<usize>,
 }
 
-impl Style {
+impl FrameworkSpec {
     /// Short tasks.
-    pub fn batch() -> Style {
-        Style {
-            kind: Kind::Batch,
+    pub fn batch() -> FrameworkSpec {
+        FrameworkSpec {
+            kind: WorkloadKind::Batch,
             role: "batch".to_owned(),
             partition_aware: true,
-            failover: 1_000,
-            inside: false,
-            most: 12,
-            slow_ack: 0,
+            failover_timeout_secs: 1_000,
+            streams_calls: false,
+            max_tasks: 12,
+            max_ack_delay: 0,
             rack: None,
         }
     }
 
     /// Tasks that stay.
-    pub fn service(count: usize) -> Style {
-        Style {
-            kind: Kind::Service(count),
+    pub fn service(count: usize) -> FrameworkSpec {
+        FrameworkSpec {
+            kind: WorkloadKind::Service(count),
             role: "service".to_owned(),
-            ..Style::batch()
+            ..FrameworkSpec::batch()
         }
     }
 
     /// Our scheduler of services.
-    pub fn services(data: bool) -> Style {
-        Style {
+    pub fn services(has_volumes: bool) -> FrameworkSpec {
+        FrameworkSpec {
             role: "services".to_owned(),
-            ..Style::of(Kind::Services { data })
+            ..FrameworkSpec::with_kind(WorkloadKind::Services { has_volumes })
         }
     }
 
     /// Our scheduler of jobs.
-    pub fn jobs() -> Style {
-        Style::of(Kind::Jobs)
+    pub fn jobs() -> FrameworkSpec {
+        FrameworkSpec::with_kind(WorkloadKind::Jobs)
     }
 
     /// Of another kind.
-    pub fn of(kind: Kind) -> Style {
-        Style {
+    pub fn with_kind(kind: WorkloadKind) -> FrameworkSpec {
+        FrameworkSpec {
             kind,
             role: format!("{kind:?}").to_lowercase().replace(['(', ')'], ""),
-            ..Style::batch()
+            ..FrameworkSpec::batch()
         }
     }
 
     /// Drawn.
-    pub fn draw(random: &mut Random, number: usize) -> Style {
+    pub fn draw(random: &mut SimRng, number: usize) -> FrameworkSpec {
         let kinds = [
-            Kind::Batch,
-            Kind::Batch,
-            Kind::Service(3),
-            Kind::Service(8),
-            Kind::Hoarder,
-            Kind::Reserver,
-            Kind::Silent,
-            Kind::Picky,
-            Kind::Hostile,
-            Kind::Careless,
-            Kind::Executors,
-            Kind::Rough,
+            WorkloadKind::Batch,
+            WorkloadKind::Batch,
+            WorkloadKind::Service(3),
+            WorkloadKind::Service(8),
+            WorkloadKind::Hoarder,
+            WorkloadKind::Reserver,
+            WorkloadKind::Silent,
+            WorkloadKind::Picky,
+            WorkloadKind::Hostile,
+            WorkloadKind::Careless,
+            WorkloadKind::Executors,
+            WorkloadKind::Rough,
         ];
         let kind = match number {
             // Somebody works in every cluster.
-            0 => Kind::Batch,
-            1 => Kind::Service(4),
+            0 => WorkloadKind::Batch,
+            1 => WorkloadKind::Service(4),
             _ => *random.pick(&kinds),
         };
         let roles = ["a", "b", "c", "a/x", "a/y"];
-        Style {
+        FrameworkSpec {
             kind,
             role: (*random.pick(&roles)).to_owned(),
             partition_aware: random.chance(700),
-            failover: *random.pick(&[1_000, 1_000, 1_000, 25]),
-            inside: random.chance(400),
-            most: random.between(4, 16) as usize,
-            slow_ack: *random.pick(&[0, 0, 50 * MILLI, 3 * SECOND]),
+            failover_timeout_secs: *random.pick(&[1_000, 1_000, 1_000, 25]),
+            streams_calls: random.chance(400),
+            max_tasks: random.between(4, 16) as usize,
+            max_ack_delay: *random.pick(&[0, 0, 50 * MILLI, 3 * SECOND]),
             // Who changes its roles would have to say it again.
-            rack: (kind != Kind::Rough && random.chance(150)).then(|| random.index(RACKS)),
+            rack: (kind != WorkloadKind::Rough && random.chance(150)).then(|| random.index(RACKS)),
         }
     }
 }
@@ -184,12 +184,12 @@ pub struct TaskPlan {
     /// Its container does not come up.
     pub fails_to_launch: bool,
     /// When its health check first has a result.
-    pub checks: Option<u64>,
+    pub first_health_result: Option<u64>,
 }
 
 impl TaskPlan {
     /// A task that fits into what is free.
-    pub fn draw(random: &mut Random, id: String, framework: usize, agent: usize) -> TaskPlan {
+    pub fn draw(random: &mut SimRng, id: String, framework: usize, agent: usize) -> TaskPlan {
         TaskPlan {
             id,
             framework,
@@ -202,7 +202,7 @@ impl TaskPlan {
             runs_for: Some(random.between(50 * MILLI, 8 * SECOND)),
             succeeds: random.chance(850),
             fails_to_launch: random.chance(20),
-            checks: random
+            first_health_result: random
                 .chance(100)
                 .then(|| random.between(SECOND, 5 * SECOND)),
         }

@@ -1,45 +1,47 @@
 //! The world: hosts, the network between them, and one loop that lets events happen.
 
 use crate::{
-    agent::{ANY_LIFE, Agent},
+    agent::{ANY_EPOCH, SimAgent},
     clock::{MILLI, SECOND},
-    core::{Core, Event, Thoroughness, Violation},
-    framework::Framework,
-    state_workload::Keeper,
-    master::Master,
-    network::{Conn, End, Fate, Frame, Host, STALL_MAX, STALL_MIN},
-    operator::Operator,
-    plan::{Part, Plan},
-    trace::Witness,
+    core::{InvariantCheckMode, SimContext, SimEvent, Violation},
+    framework::SimFramework,
+    master::SimMaster,
+    network::{
+        ArrivalOutcome, ConnEnd, ConnId, MAX_STALL_TIMEOUT, MIN_STALL_TIMEOUT, SimFrame, SimHost,
+    },
+    operator::SimOperator,
+    plan::{PlanStep, SimPlan},
+    state_workload::StateWorkloadClient,
+    trace::TraceLog,
 };
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
     rc::Rc,
 };
-use tepui_replication_node::Members;
+use tepui_replication_node::RaftMembership;
 
 /// How a run is looked at.
 #[derive(Clone, Copy, Debug)]
-pub struct Looking {
+pub struct RunOptions {
     /// Lines of text are kept.
-    pub lines: bool,
+    pub record_lines: bool,
     /// How often the machines check themselves.
-    pub thoroughness: Thoroughness,
+    pub thoroughness: InvariantCheckMode,
 }
 
-impl Looking {
+impl RunOptions {
     /// As many seeds as possible.
-    pub const FAST: Looking = Looking {
-        lines: false,
-        thoroughness: Thoroughness::Sampled,
+    pub const FAST: RunOptions = RunOptions {
+        record_lines: false,
+        thoroughness: InvariantCheckMode::Sampled,
     };
 }
 
 /// What happened in a run, in numbers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Numbers {
+pub struct RunStats {
     /// Nanoseconds simulated.
-    pub simulated: u64,
+    pub simulated_ns: u64,
     /// Events.
     pub events: u64,
     /// Entries of the log.
@@ -49,7 +51,7 @@ pub struct Numbers {
     /// Tasks that were asked for.
     pub tasks: usize,
     /// Tasks that ran.
-    pub lives: usize,
+    pub tasks_run: usize,
     /// Offers.
     pub offers: u64,
     /// Updates that frameworks heard.
@@ -58,13 +60,13 @@ pub struct Numbers {
 
 /// The end of a run.
 #[derive(Debug)]
-pub struct Outcome {
+pub struct RunOutcome {
     /// Of everything that happened.
     pub hash: u64,
     /// What must never happen, and did.
     pub violation: Option<Violation>,
     /// How much happened.
-    pub numbers: Numbers,
+    pub stats: RunStats,
     /// What happened, if anybody reads it.
     pub lines: Vec<String>,
 }
@@ -73,46 +75,46 @@ pub struct Outcome {
 #[derive(Debug)]
 pub struct World {
     /// What all of it shares.
-    pub core: Core,
+    pub core: SimContext,
     /// The masters.
-    pub masters: Vec<Master>,
+    pub masters: Vec<SimMaster>,
     /// The agents.
-    pub agents: Vec<Agent>,
+    pub agents: Vec<SimAgent>,
     /// The frameworks.
-    pub frameworks: Vec<Framework>,
+    pub frameworks: Vec<SimFramework>,
     /// The clients of the state service.
-    pub keepers: Vec<Keeper>,
+    pub state_clients: Vec<StateWorkloadClient>,
     /// Who operates them.
-    pub operator: Operator,
-    pub(crate) plan: Plan,
-    pub(crate) replacing: Vec<crate::faults::Replacing>,
+    pub operator: SimOperator,
+    pub(crate) plan: SimPlan,
+    pub(crate) replacements: Vec<crate::faults::MemberReplacement>,
     pub(crate) next_node: u64,
-    pub(crate) backup: Option<crate::disk::RowStore>,
-    witness: Rc<Witness>,
+    pub(crate) backup: Option<crate::disk::RecordStore>,
+    trace_log: Rc<TraceLog>,
 }
 
 /// Runs a plan; a panic of whatever runs in it is a violation like any other.
-pub fn run(plan: Plan, looking: Looking) -> Outcome {
-    run_checked(plan, looking, |_| Ok(()))
+pub fn run(plan: SimPlan, options: RunOptions) -> RunOutcome {
+    run_checked(plan, options, |_| Ok(()))
 }
 
 /// Runs a plan, and looks at the world at its end.
 pub fn run_checked(
-    plan: Plan,
-    looking: Looking,
+    plan: SimPlan,
+    options: RunOptions,
     check: impl FnOnce(&World) -> Result<(), String>,
-) -> Outcome {
-    let witness = Rc::<Witness>::default();
-    let inside = witness.clone();
+) -> RunOutcome {
+    let trace_log = Rc::<TraceLog>::default();
+    let shared_log = trace_log.clone();
     // Nothing of the world is looked at after a panic.
     let run = AssertUnwindSafe(move || {
-        let mut world = World::witnessed(plan, looking, inside);
-        world.play();
+        let mut world = World::with_trace_log(plan, options, shared_log);
+        world.run_plan();
         if world.core.violation.is_none() {
             let verdict = check(&world);
-            world.core.judge("scenario", verdict);
+            world.core.report_if_err("scenario", verdict);
         }
-        world.end()
+        world.into_outcome()
     });
     match catch_unwind(run) {
         Ok(outcome) => outcome,
@@ -121,15 +123,15 @@ pub fn run_checked(
                 .downcast_ref::<String>()
                 .cloned()
                 .or_else(|| panic.downcast_ref::<&str>().map(|it| (*it).to_owned()));
-            Outcome {
+            RunOutcome {
                 hash: 0,
                 violation: Some(Violation {
-                    at: witness.now.get(),
+                    at: trace_log.now.get(),
                     checker: "panic",
-                    text: text.unwrap_or_default(),
+                    message: text.unwrap_or_default(),
                 }),
-                numbers: Numbers::default(),
-                lines: witness.lines.take(),
+                stats: RunStats::default(),
+                lines: trace_log.lines.take(),
             }
         }
     }
@@ -152,235 +154,251 @@ pub fn address_of(master: usize) -> String {
 
 impl World {
     /// A world that follows a plan, at time zero.
-    pub fn new(plan: Plan, looking: Looking) -> World {
-        World::witnessed(plan, looking, Rc::default())
+    pub fn new(plan: SimPlan, options: RunOptions) -> World {
+        World::with_trace_log(plan, options, Rc::default())
     }
 
-    fn witnessed(plan: Plan, looking: Looking, witness: Rc<Witness>) -> World {
-        let shape = Rc::new(plan.shape.clone());
-        let (lines, thoroughness) = (looking.lines, looking.thoroughness);
-        let mut core = Core::new(shape.clone(), lines, thoroughness, witness.clone());
-        let founders = Members::voters((1..=shape.masters).map(|it| it as u64));
-        let masters: Vec<Master> = (0..shape.masters)
+    fn with_trace_log(plan: SimPlan, options: RunOptions, trace_log: Rc<TraceLog>) -> World {
+        let cluster = Rc::new(plan.cluster.clone());
+        let (lines, thoroughness) = (options.record_lines, options.thoroughness);
+        let mut core = SimContext::new(cluster.clone(), lines, thoroughness, trace_log.clone());
+        let initial_members =
+            RaftMembership::from_voters((1..=cluster.masters).map(|it| it as u64));
+        let masters: Vec<SimMaster> = (0..cluster.masters)
             .map(|number| {
-                let mut master = Master::new(&mut core, number, founders.clone());
+                let mut master = SimMaster::new(&mut core, number, initial_members.clone());
                 let delay = core.random.below(100 * MILLI);
                 master.start_after(&mut core, delay);
                 master
             })
             .collect();
-        let agents: Vec<Agent> = (0..shape.agents)
+        let agents: Vec<SimAgent> = (0..cluster.agents)
             .map(|number| {
-                let mut agent = Agent::new(&mut core, number);
+                let mut agent = SimAgent::new(&mut core, number);
                 let delay = core.random.below(SECOND);
                 agent.start_after(&mut core, delay);
                 agent
             })
             .collect();
         let mut frameworks = Vec::new();
-        for (number, style) in shape.frameworks.iter().enumerate() {
-            let mut framework = Framework::new(&core, number, style.clone());
+        for (number, spec) in cluster.frameworks.iter().enumerate() {
+            let mut framework = SimFramework::new(&core, number, spec.clone());
             let delay = core.random.below(2 * SECOND);
             framework.start_after(&mut core, delay);
             frameworks.push(framework);
         }
-        let mut keepers = Vec::new();
-        for number in 0..shape.keepers {
-            let mut keeper = Keeper::new(&core, number);
+        let mut state_clients = Vec::new();
+        for number in 0..cluster.state_clients {
+            let mut client = StateWorkloadClient::new(&core, number);
             let delay = core.random.below(2 * SECOND);
-            keeper.start_after(&mut core, delay);
-            keepers.push(keeper);
+            client.start_after(&mut core, delay);
+            state_clients.push(client);
         }
-        for (number, (at, _)) in plan.parts.iter().enumerate() {
-            core.at(*at, Event::Planned(number));
+        for (number, (at, _)) in plan.steps.iter().enumerate() {
+            core.schedule_at(*at, SimEvent::PlanStep(number));
         }
-        if plan.parts.is_empty() {
-            core.checkers.frameworks.undisturbed();
+        if plan.steps.is_empty() {
+            core.checkers.frameworks.set_fault_free();
         }
-        core.at(SECOND, Event::Look);
+        core.schedule_at(SECOND, SimEvent::PeriodicCheck);
         World {
             core,
             masters,
             agents,
             frameworks,
-            keepers,
-            operator: Operator::default(),
+            state_clients,
+            operator: SimOperator::default(),
             plan,
-            replacing: Vec::new(),
+            replacements: Vec::new(),
             next_node: 100,
             backup: None,
-            witness,
+            trace_log,
         }
     }
 
     /// Follows the plan to its end, or to the first violation.
-    pub fn run(mut self) -> Outcome {
-        self.play();
-        self.end()
+    pub fn run(mut self) -> RunOutcome {
+        self.run_plan();
+        self.into_outcome()
     }
 
-    fn play(&mut self) {
-        let length = self.plan.shape.length;
-        if self.until(length) {
-            self.settle();
+    fn run_plan(&mut self) {
+        let duration = self.plan.cluster.duration;
+        if self.run_until(duration) {
+            self.converge();
         }
     }
 
-    fn end(self) -> Outcome {
+    fn into_outcome(self) -> RunOutcome {
         let checkers = &self.core.checkers;
-        let numbers = Numbers {
-            simulated: self.core.now,
+        let stats = RunStats {
+            simulated_ns: self.core.now,
             events: self.core.trace.events(),
             entries: checkers.history.len(),
-            terms: checkers.history.terms(),
+            terms: checkers.history.term_count(),
             tasks: checkers.tasks.len(),
-            lives: checkers.lives.len(),
+            tasks_run: checkers.launches.len(),
             offers: checkers.offers.len(),
             updates: checkers.updates.len(),
         };
-        Outcome {
+        RunOutcome {
             hash: self.core.trace.hash(),
             violation: self.core.violation,
-            numbers,
-            lines: self.witness.lines.take(),
+            stats,
+            lines: self.trace_log.lines.take(),
         }
     }
 
     /// Lets events happen up to a time; false when something went wrong.
-    pub fn until(&mut self, end: u64) -> bool {
+    pub fn run_until(&mut self, end: u64) -> bool {
         while self.core.violation.is_none() {
-            let Some(event) = self.core.next(end) else {
+            let Some(event) = self.core.next_event(end) else {
                 self.core.now = end;
                 return true;
             };
-            self.happen(event);
+            self.dispatch(event);
         }
         false
     }
 
     /// The number of whoever has a machine, the newest term first.
     pub fn leader(&self) -> Option<usize> {
-        let leading = self.masters.iter().filter(|it| it.leads());
+        let leading = self.masters.iter().filter(|it| it.is_leader());
         let newest = leading.max_by_key(|it| it.leading_term())?;
-        newest.leading_term().map(|_| newest.body.number)
+        newest.leading_term().map(|_| newest.host.number)
     }
 
-    fn happen(&mut self, event: Event) {
+    fn dispatch(&mut self, event: SimEvent) {
         match event {
-            Event::Frame { conn, to, frame } => self.arrive(conn, to, frame),
-            Event::Handed { host, conn, frame } => self.hand(host, conn, frame),
-            Event::StallOver(conn) => {
+            SimEvent::Frame { conn, to, frame } => self.handle_arrival(conn, to, frame),
+            SimEvent::Delivery { host, conn, frame } => self.deliver_frame(host, conn, frame),
+            SimEvent::StallTimeout(conn) => {
                 if self.core.net.is_stalled(conn) {
-                    self.core.break_off(conn);
+                    self.core.reset_connection(conn);
                 }
             }
-            Event::Raft {
+            SimEvent::Raft {
                 from,
                 to,
                 message,
-                ticket,
-            } => self.raft(from, to, message, ticket),
-            Event::Master(number, life, event) => {
-                let host = Host::Master(number);
-                if self.masters[number].body.life != life {
+                snapshot_meta,
+            } => self.deliver_raft_message(from, to, message, snapshot_meta),
+            SimEvent::Master(number, epoch, event) => {
+                let host = SimHost::Master(number);
+                if self.masters[number].host.epoch != epoch {
                     return;
                 }
-                let event = Event::Master(number, life, event);
-                if let Some(Event::Master(_, _, event)) = self.core.unless_paused(host, event) {
+                let event = SimEvent::Master(number, epoch, event);
+                if let Some(SimEvent::Master(_, _, event)) = self.core.defer_if_paused(host, event)
+                {
                     self.masters[number].handle(&mut self.core, event);
                 }
             }
-            Event::Agent(number, life, event) => {
-                let host = Host::Agent(number);
-                if life != ANY_LIFE && self.agents[number].life != life {
+            SimEvent::Agent(number, epoch, event) => {
+                let host = SimHost::Agent(number);
+                if epoch != ANY_EPOCH && self.agents[number].epoch != epoch {
                     return;
                 }
-                let event = Event::Agent(number, life, event);
+                let event = SimEvent::Agent(number, epoch, event);
                 // What a container does, it does also while its agent stands still; the agent
                 // sees it later.
-                if let Some(Event::Agent(_, _, event)) = self.core.unless_paused(host, event) {
+                if let Some(SimEvent::Agent(_, _, event)) = self.core.defer_if_paused(host, event) {
                     self.agents[number].handle(&mut self.core, event);
                 }
             }
-            Event::Framework(number, life, event) => {
-                let host = Host::Framework(number);
-                if self.frameworks[number].life != life {
+            SimEvent::Framework(number, epoch, event) => {
+                let host = SimHost::Framework(number);
+                if self.frameworks[number].epoch != epoch {
                     return;
                 }
-                let event = Event::Framework(number, life, event);
-                if let Some(Event::Framework(_, _, event)) = self.core.unless_paused(host, event) {
+                let event = SimEvent::Framework(number, epoch, event);
+                if let Some(SimEvent::Framework(_, _, event)) =
+                    self.core.defer_if_paused(host, event)
+                {
                     self.frameworks[number].handle(&mut self.core, event);
                 }
             }
-            Event::Operator(event) => self.operator.handle(&mut self.core, event),
-            Event::Keeper(number, event) => self.keepers[number].handle(&mut self.core, event),
-            Event::Planned(number) => self.planned(number),
-            Event::Mend(number) => self.core.mend(number),
-            Event::Resume(host, _) => self.resume(host),
-            Event::Pass(number) => self.pass(number),
-            Event::Look => self.look(),
+            SimEvent::Operator(event) => self.operator.handle(&mut self.core, event),
+            SimEvent::StateClient(number, event) => {
+                self.state_clients[number].handle(&mut self.core, event)
+            }
+            SimEvent::PlanStep(number) => self.execute_plan_step(number),
+            SimEvent::HealPartition(number) => self.core.heal_partition(number),
+            SimEvent::Resume(host, _) => self.resume(host),
+            SimEvent::FaultExpired(number) => self.end_fault(number),
+            SimEvent::PeriodicCheck => self.run_periodic_checks(),
         }
     }
 
-    fn planned(&mut self, number: usize) {
-        match self.plan.parts.get(number).map(|it| it.1.clone()) {
-            Some(Part::Fault(fault)) => self.fault(number, fault),
-            Some(Part::Act(act)) => self.act(act),
+    fn execute_plan_step(&mut self, number: usize) {
+        match self.plan.steps.get(number).map(|it| it.1.clone()) {
+            Some(PlanStep::Fault(fault)) => self.inject_fault(number, fault),
+            Some(PlanStep::Action(action)) => self.run_operator_action(action),
             None => {}
         }
     }
 
-    fn arrive(&mut self, conn: Conn, to: End, frame: Frame) {
+    fn handle_arrival(&mut self, conn: ConnId, to: ConnEnd, frame: SimFrame) {
         match self.core.net.arrive(conn, to, frame) {
-            Fate::Deliver(host, frame) => self.hand(host, conn, frame),
-            Fate::Stalled { first } => {
-                if first {
-                    let wait = self.core.net.draw().between(STALL_MIN, STALL_MAX);
-                    self.core.after(wait, Event::StallOver(conn));
+            ArrivalOutcome::Deliver(host, frame) => self.deliver_frame(host, conn, frame),
+            ArrivalOutcome::Stalled { starts_timeout } => {
+                if starts_timeout {
+                    let wait = self
+                        .core
+                        .net
+                        .rng()
+                        .between(MIN_STALL_TIMEOUT, MAX_STALL_TIMEOUT);
+                    self.core.schedule_after(wait, SimEvent::StallTimeout(conn));
                 }
             }
-            Fate::Lost => {}
+            ArrivalOutcome::Lost => {}
         }
     }
 
-    fn hand(&mut self, host: Host, conn: Conn, frame: Frame) {
-        if self.core.is_dark(host) {
+    fn deliver_frame(&mut self, host: SimHost, conn: ConnId, frame: SimFrame) {
+        if self.core.is_powered_off(host) {
             return;
         }
-        let event = Event::Handed { host, conn, frame };
-        let Some(Event::Handed { frame, .. }) = self.core.unless_paused(host, event) else {
+        let event = SimEvent::Delivery { host, conn, frame };
+        let Some(SimEvent::Delivery { frame, .. }) = self.core.defer_if_paused(host, event) else {
             return;
         };
         match host {
-            Host::Master(number) => self.masters[number].frame(&mut self.core, conn, frame),
-            Host::Agent(number) => self.agents[number].frame(&mut self.core, conn, frame),
-            Host::Framework(number) => self.frameworks[number].frame(&mut self.core, conn, frame),
-            Host::Operator => {
-                let taken = matches!(frame, Frame::Answer(status, _) if status < 300);
-                self.operator.frame(&mut self.core, conn, frame);
+            SimHost::Master(number) => {
+                self.masters[number].handle_frame(&mut self.core, conn, frame)
+            }
+            SimHost::Agent(number) => self.agents[number].handle_frame(&mut self.core, conn, frame),
+            SimHost::Framework(number) => {
+                self.frameworks[number].handle_frame(&mut self.core, conn, frame)
+            }
+            SimHost::Operator => {
+                let is_accepted = matches!(frame, SimFrame::Response(status, _) if status < 300);
+                self.operator.handle_frame(&mut self.core, conn, frame);
                 // Whoever leads has what the operator has just been promised; who led before may
                 // not know it.
                 let terms = self.masters.iter().filter_map(|it| it.process.as_ref());
                 let newest = terms.map(|it| it.raft.node().term()).max();
                 let leader = self.leader().and_then(|it| self.masters[it].leading_term());
-                if taken
+                if is_accepted
                     && leader == newest
-                    && let Some((_, state)) = self.leading_state()
+                    && let Some((_, state)) = self.leader_state()
                 {
-                    let verdict = self.core.checkers.orders.kept(state);
-                    self.core.judge("orders", verdict);
+                    let verdict = self.core.checkers.operator_requests.check_persisted(state);
+                    self.core.report_if_err("orders", verdict);
                 }
             }
-            Host::Keeper(number) => self.keepers[number].frame(&mut self.core, conn, frame),
+            SimHost::StateClient(number) => {
+                self.state_clients[number].handle_frame(&mut self.core, conn, frame)
+            }
         }
     }
 
-    fn raft(
+    fn deliver_raft_message(
         &mut self,
         from: u64,
         to: u64,
         message: bytes::Bytes,
-        ticket: Option<tepui_replication_node::Ticket>,
+        snapshot_meta: Option<tepui_replication_node::SnapshotMeta>,
     ) {
         let (Some(source), Some(number)) = (
             self.core.nodes.get(&from).copied(),
@@ -388,42 +406,46 @@ impl World {
         ) else {
             return;
         };
-        let host = Host::Master(number);
-        let cut = self.core.net.is_cut(Host::Master(source), host);
-        let there = self.masters[number].is_up() && self.masters[number].body.id == to;
-        if cut || !there {
-            if ticket.is_some() {
-                let (life, event) = (
-                    self.core.life(source),
-                    crate::master::Event::RowsReport {
+        let host = SimHost::Master(number);
+        let is_partitioned = self.core.net.is_partitioned(SimHost::Master(source), host);
+        let is_reachable = self.masters[number].is_up() && self.masters[number].host.id == to;
+        if is_partitioned || !is_reachable {
+            if snapshot_meta.is_some() {
+                let (epoch, event) = (
+                    self.core.master_epoch(source),
+                    crate::master::MasterEvent::SnapshotStatus {
                         peer: to,
-                        arrived: false,
+                        delivered: false,
                     },
                 );
-                self.core.after(SECOND, Event::Master(source, life, event));
+                self.core
+                    .schedule_after(SECOND, SimEvent::Master(source, epoch, event));
             }
             return;
         }
-        let event = Event::Raft {
+        let event = SimEvent::Raft {
             from,
             to,
             message,
-            ticket,
+            snapshot_meta,
         };
-        if let Some(Event::Raft {
-            message, ticket, ..
-        }) = self.core.unless_paused(host, event)
+        if let Some(SimEvent::Raft {
+            message,
+            snapshot_meta,
+            ..
+        }) = self.core.defer_if_paused(host, event)
         {
-            self.masters[number].raft_message(&mut self.core, from, message, ticket);
+            self.masters[number].handle_raft_message(&mut self.core, from, message, snapshot_meta);
         }
     }
 
     /// Now and then the checkers look at everything.
-    fn look(&mut self) {
+    fn run_periodic_checks(&mut self) {
         let checkers = &mut self.core.checkers;
-        let verdict = checkers.updates.look(&checkers.tasks);
-        self.core.judge("updates", verdict);
+        let verdict = checkers.updates.check_deferred(&checkers.tasks);
+        self.core.report_if_err("updates", verdict);
         self.replace_members();
-        self.core.after(SECOND / 2, Event::Look);
+        self.core
+            .schedule_after(SECOND / 2, SimEvent::PeriodicCheck);
     }
 }

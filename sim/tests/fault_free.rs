@@ -1,32 +1,32 @@
 //! A cluster in which nothing goes wrong.
 
 use tepui_sim::{
-    core::Thoroughness,
-    plan::{Plan, Shape},
-    world::{Looking, Outcome, World},
+    core::InvariantCheckMode,
+    plan::{ClusterSpec, SimPlan},
+    world::{RunOptions, RunOutcome, World},
 };
 
-fn run(seed: u64, thoroughness: Thoroughness) -> Outcome {
-    let plan = Plan {
-        shape: Shape {
+fn run(seed: u64, thoroughness: InvariantCheckMode) -> RunOutcome {
+    let plan = SimPlan {
+        cluster: ClusterSpec {
             agents: 2,
-            length: 12_000_000_000,
-            ..Shape::calm(seed)
+            duration: 12_000_000_000,
+            ..ClusterSpec::healthy(seed)
         },
-        parts: Vec::new(),
+        steps: Vec::new(),
     };
-    let looking = Looking {
-        lines: false,
+    let options = RunOptions {
+        record_lines: false,
         thoroughness,
     };
-    World::new(plan, looking).run()
+    World::new(plan, options).run()
 }
 
 #[test]
 fn tasks_run_and_are_acknowledged() {
-    let outcome = run(1, Thoroughness::Every);
+    let outcome = run(1, InvariantCheckMode::EveryStep);
     assert_eq!(outcome.violation, None);
-    let numbers = outcome.numbers;
-    assert!(numbers.lives > 25, "{numbers:?}");
-    assert_eq!(numbers.terms, 1, "nothing gives cause for an election");
+    let stats = outcome.stats;
+    assert!(stats.tasks_run > 25, "{stats:?}");
+    assert_eq!(stats.terms, 1, "nothing gives cause for an election");
 }

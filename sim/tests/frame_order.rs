@@ -3,33 +3,38 @@
 use std::rc::Rc;
 use tepui_sim::{
     clock::MILLI,
-    core::{Core, Event, Thoroughness},
-    network::{Conn, End, Fate, Frame, Host, Quality},
-    plan::Shape,
+    core::{InvariantCheckMode, SimContext, SimEvent},
+    network::{ArrivalOutcome, ConnEnd, ConnId, NetworkQuality, SimFrame, SimHost},
+    plan::ClusterSpec,
 };
 
-const AGENT: Host = Host::Agent(0);
+const AGENT: SimHost = SimHost::Agent(0);
 /// The latency of every frame.
 const LATENCY: u64 = MILLI;
 
 /// One connection on which a master sends numbered frames to an agent.
 struct Connection {
-    core: Core,
-    conn: Conn,
+    core: SimContext,
+    conn: ConnId,
     received: Vec<u16>,
 }
 
 impl Connection {
     fn new() -> Connection {
-        let shape = Shape {
-            quality: Quality {
+        let shape = ClusterSpec {
+            network: NetworkQuality {
                 delay_min: LATENCY,
                 delay_max: LATENCY,
-                ..Quality::CALM
+                ..NetworkQuality::RELIABLE
             },
-            ..Shape::calm(1)
+            ..ClusterSpec::healthy(1)
         };
-        let mut core = Core::new(Rc::new(shape), false, Thoroughness::Sampled, Rc::default());
+        let mut core = SimContext::new(
+            Rc::new(shape),
+            false,
+            InvariantCheckMode::Sampled,
+            Rc::default(),
+        );
         let conn = core.net.open(AGENT, 0);
         Connection {
             core,
@@ -39,35 +44,39 @@ impl Connection {
     }
 
     fn send(&mut self, number: u16) {
-        let frame = Frame::Answer(number, String::new());
-        self.core.send(self.conn, End::Client, frame);
+        let frame = SimFrame::Response(number, String::new());
+        self.core.send(self.conn, ConnEnd::Client, frame);
     }
 
     fn partition(&mut self) -> u64 {
-        let master = Host::Master(0);
-        self.core.net.cut([master].into(), [AGENT].into(), false)
+        let master = SimHost::Master(0);
+        self.core
+            .net
+            .partition([master].into(), [AGENT].into(), false)
     }
 
     /// Processes events until none is left.
     fn run(&mut self) {
-        while let Some(event) = self.core.next(u64::MAX) {
+        while let Some(event) = self.core.next_event(u64::MAX) {
             match event {
-                Event::Frame { conn, to, frame } => {
-                    if let Fate::Deliver(host, frame) = self.core.net.arrive(conn, to, frame) {
-                        self.receive(Event::Handed { host, conn, frame });
+                SimEvent::Frame { conn, to, frame } => {
+                    if let ArrivalOutcome::Deliver(host, frame) =
+                        self.core.net.arrive(conn, to, frame)
+                    {
+                        self.receive(SimEvent::Delivery { host, conn, frame });
                     }
                 }
-                Event::Mend(partition) => self.core.mend(partition),
-                Event::Resume(host, _) => self.core.resume(host),
+                SimEvent::HealPartition(partition) => self.core.heal_partition(partition),
+                SimEvent::Resume(host, _) => self.core.resume(host),
                 event => self.receive(event),
             }
         }
     }
 
-    fn receive(&mut self, event: Event) {
-        match self.core.unless_paused(AGENT, event) {
-            Some(Event::Handed {
-                frame: Frame::Answer(number, _),
+    fn receive(&mut self, event: SimEvent) {
+        match self.core.defer_if_paused(AGENT, event) {
+            Some(SimEvent::Delivery {
+                frame: SimFrame::Response(number, _),
                 ..
             }) => self.received.push(number),
             Some(event) => panic!("unexpected event {event:?}"),
@@ -92,7 +101,7 @@ fn paused_and_partitioned() -> Connection {
 #[test]
 fn frames_stay_in_order_when_a_partition_ends_just_before_a_pause() {
     let mut connection = paused_and_partitioned();
-    connection.core.mend_all();
+    connection.core.heal_all_partitions();
     connection.core.resume(AGENT);
     connection.run();
     assert_eq!(connection.received, [1, 2]);
@@ -102,7 +111,7 @@ fn frames_stay_in_order_when_a_partition_ends_just_before_a_pause() {
 fn frames_stay_in_order_when_a_pause_ends_just_before_a_partition() {
     let mut connection = paused_and_partitioned();
     connection.core.resume(AGENT);
-    connection.core.mend_all();
+    connection.core.heal_all_partitions();
     connection.run();
     assert_eq!(connection.received, [1, 2]);
 }
@@ -113,7 +122,9 @@ fn a_frame_that_arrives_as_a_pause_ends_does_not_overtake() {
     connection.core.pause(AGENT);
     connection.send(1);
     connection.run();
-    connection.core.after(LATENCY, Event::Resume(AGENT, 0));
+    connection
+        .core
+        .schedule_after(LATENCY, SimEvent::Resume(AGENT, 0));
     connection.send(2);
     connection.run();
     assert_eq!(connection.received, [1, 2]);
@@ -125,7 +136,9 @@ fn a_frame_that_arrives_as_a_partition_ends_does_not_overtake() {
     let partition = connection.partition();
     connection.send(1);
     connection.run();
-    connection.core.after(LATENCY, Event::Mend(partition));
+    connection
+        .core
+        .schedule_after(LATENCY, SimEvent::HealPartition(partition));
     connection.send(2);
     connection.run();
     assert_eq!(connection.received, [1, 2]);

@@ -6,15 +6,19 @@ mod mutations;
 use std::path::Path;
 
 #[test]
-fn every_mutation_can_be_planted() {
+fn every_mutation_applies() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"))
         .parent()
         .expect("root");
-    let all = mutations::all().expect("mutations");
+    let all = mutations::load_all().expect("mutations");
     assert!(all.len() >= 20, "only {}", all.len());
-    for it in &all {
-        assert!(!it.what.is_empty(), "{} says what it is", it.name);
-        let planted = it.plant(root);
-        assert!(planted.is_ok(), "{planted:?}");
+    for mutation in &all {
+        assert!(
+            !mutation.description.is_empty(),
+            "{} says what it is",
+            mutation.name
+        );
+        let applied = mutation.apply(root);
+        assert!(applied.is_ok(), "{applied:?}");
     }
 }

@@ -2,61 +2,61 @@
 //! about itself. `make sim` runs many more.
 
 use tepui_sim::{
-    generate::Size,
-    plan::{Fault, Part, Plan, Shape},
+    generate::PlanProfile,
+    plan::{ClusterSpec, Fault, PlanStep, SimPlan},
     scenarios,
     shrink::shrink,
-    world::{Looking, run, run_checked},
+    world::{RunOptions, run, run_checked},
 };
 
-fn seeds(range: std::ops::RangeInclusive<u64>, size: Size) {
-    let mut lives = 0;
+fn run_seeds(range: std::ops::RangeInclusive<u64>, profile: PlanProfile) {
+    let mut tasks_run = 0;
     for seed in range {
-        let outcome = run(Plan::draw(seed, size), Looking::FAST);
+        let outcome = run(SimPlan::draw(seed, profile), RunOptions::FAST);
         if let Some(violation) = outcome.violation {
-            panic!("seed {seed} ({size:?}): {violation}\nto replay: tepui-sim replay {seed}");
+            panic!("seed {seed} ({profile:?}): {violation}\nto replay: tepui-sim replay {seed}");
         }
-        lives += outcome.numbers.lives;
+        tasks_run += outcome.stats.tasks_run;
     }
-    assert!(lives > 60, "only {lives} tasks ran");
+    assert!(tasks_run > 60, "only {tasks_run} tasks ran");
 }
 
 #[test]
-fn nothing_goes_wrong_under_the_first_seeds() {
-    seeds(1..=4, Size::Small);
+fn seeds_1_to_4_have_no_violations() {
+    run_seeds(1..=4, PlanProfile::Small);
 }
 
 #[test]
-fn nothing_goes_wrong_under_the_next_seeds() {
-    seeds(5..=8, Size::Small);
+fn seeds_5_to_8_have_no_violations() {
+    run_seeds(5..=8, PlanProfile::Small);
 }
 
 #[test]
-fn services_become_what_is_wanted_under_the_first_seeds() {
-    seeds(1..=3, Size::Services);
+fn services_converge_for_the_first_seeds() {
+    run_seeds(1..=3, PlanProfile::Services);
 }
 
 #[test]
-fn no_run_of_a_job_is_lost_or_doubled_under_the_first_seeds() {
-    seeds(1..=3, Size::Jobs);
+fn job_runs_are_not_lost_or_duplicated_for_the_first_seeds() {
+    run_seeds(1..=3, PlanProfile::Jobs);
 }
 
 #[test]
 fn a_kill_that_is_answered_with_task_unknown_need_not_take_effect() {
-    let outcome = run(Plan::draw(8309430, Size::Small), Looking::FAST);
+    let outcome = run(SimPlan::draw(8309430, PlanProfile::Small), RunOptions::FAST);
     assert!(outcome.violation.is_none(), "{:?}", outcome.violation);
 }
 
 #[test]
 fn a_slow_framework_may_read_offers_that_predate_its_suppress() {
-    let outcome = run(Plan::draw(8309173, Size::Small), Looking::FAST);
+    let outcome = run(SimPlan::draw(8309173, PlanProfile::Small), RunOptions::FAST);
     assert!(outcome.violation.is_none(), "{:?}", outcome.violation);
 }
 
-fn scenarios(which: impl Fn(usize) -> bool) {
+fn run_scenarios(filter: impl Fn(usize) -> bool) {
     let all = scenarios::ALL.iter().enumerate();
-    for (_, scenario) in all.filter(|(number, _)| which(*number)) {
-        let outcome = scenarios::run(scenario, 1, Looking::FAST);
+    for (_, scenario) in all.filter(|(number, _)| filter(*number)) {
+        let outcome = scenarios::run(scenario, 1, RunOptions::FAST);
         if let Some(violation) = outcome.violation {
             panic!(
                 "{}: {}: {violation}\nto replay: tepui-sim scenarios {} 1 --trace",
@@ -67,61 +67,61 @@ fn scenarios(which: impl Fn(usize) -> bool) {
 }
 
 #[test]
-fn what_went_wrong_elsewhere_goes_right_here() {
-    scenarios(|number| number % 2 == 0);
+fn even_numbered_scenarios_pass() {
+    run_scenarios(|number| number % 2 == 0);
 }
 
 #[test]
-fn what_else_went_wrong_elsewhere_goes_right_here() {
-    scenarios(|number| number % 2 == 1);
+fn odd_numbered_scenarios_pass() {
+    run_scenarios(|number| number % 2 == 1);
 }
 
 #[test]
-fn a_seed_is_a_history_with_all_its_faults() {
-    let hash = |seed| run(Plan::draw(seed, Size::Small), Looking::FAST).hash;
-    let read = Looking {
-        lines: true,
-        ..Looking::FAST
+fn a_seed_determines_the_trace_hash() {
+    let hash = |seed| run(SimPlan::draw(seed, PlanProfile::Small), RunOptions::FAST).hash;
+    let traced = RunOptions {
+        record_lines: true,
+        ..RunOptions::FAST
     };
     // Reading along changes nothing.
-    let outcome = run(Plan::draw(3, Size::Small), read);
+    let outcome = run(SimPlan::draw(3, PlanProfile::Small), traced);
     assert_eq!(hash(3), outcome.hash);
     assert_ne!(hash(3), hash(4));
-    let told = outcome
+    let has_election_line = outcome
         .lines
         .iter()
         .any(|it| it.contains("is elected in term"));
-    assert!(told, "the trace can be read");
+    assert!(has_election_line, "the trace can be read");
 }
 
 #[test]
-fn the_shortest_history_has_what_is_needed_and_nothing_else() {
+fn shrinking_keeps_only_the_necessary_steps() {
     // Something that only a certain fault brings about: here, that a second term begins.
-    let shape = Shape {
+    let cluster = ClusterSpec {
         agents: 1,
         frameworks: Vec::new(),
-        length: 7_000_000_000,
-        ..Shape::calm(5)
+        duration: 7_000_000_000,
+        ..ClusterSpec::healthy(5)
     };
-    let quiet = |at: u64| (at, Part::Fault(Fault::Nonsense { agent: 0 }));
-    let parts = vec![
-        quiet(2_000_000_000),
-        quiet(3_000_000_000),
-        (4_000_000_000, Part::Fault(Fault::StepDown)),
-        quiet(5_000_000_000),
-        quiet(6_000_000_000),
+    let irrelevant = |at: u64| (at, PlanStep::Fault(Fault::InvalidAgentMessage { agent: 0 }));
+    let steps = vec![
+        irrelevant(2_000_000_000),
+        irrelevant(3_000_000_000),
+        (4_000_000_000, PlanStep::Fault(Fault::StepDown)),
+        irrelevant(5_000_000_000),
+        irrelevant(6_000_000_000),
     ];
-    let plan = Plan { shape, parts };
-    let terms = |plan: &Plan| {
-        run_checked(plan.clone(), Looking::FAST, |world| {
-            match world.core.checkers.history.terms() {
+    let plan = SimPlan { cluster, steps };
+    let terms = |plan: &SimPlan| {
+        run_checked(plan.clone(), RunOptions::FAST, |world| {
+            match world.core.checkers.history.term_count() {
                 1 => Ok(()),
                 terms => Err(format!("{terms} terms")),
             }
         })
     };
     let violation = terms(&plan).violation.expect("another leader");
-    let shortest = shrink(&plan, violation, 40, |plan| terms(plan).violation);
-    assert_eq!(shortest.kept, [2], "{shortest:?}");
-    assert!(shortest.length < plan.shape.length);
+    let shrunk = shrink(&plan, violation, 40, |plan| terms(plan).violation);
+    assert_eq!(shrunk.step_indices, [2], "{shrunk:?}");
+    assert!(shrunk.duration < plan.cluster.duration);
 }

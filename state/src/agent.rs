@@ -10,16 +10,16 @@ use prost::{Message, encoding};
 use tepui_model::{log, resources::Resources, wire};
 
 use crate::{
-    encoded::{Sink, repeated},
-    dirty_tracking::AnyRow,
+    dirty_tracking::AnyRecord,
+    encoded::{FieldSink, repeated_values},
 };
 
 /// Number of the field of `tepui.log.v1.Agent` that stays encoded.
-const TOTAL: u32 = 8;
+const TOTAL_FIELD: u32 = 8;
 
 /// An agent; see the module's documentation. Fields and methods mean what those of `tepui.log.v1.Agent` do.
 #[derive(Clone, PartialEq)]
-pub struct Agent {
+pub struct AgentRecord {
     /// What masters call it.
     pub agent_id: String,
     /// Number of `tepui.log.v1.AgentState`.
@@ -57,41 +57,41 @@ pub struct Agent {
     total: Arc<[u8]>,
 }
 
-impl From<&log::Agent> for Agent {
-    fn from(row: &log::Agent) -> Agent {
-        Agent {
-            agent_id: row.agent_id.clone(),
-            state: row.state,
-            info_payload: row.info_payload.clone(),
-            address: row.address.clone(),
-            version: row.version.clone(),
-            boot_id: row.boot_id.clone(),
-            wall_registered: row.wall_registered,
-            wall_reregistered: row.wall_reregistered,
-            wall_unreachable: row.wall_unreachable,
-            wall_gone: row.wall_gone,
-            disconnected_at_ns: row.disconnected_at_ns,
-            deactivated: row.deactivated,
-            drain: row.drain,
-            last_command: row.last_command,
-            resource_version_uuid: row.resource_version_uuid.clone(),
-            principal: row.principal.clone(),
-            capabilities: row.capabilities[..].into(),
-            total: encode_total(&row.total),
+impl From<&log::Agent> for AgentRecord {
+    fn from(agent: &log::Agent) -> AgentRecord {
+        AgentRecord {
+            agent_id: agent.agent_id.clone(),
+            state: agent.state,
+            info_payload: agent.info_payload.clone(),
+            address: agent.address.clone(),
+            version: agent.version.clone(),
+            boot_id: agent.boot_id.clone(),
+            wall_registered: agent.wall_registered,
+            wall_reregistered: agent.wall_reregistered,
+            wall_unreachable: agent.wall_unreachable,
+            wall_gone: agent.wall_gone,
+            disconnected_at_ns: agent.disconnected_at_ns,
+            deactivated: agent.deactivated,
+            drain: agent.drain,
+            last_command: agent.last_command,
+            resource_version_uuid: agent.resource_version_uuid.clone(),
+            principal: agent.principal.clone(),
+            capabilities: agent.capabilities[..].into(),
+            total: encode_total(&agent.total),
         }
     }
 }
 
 fn encode_total(total: &[wire::Resource]) -> Arc<[u8]> {
     let mut bytes = Vec::new();
-    encoding::message::encode_repeated(TOTAL, total, &mut bytes);
+    encoding::message::encode_repeated(TOTAL_FIELD, total, &mut bytes);
     bytes.into()
 }
 
-impl Agent {
+impl AgentRecord {
     /// The whole message.
     pub fn decode(&self) -> log::Agent {
-        log::Agent::decode(&self.encode_row()[..]).unwrap_or_default()
+        log::Agent::decode(&self.encode_record()[..]).unwrap_or_default()
     }
 
     /// The default for a number that this release does not know.
@@ -105,7 +105,7 @@ impl Agent {
 
     /// All that it has, with reservations and volumes, decoded anew.
     pub fn total(&self) -> Vec<wire::Resource> {
-        let decoded = repeated(&self.total, TOTAL).map(wire::Resource::decode);
+        let decoded = repeated_values(&self.total, TOTAL_FIELD).map(wire::Resource::decode);
         decoded.filter_map(Result::ok).collect()
     }
 
@@ -115,7 +115,7 @@ impl Agent {
     }
 
     /// Bytes that are equal only where [`Agent::total`] is: a key for who keeps what he has read of it.
-    pub fn total_key(&self) -> &[u8] {
+    pub fn total_cache_key(&self) -> &[u8] {
         &self.total
     }
 
@@ -125,43 +125,45 @@ impl Agent {
 }
 
 /// Every field in the order of the numbers, and none that has its default: as prost does it.
-impl AnyRow for Agent {
-    fn encode_row(&self) -> Vec<u8> {
-        let mut to = Vec::with_capacity(256 + self.info_payload.len() + self.total.len());
-        let time = |number, time: Option<f64>, to: &mut Vec<u8>| {
-            time.into_iter().for_each(|it| to.double(number, it));
+impl AnyRecord for AgentRecord {
+    fn encode_record(&self) -> Vec<u8> {
+        let mut buffer = Vec::with_capacity(256 + self.info_payload.len() + self.total.len());
+        let put_time = |number, put_time: Option<f64>, buffer: &mut Vec<u8>| {
+            put_time
+                .into_iter()
+                .for_each(|it| buffer.put_double(number, it));
         };
-        to.bytes(1, self.agent_id.as_bytes());
-        to.number(2, self.state as u64);
-        to.bytes(3, &self.info_payload);
-        to.bytes(4, self.address.as_bytes());
-        to.bytes(5, self.version.as_bytes());
-        encoding::string::encode_repeated(6, &self.capabilities, &mut to);
-        to.bytes(7, self.boot_id.as_bytes());
-        to.fields(&self.total);
-        time(
+        buffer.put_bytes(1, self.agent_id.as_bytes());
+        buffer.put_nonzero(2, self.state as u64);
+        buffer.put_bytes(3, &self.info_payload);
+        buffer.put_bytes(4, self.address.as_bytes());
+        buffer.put_bytes(5, self.version.as_bytes());
+        encoding::string::encode_repeated(6, &self.capabilities, &mut buffer);
+        buffer.put_bytes(7, self.boot_id.as_bytes());
+        buffer.put_encoded(&self.total);
+        put_time(
             9,
             Some(self.wall_registered).filter(|it| *it != 0.0),
-            &mut to,
+            &mut buffer,
         );
-        time(10, self.wall_reregistered, &mut to);
-        if let Some(at) = self.disconnected_at_ns {
-            to.varint(11, at);
+        put_time(10, self.wall_reregistered, &mut buffer);
+        if let Some(disconnected_at_ns) = self.disconnected_at_ns {
+            buffer.put_varint(11, disconnected_at_ns);
         }
-        time(12, self.wall_unreachable, &mut to);
-        time(13, self.wall_gone, &mut to);
-        to.number(14, self.deactivated.into());
+        put_time(12, self.wall_unreachable, &mut buffer);
+        put_time(13, self.wall_gone, &mut buffer);
+        buffer.put_nonzero(14, self.deactivated.into());
         if let Some(drain) = &self.drain {
-            encoding::message::encode(15, drain, &mut to);
+            encoding::message::encode(15, drain, &mut buffer);
         }
-        to.number(17, self.last_command);
-        to.bytes(18, self.resource_version_uuid.as_bytes());
-        to.bytes(19, self.principal.as_bytes());
-        to
+        buffer.put_nonzero(17, self.last_command);
+        buffer.put_bytes(18, self.resource_version_uuid.as_bytes());
+        buffer.put_bytes(19, self.principal.as_bytes());
+        buffer
     }
 }
 
-impl fmt::Debug for Agent {
+impl fmt::Debug for AgentRecord {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.decode().fmt(f)
     }

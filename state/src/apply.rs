@@ -19,11 +19,11 @@ use tepui_model::{
 };
 
 use crate::{
-    agent::Agent,
-    command::Command,
-    encoded::{self, EncodedEntry, Launch, Named, Routine, Update},
+    agent::AgentRecord,
+    command::CommandRecord,
+    encoded::{self, EncodedEntry, HotOperation, LaunchTaskView, TaskIdsView, UpdateTaskView},
     state::{ClusterState, MAX_COMPLETED_FRAMEWORKS, SYNTHETIC_VERSION, VERSION},
-    task::{Status, Task},
+    task::{TaskRecord, TaskStatusView},
 };
 
 /// Why a replica must stop: going on would make it differ from the others.
@@ -117,11 +117,11 @@ impl ClusterState {
     /// The replica must stop; see [`ApplyError`]. The state may be half-way through the entry
     /// and must not be used or written any more.
     pub fn apply_entry(&mut self, entry: &log::Entry) -> Result<(), ApplyError> {
-        self.compare_hash(entry)?;
+        self.verify_hash(entry)?;
         for operation in &entry.operations {
             self.apply(operation)?;
         }
-        self.advance(ClusterTime(entry.cluster_time_ns));
+        self.advance_time(ClusterTime(entry.cluster_time_ns));
         Ok(())
     }
 
@@ -134,28 +134,28 @@ impl ClusterState {
     pub fn apply_encoded(
         &mut self,
         entry: &EncodedEntry<'_>,
-        mut see: impl FnMut(&ClusterState, usize, &Kind),
+        mut observe: impl FnMut(&ClusterState, usize, &Kind),
     ) -> Result<(), ApplyError> {
-        self.compare_hash(&entry.head)?;
-        for (number, bytes) in entry.operations().enumerate() {
-            let mut show = |state: &ClusterState| {
+        self.verify_hash(&entry.header)?;
+        for (index, bytes) in entry.operations().enumerate() {
+            let mut decode_and_observe = |state: &ClusterState| {
                 let operation = log::Operation::decode(bytes)?;
                 if let Some(kind) = &operation.kind {
-                    see(state, number, kind);
+                    observe(state, index, kind);
                 }
                 Ok::<_, ApplyError>(operation)
             };
-            match Routine::read(bytes)? {
-                Some(routine) => {
-                    if !goes_well(&routine) {
-                        show(self)?;
+            match HotOperation::parse(bytes)? {
+                Some(hot_operation) => {
+                    if !is_normal_task_progress(&hot_operation) {
+                        decode_and_observe(self)?;
                     }
-                    self.apply_routine(routine)?;
+                    self.apply_hot_operation(hot_operation)?;
                 }
-                None => self.apply(&show(self)?)?,
+                None => self.apply(&decode_and_observe(self)?)?,
             }
         }
-        self.advance(ClusterTime(entry.head.cluster_time_ns));
+        self.advance_time(ClusterTime(entry.header.cluster_time_ns));
         Ok(())
     }
 
@@ -164,7 +164,7 @@ impl ClusterState {
     ///
     /// # Errors
     /// As for `apply`, and [`ApplyError::NotEnabled`], in which case nothing has changed.
-    pub fn record(
+    pub fn apply_and_append(
         &mut self,
         operation: &mut log::Operation,
         entry: &mut Vec<u8>,
@@ -180,26 +180,26 @@ impl ClusterState {
         operation: &log::Operation,
         entry: &mut Vec<u8>,
     ) -> Result<(), ApplyError> {
-        match Routine::read(encoded::append(operation, entry))? {
-            Some(routine) => self.apply_routine(routine),
+        match HotOperation::parse(encoded::append_operation(operation, entry))? {
+            Some(hot_operation) => self.apply_hot_operation(hot_operation),
             None => self.apply(operation),
         }
     }
 
-    fn apply_routine(&mut self, routine: Routine<'_>) -> Result<(), ApplyError> {
-        match routine {
-            Routine::Launch(it) => self.launch_task(&it)?,
-            Routine::Update(it) => self.update_task(&it),
-            Routine::Acknowledge { task, uuid } => self.acknowledge_task(task, uuid),
-            Routine::Remove(it) => self.complete_task(it.framework_id, it.task_id, |_| ()),
-            Routine::Confirm { agent_id, up_to } => self.take_commands(agent_id, up_to),
+    fn apply_hot_operation(&mut self, hot_operation: HotOperation<'_>) -> Result<(), ApplyError> {
+        match hot_operation {
+            HotOperation::Launch(op) => self.apply_launch_task(&op)?,
+            HotOperation::Update(op) => self.apply_update_task(&op),
+            HotOperation::Acknowledge { task, uuid } => self.apply_acknowledge_task(task, uuid),
+            HotOperation::Remove(op) => self.complete_task(op.framework_id, op.task_id, |_| ()),
+            HotOperation::Confirm { agent_id, up_to } => self.delete_commands(agent_id, up_to),
         }
         Ok(())
     }
 
-    fn compare_hash(&mut self, entry: &log::Entry) -> Result<(), ApplyError> {
+    fn verify_hash(&mut self, entry: &log::Entry) -> Result<(), ApplyError> {
         if let Some(expected) = entry.state_hash
-            && !self.ledger.is_stopped()
+            && !self.tracker.is_stopped()
         {
             let found = self.hash();
             if found != expected {
@@ -211,9 +211,9 @@ impl ClusterState {
 
     /// Advances cluster time; an earlier time changes nothing. The leader calls this with the
     /// stamp of each entry that it makes, after the entry's operations, as replicas do.
-    pub fn advance(&mut self, to: ClusterTime) {
-        if to > self.cluster_time() {
-            self.edit_cluster(|it| it.cluster_time_ns = to.0);
+    pub fn advance_time(&mut self, time: ClusterTime) {
+        if time > self.cluster_time() {
+            self.edit_cluster(|it| it.cluster_time_ns = time.0);
         }
     }
 
@@ -228,107 +228,107 @@ impl ClusterState {
             .as_ref()
             .ok_or(ApplyError::UnknownOperation)?;
         match kind {
-            Kind::FormCluster(it) => self.form_cluster(it),
-            Kind::BeginTerm(it) => self.begin_term(it),
-            Kind::SetClusterVersion(it) => self.set_cluster_version(it.version)?,
-            Kind::Synthetic(_) if self.supported >= SYNTHETIC_VERSION => {
-                self.edit_cluster(|row| row.synthetic += 1);
+            Kind::FormCluster(op) => self.apply_form_cluster(op),
+            Kind::BeginTerm(op) => self.apply_begin_term(op),
+            Kind::SetClusterVersion(op) => self.apply_set_cluster_version(op.version)?,
+            Kind::Synthetic(_) if self.supported_version >= SYNTHETIC_VERSION => {
+                self.edit_cluster(|record| record.synthetic += 1);
             }
             Kind::Synthetic(_) => return Err(ApplyError::UnknownOperation),
-            Kind::PutAgent(it) => self.admit_agent(it),
-            Kind::AgentConnected(it) => self.agent_connected(it),
-            Kind::AgentDisconnected(it) => self.edit_agent(&it.agent_id, |row| {
-                row.disconnected_at_ns = Some(it.cluster_time_ns);
+            Kind::PutAgent(op) => self.apply_put_agent(op),
+            Kind::AgentConnected(op) => self.apply_agent_connected(op),
+            Kind::AgentDisconnected(op) => self.edit_agent(&op.agent_id, |record| {
+                record.disconnected_at_ns = Some(op.cluster_time_ns);
             }),
-            Kind::MarkUnreachable(it) => self.edit_agent(&it.agent_id, |row| {
-                row.set_state(log::AgentState::Unreachable);
-                row.wall_unreachable = Some(it.wall_time);
+            Kind::MarkUnreachable(op) => self.edit_agent(&op.agent_id, |record| {
+                record.set_state(log::AgentState::Unreachable);
+                record.wall_unreachable = Some(op.wall_time);
             }),
-            Kind::MarkGone(it) => self.mark_gone(it),
-            Kind::RemoveAgent(it) => self.remove_agent(it),
-            Kind::SetAgentResources(it) => self.edit_agent(&it.agent_id, |row| {
-                row.set_total(&it.total);
+            Kind::MarkGone(op) => self.apply_mark_gone(op),
+            Kind::RemoveAgent(op) => self.apply_remove_agent(op),
+            Kind::SetAgentResources(op) => self.edit_agent(&op.agent_id, |record| {
+                record.set_total(&op.total);
             }),
-            Kind::SetAgentActivation(it) => self.edit_agent(&it.agent_id, |row| {
-                row.deactivated = it.deactivated;
-                row.drain = it.drain;
+            Kind::SetAgentActivation(op) => self.edit_agent(&op.agent_id, |record| {
+                record.deactivated = op.deactivated;
+                record.drain = op.drain;
             }),
-            Kind::AddCommand(it) => self.add_decoded_command(&it.agent_id, it.command.as_ref())?,
-            Kind::PutFramework(it) => self.admit_framework(it),
-            Kind::FrameworkConnected(it) => {
-                self.edit_framework(&it.framework_id, |row| {
-                    row.disconnected_at_ns = None;
-                    row.wall_disconnected = None;
-                    row.wall_reregistered = Some(it.wall_time);
+            Kind::AddCommand(op) => self.add_decoded_command(&op.agent_id, op.command.as_ref())?,
+            Kind::PutFramework(op) => self.apply_put_framework(op),
+            Kind::FrameworkConnected(op) => {
+                self.edit_framework(&op.framework_id, |record| {
+                    record.disconnected_at_ns = None;
+                    record.wall_disconnected = None;
+                    record.wall_reregistered = Some(op.wall_time);
                 });
             }
-            Kind::FrameworkDisconnected(it) => {
-                self.edit_framework(&it.framework_id, |row| {
-                    row.disconnected_at_ns = Some(it.cluster_time_ns);
-                    row.wall_disconnected = Some(it.wall_time);
+            Kind::FrameworkDisconnected(op) => {
+                self.edit_framework(&op.framework_id, |record| {
+                    record.disconnected_at_ns = Some(op.cluster_time_ns);
+                    record.wall_disconnected = Some(op.wall_time);
                 });
             }
-            Kind::RemoveFramework(it) => self.remove_framework(it),
-            Kind::SetSuppressed(it) => self.edit_framework(&it.framework_id, |row| {
-                row.suppressed_roles.clone_from(&it.suppressed_roles);
+            Kind::RemoveFramework(op) => self.apply_remove_framework(op),
+            Kind::SetSuppressed(op) => self.edit_framework(&op.framework_id, |record| {
+                record.suppressed_roles.clone_from(&op.suppressed_roles);
             }),
             Kind::LaunchTask(_)
             | Kind::UpdateTask(_)
             | Kind::AcknowledgeTask(_)
             | Kind::RemoveTask(_)
             | Kind::ConfirmCommands(_) => self.encode_and_apply(operation, &mut Vec::new())?,
-            Kind::KillTask(it) => self.kill_task(it)?,
-            Kind::RemoveExecutor(it) => self.take_executor(
-                &framework(&it.framework_id),
-                &agent(&it.agent_id),
-                &ExecutorId::from(it.executor_id.as_str()),
+            Kind::KillTask(op) => self.apply_kill_task(op)?,
+            Kind::RemoveExecutor(op) => self.delete_executor(
+                &to_framework_id(&op.framework_id),
+                &to_agent_id(&op.agent_id),
+                &ExecutorId::from(op.executor_id.as_str()),
             ),
-            Kind::PutOperation(it) => {
-                if let Some(row) = &it.operation {
-                    self.put_operation(Arc::new(row.clone()));
+            Kind::PutOperation(op) => {
+                if let Some(record) = &op.operation {
+                    self.put_operation(Arc::new(record.clone()));
                 }
             }
-            Kind::UpdateOperation(it) => self.edit_operation(&it.operation_uuid, |row| {
-                row.status_payload = it.status_payload.clone();
-                row.state = it.state;
+            Kind::UpdateOperation(op) => self.edit_operation(&op.operation_uuid, |record| {
+                record.status_payload = op.status_payload.clone();
+                record.state = op.state;
             }),
-            Kind::RemoveOperation(it) => self.take_operation(&it.operation_uuid),
-            Kind::SetWeights(it) => self.set_weights(it),
-            Kind::SetQuotas(it) => self.set_quotas(it),
-            Kind::SetMaintenance(it) => self.put_maintenance(Arc::new(it.clone())),
-            Kind::PutVariable(it) => self.set_variable(it),
-            Kind::RemoveVariable(it) => self.expunge_variable(it),
-            Kind::PutLease(it) => self.grant_lease(it),
-            Kind::RemoveLease(it) => self.end_lease(it),
+            Kind::RemoveOperation(op) => self.delete_operation(&op.operation_uuid),
+            Kind::SetWeights(op) => self.apply_set_weights(op),
+            Kind::SetQuotas(op) => self.apply_set_quotas(op),
+            Kind::SetMaintenance(op) => self.put_maintenance(Arc::new(op.clone())),
+            Kind::PutVariable(op) => self.apply_put_variable(op),
+            Kind::RemoveVariable(op) => self.apply_remove_variable(op),
+            Kind::PutLease(op) => self.apply_put_lease(op),
+            Kind::RemoveLease(op) => self.apply_remove_lease(op),
         }
         Ok(())
     }
 
     // ------------------------------------------------------------ the cluster
 
-    fn form_cluster(&mut self, it: &log::FormCluster) {
-        self.edit_cluster(|row| {
-            row.cluster_id.clone_from(&it.cluster_id);
-            row.incarnation = it.incarnation;
-            row.wall_formed = it.wall_time;
+    fn apply_form_cluster(&mut self, op: &log::FormCluster) {
+        self.edit_cluster(|record| {
+            record.cluster_id.clone_from(&op.cluster_id);
+            record.incarnation = op.incarnation;
+            record.wall_formed = op.wall_time;
         });
     }
 
-    fn begin_term(&mut self, it: &log::BeginTerm) {
-        self.edit_cluster(|row| {
-            row.term = it.term;
-            row.master_id.clone_from(&it.master_id);
-            row.wall_term_began = it.wall_time;
+    fn apply_begin_term(&mut self, op: &log::BeginTerm) {
+        self.edit_cluster(|record| {
+            record.term = op.term;
+            record.master_id.clone_from(&op.master_id);
+            record.wall_term_began = op.wall_time;
         });
     }
 
-    fn set_cluster_version(&mut self, version: u64) -> Result<(), ApplyError> {
-        let supported = self.supported;
+    fn apply_set_cluster_version(&mut self, version: u64) -> Result<(), ApplyError> {
+        let supported = self.supported_version;
         if version > supported {
             return Err(ApplyError::NewerVersion { version, supported });
         }
         if version > self.cluster_version() {
-            self.edit_cluster(|row| row.cluster_version = version);
+            self.edit_cluster(|record| record.cluster_version = version);
             self.trim_all_completed_tasks();
         }
         Ok(())
@@ -336,84 +336,88 @@ impl ClusterState {
 
     // ------------------------------------------------------------ agents
 
-    fn admit_agent(&mut self, it: &log::PutAgent) {
-        let Some(row) = &it.agent else { return };
-        let id = agent(&row.agent_id);
-        let mut row = Agent::from(row);
+    fn apply_put_agent(&mut self, it: &log::PutAgent) {
+        let Some(record) = &it.agent else { return };
+        let id = to_agent_id(&record.agent_id);
+        let mut record = AgentRecord::from(record);
         // Sequence numbers are never used twice, whatever the operation says.
         let last = self.agent(&id).map_or(0, |it| it.last_command);
-        row.last_command = row.last_command.max(last);
-        if self.put_agent(id, Arc::new(row)) {
-            self.edit_cluster(|row| row.agents_made = row.agents_made.saturating_add(1));
+        record.last_command = record.last_command.max(last);
+        if self.put_agent(id, Arc::new(record)) {
+            self.edit_cluster(|record| record.agents_made = record.agents_made.saturating_add(1));
         }
     }
 
-    fn agent_connected(&mut self, it: &log::AgentConnected) {
-        self.edit_agent(&it.agent_id, |row| {
-            row.set_state(log::AgentState::Admitted);
-            row.disconnected_at_ns = None;
-            row.wall_unreachable = None;
-            row.wall_reregistered = Some(it.wall_time);
+    fn apply_agent_connected(&mut self, op: &log::AgentConnected) {
+        self.edit_agent(&op.agent_id, |record| {
+            record.set_state(log::AgentState::Admitted);
+            record.disconnected_at_ns = None;
+            record.wall_unreachable = None;
+            record.wall_reregistered = Some(op.wall_time);
         });
     }
 
-    fn mark_gone(&mut self, it: &log::MarkGone) {
-        let id = agent(&it.agent_id);
-        self.edit_agent(&it.agent_id, |row| {
-            row.set_state(log::AgentState::Gone);
-            row.wall_gone = Some(it.wall_time);
+    fn apply_mark_gone(&mut self, op: &log::MarkGone) {
+        let id = to_agent_id(&op.agent_id);
+        self.edit_agent(&op.agent_id, |record| {
+            record.set_state(log::AgentState::Gone);
+            record.wall_gone = Some(op.wall_time);
         });
-        self.strip_agent(&id, &|id| {
+        self.clear_agent_dependents(&id, &|id| {
             let message = format!("Agent {id} has been marked gone");
             let reason = Reason::AgentRemovedByOperator;
-            end(TaskState::TaskGoneByOperator, reason, it.wall_time, message)
+            master_status(TaskState::TaskGoneByOperator, reason, op.wall_time, message)
         });
     }
 
-    fn remove_agent(&mut self, it: &log::RemoveAgent) {
-        let id = agent(&it.agent_id);
-        self.take_agent(&id);
-        self.strip_agent(&id, &|id| {
+    fn apply_remove_agent(&mut self, op: &log::RemoveAgent) {
+        let id = to_agent_id(&op.agent_id);
+        self.delete_agent(&id);
+        self.clear_agent_dependents(&id, &|id| {
             let message = format!("Agent {id} removed");
             let reason = Reason::AgentRemoved;
-            end(TaskState::TaskLost, reason, it.wall_time, message)
+            master_status(TaskState::TaskLost, reason, op.wall_time, message)
         });
     }
 
     /// Drops what hangs on an agent; tasks that have not ended end with `status`.
-    fn strip_agent(&mut self, id: &AgentId, status: &dyn Fn(&AgentId) -> log::TaskStatus) {
-        self.take_commands(id.as_str(), u64::MAX);
+    fn clear_agent_dependents(
+        &mut self,
+        id: &AgentId,
+        status: &dyn Fn(&AgentId) -> log::TaskStatus,
+    ) {
+        self.delete_commands(id.as_str(), u64::MAX);
         let tasks: Vec<_> = self
             .tasks_of_agent(id)
             .map(|(framework, task, _)| (framework.clone(), task.clone()))
             .collect();
         for (framework, task) in tasks {
-            let end = |row: &mut Task| end_task(row, || status(id));
-            self.complete_task(framework.as_str(), task.as_str(), end);
+            let terminate = |record: &mut TaskRecord| terminate_task(record, || status(id));
+            self.complete_task(framework.as_str(), task.as_str(), terminate);
         }
         let executors: Vec<_> = self
             .executors_of_agent(id)
             .map(|(framework, executor, _)| (framework.clone(), executor.clone()))
             .collect();
         for (framework, executor) in executors {
-            self.take_executor(&framework, id, &executor);
+            self.delete_executor(&framework, id, &executor);
         }
         let operations: Vec<_> = self
             .operations_of_agent(id)
             .map(|it| it.uuid.clone())
             .collect();
         for uuid in operations {
-            self.take_operation(&uuid);
+            self.delete_operation(&uuid);
         }
     }
 
-    fn add_command(&mut self, id: &AgentId, command: Command) {
+    fn add_command(&mut self, id: &AgentId, command: CommandRecord) {
         // Commands of an agent that is not there would never be confirmed.
         if !self.agents.contains_key(id) {
             return;
         }
-        self.edit_agent(id.as_str(), |row| {
-            row.last_command = row.last_command.max(command.sequence);
+        self.edit_agent(id.as_str(), |record| {
+            record.last_command = record.last_command.max(command.sequence);
         });
         self.put_command(id, Arc::new(command));
     }
@@ -424,85 +428,90 @@ impl ClusterState {
         command: Option<&log::Command>,
     ) -> Result<(), Malformed> {
         if let Some(command) = command {
-            self.add_command(&agent(id), Command::read(&command.encode_to_vec())?);
+            self.add_command(
+                &to_agent_id(id),
+                CommandRecord::parse(&command.encode_to_vec())?,
+            );
         }
         Ok(())
     }
 
     // ------------------------------------------------------------ frameworks
 
-    fn admit_framework(&mut self, it: &log::PutFramework) {
-        let Some(row) = &it.framework else { return };
-        let mut row = row.clone();
+    fn apply_put_framework(&mut self, op: &log::PutFramework) {
+        let Some(record) = &op.framework else { return };
+        let mut record = record.clone();
         // A place in the ring is given by RemoveFramework alone.
-        row.completed = false;
-        row.ring_sequence = 0;
-        if self.put_framework(framework(&row.framework_id), Arc::new(row)) {
-            self.edit_cluster(|row| row.frameworks_made = row.frameworks_made.saturating_add(1));
+        record.completed = false;
+        record.ring_sequence = 0;
+        if self.put_framework(to_framework_id(&record.framework_id), Arc::new(record)) {
+            self.edit_cluster(|record| {
+                record.frameworks_made = record.frameworks_made.saturating_add(1)
+            });
         }
     }
 
-    fn remove_framework(&mut self, it: &log::RemoveFramework) {
-        let id = framework(&it.framework_id);
-        let Some(row) = self.framework(&id) else {
+    fn apply_remove_framework(&mut self, op: &log::RemoveFramework) {
+        let id = to_framework_id(&op.framework_id);
+        let Some(record) = self.framework(&id) else {
             return;
         };
-        if row.completed {
+        if record.completed {
             return;
         }
-        let mut row = Arc::clone(row);
-        let completed = Arc::make_mut(&mut row);
+        let mut record = Arc::clone(record);
+        let completed = Arc::make_mut(&mut record);
         completed.completed = true;
-        completed.wall_unregistered = Some(it.wall_time);
-        completed.ring_sequence = self.next_framework_place();
-        self.put_framework(id.clone(), row);
+        completed.wall_unregistered = Some(op.wall_time);
+        completed.ring_sequence = self.next_framework_ring_sequence();
+        self.put_framework(id.clone(), record);
 
-        self.complete_tasks(&id, |row| {
-            end_task(row, || {
+        self.complete_tasks(&id, |record| {
+            terminate_task(record, || {
                 let message = format!("Framework {id} removed");
                 let reason = Reason::FrameworkRemoved;
-                end(TaskState::TaskKilled, reason, it.wall_time, message)
+                master_status(TaskState::TaskKilled, reason, op.wall_time, message)
             });
         });
-        self.drop_of_framework(&id);
+        self.delete_executors_and_operations(&id);
         while self.indexes.completed_frameworks.len() > MAX_COMPLETED_FRAMEWORKS
             && let Some((_, oldest)) = self.indexes.completed_frameworks.get_min()
         {
             let oldest = oldest.clone();
-            self.forget_framework(&oldest);
+            self.evict_framework(&oldest);
         }
     }
 
-    fn drop_of_framework(&mut self, id: &FrameworkId) {
+    fn delete_executors_and_operations(&mut self, id: &FrameworkId) {
         let executors: Vec<_> = self
             .executors_of_framework(id)
             .map(|it| {
                 (
-                    agent(&it.agent_id),
+                    to_agent_id(&it.agent_id),
                     ExecutorId::from(it.executor_id.as_str()),
                 )
             })
             .collect();
         for (agent, executor) in executors {
-            self.take_executor(id, &agent, &executor);
+            self.delete_executor(id, &agent, &executor);
         }
         let operations: Vec<_> = self
             .operations_of_framework(id)
             .map(|it| it.uuid.clone())
             .collect();
         for uuid in operations {
-            self.take_operation(&uuid);
+            self.delete_operation(&uuid);
         }
     }
 
     /// Drops a framework that fell out of the ring of completed ones.
-    fn forget_framework(&mut self, id: &FrameworkId) {
+    fn evict_framework(&mut self, id: &FrameworkId) {
         let completed: Vec<_> = self
             .completed_tasks(id)
             .map(|it| it.ring_sequence)
             .collect();
-        for place in completed {
-            self.take_completed_task(id, place);
+        for ring_sequence in completed {
+            self.delete_completed_task(id, ring_sequence);
         }
         // A task launched for a completed framework would be a mistake of the leader, but must
         // not stay for ever.
@@ -511,105 +520,112 @@ impl ClusterState {
             .map(|(task, _)| task.clone())
             .collect();
         for task in tasks {
-            self.take_task(id.as_str(), task.as_str());
+            self.delete_task(id.as_str(), task.as_str());
         }
-        self.drop_of_framework(id);
-        self.take_framework(id);
+        self.delete_executors_and_operations(id);
+        self.delete_framework(id);
     }
 
     // ------------------------------------------------------------ tasks
 
-    fn launch_task(&mut self, it: &Launch<'_>) -> Result<(), ApplyError> {
-        if let Some(row) = it.executor {
-            let mut row = log::Executor::decode(row)?;
+    fn apply_launch_task(&mut self, op: &LaunchTaskView<'_>) -> Result<(), ApplyError> {
+        if let Some(record) = op.executor {
+            let mut record = log::Executor::decode(record)?;
             // Who decodes keeps room for more.
-            row.resources.shrink_to_fit();
-            self.put_executor(Arc::new(row));
+            record.resources.shrink_to_fit();
+            self.put_executor(Arc::new(record));
         }
-        if let Some(row) = it.task {
-            let mut row = Task::read(row, self)?;
+        if let Some(record) = op.task {
+            let mut record = TaskRecord::parse(record, self)?;
             // Rings are entered by UpdateTask and RemoveTask alone.
-            row.completed = false;
-            row.unreachable = false;
-            row.ring_sequence = 0;
-            if let Some(command) = it.command {
-                self.add_command(&row.agent_id, Command::read(command)?);
+            record.completed = false;
+            record.unreachable = false;
+            record.ring_sequence = 0;
+            if let Some(command) = op.command {
+                self.add_command(&record.agent_id, CommandRecord::parse(command)?);
             }
-            self.put_task(Arc::new(row));
+            self.put_task(Arc::new(record));
         }
         Ok(())
     }
 
-    fn update_task(&mut self, it: &Update<'_>) {
-        let (framework, task) = (it.task.framework_id, it.task.task_id);
-        if let Some(status) = it.status {
-            let row = self.edit_task(framework, task, |row| {
-                row.state = it.latest_state.unwrap_or(status.state);
+    fn apply_update_task(&mut self, op: &UpdateTaskView<'_>) {
+        let (framework, task) = (op.task.framework_id, op.task.task_id);
+        if let Some(status) = op.status {
+            let record = self.edit_task(framework, task, |record| {
+                record.state = op.latest_state.unwrap_or(status.state);
                 // Statuses that masters make have no uuid and wait for no acknowledgement.
                 if !status.uuid.is_empty() {
-                    row.forwarded_state = Some(status.state);
-                    row.forwarded_uuid = status.uuid.into();
+                    record.forwarded_state = Some(status.state);
+                    record.forwarded_uuid = status.uuid.into();
                 }
-                row.push_status(&status);
+                record.push_status(&status);
             });
             // Nearly always. It is not looked for again then.
-            if row.is_none_or(|row| row.unreachable == it.unreachable) {
+            if record.is_none_or(|record| record.unreachable == op.unreachable) {
                 return;
             }
         }
-        self.set_unreachable(framework, task, it.unreachable);
+        self.set_unreachable(framework, task, op.unreachable);
     }
 
-    fn acknowledge_task(&mut self, it: Named<'_>, uuid: &[u8]) {
+    fn apply_acknowledge_task(&mut self, task: TaskIdsView<'_>, uuid: &[u8]) {
         // An acknowledgement that was overtaken by a newer status acknowledges nothing.
-        let waits = |row: &Task| *row.forwarded_uuid == *uuid && !uuid.is_empty();
-        self.edit_task_if(it.framework_id, it.task_id, waits, |row| {
-            row.forwarded_state = None;
-            row.forwarded_uuid = Box::default();
-        });
+        let awaits_acknowledgement =
+            |record: &TaskRecord| *record.forwarded_uuid == *uuid && !uuid.is_empty();
+        self.edit_task_if(
+            task.framework_id,
+            task.task_id,
+            awaits_acknowledgement,
+            |record| {
+                record.forwarded_state = None;
+                record.forwarded_uuid = Box::default();
+            },
+        );
     }
 
-    fn kill_task(&mut self, it: &log::KillTask) -> Result<(), Malformed> {
-        let (framework, task) = (&it.framework_id, &it.task_id);
-        let Some(row) = self.edit_task(framework, task, |row| row.kill_intended = true) else {
+    fn apply_kill_task(&mut self, op: &log::KillTask) -> Result<(), Malformed> {
+        let (framework, task) = (&op.framework_id, &op.task_id);
+        let Some(record) = self.edit_task(framework, task, |record| record.kill_intended = true)
+        else {
             return Ok(());
         };
-        let agent = row.agent_id.clone();
-        self.add_decoded_command(agent.as_str(), it.command.as_ref())
+        let agent = record.agent_id.clone();
+        self.add_decoded_command(agent.as_str(), op.command.as_ref())
     }
 
     // ------------------------------------------------------------ the operator's settings
 
-    fn set_weights(&mut self, it: &log::SetWeights) {
-        for row in &it.weights {
-            match row.micro {
-                0 => self.take_weight(&row.role),
-                _ => self.put_weight(Arc::new(row.clone())),
+    fn apply_set_weights(&mut self, op: &log::SetWeights) {
+        for record in &op.weights {
+            match record.micro {
+                0 => self.delete_weight(&record.role),
+                _ => self.put_weight(Arc::new(record.clone())),
             }
         }
     }
 
-    fn set_quotas(&mut self, it: &log::SetQuotas) {
-        for row in &it.quotas {
-            match row.guarantees.is_empty() && row.limits.is_empty() {
-                true => self.take_quota(&row.role),
-                false => self.put_quota(Arc::new(row.clone())),
+    fn apply_set_quotas(&mut self, op: &log::SetQuotas) {
+        for record in &op.quotas {
+            match record.guarantees.is_empty() && record.limits.is_empty() {
+                true => self.delete_quota(&record.role),
+                false => self.put_quota(Arc::new(record.clone())),
             }
         }
     }
 }
 
-fn agent(id: &str) -> AgentId {
+fn to_agent_id(id: &str) -> AgentId {
     id.into()
 }
 
-fn framework(id: &str) -> FrameworkId {
+fn to_framework_id(id: &str) -> FrameworkId {
     id.into()
 }
 
 /// Whether an operation says nothing but that a task goes its way.
-fn goes_well(routine: &Routine<'_>) -> bool {
-    let Routine::Update(update) = routine else {
+fn is_normal_task_progress(hot_operation: &HotOperation<'_>) -> bool {
+    let HotOperation::Update(update) = hot_operation else {
         return true;
     };
     update.status.is_some_and(|it| {
@@ -622,22 +638,27 @@ fn goes_well(routine: &Routine<'_>) -> bool {
 }
 
 /// Ends a task by what happened around it, unless it ended on its own before.
-fn end_task(row: &mut Task, status: impl FnOnce() -> log::TaskStatus) {
-    if is_terminal(row.state) {
+fn terminate_task(record: &mut TaskRecord, status: impl FnOnce() -> log::TaskStatus) {
+    if is_terminal(record.state) {
         return;
     }
     let status = status().encode_to_vec();
-    let status = Status::read(&status).expect("what was just encoded can be read");
-    row.state = status.state;
-    row.push_status(&status);
+    let status = TaskStatusView::parse(&status).expect("what was just encoded can be read");
+    record.state = status.state;
+    record.push_status(&status);
 }
 
-fn end(state: TaskState, reason: Reason, wall: f64, message: String) -> log::TaskStatus {
+fn master_status(
+    state: TaskState,
+    reason: Reason,
+    wall_time: f64,
+    message: String,
+) -> log::TaskStatus {
     log::TaskStatus {
         state: state.into(),
         reason: Some(reason.into()),
         source: Some(Source::Master.into()),
-        timestamp: wall,
+        timestamp: wall_time,
         message,
         ..log::TaskStatus::default()
     }

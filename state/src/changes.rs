@@ -11,11 +11,14 @@ use tepui_model::{
     log,
 };
 
-use crate::{agent::Agent, dirty_tracking::Slot, state::ClusterState, table::Table, task::Task};
+use crate::{
+    agent::AgentRecord, dirty_tracking::RecordSlot, state::ClusterState, table::Table,
+    task::TaskRecord,
+};
 
 /// A row that came, went or changed. One that was put anew with the same content counts as well.
 #[derive(Debug)]
-pub struct Change<'a, K, V> {
+pub struct RecordDiff<'a, K, V> {
     /// Its name in its table.
     pub key: &'a K,
     /// As it was; nothing when it came.
@@ -24,57 +27,57 @@ pub struct Change<'a, K, V> {
     pub after: Option<&'a Arc<V>>,
 }
 
-impl<V> PartialEq for Slot<V> {
+impl<V> PartialEq for RecordSlot<V> {
     /// Whether the row is the very same one, not whether it says the same.
-    fn eq(&self, other: &Slot<V>) -> bool {
-        Arc::ptr_eq(&self.row, &other.row)
+    fn eq(&self, other: &RecordSlot<V>) -> bool {
+        Arc::ptr_eq(&self.record, &other.record)
     }
 }
 
-fn changes<'a, K: Ord, V>(
-    before: &'a Table<K, Slot<V>>,
-    after: &'a Table<K, Slot<V>>,
-) -> impl Iterator<Item = Change<'a, K, V>> {
+fn diff_tables<'a, K: Ord, V>(
+    before: &'a Table<K, RecordSlot<V>>,
+    after: &'a Table<K, RecordSlot<V>>,
+) -> impl Iterator<Item = RecordDiff<'a, K, V>> {
     before.diff(after).map(|it| {
         let (key, before, after) = match it {
             DiffItem::Add(key, new) => (key, None, Some(new)),
             DiffItem::Update { old, new } => (new.0, Some(old.1), Some(new.1)),
             DiffItem::Remove(key, old) => (key, Some(old), None),
         };
-        Change {
+        RecordDiff {
             key,
-            before: before.map(|it| &it.row),
-            after: after.map(|it| &it.row),
+            before: before.map(|it| &it.record),
+            after: after.map(|it| &it.record),
         }
     })
 }
 
 /// The same for tables within a table, each with its name there.
-fn changes_within<'a, A: Ord, K: Ord, V>(
-    before: &'a Table<A, Table<K, Slot<V>>>,
-    after: &'a Table<A, Table<K, Slot<V>>>,
-) -> impl Iterator<Item = (&'a A, Change<'a, K, V>)> {
+fn diff_nested_tables<'a, A: Ord, K: Ord, V>(
+    before: &'a Table<A, Table<K, RecordSlot<V>>>,
+    after: &'a Table<A, Table<K, RecordSlot<V>>>,
+) -> impl Iterator<Item = (&'a A, RecordDiff<'a, K, V>)> {
     before.diff(after).flat_map(|it| {
-        let (outer, rows): (_, Box<dyn Iterator<Item = Change<'a, K, V>>>) = match it {
-            DiffItem::Update { old, new } => (new.0, Box::new(changes(old.1, new.1))),
-            DiffItem::Add(outer, rows) => {
-                let came = rows.iter().map(|(key, it)| Change {
+        let (outer, records): (_, Box<dyn Iterator<Item = RecordDiff<'a, K, V>>>) = match it {
+            DiffItem::Update { old, new } => (new.0, Box::new(diff_tables(old.1, new.1))),
+            DiffItem::Add(outer, records) => {
+                let added = records.iter().map(|(key, it)| RecordDiff {
                     key,
                     before: None,
-                    after: Some(&it.row),
+                    after: Some(&it.record),
                 });
-                (outer, Box::new(came))
+                (outer, Box::new(added))
             }
-            DiffItem::Remove(outer, rows) => {
-                let went = rows.iter().map(|(key, it)| Change {
+            DiffItem::Remove(outer, records) => {
+                let removed = records.iter().map(|(key, it)| RecordDiff {
                     key,
-                    before: Some(&it.row),
+                    before: Some(&it.record),
                     after: None,
                 });
-                (outer, Box::new(went))
+                (outer, Box::new(removed))
             }
         };
-        rows.map(move |it| (outer, it))
+        records.map(move |it| (outer, it))
     })
 }
 
@@ -83,32 +86,32 @@ impl ClusterState {
     pub fn changed_agents<'a>(
         &'a self,
         before: &'a ClusterState,
-    ) -> impl Iterator<Item = Change<'a, AgentId, Agent>> {
-        changes(&before.agents, &self.agents)
+    ) -> impl Iterator<Item = RecordDiff<'a, AgentId, AgentRecord>> {
+        diff_tables(&before.agents, &self.agents)
     }
 
     /// Frameworks, completed ones among them, that are not as in `before`.
     pub fn changed_frameworks<'a>(
         &'a self,
         before: &'a ClusterState,
-    ) -> impl Iterator<Item = Change<'a, FrameworkId, log::Framework>> {
-        changes(&before.frameworks, &self.frameworks)
+    ) -> impl Iterator<Item = RecordDiff<'a, FrameworkId, log::Framework>> {
+        diff_tables(&before.frameworks, &self.frameworks)
     }
 
     /// Tasks that are not as in `before`, by framework; one that is completed now has gone.
     pub fn changed_tasks<'a>(
         &'a self,
         before: &'a ClusterState,
-    ) -> impl Iterator<Item = (&'a FrameworkId, Change<'a, TaskId, Task>)> {
-        changes_within(&before.tasks, &self.tasks)
+    ) -> impl Iterator<Item = (&'a FrameworkId, RecordDiff<'a, TaskId, TaskRecord>)> {
+        diff_nested_tables(&before.tasks, &self.tasks)
     }
 
     /// Completed tasks that are not as in `before`, by framework and place in its ring.
     pub fn changed_completed_tasks<'a>(
         &'a self,
         before: &'a ClusterState,
-    ) -> impl Iterator<Item = (&'a FrameworkId, Change<'a, u64, Task>)> {
-        changes_within(&before.completed_tasks, &self.completed_tasks)
+    ) -> impl Iterator<Item = (&'a FrameworkId, RecordDiff<'a, u64, TaskRecord>)> {
+        diff_nested_tables(&before.completed_tasks, &self.completed_tasks)
     }
 
     /// Executors that are not as in `before`, by agent.
@@ -118,9 +121,9 @@ impl ClusterState {
     ) -> impl Iterator<
         Item = (
             &'a AgentId,
-            Change<'a, (FrameworkId, ExecutorId), log::Executor>,
+            RecordDiff<'a, (FrameworkId, ExecutorId), log::Executor>,
         ),
     > {
-        changes_within(&before.executors, &self.executors)
+        diff_nested_tables(&before.executors, &self.executors)
     }
 }

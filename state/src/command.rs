@@ -7,33 +7,33 @@ use std::fmt;
 use prost::{Message, encoding};
 use tepui_model::{log, records::Malformed};
 
-use crate::{encoded::fields, dirty_tracking::AnyRow};
+use crate::{dirty_tracking::AnyRecord, encoded::parse_fields};
 
 /// Number of `sequence`; all other fields are kinds.
-const SEQUENCE: u32 = 1;
+const SEQUENCE_FIELD: u32 = 1;
 
 /// A command for an agent; see the module's documentation.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Command {
+pub struct CommandRecord {
     /// Rises by one for each command of the agent.
     pub sequence: u64,
     // With its key.
     pub(crate) kind: Box<[u8]>,
 }
 
-impl Command {
+impl CommandRecord {
     /// Reads the bytes of a `tepui.log.v1.Command`. What is to be done is taken as it is.
-    pub(crate) fn read(bytes: &[u8]) -> Result<Command, Malformed> {
+    pub(crate) fn parse(bytes: &[u8]) -> Result<CommandRecord, Malformed> {
         let (mut sequence, mut kind) = (0, &[][..]);
-        for field in fields(bytes) {
+        for field in parse_fields(bytes) {
             let field = field?;
             match field.number {
-                SEQUENCE => sequence = field.unsigned()?,
-                _ => kind = field.whole,
+                SEQUENCE_FIELD => sequence = field.uint64()?,
+                _ => kind = field.encoded,
             }
         }
         let kind = kind.into();
-        Ok(Command { sequence, kind })
+        Ok(CommandRecord { sequence, kind })
     }
 
     /// The whole message.
@@ -45,18 +45,18 @@ impl Command {
     }
 }
 
-impl AnyRow for Command {
-    fn encode_row(&self) -> Vec<u8> {
+impl AnyRecord for CommandRecord {
+    fn encode_record(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
         if self.sequence != 0 {
-            encoding::uint64::encode(SEQUENCE, &self.sequence, &mut bytes);
+            encoding::uint64::encode(SEQUENCE_FIELD, &self.sequence, &mut bytes);
         }
         bytes.extend_from_slice(&self.kind);
         bytes
     }
 }
 
-impl fmt::Debug for Command {
+impl fmt::Debug for CommandRecord {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.decode().fmt(f)
     }

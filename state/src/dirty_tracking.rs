@@ -19,61 +19,61 @@ use std::sync::Arc;
 use prost::Message;
 use tepui_model::hash;
 
-use crate::key::RowKey;
+use crate::key::RecordKey;
 
 /// A row in its table, with its share of the hash and its place in the books.
 #[derive(Clone, Debug)]
-pub(crate) struct Slot<V> {
-    pub(crate) row: Arc<V>,
+pub(crate) struct RecordSlot<V> {
+    pub(crate) record: Arc<V>,
     // While it is hashed; otherwise the key stands among the unhashed.
     hash: u64,
     is_hashed: bool,
     // The page on which the key stands as changed; 0 for none.
-    page: u32,
+    dirty_generation: u32,
     // The row came on that page: the disk has none of its key, or it is among those gone.
     is_new: bool,
 }
 
-impl<V> Slot<V> {
-    fn new(row: Arc<V>) -> Slot<V> {
-        Slot {
-            row,
+impl<V> RecordSlot<V> {
+    fn new(record: Arc<V>) -> RecordSlot<V> {
+        RecordSlot {
+            record,
             hash: 0,
             is_hashed: false,
-            page: 0,
+            dirty_generation: 0,
             is_new: false,
         }
     }
 }
 
 /// A row of any table, to be encoded later and elsewhere.
-pub(crate) trait AnyRow: Send + Sync {
-    fn encode_row(&self) -> Vec<u8>;
+pub(crate) trait AnyRecord: Send + Sync {
+    fn encode_record(&self) -> Vec<u8>;
 }
 
-pub(crate) type SharedRow = Arc<dyn AnyRow>;
+pub(crate) type SharedRecord = Arc<dyn AnyRecord>;
 
-impl<V: Message> AnyRow for V {
-    fn encode_row(&self) -> Vec<u8> {
+impl<V: Message> AnyRecord for V {
+    fn encode_record(&self) -> Vec<u8> {
         self.encode_to_vec()
     }
 }
 
 /// A slot of any table.
-pub(crate) trait AnySlot {
+pub(crate) trait AnyRecordSlot {
     fn encode(&self) -> Vec<u8>;
-    fn share(&self) -> SharedRow;
+    fn shared_record(&self) -> SharedRecord;
     fn is_hashed(&self) -> bool;
     fn set_hash(&mut self, hash: u64);
 }
 
-impl<V: AnyRow + 'static> AnySlot for Slot<V> {
+impl<V: AnyRecord + 'static> AnyRecordSlot for RecordSlot<V> {
     fn encode(&self) -> Vec<u8> {
-        self.row.encode_row()
+        self.record.encode_record()
     }
 
-    fn share(&self) -> SharedRow {
-        Arc::clone(&self.row) as SharedRow
+    fn shared_record(&self) -> SharedRecord {
+        Arc::clone(&self.record) as SharedRecord
     }
 
     fn is_hashed(&self) -> bool {
@@ -88,42 +88,42 @@ impl<V: AnyRow + 'static> AnySlot for Slot<V> {
 
 /// What is to be written to the disk.
 #[derive(Debug)]
-struct Dirty {
+struct DirtyKeys {
     // Rises with every writing; slots name it.
-    page: u32,
+    generation: u32,
     // Put or edited; some twice, and some gone since.
-    changed: Vec<RowKey>,
+    changed: Vec<RecordKey>,
     // Removed, though the disk may have them; some are there again since.
-    gone: Vec<RowKey>,
+    deleted: Vec<RecordKey>,
 }
 
-impl Dirty {
-    fn begin(page: u32) -> Dirty {
-        Dirty {
-            page,
+impl DirtyKeys {
+    fn new(generation: u32) -> DirtyKeys {
+        DirtyKeys {
+            generation,
             changed: Vec::new(),
-            gone: Vec::new(),
+            deleted: Vec::new(),
         }
     }
 }
 
 #[derive(Debug)]
-pub(crate) struct Ledger {
+pub(crate) struct ChangeTracker {
     // Sum over the rows that are hashed.
-    sum: u64,
+    hash_sum: u64,
     // The other ones; some twice, and some gone since.
-    unhashed: Vec<RowKey>,
+    unhashed: Vec<RecordKey>,
     // Nobody will ask for the hash.
     stopped: bool,
     // `None` in a copy.
-    dirty: Option<Dirty>,
+    dirty: Option<DirtyKeys>,
 }
 
-impl Clone for Ledger {
+impl Clone for ChangeTracker {
     /// Writing behind is the original's business: a copy that nobody drains would only grow.
-    fn clone(&self) -> Ledger {
-        Ledger {
-            sum: self.sum,
+    fn clone(&self) -> ChangeTracker {
+        ChangeTracker {
+            hash_sum: self.hash_sum,
             unhashed: self.unhashed.clone(),
             stopped: self.stopped,
             dirty: None,
@@ -131,26 +131,30 @@ impl Clone for Ledger {
     }
 }
 
-impl Ledger {
-    pub(crate) fn new() -> Ledger {
-        Ledger {
-            sum: 0,
+impl ChangeTracker {
+    pub(crate) fn new() -> ChangeTracker {
+        ChangeTracker {
+            hash_sum: 0,
             unhashed: Vec::new(),
             stopped: false,
-            dirty: Some(Dirty::begin(1)),
+            dirty: Some(DirtyKeys::new(1)),
         }
     }
 
     /// A row that was not there; `key` is only asked for when it is written down.
-    pub(crate) fn add<V>(&mut self, row: Arc<V>, key: impl FnOnce() -> RowKey) -> Slot<V> {
-        let mut slot = Slot::new(row);
+    pub(crate) fn add<V>(
+        &mut self,
+        record: Arc<V>,
+        key: impl FnOnce() -> RecordKey,
+    ) -> RecordSlot<V> {
+        let mut slot = RecordSlot::new(record);
         if self.stopped {
             return slot;
         }
         let key = key();
         if let Some(dirty) = &mut self.dirty {
             dirty.changed.push(key.clone());
-            slot.page = dirty.page;
+            slot.dirty_generation = dirty.generation;
             slot.is_new = true;
         }
         self.unhashed.push(key);
@@ -160,42 +164,49 @@ impl Ledger {
     /// Another row in the place of the one that is there, which is returned.
     pub(crate) fn replace<V>(
         &mut self,
-        slot: &mut Slot<V>,
-        row: Arc<V>,
-        key: impl FnOnce() -> RowKey,
+        slot: &mut RecordSlot<V>,
+        record: Arc<V>,
+        key: impl FnOnce() -> RecordKey,
     ) -> Arc<V> {
-        let old = std::mem::replace(&mut slot.row, row);
-        self.note(slot, |_| key());
+        let old = std::mem::replace(&mut slot.record, record);
+        self.mark_changed(slot, |_| key());
         old
     }
 
     /// Changes a row in place, or a copy when somebody shares it.
     pub(crate) fn edit<V: Clone>(
         &mut self,
-        slot: &mut Slot<V>,
-        key: impl FnOnce() -> RowKey,
+        slot: &mut RecordSlot<V>,
+        key: impl FnOnce() -> RecordKey,
         change: impl FnOnce(&mut V),
     ) {
-        change(Arc::make_mut(&mut slot.row));
-        self.note(slot, |_| key());
+        change(Arc::make_mut(&mut slot.record));
+        self.mark_changed(slot, |_| key());
     }
 
     /// The row is not what it was.
-    pub(crate) fn note<V>(&mut self, slot: &mut Slot<V>, key: impl FnOnce(&V) -> RowKey) {
+    pub(crate) fn mark_changed<V>(
+        &mut self,
+        slot: &mut RecordSlot<V>,
+        key: impl FnOnce(&V) -> RecordKey,
+    ) {
         if self.stopped {
             return;
         }
         let was_hashed = std::mem::replace(&mut slot.is_hashed, false);
         if was_hashed {
-            self.sum = self.sum.wrapping_sub(slot.hash);
+            self.hash_sum = self.hash_sum.wrapping_sub(slot.hash);
         }
-        let dirty = self.dirty.as_mut().filter(|it| it.page != slot.page);
+        let dirty = self
+            .dirty
+            .as_mut()
+            .filter(|it| it.generation != slot.dirty_generation);
         if !was_hashed && dirty.is_none() {
             return;
         }
-        let key = key(&slot.row);
+        let key = key(&slot.record);
         if let Some(dirty) = dirty {
-            slot.page = dirty.page;
+            slot.dirty_generation = dirty.generation;
             slot.is_new = false;
             dirty.changed.push(key.clone());
         }
@@ -205,22 +216,26 @@ impl Ledger {
     }
 
     /// A row is gone.
-    pub(crate) fn removed<V>(&mut self, slot: &Slot<V>, key: impl FnOnce() -> RowKey) {
+    pub(crate) fn mark_deleted<V>(
+        &mut self,
+        slot: &RecordSlot<V>,
+        key: impl FnOnce() -> RecordKey,
+    ) {
         if self.stopped {
             return;
         }
         if slot.is_hashed {
-            self.sum = self.sum.wrapping_sub(slot.hash);
+            self.hash_sum = self.hash_sum.wrapping_sub(slot.hash);
         }
         if let Some(dirty) = &mut self.dirty
-            && !(slot.is_new && slot.page == dirty.page)
+            && !(slot.is_new && slot.dirty_generation == dirty.generation)
         {
-            dirty.gone.push(key());
+            dirty.deleted.push(key());
         }
     }
 
     /// What may have to be hashed; see [`AnySlot::is_hashed`].
-    pub(crate) fn take_unhashed(&mut self) -> Vec<RowKey> {
+    pub(crate) fn take_unhashed(&mut self) -> Vec<RecordKey> {
         std::mem::take(&mut self.unhashed)
     }
 
@@ -230,10 +245,10 @@ impl Ledger {
 
     /// From here on nothing is written down.
     pub(crate) fn stop(&mut self) {
-        *self = Ledger {
+        *self = ChangeTracker {
             stopped: true,
             dirty: None,
-            ..Ledger::new()
+            ..ChangeTracker::new()
         };
     }
 
@@ -242,48 +257,48 @@ impl Ledger {
     }
 
     pub(crate) fn add_hash(&mut self, hash: u64) {
-        self.sum = self.sum.wrapping_add(hash);
+        self.hash_sum = self.hash_sum.wrapping_add(hash);
     }
 
-    pub(crate) fn sum(&self) -> u64 {
+    pub(crate) fn hash_sum(&self) -> u64 {
         debug_assert!(self.unhashed.is_empty());
-        self.sum
+        self.hash_sum
     }
 
     /// Keys of rows to be written, if they are there, and of rows to be removed, if they are not.
-    pub(crate) fn take_dirty(&mut self) -> (Vec<RowKey>, Vec<RowKey>) {
+    pub(crate) fn take_dirty(&mut self) -> (Vec<RecordKey>, Vec<RecordKey>) {
         let Some(dirty) = &mut self.dirty else {
             return (Vec::new(), Vec::new());
         };
-        let next = Dirty::begin(dirty.page + 1);
+        let next = DirtyKeys::new(dirty.generation + 1);
         let taken = std::mem::replace(dirty, next);
-        (taken.changed, taken.gone)
+        (taken.changed, taken.deleted)
     }
 
     pub(crate) fn dirty_len(&self) -> usize {
         let dirty = self.dirty.as_ref();
-        dirty.map_or(0, |it| it.changed.len() + it.gone.len())
+        dirty.map_or(0, |it| it.changed.len() + it.deleted.len())
     }
 
     /// The keys that are to be written go over to the books of another copy of the same rows,
     /// whose slots know nothing of them: on a page that none of them names.
-    pub(crate) fn hand_over_dirty(&mut self, to: &mut Ledger) {
-        to.dirty = self.dirty.take().map(|it| Dirty {
-            page: it.page + 1,
+    pub(crate) fn transfer_dirty(&mut self, target: &mut ChangeTracker) {
+        target.dirty = self.dirty.take().map(|it| DirtyKeys {
+            generation: it.generation + 1,
             ..it
         });
     }
 
     /// Nothing is dirty as of now.
-    pub(crate) fn start_tracking(&mut self) {
-        let page = self.dirty.as_ref().map_or(0, |it| it.page);
-        self.dirty = Some(Dirty::begin(page + 1));
+    pub(crate) fn reset_dirty(&mut self) {
+        let generation = self.dirty.as_ref().map_or(0, |it| it.generation);
+        self.dirty = Some(DirtyKeys::new(generation + 1));
     }
 }
 
 /// The hash of one row: its key's bytes, then its own.
-pub(crate) fn row_hash(key: &RowKey, row: &[u8]) -> u64 {
-    hash::bytes(hash::bytes(hash::SEED, &key.to_bytes()), row)
+pub(crate) fn record_hash(key: &RecordKey, record: &[u8]) -> u64 {
+    hash::bytes(hash::bytes(hash::SEED, &key.to_bytes()), record)
 }
 
 #[cfg(test)]
@@ -292,8 +307,8 @@ mod tests {
 
     // The hash is compared between releases: its values are permanent.
     #[test]
-    fn values_are_permanent() {
-        let hash = row_hash(&RowKey::Agent("a".into()), b"0123456789");
+    fn record_hash_is_stable() {
+        let hash = record_hash(&RecordKey::Agent("a".into()), b"0123456789");
         assert_eq!(hash, 13_961_981_771_139_547_565);
     }
 }

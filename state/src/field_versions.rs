@@ -69,7 +69,7 @@ impl ClusterState {
             && let Some(agent) = &mut put.agent
             && let Some(stored) = self.agents.get(agent.agent_id.as_str())
         {
-            agent.principal = stored.row.principal.to_string();
+            agent.principal = stored.record.principal.to_string();
         }
         Ok(())
     }
@@ -81,12 +81,12 @@ impl ClusterState {
         encoded: &[u8],
     ) -> Result<Vec<u8>, ApplyError> {
         let mut permitted = Vec::with_capacity(encoded.len());
-        let mut records = Records::new(encoded);
+        let mut scanner = Records::new(encoded);
         let mut start = 0;
-        while let Some(record) = records.next() {
-            let (number, value) = record?;
-            let end = encoded.len() - records.left();
-            let whole = &encoded[std::mem::replace(&mut start, end)..end];
+        while let Some(scanned) = scanner.next() {
+            let (number, value) = scanned?;
+            let end = encoded.len() - scanner.left();
+            let field_bytes = &encoded[std::mem::replace(&mut start, end)..end];
             let field = message.fields().iter().find(|it| it.number() == number);
             let field = field.ok_or(ApplyError::UnknownOperation)?;
             if !self.can_write(message.name(), field.name()) {
@@ -106,7 +106,7 @@ impl ClusterState {
                     encode_varint(inner.len() as u64, &mut permitted);
                     permitted.extend(inner);
                 }
-                _ => permitted.extend_from_slice(whole),
+                _ => permitted.extend_from_slice(field_bytes),
             }
         }
         Ok(permitted)

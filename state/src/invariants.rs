@@ -1,9 +1,9 @@
 //! What must hold of every state, for tests and simulations.
 
 use crate::{
-    dirty_tracking::row_hash,
+    dirty_tracking::record_hash,
     state::{
-        COMPLETED_BYTES_VERSION, ClusterState, Indexes, MAX_COMPLETED_FRAMEWORKS,
+        COMPLETED_BYTES_VERSION, ClusterIndexes, ClusterState, MAX_COMPLETED_FRAMEWORKS,
         MAX_COMPLETED_TASK_BYTES, MAX_COMPLETED_TASKS, MAX_UNREACHABLE_TASKS,
     },
 };
@@ -14,15 +14,15 @@ impl ClusterState {
     /// # Panics
     /// An invariant does not hold: a mistake in this crate.
     pub fn check_invariants(&self) {
-        assert_eq!(self.indexes, self.rebuilt_indexes(), "indexes");
+        assert_eq!(self.indexes, self.rebuild_indexes(), "indexes");
         let completed = self.completed_frameworks().count();
         assert!(completed <= MAX_COMPLETED_FRAMEWORKS, "{completed}");
         for (id, tasks) in &self.tasks {
             assert!(!tasks.is_empty(), "{id}: empty table");
             for (task, slot) in tasks {
-                let row = &slot.row;
-                assert!(!row.completed, "{id}: {task} is completed");
-                assert_eq!(row.unreachable, row.ring_sequence > 0, "{id}: {task}");
+                let record = &slot.record;
+                assert!(!record.completed, "{id}: {task} is completed");
+                assert_eq!(record.unreachable, record.ring_sequence > 0, "{id}: {task}");
             }
             let unreachable = self.unreachable_tasks(id).count();
             assert!(unreachable <= MAX_UNREACHABLE_TASKS, "{id}: {unreachable}");
@@ -30,13 +30,16 @@ impl ClusterState {
         for (id, ring) in &self.completed_tasks {
             assert!(!ring.is_empty(), "{id}: empty ring");
             assert!(ring.len() <= MAX_COMPLETED_TASKS, "{id}: {}", ring.len());
-            assert!(ring.values().all(|it| it.row.completed), "{id}: live task");
+            assert!(
+                ring.values().all(|it| it.record.completed),
+                "{id}: live task"
+            );
         }
         if self.cluster_version() >= COMPLETED_BYTES_VERSION {
             for (id, bytes) in &self.indexes.completed_task_bytes {
-                let is_one = self.completed_tasks(id).len() == 1;
+                let has_single_task = self.completed_tasks(id).len() == 1;
                 assert!(
-                    is_one || *bytes <= MAX_COMPLETED_TASK_BYTES,
+                    has_single_task || *bytes <= MAX_COMPLETED_TASK_BYTES,
                     "{id}: {bytes}"
                 );
             }
@@ -46,40 +49,40 @@ impl ClusterState {
             let newest = commands.get_max().map(|(sequence, _)| *sequence);
             assert!(last >= newest, "{id}: command {newest:?} after {last:?}");
         }
-        self.service.check_invariants();
+        self.state_service.check_invariants();
         let mut copy = self.clone();
         let sum = self
             .keys()
             .iter()
             .map(|key| {
                 let slot = self.slot(key).expect("a key of this state");
-                row_hash(key, &slot.encode())
+                record_hash(key, &slot.encode())
             })
             .fold(0, u64::wrapping_add);
         assert_eq!(copy.hash(), sum, "hash");
     }
 
-    fn rebuilt_indexes(&self) -> Indexes {
-        let mut indexes = Indexes::default();
+    fn rebuild_indexes(&self) -> ClusterIndexes {
+        let mut indexes = ClusterIndexes::default();
         for (framework, slot) in &self.frameworks {
-            if slot.row.completed {
-                let place = slot.row.ring_sequence;
+            if slot.record.completed {
+                let ring_sequence = slot.record.ring_sequence;
                 indexes
                     .completed_frameworks
-                    .insert(place, framework.clone());
+                    .insert(ring_sequence, framework.clone());
             }
         }
-        for (framework, task, row) in self.tasks() {
-            let agent = row.agent_id.clone();
+        for (framework, task, record) in self.tasks() {
+            let agent = record.agent_id.clone();
             let tasks = indexes.tasks_by_agent.entry(agent).or_default();
             tasks.insert((framework.clone(), task.clone()));
-            if row.unreachable {
+            if record.unreachable {
                 let ring = indexes.unreachable_tasks.entry(framework.clone());
-                ring.or_default().insert(row.ring_sequence, task.clone());
+                ring.or_default().insert(record.ring_sequence, task.clone());
             }
         }
         for (framework, ring) in &self.completed_tasks {
-            let bytes = ring.values().map(|it| it.row.encoded_len()).sum();
+            let bytes = ring.values().map(|it| it.record.encoded_len()).sum();
             let index = &mut indexes.completed_task_bytes;
             index.insert(framework.clone(), bytes);
         }
@@ -90,10 +93,10 @@ impl ClusterState {
             }
         }
         for (uuid, slot) in &self.operations {
-            let agent = slot.row.agent_id.as_str().into();
+            let agent = slot.record.agent_id.as_str().into();
             let index = indexes.operations_by_agent.entry(agent);
             index.or_default().insert(uuid.clone());
-            let framework = slot.row.framework_id.as_str().into();
+            let framework = slot.record.framework_id.as_str().into();
             let index = indexes.operations_by_framework.entry(framework);
             index.or_default().insert(uuid.clone());
         }

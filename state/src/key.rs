@@ -10,7 +10,7 @@ use tepui_model::id::{AgentId, ExecutorId, FrameworkId, TaskId};
 
 /// Names one row of the state.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum RowKey {
+pub enum RecordKey {
     /// The one row about the cluster itself.
     Cluster,
     /// An agent, whatever its state.
@@ -48,7 +48,7 @@ pub enum RowKey {
 pub enum KeyError {
     /// The tag belongs to a table of a later release, or to none.
     #[error("row key begins with unknown tag {tag}; written by a newer release?")]
-    Tag {
+    UnknownTag {
         /// The first byte.
         tag: u8,
     },
@@ -81,30 +81,36 @@ const LEASE: u8 = 13;
 const STATE_ACCOUNT: u8 = 14;
 const STATE_WRITE: u8 = 15;
 
-impl RowKey {
+impl RecordKey {
     /// The bytes on disk.
     pub fn to_bytes(&self) -> Vec<u8> {
         match self {
-            RowKey::Cluster => vec![CLUSTER],
-            RowKey::Agent(agent) => texts(AGENT, &[agent.as_str()]),
-            RowKey::Command(agent, sequence) => numbered(COMMAND, agent.as_str(), *sequence),
-            RowKey::Framework(framework) => texts(FRAMEWORK, &[framework.as_str()]),
-            RowKey::Task(framework, task) => texts(TASK, &[framework.as_str(), task.as_str()]),
-            RowKey::CompletedTask(framework, place) => {
-                numbered(COMPLETED_TASK, framework.as_str(), *place)
+            RecordKey::Cluster => vec![CLUSTER],
+            RecordKey::Agent(agent) => encode_strings(AGENT, &[agent.as_str()]),
+            RecordKey::Command(agent, sequence) => {
+                encode_string_and_number(COMMAND, agent.as_str(), *sequence)
             }
-            RowKey::Executor(framework, agent, executor) => texts(
+            RecordKey::Framework(framework) => encode_strings(FRAMEWORK, &[framework.as_str()]),
+            RecordKey::Task(framework, task) => {
+                encode_strings(TASK, &[framework.as_str(), task.as_str()])
+            }
+            RecordKey::CompletedTask(framework, ring_sequence) => {
+                encode_string_and_number(COMPLETED_TASK, framework.as_str(), *ring_sequence)
+            }
+            RecordKey::Executor(framework, agent, executor) => encode_strings(
                 EXECUTOR,
                 &[framework.as_str(), agent.as_str(), executor.as_str()],
             ),
-            RowKey::Operation(uuid) => texts(OPERATION, &[uuid]),
-            RowKey::Weight(role) => texts(WEIGHT, &[role]),
-            RowKey::Quota(role) => texts(QUOTA, &[role]),
-            RowKey::Maintenance => vec![MAINTENANCE],
-            RowKey::Variable(owner, name) => texts(VARIABLE, &[owner, name]),
-            RowKey::Lease(owner, id) => numbered(LEASE, owner, *id),
-            RowKey::StateAccount(owner) => texts(STATE_ACCOUNT, &[owner]),
-            RowKey::StateWrite(owner, revision) => numbered(STATE_WRITE, owner, *revision),
+            RecordKey::Operation(uuid) => encode_strings(OPERATION, &[uuid]),
+            RecordKey::Weight(role) => encode_strings(WEIGHT, &[role]),
+            RecordKey::Quota(role) => encode_strings(QUOTA, &[role]),
+            RecordKey::Maintenance => vec![MAINTENANCE],
+            RecordKey::Variable(owner, name) => encode_strings(VARIABLE, &[owner, name]),
+            RecordKey::Lease(owner, id) => encode_string_and_number(LEASE, owner, *id),
+            RecordKey::StateAccount(owner) => encode_strings(STATE_ACCOUNT, &[owner]),
+            RecordKey::StateWrite(owner, revision) => {
+                encode_string_and_number(STATE_WRITE, owner, *revision)
+            }
         }
     }
 
@@ -112,19 +118,19 @@ impl RowKey {
     ///
     /// # Errors
     /// The bytes are no key, or one of a table that this release does not know.
-    pub fn from_bytes(bytes: &[u8]) -> Result<RowKey, KeyError> {
+    pub fn from_bytes(bytes: &[u8]) -> Result<RecordKey, KeyError> {
         let (&tag, rest) = bytes.split_first().ok_or(KeyError::Empty)?;
         if !(CLUSTER..=STATE_WRITE).contains(&tag) {
-            return Err(KeyError::Tag { tag });
+            return Err(KeyError::UnknownTag { tag });
         }
-        parse(tag, rest).ok_or(KeyError::Malformed {
+        parse_key(tag, rest).ok_or(KeyError::Malformed {
             tag,
             length: bytes.len(),
         })
     }
 }
 
-fn texts(tag: u8, parts: &[&str]) -> Vec<u8> {
+fn encode_strings(tag: u8, parts: &[&str]) -> Vec<u8> {
     let length = parts.iter().map(|it| 4 + it.len()).sum::<usize>();
     let mut bytes = Vec::with_capacity(1 + length);
     bytes.push(tag);
@@ -136,50 +142,52 @@ fn texts(tag: u8, parts: &[&str]) -> Vec<u8> {
     bytes
 }
 
-fn numbered(tag: u8, part: &str, number: u64) -> Vec<u8> {
-    let mut bytes = texts(tag, &[part]);
+fn encode_string_and_number(tag: u8, part: &str, number: u64) -> Vec<u8> {
+    let mut bytes = encode_strings(tag, &[part]);
     bytes.extend_from_slice(&number.to_be_bytes());
     bytes
 }
 
-fn parse(tag: u8, bytes: &[u8]) -> Option<RowKey> {
-    let mut reader = Reader(bytes);
+fn parse_key(tag: u8, bytes: &[u8]) -> Option<RecordKey> {
+    let mut reader = KeyReader(bytes);
     let key = match tag {
-        CLUSTER => RowKey::Cluster,
-        AGENT => RowKey::Agent(reader.text()?.into()),
-        COMMAND => RowKey::Command(reader.text()?.into(), reader.number()?),
-        FRAMEWORK => RowKey::Framework(reader.text()?.into()),
-        TASK => RowKey::Task(reader.text()?.into(), reader.text()?.into()),
-        COMPLETED_TASK => RowKey::CompletedTask(reader.text()?.into(), reader.number()?),
-        EXECUTOR => RowKey::Executor(
-            reader.text()?.into(),
-            reader.text()?.into(),
-            reader.text()?.into(),
+        CLUSTER => RecordKey::Cluster,
+        AGENT => RecordKey::Agent(reader.read_string()?.into()),
+        COMMAND => RecordKey::Command(reader.read_string()?.into(), reader.read_number()?),
+        FRAMEWORK => RecordKey::Framework(reader.read_string()?.into()),
+        TASK => RecordKey::Task(reader.read_string()?.into(), reader.read_string()?.into()),
+        COMPLETED_TASK => {
+            RecordKey::CompletedTask(reader.read_string()?.into(), reader.read_number()?)
+        }
+        EXECUTOR => RecordKey::Executor(
+            reader.read_string()?.into(),
+            reader.read_string()?.into(),
+            reader.read_string()?.into(),
         ),
-        OPERATION => RowKey::Operation(reader.text()?.into()),
-        WEIGHT => RowKey::Weight(reader.text()?.into()),
-        QUOTA => RowKey::Quota(reader.text()?.into()),
-        MAINTENANCE => RowKey::Maintenance,
-        VARIABLE => RowKey::Variable(reader.text()?.into(), reader.text()?.into()),
-        LEASE => RowKey::Lease(reader.text()?.into(), reader.number()?),
-        STATE_ACCOUNT => RowKey::StateAccount(reader.text()?.into()),
-        STATE_WRITE => RowKey::StateWrite(reader.text()?.into(), reader.number()?),
+        OPERATION => RecordKey::Operation(reader.read_string()?.into()),
+        WEIGHT => RecordKey::Weight(reader.read_string()?.into()),
+        QUOTA => RecordKey::Quota(reader.read_string()?.into()),
+        MAINTENANCE => RecordKey::Maintenance,
+        VARIABLE => RecordKey::Variable(reader.read_string()?.into(), reader.read_string()?.into()),
+        LEASE => RecordKey::Lease(reader.read_string()?.into(), reader.read_number()?),
+        STATE_ACCOUNT => RecordKey::StateAccount(reader.read_string()?.into()),
+        STATE_WRITE => RecordKey::StateWrite(reader.read_string()?.into(), reader.read_number()?),
         _ => return None,
     };
     reader.0.is_empty().then_some(key)
 }
 
-struct Reader<'a>(&'a [u8]);
+struct KeyReader<'a>(&'a [u8]);
 
-impl<'a> Reader<'a> {
-    fn text(&mut self) -> Option<&'a str> {
+impl<'a> KeyReader<'a> {
+    fn read_string(&mut self) -> Option<&'a str> {
         let (length, rest) = self.0.split_first_chunk::<4>()?;
-        let (text, rest) = rest.split_at_checked(u32::from_be_bytes(*length) as usize)?;
+        let (string, rest) = rest.split_at_checked(u32::from_be_bytes(*length) as usize)?;
         self.0 = rest;
-        std::str::from_utf8(text).ok()
+        std::str::from_utf8(string).ok()
     }
 
-    fn number(&mut self) -> Option<u64> {
+    fn read_number(&mut self) -> Option<u64> {
         let (number, rest) = self.0.split_first_chunk::<8>()?;
         self.0 = rest;
         Some(u64::from_be_bytes(*number))
@@ -191,47 +199,47 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_and_back() {
+    fn keys_round_trip() {
         for key in [
-            RowKey::Cluster,
-            RowKey::Agent("a".into()),
-            RowKey::Command("a".into(), 7),
-            RowKey::Framework("f".into()),
-            RowKey::Task("f".into(), "t".into()),
-            RowKey::CompletedTask("f".into(), u64::MAX),
-            RowKey::Executor("f".into(), "".into(), "e\0e".into()),
-            RowKey::Operation("00ff".into()),
-            RowKey::Weight("eng/dev".into()),
-            RowKey::Quota("*".into()),
-            RowKey::Maintenance,
-            RowKey::Variable("".into(), "a/b".into()),
-            RowKey::Lease("p".into(), 3),
-            RowKey::StateAccount("p".into()),
-            RowKey::StateWrite("p".into(), 4),
+            RecordKey::Cluster,
+            RecordKey::Agent("a".into()),
+            RecordKey::Command("a".into(), 7),
+            RecordKey::Framework("f".into()),
+            RecordKey::Task("f".into(), "t".into()),
+            RecordKey::CompletedTask("f".into(), u64::MAX),
+            RecordKey::Executor("f".into(), "".into(), "e\0e".into()),
+            RecordKey::Operation("00ff".into()),
+            RecordKey::Weight("eng/dev".into()),
+            RecordKey::Quota("*".into()),
+            RecordKey::Maintenance,
+            RecordKey::Variable("".into(), "a/b".into()),
+            RecordKey::Lease("p".into(), 3),
+            RecordKey::StateAccount("p".into()),
+            RecordKey::StateWrite("p".into(), 4),
         ] {
-            assert_eq!(RowKey::from_bytes(&key.to_bytes()), Ok(key));
+            assert_eq!(RecordKey::from_bytes(&key.to_bytes()), Ok(key));
         }
     }
 
     #[test]
-    fn parts_are_not_confused() {
-        let left = RowKey::Task("ab".into(), "c".into());
-        let right = RowKey::Task("a".into(), "bc".into());
+    fn part_boundaries_are_unambiguous() {
+        let left = RecordKey::Task("ab".into(), "c".into());
+        let right = RecordKey::Task("a".into(), "bc".into());
         assert_ne!(left.to_bytes(), right.to_bytes());
     }
 
     #[test]
-    fn foreign_bytes_are_refused() {
-        assert_eq!(RowKey::from_bytes(&[]), Err(KeyError::Empty));
+    fn invalid_keys_are_rejected() {
+        assert_eq!(RecordKey::from_bytes(&[]), Err(KeyError::Empty));
         assert_eq!(
-            RowKey::from_bytes(&[200, 1]),
-            Err(KeyError::Tag { tag: 200 })
+            RecordKey::from_bytes(&[200, 1]),
+            Err(KeyError::UnknownTag { tag: 200 })
         );
-        let mut long = RowKey::Agent("a".into()).to_bytes();
+        let mut long = RecordKey::Agent("a".into()).to_bytes();
         long.push(0);
         let malformed = |bytes: &[u8]| {
             matches!(
-                RowKey::from_bytes(bytes),
+                RecordKey::from_bytes(bytes),
                 Err(KeyError::Malformed { tag: AGENT, .. })
             )
         };

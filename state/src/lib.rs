@@ -27,12 +27,12 @@ pub use tepui_model as model;
 mod agent;
 mod apply;
 mod changes;
-mod invariants;
 mod command;
+mod dirty_tracking;
 mod encoded;
 mod field_versions;
+mod invariants;
 mod key;
-mod dirty_tracking;
 mod load;
 mod mutate;
 mod state;
@@ -40,16 +40,17 @@ mod table;
 mod task;
 mod variables;
 
-pub use agent::Agent;
+pub use agent::AgentRecord;
 pub use apply::{ApplyError, decode_entry, is_terminal};
-pub use changes::Change;
-pub use command::Command;
+pub use changes::RecordDiff;
+pub use command::CommandRecord;
 pub use encoded::EncodedEntry;
-pub use key::{KeyError, RowKey};
-pub use load::{DirtyRows, LoadError};
+pub use key::{KeyError, RecordKey};
+pub use load::{DirtyRecordSet, LoadError};
 pub use state::{
-    ClusterState, LEAVING, MAX_COMPLETED_FRAMEWORKS, MAX_COMPLETED_TASK_BYTES, MAX_COMPLETED_TASKS,
-    MAX_UNREACHABLE_TASKS, STEPS_VERSION, SYNTHETIC_VERSION, VERSION, is_leaving,
+    ClusterState, INCREMENTAL_REMOVAL_VERSION, MAX_COMPLETED_FRAMEWORKS, MAX_COMPLETED_TASK_BYTES,
+    MAX_COMPLETED_TASKS, MAX_UNREACHABLE_TASKS, REMOVAL_IN_PROGRESS, SYNTHETIC_VERSION, VERSION,
+    is_being_removed,
 };
-pub use task::{Status, Task};
-pub use variables::{MAX_RECENT_WRITES, Owner, ROW_OVERHEAD, variable_bytes};
+pub use task::{TaskRecord, TaskStatusView};
+pub use variables::{MAX_RECENT_WRITES, Owner, RECORD_OVERHEAD, variable_bytes};

@@ -7,12 +7,12 @@ use prost::Message;
 use tepui_model::{log, records::Malformed, wire::quota::QuotaConfig};
 
 use crate::{
-    agent::Agent,
-    command::Command,
-    key::{KeyError, RowKey},
-    dirty_tracking::SharedRow,
+    agent::AgentRecord,
+    command::CommandRecord,
+    dirty_tracking::SharedRecord,
+    key::{KeyError, RecordKey},
     state::ClusterState,
-    task::Task,
+    task::TaskRecord,
 };
 
 /// Why rows are not a state.
@@ -23,9 +23,9 @@ pub enum LoadError {
     Key(#[source] KeyError),
     /// A row that does not decode.
     #[error("stored row {key:?} cannot be decoded")]
-    Row {
+    Record {
         /// Names the row.
-        key: RowKey,
+        key: RecordKey,
         /// What is wrong with its bytes.
         #[source]
         source: Box<dyn std::error::Error + Send + Sync>,
@@ -42,19 +42,19 @@ pub enum LoadError {
     },
     /// A row that lies under a key that is not its own.
     #[error("stored row {key:?} holds the row {found:?}")]
-    Misplaced {
+    KeyMismatch {
         /// Where the row lies.
-        key: RowKey,
+        key: RecordKey,
         /// Where it belongs.
-        found: RowKey,
+        found: RecordKey,
     },
 }
 
 /// Rows that changed, not encoded yet: taking them costs a reference count each, so the thread
 /// that applies entries leaves the encoding to the one that writes.
-pub struct DirtyRows(Vec<(RowKey, Option<SharedRow>)>);
+pub struct DirtyRecordSet(Vec<(RecordKey, Option<SharedRecord>)>);
 
-impl DirtyRows {
+impl DirtyRecordSet {
     /// Number of rows at most: one that came, went and came again counts twice.
     pub fn len(&self) -> usize {
         self.0.len()
@@ -68,18 +68,21 @@ impl DirtyRows {
     /// Keys and rows as bytes, by key; `None` for a row that is gone (which may never have been
     /// written if rows were shared meanwhile).
     pub fn encode(self) -> Vec<(Bytes, Option<Bytes>)> {
-        let named = self.0.into_iter().map(|(key, row)| (key.to_bytes(), row));
-        let mut named: Vec<_> = named.collect();
-        named.sort_by(|one, other| one.0.cmp(&other.0));
-        named.dedup_by(|one, other| one.0 == other.0);
-        let encode = |(key, row): (Vec<u8>, Option<SharedRow>)| {
-            (key.into(), row.map(|it| it.encode_row().into()))
+        let keyed = self
+            .0
+            .into_iter()
+            .map(|(key, record)| (key.to_bytes(), record));
+        let mut keyed: Vec<_> = keyed.collect();
+        keyed.sort_by(|one, other| one.0.cmp(&other.0));
+        keyed.dedup_by(|one, other| one.0 == other.0);
+        let encode = |(key, record): (Vec<u8>, Option<SharedRecord>)| {
+            (key.into(), record.map(|it| it.encode_record().into()))
         };
-        named.into_iter().map(encode).collect()
+        keyed.into_iter().map(encode).collect()
     }
 }
 
-impl std::fmt::Debug for DirtyRows {
+impl std::fmt::Debug for DirtyRecordSet {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_list()
             .entries(self.0.iter().map(|it| &it.0))
@@ -94,12 +97,12 @@ impl ClusterState {
     ///
     /// # Errors
     /// The store is damaged or of a newer release.
-    pub fn load<K, V>(rows: impl IntoIterator<Item = (K, V)>) -> Result<ClusterState, LoadError>
+    pub fn load<K, V>(records: impl IntoIterator<Item = (K, V)>) -> Result<ClusterState, LoadError>
     where
         K: AsRef<[u8]>,
         V: AsRef<[u8]>,
     {
-        ClusterState::load_supporting(crate::state::VERSION, rows)
+        ClusterState::load_supporting(crate::state::VERSION, records)
     }
 
     /// As [`ClusterState::load`] for a replica that knows versions up to `supported`.
@@ -108,16 +111,16 @@ impl ClusterState {
     /// As there.
     pub fn load_supporting<K, V>(
         supported: u64,
-        rows: impl IntoIterator<Item = (K, V)>,
+        records: impl IntoIterator<Item = (K, V)>,
     ) -> Result<ClusterState, LoadError>
     where
         K: AsRef<[u8]>,
         V: AsRef<[u8]>,
     {
-        let mut state = ClusterState::new().supporting(supported);
-        let loaded = rows.into_iter().try_for_each(|(key, row)| {
-            let key = RowKey::from_bytes(key.as_ref()).map_err(LoadError::Key)?;
-            state.load_row(key, row.as_ref())
+        let mut state = ClusterState::new().with_supported_version(supported);
+        let loaded = records.into_iter().try_for_each(|(key, record)| {
+            let key = RecordKey::from_bytes(key.as_ref()).map_err(LoadError::Key)?;
+            state.load_record(key, record.as_ref())
         });
         // The cluster's row is the first by key. What a newer version wrote behind it is not
         // damaged because this release cannot read it.
@@ -127,161 +130,182 @@ impl ClusterState {
         }
         loaded?;
         state.hash();
-        state.ledger.start_tracking();
+        state.tracker.reset_dirty();
         Ok(state)
     }
 
-    fn load_row(&mut self, key: RowKey, bytes: &[u8]) -> Result<(), LoadError> {
-        fn decode<M: Message + Default>(key: &RowKey, bytes: &[u8]) -> Result<Arc<M>, LoadError> {
-            M::decode(bytes).map(Arc::new).map_err(|it| LoadError::Row {
-                key: key.clone(),
-                source: it.into(),
-            })
+    fn load_record(&mut self, key: RecordKey, bytes: &[u8]) -> Result<(), LoadError> {
+        fn decode<M: Message + Default>(
+            key: &RecordKey,
+            bytes: &[u8],
+        ) -> Result<Arc<M>, LoadError> {
+            M::decode(bytes)
+                .map(Arc::new)
+                .map_err(|it| LoadError::Record {
+                    key: key.clone(),
+                    source: it.into(),
+                })
         }
         // Rows that stay encoded are not looked into again, and a disk may have damaged them.
-        fn checked<M: Message + Default, R>(
-            key: &RowKey,
+        fn validated<M: Message + Default, R>(
+            key: &RecordKey,
             bytes: &[u8],
-            row: Result<R, Malformed>,
+            record: Result<R, Malformed>,
         ) -> Result<Arc<R>, LoadError> {
             decode::<M>(key, bytes)?;
-            row.map(Arc::new).map_err(|it| LoadError::Row {
+            record.map(Arc::new).map_err(|it| LoadError::Record {
                 key: key.clone(),
                 source: it.into(),
             })
         }
-        let found = match &key {
-            RowKey::Cluster => {
+        let actual_key = match &key {
+            RecordKey::Cluster => {
                 self.put_cluster(decode(&key, bytes)?);
-                RowKey::Cluster
+                RecordKey::Cluster
             }
-            RowKey::Agent(_) => {
-                let row: Arc<log::Agent> = decode(&key, bytes)?;
-                let id = row.agent_id.as_str().into();
-                let found = RowKey::Agent(row.agent_id.as_str().into());
-                self.put_agent(id, Arc::new(Agent::from(&*row)));
-                found
+            RecordKey::Agent(_) => {
+                let record: Arc<log::Agent> = decode(&key, bytes)?;
+                let id = record.agent_id.as_str().into();
+                let actual_key = RecordKey::Agent(record.agent_id.as_str().into());
+                self.put_agent(id, Arc::new(AgentRecord::from(&*record)));
+                actual_key
             }
-            RowKey::Command(agent, _) => {
-                let row = checked::<log::Command, _>(&key, bytes, Command::read(bytes))?;
-                let found = RowKey::Command(agent.clone(), row.sequence);
-                self.put_command(agent, row);
-                found
+            RecordKey::Command(agent, _) => {
+                let record =
+                    validated::<log::Command, _>(&key, bytes, CommandRecord::parse(bytes))?;
+                let actual_key = RecordKey::Command(agent.clone(), record.sequence);
+                self.put_command(agent, record);
+                actual_key
             }
-            RowKey::Framework(_) => {
-                let row: Arc<log::Framework> = decode(&key, bytes)?;
-                let found = RowKey::Framework(row.framework_id.as_str().into());
-                self.put_framework(row.framework_id.as_str().into(), row);
-                found
+            RecordKey::Framework(_) => {
+                let record: Arc<log::Framework> = decode(&key, bytes)?;
+                let actual_key = RecordKey::Framework(record.framework_id.as_str().into());
+                self.put_framework(record.framework_id.as_str().into(), record);
+                actual_key
             }
-            RowKey::Task(..) => {
-                let row = checked::<log::Task, _>(&key, bytes, Task::read(bytes, self))?;
-                let found = RowKey::Task(row.framework_id.clone(), row.task_id.clone());
-                self.put_task(row);
-                found
+            RecordKey::Task(..) => {
+                let record =
+                    validated::<log::Task, _>(&key, bytes, TaskRecord::parse(bytes, self))?;
+                let actual_key =
+                    RecordKey::Task(record.framework_id.clone(), record.task_id.clone());
+                self.put_task(record);
+                actual_key
             }
-            RowKey::CompletedTask(..) => {
-                let row = checked::<log::Task, _>(&key, bytes, Task::read(bytes, self))?;
-                let found = RowKey::CompletedTask(row.framework_id.clone(), row.ring_sequence);
-                self.put_completed_task(row);
-                found
+            RecordKey::CompletedTask(..) => {
+                let record =
+                    validated::<log::Task, _>(&key, bytes, TaskRecord::parse(bytes, self))?;
+                let actual_key =
+                    RecordKey::CompletedTask(record.framework_id.clone(), record.ring_sequence);
+                self.put_completed_task(record);
+                actual_key
             }
-            RowKey::Executor(..) => {
-                let row: Arc<log::Executor> = decode(&key, bytes)?;
-                let found = RowKey::Executor(
-                    row.framework_id.as_str().into(),
-                    row.agent_id.as_str().into(),
-                    row.executor_id.as_str().into(),
+            RecordKey::Executor(..) => {
+                let record: Arc<log::Executor> = decode(&key, bytes)?;
+                let actual_key = RecordKey::Executor(
+                    record.framework_id.as_str().into(),
+                    record.agent_id.as_str().into(),
+                    record.executor_id.as_str().into(),
                 );
-                self.put_executor(row);
-                found
+                self.put_executor(record);
+                actual_key
             }
-            RowKey::Operation(_) => {
-                let row: Arc<log::OfferOperation> = decode(&key, bytes)?;
-                let found = RowKey::Operation(row.uuid.as_str().into());
-                self.put_operation(row);
-                found
+            RecordKey::Operation(_) => {
+                let record: Arc<log::OfferOperation> = decode(&key, bytes)?;
+                let actual_key = RecordKey::Operation(record.uuid.as_str().into());
+                self.put_operation(record);
+                actual_key
             }
-            RowKey::Weight(_) => {
-                let row: Arc<log::Weight> = decode(&key, bytes)?;
-                let found = RowKey::Weight(row.role.as_str().into());
-                self.put_weight(row);
-                found
+            RecordKey::Weight(_) => {
+                let record: Arc<log::Weight> = decode(&key, bytes)?;
+                let actual_key = RecordKey::Weight(record.role.as_str().into());
+                self.put_weight(record);
+                actual_key
             }
-            RowKey::Quota(_) => {
-                let row: Arc<QuotaConfig> = decode(&key, bytes)?;
-                let found = RowKey::Quota(row.role.as_str().into());
-                self.put_quota(row);
-                found
+            RecordKey::Quota(_) => {
+                let record: Arc<QuotaConfig> = decode(&key, bytes)?;
+                let actual_key = RecordKey::Quota(record.role.as_str().into());
+                self.put_quota(record);
+                actual_key
             }
-            RowKey::Maintenance => {
+            RecordKey::Maintenance => {
                 self.put_maintenance(decode(&key, bytes)?);
-                RowKey::Maintenance
+                RecordKey::Maintenance
             }
-            RowKey::Variable(..) => {
-                let row: Arc<log::Variable> = decode(&key, bytes)?;
-                let found =
-                    RowKey::Variable(row.principal.as_str().into(), row.name.as_str().into());
-                self.service.put_variable(&mut self.ledger, row);
-                found
+            RecordKey::Variable(..) => {
+                let record: Arc<log::Variable> = decode(&key, bytes)?;
+                let actual_key = RecordKey::Variable(
+                    record.principal.as_str().into(),
+                    record.name.as_str().into(),
+                );
+                self.state_service.put_variable(&mut self.tracker, record);
+                actual_key
             }
-            RowKey::Lease(..) => {
-                let row: Arc<log::Lease> = decode(&key, bytes)?;
-                let found = RowKey::Lease(row.principal.as_str().into(), row.lease_id);
-                self.service.put_lease(&mut self.ledger, row);
-                found
+            RecordKey::Lease(..) => {
+                let record: Arc<log::Lease> = decode(&key, bytes)?;
+                let actual_key =
+                    RecordKey::Lease(record.principal.as_str().into(), record.lease_id);
+                self.state_service.put_lease(&mut self.tracker, record);
+                actual_key
             }
-            RowKey::StateAccount(_) => {
-                let row: Arc<log::StateAccount> = decode(&key, bytes)?;
-                let found = RowKey::StateAccount(row.principal.as_str().into());
-                self.service.put_account(&mut self.ledger, row);
-                found
+            RecordKey::StateAccount(_) => {
+                let record: Arc<log::StateAccount> = decode(&key, bytes)?;
+                let actual_key = RecordKey::StateAccount(record.principal.as_str().into());
+                self.state_service.put_account(&mut self.tracker, record);
+                actual_key
             }
-            RowKey::StateWrite(..) => {
-                let row: Arc<log::StateWrite> = decode(&key, bytes)?;
-                let found = RowKey::StateWrite(row.principal.as_str().into(), row.revision);
-                self.service.put_write(&mut self.ledger, row);
-                found
+            RecordKey::StateWrite(..) => {
+                let record: Arc<log::StateWrite> = decode(&key, bytes)?;
+                let actual_key =
+                    RecordKey::StateWrite(record.principal.as_str().into(), record.revision);
+                self.state_service.put_write(&mut self.tracker, record);
+                actual_key
             }
         };
-        match found == key {
+        match actual_key == key {
             true => Ok(()),
-            false => Err(LoadError::Misplaced { key, found }),
+            false => Err(LoadError::KeyMismatch {
+                key,
+                found: actual_key,
+            }),
         }
     }
 
     /// Every key, in order.
-    pub(crate) fn keys(&self) -> Vec<RowKey> {
-        let mut keys = vec![RowKey::Cluster];
-        keys.extend(self.agents.keys().cloned().map(RowKey::Agent));
+    pub(crate) fn keys(&self) -> Vec<RecordKey> {
+        let mut keys = vec![RecordKey::Cluster];
+        keys.extend(self.agents.keys().cloned().map(RecordKey::Agent));
         for (agent, table) in &self.commands {
-            keys.extend(table.keys().map(|it| RowKey::Command(agent.clone(), *it)));
+            keys.extend(
+                table
+                    .keys()
+                    .map(|it| RecordKey::Command(agent.clone(), *it)),
+            );
         }
-        keys.extend(self.frameworks.keys().cloned().map(RowKey::Framework));
+        keys.extend(self.frameworks.keys().cloned().map(RecordKey::Framework));
         for (framework, table) in &self.tasks {
-            let key = |it: &_| RowKey::Task(framework.clone(), Clone::clone(it));
+            let key = |it: &_| RecordKey::Task(framework.clone(), Clone::clone(it));
             keys.extend(table.keys().map(key));
         }
         for (framework, table) in &self.completed_tasks {
-            let key = |it: &u64| RowKey::CompletedTask(framework.clone(), *it);
+            let key = |it: &u64| RecordKey::CompletedTask(framework.clone(), *it);
             keys.extend(table.keys().map(key));
         }
         for (agent, table) in &self.executors {
             keys.extend(table.keys().map(|(framework, executor)| {
-                RowKey::Executor(framework.clone(), agent.clone(), executor.clone())
+                RecordKey::Executor(framework.clone(), agent.clone(), executor.clone())
             }));
         }
-        keys.extend(self.operations.keys().cloned().map(RowKey::Operation));
-        keys.extend(self.weights.keys().cloned().map(RowKey::Weight));
-        keys.extend(self.quotas.keys().cloned().map(RowKey::Quota));
-        keys.extend(self.maintenance.as_ref().map(|_| RowKey::Maintenance));
-        keys.extend(self.service.keys());
+        keys.extend(self.operations.keys().cloned().map(RecordKey::Operation));
+        keys.extend(self.weights.keys().cloned().map(RecordKey::Weight));
+        keys.extend(self.quotas.keys().cloned().map(RecordKey::Quota));
+        keys.extend(self.maintenance.as_ref().map(|_| RecordKey::Maintenance));
+        keys.extend(self.state_service.keys());
         keys.sort();
         keys
     }
 
     /// Every row: key and bytes, by key.
-    pub fn rows(&self) -> impl Iterator<Item = (Bytes, Bytes)> {
+    pub fn records(&self) -> impl Iterator<Item = (Bytes, Bytes)> {
         self.keys()
             .into_iter()
             .filter_map(|key| Some((key.to_bytes().into(), self.slot(&key)?.encode().into())))
@@ -289,19 +313,19 @@ impl ClusterState {
 
     /// The rows that changed since the last call, as they are now. A copy tracks nothing and
     /// yields nothing. After [`ClusterState::new`] the cluster's row is dirty.
-    pub fn take_dirty(&mut self) -> DirtyRows {
-        let (changed, gone) = self.ledger.take_dirty();
+    pub fn take_dirty(&mut self) -> DirtyRecordSet {
+        let (changed, deleted) = self.tracker.take_dirty();
         // One that is gone for good, and one that is there again, stand in the other list.
         let changed = changed.into_iter().filter_map(|key| {
-            let row = self.slot(&key)?.share();
-            Some((key, Some(row)))
+            let record = self.slot(&key)?.shared_record();
+            Some((key, Some(record)))
         });
-        let gone = gone.into_iter().filter(|it| self.slot(it).is_none());
-        DirtyRows(changed.chain(gone.map(|key| (key, None))).collect())
+        let deleted = deleted.into_iter().filter(|it| self.slot(it).is_none());
+        DirtyRecordSet(changed.chain(deleted.map(|key| (key, None))).collect())
     }
 
     /// Number of rows that [`ClusterState::take_dirty`] would hand out, at most.
     pub fn dirty_len(&self) -> usize {
-        self.ledger.dirty_len()
+        self.tracker.dirty_len()
     }
 }

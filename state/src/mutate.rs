@@ -11,35 +11,35 @@ use tepui_model::{
 };
 
 use crate::{
-    agent::Agent,
-    command::Command,
-    key::RowKey,
-    dirty_tracking::{Ledger, Slot},
+    agent::AgentRecord,
+    command::CommandRecord,
+    dirty_tracking::{ChangeTracker, RecordSlot},
+    key::RecordKey,
     state::{
         COMPLETED_BYTES_VERSION, ClusterState, MAX_COMPLETED_TASK_BYTES, MAX_COMPLETED_TASKS,
         MAX_UNREACHABLE_TASKS,
     },
     table::{Set, Table},
-    task::{Ids, Task},
+    task::{IdInterner, TaskRecord},
 };
 
 /// Puts a row into a table and returns the one it replaces.
-pub(crate) fn put<K: Ord + Clone, V: Clone>(
-    ledger: &mut Ledger,
-    table: &mut Table<K, Slot<V>>,
+pub(crate) fn put_record<K: Ord + Clone, V: Clone>(
+    tracker: &mut ChangeTracker,
+    table: &mut Table<K, RecordSlot<V>>,
     key: K,
-    row: Arc<V>,
-    name: impl FnOnce(K) -> RowKey,
+    record: Arc<V>,
+    record_key: impl FnOnce(K) -> RecordKey,
 ) -> Option<Arc<V>> {
     if let Some(slot) = table.get_mut(&key) {
-        return Some(ledger.replace(slot, row, || name(key)));
+        return Some(tracker.replace(slot, record, || record_key(key)));
     }
-    let slot = ledger.add(row, || name(key.clone()));
+    let slot = tracker.add(record, || record_key(key.clone()));
     table.insert(key, slot);
     None
 }
 
-fn unindex<A: Ord + Clone + std::borrow::Borrow<str>, B: Ord + Clone>(
+fn remove_from_index<A: Ord + Clone + std::borrow::Borrow<str>, B: Ord + Clone>(
     index: &mut Table<A, Set<B>>,
     outer: &str,
     inner: &B,
@@ -53,30 +53,30 @@ fn unindex<A: Ord + Clone + std::borrow::Borrow<str>, B: Ord + Clone>(
 }
 
 // The table of this name, a new one if there is none. Looks before it makes a key.
-fn table_of<'a, A, B>(tables: &'a mut Table<A, B>, name: &str) -> &'a mut B
+fn get_or_insert_table<'a, A, B>(tables: &'a mut Table<A, B>, key: &str) -> &'a mut B
 where
     A: Ord + Clone + std::borrow::Borrow<str> + for<'b> From<&'b str>,
     B: Clone + Default,
 {
-    if !tables.contains_key(name) {
-        tables.insert(name.into(), B::default());
+    if !tables.contains_key(key) {
+        tables.insert(key.into(), B::default());
     }
-    tables.get_mut(name).expect("it is there now")
+    tables.get_mut(key).expect("it is there now")
 }
 
 // The place after the newest one of a ring. Rings lose rows at the old end alone while they
 // fill, so places are not used twice within what anybody can still see.
-fn next_place<V>(ring: Option<&Table<u64, V>>) -> u64 {
+fn next_ring_sequence<V>(ring: Option<&Table<u64, V>>) -> u64 {
     ring.and_then(|it| it.get_max())
-        .map_or(1, |(place, _)| place.saturating_add(1))
+        .map_or(1, |(ring_sequence, _)| ring_sequence.saturating_add(1))
 }
 
-fn key_of_task(row: &Task) -> RowKey {
-    RowKey::Task(row.framework_id.clone(), row.task_id.clone())
+fn task_key(record: &TaskRecord) -> RecordKey {
+    RecordKey::Task(record.framework_id.clone(), record.task_id.clone())
 }
 
 /// Tasks have the texts that are the keys of their frameworks and agents: held once, and compared by address.
-impl Ids for ClusterState {
+impl IdInterner for ClusterState {
     fn framework(&self, id: &str) -> FrameworkId {
         let known = self.frameworks.get_key_value(id);
         known.map_or_else(|| id.into(), |(it, _)| it.clone())
@@ -90,61 +90,61 @@ impl Ids for ClusterState {
 
 impl ClusterState {
     pub(crate) fn edit_cluster(&mut self, change: impl FnOnce(&mut log::Cluster)) {
-        let name = || RowKey::Cluster;
-        self.ledger.edit(&mut self.cluster, name, change);
+        let record_key = || RecordKey::Cluster;
+        self.tracker.edit(&mut self.cluster, record_key, change);
     }
 
-    pub(crate) fn put_cluster(&mut self, row: Arc<log::Cluster>) {
-        let name = || RowKey::Cluster;
-        self.ledger.replace(&mut self.cluster, row, name);
+    pub(crate) fn put_cluster(&mut self, record: Arc<log::Cluster>) {
+        let record_key = || RecordKey::Cluster;
+        self.tracker.replace(&mut self.cluster, record, record_key);
     }
 
     // ------------------------------------------------------------ agents
 
     /// Says whether the agent is new.
-    pub(crate) fn put_agent(&mut self, id: AgentId, row: Arc<Agent>) -> bool {
-        let (ledger, table) = (&mut self.ledger, &mut self.agents);
-        put(ledger, table, id, row, RowKey::Agent).is_none()
+    pub(crate) fn put_agent(&mut self, id: AgentId, record: Arc<AgentRecord>) -> bool {
+        let (tracker, table) = (&mut self.tracker, &mut self.agents);
+        put_record(tracker, table, id, record, RecordKey::Agent).is_none()
     }
 
-    pub(crate) fn edit_agent(&mut self, id: &str, change: impl FnOnce(&mut Agent)) {
+    pub(crate) fn edit_agent(&mut self, id: &str, change: impl FnOnce(&mut AgentRecord)) {
         if let Some(slot) = self.agents.get_mut(id) {
-            let name = || RowKey::Agent(id.into());
-            self.ledger.edit(slot, name, change);
+            let record_key = || RecordKey::Agent(id.into());
+            self.tracker.edit(slot, record_key, change);
         }
     }
 
-    pub(crate) fn take_agent(&mut self, id: &AgentId) {
+    pub(crate) fn delete_agent(&mut self, id: &AgentId) {
         if let Some(slot) = self.agents.remove(id) {
-            let name = || RowKey::Agent(id.clone());
-            self.ledger.removed(&slot, name);
+            let record_key = || RecordKey::Agent(id.clone());
+            self.tracker.mark_deleted(&slot, record_key);
         }
     }
 
-    pub(crate) fn put_command(&mut self, agent: &AgentId, row: Arc<Command>) {
-        let sequence = row.sequence;
+    pub(crate) fn put_command(&mut self, agent: &AgentId, record: Arc<CommandRecord>) {
+        let sequence = record.sequence;
         let table = self.commands.entry(agent.clone()).or_default();
-        put(&mut self.ledger, table, sequence, row, |sequence| {
-            RowKey::Command(agent.clone(), sequence)
+        put_record(&mut self.tracker, table, sequence, record, |sequence| {
+            RecordKey::Command(agent.clone(), sequence)
         });
     }
 
     /// Drops the agent's commands up to and including `up_to`.
-    pub(crate) fn take_commands(&mut self, agent: &str, up_to: u64) {
+    pub(crate) fn delete_commands(&mut self, agent: &str, up_to: u64) {
         let Some(table) = self.commands.get_mut(agent) else {
             return;
         };
-        let mut done = Vec::new();
+        let mut confirmed = Vec::new();
         for (sequence, slot) in table.range(..=up_to) {
-            let name = || RowKey::Command(agent.into(), *sequence);
-            self.ledger.removed(slot, name);
-            done.push(*sequence);
+            let record_key = || RecordKey::Command(agent.into(), *sequence);
+            self.tracker.mark_deleted(slot, record_key);
+            confirmed.push(*sequence);
         }
-        if done.len() == table.len() {
+        if confirmed.len() == table.len() {
             self.commands.remove(agent);
             return;
         }
-        for sequence in done {
+        for sequence in confirmed {
             table.remove(&sequence);
         }
     }
@@ -152,10 +152,10 @@ impl ClusterState {
     // ------------------------------------------------------------ frameworks
 
     /// Says whether the framework is new.
-    pub(crate) fn put_framework(&mut self, id: FrameworkId, row: Arc<log::Framework>) -> bool {
-        let (completed, place) = (row.completed, row.ring_sequence);
-        let (ledger, table) = (&mut self.ledger, &mut self.frameworks);
-        let old = put(ledger, table, id.clone(), row, RowKey::Framework);
+    pub(crate) fn put_framework(&mut self, id: FrameworkId, record: Arc<log::Framework>) -> bool {
+        let (completed, ring_sequence) = (record.completed, record.ring_sequence);
+        let (tracker, table) = (&mut self.tracker, &mut self.frameworks);
+        let old = put_record(tracker, table, id.clone(), record, RecordKey::Framework);
         let ring = &mut self.indexes.completed_frameworks;
         if let Some(old) = &old
             && old.completed
@@ -163,7 +163,7 @@ impl ClusterState {
             ring.remove(&old.ring_sequence);
         }
         if completed {
-            ring.insert(place, id);
+            ring.insert(ring_sequence, id);
         }
         old.is_none()
     }
@@ -171,45 +171,45 @@ impl ClusterState {
     /// `change` leaves `completed` and `ring_sequence` alone.
     pub(crate) fn edit_framework(&mut self, id: &str, change: impl FnOnce(&mut log::Framework)) {
         if let Some(slot) = self.frameworks.get_mut(id) {
-            let name = || RowKey::Framework(id.into());
-            self.ledger.edit(slot, name, change);
+            let record_key = || RecordKey::Framework(id.into());
+            self.tracker.edit(slot, record_key, change);
         }
     }
 
-    pub(crate) fn next_framework_place(&self) -> u64 {
-        next_place(Some(&self.indexes.completed_frameworks))
+    pub(crate) fn next_framework_ring_sequence(&self) -> u64 {
+        next_ring_sequence(Some(&self.indexes.completed_frameworks))
     }
 
-    pub(crate) fn take_framework(&mut self, id: &FrameworkId) {
+    pub(crate) fn delete_framework(&mut self, id: &FrameworkId) {
         if let Some(slot) = self.frameworks.remove(id) {
-            if slot.row.completed {
+            if slot.record.completed {
                 self.indexes
                     .completed_frameworks
-                    .remove(&slot.row.ring_sequence);
+                    .remove(&slot.record.ring_sequence);
             }
-            let name = || RowKey::Framework(id.clone());
-            self.ledger.removed(&slot, name);
+            let record_key = || RecordKey::Framework(id.clone());
+            self.tracker.mark_deleted(&slot, record_key);
         }
     }
 
     // ------------------------------------------------------------ tasks
 
-    pub(crate) fn put_task(&mut self, row: Arc<Task>) {
-        let (framework, task) = (row.framework_id.clone(), row.task_id.clone());
-        let slot = self.ledger.add(row.clone(), || key_of_task(&row));
-        let rows = self.tasks.entry(framework.clone()).or_default();
-        if let Some(old) = rows.insert(task.clone(), slot) {
-            self.forget_task(&old);
+    pub(crate) fn put_task(&mut self, record: Arc<TaskRecord>) {
+        let (framework, task) = (record.framework_id.clone(), record.task_id.clone());
+        let slot = self.tracker.add(record.clone(), || task_key(&record));
+        let records = self.tasks.entry(framework.clone()).or_default();
+        if let Some(old) = records.insert(task.clone(), slot) {
+            self.untrack_task(&old);
         }
-        if row.unreachable {
+        if record.unreachable {
             self.indexes
                 .unreachable_tasks
                 .entry(framework.clone())
                 .or_default()
-                .insert(row.ring_sequence, task.clone());
+                .insert(record.ring_sequence, task.clone());
         }
-        let of_agent = self.indexes.tasks_by_agent.entry(row.agent_id.clone());
-        of_agent.or_default().insert((framework, task));
+        let agent_tasks = self.indexes.tasks_by_agent.entry(record.agent_id.clone());
+        agent_tasks.or_default().insert((framework, task));
     }
 
     /// `change` leaves the ids, `unreachable` and `ring_sequence` alone. The row as it is then.
@@ -217,8 +217,8 @@ impl ClusterState {
         &mut self,
         framework: &str,
         task: &str,
-        change: impl FnOnce(&mut Task),
-    ) -> Option<&Task> {
+        change: impl FnOnce(&mut TaskRecord),
+    ) -> Option<&TaskRecord> {
         self.edit_task_if(framework, task, |_| true, change)
     }
 
@@ -227,73 +227,74 @@ impl ClusterState {
         &mut self,
         framework: &str,
         task: &str,
-        is_meant: impl FnOnce(&Task) -> bool,
-        change: impl FnOnce(&mut Task),
-    ) -> Option<&Task> {
+        predicate: impl FnOnce(&TaskRecord) -> bool,
+        change: impl FnOnce(&mut TaskRecord),
+    ) -> Option<&TaskRecord> {
         let slot = self.tasks.get_mut(framework)?.get_mut(task)?;
-        if is_meant(&slot.row) {
-            change(Arc::make_mut(&mut slot.row));
-            self.ledger.note(slot, key_of_task);
+        if predicate(&slot.record) {
+            change(Arc::make_mut(&mut slot.record));
+            self.tracker.mark_changed(slot, task_key);
         }
-        Some(&slot.row)
+        Some(&slot.record)
     }
 
     /// Moves a task into the framework's ring of unreachable tasks, whose oldest is forgotten
     /// when it is full, or out of it.
-    pub(crate) fn set_unreachable(&mut self, framework: &str, task: &str, to: bool) {
+    pub(crate) fn set_unreachable(&mut self, framework: &str, task: &str, unreachable: bool) {
         let Some(slot) = self.tasks.get(framework).and_then(|it| it.get(task)) else {
             return;
         };
-        if slot.row.unreachable == to {
+        if slot.record.unreachable == unreachable {
             return;
         }
-        let place = match to {
-            true => next_place(self.indexes.unreachable_tasks.get(framework)),
+        let ring_sequence = match unreachable {
+            true => next_ring_sequence(self.indexes.unreachable_tasks.get(framework)),
             false => 0,
         };
-        let mut row = Arc::clone(&slot.row);
-        let changed = Arc::make_mut(&mut row);
-        changed.unreachable = to;
-        changed.ring_sequence = place;
-        self.put_task(row);
-        let framework = Ids::framework(self, framework);
+        let mut record = Arc::clone(&slot.record);
+        let changed = Arc::make_mut(&mut record);
+        changed.unreachable = unreachable;
+        changed.ring_sequence = ring_sequence;
+        self.put_task(record);
+        let framework = IdInterner::framework(self, framework);
         while let Some(ring) = self.indexes.unreachable_tasks.get(&framework)
             && ring.len() > MAX_UNREACHABLE_TASKS
             && let Some((_, oldest)) = ring.get_min()
         {
             let oldest = oldest.clone();
-            self.take_task(framework.as_str(), oldest.as_str());
+            self.delete_task(framework.as_str(), oldest.as_str());
         }
     }
 
-    pub(crate) fn take_task(&mut self, framework: &str, task: &str) -> Option<Arc<Task>> {
-        let rows = self.tasks.get_mut(framework)?;
-        let slot = rows.remove(task)?;
-        if rows.is_empty() {
+    pub(crate) fn delete_task(&mut self, framework: &str, task: &str) -> Option<Arc<TaskRecord>> {
+        let records = self.tasks.get_mut(framework)?;
+        let slot = records.remove(task)?;
+        if records.is_empty() {
             self.tasks.remove(framework);
         }
-        self.forget_task(&slot);
-        Some(slot.row)
+        self.untrack_task(&slot);
+        Some(slot.record)
     }
 
     /// Takes a task that has left its table out of indexes and books.
-    fn forget_task(&mut self, slot: &Slot<Task>) {
-        let row = &slot.row;
-        let key = (row.framework_id.clone(), row.task_id.clone());
-        unindex(
+    fn untrack_task(&mut self, slot: &RecordSlot<TaskRecord>) {
+        let record = &slot.record;
+        let key = (record.framework_id.clone(), record.task_id.clone());
+        remove_from_index(
             &mut self.indexes.tasks_by_agent,
-            row.agent_id.as_str(),
+            record.agent_id.as_str(),
             &key,
         );
-        if row.unreachable
-            && let Some(ring) = self.indexes.unreachable_tasks.get_mut(&row.framework_id)
+        if record.unreachable
+            && let Some(ring) = self.indexes.unreachable_tasks.get_mut(&record.framework_id)
         {
-            ring.remove(&row.ring_sequence);
+            ring.remove(&record.ring_sequence);
             if ring.is_empty() {
-                self.indexes.unreachable_tasks.remove(&row.framework_id);
+                self.indexes.unreachable_tasks.remove(&record.framework_id);
             }
         }
-        self.ledger.removed(slot, || RowKey::Task(key.0, key.1));
+        self.tracker
+            .mark_deleted(slot, || RecordKey::Task(key.0, key.1));
     }
 
     /// Moves a task into its framework's ring of completed tasks, whose oldest is forgotten when
@@ -302,24 +303,28 @@ impl ClusterState {
         &mut self,
         framework: &str,
         task: &str,
-        change: impl FnOnce(&mut Task),
+        change: impl FnOnce(&mut TaskRecord),
     ) {
-        let place = next_place(self.completed_tasks.get(framework));
-        self.complete_task_at(framework, task, place, change);
+        let ring_sequence = next_ring_sequence(self.completed_tasks.get(framework));
+        self.complete_task_at(framework, task, ring_sequence, change);
     }
 
     /// [`Self::complete_task`] of everything that a framework has, by id. Of a hundred thousand tasks the
     /// ring would forget nearly all at once: these do not come into it.
-    pub(crate) fn complete_tasks(&mut self, framework: &FrameworkId, change: impl Fn(&mut Task)) {
+    pub(crate) fn complete_tasks(
+        &mut self,
+        framework: &FrameworkId,
+        change: impl Fn(&mut TaskRecord),
+    ) {
         let tasks = self.tasks_of_framework(framework);
         let tasks: Vec<_> = tasks.map(|(task, _)| task.clone()).collect();
-        let place = next_place(self.completed_tasks.get(framework));
-        let (forgotten, kept) = tasks.split_at(tasks.len().saturating_sub(MAX_COMPLETED_TASKS));
-        for task in forgotten {
-            self.take_task(framework.as_str(), task.as_str());
+        let ring_sequence = next_ring_sequence(self.completed_tasks.get(framework));
+        let (evicted, retained) = tasks.split_at(tasks.len().saturating_sub(MAX_COMPLETED_TASKS));
+        for task in evicted {
+            self.delete_task(framework.as_str(), task.as_str());
         }
-        for (place, task) in (place + forgotten.len() as u64..).zip(kept) {
-            self.complete_task_at(framework.as_str(), task.as_str(), place, &change);
+        for (ring_sequence, task) in (ring_sequence + evicted.len() as u64..).zip(retained) {
+            self.complete_task_at(framework.as_str(), task.as_str(), ring_sequence, &change);
         }
     }
 
@@ -327,19 +332,19 @@ impl ClusterState {
         &mut self,
         framework: &str,
         task: &str,
-        place: u64,
-        change: impl FnOnce(&mut Task),
+        ring_sequence: u64,
+        change: impl FnOnce(&mut TaskRecord),
     ) {
-        let Some(mut row) = self.take_task(framework, task) else {
+        let Some(mut record) = self.delete_task(framework, task) else {
             return;
         };
-        let completed = Arc::make_mut(&mut row);
+        let completed = Arc::make_mut(&mut record);
         change(completed);
         completed.completed = true;
         completed.unreachable = false;
-        completed.ring_sequence = place;
-        let framework = row.framework_id.clone();
-        self.put_completed_task(row);
+        completed.ring_sequence = ring_sequence;
+        let framework = record.framework_id.clone();
+        self.put_completed_task(record);
         self.trim_completed_tasks(&framework);
     }
 
@@ -357,7 +362,7 @@ impl ClusterState {
                 || self.completed_task_bytes(framework) > max_bytes)
             && let Some(&(oldest, _)) = ring.get_min()
         {
-            self.take_completed_task(framework, oldest);
+            self.delete_completed_task(framework, oldest);
         }
     }
 
@@ -374,44 +379,44 @@ impl ClusterState {
         bytes.copied().unwrap_or(0)
     }
 
-    pub(crate) fn put_completed_task(&mut self, row: Arc<Task>) {
-        let framework = row.framework_id.clone();
-        let place = row.ring_sequence;
-        self.take_completed_task(&framework, place);
+    pub(crate) fn put_completed_task(&mut self, record: Arc<TaskRecord>) {
+        let framework = record.framework_id.clone();
+        let ring_sequence = record.ring_sequence;
+        self.delete_completed_task(&framework, ring_sequence);
         *self
             .indexes
             .completed_task_bytes
             .entry(framework.clone())
-            .or_default() += row.encoded_len();
-        let name = || RowKey::CompletedTask(framework.clone(), place);
-        let slot = self.ledger.add(row, name);
+            .or_default() += record.encoded_len();
+        let record_key = || RecordKey::CompletedTask(framework.clone(), ring_sequence);
+        let slot = self.tracker.add(record, record_key);
         let ring = self.completed_tasks.entry(framework).or_default();
-        ring.insert(place, slot);
+        ring.insert(ring_sequence, slot);
     }
 
-    pub(crate) fn take_completed_task(&mut self, framework: &FrameworkId, place: u64) {
-        let Some(rows) = self.completed_tasks.get_mut(framework) else {
+    pub(crate) fn delete_completed_task(&mut self, framework: &FrameworkId, ring_sequence: u64) {
+        let Some(records) = self.completed_tasks.get_mut(framework) else {
             return;
         };
-        let Some(slot) = rows.remove(&place) else {
+        let Some(slot) = records.remove(&ring_sequence) else {
             return;
         };
-        let name = || RowKey::CompletedTask(framework.clone(), place);
-        self.ledger.removed(&slot, name);
-        if rows.is_empty() {
+        let record_key = || RecordKey::CompletedTask(framework.clone(), ring_sequence);
+        self.tracker.mark_deleted(&slot, record_key);
+        if records.is_empty() {
             self.completed_tasks.remove(framework);
             self.indexes.completed_task_bytes.remove(framework);
         } else if let Some(bytes) = self.indexes.completed_task_bytes.get_mut(framework) {
-            *bytes -= slot.row.encoded_len();
+            *bytes -= slot.record.encoded_len();
         }
     }
 
     // ------------------------------------------------------------ executors
 
-    pub(crate) fn put_executor(&mut self, row: Arc<log::Executor>) {
-        let framework = FrameworkId::from(row.framework_id.as_str());
-        let agent = AgentId::from(row.agent_id.as_str());
-        let executor = ExecutorId::from(row.executor_id.as_str());
+    pub(crate) fn put_executor(&mut self, record: Arc<log::Executor>) {
+        let framework = FrameworkId::from(record.framework_id.as_str());
+        let agent = AgentId::from(record.agent_id.as_str());
+        let executor = ExecutorId::from(record.executor_id.as_str());
         self.indexes
             .executors_by_framework
             .entry(framework.clone())
@@ -419,49 +424,54 @@ impl ClusterState {
             .insert((agent.clone(), executor.clone()));
         let table = self.executors.entry(agent.clone()).or_default();
         let key = (framework, executor);
-        put(
-            &mut self.ledger,
+        put_record(
+            &mut self.tracker,
             table,
             key,
-            row,
-            |(framework, executor)| RowKey::Executor(framework, agent, executor),
+            record,
+            |(framework, executor)| RecordKey::Executor(framework, agent, executor),
         );
     }
 
-    pub(crate) fn take_executor(
+    pub(crate) fn delete_executor(
         &mut self,
         framework: &FrameworkId,
         agent: &AgentId,
         executor: &ExecutorId,
     ) {
-        let Some(rows) = self.executors.get_mut(agent) else {
+        let Some(records) = self.executors.get_mut(agent) else {
             return;
         };
-        let slot = rows.remove(&(framework.clone(), executor.clone()));
-        if rows.is_empty() {
+        let slot = records.remove(&(framework.clone(), executor.clone()));
+        if records.is_empty() {
             self.executors.remove(agent);
         }
         if let Some(slot) = slot {
-            unindex(
+            remove_from_index(
                 &mut self.indexes.executors_by_framework,
                 framework.as_str(),
                 &(agent.clone(), executor.clone()),
             );
-            let name = || RowKey::Executor(framework.clone(), agent.clone(), executor.clone());
-            self.ledger.removed(&slot, name);
+            let record_key =
+                || RecordKey::Executor(framework.clone(), agent.clone(), executor.clone());
+            self.tracker.mark_deleted(&slot, record_key);
         }
     }
 
     // ------------------------------------------------------------ operations
 
-    pub(crate) fn put_operation(&mut self, row: Arc<log::OfferOperation>) {
-        let uuid: Arc<str> = row.uuid.as_str().into();
-        self.take_operation(&uuid);
-        table_of(&mut self.indexes.operations_by_agent, &row.agent_id).insert(Arc::clone(&uuid));
-        table_of(&mut self.indexes.operations_by_framework, &row.framework_id)
+    pub(crate) fn put_operation(&mut self, record: Arc<log::OfferOperation>) {
+        let uuid: Arc<str> = record.uuid.as_str().into();
+        self.delete_operation(&uuid);
+        get_or_insert_table(&mut self.indexes.operations_by_agent, &record.agent_id)
             .insert(Arc::clone(&uuid));
-        let (ledger, table) = (&mut self.ledger, &mut self.operations);
-        put(ledger, table, uuid, row, RowKey::Operation);
+        get_or_insert_table(
+            &mut self.indexes.operations_by_framework,
+            &record.framework_id,
+        )
+        .insert(Arc::clone(&uuid));
+        let (tracker, table) = (&mut self.tracker, &mut self.operations);
+        put_record(tracker, table, uuid, record, RecordKey::Operation);
     }
 
     /// `change` leaves the ids alone.
@@ -471,54 +481,54 @@ impl ClusterState {
         change: impl FnOnce(&mut log::OfferOperation),
     ) {
         if let Some(slot) = self.operations.get_mut(uuid) {
-            let name = || RowKey::Operation(uuid.into());
-            self.ledger.edit(slot, name, change);
+            let record_key = || RecordKey::Operation(uuid.into());
+            self.tracker.edit(slot, record_key, change);
         }
     }
 
-    pub(crate) fn take_operation(&mut self, uuid: &str) {
+    pub(crate) fn delete_operation(&mut self, uuid: &str) {
         if let Some((uuid, slot)) = self.operations.remove_with_key(uuid) {
-            let (agent, framework) = (&slot.row.agent_id, &slot.row.framework_id);
-            unindex(&mut self.indexes.operations_by_agent, agent, &uuid);
-            unindex(&mut self.indexes.operations_by_framework, framework, &uuid);
-            let name = || RowKey::Operation(uuid);
-            self.ledger.removed(&slot, name);
+            let (agent, framework) = (&slot.record.agent_id, &slot.record.framework_id);
+            remove_from_index(&mut self.indexes.operations_by_agent, agent, &uuid);
+            remove_from_index(&mut self.indexes.operations_by_framework, framework, &uuid);
+            let record_key = || RecordKey::Operation(uuid);
+            self.tracker.mark_deleted(&slot, record_key);
         }
     }
 
     // ------------------------------------------------------------ the operator's settings
 
-    pub(crate) fn put_weight(&mut self, row: Arc<log::Weight>) {
-        let role: Arc<str> = row.role.as_str().into();
-        let (ledger, table) = (&mut self.ledger, &mut self.weights);
-        put(ledger, table, role, row, RowKey::Weight);
+    pub(crate) fn put_weight(&mut self, record: Arc<log::Weight>) {
+        let role: Arc<str> = record.role.as_str().into();
+        let (tracker, table) = (&mut self.tracker, &mut self.weights);
+        put_record(tracker, table, role, record, RecordKey::Weight);
     }
 
-    pub(crate) fn take_weight(&mut self, role: &str) {
+    pub(crate) fn delete_weight(&mut self, role: &str) {
         if let Some(slot) = self.weights.remove(role) {
-            let name = || RowKey::Weight(role.into());
-            self.ledger.removed(&slot, name);
+            let record_key = || RecordKey::Weight(role.into());
+            self.tracker.mark_deleted(&slot, record_key);
         }
     }
 
-    pub(crate) fn put_quota(&mut self, row: Arc<QuotaConfig>) {
-        let role: Arc<str> = row.role.as_str().into();
-        let (ledger, table) = (&mut self.ledger, &mut self.quotas);
-        put(ledger, table, role, row, RowKey::Quota);
+    pub(crate) fn put_quota(&mut self, record: Arc<QuotaConfig>) {
+        let role: Arc<str> = record.role.as_str().into();
+        let (tracker, table) = (&mut self.tracker, &mut self.quotas);
+        put_record(tracker, table, role, record, RecordKey::Quota);
     }
 
-    pub(crate) fn take_quota(&mut self, role: &str) {
+    pub(crate) fn delete_quota(&mut self, role: &str) {
         if let Some(slot) = self.quotas.remove(role) {
-            let name = || RowKey::Quota(role.into());
-            self.ledger.removed(&slot, name);
+            let record_key = || RecordKey::Quota(role.into());
+            self.tracker.mark_deleted(&slot, record_key);
         }
     }
 
-    pub(crate) fn put_maintenance(&mut self, row: Arc<log::SetMaintenance>) {
-        let name = || RowKey::Maintenance;
+    pub(crate) fn put_maintenance(&mut self, record: Arc<log::SetMaintenance>) {
+        let record_key = || RecordKey::Maintenance;
         match &mut self.maintenance {
-            Some(slot) => drop(self.ledger.replace(slot, row, name)),
-            None => self.maintenance = Some(self.ledger.add(row, name)),
+            Some(slot) => drop(self.tracker.replace(slot, record, record_key)),
+            None => self.maintenance = Some(self.tracker.add(record, record_key)),
         }
     }
 }

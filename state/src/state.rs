@@ -10,13 +10,13 @@ use tepui_model::{
 };
 
 use crate::{
-    agent::Agent,
-    command::Command,
-    key::RowKey,
-    dirty_tracking::{AnyRow, AnySlot, Ledger, Slot, row_hash},
+    agent::AgentRecord,
+    command::CommandRecord,
+    dirty_tracking::{AnyRecord, AnyRecordSlot, ChangeTracker, RecordSlot, record_hash},
+    key::RecordKey,
     table::{Iter, Set, Table},
-    task::Task,
-    variables::Variables,
+    task::TaskRecord,
+    variables::StateServiceTables,
 };
 
 /// The newest version of the log and the rows that this release knows. It rises with every
@@ -43,39 +43,40 @@ pub const MAX_UNREACHABLE_TASKS: usize = 1000;
 /// A clone shares everything that neither side changes, and does not track dirty ones ([`ClusterState::take_dirty`]).
 #[derive(Clone, Debug)]
 pub struct ClusterState {
-    pub(crate) cluster: Slot<log::Cluster>,
-    pub(crate) agents: Table<AgentId, Slot<Agent>>,
-    pub(crate) commands: Table<AgentId, Table<u64, Slot<Command>>>,
+    pub(crate) cluster: RecordSlot<log::Cluster>,
+    pub(crate) agents: Table<AgentId, RecordSlot<AgentRecord>>,
+    pub(crate) commands: Table<AgentId, Table<u64, RecordSlot<CommandRecord>>>,
     // Live and completed.
-    pub(crate) frameworks: Table<FrameworkId, Slot<log::Framework>>,
-    pub(crate) tasks: Table<FrameworkId, Table<TaskId, Slot<Task>>>,
-    pub(crate) completed_tasks: Table<FrameworkId, Table<u64, Slot<Task>>>,
-    pub(crate) executors: Table<AgentId, Table<(FrameworkId, ExecutorId), Slot<log::Executor>>>,
-    pub(crate) operations: Table<Arc<str>, Slot<log::OfferOperation>>,
-    pub(crate) weights: Table<Arc<str>, Slot<log::Weight>>,
-    pub(crate) quotas: Table<Arc<str>, Slot<QuotaConfig>>,
-    pub(crate) maintenance: Option<Slot<log::SetMaintenance>>,
-    pub(crate) service: Variables,
-    pub(crate) indexes: Indexes,
-    pub(crate) ledger: Ledger,
+    pub(crate) frameworks: Table<FrameworkId, RecordSlot<log::Framework>>,
+    pub(crate) tasks: Table<FrameworkId, Table<TaskId, RecordSlot<TaskRecord>>>,
+    pub(crate) completed_tasks: Table<FrameworkId, Table<u64, RecordSlot<TaskRecord>>>,
+    pub(crate) executors:
+        Table<AgentId, Table<(FrameworkId, ExecutorId), RecordSlot<log::Executor>>>,
+    pub(crate) operations: Table<Arc<str>, RecordSlot<log::OfferOperation>>,
+    pub(crate) weights: Table<Arc<str>, RecordSlot<log::Weight>>,
+    pub(crate) quotas: Table<Arc<str>, RecordSlot<QuotaConfig>>,
+    pub(crate) maintenance: Option<RecordSlot<log::SetMaintenance>>,
+    pub(crate) state_service: StateServiceTables,
+    pub(crate) indexes: ClusterIndexes,
+    pub(crate) tracker: ChangeTracker,
     /// Not a row: what this replica can.
-    pub(crate) supported: u64,
+    pub(crate) supported_version: u64,
 }
 
 /// `disconnected_at_ns` of a framework that is being removed: no real one has left when the cluster began.
-pub const LEAVING: u64 = 0;
+pub const REMOVAL_IN_PROGRESS: u64 = 0;
 
 /// The first version of clusters whose members all know that.
-pub const STEPS_VERSION: u64 = 2;
+pub const INCREMENTAL_REMOVAL_VERSION: u64 = 2;
 
 /// Whether a framework is being removed, step by step, and comes back no more.
-pub fn is_leaving(row: &log::Framework) -> bool {
-    !row.completed && row.disconnected_at_ns == Some(LEAVING)
+pub fn is_being_removed(record: &log::Framework) -> bool {
+    !record.completed && record.disconnected_at_ns == Some(REMOVAL_IN_PROGRESS)
 }
 
 /// Derived from the rows; rebuilt by [`ClusterState::load`]. No set is kept empty.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Indexes {
+pub(crate) struct ClusterIndexes {
     pub(crate) tasks_by_agent: Table<AgentId, Set<(FrameworkId, TaskId)>>,
     // Oldest first.
     pub(crate) unreachable_tasks: Table<FrameworkId, Table<u64, TaskId>>,
@@ -97,8 +98,8 @@ impl Default for ClusterState {
 impl ClusterState {
     /// The state of a cluster that has not been formed.
     pub fn new() -> ClusterState {
-        let mut ledger = Ledger::new();
-        let cluster = ledger.add(Arc::default(), || RowKey::Cluster);
+        let mut tracker = ChangeTracker::new();
+        let cluster = tracker.add(Arc::default(), || RecordKey::Cluster);
         ClusterState {
             cluster,
             agents: Table::new(),
@@ -111,17 +112,17 @@ impl ClusterState {
             weights: Table::new(),
             quotas: Table::new(),
             maintenance: None,
-            service: Variables::default(),
-            indexes: Indexes::default(),
-            ledger,
-            supported: VERSION,
+            state_service: StateServiceTables::default(),
+            indexes: ClusterIndexes::default(),
+            tracker,
+            supported_version: VERSION,
         }
     }
 
     /// A state that knows versions up to `supported`, for tests of upgrades.
     #[must_use]
-    pub fn supporting(mut self, supported: u64) -> ClusterState {
-        self.supported = supported;
+    pub fn with_supported_version(mut self, supported: u64) -> ClusterState {
+        self.supported_version = supported;
         self
     }
 
@@ -129,48 +130,55 @@ impl ClusterState {
 
     /// The row about the cluster itself.
     pub fn cluster(&self) -> &Arc<log::Cluster> {
-        &self.cluster.row
+        &self.cluster.record
     }
 
     /// Whether `FormCluster` has been applied: an empty store's state is not formed.
     pub fn is_formed(&self) -> bool {
-        !self.cluster.row.cluster_id.is_empty()
+        !self.cluster.record.cluster_id.is_empty()
     }
 
     /// The version up to which the log may use what releases know.
     pub fn cluster_version(&self) -> u64 {
-        self.cluster.row.cluster_version.max(1)
+        self.cluster.record.cluster_version.max(1)
     }
 
     /// The newest version that this replica knows.
     pub fn supported_version(&self) -> u64 {
-        self.supported
+        self.supported_version
     }
 
     /// Cluster time of the newest entry.
     pub fn cluster_time(&self) -> ClusterTime {
-        ClusterTime(self.cluster.row.cluster_time_ns)
+        ClusterTime(self.cluster.record.cluster_time_ns)
     }
 
     // ------------------------------------------------------------ agents
 
     /// An agent in any state.
-    pub fn agent(&self, agent: &AgentId) -> Option<&Arc<Agent>> {
-        self.agents.get(agent).map(|it| &it.row)
+    pub fn agent(&self, agent: &AgentId) -> Option<&Arc<AgentRecord>> {
+        self.agents.get(agent).map(|it| &it.record)
     }
 
     /// Every agent in any state, by id.
-    pub fn agents(&self) -> impl ExactSizeIterator<Item = (&AgentId, &Arc<Agent>)> {
-        self.agents.iter().map(|(id, slot)| (id, &slot.row))
+    pub fn agents(&self) -> impl ExactSizeIterator<Item = (&AgentId, &Arc<AgentRecord>)> {
+        self.agents.iter().map(|(id, slot)| (id, &slot.record))
     }
 
     /// Commands that the agent has not confirmed, oldest first.
-    pub fn pending_commands(&self, agent: &AgentId) -> impl Iterator<Item = &Command> + use<'_> {
-        rows(self.commands.get(agent)).map(|(_, row)| &**row)
+    pub fn pending_commands(
+        &self,
+        agent: &AgentId,
+    ) -> impl Iterator<Item = &CommandRecord> + use<'_> {
+        iter_records(self.commands.get(agent)).map(|(_, record)| &**record)
     }
 
     /// The oldest of them that says just this. None is decoded for that.
-    pub fn pending_command(&self, agent: &AgentId, kind: &log::command::Kind) -> Option<&Command> {
+    pub fn pending_command(
+        &self,
+        agent: &AgentId,
+        kind: &log::command::Kind,
+    ) -> Option<&CommandRecord> {
         let mut wanted = Vec::new();
         kind.encode(&mut wanted);
         self.pending_commands(agent).find(|it| *it.kind == wanted)
@@ -185,21 +193,21 @@ impl ClusterState {
 
     /// A framework, live or completed (see its `completed` field).
     pub fn framework(&self, framework: &FrameworkId) -> Option<&Arc<log::Framework>> {
-        self.frameworks.get(framework).map(|it| &it.row)
+        self.frameworks.get(framework).map(|it| &it.record)
     }
 
     /// The same by the text of its id.
-    pub fn framework_named(&self, framework: &str) -> Option<&Arc<log::Framework>> {
-        self.frameworks.get(framework).map(|it| &it.row)
+    pub fn framework_by_str(&self, framework: &str) -> Option<&Arc<log::Framework>> {
+        self.frameworks.get(framework).map(|it| &it.record)
     }
 
     /// Frameworks that are not completed, by id.
     pub fn frameworks(&self) -> impl Iterator<Item = (&FrameworkId, &Arc<log::Framework>)> {
-        let live = |slot: &Slot<log::Framework>| !slot.row.completed;
+        let live = |slot: &RecordSlot<log::Framework>| !slot.record.completed;
         self.frameworks
             .iter()
             .filter(move |(_, slot)| live(slot))
-            .map(|(id, slot)| (id, &slot.row))
+            .map(|(id, slot)| (id, &slot.record))
     }
 
     /// The ring of completed frameworks, oldest first.
@@ -209,27 +217,27 @@ impl ClusterState {
         self.indexes
             .completed_frameworks
             .values()
-            .filter_map(|id| Some((id, &self.frameworks.get(id)?.row)))
+            .filter_map(|id| Some((id, &self.frameworks.get(id)?.record)))
     }
 
     // ------------------------------------------------------------ tasks
 
     /// A task that is not completed; it may be unreachable.
-    pub fn task(&self, framework: &FrameworkId, task: &TaskId) -> Option<&Arc<Task>> {
-        self.tasks.get(framework)?.get(task).map(|it| &it.row)
+    pub fn task(&self, framework: &FrameworkId, task: &TaskId) -> Option<&Arc<TaskRecord>> {
+        self.tasks.get(framework)?.get(task).map(|it| &it.record)
     }
 
     /// The same by the texts of its ids.
-    pub fn task_named(&self, framework: &str, task: &str) -> Option<&Arc<Task>> {
-        self.tasks.get(framework)?.get(task).map(|it| &it.row)
+    pub fn task_by_str(&self, framework: &str, task: &str) -> Option<&Arc<TaskRecord>> {
+        self.tasks.get(framework)?.get(task).map(|it| &it.record)
     }
 
     /// Every task that is not completed, unreachable ones included, by framework and id.
-    pub fn tasks(&self) -> impl Iterator<Item = (&FrameworkId, &TaskId, &Arc<Task>)> {
+    pub fn tasks(&self) -> impl Iterator<Item = (&FrameworkId, &TaskId, &Arc<TaskRecord>)> {
         self.tasks.iter().flat_map(|(framework, tasks)| {
             tasks
                 .iter()
-                .map(move |(task, slot)| (framework, task, &slot.row))
+                .map(move |(task, slot)| (framework, task, &slot.record))
         })
     }
 
@@ -237,8 +245,8 @@ impl ClusterState {
     pub fn tasks_of_framework(
         &self,
         framework: &FrameworkId,
-    ) -> impl Iterator<Item = (&TaskId, &Arc<Task>)> + use<'_> {
-        rows(self.tasks.get(framework))
+    ) -> impl Iterator<Item = (&TaskId, &Arc<TaskRecord>)> + use<'_> {
+        iter_records(self.tasks.get(framework))
     }
 
     /// Those of [`Self::tasks_of_framework`] behind `after`; all when it is `None`.
@@ -246,19 +254,19 @@ impl ClusterState {
         &self,
         framework: &FrameworkId,
         after: Option<&TaskId>,
-    ) -> impl Iterator<Item = (&TaskId, &Arc<Task>)> + use<'_> {
+    ) -> impl Iterator<Item = (&TaskId, &Arc<TaskRecord>)> + use<'_> {
         let from = after.map_or(Bound::Unbounded, |it| Bound::Excluded(it.clone()));
         let table = self.tasks.get(framework).into_iter();
         table
             .flat_map(move |it| it.range((from.clone(), Bound::Unbounded)))
-            .map(|(id, slot)| (id, &slot.row))
+            .map(|(id, slot)| (id, &slot.record))
     }
 
     /// The agent's tasks that are not completed, unreachable ones included, by framework and id.
     pub fn tasks_of_agent(
         &self,
         agent: &AgentId,
-    ) -> impl Iterator<Item = (&FrameworkId, &TaskId, &Arc<Task>)> + use<'_> {
+    ) -> impl Iterator<Item = (&FrameworkId, &TaskId, &Arc<TaskRecord>)> + use<'_> {
         self.indexes
             .tasks_by_agent
             .get(agent)
@@ -277,22 +285,22 @@ impl ClusterState {
     pub fn unreachable_tasks(
         &self,
         framework: &FrameworkId,
-    ) -> impl Iterator<Item = &Arc<Task>> + use<'_> {
+    ) -> impl Iterator<Item = &Arc<TaskRecord>> + use<'_> {
         let tasks = self.tasks.get(framework);
         self.indexes
             .unreachable_tasks
             .get(framework)
             .into_iter()
             .flat_map(Table::values)
-            .filter_map(move |task| Some(&tasks?.get(task)?.row))
+            .filter_map(move |task| Some(&tasks?.get(task)?.record))
     }
 
     /// The framework's ring of completed tasks, oldest first.
     pub fn completed_tasks(
         &self,
         framework: &FrameworkId,
-    ) -> impl ExactSizeIterator<Item = &Arc<Task>> + use<'_> {
-        rows(self.completed_tasks.get(framework)).map(|(_, row)| row)
+    ) -> impl ExactSizeIterator<Item = &Arc<TaskRecord>> + use<'_> {
+        iter_records(self.completed_tasks.get(framework)).map(|(_, record)| record)
     }
 
     // ------------------------------------------------------------ executors
@@ -307,14 +315,14 @@ impl ClusterState {
         self.executors
             .get(agent)?
             .get(&(framework.clone(), executor.clone()))
-            .map(|it| &it.row)
+            .map(|it| &it.record)
     }
 
     /// Every executor, by agent, framework and id.
     pub fn executors(&self) -> impl Iterator<Item = &Arc<log::Executor>> {
         self.executors
             .values()
-            .flat_map(|it| it.values().map(|slot| &slot.row))
+            .flat_map(|it| it.values().map(|slot| &slot.record))
     }
 
     /// The agent's executors, by framework and id.
@@ -322,8 +330,8 @@ impl ClusterState {
         &self,
         agent: &AgentId,
     ) -> impl Iterator<Item = (&FrameworkId, &ExecutorId, &Arc<log::Executor>)> + use<'_> {
-        rows(self.executors.get(agent))
-            .map(|((framework, executor), row)| (framework, executor, row))
+        iter_records(self.executors.get(agent))
+            .map(|((framework, executor), record)| (framework, executor, record))
     }
 
     /// The framework's executors, by agent and id.
@@ -344,12 +352,12 @@ impl ClusterState {
 
     /// An offer operation by the hexadecimal uuid that the master chose.
     pub fn operation(&self, uuid: &str) -> Option<&Arc<log::OfferOperation>> {
-        self.operations.get(uuid).map(|it| &it.row)
+        self.operations.get(uuid).map(|it| &it.record)
     }
 
     /// Every offer operation, by uuid.
     pub fn operations(&self) -> impl ExactSizeIterator<Item = &Arc<log::OfferOperation>> {
-        self.operations.values().map(|it| &it.row)
+        self.operations.values().map(|it| &it.record)
     }
 
     /// The agent's offer operations, by uuid.
@@ -357,7 +365,7 @@ impl ClusterState {
         &self,
         agent: &AgentId,
     ) -> impl Iterator<Item = &Arc<log::OfferOperation>> + use<'_> {
-        self.named(self.indexes.operations_by_agent.get(agent))
+        self.lookup_operations(self.indexes.operations_by_agent.get(agent))
     }
 
     /// The framework's offer operations, by uuid.
@@ -365,10 +373,10 @@ impl ClusterState {
         &self,
         framework: &FrameworkId,
     ) -> impl Iterator<Item = &Arc<log::OfferOperation>> + use<'_> {
-        self.named(self.indexes.operations_by_framework.get(framework))
+        self.lookup_operations(self.indexes.operations_by_framework.get(framework))
     }
 
-    fn named<'a>(
+    fn lookup_operations<'a>(
         &'a self,
         uuids: Option<&'a Set<Arc<str>>>,
     ) -> impl Iterator<Item = &'a Arc<log::OfferOperation>> {
@@ -382,31 +390,31 @@ impl ClusterState {
 
     /// The weight of a role in millionths, when one was set.
     pub fn weight(&self, role: &str) -> Option<u64> {
-        self.weights.get(role).map(|it| it.row.micro)
+        self.weights.get(role).map(|it| it.record.micro)
     }
 
     /// Every weight that was set, in millionths, by role.
     pub fn weights(&self) -> impl ExactSizeIterator<Item = (&str, u64)> {
         self.weights
             .iter()
-            .map(|(role, slot)| (role.as_ref(), slot.row.micro))
+            .map(|(role, slot)| (role.as_ref(), slot.record.micro))
     }
 
     /// The quota of a role, when one was set.
     pub fn quota(&self, role: &str) -> Option<&Arc<QuotaConfig>> {
-        self.quotas.get(role).map(|it| &it.row)
+        self.quotas.get(role).map(|it| &it.record)
     }
 
     /// Every quota that was set, by role.
     pub fn quotas(&self) -> impl ExactSizeIterator<Item = (&str, &Arc<QuotaConfig>)> {
         self.quotas
             .iter()
-            .map(|(role, slot)| (role.as_ref(), &slot.row))
+            .map(|(role, slot)| (role.as_ref(), &slot.record))
     }
 
     /// Maintenance schedules and modes of machines, when any were set.
     pub fn maintenance(&self) -> Option<&Arc<log::SetMaintenance>> {
-        self.maintenance.as_ref().map(|it| &it.row)
+        self.maintenance.as_ref().map(|it| &it.record)
     }
 
     // ------------------------------------------------------------ books
@@ -414,115 +422,125 @@ impl ClusterState {
     /// Takes over the rows and books of `same`, a copy that holds the same rows because the same
     /// operations were applied to it: from here on both hold each row once. Which rows are dirty
     /// stays as it was. Returns what was held before, for whoever has the time to drop it.
-    pub fn share(&mut self, mut same: ClusterState) -> ClusterState {
-        debug_assert_eq!(self.hash(), same.hash(), "copies to be shared differ");
-        self.ledger.hand_over_dirty(&mut same.ledger);
-        std::mem::replace(self, same)
+    pub fn share_records(&mut self, mut copy: ClusterState) -> ClusterState {
+        debug_assert_eq!(self.hash(), copy.hash(), "copies to be shared differ");
+        self.tracker.transfer_dirty(&mut copy.tracker);
+        std::mem::replace(self, copy)
     }
 
     /// Rows changed since the last call of [`ClusterState::hash`], at most: those that are gone
     /// since count too.
     pub fn unhashed_len(&self) -> usize {
-        self.ledger.unhashed_len()
+        self.tracker.unhashed_len()
     }
 
     /// Keeps no books any more: neither hash nor dirty rows. For copies that are only read.
-    pub fn stop_books(&mut self) {
-        self.ledger.stop();
+    pub fn stop_tracking(&mut self) {
+        self.tracker.stop();
     }
 
     /// Hash over all rows; costs one encoding for each row changed since the last call. 0
     /// once the books were stopped.
     pub fn hash(&mut self) -> u64 {
-        for key in self.ledger.take_unhashed() {
+        for key in self.tracker.take_unhashed() {
             let Some(slot) = self.slot_mut(&key).filter(|it| !it.is_hashed()) else {
                 continue;
             };
-            let hash = row_hash(&key, &slot.encode());
+            let hash = record_hash(&key, &slot.encode());
             slot.set_hash(hash);
-            self.ledger.add_hash(hash);
+            self.tracker.add_hash(hash);
         }
-        self.ledger.sum()
+        self.tracker.hash_sum()
     }
 
-    pub(crate) fn slot(&self, key: &RowKey) -> Option<&dyn AnySlot> {
-        fn any<V: AnyRow + 'static>(slot: Option<&Slot<V>>) -> Option<&dyn AnySlot> {
-            slot.map(|it| it as &dyn AnySlot)
+    pub(crate) fn slot(&self, key: &RecordKey) -> Option<&dyn AnyRecordSlot> {
+        fn erase<V: AnyRecord + 'static>(
+            slot: Option<&RecordSlot<V>>,
+        ) -> Option<&dyn AnyRecordSlot> {
+            slot.map(|it| it as &dyn AnyRecordSlot)
         }
         match key {
-            RowKey::Cluster => Some(&self.cluster),
-            RowKey::Agent(agent) => any(self.agents.get(agent)),
-            RowKey::Command(agent, sequence) => any(self.commands.get(agent)?.get(sequence)),
-            RowKey::Framework(framework) => any(self.frameworks.get(framework)),
-            RowKey::Task(framework, task) => any(self.tasks.get(framework)?.get(task)),
-            RowKey::CompletedTask(framework, place) => {
-                any(self.completed_tasks.get(framework)?.get(place))
+            RecordKey::Cluster => Some(&self.cluster),
+            RecordKey::Agent(agent) => erase(self.agents.get(agent)),
+            RecordKey::Command(agent, sequence) => erase(self.commands.get(agent)?.get(sequence)),
+            RecordKey::Framework(framework) => erase(self.frameworks.get(framework)),
+            RecordKey::Task(framework, task) => erase(self.tasks.get(framework)?.get(task)),
+            RecordKey::CompletedTask(framework, ring_sequence) => {
+                erase(self.completed_tasks.get(framework)?.get(ring_sequence))
             }
-            RowKey::Executor(framework, agent, executor) => {
+            RecordKey::Executor(framework, agent, executor) => {
                 let key = (framework.clone(), executor.clone());
-                any(self.executors.get(agent)?.get(&key))
+                erase(self.executors.get(agent)?.get(&key))
             }
-            RowKey::Operation(uuid) => any(self.operations.get(uuid)),
-            RowKey::Weight(role) => any(self.weights.get(role)),
-            RowKey::Quota(role) => any(self.quotas.get(role)),
-            RowKey::Maintenance => any(self.maintenance.as_ref()),
-            RowKey::Variable(owner, name) => any(self.service.variables.get(owner)?.get(name)),
-            RowKey::Lease(owner, id) => any(self.service.leases.get(owner)?.get(id)),
-            RowKey::StateAccount(owner) => any(self.service.accounts.get(owner)),
-            RowKey::StateWrite(owner, revision) => {
-                any(self.service.writes.get(owner)?.get(revision))
+            RecordKey::Operation(uuid) => erase(self.operations.get(uuid)),
+            RecordKey::Weight(role) => erase(self.weights.get(role)),
+            RecordKey::Quota(role) => erase(self.quotas.get(role)),
+            RecordKey::Maintenance => erase(self.maintenance.as_ref()),
+            RecordKey::Variable(owner, name) => {
+                erase(self.state_service.variables.get(owner)?.get(name))
+            }
+            RecordKey::Lease(owner, id) => erase(self.state_service.leases.get(owner)?.get(id)),
+            RecordKey::StateAccount(owner) => erase(self.state_service.accounts.get(owner)),
+            RecordKey::StateWrite(owner, revision) => {
+                erase(self.state_service.writes.get(owner)?.get(revision))
             }
         }
     }
 
-    fn slot_mut(&mut self, key: &RowKey) -> Option<&mut dyn AnySlot> {
-        fn any<V: AnyRow + 'static>(slot: Option<&mut Slot<V>>) -> Option<&mut dyn AnySlot> {
-            slot.map(|it| it as &mut dyn AnySlot)
+    fn slot_mut(&mut self, key: &RecordKey) -> Option<&mut dyn AnyRecordSlot> {
+        fn erase<V: AnyRecord + 'static>(
+            slot: Option<&mut RecordSlot<V>>,
+        ) -> Option<&mut dyn AnyRecordSlot> {
+            slot.map(|it| it as &mut dyn AnyRecordSlot)
         }
         match key {
-            RowKey::Cluster => Some(&mut self.cluster),
-            RowKey::Agent(agent) => any(self.agents.get_mut(agent)),
-            RowKey::Command(agent, sequence) => {
-                any(self.commands.get_mut(agent)?.get_mut(sequence))
+            RecordKey::Cluster => Some(&mut self.cluster),
+            RecordKey::Agent(agent) => erase(self.agents.get_mut(agent)),
+            RecordKey::Command(agent, sequence) => {
+                erase(self.commands.get_mut(agent)?.get_mut(sequence))
             }
-            RowKey::Framework(framework) => any(self.frameworks.get_mut(framework)),
-            RowKey::Task(framework, task) => any(self.tasks.get_mut(framework)?.get_mut(task)),
-            RowKey::CompletedTask(framework, place) => {
-                any(self.completed_tasks.get_mut(framework)?.get_mut(place))
-            }
-            RowKey::Executor(framework, agent, executor) => {
+            RecordKey::Framework(framework) => erase(self.frameworks.get_mut(framework)),
+            RecordKey::Task(framework, task) => erase(self.tasks.get_mut(framework)?.get_mut(task)),
+            RecordKey::CompletedTask(framework, ring_sequence) => erase(
+                self.completed_tasks
+                    .get_mut(framework)?
+                    .get_mut(ring_sequence),
+            ),
+            RecordKey::Executor(framework, agent, executor) => {
                 let key = (framework.clone(), executor.clone());
-                any(self.executors.get_mut(agent)?.get_mut(&key))
+                erase(self.executors.get_mut(agent)?.get_mut(&key))
             }
-            RowKey::Operation(uuid) => any(self.operations.get_mut(uuid)),
-            RowKey::Weight(role) => any(self.weights.get_mut(role)),
-            RowKey::Quota(role) => any(self.quotas.get_mut(role)),
-            RowKey::Maintenance => any(self.maintenance.as_mut()),
-            RowKey::Variable(owner, name) => {
-                any(self.service.variables.get_mut(owner)?.get_mut(name))
+            RecordKey::Operation(uuid) => erase(self.operations.get_mut(uuid)),
+            RecordKey::Weight(role) => erase(self.weights.get_mut(role)),
+            RecordKey::Quota(role) => erase(self.quotas.get_mut(role)),
+            RecordKey::Maintenance => erase(self.maintenance.as_mut()),
+            RecordKey::Variable(owner, name) => {
+                erase(self.state_service.variables.get_mut(owner)?.get_mut(name))
             }
-            RowKey::Lease(owner, id) => any(self.service.leases.get_mut(owner)?.get_mut(id)),
-            RowKey::StateAccount(owner) => any(self.service.accounts.get_mut(owner)),
-            RowKey::StateWrite(owner, revision) => {
-                any(self.service.writes.get_mut(owner)?.get_mut(revision))
+            RecordKey::Lease(owner, id) => {
+                erase(self.state_service.leases.get_mut(owner)?.get_mut(id))
+            }
+            RecordKey::StateAccount(owner) => erase(self.state_service.accounts.get_mut(owner)),
+            RecordKey::StateWrite(owner, revision) => {
+                erase(self.state_service.writes.get_mut(owner)?.get_mut(revision))
             }
         }
     }
 }
 
 // Rows of a nested table that may not exist.
-fn rows<K: Ord, V>(table: Option<&Table<K, Slot<V>>>) -> Rows<'_, K, V> {
-    Rows(table.map(Table::iter))
+fn iter_records<K: Ord, V>(table: Option<&Table<K, RecordSlot<V>>>) -> RecordIter<'_, K, V> {
+    RecordIter(table.map(Table::iter))
 }
 
-struct Rows<'a, K, V>(Option<Iter<'a, K, Slot<V>>>);
+struct RecordIter<'a, K, V>(Option<Iter<'a, K, RecordSlot<V>>>);
 
-impl<'a, K: Ord, V> Iterator for Rows<'a, K, V> {
+impl<'a, K: Ord, V> Iterator for RecordIter<'a, K, V> {
     type Item = (&'a K, &'a Arc<V>);
 
     fn next(&mut self) -> Option<Self::Item> {
         let (key, slot) = self.0.as_mut()?.next()?;
-        Some((key, &slot.row))
+        Some((key, &slot.record))
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {
@@ -531,4 +549,4 @@ impl<'a, K: Ord, V> Iterator for Rows<'a, K, V> {
     }
 }
 
-impl<K: Ord, V> ExactSizeIterator for Rows<'_, K, V> {}
+impl<K: Ord, V> ExactSizeIterator for RecordIter<'_, K, V> {}

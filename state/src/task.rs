@@ -19,8 +19,8 @@ use tepui_model::{
 };
 
 use crate::{
-    encoded::{Sink, begin, delimited_len, fields, repeated},
-    dirty_tracking::AnyRow,
+    dirty_tracking::AnyRecord,
+    encoded::{FieldSink, delimited_len, encode_field_header, parse_fields, repeated_values},
 };
 
 /// Numbers of the fields of `tepui.log.v1.Task`.
@@ -45,7 +45,7 @@ const RING_SEQUENCE: u32 = 18;
 
 /// A task; see the module's documentation. Fields and methods mean what those of `tepui.log.v1.Task` do.
 #[derive(Clone, PartialEq)]
-pub struct Task {
+pub struct TaskRecord {
     /// Whose it is.
     pub framework_id: FrameworkId,
     /// What its framework calls it.
@@ -69,23 +69,23 @@ pub struct Task {
     /// Its place in one of the two rings, rising; 0 in none.
     pub ring_sequence: u64,
     // The fields from `executor_id` to `role`, then `name`.
-    launch: Arc<[u8]>,
+    launch_fields: Arc<[u8]>,
     // Where the name begins there. Messages have less than 2 GiB.
-    name_at: u32,
+    name_offset: u32,
     // The field `statuses`.
     history: Box<[u8]>,
 }
 
 /// Where the ids of a task come from that is read: tables have most of them already.
-pub(crate) trait Ids {
+pub(crate) trait IdInterner {
     fn framework(&self, id: &str) -> FrameworkId;
     fn agent(&self, id: &str) -> AgentId;
 }
 
 /// For a row that stands in no table.
-struct OwnIds;
+struct NoInterning;
 
-impl Ids for OwnIds {
+impl IdInterner for NoInterning {
     fn framework(&self, id: &str) -> FrameworkId {
         id.into()
     }
@@ -95,53 +95,54 @@ impl Ids for OwnIds {
     }
 }
 
-impl From<&log::Task> for Task {
-    fn from(task: &log::Task) -> Task {
-        Task::read(&task.encode_to_vec(), &OwnIds).expect("what was just encoded can be read")
+impl From<&log::Task> for TaskRecord {
+    fn from(task: &log::Task) -> TaskRecord {
+        TaskRecord::parse(&task.encode_to_vec(), &NoInterning)
+            .expect("what was just encoded can be read")
     }
 }
 
-impl Task {
+impl TaskRecord {
     /// Reads the bytes of a `tepui.log.v1.Task`. Resources are taken as they are.
-    pub(crate) fn read(bytes: &[u8], ids: &impl Ids) -> Result<Task, Malformed> {
+    pub(crate) fn parse(bytes: &[u8], interner: &impl IdInterner) -> Result<TaskRecord, Malformed> {
         let (mut framework_id, mut task_id, mut agent_id) = ("", "", "");
         let (mut state, mut forwarded_state, mut forwarded_uuid) = (0, None, &[][..]);
         let (mut unreachable, mut kill_intended, mut completed) = (false, false, false);
         let (mut wall_launched, mut ring_sequence) = (0.0, 0);
-        let (mut launch, mut name) = (Vec::with_capacity(bytes.len()), &[][..]);
+        let (mut launch_fields, mut name) = (Vec::with_capacity(bytes.len()), &[][..]);
         let mut history = Vec::new();
-        for field in fields(bytes) {
+        for field in parse_fields(bytes) {
             let field = field?;
             match field.number {
-                FRAMEWORK_ID => framework_id = field.text()?,
-                TASK_ID => task_id = field.text()?,
-                AGENT_ID => agent_id = field.text()?,
+                FRAMEWORK_ID => framework_id = field.string()?,
+                TASK_ID => task_id = field.string()?,
+                AGENT_ID => agent_id = field.string()?,
                 EXECUTOR_ID..=ROLE => {
                     field.bytes()?;
-                    launch.extend_from_slice(field.whole);
+                    launch_fields.extend_from_slice(field.encoded);
                 }
-                STATE => state = field.signed()?,
+                STATE => state = field.int32()?,
                 STATUSES => {
-                    Status::read(field.bytes()?)?;
-                    history.extend_from_slice(field.whole);
+                    TaskStatusView::parse(field.bytes()?)?;
+                    history.extend_from_slice(field.encoded);
                 }
-                FORWARDED_STATE => forwarded_state = Some(field.signed()?),
+                FORWARDED_STATE => forwarded_state = Some(field.int32()?),
                 FORWARDED_UUID => forwarded_uuid = field.bytes()?,
-                UNREACHABLE => unreachable = field.flag()?,
-                KILL_INTENDED => kill_intended = field.flag()?,
+                UNREACHABLE => unreachable = field.boolean()?,
+                KILL_INTENDED => kill_intended = field.boolean()?,
                 WALL_LAUNCHED => wall_launched = field.double()?,
-                COMPLETED => completed = field.flag()?,
-                NAME => name = field.text().map(|_| field.whole)?,
-                RING_SEQUENCE => ring_sequence = field.unsigned()?,
+                COMPLETED => completed = field.boolean()?,
+                NAME => name = field.string().map(|_| field.encoded)?,
+                RING_SEQUENCE => ring_sequence = field.uint64()?,
                 _ => {}
             }
         }
-        let name_at = launch.len() as u32;
-        launch.extend_from_slice(name);
-        Ok(Task {
-            framework_id: ids.framework(framework_id),
+        let name_offset = launch_fields.len() as u32;
+        launch_fields.extend_from_slice(name);
+        Ok(TaskRecord {
+            framework_id: interner.framework(framework_id),
             task_id: task_id.into(),
-            agent_id: ids.agent(agent_id),
+            agent_id: interner.agent(agent_id),
             state,
             forwarded_state,
             forwarded_uuid: forwarded_uuid.into(),
@@ -150,91 +151,93 @@ impl Task {
             completed,
             wall_launched,
             ring_sequence,
-            launch: launch.into(),
-            name_at,
+            launch_fields: launch_fields.into(),
+            name_offset,
             history: history.into(),
         })
     }
 
     /// The whole message.
     pub fn decode(&self) -> log::Task {
-        log::Task::decode(&self.encode_row()[..]).unwrap_or_default()
+        log::Task::decode(&self.encode_record()[..]).unwrap_or_default()
     }
 
     /// Empty for a command task.
     pub fn executor_id(&self) -> &str {
-        text(self.said(), EXECUTOR_ID)
+        string_field(self.launch_fields_without_name(), EXECUTOR_ID)
     }
 
     /// Of the container that it runs in.
     pub fn container_id(&self) -> &str {
-        text(self.said(), CONTAINER_ID)
+        string_field(self.launch_fields_without_name(), CONTAINER_ID)
     }
 
     /// The role that its resources are allocated to.
     pub fn role(&self) -> &str {
-        text(self.said(), ROLE)
+        string_field(self.launch_fields_without_name(), ROLE)
     }
 
     /// Its name, for people.
     pub fn name(&self) -> &str {
-        text(&self.launch[self.name_at as usize..], NAME)
+        string_field(&self.launch_fields[self.name_offset as usize..], NAME)
     }
 
     /// `mesos.v1.TaskInfo` exactly as it was sent.
     pub fn info_payload(&self) -> &[u8] {
-        repeated(self.said(), INFO).next().unwrap_or_default()
+        repeated_values(self.launch_fields_without_name(), INFO)
+            .next()
+            .unwrap_or_default()
     }
 
     /// What it was given, decoded anew.
     pub fn resources(&self) -> Vec<wire::Resource> {
-        let encoded = repeated(self.said(), RESOURCES);
+        let encoded = repeated_values(self.launch_fields_without_name(), RESOURCES);
         let decoded = encoded.map(wire::Resource::decode);
         decoded.filter_map(Result::ok).collect()
     }
 
     /// The same to reckon with. They were checked before they went into the log.
-    pub fn given(&self) -> Resources {
+    pub fn allocated_resources(&self) -> Resources {
         Resources::from_wire(&self.resources()).unwrap_or_default()
     }
 
     /// Bytes that are equal only where [`Task::resources`] are: a key for who keeps what he has read of them.
-    pub fn resources_key(&self) -> &[u8] {
-        let said = self.said();
-        let before = fields(said)
+    pub fn resources_cache_key(&self) -> &[u8] {
+        let launch_fields = self.launch_fields_without_name();
+        let before = parse_fields(launch_fields)
             .flatten()
             .take_while(|it| it.number < RESOURCES);
-        &said[before.map(|it| it.whole.len()).sum()..]
+        &launch_fields[before.map(|it| it.encoded.len()).sum()..]
     }
 
     /// Its history, oldest first; of equal states that follow each other the newest alone.
-    pub fn statuses(&self) -> impl Iterator<Item = Status<'_>> {
-        repeated(&self.history, STATUSES).filter_map(|it| Status::read(it).ok())
+    pub fn statuses(&self) -> impl Iterator<Item = TaskStatusView<'_>> {
+        repeated_values(&self.history, STATUSES).filter_map(|it| TaskStatusView::parse(it).ok())
     }
 
     /// Those of them that its agent has sent; what masters say has no uuid.
-    pub fn statuses_of_agent(&self) -> impl Iterator<Item = Status<'_>> {
+    pub fn agent_statuses(&self) -> impl Iterator<Item = TaskStatusView<'_>> {
         self.statuses().filter(|it| !it.uuid.is_empty())
     }
 
     /// The newest of its statuses.
-    pub fn last_status(&self) -> Option<Status<'_>> {
-        Status::read(repeated(&self.history, STATUSES).last()?).ok()
+    pub fn last_status(&self) -> Option<TaskStatusView<'_>> {
+        TaskStatusView::parse(repeated_values(&self.history, STATUSES).last()?).ok()
     }
 
     /// Adds a status. The history keeps the newest of a run of equal states, as Mesos does.
-    pub(crate) fn push_status(&mut self, status: &Status<'_>) {
-        let last = fields(&self.history).flatten().last();
+    pub(crate) fn push_status(&mut self, status: &TaskStatusView<'_>) {
+        let last = parse_fields(&self.history).flatten().last();
         let replaced = last.filter(|it| {
-            let last = it.bytes().and_then(Status::read);
+            let last = it.bytes().and_then(TaskStatusView::parse);
             last.is_ok_and(|it| it.state == status.state)
         });
-        let kept = self.history.len() - replaced.map_or(0, |it| it.whole.len());
+        let retained_len = self.history.len() - replaced.map_or(0, |it| it.encoded.len());
         // In its place where there is room: a state that is told again and again does not move all before it.
         let mut history = std::mem::take(&mut self.history).into_vec();
-        history.truncate(kept);
+        history.truncate(retained_len);
         history.reserve_exact(delimited_len(STATUSES, status.bytes.len()));
-        begin(STATUSES, status.bytes.len(), &mut history);
+        encode_field_header(STATUSES, status.bytes.len(), &mut history);
         history.extend_from_slice(status.bytes);
         self.history = history.into();
     }
@@ -242,47 +245,47 @@ impl Task {
     /// Bytes of the encoded message.
     pub(crate) fn encoded_len(&self) -> usize {
         let mut length = 0;
-        self.write(&mut length);
+        self.encode_to(&mut length);
         length
     }
 
-    fn said(&self) -> &[u8] {
-        &self.launch[..self.name_at as usize]
+    fn launch_fields_without_name(&self) -> &[u8] {
+        &self.launch_fields[..self.name_offset as usize]
     }
 
     /// Every field in the order of the numbers, and none that has its default: as prost does it.
-    fn write(&self, to: &mut impl Sink) {
-        let (said, name) = self.launch.split_at(self.name_at as usize);
-        to.bytes(FRAMEWORK_ID, self.framework_id.as_str().as_bytes());
-        to.bytes(TASK_ID, self.task_id.as_str().as_bytes());
-        to.bytes(AGENT_ID, self.agent_id.as_str().as_bytes());
-        to.fields(said);
-        to.number(STATE, self.state as u64);
-        to.fields(&self.history);
+    fn encode_to(&self, sink: &mut impl FieldSink) {
+        let (launch_fields, name) = self.launch_fields.split_at(self.name_offset as usize);
+        sink.put_bytes(FRAMEWORK_ID, self.framework_id.as_str().as_bytes());
+        sink.put_bytes(TASK_ID, self.task_id.as_str().as_bytes());
+        sink.put_bytes(AGENT_ID, self.agent_id.as_str().as_bytes());
+        sink.put_encoded(launch_fields);
+        sink.put_nonzero(STATE, self.state as u64);
+        sink.put_encoded(&self.history);
         if let Some(state) = self.forwarded_state {
-            to.varint(FORWARDED_STATE, state as u64);
+            sink.put_varint(FORWARDED_STATE, state as u64);
         }
-        to.bytes(FORWARDED_UUID, &self.forwarded_uuid);
-        to.number(UNREACHABLE, self.unreachable.into());
-        to.number(KILL_INTENDED, self.kill_intended.into());
+        sink.put_bytes(FORWARDED_UUID, &self.forwarded_uuid);
+        sink.put_nonzero(UNREACHABLE, self.unreachable.into());
+        sink.put_nonzero(KILL_INTENDED, self.kill_intended.into());
         if self.wall_launched != 0.0 {
-            to.double(WALL_LAUNCHED, self.wall_launched);
+            sink.put_double(WALL_LAUNCHED, self.wall_launched);
         }
-        to.number(COMPLETED, self.completed.into());
-        to.fields(name);
-        to.number(RING_SEQUENCE, self.ring_sequence);
+        sink.put_nonzero(COMPLETED, self.completed.into());
+        sink.put_encoded(name);
+        sink.put_nonzero(RING_SEQUENCE, self.ring_sequence);
     }
 }
 
-impl AnyRow for Task {
-    fn encode_row(&self) -> Vec<u8> {
+impl AnyRecord for TaskRecord {
+    fn encode_record(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(self.encoded_len());
-        self.write(&mut bytes);
+        self.encode_to(&mut bytes);
         bytes
     }
 }
 
-impl fmt::Debug for Task {
+impl fmt::Debug for TaskRecord {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.decode().fmt(f)
     }
@@ -290,7 +293,7 @@ impl fmt::Debug for Task {
 
 /// A status of a task's history: what is asked of many, read from the bytes of a `tepui.log.v1.TaskStatus`.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Status<'a> {
+pub struct TaskStatusView<'a> {
     /// Number of `mesos.v1.TaskState`.
     pub state: i32,
     /// Empty in those that masters make.
@@ -305,19 +308,19 @@ pub struct Status<'a> {
     bytes: &'a [u8],
 }
 
-impl<'a> Status<'a> {
-    pub(crate) fn read(bytes: &'a [u8]) -> Result<Status<'a>, Malformed> {
-        let mut status = Status {
+impl<'a> TaskStatusView<'a> {
+    pub(crate) fn parse(bytes: &'a [u8]) -> Result<TaskStatusView<'a>, Malformed> {
+        let mut status = TaskStatusView {
             bytes,
-            ..Status::default()
+            ..TaskStatusView::default()
         };
-        for field in fields(bytes) {
+        for field in parse_fields(bytes) {
             let field = field?;
             match field.number {
-                1 => status.state = field.signed()?,
+                1 => status.state = field.int32()?,
                 2 => status.uuid = field.bytes()?,
-                3 => status.reason = Some(field.signed()?),
-                5 => status.healthy = Some(field.flag()?),
+                3 => status.reason = Some(field.int32()?),
+                5 => status.healthy = Some(field.boolean()?),
                 6 => status.timestamp = field.double()?,
                 7 => status.message = field.bytes()?,
                 _ => {}
@@ -337,7 +340,7 @@ impl<'a> Status<'a> {
     }
 }
 
-fn text(bytes: &[u8], number: u32) -> &str {
-    let found = repeated(bytes, number).next().unwrap_or_default();
-    str::from_utf8(found).unwrap_or_default()
+fn string_field(bytes: &[u8], number: u32) -> &str {
+    let value = repeated_values(bytes, number).next().unwrap_or_default();
+    str::from_utf8(value).unwrap_or_default()
 }

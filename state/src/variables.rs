@@ -7,9 +7,9 @@ use bytes::Bytes;
 use tepui_model::log;
 
 use crate::{
-    key::RowKey,
-    dirty_tracking::{Ledger, Slot},
-    mutate::put,
+    dirty_tracking::{ChangeTracker, RecordSlot},
+    key::RecordKey,
+    mutate::put_record,
     state::ClusterState,
     table::{Set, Table},
 };
@@ -17,212 +17,249 @@ use crate::{
 /// Writes of a principal that are remembered by their ids.
 pub const MAX_RECENT_WRITES: usize = 1024;
 /// What a variable or a lease counts besides its name and value, in bytes.
-pub const ROW_OVERHEAD: u64 = 128;
+pub const RECORD_OVERHEAD: u64 = 128;
 
 /// Whose row it is: a principal, or nothing for those who need no credentials.
 pub type Owner = Arc<str>;
 
 /// The tables, and what is derived from them; no inner table is kept empty.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Variables {
-    pub(crate) variables: Table<Owner, Table<Arc<str>, Slot<log::Variable>>>,
-    pub(crate) leases: Table<Owner, Table<u64, Slot<log::Lease>>>,
-    pub(crate) accounts: Table<Owner, Slot<log::StateAccount>>,
-    pub(crate) writes: Table<Owner, Table<u64, Slot<log::StateWrite>>>,
-    pub(crate) indexes: Indexes,
+pub(crate) struct StateServiceTables {
+    pub(crate) variables: Table<Owner, Table<Arc<str>, RecordSlot<log::Variable>>>,
+    pub(crate) leases: Table<Owner, Table<u64, RecordSlot<log::Lease>>>,
+    pub(crate) accounts: Table<Owner, RecordSlot<log::StateAccount>>,
+    pub(crate) writes: Table<Owner, Table<u64, RecordSlot<log::StateWrite>>>,
+    pub(crate) indexes: StateServiceIndexes,
 }
 
 /// Derived from the rows.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Indexes {
+pub(crate) struct StateServiceIndexes {
     /// Names of the variables that hang on a lease.
-    of_lease: Table<(Owner, u64), Set<Arc<str>>>,
+    variables_by_lease: Table<(Owner, u64), Set<Arc<str>>>,
     /// Revisions of writes by their ids.
-    by_id: Table<Owner, Table<Bytes, u64>>,
+    revisions_by_write_id: Table<Owner, Table<Bytes, u64>>,
     /// What variables and leases count.
-    bytes: Table<Owner, u64>,
+    used_bytes: Table<Owner, u64>,
 }
 
 /// What a variable counts towards its principal's quota.
 pub fn variable_bytes(name: &str, value: &[u8]) -> u64 {
-    (name.len() + value.len()) as u64 + ROW_OVERHEAD
+    (name.len() + value.len()) as u64 + RECORD_OVERHEAD
 }
 
-impl Indexes {
-    fn count(&mut self, owner: &Owner, more: u64, less: u64) {
-        let bytes = self.bytes.entry(owner.clone()).or_default();
-        *bytes = (*bytes + more).saturating_sub(less);
+impl StateServiceIndexes {
+    fn adjust_used_bytes(&mut self, owner: &Owner, added: u64, removed: u64) {
+        let bytes = self.used_bytes.entry(owner.clone()).or_default();
+        *bytes = (*bytes + added).saturating_sub(removed);
         if *bytes == 0 {
-            self.bytes.remove(owner);
+            self.used_bytes.remove(owner);
         }
     }
 
-    fn hang(&mut self, owner: &Owner, name: &Arc<str>, row: &log::Variable) {
-        if row.lease_id != 0 {
-            let names = self.of_lease.entry((owner.clone(), row.lease_id));
+    fn attach_to_lease(&mut self, owner: &Owner, name: &Arc<str>, record: &log::Variable) {
+        if record.lease_id != 0 {
+            let names = self
+                .variables_by_lease
+                .entry((owner.clone(), record.lease_id));
             names.or_default().insert(name.clone());
         }
     }
 
-    fn unhang(&mut self, owner: &Owner, name: &Arc<str>, row: &log::Variable) {
-        let key = (owner.clone(), row.lease_id);
-        if let Some(names) = self.of_lease.get_mut(&key) {
+    fn detach_from_lease(&mut self, owner: &Owner, name: &Arc<str>, record: &log::Variable) {
+        let key = (owner.clone(), record.lease_id);
+        if let Some(names) = self.variables_by_lease.get_mut(&key) {
             names.remove(name);
             if names.is_empty() {
-                self.of_lease.remove(&key);
+                self.variables_by_lease.remove(&key);
             }
         }
     }
 }
 
-fn size(row: &log::Variable) -> u64 {
-    variable_bytes(&row.name, &row.value)
+fn variable_size(record: &log::Variable) -> u64 {
+    variable_bytes(&record.name, &record.value)
 }
 
 // Takes a row out of a nested table, and the inner table with its last row.
-fn take<B: Ord + ?Sized, K: Ord + Clone + std::borrow::Borrow<B>, V: Clone>(
-    table: &mut Table<Owner, Table<K, Slot<V>>>,
+fn remove_nested<B: Ord + ?Sized, K: Ord + Clone + std::borrow::Borrow<B>, V: Clone>(
+    table: &mut Table<Owner, Table<K, RecordSlot<V>>>,
     owner: &str,
     inner: &B,
-) -> Option<Slot<V>> {
-    let rows = table.get_mut(owner)?;
-    let slot = rows.remove(inner);
-    if rows.is_empty() {
+) -> Option<RecordSlot<V>> {
+    let records = table.get_mut(owner)?;
+    let slot = records.remove(inner);
+    if records.is_empty() {
         table.remove(owner);
     }
     slot
 }
 
-impl Variables {
-    pub(crate) fn put_variable(&mut self, ledger: &mut Ledger, row: Arc<log::Variable>) {
-        let owner = Owner::from(row.principal.as_str());
-        let name: Arc<str> = row.name.as_str().into();
-        self.indexes.count(&owner, size(&row), 0);
+impl StateServiceTables {
+    pub(crate) fn put_variable(&mut self, tracker: &mut ChangeTracker, record: Arc<log::Variable>) {
+        let owner = Owner::from(record.principal.as_str());
+        let name: Arc<str> = record.name.as_str().into();
+        self.indexes
+            .adjust_used_bytes(&owner, variable_size(&record), 0);
         let table = self.variables.entry(owner.clone()).or_default();
-        let key = |name| RowKey::Variable(owner.clone(), name);
-        let old = put(ledger, table, name.clone(), row.clone(), key);
+        let key = |name| RecordKey::Variable(owner.clone(), name);
+        let old = put_record(tracker, table, name.clone(), record.clone(), key);
         if let Some(old) = &old {
-            self.indexes.count(&owner, 0, size(old));
-            self.indexes.unhang(&owner, &name, old);
+            self.indexes
+                .adjust_used_bytes(&owner, 0, variable_size(old));
+            self.indexes.detach_from_lease(&owner, &name, old);
         }
-        self.indexes.hang(&owner, &name, &row);
+        self.indexes.attach_to_lease(&owner, &name, &record);
     }
 
-    pub(crate) fn take_variable(&mut self, ledger: &mut Ledger, owner: &Owner, name: &Arc<str>) {
-        if let Some(slot) = take(&mut self.variables, owner, &**name) {
-            self.indexes.count(owner, 0, size(&slot.row));
-            self.indexes.unhang(owner, name, &slot.row);
-            ledger.removed(&slot, || RowKey::Variable(owner.clone(), name.clone()));
+    pub(crate) fn delete_variable(
+        &mut self,
+        tracker: &mut ChangeTracker,
+        owner: &Owner,
+        name: &Arc<str>,
+    ) {
+        if let Some(slot) = remove_nested(&mut self.variables, owner, &**name) {
+            self.indexes
+                .adjust_used_bytes(owner, 0, variable_size(&slot.record));
+            self.indexes.detach_from_lease(owner, name, &slot.record);
+            tracker.mark_deleted(&slot, || RecordKey::Variable(owner.clone(), name.clone()));
         }
     }
 
-    pub(crate) fn put_lease(&mut self, ledger: &mut Ledger, row: Arc<log::Lease>) {
-        let (owner, id) = (Owner::from(row.principal.as_str()), row.lease_id);
+    pub(crate) fn put_lease(&mut self, tracker: &mut ChangeTracker, record: Arc<log::Lease>) {
+        let (owner, id) = (Owner::from(record.principal.as_str()), record.lease_id);
         let table = self.leases.entry(owner.clone()).or_default();
-        let key = |id| RowKey::Lease(owner.clone(), id);
-        if put(ledger, table, id, row, key).is_none() {
-            self.indexes.count(&owner, ROW_OVERHEAD, 0);
+        let key = |id| RecordKey::Lease(owner.clone(), id);
+        if put_record(tracker, table, id, record, key).is_none() {
+            self.indexes.adjust_used_bytes(&owner, RECORD_OVERHEAD, 0);
         }
     }
 
-    fn take_lease(&mut self, ledger: &mut Ledger, owner: &Owner, id: u64) {
-        let Some(slot) = take(&mut self.leases, owner, &id) else {
+    fn delete_lease(&mut self, tracker: &mut ChangeTracker, owner: &Owner, id: u64) {
+        let Some(slot) = remove_nested(&mut self.leases, owner, &id) else {
             return;
         };
-        self.indexes.count(owner, 0, ROW_OVERHEAD);
-        ledger.removed(&slot, || RowKey::Lease(owner.clone(), id));
-        let names = self.indexes.of_lease.get(&(owner.clone(), id)).cloned();
+        self.indexes.adjust_used_bytes(owner, 0, RECORD_OVERHEAD);
+        tracker.mark_deleted(&slot, || RecordKey::Lease(owner.clone(), id));
+        let names = self
+            .indexes
+            .variables_by_lease
+            .get(&(owner.clone(), id))
+            .cloned();
         for name in names.unwrap_or_default() {
-            self.take_variable(ledger, owner, &name);
+            self.delete_variable(tracker, owner, &name);
         }
     }
 
-    pub(crate) fn put_account(&mut self, ledger: &mut Ledger, row: Arc<log::StateAccount>) {
-        let owner = Owner::from(row.principal.as_str());
-        put(ledger, &mut self.accounts, owner, row, RowKey::StateAccount);
+    pub(crate) fn put_account(
+        &mut self,
+        tracker: &mut ChangeTracker,
+        record: Arc<log::StateAccount>,
+    ) {
+        let owner = Owner::from(record.principal.as_str());
+        put_record(
+            tracker,
+            &mut self.accounts,
+            owner,
+            record,
+            RecordKey::StateAccount,
+        );
     }
 
-    pub(crate) fn put_write(&mut self, ledger: &mut Ledger, row: Arc<log::StateWrite>) {
-        let (owner, revision) = (Owner::from(row.principal.as_str()), row.revision);
-        let ids = self.indexes.by_id.entry(owner.clone()).or_default();
+    pub(crate) fn put_write(&mut self, tracker: &mut ChangeTracker, record: Arc<log::StateWrite>) {
+        let (owner, revision) = (Owner::from(record.principal.as_str()), record.revision);
+        let ids = self
+            .indexes
+            .revisions_by_write_id
+            .entry(owner.clone())
+            .or_default();
         // Of an id that was used twice, though it should not, the newer write counts.
-        let known = ids.entry(row.write_id.clone()).or_default();
-        *known = revision.max(*known);
+        let newest_revision = ids.entry(record.write_id.clone()).or_default();
+        *newest_revision = revision.max(*newest_revision);
         let table = self.writes.entry(owner.clone()).or_default();
-        let key = |revision| RowKey::StateWrite(owner.clone(), revision);
-        put(ledger, table, revision, row, key);
+        let key = |revision| RecordKey::StateWrite(owner.clone(), revision);
+        put_record(tracker, table, revision, record, key);
     }
 
-    fn take_oldest_write(&mut self, ledger: &mut Ledger, owner: &Owner) -> Option<u64> {
+    fn evict_oldest_write(&mut self, tracker: &mut ChangeTracker, owner: &Owner) -> Option<u64> {
         let table = self
             .writes
             .get(owner)
             .filter(|it| it.len() > MAX_RECENT_WRITES)?;
         let revision = table.get_min()?.0;
-        let slot = take(&mut self.writes, owner, &revision)?;
-        if let Some(ids) = self.indexes.by_id.get_mut(owner)
-            && ids.get(&slot.row.write_id) == Some(&revision)
+        let slot = remove_nested(&mut self.writes, owner, &revision)?;
+        if let Some(ids) = self.indexes.revisions_by_write_id.get_mut(owner)
+            && ids.get(&slot.record.write_id) == Some(&revision)
         {
-            ids.remove(&slot.row.write_id);
+            ids.remove(&slot.record.write_id);
         }
-        ledger.removed(&slot, || RowKey::StateWrite(owner.clone(), revision));
+        tracker.mark_deleted(&slot, || RecordKey::StateWrite(owner.clone(), revision));
         Some(revision)
     }
 
     /// Books a change: its revision, and its id if it has one.
-    fn book(&mut self, ledger: &mut Ledger, owner: &Owner, revision: u64, write_id: &Bytes) {
-        let row = self.accounts.get(owner).map(|it| it.row.clone());
-        let mut row = row.unwrap_or_default();
-        if !write_id.is_empty() && revision > row.revision {
+    fn track_write(
+        &mut self,
+        tracker: &mut ChangeTracker,
+        owner: &Owner,
+        revision: u64,
+        write_id: &Bytes,
+    ) {
+        let record = self.accounts.get(owner).map(|it| it.record.clone());
+        let mut record = record.unwrap_or_default();
+        if !write_id.is_empty() && revision > record.revision {
             let write = log::StateWrite {
                 principal: owner.to_string(),
                 revision,
                 write_id: write_id.clone(),
             };
-            self.put_write(ledger, Arc::new(write));
+            self.put_write(tracker, Arc::new(write));
         }
-        let account = Arc::make_mut(&mut row);
+        let account = Arc::make_mut(&mut record);
         account.principal = owner.to_string();
         account.revision = account.revision.max(revision);
-        while let Some(forgotten) = self.take_oldest_write(ledger, owner) {
-            account.forgotten_up_to = account.forgotten_up_to.max(forgotten);
+        while let Some(evicted_revision) = self.evict_oldest_write(tracker, owner) {
+            account.forgotten_up_to = account.forgotten_up_to.max(evicted_revision);
         }
-        self.put_account(ledger, row);
+        self.put_account(tracker, record);
     }
 
-    pub(crate) fn keys(&self) -> Vec<RowKey> {
+    pub(crate) fn keys(&self) -> Vec<RecordKey> {
         let mut keys = Vec::new();
         for (owner, table) in &self.variables {
-            let key = |it: &Arc<str>| RowKey::Variable(owner.clone(), it.clone());
+            let key = |it: &Arc<str>| RecordKey::Variable(owner.clone(), it.clone());
             keys.extend(table.keys().map(key));
         }
         for (owner, table) in &self.leases {
-            keys.extend(table.keys().map(|it| RowKey::Lease(owner.clone(), *it)));
+            keys.extend(table.keys().map(|it| RecordKey::Lease(owner.clone(), *it)));
         }
-        keys.extend(self.accounts.keys().cloned().map(RowKey::StateAccount));
+        keys.extend(self.accounts.keys().cloned().map(RecordKey::StateAccount));
         for (owner, table) in &self.writes {
-            let key = |it: &u64| RowKey::StateWrite(owner.clone(), *it);
+            let key = |it: &u64| RecordKey::StateWrite(owner.clone(), *it);
             keys.extend(table.keys().map(key));
         }
         keys
     }
 
-    fn rebuilt_indexes(&self) -> Indexes {
-        let mut indexes = Indexes::default();
+    fn rebuild_indexes(&self) -> StateServiceIndexes {
+        let mut indexes = StateServiceIndexes::default();
         for (owner, table) in &self.variables {
             for (name, slot) in table {
-                indexes.count(owner, size(&slot.row), 0);
-                indexes.hang(owner, name, &slot.row);
+                indexes.adjust_used_bytes(owner, variable_size(&slot.record), 0);
+                indexes.attach_to_lease(owner, name, &slot.record);
             }
         }
         for (owner, table) in &self.leases {
-            indexes.count(owner, ROW_OVERHEAD * table.len() as u64, 0);
+            indexes.adjust_used_bytes(owner, RECORD_OVERHEAD * table.len() as u64, 0);
         }
         for (owner, table) in &self.writes {
-            let ids = indexes.by_id.entry(owner.clone()).or_default();
+            let ids = indexes
+                .revisions_by_write_id
+                .entry(owner.clone())
+                .or_default();
             // Of an id that was used twice the newer write counts.
-            let id = |(revision, slot): (&u64, &Slot<log::StateWrite>)| {
-                (slot.row.write_id.clone(), *revision)
+            let id = |(revision, slot): (&u64, &RecordSlot<log::StateWrite>)| {
+                (slot.record.write_id.clone(), *revision)
             };
             ids.extend(table.iter().map(id));
         }
@@ -232,15 +269,21 @@ impl Variables {
     /// # Panics
     /// An invariant does not hold: a mistake in this crate.
     pub(crate) fn check_invariants(&self) {
-        assert_eq!(self.indexes, self.rebuilt_indexes(), "indexes");
+        assert_eq!(self.indexes, self.rebuild_indexes(), "indexes");
         for (owner, table) in &self.variables {
             assert!(!table.is_empty(), "{owner}: empty table of variables");
             for (name, slot) in table {
-                let row = &slot.row;
-                let lease = self.leases.get(owner).and_then(|it| it.get(&row.lease_id));
-                assert!(row.lease_id == 0 || lease.is_some(), "{owner}: {name}");
-                let account = self.accounts.get(owner).map_or(0, |it| it.row.revision);
-                assert!(row.version <= account, "{owner}: {name} of {account}");
+                let record = &slot.record;
+                let lease = self
+                    .leases
+                    .get(owner)
+                    .and_then(|it| it.get(&record.lease_id));
+                assert!(record.lease_id == 0 || lease.is_some(), "{owner}: {name}");
+                let account_revision = self.accounts.get(owner).map_or(0, |it| it.record.revision);
+                assert!(
+                    record.version <= account_revision,
+                    "{owner}: {name} of {account_revision}"
+                );
             }
         }
         for (owner, table) in &self.leases {
@@ -258,8 +301,8 @@ impl ClusterState {
 
     /// A variable of the state service.
     pub fn variable(&self, owner: &str, name: &str) -> Option<&Arc<log::Variable>> {
-        let table = self.service.variables.get(owner)?;
-        table.get(name).map(|it| &it.row)
+        let table = self.state_service.variables.get(owner)?;
+        table.get(name).map(|it| &it.record)
     }
 
     /// The owner's variables whose names begin with `prefix` and come after `after`, by name.
@@ -273,89 +316,98 @@ impl ClusterState {
             Some(after) if after >= prefix => Bound::Excluded(after),
             _ => Bound::Included(prefix),
         };
-        let table = self.service.variables.get(owner);
-        let rows = table.map(|it| it.range::<_, str>((from, Bound::Unbounded)));
-        rows.into_iter()
+        let table = self.state_service.variables.get(owner);
+        let records = table.map(|it| it.range::<_, str>((from, Bound::Unbounded)));
+        records
+            .into_iter()
             .flatten()
             .take_while(move |(name, _)| name.starts_with(prefix))
-            .map(|(_, slot)| &slot.row)
+            .map(|(_, slot)| &slot.record)
     }
 
     /// A lease of the state service.
     pub fn lease(&self, owner: &str, id: u64) -> Option<&Arc<log::Lease>> {
-        Some(&self.service.leases.get(owner)?.get(&id)?.row)
+        Some(&self.state_service.leases.get(owner)?.get(&id)?.record)
     }
 
     /// Every lease, by owner and id.
     pub fn leases(&self) -> impl Iterator<Item = &Arc<log::Lease>> {
-        let tables = self.service.leases.values();
-        tables.flat_map(|it| it.values().map(|slot| &slot.row))
+        let tables = self.state_service.leases.values();
+        tables.flat_map(|it| it.values().map(|slot| &slot.record))
     }
 
     /// Names of the variables that hang on a lease.
     pub fn variables_of_lease(&self, owner: &str, id: u64) -> impl Iterator<Item = &Arc<str>> {
-        let names = self.service.indexes.of_lease.get(&(owner.into(), id));
+        let names = self
+            .state_service
+            .indexes
+            .variables_by_lease
+            .get(&(owner.into(), id));
         names.into_iter().flatten()
     }
 
     /// The revision of the owner's newest change; 0 before the first.
     pub fn state_revision(&self, owner: &str) -> u64 {
-        let account = self.service.accounts.get(owner);
-        account.map_or(0, |it| it.row.revision)
+        let account = self.state_service.accounts.get(owner);
+        account.map_or(0, |it| it.record.revision)
     }
 
     /// The revision that a write took, as long as it is among the newest
     /// [`MAX_RECENT_WRITES`].
-    pub fn state_write(&self, owner: &str, write_id: &[u8]) -> Option<u64> {
-        let ids = self.service.indexes.by_id.get(owner)?;
+    pub fn state_write_revision(&self, owner: &str, write_id: &[u8]) -> Option<u64> {
+        let ids = self
+            .state_service
+            .indexes
+            .revisions_by_write_id
+            .get(owner)?;
         ids.get(write_id).copied()
     }
 
     /// Whether every write with an id after `revision` is still known by its id.
     pub fn remembers_writes_since(&self, owner: &str, revision: u64) -> bool {
-        let account = self.service.accounts.get(owner);
-        account.is_none_or(|it| it.row.forgotten_up_to <= revision)
+        let account = self.state_service.accounts.get(owner);
+        account.is_none_or(|it| it.record.forgotten_up_to <= revision)
     }
 
     /// What the owner's variables and leases count, in bytes.
     pub fn state_bytes(&self, owner: &str) -> u64 {
-        let bytes = self.service.indexes.bytes.get(owner);
+        let bytes = self.state_service.indexes.used_bytes.get(owner);
         bytes.copied().unwrap_or_default()
     }
 
     // ------------------------------------------------------------ operations
 
-    pub(crate) fn set_variable(&mut self, it: &log::PutVariable) {
-        let Some(row) = &it.variable else { return };
+    pub(crate) fn apply_put_variable(&mut self, op: &log::PutVariable) {
+        let Some(record) = &op.variable else { return };
         // It would stay for ever.
-        if row.lease_id != 0 && self.lease(&row.principal, row.lease_id).is_none() {
+        if record.lease_id != 0 && self.lease(&record.principal, record.lease_id).is_none() {
             return;
         }
-        let owner = Owner::from(row.principal.as_str());
-        let (service, ledger) = (&mut self.service, &mut self.ledger);
-        service.put_variable(ledger, Arc::new(row.clone()));
-        service.book(ledger, &owner, row.version, &it.write_id);
+        let owner = Owner::from(record.principal.as_str());
+        let (service, tracker) = (&mut self.state_service, &mut self.tracker);
+        service.put_variable(tracker, Arc::new(record.clone()));
+        service.track_write(tracker, &owner, record.version, &op.write_id);
     }
 
-    pub(crate) fn expunge_variable(&mut self, it: &log::RemoveVariable) {
-        let owner = Owner::from(it.principal.as_str());
-        let (service, ledger) = (&mut self.service, &mut self.ledger);
-        service.take_variable(ledger, &owner, &it.name.as_str().into());
-        service.book(ledger, &owner, it.revision, &it.write_id);
+    pub(crate) fn apply_remove_variable(&mut self, op: &log::RemoveVariable) {
+        let owner = Owner::from(op.principal.as_str());
+        let (service, tracker) = (&mut self.state_service, &mut self.tracker);
+        service.delete_variable(tracker, &owner, &op.name.as_str().into());
+        service.track_write(tracker, &owner, op.revision, &op.write_id);
     }
 
-    pub(crate) fn grant_lease(&mut self, it: &log::PutLease) {
-        let Some(row) = &it.lease else { return };
-        let owner = Owner::from(row.principal.as_str());
-        let (service, ledger) = (&mut self.service, &mut self.ledger);
-        service.put_lease(ledger, Arc::new(row.clone()));
-        service.book(ledger, &owner, row.lease_id, &it.write_id);
+    pub(crate) fn apply_put_lease(&mut self, op: &log::PutLease) {
+        let Some(record) = &op.lease else { return };
+        let owner = Owner::from(record.principal.as_str());
+        let (service, tracker) = (&mut self.state_service, &mut self.tracker);
+        service.put_lease(tracker, Arc::new(record.clone()));
+        service.track_write(tracker, &owner, record.lease_id, &op.write_id);
     }
 
-    pub(crate) fn end_lease(&mut self, it: &log::RemoveLease) {
-        let owner = Owner::from(it.principal.as_str());
-        let (service, ledger) = (&mut self.service, &mut self.ledger);
-        service.take_lease(ledger, &owner, it.lease_id);
-        service.book(ledger, &owner, it.revision, &it.write_id);
+    pub(crate) fn apply_remove_lease(&mut self, op: &log::RemoveLease) {
+        let owner = Owner::from(op.principal.as_str());
+        let (service, tracker) = (&mut self.state_service, &mut self.tracker);
+        service.delete_lease(tracker, &owner, op.lease_id);
+        service.track_write(tracker, &owner, op.revision, &op.write_id);
     }
 }

@@ -22,10 +22,10 @@ fn at_version(version: u64) -> ClusterState {
 }
 
 /// Records an operation on a leader, and returns what a follower decodes from the log.
-fn logged(leader: &mut ClusterState, kind: Kind) -> Kind {
+fn replicate(leader: &mut ClusterState, kind: Kind) -> Kind {
     let mut follower = leader.clone();
     let (mut operation, mut bytes) = (operation(kind), Vec::new());
-    leader.record(&mut operation, &mut bytes).unwrap();
+    leader.apply_and_append(&mut operation, &mut bytes).unwrap();
     let entry = log::Entry::decode(bytes.as_slice()).unwrap();
     assert_eq!(entry.operations, [operation.clone()]);
     follower.apply_entry(&entry).unwrap();
@@ -90,8 +90,8 @@ fn fields_of_version_2_are_written_from_version_2_on() {
         (launch_group(true), launch_group(false)),
         (update(2), update(0)),
     ] {
-        assert_eq!(logged(&mut old, full.clone()), without_new_fields);
-        assert_eq!(logged(&mut new, full.clone()), full);
+        assert_eq!(replicate(&mut old, full.clone()), without_new_fields);
+        assert_eq!(replicate(&mut new, full.clone()), full);
     }
 }
 
@@ -100,7 +100,7 @@ fn a_newer_operation_is_rejected_and_changes_nothing() {
     let mut state = at_version(1);
     let (hash, mut bytes) = (state.hash(), Vec::new());
     let mut newer = operation(Kind::Synthetic(log::Synthetic {}));
-    let result = state.record(&mut newer, &mut bytes);
+    let result = state.apply_and_append(&mut newer, &mut bytes);
     assert!(matches!(result, Err(ApplyError::NotEnabled { .. })));
     assert_eq!((state.hash(), bytes.len()), (hash, 0));
 }
@@ -111,8 +111,8 @@ fn values_stored_at_version_1_are_applied_and_kept() {
     for kind in [put_agent("agents", "b1"), launch_group(true), update(2)] {
         state.apply(&operation(kind)).unwrap();
     }
-    let task = state.task_named("f", "t").unwrap();
+    let task = state.task_by_str("f", "t").unwrap();
     assert_eq!(task.last_status().unwrap().decode().probe_statuses.len(), 2);
     let rebooted = put_agent("agents", "b2");
-    assert_eq!(logged(&mut state, rebooted.clone()), rebooted);
+    assert_eq!(replicate(&mut state, rebooted.clone()), rebooted);
 }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use proptest::{collection::vec, option, prelude::*};
 use prost::Message;
 use tepui_state::{
-    Agent, ApplyError, ClusterState, EncodedEntry, RowKey, Task,
+    AgentRecord, ApplyError, ClusterState, EncodedEntry, RecordKey, TaskRecord,
     model::{
         log::{self, operation::Kind},
         probes::ProbeStatus,
@@ -13,12 +13,12 @@ use tepui_state::{
 };
 
 /// Empty, short, or so long that its length takes two bytes.
-fn text() -> impl Strategy<Value = String> {
+fn string() -> impl Strategy<Value = String> {
     prop_oneof![Just(String::new()), "\\PC{1,6}", "[a-z]{130}"]
 }
 
 fn bytes() -> impl Strategy<Value = Bytes> {
-    text().prop_map(Bytes::from)
+    string().prop_map(Bytes::from)
 }
 
 /// Defaults are left out of a message, and negative numbers take ten bytes.
@@ -33,7 +33,7 @@ fn time() -> impl Strategy<Value = f64> {
 prop_compose! {
     fn status()(
         (state, reason, source) in (number(), option::of(number()), option::of(number())),
-        (uuid, payload, message, executor_id) in (bytes(), bytes(), text(), text()),
+        (uuid, payload, message, executor_id) in (bytes(), bytes(), string(), string()),
         (healthy, unreachable_time_ns, timestamp) in (any::<Option<bool>>(), any::<Option<u64>>(), time()),
         probes in 0..2_usize,
     ) -> log::TaskStatus {
@@ -51,12 +51,12 @@ prop_compose! {
 prop_compose! {
     // Names every field: one that is added to the message has to be added to the row.
     fn task()(
-        [framework_id, task_id, agent_id, executor_id, container_id, role, name] in [(); 7].map(|()| text()),
+        [framework_id, task_id, agent_id, executor_id, container_id, role, name] in [(); 7].map(|()| string()),
         (task_info_payload, forwarded_uuid) in (bytes(), bytes()),
         (state, forwarded_state, wall_launched) in (number(), option::of(number()), time()),
         (unreachable, kill_intended, completed) in any::<(bool, bool, bool)>(),
         ring_sequence in prop_oneof![Just(0), any::<u64>()],
-        resources in vec(text(), 0..3),
+        resources in vec(string(), 0..3),
         statuses in vec(status(), 0..3),
     ) -> log::Task {
         let resources = resources.into_iter().map(|name| wire::Resource { name, ..Default::default() });
@@ -71,13 +71,13 @@ prop_compose! {
 prop_compose! {
     // So does this.
     fn agent()(
-        [agent_id, address, version, boot_id, resource_version_uuid, principal] in [(); 6].map(|()| text()),
+        [agent_id, address, version, boot_id, resource_version_uuid, principal] in [(); 6].map(|()| string()),
         (state, info_payload, wall_registered) in (number(), bytes(), time()),
         [wall_reregistered, wall_unreachable, wall_gone] in [(); 3].map(|()| option::of(time())),
         disconnected_at_ns in option::of(prop_oneof![Just(0), any::<u64>()]),
         last_command in prop_oneof![Just(0), any::<u64>()],
         (deactivated, drain) in (any::<bool>(), option::of(number())),
-        (capabilities, total) in (vec(text(), 0..3), vec(text(), 0..3)),
+        (capabilities, total) in (vec(string(), 0..3), vec(string(), 0..3)),
     ) -> log::Agent {
         log::Agent {
             agent_id, state, info_payload, address, version, capabilities, boot_id, wall_registered, wall_reregistered,
@@ -88,7 +88,7 @@ prop_compose! {
     }
 }
 
-fn entry(kinds: impl IntoIterator<Item = Kind>) -> Vec<u8> {
+fn encode_entry(kinds: impl IntoIterator<Item = Kind>) -> Vec<u8> {
     let operations = kinds
         .into_iter()
         .map(|it| log::Operation { kind: Some(it) });
@@ -102,9 +102,9 @@ fn entry(kinds: impl IntoIterator<Item = Kind>) -> Vec<u8> {
 
 /// Applies an entry; the numbers of the operations that were shown.
 fn apply(state: &mut ClusterState, entry: &[u8]) -> Result<Vec<usize>, ApplyError> {
-    let mut seen = Vec::new();
-    state.apply_encoded(&EncodedEntry::read(entry)?, |_, it, _| seen.push(it))?;
-    Ok(seen)
+    let mut observed = Vec::new();
+    state.apply_encoded(&EncodedEntry::parse(entry)?, |_, it, _| observed.push(it))?;
+    Ok(observed)
 }
 
 fn update(state: TaskState) -> Kind {
@@ -127,7 +127,7 @@ fn kill(task_id: &str) -> log::command::Kind {
 }
 
 /// An agent, and a task on it whose command is pending.
-fn beginning() -> [Kind; 2] {
+fn agent_and_task_operations() -> [Kind; 2] {
     let agent = log::Agent {
         agent_id: "A".into(),
         ..Default::default()
@@ -154,55 +154,55 @@ fn beginning() -> [Kind; 2] {
 proptest! {
     // The hash of the state is over these bytes, and replicas of other releases compare it.
     #[test]
-    fn a_task_has_the_bytes_that_prost_makes(task in task()) {
-        let key = RowKey::Task(task.framework_id.as_str().into(), task.task_id.as_str().into());
+    fn task_encoding_matches_prost(task in task()) {
+        let key = RecordKey::Task(task.framework_id.as_str().into(), task.task_id.as_str().into());
         let stored = (Bytes::from(key.to_bytes()), Bytes::from(task.encode_to_vec()));
         let state = ClusterState::load([stored.clone()]).expect("a row");
-        prop_assert_eq!(state.rows().last(), Some(stored));
+        prop_assert_eq!(state.records().last(), Some(stored));
     }
 
     #[test]
-    fn an_agent_has_the_bytes_that_prost_makes(agent in agent()) {
-        let key = RowKey::Agent(agent.agent_id.as_str().into());
+    fn agent_encoding_matches_prost(agent in agent()) {
+        let key = RecordKey::Agent(agent.agent_id.as_str().into());
         let stored = (Bytes::from(key.to_bytes()), Bytes::from(agent.encode_to_vec()));
         let state = ClusterState::load([stored.clone()]).expect("a row");
-        prop_assert_eq!(state.rows().last(), Some(stored));
-        let row = Agent::from(&agent);
-        prop_assert_eq!((&row.total(), row.state()), (&agent.total, agent.state()));
-        prop_assert_eq!(row.decode(), agent);
+        prop_assert_eq!(state.records().last(), Some(stored));
+        let record = AgentRecord::from(&agent);
+        prop_assert_eq!((&record.total(), record.state()), (&agent.total, agent.state()));
+        prop_assert_eq!(record.decode(), agent);
     }
 
     #[test]
-    fn a_task_says_what_its_message_does(task in task()) {
-        let row = Task::from(&task);
+    fn task_accessors_match_the_message(task in task()) {
+        let record = TaskRecord::from(&task);
         prop_assert_eq!(
-            [row.executor_id(), row.container_id(), row.role(), row.name()],
+            [record.executor_id(), record.container_id(), record.role(), record.name()],
             [&task.executor_id, &task.container_id, &task.role, &task.name]
         );
-        prop_assert_eq!(row.info_payload(), &task.task_info_payload);
-        prop_assert_eq!(&row.resources(), &task.resources);
-        prop_assert_eq!(row.statuses().count(), task.statuses.len());
-        for (read, status) in row.statuses().zip(&task.statuses) {
+        prop_assert_eq!(record.info_payload(), &task.task_info_payload);
+        prop_assert_eq!(&record.resources(), &task.resources);
+        prop_assert_eq!(record.statuses().count(), task.statuses.len());
+        for (read, status) in record.statuses().zip(&task.statuses) {
             prop_assert_eq!(
                 (read.state, read.uuid, read.reason, read.healthy, read.timestamp, read.message()),
                 (status.state, &*status.uuid, status.reason, status.healthy, status.timestamp, &*status.message)
             );
         }
-        prop_assert_eq!(row.last_status().map(|it| it.decode()), task.statuses.last().cloned());
-        prop_assert_eq!(row.decode(), task);
+        prop_assert_eq!(record.last_status().map(|it| it.decode()), task.statuses.last().cloned());
+        prop_assert_eq!(record.decode(), task);
     }
 
     #[test]
-    fn keys_of_resources_differ_where_these_do(one in task(), other in task()) {
-        let key = |task: &log::Task| Task::from(task).resources_key().to_vec();
+    fn resource_cache_keys_differ_when_resources_differ(one in task(), other in task()) {
+        let key = |task: &log::Task| TaskRecord::from(task).resources_cache_key().to_vec();
         prop_assert!(one.resources == other.resources || key(&one) != key(&other));
         let alike = log::Task { resources: one.resources.clone(), role: one.role.clone(), ..other };
         prop_assert_eq!(key(&one), key(&alike));
     }
 
     #[test]
-    fn a_damaged_entry_is_applied_or_refused(changes in vec(any::<(prop::sample::Index, u8)>(), 1..4)) {
-        let mut bytes = entry(beginning().into_iter().chain([update(TaskState::TaskRunning)]));
+    fn corrupt_entry_is_rejected_or_keeps_invariants(changes in vec(any::<(prop::sample::Index, u8)>(), 1..4)) {
+        let mut bytes = encode_entry(agent_and_task_operations().into_iter().chain([update(TaskState::TaskRunning)]));
         for (at, byte) in changes {
             *at.get_mut(&mut bytes) = byte;
         }
@@ -214,8 +214,8 @@ proptest! {
 }
 
 #[test]
-fn an_entry_that_is_cut_off_changes_nothing() {
-    let bytes = entry(beginning());
+fn truncated_entry_changes_nothing() {
+    let bytes = encode_entry(agent_and_task_operations());
     let mut state = ClusterState::new();
     let outcome = apply(&mut state, &bytes[..bytes.len() - 1]);
     assert!(
@@ -226,20 +226,23 @@ fn an_entry_that_is_cut_off_changes_nothing() {
 }
 
 #[test]
-fn what_does_not_go_well_is_shown() {
+fn observer_skips_normal_task_progress() {
     let updates = [TaskState::TaskRunning, TaskState::TaskFailed].map(update);
     let mut state = ClusterState::new();
-    let seen = apply(&mut state, &entry(beginning().into_iter().chain(updates)));
-    assert_eq!(seen.expect("an entry"), [0, 3]);
-    let task = state.task_named("F", "t").expect("launched");
+    let observed = apply(
+        &mut state,
+        &encode_entry(agent_and_task_operations().into_iter().chain(updates)),
+    );
+    assert_eq!(observed.expect("an entry"), [0, 3]);
+    let task = state.task_by_str("F", "t").expect("launched");
     assert_eq!(task.statuses().count(), 2);
     assert_eq!(state.cluster_time().0, 7);
 }
 
 #[test]
-fn a_pending_command_is_found_by_what_it_says() {
+fn pending_command_is_found_by_content() {
     let mut state = ClusterState::new();
-    apply(&mut state, &entry(beginning())).expect("an entry");
+    apply(&mut state, &encode_entry(agent_and_task_operations())).expect("an entry");
     let agent = "A".into();
     let found = state.pending_command(&agent, &kill("t")).expect("pending");
     let command = log::Command {
@@ -247,6 +250,6 @@ fn a_pending_command_is_found_by_what_it_says() {
         kind: Some(kill("t")),
     };
     assert_eq!(found.decode(), command);
-    assert!(state.rows().any(|(_, it)| it == command.encode_to_vec()));
+    assert!(state.records().any(|(_, it)| it == command.encode_to_vec()));
     assert!(state.pending_command(&agent, &kill("other")).is_none());
 }

@@ -17,7 +17,7 @@ fn apply(state: &mut ClusterState, kind: Kind) {
 }
 
 // Without the invariants, whose check costs as much as the state is large.
-fn apply_fast(state: &mut ClusterState, kind: Kind) {
+fn apply_unchecked(state: &mut ClusterState, kind: Kind) {
     let operation = log::Operation { kind: Some(kind) };
     state.apply(&operation).expect("known operation");
 }
@@ -84,7 +84,7 @@ fn update(framework: &str, task: &str, state: TaskState, uuid: u8, unreachable: 
     }))
 }
 
-fn running() -> ClusterState {
+fn state_with_running_task() -> ClusterState {
     let mut state = ClusterState::new();
     for kind in [
         put_agent("A"),
@@ -97,18 +97,18 @@ fn running() -> ClusterState {
     state
 }
 
-fn sequences(state: &ClusterState, agent: &str) -> Vec<u64> {
+fn pending_sequences(state: &ClusterState, agent: &str) -> Vec<u64> {
     let commands = state.pending_commands(&agent.into());
     commands.map(|it| it.sequence).collect()
 }
 
 #[test]
-fn a_task_lives() {
-    let mut state = running();
+fn task_lifecycle() {
+    let mut state = state_with_running_task();
     let task = state.task(&"F".into(), &"T".into()).expect("task");
     assert_eq!(task.state, TaskState::TaskRunning as i32);
     assert_eq!(task.forwarded_state, Some(TaskState::TaskRunning as i32));
-    assert_eq!(sequences(&state, "A"), [1]);
+    assert_eq!(pending_sequences(&state, "A"), [1]);
 
     // An acknowledgement of another status is none.
     for (uuid, waiting) in [(9, true), (1, false)] {
@@ -151,8 +151,8 @@ fn a_task_lives() {
 }
 
 #[test]
-fn commands_wait_for_the_agent() {
-    let mut state = running();
+fn commands_stay_pending_until_confirmed() {
+    let mut state = state_with_running_task();
     let kill = |sequence| {
         Kind::KillTask(Box::new(log::KillTask {
             framework_id: "F".into(),
@@ -165,13 +165,13 @@ fn commands_wait_for_the_agent() {
     };
     apply(&mut state, kill(2));
     apply(&mut state, kill(3));
-    assert_eq!(sequences(&state, "A"), [1, 2, 3]);
+    assert_eq!(pending_sequences(&state, "A"), [1, 2, 3]);
     let confirm = |up_to| {
         let agent_id = "A".into();
         Kind::ConfirmCommands(log::ConfirmCommands { agent_id, up_to })
     };
     apply(&mut state, confirm(2));
-    assert_eq!(sequences(&state, "A"), [3]);
+    assert_eq!(pending_sequences(&state, "A"), [3]);
     apply(&mut state, confirm(u64::MAX));
     assert_eq!(state.pending_command_count(&"A".into()), 0);
 
@@ -181,8 +181,8 @@ fn commands_wait_for_the_agent() {
 }
 
 #[test]
-fn a_framework_is_removed_with_all_it_has() {
-    let mut state = running();
+fn framework_removal_cascades() {
+    let mut state = state_with_running_task();
     apply(&mut state, launch("F", "done", "A", 2));
     apply(
         &mut state,
@@ -194,32 +194,32 @@ fn a_framework_is_removed_with_all_it_has() {
     };
     apply(&mut state, Kind::RemoveFramework(remove));
     assert_eq!(state.frameworks().count(), 0);
-    let (_, row) = state.completed_frameworks().next().expect("completed");
-    assert_eq!(row.wall_unregistered, Some(5.0));
+    let (_, record) = state.completed_frameworks().next().expect("completed");
+    assert_eq!(record.wall_unregistered, Some(5.0));
     assert_eq!(state.executors().count(), 0);
     let tasks: Vec<_> = state.completed_tasks(&"F".into()).cloned().collect();
-    let of = |id: &str| {
+    let find_task = |id: &str| {
         tasks
             .iter()
             .find(|it| it.task_id.as_str() == id)
             .expect("task")
     };
-    let killed = of("T");
+    let killed = find_task("T");
     assert_eq!(killed.state, TaskState::TaskKilled as i32);
     let last = killed.last_status().expect("status");
     assert_eq!(last.reason, Some(Reason::FrameworkRemoved as i32));
     // What ended on its own keeps its end.
-    assert_eq!(of("done").state, TaskState::TaskFailed as i32);
+    assert_eq!(find_task("done").state, TaskState::TaskFailed as i32);
     // The agent still has to be told of the launches.
-    assert_eq!(sequences(&state, "A"), [1, 2]);
+    assert_eq!(pending_sequences(&state, "A"), [1, 2]);
 }
 
 #[test]
-fn agents_go_in_three_ways() {
+fn agent_unreachable_gone_and_removed() {
     let wall_time = 7.0;
     let agent_id = || "A".to_owned();
 
-    let mut state = running();
+    let mut state = state_with_running_task();
     let unreachable = log::MarkUnreachable {
         agent_id: agent_id(),
         wall_time,
@@ -244,7 +244,7 @@ fn agents_go_in_three_ways() {
     );
     assert_eq!(state.unreachable_tasks(&"F".into()).count(), 0);
 
-    for (kind, kept, end) in [
+    for (kind, is_retained, final_state) in [
         (
             Kind::MarkGone(log::MarkGone {
                 agent_id: agent_id(),
@@ -264,27 +264,27 @@ fn agents_go_in_three_ways() {
     ] {
         let mut state = state.clone();
         apply(&mut state, kind);
-        assert_eq!(state.agent(&"A".into()).is_some(), kept);
+        assert_eq!(state.agent(&"A".into()).is_some(), is_retained);
         assert_eq!(state.pending_command_count(&"A".into()), 0);
         assert_eq!(state.tasks().count() + state.executors().count(), 0);
         let completed = state.completed_tasks(&"F".into()).next().expect("task");
-        assert_eq!(completed.state, end as i32);
+        assert_eq!(completed.state, final_state as i32);
     }
 }
 
 #[test]
-fn rings_are_bounded() {
+fn ring_buffers_evict_the_oldest() {
     let mut state = ClusterState::new();
     apply(&mut state, put_agent("A"));
     for n in 0..=MAX_COMPLETED_FRAMEWORKS {
         let framework = format!("F{n:03}");
-        apply_fast(&mut state, put_framework(&framework));
-        apply_fast(&mut state, launch(&framework, "T", "A", n as u64 + 1));
+        apply_unchecked(&mut state, put_framework(&framework));
+        apply_unchecked(&mut state, launch(&framework, "T", "A", n as u64 + 1));
         let remove = log::RemoveFramework {
             framework_id: framework,
             wall_time: 1.0,
         };
-        apply_fast(&mut state, Kind::RemoveFramework(remove));
+        apply_unchecked(&mut state, Kind::RemoveFramework(remove));
     }
     state.check_invariants();
     let (oldest, _) = state.completed_frameworks().next().expect("full ring");
@@ -300,9 +300,9 @@ fn rings_are_bounded() {
     apply(&mut state, put_framework("F"));
     for n in 0..=MAX_UNREACHABLE_TASKS {
         let task = format!("T{n:04}");
-        apply_fast(&mut state, launch("F", &task, "A", 1));
+        apply_unchecked(&mut state, launch("F", &task, "A", 1));
         let kind = update("F", &task, TaskState::TaskUnreachable, 0, true);
-        apply_fast(&mut state, kind);
+        apply_unchecked(&mut state, kind);
     }
     state.check_invariants();
     assert_eq!(
@@ -312,12 +312,12 @@ fn rings_are_bounded() {
     assert!(state.task(&"F".into(), &"T0000".into()).is_none());
     for n in 0..=MAX_COMPLETED_TASKS {
         let task = format!("C{n:04}");
-        apply_fast(&mut state, launch("F", &task, "A", 1));
+        apply_unchecked(&mut state, launch("F", &task, "A", 1));
         let remove = log::RemoveTask {
             framework_id: "F".into(),
             task_id: task,
         };
-        apply_fast(&mut state, Kind::RemoveTask(remove));
+        apply_unchecked(&mut state, Kind::RemoveTask(remove));
     }
     state.check_invariants();
     let mut completed = state.completed_tasks(&"F".into());
@@ -329,20 +329,20 @@ fn rings_are_bounded() {
 }
 
 #[test]
-fn completed_tasks_of_a_framework_have_a_bound_of_bytes() {
-    let complete = |state: &mut ClusterState, n: usize, description: usize| {
+fn completed_tasks_have_a_size_limit_from_version_2() {
+    let complete = |state: &mut ClusterState, n: usize, payload_len: usize| {
         let task = format!("C{n:04}");
         let mut kind = launch("F", &task, "A", 1);
         if let Kind::LaunchTask(it) = &mut kind {
-            let row = it.task.as_mut().expect("a task");
-            row.task_info_payload = vec![7; description].into();
+            let record = it.task.as_mut().expect("a task");
+            record.task_info_payload = vec![7; payload_len].into();
         }
-        apply_fast(state, kind);
+        apply_unchecked(state, kind);
         let remove = log::RemoveTask {
             framework_id: "F".into(),
             task_id: task,
         };
-        apply_fast(state, Kind::RemoveTask(remove));
+        apply_unchecked(state, Kind::RemoveTask(remove));
     };
     let raise = || {
         Kind::SetClusterVersion(log::SetClusterVersion {
@@ -355,14 +355,14 @@ fn completed_tasks_of_a_framework_have_a_bound_of_bytes() {
     let fitting = MAX_COMPLETED_TASK_BYTES / LARGE - 1;
 
     // As long as masters of the first version may be there, all of them keep what these keep.
-    let mut state = running();
+    let mut state = state_with_running_task();
     for n in 0..20 {
         complete(&mut state, n, LARGE);
     }
     assert_eq!(completed(&state), 20);
-    let mut loaded = ClusterState::load(state.rows()).expect("own rows");
+    let mut loaded = ClusterState::load(state.records()).expect("own rows");
     for state in [&mut state, &mut loaded] {
-        apply_fast(state, raise());
+        apply_unchecked(state, raise());
         state.check_invariants();
         assert_eq!(completed(state), fitting);
         complete(state, 20, LARGE);
@@ -385,11 +385,11 @@ fn completed_tasks_of_a_framework_have_a_bound_of_bytes() {
 }
 
 #[test]
-fn of_very_many_tasks_the_last_ones_are_remembered() {
-    let mut state = running();
+fn bulk_completion_keeps_the_last_tasks() {
+    let mut state = state_with_running_task();
     let many = MAX_COMPLETED_TASKS + 5;
     for n in 0..many {
-        apply_fast(&mut state, launch("F", &format!("C{n:04}"), "A", 1));
+        apply_unchecked(&mut state, launch("F", &format!("C{n:04}"), "A", 1));
     }
     let tasks = state.tasks_of_framework(&"F".into()).count();
     let before = state.completed_tasks(&"F".into()).last();
@@ -398,7 +398,7 @@ fn of_very_many_tasks_the_last_ones_are_remembered() {
         framework_id: "F".into(),
         ..Default::default()
     };
-    apply_fast(&mut state, Kind::RemoveFramework(remove));
+    apply_unchecked(&mut state, Kind::RemoveFramework(remove));
     state.check_invariants();
     let completed: Vec<_> = state.completed_tasks(&"F".into()).collect();
     assert_eq!(completed.len(), MAX_COMPLETED_TASKS);
@@ -409,8 +409,8 @@ fn of_very_many_tasks_the_last_ones_are_remembered() {
 }
 
 #[test]
-fn a_replica_stops_where_it_must() {
-    let mut state = running();
+fn unknown_malformed_or_diverged_entries_fail() {
+    let mut state = state_with_running_task();
     // Field 900 holds an operation of a release to come.
     let newer = [0xa2, 0x38, 0x00];
     let entry = [&[0x1a, newer.len() as u8][..], &newer].concat();
@@ -438,16 +438,19 @@ fn a_replica_stops_where_it_must() {
 }
 
 #[test]
-fn damaged_rows_are_refused() {
-    let state = running();
-    let mut rows: Vec<_> = state.rows().collect();
-    let (first, second) = (rows[1].1.clone(), rows[2].1.clone());
+fn corrupt_records_are_rejected() {
+    let state = state_with_running_task();
+    let mut records: Vec<_> = state.records().collect();
+    let (first, second) = (records[1].1.clone(), records[2].1.clone());
     assert_ne!(first, second);
-    rows[1].1 = second;
-    assert!(ClusterState::load(rows).is_err());
+    records[1].1 = second;
+    assert!(ClusterState::load(records).is_err());
 
-    let alien = [(Bytes::from_static(&[250]), Bytes::new())];
-    assert!(matches!(ClusterState::load(alien), Err(LoadError::Key(_))));
+    let unknown_tag = [(Bytes::from_static(&[250]), Bytes::new())];
+    assert!(matches!(
+        ClusterState::load(unknown_tag),
+        Err(LoadError::Key(_))
+    ));
 }
 
 fn operation(kind: Kind) -> log::Operation {
@@ -455,7 +458,7 @@ fn operation(kind: Kind) -> log::Operation {
 }
 
 #[test]
-fn a_version_is_raised_where_it_is_known_and_stops_where_it_is_not() {
+fn version_upgrade_fails_on_older_releases() {
     let raise = |version| {
         operation(Kind::SetClusterVersion(log::SetClusterVersion {
             version,
@@ -464,14 +467,14 @@ fn a_version_is_raised_where_it_is_known_and_stops_where_it_is_not() {
     };
     let synthetic = operation(Kind::Synthetic(log::Synthetic {}));
     let mut old = ClusterState::new();
-    let mut new = ClusterState::new().supporting(SYNTHETIC_VERSION);
+    let mut new = ClusterState::new().with_supported_version(SYNTHETIC_VERSION);
     assert_eq!((old.cluster_version(), new.cluster_version()), (1, 1));
     assert!(old.apply(&raise(1)).is_ok() && new.apply(&raise(1)).is_ok());
     assert_eq!(old.hash(), new.hash(), "what a release can is no row");
 
-    let refused = old.apply(&raise(SYNTHETIC_VERSION)).unwrap_err();
+    let error = old.apply(&raise(SYNTHETIC_VERSION)).unwrap_err();
     assert_eq!(
-        refused.to_string(),
+        error.to_string(),
         "the cluster was raised to version 3 and this release knows versions up to 2; run a newer release"
     );
     let unknown = old.apply(&synthetic).unwrap_err();
@@ -481,22 +484,22 @@ fn a_version_is_raised_where_it_is_known_and_stops_where_it_is_not() {
     new.apply(&raise(1)).unwrap();
     assert_eq!(new.cluster_version(), SYNTHETIC_VERSION, "it only rises");
     new.apply(&synthetic).unwrap();
-    let rows: Vec<_> = new.rows().collect();
-    let refused = ClusterState::load(rows.clone()).unwrap_err();
+    let records: Vec<_> = new.records().collect();
+    let error = ClusterState::load(records.clone()).unwrap_err();
     assert_eq!(
-        refused.to_string(),
+        error.to_string(),
         "the rows are of cluster version 3 and this release knows versions up to 2; run a newer release"
     );
-    let mut loaded = ClusterState::load_supporting(SYNTHETIC_VERSION, rows).unwrap();
+    let mut loaded = ClusterState::load_supporting(SYNTHETIC_VERSION, records).unwrap();
     assert_eq!(loaded.unhashed_len(), 0);
     assert_eq!(loaded.hash(), new.hash());
 }
 
 #[test]
-fn a_copy_without_books_follows_and_keeps_nothing() {
+fn untracked_clone_applies_entries_without_tracking() {
     let mut original = ClusterState::new();
     let mut reader = original.clone();
-    reader.stop_books();
+    reader.stop_tracking();
     let entry = log::Entry {
         decided_term: 1,
         cluster_time_ns: 5,
@@ -508,10 +511,10 @@ fn a_copy_without_books_follows_and_keeps_nothing() {
     reader.apply_entry(&entry).unwrap();
     assert_eq!(reader.cluster(), original.cluster());
     assert_eq!((reader.unhashed_len(), reader.dirty_len()), (0, 0));
-    let differs = log::Entry {
+    let wrong_hash = log::Entry {
         state_hash: Some(original.hash().wrapping_add(1)),
         ..log::Entry::default()
     };
-    let stopped = original.apply_entry(&differs).unwrap_err();
-    assert!(matches!(stopped, ApplyError::Diverged { .. }), "{stopped}");
+    let error = original.apply_entry(&wrong_hash).unwrap_err();
+    assert!(matches!(error, ApplyError::Diverged { .. }), "{error}");
 }

@@ -15,18 +15,18 @@ use tepui_state::{
 };
 
 // Few ids, so that operations meet.
-const IDS: u8 = 4;
+const ID_COUNT: u8 = 4;
 
 fn agent(n: u8) -> String {
-    format!("A{}", n % IDS)
+    format!("A{}", n % ID_COUNT)
 }
 
 fn framework(n: u8) -> String {
-    format!("F{}", n % IDS)
+    format!("F{}", n % ID_COUNT)
 }
 
 fn task(n: u8) -> String {
-    format!("T{}", n % (2 * IDS))
+    format!("T{}", n % (2 * ID_COUNT))
 }
 
 fn command(sequence: u8) -> log::Command {
@@ -155,7 +155,7 @@ fn operation((kind, a, b, c): (u8, u8, u8, u8)) -> log::Operation {
             executor: (c % 2 == 0).then(|| log::Executor {
                 framework_id,
                 agent_id,
-                executor_id: format!("E{}", c % IDS),
+                executor_id: format!("E{}", c % ID_COUNT),
                 ..log::Executor::default()
             }),
             command: Some(command(c)),
@@ -184,7 +184,7 @@ fn operation((kind, a, b, c): (u8, u8, u8, u8)) -> log::Operation {
         24 => Kind::RemoveExecutor(log::RemoveExecutor {
             framework_id,
             agent_id,
-            executor_id: format!("E{}", c % IDS),
+            executor_id: format!("E{}", c % ID_COUNT),
         }),
         25 => Kind::PutOperation(Box::new(log::PutOperation {
             operation: Some(log::OfferOperation {
@@ -204,14 +204,14 @@ fn operation((kind, a, b, c): (u8, u8, u8, u8)) -> log::Operation {
         }),
         27 => Kind::SetWeights(log::SetWeights {
             weights: vec![log::Weight {
-                role: format!("role{}", a % IDS),
+                role: format!("role{}", a % ID_COUNT),
                 micro: u64::from(c % 3) * 1_000_000,
             }],
         }),
         28 | 29 => Kind::PutVariable(Box::new(log::PutVariable {
             variable: Some(log::Variable {
                 principal: format!("p{}", a % 2),
-                name: format!("n{}", b % IDS),
+                name: format!("n{}", b % ID_COUNT),
                 value: Bytes::copy_from_slice(&[c]),
                 version: c.into(),
                 lease_id: (b % 3).into(),
@@ -220,7 +220,7 @@ fn operation((kind, a, b, c): (u8, u8, u8, u8)) -> log::Operation {
         })),
         30 => Kind::RemoveVariable(log::RemoveVariable {
             principal: format!("p{}", a % 2),
-            name: format!("n{}", b % IDS),
+            name: format!("n{}", b % ID_COUNT),
             revision: c.into(),
             write_id: Bytes::copy_from_slice(&[b]),
         }),
@@ -244,7 +244,7 @@ fn operation((kind, a, b, c): (u8, u8, u8, u8)) -> log::Operation {
         }),
         _ if c % 2 == 0 => Kind::SetQuotas(log::SetQuotas {
             quotas: vec![QuotaConfig {
-                role: format!("role{}", a % IDS),
+                role: format!("role{}", a % ID_COUNT),
                 guarantees: (0..b % 2)
                     .map(|it| (format!("cpus{it}"), wire::value::Scalar { value: 1.0 }))
                     .collect(),
@@ -267,15 +267,15 @@ fn history() -> impl Strategy<Value = Vec<log::Operation>> {
     proptest::collection::vec(operation, 0..200)
 }
 
-fn rows(state: &ClusterState) -> BTreeMap<Bytes, Bytes> {
-    state.rows().collect()
+fn records(state: &ClusterState) -> BTreeMap<Bytes, Bytes> {
+    state.records().collect()
 }
 
 // Writes what changed, as the rows' thread does.
-fn write_behind(state: &mut ClusterState, disk: &mut BTreeMap<Bytes, Bytes>) {
-    for (key, row) in state.take_dirty().encode() {
-        match row {
-            Some(row) => disk.insert(key, row),
+fn flush_dirty(state: &mut ClusterState, disk: &mut BTreeMap<Bytes, Bytes>) {
+    for (key, record) in state.take_dirty().encode() {
+        match record {
+            Some(record) => disk.insert(key, record),
             None => disk.remove(&key),
         };
     }
@@ -284,15 +284,15 @@ fn write_behind(state: &mut ClusterState, disk: &mut BTreeMap<Bytes, Bytes>) {
 // Masters of two releases are in one cluster while it is upgraded. The number is that of a release which kept all rows
 // decoded.
 #[test]
-fn a_long_history_has_the_hashes_that_it_always_had() {
-    let (mut state, mut all, mut random) = (ClusterState::new(), hash::SEED, hash::SEED);
+fn hashes_of_a_long_history_are_stable() {
+    let (mut state, mut digest, mut random) = (ClusterState::new(), hash::SEED, hash::SEED);
     for _ in 0..20_000 {
         random = hash::bytes(random, &[]);
         let [kind, a, b, c, ..] = random.to_le_bytes();
         state.apply(&operation((kind, a, b, c))).expect("known");
-        all = hash::bytes(all, &state.hash().to_le_bytes());
+        digest = hash::bytes(digest, &state.hash().to_le_bytes());
     }
-    assert_eq!(all, 15_094_131_545_556_610_249);
+    assert_eq!(digest, 15_094_131_545_556_610_249);
 }
 
 proptest! {
@@ -305,24 +305,24 @@ proptest! {
         for (stamp, operation) in history.iter().enumerate() {
             left.apply(operation).expect("known");
             right.apply(operation).expect("known");
-            left.advance(ClusterTime(stamp as u64));
-            right.advance(ClusterTime(stamp as u64));
+            left.advance_time(ClusterTime(stamp as u64));
+            right.advance_time(ClusterTime(stamp as u64));
             left.hash();
         }
         prop_assert_eq!(left.hash(), right.hash());
-        prop_assert_eq!(rows(&left), rows(&right));
+        prop_assert_eq!(records(&left), records(&right));
         left.check_invariants();
         right.check_invariants();
     }
 
     #[test]
-    fn rows_rebuild_the_state(history in history(), tail in history()) {
+    fn loading_records_rebuilds_the_state(history in history(), tail in history()) {
         let mut state = ClusterState::new();
         for operation in &history {
             state.apply(operation).expect("known");
         }
         // Any order must do.
-        let mut stored: Vec<_> = state.rows().collect();
+        let mut stored: Vec<_> = state.records().collect();
         stored.reverse();
         let mut loaded = ClusterState::load(stored).expect("own rows");
         loaded.check_invariants();
@@ -333,32 +333,32 @@ proptest! {
             state.apply(operation).expect("known");
             loaded.apply(operation).expect("known");
         }
-        prop_assert_eq!(rows(&loaded), rows(&state));
+        prop_assert_eq!(records(&loaded), records(&state));
         prop_assert_eq!(loaded.hash(), state.hash());
     }
 
     #[test]
-    fn dirty_rows_suffice(batches in proptest::collection::vec(history(), 1..4)) {
+    fn dirty_records_keep_the_disk_in_sync(batches in proptest::collection::vec(history(), 1..4)) {
         let mut state = ClusterState::new();
         let mut disk = BTreeMap::new();
         for batch in &batches {
             for operation in batch {
                 state.apply(operation).expect("known");
             }
-            for (key, row) in state.take_dirty().encode() {
-                match row {
-                    Some(row) => drop(disk.insert(key, row)),
+            for (key, record) in state.take_dirty().encode() {
+                match record {
+                    Some(record) => drop(disk.insert(key, record)),
                     // What came and went since was never written, and need not be removed.
                     None => prop_assert!(disk.remove(&key).is_some()),
                 };
             }
-            prop_assert_eq!(&disk, &rows(&state));
+            prop_assert_eq!(&disk, &records(&state));
         }
     }
 
     // As on a leader: rows are shared and written, each at its own times.
     #[test]
-    fn no_change_is_lost_between_sharing_and_writing(
+    fn no_change_is_lost_between_sharing_and_flushing(
         batches in proptest::collection::vec((history(), any::<bool>(), any::<bool>()), 1..8)
     ) {
         let mut committed = ClusterState::new();
@@ -373,14 +373,14 @@ proptest! {
                 ..log::Entry::default()
             };
             let bytes = prost::Message::encode_to_vec(&entry);
-            let entry = tepui_state::EncodedEntry::read(&bytes).expect("an entry");
+            let entry = tepui_state::EncodedEntry::parse(&bytes).expect("an entry");
             committed.apply_encoded(&entry, |_, _, _| {}).expect("known");
             if *shares {
-                committed.share(machine.clone());
+                committed.share_records(machine.clone());
             }
             if *writes {
-                write_behind(&mut committed, &mut disk);
-                prop_assert_eq!(&disk, &rows(&machine));
+                flush_dirty(&mut committed, &mut disk);
+                prop_assert_eq!(&disk, &records(&machine));
             }
             prop_assert_eq!(committed.hash(), machine.hash());
         }
@@ -390,7 +390,7 @@ proptest! {
     // The committed state holds the rows of the leader's machine, which goes on ahead of it, and
     // writes down what changed all the same.
     #[test]
-    fn shared_rows_are_held_once(batches in proptest::collection::vec(history(), 1..4)) {
+    fn shared_records_are_stored_once(batches in proptest::collection::vec(history(), 1..4)) {
         let mut committed = ClusterState::new();
         let mut machine = committed.clone();
         let mut disk = BTreeMap::new();
@@ -399,25 +399,25 @@ proptest! {
                 machine.apply(operation).expect("known");
             }
             if !disk.is_empty() {
-                prop_assert_eq!(&disk, &rows(&committed));
+                prop_assert_eq!(&disk, &records(&committed));
             }
             for operation in batch {
                 committed.apply(operation).expect("known");
             }
-            committed.share(machine.clone());
+            committed.share_records(machine.clone());
             committed.check_invariants();
-            for (id, row) in committed.agents() {
-                prop_assert!(machine.agent(id).is_some_and(|it| Arc::ptr_eq(it, row)));
+            for (id, record) in committed.agents() {
+                prop_assert!(machine.agent(id).is_some_and(|it| Arc::ptr_eq(it, record)));
             }
-            write_behind(&mut committed, &mut disk);
-            prop_assert_eq!(&disk, &rows(&machine));
+            flush_dirty(&mut committed, &mut disk);
+            prop_assert_eq!(&disk, &records(&machine));
             prop_assert_eq!(committed.hash(), machine.hash());
         }
     }
 
     // Who follows the changes alone has the same rows in the end.
     #[test]
-    fn changes_lead_from_one_state_to_the_next(batches in proptest::collection::vec(history(), 1..4)) {
+    fn applying_diffs_reproduces_the_state(batches in proptest::collection::vec(history(), 1..4)) {
         let mut state = ClusterState::new();
         let (mut agents, mut tasks) = (BTreeMap::new(), BTreeMap::new());
         for batch in &batches {
@@ -427,7 +427,7 @@ proptest! {
             }
             for it in state.changed_agents(&before) {
                 let known = match it.after {
-                    Some(row) => agents.insert(it.key.clone(), row.clone()),
+                    Some(record) => agents.insert(it.key.clone(), record.clone()),
                     None => agents.remove(it.key),
                 };
                 prop_assert_eq!(known.as_ref(), it.before);
@@ -435,32 +435,32 @@ proptest! {
             for (framework, it) in state.changed_tasks(&before) {
                 let key = (framework.clone(), it.key.clone());
                 let known = match it.after {
-                    Some(row) => tasks.insert(key, row.clone()),
+                    Some(record) => tasks.insert(key, record.clone()),
                     None => tasks.remove(&key),
                 };
                 prop_assert_eq!(known.as_ref(), it.before);
             }
-            let all = state.agents().map(|(id, row)| (id.clone(), row.clone()));
+            let all = state.agents().map(|(id, record)| (id.clone(), record.clone()));
             prop_assert_eq!(&agents, &all.collect());
             let all = state.tasks();
-            let all = all.map(|(framework, id, row)| ((framework.clone(), id.clone()), row.clone()));
+            let all = all.map(|(framework, id, record)| ((framework.clone(), id.clone()), record.clone()));
             prop_assert_eq!(&tasks, &all.collect());
         }
     }
 
     // A copy is the leader's machine's state: neither disturbs the other.
     #[test]
-    fn copies_are_apart(history in history(), tail in history()) {
+    fn clones_are_independent(history in history(), tail in history()) {
         let mut state = ClusterState::new();
         for operation in &history {
             state.apply(operation).expect("known");
         }
-        let before = rows(&state);
+        let before = records(&state);
         let mut copy = state.clone();
         for operation in &tail {
             copy.apply(operation).expect("known");
         }
-        prop_assert_eq!(rows(&state), before);
+        prop_assert_eq!(records(&state), before);
         prop_assert!(copy.take_dirty().is_empty());
         state.check_invariants();
         copy.check_invariants();

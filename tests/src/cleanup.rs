@@ -10,17 +10,19 @@ use std::{
 };
 
 /// How long processes that were killed may take to disappear.
-const PATIENCE: Duration = Duration::from_secs(10);
+const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Kills shims, processes and Docker containers of the agents whose folders are in `folder`,
 /// and removes their cgroups, and what they have in memory. The agents themselves must be dead.
-pub fn remove(folder: &Path) {
-    let all = fs::read_dir(folder).into_iter().flatten().flatten();
-    let agents = all.map(|it| it.path());
-    let agents: Vec<Agent> = agents.filter_map(|it| Agent::find(&it)).collect();
-    let deadline = Instant::now() + PATIENCE;
+pub fn remove_leftovers(dir: &Path) {
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    let agents = entries.map(|it| it.path());
+    let agents: Vec<DeadAgent> = agents
+        .filter_map(|it| DeadAgent::from_work_dir(&it))
+        .collect();
+    let deadline = Instant::now() + KILL_TIMEOUT;
     loop {
-        let alive = processes(&agents);
+        let alive = find_processes(&agents);
         for pid in &alive {
             if let Some(pid) = rustix::process::Pid::from_raw(*pid) {
                 let _ = rustix::process::kill_process(pid, rustix::process::Signal::KILL);
@@ -31,83 +33,84 @@ pub fn remove(folder: &Path) {
         }
         std::thread::yield_now();
     }
-    let ids: BTreeSet<String> = agents.iter().flat_map(Agent::containers).collect();
+    let ids: BTreeSet<String> = agents.iter().flat_map(DeadAgent::container_ids).collect();
     for agent in &agents {
-        for group in agent.groups() {
+        for group in agent.cgroups() {
             let _ = fs::remove_dir(group);
         }
-        for place in &agent.in_memory {
-            let _ = fs::remove_dir_all(place);
+        for tmpfs_dir in &agent.tmpfs_dirs {
+            let _ = fs::remove_dir_all(tmpfs_dir);
         }
     }
     remove_containers(&ids);
 }
 
 /// An agent that is dead.
-struct Agent {
+struct DeadAgent {
     /// What its containers bear.
     owner: String,
     /// Where their folders are.
-    on_disk: PathBuf,
-    in_memory: [PathBuf; 2],
+    runtime_dir: PathBuf,
+    tmpfs_dirs: [PathBuf; 2],
 }
 
-impl Agent {
-    fn find(work_dir: &Path) -> Option<Agent> {
-        let on_disk = work_dir.join("runtime");
-        if !on_disk.is_dir() {
+impl DeadAgent {
+    fn from_work_dir(work_dir: &Path) -> Option<DeadAgent> {
+        let runtime_dir = work_dir.join("runtime");
+        if !runtime_dir.is_dir() {
             return None;
         }
-        let owner = tepui_containerizer::ownership_label::of(work_dir).ok()?;
-        let in_memory = ["/run", "/dev/shm"].map(|it| Path::new(it).join(format!("tepui-{owner}")));
-        Some(Agent {
+        let owner = tepui_containerizer::ownership_label::for_work_dir(work_dir).ok()?;
+        let tmpfs_dirs =
+            ["/run", "/dev/shm"].map(|it| Path::new(it).join(format!("tepui-{owner}")));
+        Some(DeadAgent {
             owner,
-            on_disk,
-            in_memory,
+            runtime_dir,
+            tmpfs_dirs,
         })
     }
 
-    fn places(&self) -> impl Iterator<Item = &PathBuf> {
-        [&self.on_disk].into_iter().chain(&self.in_memory)
+    fn runtime_dirs(&self) -> impl Iterator<Item = &PathBuf> {
+        [&self.runtime_dir].into_iter().chain(&self.tmpfs_dirs)
     }
 
-    fn containers(&self) -> BTreeSet<String> {
-        let folders = self.places().filter_map(|it| fs::read_dir(it).ok());
-        let names = folders.flatten().flatten().map(|it| it.file_name());
+    fn container_ids(&self) -> BTreeSet<String> {
+        let dirs = self.runtime_dirs().filter_map(|it| fs::read_dir(it).ok());
+        let names = dirs.flatten().flatten().map(|it| it.file_name());
         names.filter_map(|it| it.into_string().ok()).collect()
     }
 
     /// The cgroups of the containers, of version 1 and 2.
-    fn groups(&self) -> Vec<PathBuf> {
+    fn cgroups(&self) -> Vec<PathBuf> {
         let root = Path::new("/sys/fs/cgroup");
         let controllers = fs::read_dir(root).into_iter().flatten().flatten();
         let roots = controllers.map(|it| it.path()).chain([root.to_owned()]);
-        let ours = roots.map(|it| it.join("tepui").join(&self.owner));
-        let groups = ours.filter_map(|it| fs::read_dir(it).ok());
+        let agent_roots = roots.map(|it| it.join("tepui").join(&self.owner));
+        let groups = agent_roots.filter_map(|it| fs::read_dir(it).ok());
         let groups = groups.flatten().flatten().map(|it| it.path());
         groups.filter(|it| it.is_dir()).collect()
     }
 }
 
 /// Shims by their command line, and everything in the cgroups.
-fn processes(agents: &[Agent]) -> BTreeSet<i32> {
-    let is_ours = |word: &str| {
-        let mut places = agents.iter().flat_map(Agent::places);
-        places.any(|it| Path::new(word).starts_with(it))
+fn find_processes(agents: &[DeadAgent]) -> BTreeSet<i32> {
+    let is_in_runtime_dir = |arg: &str| {
+        let mut dirs = agents.iter().flat_map(DeadAgent::runtime_dirs);
+        dirs.any(|it| Path::new(arg).starts_with(it))
     };
     let all = procfs::process::all_processes().into_iter().flatten();
     let shims = all.flatten().filter(|it| {
         // Zombies have no command line; their parent reaps them.
-        let words = it.cmdline().unwrap_or_default();
-        words.iter().any(|it| is_ours(it.trim_end()))
-            && words.first().is_some_and(|it| it.ends_with("tepui-shim"))
+        let args = it.cmdline().unwrap_or_default();
+        args.iter().any(|it| is_in_runtime_dir(it.trim_end()))
+            && args.first().is_some_and(|it| it.ends_with("tepui-shim"))
     });
-    let mut found: BTreeSet<i32> = shims.map(|it| it.pid).collect();
-    for group in agents.iter().flat_map(Agent::groups) {
+    let mut pids: BTreeSet<i32> = shims.map(|it| it.pid).collect();
+    for group in agents.iter().flat_map(DeadAgent::cgroups) {
         let members = fs::read_to_string(group.join("cgroup.procs")).unwrap_or_default();
-        found.extend(members.lines().filter_map(|it| it.parse::<i32>().ok()));
+        pids.extend(members.lines().filter_map(|it| it.parse::<i32>().ok()));
     }
-    found
+    pids
 }
 
 fn remove_containers(ids: &BTreeSet<String>) {
@@ -119,14 +122,14 @@ fn remove_containers(ids: &BTreeSet<String>) {
         .output();
     let Ok(names) = names else { return };
     let names = String::from_utf8_lossy(&names.stdout).into_owned();
-    let ours: Vec<&str> = names
+    let leftover_names: Vec<&str> = names
         .lines()
         .filter(|name| ids.iter().any(|id| name.contains(id.as_str())))
         .collect();
-    if !ours.is_empty() {
+    if !leftover_names.is_empty() {
         let _ = Command::new("docker")
             .args(["rm", "--force", "--volumes"])
-            .args(ours)
+            .args(leftover_names)
             .output();
     }
 }

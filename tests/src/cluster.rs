@@ -1,6 +1,6 @@
 //! A cluster of the built binaries on loopback, in a temporary folder.
 
-use crate::{http, cleanup};
+use crate::{cleanup, http};
 use anyhow::{Context, Result, bail, ensure};
 use std::{
     fs::File,
@@ -16,13 +16,13 @@ use tempfile::TempDir;
 ///
 /// # Panics
 /// When the test does not lie in a target folder.
-pub fn binaries() -> PathBuf {
-    let mut folder = std::env::current_exe().expect("this test has a path");
-    folder.pop();
-    if folder.ends_with("deps") {
-        folder.pop();
+pub fn binary_dir() -> PathBuf {
+    let mut dir = std::env::current_exe().expect("this test has a path");
+    dir.pop();
+    if dir.ends_with("deps") {
+        dir.pop();
     }
-    folder
+    dir
 }
 
 /// The path of one binary.
@@ -30,7 +30,7 @@ pub fn binaries() -> PathBuf {
 /// # Panics
 /// When it was not built: `make test` builds all binaries before it runs the tests.
 pub fn binary(name: &str) -> PathBuf {
-    let path = binaries().join(name);
+    let path = binary_dir().join(name);
     assert!(
         path.exists(),
         "{} is missing: run `cargo build --workspace --bins` first",
@@ -44,50 +44,50 @@ pub fn binary(name: &str) -> PathBuf {
 ///
 /// # Errors
 /// When they cannot be had.
-pub fn pymesos() -> Result<String> {
+pub fn pymesos_python() -> Result<String> {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/pymesos.sh");
-    let environment = binaries().join("pymesos-environment");
-    let made = Command::new(script).arg(&environment).output()?;
+    let environment = binary_dir().join("pymesos-environment");
+    let output = Command::new(script).arg(&environment).output()?;
     ensure!(
-        made.status.success(),
+        output.status.success(),
         "pymesos cannot be installed: {}",
-        String::from_utf8_lossy(&made.stderr)
+        String::from_utf8_lossy(&output.stderr)
     );
-    Ok(String::from_utf8(made.stdout)?.trim().to_owned())
+    Ok(String::from_utf8(output.stdout)?.trim().to_owned())
 }
 
 /// Has packages of Debian installed that a test needs.
 ///
 /// # Errors
 /// When they cannot be had: nothing is left out silently.
-pub fn install(packages: &[&str]) -> Result<()> {
+pub fn install_packages(packages: &[&str]) -> Result<()> {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/packages.sh");
-    let installed = Command::new(script).args(packages).status()?;
-    ensure!(installed.success(), "{packages:?} cannot be installed");
+    let status = Command::new(script).args(packages).status()?;
+    ensure!(status.success(), "{packages:?} cannot be installed");
     Ok(())
 }
 
 /// Ports that the kernel gives to nobody by itself: a connection that some other test opens cannot
 /// take the port between this moment and the one at which a process listens on it.
-const PORTS: std::ops::Range<u16> = 11_000..31_000;
+const TEST_PORT_RANGE: std::ops::Range<u16> = 11_000..31_000;
 
 /// A port that was free a moment ago, and is given once by this process.
 ///
 /// # Errors
 /// When loopback has none.
 pub fn free_port() -> Result<u16> {
-    static GIVEN: AtomicU16 = AtomicU16::new(0);
-    let size = u32::from(PORTS.end - PORTS.start);
+    static NEXT_OFFSET: AtomicU16 = AtomicU16::new(0);
+    let size = u32::from(TEST_PORT_RANGE.end - TEST_PORT_RANGE.start);
     // Tests are processes that run side by side: each begins somewhere else.
-    let begin = std::process::id().wrapping_mul(7919);
+    let start_offset = std::process::id().wrapping_mul(7919);
     for _ in 0..size {
-        let next = u32::from(GIVEN.fetch_add(1, Ordering::Relaxed));
-        let port = PORTS.start + (begin.wrapping_add(next) % size) as u16;
+        let next = u32::from(NEXT_OFFSET.fetch_add(1, Ordering::Relaxed));
+        let port = TEST_PORT_RANGE.start + (start_offset.wrapping_add(next) % size) as u16;
         if TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok() {
             return Ok(port);
         }
     }
-    bail!("loopback has no free port in {PORTS:?}")
+    bail!("loopback has no free port in {TEST_PORT_RANGE:?}")
 }
 
 /// Asks `condition` until it holds.
@@ -95,20 +95,20 @@ pub fn free_port() -> Result<u16> {
 /// # Errors
 /// With the last answer when it does not hold within `patience`.
 pub fn wait_for<T>(
-    what: &str,
-    patience: Duration,
+    description: &str,
+    timeout: Duration,
     mut condition: impl FnMut() -> Result<Option<T>>,
 ) -> Result<T> {
     let started = Instant::now();
     loop {
-        let answer = condition();
-        if let Ok(Some(value)) = answer {
+        let result = condition();
+        if let Ok(Some(value)) = result {
             return Ok(value);
         }
-        if started.elapsed() > patience {
-            return match answer {
-                Err(error) => Err(error.context(format!("waited in vain for {what}"))),
-                _ => bail!("waited in vain for {what}"),
+        if started.elapsed() > timeout {
+            return match result {
+                Err(error) => Err(error.context(format!("waited in vain for {description}"))),
+                _ => bail!("waited in vain for {description}"),
             };
         }
         // The condition is asked again, not assumed, after this pause.
@@ -118,7 +118,7 @@ pub fn wait_for<T>(
 
 /// A process that is ended with its test.
 #[derive(Debug)]
-pub struct Process {
+pub struct DaemonProcess {
     child: Child,
     /// Where it listens.
     pub address: SocketAddr,
@@ -128,7 +128,7 @@ pub struct Process {
     pub log: PathBuf,
 }
 
-impl Process {
+impl DaemonProcess {
     /// The process id.
     pub fn id(&self) -> u32 {
         self.child.id()
@@ -158,12 +158,12 @@ impl Process {
     ///
     /// # Errors
     /// When it cannot be asked.
-    pub fn ended(&mut self) -> Result<Option<std::process::ExitStatus>> {
+    pub fn exit_status(&mut self) -> Result<Option<std::process::ExitStatus>> {
         Ok(self.child.try_wait()?)
     }
 
     /// The last that it wrote, for who reads of a failed test.
-    pub fn tail(&self) -> String {
+    pub fn log_tail(&self) -> String {
         let output = self.output();
         let lines: Vec<&str> = output.lines().collect();
         let tail = lines[lines.len().saturating_sub(60)..].join("\n");
@@ -176,11 +176,11 @@ impl Process {
     }
 }
 
-impl Drop for Process {
+impl Drop for DaemonProcess {
     fn drop(&mut self) {
         let _ = self.kill();
         if std::thread::panicking() {
-            eprintln!("{}", self.tail());
+            eprintln!("{}", self.log_tail());
         }
     }
 }
@@ -189,10 +189,10 @@ impl Drop for Process {
 #[derive(Debug)]
 pub struct Cluster {
     /// The master.
-    pub master: Process,
+    pub master: DaemonProcess,
     /// The agents, in the order in which they were started.
-    pub agents: Vec<Process>,
-    folder: TempDir,
+    pub agents: Vec<DaemonProcess>,
+    temp_dir: TempDir,
     master_flags: Vec<String>,
 }
 
@@ -202,13 +202,13 @@ impl Cluster {
     /// # Errors
     /// When it does not.
     pub fn start(master_flags: &[&str]) -> Result<Cluster> {
-        let folder = tempfile::Builder::new().prefix("tepui-test-").tempdir()?;
+        let dir = tempfile::Builder::new().prefix("tepui-test-").tempdir()?;
         let flags: Vec<String> = master_flags.iter().map(|it| (*it).to_owned()).collect();
-        let master = start_master(folder.path(), free_port()?, free_port()?, &flags)?;
+        let master = start_master(dir.path(), free_port()?, free_port()?, &flags)?;
         let cluster = Cluster {
             master,
             agents: Vec::new(),
-            folder,
+            temp_dir: dir,
             master_flags: flags,
         };
         cluster.wait_for_master()?;
@@ -216,8 +216,8 @@ impl Cluster {
     }
 
     /// The folder of everything that the cluster writes.
-    pub fn folder(&self) -> &Path {
-        self.folder.path()
+    pub fn dir(&self) -> &Path {
+        self.temp_dir.path()
     }
 
     /// Starts an agent and waits until the master has it.
@@ -236,7 +236,7 @@ impl Cluster {
     /// When it cannot be started.
     pub fn start_agent(&mut self, flags: &[&str]) -> Result<usize> {
         let index = self.agents.len();
-        let work_dir = self.folder.path().join(format!("agent-{index}"));
+        let work_dir = self.temp_dir.path().join(format!("agent-{index}"));
         let agent = start_agent(&work_dir, self.master.address, free_port()?, flags)?;
         self.agents.push(agent);
         Ok(index)
@@ -263,18 +263,18 @@ impl Cluster {
     pub fn restart_master(&mut self) -> Result<()> {
         self.master.kill()?;
         let port = self.master.address.port();
-        self.master = start_master(self.folder.path(), port, free_port()?, &self.master_flags)?;
+        self.master = start_master(self.temp_dir.path(), port, free_port()?, &self.master_flags)?;
         self.wait_for_master()
     }
 
     fn wait_for_master(&self) -> Result<()> {
         let address = self.master.address;
-        wait_for("the master", http::PATIENCE, || {
+        wait_for("the master", http::DEFAULT_TIMEOUT, || {
             let health = r#"{"type":"GET_HEALTH"}"#;
             let json = [("Content-Type", "application/json")];
-            let answer = http::send(address, "POST", "/api/v1", &json, health.as_bytes())?;
+            let response = http::send(address, "POST", "/api/v1", &json, health.as_bytes())?;
             // One that asks who we are serves, too.
-            Ok([200, 401].contains(&answer.status).then_some(()))
+            Ok([200, 401].contains(&response.status).then_some(()))
         })
         .with_context(|| self.master.output())
     }
@@ -285,7 +285,7 @@ impl Cluster {
     /// When it does not come.
     pub fn wait_for_agent(&self, address: SocketAddr) -> Result<()> {
         let pid = format!("slave(1)@{address}");
-        wait_for("the agent", http::PATIENCE, || {
+        wait_for("the agent", http::DEFAULT_TIMEOUT, || {
             let state = http::get(self.master.address, "/slaves")?;
             let agents = state["slaves"].as_array().context("slaves")?;
             let found = agents
@@ -301,20 +301,20 @@ impl Drop for Cluster {
         for agent in &mut self.agents {
             let _ = agent.kill();
         }
-        cleanup::remove(self.folder.path());
+        cleanup::remove_leftovers(self.temp_dir.path());
     }
 }
 
-pub(crate) fn start(
+pub(crate) fn spawn_daemon(
     name: &str,
-    folder: &Path,
+    dir: &Path,
     work_dir: PathBuf,
     address: SocketAddr,
     flags: &[String],
     environment: &[(String, String)],
-) -> Result<Process> {
-    std::fs::create_dir_all(folder)?;
-    let log = folder.join(format!("{name}-{}.log", address.port()));
+) -> Result<DaemonProcess> {
+    std::fs::create_dir_all(dir)?;
+    let log = dir.join(format!("{name}-{}.log", address.port()));
     let file = File::options().create(true).append(true).open(&log)?;
     let child = Command::new(binary(name))
         .args(flags)
@@ -327,7 +327,7 @@ pub(crate) fn start(
         .stderr(file)
         .spawn()
         .with_context(|| format!("starting {name}"))?;
-    Ok(Process {
+    Ok(DaemonProcess {
         child,
         address,
         work_dir,
@@ -335,12 +335,12 @@ pub(crate) fn start(
     })
 }
 
-fn start_master(folder: &Path, port: u16, raft_port: u16, flags: &[String]) -> Result<Process> {
+fn start_master(dir: &Path, port: u16, raft_port: u16, flags: &[String]) -> Result<DaemonProcess> {
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-    let mut all = vec![format!("--raft_port={raft_port}")];
-    all.extend_from_slice(flags);
-    let work_dir = folder.join("master");
-    start("tepui-master", folder, work_dir, address, &all, &[])
+    let mut all_flags = vec![format!("--raft_port={raft_port}")];
+    all_flags.extend_from_slice(flags);
+    let work_dir = dir.join("master");
+    spawn_daemon("tepui-master", dir, work_dir, address, &all_flags, &[])
 }
 
 pub(crate) fn start_agent(
@@ -348,11 +348,11 @@ pub(crate) fn start_agent(
     master: impl std::fmt::Display,
     port: u16,
     flags: &[&str],
-) -> Result<Process> {
+) -> Result<DaemonProcess> {
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-    let mut all = vec![format!("--master={master}")];
-    all.extend(flags.iter().map(|it| (*it).to_owned()));
-    let folder = work_dir.parent().context("a work folder lies somewhere")?;
+    let mut all_flags = vec![format!("--master={master}")];
+    all_flags.extend(flags.iter().map(|it| (*it).to_owned()));
+    let dir = work_dir.parent().context("a work folder lies somewhere")?;
     let work_dir = work_dir.to_owned();
-    start("tepui-agent", folder, work_dir, address, &all, &[])
+    spawn_daemon("tepui-agent", dir, work_dir, address, &all_flags, &[])
 }

@@ -18,13 +18,13 @@ use std::{
 };
 
 /// Folder of the recorded exchanges.
-pub fn folder() -> PathBuf {
+pub fn golden_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("golden")
 }
 
 /// One recorded exchange.
 #[derive(Debug, Clone)]
-pub struct Exchange {
+pub struct RecordedExchange {
     /// File without its ending.
     pub file: String,
     /// What the request is.
@@ -41,32 +41,35 @@ pub struct Exchange {
 ///
 /// # Errors
 /// When the file cannot be read.
-pub fn load(file: &str, replacements: &BTreeMap<String, String>) -> Result<Vec<Exchange>> {
-    let path = folder().join(format!("{file}.jsonl"));
+pub fn load(file: &str, replacements: &BTreeMap<String, String>) -> Result<Vec<RecordedExchange>> {
+    let path = golden_dir().join(format!("{file}.jsonl"));
     let text = std::fs::read_to_string(&path).with_context(|| path.display().to_string())?;
     text.lines()
         .map(|line| {
             let line: Value = serde_json::from_str(line)?;
             let field = |name: &str| line[name].as_str().unwrap_or_default().to_owned();
-            let recorded = Exchange {
+            let recorded = RecordedExchange {
                 file: file.to_owned(),
                 name: field("name"),
                 server: field("server"),
                 request: line["request"].clone(),
                 response: line["response"].clone(),
             };
-            recorded.replaced(replacements)
+            recorded.with_replacements(replacements)
         })
         .collect()
 }
 
-impl Exchange {
+impl RecordedExchange {
     /// The same with recorded ids replaced by live ones; in the response too, where ids
     /// are names of fields.
     ///
     /// # Errors
     /// When a replacement breaks the JSON.
-    pub fn replaced(&self, replacements: &BTreeMap<String, String>) -> Result<Exchange> {
+    pub fn with_replacements(
+        &self,
+        replacements: &BTreeMap<String, String>,
+    ) -> Result<RecordedExchange> {
         let replace = |value: &Value| -> Result<Value> {
             let mut text = value.to_string();
             for (recorded, live) in replacements {
@@ -76,7 +79,7 @@ impl Exchange {
         };
         let mut request = replace(&self.request)?;
         replace_in_gzip(&mut request, replacements)?;
-        Ok(Exchange {
+        Ok(RecordedExchange {
             request,
             response: replace(&self.response)?,
             ..self.clone()
@@ -94,9 +97,9 @@ fn replace_in_gzip(request: &mut Value, replacements: &BTreeMap<String, String>)
     let Some(body) = request["body_base64"].as_str() else {
         return Ok(());
     };
-    let packed = STANDARD.decode(body)?;
+    let compressed = STANDARD.decode(body)?;
     let mut text = String::new();
-    if GzDecoder::new(packed.as_slice())
+    if GzDecoder::new(compressed.as_slice())
         .read_to_string(&mut text)
         .is_err()
     {
@@ -116,7 +119,7 @@ fn replace_in_gzip(request: &mut Value, replacements: &BTreeMap<String, String>)
 ///
 /// # Errors
 /// When the server cannot be reached.
-pub fn replay(exchange: &Exchange, address: SocketAddr) -> Result<Option<Response>> {
+pub fn replay(exchange: &RecordedExchange, address: SocketAddr) -> Result<Option<Response>> {
     let request = &exchange.request;
     if let Some(raw) = request["raw"].as_str() {
         let raw = raw.replace("<100,000 times a>", &"a".repeat(100_000));
@@ -150,13 +153,13 @@ pub fn replay(exchange: &Exchange, address: SocketAddr) -> Result<Option<Respons
 }
 
 /// Type of every value by its path; elements of an array share one path.
-pub fn shape(value: &Value) -> BTreeMap<String, BTreeSet<&'static str>> {
+pub fn json_shape(value: &Value) -> BTreeMap<String, BTreeSet<&'static str>> {
     let mut shape = BTreeMap::new();
-    describe(value, "$", &mut shape);
+    collect_shape(value, "$", &mut shape);
     shape
 }
 
-fn describe(value: &Value, path: &str, shape: &mut BTreeMap<String, BTreeSet<&'static str>>) {
+fn collect_shape(value: &Value, path: &str, shape: &mut BTreeMap<String, BTreeSet<&'static str>>) {
     let kind = match value {
         Value::Null => "null",
         Value::Bool(_) => "bool",
@@ -170,12 +173,12 @@ fn describe(value: &Value, path: &str, shape: &mut BTreeMap<String, BTreeSet<&'s
     match value {
         Value::Array(items) => {
             for item in items {
-                describe(item, &format!("{path}[]"), shape);
+                collect_shape(item, &format!("{path}[]"), shape);
             }
         }
         Value::Object(fields) => {
             for (name, field) in fields {
-                describe(field, &format!("{path}.{name}"), shape);
+                collect_shape(field, &format!("{path}.{name}"), shape);
             }
         }
         _ => {}
@@ -184,23 +187,23 @@ fn describe(value: &Value, path: &str, shape: &mut BTreeMap<String, BTreeSet<&'s
 
 /// What two bodies do not have in common: `-path` only recorded, `+path` only ours,
 /// `~path` another type.
-pub fn compare(recorded: &Value, ours: &Value) -> Vec<String> {
-    let (recorded, ours) = (shape(recorded), shape(ours));
-    let mut found = Vec::new();
+pub fn compare(recorded: &Value, actual: &Value) -> Vec<String> {
+    let (recorded, actual) = (json_shape(recorded), json_shape(actual));
+    let mut findings = Vec::new();
     for (path, kinds) in &recorded {
-        match ours.get(path) {
-            None => found.push(format!("-{path}")),
+        match actual.get(path) {
+            None => findings.push(format!("-{path}")),
             Some(other) if other.is_disjoint(kinds) => {
-                found.push(format!("~{path} {kinds:?} {other:?}"));
+                findings.push(format!("~{path} {kinds:?} {other:?}"));
             }
             Some(_) => {}
         }
     }
-    let added = ours.keys().filter(|path| !recorded.contains_key(*path));
-    found.extend(added.map(|path| format!("+{path}")));
+    let added = actual.keys().filter(|path| !recorded.contains_key(*path));
+    findings.extend(added.map(|path| format!("+{path}")));
     // A missing or an additional object is one difference, not one per field of it.
-    let roots: Vec<String> = found.clone();
-    found.retain(|finding| {
+    let roots: Vec<String> = findings.clone();
+    findings.retain(|finding| {
         !roots.iter().any(|root| {
             root != finding
                 && root.as_bytes()[0] == finding.as_bytes()[0]
@@ -209,7 +212,7 @@ pub fn compare(recorded: &Value, ours: &Value) -> Vec<String> {
                     .is_some_and(|rest| rest.starts_with('.') || rest.starts_with('['))
         })
     });
-    found
+    findings
 }
 
 /// What stands as the finding of an exchange that cannot be repeated.
@@ -218,18 +221,18 @@ const NOT_REPLAYED: &str = "not replayed";
 /// The deliberate differences: lines of `exchange pattern TAB finding pattern TAB reason`;
 /// `*` in a pattern stands for anything.
 #[derive(Debug)]
-pub struct Differences {
-    lines: Vec<(String, String)>,
+pub struct KnownDifferences {
+    patterns: Vec<(String, String)>,
 }
 
-impl Differences {
+impl KnownDifferences {
     /// Reads `golden/differences.tsv`.
     ///
     /// # Errors
     /// When it cannot be read, or a line has no reason.
-    pub fn load() -> Result<Differences> {
-        let text = std::fs::read_to_string(folder().join("differences.tsv"))?;
-        let mut lines = Vec::new();
+    pub fn load() -> Result<KnownDifferences> {
+        let text = std::fs::read_to_string(golden_dir().join("differences.tsv"))?;
+        let mut patterns = Vec::new();
         for line in text
             .lines()
             .filter(|it| !it.is_empty() && !it.starts_with('#'))
@@ -238,39 +241,39 @@ impl Differences {
             let [exchange, finding, _reason] = columns.as_slice() else {
                 anyhow::bail!("not three columns: {line:?}");
             };
-            lines.push(((*exchange).to_owned(), (*finding).to_owned()));
+            patterns.push(((*exchange).to_owned(), (*finding).to_owned()));
         }
-        Ok(Differences { lines })
+        Ok(KnownDifferences { patterns })
     }
 
     /// Whether the exchange cannot be repeated at all: its finding is `not replayed`.
-    pub fn skip(&self, exchange: &str) -> bool {
-        self.lines
+    pub fn should_skip(&self, exchange: &str) -> bool {
+        self.patterns
             .iter()
-            .any(|(pattern, finding)| finding == NOT_REPLAYED && matches(pattern, exchange))
+            .any(|(pattern, finding)| finding == NOT_REPLAYED && glob_matches(pattern, exchange))
     }
 
     /// The findings that nobody meant, each with the exchange that it is about.
-    pub fn remaining(&self, exchange: &str, findings: Vec<String>) -> Vec<String> {
+    pub fn unexpected(&self, exchange: &str, findings: Vec<String>) -> Vec<String> {
         findings
             .into_iter()
-            .filter(|finding| !self.cover(exchange, finding))
+            .filter(|finding| !self.allows(exchange, finding))
             .map(|finding| format!("{exchange}\t{finding}"))
             .collect()
     }
 
     /// Whether the finding is deliberate.
-    pub fn cover(&self, exchange: &str, finding: &str) -> bool {
-        self.lines
+    pub fn allows(&self, exchange: &str, finding: &str) -> bool {
+        self.patterns
             .iter()
             .any(|(exchange_pattern, finding_pattern)| {
-                matches(exchange_pattern, exchange) && matches(finding_pattern, finding)
+                glob_matches(exchange_pattern, exchange) && glob_matches(finding_pattern, finding)
             })
     }
 }
 
 /// Whether `text` fits `pattern`, in which `*` stands for anything.
-fn matches(pattern: &str, text: &str) -> bool {
+fn glob_matches(pattern: &str, text: &str) -> bool {
     match pattern.split_once('*') {
         None => pattern == text,
         Some((before, after)) => {
@@ -279,57 +282,60 @@ fn matches(pattern: &str, text: &str) -> bool {
             };
             (0..=rest.len())
                 .filter(|start| rest.is_char_boundary(*start))
-                .any(|start| matches(after, &rest[start..]))
+                .any(|start| glob_matches(after, &rest[start..]))
         }
     }
 }
 
 /// Everything about the answer that differs from the recorded one and is not deliberate.
 pub fn check(
-    exchange: &Exchange,
-    answer: Option<&Response>,
-    differences: &Differences,
+    exchange: &RecordedExchange,
+    response: Option<&Response>,
+    differences: &KnownDifferences,
 ) -> Vec<String> {
     let mut findings = Vec::new();
     let recorded = &exchange.response;
-    match answer {
+    match response {
         None => {
             if !recorded["status"].is_null() {
                 findings.push(format!("status {} closed", recorded["status"]));
             }
         }
-        Some(answer) => {
-            if recorded["status"] != answer.status {
-                findings.push(format!("status {} {}", recorded["status"], answer.status));
+        Some(response) => {
+            if recorded["status"] != response.status {
+                findings.push(format!("status {} {}", recorded["status"], response.status));
             } else {
-                compare_heads(recorded, answer, &mut findings);
+                compare_headers(recorded, response, &mut findings);
                 if !recorded["json"].is_null() {
-                    match answer.json() {
-                        Ok(ours) => findings.extend(compare(&recorded["json"], &ours)),
+                    match response.json() {
+                        Ok(actual) => findings.extend(compare(&recorded["json"], &actual)),
                         Err(_) => findings.push("body is not JSON".to_owned()),
                     }
                 }
             }
         }
     }
-    differences.remaining(&exchange.title(), findings)
+    differences.unexpected(&exchange.title(), findings)
 }
 
 /// Headers whose value is the contract; others need only be there.
-const EXACT: &[&str] = &[
+const EXACT_VALUE_HEADERS: &[&str] = &[
     "content-type",
     "allow",
     "content-disposition",
     "content-encoding",
 ];
 
-fn compare_heads(recorded: &Value, answer: &Response, findings: &mut Vec<String>) {
+fn compare_headers(recorded: &Value, response: &Response, findings: &mut Vec<String>) {
     for (name, value) in recorded["headers"].as_object().into_iter().flatten() {
         let value = value.as_str().unwrap_or_default();
-        match answer.header(name) {
+        match response.header(name) {
             None => findings.push(format!("header {name} missing")),
-            Some(ours) if EXACT.contains(&name.to_ascii_lowercase().as_str()) && ours != value => {
-                findings.push(format!("header {name} {value:?} {ours:?}"));
+            Some(actual)
+                if EXACT_VALUE_HEADERS.contains(&name.to_ascii_lowercase().as_str())
+                    && actual != value =>
+            {
+                findings.push(format!("header {name} {value:?} {actual:?}"));
             }
             Some(_) => {}
         }
@@ -342,22 +348,22 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn findings_name_paths_and_types() {
+    fn compare_reports_paths_and_types() {
         let recorded = json!({ "a": [{ "b": 1 }, { "c": "x" }], "d": { "e": 1.0, "f": 2 } });
-        let ours = json!({ "a": [{ "b": 1, "c": 5 }], "g": { "h": 1 } });
+        let actual = json!({ "a": [{ "b": 1, "c": 5 }], "g": { "h": 1 } });
         assert_eq!(
-            compare(&recorded, &ours),
+            compare(&recorded, &actual),
             ["~$.a[].c {\"string\"} {\"integer\"}", "-$.d", "+$.g",]
         );
         assert!(compare(&recorded, &recorded).is_empty());
     }
 
     #[test]
-    fn stars_stand_for_anything() {
-        assert!(matches("a*c", "abbbc"));
-        assert!(matches("*", ""));
-        assert!(matches("-$.flags.*", "-$.flags.zk"));
-        assert!(!matches("a*c", "abd"));
-        assert!(!matches("abc", "abcd"));
+    fn glob_star_matches_any_substring() {
+        assert!(glob_matches("a*c", "abbbc"));
+        assert!(glob_matches("*", ""));
+        assert!(glob_matches("-$.flags.*", "-$.flags.zk"));
+        assert!(!glob_matches("a*c", "abd"));
+        assert!(!glob_matches("abc", "abcd"));
     }
 }

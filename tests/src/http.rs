@@ -10,10 +10,10 @@ use std::{
 };
 
 /// How long any answer may take before the test fails.
-pub const PATIENCE: Duration = Duration::from_secs(30);
+pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long a single answer may take; one that does not come counts as none.
-const ANSWER_PATIENCE: Duration = Duration::from_secs(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// An answer.
 #[derive(Debug)]
@@ -29,7 +29,7 @@ pub struct Response {
 impl Response {
     /// The first header of this name.
     pub fn header(&self, name: &str) -> Option<&str> {
-        header(&self.headers, name)
+        find_header(&self.headers, name)
     }
 
     /// The body as text.
@@ -47,10 +47,10 @@ impl Response {
     }
 }
 
-fn header<'a>(headers: &'a [(String, String)], name: &str) -> Option<&'a str> {
+fn find_header<'a>(headers: &'a [(String, String)], name: &str) -> Option<&'a str> {
     headers
         .iter()
-        .find(|(known, _)| known.eq_ignore_ascii_case(name))
+        .find(|(header_name, _)| header_name.eq_ignore_ascii_case(name))
         .map(|(_, value)| value.as_str())
 }
 
@@ -71,17 +71,17 @@ pub fn request_bytes(method: &str, path: &str, headers: &[(&str, &str)], body: &
 
 /// A connection that is used for one exchange after the other.
 #[derive(Debug)]
-pub struct Connection(BufReader<TcpStream>);
+pub struct KeepAliveConnection(BufReader<TcpStream>);
 
-impl Connection {
+impl KeepAliveConnection {
     /// Connects.
     ///
     /// # Errors
     /// When the server cannot be reached.
-    pub fn open(address: SocketAddr) -> Result<Connection> {
+    pub fn open(address: SocketAddr) -> Result<KeepAliveConnection> {
         let stream = connect(address)?;
-        stream.set_read_timeout(Some(ANSWER_PATIENCE))?;
-        Ok(Connection(BufReader::new(stream)))
+        stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
+        Ok(KeepAliveConnection(BufReader::new(stream)))
     }
 
     /// Sends one request and reads the whole answer. `None` when the server closes the
@@ -99,11 +99,13 @@ impl Connection {
         let mut body = Vec::new();
         if request.starts_with(b"HEAD ") || status == 204 || status == 304 {
             // No body, whatever the headers say.
-        } else if header(&headers, "transfer-encoding").is_some_and(|it| it.contains("chunked")) {
+        } else if find_header(&headers, "transfer-encoding")
+            .is_some_and(|it| it.contains("chunked"))
+        {
             while let Some(chunk) = read_chunk(reader)? {
                 body.extend_from_slice(&chunk);
             }
-        } else if let Some(length) = header(&headers, "content-length") {
+        } else if let Some(length) = find_header(&headers, "content-length") {
             body.resize(length.parse().context("content-length")?, 0);
             reader.read_exact(&mut body).context("the body")?;
         }
@@ -120,7 +122,7 @@ impl Connection {
 /// # Errors
 /// When the server cannot be reached or answers what is not HTTP.
 pub fn exchange(address: SocketAddr, request: &[u8]) -> Result<Option<Response>> {
-    Connection::open(address)?.exchange(request)
+    KeepAliveConnection::open(address)?.exchange(request)
 }
 
 /// [`exchange`] of a request made of parts.
@@ -164,26 +166,32 @@ pub fn post(
     headers: &[(&str, &str)],
     body: &Value,
 ) -> Result<Response> {
-    let mut all = vec![
+    let mut all_headers = vec![
         ("Content-Type", "application/json"),
         ("Accept", "application/json"),
     ];
-    all.extend_from_slice(headers);
-    send(address, "POST", path, &all, body.to_string().as_bytes())
+    all_headers.extend_from_slice(headers);
+    send(
+        address,
+        "POST",
+        path,
+        &all_headers,
+        body.to_string().as_bytes(),
+    )
 }
 
 fn connect(address: SocketAddr) -> Result<TcpStream> {
-    let stream = TcpStream::connect_timeout(&address, PATIENCE)
+    let stream = TcpStream::connect_timeout(&address, DEFAULT_TIMEOUT)
         .with_context(|| format!("connecting to {address}"))?;
-    stream.set_read_timeout(Some(PATIENCE))?;
-    stream.set_write_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(DEFAULT_TIMEOUT))?;
+    stream.set_write_timeout(Some(DEFAULT_TIMEOUT))?;
     stream.set_nodelay(true)?;
     Ok(stream)
 }
 
-type Head = (u16, Vec<(String, String)>);
+type ResponseHead = (u16, Vec<(String, String)>);
 
-fn read_head(reader: &mut impl BufRead) -> Result<Option<Head>> {
+fn read_head(reader: &mut impl BufRead) -> Result<Option<ResponseHead>> {
     loop {
         let mut line = String::new();
         // A reset is as good as a close here.
@@ -215,7 +223,7 @@ fn read_head(reader: &mut impl BufRead) -> Result<Option<Head>> {
 }
 
 /// Whether a connection broke off, and is not just silent.
-fn is_end(error: &anyhow::Error) -> bool {
+fn is_disconnect(error: &anyhow::Error) -> bool {
     let error = error.downcast_ref::<std::io::Error>();
     error.is_some_and(|it| !matches!(it.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut))
 }
@@ -236,7 +244,7 @@ fn read_chunk(reader: &mut impl BufRead) -> Result<Option<Vec<u8>>> {
 
 /// An open streaming answer.
 #[derive(Debug)]
-pub struct Stream {
+pub struct StreamingResponse {
     /// Status code.
     pub status: u16,
     /// Header names in lower case.
@@ -244,17 +252,17 @@ pub struct Stream {
     reader: BufReader<TcpStream>,
 }
 
-impl Stream {
+impl StreamingResponse {
     /// Sends a request and reads the head of its answer.
     ///
     /// # Errors
     /// When there is no answer.
-    pub fn open(address: SocketAddr, request: &[u8]) -> Result<Stream> {
+    pub fn open(address: SocketAddr, request: &[u8]) -> Result<StreamingResponse> {
         let mut stream = connect(address)?;
         stream.write_all(request)?;
         let mut reader = BufReader::new(stream);
         let (status, headers) = read_head(&mut reader)?.context("closed without an answer")?;
-        Ok(Stream {
+        Ok(StreamingResponse {
             status,
             headers,
             reader,
@@ -263,14 +271,14 @@ impl Stream {
 
     /// The first header of this name.
     pub fn header(&self, name: &str) -> Option<&str> {
-        header(&self.headers, name)
+        find_header(&self.headers, name)
     }
 
     /// The next chunk, which must be exactly one record; `None` at the end.
     ///
     /// # Errors
     /// When nothing comes within [`PATIENCE`], or a chunk is not one whole record.
-    pub fn record(&mut self) -> Result<Option<Vec<u8>>> {
+    pub fn next_record(&mut self) -> Result<Option<Vec<u8>>> {
         let Some(chunk) = read_chunk(&mut self.reader).context("the next record")? else {
             return Ok(None);
         };
@@ -293,9 +301,9 @@ impl Stream {
     ///
     /// # Errors
     /// When nothing comes within [`PATIENCE`].
-    pub fn chunk(&mut self) -> Result<Option<Vec<u8>>> {
+    pub fn next_chunk(&mut self) -> Result<Option<Vec<u8>>> {
         match read_chunk(&mut self.reader) {
-            Err(error) if is_end(&error) => Ok(None),
+            Err(error) if is_disconnect(&error) => Ok(None),
             chunk => chunk,
         }
     }
@@ -304,7 +312,7 @@ impl Stream {
     ///
     /// # Errors
     /// When the socket refuses.
-    pub fn set_patience(&self, patience: Duration) -> Result<()> {
-        Ok(self.reader.get_ref().set_read_timeout(Some(patience))?)
+    pub fn set_read_timeout(&self, timeout: Duration) -> Result<()> {
+        Ok(self.reader.get_ref().set_read_timeout(Some(timeout))?)
     }
 }

@@ -2,17 +2,17 @@
 //! one master or several, an HTTP
 //! client that shows the bytes, and the comparison with recorded exchanges.
 
+pub mod chronos;
+mod cleanup;
 pub mod cluster;
 pub mod doc_tables;
 pub mod golden;
-pub mod http;
-pub mod chronos;
-mod cleanup;
-pub mod masters;
-pub mod scheduler_process;
-pub mod scheduler;
-pub mod marathon;
-pub mod storage_files;
 pub mod golden_replay;
+pub mod http;
+pub mod marathon;
+pub mod masters;
+pub mod scheduler;
+pub mod scheduler_process;
+pub mod storage_files;
 pub mod torture;
 pub mod zookeeper;

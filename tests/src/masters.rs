@@ -1,8 +1,9 @@
 //! Several masters on loopback, each a process that can be killed, paused, restarted or wiped.
 
 use crate::{
-    cluster::{self, Process, free_port, start_agent, wait_for},
-    http, cleanup,
+    cleanup,
+    cluster::{self, DaemonProcess, free_port, start_agent, wait_for},
+    http,
 };
 use anyhow::{Context, Result, ensure};
 use rustix::process::Signal;
@@ -15,13 +16,13 @@ use std::{
 use tempfile::TempDir;
 
 /// How long a cluster may take to have a leader that everybody knows.
-pub const ELECTION_PATIENCE: Duration = Duration::from_secs(20);
+pub const ELECTION_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// One master of several.
 #[derive(Debug)]
-pub struct Master {
+pub struct MasterNode {
     /// While it runs.
-    pub process: Option<Process>,
+    pub process: Option<DaemonProcess>,
     /// Where clients reach it.
     pub address: SocketAddr,
     /// Where masters reach it, as host:port.
@@ -34,26 +35,26 @@ pub struct Master {
 
 /// Several masters and some agents. Masters keep their ports for life.
 #[derive(Debug)]
-pub struct Masters {
+pub struct MultiMasterCluster {
     /// In the order in which they were named or joined.
-    pub masters: Vec<Master>,
+    pub masters: Vec<MasterNode>,
     /// The agents, in the order in which they were started.
-    pub agents: Vec<Process>,
-    folder: TempDir,
+    pub agents: Vec<DaemonProcess>,
+    temp_dir: TempDir,
     flags: Vec<String>,
 }
 
-impl Masters {
+impl MultiMasterCluster {
     /// Founds a cluster of `count` masters, each with the flags given, and waits for a leader.
     ///
     /// # Errors
     /// When there is none.
-    pub fn start(count: usize, flags: &[&str]) -> Result<Masters> {
-        let mut masters = Masters::named(count, flags)?;
+    pub fn start(count: usize, flags: &[&str]) -> Result<MultiMasterCluster> {
+        let mut masters = MultiMasterCluster::configure(count, flags)?;
         for index in 0..count {
-            masters.run(index)?;
+            masters.start_master(index)?;
         }
-        masters.leader()?;
+        masters.wait_for_leader()?;
         Ok(masters)
     }
 
@@ -61,37 +62,38 @@ impl Masters {
     ///
     /// # Errors
     /// When there are no ports or no folder.
-    pub fn named(count: usize, flags: &[&str]) -> Result<Masters> {
-        let folder = tempfile::Builder::new().prefix("tepui-test-").tempdir()?;
-        let mut masters = Masters {
+    pub fn configure(count: usize, flags: &[&str]) -> Result<MultiMasterCluster> {
+        let dir = tempfile::Builder::new().prefix("tepui-test-").tempdir()?;
+        let mut masters = MultiMasterCluster {
             masters: Vec::new(),
             agents: Vec::new(),
-            folder,
+            temp_dir: dir,
             flags: flags.iter().map(|it| (*it).to_owned()).collect(),
         };
         for _ in 0..count {
-            masters.name(&[])?;
+            masters.configure_master(&[])?;
         }
-        let all: Vec<&str> = masters.masters.iter().map(|it| &*it.raft_address).collect();
-        let peers = format!("--peers={}", all.join(","));
+        let raft_addresses: Vec<&str> =
+            masters.masters.iter().map(|it| &*it.raft_address).collect();
+        let peers = format!("--peers={}", raft_addresses.join(","));
         for master in &mut masters.masters {
             master.flags.push(peers.clone());
         }
         Ok(masters)
     }
 
-    fn name(&mut self, flags: &[&str]) -> Result<usize> {
+    fn configure_master(&mut self, flags: &[&str]) -> Result<usize> {
         let index = self.masters.len();
         let raft_port = free_port()?;
-        let mut all = vec![format!("--raft_port={raft_port}")];
-        all.extend_from_slice(&self.flags);
-        all.extend(flags.iter().map(|it| (*it).to_owned()));
-        self.masters.push(Master {
+        let mut all_flags = vec![format!("--raft_port={raft_port}")];
+        all_flags.extend_from_slice(&self.flags);
+        all_flags.extend(flags.iter().map(|it| (*it).to_owned()));
+        self.masters.push(MasterNode {
             process: None,
             address: (Ipv4Addr::LOCALHOST, free_port()?).into(),
             raft_address: format!("127.0.0.1:{raft_port}"),
-            work_dir: self.folder.path().join(format!("master-{index}")),
-            flags: all,
+            work_dir: self.temp_dir.path().join(format!("master-{index}")),
+            flags: all_flags,
             environment: Vec::new(),
         });
         Ok(index)
@@ -102,8 +104,8 @@ impl Masters {
     /// # Errors
     /// When it cannot be started.
     pub fn join(&mut self, join: &str) -> Result<usize> {
-        let index = self.name(&[&format!("--join={join}")])?;
-        self.run(index)?;
+        let index = self.configure_master(&[&format!("--join={join}")])?;
+        self.start_master(index)?;
         Ok(index)
     }
 
@@ -111,13 +113,13 @@ impl Masters {
     ///
     /// # Errors
     /// When it cannot be started.
-    pub fn run(&mut self, index: usize) -> Result<()> {
-        let folder = self.folder.path().to_owned();
+    pub fn start_master(&mut self, index: usize) -> Result<()> {
+        let dir = self.temp_dir.path().to_owned();
         let master = &mut self.masters[index];
         ensure!(master.process.is_none(), "master {index} runs already");
-        let process = cluster::start(
+        let process = cluster::spawn_daemon(
             "tepui-master",
-            &folder,
+            &dir,
             master.work_dir.clone(),
             master.address,
             &master.flags,
@@ -144,7 +146,7 @@ impl Masters {
     /// When it cannot be started.
     pub fn restart(&mut self, index: usize) -> Result<()> {
         self.kill(index)?;
-        self.run(index)
+        self.start_master(index)
     }
 
     /// Kills a master and takes its disk.
@@ -176,7 +178,7 @@ impl Masters {
     ///
     /// # Errors
     /// When it does not.
-    pub fn process(&self, index: usize) -> Result<&Process> {
+    pub fn process(&self, index: usize) -> Result<&DaemonProcess> {
         let process = self.masters[index].process.as_ref();
         process.with_context(|| format!("master {index} does not run"))
     }
@@ -185,15 +187,15 @@ impl Masters {
     ///
     /// # Errors
     /// When that cannot be told.
-    pub fn runs(&mut self, index: usize) -> Result<bool> {
+    pub fn is_running(&mut self, index: usize) -> Result<bool> {
         match &mut self.masters[index].process {
-            Some(process) => Ok(process.ended()?.is_none()),
+            Some(process) => Ok(process.exit_status()?.is_none()),
             None => Ok(false),
         }
     }
 
     /// Replaces the flags with which a master starts next time.
-    pub fn set_flags(&mut self, index: usize, change: impl FnOnce(&mut Vec<String>)) {
+    pub fn update_flags(&mut self, index: usize, change: impl FnOnce(&mut Vec<String>)) {
         change(&mut self.masters[index].flags);
     }
 
@@ -210,45 +212,45 @@ impl Masters {
 
     /// Client addresses of all, as `--master` takes them.
     pub fn addresses(&self) -> String {
-        let all: Vec<String> = self
+        let addresses: Vec<String> = self
             .masters
             .iter()
             .map(|it| it.address.to_string())
             .collect();
-        all.join(",")
+        addresses.join(",")
     }
 
     /// The folder of everything that the cluster writes.
-    pub fn folder(&self) -> &Path {
-        self.folder.path()
+    pub fn dir(&self) -> &Path {
+        self.temp_dir.path()
     }
 
     /// The master that serves at this moment, if any does.
-    pub fn leader_now(&self) -> Option<usize> {
-        let serves = |index: &usize| {
-            let answer = http::send(self.address(*index), "GET", "/weights", &[], b"");
-            answer.is_ok_and(|it| it.status == 200)
+    pub fn current_leader(&self) -> Option<usize> {
+        let is_serving = |index: &usize| {
+            let response = http::send(self.address(*index), "GET", "/weights", &[], b"");
+            response.is_ok_and(|it| it.status == 200)
         };
         let running = |index: &usize| self.masters[*index].process.is_some();
-        (0..self.masters.len()).filter(running).find(serves)
+        (0..self.masters.len()).filter(running).find(is_serving)
     }
 
     /// Waits until one of the masters serves.
     ///
     /// # Errors
     /// When none does.
-    pub fn leader(&self) -> Result<usize> {
-        let found = wait_for("a leader", ELECTION_PATIENCE, || Ok(self.leader_now()));
-        found.with_context(|| self.tails())
+    pub fn wait_for_leader(&self) -> Result<usize> {
+        let result = wait_for("a leader", ELECTION_TIMEOUT, || Ok(self.current_leader()));
+        result.with_context(|| self.diagnostics())
     }
 
     /// The last that each of them wrote, and how it stands.
-    fn tails(&self) -> String {
+    fn diagnostics(&self) -> String {
         let tails = self.masters.iter().map(|it| match &it.process {
             Some(process) => {
                 let list = http::send(it.address, "GET", "/tepui/v1/masters?stale=true", &[], b"");
                 let list = list.map(|it| String::from_utf8_lossy(&it.body).into_owned());
-                format!("{}\n{list:?}", process.tail())
+                format!("{}\n{list:?}", process.log_tail())
             }
             None => format!("{} does not run", it.address),
         });
@@ -259,9 +261,9 @@ impl Masters {
     ///
     /// # Errors
     /// When none does.
-    pub fn leader_but(&self, old: usize) -> Result<usize> {
-        wait_for("another leader", ELECTION_PATIENCE, || {
-            Ok(self.leader_now().filter(|it| *it != old))
+    pub fn wait_for_leader_other_than(&self, old: usize) -> Result<usize> {
+        wait_for("another leader", ELECTION_TIMEOUT, || {
+            Ok(self.current_leader().filter(|it| *it != old))
         })
     }
 
@@ -269,20 +271,20 @@ impl Masters {
     ///
     /// # Errors
     /// When it does not answer.
-    pub fn redirect(&self, index: usize) -> Result<Option<String>> {
-        let answer = http::send(self.address(index), "GET", "/master/redirect", &[], b"")?;
-        let location = answer
+    pub fn redirect_target(&self, index: usize) -> Result<Option<String>> {
+        let response = http::send(self.address(index), "GET", "/master/redirect", &[], b"")?;
+        let location = response
             .header("location")
             .map(|it| it.trim_matches('/').to_owned());
-        Ok(location.filter(|_| answer.status == 307))
+        Ok(location.filter(|_| response.status == 307))
     }
 
     /// The leader's list of masters.
     ///
     /// # Errors
     /// When nobody has it.
-    pub fn list(&self) -> Result<Value> {
-        let leader = self.leader()?;
+    pub fn list_members(&self) -> Result<Value> {
+        let leader = self.wait_for_leader()?;
         http::get(self.address(leader), "/tepui/v1/masters")
     }
 
@@ -304,13 +306,13 @@ impl Masters {
             .map(|it| json!({ "role": it.as_ref(), "weight": 2.0 }));
         let body = serde_json::Value::from_iter(weights).to_string();
         let headers = [("Content-Type", "application/json")];
-        wait_for("a write", ELECTION_PATIENCE, || {
-            let Some(leader) = self.leader_now() else {
+        wait_for("a write", ELECTION_TIMEOUT, || {
+            let Some(leader) = self.current_leader() else {
                 return Ok(None);
             };
             let address = self.address(leader);
-            let answer = http::send(address, "PUT", "/weights", &headers, body.as_bytes())?;
-            Ok((answer.status == 200).then_some(()))
+            let response = http::send(address, "PUT", "/weights", &headers, body.as_bytes())?;
+            Ok((response.status == 200).then_some(()))
         })
     }
 
@@ -318,8 +320,8 @@ impl Masters {
     ///
     /// # Errors
     /// When there is no leader.
-    pub fn roles(&self) -> Result<Vec<String>> {
-        let leader = self.leader()?;
+    pub fn weighted_roles(&self) -> Result<Vec<String>> {
+        let leader = self.wait_for_leader()?;
         let weights = http::get(self.address(leader), "/weights")?;
         let roles = weights.as_array().context("weights")?.iter();
         Ok(roles
@@ -331,11 +333,11 @@ impl Masters {
     ///
     /// # Errors
     /// When there is no leader.
-    pub fn entry(&self, index: usize) -> Result<Option<Value>> {
-        let list = self.list()?;
+    pub fn member_entry(&self, index: usize) -> Result<Option<Value>> {
+        let list = self.list_members()?;
         let raft_address = &self.masters[index].raft_address;
-        let mut found = list["masters"].as_array().context("masters")?.iter();
-        let newest = found.rfind(|it| it["raft_address"] == **raft_address);
+        let mut members = list["masters"].as_array().context("masters")?.iter();
+        let newest = members.rfind(|it| it["raft_address"] == **raft_address);
         Ok(newest.cloned())
     }
 
@@ -344,10 +346,10 @@ impl Masters {
     /// # Errors
     /// When it does not come to that.
     pub fn wait_for_voter(&self, index: usize) -> Result<u64> {
-        wait_for("a vote for the new master", http::PATIENCE, || {
-            let entry = self.entry(index)?.context("not a member yet")?;
-            let votes = entry["votes"] == true && entry["connected"] == true;
-            Ok(votes.then_some(entry["id"].as_u64()).flatten())
+        wait_for("a vote for the new master", http::DEFAULT_TIMEOUT, || {
+            let entry = self.member_entry(index)?.context("not a member yet")?;
+            let is_voter = entry["votes"] == true && entry["connected"] == true;
+            Ok(is_voter.then_some(entry["id"].as_u64()).flatten())
         })
     }
 
@@ -356,10 +358,10 @@ impl Masters {
     /// # Errors
     /// When it does not come to that.
     pub fn wait_for_follower(&self, index: usize) -> Result<()> {
-        wait_for("it to follow", http::PATIENCE, || {
-            let entry = self.entry(index)?.context("entry")?;
-            let follows = entry["connected"] == true && entry["entries_behind"] == 0;
-            Ok(follows.then_some(()))
+        wait_for("it to follow", http::DEFAULT_TIMEOUT, || {
+            let entry = self.member_entry(index)?.context("entry")?;
+            let is_caught_up = entry["connected"] == true && entry["entries_behind"] == 0;
+            Ok(is_caught_up.then_some(()))
         })
     }
 
@@ -367,8 +369,8 @@ impl Masters {
     ///
     /// # Errors
     /// When it does not run, or does not.
-    pub fn wait_for_word(&self, index: usize, text: &str) -> Result<()> {
-        wait_for(text, http::PATIENCE, || {
+    pub fn wait_for_log(&self, index: usize, text: &str) -> Result<()> {
+        wait_for(text, http::DEFAULT_TIMEOUT, || {
             let output = self.process(index)?.output();
             Ok(output.contains(text).then_some(()))
         })
@@ -378,10 +380,10 @@ impl Masters {
     ///
     /// # Errors
     /// When it does not run, or goes on.
-    pub fn wait_for_end(&mut self, index: usize) -> Result<String> {
-        wait_for("a master to end", http::PATIENCE, || {
+    pub fn wait_for_exit(&mut self, index: usize) -> Result<String> {
+        wait_for("a master to end", http::DEFAULT_TIMEOUT, || {
             let process = self.masters[index].process.as_mut().context("process")?;
-            Ok(process.ended()?.map(drop))
+            Ok(process.exit_status()?.map(drop))
         })?;
         let process = self.masters[index].process.take().context("process")?;
         Ok(process.output())
@@ -392,16 +394,16 @@ impl Masters {
     /// # Errors
     /// When it does not register.
     pub fn add_agent(&mut self, flags: &[&str]) -> Result<usize> {
-        self.add_agent_of(&self.addresses(), flags)
+        self.add_agent_with_master(&self.addresses(), flags)
     }
 
     /// The same with a `--master` of its own.
     ///
     /// # Errors
     /// When it does not register.
-    pub fn add_agent_of(&mut self, master: &str, flags: &[&str]) -> Result<usize> {
+    pub fn add_agent_with_master(&mut self, master: &str, flags: &[&str]) -> Result<usize> {
         let index = self.agents.len();
-        let work_dir = self.folder.path().join(format!("agent-{index}"));
+        let work_dir = self.temp_dir.path().join(format!("agent-{index}"));
         let agent = start_agent(&work_dir, master, free_port()?, flags)?;
         self.agents.push(agent);
         self.wait_for_agent(index)?;
@@ -426,8 +428,8 @@ impl Masters {
     /// When it does not come.
     pub fn wait_for_agent(&self, index: usize) -> Result<()> {
         let pid = format!("slave(1)@{}", self.agents[index].address);
-        wait_for("the agent", http::PATIENCE, || {
-            let Some(leader) = self.leader_now() else {
+        wait_for("the agent", http::DEFAULT_TIMEOUT, || {
+            let Some(leader) = self.current_leader() else {
                 return Ok(None);
             };
             let state = http::get(self.address(leader), "/slaves")?;
@@ -440,7 +442,7 @@ impl Masters {
     }
 }
 
-impl Drop for Masters {
+impl Drop for MultiMasterCluster {
     fn drop(&mut self) {
         for agent in &mut self.agents {
             let _ = agent.kill();
@@ -453,7 +455,7 @@ impl Drop for Masters {
                 }
             }
         }
-        cleanup::remove(self.folder.path());
+        cleanup::remove_leftovers(self.temp_dir.path());
     }
 }
 
@@ -461,10 +463,10 @@ impl Drop for Masters {
 ///
 /// # Errors
 /// The command cannot be run, or failed.
-pub fn command(masters: &str, arguments: &[&str]) -> Result<String> {
+pub fn run_master_command(masters: &str, args: &[&str]) -> Result<String> {
     let output = std::process::Command::new(cluster::binary("tepui"))
         .args(["--master", masters, "master"])
-        .args(arguments)
+        .args(args)
         .output()?;
     ensure!(
         output.status.success(),

@@ -1,7 +1,7 @@
 //! A scheduler written from the public description of the v1 HTTP API, in JSON, that
 //! shares no code with the product: what a stranger's client sees.
 
-use crate::http::{self, Response, Stream};
+use crate::http::{self, Response, StreamingResponse};
 use anyhow::{Context, Result, bail};
 use serde_json::{Value, json};
 use std::{
@@ -12,26 +12,26 @@ use std::{
 
 /// A subscribed framework.
 #[derive(Debug)]
-pub struct Scheduler {
+pub struct TestScheduler {
     /// The master.
     pub master: SocketAddr,
     /// The framework's id.
     pub framework_id: String,
     /// `Mesos-Stream-Id` of the subscription.
     pub stream_id: String,
-    stream: Stream,
+    stream: StreamingResponse,
     /// Events that came while another was waited for.
-    kept: VecDeque<Value>,
+    pending: VecDeque<Value>,
     /// Every event of the stream so far, in order.
-    pub seen: Vec<Value>,
+    pub received: Vec<Value>,
 }
 
-impl Scheduler {
+impl TestScheduler {
     /// Subscribes with this `FrameworkInfo`.
     ///
     /// # Errors
     /// When the first event is not SUBSCRIBED.
-    pub fn subscribe(master: SocketAddr, info: Value) -> Result<Scheduler> {
+    pub fn subscribe(master: SocketAddr, info: Value) -> Result<TestScheduler> {
         let mut call = json!({ "type": "SUBSCRIBE", "subscribe": { "framework_info": info } });
         if let Some(id) = info.get("id") {
             call["framework_id"] = id.clone();
@@ -42,7 +42,7 @@ impl Scheduler {
         ];
         let body = call.to_string();
         let request = http::request_bytes("POST", "/api/v1/scheduler", &headers, body.as_bytes());
-        let stream = Stream::open(master, &request)?;
+        let stream = StreamingResponse::open(master, &request)?;
         if stream.status != 200 {
             bail!("SUBSCRIBE answered {}", stream.status);
         }
@@ -50,21 +50,21 @@ impl Scheduler {
             .header("mesos-stream-id")
             .context("Mesos-Stream-Id")?
             .to_owned();
-        let mut scheduler = Scheduler {
+        let mut scheduler = TestScheduler {
             master,
             framework_id: String::new(),
             stream_id,
             stream,
-            kept: VecDeque::new(),
-            seen: Vec::new(),
+            pending: VecDeque::new(),
+            received: Vec::new(),
         };
-        let first = scheduler.next()?;
+        let first = scheduler.read_event()?;
         if first["type"] != "SUBSCRIBED" {
             bail!("the first event is {first}");
         }
         let id = first["subscribed"]["framework_id"]["value"].as_str();
         scheduler.framework_id = id.context("framework_id")?.to_owned();
-        scheduler.kept.push_back(first);
+        scheduler.pending.push_back(first);
         Ok(scheduler)
     }
 
@@ -72,14 +72,14 @@ impl Scheduler {
     ///
     /// # Errors
     /// As [`Scheduler::subscribe`].
-    pub fn plain(master: SocketAddr, name: &str) -> Result<Scheduler> {
+    pub fn subscribe_default(master: SocketAddr, name: &str) -> Result<TestScheduler> {
         Self::subscribe(master, json!({ "user": "root", "name": name }))
     }
 
-    fn next(&mut self) -> Result<Value> {
-        let record = self.stream.record()?.context("the stream ended")?;
+    fn read_event(&mut self) -> Result<Value> {
+        let record = self.stream.next_record()?.context("the stream ended")?;
         let event: Value = serde_json::from_slice(&record).context("an event is JSON")?;
-        self.seen.push(event.clone());
+        self.received.push(event.clone());
         Ok(event)
     }
 
@@ -88,9 +88,9 @@ impl Scheduler {
     /// # Errors
     /// When it does not within [`http::PATIENCE`] of silence.
     pub fn read_to_end(&mut self) -> Result<()> {
-        self.stream.set_patience(http::PATIENCE)?;
-        while let Some(record) = self.stream.record()? {
-            self.seen
+        self.stream.set_read_timeout(http::DEFAULT_TIMEOUT)?;
+        while let Some(record) = self.stream.next_record()? {
+            self.received
                 .push(serde_json::from_slice(&record).context("an event is JSON")?);
         }
         Ok(())
@@ -100,49 +100,55 @@ impl Scheduler {
     ///
     /// # Errors
     /// When the stream ends or nothing fits within `patience`.
-    pub fn event(
+    pub fn wait_for_event(
         &mut self,
-        what: &str,
-        patience: Duration,
-        mut wanted: impl FnMut(&Value) -> bool,
+        description: &str,
+        timeout: Duration,
+        mut predicate: impl FnMut(&Value) -> bool,
     ) -> Result<Value> {
-        if let Some(position) = self.kept.iter().position(&mut wanted) {
-            return self.kept.remove(position).context("it was there");
+        if let Some(position) = self.pending.iter().position(&mut predicate) {
+            return self.pending.remove(position).context("it was there");
         }
         let started = Instant::now();
         loop {
-            let left = patience.saturating_sub(started.elapsed());
-            if left.is_zero() {
-                bail!("no {what} within {patience:?}; kept: {}", self.kept());
+            let remaining = timeout.saturating_sub(started.elapsed());
+            if remaining.is_zero() {
+                bail!(
+                    "no {description} within {timeout:?}; kept: {}",
+                    self.format_pending()
+                );
             }
-            self.stream.set_patience(left)?;
-            let event = self.next().with_context(|| format!("waiting for {what}"))?;
-            if wanted(&event) {
+            self.stream.set_read_timeout(remaining)?;
+            let event = self
+                .read_event()
+                .with_context(|| format!("waiting for {description}"))?;
+            if predicate(&event) {
                 return Ok(event);
             }
             if event["type"] != "HEARTBEAT" {
-                self.kept.push_back(event);
+                self.pending.push_back(event);
             }
         }
     }
 
     /// The events that nobody waited for so far, as one line.
-    fn kept(&self) -> String {
-        let kept: Vec<String> = self.kept.iter().map(Value::to_string).collect();
-        kept.join(" ")
+    fn format_pending(&self) -> String {
+        let pending: Vec<String> = self.pending.iter().map(Value::to_string).collect();
+        pending.join(" ")
     }
 
     /// The next offer for which `fits` holds, with the others of its event declined.
     ///
     /// # Errors
     /// As [`Scheduler::event`].
-    pub fn offer(&mut self, mut fits: impl FnMut(&Value) -> bool) -> Result<Value> {
+    pub fn wait_for_offer(&mut self, mut predicate: impl FnMut(&Value) -> bool) -> Result<Value> {
         loop {
-            let event = self.event("offers", http::PATIENCE, |it| it["type"] == "OFFERS")?;
+            let event =
+                self.wait_for_event("offers", http::DEFAULT_TIMEOUT, |it| it["type"] == "OFFERS")?;
             let offers = event["offers"]["offers"].as_array().context("offers")?;
             let mut chosen = None;
             for offer in offers {
-                if chosen.is_none() && fits(offer) {
+                if chosen.is_none() && predicate(offer) {
                     chosen = Some(offer.clone());
                 } else {
                     self.decline(offer, 0.0)?;
@@ -159,7 +165,7 @@ impl Scheduler {
     /// # Errors
     /// When the master does not answer 202.
     pub fn decline(&self, offer: &Value, refuse_seconds: f64) -> Result<()> {
-        self.accepted(json!({
+        self.call_expecting_accepted(json!({
             "type": "DECLINE",
             "decline": {
                 "offer_ids": [offer["id"]],
@@ -172,8 +178,8 @@ impl Scheduler {
     ///
     /// # Errors
     /// As [`Scheduler::event`].
-    pub fn update(&mut self, task: &str, patience: Duration) -> Result<Value> {
-        let event = self.event(&format!("update of {task}"), patience, |it| {
+    pub fn wait_for_update(&mut self, task: &str, timeout: Duration) -> Result<Value> {
+        let event = self.wait_for_event(&format!("update of {task}"), timeout, |it| {
             it["type"] == "UPDATE" && it["update"]["status"]["task_id"]["value"] == task
         })?;
         let status = event["update"]["status"].clone();
@@ -189,17 +195,17 @@ impl Scheduler {
     /// When another terminal state comes first, or none in time.
     pub fn wait_for_state(&mut self, task: &str, state: &str) -> Result<Value> {
         loop {
-            let status = self.update(task, http::PATIENCE)?;
+            let status = self.wait_for_update(task, http::DEFAULT_TIMEOUT)?;
             if status["state"] == state {
                 return Ok(status);
             }
-            let passing = [
+            let non_terminal = [
                 "TASK_STAGING",
                 "TASK_STARTING",
                 "TASK_RUNNING",
                 "TASK_KILLING",
             ];
-            if !passing.iter().any(|it| status["state"] == *it) {
+            if !non_terminal.iter().any(|it| status["state"] == *it) {
                 bail!("{task}: waited for {state}, got {status}");
             }
         }
@@ -210,7 +216,7 @@ impl Scheduler {
     /// # Errors
     /// When the master does not answer 202.
     pub fn acknowledge(&self, status: &Value) -> Result<()> {
-        self.accepted(json!({
+        self.call_expecting_accepted(json!({
             "type": "ACKNOWLEDGE",
             "acknowledge": {
                 "agent_id": status["agent_id"],
@@ -225,7 +231,7 @@ impl Scheduler {
     /// # Errors
     /// When the master does not answer 202.
     pub fn launch(&self, offer: &Value, tasks: Vec<Value>) -> Result<()> {
-        self.accepted(json!({
+        self.call_expecting_accepted(json!({
             "type": "ACCEPT",
             "accept": {
                 "offer_ids": [offer["id"]],
@@ -239,7 +245,7 @@ impl Scheduler {
     ///
     /// # Errors
     /// When the master does not answer 202.
-    pub fn accepted(&self, call: Value) -> Result<()> {
+    pub fn call_expecting_accepted(&self, call: Value) -> Result<()> {
         let response = self.call(call.clone())?;
         if response.status != 202 {
             bail!("{call} answered {}: {}", response.status, response.text());
@@ -259,7 +265,7 @@ impl Scheduler {
 }
 
 /// A command task for an offer's agent.
-pub fn task(id: &str, offer: &Value, cpus: f64, mem: f64, command: &str) -> Value {
+pub fn command_task(id: &str, offer: &Value, cpus: f64, mem: f64, command: &str) -> Value {
     json!({
         "name": id,
         "task_id": { "value": id },
@@ -273,7 +279,7 @@ pub fn task(id: &str, offer: &Value, cpus: f64, mem: f64, command: &str) -> Valu
 }
 
 /// The amount of a scalar in an offer.
-pub fn amount(offer: &Value, name: &str) -> f64 {
+pub fn scalar_amount(offer: &Value, name: &str) -> f64 {
     let resources = offer["resources"].as_array().into_iter().flatten();
     resources
         .filter(|resource| resource["name"] == name)

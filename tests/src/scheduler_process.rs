@@ -13,13 +13,13 @@ use std::{
 
 /// Ended with its test.
 #[derive(Debug)]
-pub struct Program {
+pub struct SchedulerProcess {
     child: Child,
     /// Where it listens.
     pub address: SocketAddr,
 }
 
-impl Drop for Program {
+impl Drop for SchedulerProcess {
     fn drop(&mut self) {
         // It may have ended already.
         let _ = self.child.kill();
@@ -27,20 +27,20 @@ impl Drop for Program {
     }
 }
 
-impl Program {
+impl SchedulerProcess {
     /// Starts a binary with these flags, and does not wait. `master` is as `--master` takes it; what it says goes into
     /// `folder`.
     ///
     /// # Errors
     /// It cannot be started.
-    pub fn run(
+    pub fn spawn(
         name: &str,
-        folder: &Path,
+        log_dir: &Path,
         master: &str,
         port: u16,
         flags: &[&str],
-    ) -> Result<Program> {
-        let log = folder.join(format!("{name}.log"));
+    ) -> Result<SchedulerProcess> {
+        let log = log_dir.join(format!("{name}.log"));
         let file = File::options().create(true).append(true).open(log)?;
         let child = Command::new(binary(name))
             .arg(format!("--master={master}"))
@@ -51,7 +51,7 @@ impl Program {
             .stderr(file)
             .spawn()?;
         let address = SocketAddr::from(([127, 0, 0, 1], port));
-        Ok(Program { child, address })
+        Ok(SchedulerProcess { child, address })
     }
 
     /// Sends a signal.
@@ -67,23 +67,23 @@ impl Program {
     ///
     /// # Errors
     /// With what is said when it does not.
-    pub fn ask(&self, method: &str, path: &str, body: &Value) -> Result<Value> {
-        let kind = [("Content-Type", "application/json")];
+    pub fn request(&self, method: &str, path: &str, body: &Value) -> Result<Value> {
+        let headers = [("Content-Type", "application/json")];
         let body = match body {
             Value::Null => String::new(),
             body => body.to_string(),
         };
-        let answer = http::send(self.address, method, path, &kind, body.as_bytes())?;
-        let is_good = (200..300).contains(&answer.status);
+        let response = http::send(self.address, method, path, &headers, body.as_bytes())?;
+        let is_success = (200..300).contains(&response.status);
         ensure!(
-            is_good,
+            is_success,
             "{method} {path}: {} {}",
-            answer.status,
-            answer.text()
+            response.status,
+            response.text()
         );
-        match answer.body.is_empty() {
+        match response.body.is_empty() {
             true => Ok(Value::Null),
-            false => answer.json(),
+            false => response.json(),
         }
     }
 }

@@ -7,40 +7,40 @@ use std::path::{Path, PathBuf};
 ///
 /// # Errors
 /// There is none.
-pub fn newest(folder: &Path, ending: &str) -> Result<PathBuf> {
-    let mut found = Vec::new();
-    for entry in std::fs::read_dir(folder)? {
+pub fn newest_file(dir: &Path, extension: &str) -> Result<PathBuf> {
+    let mut paths = Vec::new();
+    for entry in std::fs::read_dir(dir)? {
         let path = entry?.path();
-        let fits = path.extension().is_some_and(|it| it == ending);
-        if fits && std::fs::metadata(&path)?.len() > 0 {
-            found.push(path);
+        let has_extension = path.extension().is_some_and(|it| it == extension);
+        if has_extension && std::fs::metadata(&path)?.len() > 0 {
+            paths.push(path);
         }
     }
-    let missing = || format!("no *.{ending} in {}", folder.display());
-    found.into_iter().max().with_context(missing)
+    let missing = || format!("no *.{extension} in {}", dir.display());
+    paths.into_iter().max().with_context(missing)
 }
 
 /// The largest file in a folder with this ending.
 ///
 /// # Errors
 /// There is none.
-pub fn largest(folder: &Path, ending: &str) -> Result<PathBuf> {
-    let mut found = Vec::new();
-    for entry in std::fs::read_dir(folder)? {
+pub fn largest_file(dir: &Path, extension: &str) -> Result<PathBuf> {
+    let mut paths = Vec::new();
+    for entry in std::fs::read_dir(dir)? {
         let path = entry?.path();
-        if path.extension().is_some_and(|it| it == ending) {
-            found.push((std::fs::metadata(&path)?.len(), path));
+        if path.extension().is_some_and(|it| it == extension) {
+            paths.push((std::fs::metadata(&path)?.len(), path));
         }
     }
-    let missing = || format!("no *.{ending} in {}", folder.display());
-    found.into_iter().max().map(|it| it.1).with_context(missing)
+    let missing = || format!("no *.{extension} in {}", dir.display());
+    paths.into_iter().max().map(|it| it.1).with_context(missing)
 }
 
 /// Turns bytes around in the middle of a file, where no crash writes.
 ///
 /// # Errors
 /// It cannot be read or written.
-pub fn damage(path: &Path) -> Result<()> {
+pub fn corrupt_file(path: &Path) -> Result<()> {
     let mut bytes = std::fs::read(path)?;
     let middle = bytes.len() / 2;
     for byte in &mut bytes[middle..middle + 4] {
@@ -53,17 +53,17 @@ pub fn damage(path: &Path) -> Result<()> {
 ///
 /// # Errors
 /// It cannot be read.
-pub fn rows_folders(work_dir: &Path) -> Result<Vec<PathBuf>> {
-    let mut found = Vec::new();
+pub fn record_store_dirs(work_dir: &Path) -> Result<Vec<PathBuf>> {
+    let mut paths = Vec::new();
     for entry in std::fs::read_dir(work_dir.join("replica"))? {
         let path = entry?.path();
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         if name.starts_with("rows") {
-            found.push(path);
+            paths.push(path);
         }
     }
-    found.sort();
-    Ok(found)
+    paths.sort();
+    Ok(paths)
 }
 
 /// The most memory that a process has had, in bytes.

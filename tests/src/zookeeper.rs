@@ -1,6 +1,6 @@
 //! Debian's ZooKeeper server on loopback, and an old client that looks for masters in it.
 
-use crate::cluster::{free_port, pymesos, wait_for};
+use crate::cluster::{free_port, pymesos_python, wait_for};
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use std::{
@@ -15,14 +15,14 @@ use tempfile::TempDir;
 
 /// A server, with a disk of its own.
 #[derive(Debug)]
-pub struct ZooKeeper {
+pub struct ZooKeeperServer {
     child: Option<Child>,
     /// Where it listens.
     pub port: u16,
-    folder: TempDir,
+    temp_dir: TempDir,
 }
 
-fn script() -> PathBuf {
+fn install_script() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/zookeeper.sh")
 }
 
@@ -30,8 +30,10 @@ fn script() -> PathBuf {
 ///
 /// # Errors
 /// When they cannot be had.
-pub fn python() -> Result<String> {
-    let output = Command::new(script()).stderr(Stdio::inherit()).output()?;
+pub fn kazoo_python() -> Result<String> {
+    let output = Command::new(install_script())
+        .stderr(Stdio::inherit())
+        .output()?;
     ensure!(
         output.status.success(),
         "scripts/zookeeper.sh cannot install Debian's ZooKeeper and kazoo: see above"
@@ -39,17 +41,17 @@ pub fn python() -> Result<String> {
     Ok(String::from_utf8(output.stdout)?.trim().to_owned())
 }
 
-impl ZooKeeper {
+impl ZooKeeperServer {
     /// A server that does not run yet.
     ///
     /// # Errors
     /// When it cannot be installed.
-    pub fn named() -> Result<ZooKeeper> {
-        python()?;
-        Ok(ZooKeeper {
+    pub fn configure() -> Result<ZooKeeperServer> {
+        kazoo_python()?;
+        Ok(ZooKeeperServer {
             child: None,
             port: free_port()?,
-            folder: tempfile::Builder::new().prefix("tepui-zk-").tempdir()?,
+            temp_dir: tempfile::Builder::new().prefix("tepui-zk-").tempdir()?,
         })
     }
 
@@ -57,9 +59,9 @@ impl ZooKeeper {
     ///
     /// # Errors
     /// When it does not.
-    pub fn start() -> Result<ZooKeeper> {
-        let mut zookeeper = ZooKeeper::named()?;
-        zookeeper.run()?;
+    pub fn start() -> Result<ZooKeeperServer> {
+        let mut zookeeper = ZooKeeperServer::configure()?;
+        zookeeper.start_process()?;
         Ok(zookeeper)
     }
 
@@ -67,11 +69,11 @@ impl ZooKeeper {
     ///
     /// # Errors
     /// When it does not.
-    pub fn run(&mut self) -> Result<()> {
-        let folder = self.folder.path();
-        let data = folder.join("data");
+    pub fn start_process(&mut self) -> Result<()> {
+        let dir = self.temp_dir.path();
+        let data = dir.join("data");
         std::fs::create_dir_all(&data)?;
-        let config = folder.join("zoo.cfg");
+        let config = dir.join("zoo.cfg");
         let settings = format!(
             "tickTime=1000\ndataDir={}\nclientPort={}\nclientPortAddress=127.0.0.1\n\
              admin.enableServer=false\n4lw.commands.whitelist=ruok\nmaxClientCnxns=0\n",
@@ -82,7 +84,7 @@ impl ZooKeeper {
         let log = File::options()
             .create(true)
             .append(true)
-            .open(folder.join("log"))?;
+            .open(dir.join("log"))?;
         let child = Command::new("java")
             .args(["-Xmx128m", "-XX:TieredStopAtLevel=1", "-cp"])
             .arg("/usr/share/java/zookeeper.jar")
@@ -101,11 +103,11 @@ impl ZooKeeper {
             socket.set_read_timeout(Some(Duration::from_millis(500)))?;
             socket.write_all(b"ruok")?;
             socket.shutdown(Shutdown::Write)?;
-            let mut answer = String::new();
-            socket.read_to_string(&mut answer)?;
-            Ok((answer == "imok").then_some(()))
+            let mut response = String::new();
+            socket.read_to_string(&mut response)?;
+            Ok((response == "imok").then_some(()))
         })
-        .with_context(|| std::fs::read_to_string(folder.join("log")).unwrap_or_default())
+        .with_context(|| std::fs::read_to_string(dir.join("log")).unwrap_or_default())
     }
 
     /// `kill -9`.
@@ -127,7 +129,7 @@ impl ZooKeeper {
     /// When it runs, or the disk cannot be taken.
     pub fn wipe(&self) -> Result<()> {
         ensure!(self.child.is_none(), "it runs");
-        Ok(std::fs::remove_dir_all(self.folder.path().join("data"))?)
+        Ok(std::fs::remove_dir_all(self.temp_dir.path().join("data"))?)
     }
 
     /// `zk://` with this path, such as `/mesos`; `user` is `user:password@` or nothing.
@@ -139,17 +141,17 @@ impl ZooKeeper {
     ///
     /// # Errors
     /// When it fails.
-    pub fn old_client(&self, command: &str, path: &str) -> Result<Value> {
-        let output = self.client(command, path)?.output()?;
+    pub fn run_legacy_client(&self, command: &str, path: &str) -> Result<Value> {
+        let output = self.client_command(command, path)?.output()?;
         ensure!(output.status.success(), "{output:?}");
         let text = String::from_utf8(output.stdout)?;
         let last = text.lines().last().context("it says nothing")?;
         Ok(serde_json::from_str(last)?)
     }
 
-    fn client(&self, command: &str, path: &str) -> Result<Command> {
+    fn client_command(&self, command: &str, path: &str) -> Result<Command> {
         let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("python/old_zookeeper_client.py");
-        let mut client = Command::new(python()?);
+        let mut client = Command::new(kazoo_python()?);
         client
             .arg(script)
             .args([command, &format!("127.0.0.1:{}", self.port), path])
@@ -161,18 +163,18 @@ impl ZooKeeper {
     ///
     /// # Errors
     /// When it cannot be started.
-    pub fn watch(&self, path: &str) -> Result<OldClient> {
-        self.spawn(self.client("watch", path)?)
+    pub fn spawn_watcher(&self, path: &str) -> Result<LegacyZkClient> {
+        self.spawn(self.client_command("watch", path)?)
     }
 
     /// A master of Mesos, as far as others see it here.
     ///
     /// # Errors
     /// When it cannot be started.
-    pub fn mesos(&self, path: &str) -> Result<OldClient> {
-        let master = self.spawn(self.client("mesos", path)?)?;
+    pub fn spawn_fake_mesos_master(&self, path: &str) -> Result<LegacyZkClient> {
+        let master = self.spawn(self.client_command("mesos", path)?)?;
         wait_for("a master of Mesos", Duration::from_secs(30), || {
-            Ok(master.seen().first().map(|_| ()))
+            Ok(master.observations().first().map(|_| ()))
         })?;
         Ok(master)
     }
@@ -181,23 +183,26 @@ impl ZooKeeper {
     ///
     /// # Errors
     /// When it cannot be started.
-    pub fn framework(&self, path: &str) -> Result<OldClient> {
+    pub fn spawn_framework(&self, path: &str) -> Result<LegacyZkClient> {
         let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("python/zookeeper_framework.py");
-        let mut framework = Command::new(pymesos()?);
+        let mut framework = Command::new(pymesos_python()?);
         framework.arg(script).arg(self.url("", path));
         self.spawn(framework)
     }
 
-    fn spawn(&self, mut client: Command) -> Result<OldClient> {
-        let log = self.folder.path().join(format!("client-{}", free_port()?));
+    fn spawn(&self, mut client: Command) -> Result<LegacyZkClient> {
+        let log = self
+            .temp_dir
+            .path()
+            .join(format!("client-{}", free_port()?));
         let file = File::create(&log)?;
         let client = client.stdin(Stdio::null()).stdout(file.try_clone()?);
         let child = client.stderr(file).spawn()?;
-        Ok(OldClient { child, log })
+        Ok(LegacyZkClient { child, log })
     }
 }
 
-impl Drop for ZooKeeper {
+impl Drop for ZooKeeperServer {
     fn drop(&mut self) {
         let _ = self.kill();
     }
@@ -205,14 +210,14 @@ impl Drop for ZooKeeper {
 
 /// A client that runs and writes down what it sees.
 #[derive(Debug)]
-pub struct OldClient {
+pub struct LegacyZkClient {
     child: Child,
     log: PathBuf,
 }
 
-impl OldClient {
+impl LegacyZkClient {
     /// What it has seen, oldest first.
-    pub fn seen(&self) -> Vec<Value> {
+    pub fn observations(&self) -> Vec<Value> {
         let text = std::fs::read_to_string(&self.log).unwrap_or_default();
         text.lines()
             .filter_map(|it| serde_json::from_str(it).ok())
@@ -229,17 +234,21 @@ impl OldClient {
     ///
     /// # Errors
     /// When it does not.
-    pub fn finds(&self, port: u16, patience: Duration) -> Result<(String, Value, Duration)> {
+    pub fn wait_for_leader(
+        &self,
+        port: u16,
+        timeout: Duration,
+    ) -> Result<(String, Value, Duration)> {
         let started = Instant::now();
-        let what = format!("an old client to find the master on {port}");
-        let found = wait_for(&what, patience, || {
-            let seen = self.seen();
-            let last = seen.last().context("it has seen nothing")?;
-            let found = last["info"]["port"] == port;
+        let description = format!("an old client to find the master on {port}");
+        let result = wait_for(&description, timeout, || {
+            let observations = self.observations();
+            let last = observations.last().context("it has seen nothing")?;
+            let result = last["info"]["port"] == port;
             let name = last["nodes"][0].as_str().unwrap_or_default();
-            Ok(found.then(|| (name.to_owned(), last["info"].clone())))
+            Ok(result.then(|| (name.to_owned(), last["info"].clone())))
         });
-        let (name, info) = found.with_context(|| format!("{:?}", self.seen().last()))?;
+        let (name, info) = result.with_context(|| format!("{:?}", self.observations().last()))?;
         Ok((name, info, started.elapsed()))
     }
 
@@ -247,37 +256,37 @@ impl OldClient {
     ///
     /// # Errors
     /// When it does not.
-    pub fn lists(&self, ports: &[u16], patience: Duration) -> Result<()> {
-        let listed = wait_for("an old client to know all masters", patience, || {
-            let seen = self.seen();
-            let last = seen.last().context("it has seen nothing")?;
+    pub fn wait_for_masters(&self, ports: &[u16], timeout: Duration) -> Result<()> {
+        let result = wait_for("an old client to know all masters", timeout, || {
+            let observations = self.observations();
+            let last = observations.last().context("it has seen nothing")?;
             let masters = last["masters"].as_array().context("no list")?;
-            let mut found: Vec<u64> = masters.iter().filter_map(Value::as_u64).collect();
-            let leads = found.first() == ports.first().map(|it| u64::from(*it)).as_ref();
-            let mut wanted: Vec<u64> = ports.iter().map(|it| (*it).into()).collect();
-            found.sort_unstable();
-            wanted.sort_unstable();
-            Ok((leads && found == wanted).then_some(()))
+            let mut actual: Vec<u64> = masters.iter().filter_map(Value::as_u64).collect();
+            let is_leader_first = actual.first() == ports.first().map(|it| u64::from(*it)).as_ref();
+            let mut expected: Vec<u64> = ports.iter().map(|it| (*it).into()).collect();
+            actual.sort_unstable();
+            expected.sort_unstable();
+            Ok((is_leader_first && actual == expected).then_some(()))
         });
-        listed.with_context(|| format!("{ports:?}, and not {:?}", self.seen().last()))
+        result.with_context(|| format!("{ports:?}, and not {:?}", self.observations().last()))
     }
 
     /// Waits until it finds nobody.
     ///
     /// # Errors
     /// When it does not.
-    pub fn finds_nobody(&self, patience: Duration) -> Result<Duration> {
+    pub fn wait_for_no_leader(&self, timeout: Duration) -> Result<Duration> {
         let started = Instant::now();
-        wait_for("an old client to find nobody", patience, || {
-            let seen = self.seen();
-            let last = seen.last().context("it has seen nothing")?;
+        wait_for("an old client to find nobody", timeout, || {
+            let observations = self.observations();
+            let last = observations.last().context("it has seen nothing")?;
             Ok((last["nodes"].as_array().is_some_and(Vec::is_empty)).then_some(()))
         })?;
         Ok(started.elapsed())
     }
 }
 
-impl Drop for OldClient {
+impl Drop for LegacyZkClient {
     fn drop(&mut self) {
         // It may have ended already.
         let _ = self.child.kill();

@@ -6,15 +6,15 @@ use serde_json::{Value, json};
 use std::time::Duration;
 use tepui_tests::{
     cluster::{Cluster, wait_for},
-    http::{self, Stream},
-    scheduler::{self, Scheduler},
+    http::{self, StreamingResponse},
+    scheduler::{self, TestScheduler},
 };
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// More than connections and their buffers hold on the way.
-const LARGE: u64 = 300 << 20;
+const LARGE_FILE_BYTES: u64 = 300 << 20;
 
-fn cluster() -> Result<(Cluster, String)> {
+fn start_cluster() -> Result<(Cluster, String)> {
     let mut cluster = Cluster::start(&[])?;
     cluster.add_agent(&[
         "--containerizers=process",
@@ -27,48 +27,54 @@ fn cluster() -> Result<(Cluster, String)> {
     Ok((cluster, id))
 }
 
-fn run(framework: &mut Scheduler, id: &str, command: &str) -> Result<()> {
-    let offer = framework.offer(|it| scheduler::amount(it, "cpus") >= 0.1)?;
-    let task = scheduler::task(id, &offer, 0.1, 32.0, command);
+fn launch_task(framework: &mut TestScheduler, id: &str, command: &str) -> Result<()> {
+    let offer = framework.wait_for_offer(|it| scheduler::scalar_amount(it, "cpus") >= 0.1)?;
+    let task = scheduler::command_task(id, &offer, 0.1, 32.0, command);
     framework.launch(&offer, vec![task])
 }
 
 #[test]
-fn agents_are_read_through_their_master_and_slow_readers_delay_nobody() -> Result<()> {
-    let (cluster, agent) = cluster()?;
+fn master_proxies_agent_reads_and_slow_readers_do_not_block_the_link() -> Result<()> {
+    let (cluster, agent) = start_cluster()?;
     let master = cluster.master.address;
-    let mut framework = Scheduler::plain(master, "shop")?;
-    let text = format!(
-        "truncate -s {LARGE} large; seq 1 100000; echo An Error came; echo well >&2; sleep 1000"
+    let mut framework = TestScheduler::subscribe_default(master, "shop")?;
+    let command = format!(
+        "truncate -s {LARGE_FILE_BYTES} large; seq 1 100000; echo An Error came; echo well >&2; sleep 1000"
     );
-    run(&mut framework, "web", &text)?;
+    launch_task(&mut framework, "web", &command)?;
     framework.wait_for_state("web", "TASK_RUNNING")?;
-    let far = format!("/tepui/v1/agents/{agent}");
-    let of = format!("framework={}&executor=web", framework.framework_id);
+    let proxy_prefix = format!("/tepui/v1/agents/{agent}");
+    let executor_query = format!("framework={}&executor=web", framework.framework_id);
 
-    let found = format!("{far}/tepui/v1/output/search?{of}&text=error");
-    let found = wait_for("the last line", PATIENCE, || {
-        let found = http::get(master, &found)?;
-        Ok(found["lines"][0].is_object().then_some(found))
+    let search = format!("{proxy_prefix}/tepui/v1/output/search?{executor_query}&text=error");
+    let search = wait_for("the last line", WAIT_TIMEOUT, || {
+        let search = http::get(master, &search)?;
+        Ok(search["lines"][0].is_object().then_some(search))
     })?;
-    ensure!(found["lines"][0]["text"] == "An Error came", "{found}");
-    ensure!(found["more"] == false, "{found}");
+    ensure!(search["lines"][0]["text"] == "An Error came", "{search}");
+    ensure!(search["more"] == false, "{search}");
     // `seq` wrote that much before it.
-    let numbers = 588_895;
-    ensure!(found["lines"][0]["offset"] == numbers, "{found}");
-    let output = format!("{far}/tepui/v1/output?{of}&offset={numbers}");
+    let seq_bytes = 588_895;
+    ensure!(search["lines"][0]["offset"] == seq_bytes, "{search}");
+    let output = format!("{proxy_prefix}/tepui/v1/output?{executor_query}&offset={seq_bytes}");
     let output = http::send(master, "GET", &output, &[], &[])?;
     ensure!(output.text() == "An Error came\n", "{output:?}");
     ensure!(
         output.header("tepui-offset") == Some("588895"),
         "{output:?}"
     );
-    let at = http::get(master, &format!("{far}/tepui/v1/output/at?{of}&time=1"))?;
+    let at = http::get(
+        master,
+        &format!("{proxy_prefix}/tepui/v1/output/at?{executor_query}&time=1"),
+    )?;
     ensure!(at["offset"] == 0, "{at}");
-    let at = format!("{far}/tepui/v1/output/at?{of}&time=99999999999");
+    let at = format!("{proxy_prefix}/tepui/v1/output/at?{executor_query}&time=99999999999");
     let at = http::get(master, &at)?;
-    ensure!(at["offset"] == numbers + 14, "{at}");
-    let runs = http::get(master, &format!("{far}/tepui/v1/runs?{of}"))?;
+    ensure!(at["offset"] == seq_bytes + 14, "{at}");
+    let runs = http::get(
+        master,
+        &format!("{proxy_prefix}/tepui/v1/runs?{executor_query}"),
+    )?;
     ensure!(runs["runs"][0]["stderr"] == 5, "{runs}");
 
     // So many that none of their answers is taken: the agent is to obey all the same.
@@ -76,50 +82,62 @@ fn agents_are_read_through_their_master_and_slow_readers_delay_nobody() -> Resul
         "/frameworks/{}/executors/web/runs/latest",
         framework.framework_id
     );
-    let download = format!("{far}/files/download?path={sandbox}/large");
+    let download = format!("{proxy_prefix}/files/download?path={sandbox}/large");
     let request = http::request_bytes("GET", &download, &[], &[]);
-    let slow: Vec<Stream> = (0..8)
-        .map(|_| Stream::open(master, &request))
+    let slow_readers: Vec<StreamingResponse> = (0..8)
+        .map(|_| StreamingResponse::open(master, &request))
         .collect::<Result<_>>()?;
-    for stream in &slow {
+    for stream in &slow_readers {
         ensure!(stream.status == 200, "{stream:?}");
         let length = stream.header("content-length");
-        ensure!(length == Some(LARGE.to_string().as_str()), "{stream:?}");
+        ensure!(
+            length == Some(LARGE_FILE_BYTES.to_string().as_str()),
+            "{stream:?}"
+        );
     }
-    run(&mut framework, "next", "sleep 1000")?;
+    launch_task(&mut framework, "next", "sleep 1000")?;
     framework.wait_for_state("next", "TASK_RUNNING")?;
     let kill = json!({ "framework_id": framework.framework_id, "task_id": "next" });
     let killed = http::post(master, "/tepui/v1/kill", &[], &kill)?;
     ensure!(killed.status == 202, "{killed:?}");
     framework.wait_for_state("next", "TASK_KILLED")?;
-    let browse = http::get(master, &format!("{far}/files/browse?path={sandbox}"))?;
+    let browse = http::get(
+        master,
+        &format!("{proxy_prefix}/files/browse?path={sandbox}"),
+    )?;
     ensure!(
         browse.as_array().is_some_and(|it| it.len() >= 3),
         "{browse}"
     );
-    drop(slow);
+    drop(slow_readers);
 
     // What is not there, or not meant for readers.
     for (path, status) in [
-        (format!("{far}/api/v1"), 404),
+        (format!("{proxy_prefix}/api/v1"), 404),
         ("/tepui/v1/agents/nobody/state".to_owned(), 404),
-        (format!("{far}/tepui/v1/output?framework=x&executor=y"), 404),
-        (format!("{far}/tepui/v1/output/search?{of}"), 400),
+        (
+            format!("{proxy_prefix}/tepui/v1/output?framework=x&executor=y"),
+            404,
+        ),
+        (
+            format!("{proxy_prefix}/tepui/v1/output/search?{executor_query}"),
+            400,
+        ),
     ] {
-        let answer = http::send(master, "GET", &path, &[], &[])?;
-        ensure!(answer.status == status, "{path}: {answer:?}");
+        let response = http::send(master, "GET", &path, &[], &[])?;
+        ensure!(response.status == status, "{path}: {response:?}");
     }
     Ok(())
 }
 
 #[test]
-fn what_was_measured_and_what_happened_is_told() -> Result<()> {
-    let (mut cluster, agent) = cluster()?;
+fn master_reports_usage_series_and_event_history() -> Result<()> {
+    let (mut cluster, agent) = start_cluster()?;
     let master = cluster.master.address;
-    let mut framework = Scheduler::plain(master, "shop")?;
-    run(&mut framework, "busy", "while :; do :; done")?;
+    let mut framework = TestScheduler::subscribe_default(master, "shop")?;
+    launch_task(&mut framework, "busy", "while :; do :; done")?;
     framework.wait_for_state("busy", "TASK_RUNNING")?;
-    wait_for("what the task uses", PATIENCE, || {
+    wait_for("what the task uses", WAIT_TIMEOUT, || {
         let rows = http::get(
             master,
             "/tepui/v1/list/tasks?where=cpus_measured%3E0.05+mem_measured%3E=0",
@@ -127,15 +145,18 @@ fn what_was_measured_and_what_happened_is_told() -> Result<()> {
         Ok((rows["matched"] == 1).then_some(()))
     })?;
     let usage = http::get(master, &format!("/tepui/v1/usage?agent={agent}"))?;
-    let is_some = |it: &Value| it.as_f64().is_some_and(|it| it > 0.0);
-    ensure!(is_some(&usage["cpus"]) && is_some(&usage["mem"]), "{usage}");
+    let is_positive = |it: &Value| it.as_f64().is_some_and(|it| it > 0.0);
+    ensure!(
+        is_positive(&usage["cpus"]) && is_positive(&usage["mem"]),
+        "{usage}"
+    );
     ensure!(usage["tasks"][0]["id"] == "busy", "{usage}");
     let overview = http::get(master, "/tepui/v1/overview")?;
     ensure!(
-        is_some(&overview["resources"]["mem"]["measured"]),
+        is_positive(&overview["resources"]["mem"]["measured"]),
         "{overview}"
     );
-    let series = wait_for("a first minute", PATIENCE, || {
+    let series = wait_for("a first minute", WAIT_TIMEOUT, || {
         let series = http::get(master, "/tepui/v1/series?columns=cpus_total,agents")?;
         let first = &series["series"]["cpus_total"][0];
         Ok(first.is_number().then_some(series))
@@ -145,7 +166,7 @@ fn what_was_measured_and_what_happened_is_told() -> Result<()> {
         "{series}"
     );
 
-    run(&mut framework, "bad", "exit 3")?;
+    launch_task(&mut framework, "bad", "exit 3")?;
     framework.wait_for_state("bad", "TASK_FAILED")?;
     let kill = json!({ "framework_id": framework.framework_id, "task_id": "busy" });
     http::post(master, "/tepui/v1/kill", &[], &kill)?;
@@ -166,7 +187,7 @@ fn what_was_measured_and_what_happened_is_told() -> Result<()> {
         "task_failed",
         "task_killed",
     ];
-    wait_for("the events", PATIENCE, || {
+    wait_for("the events", WAIT_TIMEOUT, || {
         // Who is a member is said by another part of the log, at its own time.
         let events = events(master, "event!=master_added")?;
         Ok((events == expected).then_some(()))
@@ -176,11 +197,11 @@ fn what_was_measured_and_what_happened_is_told() -> Result<()> {
     // They are there after a restart, and those of before are told once.
     cluster.master.kill()?;
     cluster.restart_master()?;
-    let all = wait_for("the new leader", PATIENCE, || {
+    let all_events = wait_for("the new leader", WAIT_TIMEOUT, || {
         let events = events(cluster.master.address, "event!=master_added")?;
-        let is_back = events.iter().filter(|it| *it == "leader_changed").count() == 2;
-        Ok(is_back.then_some(events))
+        let is_reelected = events.iter().filter(|it| *it == "leader_changed").count() == 2;
+        Ok(is_reelected.then_some(events))
     })?;
-    ensure!(all[..expected.len()] == expected, "{all:?}");
+    ensure!(all_events[..expected.len()] == expected, "{all_events:?}");
     Ok(())
 }

@@ -6,19 +6,19 @@ use serde_json::{Value, json};
 use std::{net::SocketAddr, path::Path};
 use tepui_tests::{
     cluster::{Cluster, wait_for},
-    http::{self, PATIENCE, Response, Stream},
-    scheduler::{Scheduler, amount, task},
+    http::{self, DEFAULT_TIMEOUT, Response, StreamingResponse},
+    scheduler::{TestScheduler, command_task, scalar_amount},
 };
 
 /// Two frameworks' accounts and an operator's; the secret of each is its name.
-fn accounts(folder: &Path) -> Result<String> {
-    let file = folder.join("credentials");
+fn write_credentials(dir: &Path) -> Result<String> {
+    let file = dir.join("credentials");
     std::fs::write(&file, "web web\nbatch batch\nops ops\n")?;
     Ok(file.display().to_string())
 }
 
-fn headers(who: &str) -> Vec<(&'static str, String)> {
-    let pair = BASE64_STANDARD.encode(format!("{who}:{who}"));
+fn auth_headers(principal: &str) -> Vec<(&'static str, String)> {
+    let pair = BASE64_STANDARD.encode(format!("{principal}:{principal}"));
     vec![
         ("Authorization", format!("Basic {pair}")),
         ("Content-Type", "application/json".to_owned()),
@@ -26,23 +26,29 @@ fn headers(who: &str) -> Vec<(&'static str, String)> {
     ]
 }
 
-fn send(address: SocketAddr, who: &str, method: &str, path: &str, body: &str) -> Result<Response> {
-    let headers = headers(who);
+fn send_as(
+    address: SocketAddr,
+    principal: &str,
+    method: &str,
+    path: &str,
+    body: &str,
+) -> Result<Response> {
+    let headers = auth_headers(principal);
     let headers: Vec<_> = headers.iter().map(|(name, it)| (*name, &**it)).collect();
     http::send(address, method, path, &headers, body.as_bytes())
 }
 
-fn get(address: SocketAddr, who: &str, path: &str) -> Result<Value> {
-    let answer = send(address, who, "GET", path, "")?;
-    ensure!(answer.status == 200, "{who}, {path}: {answer:?}");
-    answer.json()
+fn get_as(address: SocketAddr, principal: &str, path: &str) -> Result<Value> {
+    let response = send_as(address, principal, "GET", path, "")?;
+    ensure!(response.status == 200, "{principal}, {path}: {response:?}");
+    response.json()
 }
 
-fn call(address: SocketAddr, who: &str, call: &Value) -> Result<Response> {
-    send(address, who, "POST", "/api/v1", &call.to_string())
+fn operator_call_as(address: SocketAddr, principal: &str, call: &Value) -> Result<Response> {
+    send_as(address, principal, "POST", "/api/v1", &call.to_string())
 }
 
-fn framework(cluster: &Cluster, principal: &str, user: &str) -> Result<Scheduler> {
+fn subscribe_framework(cluster: &Cluster, principal: &str, user: &str) -> Result<TestScheduler> {
     let info = json!({
         "user": user,
         "name": principal,
@@ -50,24 +56,27 @@ fn framework(cluster: &Cluster, principal: &str, user: &str) -> Result<Scheduler
         "roles": [principal],
         "capabilities": [{ "type": "MULTI_ROLE" }],
     });
-    Scheduler::subscribe(cluster.master.address, info)
+    TestScheduler::subscribe(cluster.master.address, info)
 }
 
 /// Runs a task that stays.
-fn run(framework: &mut Scheduler, id: &str) -> Result<()> {
-    let fits = |it: &Value| amount(it, "cpus") >= 0.1 && amount(it, "mem") >= 32.0;
-    let offer = framework.offer(fits)?;
-    framework.launch(&offer, vec![task(id, &offer, 0.1, 32.0, "sleep 1000")])?;
+fn launch_long_task(framework: &mut TestScheduler, id: &str) -> Result<()> {
+    let fits = |it: &Value| scalar_amount(it, "cpus") >= 0.1 && scalar_amount(it, "mem") >= 32.0;
+    let offer = framework.wait_for_offer(fits)?;
+    framework.launch(
+        &offer,
+        vec![command_task(id, &offer, 0.1, 32.0, "sleep 1000")],
+    )?;
     framework.wait_for_state(id, "TASK_RUNNING").map(drop)
 }
 
 /// Operators see everything, `web` what is of user `nobody` and of its own role.
-fn rules() -> Value {
+fn view_acls() -> Value {
     let principals = |names: &[&str]| json!({ "values": names });
     let all = json!({ "type": "ANY" });
     let none = json!({ "type": "NONE" });
     let mut rules = json!({});
-    for (key, field, seen) in [
+    for (key, field, visible) in [
         ("view_frameworks", "users", json!({ "values": ["nobody"] })),
         ("view_tasks", "users", json!({ "values": ["nobody"] })),
         ("view_executors", "users", json!({ "values": ["nobody"] })),
@@ -86,7 +95,7 @@ fn rules() -> Value {
     ] {
         rules[key] = json!([
             { "principals": principals(&["ops"]), field: all },
-            { "principals": principals(&["web"]), field: seen },
+            { "principals": principals(&["web"]), field: visible },
             { "principals": none, field: all },
         ]);
     }
@@ -94,27 +103,27 @@ fn rules() -> Value {
 }
 
 /// The texts at the end of a path of keys, where `*` stands for each of a list.
-fn texts(value: &Value, path: &str) -> Vec<String> {
+fn strings_at(value: &Value, path: &str) -> Vec<String> {
     let Some((key, rest)) = path.split_once('.') else {
         let text = value[path].as_str();
         return text.map(str::to_owned).into_iter().collect();
     };
-    let mut found: Vec<String> = match value[key].as_array() {
-        Some(list) => list.iter().flat_map(|it| texts(it, rest)).collect(),
-        None => texts(&value[key], rest),
+    let mut strings: Vec<String> = match value[key].as_array() {
+        Some(list) => list.iter().flat_map(|it| strings_at(it, rest)).collect(),
+        None => strings_at(&value[key], rest),
     };
-    found.sort();
-    found
+    strings.sort();
+    strings
 }
 
 #[test]
-fn what_may_not_be_seen_is_left_out() -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let credentials = accounts(folder.path())?;
-    let file = folder.path().join("acls.json");
-    std::fs::write(&file, rules().to_string())?;
+fn acls_filter_endpoints_sandboxes_and_events() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let credentials = write_credentials(dir.path())?;
+    let file = dir.path().join("acls.json");
+    std::fs::write(&file, view_acls().to_string())?;
     let acls = format!("--acls=file://{}", file.display());
-    let asks = [
+    let auth_flags = [
         "--authenticate_http_readonly",
         "--authenticate_http_readwrite",
     ];
@@ -122,11 +131,11 @@ fn what_may_not_be_seen_is_left_out() -> Result<()> {
         &acls,
         &format!("--credentials={credentials}"),
         "--authenticate_agents",
-        asks[0],
-        asks[1],
+        auth_flags[0],
+        auth_flags[1],
     ];
     let mut cluster = Cluster::start(&flags)?;
-    let account = folder.path().join("agent");
+    let account = dir.path().join("agent");
     std::fs::write(&account, "ops ops")?;
     let flags = [
         "--containerizers=process",
@@ -134,8 +143,8 @@ fn what_may_not_be_seen_is_left_out() -> Result<()> {
         &format!("--credential={}", account.display()),
         &acls,
         &format!("--http_credentials={credentials}"),
-        asks[0],
-        asks[1],
+        auth_flags[0],
+        auth_flags[1],
     ];
     cluster.start_agent(&flags)?;
     let (master, agent) = (cluster.master.address, cluster.agents[0].address);
@@ -145,14 +154,14 @@ fn what_may_not_be_seen_is_left_out() -> Result<()> {
         "type": "UPDATE_QUOTA",
         "update_quota": { "quota_configs": [quota("web"), quota("batch")] },
     });
-    ensure!(call(master, "ops", &update)?.status == 200);
+    ensure!(operator_call_as(master, "ops", &update)?.status == 200);
     let weights = r#"[{"role": "web", "weight": 2}, {"role": "batch", "weight": 3}]"#;
-    ensure!(send(master, "ops", "PUT", "/weights", weights)?.status == 200);
+    ensure!(send_as(master, "ops", "PUT", "/weights", weights)?.status == 200);
 
-    let mut web = framework(&cluster, "web", "nobody")?;
-    run(&mut web, "web-1")?;
-    let mut batch = framework(&cluster, "batch", "root")?;
-    run(&mut batch, "batch-1")?;
+    let mut web = subscribe_framework(&cluster, "web", "nobody")?;
+    launch_long_task(&mut web, "web-1")?;
+    let mut batch = subscribe_framework(&cluster, "batch", "root")?;
+    launch_long_task(&mut batch, "batch-1")?;
 
     let both = ["batch", "web"];
     for (path, names) in [
@@ -169,16 +178,19 @@ fn what_may_not_be_seen_is_left_out() -> Result<()> {
         ),
         ("/tepui/v1/history?where=event=quota_changed", "rows.role"),
     ] {
-        ensure!(texts(&get(master, "ops", path)?, names) == both, "{path}");
         ensure!(
-            texts(&get(master, "web", path)?, names) == ["web"],
+            strings_at(&get_as(master, "ops", path)?, names) == both,
             "{path}"
         );
-        let nothing = texts(&get(master, "batch", path)?, names);
-        ensure!(nothing.is_empty(), "{path}: {nothing:?}");
+        ensure!(
+            strings_at(&get_as(master, "web", path)?, names) == ["web"],
+            "{path}"
+        );
+        let visible_to_batch = strings_at(&get_as(master, "batch", path)?, names);
+        ensure!(visible_to_batch.is_empty(), "{path}: {visible_to_batch:?}");
     }
-    let weights = json!({ "all": get(master, "web", "/weights")? });
-    ensure!(texts(&weights, "all.role") == ["web"], "{weights}");
+    let weights = json!({ "all": get_as(master, "web", "/weights")? });
+    ensure!(strings_at(&weights, "all.role") == ["web"], "{weights}");
     for (kind, names) in [
         (
             "GET_STATE",
@@ -194,12 +206,16 @@ fn what_may_not_be_seen_is_left_out() -> Result<()> {
         ("GET_WEIGHTS", "get_weights.weight_infos.role"),
         ("GET_QUOTA", "get_quota.status.configs.role"),
     ] {
-        let seen = |who| -> Result<usize> {
-            let answer = call(master, who, &json!({ "type": kind }))?.json()?;
-            Ok(texts(&answer, names).len())
+        let visible_count = |principal| -> Result<usize> {
+            let response = operator_call_as(master, principal, &json!({ "type": kind }))?.json()?;
+            Ok(strings_at(&response, names).len())
         };
-        let seen = [seen("ops")?, seen("web")?, seen("batch")?];
-        ensure!(seen == [2, 1, 0], "{kind}: {seen:?}");
+        let visible_count = [
+            visible_count("ops")?,
+            visible_count("web")?,
+            visible_count("batch")?,
+        ];
+        ensure!(visible_count == [2, 1, 0], "{kind}: {visible_count:?}");
     }
     for (kind, names) in [
         (
@@ -220,42 +236,54 @@ fn what_may_not_be_seen_is_left_out() -> Result<()> {
             "get_containers.containers.framework_id.value",
         ),
     ] {
-        let seen = |who| -> Result<usize> {
-            let answer = call(agent, who, &json!({ "type": kind }))?.json()?;
-            Ok(texts(&answer, names).len())
+        let visible_count = |principal| -> Result<usize> {
+            let response = operator_call_as(agent, principal, &json!({ "type": kind }))?.json()?;
+            Ok(strings_at(&response, names).len())
         };
-        let seen = [seen("ops")?, seen("web")?, seen("batch")?];
-        ensure!(seen == [2, 1, 0], "agent, {kind}: {seen:?}");
+        let visible_count = [
+            visible_count("ops")?,
+            visible_count("web")?,
+            visible_count("batch")?,
+        ];
+        ensure!(
+            visible_count == [2, 1, 0],
+            "agent, {kind}: {visible_count:?}"
+        );
     }
-    let state = get(agent, "web", "/state")?;
-    ensure!(texts(&state, "frameworks.name") == ["web"], "{state}");
+    let state = get_as(agent, "web", "/state")?;
+    ensure!(strings_at(&state, "frameworks.name") == ["web"], "{state}");
 
     // As a whole, or not at all.
     for address in [master, agent] {
-        ensure!(get(address, "ops", "/state")?.get("flags").is_some());
-        ensure!(get(address, "web", "/state")?.get("flags").is_none());
+        ensure!(get_as(address, "ops", "/state")?.get("flags").is_some());
+        ensure!(get_as(address, "web", "/state")?.get("flags").is_none());
         for path in ["/flags", "/metrics/snapshot", "/files/debug"] {
             ensure!(
-                send(address, "ops", "GET", path, "")?.status == 200,
+                send_as(address, "ops", "GET", path, "")?.status == 200,
                 "{path}"
             );
-            let refused = send(address, "web", "GET", path, "")?;
-            ensure!(refused.status == 403, "{path}: {refused:?}");
+            let denied = send_as(address, "web", "GET", path, "")?;
+            ensure!(denied.status == 403, "{path}: {denied:?}");
         }
-        let refused = call(address, "web", &json!({ "type": "GET_FLAGS" }))?;
-        ensure!(refused.status == 403, "{refused:?}");
+        let denied = operator_call_as(address, "web", &json!({ "type": "GET_FLAGS" }))?;
+        ensure!(denied.status == 403, "{denied:?}");
     }
-    ensure!(send(agent, "web", "GET", "/containers", "")?.status == 200);
+    ensure!(send_as(agent, "web", "GET", "/containers", "")?.status == 200);
 
     // Sandboxes are their users', through the master as well.
-    let agents = get(master, "ops", "/slaves")?;
+    let agents = get_as(master, "ops", "/slaves")?;
     let agent_id = agents["slaves"][0]["id"].as_str().context("an agent")?;
-    let sandbox = |framework: &Scheduler, task: &str| {
+    let sandbox = |framework: &TestScheduler, task: &str| {
         let id = &framework.framework_id;
         format!("/frameworks/{id}/executors/{task}/runs/latest")
     };
-    for (who, of_web, of_batch) in [("ops", 200, 200), ("web", 200, 403), ("batch", 403, 403)] {
-        for (framework, task, status) in [(&web, "web-1", of_web), (&batch, "batch-1", of_batch)] {
+    for (principal, web_status, batch_status) in
+        [("ops", 200, 200), ("web", 200, 403), ("batch", 403, 403)]
+    {
+        for (framework, task, status) in [
+            (&web, "web-1", web_status),
+            (&batch, "batch-1", batch_status),
+        ] {
             let path = sandbox(framework, task);
             let output = format!(
                 "/tepui/v1/output?framework={}&executor={task}",
@@ -267,33 +295,39 @@ fn what_may_not_be_seen_is_left_out() -> Result<()> {
                 format!("/files/download?path={path}/stdout"),
                 output,
             ] {
-                let far = format!("/tepui/v1/agents/{agent_id}{path}");
-                for (address, path) in [(agent, path), (master, far)] {
-                    let answer = send(address, who, "GET", &path, "")?;
-                    ensure!(answer.status == status, "{who}, {path}: {answer:?}");
+                let proxied = format!("/tepui/v1/agents/{agent_id}{path}");
+                for (address, path) in [(agent, path), (master, proxied)] {
+                    let response = send_as(address, principal, "GET", &path, "")?;
+                    ensure!(
+                        response.status == status,
+                        "{principal}, {path}: {response:?}"
+                    );
                 }
             }
             let list = json!({ "type": "LIST_FILES", "list_files": { "path": path } });
-            let answer = call(agent, who, &list)?;
-            ensure!(answer.status == status, "{who}, {path}: {answer:?}");
+            let response = operator_call_as(agent, principal, &list)?;
+            ensure!(
+                response.status == status,
+                "{principal}, {path}: {response:?}"
+            );
         }
     }
 
     // Events, too: of what batch does web hears nothing.
     let subscribe = json!({ "type": "SUBSCRIBE" }).to_string();
-    let headers = self::headers("web");
+    let headers = self::auth_headers("web");
     let headers: Vec<_> = headers.iter().map(|(name, it)| (*name, &**it)).collect();
     let request = http::request_bytes("POST", "/api/v1", &headers, subscribe.as_bytes());
-    let mut stream = Stream::open(master, &request)?;
-    let first = String::from_utf8(stream.record()?.context("an event")?)?;
+    let mut stream = StreamingResponse::open(master, &request)?;
+    let first = String::from_utf8(stream.next_record()?.context("an event")?)?;
     ensure!(
         first.contains("web-1") && !first.contains("batch"),
         "{first}"
     );
-    batch.accepted(json!({ "type": "TEARDOWN" }))?;
-    web.accepted(json!({ "type": "TEARDOWN" }))?;
+    batch.call_expecting_accepted(json!({ "type": "TEARDOWN" }))?;
+    web.call_expecting_accepted(json!({ "type": "TEARDOWN" }))?;
     loop {
-        let event = String::from_utf8(stream.record()?.context("an event")?)?;
+        let event = String::from_utf8(stream.next_record()?.context("an event")?)?;
         ensure!(!event.contains("batch"), "{event}");
         if event.contains("FRAMEWORK_REMOVED") {
             break;
@@ -302,16 +336,16 @@ fn what_may_not_be_seen_is_left_out() -> Result<()> {
 
     // Rules are read again.
     std::fs::write(&file, "{}")?;
-    wait_for("other rules", PATIENCE, || {
-        let open = send(master, "web", "GET", "/flags", "")?.status == 200;
-        Ok((open && send(agent, "web", "GET", "/flags", "")?.status == 200).then_some(()))
+    wait_for("other rules", DEFAULT_TIMEOUT, || {
+        let open = send_as(master, "web", "GET", "/flags", "")?.status == 200;
+        Ok((open && send_as(agent, "web", "GET", "/flags", "")?.status == 200).then_some(()))
     })
 }
 
 #[test]
-fn without_rules_operators_alone_end_what_others_run() -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let credentials = format!("--credentials={}", accounts(folder.path())?);
+fn without_acls_only_operators_may_stop_workloads_of_other_principals() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let credentials = format!("--credentials={}", write_credentials(dir.path())?);
     let flags = [
         &credentials,
         "--authenticate_http_readwrite",
@@ -319,25 +353,25 @@ fn without_rules_operators_alone_end_what_others_run() -> Result<()> {
     ];
     let mut cluster = Cluster::start(&flags)?;
     // An agent may have rules of its own.
-    let nobody = r#"[{"principals": {"type": "NONE"}, "users": {"values": ["games"]}}]"#;
+    let deny_games = r#"[{"principals": {"type": "NONE"}, "users": {"values": ["games"]}}]"#;
     cluster.add_agent(&[
         "--containerizers=process",
         "--resources=cpus:2;mem:512",
-        &format!(r#"--acls={{"run_tasks": {nobody}}}"#),
+        &format!(r#"--acls={{"run_tasks": {deny_games}}}"#),
     ])?;
     let master = cluster.master.address;
-    let mut web = framework(&cluster, "web", "root")?;
-    let offer = web.offer(|_| true)?;
-    let mut forbidden = task("of-games", &offer, 0.1, 32.0, "true");
+    let mut web = subscribe_framework(&cluster, "web", "root")?;
+    let offer = web.wait_for_offer(|_| true)?;
+    let mut forbidden = command_task("of-games", &offer, 0.1, 32.0, "true");
     forbidden["command"]["user"] = "games".into();
     web.launch(&offer, vec![forbidden])?;
     let error = web.wait_for_state("of-games", "TASK_ERROR")?;
     ensure!(error["reason"] == "REASON_TASK_UNAUTHORIZED", "{error}");
     ensure!(error["source"] == "SOURCE_AGENT", "{error}");
-    run(&mut web, "web-1")?;
+    launch_long_task(&mut web, "web-1")?;
     let teardown = format!("frameworkId={}", web.framework_id);
     let kill = json!({ "framework_id": web.framework_id, "task_id": "web-1" }).to_string();
-    let agents = get(master, "ops", "/slaves")?;
+    let agents = get_as(master, "ops", "/slaves")?;
     let agent = &agents["slaves"][0]["id"];
     let gone =
         json!({ "type": "MARK_AGENT_GONE", "mark_agent_gone": { "agent_id": { "value": agent } } });
@@ -354,31 +388,31 @@ fn without_rules_operators_alone_end_what_others_run() -> Result<()> {
         ),
         ("POST", "/tepui/v1/masters/transfer", ""),
     ] {
-        let refused = send(master, "batch", method, path, body)?;
-        ensure!(refused.status == 403, "{path}: {refused:?}");
-        ensure!(
-            refused.text().contains("--operators"),
-            "{path}: {refused:?}"
-        );
+        let denied = send_as(master, "batch", method, path, body)?;
+        ensure!(denied.status == 403, "{path}: {denied:?}");
+        ensure!(denied.text().contains("--operators"), "{path}: {denied:?}");
     }
-    ensure!(send(master, "ops", "GET", "/tepui/v1/backup", "")?.status == 200);
-    ensure!(send(master, "web", "POST", "/tepui/v1/kill", &kill)?.status == 202);
+    ensure!(send_as(master, "ops", "GET", "/tepui/v1/backup", "")?.status == 200);
+    ensure!(send_as(master, "web", "POST", "/tepui/v1/kill", &kill)?.status == 202);
     web.wait_for_state("web-1", "TASK_KILLED")?;
-    ensure!(send(master, "web", "POST", "/teardown", &teardown)?.status == 200);
+    ensure!(send_as(master, "web", "POST", "/teardown", &teardown)?.status == 200);
 
     let log = cluster.master.output();
     let lines: Vec<&str> = log.lines().filter(|it| it.contains("audit")).collect();
-    let said = |who: &str, what: &str, outcome: &str| {
+    let is_audited = |principal: &str, action: &str, outcome: &str| {
         lines.iter().any(|line| {
-            [who, what, outcome, "127.0.0.1:"]
+            [principal, action, outcome, "127.0.0.1:"]
                 .iter()
                 .all(|it| line.contains(it))
         })
     };
-    ensure!(said("batch", "TEARDOWN", "refused"), "{lines:#?}");
-    ensure!(said("batch", "/tepui/v1/backup", "refused"), "{lines:#?}");
-    ensure!(said("ops", "BACKUP", "allowed"), "{lines:#?}");
-    ensure!(said("nobody", "SUBSCRIBE", "allowed"), "{lines:#?}");
-    ensure!(said("web", "TEARDOWN", "allowed"), "{lines:#?}");
+    ensure!(is_audited("batch", "TEARDOWN", "refused"), "{lines:#?}");
+    ensure!(
+        is_audited("batch", "/tepui/v1/backup", "refused"),
+        "{lines:#?}"
+    );
+    ensure!(is_audited("ops", "BACKUP", "allowed"), "{lines:#?}");
+    ensure!(is_audited("nobody", "SUBSCRIBE", "allowed"), "{lines:#?}");
+    ensure!(is_audited("web", "TEARDOWN", "allowed"), "{lines:#?}");
     Ok(())
 }

@@ -4,9 +4,9 @@ use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use std::{collections::BTreeSet, path::Path, process::Command};
 use tepui_tests::{
+    chronos::ChronosProcess,
     cluster::{self, Cluster, binary, free_port, wait_for},
-    http::{self, PATIENCE},
-    chronos::Jobs,
+    http::{self, DEFAULT_TIMEOUT},
 };
 
 const AGENT: &[&str] = &[
@@ -14,24 +14,24 @@ const AGENT: &[&str] = &[
     "--resources=cpus:4;mem:2048;disk:4096;ports:[31000-31099]",
 ];
 
-fn start() -> Result<(Cluster, Jobs)> {
+fn start() -> Result<(Cluster, ChronosProcess)> {
     let mut cluster = Cluster::start(&[])?;
     cluster.add_agent(AGENT)?;
-    let jobs = Jobs::start(&cluster, free_port()?, &[])?;
+    let jobs = ChronosProcess::start(&cluster, free_port()?, &[])?;
     Ok((cluster, jobs))
 }
 
 /// A job as its clients read it, by its name.
-fn found(jobs: &Jobs, prefix: &str, name: &str) -> Result<Option<Value>> {
-    let all = jobs.ask("GET", &format!("{prefix}/jobs"), &Value::Null)?;
+fn find_job(jobs: &ChronosProcess, prefix: &str, name: &str) -> Result<Option<Value>> {
+    let all = jobs.request("GET", &format!("{prefix}/jobs"), &Value::Null)?;
     let mut all = all.as_array().context("a list")?.iter();
     Ok(all.find(|it| it["name"] == name).cloned())
 }
 
 /// The client library as it is on PyPI.
 #[test]
-fn programs_for_chronos_run_unmodified() -> Result<()> {
-    let python = cluster::pymesos()?;
+fn chronos_python_client_runs_unmodified() -> Result<()> {
+    let python = cluster::pymesos_python()?;
     let (_cluster, jobs) = start()?;
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("python/chronos_client.py");
     for version in [None, Some("v1")] {
@@ -40,26 +40,26 @@ fn programs_for_chronos_run_unmodified() -> Result<()> {
             .arg(jobs.address.to_string())
             .args(version)
             .output()?;
-        let said = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success(), "{version:?}: {said}");
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        ensure!(output.status.success(), "{version:?}: {stderr}");
     }
     Ok(())
 }
 
 /// Its state compares what it wants with what it reads, and takes a schedule for the same when its count and its step are.
 #[test]
-fn salt_keeps_a_job_as_it_is_configured() -> Result<()> {
+fn salt_state_converges_job_to_its_configuration() -> Result<()> {
     let (_cluster, jobs) = start()?;
     ensure!(
         http::get(jobs.address, "/scheduler/jobs")?.is_array(),
         "ping"
     );
-    let mut wanted = json!({
+    let mut desired = json!({
         "schedule": "R//PT1H", "command": "echo hi", "owner": "me@example.com", "name": "my_job",
     });
-    jobs.ask("POST", "/scheduler/iso8601", &wanted)?;
+    jobs.request("POST", "/scheduler/iso8601", &desired)?;
     jobs.wait_for_runs("my_job", &["succeeded"])?;
-    let job = found(&jobs, "/scheduler", "my_job")?.context("the job")?;
+    let job = find_job(&jobs, "/scheduler", "my_job")?.context("the job")?;
     let schedule = job["schedule"].as_str().unwrap_or_default();
     ensure!(
         schedule.starts_with("R/") && schedule.ends_with("/PT1H"),
@@ -70,24 +70,24 @@ fn salt_keeps_a_job_as_it_is_configured() -> Result<()> {
         "{job}"
     );
     // Whatever differs is sent with all that was read.
-    wanted["command"] = "echo ho".into();
+    desired["command"] = "echo ho".into();
     let mut merged = job.clone();
-    merged["command"] = wanted["command"].clone();
-    jobs.ask("POST", "/scheduler/iso8601", &merged)?;
-    let changed = found(&jobs, "/scheduler", "my_job")?.context("the job")?;
+    merged["command"] = desired["command"].clone();
+    jobs.request("POST", "/scheduler/iso8601", &merged)?;
+    let changed = find_job(&jobs, "/scheduler", "my_job")?.context("the job")?;
     ensure!(
         changed["command"] == "echo ho" && changed["successCount"] == 1,
         "{changed}"
     );
-    jobs.ask("DELETE", "/scheduler/job/my_job", &Value::Null)?;
-    ensure!(found(&jobs, "/scheduler", "my_job")?.is_none());
+    jobs.request("DELETE", "/scheduler/job/my_job", &Value::Null)?;
+    ensure!(find_job(&jobs, "/scheduler", "my_job")?.is_none());
     Ok(())
 }
 
 /// It sends the jobs of a template, the first ones without a schedule, asks for each by its name until it has run, and
 /// deletes them all.
 #[test]
-fn the_orchestrator_of_indigo_runs_a_template() -> Result<()> {
+fn indigo_orchestrator_runs_a_template() -> Result<()> {
     const PREFIX: &str = "/v1/scheduler";
     let (_cluster, jobs) = start()?;
     let job = |name: &str, command: &str| {
@@ -97,7 +97,7 @@ fn the_orchestrator_of_indigo_runs_a_template() -> Result<()> {
             "constraints": [["hostname", "LIKE", ".*"]], "uris": [],
         })
     };
-    jobs.ask(
+    jobs.request(
         "POST",
         &format!("{PREFIX}/iso8601"),
         &job("11ee-first", "test \"$INPUT\" = 'a b'"),
@@ -105,28 +105,28 @@ fn the_orchestrator_of_indigo_runs_a_template() -> Result<()> {
     let mut second = job("11ee-second", "exit 2");
     second["parents"] = json!(["11ee-first"]);
     second["retries"] = 0.into();
-    jobs.ask("POST", &format!("{PREFIX}/dependency"), &second)?;
+    jobs.request("POST", &format!("{PREFIX}/dependency"), &second)?;
     // FRESH, SUCCESS and FAILURE are made of the two counters.
-    for (name, ends) in [("11ee-first", [1, 0]), ("11ee-second", [0, 1])] {
+    for (name, expected_counts) in [("11ee-first", [1, 0]), ("11ee-second", [0, 1])] {
         let path = format!("{PREFIX}/jobs/search?name={name}");
-        wait_for(name, PATIENCE, || {
-            let jobs = jobs.ask("GET", &path, &Value::Null)?;
+        wait_for(name, DEFAULT_TIMEOUT, || {
+            let jobs = jobs.request("GET", &path, &Value::Null)?;
             let counts = [&jobs[0]["successCount"], &jobs[0]["errorCount"]];
             let is_one = jobs.as_array().is_some_and(|it| it.len() == 1);
-            Ok((is_one && counts == ends).then_some(()))
+            Ok((is_one && counts == expected_counts).then_some(()))
         })?;
     }
     for name in ["11ee-second", "11ee-first"] {
-        jobs.ask(
+        jobs.request(
             "DELETE",
             &format!("{PREFIX}/task/kill/{name}"),
             &Value::Null,
         )?;
-        jobs.ask("DELETE", &format!("{PREFIX}/job/{name}"), &Value::Null)?;
+        jobs.request("DELETE", &format!("{PREFIX}/job/{name}"), &Value::Null)?;
     }
-    let gone = jobs.ask("DELETE", &format!("{PREFIX}/job/11ee-first"), &Value::Null);
+    let second_delete = jobs.request("DELETE", &format!("{PREFIX}/job/11ee-first"), &Value::Null);
     ensure!(
-        gone.is_err_and(|it| it.to_string().contains(": 400 ")),
+        second_delete.is_err_and(|it| it.to_string().contains(": 400 ")),
         "it takes 400 for gone"
     );
     Ok(())
@@ -134,12 +134,12 @@ fn the_orchestrator_of_indigo_runs_a_template() -> Result<()> {
 
 /// Adds machines for jobs that are `queued` in the fourth column, as many as their cpus and memory need.
 #[test]
-fn clues_sees_what_waits_for_machines() -> Result<()> {
+fn clues_autoscaler_sees_queued_jobs() -> Result<()> {
     let (_cluster, jobs) = start()?;
     let large = json!({ "name": "large", "command": "true", "cpus": 32, "mem": 64 });
-    jobs.ask("POST", "/v1/scheduler/iso8601", &large)?;
+    jobs.request("POST", "/v1/scheduler/iso8601", &large)?;
     let long = json!({ "name": "long", "command": "sleep 1000" });
-    jobs.ask("POST", "/v1/scheduler/iso8601", &long)?;
+    jobs.request("POST", "/v1/scheduler/iso8601", &long)?;
     jobs.wait_for_runs("long", &["running"])?;
     let csv = http::send(jobs.address, "GET", "/v1/scheduler/graph/csv", &[], b"")?.text();
     let states: BTreeSet<(&str, &str)> = csv
@@ -150,19 +150,19 @@ fn clues_sees_what_waits_for_machines() -> Result<()> {
         .collect();
     let expected = [("large", "queued"), ("long", "1 running")];
     ensure!(states == expected.into(), "{csv}");
-    let job = found(&jobs, "/v1/scheduler", "large")?.context("the job")?;
+    let job = find_job(&jobs, "/v1/scheduler", "large")?.context("the job")?;
     ensure!(job["cpus"] == 32.0 && job["mem"] == 64.0, "{job}");
     Ok(())
 }
 
 /// All that `tests/golden/chronos.tsv` names, whoever reads it.
 #[test]
-fn answers_and_tasks_have_what_chronos_has() -> Result<()> {
+fn responses_and_task_environment_match_chronos() -> Result<()> {
     let (cluster, jobs) = start()?;
     let api = include_str!("../golden/chronos.tsv");
     let rows = api.lines().map(|it| it.split('\t').collect::<Vec<_>>());
     let rows: Vec<Vec<&str>> = rows.collect();
-    let named = |kind: &str, scope: &str| -> BTreeSet<String> {
+    let names_of = |kind: &str, scope: &str| -> BTreeSet<String> {
         let rows = rows.iter().filter(|it| it[0] == kind && it[1] == scope);
         rows.map(|it| it[2].to_owned()).collect()
     };
@@ -170,7 +170,7 @@ fn answers_and_tasks_have_what_chronos_has() -> Result<()> {
         "name": "told", "command": "env", "dataProcessingJobType": true, "owner": "me@example.com",
         "environmentVariables": [{ "name": "CHRONOS_JOB_NAME", "value": "mine" }, { "name": "OWN", "value": "1" }],
     });
-    jobs.ask("POST", "/v1/scheduler/iso8601", &job)?;
+    jobs.request("POST", "/v1/scheduler/iso8601", &job)?;
     let runs = jobs.wait_for_runs("told", &["succeeded"])?;
 
     let keys = |it: &Value| -> BTreeSet<String> {
@@ -179,14 +179,14 @@ fn answers_and_tasks_have_what_chronos_has() -> Result<()> {
     };
     let summary = http::get(jobs.address, "/v1/scheduler/jobs/summary")?;
     ensure!(
-        keys(&summary["jobs"][0]) == named("field", "JobSummary"),
+        keys(&summary["jobs"][0]) == names_of("field", "JobSummary"),
         "{summary}"
     );
     let stat = http::get(jobs.address, "/v1/scheduler/job/stat/told")?;
-    ensure!(keys(&stat) == named("field", "JobStat"), "{stat}");
+    ensure!(keys(&stat) == names_of("field", "JobStat"), "{stat}");
     let task = &stat["taskStatHistory"][0];
     // The other number is that of a request alone.
-    let mut expected = named("field", "TaskStat");
+    let mut expected = names_of("field", "TaskStat");
     expected.remove("numAdditionalElementsProcessed");
     ensure!(keys(task) == expected, "{task}");
 
@@ -198,24 +198,24 @@ fn answers_and_tasks_have_what_chronos_has() -> Result<()> {
         .args(["logs", id])
         .env("TEPUI_MASTER", cluster.master.address.to_string())
         .output()?;
-    let written = String::from_utf8(output.stdout)?;
-    let variables: BTreeSet<&str> = written
+    let stdout = String::from_utf8(output.stdout)?;
+    let variables: BTreeSet<&str> = stdout
         .lines()
         .filter_map(|it| it.split('=').next())
         .collect();
-    let missing = named("taskenv", "task");
+    let missing = names_of("taskenv", "task");
     let missing: Vec<&String> = missing
         .iter()
         .filter(|it| !variables.contains(it.as_str()))
         .collect();
-    ensure!(missing.is_empty(), "{missing:?}: {written}");
+    ensure!(missing.is_empty(), "{missing:?}: {stdout}");
     for line in [
         "CHRONOS_JOB_NAME=told",
         "OWN=1",
         "CHRONOS_JOB_RUN_ATTEMPT=0",
         "CHRONOS_RESOURCE_MEM=128.0",
     ] {
-        ensure!(written.lines().any(|it| it == line), "{line}: {written}");
+        ensure!(stdout.lines().any(|it| it == line), "{line}: {stdout}");
     }
 
     let metrics = http::get(jobs.address, "/metrics")?;
@@ -234,36 +234,36 @@ fn answers_and_tasks_have_what_chronos_has() -> Result<()> {
         ("/v1/scheduler/nothing", 404),
         ("/", 302),
     ] {
-        let answer = http::send(jobs.address, "GET", path, &[], b"")?;
-        ensure!(answer.status == status, "{path}: {answer:?}");
+        let response = http::send(jobs.address, "GET", path, &[], b"")?;
+        ensure!(response.status == status, "{path}: {response:?}");
     }
-    let foreign = [("Origin", "http://other")];
+    let foreign_origin = [("Origin", "http://other")];
     for path in ["/ping", "/v1/scheduler/jobs"] {
-        let answer = http::send(jobs.address, "GET", path, &foreign, b"")?;
-        let told = answer.header("access-control-allow-origin");
-        ensure!(told.is_none(), "{path}: {answer:?}");
+        let response = http::send(jobs.address, "GET", path, &foreign_origin, b"")?;
+        let allow_origin = response.header("access-control-allow-origin");
+        ensure!(allow_origin.is_none(), "{path}: {response:?}");
     }
     Ok(())
 }
 
 /// What scripts and the pages of Chronos 3 do to a job.
 #[test]
-fn what_is_done_by_hand_has_its_effect() -> Result<()> {
+fn manual_job_operations_take_effect() -> Result<()> {
     let (_cluster, jobs) = start()?;
-    let ask = |line: &str, body: &Value| {
+    let request = |line: &str, body: &Value| {
         let (method, path) = line.split_once(' ').unwrap_or_default();
-        jobs.ask(method, &format!("/v1/scheduler/{path}"), body)
+        jobs.request(method, &format!("/v1/scheduler/{path}"), body)
     };
     let job = json!({
         "name": "count", "command": "test 5 -eq", "schedule": "R/2040-01-01T00:00:00Z/P1D",
         "arguments": ["1"], "retries": 0, "dataProcessingJobType": true,
     });
-    ask("POST iso8601", &job)?;
+    request("POST iso8601", &job)?;
     let child = json!({ "name": "child", "command": "true", "parents": ["count"] });
-    ask("POST dependency", &child)?;
-    ask("PUT job/count", &Value::Null)?;
+    request("POST dependency", &child)?;
+    request("PUT job/count", &Value::Null)?;
     jobs.wait_for_runs("count", &["failed"])?;
-    ask("PUT job/count?arguments=5", &Value::Null)?;
+    request("PUT job/count?arguments=5", &Value::Null)?;
     let runs = jobs.wait_for_runs("count", &["succeeded", "failed"])?;
     jobs.wait_for_runs("child", &["succeeded"])?;
 
@@ -272,35 +272,35 @@ fn what_is_done_by_hand_has_its_effect() -> Result<()> {
         .context("a task")?;
     let progress = json!({ "numAdditionalElementsProcessed": 3 });
     for _ in 0..2 {
-        ask(&format!("POST job/count/task/{task}/progress"), &progress)?;
+        request(&format!("POST job/count/task/{task}/progress"), &progress)?;
     }
-    let stat = ask("GET job/stat/count", &Value::Null)?;
+    let stat = request("GET job/stat/count", &Value::Null)?;
     ensure!(
         stat["taskStatHistory"][0]["numElementsProcessed"] == 6,
         "{stat}"
     );
 
-    let kind = [("Content-Type", "application/json")];
+    let content_type = [("Content-Type", "application/json")];
     let path = "/v1/scheduler/job/success/count";
-    let answer = http::send(jobs.address, "PUT", path, &kind, b"")?;
+    let response = http::send(jobs.address, "PUT", path, &content_type, b"")?;
     ensure!(
-        answer.text() == "marked job count as successful: true",
-        "{answer:?}"
+        response.text() == "marked job count as successful: true",
+        "{response:?}"
     );
     jobs.wait_for_runs("child", &["succeeded", "succeeded"])?;
-    let counted = ask("GET job/count", &Value::Null)?;
+    let job_state = request("GET job/count", &Value::Null)?;
     ensure!(
-        counted["successCount"] == 2 && counted["errorCount"] == 1,
-        "{counted}"
+        job_state["successCount"] == 2 && job_state["errorCount"] == 1,
+        "{job_state}"
     );
-    let leader = ask("GET leader", &Value::Null)?;
+    let leader = request("GET leader", &Value::Null)?;
     ensure!(leader["leader"] == jobs.address.to_string(), "{leader}");
     Ok(())
 }
 
 /// The executor is told the job's data, says what becomes of the run, and ends with it.
 #[test]
-fn runs_may_bring_an_executor_of_their_own() -> Result<()> {
+fn job_can_use_custom_executor() -> Result<()> {
     let (_cluster, jobs) = start()?;
     let executor = format!("exec {}", binary("trial_executor").display());
     let job = json!({
@@ -310,14 +310,14 @@ fn runs_may_bring_an_executor_of_their_own() -> Result<()> {
         "taskInfoData": "done",
         "retries": 0,
     });
-    jobs.ask("POST", "/v1/scheduler/iso8601", &job)?;
+    jobs.request("POST", "/v1/scheduler/iso8601", &job)?;
     jobs.wait_for_runs("boxed", &["succeeded"])?;
     let name = format!("{}", binary("trial_executor").display());
-    wait_for("the end of the executor", http::PATIENCE, || {
+    wait_for("the end of the executor", http::DEFAULT_TIMEOUT, || {
         let mut all = procfs::process::all_processes()?.flatten();
-        let lives = |it: procfs::process::Process| {
-            it.cmdline().is_ok_and(|words| words.first() == Some(&name))
+        let is_executor = |it: procfs::process::Process| {
+            it.cmdline().is_ok_and(|argv| argv.first() == Some(&name))
         };
-        Ok((!all.any(lives)).then_some(()))
+        Ok((!all.any(is_executor)).then_some(()))
     })
 }

@@ -10,102 +10,102 @@ use std::{
 };
 use tepui_tests::{
     cluster::{Cluster, binary, wait_for},
-    http::PATIENCE,
+    http::DEFAULT_TIMEOUT,
 };
 
-const AGENT: &[&str] = &[
+const AGENT_FLAGS: &[&str] = &[
     "--containerizers=process",
     "--resources=cpus:4;mem:2048;disk:4096;ports:[31000-31099]",
 ];
 
-fn tepui(cluster: &Cluster, arguments: &[&str]) -> Result<Output> {
+fn run_cli(cluster: &Cluster, args: &[&str]) -> Result<Output> {
     Command::new(binary("tepui"))
         .arg(format!("--master={}", cluster.master.address))
-        .args(arguments)
+        .args(args)
         .output()
         .context("tepui")
 }
 
-fn text(output: &Output) -> String {
+fn stdout_text(output: &Output) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
 #[test]
-fn run_streams_and_returns_the_status() -> Result<()> {
+fn run_streams_output_and_returns_exit_status() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
-    cluster.add_agent(AGENT)?;
+    cluster.add_agent(AGENT_FLAGS)?;
     let script = "echo out; echo err >&2; exit 3";
-    let output = tepui(&cluster, &["run", "--name=first", "--", "sh", "-c", script])?;
+    let output = run_cli(&cluster, &["run", "--name=first", "--", "sh", "-c", script])?;
     ensure!(output.status.code() == Some(3), "{output:?}");
-    ensure!(text(&output) == "out\n", "{output:?}");
+    ensure!(stdout_text(&output) == "out\n", "{output:?}");
     ensure!(
         String::from_utf8_lossy(&output.stderr).contains("err\n"),
         "{output:?}"
     );
 
-    let logs = tepui(&cluster, &["logs", "first"])?;
-    ensure!(text(&logs) == "out\n", "{logs:?}");
+    let logs = run_cli(&cluster, &["logs", "first"])?;
+    ensure!(stdout_text(&logs) == "out\n", "{logs:?}");
     ensure!(logs.stderr == b"err\n", "{logs:?}");
-    let error = tepui(&cluster, &["logs", "--stderr", "--tail=1", "first"])?;
-    ensure!(text(&error) == "err\n", "{error:?}");
-    let last = tepui(&cluster, &["logs", "--tail=1", "first"])?;
+    let error = run_cli(&cluster, &["logs", "--stderr", "--tail=1", "first"])?;
+    ensure!(stdout_text(&error) == "err\n", "{error:?}");
+    let last = run_cli(&cluster, &["logs", "--tail=1", "first"])?;
     ensure!(
         last.stdout.is_empty() && last.stderr == b"err\n",
         "{last:?}"
     );
-    let listed = tepui(&cluster, &["ps", "--all", "--json"])?;
+    let listed = run_cli(&cluster, &["ps", "--all", "--json"])?;
     let tasks: serde_json::Value = serde_json::from_slice(&listed.stdout)?;
     ensure!(tasks[0]["state"] == "TASK_FAILED", "{tasks}");
-    let why = "Command exited with status 3";
+    let message = "Command exited with status 3";
     let last = tasks[0]["statuses"].as_array().and_then(|it| it.last());
-    ensure!(tasks[0]["message"] == why, "{tasks}");
+    ensure!(tasks[0]["message"] == message, "{tasks}");
     // As `/tasks` has it.
-    ensure!(last.is_some_and(|it| it["message"] == why), "{tasks}");
-    let agents = tepui(&cluster, &["agents"])?;
-    ensure!(text(&agents).contains("active"), "{agents:?}");
+    ensure!(last.is_some_and(|it| it["message"] == message), "{tasks}");
+    let agents = run_cli(&cluster, &["agents"])?;
+    ensure!(stdout_text(&agents).contains("active"), "{agents:?}");
     // A reader that goes away before the end is no error to speak of.
-    let mut unread = Command::new(binary("tepui"))
+    let mut closed_pipe = Command::new(binary("tepui"))
         .arg(format!("--master={}", cluster.master.address))
         .args(["agents", "--json"])
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()?;
-    drop(unread.stdout.take());
-    let unread = unread.wait_with_output()?;
-    ensure!(unread.status.code() == Some(141), "{unread:?}");
-    ensure!(unread.stderr.is_empty(), "{unread:?}");
-    let frameworks = tepui(&cluster, &["frameworks", "--all"])?;
+    drop(closed_pipe.stdout.take());
+    let closed_pipe = closed_pipe.wait_with_output()?;
+    ensure!(closed_pipe.status.code() == Some(141), "{closed_pipe:?}");
+    ensure!(closed_pipe.stderr.is_empty(), "{closed_pipe:?}");
+    let frameworks = run_cli(&cluster, &["frameworks", "--all"])?;
     ensure!(
-        text(&frameworks).contains("tepui run first"),
+        stdout_text(&frameworks).contains("tepui run first"),
         "{frameworks:?}"
     );
     Ok(())
 }
 
 #[test]
-fn a_role_runs_tasks_on_what_is_reserved_for_it() -> Result<()> {
+fn run_uses_resources_reserved_for_its_role() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
-    cluster.add_agent(&[AGENT, &["--default_role=web"]].concat())?;
-    let output = tepui(&cluster, &["run", "--role=web", "--", "echo", "out"])?;
+    cluster.add_agent(&[AGENT_FLAGS, &["--default_role=web"]].concat())?;
+    let output = run_cli(&cluster, &["run", "--role=web", "--", "echo", "out"])?;
     ensure!(output.status.success(), "{output:?}");
-    ensure!(text(&output) == "out\n", "{output:?}");
+    ensure!(stdout_text(&output) == "out\n", "{output:?}");
     Ok(())
 }
 
 #[test]
-fn kill_ends_a_task_of_another_framework() -> Result<()> {
+fn kill_terminates_task_of_another_framework() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
-    cluster.add_agent(AGENT)?;
+    cluster.add_agent(AGENT_FLAGS)?;
     let mut running = Command::new(binary("tepui"))
         .arg(format!("--master={}", cluster.master.address))
         .args(["run", "--name=long", "--", "sleep", "1000"])
         .spawn()?;
-    wait_for("the task", PATIENCE, || {
-        Ok(text(&tepui(&cluster, &["ps"])?)
+    wait_for("the task", DEFAULT_TIMEOUT, || {
+        Ok(stdout_text(&run_cli(&cluster, &["ps"])?)
             .contains("RUNNING")
             .then_some(()))
     })?;
-    let killed = tepui(&cluster, &["kill", "long"])?;
+    let killed = run_cli(&cluster, &["kill", "long"])?;
     ensure!(killed.status.success(), "{killed:?}");
     let status = running.wait()?;
     ensure!(!status.success(), "a killed task is no success: {status}");
@@ -113,7 +113,7 @@ fn kill_ends_a_task_of_another_framework() -> Result<()> {
 }
 
 #[test]
-fn errors_say_what_to_do_next() -> Result<()> {
+fn errors_suggest_a_remedy() -> Result<()> {
     let port = tepui_tests::cluster::free_port()?;
     let output = Command::new(binary("tepui"))
         .arg(format!("--master=127.0.0.1:{port}"))
@@ -122,66 +122,68 @@ fn errors_say_what_to_do_next() -> Result<()> {
     let error = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.code() == Some(4), "{output:?}");
     ensure!(error.contains("tepui local"), "{error}");
-    for (arguments, names) in [
+    for (args, expected_flag) in [
         (&["--prot=1"][..], "--port"),
         (&["--work_dir=/tmp/x", "--zk=zk://somewhere"], "--zk"),
         (&["--work_dir=/tmp/x", "--port=abc"], "--port"),
     ] {
-        let output = Command::new(binary("tepui-master"))
-            .args(arguments)
-            .output()?;
+        let output = Command::new(binary("tepui-master")).args(args).output()?;
         let error = String::from_utf8_lossy(&output.stderr);
         ensure!(output.status.code() == Some(1), "{output:?}");
-        ensure!(error.contains(names), "{error}");
+        ensure!(error.contains(expected_flag), "{error}");
     }
     Ok(())
 }
 
 /// Flags that ask everybody for an account, and the file of one.
-fn accounts(folder: &Path) -> Result<(Vec<String>, Vec<String>, PathBuf)> {
+fn auth_flags(dir: &Path) -> Result<(Vec<String>, Vec<String>, PathBuf)> {
     let account = json!({ "principal": "ops", "secret": "hidden words" });
-    let (all, one) = (folder.join("credentials"), folder.join("credential"));
-    std::fs::write(&all, json!({ "credentials": [account] }).to_string())?;
-    std::fs::write(&one, account.to_string())?;
-    let all = all.display();
+    let (credentials_file, secret_file) = (dir.join("credentials"), dir.join("credential"));
+    std::fs::write(
+        &credentials_file,
+        json!({ "credentials": [account] }).to_string(),
+    )?;
+    std::fs::write(&secret_file, account.to_string())?;
+    let credentials_file = credentials_file.display();
     let master = [
-        format!("--credentials={all}"),
+        format!("--credentials={credentials_file}"),
         "--authenticate_http_readonly".into(),
         "--authenticate_http_readwrite".into(),
         "--authenticate_http_frameworks".into(),
     ];
-    let mut agent: Vec<String> = AGENT.iter().map(|it| (*it).to_owned()).collect();
+    let mut agent: Vec<String> = AGENT_FLAGS.iter().map(|it| (*it).to_owned()).collect();
     agent.extend([
-        format!("--http_credentials={all}"),
+        format!("--http_credentials={credentials_file}"),
         "--authenticate_http_readonly".into(),
         "--authenticate_http_readwrite".into(),
     ]);
-    Ok((master.into(), agent, one))
+    Ok((master.into(), agent, secret_file))
 }
 
 #[test]
-fn accounts_let_every_command_in() -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let (master, agent, file) = accounts(folder.path())?;
-    let texts = |all: &[String]| {
-        all.iter()
+fn every_command_supports_authentication() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let (master, agent, file) = auth_flags(dir.path())?;
+    let to_strs = |flags: &[String]| {
+        flags
+            .iter()
             .map(|it| it.clone().leak() as &str)
             .collect::<Vec<_>>()
     };
-    let mut cluster = Cluster::start(&texts(&master))?;
-    cluster.start_agent(&texts(&agent))?;
+    let mut cluster = Cluster::start(&to_strs(&master))?;
+    cluster.start_agent(&to_strs(&agent))?;
     let file = file.display().to_string();
     let secret = format!("--secret_file={file}");
     let run = ["run", "--name=mine", "--", "sh", "-c", "echo out; exit 3"];
-    let output = wait_for("an agent", PATIENCE, || {
-        let output = tepui(
+    let output = wait_for("an agent", DEFAULT_TIMEOUT, || {
+        let output = run_cli(
             &cluster,
             &[&["--principal=ops", &secret][..], &run].concat(),
         )?;
         Ok((output.status.code() == Some(3)).then_some(output))
     })?;
-    ensure!(text(&output) == "out\n", "{output:?}");
-    for (arguments, status) in [
+    ensure!(stdout_text(&output) == "out\n", "{output:?}");
+    for (args, status) in [
         (&["ps", "--all"][..], 0),
         (&["agents"], 0),
         (&["frameworks", "--all"], 0),
@@ -191,30 +193,30 @@ fn accounts_let_every_command_in() -> Result<()> {
         (&["state", "set", "a", "1"], 0),
         (&["kill", "nobody"], 3),
     ] {
-        let with = tepui(&cluster, &[arguments, &[&secret]].concat())?;
+        let authenticated = run_cli(&cluster, &[args, &[&secret]].concat())?;
         ensure!(
-            with.status.code() == Some(status),
-            "{arguments:?}: {with:?}"
+            authenticated.status.code() == Some(status),
+            "{args:?}: {authenticated:?}"
         );
-        let without = tepui(&cluster, arguments)?;
-        let said = String::from_utf8_lossy(&without.stderr).into_owned();
+        let unauthenticated = run_cli(&cluster, args)?;
+        let stderr = String::from_utf8_lossy(&unauthenticated.stderr).into_owned();
         ensure!(
-            without.status.code() == Some(1),
-            "{arguments:?}: {without:?}"
+            unauthenticated.status.code() == Some(1),
+            "{args:?}: {unauthenticated:?}"
         );
-        ensure!(said.contains("--secret_file"), "{arguments:?}: {said}");
+        ensure!(stderr.contains("--secret_file"), "{args:?}: {stderr}");
     }
-    let without = tepui(&cluster, &run)?;
-    let said = String::from_utf8_lossy(&without.stderr).into_owned();
+    let unauthenticated = run_cli(&cluster, &run)?;
+    let stderr = String::from_utf8_lossy(&unauthenticated.stderr).into_owned();
     ensure!(
-        !without.status.success() && said.contains("--secret_file"),
-        "{said}"
+        !unauthenticated.status.success() && stderr.contains("--secret_file"),
+        "{stderr}"
     );
     Ok(())
 }
 
 #[test]
-fn masters_are_taken_as_they_are_printed() -> Result<()> {
+fn master_flag_accepts_common_address_formats() -> Result<()> {
     let cluster = Cluster::start(&[])?;
     let address = cluster.master.address;
     let mut file = tempfile::NamedTempFile::new()?;
@@ -235,40 +237,40 @@ fn masters_are_taken_as_they_are_printed() -> Result<()> {
     let output = Command::new(binary("tepui"))
         .args(["--master=ftp:/x", "agents"])
         .output()?;
-    let said = String::from_utf8_lossy(&output.stderr);
+    let stderr = String::from_utf8_lossy(&output.stderr);
     ensure!(
-        output.status.code() == Some(2) && said.contains("HOST:PORT"),
-        "{said}"
+        output.status.code() == Some(2) && stderr.contains("HOST:PORT"),
+        "{stderr}"
     );
     Ok(())
 }
 
 /// A run whose standard error is read line by line.
-fn watched(
+fn spawn_with_stderr_lines(
     cluster: &Cluster,
-    arguments: &[&str],
+    args: &[&str],
 ) -> Result<(Child, Lines<BufReader<ChildStderr>>)> {
     let mut run = Command::new(binary("tepui"))
         .arg(format!("--master={}", cluster.master.address))
-        .args(arguments)
+        .args(args)
         .stderr(Stdio::piped())
         .spawn()?;
-    let said = run.stderr.take().context("stderr")?;
-    Ok((run, BufReader::new(said).lines()))
+    let stderr = run.stderr.take().context("stderr")?;
+    Ok((run, BufReader::new(stderr).lines()))
 }
 
 #[test]
-fn a_task_that_fits_nowhere_says_so() -> Result<()> {
+fn run_explains_why_task_cannot_be_placed() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
-    let arguments = ["run", "--patience=4", "--cpus=999", "--", "true"];
-    let (mut run, mut said) = watched(&cluster, &arguments)?;
-    let line = said.next().context("a line")??;
+    let args = ["run", "--patience=4", "--cpus=999", "--", "true"];
+    let (mut run, mut stderr) = spawn_with_stderr_lines(&cluster, &args)?;
+    let line = stderr.next().context("a line")??;
     ensure!(line.contains("there are no agents"), "{line}");
     ensure!(run.wait()?.code() == Some(124));
 
-    cluster.add_agent(AGENT)?;
-    let (mut run, mut said) = watched(&cluster, &arguments)?;
-    let line = said.next().context("a line")??;
+    cluster.add_agent(AGENT_FLAGS)?;
+    let (mut run, mut stderr) = spawn_with_stderr_lines(&cluster, &args)?;
+    let line = stderr.next().context("a line")??;
     ensure!(
         line.contains("the nearest of 1 has 4 cpus and 2048 MB"),
         "{line}"
@@ -279,12 +281,12 @@ fn a_task_that_fits_nowhere_says_so() -> Result<()> {
 
 /// At every stage: while it waits for an offer, while its task runs, with a master and without.
 #[test]
-fn interrupts_end_a_run() -> Result<()> {
+fn sigint_terminates_run() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
-    cluster.add_agent(AGENT)?;
+    cluster.add_agent(AGENT_FLAGS)?;
     let interrupt = |run: &Child| kill_process(Pid::from_child(run), Signal::INT);
-    let never = ["run", "--cpus=999", "--", "true"];
-    let runs = [
+    let unplaceable_args = ["run", "--cpus=999", "--", "true"];
+    let long_running_args = [
         "run",
         "--name=long",
         "--",
@@ -293,25 +295,26 @@ fn interrupts_end_a_run() -> Result<()> {
         "echo up >&2; exec sleep 1000",
     ];
 
-    let (mut run, mut said) = watched(&cluster, &never)?;
-    said.next().context("a line")??;
+    let (mut run, mut stderr) = spawn_with_stderr_lines(&cluster, &unplaceable_args)?;
+    stderr.next().context("a line")??;
     interrupt(&run)?;
     ensure!(run.wait()?.code() == Some(130));
 
-    let (mut run, mut said) = watched(&cluster, &runs)?;
-    ensure!(said.next().context("a line")?? == "up");
+    let (mut run, mut stderr) = spawn_with_stderr_lines(&cluster, &long_running_args)?;
+    ensure!(stderr.next().context("a line")?? == "up");
     interrupt(&run)?;
     ensure!(
         run.wait()?.code() == Some(128 + 15),
         "the task's own status"
     );
 
-    let (mut run, mut said) = watched(&cluster, &runs)?;
-    ensure!(said.next().context("a line")?? == "up");
-    let (mut waits, mut its) = watched(&cluster, &never)?;
-    its.next().context("a line")??;
+    let (mut run, mut stderr) = spawn_with_stderr_lines(&cluster, &long_running_args)?;
+    ensure!(stderr.next().context("a line")?? == "up");
+    let (mut waiting_run, mut waiting_stderr) =
+        spawn_with_stderr_lines(&cluster, &unplaceable_args)?;
+    waiting_stderr.next().context("a line")??;
     cluster.master.kill()?;
-    for run in [&mut run, &mut waits] {
+    for run in [&mut run, &mut waiting_run] {
         interrupt(run)?;
         ensure!(run.wait()?.code() == Some(130));
     }
@@ -319,7 +322,7 @@ fn interrupts_end_a_run() -> Result<()> {
 }
 
 #[test]
-fn variables_that_are_set_to_nothing_say_nothing() -> Result<()> {
+fn empty_environment_variables_are_ignored() -> Result<()> {
     let output = Command::new(binary("tepui"))
         .args(["state", "list"])
         .envs(
@@ -332,36 +335,43 @@ fn variables_that_are_set_to_nothing_say_nothing() -> Result<()> {
 }
 
 #[test]
-fn a_local_cluster_ends_when_asked_and_leaves_nothing() -> Result<()> {
-    for (signal, wait) in [
+fn local_cluster_exits_on_signal_and_cleans_up() -> Result<()> {
+    for (signal, ready_marker) in [
         (Signal::INT, ""),
         (Signal::TERM, "starting"),
         (Signal::TERM, "is up"),
     ] {
-        let folder = tempfile::tempdir()?;
+        let dir = tempfile::tempdir()?;
         let mut local = Command::new(binary("tepui"))
             .args(["local", "--containerizers=process", "--agents=1"])
-            .env("TMPDIR", folder.path())
+            .env("TMPDIR", dir.path())
             .stdout(Stdio::piped())
             .spawn()?;
-        let its = || std::fs::read_dir(folder.path()).map(|it| it.count());
-        wait_for("its folder", PATIENCE, || Ok((its()? > 0).then_some(())))?;
+        let entry_count = || std::fs::read_dir(dir.path()).map(|it| it.count());
+        wait_for("its folder", DEFAULT_TIMEOUT, || {
+            Ok((entry_count()? > 0).then_some(()))
+        })?;
         let lines = BufReader::new(local.stdout.take().context("stdout")?).lines();
         // What comes later is read, too: it must not end for want of a reader.
         let mut lines = lines.map_while(Result::ok);
-        lines.find(|it| it.contains(wait)).context("a line")?;
+        lines
+            .find(|it| it.contains(ready_marker))
+            .context("a line")?;
         kill_process(Pid::from_child(&local), signal)?;
         lines.for_each(drop);
-        ensure!(local.wait()?.success(), "{signal:?} {wait}");
-        ensure!(its()? == 0, "{signal:?} {wait}: something is left");
+        ensure!(local.wait()?.success(), "{signal:?} {ready_marker}");
+        ensure!(
+            entry_count()? == 0,
+            "{signal:?} {ready_marker}: something is left"
+        );
     }
     Ok(())
 }
 
 #[test]
-fn a_local_cluster_says_who_has_its_port() -> Result<()> {
-    let taken = std::net::TcpListener::bind("127.0.0.1:0")?;
-    let port = taken.local_addr()?.port();
+fn local_cluster_reports_process_holding_its_port() -> Result<()> {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0")?;
+    let port = listener.local_addr()?.port();
     let output = Command::new(binary("tepui"))
         .args([
             "local",
@@ -381,7 +391,7 @@ fn a_local_cluster_says_who_has_its_port() -> Result<()> {
 }
 
 #[test]
-fn a_second_local_cluster_takes_the_next_ports() -> Result<()> {
+fn second_local_cluster_uses_next_free_ports() -> Result<()> {
     // In a network of its own, where nobody else has 5050.
     let script = r#"
         ip link set lo up
@@ -395,26 +405,26 @@ fn a_second_local_cluster_takes_the_next_ports() -> Result<()> {
         kill -INT $!
         wait $!
         exit $status"#;
-    let folder = tempfile::tempdir()?;
+    let dir = tempfile::tempdir()?;
     let output = Command::new("unshare")
         .args(["--net", "sh", "-c", script, "sh"])
-        .args([binary("tepui").as_os_str(), folder.path().as_os_str()])
+        .args([binary("tepui").as_os_str(), dir.path().as_os_str()])
         // As on a bare machine, where no certificates of authorities are installed.
         .env("SSL_CERT_FILE", "/dev/null")
         .env("SSL_CERT_DIR", "/dev/null")
         .output()?;
-    let said = text(&output);
-    ensure!(output.status.success(), "{said}");
+    let stdout = stdout_text(&output);
+    ensure!(output.status.success(), "{stdout}");
     for port in [5050, 5051, 5052] {
-        let taken = format!("port {port} is taken by tepui (pid ");
-        ensure!(said.contains(&taken), "no {taken:?} in {said}");
+        let expected = format!("port {port} is taken by tepui (pid ");
+        ensure!(stdout.contains(&expected), "no {expected:?} in {stdout}");
     }
-    ensure!(said.contains("http://127.0.0.1:5053"), "{said}");
+    ensure!(stdout.contains("http://127.0.0.1:5053"), "{stdout}");
     Ok(())
 }
 
 #[test]
-fn local_clusters_that_start_together_share_the_ports() -> Result<()> {
+fn concurrently_started_local_clusters_get_distinct_ports() -> Result<()> {
     // In a network of its own, where nobody else has 5050.
     let script = r#"
         ip link set lo up
@@ -425,11 +435,11 @@ fn local_clusters_that_start_together_share_the_ports() -> Result<()> {
         for each in $all; do wait "$each" || status=1; done
         cat "$2"/*
         exit ${status:-0}"#;
-    let folder = tempfile::tempdir()?;
+    let dir = tempfile::tempdir()?;
     let output = Command::new("unshare")
         .args(["--net", "sh", "-c", script, "sh"])
-        .args([binary("tepui").as_os_str(), folder.path().as_os_str()])
+        .args([binary("tepui").as_os_str(), dir.path().as_os_str()])
         .output()?;
-    ensure!(output.status.success(), "{}", text(&output));
+    ensure!(output.status.success(), "{}", stdout_text(&output));
     Ok(())
 }

@@ -9,7 +9,7 @@ use std::{
 };
 use tepui_tests::{
     cluster::{Cluster, binary, wait_for},
-    http::PATIENCE,
+    http::DEFAULT_TIMEOUT,
 };
 
 const AGENT: &[&str] = &[
@@ -27,28 +27,28 @@ fn command(cluster: &Cluster, line: &str) -> Command {
     command
         .args(line.split(' '))
         .env("TEPUI_MASTER", cluster.master.address.to_string())
-        .env("XDG_CONFIG_HOME", cluster.folder());
+        .env("XDG_CONFIG_HOME", cluster.dir());
     command
 }
 
 /// What a command that succeeds prints.
-fn said(cluster: &Cluster, line: &str) -> Result<String> {
+fn stdout_of(cluster: &Cluster, line: &str) -> Result<String> {
     let output = tepui(cluster, line)?;
     ensure!(output.status.success(), "{line}: {output:?}");
     Ok(String::from_utf8(output.stdout)?)
 }
 
 fn json(cluster: &Cluster, line: &str) -> Result<Value> {
-    let said = said(cluster, line)?;
-    serde_json::from_str(&said).with_context(|| format!("{line}: {said}"))
+    let stdout = stdout_of(cluster, line)?;
+    serde_json::from_str(&stdout).with_context(|| format!("{line}: {stdout}"))
 }
 
 /// A cluster where one task has ended and one goes on.
-fn busy() -> Result<Cluster> {
+fn cluster_with_tasks() -> Result<Cluster> {
     let mut cluster = Cluster::start(&["--cluster=blue"])?;
     cluster.add_agent(AGENT)?;
-    said(&cluster, "run --name=done -e A=b -- echo out")?;
-    said(
+    stdout_of(&cluster, "run --name=done -e A=b -- echo out")?;
+    stdout_of(
         &cluster,
         "run -d --name=web -p 0 --attribute rack=b -- sleep 1000",
     )?;
@@ -56,10 +56,10 @@ fn busy() -> Result<Cluster> {
 }
 
 /// Objects whose keys are data.
-const MAPS: &[&str] = &["agents", "tasks", "frameworks", "attributes", "labels"];
+const MAP_FIELDS: &[&str] = &["agents", "tasks", "frameworks", "attributes", "labels"];
 
 /// Every field below a value with its type, a line each.
-fn shape(path: &str, value: &Value, fields: &mut BTreeSet<String>) {
+fn collect_fields(path: &str, value: &Value, fields: &mut BTreeSet<String>) {
     let kind = match value {
         Value::Null => return,
         Value::Bool(_) => "flag",
@@ -68,18 +68,18 @@ fn shape(path: &str, value: &Value, fields: &mut BTreeSet<String>) {
         Value::Array(all) => {
             fields.insert(format!("{path}[]"));
             all.iter()
-                .for_each(|it| shape(&format!("{path}[]"), it, fields));
+                .for_each(|it| collect_fields(&format!("{path}[]"), it, fields));
             return;
         }
         Value::Object(all) => {
             let name = path.rsplit('.').next().unwrap_or_default();
             for (key, it) in all {
-                let key = if MAPS.contains(&name) {
+                let key = if MAP_FIELDS.contains(&name) {
                     "*"
                 } else {
                     key.as_str()
                 };
-                shape(&format!("{path}.{key}"), it, fields);
+                collect_fields(&format!("{path}.{key}"), it, fields);
             }
             return;
         }
@@ -90,8 +90,8 @@ fn shape(path: &str, value: &Value, fields: &mut BTreeSet<String>) {
 /// Programs rely on these: a field may come, and none may go or become something else. `UPDATE=1` adds those
 /// that came.
 #[test]
-fn json_keeps_its_fields() -> Result<()> {
-    let cluster = busy()?;
+fn json_output_is_backward_compatible() -> Result<()> {
+    let cluster = cluster_with_tasks()?;
     let mut fields = BTreeSet::new();
     for line in [
         "status",
@@ -119,39 +119,39 @@ fn json_keeps_its_fields() -> Result<()> {
         "agents",
         "kill web",
     ] {
-        let answer = json(&cluster, &format!("{line} --json"))?;
+        let output = json(&cluster, &format!("{line} --json"))?;
         let name: Vec<&str> = line.split(' ').take(2).collect();
-        shape(&format!("{}:", name.join(" ")), &answer, &mut fields);
+        collect_fields(&format!("{}:", name.join(" ")), &output, &mut fields);
     }
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("golden/commands.txt");
-    let known = std::fs::read_to_string(&path).unwrap_or_default();
-    let known: BTreeSet<String> = known.lines().map(str::to_owned).collect();
+    let expected = std::fs::read_to_string(&path).unwrap_or_default();
+    let expected: BTreeSet<String> = expected.lines().map(str::to_owned).collect();
     if std::env::var_os("UPDATE").is_some() {
-        let all: Vec<_> = known.union(&fields).cloned().collect();
+        let all: Vec<_> = expected.union(&fields).cloned().collect();
         return Ok(std::fs::write(path, all.join("\n") + "\n")?);
     }
-    let gone: Vec<_> = known.difference(&fields).collect();
+    let missing: Vec<_> = expected.difference(&fields).collect();
     ensure!(
-        !known.is_empty() && gone.is_empty(),
-        "fields that programs read are gone: {gone:#?}"
+        !expected.is_empty() && missing.is_empty(),
+        "fields that programs read are gone: {missing:#?}"
     );
     Ok(())
 }
 
 #[test]
-fn detached_tasks_go_on_and_take_their_framework_with_them() -> Result<()> {
-    let cluster = busy()?;
+fn detached_task_keeps_running_and_its_framework_completes_with_it() -> Result<()> {
+    let cluster = cluster_with_tasks()?;
     let task = json(&cluster, "task show web --json")?;
     ensure!(
         task["state"] == "running" && task["ports"][0] == "31000",
         "{task}"
     );
-    let framework = said(&cluster, "framework list -q")?;
+    let framework = stdout_of(&cluster, "framework list -q")?;
     ensure!(json(&cluster, "status --json")?["attention"] == serde_json::json!([]));
-    said(&cluster, "kill web")?;
-    said(&cluster, "wait task web --for ended --timeout 60s")?;
-    wait_for("the end of its framework", PATIENCE, || {
-        Ok(said(&cluster, "framework list -q")?
+    stdout_of(&cluster, "kill web")?;
+    stdout_of(&cluster, "wait task web --for ended --timeout 60s")?;
+    wait_for("the end of its framework", DEFAULT_TIMEOUT, || {
+        Ok(stdout_of(&cluster, "framework list -q")?
             .is_empty()
             .then_some(()))
     })?;
@@ -164,7 +164,7 @@ fn detached_tasks_go_on_and_take_their_framework_with_them() -> Result<()> {
 }
 
 #[test]
-fn instances_say_whose_a_line_is() -> Result<()> {
+fn output_lines_are_prefixed_with_instance_name() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
     cluster.add_agent(AGENT)?;
     let mut run = command(&cluster, "run --name=job --instances=3 -- sh -c");
@@ -178,8 +178,8 @@ fn instances_say_whose_a_line_is() -> Result<()> {
 }
 
 #[test]
-fn agents_are_drained_and_taken_back() -> Result<()> {
-    let cluster = busy()?;
+fn agent_can_be_drained_and_reactivated() -> Result<()> {
+    let cluster = cluster_with_tasks()?;
     for (line, expected) in [
         ("agent drain S0 --timeout 60s --grace 1s", "is drained"),
         ("agent list", "drained"),
@@ -189,15 +189,15 @@ fn agents_are_drained_and_taken_back() -> Result<()> {
         ("agent deactivate S0", "is deactivated"),
         ("ps --all --where state=killed --columns id,message", "web"),
     ] {
-        let said = said(&cluster, line)?;
-        ensure!(said.contains(expected), "{line}: {said}");
+        let stdout = stdout_of(&cluster, line)?;
+        ensure!(stdout.contains(expected), "{line}: {stdout}");
     }
     Ok(())
 }
 
 #[test]
-fn words_of_others_are_understood_and_errors_have_their_status() -> Result<()> {
-    let cluster = busy()?;
+fn foreign_commands_get_hints_and_errors_set_exit_status() -> Result<()> {
+    let cluster = cluster_with_tasks()?;
     for (line, status, expected) in [
         ("alloc status", 0, "here this is `tepui task list`"),
         ("node status -json", 0, "`tepui agent list --json`"),
@@ -229,33 +229,33 @@ fn words_of_others_are_understood_and_errors_have_their_status() -> Result<()> {
         ("--context none ps", 2, "none"),
     ] {
         let output = tepui(&cluster, line)?;
-        let said = String::from_utf8_lossy(&output.stderr);
+        let stderr = String::from_utf8_lossy(&output.stderr);
         ensure!(output.status.code() == Some(status), "{line}: {output:?}");
-        ensure!(said.contains(expected), "{line}: {said}");
+        ensure!(stderr.contains(expected), "{line}: {stderr}");
     }
-    ensure!(said(&cluster, "task list -q")? == "web\n");
+    ensure!(stdout_of(&cluster, "task list -q")? == "web\n");
     Ok(())
 }
 
 #[test]
-fn a_shell_completes_ids_and_knows_contexts() -> Result<()> {
-    let cluster = busy()?;
+fn shell_completion_offers_task_ids_and_contexts() -> Result<()> {
+    let cluster = cluster_with_tasks()?;
     let complete = |words: &[&str]| -> Result<String> {
         let mut shell = Command::new(binary("tepui"));
-        shell.env("XDG_CONFIG_HOME", cluster.folder());
+        shell.env("XDG_CONFIG_HOME", cluster.dir());
         let output = shell.args(["complete", "--"]).args(words).output()?;
         ensure!(output.status.success(), "{output:?}");
         Ok(String::from_utf8(output.stdout)?)
     };
     let master = format!("--master={}", cluster.master.address);
-    said(&cluster, &format!("{master} context add blue"))?;
+    stdout_of(&cluster, &format!("{master} context add blue"))?;
     // The first one is the current one: no word of it is needed any more.
     for words in [
         &["tepui", "kill", "w"][..],
         &["tepui", &master, "logs", "we"],
     ] {
-        let found = complete(words)?;
-        ensure!(found.contains("web"), "{words:?}: {found}");
+        let completions = complete(words)?;
+        ensure!(completions.contains("web"), "{words:?}: {completions}");
     }
     ensure!(complete(&["tepui", "--context", "b"])?.contains("blue"));
     Ok(())

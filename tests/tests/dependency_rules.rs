@@ -12,7 +12,7 @@ use std::{
 
 /// The arrows of the design: a crate and what of ours it may use. What is not drawn does
 /// not exist. `bench` and `tests` may use everything; nothing uses them.
-const ARROWS: &[(&str, &[&str])] = &[
+const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("tepui-errors", &[]),
     ("tepui-beneath", &[]),
     // A dev-dependency only.
@@ -164,10 +164,10 @@ const ARROWS: &[(&str, &[&str])] = &[
 ];
 
 /// May use everything.
-const TOPS: &[&str] = &["tepui-bench", "tepui-tests"];
+const TOP_LEVEL_CRATES: &[&str] = &["tepui-bench", "tepui-tests"];
 
 /// Crates without tokio, clock, I/O and randomness, and where their sources are.
-const PURE: &[(&str, &str)] = &[
+const PURE_CRATES: &[(&str, &str)] = &[
     ("tepui-errors", "errors"),
     ("tepui-model", "model"),
     ("tepui-auth", "auth"),
@@ -209,7 +209,7 @@ const IMPURE_CRATES: &[&str] = &[
 ];
 
 /// Words that a pure crate's source may not contain.
-const IMPURE_WORDS: &[&str] = &[
+const IMPURE_PATTERNS: &[&str] = &[
     "std::time::Instant",
     "std::time::SystemTime",
     // Of `jiff`, too, whose calendar and zones are fine.
@@ -229,7 +229,7 @@ const IMPURE_WORDS: &[&str] = &[
 
 /// Sources of an agent that open paths by their names, and whose those are. What a task may write to
 /// is reached by `tepui_beneath` alone.
-const BY_NAME: &[(&str, &str)] = &[
+const PATH_ACCESS_ALLOWLIST: &[(&str, &str)] = &[
     ("agent/src/checkpoint.rs", "the checkpoints"),
     ("agent/src/config.rs", "what flags name"),
     (
@@ -307,7 +307,7 @@ const BY_NAME: &[(&str, &str)] = &[
 ];
 
 /// What opens a path by its name.
-const NAMING_WORDS: &[&str] = &[
+const PATH_ACCESS_PATTERNS: &[&str] = &[
     "File::open",
     "OpenOptions",
     "chown(",
@@ -318,7 +318,7 @@ const NAMING_WORDS: &[&str] = &[
     ".read_link(",
 ];
 
-fn root() -> PathBuf {
+fn workspace_root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .parent()
         .expect("the tests live one level below the root")
@@ -326,7 +326,7 @@ fn root() -> PathBuf {
 }
 
 /// Name of each package of the workspace with the names of its normal dependencies.
-fn packages() -> BTreeMap<String, BTreeSet<String>> {
+fn workspace_dependencies() -> BTreeMap<String, BTreeSet<String>> {
     let output = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
         .args([
             "metadata",
@@ -335,7 +335,7 @@ fn packages() -> BTreeMap<String, BTreeSet<String>> {
             "--no-deps",
             "--offline",
         ])
-        .current_dir(root())
+        .current_dir(workspace_root())
         .output()
         .expect("cargo runs");
     assert!(
@@ -360,40 +360,46 @@ fn packages() -> BTreeMap<String, BTreeSet<String>> {
 }
 
 #[test]
-fn only_the_arrows_of_the_design_exist() {
-    let packages = packages();
-    let ours: BTreeSet<&str> = packages.keys().map(String::as_str).collect();
-    let drawn: BTreeSet<&str> = ARROWS
+fn crates_use_only_allowed_dependencies() {
+    let packages = workspace_dependencies();
+    let workspace_crates: BTreeSet<&str> = packages.keys().map(String::as_str).collect();
+    let listed: BTreeSet<&str> = ALLOWED_DEPENDENCIES
         .iter()
         .map(|(name, _)| *name)
-        .chain(TOPS.iter().copied())
+        .chain(TOP_LEVEL_CRATES.iter().copied())
         .collect();
-    assert_eq!(ours, drawn, "every crate has its place in the drawing");
-    let mut wrong = Vec::new();
+    assert_eq!(
+        workspace_crates, listed,
+        "every crate has its place in the drawing"
+    );
+    let mut violations = Vec::new();
     for (name, dependencies) in &packages {
-        if TOPS.contains(&name.as_str()) {
+        if TOP_LEVEL_CRATES.contains(&name.as_str()) {
             continue;
         }
-        let allowed = ARROWS
+        let allowed = ALLOWED_DEPENDENCIES
             .iter()
-            .find(|(known, _)| known == name)
+            .find(|(listed_name, _)| listed_name == name)
             .map_or(&[][..], |(_, allowed)| *allowed);
-        for dependency in dependencies.iter().filter(|it| ours.contains(it.as_str())) {
+        for dependency in dependencies
+            .iter()
+            .filter(|it| workspace_crates.contains(it.as_str()))
+        {
             if !allowed.contains(&dependency.as_str()) {
-                wrong.push(format!("{name} -> {dependency}"));
+                violations.push(format!("{name} -> {dependency}"));
             }
         }
     }
     assert!(
-        wrong.is_empty(),
-        "arrows that the design does not draw: {wrong:?}"
+        violations.is_empty(),
+        "arrows that the design does not draw: {violations:?}"
     );
 }
 
 #[test]
-fn pure_crates_name_no_impure_dependency() {
-    let packages = packages();
-    for (name, _) in PURE {
+fn pure_crates_have_no_impure_dependencies() {
+    let packages = workspace_dependencies();
+    for (name, _) in PURE_CRATES {
         let dependencies = &packages[*name];
         for impure in IMPURE_CRATES {
             assert!(
@@ -404,98 +410,107 @@ fn pure_crates_name_no_impure_dependency() {
     }
 }
 
-fn sources(folder: &Path, found: &mut Vec<PathBuf>) {
-    for entry in std::fs::read_dir(folder).expect("the folder of sources can be read") {
+fn collect_sources(dir: &Path, files: &mut Vec<PathBuf>) {
+    for entry in std::fs::read_dir(dir).expect("the folder of sources can be read") {
         let path = entry.expect("an entry").path();
         if path.is_dir() {
-            sources(&path, found);
+            collect_sources(&path, files);
         } else if path.extension().is_some_and(|it| it == "rs") {
-            found.push(path);
+            files.push(path);
         }
     }
 }
 
 #[test]
-fn pure_crates_use_no_clock_file_network_or_chance() {
-    let mut wrong = Vec::new();
-    for (_, folder) in PURE {
+fn pure_crates_use_no_clock_io_or_randomness() {
+    let mut violations = Vec::new();
+    for (_, dir) in PURE_CRATES {
         let mut files = Vec::new();
-        sources(&root().join(folder).join("src"), &mut files);
-        assert!(!files.is_empty(), "{folder} has sources");
+        collect_sources(&workspace_root().join(dir).join("src"), &mut files);
+        assert!(!files.is_empty(), "{dir} has sources");
         for file in files {
             let text = std::fs::read_to_string(&file).expect("a source can be read");
             // Tests inside a pure crate may print and read scenario files.
             let code = text.split("#[cfg(test)]").next().unwrap_or_default();
             for (number, line) in code.lines().enumerate() {
                 let line = line.split("//").next().unwrap_or_default();
-                for word in IMPURE_WORDS.iter().filter(|word| line.contains(**word)) {
-                    wrong.push(format!("{}:{}: {word}", file.display(), number + 1));
+                for pattern in IMPURE_PATTERNS
+                    .iter()
+                    .filter(|pattern| line.contains(**pattern))
+                {
+                    violations.push(format!("{}:{}: {pattern}", file.display(), number + 1));
                 }
             }
         }
     }
-    assert!(wrong.is_empty(), "impure words: {wrong:#?}");
+    assert!(violations.is_empty(), "impure words: {violations:#?}");
 }
 
 /// Whether a line calls a function of `std::fs`, or what comes to the same.
-fn opens_by_name(line: &str) -> bool {
+fn accesses_by_path(line: &str) -> bool {
     let calls = line.match_indices("fs::").any(|(at, module)| {
-        let is_own = !line[..at].ends_with(|it: char| it.is_alphanumeric());
-        is_own && line[at + module.len()..].starts_with(char::is_lowercase)
+        let is_fs_module = !line[..at].ends_with(|it: char| it.is_alphanumeric());
+        is_fs_module && line[at + module.len()..].starts_with(char::is_lowercase)
     });
-    calls || NAMING_WORDS.iter().any(|word| line.contains(word))
+    calls
+        || PATH_ACCESS_PATTERNS
+            .iter()
+            .any(|pattern| line.contains(pattern))
 }
 
 #[test]
-fn what_tasks_write_to_is_not_opened_by_name() {
-    let mut found = BTreeSet::new();
-    let mut files = vec![root().join("server/src/files.rs")];
-    for folder in ["agent/src", "containerizer/src"] {
-        sources(&root().join(folder), &mut files);
+fn task_writable_files_are_not_opened_by_path() {
+    let mut actual = BTreeSet::new();
+    let mut files = vec![workspace_root().join("server/src/files.rs")];
+    for dir in ["agent/src", "containerizer/src"] {
+        collect_sources(&workspace_root().join(dir), &mut files);
     }
     for file in files {
-        let path = file.strip_prefix(root()).expect("below the root");
+        let path = file.strip_prefix(workspace_root()).expect("below the root");
         let path = path.to_string_lossy().into_owned();
         let text = std::fs::read_to_string(&file).expect("a source can be read");
         let code = text.split("#[cfg(test)]").next().unwrap_or_default();
         let mut lines = code
             .lines()
             .map(|it| it.split("//").next().unwrap_or_default());
-        if !path.contains("tests") && lines.any(opens_by_name) {
-            found.insert(path);
+        if !path.contains("tests") && lines.any(accesses_by_path) {
+            actual.insert(path);
         }
     }
-    let known: BTreeSet<String> = BY_NAME.iter().map(|(path, _)| (*path).to_owned()).collect();
+    let allowed: BTreeSet<String> = PATH_ACCESS_ALLOWLIST
+        .iter()
+        .map(|(path, _)| (*path).to_owned())
+        .collect();
     assert_eq!(
-        found, known,
+        actual, allowed,
         "by `tepui_beneath`, or with a reason in the list"
     );
 }
 
 #[test]
-fn every_source_file_says_what_it_is() {
-    let mut silent = Vec::new();
-    let folders = packages();
-    assert!(!folders.is_empty());
+fn every_source_file_has_a_module_doc() {
+    let mut undocumented = Vec::new();
+    let packages = workspace_dependencies();
+    assert!(!packages.is_empty());
     let mut files = Vec::new();
-    for entry in std::fs::read_dir(root()).expect("the root can be read") {
+    for entry in std::fs::read_dir(workspace_root()).expect("the root can be read") {
         let path = entry.expect("an entry").path();
         let name = path
             .file_name()
             .and_then(|it| it.to_str())
             .unwrap_or_default();
         if path.is_dir() && !name.starts_with('.') && !name.starts_with("target") {
-            sources(&path, &mut files);
+            collect_sources(&path, &mut files);
         }
     }
     for file in files {
         let text = std::fs::read_to_string(&file).expect("a source can be read");
         if !text.lines().take(3).any(|line| line.starts_with("//!")) {
-            silent.push(file);
+            undocumented.push(file);
         }
     }
     assert!(
-        silent.is_empty(),
-        "files that do not open with //!: {silent:#?}"
+        undocumented.is_empty(),
+        "files that do not open with //!: {undocumented:#?}"
     );
 }

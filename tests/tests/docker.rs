@@ -9,7 +9,7 @@ use std::{
 use tepui_tests::{
     cluster::{Cluster, wait_for},
     http,
-    scheduler::{self, Scheduler},
+    scheduler::{self, TestScheduler},
 };
 
 const AGENT: &[&str] = &[
@@ -21,7 +21,7 @@ const AGENT: &[&str] = &[
 const IMAGE: &str = "tepui-test:1";
 
 /// Fails loudly when there is no engine: these tests are never skipped.
-fn image() {
+fn ensure_test_image() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
         let root = Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -41,17 +41,17 @@ fn image() {
     });
 }
 
-fn started(name: &str) -> Result<(Cluster, Scheduler, Value)> {
-    image();
+fn start_cluster(name: &str) -> Result<(Cluster, TestScheduler, Value)> {
+    ensure_test_image();
     let mut cluster = Cluster::start(&[])?;
     cluster.add_agent(AGENT)?;
     let info = json!({ "user": "root", "name": name, "failover_timeout": 600.0 });
-    let mut scheduler = Scheduler::subscribe(cluster.master.address, info)?;
-    let offer = scheduler.offer(|offer| scheduler::amount(offer, "cpus") >= 4.0)?;
+    let mut scheduler = TestScheduler::subscribe(cluster.master.address, info)?;
+    let offer = scheduler.wait_for_offer(|offer| scheduler::scalar_amount(offer, "cpus") >= 4.0)?;
     Ok((cluster, scheduler, offer))
 }
 
-fn container(mut task: Value, docker: Value) -> Value {
+fn with_docker_container(mut task: Value, docker: Value) -> Value {
     let mut info = json!({ "image": IMAGE });
     for (name, value) in docker.as_object().into_iter().flatten() {
         info[name.as_str()] = value.clone();
@@ -61,8 +61,8 @@ fn container(mut task: Value, docker: Value) -> Value {
 }
 
 /// Waits until nothing that this cluster started is left in the engine.
-fn assert_clean(scheduler: &Scheduler, names: &[String]) -> Result<()> {
-    scheduler.accepted(json!({ "type": "TEARDOWN" }))?;
+fn teardown_and_wait_for_removal(scheduler: &TestScheduler, names: &[String]) -> Result<()> {
+    scheduler.call_expecting_accepted(json!({ "type": "TEARDOWN" }))?;
     wait_for("the containers to be gone", Duration::from_secs(60), || {
         let output = Command::new("docker")
             .args(["ps", "--format", "{{.Names}}"])
@@ -76,9 +76,9 @@ fn assert_clean(scheduler: &Scheduler, names: &[String]) -> Result<()> {
 
 #[test]
 fn commands_environment_and_exit_status() -> Result<()> {
-    let (cluster, mut scheduler, offer) = started("docker")?;
-    let mut echo = container(
-        scheduler::task(
+    let (cluster, mut scheduler, offer) = start_cluster("docker")?;
+    let mut echo = with_docker_container(
+        scheduler::command_task(
             "echo",
             &offer,
             0.1,
@@ -89,14 +89,14 @@ fn commands_environment_and_exit_status() -> Result<()> {
     );
     echo["command"]["environment"] =
         json!({ "variables": [{ "name": "GREETING", "value": "hello there" }] });
-    let mut argv = container(
-        scheduler::task("argv", &offer, 0.1, 64.0, "echo"),
+    let mut argv = with_docker_container(
+        scheduler::command_task("argv", &offer, 0.1, 64.0, "echo"),
         json!({}),
     );
     argv["command"] = json!({ "shell": false, "value": "echo", "arguments": ["a  b", "$HOME"] });
     let missing = {
-        let mut task = container(
-            scheduler::task("missing", &offer, 0.1, 64.0, "true"),
+        let mut task = with_docker_container(
+            scheduler::command_task("missing", &offer, 0.1, 64.0, "true"),
             json!({}),
         );
         task["container"]["docker"]["image"] = json!("127.0.0.1:1/not/there:1");
@@ -133,15 +133,15 @@ fn commands_environment_and_exit_status() -> Result<()> {
         let read = http::get(agent, &format!("/files/read?path={path}&offset=0"))?;
         ensure!(read["data"] == text, "{task} {file}: {read}");
     }
-    scheduler.accepted(json!({ "type": "TEARDOWN" }))
+    scheduler.call_expecting_accepted(json!({ "type": "TEARDOWN" }))
 }
 
 #[test]
-fn a_container_over_its_memory_limit_says_so() -> Result<()> {
-    let (_cluster, mut scheduler, offer) = started("greedy")?;
+fn oom_kill_is_reported_as_memory_limitation() -> Result<()> {
+    let (_cluster, mut scheduler, offer) = start_cluster("greedy")?;
     // tail keeps its whole input in memory to find the last line.
-    let greedy = container(
-        scheduler::task("greedy", &offer, 0.5, 32.0, "tail /dev/zero"),
+    let greedy = with_docker_container(
+        scheduler::command_task("greedy", &offer, 0.5, 32.0, "tail /dev/zero"),
         json!({}),
     );
     scheduler.launch(&offer, vec![greedy])?;
@@ -150,24 +150,33 @@ fn a_container_over_its_memory_limit_says_so() -> Result<()> {
         status["reason"] == "REASON_CONTAINER_LIMITATION_MEMORY",
         "{status}"
     );
-    scheduler.accepted(json!({ "type": "TEARDOWN" }))
+    scheduler.call_expecting_accepted(json!({ "type": "TEARDOWN" }))
 }
 
 #[test]
-fn containers_survive_the_agent() -> Result<()> {
-    let (mut cluster, mut scheduler, offer) = started("steady")?;
-    let flag = cluster.folder().join("go");
+fn containers_survive_agent_restart() -> Result<()> {
+    let (mut cluster, mut scheduler, offer) = start_cluster("steady")?;
+    let flag = cluster.dir().join("go");
     let count = 6;
     let mut tasks: Vec<Value> = (0..count)
         .map(|n| {
-            let task = scheduler::task(&format!("stays-{n}"), &offer, 0.1, 32.0, "exec sleep 1000");
-            container(task, json!({}))
+            let task = scheduler::command_task(
+                &format!("stays-{n}"),
+                &offer,
+                0.1,
+                32.0,
+                "exec sleep 1000",
+            );
+            with_docker_container(task, json!({}))
         })
         .collect();
-    let waits = "while [ ! -e /flags/go ]; do sleep 0.1; done; exit 7";
-    let mut ends = container(scheduler::task("ends", &offer, 0.1, 32.0, waits), json!({}));
+    let wait_script = "while [ ! -e /flags/go ]; do sleep 0.1; done; exit 7";
+    let mut ends = with_docker_container(
+        scheduler::command_task("ends", &offer, 0.1, 32.0, wait_script),
+        json!({}),
+    );
     ends["container"]["volumes"] = json!([{
-        "container_path": "/flags", "host_path": cluster.folder(), "mode": "RO"
+        "container_path": "/flags", "host_path": cluster.dir(), "mode": "RO"
     }]);
     tasks.push(ends);
     scheduler.launch(&offer, tasks)?;
@@ -181,12 +190,12 @@ fn containers_survive_the_agent() -> Result<()> {
             .as_str()
             .context("a container")?
     );
-    let before = pids()?;
+    let before = container_pids()?;
 
     cluster.agents[0].kill()?;
     std::fs::write(&flag, "")?;
     wait_for("the container to end", Duration::from_secs(60), || {
-        Ok((!pids()?.contains_key(&name)).then_some(()))
+        Ok((!container_pids()?.contains_key(&name)).then_some(()))
     })?;
     cluster.restart_agent(0, AGENT)?;
     let ended = scheduler.wait_for_state("ends", "TASK_FAILED")?;
@@ -196,32 +205,32 @@ fn containers_survive_the_agent() -> Result<()> {
             .is_some_and(|it| it.ends_with("status 7")),
         "{ended}"
     );
-    let after = pids()?;
-    let ours: Vec<String> = before.keys().filter(|it| **it != name).cloned().collect();
-    let same = ours
+    let after = container_pids()?;
+    let other_names: Vec<String> = before.keys().filter(|it| **it != name).cloned().collect();
+    let unchanged = other_names
         .iter()
         .filter(|it| after.get(*it) == before.get(*it))
         .count();
     ensure!(
-        same >= count,
-        "{same} of {count} containers are the same: {before:?} {after:?}"
+        unchanged >= count,
+        "{unchanged} of {count} containers are the same: {before:?} {after:?}"
     );
-    assert_clean(&scheduler, &[name])
+    teardown_and_wait_for_removal(&scheduler, &[name])
 }
 
 /// A row is added to a file of a database whose folder is the sandbox's `data`, once more.
 const ADD_ROW: &str = "echo row-1 >> /var/lib/mysql/rows; cat /var/lib/mysql/rows; sleep 1000";
 
 #[test]
-fn a_database_finds_its_rows_again() -> Result<()> {
-    image();
+fn persistent_volume_keeps_data_across_tasks() -> Result<()> {
+    ensure_test_image();
     let mut cluster = Cluster::start(&[])?;
     cluster.add_agent(AGENT)?;
     let info = json!({
         "user": "root", "name": "db", "principal": "ops", "roles": ["db"],
         "capabilities": [{ "type": "MULTI_ROLE" }, { "type": "RESERVATION_REFINEMENT" }]
     });
-    let mut scheduler = Scheduler::subscribe(cluster.master.address, info)?;
+    let mut scheduler = TestScheduler::subscribe(cluster.master.address, info)?;
     let reserved = json!([{ "type": "DYNAMIC", "role": "db", "principal": "ops" }]);
     let disk = json!({
         "name": "disk", "type": "SCALAR", "scalar": { "value": 64.0 }, "reservations": reserved
@@ -233,32 +242,36 @@ fn a_database_finds_its_rows_again() -> Result<()> {
     });
     let files = |agent: SocketAddr, task: &str, framework: &str, path: &str| {
         let run = format!("/frameworks/{framework}/executors/{task}/runs/latest/{path}");
-        let answer = http::send(
+        let response = http::send(
             agent,
             "GET",
             &format!("/files/download?path={run}"),
             &[],
             b"",
         );
-        answer.map(|it| it.text())
+        response.map(|it| it.text())
     };
-    let made = [
+    let create_operations = [
         json!({ "type": "RESERVE", "reserve": { "resources": [disk] } }),
         json!({ "type": "CREATE", "create": { "volumes": [volume] } }),
     ];
     for (run, host_path) in ["data", "data", "./data/"].into_iter().enumerate() {
         let first = run == 0;
-        let offer = scheduler.offer(|offer| first || offer.to_string().contains("persistence"))?;
+        let offer =
+            scheduler.wait_for_offer(|offer| first || offer.to_string().contains("persistence"))?;
         let id = format!("db-{run}");
-        let mut task = container(scheduler::task(&id, &offer, 0.1, 32.0, ADD_ROW), json!({}));
+        let mut task = with_docker_container(
+            scheduler::command_task(&id, &offer, 0.1, 32.0, ADD_ROW),
+            json!({}),
+        );
         task["container"]["volumes"] = json!([{
             "container_path": "/var/lib/mysql", "host_path": host_path, "mode": "RW"
         }]);
         let resources = task["resources"].as_array_mut().context("resources")?;
         resources.push(volume.clone());
         let launch = json!({ "type": "LAUNCH", "launch": { "task_infos": [task] } });
-        let before = made.iter().filter(|_| first).cloned();
-        scheduler.accepted(json!({
+        let before = create_operations.iter().filter(|_| first).cloned();
+        scheduler.call_expecting_accepted(json!({
             "type": "ACCEPT",
             "accept": {
                 "offer_ids": [offer["id"]],
@@ -267,55 +280,57 @@ fn a_database_finds_its_rows_again() -> Result<()> {
             }
         }))?;
         scheduler.wait_for_state(&id, "TASK_RUNNING")?;
-        let wanted = "row-1\n".repeat(run + 1);
+        let expected = "row-1\n".repeat(run + 1);
         let framework = scheduler.framework_id.clone();
-        let seen = |agent: SocketAddr, path: &str| {
-            wait_for(path, http::PATIENCE, || {
+        let wait_for_content = |agent: SocketAddr, path: &str| {
+            wait_for(path, http::DEFAULT_TIMEOUT, || {
                 let text = files(agent, &id, &framework, path)?;
-                Ok((text == wanted).then_some(()))
+                Ok((text == expected).then_some(()))
             })
         };
-        seen(cluster.agents[0].address, "stdout")?;
-        seen(cluster.agents[0].address, "data/rows")?;
+        wait_for_content(cluster.agents[0].address, "stdout")?;
+        wait_for_content(cluster.agents[0].address, "data/rows")?;
         if run == 1 {
             // The next agent shows it, too.
             cluster.restart_agent(0, AGENT)?;
-            seen(cluster.agents[0].address, "data/rows")?;
+            wait_for_content(cluster.agents[0].address, "data/rows")?;
         }
-        scheduler.accepted(json!({ "type": "KILL", "kill": { "task_id": { "value": id } } }))?;
+        scheduler.call_expecting_accepted(
+            json!({ "type": "KILL", "kill": { "task_id": { "value": id } } }),
+        )?;
         scheduler.wait_for_state(&id, "TASK_KILLED")?;
     }
-    scheduler.accepted(json!({ "type": "TEARDOWN" }))
+    scheduler.call_expecting_accepted(json!({ "type": "TEARDOWN" }))
 }
 
 #[test]
-fn a_container_ends_with_the_agent_whose_folder_was_removed() -> Result<()> {
-    let (mut cluster, mut scheduler, offer) = started("orphans")?;
-    let task = container(
-        scheduler::task("orphan", &offer, 0.1, 32.0, "sleep 1000"),
+fn orphan_container_is_killed_after_work_dir_removal() -> Result<()> {
+    let (mut cluster, mut scheduler, offer) = start_cluster("orphans")?;
+    let task = with_docker_container(
+        scheduler::command_task("orphan", &offer, 0.1, 32.0, "sleep 1000"),
         json!({ "parameters": [{ "key": "log-driver", "value": "none" }] }),
     );
     scheduler.launch(&offer, vec![task])?;
     let running = scheduler.wait_for_state("orphan", "TASK_RUNNING")?;
     let id = &running["container_status"]["container_id"]["value"];
     let name = format!("mesos-{}", id.as_str().context("a container")?);
-    ensure!(pids()?.contains_key(&name), "{running}");
+    ensure!(container_pids()?.contains_key(&name), "{running}");
     cluster.agents[0].kill()?;
     std::fs::remove_dir_all(&cluster.agents[0].work_dir)?;
     cluster.restart_agent(0, AGENT)?;
-    wait_for("the container to be gone", http::PATIENCE, || {
-        Ok((!pids()?.contains_key(&name)).then_some(()))
+    wait_for("the container to be gone", http::DEFAULT_TIMEOUT, || {
+        Ok((!container_pids()?.contains_key(&name)).then_some(()))
     })?;
-    scheduler.accepted(json!({ "type": "TEARDOWN" }))
+    scheduler.call_expecting_accepted(json!({ "type": "TEARDOWN" }))
 }
 
 /// Process id of every running container whose name is ours, by name.
-fn pids() -> Result<BTreeMap<String, String>> {
+fn container_pids() -> Result<BTreeMap<String, String>> {
     let list = Command::new("docker")
         .args(["ps", "-q", "--filter", "name=mesos-"])
         .output()?;
     let ids = String::from_utf8(list.stdout)?;
-    let mut found = BTreeMap::new();
+    let mut pids = BTreeMap::new();
     for id in ids.split_whitespace() {
         let inspect = Command::new("docker")
             .args(["inspect", "--format", "{{.Name}} {{.State.Pid}}", id])
@@ -323,8 +338,8 @@ fn pids() -> Result<BTreeMap<String, String>> {
         let line = String::from_utf8(inspect.stdout)?;
         // It may have ended in between.
         if let Some((name, pid)) = line.trim().split_once(' ') {
-            found.insert(name.trim_start_matches('/').to_owned(), pid.to_owned());
+            pids.insert(name.trim_start_matches('/').to_owned(), pid.to_owned());
         }
     }
-    Ok(found)
+    Ok(pids)
 }

@@ -7,37 +7,37 @@ use tepui_tests::{cluster::Cluster, http};
 /// Agents are called `slaves` by old clients and `agents` by new ones, with the prefix of
 /// the master and without.
 #[test]
-fn agents_have_two_names() -> Result<()> {
+fn agents_endpoint_is_alias_of_slaves() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
     for _ in 0..2 {
         cluster.add_agent(&["--containerizers=process"])?;
     }
     let master = cluster.master.address;
-    let known = http::get(master, "/slaves")?;
-    let ids: Vec<&str> = known["slaves"]
+    let expected = http::get(master, "/slaves")?;
+    let ids: Vec<&str> = expected["slaves"]
         .as_array()
         .context("slaves")?
         .iter()
         .filter_map(|it| it["id"].as_str())
         .collect();
-    ensure!(ids.len() == 2, "{known}");
+    ensure!(ids.len() == 2, "{expected}");
     for path in ["/agents", "/master/agents", "/master/slaves"] {
-        ensure!(http::get(master, path)? == known, "{path}");
+        ensure!(http::get(master, path)? == expected, "{path}");
         let one = http::get(master, &format!("{path}?slave_id={}", ids[1]))?;
         ensure!(one["slaves"][0]["id"] == ids[1], "{path}: {one}");
         ensure!(
             one["slaves"].as_array().map(Vec::len) == Some(1),
             "{path}: {one}"
         );
-        let padded = http::get(master, &format!("{path}?jsonp=call"));
-        ensure!(padded.is_err(), "{path}: JSONP is no JSON");
+        let jsonp = http::get(master, &format!("{path}?jsonp=call"));
+        ensure!(jsonp.is_err(), "{path}: JSONP is no JSON");
     }
     Ok(())
 }
 
 /// Tools that were written for Mesos before 1.8 ask for `.json` names.
 #[test]
-fn what_is_read_answers_to_its_older_name() -> Result<()> {
+fn read_endpoints_accept_json_suffix() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
     cluster.add_agent(&["--containerizers=process"])?;
     let (master, agent) = (cluster.master.address, cluster.agents[0].address);
@@ -70,18 +70,18 @@ fn what_is_read_answers_to_its_older_name() -> Result<()> {
         ),
     ] {
         for path in paths {
-            let (now, then) = (
+            let (plain, with_suffix) = (
                 http::get(address, path)?,
                 http::get(address, &format!("{path}.json"))?,
             );
-            ensure!(now == then, "{path}: {now} is not {then}");
+            ensure!(plain == with_suffix, "{path}: {plain} is not {with_suffix}");
         }
     }
     let read = http::send(agent, "GET", "/files/read.json", &[], &[])?;
     ensure!(read.status == 400, "it wants a path: {read:?}");
     for path in ["/quota.json", "/api/v1.json", "/state.xml"] {
-        let answer = http::send(master, "GET", path, &[], &[])?;
-        ensure!(answer.status == 404, "{path}: {answer:?}");
+        let response = http::send(master, "GET", path, &[], &[])?;
+        ensure!(response.status == 404, "{path}: {response:?}");
     }
     Ok(())
 }
@@ -89,7 +89,7 @@ fn what_is_read_answers_to_its_older_name() -> Result<()> {
 /// What has no route is answered by the longest parent that has one, on masters and agents alike:
 /// clients in Python and the exporter `mae` ask below `/api/v1`.
 #[test]
-fn the_longest_parent_answers() -> Result<()> {
+fn unknown_path_falls_back_to_longest_prefix() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
     cluster.add_agent(&["--containerizers=process"])?;
     let health = json!({ "type": "GET_HEALTH" });
@@ -99,14 +99,14 @@ fn the_longest_parent_answers() -> Result<()> {
     ] {
         for path in ["/api/v1/operator", "/api/v1/", "/api/v1/a/b"] {
             for path in [path.to_owned(), format!("/{actor}{path}")] {
-                let answer = http::post(address, &path, &[], &health)?;
-                ensure!(answer.status == 200, "{path}: {answer:?}");
-                ensure!(answer.json()?["get_health"]["healthy"] == true, "{path}");
+                let response = http::post(address, &path, &[], &health)?;
+                ensure!(response.status == 200, "{path}: {response:?}");
+                ensure!(response.json()?["get_health"]["healthy"] == true, "{path}");
             }
         }
         for (path, status) in [("/state/x", 200), ("/flags/x/y", 200), ("/api", 404)] {
-            let answer = http::send(address, "GET", path, &[], &[])?;
-            ensure!(answer.status == status, "{path}: {}", answer.status);
+            let response = http::send(address, "GET", path, &[], &[])?;
+            ensure!(response.status == status, "{path}: {}", response.status);
         }
     }
     Ok(())
@@ -115,7 +115,7 @@ fn the_longest_parent_answers() -> Result<()> {
 /// Calls that are answered by a stream are refused for what is wrong with them, not for the type
 /// that their client takes.
 #[test]
-fn calls_with_streams_get_the_error_of_the_call() -> Result<()> {
+fn streaming_calls_return_call_specific_errors() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
     cluster.add_agent(&["--containerizers=process"])?;
     let agent = cluster.agents[0].address;
@@ -157,8 +157,8 @@ fn calls_with_streams_get_the_error_of_the_call() -> Result<()> {
         // Its own calls come as a stream.
         ("application/recordio", &input, 415),
     ] {
-        let answer = send(accept, call)?;
-        ensure!(answer.status == status, "{accept} {call}: {answer:?}");
+        let response = send(accept, call)?;
+        ensure!(response.status == status, "{accept} {call}: {response:?}");
     }
     let stream = |call: &serde_json::Value| {
         let call = call.to_string();
@@ -171,8 +171,11 @@ fn calls_with_streams_get_the_error_of_the_call() -> Result<()> {
         http::send(agent, "POST", "/api/v1", &headers, body.as_bytes())
     };
     for (call, status) in [(&input, 404), (&health, 415)] {
-        let answer = stream(call)?;
-        ensure!(answer.status == status, "a stream of {call}: {answer:?}");
+        let response = stream(call)?;
+        ensure!(
+            response.status == status,
+            "a stream of {call}: {response:?}"
+        );
     }
     Ok(())
 }

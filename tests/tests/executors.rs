@@ -7,7 +7,7 @@ use std::fs;
 use tepui_tests::{
     cluster::{Cluster, binary, wait_for},
     http,
-    scheduler::{self, Scheduler},
+    scheduler::{self, TestScheduler},
 };
 
 const AGENT: &[&str] = &[
@@ -17,7 +17,7 @@ const AGENT: &[&str] = &[
 
 /// A task of the trial executor, one for all of them.
 fn task(name: &str, offer: &Value, mem: f64) -> Value {
-    let mut task = scheduler::task(name, offer, 0.5, mem, "");
+    let mut task = scheduler::command_task(name, offer, 0.5, mem, "");
     let fields = task.as_object_mut().expect("a task");
     fields.remove("command");
     let resource = |name: &str, value: f64| json!({ "name": name, "type": "SCALAR", "scalar": { "value": value } });
@@ -31,16 +31,16 @@ fn task(name: &str, offer: &Value, mem: f64) -> Value {
 }
 
 /// All that the agent offers.
-fn whole(scheduler: &mut Scheduler) -> Result<Value> {
-    scheduler.offer(|it| scheduler::amount(it, "cpus") == 4.0)
+fn wait_for_full_offer(scheduler: &mut TestScheduler) -> Result<Value> {
+    scheduler.wait_for_offer(|it| scheduler::scalar_amount(it, "cpus") == 4.0)
 }
 
 #[test]
-fn an_executor_outlives_its_agent_and_takes_its_tasks_along() -> Result<()> {
+fn executor_survives_agent_restart_and_its_exit_fails_its_tasks() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
     cluster.add_agent(AGENT)?;
-    let mut scheduler = Scheduler::plain(cluster.master.address, "trial")?;
-    let offer = whole(&mut scheduler)?;
+    let mut scheduler = TestScheduler::subscribe_default(cluster.master.address, "trial")?;
+    let offer = wait_for_full_offer(&mut scheduler)?;
     let mut short = task("short", &offer, 64.0);
     short["data"] = json!(BASE64_STANDARD.encode("done"));
     let tasks = vec![task("one", &offer, 64.0), task("two", &offer, 64.0), short];
@@ -52,8 +52,8 @@ fn an_executor_outlives_its_agent_and_takes_its_tasks_along() -> Result<()> {
 
     // It has what its tasks have, and gives back what is over.
     let agent = cluster.agents[0].address;
-    let left = |offer: &Value| scheduler::amount(offer, "cpus");
-    let offer = scheduler.offer(|it| (left(it) - 2.9).abs() < 1e-9)?;
+    let offered_cpus = |offer: &Value| scheduler::scalar_amount(offer, "cpus");
+    let offer = scheduler.wait_for_offer(|it| (offered_cpus(it) - 2.9).abs() < 1e-9)?;
     let statistics = http::get(agent, "/monitor/statistics")?;
     let limit = &statistics[0]["statistics"]["mem_limit_bytes"];
     // A limit that was there stays: something may be in it.
@@ -71,51 +71,57 @@ fn an_executor_outlives_its_agent_and_takes_its_tasks_along() -> Result<()> {
     let data = BASE64_STANDARD.encode("ping");
     let (executor_id, message) = (json!({ "value": "trial" }), "MESSAGE");
     let call = json!({ "agent_id": agent_id, "executor_id": executor_id, "data": data });
-    scheduler.accepted(json!({ "type": message, "message": call }))?;
-    let answer = scheduler.event("an answer", http::PATIENCE, |it| it["type"] == message)?;
-    ensure!(answer["message"]["data"] == data, "{answer}");
+    scheduler.call_expecting_accepted(json!({ "type": message, "message": call }))?;
+    let response = scheduler.wait_for_event("an answer", http::DEFAULT_TIMEOUT, |it| {
+        it["type"] == message
+    })?;
+    ensure!(response["message"]["data"] == data, "{response}");
 
     // The agent is killed and comes back; the executor is the same.
     let output = || -> Result<String> {
-        let folder = executors[0]["directory"].as_str().context("directory")?;
-        Ok(fs::read_to_string(format!("{folder}/stdout"))?)
+        let directory = executors[0]["directory"].as_str().context("directory")?;
+        Ok(fs::read_to_string(format!("{directory}/stdout"))?)
     };
     cluster.agents[0].kill()?;
     cluster.restart_agent(0, AGENT)?;
-    wait_for("the executor's return", http::PATIENCE, || {
+    wait_for("the executor's return", http::DEFAULT_TIMEOUT, || {
         Ok((output()?.matches("SUBSCRIBED").count() == 2).then_some(()))
     })?;
     ensure!(output()?.matches("pid").count() == 1, "{}", output()?);
-    scheduler.accepted(json!({ "type": "KILL", "kill": { "task_id": { "value": "one" } } }))?;
+    scheduler.call_expecting_accepted(
+        json!({ "type": "KILL", "kill": { "task_id": { "value": "one" } } }),
+    )?;
     scheduler.wait_for_state("one", "TASK_KILLED")?;
 
     // Its end is that of its tasks.
     let call = json!({ "agent_id": agent_id, "executor_id": executor_id });
-    scheduler.accepted(json!({ "type": "SHUTDOWN", "shutdown": call }))?;
+    scheduler.call_expecting_accepted(json!({ "type": "SHUTDOWN", "shutdown": call }))?;
     let status = scheduler.wait_for_state("two", "TASK_FAILED")?;
     ensure!(status["reason"] == "REASON_EXECUTOR_TERMINATED", "{status}");
-    let failure = scheduler.event("its end", http::PATIENCE, |it| it["type"] == "FAILURE")?;
+    let failure = scheduler.wait_for_event("its end", http::DEFAULT_TIMEOUT, |it| {
+        it["type"] == "FAILURE"
+    })?;
     ensure!(
         failure["failure"]["executor_id"] == executor_id,
         "{failure}"
     );
     scheduler.decline(&offer, 0.0)?;
-    whole(&mut scheduler)?;
+    wait_for_full_offer(&mut scheduler)?;
     Ok(())
 }
 
 /// What a stranger says in an executor's name is refused where there are accounts.
 #[test]
-fn nobody_speaks_for_an_executor() -> Result<()> {
+fn executor_api_rejects_unauthenticated_calls() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
-    let accounts = cluster.folder().join("accounts");
+    let accounts = cluster.dir().join("accounts");
     fs::write(&accounts, "operator secret\n")?;
     let accounts = format!("--http_credentials={}", accounts.display());
     let flags = [AGENT, &[accounts.as_str()]].concat();
     let index = cluster.start_agent(&flags)?;
     let agent = cluster.agents[index].address;
-    let mut scheduler = Scheduler::plain(cluster.master.address, "trial")?;
-    let offer = whole(&mut scheduler)?;
+    let mut scheduler = TestScheduler::subscribe_default(cluster.master.address, "trial")?;
+    let offer = wait_for_full_offer(&mut scheduler)?;
     scheduler.launch(&offer, vec![task("one", &offer, 64.0)])?;
     scheduler.wait_for_state("one", "TASK_RUNNING")?;
     let call = json!({
@@ -128,8 +134,8 @@ fn nobody_speaks_for_an_executor() -> Result<()> {
         let mut headers = vec![("Content-Type", "application/json")];
         headers.extend(token.map(|it| ("Authorization", it)));
         let body = call.to_string();
-        let answer = http::send(agent, "POST", "/api/v1/executor", &headers, body.as_bytes())?;
-        ensure!(answer.status == expected, "{}", answer.text());
+        let response = http::send(agent, "POST", "/api/v1/executor", &headers, body.as_bytes())?;
+        ensure!(response.status == expected, "{}", response.text());
     }
     Ok(())
 }

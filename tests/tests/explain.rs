@@ -9,14 +9,14 @@ use tepui_scheduler_api::v1::master::{Call, Response};
 use tepui_tests::{
     cluster::{Cluster, wait_for},
     http,
-    scheduler::Scheduler,
+    scheduler::TestScheduler,
 };
 use tonic::{Code, Status, transport::Endpoint};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Asks over gRPC.
-fn by_grpc(master: SocketAddr, call: Call) -> Result<Result<Response, Status>> {
+fn call_grpc(master: SocketAddr, call: Call) -> Result<Result<Response, Status>> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
@@ -28,7 +28,7 @@ fn by_grpc(master: SocketAddr, call: Call) -> Result<Result<Response, Status>> {
 }
 
 /// Without the seconds that go by from one question to the next.
-fn timeless(mut explanation: Value) -> Value {
+fn without_durations(mut explanation: Value) -> Value {
     for client in explanation["clients"].as_array_mut().into_iter().flatten() {
         for reason in client["reasons"].as_array_mut().into_iter().flatten() {
             for end in ["first_ends_in_seconds", "last_ends_in_seconds"] {
@@ -40,55 +40,61 @@ fn timeless(mut explanation: Value) -> Value {
 }
 
 #[test]
-fn three_doors_explain_alike() -> Result<()> {
+fn explanation_is_identical_across_apis() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
     cluster.add_agent(&["--containerizers=process", "--resources=cpus:1;mem:64"])?;
     let master = cluster.master.address;
-    let mut scheduler = Scheduler::plain(master, "asks")?;
-    let offer = scheduler.offer(|_| true)?;
+    let mut scheduler = TestScheduler::subscribe_default(master, "asks")?;
+    let offer = scheduler.wait_for_offer(|_| true)?;
     scheduler.decline(&offer, 3600.0)?;
     let id = &scheduler.framework_id;
     let path = format!("/allocator/explain?framework={id}&role=*");
-    let by_get = wait_for("the filter to be told of", PATIENCE, || {
-        let answer = http::get(master, &path)?;
-        let reason = &answer["clients"][0]["reasons"][0];
-        Ok((reason["reason"] == "FILTERED").then_some(answer))
+    let from_get = wait_for("the filter to be told of", TIMEOUT, || {
+        let response = http::get(master, &path)?;
+        let reason = &response["clients"][0]["reasons"][0];
+        Ok((reason["reason"] == "FILTERED").then_some(response))
     })?;
-    let left = &by_get["clients"][0]["reasons"][0]["last_ends_in_seconds"];
-    ensure!(left.as_f64().is_some_and(|it| it > 3000.0), "{by_get}");
+    let remaining_secs = &from_get["clients"][0]["reasons"][0]["last_ends_in_seconds"];
+    ensure!(
+        remaining_secs.as_f64().is_some_and(|it| it > 3000.0),
+        "{from_get}"
+    );
     let agent = http::get(master, "/slaves")?["slaves"][0]["id"].clone();
-    let example = &by_get["clients"][0]["reasons"][0]["example"]["value"];
-    ensure!(*example == agent, "{by_get}");
-    let by_get = timeless(by_get);
+    let example = &from_get["clients"][0]["reasons"][0]["example"]["value"];
+    ensure!(*example == agent, "{from_get}");
+    let from_get = without_durations(from_get);
 
     let call = json!({
         "type": "EXPLAIN",
         "explain": { "framework_id": { "value": id }, "role": "*" }
     });
-    let answer = http::post(master, "/api/v1", &[], &call)?.json()?;
-    ensure!(answer["type"] == "EXPLAIN", "{answer}");
-    ensure!(timeless(answer["explain"].clone()) == by_get, "{answer}");
+    let response = http::post(master, "/api/v1", &[], &call)?.json()?;
+    ensure!(response["type"] == "EXPLAIN", "{response}");
+    ensure!(
+        without_durations(response["explain"].clone()) == from_get,
+        "{response}"
+    );
 
     let call: Call = proto_json::from_value(&call)?;
     let protobuf = "application/x-protobuf";
     let headers = [("Content-Type", protobuf), ("Accept", protobuf)];
-    let answer = http::send(master, "POST", "/api/v1", &headers, &call.encode_to_vec())?;
-    ensure!(answer.status == 200, "{}", answer.status);
-    let answer = Response::decode(&*answer.body)?;
-    let explanation = answer.explain.as_ref().context("explain")?;
-    ensure!(timeless(proto_json::to_value(explanation)) == by_get);
+    let response = http::send(master, "POST", "/api/v1", &headers, &call.encode_to_vec())?;
+    ensure!(response.status == 200, "{}", response.status);
+    let response = Response::decode(&*response.body)?;
+    let explanation = response.explain.as_ref().context("explain")?;
+    ensure!(without_durations(proto_json::to_value(explanation)) == from_get);
 
-    let answer = by_grpc(master, call)??;
-    let explanation = answer.explain.as_ref().context("explain")?;
-    ensure!(timeless(proto_json::to_value(explanation)) == by_get);
+    let response = call_grpc(master, call)??;
+    let explanation = response.explain.as_ref().context("explain")?;
+    ensure!(without_durations(proto_json::to_value(explanation)) == from_get);
     Ok(())
 }
 
 #[test]
-fn wrong_questions_name_the_field() -> Result<()> {
+fn invalid_request_error_names_the_field() -> Result<()> {
     let cluster = Cluster::start(&[])?;
     let master = cluster.master.address;
-    for (explain, status, code, names) in [
+    for (explain, status, code, expected_text) in [
         (Value::Null, 400, Code::InvalidArgument, "'explain'"),
         (
             json!({}),
@@ -119,39 +125,39 @@ fn wrong_questions_name_the_field() -> Result<()> {
         if !explain.is_null() {
             call["explain"] = explain;
         }
-        let answer = http::post(master, "/api/v1", &[], &call)?;
+        let response = http::post(master, "/api/v1", &[], &call)?;
         ensure!(
-            answer.status == status && answer.text().contains(names),
+            response.status == status && response.text().contains(expected_text),
             "{call}: {} {}",
-            answer.status,
-            answer.text()
+            response.status,
+            response.text()
         );
-        let refused = by_grpc(master, proto_json::from_value(&call)?)?;
-        let refused = refused.err().context("it is refused")?;
+        let rejection = call_grpc(master, proto_json::from_value(&call)?)?;
+        let rejection = rejection.err().context("it is refused")?;
         ensure!(
-            refused.code() == code && refused.message().contains(names),
-            "{call}: {refused}"
+            rejection.code() == code && rejection.message().contains(expected_text),
+            "{call}: {rejection}"
         );
     }
-    for (query, status, names) in [
+    for (query, status, expected_text) in [
         ("", 400, "'framework', 'role'"),
         ("?role=a//b", 400, "role: "),
         ("?framework=nobody", 404, "framework: no framework 'nobody'"),
     ] {
         let path = format!("/allocator/explain{query}");
-        let answer = http::send(master, "GET", &path, &[], b"")?;
+        let response = http::send(master, "GET", &path, &[], b"")?;
         ensure!(
-            answer.status == status && answer.text().contains(names),
+            response.status == status && response.text().contains(expected_text),
             "{path}: {} {}",
-            answer.status,
-            answer.text()
+            response.status,
+            response.text()
         );
     }
     // Nobody is in the role: an answer, not an error.
-    let nobody = http::get(master, "/allocator/explain?role=quiet")?;
+    let empty_role = http::get(master, "/allocator/explain?role=quiet")?;
     ensure!(
-        nobody["complete"] == true && nobody["clients"].is_null(),
-        "{nobody}"
+        empty_role["complete"] == true && empty_role["clients"].is_null(),
+        "{empty_role}"
     );
     Ok(())
 }

@@ -4,8 +4,8 @@ use anyhow::Result;
 use std::collections::BTreeMap;
 use tepui_tests::{
     cluster::Cluster,
-    golden::{self, Differences},
-    scheduler::Scheduler,
+    golden::{self, KnownDifferences},
+    scheduler::TestScheduler,
 };
 
 /// What the recorded agent was started with.
@@ -25,7 +25,7 @@ fn replay(
     files: &[&str],
     replacements: &BTreeMap<String, String>,
 ) -> Result<Vec<String>> {
-    let differences = Differences::load()?;
+    let differences = KnownDifferences::load()?;
     let mut findings = Vec::new();
     for file in files {
         for exchange in golden::load(file, replacements)? {
@@ -41,14 +41,14 @@ fn replay(
                 },
                 _ => cluster.master.address,
             };
-            let answer = golden::replay(&exchange, address)?;
-            findings.extend(golden::check(&exchange, answer.as_ref(), &differences));
+            let response = golden::replay(&exchange, address)?;
+            findings.extend(golden::check(&exchange, response.as_ref(), &differences));
         }
     }
     Ok(findings)
 }
 
-fn assert_none(findings: &[String]) {
+fn assert_no_differences(findings: &[String]) {
     assert!(
         findings.is_empty(),
         "{} differences from the recorded answers:\n{}",
@@ -58,15 +58,15 @@ fn assert_none(findings: &[String]) {
 }
 
 #[test]
-fn a_master_alone_answers_as_recorded() -> Result<()> {
+fn master_without_agents_matches_recording() -> Result<()> {
     let cluster = Cluster::start(&[])?;
     let files = ["0-master-alone-master-v0", "0-master-alone-master-v1"];
-    assert_none(&replay(&cluster, &files, &BTreeMap::new())?);
+    assert_no_differences(&replay(&cluster, &files, &BTreeMap::new())?);
     Ok(())
 }
 
 #[test]
-fn a_master_and_an_agent_answer_as_recorded() -> Result<()> {
+fn master_with_one_agent_matches_recording() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
     cluster.add_agent(AGENT)?;
     let files = [
@@ -75,22 +75,22 @@ fn a_master_and_an_agent_answer_as_recorded() -> Result<()> {
         "1-one-agent-agent-v0",
         "1-one-agent-agent-v1",
     ];
-    assert_none(&replay(&cluster, &files, &BTreeMap::new())?);
+    assert_no_differences(&replay(&cluster, &files, &BTreeMap::new())?);
     Ok(())
 }
 
 #[test]
-fn malformed_requests_are_refused_as_recorded() -> Result<()> {
+fn malformed_request_errors_match_recording() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
     cluster.add_agent(AGENT)?;
-    let scheduler = Scheduler::plain(cluster.master.address, "golden-fw")?;
+    let scheduler = TestScheduler::subscribe_default(cluster.master.address, "golden-fw")?;
     let agent_id = cluster_agent_id(&cluster)?;
     let replacements = BTreeMap::from([
         (format!("{MASTER_ID}-0000"), scheduler.framework_id.clone()),
         (format!("{MASTER_ID}-S0"), agent_id),
         (STREAM_ID.to_owned(), scheduler.stream_id.clone()),
     ]);
-    assert_none(&replay(&cluster, &["malformed"], &replacements)?);
+    assert_no_differences(&replay(&cluster, &["malformed"], &replacements)?);
     Ok(())
 }
 

@@ -5,8 +5,8 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use tepui_tests::{
     cluster::Cluster,
-    golden::{self, Exchange},
-    golden_replay::Story,
+    golden::{self, RecordedExchange},
+    golden_replay::GoldenReplay,
 };
 
 /// What the recorded agent was started with.
@@ -17,7 +17,7 @@ const AGENT: &[&str] = &[
 ];
 
 /// Recorded while one task ran and two had ended.
-const RUNNING: &[&str] = &[
+const RUNNING_RECORDINGS: &[&str] = &[
     "3-running-master-v0",
     "3-running-master-v1",
     "3-running-agent-v0",
@@ -27,7 +27,7 @@ const RUNNING: &[&str] = &[
 ];
 
 /// Recorded after the second subscription, when all tasks but one had ended.
-const OVER: &[&str] = &[
+const FINISHED_RECORDINGS: &[&str] = &[
     "4-all-tasks-over-master-v0",
     "4-all-tasks-over-master-v1",
     "4-all-tasks-over-agent-v0",
@@ -38,7 +38,7 @@ const OVER: &[&str] = &[
 type Write = (&'static str, &'static str, &'static str);
 
 /// Writes that `writes.jsonl` shows only by their effect: before which exchange, and what.
-const WRITES: &[(&str, &[Write])] = &[
+const UNRECORDED_WRITES: &[(&str, &[Write])] = &[
     (
         "GET /quota",
         &[
@@ -82,72 +82,78 @@ const SCHEDULE: &str = r#"{"windows":[{"machine_ids":[{"hostname":"nowhere.examp
 const RESERVED: &str = "slaveId=2ac423c5-14ad-4a7f-ac56-8fdfb83fb39a-S0&resources=%5B%7B%22name%22%3A%20%22cpus%22%2C%20%22type%22%3A%20%22SCALAR%22%2C%20%22scalar%22%3A%20%7B%22value%22%3A%201%7D%2C%20%22reservations%22%3A%20%5B%7B%22type%22%3A%20%22DYNAMIC%22%2C%20%22role%22%3A%20%22resv%22%2C%20%22principal%22%3A%20%22p%22%7D%5D%7D%5D";
 
 /// The exchanges of a file up to the one of this name, and those from it on.
-fn split(exchanges: &[Exchange], name: &str) -> Result<(Vec<Exchange>, Vec<Exchange>)> {
+fn split_at_name(
+    exchanges: &[RecordedExchange],
+    name: &str,
+) -> Result<(Vec<RecordedExchange>, Vec<RecordedExchange>)> {
     let position = exchanges.iter().position(|it| it.name == name);
     let (before, after) = exchanges.split_at(position.with_context(|| name.to_owned())?);
     Ok((before.to_vec(), after.to_vec()))
 }
 
 #[test]
-fn a_framework_lives_as_recorded() -> Result<()> {
+fn framework_lifecycle_matches_recording() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
     cluster.add_agent(AGENT)?;
-    let mut story = Story::start(&cluster)?;
-    let none = BTreeMap::new();
-    let calls = golden::load("scheduler-calls", &none)?;
+    let mut replay = GoldenReplay::start(&cluster)?;
+    let no_replacements = BTreeMap::new();
+    let calls = golden::load("scheduler-calls", &no_replacements)?;
 
-    let (launch, calls) = split(&calls, "revive")?;
-    story.replay(&launch)?;
-    story.await_offer()?;
-    for file in RUNNING {
-        story.replay(&golden::load(file, &none)?)?;
+    let (launch, calls) = split_at_name(&calls, "revive")?;
+    replay.replay(&launch)?;
+    replay.wait_for_offer()?;
+    for file in RUNNING_RECORDINGS {
+        replay.replay(&golden::load(file, &no_replacements)?)?;
     }
 
     // Recorded among the malformed calls, which a test of their own repeats.
     let task = |id: &str| json!({ "name": id, "task_id": { "value": id }, "agent_id": { "value": "2ac423c5-14ad-4a7f-ac56-8fdfb83fb39a-S0" } });
-    story.call(
+    replay.call(
         &json!({ "type": "ACCEPT", "accept": { "offer_ids": [], "operations": [
         { "type": "LAUNCH", "launch": { "task_infos": [task("g-noffer")] } }] } }),
     )?;
-    story.call(&json!({ "type": "KILL", "kill": { "task_id": { "value": "g-unknown" } } }))?;
-    story.call(&json!({ "type": "SUPPRESS" }))?;
+    replay.call(&json!({ "type": "KILL", "kill": { "task_id": { "value": "g-unknown" } } }))?;
+    replay.call(&json!({ "type": "SUPPRESS" }))?;
     for id in ["g-sleep", "g-never", "g-sleep"] {
         let tasks = json!([{ "task_id": { "value": id } }]);
-        story.call(&json!({ "type": "RECONCILE", "reconcile": { "tasks": tasks } }))?;
+        replay.call(&json!({ "type": "RECONCILE", "reconcile": { "tasks": tasks } }))?;
     }
 
     for (user, failover_timeout) in [("root", -1.0), ("", 0.0)] {
         let info = json!({ "name": "e", "user": user, "failover_timeout": failover_timeout });
-        story.visit(&info)?;
+        replay.run_transient_framework(&info)?;
     }
 
-    for exchange in golden::load("writes", &none)? {
-        let (_, writes) = WRITES
+    for exchange in golden::load("writes", &no_replacements)? {
+        let (_, writes) = UNRECORDED_WRITES
             .iter()
             .find(|(name, _)| *name == exchange.name)
             .unwrap_or(&("", &[]));
         for (method, path, body) in *writes {
-            story.write(method, path, body)?;
+            replay.operator_write(method, path, body)?;
         }
-        story.replay(&[exchange])?;
+        replay.replay(&[exchange])?;
     }
 
-    let (life, end) = split(&calls, "teardown")?;
-    story.replay(&life)?;
-    let first = story.fail_over()?;
-    story.compare_stream("streams-scheduler-json", &first.seen)?;
+    let (before_teardown, from_teardown) = split_at_name(&calls, "teardown")?;
+    replay.replay(&before_teardown)?;
+    let first = replay.fail_over()?;
+    replay.compare_stream("streams-scheduler-json", &first.received)?;
 
-    story.await_offer()?;
-    story.learn_containers(&golden::load("4-all-tasks-over-agent-v0", &none)?)?;
-    for file in OVER {
-        story.replay(&golden::load(file, &none)?)?;
+    replay.wait_for_offer()?;
+    replay.map_container_ids(&golden::load(
+        "4-all-tasks-over-agent-v0",
+        &no_replacements,
+    )?)?;
+    for file in FINISHED_RECORDINGS {
+        replay.replay(&golden::load(file, &no_replacements)?)?;
     }
-    story.replay(&end)?;
-    story.scheduler.read_to_end()?;
-    let second = std::mem::take(&mut story.scheduler.seen);
-    story.compare_stream("streams-scheduler-json-failed-over", &second)?;
-    let refused = story.whole_stream("streams-scheduler-json-after-teardown")?;
-    story.compare_stream("streams-scheduler-json-after-teardown", &refused)?;
+    replay.replay(&from_teardown)?;
+    replay.scheduler.read_to_end()?;
+    let second = std::mem::take(&mut replay.scheduler.received);
+    replay.compare_stream("streams-scheduler-json-failed-over", &second)?;
+    let rejected_stream = replay.replay_stream("streams-scheduler-json-after-teardown")?;
+    replay.compare_stream("streams-scheduler-json-after-teardown", &rejected_stream)?;
 
     let capabilities = |names: &[&str]| -> Vec<Value> {
         names.iter().map(|name| json!({ "type": name })).collect()
@@ -162,15 +168,15 @@ fn a_framework_lives_as_recorded() -> Result<()> {
             "PARTITION_AWARE",
             last,
         ];
-        story.visit(&json!({ "name": name, "user": "root", "roles": roles,
+        replay.run_transient_framework(&json!({ "name": name, "user": "root", "roles": roles,
             "capabilities": capabilities(&names) }))?;
     }
-    let told = story.operator_events("golden-multirole")?;
-    story.compare_stream("streams-operator-json", &told)?;
+    let operator_events = replay.operator_events("golden-multirole")?;
+    replay.compare_stream("streams-operator-json", &operator_events)?;
 
-    story.replay(&golden::load("agent-gone", &none)?)?;
+    replay.replay(&golden::load("agent-gone", &no_replacements)?)?;
 
-    let findings = &story.findings;
+    let findings = &replay.findings;
     assert!(
         findings.is_empty(),
         "{} differences from the recorded answers:\n{}",

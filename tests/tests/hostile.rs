@@ -9,8 +9,8 @@ use std::{
 };
 use tepui_tests::{
     cluster::{Cluster, wait_for},
-    http::{self, Stream},
-    scheduler::{self, Scheduler},
+    http::{self, StreamingResponse},
+    scheduler::{self, TestScheduler},
 };
 
 const AGENT: &[&str] = &[
@@ -19,29 +19,29 @@ const AGENT: &[&str] = &[
 ];
 
 /// A framework that works goes on working: it gets an offer and runs a task.
-fn still_serves(cluster: &Cluster, name: &str) -> Result<()> {
-    let mut scheduler = Scheduler::plain(cluster.master.address, name)?;
-    let offer = scheduler.offer(|offer| scheduler::amount(offer, "cpus") >= 0.5)?;
-    let task = scheduler::task(name, &offer, 0.1, 32.0, "true");
+fn assert_still_serves(cluster: &Cluster, name: &str) -> Result<()> {
+    let mut scheduler = TestScheduler::subscribe_default(cluster.master.address, name)?;
+    let offer = scheduler.wait_for_offer(|offer| scheduler::scalar_amount(offer, "cpus") >= 0.5)?;
+    let task = scheduler::command_task(name, &offer, 0.1, 32.0, "true");
     scheduler.launch(&offer, vec![task])?;
     scheduler.wait_for_state(name, "TASK_FINISHED")?;
-    scheduler.accepted(json!({ "type": "TEARDOWN" }))
+    scheduler.call_expecting_accepted(json!({ "type": "TEARDOWN" }))
 }
 
 /// Sends bytes, closes the sending half, and reads what comes.
-fn raw(address: SocketAddr, bytes: &[u8]) -> Result<Vec<u8>> {
+fn send_raw(address: SocketAddr, bytes: &[u8]) -> Result<Vec<u8>> {
     let mut socket = TcpStream::connect(address)?;
-    socket.set_read_timeout(Some(http::PATIENCE))?;
+    socket.set_read_timeout(Some(http::DEFAULT_TIMEOUT))?;
     // The server may refuse before it has read everything.
     let _ = socket.write_all(bytes);
     let _ = socket.shutdown(std::net::Shutdown::Write);
-    let mut answer = Vec::new();
-    let _ = socket.read_to_end(&mut answer);
-    Ok(answer)
+    let mut response = Vec::new();
+    let _ = socket.read_to_end(&mut response);
+    Ok(response)
 }
 
 #[test]
-fn garbage_on_every_port_changes_nothing() -> Result<()> {
+fn garbage_input_does_not_affect_master_or_agent() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
     cluster.add_agent(AGENT)?;
     let addresses = [cluster.master.address, cluster.agents[0].address];
@@ -57,24 +57,24 @@ fn garbage_on_every_port_changes_nothing() -> Result<()> {
                     state as u8
                 })
                 .collect();
-            raw(address, &bytes)?;
+            send_raw(address, &bytes)?;
         }
         // The preface of HTTP/2 and then nothing sensible.
-        raw(
+        send_raw(
             address,
             b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\nnonsense that is no frame",
         )?;
-        raw(address, b"GET / HTTP/9.9\r\n\r\n")?;
-        raw(
+        send_raw(address, b"GET / HTTP/9.9\r\n\r\n")?;
+        send_raw(
             address,
             b"POST /api/v1 HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\nzz\r\n",
         )?;
     }
-    still_serves(&cluster, "after-garbage")
+    assert_still_serves(&cluster, "after-garbage")
 }
 
 #[test]
-fn bad_bodies_are_refused_by_name() -> Result<()> {
+fn invalid_body_error_names_the_field() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
     cluster.add_agent(AGENT)?;
     let master = cluster.master.address;
@@ -83,10 +83,11 @@ fn bad_bodies_are_refused_by_name() -> Result<()> {
         r#"{{"type":"SUBSCRIBE","subscribe":{}"#,
         "{\"framework_info\":".repeat(10_000)
     );
-    let infinite = r#"{"type":"KILL","framework_id":{"value":"x"},"kill":{"task_id":{"value":7}}}"#;
-    for (body, names) in [
+    let wrong_type =
+        r#"{"type":"KILL","framework_id":{"value":"x"},"kill":{"task_id":{"value":7}}}"#;
+    for (body, expected_text) in [
         (deep.as_str(), "JSON"),
-        (infinite, "kill.task_id.value"),
+        (wrong_type, "kill.task_id.value"),
         (
             r#"{"type":"SUBSCRIBE","subscribe":{"framework_info":{"name":"x"}}}"#,
             "subscribe.framework_info.user",
@@ -98,26 +99,36 @@ fn bad_bodies_are_refused_by_name() -> Result<()> {
         ("[1,2,3]", "object"),
         ("", ""),
     ] {
-        let answer = http::send(master, "POST", "/api/v1/scheduler", &json, body.as_bytes())?;
-        ensure!(answer.status == 400, "{}: {}", answer.status, answer.text());
+        let response = http::send(master, "POST", "/api/v1/scheduler", &json, body.as_bytes())?;
         ensure!(
-            answer.text().contains(names),
-            "{:?} does not name {names}",
-            answer.text()
+            response.status == 400,
+            "{}: {}",
+            response.status,
+            response.text()
+        );
+        ensure!(
+            response.text().contains(expected_text),
+            "{:?} does not name {expected_text}",
+            response.text()
         );
     }
     let protobuf = [("Content-Type", "application/x-protobuf")];
     for body in [&b"\xff\xff\xff\xff"[..], &[0x0a; 1000], b"\x22\x02\x0a\x00"] {
-        let answer = http::send(master, "POST", "/api/v1/scheduler", &protobuf, body)?;
-        ensure!(answer.status == 400, "{}: {}", answer.status, answer.text());
-        ensure!(!answer.text().is_empty());
+        let response = http::send(master, "POST", "/api/v1/scheduler", &protobuf, body)?;
+        ensure!(
+            response.status == 400,
+            "{}: {}",
+            response.status,
+            response.text()
+        );
+        ensure!(!response.text().is_empty());
     }
-    still_serves(&cluster, "after-bad-bodies")
+    assert_still_serves(&cluster, "after-bad-bodies")
 }
 
 /// Each empty element is two bytes to send, and thousands to keep.
 #[test]
-fn bodies_of_many_small_parts_are_refused() -> Result<()> {
+fn bodies_with_too_many_elements_are_rejected() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
     cluster.add_agent(AGENT)?;
     let master = cluster.master.address;
@@ -135,7 +146,7 @@ fn bodies_of_many_small_parts_are_refused() -> Result<()> {
         }] }] } } }
     } })
     .to_string();
-    for (path, kind, body, status, names) in [
+    for (path, content_type, body, status, expected_text) in [
         (
             "/api/v1/scheduler",
             "application/x-protobuf",
@@ -173,33 +184,43 @@ fn bodies_of_many_small_parts_are_refused() -> Result<()> {
         ),
     ] {
         let method = if path == "/weights" { "PUT" } else { "POST" };
-        let answer = http::send(master, method, path, &[("Content-Type", kind)], body)?;
-        let text = answer.text();
-        ensure!(answer.status == status, "{path}: {}: {text}", answer.status);
-        ensure!(text.contains(names), "{path}: {text}");
+        let response = http::send(
+            master,
+            method,
+            path,
+            &[("Content-Type", content_type)],
+            body,
+        )?;
+        let text = response.text();
+        ensure!(
+            response.status == status,
+            "{path}: {}: {text}",
+            response.status
+        );
+        ensure!(text.contains(expected_text), "{path}: {text}");
     }
-    still_serves(&cluster, "after-many-parts")
+    assert_still_serves(&cluster, "after-many-parts")
 }
 
 #[test]
-fn oversized_bodies_are_refused_without_being_read() -> Result<()> {
+fn oversized_bodies_are_rejected_without_being_read() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
     cluster.add_agent(AGENT)?;
     for address in [cluster.master.address, cluster.agents[0].address] {
         let head = "POST /api/v1 HTTP/1.1\r\nHost: x\r\nContent-Type: application/json\r\n\
                     Content-Length: 1000000000000\r\n\r\n";
-        let answer = raw(address, head.as_bytes())?;
-        let answer = String::from_utf8_lossy(&answer);
-        ensure!(answer.starts_with("HTTP/1.1 413"), "{answer}");
+        let response = send_raw(address, head.as_bytes())?;
+        let response = String::from_utf8_lossy(&response);
+        ensure!(response.starts_with("HTTP/1.1 413"), "{response}");
     }
-    still_serves(&cluster, "after-large-bodies")
+    assert_still_serves(&cluster, "after-large-bodies")
 }
 
 /// Who is refused before its body was read repeats it with a password, on the same connection.
 #[test]
-fn a_refused_client_goes_on_on_its_connection() -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let file = folder.path().join("credentials");
+fn connection_is_reusable_after_rejection() -> Result<()> {
+    let directory = tempfile::tempdir()?;
+    let file = directory.path().join("credentials");
     std::fs::write(
         &file,
         r#"{"credentials":[{"principal":"ops","secret":"secret"}]}"#,
@@ -216,7 +237,7 @@ fn a_refused_client_goes_on_on_its_connection() -> Result<()> {
     let json = ("Content-Type", "application/json");
     let mut call = json!({ "type": "GET_HEALTH" }).to_string().into_bytes();
     for address in [cluster.master.address, cluster.agents[agent].address] {
-        let mut connection = http::Connection::open(address)?;
+        let mut connection = http::KeepAliveConnection::open(address)?;
         for length in [0, 10_000, 10 << 20] {
             call.resize(call.len().max(length), b' ');
             for (path, headers, status) in [
@@ -227,37 +248,43 @@ fn a_refused_client_goes_on_on_its_connection() -> Result<()> {
                 ("/api/v1", &[json, password], 200),
             ] {
                 let request = http::request_bytes("POST", path, headers, &call);
-                let answer = connection.exchange(&request)?;
-                let answer = answer.with_context(|| format!("{path}, {length}: closed"))?;
-                ensure!(answer.status == status, "{path}, {length}: {answer:?}");
-                ensure!(answer.header("connection").is_none(), "{path}: {answer:?}");
+                let response = connection.exchange(&request)?;
+                let response = response.with_context(|| format!("{path}, {length}: closed"))?;
+                ensure!(response.status == status, "{path}, {length}: {response:?}");
+                ensure!(
+                    response.header("connection").is_none(),
+                    "{path}: {response:?}"
+                );
             }
             let request = http::request_bytes("PUT", "/api/v1", &[json, password], &call);
-            let answer = connection.exchange(&request)?.context("closed")?;
-            ensure!(answer.status == 405, "{length}: {answer:?}");
+            let response = connection.exchange(&request)?.context("closed")?;
+            ensure!(response.status == 405, "{length}: {response:?}");
         }
         // A client that asks before it sends is told that it need not, and to connect anew.
         let expects = ("Expect", "100-continue");
         let mut head = http::request_bytes("POST", "/api/v1", &[json, expects], &call);
         head.truncate(head.len() - call.len());
-        let answer = connection.exchange(&head)?.context("closed")?;
-        ensure!(answer.status == 401, "{answer:?}");
-        ensure!(answer.header("connection") == Some("close"), "{answer:?}");
+        let response = connection.exchange(&head)?.context("closed")?;
+        ensure!(response.status == 401, "{response:?}");
+        ensure!(
+            response.header("connection") == Some("close"),
+            "{response:?}"
+        );
     }
     Ok(())
 }
 
 /// What HTTP or the API does not know is said to be so.
 #[test]
-fn unknown_methods_and_calls_are_refused() -> Result<()> {
+fn unknown_methods_and_calls_are_rejected() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
     cluster.add_agent(AGENT)?;
     let (master, agent) = (cluster.master.address, cluster.agents[0].address);
     for address in [master, agent] {
         for method in ["FROB", "get", "PROPFIND"] {
             for path in ["/state", "/api/v1", "/nowhere"] {
-                let answer = http::send(address, method, path, &[], &[])?;
-                ensure!(answer.status == 501, "{method} {path}: {answer:?}");
+                let response = http::send(address, method, path, &[], &[])?;
+                ensure!(response.status == 501, "{method} {path}: {response:?}");
             }
         }
     }
@@ -267,25 +294,31 @@ fn unknown_methods_and_calls_are_refused() -> Result<()> {
         (master, "/api/v1", 501),
         (agent, "/api/v1", 501),
     ] {
-        let answer = http::post(address, path, &[], &unknown)?;
-        ensure!(answer.status == status, "{path}: {answer:?}");
+        let response = http::post(address, path, &[], &unknown)?;
+        ensure!(response.status == status, "{path}: {response:?}");
     }
     Ok(())
 }
 
 /// What any page that a browser of this machine shows can have it send.
 #[test]
-fn pages_of_others_steer_nothing() -> Result<()> {
+fn csrf_and_dns_rebinding_are_rejected() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
     cluster.add_agent(AGENT)?;
     let (master, agent) = (cluster.master.address, cluster.agents[0].address);
-    let scheduler = Scheduler::plain(master, "steady")?;
+    let scheduler = TestScheduler::subscribe_default(master, "steady")?;
     let teardown = format!("frameworkId={}", scheduler.framework_id);
-    let page = ("Origin", "http://stranger.example");
+    let foreign_origin = ("Origin", "http://stranger.example");
     for (address, method, path, header, body) in [
-        (master, "POST", "/teardown", page, teardown.as_str()),
-        (master, "POST", "/api/v1/scheduler", page, "{}"),
-        (agent, "POST", "/api/v1", page, "{}"),
+        (
+            master,
+            "POST",
+            "/teardown",
+            foreign_origin,
+            teardown.as_str(),
+        ),
+        (master, "POST", "/api/v1/scheduler", foreign_origin, "{}"),
+        (agent, "POST", "/api/v1", foreign_origin, "{}"),
         (
             master,
             "GET",
@@ -301,25 +334,25 @@ fn pages_of_others_steer_nothing() -> Result<()> {
             "",
         ),
     ] {
-        let answer = http::send(address, method, path, &[header], body.as_bytes())?;
-        ensure!(answer.status == 403, "{method} {path}: {answer:?}");
+        let response = http::send(address, method, path, &[header], body.as_bytes())?;
+        ensure!(response.status == 403, "{method} {path}: {response:?}");
     }
     for address in [master, agent] {
         let rebound = b"GET /state HTTP/1.1\r\nHost: stranger.example:5050\r\n\r\n";
-        let answer = http::exchange(address, rebound)?.context("closed without an answer")?;
-        ensure!(answer.status == 421, "{answer:?}");
+        let response = http::exchange(address, rebound)?.context("closed without an answer")?;
+        ensure!(response.status == 421, "{response:?}");
     }
-    still_serves(&cluster, "after-pages")
+    assert_still_serves(&cluster, "after-pages")
 }
 
 /// Tasks that a framework must not be able to have: each gets a status that says why.
 #[test]
-fn absurd_tasks_are_refused_one_by_one() -> Result<()> {
+fn invalid_tasks_are_rejected_individually() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
     cluster.add_agent(AGENT)?;
-    let mut scheduler = Scheduler::plain(cluster.master.address, "absurd")?;
-    let mut absurd = Vec::new();
-    let offer = scheduler.offer(|offer| scheduler::amount(offer, "cpus") >= 1.0)?;
+    let mut scheduler = TestScheduler::subscribe_default(cluster.master.address, "absurd")?;
+    let mut invalid_tasks = Vec::new();
+    let offer = scheduler.wait_for_offer(|offer| scheduler::scalar_amount(offer, "cpus") >= 1.0)?;
     for (id, change) in [
         ("../../etc", json!({})),
         (
@@ -337,17 +370,17 @@ fn absurd_tasks_are_refused_one_by_one() -> Result<()> {
         ),
         ("health", json!({ "health_check": { "type": "HTTP" } })),
     ] {
-        let mut task = scheduler::task(id, &offer, 0.1, 32.0, "true");
+        let mut task = scheduler::command_task(id, &offer, 0.1, 32.0, "true");
         for (name, value) in change.as_object().into_iter().flatten() {
             task[name.as_str()] = value.clone();
         }
-        absurd.push((id, task));
+        invalid_tasks.push((id, task));
     }
-    let good = scheduler::task("good", &offer, 0.1, 32.0, "true");
-    let tasks = absurd.iter().map(|(_, task)| task.clone());
+    let good = scheduler::command_task("good", &offer, 0.1, 32.0, "true");
+    let tasks = invalid_tasks.iter().map(|(_, task)| task.clone());
     scheduler.launch(&offer, tasks.chain([good]).collect())?;
-    for (id, _) in &absurd {
-        let status = scheduler.update(id, http::PATIENCE)?;
+    for (id, _) in &invalid_tasks {
+        let status = scheduler.wait_for_update(id, http::DEFAULT_TIMEOUT)?;
         ensure!(status["state"] == "TASK_ERROR", "{id}: {status}");
         let message = status["message"].as_str().unwrap_or_default();
         ensure!(message.len() > 10, "{id}: {status}");
@@ -355,18 +388,18 @@ fn absurd_tasks_are_refused_one_by_one() -> Result<()> {
     scheduler.wait_for_state("good", "TASK_FINISHED")?;
 
     // Resources that cannot be read spoil the whole launch, as with Mesos, and nothing else.
-    let offer = scheduler.offer(|offer| scheduler::amount(offer, "cpus") >= 1.0)?;
-    let mut backward = scheduler::task("backward", &offer, 0.1, 32.0, "true");
+    let offer = scheduler.wait_for_offer(|offer| scheduler::scalar_amount(offer, "cpus") >= 1.0)?;
+    let mut backward = scheduler::command_task("backward", &offer, 0.1, 32.0, "true");
     backward["resources"] = json!([{ "name": "ports", "type": "RANGES", "ranges": { "range": [{ "begin": 9, "end": 1 }] } }]);
-    let beside = scheduler::task("beside", &offer, 0.1, 32.0, "true");
-    scheduler.launch(&offer, vec![backward, beside])?;
+    let sibling = scheduler::command_task("beside", &offer, 0.1, 32.0, "true");
+    scheduler.launch(&offer, vec![backward, sibling])?;
     for id in ["backward", "beside"] {
         let status = scheduler.wait_for_state(id, "TASK_ERROR")?;
         let message = status["message"].as_str().unwrap_or_default();
         ensure!(message.contains("9-1"), "{id}: {status}");
     }
-    let offer = scheduler.offer(|offer| scheduler::amount(offer, "cpus") >= 1.0)?;
-    let last = scheduler::task("last", &offer, 0.1, 32.0, "true");
+    let offer = scheduler.wait_for_offer(|offer| scheduler::scalar_amount(offer, "cpus") >= 1.0)?;
+    let last = scheduler::command_task("last", &offer, 0.1, 32.0, "true");
     scheduler.launch(&offer, vec![last])?;
     scheduler.wait_for_state("last", "TASK_FINISHED")?;
     Ok(())
@@ -374,7 +407,7 @@ fn absurd_tasks_are_refused_one_by_one() -> Result<()> {
 
 /// A scheduler that never reads is disconnected, and everybody else goes on meanwhile.
 #[test]
-fn a_reader_that_stands_still_is_left_behind() -> Result<()> {
+fn stalled_subscriber_is_disconnected() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
     cluster.add_agent(AGENT)?;
     let master = cluster.master.address;
@@ -388,16 +421,16 @@ fn a_reader_that_stands_still_is_left_behind() -> Result<()> {
     ];
     let body = call.to_string();
     let request = http::request_bytes("POST", "/api/v1/scheduler", &headers, body.as_bytes());
-    let mut asleep = Stream::open(master, &request)?;
-    let first = asleep.record()?.context("SUBSCRIBED")?;
+    let mut stalled = StreamingResponse::open(master, &request)?;
+    let first = stalled.next_record()?.context("SUBSCRIBED")?;
     let first: serde_json::Value = serde_json::from_slice(&first)?;
     let id = first["subscribed"]["framework_id"].clone();
-    let stream_id = asleep
+    let stream_id = stalled
         .header("mesos-stream-id")
         .context("a stream id")?
         .to_owned();
     let stream = [("Mesos-Stream-Id", stream_id.as_str())];
-    let named = |kind: &str| -> Vec<_> {
+    let make_ids = |kind: &str| -> Vec<_> {
         let value = |n| format!("{n}-{}", "x".repeat(200));
         (0..2000)
             .map(|n| json!({ kind: { "value": value(n) } }))
@@ -405,14 +438,14 @@ fn a_reader_that_stands_still_is_left_behind() -> Result<()> {
     };
     // Reconciliation of tasks waits for its reader, however much is asked.
     let tasks = json!({
-        "type": "RECONCILE", "framework_id": id, "reconcile": { "tasks": named("task_id") }
+        "type": "RECONCILE", "framework_id": id, "reconcile": { "tasks": make_ids("task_id") }
     });
     for _ in 0..30 {
-        let answer = http::post(master, "/api/v1/scheduler", &stream, &tasks)?;
-        ensure!(answer.status == 202, "{answer:?}");
+        let response = http::post(master, "/api/v1/scheduler", &stream, &tasks)?;
+        ensure!(response.status == 202, "{response:?}");
     }
     // That of operations answers an event each at once: more than sockets and queue hold.
-    let operations = named("operation_id");
+    let operations = make_ids("operation_id");
     let reconcile = json!({
         "type": "RECONCILE_OPERATIONS", "framework_id": id,
         "reconcile_operations": { "operations": operations }
@@ -421,34 +454,34 @@ fn a_reader_that_stands_still_is_left_behind() -> Result<()> {
         "the sleeper to be disconnected",
         Duration::from_secs(60),
         || {
-            let answer = http::post(master, "/api/v1/scheduler", &stream, &reconcile)?;
+            let response = http::post(master, "/api/v1/scheduler", &stream, &reconcile)?;
             // 403: the framework is not subscribed any more.
-            Ok((answer.status == 403).then_some(()))
+            Ok((response.status == 403).then_some(()))
         },
     )?;
-    still_serves(&cluster, "beside-a-sleeper")
+    assert_still_serves(&cluster, "beside-a-sleeper")
 }
 
 /// What a panic inside a step costs: the connection that caused it, and nothing else.
 #[test]
-fn a_panic_disturbs_only_its_connection() -> Result<()> {
+fn panic_closes_only_the_causing_connection() -> Result<()> {
     let mut cluster = Cluster::start(&["--inject_panics"])?;
     cluster.add_agent(AGENT)?;
     let master = cluster.master.address;
-    let mut scheduler = Scheduler::plain(master, "bystander")?;
-    let offer = scheduler.offer(|offer| scheduler::amount(offer, "cpus") >= 1.0)?;
-    let task = scheduler::task("before", &offer, 0.1, 32.0, "sleep 1000");
+    let mut scheduler = TestScheduler::subscribe_default(master, "bystander")?;
+    let offer = scheduler.wait_for_offer(|offer| scheduler::scalar_amount(offer, "cpus") >= 1.0)?;
+    let task = scheduler::command_task("before", &offer, 0.1, 32.0, "sleep 1000");
     scheduler.launch(&offer, vec![task])?;
     scheduler.wait_for_state("before", "TASK_RUNNING")?;
 
     // A step over a call of another framework panics.
-    let culprit = Scheduler::plain(master, "culprit")?;
+    let culprit = TestScheduler::subscribe_default(master, "culprit")?;
     let master_id = || Ok::<_, anyhow::Error>(http::get(master, "/state")?["id"].clone());
     let accepts = format!(
         "frameworks/bystander/{}/calls/accept",
         scheduler.framework_id
     );
-    let counted = || {
+    let read_counters = || {
         let metrics = http::get(master, "/metrics/snapshot")?;
         let names = [
             "messages_register_framework",
@@ -459,32 +492,36 @@ fn a_panic_disturbs_only_its_connection() -> Result<()> {
         let count = |name: &str| metrics[format!("master/{name}")].as_f64();
         Ok::<_, anyhow::Error>(names.map(|it| count(it).unwrap_or(-1.0)))
     };
-    let (id, before) = (master_id()?, counted()?);
+    let (id, before) = (master_id()?, read_counters()?);
     ensure!(before[0] == 2.0 && before[2..] == [1.0, 1.0], "{before:?}");
     let headers = [("Mesos-Stream-Id", culprit.stream_id.as_str())];
-    let answer = http::post(master, "/tepui/v1/panic", &headers, &json!({}))?;
-    ensure!(answer.status == 202, "{answer:?}");
-    wait_for("the culprit's stream to be closed", http::PATIENCE, || {
-        let frameworks = http::get(master, "/frameworks")?;
-        let frameworks = frameworks["frameworks"].as_array().context("frameworks")?;
-        let culprit = frameworks.iter().find(|it| it["name"] == "culprit");
-        Ok(culprit
-            .is_none_or(|it| it["connected"] == false)
-            .then_some(()))
-    })?;
+    let response = http::post(master, "/tepui/v1/panic", &headers, &json!({}))?;
+    ensure!(response.status == 202, "{response:?}");
+    wait_for(
+        "the culprit's stream to be closed",
+        http::DEFAULT_TIMEOUT,
+        || {
+            let frameworks = http::get(master, "/frameworks")?;
+            let frameworks = frameworks["frameworks"].as_array().context("frameworks")?;
+            let culprit = frameworks.iter().find(|it| it["name"] == "culprit");
+            Ok(culprit
+                .is_none_or(|it| it["connected"] == false)
+                .then_some(()))
+        },
+    )?;
     ensure!(cluster.master.output().contains("a step panicked"));
     // The term goes on: the same master, and nothing is counted from zero again.
     ensure!(master_id()? == id, "the master has another id");
-    let after = counted()?;
+    let after = read_counters()?;
     let mut pairs = before.iter().zip(&after);
     ensure!(pairs.all(|(a, b)| a <= b), "{before:?}, then {after:?}");
 
     // The same stream and the same agent link go on, without a new SUBSCRIBED.
     let kill = json!({ "type": "KILL", "kill": { "task_id": { "value": "before" } } });
-    scheduler.accepted(kill)?;
+    scheduler.call_expecting_accepted(kill)?;
     scheduler.wait_for_state("before", "TASK_KILLED")?;
-    let offer = scheduler.offer(|offer| scheduler::amount(offer, "cpus") >= 1.0)?;
-    let task = scheduler::task("after", &offer, 0.1, 32.0, "true");
+    let offer = scheduler.wait_for_offer(|offer| scheduler::scalar_amount(offer, "cpus") >= 1.0)?;
+    let task = scheduler::command_task("after", &offer, 0.1, 32.0, "true");
     scheduler.launch(&offer, vec![task])?;
     scheduler.wait_for_state("after", "TASK_FINISHED")?;
     Ok(())
@@ -492,38 +529,38 @@ fn a_panic_disturbs_only_its_connection() -> Result<()> {
 
 /// A task that writes without end fills its sandbox to a bound, not the disk.
 #[test]
-fn an_endless_writer_is_bounded() -> Result<()> {
+fn unbounded_task_output_is_rotated() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
     cluster.add_agent(AGENT)?;
-    let mut scheduler = Scheduler::plain(cluster.master.address, "writer")?;
-    let offer = scheduler.offer(|offer| scheduler::amount(offer, "cpus") >= 1.0)?;
-    let task = scheduler::task("writer", &offer, 0.5, 64.0, "exec cat /dev/zero");
+    let mut scheduler = TestScheduler::subscribe_default(cluster.master.address, "writer")?;
+    let offer = scheduler.wait_for_offer(|offer| scheduler::scalar_amount(offer, "cpus") >= 1.0)?;
+    let task = scheduler::command_task("writer", &offer, 0.5, 64.0, "exec cat /dev/zero");
     scheduler.launch(&offer, vec![task])?;
     scheduler.wait_for_state("writer", "TASK_RUNNING")?;
     let sandboxes = cluster.agents[0].work_dir.clone();
     // Once it has rotated, the total cannot grow further.
-    wait_for("the output to rotate", http::PATIENCE, || {
-        let rotated = files(&sandboxes)?
+    wait_for("the output to rotate", http::DEFAULT_TIMEOUT, || {
+        let rotated = list_files(&sandboxes)?
             .iter()
             .any(|(name, _)| name.starts_with("stdout."));
         Ok(rotated.then_some(()))
     })?;
-    let total: u64 = files(&sandboxes)?
+    let total: u64 = list_files(&sandboxes)?
         .iter()
         .filter(|(name, _)| name.starts_with("stdout"))
         .map(|(_, size)| size)
         .sum();
     ensure!(total < 200 << 20, "{total} bytes of output are kept");
-    scheduler.accepted(json!({ "type": "TEARDOWN" }))
+    scheduler.call_expecting_accepted(json!({ "type": "TEARDOWN" }))
 }
 
 /// Every file below a folder, by name, with its size.
-fn files(folder: &std::path::Path) -> Result<Vec<(String, u64)>> {
-    let mut found = Vec::new();
-    let mut folders = vec![folder.to_owned()];
-    while let Some(folder) = folders.pop() {
+fn list_files(directory: &std::path::Path) -> Result<Vec<(String, u64)>> {
+    let mut files = Vec::new();
+    let mut directories = vec![directory.to_owned()];
+    while let Some(directory) = directories.pop() {
         // Folders come and go while the agent works.
-        let Ok(entries) = std::fs::read_dir(folder) else {
+        let Ok(entries) = std::fs::read_dir(directory) else {
             continue;
         };
         for entry in entries.flatten() {
@@ -531,26 +568,26 @@ fn files(folder: &std::path::Path) -> Result<Vec<(String, u64)>> {
                 continue;
             };
             if metadata.is_dir() {
-                folders.push(entry.path());
+                directories.push(entry.path());
             } else {
-                found.push((
+                files.push((
                     entry.file_name().to_string_lossy().into_owned(),
                     metadata.len(),
                 ));
             }
         }
     }
-    Ok(found)
+    Ok(files)
 }
 
 /// A frame of HTTP/2.
-fn frame(kind: u8, flags: u8, stream: u32, content: &[u8]) -> Vec<u8> {
+fn http2_frame(kind: u8, flags: u8, stream: u32, content: &[u8]) -> Vec<u8> {
     let length = &u32::try_from(content.len()).unwrap_or(0).to_be_bytes()[1..];
     [length, &[kind, flags], &stream.to_be_bytes(), content].concat()
 }
 
 /// Begins a call of gRPC with the head of a long message, and waits for an answer to that.
-fn is_answered_early(master: SocketAddr, method: &str) -> Result<bool> {
+fn responds_before_message_ends(master: SocketAddr, method: &str) -> Result<bool> {
     let mut headers = Vec::new();
     for (name, value) in [
         (":method", "POST"),
@@ -571,9 +608,9 @@ fn is_answered_early(master: SocketAddr, method: &str) -> Result<bool> {
     let head = [&[0][..], &(10_u32 << 20).to_be_bytes(), b"beginning"].concat();
     let sent = [
         b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(),
-        frame(4, 0, 0, &[]),
-        frame(1, 4, 1, &headers),
-        frame(0, 0, 1, &head),
+        http2_frame(4, 0, 0, &[]),
+        http2_frame(1, 4, 1, &headers),
+        http2_frame(0, 0, 1, &head),
     ];
     socket.write_all(&sent.concat())?;
     loop {
@@ -591,9 +628,9 @@ fn is_answered_early(master: SocketAddr, method: &str) -> Result<bool> {
 }
 
 #[test]
-fn strangers_are_refused_before_their_messages_are_kept() -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let credentials = folder.path().join("credentials");
+fn unauthenticated_grpc_calls_are_rejected_before_buffering() -> Result<()> {
+    let directory = tempfile::tempdir()?;
+    let credentials = directory.path().join("credentials");
     std::fs::write(&credentials, "web web\n")?;
     let cluster = Cluster::start(&[&format!("--credentials={}", credentials.display())])?;
     for method in [
@@ -608,8 +645,8 @@ fn strangers_are_refused_before_their_messages_are_kept() -> Result<()> {
         "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo",
         "/tepui.none.v1.None/Call",
     ] {
-        let answered = is_answered_early(cluster.master.address, method)?;
-        ensure!(answered, "{method} waits for the whole message");
+        let responded = responds_before_message_ends(cluster.master.address, method)?;
+        ensure!(responded, "{method} waits for the whole message");
     }
     Ok(())
 }

@@ -15,27 +15,27 @@ fn images_build_without_a_registry_and_start() -> Result<()> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"))
         .parent()
         .context("the root")?;
-    let target = cluster::binaries()
+    let target = cluster::binary_dir()
         .parent()
         .context("the target folder")?
         .to_owned();
-    let made = Command::new(root.join("scripts/images.sh"))
+    let build_output = Command::new(root.join("scripts/images.sh"))
         .env("PROFILE", "dev")
         .env("SKIP_BUILD", "1")
         .env("CARGO_TARGET_DIR", &target)
         .output()?;
     ensure!(
-        made.status.success(),
+        build_output.status.success(),
         "{}{}",
-        String::from_utf8_lossy(&made.stdout),
-        String::from_utf8_lossy(&made.stderr)
+        String::from_utf8_lossy(&build_output.stdout),
+        String::from_utf8_lossy(&build_output.stderr)
     );
 
-    compose_survives_a_master(root)
+    check_compose_survives_master_failure(root)
 }
 
 /// The compose file's own cluster: one of its masters is killed while a task runs.
-fn compose_survives_a_master(root: &Path) -> Result<()> {
+fn check_compose_survives_master_failure(root: &Path) -> Result<()> {
     let install = root.join("scripts/compose.sh");
     let installed = Command::new(install).status()?;
     ensure!(installed.success(), "docker-compose cannot be had");
@@ -51,13 +51,13 @@ fn compose_survives_a_master(root: &Path) -> Result<()> {
         }
         Ok(None)
     };
-    let first = cluster::wait_for("three agents in containers", http::PATIENCE, || {
+    let first = cluster::wait_for("three agents in containers", http::DEFAULT_TIMEOUT, || {
         leader(&masters)
     })
     .with_context(|| compose.logs())?;
 
-    let listed = compose.run(&["run", "--rm", "-T", "cli"])?;
-    ensure!(listed.matches("active").count() == 3, "{listed}");
+    let agent_list = compose.run(&["run", "--rm", "-T", "cli"])?;
+    ensure!(agent_list.matches("active").count() == 3, "{agent_list}");
 
     // A task through the failover, for a framework that knows every master.
     let runtime = tokio::runtime::Runtime::new()?;
@@ -71,26 +71,26 @@ fn compose_survives_a_master(root: &Path) -> Result<()> {
         .enumerate()
         .filter_map(|(index, it)| (index != first).then_some(*it))
         .collect();
-    cluster::wait_for("another leader", http::PATIENCE, || leader(&others))?;
+    cluster::wait_for("another leader", http::DEFAULT_TIMEOUT, || leader(&others))?;
     Ok(())
 }
 
 /// A container that runs until a file appears in its sandbox, and its framework.
 struct LongTask {
     session: Session,
-    stop: tempfile::TempDir,
+    stop_dir: tempfile::TempDir,
 }
 
 impl LongTask {
     async fn start(masters: &[SocketAddr]) -> Result<LongTask> {
-        let stop = tempfile::tempdir()?;
+        let stop_dir = tempfile::tempdir()?;
         let mut info = task::framework("root", "images");
         info.failover_timeout = Some(600.0);
         let addresses = masters.iter().map(SocketAddr::to_string);
         let mut session = Session::start(Options::new(addresses, info))?;
         let mut launched = false;
         loop {
-            let event = tokio::time::timeout(http::PATIENCE, session.events.next()).await?;
+            let event = tokio::time::timeout(http::DEFAULT_TIMEOUT, session.events.next()).await?;
             match event.context("the session")?? {
                 Event::Offers(offers) if !launched => {
                     let offer = offers.first().context("an offer")?;
@@ -100,7 +100,7 @@ impl LongTask {
                     container.volumes.push(v1::Volume {
                         mode: v1::volume::Mode::Rw as i32,
                         container_path: "/stop".into(),
-                        host_path: Some(stop.path().display().to_string()),
+                        host_path: Some(stop_dir.path().display().to_string()),
                         ..Default::default()
                     });
                     long.container = Some(container);
@@ -111,7 +111,7 @@ impl LongTask {
                     let state = status.state();
                     ensure!(!task::is_terminal(state), "{status:?}");
                     if state == v1::TaskState::TaskRunning {
-                        return Ok(LongTask { session, stop });
+                        return Ok(LongTask { session, stop_dir });
                     }
                 }
                 _ => {}
@@ -122,10 +122,11 @@ impl LongTask {
     /// Waits for the next leader, then lets the task end and waits for its end.
     async fn finish(&mut self) -> Result<()> {
         loop {
-            let event = tokio::time::timeout(http::PATIENCE, self.session.events.next()).await?;
+            let event =
+                tokio::time::timeout(http::DEFAULT_TIMEOUT, self.session.events.next()).await?;
             match event.context("the session")?? {
                 Event::Subscribed { again: true, .. } => {
-                    std::fs::write(self.stop.path().join("now"), "")?;
+                    std::fs::write(self.stop_dir.path().join("now"), "")?;
                 }
                 Event::Update(status) if task::is_terminal(status.state()) => {
                     let finished = status.state() == v1::TaskState::TaskFinished;
@@ -144,15 +145,15 @@ struct Compose {
     project: String,
     environment: Vec<(String, String)>,
     masters: Vec<SocketAddr>,
-    _folder: tempfile::TempDir,
+    _directory: tempfile::TempDir,
 }
 
 impl Compose {
     fn new(root: &Path) -> Result<Compose> {
-        let folder = tempfile::tempdir()?;
+        let directory = tempfile::tempdir()?;
         let mut environment = vec![(
             "TEPUI_AGENTS".to_owned(),
-            folder.path().display().to_string(),
+            directory.path().display().to_string(),
         )];
         let mut masters = Vec::new();
         for number in 1..=3 {
@@ -169,7 +170,7 @@ impl Compose {
             project: format!("tepui-test-{}", std::process::id()),
             environment,
             masters,
-            _folder: folder,
+            _directory: directory,
         })
     }
 

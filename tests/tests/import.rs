@@ -12,44 +12,44 @@ use std::{
     thread,
 };
 use tepui_tests::{
+    chronos::ChronosProcess,
     cluster::{Cluster, binary, free_port},
     http,
-    chronos::Jobs,
-    marathon::Services,
+    marathon::MarathonProcess,
 };
 
 /// What Marathon 1.11 has answered, by path.
-const LIVING: &str = include_str!("../golden/marathon-living.json");
+const MARATHON_RESPONSES: &str = include_str!("../golden/marathon-living.json");
 const AGENT: &[&str] = &[
     "--containerizers=process",
     "--resources=cpus:8;mem:4096;disk:4096;ports:[31000-31099]",
 ];
 
 /// A server that answers as recorded, for as long as the test runs; only reads, and only by Ann.
-fn living(answers: Value) -> Result<SocketAddr> {
+fn start_mock_server(responses: Value) -> Result<SocketAddr> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let address = listener.local_addr()?;
     thread::spawn(move || {
         for client in listener.incoming().flatten() {
             // A client that goes is no loss.
-            let _ = answer(client, &answers);
+            let _ = handle_request(client, &responses);
         }
     });
     Ok(address)
 }
 
-fn answer(client: TcpStream, answers: &Value) -> Result<()> {
+fn handle_request(client: TcpStream, responses: &Value) -> Result<()> {
     let mut lines = BufReader::new(&client).lines();
     let first = lines.next().context("a request")??;
     let head: Vec<String> = lines
         .map_while(|it| it.ok().filter(|it| !it.is_empty()))
         .collect();
-    let account = base64::engine::general_purpose::STANDARD.encode("ann:s3cret");
-    let is_ann = head.iter().any(|it| it.ends_with(&account));
+    let credentials = base64::engine::general_purpose::STANDARD.encode("ann:s3cret");
+    let is_ann = head.iter().any(|it| it.ends_with(&credentials));
     let path = first
         .strip_prefix("GET ")
         .and_then(|it| it.split(' ').next());
-    let (status, body) = match path.and_then(|it| answers.get(it)) {
+    let (status, body) = match path.and_then(|it| responses.get(it)) {
         _ if !is_ann => ("401 Unauthorized", Value::Null),
         Some(body) => ("200 OK", body.clone()),
         None => ("404 Not Found", Value::Null),
@@ -64,53 +64,53 @@ fn answer(client: TcpStream, answers: &Value) -> Result<()> {
 }
 
 /// Whether everything could be taken, and what was said.
-fn import(from: &str, to: &Services, words: &[&str]) -> Result<(bool, String)> {
-    import_by("tepui-marathon", from, to.address, words)
+fn import(from: &str, to: &MarathonProcess, args: &[&str]) -> Result<(bool, String)> {
+    run_import("tepui-marathon", from, to.address, args)
 }
 
-fn import_by(program: &str, from: &str, to: SocketAddr, words: &[&str]) -> Result<(bool, String)> {
+fn run_import(program: &str, from: &str, to: SocketAddr, words: &[&str]) -> Result<(bool, String)> {
     let output = Command::new(binary(program))
         .args(["import", from, "--to", &to.to_string()])
         .args(words)
         .stdin(Stdio::null())
         .output()?;
-    let said = String::from_utf8([output.stdout, output.stderr].concat())?;
+    let printed = String::from_utf8([output.stdout, output.stderr].concat())?;
     // Columns are as wide as what is in them.
     let words = |it: &str| it.split_whitespace().collect::<Vec<_>>().join(" ");
-    let lines: Vec<String> = said.lines().map(words).collect();
+    let lines: Vec<String> = printed.lines().map(words).collect();
     Ok((output.status.success(), lines.join("\n")))
 }
 
-fn says(said: &str, parts: &[&str]) -> Result<()> {
+fn assert_contains_all(printed: &str, parts: &[&str]) -> Result<()> {
     for part in parts {
-        ensure!(said.contains(part), "no {part:?} in:\n{said}");
+        ensure!(printed.contains(part), "no {part:?} in:\n{printed}");
     }
     Ok(())
 }
 
-fn apps(services: &Services) -> Result<usize> {
+fn app_count(services: &MarathonProcess) -> Result<usize> {
     let apps = http::get(services.address, "/v2/apps")?;
     Ok(apps["apps"].as_array().context("apps")?.len())
 }
 
 #[test]
-fn a_living_marathon_is_taken_over() -> Result<()> {
+fn apps_are_imported_from_running_marathon() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
     cluster.add_agent(AGENT)?;
     let master = cluster.master.address.to_string();
     let flags = ["--enable_features=secrets"];
-    let services = Services::run(cluster.folder(), &master, free_port()?, &flags)?;
-    services.wait()?;
-    let old = format!(
+    let services = MarathonProcess::spawn(cluster.dir(), &master, free_port()?, &flags)?;
+    services.wait_for_leader()?;
+    let source = format!(
         "http://ann:s3cret@{}",
-        living(serde_json::from_str(LIVING)?)?
+        start_mock_server(serde_json::from_str(MARATHON_RESPONSES)?)?
     );
 
-    let (_, said) = import(&old.replace("ann", "bob"), &services, &[])?;
-    says(&said, &["does not know this account"])?;
-    let (is_whole, said) = import(&old, &services, &[])?;
-    says(
-        &said,
+    let (_, printed) = import(&source.replace("ann", "bob"), &services, &[])?;
+    assert_contains_all(&printed, &["does not know this account"])?;
+    let (is_complete, printed) = import(&source, &services, &[])?;
+    assert_contains_all(
+        &printed,
         &[
             "start /ticker 1 instance",
             "start /shop/web 1 instance",
@@ -121,10 +121,10 @@ fn a_living_marathon_is_taken_over() -> Result<()> {
             "nothing was done: --yes does it",
         ],
     )?;
-    ensure!(!is_whole && apps(&services)? == 0, "{said}");
+    ensure!(!is_complete && app_count(&services)? == 0, "{printed}");
 
-    let (_, said) = import(&old, &services, &["--yes"])?;
-    says(&said, &["5 taken;"])?;
+    let (_, printed) = import(&source, &services, &["--yes"])?;
+    assert_contains_all(&printed, &["5 taken;"])?;
     services.wait_for_app("/ticker", 1)?;
     let web = services.wait_for_app("/shop/web", 1)?;
     ensure!(web["portDefinitions"][0]["port"] == 10000, "{web}");
@@ -140,12 +140,12 @@ fn a_living_marathon_is_taken_over() -> Result<()> {
     services.wait_for_app("/developer/service", 1)?;
 
     // Once more: what was changed here meanwhile stays.
-    services.ask("PUT", "/v2/apps/shop/web", &json!({"instances": 2}))?;
-    services.ask("PUT", "/v2/apps/ticker", &json!({"labels": {"a": "b"}}))?;
+    services.request("PUT", "/v2/apps/shop/web", &json!({"instances": 2}))?;
+    services.request("PUT", "/v2/apps/ticker", &json!({"labels": {"a": "b"}}))?;
     services.wait_for_app("/shop/web", 2)?;
-    let (_, said) = import(&old, &services, &["--yes"])?;
-    says(
-        &said,
+    let (_, printed) = import(&source, &services, &["--yes"])?;
+    assert_contains_all(
+        &printed,
         &[
             "leave /shop/web runs here with 2 instances, there with 1",
             "leave /ticker its definition is another one here",
@@ -156,17 +156,17 @@ fn a_living_marathon_is_taken_over() -> Result<()> {
 
     // Group by group to another one, that runs beside it.
     let flags = ["--framework_name=other"];
-    let other = Services::run(cluster.folder(), &master, free_port()?, &flags)?;
-    other.wait()?;
-    let old = format!("http://{}", services.address);
-    let (is_whole, said) = import(&old, &other, &["--only=shop", "--suspended", "--yes"])?;
-    ensure!(is_whole && apps(&other)? == 2, "{said}");
-    let (is_whole, said) = import(&old, &other, &["--only=shop", "--yes"])?;
-    ensure!(is_whole, "{said}");
+    let other = MarathonProcess::spawn(cluster.dir(), &master, free_port()?, &flags)?;
+    other.wait_for_leader()?;
+    let source = format!("http://{}", services.address);
+    let (is_complete, printed) = import(&source, &other, &["--only=shop", "--suspended", "--yes"])?;
+    ensure!(is_complete && app_count(&other)? == 2, "{printed}");
+    let (is_complete, printed) = import(&source, &other, &["--only=shop", "--yes"])?;
+    ensure!(is_complete, "{printed}");
     let copy = other.wait_for_app("/shop/web", 2)?;
     ensure!(copy["portDefinitions"] == web["portDefinitions"], "{copy}");
-    let (_, said) = import(&old, &services, &[])?;
-    says(&said, &["are the same"])
+    let (_, printed) = import(&source, &services, &[])?;
+    assert_contains_all(&printed, &["are the same"])
 }
 
 /// Every job that Chronos 3.0.2 has shown in a recording, under a name of its own.
@@ -175,13 +175,13 @@ fn recorded_jobs() -> Result<Vec<Value>> {
     let (mut seen, mut jobs) = (BTreeSet::new(), Vec::new());
     for line in recording.lines() {
         let step: Value = serde_json::from_str(line)?;
-        let shown = match &step["json"] {
+        let recorded = match &step["json"] {
             Value::Array(list) => list.clone(),
             one => vec![one.clone()],
         };
         // Lists have files in both ways, and this job alone only in the old one.
         let is_listed = |it: &Value| it["retries"].is_number() && it["uris"] != json!([""]);
-        for mut job in shown.into_iter().filter(is_listed) {
+        for mut job in recorded.into_iter().filter(is_listed) {
             job["name"] = Value::Null;
             if seen.insert(job.to_string()) {
                 job["name"] = format!("job-{}", jobs.len()).into();
@@ -193,25 +193,28 @@ fn recorded_jobs() -> Result<Vec<Value>> {
 }
 
 #[test]
-fn the_jobs_of_a_recorded_chronos_are_taken_over() -> Result<()> {
+fn jobs_are_imported_from_recorded_chronos() -> Result<()> {
     let jobs = recorded_jobs()?;
     ensure!(jobs.len() > 40, "{}", jobs.len());
-    let old = living(json!({
+    let source = start_mock_server(json!({
         "/v1/scheduler/jobs": jobs,
         "/v1/scheduler/jobs/summary": { "jobs": [] },
         "/v1/scheduler/leader": { "leader": "old:4400" },
     }))?;
-    let old = format!("http://ann:s3cret@{old}");
+    let source = format!("http://ann:s3cret@{source}");
     let cluster = Cluster::start(&[])?;
-    let new = Jobs::start(&cluster, free_port()?, &[])?;
-    let import = |words: &[&str]| import_by("tepui-chronos", &old, new.address, words);
-    let (is_whole, said) = import(&["--yes"])?;
-    ensure!(is_whole, "{said}");
-    says(&said, &["(Chronos 3)", &format!("{} taken;", jobs.len())])?;
+    let new = ChronosProcess::start(&cluster, free_port()?, &[])?;
+    let import = |args: &[&str]| run_import("tepui-chronos", &source, new.address, args);
+    let (is_complete, printed) = import(&["--yes"])?;
+    ensure!(is_complete, "{printed}");
+    assert_contains_all(
+        &printed,
+        &["(Chronos 3)", &format!("{} taken;", jobs.len())],
+    )?;
     // They are the same here as there, however odd.
-    let (_, said) = import(&[])?;
-    says(
-        &said,
+    let (_, printed) = import(&[])?;
+    assert_contains_all(
+        &printed,
         &[&format!("{} already here", jobs.len()), "nothing is left"],
     )
 }

@@ -11,9 +11,9 @@ use std::{
     time::Duration,
 };
 use tepui_tests::{
+    chronos::ChronosProcess,
     cluster::{Cluster, binary, free_port, wait_for},
-    http::{self, PATIENCE},
-    chronos::Jobs,
+    http::{self, DEFAULT_TIMEOUT},
 };
 
 const AGENT: &[&str] = &[
@@ -21,30 +21,30 @@ const AGENT: &[&str] = &[
     "--resources=cpus:4;mem:2048;disk:4096;ports:[31000-31099]",
 ];
 
-fn tepui(jobs: &Jobs, cluster: &Cluster, words: &[&str]) -> Result<Output> {
+fn tepui(jobs: &ChronosProcess, cluster: &Cluster, args: &[&str]) -> Result<Output> {
     let mut command = Command::new(binary("tepui"));
     command
-        .args(words)
+        .args(args)
         .env("TEPUI_MASTER", cluster.master.address.to_string())
         .env("TEPUI_JOBS", jobs.address.to_string())
-        .env("XDG_CONFIG_HOME", cluster.folder());
+        .env("XDG_CONFIG_HOME", cluster.dir());
     command.output().context("tepui")
 }
 
 /// What a command that succeeds prints.
-fn said(jobs: &Jobs, cluster: &Cluster, words: &[&str]) -> Result<String> {
-    let output = tepui(jobs, cluster, words)?;
-    ensure!(output.status.success(), "{words:?}: {output:?}");
+fn stdout_of(jobs: &ChronosProcess, cluster: &Cluster, args: &[&str]) -> Result<String> {
+    let output = tepui(jobs, cluster, args)?;
+    ensure!(output.status.success(), "{args:?}: {output:?}");
     Ok(String::from_utf8(output.stdout)?)
 }
 
 #[test]
-fn a_job_runs_when_it_should_and_whoever_dies() -> Result<()> {
+fn job_cli_manages_jobs_across_scheduler_crash() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
     cluster.add_agent(AGENT)?;
     let port = free_port()?;
-    let jobs = Jobs::start(&cluster, port, &[])?;
-    let file = cluster.folder().join("jobs.yaml");
+    let jobs = ChronosProcess::start(&cluster, port, &[])?;
+    let file = cluster.dir().join("jobs.yaml");
     let definitions = "\
 - {name: nightly, command: 'echo saved $CHRONOS_JOB_NAME', schedule: 30 2 * * *, scheduleTimeZone: Europe/Rome}
 - {name: report, command: 'exit 3', parents: [nightly], retries: 0}
@@ -52,15 +52,15 @@ fn a_job_runs_when_it_should_and_whoever_dies() -> Result<()> {
 ";
     std::fs::write(&file, definitions)?;
     let file = format!("--file={}", file.display());
-    let run = |words: &[&str]| said(&jobs, &cluster, words);
+    let run = |args: &[&str]| stdout_of(&jobs, &cluster, args);
     let preview = run(&["job", "create", &file, "--dry-run"])?;
     ensure!(preview.contains(" 02:30 +0"), "{preview}");
     run(&["job", "create", &file])?;
     let again = tepui(&jobs, &cluster, &["job", "create", &file])?;
     ensure!(!again.status.success(), "{again:?}");
 
-    let told = run(&["job", "run", "nightly", "--wait"])?;
-    ensure!(told.contains("succeeded"), "{told}");
+    let stdout = run(&["job", "run", "nightly", "--wait"])?;
+    ensure!(stdout.contains("succeeded"), "{stdout}");
     ensure!(run(&["job", "logs", "nightly"])?.contains("saved nightly"));
     run(&[
         "job",
@@ -71,7 +71,7 @@ fn a_job_runs_when_it_should_and_whoever_dies() -> Result<()> {
         "--",
         "echo",
     ])?;
-    let words = [
+    let args = [
         "job",
         "run",
         "greet",
@@ -82,7 +82,7 @@ fn a_job_runs_when_it_should_and_whoever_dies() -> Result<()> {
         "$DAY",
         "again",
     ];
-    run(&words)?;
+    run(&args)?;
     ensure!(run(&["job", "logs", "greet"])?.contains("one day again"));
     run(&["--yes", "job", "delete", "greet"])?;
 
@@ -102,12 +102,15 @@ fn a_job_runs_when_it_should_and_whoever_dies() -> Result<()> {
             && calendars.contains("12-25, SUN"),
         "{calendars}"
     );
-    let kept = tepui(
+    let delete_output = tepui(
         &jobs,
         &cluster,
         &["--yes", "job", "calendar", "delete", "holidays"],
     )?;
-    ensure!(!kept.status.success(), "daily keeps it: {kept:?}");
+    ensure!(
+        !delete_output.status.success(),
+        "daily keeps it: {delete_output:?}"
+    );
     run(&["--yes", "job", "delete", "daily"])?;
     run(&["--yes", "job", "calendar", "delete", "holidays"])?;
     jobs.wait_for_runs("report", &["failed"])?;
@@ -121,13 +124,13 @@ fn a_job_runs_when_it_should_and_whoever_dies() -> Result<()> {
     jobs.wait_for_runs("long", &["running"])?;
     let before = jobs.wait_for_runs("long", &["running"])?;
     drop(jobs);
-    let jobs = Jobs::start(&cluster, port, &[])?;
+    let jobs = ChronosProcess::start(&cluster, port, &[])?;
     let after = jobs.wait_for_runs("long", &["running"])?;
     ensure!(
         before[0]["attempts"][0]["taskId"] == after[0]["attempts"][0]["taskId"],
         "{before:?} {after:?}"
     );
-    let run = |words: &[&str]| said(&jobs, &cluster, words);
+    let run = |args: &[&str]| stdout_of(&jobs, &cluster, args);
     run(&["job", "kill", "long"])?;
     jobs.wait_for_runs("long", &["killed"])?;
 
@@ -139,35 +142,38 @@ fn a_job_runs_when_it_should_and_whoever_dies() -> Result<()> {
         nightly.is_some_and(|it| it["state"] == "disabled"),
         "{rows}"
     );
-    let refused = tepui(&jobs, &cluster, &["--yes", "job", "delete", "nightly"])?;
+    let rejected = tepui(&jobs, &cluster, &["--yes", "job", "delete", "nightly"])?;
     ensure!(
-        !refused.status.success(),
-        "report runs after it: {refused:?}"
+        !rejected.status.success(),
+        "report runs after it: {rejected:?}"
     );
     run(&["--yes", "job", "delete", "nightly", "--children=detach"])?;
-    let left = http::get(jobs.address, "/v1/scheduler/jobs/summary")?;
-    ensure!(left["jobs"].as_array().map(Vec::len) == Some(2), "{left}");
+    let summary = http::get(jobs.address, "/v1/scheduler/jobs/summary")?;
+    ensure!(
+        summary["jobs"].as_array().map(Vec::len) == Some(2),
+        "{summary}"
+    );
     Ok(())
 }
 
 /// A job whose time comes while nobody leads, and one that the schedule starts by itself.
 #[test]
-fn a_due_time_is_kept_while_nobody_leads() -> Result<()> {
+fn run_due_during_downtime_starts_after_restart() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
     cluster.add_agent(AGENT)?;
     let port = free_port()?;
-    let jobs = Jobs::start(&cluster, port, &[])?;
-    let start = now()?;
-    let job = |name: &str, seconds: u64| json!({ "name": name, "command": "true", "schedule": format!("R1/{}/PT1H", text(start + seconds)) });
+    let jobs = ChronosProcess::start(&cluster, port, &[])?;
+    let start = unix_now()?;
+    let job = |name: &str, seconds: u64| json!({ "name": name, "command": "true", "schedule": format!("R1/{}/PT1H", format_timestamp(start + seconds)) });
     let path = "/v1/scheduler/iso8601";
-    jobs.ask("POST", path, &job("soon", 1))?;
-    jobs.ask("POST", path, &job("missed", 4))?;
+    jobs.request("POST", path, &job("soon", 1))?;
+    jobs.request("POST", path, &job("missed", 4))?;
     jobs.wait_for_runs("soon", &["succeeded"])?;
     drop(jobs);
-    wait_for("its time", PATIENCE, || {
-        Ok((now()? > start + 5).then_some(()))
+    wait_for("its time", DEFAULT_TIMEOUT, || {
+        Ok((unix_now()? > start + 5).then_some(()))
     })?;
-    let jobs = Jobs::start(&cluster, port, &[])?;
+    let jobs = ChronosProcess::start(&cluster, port, &[])?;
     jobs.wait_for_runs("missed", &["succeeded"])?;
     let soon = http::get(jobs.address, "/v1/scheduler/job/soon")?;
     ensure!(
@@ -179,43 +185,44 @@ fn a_due_time_is_kept_while_nobody_leads() -> Result<()> {
 
 /// Masters refuse a framework as a whole for one role that it may not have.
 #[test]
-fn a_role_that_masters_refuse_keeps_its_own_jobs_waiting_alone() -> Result<()> {
+fn rejected_role_blocks_only_its_own_jobs() -> Result<()> {
     let mut cluster = Cluster::start(&["--roles=batch"])?;
     cluster.add_agent(AGENT)?;
     let port = free_port()?;
-    let jobs = Jobs::start(&cluster, port, &[])?;
+    let jobs = ChronosProcess::start(&cluster, port, &[])?;
     let job = |name: &str, role: &str| json!({ "name": name, "command": "true", "schedule": "R0//PT1H", "role": role });
     let path = "/v1/scheduler/iso8601";
     for (name, role) in [("good", "batch"), ("bad", "secret")] {
-        jobs.ask("POST", path, &job(name, role))?;
+        jobs.request("POST", path, &job(name, role))?;
     }
-    let start = |name: &str| jobs.ask("PUT", &format!("/v1/scheduler/job/{name}"), &Value::Null);
+    let start =
+        |name: &str| jobs.request("PUT", &format!("/v1/scheduler/job/{name}"), &Value::Null);
     start("bad")?;
-    wait_for("the reason", PATIENCE, || {
+    wait_for("the reason", DEFAULT_TIMEOUT, || {
         let runs = http::get(jobs.address, "/v1/scheduler/job/bad/runs")?;
-        let waits = &runs[0]["waitsFor"];
-        let reason = waits["reason"].as_str().unwrap_or_default();
-        Ok((waits["kind"] == "role" && reason.contains("'secret'")).then_some(()))
+        let waits_for = &runs[0]["waitsFor"];
+        let reason = waits_for["reason"].as_str().unwrap_or_default();
+        Ok((waits_for["kind"] == "role" && reason.contains("'secret'")).then_some(()))
     })?;
     start("good")?;
     jobs.wait_for_runs("good", &["succeeded"])?;
     // The next leader names all roles at once when it subscribes.
     drop(jobs);
-    let jobs = Jobs::start(&cluster, port, &[])?;
-    jobs.ask("PUT", "/v1/scheduler/job/good", &Value::Null)?;
+    let jobs = ChronosProcess::start(&cluster, port, &[])?;
+    jobs.request("PUT", "/v1/scheduler/job/good", &Value::Null)?;
     jobs.wait_for_runs("good", &["succeeded", "succeeded"])?;
     jobs.wait_for_runs("bad", &["waiting"])?;
     Ok(())
 }
 
 /// Seconds since the epoch.
-fn now() -> Result<u64> {
+fn unix_now() -> Result<u64> {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH)?;
     Ok(now.as_secs())
 }
 
 /// A time of today or soon after, as `date` writes it.
-fn text(seconds: u64) -> String {
+fn format_timestamp(seconds: u64) -> String {
     let at = format!("--date=@{seconds}");
     let output = Command::new("date")
         .args(["-u", &at, "+%Y-%m-%dT%H:%M:%SZ"])
@@ -231,7 +238,7 @@ fn mail_server() -> Result<(u16, Receiver<String>)> {
     let (sender, mails) = channel();
     thread::spawn(move || {
         for client in listener.incoming().flatten() {
-            if let Ok(mail) = take_mail(client) {
+            if let Ok(mail) = receive_mail(client) {
                 // The test may have ended.
                 let _ = sender.send(mail);
             }
@@ -240,14 +247,14 @@ fn mail_server() -> Result<(u16, Receiver<String>)> {
     Ok((port, mails))
 }
 
-fn take_mail(client: TcpStream) -> Result<String> {
+fn receive_mail(client: TcpStream) -> Result<String> {
     let mut lines = BufReader::new(client.try_clone()?).lines();
     let mut client = client;
     let mut mail = String::new();
     client.write_all(b"220 here\r\n")?;
     while let Some(line) = lines.next() {
         let line = line?;
-        let answer = match line.split(' ').next().unwrap_or_default() {
+        let reply = match line.split(' ').next().unwrap_or_default() {
             "DATA" => {
                 client.write_all(b"354 go on\r\n")?;
                 for line in lines.by_ref() {
@@ -264,19 +271,19 @@ fn take_mail(client: TcpStream) -> Result<String> {
             }
             _ => "250 fine",
         };
-        client.write_all(format!("{answer}\r\n").as_bytes())?;
+        client.write_all(format!("{reply}\r\n").as_bytes())?;
     }
     Ok(mail)
 }
 
 /// An address of the web, and the bodies that were sent there.
-fn hook() -> Result<(u16, Receiver<Value>)> {
+fn webhook_server() -> Result<(u16, Receiver<Value>)> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let port = listener.local_addr()?.port();
     let (sender, bodies) = channel();
     thread::spawn(move || {
         for client in listener.incoming().flatten() {
-            if let Ok(body) = take_body(client) {
+            if let Ok(body) = receive_json_body(client) {
                 // The test may have ended.
                 let _ = sender.send(body);
             }
@@ -285,7 +292,7 @@ fn hook() -> Result<(u16, Receiver<Value>)> {
     Ok((port, bodies))
 }
 
-fn take_body(mut client: TcpStream) -> Result<Value> {
+fn receive_json_body(mut client: TcpStream) -> Result<Value> {
     let mut reader = BufReader::new(client.try_clone()?);
     let mut length = 0;
     loop {
@@ -306,10 +313,11 @@ fn take_body(mut client: TcpStream) -> Result<Value> {
 }
 
 #[test]
-fn owners_hear_of_runs_that_fail() -> Result<()> {
+fn owners_are_notified_of_failed_runs() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
     cluster.add_agent(AGENT)?;
-    let ((mail, mails), (web, bodies), (chat, texts)) = (mail_server()?, hook()?, hook()?);
+    let ((mail, mails), (web, bodies), (chat, chat_messages)) =
+        (mail_server()?, webhook_server()?, webhook_server()?);
     let flags = [
         format!("--mail_server=127.0.0.1:{mail}"),
         "--mail_from=chronos@example.org".to_owned(),
@@ -318,23 +326,23 @@ fn owners_hear_of_runs_that_fail() -> Result<()> {
         "--cluster_name=blue".to_owned(),
     ];
     let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
-    let jobs = Jobs::start(&cluster, free_port()?, &flags)?;
+    let jobs = ChronosProcess::start(&cluster, free_port()?, &flags)?;
     let job = json!({
         "name": "backup", "command": "echo no disk >&2; exit 7", "retries": 0,
         "owner": "ann@example.org, bob@example.org",
     });
-    jobs.ask("POST", "/v1/scheduler/iso8601", &job)?;
+    jobs.request("POST", "/v1/scheduler/iso8601", &job)?;
 
-    let patience = Duration::from_secs(30);
+    let timeout = Duration::from_secs(30);
     let subject = "[blue] [Chronos] job 'backup' failed!";
     for owner in ["ann@example.org", "bob@example.org"] {
-        let mail = mails.recv_timeout(patience).context("no mail")?;
+        let mail = mails.recv_timeout(timeout).context("no mail")?;
         ensure!(mail.contains(&format!("Subject: {subject}")), "{mail}");
         ensure!(mail.contains(&format!("To: {owner}")), "{mail}");
         ensure!(mail.contains("status 7"), "{mail}");
         ensure!(mail.contains("It wrote last:"), "{mail}");
         ensure!(mail.contains("\nno disk"), "{mail}");
-        let body = bodies.recv_timeout(patience).context("no POST")?;
+        let body = bodies.recv_timeout(timeout).context("no POST")?;
         ensure!(body["to"] == owner && body["subject"] == subject, "{body}");
         ensure!(body["errorCount"] == "1", "{body}");
     }
@@ -347,46 +355,46 @@ fn owners_hear_of_runs_that_fail() -> Result<()> {
     let output = http::send(jobs.address, "GET", path, &[], &[])?.text();
     ensure!(output == "no disk\n", "{link}: {output}");
     // All who read there have one.
-    let text = texts.recv_timeout(patience).context("no chat")?;
+    let text = chat_messages.recv_timeout(timeout).context("no chat")?;
     ensure!(
         text["text"]
             .as_str()
             .is_some_and(|it| it.starts_with(subject)),
         "{text}"
     );
-    jobs.ask("DELETE", "/v1/scheduler/job/backup", &Value::Null)?;
-    let text = texts
-        .recv_timeout(patience)
+    jobs.request("DELETE", "/v1/scheduler/job/backup", &Value::Null)?;
+    let text = chat_messages
+        .recv_timeout(timeout)
         .context("one text for both owners")?;
     ensure!(text.to_string().contains("deleted"), "{text}");
     Ok(())
 }
 
 #[test]
-fn jobs_are_taken_over_and_run_on_one_side() -> Result<()> {
+fn import_keeps_jobs_enabled_on_only_one_scheduler() -> Result<()> {
     let cluster = Cluster::start(&[])?;
-    let old = Jobs::start(&cluster, free_port()?, &["--mesos_framework_name=old"])?;
-    let new = Jobs::start(&cluster, free_port()?, &[])?;
+    let old = ChronosProcess::start(&cluster, free_port()?, &["--mesos_framework_name=old"])?;
+    let new = ChronosProcess::start(&cluster, free_port()?, &[])?;
     let hourly = json!({ "name": "hourly", "command": "true", "schedule": "R/2040-01-01T00:00:00Z/PT1H",
         "successCount": 5, "uris": ["http://a/b"] });
-    old.ask("POST", "/v1/scheduler/iso8601", &hourly)?;
+    old.request("POST", "/v1/scheduler/iso8601", &hourly)?;
     let child = json!({ "name": "after", "command": "true", "parents": ["hourly"] });
-    old.ask("POST", "/v1/scheduler/dependency", &child)?;
+    old.request("POST", "/v1/scheduler/dependency", &child)?;
 
     let from = format!("http://{}", old.address);
-    let import = |words: &[&str]| -> Result<String> {
+    let import = |args: &[&str]| -> Result<String> {
         let output = Command::new(binary("tepui-chronos"))
             .args(["import", &from, "--to", &new.address.to_string()])
-            .args(words)
+            .args(args)
             .stdin(Stdio::null())
             .output()?;
-        ensure!(output.status.success(), "{words:?}: {output:?}");
+        ensure!(output.status.success(), "{args:?}: {output:?}");
         Ok(String::from_utf8(output.stdout)?)
     };
-    let disabled = |jobs: &Jobs| -> Result<Vec<Value>> {
-        let found = http::get(jobs.address, "/v1/scheduler/jobs")?;
-        let found = found.as_array().into_iter().flatten();
-        Ok(found.map(|it| it["disabled"].clone()).collect())
+    let disabled = |jobs: &ChronosProcess| -> Result<Vec<Value>> {
+        let listed = http::get(jobs.address, "/v1/scheduler/jobs")?;
+        let listed = listed.as_array().into_iter().flatten();
+        Ok(listed.map(|it| it["disabled"].clone()).collect())
     };
     let plan = import(&[])?;
     ensure!(
@@ -400,7 +408,7 @@ fn jobs_are_taken_over_and_run_on_one_side() -> Result<()> {
     ensure!(again.contains("2 already here"), "{again}");
     import(&["--hand-over", "--yes"])?;
     ensure!(disabled(&new)? == [false, false] && disabled(&old)? == [true, true]);
-    let taken = http::get(new.address, "/v1/scheduler/job/hourly")?;
-    ensure!(taken["successCount"] == 5, "{taken}");
+    let imported = http::get(new.address, "/v1/scheduler/job/hourly")?;
+    ensure!(imported["successCount"] == 5, "{imported}");
     Ok(())
 }

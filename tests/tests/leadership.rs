@@ -5,24 +5,24 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use std::time::{Duration, Instant};
 use tepui_scheduler_api::{Event, Events, Options, Session, Transport, task, v1};
-use tepui_tests::{http, masters::Masters};
+use tepui_tests::{http, masters::MultiMasterCluster};
 
 /// Nothing here takes longer on a machine that does anything at all.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[test]
-fn followers_send_clients_to_the_leader_and_show_the_past_when_asked() -> Result<()> {
-    let mut masters = Masters::start(3, &[])?;
+fn followers_redirect_to_leader_and_serve_stale_reads() -> Result<()> {
+    let mut masters = MultiMasterCluster::start(3, &[])?;
     masters.add_agent(&["--containerizers=process", "--resources=cpus:4;mem:1024"])?;
-    let leader = masters.leader()?;
+    let leader = masters.wait_for_leader()?;
     let follower = (leader + 1) % 3;
-    let (at, there) = (masters.address(follower), masters.address(leader));
-    let follower_knows = || {
+    let (follower_addr, leader_addr) = (masters.address(follower), masters.address(leader));
+    let follower_knows_leader = || {
         Ok(masters
-            .redirect(follower)?
-            .filter(|it| *it == there.to_string()))
+            .redirect_target(follower)?
+            .filter(|it| *it == leader_addr.to_string()))
     };
-    tepui_tests::cluster::wait_for("the leader's name", PATIENCE, follower_knows)?;
+    tepui_tests::cluster::wait_for("the leader's name", TIMEOUT, follower_knows_leader)?;
 
     for (method, path) in [
         ("GET", "/state?x=1"),
@@ -33,20 +33,20 @@ fn followers_send_clients_to_the_leader_and_show_the_past_when_asked() -> Result
         ("GET", "/master/slaves"),
         ("GET", "/allocator/explain?role=*"),
     ] {
-        let answer = http::send(at, method, path, &[], b"")?;
-        let location = format!("//{there}{path}");
+        let response = http::send(follower_addr, method, path, &[], b"")?;
+        let location = format!("//{leader_addr}{path}");
         ensure!(
-            answer.status == 307 && answer.header("location") == Some(&location),
+            response.status == 307 && response.header("location") == Some(&location),
             "{method} {path}: {} {:?}",
-            answer.status,
-            answer.header("location")
+            response.status,
+            response.header("location")
         );
     }
     for path in ["/health", "/version", "/flags", "/metrics/snapshot"] {
-        let answer = http::send(at, "GET", path, &[], b"")?;
-        ensure!(answer.status == 200, "{path}: {}", answer.status);
+        let response = http::send(follower_addr, "GET", path, &[], b"")?;
+        ensure!(response.status == 200, "{path}: {}", response.status);
     }
-    let metrics = http::get(at, "/metrics/snapshot")?;
+    let metrics = http::get(follower_addr, "/metrics/snapshot")?;
     ensure!(
         metrics["master/elected"] == 0.0,
         "{}",
@@ -55,51 +55,63 @@ fn followers_send_clients_to_the_leader_and_show_the_past_when_asked() -> Result
 
     // It may hear of the agent a moment later than the leader.
     let knows_agent = || {
-        let stale = http::send(at, "GET", "/slaves?stale=true", &[], b"")?;
+        let stale = http::send(follower_addr, "GET", "/slaves?stale=true", &[], b"")?;
         ensure!(stale.status == 200 && stale.header("tepui-stale") == Some("true"));
         let agents: Value = stale.json()?;
         Ok((agents["slaves"][0]["active"] == true).then_some(()))
     };
-    tepui_tests::cluster::wait_for("the agent at the follower", PATIENCE, knows_agent)?;
-    let by_header = http::send(at, "GET", "/state", &[("tepui-stale", "true")], b"")?;
+    tepui_tests::cluster::wait_for("the agent at the follower", TIMEOUT, knows_agent)?;
+    let by_header = http::send(
+        follower_addr,
+        "GET",
+        "/state",
+        &[("tepui-stale", "true")],
+        b"",
+    )?;
     ensure!(by_header.status == 200);
-    let fresh = http::send(there, "GET", "/slaves?stale=true", &[], b"")?;
+    let fresh = http::send(leader_addr, "GET", "/slaves?stale=true", &[], b"")?;
     ensure!(fresh.status == 200 && fresh.header("tepui-stale").is_none());
 
     // Nobody leads without a majority: 503, at once or after the wait that was asked for.
     masters.kill(leader)?;
     masters.kill((leader + 2) % 3)?;
-    let nobody = || {
-        let answer = http::send(at, "GET", "/state", &[], b"")?;
-        Ok((answer.status == 503).then_some(()))
+    let is_leaderless = || {
+        let response = http::send(follower_addr, "GET", "/state", &[], b"")?;
+        Ok((response.status == 503).then_some(()))
     };
-    tepui_tests::cluster::wait_for("no leader", PATIENCE, nobody)?;
-    let began = Instant::now();
-    let answer = http::send(at, "GET", "/state", &[("tepui-wait", "0.5")], b"")?;
-    ensure!(answer.status == 503 && began.elapsed() >= Duration::from_millis(500));
-    ensure!(http::send(at, "GET", "/master/redirect", &[], b"")?.status == 503);
+    tepui_tests::cluster::wait_for("no leader", TIMEOUT, is_leaderless)?;
+    let started_at = Instant::now();
+    let response = http::send(
+        follower_addr,
+        "GET",
+        "/state",
+        &[("tepui-wait", "0.5")],
+        b"",
+    )?;
+    ensure!(response.status == 503 && started_at.elapsed() >= Duration::from_millis(500));
+    ensure!(http::send(follower_addr, "GET", "/master/redirect", &[], b"")?.status == 503);
     Ok(())
 }
 
-async fn next(events: &mut Events) -> Result<Event> {
-    let event = tokio::time::timeout(PATIENCE, events.next()).await;
+async fn next_event(events: &mut Events) -> Result<Event> {
+    let event = tokio::time::timeout(TIMEOUT, events.next()).await;
     Ok(event.context("no event")?.context("the session ended")??)
 }
 
-async fn offer(session: &mut Session) -> Result<v1::Offer> {
+async fn next_offer(session: &mut Session) -> Result<v1::Offer> {
     loop {
-        if let Event::Offers(mut offers) = next(&mut session.events).await? {
+        if let Event::Offers(mut offers) = next_event(&mut session.events).await? {
             return Ok(offers.remove(0));
         }
     }
 }
 
 /// Framework and agent were given one master alone, which is the first to die.
-async fn goes_on(transport: Transport) -> Result<()> {
-    let mut masters = Masters::start(3, &[])?;
-    let leader = masters.leader()?;
+async fn check_framework_survives_failover(transport: Transport) -> Result<()> {
+    let mut masters = MultiMasterCluster::start(3, &[])?;
+    let leader = masters.wait_for_leader()?;
     let first = masters.address(leader).to_string();
-    masters.add_agent_of(
+    masters.add_agent_with_master(
         &first,
         &["--containerizers=process", "--resources=cpus:4;mem:1024"],
     )?;
@@ -109,11 +121,14 @@ async fn goes_on(transport: Transport) -> Result<()> {
     };
     let options = Options::new([first], info).transport(transport);
     let mut session = Session::start(options)?;
-    let used = offer(&mut session).await?;
-    let sleeps = task::task("outlives", &used, 0.5, 64.0, task::shell("sleep 1000"));
-    session.driver.launch(&used, vec![sleeps], None).await?;
+    let offer = next_offer(&mut session).await?;
+    let sleep_task = task::task("outlives", &offer, 0.5, 64.0, task::shell("sleep 1000"));
+    session
+        .driver
+        .launch(&offer, vec![sleep_task], None)
+        .await?;
     loop {
-        if let Event::Update(status) = next(&mut session.events).await?
+        if let Event::Update(status) = next_event(&mut session.events).await?
             && status.state() == v1::TaskState::TaskRunning
         {
             break;
@@ -122,14 +137,14 @@ async fn goes_on(transport: Transport) -> Result<()> {
 
     let mut leader = leader;
     for _ in 0..2 {
-        let began = Instant::now();
+        let started_at = Instant::now();
         masters.kill(leader)?;
-        let mut again = false;
+        let mut resubscribed = false;
         loop {
-            match next(&mut session.events).await? {
-                Event::Subscribed { again: it, .. } => again = it,
-                Event::Offers(offers) if again => {
-                    let gap = began.elapsed();
+            match next_event(&mut session.events).await? {
+                Event::Subscribed { again: it, .. } => resubscribed = it,
+                Event::Offers(offers) if resubscribed => {
+                    let gap = started_at.elapsed();
                     println!(
                         "{transport:?}: {} ms from kill -9 to the next offer",
                         gap.as_millis()
@@ -147,7 +162,7 @@ async fn goes_on(transport: Transport) -> Result<()> {
             }
         }
         masters.restart(leader)?;
-        leader = masters.leader()?;
+        leader = masters.wait_for_leader()?;
     }
     session
         .driver
@@ -156,7 +171,7 @@ async fn goes_on(transport: Transport) -> Result<()> {
         })
         .await?;
     loop {
-        if let Event::Update(status) = next(&mut session.events).await?
+        if let Event::Update(status) = next_event(&mut session.events).await?
             && task::is_terminal(status.state())
         {
             ensure!(status.state() == v1::TaskState::TaskKilled, "{status:?}");
@@ -174,11 +189,11 @@ fn run<F: Future<Output = Result<()>>>(future: F) -> Result<()> {
 }
 
 #[test]
-fn a_framework_on_grpc_goes_on_with_the_next_leader() -> Result<()> {
-    run(goes_on(Transport::Grpc))
+fn grpc_framework_survives_leader_failover() -> Result<()> {
+    run(check_framework_survives_failover(Transport::Grpc))
 }
 
 #[test]
-fn a_framework_on_http_goes_on_with_the_next_leader() -> Result<()> {
-    run(goes_on(Transport::Http))
+fn http_framework_survives_leader_failover() -> Result<()> {
+    run(check_framework_survives_failover(Transport::Http))
 }

@@ -17,31 +17,31 @@ use std::{
 use tepui_tests::{
     cluster::{self, free_port, wait_for},
     http,
-    masters::Masters,
-    marathon::Services,
+    marathon::MarathonProcess,
+    masters::MultiMasterCluster,
 };
 
 const INSTANCES: u64 = 20;
 /// HAProxy's places for tasks: more than there ever are.
-const PLACES: u16 = 60;
+const SERVER_SLOTS: u16 = 60;
 /// A whole upgrade with everything that dies meanwhile takes some 10 s, and many times as long where many
 /// tests run.
-const PATIENCE: Duration = Duration::from_secs(150);
+const UPGRADE_TIMEOUT: Duration = Duration::from_secs(150);
 /// Between two requests of one client.
-const PAUSE: Duration = Duration::from_millis(5);
+const REQUEST_INTERVAL: Duration = Duration::from_millis(5);
 /// Between two looks at the tasks.
-const LOOK: Duration = Duration::from_millis(50);
+const SYNC_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Ended with its test.
-struct Balancer {
+struct HaProxy {
     child: Child,
     address: SocketAddr,
     socket: PathBuf,
     /// The place of each port.
-    places: BTreeMap<u64, u16>,
+    slots: BTreeMap<u64, u16>,
 }
 
-impl Drop for Balancer {
+impl Drop for HaProxy {
     fn drop(&mut self) {
         // It may have ended by itself.
         let _ = self.child.kill();
@@ -49,14 +49,14 @@ impl Drop for Balancer {
     }
 }
 
-impl Balancer {
-    fn start(folder: &Path) -> Result<Balancer> {
+impl HaProxy {
+    fn start(dir: &Path) -> Result<HaProxy> {
         if Command::new("haproxy").arg("-v").output().is_err() {
-            cluster::install(&["haproxy"])?;
+            cluster::install_packages(&["haproxy"])?;
         }
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()?));
-        let socket = folder.join("haproxy.sock");
-        let file = folder.join("haproxy.cfg");
+        let socket = dir.join("haproxy.sock");
+        let file = dir.join("haproxy.cfg");
         // A request that a task took with it is sent to another one: it only reads.
         let config = format!(
             "global
@@ -73,7 +73,7 @@ frontend web
   bind {address}
   default_backend web
 backend web
-  server-template task {PLACES} 127.0.0.1:1 check inter 500ms fall 1 disabled
+  server-template task {SERVER_SLOTS} 127.0.0.1:1 check inter 500ms fall 1 disabled
 ",
             socket.display()
         );
@@ -83,59 +83,59 @@ backend web
             .arg("-f")
             .arg(&file)
             .stdout(Stdio::null())
-            .stderr(File::create(folder.join("haproxy.log"))?)
+            .stderr(File::create(dir.join("haproxy.log"))?)
             .spawn()?;
-        let balancer = Balancer {
+        let balancer = HaProxy {
             child,
             address,
             socket,
-            places: BTreeMap::new(),
+            slots: BTreeMap::new(),
         };
-        wait_for("HAProxy", http::PATIENCE, || {
-            balancer.tell("show info").map(Some)
+        wait_for("HAProxy", http::DEFAULT_TIMEOUT, || {
+            balancer.admin_command("show info").map(Some)
         })?;
         Ok(balancer)
     }
 
     /// Says something at its door for operators.
-    fn tell(&self, commands: &str) -> Result<String> {
-        let mut door = UnixStream::connect(&self.socket)?;
-        writeln!(door, "{commands}")?;
-        door.shutdown(Shutdown::Write)?;
-        let mut answer = String::new();
-        door.read_to_string(&mut answer)?;
-        Ok(answer)
+    fn admin_command(&self, commands: &str) -> Result<String> {
+        let mut admin_socket = UnixStream::connect(&self.socket)?;
+        writeln!(admin_socket, "{commands}")?;
+        admin_socket.shutdown(Shutdown::Write)?;
+        let mut response = String::new();
+        admin_socket.read_to_string(&mut response)?;
+        Ok(response)
     }
 
     /// Has these tasks in it and no others.
-    fn keep(&mut self, ports: &[u64]) -> Result<()> {
-        let gone = self.places.keys().filter(|it| !ports.contains(it));
-        for port in gone.copied().collect::<Vec<_>>() {
-            if let Some(place) = self.places.remove(&port) {
-                self.tell(&format!("set server web/task{place} state maint"))?;
+    fn set_backends(&mut self, ports: &[u64]) -> Result<()> {
+        let removed = self.slots.keys().filter(|it| !ports.contains(it));
+        for port in removed.copied().collect::<Vec<_>>() {
+            if let Some(slot) = self.slots.remove(&port) {
+                self.admin_command(&format!("set server web/task{slot} state maint"))?;
             }
         }
         for port in ports {
-            if self.places.contains_key(port) {
+            if self.slots.contains_key(port) {
                 continue;
             }
-            let taken: Vec<u16> = self.places.values().copied().collect();
-            let place = (1..=PLACES).find(|it| !taken.contains(it));
-            let place = place.context("more tasks than places")?;
-            let server = format!("set server web/task{place}");
-            self.tell(&format!(
+            let used_slots: Vec<u16> = self.slots.values().copied().collect();
+            let slot = (1..=SERVER_SLOTS).find(|it| !used_slots.contains(it));
+            let slot = slot.context("more tasks than places")?;
+            let server = format!("set server web/task{slot}");
+            self.admin_command(&format!(
                 "{server} addr 127.0.0.1 port {port}; {server} state ready"
             ))?;
-            self.places.insert(*port, place);
+            self.slots.insert(*port, slot);
         }
         Ok(())
     }
 }
 
 /// Ports of the tasks that are healthy, as the first of these says it that answers.
-fn healthy(services: &[SocketAddr]) -> Option<Vec<u64>> {
+fn healthy_ports(marathons: &[SocketAddr]) -> Option<Vec<u64>> {
     let tasks = |it: &SocketAddr| http::get(*it, "/v2/tasks?status=running").ok();
-    let tasks = services.iter().find_map(tasks)?;
+    let tasks = marathons.iter().find_map(tasks)?;
     let is_alive = |task: &&Value| {
         let checks = task["healthCheckResults"].as_array();
         checks.is_some_and(|it| !it.is_empty() && it.iter().all(|it| it["alive"] == true))
@@ -146,30 +146,30 @@ fn healthy(services: &[SocketAddr]) -> Option<Vec<u64>> {
 
 /// What clients do and see until the end.
 #[derive(Default)]
-struct Load {
-    over: AtomicBool,
-    answered: AtomicU64,
+struct LoadGenerator {
+    stopped: AtomicBool,
+    response_count: AtomicU64,
 }
 
-impl Load {
+impl LoadGenerator {
     /// Asks on and on; the first request that fails is the end of it.
-    fn ask(&self, address: SocketAddr) -> Result<()> {
-        while !self.over.load(Relaxed) {
-            let answer = http::send(address, "GET", "/", &[], b"")?;
-            ensure!(answer.status == 200, "{answer:?}");
-            self.answered.fetch_add(1, Relaxed);
-            thread::park_timeout(PAUSE);
+    fn send_requests(&self, address: SocketAddr) -> Result<()> {
+        while !self.stopped.load(Relaxed) {
+            let response = http::send(address, "GET", "/", &[], b"")?;
+            ensure!(response.status == 200, "{response:?}");
+            self.response_count.fetch_add(1, Relaxed);
+            thread::park_timeout(REQUEST_INTERVAL);
         }
         Ok(())
     }
 
     /// Keeps a balancer as the API says.
-    fn balance(&self, balancer: &mut Balancer, services: &[SocketAddr]) -> Result<()> {
-        while !self.over.load(Relaxed) {
-            if let Some(ports) = healthy(services) {
-                balancer.keep(&ports)?;
+    fn sync_backends(&self, balancer: &mut HaProxy, marathons: &[SocketAddr]) -> Result<()> {
+        while !self.stopped.load(Relaxed) {
+            if let Some(ports) = healthy_ports(marathons) {
+                balancer.set_backends(&ports)?;
             }
-            thread::park_timeout(LOOK);
+            thread::park_timeout(SYNC_INTERVAL);
         }
         Ok(())
     }
@@ -177,11 +177,11 @@ impl Load {
 
 /// A task answers until it is killed for good, as one that drains its connections does: what dies between the
 /// head of an answer and its body cannot be asked again.
-fn app(word: &str) -> Value {
+fn web_app(content: &str) -> Value {
     let serve = "exec busybox httpd -f -p 127.0.0.1:$PORT0";
     json!({
         "id": "/web",
-        "cmd": format!("trap '' TERM; echo {word} > index.html; {serve}"),
+        "cmd": format!("trap '' TERM; echo {content} > index.html; {serve}"),
         "cpus": 0.1,
         "mem": 16,
         "instances": INSTANCES,
@@ -191,17 +191,17 @@ fn app(word: &str) -> Value {
 }
 
 /// Waits until everything is as the last change wanted it.
-fn wait_for_all(services: &Services) -> Result<()> {
-    wait_for("all instances", PATIENCE, || {
-        let app = http::get(services.address, "/v2/apps/web")?["app"].take();
+fn wait_for_deployment(marathon: &MarathonProcess) -> Result<()> {
+    wait_for("all instances", UPGRADE_TIMEOUT, || {
+        let app = http::get(marathon.address, "/v2/apps/web")?["app"].take();
         let is_idle = app["deployments"].as_array().is_some_and(Vec::is_empty);
         Ok((is_idle && app["tasksHealthy"] == INSTANCES).then_some(()))
     })
 }
 
 #[test]
-fn no_request_fails_while_a_service_is_upgraded_and_leaders_die() -> Result<()> {
-    let mut masters = Masters::start(3, &[])?;
+fn no_request_fails_during_rolling_upgrade_with_failovers() -> Result<()> {
+    let mut masters = MultiMasterCluster::start(3, &[])?;
     let agents: Vec<String> = (0..3)
         .map(|it| {
             format!(
@@ -214,22 +214,22 @@ fn no_request_fails_while_a_service_is_upgraded_and_leaders_die() -> Result<()> 
     for resources in &agents {
         masters.add_agent(&["--containerizers=process", resources])?;
     }
-    let start = || Services::run(masters.folder(), &masters.addresses(), free_port()?, &[]);
-    let mut services = vec![start()?, start()?];
-    services[0].wait()?;
-    services[0].ask("POST", "/v2/apps", &app("one"))?;
-    wait_for_all(&services[0])?;
+    let start = || MarathonProcess::spawn(masters.dir(), &masters.addresses(), free_port()?, &[]);
+    let mut marathons = vec![start()?, start()?];
+    marathons[0].wait_for_leader()?;
+    marathons[0].request("POST", "/v2/apps", &web_app("one"))?;
+    wait_for_deployment(&marathons[0])?;
 
-    let addresses: Vec<SocketAddr> = services.iter().map(|it| it.address).collect();
-    let mut balancer = Balancer::start(masters.folder())?;
-    balancer.keep(&healthy(&addresses).context("tasks")?)?;
-    let (load, address) = (Load::default(), balancer.address);
+    let addresses: Vec<SocketAddr> = marathons.iter().map(|it| it.address).collect();
+    let mut balancer = HaProxy::start(masters.dir())?;
+    balancer.set_backends(&healthy_ports(&addresses).context("tasks")?)?;
+    let (load, address) = (LoadGenerator::default(), balancer.address);
     thread::scope(|scope| {
-        let balancing = scope.spawn(|| load.balance(&mut balancer, &addresses));
-        let clients = [(); 2].map(|()| scope.spawn(|| load.ask(address)));
-        let upgraded = upgrade(&mut masters, &mut services, &agents);
-        let word = http::send(address, "GET", "/", &[], b"").map(|it| it.text());
-        load.over.store(true, Relaxed);
+        let balancing = scope.spawn(|| load.sync_backends(&mut balancer, &addresses));
+        let clients = [(); 2].map(|()| scope.spawn(|| load.send_requests(address)));
+        let upgraded = upgrade_with_failures(&mut masters, &mut marathons, &agents);
+        let content = http::send(address, "GET", "/", &[], b"").map(|it| it.text());
+        load.stopped.store(true, Relaxed);
         for client in clients {
             client
                 .join()
@@ -238,24 +238,28 @@ fn no_request_fails_while_a_service_is_upgraded_and_leaders_die() -> Result<()> 
         }
         balancing.join().expect("the balancer")?;
         upgraded?;
-        ensure!(word? == "two\n", "an old task is still there");
+        ensure!(content? == "two\n", "an old task is still there");
         Ok(())
     })?;
-    let answered = load.answered.load(Relaxed);
-    ensure!(answered > 100, "{answered} answers are no load");
+    let response_count = load.response_count.load(Relaxed);
+    ensure!(response_count > 100, "{response_count} answers are no load");
     Ok(())
 }
 
 /// Replaces all tasks, while the leading master, the leading `tepui-marathon` and an agent are killed.
-fn upgrade(masters: &mut Masters, services: &mut Vec<Services>, agents: &[String]) -> Result<()> {
-    services[0].ask("PUT", "/v2/apps/web", &app("two"))?;
-    let leader = http::get(services[0].address, "/v2/leader")?;
-    let leads = |it: &Services| leader["leader"] == it.address.to_string();
-    let leader = services.iter().position(leads).context("who leads")?;
-    masters.kill(masters.leader()?)?;
+fn upgrade_with_failures(
+    masters: &mut MultiMasterCluster,
+    marathons: &mut Vec<MarathonProcess>,
+    agents: &[String],
+) -> Result<()> {
+    marathons[0].request("PUT", "/v2/apps/web", &web_app("two"))?;
+    let leader = http::get(marathons[0].address, "/v2/leader")?;
+    let is_leader = |it: &MarathonProcess| leader["leader"] == it.address.to_string();
+    let leader = marathons.iter().position(is_leader).context("who leads")?;
+    masters.kill(masters.wait_for_leader()?)?;
     masters.agents[0].kill()?;
-    drop(services.remove(leader));
+    drop(marathons.remove(leader));
     // Its tasks went on without it; ending them takes an agent.
     masters.restart_agent(0, &["--containerizers=process", &agents[0]])?;
-    wait_for_all(&services[0])
+    wait_for_deployment(&marathons[0])
 }

@@ -1,135 +1,216 @@
 //! `docs/marathon-api.md` says what becomes of each path, parameter, header, error and event of Marathon.
 
 use anyhow::Result;
-use tepui_tests::doc_tables::{Page, Rule};
+use tepui_tests::doc_tables::{SupportPage, SupportRule};
 
-const REAL: &str = "tests/tests/services.rs a_service_lives_as_long_as_it_is_wanted";
-const EVENTS: &str =
+const LIFECYCLE_TEST: &str = "tests/tests/services.rs a_service_lives_as_long_as_it_is_wanted";
+const EVENTS_TEST: &str =
     "frameworks/marathon/machine/tests/api.rs events_are_told_as_marathon_tells_them";
-const HEAVY: &str = "frameworks/marathon/machine/tests/api.rs plans_are_heavy_for_those_who_ask";
-const KILLS: &str = "frameworks/marathon/machine/tests/api.rs tasks_are_killed_by_name";
-const LOCKS: &str =
+const PLAN_FORMAT_TEST: &str =
+    "frameworks/marathon/machine/tests/api.rs plans_are_heavy_for_those_who_ask";
+const KILL_TEST: &str = "frameworks/marathon/machine/tests/api.rs tasks_are_killed_by_name";
+const LOCK_TEST: &str =
     "frameworks/marathon/machine/tests/api.rs a_lock_names_the_deployments_that_hold_it";
-const EMBED: &str = "frameworks/marathon/machine/src/api/embed.rs words_have_any_prefix";
-const LABELS: &str =
+const EMBED_TEST: &str = "frameworks/marathon/machine/src/api/embed.rs words_have_any_prefix";
+const LABEL_SELECTOR_TEST: &str =
     "frameworks/marathon/machine/src/api/selector.rs selectors_are_read_as_marathon_reads_them";
-const METRICS: &str = "frameworks/marathon/src/doors/metrics.rs metrics_have_marathons_names";
-const RUNNING: &str = "tests/tests/marathon_golden.rs with_tasks_answers_are_marathons";
-const CLIENT: &str = "tests/tests/clients.rs programs_for_marathon_run_unmodified";
-const DEFINED: &str =
+const METRICS_TEST: &str = "frameworks/marathon/src/doors/metrics.rs metrics_have_marathons_names";
+const GOLDEN_TEST: &str = "tests/tests/marathon_golden.rs with_tasks_answers_are_marathons";
+const CLIENT_TEST: &str = "tests/tests/clients.rs programs_for_marathon_run_unmodified";
+const DEFINITIONS_TEST: &str =
     "frameworks/marathon/machine/tests/definitions/recorded.rs definitions_of_all_kinds";
-const FORMER: &str =
+const VERSIONS_TEST: &str =
     "frameworks/marathon/machine/tests/definitions/recorded.rs apps_and_their_versions";
-const BACK: &str =
+const GROUP_ROLLBACK_TEST: &str =
     "frameworks/marathon/machine/tests/definitions/changes.rs groups_go_back_to_what_they_were";
-const ROLES: &str = "frameworks/marathon/machine/tests/definitions/changes.rs roles_are_those_of_the_group_or_as_before_1_9";
-const PROCESS: &str =
+const ROLES_TEST: &str = "frameworks/marathon/machine/tests/definitions/changes.rs roles_are_those_of_the_group_or_as_before_1_9";
+const SYSTEM_ENDPOINTS_TEST: &str =
     "frameworks/marathon/machine/tests/api.rs what_is_about_the_process_has_its_answers";
-const SCENARIOS: &str = "frameworks/marathon/machine/tests/scenarios.rs scenarios";
-const LEADER: &str = "frameworks/driver/src/doors/tests.rs the_leader_answers_wherever_one_asks";
-const NOBODY: &str =
+const SCENARIOS_TEST: &str = "frameworks/marathon/machine/tests/scenarios.rs scenarios";
+const LEADER_PROXY_TEST: &str =
+    "frameworks/driver/src/doors/tests.rs the_leader_answers_wherever_one_asks";
+const NO_LEADER_TEST: &str =
     "frameworks/driver/src/doors/tests.rs without_a_leader_what_was_seen_last_can_be_read";
-const ACCOUNTS: &str =
+const AUTH_TEST: &str =
     "frameworks/driver/src/doors/tests.rs accounts_are_asked_for_where_the_answer_is_made";
-const PAGES: &str = "frameworks/driver/src/doors/face.rs pages_are_served_by_every_process";
-const MOVING: &str = "tests/tests/moving.rs a_living_marathon_is_taken_over";
-const BUSY: &str = "tests/tests/marathon_golden.rs too_many_requests_are_refused";
-const PODS: &str = "lists are empty, changes are refused";
-const GONE: &str = "410";
-const KILLED: &str = "`unhealthy_instance_kill_event`, as since Marathon 1.4";
-const NO_BACKUP: &str = "refused: `tepui master backup` saves what is stored";
-const PULL: &str = "refused: accounts of registries are secrets, see `pullConfig`";
+const WEB_UI_TEST: &str = "frameworks/driver/src/doors/face.rs pages_are_served_by_every_process";
+const MIGRATION_TEST: &str = "tests/tests/moving.rs a_living_marathon_is_taken_over";
+const OVERLOAD_TEST: &str = "tests/tests/marathon_golden.rs too_many_requests_are_refused";
+const PODS_STATUS: &str = "lists are empty, changes are refused";
+const GONE_STATUS: &str = "410";
+const UNHEALTHY_KILL_STATUS: &str = "`unhealthy_instance_kill_event`, as since Marathon 1.4";
+const BACKUP_STATUS: &str = "refused: `tepui master backup` saves what is stored";
+const DOCKER_CREDENTIALS_STATUS: &str =
+    "refused: accounts of registries are secrets, see `pullConfig`";
 
-const RULES: &[Rule] = &[
-    ("endpoint", "/", "*", "works", PROCESS),
-    ("endpoint", "/ui/*", "*", "pages of our own", PAGES),
+const RULES: &[SupportRule] = &[
+    ("endpoint", "/", "*", "works", SYSTEM_ENDPOINTS_TEST),
+    ("endpoint", "/ui/*", "*", "pages of our own", WEB_UI_TEST),
     (
         "endpoint",
         "/status",
         "*",
         "404, as since Marathon 1.5",
-        PROCESS,
+        SYSTEM_ENDPOINTS_TEST,
     ),
-    ("endpoint", "/metrics*", "*", "works", METRICS),
-    ("endpoint", "/config", "*", "works", PROCESS),
-    ("endpoint", "/logging", "*", "works", PROCESS),
+    ("endpoint", "/metrics*", "*", "works", METRICS_TEST),
+    ("endpoint", "/config", "*", "works", SYSTEM_ENDPOINTS_TEST),
+    ("endpoint", "/logging", "*", "works", SYSTEM_ENDPOINTS_TEST),
     (
         "endpoint",
         "/v2/plugins/*",
         "*",
         "404: there are none",
-        PROCESS,
+        SYSTEM_ENDPOINTS_TEST,
     ),
-    ("endpoint", "/v2/schemas/app", "*", GONE, PROCESS),
-    ("*", "/v2/artifacts*", "*", GONE, PROCESS),
-    ("*", "/v2/eventSubscriptions*", "*", GONE, PROCESS),
-    ("*", "/v2/pods*", "*", PODS, RUNNING),
-    ("endpoint", "/v2/leader", "DELETE", "works", PROCESS),
-    ("endpoint", "/v2/events", "*", "works", CLIENT),
-    ("endpoint", "/v2/apps", "PUT", "works", DEFINED),
-    ("endpoint", "/v2/apps*", "PATCH", "works", FORMER),
-    ("endpoint", "/v2/apps/{id}", "*", "works", REAL),
-    ("endpoint", "/v2/apps/{id}/versions*", "*", "works", FORMER),
+    (
+        "endpoint",
+        "/v2/schemas/app",
+        "*",
+        GONE_STATUS,
+        SYSTEM_ENDPOINTS_TEST,
+    ),
+    (
+        "*",
+        "/v2/artifacts*",
+        "*",
+        GONE_STATUS,
+        SYSTEM_ENDPOINTS_TEST,
+    ),
+    (
+        "*",
+        "/v2/eventSubscriptions*",
+        "*",
+        GONE_STATUS,
+        SYSTEM_ENDPOINTS_TEST,
+    ),
+    ("*", "/v2/pods*", "*", PODS_STATUS, GOLDEN_TEST),
+    (
+        "endpoint",
+        "/v2/leader",
+        "DELETE",
+        "works",
+        SYSTEM_ENDPOINTS_TEST,
+    ),
+    ("endpoint", "/v2/events", "*", "works", CLIENT_TEST),
+    ("endpoint", "/v2/apps", "PUT", "works", DEFINITIONS_TEST),
+    ("endpoint", "/v2/apps*", "PATCH", "works", VERSIONS_TEST),
+    ("endpoint", "/v2/apps/{id}", "*", "works", LIFECYCLE_TEST),
+    (
+        "endpoint",
+        "/v2/apps/{id}/versions*",
+        "*",
+        "works",
+        VERSIONS_TEST,
+    ),
     (
         "endpoint",
         "/v2/groups/{id}/versions/{version}",
         "*",
         "works",
-        BACK,
+        GROUP_ROLLBACK_TEST,
     ),
-    ("endpoint", "/v2/groups/{id}", "PATCH", "works", ROLES),
-    ("endpoint", "/v2/tasks/delete", "*", "works", KILLS),
-    ("endpoint", "*", "*", "works", RUNNING),
-    ("query", "/v2/leader", "*", NO_BACKUP, PROCESS),
-    ("query", "/v2/events", "plan-format", "works", HEAVY),
-    ("query", "/v2/events", "*", "works", CLIENT),
-    ("query", "*", "embed", "works", EMBED),
-    ("query", "*", "label", "works", LABELS),
-    ("query", "/v2/apps", "cmd", "works", PROCESS),
-    ("query", "/v2/apps", "id", "works", PROCESS),
-    ("query", "*", "partialUpdate", "works", MOVING),
-    ("query", "*", "*", "works", RUNNING),
-    ("header", "*", "Access-Control-*", "never sent", RUNNING),
-    ("header", "*", "X-Marathon-Via", "works", LEADER),
-    ("header", "*", "Authorization", "works", ACCOUNTS),
-    ("header", "*", "WWW-Authenticate", "works", ACCOUNTS),
-    ("header", "*", "*", "works", RUNNING),
-    ("error", "*", "Unknown route", "404", PROCESS),
-    ("error", "*", "Conflict", "works", LOCKS),
-    ("error", "*", "Unauthorized", "works", ACCOUNTS),
+    ("endpoint", "/v2/groups/{id}", "PATCH", "works", ROLES_TEST),
+    ("endpoint", "/v2/tasks/delete", "*", "works", KILL_TEST),
+    ("endpoint", "*", "*", "works", GOLDEN_TEST),
+    (
+        "query",
+        "/v2/leader",
+        "*",
+        BACKUP_STATUS,
+        SYSTEM_ENDPOINTS_TEST,
+    ),
+    (
+        "query",
+        "/v2/events",
+        "plan-format",
+        "works",
+        PLAN_FORMAT_TEST,
+    ),
+    ("query", "/v2/events", "*", "works", CLIENT_TEST),
+    ("query", "*", "embed", "works", EMBED_TEST),
+    ("query", "*", "label", "works", LABEL_SELECTOR_TEST),
+    ("query", "/v2/apps", "cmd", "works", SYSTEM_ENDPOINTS_TEST),
+    ("query", "/v2/apps", "id", "works", SYSTEM_ENDPOINTS_TEST),
+    ("query", "*", "partialUpdate", "works", MIGRATION_TEST),
+    ("query", "*", "*", "works", GOLDEN_TEST),
+    ("header", "*", "Access-Control-*", "never sent", GOLDEN_TEST),
+    ("header", "*", "X-Marathon-Via", "works", LEADER_PROXY_TEST),
+    ("header", "*", "Authorization", "works", AUTH_TEST),
+    ("header", "*", "WWW-Authenticate", "works", AUTH_TEST),
+    ("header", "*", "*", "works", GOLDEN_TEST),
+    ("error", "*", "Unknown route", "404", SYSTEM_ENDPOINTS_TEST),
+    ("error", "*", "Conflict", "works", LOCK_TEST),
+    ("error", "*", "Unauthorized", "works", AUTH_TEST),
     (
         "error",
         "*",
         "Forbidden",
         "never: there may be any number of deployments",
-        SCENARIOS,
+        SCENARIOS_TEST,
     ),
-    ("error", "*", "No leader*", "works", NOBODY),
-    ("error", "*", "Overload*", "works", BUSY),
-    ("error", "*", "*", "works", RUNNING),
-    ("event", "*", "pod_*", "never: there are no pods", SCENARIOS),
-    ("event", "*", "scheduler_*", "not sent", SCENARIOS),
-    ("event", "*", "subscribe_event", "not sent", PROCESS),
-    ("event", "*", "unsubscribe_event", "not sent", PROCESS),
-    ("event", "*", "unhealthy_task_kill_event", KILLED, SCENARIOS),
+    ("error", "*", "No leader*", "works", NO_LEADER_TEST),
+    ("error", "*", "Overload*", "works", OVERLOAD_TEST),
+    ("error", "*", "*", "works", GOLDEN_TEST),
+    (
+        "event",
+        "*",
+        "pod_*",
+        "never: there are no pods",
+        SCENARIOS_TEST,
+    ),
+    ("event", "*", "scheduler_*", "not sent", SCENARIOS_TEST),
+    (
+        "event",
+        "*",
+        "subscribe_event",
+        "not sent",
+        SYSTEM_ENDPOINTS_TEST,
+    ),
+    (
+        "event",
+        "*",
+        "unsubscribe_event",
+        "not sent",
+        SYSTEM_ENDPOINTS_TEST,
+    ),
+    (
+        "event",
+        "*",
+        "unhealthy_task_kill_event",
+        UNHEALTHY_KILL_STATUS,
+        SCENARIOS_TEST,
+    ),
     (
         "event",
         "*",
         "framework_message_event",
         "not sent",
-        SCENARIOS,
+        SCENARIOS_TEST,
     ),
-    ("event", "*", "status_update_event", "works", EVENTS),
-    ("event", "*", "instance_changed_event", "works", EVENTS),
-    ("event", "*", "deployment_success", "works", HEAVY),
-    ("event", "*", "event_stream_*", "works", CLIENT),
-    ("event", "*", "*", "works", SCENARIOS),
-    ("field", "DockerCredentials", "*", PULL, DEFINED),
-    ("field", "*", "*", "works", DEFINED),
+    ("event", "*", "status_update_event", "works", EVENTS_TEST),
+    ("event", "*", "instance_changed_event", "works", EVENTS_TEST),
+    (
+        "event",
+        "*",
+        "deployment_success",
+        "works",
+        PLAN_FORMAT_TEST,
+    ),
+    ("event", "*", "event_stream_*", "works", CLIENT_TEST),
+    ("event", "*", "*", "works", SCENARIOS_TEST),
+    (
+        "field",
+        "DockerCredentials",
+        "*",
+        DOCKER_CREDENTIALS_STATUS,
+        DEFINITIONS_TEST,
+    ),
+    ("field", "*", "*", "works", DEFINITIONS_TEST),
 ];
 
 /// Types of which definitions of apps and groups are made.
-const PARTS: &[&str] = &[
+const DEFINITION_TYPES: &[&str] = &[
     "App",
     "AppCheck",
     "AppCommandCheck",
@@ -181,18 +262,18 @@ const KINDS: &[(&str, &str)] = &[
 ];
 
 #[test]
-fn everything_of_marathons_api_has_a_state() -> Result<()> {
-    let page = Page {
-        api: "marathon.tsv",
+fn every_marathon_api_item_has_a_support_status() -> Result<()> {
+    let page = SupportPage {
+        api_inventory: "marathon.tsv",
         page: "marathon-api.md",
         kinds: KINDS,
         rules: RULES,
         // Flags have a page of their own, and answers are compared with recorded ones.
-        is_elsewhere: |kind, scope| match kind {
-            "field" => !PARTS.contains(&scope),
+        is_covered_elsewhere: |kind, scope| match kind {
+            "field" => !DEFINITION_TYPES.contains(&scope),
             _ => matches!(kind, "flag" | "type" | "legacyfield" | "taskenv"),
         },
-        path: |row| row[1].to_owned(),
+        display_path: |row| row[1].to_owned(),
     };
     page.check()
 }

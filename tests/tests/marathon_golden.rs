@@ -13,17 +13,17 @@ use serde_json::{Value, json};
 use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 use tepui_tests::{
     cluster::{Cluster, free_port, wait_for},
-    http::{self, PATIENCE, Response},
-    marathon::Services,
+    http::{self, DEFAULT_TIMEOUT, Response},
+    marathon::MarathonProcess,
 };
 
 const RECORDING: &str = include_str!("../golden/marathon-running.jsonl");
 /// What is read may lag behind what was done, there as here.
-const LAG: Duration = Duration::from_secs(10);
+const MAX_READ_LAG: Duration = Duration::from_secs(10);
 /// Answered otherwise on purpose: Marathon announces a restart where only the number of instances changes.
 const DEVIATIONS: [&str; 1] = ["PUT /v2/groups/shop?dryRun=true"];
 /// What browsers and caches are told with each answer.
-const FRESH: [(&str, &str); 5] = [
+const STANDARD_HEADERS: [(&str, &str); 5] = [
     ("cache-control", "no-cache, no-store, must-revalidate"),
     ("expires", "0"),
     ("pragma", "no-cache"),
@@ -32,14 +32,18 @@ const FRESH: [(&str, &str); 5] = [
 ];
 
 /// A request of a recording, with the ids of now in the place of those of then.
-struct Step {
+struct RecordedStep {
     step: Value,
     request: String,
     ignore: Vec<String>,
 }
 
-impl Step {
-    fn new(step: Value, saved: &BTreeMap<String, String>, scenario: &Value) -> Result<Step> {
+impl RecordedStep {
+    fn new(
+        step: Value,
+        saved: &BTreeMap<String, String>,
+        scenario: &Value,
+    ) -> Result<RecordedStep> {
         let mut text = step.to_string();
         for (name, value) in saved {
             text = text.replace(&format!("{{{name}}}"), value);
@@ -47,7 +51,7 @@ impl Step {
         let step: Value = serde_json::from_str(&text)?;
         let ignored = [&scenario["ignore"], &step["ignore"]];
         let ignored = ignored.into_iter().filter_map(Value::as_array).flatten();
-        Ok(Step {
+        Ok(RecordedStep {
             request: step["do"].as_str().unwrap_or_default().to_owned(),
             ignore: ignored
                 .filter_map(Value::as_str)
@@ -57,7 +61,7 @@ impl Step {
         })
     }
 
-    fn send(&self, to: SocketAddr) -> Result<Response> {
+    fn send(&self, address: SocketAddr) -> Result<Response> {
         let (method, path) = self.request.split_once(' ').unwrap_or_default();
         let body = match (&self.step["body"], &self.step["raw"]) {
             (Value::Null, Value::String(raw)) => raw.clone(),
@@ -75,69 +79,71 @@ impl Step {
             }
         }
         let headers: Vec<(&str, &str)> = headers.into_iter().collect();
-        http::send(to, method, path, &headers, body.as_bytes())
+        http::send(address, method, path, &headers, body.as_bytes())
     }
 
     /// Where an answer is not what it should be.
-    fn differences(&self, answer: &Response) -> Vec<String> {
-        let mut found = Vec::new();
-        let wanted = &self.step;
-        if let Some(until) = wanted["until"].as_object() {
-            let json = answer.json().unwrap_or_default();
+    fn differences(&self, response: &Response) -> Vec<String> {
+        let mut differences = Vec::new();
+        let expected = &self.step;
+        if let Some(until) = expected["until"].as_object() {
+            let json = response.json().unwrap_or_default();
             let missing = until
                 .iter()
-                .filter(|(path, value)| pick(&json, path) != Some(*value));
-            found.extend(missing.map(|(path, value)| format!("{path} is not {value}")));
+                .filter(|(path, value)| value_at_path(&json, path) != Some(*value));
+            differences.extend(missing.map(|(path, value)| format!("{path} is not {value}")));
         }
-        let Some(status) = wanted["status"].as_u64() else {
-            return found;
+        let Some(status) = expected["status"].as_u64() else {
+            return differences;
         };
-        if status != u64::from(answer.status) {
+        if status != u64::from(response.status) {
             return vec![format!(
                 "{} instead of {status}: {}",
-                answer.status,
-                answer.text()
+                response.status,
+                response.text()
             )];
         }
-        let location = answer
+        let location = response
             .header("location")
             .map(|it| it.trim_start_matches("http://test"));
-        for (name, got) in [("location", location), ("allow", answer.header("allow"))] {
-            if let Some(value) = wanted[name].as_str().filter(|it| got != Some(*it)) {
-                found.push(format!("{name}: {got:?} instead of {value}"));
+        for (name, actual) in [("location", location), ("allow", response.header("allow"))] {
+            if let Some(value) = expected[name].as_str().filter(|it| actual != Some(*it)) {
+                differences.push(format!("{name}: {actual:?} instead of {value}"));
             }
         }
-        let deploys = answer.header("marathon-deployment-id").is_some();
-        if deploys != (wanted["deploys"] == true) {
-            found.push(format!("it names a deployment in its headers: {deploys}"));
+        let has_deployment_id = response.header("marathon-deployment-id").is_some();
+        if has_deployment_id != (expected["deploys"] == true) {
+            differences.push(format!(
+                "it names a deployment in its headers: {has_deployment_id}"
+            ));
         }
         // Nothing that could be shown is in some.
-        let fresh = FRESH.iter().filter(|_| status != 204);
-        for (name, value) in fresh.copied() {
-            let got = answer.header(name);
-            if got != Some(value) {
-                found.push(format!("{name}: {got:?} instead of {value}"));
+        let standard_headers = STANDARD_HEADERS.iter().filter(|_| status != 204);
+        for (name, value) in standard_headers.copied() {
+            let actual = response.header(name);
+            if actual != Some(value) {
+                differences.push(format!("{name}: {actual:?} instead of {value}"));
             }
         }
-        match (&wanted["json"], &wanted["text"]) {
-            (Value::Null, Value::String(text)) if answer.text() != *text => {
-                found.push(format!("{:?} instead of {text:?}", answer.text()));
+        match (&expected["json"], &expected["text"]) {
+            (Value::Null, Value::String(text)) if response.text() != *text => {
+                differences.push(format!("{:?} instead of {text:?}", response.text()));
             }
             (Value::Null, _) => {}
             (json, _) => {
-                let mut got = answer.json().unwrap_or_default();
+                let mut actual = response.json().unwrap_or_default();
                 if status >= 400 {
-                    blank(&mut got);
+                    mask_error_text(&mut actual);
                 }
-                compare::differences(json, &got, &self.ignore, &mut found);
+                compare::collect_differences(json, &actual, &self.ignore, &mut differences);
             }
         }
-        found
+        differences
     }
 }
 
 /// The words of errors are our own.
-fn blank(value: &mut Value) {
+fn mask_error_text(value: &mut Value) {
     match value {
         Value::Object(fields) => {
             for (key, value) in fields {
@@ -145,17 +151,17 @@ fn blank(value: &mut Value) {
                     ("message" | "errors", _) | ("details", Value::String(_)) => {
                         *value = "<text>".into()
                     }
-                    _ => blank(value),
+                    _ => mask_error_text(value),
                 }
             }
         }
-        Value::Array(items) => items.iter_mut().for_each(blank),
+        Value::Array(items) => items.iter_mut().for_each(mask_error_text),
         _ => {}
     }
 }
 
 /// What is at a path like `tasks.0.id`.
-fn pick<'a>(json: &'a Value, path: &str) -> Option<&'a Value> {
+fn value_at_path<'a>(json: &'a Value, path: &str) -> Option<&'a Value> {
     match path {
         "" => Some(json),
         path => json.pointer(&format!("/{}", path.replace('.', "/"))),
@@ -163,7 +169,7 @@ fn pick<'a>(json: &'a Value, path: &str) -> Option<&'a Value> {
 }
 
 #[test]
-fn with_tasks_answers_are_marathons() -> Result<()> {
+fn responses_with_running_tasks_match_marathon() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
     for (host, rack, ports) in [
         ("127.0.0.1", "a", "31000-31099"),
@@ -177,7 +183,7 @@ fn with_tasks_answers_are_marathons() -> Result<()> {
             &resources,
         ])?;
     }
-    let services = Services::start(&cluster, free_port()?)?;
+    let services = MarathonProcess::start(&cluster, free_port()?)?;
     let (mut scenario, mut saved) = (json!({}), BTreeMap::new());
     let mut report = Vec::new();
     for line in RECORDING.lines() {
@@ -186,19 +192,19 @@ fn with_tasks_answers_are_marathons() -> Result<()> {
             (scenario, saved) = (line, BTreeMap::new());
             continue;
         }
-        let step = Step::new(line, &saved, &scenario)?;
-        let mut answer = step.send(services.address)?;
-        let mut differences = step.differences(&answer);
+        let step = RecordedStep::new(line, &saved, &scenario)?;
+        let mut response = step.send(services.address)?;
+        let mut differences = step.differences(&response);
         if step.request.starts_with("GET ") && !differences.is_empty() {
-            let patience = if step.step["until"].is_null() {
-                LAG
+            let timeout = if step.step["until"].is_null() {
+                MAX_READ_LAG
             } else {
-                PATIENCE
+                DEFAULT_TIMEOUT
             };
             // What is still different then is in the report.
-            let _ = wait_for("the same answer", patience, || {
-                answer = step.send(services.address)?;
-                differences = step.differences(&answer);
+            let _ = wait_for("the same answer", timeout, || {
+                response = step.send(services.address)?;
+                differences = step.differences(&response);
                 Ok(differences.is_empty().then_some(()))
             });
         }
@@ -216,7 +222,8 @@ fn with_tasks_answers_are_marathons() -> Result<()> {
             ));
         }
         for (name, path) in step.step["save"].as_object().into_iter().flatten() {
-            let value = pick(&answer.json()?, path.as_str().unwrap_or_default()).cloned();
+            let value =
+                value_at_path(&response.json()?, path.as_str().unwrap_or_default()).cloned();
             let value = value.as_ref().and_then(Value::as_str).unwrap_or_default();
             saved.insert(name.clone(), value.to_owned());
         }
@@ -227,17 +234,17 @@ fn with_tasks_answers_are_marathons() -> Result<()> {
 
 /// `--http_max_concurrent_requests`
 #[test]
-fn too_many_requests_are_refused() -> Result<()> {
+fn requests_over_concurrency_limit_are_rejected() -> Result<()> {
     let cluster = Cluster::start(&[])?;
     let master = cluster.master.address.to_string();
     let flags = ["--http_max_concurrent_requests=0"];
-    let services = Services::run(cluster.folder(), &master, free_port()?, &flags)?;
-    let answer = wait_for("an answer", PATIENCE, || {
+    let services = MarathonProcess::spawn(cluster.dir(), &master, free_port()?, &flags)?;
+    let response = wait_for("an answer", DEFAULT_TIMEOUT, || {
         http::send(services.address, "GET", "/v2/info", &[], b"").map(Some)
     })?;
     ensure!(
-        answer.status == 503 && answer.json()?["message"].is_string(),
-        "{answer:?}"
+        response.status == 503 && response.json()?["message"].is_string(),
+        "{response:?}"
     );
     Ok(())
 }

@@ -7,8 +7,8 @@ use tepui_scheduler_api::state::{Expect, State};
 use tepui_tests::{
     cluster::wait_for,
     http,
-    masters::Masters,
-    storage_files::{damage, largest, peak_memory, rows_folders},
+    masters::MultiMasterCluster,
+    storage_files::{corrupt_file, largest_file, peak_memory, record_store_dirs},
 };
 
 fn run<F: Future<Output = Result<()>>>(future: F) -> Result<()> {
@@ -21,69 +21,72 @@ fn run<F: Future<Output = Result<()>>>(future: F) -> Result<()> {
 
 /// Rows in blocks of a table, of which one in the middle is damaged: the disk says so when the
 /// block is read and not before.
-fn damage_a_block(masters: &mut Masters, victim: usize) -> Result<()> {
+fn corrupt_sst_block(masters: &mut MultiMasterCluster, victim: usize) -> Result<()> {
     let long = "x".repeat(900);
     for round in 0..60 {
         masters.set_weight(&format!("{long}-{round}"))?;
     }
     // In order, which writes the rows; the next start makes a table of what was written.
-    let opened = "the store is open";
+    let store_open_message = "the store is open";
     let process = masters.process(victim)?;
     process.signal(rustix::process::Signal::TERM)?;
-    let before = masters.wait_for_end(victim)?.matches(opened).count();
-    masters.run(victim)?;
-    wait_for(opened, http::PATIENCE, || {
+    let before = masters
+        .wait_for_exit(victim)?
+        .matches(store_open_message)
+        .count();
+    masters.start_master(victim)?;
+    wait_for(store_open_message, http::DEFAULT_TIMEOUT, || {
         let output = masters.process(victim)?.output();
-        Ok((output.matches(opened).count() > before).then_some(()))
+        Ok((output.matches(store_open_message).count() > before).then_some(()))
     })?;
     masters.kill(victim)?;
-    let folders = rows_folders(&masters.masters[victim].work_dir)?;
-    damage(&largest(&folders[0], "sst")?)
+    let directories = record_store_dirs(&masters.masters[victim].work_dir)?;
+    corrupt_file(&largest_file(&directories[0], "sst")?)
 }
 
 #[test]
-fn a_damaged_block_of_rows_is_fetched_again() -> Result<()> {
-    let mut masters = Masters::start(3, &[])?;
-    let leader = masters.leader()?;
+fn corrupt_block_is_repaired_from_snapshot() -> Result<()> {
+    let mut masters = MultiMasterCluster::start(3, &[])?;
+    let leader = masters.wait_for_leader()?;
     let victim = (leader + 1) % 3;
     let third = (leader + 2) % 3;
-    damage_a_block(&mut masters, victim)?;
-    masters.run(victim)?;
-    masters.wait_for_word(victim, "take the place of those that were lost")?;
+    corrupt_sst_block(&mut masters, victim)?;
+    masters.start_master(victim)?;
+    masters.wait_for_log(victim, "take the place of those that were lost")?;
     // It is as good as before: with it as the only other one.
     masters.wait_for_follower(victim)?;
     masters.kill(third)?;
     masters.set_weight("with-the-repaired")?;
     masters.restart(victim)?;
     masters.set_weight("again")?;
-    ensure!(masters.roles()?.len() == 62);
+    ensure!(masters.weighted_roles()?.len() == 62);
     Ok(())
 }
 
 #[test]
-fn a_lone_master_says_that_its_rows_are_damaged() -> Result<()> {
-    let mut masters = Masters::start(1, &[])?;
-    damage_a_block(&mut masters, 0)?;
-    masters.run(0)?;
-    let output = masters.wait_for_end(0)?;
-    let (_, said) = output.rsplit_once("cannot be used").unwrap_or_default();
+fn single_master_reports_corrupt_store() -> Result<()> {
+    let mut masters = MultiMasterCluster::start(1, &[])?;
+    corrupt_sst_block(&mut masters, 0)?;
+    masters.start_master(0)?;
+    let output = masters.wait_for_exit(0)?;
+    let (_, error_text) = output.rsplit_once("cannot be used").unwrap_or_default();
     for part in ["are damaged", "block checksum mismatch", "from a backup"] {
-        ensure!(said.contains(part), "{part}: {output}");
+        ensure!(error_text.contains(part), "{part}: {output}");
     }
     // Asked again it does not guess either.
-    masters.run(0)?;
-    masters.wait_for_end(0)?;
+    masters.start_master(0)?;
+    masters.wait_for_exit(0)?;
     Ok(())
 }
 
 /// Rows of 40 MiB.
-const VARIABLES: usize = 40;
+const VARIABLE_COUNT: usize = 40;
 
 /// Writes the same variables again, with other values.
-fn write(masters: &Masters, round: usize) -> Result<()> {
+fn write_variables(masters: &MultiMasterCluster, round: usize) -> Result<()> {
     run(async {
         let state = State::new(masters.addresses().split(','))?;
-        for number in 0..VARIABLES {
+        for number in 0..VARIABLE_COUNT {
             let value = vec![u8::try_from((round + number) % 251)?; 1 << 20];
             let _ = state
                 .set(format!("large/{number}"), value, Expect::Any)
@@ -94,59 +97,61 @@ fn write(masters: &Masters, round: usize) -> Result<()> {
 }
 
 /// Everything is there, as it was written last.
-fn check_values(masters: &Masters, round: usize) -> Result<()> {
+fn check_values(masters: &MultiMasterCluster, round: usize) -> Result<()> {
     run(async {
         let state = State::new(masters.addresses().split(','))?;
-        for number in 0..VARIABLES {
+        for number in 0..VARIABLE_COUNT {
             let value = state.get(format!("large/{number}")).await?;
             let expected = u8::try_from((round + number) % 251)?;
-            let found = value.map(|it| it.value).unwrap_or_default();
-            ensure!(found.len() == 1 << 20 && found.iter().all(|it| *it == expected));
+            let actual = value.map(|it| it.value).unwrap_or_default();
+            ensure!(actual.len() == 1 << 20 && actual.iter().all(|it| *it == expected));
         }
         Ok(())
     })
 }
 
 /// Three masters, one of which is away and needs all rows.
-struct Lagging {
-    masters: Masters,
+struct LaggingCluster {
+    masters: MultiMasterCluster,
     leader: usize,
-    away: usize,
+    follower: usize,
     third: usize,
     round: usize,
 }
 
-impl Lagging {
-    fn start() -> Result<Lagging> {
-        let mut masters = Masters::start(3, &["--raft_log_keep=0"])?;
-        let leader = masters.leader()?;
-        let (away, third) = ((leader + 1) % 3, (leader + 2) % 3);
-        masters.kill(away)?;
-        let mut lagging = Lagging {
+impl LaggingCluster {
+    fn start() -> Result<LaggingCluster> {
+        let mut masters = MultiMasterCluster::start(3, &["--raft_log_keep=0"])?;
+        let leader = masters.wait_for_leader()?;
+        let (follower, third) = ((leader + 1) % 3, (leader + 2) % 3);
+        masters.kill(follower)?;
+        let mut cluster = LaggingCluster {
             masters,
             leader,
-            away,
+            follower,
             third,
             round: 0,
         };
-        lagging.fall_behind()?;
-        Ok(lagging)
+        cluster.fall_behind()?;
+        Ok(cluster)
     }
 
     /// Nothing of what is written here is in the logs when this returns.
     fn fall_behind(&mut self) -> Result<()> {
         self.round += 1;
-        write(&self.masters, self.round)?;
-        self.leader = self.masters.leader()?;
-        let last = self.masters.list()?["applied"].as_u64().unwrap_or_default();
-        wait_for("the logs to be cut", http::PATIENCE, || {
+        write_variables(&self.masters, self.round)?;
+        self.leader = self.masters.wait_for_leader()?;
+        let last = self.masters.list_members()?["applied"]
+            .as_u64()
+            .unwrap_or_default();
+        wait_for("the logs to be cut", http::DEFAULT_TIMEOUT, || {
             // An entry and a while: rows are written after entries.
             self.masters.set_weight("tick")?;
             for index in [self.leader, self.third] {
                 let list = http::get(self.masters.address(index), "/tepui/v1/masters");
                 // Followers send on to the leader, whose word must do for both.
-                let cut = list.ok().and_then(|it| it["cut"].as_u64());
-                if cut.is_some_and(|it| it + 2 < last) {
+                let compacted_index = list.ok().and_then(|it| it["cut"].as_u64());
+                if compacted_index.is_some_and(|it| it + 2 < last) {
                     return Ok(None);
                 }
             }
@@ -154,50 +159,53 @@ impl Lagging {
         })
     }
 
-    fn new_rows(&self) -> Result<Vec<PathBuf>> {
-        let folders = rows_folders(&self.masters.masters[self.away].work_dir)?;
+    fn store_directories(&self) -> Result<Vec<PathBuf>> {
+        let directories = record_store_dirs(&self.masters.masters[self.follower].work_dir)?;
         // Files beside them name the folder in use.
-        Ok(folders.into_iter().filter(|it| it.is_dir()).collect())
+        Ok(directories.into_iter().filter(|it| it.is_dir()).collect())
     }
 
-    fn is_restored(&self, before: usize) -> Result<bool> {
-        let output = self.masters.process(self.away)?.output();
+    fn has_installed_snapshot(&self, before: usize) -> Result<bool> {
+        let output = self.masters.process(self.follower)?.output();
         Ok(output.matches("in place of ours").count() > before)
     }
 
     /// Starts the one that is away and returns amid the transfer of the rows: it is stopped.
-    fn stop_amid_rows(&mut self) -> Result<()> {
+    fn pause_during_snapshot(&mut self) -> Result<()> {
         for _ in 0..5 {
-            self.masters.run(self.away)?;
-            let before = self.masters.process(self.away)?.output();
+            self.masters.start_master(self.follower)?;
+            let before = self.masters.process(self.follower)?.output();
             let before = before.matches("in place of ours").count();
-            let old = self.new_rows()?;
-            wait_for("rows to arrive", http::PATIENCE, || {
-                let arriving = self.new_rows()?.into_iter().any(|it| !old.contains(&it));
+            let old = self.store_directories()?;
+            wait_for("rows to arrive", http::DEFAULT_TIMEOUT, || {
+                let arriving = self
+                    .store_directories()?
+                    .into_iter()
+                    .any(|it| !old.contains(&it));
                 Ok(arriving.then_some(()))
             })?;
-            self.masters.pause(self.away)?;
-            let folders = self.new_rows()?;
-            if folders.len() == 2 && !self.is_restored(before)? {
+            self.masters.pause(self.follower)?;
+            let directories = self.store_directories()?;
+            if directories.len() == 2 && !self.has_installed_snapshot(before)? {
                 return Ok(());
             }
             // Too late.
-            self.masters.kill(self.away)?;
+            self.masters.kill(self.follower)?;
             self.fall_behind()?;
         }
         anyhow::bail!("the transfer was never seen under way")
     }
 
     /// It follows, with all rows and one folder of them.
-    fn check(mut self) -> Result<()> {
-        self.masters.wait_for_follower(self.away)?;
+    fn check_caught_up(mut self) -> Result<()> {
+        self.masters.wait_for_follower(self.follower)?;
         // The folder before a swap goes when rows are next written.
-        wait_for("one folder of rows", http::PATIENCE, || {
+        wait_for("one folder of rows", http::DEFAULT_TIMEOUT, || {
             self.masters.set_weight("tick")?;
-            Ok((self.new_rows()?.len() == 1).then_some(()))
+            Ok((self.store_directories()?.len() == 1).then_some(()))
         })?;
-        self.masters.restart(self.away)?;
-        self.masters.wait_for_follower(self.away)?;
+        self.masters.restart(self.follower)?;
+        self.masters.wait_for_follower(self.follower)?;
         let third = self.third;
         if self.masters.masters[third].process.is_some() {
             self.masters.kill(third)?;
@@ -209,57 +217,62 @@ impl Lagging {
 /// A receiver that takes nothing costs its sender no memory and nobody's time; killed and started
 /// again it begins anew, and nothing of the first attempt is left.
 #[test]
-fn a_receiver_that_dies_amid_rows_begins_anew() -> Result<()> {
-    let mut lagging = Lagging::start()?;
-    let sender = lagging.masters.process(lagging.leader)?.id();
+fn snapshot_transfer_restarts_after_receiver_crash() -> Result<()> {
+    let mut cluster = LaggingCluster::start()?;
+    let sender = cluster.masters.process(cluster.leader)?.id();
     let before = peak_memory(sender)?;
-    lagging.stop_amid_rows()?;
+    cluster.pause_during_snapshot()?;
     for round in 0..10 {
         // Of the leader alone: the one that is stopped answers nobody.
         let body = format!(r#"[{{"role":"amid-{round}","weight":2.0}}]"#);
         let headers = [("Content-Type", "application/json")];
-        let address = lagging.masters.address(lagging.leader);
-        let answer = http::send(address, "PUT", "/weights", &headers, body.as_bytes())?;
-        ensure!(answer.status == 200, "{}: {}", answer.status, answer.text());
+        let address = cluster.masters.address(cluster.leader);
+        let response = http::send(address, "PUT", "/weights", &headers, body.as_bytes())?;
+        ensure!(
+            response.status == 200,
+            "{}: {}",
+            response.status,
+            response.text()
+        );
     }
-    ensure!(lagging.masters.process(lagging.leader)?.id() == sender);
-    let grown = peak_memory(sender)?.saturating_sub(before);
-    println!("the sender's memory grew by {} KiB", grown >> 10);
-    ensure!(grown < 24 << 20, "{grown} bytes for a reader that sleeps");
-    lagging.masters.kill(lagging.away)?;
-    let half = lagging.new_rows()?;
-    ensure!(half.len() == 2, "{half:?}");
-    lagging.masters.run(lagging.away)?;
-    wait_for("half of the rows to go", http::PATIENCE, || {
-        let left = lagging.new_rows()?;
-        Ok((!left.contains(&half[1]) || !left.contains(&half[0])).then_some(()))
+    ensure!(cluster.masters.process(cluster.leader)?.id() == sender);
+    let growth = peak_memory(sender)?.saturating_sub(before);
+    println!("the sender's memory grew by {} KiB", growth >> 10);
+    ensure!(growth < 24 << 20, "{growth} bytes for a reader that sleeps");
+    cluster.masters.kill(cluster.follower)?;
+    let partial = cluster.store_directories()?;
+    ensure!(partial.len() == 2, "{partial:?}");
+    cluster.masters.start_master(cluster.follower)?;
+    wait_for("half of the rows to go", http::DEFAULT_TIMEOUT, || {
+        let remaining = cluster.store_directories()?;
+        Ok((!remaining.contains(&partial[1]) || !remaining.contains(&partial[0])).then_some(()))
     })?;
-    lagging.check()
+    cluster.check_caught_up()
 }
 
 /// The sender dies: what it sent goes with it, without a restart, and the next leader sends all.
 #[test]
-fn a_sender_that_dies_amid_rows_is_replaced() -> Result<()> {
-    let mut lagging = Lagging::start()?;
-    lagging.stop_amid_rows()?;
-    let half = lagging.new_rows()?;
-    let dead = lagging.leader;
-    lagging.masters.kill(dead)?;
-    lagging.masters.resume(lagging.away)?;
-    lagging
+fn next_leader_resends_snapshot_after_sender_crash() -> Result<()> {
+    let mut cluster = LaggingCluster::start()?;
+    cluster.pause_during_snapshot()?;
+    let partial = cluster.store_directories()?;
+    let dead = cluster.leader;
+    cluster.masters.kill(dead)?;
+    cluster.masters.resume(cluster.follower)?;
+    cluster
         .masters
-        .wait_for_word(lagging.away, "rows were not fetched")?;
-    wait_for("half of the rows to go", http::PATIENCE, || {
-        let left = lagging.new_rows()?;
-        Ok((!half.iter().all(|it| left.contains(it))).then_some(()))
+        .wait_for_log(cluster.follower, "rows were not fetched")?;
+    wait_for("half of the rows to go", http::DEFAULT_TIMEOUT, || {
+        let remaining = cluster.store_directories()?;
+        Ok((!partial.iter().all(|it| remaining.contains(it))).then_some(()))
     })?;
     // Only who has everything can lead now, and it sends its rows.
-    lagging.leader = lagging.masters.leader()?;
-    ensure!(lagging.leader == lagging.third);
-    lagging
+    cluster.leader = cluster.masters.wait_for_leader()?;
+    ensure!(cluster.leader == cluster.third);
+    cluster
         .masters
-        .wait_for_word(lagging.away, "in place of ours")?;
-    lagging.masters.run(dead)?;
-    lagging.third = dead;
-    lagging.check()
+        .wait_for_log(cluster.follower, "in place of ours")?;
+    cluster.masters.start_master(dead)?;
+    cluster.third = dead;
+    cluster.check_caught_up()
 }

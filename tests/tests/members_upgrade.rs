@@ -2,10 +2,10 @@
 //! is this one that pretends to be it.
 
 use anyhow::{Context, Result, ensure};
-use tepui_tests::masters::{Masters, command};
+use tepui_tests::masters::{MultiMasterCluster, run_master_command};
 
 /// Installs the pretended release on a master that runs, and waits until it follows.
-fn install(masters: &mut Masters, index: usize) -> Result<()> {
+fn install_next_release(masters: &mut MultiMasterCluster, index: usize) -> Result<()> {
     masters.set_environment(
         index,
         &[("TEPUI_TEST", "1"), ("TEPUI_TEST_CLUSTER_VERSION", "3")],
@@ -14,49 +14,49 @@ fn install(masters: &mut Masters, index: usize) -> Result<()> {
     masters.wait_for_follower(index)
 }
 
-fn refused(masters: &Masters, reason: &str) -> Result<()> {
-    let error = command(&masters.addresses(), &["upgrade", "--to", "3"]);
+fn assert_upgrade_rejected(masters: &MultiMasterCluster, reason: &str) -> Result<()> {
+    let error = run_master_command(&masters.addresses(), &["upgrade", "--to", "3"]);
     let error = error.err().context("it was done")?.to_string();
     ensure!(error.contains(reason), "{error}");
     Ok(())
 }
 
 #[test]
-fn a_cluster_is_upgraded_one_by_one() -> Result<()> {
-    let mut masters = Masters::start(3, &[])?;
+fn rolling_upgrade_raises_cluster_version() -> Result<()> {
+    let mut masters = MultiMasterCluster::start(3, &[])?;
     masters.set_weight("before")?;
-    refused(&masters, "knows versions up to 2")?;
-    let leader = masters.leader()?;
+    assert_upgrade_rejected(&masters, "knows versions up to 2")?;
+    let leader = masters.wait_for_leader()?;
     let followers = [(leader + 1) % 3, (leader + 2) % 3];
-    install(&mut masters, followers[0])?;
-    refused(&masters, "knows versions up to 2")?;
-    install(&mut masters, followers[1])?;
+    install_next_release(&mut masters, followers[0])?;
+    assert_upgrade_rejected(&masters, "knows versions up to 2")?;
+    install_next_release(&mut masters, followers[1])?;
     // The leader last, and only it is of the old release now.
-    refused(&masters, "version")?;
+    assert_upgrade_rejected(&masters, "version")?;
     masters.set_weight("amid")?;
-    command(&masters.addresses(), &["transfer"])?;
-    install(&mut masters, leader)?;
-    let told = command(&masters.addresses(), &["upgrade"])?;
-    ensure!(told.contains("the cluster is at version 3"), "{told}");
+    run_master_command(&masters.addresses(), &["transfer"])?;
+    install_next_release(&mut masters, leader)?;
+    let stdout = run_master_command(&masters.addresses(), &["upgrade"])?;
+    ensure!(stdout.contains("the cluster is at version 3"), "{stdout}");
     // Every birth logs what only the new release knows; all go on.
     for round in 0..2 {
-        command(&masters.addresses(), &["transfer"])?;
+        run_master_command(&masters.addresses(), &["transfer"])?;
         masters.set_weight(&format!("after-{round}"))?;
     }
-    let now = masters.leader()?;
+    let current_leader = masters.wait_for_leader()?;
 
     // An older release ends, and says why; its store stays what it is.
-    let back = (now + 1) % 3;
-    masters.set_environment(back, &[("TEPUI_TEST", "1")]);
-    masters.restart(back)?;
-    let output = masters.wait_for_end(back)?;
+    let downgraded = (current_leader + 1) % 3;
+    masters.set_environment(downgraded, &[("TEPUI_TEST", "1")]);
+    masters.restart(downgraded)?;
+    let output = masters.wait_for_exit(downgraded)?;
     ensure!(output.contains("newer release"), "{output}");
     ensure!(!output.contains("the rows are lost"), "{output}");
-    install(&mut masters, back)?;
-    let third = (now + 2) % 3;
+    install_next_release(&mut masters, downgraded)?;
+    let third = (current_leader + 2) % 3;
     masters.kill(third)?;
     masters.set_weight("end")?;
-    let roles = masters.roles()?;
+    let roles = masters.weighted_roles()?;
     ensure!(
         roles == ["after-0", "after-1", "amid", "before", "end"],
         "{roles:?}"

@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, net::SocketAddr};
 use tepui_tests::{
     cluster::{Cluster, wait_for},
     golden, http,
-    scheduler::{self, Scheduler},
+    scheduler::{self, TestScheduler},
 };
 
 const AGENT: &[&str] = &[
@@ -15,73 +15,74 @@ const AGENT: &[&str] = &[
 ];
 
 /// The framework in the recording.
-const RECORDED: &str = "2ac423c5-14ad-4a7f-ac56-8fdfb83fb39a-0000";
+const RECORDED_FRAMEWORK_ID: &str = "2ac423c5-14ad-4a7f-ac56-8fdfb83fb39a-0000";
 
 /// What a recorded Mesos showed.
-fn recorded(file: &str) -> Result<BTreeSet<String>> {
-    let text = std::fs::read_to_string(golden::folder().join(file))?;
+fn recorded_metric_names(file: &str) -> Result<BTreeSet<String>> {
+    let text = std::fs::read_to_string(golden::golden_dir().join(file))?;
     let all: Vec<Value> = text
         .lines()
         .map(serde_json::from_str)
         .collect::<Result<_, _>>()?;
     let snapshot = all.iter().find(|it| it["name"] == "GET /metrics/snapshot");
-    names(&snapshot.context("the recorded snapshot")?["response"]["json"])
+    metric_names(&snapshot.context("the recorded snapshot")?["response"]["json"])
 }
 
-fn names(snapshot: &Value) -> Result<BTreeSet<String>> {
+fn metric_names(snapshot: &Value) -> Result<BTreeSet<String>> {
     let metrics = snapshot.as_object().context("an object of metrics")?;
     Ok(metrics.keys().cloned().collect())
 }
 
 /// Waits until the metrics have these values.
-fn await_counts(address: SocketAddr, expected: &[(String, f64)]) -> Result<()> {
+fn wait_for_metrics(address: SocketAddr, expected: &[(String, f64)]) -> Result<()> {
     let mut last = Vec::new();
-    let waited = wait_for("the metrics", http::PATIENCE, || {
+    let result = wait_for("the metrics", http::DEFAULT_TIMEOUT, || {
         let metrics = http::get(address, "/metrics/snapshot")?;
-        let differ = expected.iter().filter(|(name, it)| metrics[name] != *it);
-        last = differ
+        let mismatched = expected.iter().filter(|(name, it)| metrics[name] != *it);
+        last = mismatched
             .map(|(name, it)| format!("{name}: {} instead of {it}", metrics[name]))
             .collect();
         Ok(last.is_empty().then_some(()))
     });
-    waited.with_context(|| last.join(", "))
+    result.with_context(|| last.join(", "))
 }
 
 /// As in the recording: one task runs, one has finished, one has failed, and an offer was declined.
 #[test]
-fn they_have_the_names_of_mesos() -> Result<()> {
+fn metric_names_match_mesos() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
     cluster.add_agent(AGENT)?;
     let master = cluster.master.address;
-    let mut scheduler = Scheduler::plain(master, "golden-fw")?;
-    let offer = scheduler.offer(|offer| scheduler::amount(offer, "cpus") >= 1.0)?;
+    let mut scheduler = TestScheduler::subscribe_default(master, "golden-fw")?;
+    let offer = scheduler.wait_for_offer(|offer| scheduler::scalar_amount(offer, "cpus") >= 1.0)?;
     let tasks = [("runs", "sleep 1000"), ("ends", "true"), ("fails", "false")]
-        .map(|(id, command)| scheduler::task(id, &offer, 0.1, 32.0, command));
+        .map(|(id, command)| scheduler::command_task(id, &offer, 0.1, 32.0, command));
     scheduler.launch(&offer, tasks.to_vec())?;
     scheduler.wait_for_state("ends", "TASK_FINISHED")?;
     scheduler.wait_for_state("fails", "TASK_FAILED")?;
     scheduler.wait_for_state("runs", "TASK_RUNNING")?;
-    let rest = scheduler.offer(|_| true)?;
+    let rest = scheduler.wait_for_offer(|_| true)?;
     scheduler.decline(&rest, 1000.0)?;
     let filters = "allocator/mesos/offer_filters/roles/*/active".to_owned();
-    await_counts(master, &[(filters, 1.0)])?;
+    wait_for_metrics(master, &[(filters, 1.0)])?;
 
-    let listed = std::fs::read_to_string(golden::folder().join("metrics-missing.tsv"))?;
+    let known_missing = std::fs::read_to_string(golden::golden_dir().join("metrics-missing.tsv"))?;
     let servers = [("master", master), ("agent", cluster.agents[0].address)];
     for (server, address) in servers {
-        let rows = listed.lines().filter_map(|line| {
+        let rows = known_missing.lines().filter_map(|line| {
             let mut columns = line.split('\t');
             (columns.next() == Some(server)).then(|| columns.next())?
         });
         let mut rows: BTreeSet<&str> = rows.collect();
-        let recorded: BTreeSet<String> = recorded(&format!("3-running-{server}-v0.jsonl"))?
-            .iter()
-            .map(|name| name.replace(RECORDED, &scheduler.framework_id))
-            .collect();
-        let ours = names(&http::get(address, "/metrics/snapshot")?)?;
-        let missing: Vec<_> = recorded.difference(&ours).collect();
+        let recorded: BTreeSet<String> =
+            recorded_metric_names(&format!("3-running-{server}-v0.jsonl"))?
+                .iter()
+                .map(|name| name.replace(RECORDED_FRAMEWORK_ID, &scheduler.framework_id))
+                .collect();
+        let actual = metric_names(&http::get(address, "/metrics/snapshot")?)?;
+        let missing: Vec<_> = recorded.difference(&actual).collect();
         let covers = |row: &str, name: &str| match row.strip_suffix('*') {
-            Some(begin) => name.starts_with(begin),
+            Some(prefix) => name.starts_with(prefix),
             None => name == row,
         };
         for name in &missing {
@@ -100,89 +101,99 @@ fn they_have_the_names_of_mesos() -> Result<()> {
 /// Tasks that are over before their agent has said that they run are counted like all others,
 /// and so is everything else that a framework does.
 #[test]
-fn a_frameworks_life_is_counted() -> Result<()> {
+fn framework_activity_is_counted() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
     cluster.add_agent(AGENT)?;
     let master = cluster.master.address;
-    let mut scheduler = Scheduler::plain(master, "short tasks/1")?;
-    let offer = scheduler.offer(|offer| scheduler::amount(offer, "cpus") >= 3.0)?;
-    let short = |command: &str, count: u32| -> Vec<Value> {
+    let mut scheduler = TestScheduler::subscribe_default(master, "short tasks/1")?;
+    let offer = scheduler.wait_for_offer(|offer| scheduler::scalar_amount(offer, "cpus") >= 3.0)?;
+    let make_tasks = |command: &str, count: u32| -> Vec<Value> {
         let id = |n| format!("{}-{n}", command.replace(' ', "-"));
         (0..count)
-            .map(|n| scheduler::task(&id(n), &offer, 0.1, 32.0, command))
+            .map(|n| scheduler::command_task(&id(n), &offer, 0.1, 32.0, command))
             .collect()
     };
-    let tasks = [short("true", 8), short("exit 3", 4), short("sleep 1000", 2)].concat();
+    let tasks = [
+        make_tasks("true", 8),
+        make_tasks("exit 3", 4),
+        make_tasks("sleep 1000", 2),
+    ]
+    .concat();
     let ids: Vec<String> = tasks
         .iter()
         .filter_map(|it| it["name"].as_str().map(str::to_owned))
         .collect();
     scheduler.launch(&offer, tasks)?;
     for id in &ids {
-        let ends = !id.starts_with("sleep");
-        let state = match (ends, id.starts_with("true")) {
+        let terminates = !id.starts_with("sleep");
+        let state = match (terminates, id.starts_with("true")) {
             (false, _) => "TASK_RUNNING",
             (_, true) => "TASK_FINISHED",
             (_, false) => "TASK_FAILED",
         };
         scheduler.wait_for_state(id, state)?;
-        if !ends {
-            scheduler
-                .accepted(json!({ "type": "KILL", "kill": { "task_id": { "value": id } } }))?;
+        if !terminates {
+            scheduler.call_expecting_accepted(
+                json!({ "type": "KILL", "kill": { "task_id": { "value": id } } }),
+            )?;
             scheduler.wait_for_state(id, "TASK_KILLED")?;
         }
     }
     // A task that the master refuses never was the framework's.
-    let offer = scheduler.offer(|offer| scheduler::amount(offer, "cpus") >= 3.0)?;
+    let offer = scheduler.wait_for_offer(|offer| scheduler::scalar_amount(offer, "cpus") >= 3.0)?;
     scheduler.launch(
         &offer,
-        vec![scheduler::task("dear", &offer, 1e6, 32.0, "true")],
+        vec![scheduler::command_task("dear", &offer, 1e6, 32.0, "true")],
     )?;
     scheduler.wait_for_state("dear", "TASK_ERROR")?;
-    let rest = scheduler.offer(|_| true)?;
+    let rest = scheduler.wait_for_offer(|_| true)?;
     scheduler.decline(&rest, 1000.0)?;
 
-    let own = |name: &str| {
+    let framework_metric = |name: &str| {
         let id = &scheduler.framework_id;
         format!("master/frameworks/short%20tasks%2F1/{id}/{name}")
     };
     let mut expected: Vec<(String, f64)> = Vec::new();
     for (state, count) in [("finished", 8.0), ("failed", 4.0), ("killed", 2.0)] {
         expected.push((format!("master/tasks_{state}"), count));
-        expected.push((own(&format!("tasks/terminal/task_{state}")), count));
+        expected.push((
+            framework_metric(&format!("tasks/terminal/task_{state}")),
+            count,
+        ));
     }
-    let refused = "master/task_error/source_master/reason_task_invalid";
+    let invalid_task_metric = "master/task_error/source_master/reason_task_invalid";
     expected.extend([
         ("master/tasks_error".to_owned(), 1.0),
-        (refused.to_owned(), 1.0),
-        (own("tasks/terminal/task_error"), 0.0),
-        (own("calls/subscribe"), 1.0),
-        (own("calls/accept"), 2.0),
-        (own("calls/kill"), 2.0),
-        (own("events/subscribed"), 1.0),
-        (own("offers/accepted"), 2.0),
-        (own("operations"), 14.0),
-        (own("operations/launch"), 14.0),
+        (invalid_task_metric.to_owned(), 1.0),
+        (framework_metric("tasks/terminal/task_error"), 0.0),
+        (framework_metric("calls/subscribe"), 1.0),
+        (framework_metric("calls/accept"), 2.0),
+        (framework_metric("calls/kill"), 2.0),
+        (framework_metric("events/subscribed"), 1.0),
+        (framework_metric("offers/accepted"), 2.0),
+        (framework_metric("operations"), 14.0),
+        (framework_metric("operations/launch"), 14.0),
     ]);
-    await_counts(master, &expected)?;
+    wait_for_metrics(master, &expected)?;
     let metrics = http::get(master, "/metrics/snapshot")?;
     let sum = |kind: &str| -> Option<f64> {
         let all = metrics.as_object()?.iter();
-        let parts = all.filter(|(name, _)| name.starts_with(&own(&format!("{kind}/"))));
+        let parts =
+            all.filter(|(name, _)| name.starts_with(&framework_metric(&format!("{kind}/"))));
         Some(parts.filter_map(|(_, it)| it.as_f64()).sum())
     };
-    let declined = &metrics[own("calls/decline")];
+    let declined = &metrics[framework_metric("calls/decline")];
     ensure!(
-        *declined != 0.0 && metrics[own("offers/declined")] == *declined,
+        *declined != 0.0 && metrics[framework_metric("offers/declined")] == *declined,
         "one offer a call: {declined}"
     );
     for kind in ["calls", "events"] {
         ensure!(
-            metrics[own(kind)].as_f64() == sum(kind),
+            metrics[framework_metric(kind)].as_f64() == sum(kind),
             "{kind} do not add up"
         );
     }
-    await_counts(
+    wait_for_metrics(
         cluster.agents[0].address,
         &[("finished", 8.0), ("failed", 4.0), ("killed", 2.0)]
             .map(|(state, count)| (format!("slave/tasks_{state}"), count)),
@@ -190,15 +201,15 @@ fn a_frameworks_life_is_counted() -> Result<()> {
 }
 
 #[test]
-fn frameworks_may_be_left_out() -> Result<()> {
+fn per_framework_metrics_can_be_disabled() -> Result<()> {
     let cluster = Cluster::start(&["--publish_per_framework_metrics=false"])?;
     let master = cluster.master.address;
-    let _scheduler = Scheduler::plain(master, "hidden")?;
-    await_counts(master, &[("master/frameworks_connected".to_owned(), 1.0)])?;
-    let ours = names(&http::get(master, "/metrics/snapshot")?)?;
+    let _scheduler = TestScheduler::subscribe_default(master, "hidden")?;
+    wait_for_metrics(master, &[("master/frameworks_connected".to_owned(), 1.0)])?;
+    let actual = metric_names(&http::get(master, "/metrics/snapshot")?)?;
     ensure!(
-        !ours.iter().any(|it| it.starts_with("master/frameworks/")),
-        "{ours:?}"
+        !actual.iter().any(|it| it.starts_with("master/frameworks/")),
+        "{actual:?}"
     );
     Ok(())
 }

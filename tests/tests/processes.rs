@@ -11,7 +11,7 @@ use std::{
 use tepui_tests::{
     cluster::{Cluster, wait_for},
     http,
-    scheduler::{self, Scheduler},
+    scheduler::{self, TestScheduler},
 };
 
 const AGENT: &[&str] = &[
@@ -20,18 +20,18 @@ const AGENT: &[&str] = &[
     "--resources=cpus:4;mem:4096;disk:4096;ports:[31000-31099]",
 ];
 
-fn started(name: &str) -> Result<(Cluster, Scheduler, serde_json::Value)> {
+fn start_cluster(name: &str) -> Result<(Cluster, TestScheduler, serde_json::Value)> {
     let mut cluster = Cluster::start(&[])?;
     cluster.add_agent(AGENT)?;
-    let mut scheduler = Scheduler::plain(cluster.master.address, name)?;
-    let offer = scheduler.offer(|offer| scheduler::amount(offer, "cpus") >= 2.0)?;
+    let mut scheduler = TestScheduler::subscribe_default(cluster.master.address, name)?;
+    let offer = scheduler.wait_for_offer(|offer| scheduler::scalar_amount(offer, "cpus") >= 2.0)?;
     Ok((cluster, scheduler, offer))
 }
 
 #[test]
-fn a_process_over_its_memory_limit_says_so() -> Result<()> {
-    let (_cluster, mut scheduler, offer) = started("greedy")?;
-    let task = scheduler::task("greedy", &offer, 0.5, 32.0, "tail /dev/zero");
+fn oom_kill_is_reported_as_memory_limitation() -> Result<()> {
+    let (_cluster, mut scheduler, offer) = start_cluster("greedy")?;
+    let task = scheduler::command_task("greedy", &offer, 0.5, 32.0, "tail /dev/zero");
     scheduler.launch(&offer, vec![task])?;
     let status = scheduler.wait_for_state("greedy", "TASK_FAILED")?;
     ensure!(
@@ -43,73 +43,78 @@ fn a_process_over_its_memory_limit_says_so() -> Result<()> {
 
 /// A grandchild that has left the session of its task dies with it.
 #[test]
-fn nothing_of_a_killed_task_is_left() -> Result<()> {
-    let (cluster, mut scheduler, offer) = started("family")?;
-    let mark = format!("{}.25", 100_000 + std::process::id());
-    let line = format!("setsid sh -c 'sleep {mark} & exec sleep {mark}' & exec sleep {mark}");
-    let task = scheduler::task("family", &offer, 0.5, 64.0, &line);
+fn kill_terminates_all_descendants() -> Result<()> {
+    let (cluster, mut scheduler, offer) = start_cluster("family")?;
+    let marker = format!("{}.25", 100_000 + std::process::id());
+    let line = format!("setsid sh -c 'sleep {marker} & exec sleep {marker}' & exec sleep {marker}");
+    let task = scheduler::command_task("family", &offer, 0.5, 64.0, &line);
     scheduler.launch(&offer, vec![task])?;
     scheduler.wait_for_state("family", "TASK_RUNNING")?;
-    wait_for("the family", http::PATIENCE, || {
-        Ok((count(&mark)? >= 3).then_some(()))
+    wait_for("the family", http::DEFAULT_TIMEOUT, || {
+        Ok((count_sleep_processes(&marker)? >= 3).then_some(()))
     })?;
-    scheduler.accepted(json!({ "type": "KILL", "kill": { "task_id": { "value": "family" } } }))?;
+    scheduler.call_expecting_accepted(
+        json!({ "type": "KILL", "kill": { "task_id": { "value": "family" } } }),
+    )?;
     scheduler.wait_for_state("family", "TASK_KILLED")?;
     wait_for("the end of the family", Duration::from_secs(10), || {
-        Ok((count(&mark)? == 0).then_some(()))
+        Ok((count_sleep_processes(&marker)? == 0).then_some(()))
     })?;
     drop(cluster);
     Ok(())
 }
 
 /// Processes that sleep for exactly this long.
-fn count(mark: &str) -> Result<usize> {
-    let mut found = 0;
+fn count_sleep_processes(marker: &str) -> Result<usize> {
+    let mut count = 0;
     for process in procfs::process::all_processes()? {
         // A process may end while it is looked at.
-        let words = process.and_then(|it| it.cmdline()).unwrap_or_default();
-        if words.len() == 2 && words[0] == "sleep" && words[1] == mark {
-            found += 1;
+        let argv = process.and_then(|it| it.cmdline()).unwrap_or_default();
+        if argv.len() == 2 && argv[0] == "sleep" && argv[1] == marker {
+            count += 1;
         }
     }
-    Ok(found)
+    Ok(count)
 }
 
 /// What a task was told, and what it wrote, is nobody else's to read on this machine.
 #[test]
-fn others_on_the_machine_find_no_secrets() -> Result<()> {
-    let (cluster, mut scheduler, offer) = started("secretive")?;
+fn other_host_users_cannot_read_task_secrets() -> Result<()> {
+    let (cluster, mut scheduler, offer) = start_cluster("secretive")?;
     let secret = format!("hunter{}", std::process::id());
-    let mut task = scheduler::task("secretive", &offer, 0.5, 32.0, "echo $SECRET; sleep 600");
+    let mut task =
+        scheduler::command_task("secretive", &offer, 0.5, 32.0, "echo $SECRET; sleep 600");
     let environment = json!({ "variables": [{ "name": "SECRET", "value": secret }] });
     task["command"]["environment"] = environment;
     scheduler.launch(&offer, vec![task])?;
     scheduler.wait_for_state("secretive", "TASK_RUNNING")?;
-    let folder = cluster.folder();
-    std::fs::set_permissions(folder, Permissions::from_mode(0o755))?;
-    let found_by = |user: u32| -> Result<String> {
+    let directory = cluster.dir();
+    std::fs::set_permissions(directory, Permissions::from_mode(0o755))?;
+    let files_readable_by = |user: u32| -> Result<String> {
         let mut grep = Command::new("grep");
-        grep.args(["-rlas", &secret]).arg(folder).current_dir("/");
-        let found = grep.uid(user).gid(user).output()?;
-        Ok(String::from_utf8(found.stdout)?)
+        grep.args(["-rlas", &secret])
+            .arg(directory)
+            .current_dir("/");
+        let matches = grep.uid(user).gid(user).output()?;
+        Ok(String::from_utf8(matches.stdout)?)
     };
     // The masters' log, the agent's checkpoints, the task's output.
-    wait_for("all of it", http::PATIENCE, || {
-        Ok((found_by(0)?.lines().count() >= 3).then_some(()))
+    wait_for("all of it", http::DEFAULT_TIMEOUT, || {
+        Ok((files_readable_by(0)?.lines().count() >= 3).then_some(()))
     })?;
-    let found = found_by(65_534)?;
-    ensure!(found.is_empty(), "{found}");
+    let matches = files_readable_by(65_534)?;
+    ensure!(matches.is_empty(), "{matches}");
     // What only the launch needed is gone.
-    let found = found_by(0)?;
-    ensure!(!found.contains("/containers/"), "{found}");
+    let matches = files_readable_by(0)?;
+    ensure!(!matches.contains("/containers/"), "{matches}");
     // A volume leads past the folders above a file.
     let checkpoints = cluster.agents[0].work_dir.join("meta/checkpoint.log");
     ensure!(
-        found.contains(&checkpoints.display().to_string()),
-        "{found}"
+        matches.contains(&checkpoints.display().to_string()),
+        "{matches}"
     );
-    let offer = scheduler.offer(|_| true)?;
-    let mut task = scheduler::task("curious", &offer, 0.1, 32.0, "cat loot");
+    let offer = scheduler.wait_for_offer(|_| true)?;
+    let mut task = scheduler::command_task("curious", &offer, 0.1, 32.0, "cat loot");
     task["command"]["user"] = json!("nobody");
     task["container"] = json!({
         "type": "MESOS",
@@ -117,25 +122,27 @@ fn others_on_the_machine_find_no_secrets() -> Result<()> {
     });
     scheduler.launch(&offer, vec![task])?;
     scheduler.wait_for_state("curious", "TASK_FAILED")?;
-    let said = output(&cluster, &scheduler, "curious", "stderr")?;
-    ensure!(said.contains("Permission denied"), "{said}");
+    let stderr = read_task_output(&cluster, &scheduler, "curious", "stderr")?;
+    ensure!(stderr.contains("Permission denied"), "{stderr}");
     Ok(())
 }
 
 #[test]
-fn a_kill_has_a_grace_and_then_none() -> Result<()> {
-    let (_cluster, mut scheduler, offer) = started("stubborn")?;
+fn kill_escalates_after_grace_period() -> Result<()> {
+    let (_cluster, mut scheduler, offer) = start_cluster("stubborn")?;
     let polite = "trap 'echo bye; exit 0' TERM; echo up; while :; do sleep 0.05; done";
     let stubborn = "trap '' TERM; echo up; while :; do sleep 0.05; done";
     let mut tasks = vec![
-        scheduler::task("polite", &offer, 0.2, 32.0, polite),
-        scheduler::task("stubborn", &offer, 0.2, 32.0, stubborn),
+        scheduler::command_task("polite", &offer, 0.2, 32.0, polite),
+        scheduler::command_task("stubborn", &offer, 0.2, 32.0, stubborn),
     ];
     tasks[1]["kill_policy"] = json!({ "grace_period": { "nanoseconds": 200_000_000 } });
     scheduler.launch(&offer, tasks)?;
     for id in ["polite", "stubborn"] {
         scheduler.wait_for_state(id, "TASK_RUNNING")?;
-        scheduler.accepted(json!({ "type": "KILL", "kill": { "task_id": { "value": id } } }))?;
+        scheduler.call_expecting_accepted(
+            json!({ "type": "KILL", "kill": { "task_id": { "value": id } } }),
+        )?;
         scheduler.wait_for_state(id, "TASK_KILLED")?;
     }
     Ok(())
@@ -143,30 +150,37 @@ fn a_kill_has_a_grace_and_then_none() -> Result<()> {
 
 /// A server below a shell: the shell dies of the signal at once, the server needs a moment.
 #[test]
-fn a_server_below_a_shell_has_the_grace() -> Result<()> {
-    let (cluster, mut scheduler, offer) = started("server")?;
+fn child_of_shell_gets_full_grace_period() -> Result<()> {
+    let (cluster, mut scheduler, offer) = start_cluster("server")?;
     let line = "sh -c 'trap \"echo closing; sleep 1; echo closed; exit 0\" TERM; \
                 echo up; while :; do sleep 0.1; done'; true";
-    let mut task = scheduler::task("server", &offer, 0.2, 32.0, line);
+    let mut task = scheduler::command_task("server", &offer, 0.2, 32.0, line);
     // Longer than anybody here waits.
     task["kill_policy"] = json!({ "grace_period": { "nanoseconds": 3_600_000_000_000_u64 } });
     scheduler.launch(&offer, vec![task])?;
     scheduler.wait_for_state("server", "TASK_RUNNING")?;
     let stdout = |expected: &'static str| {
-        wait_for(expected, http::PATIENCE, || {
-            let found = output(&cluster, &scheduler, "server", "stdout")?;
-            Ok((found == expected).then_some(()))
+        wait_for(expected, http::DEFAULT_TIMEOUT, || {
+            let actual = read_task_output(&cluster, &scheduler, "server", "stdout")?;
+            Ok((actual == expected).then_some(()))
         })
     };
     stdout("up\n")?;
-    scheduler.accepted(json!({ "type": "KILL", "kill": { "task_id": { "value": "server" } } }))?;
+    scheduler.call_expecting_accepted(
+        json!({ "type": "KILL", "kill": { "task_id": { "value": "server" } } }),
+    )?;
     stdout("up\nclosing\nclosed\n")?;
     scheduler.wait_for_state("server", "TASK_KILLED")?;
     Ok(())
 }
 
 /// One of a task's output files, whole.
-fn output(cluster: &Cluster, scheduler: &Scheduler, task: &str, file: &str) -> Result<String> {
+fn read_task_output(
+    cluster: &Cluster,
+    scheduler: &TestScheduler,
+    task: &str,
+    file: &str,
+) -> Result<String> {
     let framework = &scheduler.framework_id;
     let path = format!("/frameworks/{framework}/executors/{task}/runs/latest/{file}");
     let path = format!("/files/read?path={path}&offset=0");
@@ -177,53 +191,54 @@ fn output(cluster: &Cluster, scheduler: &Scheduler, task: &str, file: &str) -> R
 /// The work folder was removed while the agent was down, as its own message advises: the
 /// master reports the task lost, so it must not run on.
 #[test]
-fn a_lost_task_does_not_run_on() -> Result<()> {
-    let (mut cluster, mut scheduler, offer) = started("lost")?;
-    let mark = format!("{}.5", 100_000 + std::process::id());
-    let line = format!("setsid sleep {mark} & sleep {mark}");
-    let task = scheduler::task("lost", &offer, 0.2, 32.0, &line);
+fn lost_task_is_killed_after_work_dir_removal() -> Result<()> {
+    let (mut cluster, mut scheduler, offer) = start_cluster("lost")?;
+    let marker = format!("{}.5", 100_000 + std::process::id());
+    let line = format!("setsid sleep {marker} & sleep {marker}");
+    let task = scheduler::command_task("lost", &offer, 0.2, 32.0, &line);
     scheduler.launch(&offer, vec![task])?;
     scheduler.wait_for_state("lost", "TASK_RUNNING")?;
-    wait_for("both processes", http::PATIENCE, || {
-        Ok((count(&mark)? == 2).then_some(()))
+    wait_for("both processes", http::DEFAULT_TIMEOUT, || {
+        Ok((count_sleep_processes(&marker)? == 2).then_some(()))
     })?;
     cluster.agents[0].kill()?;
     std::fs::remove_dir_all(&cluster.agents[0].work_dir)?;
     cluster.restart_agent(0, AGENT)?;
     scheduler.wait_for_state("lost", "TASK_LOST")?;
-    wait_for("its end", http::PATIENCE, || {
-        Ok((count(&mark)? == 0).then_some(()))
+    wait_for("its end", http::DEFAULT_TIMEOUT, || {
+        Ok((count_sleep_processes(&marker)? == 0).then_some(()))
     })
 }
 
 /// A packed Python environment: its interpreter is a link to the machine's.
 #[test]
-fn a_packed_environment_is_unpacked() -> Result<()> {
-    let (cluster, mut scheduler, offer) = started("packed")?;
-    let folder = cluster.folder().join("pack");
-    std::fs::create_dir_all(folder.join("env/bin"))?;
-    std::os::unix::fs::symlink("/bin/sh", folder.join("env/bin/python3"))?;
-    std::os::unix::fs::symlink("python3", folder.join("env/bin/python"))?;
-    let archive = cluster.folder().join("env.tar.gz");
-    let packed = std::process::Command::new("tar")
+fn archive_with_absolute_symlink_is_extracted() -> Result<()> {
+    let (cluster, mut scheduler, offer) = start_cluster("packed")?;
+    let directory = cluster.dir().join("pack");
+    std::fs::create_dir_all(directory.join("env/bin"))?;
+    std::os::unix::fs::symlink("/bin/sh", directory.join("env/bin/python3"))?;
+    std::os::unix::fs::symlink("python3", directory.join("env/bin/python"))?;
+    let archive = cluster.dir().join("env.tar.gz");
+    let tar_status = std::process::Command::new("tar")
         .arg("-czf")
-        .args([&archive, std::path::Path::new("-C"), &folder])
+        .args([&archive, std::path::Path::new("-C"), &directory])
         .arg("env")
         .status()?;
-    ensure!(packed.success(), "tar: {packed}");
-    let mut task = scheduler::task("packed", &offer, 0.2, 32.0, "env/bin/python -c 'echo 1'");
+    ensure!(tar_status.success(), "tar: {tar_status}");
+    let mut task =
+        scheduler::command_task("packed", &offer, 0.2, 32.0, "env/bin/python -c 'echo 1'");
     task["command"]["uris"] = json!([{ "value": archive }]);
     scheduler.launch(&offer, vec![task])?;
     scheduler.wait_for_state("packed", "TASK_FINISHED")?;
-    ensure!(output(&cluster, &scheduler, "packed", "stdout")? == "1\n");
+    ensure!(read_task_output(&cluster, &scheduler, "packed", "stdout")? == "1\n");
     Ok(())
 }
 
 /// Whatever is wrong with a task, its sandbox says it; and nothing is silently left out.
 #[test]
-fn failures_stand_in_the_sandbox() -> Result<()> {
-    let (cluster, mut scheduler, offer) = started("failing")?;
-    let task = |id: &str| scheduler::task(id, &offer, 0.1, 32.0, "true");
+fn launch_errors_are_written_to_sandbox_stderr() -> Result<()> {
+    let (cluster, mut scheduler, offer) = start_cluster("failing")?;
+    let task = |id: &str| scheduler::command_task(id, &offer, 0.1, 32.0, "true");
     let mut program = task("program");
     program["command"] = json!({ "shell": false, "value": "/no/such/program" });
     let mut user = task("user");
@@ -241,12 +256,12 @@ fn failures_stand_in_the_sandbox() -> Result<()> {
         ),
     ];
     scheduler.launch(&offer, all.iter().map(|it| it.0.clone()).collect())?;
-    for (_, id, state, named) in all {
+    for (_, id, state, expected_text) in all {
         let status = scheduler.wait_for_state(id, state)?;
         let message = status["message"].as_str().unwrap_or_default();
-        ensure!(message.contains(named), "{status}");
-        let stderr = output(&cluster, &scheduler, id, "stderr")?;
-        ensure!(stderr.contains(named), "{id}: {stderr}");
+        ensure!(message.contains(expected_text), "{status}");
+        let stderr = read_task_output(&cluster, &scheduler, id, "stderr")?;
+        ensure!(stderr.contains(expected_text), "{id}: {stderr}");
     }
     Ok(())
 }
@@ -254,9 +269,9 @@ fn failures_stand_in_the_sandbox() -> Result<()> {
 /// What a task uses is what it was given: cpu time against the periods in which it was
 /// throttled, not against a clock.
 #[test]
-fn half_a_cpu_is_half_a_cpu() -> Result<()> {
-    let (cluster, mut scheduler, offer) = started("spinner")?;
-    let task = scheduler::task("spinner", &offer, 0.5, 32.0, "while :; do :; done");
+fn cfs_quota_enforces_fractional_cpu() -> Result<()> {
+    let (cluster, mut scheduler, offer) = start_cluster("spinner")?;
+    let task = scheduler::command_task("spinner", &offer, 0.5, 32.0, "while :; do :; done");
     scheduler.launch(&offer, vec![task])?;
     scheduler.wait_for_state("spinner", "TASK_RUNNING")?;
     let sample = || -> Result<(f64, f64)> {
@@ -266,12 +281,12 @@ fn half_a_cpu_is_half_a_cpu() -> Result<()> {
         let cpu = number("cpus_user_time_secs") + number("cpus_system_time_secs");
         Ok((cpu, number("cpus_nr_periods")))
     };
-    let (cpu, periods) = wait_for("statistics", http::PATIENCE, || {
+    let (cpu, periods) = wait_for("statistics", http::DEFAULT_TIMEOUT, || {
         let (cpu, periods) = sample()?;
         Ok((periods > 0.0).then_some((cpu, periods)))
     })?;
     // Twenty periods of 100 ms later it has had half of each, give or take one.
-    let (cpu_later, periods_later) = wait_for("periods to pass", http::PATIENCE, || {
+    let (cpu_later, periods_later) = wait_for("periods to pass", http::DEFAULT_TIMEOUT, || {
         let (later, now) = sample()?;
         Ok((now >= periods + 20.0).then_some((later, now)))
     })?;
@@ -284,23 +299,23 @@ fn half_a_cpu_is_half_a_cpu() -> Result<()> {
 }
 
 #[test]
-fn health_checks_are_told_and_kill() -> Result<()> {
-    let (_cluster, mut scheduler, offer) = started("patient")?;
-    let mut task = scheduler::task("patient", &offer, 0.2, 32.0, "touch well; sleep 1000");
+fn health_checks_are_reported_and_kill_unhealthy_tasks() -> Result<()> {
+    let (_cluster, mut scheduler, offer) = start_cluster("patient")?;
+    let mut task = scheduler::command_task("patient", &offer, 0.2, 32.0, "touch well; sleep 1000");
     task["health_check"] = json!({
         "type": "COMMAND", "command": { "value": "test -e well" },
         "delay_seconds": 0, "interval_seconds": 0.2, "timeout_seconds": 5,
         "grace_period_seconds": 0, "consecutive_failures": 2
     });
-    let mut sick = scheduler::task("sick", &offer, 0.2, 32.0, "sleep 1000");
-    sick["health_check"] = json!({
+    let mut unhealthy = scheduler::command_task("sick", &offer, 0.2, 32.0, "sleep 1000");
+    unhealthy["health_check"] = json!({
         "type": "COMMAND", "command": { "value": "false" },
         "delay_seconds": 0, "interval_seconds": 0.2, "timeout_seconds": 5,
         "grace_period_seconds": 0, "consecutive_failures": 2
     });
-    scheduler.launch(&offer, vec![task, sick])?;
+    scheduler.launch(&offer, vec![task, unhealthy])?;
     loop {
-        let status = scheduler.update("patient", http::PATIENCE)?;
+        let status = scheduler.wait_for_update("patient", http::DEFAULT_TIMEOUT)?;
         if status["healthy"] == true {
             ensure!(
                 status["reason"] == "REASON_TASK_HEALTH_CHECK_STATUS_UPDATED",
@@ -311,50 +326,51 @@ fn health_checks_are_told_and_kill() -> Result<()> {
     }
     let killed = scheduler.wait_for_state("sick", "TASK_KILLED")?;
     ensure!(killed["healthy"] == false, "{killed}");
-    scheduler.accepted(json!({ "type": "TEARDOWN" }))
+    scheduler.call_expecting_accepted(json!({ "type": "TEARDOWN" }))
 }
 
 /// As `docs/probes.md` says it, up to the answer of a master that is asked what it knows.
 #[test]
-fn probes_are_told_one_by_one() -> Result<()> {
-    let (_cluster, mut scheduler, offer) = started("probed")?;
-    let mut task = scheduler::task("probed", &offer, 0.2, 32.0, "touch up; sleep 1000");
-    let nobody = std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?;
+fn probe_statuses_are_reported_individually() -> Result<()> {
+    let (_cluster, mut scheduler, offer) = start_cluster("probed")?;
+    let mut task = scheduler::command_task("probed", &offer, 0.2, 32.0, "touch up; sleep 1000");
+    let closed_addr = std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?;
     task["probes"] = json!([
         { "name": "up", "command": { "value": "test -e up" }, "health": true, "delay_seconds": 0,
           "interval_seconds": 0.2, "grace_period_seconds": 0 },
-        { "name": "web", "http": { "port": nobody.port() }, "delay_seconds": 0,
+        { "name": "web", "http": { "port": closed_addr.port() }, "delay_seconds": 0,
           "interval_seconds": 0.2, "grace_period_seconds": 0 }
     ]);
-    let mut odd = scheduler::task("odd", &offer, 0.2, 32.0, "true");
-    odd["probes"] = json!([{ "name": "odd" }]);
-    scheduler.launch(&offer, vec![task, odd])?;
+    let mut invalid = scheduler::command_task("odd", &offer, 0.2, 32.0, "true");
+    invalid["probes"] = json!([{ "name": "odd" }]);
+    scheduler.launch(&offer, vec![task, invalid])?;
     let error = scheduler.wait_for_state("odd", "TASK_ERROR")?;
     let message = error["message"].as_str().unwrap_or_default();
     ensure!(message.contains("probes[0]"), "{error}");
-    let both = |status: &serde_json::Value| {
-        let found = |name: &str| {
+    let expected_probe_status = |status: &serde_json::Value| {
+        let find_probe = |name: &str| {
             let all = status["probe_statuses"].as_array()?;
             all.iter().find(|it| it["name"] == name).cloned()
         };
-        let (up, web) = (found("up")?, found("web")?);
+        let (up, web) = (find_probe("up")?, find_probe("web")?);
         (up["success"] == true && web["success"] == false).then_some(web)
     };
     let web = loop {
-        let status = scheduler.update("probed", http::PATIENCE)?;
-        if let Some(web) = both(&status) {
+        let status = scheduler.wait_for_update("probed", http::DEFAULT_TIMEOUT)?;
+        if let Some(web) = expected_probe_status(&status) {
             ensure!(status["healthy"] == true, "{status}");
             break web;
         }
     };
     let cause = web["message"].as_str().unwrap_or_default();
     ensure!(cause.contains("refused"), "{web}");
-    scheduler.accepted(json!({ "type": "RECONCILE", "reconcile": { "tasks": [] } }))?;
+    scheduler
+        .call_expecting_accepted(json!({ "type": "RECONCILE", "reconcile": { "tasks": [] } }))?;
     loop {
-        let status = scheduler.update("probed", http::PATIENCE)?;
+        let status = scheduler.wait_for_update("probed", http::DEFAULT_TIMEOUT)?;
         if status["reason"] == "REASON_RECONCILIATION" {
             ensure!(
-                both(&status).is_some() && status["healthy"] == true,
+                expected_probe_status(&status).is_some() && status["healthy"] == true,
                 "{status}"
             );
             return Ok(());
@@ -364,12 +380,12 @@ fn probes_are_told_one_by_one() -> Result<()> {
 
 #[test]
 fn uris_are_fetched_and_failures_name_them() -> Result<()> {
-    let (cluster, mut scheduler, offer) = started("fetcher")?;
-    let file = cluster.folder().join("input.txt");
+    let (cluster, mut scheduler, offer) = start_cluster("fetcher")?;
+    let file = cluster.dir().join("input.txt");
     std::fs::write(&file, "content\n")?;
-    let mut good = scheduler::task("good", &offer, 0.2, 32.0, "cat input.txt");
+    let mut good = scheduler::command_task("good", &offer, 0.2, 32.0, "cat input.txt");
     good["command"]["uris"] = json!([{ "value": format!("file://{}", file.display()) }]);
-    let mut bad = scheduler::task("bad", &offer, 0.2, 32.0, "true");
+    let mut bad = scheduler::command_task("bad", &offer, 0.2, 32.0, "true");
     bad["command"]["uris"] = json!([{ "value": "file:///not/there.tar.gz" }]);
     scheduler.launch(&offer, vec![good, bad])?;
     scheduler.wait_for_state("good", "TASK_FINISHED")?;
@@ -380,6 +396,6 @@ fn uris_are_fetched_and_failures_name_them() -> Result<()> {
     );
     let message = failed["message"].as_str().unwrap_or_default();
     ensure!(message.contains("/not/there.tar.gz"), "{message}");
-    ensure!(output(&cluster, &scheduler, "good", "stdout")? == "content\n");
+    ensure!(read_task_output(&cluster, &scheduler, "good", "stdout")? == "content\n");
     Ok(())
 }

@@ -12,28 +12,28 @@ use std::{
 };
 use tepui_tests::{
     cluster::{self, Cluster, free_port, wait_for},
-    http::{self, PATIENCE},
-    scheduler::{Scheduler, amount, task},
-    marathon::Services,
+    http::{self, DEFAULT_TIMEOUT},
+    marathon::MarathonProcess,
+    scheduler::{TestScheduler, command_task, scalar_amount},
 };
 
-fn folder() -> PathBuf {
+fn monitoring_directory() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/monitoring")
 }
 
 /// Has Debian's Prometheus installed where it is not.
-fn install() -> Result<()> {
-    let has = |name| Command::new(name).arg("--version").output().is_ok();
-    if has("prometheus") && has("promtool") {
+fn ensure_prometheus_installed() -> Result<()> {
+    let is_installed = |name| Command::new(name).arg("--version").output().is_ok();
+    if is_installed("prometheus") && is_installed("promtool") {
         return Ok(());
     }
-    cluster::install(&["prometheus"])
+    cluster::install_packages(&["prometheus"])
 }
 
-fn check(output: &Output) -> Result<()> {
-    let said = [&output.stdout[..], &output.stderr].concat();
-    let said = String::from_utf8_lossy(&said);
-    ensure!(output.status.success(), "{said}");
+fn assert_success(output: &Output) -> Result<()> {
+    let printed = [&output.stdout[..], &output.stderr].concat();
+    let printed = String::from_utf8_lossy(&printed);
+    ensure!(output.status.success(), "{printed}");
     Ok(())
 }
 
@@ -48,18 +48,18 @@ fn check_metrics(text: &[u8]) -> Result<()> {
     let mut input = promtool.stdin.take().context("stdin")?;
     input.write_all(text)?;
     drop(input);
-    check(&promtool.wait_with_output()?)
+    assert_success(&promtool.wait_with_output()?)
 }
 
 #[test]
 fn each_alert_fires_when_it_should() -> Result<()> {
-    install()?;
+    ensure_prometheus_installed()?;
     let tested = Command::new("promtool")
         .args(["test", "rules"])
-        .arg(folder().join("alerts-test.yml"))
+        .arg(monitoring_directory().join("alerts-test.yml"))
         .output()?;
-    check(&tested)?;
-    let read = |name: &str| std::fs::read_to_string(folder().join(name));
+    assert_success(&tested)?;
+    let read = |name: &str| std::fs::read_to_string(monitoring_directory().join(name));
     let (rules, cases) = (read("alerts.yml")?, read("alerts-test.yml")?);
     let alerts = rules
         .lines()
@@ -101,26 +101,26 @@ impl Prometheus {
             job("tepui-master", cluster.master.address),
             job("tepui-agent", cluster.agents[0].address),
         ]);
-        Prometheus::with(cluster, &jobs)
+        Prometheus::start_with_jobs(cluster, &jobs)
     }
 
-    fn with(cluster: &Cluster, jobs: &Value) -> Result<Prometheus> {
+    fn start_with_jobs(cluster: &Cluster, jobs: &Value) -> Result<Prometheus> {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()?));
         // JSON is YAML.
         let config = json!({
             "global": { "evaluation_interval": "1s" },
-            "rule_files": [folder().join("alerts.yml")],
+            "rule_files": [monitoring_directory().join("alerts.yml")],
             "scrape_configs": jobs,
         });
-        let file = cluster.folder().join("prometheus.yml");
+        let file = cluster.dir().join("prometheus.yml");
         std::fs::write(&file, config.to_string())?;
-        let log = File::create(cluster.folder().join("prometheus.log"))?;
+        let log = File::create(cluster.dir().join("prometheus.log"))?;
         let child = Command::new("prometheus")
             .arg(format!("--config.file={}", file.display()))
             .arg(format!("--web.listen-address={address}"))
             .arg(format!(
                 "--storage.tsdb.path={}/data",
-                cluster.folder().display()
+                cluster.dir().display()
             ))
             .stdout(Stdio::null())
             .stderr(log)
@@ -134,47 +134,50 @@ impl Prometheus {
 }
 
 /// Names of ours in a text.
-fn names(text: &str) -> BTreeSet<String> {
+fn tepui_metric_names(text: &str) -> BTreeSet<String> {
     let is_part = |it: char| it.is_ascii_alphanumeric() || it == '_';
     let words = text.split(|it| !is_part(it));
-    let ours = words.filter(|it| it.starts_with("tepui_"));
-    ours.map(str::to_owned).collect()
+    let metrics = words.filter(|it| it.starts_with("tepui_"));
+    metrics.map(str::to_owned).collect()
 }
 
 #[test]
-fn prometheus_has_what_dashboard_and_alerts_ask_for() -> Result<()> {
-    install()?;
+fn metrics_used_by_dashboard_and_alerts_exist() -> Result<()> {
+    ensure_prometheus_installed()?;
     let mut cluster = Cluster::start(&[])?;
     cluster.add_agent(&["--containerizers=process", "--resources=cpus:2;mem:512"])?;
-    let mut framework = Scheduler::plain(cluster.master.address, "a \"name\"\\1")?;
-    let offer = framework.offer(|it| amount(it, "cpus") >= 1.0)?;
-    let fails = task("fails", &offer, 0.1, 32.0, "false");
+    let mut framework = TestScheduler::subscribe_default(cluster.master.address, "a \"name\"\\1")?;
+    let offer = framework.wait_for_offer(|it| scalar_amount(it, "cpus") >= 1.0)?;
+    let fails = command_task("fails", &offer, 0.1, 32.0, "false");
     // One that ends with a reason.
-    let large = task("large", &offer, 1000.0, 32.0, "true");
+    let large = command_task("large", &offer, 1000.0, 32.0, "true");
     framework.launch(&offer, vec![fails, large])?;
     framework.wait_for_state("fails", "TASK_FAILED")?;
     framework.wait_for_state("large", "TASK_ERROR")?;
     for address in [cluster.master.address, cluster.agents[0].address] {
-        let answer = http::send(address, "GET", "/metrics", &[], b"")?;
-        ensure!(answer.status == 200, "{answer:?}");
-        check_metrics(&answer.body)?;
+        let response = http::send(address, "GET", "/metrics", &[], b"")?;
+        ensure!(response.status == 200, "{response:?}");
+        check_metrics(&response.body)?;
         // Whoever adds a metric names it in `server/src/prometheus/names.rs`.
         ensure!(
-            answer.text().contains("\ntepui_metrics_unnamed 0\n"),
+            response.text().contains("\ntepui_metrics_unnamed 0\n"),
             "{}",
-            answer.text()
+            response.text()
         );
     }
     let prometheus = Prometheus::start(&cluster)?;
-    wait_for("both to be scraped", PATIENCE, || {
+    wait_for("both to be scraped", DEFAULT_TIMEOUT, || {
         let up = prometheus.get("/api/v1/query?query=sum(up)")?;
         Ok((up["result"][0]["value"][1] == "2").then_some(()))
     })?;
-    let known = prometheus.get("/api/v1/label/__name__/values")?;
-    let known: BTreeSet<String> = serde_json::from_value(known)?;
+    let scraped = prometheus.get("/api/v1/label/__name__/values")?;
+    let scraped: BTreeSet<String> = serde_json::from_value(scraped)?;
     for file in ["alerts.yml", "dashboard.json"] {
-        let text = std::fs::read_to_string(folder().join(file))?;
-        let missing: Vec<String> = names(&text).difference(&known).cloned().collect();
+        let text = std::fs::read_to_string(monitoring_directory().join(file))?;
+        let missing: Vec<String> = tepui_metric_names(&text)
+            .difference(&scraped)
+            .cloned()
+            .collect();
         ensure!(missing.is_empty(), "{file}: {missing:?}");
     }
     let failed = "/api/v1/query?query=tepui_framework_tasks_ended_total%7Bstate%3D%22failed%22%7D";
@@ -186,27 +189,33 @@ fn prometheus_has_what_dashboard_and_alerts_ask_for() -> Result<()> {
 
 /// As it finds those of Marathon.
 #[test]
-fn prometheus_finds_services() -> Result<()> {
-    install()?;
+fn marathon_service_discovery_finds_services() -> Result<()> {
+    ensure_prometheus_installed()?;
     let mut cluster = Cluster::start(&[])?;
     cluster.add_agent(&[
         "--containerizers=process",
         "--resources=cpus:2;mem:512;ports:[31000-31009]",
     ])?;
-    let services = Services::start(&cluster, free_port()?)?;
+    let services = MarathonProcess::start(&cluster, free_port()?)?;
     let app =
         json!({"id": "/web", "cmd": "sleep 1000", "cpus": 0.1, "mem": 16, "labels": {"team": "a"}});
-    let kind = [("Content-Type", "application/json")];
+    let content_type = [("Content-Type", "application/json")];
     let body = app.to_string();
-    let made = http::send(services.address, "POST", "/v2/apps", &kind, body.as_bytes())?;
-    ensure!(made.status == 201, "{made:?}");
+    let created = http::send(
+        services.address,
+        "POST",
+        "/v2/apps",
+        &content_type,
+        body.as_bytes(),
+    )?;
+    ensure!(created.status == 201, "{created:?}");
     let server = format!("http://{}", services.address);
     let jobs = json!([{
         "job_name": "services",
         "marathon_sd_configs": [{ "servers": [server], "refresh_interval": "1s" }],
     }]);
-    let prometheus = Prometheus::with(&cluster, &jobs)?;
-    let labels = wait_for("the service", PATIENCE, || {
+    let prometheus = Prometheus::start_with_jobs(&cluster, &jobs)?;
+    let labels = wait_for("the service", DEFAULT_TIMEOUT, || {
         let targets = prometheus.get("/api/v1/targets")?;
         let labels = &targets["activeTargets"][0]["discoveredLabels"];
         Ok(labels.is_object().then(|| labels.clone()))

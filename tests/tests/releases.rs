@@ -9,7 +9,7 @@ use std::{
     path::{Path, PathBuf},
     process::Command,
 };
-use tepui_tests::cluster::{binaries, install};
+use tepui_tests::cluster::{binary_dir, install_packages};
 
 fn releases_directory() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("releases")
@@ -18,11 +18,11 @@ fn releases_directory() -> PathBuf {
 /// Runs a script on the binaries of the working tree.
 fn run_script(script: &str, arguments: &[&str]) -> Result<()> {
     if Command::new("python3").arg("--version").output().is_err() {
-        install(&["python3"])?;
+        install_packages(&["python3"])?;
     }
     let output = Command::new("python3")
         .arg(releases_directory().join(script))
-        .arg(binaries())
+        .arg(binary_dir())
         .args(arguments)
         .output()?;
     ensure!(

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, time::Duration};
 use tepui_tests::{
     cluster::{Cluster, wait_for},
     http,
-    scheduler::{self, Scheduler},
+    scheduler::{self, TestScheduler},
 };
 
 const AGENT: &[&str] = &[
@@ -14,26 +14,27 @@ const AGENT: &[&str] = &[
     "--resources=cpus:8;mem:8192;disk:8192;ports:[31000-31999]",
 ];
 
-fn durable(name: &str) -> serde_json::Value {
+fn durable_framework_info(name: &str) -> serde_json::Value {
     json!({ "user": "root", "name": name, "failover_timeout": 600.0, "checkpoint": true })
 }
 
 /// Everything acknowledged is there again after the master's death: framework, task,
 /// reservation, and the task was never disturbed.
 #[test]
-fn a_killed_master_comes_back_with_everything() -> Result<()> {
+fn master_recovers_state_after_crash() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
     cluster.add_agent(AGENT)?;
     let master = cluster.master.address;
-    let mut scheduler = Scheduler::subscribe(master, durable("survivor"))?;
-    let offer = scheduler.offer(|offer| scheduler::amount(offer, "cpus") >= 1.0)?;
-    let task = scheduler::task("stays", &offer, 0.5, 64.0, "echo $$ > pid; exec sleep 1000");
+    let mut scheduler = TestScheduler::subscribe(master, durable_framework_info("survivor"))?;
+    let offer = scheduler.wait_for_offer(|offer| scheduler::scalar_amount(offer, "cpus") >= 1.0)?;
+    let task =
+        scheduler::command_task("stays", &offer, 0.5, 64.0, "echo $$ > pid; exec sleep 1000");
     scheduler.launch(&offer, vec![task])?;
     scheduler.wait_for_state("stays", "TASK_RUNNING")?;
-    let before = container_of(&cluster, "stays")?;
+    let before = container_id_of(&cluster, "stays")?;
 
     cluster.restart_master()?;
-    wait_for("the agent to come back", http::PATIENCE, || {
+    wait_for("the agent to come back", http::DEFAULT_TIMEOUT, || {
         let state = http::get(master, "/slaves")?;
         Ok((state["slaves"][0]["active"] == true).then_some(()))
     })?;
@@ -50,27 +51,30 @@ fn a_killed_master_comes_back_with_everything() -> Result<()> {
     );
 
     // The framework subscribes again with its id and goes on where it was.
-    let mut info = durable("survivor");
+    let mut info = durable_framework_info("survivor");
     info["id"] = json!({ "value": scheduler.framework_id });
-    let mut again = Scheduler::subscribe(master, info)?;
-    ensure!(again.framework_id == scheduler.framework_id);
-    again.accepted(json!({ "type": "RECONCILE", "reconcile": { "tasks": [] } }))?;
-    let status = again.update("stays", http::PATIENCE)?;
+    let mut resubscribed = TestScheduler::subscribe(master, info)?;
+    ensure!(resubscribed.framework_id == scheduler.framework_id);
+    resubscribed
+        .call_expecting_accepted(json!({ "type": "RECONCILE", "reconcile": { "tasks": [] } }))?;
+    let status = resubscribed.wait_for_update("stays", http::DEFAULT_TIMEOUT)?;
     ensure!(status["state"] == "TASK_RUNNING", "{status}");
     ensure!(
-        container_of(&cluster, "stays")? == before,
+        container_id_of(&cluster, "stays")? == before,
         "another container"
     );
-    again.accepted(json!({ "type": "KILL", "kill": { "task_id": { "value": "stays" } } }))?;
-    again.wait_for_state("stays", "TASK_KILLED")?;
+    resubscribed.call_expecting_accepted(
+        json!({ "type": "KILL", "kill": { "task_id": { "value": "stays" } } }),
+    )?;
+    resubscribed.wait_for_state("stays", "TASK_KILLED")?;
     Ok(())
 }
 
-fn container_of(cluster: &Cluster, task: &str) -> Result<String> {
+fn container_id_of(cluster: &Cluster, task: &str) -> Result<String> {
     let tasks = http::get(cluster.master.address, "/tasks")?;
-    let found = tasks["tasks"].as_array().into_iter().flatten();
-    let found: Vec<_> = found.filter(|it| it["id"] == task).collect();
-    let statuses = found.first().context("the task")?["statuses"].clone();
+    let matching = tasks["tasks"].as_array().into_iter().flatten();
+    let matching: Vec<_> = matching.filter(|it| it["id"] == task).collect();
+    let statuses = matching.first().context("the task")?["statuses"].clone();
     let last = statuses
         .as_array()
         .and_then(|it| it.last())
@@ -82,46 +86,55 @@ fn container_of(cluster: &Cluster, task: &str) -> Result<String> {
 /// Tasks do not notice the death of their agent; one that ended meanwhile is reported
 /// with its own exit status.
 #[test]
-fn a_killed_agent_finds_its_process_tasks_again() -> Result<()> {
+fn agent_recovers_process_tasks_after_crash() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
     cluster.add_agent(AGENT)?;
-    let mut scheduler = Scheduler::subscribe(cluster.master.address, durable("steady"))?;
-    let offer = scheduler.offer(|offer| scheduler::amount(offer, "cpus") >= 4.0)?;
-    let flag = cluster.folder().join("go");
+    let mut scheduler =
+        TestScheduler::subscribe(cluster.master.address, durable_framework_info("steady"))?;
+    let offer = scheduler.wait_for_offer(|offer| scheduler::scalar_amount(offer, "cpus") >= 4.0)?;
+    let flag = cluster.dir().join("go");
     let mut tasks: Vec<_> = (0..20)
-        .map(|n| scheduler::task(&format!("stays-{n}"), &offer, 0.1, 32.0, "sleep 1000"))
+        .map(|n| scheduler::command_task(&format!("stays-{n}"), &offer, 0.1, 32.0, "sleep 1000"))
         .collect();
-    let waits = format!(
+    let wait_script = format!(
         "while [ ! -e {} ]; do sleep 0.05; done; exit 7",
         flag.display()
     );
-    tasks.push(scheduler::task("ends", &offer, 0.1, 32.0, &waits));
+    tasks.push(scheduler::command_task(
+        "ends",
+        &offer,
+        0.1,
+        32.0,
+        &wait_script,
+    ));
     scheduler.launch(&offer, tasks)?;
     for n in 0..20 {
         scheduler.wait_for_state(&format!("stays-{n}"), "TASK_RUNNING")?;
     }
     scheduler.wait_for_state("ends", "TASK_RUNNING")?;
-    let before = containers(&cluster)?;
+    let before = container_ids(&cluster)?;
 
     cluster.agents[0].kill()?;
     std::fs::write(&flag, "")?;
-    wait_for("the shell of the task to end", http::PATIENCE, || {
-        Ok((!process_with(&flag.display().to_string())?).then_some(()))
-    })?;
+    wait_for(
+        "the shell of the task to end",
+        http::DEFAULT_TIMEOUT,
+        || Ok((!is_shell_running_with(&flag.display().to_string())?).then_some(())),
+    )?;
     cluster.restart_agent(0, AGENT)?;
     let ended = scheduler.wait_for_state("ends", "TASK_FAILED")?;
     let message = ended["message"].as_str().unwrap_or_default();
     ensure!(message.ends_with("status 7"), "{ended}");
 
-    let after = containers(&cluster)?;
+    let after = container_ids(&cluster)?;
     for n in 0..20 {
         let id = format!("stays-{n}");
         ensure!(before[&id] == after[&id], "{id}: another container");
     }
     let kill = json!({ "type": "KILL", "kill": { "task_id": { "value": "stays-7" } } });
-    scheduler.accepted(kill)?;
+    scheduler.call_expecting_accepted(kill)?;
     scheduler.wait_for_state("stays-7", "TASK_KILLED")?;
-    scheduler.accepted(json!({ "type": "TEARDOWN" }))?;
+    scheduler.call_expecting_accepted(json!({ "type": "TEARDOWN" }))?;
     wait_for("all tasks to be gone", Duration::from_secs(60), || {
         let agent = http::get(cluster.agents[0].address, "/state")?;
         let frameworks = agent["frameworks"].as_array().map_or(0, Vec::len);
@@ -130,23 +143,23 @@ fn a_killed_agent_finds_its_process_tasks_again() -> Result<()> {
 }
 
 /// Container of each task that the master shows.
-fn containers(cluster: &Cluster) -> Result<BTreeMap<String, String>> {
+fn container_ids(cluster: &Cluster) -> Result<BTreeMap<String, String>> {
     let tasks = http::get(cluster.master.address, "/tasks?limit=1000")?;
-    let mut found = BTreeMap::new();
+    let mut container_ids = BTreeMap::new();
     for task in tasks["tasks"].as_array().context("tasks")? {
         let id = task["id"].as_str().context("an id")?.to_owned();
-        let container = container_of(cluster, &id)?;
-        found.insert(id, container);
+        let container = container_id_of(cluster, &id)?;
+        container_ids.insert(id, container);
     }
-    Ok(found)
+    Ok(container_ids)
 }
 
 /// Whether a process has this text in its command line.
-fn process_with(text: &str) -> Result<bool> {
+fn is_shell_running_with(text: &str) -> Result<bool> {
     for process in procfs::process::all_processes()? {
         // A process may end while it is looked at.
-        let words = process.and_then(|it| it.cmdline()).unwrap_or_default();
-        if words.iter().any(|word| word.contains(text)) && words.iter().any(|it| it == "-c") {
+        let argv = process.and_then(|it| it.cmdline()).unwrap_or_default();
+        if argv.iter().any(|word| word.contains(text)) && argv.iter().any(|it| it == "-c") {
             return Ok(true);
         }
     }
@@ -155,21 +168,21 @@ fn process_with(text: &str) -> Result<bool> {
 
 /// A work folder that was wiped is a new agent; the tasks of the old one are lost.
 #[test]
-fn a_wiped_agent_is_a_new_agent() -> Result<()> {
+fn wiped_agent_registers_with_new_id() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
     cluster.add_agent(AGENT)?;
     let master = cluster.master.address;
     let first = http::get(master, "/slaves")?["slaves"][0]["id"].clone();
-    let mut scheduler = Scheduler::subscribe(master, durable("unlucky"))?;
-    let offer = scheduler.offer(|_| true)?;
-    let task = scheduler::task("gone", &offer, 0.1, 32.0, "sleep 1000");
+    let mut scheduler = TestScheduler::subscribe(master, durable_framework_info("unlucky"))?;
+    let offer = scheduler.wait_for_offer(|_| true)?;
+    let task = scheduler::command_task("gone", &offer, 0.1, 32.0, "sleep 1000");
     scheduler.launch(&offer, vec![task])?;
     scheduler.wait_for_state("gone", "TASK_RUNNING")?;
 
     cluster.agents[0].kill()?;
     std::fs::remove_dir_all(&cluster.agents[0].work_dir)?;
     cluster.restart_agent(0, AGENT)?;
-    let status = scheduler.update("gone", http::PATIENCE)?;
+    let status = scheduler.wait_for_update("gone", http::DEFAULT_TIMEOUT)?;
     ensure!(status["state"] == "TASK_LOST", "{status}");
     let second = http::get(master, "/slaves")?["slaves"][0]["id"].clone();
     ensure!(first != second, "{first} {second}");
@@ -179,22 +192,25 @@ fn a_wiped_agent_is_a_new_agent() -> Result<()> {
 /// What an agent has to say when it comes back may be longer than any message: here 72 MB of tasks,
 /// one of which ended meanwhile, so that the master has to hear everything.
 #[test]
-fn an_agent_with_much_to_say_comes_back() -> Result<()> {
+fn agent_reregisters_with_state_over_message_limit() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
     cluster.add_agent(AGENT)?;
-    let mut scheduler = Scheduler::subscribe(cluster.master.address, durable("wordy"))?;
-    let flag = cluster.folder().join("go");
-    let waits = format!("while [ ! -e {} ]; do sleep 0.05; done", flag.display());
+    let mut scheduler =
+        TestScheduler::subscribe(cluster.master.address, durable_framework_info("wordy"))?;
+    let flag = cluster.dir().join("go");
+    let wait_script = format!("while [ ! -e {} ]; do sleep 0.05; done", flag.display());
     // In base64: 1.5 MB, and 72 with all of them.
     let data = "A".repeat(2 << 20);
     for round in 0..4 {
-        let offer = scheduler.offer(|offer| scheduler::amount(offer, "cpus") >= 1.0)?;
+        let offer =
+            scheduler.wait_for_offer(|offer| scheduler::scalar_amount(offer, "cpus") >= 1.0)?;
         let tasks = (0..12).map(|n| {
             let command = match (round, n) {
-                (0, 0) => waits.as_str(),
+                (0, 0) => wait_script.as_str(),
                 _ => "sleep 1000",
             };
-            let mut task = scheduler::task(&format!("t{round}-{n}"), &offer, 0.05, 16.0, command);
+            let mut task =
+                scheduler::command_task(&format!("t{round}-{n}"), &offer, 0.05, 16.0, command);
             task["data"] = json!(data);
             task
         });
@@ -205,14 +221,16 @@ fn an_agent_with_much_to_say_comes_back() -> Result<()> {
     }
     cluster.agents[0].kill()?;
     std::fs::write(&flag, "")?;
-    wait_for("the shell of the task to end", http::PATIENCE, || {
-        Ok((!process_with(&flag.display().to_string())?).then_some(()))
-    })?;
+    wait_for(
+        "the shell of the task to end",
+        http::DEFAULT_TIMEOUT,
+        || Ok((!is_shell_running_with(&flag.display().to_string())?).then_some(())),
+    )?;
     cluster.restart_agent(0, AGENT)?;
     scheduler.wait_for_state("t0-0", "TASK_FINISHED")?;
     let metrics = http::get(cluster.agents[0].address, "/metrics/snapshot")?;
     ensure!(metrics["tepui/registrations_failed"] == 0.0, "{metrics}");
-    scheduler.accepted(json!({ "type": "TEARDOWN" }))?;
+    scheduler.call_expecting_accepted(json!({ "type": "TEARDOWN" }))?;
     wait_for("all tasks to be gone", Duration::from_secs(60), || {
         let agent = http::get(cluster.agents[0].address, "/state")?;
         let frameworks = agent["frameworks"].as_array().map_or(0, Vec::len);

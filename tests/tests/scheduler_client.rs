@@ -12,22 +12,22 @@ const AGENT: &[&str] = &[
 ];
 
 /// The next event for which `wanted` yields something.
-async fn wait<T>(
+async fn wait_for_event<T>(
     events: &mut Events,
-    what: &str,
-    mut wanted: impl FnMut(Event) -> Option<T>,
+    description: &str,
+    mut select: impl FnMut(Event) -> Option<T>,
 ) -> Result<T> {
     let search = async {
         while let Some(event) = events.next().await {
-            if let Some(found) = wanted(event?) {
+            if let Some(found) = select(event?) {
                 return Ok(found);
             }
         }
-        bail!("the session ended before {what}")
+        bail!("the session ended before {description}")
     };
     tokio::time::timeout(Duration::from_secs(60), search)
         .await
-        .with_context(|| format!("waited in vain for {what}"))?
+        .with_context(|| format!("waited in vain for {description}"))?
 }
 
 fn run<F: Future<Output = Result<()>>>(future: F) -> Result<()> {
@@ -38,7 +38,7 @@ fn run<F: Future<Output = Result<()>>>(future: F) -> Result<()> {
         .block_on(future)
 }
 
-fn survives_the_master(transport: Transport) -> Result<()> {
+fn check_session_survives_master_restart(transport: Transport) -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
     cluster.add_agent(AGENT)?;
     run(async {
@@ -47,7 +47,7 @@ fn survives_the_master(transport: Transport) -> Result<()> {
         let master = cluster.master.address.to_string();
         let options = Options::new([master], info).transport(transport);
         let Session { driver, mut events } = Session::start(options)?;
-        let id = wait(&mut events, "SUBSCRIBED", |event| match event {
+        let id = wait_for_event(&mut events, "SUBSCRIBED", |event| match event {
             Event::Subscribed {
                 framework_id,
                 again,
@@ -56,28 +56,28 @@ fn survives_the_master(transport: Transport) -> Result<()> {
             _ => None,
         })
         .await?;
-        let offer = wait(&mut events, "an offer", |event| match event {
+        let offer = wait_for_event(&mut events, "an offer", |event| match event {
             Event::Offers(offers) => offers.into_iter().next(),
             _ => None,
         })
         .await?;
         let sleeper = task::task("sleeper", &offer, 0.5, 64.0, task::shell("sleep 1000"));
         driver.launch(&offer, vec![sleeper], None).await?;
-        let state = |wanted: v1::TaskState| {
+        let state = |expected: v1::TaskState| {
             move |event| match event {
-                Event::Update(status) if status.state() == wanted => Some(status),
+                Event::Update(status) if status.state() == expected => Some(status),
                 _ => None,
             }
         };
-        wait(&mut events, "RUNNING", state(v1::TaskState::TaskRunning)).await?;
+        wait_for_event(&mut events, "RUNNING", state(v1::TaskState::TaskRunning)).await?;
 
         cluster.master.kill()?;
-        wait(&mut events, "the break", |event| {
+        wait_for_event(&mut events, "the break", |event| {
             matches!(event, Event::Disconnected { .. }).then_some(())
         })
         .await?;
         cluster.restart_master()?;
-        let again = wait(
+        let again = wait_for_event(
             &mut events,
             "the second subscription",
             |event| match event {
@@ -96,7 +96,7 @@ fn survives_the_master(transport: Transport) -> Result<()> {
         );
         // The session reconciles by itself. The update may come once more, too, when its
         // acknowledgement died with the master.
-        let status = wait(&mut events, "reconciliation", |event| match event {
+        let status = wait_for_event(&mut events, "reconciliation", |event| match event {
             Event::Update(status) if status.reason() == v1::task_status::Reason::Reconciliation => {
                 Some(status)
             }
@@ -105,16 +105,16 @@ fn survives_the_master(transport: Transport) -> Result<()> {
         .await?;
         ensure!(status.state() == v1::TaskState::TaskRunning, "{status:?}");
         driver.kill(status.task_id.clone()).await?;
-        wait(&mut events, "KILLED", state(v1::TaskState::TaskKilled)).await?;
+        wait_for_event(&mut events, "KILLED", state(v1::TaskState::TaskKilled)).await?;
         driver.teardown().await?;
         // What was on its way before the teardown may still come; then the session ends.
-        let rest = async {
+        let drain = async {
             while let Some(event) = events.next().await {
                 event?;
             }
             anyhow::Ok(())
         };
-        tokio::time::timeout(Duration::from_secs(60), rest)
+        tokio::time::timeout(Duration::from_secs(60), drain)
             .await
             .context("the session ends with the teardown")??;
         Ok(())
@@ -122,17 +122,17 @@ fn survives_the_master(transport: Transport) -> Result<()> {
 }
 
 #[test]
-fn a_session_over_grpc_survives_the_master() -> Result<()> {
-    survives_the_master(Transport::Grpc)
+fn grpc_session_survives_master_restart() -> Result<()> {
+    check_session_survives_master_restart(Transport::Grpc)
 }
 
 #[test]
-fn a_session_over_http_survives_the_master() -> Result<()> {
-    survives_the_master(Transport::Http)
+fn http_session_survives_master_restart() -> Result<()> {
+    check_session_survives_master_restart(Transport::Http)
 }
 
 #[test]
-fn refusals_end_the_session_with_the_masters_words() -> Result<()> {
+fn rejected_subscription_ends_session_with_master_message() -> Result<()> {
     let cluster = Cluster::start(&[])?;
     run(async {
         for transport in [Transport::Grpc, Transport::Http] {
@@ -157,7 +157,7 @@ fn refusals_end_the_session_with_the_masters_words() -> Result<()> {
 }
 
 #[test]
-fn a_session_without_a_master_keeps_trying() -> Result<()> {
+fn session_retries_while_master_is_unreachable() -> Result<()> {
     let port = tepui_tests::cluster::free_port()?;
     run(async move {
         let options = Options::new(
@@ -165,8 +165,8 @@ fn a_session_without_a_master_keeps_trying() -> Result<()> {
             task::framework("root", "early"),
         );
         let Session { mut events, driver } = Session::start(options)?;
-        let nothing = tokio::time::timeout(Duration::from_millis(500), events.next()).await;
-        ensure!(nothing.is_err(), "{nothing:?}");
+        let next_event = tokio::time::timeout(Duration::from_millis(500), events.next()).await;
+        ensure!(next_event.is_err(), "{next_event:?}");
         drop(driver);
         ensure!(matches!(
             Session::start(Options::new(["nonsense"], task::framework("", ""))),

@@ -6,16 +6,17 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 use tepui_tests::{
     cluster::{free_port, wait_for},
-    http::{self, PATIENCE},
-    masters::Masters,
-    scheduler_process::Program,
+    http::{self, DEFAULT_TIMEOUT},
+    masters::MultiMasterCluster,
+    scheduler_process::SchedulerProcess,
 };
 
-const REFUSAL: &str = "format version 2, but this binary supports up to version 1: run a release";
+const FORMAT_ERROR: &str =
+    "format version 2, but this binary supports up to version 1: run a release";
 
 /// One master, and a scheduler that stores its records there.
 struct Fixture {
-    masters: Masters,
+    masters: MultiMasterCluster,
     /// The scheduler's framework name, and the prefix of its variables.
     name: &'static str,
     /// The route and body of a request that stores a record.
@@ -25,7 +26,7 @@ struct Fixture {
 impl Fixture {
     fn marathon() -> Result<Fixture> {
         Ok(Fixture {
-            masters: Masters::start(1, &[])?,
+            masters: MultiMasterCluster::start(1, &[])?,
             name: "marathon",
             create: ("/v2/groups", json!({"id": "/shop"})),
         })
@@ -35,38 +36,38 @@ impl Fixture {
         let job =
             json!({"name": "backup", "command": "true", "schedule": "R/2099-01-01T00:00:00Z/P1D"});
         Ok(Fixture {
-            masters: Masters::start(1, &[])?,
+            masters: MultiMasterCluster::start(1, &[])?,
             name: "chronos",
             create: ("/v1/scheduler/iso8601", job),
         })
     }
 
-    fn start_scheduler(&self) -> Result<Program> {
+    fn start_scheduler(&self) -> Result<SchedulerProcess> {
         let (binary, masters) = (format!("tepui-{}", self.name), self.masters.addresses());
-        Program::run(&binary, self.masters.folder(), &masters, free_port()?, &[])
+        SchedulerProcess::spawn(&binary, self.masters.dir(), &masters, free_port()?, &[])
     }
 
     /// Starts a scheduler and waits until it has stored a record as leader.
-    fn start_leader(&self) -> Result<Program> {
+    fn start_leader(&self) -> Result<SchedulerProcess> {
         let leader = self.start_scheduler()?;
         self.wait_for_log("this process leads", 1)?;
         let (route, body) = &self.create;
-        wait_for("a stored record", PATIENCE, || {
-            leader.ask("POST", route, body).map(Some)
+        wait_for("a stored record", DEFAULT_TIMEOUT, || {
+            leader.request("POST", route, body).map(Some)
         })?;
         Ok(leader)
     }
 
     fn wait_for_log(&self, text: &str, times: usize) -> Result<()> {
         let file = format!("tepui-{}.log", self.name);
-        wait_for(text, PATIENCE, || {
-            let log = std::fs::read_to_string(self.masters.folder().join(&file))?;
+        wait_for(text, DEFAULT_TIMEOUT, || {
+            let log = std::fs::read_to_string(self.masters.dir().join(&file))?;
             Ok((log.matches(text).count() >= times).then_some(()))
         })
     }
 
     fn state_call(&self, call: &str, request: &Value) -> Result<Value> {
-        let master = self.masters.address(self.masters.leader()?);
+        let master = self.masters.address(self.masters.wait_for_leader()?);
         let (path, body) = (format!("/tepui/v1/state/{call}"), request.to_string());
         let headers = [("Content-Type", "application/json")];
         let response = http::send(master, "POST", &path, &headers, body.as_bytes())?;
@@ -87,7 +88,7 @@ impl Fixture {
     }
 
     fn active_frameworks(&self) -> Result<usize> {
-        let master = self.masters.address(self.masters.leader()?);
+        let master = self.masters.address(self.masters.wait_for_leader()?);
         let response = http::get(master, "/frameworks")?;
         let frameworks = response["frameworks"].as_array().into_iter().flatten();
         Ok(frameworks.filter(|it| it["active"] == true).count())
@@ -99,7 +100,7 @@ fn newer_format_at_startup(fixture: &Fixture) -> Result<()> {
     let before = fixture.state_call("list", &json!({}))?;
     let _scheduler = fixture.start_scheduler()?;
     // The second refusal shows that the first attempt is over.
-    fixture.wait_for_log(REFUSAL, 2)?;
+    fixture.wait_for_log(FORMAT_ERROR, 2)?;
     // Includes the revision of the state service, which any write or lease would raise.
     assert_eq!(fixture.state_call("list", &json!({}))?, before);
     assert_eq!(fixture.active_frameworks()?, 0);
@@ -111,7 +112,7 @@ fn format_raised_while_on_standby(fixture: &Fixture) -> Result<()> {
     let marker = fixture.variables("format")?;
     assert_eq!(marker[0]["value"], STANDARD.encode("1"));
     let standby = fixture.start_scheduler()?;
-    wait_for("the standby", PATIENCE, || {
+    wait_for("the standby", DEFAULT_TIMEOUT, || {
         let response = http::send(standby.address, "GET", "/ping", &[], b"")?;
         Ok((response.status == 200).then_some(()))
     })?;
@@ -124,13 +125,13 @@ fn format_raised_while_on_standby(fixture: &Fixture) -> Result<()> {
     leader.signal(Signal::KILL)?;
     let before: Vec<Value> = stored()?;
     assert!(before.iter().all(|variables| variables[0].is_object()));
-    fixture.wait_for_log(REFUSAL, 2)?;
+    fixture.wait_for_log(FORMAT_ERROR, 2)?;
     assert_eq!(stored()?, before);
     assert_eq!(fixture.active_frameworks()?, 0);
 
     // The process leads without a restart once the records are usable again.
     fixture.set_marker("1")?;
-    wait_for("a subscription", PATIENCE, || {
+    wait_for("a subscription", DEFAULT_TIMEOUT, || {
         Ok((fixture.active_frameworks()? == 1).then_some(()))
     })
 }

@@ -8,24 +8,27 @@ use std::{
     time::{Duration, Instant},
 };
 use tepui_driver::{
-    Options,
-    machine::{BadRow, Input, Moment, Output, Room, Row, Scheduler, wire},
+    RuntimeOptions,
+    machine::{
+        InvalidRecord, Now, Scheduler, SchedulerInput, SchedulerOutput, StorageQuota, StoredRecord,
+        wire,
+    },
 };
 
 use tepui_tests::{
-    cluster::{binaries, free_port, wait_for},
+    cluster::{binary_dir, free_port, wait_for},
     http,
-    masters::Masters,
+    masters::MultiMasterCluster,
 };
 
-const PATIENCE: Duration = Duration::from_secs(40);
+const TIMEOUT: Duration = Duration::from_secs(40);
 
-struct Counter {
+struct CounterProcess {
     child: Child,
     address: SocketAddr,
 }
 
-impl Drop for Counter {
+impl Drop for CounterProcess {
     fn drop(&mut self) {
         // It may have ended already.
         let _ = self.child.kill();
@@ -33,15 +36,15 @@ impl Drop for Counter {
     }
 }
 
-impl Counter {
-    fn start(masters: &Masters, port: u16) -> Result<Counter> {
-        let example = binaries().join("examples/count");
+impl CounterProcess {
+    fn start(masters: &MultiMasterCluster, port: u16) -> Result<CounterProcess> {
+        let example = binary_dir().join("examples/count");
         ensure!(
             example.exists(),
             "{} is missing: run `cargo build --workspace --bins --examples` first",
             example.display()
         );
-        let log = masters.folder().join(format!("count-{port}.log"));
+        let log = masters.dir().join(format!("count-{port}.log"));
         let file = File::options().create(true).append(true).open(log)?;
         let child = Command::new(example)
             .args([masters.addresses(), port.to_string()])
@@ -50,14 +53,14 @@ impl Counter {
             .stderr(file)
             .spawn()?;
         let address = ([127, 0, 0, 1], port).into();
-        Ok(Counter { child, address })
+        Ok(CounterProcess { child, address })
     }
 
     /// The next number; nothing when it is not known whether there is one.
-    fn count(&self) -> Result<Option<u64>> {
-        let answer = http::send(self.address, "POST", "/", &[], b"")?;
-        let text = String::from_utf8(answer.body)?;
-        match answer.status {
+    fn increment(&self) -> Result<Option<u64>> {
+        let response = http::send(self.address, "POST", "/", &[], b"")?;
+        let text = String::from_utf8(response.body)?;
+        match response.status {
             200 => Ok(Some(text.trim().parse()?)),
             _ => Ok(None),
         }
@@ -65,107 +68,112 @@ impl Counter {
 }
 
 /// The one that leads, as another one says.
-fn leader(counters: &[Counter]) -> Result<usize> {
-    wait_for("a leader", PATIENCE, || {
-        let answer = http::send(counters[0].address, "GET", "/", &[], b"")?;
-        let text = String::from_utf8(answer.body)?;
-        let leads = |it: &Counter| text.trim().ends_with(&it.address.to_string());
-        Ok(counters.iter().position(leads))
+fn wait_for_leader(counters: &[CounterProcess]) -> Result<usize> {
+    wait_for("a leader", TIMEOUT, || {
+        let response = http::send(counters[0].address, "GET", "/", &[], b"")?;
+        let text = String::from_utf8(response.body)?;
+        let is_leader = |it: &CounterProcess| text.trim().ends_with(&it.address.to_string());
+        Ok(counters.iter().position(is_leader))
     })
 }
 
 /// Counts on until there is an answer, which is higher than every one before.
-fn count_on(counter: &Counter, last: &mut u64) -> Result<Duration> {
-    let began = Instant::now();
-    let next = wait_for("the next number", PATIENCE, || counter.count())?;
+fn increment_with_retry(counter: &CounterProcess, last: &mut u64) -> Result<Duration> {
+    let started_at = Instant::now();
+    let next = wait_for("the next number", TIMEOUT, || counter.increment())?;
     ensure!(next > *last, "{next} comes after {last}");
     *last = next;
-    Ok(began.elapsed())
+    Ok(started_at.elapsed())
 }
 
 #[test]
-fn a_scheduler_goes_on_through_every_death() -> Result<()> {
-    let mut masters = Masters::start(3, &[])?;
+fn scheduler_survives_leader_and_master_failures() -> Result<()> {
+    let mut masters = MultiMasterCluster::start(3, &[])?;
     let ports = [free_port()?, free_port()?, free_port()?];
-    let start = |port| Counter::start(&masters, port);
+    let start = |port| CounterProcess::start(&masters, port);
     let mut counters = ports.into_iter().map(start).collect::<Result<Vec<_>>>()?;
     let mut last = 0;
     for counter in &counters {
-        count_on(counter, &mut last)?;
+        increment_with_retry(counter, &mut last)?;
     }
 
     // Whoever leads dies, three times; its next life takes part again.
     for _ in 0..3 {
-        let dead = leader(&counters)?;
+        let dead = wait_for_leader(&counters)?;
         counters[dead].child.kill()?;
         let other = &counters[(dead + 1) % 3];
-        let took = count_on(other, &mut last)?;
+        let elapsed = increment_with_retry(other, &mut last)?;
         ensure!(
-            took < Duration::from_secs(4),
-            "its lease was waited for: {took:?}"
+            elapsed < Duration::from_secs(4),
+            "its lease was waited for: {elapsed:?}"
         );
         counters[dead].child.wait()?;
-        counters[dead] = Counter::start(&masters, ports[dead])?;
-        count_on(&counters[dead], &mut last)?;
+        counters[dead] = CounterProcess::start(&masters, ports[dead])?;
+        increment_with_retry(&counters[dead], &mut last)?;
     }
 
     // The masters' leader dies, and with it the way to everything that is stored.
-    masters.kill(masters.leader()?)?;
+    masters.kill(masters.wait_for_leader()?)?;
     for counter in &counters {
-        count_on(counter, &mut last)?;
+        increment_with_retry(counter, &mut last)?;
     }
     // To the masters it was one framework all the time; when that is removed, another one goes on.
     let frameworks = || -> Result<Vec<String>> {
-        let frameworks = http::get(masters.address(masters.leader()?), "/frameworks")?;
+        let frameworks = http::get(masters.address(masters.wait_for_leader()?), "/frameworks")?;
         let all = frameworks["frameworks"].as_array().context("frameworks")?;
         let ids = all.iter().filter_map(|it| it["id"].as_str());
         Ok(ids.map(str::to_owned).collect())
     };
-    let one = || Ok(<[String; 1]>::try_from(frameworks()?).ok());
-    let [id] = wait_for("one framework", PATIENCE, one)?;
+    let single_framework = || Ok(<[String; 1]>::try_from(frameworks()?).ok());
+    let [id] = wait_for("one framework", TIMEOUT, single_framework)?;
     let teardown = format!("frameworkId={id}");
-    let master = masters.address(masters.leader()?);
+    let master = masters.address(masters.wait_for_leader()?);
     http::send(master, "POST", "/teardown", &[], teardown.as_bytes())?;
-    wait_for("another framework", PATIENCE, || {
-        Ok(one()?.filter(|it| *it != [id.clone()]))
+    wait_for("another framework", TIMEOUT, || {
+        Ok(single_framework()?.filter(|it| *it != [id.clone()]))
     })?;
 
     // The leader makes way, and nothing is forgotten.
-    let resigned = leader(&counters)?;
+    let resigned = wait_for_leader(&counters)?;
     http::send(counters[resigned].address, "DELETE", "/", &[], b"")?;
-    count_on(&counters[resigned], &mut last)?;
-    let answer = http::send(counters[0].address, "GET", "/", &[], b"")?;
-    let shown = String::from_utf8(answer.body)?;
+    increment_with_retry(&counters[resigned], &mut last)?;
+    let response = http::send(counters[0].address, "GET", "/", &[], b"")?;
+    let status_text = String::from_utf8(response.body)?;
     ensure!(
-        shown.starts_with(&format!("{last} ")),
-        "{shown} is not {last}"
+        status_text.starts_with(&format!("{last} ")),
+        "{status_text} is not {last}"
     );
     Ok(())
 }
 
 /// Says more at once than the way to the masters takes, and writes nothing.
-struct Talker(Room);
+struct BurstScheduler(StorageQuota);
 
-impl Scheduler for Talker {
+impl Scheduler for BurstScheduler {
     type Settings = ();
-    type Ask = ();
+    type Command = ();
     type Reply = ();
-    type Note = ();
+    type Event = ();
     type View = ();
 
-    fn birth((): (), rows: Vec<Row>, _: Moment, _: u64) -> Result<Talker, BadRow> {
-        Ok(Talker(Room::new(1 << 20, &rows)))
+    fn recover(
+        (): (),
+        records: Vec<StoredRecord>,
+        _: Now,
+        _: u64,
+    ) -> Result<BurstScheduler, InvalidRecord> {
+        Ok(BurstScheduler(StorageQuota::new(1 << 20, &records)))
     }
 
-    fn step(&mut self, _: Moment, input: Input<()>) -> Output<(), ()> {
-        let mut output = Output::default();
-        if let Input::Ask(ticket, ()) = input {
+    fn step(&mut self, _: Now, input: SchedulerInput<()>) -> SchedulerOutput<(), ()> {
+        let mut output = SchedulerOutput::default();
+        if let SchedulerInput::Command(request_id, ()) = input {
             let suppress = wire::scheduler::Call {
                 r#type: Some(wire::scheduler::call::Type::Suppress as i32),
                 ..Default::default()
             };
-            output.call = vec![suppress; 3000];
-            output.reply.push((ticket, ()));
+            output.calls = vec![suppress; 3000];
+            output.replies.push((request_id, ()));
         }
         output
     }
@@ -174,7 +182,7 @@ impl Scheduler for Talker {
         None
     }
 
-    fn framework(&self) -> wire::FrameworkInfo {
+    fn framework_info(&self) -> wire::FrameworkInfo {
         wire::FrameworkInfo {
             user: "root".to_owned(),
             name: "talker".to_owned(),
@@ -184,25 +192,25 @@ impl Scheduler for Talker {
 
     fn view(&self) {}
 
-    fn room(&mut self) -> &mut Room {
+    fn storage_quota(&mut self) -> &mut StorageQuota {
         &mut self.0
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_says_much_at_once_hears_again() -> Result<()> {
-    let masters = tokio::task::spawn_blocking(|| Masters::start(1, &[])).await??;
-    let handle = tepui_driver::start::<Talker>(Options {
+async fn call_burst_does_not_stall_scheduler() -> Result<()> {
+    let masters = tokio::task::spawn_blocking(|| MultiMasterCluster::start(1, &[])).await??;
+    let handle = tepui_driver::start::<BurstScheduler>(RuntimeOptions {
         masters: vec![masters.addresses()],
         credentials: None,
         tls: None,
-        folder: "talker".to_owned(),
+        key_prefix: "talker".to_owned(),
         url: "http://127.0.0.1:1".to_owned(),
         settings: (),
     })?;
-    handle.find(PATIENCE).await;
+    handle.wait_for_leader(TIMEOUT).await;
     for _ in 0..3 {
-        tokio::time::timeout(PATIENCE, handle.ask(())).await??;
+        tokio::time::timeout(TIMEOUT, handle.execute(())).await??;
     }
     handle.stop().await;
     Ok(())

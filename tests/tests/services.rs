@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, process::Command};
 use tepui_tests::{
     cluster::{Cluster, binary, free_port, wait_for},
     http,
-    marathon::Services,
+    marathon::MarathonProcess,
 };
 
 const AGENT: &[&str] = &[
@@ -15,65 +15,65 @@ const AGENT: &[&str] = &[
 ];
 
 /// What a command that succeeds prints.
-fn said(services: &Services, cluster: &Cluster, words: &[&str]) -> Result<String> {
+fn stdout_of(services: &MarathonProcess, cluster: &Cluster, args: &[&str]) -> Result<String> {
     let output = Command::new(binary("tepui"))
-        .args(words)
+        .args(args)
         .env("TEPUI_MASTER", cluster.master.address.to_string())
         .env("TEPUI_SERVICES", services.address.to_string())
-        .env("XDG_CONFIG_HOME", cluster.folder())
+        .env("XDG_CONFIG_HOME", cluster.dir())
         .output()?;
-    ensure!(output.status.success(), "{words:?}: {output:?}");
+    ensure!(output.status.success(), "{args:?}: {output:?}");
     Ok(String::from_utf8(output.stdout)?)
 }
 
 /// The ids of all tasks that run.
-fn running(services: &Services) -> Result<BTreeSet<String>> {
+fn running_task_ids(services: &MarathonProcess) -> Result<BTreeSet<String>> {
     let tasks = http::get(services.address, "/v2/tasks?status=running")?;
     let tasks = tasks["tasks"].as_array().into_iter().flatten();
     Ok(tasks.map(|it| it["id"].to_string()).collect())
 }
 
 #[test]
-fn a_service_lives_as_long_as_it_is_wanted() -> Result<()> {
+fn service_lifecycle_survives_scheduler_crash() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
     cluster.add_agent(AGENT)?;
     let port = free_port()?;
-    let services = Services::start(&cluster, port)?;
-    let file = cluster.folder().join("web.yaml");
+    let services = MarathonProcess::start(&cluster, port)?;
+    let file = cluster.dir().join("web.yaml");
     let web = "id: /shop/web\ncmd: echo up; exec sleep 1000\ncpus: 0.1\nmem: 16\n";
     std::fs::write(&file, web)?;
     let file = format!("--file={}", file.display());
 
-    said(&services, &cluster, &["service", "create", &file, "--wait"])?;
-    let rows = said(&services, &cluster, &["service", "list", "--json"])?;
+    stdout_of(&services, &cluster, &["service", "create", &file, "--wait"])?;
+    let rows = stdout_of(&services, &cluster, &["service", "list", "--json"])?;
     let rows: Value = serde_json::from_str(&rows)?;
     ensure!(
         rows[0]["id"] == "/shop/web" && rows[0]["state"] == "running",
         "{rows}"
     );
-    let logs = said(&services, &cluster, &["service", "logs", "web"])?;
+    let logs = stdout_of(&services, &cluster, &["service", "logs", "web"])?;
     ensure!(logs.contains("up"), "{logs}");
-    said(
+    stdout_of(
         &services,
         &cluster,
         &["service", "scale", "web", "2", "--wait"],
     )?;
-    let two = running(&services)?;
-    ensure!(two.len() == 2, "{two:?}");
+    let task_ids = running_task_ids(&services)?;
+    ensure!(task_ids.len() == 2, "{task_ids:?}");
 
     // Killed without a word; the next one finds everything as it was.
     drop(services);
-    let services = Services::start(&cluster, port)?;
-    ensure!(running(&services)? == two, "{two:?}");
+    let services = MarathonProcess::start(&cluster, port)?;
+    ensure!(running_task_ids(&services)? == task_ids, "{task_ids:?}");
 
-    said(
+    stdout_of(
         &services,
         &cluster,
         &["service", "rollback", "web", "--wait"],
     )?;
     let app = http::get(services.address, "/v2/apps/shop/web")?;
     ensure!(app["app"]["instances"] == 1, "{app}");
-    said(
+    stdout_of(
         &services,
         &cluster,
         &["--yes", "service", "delete", "web", "--wait"],
@@ -85,17 +85,17 @@ fn a_service_lives_as_long_as_it_is_wanted() -> Result<()> {
 
 /// What a browser that reaches services alone is told by masters and agents, and what it is not.
 #[test]
-fn pages_of_services_read_what_its_tasks_write() -> Result<()> {
+fn web_ui_proxy_exposes_only_own_tasks() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
     cluster.add_agent(AGENT)?;
-    let services = Services::start(&cluster, free_port()?)?;
-    let file = cluster.folder().join("web.yaml");
+    let services = MarathonProcess::start(&cluster, free_port()?)?;
+    let file = cluster.dir().join("web.yaml");
     std::fs::write(&file, "id: /web\ncmd: sleep 1000\ncpus: 0.1\nmem: 16\n")?;
     let file = format!("--file={}", file.display());
-    said(&services, &cluster, &["service", "create", &file, "--wait"])?;
+    stdout_of(&services, &cluster, &["service", "create", &file, "--wait"])?;
 
-    let told = http::get(services.address, "/tepui/v1/services")?;
-    ensure!(told["apps"][0]["running"] == 1, "{told}");
+    let overview = http::get(services.address, "/tepui/v1/services")?;
+    ensure!(overview["apps"][0]["running"] == 1, "{overview}");
     let tasks = http::get(services.address, "/v2/tasks")?;
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let (agent, task) = (&tasks["tasks"][0]["slaveId"], &tasks["tasks"][0]["id"]);
@@ -105,29 +105,29 @@ fn pages_of_services_read_what_its_tasks_write() -> Result<()> {
         let query = format!("framework={framework}&executor={task}");
         http::get(services.address, &format!("{path}?{query}"))
     };
-    let own = runs(&text(&told["framework"]))?;
-    ensure!(own["runs"].as_array().map(Vec::len) == Some(1), "{own}");
+    let own_runs = runs(&text(&overview["framework"]))?;
+    ensure!(
+        own_runs["runs"].as_array().map(Vec::len) == Some(1),
+        "{own_runs}"
+    );
     ensure!(runs("another").is_err(), "tasks of others are shown");
     Ok(())
 }
 
 /// Marathon has it so: a program of the app's own runs its task, and says how that is.
 #[test]
-fn a_service_may_bring_its_executor() -> Result<()> {
+fn service_can_use_custom_executor() -> Result<()> {
     let mut cluster = Cluster::start(&[])?;
     cluster.add_agent(AGENT)?;
-    let services = Services::start(&cluster, free_port()?)?;
-    let (file, path) = (
-        cluster.folder().join("boxed.yaml"),
-        binary("trial_executor"),
-    );
-    let boxed = format!(
+    let services = MarathonProcess::start(&cluster, free_port()?)?;
+    let (file, path) = (cluster.dir().join("boxed.yaml"), binary("trial_executor"));
+    let definition = format!(
         "id: /boxed\ncmd: of its own\nexecutor: {}\ncpus: 0.1\nmem: 64\n",
         path.display()
     );
-    std::fs::write(&file, boxed)?;
+    std::fs::write(&file, definition)?;
     let file = format!("--file={}", file.display());
-    said(&services, &cluster, &["service", "create", &file, "--wait"])?;
+    stdout_of(&services, &cluster, &["service", "create", &file, "--wait"])?;
     let agent = cluster.agents[0].address;
     let executors = || -> Result<Value> {
         let state = http::get(agent, "/state")?;
@@ -136,13 +136,13 @@ fn a_service_may_bring_its_executor() -> Result<()> {
     let running = executors()?;
     let id = running[0]["id"].as_str().unwrap_or_default();
     ensure!(id.starts_with("marathon-boxed"), "{running}");
-    said(
+    stdout_of(
         &services,
         &cluster,
         &["--yes", "service", "delete", "boxed", "--wait"],
     )?;
-    wait_for("the executor's end", http::PATIENCE, || {
-        let left = executors()?;
-        Ok(left.as_array().is_none_or(Vec::is_empty).then_some(()))
+    wait_for("the executor's end", http::DEFAULT_TIMEOUT, || {
+        let remaining = executors()?;
+        Ok(remaining.as_array().is_none_or(Vec::is_empty).then_some(()))
     })
 }

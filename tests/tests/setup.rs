@@ -12,106 +12,109 @@ use std::{
 };
 
 /// Programs that every machine has.
-const COMMON: &[&str] = &[
+const COMMON_PROGRAMS: &[&str] = &[
     "awk", "cat", "cut", "dirname", "env", "grep", "head", "mktemp", "rm", "sed", "sh", "sleep",
     "sort", "tail", "tee", "tr",
 ];
 /// A program's name, and the script that plays it.
-type Program<'a> = (&'a str, &'a str);
+type StubProgram<'a> = (&'a str, &'a str);
 /// What a machine lacks, its programs, and what is said.
-type Case<'a> = (&'a str, &'a [&'a [Program<'a>]], &'a [&'a str]);
-const RUST: &[Program] = &[
+type SetupCase<'a> = (&'a str, &'a [&'a [StubProgram<'a>]], &'a [&'a str]);
+const RUST: &[StubProgram] = &[
     ("cargo", ""),
     ("rustc", "echo 'rustc 1.95.0 (0 2026-01-01)'"),
 ];
-const ROOT: Program = ("id", "echo 0");
-const SOMEBODY: Program = ("id", "echo 1000");
-const ROOM: Program = ("df", "echo; echo '/dev/x 1 1 90000 1% /'");
+const ROOT_USER: StubProgram = ("id", "echo 0");
+const NON_ROOT_USER: StubProgram = ("id", "echo 1000");
+const FREE_DISK: StubProgram = ("df", "echo; echo '/dev/x 1 1 90000 1% /'");
 /// A compiler that links everything, and one that finds no RocksDB.
-const CC: Program = ("cc", "");
-const CC_ALONE: Program = ("cc", "case \"$*\" in *-lrocksdb*) exit 1 ;; esac");
-const BUSYBOX: Program = ("busybox", "");
+const CC: StubProgram = ("cc", "");
+const CC_WITHOUT_ROCKSDB: StubProgram = ("cc", "case \"$*\" in *-lrocksdb*) exit 1 ;; esac");
+const BUSYBOX: StubProgram = ("busybox", "");
 
 /// Sets up for `make run` on a machine that has these programs; the status and what was said.
-fn setup(programs: &[&[Program]]) -> Result<(bool, String)> {
-    script(&["setup.sh", "run"], programs, &[])
+fn run_setup(programs: &[&[StubProgram]]) -> Result<(bool, String)> {
+    run_script(&["setup.sh", "run"], programs, &[])
 }
 
 /// Runs one of `scripts/` on a machine that has these programs and variables.
-fn script(
-    words: &[&str],
-    programs: &[&[Program]],
+fn run_script(
+    args: &[&str],
+    programs: &[&[StubProgram]],
     variables: &[(&str, &str)],
 ) -> Result<(bool, String)> {
-    let machine = tempfile::tempdir()?;
-    for name in COMMON {
-        let folder = ["/usr/bin", "/bin"].into_iter().map(Path::new);
-        let program = folder.map(|it| it.join(name)).find(|it| it.exists());
+    let bin_dir = tempfile::tempdir()?;
+    for name in COMMON_PROGRAMS {
+        let system_dirs = ["/usr/bin", "/bin"].into_iter().map(Path::new);
+        let program = system_dirs.map(|it| it.join(name)).find(|it| it.exists());
         symlink(
             program.with_context(|| format!("no {name}"))?,
-            machine.path().join(name),
+            bin_dir.path().join(name),
         )?;
     }
     for (name, script) in programs.iter().copied().flatten() {
-        let path = machine.path().join(name);
+        let path = bin_dir.path().join(name);
         fs::write(&path, format!("#!/bin/sh\n{script}\n"))?;
         fs::set_permissions(&path, fs::Permissions::from_mode(0o755))?;
     }
     let scripts = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts");
     let output = Command::new("/bin/sh")
-        .arg(scripts.join(words[0]))
-        .args(&words[1..])
+        .arg(scripts.join(args[0]))
+        .args(&args[1..])
         .env_clear()
         .envs(variables.iter().copied())
-        .env("PATH", machine.path())
-        .env("CARGO_TARGET_DIR", machine.path().join("nothing-built"))
+        .env("PATH", bin_dir.path())
+        .env("CARGO_TARGET_DIR", bin_dir.path().join("nothing-built"))
         .output()?;
-    let said = String::from_utf8(output.stderr)?;
-    Ok((output.status.success(), said))
+    let stderr = String::from_utf8(output.stderr)?;
+    Ok((output.status.success(), stderr))
 }
 
 #[test]
-fn a_machine_that_has_everything_is_left_alone() -> Result<()> {
-    let (good, said) = setup(&[RUST, &[ROOT, ROOM, CC, BUSYBOX, ("apt-get", "exit 1")]])?;
-    ensure!(good && said.is_empty(), "{said}");
+fn setup_does_nothing_when_prerequisites_are_met() -> Result<()> {
+    let (succeeded, stderr) = run_setup(&[
+        RUST,
+        &[ROOT_USER, FREE_DISK, CC, BUSYBOX, ("apt-get", "exit 1")],
+    ])?;
+    ensure!(succeeded && stderr.is_empty(), "{stderr}");
     Ok(())
 }
 
 #[test]
-fn what_is_missing_is_one_sentence_with_a_remedy() -> Result<()> {
-    let old: &[_] = &[
+fn missing_prerequisite_is_reported_in_one_line_with_remedy() -> Result<()> {
+    let old_rust: &[_] = &[
         ("cargo", ""),
         ("rustc", "echo 'rustc 1.85.1 (0 2025-01-01)'"),
     ];
-    let full = ("df", "echo; echo '/dev/x 1 1 300 99% /'");
+    let full_disk = ("df", "echo; echo '/dev/x 1 1 300 99% /'");
     let unreachable = (
         "apt-get",
         "case \"$*\" in *install*) echo 'E: Unable to fetch some archives'; exit 100 ;; esac",
     );
-    let cases: &[Case] = &[
+    let cases: &[SetupCase] = &[
         (
             "no Rust",
-            &[&[ROOT, ROOM, CC]],
+            &[&[ROOT_USER, FREE_DISK, CC]],
             &["Rust 1.", "missing", "rustup"],
         ),
         (
             "old Rust",
-            &[old, &[ROOT, ROOM, CC]],
+            &[old_rust, &[ROOT_USER, FREE_DISK, CC]],
             &["Rust 1.85.1 is older than 1.", "rustup"],
         ),
         (
             "old Rust of rustup",
-            &[old, &[ROOT, ("rustup", "")]],
+            &[old_rust, &[ROOT_USER, ("rustup", "")]],
             &["rustup update stable"],
         ),
         (
             "a full disk",
-            &[RUST, &[ROOT, full, CC, BUSYBOX]],
+            &[RUST, &[ROOT_USER, full_disk, CC, BUSYBOX]],
             &["300 MB free", "make room"],
         ),
         (
             "Fedora without a compiler",
-            &[RUST, &[SOMEBODY, ROOM, BUSYBOX, ("dnf", "")]],
+            &[RUST, &[NON_ROOT_USER, FREE_DISK, BUSYBOX, ("dnf", "")]],
             &[
                 "a C compiler, RocksDB",
                 "sudo dnf install gcc rocksdb-devel",
@@ -119,17 +122,35 @@ fn what_is_missing_is_one_sentence_with_a_remedy() -> Result<()> {
         ),
         (
             "Alpine without RocksDB",
-            &[RUST, &[ROOT, ROOM, CC_ALONE, BUSYBOX, ("apk", "")]],
+            &[
+                RUST,
+                &[
+                    ROOT_USER,
+                    FREE_DISK,
+                    CC_WITHOUT_ROCKSDB,
+                    BUSYBOX,
+                    ("apk", ""),
+                ],
+            ],
             &["RocksDB missing", ": apk add rocksdb-dev"],
         ),
         (
             "nothing known",
-            &[RUST, &[ROOT, ROOM, CC_ALONE, BUSYBOX]],
+            &[RUST, &[ROOT_USER, FREE_DISK, CC_WITHOUT_ROCKSDB, BUSYBOX]],
             &["librocksdb-dev"],
         ),
         (
             "neither root nor sudo",
-            &[RUST, &[SOMEBODY, ROOM, CC_ALONE, BUSYBOX, ("apt-get", "")]],
+            &[
+                RUST,
+                &[
+                    NON_ROOT_USER,
+                    FREE_DISK,
+                    CC_WITHOUT_ROCKSDB,
+                    BUSYBOX,
+                    ("apt-get", ""),
+                ],
+            ],
             &[
                 "neither root nor have sudo",
                 "apt-get install -y librocksdb-dev",
@@ -140,9 +161,9 @@ fn what_is_missing_is_one_sentence_with_a_remedy() -> Result<()> {
             &[
                 RUST,
                 &[
-                    SOMEBODY,
-                    ROOM,
-                    CC_ALONE,
+                    NON_ROOT_USER,
+                    FREE_DISK,
+                    CC_WITHOUT_ROCKSDB,
                     BUSYBOX,
                     ("apt-get", ""),
                     ("sudo", "exit 1"),
@@ -152,32 +173,41 @@ fn what_is_missing_is_one_sentence_with_a_remedy() -> Result<()> {
         ),
         (
             "no network",
-            &[RUST, &[ROOT, ROOM, CC_ALONE, BUSYBOX, unreachable]],
+            &[
+                RUST,
+                &[
+                    ROOT_USER,
+                    FREE_DISK,
+                    CC_WITHOUT_ROCKSDB,
+                    BUSYBOX,
+                    unreachable,
+                ],
+            ],
             &["Unable to fetch some archives", "by hand: apt-get update"],
         ),
     ];
     for (name, programs, expected) in cases {
-        let (good, said) = setup(programs)?;
-        ensure!(!good, "{name}: {said}");
-        ensure!(said.lines().count() == 1, "{name}: {said}");
+        let (succeeded, stderr) = run_setup(programs)?;
+        ensure!(!succeeded, "{name}: {stderr}");
+        ensure!(stderr.lines().count() == 1, "{name}: {stderr}");
         for part in *expected {
-            ensure!(said.contains(part), "{name}: no {part:?} in {said}");
+            ensure!(stderr.contains(part), "{name}: no {part:?} in {stderr}");
         }
     }
     Ok(())
 }
 
 #[test]
-fn root_without_cargo_is_sent_back_to_who_has_it() -> Result<()> {
-    let somebody = [("SUDO_USER", "ana")];
-    let (good, said) = script(&["setup.sh"], &[&[ROOT, ROOM, CC]], &somebody)?;
-    ensure!(!good && said.lines().count() == 1, "{said}");
-    ensure!(said.contains("run make as ana"), "{said}");
+fn sudo_without_cargo_suggests_running_as_invoking_user() -> Result<()> {
+    let sudo_env = [("SUDO_USER", "ana")];
+    let (succeeded, stderr) = run_script(&["setup.sh"], &[&[ROOT_USER, FREE_DISK, CC]], &sudo_env)?;
+    ensure!(!succeeded && stderr.lines().count() == 1, "{stderr}");
+    ensure!(stderr.contains("run make as ana"), "{stderr}");
     Ok(())
 }
 
 #[test]
-fn a_failed_build_says_why_in_its_last_line() -> Result<()> {
+fn failed_build_reports_cause_in_last_line() -> Result<()> {
     let unreachable = "\
 echo '    Updating crates.io index
 error: failed to get `bytes` as a dependency
@@ -188,27 +218,30 @@ Caused by:
 Caused by:
   Could not resolve host: index.crates.io' >&2
 exit 101";
-    let wrong = "\
+    let compile_error = "\
 printf '\\033[1mwarning\\033[0m: unused\\n\\033[1;31merror[E0425]\\033[0m: cannot find value `x`\\n' >&2
 echo 'error: could not compile `tepui-cli` due to 1 previous error' >&2
 exit 101";
-    let full = ("df", "echo; echo '/dev/x 1 1 3 100% /'");
-    let cases: &[(&[Program], &str)] = &[
+    let full_disk = ("df", "echo; echo '/dev/x 1 1 3 100% /'");
+    let cases: &[(&[StubProgram], &str)] = &[
         (
-            &[ROOM, ("cargo", unreachable)],
+            &[FREE_DISK, ("cargo", unreachable)],
             "failed to get `bytes` as a dependency: Could not resolve host: index.crates.io",
         ),
         (
-            &[ROOM, ("cargo", wrong)],
+            &[FREE_DISK, ("cargo", compile_error)],
             "error[E0425]: cannot find value `x`",
         ),
-        (&[ROOM, ("cargo", "exit 137")], "cargo ended with 137"),
-        (&[full, ("cargo", unreachable)], "no space is left"),
+        (&[FREE_DISK, ("cargo", "exit 137")], "cargo ended with 137"),
+        (&[full_disk, ("cargo", unreachable)], "no space is left"),
     ];
     for (programs, expected) in cases {
-        let (good, said) = script(&["build.sh"], &[programs], &[])?;
-        let last = said.lines().last().unwrap_or_default();
-        ensure!(!good && last.starts_with("The build failed: "), "{said}");
+        let (succeeded, stderr) = run_script(&["build.sh"], &[programs], &[])?;
+        let last = stderr.lines().last().unwrap_or_default();
+        ensure!(
+            !succeeded && last.starts_with("The build failed: "),
+            "{stderr}"
+        );
         ensure!(last.contains(expected), "no {expected:?} in {last:?}");
     }
     Ok(())

@@ -10,7 +10,7 @@ use std::{
 use tepui_tests::{
     cluster::{Cluster, binary, free_port, wait_for},
     http,
-    masters::Masters,
+    masters::MultiMasterCluster,
 };
 
 /// Runs a binary with nothing else in its environment.
@@ -21,39 +21,39 @@ fn run(name: &str, arguments: &[&str], environment: &[(&str, &str)]) -> Result<O
     command.output().with_context(|| name.to_owned())
 }
 
-fn said(output: &Output) -> String {
+fn combined_output(output: &Output) -> String {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     text(&output.stdout) + &text(&output.stderr)
 }
 
-fn check(output: &Output, status: i32, parts: &[&str]) -> Result<()> {
-    let said = said(output);
+fn assert_output(output: &Output, status: i32, parts: &[&str]) -> Result<()> {
+    let printed = combined_output(output);
     ensure!(
         output.status.code() == Some(status),
-        "{:?}: {said}",
+        "{:?}: {printed}",
         output.status
     );
     for part in parts {
-        ensure!(said.contains(part), "{part}: {said}");
+        ensure!(printed.contains(part), "{part}: {printed}");
     }
     Ok(())
 }
 
 #[test]
-fn everything_is_said_at_once_and_nothing_is_done() -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let work_dir = folder.path().join("work");
+fn check_reports_all_errors_without_side_effects() -> Result<()> {
+    let directory = tempfile::tempdir()?;
+    let work_dir = directory.path().join("work");
     let work_dir = format!("--work_dir={}", work_dir.display());
-    let taken = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-    let port = format!("--port={}", taken.local_addr()?.port());
-    let credentials = folder.path().join("credentials");
+    let occupied = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+    let port = format!("--port={}", occupied.local_addr()?.port());
+    let credentials = directory.path().join("credentials");
     std::fs::write(&credentials, "{\"credentials\": 5}")?;
     let credentials = format!("--credentials={}", credentials.display());
 
     let good = run("tepui-master", &["--check", "--port=0", &work_dir], &[])?;
-    check(&good, 0, &["tepui-master would start"])?;
+    assert_output(&good, 0, &["tepui-master would start"])?;
     ensure!(
-        !folder.path().join("work").exists(),
+        !directory.path().join("work").exists(),
         "--check made the folder"
     );
     let bad = [
@@ -85,12 +85,12 @@ fn everything_is_said_at_once_and_nothing_is_done() -> Result<()> {
         "--quorum=7",
         "MESOS_REGISTRY: ",
     ];
-    check(&output, 1, &parts)?;
+    assert_output(&output, 1, &parts)?;
 
     let agent = ["--check", "--port=0", "--master=127.0.0.1:1", &work_dir];
-    check(&run("tepui-agent", &agent, &[])?, 0, &["would start"])?;
+    assert_output(&run("tepui-agent", &agent, &[])?, 0, &["would start"])?;
     ensure!(
-        !folder.path().join("work").exists(),
+        !directory.path().join("work").exists(),
         "--check made the folder"
     );
     let bad = [
@@ -110,30 +110,30 @@ fn everything_is_said_at_once_and_nothing_is_done() -> Result<()> {
         "--docker_config",
         "MESOS_ISOLATION is not taken: linux/seccomp",
     ];
-    check(&output, 1, &parts)
+    assert_output(&output, 1, &parts)
 }
 
 /// Without `--check`, too; and a variable stops the start as its flag does.
 #[test]
-fn a_start_that_fails_says_everything() -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let work_dir = format!("--work_dir={}", folder.path().display());
-    for (environment, refused) in [
+fn failed_start_reports_all_errors() -> Result<()> {
+    let directory = tempfile::tempdir()?;
+    let work_dir = format!("--work_dir={}", directory.path().display());
+    for (environment, expected_error) in [
         (("MESOS_HOOKS", "x"), "MESOS_HOOKS"),
         (("MESOS_QUORUM", "2"), "--peers=HOST1:5052,HOST2:5052"),
         (("MESOS_MODULES", "{\"libraries\": []}"), "MESOS_MODULES"),
         (("TEPUI_FIREWALL_RULES", "{}"), "TEPUI_FIREWALL_RULES"),
     ] {
         let output = run("tepui-master", &[&work_dir, "--zk=x"], &[environment])?;
-        check(&output, 1, &[refused, "--zk: "])?;
+        assert_output(&output, 1, &[expected_error, "--zk: "])?;
     }
     Ok(())
 }
 
 #[test]
-fn logs_are_where_mesos_has_them() -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let log_dir = format!("--log_dir={}", folder.path().display());
+fn log_files_use_mesos_paths() -> Result<()> {
+    let directory = tempfile::tempdir()?;
+    let log_dir = format!("--log_dir={}", directory.path().display());
     let mut cluster = Cluster::start(&[&log_dir])?;
     let agent = cluster.add_agent(&["--containerizers=process", &log_dir, "--quiet"])?;
     let master = cluster.master.address;
@@ -144,7 +144,7 @@ fn logs_are_where_mesos_has_them() -> Result<()> {
     ] {
         wait_for("a line in the log", Duration::from_secs(10), || {
             let read = http::get(address, &format!("/files/read?path={path}&offset=0"))?;
-            let text = std::fs::read_to_string(Path::new(folder.path()).join(link))?;
+            let text = std::fs::read_to_string(Path::new(directory.path()).join(link))?;
             let data = read["data"].as_str().unwrap_or_default();
             Ok((!data.is_empty() && text.starts_with(data)).then_some(()))
         })?;
@@ -159,19 +159,19 @@ fn logs_are_where_mesos_has_them() -> Result<()> {
 /// One port on several addresses of a machine: several masters.
 #[test]
 fn masters_on_several_loopback_addresses() -> Result<()> {
-    let mut masters = Masters::named(3, &[])?;
+    let mut masters = MultiMasterCluster::configure(3, &[])?;
     let port = free_port()?;
     let hosts = ["127.0.0.1", "127.0.0.2", "127.0.0.3"];
     let peers = hosts.map(|it| format!("{it}:{port}")).join(",");
     for (index, host) in hosts.iter().enumerate() {
-        masters.set_flags(index, |it| {
+        masters.update_flags(index, |it| {
             *it = vec![
                 format!("--raft_ip={host}"),
                 format!("--raft_port={port}"),
                 format!("--peers={peers}"),
             ];
         });
-        masters.run(index)?;
+        masters.start_master(index)?;
     }
-    masters.leader().map(drop)
+    masters.wait_for_leader().map(drop)
 }

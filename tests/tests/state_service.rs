@@ -19,12 +19,12 @@ use tepui_scheduler_api::{
     state::{Change, Commit, Committed, Expect, Options, State, Variable, Watch, Written},
 };
 use tepui_tests::{
-    cluster::{binaries, binary, wait_for},
-    masters::Masters,
+    cluster::{binary, binary_dir, wait_for},
+    masters::MultiMasterCluster,
 };
 use tokio::sync::watch;
 
-const PATIENCE: Duration = Duration::from_secs(40);
+const TIMEOUT: Duration = Duration::from_secs(40);
 
 fn run<F: Future<Output = Result<()>>>(future: F) -> Result<()> {
     tokio::runtime::Builder::new_multi_thread()
@@ -34,16 +34,16 @@ fn run<F: Future<Output = Result<()>>>(future: F) -> Result<()> {
         .block_on(future)
 }
 
-fn state(masters: &Masters) -> Result<State> {
+fn state_client(masters: &MultiMasterCluster) -> Result<State> {
     Ok(State::new(masters.addresses().split(','))?)
 }
 
 /// The next change that the watch shows.
-async fn next(watch: &mut Watch) -> Result<Change> {
-    Ok(tokio::time::timeout(PATIENCE, watch.next()).await??)
+async fn next_change(watch: &mut Watch) -> Result<Change> {
+    Ok(tokio::time::timeout(TIMEOUT, watch.next()).await??)
 }
 
-fn named(change: &Change) -> Vec<String> {
+fn describe_change(change: &Change) -> Vec<String> {
     let text = |value| String::from_utf8_lossy(value).into_owned();
     let set = change.set.iter();
     let set = set.map(|it| format!("{}={}", it.name, text(&it.value)));
@@ -66,14 +66,14 @@ impl Drop for Candidate {
 }
 
 impl Candidate {
-    fn start(name: &str, masters: &str, folder: &Path) -> Result<Candidate> {
-        let example = binaries().join("examples/elect");
+    fn start(name: &str, masters: &str, directory: &Path) -> Result<Candidate> {
+        let example = binary_dir().join("examples/elect");
         ensure!(
             example.exists(),
             "{} is missing: run `cargo build --workspace --bins --examples` first",
             example.display()
         );
-        let log = folder.join(format!("candidate-{name}"));
+        let log = directory.join(format!("candidate-{name}"));
         let file = File::create(&log)?;
         let child = Command::new(example)
             .args([masters, name])
@@ -96,8 +96,9 @@ impl Candidate {
     /// The token of the leadership that it has now, as far as it has said.
     fn token(&self) -> Option<u64> {
         let output = self.output();
-        let said = |it: &&str| it.contains("leads with token") || it.contains("not lead any more");
-        let last = output.lines().rfind(said)?;
+        let is_leadership_change =
+            |it: &&str| it.contains("leads with token") || it.contains("not lead any more");
+        let last = output.lines().rfind(is_leadership_change)?;
         last.rsplit_once("token ")?.1.parse().ok()
     }
 
@@ -109,23 +110,25 @@ impl Candidate {
 }
 
 /// The candidate that leads, other than those in `but`, and its token.
-fn leader(candidates: &[Candidate], but: &[usize]) -> Result<(usize, u64)> {
-    wait_for("a candidate to lead", PATIENCE, || {
-        let leads = |index: usize| Some((index, candidates[index].token()?));
-        let others = (0..candidates.len()).filter(|it| !but.contains(it));
-        Ok(others.filter_map(leads).max_by_key(|(_, token)| *token))
+fn wait_for_leader(candidates: &[Candidate], excluded: &[usize]) -> Result<(usize, u64)> {
+    wait_for("a candidate to lead", TIMEOUT, || {
+        let with_token = |index: usize| Some((index, candidates[index].token()?));
+        let others = (0..candidates.len()).filter(|it| !excluded.contains(it));
+        Ok(others
+            .filter_map(with_token)
+            .max_by_key(|(_, token)| *token))
     })
 }
 
-fn goes_on(candidate: &Candidate) -> Result<()> {
+fn wait_for_progress(candidate: &Candidate) -> Result<()> {
     let before = candidate.counts().len();
-    wait_for("the leader to go on", PATIENCE, || {
+    wait_for("the leader to go on", TIMEOUT, || {
         Ok((candidate.counts().len() > before + 3).then_some(()))
     })
 }
 
 /// No number was counted twice: there never were two who could act.
-fn check_counts(candidates: &[Candidate]) -> Result<()> {
+fn check_no_duplicate_counts(candidates: &[Candidate]) -> Result<()> {
     let mut seen = BTreeSet::new();
     for candidate in candidates {
         for count in candidate.counts() {
@@ -138,78 +141,78 @@ fn check_counts(candidates: &[Candidate]) -> Result<()> {
 }
 
 #[test]
-fn three_processes_elect_one_through_every_death() -> Result<()> {
-    let mut masters = Masters::start(3, &[])?;
+fn election_survives_master_and_candidate_failures() -> Result<()> {
+    let mut masters = MultiMasterCluster::start(3, &[])?;
     let addresses = masters.addresses();
-    let start = |name: &str| Candidate::start(name, &addresses, masters.folder());
+    let start = |name: &str| Candidate::start(name, &addresses, masters.dir());
     let mut candidates = vec![start("one")?, start("two")?, start("three")?];
-    let (first, token) = leader(&candidates, &[])?;
-    goes_on(&candidates[first])?;
+    let (first, token) = wait_for_leader(&candidates, &[])?;
+    wait_for_progress(&candidates[first])?;
 
     // The leading master dies: the elected one stays.
-    let master = masters.leader()?;
+    let master = masters.wait_for_leader()?;
     masters.kill(master)?;
-    goes_on(&candidates[first])?;
+    wait_for_progress(&candidates[first])?;
     ensure!(candidates[first].token() == Some(token), "it was not kept");
-    masters.run(master)?;
+    masters.start_master(master)?;
 
     // The elected one dies.
     candidates[first].child.kill()?;
-    let (second, next) = leader(&candidates, &[first])?;
+    let (second, next) = wait_for_leader(&candidates, &[first])?;
     ensure!(next > token, "token {next} after {token}");
-    goes_on(&candidates[second])?;
+    wait_for_progress(&candidates[second])?;
 
     // The next one is stopped for a while: it knows when it wakes up.
     candidates[second].signal(rustix::process::Signal::STOP)?;
-    let (third, last) = leader(&candidates, &[first, second])?;
+    let (third, last) = wait_for_leader(&candidates, &[first, second])?;
     ensure!(last > next, "token {last} after {next}");
-    goes_on(&candidates[third])?;
+    wait_for_progress(&candidates[third])?;
     candidates[second].signal(rustix::process::Signal::CONT)?;
-    wait_for("the second to know", PATIENCE, || {
+    wait_for("the second to know", TIMEOUT, || {
         Ok(candidates[second].token().is_none().then_some(()))
     })?;
-    goes_on(&candidates[third])?;
+    wait_for_progress(&candidates[third])?;
     ensure!(candidates[third].token() == Some(last), "it was disturbed");
-    check_counts(&candidates)
+    check_no_duplicate_counts(&candidates)
 }
 
 /// The same with one master, which is killed and comes back.
 #[test]
-fn one_master_forgets_no_election() -> Result<()> {
-    let mut masters = Masters::start(1, &[])?;
+fn election_survives_single_master_restart() -> Result<()> {
+    let mut masters = MultiMasterCluster::start(1, &[])?;
     let addresses = masters.addresses();
-    let start = |name: &str| Candidate::start(name, &addresses, masters.folder());
+    let start = |name: &str| Candidate::start(name, &addresses, masters.dir());
     let candidates = vec![start("one")?, start("two")?];
-    let (first, token) = leader(&candidates, &[])?;
-    goes_on(&candidates[first])?;
+    let (first, token) = wait_for_leader(&candidates, &[])?;
+    wait_for_progress(&candidates[first])?;
     masters.restart(0)?;
-    let (second, next) = leader(&candidates, &[])?;
-    goes_on(&candidates[second])?;
+    let (second, next) = wait_for_leader(&candidates, &[])?;
+    wait_for_progress(&candidates[second])?;
     ensure!(second == first && next == token || next > token);
-    check_counts(&candidates)
+    check_no_duplicate_counts(&candidates)
 }
 
 /// Clients count together while leaders are killed: what was acknowledged is there once,
 /// and so are writes whose answers were lost.
 #[test]
-fn no_write_is_lost_or_done_twice() -> Result<()> {
-    let mut masters = Masters::start(3, &[])?;
+fn no_write_is_lost_or_applied_twice() -> Result<()> {
+    let mut masters = MultiMasterCluster::start(3, &[])?;
     run(async {
         let stop = Arc::new(AtomicBool::new(false));
         // Writes of all clients that were answered.
-        let (answered, mut writes) = watch::channel(0_u64);
-        let answered = Arc::new(answered);
+        let (acknowledged, mut writes) = watch::channel(0_u64);
+        let acknowledged = Arc::new(acknowledged);
         let mut clients = Vec::new();
         for _ in 0..4 {
-            let state = state(&masters)?;
-            let (stop, answered) = (stop.clone(), answered.clone());
+            let state = state_client(&masters)?;
+            let (stop, acknowledged) = (stop.clone(), acknowledged.clone());
             clients.push(tokio::spawn(async move {
                 while !stop.load(Ordering::Relaxed) {
-                    let was = state.get("count").await?;
-                    let next = number(was.as_ref()) + 1;
-                    let expect = Expect::what_was(&was);
+                    let current = state.get("count").await?;
+                    let next = parse_counter(current.as_ref()) + 1;
+                    let expect = Expect::from_read(&current);
                     match state.set("count", next.to_string(), expect).await? {
-                        Written::Done(_) => answered.send_modify(|it| *it += 1),
+                        Written::Done(_) => acknowledged.send_modify(|it| *it += 1),
                         Written::Conflict(_) => {}
                     }
                 }
@@ -218,56 +221,62 @@ fn no_write_is_lost_or_done_twice() -> Result<()> {
         }
         for _ in 0..3 {
             // Each leader has done some, and is amid others.
-            let enough = *writes.borrow() + 20;
-            let written = writes.wait_for(|it| *it >= enough);
-            tokio::time::timeout(PATIENCE, written).await??;
-            let leader = masters.leader()?;
+            let target = *writes.borrow() + 20;
+            let written = writes.wait_for(|it| *it >= target);
+            tokio::time::timeout(TIMEOUT, written).await??;
+            let leader = masters.wait_for_leader()?;
             masters.kill(leader)?;
-            masters.leader()?;
-            masters.run(leader)?;
+            masters.wait_for_leader()?;
+            masters.start_master(leader)?;
         }
         stop.store(true, Ordering::Relaxed);
         for client in clients {
             client.await??;
         }
         let done = *writes.borrow();
-        let count = state(&masters)?.get("count").await?;
-        ensure!(number(count.as_ref()) == done, "{count:?} after {done}");
+        let count = state_client(&masters)?.get("count").await?;
+        ensure!(
+            parse_counter(count.as_ref()) == done,
+            "{count:?} after {done}"
+        );
         ensure!(done >= 60, "only {done} writes");
         Ok(())
     })
 }
 
-fn number(variable: Option<&Variable>) -> u64 {
+fn parse_counter(variable: Option<&Variable>) -> u64 {
     let text = variable.and_then(|it| std::str::from_utf8(&it.value).ok());
     text.and_then(|it| it.parse().ok()).unwrap_or_default()
 }
 
 #[test]
-fn watches_go_on_over_a_change_of_leader() -> Result<()> {
-    let mut masters = Masters::start(3, &[])?;
+fn watch_survives_leader_failover() -> Result<()> {
+    let mut masters = MultiMasterCluster::start(3, &[])?;
     run(async {
-        let state = state(&masters)?;
+        let state = state_client(&masters)?;
         let _ = state.set("a/1", "x", Expect::Absent).await?;
         let _ = state.set("b", "x", Expect::Absent).await?;
         let mut watch = state.watch("a/");
-        ensure!(named(&next(&mut watch).await?) == ["a/1=x"]);
+        ensure!(describe_change(&next_change(&mut watch).await?) == ["a/1=x"]);
         let _ = state.set("a/2", "y", Expect::Any).await?;
         let _ = state.expunge("b", Expect::Any).await?;
         let _ = state.expunge("a/1", Expect::Any).await?;
         for expected in ["a/2=y", "-a/1"] {
-            let change = next(&mut watch).await?;
-            ensure!(named(&change) == [expected] && !change.began, "{change:?}");
+            let change = next_change(&mut watch).await?;
+            ensure!(
+                describe_change(&change) == [expected] && !change.began,
+                "{change:?}"
+            );
         }
 
-        let leader = masters.leader()?;
+        let leader = masters.wait_for_leader()?;
         masters.kill(leader)?;
         let _ = state.expunge("a/2", Expect::Any).await?;
         let _ = state.set("a/3", "z", Expect::Absent).await?;
         // In the snapshot of the new watch or behind it.
         let mut seen = BTreeSet::new();
         while seen.len() < 2 {
-            seen.extend(named(&next(&mut watch).await?));
+            seen.extend(describe_change(&next_change(&mut watch).await?));
         }
         ensure!(
             seen == ["-a/2", "a/3=z"].map(str::to_owned).into(),
@@ -279,12 +288,12 @@ fn watches_go_on_over_a_change_of_leader() -> Result<()> {
 
 /// A reader that stops for a while neither stops the master nor misses the end.
 #[test]
-fn a_slow_watch_begins_anew() -> Result<()> {
-    let masters = Masters::start(1, &[])?;
+fn slow_watcher_resyncs_from_snapshot() -> Result<()> {
+    let masters = MultiMasterCluster::start(1, &[])?;
     run(async {
-        let state = state(&masters)?;
+        let state = state_client(&masters)?;
         let mut watch = state.watch("");
-        ensure!(named(&next(&mut watch).await?).is_empty());
+        ensure!(describe_change(&next_change(&mut watch).await?).is_empty());
         let mut last = 0;
         for round in 0..120_u8 {
             let value = vec![round; 1 << 20];
@@ -293,14 +302,14 @@ fn a_slow_watch_begins_anew() -> Result<()> {
             };
             last = version;
         }
-        let (mut shown, mut count) = (0, 0);
+        let (mut latest_version, mut count) = (0, 0);
         loop {
-            for variable in next(&mut watch).await?.set {
-                ensure!(variable.version > shown, "out of order");
-                shown = variable.version;
+            for variable in next_change(&mut watch).await?.set {
+                ensure!(variable.version > latest_version, "out of order");
+                latest_version = variable.version;
                 count += 1;
             }
-            if shown == last {
+            if latest_version == last {
                 ensure!(count < 120, "everything was kept for a reader that slept");
                 return Ok(());
             }
@@ -310,24 +319,27 @@ fn a_slow_watch_begins_anew() -> Result<()> {
 
 /// All or nothing, also when the leader dies between the sending and the answer.
 #[test]
-fn a_commit_is_whole_for_everybody() -> Result<()> {
-    let mut masters = Masters::start(3, &[])?;
+fn commit_is_atomic() -> Result<()> {
+    let mut masters = MultiMasterCluster::start(3, &[])?;
     run(async {
-        let state = state(&masters)?;
+        let state = state_client(&masters)?;
         let mut watch = state.watch("i/");
-        ensure!(named(&next(&mut watch).await?).is_empty());
+        ensure!(describe_change(&next_change(&mut watch).await?).is_empty());
         let step = Commit::new()
             .expect("i/1", Expect::Absent)
             .set("i/1", "new")
             .set("plan", "1");
         ensure!(state.commit(step.clone()).await? == Committed::Done(1));
-        let Committed::Unmet(found) = state.commit(step).await? else {
+        let Committed::Unmet(unmet_conditions) = state.commit(step).await? else {
             anyhow::bail!("it was there");
         };
-        let [(name, Some(there))] = &found[..] else {
-            anyhow::bail!("{found:?}");
+        let [(name, Some(existing))] = &unmet_conditions[..] else {
+            anyhow::bail!("{unmet_conditions:?}");
         };
-        ensure!(name == "i/1" && there.version == 1, "{found:?}");
+        ensure!(
+            name == "i/1" && existing.version == 1,
+            "{unmet_conditions:?}"
+        );
 
         let step = Commit::new()
             .expect("plan", Expect::Version(1))
@@ -336,10 +348,10 @@ fn a_commit_is_whole_for_everybody() -> Result<()> {
             .set("i/3", "y")
             .expunge("i/none");
         ensure!(state.commit(step).await? == Committed::Done(2));
-        ensure!(named(&next(&mut watch).await?) == ["i/1=new"]);
-        ensure!(named(&next(&mut watch).await?) == ["i/2=x", "i/3=y", "-i/1"]);
+        ensure!(describe_change(&next_change(&mut watch).await?) == ["i/1=new"]);
+        ensure!(describe_change(&next_change(&mut watch).await?) == ["i/2=x", "i/3=y", "-i/1"]);
 
-        let leader = masters.leader()?;
+        let leader = masters.wait_for_leader()?;
         masters.kill(leader)?;
         let step = Commit::new()
             .expect("i/2", Expect::Version(2))
@@ -349,30 +361,30 @@ fn a_commit_is_whole_for_everybody() -> Result<()> {
         let versions = state.list("i/").await?;
         ensure!(versions.iter().all(|it| it.version == 3 && it.value == "z"));
         // Conditions alone: a read of several at one revision.
-        let holds = Commit::new().expect("i/2", Expect::Version(3));
-        ensure!(state.commit(holds.clone()).await? == Committed::Done(3));
-        let not = holds.expect("i/1", Expect::Version(1));
+        let satisfied = Commit::new().expect("i/2", Expect::Version(3));
+        ensure!(state.commit(satisfied.clone()).await? == Committed::Done(3));
+        let unsatisfied = satisfied.expect("i/1", Expect::Version(1));
         let unmet = Committed::Unmet(vec![("i/1".to_owned(), None)]);
-        ensure!(state.commit(not).await? == unmet);
+        ensure!(state.commit(unsatisfied).await? == unmet);
 
         let twice = Commit::new().set("a", "").expunge("a");
-        let refused = state.commit(twice).await.expect_err("contradictory");
-        ensure!(refused.to_string().contains("a is written twice"));
+        let error = state.commit(twice).await.expect_err("contradictory");
+        ensure!(error.to_string().contains("a is written twice"));
         let mut large = Commit::new();
         for index in 0..5 {
             large = large.set(index.to_string(), vec![0; 1 << 20]);
         }
-        let refused = state.commit(large).await.expect_err("too large");
-        ensure!(refused.to_string().contains("expected at most 4194304"));
+        let error = state.commit(large).await.expect_err("too large");
+        ensure!(error.to_string().contains("expected at most 4194304"));
         ensure!(state.get("0").await?.is_none());
         Ok(())
     })
 }
 
 #[test]
-fn refusals_name_the_field_and_principals_are_apart() -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let credentials = folder.path().join("credentials");
+fn errors_name_the_field_and_principals_are_isolated() -> Result<()> {
+    let directory = tempfile::tempdir()?;
+    let credentials = directory.path().join("credentials");
     std::fs::write(&credentials, "one secret1\ntwo secret2\n")?;
     let credentials = format!("--credentials={}", credentials.display());
     let flags = [
@@ -380,13 +392,13 @@ fn refusals_name_the_field_and_principals_are_apart() -> Result<()> {
         &credentials,
         "--state_quota=64KB",
     ];
-    let masters = Masters::start(1, &flags)?;
+    let masters = MultiMasterCluster::start(1, &flags)?;
     run(async {
-        let of = |principal: &str, secret: &str| {
+        let client_for = |principal: &str, secret: &str| {
             let options = Options::new([masters.addresses()]).credentials(principal, secret);
-            State::with(options.patience(PATIENCE))
+            State::with(options.timeout(TIMEOUT))
         };
-        let (one, two) = (of("one", "secret1")?, of("two", "secret2")?);
+        let (one, two) = (client_for("one", "secret1")?, client_for("two", "secret2")?);
         let Written::Done(version) = one.set("name", "1", Expect::Absent).await? else {
             anyhow::bail!("refused");
         };
@@ -405,7 +417,7 @@ fn refusals_name_the_field_and_principals_are_apart() -> Result<()> {
         let large = vec![0; 40_000];
         let _ = one.set("large", large.clone(), Expect::Any).await?;
         let _ = two.set("large", large.clone(), Expect::Any).await?;
-        let mut wrong = vec![
+        let mut rejections = vec![
             ("value: ", 429, one.set("more", large, Expect::Any).await),
             (
                 "value: ",
@@ -416,16 +428,16 @@ fn refusals_name_the_field_and_principals_are_apart() -> Result<()> {
             ("name: ", 400, one.set("a\0b", "x", Expect::Any).await),
         ];
         let lease = two.lease(Duration::from_secs(30)).await?;
-        wrong.push((
+        rejections.push((
             "lease_id: ",
             404,
             one.set_leased("name", "x", Expect::Any, &lease).await,
         ));
         let short = one.lease(Duration::from_millis(10)).await;
-        wrong.push(("ttl_seconds: ", 400, short.map(|_| Written::Done(0))));
-        let nobody = of("one", "secret2")?.get("name").await;
-        wrong.push(("the principal", 401, nobody.map(|_| Written::Done(0))));
-        for (text, code, result) in wrong {
+        rejections.push(("ttl_seconds: ", 400, short.map(|_| Written::Done(0))));
+        let bad_login = client_for("one", "secret2")?.get("name").await;
+        rejections.push(("the principal", 401, bad_login.map(|_| Written::Done(0))));
+        for (text, code, result) in rejections {
             match result {
                 Err(Error::Rejected { status, message }) => {
                     ensure!(
@@ -454,34 +466,36 @@ fn refusals_name_the_field_and_principals_are_apart() -> Result<()> {
 }
 
 /// `tepui state ...`: what it wrote, or what it said when it failed.
-fn command(masters: &Masters, arguments: &[&str]) -> Result<String> {
+fn state_command(masters: &MultiMasterCluster, arguments: &[&str]) -> Result<String> {
     let output = Command::new(binary("tepui"))
         .args(["--master", &masters.addresses(), "state"])
         .args(arguments)
         .output()?;
-    let said = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "{}", said.trim());
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "{}", stderr.trim());
     Ok(String::from_utf8(output.stdout)?)
 }
 
-fn refused(masters: &Masters, arguments: &[&str], reason: &str) -> Result<()> {
-    let error = command(masters, arguments).err().context("it was done")?;
+fn assert_rejected(masters: &MultiMasterCluster, arguments: &[&str], reason: &str) -> Result<()> {
+    let error = state_command(masters, arguments)
+        .err()
+        .context("it was done")?;
     ensure!(error.to_string().contains(reason), "{error}");
     Ok(())
 }
 
 #[test]
-fn the_command_line_reads_and_writes() -> Result<()> {
-    let masters = Masters::start(1, &[])?;
-    let told = command(&masters, &["set", "plan", "two of each", "--if-absent"])?;
-    ensure!(told == "plan is at version 1\n", "{told}");
-    refused(
+fn cli_reads_writes_and_watches_variables() -> Result<()> {
+    let masters = MultiMasterCluster::start(1, &[])?;
+    let stdout = state_command(&masters, &["set", "plan", "two of each", "--if-absent"])?;
+    ensure!(stdout == "plan is at version 1\n", "{stdout}");
+    assert_rejected(
         &masters,
         &["set", "plan", "x", "--if-absent"],
         "there in version 1",
     )?;
-    ensure!(command(&masters, &["get", "plan"])? == "two of each");
-    refused(&masters, &["get", "nothing"], "there is no variable")?;
+    ensure!(state_command(&masters, &["get", "plan"])? == "two of each");
+    assert_rejected(&masters, &["get", "nothing"], "there is no variable")?;
 
     // Bytes from standard input, and back as they were.
     let mut set = Command::new(binary("tepui"))
@@ -495,37 +509,37 @@ fn the_command_line_reads_and_writes() -> Result<()> {
         .context("stdin")?
         .write_all(&[0, 255, 10])?;
     ensure!(set.wait()?.success());
-    let got = command(&masters, &["get", "bytes/1", "--json"])?;
+    let got = state_command(&masters, &["get", "bytes/1", "--json"])?;
     let got: serde_json::Value = serde_json::from_str(&got)?;
     ensure!(got["value_hex"] == "00ff0a" && got["version"] == 2, "{got}");
-    let list = command(&masters, &["list"])?;
+    let list = state_command(&masters, &["list"])?;
     ensure!(list.lines().count() == 3 && list.contains("plan"), "{list}");
-    let list = command(&masters, &["list", "bytes/"])?;
+    let list = state_command(&masters, &["list", "bytes/"])?;
     ensure!(!list.contains("plan"), "{list}");
 
-    let log = masters.folder().join("watch");
+    let log = masters.dir().join("watch");
     let mut watch = Command::new(binary("tepui"))
         .args(["--master", &masters.addresses(), "state", "watch"])
         .stdout(File::create(&log)?)
         .spawn()?;
-    let shows = |text: &str| {
-        wait_for(text, PATIENCE, || {
+    let wait_for_output = |text: &str| {
+        wait_for(text, TIMEOUT, || {
             Ok(std::fs::read_to_string(&log)?.contains(text).then_some(()))
         })
     };
-    let watched = shows("set plan 1 two of each\n").and_then(|()| {
-        command(
+    let watched = wait_for_output("set plan 1 two of each\n").and_then(|()| {
+        state_command(
             &masters,
             &["set", "plan", "line\nline", "--if-version", "1"],
         )?;
-        shows("set plan 3 line\\nline\n")?;
-        refused(
+        wait_for_output("set plan 3 line\\nline\n")?;
+        assert_rejected(
             &masters,
             &["delete", "plan", "--if-version", "1"],
             "in version 3",
         )?;
-        command(&masters, &["delete", "plan"])?;
-        shows("deleted plan\n")
+        state_command(&masters, &["delete", "plan"])?;
+        wait_for_output("deleted plan\n")
     });
     watch.kill()?;
     watch.wait()?;

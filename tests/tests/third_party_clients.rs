@@ -4,7 +4,7 @@ use anyhow::{Context, Result, ensure};
 use std::{path::Path, process::Command};
 use tepui_tests::{
     cluster::{self, Cluster, free_port},
-    marathon::Services,
+    marathon::MarathonProcess,
 };
 
 /// pymesos as it is on PyPI: tasks with every kind of end, kill, reconciliation, failover
@@ -14,7 +14,7 @@ fn pymesos_runs_unmodified() -> Result<()> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"))
         .parent()
         .context("the root")?;
-    let python = cluster::pymesos()?;
+    let python = cluster::pymesos_python()?;
 
     let mut cluster = Cluster::start(&[])?;
     cluster.add_agent(&[
@@ -39,7 +39,7 @@ fn pymesos_runs_unmodified() -> Result<()> {
 fn task_processing_runs_unmodified() -> Result<()> {
     const IMAGE: &str = "tepui-test:1";
     let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let python = cluster::pymesos()?;
+    let python = cluster::pymesos_python()?;
     let built = Command::new(tests.join("../scripts/test-image.sh"))
         .arg(IMAGE)
         .status()?;
@@ -67,27 +67,27 @@ fn task_processing_runs_unmodified() -> Result<()> {
 
 /// The client library for Marathon as Debian has it: it refuses answers with a key that it does not know.
 #[test]
-fn programs_for_marathon_run_unmodified() -> Result<()> {
+fn marathon_python_client_runs_unmodified() -> Result<()> {
     // Debian's own Python has Debian's libraries.
     let python = "/usr/bin/python3";
-    let knows = Command::new(python)
+    let import_check = Command::new(python)
         .args(["-c", "import marathon"])
         .output();
-    if !knows.is_ok_and(|it| it.status.success()) {
-        cluster::install(&["python3-marathon"])?;
+    if !import_check.is_ok_and(|it| it.status.success()) {
+        cluster::install_packages(&["python3-marathon"])?;
     }
     let mut cluster = Cluster::start(&[])?;
     cluster.add_agent(&[
         "--containerizers=process",
         "--resources=cpus:4;mem:2048;disk:1024;ports:[31000-31100]",
     ])?;
-    let services = Services::start(&cluster, free_port()?)?;
+    let marathon = MarathonProcess::start(&cluster, free_port()?)?;
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("python/marathon_client.py");
     let output = Command::new(python)
         .arg(script)
-        .arg(format!("http://{}", services.address))
+        .arg(format!("http://{}", marathon.address))
         .output()?;
-    let said = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "{said}");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "{stderr}");
     Ok(())
 }

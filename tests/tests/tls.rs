@@ -11,52 +11,52 @@ use std::{
 use tepui_scheduler_api::{Event, Options, Session, Tls, Transport, state::State, task};
 use tepui_tests::{
     cluster::{binary, wait_for},
-    masters::Masters,
+    masters::MultiMasterCluster,
 };
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Who signs certificates.
-struct Authority {
+struct CertificateAuthority {
     certificate: String,
     issuer: Issuer<'static, KeyPair>,
 }
 
-impl Authority {
-    fn new(name: &str) -> Result<Authority> {
+impl CertificateAuthority {
+    fn new(name: &str) -> Result<CertificateAuthority> {
         let key = KeyPair::generate()?;
-        let mut own = CertificateParams::new(Vec::new())?;
-        own.distinguished_name.push(DnType::CommonName, name);
-        own.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        Ok(Authority {
-            certificate: own.self_signed(&key)?.pem(),
-            issuer: Issuer::new(own, key),
+        let mut params = CertificateParams::new(Vec::new())?;
+        params.distinguished_name.push(DnType::CommonName, name);
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        Ok(CertificateAuthority {
+            certificate: params.self_signed(&key)?.pem(),
+            issuer: Issuer::new(params, key),
         })
     }
 
     /// Writes a certificate of this machine for `name`, with its key, into a folder.
-    fn sign(&self, folder: &Path, name: &str, until: i32) -> Result<()> {
+    fn sign(&self, directory: &Path, name: &str, expiry_year: i32) -> Result<()> {
         let key = KeyPair::generate()?;
-        let mut own = CertificateParams::new(vec!["127.0.0.1".to_owned()])?;
-        own.distinguished_name.push(DnType::CommonName, name);
-        own.not_before = date_time_ymd(2000, 1, 1);
-        own.not_after = date_time_ymd(until, 1, 1);
-        let own = own.signed_by(&key, &self.issuer)?;
+        let mut params = CertificateParams::new(vec!["127.0.0.1".to_owned()])?;
+        params.distinguished_name.push(DnType::CommonName, name);
+        params.not_before = date_time_ymd(2000, 1, 1);
+        params.not_after = date_time_ymd(expiry_year, 1, 1);
+        let params = params.signed_by(&key, &self.issuer)?;
         // The key first: nobody takes one without the other.
-        std::fs::write(folder.join("key"), key.serialize_pem())?;
-        std::fs::write(folder.join("cert"), own.pem())?;
+        std::fs::write(directory.join("key"), key.serialize_pem())?;
+        std::fs::write(directory.join("cert"), params.pem())?;
         Ok(())
     }
 }
 
 /// Files of somebody: `ca`, `cert` and `key`.
-struct Files(tempfile::TempDir);
+struct TlsFiles(tempfile::TempDir);
 
-impl Files {
-    fn new(authority: &Authority, name: &str, until: i32) -> Result<Files> {
-        let files = Files(tempfile::tempdir()?);
+impl TlsFiles {
+    fn new(authority: &CertificateAuthority, name: &str, expiry_year: i32) -> Result<TlsFiles> {
+        let files = TlsFiles(tempfile::tempdir()?);
         std::fs::write(files.path("ca"), &authority.certificate)?;
-        authority.sign(files.0.path(), name, until)?;
+        authority.sign(files.0.path(), name, expiry_year)?;
         Ok(files)
     }
 
@@ -71,11 +71,11 @@ impl Files {
     }
 
     fn client(&self) -> Tls {
-        Tls::new(self.path("ca")).showing(self.path("cert"), self.path("key"))
+        Tls::new(self.path("ca")).with_client_cert(self.path("cert"), self.path("key"))
     }
 }
 
-fn texts(flags: &[String]) -> Vec<&str> {
+fn as_strs(flags: &[String]) -> Vec<&str> {
     flags.iter().map(String::as_str).collect()
 }
 
@@ -89,14 +89,14 @@ fn tepui(masters: &str, tls: &[String], arguments: &[&str]) -> Result<Output> {
 }
 
 /// Runs a command that has to succeed.
-fn done(masters: &str, tls: &[String], arguments: &[&str]) -> Result<()> {
+fn run_expecting_success(masters: &str, tls: &[String], arguments: &[&str]) -> Result<()> {
     let output = tepui(masters, tls, arguments)?;
     ensure!(output.status.success(), "{output:?}");
     Ok(())
 }
 
 /// What a command says on standard error that has to fail.
-fn refused(masters: &str, tls: &[String], arguments: &[&str]) -> Result<String> {
+fn run_expecting_failure(masters: &str, tls: &[String], arguments: &[&str]) -> Result<String> {
     let output = tepui(masters, tls, arguments)?;
     ensure!(!output.status.success(), "{output:?}");
     Ok(String::from_utf8(output.stderr)?)
@@ -104,7 +104,7 @@ fn refused(masters: &str, tls: &[String], arguments: &[&str]) -> Result<String> 
 
 /// Runs a task, which is tried again while leaders change.
 fn run_task(masters: &str, tls: &[String]) -> Result<()> {
-    wait_for("a task", PATIENCE, || {
+    wait_for("a task", TIMEOUT, || {
         let output = tepui(masters, tls, &["run", "--", "echo", "hello"])?;
         ensure!(output.stdout == b"hello\n", "{output:?}");
         Ok(Some(()))
@@ -112,25 +112,28 @@ fn run_task(masters: &str, tls: &[String]) -> Result<()> {
 }
 
 #[test]
-fn everybody_speaks_tls_also_when_certificates_change() -> Result<()> {
-    let (first, second) = (Authority::new("first")?, Authority::new("second")?);
-    let files = Files::new(&first, "cluster", 2100)?;
+fn tls_works_across_certificate_rotation() -> Result<()> {
+    let (first, second) = (
+        CertificateAuthority::new("first")?,
+        CertificateAuthority::new("second")?,
+    );
+    let files = TlsFiles::new(&first, "cluster", 2100)?;
     let mut flags = files.flags("");
     flags.extend(files.flags("peer_"));
     // For the eyes of this test alone, which look in clear text.
     flags.push("--tls_support_downgrade".into());
-    let mut masters = Masters::start(3, &texts(&flags))?;
+    let mut masters = MultiMasterCluster::start(3, &as_strs(&flags))?;
     let mut agent = files.flags("");
     agent.extend(["--containerizers=process", "--tls_support_downgrade"].map(str::to_owned));
     for _ in 0..2 {
-        masters.add_agent(&texts(&agent))?;
+        masters.add_agent(&as_strs(&agent))?;
     }
     run_task(&masters.addresses(), &files.flags(""))?;
     // Nothing else would show it: they work either way, and take much more of their masters' memory.
-    for told in masters.agents.iter().map(|it| it.output()) {
+    for agent_log in masters.agents.iter().map(|it| it.output()) {
         assert!(
-            told.contains("registered") && !told.contains("by HTTP/2"),
-            "{told}"
+            agent_log.contains("registered") && !agent_log.contains("by HTTP/2"),
+            "{agent_log}"
         );
     }
     for transport in [Transport::Grpc, Transport::Http] {
@@ -138,33 +141,33 @@ fn everybody_speaks_tls_also_when_certificates_change() -> Result<()> {
     }
 
     // Everybody gets certificates of another authority, and knows both for a while.
-    let both = format!("{}{}", first.certificate, second.certificate);
-    std::fs::write(files.path("ca"), both)?;
+    let ca_bundle = format!("{}{}", first.certificate, second.certificate);
+    std::fs::write(files.path("ca"), ca_bundle)?;
     second.sign(files.0.path(), "cluster", 2100)?;
     for master in 0..3 {
         masters.process(master)?.signal(Signal::HUP)?;
     }
-    let newer = Files::new(&second, "operator", 2100)?;
-    wait_for("the new certificate", PATIENCE, || {
-        done(&masters.addresses(), &newer.flags(""), &["agents"]).map(Some)
+    let newer = TlsFiles::new(&second, "operator", 2100)?;
+    wait_for("the new certificate", TIMEOUT, || {
+        run_expecting_success(&masters.addresses(), &newer.flags(""), &["agents"]).map(Some)
     })?;
     // Masters and agents find each other again with it.
-    let leader = masters.leader()?;
+    let leader = masters.wait_for_leader()?;
     masters.kill(leader)?;
-    masters.leader_but(leader)?;
-    masters.run(leader)?;
+    masters.wait_for_leader_other_than(leader)?;
+    masters.start_master(leader)?;
     masters.wait_for_follower(leader)?;
     run_task(&masters.addresses(), &newer.flags(""))
 }
 
-fn subscribe(masters: &Masters, files: &Files, transport: Transport) -> Result<()> {
+fn subscribe(masters: &MultiMasterCluster, files: &TlsFiles, transport: Transport) -> Result<()> {
     let runtime = tokio::runtime::Runtime::new()?;
     runtime.block_on(async {
         let info = task::framework("", "secret");
         let addresses = masters.masters.iter().map(|it| it.address.to_string());
         let options = Options::new(addresses.clone(), info).transport(transport);
         let mut session = Session::start(options.tls(files.client()))?;
-        let event = tokio::time::timeout(PATIENCE, session.events.next()).await?;
+        let event = tokio::time::timeout(TIMEOUT, session.events.next()).await?;
         let event = event.context("the end")??;
         ensure!(matches!(event, Event::Subscribed { .. }), "{event:?}");
         session.driver.teardown().await?;
@@ -176,38 +179,47 @@ fn subscribe(masters: &Masters, files: &Files, transport: Transport) -> Result<(
 }
 
 #[test]
-fn who_cannot_be_believed_is_told_why() -> Result<()> {
-    let (own, other) = (Authority::new("own")?, Authority::new("other")?);
-    let files = Files::new(&own, "master", 2100)?;
-    let mut masters = Masters::named(1, &texts(&files.flags("")))?;
-    masters.run(0)?;
-    masters.wait_for_word(0, "listens on https://")?;
+fn tls_failures_report_their_cause() -> Result<()> {
+    let (trusted_ca, other_ca) = (
+        CertificateAuthority::new("own")?,
+        CertificateAuthority::new("other")?,
+    );
+    let files = TlsFiles::new(&trusted_ca, "master", 2100)?;
+    let mut masters = MultiMasterCluster::configure(1, &as_strs(&files.flags("")))?;
+    masters.start_master(0)?;
+    masters.wait_for_log(0, "listens on https://")?;
     let (address, tls) = (masters.addresses(), files.flags(""));
-    let agents = || refused(&address, &[], &["agents"]);
+    let agents = || run_expecting_failure(&address, &[], &["agents"]);
     // In clear text, over HTTP and over gRPC.
     ensure!(
         agents()?.contains("this port speaks TLS alone"),
         "{}",
         agents()?
     );
-    let get = refused(&address, &[], &["state", "get", "x"])?;
+    let get = run_expecting_failure(&address, &[], &["state", "get", "x"])?;
     ensure!(get.contains("this port speaks TLS alone"), "{get}");
     // Without authorities nobody is believed.
     let url = format!("https://{address}");
-    let unknown = refused(&url, &[], &["agents"])?;
-    ensure!(unknown.contains("https needs --tls_ca_file"), "{unknown}");
-    let others = Files::new(&other, "me", 2100)?;
-    let wrong = refused(&address, &others.flags(""), &["agents"])?;
-    ensure!(wrong.contains("UnknownIssuer"), "{wrong}");
-    done(&url, &tls, &["agents"])?;
+    let no_ca_error = run_expecting_failure(&url, &[], &["agents"])?;
+    ensure!(
+        no_ca_error.contains("https needs --tls_ca_file"),
+        "{no_ca_error}"
+    );
+    let untrusted_files = TlsFiles::new(&other_ca, "me", 2100)?;
+    let issuer_error = run_expecting_failure(&address, &untrusted_files.flags(""), &["agents"])?;
+    ensure!(issuer_error.contains("UnknownIssuer"), "{issuer_error}");
+    run_expecting_success(&url, &tls, &["agents"])?;
 
-    let plain = Masters::start(1, &[])?;
-    let clear = refused(&plain.addresses(), &tls, &["agents"])?;
-    ensure!(clear.contains("does not speak TLS"), "{clear}");
+    let plain = MultiMasterCluster::start(1, &[])?;
+    let plaintext_error = run_expecting_failure(&plain.addresses(), &tls, &["agents"])?;
+    ensure!(
+        plaintext_error.contains("does not speak TLS"),
+        "{plaintext_error}"
+    );
 
-    own.sign(files.0.path(), "master", 2001)?;
+    trusted_ca.sign(files.0.path(), "master", 2001)?;
     masters.process(0)?.signal(Signal::HUP)?;
-    wait_for("the expired certificate", PATIENCE, || {
+    wait_for("the expired certificate", TIMEOUT, || {
         let output = tepui(&address, &tls, &["agents"])?;
         let error = String::from_utf8(output.stderr)?;
         Ok(error.contains("expired").then_some(()))
@@ -215,20 +227,23 @@ fn who_cannot_be_believed_is_told_why() -> Result<()> {
 }
 
 #[test]
-fn a_certificate_says_who_somebody_is() -> Result<()> {
-    let own = Authority::new("own")?;
-    let files = Files::new(&own, "master", 2100)?;
+fn client_certificate_authenticates_principal() -> Result<()> {
+    let ca = CertificateAuthority::new("own")?;
+    let files = TlsFiles::new(&ca, "master", 2100)?;
     let mut flags = files.flags("");
     flags.push("--tls_client_certs=optional".into());
     flags.push("--authenticate_http_readonly".into());
-    let mut masters = Masters::named(1, &texts(&flags))?;
-    masters.run(0)?;
-    masters.wait_for_word(0, "listens on https://")?;
+    let mut masters = MultiMasterCluster::configure(1, &as_strs(&flags))?;
+    masters.start_master(0)?;
+    masters.wait_for_log(0, "listens on https://")?;
     let address = masters.addresses();
-    let operator = Files::new(&own, "operator", 2100)?;
-    let shown = operator.flags("");
-    done(&address, &shown, &["agents"])?;
-    let nobody = refused(&address, &shown[..1], &["agents"])?;
-    ensure!(nobody.contains("asks for an account"), "{nobody}");
+    let operator = TlsFiles::new(&ca, "operator", 2100)?;
+    let operator_flags = operator.flags("");
+    run_expecting_success(&address, &operator_flags, &["agents"])?;
+    let anonymous_error = run_expecting_failure(&address, &operator_flags[..1], &["agents"])?;
+    ensure!(
+        anonymous_error.contains("asks for an account"),
+        "{anonymous_error}"
+    );
     Ok(())
 }

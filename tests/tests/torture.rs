@@ -10,10 +10,10 @@ fn nothing_is_lost_under_faults() -> Result<()> {
         .args(["--seconds=1", "--masters=3", "--agents=2", "--seed=1"])
         .arg("--faults=kill-leader,part-leader,lose-quorum,fill-disk,roll-masters,replace-members,kill-agent")
         .output()?;
-    let told = String::from_utf8_lossy(&output.stdout);
+    let stdout = String::from_utf8_lossy(&output.stdout);
     ensure!(
         output.status.success(),
-        "{told}\n{}",
+        "{stdout}\n{}",
         String::from_utf8_lossy(&output.stderr)
     );
     Ok(())

@@ -1,6 +1,6 @@
 //! The end that connects.
 
-use crate::{Result, authorities, certificates, key, provider, unfit};
+use crate::{Result, authorities, certificates, key, key_pair_error, provider};
 use rustls::ClientConfig;
 use std::path::{Path, PathBuf};
 
@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 /// one on.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Client {
-    authorities: PathBuf,
-    own: Option<(PathBuf, PathBuf)>,
+    ca_file: PathBuf,
+    identity: Option<(PathBuf, PathBuf)>,
 }
 
 impl Client {
@@ -19,20 +19,24 @@ impl Client {
     /// that it connects to.
     pub fn new(authorities: impl Into<PathBuf>) -> Client {
         Client {
-            authorities: authorities.into(),
-            own: None,
+            ca_file: authorities.into(),
+            identity: None,
         }
     }
 
     /// The file of authorities.
     pub fn authorities(&self) -> &Path {
-        &self.authorities
+        &self.ca_file
     }
 
     /// Shows a certificate to servers that ask for one.
     #[must_use]
-    pub fn showing(mut self, certificate: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Client {
-        self.own = Some((certificate.into(), key.into()));
+    pub fn with_client_cert(
+        mut self,
+        certificate: impl Into<PathBuf>,
+        key: impl Into<PathBuf>,
+    ) -> Client {
+        self.identity = Some((certificate.into(), key.into()));
         self
     }
 
@@ -43,14 +47,14 @@ impl Client {
     pub fn settings(&self, protocols: &[&str]) -> Result<ClientConfig> {
         let builder = ClientConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()?
-            .with_root_certificates(authorities(&self.authorities)?);
-        let mut settings = match &self.own {
+            .with_root_certificates(authorities(&self.ca_file)?);
+        let mut config = match &self.identity {
             None => builder.with_no_client_auth(),
-            Some((own, its_key)) => builder
-                .with_client_auth_cert(certificates(own)?, key(its_key)?)
-                .map_err(unfit)?,
+            Some((cert_file, key_file)) => builder
+                .with_client_auth_cert(certificates(cert_file)?, key(key_file)?)
+                .map_err(key_pair_error)?,
         };
-        settings.alpn_protocols = protocols.iter().map(|it| it.as_bytes().to_vec()).collect();
-        Ok(settings)
+        config.alpn_protocols = protocols.iter().map(|it| it.as_bytes().to_vec()).collect();
+        Ok(config)
     }
 }

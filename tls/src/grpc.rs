@@ -17,15 +17,15 @@ pub async fn connect(
         None => endpoint.connect().await,
         Some(tls) => {
             let tls = tls.clone();
-            let connector = tower::service_fn(move |to| dial(tls.clone(), to));
+            let connector = tower::service_fn(move |uri| dial(tls.clone(), uri));
             endpoint.connect_with_connector(connector).await
         }
     }
 }
 
-async fn dial(tls: Client, to: tonic::transport::Uri) -> io::Result<TokioIo<Box<dyn stream::Io>>> {
-    let at = (to.host().unwrap_or_default(), to.port_u16().unwrap_or(80));
-    stream::connect(at, Some(&tls), &["h2"])
+async fn dial(tls: Client, uri: tonic::transport::Uri) -> io::Result<TokioIo<Box<dyn stream::Io>>> {
+    let address = (uri.host().unwrap_or_default(), uri.port_u16().unwrap_or(80));
+    stream::connect(address, Some(&tls), &["h2"])
         .await
         .map(TokioIo::new)
 }

@@ -16,7 +16,7 @@ pub mod stream;
 
 pub use client::Client;
 pub use rustls::{ClientConfig, ServerConfig};
-pub use server::{Asked, Server, common_name};
+pub use server::{ClientAuth, Server, common_name};
 
 use rustls::{
     RootCertStore,
@@ -74,7 +74,7 @@ pub enum Error {
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// Why a certificate and a key cannot be shown.
-fn unfit(error: rustls::Error) -> Error {
+fn key_pair_error(error: rustls::Error) -> Error {
     match error {
         rustls::Error::InconsistentKeys(_) => Error::Key(error),
         rustls::Error::General(_) => Error::UnusableKey(error),
@@ -99,14 +99,14 @@ pub fn is_clear_text(error: &(dyn std::error::Error + 'static)) -> bool {
         return true;
     }
     // What an error of I/O holds is not among its sources.
-    let held = error.downcast_ref::<std::io::Error>();
-    match held.and_then(std::io::Error::get_ref) {
-        Some(held) => is_clear_text(held),
+    let inner = error.downcast_ref::<std::io::Error>();
+    match inner.and_then(std::io::Error::get_ref) {
+        Some(inner) => is_clear_text(inner),
         None => error.source().is_some_and(is_clear_text),
     }
 }
 
-fn unreadable(path: &Path) -> impl Fn(pem::Error) -> Error {
+fn read_error(path: &Path) -> impl Fn(pem::Error) -> Error {
     |cause| Error::Unreadable {
         path: path.to_owned(),
         cause,
@@ -118,12 +118,12 @@ fn unreadable(path: &Path) -> impl Fn(pem::Error) -> Error {
 /// # Errors
 /// There is none, or the file cannot be read.
 pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
-    let read = CertificateDer::pem_file_iter(path)
+    let certificates = CertificateDer::pem_file_iter(path)
         .and_then(Iterator::collect::<Result<Vec<_>, _>>)
-        .map_err(unreadable(path))?;
-    match read.is_empty() {
+        .map_err(read_error(path))?;
+    match certificates.is_empty() {
         true => Err(Error::NoCertificate(path.to_owned())),
-        false => Ok(read),
+        false => Ok(certificates),
     }
 }
 
@@ -132,7 +132,7 @@ pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
 /// # Errors
 /// There is none, or the file cannot be read.
 pub fn key(path: &Path) -> Result<PrivateKeyDer<'static>> {
-    PrivateKeyDer::from_pem_file(path).map_err(unreadable(path))
+    PrivateKeyDer::from_pem_file(path).map_err(read_error(path))
 }
 
 /// The authorities in a PEM file, which sign the certificates of others.
@@ -166,7 +166,7 @@ pub fn mutual(
         .with_safe_default_protocol_versions()?
         .with_client_cert_verifier(verifier)
         .with_single_cert(certificates.clone(), key.clone_key())
-        .map_err(unfit)?;
+        .map_err(key_pair_error)?;
     server.alpn_protocols = vec![b"h2".to_vec()];
     let mut client = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?
@@ -182,42 +182,45 @@ mod tests {
     use rcgen::{CertificateParams, DnType, KeyPair};
 
     /// Of P-256, without its public part.
-    const HALF_A_KEY: &str = "-----BEGIN PRIVATE KEY-----
+    const KEY_WITHOUT_PUBLIC_PART: &str = "-----BEGIN PRIVATE KEY-----
 MEECAQAwEwYHKoZIzj0CAQYIKoZIzj0DAQcEJzAlAgEBBCDi/w9Vmv6QDqFs564X
 SKCVpayTonTFjm0PIXNrGPS4nQ==
 -----END PRIVATE KEY-----
 ";
 
     #[test]
-    fn certificates_have_names_and_keys_of_their_own() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = |name: &str| folder.path().join(name);
+    fn reads_common_name_and_rejects_invalid_server_files() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = |name: &str| dir.path().join(name);
         for name in ["one", "other"] {
             let key = KeyPair::generate().unwrap();
-            let mut own = CertificateParams::new(Vec::new()).unwrap();
-            own.distinguished_name.push(DnType::CommonName, name);
-            std::fs::write(file(name), own.self_signed(&key).unwrap().pem()).unwrap();
+            let mut params = CertificateParams::new(Vec::new()).unwrap();
+            params.distinguished_name.push(DnType::CommonName, name);
+            std::fs::write(file(name), params.self_signed(&key).unwrap().pem()).unwrap();
             std::fs::write(file(&format!("{name}-key")), key.serialize_pem()).unwrap();
-            let read = certificates(&file(name)).unwrap();
-            assert_eq!(common_name(&read[0]).as_deref(), Some(name));
+            let chain = certificates(&file(name)).unwrap();
+            assert_eq!(common_name(&chain[0]).as_deref(), Some(name));
         }
-        std::fs::write(file("half-a-key"), HALF_A_KEY).unwrap();
-        let server = |key: &str, asked| Server {
+        std::fs::write(file("half-a-key"), KEY_WITHOUT_PUBLIC_PART).unwrap();
+        let server = |key: &str, client_auth| Server {
             certificate: file("one"),
             key: file(key),
-            asked,
+            asked: client_auth,
             authorities: None,
         };
-        assert!(server("one-key", Asked::No).settings().is_ok());
-        for (server, problem) in [
-            (server("other-key", Asked::No), "not the key"),
-            (server("half-a-key", Asked::No), "`openssl ec -in KEY"),
-            (server("one-key", Asked::Optional), "without authorities"),
-            (server("none", Asked::No), "none: "),
-            (server("one", Asked::No), "one: "),
+        assert!(server("one-key", ClientAuth::No).settings().is_ok());
+        for (server, expected) in [
+            (server("other-key", ClientAuth::No), "not the key"),
+            (server("half-a-key", ClientAuth::No), "`openssl ec -in KEY"),
+            (
+                server("one-key", ClientAuth::Optional),
+                "without authorities",
+            ),
+            (server("none", ClientAuth::No), "none: "),
+            (server("one", ClientAuth::No), "one: "),
         ] {
             let error = server.settings().unwrap_err().to_string();
-            assert!(error.contains(problem), "{error}");
+            assert!(error.contains(expected), "{error}");
         }
     }
 }

@@ -1,12 +1,12 @@
 //! The end that is connected to.
 
-use crate::{Error, Result, authorities, certificates, key, provider, unfit};
+use crate::{Error, Result, authorities, certificates, key, key_pair_error, provider};
 use rustls::{ServerConfig, pki_types::CertificateDer, server::WebPkiClientVerifier};
 use std::{path::PathBuf, sync::Arc};
 
 /// Whether clients have to show a certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Asked {
+pub enum ClientAuth {
     /// They are not asked.
     #[default]
     No,
@@ -24,7 +24,7 @@ pub struct Server {
     /// The certificate's key.
     pub key: PathBuf,
     /// Whether clients are asked for theirs.
-    pub asked: Asked,
+    pub asked: ClientAuth,
     /// Who signs those of clients.
     pub authorities: Option<PathBuf>,
 }
@@ -32,8 +32,12 @@ pub struct Server {
 impl Server {
     /// The files that it is made of.
     pub fn files(&self) -> Vec<PathBuf> {
-        let own = [&self.certificate, &self.key];
-        own.into_iter().chain(&self.authorities).cloned().collect()
+        let identity = [&self.certificate, &self.key];
+        identity
+            .into_iter()
+            .chain(&self.authorities)
+            .cloned()
+            .collect()
     }
 
     /// The settings for connections that speak HTTP/2 or HTTP/1.1.
@@ -44,22 +48,22 @@ impl Server {
         let builder = ServerConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()?;
         let builder = match self.asked {
-            Asked::No => builder.with_no_client_auth(),
-            asked => {
-                let judges = self.authorities.as_deref().ok_or(Error::NoAuthorities)?;
-                let judges = Arc::new(authorities(judges)?);
-                let verifier = WebPkiClientVerifier::builder_with_provider(judges, provider());
-                builder.with_client_cert_verifier(match asked {
-                    Asked::Optional => verifier.allow_unauthenticated().build()?,
+            ClientAuth::No => builder.with_no_client_auth(),
+            client_auth => {
+                let roots = self.authorities.as_deref().ok_or(Error::NoAuthorities)?;
+                let roots = Arc::new(authorities(roots)?);
+                let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider());
+                builder.with_client_cert_verifier(match client_auth {
+                    ClientAuth::Optional => verifier.allow_unauthenticated().build()?,
                     _ => verifier.build()?,
                 })
             }
         };
-        let mut settings = builder
+        let mut config = builder
             .with_single_cert(certificates(&self.certificate)?, key(&self.key)?)
-            .map_err(unfit)?;
-        settings.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-        Ok(settings)
+            .map_err(key_pair_error)?;
+        config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+        Ok(config)
     }
 }
 

@@ -30,8 +30,8 @@ pub async fn connect(
         return Ok(Box::new(socket));
     };
     let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-    let settings = tls.settings(protocols).map_err(io::Error::other)?;
-    let connector = TlsConnector::from(Arc::new(settings));
+    let config = tls.settings(protocols).map_err(io::Error::other)?;
+    let connector = TlsConnector::from(Arc::new(config));
     let stream = connector.connect(name, socket).await;
     let stream = stream.map_err(|error| match is_clear_text(&error) {
         true => io::Error::other(Error::ClearText),

@@ -2,9 +2,9 @@
 //! status can say all of it, and told when it is news.
 
 use crate::{
-    task_summary::Brief,
-    state::{Task, TaskKey},
     machine::Machine,
+    state::{TaskKey, TrackedTask},
+    task_summary::TaskSummary,
 };
 use prost::Message;
 use tepui_model::{
@@ -14,10 +14,10 @@ use tepui_model::{
 };
 
 /// Adds to a status what was found last. As with Mesos, health and check are said of running tasks.
-pub(crate) fn add_findings(status: &mut wire::TaskStatus, task: &Task) {
+pub(crate) fn add_check_results(status: &mut wire::TaskStatus, task: &TrackedTask) {
     let progress = &task.progress;
     if status.state == TaskState::TaskRunning as i32 {
-        status.healthy = health(progress, task.brief());
+        status.healthy = aggregate_health(progress, task.summary());
         let check = &progress.check_status_payload;
         let check = (!check.is_empty()).then(|| wire::CheckStatusInfo::decode(check.clone()));
         status.check_status = check.and_then(Result::ok);
@@ -27,23 +27,25 @@ pub(crate) fn add_findings(status: &mut wire::TaskStatus, task: &Task) {
 
 /// What the health check and all probes that count for health say together; `None` while one that
 /// might still say no has said nothing.
-fn health(progress: &link::TaskProgress, brief: &Brief) -> Option<bool> {
-    let checked = brief.has_health_check || progress.healthy.is_some();
-    let own = checked.then_some(progress.healthy).into_iter();
-    let found = |name: &str| {
-        let found = progress.probe_statuses.iter().find(|it| it.name == name);
-        found.map(|it| it.success)
+fn aggregate_health(progress: &link::TaskProgress, summary: &TaskSummary) -> Option<bool> {
+    let has_health_check = summary.has_health_check || progress.healthy.is_some();
+    let health_check_result = has_health_check.then_some(progress.healthy).into_iter();
+    let probe_result = |name: &str| {
+        let probe_result = progress.probe_statuses.iter().find(|it| it.name == name);
+        probe_result.map(|it| it.success)
     };
-    let probes = brief.probes.iter().filter(|(_, health)| *health);
-    let all: Vec<_> = own.chain(probes.map(|(name, _)| found(name))).collect();
-    if all.contains(&Some(false)) {
+    let probes = summary.probes.iter().filter(|(_, health)| *health);
+    let results: Vec<_> = health_check_result
+        .chain(probes.map(|(name, _)| probe_result(name)))
+        .collect();
+    if results.contains(&Some(false)) {
         return Some(false);
     }
-    (!all.is_empty() && !all.contains(&None)).then_some(true)
+    (!results.is_empty() && !results.contains(&None)).then_some(true)
 }
 
 /// The result of a check that has not looked yet.
-fn empty_check(kind: wire::check_info::Type) -> Option<wire::CheckStatusInfo> {
+fn empty_check_status(kind: wire::check_info::Type) -> Option<wire::CheckStatusInfo> {
     let mut status = wire::CheckStatusInfo {
         r#type: Some(kind as i32),
         ..Default::default()
@@ -59,14 +61,14 @@ fn empty_check(kind: wire::check_info::Type) -> Option<wire::CheckStatusInfo> {
 
 impl Machine {
     /// The first statuses of a task with a check carry an empty result of its type.
-    pub(crate) fn expect_check(&mut self, key: &TaskKey) {
+    pub(crate) fn init_check_status(&mut self, key: &TaskKey) {
         let kind = self
-            .knowledge
+            .state
             .tasks
             .get(key)
-            .and_then(|it| it.brief().check);
-        if let Some(status) = kind.and_then(empty_check)
-            && let Some(mut progress) = self.listening(key)
+            .and_then(|it| it.summary().check_type);
+        if let Some(status) = kind.and_then(empty_check_status)
+            && let Some(mut progress) = self.reportable_progress(key)
         {
             progress.check_status_payload = status.encode_to_vec().into();
             self.record(Kind::Progress(progress));
@@ -74,14 +76,14 @@ impl Machine {
     }
 
     /// A result of the health check; a success that was told already is no news.
-    pub(crate) fn health_checked(
+    pub(crate) fn handle_health_check_result(
         &mut self,
         key: &TaskKey,
         healthy: bool,
         kill: bool,
         message: String,
     ) {
-        let Some(mut progress) = self.listening(key) else {
+        let Some(mut progress) = self.reportable_progress(key) else {
             return;
         };
         if healthy && progress.healthy == Some(true) {
@@ -90,12 +92,12 @@ impl Machine {
         progress.healthy = Some(healthy);
         self.record(Kind::Progress(progress));
         let reason = Reason::TaskHealthCheckStatusUpdated;
-        self.found(key, reason, (!message.is_empty()).then_some(message), kill);
+        self.report_check_result(key, reason, (!message.is_empty()).then_some(message), kill);
     }
 
     /// A result of the check.
-    pub(crate) fn checked(&mut self, key: &TaskKey, status: &wire::CheckStatusInfo) {
-        let Some(mut progress) = self.listening(key) else {
+    pub(crate) fn handle_check_result(&mut self, key: &TaskKey, status: &wire::CheckStatusInfo) {
+        let Some(mut progress) = self.reportable_progress(key) else {
             return;
         };
         let payload = status.encode_to_vec();
@@ -104,81 +106,91 @@ impl Machine {
         }
         progress.check_status_payload = payload.into();
         self.record(Kind::Progress(progress));
-        self.found(key, Reason::TaskCheckStatusUpdated, None, false);
+        self.report_check_result(key, Reason::TaskCheckStatusUpdated, None, false);
     }
 
     /// What a probe says now.
-    pub(crate) fn probed(&mut self, key: &TaskKey, status: ProbeStatus, kill: bool) {
-        let Some(mut progress) = self.listening(key) else {
+    pub(crate) fn handle_probe_result(&mut self, key: &TaskKey, status: ProbeStatus, kill: bool) {
+        let Some(mut progress) = self.reportable_progress(key) else {
             return;
         };
-        let task = self.knowledge.tasks.get(key);
-        let probes = task.map_or(&[][..], |it| &it.brief().probes);
+        let task = self.state.tasks.get(key);
+        let probes = task.map_or(&[][..], |it| &it.summary().probes);
         let probe = probes.iter().find(|(name, _)| *name == status.name);
         let reason = match probe.is_some_and(|(_, health)| *health) {
             true => Reason::TaskHealthCheckStatusUpdated,
             false => Reason::TaskCheckStatusUpdated,
         };
         let message = status.message.clone().filter(|_| !status.success);
-        let all = &mut progress.probe_statuses;
-        match all.iter_mut().find(|it| it.name == status.name) {
+        let statuses = &mut progress.probe_statuses;
+        match statuses.iter_mut().find(|it| it.name == status.name) {
             // By an agent before this one.
-            Some(told) if *told == status => return,
-            Some(told) => *told = status,
-            None => all.push(status),
+            Some(existing) if *existing == status => return,
+            Some(existing) => *existing = status,
+            None => statuses.push(status),
         }
         self.record(Kind::Progress(progress));
-        self.found(key, reason, message, kill);
+        self.report_check_result(key, reason, message, kill);
     }
 
     /// Tells what was found while too many updates waited; `last` is the one that was acknowledged now.
-    pub(crate) fn catch_up(&mut self, key: &TaskKey, last: &wire::TaskStatus) {
-        let waits = |it: &Task| !it.updates.is_empty();
-        let is_running = last.state == TaskState::TaskRunning as i32;
-        if !is_running || self.knowledge.tasks.get(key).is_none_or(waits) {
+    pub(crate) fn send_skipped_check_results(
+        &mut self,
+        key: &TaskKey,
+        acknowledged: &wire::TaskStatus,
+    ) {
+        let has_pending_updates = |it: &TrackedTask| !it.pending_updates.is_empty();
+        let is_running = acknowledged.state == TaskState::TaskRunning as i32;
+        if !is_running || self.state.tasks.get(key).is_none_or(has_pending_updates) {
             return;
         }
-        let has_found = |it: link::TaskProgress| {
+        let has_results = |it: link::TaskProgress| {
             it.healthy.is_some()
                 || !it.check_status_payload.is_empty()
                 || !it.probe_statuses.is_empty()
         };
-        if !self.listening(key).is_some_and(has_found) {
+        if !self.reportable_progress(key).is_some_and(has_results) {
             return;
         }
-        let now = self.executor_status(key, TaskState::TaskRunning);
-        let same_checks = now.check_status == last.check_status;
-        if now.healthy != last.healthy {
-            self.found(key, Reason::TaskHealthCheckStatusUpdated, None, false);
-        } else if !same_checks || now.probe_statuses != last.probe_statuses {
-            self.found(key, Reason::TaskCheckStatusUpdated, None, false);
+        let current = self.executor_status(key, TaskState::TaskRunning);
+        let same_checks = current.check_status == acknowledged.check_status;
+        if current.healthy != acknowledged.healthy {
+            self.report_check_result(key, Reason::TaskHealthCheckStatusUpdated, None, false);
+        } else if !same_checks || current.probe_statuses != acknowledged.probe_statuses {
+            self.report_check_result(key, Reason::TaskCheckStatusUpdated, None, false);
         }
     }
 
     /// The progress of a task of which more is to be told: not once it has to end, as with Mesos.
-    fn listening(&self, key: &TaskKey) -> Option<link::TaskProgress> {
-        let task = self.knowledge.tasks.get(key)?;
+    fn reportable_progress(&self, key: &TaskKey) -> Option<link::TaskProgress> {
+        let task = self.state.tasks.get(key)?;
         (!task.is_terminal() && !task.progress.kill_ordered).then(|| task.progress.clone())
     }
 
-    fn found(&mut self, key: &TaskKey, reason: Reason, message: Option<String>, kill: bool) {
+    fn report_check_result(
+        &mut self,
+        key: &TaskKey,
+        reason: Reason,
+        message: Option<String>,
+        kill: bool,
+    ) {
         // An executor says itself when its task runs, and what was found with it.
-        let task = self.knowledge.tasks.get(key);
-        let is_running = |it: &Task| it.progress.state == TaskState::TaskRunning as i32;
+        let task = self.state.tasks.get(key);
+        let is_running = |it: &TrackedTask| it.progress.state == TaskState::TaskRunning as i32;
         if task.is_some_and(|it| !it.launched.under_executor || is_running(it)) {
             let mut status = self.executor_status(key, TaskState::TaskRunning);
             status.reason = Some(reason as i32);
             status.message = message;
-            self.update(key, status);
+            self.enqueue_status_update(key, status);
         }
         if !kill {
             return;
         }
-        if let Some(task) = self.knowledge.tasks.get(key) {
+        if let Some(task) = self.state.tasks.get(key) {
             let mut progress = task.progress.clone();
             progress.unhealthy = true;
             self.record(Kind::Progress(progress));
-            self.kill(key, None);
+            self.kill_task(key, None);
         }
     }
 }

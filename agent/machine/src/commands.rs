@@ -2,9 +2,9 @@
 
 use crate::{
     input::LinkId,
-    state::{Task, TaskKey},
     machine::Machine,
-    output::{ContainerCommand, Launch, VolumeCommand},
+    output::{ContainerCommand, LaunchRequest, VolumeCommand},
+    state::{TaskKey, TrackedTask},
 };
 use core::time::Duration;
 use prost::Message;
@@ -25,21 +25,21 @@ use tepui_model::{
 
 impl Machine {
     /// Obeys a command once and confirms it every time.
-    pub(crate) fn command(&mut self, from: LinkId, command: log::Command) {
-        if command.sequence > self.knowledge.commands_done {
-            self.obey(command.sequence, command.kind);
+    pub(crate) fn handle_command(&mut self, from: LinkId, command: log::Command) {
+        if command.sequence > self.state.commands_done {
+            self.execute_command(command.sequence, command.kind);
             let up_to = command.sequence;
             self.record(Kind::CommandsDone(link::CommandsDone { up_to }));
         }
-        let up_to = self.knowledge.commands_done;
+        let up_to = self.state.commands_done;
         let done = link::CommandsDone { up_to };
-        self.send(from, agent_message::Kind::CommandsDone(done));
+        self.send_to_master(from, agent_message::Kind::CommandsDone(done));
     }
 
-    fn obey(&mut self, sequence: u64, kind: Option<command::Kind>) {
+    fn execute_command(&mut self, sequence: u64, kind: Option<command::Kind>) {
         match kind {
             Some(command::Kind::RunTask(it)) if !it.executor_info_payload.is_empty() => {
-                self.run_under_executor(&mut [it], sequence, false);
+                self.run_with_custom_executor(&mut [it], sequence, false);
             }
             Some(command::Kind::RunTask(it)) => self.run_task(it),
             Some(command::Kind::RunTaskGroup(mut group)) => {
@@ -47,12 +47,12 @@ impl Machine {
                 let payload = first.map(|it| it.executor_info_payload.clone());
                 let executor = wire::ExecutorInfo::decode(payload.unwrap_or_default());
                 if executor.is_ok_and(|it| it.command.is_some()) {
-                    self.run_under_executor(&mut group.tasks, sequence, true);
+                    self.run_with_custom_executor(&mut group.tasks, sequence, true);
                     return;
                 }
                 for task in group.tasks {
-                    let key = self.accept_task(&task);
-                    self.fail(
+                    let key = self.checkpoint_task(&task);
+                    self.fail_task(
                         &key,
                         "the default executor is not supported by this agent yet",
                     );
@@ -61,26 +61,26 @@ impl Machine {
             Some(command::Kind::Kill(it)) => {
                 let policy = wire::KillPolicy::decode(it.kill_policy_payload).unwrap_or_default();
                 let grace = policy.grace_period.map(|it| it.nanoseconds.max(0) as u64);
-                self.kill(&(it.framework_id, it.task_id), grace);
+                self.kill_task(&(it.framework_id, it.task_id), grace);
             }
             Some(command::Kind::ShutdownFramework(it)) => {
-                let mut executors = self.knowledge.custom_keys();
+                let mut executors = self.state.custom_executor_keys();
                 executors.retain(|key| key.0 == it.framework_id);
                 for key in executors {
                     self.shut_down_executor(&key);
                 }
-                for key in self.knowledge.tasks_of(&it.framework_id) {
-                    self.kill_silently(&key);
+                for key in self.state.tasks_of(&it.framework_id) {
+                    self.kill_task_silently(&key);
                 }
             }
             Some(command::Kind::ShutdownExecutor(it)) => {
                 let key = (it.framework_id, it.executor_id);
-                let task = self.knowledge.tasks.get(&key);
+                let task = self.state.tasks.get(&key);
                 let is_command_task = task.is_some_and(|it| !it.launched.under_executor);
-                match self.knowledge.custom(&key) {
+                match self.state.custom_executor(&key) {
                     Some(_) => self.shut_down_executor(&key),
                     // A command task is an executor of its own, named like the task.
-                    None if is_command_task => self.kill(&key, None),
+                    None if is_command_task => self.kill_task(&key, None),
                     // The executor has exited already. Its id names no task to report on.
                     None => {}
                 }
@@ -96,17 +96,17 @@ impl Machine {
     }
 
     /// Takes a task over: its framework and the task are on the disk from now on.
-    fn accept_task(&mut self, run: &log::RunTask) -> TaskKey {
-        self.accept_framework(run);
-        let launched = self.launched(run);
+    fn checkpoint_task(&mut self, run: &log::RunTask) -> TaskKey {
+        self.checkpoint_framework(run);
+        let launched = self.new_launched_task(run);
         self.record(Kind::Task(launched));
         (run.framework_id.clone(), run.task_id.clone())
     }
 
-    pub(crate) fn accept_framework(&mut self, run: &log::RunTask) {
-        let known = self.knowledge.framework_payloads.get(&run.framework_id);
+    pub(crate) fn checkpoint_framework(&mut self, run: &log::RunTask) {
+        let stored = self.state.framework_payloads.get(&run.framework_id);
         let payload = &run.framework_info_payload;
-        if known.is_none_or(|it| it != payload && !payload.is_empty()) {
+        if stored.is_none_or(|it| it != payload && !payload.is_empty()) {
             self.record(Kind::Framework(link::KnownFramework {
                 framework_id: run.framework_id.clone(),
                 info_payload: run.framework_info_payload.clone(),
@@ -115,7 +115,7 @@ impl Machine {
     }
 
     /// A task without an executor of its framework's.
-    pub(crate) fn launched(&self, run: &log::RunTask) -> link::LaunchedTask {
+    pub(crate) fn new_launched_task(&self, run: &log::RunTask) -> link::LaunchedTask {
         link::LaunchedTask {
             framework_id: run.framework_id.clone(),
             task_id: run.task_id.clone(),
@@ -131,58 +131,61 @@ impl Machine {
     }
 
     /// Why no task of a framework is taken now.
-    pub(crate) fn refusal(&self, framework_id: &str) -> Option<(Reason, &'static str)> {
-        let framework = self.knowledge.framework_payloads.get(framework_id);
+    pub(crate) fn launch_rejection(&self, framework_id: &str) -> Option<(Reason, &'static str)> {
+        let framework = self.state.framework_payloads.get(framework_id);
         if framework.is_none_or(bytes::Bytes::is_empty) {
             // Without it nobody knows whose user it is to run as.
-            let text = "the master has forgotten its framework";
-            Some((Reason::FrameworkRemoved, text))
-        } else if self.knowledge.draining.is_some() {
+            let message = "the master has forgotten its framework";
+            Some((Reason::FrameworkRemoved, message))
+        } else if self.state.draining.is_some() {
             Some((Reason::AgentDraining, "the agent drains"))
         } else if !self.writable {
-            let text = "the disk of the agent's work folder is full";
-            Some((Reason::GcError, text))
+            let message = "the disk of the agent's work folder is full";
+            Some((Reason::GcError, message))
         } else {
             None
         }
     }
 
     /// Refuses tasks whose descriptions are too much beside those of others, and takes them away.
-    pub(crate) fn refuse_long(&self, runs: &mut [log::RunTask]) -> Option<(Reason, &'static str)> {
+    pub(crate) fn reject_oversized_tasks(
+        &self,
+        runs: &mut [log::RunTask],
+    ) -> Option<(Reason, &'static str)> {
         let framework_id = runs.first().map_or("", |it| &it.framework_id);
-        if self.knowledge.has_room_for(framework_id, runs) {
+        if self.state.fits_info_size_limits(framework_id, runs) {
             return None;
         }
         for run in runs {
             run.task_info_payload = bytes::Bytes::new();
         }
-        let text = "the descriptions of the tasks that this agent has are too long together; those that have ended go \
+        let message = "the descriptions of the tasks that this agent has are too long together; those that have ended go \
                     when their last updates are acknowledged";
-        Some((Reason::ContainerLaunchFailed, text))
+        Some((Reason::ContainerLaunchFailed, message))
     }
 
     fn run_task(&mut self, mut run: log::RunTask) {
-        let known = (run.framework_id.clone(), run.task_id.clone());
-        if self.knowledge.tasks.contains_key(&known) {
+        let task_key = (run.framework_id.clone(), run.task_id.clone());
+        if self.state.tasks.contains_key(&task_key) {
             // Sent again after a failover.
             return;
         }
-        let is_taken = self.knowledge.custom(&known).is_some();
-        let too_long = self.refuse_long(std::slice::from_mut(&mut run));
-        let key = self.accept_task(&run);
-        match too_long.or_else(|| self.refusal(&run.framework_id)) {
-            Some((reason, text)) => self.drop_task(&key, reason, text),
-            None if is_taken => {
-                let text = "an executor of its framework has the name of the task";
-                self.drop_task(&key, Reason::TaskInvalid, text);
+        let id_conflicts = self.state.custom_executor(&task_key).is_some();
+        let size_rejection = self.reject_oversized_tasks(std::slice::from_mut(&mut run));
+        let key = self.checkpoint_task(&run);
+        match size_rejection.or_else(|| self.launch_rejection(&run.framework_id)) {
+            Some((reason, message)) => self.drop_task(&key, reason, message),
+            None if id_conflicts => {
+                let message = "an executor of its framework has the name of the task";
+                self.drop_task(&key, Reason::TaskInvalid, message);
             }
-            None => self.launch(&key),
+            None => self.launch_task_container(&key),
         }
     }
 
     /// Orders the container of a task.
-    pub(crate) fn launch(&mut self, key: &TaskKey) {
-        let Some(task) = self.knowledge.tasks.get(key) else {
+    pub(crate) fn launch_task_container(&mut self, key: &TaskKey) {
+        let Some(task) = self.state.tasks.get(key) else {
             return;
         };
         let launched = &task.launched;
@@ -193,27 +196,27 @@ impl Machine {
         {
             check.r#type = Some(launched.health_check_type);
         }
-        let is_sure = self.is_sure_to_start(key, &info, &launched.resources);
-        let launch = Launch {
-            agent_id: self.knowledge.identity.agent_id.clone(),
+        let send_starting = self.can_send_starting_early(key, &info, &launched.resources);
+        let launch = LaunchRequest {
+            agent_id: self.state.identity.agent_id.clone(),
             framework_id: key.0.clone(),
-            framework: self.framework(&key.0),
+            framework: self.framework_info(&key.0),
             executor_id: launched.executor_id.clone(),
             container_id: launched.container_id.clone(),
             task: info,
             is_executor: false,
             resources: launched.resources.clone(),
         };
-        self.container(ContainerCommand::Launch(Box::new(launch)));
-        if is_sure {
-            self.say_starting(key);
+        self.push_container_command(ContainerCommand::Launch(Box::new(launch)));
+        if send_starting {
+            self.send_task_starting(key);
         }
     }
 
     /// Whether nothing has to be had from elsewhere before a task's command runs, as far as is known without asking
     /// anybody. Then TASK_STARTING is acknowledged while it comes up. With Mesos, too, an executor says so when it has its
     /// task, and before that its files and image, and nobody starts one for a user whom the machine does not have.
-    fn is_sure_to_start(
+    fn can_send_starting_early(
         &self,
         key: &TaskKey,
         task: &wire::TaskInfo,
@@ -223,59 +226,59 @@ impl Machine {
         let mut disks = resources.iter().filter_map(|it| it.disk.as_ref());
         command.is_some_and(|it| it.uris.is_empty())
             && !disks.any(|it| it.persistence.is_some())
-            && self.user_of(key).is_some_and(|it| self.users.contains(it))
+            && self
+                .host_user_of(key)
+                .is_some_and(|it| self.known_users.contains(it))
     }
 
     /// Sends TASK_STARTING, unless it was sent already.
-    pub(crate) fn say_starting(&mut self, key: &TaskKey) {
-        let task = self.knowledge.tasks.get(key);
-        let is_said = |it: &Task| it.progress.state == TaskState::TaskStarting as i32;
-        if task.is_some_and(|it| !is_said(it)) {
+    pub(crate) fn send_task_starting(&mut self, key: &TaskKey) {
+        let task = self.state.tasks.get(key);
+        let is_starting = |it: &TrackedTask| it.progress.state == TaskState::TaskStarting as i32;
+        if task.is_some_and(|it| !is_starting(it)) {
             let starting = self.executor_status(key, TaskState::TaskStarting);
-            self.update(key, starting);
+            self.enqueue_status_update(key, starting);
         }
     }
 
     /// Tasks of this one's user can run here.
     pub(crate) fn remember_user(&mut self, key: &TaskKey) {
-        let user = self.user_of(key).filter(|it| !self.users.contains(*it));
+        let user = self
+            .host_user_of(key)
+            .filter(|it| !self.known_users.contains(*it));
         if let Some(user) = user.map(str::to_owned) {
-            self.users.insert(user);
+            self.known_users.insert(user);
         }
     }
 
     /// Which user of the machine a task runs as, as far as its framework says; `None` within a container.
-    fn user_of(&self, key: &TaskKey) -> Option<&str> {
-        let brief = self.knowledge.tasks.get(key)?.brief();
-        let framework = self.knowledge.frameworks.get(&key.0);
-        let of_framework = framework.map_or("", |it| &it.user);
-        let user = brief.user.as_deref().unwrap_or(of_framework);
-        (!brief.has_container).then_some(user)
+    fn host_user_of(&self, key: &TaskKey) -> Option<&str> {
+        let summary = self.state.tasks.get(key)?.summary();
+        let framework = self.state.frameworks.get(&key.0);
+        let framework_user = framework.map_or("", |it| &it.user);
+        let user = summary.user.as_deref().unwrap_or(framework_user);
+        (!summary.has_container).then_some(user)
     }
 
-    pub(crate) fn framework(&self, id: &str) -> wire::FrameworkInfo {
-        self.knowledge
-            .frameworks
-            .get(id)
-            .cloned()
-            .unwrap_or_default()
+    pub(crate) fn framework_info(&self, id: &str) -> wire::FrameworkInfo {
+        self.state.frameworks.get(id).cloned().unwrap_or_default()
     }
 
-    pub(crate) fn framework_can(&self, id: &str, capability: Capability) -> bool {
-        let payload = self.knowledge.framework_payloads.get(id).cloned();
+    pub(crate) fn framework_has_capability(&self, id: &str, capability: Capability) -> bool {
+        let payload = self.state.framework_payloads.get(id).cloned();
         FrameworkInfo::from_payload(payload.unwrap_or_default()).is(capability)
     }
 
     /// A task that this agent cannot run.
-    fn fail(&mut self, key: &TaskKey, text: &str) {
-        self.update(
+    fn fail_task(&mut self, key: &TaskKey, message: &str) {
+        self.enqueue_status_update(
             key,
             wire::TaskStatus {
                 state: TaskState::TaskFailed as i32,
                 source: Some(Source::Agent as i32),
                 reason: Some(Reason::ContainerLaunchFailed as i32),
                 executor_id: self.executor_id(key),
-                message: Some(text.to_owned()),
+                message: Some(message.to_owned()),
                 ..Default::default()
             },
         );
@@ -283,166 +286,169 @@ impl Machine {
 
     /// The executor of a task, as statuses name it.
     pub(crate) fn executor_id(&self, key: &TaskKey) -> Option<wire::ExecutorId> {
-        let value = self.knowledge.tasks.get(key)?.launched.executor_id.clone();
+        let value = self.state.tasks.get(key)?.launched.executor_id.clone();
         Some(wire::ExecutorId { value })
     }
 
     /// A task that never ran and may run elsewhere.
-    pub(crate) fn drop_task(&mut self, key: &TaskKey, reason: Reason, text: &str) {
-        let aware = self.framework_can(&key.0, Capability::PartitionAware);
-        let state = match aware {
+    pub(crate) fn drop_task(&mut self, key: &TaskKey, reason: Reason, message: &str) {
+        let partition_aware = self.framework_has_capability(&key.0, Capability::PartitionAware);
+        let state = match partition_aware {
             true => TaskState::TaskDropped,
             false => TaskState::TaskLost,
         };
-        self.update(
+        self.enqueue_status_update(
             key,
             wire::TaskStatus {
                 state: state as i32,
                 source: Some(Source::Agent as i32),
                 reason: Some(reason as i32),
                 executor_id: self.executor_id(key),
-                message: Some(text.to_owned()),
+                message: Some(message.to_owned()),
                 ..Default::default()
             },
         );
     }
 
     /// Kills a task; of one that this agent does not have, it says so.
-    pub(crate) fn kill(&mut self, key: &TaskKey, grace_ns: Option<u64>) {
-        let Some(task) = self.knowledge.tasks.get(key) else {
-            self.kill_of_unknown(key);
+    pub(crate) fn kill_task(&mut self, key: &TaskKey, grace_ns: Option<u64>) {
+        let Some(task) = self.state.tasks.get(key) else {
+            self.handle_unknown_task_kill(key);
             return;
         };
         if task.is_terminal() {
             return;
         }
         if task.launched.under_executor {
-            self.kill_under_executor(key, grace_ns);
+            self.kill_executor_task(key, grace_ns);
             return;
         }
         let container_id = task.launched.container_id.clone();
-        let again = task.progress.kill_ordered;
-        let running = self
-            .knowledge
-            .container_of(key)
-            .is_some_and(|it| it.started);
+        let already_killing = task.progress.kill_ordered;
+        let running = self.state.container_of(key).is_some_and(|it| it.started);
         let mut progress = task.progress.clone();
         progress.kill_ordered = true;
         progress.kill_grace_ns = grace_ns.or(progress.kill_grace_ns);
         self.record(Kind::Progress(progress));
         let grace = grace_ns.map(Duration::from_nanos);
-        self.container(ContainerCommand::Kill {
+        self.push_container_command(ContainerCommand::Kill {
             container_id,
             grace,
         });
-        let told = self.framework_can(&key.0, Capability::TaskKillingState);
-        if running && !again && told {
+        let supports_killing_state =
+            self.framework_has_capability(&key.0, Capability::TaskKillingState);
+        if running && !already_killing && supports_killing_state {
             let status = self.executor_status(key, TaskState::TaskKilling);
-            self.update(key, status);
+            self.enqueue_status_update(key, status);
         }
     }
 
     /// Ends a task of which nobody wants to hear. It has its grace all the same: its data matter.
-    pub(crate) fn kill_silently(&mut self, key: &TaskKey) {
-        let Some(task) = self.knowledge.tasks.get(key) else {
+    pub(crate) fn kill_task_silently(&mut self, key: &TaskKey) {
+        let Some(task) = self.state.tasks.get(key) else {
             return;
         };
         let container_id = task.launched.container_id.clone();
-        let over = task.is_terminal();
-        let under_executor = task.launched.under_executor && !over;
+        let is_terminal = task.is_terminal();
+        let under_executor = task.launched.under_executor && !is_terminal;
         let mut progress = task.progress.clone();
         progress.silent = true;
         progress.kill_ordered = true;
         self.record(Kind::Progress(progress));
-        self.retries.remove(key);
-        if over {
+        self.task_update_manager.remove(key);
+        if is_terminal {
             self.forget_task(key);
         } else if under_executor {
-            self.kill_under_executor(key, None);
+            self.kill_executor_task(key, None);
         } else {
-            self.container(ContainerCommand::Kill {
+            self.push_container_command(ContainerCommand::Kill {
                 container_id,
                 grace: None,
             });
         }
     }
 
-    fn kill_of_unknown(&mut self, key: &TaskKey) {
-        let payload = self.knowledge.framework_payloads.get(&key.0).cloned();
-        self.accept_task(&log::RunTask {
+    fn handle_unknown_task_kill(&mut self, key: &TaskKey) {
+        let payload = self.state.framework_payloads.get(&key.0).cloned();
+        self.checkpoint_task(&log::RunTask {
             framework_id: key.0.clone(),
             framework_info_payload: payload.unwrap_or_default(),
             task_id: key.1.clone(),
             ..Default::default()
         });
-        let text = "the agent has no such task";
-        self.drop_task(key, Reason::ExecutorTerminated, text);
+        let message = "the agent has no such task";
+        self.drop_task(key, Reason::ExecutorTerminated, message);
     }
 
-    fn apply_operation(&mut self, it: log::ApplyOperation) {
-        self.volumes_of(&it);
-        self.record(Kind::Totals(link::Totals { total: it.total }));
-        if it.operation_id.is_empty() {
+    fn apply_operation(&mut self, operation: log::ApplyOperation) {
+        self.queue_volume_commands(&operation);
+        self.record(Kind::Totals(link::Totals {
+            total: operation.total,
+        }));
+        if operation.operation_id.is_empty() {
             return;
         }
-        let uuid = wire::Uuid { value: self.uuid() };
+        let uuid = wire::Uuid {
+            value: self.new_uuid(),
+        };
         let status = wire::OperationStatus {
             operation_id: Some(wire::OperationId {
-                value: it.operation_id,
+                value: operation.operation_id,
             }),
             state: wire::OperationState::OperationFinished as i32,
             uuid: Some(uuid),
             agent_id: Some(wire::AgentId {
-                value: self.knowledge.identity.agent_id.clone(),
+                value: self.state.identity.agent_id.clone(),
             }),
             ..Default::default()
         };
-        self.operation_done(link::PendingOperation {
-            operation_uuid: it.uuid,
-            framework_id: it.framework_id,
+        self.enqueue_operation_update(link::PendingOperation {
+            operation_uuid: operation.uuid,
+            framework_id: operation.framework_id,
             status_payload: status.encode_to_vec().into(),
         });
     }
 
     /// What an operation means for the folders of persistent volumes.
-    fn volumes_of(&mut self, it: &log::ApplyOperation) {
-        let operation = wire::offer::Operation::decode(it.info_payload.clone()).unwrap_or_default();
+    fn queue_volume_commands(&mut self, apply: &log::ApplyOperation) {
+        let operation =
+            wire::offer::Operation::decode(apply.info_payload.clone()).unwrap_or_default();
         if let Some(create) = operation.create {
-            let orders = create.volumes.into_iter().map(Box::new);
-            self.out.volumes.extend(orders.map(VolumeCommand::Create));
+            let volumes = create.volumes.into_iter().map(Box::new);
+            self.out.volumes.extend(volumes.map(VolumeCommand::Create));
         }
         if let Some(destroy) = operation.destroy {
-            let orders = destroy.volumes.into_iter().map(Box::new);
-            self.out.volumes.extend(orders.map(VolumeCommand::Destroy));
+            let volumes = destroy.volumes.into_iter().map(Box::new);
+            self.out.volumes.extend(volumes.map(VolumeCommand::Destroy));
         }
     }
 
     /// Kills every task, with at most the grace period of the order.
-    fn drain(&mut self, it: log::Drain) {
-        let most = it.max_grace_period_ns;
+    fn drain(&mut self, drain: log::Drain) {
+        let max_grace = drain.max_grace_period_ns;
         self.record(Kind::Draining(link::Draining {
-            draining: !it.cancel,
-            max_grace_period_ns: most,
-            mark_gone: it.mark_gone,
+            draining: !drain.cancel,
+            max_grace_period_ns: max_grace,
+            mark_gone: drain.mark_gone,
         }));
-        if it.cancel {
+        if drain.cancel {
             return;
         }
-        self.end_idle_executors();
-        let tasks: Vec<TaskKey> = self.knowledge.tasks.keys().cloned().collect();
+        self.shut_down_idle_executors();
+        let tasks: Vec<TaskKey> = self.state.tasks.keys().cloned().collect();
         for key in tasks {
-            let own = self.own_grace(&key);
-            let grace = match (most, own) {
+            let task_grace = self.task_grace_period_ns(&key);
+            let grace = match (max_grace, task_grace) {
                 (None, _) => None,
-                (Some(most), Some(own)) => Some(most.min(own)),
-                (Some(most), None) => Some(most),
+                (Some(max_grace), Some(task_grace)) => Some(max_grace.min(task_grace)),
+                (Some(max_grace), None) => Some(max_grace),
             };
-            self.kill(&key, grace);
+            self.kill_task(&key, grace);
         }
     }
 
-    fn own_grace(&self, key: &TaskKey) -> Option<u64> {
-        let payload = &self.knowledge.tasks.get(key)?.launched.task_info_payload;
+    fn task_grace_period_ns(&self, key: &TaskKey) -> Option<u64> {
+        let payload = &self.state.tasks.get(key)?.launched.task_info_payload;
         let info = wire::TaskInfo::decode(payload.clone()).ok()?;
         let grace = info.kill_policy?.grace_period?;
         u64::try_from(grace.nanoseconds).ok()

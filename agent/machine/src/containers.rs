@@ -1,10 +1,10 @@
 //! What becomes of containers, told as status updates.
 
 use crate::{
-    checks::add_findings,
-    input::{ContainerEvent, Ended, Limit, NotLaunched, RecoveredState},
-    state::{Task, TaskKey},
+    checks::add_check_results,
+    input::{ContainerEvent, ContainerExit, ExceededLimit, LaunchFailureCause, RecoveredState},
     machine::Machine,
+    state::{TaskKey, TrackedTask},
 };
 use std::collections::BTreeSet;
 use tepui_model::{
@@ -19,12 +19,12 @@ use tepui_model::{
 
 /// Bytes that a status may say of a container. What an engine tells of one is some 10 KB, and as
 /// long as the task's environment.
-const MAX_DATA: usize = 1 << 20;
+const MAX_CONTAINER_DATA_BYTES: usize = 1 << 20;
 
 impl Machine {
     /// A status as an executor would send it, with the container's data and what checks have found.
     pub(crate) fn executor_status(&self, key: &TaskKey, state: TaskState) -> wire::TaskStatus {
-        let draining = self.knowledge.draining.is_some();
+        let draining = self.state.draining.is_some();
         let killed = matches!(state, TaskState::TaskKilling | TaskState::TaskKilled);
         let mut status = wire::TaskStatus {
             state: state as i32,
@@ -34,14 +34,14 @@ impl Machine {
             container_status: self.container_status(key),
             ..Default::default()
         };
-        if let Some(task) = self.knowledge.tasks.get(key) {
-            add_findings(&mut status, task);
+        if let Some(task) = self.state.tasks.get(key) {
+            add_check_results(&mut status, task);
         }
         status
     }
 
     pub(crate) fn container_status(&self, key: &TaskKey) -> Option<wire::ContainerStatus> {
-        let container = self.knowledge.container_of(key)?;
+        let container = self.state.container_of(key)?;
         let mut addresses = container.ip_addresses.clone();
         if addresses.is_empty() {
             // On the host's network: the agent's own address.
@@ -58,29 +58,29 @@ impl Machine {
                 ip_address: Some(address),
             }
         });
-        let named = self.knowledge.tasks.get(key)?.brief().network.clone();
+        let task_network = self.state.tasks.get(key)?.summary().network.clone();
         let network = wire::NetworkInfo {
             ip_addresses: ip_addresses.collect(),
-            ..named.map(|it| *it).unwrap_or_default()
+            ..task_network.map(|it| *it).unwrap_or_default()
         };
         let pid = match container.started {
             true => container.pid,
             false => self.options.pid,
         };
         Some(wire::ContainerStatus {
-            container_id: Some(self.knowledge.containers.full_id(&container.container_id)),
+            container_id: Some(self.state.containers.full_id(&container.container_id)),
             network_infos: vec![network],
             executor_pid: (pid != 0).then_some(pid),
             ..Default::default()
         })
     }
 
-    pub(crate) fn container_event(&mut self, container_id: &str, event: ContainerEvent) {
-        if let Some(key) = self.knowledge.custom_in(container_id) {
-            self.executor_event(&key, event);
+    pub(crate) fn handle_container_event(&mut self, container_id: &str, event: ContainerEvent) {
+        if let Some(key) = self.state.custom_executor_by_container(container_id) {
+            self.handle_executor_container_event(&key, event);
             return;
         }
-        let Some(key) = self.knowledge.task_in(container_id) else {
+        let Some(key) = self.state.command_task_by_container(container_id) else {
             return;
         };
         match event {
@@ -88,37 +88,41 @@ impl Machine {
                 pid,
                 ip_addresses,
                 data,
-            } => self.started(&key, pid, ip_addresses, data),
+            } => self.handle_container_started(&key, pid, ip_addresses, data),
             ContainerEvent::LaunchFailed {
                 killed,
-                why,
+                cause,
                 message,
-            } => self.launch_failed(&key, killed, why, message),
+            } => self.handle_launch_failure(&key, killed, cause, message),
             // A task keeps what it has.
             ContainerEvent::Resized => {}
-            ContainerEvent::Exited(ended) => self.exited(&key, ended),
+            ContainerEvent::Exited(exit) => self.handle_container_exit(&key, exit),
             ContainerEvent::Health {
                 healthy,
                 kill,
                 message,
-            } => self.health_checked(&key, healthy, kill, message),
-            ContainerEvent::Check(status) => self.checked(&key, &status),
-            ContainerEvent::Probe { status, kill } => self.probed(&key, *status, kill),
+            } => self.handle_health_check_result(&key, healthy, kill, message),
+            ContainerEvent::Check(status) => self.handle_check_result(&key, &status),
+            ContainerEvent::Probe { status, kill } => self.handle_probe_result(&key, *status, kill),
         }
     }
 
-    fn started(
+    fn handle_container_started(
         &mut self,
         key: &TaskKey,
         pid: u32,
         ip_addresses: Vec<String>,
         data: Option<String>,
     ) {
-        let over = self.knowledge.tasks.get(key).is_none_or(Task::is_terminal);
-        let Some(container) = self.knowledge.container_of(key) else {
+        let is_terminal = self
+            .state
+            .tasks
+            .get(key)
+            .is_none_or(TrackedTask::is_terminal);
+        let Some(container) = self.state.container_of(key) else {
             return;
         };
-        if container.started || over {
+        if container.started || is_terminal {
             return;
         }
         self.record(Kind::Container(link::KnownContainer {
@@ -128,34 +132,38 @@ impl Machine {
             ..container.clone()
         }));
         self.remember_user(key);
-        self.say_starting(key);
-        self.expect_check(key);
+        self.send_task_starting(key);
+        self.init_check_status(key);
         let mut running = self.executor_status(key, TaskState::TaskRunning);
-        running.data = data.filter(|it| it.len() <= MAX_DATA).map(Into::into);
-        self.update(key, running);
+        running.data = data
+            .filter(|it| it.len() <= MAX_CONTAINER_DATA_BYTES)
+            .map(Into::into);
+        self.enqueue_status_update(key, running);
     }
 
-    pub(crate) fn launch_failed(
+    pub(crate) fn handle_launch_failure(
         &mut self,
         key: &TaskKey,
         killed: bool,
-        why: NotLaunched,
+        cause: LaunchFailureCause,
         message: String,
     ) {
-        if self.ended_silently(key) {
+        if self.forget_if_silent(key) {
             return;
         }
-        if why == NotLaunched::UnknownUser {
+        if cause == LaunchFailureCause::UnknownUser {
             // As Mesos: the executor of such a task cannot be started.
             self.drop_task(key, Reason::ExecutorTerminated, &message);
             return;
         }
-        let (state, reason) = match (killed, why) {
-            (_, NotLaunched::Unauthorized) => (TaskState::TaskError, Reason::TaskUnauthorized),
+        let (state, reason) = match (killed, cause) {
+            (_, LaunchFailureCause::Unauthorized) => {
+                (TaskState::TaskError, Reason::TaskUnauthorized)
+            }
             (true, _) => (TaskState::TaskKilled, Reason::TaskKilledDuringLaunch),
             (false, _) => (TaskState::TaskFailed, Reason::ContainerLaunchFailed),
         };
-        self.update(
+        self.enqueue_status_update(
             key,
             wire::TaskStatus {
                 state: state as i32,
@@ -168,19 +176,19 @@ impl Machine {
         );
     }
 
-    fn exited(&mut self, key: &TaskKey, ended: Ended) {
-        if self.ended_silently(key) {
+    fn handle_container_exit(&mut self, key: &TaskKey, exit: ContainerExit) {
+        if self.forget_if_silent(key) {
             return;
         }
-        let Some(task) = self.knowledge.tasks.get(key) else {
+        let Some(task) = self.state.tasks.get(key) else {
             return;
         };
-        let killed = ended.killed || task.progress.kill_ordered;
+        let killed = exit.killed || task.progress.kill_ordered;
         let unhealthy = task.progress.unhealthy;
-        let mut status = match ended.limit {
-            Some(limit) => self.limited(key, limit),
+        let mut status = match exit.limit {
+            Some(limit) => self.limitation_status(key, limit),
             None => {
-                let state = match (killed, ended.success) {
+                let state = match (killed, exit.success) {
                     (true, _) => self.killed_state(key),
                     (false, true) => TaskState::TaskFinished,
                     (false, false) => TaskState::TaskFailed,
@@ -191,34 +199,37 @@ impl Machine {
         if unhealthy {
             status.healthy = Some(false);
         }
-        status.message = Some(ended.message);
-        status.data = (!ended.last_output.is_empty()).then(|| ended.last_output.into());
-        self.update(key, status);
+        status.message = Some(exit.message);
+        status.data = (!exit.last_output.is_empty()).then(|| exit.last_output.into());
+        self.enqueue_status_update(key, status);
     }
 
     /// What a killed task is called; a drain that marks the agent gone says so.
     pub(crate) fn killed_state(&self, key: &TaskKey) -> TaskState {
-        let gone = self
-            .knowledge
-            .draining
-            .as_ref()
-            .is_some_and(|it| it.mark_gone);
-        let aware = gone && self.framework_can(&key.0, Capability::PartitionAware);
-        match aware {
+        let mark_gone = self.state.draining.as_ref().is_some_and(|it| it.mark_gone);
+        let partition_aware =
+            mark_gone && self.framework_has_capability(&key.0, Capability::PartitionAware);
+        match partition_aware {
             true => TaskState::TaskGoneByOperator,
             false => TaskState::TaskKilled,
         }
     }
 
-    pub(crate) fn limited(&self, key: &TaskKey, limit: Limit) -> wire::TaskStatus {
+    pub(crate) fn limitation_status(
+        &self,
+        key: &TaskKey,
+        limit: ExceededLimit,
+    ) -> wire::TaskStatus {
         let failed = self.executor_status(key, TaskState::TaskFailed);
         let (source, reason, limitation) = match limit {
-            Limit::Memory(megabytes) => {
-                let limitation = megabytes.map(|it| limitation("mem", it as f64));
+            ExceededLimit::Memory(megabytes) => {
+                let limitation = megabytes.map(|it| resource_limitation("mem", it as f64));
                 (Source::Agent, Reason::ContainerLimitationMemory, limitation)
             }
-            Limit::Disk => (Source::Agent, Reason::ContainerLimitationDisk, None),
-            Limit::CompletionTime => (Source::Executor, Reason::MaxCompletionTimeReached, None),
+            ExceededLimit::Disk => (Source::Agent, Reason::ContainerLimitationDisk, None),
+            ExceededLimit::CompletionTime => {
+                (Source::Executor, Reason::MaxCompletionTimeReached, None)
+            }
         };
         wire::TaskStatus {
             source: Some(source as i32),
@@ -229,9 +240,9 @@ impl Machine {
     }
 
     /// A task of which nobody wants to hear is forgotten at its end.
-    pub(crate) fn ended_silently(&mut self, key: &TaskKey) -> bool {
+    pub(crate) fn forget_if_silent(&mut self, key: &TaskKey) -> bool {
         let silent = self
-            .knowledge
+            .state
             .tasks
             .get(key)
             .is_some_and(|it| it.progress.silent);
@@ -244,89 +255,91 @@ impl Machine {
     // ------------------------------------------------------------ recovery
 
     /// What the containerizer found of an earlier life.
-    pub(crate) fn containers_recovered(&mut self, containers: Vec<(String, RecoveredState)>) {
-        let mut found = BTreeSet::new();
-        let mut executors = BTreeSet::new();
+    pub(crate) fn handle_recovered_containers(
+        &mut self,
+        containers: Vec<(String, RecoveredState)>,
+    ) {
+        let mut recovered_tasks = BTreeSet::new();
+        let mut recovered_executors = BTreeSet::new();
         for (container_id, state) in containers {
-            if let Some(key) = self.knowledge.custom_in(&container_id) {
-                if let RecoveredState::Running(event) | RecoveredState::Over(event) = state {
-                    self.container_event(&container_id, event);
+            if let Some(key) = self.state.custom_executor_by_container(&container_id) {
+                if let RecoveredState::Running(event) | RecoveredState::Terminated(event) = state {
+                    self.handle_container_event(&container_id, event);
                 }
-                executors.insert(key);
+                recovered_executors.insert(key);
                 continue;
             }
-            let Some(key) = self.knowledge.task_in(&container_id) else {
+            let Some(key) = self.state.command_task_by_container(&container_id) else {
                 continue;
             };
-            found.insert(key.clone());
+            recovered_tasks.insert(key.clone());
             match state {
                 RecoveredState::Launching => {}
-                RecoveredState::Running(event) | RecoveredState::Over(event) => {
-                    self.container_event(&container_id, event);
+                RecoveredState::Running(event) | RecoveredState::Terminated(event) => {
+                    self.handle_container_event(&container_id, event);
                 }
             }
-            self.kill_again(&key);
+            self.reissue_pending_kill(&key);
         }
         let missing: Vec<TaskKey> = self
-            .knowledge
+            .state
             .tasks
             .iter()
             .filter(|(key, task)| {
-                !task.is_terminal() && !task.launched.under_executor && !found.contains(*key)
+                !task.is_terminal()
+                    && !task.launched.under_executor
+                    && !recovered_tasks.contains(*key)
             })
             .map(|(key, _)| key.clone())
             .collect();
         for key in missing {
-            self.missing(&key);
+            self.handle_missing_container(&key);
         }
-        for key in self.knowledge.custom_keys() {
-            self.executor_recovered(&key, executors.contains(&key));
+        for key in self.state.custom_executor_keys() {
+            self.recover_executor(&key, recovered_executors.contains(&key));
         }
         self.recovered = true;
-        self.register_everywhere();
+        self.register_with_newest_leader();
     }
 
     /// A kill that was ordered before the agent died is ordered again.
-    fn kill_again(&mut self, key: &TaskKey) {
-        let Some(task) = self.knowledge.tasks.get(key) else {
+    fn reissue_pending_kill(&mut self, key: &TaskKey) {
+        let Some(task) = self.state.tasks.get(key) else {
             return;
         };
         if task.progress.kill_ordered && !task.is_terminal() {
             let grace = task.progress.kill_grace_ns;
-            self.kill(key, grace);
+            self.kill_task(key, grace);
         }
     }
 
     /// No container: one that never started is launched now; one that did is lost.
-    fn missing(&mut self, key: &TaskKey) {
-        if self.ended_silently(key) {
+    fn handle_missing_container(&mut self, key: &TaskKey) {
+        if self.forget_if_silent(key) {
             return;
         }
-        let Some(task) = self.knowledge.tasks.get(key) else {
+        let Some(task) = self.state.tasks.get(key) else {
             return;
         };
         let killed = task.progress.kill_ordered;
-        let started = self
-            .knowledge
-            .container_of(key)
-            .is_some_and(|it| it.started);
+        let started = self.state.container_of(key).is_some_and(|it| it.started);
         match (started, killed) {
             (false, true) => {
-                let text = "killed before it was launched".to_owned();
-                self.launch_failed(key, true, NotLaunched::Failed, text);
+                let message = "killed before it was launched".to_owned();
+                self.handle_launch_failure(key, true, LaunchFailureCause::Failed, message);
             }
-            (false, false) => self.launch(key),
-            (true, _) => self.container_lost(key),
+            (false, false) => self.launch_task_container(key),
+            (true, _) => self.report_container_lost(key),
         }
     }
 
-    pub(crate) fn container_lost(&mut self, key: &TaskKey) {
-        let aware = self.framework_can(&key.0, Capability::PartitionAware);
-        let state = match aware {
+    pub(crate) fn report_container_lost(&mut self, key: &TaskKey) {
+        let partition_aware = self.framework_has_capability(&key.0, Capability::PartitionAware);
+        let state = match partition_aware {
             true => TaskState::TaskGone,
             false => TaskState::TaskLost,
         };
-        self.update(
+        self.enqueue_status_update(
             key,
             wire::TaskStatus {
                 state: state as i32,
@@ -340,26 +353,26 @@ impl Machine {
     }
 
     /// The machine was booted: no container of before is left.
-    pub(crate) fn containers_died(&mut self) {
-        for key in self.knowledge.custom_keys() {
-            self.lose_executor(&key);
+    pub(crate) fn handle_host_reboot(&mut self) {
+        for key in self.state.custom_executor_keys() {
+            self.handle_lost_executor(&key);
         }
         let live: Vec<TaskKey> = self
-            .knowledge
+            .state
             .tasks
             .iter()
             .filter(|(_, task)| !task.is_terminal())
             .map(|(key, _)| key.clone())
             .collect();
         for key in live {
-            if !self.ended_silently(&key) {
-                self.container_lost(&key);
+            if !self.forget_if_silent(&key) {
+                self.report_container_lost(&key);
             }
         }
     }
 }
 
-fn limitation(name: &str, amount: f64) -> wire::TaskResourceLimitation {
+fn resource_limitation(name: &str, amount: f64) -> wire::TaskResourceLimitation {
     wire::TaskResourceLimitation {
         resources: vec![wire::Resource {
             name: name.to_owned(),

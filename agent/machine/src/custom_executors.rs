@@ -6,10 +6,10 @@
 
 use crate::{
     executors::ExecutorKey,
-    input::{ContainerEvent, Ended, ExecutorCall, NotLaunched, SubscriptionId},
-    state::TaskKey,
+    input::{ContainerEvent, ContainerExit, ExecutorCall, LaunchFailureCause, SubscriptionId},
     machine::Machine,
-    output::{ContainerCommand, Launch, ToExecutor},
+    output::{ContainerCommand, LaunchRequest, SubscriptionCommand},
+    state::TaskKey,
 };
 use core::time::Duration;
 use prost::Message;
@@ -26,35 +26,35 @@ use tepui_model::{
 };
 
 /// Changes of a task's state that an executor may tell: masters keep each.
-const MAX_CHANGES: usize = 20;
+const MAX_STATE_CHANGES: usize = 20;
 /// Bytes of what else it may say of a task, beside `message` and `data`.
-const MAX_DETAILS: usize = 16 << 10;
+const MAX_STATUS_DETAIL_BYTES: usize = 16 << 10;
 
 /// How far a container is as large as what it is for. Tasks are named by the sequences of their commands.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Room {
+pub(crate) struct ResizeState {
     /// It has room for all up to this one that live.
-    made: u64,
+    completed_sequence: u64,
     /// It is being given room for these.
-    coming: Option<u64>,
+    pending_sequence: Option<u64>,
     /// More has come, or ended, meanwhile.
-    again: bool,
+    needs_another_resize: bool,
 }
 
 /// What an executor did not do in time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Overdue {
+pub(crate) enum ExecutorTimeout {
     /// It runs, and has not subscribed.
-    Subscription,
+    Registration,
     /// It has not come back to an agent that was started again.
-    Return,
+    Reregistration,
     /// It was told to end.
-    End,
+    Shutdown,
 }
 
 /// What is known of a living executor, for who speaks for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Standing {
+pub struct ExecutorStatus {
     /// Its container, whose id nobody else is told in time.
     pub container_id: String,
     /// It listens.
@@ -68,10 +68,10 @@ impl Machine {
     }
 
     /// An executor of a framework; `None` when there is none of that name.
-    pub fn executor(&self, framework_id: &str, executor_id: &str) -> Option<Standing> {
+    pub fn find_executor(&self, framework_id: &str, executor_id: &str) -> Option<ExecutorStatus> {
         let key = (framework_id.to_owned(), executor_id.to_owned());
-        let executor = self.knowledge.custom(&key)?;
-        Some(Standing {
+        let executor = self.state.custom_executor(&key)?;
+        Some(ExecutorStatus {
             container_id: executor.container_id.clone(),
             is_subscribed: self.subscriptions.contains_key(&key),
         })
@@ -80,7 +80,7 @@ impl Machine {
     // ------------------------------------------------------------ tasks
 
     /// Takes tasks for an executor of their framework: one, or a group that it is told of together.
-    pub(crate) fn run_under_executor(
+    pub(crate) fn run_with_custom_executor(
         &mut self,
         runs: &mut [log::RunTask],
         sequence: u64,
@@ -89,21 +89,22 @@ impl Machine {
         // Sent again after a failover.
         let is_known = |it: &log::RunTask| {
             let key = (it.framework_id.clone(), it.task_id.clone());
-            self.knowledge.tasks.contains_key(&key)
+            self.state.tasks.contains_key(&key)
         };
         if runs.iter().any(is_known) {
             return;
         }
-        let too_long = self.refuse_long(runs);
+        let size_rejection = self.reject_oversized_tasks(runs);
         let runs = &*runs;
         let Some(first) = runs.first() else { return };
         let payload = &first.executor_info_payload;
         let info = wire::ExecutorInfo::decode(payload.clone()).unwrap_or_default();
         let key = (first.framework_id.clone(), info.executor_id.value);
-        self.accept_framework(first);
-        let refusal = too_long.or_else(|| self.refusal_under(&key, first, runs));
-        let is_new = self.knowledge.custom(&key).is_none();
-        if is_new && refusal.is_none() {
+        self.checkpoint_framework(first);
+        let rejection =
+            size_rejection.or_else(|| self.executor_launch_rejection(&key, first, runs));
+        let is_new = self.state.custom_executor(&key).is_none();
+        if is_new && rejection.is_none() {
             self.record(Kind::Executor(link::KnownExecutor {
                 framework_id: key.0.clone(),
                 executor_id: key.1.clone(),
@@ -125,43 +126,43 @@ impl Machine {
                 under_executor: true,
                 sequence,
                 in_group: group,
-                ..self.launched(run)
+                ..self.new_launched_task(run)
             }));
-            if let Some((reason, text)) = refusal {
+            if let Some((reason, message)) = rejection {
                 let task = (run.framework_id.clone(), run.task_id.clone());
-                self.drop_task(&task, reason, text);
+                self.drop_task(&task, reason, message);
             }
         }
-        match (refusal, is_new) {
+        match (rejection, is_new) {
             // The master has it running.
-            (Some(_), true) => self.tell_exit(&key, first.container_id.clone(), 0),
+            (Some(_), true) => self.report_executor_exit(&key, first.container_id.clone(), 0),
             (Some(_), false) => {}
             (None, true) => self.launch_executor(&key),
-            (None, false) => self.resize(&key),
+            (None, false) => self.resize_executor(&key),
         }
     }
 
     /// Why tasks are not taken for an executor.
-    fn refusal_under(
+    fn executor_launch_rejection(
         &self,
         key: &ExecutorKey,
         first: &log::RunTask,
         runs: &[log::RunTask],
     ) -> Option<(Reason, &'static str)> {
-        if let Some(refusal) = self.refusal(&key.0) {
-            return Some(refusal);
+        if let Some(rejection) = self.launch_rejection(&key.0) {
+            return Some(rejection);
         }
-        let known = self.knowledge.custom(key);
+        let executor = self.state.custom_executor(key);
         let resources = runs.iter().flat_map(|it| &it.resources);
         let mut disks = resources.filter_map(|it| it.disk.as_ref());
-        if known.is_none() && self.knowledge.executors.contains_key(key) {
-            let text = "a task without an executor has the name of its executor";
-            Some((Reason::TaskInvalid, text))
-        } else if known.map_or(first.executor_runs, |it| it.ending) {
+        if executor.is_none() && self.state.executors.contains_key(key) {
+            let message = "a task without an executor has the name of its executor";
+            Some((Reason::TaskInvalid, message))
+        } else if executor.map_or(first.executor_runs, |it| it.ending) {
             Some((Reason::ExecutorTerminated, "its executor has ended"))
-        } else if known.is_some() && disks.any(|it| it.persistence.is_some()) {
-            let text = "its executor runs already, and a persistent volume can only be brought to a new one";
-            Some((Reason::TaskInvalid, text))
+        } else if executor.is_some() && disks.any(|it| it.persistence.is_some()) {
+            let message = "its executor runs already, and a persistent volume can only be brought to a new one";
+            Some((Reason::TaskInvalid, message))
         } else {
             None
         }
@@ -169,16 +170,16 @@ impl Machine {
 
     /// Orders the container of an executor.
     fn launch_executor(&mut self, key: &ExecutorKey) {
-        let Some(executor) = self.knowledge.custom(key).cloned() else {
+        let Some(executor) = self.state.custom_executor(key).cloned() else {
             return;
         };
-        let info = info(&executor);
+        let info = executor_info(&executor);
         let name = info.name.clone().unwrap_or_default();
         // Probes look at a container. Of several tasks in it nobody could say whose fault they find.
-        let tasks = self.knowledge.living_under(key);
-        let only = tasks.first().filter(|_| tasks.len() == 1);
-        let only = only.and_then(|it| self.knowledge.tasks.get(it));
-        let probes = only.map(|it| task_info(&it.launched, &info).probes);
+        let tasks = self.state.active_tasks_of(key);
+        let only_task = tasks.first().filter(|_| tasks.len() == 1);
+        let only_task = only_task.and_then(|it| self.state.tasks.get(it));
+        let probes = only_task.map(|it| task_info(&it.launched, &info).probes);
         let probes = probes.unwrap_or_default();
         if !probes.is_empty() {
             self.record(Kind::Executor(link::KnownExecutor {
@@ -186,10 +187,10 @@ impl Machine {
                 ..executor.clone()
             }));
         }
-        let launch = Launch {
-            agent_id: self.knowledge.identity.agent_id.clone(),
+        let launch = LaunchRequest {
+            agent_id: self.state.identity.agent_id.clone(),
             framework_id: key.0.clone(),
-            framework: self.framework(&key.0),
+            framework: self.framework_info(&key.0),
             executor_id: key.1.clone(),
             container_id: executor.container_id.clone(),
             task: wire::TaskInfo {
@@ -206,125 +207,133 @@ impl Machine {
                 ..Default::default()
             },
             is_executor: true,
-            resources: self.resources_of(key),
+            resources: self.executor_total_resources(key),
         };
-        self.container(ContainerCommand::Launch(Box::new(launch)));
+        self.push_container_command(ContainerCommand::Launch(Box::new(launch)));
     }
 
     /// What an executor has together with its tasks.
-    fn resources_of(&self, key: &ExecutorKey) -> Vec<wire::Resource> {
-        let own = self.knowledge.custom(key).map(|it| &it.resources);
-        let mut all: Vec<wire::Resource> = own.into_iter().flatten().cloned().collect();
-        for task in self.knowledge.living_under(key) {
-            let task = self.knowledge.tasks.get(&task);
-            all.extend(task.iter().flat_map(|it| &it.launched.resources).cloned());
+    fn executor_total_resources(&self, key: &ExecutorKey) -> Vec<wire::Resource> {
+        let executor_resources = self.state.custom_executor(key).map(|it| &it.resources);
+        let mut resources: Vec<wire::Resource> =
+            executor_resources.into_iter().flatten().cloned().collect();
+        for task in self.state.active_tasks_of(key) {
+            let task = self.state.tasks.get(&task);
+            resources.extend(task.iter().flat_map(|it| &it.launched.resources).cloned());
         }
-        all
+        resources
     }
 
     /// Gives an executor what it has now. It is told of new tasks when there is room for them; one that does not run yet
     /// gets all of it then.
-    fn resize(&mut self, key: &ExecutorKey) {
-        let executor = self.knowledge.custom(key).map(|it| &it.container_id);
-        let container = executor.and_then(|it| self.knowledge.containers.get(it));
+    fn resize_executor(&mut self, key: &ExecutorKey) {
+        let executor = self.state.custom_executor(key).map(|it| &it.container_id);
+        let container = executor.and_then(|it| self.state.containers.get(it));
         let Some(container) = container.filter(|it| it.started) else {
             return;
         };
         let container_id = container.container_id.clone();
-        let room = self.rooms.entry(key.clone()).or_default();
-        if room.coming.is_some() {
+        let resize = self.resizes.entry(key.clone()).or_default();
+        if resize.pending_sequence.is_some() {
             // One at a time: the next one has all that has come meanwhile.
-            room.again = true;
+            resize.needs_another_resize = true;
             return;
         }
-        let living = self.knowledge.living_under(key);
-        let living = living.iter().filter_map(|it| self.knowledge.tasks.get(it));
-        room.coming = Some(living.map(|it| it.launched.sequence).max().unwrap_or(0));
-        let resources = self.resources_of(key);
-        self.container(ContainerCommand::Resize {
+        let active_tasks = self.state.active_tasks_of(key);
+        let active_tasks = active_tasks
+            .iter()
+            .filter_map(|it| self.state.tasks.get(it));
+        resize.pending_sequence = Some(
+            active_tasks
+                .map(|it| it.launched.sequence)
+                .max()
+                .unwrap_or(0),
+        );
+        let resources = self.executor_total_resources(key);
+        self.push_container_command(ContainerCommand::Resize {
             container_id,
             resources,
         });
     }
 
-    fn resized(&mut self, key: &ExecutorKey) {
-        let Some(room) = self.rooms.get_mut(key) else {
+    fn handle_executor_resized(&mut self, key: &ExecutorKey) {
+        let Some(resize) = self.resizes.get_mut(key) else {
             return;
         };
-        if let Some(made) = room.coming.take() {
-            room.made = room.made.max(made);
+        if let Some(sequence) = resize.pending_sequence.take() {
+            resize.completed_sequence = resize.completed_sequence.max(sequence);
         }
-        if std::mem::take(&mut room.again) {
-            self.resize(key);
+        if std::mem::take(&mut resize.needs_another_resize) {
+            self.resize_executor(key);
         }
-        self.feed(key);
+        self.deliver_queued_tasks(key);
     }
 
     // ------------------------------------------------------------ what is said to it
 
-    fn tell(&mut self, key: &ExecutorKey, event: Event) {
+    fn send_executor_event(&mut self, key: &ExecutorKey, event: Event) {
         if let Some(to) = self.subscriptions.get(key) {
-            self.say(*to, ToExecutor::Event(Box::new(event)));
+            self.send_to_executor(*to, SubscriptionCommand::Event(Box::new(event)));
         }
     }
 
     /// Tells an executor that listens of the tasks that wait for it, when it has room for them.
-    fn feed(&mut self, key: &ExecutorKey) {
-        let Some(executor) = self.knowledge.custom(key).cloned() else {
+    fn deliver_queued_tasks(&mut self, key: &ExecutorKey) {
+        let Some(executor) = self.state.custom_executor(key).cloned() else {
             return;
         };
-        let Some(room) = self.rooms.get(key).map(|it| it.made) else {
+        let Some(resized_up_to) = self.resizes.get(key).map(|it| it.completed_sequence) else {
             return;
         };
         if !self.subscriptions.contains_key(key) {
             return;
         }
-        let mut waiting: Vec<link::LaunchedTask> = Vec::new();
-        for task in self.knowledge.living_under(key) {
-            let known = self.knowledge.tasks.get(&task);
-            let known = known.filter(|it| !it.progress.handed_over);
-            let known = known.filter(|it| it.launched.sequence <= room);
-            waiting.extend(known.map(|it| it.launched.clone()));
+        let mut queued: Vec<link::LaunchedTask> = Vec::new();
+        for task in self.state.active_tasks_of(key) {
+            let tracked = self.state.tasks.get(&task);
+            let tracked = tracked.filter(|it| !it.progress.handed_over);
+            let tracked = tracked.filter(|it| it.launched.sequence <= resized_up_to);
+            queued.extend(tracked.map(|it| it.launched.clone()));
         }
-        if waiting.is_empty() {
+        if queued.is_empty() {
             return;
         }
-        waiting.sort_by_key(|it| it.sequence);
+        queued.sort_by_key(|it| it.sequence);
         if !executor.has_worked {
             self.record(Kind::Executor(link::KnownExecutor {
                 has_worked: true,
                 ..executor.clone()
             }));
         }
-        for task in &waiting {
+        for task in &queued {
             let task = (task.framework_id.clone(), task.task_id.clone());
-            if let Some(known) = self.knowledge.tasks.get(&task) {
-                let mut progress = known.progress.clone();
+            if let Some(tracked) = self.state.tasks.get(&task) {
+                let mut progress = tracked.progress.clone();
                 progress.handed_over = true;
                 self.record(Kind::Progress(progress));
             }
         }
-        let executor = info(&executor);
-        for told in waiting.chunk_by(|one, other| one.sequence == other.sequence) {
-            let tasks = told.iter().map(|it| task_info(it, &executor));
+        let executor = executor_info(&executor);
+        for batch in queued.chunk_by(|one, other| one.sequence == other.sequence) {
+            let tasks = batch.iter().map(|it| task_info(it, &executor));
             let tasks: Vec<wire::TaskInfo> = tasks.collect();
-            if told[0].in_group {
+            if batch[0].in_group {
                 let task_group = wire::TaskGroupInfo { tasks };
-                self.tell(
+                self.send_executor_event(
                     key,
                     Event {
                         launch_group: Some(event::LaunchGroup { task_group }),
-                        ..of(Type::LaunchGroup)
+                        ..new_event(Type::LaunchGroup)
                     },
                 );
                 continue;
             }
             for task in tasks {
-                self.tell(
+                self.send_executor_event(
                     key,
                     Event {
                         launch: Some(event::Launch { task }),
-                        ..of(Type::Launch)
+                        ..new_event(Type::Launch)
                     },
                 );
             }
@@ -332,53 +341,53 @@ impl Machine {
     }
 
     /// Something of its framework for an executor: lost when nobody listens, as with Mesos.
-    pub(crate) fn message_to_executor(&mut self, key: &ExecutorKey, data: bytes::Bytes) {
-        self.tell(
+    pub(crate) fn forward_framework_message(&mut self, key: &ExecutorKey, data: bytes::Bytes) {
+        self.send_executor_event(
             key,
             Event {
                 message: Some(event::Message { data }),
-                ..of(Type::Message)
+                ..new_event(Type::Message)
             },
         );
     }
 
     /// Kills a task that an executor has, or is to get.
-    pub(crate) fn kill_under_executor(&mut self, task: &TaskKey, grace_ns: Option<u64>) {
-        let Some(known) = self.knowledge.tasks.get(task) else {
+    pub(crate) fn kill_executor_task(&mut self, task: &TaskKey, grace_ns: Option<u64>) {
+        let Some(tracked) = self.state.tasks.get(task) else {
             return;
         };
-        let key = (task.0.clone(), known.launched.executor_id.clone());
-        let mut progress = known.progress.clone();
+        let key = (task.0.clone(), tracked.launched.executor_id.clone());
+        let mut progress = tracked.progress.clone();
         if !progress.handed_over {
-            let (sequence, in_group) = (known.launched.sequence, known.launched.in_group);
-            let mut together = vec![task.clone()];
+            let (sequence, in_group) = (tracked.launched.sequence, tracked.launched.in_group);
+            let mut tasks_to_kill = vec![task.clone()];
             if in_group {
-                together = self.knowledge.living_under(&key);
-                together.retain(|it| {
-                    let other = self.knowledge.tasks.get(it);
+                tasks_to_kill = self.state.active_tasks_of(&key);
+                tasks_to_kill.retain(|it| {
+                    let other = self.state.tasks.get(it);
                     other.is_some_and(|it| it.launched.sequence == sequence)
                 });
             }
-            for task in together {
-                let text = "killed before its executor had it".to_owned();
-                self.launch_failed(&task, true, NotLaunched::Failed, text);
+            for task in tasks_to_kill {
+                let message = "killed before its executor had it".to_owned();
+                self.handle_launch_failure(&task, true, LaunchFailureCause::Failed, message);
             }
-            self.resize(&key);
-            self.end_if_idle(&key);
+            self.resize_executor(&key);
+            self.shut_down_executor_if_idle(&key);
             return;
         }
         progress.kill_ordered = true;
         progress.kill_grace_ns = grace_ns.or(progress.kill_grace_ns);
         self.record(Kind::Progress(progress));
-        self.tell_kill(&key, task);
+        self.send_kill_event(&key, task);
     }
 
-    fn tell_kill(&mut self, key: &ExecutorKey, task: &TaskKey) {
+    fn send_kill_event(&mut self, key: &ExecutorKey, task: &TaskKey) {
         // One that is to end takes its tasks along.
-        if self.knowledge.custom(key).is_none_or(|it| it.ending) {
+        if self.state.custom_executor(key).is_none_or(|it| it.ending) {
             return;
         }
-        let progress = self.knowledge.tasks.get(task).map(|it| &it.progress);
+        let progress = self.state.tasks.get(task).map(|it| &it.progress);
         let grace = progress.and_then(|it| it.kill_grace_ns);
         let grace = grace.map(|it| wire::DurationInfo {
             nanoseconds: i64::try_from(it).unwrap_or(i64::MAX),
@@ -391,67 +400,67 @@ impl Machine {
                 grace_period: Some(it),
             }),
         };
-        self.tell(
+        self.send_executor_event(
             key,
             Event {
                 kill: Some(kill),
-                ..of(Type::Kill)
+                ..new_event(Type::Kill)
             },
         );
     }
 
     // ------------------------------------------------------------ what it says
 
-    pub(crate) fn executor_call(&mut self, key: ExecutorKey, call: ExecutorCall) {
+    pub(crate) fn handle_executor_call(&mut self, key: ExecutorKey, call: ExecutorCall) {
         match call {
             ExecutorCall::Subscribe {
                 subscription,
                 tasks,
                 updates,
-            } => self.executor_subscribes(&key, subscription, &tasks, updates),
+            } => self.handle_executor_subscribe(&key, subscription, &tasks, updates),
             ExecutorCall::Unsubscribed(subscription) => {
                 if self.subscriptions.get(&key) == Some(&subscription) {
                     self.subscriptions.remove(&key);
                 }
             }
-            ExecutorCall::Update(status) => self.executor_updates(&key, *status),
+            ExecutorCall::Update(status) => self.handle_executor_update(&key, *status),
             ExecutorCall::Message(data) => {
-                if let Some(link) = self.registered {
+                if let Some(link) = self.registered_link {
                     let message = link::ExecutorMessage {
                         framework_id: key.0,
                         executor_id: key.1,
                         data,
                     };
-                    self.send(link, agent_message::Kind::ExecutorMessage(message));
+                    self.send_to_master(link, agent_message::Kind::ExecutorMessage(message));
                 }
             }
         }
     }
 
-    fn executor_subscribes(
+    fn handle_executor_subscribe(
         &mut self,
         key: &ExecutorKey,
         subscription: SubscriptionId,
         tasks: &BTreeSet<String>,
         updates: Vec<wire::TaskStatus>,
     ) {
-        let Some(executor) = self.knowledge.custom(key).cloned() else {
+        let Some(executor) = self.state.custom_executor(key).cloned() else {
             // It has ended meanwhile.
-            self.say(subscription, ToExecutor::End);
+            self.send_to_executor(subscription, SubscriptionCommand::Close);
             return;
         };
-        if let Some(former) = self.subscriptions.insert(key.clone(), subscription) {
-            self.say(former, ToExecutor::End);
+        if let Some(previous) = self.subscriptions.insert(key.clone(), subscription) {
+            self.send_to_executor(previous, SubscriptionCommand::Close);
         }
         if !executor.ending {
-            self.patience.remove(key);
+            self.executor_deadlines.remove(key);
         }
         let subscribed = event::Subscribed {
-            executor_info: info(&executor),
-            framework_info: self.framework(&key.0),
+            executor_info: executor_info(&executor),
+            framework_info: self.framework_info(&key.0),
             agent_info: wire::AgentInfo {
                 id: Some(wire::AgentId {
-                    value: self.knowledge.identity.agent_id.clone(),
+                    value: self.state.identity.agent_id.clone(),
                 }),
                 ..self.options.info.clone()
             },
@@ -460,102 +469,106 @@ impl Machine {
                 parent: None,
             }),
         };
-        self.tell(
+        self.send_executor_event(
             key,
             Event {
                 subscribed: Some(subscribed),
-                ..of(Type::Subscribed)
+                ..new_event(Type::Subscribed)
             },
         );
         for status in updates {
-            self.executor_updates(key, status);
+            self.handle_executor_update(key, status);
         }
-        for task in self.knowledge.living_under(key) {
-            let Some(progress) = self.knowledge.tasks.get(&task).map(|it| &it.progress) else {
+        for task in self.state.active_tasks_of(key) {
+            let Some(progress) = self.state.tasks.get(&task).map(|it| &it.progress) else {
                 continue;
             };
-            let is_silent = progress.state == TaskState::TaskStaging as i32;
+            let is_staging = progress.state == TaskState::TaskStaging as i32;
             if !progress.handed_over {
                 continue;
             }
-            if is_silent && !tasks.contains(&task.1) {
+            if is_staging && !tasks.contains(&task.1) {
                 // Nobody can say whether it has run.
-                if !self.ended_silently(&task) {
-                    let text = "its executor was told of it, and does not have it";
-                    self.drop_task(&task, Reason::AgentRestarted, text);
+                if !self.forget_if_silent(&task) {
+                    let message = "its executor was told of it, and does not have it";
+                    self.drop_task(&task, Reason::AgentRestarted, message);
                 }
             } else if progress.kill_ordered {
-                self.tell_kill(key, &task);
+                self.send_kill_event(key, &task);
             }
         }
         if executor.ending {
-            self.tell(key, of(Type::Shutdown));
+            self.send_executor_event(key, new_event(Type::Shutdown));
         } else {
-            self.feed(key);
-            self.end_if_idle(key);
+            self.deliver_queued_tasks(key);
+            self.shut_down_executor_if_idle(key);
         }
     }
 
     /// Ends a subscription: the executor comes back, and says again what was not acknowledged.
-    pub(crate) fn call_back(&mut self, key: &ExecutorKey) {
+    pub(crate) fn force_resubscribe(&mut self, key: &ExecutorKey) {
         if let Some(subscription) = self.subscriptions.remove(key) {
-            self.say(subscription, ToExecutor::End);
+            self.send_to_executor(subscription, SubscriptionCommand::Close);
         }
     }
 
-    fn executor_updates(&mut self, key: &ExecutorKey, mut status: wire::TaskStatus) {
+    fn handle_executor_update(&mut self, key: &ExecutorKey, mut status: wire::TaskStatus) {
         let task_id = status.task_id.clone();
         let task = (key.0.clone(), task_id.value.clone());
         let uuid = status.uuid.clone().unwrap_or_default();
-        let known = self.knowledge.tasks.get(&task);
-        let known =
-            known.filter(|it| it.launched.under_executor && it.launched.executor_id == key.1);
+        let tracked = self.state.tasks.get(&task);
+        let tracked =
+            tracked.filter(|it| it.launched.under_executor && it.launched.executor_id == key.1);
         // Of any other task it may say what it likes, once.
-        if let Some(known) = known.filter(|it| !it.heard.contains(&uuid)) {
+        if let Some(tracked) = tracked.filter(|it| !it.recent_update_uuids.contains(&uuid)) {
             let state = TaskState::try_from(status.state);
-            let is_over = state.is_ok_and(tepui_model::task::is_terminal);
-            if !is_over && known.is_behind() && known.progress.state == status.state {
+            let is_terminal = state.is_ok_and(tepui_model::task::is_terminal);
+            if !is_terminal && tracked.is_backlogged() && tracked.progress.state == status.state {
                 // Not acknowledged, it is said again with the next subscription.
-                self.unheard.insert(task);
+                self.throttled_tasks.insert(task);
                 return;
             }
-            shorten(&mut status);
+            strip_oversized_details(&mut status);
             if status.probe_statuses.is_empty() {
                 status
                     .probe_statuses
-                    .clone_from(&known.progress.probe_statuses);
+                    .clone_from(&tracked.progress.probe_statuses);
             }
             // One that changes its mind for ever is heard again at its end.
-            let is_heard = is_over || known.statuses.len() < MAX_CHANGES;
-            if is_heard && (!is_over || !self.ended_silently(&task)) {
+            let should_forward = is_terminal || tracked.statuses.len() < MAX_STATE_CHANGES;
+            if should_forward && (!is_terminal || !self.forget_if_silent(&task)) {
                 status.container_status = status
                     .container_status
                     .or_else(|| self.container_status(&task));
-                self.update(&task, status);
+                self.enqueue_status_update(&task, status);
             }
-            if is_over {
-                self.resize(key);
-                self.end_if_idle(key);
+            if is_terminal {
+                self.resize_executor(key);
+                self.shut_down_executor_if_idle(key);
             }
         }
-        self.tell(
+        self.send_executor_event(
             key,
             Event {
                 acknowledged: Some(event::Acknowledged { task_id, uuid }),
-                ..of(Type::Acknowledged)
+                ..new_event(Type::Acknowledged)
             },
         );
     }
 
     // ------------------------------------------------------------ its container
 
-    pub(crate) fn executor_event(&mut self, key: &ExecutorKey, event: ContainerEvent) {
+    pub(crate) fn handle_executor_container_event(
+        &mut self,
+        key: &ExecutorKey,
+        event: ContainerEvent,
+    ) {
         match event {
             ContainerEvent::Started {
                 pid, ip_addresses, ..
             } => {
-                let executor = self.knowledge.custom(key).map(|it| &it.container_id);
-                let container = executor.and_then(|it| self.knowledge.containers.get(it));
+                let executor = self.state.custom_executor(key).map(|it| &it.container_id);
+                let container = executor.and_then(|it| self.state.containers.get(it));
                 if let Some(container) = container.filter(|it| !it.started).cloned() {
                     self.record(Kind::Container(link::KnownContainer {
                         started: true,
@@ -563,49 +576,49 @@ impl Machine {
                         ip_addresses,
                         ..container
                     }));
-                    let patience = self.options.intervals.executor_registration;
-                    self.expect(key, patience, Overdue::Subscription);
-                    self.resize(key);
+                    let timeout = self.options.timeouts.executor_registration;
+                    self.start_executor_timeout(key, timeout, ExecutorTimeout::Registration);
+                    self.resize_executor(key);
                 }
             }
             ContainerEvent::LaunchFailed {
                 killed,
-                why,
+                cause,
                 message,
             } => {
-                for task in self.knowledge.living_under(key) {
+                for task in self.state.active_tasks_of(key) {
                     let message = format!("its executor cannot be launched: {message}");
-                    self.launch_failed(&task, killed, why, message);
+                    self.handle_launch_failure(&task, killed, cause, message);
                 }
                 self.forget_executor(key, 0);
             }
-            ContainerEvent::Exited(ended) => {
-                for task in self.knowledge.living_under(key) {
-                    self.ended_with_executor(&task, &ended);
+            ContainerEvent::Exited(exit) => {
+                for task in self.state.active_tasks_of(key) {
+                    self.terminate_task_with_executor(&task, &exit);
                 }
-                self.forget_executor(key, ended.status);
+                self.forget_executor(key, exit.status);
             }
-            ContainerEvent::Resized => self.resized(key),
+            ContainerEvent::Resized => self.handle_executor_resized(key),
             ContainerEvent::Probe { status, kill } => {
-                let executor = self.knowledge.custom(key);
+                let executor = self.state.custom_executor(key);
                 let task = executor.map(|it| (key.0.clone(), it.probed_task_id.clone()));
                 let task = task.filter(|it| !it.1.is_empty());
                 task.into_iter()
-                    .for_each(|task| self.probed(&task, (*status).clone(), kill));
+                    .for_each(|task| self.handle_probe_result(&task, (*status).clone(), kill));
             }
             // It is its own business how its tasks are.
             ContainerEvent::Health { .. } | ContainerEvent::Check(_) => {}
         }
     }
 
-    fn ended_with_executor(&mut self, task: &TaskKey, ended: &Ended) {
-        if self.ended_silently(task) {
+    fn terminate_task_with_executor(&mut self, task: &TaskKey, exit: &ContainerExit) {
+        if self.forget_if_silent(task) {
             return;
         }
-        let known = self.knowledge.tasks.get(task);
-        let was_killed = known.is_some_and(|it| it.progress.kill_ordered);
-        let status = match ended.limit {
-            Some(limit) => self.limited(task, limit),
+        let tracked = self.state.tasks.get(task);
+        let was_killed = tracked.is_some_and(|it| it.progress.kill_ordered);
+        let status = match exit.limit {
+            Some(limit) => self.limitation_status(task, limit),
             None => wire::TaskStatus {
                 source: Some(Source::Agent as i32),
                 reason: Some(Reason::ExecutorTerminated as i32),
@@ -618,85 +631,87 @@ impl Machine {
                 )
             },
         };
-        let message = Some(format!("its executor has ended: {}", ended.message));
-        self.update(task, wire::TaskStatus { message, ..status });
+        let message = Some(format!("its executor has ended: {}", exit.message));
+        self.enqueue_status_update(task, wire::TaskStatus { message, ..status });
     }
 
     /// An executor that an earlier agent has left, whose container was found, or not.
-    pub(crate) fn executor_recovered(&mut self, key: &ExecutorKey, found: bool) {
-        let Some(executor) = self.knowledge.custom(key) else {
+    pub(crate) fn recover_executor(&mut self, key: &ExecutorKey, found: bool) {
+        let Some(executor) = self.state.custom_executor(key) else {
             return;
         };
-        let container = self.knowledge.containers.get(&executor.container_id);
+        let container = self.state.containers.get(&executor.container_id);
         if found {
-            let patience = self.options.intervals.executor_reregistration;
+            let timeout = self.options.timeouts.executor_reregistration;
             match executor.ending {
                 // Nobody knows how much of its time is left.
                 true => self.kill_executor(key, None),
                 false => {
-                    self.expect(key, patience, Overdue::Return);
+                    self.start_executor_timeout(key, timeout, ExecutorTimeout::Reregistration);
                     // What an earlier agent was about to give it.
-                    self.resize(key);
+                    self.resize_executor(key);
                 }
             }
             return;
         }
         let never_ran = container.is_some_and(|it| !it.started);
-        if never_ran && !self.knowledge.living_under(key).is_empty() {
+        if never_ran && !self.state.active_tasks_of(key).is_empty() {
             self.launch_executor(key);
             return;
         }
-        self.lose_executor(key);
+        self.handle_lost_executor(key);
     }
 
     /// An executor is gone, and nobody knows how it has ended.
-    pub(crate) fn lose_executor(&mut self, key: &ExecutorKey) {
-        for task in self.knowledge.living_under(key) {
-            if !self.ended_silently(&task) {
-                self.container_lost(&task);
+    pub(crate) fn handle_lost_executor(&mut self, key: &ExecutorKey) {
+        for task in self.state.active_tasks_of(key) {
+            if !self.forget_if_silent(&task) {
+                self.report_container_lost(&task);
             }
         }
         self.forget_executor(key, 0);
     }
 
     fn forget_executor(&mut self, key: &ExecutorKey, status: i32) {
-        let Some(executor) = self.knowledge.custom(key) else {
+        let Some(executor) = self.state.custom_executor(key) else {
             return;
         };
         let container_id = executor.container_id.clone();
-        self.patience.remove(key);
+        self.executor_deadlines.remove(key);
         if let Some(subscription) = self.subscriptions.remove(key) {
-            self.say(subscription, ToExecutor::End);
+            self.send_to_executor(subscription, SubscriptionCommand::Close);
         }
         self.record(Kind::ForgetExecutor(link::ForgetExecutor {
             framework_id: key.0.clone(),
             executor_id: key.1.clone(),
         }));
-        self.rooms.remove(key);
-        self.tell_exit(key, container_id.clone(), status);
-        self.container(ContainerCommand::Remove { container_id });
+        self.resizes.remove(key);
+        self.report_executor_exit(key, container_id.clone(), status);
+        self.push_container_command(ContainerCommand::Remove { container_id });
         self.forget_framework_if_idle(&key.0);
     }
 
     /// The master has to know. One that does not get it finds out when the agent registers again, unless that is under way.
-    fn tell_exit(&mut self, key: &ExecutorKey, container_id: String, status: i32) {
+    fn report_executor_exit(&mut self, key: &ExecutorKey, container_id: String, status: i32) {
         let exited = link::ExecutorExited {
             framework_id: key.0.clone(),
             executor_id: key.1.clone(),
             status,
             container_id,
         };
-        match self.registered {
-            Some(link) => self.send(link, agent_message::Kind::ExecutorExited(exited)),
-            None => self.exits.push(exited),
+        match self.registered_link {
+            Some(link) => self.send_to_master(link, agent_message::Kind::ExecutorExited(exited)),
+            None => self.pending_executor_exits.push(exited),
         }
     }
 
     /// Says what has ended while the agent registered.
-    pub(crate) fn tell_exits(&mut self) {
-        let Some(link) = self.registered else { return };
-        for exited in std::mem::take(&mut self.exits) {
-            self.send(link, agent_message::Kind::ExecutorExited(exited));
+    pub(crate) fn send_pending_executor_exits(&mut self) {
+        let Some(link) = self.registered_link else {
+            return;
+        };
+        for exited in std::mem::take(&mut self.pending_executor_exits) {
+            self.send_to_master(link, agent_message::Kind::ExecutorExited(exited));
         }
     }
 
@@ -704,31 +719,31 @@ impl Machine {
 
     /// An executor that was given nothing, and gets nothing any more, has no reason to live; nor has one without tasks on
     /// an agent that drains.
-    fn end_if_idle(&mut self, key: &ExecutorKey) {
-        let Some(executor) = self.knowledge.custom(key) else {
+    fn shut_down_executor_if_idle(&mut self, key: &ExecutorKey) {
+        let Some(executor) = self.state.custom_executor(key) else {
             return;
         };
-        let is_idle = !executor.has_worked || self.knowledge.draining.is_some();
-        if is_idle && self.knowledge.living_under(key).is_empty() {
+        let is_idle = !executor.has_worked || self.state.draining.is_some();
+        if is_idle && self.state.active_tasks_of(key).is_empty() {
             self.shut_down_executor(key);
         }
     }
 
     /// The agent drains.
-    pub(crate) fn end_idle_executors(&mut self) {
-        for key in self.knowledge.custom_keys() {
-            self.end_if_idle(&key);
+    pub(crate) fn shut_down_idle_executors(&mut self) {
+        for key in self.state.custom_executor_keys() {
+            self.shut_down_executor_if_idle(&key);
         }
     }
 
     /// Tells an executor to end, and ends it when it takes too long.
     pub(crate) fn shut_down_executor(&mut self, key: &ExecutorKey) {
-        let Some(executor) = self.knowledge.custom(key).filter(|it| !it.ending) else {
+        let Some(executor) = self.state.custom_executor(key).filter(|it| !it.ending) else {
             return;
         };
-        let grace = info(executor).shutdown_grace_period;
+        let grace = executor_info(executor).shutdown_grace_period;
         let grace = grace.as_ref().and_then(duration_from_wire);
-        let grace = grace.unwrap_or(self.options.intervals.executor_shutdown);
+        let grace = grace.unwrap_or(self.options.timeouts.executor_shutdown);
         let ending = link::KnownExecutor {
             ending: true,
             ..executor.clone()
@@ -736,11 +751,11 @@ impl Machine {
         let container_id = ending.container_id.clone();
         self.record(Kind::Executor(ending));
         if self.subscriptions.contains_key(key) {
-            self.tell(key, of(Type::Shutdown));
-            self.expect(key, grace, Overdue::End);
+            self.send_executor_event(key, new_event(Type::Shutdown));
+            self.start_executor_timeout(key, grace, ExecutorTimeout::Shutdown);
         } else {
             let grace = Some(grace);
-            self.container(ContainerCommand::Kill {
+            self.push_container_command(ContainerCommand::Kill {
                 container_id,
                 grace,
             });
@@ -748,18 +763,18 @@ impl Machine {
     }
 
     /// Everything ends: nobody is asked.
-    pub(crate) fn end_executors(&mut self) {
-        for key in self.knowledge.custom_keys() {
+    pub(crate) fn kill_all_executors(&mut self) {
+        for key in self.state.custom_executor_keys() {
             self.kill_executor(&key, None);
         }
     }
 
     /// Ends an executor's container, with all that runs in it.
     fn kill_executor(&mut self, key: &ExecutorKey, grace: Option<Duration>) {
-        let Some(executor) = self.knowledge.custom(key).cloned() else {
+        let Some(executor) = self.state.custom_executor(key).cloned() else {
             return;
         };
-        self.patience.remove(key);
+        self.executor_deadlines.remove(key);
         let container_id = executor.container_id.clone();
         if !executor.ending {
             self.record(Kind::Executor(link::KnownExecutor {
@@ -767,31 +782,41 @@ impl Machine {
                 ..executor
             }));
         }
-        self.container(ContainerCommand::Kill {
+        self.push_container_command(ContainerCommand::Kill {
             container_id,
             grace,
         });
     }
 
-    fn expect(&mut self, key: &ExecutorKey, patience: Duration, what: Overdue) {
-        let listens = self.subscriptions.contains_key(key);
-        if !listens || what == Overdue::End {
-            self.patience
-                .insert(key.clone(), (self.now + patience, what));
+    fn start_executor_timeout(
+        &mut self,
+        key: &ExecutorKey,
+        timeout: Duration,
+        timeout_kind: ExecutorTimeout,
+    ) {
+        let is_subscribed = self.subscriptions.contains_key(key);
+        if !is_subscribed || timeout_kind == ExecutorTimeout::Shutdown {
+            self.executor_deadlines
+                .insert(key.clone(), (self.now + timeout, timeout_kind));
         }
     }
 
-    pub(crate) fn lose_patience_if_due(&mut self) {
+    pub(crate) fn expire_executor_timeouts(&mut self) {
         let now = self.now;
-        let due = self.patience.iter().filter(|(_, (at, _))| *at <= now);
-        let due: Vec<_> = due.map(|(key, (_, what))| (key.clone(), *what)).collect();
-        for (key, what) in due {
-            for task in self.knowledge.living_under(&key) {
-                match what {
-                    _ if self.ended_silently(&task) => {}
-                    Overdue::End => {}
-                    Overdue::Return => self.container_lost(&task),
-                    Overdue::Subscription => self.update(
+        let due = self
+            .executor_deadlines
+            .iter()
+            .filter(|(_, (at, _))| *at <= now);
+        let due: Vec<_> = due
+            .map(|(key, (_, timeout_kind))| (key.clone(), *timeout_kind))
+            .collect();
+        for (key, timeout_kind) in due {
+            for task in self.state.active_tasks_of(&key) {
+                match timeout_kind {
+                    _ if self.forget_if_silent(&task) => {}
+                    ExecutorTimeout::Shutdown => {}
+                    ExecutorTimeout::Reregistration => self.report_container_lost(&task),
+                    ExecutorTimeout::Registration => self.enqueue_status_update(
                         &task,
                         wire::TaskStatus {
                             source: Some(Source::Agent as i32),
@@ -808,7 +833,7 @@ impl Machine {
 }
 
 /// The description of an executor, with its resources as they were allocated.
-fn info(executor: &link::KnownExecutor) -> wire::ExecutorInfo {
+fn executor_info(executor: &link::KnownExecutor) -> wire::ExecutorInfo {
     let payload = executor.info_payload.clone();
     wire::ExecutorInfo {
         resources: executor.resources.clone(),
@@ -826,7 +851,7 @@ fn task_info(task: &link::LaunchedTask, executor: &wire::ExecutorInfo) -> wire::
     }
 }
 
-fn of(kind: Type) -> Event {
+fn new_event(kind: Type) -> Event {
     Event {
         r#type: Some(kind as i32),
         ..Event::default()
@@ -834,13 +859,13 @@ fn of(kind: Type) -> Event {
 }
 
 /// Leaves out what nobody could keep of many tasks.
-fn shorten(status: &mut wire::TaskStatus) {
-    let own = wire::TaskStatus {
+fn strip_oversized_details(status: &mut wire::TaskStatus) {
+    let details = wire::TaskStatus {
         message: None,
         data: None,
         ..status.clone()
     };
-    if own.encoded_len() > MAX_DETAILS {
+    if details.encoded_len() > MAX_STATUS_DETAIL_BYTES {
         *status = wire::TaskStatus {
             check_status: None,
             container_status: None,

@@ -10,7 +10,7 @@ use tepui_model::{link, wire};
 pub type ExecutorKey = (String, String);
 
 /// What a command task runs in, and as.
-pub(crate) fn of_command(
+pub(crate) fn command_executor_records(
     launched: &link::LaunchedTask,
 ) -> (link::KnownExecutor, link::KnownContainer) {
     let executor = link::KnownExecutor {
@@ -29,58 +29,58 @@ pub(crate) fn of_command(
 }
 
 /// Whether an executor is that of a command task.
-pub(crate) fn is_of_command(executor: &link::KnownExecutor) -> bool {
+pub(crate) fn is_command_executor(executor: &link::KnownExecutor) -> bool {
     executor.info_payload.is_empty()
 }
 
 /// All containers, each within its parent.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Containers {
-    rows: BTreeMap<String, link::KnownContainer>,
+pub(crate) struct ContainerTree {
+    by_id: BTreeMap<String, link::KnownContainer>,
     /// Parent and child; the parent of an executor's own container is empty.
     edges: BTreeSet<(String, String)>,
 }
 
-impl Containers {
+impl ContainerTree {
     pub(crate) fn get(&self, id: &str) -> Option<&link::KnownContainer> {
-        self.rows.get(id)
+        self.by_id.get(id)
     }
 
     pub(crate) fn get_mut(&mut self, id: &str) -> Option<&mut link::KnownContainer> {
-        self.rows.get_mut(id)
+        self.by_id.get_mut(id)
     }
 
     /// Adds a container, or says more of one. It never moves, and one within an unknown container is
     /// not there: so there is no way round in a circle.
-    pub(crate) fn put(&mut self, container: link::KnownContainer) {
+    pub(crate) fn upsert(&mut self, container: link::KnownContainer) {
         let id = &container.container_id;
         let parent = &container.parent_container_id;
-        let fits = match self.rows.get(id) {
-            Some(known) => known.parent_container_id == *parent,
-            None => parent.is_empty() || self.rows.contains_key(parent),
+        let is_valid = match self.by_id.get(id) {
+            Some(existing) => existing.parent_container_id == *parent,
+            None => parent.is_empty() || self.by_id.contains_key(parent),
         };
-        if fits && !id.is_empty() {
+        if is_valid && !id.is_empty() {
             self.edges.insert((parent.clone(), id.clone()));
-            self.rows.insert(id.clone(), container);
+            self.by_id.insert(id.clone(), container);
         }
     }
 
     /// A container and all within it, each before its children.
-    pub(crate) fn within(&self, id: &str) -> Vec<&link::KnownContainer> {
-        let mut found: Vec<_> = self.rows.get(id).into_iter().collect();
-        let mut seen = 0;
-        while let Some(parent) = found.get(seen) {
+    pub(crate) fn subtree(&self, id: &str) -> Vec<&link::KnownContainer> {
+        let mut subtree: Vec<_> = self.by_id.get(id).into_iter().collect();
+        let mut visited = 0;
+        while let Some(parent) = subtree.get(visited) {
             let parent = parent.container_id.as_str();
-            found.extend(self.children(parent));
-            seen += 1;
+            subtree.extend(self.children(parent));
+            visited += 1;
         }
-        found
+        subtree
     }
 
     /// All, each before its children.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &link::KnownContainer> {
-        let top = self.children("");
-        top.flat_map(|it| self.within(&it.container_id))
+        let roots = self.children("");
+        roots.flat_map(|it| self.subtree(&it.container_id))
     }
 
     fn children(&self, parent: &str) -> impl Iterator<Item = &link::KnownContainer> {
@@ -88,25 +88,25 @@ impl Containers {
         let edges = self.edges.range(first..);
         let parent = parent.to_owned();
         edges
-            .take_while(move |(of, _)| *of == parent)
-            .filter_map(|(_, child)| self.rows.get(child))
+            .take_while(move |(edge_parent, _)| *edge_parent == parent)
+            .filter_map(|(_, child)| self.by_id.get(child))
     }
 
     /// Forgets a container with all within it.
-    pub(crate) fn forget(&mut self, id: &str) {
-        let gone = self.within(id).into_iter();
-        let gone: Vec<_> = gone
+    pub(crate) fn remove_subtree(&mut self, id: &str) {
+        let removed = self.subtree(id).into_iter();
+        let removed: Vec<_> = removed
             .map(|it| (it.parent_container_id.clone(), it.container_id.clone()))
             .collect();
-        for edge in gone {
-            self.rows.remove(&edge.1);
+        for edge in removed {
+            self.by_id.remove(&edge.1);
             self.edges.remove(&edge);
         }
     }
 
     /// The id as frameworks see it: with those of all containers around it.
     pub(crate) fn full_id(&self, id: &str) -> wire::ContainerId {
-        let parent = self.rows.get(id).map(|it| it.parent_container_id.as_str());
+        let parent = self.by_id.get(id).map(|it| it.parent_container_id.as_str());
         let parent = parent.filter(|it| !it.is_empty());
         wire::ContainerId {
             value: id.to_owned(),
@@ -127,30 +127,30 @@ mod tests {
         }
     }
 
-    fn ids(containers: &Containers) -> String {
+    fn ids(containers: &ContainerTree) -> String {
         let ids = containers.iter().map(|it| it.container_id.as_str());
         ids.collect::<Vec<_>>().join(" ")
     }
 
     #[test]
-    fn containers_are_a_tree() {
-        let mut containers = Containers::default();
+    fn container_tree_keeps_order_and_rejects_cycles() {
+        let mut containers = ContainerTree::default();
         for (id, parent) in [("z", ""), ("a", "z"), ("y", "a"), ("b", "z"), ("c", "")] {
-            containers.put(container(id, parent));
+            containers.upsert(container(id, parent));
         }
         assert_eq!(ids(&containers), "c z a b y");
         let full = containers.full_id("y");
-        let around = full.parent.expect("a parent");
-        assert_eq!((full.value.as_str(), around.value.as_str()), ("y", "a"));
-        assert_eq!(around.parent.expect("another").value, "z");
+        let parent_id = full.parent.expect("a parent");
+        assert_eq!((full.value.as_str(), parent_id.value.as_str()), ("y", "a"));
+        assert_eq!(parent_id.parent.expect("another").value, "z");
         // Neither into nothing, nor into itself.
         for (id, parent) in [("d", "nothing"), ("e", "e"), ("z", "y"), ("", "")] {
-            containers.put(container(id, parent));
+            containers.upsert(container(id, parent));
         }
         assert_eq!(ids(&containers), "c z a b y");
-        containers.forget("a");
+        containers.remove_subtree("a");
         assert_eq!(ids(&containers), "c z b");
-        containers.forget("z");
+        containers.remove_subtree("z");
         assert_eq!(ids(&containers), "c");
     }
 }

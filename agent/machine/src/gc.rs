@@ -10,16 +10,16 @@ use tepui_model::time::WallTime;
 
 /// What is to be deleted, by path, with the time of its last change.
 #[derive(Clone, Debug)]
-pub struct Schedule {
+pub struct SandboxGcSchedule {
     delay: Duration,
     headroom: f64,
     paths: BTreeMap<String, WallTime>,
 }
 
-impl Schedule {
+impl SandboxGcSchedule {
     /// Nothing yet. `headroom` is a fraction of the disk, 0 to 1.
-    pub fn new(delay: Duration, headroom: f64) -> Schedule {
-        Schedule {
+    pub fn new(delay: Duration, headroom: f64) -> SandboxGcSchedule {
+        SandboxGcSchedule {
             delay,
             headroom,
             paths: BTreeMap::new(),
@@ -27,8 +27,8 @@ impl Schedule {
     }
 
     /// Takes a path up; the newest time of its last change counts.
-    pub fn add(&mut self, path: impl Into<String>, changed: WallTime) {
-        self.paths.insert(path.into(), changed);
+    pub fn add(&mut self, path: impl Into<String>, modified: WallTime) {
+        self.paths.insert(path.into(), modified);
     }
 
     /// Keeps a path after all: it is in use again.
@@ -47,20 +47,21 @@ impl Schedule {
     }
 
     /// How old a sandbox may get on a disk of which the fraction `usage` is in use.
-    pub fn allowed_age(&self, usage: f64) -> Duration {
+    pub fn max_age(&self, usage: f64) -> Duration {
         let fraction = (1.0 - self.headroom - usage).clamp(0.0, 1.0);
         self.delay.mul_f64(fraction)
     }
 
     /// Takes out what is to be deleted now. Without `usage` only what has reached the full
     /// age goes.
-    pub fn due(&mut self, now: WallTime, usage: Option<f64>) -> Vec<String> {
-        let allowed = usage.map_or(self.delay, |it| self.allowed_age(it));
-        let old = |changed: &WallTime| now.as_secs() - changed.as_secs() >= allowed.as_secs_f64();
+    pub fn take_due(&mut self, now: WallTime, usage: Option<f64>) -> Vec<String> {
+        let max_age = usage.map_or(self.delay, |it| self.max_age(it));
+        let is_expired =
+            |modified: &WallTime| now.as_secs() - modified.as_secs() >= max_age.as_secs_f64();
         let due: Vec<String> = self
             .paths
             .iter()
-            .filter(|(_, changed)| old(changed))
+            .filter(|(_, modified)| is_expired(modified))
             .map(|(path, _)| path.clone())
             .collect();
         for path in &due {
@@ -76,38 +77,42 @@ mod tests {
 
     const DAY: f64 = 86_400.0;
 
-    fn schedule() -> Schedule {
-        let mut schedule = Schedule::new(Duration::from_secs(7 * 86_400), 0.1);
+    fn schedule() -> SandboxGcSchedule {
+        let mut schedule = SandboxGcSchedule::new(Duration::from_secs(7 * 86_400), 0.1);
         schedule.add("old", WallTime(0.0));
         schedule.add("new", WallTime(5.0 * DAY));
         schedule
     }
 
     #[test]
-    fn a_week_after_the_last_change() {
+    fn sandbox_is_due_gc_delay_after_last_modification() {
         let mut schedule = schedule();
-        assert!(schedule.due(WallTime(7.0 * DAY - 1.0), None).is_empty());
-        assert_eq!(schedule.due(WallTime(7.0 * DAY), None), ["old"]);
-        assert_eq!(schedule.due(WallTime(12.0 * DAY), None), ["new"]);
+        assert!(
+            schedule
+                .take_due(WallTime(7.0 * DAY - 1.0), None)
+                .is_empty()
+        );
+        assert_eq!(schedule.take_due(WallTime(7.0 * DAY), None), ["old"]);
+        assert_eq!(schedule.take_due(WallTime(12.0 * DAY), None), ["new"]);
         assert!(schedule.is_empty());
     }
 
     #[test]
-    fn a_full_disk_shortens_the_wait() {
+    fn disk_usage_shortens_gc_delay() {
         // 40 % in use: half of the week is allowed.
         let mut schedule = schedule();
-        assert_eq!(schedule.due(WallTime(6.0 * DAY), Some(0.4)), ["old"]);
+        assert_eq!(schedule.take_due(WallTime(6.0 * DAY), Some(0.4)), ["old"]);
         // 90 %: nothing is kept.
-        assert_eq!(schedule.due(WallTime(6.0 * DAY), Some(0.9)), ["new"]);
-        assert_eq!(schedule.allowed_age(2.0), Duration::ZERO);
+        assert_eq!(schedule.take_due(WallTime(6.0 * DAY), Some(0.9)), ["new"]);
+        assert_eq!(schedule.max_age(2.0), Duration::ZERO);
     }
 
     #[test]
-    fn what_is_used_again_stays() {
+    fn canceled_or_modified_sandbox_is_kept() {
         let mut schedule = schedule();
         schedule.cancel("old");
         schedule.add("new", WallTime(20.0 * DAY));
-        assert!(schedule.due(WallTime(21.0 * DAY), None).is_empty());
+        assert!(schedule.take_due(WallTime(21.0 * DAY), None).is_empty());
         assert_eq!(schedule.len(), 1);
     }
 }

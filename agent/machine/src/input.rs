@@ -34,7 +34,7 @@ pub enum ExecutorCall {
 
 /// Everything that can happen to an agent.
 #[derive(Clone, Debug)]
-pub enum Input {
+pub enum AgentInput {
     /// Time went on: step with this when [`crate::Machine::next_deadline`] is due.
     Tick,
     /// A link to a master that leads is open: the machine registers on it. Links to
@@ -109,14 +109,14 @@ pub enum ContainerEvent {
         /// It was killed before it started.
         killed: bool,
         /// What kind of cause it is.
-        why: NotLaunched,
+        cause: LaunchFailureCause,
         /// The cause.
         message: String,
     },
     /// It has what it was to have, or cannot get it.
     Resized,
     /// It ended.
-    Exited(Ended),
+    Exited(ContainerExit),
     /// A result of the health check that the framework must hear of.
     Health {
         /// The result.
@@ -139,7 +139,7 @@ pub enum ContainerEvent {
 
 /// Why a container never ran.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NotLaunched {
+pub enum LaunchFailureCause {
     /// Something went wrong.
     Failed,
     /// The task asks for a user that this machine does not have.
@@ -150,7 +150,7 @@ pub enum NotLaunched {
 
 /// How a container ended.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Ended {
+pub struct ContainerExit {
     /// Exit status zero.
     pub success: bool,
     /// The wait status of its main process; 0 when nobody knows.
@@ -158,7 +158,7 @@ pub struct Ended {
     /// A kill was ordered before.
     pub killed: bool,
     /// The limit that ended it.
-    pub limit: Option<Limit>,
+    pub limit: Option<ExceededLimit>,
     /// In Mesos' words: `Command exited with status 3`.
     pub message: String,
     /// What it wrote last, if the task wants that to be told.
@@ -167,7 +167,7 @@ pub struct Ended {
 
 /// A limit that ended a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Limit {
+pub enum ExceededLimit {
     /// Memory, with the limit in megabytes when it is known.
     Memory(Option<u64>),
     /// Disk.
@@ -184,12 +184,12 @@ pub enum RecoveredState {
     /// It runs, as [`ContainerEvent::Started`] says.
     Running(ContainerEvent),
     /// It never ran, or ended meanwhile.
-    Over(ContainerEvent),
+    Terminated(ContainerEvent),
 }
 
 /// The clocks of an agent, for tests and flags.
 #[derive(Clone, Copy, Debug)]
-pub struct Intervals {
+pub struct AgentTimeouts {
     /// First retry of an unacknowledged status update; doubles up to `retry_max`.
     pub retry_min: Duration,
     /// Longest time between two tries.
@@ -206,7 +206,7 @@ pub struct Intervals {
     pub executor_shutdown: Duration,
 }
 
-impl Default for Intervals {
+impl Default for AgentTimeouts {
     /// Mesos' values.
     fn default() -> Self {
         Self {

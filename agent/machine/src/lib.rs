@@ -16,25 +16,25 @@
 
 pub use tepui_model as model;
 
-mod task_summary;
+pub mod checkpoint_barrier;
 mod checks;
 mod commands;
 mod containers;
 mod custom_executors;
 mod executors;
-mod master_messages;
-pub mod checkpoint_barrier;
 pub mod gc;
 pub mod input;
-pub mod state;
 mod machine;
+mod master_messages;
 pub mod output;
 mod oversubscription;
 mod registration;
-mod status_update_retries;
+pub mod state;
 mod status_update_manager;
+mod status_update_retries;
+mod task_summary;
 mod view;
 
-pub use custom_executors::Standing;
-pub use machine::{Machine, Options};
-pub use status_update_manager::leave_out_data;
+pub use custom_executors::ExecutorStatus;
+pub use machine::{AgentOptions, Machine};
+pub use status_update_manager::drop_oversized_data;

@@ -8,7 +8,7 @@ use tepui_model::{
 
 impl Machine {
     /// A frame of a master.
-    pub(crate) fn master_message(&mut self, from: LinkId, message: link::MasterMessage) {
+    pub(crate) fn handle_master_message(&mut self, from: LinkId, message: link::MasterMessage) {
         if !self.links.contains_key(&from) {
             return;
         }
@@ -16,45 +16,51 @@ impl Machine {
         // What only informs needs no fence.
         match kind {
             From::Leader(leader) => {
-                self.leader_is(message.fence, leader);
+                self.handle_leader_info(message.fence, leader);
                 return;
             }
             From::Refused(refused) => {
-                self.refused(from, refused);
+                self.handle_registration_rejected(from, refused);
                 return;
             }
             From::RegisterAgain(_) => {
-                self.register_fully(from);
+                self.send_full_registration(from);
                 return;
             }
             _ => {}
         }
-        if !self.obey_fence(from, message.fence) {
+        if !self.check_fence(from, message.fence) {
             return;
         }
-        self.heard_from(from);
+        self.reset_ping_timer(from);
         match kind {
-            From::Registered(it) => self.registered(from, it),
-            From::Ping(it) => self.ping(from, it.connected),
-            From::Command(it) => self.command(from, it),
+            From::Registered(it) => self.handle_registered(from, it),
+            From::Ping(it) => self.handle_ping(from, it.connected),
+            From::Command(it) => self.handle_command(from, it),
             From::AcknowledgeUpdate(it) => {
-                self.acknowledged(&(it.framework_id, it.task_id), &it.uuid, &it.next);
+                self.handle_update_acknowledgement(
+                    &(it.framework_id, it.task_id),
+                    &it.uuid,
+                    &it.next,
+                );
             }
-            From::AcknowledgeOperation(it) => self.operation_acknowledged(&it.operation_uuid),
+            From::AcknowledgeOperation(it) => {
+                self.handle_operation_acknowledgement(&it.operation_uuid)
+            }
             From::UpdateFramework(it) => {
-                if self.knowledge.frameworks.contains_key(&it.framework_id) {
+                if self.state.frameworks.contains_key(&it.framework_id) {
                     let framework_id = it.framework_id.clone();
                     self.record(Kind::Framework(link::KnownFramework {
                         framework_id: it.framework_id,
                         info_payload: it.framework_info_payload,
                     }));
                     // It subscribed again: what it has not acknowledged comes at once.
-                    self.resend_framework(&framework_id);
+                    self.resend_framework_updates(&framework_id);
                 }
             }
-            From::KillUnknown(it) => self.kill_silently(&(it.framework_id, it.task_id)),
+            From::KillUnknown(it) => self.kill_task_silently(&(it.framework_id, it.task_id)),
             From::SchedulerMessage(it) => {
-                self.message_to_executor(&(it.framework_id, it.executor_id), it.data);
+                self.forward_framework_message(&(it.framework_id, it.executor_id), it.data);
             }
             // Answered by the shell: it changes nothing.
             From::Fetch(_) => {}
@@ -65,18 +71,18 @@ impl Machine {
 
     /// A follower names the leader, or a leader the masters, which are kept for the next
     /// start. A leader of the past may name masters that are none any more.
-    fn leader_is(&mut self, fence: Option<link::Fence>, leader: link::Leader) {
+    fn handle_leader_info(&mut self, fence: Option<link::Fence>, leader: link::Leader) {
         if !leader.here {
-            self.process(ProcessCommand::FollowLeader(leader.address));
+            self.push_process_command(ProcessCommand::FollowLeader(leader.address));
             return;
         }
-        let seen = &self.knowledge.fence;
+        let highest = &self.state.fence;
         let rank = |it: &link::Fence| (it.incarnation, it.term);
-        let current = fence.is_some_and(|it| {
-            seen.cluster_id.is_empty()
-                || (it.cluster_id == seen.cluster_id && rank(&it) >= rank(seen))
+        let is_current = fence.is_some_and(|it| {
+            highest.cluster_id.is_empty()
+                || (it.cluster_id == highest.cluster_id && rank(&it) >= rank(highest))
         });
-        if current && !leader.masters.is_empty() && leader.masters != self.knowledge.masters {
+        if is_current && !leader.masters.is_empty() && leader.masters != self.state.masters {
             let address = leader.masters;
             self.record(Kind::Masters(link::Masters { address }));
         }
@@ -84,35 +90,35 @@ impl Machine {
 
     /// Remembers the highest fence and refuses lower ones of the same cluster. A frame
     /// without fence comes from a master that does not know its cluster yet.
-    fn obey_fence(&mut self, from: LinkId, fence: Option<link::Fence>) -> bool {
+    fn check_fence(&mut self, from: LinkId, fence: Option<link::Fence>) -> bool {
         let Some(fence) = fence else { return true };
-        let seen = &self.knowledge.fence;
+        let highest = &self.state.fence;
         let rank = |it: &link::Fence| (it.incarnation, it.term);
-        let known = !seen.cluster_id.is_empty();
-        if known && seen.cluster_id != fence.cluster_id && self.has_tasks() {
-            let text = format!(
+        let knows_cluster = !highest.cluster_id.is_empty();
+        if knows_cluster && highest.cluster_id != fence.cluster_id && self.has_tasks() {
+            let message = format!(
                 "this agent belongs to cluster {}, the master to {}: start the agent with another \
                  work folder, or point it to its own masters",
-                seen.cluster_id, fence.cluster_id
+                highest.cluster_id, fence.cluster_id
             );
-            self.process(ProcessCommand::Exit(text));
+            self.push_process_command(ProcessCommand::Exit(message));
             return false;
         }
-        if known && seen.cluster_id == fence.cluster_id && rank(&fence) < rank(seen) {
-            let seen = Some(seen.clone());
-            self.send(
+        if knows_cluster && highest.cluster_id == fence.cluster_id && rank(&fence) < rank(highest) {
+            let highest = Some(highest.clone());
+            self.send_to_master(
                 from,
-                agent_message::Kind::FenceRefused(link::FenceRefused { seen }),
+                agent_message::Kind::FenceRefused(link::FenceRefused { seen: highest }),
             );
             return false;
         }
-        if *seen != fence {
+        if *highest != fence {
             self.record(Kind::Fence(fence));
         }
         true
     }
 
     fn has_tasks(&self) -> bool {
-        !self.knowledge.tasks.is_empty()
+        !self.state.tasks.is_empty()
     }
 }

@@ -8,7 +8,7 @@ use tepui_model::{link, log, wire};
 /// already applied to the machine's own state.
 #[must_use]
 #[derive(Debug, Default)]
-pub struct Output {
+pub struct AgentOutput {
     /// Persistent volumes to make or to destroy, in order, before the records are written: a
     /// confirmed operation is on the disk, and one that was done but not confirmed comes again,
     /// which is harmless.
@@ -16,46 +16,46 @@ pub struct Output {
     /// For the checkpoint log, in order.
     pub records: Vec<link::Record>,
     /// What rests on all of that.
-    pub leave: Leave,
+    pub outgoing: Outgoing,
 }
 
 /// What the world hears of the machine, in the order of the fields.
 #[must_use]
 #[derive(Debug, Default)]
-pub struct Leave {
+pub struct Outgoing {
     /// Frames for masters, in order per link.
-    pub send: Vec<(LinkId, link::AgentMessage)>,
+    pub master_messages: Vec<(LinkId, link::AgentMessage)>,
     /// Orders for the containerizer, in order.
     pub containers: Vec<ContainerCommand>,
     /// Events for executors of frameworks, in order. They have room for a task before they hear of it.
-    pub executors: Vec<(SubscriptionId, ToExecutor)>,
+    pub executors: Vec<(SubscriptionId, SubscriptionCommand)>,
     /// What concerns the process.
     pub process: Vec<ProcessCommand>,
 }
 
-impl Output {
+impl AgentOutput {
     /// Whether nothing was said.
     pub(crate) fn is_empty(&self) -> bool {
-        let leave = &self.leave;
+        let outgoing = &self.outgoing;
         self.volumes.is_empty()
             && self.records.is_empty()
-            && leave.send.is_empty()
-            && leave.executors.is_empty()
-            && leave.containers.is_empty()
-            && leave.process.is_empty()
+            && outgoing.master_messages.is_empty()
+            && outgoing.executors.is_empty()
+            && outgoing.containers.is_empty()
+            && outgoing.process.is_empty()
     }
 
     /// Puts what was said later behind it.
-    pub(crate) fn append(&mut self, later: Output) {
+    pub(crate) fn append(&mut self, later: AgentOutput) {
         self.volumes.extend(later.volumes);
         self.records.extend(later.records);
-        self.leave.append(later.leave);
+        self.outgoing.append(later.outgoing);
     }
 }
 
-impl Leave {
-    pub(crate) fn append(&mut self, later: Leave) {
-        self.send.extend(later.send);
+impl Outgoing {
+    pub(crate) fn append(&mut self, later: Outgoing) {
+        self.master_messages.extend(later.master_messages);
         self.executors.extend(later.executors);
         self.containers.extend(later.containers);
         self.process.extend(later.process);
@@ -64,11 +64,11 @@ impl Leave {
 
 /// What is said to an executor of a framework.
 #[derive(Clone, Debug, PartialEq)]
-pub enum ToExecutor {
+pub enum SubscriptionCommand {
     /// An event of Mesos' executor API.
     Event(Box<wire::executor::Event>),
     /// Nothing any more: it has subscribed elsewhere, or is over.
-    End,
+    Close,
 }
 
 /// An order about the folder of a persistent volume.
@@ -84,7 +84,7 @@ pub enum VolumeCommand {
 #[derive(Clone, Debug, PartialEq)]
 pub enum ContainerCommand {
     /// Launch the container of a task, or of an executor. Twice is harmless.
-    Launch(Box<Launch>),
+    Launch(Box<LaunchRequest>),
     /// It may use this from now on.
     Resize {
         /// Which.
@@ -108,7 +108,7 @@ pub enum ContainerCommand {
 
 /// What a launch needs.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Launch {
+pub struct LaunchRequest {
     /// Of this agent, for paths and environment.
     pub agent_id: String,
     /// The framework.

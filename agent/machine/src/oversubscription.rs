@@ -7,25 +7,25 @@ use tepui_model::{Resources, link, link::agent_message};
 
 impl Machine {
     /// The estimator's word, in the place of the one before.
-    pub(crate) fn estimated(&mut self, estimate: Resources) {
+    pub(crate) fn handle_estimate(&mut self, estimate: Resources) {
         if !self.oversubscribed.is_equivalent(&estimate) {
             self.oversubscribed = estimate;
-            self.tell_oversubscribed();
+            self.send_oversubscribed();
         }
     }
 
     /// Registered with a master: it is told, unless there is nothing to tell.
-    pub(crate) fn repeat_oversubscribed(&mut self) {
+    pub(crate) fn resend_oversubscribed(&mut self) {
         if !self.oversubscribed.is_empty() {
-            self.tell_oversubscribed();
+            self.send_oversubscribed();
         }
     }
 
-    fn tell_oversubscribed(&mut self) {
-        if let Some(link) = self.registered {
+    fn send_oversubscribed(&mut self) {
+        if let Some(link) = self.registered_link {
             let resources = self.oversubscribed.to_wire();
-            let told = link::Oversubscribed { resources };
-            self.send(link, agent_message::Kind::Oversubscribed(told));
+            let message = link::Oversubscribed { resources };
+            self.send_to_master(link, agent_message::Kind::Oversubscribed(message));
         }
     }
 }

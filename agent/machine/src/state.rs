@@ -1,8 +1,8 @@
 //! What an agent knows: the fold of its checkpoint records.
 
 use crate::{
-    task_summary::Brief,
-    executors::{Containers, ExecutorKey, is_of_command, of_command},
+    executors::{ContainerTree, ExecutorKey, command_executor_records, is_command_executor},
+    task_summary::TaskSummary,
 };
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -12,27 +12,27 @@ use tepui_model::{link, link::record::Kind, log, wire};
 
 /// A task with its stream of updates.
 #[derive(Clone, Debug)]
-pub struct Task {
+pub struct TrackedTask {
     /// As launched.
     pub launched: link::LaunchedTask,
     /// Where it stands.
     pub progress: link::TaskProgress,
     /// Updates that are not acknowledged yet, encoded, oldest first.
-    pub updates: VecDeque<bytes::Bytes>,
+    pub pending_updates: VecDeque<bytes::Bytes>,
     /// Every status, consecutive equal states collapsed; for endpoints.
     pub statuses: Vec<wire::TaskStatus>,
     /// Uuids of the last ones that its executor has sent: it repeats what was not acknowledged to it.
-    pub(crate) heard: VecDeque<bytes::Bytes>,
-    brief: OnceLock<Brief>,
+    pub(crate) recent_update_uuids: VecDeque<bytes::Bytes>,
+    summary: OnceLock<TaskSummary>,
 }
 
 /// Uuids remembered for each task under an executor.
-const MAX_HEARD: usize = 64;
+const MAX_RECENT_UPDATE_UUIDS: usize = 64;
 
-impl Task {
-    pub(crate) fn brief(&self) -> &Brief {
-        let read = || Brief::read(&self.launched.task_info_payload);
-        self.brief.get_or_init(read)
+impl TrackedTask {
+    pub(crate) fn summary(&self) -> &TaskSummary {
+        let decode = || TaskSummary::decode(&self.launched.task_info_payload);
+        self.summary.get_or_init(decode)
     }
 }
 
@@ -41,7 +41,7 @@ pub type TaskKey = (String, String);
 
 /// Everything that survives the process.
 #[derive(Clone, Debug, Default)]
-pub struct Knowledge {
+pub struct AgentState {
     pub(crate) identity: link::Identity,
     pub(crate) boot_id: String,
     pub(crate) fence: link::Fence,
@@ -52,14 +52,14 @@ pub struct Knowledge {
     /// Also those that are forgotten but for their completed tasks; for endpoints.
     pub(crate) seen_frameworks: BTreeMap<String, wire::FrameworkInfo>,
     pub(crate) executors: BTreeMap<ExecutorKey, link::KnownExecutor>,
-    pub(crate) containers: Containers,
-    pub(crate) tasks: BTreeMap<TaskKey, Task>,
+    pub(crate) containers: ContainerTree,
+    pub(crate) tasks: BTreeMap<TaskKey, TrackedTask>,
     /// Ids of tasks under executors of frameworks.
-    under: BTreeMap<ExecutorKey, BTreeSet<String>>,
+    tasks_by_executor: BTreeMap<ExecutorKey, BTreeSet<String>>,
     /// Bytes of the descriptions of each framework's tasks and executors.
-    described: BTreeMap<String, usize>,
+    info_bytes_by_framework: BTreeMap<String, usize>,
     /// Ended and acknowledged, oldest first; bounded.
-    pub(crate) completed: VecDeque<Task>,
+    pub(crate) completed: VecDeque<TrackedTask>,
     /// Bytes of their descriptions.
     completed_bytes: usize,
     pub(crate) operations: BTreeMap<String, link::PendingOperation>,
@@ -69,22 +69,22 @@ pub struct Knowledge {
 }
 
 /// Completed tasks remembered, over all frameworks (Mesos: 200 per executor).
-const MAX_COMPLETED: usize = 1000;
+const MAX_COMPLETED_TASKS: usize = 1000;
 /// Bytes of their descriptions.
 const MAX_COMPLETED_BYTES: usize = 64 << 20;
 
 /// Bytes of the descriptions of tasks that are not forgotten, all together and of one framework: a master takes 1 GB
 /// of an agent that registers.
-const MAX_DESCRIBED: usize = 768 << 20;
-const MAX_DESCRIBED_OF_ONE: usize = 256 << 20;
+const MAX_INFO_BYTES: usize = 768 << 20;
+const MAX_INFO_BYTES_PER_FRAMEWORK: usize = 256 << 20;
 
 /// What a task takes that is over, about.
-fn bytes_of(task: &Task) -> usize {
+fn completed_task_bytes(task: &TrackedTask) -> usize {
     let statuses = task.statuses.iter().map(prost::Message::encoded_len);
     task.launched.task_info_payload.len() + statuses.sum::<usize>()
 }
 
-impl Knowledge {
+impl AgentState {
     /// Applies one record. Total: a record about something unknown changes nothing.
     pub fn apply(&mut self, record: &link::Record) {
         use prost::Message;
@@ -109,26 +109,26 @@ impl Knowledge {
             }
             Kind::Executor(it) => {
                 let key = (it.framework_id.clone(), it.executor_id.clone());
-                self.describe(&it.framework_id, it.info_payload.len());
-                if let Some(before) = self.executors.insert(key, it.clone()) {
-                    self.forget_description(&before.framework_id, before.info_payload.len());
+                self.add_info_bytes(&it.framework_id, it.info_payload.len());
+                if let Some(previous) = self.executors.insert(key, it.clone()) {
+                    self.subtract_info_bytes(&previous.framework_id, previous.info_payload.len());
                 }
             }
             Kind::ForgetExecutor(it) => {
                 let key = (it.framework_id.clone(), it.executor_id.clone());
                 if let Some(executor) = self.executors.remove(&key) {
-                    self.containers.forget(&executor.container_id);
-                    self.forget_description(&executor.framework_id, executor.info_payload.len());
+                    self.containers.remove_subtree(&executor.container_id);
+                    self.subtract_info_bytes(&executor.framework_id, executor.info_payload.len());
                 }
             }
-            Kind::Container(it) => self.containers.put(it.clone()),
+            Kind::Container(it) => self.containers.upsert(it.clone()),
             Kind::Task(it) => {
                 let executor = (it.framework_id.clone(), it.executor_id.clone());
                 let is_command = !it.under_executor && !it.container_id.is_empty();
                 if is_command && !self.executors.contains_key(&executor) {
-                    let (known, container) = of_command(it);
-                    self.executors.insert(executor.clone(), known);
-                    self.containers.put(container);
+                    let (executor_record, container) = command_executor_records(it);
+                    self.executors.insert(executor.clone(), executor_record);
+                    self.containers.upsert(container);
                 }
                 let key = (it.framework_id.clone(), it.task_id.clone());
                 let progress = link::TaskProgress {
@@ -137,22 +137,22 @@ impl Knowledge {
                     state: wire::TaskState::TaskStaging as i32,
                     ..Default::default()
                 };
-                let task = Task {
+                let task = TrackedTask {
                     launched: it.clone(),
                     progress,
-                    updates: VecDeque::new(),
+                    pending_updates: VecDeque::new(),
                     statuses: Vec::new(),
-                    heard: VecDeque::new(),
-                    brief: OnceLock::new(),
+                    recent_update_uuids: VecDeque::new(),
+                    summary: OnceLock::new(),
                 };
                 if it.under_executor {
-                    let ids = self.under.entry(executor).or_default();
+                    let ids = self.tasks_by_executor.entry(executor).or_default();
                     ids.insert(it.task_id.clone());
                 }
-                self.describe(&it.framework_id, it.task_info_payload.len());
-                if let Some(before) = self.tasks.insert(key, task) {
-                    let launched = before.launched;
-                    self.forget_description(
+                self.add_info_bytes(&it.framework_id, it.task_info_payload.len());
+                if let Some(previous) = self.tasks.insert(key, task) {
+                    let launched = previous.launched;
+                    self.subtract_info_bytes(
                         &launched.framework_id,
                         launched.task_info_payload.len(),
                     );
@@ -190,33 +190,36 @@ impl Knowledge {
                     data: None,
                     ..status.clone()
                 });
-                task.updates.push_back(it.status_payload.clone());
+                task.pending_updates.push_back(it.status_payload.clone());
                 if task.launched.under_executor {
-                    task.heard.extend(status.uuid);
-                    let surplus = task.heard.len().saturating_sub(MAX_HEARD);
-                    task.heard.drain(..surplus);
+                    task.recent_update_uuids.extend(status.uuid);
+                    let surplus = task
+                        .recent_update_uuids
+                        .len()
+                        .saturating_sub(MAX_RECENT_UPDATE_UUIDS);
+                    task.recent_update_uuids.drain(..surplus);
                 }
             }
             Kind::PopUpdate(it) => {
                 let key = (it.framework_id.clone(), it.task_id.clone());
                 if let Some(task) = self.tasks.get_mut(&key) {
-                    task.updates.pop_front();
+                    task.pending_updates.pop_front();
                 }
             }
             Kind::ForgetTask(it) => {
                 let key = (it.framework_id.clone(), it.task_id.clone());
                 if let Some(task) = self.tasks.remove(&key) {
                     let executor = (key.0, task.launched.executor_id.clone());
-                    if let Some(ids) = self.under.get_mut(&executor)
+                    if let Some(ids) = self.tasks_by_executor.get_mut(&executor)
                         && ids.remove(&key.1)
                         && ids.is_empty()
                     {
-                        self.under.remove(&executor);
+                        self.tasks_by_executor.remove(&executor);
                     }
-                    self.forget_command(&task.launched);
+                    self.remove_command_executor(&task.launched);
                     let bytes = task.launched.task_info_payload.len();
-                    self.forget_description(&it.framework_id, bytes);
-                    self.complete(task);
+                    self.subtract_info_bytes(&it.framework_id, bytes);
+                    self.add_completed_task(task);
                 }
             }
             Kind::Operation(it) => {
@@ -231,53 +234,62 @@ impl Knowledge {
         }
     }
 
-    fn describe(&mut self, framework_id: &str, bytes: usize) {
+    fn add_info_bytes(&mut self, framework_id: &str, bytes: usize) {
         if bytes > 0 {
-            *self.described.entry(framework_id.to_owned()).or_default() += bytes;
+            *self
+                .info_bytes_by_framework
+                .entry(framework_id.to_owned())
+                .or_default() += bytes;
         }
     }
 
-    fn forget_description(&mut self, framework_id: &str, bytes: usize) {
-        if let Some(described) = self.described.get_mut(framework_id) {
-            *described -= bytes;
-            if *described == 0 {
-                self.described.remove(framework_id);
+    fn subtract_info_bytes(&mut self, framework_id: &str, bytes: usize) {
+        if let Some(total) = self.info_bytes_by_framework.get_mut(framework_id) {
+            *total -= bytes;
+            if *total == 0 {
+                self.info_bytes_by_framework.remove(framework_id);
             }
         }
     }
 
     /// Whether these tasks of a framework can be told of together with all others, when the agent registers.
-    pub(crate) fn has_room_for(&self, framework_id: &str, runs: &[log::RunTask]) -> bool {
+    pub(crate) fn fits_info_size_limits(&self, framework_id: &str, runs: &[log::RunTask]) -> bool {
         let bytes = |it: &log::RunTask| it.task_info_payload.len() + it.executor_info_payload.len();
-        let new = runs.iter().map(bytes).sum::<usize>();
-        let own = self.described.get(framework_id).copied().unwrap_or(0);
-        let all = self.described.values().sum::<usize>();
-        new + own <= MAX_DESCRIBED_OF_ONE && new + all <= MAX_DESCRIBED
+        let new_bytes = runs.iter().map(bytes).sum::<usize>();
+        let framework_bytes = self
+            .info_bytes_by_framework
+            .get(framework_id)
+            .copied()
+            .unwrap_or(0);
+        let total_bytes = self.info_bytes_by_framework.values().sum::<usize>();
+        new_bytes + framework_bytes <= MAX_INFO_BYTES_PER_FRAMEWORK
+            && new_bytes + total_bytes <= MAX_INFO_BYTES
     }
 
     /// Remembers a task that is over, in the place of the oldest ones.
-    fn complete(&mut self, task: Task) {
-        self.completed_bytes += bytes_of(&task);
+    fn add_completed_task(&mut self, task: TrackedTask) {
+        self.completed_bytes += completed_task_bytes(&task);
         self.completed.push_back(task);
-        while (self.completed.len() > MAX_COMPLETED || self.completed_bytes > MAX_COMPLETED_BYTES)
+        while (self.completed.len() > MAX_COMPLETED_TASKS
+            || self.completed_bytes > MAX_COMPLETED_BYTES)
             && let Some(dropped) = self.completed.pop_front()
         {
-            self.completed_bytes -= bytes_of(&dropped);
-            self.forget_unseen(&dropped.launched.framework_id);
+            self.completed_bytes -= completed_task_bytes(&dropped);
+            self.prune_seen_framework(&dropped.launched.framework_id);
         }
     }
 
     /// The executor of a command task ends with it.
-    fn forget_command(&mut self, launched: &link::LaunchedTask) {
+    fn remove_command_executor(&mut self, launched: &link::LaunchedTask) {
         let key = (launched.framework_id.clone(), launched.executor_id.clone());
-        if !launched.under_executor && self.executors.get(&key).is_some_and(is_of_command) {
+        if !launched.under_executor && self.executors.get(&key).is_some_and(is_command_executor) {
             self.executors.remove(&key);
-            self.containers.forget(&launched.container_id);
+            self.containers.remove_subtree(&launched.container_id);
         }
     }
 
     /// Drops a framework of which nothing is shown any more.
-    fn forget_unseen(&mut self, framework_id: &str) {
+    fn prune_seen_framework(&mut self, framework_id: &str) {
         let mut completed = self.completed.iter();
         if !self.has_tasks_of(framework_id)
             && !completed.any(|it| it.launched.framework_id == framework_id)
@@ -314,7 +326,7 @@ impl Knowledge {
         for ((framework_id, task_id), task) in &self.tasks {
             records.push(Kind::Task(task.launched.clone()));
             records.push(Kind::Progress(task.progress.clone()));
-            for payload in &task.updates {
+            for payload in &task.pending_updates {
                 records.push(Kind::AppendUpdate(link::AppendUpdate {
                     framework_id: framework_id.clone(),
                     task_id: task_id.clone(),
@@ -335,20 +347,25 @@ impl Knowledge {
     /// Tasks of a framework.
     pub(crate) fn tasks_of(&self, framework_id: &str) -> Vec<TaskKey> {
         let keys = self.tasks.keys();
-        keys.filter(|(of, _)| of == framework_id).cloned().collect()
+        keys.filter(|(owner, _)| owner == framework_id)
+            .cloned()
+            .collect()
     }
 
     /// Whether a framework has tasks.
     pub(crate) fn has_tasks_of(&self, framework_id: &str) -> bool {
         let first = (framework_id.to_owned(), String::new());
-        let mut from_there = self.tasks.range(first..);
-        from_there
+        let mut range = self.tasks.range(first..);
+        range
             .next()
-            .is_some_and(|((of, _), _)| of == framework_id)
+            .is_some_and(|((owner, _), _)| owner == framework_id)
     }
 
     /// The executor whose own container this is.
-    fn executor_in(&self, container_id: &str) -> Option<(ExecutorKey, &link::KnownExecutor)> {
+    fn executor_by_container(
+        &self,
+        container_id: &str,
+    ) -> Option<(ExecutorKey, &link::KnownExecutor)> {
         let container = self.containers.get(container_id)?;
         let key = (
             container.framework_id.clone(),
@@ -359,35 +376,43 @@ impl Knowledge {
     }
 
     /// The command task that runs in this container: its executor has its name.
-    pub(crate) fn task_in(&self, container_id: &str) -> Option<TaskKey> {
-        let (key, executor) = self.executor_in(container_id)?;
-        (is_of_command(executor) && self.tasks.contains_key(&key)).then_some(key)
+    pub(crate) fn command_task_by_container(&self, container_id: &str) -> Option<TaskKey> {
+        let (key, executor) = self.executor_by_container(container_id)?;
+        (is_command_executor(executor) && self.tasks.contains_key(&key)).then_some(key)
     }
 
     /// The executor of a framework that runs in this container.
-    pub(crate) fn custom_in(&self, container_id: &str) -> Option<ExecutorKey> {
-        let (key, executor) = self.executor_in(container_id)?;
-        (!is_of_command(executor)).then_some(key)
+    pub(crate) fn custom_executor_by_container(&self, container_id: &str) -> Option<ExecutorKey> {
+        let (key, executor) = self.executor_by_container(container_id)?;
+        (!is_command_executor(executor)).then_some(key)
     }
 
     /// An executor of a framework.
-    pub(crate) fn custom(&self, key: &ExecutorKey) -> Option<&link::KnownExecutor> {
-        self.executors.get(key).filter(|it| !is_of_command(it))
+    pub(crate) fn custom_executor(&self, key: &ExecutorKey) -> Option<&link::KnownExecutor> {
+        self.executors
+            .get(key)
+            .filter(|it| !is_command_executor(it))
     }
 
     /// All executors of frameworks.
-    pub(crate) fn customs(&self) -> impl Iterator<Item = (&ExecutorKey, &link::KnownExecutor)> {
-        self.executors.iter().filter(|(_, it)| !is_of_command(it))
+    pub(crate) fn custom_executors(
+        &self,
+    ) -> impl Iterator<Item = (&ExecutorKey, &link::KnownExecutor)> {
+        self.executors
+            .iter()
+            .filter(|(_, it)| !is_command_executor(it))
     }
 
     /// Their names, for those who change them one by one.
-    pub(crate) fn custom_keys(&self) -> Vec<ExecutorKey> {
-        self.customs().map(|(key, _)| key.clone()).collect()
+    pub(crate) fn custom_executor_keys(&self) -> Vec<ExecutorKey> {
+        self.custom_executors()
+            .map(|(key, _)| key.clone())
+            .collect()
     }
 
     /// Tasks under an executor of a framework that have not ended.
-    pub(crate) fn living_under(&self, executor: &ExecutorKey) -> Vec<TaskKey> {
-        let ids = self.under.get(executor).into_iter().flatten();
+    pub(crate) fn active_tasks_of(&self, executor: &ExecutorKey) -> Vec<TaskKey> {
+        let ids = self.tasks_by_executor.get(executor).into_iter().flatten();
         let keys = ids.map(|id| (executor.0.clone(), id.clone()));
         keys.filter(|it| self.tasks.get(it).is_some_and(|it| !it.is_terminal()))
             .collect()

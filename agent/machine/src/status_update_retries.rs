@@ -7,16 +7,16 @@ use tepui_model::time::Instant;
 
 /// Something in flight: when to send it again, and how long it waited last.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Retry {
-    pub(crate) at: Instant,
+pub(crate) struct RetryTimer {
+    pub(crate) deadline: Instant,
     pub(crate) interval: Duration,
 }
 
-impl Retry {
+impl RetryTimer {
     /// Just sent.
-    pub(crate) fn begin(now: Instant, interval: Duration) -> Retry {
-        Retry {
-            at: now + interval,
+    pub(crate) fn start(now: Instant, interval: Duration) -> RetryTimer {
+        RetryTimer {
+            deadline: now + interval,
             interval,
         }
     }
@@ -24,29 +24,29 @@ impl Retry {
 
 /// All that is in flight of one kind.
 #[derive(Debug, Default)]
-pub(crate) struct Retries<K> {
-    by_key: BTreeMap<K, Retry>,
+pub(crate) struct StatusUpdateManager<K> {
+    by_key: BTreeMap<K, RetryTimer>,
     /// The same, in order of time.
-    by_time: BTreeSet<(Instant, K)>,
+    by_deadline: BTreeSet<(Instant, K)>,
 }
 
-impl<K: Clone + Ord> Retries<K> {
+impl<K: Clone + Ord> StatusUpdateManager<K> {
     /// Puts it in the place of what was known of it.
-    pub(crate) fn put(&mut self, key: &K, retry: Retry) {
+    pub(crate) fn schedule_retry(&mut self, key: &K, retry: RetryTimer) {
         self.remove(key);
         self.by_key.insert(key.clone(), retry);
-        self.by_time.insert((retry.at, key.clone()));
+        self.by_deadline.insert((retry.deadline, key.clone()));
     }
 
     pub(crate) fn remove(&mut self, key: &K) {
         if let Some(retry) = self.by_key.remove(key) {
-            self.by_time.remove(&(retry.at, key.clone()));
+            self.by_deadline.remove(&(retry.deadline, key.clone()));
         }
     }
 
     pub(crate) fn clear(&mut self) {
         self.by_key.clear();
-        self.by_time.clear();
+        self.by_deadline.clear();
     }
 
     pub(crate) fn contains(&self, key: &K) -> bool {
@@ -58,17 +58,20 @@ impl<K: Clone + Ord> Retries<K> {
     }
 
     /// When the next one is due.
-    pub(crate) fn next(&self) -> Option<Instant> {
-        self.by_time.first().map(|(at, _)| *at)
+    pub(crate) fn next_deadline(&self) -> Option<Instant> {
+        self.by_deadline.first().map(|(deadline, _)| *deadline)
     }
 
     /// All that are due, in order of their names.
-    pub(crate) fn due(&self, now: Instant) -> Vec<(K, Retry)> {
-        let due = self.by_time.iter().take_while(|(at, _)| *at <= now);
+    pub(crate) fn due_retries(&self, now: Instant) -> Vec<(K, RetryTimer)> {
+        let due = self
+            .by_deadline
+            .iter()
+            .take_while(|(deadline, _)| *deadline <= now);
         let mut keys: Vec<&K> = due.map(|(_, key)| key).collect();
         keys.sort();
-        let found = |key: &K| Some((key.clone(), *self.by_key.get(key)?));
-        keys.into_iter().filter_map(found).collect()
+        let lookup = |key: &K| Some((key.clone(), *self.by_key.get(key)?));
+        keys.into_iter().filter_map(lookup).collect()
     }
 }
 
@@ -77,26 +80,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_put_again_is_due_once() {
+    fn rescheduling_replaces_the_previous_timer() {
         let (second, none) = (Duration::from_secs(1), Vec::<&str>::new());
-        let mut retries = Retries::default();
+        let mut retries = StatusUpdateManager::default();
         for key in ["b", "a", "c"] {
-            retries.put(&key, Retry::begin(Instant(0), second));
+            retries.schedule_retry(&key, RetryTimer::start(Instant(0), second));
         }
-        retries.put(&"c", Retry::begin(Instant(0), second * 3));
-        let names = |retries: &Retries<&'static str>, seconds: u32| -> Vec<&str> {
-            let due = retries.due(Instant(0) + second * seconds);
+        retries.schedule_retry(&"c", RetryTimer::start(Instant(0), second * 3));
+        let due_keys = |retries: &StatusUpdateManager<&'static str>, seconds: u32| -> Vec<&str> {
+            let due = retries.due_retries(Instant(0) + second * seconds);
             due.into_iter().map(|(key, _)| key).collect()
         };
-        assert_eq!(names(&retries, 0), none);
-        assert_eq!(names(&retries, 1), ["a", "b"]);
-        assert_eq!(retries.next(), Some(Instant(0) + second));
+        assert_eq!(due_keys(&retries, 0), none);
+        assert_eq!(due_keys(&retries, 1), ["a", "b"]);
+        assert_eq!(retries.next_deadline(), Some(Instant(0) + second));
         retries.remove(&"a");
         retries.remove(&"b");
-        assert_eq!(names(&retries, 2), none);
-        assert_eq!(retries.next(), Some(Instant(0) + second * 3));
+        assert_eq!(due_keys(&retries, 2), none);
+        assert_eq!(retries.next_deadline(), Some(Instant(0) + second * 3));
         assert!(retries.contains(&"c") && retries.keys().count() == 1);
         retries.clear();
-        assert_eq!(retries.next(), None);
+        assert_eq!(retries.next_deadline(), None);
     }
 }

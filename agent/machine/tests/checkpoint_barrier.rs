@@ -3,9 +3,9 @@
 use prost::Message as _;
 use std::time::Duration;
 use tepui_agent_machine::{
-    Machine, Options,
-    checkpoint_barrier::{Gate, Input, Order, Output},
-    input::{self, Intervals, LinkId},
+    AgentOptions, Machine,
+    checkpoint_barrier::{BarrierInput, BarrierOutput, CheckpointBarrier, DiskRequest},
+    input::{self, AgentTimeouts, LinkId},
     model::{
         link::{self, agent_message, master_message},
         log,
@@ -15,65 +15,73 @@ use tepui_agent_machine::{
 };
 
 const LINK: LinkId = LinkId(1);
-const DONE: Input = Input::Done { long: false };
-const LONG: Input = Input::Done { long: true };
+const DONE: BarrierInput = BarrierInput::DiskDone {
+    needs_compaction: false,
+};
+const DONE_NEEDS_COMPACTION: BarrierInput = BarrierInput::DiskDone {
+    needs_compaction: true,
+};
 
-struct World {
-    gate: Gate,
+struct TestAgent {
+    barrier: CheckpointBarrier,
     now: Instant,
 }
 
-impl World {
+impl TestAgent {
     /// An agent that is registered and has nothing to say.
-    fn new(room: usize) -> World {
-        let options = Options {
+    fn new(max_held_records: usize) -> TestAgent {
+        let options = AgentOptions {
             info: wire::AgentInfo::default(),
             address: "127.0.0.1:5051".into(),
             version: "1.12.0".into(),
             capabilities: Vec::new(),
             boot_id: "b".into(),
             pid: 1,
-            intervals: Intervals::default(),
-            measured: Vec::new(),
+            timeouts: AgentTimeouts::default(),
+            detected_resources: Vec::new(),
             reconfiguration_additive: false,
         };
-        let (machine, birth) =
-            Machine::birth(Vec::new(), options, Instant(0), WallTime(0.0), 1).expect("new");
-        let (gate, anew) = Gate::new(machine, birth, room);
-        assert!(!anew.is_empty());
+        let (machine, recovery_output) =
+            Machine::recover(Vec::new(), options, Instant(0), WallTime(0.0), 1).expect("new");
+        let (barrier, compacted) =
+            CheckpointBarrier::new(machine, recovery_output, max_held_records);
+        assert!(!compacted.is_empty());
         let now = Instant(0);
-        let mut world = World { gate, now };
-        let output = world.step(Input::Flush);
-        assert!(matches!(output.order, Some(Order::Reserve)));
-        assert!(world.step(DONE).order.is_none());
-        world.machine(input::Input::Recovered {
+        let mut agent = TestAgent { barrier, now };
+        let output = agent.step(BarrierInput::Flush);
+        assert!(matches!(
+            output.disk_request,
+            Some(DiskRequest::AllocateReserve)
+        ));
+        assert!(agent.step(DONE).disk_request.is_none());
+        agent.step_machine(input::AgentInput::Recovered {
             containers: Vec::new(),
         });
         let link = LINK;
-        world.machine(input::Input::LinkUp { link, term: 1 });
+        agent.step_machine(input::AgentInput::LinkUp { link, term: 1 });
         let agent_id = "S0".to_owned();
-        world.master(master_message::Kind::Registered(link::Registered {
+        agent.send_from_master(master_message::Kind::Registered(link::Registered {
             agent_id,
             ..Default::default()
         }));
         assert!(matches!(
-            world.step(Input::Flush).order,
-            Some(Order::Write { .. })
+            agent.step(BarrierInput::Flush).disk_request,
+            Some(DiskRequest::Write { .. })
         ));
-        assert!(world.step(DONE).order.is_none());
-        world
+        assert!(agent.step(DONE).disk_request.is_none());
+        agent
     }
 
-    fn step(&mut self, input: Input) -> Output {
-        self.gate.step(self.now, WallTime(0.0), input)
+    fn step(&mut self, input: BarrierInput) -> BarrierOutput {
+        self.barrier.step(self.now, WallTime(0.0), input)
     }
 
     /// What leaves with an input, in words.
-    fn machine(&mut self, input: input::Input) -> String {
-        said(&self.step(Input::Machine(input)))
+    fn step_machine(&mut self, input: input::AgentInput) -> String {
+        describe_outgoing(&self.step(BarrierInput::Machine(input)))
     }
 
-    fn master(&mut self, kind: master_message::Kind) -> String {
+    fn send_from_master(&mut self, kind: master_message::Kind) -> String {
         let fence = link::Fence {
             cluster_id: "c".into(),
             incarnation: 1,
@@ -83,14 +91,14 @@ impl World {
             fence: Some(fence),
             kind: Some(kind),
         });
-        self.machine(input::Input::Master {
+        self.step_machine(input::AgentInput::Master {
             link: LINK,
             message,
         })
     }
 
     /// A command to run a task.
-    fn run(&mut self, sequence: u64) -> String {
+    fn run_task(&mut self, sequence: u64) -> String {
         let run = log::RunTask {
             framework_id: "f".into(),
             task_id: format!("t{sequence}"),
@@ -98,46 +106,54 @@ impl World {
             framework_info_payload: wire::FrameworkInfo::default().encode_to_vec().into(),
             ..Default::default()
         };
-        self.master(master_message::Kind::Command(log::Command {
+        self.send_from_master(master_message::Kind::Command(log::Command {
             sequence,
             kind: Some(log::command::Kind::RunTask(run)),
         }))
     }
 
     fn ping(&mut self) -> String {
-        self.master(master_message::Kind::Ping(link::Ping { connected: true }))
+        self.send_from_master(master_message::Kind::Ping(link::Ping { connected: true }))
     }
 
     /// The disk is full, and a task was ordered.
-    fn stuck(&mut self) {
-        assert_eq!(self.run(1), "");
-        assert_eq!(written(&self.step(Input::Flush)), 1);
+    fn fill_disk(&mut self) {
+        assert_eq!(self.run_task(1), "");
+        assert_eq!(written_task_count(&self.step(BarrierInput::Flush)), 1);
         assert!(matches!(
-            self.step(Input::Refused).order,
-            Some(Order::Release)
+            self.step(BarrierInput::DiskFailed).disk_request,
+            Some(DiskRequest::ReleaseReserve)
         ));
-        assert_eq!(written(&self.step(DONE)), 1);
-        let refused = self.step(Input::Refused);
-        assert!(refused.order.is_none());
-        assert_eq!(said(&refused), "");
+        assert_eq!(written_task_count(&self.step(DONE)), 1);
+        let after_failure = self.step(BarrierInput::DiskFailed);
+        assert!(after_failure.disk_request.is_none());
+        assert_eq!(describe_outgoing(&after_failure), "");
     }
 }
 
 /// What leaves, in order.
-fn said(output: &Output) -> String {
-    let frames = output.leave.send.iter().map(|(_, it)| match &it.kind {
-        Some(agent_message::Kind::CommandsDone(it)) => format!("done {}", it.up_to),
-        Some(agent_message::Kind::TaskUpdate(_)) => "update".to_owned(),
-        Some(agent_message::Kind::Pong(_)) => "pong".to_owned(),
-        other => format!("{other:?}"),
-    });
-    let containers = output.leave.containers.iter().map(|_| "container".into());
-    frames.chain(containers).collect::<Vec<_>>().join(", ")
+fn describe_outgoing(output: &BarrierOutput) -> String {
+    let messages = output
+        .outgoing
+        .master_messages
+        .iter()
+        .map(|(_, it)| match &it.kind {
+            Some(agent_message::Kind::CommandsDone(it)) => format!("done {}", it.up_to),
+            Some(agent_message::Kind::TaskUpdate(_)) => "update".to_owned(),
+            Some(agent_message::Kind::Pong(_)) => "pong".to_owned(),
+            other => format!("{other:?}"),
+        });
+    let containers = output
+        .outgoing
+        .containers
+        .iter()
+        .map(|_| "container".into());
+    messages.chain(containers).collect::<Vec<_>>().join(", ")
 }
 
 /// Tasks whose records are to be written.
-fn written(output: &Output) -> usize {
-    let Some(Order::Write { records, .. }) = &output.order else {
+fn written_task_count(output: &BarrierOutput) -> usize {
+    let Some(DiskRequest::Write { records, .. }) = &output.disk_request else {
         panic!("{output:?}");
     };
     let is_task = |it: &&link::Record| matches!(it.kind, Some(link::record::Kind::Task(_)));
@@ -145,78 +161,87 @@ fn written(output: &Output) -> usize {
 }
 
 #[test]
-fn nothing_leaves_before_it_is_written() {
-    let mut world = World::new(1000);
-    assert_eq!(world.run(1), "");
-    assert_eq!(world.ping(), "");
-    let output = world.step(Input::Flush);
-    assert_eq!((said(&output).as_str(), written(&output)), ("", 1));
-    // What comes while the disk is busy waits for a sync of its own.
-    assert_eq!(world.run(2), "");
-    assert!(world.step(Input::Flush).order.is_none());
-    let output = world.step(DONE);
-    assert_eq!(said(&output), "done 1, pong, container");
-    assert_eq!(written(&output), 1);
-    assert_eq!(said(&world.step(DONE)), "done 2, container");
-}
-
-#[test]
-fn the_reserve_takes_the_last_words() {
-    let mut world = World::new(1000);
-    world.run(1);
-    let _ = world.step(Input::Flush);
-    let refused = world.step(Input::Refused);
-    assert!(matches!(refused.order, Some(Order::Release)));
-    assert_eq!(written(&world.step(DONE)), 1);
-    assert_eq!(said(&world.step(DONE)), "done 1, container");
-    // No new tasks while there is no reserve.
-    world.run(2);
-    let _ = world.step(Input::Flush);
-    assert_eq!(said(&world.step(DONE)), "update, done 2");
-    assert!(world.step(Input::Flush).order.is_none());
-    world.now = world.gate.next_deadline().expect("another try");
-    let again = world.step(Input::Flush).order;
-    assert!(matches!(again, Some(Order::Reserve)));
-    assert!(world.step(Input::Refused).order.is_none());
-    world.now = world.now + Duration::from_secs(1);
-    let again = world.step(Input::Flush).order;
-    assert!(matches!(again, Some(Order::Reserve)));
-    let _ = world.step(DONE);
-    world.run(3);
-    let _ = world.step(Input::Flush);
-    assert_eq!(said(&world.step(DONE)), "done 3, container");
-}
-
-#[test]
-fn a_disk_that_refuses_holds_everything_but_pongs() {
-    let mut world = World::new(10);
-    world.stuck();
-    assert_eq!(world.ping(), "pong");
-    assert_eq!(world.run(2), "");
-    assert!(world.step(Input::Flush).order.is_none());
-    assert!(!world.gate.is_full());
-    assert_eq!(world.run(3), "");
-    assert!(world.gate.is_full());
-    world.now = world.gate.next_deadline().expect("another try");
-    assert_eq!(written(&world.step(Input::Flush)), 3);
-    let output = world.step(DONE);
+fn outputs_are_held_until_records_are_durable() {
+    let mut agent = TestAgent::new(1000);
+    assert_eq!(agent.run_task(1), "");
+    assert_eq!(agent.ping(), "");
+    let output = agent.step(BarrierInput::Flush);
     assert_eq!(
-        said(&output),
+        (
+            describe_outgoing(&output).as_str(),
+            written_task_count(&output)
+        ),
+        ("", 1)
+    );
+    // What comes while the disk is busy waits for a sync of its own.
+    assert_eq!(agent.run_task(2), "");
+    assert!(agent.step(BarrierInput::Flush).disk_request.is_none());
+    let output = agent.step(DONE);
+    assert_eq!(describe_outgoing(&output), "done 1, pong, container");
+    assert_eq!(written_task_count(&output), 1);
+    assert_eq!(describe_outgoing(&agent.step(DONE)), "done 2, container");
+}
+
+#[test]
+fn full_disk_releases_reserve_and_rejects_new_tasks() {
+    let mut agent = TestAgent::new(1000);
+    agent.run_task(1);
+    let _ = agent.step(BarrierInput::Flush);
+    let after_failure = agent.step(BarrierInput::DiskFailed);
+    assert!(matches!(
+        after_failure.disk_request,
+        Some(DiskRequest::ReleaseReserve)
+    ));
+    assert_eq!(written_task_count(&agent.step(DONE)), 1);
+    assert_eq!(describe_outgoing(&agent.step(DONE)), "done 1, container");
+    // No new tasks while there is no reserve.
+    agent.run_task(2);
+    let _ = agent.step(BarrierInput::Flush);
+    assert_eq!(describe_outgoing(&agent.step(DONE)), "update, done 2");
+    assert!(agent.step(BarrierInput::Flush).disk_request.is_none());
+    agent.now = agent.barrier.next_deadline().expect("another try");
+    let retry = agent.step(BarrierInput::Flush).disk_request;
+    assert!(matches!(retry, Some(DiskRequest::AllocateReserve)));
+    assert!(agent.step(BarrierInput::DiskFailed).disk_request.is_none());
+    agent.now = agent.now + Duration::from_secs(1);
+    let retry = agent.step(BarrierInput::Flush).disk_request;
+    assert!(matches!(retry, Some(DiskRequest::AllocateReserve)));
+    let _ = agent.step(DONE);
+    agent.run_task(3);
+    let _ = agent.step(BarrierInput::Flush);
+    assert_eq!(describe_outgoing(&agent.step(DONE)), "done 3, container");
+}
+
+#[test]
+fn failing_disk_holds_all_outputs_except_pongs() {
+    let mut agent = TestAgent::new(10);
+    agent.fill_disk();
+    assert_eq!(agent.ping(), "pong");
+    assert_eq!(agent.run_task(2), "");
+    assert!(agent.step(BarrierInput::Flush).disk_request.is_none());
+    assert!(!agent.barrier.is_full());
+    assert_eq!(agent.run_task(3), "");
+    assert!(agent.barrier.is_full());
+    agent.now = agent.barrier.next_deadline().expect("another try");
+    assert_eq!(written_task_count(&agent.step(BarrierInput::Flush)), 3);
+    let output = agent.step(DONE);
+    assert_eq!(
+        describe_outgoing(&output),
         "done 1, update, done 2, update, done 3, container"
     );
-    assert!(!world.gate.is_full());
+    assert!(!agent.barrier.is_full());
 }
 
 #[test]
-fn the_log_is_written_anew_when_nothing_is_held() {
-    let mut world = World::new(1000);
-    world.run(1);
-    let _ = world.step(Input::Flush);
-    world.run(2);
-    assert_eq!(written(&world.step(LONG)), 1);
-    let Some(Order::Rewrite(records)) = world.step(DONE).order else {
+fn log_is_compacted_only_when_nothing_is_held() {
+    let mut agent = TestAgent::new(1000);
+    agent.run_task(1);
+    let _ = agent.step(BarrierInput::Flush);
+    agent.run_task(2);
+    assert_eq!(written_task_count(&agent.step(DONE_NEEDS_COMPACTION)), 1);
+    let Some(DiskRequest::Compact(records)) = agent.step(DONE).disk_request else {
         panic!("the log is long");
     };
-    assert_eq!(records, world.gate.machine().snapshot());
-    assert!(world.step(DONE).order.is_none());
+    assert_eq!(records, agent.barrier.machine().snapshot());
+    assert!(agent.step(DONE).disk_request.is_none());
 }

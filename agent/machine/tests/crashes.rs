@@ -8,21 +8,21 @@ use proptest::prelude::*;
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
 use tepui_agent_machine::{
-    Machine, Options,
-    checkpoint_barrier::{self, Gate, Order},
-    input::{ContainerEvent, Ended, Input, Intervals, LinkId, RecoveredState},
+    AgentOptions, Machine,
+    checkpoint_barrier::{self, CheckpointBarrier, DiskRequest},
+    input::{AgentInput, AgentTimeouts, ContainerEvent, ContainerExit, LinkId, RecoveredState},
     model::{
         link::{self, agent_message, master_message},
         log,
         time::{Instant, WallTime},
         wire::{self, TaskState},
     },
-    output::{ContainerCommand, Leave},
+    output::{ContainerCommand, Outgoing},
 };
 
 /// What happens next.
 #[derive(Debug, Clone)]
-enum Event {
+enum TestEvent {
     Run,
     Kill(usize),
     Start(usize),
@@ -33,65 +33,65 @@ enum Event {
     /// The agent dies; with `true` before what the last step wrote was durable.
     Crash(bool),
     /// The disk is full but for the reserve, or has room again.
-    Full(bool),
+    DiskFull(bool),
 }
 
 /// Records that fit into the reserve.
-const RESERVE: usize = 12;
+const RESERVE_RECORDS: usize = 12;
 /// Records of a log that is written anew.
-const LONG: usize = 60;
+const COMPACTION_THRESHOLD: usize = 60;
 
-fn event() -> impl Strategy<Value = Event> {
+fn event_strategy() -> impl Strategy<Value = TestEvent> {
     prop_oneof![
-        2 => Just(Event::Run),
-        1 => (0..8usize).prop_map(Event::Kill),
-        4 => (0..8usize).prop_map(Event::Start),
-        3 => (0..8usize, any::<bool>()).prop_map(|(task, success)| Event::Exit(task, success)),
-        6 => (0..8usize).prop_map(Event::Acknowledge),
-        1 => (1..700u64).prop_map(Event::Wait),
-        1 => Just(Event::BreakLink),
-        1 => any::<bool>().prop_map(Event::Crash),
-        1 => any::<bool>().prop_map(Event::Full),
+        2 => Just(TestEvent::Run),
+        1 => (0..8usize).prop_map(TestEvent::Kill),
+        4 => (0..8usize).prop_map(TestEvent::Start),
+        3 => (0..8usize, any::<bool>()).prop_map(|(task, success)| TestEvent::Exit(task, success)),
+        6 => (0..8usize).prop_map(TestEvent::Acknowledge),
+        1 => (1..700u64).prop_map(TestEvent::Wait),
+        1 => Just(TestEvent::BreakLink),
+        1 => any::<bool>().prop_map(TestEvent::Crash),
+        1 => any::<bool>().prop_map(TestEvent::DiskFull),
     ]
 }
 
 /// How a container stands, outside of the agent: containers survive it.
 #[derive(Debug, Clone, Copy, PartialEq)]
-enum Container {
+enum ContainerState {
     Launched,
     Running,
-    Ended(bool),
+    Exited(bool),
 }
 
 /// The world around the agent: disk, containers, and the master with its framework.
-struct World {
-    gate: Gate,
+struct TestCluster {
+    barrier: CheckpointBarrier,
     disk: Vec<link::Record>,
-    full: bool,
+    disk_full: bool,
     /// Records that still fit on a full disk.
-    room: usize,
+    free_records: usize,
     now: u64,
-    containers: BTreeMap<String, Container>,
+    containers: BTreeMap<String, ContainerState>,
     /// Commands that the agent has not confirmed.
-    pending: Vec<log::Command>,
+    unconfirmed_commands: Vec<log::Command>,
     sequence: u64,
     /// Latest unacknowledged update of each task that the master has seen.
-    seen: BTreeMap<String, wire::TaskStatus>,
+    unacknowledged: BTreeMap<String, wire::TaskStatus>,
     /// Updates that the master keeps for when their turn has come, each behind the one with this uuid.
-    early: BTreeMap<String, Vec<(bytes::Bytes, wire::TaskStatus)>>,
+    buffered_updates: BTreeMap<String, Vec<(bytes::Bytes, wire::TaskStatus)>>,
     /// States acknowledged by task, in order, and all uuids acknowledged.
     history: BTreeMap<String, Vec<TaskState>>,
     acknowledged: BTreeSet<Vec<u8>>,
-    ordered: Vec<String>,
+    launched_tasks: Vec<String>,
     /// How containers really ended.
-    truth: BTreeMap<String, bool>,
+    actual_outcomes: BTreeMap<String, bool>,
     kills: BTreeSet<String>,
     /// Lives of the agent; each draws another seed, as the shell does.
-    lives: u64,
+    restarts: u64,
 }
 
-fn options() -> Options {
-    Options {
+fn options() -> AgentOptions {
+    AgentOptions {
         info: wire::AgentInfo {
             hostname: "h".into(),
             ..Default::default()
@@ -101,90 +101,100 @@ fn options() -> Options {
         capabilities: Vec::new(),
         boot_id: "b".into(),
         pid: 1,
-        intervals: Intervals::default(),
-        measured: Vec::new(),
+        timeouts: AgentTimeouts::default(),
+        detected_resources: Vec::new(),
         reconfiguration_additive: false,
     }
 }
 
-impl World {
-    fn new() -> World {
-        let (gate, disk) = born(Vec::new(), 0, 3);
-        let mut world = World {
-            gate,
+impl TestCluster {
+    fn new() -> TestCluster {
+        let (barrier, disk) = recover_agent(Vec::new(), 0, 3);
+        let mut cluster = TestCluster {
+            barrier,
             disk,
-            full: false,
-            room: 0,
+            disk_full: false,
+            free_records: 0,
             now: 0,
             containers: BTreeMap::new(),
-            pending: Vec::new(),
+            unconfirmed_commands: Vec::new(),
             sequence: 0,
-            seen: BTreeMap::new(),
-            early: BTreeMap::new(),
+            unacknowledged: BTreeMap::new(),
+            buffered_updates: BTreeMap::new(),
             history: BTreeMap::new(),
             acknowledged: BTreeSet::new(),
-            ordered: Vec::new(),
-            truth: BTreeMap::new(),
+            launched_tasks: Vec::new(),
+            actual_outcomes: BTreeMap::new(),
             kills: BTreeSet::new(),
-            lives: 0,
+            restarts: 0,
         };
-        world.attach();
-        world
+        cluster.recover_and_register();
+        cluster
     }
 
-    fn step(&mut self, input: checkpoint_barrier::Input) -> checkpoint_barrier::Output {
+    fn step(
+        &mut self,
+        input: checkpoint_barrier::BarrierInput,
+    ) -> checkpoint_barrier::BarrierOutput {
         let wall = WallTime(self.now as f64 / 1e9);
-        let output = self.gate.step(Instant(self.now), wall, input);
-        self.gate.machine().check_invariants();
+        let output = self.barrier.step(Instant(self.now), wall, input);
+        self.barrier.machine().check_invariants();
         output
     }
 
     /// An input whose effects reach the disk and the world, if the disk takes them.
-    fn live(&mut self, input: Input) {
-        for input in [checkpoint_barrier::Input::Machine(input), checkpoint_barrier::Input::Flush] {
+    fn process_input(&mut self, input: AgentInput) {
+        for input in [
+            checkpoint_barrier::BarrierInput::Machine(input),
+            checkpoint_barrier::BarrierInput::Flush,
+        ] {
             let mut next = Some(input);
             while let Some(input) = next.take() {
                 let output = self.step(input);
-                self.let_out(output.leave);
-                next = output.order.map(|it| self.obey(it));
+                self.deliver(output.outgoing);
+                next = output.disk_request.map(|it| self.execute_disk_request(it));
             }
         }
     }
 
-    fn obey(&mut self, order: Order) -> checkpoint_barrier::Input {
-        match order {
-            Order::Write { records, .. } => {
-                if self.full {
-                    match self.room.checked_sub(records.len()) {
-                        Some(left) => self.room = left,
-                        None => return checkpoint_barrier::Input::Refused,
+    fn execute_disk_request(&mut self, request: DiskRequest) -> checkpoint_barrier::BarrierInput {
+        match request {
+            DiskRequest::Write { records, .. } => {
+                if self.disk_full {
+                    match self.free_records.checked_sub(records.len()) {
+                        Some(left) => self.free_records = left,
+                        None => return checkpoint_barrier::BarrierInput::DiskFailed,
                     }
                 }
                 self.disk.extend(records.iter().cloned());
             }
-            Order::Release => self.room = RESERVE,
-            Order::Reserve | Order::Rewrite(_) if self.full => return checkpoint_barrier::Input::Refused,
-            Order::Reserve => {}
-            Order::Rewrite(records) => self.disk = records,
+            DiskRequest::ReleaseReserve => self.free_records = RESERVE_RECORDS,
+            DiskRequest::AllocateReserve | DiskRequest::Compact(_) if self.disk_full => {
+                return checkpoint_barrier::BarrierInput::DiskFailed;
+            }
+            DiskRequest::AllocateReserve => {}
+            DiskRequest::Compact(records) => self.disk = records,
         }
-        checkpoint_barrier::Input::Done {
-            long: self.disk.len() > LONG,
+        checkpoint_barrier::BarrierInput::DiskDone {
+            needs_compaction: self.disk.len() > COMPACTION_THRESHOLD,
         }
     }
 
-    fn let_out(&mut self, leave: Leave) {
-        for command in leave.containers {
+    fn deliver(&mut self, outgoing: Outgoing) {
+        for command in outgoing.containers {
             match command {
                 ContainerCommand::Launch(it) => {
                     let name = it.container_id.clone();
-                    self.containers.entry(name).or_insert(Container::Launched);
+                    self.containers
+                        .entry(name)
+                        .or_insert(ContainerState::Launched);
                 }
                 ContainerCommand::Kill { container_id, .. } => {
                     if let Some(it) = self.containers.get_mut(&container_id)
-                        && !matches!(it, Container::Ended(_))
+                        && !matches!(it, ContainerState::Exited(_))
                     {
-                        *it = Container::Ended(false);
-                        self.truth.insert(container_id.clone(), false);
+                        *it = ContainerState::Exited(false);
+                        self.actual_outcomes.insert(container_id.clone(), false);
                     }
                 }
                 ContainerCommand::Resize { .. } => {}
@@ -193,11 +203,12 @@ impl World {
                 }
             }
         }
-        for (_, message) in leave.send {
+        for (_, message) in outgoing.master_messages {
             match message.kind {
                 Some(agent_message::Kind::TaskUpdate(it)) => {
                     let status = wire::TaskStatus::decode(it.status_payload).expect("a status");
-                    self.seen.insert(status.task_id.value.clone(), status);
+                    self.unacknowledged
+                        .insert(status.task_id.value.clone(), status);
                 }
                 Some(agent_message::Kind::NextUpdate(it)) => {
                     let status = it.update.expect("an update").status_payload;
@@ -205,47 +216,51 @@ impl World {
                     let id = status.task_id.value.clone();
                     // It may forget any of them.
                     if status.uuid().first().is_none_or(|it| it % 3 != 0) {
-                        self.early.entry(id).or_default().push((it.after, status));
+                        self.buffered_updates
+                            .entry(id)
+                            .or_default()
+                            .push((it.after, status));
                     }
                 }
                 Some(agent_message::Kind::CommandsDone(it)) => {
-                    self.pending.retain(|command| command.sequence > it.up_to);
+                    self.unconfirmed_commands
+                        .retain(|command| command.sequence > it.up_to);
                 }
                 _ => {}
             }
         }
     }
 
-    fn attach(&mut self) {
+    fn recover_and_register(&mut self) {
         let containers = self.containers.iter().map(|(id, it)| {
             let state = match it {
-                Container::Launched => RecoveredState::Launching,
-                Container::Running => RecoveredState::Running(started()),
-                Container::Ended(success) => RecoveredState::Over(exited(*success)),
+                ContainerState::Launched => RecoveredState::Launching,
+                ContainerState::Running => RecoveredState::Running(started()),
+                ContainerState::Exited(success) => RecoveredState::Terminated(exited(*success)),
             };
             (id.clone(), state)
         });
         let containers = containers.collect();
-        self.live(Input::Recovered { containers });
-        self.link();
+        self.process_input(AgentInput::Recovered { containers });
+        self.connect();
     }
 
-    fn link(&mut self) {
-        self.early.clear();
-        self.live(Input::LinkUp {
+    fn connect(&mut self) {
+        self.buffered_updates.clear();
+        self.process_input(AgentInput::LinkUp {
             link: LinkId(1),
             term: 1,
         });
-        self.master(master_message::Kind::Registered(link::Registered {
+        self.send_from_master(master_message::Kind::Registered(link::Registered {
             agent_id: "S0".into(),
             ..Default::default()
         }));
-        for command in self.pending.clone() {
-            self.master(master_message::Kind::Command(command));
+        for command in self.unconfirmed_commands.clone() {
+            self.send_from_master(master_message::Kind::Command(command));
         }
     }
 
-    fn master(&mut self, kind: master_message::Kind) {
+    fn send_from_master(&mut self, kind: master_message::Kind) {
         let message = link::MasterMessage {
             fence: Some(link::Fence {
                 cluster_id: "c".into(),
@@ -254,32 +269,34 @@ impl World {
             }),
             kind: Some(kind),
         };
-        self.live(Input::Master {
+        self.process_input(AgentInput::Master {
             link: LinkId(1),
             message: Box::new(message),
         });
     }
 
-    fn order(&mut self, kind: log::command::Kind) {
+    fn send_command(&mut self, kind: log::command::Kind) {
         self.sequence += 1;
         let command = log::Command {
             sequence: self.sequence,
             kind: Some(kind),
         };
-        self.pending.push(command.clone());
-        self.master(master_message::Kind::Command(command));
+        self.unconfirmed_commands.push(command.clone());
+        self.send_from_master(master_message::Kind::Command(command));
     }
 
-    fn task(&self, index: usize) -> Option<String> {
-        self.ordered.get(index % self.ordered.len().max(1)).cloned()
+    fn task_id_at(&self, index: usize) -> Option<String> {
+        self.launched_tasks
+            .get(index % self.launched_tasks.len().max(1))
+            .cloned()
     }
 
-    fn happen(&mut self, event: Event) {
+    fn apply_event(&mut self, event: TestEvent) {
         match event {
-            Event::Run => {
-                let id = format!("t{}", self.ordered.len());
-                self.ordered.push(id.clone());
-                self.order(log::command::Kind::RunTask(log::RunTask {
+            TestEvent::Run => {
+                let id = format!("t{}", self.launched_tasks.len());
+                self.launched_tasks.push(id.clone());
+                self.send_command(log::command::Kind::RunTask(log::RunTask {
                     framework_id: "f".into(),
                     task_id: id.clone(),
                     container_id: format!("c-{id}"),
@@ -287,87 +304,92 @@ impl World {
                     ..Default::default()
                 }));
             }
-            Event::Kill(index) => {
+            TestEvent::Kill(index) => {
                 // The master kills no task that it knows to have ended.
-                if let Some(id) = self.task(index).filter(|id| !self.has_ended(id)) {
+                if let Some(id) = self.task_id_at(index).filter(|id| !self.is_terminal(id)) {
                     self.kills.insert(id.clone());
-                    self.order(log::command::Kind::Kill(log::Kill {
+                    self.send_command(log::command::Kind::Kill(log::Kill {
                         framework_id: "f".into(),
                         task_id: id,
                         ..Default::default()
                     }));
                 }
             }
-            Event::Start(index) => {
-                if let Some(name) = self.task(index).map(|id| format!("c-{id}"))
-                    && self.containers.get(&name) == Some(&Container::Launched)
+            TestEvent::Start(index) => {
+                if let Some(name) = self.task_id_at(index).map(|id| format!("c-{id}"))
+                    && self.containers.get(&name) == Some(&ContainerState::Launched)
                 {
-                    self.containers.insert(name.clone(), Container::Running);
-                    self.container(name, started());
+                    self.containers
+                        .insert(name.clone(), ContainerState::Running);
+                    self.send_container_event(name, started());
                 }
             }
-            Event::Exit(index, success) => {
-                if let Some(name) = self.task(index).map(|id| format!("c-{id}")) {
+            TestEvent::Exit(index, success) => {
+                if let Some(name) = self.task_id_at(index).map(|id| format!("c-{id}")) {
                     match self.containers.get(&name) {
-                        Some(Container::Running) => {
+                        Some(ContainerState::Running) => {
                             self.containers
-                                .insert(name.clone(), Container::Ended(success));
-                            self.truth.insert(name.clone(), success);
-                            self.container(name, exited(success));
+                                .insert(name.clone(), ContainerState::Exited(success));
+                            self.actual_outcomes.insert(name.clone(), success);
+                            self.send_container_event(name, exited(success));
                         }
-                        Some(Container::Ended(success)) => {
+                        Some(ContainerState::Exited(success)) => {
                             let event = exited(*success);
-                            self.container(name, event);
+                            self.send_container_event(name, event);
                         }
                         _ => {}
                     }
                 }
             }
-            Event::Acknowledge(index) => {
-                if let Some(id) = self.task(index) {
+            TestEvent::Acknowledge(index) => {
+                if let Some(id) = self.task_id_at(index) {
                     self.acknowledge(&id);
                 }
             }
-            Event::Wait(seconds) => {
+            TestEvent::Wait(seconds) => {
                 self.now += seconds * 1_000_000_000;
-                self.live(Input::Tick);
+                self.process_input(AgentInput::Tick);
             }
-            Event::BreakLink => {
-                self.live(Input::LinkDown { link: LinkId(1) });
-                self.link();
+            TestEvent::BreakLink => {
+                self.process_input(AgentInput::LinkDown { link: LinkId(1) });
+                self.connect();
             }
-            Event::Crash(early) => {
-                if early {
+            TestEvent::Crash(before_sync) => {
+                if before_sync {
                     // What never reached the disk never left.
                     self.now += 1_000_000_000;
-                    for input in [checkpoint_barrier::Input::Machine(Input::Tick), checkpoint_barrier::Input::Flush] {
+                    for input in [
+                        checkpoint_barrier::BarrierInput::Machine(AgentInput::Tick),
+                        checkpoint_barrier::BarrierInput::Flush,
+                    ] {
                         let output = self.step(input);
-                        self.let_out(output.leave);
+                        self.deliver(output.outgoing);
                     }
                 }
-                self.lives += 1;
+                self.restarts += 1;
                 let records = std::mem::take(&mut self.disk);
-                let (gate, anew) = born(records.clone(), self.now, self.lives << 32);
-                self.gate = gate;
-                self.disk = match anew.is_empty() {
+                let (barrier, compacted) =
+                    recover_agent(records.clone(), self.now, self.restarts << 32);
+                self.barrier = barrier;
+                self.disk = match compacted.is_empty() {
                     true => records,
-                    false => anew,
+                    false => compacted,
                 };
-                self.attach();
+                self.recover_and_register();
             }
-            Event::Full(full) => self.full = full,
+            TestEvent::DiskFull(full) => self.disk_full = full,
         }
     }
 
-    fn container(&mut self, container_id: String, event: ContainerEvent) {
-        self.live(Input::Container {
+    fn send_container_event(&mut self, container_id: String, event: ContainerEvent) {
+        self.process_input(AgentInput::Container {
             container_id,
             event,
         });
     }
 
     fn acknowledge(&mut self, id: &str) {
-        let Some(status) = self.seen.remove(id) else {
+        let Some(status) = self.unacknowledged.remove(id) else {
             return;
         };
         let uuid = status.uuid.clone().expect("a uuid");
@@ -378,49 +400,54 @@ impl World {
                 .or_default()
                 .push(status.state());
         }
-        let early = self.early.remove(id).unwrap_or_default();
-        let mut early = early.into_iter().skip_while(|(after, _)| *after != uuid);
-        let next = early.next().map(|(_, status)| status);
-        let named = next.as_ref().and_then(|it| it.uuid.clone());
+        let buffered = self.buffered_updates.remove(id).unwrap_or_default();
+        let mut buffered = buffered.into_iter().skip_while(|(after, _)| *after != uuid);
+        let next = buffered.next().map(|(_, status)| status);
+        let next_uuid = next.as_ref().and_then(|it| it.uuid.clone());
         if let Some(next) = next {
-            self.seen.insert(id.to_owned(), next);
-            self.early.insert(id.to_owned(), early.collect());
+            self.unacknowledged.insert(id.to_owned(), next);
+            self.buffered_updates
+                .insert(id.to_owned(), buffered.collect());
         }
-        self.master(master_message::Kind::AcknowledgeUpdate(
+        self.send_from_master(master_message::Kind::AcknowledgeUpdate(
             link::AcknowledgeUpdate {
                 framework_id: "f".into(),
                 task_id: id.to_owned(),
                 uuid,
-                next: named.unwrap_or_default(),
+                next: next_uuid.unwrap_or_default(),
             },
         ));
     }
 
-    fn has_ended(&self, id: &str) -> bool {
+    fn is_terminal(&self, id: &str) -> bool {
         let last = self.history.get(id).and_then(|it| it.last());
         last.is_some_and(|it| tepui_agent_machine::model::task::is_terminal(*it))
     }
 
     /// Lets everything end that still can, and everything be acknowledged.
-    fn settle(&mut self) {
-        self.full = false;
+    fn run_to_completion(&mut self) {
+        self.disk_full = false;
         for _ in 0..20 {
-            for index in 0..self.ordered.len() {
-                self.happen(Event::Start(index));
-                self.happen(Event::Exit(index, true));
-                self.happen(Event::Acknowledge(index));
+            for index in 0..self.launched_tasks.len() {
+                self.apply_event(TestEvent::Start(index));
+                self.apply_event(TestEvent::Exit(index, true));
+                self.apply_event(TestEvent::Acknowledge(index));
             }
-            self.happen(Event::Wait(700));
+            self.apply_event(TestEvent::Wait(700));
         }
     }
 }
 
 /// An agent with its gate, and the log if it has to be written anew.
-fn born(disk: Vec<link::Record>, now: u64, seed: u64) -> (Gate, Vec<link::Record>) {
+fn recover_agent(
+    disk: Vec<link::Record>,
+    now: u64,
+    seed: u64,
+) -> (CheckpointBarrier, Vec<link::Record>) {
     let wall = WallTime(now as f64 / 1e9);
     let (machine, output) =
-        Machine::birth(disk, options(), Instant(now), wall, seed).expect("the same agent");
-    Gate::new(machine, output, 1000)
+        Machine::recover(disk, options(), Instant(now), wall, seed).expect("the same agent");
+    CheckpointBarrier::new(machine, output, 1000)
 }
 
 fn started() -> ContainerEvent {
@@ -432,7 +459,7 @@ fn started() -> ContainerEvent {
 }
 
 fn exited(success: bool) -> ContainerEvent {
-    ContainerEvent::Exited(Ended {
+    ContainerEvent::Exited(ContainerExit {
         success,
         status: i32::from(!success) << 8,
         killed: false,
@@ -446,16 +473,16 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(300))]
 
     #[test]
-    fn no_update_is_lost_doubled_or_invented(
-        events in prop::collection::vec(event(), 1..80),
+    fn status_updates_are_never_lost_duplicated_or_spurious(
+        events in prop::collection::vec(event_strategy(), 1..80),
     ) {
-        let mut world = World::new();
+        let mut cluster = TestCluster::new();
         for event in events {
-            world.happen(event);
+            cluster.apply_event(event);
         }
-        world.settle();
-        for id in &world.ordered {
-            let history = world.history.get(id).cloned().unwrap_or_default();
+        cluster.run_to_completion();
+        for id in &cluster.launched_tasks {
+            let history = cluster.history.get(id).cloned().unwrap_or_default();
             let last = history.last().copied();
             let terminal = |it: &TaskState| tepui_agent_machine::model::task::is_terminal(*it);
             prop_assert!(last.as_ref().is_some_and(terminal), "{id} has not ended: {history:?}");
@@ -469,8 +496,8 @@ proptest! {
                 "{}: {:?}", id, history
             );
             // A task that was not killed ends as its container did.
-            if !world.kills.contains(id) {
-                let expected = match world.truth.get(&format!("c-{id}")) {
+            if !cluster.kills.contains(id) {
+                let expected = match cluster.actual_outcomes.get(&format!("c-{id}")) {
                     Some(true) => TaskState::TaskFinished,
                     Some(false) => TaskState::TaskFailed,
                     // Refused on a full disk.
@@ -492,6 +519,6 @@ proptest! {
                 );
             }
         }
-        prop_assert!(world.containers.is_empty(), "left: {:?}", world.containers);
+        prop_assert!(cluster.containers.is_empty(), "left: {:?}", cluster.containers);
     }
 }

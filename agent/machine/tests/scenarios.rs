@@ -6,10 +6,10 @@
 use prost::Message;
 use std::{fmt::Write, path::Path, time::Duration};
 use tepui_agent_machine::{
-    Machine, Options,
+    AgentOptions, Machine,
     input::{
-        ContainerEvent, Ended, ExecutorCall, Input, Intervals, Limit, LinkId, NotLaunched,
-        RecoveredState, SubscriptionId,
+        AgentInput, AgentTimeouts, ContainerEvent, ContainerExit, ExceededLimit, ExecutorCall,
+        LaunchFailureCause, LinkId, RecoveredState, SubscriptionId,
     },
     model::{
         Resource, Resources,
@@ -19,23 +19,23 @@ use tepui_agent_machine::{
         time::{Instant, WallTime},
         wire,
     },
-    output::{ContainerCommand, Output, ProcessCommand, ToExecutor},
+    output::{AgentOutput, ContainerCommand, ProcessCommand, SubscriptionCommand},
 };
 
 /// An agent with its disk, which outlives it.
-struct World {
+struct TestAgent {
     machine: Machine,
     disk: Vec<link::Record>,
     now: u64,
-    boot: String,
+    boot_id: String,
     term: u64,
     /// The link that commands are about.
     link: LinkId,
     resources: String,
 }
 
-fn options(world_boot: &str, resources: &str) -> Options {
-    Options {
+fn options(boot_id: &str, resources: &str) -> AgentOptions {
+    AgentOptions {
         info: wire::AgentInfo {
             hostname: "host".into(),
             resources: tepui_agent_machine::model::Resources::parse(resources, "*")
@@ -46,18 +46,18 @@ fn options(world_boot: &str, resources: &str) -> Options {
         address: "127.0.0.1:5051".into(),
         version: "1.12.0".into(),
         capabilities: vec!["MULTI_ROLE".into()],
-        boot_id: world_boot.into(),
+        boot_id: boot_id.into(),
         pid: 1,
-        intervals: Intervals::default(),
-        measured: Vec::new(),
+        timeouts: AgentTimeouts::default(),
+        detected_resources: Vec::new(),
         reconfiguration_additive: false,
     }
 }
 
-impl World {
-    fn new() -> (World, String) {
+impl TestAgent {
+    fn new() -> (TestAgent, String) {
         let resources = "cpus:4;mem:1024".to_owned();
-        let (machine, output) = Machine::birth(
+        let (machine, output) = Machine::recover(
             Vec::new(),
             options("boot-1", &resources),
             Instant(0),
@@ -65,33 +65,33 @@ impl World {
             7,
         )
         .expect("a new agent starts");
-        let mut world = World {
+        let mut agent = TestAgent {
             machine,
             disk: Vec::new(),
             now: 0,
-            boot: "boot-1".into(),
+            boot_id: "boot-1".into(),
             term: 1,
             link: LinkId(1),
             resources,
         };
-        let trace = world.keep(output);
-        (world, trace)
+        let trace = agent.persist_and_trace(output);
+        (agent, trace)
     }
 
-    fn keep(&mut self, output: Output) -> String {
-        let trace = show(&output);
+    fn persist_and_trace(&mut self, output: AgentOutput) -> String {
+        let trace = format_output(&output);
         self.disk.extend(output.records);
         trace
     }
 
-    fn step(&mut self, input: Input) -> String {
+    fn step(&mut self, input: AgentInput) -> String {
         let wall = WallTime(self.now as f64 / 1e9);
         let output = self.machine.step(Instant(self.now), wall, input);
         self.machine.check_invariants();
-        self.keep(output)
+        self.persist_and_trace(output)
     }
 
-    fn master(&mut self, kind: master_message::Kind) -> String {
+    fn send_from_master(&mut self, kind: master_message::Kind) -> String {
         let message = link::MasterMessage {
             fence: Some(link::Fence {
                 cluster_id: "c".into(),
@@ -100,21 +100,21 @@ impl World {
             }),
             kind: Some(kind),
         };
-        self.step(Input::Master {
+        self.step(AgentInput::Master {
             link: self.link,
             message: Box::new(message),
         })
     }
 
-    fn container(&mut self, container_id: &str, event: ContainerEvent) -> String {
-        self.step(Input::Container {
+    fn send_container_event(&mut self, container_id: &str, event: ContainerEvent) -> String {
+        self.step(AgentInput::Container {
             container_id: container_id.to_owned(),
             event,
         })
     }
 
-    fn executor(&mut self, executor_id: &str, call: ExecutorCall) -> String {
-        self.step(Input::Executor {
+    fn send_executor_call(&mut self, executor_id: &str, call: ExecutorCall) -> String {
+        self.step(AgentInput::Executor {
             framework_id: "f".into(),
             executor_id: executor_id.into(),
             call,
@@ -124,18 +124,18 @@ impl World {
     /// A new process on the same disk.
     fn restart(&mut self) -> String {
         let wall = WallTime(self.now as f64 / 1e9);
-        let options = options(&self.boot, &self.resources);
-        match Machine::birth(self.disk.clone(), options, Instant(self.now), wall, 7) {
+        let options = options(&self.boot_id, &self.resources);
+        match Machine::recover(self.disk.clone(), options, Instant(self.now), wall, 7) {
             Ok((machine, output)) => {
                 self.machine = machine;
-                self.keep(output)
+                self.persist_and_trace(output)
             }
-            Err(text) => format!("> refuses to start: {text}\n"),
+            Err(error) => format!("> refuses to start: {error}\n"),
         }
     }
 
     /// Uuids of the updates of a task, oldest first.
-    fn updates(&self, task: &str) -> Vec<bytes::Bytes> {
+    fn pending_update_uuids(&self, task: &str) -> Vec<bytes::Bytes> {
         let snapshot = self.machine.snapshot();
         let updates = snapshot.iter().filter_map(|it| match &it.kind {
             Some(record::Kind::AppendUpdate(it)) if it.task_id == task => {
@@ -148,7 +148,7 @@ impl World {
         updates.collect()
     }
 
-    fn run(&mut self, line: &str) -> String {
+    fn run_command(&mut self, line: &str) -> String {
         let words: Vec<&str> = line.split_whitespace().collect();
         let number = |index: usize| words[index].parse::<u64>().expect("a number");
         let framework = |capability: Option<&str>| {
@@ -176,25 +176,27 @@ impl World {
                     let (id, state) = word.split_once('=').expect("container=state");
                     let state = match state {
                         "running" => RecoveredState::Running(started()),
-                        "exited" => RecoveredState::Over(exited(false, false)),
+                        "exited" => RecoveredState::Terminated(exited(false, false)),
                         other => panic!("unknown state {other}"),
                     };
                     (id.to_owned(), state)
                 });
                 let containers = containers.collect();
-                self.step(Input::Recovered { containers })
+                self.step(AgentInput::Recovered { containers })
             }
             "on" => {
                 self.link = LinkId(number(1));
                 String::new()
             }
-            "up" => self.step(Input::LinkUp {
+            "up" => self.step(AgentInput::LinkUp {
                 link: self.link,
                 term: words.get(1).map_or(0, |_| number(1)),
             }),
-            "down" => self.step(Input::LinkDown { link: self.link }),
-            "again" => self.master(master_message::Kind::RegisterAgain(link::RegisterAgain {})),
-            "leader" => self.master(master_message::Kind::Leader(link::Leader {
+            "down" => self.step(AgentInput::LinkDown { link: self.link }),
+            "again" => {
+                self.send_from_master(master_message::Kind::RegisterAgain(link::RegisterAgain {}))
+            }
+            "leader" => self.send_from_master(master_message::Kind::Leader(link::Leader {
                 address: "leader:5050".into(),
                 here: words[1] == "here",
                 masters: words[2..].iter().map(|it| (*it).to_owned()).collect(),
@@ -205,18 +207,18 @@ impl World {
                     let parsed = tepui_agent_machine::model::Resources::parse(text, "*");
                     parsed.expect("resources").to_wire()
                 });
-                self.master(master_message::Kind::Registered(link::Registered {
+                self.send_from_master(master_message::Kind::Registered(link::Registered {
                     agent_id: words[1].into(),
                     total,
                     total_ping_timeout_ns: 75_000_000_000,
                     ..Default::default()
                 }))
             }
-            "refused" => self.master(master_message::Kind::Refused(link::Refused {
+            "refused" => self.send_from_master(master_message::Kind::Refused(link::Refused {
                 message: "refused".into(),
                 shutdown: words.get(1) == Some(&"shutdown"),
             })),
-            "ping" => self.master(master_message::Kind::Ping(link::Ping {
+            "ping" => self.send_from_master(master_message::Kind::Ping(link::Ping {
                 connected: words[1] == "connected",
             })),
             "run" | "run-shell" | "run-checked" => {
@@ -227,7 +229,7 @@ impl World {
                         value: words[2].into(),
                     },
                     ..if checked {
-                        with_checks()
+                        task_with_checks()
                     } else {
                         Default::default()
                     }
@@ -236,7 +238,7 @@ impl World {
                     task.command = Some(wire::CommandInfo::default());
                 }
                 let framework = framework(words.get(3).copied());
-                self.master(command(log::command::Kind::RunTask(log::RunTask {
+                self.send_from_master(command(log::command::Kind::RunTask(log::RunTask {
                     framework_id: "f".into(),
                     framework_info_payload: framework.encode_to_vec().into(),
                     task_info_payload: task.encode_to_vec().into(),
@@ -251,22 +253,22 @@ impl World {
                     without_starting: true,
                     ..run_task(words[2])
                 };
-                self.master(command(log::command::Kind::RunTask(run)))
+                self.send_from_master(command(log::command::Kind::RunTask(run)))
             }
             "run-forgotten" => {
                 let run = log::RunTask {
                     framework_info_payload: Default::default(),
                     ..run_task(words[2])
                 };
-                self.master(command(log::command::Kind::RunTask(run)))
+                self.send_from_master(command(log::command::Kind::RunTask(run)))
             }
             // `runs`: the master has the executor running.
             "run-under" => {
                 let run = log::RunTask {
                     executor_runs: words.get(4) == Some(&"runs"),
-                    ..run_under(words[2], words[3])
+                    ..run_task_with_executor(words[2], words[3])
                 };
-                self.master(command(log::command::Kind::RunTask(run)))
+                self.send_from_master(command(log::command::Kind::RunTask(run)))
             }
             "run-group" => {
                 let executor = words[2];
@@ -274,19 +276,19 @@ impl World {
                     framework_id: "f".into(),
                     tasks: words[3..]
                         .iter()
-                        .map(|it| run_under(executor, it))
+                        .map(|it| run_task_with_executor(executor, it))
                         .collect(),
                 };
-                self.master(command(log::command::Kind::RunTaskGroup(group)))
+                self.send_from_master(command(log::command::Kind::RunTaskGroup(group)))
             }
             "shutdown-executor" => {
                 let kind = log::command::Kind::ShutdownExecutor(log::ShutdownExecutor {
                     framework_id: "f".into(),
                     executor_id: words[2].into(),
                 });
-                self.master(command(kind))
+                self.send_from_master(command(kind))
             }
-            "message" => self.master(master_message::Kind::SchedulerMessage(
+            "message" => self.send_from_master(master_message::Kind::SchedulerMessage(
                 link::SchedulerMessage {
                     framework_id: "f".into(),
                     executor_id: words[1].into(),
@@ -300,20 +302,23 @@ impl World {
                 let call = ExecutorCall::Subscribe {
                     subscription: SubscriptionId(number(2)),
                     tasks: tasks.flatten().map(str::to_owned).collect(),
-                    updates: updates.map(|it| said(it)).collect(),
+                    updates: updates.map(|it| parse_executor_status(it)).collect(),
                 };
-                self.executor(words[1], call)
+                self.send_executor_call(words[1], call)
             }
             "leaves" => {
                 let subscription = SubscriptionId(number(2));
-                self.executor(words[1], ExecutorCall::Unsubscribed(subscription))
+                self.send_executor_call(words[1], ExecutorCall::Unsubscribed(subscription))
             }
-            "says" => self.executor(words[1], ExecutorCall::Update(Box::new(said(words[2])))),
+            "says" => self.send_executor_call(
+                words[1],
+                ExecutorCall::Update(Box::new(parse_executor_status(words[2]))),
+            ),
             "tells" => {
                 let data = words[2].as_bytes().to_vec().into();
-                self.executor(words[1], ExecutorCall::Message(data))
+                self.send_executor_call(words[1], ExecutorCall::Message(data))
             }
-            "kill" => self.master(command(log::command::Kind::Kill(log::Kill {
+            "kill" => self.send_from_master(command(log::command::Kind::Kill(log::Kill {
                 framework_id: "f".into(),
                 task_id: words[2].into(),
                 kill_policy_payload: Default::default(),
@@ -322,24 +327,26 @@ impl World {
                 let kind = log::command::Kind::ShutdownFramework(log::ShutdownFramework {
                     framework_id: "f".into(),
                 });
-                self.master(command(kind))
+                self.send_from_master(command(kind))
             }
-            "drain" => self.master(command(log::command::Kind::Drain(log::Drain {
+            "drain" => self.send_from_master(command(log::command::Kind::Drain(log::Drain {
                 max_grace_period_ns: Some(1_000_000_000),
                 mark_gone: false,
                 cancel: false,
             }))),
-            "kill-unknown" => self.master(master_message::Kind::KillUnknown(link::KillUnknown {
-                framework_id: "f".into(),
-                task_id: words[1].into(),
-            })),
+            "kill-unknown" => {
+                self.send_from_master(master_message::Kind::KillUnknown(link::KillUnknown {
+                    framework_id: "f".into(),
+                    task_id: words[1].into(),
+                }))
+            }
             // `told`: the framework is told of the next one already.
             "ack" => {
-                let mut updates = self.updates(words[1]).into_iter();
+                let mut updates = self.pending_update_uuids(words[1]).into_iter();
                 let uuid = updates.next().unwrap_or_default();
-                let is_told = words.get(2) == Some(&"told");
-                let next = updates.next().filter(|_| is_told).unwrap_or_default();
-                self.master(master_message::Kind::AcknowledgeUpdate(
+                let is_forwarded = words.get(2) == Some(&"told");
+                let next = updates.next().filter(|_| is_forwarded).unwrap_or_default();
+                self.send_from_master(master_message::Kind::AcknowledgeUpdate(
                     link::AcknowledgeUpdate {
                         framework_id: "f".into(),
                         task_id: words[1].into(),
@@ -348,7 +355,7 @@ impl World {
                     },
                 ))
             }
-            "wrong-ack" => self.master(master_message::Kind::AcknowledgeUpdate(
+            "wrong-ack" => self.send_from_master(master_message::Kind::AcknowledgeUpdate(
                 link::AcknowledgeUpdate {
                     framework_id: "f".into(),
                     task_id: words[1].into(),
@@ -356,24 +363,24 @@ impl World {
                     next: bytes::Bytes::new(),
                 },
             )),
-            "starts" => self.container(words[1], started()),
-            "resized" => self.container(words[1], ContainerEvent::Resized),
-            "fails" => self.container(
+            "starts" => self.send_container_event(words[1], started()),
+            "resized" => self.send_container_event(words[1], ContainerEvent::Resized),
+            "fails" => self.send_container_event(
                 words[1],
                 ContainerEvent::LaunchFailed {
                     killed: words.get(2) == Some(&"killed"),
-                    why: match words.get(2) {
-                        Some(&"user") => NotLaunched::UnknownUser,
-                        Some(&"forbidden") => NotLaunched::Unauthorized,
-                        _ => NotLaunched::Failed,
+                    cause: match words.get(2) {
+                        Some(&"user") => LaunchFailureCause::UnknownUser,
+                        Some(&"forbidden") => LaunchFailureCause::Unauthorized,
+                        _ => LaunchFailureCause::Failed,
                     },
                     message: "cannot be launched".into(),
                 },
             ),
-            "exits" => self.container(words[1], exited(words[2] == "0", false)),
+            "exits" => self.send_container_event(words[1], exited(words[2] == "0", false)),
             "oom" => {
-                let limit = Some(Limit::Memory(Some(64)));
-                let ended = Ended {
+                let limit = Some(ExceededLimit::Memory(Some(64)));
+                let ended = ContainerExit {
                     success: false,
                     status: 9,
                     killed: false,
@@ -381,9 +388,9 @@ impl World {
                     message: "too much memory".into(),
                     last_output: Vec::new(),
                 };
-                self.container(words[1], ContainerEvent::Exited(ended))
+                self.send_container_event(words[1], ContainerEvent::Exited(ended))
             }
-            "unhealthy" => self.container(
+            "unhealthy" => self.send_container_event(
                 words[1],
                 ContainerEvent::Health {
                     healthy: false,
@@ -391,7 +398,7 @@ impl World {
                     message: "no answer".into(),
                 },
             ),
-            "healthy" => self.container(
+            "healthy" => self.send_container_event(
                 words[1],
                 ContainerEvent::Health {
                     healthy: true,
@@ -399,7 +406,7 @@ impl World {
                     message: String::new(),
                 },
             ),
-            "checked" => self.container(
+            "checked" => self.send_container_event(
                 words[1],
                 ContainerEvent::Check(wire::CheckStatusInfo {
                     r#type: Some(wire::check_info::Type::Http as i32),
@@ -422,13 +429,13 @@ impl World {
                     status: Box::new(status),
                     kill: words.get(5) == Some(&"kill"),
                 };
-                self.container(words[1], event)
+                self.send_container_event(words[1], event)
             }
             "wait" => {
                 self.now += number(1) * Duration::from_secs(1).as_nanos() as u64;
-                self.step(Input::Tick)
+                self.step(AgentInput::Tick)
             }
-            "disk" => self.step(Input::Disk {
+            "disk" => self.step(AgentInput::Disk {
                 writable: words[1] == "free",
             }),
             "estimate" => {
@@ -438,16 +445,16 @@ impl World {
                     revocable: true,
                     ..it.clone()
                 });
-                self.step(Input::Estimate(revocable.collect()))
+                self.step(AgentInput::Estimate(revocable.collect()))
             }
-            "unregister" => self.step(Input::Unregister),
+            "unregister" => self.step(AgentInput::Unregister),
             "crash" => self.restart(),
             "checkpoint" => {
-                self.disk = checkpoint(words[1]);
+                self.disk = load_checkpoint(words[1]);
                 self.restart()
             }
             "reboot" => {
-                self.boot = "boot-2".into();
+                self.boot_id = "boot-2".into();
                 self.restart()
             }
             "wipe" => {
@@ -468,9 +475,9 @@ impl World {
 }
 
 /// What an agent of this version has left on its disk: records, each behind its length.
-fn checkpoint(version: &str) -> Vec<link::Record> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/checkpoints");
-    let bytes = std::fs::read(folder.join(version)).expect("a checkpoint");
+fn load_checkpoint(version: &str) -> Vec<link::Record> {
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/checkpoints");
+    let bytes = std::fs::read(dir.join(version)).expect("a checkpoint");
     let mut rest = &bytes[..];
     let mut records = Vec::new();
     while !rest.is_empty() {
@@ -480,7 +487,7 @@ fn checkpoint(version: &str) -> Vec<link::Record> {
 }
 
 /// A task with one of each kind of check, and a second probe that does not count for health.
-fn with_checks() -> wire::TaskInfo {
+fn task_with_checks() -> wire::TaskInfo {
     let probe = |name: &str, health| Probe {
         name: name.into(),
         health: Some(health),
@@ -507,7 +514,7 @@ fn run_task(id: &str) -> log::RunTask {
     }
 }
 
-fn run_under(executor: &str, id: &str) -> log::RunTask {
+fn run_task_with_executor(executor: &str, id: &str) -> log::RunTask {
     let info = wire::ExecutorInfo {
         executor_id: wire::ExecutorId {
             value: executor.into(),
@@ -532,10 +539,10 @@ fn run_under(executor: &str, id: &str) -> log::RunTask {
 }
 
 /// What an executor says of a task: `t=TASK_RUNNING`. The same words have the same uuid.
-fn said(words: &str) -> wire::TaskStatus {
-    let (task, state) = words.split_once('=').expect("task=state");
+fn parse_executor_status(spec: &str) -> wire::TaskStatus {
+    let (task, state) = spec.split_once('=').expect("task=state");
     let state = wire::TaskState::from_str_name(state).expect("a state");
-    let mut uuid = words.as_bytes().to_vec();
+    let mut uuid = spec.as_bytes().to_vec();
     uuid.resize(16, 0);
     wire::TaskStatus {
         task_id: wire::TaskId { value: task.into() },
@@ -547,16 +554,19 @@ fn said(words: &str) -> wire::TaskStatus {
 }
 
 /// An event for an executor: its type, and the tasks that it is about.
-fn event(it: &wire::executor::Event) -> String {
-    let launched = it.launch.iter().map(|it| &it.task);
-    let group = it.launch_group.iter().flat_map(|it| &it.task_group.tasks);
+fn format_executor_event(event: &wire::executor::Event) -> String {
+    let launched = event.launch.iter().map(|it| &it.task);
+    let group = event
+        .launch_group
+        .iter()
+        .flat_map(|it| &it.task_group.tasks);
     let tasks = launched.chain(group).map(|it| &it.task_id);
-    let killed = it.kill.iter().map(|it| &it.task_id);
-    let acknowledged = it.acknowledged.iter().map(|it| &it.task_id);
+    let killed = event.kill.iter().map(|it| &it.task_id);
+    let acknowledged = event.acknowledged.iter().map(|it| &it.task_id);
     let tasks = tasks.chain(killed).chain(acknowledged);
     let words = tasks.map(|it| it.value.clone());
-    let message = it.message.iter().map(|it| format!("{:?}", it.data));
-    let kind = it.r#type().as_str_name().to_owned();
+    let message = event.message.iter().map(|it| format!("{:?}", it.data));
+    let kind = event.r#type().as_str_name().to_owned();
     let words: Vec<String> = [kind].into_iter().chain(words).chain(message).collect();
     words.join(" ")
 }
@@ -570,7 +580,7 @@ fn started() -> ContainerEvent {
 }
 
 fn exited(success: bool, killed: bool) -> ContainerEvent {
-    ContainerEvent::Exited(Ended {
+    ContainerEvent::Exited(ContainerExit {
         success,
         status: i32::from(!success) << 8,
         killed,
@@ -585,7 +595,7 @@ fn exited(success: bool, killed: bool) -> ContainerEvent {
     })
 }
 
-fn status(payload: &bytes::Bytes) -> String {
+fn format_status(payload: &bytes::Bytes) -> String {
     let status = wire::TaskStatus::decode(payload.clone()).unwrap_or_default();
     let mut text = format!(
         "{} {}",
@@ -611,18 +621,22 @@ fn status(payload: &bytes::Bytes) -> String {
     text
 }
 
-fn update(it: &link::TaskUpdate) -> String {
-    let latest = wire::TaskState::try_from(it.latest_state).unwrap_or_default();
-    let status = status(&it.status_payload);
+fn format_update(update: &link::TaskUpdate) -> String {
+    let latest = wire::TaskState::try_from(update.latest_state).unwrap_or_default();
+    let status = format_status(&update.status_payload);
     format!("{status} (latest {})", latest.as_str_name())
 }
 
-fn show(output: &Output) -> String {
+fn format_output(output: &AgentOutput) -> String {
     let mut text = String::new();
     for record in &output.records {
         let line = match record.kind.as_ref() {
             Some(record::Kind::AppendUpdate(it)) => {
-                format!("update {} {}", it.task_id, status(&it.status_payload))
+                format!(
+                    "update {} {}",
+                    it.task_id,
+                    format_status(&it.status_payload)
+                )
             }
             Some(record::Kind::Progress(it)) => format!(
                 "progress {} {}{}{}",
@@ -671,7 +685,7 @@ fn show(output: &Output) -> String {
         };
         let _ = writeln!(text, "> disk: {line}");
     }
-    for (to, message) in &output.leave.send {
+    for (to, message) in &output.outgoing.master_messages {
         let line = match message.kind.as_ref() {
             Some(agent_message::Kind::Register(it)) => {
                 let tasks: Vec<String> = it
@@ -689,11 +703,11 @@ fn show(output: &Output) -> String {
                     tasks.join(" ")
                 )
             }
-            Some(agent_message::Kind::TaskUpdate(it)) => update(it),
+            Some(agent_message::Kind::TaskUpdate(it)) => format_update(it),
             Some(agent_message::Kind::NextUpdate(it)) => {
                 format!(
                     "next {}",
-                    it.update.as_ref().map(update).unwrap_or_default()
+                    it.update.as_ref().map(format_update).unwrap_or_default()
                 )
             }
             Some(agent_message::Kind::CommandsDone(it)) => format!("done {}", it.up_to),
@@ -724,7 +738,7 @@ fn show(output: &Output) -> String {
         };
         let _ = writeln!(text, "> master{on}: {line}");
     }
-    for command in &output.leave.containers {
+    for command in &output.outgoing.containers {
         let line = match command {
             ContainerCommand::Resize {
                 container_id,
@@ -744,14 +758,14 @@ fn show(output: &Output) -> String {
         };
         let _ = writeln!(text, "> container: {line}");
     }
-    for (to, what) in &output.leave.executors {
-        let line = match what {
-            ToExecutor::Event(it) => event(it),
-            ToExecutor::End => "end".into(),
+    for (to, subscription_command) in &output.outgoing.executors {
+        let line = match subscription_command {
+            SubscriptionCommand::Event(it) => format_executor_event(it),
+            SubscriptionCommand::Close => "end".into(),
         };
         let _ = writeln!(text, "> executor {}: {line}", to.0);
     }
-    for command in &output.leave.process {
+    for command in &output.outgoing.process {
         let line = match command {
             ProcessCommand::Exit(text) => format!("exit: {text}"),
             ProcessCommand::FollowLeader(address) => format!("follow {address}"),
@@ -764,9 +778,9 @@ fn show(output: &Output) -> String {
 
 #[test]
 fn scenarios() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scenarios");
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scenarios");
     let update = std::env::var_os("UPDATE").is_some();
-    let mut files: Vec<_> = std::fs::read_dir(&folder)
+    let mut files: Vec<_> = std::fs::read_dir(&dir)
         .expect("the scenarios")
         .map(|entry| entry.expect("an entry").path())
         .collect();
@@ -774,12 +788,12 @@ fn scenarios() {
     assert!(files.len() >= 10, "{} scenarios", files.len());
     for file in files {
         let recorded = std::fs::read_to_string(&file).expect("a scenario");
-        let (mut world, _) = World::new();
+        let (mut agent, _) = TestAgent::new();
         let mut text = String::new();
         for line in recorded.lines().filter(|line| !line.starts_with('>')) {
             let _ = writeln!(text, "{line}");
             if !line.is_empty() && !line.starts_with('#') {
-                text.push_str(&world.run(line));
+                text.push_str(&agent.run_command(line));
             }
         }
         if update {
@@ -792,49 +806,49 @@ fn scenarios() {
 
 /// Checks find something new all the time, and the framework says nothing.
 #[test]
-fn a_silent_framework_hears_each_state_and_the_last_findings() {
-    let (mut world, _) = World::new();
-    let begin = [
+fn backlogged_stream_keeps_state_changes_and_latest_check_results() {
+    let (mut agent, _) = TestAgent::new();
+    let setup = [
         "recovered",
         "up",
         "registered a",
         "run-checked 1 t",
         "starts c-t",
     ];
-    let flicker = |world: &mut World| {
+    let flap_checks = |agent: &mut TestAgent| {
         for _ in 0..200 {
-            world.run("probe c-t ready fails 1");
-            world.run("probe c-t ready succeeds");
-            world.run("unhealthy c-t");
+            agent.run_command("probe c-t ready fails 1");
+            agent.run_command("probe c-t ready succeeds");
+            agent.run_command("unhealthy c-t");
         }
-        world.run("probe c-t web fails 1");
-        world.updates("t").len()
+        agent.run_command("probe c-t web fails 1");
+        agent.pending_update_uuids("t").len()
     };
-    for line in begin {
-        world.run(line);
+    for line in setup {
+        agent.run_command(line);
     }
-    assert_eq!(flicker(&mut world), 100);
+    assert_eq!(flap_checks(&mut agent), 100);
     for _ in 0..99 {
-        world.run("ack t");
+        agent.run_command("ack t");
     }
-    let told = world.run("ack t");
-    let findings = "healthy=false check=None ready=true web=false";
-    assert!(told.contains(findings), "{told}");
-    world.run("ack t");
-    assert_eq!(world.updates("t").len(), 0);
+    let trace = agent.run_command("ack t");
+    let check_results = "healthy=false check=None ready=true web=false";
+    assert!(trace.contains(check_results), "{trace}");
+    agent.run_command("ack t");
+    assert_eq!(agent.pending_update_uuids("t").len(), 0);
 
-    assert_eq!(flicker(&mut world), 100);
-    world.run("exits c-t 3");
+    assert_eq!(flap_checks(&mut agent), 100);
+    agent.run_command("exits c-t 3");
     for _ in 0..100 {
-        world.run("ack t");
+        agent.run_command("ack t");
     }
-    let end = world.run("ack t");
-    assert!(end.contains("forget t"), "{end}");
+    let final_trace = agent.run_command("ack t");
+    assert!(final_trace.contains("forget t"), "{final_trace}");
 }
 
 /// All agents of a cluster send this frame after a failover.
 #[test]
-fn an_attachment_is_small() {
+fn attach_message_fits_in_64_bytes() {
     let attach = link::Attach {
         agent_id: "8d2f4a0e-5c1b-4f0a-9d53-0e2b7c9a1f64-S99999".into(),
         digest: u64::MAX,

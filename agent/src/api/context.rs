@@ -1,16 +1,16 @@
 //! What the handlers share.
 
 use super::{
-    metrics::{self, Counters},
     authorization,
+    metrics::{self, AgentCounters},
 };
 use crate::{
-    config::{CAPABILITIES, Identity, Settings},
+    config::{AgentIdentity, AgentSettings, CAPABILITIES},
     render::{
-        containers::{Container, Filter, running},
-        state::About,
+        containers::{ContainerFilter, ContainerReport, running_containers},
+        state::AgentMetadata,
     },
-    shell::{executors::Executors, gc::Collector, machine_thread::Inbox},
+    shell::{executors::ExecutorRegistry, gc::SandboxCollector, machine_thread::MachineInbox},
 };
 use futures_util::{StreamExt, stream};
 use http::{HeaderMap, StatusCode};
@@ -25,63 +25,62 @@ use tepui_agent_machine::{
 };
 use tepui_containerizer::Containerizer;
 use tepui_server::{
-    access::{Client, Doorkeeper},
+    access::{Authenticator, ClientIdentity},
     accounts,
+    api_error::ApiError,
     auth::{
         Principal, Realm,
-        acls::{Action, Forbidden, Rules},
+        acls::{Action, Authorizer, Forbidden},
     },
-    body::Refusal,
-    api_error::Failure,
-    files::Files,
-    respond,
-    common_endpoints::Service,
-    system, version,
+    body::HttpRejection,
+    common_endpoints::CommonEndpoints,
+    files::AttachedFiles,
+    respond, system, version,
 };
 
 /// Containers asked at the same time for what they use; more would only compete for the same
 /// few processors.
-const ASKED_AT_ONCE: usize = 8;
+const MAX_CONCURRENT_STATISTICS: usize = 8;
 /// A container that does not say what it uses within this time is shown without.
-const STATISTICS: Duration = Duration::from_secs(5);
+const STATISTICS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Parts of the agent that others work with, too.
-pub(crate) struct Shared {
-    pub(crate) collector: Arc<Collector>,
-    pub(crate) counters: Arc<Counters>,
-    pub(crate) executors: Arc<Executors>,
+pub(crate) struct SharedComponents {
+    pub(crate) collector: Arc<SandboxCollector>,
+    pub(crate) counters: Arc<AgentCounters>,
+    pub(crate) executors: Arc<ExecutorRegistry>,
 }
 
 /// Parts of the agent that its handlers share.
-pub(crate) struct App {
-    pub(crate) settings: Settings,
-    pub(crate) identity: Identity,
+pub(crate) struct ApiContext {
+    pub(crate) settings: AgentSettings,
+    pub(crate) identity: AgentIdentity,
     /// As the agent registers.
     pub(crate) info: wire::AgentInfo,
-    pub(crate) inbox: Inbox,
+    pub(crate) inbox: MachineInbox,
     pub(crate) containerizer: Containerizer,
-    pub(crate) files: Files,
-    pub(crate) collector: Arc<Collector>,
-    pub(crate) counters: Arc<Counters>,
-    pub(crate) executors: Arc<Executors>,
+    pub(crate) files: AttachedFiles,
+    pub(crate) collector: Arc<SandboxCollector>,
+    pub(crate) counters: Arc<AgentCounters>,
+    pub(crate) executors: Arc<ExecutorRegistry>,
     /// Seconds since the epoch.
     pub(crate) start_time: f64,
     /// Host name of the master on which the agent is registered.
-    master: Mutex<Option<String>>,
+    master_hostname: Mutex<Option<String>>,
 }
 
-impl App {
+impl ApiContext {
     /// What handlers need; the agent starts now.
     pub(crate) fn new(
-        settings: Settings,
-        identity: Identity,
-        inbox: Inbox,
+        settings: AgentSettings,
+        identity: AgentIdentity,
+        inbox: MachineInbox,
         containerizer: Containerizer,
-        files: Files,
-        shared: Shared,
-    ) -> App {
-        let info = settings.options(&identity).info;
-        App {
+        files: AttachedFiles,
+        shared: SharedComponents,
+    ) -> ApiContext {
+        let info = settings.machine_options(&identity).info;
+        ApiContext {
             settings,
             identity,
             info,
@@ -92,18 +91,21 @@ impl App {
             counters: shared.counters,
             executors: shared.executors,
             start_time: system::now(),
-            master: Mutex::new(None),
+            master_hostname: Mutex::new(None),
         }
     }
 
     /// Tells which master the agent is registered on (`host:port`).
     pub(crate) fn set_master(&self, address: &str) {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-        *self.master.lock().unwrap_or_else(PoisonError::into_inner) = Some(host.to_owned());
+        *self
+            .master_hostname
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = Some(host.to_owned());
     }
 
-    fn master(&self) -> Option<String> {
-        self.master
+    fn master_hostname(&self) -> Option<String> {
+        self.master_hostname
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .clone()
@@ -120,9 +122,9 @@ impl App {
     ///
     /// # Errors
     /// 503 while it ends.
-    pub(crate) async fn view(&self) -> Result<AgentView, Failure> {
+    pub(crate) async fn view(&self) -> Result<AgentView, ApiError> {
         self.inbox.view().await.ok_or_else(|| {
-            Failure::new(
+            ApiError::new(
                 StatusCode::SERVICE_UNAVAILABLE,
                 "the agent is about to end\n",
             )
@@ -134,92 +136,101 @@ impl App {
     ///
     /// # Errors
     /// 503 while it ends.
-    pub(crate) async fn see(
+    pub(crate) async fn authorized_view(
         &self,
-        client: &Client,
-        kinds: &[Action],
-    ) -> Result<AgentView, Failure> {
+        client: &ClientIdentity,
+        actions: &[Action],
+    ) -> Result<AgentView, ApiError> {
         let mut view = self.view().await?;
-        authorization::limit(self, client, &mut view, kinds);
+        authorization::filter_view(self, client, &mut view, actions);
         Ok(view)
     }
 
     /// What of the agent is not in its view.
-    pub(crate) fn about(&self) -> About<'_> {
-        let log_dir = &self.settings.start.common.log_dir;
-        About {
+    pub(crate) fn metadata(&self) -> AgentMetadata<'_> {
+        let log_dir = &self.settings.startup_info.common.log_dir;
+        AgentMetadata {
             version: version::fields(),
             start_time: self.start_time,
             info: &self.info,
             address: self.identity.address.to_string(),
             capabilities: CAPABILITIES,
-            master_hostname: self.master(),
+            master_hostname: self.master_hostname(),
             log_dir: log_dir.as_ref().map(|it| it.display().to_string()),
-            flags: self.settings.start.shown.clone(),
+            flags: self.settings.startup_info.display_values.clone(),
             work_dir: &self.settings.work_dir,
         }
     }
 
     /// The running containers with what they use.
-    pub(crate) async fn containers(&self, view: &AgentView, filter: &Filter) -> Vec<Container> {
-        let wanted: Vec<TaskView> = running(view).filter(|it| filter.takes(it)).collect();
-        let asked = wanted
+    pub(crate) async fn containers(
+        &self,
+        view: &AgentView,
+        filter: &ContainerFilter,
+    ) -> Vec<ContainerReport> {
+        let matching: Vec<TaskView> = running_containers(view)
+            .filter(|it| filter.matches(it))
+            .collect();
+        let requests = matching
             .into_iter()
-            .map(|it| container(self.containerizer.clone(), it));
+            .map(|it| inspect_container(self.containerizer.clone(), it));
         // In order, so that answers are comparable.
-        stream::iter(asked).buffered(ASKED_AT_ONCE).collect().await
+        stream::iter(requests)
+            .buffered(MAX_CONCURRENT_STATISTICS)
+            .collect()
+            .await
     }
 }
 
-impl Doorkeeper for App {
-    fn admit(&self, realm: Realm, headers: &HeaderMap) -> Result<Option<Principal>, Refusal> {
-        let admitted = accounts::admit(&self.settings.authority.now(), realm, headers);
-        let name = match realm {
+impl Authenticator for ApiContext {
+    fn admit(&self, realm: Realm, headers: &HeaderMap) -> Result<Option<Principal>, HttpRejection> {
+        let result = accounts::authenticate(&self.settings.authenticator.current(), realm, headers);
+        let realm_name = match realm {
             Realm::ReadOnly => "mesos-agent-readonly",
             _ => "mesos-agent-readwrite",
         };
-        admitted.map_err(|refused| Box::new(respond::unauthorized(refused.reason, name)))
+        result.map_err(|rejection| Box::new(respond::unauthorized(rejection.reason, realm_name)))
     }
 
-    fn rules(&self) -> Arc<Rules> {
-        self.settings.rules.now()
+    fn rules(&self) -> Arc<Authorizer> {
+        self.settings.authorizer.current()
     }
 }
 
-impl Service for App {
+impl CommonEndpoints for ApiContext {
     fn flags(&self) -> &BTreeMap<String, String> {
-        &self.settings.start.shown
+        &self.settings.startup_info.display_values
     }
 
-    fn files(&self) -> &Files {
+    fn files(&self) -> &AttachedFiles {
         &self.files
     }
 
-    async fn permit_file(&self, client: &Client, path: &str) -> Result<(), Forbidden> {
-        authorization::permit_file(self, client, path).await
+    async fn authorize_file(&self, client: &ClientIdentity, path: &str) -> Result<(), Forbidden> {
+        authorization::authorize_file(self, client, path).await
     }
 
-    async fn metrics(&self) -> Result<BTreeMap<String, f64>, Failure> {
+    async fn metrics(&self) -> Result<BTreeMap<String, f64>, ApiError> {
         let view = self.view().await?;
         Ok(metrics::collect(self, &view))
     }
 }
 
 /// What a container uses; nothing when it ended a moment ago, or its engine is silent.
-pub(crate) async fn statistics(
+pub(crate) async fn fetch_statistics(
     containerizer: &Containerizer,
     id: &str,
 ) -> Option<wire::ResourceStatistics> {
     // To read a cgroup never waits, and there may be a thousand: others have their turn in between.
     tokio::task::yield_now().await;
-    let asked = tokio::time::timeout(STATISTICS, containerizer.statistics(id)).await;
-    asked.ok().and_then(Result::ok)
+    let result = tokio::time::timeout(STATISTICS_TIMEOUT, containerizer.statistics(id)).await;
+    result.ok().and_then(Result::ok)
 }
 
-async fn container(containerizer: Containerizer, task: TaskView) -> Container {
+async fn inspect_container(containerizer: Containerizer, task: TaskView) -> ContainerReport {
     let id = &task.task.container_id;
-    let statistics = statistics(&containerizer, id).await;
-    let asked = tokio::time::timeout(STATISTICS, containerizer.status(id)).await;
-    let status = asked.ok().and_then(Result::ok);
-    Container::new(&task, status, statistics)
+    let statistics = fetch_statistics(&containerizer, id).await;
+    let result = tokio::time::timeout(STATISTICS_TIMEOUT, containerizer.status(id)).await;
+    let status = result.ok().and_then(Result::ok);
+    ContainerReport::new(&task, status, statistics)
 }

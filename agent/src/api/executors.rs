@@ -1,7 +1,7 @@
 //! `/api/v1/executor`: what executors of frameworks say, and the stream of what they are told.
 
-use super::context::App;
-use crate::shell::executors::Events;
+use super::context::ApiContext;
+use crate::shell::executors::ExecutorEventReceiver;
 use axum::{body::Body, response::Response};
 use bytes::Bytes;
 use futures_util::stream;
@@ -9,8 +9,8 @@ use http::{HeaderValue, StatusCode, header, request::Parts};
 use prost::Message as _;
 use std::{sync::Arc, time::Duration};
 use tepui_agent_machine::{
-    input::{ExecutorCall, Input, SubscriptionId},
-    leave_out_data,
+    drop_oversized_data,
+    input::{AgentInput, ExecutorCall, SubscriptionId},
     model::{
         id, truncate,
         wire::{
@@ -21,50 +21,53 @@ use tepui_agent_machine::{
     },
 };
 use tepui_server::{
-    body::{self, Refusal},
-    api_error::Failure,
+    api_error::ApiError,
+    body::{self, HttpRejection},
     proto::{json, media::ContentType, recordio},
     respond,
-    routing::Request,
+    routing::RoutedRequest,
 };
 use tokio::time::MissedTickBehavior;
 
 /// Bytes of `data` in a status: the agent keeps it until its framework has acknowledged it. Spark sends results up to 1 MB.
-const MAX_DATA: usize = 2 << 20;
+const MAX_STATUS_DATA_BYTES: usize = 2 << 20;
 /// Bytes of a message.
-const MAX_MESSAGE: usize = 4 << 20;
+const MAX_MESSAGE_BYTES: usize = 4 << 20;
 
 /// Between two signs of life, as Mesos has it.
-const HEARTBEAT: Duration = Duration::from_secs(30 * 60);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(30 * 60);
 
 /// Answers one call. The order of the checks is that of Mesos.
-pub(super) async fn http(app: Arc<App>, request: Request) -> Result<Response, Refusal> {
-    let Request { parts, body, .. } = request;
-    let container = prove(&app, &parts)?;
-    let call = body::call::<Call>(&parts.method, &parts.headers, body).await?;
+pub(super) async fn handle_call(
+    app: Arc<ApiContext>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
+    let RoutedRequest { parts, body, .. } = request;
+    let token_container = authenticate_executor(&app, &parts)?;
+    let call = body::read_call::<Call>(&parts.method, &parts.headers, body).await?;
     let call = call.message;
-    let kind = check(&call)?;
+    let kind = validate_call(&call)?;
     if kind == Type::Heartbeat {
         return Ok(respond::empty(StatusCode::ACCEPTED));
     }
     let (framework_id, executor_id) = (call.framework_id.value, call.executor_id.value);
-    let standing = app.inbox.executor(&framework_id, &executor_id).await;
-    let standing = standing.ok_or_else(|| {
+    let executor = app.inbox.executor_status(&framework_id, &executor_id).await;
+    let executor = executor.ok_or_else(|| {
         let text = "the agent looks for what an earlier one has left: ask again\n";
-        Failure::new(StatusCode::SERVICE_UNAVAILABLE, text)
+        ApiError::new(StatusCode::SERVICE_UNAVAILABLE, text)
     })?;
-    let standing = standing.ok_or_else(|| {
+    let executor = executor.ok_or_else(|| {
         let text = format!(
             "framework {framework_id:?} has no executor {executor_id:?} here: tasks without an executor of \
              their own are run by the agent itself\n"
         );
-        Failure::bad_request(text)
+        ApiError::bad_request(text)
     })?;
-    if container.is_some_and(|it| it != standing.container_id) {
+    if token_container.is_some_and(|it| it != executor.container_id) {
         let text = "this token is that of another executor\n";
-        return Err(Failure::new(StatusCode::FORBIDDEN, text).into());
+        return Err(ApiError::new(StatusCode::FORBIDDEN, text).into());
     }
-    let told = |call| Input::Executor {
+    let to_input = |call| AgentInput::Executor {
         framework_id: framework_id.clone(),
         executor_id: executor_id.clone(),
         call,
@@ -74,12 +77,12 @@ pub(super) async fn http(app: Arc<App>, request: Request) -> Result<Response, Re
         let updates = subscribe.unacknowledged_updates.into_iter();
         let mut updates: Vec<TaskStatus> = updates.map(|it| it.status).collect();
         for status in &mut updates {
-            check_status(status, &executor_id)?;
+            validate_status(status, &executor_id)?;
         }
         let tasks = subscribe.unacknowledged_tasks.into_iter();
         let (subscription, events) = app.executors.subscribe();
         // From here on its end is told, too.
-        let listener = Listener {
+        let guard = SubscriptionGuard {
             app: app.clone(),
             framework_id: framework_id.clone(),
             executor_id: executor_id.clone(),
@@ -90,36 +93,36 @@ pub(super) async fn http(app: Arc<App>, request: Request) -> Result<Response, Re
             tasks: tasks.map(|it| it.task_id.value).collect(),
             updates,
         };
-        app.inbox.input(told(call)).await;
-        return Ok(stream(listener, events, accept));
+        app.inbox.send(to_input(call)).await;
+        return Ok(event_stream_response(guard, events, accept));
     }
-    if !standing.is_subscribed {
+    if !executor.is_subscribed {
         let text = "the executor is not subscribed\n";
-        return Err(Failure::new(StatusCode::FORBIDDEN, text).into());
+        return Err(ApiError::new(StatusCode::FORBIDDEN, text).into());
     }
     let call = match (call.update, call.message) {
         (Some(mut update), _) if kind == Type::Update => {
-            check_status(&mut update.status, &executor_id)?;
+            validate_status(&mut update.status, &executor_id)?;
             ExecutorCall::Update(Box::new(update.status))
         }
         (_, message) => {
             let data = message.unwrap_or_default().data;
-            if data.len() > MAX_MESSAGE {
+            if data.len() > MAX_MESSAGE_BYTES {
                 let text = format!(
-                    "message.data has {} bytes: expected at most {MAX_MESSAGE}\n",
+                    "message.data has {} bytes: expected at most {MAX_MESSAGE_BYTES}\n",
                     data.len()
                 );
-                return Err(Failure::new(StatusCode::PAYLOAD_TOO_LARGE, text).into());
+                return Err(ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, text).into());
             }
             ExecutorCall::Message(data)
         }
     };
-    app.inbox.input(told(call)).await;
+    app.inbox.send(to_input(call)).await;
     Ok(respond::empty(StatusCode::ACCEPTED))
 }
 
 /// The call's type, when what belongs to it is there.
-fn check(call: &Call) -> Result<Type, Failure> {
+fn validate_call(call: &Call) -> Result<Type, ApiError> {
     let (kind, field, is_present) = match call.r#type.map(Type::try_from) {
         Some(Ok(Type::Subscribe)) => (Type::Subscribe, "subscribe", call.subscribe.is_some()),
         Some(Ok(Type::Update)) => (Type::Update, "update", call.update.is_some()),
@@ -129,19 +132,19 @@ fn check(call: &Call) -> Result<Type, Failure> {
     };
     match is_present {
         true => Ok(kind),
-        false => Err(Failure::bad_request(format!(
+        false => Err(ApiError::bad_request(format!(
             "Expecting '{field}' to be present"
         ))),
     }
 }
 
 /// What an executor may say of a task. What is too long is left out: refused, it would come again for ever.
-fn check_status(status: &mut TaskStatus, executor_id: &str) -> Result<(), Failure> {
-    leave_out_data(status, MAX_DATA);
+fn validate_status(status: &mut TaskStatus, executor_id: &str) -> Result<(), ApiError> {
+    drop_oversized_data(status, MAX_STATUS_DATA_BYTES);
     // It is remembered, and would keep the whole body.
     status.uuid = status.uuid.take().map(|it| Bytes::copy_from_slice(&it));
-    let named = status.executor_id.as_ref();
-    let fault = if status.task_id.value.len() > id::MAX_ID_BYTES {
+    let status_executor_id = status.executor_id.as_ref();
+    let error = if status.task_id.value.len() > id::MAX_ID_BYTES {
         "task_id: expected at most 255 bytes"
     } else if status.uuid.as_ref().is_none_or(|it| it.len() != 16) {
         "uuid: expected 16 bytes"
@@ -149,49 +152,49 @@ fn check_status(status: &mut TaskStatus, executor_id: &str) -> Result<(), Failur
         "source: expected SOURCE_EXECUTOR"
     } else if status.state() == TaskState::TaskStaging {
         "state: TASK_STAGING is the agent's word"
-    } else if named.is_some_and(|it| it.value != executor_id) {
+    } else if status_executor_id.is_some_and(|it| it.value != executor_id) {
         "executor_id: expected that of the call, or none"
     } else {
         return Ok(());
     };
-    let task = truncate::cut(&status.task_id.value, truncate::MAX_NAME);
-    Err(Failure::bad_request(format!(
-        "the status of task {task:?} has a wrong {fault}\n"
+    let task = truncate::truncate_str(&status.task_id.value, truncate::MAX_NAME);
+    Err(ApiError::bad_request(format!(
+        "the status of task {task:?} has a wrong {error}\n"
     )))
 }
 
 /// In which container the executor is that speaks. Who else may speak here could speak for it: so where there are
 /// accounts it shows what it was given, before anything that it says is read.
-fn prove(app: &App, parts: &Parts) -> Result<Option<String>, Failure> {
-    let shown = parts.headers.get(header::AUTHORIZATION);
-    let shown = shown.and_then(|it| it.to_str().ok()?.strip_prefix("Bearer "));
-    let text = match shown {
-        Some(token) => match app.executors.container_of(token) {
+fn authenticate_executor(app: &ApiContext, parts: &Parts) -> Result<Option<String>, ApiError> {
+    let bearer_token = parts.headers.get(header::AUTHORIZATION);
+    let bearer_token = bearer_token.and_then(|it| it.to_str().ok()?.strip_prefix("Bearer "));
+    let text = match bearer_token {
+        Some(token) => match app.executors.verify_token(token) {
             Some(container) => return Ok(Some(container.to_owned())),
             None => "this token is that of no executor here\n",
         },
-        None if !app.settings.authority.now().has_accounts() => return Ok(None),
+        None if !app.settings.authenticator.current().is_enabled() => return Ok(None),
         None => {
             "expecting 'Authorization: Bearer' with the executor's MESOS_EXECUTOR_AUTHENTICATION_TOKEN\n"
         }
     };
-    Err(Failure::new(StatusCode::FORBIDDEN, text))
+    Err(ApiError::new(StatusCode::FORBIDDEN, text))
 }
 
 /// A subscription, whose end the machine hears of.
-struct Listener {
-    app: Arc<App>,
+struct SubscriptionGuard {
+    app: Arc<ApiContext>,
     framework_id: String,
     executor_id: String,
     subscription: SubscriptionId,
 }
 
-impl Drop for Listener {
+impl Drop for SubscriptionGuard {
     fn drop(&mut self) {
         self.app.executors.close(self.subscription);
         let (inbox, call) = (
             self.app.inbox.clone(),
-            Input::Executor {
+            AgentInput::Executor {
                 framework_id: std::mem::take(&mut self.framework_id),
                 executor_id: std::mem::take(&mut self.executor_id),
                 call: ExecutorCall::Unsubscribed(self.subscription),
@@ -199,20 +202,24 @@ impl Drop for Listener {
         );
         // Without a runtime the agent is about to end.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            runtime.spawn(async move { inbox.input(call).await });
+            runtime.spawn(async move { inbox.send(call).await });
         }
     }
 }
 
-fn stream(listener: Listener, events: Events, accept: ContentType) -> Response {
-    let first = tokio::time::Instant::now() + HEARTBEAT;
-    let mut beats = tokio::time::interval_at(first, HEARTBEAT);
-    beats.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let records = stream::unfold((listener, events, beats), move |it| async move {
-        let (listener, mut events, mut beats) = it;
+fn event_stream_response(
+    guard: SubscriptionGuard,
+    events: ExecutorEventReceiver,
+    accept: ContentType,
+) -> Response {
+    let first = tokio::time::Instant::now() + HEARTBEAT_INTERVAL;
+    let mut heartbeats = tokio::time::interval_at(first, HEARTBEAT_INTERVAL);
+    heartbeats.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let records = stream::unfold((guard, events, heartbeats), move |state| async move {
+        let (guard, mut events, mut heartbeats) = state;
         let event = tokio::select! {
             event = events.next() => event?,
-            _ = beats.tick() => Event {
+            _ = heartbeats.tick() => Event {
                 r#type: Some(event::Type::Heartbeat as i32),
                 ..Event::default()
             },
@@ -222,7 +229,7 @@ fn stream(listener: Listener, events: Events, accept: ContentType) -> Response {
             _ => event.encode_to_vec().into(),
         };
         let record = Ok::<_, std::convert::Infallible>(recordio::encode(&payload));
-        Some((record, (listener, events, beats)))
+        Some((record, (guard, events, heartbeats)))
     });
     let mut response = Response::new(Body::from_stream(records));
     let kind = HeaderValue::from_static(accept.as_str());
@@ -236,23 +243,23 @@ mod tests {
     use tepui_agent_machine::model::wire::{ExecutorId, TaskId};
 
     #[test]
-    fn a_status_says_who_it_is_from() {
-        let right = TaskStatus {
+    fn validate_status_names_the_invalid_field() {
+        let valid = TaskStatus {
             task_id: TaskId { value: "t".into() },
             state: TaskState::TaskRunning as i32,
             source: Some(Source::Executor as i32),
             uuid: Some(vec![1; 16].into()),
             ..TaskStatus::default()
         };
-        assert!(check_status(&mut right.clone(), "e").is_ok());
-        let mut long = TaskStatus {
-            data: Some(vec![0; MAX_DATA + 1].into()),
-            ..right.clone()
+        assert!(validate_status(&mut valid.clone(), "e").is_ok());
+        let mut oversized = TaskStatus {
+            data: Some(vec![0; MAX_STATUS_DATA_BYTES + 1].into()),
+            ..valid.clone()
         };
-        assert!(check_status(&mut long, "e").is_ok());
-        assert!(long.data.is_none() && long.message().contains("2097153"));
-        type Change = fn(&mut TaskStatus);
-        let changes: [(&str, Change); 5] = [
+        assert!(validate_status(&mut oversized, "e").is_ok());
+        assert!(oversized.data.is_none() && oversized.message().contains("2097153"));
+        type StatusEdit = fn(&mut TaskStatus);
+        let changes: [(&str, StatusEdit); 5] = [
             ("task_id", |it| it.task_id.value = "t".repeat(256)),
             ("uuid", |it| it.uuid = None),
             ("source", |it| it.source = Some(Source::Agent as i32)),
@@ -262,10 +269,10 @@ mod tests {
             }),
         ];
         for (field, change) in changes {
-            let mut wrong = right.clone();
-            change(&mut wrong);
-            let failure = check_status(&mut wrong, "e").unwrap_err();
-            assert!(failure.message.contains(field), "{}", failure.message);
+            let mut invalid = valid.clone();
+            change(&mut invalid);
+            let error = validate_status(&mut invalid, "e").unwrap_err();
+            assert!(error.message.contains(field), "{}", error.message);
         }
     }
 }

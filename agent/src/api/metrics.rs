@@ -1,9 +1,9 @@
 //! Metrics by Mesos' names: gauges of the view, counters of what the machine put out.
 
-use super::context::App;
+use super::context::ApiContext;
 use crate::render::{
-    state::used,
-    tasks::{self, Stage},
+    state::used_resources,
+    tasks::{self, TaskStage},
     values,
 };
 use prost::Message;
@@ -21,7 +21,7 @@ use tepui_agent_machine::{
 use tepui_server::system;
 
 /// Terminal states that have a counter of their own, with its name.
-const ENDED: &[(TaskState, &str)] = &[
+const TERMINAL_STATE_METRICS: &[(TaskState, &str)] = &[
     (TaskState::TaskFailed, "tasks_failed"),
     (TaskState::TaskFinished, "tasks_finished"),
     (TaskState::TaskGone, "tasks_gone"),
@@ -31,11 +31,11 @@ const ENDED: &[(TaskState, &str)] = &[
 
 /// What has happened since the agent started.
 #[derive(Debug, Default)]
-pub(crate) struct Counters {
+pub(crate) struct AgentCounters {
     /// Status updates made.
-    updates: AtomicU64,
+    status_updates: AtomicU64,
     /// Tasks by terminal state.
-    ended: Mutex<BTreeMap<i32, u64>>,
+    terminal_tasks: Mutex<BTreeMap<i32, u64>>,
     launch_errors: AtomicU64,
     /// Microseconds that the recovery at the start took.
     pub(crate) recovery_us: AtomicU64,
@@ -43,40 +43,40 @@ pub(crate) struct Counters {
     pub(crate) failed_registrations: AtomicU64,
 }
 
-fn bump(counter: &AtomicU64) {
+fn increment(counter: &AtomicU64) {
     counter.fetch_add(1, Ordering::Relaxed);
 }
 
-impl Counters {
+impl AgentCounters {
     /// Counts what the machine put on record.
     pub(crate) fn observe(&self, records: &[link::Record]) {
         for record in records {
             let Some(Kind::AppendUpdate(update)) = &record.kind else {
                 continue;
             };
-            bump(&self.updates);
+            increment(&self.status_updates);
             let status =
                 wire::TaskStatus::decode(update.status_payload.clone()).unwrap_or_default();
             if !is_terminal(status.state()) {
                 continue;
             }
             *self
-                .ended
+                .terminal_tasks
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner)
                 .entry(status.state)
                 .or_default() += 1;
             if status.reason() == wire::task_status::Reason::ContainerLaunchFailed {
-                bump(&self.launch_errors);
+                increment(&self.launch_errors);
             }
         }
     }
 }
 
 /// Every metric, by name.
-pub(crate) fn collect(app: &App, view: &AgentView) -> BTreeMap<String, f64> {
+pub(crate) fn collect(app: &ApiContext, view: &AgentView) -> BTreeMap<String, f64> {
     let mut metrics = BTreeMap::new();
-    system::metrics(&mut metrics);
+    system::export_metrics(&mut metrics);
     let mut put = |name: &str, value: f64| {
         metrics.insert(name.to_owned(), value);
     };
@@ -92,32 +92,51 @@ pub(crate) fn collect(app: &App, view: &AgentView) -> BTreeMap<String, f64> {
         "slave/recovery_time_secs",
         read(&counters.recovery_us) / 1e6,
     );
-    let mut total = values::resources(&view.total);
-    total.add(&values::resources(&view.oversubscribed));
-    resources(&mut put, &total, &used(view));
+    let mut total = values::resources_from_wire(&view.total);
+    total.add(&values::resources_from_wire(&view.oversubscribed));
+    export_resource_metrics(&mut put, &total, &used_resources(view));
 
     let live = view.frameworks.iter().filter(|it| !it.completed);
     put("slave/frameworks_active", live.count() as f64);
-    let all = || view.frameworks.iter().flat_map(|it| &it.tasks);
-    let launched = |state: TaskState| {
-        let of = all().filter(|it| it.state == state as i32 && !it.completed);
-        of.count() as f64
+    let all_tasks = || view.frameworks.iter().flat_map(|it| &it.tasks);
+    let count_in_state = |state: TaskState| {
+        let matching = all_tasks().filter(|it| it.state == state as i32 && !it.completed);
+        matching.count() as f64
     };
-    put("slave/tasks_staging", launched(TaskState::TaskStaging));
-    put("slave/tasks_starting", launched(TaskState::TaskStarting));
-    put("slave/tasks_running", launched(TaskState::TaskRunning));
-    put("slave/tasks_killing", launched(TaskState::TaskKilling));
-    let in_stage = |stage: Stage| all().filter(|it| tasks::stage(it) == stage).count() as f64;
-    put("slave/executors_registering", in_stage(Stage::Queued));
-    put("slave/executors_running", in_stage(Stage::Launched));
+    put(
+        "slave/tasks_staging",
+        count_in_state(TaskState::TaskStaging),
+    );
+    put(
+        "slave/tasks_starting",
+        count_in_state(TaskState::TaskStarting),
+    );
+    put(
+        "slave/tasks_running",
+        count_in_state(TaskState::TaskRunning),
+    );
+    put(
+        "slave/tasks_killing",
+        count_in_state(TaskState::TaskKilling),
+    );
+    let count_in_stage =
+        |stage: TaskStage| all_tasks().filter(|it| tasks::stage(it) == stage).count() as f64;
+    put(
+        "slave/executors_registering",
+        count_in_stage(TaskStage::Queued),
+    );
+    put(
+        "slave/executors_running",
+        count_in_stage(TaskStage::Launched),
+    );
     put("slave/executors_terminating", 0.0);
     put("slave/executors_preempted", 0.0);
     {
         let ended = counters
-            .ended
+            .terminal_tasks
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        for (state, name) in ENDED {
+        for (state, name) in TERMINAL_STATE_METRICS {
             let count = ended.get(&(*state as i32)).copied().unwrap_or(0);
             put(&format!("slave/{name}"), count as f64);
         }
@@ -130,7 +149,7 @@ pub(crate) fn collect(app: &App, view: &AgentView) -> BTreeMap<String, f64> {
         "slave/container_launch_errors",
         read(&counters.launch_errors),
     );
-    put("slave/valid_status_updates", read(&counters.updates));
+    put("slave/valid_status_updates", read(&counters.status_updates));
     put(
         "tepui/registrations_failed",
         read(&counters.failed_registrations),
@@ -155,8 +174,9 @@ pub(crate) fn collect(app: &App, view: &AgentView) -> BTreeMap<String, f64> {
     metrics
 }
 
-fn resources(put: &mut impl FnMut(&str, f64), total: &Resources, used: &Resources) {
-    let amount = |of: &Resources, name: &str| of.scalar(name).map_or(0.0, |it| it.as_f64());
+fn export_resource_metrics(put: &mut impl FnMut(&str, f64), total: &Resources, used: &Resources) {
+    let amount =
+        |resources: &Resources, name: &str| resources.scalar(name).map_or(0.0, |it| it.as_f64());
     for (suffix, total, used) in [
         ("", total.non_revocable(), used.non_revocable()),
         ("_revocable", total.revocable(), used.revocable()),
@@ -177,7 +197,7 @@ mod tests {
 
     #[test]
     fn terminal_updates_are_counted_by_state() {
-        let counters = Counters::default();
+        let counters = AgentCounters::default();
         let update = |state: TaskState| link::Record {
             kind: Some(Kind::AppendUpdate(link::AppendUpdate {
                 status_payload: wire::TaskStatus {
@@ -195,30 +215,30 @@ mod tests {
             link::Record { kind: None },
         ]);
         counters.observe(&[update(TaskState::TaskFailed)]);
-        assert_eq!(counters.updates.load(Ordering::Relaxed), 3);
-        let ended = counters.ended.lock().unwrap();
+        assert_eq!(counters.status_updates.load(Ordering::Relaxed), 3);
+        let ended = counters.terminal_tasks.lock().unwrap();
         assert_eq!(ended.get(&(TaskState::TaskFailed as i32)), Some(&2));
         assert_eq!(ended.len(), 1);
     }
 
     #[test]
-    fn percents_of_nothing_are_zero() {
-        let mut found = BTreeMap::new();
+    fn percent_of_zero_total_is_zero() {
+        let mut metrics = BTreeMap::new();
         let total = Resources::parse("cpus:4;mem:100", "*").unwrap();
         let used = Resources::parse("cpus:1", "*").unwrap();
         let mut put = |name: &str, value| {
-            found.insert(name.to_owned(), value);
+            metrics.insert(name.to_owned(), value);
         };
-        resources(&mut put, &total, &used);
-        assert_eq!(found["slave/cpus_percent"], 0.25);
-        assert_eq!(found["slave/gpus_percent"], 0.0);
-        assert_eq!(found["slave/cpus_revocable_total"], 0.0);
-        assert_eq!(found.len(), 24);
+        export_resource_metrics(&mut put, &total, &used);
+        assert_eq!(metrics["slave/cpus_percent"], 0.25);
+        assert_eq!(metrics["slave/gpus_percent"], 0.0);
+        assert_eq!(metrics["slave/cpus_revocable_total"], 0.0);
+        assert_eq!(metrics.len(), 24);
     }
 
     #[test]
-    fn revocable_resources_have_figures_of_their_own() {
-        let mut found = BTreeMap::new();
+    fn revocable_resources_have_separate_metrics() {
+        let mut metrics = BTreeMap::new();
         let revocable = |text| -> Resources {
             let all = Resources::parse(text, "*").unwrap();
             let it = all.iter().map(|it| tepui_agent_machine::model::Resource {
@@ -230,13 +250,13 @@ mod tests {
         let mut total = Resources::parse("cpus:4;mem:100", "*").unwrap();
         total.add(&revocable("cpus:2"));
         let mut put = |name: &str, value| {
-            found.insert(name.to_owned(), value);
+            metrics.insert(name.to_owned(), value);
         };
-        resources(&mut put, &total, &revocable("cpus:0.5"));
-        assert_eq!(found["slave/cpus_total"], 4.0);
-        assert_eq!(found["slave/cpus_used"], 0.0);
-        assert_eq!(found["slave/cpus_revocable_total"], 2.0);
-        assert_eq!(found["slave/cpus_revocable_used"], 0.5);
-        assert_eq!(found["slave/cpus_revocable_percent"], 0.25);
+        export_resource_metrics(&mut put, &total, &revocable("cpus:0.5"));
+        assert_eq!(metrics["slave/cpus_total"], 4.0);
+        assert_eq!(metrics["slave/cpus_used"], 0.0);
+        assert_eq!(metrics["slave/cpus_revocable_total"], 2.0);
+        assert_eq!(metrics["slave/cpus_revocable_used"], 0.5);
+        assert_eq!(metrics["slave/cpus_revocable_percent"], 0.25);
     }
 }

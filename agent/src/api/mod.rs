@@ -3,85 +3,116 @@
 //! Every handler asks the machine's thread for a copy of what it knows and does the rest here,
 //! so that a slow client, or an engine that does not answer, delays nobody else.
 
+mod authorization;
 pub(crate) mod context;
 mod executors;
-mod output_interleaved;
+mod get_handlers;
 pub(crate) mod metrics;
 mod operator;
 mod output;
-mod get_handlers;
+mod output_interleaved;
 mod search;
-mod authorization;
 
-use context::App;
 use axum::{Router, extract, response::Response};
+use context::ApiContext;
 use http::StatusCode;
 use std::sync::Arc;
 use tepui_server::{
     access::{
-        Access::{Open, To},
-        Needs::{self, Each, Endpoint},
+        RequiredPermission::{self, Endpoint, PerObject},
+        RouteAccess::{Public, Restricted},
     },
     auth::{
         Realm::{ReadOnly, ReadWrite},
         acls::Action::*,
     },
-    body::Refusal,
+    body::HttpRejection,
+    common_endpoints::{self, STATE_VIEW_ACTIONS},
     respond,
-    routing::{Request, Route, Routes},
-    common_endpoints::{self, SEEN},
+    routing::{Route, RouteTable, RoutedRequest},
 };
 
 /// Where the agent's log is below `/files`.
-pub(crate) const LOG: &str = "/slave/log";
-const OUTPUT: Needs = Each(&[AccessSandboxes]);
+pub(crate) const LOG_VIRTUAL_PATH: &str = "/slave/log";
+const OUTPUT_PERMISSION: RequiredPermission = PerObject(&[AccessSandboxes]);
 
 /// The port, as Mesos has it and with what is our own.
-fn routes() -> Routes<App> {
+fn routes() -> RouteTable<ApiContext> {
     let mut routes = common_endpoints::routes();
     routes.extend([
         // Its calls say what they need: `sight`.
-        Route::call("api/v1", To(ReadWrite, Each(&[])), operator::http),
+        Route::call(
+            "api/v1",
+            Restricted(ReadWrite, PerObject(&[])),
+            operator::handle_call,
+        ),
         // Executors have no accounts: they prove themselves otherwise.
-        Route::call("api/v1/executor", Open, executors::http),
+        Route::call("api/v1/executor", Public, executors::handle_call),
         // It knows nobody, and does nothing.
-        Route::call("api/v1/resource_provider", Open, resource_provider),
+        Route::call("api/v1/resource_provider", Public, handle_resource_provider),
         Route::read(
             "containerizer/debug",
-            To(ReadOnly, Endpoint),
-            get_handlers::containerizer_debug,
+            Restricted(ReadOnly, Endpoint),
+            get_handlers::handle_containerizer_debug,
         ),
-        Route::read("containers", To(ReadOnly, Endpoint), get_handlers::containers),
+        Route::read(
+            "containers",
+            Restricted(ReadOnly, Endpoint),
+            get_handlers::handle_containers,
+        ),
         Route::read(
             "monitor/statistics",
-            To(ReadOnly, Endpoint),
-            get_handlers::statistics,
+            Restricted(ReadOnly, Endpoint),
+            get_handlers::handle_statistics,
         ),
-        Route::read("state", To(ReadOnly, SEEN), get_handlers::state),
-        Route::read("tepui/v1/output", To(ReadOnly, OUTPUT), output::read),
-        Route::read("tepui/v1/output/at", To(ReadOnly, OUTPUT), search::at),
-        Route::read("tepui/v1/output/reader", To(ReadOnly, OUTPUT), output::hold),
+        Route::read(
+            "state",
+            Restricted(ReadOnly, STATE_VIEW_ACTIONS),
+            get_handlers::handle_state,
+        ),
+        Route::read(
+            "tepui/v1/output",
+            Restricted(ReadOnly, OUTPUT_PERMISSION),
+            output::handle_read,
+        ),
+        Route::read(
+            "tepui/v1/output/at",
+            Restricted(ReadOnly, OUTPUT_PERMISSION),
+            search::handle_position_at,
+        ),
+        Route::read(
+            "tepui/v1/output/reader",
+            Restricted(ReadOnly, OUTPUT_PERMISSION),
+            output::handle_reader_lease,
+        ),
         Route::read(
             "tepui/v1/output/search",
-            To(ReadOnly, OUTPUT),
-            search::search,
+            Restricted(ReadOnly, OUTPUT_PERMISSION),
+            search::handle_search,
         ),
-        Route::read("tepui/v1/runs", To(ReadOnly, OUTPUT), search::runs),
+        Route::read(
+            "tepui/v1/runs",
+            Restricted(ReadOnly, OUTPUT_PERMISSION),
+            search::handle_runs,
+        ),
     ]);
-    Routes::new(&["slave(1)", "slave%281%29"], routes)
+    RouteTable::new(&["slave(1)", "slave%281%29"], routes)
 }
 
 /// The router of the port.
-pub(crate) fn router(app: Arc<App>) -> Router {
+pub(crate) fn router(app: Arc<ApiContext>) -> Router {
     let routes = Arc::new(routes());
     Router::new().fallback(move |request: extract::Request| {
         let (app, routes) = (app.clone(), routes.clone());
-        async move { routes.answer(app, request).await }
+        async move { routes.dispatch(app, request).await }
     })
 }
 
 /// 501: there are none yet.
-async fn resource_provider(_: Arc<App>, _: Request) -> Result<Response, Refusal> {
+async fn handle_resource_provider(
+    _: Arc<ApiContext>,
+    _: RoutedRequest,
+) -> Result<Response, HttpRejection> {
     Ok(respond::text(
         StatusCode::NOT_IMPLEMENTED,
         "resource providers are not supported by this agent yet\n",

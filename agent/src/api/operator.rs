@@ -1,7 +1,7 @@
 //! `/api/v1`: the operator's calls.
 
-use super::{context::App, authorization};
-use crate::render::{containers::Filter, state};
+use super::{authorization, context::ApiContext};
+use crate::render::{containers::ContainerFilter, state};
 use axum::response::Response;
 use http::{StatusCode, header, request::Parts};
 use std::sync::Arc;
@@ -10,63 +10,66 @@ use tepui_agent_machine::model::wire::{
     agent::{Call, Response as Answer, call::Type, response},
 };
 use tepui_server::{
-    access::Client,
+    access::ClientIdentity,
+    acl_file::resource_roles,
+    api_error::ApiError,
     auth::acls::Action,
-    body::{self, Refusal},
-    api_error::Failure,
+    body::{self, HttpRejection},
+    common_endpoints::{self, run_blocking},
     logging,
     proto::{
         json,
         media::{self, ContentType},
     },
-    respond::{self, Shape},
-    routing::Request,
-    acl_file::roles_of,
-    common_endpoints::{self, disk},
+    respond::{self, ResponseOptions},
+    routing::RoutedRequest,
     version,
 };
 
 /// Answers one call. The order of the checks is that of Mesos.
-pub(super) async fn http(app: Arc<App>, request: Request) -> Result<Response, Refusal> {
-    let Request {
+pub(super) async fn handle_call(
+    app: Arc<ApiContext>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
+    let RoutedRequest {
         parts,
         body,
         client,
         ..
     } = request;
-    let is_stream = parts.method == http::Method::POST && wants_recordio(&parts);
+    let is_stream = parts.method == http::Method::POST && is_recordio_request(&parts);
     let call = match is_stream {
-        true => body::first_call::<Call>(&parts.headers, body).await?,
-        false => body::call::<Call>(&parts.method, &parts.headers, body).await?,
+        true => body::read_first_call::<Call>(&parts.headers, body).await?,
+        false => body::read_call::<Call>(&parts.method, &parts.headers, body).await?,
     };
     let call = call.message;
-    let kind = check(&call)?;
+    let kind = validate_call(&call)?;
     if is_stream != (kind == Type::AttachContainerInput) {
         let reason = "'Content-Type' has to be application/recordio for ATTACH_CONTAINER_INPUT, \
                       and for no other call\n";
         let status = StatusCode::UNSUPPORTED_MEDIA_TYPE;
-        return Err(Failure::new(status, reason).into());
+        return Err(ApiError::new(status, reason).into());
     }
-    let accept = accept(kind, &parts)?;
-    authorization::permit_call(&app, &client, kind, &call).await?;
-    let Some(answer) = serve(&app, &client, kind, call).await? else {
+    let accept = negotiate_content_type(kind, &parts)?;
+    authorization::authorize_call(&app, &client, kind, &call).await?;
+    let Some(reply) = execute_call(&app, &client, kind, call).await? else {
         return Ok(respond::empty(StatusCode::OK));
     };
-    let shape = Shape::of(&parts);
+    let options = ResponseOptions::from_request(&parts);
     if accept != ContentType::Json {
-        return Ok(shape.message(accept, &answer));
+        return Ok(options.message(accept, &reply));
     }
     // A thousand tasks take a while to write, and to compress.
-    let work = move || {
-        let mut value = json::to_value(&answer);
-        state::with_empty_lists(&mut value);
-        shape.body(accept.as_str(), value.to_string().into())
+    let render = move || {
+        let mut value = json::to_value(&reply);
+        state::insert_empty_lists(&mut value);
+        options.body(accept.as_str(), value.to_string().into())
     };
-    Ok(disk(work).await)
+    Ok(run_blocking(render).await)
 }
 
 /// Whether the body claims to be a stream of calls.
-fn wants_recordio(parts: &Parts) -> bool {
+fn is_recordio_request(parts: &Parts) -> bool {
     parts
         .headers
         .get(header::CONTENT_TYPE)
@@ -77,15 +80,15 @@ fn wants_recordio(parts: &Parts) -> bool {
 ///
 /// # Errors
 /// 406 when the client takes none that there is.
-fn accept(kind: Type, parts: &Parts) -> Result<ContentType, Refusal> {
-    let answers_stream = matches!(
+fn negotiate_content_type(kind: Type, parts: &Parts) -> Result<ContentType, HttpRejection> {
+    let has_streaming_response = matches!(
         kind,
         Type::AttachContainerInput
             | Type::AttachContainerOutput
             | Type::LaunchNestedContainerSession
     );
-    let accepted = body::accept(&parts.headers);
-    match answers_stream && media::accepts(accepted.as_deref(), ContentType::RecordIo) {
+    let accepted = body::accept_header(&parts.headers);
+    match has_streaming_response && media::accepts(accepted.as_deref(), ContentType::RecordIo) {
         true => Ok(ContentType::Json),
         false => body::negotiate(&parts.headers),
     }
@@ -95,8 +98,8 @@ fn accept(kind: Type, parts: &Parts) -> Result<ContentType, Refusal> {
 ///
 /// # Errors
 /// 400 naming the field; 501 for UNKNOWN.
-fn check(call: &Call) -> Result<Type, Failure> {
-    let missing = |field: &str| Failure::bad_request(format!("Expecting '{field}' to be present"));
+fn validate_call(call: &Call) -> Result<Type, ApiError> {
+    let missing = |field: &str| ApiError::bad_request(format!("Expecting '{field}' to be present"));
     let kind = match call.r#type {
         None => return Err(missing("type")),
         Some(number) => Type::try_from(number).map_err(|_| missing("type"))?,
@@ -105,7 +108,7 @@ fn check(call: &Call) -> Result<Type, Failure> {
     let (field, present) = match kind {
         Type::Unknown => {
             let reason = "a call of type UNKNOWN cannot be served\n";
-            return Err(Failure::new(StatusCode::NOT_IMPLEMENTED, reason));
+            return Err(ApiError::new(StatusCode::NOT_IMPLEMENTED, reason));
         }
         Type::GetMetrics => ("get_metrics", call.get_metrics.is_some()),
         Type::SetLoggingLevel => ("set_logging_level", call.set_logging_level.is_some()),
@@ -187,13 +190,13 @@ fn has_parent(id: &wire::ContainerId) -> bool {
 }
 
 /// Serves a call that [`check`] let pass; nothing where the status says it all.
-async fn serve(
-    app: &Arc<App>,
-    client: &Client,
+async fn execute_call(
+    app: &Arc<ApiContext>,
+    client: &ClientIdentity,
     kind: Type,
     call: Call,
-) -> Result<Option<Answer>, Failure> {
-    let answer = |kind: response::Type| Answer {
+) -> Result<Option<Answer>, ApiError> {
+    let empty_response = |kind: response::Type| Answer {
         r#type: Some(kind as i32),
         ..Default::default()
     };
@@ -201,35 +204,36 @@ async fn serve(
     Ok(Some(match kind {
         Type::GetHealth => Answer {
             get_health: Some(response::GetHealth { healthy: true }),
-            ..answer(response::Type::GetHealth)
+            ..empty_response(response::Type::GetHealth)
         },
         Type::GetFlags => Answer {
             get_flags: Some(response::GetFlags {
                 flags: common_endpoints::get_flags(&**app),
             }),
-            ..answer(response::Type::GetFlags)
+            ..empty_response(response::Type::GetFlags)
         },
         Type::GetVersion => Answer {
             get_version: Some(response::GetVersion {
                 version_info: version::info(),
             }),
-            ..answer(response::Type::GetVersion)
+            ..empty_response(response::Type::GetVersion)
         },
         Type::GetMetrics => Answer {
             get_metrics: Some(response::GetMetrics {
                 metrics: common_endpoints::get_metrics(&**app, client).await?,
             }),
-            ..answer(response::Type::GetMetrics)
+            ..empty_response(response::Type::GetMetrics)
         },
         Type::GetLoggingLevel => Answer {
             get_logging_level: Some(response::GetLoggingLevel {
                 level: logging::level(),
             }),
-            ..answer(response::Type::GetLoggingLevel)
+            ..empty_response(response::Type::GetLoggingLevel)
         },
         Type::SetLoggingLevel => {
             if let Some(it) = call.set_logging_level {
-                common_endpoints::set_logging_level(client, it.level, &it.duration).map_err(line)?;
+                common_endpoints::set_logging_level(client, it.level, &it.duration)
+                    .map_err(with_trailing_newline)?;
             }
             return Ok(None);
         }
@@ -239,78 +243,88 @@ async fn serve(
             let path = call.list_files.map(|it| it.path).unwrap_or_default();
             let file_infos = common_endpoints::list_files(&**app, client, path)
                 .await
-                .map_err(line)?;
+                .map_err(with_trailing_newline)?;
             Answer {
                 list_files: Some(response::ListFiles { file_infos }),
-                ..answer(response::Type::ListFiles)
+                ..empty_response(response::Type::ListFiles)
             }
         }
         Type::ReadFile => {
             let it = call.read_file.unwrap_or_default();
-            let part = common_endpoints::read_file(&**app, client, it.path, it.offset, it.length);
-            let part = part.await.map_err(line)?;
+            let chunk = common_endpoints::read_file(&**app, client, it.path, it.offset, it.length);
+            let chunk = chunk.await.map_err(with_trailing_newline)?;
             let read = response::ReadFile {
-                size: part.size,
-                data: part.data,
+                size: chunk.size,
+                data: chunk.data,
             };
             Answer {
                 read_file: Some(read),
-                ..answer(response::Type::ReadFile)
+                ..empty_response(response::Type::ReadFile)
             }
         }
         Type::GetState => {
-            let tasks = app.see(client, &[Action::ViewTasks]).await?;
-            let executors = app.see(client, &[Action::ViewExecutors]).await?;
+            let tasks = app.authorized_view(client, &[Action::ViewTasks]).await?;
+            let executors = app
+                .authorized_view(client, &[Action::ViewExecutors])
+                .await?;
             Answer {
                 get_state: Some(state::get_state(&tasks, &executors)),
-                ..answer(response::Type::GetState)
+                ..empty_response(response::Type::GetState)
             }
         }
         Type::GetContainers => {
-            let view = app.see(client, &[Action::ViewContainers]).await?;
-            let all = app.containers(&view, &Filter::default()).await;
-            let containers: Vec<_> = all.into_iter().map(|it| it.v1()).collect();
+            let view = app
+                .authorized_view(client, &[Action::ViewContainers])
+                .await?;
+            let all = app.containers(&view, &ContainerFilter::default()).await;
+            let containers: Vec<_> = all.into_iter().map(|it| it.into_v1()).collect();
             Answer {
                 // Left out when there is none, as Mesos does.
                 get_containers: (!containers.is_empty())
                     .then_some(response::GetContainers { containers }),
-                ..answer(response::Type::GetContainers)
+                ..empty_response(response::Type::GetContainers)
             }
         }
         Type::GetFrameworks => Answer {
-            get_frameworks: Some(state::get_frameworks(&app.see(client, &[]).await?)),
-            ..answer(response::Type::GetFrameworks)
+            get_frameworks: Some(state::get_frameworks(
+                &app.authorized_view(client, &[]).await?,
+            )),
+            ..empty_response(response::Type::GetFrameworks)
         },
         Type::GetExecutors => Answer {
             get_executors: Some(state::get_executors(
-                &app.see(client, &[Action::ViewExecutors]).await?,
+                &app.authorized_view(client, &[Action::ViewExecutors])
+                    .await?,
             )),
-            ..answer(response::Type::GetExecutors)
+            ..empty_response(response::Type::GetExecutors)
         },
         Type::GetOperations => Answer {
-            get_operations: Some(state::get_operations(&app.see(client, &[]).await?)),
-            ..answer(response::Type::GetOperations)
+            get_operations: Some(state::get_operations(
+                &app.authorized_view(client, &[]).await?,
+            )),
+            ..empty_response(response::Type::GetOperations)
         },
         Type::GetTasks => Answer {
             get_tasks: Some(state::get_tasks(
-                &app.see(client, &[Action::ViewTasks]).await?,
+                &app.authorized_view(client, &[Action::ViewTasks]).await?,
             )),
-            ..answer(response::Type::GetTasks)
+            ..empty_response(response::Type::GetTasks)
         },
         Type::GetAgent => {
-            let mut found = state::get_agent(&app.view().await?, &app.info);
-            if let Some(info) = &mut found.agent_info {
-                info.resources
-                    .retain(|it| roles_of(it).all(|it| authorization::role(app, client, it)));
+            let mut agent = state::get_agent(&app.view().await?, &app.info);
+            if let Some(info) = &mut agent.agent_info {
+                info.resources.retain(|it| {
+                    resource_roles(it).all(|it| authorization::can_view_role(app, client, it))
+                });
             }
             Answer {
-                get_agent: Some(found),
-                ..answer(response::Type::GetAgent)
+                get_agent: Some(agent),
+                ..empty_response(response::Type::GetAgent)
             }
         }
         Type::GetResourceProviders => Answer {
             get_resource_providers: Some(response::GetResourceProviders::default()),
-            ..answer(response::Type::GetResourceProviders)
+            ..empty_response(response::Type::GetResourceProviders)
         },
         // Containers that nobody can launch cannot be found either.
         Type::WaitContainer
@@ -320,7 +334,7 @@ async fn serve(
         | Type::AttachContainerInput
         | Type::AttachContainerOutput => {
             let reason = "there is no such container: only tasks run on this agent yet\n";
-            return Err(Failure::new(StatusCode::NOT_FOUND, reason));
+            return Err(ApiError::new(StatusCode::NOT_FOUND, reason));
         }
         Type::Unknown
         | Type::LaunchNestedContainer
@@ -336,28 +350,28 @@ async fn serve(
                 "{} is not supported by this agent yet\n",
                 kind.as_str_name()
             );
-            return Err(Failure::new(StatusCode::NOT_IMPLEMENTED, reason));
+            return Err(ApiError::new(StatusCode::NOT_IMPLEMENTED, reason));
         }
     }))
 }
 
 /// Texts of this door end so.
-fn line(failure: Failure) -> Failure {
-    Failure::new(failure.status, failure.message + "\n")
+fn with_trailing_newline(error: ApiError) -> ApiError {
+    ApiError::new(error.status, error.message + "\n")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn refused(text: &str) -> (u16, String) {
+    fn validation_error(text: &str) -> (u16, String) {
         let call: Call = json::decode(text.as_bytes()).unwrap();
-        let failure = check(&call).unwrap_err();
-        (failure.status.as_u16(), failure.message)
+        let error = validate_call(&call).unwrap_err();
+        (error.status.as_u16(), error.message)
     }
 
     #[test]
-    fn what_is_missing_is_named() {
+    fn error_names_the_missing_field() {
         for (text, field) in [
             ("{}", "'type'"),
             (r#"{"type":"READ_FILE"}"#, "'read_file'"),
@@ -371,10 +385,10 @@ mod tests {
                 "'launch_nested_container.container_id.parent'",
             ),
         ] {
-            let (status, message) = refused(text);
+            let (status, message) = validation_error(text);
             assert_eq!(status, 400, "{text}");
             assert!(message.contains(field), "{text}: {message}");
         }
-        assert_eq!(refused(r#"{"type":"UNKNOWN"}"#).0, 501);
+        assert_eq!(validation_error(r#"{"type":"UNKNOWN"}"#).0, 501);
     }
 }

@@ -21,105 +21,110 @@
 //! and a tenth of its time from then on, or, when the task was launched for this reader (its
 //! label `tepui.reader` says so), for as long as the connection lasts.
 
-use super::{context::App, output_interleaved, authorization};
+use super::{authorization, context::ApiContext, output_interleaved};
 use axum::{body::Body, response::Response};
 use bytes::Bytes;
 use futures_util::stream;
 use http::{HeaderValue, StatusCode, header};
 use std::{io, path::PathBuf, str::FromStr, sync::Arc, time::Duration};
-use tepui_containerizer::output::{Files, Stream};
+use tepui_containerizer::output::{OutputStream, StreamFiles};
 use tepui_server::{
-    access::{Client, refuse},
-    body::Refusal,
+    access::{ClientIdentity, deny},
+    body::HttpRejection,
+    common_endpoints::run_blocking,
     csrf, respond,
-    routing::{self, Request},
-    common_endpoints::disk,
+    routing::{self, RoutedRequest},
 };
 use tokio::time::Instant;
 
 /// Bytes of one answer at most: enough to be fast, little enough to be held in memory.
-pub(super) const PIECE: usize = 1 << 20;
+pub(super) const MAX_RESPONSE_BYTES: usize = 1 << 20;
 /// The longest wait for something to come.
-const LONGEST_WAIT: Duration = Duration::from_secs(30);
+const MAX_WAIT: Duration = Duration::from_secs(30);
 /// Between two looks at a file that has not grown: the first, and the longest.
-const PAUSES: [Duration; 2] = [Duration::from_millis(1), Duration::from_millis(40)];
+const POLL_INTERVAL_RANGE: [Duration; 2] = [Duration::from_millis(1), Duration::from_millis(40)];
 /// How often it is told that a reader is still there.
-const BEAT: Duration = Duration::from_secs(5);
+const READER_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// One run of an executor.
-pub(super) struct Run {
-    pub(super) container: String,
+pub(super) struct ExecutorRun {
+    pub(super) container_id: String,
     pub(super) sandbox: PathBuf,
 }
 
 /// Answers with the next bytes.
-pub(super) async fn read(app: Arc<App>, request: Request) -> Result<Response, Refusal> {
+pub(super) async fn handle_read(
+    app: Arc<ApiContext>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
     let query = request.parts.uri.query();
-    let run = find(&app, &request.client, query).await?;
-    if let Some(streams) = output_interleaved::streams(query)? {
-        return output_interleaved::read(&app, &run, query, streams).await;
+    let run = find_run(&app, &request.client, query).await?;
+    if let Some(streams) = output_interleaved::parse_streams(query)? {
+        return output_interleaved::handle_read(&app, &run, query, streams).await;
     }
-    let stream = stream(query)?;
-    let offset = number(query, "offset")?.unwrap_or(0);
-    let tail: Option<u64> = number(query, "tail")?;
-    if let Some(reader) = reader(query)?.filter(|_| tail.is_none()) {
+    let stream = parse_stream(query)?;
+    let offset = parse_number(query, "offset")?.unwrap_or(0);
+    let tail: Option<u64> = parse_number(query, "tail")?;
+    if let Some(reader) = parse_reader(query)?.filter(|_| tail.is_none()) {
         let readers = app.containerizer.readers();
-        readers.moved(&run.container, &reader, stream, offset);
+        readers.advance(&run.container_id, &reader, stream, offset);
     }
     let sandbox = run.sandbox.clone();
-    let look = move || {
-        let mut found = Found {
-            places: vec![("tepui-offset", offset), ("tepui-end", offset)],
+    let read_output = move || {
+        let mut output = OutputRead {
+            offset_headers: vec![("tepui-offset", offset), ("tepui-end", offset)],
             data: Vec::new(),
         };
-        if let Some(files) = Files::open(&sandbox, stream.name()) {
-            let wanted = tail.map_or(offset, |it| files.end().saturating_sub(it));
-            let from = wanted.max(files.begin());
-            found.places = vec![("tepui-offset", from), ("tepui-end", files.end())];
-            found.data = files.read(from, PIECE)?;
+        if let Some(files) = StreamFiles::open(&sandbox, stream.name()) {
+            let requested = tail.map_or(offset, |it| files.end().saturating_sub(it));
+            let from = requested.max(files.begin());
+            output.offset_headers = vec![("tepui-offset", from), ("tepui-end", files.end())];
+            output.data = files.read(from, MAX_RESPONSE_BYTES)?;
         }
-        Ok(found)
+        Ok(output)
     };
-    answer(&app, &run, query, look).await
+    long_poll(&app, &run, query, read_output).await
 }
 
 /// What a look at the disk has found.
-pub(super) struct Found {
+pub(super) struct OutputRead {
     /// Headers that say where that is.
-    pub(super) places: Vec<(&'static str, u64)>,
+    pub(super) offset_headers: Vec<(&'static str, u64)>,
     pub(super) data: Vec<u8>,
 }
 
 /// Answers with what `look` finds, as soon as that is something, or the task has ended, or the client waits no longer.
-pub(super) async fn answer(
-    app: &App,
-    run: &Run,
+pub(super) async fn long_poll(
+    app: &ApiContext,
+    run: &ExecutorRun,
     query: Option<&str>,
-    look: impl Fn() -> io::Result<Found> + Clone + Send + 'static,
-) -> Result<Response, Refusal> {
-    let wait = Duration::from_secs(number(query, "wait")?.unwrap_or(0)).min(LONGEST_WAIT);
-    let until = Instant::now() + wait;
-    let mut pause = PAUSES[0];
+    read_output: impl Fn() -> io::Result<OutputRead> + Clone + Send + 'static,
+) -> Result<Response, HttpRejection> {
+    let wait = Duration::from_secs(parse_number(query, "wait")?.unwrap_or(0)).min(MAX_WAIT);
+    let deadline = Instant::now() + wait;
+    let mut poll_interval = POLL_INTERVAL_RANGE[0];
     loop {
         // Before the look: then nothing comes after it.
-        let ended = app.has_ended(&run.container);
-        let found = disk(look.clone()).await.map_err(unreadable)?;
-        if found.data.is_empty() && !ended && Instant::now() < until {
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(PAUSES[1]);
+        let ended = app.has_ended(&run.container_id);
+        let output = run_blocking(read_output.clone())
+            .await
+            .map_err(read_error)?;
+        if output.data.is_empty() && !ended && Instant::now() < deadline {
+            tokio::time::sleep(poll_interval).await;
+            poll_interval = (poll_interval * 2).min(POLL_INTERVAL_RANGE[1]);
             continue;
         }
-        let mut response = Response::new(Body::from(found.data));
+        let mut response = Response::new(Body::from(output.data));
         let headers = response.headers_mut();
         let kind = HeaderValue::from_static("application/octet-stream");
         headers.insert(header::CONTENT_TYPE, kind);
-        for (name, position) in found.places {
+        for (name, position) in output.offset_headers {
             headers.insert(name, HeaderValue::from(position));
         }
         if ended {
             headers.insert("tepui-ended", HeaderValue::from_static("true"));
         }
-        if let Ok(container) = HeaderValue::from_str(&run.container) {
+        if let Ok(container) = HeaderValue::from_str(&run.container_id) {
             headers.insert("tepui-container", container);
         }
         return Ok(response);
@@ -127,127 +132,141 @@ pub(super) async fn answer(
 }
 
 /// Keeps what a reader has not read, for as long as its connection lasts.
-pub(super) async fn hold(app: Arc<App>, request: Request) -> Result<Response, Refusal> {
+pub(super) async fn handle_reader_lease(
+    app: Arc<ApiContext>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
     // Its task may have to wait.
-    csrf::refuse_links(&request.parts.headers)?;
+    csrf::reject_cross_site_navigation(&request.parts.headers)?;
     let query = request.parts.uri.query();
-    let run = find(&app, &request.client, query).await?;
-    let name = reader(query)?.ok_or_else(|| bad("expecting 'reader=name' in the query"))?;
+    let run = find_run(&app, &request.client, query).await?;
+    let name =
+        parse_reader(query)?.ok_or_else(|| bad_request("expecting 'reader=name' in the query"))?;
     let mut streams = Vec::new();
-    for stream in [Stream::Stdout, Stream::Stderr] {
-        streams.extend(number(query, stream.name())?.map(|position| (stream, position)));
+    for stream in [OutputStream::Stdout, OutputStream::Stderr] {
+        streams.extend(parse_number(query, stream.name())?.map(|position| (stream, position)));
     }
-    let held = Held {
+    let guard = ReaderGuard {
         app,
-        container: run.container,
+        container_id: run.container_id,
         name,
         streams,
     };
-    held.renew();
-    let beats = stream::unfold((held, Duration::ZERO), |(held, pause)| async move {
-        tokio::time::sleep(pause).await;
-        held.renew();
-        let beat = Ok::<_, std::convert::Infallible>(Bytes::from_static(b"\n"));
-        Some((beat, (held, BEAT)))
+    guard.renew();
+    let heartbeats = stream::unfold((guard, Duration::ZERO), |(guard, delay)| async move {
+        tokio::time::sleep(delay).await;
+        guard.renew();
+        let heartbeat = Ok::<_, std::convert::Infallible>(Bytes::from_static(b"\n"));
+        Some((heartbeat, (guard, READER_HEARTBEAT_INTERVAL)))
     });
-    Ok(Response::new(Body::from_stream(beats)))
+    Ok(Response::new(Body::from_stream(heartbeats)))
 }
 
 /// A reader that is there until this is dropped.
-struct Held {
-    app: Arc<App>,
-    container: String,
+struct ReaderGuard {
+    app: Arc<ApiContext>,
+    container_id: String,
     name: String,
-    streams: Vec<(Stream, u64)>,
+    streams: Vec<(OutputStream, u64)>,
 }
 
-impl Held {
+impl ReaderGuard {
     fn renew(&self) {
         let readers = self.app.containerizer.readers();
         for (stream, position) in &self.streams {
-            let (container, name) = (&self.container, &self.name);
-            readers.hold(container, name, *stream, *position);
+            let (container, name) = (&self.container_id, &self.name);
+            readers.renew(container, name, *stream, *position);
         }
     }
 }
 
-impl Drop for Held {
+impl Drop for ReaderGuard {
     fn drop(&mut self) {
         let readers = self.app.containerizer.readers();
-        readers.leave(&self.container, &self.name);
+        readers.disconnect(&self.container_id, &self.name);
     }
 }
 
 /// 500: the disk does not give it.
-pub(super) fn unreadable(error: std::io::Error) -> Refusal {
+pub(super) fn read_error(error: std::io::Error) -> HttpRejection {
     let text = format!("the output cannot be read: {error}\n");
     Box::new(respond::text(StatusCode::INTERNAL_SERVER_ERROR, text))
 }
 
 /// Which of the two is meant.
-pub(super) fn stream(query: Option<&str>) -> Result<Stream, Refusal> {
-    match routing::parameter(query, "stream").as_deref() {
-        Some("stdout") | None => Ok(Stream::Stdout),
-        Some("stderr") => Ok(Stream::Stderr),
-        Some(other) => Err(bad(format!(
+pub(super) fn parse_stream(query: Option<&str>) -> Result<OutputStream, HttpRejection> {
+    match routing::query_param(query, "stream").as_deref() {
+        Some("stdout") | None => Ok(OutputStream::Stdout),
+        Some("stderr") => Ok(OutputStream::Stderr),
+        Some(other) => Err(bad_request(format!(
             "stream is {other:?}: expected stdout or stderr"
         ))),
     }
 }
 
 /// The run that is asked for, if the client may see it.
-pub(super) async fn find(app: &App, client: &Client, query: Option<&str>) -> Result<Run, Refusal> {
+pub(super) async fn find_run(
+    app: &ApiContext,
+    client: &ClientIdentity,
+    query: Option<&str>,
+) -> Result<ExecutorRun, HttpRejection> {
     let parameter = |name: &str| {
-        let value = routing::parameter(query, name).filter(|it| !it.is_empty());
-        value.ok_or_else(|| bad(format!("expecting '{name}=value' in the query")))
+        let value = routing::query_param(query, name).filter(|it| !it.is_empty());
+        value.ok_or_else(|| bad_request(format!("expecting '{name}=value' in the query")))
     };
     let (framework, executor) = (parameter("framework")?, parameter("executor")?);
-    let missing = || -> Refusal {
+    let not_found = || -> HttpRejection {
         let text = format!("{executor:?} of framework {framework:?} has no output here\n");
         Box::new(respond::text(StatusCode::NOT_FOUND, text))
     };
     let runs = format!("/frameworks/{framework}/executors/{executor}/runs");
-    let container = routing::parameter(query, "container");
-    let run = format!("{runs}/{}", container.as_deref().unwrap_or("latest"));
-    let permitted = authorization::permit_file(app, client, &run).await;
-    permitted.map_err(|forbidden| refuse(client, format_args!("READ of {run}"), &forbidden))?;
-    let latest = app.files.real(&format!("{runs}/latest"));
-    let latest = latest.ok_or_else(missing)?;
-    let sandbox = match container {
-        Some(container) if is_plain(&container) => latest.with_file_name(container),
-        Some(_) => return Err(missing()),
+    let container_id = routing::query_param(query, "container");
+    let run = format!("{runs}/{}", container_id.as_deref().unwrap_or("latest"));
+    let permitted = authorization::authorize_file(app, client, &run).await;
+    permitted.map_err(|forbidden| deny(client, format_args!("READ of {run}"), &forbidden))?;
+    let latest = app.files.real_path(&format!("{runs}/latest"));
+    let latest = latest.ok_or_else(not_found)?;
+    let sandbox = match container_id {
+        Some(container_id) if is_safe_name(&container_id) => latest.with_file_name(container_id),
+        Some(_) => return Err(not_found()),
         None => latest,
     };
-    let container = sandbox.file_name().and_then(|it| it.to_str());
-    match container.map(str::to_owned) {
-        Some(container) if sandbox.is_dir() => Ok(Run { container, sandbox }),
-        _ => Err(missing()),
+    let container_id = sandbox.file_name().and_then(|it| it.to_str());
+    match container_id.map(str::to_owned) {
+        Some(container_id) if sandbox.is_dir() => Ok(ExecutorRun {
+            container_id,
+            sandbox,
+        }),
+        _ => Err(not_found()),
     }
 }
 
 /// Whether a name can be neither a path nor two words of ours.
-fn is_plain(name: &str) -> bool {
-    let letter = |it: char| it.is_ascii_alphanumeric() || matches!(it, '-' | '_' | '.');
-    !name.is_empty() && name.len() <= 200 && !name.starts_with('.') && name.chars().all(letter)
+fn is_safe_name(name: &str) -> bool {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
+    !name.is_empty() && name.len() <= 200 && !name.starts_with('.') && name.chars().all(is_allowed)
 }
 
-pub(super) fn reader(query: Option<&str>) -> Result<Option<String>, Refusal> {
-    match routing::parameter(query, "reader") {
-        Some(name) if !is_plain(&name) || name.len() > 64 => Err(bad(format!(
+pub(super) fn parse_reader(query: Option<&str>) -> Result<Option<String>, HttpRejection> {
+    match routing::query_param(query, "reader") {
+        Some(name) if !is_safe_name(&name) || name.len() > 64 => Err(bad_request(format!(
             "reader is {name:?}: expected up to 64 letters, digits and '-'"
         ))),
         name => Ok(name),
     }
 }
 
-pub(super) fn number<N: FromStr>(query: Option<&str>, name: &str) -> Result<Option<N>, Refusal> {
-    let Some(text) = routing::parameter(query, name) else {
+pub(super) fn parse_number<N: FromStr>(
+    query: Option<&str>,
+    name: &str,
+) -> Result<Option<N>, HttpRejection> {
+    let Some(text) = routing::query_param(query, name) else {
         return Ok(None);
     };
-    let wrong = |_| bad(format!("{name} is {text:?}: expected a number, 0 or more"));
-    text.parse().map(Some).map_err(wrong)
+    let invalid = |_| bad_request(format!("{name} is {text:?}: expected a number, 0 or more"));
+    text.parse().map(Some).map_err(invalid)
 }
 
-pub(super) fn bad(text: impl Into<String>) -> Refusal {
+pub(super) fn bad_request(text: impl Into<String>) -> HttpRejection {
     Box::new(respond::bad_request(text.into()))
 }

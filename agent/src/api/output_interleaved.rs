@@ -13,87 +13,104 @@
 //! first bytes of each stand, `tepui-stdout-end` and `tepui-stderr-end` where both end now.
 
 use super::{
-    context::App,
-    output::{self, Found, PIECE, Run, answer, bad, number},
+    context::ApiContext,
+    output::{
+        self, ExecutorRun, MAX_RESPONSE_BYTES, OutputRead, bad_request, long_poll, parse_number,
+    },
 };
 use axum::response::Response;
 use http::request::Parts;
 use serde_json::json;
 use tepui_containerizer::{
-    output_interleaved::{Frame, Merged, Place, STREAMS},
-    output::{Files, Stream},
+    output::{OutputStream, StreamFiles},
+    output_interleaved::{InterleavedOutput, OutputChunk, OutputCursor, STREAMS},
 };
-use tepui_server::{body::Refusal, respond::Shape, routing::parameter, common_endpoints::disk};
+use tepui_server::{
+    body::HttpRejection, common_endpoints::run_blocking, respond::ResponseOptions,
+    routing::query_param,
+};
 
 /// Bytes that can be asked for before a place: what fits into an answer, with the line that they begin in.
-const BACK: u64 = PIECE as u64 / 2;
+const MAX_BACK_BYTES: u64 = MAX_RESPONSE_BYTES as u64 / 2;
 
 /// The place that is named, if one is.
-fn place(query: Option<&str>) -> Result<Option<Place>, Refusal> {
-    let (stdout, stderr) = (number(query, "stdout")?, number(query, "stderr")?);
-    let is_named = stdout.is_some() || stderr.is_some();
-    Ok(is_named.then(|| [stdout, stderr].map(Option::unwrap_or_default)))
+fn parse_cursor(query: Option<&str>) -> Result<Option<OutputCursor>, HttpRejection> {
+    let (stdout, stderr) = (
+        parse_number(query, "stdout")?,
+        parse_number(query, "stderr")?,
+    );
+    let is_given = stdout.is_some() || stderr.is_some();
+    Ok(is_given.then(|| [stdout, stderr].map(Option::unwrap_or_default)))
 }
 
 /// Which streams are meant, if the question is one for here.
-pub(super) fn streams(query: Option<&str>) -> Result<Option<&'static [Stream]>, Refusal> {
-    Ok(match parameter(query, "streams").as_deref() {
+pub(super) fn parse_streams(
+    query: Option<&str>,
+) -> Result<Option<&'static [OutputStream]>, HttpRejection> {
+    Ok(match query_param(query, "streams").as_deref() {
         None => None,
         Some("both") => Some(&STREAMS),
-        Some("stdout") => Some(&[Stream::Stdout]),
-        Some("stderr") => Some(&[Stream::Stderr]),
+        Some("stdout") => Some(&[OutputStream::Stdout]),
+        Some("stderr") => Some(&[OutputStream::Stderr]),
         Some(other) => {
             let reason = format!("streams is {other:?}: expected both, stdout or stderr");
-            return Err(bad(reason));
+            return Err(bad_request(reason));
         }
     })
 }
 
 /// Answers with the next bytes, or those before.
-pub(super) async fn read(
-    app: &App,
-    run: &Run,
+pub(super) async fn handle_read(
+    app: &ApiContext,
+    run: &ExecutorRun,
     query: Option<&str>,
-    streams: &'static [Stream],
-) -> Result<Response, Refusal> {
-    let place = place(query)?;
-    let back: Option<u64> = number(query, "back")?;
-    if let Some(back) = back.filter(|it| *it > BACK) {
-        return Err(bad(format!("back is {back}: expected at most {BACK}")));
+    streams: &'static [OutputStream],
+) -> Result<Response, HttpRejection> {
+    let cursor = parse_cursor(query)?;
+    let back: Option<u64> = parse_number(query, "back")?;
+    if let Some(back) = back.filter(|it| *it > MAX_BACK_BYTES) {
+        return Err(bad_request(format!(
+            "back is {back}: expected at most {MAX_BACK_BYTES}"
+        )));
     }
-    if let Some(reader) = output::reader(query)?.filter(|_| back.is_none()) {
+    if let Some(reader) = output::parse_reader(query)?.filter(|_| back.is_none()) {
         let readers = app.containerizer.readers();
-        let place = place.unwrap_or_default();
+        let cursor = cursor.unwrap_or_default();
         for stream in streams {
-            readers.moved(&run.container, &reader, *stream, place[*stream as usize]);
+            readers.advance(
+                &run.container_id,
+                &reader,
+                *stream,
+                cursor[*stream as usize],
+            );
         }
     }
     let sandbox = run.sandbox.clone();
-    let look = move || {
-        let merged = Merged::open(&sandbox, streams);
-        let end = merged.end();
+    let read_output = move || {
+        let interleaved = InterleavedOutput::open(&sandbox, streams);
+        let end = interleaved.end();
         let (from, until) = match back {
             Some(back) => {
-                let until = place.unwrap_or(end);
-                (merged.before(until, back)?, until)
+                let until = cursor.unwrap_or(end);
+                (interleaved.seek_back(until, back)?, until)
             }
-            None => (merged.existing(place.unwrap_or_default()), end),
+            None => (interleaved.skip_rotated(cursor.unwrap_or_default()), end),
         };
-        let frames = merged.read(from, until, PIECE)?;
-        Ok(Found {
-            places: vec![
+        let frames = interleaved.read(from, until, MAX_RESPONSE_BYTES)?;
+        Ok(OutputRead {
+            offset_headers: vec![
                 ("tepui-stdout", from[0]),
                 ("tepui-stderr", from[1]),
                 ("tepui-stdout-end", end[0]),
                 ("tepui-stderr-end", end[1]),
             ],
-            data: written(&frames),
+            data: encode_frames(&frames),
         })
     };
-    answer(app, run, query, look).await
+    long_poll(app, run, query, read_output).await
 }
 
-fn written(frames: &[Frame]) -> Vec<u8> {
+fn encode_frames(frames: &[OutputChunk]) -> Vec<u8> {
     let length: usize = frames.iter().map(|it| it.data.len() + 8).sum();
     let mut body = Vec::with_capacity(length);
     for frame in frames {
@@ -106,35 +123,42 @@ fn written(frames: &[Frame]) -> Vec<u8> {
 }
 
 /// How far both were at a time, or when one of them was at a position.
-pub(super) async fn at(
-    run: Run,
+pub(super) async fn handle_position_at(
+    run: ExecutorRun,
     parts: &Parts,
-    streams: &'static [Stream],
-) -> Result<Response, Refusal> {
+    streams: &'static [OutputStream],
+) -> Result<Response, HttpRejection> {
     let query = parts.uri.query();
-    let time: Option<f64> = number(query, "time")?;
-    let (stdout, stderr) = (number(query, "stdout")?, number(query, "stderr")?);
-    let look = move || {
-        let merged = || Merged::open(&run.sandbox, streams);
+    let time: Option<f64> = parse_number(query, "time")?;
+    let (stdout, stderr) = (
+        parse_number(query, "stdout")?,
+        parse_number(query, "stderr")?,
+    );
+    let read_output = move || {
+        let interleaved = || InterleavedOutput::open(&run.sandbox, streams);
         // Rounded down: rather too early.
-        let at = |time: f64, stream: Stream| {
-            let files = Files::open(&run.sandbox, stream.name());
+        let position_at = |time: f64, stream: OutputStream| {
+            let files = StreamFiles::open(&run.sandbox, stream.name());
             files.map_or(0, |it| {
                 it.position_at(&run.sandbox, stream.name(), time as i64)
             })
         };
         match (time, stdout, stderr) {
             (Some(time), None, None) => {
-                Some([Stream::Stdout, Stream::Stderr].map(|it| at(time, it)))
+                Some([OutputStream::Stdout, OutputStream::Stderr].map(|it| position_at(time, it)))
             }
-            (None, Some(position), None) => Some(merged().place_of(Stream::Stdout, position)),
-            (None, None, Some(position)) => Some(merged().place_of(Stream::Stderr, position)),
+            (None, Some(position), None) => {
+                Some(interleaved().cursor_at(OutputStream::Stdout, position))
+            }
+            (None, None, Some(position)) => {
+                Some(interleaved().cursor_at(OutputStream::Stderr, position))
+            }
             _ => None,
         }
     };
-    let found = disk(look).await.ok_or_else(|| {
-        bad("expecting 'time=seconds since the epoch', 'stdout=position' or 'stderr=position' in the query")
+    let positions = run_blocking(read_output).await.ok_or_else(|| {
+        bad_request("expecting 'time=seconds since the epoch', 'stdout=position' or 'stderr=position' in the query")
     })?;
-    let answer = json!({"stdout": found[0], "stderr": found[1]});
-    Ok(Shape::of(parts).json(answer.to_string()))
+    let body = json!({"stdout": positions[0], "stderr": positions[1]});
+    Ok(ResponseOptions::from_request(parts).json(body.to_string()))
 }

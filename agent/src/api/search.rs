@@ -12,10 +12,10 @@
 //! A search takes a bounded time. `more` says that there may be others from the position `next` on.
 
 use super::{
-    context::App,
-    output_interleaved,
-    output::{self, Run, bad, number},
     authorization,
+    context::ApiContext,
+    output::{self, ExecutorRun, bad_request, parse_number},
+    output_interleaved,
 };
 use axum::response::Response;
 use serde_json::{Value, json};
@@ -25,200 +25,221 @@ use std::{
     sync::Arc,
     time::{Duration, Instant, UNIX_EPOCH},
 };
-use tepui_containerizer::output::Files;
+use tepui_containerizer::output::StreamFiles;
 use tepui_server::{
-    body::Refusal,
-    respond::Shape,
-    routing::{Request, parameter},
-    common_endpoints::disk,
+    body::HttpRejection,
+    common_endpoints::run_blocking,
+    respond::ResponseOptions,
+    routing::{RoutedRequest, query_param},
 };
 
 /// Lines of an answer, unless said, and at most.
-const LINES: [usize; 2] = [100, 1000];
+const DEFAULT_AND_MAX_LINES: [usize; 2] = [100, 1000];
 /// Time that one search takes; the reader may go on where it ended.
-const PATIENCE: Duration = Duration::from_secs(1);
+const SEARCH_TIME_LIMIT: Duration = Duration::from_secs(1);
 /// Bytes that are read at a time.
-const PIECE: usize = 1 << 20;
+const READ_CHUNK_BYTES: usize = 1 << 20;
 /// Longer lines are looked at in parts.
-const LONGEST: usize = 64 << 10;
+const MAX_LINE_BYTES: usize = 64 << 10;
 /// Bytes of a line that are shown, and how many of them before what was found.
-const SHOWN: usize = 2000;
-const BEFORE: usize = 200;
+const MAX_EXCERPT_BYTES: usize = 2000;
+const EXCERPT_CONTEXT_BYTES: usize = 200;
 /// Runs that are shown; a sandbox is deleted long before there are so many, unless they are very short.
-const RUNS: usize = 100;
+const MAX_RUNS: usize = 100;
 
 /// Lines that contain a text.
-pub(super) async fn search(app: Arc<App>, request: Request) -> Result<Response, Refusal> {
+pub(super) async fn handle_search(
+    app: Arc<ApiContext>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
     let query = request.parts.uri.query();
-    let run = output::find(&app, &request.client, query).await?;
-    let stream = output::stream(query)?;
-    let text = parameter(query, "text").filter(|it| !it.is_empty());
-    let text = text.ok_or_else(|| bad("expecting 'text=something' in the query"))?;
-    if text.len() > SHOWN {
-        return Err(bad(format!("text has more than {SHOWN} bytes")));
+    let run = output::find_run(&app, &request.client, query).await?;
+    let stream = output::parse_stream(query)?;
+    let text = query_param(query, "text").filter(|it| !it.is_empty());
+    let text = text.ok_or_else(|| bad_request("expecting 'text=something' in the query"))?;
+    if text.len() > MAX_EXCERPT_BYTES {
+        return Err(bad_request(format!(
+            "text has more than {MAX_EXCERPT_BYTES} bytes"
+        )));
     }
-    let from = number(query, "offset")?.unwrap_or(0);
-    let limit = number(query, "limit")?.unwrap_or(LINES[0]);
-    if !(1..=LINES[1]).contains(&limit) {
-        return Err(bad(format!("limit is {limit}: expected 1 to {}", LINES[1])));
+    let from = parse_number(query, "offset")?.unwrap_or(0);
+    let limit = parse_number(query, "limit")?.unwrap_or(DEFAULT_AND_MAX_LINES[0]);
+    if !(1..=DEFAULT_AND_MAX_LINES[1]).contains(&limit) {
+        return Err(bad_request(format!(
+            "limit is {limit}: expected 1 to {}",
+            DEFAULT_AND_MAX_LINES[1]
+        )));
     }
-    let look = move || {
-        let Some(files) = Files::open(&run.sandbox, stream.name()) else {
-            return Ok(Found::default());
+    let run_search = move || {
+        let Some(files) = StreamFiles::open(&run.sandbox, stream.name()) else {
+            return Ok(SearchPage::default());
         };
-        let until = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + SEARCH_TIME_LIMIT;
         let from = from.max(files.begin());
-        lines(from, text.as_bytes(), limit, until, |at| {
-            files.read(at, PIECE)
+        search_lines(from, text.as_bytes(), limit, deadline, |position| {
+            files.read(position, READ_CHUNK_BYTES)
         })
     };
-    let found = disk(look).await.map_err(output::unreadable)?;
-    let lines = found.lines.iter();
+    let page = run_blocking(run_search).await.map_err(output::read_error)?;
+    let lines = page.lines.iter();
     let lines: Vec<_> = lines
         .map(|(offset, text)| json!({"offset": offset, "text": text}))
         .collect();
-    let answer = json!({"lines": lines, "more": found.more, "next": found.next});
-    Ok(Shape::of(&request.parts).json(answer.to_string()))
+    let body = json!({"lines": lines, "more": page.has_more, "next": page.next_offset});
+    Ok(ResponseOptions::from_request(&request.parts).json(body.to_string()))
 }
 
 #[derive(Debug, Default, PartialEq)]
-struct Found {
+struct SearchPage {
     lines: Vec<(u64, String)>,
-    more: bool,
+    has_more: bool,
     /// Where the next search goes on.
-    next: u64,
+    next_offset: u64,
 }
 
 /// Searches from position `at` on, in pieces that `read` gives.
-fn lines(
-    mut at: u64,
-    text: &[u8],
+fn search_lines(
+    mut position: u64,
+    needle: &[u8],
     limit: usize,
-    until: Instant,
+    deadline: Instant,
     read: impl Fn(u64) -> io::Result<Vec<u8>>,
-) -> io::Result<Found> {
-    let mut found = Found::default();
+) -> io::Result<SearchPage> {
+    let mut page = SearchPage::default();
     loop {
-        found.next = at;
-        let piece = read(at)?;
-        if piece.is_empty() {
-            return Ok(found);
+        page.next_offset = position;
+        let chunk = read(position)?;
+        if chunk.is_empty() {
+            return Ok(page);
         }
         // What ends with the piece may go on behind it, unless that is the end.
-        let is_last = piece.len() < PIECE;
-        let mut rest = piece.as_slice();
+        let is_last = chunk.len() < READ_CHUNK_BYTES;
+        let mut rest = chunk.as_slice();
         while !rest.is_empty() {
-            let end = rest.iter().take(LONGEST).position(|it| *it == b'\n');
+            let end = rest.iter().take(MAX_LINE_BYTES).position(|it| *it == b'\n');
             let length = match end {
                 Some(end) => end + 1,
-                None if rest.len() >= LONGEST => LONGEST,
+                None if rest.len() >= MAX_LINE_BYTES => MAX_LINE_BYTES,
                 None if is_last => rest.len(),
                 None => break,
             };
-            let (line, others) = rest.split_at(length);
-            if let Some(place) = place(line, text) {
-                if found.lines.len() == limit {
-                    found.more = true;
-                    return Ok(found);
+            let (line, remaining) = rest.split_at(length);
+            if let Some(match_offset) = find_ignore_case(line, needle) {
+                if page.lines.len() == limit {
+                    page.has_more = true;
+                    return Ok(page);
                 }
-                found.lines.push((at, shown(line, place)));
+                page.lines.push((position, excerpt(line, match_offset)));
             }
-            at += length as u64;
-            found.next = at;
-            rest = others;
+            position += length as u64;
+            page.next_offset = position;
+            rest = remaining;
         }
-        if Instant::now() >= until {
-            found.more = !is_last;
-            return Ok(found);
+        if Instant::now() >= deadline {
+            page.has_more = !is_last;
+            return Ok(page);
         }
     }
 }
 
 /// Where a line contains a text, whatever the case.
-fn place(line: &[u8], text: &[u8]) -> Option<usize> {
-    let mut windows = line.windows(text.len());
-    windows.position(|it| it.eq_ignore_ascii_case(text))
+fn find_ignore_case(line: &[u8], needle: &[u8]) -> Option<usize> {
+    let mut windows = line.windows(needle.len());
+    windows.position(|it| it.eq_ignore_ascii_case(needle))
 }
 
 /// A line as it is shown, or what is around the place in it.
-fn shown(line: &[u8], place: usize) -> String {
-    let begin = match line.len() > SHOWN {
-        true => place.saturating_sub(BEFORE),
+fn excerpt(line: &[u8], match_offset: usize) -> String {
+    let begin = match line.len() > MAX_EXCERPT_BYTES {
+        true => match_offset.saturating_sub(EXCERPT_CONTEXT_BYTES),
         false => 0,
     };
-    let part = &line[begin..line.len().min(begin + SHOWN)];
+    let part = &line[begin..line.len().min(begin + MAX_EXCERPT_BYTES)];
     let text = String::from_utf8_lossy(part);
     text.trim_end_matches(['\n', '\r']).to_owned()
 }
 
 /// Where the output was at a time.
-pub(super) async fn at(app: Arc<App>, request: Request) -> Result<Response, Refusal> {
+pub(super) async fn handle_position_at(
+    app: Arc<ApiContext>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
     let query = request.parts.uri.query();
-    let run = output::find(&app, &request.client, query).await?;
-    if let Some(streams) = output_interleaved::streams(query)? {
-        return output_interleaved::at(run, &request.parts, streams).await;
+    let run = output::find_run(&app, &request.client, query).await?;
+    if let Some(streams) = output_interleaved::parse_streams(query)? {
+        return output_interleaved::handle_position_at(run, &request.parts, streams).await;
     }
-    let stream = output::stream(query)?;
-    let time: Option<f64> = number(query, "time")?;
-    let time = time.ok_or_else(|| bad("expecting 'time=seconds since the epoch' in the query"))?;
-    let look = move || {
+    let stream = output::parse_stream(query)?;
+    let time: Option<f64> = parse_number(query, "time")?;
+    let time =
+        time.ok_or_else(|| bad_request("expecting 'time=seconds since the epoch' in the query"))?;
+    let find_offset = move || {
         let name = stream.name();
-        let files = Files::open(&run.sandbox, name);
+        let files = StreamFiles::open(&run.sandbox, name);
         // Rounded down: rather too early.
         files.map_or(0, |it| it.position_at(&run.sandbox, name, time as i64))
     };
-    let answer = json!({"offset": disk(look).await});
-    Ok(Shape::of(&request.parts).json(answer.to_string()))
+    let body = json!({"offset": run_blocking(find_offset).await});
+    Ok(ResponseOptions::from_request(&request.parts).json(body.to_string()))
 }
 
 /// The runs whose sandboxes are still there.
-pub(super) async fn runs(app: Arc<App>, request: Request) -> Result<Response, Refusal> {
+pub(super) async fn handle_runs(
+    app: Arc<ApiContext>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
     let query = request.parts.uri.query();
-    let latest = output::find(&app, &request.client, query).await?;
-    let folder = latest.sandbox.parent().map(Path::to_owned);
-    let found = disk(move || folder.map_or_else(Vec::new, |it| runs_in(&it))).await;
+    let latest = output::find_run(&app, &request.client, query).await?;
+    let dir = latest.sandbox.parent().map(Path::to_owned);
+    let all_runs = run_blocking(move || dir.map_or_else(Vec::new, |it| list_runs(&it))).await;
     let mut runs = Vec::new();
-    for (run, description) in found {
+    for (run, description) in all_runs {
         // An id may be used again, by somebody else.
         let path = run.sandbox.to_string_lossy();
-        if authorization::permit_file(&app, &request.client, &path)
+        if authorization::authorize_file(&app, &request.client, &path)
             .await
             .is_ok()
         {
             runs.push(description);
         }
     }
-    let answer = json!({ "runs": runs });
-    Ok(Shape::of(&request.parts).json(answer.to_string()))
+    let body = json!({ "runs": runs });
+    Ok(ResponseOptions::from_request(&request.parts).json(body.to_string()))
 }
 
 /// Runs with what is told of them, the newest first.
-fn runs_in(folder: &Path) -> Vec<(Run, Value)> {
-    let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
+fn list_runs(dir: &Path) -> Vec<(ExecutorRun, Value)> {
+    let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
     let mut runs: Vec<_> = entries
         .filter(|it| it.file_type().is_ok_and(|it| it.is_dir()))
         .filter_map(|it| {
             let metadata = it.metadata().ok()?;
             // Not every file system knows when something was made.
-            let began = metadata.created().or_else(|_| metadata.modified()).ok()?;
-            let began = began.duration_since(UNIX_EPOCH).ok()?.as_secs_f64();
-            let container = it.file_name().into_string().ok()?;
+            let start_time = metadata.created().or_else(|_| metadata.modified()).ok()?;
+            let start_time = start_time.duration_since(UNIX_EPOCH).ok()?.as_secs_f64();
+            let container_id = it.file_name().into_string().ok()?;
             let sandbox = it.path();
-            Some((began, Run { container, sandbox }))
+            Some((
+                start_time,
+                ExecutorRun {
+                    container_id,
+                    sandbox,
+                },
+            ))
         })
         .collect();
-    runs.sort_by(|(one, _), (other, _)| other.total_cmp(one));
-    let told = runs.into_iter().take(RUNS).map(|(began, run)| {
-        let written = |name| Files::open(&run.sandbox, name).map_or(0, |it| it.end());
+    runs.sort_by(|(a, _), (b, _)| b.total_cmp(a));
+    let described = runs.into_iter().take(MAX_RUNS).map(|(start_time, run)| {
+        let bytes_written = |name| StreamFiles::open(&run.sandbox, name).map_or(0, |it| it.end());
         let description = json!({
-            "container": run.container,
-            "began": began,
-            "stdout": written("stdout"),
-            "stderr": written("stderr"),
+            "container": run.container_id,
+            "began": start_time,
+            "stdout": bytes_written("stdout"),
+            "stderr": bytes_written("stderr"),
         });
         (run, description)
     });
-    told.collect()
+    described.collect()
 }
 
 #[cfg(test)]
@@ -226,27 +247,27 @@ mod tests {
     use super::*;
 
     /// Searches a whole text, a page after the other.
-    fn search(text: &[u8], wanted: &str, limit: usize) -> Vec<(u64, String)> {
-        let read = |at: u64| {
-            let from = text.get(at as usize..).unwrap_or_default();
-            Ok(from[..from.len().min(PIECE)].to_vec())
+    fn search_all_pages(text: &[u8], needle: &str, limit: usize) -> Vec<(u64, String)> {
+        let read = |position: u64| {
+            let from = text.get(position as usize..).unwrap_or_default();
+            Ok(from[..from.len().min(READ_CHUNK_BYTES)].to_vec())
         };
-        let (mut all, mut at) = (Vec::new(), 0);
+        let (mut all, mut position) = (Vec::new(), 0);
         loop {
-            let until = Instant::now() + Duration::from_secs(600);
-            let found = lines(at, wanted.as_bytes(), limit, until, read).unwrap();
-            assert!(found.lines.len() <= limit);
-            all.extend(found.lines);
-            if !found.more {
-                assert_eq!(found.next, text.len() as u64);
+            let deadline = Instant::now() + Duration::from_secs(600);
+            let page = search_lines(position, needle.as_bytes(), limit, deadline, read).unwrap();
+            assert!(page.lines.len() <= limit);
+            all.extend(page.lines);
+            if !page.has_more {
+                assert_eq!(page.next_offset, text.len() as u64);
                 return all;
             }
-            at = found.next;
+            position = page.next_offset;
         }
     }
 
     #[test]
-    fn lines_are_found_across_pieces_and_pages() {
+    fn matches_are_found_across_chunks_and_pages() {
         let mut text = Vec::new();
         let mut expected = Vec::new();
         for number in 0..200_000 {
@@ -260,22 +281,22 @@ mod tests {
             text.extend(line.as_bytes());
             text.push(b'\n');
         }
-        assert!(text.len() > 2 * PIECE);
+        assert!(text.len() > 2 * READ_CHUNK_BYTES);
         for limit in [1, 7, 1000] {
-            assert_eq!(search(&text, "error", limit), expected);
+            assert_eq!(search_all_pages(&text, "error", limit), expected);
         }
-        assert_eq!(search(&text, "missing", 10), []);
+        assert_eq!(search_all_pages(&text, "missing", 10), []);
     }
 
     #[test]
-    fn of_long_lines_the_part_is_shown_that_was_found() {
-        let mut text = vec![b'x'; 3 * LONGEST];
-        text[LONGEST + 5000..][..6].copy_from_slice(b"needle");
-        let found = search(&text, "needle", 10);
-        let [(offset, shown)] = found.as_slice() else {
-            panic!("{} lines", found.len());
+    fn excerpt_of_a_long_line_contains_the_match() {
+        let mut text = vec![b'x'; 3 * MAX_LINE_BYTES];
+        text[MAX_LINE_BYTES + 5000..][..6].copy_from_slice(b"needle");
+        let matches = search_all_pages(&text, "needle", 10);
+        let [(offset, line)] = matches.as_slice() else {
+            panic!("{} lines", matches.len());
         };
-        assert_eq!(*offset, LONGEST as u64);
-        assert!(shown.len() == SHOWN && shown.contains("needle"));
+        assert_eq!(*offset, MAX_LINE_BYTES as u64);
+        assert!(line.len() == MAX_EXCERPT_BYTES && line.contains("needle"));
     }
 }

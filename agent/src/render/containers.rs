@@ -10,7 +10,7 @@ use tepui_server::proto::json::to_value;
 
 /// A running container with what it uses.
 #[derive(Debug, Clone)]
-pub(crate) struct Container {
+pub(crate) struct ContainerReport {
     framework_id: String,
     executor_id: String,
     executor_name: String,
@@ -21,40 +21,40 @@ pub(crate) struct Container {
 }
 
 /// The running containers, each as if it was one task.
-pub(crate) fn running(view: &AgentView) -> impl Iterator<Item = TaskView> {
+pub(crate) fn running_containers(view: &AgentView) -> impl Iterator<Item = TaskView> {
     let frameworks = view.frameworks.iter();
-    let runs = frameworks.flat_map(|it| executors::runs(view, it));
+    let runs = frameworks.flat_map(|it| executors::framework_executors(view, it));
     runs.filter(|it| it.is_running()).map(|it| it.as_task())
 }
 
 /// Which containers a request asks for.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Filter {
+pub(crate) struct ContainerFilter {
     pub(crate) container_id: Option<String>,
     pub(crate) framework_id: Option<String>,
     pub(crate) executor_id: Option<String>,
 }
 
-impl Filter {
+impl ContainerFilter {
     /// Whether the task's container is asked for.
-    pub(crate) fn takes(&self, task: &TaskView) -> bool {
-        let is = |wanted: &Option<String>, value: &str| {
-            wanted.as_ref().is_none_or(|wanted| wanted == value)
+    pub(crate) fn matches(&self, task: &TaskView) -> bool {
+        let field_matches = |expected: &Option<String>, value: &str| {
+            expected.as_ref().is_none_or(|expected| expected == value)
         };
-        is(&self.container_id, &task.task.container_id)
-            && is(&self.framework_id, &task.task.framework_id)
-            && is(&self.executor_id, &task.task.executor_id)
+        field_matches(&self.container_id, &task.task.container_id)
+            && field_matches(&self.framework_id, &task.task.framework_id)
+            && field_matches(&self.executor_id, &task.task.executor_id)
     }
 }
 
-impl Container {
+impl ContainerReport {
     /// Of a task, with what the containerizer says of it.
     pub(crate) fn new(
         task: &TaskView,
         status: Option<wire::ContainerStatus>,
         statistics: Option<wire::ResourceStatistics>,
-    ) -> Container {
-        let resources = values::resources(&task.task.resources);
+    ) -> ContainerReport {
+        let resources = values::resources_from_wire(&task.task.resources);
         let statistics = statistics.map(|mut it| {
             // Always there, hard limit or not.
             it.cpus_soft_limit = it
@@ -66,10 +66,10 @@ impl Container {
             it.mem_soft_limit_bytes = it.mem_soft_limit_bytes.or(mem);
             it
         });
-        Container {
+        ContainerReport {
             framework_id: task.task.framework_id.clone(),
             executor_id: task.task.executor_id.clone(),
-            executor_name: executors::name_of(task),
+            executor_name: executors::executor_name(task),
             source: task.task.task_id.clone(),
             container_id: task.task.container_id.clone(),
             status: status.map(|mut it| {
@@ -82,7 +82,7 @@ impl Container {
     }
 
     /// An element of `/monitor/statistics`.
-    pub(crate) fn statistics(&self) -> Option<Value> {
+    pub(crate) fn to_statistics_json(&self) -> Option<Value> {
         let statistics = self.statistics.as_ref()?;
         Some(json!({
             "framework_id": self.framework_id,
@@ -94,7 +94,7 @@ impl Container {
     }
 
     /// An element of `/containers`.
-    pub(crate) fn json(&self) -> Value {
+    pub(crate) fn to_json(&self) -> Value {
         let mut value = json!({
             "framework_id": self.framework_id,
             "executor_id": self.executor_id,
@@ -102,8 +102,8 @@ impl Container {
             "source": self.source,
             "container_id": self.container_id,
         });
-        values::put(&mut value, "status", self.status.as_ref().map(to_value));
-        values::put(
+        values::insert_if_some(&mut value, "status", self.status.as_ref().map(to_value));
+        values::insert_if_some(
             &mut value,
             "statistics",
             self.statistics.as_ref().map(to_value),
@@ -112,7 +112,7 @@ impl Container {
     }
 
     /// An element of GET_CONTAINERS.
-    pub(crate) fn v1(self) -> wire::agent::response::get_containers::Container {
+    pub(crate) fn into_v1(self) -> wire::agent::response::get_containers::Container {
         wire::agent::response::get_containers::Container {
             framework_id: Some(wire::FrameworkId {
                 value: self.framework_id,

@@ -1,8 +1,8 @@
 //! Executors: a command task has one of its own name, which is no process of its own here.
 
 use super::{
-    tasks::{self, Stage},
-    values::{labels, put, resources, role, summary},
+    tasks::{self, TaskStage},
+    values::{allocation_role, insert_if_some, labels_json, resources_from_wire, summary_json},
 };
 use prost::Message;
 use serde_json::{Value, json};
@@ -14,103 +14,110 @@ use tepui_agent_machine::{
 use tepui_containerizer::sandbox;
 
 /// Letters of a command that an executor's name quotes, and when it is cut to fewer.
-const QUOTED: (usize, usize) = (15, 12);
+const COMMAND_EXCERPT_LIMITS: (usize, usize) = (15, 12);
 
 /// What a command task's executor is called: `Command Executor (Task: t) (Command: sh -c 'sleep 9')`.
-fn name(info: &wire::TaskInfo) -> String {
+fn command_executor_name(info: &wire::TaskInfo) -> String {
     let command = info.command.as_ref();
     let value = command.map_or("", |it| it.value());
-    let (most, kept) = QUOTED;
-    let quoted = match value.chars().count() > most {
-        true => format!("{}...", value.chars().take(kept).collect::<String>()),
+    let (max_chars, truncated_chars) = COMMAND_EXCERPT_LIMITS;
+    let excerpt = match value.chars().count() > max_chars {
+        true => format!(
+            "{}...",
+            value.chars().take(truncated_chars).collect::<String>()
+        ),
         false => value.to_owned(),
     };
-    let quoted = match command.is_none_or(|it| it.shell()) {
-        true => format!("sh -c '{quoted}'"),
-        false => quoted,
+    let excerpt = match command.is_none_or(|it| it.shell()) {
+        true => format!("sh -c '{excerpt}'"),
+        false => excerpt,
     };
     format!(
-        "Command Executor (Task: {}) (Command: {quoted})",
+        "Command Executor (Task: {}) (Command: {excerpt})",
         info.task_id.value
     )
 }
 
 /// What the executor of a container is called.
-pub(crate) fn name_of(container: &TaskView) -> String {
-    info(container).name.unwrap_or_default()
+pub(crate) fn executor_name(container: &TaskView) -> String {
+    executor_info(container).name.unwrap_or_default()
 }
 
 /// An executor with its tasks: that of a command task, which is no process of its own here, or one of its framework.
 #[derive(Debug)]
-pub(crate) struct Run<'a> {
+pub(crate) struct ExecutorSummary<'a> {
     framework_id: &'a str,
     /// As the operator API shows it.
     pub(crate) info: wire::ExecutorInfo,
     container_id: &'a str,
     tasks: Vec<&'a TaskView>,
     /// It is one of its framework that has not ended.
-    lives: bool,
+    is_live_custom: bool,
 }
 
 /// All executors that run, or have run, for a framework, in the order of their tasks.
-pub(crate) fn runs<'a>(view: &'a AgentView, framework: &'a FrameworkView) -> Vec<Run<'a>> {
-    let of_framework = |it: &&link::KnownExecutor| it.framework_id == framework.framework_id;
-    let living = view.executors.iter().filter(of_framework);
-    let mut runs: Vec<Run<'_>> = Vec::new();
+pub(crate) fn framework_executors<'a>(
+    view: &'a AgentView,
+    framework: &'a FrameworkView,
+) -> Vec<ExecutorSummary<'a>> {
+    let belongs_to_framework =
+        |it: &&link::KnownExecutor| it.framework_id == framework.framework_id;
+    let live_executors = view.executors.iter().filter(belongs_to_framework);
+    let mut summaries: Vec<ExecutorSummary<'_>> = Vec::new();
     // Where those of frameworks are among them, by their containers.
-    let mut customs: BTreeMap<&str, usize> = BTreeMap::new();
-    for executor in living {
-        customs.insert(&executor.container_id, runs.len());
-        runs.push(Run {
+    let mut custom_indexes: BTreeMap<&str, usize> = BTreeMap::new();
+    for executor in live_executors {
+        custom_indexes.insert(&executor.container_id, summaries.len());
+        summaries.push(ExecutorSummary {
             framework_id: &framework.framework_id,
-            info: custom(executor),
+            info: custom_executor_info(executor),
             container_id: &executor.container_id,
             tasks: Vec::new(),
-            lives: true,
+            is_live_custom: true,
         });
     }
     for task in &framework.tasks {
         let container_id = task.task.container_id.as_str();
-        if let Some(at) = customs.get(container_id) {
-            runs[*at].tasks.push(task);
+        if let Some(index) = custom_indexes.get(container_id) {
+            summaries[*index].tasks.push(task);
             continue;
         }
         if task.task.under_executor {
-            customs.insert(container_id, runs.len());
+            custom_indexes.insert(container_id, summaries.len());
         }
-        runs.push(Run {
+        summaries.push(ExecutorSummary {
             framework_id: &framework.framework_id,
-            info: info(task),
+            info: executor_info(task),
             container_id,
             tasks: vec![task],
-            lives: false,
+            is_live_custom: false,
         });
     }
-    runs
+    summaries
 }
 
-impl Run<'_> {
+impl ExecutorSummary<'_> {
     /// Whether its container is over.
-    pub(crate) fn is_over(&self) -> bool {
-        let mut own = self.tasks.iter().filter(|it| !it.task.under_executor);
-        !self.lives && own.all(|it| is_over(it))
+    pub(crate) fn is_terminated(&self) -> bool {
+        let mut command_tasks = self.tasks.iter().filter(|it| !it.task.under_executor);
+        !self.is_live_custom && command_tasks.all(|it| is_task_terminated(it))
     }
 
     /// Whether its container runs.
     pub(crate) fn is_running(&self) -> bool {
-        let mut own = self.tasks.iter().filter(|it| !it.task.under_executor);
-        self.lives || own.any(|it| tasks::stage(it) == Stage::Launched)
+        let mut command_tasks = self.tasks.iter().filter(|it| !it.task.under_executor);
+        self.is_live_custom || command_tasks.any(|it| tasks::stage(it) == TaskStage::Launched)
     }
 
     /// What it holds, with its tasks.
     pub(crate) fn resources(&self) -> Resources {
-        let mut all = resources(&self.info.resources);
+        let mut total = resources_from_wire(&self.info.resources);
         for task in &self.tasks {
-            if !is_over(task) {
-                all.add(&resources(&task.task.resources));
+            if !is_task_terminated(task) {
+                total.add(&resources_from_wire(&task.task.resources));
             }
         }
-        all
+        total
     }
 
     /// As if it was one task: that is what most containers are.
@@ -143,19 +150,23 @@ impl Run<'_> {
 
     /// For `/state`.
     #[allow(deprecated)] // Mesos still shows `source`.
-    pub(crate) fn json(&self, agent_id: &str, work_dir: &Path) -> Value {
-        let used = match self.is_over() {
-            true => resources(&[]),
+    pub(crate) fn to_json(&self, agent_id: &str, work_dir: &Path) -> Value {
+        let used = match self.is_terminated() {
+            true => resources_from_wire(&[]),
             false => self.resources(),
         };
-        let shown = |wanted: &[Stage], show: &dyn Fn(&TaskView) -> Value| -> Vec<Value> {
-            let tasks = self.tasks.iter();
-            let wanted = tasks.filter(|it| wanted.contains(&tasks::stage(it)));
-            wanted.map(|it| show(it)).collect()
-        };
-        let first = self.tasks.first().map(|it| resources(&it.task.resources));
-        let own = resources(&self.info.resources);
-        let task = |it: &TaskView| tasks::task(it, agent_id);
+        let render_tasks =
+            |selected: &[TaskStage], render: &dyn Fn(&TaskView) -> Value| -> Vec<Value> {
+                let tasks = self.tasks.iter();
+                let selected = tasks.filter(|it| selected.contains(&tasks::stage(it)));
+                selected.map(|it| render(it)).collect()
+            };
+        let first_task_resources = self
+            .tasks
+            .first()
+            .map(|it| resources_from_wire(&it.task.resources));
+        let executor_resources = resources_from_wire(&self.info.resources);
+        let task = |it: &TaskView| tasks::task_json(it, agent_id);
         let path = sandbox::path(
             work_dir,
             agent_id,
@@ -169,41 +180,44 @@ impl Run<'_> {
             "source": self.info.source(),
             "container": self.container_id,
             "directory": path.to_string_lossy(),
-            "resources": summary(&used),
-            "role": role(first.as_ref().unwrap_or(&own)),
-            "tasks": shown(&[Stage::Launched], &task),
-            "queued_tasks": shown(&[Stage::Queued], &|it| tasks::queued(it, agent_id)),
-            "completed_tasks": shown(&[Stage::Terminated, Stage::Completed], &task),
+            "resources": summary_json(&used),
+            "role": allocation_role(first_task_resources.as_ref().unwrap_or(&executor_resources)),
+            "tasks": render_tasks(&[TaskStage::Launched], &task),
+            "queued_tasks": render_tasks(&[TaskStage::Queued], &|it| tasks::queued_task_json(it, agent_id)),
+            "completed_tasks": render_tasks(&[TaskStage::Terminated, TaskStage::Completed], &task),
         });
         let kind = self.info.r#type.map(|_| self.info.r#type().as_str_name());
-        put(&mut value, "type", kind.map(Value::from));
-        put(&mut value, "labels", labels(self.info.labels.as_ref()));
+        insert_if_some(&mut value, "type", kind.map(Value::from));
+        insert_if_some(&mut value, "labels", labels_json(self.info.labels.as_ref()));
         value
     }
 }
 
 /// Whether a task needs its container no more.
-fn is_over(task: &TaskView) -> bool {
-    matches!(tasks::stage(task), Stage::Terminated | Stage::Completed)
+fn is_task_terminated(task: &TaskView) -> bool {
+    matches!(
+        tasks::stage(task),
+        TaskStage::Terminated | TaskStage::Completed
+    )
 }
 
 /// One of a framework, as it was allocated, without the values of its secrets.
-fn custom(executor: &link::KnownExecutor) -> wire::ExecutorInfo {
+fn custom_executor_info(executor: &link::KnownExecutor) -> wire::ExecutorInfo {
     let info = wire::ExecutorInfo::decode(executor.info_payload.clone()).unwrap_or_default();
     let mut info = wire::ExecutorInfo {
         resources: executor.resources.clone(),
         ..info
     };
-    secrets::hide_in_executor(&mut info);
+    secrets::redact_executor(&mut info);
     info
 }
 
 /// What an executor of a command task takes beside its task. In Mesos that is a process
 /// with a share of its own; here the task itself is all that runs, so that it is none of
 /// cpus and memory, which readers expect to be listed.
-fn own_resources(task: &TaskView) -> Vec<wire::Resource> {
-    let role = role(&resources(&task.task.resources));
-    let none = |name: &str| wire::Resource {
+fn command_executor_resources(task: &TaskView) -> Vec<wire::Resource> {
+    let role = allocation_role(&resources_from_wire(&task.task.resources));
+    let zero = |name: &str| wire::Resource {
         name: name.to_owned(),
         r#type: wire::value::Type::Scalar as i32,
         scalar: Some(wire::value::Scalar { value: 0.0 }),
@@ -212,17 +226,17 @@ fn own_resources(task: &TaskView) -> Vec<wire::Resource> {
         }),
         ..Default::default()
     };
-    vec![none("cpus"), none("mem")]
+    vec![zero("cpus"), zero("mem")]
 }
 
 /// The executor of a task.
 #[allow(deprecated)] // Mesos still fills `source` in.
-fn info(task: &TaskView) -> wire::ExecutorInfo {
-    let mut info = tasks::info(task);
+fn executor_info(task: &TaskView) -> wire::ExecutorInfo {
+    let mut info = tasks::redacted_task_info(task);
     if let Some(executor) = info.executor.take() {
         return executor;
     }
-    let name = name(&info);
+    let name = command_executor_name(&info);
     wire::ExecutorInfo {
         executor_id: wire::ExecutorId {
             value: task.task.executor_id.clone(),
@@ -232,7 +246,7 @@ fn info(task: &TaskView) -> wire::ExecutorInfo {
         }),
         // What runs is the task's command itself.
         command: info.command,
-        resources: own_resources(task),
+        resources: command_executor_resources(task),
         name: Some(name),
         source: Some(task.task.task_id.clone()),
         discovery: info.discovery,
@@ -246,7 +260,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_quote_the_beginning_of_the_command() {
+    fn executor_name_truncates_the_command() {
         let info = |shell: bool, value: &str| wire::TaskInfo {
             task_id: wire::TaskId { value: "t".into() },
             command: Some(wire::CommandInfo {
@@ -264,7 +278,7 @@ mod tests {
             (true, "ääääääääääääääää", "sh -c 'ääääääääääää...'"),
         ] {
             let expected = format!("Command Executor (Task: t) (Command: {expected})");
-            assert_eq!(name(&info(shell, command)), expected);
+            assert_eq!(command_executor_name(&info(shell, command)), expected);
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use super::{
     executors,
-    tasks::{self, Stage},
+    tasks::{self, TaskStage},
     values,
 };
 use prost::Message;
@@ -20,7 +20,7 @@ use wire::agent::response::{
 
 /// What of the agent is not in its view.
 #[derive(Debug, Clone)]
-pub(crate) struct About<'a> {
+pub(crate) struct AgentMetadata<'a> {
     /// Names and values of the version, as JSON.
     pub(crate) version: Vec<(&'static str, String)>,
     /// Seconds since the epoch.
@@ -42,12 +42,12 @@ pub(crate) struct About<'a> {
 }
 
 /// What live tasks use.
-pub(crate) fn used(view: &AgentView) -> Resources {
+pub(crate) fn used_resources(view: &AgentView) -> Resources {
     let mut used = Resources::default();
     for framework in &view.frameworks {
-        for run in executors::runs(view, framework) {
-            if !run.is_over() {
-                used.add(&run.resources().unallocate());
+        for executor in executors::framework_executors(view, framework) {
+            if !executor.is_terminated() {
+                used.add(&executor.resources().unallocate());
             }
         }
     }
@@ -55,66 +55,70 @@ pub(crate) fn used(view: &AgentView) -> Resources {
 }
 
 /// `/state`; `used` is what all tasks use, also those that are not in the view.
-pub(crate) fn state(view: &AgentView, used: &Resources, about: &About<'_>) -> Value {
-    let total = values::resources(&view.total);
+pub(crate) fn state_json(
+    view: &AgentView,
+    used: &Resources,
+    metadata: &AgentMetadata<'_>,
+) -> Value {
+    let total = values::resources_from_wire(&view.total);
     let (completed, live): (Vec<_>, Vec<_>) = view.frameworks.iter().partition(|it| it.completed);
-    let show = |list: Vec<&FrameworkView>| -> Value {
-        let shown = list
+    let render_frameworks = |list: Vec<&FrameworkView>| -> Value {
+        let rendered = list
             .into_iter()
-            .map(|it| framework(it, view, about.work_dir));
-        shown.collect()
+            .map(|it| framework_json(it, view, metadata.work_dir));
+        rendered.collect()
     };
     let mut value = json!({
-        "start_time": about.start_time,
+        "start_time": metadata.start_time,
         "id": view.agent_id,
-        "pid": format!("slave(1)@{}", about.address),
-        "hostname": about.info.hostname,
-        "capabilities": about.capabilities,
-        "resources": values::summary(&total),
-        "reserved_resources": values::by_role(&total, values::summary),
-        "unreserved_resources": values::summary(&total.unreserved()),
-        "reserved_resources_full": values::by_role(&total, values::full),
-        "unreserved_resources_full": values::full(&total.unreserved()),
-        "reserved_resources_allocated": values::by_role(used, values::summary),
-        "unreserved_resources_allocated": values::summary(&used.unreserved()),
+        "pid": format!("slave(1)@{}", metadata.address),
+        "hostname": metadata.info.hostname,
+        "capabilities": metadata.capabilities,
+        "resources": values::summary_json(&total),
+        "reserved_resources": values::reservations_by_role(&total, values::summary_json),
+        "unreserved_resources": values::summary_json(&total.unreserved()),
+        "reserved_resources_full": values::reservations_by_role(&total, values::full_resources_json),
+        "unreserved_resources_full": values::full_resources_json(&total.unreserved()),
+        "reserved_resources_allocated": values::reservations_by_role(used, values::summary_json),
+        "unreserved_resources_allocated": values::summary_json(&used.unreserved()),
         "resource_providers": [],
-        "attributes": values::attributes(&about.info.attributes),
-        "flags": about.flags,
-        "frameworks": show(live),
-        "completed_frameworks": show(completed),
+        "attributes": values::attributes_json(&metadata.info.attributes),
+        "flags": metadata.flags,
+        "frameworks": render_frameworks(live),
+        "completed_frameworks": render_frameworks(completed),
     });
-    for (name, text) in &about.version {
-        values::put(&mut value, name, serde_json::from_str(text).ok());
+    for (name, text) in &metadata.version {
+        values::insert_if_some(&mut value, name, serde_json::from_str(text).ok());
     }
-    values::put(
+    values::insert_if_some(
         &mut value,
         "domain",
-        about.info.domain.as_ref().map(to_value),
+        metadata.info.domain.as_ref().map(to_value),
     );
-    values::put(
+    values::insert_if_some(
         &mut value,
         "drain_config",
         drain_config(view).as_ref().map(to_value),
     );
-    values::put(
+    values::insert_if_some(
         &mut value,
         "master_hostname",
-        about.master_hostname.clone().map(Value::from),
+        metadata.master_hostname.clone().map(Value::from),
     );
-    values::put(
+    values::insert_if_some(
         &mut value,
         "log_dir",
-        about.log_dir.clone().map(Value::from),
+        metadata.log_dir.clone().map(Value::from),
     );
     value
 }
 
-fn framework(view: &FrameworkView, agent: &AgentView, work_dir: &Path) -> Value {
+fn framework_json(view: &FrameworkView, agent: &AgentView, work_dir: &Path) -> Value {
     let info = FrameworkInfo::from_wire(view.info.clone(), None);
     let mut executors: BTreeMap<bool, Vec<Value>> = BTreeMap::new();
-    for run in executors::runs(agent, view) {
-        let list = executors.entry(run.is_over()).or_default();
-        list.push(run.json(&agent.agent_id, work_dir));
+    for executor in executors::framework_executors(agent, view) {
+        let list = executors.entry(executor.is_terminated()).or_default();
+        list.push(executor.to_json(&agent.agent_id, work_dir));
     }
     let mut value = json!({
         "id": view.framework_id,
@@ -126,15 +130,15 @@ fn framework(view: &FrameworkView, agent: &AgentView, work_dir: &Path) -> Value 
         "executors": executors.remove(&false).unwrap_or_default(),
         "completed_executors": executors.remove(&true).unwrap_or_default(),
     });
-    values::put(
+    values::insert_if_some(
         &mut value,
         "principal",
         view.info.principal.clone().map(Value::from),
     );
     let roles: Vec<&str> = info.roles.iter().map(|it| it.as_str()).collect();
     match info.multi_role {
-        true => values::put(&mut value, "roles", Some(json!(roles))),
-        false => values::put(
+        true => values::insert_if_some(&mut value, "roles", Some(json!(roles))),
+        false => values::insert_if_some(
             &mut value,
             "role",
             Some(json!(roles.first().unwrap_or(&"*"))),
@@ -167,50 +171,50 @@ pub(crate) fn get_state(tasks: &AgentView, executors: &AgentView) -> GetState {
 
 /// GET_TASKS.
 pub(crate) fn get_tasks(view: &AgentView) -> GetTasks {
-    let mut answer = GetTasks::default();
+    let mut response = GetTasks::default();
     for task in view.frameworks.iter().flat_map(|it| &it.tasks) {
         let list = match tasks::stage(task) {
-            Stage::Queued => &mut answer.queued_tasks,
-            Stage::Launched => &mut answer.launched_tasks,
-            Stage::Terminated => &mut answer.terminated_tasks,
-            Stage::Completed => &mut answer.completed_tasks,
+            TaskStage::Queued => &mut response.queued_tasks,
+            TaskStage::Launched => &mut response.launched_tasks,
+            TaskStage::Terminated => &mut response.terminated_tasks,
+            TaskStage::Completed => &mut response.completed_tasks,
         };
         list.push(tasks::task_v1(task, &view.agent_id));
     }
-    answer
+    response
 }
 
 /// GET_EXECUTORS.
 pub(crate) fn get_executors(view: &AgentView) -> GetExecutors {
-    let mut answer = GetExecutors::default();
+    let mut response = GetExecutors::default();
     let frameworks = view.frameworks.iter();
-    for run in frameworks.flat_map(|it| executors::runs(view, it)) {
-        let list = match run.is_over() {
-            true => &mut answer.completed_executors,
-            false => &mut answer.executors,
+    for executor in frameworks.flat_map(|it| executors::framework_executors(view, it)) {
+        let list = match executor.is_terminated() {
+            true => &mut response.completed_executors,
+            false => &mut response.executors,
         };
         list.push(get_executors::Executor {
-            executor_info: run.info,
+            executor_info: executor.info,
         });
     }
-    answer
+    response
 }
 
 /// GET_FRAMEWORKS.
 pub(crate) fn get_frameworks(view: &AgentView) -> GetFrameworks {
-    let mut answer = GetFrameworks::default();
+    let mut response = GetFrameworks::default();
     for framework in &view.frameworks {
         let id = FrameworkId::from(framework.framework_id.as_str());
         let info = FrameworkInfo::from_wire(framework.info.clone(), None).with_id(&id);
         let list = match framework.completed {
-            true => &mut answer.completed_frameworks,
-            false => &mut answer.frameworks,
+            true => &mut response.completed_frameworks,
+            false => &mut response.frameworks,
         };
         list.push(get_frameworks::Framework {
             framework_info: info.to_wire(),
         });
     }
-    answer
+    response
 }
 
 /// GET_AGENT.
@@ -247,7 +251,7 @@ pub(crate) fn get_operations(view: &AgentView) -> GetOperations {
             latest_status: status.clone(),
             statuses: vec![status],
             uuid: wire::Uuid {
-                value: uuid(&it.operation_uuid),
+                value: parse_uuid(&it.operation_uuid),
             },
         }
     });
@@ -257,7 +261,7 @@ pub(crate) fn get_operations(view: &AgentView) -> GetOperations {
 }
 
 /// The bytes of a hexadecimal uuid; nothing of what is none.
-fn uuid(text: &str) -> bytes::Bytes {
+fn parse_uuid(text: &str) -> bytes::Bytes {
     let digits: Option<Vec<u32>> = text
         .chars()
         .filter(|it| *it != '-')
@@ -271,7 +275,7 @@ fn uuid(text: &str) -> bytes::Bytes {
 }
 
 /// Mesos prints these lists also when they are empty, other than everything else.
-pub(crate) fn with_empty_lists(answer: &mut Value) {
+pub(crate) fn insert_empty_lists(response: &mut Value) {
     const LISTS: &[(&str, &[&str])] = &[
         (
             "get_tasks",
@@ -288,19 +292,19 @@ pub(crate) fn with_empty_lists(answer: &mut Value) {
     ];
     let fill = |object: &mut Map<String, Value>| {
         for (name, lists) in LISTS {
-            let Some(found) = object.get_mut(*name).and_then(Value::as_object_mut) else {
+            let Some(section) = object.get_mut(*name).and_then(Value::as_object_mut) else {
                 continue;
             };
             for list in *lists {
-                found.entry(*list).or_insert_with(|| json!([]));
+                section.entry(*list).or_insert_with(|| json!([]));
             }
         }
     };
-    let Some(answer) = answer.as_object_mut() else {
+    let Some(response) = response.as_object_mut() else {
         return;
     };
-    fill(answer);
-    if let Some(state) = answer.get_mut("get_state").and_then(Value::as_object_mut) {
+    fill(response);
+    if let Some(state) = response.get_mut("get_state").and_then(Value::as_object_mut) {
         fill(state);
     }
 }
@@ -310,7 +314,7 @@ mod tests {
     use super::*;
     use tepui_agent_machine::{model::link, output::TaskView};
 
-    fn view() -> AgentView {
+    fn sample_view() -> AgentView {
         let resources = Resources::parse("cpus:0.5;mem:64", "*").unwrap();
         let task = |id: &str, state: wire::TaskState, completed: bool| TaskView {
             task: link::LaunchedTask {
@@ -352,8 +356,8 @@ mod tests {
         }
     }
 
-    fn about(info: &wire::AgentInfo) -> About<'_> {
-        About {
+    fn sample_metadata(info: &wire::AgentInfo) -> AgentMetadata<'_> {
+        AgentMetadata {
             version: tepui_server::version::fields(),
             start_time: 1.0,
             info,
@@ -367,9 +371,13 @@ mod tests {
     }
 
     #[test]
-    fn tasks_are_where_their_stage_puts_them() {
+    fn tasks_are_grouped_by_stage() {
         let info = wire::AgentInfo::default();
-        let state = state(&view(), &used(&view()), &about(&info));
+        let state = state_json(
+            &sample_view(),
+            &used_resources(&sample_view()),
+            &sample_metadata(&info),
+        );
         let framework = &state["frameworks"][0];
         let ids = |list: &Value| -> Vec<String> {
             let list = list.as_array().unwrap().iter();
@@ -391,7 +399,7 @@ mod tests {
         assert_eq!(state["resources"]["cpus"], 5.0);
         assert_eq!(state["version"], tepui_server::version::MESOS);
 
-        let tasks = get_tasks(&view());
+        let tasks = get_tasks(&sample_view());
         assert_eq!(tasks.queued_tasks.len(), 1);
         assert_eq!(tasks.launched_tasks[0].name, "runs");
         assert_eq!(tasks.terminated_tasks[0].name, "ended");
@@ -399,24 +407,27 @@ mod tests {
     }
 
     #[test]
-    fn empty_lists_are_printed_where_mesos_does() {
-        let mut answer = json!({"type": "GET_STATE", "get_state": {"get_tasks": {}, "get_executors": {"executors": [1]}}});
-        with_empty_lists(&mut answer);
-        assert_eq!(answer["get_state"]["get_tasks"]["pending_tasks"], json!([]));
+    fn empty_lists_are_printed_as_in_mesos() {
+        let mut response = json!({"type": "GET_STATE", "get_state": {"get_tasks": {}, "get_executors": {"executors": [1]}}});
+        insert_empty_lists(&mut response);
         assert_eq!(
-            answer["get_state"]["get_executors"]["executors"],
+            response["get_state"]["get_tasks"]["pending_tasks"],
+            json!([])
+        );
+        assert_eq!(
+            response["get_state"]["get_executors"]["executors"],
             json!([1])
         );
         assert_eq!(
-            answer["get_state"]["get_executors"]["completed_executors"],
+            response["get_state"]["get_executors"]["completed_executors"],
             json!([])
         );
-        assert!(answer["get_state"].get("get_frameworks").is_none());
+        assert!(response["get_state"].get("get_frameworks").is_none());
     }
 
     #[test]
     fn uuids_are_read_with_and_without_dashes() {
-        assert_eq!(uuid("00ff-10").as_ref(), [0, 255, 16]);
-        assert!(uuid("xy").is_empty());
+        assert_eq!(parse_uuid("00ff-10").as_ref(), [0, 255, 16]);
+        assert!(parse_uuid("xy").is_empty());
     }
 }

@@ -1,6 +1,8 @@
 //! Tasks: their part of `/state`, and `mesos.v1.Task`.
 
-use super::values::{labels, put, resources, role, summary};
+use super::values::{
+    allocation_role, insert_if_some, labels_json, resources_from_wire, summary_json,
+};
 use prost::Message;
 use serde_json::{Map, Value, json};
 use tepui_agent_machine::{
@@ -11,7 +13,7 @@ use tepui_server::proto::json::to_value;
 
 /// How far a task has come, as the operator API sorts them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Stage {
+pub(crate) enum TaskStage {
     /// Its container is being launched.
     Queued,
     /// It runs, or is being killed.
@@ -23,13 +25,13 @@ pub(crate) enum Stage {
 }
 
 /// How far a task has come.
-pub(crate) fn stage(task: &TaskView) -> Stage {
+pub(crate) fn stage(task: &TaskView) -> TaskStage {
     let state = wire::TaskState::try_from(task.state).unwrap_or_default();
     match state {
-        _ if task.completed => Stage::Completed,
-        state if is_terminal(state) => Stage::Terminated,
-        wire::TaskState::TaskStaging => Stage::Queued,
-        _ => Stage::Launched,
+        _ if task.completed => TaskStage::Completed,
+        state if is_terminal(state) => TaskStage::Terminated,
+        wire::TaskState::TaskStaging => TaskStage::Queued,
+        _ => TaskStage::Launched,
     }
 }
 
@@ -39,60 +41,60 @@ pub(crate) fn state_name(state: i32) -> &'static str {
 }
 
 /// The task as the framework sent it, without the values of its secrets.
-pub(crate) fn info(task: &TaskView) -> wire::TaskInfo {
+pub(crate) fn redacted_task_info(task: &TaskView) -> wire::TaskInfo {
     let payload = task.task.task_info_payload.clone();
     let mut info = wire::TaskInfo::decode(payload).unwrap_or_default();
-    secrets::hide(&mut info);
+    secrets::redact_task(&mut info);
     info
 }
 
 /// Its executor. Command tasks have none of their own.
-fn executor_of(task: &TaskView) -> Option<&String> {
+fn custom_executor_id(task: &TaskView) -> Option<&String> {
     let executor_id = Some(&task.task.executor_id);
     executor_id.filter(|_| task.task.under_executor)
 }
 
 /// A task that has been launched, for `/state`.
-pub(crate) fn task(task: &TaskView, agent_id: &str) -> Value {
-    let info = info(task);
-    let total = resources(&task.task.resources);
-    let statuses: Vec<Value> = task.statuses.iter().map(status).collect();
+pub(crate) fn task_json(task: &TaskView, agent_id: &str) -> Value {
+    let info = redacted_task_info(task);
+    let total = resources_from_wire(&task.task.resources);
+    let statuses: Vec<Value> = task.statuses.iter().map(status_json).collect();
     let mut value = json!({
         "id": task.task.task_id,
         "name": info.name,
         "framework_id": task.task.framework_id,
-        "executor_id": executor_of(task).map_or("", String::as_str),
+        "executor_id": custom_executor_id(task).map_or("", String::as_str),
         "slave_id": agent_id,
         "state": state_name(task.state),
-        "resources": summary(&total),
-        "role": role(&total),
+        "resources": summary_json(&total),
+        "role": allocation_role(&total),
         "statuses": statuses,
     });
     if !info.limits.is_empty() {
         let limits = info
             .limits
             .iter()
-            .map(|(name, limit)| (name.clone(), amount(limit.value)));
-        put(
+            .map(|(name, limit)| (name.clone(), limit_json(limit.value)));
+        insert_if_some(
             &mut value,
             "limits",
             Some(limits.collect::<Map<_, _>>().into()),
         );
     }
     let user = info.command.as_ref().and_then(|it| it.user.clone());
-    put(&mut value, "user", user.map(Value::from));
-    put(&mut value, "labels", labels(info.labels.as_ref()));
-    put(
+    insert_if_some(&mut value, "user", user.map(Value::from));
+    insert_if_some(&mut value, "labels", labels_json(info.labels.as_ref()));
+    insert_if_some(
         &mut value,
         "discovery",
         info.discovery.as_ref().map(to_value),
     );
-    put(
+    insert_if_some(
         &mut value,
         "container",
         info.container.as_ref().map(to_value),
     );
-    put(
+    insert_if_some(
         &mut value,
         "health_check",
         info.health_check.as_ref().map(to_value),
@@ -101,7 +103,7 @@ pub(crate) fn task(task: &TaskView, agent_id: &str) -> Value {
 }
 
 /// A number, or the text that JSON has for one without end.
-fn amount(value: f64) -> Value {
+fn limit_json(value: f64) -> Value {
     match value.is_finite() {
         true => json!(value),
         false => json!("Infinity"),
@@ -109,18 +111,18 @@ fn amount(value: f64) -> Value {
 }
 
 /// A task whose container is being launched, for `/state`.
-pub(crate) fn queued(task: &TaskView, agent_id: &str) -> Value {
-    let info = info(task);
-    let total = resources(&task.task.resources);
+pub(crate) fn queued_task_json(task: &TaskView, agent_id: &str) -> Value {
+    let info = redacted_task_info(task);
+    let total = resources_from_wire(&task.task.resources);
     let mut value = json!({
         "id": task.task.task_id,
         "name": info.name,
         "slave_id": agent_id,
-        "resources": summary(&total),
-        "role": role(&total),
+        "resources": summary_json(&total),
+        "role": allocation_role(&total),
     });
-    put(&mut value, "command", info.command.as_ref().map(to_value));
-    put(
+    insert_if_some(&mut value, "command", info.command.as_ref().map(to_value));
+    insert_if_some(
         &mut value,
         "discovery",
         info.discovery.as_ref().map(to_value),
@@ -128,34 +130,34 @@ pub(crate) fn queued(task: &TaskView, agent_id: &str) -> Value {
     value
 }
 
-fn status(status: &wire::TaskStatus) -> Value {
+fn status_json(status: &wire::TaskStatus) -> Value {
     let mut value = json!({
         "state": state_name(status.state),
         "timestamp": status.timestamp(),
     });
-    put(&mut value, "labels", labels(status.labels.as_ref()));
-    put(
+    insert_if_some(&mut value, "labels", labels_json(status.labels.as_ref()));
+    insert_if_some(
         &mut value,
         "container_status",
-        status.container_status.as_ref().map(container_status),
+        status.container_status.as_ref().map(container_status_json),
     );
-    put(&mut value, "healthy", status.healthy.map(Value::from));
+    insert_if_some(&mut value, "healthy", status.healthy.map(Value::from));
     value
 }
 
 /// The part of a container's status that `/state` shows.
-fn container_status(status: &wire::ContainerStatus) -> Value {
+fn container_status_json(status: &wire::ContainerStatus) -> Value {
     let mut value = json!({});
-    put(
+    insert_if_some(
         &mut value,
         "container_id",
         status.container_id.as_ref().map(to_value),
     );
     if !status.network_infos.is_empty() {
         let networks = status.network_infos.iter().map(to_value).collect();
-        put(&mut value, "network_infos", Some(networks));
+        insert_if_some(&mut value, "network_infos", Some(networks));
     }
-    put(
+    insert_if_some(
         &mut value,
         "cgroup_info",
         status.cgroup_info.as_ref().map(to_value),
@@ -165,7 +167,7 @@ fn container_status(status: &wire::ContainerStatus) -> Value {
 
 /// A task for the operator API.
 pub(crate) fn task_v1(task: &TaskView, agent_id: &str) -> wire::Task {
-    let info = info(task);
+    let info = redacted_task_info(task);
     let last = task.statuses.last();
     wire::Task {
         name: info.name,
@@ -175,7 +177,7 @@ pub(crate) fn task_v1(task: &TaskView, agent_id: &str) -> wire::Task {
         framework_id: wire::FrameworkId {
             value: task.task.framework_id.clone(),
         },
-        executor_id: executor_of(task).map(|it| wire::ExecutorId { value: it.clone() }),
+        executor_id: custom_executor_id(task).map(|it| wire::ExecutorId { value: it.clone() }),
         agent_id: wire::AgentId {
             value: agent_id.to_owned(),
         },

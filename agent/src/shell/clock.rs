@@ -6,14 +6,14 @@ use tepui_server::system;
 
 /// Nanoseconds since the start of the agent.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Clock {
+pub(crate) struct AgentClock {
     origin: std::time::Instant,
 }
 
-impl Clock {
+impl AgentClock {
     /// Starts now.
-    pub(crate) fn start() -> Clock {
-        Clock {
+    pub(crate) fn start() -> AgentClock {
+        AgentClock {
             origin: std::time::Instant::now(),
         }
     }
@@ -24,8 +24,8 @@ impl Clock {
     }
 
     /// How long it is until then.
-    pub(crate) fn until(self, then: Instant) -> Duration {
-        then.saturating_since(self.now())
+    pub(crate) fn until(self, deadline: Instant) -> Duration {
+        deadline.saturating_since(self.now())
     }
 
     /// Time of day.

@@ -1,8 +1,8 @@
 //! From a launch order to what the containerizer runs.
 
 use crate::{
-    config::Settings,
-    shell::{executors::Executors, task_field_support, ignored_fields},
+    config::AgentSettings,
+    shell::{executors::ExecutorRegistry, ignored_fields, task_field_support},
 };
 use std::{
     net::SocketAddr,
@@ -18,23 +18,25 @@ use tepui_agent_machine::{
         time::duration_from_wire,
         wire,
     },
-    output::Launch,
+    output::LaunchRequest,
 };
-use tepui_containerizer::{Amounts, ContainerSpec, Kind, Limit, sandbox};
+use tepui_containerizer::{
+    ContainerSpec, ContainerizerKind, ResourceAmounts, ResourceLimit, sandbox,
+};
 use tepui_server::{
-    access::Client,
+    access::ClientIdentity,
     audit,
     auth::{
-        acls::{Action, Rules},
-        users::effective,
+        acls::{Action, Authorizer},
+        users::effective_user,
     },
-    flags::value::print_duration,
-    reload::Live,
+    flags::value::format_duration,
+    reload::Reloadable,
 };
 
 /// What all launches share.
 #[derive(Debug, Clone)]
-pub(crate) struct Context {
+pub(crate) struct ContainerLaunchContext {
     /// Holds sandboxes and volumes.
     pub(crate) work_dir: PathBuf,
     /// Where this agent is reached.
@@ -46,45 +48,45 @@ pub(crate) struct Context {
     /// `--switch_user`.
     pub(crate) switch_user: bool,
     /// How long tasks would wait for the agent, as Mesos says it to executors.
-    pub(crate) recovery: Duration,
+    pub(crate) recovery_timeout: Duration,
     /// `--revocable_cpu_low_priority`.
-    pub(crate) revocable_last: bool,
+    pub(crate) revocable_cpu_low_priority: bool,
     /// Who may run tasks as whom here.
-    pub(crate) rules: Live<Rules>,
+    pub(crate) authorizer: Reloadable<Authorizer>,
     /// How executors of frameworks are told that this agent speaks TLS, as Mesos does it.
-    pub(crate) tls: Vec<(String, String)>,
+    pub(crate) tls_environment: Vec<(String, String)>,
     /// Gives executors of frameworks what they prove themselves by.
-    pub(crate) executors: Arc<Executors>,
+    pub(crate) executors: Arc<ExecutorRegistry>,
     /// The ignored task fields that have been logged.
-    pub(crate) warnings: Arc<ignored_fields::Warnings>,
+    pub(crate) warnings: Arc<ignored_fields::IgnoredFieldWarnings>,
 }
 
-impl Context {
+impl ContainerLaunchContext {
     /// Of the flags.
     pub(crate) fn new(
-        settings: &Settings,
+        settings: &AgentSettings,
         address: SocketAddr,
-        executors: Arc<Executors>,
-    ) -> Context {
+        executors: Arc<ExecutorRegistry>,
+    ) -> ContainerLaunchContext {
         let flags = &settings.flags;
-        let authorities = settings.tls_ca_file.as_ref().map(|it| {
+        let ca_file = settings.tls_ca_file.as_ref().map(|it| {
             let file = it.to_string_lossy().into_owned();
             ("LIBPROCESS_SSL_CA_FILE".to_owned(), file)
         });
         let enabled = ("LIBPROCESS_SSL_ENABLED".to_owned(), "1".to_owned());
-        let tls = settings.tls.as_ref().filter(|it| !it.takes_clear_text());
-        let tls = tls.map(|_| [Some(enabled), authorities]);
-        Context {
+        let tls = settings.tls.as_ref().filter(|it| !it.allows_plaintext());
+        let tls = tls.map(|_| [Some(enabled), ca_file]);
+        ContainerLaunchContext {
             work_dir: settings.work_dir.clone(),
             address,
             environment: flags.executor_environment_variables.0.clone(),
             kill_grace: flags.executor_shutdown_grace_period,
             switch_user: flags.switch_user,
             // Mesos' default; nothing waits here, for tasks do not notice that the agent is away.
-            recovery: Duration::from_secs(15 * 60),
-            revocable_last: flags.revocable_cpu_low_priority,
-            rules: settings.rules.clone(),
-            tls: tls.into_iter().flatten().flatten().collect(),
+            recovery_timeout: Duration::from_secs(15 * 60),
+            revocable_cpu_low_priority: flags.revocable_cpu_low_priority,
+            authorizer: settings.authorizer.clone(),
+            tls_environment: tls.into_iter().flatten().flatten().collect(),
             executors,
             warnings: Arc::default(),
         }
@@ -94,27 +96,27 @@ impl Context {
     ///
     /// # Errors
     /// Why not.
-    pub(crate) fn permit(&self, launch: &Launch) -> Result<(), String> {
+    pub(crate) fn authorize(&self, launch: &LaunchRequest) -> Result<(), String> {
         let (task, framework) = (&launch.task, &launch.framework);
-        let own = task.command.as_ref().and_then(|it| it.user.as_ref());
-        let user = effective(own.unwrap_or(&framework.user));
+        let command_user = task.command.as_ref().and_then(|it| it.user.as_ref());
+        let user = effective_user(command_user.unwrap_or(&framework.user));
         let principal = framework.principal.as_deref().map(Principal::from);
-        let rules = self.rules.now();
-        let permitted = rules.permit(principal.as_ref(), Action::RunTasks, Some(user));
+        let authorizer = self.authorizer.current();
+        let permitted = authorizer.authorize(principal.as_ref(), Action::RunTasks, Some(user));
         permitted.map_err(|forbidden| {
-            let client = Client {
+            let client = ClientIdentity {
                 principal,
                 address: None,
             };
-            let what = format_args!("LAUNCH of task '{}'", task.task_id.value);
-            let why = forbidden.to_string();
-            audit::record(&client, what, Err(&why));
-            why
+            let operation = format_args!("LAUNCH of task '{}'", task.task_id.value);
+            let reason = forbidden.to_string();
+            audit::record(&client, operation, Err(&reason));
+            reason
         })
     }
 
     /// The sandbox of a run.
-    pub(crate) fn sandbox(
+    pub(crate) fn sandbox_path(
         &self,
         agent: &str,
         framework: &str,
@@ -126,40 +128,40 @@ impl Context {
 }
 
 /// Between SIGTERM and SIGKILL for a process that says nothing else, as with Mesos' command executor.
-const COMMAND_GRACE: Duration = Duration::from_secs(3);
+const COMMAND_KILL_GRACE: Duration = Duration::from_secs(3);
 
 /// Bytes of a task's last output that are told at most: statuses are kept until they are acknowledged.
-const MOST_OUTPUT: u32 = 4 << 10;
+const MAX_LAST_OUTPUT_BYTES: u32 = 4 << 10;
 
-fn label<'a>(task: &'a wire::TaskInfo, name: &str) -> Option<&'a str> {
+fn label_value<'a>(task: &'a wire::TaskInfo, name: &str) -> Option<&'a str> {
     let mut labels = task.labels.iter().flat_map(|it| &it.labels);
     labels.find(|it| it.key == name)?.value.as_deref()
 }
 
 /// How much of what the task writes last its scheduler wants to be told, in bytes.
-fn last_output(task: &wire::TaskInfo) -> u32 {
-    let length = label(task, LAST_OUTPUT).and_then(|it| it.parse().ok());
-    length.unwrap_or(0).min(MOST_OUTPUT)
+fn last_output_bytes(task: &wire::TaskInfo) -> u32 {
+    let length = label_value(task, LAST_OUTPUT).and_then(|it| it.parse().ok());
+    length.unwrap_or(0).min(MAX_LAST_OUTPUT_BYTES)
 }
 
 /// Who reads the task's output from its first byte on, if anybody does.
-pub(crate) fn reader(task: &wire::TaskInfo) -> Option<&str> {
-    let name = label(task, READER)?;
+pub(crate) fn output_reader(task: &wire::TaskInfo) -> Option<&str> {
+    let name = label_value(task, READER)?;
     // It becomes a word in a file.
-    let plain = |it: char| it.is_ascii_alphanumeric() || it == '-';
-    (!name.is_empty() && name.len() <= 64 && name.chars().all(plain)).then_some(name)
+    let is_allowed = |it: char| it.is_ascii_alphanumeric() || it == '-';
+    (!name.is_empty() && name.len() <= 64 && name.chars().all(is_allowed)).then_some(name)
 }
 
 /// Docker when the task says so or has an image, a process otherwise.
-fn kind(task: &wire::TaskInfo) -> Kind {
-    match of_docker(task) || task_field_support::image(task).is_some() {
-        true => Kind::Docker,
-        false => Kind::Process,
+fn containerizer_kind(task: &wire::TaskInfo) -> ContainerizerKind {
+    match is_docker_type(task) || task_field_support::mesos_container_image(task).is_some() {
+        true => ContainerizerKind::Docker,
+        false => ContainerizerKind::Process,
     }
 }
 
 /// Whether the task asks for the Docker engine.
-fn of_docker(task: &wire::TaskInfo) -> bool {
+fn is_docker_type(task: &wire::TaskInfo) -> bool {
     let container = task.container.as_ref();
     container.is_some_and(|it| it.r#type() == wire::container_info::Type::Docker)
 }
@@ -179,7 +181,10 @@ fn has_own_network(task: &wire::TaskInfo) -> bool {
 ///
 /// # Errors
 /// What of the order makes no sense.
-pub(crate) fn spec(launch: &Launch, context: &Context) -> Result<ContainerSpec, String> {
+pub(crate) fn build_spec(
+    launch: &LaunchRequest,
+    context: &ContainerLaunchContext,
+) -> Result<ContainerSpec, String> {
     let mut task = launch.task.clone();
     let ignored = ignored_fields::remove(&mut task);
     let task = &task;
@@ -188,8 +193,8 @@ pub(crate) fn spec(launch: &Launch, context: &Context) -> Result<ContainerSpec, 
         .command
         .clone()
         .ok_or("the task has neither a command nor an executor")?;
-    let kind = kind(task);
-    task_field_support::check(task, kind)?;
+    let kind = containerizer_kind(task);
+    task_field_support::validate_task_fields(task, kind)?;
     for rule in ignored {
         context
             .warnings
@@ -218,25 +223,25 @@ pub(crate) fn spec(launch: &Launch, context: &Context) -> Result<ContainerSpec, 
             false => task.task_id.value.clone(),
         },
         kind,
-        environment: environment(launch, &resources, context),
+        environment: build_environment(launch, &resources, context),
         command,
         container: task.container.clone(),
-        amounts: Amounts {
-            comes_last: context.revocable_last && has_revocable_cpus(&resources),
-            ..amounts(&resources, task)
+        amounts: ResourceAmounts {
+            comes_last: context.revocable_cpu_low_priority && has_revocable_cpus(&resources),
+            ..resource_amounts(&resources, task)
         },
         user,
-        sandbox: context.sandbox(
+        sandbox: context.sandbox_path(
             &launch.agent_id,
             &launch.framework_id,
             &launch.executor_id,
             &launch.container_id,
         ),
-        volumes: volumes(&resources, &context.work_dir),
+        volumes: persistent_volumes(&resources, &context.work_dir),
         kill_grace: kill_grace
             .and_then(duration_from_wire)
             .unwrap_or(match kind {
-                Kind::Process if !launch.is_executor => COMMAND_GRACE,
+                ContainerizerKind::Process if !launch.is_executor => COMMAND_KILL_GRACE,
                 _ => context.kill_grace,
             }),
         max_completion_time: task
@@ -247,7 +252,7 @@ pub(crate) fn spec(launch: &Launch, context: &Context) -> Result<ContainerSpec, 
         check: task.check.clone(),
         probes: task.probes.clone(),
         labels: Vec::new(),
-        last_output: last_output(task),
+        last_output: last_output_bytes(task),
     })
 }
 
@@ -255,27 +260,27 @@ pub(crate) fn spec(launch: &Launch, context: &Context) -> Result<ContainerSpec, 
 ///
 /// # Errors
 /// Resources that are none.
-pub(crate) fn amounts_of(
+pub(crate) fn executor_amounts(
     resources: &[wire::Resource],
-    context: &Context,
-) -> Result<Amounts, String> {
+    context: &ContainerLaunchContext,
+) -> Result<ResourceAmounts, String> {
     let resources = Resources::from_wire(resources).map_err(|error| error.to_string())?;
-    Ok(Amounts {
-        comes_last: context.revocable_last && has_revocable_cpus(&resources),
-        ..amounts(&resources, &wire::TaskInfo::default())
+    Ok(ResourceAmounts {
+        comes_last: context.revocable_cpu_low_priority && has_revocable_cpus(&resources),
+        ..resource_amounts(&resources, &wire::TaskInfo::default())
     })
 }
 
-fn amounts(resources: &Resources, task: &wire::TaskInfo) -> Amounts {
+fn resource_amounts(resources: &Resources, task: &wire::TaskInfo) -> ResourceAmounts {
     let amount = |it: Option<tepui_agent_machine::model::Scalar>| it.map_or(0.0, |it| it.as_f64());
     let limit = |name: &str| {
         task.limits.get(name).map(|it| match it.value.is_finite() {
-            true => Limit::At(it.value),
-            false => Limit::Infinite,
+            true => ResourceLimit::At(it.value),
+            false => ResourceLimit::Infinite,
         })
     };
     let port = |it: u64| u16::try_from(it).unwrap_or(u16::MAX);
-    Amounts {
+    ResourceAmounts {
         cpus: amount(resources.cpus()),
         mem: amount(resources.mem()),
         // Persistent volumes are not the sandbox's disk.
@@ -299,13 +304,17 @@ fn has_revocable_cpus(resources: &Resources) -> bool {
 
 /// Variables as Mesos gives them to a task with a command. One of type DOCKER gets fewer: it has
 /// no executor around it whose environment it could inherit.
-fn environment(launch: &Launch, resources: &Resources, context: &Context) -> Vec<(String, String)> {
-    let mut all: Vec<(String, String)> = Vec::new();
-    let mut add = |name: &str, value: String| all.push((name.to_owned(), value));
+fn build_environment(
+    launch: &LaunchRequest,
+    resources: &Resources,
+    context: &ContainerLaunchContext,
+) -> Vec<(String, String)> {
+    let mut variables: Vec<(String, String)> = Vec::new();
+    let mut add = |name: &str, value: String| variables.push((name.to_owned(), value));
     // What is an executor has to find its agent, wherever it runs.
-    if launch.is_executor || !of_docker(&launch.task) {
+    if launch.is_executor || !is_docker_type(&launch.task) {
         // An image knows best where its programs are.
-        let has_image = task_field_support::image(&launch.task).is_some();
+        let has_image = task_field_support::mesos_container_image(&launch.task).is_some();
         for (name, value) in &context.environment {
             if !has_image || name != "PATH" {
                 add(name, value.clone());
@@ -321,7 +330,10 @@ fn environment(launch: &Launch, resources: &Resources, context: &Context) -> Vec
         add("MESOS_AGENT_ENDPOINT", context.address.to_string());
         add("MESOS_CHECKPOINT", u8::from(checkpoint).to_string());
         if checkpoint {
-            add("MESOS_RECOVERY_TIMEOUT", print_duration(context.recovery));
+            add(
+                "MESOS_RECOVERY_TIMEOUT",
+                format_duration(context.recovery_timeout),
+            );
             add("MESOS_SUBSCRIPTION_BACKOFF_MAX", "2secs".to_owned());
         }
         add("MESOS_EXECUTOR_ID", launch.executor_id.clone());
@@ -330,7 +342,7 @@ fn environment(launch: &Launch, resources: &Resources, context: &Context) -> Vec
         let grace = grace.and_then(|it| duration_from_wire(it.grace_period.as_ref()?));
         add(
             "MESOS_EXECUTOR_SHUTDOWN_GRACE_PERIOD",
-            print_duration(grace.unwrap_or(context.kill_grace)),
+            format_duration(grace.unwrap_or(context.kill_grace)),
         );
         add("MESOS_FRAMEWORK_ID", launch.framework_id.clone());
         add("MESOS_HTTP_COMMAND_EXECUTOR", "0".to_owned());
@@ -338,7 +350,7 @@ fn environment(launch: &Launch, resources: &Resources, context: &Context) -> Vec
         add("MESOS_SLAVE_PID", format!("slave(1)@{}", context.address));
     }
     if launch.is_executor {
-        for (name, value) in &context.tls {
+        for (name, value) in &context.tls_environment {
             add(name, value.clone());
         }
         let token = context.executors.token(&launch.container_id);
@@ -348,11 +360,11 @@ fn environment(launch: &Launch, resources: &Resources, context: &Context) -> Vec
     if let Some(role) = role {
         add("MESOS_ALLOCATION_ROLE", role.to_string());
     }
-    all
+    variables
 }
 
 /// Persistent volumes: folder on the host, path in the container, read-only.
-fn volumes(resources: &Resources, work_dir: &Path) -> Vec<(PathBuf, String, bool)> {
+fn persistent_volumes(resources: &Resources, work_dir: &Path) -> Vec<(PathBuf, String, bool)> {
     resources
         .iter()
         .filter(|it| it.is_persistent_volume())
@@ -384,23 +396,23 @@ pub(crate) fn volume_path(volume: &Resource, work_dir: &Path) -> Option<PathBuf>
 mod tests {
     use super::*;
 
-    fn context() -> Context {
-        Context {
+    fn context() -> ContainerLaunchContext {
+        ContainerLaunchContext {
             work_dir: "/w".into(),
             address: "127.0.0.1:5051".parse().unwrap(),
             environment: vec![("FROM_FLAG".into(), "1".into())],
             kill_grace: Duration::from_secs(5),
             switch_user: true,
-            recovery: Duration::from_secs(900),
-            revocable_last: true,
-            rules: Live::fixed(Rules::default()),
-            tls: Vec::new(),
-            executors: Arc::new(Executors::new(&std::env::temp_dir()).unwrap()),
+            recovery_timeout: Duration::from_secs(900),
+            revocable_cpu_low_priority: true,
+            authorizer: Reloadable::fixed(Authorizer::default()),
+            tls_environment: Vec::new(),
+            executors: Arc::new(ExecutorRegistry::new(&std::env::temp_dir()).unwrap()),
             warnings: Arc::default(),
         }
     }
 
-    fn launch(container: Option<wire::container_info::Type>) -> Launch {
+    fn launch(container: Option<wire::container_info::Type>) -> LaunchRequest {
         let resources = Resources::parse("cpus:0.5;mem:64;ports:[31000-31001]", "*").unwrap();
         let role = tepui_agent_machine::model::Role::new("web").unwrap();
         let mut task = wire::TaskInfo {
@@ -421,7 +433,7 @@ mod tests {
                 value: f64::INFINITY,
             },
         );
-        Launch {
+        LaunchRequest {
             agent_id: "a".into(),
             framework_id: "f".into(),
             framework: wire::FrameworkInfo {
@@ -438,11 +450,11 @@ mod tests {
 
     #[test]
     fn a_command_task_is_a_process_with_mesos_environment() {
-        let spec = spec(&launch(None), &context()).unwrap();
-        assert_eq!(spec.kind, Kind::Process);
+        let spec = build_spec(&launch(None), &context()).unwrap();
+        assert_eq!(spec.kind, ContainerizerKind::Process);
         assert_eq!(spec.user.as_deref(), Some("nobody"));
         assert_eq!(spec.amounts.ports, [(31000, 31001)]);
-        assert_eq!(spec.amounts.mem_limit, Some(Limit::Infinite));
+        assert_eq!(spec.amounts.mem_limit, Some(ResourceLimit::Infinite));
         assert_eq!(
             spec.sandbox,
             Path::new("/w/slaves/a/frameworks/f/executors/t/runs/c")
@@ -460,64 +472,64 @@ mod tests {
 
     #[test]
     fn a_docker_task_has_its_own_environment() {
-        let spec = spec(
+        let spec = build_spec(
             &launch(Some(wire::container_info::Type::Docker)),
             &context(),
         )
         .unwrap();
-        assert_eq!(spec.kind, Kind::Docker);
+        assert_eq!(spec.kind, ContainerizerKind::Docker);
         let names: Vec<&str> = spec.environment.iter().map(|(it, _)| it.as_str()).collect();
         assert_eq!(names, ["MESOS_ALLOCATION_ROLE"]);
     }
 
     #[test]
-    fn revocable_cpus_come_last_unless_a_flag_says_otherwise() {
+    fn revocable_cpus_have_low_priority_unless_disabled() {
         let mut launch = launch(None);
-        let comes_last = |launch: &Launch, context: &Context| {
-            let spec = spec(launch, context).unwrap();
+        let cpus_and_priority = |launch: &LaunchRequest, context: &ContainerLaunchContext| {
+            let spec = build_spec(launch, context).unwrap();
             (spec.amounts.cpus, spec.amounts.comes_last)
         };
-        assert_eq!(comes_last(&launch, &context()), (0.5, false));
+        assert_eq!(cpus_and_priority(&launch, &context()), (0.5, false));
         for it in &mut launch.resources {
             if it.name == "cpus" {
                 it.revocable = Some(wire::resource::RevocableInfo {});
             }
         }
-        assert_eq!(comes_last(&launch, &context()), (0.5, true));
-        let equal = Context {
-            revocable_last: false,
+        assert_eq!(cpus_and_priority(&launch, &context()), (0.5, true));
+        let equal_priority = ContainerLaunchContext {
+            revocable_cpu_low_priority: false,
             ..context()
         };
-        assert_eq!(comes_last(&launch, &equal), (0.5, false));
+        assert_eq!(cpus_and_priority(&launch, &equal_priority), (0.5, false));
     }
 
     #[test]
-    fn a_reader_is_one_word() {
-        for (value, found) in [
+    fn reader_label_must_be_a_single_word() {
+        for (value, is_valid) in [
             ("run-1a", true),
             ("", false),
             ("a b", false),
             ("a\nb", false),
         ] {
             let mut task = launch(None).task;
-            assert_eq!(reader(&task), None);
+            assert_eq!(output_reader(&task), None);
             task.labels = Some(wire::Labels {
                 labels: vec![wire::Label {
                     key: READER.into(),
                     value: Some(value.into()),
                 }],
             });
-            assert_eq!(reader(&task).is_some(), found, "{value:?}");
+            assert_eq!(output_reader(&task).is_some(), is_valid, "{value:?}");
         }
     }
 
     #[test]
-    fn an_executor_finds_its_agent_wherever_it_runs() {
+    fn executor_gets_agent_endpoint_and_token_in_any_container() {
         for kind in [None, Some(wire::container_info::Type::Docker)] {
             let mut launch = launch(kind);
             launch.is_executor = true;
             let (context, names) = (context(), ["MESOS_AGENT_ENDPOINT", "MESOS_CHECKPOINT"]);
-            let spec = spec(&launch, &context).unwrap();
+            let spec = build_spec(&launch, &context).unwrap();
             assert_eq!(spec.task_id, "");
             let value = |name: &str| {
                 let mut variables = spec.environment.iter();
@@ -526,7 +538,7 @@ mod tests {
             };
             assert_eq!(names.map(value), ["127.0.0.1:5051", "1"]);
             let token = value("MESOS_EXECUTOR_AUTHENTICATION_TOKEN");
-            assert_eq!(context.executors.container_of(&token), Some("c"));
+            assert_eq!(context.executors.verify_token(&token), Some("c"));
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Where the agent looks for masters: the forms of `--master`.
 
-use crate::shell::master_links::Links;
+use crate::shell::master_links::MasterLinks;
 use anyhow::{Context, Result, bail, ensure};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -8,25 +8,25 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use tepui_server::zookeeper::{self, Url};
+use tepui_server::zookeeper::{self, ZkUrl};
 
 /// The port of masters that are named without one.
-const PORT: u16 = 5050;
+const DEFAULT_MASTER_PORT: u16 = 5050;
 /// Between two looks at the addresses of names.
-const INTERVAL: Duration = Duration::from_secs(30);
+const RESOLVE_INTERVAL: Duration = Duration::from_secs(30);
 /// The same after a name that has none yet; it doubles up to the interval.
-const FIRST_RETRY: Duration = Duration::from_secs(1);
+const INITIAL_RESOLVE_BACKOFF: Duration = Duration::from_secs(1);
 
 /// A master, or all masters behind one name.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct MasterHostPort {
     /// An address, or a name that stands for all of its addresses.
     host: String,
     port: u16,
 }
 
-impl Place {
-    fn parse(text: &str) -> Result<Place> {
+impl MasterHostPort {
+    fn parse(text: &str) -> Result<MasterHostPort> {
         let (host, port) = match text.strip_prefix('[').and_then(|it| it.split_once(']')) {
             Some((host, "")) => (host, None),
             // Without the colon it is no port.
@@ -40,15 +40,15 @@ impl Place {
         };
         let port = match port {
             Some(port) => port.parse::<u16>().ok().filter(|it| *it > 0),
-            None => Some(PORT),
+            None => Some(DEFAULT_MASTER_PORT),
         };
-        let plausible = !host.is_empty()
+        let is_valid_host = !host.is_empty()
             && (host.parse::<IpAddr>().is_ok()
                 || host
                     .bytes()
                     .all(|it| it.is_ascii_alphanumeric() || b"-._".contains(&it)));
         match port {
-            Some(port) if plausible => Ok(Place {
+            Some(port) if is_valid_host => Ok(MasterHostPort {
                 host: host.to_owned(),
                 port,
             }),
@@ -64,122 +64,124 @@ impl Place {
         }
     }
 
-    fn is_name(&self) -> bool {
+    fn is_hostname(&self) -> bool {
         self.host.parse::<IpAddr>().is_err()
     }
 }
 
 /// How masters are found.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Detector {
+pub(crate) enum MasterDetector {
     /// Named by the operator.
-    Named(Vec<Place>),
+    Static(Vec<MasterHostPort>),
     /// Published by the leader.
-    Published(Url, Duration),
+    ZooKeeper(ZkUrl, Duration),
 }
 
-impl Detector {
+impl MasterDetector {
     /// Reads `--master`: places separated by commas or white space (as in a file with one a
     /// line); the flags have read a `file://` already.
     ///
     /// # Errors
     /// What is wrong, and what would be right.
-    pub(crate) fn parse(text: &str, session_timeout: Duration) -> Result<Detector> {
+    pub(crate) fn parse(text: &str, session_timeout: Duration) -> Result<MasterDetector> {
         if text.trim().starts_with("zk://") {
             ensure!(
                 (1..=60).contains(&session_timeout.as_secs()),
                 "--zk_session_timeout: expected 1secs to 1mins"
             );
-            let url = Url::parse(text).context("--master")?;
-            return Ok(Detector::Published(url, session_timeout));
+            let url = ZkUrl::parse(text).context("--master")?;
+            return Ok(MasterDetector::ZooKeeper(url, session_timeout));
         }
-        let mut places = Vec::new();
+        let mut masters = Vec::new();
         let parts = text.split(|it: char| it == ',' || it.is_whitespace());
         for part in parts.filter(|it| !it.is_empty()) {
             ensure!(
                 !part.contains("zk://"),
                 "--master: zk:// stands alone, with commas between its servers only"
             );
-            places.push(Place::parse(part)?);
+            masters.push(MasterHostPort::parse(part)?);
         }
         ensure!(
-            !places.is_empty(),
+            !masters.is_empty(),
             "--master: expected host:port of at least one master"
         );
-        Ok(Detector::Named(places))
+        Ok(MasterDetector::Static(masters))
     }
 
     /// Addresses (`host:port`) by which it can be told over which route masters are reached.
-    pub(crate) fn routes(&self) -> Vec<String> {
+    pub(crate) fn route_probe_addresses(&self) -> Vec<String> {
         match self {
-            Detector::Named(places) => places.iter().map(Place::address).collect(),
+            MasterDetector::Static(masters) => {
+                masters.iter().map(MasterHostPort::address).collect()
+            }
             // Usually in the same network.
-            Detector::Published(url, _) => url.servers().to_vec(),
+            MasterDetector::ZooKeeper(url, _) => url.servers().to_vec(),
         }
     }
 
     /// Tells the links where masters are, whenever that changes; ends when it cannot.
-    pub(crate) async fn run(self, links: Arc<Links>) {
+    pub(crate) async fn run(self, links: Arc<MasterLinks>) {
         match self {
-            Detector::Named(places) => watch_names(&places, &links).await,
-            Detector::Published(url, timeout) => watch_published(url, timeout, &links).await,
+            MasterDetector::Static(masters) => watch_dns(&masters, &links).await,
+            MasterDetector::ZooKeeper(url, timeout) => watch_zookeeper(url, timeout, &links).await,
         }
     }
 }
 
 /// Follows the leader as it is published. One that is not published any more may lead all the
 /// same, and its links tell who the others are: it is forgotten only for another one.
-async fn watch_published(url: Url, session_timeout: Duration, links: &Arc<Links>) {
-    let mut detector = zookeeper::Detector::start(url, session_timeout);
+async fn watch_zookeeper(url: ZkUrl, session_timeout: Duration, links: &Arc<MasterLinks>) {
+    let mut detector = zookeeper::LeaderDetector::start(url, session_timeout);
     loop {
         if let Some(leader) = detector.leader() {
-            links.found(BTreeSet::from([leader]));
+            links.set_detected(BTreeSet::from([leader]));
         }
         detector.changed().await;
     }
 }
 
-async fn watch_names(places: &[Place], links: &Arc<Links>) {
-    let mut known: BTreeMap<usize, BTreeSet<String>> = BTreeMap::new();
-    let mut retry = FIRST_RETRY;
+async fn watch_dns(masters: &[MasterHostPort], links: &Arc<MasterLinks>) {
+    let mut resolved: BTreeMap<usize, BTreeSet<String>> = BTreeMap::new();
+    let mut backoff = INITIAL_RESOLVE_BACKOFF;
     loop {
         let mut failed = false;
-        for (index, place) in places.iter().enumerate() {
-            match resolve(place).await {
+        for (index, master) in masters.iter().enumerate() {
+            match resolve(master).await {
                 Ok(addresses) => {
-                    known.insert(index, addresses);
+                    resolved.insert(index, addresses);
                 }
                 Err(error) => {
                     // What it stood for last may still be right.
                     failed = true;
-                    let host = &place.host;
+                    let host = &master.host;
                     tracing::warn!(host, %error, "--master: this name has no address now");
                 }
             }
         }
-        links.found(known.values().flatten().cloned().collect());
-        if !places.iter().any(Place::is_name) {
+        links.set_detected(resolved.values().flatten().cloned().collect());
+        if !masters.iter().any(MasterHostPort::is_hostname) {
             return;
         }
-        let wait = match failed {
-            true => retry,
-            false => INTERVAL,
+        let delay = match failed {
+            true => backoff,
+            false => RESOLVE_INTERVAL,
         };
-        retry = match failed {
-            true => (retry * 2).min(INTERVAL),
-            false => FIRST_RETRY,
+        backoff = match failed {
+            true => (backoff * 2).min(RESOLVE_INTERVAL),
+            false => INITIAL_RESOLVE_BACKOFF,
         };
-        tokio::time::sleep(wait).await;
+        tokio::time::sleep(delay).await;
     }
 }
 
 /// All addresses that a place stands for.
-async fn resolve(place: &Place) -> std::io::Result<BTreeSet<String>> {
-    if !place.is_name() {
-        return Ok(BTreeSet::from([place.address()]));
+async fn resolve(master: &MasterHostPort) -> std::io::Result<BTreeSet<String>> {
+    if !master.is_hostname() {
+        return Ok(BTreeSet::from([master.address()]));
     }
-    let found = tokio::net::lookup_host((place.host.as_str(), place.port)).await?;
-    let mut addresses: Vec<_> = found.collect();
+    let resolved = tokio::net::lookup_host((master.host.as_str(), master.port)).await?;
+    let mut addresses: Vec<_> = resolved.collect();
     // A name of this machine may have both; one is enough, and older masters bind only to it.
     if addresses.iter().any(|it| it.is_ipv4()) {
         addresses.retain(|it| it.is_ipv4());
@@ -195,24 +197,26 @@ async fn resolve(place: &Place) -> std::io::Result<BTreeSet<String>> {
 mod tests {
     use super::*;
 
-    const SESSION: Duration = Duration::from_secs(10);
+    const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 
-    fn routes(text: &str) -> Vec<String> {
-        Detector::parse(text, SESSION).unwrap().routes()
+    fn parse_addresses(text: &str) -> Vec<String> {
+        MasterDetector::parse(text, SESSION_TIMEOUT)
+            .unwrap()
+            .route_probe_addresses()
     }
 
     #[test]
-    fn the_forms_of_the_flag() {
-        assert_eq!(routes("a:1,b:2"), ["a:1", "b:2"]);
+    fn parses_all_master_flag_formats() {
+        assert_eq!(parse_addresses("a:1,b:2"), ["a:1", "b:2"]);
         assert_eq!(
-            routes(" masters.example \n10.0.0.1:7\n"),
+            parse_addresses(" masters.example \n10.0.0.1:7\n"),
             ["masters.example:5050", "10.0.0.1:7"]
         );
         assert_eq!(
-            routes("[::1]:5,::1,[::2]"),
+            parse_addresses("[::1]:5,::1,[::2]"),
             ["[::1]:5", "[::1]:5050", "[::2]:5050"]
         );
-        assert_eq!(routes("zk://a:1,b/x"), ["a:1", "b:2181"]);
+        assert_eq!(parse_addresses("zk://a:1,b/x"), ["a:1", "b:2181"]);
         for bad in [
             "",
             " , ",
@@ -226,17 +230,20 @@ mod tests {
             "zk://a:1",
             "a:1,zk://b:2/x",
         ] {
-            assert!(Detector::parse(bad, SESSION).is_err(), "{bad:?}");
+            assert!(
+                MasterDetector::parse(bad, SESSION_TIMEOUT).is_err(),
+                "{bad:?}"
+            );
         }
     }
 
     #[tokio::test]
-    async fn a_name_stands_for_its_addresses() {
-        let place = Place::parse("localhost:99").unwrap();
-        assert!(resolve(&place).await.unwrap().contains("127.0.0.1:99"));
-        let place = Place::parse("127.0.0.1:99").unwrap();
+    async fn hostname_resolves_to_its_addresses() {
+        let master = MasterHostPort::parse("localhost:99").unwrap();
+        assert!(resolve(&master).await.unwrap().contains("127.0.0.1:99"));
+        let master = MasterHostPort::parse("127.0.0.1:99").unwrap();
         assert_eq!(
-            resolve(&place).await.unwrap(),
+            resolve(&master).await.unwrap(),
             BTreeSet::from(["127.0.0.1:99".to_owned()])
         );
     }

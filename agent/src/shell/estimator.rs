@@ -6,9 +6,9 @@
 //! last intervals. Only cpus: they can be taken back at any time, by shares; memory cannot.
 
 use crate::{
-    api::context::statistics,
-    render::{containers::running, values},
-    shell::machine_thread::Inbox,
+    api::context::fetch_statistics,
+    render::{containers::running_containers, values},
+    shell::machine_thread::MachineInbox,
 };
 use anyhow::Context;
 use futures_util::{StreamExt, stream};
@@ -17,55 +17,55 @@ use std::{
     time::Duration,
 };
 use tepui_agent_machine::{
-    input::Input,
+    input::AgentInput,
     model::{Resource, Resources, Scalar, wire},
     output::AgentView,
 };
 use tepui_containerizer::Containerizer;
-use tepui_server::flags::{Problem, Value};
+use tepui_server::flags::{FlagValue, FlagValueError};
 
 /// Intervals looked back on: two minutes at the default.
-const WINDOW: usize = 8;
+const WINDOW_INTERVALS: usize = 8;
 /// Intervals after which a container is known well enough; before, it counts as using all.
-const KNOWN: usize = 4;
+const MIN_INTERVALS: usize = 4;
 /// Estimates are cut to tenths of a cpu: each change takes offers back.
-const STEP: f64 = 10.0;
+const STEPS_PER_CPU: f64 = 10.0;
 /// Containers asked at the same time.
-const ASKED_AT_ONCE: usize = 4;
+const MAX_CONCURRENT_STATISTICS: usize = 4;
 
 /// What `--resource_estimator` asks for.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Estimator {
+pub(crate) enum ResourceEstimator {
     /// Always this, all of it revocable.
     Fixed(Resources),
     /// The cpus that tasks hold and do not use.
     Usage,
 }
 
-impl Value for Estimator {
-    fn parse(text: &str) -> Result<Estimator, Problem> {
+impl FlagValue for ResourceEstimator {
+    fn parse(text: &str) -> Result<ResourceEstimator, FlagValueError> {
         let Some(resources) = text.strip_prefix("fixed:") else {
             return match text {
-                "usage" => Ok(Estimator::Usage),
-                _ => Err(format!("{text:?} is neither usage nor {FIXED}").into()),
+                "usage" => Ok(ResourceEstimator::Usage),
+                _ => Err(format!("{text:?} is neither usage nor {FIXED_FORMAT_HINT}").into()),
             };
         };
         let resources = Resources::parse(resources, "*").context("fixed:RESOURCES")?;
         if resources.is_empty() {
-            return Err(format!("expected {FIXED}").into());
+            return Err(format!("expected {FIXED_FORMAT_HINT}").into());
         }
         let mut all = resources.iter();
         match all.find(|it| !it.is_unreserved() || it.disk.is_some()) {
             Some(it) => Err(format!("fixed:{it} is reserved or a disk of its own").into()),
-            None => Ok(Estimator::Fixed(revocable(&resources))),
+            None => Ok(ResourceEstimator::Fixed(to_revocable(&resources))),
         }
     }
 }
 
 /// The form with resources.
-const FIXED: &str = "fixed:RESOURCES, such as fixed:cpus:4;mem:1024";
+const FIXED_FORMAT_HINT: &str = "fixed:RESOURCES, such as fixed:cpus:4;mem:1024";
 
-fn revocable(resources: &Resources) -> Resources {
+fn to_revocable(resources: &Resources) -> Resources {
     let all = resources.iter().map(|it| Resource {
         revocable: true,
         ..it.clone()
@@ -75,120 +75,122 @@ fn revocable(resources: &Resources) -> Resources {
 
 /// Tells the machine what may be oversubscribed, for as long as the agent lives.
 pub(crate) async fn run(
-    estimator: Estimator,
+    estimator: ResourceEstimator,
     interval: Duration,
-    inbox: Inbox,
+    inbox: MachineInbox,
     containerizer: Containerizer,
 ) {
-    if let Estimator::Fixed(resources) = estimator {
-        inbox.input(Input::Estimate(resources)).await;
+    if let ResourceEstimator::Fixed(resources) = estimator {
+        inbox.send(AgentInput::Estimate(resources)).await;
         return;
     }
-    let mut slack = Slack::default();
-    let mut due = tokio::time::interval(interval);
-    due.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut tracker = SlackTracker::default();
+    let mut ticks = tokio::time::interval(interval);
+    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
-        due.tick().await;
+        ticks.tick().await;
         let Some(view) = inbox.view().await else {
             return;
         };
-        let cpus = slack.observe(samples(&view, &containerizer).await);
+        let cpus = tracker.observe(collect_samples(&view, &containerizer).await);
         let mut estimate = Resources::new();
         // A sum that is no amount would be a fault of the statistics: then there is nothing.
         if let Ok(amount) = Scalar::from_f64("cpus", cpus)
             && !amount.is_zero()
         {
-            estimate = revocable(&Resource::scalar("cpus", amount).into());
+            estimate = to_revocable(&Resource::scalar("cpus", amount).into());
         }
-        inbox.input(Input::Estimate(estimate)).await;
+        inbox.send(AgentInput::Estimate(estimate)).await;
     }
 }
 
 /// What one container holds and has used.
 #[derive(Debug, Clone)]
-struct Sample {
+struct CpuSample {
     container_id: String,
     /// That are its own for good.
     cpus: f64,
     /// Seconds since the epoch, and of cpu time since its start.
-    at: f64,
-    used: f64,
+    timestamp: f64,
+    cpu_seconds: f64,
 }
 
 /// The running containers with cpus that are not revocable. One that does not answer is left out.
-async fn samples(view: &AgentView, containerizer: &Containerizer) -> Vec<Sample> {
-    let held = running(view).map(|it| {
-        let resources = values::resources(&it.task.resources).non_revocable();
+async fn collect_samples(view: &AgentView, containerizer: &Containerizer) -> Vec<CpuSample> {
+    let allocations = running_containers(view).map(|it| {
+        let resources = values::resources_from_wire(&it.task.resources).non_revocable();
         let cpus = resources.cpus().map_or(0.0, |it| it.as_f64());
         (it.task.container_id.clone(), cpus)
     });
-    let held: Vec<_> = held.filter(|(_, cpus)| *cpus > 0.0).collect();
-    let asked = held.into_iter().map(|(container_id, cpus)| async move {
-        let found = statistics(containerizer, &container_id).await?;
-        let (at, used) = cpu_time(&found)?;
-        Some(Sample {
-            container_id,
-            cpus,
-            at,
-            used,
-        })
-    });
-    let answers = stream::iter(asked).buffered(ASKED_AT_ONCE);
-    answers.filter_map(|it| async { it }).collect().await
+    let allocations: Vec<_> = allocations.filter(|(_, cpus)| *cpus > 0.0).collect();
+    let requests = allocations
+        .into_iter()
+        .map(|(container_id, cpus)| async move {
+            let stats = fetch_statistics(containerizer, &container_id).await?;
+            let (timestamp, cpu_seconds) = cpu_time(&stats)?;
+            Some(CpuSample {
+                container_id,
+                cpus,
+                timestamp,
+                cpu_seconds,
+            })
+        });
+    let responses = stream::iter(requests).buffered(MAX_CONCURRENT_STATISTICS);
+    responses.filter_map(|it| async { it }).collect().await
 }
 
-fn cpu_time(of: &wire::ResourceStatistics) -> Option<(f64, f64)> {
-    let used = of.cpus_user_time_secs? + of.cpus_system_time_secs?;
-    Some((of.timestamp, used))
+fn cpu_time(stats: &wire::ResourceStatistics) -> Option<(f64, f64)> {
+    let cpu_seconds = stats.cpus_user_time_secs? + stats.cpus_system_time_secs?;
+    Some((stats.timestamp, cpu_seconds))
 }
 
 /// What was seen of the containers that run.
 #[derive(Debug, Default)]
-struct Slack {
-    seen: BTreeMap<String, Seen>,
+struct SlackTracker {
+    histories: BTreeMap<String, UsageHistory>,
 }
 
 #[derive(Debug)]
-struct Seen {
-    last: Sample,
+struct UsageHistory {
+    last: CpuSample,
     /// Cpus used in the last intervals.
     rates: VecDeque<f64>,
 }
 
-impl Slack {
+impl SlackTracker {
     /// Takes one round of samples; the cpus that are held and were not used lately.
-    fn observe(&mut self, samples: Vec<Sample>) -> f64 {
-        let mut before = std::mem::take(&mut self.seen);
+    fn observe(&mut self, samples: Vec<CpuSample>) -> f64 {
+        let mut previous = std::mem::take(&mut self.histories);
         for sample in samples {
             let mut rates = VecDeque::new();
-            if let Some(seen) = before.remove(&sample.container_id) {
-                let elapsed = sample.at - seen.last.at;
-                let rate = (sample.used - seen.last.used) / elapsed;
+            if let Some(history) = previous.remove(&sample.container_id) {
+                let elapsed = sample.timestamp - history.last.timestamp;
+                let rate = (sample.cpu_seconds - history.last.cpu_seconds) / elapsed;
                 // Clocks that stand or go back, and counters that began anew, say nothing.
                 if elapsed > 0.0 && rate >= 0.0 {
-                    rates = seen.rates;
+                    rates = history.rates;
                     rates.push_back(rate);
-                    if rates.len() > WINDOW {
+                    if rates.len() > WINDOW_INTERVALS {
                         rates.pop_front();
                     }
                 }
             }
             let id = sample.container_id.clone();
             let last = sample;
-            self.seen.insert(id, Seen { last, rates });
+            self.histories.insert(id, UsageHistory { last, rates });
         }
-        let slack: f64 = self.seen.values().map(Seen::slack).sum();
-        (slack * STEP).floor() / STEP
+        let slack: f64 = self.histories.values().map(UsageHistory::slack).sum();
+        (slack * STEPS_PER_CPU).floor() / STEPS_PER_CPU
     }
 }
 
-impl Seen {
+impl UsageHistory {
     fn slack(&self) -> f64 {
-        if self.rates.len() < KNOWN {
+        if self.rates.len() < MIN_INTERVALS {
             return 0.0;
         }
-        let most = self.rates.iter().copied().fold(0.0, f64::max);
-        (self.last.cpus - most).max(0.0)
+        let peak = self.rates.iter().copied().fold(0.0, f64::max);
+        (self.last.cpus - peak).max(0.0)
     }
 }
 
@@ -196,25 +198,30 @@ impl Seen {
 mod tests {
     use super::*;
 
-    fn sample(id: &str, cpus: f64, at: f64, used: f64) -> Sample {
-        Sample {
+    fn sample(id: &str, cpus: f64, timestamp: f64, cpu_seconds: f64) -> CpuSample {
+        CpuSample {
             container_id: id.to_owned(),
             cpus,
-            at,
-            used,
+            timestamp,
+            cpu_seconds,
         }
     }
 
     #[test]
-    fn the_flag_has_two_forms() {
-        assert_eq!(Estimator::parse("usage").unwrap(), Estimator::Usage);
-        let Estimator::Fixed(it) = Estimator::parse("fixed:cpus:4;mem:1024").unwrap() else {
+    fn parses_fixed_and_usage_estimators() {
+        assert_eq!(
+            ResourceEstimator::parse("usage").unwrap(),
+            ResourceEstimator::Usage
+        );
+        let ResourceEstimator::Fixed(it) =
+            ResourceEstimator::parse("fixed:cpus:4;mem:1024").unwrap()
+        else {
             panic!("not fixed");
         };
         assert!(it.iter().all(|it| it.revocable));
         assert_eq!(it.cpus().unwrap().as_f64(), 4.0);
         assert_eq!(it.mem().unwrap().as_f64(), 1024.0);
-        for wrong in [
+        for invalid in [
             "",
             "fixed",
             "fixed:",
@@ -222,47 +229,51 @@ mod tests {
             "fixed:cpus(web):1",
             "org_apache_mesos_FixedResourceEstimator",
         ] {
-            let error = Estimator::parse(wrong).unwrap_err();
-            assert!(error.to_string().contains("fixed:"), "{wrong}: {error}");
+            let error = ResourceEstimator::parse(invalid).unwrap_err();
+            assert!(error.to_string().contains("fixed:"), "{invalid}: {error}");
         }
     }
 
     #[test]
-    fn slack_is_what_even_the_busiest_interval_left() {
-        let mut slack = Slack::default();
+    fn slack_is_allocation_minus_peak_usage() {
+        let mut slack = SlackTracker::default();
         // Half a cpu of two, but for one interval with one and a quarter.
-        let mut used = 0.0;
-        let mut found = Vec::new();
+        let mut cpu_seconds = 0.0;
+        let mut estimates = Vec::new();
         for round in 0..16 {
-            let at = f64::from(round) * 15.0;
-            found.push(slack.observe(vec![sample("a", 2.0, at, used)]));
-            used += 15.0 * if round == 5 { 1.25 } else { 0.5 };
+            let timestamp = f64::from(round) * 15.0;
+            estimates.push(slack.observe(vec![sample("a", 2.0, timestamp, cpu_seconds)]));
+            cpu_seconds += 15.0 * if round == 5 { 1.25 } else { 0.5 };
         }
-        assert_eq!(found[..4], [0.0; 4], "not known yet");
-        assert_eq!(found[4..6], [1.5; 2]);
-        assert_eq!(found[6..14], [0.7; 8], "the burst counts for the window");
-        assert_eq!(found[14..], [1.5; 2]);
+        assert_eq!(estimates[..4], [0.0; 4], "not known yet");
+        assert_eq!(estimates[4..6], [1.5; 2]);
+        assert_eq!(
+            estimates[6..14],
+            [0.7; 8],
+            "the burst counts for the window"
+        );
+        assert_eq!(estimates[14..], [1.5; 2]);
     }
 
     #[test]
-    fn tasks_beyond_what_they_hold_take_nothing_from_others() {
-        let mut slack = Slack::default();
-        let mut found = 0.0;
+    fn overuse_by_one_task_does_not_reduce_slack_of_others() {
+        let mut slack = SlackTracker::default();
+        let mut estimate = 0.0;
         for round in 0..8 {
-            let at = f64::from(round);
-            let busy = sample("busy", 1.0, at, at * 3.0);
-            let idle = sample("idle", 1.0, at, 0.0);
-            found = slack.observe(vec![busy, idle]);
+            let timestamp = f64::from(round);
+            let busy = sample("busy", 1.0, timestamp, timestamp * 3.0);
+            let idle = sample("idle", 1.0, timestamp, 0.0);
+            estimate = slack.observe(vec![busy, idle]);
         }
-        assert_eq!(found, 1.0);
+        assert_eq!(estimate, 1.0);
         // One that ended, or does not answer any more, gives nothing; it has to be known anew.
         assert_eq!(slack.observe(Vec::new()), 0.0);
         assert_eq!(slack.observe(vec![sample("idle", 1.0, 99.0, 0.0)]), 0.0);
     }
 
     #[test]
-    fn a_counter_that_began_anew_is_no_rate() {
-        let mut slack = Slack::default();
+    fn counter_reset_discards_the_history() {
+        let mut slack = SlackTracker::default();
         for round in 0..6 {
             slack.observe(vec![sample("a", 1.0, f64::from(round), 50.0)]);
         }

@@ -1,7 +1,7 @@
 //! Sandboxes: shown below `/files` while they exist, deleted some time after their end,
 //! earlier when the disk fills.
 
-use crate::{config::Settings, resources::disk_usage};
+use crate::{config::AgentSettings, resources::disk_usage};
 use std::{
     collections::BTreeMap,
     fs,
@@ -12,47 +12,47 @@ use std::{
     },
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
-use tepui_agent_machine::{gc::Schedule, model::time::WallTime};
-use tepui_containerizer::{sandbox, sandbox_paths::View};
-use tepui_server::files::Files;
+use tepui_agent_machine::{gc::SandboxGcSchedule, model::time::WallTime};
+use tepui_containerizer::{sandbox, sandbox_paths::SandboxView};
+use tepui_server::files::AttachedFiles;
 
 #[derive(Debug)]
-struct State {
+struct GcState {
     /// Runs that are not over, by their containers.
     live: BTreeMap<String, PathBuf>,
     /// Ended runs with the time of their end.
-    ended: Schedule,
+    ended: SandboxGcSchedule,
 }
 
 /// Knows every sandbox of the work folder.
 #[derive(Debug)]
-pub(crate) struct Collector {
+pub(crate) struct SandboxCollector {
     work_dir: PathBuf,
-    files: Files,
-    state: Mutex<State>,
+    files: AttachedFiles,
+    state: Mutex<GcState>,
     /// Sandboxes deleted.
     pub(crate) succeeded: AtomicU64,
     /// Sandboxes that could not be deleted.
     pub(crate) failed: AtomicU64,
 }
 
-impl Collector {
+impl SandboxCollector {
     /// Knows nothing yet.
-    pub(crate) fn new(settings: &Settings, files: Files) -> Collector {
+    pub(crate) fn new(settings: &AgentSettings, files: AttachedFiles) -> SandboxCollector {
         let flags = &settings.flags;
-        Collector {
+        SandboxCollector {
             work_dir: settings.work_dir.clone(),
             files,
-            state: Mutex::new(State {
+            state: Mutex::new(GcState {
                 live: BTreeMap::new(),
-                ended: Schedule::new(flags.gc_delay, flags.gc_disk_headroom),
+                ended: SandboxGcSchedule::new(flags.gc_delay, flags.gc_disk_headroom),
             }),
             succeeded: AtomicU64::new(0),
             failed: AtomicU64::new(0),
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, GcState> {
         // Nothing can panic half-way through a change.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -60,7 +60,7 @@ impl Collector {
     /// Finds the sandboxes on the disk: those of `live` containers are kept, the others ended
     /// when they were changed last. Reads the disk.
     pub(crate) fn scan(&self, live: &[String]) {
-        for run in runs(&self.work_dir) {
+        for run in list_sandboxes(&self.work_dir) {
             // Runs come in no order at start; later ones replace earlier ones.
             let newest = run.parent().map(|it| fs::canonicalize(it.join("latest")));
             self.attach(&run, newest.and_then(Result::ok).as_deref().unwrap_or(&run));
@@ -69,43 +69,45 @@ impl Collector {
             if live.contains(&container) {
                 state.live.insert(container, run);
             } else if !state.live.contains_key(&container) {
-                let changed = fs::metadata(&run).and_then(|it| it.modified());
+                let modified = fs::metadata(&run).and_then(|it| it.modified());
                 // Its task may have said that this will be in a hundred years.
                 let now = SystemTime::now();
-                let changed = wall(changed.unwrap_or(now).min(now));
-                state.ended.add(text(&run), changed);
+                let modified = to_wall_time(modified.unwrap_or(now).min(now));
+                state.ended.add(schedule_key(&run), modified);
             }
         }
     }
 
     /// A run begins.
-    pub(crate) fn keep(&self, view: &View) {
+    pub(crate) fn register(&self, view: &SandboxView) {
         let run = view.sandbox();
         self.attach(run, run);
-        self.show(view);
+        self.attach_volumes(view);
         let mut state = self.lock();
-        state.ended.cancel(&text(run));
+        state.ended.cancel(&schedule_key(run));
         state.live.insert(container_of(run), run.to_owned());
     }
 
     /// Shows the persistent volumes of a run where its task sees them, until the run is over.
-    pub(crate) fn show(&self, view: &View) {
-        for path in self.paths(view.sandbox()) {
-            for volume in view.mounted() {
-                let at = format!("{path}/{}", volume.at.display());
-                self.files.attach(at, &volume.folder);
+    pub(crate) fn attach_volumes(&self, view: &SandboxView) {
+        for path in self.virtual_paths(view.sandbox()) {
+            for volume in view.volumes() {
+                let virtual_path = format!("{path}/{}", volume.mount_point.display());
+                self.files.attach(virtual_path, &volume.host_dir);
             }
         }
     }
 
     /// A run is over.
     pub(crate) fn release(&self, sandbox: &Path) {
-        for path in self.paths(sandbox) {
+        for path in self.virtual_paths(sandbox) {
             self.files.detach_below(&path);
         }
         let mut state = self.lock();
         if state.live.remove(&container_of(sandbox)).is_some() {
-            state.ended.add(text(sandbox), wall(SystemTime::now()));
+            state
+                .ended
+                .add(schedule_key(sandbox), to_wall_time(SystemTime::now()));
         }
     }
 
@@ -122,14 +124,18 @@ impl Collector {
     /// The greatest age of an ended run: less when the disk fills.
     pub(crate) fn allowed_age(&self) -> Duration {
         let usage = disk_usage(&self.work_dir).unwrap_or(0.0);
-        self.lock().ended.allowed_age(usage)
+        self.lock().ended.max_age(usage)
     }
 
     /// Under its own path, and the newest of its executor by two paths.
     fn attach(&self, run: &Path, newest: &Path) {
         let Some(path) = run.to_str() else { return };
         self.files.attach(path, run);
-        for latest in run.parent().and_then(Path::parent).map_or(vec![], latest) {
+        for latest in run
+            .parent()
+            .and_then(Path::parent)
+            .map_or(vec![], latest_virtual_paths)
+        {
             // Volumes of the run before.
             self.files.detach_below(&latest);
             self.files.attach(latest, newest);
@@ -137,11 +143,14 @@ impl Collector {
     }
 
     /// The virtual paths that lead to a run.
-    fn paths(&self, run: &Path) -> Vec<String> {
-        let latest = run.parent().and_then(Path::parent).map_or(vec![], latest);
+    fn virtual_paths(&self, run: &Path) -> Vec<String> {
+        let latest = run
+            .parent()
+            .and_then(Path::parent)
+            .map_or(vec![], latest_virtual_paths);
         let latest = latest
             .into_iter()
-            .filter(|it| self.files.real(it).is_some_and(|it| it == run));
+            .filter(|it| self.files.real_path(it).is_some_and(|it| it == run));
         run.to_str()
             .map(str::to_owned)
             .into_iter()
@@ -150,17 +159,17 @@ impl Collector {
     }
 
     fn detach(&self, run: &Path) {
-        for path in self.paths(run) {
+        for path in self.virtual_paths(run) {
             self.files.detach(&path);
         }
     }
 
     /// Deletes what is old enough. Writes to the disk.
     pub(crate) fn collect(&self) {
-        let now = wall(SystemTime::now());
+        let now = to_wall_time(SystemTime::now());
         let usage = disk_usage(&self.work_dir);
-        let due = self.lock().ended.due(now, usage);
-        let mut remover = sandbox::Remover::start();
+        let due = self.lock().ended.take_due(now, usage);
+        let mut remover = sandbox::SandboxRemover::new();
         for run in due.into_iter().map(PathBuf::from) {
             self.detach(&run);
             match remover.remove(&run) {
@@ -168,7 +177,7 @@ impl Collector {
                     self.failed.fetch_add(1, Relaxed);
                     tracing::warn!(sandbox = %run.display(), %error, "cannot be deleted yet");
                     // Tried again an age later at the earliest when the disk has room.
-                    self.lock().ended.add(text(&run), now);
+                    self.lock().ended.add(schedule_key(&run), now);
                     continue;
                 }
                 Ok(()) => {
@@ -194,7 +203,7 @@ impl Collector {
 }
 
 /// Sandboxes are named by Mesos' ids, which are texts, below a folder that a flag named.
-fn text(run: &Path) -> String {
+fn schedule_key(run: &Path) -> String {
     run.to_string_lossy().into_owned()
 }
 
@@ -204,56 +213,56 @@ fn container_of(run: &Path) -> String {
     name.to_string_lossy().into_owned()
 }
 
-fn wall(time: SystemTime) -> WallTime {
+fn to_wall_time(time: SystemTime) -> WallTime {
     let since = time.duration_since(UNIX_EPOCH);
     WallTime(since.map_or(0.0, |it| it.as_secs_f64()))
 }
 
 /// The virtual paths of an executor's latest run.
-fn latest(executor: &Path) -> Vec<String> {
+fn latest_virtual_paths(executor: &Path) -> Vec<String> {
     let name = |path: Option<&Path>| Some(path?.file_name()?.to_str()?.to_owned());
     let framework = executor.parent().and_then(Path::parent);
-    let mut all = Vec::new();
+    let mut paths = Vec::new();
     if let Some(path) = executor.join("runs/latest").to_str() {
-        all.push(path.to_owned());
+        paths.push(path.to_owned());
     }
     if let (Some(framework), Some(executor)) = (name(framework), name(Some(executor))) {
-        all.push(format!(
+        paths.push(format!(
             "/frameworks/{framework}/executors/{executor}/runs/latest"
         ));
     }
-    all
+    paths
 }
 
-fn children(folder: &Path) -> Vec<PathBuf> {
-    let Ok(entries) = fs::read_dir(folder) else {
+fn subdirectories(dir: &Path) -> Vec<PathBuf> {
+    let Ok(entries) = fs::read_dir(dir) else {
         return Vec::new();
     };
     // Links, such as `latest`, are not followed.
-    let folders = entries
+    let dirs = entries
         .flatten()
         .filter(|it| it.file_type().is_ok_and(|it| it.is_dir()));
-    folders.map(|it| it.path()).collect()
+    dirs.map(|it| it.path()).collect()
 }
 
 /// Every sandbox below the work folder.
-fn runs(work_dir: &Path) -> Vec<PathBuf> {
-    let mut all = Vec::new();
-    for agent in children(&work_dir.join("slaves")) {
-        for framework in children(&agent.join("frameworks")) {
-            for executor in children(&framework.join("executors")) {
-                all.extend(children(&executor.join("runs")));
+fn list_sandboxes(work_dir: &Path) -> Vec<PathBuf> {
+    let mut paths = Vec::new();
+    for agent in subdirectories(&work_dir.join("slaves")) {
+        for framework in subdirectories(&agent.join("frameworks")) {
+            for executor in subdirectories(&framework.join("executors")) {
+                paths.extend(subdirectories(&executor.join("runs")));
             }
         }
     }
-    all
+    paths
 }
 
 /// Removes the folders above a run that hold nothing any more.
 fn remove_empty_parents(run: &Path, top: &Path) {
     let parents = run.ancestors().skip(1);
     for parent in parents.take_while(|it| it.starts_with(top) && *it != top) {
-        if parent.file_name().is_some_and(|it| it == "runs") && children(parent).is_empty() {
+        if parent.file_name().is_some_and(|it| it == "runs") && subdirectories(parent).is_empty() {
             // It dangles.
             let _ = fs::remove_file(parent.join("latest"));
         }
@@ -268,13 +277,13 @@ fn remove_empty_parents(run: &Path, top: &Path) {
 mod tests {
     use super::*;
 
-    fn collector(work_dir: &Path, delay: Duration) -> Collector {
-        Collector {
+    fn collector(work_dir: &Path, delay: Duration) -> SandboxCollector {
+        SandboxCollector {
             work_dir: work_dir.to_owned(),
-            files: Files::new(),
-            state: Mutex::new(State {
+            files: AttachedFiles::new(),
+            state: Mutex::new(GcState {
                 live: BTreeMap::new(),
-                ended: Schedule::new(delay, 0.0),
+                ended: SandboxGcSchedule::new(delay, 0.0),
             }),
             succeeded: AtomicU64::new(0),
             failed: AtomicU64::new(0),
@@ -292,12 +301,9 @@ mod tests {
 
     #[test]
     fn ended_runs_are_deleted_and_live_ones_are_not() {
-        let folder = tempfile::tempdir().unwrap();
-        let (live, ended) = (
-            sandbox(folder.path(), "live"),
-            sandbox(folder.path(), "ended"),
-        );
-        let collector = collector(folder.path(), Duration::ZERO);
+        let dir = tempfile::tempdir().unwrap();
+        let (live, ended) = (sandbox(dir.path(), "live"), sandbox(dir.path(), "ended"));
+        let collector = collector(dir.path(), Duration::ZERO);
         collector.scan(&["live".to_owned()]);
         assert_eq!(collector.pending(), 1);
         collector.collect();
@@ -319,38 +325,35 @@ mod tests {
         collector.release(&live);
         collector.collect();
         assert!(
-            !folder.path().join("slaves/a").exists(),
+            !dir.path().join("slaves/a").exists(),
             "empty folders go, too"
         );
         assert_eq!(collector.succeeded.load(Relaxed), 2);
     }
 
     #[test]
-    fn volumes_are_shown_while_their_run_lasts() {
-        let folder = tempfile::tempdir().unwrap();
-        let collector = collector(folder.path(), Duration::ZERO);
-        let volume = folder.path().join("volumes/v");
+    fn volumes_are_attached_while_their_run_is_live() {
+        let dir = tempfile::tempdir().unwrap();
+        let collector = collector(dir.path(), Duration::ZERO);
+        let volume = dir.path().join("volumes/v");
         fs::create_dir_all(&volume).unwrap();
         fs::write(volume.join("row"), "1").unwrap();
-        let view = |run: &Path, at: &str| {
+        let view = |run: &Path, mount_point: &str| {
             fs::create_dir_all(run.join("data/db")).unwrap();
-            View::new(run, &[(volume.clone(), at.to_owned(), false)]).unwrap()
+            SandboxView::new(run, &[(volume.clone(), mount_point.to_owned(), false)]).unwrap()
         };
         let latest = "/frameworks/f/executors/e/runs/latest";
         let read = |path: String| {
             let part = collector.files.read(&path, 0, 9);
             part.map(|it| it.data).unwrap_or_default()
         };
-        let (first, second) = (
-            sandbox(folder.path(), "first"),
-            sandbox(folder.path(), "second"),
-        );
-        collector.keep(&view(&first, "data/"));
+        let (first, second) = (sandbox(dir.path(), "first"), sandbox(dir.path(), "second"));
+        collector.register(&view(&first, "data/"));
         assert_eq!(read(format!("{latest}/data/row")), "1");
         assert_eq!(read(format!("{}/data/row", first.display())), "1");
         assert_eq!(read(format!("{latest}/stdout")), "hello");
         // The next run begins before the agent lets go of the first one.
-        collector.keep(&view(&second, "./data/db"));
+        collector.register(&view(&second, "./data/db"));
         assert_eq!(read(format!("{latest}/data/row")), "");
         collector.release(&first);
         assert_eq!(read(format!("{}/data/row", first.display())), "");
@@ -363,11 +366,11 @@ mod tests {
     }
 
     #[test]
-    fn young_runs_stay() {
-        let folder = tempfile::tempdir().unwrap();
-        let run = sandbox(folder.path(), "run");
-        let collector = collector(folder.path(), Duration::from_secs(1 << 30));
-        collector.keep(&View::new(&run, &[]).unwrap());
+    fn recently_ended_runs_are_kept() {
+        let dir = tempfile::tempdir().unwrap();
+        let run = sandbox(dir.path(), "run");
+        let collector = collector(dir.path(), Duration::from_secs(1 << 30));
+        collector.register(&SandboxView::new(&run, &[]).unwrap());
         collector.release(&run);
         collector.collect();
         assert!(run.exists() && collector.pending() == 1);

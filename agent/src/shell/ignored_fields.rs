@@ -17,7 +17,7 @@ use tepui_agent_machine::model::wire::{
 };
 
 /// A field that has no effect under some condition.
-pub(crate) struct Rule {
+pub(crate) struct IgnoredFieldRule {
     /// The path in `TaskInfo`.
     pub(crate) field: &'static str,
     /// The condition, for the log and the documentation.
@@ -27,13 +27,13 @@ pub(crate) struct Rule {
 }
 
 /// All rules, in the order of the messages.
-pub(crate) const RULES: &[Rule] = &[
-    Rule {
+pub(crate) const RULES: &[IgnoredFieldRule] = &[
+    IgnoredFieldRule {
         field: "container.volumes.source.host_path.mount_propagation.mode",
         condition: "in a process, unless it is HOST_TO_CONTAINER: the host never sees the task's mounts",
         remove: |container| is_process(container) && remove_mount_propagation(container),
     },
-    Rule {
+    IgnoredFieldRule {
         field: "container.volumes.source.sandbox_path.type",
         condition: "in a DOCKER container, if it is PARENT: the volume is not mounted",
         remove: |container| {
@@ -44,7 +44,7 @@ pub(crate) const RULES: &[Rule] = &[
             })
         },
     },
-    Rule {
+    IgnoredFieldRule {
         field: "container.volumes.source.secret.reference",
         condition: "in a DOCKER container: the volume is not mounted",
         remove: |container| {
@@ -55,21 +55,21 @@ pub(crate) const RULES: &[Rule] = &[
             })
         },
     },
-    Rule {
+    IgnoredFieldRule {
         field: "container.volumes.source.csi_volume",
         condition: "in a DOCKER container: the volume is not mounted",
         remove: |container| {
             remove_docker_volumes(container, |it| it.r#type() == source::Type::CsiVolume)
         },
     },
-    Rule {
+    IgnoredFieldRule {
         field: "container.hostname",
         condition: "in a MESOS container without a named network: the task has the host's name",
         remove: |container| {
             is_mesos_on_host_network(container) && container.hostname.take().is_some()
         },
     },
-    Rule {
+    IgnoredFieldRule {
         field: "container.network_infos.ip_addresses.ip_address",
         condition: "in a MESOS container without a named network, and in a DOCKER container unless \
                     its network is USER",
@@ -83,7 +83,7 @@ pub(crate) const RULES: &[Rule] = &[
                 })
         },
     },
-    Rule {
+    IgnoredFieldRule {
         field: "container.network_infos.name",
         condition: "in a DOCKER container whose network is explicitly HOST, BRIDGE or NONE",
         remove: |container| {
@@ -97,7 +97,7 @@ pub(crate) const RULES: &[Rule] = &[
                 && remove_from_networks(container, |it| it.name.take().is_some())
         },
     },
-    Rule {
+    IgnoredFieldRule {
         field: "container.network_infos.groups",
         condition: "in a MESOS container without a named network, and in a DOCKER container: no \
                     network plugin is involved",
@@ -106,7 +106,7 @@ pub(crate) const RULES: &[Rule] = &[
                 && remove_from_networks(container, |it| !take(&mut it.groups).is_empty())
         },
     },
-    Rule {
+    IgnoredFieldRule {
         field: "container.network_infos.port_mappings",
         condition: "in a MESOS container without a named network, and in a DOCKER container whose \
                     network is HOST or NONE: no ports are mapped",
@@ -119,7 +119,7 @@ pub(crate) const RULES: &[Rule] = &[
             applies && remove_from_networks(container, |it| !take(&mut it.port_mappings).is_empty())
         },
     },
-    Rule {
+    IgnoredFieldRule {
         field: "container.linux_info.share_pid_namespace",
         condition: "in a DOCKER container: the task keeps its own PID namespace",
         remove: |container| {
@@ -128,7 +128,7 @@ pub(crate) const RULES: &[Rule] = &[
             info.and_then(|it| it.share_pid_namespace.take()) == Some(true)
         },
     },
-    Rule {
+    IgnoredFieldRule {
         field: "container.linux_info.shm_size",
         condition: "in a process: the task uses the host's /dev/shm",
         remove: |container| {
@@ -140,7 +140,7 @@ pub(crate) const RULES: &[Rule] = &[
 ];
 
 /// Removes the fields that have no effect, and returns the rules that matched.
-pub(crate) fn remove(task: &mut wire::TaskInfo) -> Vec<&'static Rule> {
+pub(crate) fn remove(task: &mut wire::TaskInfo) -> Vec<&'static IgnoredFieldRule> {
     let Some(container) = &mut task.container else {
         return Vec::new();
     };
@@ -149,13 +149,13 @@ pub(crate) fn remove(task: &mut wire::TaskInfo) -> Vec<&'static Rule> {
 
 /// Logs each ignored field once in the life of the agent, since frameworks set them on every task.
 #[derive(Debug, Default)]
-pub(crate) struct Warnings {
+pub(crate) struct IgnoredFieldWarnings {
     logged: Mutex<BTreeSet<&'static str>>,
 }
 
-impl Warnings {
+impl IgnoredFieldWarnings {
     /// Logs that a task's field is ignored, unless that was logged for an earlier task.
-    pub(crate) fn log_once(&self, rule: &Rule, framework: &str, task: &str) {
+    pub(crate) fn log_once(&self, rule: &IgnoredFieldRule, framework: &str, task: &str) {
         let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
         if logged.insert(rule.field) {
             tracing::warn!(
@@ -234,7 +234,7 @@ mod tests {
     use super::*;
     use crate::shell::task_field_support;
     use serde_json::{Value, json};
-    use tepui_containerizer::Kind;
+    use tepui_containerizer::ContainerizerKind;
     use tepui_server::proto::json::decode;
 
     fn process() -> Value {
@@ -349,14 +349,17 @@ mod tests {
         for (rule, (fields, ignoring, keeping)) in RULES.iter().zip(cases) {
             for container in ignoring {
                 let kind = match container == process() {
-                    true => Kind::Process,
-                    false => Kind::Docker,
+                    true => ContainerizerKind::Process,
+                    false => ContainerizerKind::Docker,
                 };
                 let mut task = task(container, &fields);
                 let removed: Vec<&str> = remove(&mut task).iter().map(|it| it.field).collect();
                 assert_eq!(removed, [rule.field], "{task:?}");
                 assert!(remove(&mut task).is_empty(), "{} is still set", rule.field);
-                assert_eq!(task_field_support::check(&task, kind), Ok(()));
+                assert_eq!(
+                    task_field_support::validate_task_fields(&task, kind),
+                    Ok(())
+                );
             }
             for container in keeping {
                 let original = task(container, &fields);

@@ -4,116 +4,119 @@
 //! log and the folders of volumes here, with everything else through [`Outlets`].
 
 use crate::{
-    checkpoint::Log,
-    api::metrics::Counters,
+    api::metrics::AgentCounters,
+    checkpoint::CheckpointLog,
     shell::{
-        clock::Clock, containers::Containers, executors::Executors, master_links::Links,
-        volumes::Volumes,
+        clock::AgentClock, containers::ContainerManager, executors::ExecutorRegistry,
+        master_links::MasterLinks, volumes::VolumeManager,
     },
 };
 use std::{io, sync::Arc};
 use tepui_agent_machine::{
-    Standing,
-    checkpoint_barrier::{self, Gate, Order},
-    input::Input,
-    output::{AgentView, Leave, ProcessCommand},
+    ExecutorStatus,
+    checkpoint_barrier::{self, CheckpointBarrier, DiskRequest},
+    input::AgentInput,
+    output::{AgentView, Outgoing, ProcessCommand},
 };
 use tokio::sync::{oneshot, watch};
 
 /// Inputs that wait: as many as a master can have under way on one link, with room for the
 /// events of containers. Whoever sends more waits.
-const INPUTS: usize = 4096;
+const INPUT_QUEUE_CAPACITY: usize = 4096;
 /// Inputs stepped before their records are written, so that nobody waits for long.
-const BATCH: usize = 1024;
+const MAX_BATCH_INPUTS: usize = 1024;
 /// Records held back for a disk that refuses before inputs wait, too.
-pub(crate) const HELD: usize = 100_000;
+pub(crate) const MAX_HELD_RECORDS: usize = 100_000;
 
 /// What the thread is told.
-enum Event {
-    Input(Input),
+enum ThreadMessage {
+    Input(AgentInput),
     View(oneshot::Sender<AgentView>),
     /// Which executor of which framework; nothing is answered before it can be said.
-    Executor(String, String, oneshot::Sender<Option<Standing>>),
+    Executor(String, String, oneshot::Sender<Option<ExecutorStatus>>),
     Stop,
 }
 
 /// Reaches the thread. Clones are one.
 #[derive(Clone)]
-pub(crate) struct Inbox {
-    events: flume::Sender<Event>,
+pub(crate) struct MachineInbox {
+    sender: flume::Sender<ThreadMessage>,
 }
 
-impl Inbox {
+impl MachineInbox {
     /// Hands in an input; waits while too many do.
-    pub(crate) async fn input(&self, input: Input) {
+    pub(crate) async fn send(&self, input: AgentInput) {
         // An agent that has ended takes no inputs.
-        let _ = self.events.send_async(Event::Input(input)).await;
+        let _ = self.sender.send_async(ThreadMessage::Input(input)).await;
     }
 
     /// A copy of what endpoints show; nothing when the agent has ended.
     pub(crate) async fn view(&self) -> Option<AgentView> {
-        let (answer, answered) = oneshot::channel();
-        self.events.send_async(Event::View(answer)).await.ok()?;
-        answered.await.ok()
+        let (reply, reply_receiver) = oneshot::channel();
+        self.sender
+            .send_async(ThreadMessage::View(reply))
+            .await
+            .ok()?;
+        reply_receiver.await.ok()
     }
 
     /// How an executor of a framework stands, if there is one; nothing while nobody can say.
-    pub(crate) async fn executor(
+    pub(crate) async fn executor_status(
         &self,
         framework: &str,
         executor: &str,
-    ) -> Option<Option<Standing>> {
-        let (answer, answered) = oneshot::channel();
-        let event = Event::Executor(framework.to_owned(), executor.to_owned(), answer);
-        self.events.send_async(event).await.ok()?;
-        answered.await.ok()
+    ) -> Option<Option<ExecutorStatus>> {
+        let (reply, reply_receiver) = oneshot::channel();
+        let message = ThreadMessage::Executor(framework.to_owned(), executor.to_owned(), reply);
+        self.sender.send_async(message).await.ok()?;
+        reply_receiver.await.ok()
     }
 
     /// Ends the thread behind what was handed in before.
     pub(crate) async fn stop(&self) {
-        let _ = self.events.send_async(Event::Stop).await;
+        let _ = self.sender.send_async(ThreadMessage::Stop).await;
     }
 }
 
 /// Where outputs go.
-pub(crate) struct Outlets {
-    pub(crate) links: Arc<Links>,
-    pub(crate) executors: Arc<Executors>,
-    pub(crate) containers: Arc<Containers>,
+pub(crate) struct OutputSinks {
+    pub(crate) links: Arc<MasterLinks>,
+    pub(crate) executors: Arc<ExecutorRegistry>,
+    pub(crate) containers: Arc<ContainerManager>,
     /// Why the agent has to end.
     pub(crate) exit: watch::Sender<Option<String>>,
     /// Done by the thread itself, for they come before the records.
-    pub(crate) volumes: Arc<Volumes>,
+    pub(crate) volumes: Arc<VolumeManager>,
     /// For the metrics.
-    pub(crate) counters: Arc<Counters>,
+    pub(crate) counters: Arc<AgentCounters>,
 }
 
 /// The other end of [`Inbox`].
-pub(crate) struct Events(flume::Receiver<Event>);
+pub(crate) struct InboxReceiver(flume::Receiver<ThreadMessage>);
 
 /// The channel of inputs.
-pub(crate) fn channel() -> (Inbox, Events) {
-    let (sender, receiver) = flume::bounded(INPUTS);
-    (Inbox { events: sender }, Events(receiver))
+pub(crate) fn channel() -> (MachineInbox, InboxReceiver) {
+    let (sender, receiver) = flume::bounded(INPUT_QUEUE_CAPACITY);
+    (MachineInbox { sender }, InboxReceiver(receiver))
 }
 
-struct Loop {
-    gate: Gate,
-    log: Log,
-    clock: Clock,
-    outlets: Outlets,
+struct MachineLoop {
+    barrier: CheckpointBarrier,
+    log: CheckpointLog,
+    clock: AgentClock,
+    sinks: OutputSinks,
     /// What the operator was told last of the disk.
-    disk: Disk,
+    disk_state: DiskState,
 }
 
 /// How the disk of the work folder is.
 #[derive(Clone, Copy, PartialEq)]
-enum Disk {
-    Well,
+enum DiskState {
+    Healthy,
     /// There is no reserve.
     Full,
     /// Nothing can be written at all.
-    Stuck,
+    Unwritable,
 }
 
 /// Starts the thread.
@@ -121,63 +124,66 @@ enum Disk {
 /// # Errors
 /// The system has no more threads.
 pub(crate) fn start(
-    gate: Gate,
-    log: Log,
-    clock: Clock,
-    events: Events,
-    outlets: Outlets,
+    barrier: CheckpointBarrier,
+    log: CheckpointLog,
+    clock: AgentClock,
+    receiver: InboxReceiver,
+    sinks: OutputSinks,
 ) -> io::Result<std::thread::JoinHandle<()>> {
-    let mut it = Loop {
-        gate,
+    let mut machine_loop = MachineLoop {
+        barrier,
         log,
         clock,
-        outlets,
-        disk: Disk::Well,
+        sinks,
+        disk_state: DiskState::Healthy,
     };
     let thread = std::thread::Builder::new().name("agent".to_owned());
-    thread.spawn(move || it.run(&events.0))
+    thread.spawn(move || machine_loop.run(&receiver.0))
 }
 
-impl Loop {
-    fn run(&mut self, events: &flume::Receiver<Event>) {
-        self.tell(checkpoint_barrier::Input::Flush);
+impl MachineLoop {
+    fn run(&mut self, receiver: &flume::Receiver<ThreadMessage>) {
+        self.step(checkpoint_barrier::BarrierInput::Flush);
         loop {
             let mut stop = false;
-            let mut views = Vec::new();
-            let mut taken = 0;
-            match self.wait(events) {
-                Ok(Some(event)) => {
-                    let mut next = Some(event);
-                    while let Some(event) = next.take() {
-                        match event {
-                            Event::Input(input) => self.tell(checkpoint_barrier::Input::Machine(input)),
-                            Event::View(answer) => views.push(answer),
-                            Event::Executor(framework, executor, answer) => {
-                                let machine = self.gate.machine();
+            let mut view_requests = Vec::new();
+            let mut batch_len = 0;
+            match self.next_message(receiver) {
+                Ok(Some(message)) => {
+                    let mut next = Some(message);
+                    while let Some(message) = next.take() {
+                        match message {
+                            ThreadMessage::Input(input) => {
+                                self.step(checkpoint_barrier::BarrierInput::Machine(input))
+                            }
+                            ThreadMessage::View(reply) => view_requests.push(reply),
+                            ThreadMessage::Executor(framework, executor, reply) => {
+                                let machine = self.barrier.machine();
                                 if machine.has_recovered() {
                                     // Who asked may have gone.
-                                    let _ = answer.send(machine.executor(&framework, &executor));
+                                    let _ =
+                                        reply.send(machine.find_executor(&framework, &executor));
                                 }
                             }
-                            Event::Stop => stop = true,
+                            ThreadMessage::Stop => stop = true,
                         }
-                        taken += 1;
-                        if taken < BATCH && !stop {
-                            next = events.try_recv().ok();
+                        batch_len += 1;
+                        if batch_len < MAX_BATCH_INPUTS && !stop {
+                            next = receiver.try_recv().ok();
                         }
                     }
                 }
-                Ok(None) => self.tell(checkpoint_barrier::Input::Machine(Input::Tick)),
+                Ok(None) => self.step(checkpoint_barrier::BarrierInput::Machine(AgentInput::Tick)),
                 // Nobody is left to hand anything in.
                 Err(()) => stop = true,
             }
-            self.tell(match stop {
-                true => checkpoint_barrier::Input::LastFlush,
-                false => checkpoint_barrier::Input::Flush,
+            self.step(match stop {
+                true => checkpoint_barrier::BarrierInput::FinalFlush,
+                false => checkpoint_barrier::BarrierInput::Flush,
             });
-            for answer in views {
+            for reply in view_requests {
                 // Who asked may have gone.
-                let _ = answer.send(self.gate.machine().view());
+                let _ = reply.send(self.barrier.machine().view());
             }
             if stop {
                 return;
@@ -186,119 +192,126 @@ impl Loop {
     }
 
     /// The next event, or nothing when something is due.
-    fn wait(&self, events: &flume::Receiver<Event>) -> Result<Option<Event>, ()> {
-        let due = self.gate.next_deadline().map(|it| self.clock.until(it));
-        if self.gate.is_full() {
-            std::thread::sleep(due.unwrap_or_default());
+    fn next_message(
+        &self,
+        receiver: &flume::Receiver<ThreadMessage>,
+    ) -> Result<Option<ThreadMessage>, ()> {
+        let until_deadline = self.barrier.next_deadline().map(|it| self.clock.until(it));
+        if self.barrier.is_full() {
+            std::thread::sleep(until_deadline.unwrap_or_default());
             return Ok(None);
         }
-        let result = match due {
-            Some(patience) => events.recv_timeout(patience),
-            None => return events.recv().map(Some).map_err(drop),
+        let result = match until_deadline {
+            Some(timeout) => receiver.recv_timeout(timeout),
+            None => return receiver.recv().map(Some).map_err(drop),
         };
         match result {
-            Ok(event) => Ok(Some(event)),
+            Ok(message) => Ok(Some(message)),
             Err(flume::RecvTimeoutError::Timeout) => Ok(None),
             Err(flume::RecvTimeoutError::Disconnected) => Err(()),
         }
     }
 
     /// Steps the gate, and does what it says until it waits for inputs.
-    fn tell(&mut self, input: checkpoint_barrier::Input) {
+    fn step(&mut self, input: checkpoint_barrier::BarrierInput) {
         let mut next = Some(input);
         while let Some(input) = next.take() {
-            let output = self.gate.step(self.clock.now(), self.clock.wall(), input);
-            self.let_out(output.leave);
-            next = output.order.map(|it| self.obey(it));
+            let output = self
+                .barrier
+                .step(self.clock.now(), self.clock.wall(), input);
+            self.dispatch_outgoing(output.outgoing);
+            next = output.disk_request.map(|it| self.execute_disk_request(it));
         }
     }
 
     /// Asks the disk, and says what became of it.
-    fn obey(&mut self, order: Order) -> checkpoint_barrier::Input {
-        let result = match order {
-            Order::Write { volumes, records } => {
+    fn execute_disk_request(&mut self, request: DiskRequest) -> checkpoint_barrier::BarrierInput {
+        let result = match request {
+            DiskRequest::Write { volumes, records } => {
                 for command in &volumes {
-                    self.outlets.volumes.obey(command);
+                    self.sinks.volumes.execute(command);
                 }
                 let result = self.log.append(&records);
-                self.note_written(&result);
-                result.map(|()| self.outlets.counters.observe(&records))
+                self.log_write_state(&result);
+                result.map(|()| self.sinks.counters.observe(&records))
             }
-            Order::Release => {
-                self.note_reserve(false);
-                self.log.release()
+            DiskRequest::ReleaseReserve => {
+                self.log_reserve_state(false);
+                self.log.release_reserve()
             }
-            Order::Reserve => {
-                let result = self.log.reserve();
-                self.note_reserve(result.is_ok());
+            DiskRequest::AllocateReserve => {
+                let result = self.log.allocate_reserve();
+                self.log_reserve_state(result.is_ok());
                 result
             }
-            Order::Rewrite(records) => self.log.compact(&records).inspect_err(|error| {
+            DiskRequest::Compact(records) => self.log.compact(&records).inspect_err(|error| {
                 tracing::warn!(%error, "the checkpoint log cannot be made shorter: it grows on");
             }),
         };
         match result {
-            Ok(()) => checkpoint_barrier::Input::Done {
-                long: self.log.wants_compaction(),
+            Ok(()) => checkpoint_barrier::BarrierInput::DiskDone {
+                needs_compaction: self.log.needs_compaction(),
             },
-            Err(_) => checkpoint_barrier::Input::Refused,
+            Err(_) => checkpoint_barrier::BarrierInput::DiskFailed,
         }
     }
 
     /// Tells the operator when tasks are refused, and when they are not any more.
-    fn note_reserve(&mut self, kept: bool) {
-        match (self.disk, kept) {
-            (Disk::Well, false) => {
+    fn log_reserve_state(&mut self, has_reserve: bool) {
+        match (self.disk_state, has_reserve) {
+            (DiskState::Healthy, false) => {
                 tracing::error!(
                     "the disk of the work folder is full: no new tasks until it is not"
                 );
-                self.disk = Disk::Full;
+                self.disk_state = DiskState::Full;
             }
-            (Disk::Full | Disk::Stuck, true) => {
+            (DiskState::Full | DiskState::Unwritable, true) => {
                 tracing::info!("the disk of the work folder has room again");
-                self.disk = Disk::Well;
+                self.disk_state = DiskState::Healthy;
             }
             _ => {}
         }
     }
 
     /// Tells the operator when nothing leaves any more, and when it does again.
-    fn note_written(&mut self, result: &io::Result<()>) {
-        match (self.disk, result) {
-            (Disk::Full, Err(error)) => {
+    fn log_write_state(&mut self, result: &io::Result<()>) {
+        match (self.disk_state, result) {
+            (DiskState::Full, Err(error)) => {
                 tracing::error!(
                     %error,
                     "the checkpoints cannot be written: nothing leaves until they can"
                 );
-                self.disk = Disk::Stuck;
+                self.disk_state = DiskState::Unwritable;
             }
-            (Disk::Stuck, Ok(())) => {
+            (DiskState::Unwritable, Ok(())) => {
                 tracing::info!("the checkpoints can be written again");
-                self.disk = Disk::Full;
+                self.disk_state = DiskState::Full;
             }
             // A disk that refuses for the first time gets the reserve.
             _ => {}
         }
     }
 
-    fn let_out(&self, leave: Leave) {
-        for (link, frame) in leave.send {
-            self.outlets.links.send(link, frame);
+    fn dispatch_outgoing(&self, outgoing: Outgoing) {
+        for (link, frame) in outgoing.master_messages {
+            self.sinks.links.send(link, frame);
         }
-        for command in leave.containers {
-            self.outlets.containers.order(command);
+        for command in outgoing.containers {
+            self.sinks.containers.submit(command);
         }
-        for (to, what) in leave.executors {
-            self.outlets.executors.say(to, what);
+        for (subscription, subscription_command) in outgoing.executors {
+            self.sinks
+                .executors
+                .send(subscription, subscription_command);
         }
-        for command in leave.process {
+        for command in outgoing.process {
             match command {
-                ProcessCommand::Reconnect { link, after } => self.outlets.links.close(link, after),
-                ProcessCommand::FollowLeader(address) => self.outlets.links.follow(&address),
+                ProcessCommand::Reconnect { link, after } => self.sinks.links.close(link, after),
+                ProcessCommand::FollowLeader(address) => self.sinks.links.follow_leader(&address),
                 ProcessCommand::Exit(reason) => {
                     // It would only register again, as somebody new.
-                    self.outlets.links.open_no_more();
-                    self.outlets.exit.send_if_modified(|it| {
+                    self.sinks.links.stop_connecting();
+                    self.sinks.exit.send_if_modified(|it| {
                         let first = it.is_none();
                         it.get_or_insert(reason);
                         first

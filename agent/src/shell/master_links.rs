@@ -5,8 +5,8 @@
 //! link that is there already; the machine knows of links with an invitation alone.
 
 use crate::{
-    api::metrics::Counters,
-    shell::{machine_thread::Inbox, reverse_proxy::Readers},
+    api::metrics::AgentCounters,
+    shell::{machine_thread::MachineInbox, reverse_proxy::ReverseProxy},
 };
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream::BoxStream};
 use rand::Rng;
@@ -19,16 +19,16 @@ use std::{
     time::Duration,
 };
 use tepui_agent_machine::{
-    input::{Input, LinkId},
+    input::{AgentInput, LinkId},
     model::link::{AgentMessage, Leader, MasterMessage, agent_message, master_message},
 };
 use tepui_server::{
     body::MAX_BODY,
-    links::{Declined, Link},
     chunking,
+    links::{LinkOpenError, UpgradedLink},
+    log_throttle::LogThrottle,
     proto::tepui::agent::v1::agent_link_client::AgentLinkClient,
-    reload::Live,
-    log_throttle::Repeats,
+    reload::Reloadable,
     version,
 };
 use tepui_tls::Client as Tls;
@@ -45,69 +45,69 @@ use tonic::{
 
 /// Frames that wait for a link: a registration and the updates of all tasks of a large
 /// machine. A link that has more is too slow, and is closed.
-const FRAMES: usize = 16_384;
+const MAX_QUEUED_FRAMES: usize = 16_384;
 /// A master has this long to take a connection, and again to take the link.
-const CONNECT: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// First bound of the wait between two tries; it doubles up to the last.
-const FIRST_BACKOFF: Duration = Duration::from_millis(100);
-const LAST_BACKOFF: Duration = Duration::from_secs(5);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
+const MAX_BACKOFF: Duration = Duration::from_secs(5);
 /// The last for a master that does not admit this agent: somebody has to change something first.
-const LAST_REFUSED: Duration = Duration::from_secs(60);
+const MAX_REJECTED_BACKOFF: Duration = Duration::from_secs(60);
 /// Before a second way to a master that is linked is looked at again.
-const DUPLICATE: Duration = Duration::from_secs(60);
+const DUPLICATE_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 /// Silence after which a registered link is dropped, until a master says another
 /// (`15 s * 5`). Idle links are watched by what carries them.
-const SILENCE: Duration = Duration::from_secs(75);
+const DEFAULT_PING_TIMEOUT: Duration = Duration::from_secs(75);
 /// The longest frame of a master: a task as long as a framework's request may be, and what the
 /// master says with it.
-const MAX_FRAME: usize = 2 * MAX_BODY;
+const MAX_FRAME_BYTES: usize = 2 * MAX_BODY;
 /// A master of an older release says nothing before it is asked: it leads, or it would have
 /// refused the link.
-const UNINVITED: Duration = Duration::from_secs(1);
+const INVITATION_TIMEOUT: Duration = Duration::from_secs(1);
 /// Leaders followed that nobody else named; the oldest is forgotten for a newer one.
-const HINTED: usize = 8;
+const MAX_LEADER_HINTS: usize = 8;
 
 /// Bytes of messages of executors that wait for a link: what is beyond is lost, as it may be with Mesos.
-const MESSAGES: usize = 16 << 20;
+const MAX_QUEUED_MESSAGE_BYTES: usize = 16 << 20;
 
 /// What a master says on a link, or why that broke.
-type Heard = BoxStream<'static, Result<MasterMessage, String>>;
+type MasterMessageStream = BoxStream<'static, Result<MasterMessage, String>>;
 
 /// A link on which the agent is invited.
-struct Open {
+struct ActiveLink {
     /// Bytes of messages of executors among the frames.
-    messages: Arc<AtomicUsize>,
+    queued_message_bytes: Arc<AtomicUsize>,
     frames: mpsc::Sender<AgentMessage>,
-    control: Arc<Control>,
+    control: Arc<LinkControl>,
 }
 
 /// Orders for the task of a link.
 #[derive(Default)]
-struct Control {
+struct LinkControl {
     /// Close, and wait this long before the next try.
-    close: Mutex<Option<Duration>>,
+    close_request: Mutex<Option<Duration>>,
     notify: Notify,
 }
 
 /// What keeps a link to one address.
-struct Task {
+struct LinkTask {
     /// To be woken when there is news.
     wake: Arc<Notify>,
     abort: tokio::task::AbortHandle,
     /// Of the link that is up.
-    control: Option<Arc<Control>>,
+    control: Option<Arc<LinkControl>>,
 }
 
 #[derive(Default)]
-struct State {
-    open: BTreeMap<LinkId, Open>,
-    next: u64,
+struct LinkTable {
+    active: BTreeMap<LinkId, ActiveLink>,
+    last_link_id: u64,
     /// By address.
-    tasks: BTreeMap<String, Task>,
+    tasks: BTreeMap<String, LinkTask>,
     /// What the flags stand for.
-    found: BTreeSet<String>,
+    detected: BTreeSet<String>,
     /// What the leader named last.
-    learnt: BTreeSet<String>,
+    learned: BTreeSet<String>,
     /// Addresses that came as hints, oldest first.
     hinted: VecDeque<String>,
     /// Masters by the address that they give themselves, and the address of their link.
@@ -115,61 +115,61 @@ struct State {
     stopped: bool,
 }
 
-impl State {
+impl LinkTable {
     fn is_wanted(&self, address: &str) -> bool {
         !self.stopped
-            && (self.found.contains(address)
-                || self.learnt.contains(address)
+            && (self.detected.contains(address)
+                || self.learned.contains(address)
                 || self.hinted.iter().any(|it| it == address))
     }
 }
 
 /// All links. They need the runtime that they were made in.
-pub(crate) struct Links {
-    state: Mutex<State>,
-    inbox: Inbox,
-    authorization: Live<Option<String>>,
+pub(crate) struct MasterLinks {
+    state: Mutex<LinkTable>,
+    inbox: MachineInbox,
+    authorization: Reloadable<Option<String>>,
     /// How to know masters; in clear text without.
     tls: Option<Tls>,
     runtime: tokio::runtime::Handle,
     /// The master (`host:port`) on which the agent registered last.
-    registered_on: watch::Sender<Option<String>>,
+    registered_master: watch::Sender<Option<String>>,
     /// Why masters refused.
-    refusals: Repeats,
-    counters: Arc<Counters>,
+    rejection_log: LogThrottle,
+    counters: Arc<AgentCounters>,
     /// Who reads through masters.
-    pub(crate) readers: Readers,
+    pub(crate) reverse_proxy: ReverseProxy,
 }
 
-impl Links {
+impl MasterLinks {
     /// No link yet. `authorization` is the header of that name.
     pub(crate) fn new(
-        inbox: Inbox,
-        authorization: Live<Option<String>>,
-        counters: Arc<Counters>,
+        inbox: MachineInbox,
+        authorization: Reloadable<Option<String>>,
+        counters: Arc<AgentCounters>,
         tls: Option<Tls>,
-    ) -> Arc<Links> {
-        Arc::new(Links {
+    ) -> Arc<MasterLinks> {
+        Arc::new(MasterLinks {
             state: Mutex::default(),
             inbox,
             authorization,
             tls,
             runtime: tokio::runtime::Handle::current(),
-            registered_on: watch::Sender::new(None),
-            refusals: Repeats::default(),
+            registered_master: watch::Sender::new(None),
+            rejection_log: LogThrottle::default(),
             counters,
-            readers: Readers::default(),
+            reverse_proxy: ReverseProxy::default(),
         })
     }
 
     /// A registration came to nothing. What is tried again in vain is told, and how often.
-    fn failed(&self, master: &str, reason: &str) {
+    fn record_registration_failure(&self, master: &str, reason: &str) {
         self.counters.failed_registrations.fetch_add(1, Relaxed);
-        if let Some(times) = self.refusals.count(reason) {
+        if let Some(count) = self.rejection_log.record(reason) {
             tracing::warn!(
                 master,
                 reason,
-                times,
+                count,
                 "not registered: trying on, less often"
             );
         }
@@ -179,28 +179,35 @@ impl Links {
     async fn attach(
         &self,
         address: &str,
-        said: impl Stream<Item = AgentMessage> + Send + 'static,
-    ) -> Result<Heard, Status> {
-        let silent = |_| Status::unavailable("it does not answer");
-        let headers = self.request(()).into_parts().0.into_headers();
-        let opened = Link::open(address, self.tls.as_ref(), headers);
-        match timeout(2 * CONNECT, opened).await.map_err(silent)? {
-            Ok(link) => return Ok(link.converse(said, MAX_FRAME)),
-            Err(Declined::Unreachable(error)) => {
+        outgoing: impl Stream<Item = AgentMessage> + Send + 'static,
+    ) -> Result<MasterMessageStream, Status> {
+        let timed_out = |_| Status::unavailable("it does not answer");
+        let headers = self.authorized_request(()).into_parts().0.into_headers();
+        let opened = UpgradedLink::open(address, self.tls.as_ref(), headers);
+        match timeout(2 * CONNECT_TIMEOUT, opened)
+            .await
+            .map_err(timed_out)?
+        {
+            Ok(link) => return Ok(link.exchange_messages(outgoing, MAX_FRAME_BYTES)),
+            Err(LinkOpenError::Unreachable(error)) => {
                 return Err(Status::unavailable(tepui_errors::chain(&error)));
             }
-            Err(Declined::Refused(head)) => {
+            Err(LinkOpenError::Rejected(head)) => {
                 let status = Status::from_header_map(&head);
                 return Err(status.unwrap_or_else(|| Status::unknown("it refuses the link")));
             }
-            Err(Declined::Unknown(why)) => {
-                tracing::info!(master = address, why, "the link is tried by HTTP/2")
+            Err(LinkOpenError::UpgradeUnsupported(reason)) => {
+                tracing::info!(master = address, reason, "the link is tried by HTTP/2")
             }
         }
         let mut client = self.connect(address).await.map_err(Status::unavailable)?;
-        let attached = timeout(CONNECT, client.attach(self.request(said))).await;
-        let heard = attached.map_err(silent)??.into_inner();
-        Ok(heard.map_err(|it| it.message().to_owned()).boxed())
+        let attached = timeout(
+            CONNECT_TIMEOUT,
+            client.attach(self.authorized_request(outgoing)),
+        )
+        .await;
+        let incoming = attached.map_err(timed_out)??.into_inner();
+        Ok(incoming.map_err(|it| it.message().to_owned()).boxed())
     }
 
     /// A connection of gRPC to a master.
@@ -210,15 +217,15 @@ impl Links {
     pub(super) async fn connect(&self, address: &str) -> Result<AgentLinkClient<Channel>, String> {
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
             .map_err(|error| format!("{address:?} is no address: {error}"))?
-            .connect_timeout(CONNECT)
+            .connect_timeout(CONNECT_TIMEOUT)
             .tcp_nodelay(true)
             .http2_keep_alive_interval(Duration::from_secs(20))
             .keep_alive_timeout(Duration::from_secs(20))
             .keep_alive_while_idle(true);
         let connecting = tepui_tls::grpc::connect(endpoint, self.tls.as_ref());
-        match timeout(CONNECT, connecting).await {
+        match timeout(CONNECT_TIMEOUT, connecting).await {
             Ok(Ok(channel)) => {
-                Ok(AgentLinkClient::new(channel).max_decoding_message_size(MAX_FRAME))
+                Ok(AgentLinkClient::new(channel).max_decoding_message_size(MAX_FRAME_BYTES))
             }
             Ok(Err(error)) => Err(tepui_errors::chain(&error)),
             Err(_) => Err("it does not take connections".to_owned()),
@@ -226,11 +233,11 @@ impl Links {
     }
 
     /// A request in the agent's name, which says of which release it is.
-    pub(super) fn request<T>(&self, message: T) -> Request<T> {
+    pub(super) fn authorized_request<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
-        let release = AsciiMetadataValue::from_static(version::OWN);
+        let release = AsciiMetadataValue::from_static(version::TEPUI);
         request.metadata_mut().insert("tepui-release", release);
-        let authorization = self.authorization.now();
+        let authorization = self.authorization.current();
         // Base64 behind a word: always valid.
         let authorization = authorization.as_ref().as_ref();
         if let Some(value) = authorization.and_then(|it| it.parse::<AsciiMetadataValue>().ok()) {
@@ -240,40 +247,45 @@ impl Links {
     }
 
     /// On which master (`host:port`) the agent registered last.
-    pub(crate) fn registered_on(&self) -> watch::Receiver<Option<String>> {
-        self.registered_on.subscribe()
+    pub(crate) fn watch_registered_master(&self) -> watch::Receiver<Option<String>> {
+        self.registered_master.subscribe()
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, LinkTable> {
         // Nothing can panic half-way through a change.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// All that a detector knows of now: `host:port` each.
-    pub(crate) fn found(self: &Arc<Self>, masters: BTreeSet<String>) {
+    pub(crate) fn set_detected(self: &Arc<Self>, masters: BTreeSet<String>) {
         let mut state = self.lock();
-        state.found = masters;
-        self.keep_wanted(&mut state);
+        state.detected = masters;
+        self.reconcile_link_tasks(&mut state);
     }
 
     /// All masters that the leader knows of. A leader names itself at least.
-    pub(crate) fn learn(self: &Arc<Self>, masters: &[String]) {
+    pub(crate) fn set_learned(self: &Arc<Self>, masters: &[String]) {
         let mut state = self.lock();
-        if !masters.is_empty() && !masters.iter().eq(&state.learnt) {
-            state.learnt = masters.iter().cloned().collect();
-            self.keep_wanted(&mut state);
+        if !masters.is_empty() && !masters.iter().eq(&state.learned) {
+            state.learned = masters.iter().cloned().collect();
+            self.reconcile_link_tasks(&mut state);
         }
     }
 
     /// Starts what is missing and ends what nobody names any more.
-    fn keep_wanted(self: &Arc<Self>, state: &mut State) {
-        let State {
-            found,
-            learnt,
+    fn reconcile_link_tasks(self: &Arc<Self>, state: &mut LinkTable) {
+        let LinkTable {
+            detected,
+            learned,
             hinted,
             ..
         } = &*state;
-        let wanted: BTreeSet<String> = found.iter().chain(learnt).chain(hinted).cloned().collect();
+        let wanted: BTreeSet<String> = detected
+            .iter()
+            .chain(learned)
+            .chain(hinted)
+            .cloned()
+            .collect();
         for (address, task) in &state.tasks {
             if !wanted.contains(address) {
                 task.wake.notify_one();
@@ -283,17 +295,17 @@ impl Links {
             }
         }
         for address in wanted {
-            self.keep(state, &address);
+            self.ensure_link_task(state, &address);
         }
     }
 
-    fn keep(self: &Arc<Self>, state: &mut State, address: &str) {
+    fn ensure_link_task(self: &Arc<Self>, state: &mut LinkTable, address: &str) {
         if state.stopped || state.tasks.contains_key(address) {
             return;
         }
         let wake = Arc::new(Notify::new());
-        let task = keep(self.clone(), address.to_owned(), wake.clone());
-        let task = Task {
+        let task = maintain_link(self.clone(), address.to_owned(), wake.clone());
+        let task = LinkTask {
             wake,
             abort: self.runtime.spawn(task).abort_handle(),
             control: None,
@@ -302,7 +314,7 @@ impl Links {
     }
 
     /// Tries the leader now, unless there is a link to it.
-    pub(crate) fn follow(self: &Arc<Self>, leader: &str) {
+    pub(crate) fn follow_leader(self: &Arc<Self>, leader: &str) {
         let mut state = self.lock();
         if leader.is_empty() || state.stopped || state.linked.contains_key(leader) {
             return;
@@ -311,55 +323,57 @@ impl Links {
             task.wake.notify_one();
             return;
         }
-        if state.hinted.len() >= HINTED {
+        if state.hinted.len() >= MAX_LEADER_HINTS {
             state.hinted.pop_front();
         }
         tracing::info!(leader, "following the leader");
         state.hinted.push_back(leader.to_owned());
-        self.keep_wanted(&mut state);
+        self.reconcile_link_tasks(&mut state);
     }
 
     /// Queues a message, in as many frames as it takes. A link that is closed loses it: the machine hears of that anyway.
     pub(crate) fn send(&self, link: LinkId, frame: AgentMessage) {
         let state = self.lock();
-        let Some(open) = state.open.get(&link) else {
+        let Some(active) = state.active.get(&link) else {
             return;
         };
-        let length = length(&frame);
-        if open.messages.fetch_add(length, Relaxed) > MESSAGES && length > 0 {
-            open.messages.fetch_sub(length, Relaxed);
+        let length = executor_message_len(&frame);
+        if active.queued_message_bytes.fetch_add(length, Relaxed) > MAX_QUEUED_MESSAGE_BYTES
+            && length > 0
+        {
+            active.queued_message_bytes.fetch_sub(length, Relaxed);
             return;
         }
-        for frame in chunking::cut(frame) {
-            if open.frames.try_send(frame).is_err() {
-                open.control.close(Duration::ZERO);
+        for frame in chunking::split(frame) {
+            if active.frames.try_send(frame).is_err() {
+                active.control.close(Duration::ZERO);
                 return;
             }
         }
     }
 
     /// Tells every master that leads, if it has the time for it: nobody misses this.
-    pub(crate) fn tell(&self, message: &AgentMessage) {
-        for open in self.lock().open.values() {
-            let frames = chunking::cut(message.clone());
+    pub(crate) fn try_broadcast(&self, message: &AgentMessage) {
+        for active in self.lock().active.values() {
+            let frames = chunking::split(message.clone());
             // Whole or not at all: what follows on pieces would not be understood.
-            if let Ok(places) = open.frames.try_reserve_many(frames.len()) {
-                places
+            if let Ok(permits) = active.frames.try_reserve_many(frames.len()) {
+                permits
                     .zip(frames)
-                    .for_each(|(place, frame)| place.send(frame));
+                    .for_each(|(permit, frame)| permit.send(frame));
             }
         }
     }
 
     /// Closes a link; its master is tried again after a while.
-    pub(crate) fn close(&self, link: LinkId, after: Duration) {
-        if let Some(open) = self.lock().open.get(&link) {
-            open.control.close(after);
+    pub(crate) fn close(&self, link: LinkId, retry_delay: Duration) {
+        if let Some(active) = self.lock().active.get(&link) {
+            active.control.close(retry_delay);
         }
     }
 
     /// Opens no more links; those that are open stay until they end.
-    pub(crate) fn open_no_more(&self) {
+    pub(crate) fn stop_connecting(&self) {
         self.lock().stopped = true;
     }
 
@@ -370,52 +384,55 @@ impl Links {
         for task in state.tasks.values() {
             task.abort.abort();
         }
-        state.open.clear();
+        state.active.clear();
     }
 
     /// Whether everything queued for masters has been taken.
     pub(crate) fn is_flushed(&self) -> bool {
         let state = self.lock();
         state
-            .open
+            .active
             .values()
             .all(|it| it.frames.capacity() == it.frames.max_capacity())
     }
 
-    fn wake_others(&self, own: &str) {
+    fn wake_other_tasks(&self, except: &str) {
         for (address, task) in &self.lock().tasks {
-            if address != own {
+            if address != except {
                 task.wake.notify_one();
             }
         }
     }
 
     /// Another address leads to the same master.
-    fn is_duplicate(&self, own: &str, address: &str) -> bool {
-        if own.is_empty() {
+    fn is_duplicate(&self, advertised: &str, address: &str) -> bool {
+        if advertised.is_empty() {
             return false;
         }
         let mut state = self.lock();
-        let linked = state.linked.entry(own.to_owned());
+        let linked = state.linked.entry(advertised.to_owned());
         *linked.or_insert_with(|| address.to_owned()) != address
     }
 }
 
-impl Control {
-    fn close(&self, after: Duration) {
-        *self.close.lock().unwrap_or_else(PoisonError::into_inner) = Some(after);
+impl LinkControl {
+    fn close(&self, retry_delay: Duration) {
+        *self
+            .close_request
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = Some(retry_delay);
         self.notify.notify_one();
     }
 
     async fn closed(&self) -> Duration {
         loop {
-            let ordered = self
-                .close
+            let requested = self
+                .close_request
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner)
                 .take();
-            if let Some(after) = ordered {
-                return after;
+            if let Some(retry_delay) = requested {
+                return retry_delay;
             }
             self.notify.notified().await;
         }
@@ -424,56 +441,60 @@ impl Control {
 
 /// The time of a link during which its master leads. Its end is told to the machine, however
 /// it comes.
-struct Session {
-    links: Arc<Links>,
+struct LeaderSession {
+    links: Arc<MasterLinks>,
     link: LinkId,
     term: u64,
 }
 
-impl Session {
-    async fn begin(links: &Arc<Links>, up: &Up, term: u64) -> Session {
+impl LeaderSession {
+    async fn begin(
+        links: &Arc<MasterLinks>,
+        connection: &LinkConnection,
+        term: u64,
+    ) -> LeaderSession {
         let link = {
             let mut state = links.lock();
-            state.next += 1;
-            let link = LinkId(state.next);
-            let open = Open {
-                messages: up.messages.clone(),
-                frames: up.frames.clone(),
-                control: up.control.clone(),
+            state.last_link_id += 1;
+            let link = LinkId(state.last_link_id);
+            let active = ActiveLink {
+                queued_message_bytes: connection.queued_message_bytes.clone(),
+                frames: connection.frames.clone(),
+                control: connection.control.clone(),
             };
-            state.open.insert(link, open);
+            state.active.insert(link, active);
             link
         };
-        let session = Session {
+        let session = LeaderSession {
             links: links.clone(),
             link,
             term,
         };
-        links.inbox.input(Input::LinkUp { link, term }).await;
+        links.inbox.send(AgentInput::LinkUp { link, term }).await;
         session
     }
 }
 
-impl Drop for Session {
+impl Drop for LeaderSession {
     fn drop(&mut self) {
-        self.links.lock().open.remove(&self.link);
+        self.links.lock().active.remove(&self.link);
         let (inbox, link) = (self.links.inbox.clone(), self.link);
         self.links
             .runtime
-            .spawn(async move { inbox.input(Input::LinkDown { link }).await });
+            .spawn(async move { inbox.send(AgentInput::LinkDown { link }).await });
     }
 }
 
 /// A link that is up, and its place in the tables.
-struct Up {
-    links: Arc<Links>,
+struct LinkConnection {
+    links: Arc<MasterLinks>,
     address: String,
-    messages: Arc<AtomicUsize>,
+    queued_message_bytes: Arc<AtomicUsize>,
     frames: mpsc::Sender<AgentMessage>,
-    control: Arc<Control>,
+    control: Arc<LinkControl>,
 }
 
-impl Drop for Up {
+impl Drop for LinkConnection {
     fn drop(&mut self) {
         let mut state = self.links.lock();
         if let Some(task) = state.tasks.get_mut(&self.address) {
@@ -484,14 +505,14 @@ impl Drop for Up {
 }
 
 /// How a try ended.
-enum Ended {
+enum LinkAttemptOutcome {
     /// The wait before the next one is for the back-off to say.
     Failed,
     /// So it is, and no news makes it shorter.
-    Refused,
+    Rejected,
     /// The link was up, and ended while the agent waited for the answer to its registration: it
     /// may do so every time.
-    InVain,
+    ClosedWhileRegistering,
     /// There is another way to the same master.
     Duplicate,
     /// A link was up. Told to wait, it waits.
@@ -499,8 +520,8 @@ enum Ended {
 }
 
 /// Keeps a link to one master as long as somebody names it.
-async fn keep(links: Arc<Links>, address: String, wake: Arc<Notify>) {
-    let mut backoff = FIRST_BACKOFF;
+async fn maintain_link(links: Arc<MasterLinks>, address: String, wake: Arc<Notify>) {
+    let mut backoff = INITIAL_BACKOFF;
     let mut reported = false;
     loop {
         {
@@ -510,63 +531,71 @@ async fn keep(links: Arc<Links>, address: String, wake: Arc<Notify>) {
                 return;
             }
         }
-        let (wait, is_refused) = match attempt(&links, &address, &mut reported).await {
-            Ended::Failed => {
-                backoff = (backoff * 2).min(LAST_BACKOFF);
+        let (delay, ignore_wakeups) = match run_link_attempt(&links, &address, &mut reported).await
+        {
+            LinkAttemptOutcome::Failed => {
+                backoff = (backoff * 2).min(MAX_BACKOFF);
                 (backoff, false)
             }
-            Ended::Refused => {
-                backoff = (backoff * 2).min(LAST_REFUSED);
+            LinkAttemptOutcome::Rejected => {
+                backoff = (backoff * 2).min(MAX_REJECTED_BACKOFF);
                 (backoff, true)
             }
-            Ended::InVain => {
-                links.failed(&address, "the master ended the link without an answer");
-                backoff = (backoff * 2).min(LAST_REFUSED);
+            LinkAttemptOutcome::ClosedWhileRegistering => {
+                links.record_registration_failure(
+                    &address,
+                    "the master ended the link without an answer",
+                );
+                backoff = (backoff * 2).min(MAX_REJECTED_BACKOFF);
                 (backoff, false)
             }
-            Ended::Duplicate => (DUPLICATE, false),
-            Ended::Closed(after) => {
+            LinkAttemptOutcome::Duplicate => (DUPLICATE_RETRY_INTERVAL, false),
+            LinkAttemptOutcome::Closed(retry_delay) => {
                 reported = false;
-                backoff = FIRST_BACKOFF;
+                backoff = INITIAL_BACKOFF;
                 // Another way to the same master may be open, another master may lead now.
-                links.wake_others(&address);
-                let wait = after.unwrap_or(FIRST_BACKOFF).max(FIRST_BACKOFF);
-                (wait, wait > FIRST_BACKOFF)
+                links.wake_other_tasks(&address);
+                let delay = retry_delay.unwrap_or(INITIAL_BACKOFF).max(INITIAL_BACKOFF);
+                (delay, delay > INITIAL_BACKOFF)
             }
         };
         // Half of it is left to chance: the agents of a cluster shall not come at once.
-        let wait = wait.mul_f64(rand::rng().random_range(0.5..1.0));
+        let delay = delay.mul_f64(rand::rng().random_range(0.5..1.0));
         tokio::select! {
-            () = tokio::time::sleep(wait) => {}
+            () = tokio::time::sleep(delay) => {}
             // News about leaders comes in bursts.
-            () = wake.notified(), if !is_refused => {
-                tokio::time::sleep(FIRST_BACKOFF / 4).await;
+            () = wake.notified(), if !ignore_wakeups => {
+                tokio::time::sleep(INITIAL_BACKOFF / 4).await;
             }
         }
     }
 }
 
 /// Bytes of a message of an executor; none of others.
-fn length(frame: &AgentMessage) -> usize {
+fn executor_message_len(frame: &AgentMessage) -> usize {
     match &frame.kind {
         Some(agent_message::Kind::ExecutorMessage(it)) => it.data.len(),
         _ => 0,
     }
 }
 
-async fn attempt(links: &Arc<Links>, address: &str, reported: &mut bool) -> Ended {
-    let mut report = |problem: String| {
+async fn run_link_attempt(
+    links: &Arc<MasterLinks>,
+    address: &str,
+    reported: &mut bool,
+) -> LinkAttemptOutcome {
+    let mut report = |error: String| {
         // Once in a row is enough for the log.
         if !std::mem::replace(reported, true) {
-            tracing::info!(master = address, problem, "no link to this master yet");
+            tracing::info!(master = address, error, "no link to this master yet");
         }
-        Ended::Failed
+        LinkAttemptOutcome::Failed
     };
-    let (frames, queue) = mpsc::channel(FRAMES);
-    let messages = Arc::new(AtomicUsize::new(0));
-    let waiting = messages.clone();
+    let (frames, queue) = mpsc::channel(MAX_QUEUED_FRAMES);
+    let queued_message_bytes = Arc::new(AtomicUsize::new(0));
+    let queued_bytes = queued_message_bytes.clone();
     let queue = ReceiverStream::new(queue).inspect(move |frame| {
-        waiting.fetch_sub(length(frame), Relaxed);
+        queued_bytes.fetch_sub(executor_message_len(frame), Relaxed);
     });
     let stream = match links.attach(address, queue).await {
         Ok(stream) => stream,
@@ -579,78 +608,86 @@ async fn attempt(links: &Arc<Links>, address: &str, reported: &mut bool) -> Ende
             if let Some(leader) = leader
                 && leader != address
             {
-                links.follow(leader);
+                links.follow_leader(leader);
             }
-            let is_refused = matches!(
+            let is_rejected = matches!(
                 status.code(),
                 Code::Unauthenticated | Code::PermissionDenied
             );
             return match report(status.message().to_owned()) {
-                Ended::Failed if is_refused => Ended::Refused,
-                ended => ended,
+                LinkAttemptOutcome::Failed if is_rejected => LinkAttemptOutcome::Rejected,
+                outcome => outcome,
             };
         }
     };
-    let up = Up {
+    let connection = LinkConnection {
         links: links.clone(),
         address: address.to_owned(),
-        messages,
+        queued_message_bytes,
         frames,
         control: Arc::default(),
     };
     match links.lock().tasks.get_mut(address) {
-        Some(task) => task.control = Some(up.control.clone()),
-        None => return Ended::Failed,
+        Some(task) => task.control = Some(connection.control.clone()),
+        None => return LinkAttemptOutcome::Failed,
     }
     tracing::debug!(master = address, "linked");
     tokio::select! {
-        ended = serve(links, &up, stream) => ended,
-        after = up.control.closed() => Ended::Closed(Some(after)),
+        outcome = receive_messages(links, &connection, stream) => outcome,
+        retry_delay = connection.control.closed() => LinkAttemptOutcome::Closed(Some(retry_delay)),
     }
 }
 
 /// Hands the frames of a leader to the machine, until the link ends or is silent.
-async fn serve(links: &Arc<Links>, up: &Up, mut stream: Heard) -> Ended {
-    let master = up.address.as_str();
-    let mut session: Option<Session> = None;
-    let mut silence = SILENCE;
-    let mut said = false;
+async fn receive_messages(
+    links: &Arc<MasterLinks>,
+    connection: &LinkConnection,
+    mut stream: MasterMessageStream,
+) -> LinkAttemptOutcome {
+    let master = connection.address.as_str();
+    let mut session: Option<LeaderSession> = None;
+    let mut ping_timeout = DEFAULT_PING_TIMEOUT;
+    let mut received_any = false;
     // An invited agent registers at once.
-    let mut registers = false;
-    let ended = |registers| match registers {
-        true => Ended::InVain,
-        false => Ended::Closed(None),
+    let mut is_registering = false;
+    let close_outcome = |is_registering| match is_registering {
+        true => LinkAttemptOutcome::ClosedWhileRegistering,
+        false => LinkAttemptOutcome::Closed(None),
     };
     loop {
-        let message = match (&session, said) {
-            (Some(_), _) => timeout(silence, stream.try_next()).await,
+        let message = match (&session, received_any) {
+            (Some(_), _) => timeout(ping_timeout, stream.try_next()).await,
             (None, true) => Ok(stream.try_next().await),
-            (None, false) => timeout(UNINVITED, stream.try_next()).await,
+            (None, false) => timeout(INVITATION_TIMEOUT, stream.try_next()).await,
         };
         let message = match message {
             Ok(Ok(Some(message))) => message,
             Ok(Ok(None)) => {
                 tracing::info!(master, "the master ended the link");
-                return ended(registers);
+                return close_outcome(is_registering);
             }
-            Ok(Err(problem)) => {
-                tracing::info!(master, problem, "the link broke");
-                return ended(registers);
+            Ok(Err(error)) => {
+                tracing::info!(master, error, "the link broke");
+                return close_outcome(is_registering);
             }
             Err(_) if session.is_none() => {
-                said = true;
-                session = Some(Session::begin(links, up, 0).await);
+                received_any = true;
+                session = Some(LeaderSession::begin(links, connection, 0).await);
                 continue;
             }
             Err(_) => {
-                tracing::warn!(master, ?silence, "no word from the master: link dropped");
-                return Ended::Closed(None);
+                tracing::warn!(
+                    master,
+                    ?ping_timeout,
+                    "no word from the master: link dropped"
+                );
+                return LinkAttemptOutcome::Closed(None);
             }
         };
-        said = true;
+        received_any = true;
         let message = match (message.kind, &session) {
             (Some(master_message::Kind::Fetch(fetch)), Some(_)) => {
-                links.readers.answer(links, master, fetch);
+                links.reverse_proxy.handle_fetch(links, master, fetch);
                 continue;
             }
             (kind, _) => MasterMessage { kind, ..message },
@@ -658,61 +695,64 @@ async fn serve(links: &Arc<Links>, up: &Up, mut stream: Heard) -> Ended {
         match &message.kind {
             Some(master_message::Kind::Leader(leader)) => {
                 if links.is_duplicate(&leader.own, master) {
-                    return Ended::Duplicate;
+                    return LinkAttemptOutcome::Duplicate;
                 }
                 let term = message.fence.as_ref().map_or(0, |it| it.term);
-                let before = session.as_ref().map(|it| it.link);
-                session = hear(links, up, session, leader, term).await;
-                let now = session.as_ref().map(|it| it.link);
-                registers = now.is_some() && (registers || now != before);
+                let previous_link = session.as_ref().map(|it| it.link);
+                session = handle_leader_message(links, connection, session, leader, term).await;
+                let current_link = session.as_ref().map(|it| it.link);
+                is_registering =
+                    current_link.is_some() && (is_registering || current_link != previous_link);
             }
             Some(master_message::Kind::Registered(it)) => {
                 tracing::info!(master, agent_id = it.agent_id, "registered");
-                registers = false;
-                links.registered_on.send_replace(Some(master.to_owned()));
+                is_registering = false;
+                links
+                    .registered_master
+                    .send_replace(Some(master.to_owned()));
                 if it.total_ping_timeout_ns > 0 {
-                    silence = Duration::from_nanos(it.total_ping_timeout_ns);
+                    ping_timeout = Duration::from_nanos(it.total_ping_timeout_ns);
                 }
             }
             Some(master_message::Kind::Refused(it)) => {
-                links.failed(master, &it.message);
+                links.record_registration_failure(master, &it.message);
             }
             _ => {}
         }
-        let refused = matches!(message.kind, Some(master_message::Kind::Refused(_)));
+        let is_rejected = matches!(message.kind, Some(master_message::Kind::Refused(_)));
         if let Some(session) = &session {
             let (link, message) = (session.link, Box::new(message));
-            links.inbox.input(Input::Master { link, message }).await;
+            links.inbox.send(AgentInput::Master { link, message }).await;
         }
-        if refused {
+        if is_rejected {
             // The master hangs up now, and the machine says how long to stay away: its order must
             // find the link.
-            tokio::time::sleep(CONNECT).await;
-            return Ended::Closed(None);
+            tokio::time::sleep(CONNECT_TIMEOUT).await;
+            return LinkAttemptOutcome::Closed(None);
         }
     }
 }
 
 /// A master says who leads: the session that is to be from now on.
-async fn hear(
-    links: &Arc<Links>,
-    up: &Up,
-    session: Option<Session>,
+async fn handle_leader_message(
+    links: &Arc<MasterLinks>,
+    connection: &LinkConnection,
+    session: Option<LeaderSession>,
     leader: &Leader,
     term: u64,
-) -> Option<Session> {
+) -> Option<LeaderSession> {
     if !leader.here {
         // What it had of this link is void.
         drop(session);
-        links.follow(&leader.address);
+        links.follow_leader(&leader.address);
         return None;
     }
-    links.learn(&leader.masters);
+    links.set_learned(&leader.masters);
     match session {
         Some(session) if session.term == term => Some(session),
         older => {
             drop(older);
-            Some(Session::begin(links, up, term).await)
+            Some(LeaderSession::begin(links, connection, term).await)
         }
     }
 }

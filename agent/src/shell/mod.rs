@@ -1,16 +1,16 @@
 //! What surrounds the machine: its thread, links, containers, sandboxes.
 
 pub(crate) mod clock;
+pub(crate) mod container_spec;
 pub(crate) mod containers;
 pub(crate) mod detector;
 pub(crate) mod estimator;
 pub(crate) mod executors;
-pub(crate) mod task_field_support;
 pub(crate) mod gc;
 pub(crate) mod ignored_fields;
 pub(crate) mod machine_thread;
 pub(crate) mod master_links;
-pub(crate) mod usage_reporter;
 pub(crate) mod reverse_proxy;
-pub(crate) mod container_spec;
+pub(crate) mod task_field_support;
+pub(crate) mod usage_reporter;
 pub(crate) mod volumes;

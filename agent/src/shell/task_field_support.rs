@@ -4,348 +4,446 @@
 //! [`check`] applies the table to what [`super::ignored_fields`] leaves of a task.
 //! `docs/task-fields.md` is generated from both, and a test fails if a field has no row.
 
-use Fate::{Ignored, Only, Refused, Works};
+use TaskFieldSupport::{Ignored, OnlyValue, Rejected, Supported};
 use serde_json::Value;
 use tepui_agent_machine::model::wire;
-use tepui_containerizer::Kind;
+use tepui_containerizer::ContainerizerKind;
 use tepui_server::proto::json::to_value;
 
 /// What becomes of a field that a task sets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum TaskFieldSupport {
     /// It does what it does in Mesos; fields below it have rows of their own.
-    Works,
+    Supported,
     /// This value is what happens anyway; with any other the task is refused, with this advice.
-    Only(&'static str, &'static str),
+    OnlyValue(&'static str, &'static str),
     /// The task is refused, with this advice; so are those with anything below it.
-    Refused(&'static str),
+    Rejected(&'static str),
     /// It has no effect, for this reason, and neither has what is below it.
     Ignored(&'static str),
 }
 
 /// A field by its path in `TaskInfo`, as a process and in a Docker container.
-type Row = (&'static str, Fate, Fate);
+type FieldEntry = (&'static str, TaskFieldSupport, TaskFieldSupport);
 
-const USE_DOCKER: Fate = Refused("use a container of type DOCKER");
-const NO_RESOLVER: Fate = Refused("nothing here looks secrets up: give it as a value");
-const ANEW: Fate = Ignored("every task fetches anew");
-const OTHER_TYPE: Fate = Ignored("it is for containers of the other type");
-const NO_PARENT: Fate = Only("SELF", "a task has no parent container");
-const HOST_NETWORK: Fate = Ignored("processes use the host network");
-const NO_GROUPS: Fate = Refused("there are no groups of networks");
-const NO_CSI: Fate = Refused("there are no CSI plugins");
-const AS_MESOS: Fate = Ignored("Mesos does not evaluate it either");
-const CHECK_USER: Fate = Ignored("checks run as the task's user, as with Mesos");
-const CHECK_URIS: Fate = Ignored("checks find what the task has fetched, as with Mesos");
+const USE_DOCKER: TaskFieldSupport = Rejected("use a container of type DOCKER");
+const NO_SECRET_RESOLVER: TaskFieldSupport =
+    Rejected("nothing here looks secrets up: give it as a value");
+const NO_FETCHER_CACHE: TaskFieldSupport = Ignored("every task fetches anew");
+const OTHER_CONTAINER_TYPE: TaskFieldSupport = Ignored("it is for containers of the other type");
+const NO_PARENT: TaskFieldSupport = OnlyValue("SELF", "a task has no parent container");
+const HOST_NETWORK: TaskFieldSupport = Ignored("processes use the host network");
+const NO_GROUPS: TaskFieldSupport = Rejected("there are no groups of networks");
+const NO_CSI: TaskFieldSupport = Rejected("there are no CSI plugins");
+const IGNORED_BY_MESOS: TaskFieldSupport = Ignored("Mesos does not evaluate it either");
+const CHECK_USER: TaskFieldSupport = Ignored("checks run as the task's user, as with Mesos");
+const CHECK_URIS: TaskFieldSupport =
+    Ignored("checks find what the task has fetched, as with Mesos");
 
 /// Every field of `TaskInfo`, in the order of the messages.
-const TABLE: &[Row] = &[
-    ("name", Works, Works),
-    ("task_id", Works, Works),
-    ("task_id.value", Works, Works),
-    ("agent_id", Works, Works),
-    ("agent_id.value", Works, Works),
-    ("resources", Works, Works),
-    ("executor", Works, Works),
-    ("command", Works, Works),
-    ("command.uris", Works, Works),
-    ("command.uris.value", Works, Works),
-    ("command.uris.executable", Works, Works),
-    ("command.uris.extract", Works, Works),
-    ("command.uris.cache", ANEW, ANEW),
-    ("command.uris.output_file", Works, Works),
-    ("command.environment", Works, Works),
-    ("command.environment.variables", Works, Works),
-    ("command.environment.variables.name", Works, Works),
-    ("command.environment.variables.type", Works, Works),
-    ("command.environment.variables.value", Works, Works),
-    ("command.environment.variables.secret", Works, Works),
-    ("command.environment.variables.secret.type", Works, Works),
+const FIELD_TABLE: &[FieldEntry] = &[
+    ("name", Supported, Supported),
+    ("task_id", Supported, Supported),
+    ("task_id.value", Supported, Supported),
+    ("agent_id", Supported, Supported),
+    ("agent_id.value", Supported, Supported),
+    ("resources", Supported, Supported),
+    ("executor", Supported, Supported),
+    ("command", Supported, Supported),
+    ("command.uris", Supported, Supported),
+    ("command.uris.value", Supported, Supported),
+    ("command.uris.executable", Supported, Supported),
+    ("command.uris.extract", Supported, Supported),
+    ("command.uris.cache", NO_FETCHER_CACHE, NO_FETCHER_CACHE),
+    ("command.uris.output_file", Supported, Supported),
+    ("command.environment", Supported, Supported),
+    ("command.environment.variables", Supported, Supported),
+    ("command.environment.variables.name", Supported, Supported),
+    ("command.environment.variables.type", Supported, Supported),
+    ("command.environment.variables.value", Supported, Supported),
+    ("command.environment.variables.secret", Supported, Supported),
+    (
+        "command.environment.variables.secret.type",
+        Supported,
+        Supported,
+    ),
     (
         "command.environment.variables.secret.reference",
-        NO_RESOLVER,
-        NO_RESOLVER,
+        NO_SECRET_RESOLVER,
+        NO_SECRET_RESOLVER,
     ),
-    ("command.environment.variables.secret.value", Works, Works),
+    (
+        "command.environment.variables.secret.value",
+        Supported,
+        Supported,
+    ),
     (
         "command.environment.variables.secret.value.data",
-        Works,
-        Works,
+        Supported,
+        Supported,
     ),
-    ("command.shell", Works, Works),
-    ("command.value", Works, Works),
-    ("command.arguments", Works, Works),
-    ("command.user", Works, Works),
-    ("container", Works, Works),
-    ("container.type", Works, Works),
-    ("container.volumes", Works, Works),
-    ("container.volumes.mode", Works, Works),
-    ("container.volumes.container_path", Works, Works),
-    ("container.volumes.host_path", Works, Works),
+    ("command.shell", Supported, Supported),
+    ("command.value", Supported, Supported),
+    ("command.arguments", Supported, Supported),
+    ("command.user", Supported, Supported),
+    ("container", Supported, Supported),
+    ("container.type", Supported, Supported),
+    ("container.volumes", Supported, Supported),
+    ("container.volumes.mode", Supported, Supported),
+    ("container.volumes.container_path", Supported, Supported),
+    ("container.volumes.host_path", Supported, Supported),
     (
         "container.volumes.image",
-        Refused("volumes hold no images"),
-        Refused("volumes hold no images"),
+        Rejected("volumes hold no images"),
+        Rejected("volumes hold no images"),
     ),
-    ("container.volumes.source", Works, Works),
-    ("container.volumes.source.type", Works, Works),
-    ("container.volumes.source.docker_volume", USE_DOCKER, Works),
+    ("container.volumes.source", Supported, Supported),
+    ("container.volumes.source.type", Supported, Supported),
+    (
+        "container.volumes.source.docker_volume",
+        USE_DOCKER,
+        Supported,
+    ),
     (
         "container.volumes.source.docker_volume.driver",
         USE_DOCKER,
-        Works,
+        Supported,
     ),
     (
         "container.volumes.source.docker_volume.name",
         USE_DOCKER,
-        Works,
+        Supported,
     ),
     (
         "container.volumes.source.docker_volume.driver_options",
         USE_DOCKER,
-        Works,
+        Supported,
     ),
-    ("container.volumes.source.host_path", Works, Works),
-    ("container.volumes.source.host_path.path", Works, Works),
+    ("container.volumes.source.host_path", Supported, Supported),
+    (
+        "container.volumes.source.host_path.path",
+        Supported,
+        Supported,
+    ),
     (
         "container.volumes.source.host_path.mount_propagation",
-        Works,
-        Works,
+        Supported,
+        Supported,
     ),
     (
         "container.volumes.source.host_path.mount_propagation.mode",
         Ignored("it is always HOST_TO_CONTAINER"),
-        Works,
+        Supported,
     ),
-    ("container.volumes.source.sandbox_path", Works, Works),
+    (
+        "container.volumes.source.sandbox_path",
+        Supported,
+        Supported,
+    ),
     (
         "container.volumes.source.sandbox_path.type",
         NO_PARENT,
         NO_PARENT,
     ),
-    ("container.volumes.source.sandbox_path.path", Works, Works),
-    ("container.volumes.source.secret", Works, Works),
-    ("container.volumes.source.secret.type", Works, Works),
+    (
+        "container.volumes.source.sandbox_path.path",
+        Supported,
+        Supported,
+    ),
+    ("container.volumes.source.secret", Supported, Supported),
+    ("container.volumes.source.secret.type", Supported, Supported),
     (
         "container.volumes.source.secret.reference",
-        NO_RESOLVER,
-        NO_RESOLVER,
+        NO_SECRET_RESOLVER,
+        NO_SECRET_RESOLVER,
     ),
-    ("container.volumes.source.secret.value", Works, Works),
-    ("container.volumes.source.secret.value.data", Works, Works),
+    (
+        "container.volumes.source.secret.value",
+        Supported,
+        Supported,
+    ),
+    (
+        "container.volumes.source.secret.value.data",
+        Supported,
+        Supported,
+    ),
     ("container.volumes.source.csi_volume", NO_CSI, NO_CSI),
-    ("container.hostname", HOST_NETWORK, Works),
-    ("container.docker", OTHER_TYPE, Works),
-    ("container.docker.image", OTHER_TYPE, Works),
-    ("container.docker.network", OTHER_TYPE, Works),
-    ("container.docker.port_mappings", OTHER_TYPE, Works),
+    ("container.hostname", HOST_NETWORK, Supported),
+    ("container.docker", OTHER_CONTAINER_TYPE, Supported),
+    ("container.docker.image", OTHER_CONTAINER_TYPE, Supported),
+    ("container.docker.network", OTHER_CONTAINER_TYPE, Supported),
+    (
+        "container.docker.port_mappings",
+        OTHER_CONTAINER_TYPE,
+        Supported,
+    ),
     (
         "container.docker.port_mappings.host_port",
-        OTHER_TYPE,
-        Works,
+        OTHER_CONTAINER_TYPE,
+        Supported,
     ),
     (
         "container.docker.port_mappings.container_port",
-        OTHER_TYPE,
-        Works,
+        OTHER_CONTAINER_TYPE,
+        Supported,
     ),
-    ("container.docker.port_mappings.protocol", OTHER_TYPE, Works),
-    ("container.docker.privileged", OTHER_TYPE, Works),
-    ("container.docker.parameters", OTHER_TYPE, Works),
-    ("container.docker.parameters.key", OTHER_TYPE, Works),
-    ("container.docker.parameters.value", OTHER_TYPE, Works),
-    ("container.docker.force_pull_image", OTHER_TYPE, Works),
-    ("container.docker.volume_driver", OTHER_TYPE, Works),
-    ("container.mesos", Works, OTHER_TYPE),
-    ("container.mesos.image", Works, OTHER_TYPE),
+    (
+        "container.docker.port_mappings.protocol",
+        OTHER_CONTAINER_TYPE,
+        Supported,
+    ),
+    (
+        "container.docker.privileged",
+        OTHER_CONTAINER_TYPE,
+        Supported,
+    ),
+    (
+        "container.docker.parameters",
+        OTHER_CONTAINER_TYPE,
+        Supported,
+    ),
+    (
+        "container.docker.parameters.key",
+        OTHER_CONTAINER_TYPE,
+        Supported,
+    ),
+    (
+        "container.docker.parameters.value",
+        OTHER_CONTAINER_TYPE,
+        Supported,
+    ),
+    (
+        "container.docker.force_pull_image",
+        OTHER_CONTAINER_TYPE,
+        Supported,
+    ),
+    (
+        "container.docker.volume_driver",
+        OTHER_CONTAINER_TYPE,
+        Supported,
+    ),
+    ("container.mesos", Supported, OTHER_CONTAINER_TYPE),
+    ("container.mesos.image", Supported, OTHER_CONTAINER_TYPE),
     (
         "container.mesos.image.type",
-        Only("DOCKER", "the Docker engine runs it"),
-        OTHER_TYPE,
+        OnlyValue("DOCKER", "the Docker engine runs it"),
+        OTHER_CONTAINER_TYPE,
     ),
     (
         "container.mesos.image.appc",
-        Refused("use an image for Docker"),
-        OTHER_TYPE,
+        Rejected("use an image for Docker"),
+        OTHER_CONTAINER_TYPE,
     ),
-    ("container.mesos.image.docker", Works, OTHER_TYPE),
-    ("container.mesos.image.docker.name", Works, OTHER_TYPE),
+    (
+        "container.mesos.image.docker",
+        Supported,
+        OTHER_CONTAINER_TYPE,
+    ),
+    (
+        "container.mesos.image.docker.name",
+        Supported,
+        OTHER_CONTAINER_TYPE,
+    ),
     (
         "container.mesos.image.docker.credential",
-        AS_MESOS,
-        OTHER_TYPE,
+        IGNORED_BY_MESOS,
+        OTHER_CONTAINER_TYPE,
     ),
-    ("container.mesos.image.docker.config", Works, Works),
-    ("container.mesos.image.docker.config.type", Works, Works),
+    ("container.mesos.image.docker.config", Supported, Supported),
+    (
+        "container.mesos.image.docker.config.type",
+        Supported,
+        Supported,
+    ),
     (
         "container.mesos.image.docker.config.reference",
-        NO_RESOLVER,
-        NO_RESOLVER,
+        NO_SECRET_RESOLVER,
+        NO_SECRET_RESOLVER,
     ),
-    ("container.mesos.image.docker.config.value", Works, Works),
+    (
+        "container.mesos.image.docker.config.value",
+        Supported,
+        Supported,
+    ),
     (
         "container.mesos.image.docker.config.value.data",
-        Works,
-        Works,
+        Supported,
+        Supported,
     ),
-    ("container.mesos.image.cached", Works, OTHER_TYPE),
-    ("container.network_infos", Works, Works),
-    ("container.network_infos.ip_addresses", Works, Works),
+    (
+        "container.mesos.image.cached",
+        Supported,
+        OTHER_CONTAINER_TYPE,
+    ),
+    ("container.network_infos", Supported, Supported),
+    ("container.network_infos.ip_addresses", Supported, Supported),
     (
         "container.network_infos.ip_addresses.protocol",
-        AS_MESOS,
-        AS_MESOS,
+        IGNORED_BY_MESOS,
+        IGNORED_BY_MESOS,
     ),
     (
         "container.network_infos.ip_addresses.ip_address",
         HOST_NETWORK,
-        Works,
+        Supported,
     ),
     (
         "container.network_infos.name",
-        Refused(
+        Rejected(
             "there is no such network: processes are on the machine's own; use a container of \
              type DOCKER",
         ),
-        Works,
+        Supported,
     ),
     ("container.network_infos.groups", HOST_NETWORK, NO_GROUPS),
-    ("container.network_infos.labels", Works, Works),
-    ("container.network_infos.port_mappings", HOST_NETWORK, Works),
+    ("container.network_infos.labels", Supported, Supported),
+    (
+        "container.network_infos.port_mappings",
+        HOST_NETWORK,
+        Supported,
+    ),
     (
         "container.network_infos.port_mappings.host_port",
         HOST_NETWORK,
-        Works,
+        Supported,
     ),
     (
         "container.network_infos.port_mappings.container_port",
         HOST_NETWORK,
-        Works,
+        Supported,
     ),
     (
         "container.network_infos.port_mappings.protocol",
         HOST_NETWORK,
-        Works,
+        Supported,
     ),
-    ("container.linux_info", Works, Works),
-    ("container.linux_info.capability_info", USE_DOCKER, Works),
+    ("container.linux_info", Supported, Supported),
+    (
+        "container.linux_info.capability_info",
+        USE_DOCKER,
+        Supported,
+    ),
     (
         "container.linux_info.bounding_capabilities",
         USE_DOCKER,
-        Works,
+        Supported,
     ),
     (
         "container.linux_info.effective_capabilities",
         USE_DOCKER,
-        Works,
+        Supported,
     ),
     (
         "container.linux_info.share_pid_namespace",
-        Works,
-        Only("false", "use the parameter `pid`"),
+        Supported,
+        OnlyValue("false", "use the parameter `pid`"),
     ),
-    ("container.linux_info.seccomp", Works, Works),
+    ("container.linux_info.seccomp", Supported, Supported),
     (
         "container.linux_info.seccomp.profile_name",
         USE_DOCKER,
-        Refused("use the parameter `security-opt`"),
+        Rejected("use the parameter `security-opt`"),
     ),
     (
         "container.linux_info.seccomp.unconfined",
         Ignored("processes have no filter of system calls"),
-        Works,
+        Supported,
     ),
     (
         "container.linux_info.ipc_mode",
-        Only("SHARE_PARENT", "use a container of type DOCKER"),
-        Works,
+        OnlyValue("SHARE_PARENT", "use a container of type DOCKER"),
+        Supported,
     ),
     (
         "container.linux_info.shm_size",
         Ignored("processes use the host's /dev/shm"),
-        Works,
+        Supported,
     ),
     (
         "container.linux_info.share_cgroups",
         Ignored("it is for tasks of groups"),
         Ignored("it is for tasks of groups"),
     ),
-    ("container.rlimit_info", Works, Works),
-    ("container.rlimit_info.rlimits", Works, Works),
-    ("container.rlimit_info.rlimits.type", Works, Works),
-    ("container.rlimit_info.rlimits.hard", Works, Works),
-    ("container.rlimit_info.rlimits.soft", Works, Works),
-    ("container.tty_info", Works, Works),
-    ("health_check", Works, Works),
-    ("health_check.delay_seconds", Works, Works),
-    ("health_check.interval_seconds", Works, Works),
-    ("health_check.timeout_seconds", Works, Works),
-    ("health_check.consecutive_failures", Works, Works),
-    ("health_check.grace_period_seconds", Works, Works),
-    ("health_check.type", Works, Works),
-    ("health_check.command", Works, Works),
+    ("container.rlimit_info", Supported, Supported),
+    ("container.rlimit_info.rlimits", Supported, Supported),
+    ("container.rlimit_info.rlimits.type", Supported, Supported),
+    ("container.rlimit_info.rlimits.hard", Supported, Supported),
+    ("container.rlimit_info.rlimits.soft", Supported, Supported),
+    ("container.tty_info", Supported, Supported),
+    ("health_check", Supported, Supported),
+    ("health_check.delay_seconds", Supported, Supported),
+    ("health_check.interval_seconds", Supported, Supported),
+    ("health_check.timeout_seconds", Supported, Supported),
+    ("health_check.consecutive_failures", Supported, Supported),
+    ("health_check.grace_period_seconds", Supported, Supported),
+    ("health_check.type", Supported, Supported),
+    ("health_check.command", Supported, Supported),
     ("health_check.command.uris", CHECK_URIS, CHECK_URIS),
-    ("health_check.command.environment", Works, Works),
-    ("health_check.command.shell", Works, Works),
-    ("health_check.command.value", Works, Works),
-    ("health_check.command.arguments", Works, Works),
+    ("health_check.command.environment", Supported, Supported),
+    ("health_check.command.shell", Supported, Supported),
+    ("health_check.command.value", Supported, Supported),
+    ("health_check.command.arguments", Supported, Supported),
     ("health_check.command.user", CHECK_USER, CHECK_USER),
-    ("health_check.http", Works, Works),
-    ("health_check.http.protocol", Works, Works),
-    ("health_check.http.scheme", Works, Works),
-    ("health_check.http.port", Works, Works),
-    ("health_check.http.path", Works, Works),
-    ("health_check.http.statuses", AS_MESOS, AS_MESOS),
-    ("health_check.tcp", Works, Works),
-    ("health_check.tcp.protocol", Works, Works),
-    ("health_check.tcp.port", Works, Works),
-    ("check", Works, Works),
-    ("check.type", Works, Works),
-    ("check.command", Works, Works),
-    ("check.command.command", Works, Works),
+    ("health_check.http", Supported, Supported),
+    ("health_check.http.protocol", Supported, Supported),
+    ("health_check.http.scheme", Supported, Supported),
+    ("health_check.http.port", Supported, Supported),
+    ("health_check.http.path", Supported, Supported),
+    (
+        "health_check.http.statuses",
+        IGNORED_BY_MESOS,
+        IGNORED_BY_MESOS,
+    ),
+    ("health_check.tcp", Supported, Supported),
+    ("health_check.tcp.protocol", Supported, Supported),
+    ("health_check.tcp.port", Supported, Supported),
+    ("check", Supported, Supported),
+    ("check.type", Supported, Supported),
+    ("check.command", Supported, Supported),
+    ("check.command.command", Supported, Supported),
     ("check.command.command.uris", CHECK_URIS, CHECK_URIS),
-    ("check.command.command.environment", Works, Works),
-    ("check.command.command.shell", Works, Works),
-    ("check.command.command.value", Works, Works),
-    ("check.command.command.arguments", Works, Works),
+    ("check.command.command.environment", Supported, Supported),
+    ("check.command.command.shell", Supported, Supported),
+    ("check.command.command.value", Supported, Supported),
+    ("check.command.command.arguments", Supported, Supported),
     ("check.command.command.user", CHECK_USER, CHECK_USER),
-    ("check.http", Works, Works),
-    ("check.http.port", Works, Works),
-    ("check.http.path", Works, Works),
-    ("check.tcp", Works, Works),
-    ("check.tcp.port", Works, Works),
-    ("check.delay_seconds", Works, Works),
-    ("check.interval_seconds", Works, Works),
-    ("check.timeout_seconds", Works, Works),
-    ("kill_policy", Works, Works),
-    ("kill_policy.grace_period", Works, Works),
-    ("kill_policy.grace_period.nanoseconds", Works, Works),
+    ("check.http", Supported, Supported),
+    ("check.http.port", Supported, Supported),
+    ("check.http.path", Supported, Supported),
+    ("check.tcp", Supported, Supported),
+    ("check.tcp.port", Supported, Supported),
+    ("check.delay_seconds", Supported, Supported),
+    ("check.interval_seconds", Supported, Supported),
+    ("check.timeout_seconds", Supported, Supported),
+    ("kill_policy", Supported, Supported),
+    ("kill_policy.grace_period", Supported, Supported),
+    ("kill_policy.grace_period.nanoseconds", Supported, Supported),
     (
         "data",
         Ignored("it is for executors"),
         Ignored("it is for executors"),
     ),
-    ("labels", Works, Works),
-    ("discovery", Works, Works),
-    ("max_completion_time", Works, Works),
-    ("max_completion_time.nanoseconds", Works, Works),
-    ("limits", Works, Works),
-    ("probes", Works, Works),
+    ("labels", Supported, Supported),
+    ("discovery", Supported, Supported),
+    ("max_completion_time", Supported, Supported),
+    ("max_completion_time.nanoseconds", Supported, Supported),
+    ("limits", Supported, Supported),
+    ("probes", Supported, Supported),
 ];
 
 /// Which of the two a task is, for people.
-fn name(kind: Kind) -> &'static str {
+fn describe_kind(kind: ContainerizerKind) -> &'static str {
     match kind {
-        Kind::Process => "a process",
-        Kind::Docker => "a Docker container",
+        ContainerizerKind::Process => "a process",
+        ContainerizerKind::Docker => "a Docker container",
     }
 }
 
-fn fate(path: &str, kind: Kind) -> Option<Fate> {
-    let row = TABLE.iter().find(|(it, ..)| *it == path);
+fn field_support(path: &str, kind: ContainerizerKind) -> Option<TaskFieldSupport> {
+    let row = FIELD_TABLE.iter().find(|(it, ..)| *it == path);
     row.map(|(_, process, docker)| match kind {
-        Kind::Process => *process,
-        Kind::Docker => *docker,
+        ContainerizerKind::Process => *process,
+        ContainerizerKind::Docker => *docker,
     })
 }
 
@@ -353,22 +451,25 @@ fn fate(path: &str, kind: Kind) -> Option<Fate> {
 ///
 /// # Errors
 /// The first such field, by name, with what to do instead.
-pub(crate) fn check(task: &wire::TaskInfo, kind: Kind) -> Result<(), String> {
+pub(crate) fn validate_task_fields(
+    task: &wire::TaskInfo,
+    kind: ContainerizerKind,
+) -> Result<(), String> {
     let task = wire::TaskInfo {
         // Most of what a task says, and of no interest here.
         data: None,
         resources: Vec::new(),
         ..task.clone()
     };
-    let (mut path, mut shown) = (String::new(), String::new());
-    walk(&to_value(&task), kind, &mut path, &mut shown)?;
-    match image(&task) {
+    let (mut path, mut display_path) = (String::new(), String::new());
+    validate_value(&to_value(&task), kind, &mut path, &mut display_path)?;
+    match mesos_container_image(&task) {
         // It is of the other column, though it runs in Docker.
         Some(it) => {
             let path = "container.mesos.image";
-            walk(
+            validate_value(
                 &to_value(it),
-                Kind::Process,
+                ContainerizerKind::Process,
                 &mut path.into(),
                 &mut path.into(),
             )
@@ -378,53 +479,60 @@ pub(crate) fn check(task: &wire::TaskInfo, kind: Kind) -> Result<(), String> {
 }
 
 /// The image of a container of type MESOS, which runs in the Docker engine all the same.
-pub(crate) fn image(task: &wire::TaskInfo) -> Option<&wire::Image> {
+pub(crate) fn mesos_container_image(task: &wire::TaskInfo) -> Option<&wire::Image> {
     let container = task.container.as_ref()?;
     let mesos = container.r#type() == wire::container_info::Type::Mesos;
     container.mesos.as_ref()?.image.as_ref().filter(|_| mesos)
 }
 
 /// Goes through a message that stands at `path`, which people are shown with its positions.
-fn walk(value: &Value, kind: Kind, path: &mut String, shown: &mut String) -> Result<(), String> {
-    if let Value::Array(all) = value {
-        let end = shown.len();
-        for (position, it) in all.iter().enumerate() {
-            shown.push_str(&format!("[{position}]"));
-            walk(it, kind, path, shown)?;
-            shown.truncate(end);
+fn validate_value(
+    value: &Value,
+    kind: ContainerizerKind,
+    path: &mut String,
+    display_path: &mut String,
+) -> Result<(), String> {
+    if let Value::Array(elements) = value {
+        let end = display_path.len();
+        for (position, element) in elements.iter().enumerate() {
+            display_path.push_str(&format!("[{position}]"));
+            validate_value(element, kind, path, display_path)?;
+            display_path.truncate(end);
         }
         return Ok(());
     }
     for (name, value) in value.as_object().into_iter().flatten() {
-        let ends = (path.len(), shown.len());
-        for text in [&mut *path, &mut *shown] {
+        let lengths = (path.len(), display_path.len());
+        for text in [&mut *path, &mut *display_path] {
             if !text.is_empty() {
                 text.push('.');
             }
             text.push_str(name);
         }
-        let said = || {
+        let value_string = || {
             value
                 .as_str()
                 .map_or_else(|| value.to_string(), str::to_owned)
         };
-        let kind_name = self::name(kind);
-        match fate(path, kind) {
-            Some(Works) => walk(value, kind, path, shown)?,
-            Some(Only(only, _)) if said() == only => {}
-            Some(Only(only, advice)) => {
+        let kind_name = self::describe_kind(kind);
+        match field_support(path, kind) {
+            Some(Supported) => validate_value(value, kind, path, display_path)?,
+            Some(OnlyValue(allowed, _)) if value_string() == allowed => {}
+            Some(OnlyValue(allowed, advice)) => {
                 return Err(format!(
-                    "{shown} can only be {only} for {kind_name}: {advice}"
+                    "{display_path} can only be {allowed} for {kind_name}: {advice}"
                 ));
             }
-            Some(Refused(advice)) => {
-                return Err(format!("{shown} is not possible for {kind_name}: {advice}"));
+            Some(Rejected(advice)) => {
+                return Err(format!(
+                    "{display_path} is not possible for {kind_name}: {advice}"
+                ));
             }
             // Without a row it is below one that holds for all of it.
             Some(Ignored(_)) | None => {}
         }
-        path.truncate(ends.0);
-        shown.truncate(ends.1);
+        path.truncate(lengths.0);
+        display_path.truncate(lengths.1);
     }
     Ok(())
 }
@@ -442,7 +550,7 @@ mod tests {
 
     /// Messages whose fields mean the same wherever they stand; the field that holds one has
     /// the one row for all of them.
-    const WHOLE: &[&str] = &[
+    const OPAQUE_MESSAGES: &[&str] = &[
         "mesos.v1.Resource",
         "mesos.v1.Labels",
         "mesos.v1.DiscoveryInfo",
@@ -457,32 +565,34 @@ mod tests {
 
     /// Every path that has to have a row. A row that is refused or ignored speaks for
     /// everything below it.
-    fn paths(message: &str, above: &str, all: &mut Vec<String>) {
+    fn collect_field_paths(message: &str, prefix: &str, paths: &mut Vec<String>) {
         let registry = registry();
         for field in registry.message(message).expect("a message").fields() {
-            let path = match above {
+            let path = match prefix {
                 "" => field.name().to_owned(),
-                _ => format!("{above}.{}", field.name()),
+                _ => format!("{prefix}.{}", field.name()),
             };
-            all.push(path.clone());
-            let settled = |kind| matches!(fate(&path, kind), Some(Refused(_) | Ignored(_)));
-            let both = settled(Kind::Process) && settled(Kind::Docker);
-            if let (FieldKind::Message(below), false) = (field.kind(), both) {
-                let below = registry.message_at(below).name();
+            paths.push(path.clone());
+            let covers_subfields =
+                |kind| matches!(field_support(&path, kind), Some(Rejected(_) | Ignored(_)));
+            let both = covers_subfields(ContainerizerKind::Process)
+                && covers_subfields(ContainerizerKind::Docker);
+            if let (FieldKind::Message(nested), false) = (field.kind(), both) {
+                let nested = registry.message_at(nested).name();
                 // The variables of a task's own command are looked at one by one.
-                let whole = WHOLE.contains(&below) && path != "command.environment";
-                if !whole && field.label() != Label::Map {
-                    paths(below, &path, all);
+                let is_opaque = OPAQUE_MESSAGES.contains(&nested) && path != "command.environment";
+                if !is_opaque && field.label() != Label::Map {
+                    collect_field_paths(nested, &path, paths);
                 }
             }
         }
     }
 
     #[test]
-    fn every_field_of_a_task_has_a_row_and_every_row_a_field() {
+    fn table_matches_the_task_info_fields() {
         let mut all = Vec::new();
-        paths("mesos.v1.TaskInfo", "", &mut all);
-        let rows: Vec<&str> = TABLE.iter().map(|(path, ..)| *path).collect();
+        collect_field_paths("mesos.v1.TaskInfo", "", &mut all);
+        let rows: Vec<&str> = FIELD_TABLE.iter().map(|(path, ..)| *path).collect();
         let (fields, known): (BTreeSet<_>, BTreeSet<_>) = (
             all.iter().map(String::as_str).collect(),
             rows.iter().copied().collect(),
@@ -497,11 +607,11 @@ mod tests {
         }
     }
 
-    fn page() -> String {
-        let cell = |fate: Fate| match fate {
-            Works => "works".to_owned(),
-            Only(only, advice) => format!("only `{only}`: {advice}"),
-            Refused(advice) => format!("**refused**: {advice}"),
+    fn render_page() -> String {
+        let cell = |support: TaskFieldSupport| match support {
+            Supported => "works".to_owned(),
+            OnlyValue(only, advice) => format!("only `{only}`: {advice}"),
+            Rejected(advice) => format!("**refused**: {advice}"),
             Ignored(reason) => format!("ignored: {reason}"),
         };
         let mut page = String::from(
@@ -525,7 +635,7 @@ mod tests {
              warning](#fields-that-are-ignored-with-a-warning) in some containers.\n\n\
              | field | as a process | in a Docker container |\n|---|---|---|\n",
         );
-        for (path, process, docker) in TABLE {
+        for (path, process, docker) in FIELD_TABLE {
             let mark = match RULES.iter().any(|it| it.field == *path) {
                 true => " \\*",
                 false => "",
@@ -550,34 +660,34 @@ mod tests {
 
     /// `UPDATE=1` writes the page anew.
     #[test]
-    fn the_page_says_what_the_table_says() {
+    fn docs_page_matches_the_table() {
         let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/task-fields.md");
         if std::env::var_os("UPDATE").is_some() {
-            std::fs::write(file, page()).expect("write the page");
+            std::fs::write(file, render_page()).expect("write the page");
         }
         let written = std::fs::read_to_string(file).unwrap_or_default();
         assert!(
-            written == page(),
+            written == render_page(),
             "run this test with UPDATE=1 to write {file}"
         );
     }
 
-    fn refusal(mut task: Value, kind: Kind) -> Option<String> {
+    fn rejection(mut task: Value, kind: ContainerizerKind) -> Option<String> {
         task["name"] = json!("t");
         task["task_id"] = json!({ "value": "t" });
         task["agent_id"] = json!({ "value": "a" });
         let task: wire::TaskInfo = decode(task.to_string().as_bytes()).expect("a task");
-        check(&task, kind).err()
+        validate_task_fields(&task, kind).err()
     }
 
     #[test]
-    fn what_is_not_done_is_refused_by_name() {
+    fn rejection_names_the_unsupported_field() {
         let container = |field: &str, value: Value| {
             let mut container = json!({ "type": "MESOS" });
             container[field] = value;
             json!({ "command": { "value": "true" }, "container": container })
         };
-        for (task, named) in [
+        for (task, field_path) in [
             (
                 container("network_infos", json!([{}, { "name": "front" }])),
                 "container.network_infos[1].name",
@@ -602,13 +712,13 @@ mod tests {
                 "container.mesos.image",
             ),
         ] {
-            let text = refusal(task, Kind::Process).expect(named);
-            assert!(text.starts_with(named), "{text}");
+            let text = rejection(task, ContainerizerKind::Process).expect(field_path);
+            assert!(text.starts_with(field_path), "{text}");
         }
     }
 
     #[test]
-    fn what_works_or_harms_nobody_is_taken() {
+    fn supported_and_ignored_fields_are_accepted() {
         let task = json!({
             "command": {
                 "value": "true",
@@ -634,7 +744,7 @@ mod tests {
             "labels": { "labels": [{ "key": "hostname", "value": "v" }] },
             "limits": { "mem": { "value": 64 } }
         });
-        assert_eq!(refusal(task, Kind::Process), None);
+        assert_eq!(rejection(task, ContainerizerKind::Process), None);
         let docker = json!({
             "container": {
                 "type": "DOCKER",
@@ -643,6 +753,6 @@ mod tests {
                 "network_infos": [{ "name": "front" }]
             }
         });
-        assert_eq!(refusal(docker, Kind::Docker), None);
+        assert_eq!(rejection(docker, ContainerizerKind::Docker), None);
     }
 }

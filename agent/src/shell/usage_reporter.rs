@@ -3,9 +3,9 @@
 //! at once.
 
 use crate::{
-    api::context::statistics,
-    render::containers::running,
-    shell::{machine_thread::Inbox, master_links::Links},
+    api::context::fetch_statistics,
+    render::containers::running_containers,
+    shell::{machine_thread::MachineInbox, master_links::MasterLinks},
 };
 use futures_util::{StreamExt, stream};
 use std::{
@@ -18,41 +18,41 @@ use tepui_agent_machine::model::wire::ResourceStatistics;
 use tepui_containerizer::Containerizer;
 use tepui_server::{
     proto::tepui::agent::v1::{AgentMessage, ContainerUsage, Measured, Usage, agent_message::Kind},
-    system::{self, Work},
+    system::{self, CpuTimes},
 };
 use tokio::time::sleep_until;
 
 /// Containers asked at the same time.
-const ASKED_AT_ONCE: usize = 4;
+const MAX_CONCURRENT_STATISTICS: usize = 4;
 /// What processors do is known from the second time on, which comes early.
-const FIRST: Duration = Duration::from_secs(3);
+const INITIAL_INTERVAL: Duration = Duration::from_secs(3);
 
 /// What is measured, and how often.
-pub(crate) struct Meter {
+pub(crate) struct UsageReporter {
     pub(crate) interval: Duration,
-    pub(crate) inbox: Inbox,
+    pub(crate) inbox: MachineInbox,
     pub(crate) containerizer: Containerizer,
-    pub(crate) links: Arc<Links>,
+    pub(crate) links: Arc<MasterLinks>,
     /// Of whose disk it is told.
     pub(crate) work_dir: PathBuf,
 }
 
-impl Meter {
+impl UsageReporter {
     /// For as long as the agent lives.
     pub(crate) async fn run(self) {
-        let mut rates = Rates::default();
-        let mut registered = self.links.registered_on();
-        let mut due = Instant::now();
-        let mut interval = FIRST.min(self.interval);
-        let mut newest = None;
+        let mut rates = CpuRateTracker::default();
+        let mut registered = self.links.watch_registered_master();
+        let mut next_sample_at = Instant::now();
+        let mut interval = INITIAL_INTERVAL.min(self.interval);
+        let mut latest_usage = None;
         loop {
             tokio::select! {
-                () = sleep_until(due.into()) => {
+                () = sleep_until(next_sample_at.into()) => {
                     let Some(usage) = self.measure(&mut rates).await else {
                         return;
                     };
-                    newest = Some(usage);
-                    due = Instant::now() + interval;
+                    latest_usage = Some(usage);
+                    next_sample_at = Instant::now() + interval;
                     interval = self.interval;
                 }
                 // Whoever leads now knows nothing yet.
@@ -60,66 +60,69 @@ impl Meter {
                     return;
                 },
             }
-            if let Some(usage) = &newest {
+            if let Some(usage) = &latest_usage {
                 let kind = Some(Kind::Usage(usage.clone()));
-                self.links.tell(&AgentMessage { kind });
+                self.links.try_broadcast(&AgentMessage { kind });
             }
         }
     }
 
     /// Nothing once the agent has ended.
-    async fn measure(&self, rates: &mut Rates) -> Option<Usage> {
+    async fn measure(&self, rates: &mut CpuRateTracker) -> Option<Usage> {
         let view = self.inbox.view().await?;
-        let running: Vec<_> = running(&view)
+        let running: Vec<_> = running_containers(&view)
             .map(|it| it.task.container_id.clone())
             .collect();
-        let asked = running.into_iter().map(|id| async {
-            let found = statistics(&self.containerizer, &id).await?;
-            Some((id, found))
+        let requests = running.into_iter().map(|id| async {
+            let stats = fetch_statistics(&self.containerizer, &id).await?;
+            Some((id, stats))
         });
-        let answers = stream::iter(asked).buffered(ASKED_AT_ONCE);
-        let found = answers.filter_map(std::future::ready).collect().await;
+        let responses = stream::iter(requests).buffered(MAX_CONCURRENT_STATISTICS);
+        let stats = responses.filter_map(std::future::ready).collect().await;
         let work_dir = self.work_dir.clone();
         // A disk that does not answer must hold up nothing else.
         let disk = tokio::task::spawn_blocking(move || {
-            let found = rustix::fs::statvfs(&work_dir).ok()?;
-            let used = found.f_blocks.checked_sub(found.f_bfree)?;
-            Some(used.saturating_mul(found.f_frsize))
+            let stats = rustix::fs::statvfs(&work_dir).ok()?;
+            let used = stats.f_blocks.checked_sub(stats.f_bfree)?;
+            Some(used.saturating_mul(stats.f_frsize))
         });
         Some(Usage {
             at: system::now(),
             machine: Some(Measured {
-                cpus: rates.of_machine(Work::now()),
+                cpus: rates.host_cpus(CpuTimes::now()),
                 mem: system::memory_used(),
                 disk: disk.await.ok().flatten(),
             }),
-            containers: rates.of_containers(found),
+            containers: rates.container_usages(stats),
         })
     }
 }
 
 /// What was seen the last time.
 #[derive(Debug, Default)]
-struct Rates {
-    machine: Option<Work>,
+struct CpuRateTracker {
+    host: Option<CpuTimes>,
     /// When, and seconds of processor time until then.
     containers: BTreeMap<String, (f64, f64)>,
 }
 
-impl Rates {
-    fn of_machine(&mut self, now: Option<Work>) -> Option<f32> {
-        let before = std::mem::replace(&mut self.machine, now);
-        Some(now?.since(before?)? as f32)
+impl CpuRateTracker {
+    fn host_cpus(&mut self, now: Option<CpuTimes>) -> Option<f32> {
+        let previous = std::mem::replace(&mut self.host, now);
+        Some(now?.busy_cpus_since(previous?)? as f32)
     }
 
-    fn of_containers(&mut self, found: Vec<(String, ResourceStatistics)>) -> Vec<ContainerUsage> {
-        let before = std::mem::take(&mut self.containers);
-        let usages = found.into_iter().map(|(container_id, it)| {
+    fn container_usages(
+        &mut self,
+        stats: Vec<(String, ResourceStatistics)>,
+    ) -> Vec<ContainerUsage> {
+        let previous = std::mem::take(&mut self.containers);
+        let usages = stats.into_iter().map(|(container_id, it)| {
             let used = it.cpus_user_time_secs.zip(it.cpus_system_time_secs);
             let now = used.map(|(user, system)| (it.timestamp, user + system));
             let rate = now
-                .zip(before.get(&container_id))
-                .map(|(now, before)| (now.1 - before.1) / (now.0 - before.0));
+                .zip(previous.get(&container_id))
+                .map(|(now, previous)| (now.1 - previous.1) / (now.0 - previous.0));
             if let Some(now) = now {
                 self.containers.insert(container_id.clone(), now);
             }
@@ -144,26 +147,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn processors_are_known_from_the_second_time_on() {
-        let mut rates = Rates::default();
-        let mut look = |at: f64, used: f64| {
+    fn cpu_usage_is_reported_from_the_second_sample_on() {
+        let mut rates = CpuRateTracker::default();
+        let mut sample = |timestamp: f64, cpu_seconds: f64| {
             let statistics = ResourceStatistics {
-                timestamp: at,
-                cpus_user_time_secs: Some(used),
+                timestamp,
+                cpus_user_time_secs: Some(cpu_seconds),
                 cpus_system_time_secs: Some(1.0),
                 mem_rss_bytes: Some(5),
                 ..Default::default()
             };
-            let found = rates.of_containers(vec![("c".to_owned(), statistics)]);
-            let measured = found[0].measured.unwrap_or_default();
+            let usages = rates.container_usages(vec![("c".to_owned(), statistics)]);
+            let measured = usages[0].measured.unwrap_or_default();
             assert_eq!(measured.mem, Some(5));
             measured.cpus
         };
-        assert_eq!(look(10.0, 7.0), None);
-        assert_eq!(look(20.0, 12.0), Some(0.5));
+        assert_eq!(sample(10.0, 7.0), None);
+        assert_eq!(sample(20.0, 12.0), Some(0.5));
         // The same moment again, and a counter that began anew.
-        assert_eq!(look(20.0, 12.0), None);
-        assert_eq!(look(30.0, 1.0), None);
-        assert_eq!(look(40.0, 31.0), Some(3.0));
+        assert_eq!(sample(20.0, 12.0), None);
+        assert_eq!(sample(30.0, 1.0), None);
+        assert_eq!(sample(40.0, 31.0), Some(3.0));
     }
 }

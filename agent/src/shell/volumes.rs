@@ -22,61 +22,61 @@ use tepui_agent_machine::{
     model::{Resource, hash, resources::DiskKind, wire},
     output::VolumeCommand,
 };
-use tepui_beneath::shared_folder;
+use tepui_beneath::create_shared_dir;
 
 /// Destroyed volumes wait here for their deletion, beside the others.
-const TRASH: &str = ".destroyed";
+const TRASH_DIR: &str = ".destroyed";
 
 /// Beside the volumes: a file for each disk that is a volume as a whole and from which a destroyed one is still deleted, with
 /// the disk's path in it.
-const EMPTYING: &str = ".emptying";
+const WIPE_MARKER_DIR: &str = ".emptying";
 
 /// A task waits so long for that.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WIPE_WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Between two tries to empty a disk.
-const AGAIN: Duration = Duration::from_secs(10);
+const WIPE_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Makes and destroys volumes.
 #[derive(Debug)]
-pub(crate) struct Volumes {
+pub(crate) struct VolumeManager {
     work_dir: PathBuf,
-    destroyed: AtomicU64,
-    emptying: Arc<Emptying>,
+    trash_sequence: AtomicU64,
+    wipes: Arc<PendingWipes>,
 }
 
 /// Disks from which a volume is deleted. They may have millions of files, and the agent has other things to do. Nothing is
 /// launched with one before it is empty.
 #[derive(Debug, Default)]
-struct Emptying {
+struct PendingWipes {
     disks: Mutex<BTreeSet<PathBuf>>,
     changed: Condvar,
 }
 
-impl Emptying {
-    fn disks(&self) -> MutexGuard<'_, BTreeSet<PathBuf>> {
+impl PendingWipes {
+    fn lock_disks(&self) -> MutexGuard<'_, BTreeSet<PathBuf>> {
         // Nothing can panic half-way through a change.
         self.disks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Empties a disk, and forgets the mark that says so.
-    fn run(&self, disk: &Path, mark: &Path) {
-        while let Err(error) = empty(disk).and_then(|()| forget(mark)) {
+    fn wipe(&self, disk: &Path, marker: &Path) {
+        while let Err(error) = remove_contents(disk).and_then(|()| remove_marker(marker)) {
             tracing::warn!(disk = %disk.display(), %error, "cannot be emptied yet");
-            std::thread::sleep(AGAIN);
+            std::thread::sleep(WIPE_RETRY_INTERVAL);
         }
-        self.disks().remove(disk);
+        self.lock_disks().remove(disk);
         self.changed.notify_all();
     }
 }
 
-fn forget(mark: &Path) -> io::Result<()> {
-    match fs::remove_file(mark) {
+fn remove_marker(marker: &Path) -> io::Result<()> {
+    match fs::remove_file(marker) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(()),
     }
 }
 
-fn empty(disk: &Path) -> io::Result<()> {
+fn remove_contents(disk: &Path) -> io::Result<()> {
     for entry in fs::read_dir(disk)? {
         let entry = entry?;
         match entry.file_type()?.is_dir() {
@@ -87,44 +87,44 @@ fn empty(disk: &Path) -> io::Result<()> {
     Ok(())
 }
 
-impl Volumes {
+impl VolumeManager {
     /// Of a work folder. Deletes what an earlier life did not come to delete.
-    pub(crate) fn new(work_dir: &Path) -> Volumes {
-        let volumes = Volumes {
+    pub(crate) fn new(work_dir: &Path) -> VolumeManager {
+        let volumes = VolumeManager {
             work_dir: work_dir.to_owned(),
-            destroyed: AtomicU64::new(0),
-            emptying: Arc::default(),
+            trash_sequence: AtomicU64::new(0),
+            wipes: Arc::default(),
         };
-        let trash = work_dir.join("volumes").join(TRASH);
+        let trash = work_dir.join("volumes").join(TRASH_DIR);
         if trash.exists() {
-            delete_later(trash);
+            delete_in_background(trash);
         }
-        for mark in fs::read_dir(volumes.marks())
+        for marker in fs::read_dir(volumes.marker_dir())
             .into_iter()
             .flatten()
             .flatten()
         {
-            let disk = fs::read(mark.path()).unwrap_or_default();
+            let disk = fs::read(marker.path()).unwrap_or_default();
             let disk = PathBuf::from(OsString::from_vec(disk));
             if disk.is_absolute() {
-                volumes.empty_later(&disk, mark.path());
+                volumes.wipe_in_background(&disk, marker.path());
             }
         }
         volumes
     }
 
-    fn marks(&self) -> PathBuf {
-        self.work_dir.join("volumes").join(EMPTYING)
+    fn marker_dir(&self) -> PathBuf {
+        self.work_dir.join("volumes").join(WIPE_MARKER_DIR)
     }
 
     /// Waits until nothing of an earlier volume is left in the folder of one. Blocks.
     ///
     /// # Errors
     /// That takes too long, or does not work.
-    pub(crate) fn settle(&self, path: &Path) -> Result<(), String> {
-        let disks = self.emptying.disks();
-        let changed = &self.emptying.changed;
-        let waited = changed.wait_timeout_while(disks, PATIENCE, |it| it.contains(path));
+    pub(crate) fn wait_until_wiped(&self, path: &Path) -> Result<(), String> {
+        let disks = self.wipes.lock_disks();
+        let changed = &self.wipes.changed;
+        let waited = changed.wait_timeout_while(disks, WIPE_WAIT_TIMEOUT, |it| it.contains(path));
         match waited.unwrap_or_else(PoisonError::into_inner).1.timed_out() {
             true => Err(format!(
                 "what was on the disk {} before is still being deleted",
@@ -135,12 +135,12 @@ impl Volumes {
     }
 
     /// Deletes what a disk has, aside. `mark` says so to the next agent.
-    fn empty_later(&self, disk: &Path, mark: PathBuf) {
-        if !self.emptying.disks().insert(disk.to_owned()) {
+    fn wipe_in_background(&self, disk: &Path, marker: PathBuf) {
+        if !self.wipes.lock_disks().insert(disk.to_owned()) {
             return;
         }
-        let (emptying, own) = (self.emptying.clone(), disk.to_owned());
-        let run = move || emptying.run(&own, &mark);
+        let (wipes, disk_path) = (self.wipes.clone(), disk.to_owned());
+        let run = move || wipes.wipe(&disk_path, &marker);
         let builder = std::thread::Builder::new().name("volumes".to_owned());
         if let Err(error) = builder.spawn(run) {
             // It stays marked, and nothing is launched there until the next start.
@@ -151,12 +151,12 @@ impl Volumes {
     /// Carries out an order. A disk that refuses is reported: tasks that ask for a volume that
     /// could not be made fail with that, and what is left of a destroyed one is for the
     /// operator.
-    pub(crate) fn obey(&self, command: &VolumeCommand) {
+    pub(crate) fn execute(&self, command: &VolumeCommand) {
         let (wire, action) = match command {
             VolumeCommand::Create(it) => (it, "made"),
             VolumeCommand::Destroy(it) => (it, "destroyed"),
         };
-        let Some((volume, path)) = self.find(wire) else {
+        let Some((volume, path)) = self.resolve(wire) else {
             tracing::error!(
                 name = wire.name,
                 "a volume cannot be {action}: it has no place"
@@ -175,7 +175,7 @@ impl Volumes {
         }
     }
 
-    fn find(&self, wire: &wire::Resource) -> Option<(Resource, PathBuf)> {
+    fn resolve(&self, wire: &wire::Resource) -> Option<(Resource, PathBuf)> {
         let volume = Resource::from_wire(wire).ok()?;
         let path = volume_path(&volume, &self.work_dir)?;
         Some((volume, path))
@@ -187,31 +187,31 @@ impl Volumes {
         }
         if volume.is_disk(DiskKind::Mount) {
             // The folder is the mount itself: only what is in it goes.
-            fs::create_dir_all(self.marks())?;
+            fs::create_dir_all(self.marker_dir())?;
             let name = format!(
                 "{:016x}",
                 hash::bytes(hash::SEED, path.as_os_str().as_bytes())
             );
-            let mark = self.marks().join(name);
-            let mut file = fs::File::create(&mark)?;
+            let marker = self.marker_dir().join(name);
+            let mut file = fs::File::create(&marker)?;
             file.write_all(path.as_os_str().as_bytes())?;
             file.sync_all()?;
-            self.empty_later(path, mark);
+            self.wipe_in_background(path, marker);
             return Ok(());
         }
         // A large volume must not keep the agent waiting: out of the way at once, deleted after.
-        let above = path.ancestors().nth(3).ok_or(io::ErrorKind::InvalidInput)?;
-        let trash = above.join(TRASH);
+        let volumes_dir = path.ancestors().nth(3).ok_or(io::ErrorKind::InvalidInput)?;
+        let trash = volumes_dir.join(TRASH_DIR);
         fs::create_dir_all(&trash)?;
-        let number = self.destroyed.fetch_add(1, Relaxed);
-        let target = trash.join(format!("{}-{number}", std::process::id()));
+        let sequence = self.trash_sequence.fetch_add(1, Relaxed);
+        let target = trash.join(format!("{}-{sequence}", std::process::id()));
         fs::rename(path, &target)?;
-        delete_later(target);
+        delete_in_background(target);
         Ok(())
     }
 }
 
-fn delete_later(path: PathBuf) {
+fn delete_in_background(path: PathBuf) {
     let delete = move || {
         if let Err(error) = tepui_beneath::remove_all(&path) {
             tracing::warn!(path = %path.display(), %error, "cannot be deleted");
@@ -228,13 +228,13 @@ fn delete_later(path: PathBuf) {
 
 /// Makes the folder of a volume. Its name is known to those alone who may know of the volume: nobody can list it.
 fn create(volume: &Resource, path: &Path) -> io::Result<()> {
-    shared_folder(path)?;
+    create_shared_dir(path)?;
     if volume.is_disk(DiskKind::Mount) {
         return Ok(());
     }
     // `volumes/roles/ROLE`
-    let mut above = path.ancestors().skip(1).take(3);
-    above.try_for_each(|it| fs::set_permissions(it, fs::Permissions::from_mode(0o711)))
+    let mut parents = path.ancestors().skip(1).take(3);
+    parents.try_for_each(|it| fs::set_permissions(it, fs::Permissions::from_mode(0o711)))
 }
 
 #[cfg(test)]
@@ -250,9 +250,9 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_is_emptied_aside_and_used_again_after_that() {
+    fn mount_disk_is_wiped_in_background_before_reuse() {
         let disk = tempfile::tempdir().unwrap();
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let volume = || {
             let mut volume = volume();
             let info = volume.disk.as_mut().unwrap();
@@ -265,44 +265,44 @@ mod tests {
             });
             volume
         };
-        let mut volumes = Volumes::new(folder.path());
-        for lives_on in [true, false] {
-            volumes.obey(&VolumeCommand::Create(volume()));
-            volumes.settle(disk.path()).unwrap();
+        let mut volumes = VolumeManager::new(dir.path());
+        for agent_survives in [true, false] {
+            volumes.execute(&VolumeCommand::Create(volume()));
+            volumes.wait_until_wiped(disk.path()).unwrap();
             for name in 0..100 {
-                let folder = disk.path().join(format!("{name}/b"));
-                fs::create_dir_all(&folder).unwrap();
-                std::os::unix::fs::symlink("/", folder.join("root")).unwrap();
+                let dir = disk.path().join(format!("{name}/b"));
+                fs::create_dir_all(&dir).unwrap();
+                std::os::unix::fs::symlink("/", dir.join("root")).unwrap();
             }
-            match lives_on {
-                true => volumes.obey(&VolumeCommand::Destroy(volume())),
+            match agent_survives {
+                true => volumes.execute(&VolumeCommand::Destroy(volume())),
                 false => {
                     // The agent ended before it had deleted much.
-                    let marks = volumes.marks();
-                    fs::create_dir_all(&marks).unwrap();
-                    fs::write(marks.join("0"), disk.path().display().to_string()).unwrap();
-                    volumes = Volumes::new(folder.path());
+                    let marker_dir = volumes.marker_dir();
+                    fs::create_dir_all(&marker_dir).unwrap();
+                    fs::write(marker_dir.join("0"), disk.path().display().to_string()).unwrap();
+                    volumes = VolumeManager::new(dir.path());
                 }
             }
-            volumes.obey(&VolumeCommand::Create(volume()));
-            volumes.settle(disk.path()).unwrap();
+            volumes.execute(&VolumeCommand::Create(volume()));
+            volumes.wait_until_wiped(disk.path()).unwrap();
             assert!(fs::read_dir(disk.path()).unwrap().next().is_none());
         }
     }
 
     #[test]
-    fn volumes_are_made_kept_and_destroyed() {
-        let folder = tempfile::tempdir().unwrap();
-        let volumes = Volumes::new(folder.path());
-        volumes.obey(&VolumeCommand::Create(volume()));
-        let path = folder.path().join("volumes/roles/a b/v");
+    fn create_and_destroy_are_idempotent() {
+        let dir = tempfile::tempdir().unwrap();
+        let volumes = VolumeManager::new(dir.path());
+        volumes.execute(&VolumeCommand::Create(volume()));
+        let path = dir.path().join("volumes/roles/a b/v");
         fs::write(path.join("file"), "kept").unwrap();
-        volumes.obey(&VolumeCommand::Create(volume()));
+        volumes.execute(&VolumeCommand::Create(volume()));
         assert_eq!(fs::read_to_string(path.join("file")).unwrap(), "kept");
-        volumes.obey(&VolumeCommand::Destroy(volume()));
+        volumes.execute(&VolumeCommand::Destroy(volume()));
         assert!(!path.exists());
-        volumes.obey(&VolumeCommand::Destroy(volume()));
-        volumes.obey(&VolumeCommand::Create(volume()));
+        volumes.execute(&VolumeCommand::Destroy(volume()));
+        volumes.execute(&VolumeCommand::Create(volume()));
         assert!(
             fs::read_dir(&path).unwrap().next().is_none(),
             "a new volume is empty"

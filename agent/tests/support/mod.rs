@@ -21,19 +21,19 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 /// Longest wait for anything; what takes this long will not come.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 /// Of the one framework.
-pub const FRAMEWORK: &str = "framework-0000";
+pub const FRAMEWORK_ID: &str = "framework-0000";
 
-type Outgoing = mpsc::Sender<Result<MasterMessage, Status>>;
+type LinkSender = mpsc::Sender<Result<MasterMessage, Status>>;
 
-struct Service {
+struct FakeLinkService {
     frames: mpsc::Sender<(u64, AgentMessage)>,
-    links: Arc<Mutex<BTreeMap<u64, Outgoing>>>,
+    links: Arc<Mutex<BTreeMap<u64, LinkSender>>>,
 }
 
 #[tonic::async_trait]
-impl AgentLink for Service {
+impl AgentLink for FakeLinkService {
     type AttachStream = ReceiverStream<Result<MasterMessage, Status>>;
 
     async fn attach(
@@ -76,15 +76,15 @@ impl AgentLink for Service {
 }
 
 /// A task to be sent to the agent.
-pub struct Task<'a> {
+pub struct TestTask<'a> {
     pub id: &'a str,
     pub command: &'a str,
     pub edit: fn(&mut wire::TaskInfo),
 }
 
-impl<'a> Task<'a> {
-    pub fn new(id: &'a str, command: &'a str) -> Task<'a> {
-        Task {
+impl<'a> TestTask<'a> {
+    pub fn new(id: &'a str, command: &'a str) -> TestTask<'a> {
+        TestTask {
             id,
             command,
             edit: |_| {},
@@ -93,22 +93,22 @@ impl<'a> Task<'a> {
 }
 
 /// The stand-in master. It holds no state but what it was sent.
-pub struct Master {
+pub struct FakeMaster {
     pub address: SocketAddr,
     pub term: u64,
     frames: mpsc::Receiver<(u64, AgentMessage)>,
-    links: Arc<Mutex<BTreeMap<u64, Outgoing>>>,
+    links: Arc<Mutex<BTreeMap<u64, LinkSender>>>,
     link: u64,
     sequence: u64,
 }
 
-impl Master {
-    pub async fn start() -> Master {
+impl FakeMaster {
+    pub async fn start() -> FakeMaster {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let (frames, received) = mpsc::channel(1024);
-        let links: Arc<Mutex<BTreeMap<u64, Outgoing>>> = Arc::default();
-        let service = Service {
+        let links: Arc<Mutex<BTreeMap<u64, LinkSender>>> = Arc::default();
+        let service = FakeLinkService {
             frames,
             links: links.clone(),
         };
@@ -118,7 +118,7 @@ impl Master {
                 .add_service(AgentLinkServer::new(service))
                 .serve_with_incoming(incoming),
         );
-        Master {
+        FakeMaster {
             address,
             term: 1,
             frames: received,
@@ -129,24 +129,24 @@ impl Master {
     }
 
     /// The first frame that `wanted` takes; others are dropped.
-    pub async fn next<T>(
+    pub async fn wait_for_message<T>(
         &mut self,
-        what: &str,
-        mut wanted: impl FnMut(agent_message::Kind) -> Option<T>,
+        description: &str,
+        mut select: impl FnMut(agent_message::Kind) -> Option<T>,
     ) -> T {
-        let found = async {
+        let selected = async {
             loop {
                 let (link, frame) = self.frames.recv().await.expect("the service lives");
-                if let Some(found) = frame.kind.and_then(&mut wanted) {
-                    return (link, found);
+                if let Some(selected) = frame.kind.and_then(&mut select) {
+                    return (link, selected);
                 }
             }
         };
-        let (link, found) = tokio::time::timeout(PATIENCE, found)
+        let (link, selected) = tokio::time::timeout(TIMEOUT, selected)
             .await
-            .unwrap_or_else(|_| panic!("no {what}"));
+            .unwrap_or_else(|_| panic!("no {description}"));
         self.link = link;
-        found
+        selected
     }
 
     pub async fn send(&self, kind: master_message::Kind) {
@@ -169,7 +169,7 @@ impl Master {
     }
 
     /// Refuses the agent and ends its link, as a master does.
-    pub async fn refuse(&self, reason: &str) {
+    pub async fn reject(&self, reason: &str) {
         let refused = link::Refused {
             message: reason.into(),
             shutdown: false,
@@ -178,7 +178,7 @@ impl Master {
         self.links.lock().unwrap().remove(&self.link);
     }
 
-    pub async fn command(&mut self, kind: log::command::Kind) {
+    pub async fn send_command(&mut self, kind: log::command::Kind) {
         self.sequence += 1;
         let command = log::Command {
             sequence: self.sequence,
@@ -188,9 +188,9 @@ impl Master {
     }
 
     /// Waits for the agent to register and takes it.
-    pub async fn register(&mut self) -> link::Register {
+    pub async fn accept_registration(&mut self) -> link::Register {
         let register = self
-            .next("registration", |it| match it {
+            .wait_for_message("registration", |it| match it {
                 agent_message::Kind::Register(it) => Some(*it),
                 _ => None,
             })
@@ -206,7 +206,7 @@ impl Master {
         register
     }
 
-    pub async fn run(&mut self, task: Task<'_>) {
+    pub async fn launch(&mut self, task: TestTask<'_>) {
         let resources = Resources::parse("cpus:0.1;mem:32", "*").unwrap();
         let mut info = wire::TaskInfo {
             name: task.id.into(),
@@ -229,8 +229,8 @@ impl Master {
             name: "tests".into(),
             ..Default::default()
         };
-        self.command(log::command::Kind::RunTask(log::RunTask {
-            framework_id: FRAMEWORK.into(),
+        self.send_command(log::command::Kind::RunTask(log::RunTask {
+            framework_id: FRAMEWORK_ID.into(),
             framework_info_payload: framework.encode_to_vec().into(),
             task_info_payload: info.encode_to_vec().into(),
             resources: resources.allocate(&"*".into()).to_wire(),
@@ -242,8 +242,8 @@ impl Master {
     }
 
     pub async fn kill(&mut self, task: &str) {
-        self.command(log::command::Kind::Kill(log::Kill {
-            framework_id: FRAMEWORK.into(),
+        self.send_command(log::command::Kind::Kill(log::Kill {
+            framework_id: FRAMEWORK_ID.into(),
             task_id: task.into(),
             kill_policy_payload: wire::KillPolicy {
                 grace_period: Some(wire::DurationInfo {
@@ -257,16 +257,16 @@ impl Master {
     }
 
     /// The next status of a task, acknowledged.
-    pub async fn update(&mut self, task: &str) -> wire::TaskStatus {
-        let status = self.unacknowledged(task).await;
+    pub async fn next_update(&mut self, task: &str) -> wire::TaskStatus {
+        let status = self.next_update_unacknowledged(task).await;
         self.acknowledge(&status).await;
         status
     }
 
     /// The next status of a task.
-    pub async fn unacknowledged(&mut self, task: &str) -> wire::TaskStatus {
-        let what = format!("update of {task}");
-        self.next(&what, |it| match it {
+    pub async fn next_update_unacknowledged(&mut self, task: &str) -> wire::TaskStatus {
+        let description = format!("update of {task}");
+        self.wait_for_message(&description, |it| match it {
             agent_message::Kind::TaskUpdate(it) => {
                 let status = wire::TaskStatus::decode(it.status_payload).unwrap();
                 (status.task_id.value == task).then_some(status)
@@ -279,7 +279,7 @@ impl Master {
     pub async fn acknowledge(&self, status: &wire::TaskStatus) {
         self.send(master_message::Kind::AcknowledgeUpdate(
             link::AcknowledgeUpdate {
-                framework_id: FRAMEWORK.into(),
+                framework_id: FRAMEWORK_ID.into(),
                 task_id: status.task_id.value.clone(),
                 uuid: status.uuid.clone().expect("updates of agents have a uuid"),
                 next: Default::default(),
@@ -289,9 +289,9 @@ impl Master {
     }
 
     /// Acknowledges statuses of a task until this state; the status.
-    pub async fn until(&mut self, task: &str, state: wire::TaskState) -> wire::TaskStatus {
+    pub async fn wait_for_state(&mut self, task: &str, state: wire::TaskState) -> wire::TaskStatus {
         loop {
-            let status = self.update(task).await;
+            let status = self.next_update(task).await;
             if status.state() == state {
                 return status;
             }
@@ -327,14 +327,14 @@ fn launcher_dir() -> PathBuf {
 }
 
 /// The agent's binary, running.
-pub struct Agent {
+pub struct AgentProcess {
     child: Child,
     pub address: SocketAddr,
     work_dir: PathBuf,
     master: SocketAddr,
 }
 
-fn command(work_dir: &Path, master: SocketAddr) -> Command {
+fn agent_command(work_dir: &Path, master: SocketAddr) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_tepui-agent"));
     command
         .arg(format!("--work_dir={}", work_dir.display()))
@@ -346,12 +346,12 @@ fn command(work_dir: &Path, master: SocketAddr) -> Command {
     command
 }
 
-impl Agent {
-    pub fn start(work_dir: &Path, master: &Master) -> Agent {
+impl AgentProcess {
+    pub fn start(work_dir: &Path, master: &FakeMaster) -> AgentProcess {
         // The port is part of what the agent is registered with: the next life keeps it.
-        let kept = std::fs::read_to_string(work_dir.join("port-of-test"));
-        let port = kept.ok().and_then(|it| it.parse::<u16>().ok());
-        let mut command = command(work_dir, master.address);
+        let saved_port = std::fs::read_to_string(work_dir.join("port-of-test"));
+        let port = saved_port.ok().and_then(|it| it.parse::<u16>().ok());
+        let mut command = agent_command(work_dir, master.address);
         if let Some(port) = port {
             command.arg(format!("--advertise_port={port}"));
         }
@@ -369,7 +369,7 @@ impl Agent {
             .and_then(|(_, rest)| rest.split_whitespace().next())
             .and_then(|it| it.parse().ok())
             .unwrap_or_else(|| panic!("the agent said {line:?}"));
-        let agent = Agent {
+        let agent = AgentProcess {
             child,
             address,
             work_dir: work_dir.to_owned(),
@@ -410,20 +410,20 @@ impl Agent {
         body: &str,
     ) -> (u16, String) {
         let mut socket = TcpStream::connect(self.address).expect("the agent listens");
-        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        socket.set_read_timeout(Some(TIMEOUT)).unwrap();
         let mut head = format!("{method} {path} HTTP/1.1\r\nHost: agent\r\nConnection: close\r\n");
         for (name, value) in headers {
             head.push_str(&format!("{name}: {value}\r\n"));
         }
         head.push_str(&format!("Content-Length: {}\r\n\r\n{body}", body.len()));
         socket.write_all(head.as_bytes()).expect("a request");
-        let mut answer = Vec::new();
-        socket.read_to_end(&mut answer).expect("an answer");
-        let answer = String::from_utf8_lossy(&answer).into_owned();
-        let status = answer.split(' ').nth(1).and_then(|it| it.parse().ok());
-        let body = answer.split_once("\r\n\r\n").map_or("", |(_, body)| body);
+        let mut response = Vec::new();
+        socket.read_to_end(&mut response).expect("an answer");
+        let response = String::from_utf8_lossy(&response).into_owned();
+        let status = response.split(' ').nth(1).and_then(|it| it.parse().ok());
+        let body = response.split_once("\r\n\r\n").map_or("", |(_, body)| body);
         (
-            status.unwrap_or_else(|| panic!("{answer:?} is no answer")),
+            status.unwrap_or_else(|| panic!("{response:?} is no answer")),
             body.to_owned(),
         )
     }
@@ -438,18 +438,18 @@ impl Agent {
     /// JSON of an operator's call.
     pub fn call(&self, body: &str) -> serde_json::Value {
         let json = [("Content-Type", "application/json")];
-        let (status, answer) = self.request("POST", "/api/v1", &json, body);
-        assert_eq!(status, 200, "{body}: {answer}");
-        serde_json::from_str(&answer).unwrap_or_default()
+        let (status, response) = self.request("POST", "/api/v1", &json, body);
+        assert_eq!(status, 200, "{body}: {response}");
+        serde_json::from_str(&response).unwrap_or_default()
     }
 }
 
-impl Drop for Agent {
+impl Drop for AgentProcess {
     /// Ends what is left of the agent and its tasks.
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
-        let mut cleanup = command(&self.work_dir, self.master);
+        let mut cleanup = agent_command(&self.work_dir, self.master);
         let _ = cleanup
             .arg("--recover=cleanup")
             .stdout(Stdio::null())

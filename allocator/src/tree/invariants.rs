@@ -1,34 +1,35 @@
 //! What must always hold of the tree.
 
-use super::{Tree, sibling};
-use crate::{amounts::Amounts, quota::Quotas};
+use super::{RoleTree, sibling_id};
+use crate::{amounts::ScalarAmounts, quota::QuotaTracker};
 use std::collections::BTreeMap;
 use tepui_model::Resources;
 
-impl Tree {
+impl RoleTree {
     /// Panics when a node's sums or the order of a list is wrong. `held` says what a client holds
     /// on each agent.
-    pub(crate) fn check<'a>(
+    pub(crate) fn check_invariants<'a>(
         &self,
-        mut amounts: impl FnMut(&Resources) -> Amounts,
-        held: impl Fn(u32) -> Vec<(u32, &'a Resources)>,
-        quotas: &Quotas,
+        mut amounts: impl FnMut(&Resources) -> ScalarAmounts,
+        allocations: impl Fn(u32) -> Vec<(u32, &'a Resources)>,
+        quotas: &QuotaTracker,
     ) {
         let mut by_scope: BTreeMap<u32, BTreeMap<u32, Resources>> = BTreeMap::new();
         let mut counts: BTreeMap<u32, (u64, u32)> = BTreeMap::new();
         for (client, it) in self.clients.iter().enumerate() {
             let Some(it) = it else { continue };
             let client = client as u32;
-            let mut sum = Amounts::default();
-            for (agent, resources) in held(client) {
+            let mut sum = ScalarAmounts::default();
+            for (agent, resources) in allocations(client) {
                 sum.add(&amounts(resources));
                 for scope in self.scopes(client) {
-                    let of_agent = by_scope.entry(scope).or_default().entry(agent).or_default();
-                    of_agent.add(resources);
+                    let agent_resources =
+                        by_scope.entry(scope).or_default().entry(agent).or_default();
+                    agent_resources.add(resources);
                 }
             }
             assert_eq!(sum, it.amounts, "{} in {}", it.framework_id, it.role);
-            assert_eq!(it.is_listed, self.listed.get(client));
+            assert_eq!(it.is_active, self.active.contains(client));
             let rank = self.shares[client as usize].1;
             assert_eq!(
                 rank,
@@ -39,59 +40,63 @@ impl Tree {
             let quota = self.node(it.node).quota;
             assert_eq!(
                 quota,
-                quotas.nearest(it.role.as_str()),
+                quotas.nearest_account(it.role.as_str()),
                 "quota of {}",
                 it.role
             );
-            let guaranteed = quotas.is_guaranteed(quota);
+            let guaranteed = quotas.has_guarantee(quota);
             assert_eq!(
-                self.guaranteed.get(client),
+                self.guaranteed.contains(client),
                 guaranteed,
                 "guarantee of {}",
                 it.role
             );
             for scope in self.scopes(client) {
                 let count = counts.entry(scope).or_default();
-                count.0 += it.count;
-                count.1 += u32::from(it.is_listed);
+                count.0 += it.allocation_count;
+                count.1 += u32::from(it.is_active);
             }
         }
         for (at, node) in self.nodes.iter().enumerate().skip(1) {
             let Some(node) = node else { continue };
             let at = at as u32;
-            for (scope, standing) in [
-                (sibling(at, true), &node.own),
-                (sibling(at, false), &node.subtree),
+            for (scope, usage) in [
+                (sibling_id(at, true), &node.own),
+                (sibling_id(at, false), &node.subtree),
             ] {
-                let mut sum = Amounts::default();
+                let mut sum = ScalarAmounts::default();
                 for resources in by_scope.remove(&scope).unwrap_or_default().values() {
                     sum.add(&amounts(resources));
                 }
-                assert_eq!(sum, standing.amounts, "scope {scope} of {:?}", node.role);
-                let (count, listed) = counts.remove(&scope).unwrap_or_default();
-                assert_eq!((count, listed), (standing.count, standing.listed));
+                assert_eq!(sum, usage.amounts, "scope {scope} of {:?}", node.role);
+                let (count, active_count) = counts.remove(&scope).unwrap_or_default();
+                assert_eq!(
+                    (count, active_count),
+                    (usage.allocation_count, usage.active_count)
+                );
             }
             assert!(
-                node.clients > 0 || node.children > 0,
+                node.client_count > 0 || node.child_count > 0,
                 "{:?} is of no use",
                 node.role
             );
         }
-        if !self.rescale {
+        if !self.needs_full_sort {
             for node in self.nodes.iter().flatten() {
-                let ordered = |one: &u32, other: &u32| self.compare_siblings(*one, *other).is_lt();
+                let is_before =
+                    |one: &u32, other: &u32| self.compare_siblings(*one, *other).is_lt();
                 assert!(
-                    node.order
+                    node.active_siblings
                         .iter()
-                        .is_sorted_by(|one, other| ordered(one, other)),
+                        .is_sorted_by(|one, other| is_before(one, other)),
                     "order below {:?}",
                     node.role
                 );
-                let ordered = |one: &u32, other: &u32| self.compare_clients(*one, *other).is_lt();
+                let is_before = |one: &u32, other: &u32| self.compare_clients(*one, *other).is_lt();
                 assert!(
-                    node.listed
+                    node.active_clients
                         .iter()
-                        .is_sorted_by(|one, other| ordered(one, other)),
+                        .is_sorted_by(|one, other| is_before(one, other)),
                     "clients of {:?}",
                     node.role
                 );

@@ -1,7 +1,7 @@
 //! Shared volumes: each counts once for a client, and once for every node around those who use it.
 
-use super::{Tree, sibling};
-use crate::amounts::Amounts;
+use super::{RoleTree, sibling_id};
+use crate::amounts::ScalarAmounts;
 use std::collections::BTreeMap;
 use tepui_model::Resource;
 
@@ -13,7 +13,7 @@ impl SharedVolumes {
     /// One more client of the scope uses the volume: whether it is the first.
     fn add(&mut self, scope: u32, agent: u32, volume: &Resource) -> bool {
         let volumes = self.0.entry((scope, agent)).or_default();
-        if let Some(it) = volumes.iter_mut().find(|it| same_volume(&it.0, volume)) {
+        if let Some(it) = volumes.iter_mut().find(|it| is_same_volume(&it.0, volume)) {
             it.1 += 1;
             return false;
         }
@@ -26,7 +26,7 @@ impl SharedVolumes {
         let Some(volumes) = self.0.get_mut(&(scope, agent)) else {
             return false;
         };
-        let Some(at) = volumes.iter().position(|it| same_volume(&it.0, volume)) else {
+        let Some(at) = volumes.iter().position(|it| is_same_volume(&it.0, volume)) else {
             return false;
         };
         volumes[at].1 -= 1;
@@ -42,15 +42,15 @@ impl SharedVolumes {
 }
 
 /// Whether the two are the same volume, whatever a container calls it.
-fn same_volume(one: &Resource, other: &Resource) -> bool {
+fn is_same_volume(one: &Resource, other: &Resource) -> bool {
     one.is_same_kind(other) && one.value == other.value
 }
 
-impl Tree {
+impl RoleTree {
     /// The client begins to use a shared volume on an agent, however often: it counts for the
     /// client, and for every node where nobody used it there before. `volume` is allocated to
     /// nobody.
-    pub(crate) fn share_volume(
+    pub(crate) fn charge_shared_volume(
         &mut self,
         client: u32,
         agent: u32,
@@ -61,14 +61,14 @@ impl Tree {
         self.client_mut(client).amounts.add_to(dimension, amount);
         for scope in self.scopes(client) {
             if self.shared.add(scope, agent, volume) {
-                self.amounts_of(scope).add_to(dimension, amount);
+                self.scope_amounts_mut(scope).add_to(dimension, amount);
             }
         }
-        self.mark(client);
+        self.mark_client_dirty(client);
     }
 
     /// The client no longer uses the shared volume on the agent.
-    pub(crate) fn unshare_volume(
+    pub(crate) fn uncharge_shared_volume(
         &mut self,
         client: u32,
         agent: u32,
@@ -79,20 +79,22 @@ impl Tree {
         self.client_mut(client).amounts.add_to(dimension, -amount);
         for scope in self.scopes(client) {
             if self.shared.remove(scope, agent, volume) {
-                self.amounts_of(scope).add_to(dimension, -amount);
+                self.scope_amounts_mut(scope).add_to(dimension, -amount);
             }
         }
-        self.mark(client);
+        self.mark_client_dirty(client);
     }
 
     /// The siblings that count what the client holds.
     pub(super) fn scopes(&self, client: u32) -> Vec<u32> {
         let node = self.client(client).node;
-        let above = self.chain(node).map(|it| sibling(it, false));
-        std::iter::once(sibling(node, true)).chain(above).collect()
+        let ancestors = self.ancestors(node).map(|it| sibling_id(it, false));
+        std::iter::once(sibling_id(node, true))
+            .chain(ancestors)
+            .collect()
     }
 
-    fn amounts_of(&mut self, scope: u32) -> &mut Amounts {
+    fn scope_amounts_mut(&mut self, scope: u32) -> &mut ScalarAmounts {
         let node = self.node_mut(scope >> 1);
         match scope & 1 {
             1 => &mut node.own.amounts,

@@ -1,12 +1,12 @@
 //! The way through the tree: who is asked first, and who next.
 
-use super::{ROOT, Tree};
-use crate::bitset::Bits;
+use super::{ROOT, RoleTree};
+use crate::bitset::BitSet;
 
 /// A walk over the listed clients in order, without those to skip. The tree's order must not
 /// change meanwhile; what clients hold may.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Walk {
+pub(crate) struct ClientWalk {
     stack: Vec<(u32, usize)>,
     clients: Option<(u32, usize)>,
     /// Passes by roles without a guarantee at once.
@@ -15,9 +15,9 @@ pub(crate) struct Walk {
     pub(crate) skipped: u32,
 }
 
-impl Walk {
+impl ClientWalk {
     /// Starts anew at the first.
-    pub(crate) fn begin(&mut self, only_guaranteed: bool) {
+    pub(crate) fn restart(&mut self, only_guaranteed: bool) {
         self.only_guaranteed = only_guaranteed;
         self.stack.clear();
         self.stack.push((ROOT, 0));
@@ -26,18 +26,18 @@ impl Walk {
     }
 
     /// Passes by the other clients of the role that the last one came from.
-    pub(crate) fn leave_role(&mut self) {
+    pub(crate) fn skip_role(&mut self) {
         self.clients = None;
     }
 
-    pub(crate) fn next(&mut self, tree: &Tree, skip: &Bits) -> Option<u32> {
+    pub(crate) fn next(&mut self, tree: &RoleTree, skip: &BitSet) -> Option<u32> {
         loop {
             if let Some((node, from)) = self.clients {
-                let list = &tree.node(node).listed;
+                let list = &tree.node(node).active_clients;
                 let mut at = from;
                 for it in list.range(from.min(list.len())..) {
                     at += 1;
-                    if !skip.get(*it) {
+                    if !skip.contains(*it) {
                         self.skipped += (at - from - 1) as u32;
                         self.clients = Some((node, at));
                         return Some(*it);
@@ -47,20 +47,20 @@ impl Walk {
                 self.clients = None;
             }
             let (node, at) = self.stack.last_mut()?;
-            match tree.node(*node).order.get(*at) {
+            match tree.node(*node).active_siblings.get(*at) {
                 None => {
                     self.stack.pop();
                 }
                 Some(it) => {
                     *at += 1;
-                    let below = it >> 1;
-                    let role = tree.node(below);
+                    let child = it >> 1;
+                    let role = tree.node(child);
                     // Most roles have nothing below them.
-                    let alone = role.order.len() == 1 && role.own.listed > 0;
-                    if it & 1 == 0 && !alone {
-                        self.stack.push((below, 0));
-                    } else if !self.only_guaranteed || tree.has_guarantee(below) {
-                        self.clients = Some((below, 0));
+                    let is_leaf = role.active_siblings.len() == 1 && role.own.active_count > 0;
+                    if it & 1 == 0 && !is_leaf {
+                        self.stack.push((child, 0));
+                    } else if !self.only_guaranteed || tree.has_guarantee(child) {
+                        self.clients = Some((child, 0));
                     }
                 }
             }

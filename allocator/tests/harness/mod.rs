@@ -7,7 +7,8 @@ use std::{
     time::Duration,
 };
 use tepui_allocator::{
-    AgentOrder, AgentSpec, Allocator, Allotment, FrameworkSpec, Options, Quota, Reason,
+    AgentOrder, AgentSpec, AllocationReason, Allocator, AllocatorOptions, FrameworkSpec,
+    OfferAllocation, Quota,
 };
 use tepui_model::{
     AgentId, FrameworkId, Quantities, Resource, Resources, Role,
@@ -29,78 +30,84 @@ use wire::scheduler::{
 };
 
 /// What a framework holds: an offer, or what tasks use of one.
-struct Holding {
+struct TrackedAllocation {
     framework: FrameworkId,
     agent: AgentId,
     resources: Resources,
 }
 
-pub struct World {
-    real: Allocator,
+pub struct AllocatorHarness {
+    allocator: Allocator,
     oracle: Oracle,
     now: Instant,
     totals: BTreeMap<AgentId, Resources>,
-    holdings: BTreeMap<String, Holding>,
-    next: u64,
+    allocations: BTreeMap<String, TrackedAllocation>,
+    next_id: u64,
     /// Every framework and role that was ever named, to compare what they hold.
-    known: Vec<(FrameworkId, Role)>,
+    known_clients: Vec<(FrameworkId, Role)>,
 }
 
-impl World {
+impl AllocatorHarness {
     /// A world with the options of a line such as `options min=cpus:1|mem:5 region=r1`.
-    pub fn new(options: &str, seed: u64) -> World {
-        let mut all = Options::default();
+    pub fn new(options: &str, seed: u64) -> AllocatorHarness {
+        let mut parsed = AllocatorOptions::default();
         for word in options.split_whitespace().skip(1) {
             match word.split_once('=').expect(word) {
-                ("min", it) => all.min_allocatable = alternatives(it),
-                ("order", it) => {
-                    assert_eq!(it, "id", "the other order is the default");
-                    all.agent_order = AgentOrder::Id;
+                ("min", value) => parsed.min_allocatable = parse_alternatives(value),
+                ("order", value) => {
+                    assert_eq!(value, "id", "the other order is the default");
+                    parsed.agent_order = AgentOrder::Id;
                 }
-                ("region", it) => all.region = Some(it.to_owned()),
-                ("roles_at_once", it) => all.roles_at_once = it.parse().expect("a number"),
-                ("gpu_filter", it) => all.filter_gpu_resources = it == "on",
-                ("excluded", it) => {
-                    all.fair_sharing_excluded = it.split(',').map(str::to_owned).collect();
+                ("region", value) => parsed.region = Some(value.to_owned()),
+                ("roles_at_once", value) => {
+                    parsed.role_batch_size = value.parse().expect("a number")
+                }
+                ("gpu_filter", value) => parsed.filter_gpu_resources = value == "on",
+                ("excluded", value) => {
+                    parsed.fair_sharing_excluded = value.split(',').map(str::to_owned).collect();
                 }
                 other => panic!("no such option: {other:?}"),
             }
         }
-        World {
-            real: Allocator::new(all.clone(), seed),
-            oracle: Oracle::new(all, seed),
+        AllocatorHarness {
+            allocator: Allocator::new(parsed.clone(), seed),
+            oracle: Oracle::new(parsed, seed),
             now: Instant(0),
             totals: BTreeMap::new(),
-            holdings: BTreeMap::new(),
-            next: 1,
-            known: Vec::new(),
+            allocations: BTreeMap::new(),
+            next_id: 1,
+            known_clients: Vec::new(),
         }
     }
 
     /// The names of what frameworks hold.
     #[allow(dead_code)] // Scenarios say which they mean.
-    pub fn holdings(&self) -> impl ExactSizeIterator<Item = &str> {
-        self.holdings.keys().map(String::as_str)
+    pub fn allocation_names(&self) -> impl ExactSizeIterator<Item = &str> {
+        self.allocations.keys().map(String::as_str)
     }
 
     /// Performs the command on both, compares them, and says what came of it.
     pub fn run(&mut self, line: &str) -> Vec<String> {
         let words: Vec<&str> = line.split_whitespace().collect();
         let (command, rest) = words.split_first().expect("a command");
-        let answer = self.perform(command, rest);
-        self.real.check_invariants();
-        while self.real.settle_roles() {}
-        self.real.check_invariants();
-        assert_eq!(self.real.order(), self.oracle.order(), "order of clients");
-        for (framework, role) in &self.known {
-            let real = self.real.allocated(framework, role);
-            let oracle = self.oracle.allocated(framework, role);
-            assert_eq!(real, oracle, "what {framework} holds in {role}");
+        let output = self.execute(command, rest);
+        self.allocator.check_invariants();
+        while self.allocator.sync_next_role_batch() {}
+        self.allocator.check_invariants();
+        assert_eq!(
+            self.allocator.client_order(),
+            self.oracle.client_order(),
+            "order of clients"
+        );
+        for (framework, role) in &self.known_clients {
+            let actual = self.allocator.allocated(framework, role);
+            let expected = self.oracle.allocated(framework, role);
+            assert_eq!(actual, expected, "what {framework} holds in {role}");
         }
-        answer
+        output
     }
 
-    fn perform(&mut self, command: &str, rest: &[&str]) -> Vec<String> {
+    fn execute(&mut self, command: &str, rest: &[&str]) -> Vec<String> {
         let first = rest.first().copied().unwrap_or_default();
         let options = rest.get(1..).unwrap_or_default();
         let (framework, agent) = (FrameworkId::from(first), AgentId::from(first));
@@ -110,104 +117,104 @@ impl World {
             "agent" => self.set_agent(agent, options, is_known),
             "total" => {
                 if is_known {
-                    self.set_total(&agent, resources(options[0]));
+                    self.set_total(&agent, parse_resources(options[0]));
                 }
             }
             "activate-agent" => {
-                self.real.activate_agent(&agent);
+                self.allocator.activate_agent(&agent);
                 self.oracle.set_agent_active(&agent, true);
             }
             "deactivate-agent" => {
-                self.real.deactivate_agent(&agent);
+                self.allocator.deactivate_agent(&agent);
                 self.oracle.set_agent_active(&agent, false);
             }
             "remove-agent" => {
-                self.real.remove_agent(&agent);
+                self.allocator.remove_agent(&agent);
                 self.oracle.remove_agent(&agent);
                 self.totals.remove(&agent);
-                self.holdings.retain(|_, it| it.agent != agent);
+                self.allocations.retain(|_, it| it.agent != agent);
             }
             "framework" => self.set_framework(framework, options),
             "remove-framework" => {
-                self.real.remove_framework(&framework);
+                self.allocator.remove_framework(&framework);
                 self.oracle.remove_framework(&framework);
-                self.holdings.retain(|_, it| it.framework != framework);
+                self.allocations.retain(|_, it| it.framework != framework);
             }
             "activate" => {
-                self.real.activate_framework(&framework);
+                self.allocator.activate_framework(&framework);
                 self.oracle.set_active(&framework, true);
             }
             "deactivate" => {
-                self.real.deactivate_framework(&framework);
+                self.allocator.deactivate_framework(&framework);
                 self.oracle.set_active(&framework, false);
             }
             "pause" => {
-                self.real.pause_framework(&framework);
+                self.allocator.pause_framework(&framework);
                 self.oracle.set_paused(&framework, true);
             }
             "resume" => {
-                self.real.resume_framework(&framework);
+                self.allocator.resume_framework(&framework);
                 self.oracle.set_paused(&framework, false);
             }
             "new" | "known" => {
-                self.real.set_newcomer(&framework, command == "new");
+                self.allocator.set_newcomer(&framework, command == "new");
                 self.oracle.set_newcomer(&framework, command == "new");
             }
             "dormant" | "awake" => {
-                self.real.set_dormant(&framework, command == "dormant");
+                self.allocator.set_dormant(&framework, command == "dormant");
                 self.oracle.set_dormant(&framework, command == "dormant");
             }
             // `claim S1 F1 role 5`: kept for F1 in the role for 5 s.
             "claim" => {
                 let (framework, role) = (FrameworkId::from(options[0]), Role::from(options[1]));
-                let until = self.now + seconds(options[2]);
-                self.real.claim_agent(&agent, &framework, &role, until);
+                let until = self.now + parse_seconds(options[2]);
+                self.allocator.claim_agent(&agent, &framework, &role, until);
                 self.oracle.claim(&agent, Some((framework, role, until)));
             }
             "unclaim" => {
-                self.real.unclaim_agent(&agent);
+                self.allocator.unclaim_agent(&agent);
                 self.oracle.claim(&agent, None);
             }
             "explain" => return self.explain(first, options),
             "suppress" => {
-                self.real.suppress(&framework, &roles);
+                self.allocator.suppress(&framework, &roles);
                 self.oracle.suppress(&framework, &roles);
             }
             "revive" => {
-                self.real.revive(&framework, &roles);
+                self.allocator.revive(&framework, &roles);
                 self.oracle.revive(&framework, &roles);
             }
-            "hold" => self.hold(framework, options),
-            "decline" => self.end(first, options.first().map(|it| seconds(it))),
-            "return" => self.end(first, None),
+            "hold" => self.add_allocation(framework, options),
+            "decline" => self.release(first, options.first().map(|it| parse_seconds(it))),
+            "return" => self.release(first, None),
             "use" => self.use_part(first, options),
             "reserve" => self.reserve(first, options),
             "weight" => {
                 let micro = (options[0].parse::<f64>().unwrap() * 1e6) as u64;
-                self.real.set_weight(first.into(), micro);
+                self.allocator.set_weight(first.into(), micro);
                 self.oracle.set_weight(first.into(), micro);
             }
             // `quota a limits=cpus:2 + a/b none`: of all at once.
             "quota" => {
                 let quotas = rest.split(|it| *it == "+");
                 let quotas: Vec<(Role, _)> = quotas
-                    .map(|it| (Role::from(it[0]), quota(&it[1..])))
+                    .map(|it| (Role::from(it[0]), parse_quota(&it[1..])))
                     .collect();
-                self.real.set_quotas(quotas.clone());
+                self.allocator.set_quotas(quotas.clone());
                 for (role, quota) in quotas {
                     self.oracle.set_quota(role, quota);
                 }
             }
             "whitelist" => {
                 let hosts = (first != "off").then(|| first.split(',').map(str::to_owned).collect());
-                self.real.set_whitelist(hosts.clone());
+                self.allocator.set_whitelist(hosts.clone());
                 self.oracle.set_whitelist(hosts);
             }
-            "tick" => self.now = self.now + seconds(first),
-            "request" => self.real.request_all(),
+            "tick" => self.now = self.now + parse_seconds(first),
+            "request" => self.allocator.recheck_some_agents(),
             "allocate" => return self.allocate(first),
             "order" => {
-                let order = self.real.order().into_iter();
+                let order = self.allocator.client_order().into_iter();
                 return order
                     .map(|(role, framework)| format!("{role} {framework}"))
                     .collect();
@@ -221,19 +228,19 @@ impl World {
     fn explain(&self, framework: &str, options: &[&str]) -> Vec<String> {
         let framework = (framework != "-").then(|| FrameworkId::from(framework));
         let role = options.first().map(|it| Role::from(*it));
-        let answer = self
-            .real
-            .explain(self.now, framework.as_ref(), role.as_ref(), usize::MAX);
+        let explanation =
+            self.allocator
+                .explain(self.now, framework.as_ref(), role.as_ref(), usize::MAX);
         let mut lines = Vec::new();
-        for it in answer.clients {
-            let place = it
-                .place
+        for it in explanation.clients {
+            let position = it
+                .position
                 .map_or("no place".to_owned(), |it| format!("place {it}"));
-            lines.push(format!("{} in {}: {place}", it.framework, it.role));
-            lines.extend(it.silent.map(|it| format!("  {it}")));
-            for allotment in it.gets {
-                let text = allotment.resources.unallocate();
-                lines.push(format!("  gets of {}: {text}", allotment.agent));
+            lines.push(format!("{} in {}: {position}", it.framework, it.role));
+            lines.extend(it.inactive_reason.map(|it| format!("  {it}")));
+            for allocation in it.allocations {
+                let text = allocation.resources.unallocate();
+                lines.push(format!("  gets of {}: {text}", allocation.agent));
             }
             for group in it.groups {
                 let until = group.until.map_or(String::new(), |(first, last)| {
@@ -253,71 +260,78 @@ impl World {
     }
 
     /// What is explained to one framework must be what a whole cycle then gives it.
-    fn foretell(&mut self) -> Option<(FrameworkId, Vec<Allotment>)> {
+    fn predict_allocations(&mut self) -> Option<(FrameworkId, Vec<OfferAllocation>)> {
         let (framework, _) = self
-            .known
-            .get(self.next as usize % self.known.len().max(1))?;
-        let answer = self
-            .real
+            .known_clients
+            .get(self.next_id as usize % self.known_clients.len().max(1))?;
+        let explanation = self
+            .allocator
             .explain(self.now, Some(framework), None, usize::MAX);
-        assert!(answer.is_complete);
-        let mut gets = Vec::new();
-        for client in answer.clients {
-            let group = client.groups.iter().find(|it| it.reason == Reason::Gets);
-            let agents: BTreeSet<&AgentId> = client.gets.iter().map(|it| &it.agent).collect();
+        assert!(explanation.is_complete);
+        let mut predicted_allocations = Vec::new();
+        for client in explanation.clients {
+            let group = client
+                .groups
+                .iter()
+                .find(|it| it.reason == AllocationReason::Offered);
+            let agents: BTreeSet<&AgentId> =
+                client.allocations.iter().map(|it| &it.agent).collect();
             assert_eq!(
                 group.map_or(0, |it| it.count),
                 agents.len(),
                 "who gets something"
             );
-            assert!(client.silent.is_none() || client.gets.is_empty());
-            gets.extend(client.gets);
+            assert!(client.inactive_reason.is_none() || client.allocations.is_empty());
+            predicted_allocations.extend(client.allocations);
         }
-        Some((framework.clone(), gets))
+        Some((framework.clone(), predicted_allocations))
     }
 
     fn allocate(&mut self, budget: &str) -> Vec<String> {
-        let foretold = match budget.is_empty() {
-            true => self.foretell(),
+        let predicted = match budget.is_empty() {
+            true => self.predict_allocations(),
             false => None,
         };
         let budget = budget
             .strip_prefix("budget=")
             .map_or(u32::MAX, |it| it.parse().unwrap());
-        let cycle = self.real.allocate(self.now, budget);
-        assert_eq!(cycle.more, cycle.progress.is_some());
-        if let Some((framework, mut gets)) = foretold {
-            let given = cycle
-                .allotments
+        let cycle = self.allocator.allocate(self.now, budget);
+        assert_eq!(cycle.has_more, cycle.progress.is_some());
+        if let Some((framework, mut predicted_allocations)) = predicted {
+            let actual = cycle
+                .allocations
                 .iter()
                 .filter(|it| it.framework == framework);
-            let key = |it: &Allotment| (it.role.clone(), it.agent.clone());
-            let mut given: Vec<Allotment> = given.cloned().collect();
-            given.sort_by_key(key);
-            gets.sort_by_key(key);
-            assert_eq!(gets, given, "what was explained to {framework}");
+            let key = |it: &OfferAllocation| (it.role.clone(), it.agent.clone());
+            let mut actual: Vec<OfferAllocation> = actual.cloned().collect();
+            actual.sort_by_key(key);
+            predicted_allocations.sort_by_key(key);
+            assert_eq!(
+                predicted_allocations, actual,
+                "what was explained to {framework}"
+            );
         }
         let expected = self.oracle.allocate(self.now, cycle.progress);
-        assert_eq!(cycle.allotments, expected, "allotments");
+        assert_eq!(cycle.allocations, expected, "allotments");
         let mut lines = Vec::new();
-        for it in cycle.allotments {
-            let resources = it.allocated();
-            let Allotment {
+        for it in cycle.allocations {
+            let resources = it.with_allocation_role();
+            let OfferAllocation {
                 framework,
                 role,
                 agent,
                 ..
             } = it;
-            let name = format!("O{}", self.next);
-            self.next += 1;
+            let name = format!("O{}", self.next_id);
+            self.next_id += 1;
             let text = resources.unallocate();
             lines.push(format!(
                 "{name}: {framework} in {role} gets of {agent}: {text}"
             ));
-            self.know(&framework, &role);
-            self.holdings.insert(
+            self.track_client(&framework, &role);
+            self.allocations.insert(
                 name,
-                Holding {
+                TrackedAllocation {
                     framework,
                     agent,
                     resources,
@@ -325,21 +339,21 @@ impl World {
             );
         }
         if budget == u32::MAX {
-            self.check_takers();
+            self.check_starvation_detection();
         }
         if lines.is_empty() {
             lines.push("nothing".to_owned());
         }
-        if cycle.more {
+        if cycle.has_more {
             lines.push("more to come".to_owned());
         }
         lines
     }
 
     /// Whether somebody who holds nothing could use what is held: one holding is tried.
-    fn check_takers(&mut self) {
-        let count = self.holdings.len().max(1);
-        let Some(it) = self.holdings.values().nth(self.next as usize % count) else {
+    fn check_starvation_detection(&mut self) {
+        let count = self.allocations.len().max(1);
+        let Some(it) = self.allocations.values().nth(self.next_id as usize % count) else {
             return;
         };
         let mut roles = it
@@ -349,20 +363,21 @@ impl World {
         let Some(role) = roles.next().filter(|role| roles.all(|it| it == *role)) else {
             return;
         };
-        let has_none = |id: &FrameworkId| !self.holdings.values().any(|it| it.framework == *id);
-        let mut waiting = self.real.waiting(has_none);
-        let idle: Vec<FrameworkId> = (self.known.iter().map(|it| it.0.clone()))
-            .filter(|it| has_none(it))
+        let has_no_offers =
+            |id: &FrameworkId| !self.allocations.values().any(|it| it.framework == *id);
+        let mut starved = self.allocator.starved_frameworks(has_no_offers);
+        let idle: Vec<FrameworkId> = (self.known_clients.iter().map(|it| it.0.clone()))
+            .filter(|it| has_no_offers(it))
             .collect();
         let held = (&it.framework, &it.agent, &it.resources);
-        let expected = self.oracle.would_be_taken(self.now, held, &idle);
+        let expected = self.oracle.has_starved_recipient(self.now, held, &idle);
         let mut budget = usize::MAX;
-        let found = self.real.find_taker(
+        let found = self.allocator.find_starved_recipient(
             self.now,
             &it.agent,
             (&it.framework, &role),
             &it.resources,
-            &mut waiting,
+            &mut starved,
             &mut budget,
         );
         assert_eq!(
@@ -373,10 +388,10 @@ impl World {
         );
     }
 
-    fn know(&mut self, framework: &FrameworkId, role: &Role) {
-        let it = (framework.clone(), role.clone());
-        if !self.known.contains(&it) {
-            self.known.push(it);
+    fn track_client(&mut self, framework: &FrameworkId, role: &Role) {
+        let client = (framework.clone(), role.clone());
+        if !self.known_clients.contains(&client) {
+            self.known_clients.push(client);
         }
     }
 
@@ -386,21 +401,23 @@ impl World {
             attributes: Attributes::default(),
             domain: None,
             capabilities: AgentCapabilities::all(),
-            total: resources(options[0]),
+            total: parse_resources(options[0]),
         };
         let mut active = true;
         for option in &options[1..] {
             match option.split_once('=').unwrap_or((option, "")) {
-                ("host", it) => spec.hostname = it.into(),
-                ("attributes", it) => spec.attributes = Attributes::parse(it).unwrap(),
-                ("domain", it) => {
-                    let (region, zone) = it.split_once('/').unwrap();
+                ("host", value) => spec.hostname = value.into(),
+                ("attributes", value) => spec.attributes = Attributes::parse(value).unwrap(),
+                ("domain", value) => {
+                    let (region, zone) = value.split_once('/').unwrap();
                     spec.domain = Some(FaultDomain {
                         region: region.into(),
                         zone: zone.into(),
                     });
                 }
-                ("can", it) => spec.capabilities = AgentCapabilities::from_names(it.split(',')),
+                ("can", value) => {
+                    spec.capabilities = AgentCapabilities::from_names(value.split(','))
+                }
                 ("inactive", "") => active = false,
                 other => panic!("no such option: {other:?}"),
             }
@@ -408,18 +425,18 @@ impl World {
         self.totals.insert(id.clone(), spec.total.clone());
         self.oracle.set_agent(&id, spec.clone(), active);
         if is_known {
-            self.real.update_agent(&id, spec);
+            self.allocator.update_agent(&id, spec);
             match active {
-                true => self.real.activate_agent(&id),
-                false => self.real.deactivate_agent(&id),
+                true => self.allocator.activate_agent(&id),
+                false => self.allocator.deactivate_agent(&id),
             }
         } else {
-            self.real.add_agent(&id, spec, active);
+            self.allocator.add_agent(&id, spec, active);
         }
     }
 
     fn set_total(&mut self, id: &AgentId, total: Resources) {
-        self.real.set_agent_total(id, &total);
+        self.allocator.set_agent_total(id, &total);
         self.oracle.set_total(id, &total);
         self.totals.insert(id.clone(), total);
     }
@@ -434,15 +451,16 @@ impl World {
                 ("roles", it) => spec.roles = it.split(',').map(Role::from).collect(),
                 ("suppressed", it) => spec.suppressed = it.split(',').map(Role::from).collect(),
                 ("can", it) => {
-                    let known = |it| Capability::from_str_name(it).expect("a capability");
-                    spec.capabilities = it.split(',').map(known).collect();
+                    let parse_capability =
+                        |it| Capability::from_str_name(it).expect("a capability");
+                    spec.capabilities = it.split(',').map(parse_capability).collect();
                 }
                 ("min", it) => {
                     let (role, all) = it.split_once(':').unwrap();
                     let all = if all == "none" {
                         Vec::new()
                     } else {
-                        alternatives(all)
+                        parse_alternatives(all)
                     };
                     spec.offer_filters.insert(role.into(), all);
                 }
@@ -452,27 +470,28 @@ impl World {
             }
         }
         for role in &spec.roles {
-            self.know(&id, role);
+            self.track_client(&id, role);
         }
-        self.real.add_framework(&id, spec.clone());
+        self.allocator.add_framework(&id, spec.clone());
         self.oracle.set_framework(&id, spec);
     }
 
     /// `hold F1 S1 role cpus:1`: a framework, known or not, uses this already.
-    fn hold(&mut self, framework: FrameworkId, options: &[&str]) {
+    fn add_allocation(&mut self, framework: FrameworkId, options: &[&str]) {
         let (agent, role) = (AgentId::from(options[0]), Role::from(options[1]));
         if !self.totals.contains_key(&agent) {
             return;
         }
-        let resources = resources(options[2]).allocate(&role);
-        self.real.add_allocation(&framework, &agent, &resources);
-        self.oracle.hold(&framework, &agent, &resources);
-        self.know(&framework, &role);
-        let name = format!("T{}", self.next);
-        self.next += 1;
-        self.holdings.insert(
+        let resources = parse_resources(options[2]).allocate(&role);
+        self.allocator
+            .add_allocation(&framework, &agent, &resources);
+        self.oracle.add_allocation(&framework, &agent, &resources);
+        self.track_client(&framework, &role);
+        let name = format!("T{}", self.next_id);
+        self.next_id += 1;
+        self.allocations.insert(
             name,
-            Holding {
+            TrackedAllocation {
                 framework,
                 agent,
                 resources,
@@ -480,9 +499,14 @@ impl World {
         );
     }
 
-    fn end(&mut self, name: &str, refuse: Option<Duration>) {
-        if let Some(it) = self.holdings.remove(name) {
-            self.recover(&it.framework, &it.agent, &it.resources, refuse);
+    fn release(&mut self, name: &str, refuse: Option<Duration>) {
+        if let Some(allocation) = self.allocations.remove(name) {
+            self.recover(
+                &allocation.framework,
+                &allocation.agent,
+                &allocation.resources,
+                refuse,
+            );
         }
     }
 
@@ -493,7 +517,7 @@ impl World {
         resources: &Resources,
         refuse: Option<Duration>,
     ) {
-        self.real
+        self.allocator
             .recover(self.now, framework, agent, resources, refuse);
         self.oracle
             .recover(self.now, framework, agent, resources, refuse);
@@ -501,35 +525,35 @@ impl World {
 
     /// `use O1 cpus:1 5`: tasks use this much of what is held, the rest is declined for 5 s.
     fn use_part(&mut self, name: &str, options: &[&str]) {
-        let Some(it) = self.holdings.get_mut(name) else {
+        let Some(it) = self.allocations.get_mut(name) else {
             return;
         };
-        let amounts = quantities(options[0]);
+        let amounts = parse_quantities(options[0]);
         let used = it.resources.non_shared().shrink_to(&amounts).scalars();
         let rest = it.resources.difference(&used);
         it.resources = used;
         let (framework, agent) = (it.framework.clone(), it.agent.clone());
         if it.resources.is_empty() {
-            self.holdings.remove(name);
+            self.allocations.remove(name);
         }
         self.recover(
             &framework,
             &agent,
             &rest,
-            options.get(1).map(|it| seconds(it)),
+            options.get(1).map(|it| parse_seconds(it)),
         );
     }
 
     /// `reserve O1 cpus:1 role`: so much of what is unreserved in an offer becomes reserved.
     fn reserve(&mut self, name: &str, options: &[&str]) {
-        let Some(it) = self.holdings.get_mut(name) else {
+        let Some(it) = self.allocations.get_mut(name) else {
             return;
         };
         let reservation = Reservation::dynamic(options[1].into(), None);
         let plain = it
             .resources
             .filter(|it| it.is_unreserved() && !it.revocable);
-        let from = plain.shrink_to(&quantities(options[0])).scalars();
+        let from = plain.shrink_to(&parse_quantities(options[0])).scalars();
         let to = from.push_reservation(&reservation);
         let mut total = self.totals[&it.agent].clone();
         if !total.try_sub(&from.unallocate()) {
@@ -540,16 +564,18 @@ impl World {
         it.resources.add(&to);
         let (framework, agent) = (it.framework.clone(), it.agent.clone());
         self.set_total(&agent, total);
-        self.real.update_allocation(&framework, &agent, &from, &to);
-        self.oracle.convert(&framework, &agent, &from, &to);
+        self.allocator
+            .update_allocation(&framework, &agent, &from, &to);
+        self.oracle
+            .update_allocation(&framework, &agent, &from, &to);
     }
 }
 
-fn seconds(text: &str) -> Duration {
+fn parse_seconds(text: &str) -> Duration {
     Duration::from_secs_f64(text.parse().unwrap())
 }
 
-fn quantities(text: &str) -> Quantities {
+fn parse_quantities(text: &str) -> Quantities {
     let mut all = Quantities::new();
     for part in text.split(';') {
         let (name, amount) = part.split_once(':').expect(part);
@@ -559,17 +585,17 @@ fn quantities(text: &str) -> Quantities {
     all
 }
 
-fn alternatives(text: &str) -> Vec<Quantities> {
-    text.split('|').map(quantities).collect()
+fn parse_alternatives(text: &str) -> Vec<Quantities> {
+    text.split('|').map(parse_quantities).collect()
 }
 
-fn quota(options: &[&str]) -> Option<Quota> {
+fn parse_quota(options: &[&str]) -> Option<Quota> {
     let mut quota = Quota::default();
     for option in options {
         match option.split_once('=') {
             None => return None,
-            Some(("guarantees", it)) => quota.guarantees = quantities(it),
-            Some(("limits", it)) => quota.limits = quantities(it),
+            Some(("guarantees", value)) => quota.guarantees = parse_quantities(value),
+            Some(("limits", value)) => quota.limits = parse_quantities(value),
             Some(other) => panic!("no such option: {other:?}"),
         }
     }
@@ -577,7 +603,7 @@ fn quota(options: &[&str]) -> Option<Quota> {
 }
 
 /// `cpus:4;mem(a):10;cpus(a>a/b):1;cpus!revocable:2;disk(a)!shared=v1:5;disk!mount=/m:100`.
-fn resources(text: &str) -> Resources {
+fn parse_resources(text: &str) -> Resources {
     let mut all = Resources::new();
     for part in text.split(';') {
         let (head, value) = part.split_once(':').expect(part);
@@ -588,7 +614,7 @@ fn resources(text: &str) -> Resources {
         let stack = stack.trim_end_matches(')').split('>');
         for (at, role) in stack.filter(|it| !it.is_empty()).enumerate() {
             resource.reservations.push(match at {
-                0 => Reservation::fixed(role.into()),
+                0 => Reservation::new_static(role.into()),
                 _ => Reservation::dynamic(role.into(), None),
             });
         }
@@ -660,6 +686,6 @@ fn add_constraint(constraints: &mut OfferConstraints, text: &str) {
     let group = Group {
         attribute_constraints: attribute_constraints.collect(),
     };
-    let of_role = constraints.role_constraints.entry(role.to_owned());
-    of_role.or_default().groups.push(group);
+    let role_constraints = constraints.role_constraints.entry(role.to_owned());
+    role_constraints.or_default().groups.push(group);
 }

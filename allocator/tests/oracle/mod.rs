@@ -9,7 +9,8 @@ use std::{
     time::Duration,
 };
 use tepui_allocator::{
-    AgentOrder, AgentSpec, Allotment, FrameworkSpec, Options, Place, Progress, Quota,
+    AgentOrder, AgentSortKey, AgentSpec, AllocatorOptions, CycleProgress, FrameworkSpec,
+    OfferAllocation, Quota,
 };
 use tepui_model::{
     AgentId, FrameworkId, Quantities, Resource, Resources, Role, Scalar,
@@ -27,20 +28,20 @@ use tepui_model::{
 };
 
 /// Resources by the framework that holds them, and the role.
-type Held = BTreeMap<(FrameworkId, Role), Resources>;
+type AllocationsByClient = BTreeMap<(FrameworkId, Role), Resources>;
 
 #[derive(Clone)]
-struct Agent {
+struct OracleAgent {
     spec: AgentSpec,
     active: bool,
-    held: Held,
-    shared_given: u64,
+    allocated: AllocationsByClient,
+    last_shared_round: u64,
     /// Kept for this client until then.
     claim: Option<(FrameworkId, Role, Instant)>,
 }
 
 #[derive(Clone)]
-struct Filter {
+struct OracleFilter {
     framework: FrameworkId,
     role: Role,
     agent: AgentId,
@@ -49,43 +50,43 @@ struct Filter {
 }
 
 /// A framework in a role.
-type Client = (Role, FrameworkId);
+type ClientKey = (Role, FrameworkId);
 
 /// A share: part, whole, weight in millionths, and allotments so far.
-type Share = (i128, i128, i128, u64);
+type OracleShare = (i128, i128, i128, u64);
 
 #[derive(Clone)]
 pub struct Oracle {
-    options: Options,
+    options: AllocatorOptions,
     seed: u64,
     round: u64,
     /// Whether a cycle serves guarantees, and how far it came.
-    run: Option<(bool, Option<Place>)>,
-    agents: BTreeMap<AgentId, Agent>,
+    interrupted_cycle: Option<(bool, Option<AgentSortKey>)>,
+    agents: BTreeMap<AgentId, OracleAgent>,
     frameworks: BTreeMap<FrameworkId, FrameworkSpec>,
     paused: BTreeSet<FrameworkId>,
     dormant: BTreeSet<FrameworkId>,
     newcomers: BTreeSet<FrameworkId>,
-    counts: BTreeMap<(FrameworkId, Role), u64>,
-    filters: Vec<Filter>,
+    allocation_counts: BTreeMap<(FrameworkId, Role), u64>,
+    filters: Vec<OracleFilter>,
     weights: BTreeMap<Role, u64>,
     quotas: BTreeMap<Role, Quota>,
     whitelist: Option<BTreeSet<String>>,
 }
 
 impl Oracle {
-    pub fn new(options: Options, seed: u64) -> Oracle {
+    pub fn new(options: AllocatorOptions, seed: u64) -> Oracle {
         Oracle {
             options,
             seed,
             round: 0,
-            run: None,
+            interrupted_cycle: None,
             agents: BTreeMap::new(),
             frameworks: BTreeMap::new(),
             paused: BTreeSet::new(),
             dormant: BTreeSet::new(),
             newcomers: BTreeSet::new(),
-            counts: BTreeMap::new(),
+            allocation_counts: BTreeMap::new(),
             filters: Vec::new(),
             weights: BTreeMap::new(),
             quotas: BTreeMap::new(),
@@ -103,7 +104,7 @@ impl Oracle {
             it.framework != *id || spec.roles.contains(&it.role) && !revived
         });
         self.frameworks.insert(id.clone(), spec);
-        self.forget_idle();
+        self.remove_idle_counts();
     }
 
     pub fn remove_framework(&mut self, id: &FrameworkId) {
@@ -113,9 +114,9 @@ impl Oracle {
         self.newcomers.remove(id);
         self.filters.retain(|it| it.framework != *id);
         for agent in self.agents.values_mut() {
-            agent.held.retain(|(framework, _), _| framework != id);
+            agent.allocated.retain(|(framework, _), _| framework != id);
         }
-        self.forget_idle();
+        self.remove_idle_counts();
     }
 
     pub fn set_active(&mut self, id: &FrameworkId, active: bool) {
@@ -165,11 +166,11 @@ impl Oracle {
     }
 
     pub fn revive(&mut self, id: &FrameworkId, roles: &[Role]) {
-        let named = |role: &Role| roles.is_empty() || roles.contains(role);
+        let is_selected = |role: &Role| roles.is_empty() || roles.contains(role);
         if let Some(it) = self.frameworks.get_mut(id) {
-            it.suppressed.retain(|role| !named(role));
+            it.suppressed.retain(|role| !is_selected(role));
             self.filters
-                .retain(|it| it.framework != *id || !named(&it.role));
+                .retain(|it| it.framework != *id || !is_selected(&it.role));
         }
     }
 
@@ -183,11 +184,11 @@ impl Oracle {
                 it.active = active;
             }
             None => {
-                let agent = Agent {
+                let agent = OracleAgent {
                     spec,
                     active,
-                    held: Held::new(),
-                    shared_given: 0,
+                    allocated: AllocationsByClient::new(),
+                    last_shared_round: 0,
                     claim: None,
                 };
                 self.agents.insert(id.clone(), agent);
@@ -210,14 +211,19 @@ impl Oracle {
     pub fn remove_agent(&mut self, id: &AgentId) {
         self.agents.remove(id);
         self.filters.retain(|it| it.agent != *id);
-        self.forget_idle();
+        self.remove_idle_counts();
     }
 
-    pub fn hold(&mut self, framework: &FrameworkId, agent: &AgentId, resources: &Resources) {
+    pub fn add_allocation(
+        &mut self,
+        framework: &FrameworkId,
+        agent: &AgentId,
+        resources: &Resources,
+    ) {
         if let Some(it) = self.agents.get_mut(agent) {
             for (role, part) in resources.allocations() {
                 let key = (framework.clone(), role);
-                it.held.entry(key).or_default().add(&part);
+                it.allocated.entry(key).or_default().add(&part);
             }
         }
     }
@@ -235,10 +241,10 @@ impl Oracle {
         };
         for (role, part) in resources.allocations() {
             let key = (framework.clone(), role.clone());
-            if let Some(held) = it.held.get_mut(&key) {
+            if let Some(held) = it.allocated.get_mut(&key) {
                 held.saturating_sub(&part);
                 if held.is_empty() {
-                    it.held.remove(&key);
+                    it.allocated.remove(&key);
                 }
             }
             let interval = self.options.allocation_interval;
@@ -254,7 +260,7 @@ impl Oracle {
                 while until < at_least {
                     until = until + interval;
                 }
-                self.filters.push(Filter {
+                self.filters.push(OracleFilter {
                     framework: framework.clone(),
                     role,
                     agent: agent.clone(),
@@ -263,17 +269,17 @@ impl Oracle {
                 });
             }
         }
-        self.forget_idle();
+        self.remove_idle_counts();
     }
 
-    pub fn convert(
+    pub fn update_allocation(
         &mut self,
         framework: &FrameworkId,
         agent: &AgentId,
         from: &Resources,
         to: &Resources,
     ) {
-        self.hold(framework, agent, to);
+        self.add_allocation(framework, agent, to);
         self.recover(Instant(0), framework, agent, from, None);
     }
 
@@ -293,12 +299,12 @@ impl Oracle {
     }
 
     /// Allotments count while a framework subscribes to the role or holds something in it.
-    fn forget_idle(&mut self) {
+    fn remove_idle_counts(&mut self) {
         let (frameworks, agents) = (&self.frameworks, &self.agents);
-        self.counts.retain(|key, _| {
+        self.allocation_counts.retain(|key, _| {
             let spec = frameworks.get(&key.0);
             spec.is_some_and(|it| it.roles.contains(&key.1))
-                || agents.values().any(|it| it.held.contains_key(key))
+                || agents.values().any(|it| it.allocated.contains_key(key))
         });
     }
 
@@ -309,11 +315,11 @@ impl Oracle {
     }
 
     /// What those hold who satisfy the condition; a shared volume counts once per agent.
-    fn amounts(&self, is_of: impl Fn(&(FrameworkId, Role)) -> bool) -> Quantities {
+    fn amounts(&self, includes: impl Fn(&(FrameworkId, Role)) -> bool) -> Quantities {
         let mut sum = Quantities::new();
         for agent in self.agents.values() {
             let mut held = Resources::new();
-            for (_, resources) in agent.held.iter().filter(|(key, _)| is_of(key)) {
+            for (_, resources) in agent.allocated.iter().filter(|(key, _)| includes(key)) {
                 held.add(&resources.unallocate());
             }
             sum.add(&held.quantities());
@@ -329,10 +335,10 @@ impl Oracle {
         sum
     }
 
-    fn share(&self, is_of: impl Fn(&(FrameworkId, Role)) -> bool, weight: u64) -> Share {
+    fn share(&self, includes: impl Fn(&(FrameworkId, Role)) -> bool, weight: u64) -> OracleShare {
         let total = self.total();
         let mut largest = (0, 1);
-        for (name, part) in self.amounts(&is_of).iter() {
+        for (name, part) in self.amounts(&includes).iter() {
             let whole = i128::from(total.get(name).as_millis());
             let part = i128::from(part.as_millis());
             let counts = whole > 0 && !self.options.fair_sharing_excluded.contains(&**name);
@@ -340,13 +346,16 @@ impl Oracle {
                 largest = (part, whole);
             }
         }
-        let counts = self.counts.iter().filter(|(key, _)| is_of(key));
+        let counts = self
+            .allocation_counts
+            .iter()
+            .filter(|(key, _)| includes(key));
         let count = counts.map(|(_, count)| count).sum();
         (largest.0, largest.1, i128::from(weight), count)
     }
 
     /// All clients that want offers, in order.
-    pub fn order(&self) -> Vec<(Role, FrameworkId)> {
+    pub fn client_order(&self) -> Vec<(Role, FrameworkId)> {
         let mut clients = Vec::new();
         for (id, spec) in &self.frameworks {
             for role in &spec.roles {
@@ -355,14 +364,15 @@ impl Oracle {
                 }
             }
         }
-        let mut order = self.order_below(None, &clients);
-        let is_last = |it: &FrameworkId| self.dormant.contains(it) || self.newcomers.contains(it);
-        order.sort_by_key(|(_, framework)| is_last(framework));
+        let mut order = self.subtree_order(None, &clients);
+        let is_deprioritized =
+            |it: &FrameworkId| self.dormant.contains(it) || self.newcomers.contains(it);
+        order.sort_by_key(|(_, framework)| is_deprioritized(framework));
         order
     }
 
     /// The clients in the subtree of a role in order.
-    fn order_below(
+    fn subtree_order(
         &self,
         role: Option<&Role>,
         clients: &[(Role, FrameworkId)],
@@ -384,10 +394,12 @@ impl Oracle {
             let share = self.share(|key| key.1 == it.0 && key.0 == it.1, 1_000_000);
             (share, it)
         };
-        let mut own: Vec<(Share, (Role, FrameworkId))> = own.into_iter().map(share).collect();
-        own.sort_by(|one, other| compare(one.0, other.0).then_with(|| one.1.1.cmp(&other.1.1)));
+        let mut own: Vec<(OracleShare, (Role, FrameworkId))> = own.into_iter().map(share).collect();
+        own.sort_by(|one, other| {
+            compare_shares(one.0, other.0).then_with(|| one.1.1.cmp(&other.1.1))
+        });
         let own: Vec<_> = own.into_iter().map(|it| it.1).collect();
-        let mut siblings: Vec<(Share, String, Vec<Client>)> = Vec::new();
+        let mut siblings: Vec<(OracleShare, String, Vec<ClientKey>)> = Vec::new();
         if let Some(role) = role
             && !own.is_empty()
         {
@@ -398,9 +410,10 @@ impl Oracle {
             let weight = self.weights.get(&child).copied().unwrap_or(1_000_000);
             let share = self.share(|key| key.1.is_within(&child), weight);
             let name = child.components().last().unwrap().to_owned();
-            siblings.push((share, name, self.order_below(Some(&child), &clients)));
+            siblings.push((share, name, self.subtree_order(Some(&child), &clients)));
         }
-        siblings.sort_by(|one, other| compare(one.0, other.0).then_with(|| one.1.cmp(&other.1)));
+        siblings
+            .sort_by(|one, other| compare_shares(one.0, other.0).then_with(|| one.1.cmp(&other.1)));
         siblings.into_iter().flat_map(|it| it.2).collect()
     }
 
@@ -415,30 +428,33 @@ impl Oracle {
                     .is_some_and(|owner| owner.is_within(role))
             };
             consumed.add(&agent.spec.total.filter(reserved).quantities());
-            for ((_, holder), resources) in &agent.held {
+            for ((_, holder), resources) in &agent.allocated {
                 if holder.is_within(role) {
-                    consumed.add(&resources.filter(is_free).quantities());
+                    consumed.add(&resources.filter(is_headroom_resource).quantities());
                 }
             }
         }
         consumed
     }
 
-    fn missing(&self, role: &Role) -> Quantities {
+    fn shortfall(&self, role: &Role) -> Quantities {
         let mut missing = self.quotas[role].guarantees.clone();
         missing.saturating_sub(&self.consumed(role));
         missing
     }
 
     /// What the guarantees right below a role require together; of all roots for none.
-    fn required_below(&self, role: Option<&Role>) -> Quantities {
+    fn required_by_children(&self, role: Option<&Role>) -> Quantities {
         let below = |it: &&Role| role.is_none_or(|role| it.is_strict_subrole_of(role));
         let below: Vec<&Role> = self.quotas.keys().filter(below).collect();
         let is_child = |it: &&&Role| !below.iter().any(|other| it.is_strict_subrole_of(other));
         let mut sum = Quantities::new();
         for child in below.iter().filter(is_child) {
             // What it lacks itself, or what those below it require if that is more.
-            let (own, mut required) = (self.missing(child), self.required_below(Some(child)));
+            let (own, mut required) = (
+                self.shortfall(child),
+                self.required_by_children(Some(child)),
+            );
             for (name, amount) in own.iter() {
                 required.insert(name, required.get(name).max(amount));
             }
@@ -449,11 +465,11 @@ impl Oracle {
 
     /// What of that a client in the role may take: what each role around it lacks beyond what the
     /// guarantees below that one require.
-    fn claims(&self, role: &Role) -> Quantities {
+    fn claimable(&self, role: &Role) -> Quantities {
         let mut claims = Quantities::new();
-        for around in self.quotas.keys().filter(|it| role.is_within(it)) {
-            let mut own = self.missing(around);
-            own.saturating_sub(&self.required_below(Some(around)));
+        for ancestor in self.quotas.keys().filter(|it| role.is_within(it)) {
+            let mut own = self.shortfall(ancestor);
+            own.saturating_sub(&self.required_by_children(Some(ancestor)));
             claims.add(&own);
         }
         claims
@@ -461,81 +477,93 @@ impl Oracle {
 
     /// What of `resources` quotas leave to the role; nothing when it is of no use for a guarantee
     /// in the stage of guarantees.
-    fn within_quota(&self, resources: Resources, role: &Role, guarantees: bool) -> Resources {
-        let free = resources.filter(is_free);
-        let claims = self.claims(role);
-        if guarantees && free.shrink_to(&claims).is_empty() {
+    fn apply_quota(
+        &self,
+        resources: Resources,
+        role: &Role,
+        is_guarantee_stage: bool,
+    ) -> Resources {
+        let headroom_resources = resources.filter(is_headroom_resource);
+        let claimable = self.claimable(role);
+        if is_guarantee_stage && headroom_resources.shrink_to(&claimable).is_empty() {
             return Resources::new();
         }
         let mut headroom = Quantities::new();
         for agent in self.agents.values() {
-            headroom.add(&agent.available().filter(is_free).quantities());
+            headroom.add(&agent.available().filter(is_headroom_resource).quantities());
         }
         let mut bounds = Quantities::new();
-        for (name, required) in self.required_below(None).iter() {
+        for (name, required) in self.required_by_children(None).iter() {
             let surplus = headroom.get(name).saturating_sub(required);
-            let for_guarantee = match guarantees {
-                true => claims.get(name),
+            let for_guarantee = match is_guarantee_stage {
+                true => claimable.get(name),
                 false => Scalar::ZERO,
             };
             bounds.insert(name, surplus + for_guarantee);
         }
-        for (around, quota) in self.quotas.iter().filter(|(it, _)| role.is_within(it)) {
-            let consumed = self.consumed(around);
+        for (ancestor, quota) in self.quotas.iter().filter(|(it, _)| role.is_within(it)) {
+            let consumed = self.consumed(ancestor);
             for (name, limit) in quota.limits.iter() {
-                let room = limit.saturating_sub(consumed.get(name));
+                let remaining = limit.saturating_sub(consumed.get(name));
                 let bound = bounds.0.get(name).copied().unwrap_or(Scalar::MAX);
-                bounds.insert(name, bound.min(room));
+                bounds.insert(name, bound.min(remaining));
             }
         }
-        let cut = free.shrink_to_limits(&bounds);
-        if cut == free {
+        let trimmed = headroom_resources.shrink_to_limits(&bounds);
+        if trimmed == headroom_resources {
             return resources;
         }
-        let mut rest = resources.filter(|it| !is_free(it));
-        rest.add(&cut);
+        let mut rest = resources.filter(|it| !is_headroom_resource(it));
+        rest.add(&trimmed);
         rest
     }
 
     // ------------------------------------------------------------ cycles
 
     /// A cycle, or the part of one that came as far as `progress`.
-    pub fn allocate(&mut self, now: Instant, progress: Option<Progress>) -> Vec<Allotment> {
+    pub fn allocate(
+        &mut self,
+        now: Instant,
+        progress: Option<CycleProgress>,
+    ) -> Vec<OfferAllocation> {
         self.filters.retain(|it| it.until > now);
-        let mut run = self.run.take().unwrap_or_else(|| {
+        let mut run = self.interrupted_cycle.take().unwrap_or_else(|| {
             self.round += 1;
-            (!self.required_below(None).is_empty(), None)
+            (!self.required_by_children(None).is_empty(), None)
         });
-        let mut allotments = Vec::new();
+        let mut allocations = Vec::new();
         loop {
-            let (guarantees, from) = run;
-            let end = progress.as_ref().filter(|it| it.guarantees == guarantees);
-            let mut order: Vec<(Place, AgentId)> = self
+            let (is_guarantee_stage, from) = run;
+            let end = progress
+                .as_ref()
+                .filter(|it| it.is_guarantee_stage == is_guarantee_stage);
+            let mut order: Vec<(AgentSortKey, AgentId)> = self
                 .agents
                 .keys()
-                .map(|id| (self.place(guarantees, id), id.clone()))
-                .filter(|(place, _)| from.as_ref().is_none_or(|from| place > from))
-                .filter(|(place, _)| end.is_none_or(|end| Some(place) <= end.last.as_ref()))
+                .map(|id| (self.sort_key(is_guarantee_stage, id), id.clone()))
+                .filter(|(key, _)| from.as_ref().is_none_or(|from| key > from))
+                .filter(|(key, _)| end.is_none_or(|end| Some(key) <= end.last_visited.as_ref()))
                 .collect();
             order.sort();
             for (_, agent) in order {
-                self.divide(now, &agent, guarantees, &mut allotments);
+                self.allocate_agent(now, &agent, is_guarantee_stage, &mut allocations);
             }
             if let Some(end) = end {
-                self.run = Some((guarantees, end.last.clone().max(from)));
-                return allotments;
+                self.interrupted_cycle =
+                    Some((is_guarantee_stage, end.last_visited.clone().max(from)));
+                return allocations;
             }
-            if !guarantees {
-                return allotments;
+            if !is_guarantee_stage {
+                return allocations;
             }
             run = (false, None);
         }
     }
 
     /// FNV-1a of the id, mixed with seed, round and stage by SplitMix64.
-    fn place(&self, guarantees: bool, agent: &AgentId) -> Place {
+    fn sort_key(&self, is_guarantee_stage: bool, agent: &AgentId) -> AgentSortKey {
         if self.options.agent_order == AgentOrder::Id {
-            return Place::Id(agent.clone());
+            return AgentSortKey::Id(agent.clone());
         }
         let mut hash = 0xcbf2_9ce4_8422_2325_u64;
         for byte in agent.as_str().bytes() {
@@ -547,23 +575,23 @@ impl Oracle {
             it = (it ^ (it >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
             it ^ (it >> 31)
         };
-        let round = self.round * 2 + u64::from(guarantees);
-        Place::Hash(mix(mix(mix(self.seed ^ 18) ^ round) ^ hash))
+        let round = self.round * 2 + u64::from(is_guarantee_stage);
+        AgentSortKey::Hash(mix(mix(mix(self.seed ^ 18) ^ round) ^ hash))
     }
 
-    fn divide(
+    fn allocate_agent(
         &mut self,
         now: Instant,
         id: &AgentId,
-        guarantees: bool,
-        allotments: &mut Vec<Allotment>,
+        is_guarantee_stage: bool,
+        allocations: &mut Vec<OfferAllocation>,
     ) {
         let agent = &self.agents[id];
         let hosts = self.whitelist.as_ref();
         if !agent.active || hosts.is_some_and(|it| !it.contains(&*agent.spec.hostname)) {
             return;
         }
-        let order = self.order();
+        let order = self.client_order();
         let claim = agent.claim.clone().filter(|it| it.2 > now);
         let claimant = claim.map(|it| (it.1, it.0));
         let claimant = claimant.filter(|it| order.contains(it));
@@ -574,20 +602,21 @@ impl Oracle {
             {
                 continue;
             }
-            let Some(resources) = self.offer(id, &role, &framework, guarantees) else {
+            let Some(resources) = self.select_offer(id, &role, &framework, is_guarantee_stage)
+            else {
                 continue;
             };
-            self.hold(&framework, id, &resources.allocate(&role));
+            self.add_allocation(&framework, id, &resources.allocate(&role));
             let count = self
-                .counts
+                .allocation_counts
                 .entry((framework.clone(), role.clone()))
                 .or_default();
             *count += 1;
             let agent = self.agents.get_mut(id).unwrap();
             if resources.iter().any(|it| it.shared) {
-                agent.shared_given = self.round;
+                agent.last_shared_round = self.round;
             }
-            allotments.push(Allotment {
+            allocations.push(OfferAllocation {
                 framework,
                 role,
                 agent: id.clone(),
@@ -598,115 +627,119 @@ impl Oracle {
 
     /// Whether one of these frameworks, awake and wanting offers, would take something if what
     /// another holds of an agent were free.
-    pub fn would_be_taken(
+    pub fn has_starved_recipient(
         &self,
         now: Instant,
         (holder, agent, held): (&FrameworkId, &AgentId, &Resources),
-        waiting: &[FrameworkId],
+        starved: &[FrameworkId],
     ) -> bool {
-        let mut then = self.clone();
-        then.filters.retain(|it| it.until > now);
-        then.recover(now, holder, agent, &held.non_shared(), None);
-        let it = &then.agents[agent];
-        let hosts = then.whitelist.as_ref();
+        let mut hypothetical = self.clone();
+        hypothetical.filters.retain(|it| it.until > now);
+        hypothetical.recover(now, holder, agent, &held.non_shared(), None);
+        let it = &hypothetical.agents[agent];
+        let hosts = hypothetical.whitelist.as_ref();
         if !it.active || hosts.is_some_and(|all| !all.contains(&*it.spec.hostname)) {
             return false;
         }
-        let order = then.order();
+        let order = hypothetical.client_order();
         let claim = it.claim.clone().filter(|it| it.2 > now);
         let claimant = claim.map(|it| (it.1, it.0)).filter(|it| order.contains(it));
-        let mut awake = order
+        let mut non_dormant = order
             .into_iter()
-            .filter(|(_, it)| !then.dormant.contains(it));
-        awake.any(|(role, framework)| {
-            let is_open = claimant
+            .filter(|(_, it)| !hypothetical.dormant.contains(it));
+        non_dormant.any(|(role, framework)| {
+            let is_offerable = claimant
                 .as_ref()
                 .is_none_or(|it| it.0 == role && it.1 == framework);
-            is_open
-                && waiting.contains(&framework)
-                && then.offer(agent, &role, &framework, false).is_some()
+            is_offerable
+                && starved.contains(&framework)
+                && hypothetical
+                    .select_offer(agent, &role, &framework, false)
+                    .is_some()
         })
     }
 
     /// What the framework takes of the agent in the role.
-    fn offer(
+    fn select_offer(
         &self,
         id: &AgentId,
         role: &Role,
         framework: &FrameworkId,
-        guarantees: bool,
+        is_guarantee_stage: bool,
     ) -> Option<Resources> {
         let (agent, spec) = (&self.agents[id], &self.frameworks[framework]);
         if !self.can_use(agent, spec, role) {
             return None;
         }
-        let can = |it| spec.capabilities.is(it);
-        let shared = can(Can::SharedResources) && agent.shared_given != self.round;
-        let seen = agent.available().filter(|it| {
+        let has_capability = |it| spec.capabilities.is(it);
+        let shared = has_capability(Can::SharedResources) && agent.last_shared_round != self.round;
+        let visible = agent.available().filter(|it| {
             it.is_allocatable_to(role)
                 && (shared || !it.shared)
-                && (can(Can::RevocableResources) || !it.revocable)
-                && (can(Can::ReservationRefinement) || !it.is_refined())
+                && (has_capability(Can::RevocableResources) || !it.revocable)
+                && (has_capability(Can::ReservationRefinement) || !it.is_refined())
         });
-        let offer = self.within_quota(seen, role, guarantees);
+        let offer = self.apply_quota(visible, role, is_guarantee_stage);
         let minimum = spec.offer_filters.get(role);
         let minimum = minimum.unwrap_or(&self.options.min_allocatable);
         let amounts = offer.quantities();
-        let is_enough = minimum.is_empty() || minimum.iter().any(|it| amounts.contains(it));
+        let meets_minimum = minimum.is_empty() || minimum.iter().any(|it| amounts.contains(it));
         let is_refused = self.filters.iter().any(|it| {
             it.framework == *framework
                 && it.role == *role
                 && it.agent == *id
                 && it.refused.contains(&offer)
         });
-        (!offer.is_empty() && is_enough && !is_refused).then_some(offer)
+        (!offer.is_empty() && meets_minimum && !is_refused).then_some(offer)
     }
 
-    fn can_use(&self, agent: &Agent, spec: &FrameworkSpec, role: &Role) -> bool {
-        let can = |it| spec.capabilities.is(it);
-        let agent_can = |it| agent.spec.capabilities.is(it);
+    fn can_use(&self, agent: &OracleAgent, spec: &FrameworkSpec, role: &Role) -> bool {
+        let has_capability = |it| spec.capabilities.is(it);
+        let agent_has_capability = |it| agent.spec.capabilities.is(it);
         let has_gpus = agent.spec.total.gpus().is_some_and(|it| !it.is_zero());
         let region = agent.spec.domain.as_ref().map(|it| it.region.to_string());
         let is_remote =
             self.options.region.is_some() && region.is_some() && region != self.options.region;
         let constraints = spec.constraints.role_constraints.get(role.as_str());
-        (!can(Can::MultiRole) || agent_can(AgentCan::MultiRole))
-            && (!role.is_hierarchical() || agent_can(AgentCan::HierarchicalRole))
-            && (!has_gpus || !self.options.filter_gpu_resources || can(Can::GpuResources))
-            && (!is_remote || can(Can::RegionAware))
+        (!has_capability(Can::MultiRole) || agent_has_capability(AgentCan::MultiRole))
+            && (!role.is_hierarchical() || agent_has_capability(AgentCan::HierarchicalRole))
+            && (!has_gpus
+                || !self.options.filter_gpu_resources
+                || has_capability(Can::GpuResources))
+            && (!is_remote || has_capability(Can::RegionAware))
             && constraints.is_none_or(|it| {
                 let mut groups = it.groups.iter();
                 groups.any(|it| {
                     it.attribute_constraints
                         .iter()
-                        .all(|it| holds(it, &agent.spec))
+                        .all(|it| is_satisfied(it, &agent.spec))
                 })
             })
     }
 }
 
-impl Agent {
+impl OracleAgent {
     fn available(&self) -> Resources {
         let mut available = self.spec.total.clone();
-        for resources in self.held.values() {
+        for resources in self.allocated.values() {
             available.saturating_sub(&resources.unallocate().non_shared());
         }
         available
     }
 }
 
-fn is_free(it: &Resource) -> bool {
+fn is_headroom_resource(it: &Resource) -> bool {
     it.is_unreserved() && !it.revocable && !it.shared && it.amount().is_some()
 }
 
-fn compare(one: Share, other: Share) -> Ordering {
+fn compare_shares(one: OracleShare, other: OracleShare) -> Ordering {
     // Worlds in tests are small: 128 bits hold the products.
     let left = one.0 * other.1 * other.2;
     let right = other.0 * one.1 * one.2;
     left.cmp(&right).then(one.3.cmp(&other.3))
 }
 
-fn holds(constraint: &AttributeConstraint, agent: &AgentSpec) -> bool {
+fn is_satisfied(constraint: &AttributeConstraint, agent: &AgentSpec) -> bool {
     let domain = agent.domain.as_ref();
     // The text that the selector finds; an inner none for what is not text.
     let found: Option<Option<String>> = match constraint.selector.selector.as_ref().unwrap() {

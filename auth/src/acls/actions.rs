@@ -2,7 +2,7 @@
 
 /// What the objects of an action are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Objects {
+pub enum ObjectKind {
     /// Principals of frameworks, reservations or volumes.
     Principals,
     /// Users of the operating system.
@@ -12,12 +12,12 @@ pub enum Objects {
     /// These paths of endpoints, and no others.
     Paths,
     /// All or nothing: a rule names none of them.
-    Whole,
+    AnyOrNone,
 }
 
 /// Who asks for the action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Side {
+pub enum EnforcedBy {
     /// Masters.
     Master,
     /// Agents.
@@ -28,32 +28,32 @@ pub enum Side {
 
 /// What holds where no rule says anything.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Unruled {
+pub enum DefaultPolicy {
     /// As in Mesos: `permissive` decides, and without rules everybody may.
-    Permitted,
+    Permissive,
     /// The same, but without any rules accounts do it to their own, and operators to all: it ends
     /// what others run.
-    Own,
+    OwnerOrOperator,
     /// Operators alone, whatever `permissive` says: it is not of Mesos, so no rules that were written
     /// for Mesos can have thought of it.
-    Operators,
+    OperatorsOnly,
 }
 
 /// A row of the table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Row {
+pub struct ActionInfo {
     /// The key of its rules in the JSON.
     pub key: &'static str,
     /// The field of a rule that names the objects, beside `principals`.
     pub field: &'static str,
     /// What they are.
-    pub objects: Objects,
+    pub objects: ObjectKind,
     /// Who asks.
-    pub side: Side,
+    pub enforced_by: EnforcedBy,
     /// What holds without a rule.
-    pub unruled: Unruled,
+    pub default_policy: DefaultPolicy,
     /// What needs it.
-    pub about: &'static str,
+    pub description: &'static str,
 }
 
 macro_rules! actions {
@@ -69,15 +69,15 @@ macro_rules! actions {
             pub const ALL: &[Action] = &[$(Action::$name),*];
 
             /// What is to be known of it.
-            pub const fn row(self) -> Row {
+            pub const fn row(self) -> ActionInfo {
                 match self {
-                    $(Action::$name => Row {
+                    $(Action::$name => ActionInfo {
                         key: $key,
                         field: $field,
-                        objects: Objects::$objects,
-                        side: Side::$side,
-                        unruled: Unruled::$unruled,
-                        about: $about,
+                        objects: ObjectKind::$objects,
+                        enforced_by: EnforcedBy::$side,
+                        default_policy: DefaultPolicy::$unruled,
+                        description: $about,
                     },)*
                 }
             }
@@ -86,118 +86,118 @@ macro_rules! actions {
 }
 
 actions! {
-    RegisterFrameworks: "register_frameworks", "roles" Roles, Master, Permitted,
+    RegisterFrameworks: "register_frameworks", "roles" Roles, Master, Permissive,
         "SUBSCRIBE and UPDATE_FRAMEWORK, for each role of the framework";
-    RunTasks: "run_tasks", "users" Users, Both, Permitted,
+    RunTasks: "run_tasks", "users" Users, Both, Permissive,
         "LAUNCH and LAUNCH_GROUP, for each user that the task names or is run as";
-    ReserveResources: "reserve_resources", "roles" Roles, Master, Permitted,
+    ReserveResources: "reserve_resources", "roles" Roles, Master, Permissive,
         "RESERVE, RESERVE_RESOURCES, `/reserve`";
-    UnreserveResources: "unreserve_resources", "reserver_principals" Principals, Master, Permitted,
+    UnreserveResources: "unreserve_resources", "reserver_principals" Principals, Master, Permissive,
         "UNRESERVE, UNRESERVE_RESOURCES, `/unreserve`, and a RESERVE that takes from another role";
-    CreateVolumes: "create_volumes", "roles" Roles, Master, Permitted,
+    CreateVolumes: "create_volumes", "roles" Roles, Master, Permissive,
         "CREATE, CREATE_VOLUMES, `/create-volumes`";
-    DestroyVolumes: "destroy_volumes", "creator_principals" Principals, Master, Permitted,
+    DestroyVolumes: "destroy_volumes", "creator_principals" Principals, Master, Permissive,
         "DESTROY, DESTROY_VOLUMES, `/destroy-volumes`";
-    ResizeVolumes: "resize_volumes", "roles" Roles, Master, Permitted,
+    ResizeVolumes: "resize_volumes", "roles" Roles, Master, Permissive,
         "GROW_VOLUME, SHRINK_VOLUME";
-    CreateBlockDisks: "create_block_disks", "roles" Roles, Master, Permitted,
+    CreateBlockDisks: "create_block_disks", "roles" Roles, Master, Permissive,
         "CREATE_DISK of the type BLOCK";
-    DestroyBlockDisks: "destroy_block_disks", "roles" Roles, Master, Permitted,
+    DestroyBlockDisks: "destroy_block_disks", "roles" Roles, Master, Permissive,
         "DESTROY_DISK of the type BLOCK";
-    CreateMountDisks: "create_mount_disks", "roles" Roles, Master, Permitted,
+    CreateMountDisks: "create_mount_disks", "roles" Roles, Master, Permissive,
         "CREATE_DISK of the type MOUNT";
-    DestroyMountDisks: "destroy_mount_disks", "roles" Roles, Master, Permitted,
+    DestroyMountDisks: "destroy_mount_disks", "roles" Roles, Master, Permissive,
         "DESTROY_DISK of the type MOUNT";
-    DestroyRawDisks: "destroy_raw_disks", "roles" Roles, Master, Permitted,
+    DestroyRawDisks: "destroy_raw_disks", "roles" Roles, Master, Permissive,
         "DESTROY_DISK of the type RAW";
-    TeardownFrameworks: "teardown_frameworks", "framework_principals" Principals, Master, Own,
+    TeardownFrameworks: "teardown_frameworks", "framework_principals" Principals, Master, OwnerOrOperator,
         "TEARDOWN of operators, `/teardown`, and `/tepui/v1/kill` for single tasks";
-    UpdateWeights: "update_weights", "roles" Roles, Master, Permitted,
+    UpdateWeights: "update_weights", "roles" Roles, Master, Permissive,
         "UPDATE_WEIGHTS, PUT `/weights`, for each role";
-    GetQuotas: "get_quotas", "roles" Roles, Master, Permitted,
+    GetQuotas: "get_quotas", "roles" Roles, Master, Permissive,
         "GET_QUOTA, `/quota`: others are left out";
-    UpdateQuotas: "update_quotas", "roles" Roles, Master, Permitted,
+    UpdateQuotas: "update_quotas", "roles" Roles, Master, Permissive,
         "UPDATE_QUOTA, SET_QUOTA, REMOVE_QUOTA, POST and DELETE `/quota`, for each role";
-    ViewFrameworks: "view_frameworks", "users" Users, Both, Permitted,
+    ViewFrameworks: "view_frameworks", "users" Users, Both, Permissive,
         "frameworks, and all that is theirs, in answers and events: others are left out";
-    ViewTasks: "view_tasks", "users" Users, Both, Permitted,
+    ViewTasks: "view_tasks", "users" Users, Both, Permissive,
         "tasks in answers and events: others are left out";
-    ViewExecutors: "view_executors", "users" Users, Both, Permitted,
+    ViewExecutors: "view_executors", "users" Users, Both, Permissive,
         "executors in answers: others are left out";
-    ViewRoles: "view_roles", "roles" Roles, Both, Permitted,
+    ViewRoles: "view_roles", "roles" Roles, Both, Permissive,
         "roles, their weights and reservations, and operations on them: others are left out";
-    ViewFlags: "view_flags", "flags" Whole, Both, Permitted,
+    ViewFlags: "view_flags", "flags" AnyOrNone, Both, Permissive,
         "GET_FLAGS and `/flags`; `/state` leaves them out";
-    GetEndpoints: "get_endpoints", "paths" Paths, Both, Permitted,
+    GetEndpoints: "get_endpoints", "paths" Paths, Both, Permissive,
         "the endpoint";
-    AccessSandboxes: "access_sandboxes", "users" Users, Both, Permitted,
+    AccessSandboxes: "access_sandboxes", "users" Users, Both, Permissive,
         "LIST_FILES, READ_FILE, `/files` and `/tepui/v1/output` in sandboxes";
-    AccessMesosLogs: "access_mesos_logs", "logs" Whole, Both, Permitted,
+    AccessMesosLogs: "access_mesos_logs", "logs" AnyOrNone, Both, Permissive,
         "the same for the log of the master or agent";
-    SetLogLevel: "set_log_level", "level" Whole, Both, Permitted,
+    SetLogLevel: "set_log_level", "level" AnyOrNone, Both, Permissive,
         "SET_LOGGING_LEVEL";
-    RegisterAgents: "register_agents", "agents" Whole, Master, Permitted,
+    RegisterAgents: "register_agents", "agents" AnyOrNone, Master, Permissive,
         "the registration of an agent";
-    DrainAgents: "drain_agents", "agents" Whole, Master, Own,
+    DrainAgents: "drain_agents", "agents" AnyOrNone, Master, OwnerOrOperator,
         "DRAIN_AGENT";
-    DeactivateAgents: "deactivate_agents", "agents" Whole, Master, Permitted,
+    DeactivateAgents: "deactivate_agents", "agents" AnyOrNone, Master, Permissive,
         "DEACTIVATE_AGENT";
-    ReactivateAgents: "reactivate_agents", "agents" Whole, Master, Permitted,
+    ReactivateAgents: "reactivate_agents", "agents" AnyOrNone, Master, Permissive,
         "REACTIVATE_AGENT";
-    MarkAgentsGone: "mark_agents_gone", "agents" Whole, Master, Own,
+    MarkAgentsGone: "mark_agents_gone", "agents" AnyOrNone, Master, OwnerOrOperator,
         "MARK_AGENT_GONE";
-    UpdateMaintenanceSchedules: "update_maintenance_schedules", "machines" Whole, Master, Permitted,
+    UpdateMaintenanceSchedules: "update_maintenance_schedules", "machines" AnyOrNone, Master, Permissive,
         "UPDATE_MAINTENANCE_SCHEDULE, POST `/maintenance/schedule`";
-    GetMaintenanceSchedules: "get_maintenance_schedules", "machines" Whole, Master, Permitted,
+    GetMaintenanceSchedules: "get_maintenance_schedules", "machines" AnyOrNone, Master, Permissive,
         "GET_MAINTENANCE_SCHEDULE, `/maintenance/schedule`: empty without";
-    StartMaintenances: "start_maintenances", "machines" Whole, Master, Own,
+    StartMaintenances: "start_maintenances", "machines" AnyOrNone, Master, OwnerOrOperator,
         "START_MAINTENANCE, `/machine/down`";
-    StopMaintenances: "stop_maintenances", "machines" Whole, Master, Permitted,
+    StopMaintenances: "stop_maintenances", "machines" AnyOrNone, Master, Permissive,
         "STOP_MAINTENANCE, `/machine/up`";
-    GetMaintenanceStatuses: "get_maintenance_statuses", "machines" Whole, Master, Permitted,
+    GetMaintenanceStatuses: "get_maintenance_statuses", "machines" AnyOrNone, Master, Permissive,
         "GET_MAINTENANCE_STATUS, `/maintenance/status`: empty without";
-    ViewContainers: "view_containers", "users" Users, Agent, Permitted,
+    ViewContainers: "view_containers", "users" Users, Agent, Permissive,
         "GET_CONTAINERS, `/containers`, `/monitor/statistics`: others are left out";
-    LaunchNestedContainersAsUser: "launch_nested_containers_as_user", "users" Users, Agent, Permitted,
+    LaunchNestedContainersAsUser: "launch_nested_containers_as_user", "users" Users, Agent, Permissive,
         "LAUNCH_NESTED_CONTAINER, for the user of its command";
-    LaunchNestedContainersUnderParentWithUser: "launch_nested_containers_under_parent_with_user", "users" Users, Agent, Permitted,
+    LaunchNestedContainersUnderParentWithUser: "launch_nested_containers_under_parent_with_user", "users" Users, Agent, Permissive,
         "the same, for the user of the container around it";
-    LaunchNestedContainerSessionsAsUser: "launch_nested_container_sessions_as_user", "users" Users, Agent, Permitted,
+    LaunchNestedContainerSessionsAsUser: "launch_nested_container_sessions_as_user", "users" Users, Agent, Permissive,
         "LAUNCH_NESTED_CONTAINER_SESSION, for the user of its command";
-    LaunchNestedContainerSessionsUnderParentWithUser: "launch_nested_container_sessions_under_parent_with_user", "users" Users, Agent, Permitted,
+    LaunchNestedContainerSessionsUnderParentWithUser: "launch_nested_container_sessions_under_parent_with_user", "users" Users, Agent, Permissive,
         "the same, for the user of the container around it";
-    KillNestedContainers: "kill_nested_containers", "users" Users, Agent, Permitted,
+    KillNestedContainers: "kill_nested_containers", "users" Users, Agent, Permissive,
         "KILL_NESTED_CONTAINER";
-    WaitNestedContainers: "wait_nested_containers", "users" Users, Agent, Permitted,
+    WaitNestedContainers: "wait_nested_containers", "users" Users, Agent, Permissive,
         "WAIT_NESTED_CONTAINER";
-    RemoveNestedContainers: "remove_nested_containers", "users" Users, Agent, Permitted,
+    RemoveNestedContainers: "remove_nested_containers", "users" Users, Agent, Permissive,
         "REMOVE_NESTED_CONTAINER";
-    AttachContainersInput: "attach_containers_input", "users" Users, Agent, Permitted,
+    AttachContainersInput: "attach_containers_input", "users" Users, Agent, Permissive,
         "ATTACH_CONTAINER_INPUT";
-    AttachContainersOutput: "attach_containers_output", "users" Users, Agent, Permitted,
+    AttachContainersOutput: "attach_containers_output", "users" Users, Agent, Permissive,
         "ATTACH_CONTAINER_OUTPUT";
-    LaunchStandaloneContainers: "launch_standalone_containers", "users" Whole, Agent, Permitted,
+    LaunchStandaloneContainers: "launch_standalone_containers", "users" AnyOrNone, Agent, Permissive,
         "LAUNCH_CONTAINER";
-    KillStandaloneContainers: "kill_standalone_containers", "users" Whole, Agent, Permitted,
+    KillStandaloneContainers: "kill_standalone_containers", "users" AnyOrNone, Agent, Permissive,
         "KILL_CONTAINER";
-    WaitStandaloneContainers: "wait_standalone_containers", "users" Whole, Agent, Permitted,
+    WaitStandaloneContainers: "wait_standalone_containers", "users" AnyOrNone, Agent, Permissive,
         "WAIT_CONTAINER";
-    RemoveStandaloneContainers: "remove_standalone_containers", "users" Whole, Agent, Permitted,
+    RemoveStandaloneContainers: "remove_standalone_containers", "users" AnyOrNone, Agent, Permissive,
         "REMOVE_CONTAINER";
-    ViewStandaloneContainers: "view_standalone_containers", "users" Whole, Agent, Permitted,
+    ViewStandaloneContainers: "view_standalone_containers", "users" AnyOrNone, Agent, Permissive,
         "containers that belong to no task: there are none";
-    ModifyResourceProviderConfigs: "modify_resource_provider_configs", "resource_providers" Whole, Agent, Permitted,
+    ModifyResourceProviderConfigs: "modify_resource_provider_configs", "resource_providers" AnyOrNone, Agent, Permissive,
         "ADD_, UPDATE_ and REMOVE_RESOURCE_PROVIDER_CONFIG";
-    MarkResourceProvidersGone: "mark_resource_providers_gone", "resource_providers" Whole, Agent, Permitted,
+    MarkResourceProvidersGone: "mark_resource_providers_gone", "resource_providers" AnyOrNone, Agent, Permissive,
         "MARK_RESOURCE_PROVIDER_GONE";
-    ViewResourceProviders: "view_resource_providers", "resource_providers" Whole, Agent, Permitted,
+    ViewResourceProviders: "view_resource_providers", "resource_providers" AnyOrNone, Agent, Permissive,
         "GET_RESOURCE_PROVIDERS";
-    PruneImages: "prune_images", "images" Whole, Agent, Permitted,
+    PruneImages: "prune_images", "images" AnyOrNone, Agent, Permissive,
         "PRUNE_IMAGES";
-    UseVariables: "use_variables", "variables" Whole, Master, Permitted,
+    UseVariables: "use_variables", "variables" AnyOrNone, Master, Permissive,
         "the state service (`tepui.state.v1`), where each account has variables of its own";
-    BackupState: "backup_state", "state" Whole, Master, Operators,
+    BackupState: "backup_state", "state" AnyOrNone, Master, OperatorsOnly,
         "`/tepui/v1/backup`: all that the masters know, secrets of tasks among it";
-    ManageMasters: "manage_masters", "masters" Whole, Master, Operators,
+    ManageMasters: "manage_masters", "masters" AnyOrNone, Master, OperatorsOnly,
         "`/tepui/v1/masters/add`, `remove`, `transfer` and `upgrade`; `/tepui/v1/panic`";
 }

@@ -1,6 +1,6 @@
 //! What holds in a process: its rules, its operators, and what is right where neither says anything.
 
-use super::{Acls, Action, Objects, Unruled};
+use super::{Acls, Action, DefaultPolicy, ObjectKind};
 use crate::Principal;
 use std::collections::BTreeSet;
 
@@ -11,61 +11,63 @@ pub struct Forbidden(String);
 
 impl Forbidden {
     fn new(
-        verdict: Verdict,
+        decision: AuthzDecision,
         principal: Option<&Principal>,
         action: Action,
         object: Option<&str>,
     ) -> Forbidden {
         let key = action.row().key;
-        let who = match principal {
+        let subject = match principal {
             Some(it) => format!("principal '{it}'"),
             None => "those without an account".to_owned(),
         };
-        let what = object.map_or_else(String::new, |it| format!(" for '{it}'"));
-        let hint = match verdict {
-            Verdict::LeftToOperators => ": without a rule --operators names those who may",
-            Verdict::Permitted | Verdict::Refused => "",
+        let target = object.map_or_else(String::new, |it| format!(" for '{it}'"));
+        let hint = match decision {
+            AuthzDecision::RequiresOperator => ": without a rule --operators names those who may",
+            AuthzDecision::Allowed | AuthzDecision::Denied => "",
         };
-        Forbidden(format!("'{key}'{what} is not permitted to {who}{hint}"))
+        Forbidden(format!(
+            "'{key}'{target} is not permitted to {subject}{hint}"
+        ))
     }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Verdict {
-    Permitted,
-    Refused,
-    LeftToOperators,
+enum AuthzDecision {
+    Allowed,
+    Denied,
+    RequiresOperator,
 }
 
-impl Verdict {
-    fn answer(
+impl AuthzDecision {
+    fn into_result(
         self,
         principal: Option<&Principal>,
         action: Action,
         object: Option<&str>,
     ) -> Result<(), Forbidden> {
         match self {
-            Verdict::Permitted => Ok(()),
-            verdict => Err(Forbidden::new(verdict, principal, action, object)),
+            AuthzDecision::Allowed => Ok(()),
+            decision => Err(Forbidden::new(decision, principal, action, object)),
         }
     }
 }
 
 /// Whose accounts are operators'.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub enum Operators {
+pub enum OperatorSet {
     /// All: neither frameworks nor agents have accounts.
     #[default]
-    Everybody,
+    All,
     /// These principals.
     Named(BTreeSet<String>),
 }
 
-impl Operators {
-    fn have(&self, name: &str) -> bool {
+impl OperatorSet {
+    fn contains(&self, name: &str) -> bool {
         match self {
-            Operators::Everybody => true,
-            Operators::Named(names) => names.contains(name),
+            OperatorSet::All => true,
+            OperatorSet::Named(names) => names.contains(name),
         }
     }
 }
@@ -73,21 +75,21 @@ impl Operators {
 /// Who may do what, as a snapshot that is replaced as a whole. The default permits everything, as
 /// Mesos does without rules.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Rules {
+pub struct Authorizer {
     acls: Option<Acls>,
-    operators: Operators,
+    operators: OperatorSet,
 }
 
-impl Rules {
+impl Authorizer {
     /// The rules of `--acls`, if it is given, and those who may do what is left to operators where
     /// no rule is about it ([`Unruled`]).
-    pub fn new(acls: Option<Acls>, operators: Operators) -> Rules {
-        Rules { acls, operators }
+    pub fn new(acls: Option<Acls>, operators: OperatorSet) -> Authorizer {
+        Authorizer { acls, operators }
     }
 
     /// Whether nobody is shown less than others: then nothing has to be asked for each of a hundred
     /// thousand tasks.
-    pub fn show_everything(&self) -> bool {
+    pub fn allows_all_reads(&self) -> bool {
         self.acls.is_none()
     }
 
@@ -96,24 +98,24 @@ impl Rules {
     ///
     /// # Errors
     /// He may not.
-    pub fn permit(
+    pub fn authorize(
         &self,
         principal: Option<&Principal>,
         action: Action,
         object: Option<&str>,
     ) -> Result<(), Forbidden> {
-        let verdict = self.judge(principal, action, object);
-        verdict.answer(principal, action, object)
+        let decision = self.evaluate(principal, action, object);
+        decision.into_result(principal, action, object)
     }
 
     /// The same as a plain answer, for what is left out in silence.
-    pub fn permits(
+    pub fn is_authorized(
         &self,
         principal: Option<&Principal>,
         action: Action,
         object: Option<&str>,
     ) -> bool {
-        self.judge(principal, action, object) == Verdict::Permitted
+        self.evaluate(principal, action, object) == AuthzDecision::Allowed
     }
 
     /// Whether somebody may do something to whatever there is. One rule that keeps him from an object is enough
@@ -121,76 +123,76 @@ impl Rules {
     ///
     /// # Errors
     /// He may not, at least to some.
-    pub fn permit_all(
+    pub fn authorize_all(
         &self,
         principal: Option<&Principal>,
         action: Action,
     ) -> Result<(), Forbidden> {
         let name = principal.map(Principal::as_str);
         let acls = self.acls.as_ref();
-        let decided = acls.and_then(|it| it.decide_for_all(name, action));
-        let verdict = self.complete(decided, name, action, None);
-        verdict.answer(principal, action, None)
+        let acl_decision = acls.and_then(|it| it.decide_for_all(name, action));
+        let decision = self.decision_or_default(acl_decision, name, action, None);
+        decision.into_result(principal, action, None)
     }
 
     /// Whether there may be something to which somebody may do it: what is worth offering.
-    pub fn permits_for_some(&self, principal: Option<&Principal>, action: Action) -> bool {
+    pub fn is_authorized_for_any(&self, principal: Option<&Principal>, action: Action) -> bool {
         let name = principal.map(Principal::as_str);
         let acls = self.acls.as_ref();
-        let decided = acls.and_then(|it| it.decide_for_some(name, action));
-        decided.unwrap_or_else(|| {
+        let acl_decision = acls.and_then(|it| it.decide_for_some(name, action));
+        acl_decision.unwrap_or_else(|| {
             // Its own is what everybody has most rights to.
-            let own = name.filter(|_| action.row().objects == Objects::Principals);
-            self.judge_without_rule(name, action, own) == Verdict::Permitted
+            let own_object = name.filter(|_| action.row().objects == ObjectKind::Principals);
+            self.default_decision(name, action, own_object) == AuthzDecision::Allowed
         })
     }
 
-    fn judge(
+    fn evaluate(
         &self,
         principal: Option<&Principal>,
         action: Action,
         object: Option<&str>,
-    ) -> Verdict {
+    ) -> AuthzDecision {
         let principal = principal.map(Principal::as_str);
         let acls = self.acls.as_ref();
-        let decided = acls.and_then(|it| it.decide(principal, action, object));
-        self.complete(decided, principal, action, object)
+        let acl_decision = acls.and_then(|it| it.decide(principal, action, object));
+        self.decision_or_default(acl_decision, principal, action, object)
     }
 
     /// What the rules have decided, or what is right without one.
-    fn complete(
+    fn decision_or_default(
         &self,
-        decided: Option<bool>,
+        acl_decision: Option<bool>,
         principal: Option<&str>,
         action: Action,
         object: Option<&str>,
-    ) -> Verdict {
-        match decided {
-            Some(true) => Verdict::Permitted,
-            Some(false) => Verdict::Refused,
-            None => self.judge_without_rule(principal, action, object),
+    ) -> AuthzDecision {
+        match acl_decision {
+            Some(true) => AuthzDecision::Allowed,
+            Some(false) => AuthzDecision::Denied,
+            None => self.default_decision(principal, action, object),
         }
     }
 
-    fn judge_without_rule(
+    fn default_decision(
         &self,
         principal: Option<&str>,
         action: Action,
         object: Option<&str>,
-    ) -> Verdict {
-        match (action.row().unruled, principal, self.acls.as_ref()) {
-            (Unruled::Operators, Some(name), _) => match self.operators.have(name) {
-                true => Verdict::Permitted,
-                false => Verdict::LeftToOperators,
+    ) -> AuthzDecision {
+        match (action.row().default_policy, principal, self.acls.as_ref()) {
+            (DefaultPolicy::OperatorsOnly, Some(name), _) => match self.operators.contains(name) {
+                true => AuthzDecision::Allowed,
+                false => AuthzDecision::RequiresOperator,
             },
-            (Unruled::Own, Some(name), None)
-                if principal != object && !self.operators.have(name) =>
+            (DefaultPolicy::OwnerOrOperator, Some(name), None)
+                if principal != object && !self.operators.contains(name) =>
             {
-                Verdict::LeftToOperators
+                AuthzDecision::RequiresOperator
             }
             // Who needs no account cannot be told from an operator.
-            (_, _, Some(acls)) if !acls.permissive => Verdict::Refused,
-            _ => Verdict::Permitted,
+            (_, _, Some(acls)) if !acls.permissive => AuthzDecision::Denied,
+            _ => AuthzDecision::Allowed,
         }
     }
 }

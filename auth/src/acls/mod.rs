@@ -8,11 +8,11 @@
 //! - Nobody in particular, and nothing in particular, fit only rules about all or none.
 
 mod actions;
-mod parse;
 mod authorizer;
+mod parse;
 
-pub use actions::{Action, Objects, Row, Side, Unruled};
-pub use authorizer::{Forbidden, Operators, Rules};
+pub use actions::{Action, ActionInfo, DefaultPolicy, EnforcedBy, ObjectKind};
+pub use authorizer::{Authorizer, Forbidden, OperatorSet};
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,75 +28,76 @@ pub const ENDPOINTS: [&str; 6] = [
 
 /// Why a text holds no rules.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Error {
+pub enum AclError {
     /// It is not JSON.
-    #[error("line {line}, column {column}: expected JSON: {problem}")]
+    #[error("line {line}, column {column}: expected JSON: {reason}")]
     Syntax {
         /// From 1 on.
         line: usize,
         /// From 1 on.
         column: usize,
         /// What the parser found.
-        problem: String,
+        reason: String,
     },
     /// A field is not what it has to be.
-    #[error("{field}: {problem}")]
+    #[error("{field}: {reason}")]
     Field {
         /// Where it stands, such as `run_tasks[0].users`.
         field: String,
         /// What was found and what would be right.
-        problem: String,
+        reason: String,
     },
 }
 
 /// One side of a rule: principals, or objects.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Entity {
+enum AclEntity {
     /// Everybody, everything; also who or what is not known.
     Any,
     /// The same, and they may not.
     None,
     /// These.
-    Some(Names),
+    Some(NameSet),
 }
 
 /// Names, and roles all of whose descendants are meant.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct Names {
+struct NameSet {
     exact: BTreeSet<String>,
     /// With a slash at the end: `a/%` is `a/` here.
-    below: Vec<String>,
+    prefixes: Vec<String>,
 }
 
-impl Names {
-    fn contain(&self, name: &str) -> bool {
-        let is_below = |it: &String| name.len() > it.len() && name.starts_with(it.as_str());
-        self.exact.contains(name) || self.below.iter().any(is_below)
+impl NameSet {
+    fn contains(&self, name: &str) -> bool {
+        let is_descendant =
+            |prefix: &String| name.len() > prefix.len() && name.starts_with(prefix.as_str());
+        self.exact.contains(name) || self.prefixes.iter().any(is_descendant)
     }
 }
 
-impl Entity {
+impl AclEntity {
     /// Whether a rule with this side is about a request that names `name`.
-    fn fits(&self, name: Option<&str>) -> bool {
+    fn matches(&self, name: Option<&str>) -> bool {
         match (self, name) {
-            (Entity::Any | Entity::None, _) => true,
-            (Entity::Some(names), Some(name)) => names.contain(name),
-            (Entity::Some(_), None) => false,
+            (AclEntity::Any | AclEntity::None, _) => true,
+            (AclEntity::Some(names), Some(name)) => names.contains(name),
+            (AclEntity::Some(_), None) => false,
         }
     }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Rule {
-    principals: Entity,
-    objects: Entity,
+struct AclRule {
+    principals: AclEntity,
+    objects: AclEntity,
 }
 
 /// The rules of one `--acls`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Acls {
     permissive: bool,
-    rules: BTreeMap<Action, Vec<Rule>>,
+    rules: BTreeMap<Action, Vec<AclRule>>,
 }
 
 impl Acls {
@@ -105,8 +106,8 @@ impl Acls {
     ///
     /// # Errors
     /// It is not JSON, or a rule says what it cannot mean.
-    pub fn parse(text: &str) -> Result<(Acls, Vec<String>), Error> {
-        parse::acls(text)
+    pub fn parse(text: &str) -> Result<(Acls, Vec<String>), AclError> {
+        parse::parse_acls(text)
     }
 
     /// What the first rule that is about this request says; nothing when there is none.
@@ -117,20 +118,21 @@ impl Acls {
         object: Option<&str>,
     ) -> Option<bool> {
         let rules = self.rules.get(&action)?;
-        let fits = |it: &&Rule| it.principals.fits(principal) && it.objects.fits(object);
-        let first = rules.iter().find(fits)?;
-        Some(first.principals != Entity::None && first.objects != Entity::None)
+        let matches =
+            |rule: &&AclRule| rule.principals.matches(principal) && rule.objects.matches(object);
+        let first = rules.iter().find(matches)?;
+        Some(first.principals != AclEntity::None && first.objects != AclEntity::None)
     }
 
     /// Whether the rules permit it for everything there is; nothing when they leave that open.
     fn decide_for_all(&self, principal: Option<&str>, action: Action) -> Option<bool> {
         let rules = self.rules.get(&action)?.iter();
-        for rule in rules.filter(|it| it.principals.fits(principal)) {
+        for rule in rules.filter(|it| it.principals.matches(principal)) {
             match (&rule.principals, &rule.objects) {
-                (Entity::None, _) | (_, Entity::None) => return Some(false),
-                (_, Entity::Any) => return Some(true),
+                (AclEntity::None, _) | (_, AclEntity::None) => return Some(false),
+                (_, AclEntity::Any) => return Some(true),
                 // It says nothing of the other objects.
-                (_, Entity::Some(_)) => {}
+                (_, AclEntity::Some(_)) => {}
             }
         }
         None
@@ -139,11 +141,11 @@ impl Acls {
     /// Whether there is something for which the rules permit it; nothing when they leave that open.
     fn decide_for_some(&self, principal: Option<&str>, action: Action) -> Option<bool> {
         let rules = self.rules.get(&action)?.iter();
-        for rule in rules.filter(|it| it.principals.fits(principal)) {
+        for rule in rules.filter(|it| it.principals.matches(principal)) {
             match (&rule.principals, &rule.objects) {
                 // It says nothing of the other objects.
-                (Entity::None, Entity::Some(_)) => {}
-                (Entity::None, _) | (_, Entity::None) => return Some(false),
+                (AclEntity::None, AclEntity::Some(_)) => {}
+                (AclEntity::None, _) | (_, AclEntity::None) => return Some(false),
                 _ => return Some(true),
             }
         }

@@ -1,26 +1,28 @@
 //! The JSON of `--acls`: an array of rules for each action, and `permissive`.
 
-use super::{Acls, Action, ENDPOINTS, Entity, Error, Names, Objects, Row, Rule};
+use super::{
+    AclEntity, AclError, AclRule, Acls, Action, ActionInfo, ENDPOINTS, NameSet, ObjectKind,
+};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 
-fn wrong(field: impl Into<String>, problem: impl Into<String>) -> Error {
-    Error::Field {
+fn field_error(field: impl Into<String>, reason: impl Into<String>) -> AclError {
+    AclError::Field {
         field: field.into(),
-        problem: problem.into(),
+        reason: reason.into(),
     }
 }
 
-pub(super) fn acls(text: &str) -> Result<(Acls, Vec<String>), Error> {
+pub(super) fn parse_acls(text: &str) -> Result<(Acls, Vec<String>), AclError> {
     // Some editors begin a file with a mark.
     let text = text.trim_start_matches('\u{feff}');
-    let value: Value = serde_json::from_str(text).map_err(|error| Error::Syntax {
+    let value: Value = serde_json::from_str(text).map_err(|error| AclError::Syntax {
         line: error.line(),
         column: error.column(),
-        problem: error.to_string(),
+        reason: error.to_string(),
     })?;
     let Value::Object(fields) = value else {
-        return Err(wrong("acls", "expected a JSON object"));
+        return Err(field_error("acls", "expected a JSON object"));
     };
     let mut acls = Acls {
         permissive: true,
@@ -29,8 +31,9 @@ pub(super) fn acls(text: &str) -> Result<(Acls, Vec<String>), Error> {
     let mut ignored = Vec::new();
     for (key, value) in fields {
         if key == "permissive" {
-            let found = value.as_bool();
-            acls.permissive = found.ok_or_else(|| wrong(key, "expected true or false"))?;
+            let permissive = value.as_bool();
+            acls.permissive =
+                permissive.ok_or_else(|| field_error(key, "expected true or false"))?;
             continue;
         }
         let Some(action) = Action::ALL.iter().find(|it| it.row().key == key) else {
@@ -38,101 +41,111 @@ pub(super) fn acls(text: &str) -> Result<(Acls, Vec<String>), Error> {
             continue;
         };
         let Value::Array(list) = value else {
-            return Err(wrong(key, "expected an array of rules"));
+            return Err(field_error(key, "expected an array of rules"));
         };
         let rules = list.iter().enumerate();
-        let rules = rules.map(|(index, it)| rule(it, &format!("{key}[{index}]"), &action.row()));
+        let rules =
+            rules.map(|(index, it)| parse_rule(it, &format!("{key}[{index}]"), &action.row()));
         acls.rules.insert(*action, rules.collect::<Result<_, _>>()?);
     }
     Ok((acls, ignored))
 }
 
-fn rule(value: &Value, path: &str, row: &Row) -> Result<Rule, Error> {
+fn parse_rule(value: &Value, path: &str, info: &ActionInfo) -> Result<AclRule, AclError> {
     let Value::Object(fields) = value else {
-        return Err(wrong(path, "expected an object"));
+        return Err(field_error(path, "expected an object"));
     };
-    let side = |name: &str| {
+    let parse_field = |name: &str| {
         let field = format!("{path}.{name}");
         match fields.get(name) {
-            Some(Value::Object(it)) => entity(it, &field),
-            Some(_) => Err(wrong(field, EXPECTED)),
-            None => Err(wrong(field, format!("it is missing: {EXPECTED}"))),
+            Some(Value::Object(entity)) => parse_entity(entity, &field),
+            Some(_) => Err(field_error(field, EXPECTED_ENTITY)),
+            None => Err(field_error(
+                field,
+                format!("it is missing: {EXPECTED_ENTITY}"),
+            )),
         }
     };
-    let (principals, objects) = (side("principals")?, side(row.field)?);
-    check_objects(&objects, row, &format!("{path}.{}", row.field))?;
-    let objects = match (objects, row.objects) {
-        (Entity::Some(names), Objects::Roles) => Entity::Some(with_descendants(names)),
+    let (principals, objects) = (parse_field("principals")?, parse_field(info.field)?);
+    validate_objects(&objects, info, &format!("{path}.{}", info.field))?;
+    let objects = match (objects, info.objects) {
+        (AclEntity::Some(names), ObjectKind::Roles) => AclEntity::Some(split_role_wildcards(names)),
         (objects, _) => objects,
     };
-    Ok(Rule {
+    Ok(AclRule {
         principals,
         objects,
     })
 }
 
-const EXPECTED: &str = r#"expected {"type": "ANY"}, {"type": "NONE"} or {"values": ["..."]}"#;
+const EXPECTED_ENTITY: &str =
+    r#"expected {"type": "ANY"}, {"type": "NONE"} or {"values": ["..."]}"#;
 
-fn entity(fields: &Map<String, Value>, path: &str) -> Result<Entity, Error> {
+fn parse_entity(fields: &Map<String, Value>, path: &str) -> Result<AclEntity, AclError> {
     match fields.get("type") {
         None => {}
         Some(Value::String(kind)) => match kind.as_str() {
-            "ANY" => return Ok(Entity::Any),
-            "NONE" => return Ok(Entity::None),
+            "ANY" => return Ok(AclEntity::Any),
+            "NONE" => return Ok(AclEntity::None),
             "SOME" => {}
-            _ => return Err(wrong(path, format!("type is {kind:?}: {EXPECTED}"))),
+            _ => {
+                return Err(field_error(
+                    path,
+                    format!("type is {kind:?}: {EXPECTED_ENTITY}"),
+                ));
+            }
         },
-        Some(_) => return Err(wrong(path, EXPECTED)),
+        Some(_) => return Err(field_error(path, EXPECTED_ENTITY)),
     }
     let exact = match fields.get("values") {
         None => Some(Default::default()),
         Some(Value::Array(values)) => {
-            let text = |it: &Value| it.as_str().map(str::to_owned);
-            values.iter().map(text).collect()
+            let to_string = |it: &Value| it.as_str().map(str::to_owned);
+            values.iter().map(to_string).collect()
         }
         Some(_) => None,
     };
-    let exact = exact.ok_or_else(|| wrong(path, "values is not an array of strings"))?;
-    let below = Vec::new();
-    Ok(Entity::Some(Names { exact, below }))
+    let exact = exact.ok_or_else(|| field_error(path, "values is not an array of strings"))?;
+    let prefixes = Vec::new();
+    Ok(AclEntity::Some(NameSet { exact, prefixes }))
 }
 
 /// Some rules cannot name what they are about.
-fn check_objects(objects: &Entity, row: &Row, path: &str) -> Result<(), Error> {
-    let Entity::Some(names) = objects else {
+fn validate_objects(objects: &AclEntity, info: &ActionInfo, path: &str) -> Result<(), AclError> {
+    let AclEntity::Some(names) = objects else {
         return Ok(());
     };
-    match row.objects {
-        Objects::Whole => Err(wrong(
+    match info.objects {
+        ObjectKind::AnyOrNone => Err(field_error(
             path,
             r#"it is about all of them: expected {"type": "ANY"} or {"type": "NONE"}"#,
         )),
-        Objects::Paths => {
-            let mut unknown = names.exact.iter();
-            match unknown.find(|it| !ENDPOINTS.contains(&it.as_str())) {
+        ObjectKind::Paths => {
+            let mut endpoints = names.exact.iter();
+            match endpoints.find(|it| !ENDPOINTS.contains(&it.as_str())) {
                 None => Ok(()),
-                Some(path_of_rule) => Err(wrong(
+                Some(endpoint) => Err(field_error(
                     path,
-                    format!("{path_of_rule:?} is none of {}", ENDPOINTS.join(", ")),
+                    format!("{endpoint:?} is none of {}", ENDPOINTS.join(", ")),
                 )),
             }
         }
-        Objects::Principals | Objects::Users | Objects::Roles => Ok(()),
+        ObjectKind::Principals | ObjectKind::Users | ObjectKind::Roles => Ok(()),
     }
 }
 
 /// `a/%` is everything below `a`, and not `a`.
-fn with_descendants(names: Names) -> Names {
-    let (below, exact) = names
+fn split_role_wildcards(names: NameSet) -> NameSet {
+    let (prefixes, exact) = names
         .exact
         .into_iter()
         .partition::<Vec<_>, _>(|it| it.ends_with("/%"));
-    let mut below = below;
-    below.iter_mut().for_each(|it| {
+    let mut prefixes = prefixes;
+    prefixes.iter_mut().for_each(|it| {
         it.pop();
     });
-    Names {
+    NameSet {
         exact: exact.into_iter().collect(),
-        below,
+        prefixes,
     }
 }

@@ -1,29 +1,31 @@
 //! The table action by action, and what rules can and cannot say.
 
-use super::{Acls, Action, ENDPOINTS, Objects, Operators, Rules, Side, Unruled};
+use super::{
+    Acls, Action, Authorizer, DefaultPolicy, ENDPOINTS, EnforcedBy, ObjectKind, OperatorSet,
+};
 use crate::Principal;
 
-fn rules(acls: &str) -> Rules {
+fn authorizer(acls: &str) -> Authorizer {
     let (acls, ignored) = Acls::parse(acls).unwrap_or_else(|error| panic!("{acls}: {error}"));
     assert!(ignored.is_empty(), "{ignored:?}");
-    Rules::new(Some(acls), named(&[]))
+    Authorizer::new(Some(acls), operator_set(&[]))
 }
 
-fn named(operators: &[&str]) -> Operators {
-    Operators::Named(operators.iter().map(|it| (*it).to_owned()).collect())
+fn operator_set(operators: &[&str]) -> OperatorSet {
+    OperatorSet::Named(operators.iter().map(|it| (*it).to_owned()).collect())
 }
 
-fn permits(rules: &Rules, who: &str, action: Action, object: &str) -> bool {
-    let principal = (!who.is_empty()).then(|| Principal::from(who));
+fn is_allowed(rules: &Authorizer, principal_name: &str, action: Action, object: &str) -> bool {
+    let principal = (!principal_name.is_empty()).then(|| Principal::from(principal_name));
     let object = (!object.is_empty()).then_some(object);
-    let permitted = rules.permit(principal.as_ref(), action, object);
-    let plain = rules.permits(principal.as_ref(), action, object);
-    assert_eq!(permitted.is_ok(), plain);
-    permitted.is_ok()
+    let result = rules.authorize(principal.as_ref(), action, object);
+    let is_authorized = rules.is_authorized(principal.as_ref(), action, object);
+    assert_eq!(result.is_ok(), is_authorized);
+    result.is_ok()
 }
 
 /// The keys of Mesos 1.11 with their objects' fields, and whether a rule can name objects.
-const MESOS: &[(&str, &str, bool)] = &[
+const MESOS_ACTIONS: &[(&str, &str, bool)] = &[
     ("register_frameworks", "roles", true),
     ("run_tasks", "users", true),
     ("reserve_resources", "roles", true),
@@ -93,21 +95,21 @@ const MESOS: &[(&str, &str, bool)] = &[
 ];
 
 /// Ours.
-const OWN: &[(&str, &str, bool)] = &[
+const TEPUI_ACTIONS: &[(&str, &str, bool)] = &[
     ("use_variables", "variables", false),
     ("backup_state", "state", false),
     ("manage_masters", "masters", false),
 ];
 
 #[test]
-fn every_action_permits_and_refuses_as_its_rules_say() {
-    assert_eq!(Action::ALL.len(), MESOS.len() + OWN.len());
-    for (key, field, names_objects) in MESOS.iter().chain(OWN) {
+fn every_action_follows_its_rules() {
+    assert_eq!(Action::ALL.len(), MESOS_ACTIONS.len() + TEPUI_ACTIONS.len());
+    for (key, field, names_objects) in MESOS_ACTIONS.iter().chain(TEPUI_ACTIONS) {
         let action = Action::ALL.iter().find(|it| it.row().key == *key);
         let action = *action.unwrap_or_else(|| panic!("{key} is missing"));
         assert_eq!(action.row().field, *field, "{key}");
         let (one, other) = match action.row().objects {
-            Objects::Paths => (ENDPOINTS[0], ENDPOINTS[1]),
+            ObjectKind::Paths => (ENDPOINTS[0], ENDPOINTS[1]),
             _ => ("one", "other"),
         };
         // `a` alone may, and of what can be named `one` alone.
@@ -115,26 +117,34 @@ fn every_action_permits_and_refuses_as_its_rules_say() {
             true => format!(r#"{{"values": ["{one}"]}}"#),
             false => r#"{"type": "ANY"}"#.to_owned(),
         };
-        let only = format!(
+        let allow_only_a = format!(
             r#"{{"permissive": false, "{key}": [
                 {{"principals": {{"values": ["a"]}}, "{field}": {object}}}]}}"#
         );
-        let only = rules(&only);
-        assert!(permits(&only, "a", action, one), "{key}");
-        assert!(!permits(&only, "b", action, one), "{key}");
-        assert!(!permits(&only, "", action, one), "{key}");
-        assert_eq!(permits(&only, "a", action, other), !names_objects, "{key}");
-        assert_eq!(permits(&only, "a", action, ""), !names_objects, "{key}");
+        let allow_only_a = authorizer(&allow_only_a);
+        assert!(is_allowed(&allow_only_a, "a", action, one), "{key}");
+        assert!(!is_allowed(&allow_only_a, "b", action, one), "{key}");
+        assert!(!is_allowed(&allow_only_a, "", action, one), "{key}");
+        assert_eq!(
+            is_allowed(&allow_only_a, "a", action, other),
+            !names_objects,
+            "{key}"
+        );
+        assert_eq!(
+            is_allowed(&allow_only_a, "a", action, ""),
+            !names_objects,
+            "{key}"
+        );
         // All others may not.
-        let rest = format!(
+        let deny_others = format!(
             r#"{{"{key}": [
                 {{"principals": {{"values": ["a"]}}, "{field}": {{"type": "ANY"}}}},
                 {{"principals": {{"type": "NONE"}}, "{field}": {{"type": "ANY"}}}}]}}"#
         );
-        let rest = rules(&rest);
-        assert!(permits(&rest, "a", action, one), "{key}");
-        assert!(!permits(&rest, "b", action, one), "{key}");
-        assert!(!permits(&rest, "", action, ""), "{key}");
+        let deny_others = authorizer(&deny_others);
+        assert!(is_allowed(&deny_others, "a", action, one), "{key}");
+        assert!(!is_allowed(&deny_others, "b", action, one), "{key}");
+        assert!(!is_allowed(&deny_others, "", action, ""), "{key}");
         // What a rule cannot name is refused when it is read.
         let named = format!(
             r#"{{"{key}": [{{"principals": {{"type": "ANY"}}, "{field}": {{"values": ["{one}"]}}}}]}}"#
@@ -143,21 +153,21 @@ fn every_action_permits_and_refuses_as_its_rules_say() {
             Ok(_) => assert!(names_objects, "{key}"),
             Err(error) => {
                 assert!(!names_objects, "{key}: {error}");
-                let place = format!("{key}[0].{field}: ");
-                assert!(error.to_string().starts_with(&place), "{error}");
+                let prefix = format!("{key}[0].{field}: ");
+                assert!(error.to_string().starts_with(&prefix), "{error}");
             }
         }
     }
 }
 
 #[test]
-fn the_first_rule_that_fits_decides() {
+fn first_matching_rule_decides() {
     let text = r#"{"run_tasks": [
         {"principals": {"values": ["a", "b"]}, "users": {"values": ["nobody"]}},
         {"principals": {"values": ["a"]}, "users": {"type": "NONE"}},
         {"principals": {"type": "NONE"}, "users": {"values": ["root"]}}]}"#;
-    let rules = rules(text);
-    for (who, user, expected) in [
+    let rules = authorizer(text);
+    for (principal_name, user, expected) in [
         ("a", "nobody", true),
         ("a", "root", false),
         ("a", "games", false),
@@ -171,37 +181,37 @@ fn the_first_rule_that_fits_decides() {
         ("a", "", false),
         ("b", "", true),
     ] {
-        let permitted = permits(&rules, who, Action::RunTasks, user);
-        assert_eq!(permitted, expected, "{who:?} as {user:?}");
+        let permitted = is_allowed(&rules, principal_name, Action::RunTasks, user);
+        assert_eq!(permitted, expected, "{principal_name:?} as {user:?}");
     }
 }
 
 #[test]
-fn what_nobody_knows_the_owner_of() {
+fn unknown_object_requires_access_to_all_objects() {
     let own = r#"{"principals": {"values": ["bob"]}, "users": {"values": ["bob"]}}"#;
     let ops = r#"{"principals": {"values": ["ops"]}, "users": {"type": "ANY"}}"#;
     let others = r#"{"principals": {"type": "NONE"}, "users": {"values": ["alice"]}}"#;
-    for (acls, who, expected) in [
+    for (acls, principal_name, expected) in [
         (format!("[{ops}, {others}]"), "ops", true),
         (format!("[{ops}, {others}]"), "bob", false),
         (format!("[{own}, {others}]"), "bob", false),
         (format!("[{own}]"), "bob", true),
         ("[]".to_owned(), "bob", true),
     ] {
-        let rules = rules(&format!(r#"{{"view_tasks": {acls}}}"#));
-        let who = Principal::from(who);
-        let permitted = rules.permit_all(Some(&who), Action::ViewTasks);
-        assert_eq!(permitted.is_ok(), expected, "{acls} {who}");
+        let rules = authorizer(&format!(r#"{{"view_tasks": {acls}}}"#));
+        let principal_name = Principal::from(principal_name);
+        let permitted = rules.authorize_all(Some(&principal_name), Action::ViewTasks);
+        assert_eq!(permitted.is_ok(), expected, "{acls} {principal_name}");
     }
-    let strict = rules(&format!(
+    let strict = authorizer(&format!(
         r#"{{"permissive": false, "view_tasks": [{own}]}}"#
     ));
     let bob = Principal::from("bob");
-    assert!(strict.permit_all(Some(&bob), Action::ViewTasks).is_err());
+    assert!(strict.authorize_all(Some(&bob), Action::ViewTasks).is_err());
 }
 
 #[test]
-fn what_is_worth_offering() {
+fn authorized_for_any_needs_one_allowed_object() {
     let json = r#"{
         "permissive": false,
         "teardown_frameworks": [
@@ -213,9 +223,9 @@ fn what_is_worth_offering() {
             {"principals": {"values": ["ops"]}, "roles": {"type": "ANY"}}
         ]
     }"#;
-    let ruled = rules(json);
-    let unruled = Rules::new(None, named(&["ops"]));
-    for (who, action, expected) in [
+    let with_acls = authorizer(json);
+    let without_acls = Authorizer::new(None, operator_set(&["ops"]));
+    for (principal_name, action, expected) in [
         ("web", Action::TeardownFrameworks, [true, true]),
         ("ops", Action::TeardownFrameworks, [true, true]),
         ("batch", Action::TeardownFrameworks, [false, true]),
@@ -225,17 +235,18 @@ fn what_is_worth_offering() {
         ("ops", Action::ManageMasters, [false, true]),
         ("web", Action::ManageMasters, [false, false]),
     ] {
-        let principal = Principal::from(who);
-        let found = [&ruled, &unruled].map(|it| it.permits_for_some(Some(&principal), action));
-        assert_eq!(found, expected, "{who} {action:?}");
+        let principal = Principal::from(principal_name);
+        let actual = [&with_acls, &without_acls]
+            .map(|it| it.is_authorized_for_any(Some(&principal), action));
+        assert_eq!(actual, expected, "{principal_name} {action:?}");
     }
 }
 
 #[test]
-fn roles_below_a_role() {
+fn role_wildcard_matches_only_descendants() {
     let text = r#"{"permissive": false, "register_frameworks": [
         {"principals": {"type": "ANY"}, "roles": {"values": ["a/%", "b", "c/d/%"]}}]}"#;
-    let rules = rules(text);
+    let rules = authorizer(text);
     for (role, expected) in [
         ("a", false),
         ("a/x", true),
@@ -247,59 +258,74 @@ fn roles_below_a_role() {
         ("c/d/e", true),
         ("*", false),
     ] {
-        let permitted = permits(&rules, "p", Action::RegisterFrameworks, role);
+        let permitted = is_allowed(&rules, "p", Action::RegisterFrameworks, role);
         assert_eq!(permitted, expected, "{role}");
     }
     // Users are no tree.
     let text = r#"{"permissive": false, "run_tasks": [
         {"principals": {"type": "ANY"}, "users": {"values": ["a/%"]}}]}"#;
-    assert!(!permits(&self::rules(text), "p", Action::RunTasks, "a/x"));
+    assert!(!is_allowed(
+        &self::authorizer(text),
+        "p",
+        Action::RunTasks,
+        "a/x"
+    ));
 }
 
 #[test]
-fn without_rules_accounts_end_what_is_their_own() {
-    let plain = Rules::new(None, named(&[]));
-    let with = Rules::new(None, named(&["ops"]));
-    for rules in [&plain, &with] {
-        assert!(rules.show_everything());
-        assert!(permits(rules, "a", Action::TeardownFrameworks, "a"));
-        assert!(!permits(rules, "a", Action::TeardownFrameworks, "b"));
-        assert!(!permits(rules, "a", Action::TeardownFrameworks, ""));
-        assert!(!permits(rules, "a", Action::MarkAgentsGone, ""));
-        assert!(!permits(rules, "a", Action::BackupState, ""));
-        assert!(permits(rules, "a", Action::UpdateQuotas, "b"));
+fn without_acls_destructive_actions_need_owner_or_operator() {
+    let no_operators = Authorizer::new(None, operator_set(&[]));
+    let with_operators = Authorizer::new(None, operator_set(&["ops"]));
+    for rules in [&no_operators, &with_operators] {
+        assert!(rules.allows_all_reads());
+        assert!(is_allowed(rules, "a", Action::TeardownFrameworks, "a"));
+        assert!(!is_allowed(rules, "a", Action::TeardownFrameworks, "b"));
+        assert!(!is_allowed(rules, "a", Action::TeardownFrameworks, ""));
+        assert!(!is_allowed(rules, "a", Action::MarkAgentsGone, ""));
+        assert!(!is_allowed(rules, "a", Action::BackupState, ""));
+        assert!(is_allowed(rules, "a", Action::UpdateQuotas, "b"));
         // Where nobody has an account nobody can be told apart.
-        assert!(permits(rules, "", Action::TeardownFrameworks, "b"));
-        assert!(permits(rules, "", Action::BackupState, ""));
+        assert!(is_allowed(rules, "", Action::TeardownFrameworks, "b"));
+        assert!(is_allowed(rules, "", Action::BackupState, ""));
     }
     for action in Action::ALL {
-        assert!(permits(&with, "ops", *action, "b"), "{action:?}");
-        assert!(permits(&Rules::default(), "a", *action, "b"), "{action:?}");
+        assert!(
+            is_allowed(&with_operators, "ops", *action, "b"),
+            "{action:?}"
+        );
+        assert!(
+            is_allowed(&Authorizer::default(), "a", *action, "b"),
+            "{action:?}"
+        );
     }
-    let refused = plain.permit(Some(&"a".into()), Action::BackupState, None);
-    let refused = refused.unwrap_err().to_string();
+    let denied = no_operators.authorize(Some(&"a".into()), Action::BackupState, None);
+    let denied = denied.unwrap_err().to_string();
     assert!(
-        refused.contains("backup_state") && refused.contains("--operators"),
-        "{refused}"
+        denied.contains("backup_state") && denied.contains("--operators"),
+        "{denied}"
     );
 }
 
 /// Rules that were written for Mesos permit there what they do, and say nothing of what is ours.
 #[test]
-fn rules_of_mesos_open_nothing_that_mesos_does_not_have() {
-    let rules = rules("{}");
+fn mesos_acls_do_not_grant_tepui_actions() {
+    let rules = authorizer("{}");
     for action in Action::ALL {
-        let expected = action.row().unruled != Unruled::Operators;
-        assert_eq!(permits(&rules, "a", *action, "b"), expected, "{action:?}");
+        let expected = action.row().default_policy != DefaultPolicy::OperatorsOnly;
+        assert_eq!(
+            is_allowed(&rules, "a", *action, "b"),
+            expected,
+            "{action:?}"
+        );
     }
     let (acls, _) = Acls::parse(r#"{"permissive": false}"#).unwrap();
-    let strict = Rules::new(Some(acls), named(&["ops"]));
+    let strict = Authorizer::new(Some(acls), operator_set(&["ops"]));
     for action in Action::ALL {
-        assert!(!permits(&strict, "a", *action, "a"), "{action:?}");
-        assert!(!permits(&strict, "", *action, ""), "{action:?}");
-        let expected = action.row().unruled == Unruled::Operators;
+        assert!(!is_allowed(&strict, "a", *action, "a"), "{action:?}");
+        assert!(!is_allowed(&strict, "", *action, ""), "{action:?}");
+        let expected = action.row().default_policy == DefaultPolicy::OperatorsOnly;
         assert_eq!(
-            permits(&strict, "ops", *action, "b"),
+            is_allowed(&strict, "ops", *action, "b"),
             expected,
             "{action:?}"
         );
@@ -307,15 +333,15 @@ fn rules_of_mesos_open_nothing_that_mesos_does_not_have() {
 }
 
 #[test]
-fn what_is_not_known_is_named_and_left_out() {
+fn unknown_keys_are_reported_and_ignored() {
     let text = r#"{"set_quotas": 5, "shutdown_frameworks": [], "run_taks": [], "run_tasks": []}"#;
     let (_, ignored) = Acls::parse(text).unwrap();
     assert_eq!(ignored, ["run_taks", "set_quotas", "shutdown_frameworks"]);
 }
 
 #[test]
-fn errors_name_the_place() {
-    for (text, place) in [
+fn errors_name_the_location() {
+    for (text, prefix) in [
         ("", "line 1, column 0: "),
         ("{\n\"run_tasks\": [}", "line 2, column "),
         ("[]", "acls: expected a JSON object"),
@@ -347,25 +373,28 @@ fn errors_name_the_place() {
         ),
     ] {
         let error = Acls::parse(text).unwrap_err().to_string();
-        assert!(error.starts_with(place), "{text}: {error}");
+        assert!(error.starts_with(prefix), "{text}: {error}");
     }
 }
 
 /// The page has the table.
 #[test]
-fn the_page_lists_every_action() {
+fn docs_list_every_action() {
     let rows = Action::ALL.iter().map(|action| {
-        let row = action.row();
-        let side = match row.side {
-            Side::Master => "master",
-            Side::Agent => "agent",
-            Side::Both => "both",
+        let info = action.row();
+        let side = match info.enforced_by {
+            EnforcedBy::Master => "master",
+            EnforcedBy::Agent => "agent",
+            EnforcedBy::Both => "both",
         };
-        let objects = match row.objects {
-            Objects::Whole => format!("`{}`: ANY or NONE", row.field),
-            _ => format!("`{}`", row.field),
+        let objects = match info.objects {
+            ObjectKind::AnyOrNone => format!("`{}`: ANY or NONE", info.field),
+            _ => format!("`{}`", info.field),
         };
-        format!("| `{}` | {objects} | {side} | {} |\n", row.key, row.about)
+        format!(
+            "| `{}` | {objects} | {side} | {} |\n",
+            info.key, info.description
+        )
     });
     let rows: String = rows.collect();
     let page = include_str!("../../../docs/authorization.md");

@@ -2,13 +2,13 @@
 
 use super::{
     baseline,
-    fixture::{self, AGENT_BYTES, FRAMEWORK_BYTES, World},
+    fixture::{self, AGENT_BYTES, AllocatorFixture, FRAMEWORK_BYTES},
 };
 use crate::harness::{
+    measurement::{CallCost, Measurement, time_call},
     parameters::number,
-    measurement::{Measure, Took, take},
-    random::Random,
-    result::Unit,
+    random::WorkloadRng,
+    result::MetricUnit,
     workload::Workload,
 };
 use anyhow::Result;
@@ -23,11 +23,11 @@ const TASKS: &str = "tasks placed in a cycle";
 const FILLING: &str = "cycle while filling";
 
 /// A framework declines what it does not use for so long.
-const REFUSE: Duration = Duration::from_secs(5);
+const REFUSE_DURATION: Duration = Duration::from_secs(5);
 
 /// Kinds of machines in parts of a thousand, with cpus and memory in GB: the mix of the public
 /// trace of 2011 (53 % and 31 % of the machines are of two kinds), scaled to 64 cpus and 256 GB.
-const MACHINES: [(u64, i64, i64); 6] = [
+const HOST_TYPES: [(u64, i64, i64); 6] = [
     (530, 32, 128),
     (310, 32, 64),
     (80, 32, 192),
@@ -46,11 +46,11 @@ const TIERS: [(&str, u64, u64, u64, f64, f64, f64); 3] = [
 
 pub(super) static WORKLOAD: Workload = Workload {
     name: "cell",
-    about: "machines of six kinds, production before batch before free work; tasks end and come \
+    description: "machines of six kinds, production before batch before free work; tasks end and come \
             anew while the cell is as full as it is told to be",
     parameters: &[
-        fixture::agents(12_500),
-        fixture::frameworks(200),
+        fixture::agents_parameter(12_500),
+        fixture::frameworks_parameter(200),
         number("full_percent", 80, 1, 95, "cpus that are wanted, of all"),
         number(
             "filling",
@@ -64,7 +64,7 @@ pub(super) static WORKLOAD: Workload = Workload {
     sizes: &[],
     repeats: 60,
     goals: &[],
-    memory: |values| {
+    estimate_memory: |values| {
         // About forty tasks a machine, each an entry of the harness.
         let agents = values.number("agents");
         agents * (AGENT_BYTES + 40 * 64 + values.number("frameworks") * 16)
@@ -75,7 +75,7 @@ pub(super) static WORKLOAD: Workload = Workload {
 
 /// A task that runs.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Running {
+struct RunningTask {
     ends_at: u64,
     agent: u32,
     framework: u32,
@@ -83,126 +83,136 @@ struct Running {
     mem: i64,
 }
 
-struct Framework {
+struct CellFramework {
     id: FrameworkId,
     role: Role,
     tier: usize,
     /// Thousandths of cpus that it wants and has not.
-    wanted: i64,
+    pending_millicpus: i64,
 }
 
-struct Cell {
-    world: World,
-    random: Random,
+struct CellSimulation {
+    fixture: AllocatorFixture,
+    random: WorkloadRng,
     agents: Vec<AgentId>,
-    frameworks: Vec<Framework>,
-    running: BinaryHeap<Reverse<Running>>,
+    frameworks: Vec<CellFramework>,
+    running: BinaryHeap<Reverse<RunningTask>>,
 }
 
-fn machine(at: u64) -> (i64, i64) {
+fn host_size(index: u64) -> (i64, i64) {
     // Spread evenly, whatever the number of machines.
-    let mut place = at * 389 % 1_000;
-    for (part, cpus, mem) in MACHINES {
-        match place.checked_sub(part) {
-            Some(rest) => place = rest,
+    let mut permille = index * 389 % 1_000;
+    for (share, cpus, mem) in HOST_TYPES {
+        match permille.checked_sub(share) {
+            Some(remainder) => permille = remainder,
             None => return (cpus, mem),
         }
     }
     (32, 64)
 }
 
-fn amount(cpus: i64, mem: i64) -> Resources {
-    let mut all = Resources::new();
-    all.push(Resource::scalar("cpus", Scalar::from_millis(cpus)));
-    all.push(Resource::scalar("mem", Scalar::from_units(mem)));
-    all
+fn cpus_and_mem(cpus: i64, mem: i64) -> Resources {
+    let mut resources = Resources::new();
+    resources.push(Resource::scalar("cpus", Scalar::from_millis(cpus)));
+    resources.push(Resource::scalar("mem", Scalar::from_units(mem)));
+    resources
 }
 
-fn cell(measure: &Measure) -> Cell {
+fn build_cell(measure: &Measurement) -> CellSimulation {
     let (agents, frameworks) = (measure.number("agents"), measure.number("frameworks"));
-    let mut world = World::new(measure.seed);
+    let mut fixture = AllocatorFixture::new(measure.seed);
     let mut cpus = 0;
     let mut ids = Vec::new();
-    for at in 0..agents {
-        let (of_this, mem) = machine(at);
-        cpus += of_this * 1_000;
-        let mut total = amount(of_this * 1_000, mem * 1_024);
-        total.add(&fixture::resources("disk:1000000;ports:[31000-32000]"));
-        let id = fixture::agent_id(at);
-        world
+    for index in 0..agents {
+        let (host_cpus, mem) = host_size(index);
+        cpus += host_cpus * 1_000;
+        let mut total = cpus_and_mem(host_cpus * 1_000, mem * 1_024);
+        total.add(&fixture::parse_resources(
+            "disk:1000000;ports:[31000-32000]",
+        ));
+        let id = fixture::agent_id(index);
+        fixture
             .allocator
-            .add_agent(&id, fixture::agent(at, &total), true);
+            .add_agent(&id, fixture::agent_spec(index, &total), true);
         ids.push(id);
     }
-    let wanted = cpus / 100 * measure.number("full_percent") as i64;
+    let demand = cpus / 100 * measure.number("full_percent") as i64;
     for (name, weight, ..) in TIERS {
-        world.allocator.set_weight(Role::from(name), weight);
+        fixture.allocator.set_weight(Role::from(name), weight);
     }
-    let mut all: Vec<Framework> = Vec::new();
-    for at in 0..frameworks {
+    let mut cell_frameworks: Vec<CellFramework> = Vec::new();
+    for index in 0..frameworks {
         // Of each hundred, as many as the tier has, at least one of the first.
-        let place = at * 100 / frameworks;
-        let first = TIERS[0].3;
-        let tier = match place {
-            it if it < first => 0,
-            it if it < first + TIERS[1].3 => 1,
+        let percentile = index * 100 / frameworks;
+        let production_percent = TIERS[0].3;
+        let tier = match percentile {
+            it if it < production_percent => 0,
+            it if it < production_percent + TIERS[1].3 => 1,
             _ => 2,
         };
-        let role = Role::from(format!("{}/team-{}", TIERS[tier].0, at % 10));
-        let id = fixture::framework_id(at);
+        let role = Role::from(format!("{}/team-{}", TIERS[tier].0, index % 10));
+        let id = fixture::framework_id(index);
         let spec = FrameworkSpec {
             roles: [role.clone()].into(),
             active: true,
             ..FrameworkSpec::default()
         };
-        world.allocator.add_framework(&id, spec);
-        all.push(Framework {
+        fixture.allocator.add_framework(&id, spec);
+        cell_frameworks.push(CellFramework {
             id,
             role,
             tier,
-            wanted: 0,
+            pending_millicpus: 0,
         });
     }
-    for (tier, of_tier) in TIERS.iter().enumerate() {
-        let count = all.iter().filter(|it| it.tier == tier).count().max(1) as i64;
-        for it in all.iter_mut().filter(|it| it.tier == tier) {
-            it.wanted = wanted / 100 * of_tier.2 as i64 / count;
+    for (tier, tier_config) in TIERS.iter().enumerate() {
+        let count = cell_frameworks
+            .iter()
+            .filter(|it| it.tier == tier)
+            .count()
+            .max(1) as i64;
+        for it in cell_frameworks.iter_mut().filter(|it| it.tier == tier) {
+            it.pending_millicpus = demand / 100 * tier_config.2 as i64 / count;
         }
     }
-    Cell {
-        world,
+    CellSimulation {
+        fixture,
         random: measure.random(5),
         agents: ids,
-        frameworks: all,
+        frameworks: cell_frameworks,
         running: BinaryHeap::new(),
     }
 }
 
-impl Cell {
+impl CellSimulation {
     /// Ends what is over: how many tasks.
-    fn end_tasks(&mut self) -> u64 {
-        let now = self.world.now.as_nanos();
+    fn finish_due_tasks(&mut self) -> u64 {
+        let now = self.fixture.now.as_nanos();
         let mut ended = 0;
         while let Some(Reverse(it)) = self.running.peek().copied()
             && it.ends_at <= now
         {
             self.running.pop();
             let framework = &mut self.frameworks[it.framework as usize];
-            framework.wanted += it.cpus;
-            let part = amount(it.cpus, it.mem).allocate(&framework.role);
+            framework.pending_millicpus += it.cpus;
+            let resources = cpus_and_mem(it.cpus, it.mem).allocate(&framework.role);
             let agent = &self.agents[it.agent as usize];
-            self.world
-                .allocator
-                .recover(self.world.now, &framework.id, agent, &part, None);
+            self.fixture.allocator.recover(
+                self.fixture.now,
+                &framework.id,
+                agent,
+                &resources,
+                None,
+            );
             ended += 1;
         }
         ended
     }
 
     /// Fills an offer with tasks while the framework wants any: how many.
-    fn fill(&mut self, offer: &tepui_allocator::Allotment) -> u64 {
-        let at = fixture::number_of(offer.framework.as_str()) as usize;
-        let framework = &mut self.frameworks[at];
+    fn place_tasks(&mut self, offer: &tepui_allocator::OfferAllocation) -> u64 {
+        let index = fixture::index_from_id(offer.framework.as_str()) as usize;
+        let framework = &mut self.frameworks[index];
         let (_, _, _, _, cpus, mem, seconds) = TIERS[framework.tier];
         let free = |it: Option<Scalar>| it.map_or(0, Scalar::as_millis);
         let (mut free_cpus, mut free_mem) = (
@@ -210,7 +220,7 @@ impl Cell {
             free(offer.resources.mem()) / 1_000,
         );
         let (mut used_cpus, mut used_mem, mut placed) = (0, 0, 0);
-        while framework.wanted > 0 {
+        while framework.pending_millicpus > 0 {
             let cpus = (self.random.log_normal(cpus, 0.8) as i64).clamp(10, 16_000);
             let mem = (self.random.log_normal(mem, 0.8) as i64).clamp(32, 60_000);
             if cpus > free_cpus || mem > free_mem {
@@ -220,57 +230,68 @@ impl Cell {
             free_mem -= mem;
             used_cpus += cpus;
             used_mem += mem;
-            framework.wanted -= cpus;
+            framework.pending_millicpus -= cpus;
             placed += 1;
             let seconds = self.random.log_normal(seconds, 1.0);
-            let lasts = Duration::from_secs_f64(seconds.clamp(1.0, 1e6));
-            self.running.push(Reverse(Running {
-                ends_at: (self.world.now + lasts).as_nanos(),
-                agent: fixture::number_of(offer.agent.as_str()) as u32,
-                framework: at as u32,
+            let runtime = Duration::from_secs_f64(seconds.clamp(1.0, 1e6));
+            self.running.push(Reverse(RunningTask {
+                ends_at: (self.fixture.now + runtime).as_nanos(),
+                agent: fixture::index_from_id(offer.agent.as_str()) as u32,
+                framework: index as u32,
                 cpus,
                 mem,
             }));
         }
-        let used = amount(used_cpus, used_mem).allocate(&framework.role);
-        let rest = offer.allocated().difference(&used);
-        let (allocator, now) = (&mut self.world.allocator, self.world.now);
-        allocator.recover(now, &offer.framework, &offer.agent, &rest, Some(REFUSE));
+        let used = cpus_and_mem(used_cpus, used_mem).allocate(&framework.role);
+        let unused = offer.with_allocation_role().difference(&used);
+        let (allocator, now) = (&mut self.fixture.allocator, self.fixture.now);
+        allocator.recover(
+            now,
+            &offer.framework,
+            &offer.agent,
+            &unused,
+            Some(REFUSE_DURATION),
+        );
         placed
     }
 }
 
-fn run(measure: &mut Measure) -> Result<()> {
+fn run(measure: &mut Measurement) -> Result<()> {
     let (agents, frameworks) = (measure.number("agents"), measure.number("frameworks"));
     baseline::measure(measure, agents, frameworks);
-    let mut cell = cell(measure);
+    let mut cell = build_cell(measure);
     let filling = measure.number("filling");
-    measure.begin("cycles", filling + measure.repeats);
+    measure.begin_phase("cycles", filling + measure.repeats);
     for round in 0..filling + measure.repeats {
-        let (ending, ended) = take(|| cell.end_tasks());
-        let cycle = cell.world.cycle();
-        let (using, placed) =
-            take(|| -> u64 { cycle.allotments.iter().map(|it| cell.fill(it)).sum() });
+        let (finish_cost, ended) = time_call(|| cell.finish_due_tasks());
+        let cycle = cell.fixture.run_next_cycle();
+        let (place_cost, placed) = time_call(|| -> u64 {
+            cycle
+                .allocations
+                .iter()
+                .map(|it| cell.place_tasks(it))
+                .sum()
+        });
         if round < filling {
-            cycle.measured(measure, FILLING);
+            cycle.record(measure, FILLING);
         } else {
-            cycle.measured(measure, CYCLE);
-            let mut both: Took = ending;
-            both.time += using.time;
-            both.memory.bytes += using.memory.bytes;
-            measure.each(CALLS, both, ended + cycle.allotments.len() as u64);
-            measure.sample(TASKS, Unit::Count, placed as f64);
+            cycle.record(measure, CYCLE);
+            let mut total_cost: CallCost = finish_cost;
+            total_cost.time += place_cost.time;
+            total_cost.memory.bytes += place_cost.memory.bytes;
+            measure.record_per_call(CALLS, total_cost, ended + cycle.allocations.len() as u64);
+            measure.record_sample(TASKS, MetricUnit::Count, placed as f64);
         }
-        if !measure.step() {
+        if !measure.finish_step() {
             break;
         }
     }
-    let held: i64 = cell.running.iter().map(|it| it.0.cpus).sum();
-    let all: i64 = (0..agents).map(|it| machine(it).0 * 1_000).sum();
-    measure.note(format!(
+    let used_cpus: i64 = cell.running.iter().map(|it| it.0.cpus).sum();
+    let total_cpus: i64 = (0..agents).map(|it| host_size(it).0 * 1_000).sum();
+    measure.add_note(format!(
         "at the end {} tasks hold {:.1} % of the cpus",
         cell.running.len(),
-        held as f64 / all as f64 * 100.0
+        used_cpus as f64 / total_cpus as f64 * 100.0
     ));
     Ok(())
 }

@@ -1,108 +1,109 @@
 //! `churn`: agents come to a full cluster and go.
 
 use super::{
-    baseline, incremental,
+    baseline,
     fixture::{self, AGENT_BYTES, FRAMEWORK_BYTES},
+    incremental,
 };
 use crate::harness::{
+    measurement::{Measurement, time_call},
     parameters::number,
-    measurement::{Measure, take},
-    workload::{ANY, By, Goal, Workload},
+    workload::{ALL_SIZES, GoalStatistic, PerformanceGoal, Workload},
 };
 use anyhow::Result;
 
 const ADD: &str = "add";
 const REMOVE: &str = "remove";
-const ADD_GIVEN: &str = "remove, given away";
+const REMOVE_ALLOCATED: &str = "remove, given away";
 const CYCLE: &str = "cycle after adding";
 
 pub(super) static WORKLOAD: Workload = Workload {
     name: "churn",
-    about: "agents come to a cluster that is given away whole, are given away, and go",
+    description: "agents come to a cluster that is given away whole, are given away, and go",
     parameters: &[
-        fixture::agents(10_000),
-        fixture::frameworks(1_000),
-        fixture::roles(10),
+        fixture::agents_parameter(10_000),
+        fixture::frameworks_parameter(1_000),
+        fixture::roles_parameter(10),
         number("batch", 100, 1, 100_000, "agents that come together"),
     ],
     size: Some("agents"),
     sizes: &[1_000, 10_000, 100_000],
     repeats: 30,
     goals: &[
-        Goal {
+        PerformanceGoal {
             metric: ADD,
-            by: By::Value,
+            statistic: GoalStatistic::Median,
             must: 20e-6,
             aim: 2e-6,
-            sizes: ANY,
+            sizes: ALL_SIZES,
         },
-        Goal {
+        PerformanceGoal {
             metric: REMOVE,
-            by: By::Value,
+            statistic: GoalStatistic::Median,
             must: 20e-6,
             aim: 2e-6,
-            sizes: ANY,
+            sizes: ALL_SIZES,
         },
-        Goal {
-            metric: ADD_GIVEN,
-            by: By::Value,
+        PerformanceGoal {
+            metric: REMOVE_ALLOCATED,
+            statistic: GoalStatistic::Median,
             must: 20e-6,
             aim: 2e-6,
-            sizes: ANY,
+            sizes: ALL_SIZES,
         },
-        Goal {
+        PerformanceGoal {
             metric: REMOVE,
-            by: By::Exponent,
+            statistic: GoalStatistic::GrowthExponent,
             must: 0.2,
             aim: 0.1,
-            sizes: ANY,
+            sizes: ALL_SIZES,
         },
     ],
-    memory: |values| {
+    estimate_memory: |values| {
         let agents = values.number("agents") + values.number("batch");
         agents * AGENT_BYTES + values.number("frameworks") * FRAMEWORK_BYTES
     },
     run,
 };
 
-fn run(measure: &mut Measure) -> Result<()> {
+fn run(measure: &mut Measurement) -> Result<()> {
     let (agents, frameworks) = (measure.number("agents"), measure.number("frameworks"));
     let batch = measure.number("batch");
     baseline::measure(measure, batch, frameworks);
-    let (mut world, _) = incremental::full(measure)?;
-    let total = fixture::machine();
-    measure.begin("coming and going", measure.repeats);
-    let mut next = agents;
+    let (mut fixture, _) = incremental::fully_allocated_cluster(measure)?;
+    let total = fixture::default_agent_resources();
+    measure.begin_phase("coming and going", measure.repeats);
+    let mut next_index = agents;
     for _ in 0..measure.repeats {
-        let come = |first: u64| -> Vec<_> {
-            let of = |at| (fixture::agent_id(at), fixture::agent(at, &total));
-            (first..first + batch).map(of).collect()
+        let make_batch = |first: u64| -> Vec<_> {
+            let make_agent = |index| (fixture::agent_id(index), fixture::agent_spec(index, &total));
+            (first..first + batch).map(make_agent).collect()
         };
         // Once without anything being given away.
-        let coming = come(next);
-        let ids: Vec<_> = coming.iter().map(|it| it.0.clone()).collect();
-        let (took, ()) = take(|| {
-            for (id, spec) in coming {
-                world.allocator.add_agent(&id, spec, true);
+        let new_agents = make_batch(next_index);
+        let ids: Vec<_> = new_agents.iter().map(|it| it.0.clone()).collect();
+        let (cost, ()) = time_call(|| {
+            for (id, spec) in new_agents {
+                fixture.allocator.add_agent(&id, spec, true);
             }
         });
-        measure.each(ADD, took, batch);
-        let (took, ()) = take(|| ids.iter().for_each(|it| world.allocator.remove_agent(it)));
-        measure.each(REMOVE, took, batch);
-        next += batch;
+        measure.record_per_call(ADD, cost, batch);
+        let (cost, ()) = time_call(|| ids.iter().for_each(|it| fixture.allocator.remove_agent(it)));
+        measure.record_per_call(REMOVE, cost, batch);
+        next_index += batch;
         // Once with a cycle in between.
-        let coming = come(next);
-        let ids: Vec<_> = coming.iter().map(|it| it.0.clone()).collect();
-        for (id, spec) in coming {
-            world.allocator.add_agent(&id, spec, true);
+        let new_agents = make_batch(next_index);
+        let ids: Vec<_> = new_agents.iter().map(|it| it.0.clone()).collect();
+        for (id, spec) in new_agents {
+            fixture.allocator.add_agent(&id, spec, true);
         }
-        let cycle = world.cycle();
-        fixture::expect(CYCLE, cycle.allotments.len(), batch)?;
-        cycle.measured(measure, CYCLE);
-        let (took, ()) = take(|| ids.iter().for_each(|it| world.allocator.remove_agent(it)));
-        measure.each(ADD_GIVEN, took, batch);
-        next += batch;
-        if !measure.step() {
+        let cycle = fixture.run_next_cycle();
+        fixture::check_allocation_count(CYCLE, cycle.allocations.len(), batch)?;
+        cycle.record(measure, CYCLE);
+        let (cost, ()) = time_call(|| ids.iter().for_each(|it| fixture.allocator.remove_agent(it)));
+        measure.record_per_call(REMOVE_ALLOCATED, cost, batch);
+        next_index += batch;
+        if !measure.finish_step() {
             break;
         }
     }

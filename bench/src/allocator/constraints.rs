@@ -2,12 +2,12 @@
 
 use super::{
     baseline,
-    fixture::{self, AGENT_BYTES, FRAMEWORK_BYTES, World},
+    fixture::{self, AGENT_BYTES, AllocatorFixture, FRAMEWORK_BYTES},
 };
 use crate::harness::{
+    measurement::Measurement,
     parameters::{choice, number},
-    measurement::Measure,
-    workload::{By, Goal, Workload},
+    workload::{GoalStatistic, PerformanceGoal, Workload},
 };
 use anyhow::Result;
 use tepui_allocator::FrameworkSpec;
@@ -24,18 +24,18 @@ use tepui_model::{
     },
 };
 
-const WITHOUT: &str = "first round without constraints";
-const WITH: &str = "first round with constraints";
-const AGAIN: &str = "second round with constraints";
+const UNCONSTRAINED: &str = "first round without constraints";
+const CONSTRAINED: &str = "first round with constraints";
+const CONSTRAINED_SECOND_ROUND: &str = "second round with constraints";
 
 pub(super) static WORKLOAD: Workload = Workload {
     name: "picky",
-    about: "each framework can use one class of agents only, by a constraint on an attribute or on \
+    description: "each framework can use one class of agents only, by a constraint on an attribute or on \
             the host's name; beside the same cluster without constraints",
     parameters: &[
-        fixture::agents(10_000),
-        fixture::frameworks(1_000),
-        fixture::roles(10),
+        fixture::agents_parameter(10_000),
+        fixture::frameworks_parameter(1_000),
+        fixture::roles_parameter(10),
         number(
             "classes",
             100,
@@ -53,14 +53,14 @@ pub(super) static WORKLOAD: Workload = Workload {
     size: Some("agents"),
     sizes: &[],
     repeats: 5,
-    goals: &[Goal {
-        metric: WITH,
-        by: By::Ratio(WITHOUT),
+    goals: &[PerformanceGoal {
+        metric: CONSTRAINED,
+        statistic: GoalStatistic::MedianRatio(UNCONSTRAINED),
         must: 3.0,
         aim: 1.5,
         sizes: (0, 100_000),
     }],
-    memory: |values| {
+    estimate_memory: |values| {
         let (agents, frameworks) = (values.number("agents"), values.number("frameworks"));
         // Two bits an agent and client say who need not be asked; an expression takes some
         // thousands of bytes, and so does what each class is known to satisfy.
@@ -70,7 +70,7 @@ pub(super) static WORKLOAD: Workload = Workload {
     run,
 };
 
-fn constraint(kind: &str, framework: u64, classes: u64) -> AttributeConstraint {
+fn build_constraint(kind: &str, framework: u64, classes: u64) -> AttributeConstraint {
     let class = framework % classes;
     let attribute = From::AttributeName("class".into());
     let (selector, predicate) = match kind {
@@ -106,23 +106,23 @@ fn constraint(kind: &str, framework: u64, classes: u64) -> AttributeConstraint {
     }
 }
 
-fn world(measure: &Measure, constrained: bool) -> World {
+fn build_fixture(measure: &Measurement, constrained: bool) -> AllocatorFixture {
     let (agents, frameworks) = (measure.number("agents"), measure.number("frameworks"));
     let (roles, classes) = (measure.number("roles"), measure.number("classes"));
-    let mut world = World::new(measure.seed);
-    for at in 0..frameworks {
-        let role = fixture::role(at, roles);
+    let mut fixture = AllocatorFixture::new(measure.seed);
+    for index in 0..frameworks {
+        let role = fixture::role(index, roles);
         let mut constraints = OfferConstraints::default();
         if constrained {
-            let constraint = constraint(measure.values.text("constraint"), at, classes);
+            let constraint = build_constraint(measure.values.text("constraint"), index, classes);
             let group = Group {
                 attribute_constraints: vec![constraint],
             };
             let groups = RoleConstraints {
                 groups: vec![group],
             };
-            let of_roles = &mut constraints.role_constraints;
-            of_roles.insert(role.as_str().to_owned(), groups);
+            let by_role = &mut constraints.role_constraints;
+            by_role.insert(role.as_str().to_owned(), groups);
         }
         let spec = FrameworkSpec {
             roles: [role].into(),
@@ -130,35 +130,39 @@ fn world(measure: &Measure, constrained: bool) -> World {
             active: true,
             ..FrameworkSpec::default()
         };
-        world
+        fixture
             .allocator
-            .add_framework(&fixture::framework_id(at), spec);
+            .add_framework(&fixture::framework_id(index), spec);
     }
-    let total = fixture::machine();
-    for at in 0..agents {
-        let mut spec = fixture::agent(at, &total);
-        let class = format!("class:c-{}", at % classes);
+    let total = fixture::default_agent_resources();
+    for index in 0..agents {
+        let mut spec = fixture::agent_spec(index, &total);
+        let class = format!("class:c-{}", index % classes);
         spec.attributes = Attributes::parse(&class).unwrap_or_default();
-        world.allocator.add_agent(&fixture::agent_id(at), spec, true);
+        fixture
+            .allocator
+            .add_agent(&fixture::agent_id(index), spec, true);
     }
-    world
+    fixture
 }
 
-fn run(measure: &mut Measure) -> Result<()> {
+fn run(measure: &mut Measurement) -> Result<()> {
     let (agents, frameworks) = (measure.number("agents"), measure.number("frameworks"));
     baseline::measure(measure, agents, frameworks);
-    measure.begin("rounds in turn", measure.repeats);
+    measure.begin_phase("rounds in turn", measure.repeats);
     for _ in 0..measure.repeats {
-        let cycle = world(measure, false).cycle();
-        fixture::expect(WITHOUT, cycle.allotments.len(), agents)?;
-        cycle.measured(measure, WITHOUT);
-        let mut world = world(measure, true);
-        let cycle = world.cycle();
-        cycle.measured(measure, WITH);
-        world.give_all_back(&cycle.allotments, None);
+        let cycle = build_fixture(measure, false).run_next_cycle();
+        fixture::check_allocation_count(UNCONSTRAINED, cycle.allocations.len(), agents)?;
+        cycle.record(measure, UNCONSTRAINED);
+        let mut fixture = build_fixture(measure, true);
+        let cycle = fixture.run_next_cycle();
+        cycle.record(measure, CONSTRAINED);
+        fixture.recover_all(&cycle.allocations, None);
         drop(cycle);
-        world.cycle().measured(measure, AGAIN);
-        if !measure.step() {
+        fixture
+            .run_next_cycle()
+            .record(measure, CONSTRAINED_SECOND_ROUND);
+        if !measure.finish_step() {
             break;
         }
     }

@@ -2,40 +2,40 @@
 
 use super::{
     baseline,
-    fixture::{self, AGENT_BYTES, Cycle, FOR_EVER, FRAMEWORK_BYTES, World},
+    fixture::{self, AGENT_BYTES, AllocatorFixture, FOREVER, FRAMEWORK_BYTES, TimedCycle},
 };
 use crate::harness::{
+    measurement::Measurement,
     memory,
-    parameters::{Values, number},
-    measurement::Measure,
-    random::Random,
-    result::Unit,
-    workload::{ANY, By, Goal, Workload},
+    parameters::{ParameterValues, number},
+    random::WorkloadRng,
+    result::MetricUnit,
+    workload::{ALL_SIZES, GoalStatistic, PerformanceGoal, Workload},
 };
 use anyhow::Result;
 use tepui_model::{Resource, Resources, resources::Ranges};
 
-const FIRST: &str = "first round";
-const MIDDLE: &str = "middle rounds";
-const LAST: &str = "last rounds";
-const NOTHING: &str = "offers nothing";
+const FIRST_ROUND: &str = "first round";
+const MIDDLE_ROUNDS: &str = "middle rounds";
+const LAST_ROUNDS: &str = "last rounds";
+const EMPTY_CYCLE: &str = "offers nothing";
 const DECLINE: &str = "decline";
-const FILTER: &str = "bytes a filter";
+const BYTES_PER_FILTER: &str = "bytes a filter";
 
 /// Rounds that count as the middle, and as the last.
-const WINDOW: u64 = 5;
+const WINDOW_ROUNDS: u64 = 5;
 
 /// Bytes of a filter, for the estimate; measured with some hundred of them an agent and rounded up.
 const FILTER_BYTES: u64 = 32;
 
 pub(super) static WORKLOAD: Workload = Workload {
     name: "decline",
-    about: "agents of 24 cpus, of which 16 and 16 ranges of ports are in use, are offered round \
+    description: "agents of 24 cpus, of which 16 and 16 ranges of ports are in use, are offered round \
             after round, and declined for ever",
     parameters: &[
-        fixture::agents(10_000),
-        fixture::frameworks(1_000),
-        fixture::roles(1),
+        fixture::agents_parameter(10_000),
+        fixture::frameworks_parameter(1_000),
+        fixture::roles_parameter(1),
         number(
             "rounds",
             0,
@@ -48,45 +48,45 @@ pub(super) static WORKLOAD: Workload = Workload {
     sizes: &[],
     repeats: 10,
     goals: &[
-        Goal {
-            metric: FIRST,
-            by: By::Ratio(baseline::LOOP),
+        PerformanceGoal {
+            metric: FIRST_ROUND,
+            statistic: GoalStatistic::MedianRatio(baseline::BARE_LOOP),
             must: 30.0,
             aim: 10.0,
             sizes: (0, 100_000),
         },
-        Goal {
-            metric: FIRST,
-            by: By::Ratio(baseline::LOOP),
+        PerformanceGoal {
+            metric: FIRST_ROUND,
+            statistic: GoalStatistic::MedianRatio(baseline::BARE_LOOP),
             must: 50.0,
             aim: 50.0,
             sizes: (100_001, u64::MAX),
         },
-        Goal {
-            metric: LAST,
-            by: By::Ratio(FIRST),
+        PerformanceGoal {
+            metric: LAST_ROUNDS,
+            statistic: GoalStatistic::MedianRatio(FIRST_ROUND),
             must: 3.0,
             aim: 1.2,
-            sizes: ANY,
+            sizes: ALL_SIZES,
         },
-        Goal {
-            metric: FILTER,
-            by: By::Value,
+        PerformanceGoal {
+            metric: BYTES_PER_FILTER,
+            statistic: GoalStatistic::Median,
             must: 64.0,
             aim: 16.0,
-            sizes: ANY,
+            sizes: ALL_SIZES,
         },
     ],
-    memory: |values| {
+    estimate_memory: |values| {
         let (agents, frameworks) = (values.number("agents"), values.number("frameworks"));
         // A filter, and two bits a client that say who need not be asked.
-        agents * (AGENT_BYTES + rounds(values) * FILTER_BYTES + frameworks / 4)
+        agents * (AGENT_BYTES + round_count(values) * FILTER_BYTES + frameworks / 4)
             + frameworks * FRAMEWORK_BYTES
     },
     run,
 };
 
-fn rounds(values: &Values) -> u64 {
+fn round_count(values: &ParameterValues) -> u64 {
     match values.number("rounds") {
         0 => values.number("frameworks"),
         it => it,
@@ -94,7 +94,7 @@ fn rounds(values: &Values) -> u64 {
 }
 
 /// Sixteen ranges that do not touch, other ones on each agent.
-fn used_ports(random: &mut Random) -> Resource {
+fn used_ports(random: &mut WorkloadRng) -> Resource {
     let range = |it: u64| {
         let begin = 31_000 + it * 62 + random.below(30);
         (begin, begin + random.below(30))
@@ -103,85 +103,90 @@ fn used_ports(random: &mut Random) -> Resource {
     Resource::ranges("ports", ranges)
 }
 
-fn world(measure: &Measure) -> World {
+fn build_fixture(measure: &Measurement) -> AllocatorFixture {
     let (agents, frameworks) = (measure.number("agents"), measure.number("frameworks"));
     let roles = measure.number("roles");
-    let mut world = World::new(measure.seed);
-    world.frameworks(frameworks, roles);
-    let total = fixture::resources("cpus:24;mem:4096;disk:4096;ports:[31000-32000]");
-    world.agents(agents, &total);
+    let mut fixture = AllocatorFixture::new(measure.seed);
+    fixture.add_frameworks(frameworks, roles);
+    let total = fixture::parse_resources("cpus:24;mem:4096;disk:4096;ports:[31000-32000]");
+    fixture.add_agents(agents, &total);
     let mut random = measure.random(2);
-    for at in 0..agents {
-        let framework = at % frameworks;
-        let mut used: Resources = fixture::resources("cpus:16");
+    for index in 0..agents {
+        let framework = index % frameworks;
+        let mut used: Resources = fixture::parse_resources("cpus:16");
         used.push(used_ports(&mut random));
         let used = used.allocate(&fixture::role(framework, roles));
-        let (framework, agent) = (fixture::framework_id(framework), fixture::agent_id(at));
-        world.allocator.add_allocation(&framework, &agent, &used);
+        let (framework, agent) = (fixture::framework_id(framework), fixture::agent_id(index));
+        fixture.allocator.add_allocation(&framework, &agent, &used);
     }
-    world
+    fixture
 }
 
-fn run(measure: &mut Measure) -> Result<()> {
+fn run(measure: &mut Measurement) -> Result<()> {
     let (agents, frameworks) = (measure.number("agents"), measure.number("frameworks"));
     baseline::measure(measure, agents, frameworks);
-    measure.begin(FIRST, measure.repeats);
+    measure.begin_phase(FIRST_ROUND, measure.repeats);
     for sample in 1..=measure.repeats {
-        let mut world = world(measure);
-        let cycle = world.cycle();
-        fixture::expect(FIRST, cycle.allotments.len(), agents)?;
-        cycle.measured(measure, FIRST);
-        if !measure.step() {
+        let mut fixture = build_fixture(measure);
+        let cycle = fixture.run_next_cycle();
+        fixture::check_allocation_count(FIRST_ROUND, cycle.allocations.len(), agents)?;
+        cycle.record(measure, FIRST_ROUND);
+        if !measure.finish_step() {
             return Ok(());
         }
         if sample == measure.repeats {
-            return pile_up(measure, world, cycle);
+            return accumulate_filters(measure, fixture, cycle);
         }
     }
     Ok(())
 }
 
 /// Declines what was given, again and again.
-fn pile_up(measure: &mut Measure, mut world: World, mut cycle: Cycle) -> Result<()> {
+fn accumulate_filters(
+    measure: &mut Measurement,
+    mut fixture: AllocatorFixture,
+    mut cycle: TimedCycle,
+) -> Result<()> {
     let (agents, frameworks) = (measure.number("agents"), measure.number("frameworks"));
-    let rounds = rounds(&measure.values);
+    let rounds = round_count(&measure.values);
     let mut filters = 0;
-    let mut first = (0, 0);
-    measure.begin("declining", rounds);
+    let mut after_first_round = (0, 0);
+    measure.begin_phase("declining", rounds);
     for round in 1..=rounds {
-        let declined = cycle.allotments.len() as u64;
-        let took = world.give_all_back(&cycle.allotments, Some(FOR_EVER));
-        measure.each(DECLINE, took, declined);
+        let declined = cycle.allocations.len() as u64;
+        let cost = fixture.recover_all(&cycle.allocations, Some(FOREVER));
+        measure.record_per_call(DECLINE, cost, declined);
         filters += declined;
         // What it gave is not a filter's.
         drop(cycle);
-        let now = memory::counts().live;
+        let live_bytes = memory::thread_counts().live_bytes;
         if round == 1 {
             // What each agent keeps for its first filter is not the others'.
-            first = (now, filters);
+            after_first_round = (live_bytes, filters);
         }
-        if round == rounds && filters > first.1 {
-            let bytes = (now - first.0) as f64 / (filters - first.1) as f64;
-            measure.sample(FILTER, Unit::Bytes, bytes);
-            measure.count(FILTER, "filters", filters as f64);
+        if round == rounds && filters > after_first_round.1 {
+            let bytes =
+                (live_bytes - after_first_round.0) as f64 / (filters - after_first_round.1) as f64;
+            measure.record_sample(BYTES_PER_FILTER, MetricUnit::Bytes, bytes);
+            measure.record_count(BYTES_PER_FILTER, "filters", filters as f64);
         }
-        cycle = world.cycle();
+        cycle = fixture.run_next_cycle();
         let next = round + 1;
         if round >= frameworks {
-            fixture::expect(NOTHING, cycle.allotments.len(), 0)?;
-            cycle.measured(measure, NOTHING);
+            fixture::check_allocation_count(EMPTY_CYCLE, cycle.allocations.len(), 0)?;
+            cycle.record(measure, EMPTY_CYCLE);
             break;
         }
-        fixture::expect("a round", cycle.allotments.len(), agents)?;
+        fixture::check_allocation_count("a round", cycle.allocations.len(), agents)?;
         let middle = rounds.div_ceil(2);
-        if (middle.saturating_sub(2)..middle.saturating_sub(2) + WINDOW).contains(&next) {
-            cycle.measured(measure, MIDDLE);
+        if (middle.saturating_sub(2)..middle.saturating_sub(2) + WINDOW_ROUNDS).contains(&next) {
+            cycle.record(measure, MIDDLE_ROUNDS);
         }
-        if next + WINDOW > rounds && next <= rounds {
-            cycle.measured(measure, LAST);
-            measure.count(LAST, "filters", filters as f64);
+        if next + WINDOW_ROUNDS > rounds && next <= rounds {
+            cycle.record(measure, LAST_ROUNDS);
+            measure.record_count(LAST_ROUNDS, "filters", filters as f64);
         }
-        if !measure.step() {
+        if !measure.finish_step() {
             break;
         }
     }

@@ -1,12 +1,14 @@
 //! Agents and frameworks to measure with.
 
 use crate::harness::{
-    parameters::{Parameter, number},
-    measurement::{Measure, Took, take},
+    measurement::{CallCost, Measurement, time_call},
+    parameters::{WorkloadParameter, number},
 };
 use anyhow::{Result, bail};
 use core::time::Duration;
-use tepui_allocator::{AgentSpec, Allocator, Allotment, Counts, FrameworkSpec, Options};
+use tepui_allocator::{
+    AgentSpec, Allocator, AllocatorOptions, AllocatorStats, FrameworkSpec, OfferAllocation,
+};
 use tepui_model::{
     AgentId, FrameworkId, Resources, Role, agent::AgentCapabilities, attribute::Attributes,
     time::Instant,
@@ -18,12 +20,12 @@ pub(crate) const MAX_AGENTS: u64 = 1_000_000;
 pub(crate) const MAX_FRAMEWORKS: u64 = 10_000;
 
 /// The parameter of most workloads.
-pub(crate) const fn agents(default: u64) -> Parameter {
+pub(crate) const fn agents_parameter(default: u64) -> WorkloadParameter {
     number("agents", default, 1, MAX_AGENTS, "agents")
 }
 
 /// The other one.
-pub(crate) const fn frameworks(default: u64) -> Parameter {
+pub(crate) const fn frameworks_parameter(default: u64) -> WorkloadParameter {
     number(
         "frameworks",
         default,
@@ -34,7 +36,7 @@ pub(crate) const fn frameworks(default: u64) -> Parameter {
 }
 
 /// How many roles the frameworks are in.
-pub(crate) const fn roles(default: u64) -> Parameter {
+pub(crate) const fn roles_parameter(default: u64) -> WorkloadParameter {
     number(
         "roles",
         default,
@@ -45,10 +47,10 @@ pub(crate) const fn roles(default: u64) -> Parameter {
 }
 
 /// Between two cycles.
-pub(crate) const INTERVAL: Duration = Duration::from_secs(1);
+pub(crate) const ALLOCATION_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Longer than any run.
-pub(crate) const FOR_EVER: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
+pub(crate) const FOREVER: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
 /// Bytes of an agent with what it says, what it holds and its part in a cycle's answer, about;
 /// measured at 10,000 agents and rounded up.
@@ -58,102 +60,110 @@ pub(crate) const AGENT_BYTES: u64 = 4_000;
 pub(crate) const FRAMEWORK_BYTES: u64 = 3_000;
 
 /// An allocator with a clock of its own.
-pub(crate) struct World {
+pub(crate) struct AllocatorFixture {
     pub(crate) allocator: Allocator,
     pub(crate) now: Instant,
 }
 
 /// What a cycle gave and took.
-pub(crate) struct Cycle {
-    pub(crate) took: Took,
-    pub(crate) allotments: Vec<Allotment>,
-    before: Counts,
-    after: Counts,
+pub(crate) struct TimedCycle {
+    pub(crate) cost: CallCost,
+    pub(crate) allocations: Vec<OfferAllocation>,
+    stats_before: AllocatorStats,
+    stats_after: AllocatorStats,
 }
 
-impl World {
+impl AllocatorFixture {
     /// An empty one.
-    pub(crate) fn new(seed: u64) -> World {
-        World {
-            allocator: Allocator::new(Options::default(), seed),
+    pub(crate) fn new(seed: u64) -> AllocatorFixture {
+        AllocatorFixture {
+            allocator: Allocator::new(AllocatorOptions::default(), seed),
             now: Instant(0),
         }
     }
 
     /// Adds frameworks `0..count`, by turns in roles `role-0..roles`, or all in `*` for one role.
-    pub(crate) fn frameworks(&mut self, count: u64, roles: u64) {
-        for at in 0..count {
+    pub(crate) fn add_frameworks(&mut self, count: u64, roles: u64) {
+        for index in 0..count {
             let spec = FrameworkSpec {
-                roles: [role(at, roles)].into(),
+                roles: [role(index, roles)].into(),
                 active: true,
                 ..FrameworkSpec::default()
             };
-            self.allocator.add_framework(&framework_id(at), spec);
+            self.allocator.add_framework(&framework_id(index), spec);
         }
     }
 
     /// Adds agents `0..count`, all alike.
-    pub(crate) fn agents(&mut self, count: u64, total: &Resources) {
-        for at in 0..count {
+    pub(crate) fn add_agents(&mut self, count: u64, total: &Resources) {
+        for index in 0..count {
             self.allocator
-                .add_agent(&agent_id(at), agent(at, total), true);
+                .add_agent(&agent_id(index), agent_spec(index, total), true);
         }
     }
 
     /// A cycle, one interval later.
-    pub(crate) fn cycle(&mut self) -> Cycle {
-        self.now = self.now + INTERVAL;
-        self.cycle_at_once()
+    pub(crate) fn run_next_cycle(&mut self) -> TimedCycle {
+        self.now = self.now + ALLOCATION_INTERVAL;
+        self.run_cycle_now()
     }
 
     /// A cycle, now.
-    pub(crate) fn cycle_at_once(&mut self) -> Cycle {
+    pub(crate) fn run_cycle_now(&mut self) -> TimedCycle {
         let now = self.now;
-        let before = self.allocator.counts();
-        let (took, cycle) = take(|| self.allocator.allocate(now, u32::MAX));
-        Cycle {
-            took,
-            allotments: cycle.allotments,
-            before,
-            after: self.allocator.counts(),
+        let stats_before = self.allocator.stats();
+        let (cost, cycle) = time_call(|| self.allocator.allocate(now, u32::MAX));
+        TimedCycle {
+            cost,
+            allocations: cycle.allocations,
+            stats_before,
+            stats_after: self.allocator.stats(),
         }
     }
 
     /// Gives an allotment back.
-    pub(crate) fn give_back(&mut self, it: &Allotment, refuse: Option<Duration>) {
-        self.allocator.recover_allotted(
+    pub(crate) fn recover(&mut self, allocation: &OfferAllocation, refuse: Option<Duration>) {
+        self.allocator.recover_allocation(
             self.now,
-            &it.framework,
-            &it.agent,
-            (&it.role, &it.resources),
+            &allocation.framework,
+            &allocation.agent,
+            (&allocation.role, &allocation.resources),
             refuse,
         );
     }
 
     /// Gives all of them back.
-    pub(crate) fn give_all_back(&mut self, all: &[Allotment], refuse: Option<Duration>) -> Took {
-        take(|| {
-            for it in all {
-                self.give_back(it, refuse);
+    pub(crate) fn recover_all(
+        &mut self,
+        allocations: &[OfferAllocation],
+        refuse: Option<Duration>,
+    ) -> CallCost {
+        time_call(|| {
+            for allocation in allocations {
+                self.recover(allocation, refuse);
             }
         })
         .0
     }
 }
 
-impl Cycle {
+impl TimedCycle {
     /// Adds it to a metric.
-    pub(crate) fn measured(&self, measure: &mut Measure, metric: &str) {
-        measure.each(metric, self.took, 1);
-        let (before, after) = (&self.before, &self.after);
-        for (what, before, after) in [
-            ("allotments", before.allotments, after.allotments),
+    pub(crate) fn record(&self, measure: &mut Measurement, metric: &str) {
+        measure.record_per_call(metric, self.cost, 1);
+        let (before, after) = (&self.stats_before, &self.stats_after);
+        for (counter, before, after) in [
+            ("allotments", before.allocations, after.allocations),
             (
                 "agents visited",
                 before.agents_visited,
                 after.agents_visited,
             ),
-            ("clients asked", before.clients_asked, after.clients_asked),
+            (
+                "clients asked",
+                before.clients_evaluated,
+                after.clients_evaluated,
+            ),
             (
                 "clients skipped",
                 before.clients_skipped,
@@ -161,25 +171,25 @@ impl Cycle {
             ),
             ("heap operations", before.moves, after.moves),
         ] {
-            measure.count(metric, what, after.saturating_sub(before) as f64);
+            measure.record_count(metric, counter, after.saturating_sub(before) as f64);
         }
     }
 }
 
 /// What Mesos' own agents look like in its benchmarks, larger.
-pub(crate) fn machine() -> Resources {
-    resources("cpus:16;mem:65536;disk:500000;ports:[31000-32000]")
+pub(crate) fn default_agent_resources() -> Resources {
+    parse_resources("cpus:16;mem:65536;disk:500000;ports:[31000-32000]")
 }
 
 /// Resources from a text of this file's callers.
-pub(crate) fn resources(text: &str) -> Resources {
-    Resources::parse(text, "*").expect("well-formed resources")
+pub(crate) fn parse_resources(spec: &str) -> Resources {
+    Resources::parse(spec, "*").expect("well-formed resources")
 }
 
 /// An agent that understands everything.
-pub(crate) fn agent(at: u64, total: &Resources) -> AgentSpec {
+pub(crate) fn agent_spec(index: u64, total: &Resources) -> AgentSpec {
     AgentSpec {
-        hostname: format!("host-{at}").into(),
+        hostname: format!("host-{index}").into(),
         attributes: Attributes::default(),
         domain: None,
         capabilities: AgentCapabilities::all(),
@@ -188,13 +198,13 @@ pub(crate) fn agent(at: u64, total: &Resources) -> AgentSpec {
 }
 
 /// Ids are as long as those that masters give.
-pub(crate) fn agent_id(at: u64) -> AgentId {
-    AgentId::from(format!("00000000-0000-0000-0000-000000000000-S{at}"))
+pub(crate) fn agent_id(index: u64) -> AgentId {
+    AgentId::from(format!("00000000-0000-0000-0000-000000000000-S{index}"))
 }
 
 /// As [`agent_id`].
-pub(crate) fn framework_id(at: u64) -> FrameworkId {
-    FrameworkId::from(format!("00000000-0000-0000-0000-000000000000-{at:04}"))
+pub(crate) fn framework_id(index: u64) -> FrameworkId {
+    FrameworkId::from(format!("00000000-0000-0000-0000-000000000000-{index:04}"))
 }
 
 /// The role that a framework is in.
@@ -206,7 +216,7 @@ pub(crate) fn role(framework: u64, roles: u64) -> Role {
 }
 
 /// The number in an id that this file made.
-pub(crate) fn number_of(id: &str) -> u64 {
+pub(crate) fn index_from_id(id: &str) -> u64 {
     let digits = id.rsplit('-').next().unwrap_or_default();
     let digits = digits.strip_prefix('S').unwrap_or(digits);
     digits.parse().unwrap_or(0)
@@ -216,9 +226,9 @@ pub(crate) fn number_of(id: &str) -> u64 {
 ///
 /// # Errors
 /// The numbers differ.
-pub(crate) fn expect(what: &str, given: usize, expected: u64) -> Result<()> {
-    if given as u64 != expected {
-        bail!("{what}: {given} allotments, expected {expected}");
+pub(crate) fn check_allocation_count(label: &str, actual: usize, expected: u64) -> Result<()> {
+    if actual as u64 != expected {
+        bail!("{label}: {actual} allotments, expected {expected}");
     }
     Ok(())
 }

@@ -6,32 +6,32 @@
 
 use super::{
     baseline,
-    fixture::{self, AGENT_BYTES, FRAMEWORK_BYTES, World},
+    fixture::{self, AGENT_BYTES, AllocatorFixture, FRAMEWORK_BYTES},
 };
 use crate::harness::{
+    measurement::{Measurement, time_call},
     parameters::number,
-    measurement::{Measure, take},
-    result::Unit,
-    workload::{ANY, By, Goal, Workload},
+    result::MetricUnit,
+    workload::{ALL_SIZES, GoalStatistic, PerformanceGoal, Workload},
 };
 use anyhow::Result;
 use std::collections::BTreeSet;
-use tepui_allocator::{Allotment, FrameworkSpec, LOOKS_PER_INTERVAL};
+use tepui_allocator::{FrameworkSpec, MAX_SCANS_PER_INTERVAL, OfferAllocation};
 use tepui_model::{FrameworkId, time::Instant};
 
-const WAIT: &str = "intervals until the newcomer is offered something";
+const NEWCOMER_WAIT: &str = "intervals until the newcomer is offered something";
 const CYCLE: &str = "cycle while it waits";
-const LOOK: &str = "look for offers to take back";
-const HOARD: &str = "cycle that gives everything to hoarders";
+const IDLE_OFFER_SCAN: &str = "look for offers to take back";
+const INITIAL_CYCLE: &str = "cycle that gives everything to hoarders";
 
 pub(super) static WORKLOAD: Workload = Workload {
     name: "hoarders",
-    about: "a thousand frameworks keep every offer and answer none; then one comes that wants \
+    description: "a thousand frameworks keep every offer and answer none; then one comes that wants \
             something, and offers that it waits for are taken back",
     parameters: &[
-        fixture::agents(1_000),
-        fixture::frameworks(1_000),
-        fixture::roles(10),
+        fixture::agents_parameter(1_000),
+        fixture::frameworks_parameter(1_000),
+        fixture::roles_parameter(10),
         number(
             "patience",
             20,
@@ -43,65 +43,73 @@ pub(super) static WORKLOAD: Workload = Workload {
     size: Some("agents"),
     sizes: &[],
     repeats: 10,
-    goals: &[Goal {
-        metric: WAIT,
-        by: By::Value,
+    goals: &[PerformanceGoal {
+        metric: NEWCOMER_WAIT,
+        statistic: GoalStatistic::Median,
         must: 2.0,
         aim: 1.0,
-        sizes: ANY,
+        sizes: ALL_SIZES,
     }],
-    memory: |values| {
+    estimate_memory: |values| {
         values.number("agents") * (AGENT_BYTES + values.number("frameworks") / 4)
             + values.number("frameworks") * FRAMEWORK_BYTES
     },
     run,
 };
 
-fn run(measure: &mut Measure) -> Result<()> {
+fn run(measure: &mut Measurement) -> Result<()> {
     let (agents, frameworks) = (measure.number("agents"), measure.number("frameworks"));
-    let (roles, patience) = (measure.number("roles"), measure.number("patience"));
+    let (roles, max_intervals) = (measure.number("roles"), measure.number("patience"));
     baseline::measure(measure, agents, frameworks);
-    measure.begin("waiting", measure.repeats);
+    measure.begin_phase("waiting", measure.repeats);
     for repeat in 0..measure.repeats {
-        let mut world = World::new(measure.seed + repeat);
-        world.frameworks(frameworks, roles);
-        world.agents(agents, &fixture::machine());
-        let cycle = world.cycle();
-        fixture::expect(HOARD, cycle.allotments.len(), agents)?;
-        cycle.measured(measure, HOARD);
-        let mut held = Vec::new();
-        let hold = |now: Instant, all: Vec<Allotment>, held: &mut Vec<(Instant, Allotment)>| {
-            held.extend(all.into_iter().map(|it| (now, it)));
-        };
-        hold(world.now, cycle.allotments, &mut held);
+        let mut fixture = AllocatorFixture::new(measure.seed + repeat);
+        fixture.add_frameworks(frameworks, roles);
+        fixture.add_agents(agents, &fixture::default_agent_resources());
+        let cycle = fixture.run_next_cycle();
+        fixture::check_allocation_count(INITIAL_CYCLE, cycle.allocations.len(), agents)?;
+        cycle.record(measure, INITIAL_CYCLE);
+        let mut outstanding = Vec::new();
+        let hold_offers =
+            |now: Instant,
+             offers: Vec<OfferAllocation>,
+             outstanding: &mut Vec<(Instant, OfferAllocation)>| {
+                outstanding.extend(offers.into_iter().map(|it| (now, it)));
+            };
+        hold_offers(fixture.now, cycle.allocations, &mut outstanding);
         let newcomer = fixture::framework_id(frameworks);
         let spec = FrameworkSpec {
             roles: [fixture::role(frameworks, roles)].into(),
             active: true,
             ..FrameworkSpec::default()
         };
-        world.allocator.add_framework(&newcomer, spec);
-        let (mut looks, mut served) = (0, false);
-        while !served && looks < patience * u64::from(LOOKS_PER_INTERVAL) {
-            looks += 1;
-            world.now = world.now + fixture::INTERVAL / LOOKS_PER_INTERVAL;
-            let (took, taken) = take(|| take_back(&mut world, &mut held));
-            measure.each(LOOK, took, 1);
-            measure.count(LOOK, "offers taken back", taken as f64);
-            let cycle = world.cycle_at_once();
-            cycle.measured(measure, CYCLE);
-            served = cycle.allotments.iter().any(|it| it.framework == newcomer);
-            hold(world.now, cycle.allotments, &mut held);
+        fixture.allocator.add_framework(&newcomer, spec);
+        let (mut scans, mut served) = (0, false);
+        while !served && scans < max_intervals * u64::from(MAX_SCANS_PER_INTERVAL) {
+            scans += 1;
+            fixture.now = fixture.now + fixture::ALLOCATION_INTERVAL / MAX_SCANS_PER_INTERVAL;
+            let (cost, rescinded) =
+                time_call(|| rescind_idle_offers(&mut fixture, &mut outstanding));
+            measure.record_per_call(IDLE_OFFER_SCAN, cost, 1);
+            measure.record_count(IDLE_OFFER_SCAN, "offers taken back", rescinded as f64);
+            let cycle = fixture.run_cycle_now();
+            cycle.record(measure, CYCLE);
+            served = cycle.allocations.iter().any(|it| it.framework == newcomer);
+            hold_offers(fixture.now, cycle.allocations, &mut outstanding);
         }
         // One more than it waited when it went away with nothing.
-        let waited = looks as f64 / f64::from(LOOKS_PER_INTERVAL);
-        measure.sample(WAIT, Unit::Count, waited + f64::from(u8::from(!served)));
+        let waited = scans as f64 / f64::from(MAX_SCANS_PER_INTERVAL);
+        measure.record_sample(
+            NEWCOMER_WAIT,
+            MetricUnit::Count,
+            waited + f64::from(u8::from(!served)),
+        );
         if !served && repeat == 0 {
-            measure.note(format!(
-                "the newcomer was offered nothing within {patience} intervals"
+            measure.add_note(format!(
+                "the newcomer was offered nothing within {max_intervals} intervals"
             ));
         }
-        if !measure.step() {
+        if !measure.finish_step() {
             break;
         }
     }
@@ -109,37 +117,45 @@ fn run(measure: &mut Measure) -> Result<()> {
 }
 
 /// As a master does: how many offers were taken back.
-fn take_back(world: &mut World, held: &mut Vec<(Instant, Allotment)>) -> usize {
+fn rescind_idle_offers(
+    fixture: &mut AllocatorFixture,
+    outstanding: &mut Vec<(Instant, OfferAllocation)>,
+) -> usize {
     /// Clients that are asked in one look.
-    const BUDGET: usize = 2_048;
-    let offered: BTreeSet<&FrameworkId> = held.iter().map(|(_, it)| &it.framework).collect();
-    let mut waiting = world.allocator.waiting(|it| !offered.contains(it));
-    let patience = waiting.patience(fixture::INTERVAL, held.len());
-    let (now, mut budget) = (world.now, BUDGET);
-    let mut taken = Vec::new();
-    for (at, (made_at, it)) in held.iter().enumerate() {
-        if waiting.is_empty() || budget == 0 {
+    const SCAN_BUDGET: usize = 2_048;
+    let offered: BTreeSet<&FrameworkId> = outstanding
+        .iter()
+        .map(|(_, offer)| &offer.framework)
+        .collect();
+    let mut starved = fixture
+        .allocator
+        .starved_frameworks(|it| !offered.contains(it));
+    let idle_timeout = starved.idle_offer_timeout(fixture::ALLOCATION_INTERVAL, outstanding.len());
+    let (now, mut budget) = (fixture.now, SCAN_BUDGET);
+    let mut rescinded = Vec::new();
+    for (index, (created_at, offer)) in outstanding.iter().enumerate() {
+        if starved.is_empty() || budget == 0 {
             break;
         }
-        if now < *made_at + patience {
+        if now < *created_at + idle_timeout {
             continue;
         }
-        let taker = world.allocator.find_taker(
+        let recipient = fixture.allocator.find_starved_recipient(
             now,
-            &it.agent,
-            (&it.framework, &it.role),
-            &it.resources,
-            &mut waiting,
+            &offer.agent,
+            (&offer.framework, &offer.role),
+            &offer.resources,
+            &mut starved,
             &mut budget,
         );
-        if taker.is_some() {
-            taken.push(at);
+        if recipient.is_some() {
+            rescinded.push(index);
         }
     }
-    for at in taken.iter().rev() {
-        let (_, it) = held.swap_remove(*at);
-        world.allocator.set_dormant(&it.framework, true);
-        world.give_back(&it, None);
+    for index in rescinded.iter().rev() {
+        let (_, offer) = outstanding.swap_remove(*index);
+        fixture.allocator.set_dormant(&offer.framework, true);
+        fixture.recover(&offer, None);
     }
-    taken.len()
+    rescinded.len()
 }

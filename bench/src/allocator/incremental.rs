@@ -2,12 +2,12 @@
 
 use super::{
     baseline,
-    fixture::{self, AGENT_BYTES, FRAMEWORK_BYTES, World},
+    fixture::{self, AGENT_BYTES, AllocatorFixture, FRAMEWORK_BYTES},
 };
 use crate::harness::{
+    measurement::{Measurement, time_call},
     parameters::number,
-    measurement::{Measure, take},
-    workload::{ANY, By, Goal, Workload},
+    workload::{ALL_SIZES, GoalStatistic, PerformanceGoal, Workload},
 };
 use anyhow::Result;
 use tepui_model::{FrameworkId, Resources};
@@ -18,11 +18,11 @@ const IDLE: &str = "nothing changed";
 
 pub(super) static WORKLOAD: Workload = Workload {
     name: "incremental",
-    about: "k agents of a cluster that is given away whole become free, and are given again",
+    description: "k agents of a cluster that is given away whole become free, and are given again",
     parameters: &[
-        fixture::agents(10_000),
-        fixture::frameworks(1_000),
-        fixture::roles(10),
+        fixture::agents_parameter(10_000),
+        fixture::frameworks_parameter(1_000),
+        fixture::roles_parameter(10),
         number(
             "changed",
             100,
@@ -34,94 +34,101 @@ pub(super) static WORKLOAD: Workload = Workload {
     size: Some("agents"),
     sizes: &[1_000, 10_000, 100_000],
     repeats: 50,
-    goals: &[Goal {
+    goals: &[PerformanceGoal {
         metric: CHANGE,
-        by: By::Exponent,
+        statistic: GoalStatistic::GrowthExponent,
         must: 0.2,
         aim: 0.1,
-        sizes: ANY,
+        sizes: ALL_SIZES,
     }],
-    memory: |values| {
+    estimate_memory: |values| {
         values.number("agents") * AGENT_BYTES + values.number("frameworks") * FRAMEWORK_BYTES
     },
     run,
 };
 
 /// A cluster that is given away whole: who holds each agent.
-pub(super) fn full(measure: &Measure) -> Result<(World, Vec<u32>)> {
+pub(super) fn fully_allocated_cluster(
+    measure: &Measurement,
+) -> Result<(AllocatorFixture, Vec<u32>)> {
     let (agents, frameworks) = (measure.number("agents"), measure.number("frameworks"));
-    let mut world = World::new(measure.seed);
-    world.frameworks(frameworks, measure.number("roles"));
-    world.agents(agents, &fixture::machine());
-    let given = world.cycle().allotments;
-    fixture::expect("the first round", given.len(), agents)?;
-    let mut holders = vec![0; agents as usize];
-    for it in given {
-        let agent = fixture::number_of(it.agent.as_str()) as usize;
-        holders[agent] = fixture::number_of(it.framework.as_str()) as u32;
+    let mut fixture = AllocatorFixture::new(measure.seed);
+    fixture.add_frameworks(frameworks, measure.number("roles"));
+    fixture.add_agents(agents, &fixture::default_agent_resources());
+    let allocations = fixture.run_next_cycle().allocations;
+    fixture::check_allocation_count("the first round", allocations.len(), agents)?;
+    let mut owners = vec![0; agents as usize];
+    for it in allocations {
+        let agent = fixture::index_from_id(it.agent.as_str()) as usize;
+        owners[agent] = fixture::index_from_id(it.framework.as_str()) as u32;
     }
-    Ok((world, holders))
+    Ok((fixture, owners))
 }
 
 /// Ids and parts are made once: they are the caller's work.
-pub(super) struct Names {
+pub(super) struct PrecomputedInputs {
     frameworks: Vec<FrameworkId>,
     /// A whole agent, by role.
-    parts: Vec<Resources>,
+    resources_by_role: Vec<Resources>,
 }
 
-impl Names {
-    pub(super) fn new(frameworks: u64, roles: u64) -> Names {
-        let part = |it: u64| fixture::machine().allocate(&fixture::role(it, roles));
-        Names {
+impl PrecomputedInputs {
+    pub(super) fn new(frameworks: u64, roles: u64) -> PrecomputedInputs {
+        let resources =
+            |it: u64| fixture::default_agent_resources().allocate(&fixture::role(it, roles));
+        PrecomputedInputs {
             frameworks: (0..frameworks).map(fixture::framework_id).collect(),
-            parts: (0..roles).map(part).collect(),
+            resources_by_role: (0..roles).map(resources).collect(),
         }
     }
 
     /// A framework, and an agent that is given to it.
-    pub(super) fn of(&self, framework: u32) -> (&FrameworkId, &Resources) {
-        let at = framework as usize;
-        (&self.frameworks[at], &self.parts[at % self.parts.len()])
+    pub(super) fn framework_and_resources(&self, framework: u32) -> (&FrameworkId, &Resources) {
+        let index = framework as usize;
+        (
+            &self.frameworks[index],
+            &self.resources_by_role[index % self.resources_by_role.len()],
+        )
     }
 }
 
-fn run(measure: &mut Measure) -> Result<()> {
+fn run(measure: &mut Measurement) -> Result<()> {
     let (agents, frameworks) = (measure.number("agents"), measure.number("frameworks"));
     let changed = measure.number("changed").min(agents);
     baseline::measure(measure, changed, frameworks);
-    let (mut world, mut holders) = full(measure)?;
-    let names = Names::new(frameworks, measure.number("roles"));
+    let (mut fixture, mut owners) = fully_allocated_cluster(measure)?;
+    let inputs = PrecomputedInputs::new(frameworks, measure.number("roles"));
     let mut random = measure.random(3);
-    measure.begin(CHANGE, measure.repeats);
+    measure.begin_phase(CHANGE, measure.repeats);
     for _ in 0..measure.repeats {
         let picked = random.distinct(changed, agents);
         let picked: Vec<_> = picked
             .iter()
             .map(|it| (*it, fixture::agent_id(*it)))
             .collect();
-        let (freeing, ()) = take(|| {
-            for (at, agent) in &picked {
-                let (framework, part) = names.of(holders[*at as usize]);
-                world
+        let (recover_cost, ()) = time_call(|| {
+            for (index, agent) in &picked {
+                let (framework, resources) =
+                    inputs.framework_and_resources(owners[*index as usize]);
+                fixture
                     .allocator
-                    .recover(world.now, framework, agent, part, None);
+                    .recover(fixture.now, framework, agent, resources, None);
             }
         });
-        let cycle = world.cycle();
-        fixture::expect(CHANGE, cycle.allotments.len(), changed)?;
-        let mut both = freeing;
-        both.time += cycle.took.time;
-        both.memory.bytes += cycle.took.memory.bytes;
-        measure.each(CHANGE, both, 1);
-        measure.count(CHANGE, "agents", changed as f64);
-        cycle.measured(measure, CYCLE);
-        for it in cycle.allotments {
-            let agent = fixture::number_of(it.agent.as_str()) as usize;
-            holders[agent] = fixture::number_of(it.framework.as_str()) as u32;
+        let cycle = fixture.run_next_cycle();
+        fixture::check_allocation_count(CHANGE, cycle.allocations.len(), changed)?;
+        let mut total_cost = recover_cost;
+        total_cost.time += cycle.cost.time;
+        total_cost.memory.bytes += cycle.cost.memory.bytes;
+        measure.record_per_call(CHANGE, total_cost, 1);
+        measure.record_count(CHANGE, "agents", changed as f64);
+        cycle.record(measure, CYCLE);
+        for it in cycle.allocations {
+            let agent = fixture::index_from_id(it.agent.as_str()) as usize;
+            owners[agent] = fixture::index_from_id(it.framework.as_str()) as u32;
         }
-        world.cycle().measured(measure, IDLE);
-        if !measure.step() {
+        fixture.run_next_cycle().record(measure, IDLE);
+        if !measure.finish_step() {
             break;
         }
     }

@@ -6,16 +6,16 @@
 mod baseline;
 mod cell;
 mod churn;
+mod constraints;
 mod decline;
+mod fixture;
 mod hoarders;
 mod incremental;
 mod multi_framework;
-mod constraints;
 mod quota;
 mod reservations;
 mod suppress_revive;
 mod trace_allocator;
-mod fixture;
 
 use crate::harness::workload::Workload;
 

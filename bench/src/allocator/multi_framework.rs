@@ -2,30 +2,30 @@
 
 use super::{
     baseline,
-    fixture::{self, AGENT_BYTES, FRAMEWORK_BYTES, World},
+    fixture::{self, AGENT_BYTES, AllocatorFixture, FRAMEWORK_BYTES},
 };
 use crate::harness::{
+    measurement::{CallCost, Measurement, time_call},
     parameters::number,
-    measurement::{Measure, Took, take},
-    result::Unit,
+    result::MetricUnit,
     workload::Workload,
 };
 use anyhow::{Result, bail};
 use core::time::Duration;
-use tepui_allocator::{Allotment, FrameworkSpec};
+use tepui_allocator::{FrameworkSpec, OfferAllocation};
 use tepui_model::{Resources, Role};
 
 const CYCLE: &str = "cycle";
 const ROUNDS: &str = "rounds until all is placed";
-const TOGETHER: &str = "allocator until all is placed";
+const TOTAL_ALLOCATOR_TIME: &str = "allocator until all is placed";
 /// With so many rounds something is stuck.
-const MOST_ROUNDS: u64 = 10_000;
+const MAX_ROUNDS: u64 = 10_000;
 /// What Mesos' frameworks use when they say nothing.
-const REFUSE: Duration = Duration::from_secs(5);
+const REFUSE_DURATION: Duration = Duration::from_secs(5);
 
 pub(super) static WORKLOAD: Workload = Workload {
     name: "multi-framework",
-    about: "services, builds and analytics take what they need of what they are offered, decline \
+    description: "services, builds and analytics take what they need of what they are offered, decline \
             the rest for 5 s, and suppress when they have all: rounds and time until all tasks \
             are placed",
     parameters: &[
@@ -66,7 +66,7 @@ pub(super) static WORKLOAD: Workload = Workload {
     sizes: &[],
     repeats: 5,
     goals: &[],
-    memory: |values| {
+    estimate_memory: |values| {
         let frameworks = ["services", "builds", "analytics"].map(|it| values.number(it));
         let frameworks: u64 = frameworks.iter().sum();
         values.number("agents") * (AGENT_BYTES + frameworks * 64) + frameworks * FRAMEWORK_BYTES
@@ -75,115 +75,137 @@ pub(super) static WORKLOAD: Workload = Workload {
 };
 
 /// One framework and what it still has to place.
-struct Client {
-    missing: u64,
+struct FrameworkDemand {
+    pending_tasks: u64,
     task: Resources,
 }
 
-fn clients(measure: &Measure) -> Vec<(Role, Client)> {
-    let mut all = Vec::new();
+fn framework_demands(measure: &Measurement) -> Vec<(Role, FrameworkDemand)> {
+    let mut demands = Vec::new();
     for (name, tasks, resources) in [
         ("services", "service_tasks", "cpus:0.1;mem:200"),
         ("builds", "build_tasks", "cpus:0.5;mem:2048"),
         ("analytics", "analytics_tasks", "cpus:1;mem:8192"),
     ] {
         let role = Role::from(name);
-        let task = fixture::resources(resources).allocate(&role);
+        let task = fixture::parse_resources(resources).allocate(&role);
         for _ in 0..measure.number(name) {
-            let missing = measure.number(tasks);
+            let pending = measure.number(tasks);
             let task = task.clone();
-            all.push((role.clone(), Client { missing, task }));
+            demands.push((
+                role.clone(),
+                FrameworkDemand {
+                    pending_tasks: pending,
+                    task,
+                },
+            ));
         }
     }
-    all
+    demands
 }
 
-fn run(measure: &mut Measure) -> Result<()> {
+fn run(measure: &mut Measurement) -> Result<()> {
     let agents = measure.number("agents");
-    let frameworks = clients(measure).len() as u64;
+    let frameworks = framework_demands(measure).len() as u64;
     if frameworks == 0 {
         bail!("services, builds and analytics are all 0; expected a framework");
     }
     baseline::measure(measure, agents, frameworks);
-    measure.begin("placing", measure.repeats);
+    measure.begin_phase("placing", measure.repeats);
     for _ in 0..measure.repeats {
         place_all(measure)?;
-        if !measure.step() {
+        if !measure.finish_step() {
             break;
         }
     }
     Ok(())
 }
 
-fn place_all(measure: &mut Measure) -> Result<()> {
-    let mut world = World::new(measure.seed);
-    let mut clients: Vec<Client> = Vec::new();
-    for (role, client) in clients_in_order(measure) {
+fn place_all(measure: &mut Measurement) -> Result<()> {
+    let mut fixture = AllocatorFixture::new(measure.seed);
+    let mut demands: Vec<FrameworkDemand> = Vec::new();
+    for (role, demand) in demands_in_subscription_order(measure) {
         let spec = FrameworkSpec {
             roles: [role].into(),
             active: true,
             ..FrameworkSpec::default()
         };
-        let id = fixture::framework_id(clients.len() as u64);
-        world.allocator.add_framework(&id, spec);
-        clients.push(client);
+        let id = fixture::framework_id(demands.len() as u64);
+        fixture.allocator.add_framework(&id, spec);
+        demands.push(demand);
     }
-    let machine = fixture::resources("cpus:64;mem:499712;disk:1000000;ports:[31000-32000]");
-    world.agents(measure.number("agents"), &machine);
-    let most = measure.number("tasks_per_offer");
-    let mut missing: u64 = clients.iter().map(|it| it.missing).sum();
-    let (tasks, mut rounds, mut together) = (missing, 0, Took::default());
-    let mut idle = 0;
-    while missing > 0 {
+    let agent_resources =
+        fixture::parse_resources("cpus:64;mem:499712;disk:1000000;ports:[31000-32000]");
+    fixture.add_agents(measure.number("agents"), &agent_resources);
+    let max_tasks = measure.number("tasks_per_offer");
+    let mut pending: u64 = demands.iter().map(|it| it.pending_tasks).sum();
+    let (tasks, mut rounds, mut total_cost) = (pending, 0, CallCost::default());
+    let mut idle_rounds = 0;
+    while pending > 0 {
         rounds += 1;
-        let cycle = world.cycle();
-        cycle.measured(measure, CYCLE);
-        add(&mut together, cycle.took);
-        let placed: u64 = missing;
-        for it in &cycle.allotments {
-            let client = &mut clients[fixture::number_of(it.framework.as_str()) as usize];
-            let (took, used) = take(|| use_offer(&mut world, client, it, most));
-            add(&mut together, took);
-            missing -= used;
+        let cycle = fixture.run_next_cycle();
+        cycle.record(measure, CYCLE);
+        add_cost(&mut total_cost, cycle.cost);
+        let pending_before: u64 = pending;
+        for it in &cycle.allocations {
+            let demand = &mut demands[fixture::index_from_id(it.framework.as_str()) as usize];
+            let (cost, used) = time_call(|| use_offer(&mut fixture, demand, it, max_tasks));
+            add_cost(&mut total_cost, cost);
+            pending -= used;
         }
         // Filters end by and by: a round without a task is no proof that all are stuck.
-        idle = if placed == missing { idle + 1 } else { 0 };
-        if idle > 60 || rounds >= MOST_ROUNDS {
-            measure.note(format!(
-                "{missing} of {tasks} tasks were not placed within {rounds} rounds"
+        idle_rounds = if pending_before == pending {
+            idle_rounds + 1
+        } else {
+            0
+        };
+        if idle_rounds > 60 || rounds >= MAX_ROUNDS {
+            measure.add_note(format!(
+                "{pending} of {tasks} tasks were not placed within {rounds} rounds"
             ));
             break;
         }
     }
-    measure.sample(ROUNDS, Unit::Count, rounds as f64);
-    measure.count(ROUNDS, "tasks", (tasks - missing) as f64);
-    measure.each(TOGETHER, together, 1);
+    measure.record_sample(ROUNDS, MetricUnit::Count, rounds as f64);
+    measure.record_count(ROUNDS, "tasks", (tasks - pending) as f64);
+    measure.record_per_call(TOTAL_ALLOCATOR_TIME, total_cost, 1);
     Ok(())
 }
 
 /// Those with the most tasks come last, so that nobody is first by the order of arrival alone.
-fn clients_in_order(measure: &Measure) -> Vec<(Role, Client)> {
-    let mut all = clients(measure);
-    all.reverse();
-    all
+fn demands_in_subscription_order(measure: &Measurement) -> Vec<(Role, FrameworkDemand)> {
+    let mut demands = framework_demands(measure);
+    demands.reverse();
+    demands
 }
 
-fn add(sum: &mut Took, it: Took) {
-    sum.time += it.time;
-    sum.memory.bytes += it.memory.bytes;
+fn add_cost(sum: &mut CallCost, cost: CallCost) {
+    sum.time += cost.time;
+    sum.memory.bytes += cost.memory.bytes;
 }
 
 /// Keeps what as many tasks need as fit, and declines the rest: how many tasks.
-fn use_offer(world: &mut World, client: &mut Client, offer: &Allotment, most: u64) -> u64 {
-    let mut rest = offer.allocated();
+fn use_offer(
+    fixture: &mut AllocatorFixture,
+    demand: &mut FrameworkDemand,
+    offer: &OfferAllocation,
+    max_tasks: u64,
+) -> u64 {
+    let mut unused = offer.with_allocation_role();
     let mut used = 0;
-    while used < most.min(client.missing) && rest.try_sub(&client.task) {
+    while used < max_tasks.min(demand.pending_tasks) && unused.try_sub(&demand.task) {
         used += 1;
     }
-    client.missing -= used;
-    let (allocator, now) = (&mut world.allocator, world.now);
-    allocator.recover(now, &offer.framework, &offer.agent, &rest, Some(REFUSE));
-    if client.missing == 0 {
+    demand.pending_tasks -= used;
+    let (allocator, now) = (&mut fixture.allocator, fixture.now);
+    allocator.recover(
+        now,
+        &offer.framework,
+        &offer.agent,
+        &unused,
+        Some(REFUSE_DURATION),
+    );
+    if demand.pending_tasks == 0 {
         allocator.suppress(&offer.framework, &[]);
     }
     used

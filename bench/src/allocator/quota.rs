@@ -2,29 +2,29 @@
 
 use super::{
     baseline,
-    fixture::{self, AGENT_BYTES, FRAMEWORK_BYTES, World},
+    fixture::{self, AGENT_BYTES, AllocatorFixture, FRAMEWORK_BYTES},
 };
 use crate::harness::{
+    measurement::Measurement,
     parameters::{choice, number},
-    measurement::Measure,
-    workload::{ANY, By, Goal, Workload},
+    workload::{ALL_SIZES, GoalStatistic, PerformanceGoal, Workload},
 };
 use anyhow::Result;
 use tepui_allocator::Quota;
 use tepui_model::{Quantities, Role, Scalar};
 
-const WITHOUT: &str = "first round without quota";
-const WITH: &str = "first round with quota";
-const AGAIN_WITHOUT: &str = "second round without quota";
-const AGAIN_WITH: &str = "second round with quota";
+const FIRST_WITHOUT_QUOTA: &str = "first round without quota";
+const FIRST_WITH_QUOTA: &str = "first round with quota";
+const SECOND_WITHOUT_QUOTA: &str = "second round without quota";
+const SECOND_WITH_QUOTA: &str = "second round with quota";
 
 pub(super) static WORKLOAD: Workload = Workload {
     name: "quota",
-    about: "the same cluster with and without quotas, in turn; all of it is given away either way",
+    description: "the same cluster with and without quotas, in turn; all of it is given away either way",
     parameters: &[
-        fixture::agents(10_000),
-        fixture::frameworks(1_000),
-        fixture::roles(100),
+        fixture::agents_parameter(10_000),
+        fixture::frameworks_parameter(1_000),
+        fixture::roles_parameter(100),
         number(
             "quota_percent",
             50,
@@ -42,22 +42,22 @@ pub(super) static WORKLOAD: Workload = Workload {
     sizes: &[1_000, 10_000],
     repeats: 10,
     goals: &[
-        Goal {
-            metric: WITH,
-            by: By::Ratio(WITHOUT),
+        PerformanceGoal {
+            metric: FIRST_WITH_QUOTA,
+            statistic: GoalStatistic::MedianRatio(FIRST_WITHOUT_QUOTA),
             must: 1.5,
             aim: 1.1,
-            sizes: ANY,
+            sizes: ALL_SIZES,
         },
-        Goal {
-            metric: AGAIN_WITH,
-            by: By::Ratio(AGAIN_WITHOUT),
+        PerformanceGoal {
+            metric: SECOND_WITH_QUOTA,
+            statistic: GoalStatistic::MedianRatio(SECOND_WITHOUT_QUOTA),
             must: 1.5,
             aim: 1.1,
-            sizes: ANY,
+            sizes: ALL_SIZES,
         },
     ],
-    memory: |values| {
+    estimate_memory: |values| {
         values.number("agents") * 2 * AGENT_BYTES
             + values.number("frameworks") * 2 * FRAMEWORK_BYTES
     },
@@ -65,63 +65,66 @@ pub(super) static WORKLOAD: Workload = Workload {
 };
 
 /// An amount of cpus and memory, as large as so many agents.
-fn amounts(agents: f64) -> Quantities {
-    let mut all = Quantities::new();
-    let millis = |each: f64| Scalar::from_millis((each * agents * 1000.0) as i64);
-    all.insert("cpus", millis(16.0));
-    all.insert("mem", millis(65_536.0));
-    all
+fn agent_quantities(agents: f64) -> Quantities {
+    let mut quantities = Quantities::new();
+    let millis = |per_agent: f64| Scalar::from_millis((per_agent * agents * 1000.0) as i64);
+    quantities.insert("cpus", millis(16.0));
+    quantities.insert("mem", millis(65_536.0));
+    quantities
 }
 
-fn world(measure: &Measure, has_quota: bool) -> World {
+fn build_fixture(measure: &Measurement, has_quota: bool) -> AllocatorFixture {
     let (agents, frameworks) = (measure.number("agents"), measure.number("frameworks"));
     let roles = measure.number("roles");
-    let mut world = World::new(measure.seed);
-    world.frameworks(frameworks, roles);
-    world.agents(agents, &fixture::machine());
+    let mut fixture = AllocatorFixture::new(measure.seed);
+    fixture.add_frameworks(frameworks, roles);
+    fixture.add_agents(agents, &fixture::default_agent_resources());
     let kind = measure.values.text("kind");
     let share = agents as f64 / roles as f64;
     let with_quota = roles * measure.number("quota_percent") / 100;
-    for at in (0..with_quota).filter(|_| has_quota) {
+    for index in (0..with_quota).filter(|_| has_quota) {
         let role = match roles {
             1 => Role::star(),
-            _ => Role::from(format!("role-{at}")),
+            _ => Role::from(format!("role-{index}")),
         };
         let quota = Quota {
             guarantees: match kind {
                 "limits" => Quantities::new(),
-                _ => amounts(share / 2.0),
+                _ => agent_quantities(share / 2.0),
             },
             limits: match kind {
                 "guarantees" => Quantities::new(),
-                _ => amounts(share.max(1.0) * 2.0),
+                _ => agent_quantities(share.max(1.0) * 2.0),
             },
         };
-        world.allocator.set_quota(role, Some(quota));
+        fixture.allocator.set_quota(role, Some(quota));
     }
-    world
+    fixture
 }
 
-fn run(measure: &mut Measure) -> Result<()> {
+fn run(measure: &mut Measurement) -> Result<()> {
     let (agents, frameworks) = (measure.number("agents"), measure.number("frameworks"));
     baseline::measure(measure, agents, frameworks);
-    measure.begin("rounds in turn", measure.repeats);
+    measure.begin_phase("rounds in turn", measure.repeats);
     for repeat in 0..measure.repeats {
-        let sides = [(false, WITHOUT, AGAIN_WITHOUT), (true, WITH, AGAIN_WITH)];
+        let variants = [
+            (false, FIRST_WITHOUT_QUOTA, SECOND_WITHOUT_QUOTA),
+            (true, FIRST_WITH_QUOTA, SECOND_WITH_QUOTA),
+        ];
         for turn in 0..2 {
-            let (has_quota, first, again) = sides[(turn + repeat as usize) % 2];
-            let mut world = world(measure, has_quota);
-            let cycle = world.cycle();
-            cycle.measured(measure, first);
-            let given = cycle.allotments.len();
+            let (has_quota, first_metric, second_metric) = variants[(turn + repeat as usize) % 2];
+            let mut fixture = build_fixture(measure, has_quota);
+            let cycle = fixture.run_next_cycle();
+            cycle.record(measure, first_metric);
+            let allocated = cycle.allocations.len();
             if !has_quota {
-                fixture::expect(first, given, agents)?;
+                fixture::check_allocation_count(first_metric, allocated, agents)?;
             }
-            world.give_all_back(&cycle.allotments, None);
+            fixture.recover_all(&cycle.allocations, None);
             drop(cycle);
-            world.cycle().measured(measure, again);
+            fixture.run_next_cycle().record(measure, second_metric);
         }
-        if !measure.step() {
+        if !measure.finish_step() {
             break;
         }
     }

@@ -2,12 +2,12 @@
 
 use super::{
     baseline,
-    fixture::{self, World},
+    fixture::{self, AllocatorFixture},
 };
 use crate::harness::{
+    measurement::{Measurement, time_call},
     parameters::number,
-    measurement::{Measure, take},
-    workload::{By, Goal, Workload},
+    workload::{GoalStatistic, PerformanceGoal, Workload},
 };
 use anyhow::Result;
 use tepui_allocator::FrameworkSpec;
@@ -19,14 +19,14 @@ use tepui_model::{
     wire,
 };
 
-const TOTAL: &str = "update of the total";
+const UPDATE_TOTAL: &str = "update of the total";
 const CYCLE: &str = "cycle after the update";
 const CONVERT: &str = "conversion of what a framework holds";
-const FIRST: &str = "first cycle";
+const FIRST_CYCLE: &str = "first cycle";
 
 pub(super) static WORKLOAD: Workload = Workload {
     name: "reservations",
-    about: "one agent with thousands of distinct dynamic reservations for hundreds of frameworks; \
+    description: "one agent with thousands of distinct dynamic reservations for hundreds of frameworks; \
             one of the reservations changes",
     parameters: &[
         number(
@@ -48,22 +48,22 @@ pub(super) static WORKLOAD: Workload = Workload {
     sizes: &[],
     repeats: 10,
     goals: &[
-        Goal {
-            metric: TOTAL,
-            by: By::Value,
+        PerformanceGoal {
+            metric: UPDATE_TOTAL,
+            statistic: GoalStatistic::Median,
             must: 10e-3,
             aim: 1e-3,
             sizes: (0, 6_400),
         },
-        Goal {
+        PerformanceGoal {
             metric: CONVERT,
-            by: By::Value,
+            statistic: GoalStatistic::Median,
             must: 10e-3,
             aim: 1e-3,
             sizes: (0, 6_400),
         },
     ],
-    memory: |values| {
+    estimate_memory: |values| {
         // Each is in the total, in what is available, in an allotment and in views of both.
         values.number("reservations") * 6_000
             + values.number("frameworks") * fixture::FRAMEWORK_BYTES
@@ -72,116 +72,119 @@ pub(super) static WORKLOAD: Workload = Workload {
     run,
 };
 
-fn role_of(framework: u64) -> Role {
+fn framework_role(framework: u64) -> Role {
     Role::from(format!("role-{framework}"))
 }
 
 /// A tenth of a cpu, reserved to a framework's role under a label of its own.
-fn reserved(at: u64, frameworks: u64, generation: u64) -> Resource {
+fn reserved_cpu(index: u64, frameworks: u64, generation: u64) -> Resource {
     let label = wire::Label {
         key: "slot".into(),
-        value: Some(format!("{at}-{generation}")),
+        value: Some(format!("{index}-{generation}")),
     };
     let labels = Labels::from_wire(&wire::Labels {
         labels: vec![label],
     });
     let reservation = Reservation {
         kind: ReservationKind::Dynamic,
-        role: role_of(at % frameworks),
+        role: framework_role(index % frameworks),
         principal: None,
         labels: Some(labels),
     };
     Resource::scalar("cpus", Scalar::from_millis(100)).with_reservation(reservation)
 }
 
-fn run(measure: &mut Measure) -> Result<()> {
+fn run(measure: &mut Measurement) -> Result<()> {
     let (reservations, frameworks) = (measure.number("reservations"), measure.number("frameworks"));
     baseline::measure(measure, reservations, frameworks);
-    let mut world = World::new(measure.seed);
+    let mut fixture = AllocatorFixture::new(measure.seed);
     let ids: Vec<FrameworkId> = (0..frameworks).map(fixture::framework_id).collect();
-    for (at, id) in ids.iter().enumerate() {
+    for (index, id) in ids.iter().enumerate() {
         let spec = FrameworkSpec {
-            roles: [role_of(at as u64)].into(),
+            roles: [framework_role(index as u64)].into(),
             capabilities: [Capability::ReservationRefinement].into_iter().collect(),
             active: true,
             // What is reserved is small, and still wanted.
-            offer_filters: [(role_of(at as u64), Vec::new())].into(),
+            offer_filters: [(framework_role(index as u64), Vec::new())].into(),
             ..FrameworkSpec::default()
         };
-        world.allocator.add_framework(id, spec);
+        fixture.allocator.add_framework(id, spec);
     }
     let mut generations = vec![0_u64; reservations as usize];
     let total = |generations: &[u64]| -> Resources {
-        let mut all = fixture::resources("cpus:16;mem:65536");
+        let mut resources = fixture::parse_resources("cpus:16;mem:65536");
         let each = generations.iter().zip(0..);
-        for (generation, at) in each {
-            all.push(reserved(at, frameworks, *generation));
+        for (generation, index) in each {
+            resources.push(reserved_cpu(index, frameworks, *generation));
         }
-        all
+        resources
     };
     let agent = fixture::agent_id(0);
-    world
+    fixture
         .allocator
-        .add_agent(&agent, fixture::agent(0, &total(&generations)), true);
-    let mut held = world.cycle();
-    held.measured(measure, FIRST);
+        .add_agent(&agent, fixture::agent_spec(0, &total(&generations)), true);
+    let mut outstanding = fixture.run_next_cycle();
+    outstanding.record(measure, FIRST_CYCLE);
     let mut random = measure.random(4);
-    measure.begin(TOTAL, measure.repeats);
+    measure.begin_phase(UPDATE_TOTAL, measure.repeats);
     for _ in 0..measure.repeats {
         // An operator's change: one reservation of those that nobody holds.
-        let at = random.below(reservations);
-        let holder = &ids[(at % frameworks) as usize];
-        let holds = held
-            .allotments
+        let index = random.below(reservations);
+        let holder = &ids[(index % frameworks) as usize];
+        let held_position = outstanding
+            .allocations
             .iter()
             .position(|it| it.framework == *holder);
-        if let Some(place) = holds {
-            let allotment = held.allotments.swap_remove(place);
-            world.give_back(&allotment, None);
+        if let Some(position) = held_position {
+            let allocation = outstanding.allocations.swap_remove(position);
+            fixture.recover(&allocation, None);
         }
-        generations[at as usize] += 1;
+        generations[index as usize] += 1;
         let changed = total(&generations);
-        let (took, ()) = take(|| world.allocator.set_agent_total(&agent, &changed));
-        measure.each(TOTAL, took, 1);
-        let cycle = world.cycle();
-        cycle.measured(measure, CYCLE);
-        held.allotments.extend(cycle.allotments);
+        let (cost, ()) = time_call(|| fixture.allocator.set_agent_total(&agent, &changed));
+        measure.record_per_call(UPDATE_TOTAL, cost, 1);
+        let cycle = fixture.run_next_cycle();
+        cycle.record(measure, CYCLE);
+        outstanding.allocations.extend(cycle.allocations);
         // A framework's change: it makes a new reservation of what it holds.
-        let Some(allotment) = held
-            .allotments
+        let Some(allocation) = outstanding
+            .allocations
             .iter_mut()
             .find(|it| it.framework == *holder)
         else {
             continue;
         };
-        let before = allotment.resources.clone();
-        let old = reserved(at, frameworks, generations[at as usize]);
-        generations[at as usize] += 1;
-        let new = reserved(at, frameworks, generations[at as usize]);
+        let before = allocation.resources.clone();
+        let old = reserved_cpu(index, frameworks, generations[index as usize]);
+        generations[index as usize] += 1;
+        let new = reserved_cpu(index, frameworks, generations[index as usize]);
         let mut after = (*before).clone();
-        let (from, to): (Resources, Resources) = (one(old), one(new));
+        let (from, to): (Resources, Resources) = (single_resource(old), single_resource(new));
         if !after.try_sub(&from) {
             continue;
         }
         after.add(&to);
-        let (from, to) = (from.allocate(&allotment.role), to.allocate(&allotment.role));
+        let (from, to) = (
+            from.allocate(&allocation.role),
+            to.allocate(&allocation.role),
+        );
         let changed = total(&generations);
-        let (took, ()) = take(|| {
-            let allocator = &mut world.allocator;
-            allocator.update_allocation(&allotment.framework, &agent, &from, &to);
+        let (cost, ()) = time_call(|| {
+            let allocator = &mut fixture.allocator;
+            allocator.update_allocation(&allocation.framework, &agent, &from, &to);
             allocator.set_agent_total(&agent, &changed);
         });
-        measure.each(CONVERT, took, 1);
-        allotment.resources = after.into();
-        if !measure.step() {
+        measure.record_per_call(CONVERT, cost, 1);
+        allocation.resources = after.into();
+        if !measure.finish_step() {
             break;
         }
     }
     Ok(())
 }
 
-fn one(resource: Resource) -> Resources {
-    let mut all = Resources::new();
-    all.push(resource);
-    all
+fn single_resource(resource: Resource) -> Resources {
+    let mut resources = Resources::new();
+    resources.push(resource);
+    resources
 }

@@ -2,29 +2,29 @@
 
 use super::{
     baseline,
-    fixture::{self, AGENT_BYTES, FOR_EVER, FRAMEWORK_BYTES, World},
+    fixture::{self, AGENT_BYTES, AllocatorFixture, FOREVER, FRAMEWORK_BYTES},
 };
 use crate::harness::{
-    parameters::{Values, number},
-    measurement::{Measure, take},
-    workload::{ANY, By, Goal, Workload},
+    measurement::{Measurement, time_call},
+    parameters::{ParameterValues, number},
+    workload::{ALL_SIZES, GoalStatistic, PerformanceGoal, Workload},
 };
 use anyhow::Result;
 
-const ALL: &str = "cycle, nobody suppressed";
-const MOST: &str = "cycle, most suppressed";
+const NONE_SUPPRESSED: &str = "cycle, nobody suppressed";
+const MOST_SUPPRESSED: &str = "cycle, most suppressed";
 const SUPPRESS: &str = "suppress";
 const REVIVE: &str = "revive";
 const REVIVE_DECLINED: &str = "revive after declining everything";
-const AFTER: &str = "cycle after that revive";
+const CYCLE_AFTER_REVIVE: &str = "cycle after that revive";
 
 pub(super) static WORKLOAD: Workload = Workload {
     name: "suppress-revive",
-    about: "most frameworks suppress offers and revive them again, everything is free meanwhile",
+    description: "most frameworks suppress offers and revive them again, everything is free meanwhile",
     parameters: &[
-        fixture::agents(10_000),
-        fixture::frameworks(1_000),
-        fixture::roles(10),
+        fixture::agents_parameter(10_000),
+        fixture::frameworks_parameter(1_000),
+        fixture::roles_parameter(10),
         number(
             "suppressed_percent",
             90,
@@ -37,75 +37,79 @@ pub(super) static WORKLOAD: Workload = Workload {
     sizes: &[],
     repeats: 10,
     goals: &[
-        Goal {
-            metric: ALL,
-            by: By::Ratio(baseline::LOOP),
+        PerformanceGoal {
+            metric: NONE_SUPPRESSED,
+            statistic: GoalStatistic::MedianRatio(baseline::BARE_LOOP),
             must: 30.0,
             aim: 10.0,
-            sizes: ANY,
+            sizes: ALL_SIZES,
         },
-        Goal {
-            metric: MOST,
-            by: By::Ratio(ALL),
+        PerformanceGoal {
+            metric: MOST_SUPPRESSED,
+            statistic: GoalStatistic::MedianRatio(NONE_SUPPRESSED),
             must: 1.5,
             aim: 1.1,
-            sizes: ANY,
+            sizes: ALL_SIZES,
         },
     ],
-    memory: |values: &Values| {
+    estimate_memory: |values: &ParameterValues| {
         values.number("agents") * (AGENT_BYTES + 128)
             + values.number("frameworks") * FRAMEWORK_BYTES
     },
     run,
 };
 
-fn run(measure: &mut Measure) -> Result<()> {
+fn run(measure: &mut Measurement) -> Result<()> {
     let (agents, frameworks) = (measure.number("agents"), measure.number("frameworks"));
     let suppressed = (frameworks * measure.number("suppressed_percent") / 100).min(frameworks - 1);
     baseline::measure(measure, agents, frameworks);
-    let mut world = World::new(measure.seed);
-    world.frameworks(frameworks, measure.number("roles"));
-    world.agents(agents, &fixture::machine());
+    let mut fixture = AllocatorFixture::new(measure.seed);
+    fixture.add_frameworks(frameworks, measure.number("roles"));
+    fixture.add_agents(agents, &fixture::default_agent_resources());
     let ids: Vec<_> = (0..frameworks).map(fixture::framework_id).collect();
-    let quiet = &ids[..suppressed as usize];
+    let suppressed_ids = &ids[..suppressed as usize];
     // The last one is never among those.
     let last = &ids[frameworks as usize - 1];
-    measure.begin("suppressing and reviving", measure.repeats);
+    measure.begin_phase("suppressing and reviving", measure.repeats);
     for _ in 0..measure.repeats {
-        let cycle = world.cycle();
-        fixture::expect(ALL, cycle.allotments.len(), agents)?;
-        cycle.measured(measure, ALL);
-        let (took, ()) = take(|| {
-            quiet
+        let cycle = fixture.run_next_cycle();
+        fixture::check_allocation_count(NONE_SUPPRESSED, cycle.allocations.len(), agents)?;
+        cycle.record(measure, NONE_SUPPRESSED);
+        let (cost, ()) = time_call(|| {
+            suppressed_ids
                 .iter()
-                .for_each(|it| world.allocator.suppress(it, &[]))
+                .for_each(|it| fixture.allocator.suppress(it, &[]))
         });
-        measure.each(SUPPRESS, took, suppressed);
-        world.give_all_back(&cycle.allotments, None);
-        let cycle = world.cycle();
-        fixture::expect(MOST, cycle.allotments.len(), agents)?;
-        cycle.measured(measure, MOST);
-        let (took, ()) = take(|| quiet.iter().for_each(|it| world.allocator.revive(it, &[])));
-        measure.each(REVIVE, took, suppressed);
-        world.give_all_back(&cycle.allotments, None);
+        measure.record_per_call(SUPPRESS, cost, suppressed);
+        fixture.recover_all(&cycle.allocations, None);
+        let cycle = fixture.run_next_cycle();
+        fixture::check_allocation_count(MOST_SUPPRESSED, cycle.allocations.len(), agents)?;
+        cycle.record(measure, MOST_SUPPRESSED);
+        let (cost, ()) = time_call(|| {
+            suppressed_ids
+                .iter()
+                .for_each(|it| fixture.allocator.revive(it, &[]))
+        });
+        measure.record_per_call(REVIVE, cost, suppressed);
+        fixture.recover_all(&cycle.allocations, None);
         // One framework alone declines everything for ever, and changes its mind.
         for it in &ids[..frameworks as usize - 1] {
-            world.allocator.suppress(it, &[]);
+            fixture.allocator.suppress(it, &[]);
         }
-        let cycle = world.cycle();
-        fixture::expect("for one framework", cycle.allotments.len(), agents)?;
-        world.give_all_back(&cycle.allotments, Some(FOR_EVER));
-        fixture::expect("declined", world.cycle().allotments.len(), 0)?;
-        let (took, ()) = take(|| world.allocator.revive(last, &[]));
-        measure.each(REVIVE_DECLINED, took, 1);
-        let cycle = world.cycle();
-        fixture::expect(AFTER, cycle.allotments.len(), agents)?;
-        cycle.measured(measure, AFTER);
+        let cycle = fixture.run_next_cycle();
+        fixture::check_allocation_count("for one framework", cycle.allocations.len(), agents)?;
+        fixture.recover_all(&cycle.allocations, Some(FOREVER));
+        fixture::check_allocation_count("declined", fixture.run_next_cycle().allocations.len(), 0)?;
+        let (cost, ()) = time_call(|| fixture.allocator.revive(last, &[]));
+        measure.record_per_call(REVIVE_DECLINED, cost, 1);
+        let cycle = fixture.run_next_cycle();
+        fixture::check_allocation_count(CYCLE_AFTER_REVIVE, cycle.allocations.len(), agents)?;
+        cycle.record(measure, CYCLE_AFTER_REVIVE);
         for it in &ids {
-            world.allocator.revive(it, &[]);
+            fixture.allocator.revive(it, &[]);
         }
-        world.give_all_back(&cycle.allotments, None);
-        if !measure.step() {
+        fixture.recover_all(&cycle.allocations, None);
+        if !measure.finish_step() {
             break;
         }
     }

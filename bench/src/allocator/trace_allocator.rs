@@ -8,18 +8,18 @@
 
 use super::{
     baseline,
-    fixture::{self, World},
+    fixture::{self, AllocatorFixture},
 };
 use crate::{
     harness::{
-        parameters::number,
-        measurement::Measure,
         interrupt,
-        workload::{ANY, By, Goal, NO_BOUND, Workload},
+        measurement::Measurement,
+        parameters::number,
+        workload::{ALL_SIZES, GoalStatistic, NO_LIMIT, PerformanceGoal, Workload},
     },
     trace::{
-        self, Job, TIERS,
-        omniscient::{Ending, Ran, Size, nanos, omniscient},
+        self, TIERS, TraceJob,
+        omniscient::{JobTiming, ResourceSize, TaskGroupEnd, simulate_omniscient, to_nanos},
         parameters,
     },
 };
@@ -29,29 +29,29 @@ use std::{
     cmp::Reverse,
     collections::{BTreeMap, BinaryHeap, VecDeque},
 };
-use tepui_allocator::{Allotment, FrameworkSpec};
+use tepui_allocator::{FrameworkSpec, OfferAllocation};
 use tepui_model::{FrameworkId, Resource, Resources, Role, Scalar, time::Instant};
 
-const OFFERS: &str = "response of a job, by offers";
-const WAIT: &str = "wait of a job, by offers";
+const RESPONSE_TIME: &str = "response of a job, by offers";
+const WAIT_TIME: &str = "wait of a job, by offers";
 const CYCLE: &str = "cycle";
 
-const REFUSE: Duration = Duration::from_secs(5);
+const REFUSE_DURATION: Duration = Duration::from_secs(5);
 /// Seconds of the trace's time after the last arrival in which all must have ended.
-const MOST_SECONDS: f64 = 30.0 * 24.0 * 3600.0;
+const MAX_DRAIN_SECONDS: f64 = 30.0 * 24.0 * 3600.0;
 
 pub(super) static WORKLOAD: Workload = Workload {
     name: "trace-allocator",
-    about: "jobs of a trace (a CSV file, or drawn from the seed) run on machines that the allocator \
+    description: "jobs of a trace (a CSV file, or drawn from the seed) run on machines that the allocator \
             alone offers, in the trace's time; response times beside those of a scheduler that \
             sees everything",
     parameters: &[
-        fixture::agents(500),
+        fixture::agents_parameter(500),
         parameters::FILE,
         parameters::jobs(2_000),
         parameters::users(50),
         parameters::FULL_PERCENT,
-        parameters::longest(86_400),
+        parameters::max_duration(86_400),
         number(
             "cpus",
             32,
@@ -70,14 +70,14 @@ pub(super) static WORKLOAD: Workload = Workload {
     size: Some("agents"),
     sizes: &[],
     repeats: 1,
-    goals: &[Goal {
-        metric: OFFERS,
-        by: By::Ratio(trace::OMNISCIENT.1),
-        must: NO_BOUND,
+    goals: &[PerformanceGoal {
+        metric: RESPONSE_TIME,
+        statistic: GoalStatistic::MedianRatio(trace::OMNISCIENT_METRICS.1),
+        must: NO_LIMIT,
         aim: 1.1,
-        sizes: ANY,
+        sizes: ALL_SIZES,
     }],
-    memory: |values| {
+    estimate_memory: |values| {
         // Some tens of tasks a job at a time; the longest jobs have thousands.
         values.number("agents") * (fixture::AGENT_BYTES + values.number("users") * 64)
             + values.number("jobs") * 4_000
@@ -85,78 +85,83 @@ pub(super) static WORKLOAD: Workload = Workload {
     run,
 };
 
-fn run(measure: &mut Measure) -> Result<()> {
+fn run(measure: &mut Measurement) -> Result<()> {
     let agents = measure.number("agents");
     let cpus = measure.number("cpus") as i64 * 1_000;
-    let machine = Size {
+    let host_size = ResourceSize {
         cpus,
         mem: cpus * 4,
     };
-    let jobs = trace::jobs(measure, machine, agents)?;
+    let jobs = trace::load_jobs(measure, host_size, agents)?;
     baseline::measure(
         measure,
         agents,
         jobs.len().min(fixture::MAX_FRAMEWORKS as usize) as u64,
     );
-    let by_offers = Offers::new(measure, &jobs, machine, agents).run(measure)?;
+    let by_offers = OfferSimulation::new(measure, &jobs, host_size, agents).run(measure)?;
     let Some(by_offers) = by_offers else {
         return Ok(());
     };
-    let ideal = omniscient(&jobs, machine, agents as usize);
-    trace::measure_responses(measure, &jobs, (WAIT, OFFERS), &by_offers);
-    trace::measure_responses(measure, &jobs, trace::OMNISCIENT, &ideal);
-    measure.count(OFFERS, "jobs", jobs.len() as f64);
+    let ideal = simulate_omniscient(&jobs, host_size, agents as usize);
+    trace::record_response_times(measure, &jobs, (WAIT_TIME, RESPONSE_TIME), &by_offers);
+    trace::record_response_times(measure, &jobs, trace::OMNISCIENT_METRICS, &ideal);
+    measure.record_count(RESPONSE_TIME, "jobs", jobs.len() as f64);
     let tasks: u64 = jobs.iter().map(|it| it.tasks).sum();
-    measure.count(OFFERS, "tasks", tasks as f64);
+    measure.record_count(RESPONSE_TIME, "tasks", tasks as f64);
     Ok(())
 }
 
-fn resources(each: Size, count: u64) -> Resources {
+fn resources(task_size: ResourceSize, count: u64) -> Resources {
     let count = count as i64;
-    let mut all = Resources::new();
-    all.push(Resource::scalar(
+    let mut total = Resources::new();
+    total.push(Resource::scalar(
         "cpus",
-        Scalar::from_millis(each.cpus * count),
+        Scalar::from_millis(task_size.cpus * count),
     ));
-    all.push(Resource::scalar(
+    total.push(Resource::scalar(
         "mem",
-        Scalar::from_units(each.mem * count),
+        Scalar::from_units(task_size.mem * count),
     ));
-    all
+    total
 }
 
-struct Framework {
+struct SimulatedFramework {
     id: FrameworkId,
     role: Role,
     /// Jobs with tasks that have no place, and how many.
-    missing: VecDeque<(u32, u64)>,
+    pending: VecDeque<(u32, u64)>,
 }
 
-struct Offers<'a> {
-    jobs: &'a [Job],
-    world: World,
-    frameworks: Vec<Framework>,
+struct OfferSimulation<'a> {
+    jobs: &'a [TraceJob],
+    fixture: AllocatorFixture,
+    frameworks: Vec<SimulatedFramework>,
     /// Which framework a job is of.
     owners: Vec<u32>,
-    running: BinaryHeap<Ending>,
-    ran: Vec<Ran>,
+    running: BinaryHeap<TaskGroupEnd>,
+    job_times: Vec<JobTiming>,
 }
 
-impl<'a> Offers<'a> {
-    fn new(measure: &Measure, jobs: &'a [Job], machine: Size, agents: u64) -> Offers<'a> {
-        let mut world = World::new(measure.seed);
+impl<'a> OfferSimulation<'a> {
+    fn new(
+        measure: &Measurement,
+        jobs: &'a [TraceJob],
+        host_size: ResourceSize,
+        agents: u64,
+    ) -> OfferSimulation<'a> {
+        let mut fixture = AllocatorFixture::new(measure.seed);
         for (tier, weight) in TIERS.iter().map(|it| (it.name, it.weight)) {
-            world.allocator.set_weight(Role::from(tier), weight);
+            fixture.allocator.set_weight(Role::from(tier), weight);
         }
-        world.agents(agents, &resources(machine, 1));
+        fixture.add_agents(agents, &resources(host_size, 1));
         let mut by_user: BTreeMap<(&str, &str), u32> = BTreeMap::new();
-        let mut frameworks: Vec<Framework> = Vec::new();
+        let mut frameworks: Vec<SimulatedFramework> = Vec::new();
         let mut owners = Vec::new();
         for job in jobs {
             let next = frameworks.len() as u32;
-            let at = *by_user.entry((&job.tier, &job.user)).or_insert(next);
-            owners.push(at);
-            if at != next {
+            let index = *by_user.entry((&job.tier, &job.user)).or_insert(next);
+            owners.push(index);
+            if index != next {
                 continue;
             }
             let (id, role) = (
@@ -169,120 +174,128 @@ impl<'a> Offers<'a> {
                 active: true,
                 ..FrameworkSpec::default()
             };
-            world.allocator.add_framework(&id, spec);
-            let missing = VecDeque::new();
-            frameworks.push(Framework { id, role, missing });
+            fixture.allocator.add_framework(&id, spec);
+            let pending = VecDeque::new();
+            frameworks.push(SimulatedFramework { id, role, pending });
         }
-        Offers {
+        OfferSimulation {
             jobs,
-            world,
+            fixture,
             frameworks,
             owners,
             running: BinaryHeap::new(),
-            ran: vec![Ran::NOT; jobs.len()],
+            job_times: vec![JobTiming::NOT_RUN; jobs.len()],
         }
     }
 
     /// None when it was interrupted.
-    fn run(mut self, measure: &mut Measure) -> Result<Option<Vec<Ran>>> {
+    fn run(mut self, measure: &mut Measurement) -> Result<Option<Vec<JobTiming>>> {
         let interval = measure.number("interval_ms") as f64 / 1e3;
-        measure.begin("jobs of the trace", self.jobs.len() as u64);
+        measure.begin_phase("jobs of the trace", self.jobs.len() as u64);
         let (mut arrived, mut now) = (0, 0.0);
-        let last = self.jobs.last().map_or(0.0, |it| it.submit);
+        let last_arrival = self.jobs.last().map_or(0.0, |it| it.submit_secs);
         let mut unplaced: u64 = 0;
         loop {
-            self.world.now = Instant(nanos(now));
-            self.end_tasks();
-            while let Some(job) = self.jobs.get(arrived).filter(|it| it.submit <= now) {
+            self.fixture.now = Instant(to_nanos(now));
+            self.finish_due_tasks();
+            while let Some(job) = self.jobs.get(arrived).filter(|it| it.submit_secs <= now) {
                 let framework = &mut self.frameworks[self.owners[arrived] as usize];
-                if framework.missing.is_empty() {
-                    self.world.allocator.revive(&framework.id, &[]);
+                if framework.pending.is_empty() {
+                    self.fixture.allocator.revive(&framework.id, &[]);
                 }
-                framework.missing.push_back((arrived as u32, job.tasks));
+                framework.pending.push_back((arrived as u32, job.tasks));
                 unplaced += job.tasks;
                 arrived += 1;
-                measure.reached(arrived as u64);
+                measure.set_progress(arrived as u64);
             }
             if unplaced > 0 {
-                let cycle = self.world.cycle_at_once();
-                cycle.measured(measure, CYCLE);
-                for it in &cycle.allotments {
-                    unplaced -= self.place(it, now);
+                let cycle = self.fixture.run_cycle_now();
+                cycle.record(measure, CYCLE);
+                for it in &cycle.allocations {
+                    unplaced -= self.place_tasks(it, now);
                 }
             }
             if unplaced == 0 && arrived == self.jobs.len() {
-                return Ok(Some(self.ran));
+                return Ok(Some(self.job_times));
             }
-            if interrupt::asked() {
+            if interrupt::is_requested() {
                 return Ok(None);
             }
-            if now > last + MOST_SECONDS {
-                bail!("{unplaced} tasks had no place {MOST_SECONDS} s after the last job came");
+            if now > last_arrival + MAX_DRAIN_SECONDS {
+                bail!(
+                    "{unplaced} tasks had no place {MAX_DRAIN_SECONDS} s after the last job came"
+                );
             }
             now += interval;
             // Nobody waits: on to the next arrival.
             if unplaced == 0
                 && let Some(next) = self.jobs.get(arrived)
             {
-                now = now.max((next.submit / interval).ceil() * interval);
+                now = now.max((next.submit_secs / interval).ceil() * interval);
             }
         }
     }
 
-    fn end_tasks(&mut self) {
-        while let Some(Reverse((at, agent, job, count))) = self.running.peek().copied()
-            && at <= self.world.now.as_nanos()
+    fn finish_due_tasks(&mut self) {
+        while let Some(Reverse((ends_at, agent, job, count))) = self.running.peek().copied()
+            && ends_at <= self.fixture.now.as_nanos()
         {
             self.running.pop();
             let framework = &self.frameworks[self.owners[job as usize] as usize];
-            let part = resources(Size::of(&self.jobs[job as usize]), count);
-            let part = part.allocate(&framework.role);
+            let task_resources = resources(ResourceSize::of_task(&self.jobs[job as usize]), count);
+            let task_resources = task_resources.allocate(&framework.role);
             let agent = fixture::agent_id(agent.into());
-            let (allocator, now) = (&mut self.world.allocator, self.world.now);
-            allocator.recover(now, &framework.id, &agent, &part, None);
+            let (allocator, now) = (&mut self.fixture.allocator, self.fixture.now);
+            allocator.recover(now, &framework.id, &agent, &task_resources, None);
         }
     }
 
     /// Uses an offer for what is missing, in the order of arrival: how many tasks.
-    fn place(&mut self, offer: &Allotment, now: f64) -> u64 {
-        let at = fixture::number_of(offer.framework.as_str()) as usize;
-        let agent = fixture::number_of(offer.agent.as_str()) as u32;
-        let framework = &mut self.frameworks[at];
+    fn place_tasks(&mut self, offer: &OfferAllocation, now: f64) -> u64 {
+        let index = fixture::index_from_id(offer.framework.as_str()) as usize;
+        let agent = fixture::index_from_id(offer.agent.as_str()) as u32;
+        let framework = &mut self.frameworks[index];
         let millis = |it: Option<Scalar>| it.map_or(0, Scalar::as_millis);
-        let mut free = Size {
+        let mut free = ResourceSize {
             cpus: millis(offer.resources.cpus()),
             mem: millis(offer.resources.mem()) / 1_000,
         };
-        let all = free;
+        let offered = free;
         let mut placed = 0;
-        for (job, missing) in &mut framework.missing {
+        for (job, pending) in &mut framework.pending {
             let (size, duration) = {
                 let it = &self.jobs[*job as usize];
-                (Size::of(it), it.duration)
+                (ResourceSize::of_task(it), it.duration)
             };
-            let count = free.times(size).min(*missing);
+            let count = free.fit_count(size).min(*pending);
             if count == 0 {
                 continue;
             }
             free.cpus -= size.cpus * count as i64;
             free.mem -= size.mem * count as i64;
-            *missing -= count;
+            *pending -= count;
             placed += count;
-            self.ran[*job as usize].add(now, now + duration);
+            self.job_times[*job as usize].add(now, now + duration);
             self.running
-                .push(Reverse((nanos(now + duration), agent, *job, count)));
+                .push(Reverse((to_nanos(now + duration), agent, *job, count)));
         }
-        framework.missing.retain(|it| it.1 > 0);
-        let used = Size {
-            cpus: all.cpus - free.cpus,
-            mem: all.mem - free.mem,
+        framework.pending.retain(|it| it.1 > 0);
+        let used = ResourceSize {
+            cpus: offered.cpus - free.cpus,
+            mem: offered.mem - free.mem,
         };
-        let rest = offer
-            .allocated()
+        let unused = offer
+            .with_allocation_role()
             .difference(&resources(used, 1).allocate(&framework.role));
-        let (allocator, time) = (&mut self.world.allocator, self.world.now);
-        allocator.recover(time, &offer.framework, &offer.agent, &rest, Some(REFUSE));
-        if framework.missing.is_empty() {
+        let (allocator, time) = (&mut self.fixture.allocator, self.fixture.now);
+        allocator.recover(
+            time,
+            &offer.framework,
+            &offer.agent,
+            &unused,
+            Some(REFUSE_DURATION),
+        );
+        if framework.pending.is_empty() {
             allocator.suppress(&offer.framework, &[]);
         }
         placed

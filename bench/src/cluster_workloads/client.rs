@@ -16,13 +16,13 @@ use tepui_scheduler_api::{Credentials, Driver, Event, Events, Session, Transport
 pub(super) const TRANSPORTS: &[&str] = &["grpc", "http", "json"];
 
 /// Larger events are refused; offers of 40,000 agents in JSON are about 80 MB.
-const MAX_RECORD: usize = 512 << 20;
+const MAX_RECORD_BYTES: usize = 512 << 20;
 
 /// Masters have so long to elect a leader.
-const ELECTION: Duration = Duration::from_secs(30);
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What a framework hears.
-pub(super) enum Heard {
+pub(super) enum FrameworkEvent {
     Offers(Vec<v1::Offer>),
     Rescind(v1::OfferId),
     /// Already acknowledged.
@@ -31,56 +31,56 @@ pub(super) enum Heard {
 }
 
 /// One framework's subscription.
-pub(super) struct Client {
-    pub(super) calls: Calls,
-    events: Source,
+pub(super) struct FrameworkClient {
+    pub(super) calls: FrameworkCalls,
+    events: EventSource,
 }
 
 /// Makes calls; cheap to clone.
 #[derive(Clone)]
-pub(super) enum Calls {
+pub(super) enum FrameworkCalls {
     Session(Driver),
-    Json(Arc<JsonCalls>),
+    Json(Arc<JsonFrameworkCalls>),
 }
 
-enum Source {
+enum EventSource {
     Session(Events),
-    Json(JsonEvents),
+    Json(JsonEventStream),
 }
 
 /// Posts calls in JSON.
-pub(super) struct JsonCalls {
-    http: Http,
+pub(super) struct JsonFrameworkCalls {
+    http: JsonHttpClient,
     url: String,
     stream_id: Option<header::HeaderValue>,
     framework_id: OnceLock<v1::FrameworkId>,
 }
 
 /// How a master is posted to.
-struct Http {
+struct JsonHttpClient {
     client: reqwest::Client,
     scheme: &'static str,
     credentials: Option<Credentials>,
 }
 
-type Body = Pin<Box<dyn futures_util::Stream<Item = reqwest::Result<bytes::Bytes>> + Send>>;
+type BodyStream = Pin<Box<dyn futures_util::Stream<Item = reqwest::Result<bytes::Bytes>> + Send>>;
 
-struct JsonEvents {
-    body: Body,
+struct JsonEventStream {
+    body: BodyStream,
     decoder: recordio::Decoder,
     /// To be acknowledged and handed out: who waits may stop waiting in between.
-    update: Option<Box<v1::TaskStatus>>,
-    calls: Arc<JsonCalls>,
+    pending_update: Option<Box<v1::TaskStatus>>,
+    calls: Arc<JsonFrameworkCalls>,
 }
 
-impl Client {
+impl FrameworkClient {
     /// Subscribes a framework of this name in this role.
     pub(super) async fn subscribe(
         masters: &Context,
         transport: &str,
         name: &str,
         role: &str,
-    ) -> Result<Client> {
+    ) -> Result<FrameworkClient> {
         let mut info = task::framework("root", name);
         info.roles = vec![role.to_owned()];
         info.capabilities = vec![v1::framework_info::Capability {
@@ -91,59 +91,60 @@ impl Client {
             "http" => Transport::Http,
             _ => Transport::Grpc,
         };
-        let Session { driver, events } = Session::start(masters.session(info).transport(kind))?;
-        Ok(Client {
-            calls: Calls::Session(driver),
-            events: Source::Session(events),
+        let Session { driver, events } =
+            Session::start(masters.scheduler_options(info).transport(kind))?;
+        Ok(FrameworkClient {
+            calls: FrameworkCalls::Session(driver),
+            events: EventSource::Session(events),
         })
     }
 
     /// The next thing that it hears; an error when there will be nothing any more. Nothing is
     /// lost when the future is dropped.
-    pub(super) async fn next(&mut self) -> Result<Heard> {
+    pub(super) async fn next(&mut self) -> Result<FrameworkEvent> {
         let event = match &mut self.events {
-            Source::Session(events) => events.next().await.context("the session ended")??,
-            Source::Json(events) => return events.next().await,
+            EventSource::Session(events) => events.next().await.context("the session ended")??,
+            EventSource::Json(events) => return events.next().await,
         };
         match event {
-            Event::Offers(offers) => Ok(Heard::Offers(offers)),
-            Event::Rescind(id) => Ok(Heard::Rescind(id)),
-            Event::Update(status) => Ok(Heard::Update(status)),
+            Event::Offers(offers) => Ok(FrameworkEvent::Offers(offers)),
+            Event::Rescind(id) => Ok(FrameworkEvent::Rescind(id)),
+            Event::Update(status) => Ok(FrameworkEvent::Update(status)),
             Event::Disconnected { cause } => Err(anyhow!("disconnected: {cause}")),
-            _ => Ok(Heard::Other),
+            _ => Ok(FrameworkEvent::Other),
         }
     }
 }
 
-impl Calls {
+impl FrameworkCalls {
     pub(super) async fn call(&self, call: scheduler::Call) -> Result<()> {
         match self {
-            Calls::Session(driver) => Ok(driver.call(call).await?),
-            Calls::Json(calls) => calls.call(call).await,
+            FrameworkCalls::Session(driver) => Ok(driver.call(call).await?),
+            FrameworkCalls::Json(calls) => calls.call(call).await,
         }
     }
 
     /// Launches tasks on an offer; what is left of it may be offered again at once.
     pub(super) async fn launch(&self, offer: &v1::Offer, tasks: Vec<v1::TaskInfo>) -> Result<()> {
         let offers = vec![offer.id.clone()];
-        let accept = call::accept(offers, vec![call::launch(tasks)], Some(refuse(0.0)));
+        let accept = call::accept(offers, vec![call::launch(tasks)], Some(refuse_filter(0.0)));
         self.call(accept).await.context("launching")
     }
 
     /// Declines offers for so many seconds.
     pub(super) async fn decline(&self, offers: Vec<v1::OfferId>, seconds: f64) -> Result<()> {
-        let decline = call::decline(offers, Some(refuse(seconds)));
+        let decline = call::decline(offers, Some(refuse_filter(seconds)));
         self.call(decline).await.context("declining")
     }
 }
 
-fn refuse(seconds: f64) -> v1::Filters {
+fn refuse_filter(seconds: f64) -> v1::Filters {
     v1::Filters {
         refuse_seconds: Some(seconds),
     }
 }
 
-async fn subscribe_json(masters: &Context, info: v1::FrameworkInfo) -> Result<Client> {
+async fn subscribe_json(masters: &Context, info: v1::FrameworkInfo) -> Result<FrameworkClient> {
     tepui_tls::install_crypto();
     let http = reqwest::Client::builder()
         .tcp_nodelay(true)
@@ -155,7 +156,7 @@ async fn subscribe_json(masters: &Context, info: v1::FrameworkInfo) -> Result<Cl
         }
         None => ("http", http.tls_certs_only([])),
     };
-    let http = Http {
+    let http = JsonHttpClient {
         client: http.build()?,
         scheme,
         credentials: masters.credentials.clone(),
@@ -168,7 +169,7 @@ async fn subscribe_json(masters: &Context, info: v1::FrameworkInfo) -> Result<Cl
         let response = http.post_to_leader(&url, &subscribe).await?;
         if response.status().is_redirection() {
             url = http
-                .location(&response)
+                .redirect_url(&response)
                 .context("a redirection without a place")?;
             continue;
         }
@@ -179,42 +180,44 @@ async fn subscribe_json(masters: &Context, info: v1::FrameworkInfo) -> Result<Cl
                 response.text().await?
             );
         }
-        let calls = Arc::new(JsonCalls {
+        let calls = Arc::new(JsonFrameworkCalls {
             http,
             url,
             stream_id: response.headers().get("mesos-stream-id").cloned(),
             framework_id: OnceLock::new(),
         });
-        let events = JsonEvents {
+        let events = JsonEventStream {
             body: Box::pin(response.bytes_stream()),
-            decoder: recordio::Decoder::new(MAX_RECORD),
-            update: None,
+            decoder: recordio::Decoder::new(MAX_RECORD_BYTES),
+            pending_update: None,
             calls: calls.clone(),
         };
-        return Ok(Client {
-            calls: Calls::Json(calls),
-            events: Source::Json(events),
+        return Ok(FrameworkClient {
+            calls: FrameworkCalls::Json(calls),
+            events: EventSource::Json(events),
         });
     }
     bail!("{master} and the others send each other's clients around")
 }
 
-impl Http {
+impl JsonHttpClient {
     /// Where a redirection leads, in the language that we speak.
-    fn location(&self, response: &Response) -> Option<String> {
-        let to = response.headers().get(header::LOCATION)?.to_str().ok()?;
-        match to.strip_prefix("//") {
+    fn redirect_url(&self, response: &Response) -> Option<String> {
+        let location = response.headers().get(header::LOCATION)?.to_str().ok()?;
+        match location.strip_prefix("//") {
             Some(rest) => Some(format!("{}://{rest}", self.scheme)),
-            None => Some(to.to_owned()),
+            None => Some(location.to_owned()),
         }
     }
 
     /// Posts again while no master leads: they may have just been started.
     async fn post_to_leader(&self, url: &str, call: &scheduler::Call) -> reqwest::Result<Response> {
-        let since = Instant::now();
+        let started_at = Instant::now();
         loop {
             let response = self.post(url, None, call).await?;
-            if response.status() != StatusCode::SERVICE_UNAVAILABLE || since.elapsed() > ELECTION {
+            if response.status() != StatusCode::SERVICE_UNAVAILABLE
+                || started_at.elapsed() > ELECTION_TIMEOUT
+            {
                 return Ok(response);
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -236,14 +239,14 @@ impl Http {
         if let Some(id) = stream_id {
             request = request.header("mesos-stream-id", id);
         }
-        if let Some(it) = &self.credentials {
-            request = request.basic_auth(&it.principal, Some(&it.secret));
+        if let Some(credentials) = &self.credentials {
+            request = request.basic_auth(&credentials.principal, Some(&credentials.secret));
         }
         request.send().await
     }
 }
 
-impl JsonCalls {
+impl JsonFrameworkCalls {
     async fn call(&self, mut call: scheduler::Call) -> Result<()> {
         call.framework_id = self.framework_id.get().cloned();
         let stream_id = self.stream_id.as_ref();
@@ -260,9 +263,9 @@ impl JsonCalls {
     }
 }
 
-impl JsonEvents {
-    async fn next(&mut self) -> Result<Heard> {
-        if self.update.is_some() {
+impl JsonEventStream {
+    async fn next(&mut self) -> Result<FrameworkEvent> {
+        if self.pending_update.is_some() {
             return self.acknowledge().await;
         }
         let event: scheduler::Event = loop {
@@ -279,25 +282,28 @@ impl JsonEvents {
         if let Some(it) = event.subscribed {
             let _ = self.calls.framework_id.set(it.framework_id);
         } else if let Some(it) = event.offers {
-            return Ok(Heard::Offers(it.offers));
+            return Ok(FrameworkEvent::Offers(it.offers));
         } else if let Some(it) = event.rescind {
-            return Ok(Heard::Rescind(it.offer_id));
+            return Ok(FrameworkEvent::Rescind(it.offer_id));
         } else if let Some(it) = event.error {
             bail!("the master said: {}", it.message);
         } else if let Some(it) = event.update {
-            self.update = Some(Box::new(it.status));
+            self.pending_update = Some(Box::new(it.status));
             return self.acknowledge().await;
         }
-        Ok(Heard::Other)
+        Ok(FrameworkEvent::Other)
     }
 
-    async fn acknowledge(&mut self) -> Result<Heard> {
-        if let Some(status) = &self.update
+    async fn acknowledge(&mut self) -> Result<FrameworkEvent> {
+        if let Some(status) = &self.pending_update
             && let (Some(agent), Some(uuid)) = (status.agent_id.clone(), status.uuid.clone())
         {
             let acknowledge = call::acknowledge(agent, status.task_id.clone(), uuid);
             self.calls.call(acknowledge).await?;
         }
-        Ok(self.update.take().map_or(Heard::Other, Heard::Update))
+        Ok(self
+            .pending_update
+            .take()
+            .map_or(FrameworkEvent::Other, FrameworkEvent::Update))
     }
 }

@@ -2,15 +2,16 @@
 
 use super::client::TRANSPORTS;
 use crate::{
-    cluster::Masters,
-    cpu, baseline,
+    baseline,
+    cluster::LocalMasters,
+    cpu,
     harness::{
-        parameters::{Parameter, Values, choice, number, text},
-        measurement::Measure,
-        result::Unit,
         interrupt,
+        measurement::Measurement,
+        parameters::{ParameterValues, WorkloadParameter, choice, number, text},
+        result::MetricUnit,
     },
-    noop_agent::{Agent, Connections, Counters, Kind},
+    noop_agent::{AgentProfile, ConnectionPool, NoopAgent, NoopAgentCounters},
 };
 use anyhow::{Result, bail};
 use std::{
@@ -24,85 +25,89 @@ use tepui_scheduler_api::v1;
 use tokio::task::JoinSet;
 
 /// How long agents may take to register.
-const PATIENCE: Duration = Duration::from_secs(180);
+const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(180);
 /// Bytes of a no-op agent with its links and tasks, and of its rows in masters, about.
 const AGENT_BYTES: u64 = 60_000;
 /// Bytes of a task in three copies of the state of each master, about.
 const TASK_BYTES: u64 = 6_000;
 
 /// The metric of the round trip.
-pub(super) const ROUND_TRIP: &str = "loopback round trip";
+pub(super) const ROUND_TRIP_METRIC: &str = "loopback round trip";
 
-pub(super) const MASTER: Parameter = text(
+pub(super) const MASTER: WorkloadParameter = text(
     "master",
     "any Mesos v1 masters, named as for `tepui --master`; none are started, and their agents are used",
 );
-pub(super) const MASTERS: Parameter =
+pub(super) const MASTERS: WorkloadParameter =
     number("masters", 3, 1, 5, "masters to start, with synced logs");
 
 /// How frameworks speak to masters.
-pub(super) const TRANSPORT: Parameter = transport(TRANSPORTS);
+pub(super) const TRANSPORT: WorkloadParameter = transport(TRANSPORTS);
 
 /// The same from a list of its own.
-pub(super) const fn transport(of: &'static [&'static str]) -> Parameter {
-    choice("transport", of, "gRPC, HTTP with protobuf or with JSON")
+pub(super) const fn transport(choices: &'static [&'static str]) -> WorkloadParameter {
+    choice(
+        "transport",
+        choices,
+        "gRPC, HTTP with protobuf or with JSON",
+    )
 }
 
 /// How many tasks frameworks launch at once; `help` says whose.
-pub(super) const fn tasks_per_accept(help: &'static str) -> Parameter {
+pub(super) const fn tasks_per_accept(help: &'static str) -> WorkloadParameter {
     number("tasks_per_accept", 10, 1, 240, help)
 }
 
-pub(super) const fn agents(default: u64) -> Parameter {
+pub(super) const fn agents(default: u64) -> WorkloadParameter {
     number("agents", default, 1, 100_000, "agents that run nothing")
 }
 
 /// About what a run with so many tasks takes.
-pub(super) fn memory(values: &Values, tasks: u64) -> u64 {
+pub(super) fn estimate_memory(values: &ParameterValues, tasks: u64) -> u64 {
     let masters = values.number("masters");
     (200 << 20) + values.number("agents") * AGENT_BYTES + tasks * TASK_BYTES * (masters + 1) / 2
 }
 
 /// A cluster; what was started ends with it.
-pub(super) struct Cluster {
+pub(super) struct BenchCluster {
     /// Its masters, and how they are spoken to.
-    pub(super) reach: Context,
+    pub(super) context: Context,
     // Agents end before masters do, whose end is no news to them then.
     agents: JoinSet<()>,
-    started: Option<Masters>,
+    local_masters: Option<LocalMasters>,
     /// What the agents that were started count.
-    counters: Arc<Counters>,
-    _folder: TempDir,
+    counters: Arc<NoopAgentCounters>,
+    _temp_dir: TempDir,
 }
 
-impl Cluster {
+impl BenchCluster {
     /// Starts what the parameters say; `kind` says what the agent of a number is like. Measures a loopback round trip meanwhile.
     pub(super) async fn start(
-        measure: &mut Measure,
-        kind: impl Fn(u64) -> Kind,
-    ) -> Result<Cluster> {
-        let folder = tempfile::Builder::new().prefix("tepui-bench-").tempdir()?;
+        measure: &mut Measurement,
+        kind: impl Fn(u64) -> AgentProfile,
+    ) -> Result<BenchCluster> {
+        let temp_dir = tempfile::Builder::new().prefix("tepui-bench-").tempdir()?;
         let round_trip = baseline::round_trip(2000)?;
-        measure.time(ROUND_TRIP, round_trip);
-        measure.is_denominator(ROUND_TRIP);
-        let given = measure.values.text("master").to_owned();
-        if !given.is_empty() {
-            return Ok(Cluster {
-                reach: measure.access.clone().to(&given).await?,
+        measure.record_duration(ROUND_TRIP_METRIC, round_trip);
+        measure.mark_as_baseline(ROUND_TRIP_METRIC);
+        let external_masters = measure.values.text("master").to_owned();
+        if !external_masters.is_empty() {
+            return Ok(BenchCluster {
+                context: measure.access.clone().connect(&external_masters).await?,
                 agents: JoinSet::new(),
-                started: None,
+                local_masters: None,
                 counters: Arc::default(),
-                _folder: folder,
+                _temp_dir: temp_dir,
             });
         }
         let count = measure.number("masters") as usize;
-        let started = Masters::start(folder.path(), count).await?;
-        let mut cluster = Cluster {
-            reach: open(started.addresses()),
+        let local_masters = LocalMasters::start(temp_dir.path(), count).await?;
+        let mut cluster = BenchCluster {
+            context: local_context(local_masters.addresses()),
             agents: JoinSet::new(),
-            started: Some(started),
+            local_masters: Some(local_masters),
             counters: Arc::default(),
-            _folder: folder,
+            _temp_dir: temp_dir,
         };
         cluster.start_agents(measure, kind).await?;
         Ok(cluster)
@@ -110,32 +115,37 @@ impl Cluster {
 
     async fn start_agents(
         &mut self,
-        measure: &mut Measure,
-        kind: impl Fn(u64) -> Kind,
+        measure: &mut Measurement,
+        kind: impl Fn(u64) -> AgentProfile,
     ) -> Result<()> {
         let count = measure.number("agents");
-        let addresses = self.started.as_ref().map_or(&[][..], Masters::addresses);
-        let connections = Arc::new(Connections::new(addresses, count as usize)?);
+        let addresses = self
+            .local_masters
+            .as_ref()
+            .map_or(&[][..], LocalMasters::addresses);
+        let connections = Arc::new(ConnectionPool::new(addresses, count as usize)?);
         let counters = self.counters.clone();
-        measure.begin("agents register", count);
-        for at in 0..count {
-            let agent = Agent::new(at as usize, kind(at), counters.clone());
+        measure.begin_phase("agents register", count);
+        for index in 0..count {
+            let agent = NoopAgent::new(index as usize, kind(index), counters.clone());
             for master in 0..addresses.len() {
                 self.agents
-                    .spawn(agent.clone().keep_link(connections.clone(), master));
+                    .spawn(agent.clone().maintain_link(connections.clone(), master));
             }
         }
-        let since = Instant::now();
+        let started_at = Instant::now();
         loop {
             let attached = counters.attached.load(Ordering::Relaxed);
-            measure.reached(attached);
+            measure.set_progress(attached);
             if attached >= count {
                 return Ok(());
             }
-            if since.elapsed() > PATIENCE {
-                bail!("only {attached} of {count} agents registered within {PATIENCE:?}");
+            if started_at.elapsed() > REGISTRATION_TIMEOUT {
+                bail!(
+                    "only {attached} of {count} agents registered within {REGISTRATION_TIMEOUT:?}"
+                );
             }
-            if interrupt::asked() {
+            if interrupt::is_requested() {
                 bail!("interrupted while agents registered");
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -143,33 +153,33 @@ impl Cluster {
     }
 
     /// The first task that was launched on agents that were started here.
-    pub(super) fn example(&self) -> Option<&v1::TaskInfo> {
-        self.counters.example.get()
+    pub(super) fn example_task(&self) -> Option<&v1::TaskInfo> {
+        self.counters.example_task.get()
     }
 
     /// Processor time of each master so far; empty when they are somebody else's.
-    pub(super) fn cpu(&self) -> Result<Vec<Duration>> {
-        let ids = self.started.iter().flat_map(Masters::ids);
-        ids.map(cpu::used).collect()
+    pub(super) fn master_cpu_times(&self) -> Result<Vec<Duration>> {
+        let pids = self.local_masters.iter().flat_map(LocalMasters::ids);
+        pids.map(cpu::process_cpu_time).collect()
     }
 
     /// Notes what the largest master keeps.
-    pub(super) fn measure_memory(&self, measure: &mut Measure, name: &str) -> Result<()> {
+    pub(super) fn measure_memory(&self, measure: &mut Measurement, name: &str) -> Result<()> {
         let mut largest = None;
-        for id in self.started.iter().flat_map(Masters::ids) {
-            largest = largest.max(Some(cpu::private_memory(id)?));
+        for pid in self.local_masters.iter().flat_map(LocalMasters::ids) {
+            largest = largest.max(Some(cpu::private_memory(pid)?));
         }
-        if let Some(it) = largest {
-            measure.sample(name, Unit::Bytes, it as f64);
+        if let Some(bytes) = largest {
+            measure.record_sample(name, MetricUnit::Bytes, bytes as f64);
         }
         Ok(())
     }
 }
 
 /// Masters that were started here.
-pub(super) fn open(masters: &[SocketAddr]) -> Context {
+pub(super) fn local_context(masters: &[SocketAddr]) -> Context {
     let masters: Vec<String> = masters.iter().map(SocketAddr::to_string).collect();
-    Context::open(&masters)
+    Context::insecure(&masters)
 }
 
 /// Runs a workload on threads of its own.

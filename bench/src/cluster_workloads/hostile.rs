@@ -1,19 +1,19 @@
 //! `hostile`: what one client without special rights can do to the others.
 
 use super::{
-    client::{Client, Heard},
-    cluster::{self, Cluster, MASTER, MASTERS, TRANSPORT},
-    raw_http::Door,
-    latency::Probe,
-    readers::prefer,
+    client::{FrameworkClient, FrameworkEvent},
+    cluster::{self, BenchCluster, MASTER, MASTERS, TRANSPORT},
+    latency::LatencyProbe,
+    raw_http::MasterEndpoint,
+    readers::prioritize_role,
 };
 use crate::{
     harness::{
+        measurement::Measurement,
         parameters::choice,
-        measurement::Measure,
-        workload::{ANY, By, Goal, Workload},
+        workload::{ALL_SIZES, GoalStatistic, PerformanceGoal, Workload},
     },
-    noop_agent::{Ending, Kind},
+    noop_agent::{AgentProfile, TaskLifetime},
 };
 use anyhow::{Context as _, Result, bail};
 use std::{pin::Pin, time::Duration};
@@ -27,31 +27,55 @@ use tokio::{
 };
 
 /// Launches and refusals of one sample, of which the slowest counts.
-const ROUND: usize = 30;
+const LAUNCHES_PER_ROUND: usize = 30;
 /// Tasks of one ACCEPT, and ports of a task.
-const MANY: usize = 10_000;
+const OVERSIZED_COUNT: usize = 10_000;
 /// Of one framework: as many as it may have.
 const MANY_ROLES: usize = 2_000;
 /// Before each round.
-const BETWEEN: Duration = Duration::from_secs(1);
+const SETTLE_TIME: Duration = Duration::from_secs(1);
 /// Connections of a client that says nothing.
-const CONNECTIONS: usize = 2_000;
+const IDLE_CONNECTIONS: usize = 2_000;
 
-type Attack = fn(Door) -> Pin<Box<dyn Future<Output = Result<()>> + Send>>;
+type Attack = fn(MasterEndpoint) -> Pin<Box<dyn Future<Output = Result<()>> + Send>>;
 
 /// What is done beside the probe: its word among the parameters, the metrics of launches and offers, and who
 /// does it.
 static ATTACKS: &[(&str, [&str; 2], Option<Attack>)] = &[
-    ("nothing", ALONE, None),
-    ("roles", ROLES, Some(|it| Box::pin(many_roles(it)))),
-    ("tasks", TASKS, Some(|it| Box::pin(many_tasks(it)))),
-    ("ports", PORTS, Some(|it| Box::pin(many_ports(it)))),
-    ("answers", STUCK, Some(|it| Box::pin(unread_answers(it)))),
-    ("bodies", SLOW, Some(|it| Box::pin(slow_bodies(it)))),
-    ("connections", SILENT, Some(|it| Box::pin(silence(it)))),
+    ("nothing", BASELINE_METRICS, None),
+    (
+        "roles",
+        MANY_ROLES_METRICS,
+        Some(|it| Box::pin(many_roles(it))),
+    ),
+    (
+        "tasks",
+        MANY_TASKS_METRICS,
+        Some(|it| Box::pin(many_tasks(it))),
+    ),
+    (
+        "ports",
+        MANY_PORTS_METRICS,
+        Some(|it| Box::pin(many_ports(it))),
+    ),
+    (
+        "answers",
+        UNREAD_RESPONSES_METRICS,
+        Some(|it| Box::pin(unread_responses(it))),
+    ),
+    (
+        "bodies",
+        SLOW_BODIES_METRICS,
+        Some(|it| Box::pin(slow_bodies(it))),
+    ),
+    (
+        "connections",
+        IDLE_CONNECTIONS_METRICS,
+        Some(|it| Box::pin(idle_connections(it))),
+    ),
 ];
 /// All of them, or one.
-const CHOICE: &[&str] = &[
+const ATTACK_CHOICES: &[&str] = &[
     "all",
     "roles",
     "tasks",
@@ -62,7 +86,7 @@ const CHOICE: &[&str] = &[
 ];
 
 /// The two metrics beside something.
-macro_rules! beside {
+macro_rules! metric_names {
     ($what:literal) => {
         [
             concat!("slowest of 30 launches, ", $what),
@@ -71,31 +95,35 @@ macro_rules! beside {
     };
 }
 
-const ALONE: [&str; 2] = beside!("alone");
-const ROLES: [&str; 2] = beside!("many roles");
-const TASKS: [&str; 2] = beside!("many tasks");
-const PORTS: [&str; 2] = beside!("many ports");
-const STUCK: [&str; 2] = beside!("unread answers");
-const SLOW: [&str; 2] = beside!("slow bodies");
-const SILENT: [&str; 2] = beside!("silent connections");
+const BASELINE_METRICS: [&str; 2] = metric_names!("alone");
+const MANY_ROLES_METRICS: [&str; 2] = metric_names!("many roles");
+const MANY_TASKS_METRICS: [&str; 2] = metric_names!("many tasks");
+const MANY_PORTS_METRICS: [&str; 2] = metric_names!("many ports");
+const UNREAD_RESPONSES_METRICS: [&str; 2] = metric_names!("unread answers");
+const SLOW_BODIES_METRICS: [&str; 2] = metric_names!("slow bodies");
+const IDLE_CONNECTIONS_METRICS: [&str; 2] = metric_names!("silent connections");
 
-const fn goal(metric: &'static str, alone: &'static str) -> Goal {
-    Goal {
+const fn slowdown_goal(metric: &'static str, baseline_metric: &'static str) -> PerformanceGoal {
+    PerformanceGoal {
         metric,
-        by: By::Ratio(alone),
+        statistic: GoalStatistic::MedianRatio(baseline_metric),
         must: 2.0,
         aim: 1.1,
-        sizes: ANY,
+        sizes: ALL_SIZES,
     }
 }
 
 pub(super) static WORKLOAD: Workload = Workload {
     name: "hostile",
-    about: "one framework launches task after task and is offered what it gave back, alone and \
+    description: "one framework launches task after task and is offered what it gave back, alone and \
             beside one client that sends what is large, many or never finished",
     parameters: &[
         cluster::agents(200),
-        choice("beside", CHOICE, "many of which the other client has"),
+        choice(
+            "beside",
+            ATTACK_CHOICES,
+            "many of which the other client has",
+        ),
         TRANSPORT,
         MASTERS,
         MASTER,
@@ -104,97 +132,100 @@ pub(super) static WORKLOAD: Workload = Workload {
     sizes: &[],
     repeats: 25,
     goals: &[
-        goal(ROLES[0], ALONE[0]),
-        goal(ROLES[1], ALONE[1]),
-        goal(TASKS[0], ALONE[0]),
-        goal(TASKS[1], ALONE[1]),
-        goal(PORTS[0], ALONE[0]),
-        goal(PORTS[1], ALONE[1]),
-        goal(STUCK[0], ALONE[0]),
-        goal(STUCK[1], ALONE[1]),
-        goal(SLOW[0], ALONE[0]),
-        goal(SLOW[1], ALONE[1]),
-        goal(SILENT[0], ALONE[0]),
-        goal(SILENT[1], ALONE[1]),
+        slowdown_goal(MANY_ROLES_METRICS[0], BASELINE_METRICS[0]),
+        slowdown_goal(MANY_ROLES_METRICS[1], BASELINE_METRICS[1]),
+        slowdown_goal(MANY_TASKS_METRICS[0], BASELINE_METRICS[0]),
+        slowdown_goal(MANY_TASKS_METRICS[1], BASELINE_METRICS[1]),
+        slowdown_goal(MANY_PORTS_METRICS[0], BASELINE_METRICS[0]),
+        slowdown_goal(MANY_PORTS_METRICS[1], BASELINE_METRICS[1]),
+        slowdown_goal(UNREAD_RESPONSES_METRICS[0], BASELINE_METRICS[0]),
+        slowdown_goal(UNREAD_RESPONSES_METRICS[1], BASELINE_METRICS[1]),
+        slowdown_goal(SLOW_BODIES_METRICS[0], BASELINE_METRICS[0]),
+        slowdown_goal(SLOW_BODIES_METRICS[1], BASELINE_METRICS[1]),
+        slowdown_goal(IDLE_CONNECTIONS_METRICS[0], BASELINE_METRICS[0]),
+        slowdown_goal(IDLE_CONNECTIONS_METRICS[1], BASELINE_METRICS[1]),
     ],
-    memory: |values| cluster::memory(values, 200_000),
+    estimate_memory: |values| cluster::estimate_memory(values, 200_000),
     run: |measure| cluster::block_on(run(measure)),
 };
 
 /// Threads of the other client, behind everything else: it has a machine of its own elsewhere, and what it costs
 /// itself is no harm that a master could prevent.
-fn elsewhere() -> Result<Runtime> {
-    let behind = || {
+fn low_priority_runtime() -> Result<Runtime> {
+    let lower_priority = || {
         // To Linux "this process" is the calling thread. Without it the others are measured as slower.
         let _ = rustix::process::setpriority_process(None, 19);
     };
-    let mut threads = runtime::Builder::new_multi_thread();
-    threads
+    let mut builder = runtime::Builder::new_multi_thread();
+    builder
         .worker_threads(1)
         .enable_all()
-        .on_thread_start(behind);
-    Ok(threads.build()?)
+        .on_thread_start(lower_priority);
+    Ok(builder.build()?)
 }
 
-async fn run(measure: &mut Measure) -> Result<()> {
-    let elsewhere = elsewhere()?;
-    let outcome = rounds(measure, elsewhere.handle()).await;
-    elsewhere.shutdown_background();
+async fn run(measure: &mut Measurement) -> Result<()> {
+    let attacker_runtime = low_priority_runtime()?;
+    let outcome = run_rounds(measure, attacker_runtime.handle()).await;
+    attacker_runtime.shutdown_background();
     outcome
 }
 
-async fn rounds(measure: &mut Measure, elsewhere: &Handle) -> Result<()> {
-    let cluster = Cluster::start(measure, |_| Kind::ending(Ending::AtOnce)).await?;
+async fn run_rounds(measure: &mut Measurement, attacker_runtime: &Handle) -> Result<()> {
+    let cluster = BenchCluster::start(measure, |_| {
+        AgentProfile::with_task_lifetime(TaskLifetime::Immediate)
+    })
+    .await?;
     let transport = measure.values.text("transport").to_owned();
-    let client = Client::subscribe(&cluster.reach, &transport, "probe", "probe").await?;
-    let mut probe = Probe::new(client);
-    let leader = Door::of_leader(&cluster.reach).await?;
+    let client = FrameworkClient::subscribe(&cluster.context, &transport, "probe", "probe").await?;
+    let mut probe = LatencyProbe::new(client);
+    let leader = MasterEndpoint::find_leader(&cluster.context).await?;
     // What others rightly get is no harm that they do.
-    prefer(&cluster.reach, "probe").await?;
+    prioritize_role(&cluster.context, "probe").await?;
     let chosen = measure.values.text("beside").to_owned();
     let is_chosen = |name: &str| name == "nothing" || chosen == "all" || chosen == name;
     let attacks: Vec<_> = ATTACKS.iter().filter(|it| is_chosen(it.0)).collect();
     let rounds = measure.repeats * attacks.len() as u64;
-    measure.begin("launches and offers", rounds);
+    measure.begin_phase("launches and offers", rounds);
     // In turns: whatever else the machine does meanwhile happens to all of them.
     for _ in 0..measure.repeats {
         for (_, metrics, attack) in &attacks {
-            let mut others = JoinSet::new();
+            let mut attackers = JoinSet::new();
             if let Some(attack) = attack {
-                others.spawn_on(attack(leader.clone()), elsewhere);
+                attackers.spawn_on(attack(leader.clone()), attacker_runtime);
             }
             // It has begun, and the one before is over.
-            probe.idle(BETWEEN).await?;
-            let slowest = slowest(&mut probe).await?;
-            for (metric, took) in metrics.iter().zip(slowest) {
-                measure.time(metric, took);
+            probe.idle(SETTLE_TIME).await?;
+            let slowest = measure_round(&mut probe).await?;
+            for (metric, latency) in metrics.iter().zip(slowest) {
+                measure.record_duration(metric, latency);
             }
-            if let Some(ended) = others.try_join_next() {
-                ended??;
+            if let Some(result) = attackers.try_join_next() {
+                result??;
             }
-            if !measure.step() {
+            if !measure.finish_step() {
                 return Ok(());
             }
-            others.shutdown().await;
+            attackers.shutdown().await;
         }
     }
     Ok(())
 }
 
 /// The slowest launch and the slowest offer of a round.
-async fn slowest(probe: &mut Probe) -> Result<[Duration; 2]> {
+async fn measure_round(probe: &mut LatencyProbe) -> Result<[Duration; 2]> {
     let mut slowest = [Duration::ZERO; 2];
-    for _ in 0..ROUND {
-        let took = probe.launch(false).await?;
-        slowest[0] = slowest[0].max(took.running);
+    for _ in 0..LAUNCHES_PER_ROUND {
+        let latency = probe.launch(false).await?;
+        slowest[0] = slowest[0].max(latency.running);
         slowest[1] = slowest[1].max(probe.decline().await?);
-        probe.give_back().await?;
+        probe.release_surplus_offers().await?;
     }
     Ok(slowest)
 }
 
 /// A framework of very many roles comes and goes.
-async fn many_roles(door: Door) -> Result<()> {
+async fn many_roles(endpoint: MasterEndpoint) -> Result<()> {
     let roles: Vec<String> = (0..MANY_ROLES).map(|it| format!("\"r{it}/x\"")).collect();
     let body = format!(
         r#"{{"type":"SUBSCRIBE","subscribe":{{"framework_info":{{"user":"root","name":"roles",
@@ -202,7 +233,7 @@ async fn many_roles(door: Door) -> Result<()> {
         roles.join(",")
     );
     loop {
-        let mut stream = post(&door, "/api/v1/scheduler", &body, body.len()).await?;
+        let mut stream = post(&endpoint, "/api/v1/scheduler", &body, body.len()).await?;
         // The first event, or a refusal; then it goes, and everything of it.
         if stream.read(&mut [0; 4096]).await? == 0 {
             bail!("SUBSCRIBE of {MANY_ROLES} roles was not answered");
@@ -211,12 +242,12 @@ async fn many_roles(door: Door) -> Result<()> {
 }
 
 /// Launches thousands of tasks at once, again and again.
-async fn many_tasks(door: Door) -> Result<()> {
-    launches(door, MANY, &[]).await
+async fn many_tasks(endpoint: MasterEndpoint) -> Result<()> {
+    launch_with_reconnect(endpoint, OVERSIZED_COUNT, &[]).await
 }
 
 /// Launches tasks with thousands of single ports each.
-async fn many_ports(door: Door) -> Result<()> {
+async fn many_ports(endpoint: MasterEndpoint) -> Result<()> {
     let port = |it: u64| v1::value::Range {
         begin: it * 2,
         end: it * 2,
@@ -225,25 +256,34 @@ async fn many_ports(door: Door) -> Result<()> {
         name: "ports".into(),
         r#type: v1::value::Type::Ranges as i32,
         ranges: Some(v1::value::Ranges {
-            range: (0..MANY as u64).map(port).collect(),
+            range: (0..OVERSIZED_COUNT as u64).map(port).collect(),
         }),
         ..Default::default()
     };
-    launches(door, 100, &[ports]).await
+    launch_with_reconnect(endpoint, 100, &[ports]).await
 }
 
-async fn launches(door: Door, count: usize, more: &[v1::Resource]) -> Result<()> {
+async fn launch_with_reconnect(
+    endpoint: MasterEndpoint,
+    count: usize,
+    extra_resources: &[v1::Resource],
+) -> Result<()> {
     loop {
         // It is cut off when it reads too little of what it has caused, and comes again.
-        let _ = launch(&door, count, more).await;
+        let _ = launch_on_offers(&endpoint, count, extra_resources).await;
     }
 }
 
-async fn launch(door: &Door, count: usize, more: &[v1::Resource]) -> Result<()> {
-    let mut client = Client::subscribe(&door.reach, "http", "hostile", "hostile").await?;
+async fn launch_on_offers(
+    endpoint: &MasterEndpoint,
+    count: usize,
+    extra_resources: &[v1::Resource],
+) -> Result<()> {
+    let mut client =
+        FrameworkClient::subscribe(&endpoint.context, "http", "hostile", "hostile").await?;
     let mut number = 0;
     loop {
-        let Heard::Offers(offers) = client.next().await? else {
+        let FrameworkEvent::Offers(offers) = client.next().await? else {
             continue;
         };
         let mut offers = offers.into_iter();
@@ -252,65 +292,70 @@ async fn launch(door: &Door, count: usize, more: &[v1::Resource]) -> Result<()> 
             number += 1;
             let id = format!("hostile-{number}");
             let mut task = task::task(id, &offer, 0.01, 1.0, task::shell("true"));
-            task.resources.extend_from_slice(more);
+            task.resources.extend_from_slice(extra_resources);
             task
         });
         client.calls.launch(&offer, tasks.collect()).await?;
         let rest: Vec<v1::OfferId> = offers.map(|it| it.id).collect();
         if !rest.is_empty() {
-            let all = call::decline(rest, None);
-            client.calls.call(all).await?;
+            let decline = call::decline(rest, None);
+            client.calls.call(decline).await?;
         }
     }
 }
 
 /// Asks for everything, on a few connections, and reads nothing of it.
-async fn unread_answers(door: Door) -> Result<()> {
-    let mut open = Vec::new();
+async fn unread_responses(endpoint: MasterEndpoint) -> Result<()> {
+    let mut connections = Vec::new();
     for _ in 0..20 {
-        let mut stream = door.open().await?;
-        let request = door.head("GET /state", "").repeat(50);
+        let mut stream = endpoint.connect().await?;
+        let request = endpoint.request_head("GET /state", "").repeat(50);
         stream.write_all(request.as_bytes()).await?;
         stream.flush().await?;
-        open.push(stream);
+        connections.push(stream);
     }
     std::future::pending().await
 }
 
 /// Sends large bodies byte by byte.
-async fn slow_bodies(door: Door) -> Result<()> {
-    let mut open = Vec::new();
+async fn slow_bodies(endpoint: MasterEndpoint) -> Result<()> {
+    let mut connections = Vec::new();
     for _ in 0..20 {
-        open.push(post(&door, "/api/v1", "{", 32 << 20).await?);
+        connections.push(post(&endpoint, "/api/v1", "{", 32 << 20).await?);
     }
     loop {
         tokio::time::sleep(Duration::from_millis(100)).await;
-        for stream in &mut open {
+        for stream in &mut connections {
             // Those that were cut off are replaced.
             if stream.write_all(b" ").await.is_err() {
-                *stream = post(&door, "/api/v1", "{", 32 << 20).await?;
+                *stream = post(&endpoint, "/api/v1", "{", 32 << 20).await?;
             }
         }
     }
 }
 
 /// Holds connections open and says nothing.
-async fn silence(door: Door) -> Result<()> {
-    let mut open = Vec::new();
+async fn idle_connections(endpoint: MasterEndpoint) -> Result<()> {
+    let mut connections = Vec::new();
     loop {
-        match TcpStream::connect(&door.master).await {
-            Ok(stream) if open.len() < CONNECTIONS => open.push(stream),
+        match TcpStream::connect(&endpoint.master).await {
+            Ok(stream) if connections.len() < IDLE_CONNECTIONS => connections.push(stream),
             // As many as it may have, or more than it is given.
             _ => tokio::time::sleep(Duration::from_millis(100)).await,
         }
     }
 }
 
-async fn post(door: &Door, path: &str, body: &str, length: usize) -> Result<Box<dyn Io>> {
-    let mut stream = door.open().await?;
+async fn post(
+    endpoint: &MasterEndpoint,
+    path: &str,
+    body: &str,
+    length: usize,
+) -> Result<Box<dyn Io>> {
+    let mut stream = endpoint.connect().await?;
     let json = "application/json";
-    let more = format!("Content-Type: {json}\r\nAccept: {json}\r\nContent-Length: {length}\r\n");
-    let head = door.head(&format!("POST {path}"), &more);
+    let headers = format!("Content-Type: {json}\r\nAccept: {json}\r\nContent-Length: {length}\r\n");
+    let head = endpoint.request_head(&format!("POST {path}"), &headers);
     stream.write_all(head.as_bytes()).await?;
     stream.write_all(body.as_bytes()).await?;
     // What TLS has encrypted waits for that.

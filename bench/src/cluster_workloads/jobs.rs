@@ -2,21 +2,21 @@
 //! others are due.
 
 use super::{
-    client::Client as Framework,
-    cluster::{self, Cluster, MASTER, MASTERS, TRANSPORT},
+    client::FrameworkClient as Framework,
+    cluster::{self, BenchCluster, MASTER, MASTERS, TRANSPORT},
     load,
 };
 use crate::{
-    cluster::{Process, start_jobs},
+    cluster::{ChildProcess, start_chronos},
     cpu,
     harness::{
-        parameters::number,
-        measurement::Measure,
-        result::Unit,
         interrupt,
-        workload::{ANY, By, Goal, Workload},
+        measurement::Measurement,
+        parameters::number,
+        result::MetricUnit,
+        workload::{ALL_SIZES, GoalStatistic, PerformanceGoal, Workload},
     },
-    noop_agent::{Ending, Kind},
+    noop_agent::{AgentProfile, TaskLifetime},
 };
 use anyhow::{Context as _, Result, bail};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
@@ -29,28 +29,28 @@ use std::{
 use tempfile::TempDir;
 use tepui_cli::Context;
 
-const POST: &str = "a POST of a job";
-const POSTS: &str = "jobs posted, 32 at a time";
-const MEMORY: &str = "memory a job";
-const LATE: &str = "due to its task running";
-const BARE: &str = "the same tasks by a bare framework";
-const RATE: &str = "runs begun, of those due at once";
-const HAND_OVER: &str = "the same when the leader has died";
+const POST_LATENCY: &str = "a POST of a job";
+const POST_RATE: &str = "jobs posted, 32 at a time";
+const MEMORY_PER_JOB: &str = "memory a job";
+const START_DELAY: &str = "due to its task running";
+const BASELINE_START_DELAY: &str = "the same tasks by a bare framework";
+const START_RATE: &str = "runs begun, of those due at once";
+const FAILOVER_START_DELAY: &str = "the same when the leader has died";
 
 /// POSTs that are timed one after the other.
-const TIMED: u64 = 200;
+const SEQUENTIAL_POSTS: u64 = 200;
 /// POSTs at a time, of the others.
-const TOGETHER: usize = 32;
+const MAX_CONCURRENT_REQUESTS: usize = 32;
 /// Between two due times while a leader dies.
-const STEP: Duration = Duration::from_millis(50);
+const FAILOVER_JOB_INTERVAL: Duration = Duration::from_millis(50);
 /// Jobs that are due meanwhile.
-const STEPS: u64 = 200;
+const FAILOVER_JOBS: u64 = 200;
 /// Nothing takes longer.
-const PATIENCE: Duration = Duration::from_secs(120);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(super) static WORKLOAD: Workload = Workload {
     name: "jobs",
-    about: "tepui-chronos with many jobs, some of which are due in the same millisecond; then others are due one after \
+    description: "tepui-chronos with many jobs, some of which are due in the same millisecond; then others are due one after \
             the other, and its leader is killed meanwhile; a bare framework launches the same tasks",
     parameters: &[
         number(
@@ -70,124 +70,154 @@ pub(super) static WORKLOAD: Workload = Workload {
     sizes: &[],
     repeats: 5,
     goals: &[
-        Goal {
-            metric: POST,
-            by: By::Value,
+        PerformanceGoal {
+            metric: POST_LATENCY,
+            statistic: GoalStatistic::Median,
             must: 2e-3,
             aim: 1e-3,
-            sizes: ANY,
+            sizes: ALL_SIZES,
         },
-        Goal {
-            metric: LATE,
-            by: By::Ratio(BARE),
+        PerformanceGoal {
+            metric: START_DELAY,
+            statistic: GoalStatistic::MedianRatio(BASELINE_START_DELAY),
             // Each run is written down before it is launched.
             must: 3.0,
             aim: 1.2,
-            sizes: ANY,
+            sizes: ALL_SIZES,
         },
     ],
-    memory: |values| cluster::memory(values, values.number("due")) + 20_000 * values.number("jobs"),
+    estimate_memory: |values| {
+        cluster::estimate_memory(values, values.number("due")) + 20_000 * values.number("jobs")
+    },
     run: |measure| cluster::block_on(run(measure)),
 };
 
-async fn run(measure: &mut Measure) -> Result<()> {
-    let cluster = Cluster::start(measure, |_| Kind::ending(Ending::AtOnce)).await?;
-    let mut schedulers = Schedulers::start(&cluster.reach).await?;
-    let at = schedulers.leader();
-    let never = |number: u64| job(format!("idle-{number}"), "R/2040-01-01T00:00:00Z/P1D");
-    for number in 0..TIMED {
-        let begun = Instant::now();
-        at.post(never(number)).await?;
-        measure.time(POST, begun.elapsed());
+async fn run(measure: &mut Measurement) -> Result<()> {
+    let cluster = BenchCluster::start(measure, |_| {
+        AgentProfile::with_task_lifetime(TaskLifetime::Immediate)
+    })
+    .await?;
+    let mut schedulers = ChronosPair::start(&cluster.context).await?;
+    let leader = schedulers.leader();
+    let idle_job = |number: u64| job(format!("idle-{number}"), "R/2040-01-01T00:00:00Z/P1D");
+    for number in 0..SEQUENTIAL_POSTS {
+        let started_at = Instant::now();
+        leader.post(idle_job(number)).await?;
+        measure.record_duration(POST_LATENCY, started_at.elapsed());
     }
     let jobs = measure.number("jobs");
-    let (begun, before) = (
+    let (started_at, before) = (
         Instant::now(),
         cpu::private_memory(schedulers.processes[0].id())?,
     );
-    at.post_all((TIMED..jobs).map(never)).await?;
-    let posted = jobs.saturating_sub(TIMED) as f64;
+    leader
+        .post_all((SEQUENTIAL_POSTS..jobs).map(idle_job))
+        .await?;
+    let posted = jobs.saturating_sub(SEQUENTIAL_POSTS) as f64;
     if posted > 0.0 {
-        measure.sample(
-            POSTS,
-            Unit::PerSecond,
-            posted / begun.elapsed().as_secs_f64(),
+        measure.record_sample(
+            POST_RATE,
+            MetricUnit::PerSecond,
+            posted / started_at.elapsed().as_secs_f64(),
         );
         let after = cpu::private_memory(schedulers.processes[0].id())?;
-        measure.sample(
-            MEMORY,
-            Unit::Bytes,
+        measure.record_sample(
+            MEMORY_PER_JOB,
+            MetricUnit::Bytes,
             after.saturating_sub(before) as f64 / posted,
         );
     }
 
     let due = measure.number("due");
-    measure.begin(LATE, measure.repeats);
+    measure.begin_phase(START_DELAY, measure.repeats);
     for _ in 0..measure.repeats {
         // Until then all of them are to be there.
-        let moment = now()? + 3_000 + 4 * due;
-        let jobs = (0..due).map(|it| once(format!("due-{it}"), moment));
-        at.post_all(jobs).await?;
-        if now()? >= moment {
+        let due_at = now_millis()? + 3_000 + 4 * due;
+        let jobs = (0..due).map(|it| one_shot_job(format!("due-{it}"), due_at));
+        leader.post_all(jobs).await?;
+        if now_millis()? >= due_at {
             bail!("posting {due} jobs took too long for them to be due at once");
         }
-        let jobs = (0..due).map(|it| (format!("due-{it}"), moment));
-        let late = at.lateness(jobs).await?;
-        let last = late.iter().max().copied().unwrap_or_default();
-        note(measure, LATE, late);
-        measure.sample(
-            RATE,
-            Unit::PerSecond,
-            due as f64 / last.as_secs_f64().max(1e-3),
+        let jobs = (0..due).map(|it| (format!("due-{it}"), due_at));
+        let delays = leader.start_delays(jobs).await?;
+        let max_delay = delays.iter().max().copied().unwrap_or_default();
+        record_latencies(measure, START_DELAY, delays);
+        measure.record_sample(
+            START_RATE,
+            MetricUnit::PerSecond,
+            due as f64 / max_delay.as_secs_f64().max(1e-3),
         );
-        launch_bare(measure, &cluster, due).await?;
-        if !measure.step() {
+        measure_baseline(measure, &cluster, due).await?;
+        if !measure.finish_step() {
             return Ok(());
         }
     }
 
-    measure.is_denominator(BARE);
+    measure.mark_as_baseline(BASELINE_START_DELAY);
 
-    let first = now()? + 3_000;
-    let moments = |it: u64| (format!("step-{it}"), first + it * STEP.as_millis() as u64);
-    let jobs = (0..STEPS).map(moments).map(|(name, at)| once(name, at));
-    at.post_all(jobs).await?;
-    let wait = first.saturating_sub(now()?) + STEPS / 4 * STEP.as_millis() as u64;
+    let first = now_millis()? + 3_000;
+    let failover_job = |it: u64| {
+        (
+            format!("step-{it}"),
+            first + it * FAILOVER_JOB_INTERVAL.as_millis() as u64,
+        )
+    };
+    let jobs = (0..FAILOVER_JOBS)
+        .map(failover_job)
+        .map(|(name, leader)| one_shot_job(name, leader));
+    leader.post_all(jobs).await?;
+    let wait = first.saturating_sub(now_millis()?)
+        + FAILOVER_JOBS / 4 * FAILOVER_JOB_INTERVAL.as_millis() as u64;
     tokio::time::sleep(Duration::from_millis(wait)).await;
     schedulers.processes.remove(0);
-    let late = schedulers
+    let delays = schedulers
         .leader()
-        .lateness((0..STEPS).map(moments))
+        .start_delays((0..FAILOVER_JOBS).map(failover_job))
         .await?;
-    late.iter().for_each(|it| measure.time(HAND_OVER, *it));
-    let longest = late.iter().max().copied().unwrap_or_default();
-    measure.count(HAND_OVER, "longest, ms", longest.as_secs_f64() * 1e3);
+    delays
+        .iter()
+        .for_each(|it| measure.record_duration(FAILOVER_START_DELAY, *it));
+    let longest = delays.iter().max().copied().unwrap_or_default();
+    measure.record_count(
+        FAILOVER_START_DELAY,
+        "longest, ms",
+        longest.as_secs_f64() * 1e3,
+    );
     Ok(())
 }
 
 /// What the cluster gives: a framework that does nothing else launches as many of the same tasks, and each is timed
 /// until it hears that it runs.
-async fn launch_bare(measure: &mut Measure, cluster: &Cluster, due: u64) -> Result<()> {
+async fn measure_baseline(
+    measure: &mut Measurement,
+    cluster: &BenchCluster,
+    due: u64,
+) -> Result<()> {
     let transport = measure.values.text("transport");
-    let framework = Framework::subscribe(&cluster.reach, transport, "bare", "*").await?;
+    let framework = Framework::subscribe(&cluster.context, transport, "bare", "*").await?;
     let agents = measure.number("agents");
     // Of somebody else's agents nothing is known.
-    let task = cluster.example().cloned().unwrap_or_else(load::sleeper);
-    let begun = Instant::now();
+    let task = cluster
+        .example_task()
+        .cloned()
+        .unwrap_or_else(load::long_running_task);
+    let started_at = Instant::now();
     let mut times = Vec::new();
-    let running = |_| times.push(begun.elapsed());
+    let running = |_| times.push(started_at.elapsed());
     load::fill_agents(framework, agents, due.div_ceil(agents), &task, running).await?;
-    note(measure, BARE, times);
+    record_latencies(measure, BASELINE_START_DELAY, times);
     Ok(())
 }
 
 /// Times of what began together, and the one within which 99 of a hundred were done.
-fn note(measure: &mut Measure, metric: &'static str, mut times: Vec<Duration>) {
+fn record_latencies(measure: &mut Measurement, metric: &'static str, mut times: Vec<Duration>) {
     times.sort_unstable();
-    let most = times.get(times.len() * 99 / 100).or(times.last());
-    let most = most.copied().unwrap_or_default();
-    measure.count(metric, "99 % within, ms", most.as_secs_f64() * 1e3);
-    times.iter().for_each(|it| measure.time(metric, *it));
+    let p99 = times.get(times.len() * 99 / 100).or(times.last());
+    let p99 = p99.copied().unwrap_or_default();
+    measure.record_count(metric, "99 % within, ms", p99.as_secs_f64() * 1e3);
+    times
+        .iter()
+        .for_each(|it| measure.record_duration(metric, *it));
 }
 
 fn job(name: String, schedule: &str) -> Value {
@@ -195,46 +225,46 @@ fn job(name: String, schedule: &str) -> Value {
 }
 
 /// One that runs once, at a moment in milliseconds since the epoch.
-fn once(name: String, at: u64) -> Value {
+fn one_shot_job(name: String, due_at: u64) -> Value {
     // Nobody measures in the year 10000.
-    let at = jiff::Timestamp::from_millisecond(at as i64).unwrap_or_default();
-    job(name, &format!("R1/{at}/PT1H"))
+    let due_at = jiff::Timestamp::from_millisecond(due_at as i64).unwrap_or_default();
+    job(name, &format!("R1/{due_at}/PT1H"))
 }
 
 /// Milliseconds since the epoch.
-fn now() -> Result<u64> {
+fn now_millis() -> Result<u64> {
     Ok(SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis() as u64)
 }
 
 /// Two processes, of which the first one leads while it lives.
-struct Schedulers {
-    processes: Vec<Process>,
+struct ChronosPair {
+    processes: Vec<ChildProcess>,
     client: reqwest::Client,
-    _folder: TempDir,
+    _temp_dir: TempDir,
 }
 
-impl Schedulers {
-    async fn start(masters: &Context) -> Result<Schedulers> {
+impl ChronosPair {
+    async fn start(masters: &Context) -> Result<ChronosPair> {
         tepui_tls::install_crypto();
-        let folder = tempfile::Builder::new().prefix("tepui-bench-").tempdir()?;
-        let mut schedulers = Schedulers {
+        let temp_dir = tempfile::Builder::new().prefix("tepui-bench-").tempdir()?;
+        let mut schedulers = ChronosPair {
             processes: Vec::new(),
             client: reqwest::Client::builder()
                 .tcp_nodelay(true)
                 .tls_certs_only([])
                 .build()?,
-            _folder: folder,
+            _temp_dir: temp_dir,
         };
         for _ in 0..2 {
-            let process = start_jobs(schedulers._folder.path(), masters).await?;
+            let process = start_chronos(schedulers._temp_dir.path(), masters).await?;
             schedulers.processes.push(process);
-            schedulers.leader().wait().await?;
+            schedulers.leader().wait_for_leader().await?;
         }
         Ok(schedulers)
     }
 
-    fn leader(&self) -> Client {
-        Client {
+    fn leader(&self) -> ChronosBenchClient {
+        ChronosBenchClient {
             http: self.client.clone(),
             address: self.processes[0].address,
         }
@@ -242,13 +272,13 @@ impl Schedulers {
 }
 
 /// Speaks to a scheduler.
-struct Client {
+struct ChronosBenchClient {
     http: reqwest::Client,
     address: SocketAddr,
 }
 
-impl Client {
-    async fn ask(
+impl ChronosBenchClient {
+    async fn request(
         &self,
         method: Method,
         path: &str,
@@ -262,9 +292,9 @@ impl Client {
                 .body(body.to_string()),
             None => request,
         };
-        let answer = request.send().await?;
-        let status = answer.status();
-        let text = answer.text().await?;
+        let response = request.send().await?;
+        let status = response.status();
+        let text = response.text().await?;
         Ok((
             status,
             serde_json::from_str(&text).unwrap_or(Value::String(text)),
@@ -272,11 +302,11 @@ impl Client {
     }
 
     /// Waits until somebody leads.
-    async fn wait(&self) -> Result<()> {
-        let begun = Instant::now();
-        while begun.elapsed() < PATIENCE {
+    async fn wait_for_leader(&self) -> Result<()> {
+        let started_at = Instant::now();
+        while started_at.elapsed() < WAIT_TIMEOUT {
             if let Ok((StatusCode::OK, _)) =
-                self.ask(Method::GET, "jobs/search?limit=1", None).await
+                self.request(Method::GET, "jobs/search?limit=1", None).await
             {
                 return Ok(());
             }
@@ -286,7 +316,7 @@ impl Client {
     }
 
     async fn post(&self, job: Value) -> Result<()> {
-        match self.ask(Method::POST, "iso8601", Some(job)).await? {
+        match self.request(Method::POST, "iso8601", Some(job)).await? {
             (StatusCode::NO_CONTENT, _) => Ok(()),
             (status, text) => bail!("a job was refused: {status} {text}"),
         }
@@ -294,41 +324,47 @@ impl Client {
 
     async fn post_all(&self, jobs: impl Iterator<Item = Value>) -> Result<()> {
         let posts = stream::iter(jobs).map(|job| async {
-            match interrupt::asked() {
+            match interrupt::is_requested() {
                 true => bail!("interrupted while jobs were posted"),
                 false => self.post(job).await,
             }
         });
-        posts.buffer_unordered(TOGETHER).try_collect().await
+        posts
+            .buffer_unordered(MAX_CONCURRENT_REQUESTS)
+            .try_collect()
+            .await
     }
 
     /// From when each job was due until its task ran. The last one is due last.
-    async fn lateness(&self, jobs: impl Iterator<Item = (String, u64)>) -> Result<Vec<Duration>> {
+    async fn start_delays(
+        &self,
+        jobs: impl Iterator<Item = (String, u64)>,
+    ) -> Result<Vec<Duration>> {
         let jobs: Vec<(String, u64)> = jobs.collect();
-        let last = jobs.last().map_or(0, |it| it.1);
+        let last_due = jobs.last().map_or(0, |it| it.1);
         // Nobody asks for anything until most of them run.
-        let wait = (last + 1_000).saturating_sub(now()?);
+        let wait = (last_due + 1_000).saturating_sub(now_millis()?);
         tokio::time::sleep(Duration::from_millis(wait)).await;
-        let all = jobs.into_iter().map(|(name, due)| async move {
-            let begun = Instant::now();
-            while begun.elapsed() < PATIENCE {
-                if let Some(began) = self.began(&name, due).await? {
-                    return Ok(Duration::from_millis(began.saturating_sub(due)));
+        let delays = jobs.into_iter().map(|(name, due)| async move {
+            let started_at = Instant::now();
+            while started_at.elapsed() < WAIT_TIMEOUT {
+                if let Some(started_millis) = self.task_start_time(&name, due).await? {
+                    return Ok(Duration::from_millis(started_millis.saturating_sub(due)));
                 }
                 tokio::time::sleep(Duration::from_millis(200)).await;
             }
             bail!("{name} did not run")
         });
-        stream::iter(all)
-            .buffer_unordered(TOGETHER)
+        stream::iter(delays)
+            .buffer_unordered(MAX_CONCURRENT_REQUESTS)
             .try_collect()
             .await
     }
 
     /// When the task of the run that was due then has begun to run.
-    async fn began(&self, name: &str, due: u64) -> Result<Option<u64>> {
+    async fn task_start_time(&self, name: &str, due_at: u64) -> Result<Option<u64>> {
         let Ok((StatusCode::OK, runs)) = self
-            .ask(Method::GET, &format!("job/{name}/runs"), None)
+            .request(Method::GET, &format!("job/{name}/runs"), None)
             .await
         else {
             // Nobody leads for a moment.
@@ -341,7 +377,7 @@ impl Client {
         let runs = runs.as_array().context("runs are a list")?;
         let run = runs
             .iter()
-            .find(|it| time(&it["cause"]["schedule"]["last"]) == Some(due));
+            .find(|it| time(&it["cause"]["schedule"]["last"]) == Some(due_at));
         Ok(run.and_then(|it| time(&it["attempts"][0]["startedAt"])))
     }
 }

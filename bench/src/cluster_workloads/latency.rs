@@ -1,13 +1,16 @@
 //! `latency`: from an offer in hand to RUNNING, and from free resources to a new offer.
 
 use super::{
-    client::{Client, Heard},
-    cluster::{self, Cluster, MASTER, MASTERS, TRANSPORT},
-    load::{self, Counts, Limits, Pace},
+    client::{FrameworkClient, FrameworkEvent},
+    cluster::{self, BenchCluster, MASTER, MASTERS, TRANSPORT},
+    load::{self, LaunchRateLimit, LoadCounters, LoadLimits},
 };
 use crate::{
-    harness::{parameters::number, measurement::Measure, result::Unit, interrupt, workload::Workload},
-    noop_agent::{Ending, Kind},
+    harness::{
+        interrupt, measurement::Measurement, parameters::number, result::MetricUnit,
+        workload::Workload,
+    },
+    noop_agent::{AgentProfile, TaskLifetime},
 };
 use anyhow::{Result, bail};
 use std::{
@@ -18,21 +21,21 @@ use std::{
 use tepui_scheduler_api::{call, task, v1};
 use tokio::task::JoinSet;
 
-const UNLOADED: &str = "offer in hand to RUNNING, unloaded";
-const LOADED: &str = "offer in hand to RUNNING, at half the peak";
-const DECLINED: &str = "declined to offered again";
-const FREED: &str = "end of a task to a new offer";
-const PEAK: &str = "launches at the peak";
+const UNLOADED_LATENCY: &str = "offer in hand to RUNNING, unloaded";
+const LOADED_LATENCY: &str = "offer in hand to RUNNING, at half the peak";
+const REOFFER_AFTER_DECLINE: &str = "declined to offered again";
+const REOFFER_AFTER_FINISH: &str = "end of a task to a new offer";
+const PEAK_RATE: &str = "launches at the peak";
 
 /// Of a task of the probe.
 const CPUS: f64 = 0.1;
 
 /// Nothing takes longer while all is well.
-const PATIENCE: Duration = Duration::from_secs(60);
+const EVENT_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) static WORKLOAD: Workload = Workload {
     name: "latency",
-    about: "one framework launches one task after the other and measures: alone, then beside \
+    description: "one framework launches one task after the other and measures: alone, then beside \
             another one that launches at half of what it could",
     parameters: &[
         cluster::agents(200),
@@ -52,33 +55,39 @@ pub(super) static WORKLOAD: Workload = Workload {
     sizes: &[],
     repeats: 300,
     goals: &[],
-    memory: |values| cluster::memory(values, 50_000),
+    estimate_memory: |values| cluster::estimate_memory(values, 50_000),
     run: |measure| cluster::block_on(run(measure)),
 };
 
-async fn run(measure: &mut Measure) -> Result<()> {
-    let cluster = Cluster::start(measure, |_| Kind::ending(Ending::AtOnce)).await?;
+async fn run(measure: &mut Measurement) -> Result<()> {
+    let cluster = BenchCluster::start(measure, |_| {
+        AgentProfile::with_task_lifetime(TaskLifetime::Immediate)
+    })
+    .await?;
     let transport = measure.values.text("transport").to_owned();
-    let client = Client::subscribe(&cluster.reach, &transport, "probe", "probe").await?;
-    let mut probe = Probe::new(client);
-    measure.begin(UNLOADED, measure.repeats);
+    let client = FrameworkClient::subscribe(&cluster.context, &transport, "probe", "probe").await?;
+    let mut probe = LatencyProbe::new(client);
+    measure.begin_phase(UNLOADED_LATENCY, measure.repeats);
     for _ in 0..measure.repeats {
-        let took = probe.launch(true).await?;
-        measure.time(UNLOADED, took.running);
-        measure.time(FREED, took.offered);
-        let again = probe.decline().await?;
-        measure.time(DECLINED, again);
-        if !measure.step() {
+        let latency = probe.launch(true).await?;
+        measure.record_duration(UNLOADED_LATENCY, latency.running);
+        measure.record_duration(REOFFER_AFTER_FINISH, latency.offered);
+        let reoffer_latency = probe.decline().await?;
+        measure.record_duration(REOFFER_AFTER_DECLINE, reoffer_latency);
+        if !measure.finish_step() {
             return Ok(());
         }
     }
-    let (pace, counts) = (Arc::new(Pace::default()), Arc::new(Counts::default()));
+    let (pace, counts) = (
+        Arc::new(LaunchRateLimit::default()),
+        Arc::new(LoadCounters::default()),
+    );
     // What the probe holds would be missing.
-    probe.give_back().await?;
-    let mut other = JoinSet::new();
-    let client = Client::subscribe(&cluster.reach, &transport, "load", "load").await?;
-    let limits = Limits::of(&measure.values);
-    other.spawn(load::launch(
+    probe.release_surplus_offers().await?;
+    let mut load_framework = JoinSet::new();
+    let client = FrameworkClient::subscribe(&cluster.context, &transport, "load", "load").await?;
+    let limits = LoadLimits::from_parameters(&measure.values);
+    load_framework.spawn(load::run_load_framework(
         client,
         "load".into(),
         limits,
@@ -86,7 +95,7 @@ async fn run(measure: &mut Measure) -> Result<()> {
         counts.clone(),
     ));
     let seconds = measure.number("peak_seconds");
-    measure.begin(PEAK, seconds);
+    measure.begin_phase(PEAK_RATE, seconds);
     tokio::time::sleep(Duration::from_secs(1)).await;
     let mut peak = 0;
     for _ in 0..seconds {
@@ -94,9 +103,9 @@ async fn run(measure: &mut Measure) -> Result<()> {
         // The probe's events are read, so that it is not behind.
         probe.idle(Duration::from_secs(1)).await?;
         let count = counts.running.load(Ordering::Relaxed) - before;
-        measure.sample(PEAK, Unit::PerSecond, count as f64);
+        measure.record_sample(PEAK_RATE, MetricUnit::PerSecond, count as f64);
         peak = peak.max(count);
-        if !measure.step() {
+        if !measure.finish_step() {
             return Ok(());
         }
     }
@@ -105,145 +114,151 @@ async fn run(measure: &mut Measure) -> Result<()> {
     }
     pace.set((peak / 2).max(1));
     probe.idle(Duration::from_secs(1)).await?;
-    measure.begin(LOADED, measure.repeats);
+    measure.begin_phase(LOADED_LATENCY, measure.repeats);
     for _ in 0..measure.repeats {
-        let took = probe.launch(false).await?;
-        measure.time(LOADED, took.running);
-        if let Some(ended) = other.try_join_next() {
-            ended??;
+        let latency = probe.launch(false).await?;
+        measure.record_duration(LOADED_LATENCY, latency.running);
+        if let Some(result) = load_framework.try_join_next() {
+            result??;
         }
-        if !measure.step() {
+        if !measure.finish_step() {
             break;
         }
     }
-    measure.count(LOADED, "launches a second beside it", (peak / 2) as f64);
-    other.shutdown().await;
+    measure.record_count(
+        LOADED_LATENCY,
+        "launches a second beside it",
+        (peak / 2) as f64,
+    );
+    load_framework.shutdown().await;
     Ok(())
 }
 
 /// A framework that measures.
-pub(super) struct Probe {
-    client: Client,
+pub(super) struct LatencyProbe {
+    client: FrameworkClient,
     offers: VecDeque<v1::Offer>,
     /// Agents of which something was declined for long. What is left there later may be covered by that, and
     /// then it would not come back.
-    refused: BTreeSet<String>,
-    next: u64,
+    filtered_agents: BTreeSet<String>,
+    last_task_id: u64,
 }
 
 /// What one launch took.
 #[derive(Default)]
-pub(super) struct Took {
+pub(super) struct LaunchLatency {
     /// From the call to the update.
     pub(super) running: Duration,
     /// From the last update to an offer of the agent.
     offered: Duration,
 }
 
-impl Probe {
-    pub(super) fn new(client: Client) -> Probe {
-        Probe {
+impl LatencyProbe {
+    pub(super) fn new(client: FrameworkClient) -> LatencyProbe {
+        LatencyProbe {
             client,
             offers: VecDeque::new(),
-            refused: BTreeSet::new(),
-            next: 0,
+            filtered_agents: BTreeSet::new(),
+            last_task_id: 0,
         }
     }
 
     /// What comes next; none when nothing did for a moment.
-    async fn hear_soon(&mut self) -> Result<Option<Heard>> {
-        const SOON: Duration = Duration::from_millis(500);
-        if interrupt::asked() {
+    async fn poll_event(&mut self) -> Result<Option<FrameworkEvent>> {
+        const POLL_TIMEOUT: Duration = Duration::from_millis(500);
+        if interrupt::is_requested() {
             bail!("interrupted while something was waited for");
         }
-        match tokio::time::timeout(SOON, self.client.next()).await {
-            Ok(heard) => heard.map(Some),
+        match tokio::time::timeout(POLL_TIMEOUT, self.client.next()).await {
+            Ok(event) => event.map(Some),
             Err(_) => Ok(None),
         }
     }
 
-    async fn hear(&mut self) -> Result<Heard> {
-        let since = Instant::now();
-        while since.elapsed() < PATIENCE {
-            if let Some(heard) = self.hear_soon().await? {
-                return Ok(heard);
+    async fn next_event(&mut self) -> Result<FrameworkEvent> {
+        let started_at = Instant::now();
+        while started_at.elapsed() < EVENT_TIMEOUT {
+            if let Some(event) = self.poll_event().await? {
+                return Ok(event);
             }
         }
-        bail!("nothing was heard for {PATIENCE:?}")
+        bail!("nothing was heard for {EVENT_TIMEOUT:?}")
     }
 
-    async fn offer(&mut self) -> Result<v1::Offer> {
+    async fn next_usable_offer(&mut self) -> Result<v1::Offer> {
         let fits = |it: &v1::Offer| task::amount(&it.resources, "cpus") >= CPUS;
-        let since = Instant::now();
-        while since.elapsed() < PATIENCE {
+        let started_at = Instant::now();
+        while started_at.elapsed() < EVENT_TIMEOUT {
             if let Some(it) = self.offers.pop_front() {
-                if fits(&it) && !self.refused.contains(&it.agent_id.value) {
+                if fits(&it) && !self.filtered_agents.contains(&it.agent_id.value) {
                     return Ok(it);
                 }
                 // With nothing that a task needs it would come back at once.
-                self.refuse(vec![it]).await?;
+                self.decline_indefinitely(vec![it]).await?;
                 continue;
             }
-            match self.hear_soon().await? {
-                Some(heard) => self.keep_offers(heard),
+            match self.poll_event().await? {
+                Some(event) => self.track_offers(event),
                 // It has declined too much.
                 None => {
-                    self.refused.clear();
+                    self.filtered_agents.clear();
                     self.client.calls.call(call::revive(Vec::new())).await?;
                 }
             }
         }
-        bail!("nothing that a task fits in was offered within {PATIENCE:?}")
+        bail!("nothing that a task fits in was offered within {EVENT_TIMEOUT:?}")
     }
 
-    fn keep_offers(&mut self, heard: Heard) {
-        match heard {
-            Heard::Offers(more) => self.offers.extend(more),
-            Heard::Rescind(id) => self.offers.retain(|it| it.id != id),
-            Heard::Update(_) | Heard::Other => {}
+    fn track_offers(&mut self, event: FrameworkEvent) {
+        match event {
+            FrameworkEvent::Offers(new_offers) => self.offers.extend(new_offers),
+            FrameworkEvent::Rescind(id) => self.offers.retain(|it| it.id != id),
+            FrameworkEvent::Update(_) | FrameworkEvent::Other => {}
         }
     }
 
     /// Launches one task, and waits until it has ended; with `until_offered` also until what it
     /// used is offered again, which beside a busy framework may be to that one.
-    pub(super) async fn launch(&mut self, until_offered: bool) -> Result<Took> {
-        let mut offer = self.offer().await?;
-        let since = Instant::now();
-        let mut id = self.begin(&offer).await?;
-        let mut took = Took::default();
+    pub(super) async fn launch(&mut self, until_offered: bool) -> Result<LaunchLatency> {
+        let mut offer = self.next_usable_offer().await?;
+        let started_at = Instant::now();
+        let mut id = self.send_launch(&offer).await?;
+        let mut latency = LaunchLatency::default();
         let (mut ended, mut offered) = (None, None);
         // The rest of the offer comes back before; what the task used is smaller.
-        let is_freed = |it: &v1::Offer, of: &v1::Offer| {
-            it.agent_id == of.agent_id && task::amount(&it.resources, "cpus") < CPUS * 1.5
+        let is_freed = |it: &v1::Offer, original: &v1::Offer| {
+            it.agent_id == original.agent_id && task::amount(&it.resources, "cpus") < CPUS * 1.5
         };
         loop {
-            match self.hear().await? {
-                Heard::Update(it) if it.task_id.value == id => match it.state() {
-                    v1::TaskState::TaskRunning => took.running = since.elapsed(),
+            match self.next_event().await? {
+                FrameworkEvent::Update(it) if it.task_id.value == id => match it.state() {
+                    v1::TaskState::TaskRunning => latency.running = started_at.elapsed(),
                     v1::TaskState::TaskStarting | v1::TaskState::TaskStaging => {}
                     v1::TaskState::TaskFinished => ended = Some(Instant::now()),
                     // Its offer was taken back meanwhile. That costs time, as any framework's.
                     _ if it.reason() == v1::task_status::Reason::InvalidOffers => {
-                        offer = self.offer().await?;
-                        id = self.begin(&offer).await?;
+                        offer = self.next_usable_offer().await?;
+                        id = self.send_launch(&offer).await?;
                     }
                     other => bail!("a task of the probe became {}", other.as_str_name()),
                 },
-                Heard::Offers(more) => {
-                    if !took.running.is_zero() && more.iter().any(|it| is_freed(it, &offer)) {
+                FrameworkEvent::Offers(new_offers) => {
+                    if !latency.running.is_zero()
+                        && new_offers.iter().any(|it| is_freed(it, &offer))
+                    {
                         offered = Some(Instant::now());
                     }
-                    self.offers.extend(more);
+                    self.offers.extend(new_offers);
                 }
-                Heard::Rescind(id) => self.offers.retain(|it| it.id != id),
-                Heard::Update(_) | Heard::Other => {}
+                FrameworkEvent::Rescind(id) => self.offers.retain(|it| it.id != id),
+                FrameworkEvent::Update(_) | FrameworkEvent::Other => {}
             }
             match (ended, offered) {
-                (Some(_), _) if !until_offered => return Ok(took),
+                (Some(_), _) if !until_offered => return Ok(latency),
                 (Some(ended), Some(offered)) => {
                     // The offer may overtake the update.
-                    took.offered = offered.saturating_duration_since(ended);
-                    return Ok(took);
+                    latency.offered = offered.saturating_duration_since(ended);
+                    return Ok(latency);
                 }
                 _ => {}
             }
@@ -251,9 +266,9 @@ impl Probe {
     }
 
     /// Sends a task on its way: its id.
-    async fn begin(&mut self, offer: &v1::Offer) -> Result<String> {
-        self.next += 1;
-        let id = format!("probe-{}", self.next);
+    async fn send_launch(&mut self, offer: &v1::Offer) -> Result<String> {
+        self.last_task_id += 1;
+        let id = format!("probe-{}", self.last_task_id);
         let task = task::task(id.clone(), offer, CPUS, 32.0, task::shell("true"));
         self.client.calls.launch(offer, vec![task]).await?;
         Ok(id)
@@ -261,68 +276,68 @@ impl Probe {
 
     /// Declines one offer without a filter, and waits until its agent is offered again.
     pub(super) async fn decline(&mut self) -> Result<Duration> {
-        let offer = self.offer().await?;
-        let since = Instant::now();
+        let offer = self.next_usable_offer().await?;
+        let started_at = Instant::now();
         self.client.calls.decline(vec![offer.id], 0.0).await?;
         loop {
-            if since.elapsed() > PATIENCE || interrupt::asked() {
-                bail!("an agent was not offered again within {PATIENCE:?}");
+            if started_at.elapsed() > EVENT_TIMEOUT || interrupt::is_requested() {
+                bail!("an agent was not offered again within {EVENT_TIMEOUT:?}");
             }
-            match self.hear().await? {
-                Heard::Offers(more) => {
-                    let is_again = more.iter().any(|it| it.agent_id == offer.agent_id);
-                    let took = since.elapsed();
-                    self.offers.extend(more);
-                    if is_again {
-                        return Ok(took);
+            match self.next_event().await? {
+                FrameworkEvent::Offers(new_offers) => {
+                    let is_reoffered = new_offers.iter().any(|it| it.agent_id == offer.agent_id);
+                    let latency = started_at.elapsed();
+                    self.offers.extend(new_offers);
+                    if is_reoffered {
+                        return Ok(latency);
                     }
                 }
-                Heard::Rescind(id) => self.offers.retain(|it| it.id != id),
-                Heard::Update(_) | Heard::Other => {}
+                FrameworkEvent::Rescind(id) => self.offers.retain(|it| it.id != id),
+                FrameworkEvent::Update(_) | FrameworkEvent::Other => {}
             }
         }
     }
 
     /// Keeps what a few agents offer and gives the rest back for long.
-    pub(super) async fn give_back(&mut self) -> Result<()> {
-        const AGENTS: usize = 5;
-        let mut kept = BTreeSet::new();
+    pub(super) async fn release_surplus_offers(&mut self) -> Result<()> {
+        const MAX_HELD_AGENTS: usize = 5;
+        let mut held_agents = BTreeSet::new();
         let (offers, rest): (VecDeque<_>, VecDeque<_>) = self.offers.drain(..).partition(|it| {
             let agent = &it.agent_id.value;
-            let room = kept.len() < AGENTS || kept.contains(agent);
-            let keeps = room && !self.refused.contains(agent);
-            if keeps {
-                kept.insert(agent.clone());
+            let has_capacity = held_agents.len() < MAX_HELD_AGENTS || held_agents.contains(agent);
+            let should_hold = has_capacity && !self.filtered_agents.contains(agent);
+            if should_hold {
+                held_agents.insert(agent.clone());
             }
-            keeps
+            should_hold
         });
         self.offers = offers;
-        self.refuse(rest.into()).await
+        self.decline_indefinitely(rest.into()).await
     }
 
     /// Declines for long.
-    async fn refuse(&mut self, offers: Vec<v1::Offer>) -> Result<()> {
+    async fn decline_indefinitely(&mut self, offers: Vec<v1::Offer>) -> Result<()> {
         if offers.is_empty() {
             return Ok(());
         }
         let agents = offers.iter().map(|it| it.agent_id.value.clone());
-        self.refused.extend(agents);
+        self.filtered_agents.extend(agents);
         let ids = offers.into_iter().map(|it| it.id).collect();
         self.client.calls.decline(ids, 1e6).await
     }
 
     /// Listens for a time.
-    pub(super) async fn idle(&mut self, time: Duration) -> Result<()> {
-        let until = tokio::time::Instant::now() + time;
+    pub(super) async fn idle(&mut self, duration: Duration) -> Result<()> {
+        let deadline = tokio::time::Instant::now() + duration;
         loop {
-            match tokio::time::timeout_at(until, self.client.next()).await {
+            match tokio::time::timeout_at(deadline, self.client.next()).await {
                 Err(_) => return Ok(()),
-                Ok(Ok(Heard::Offers(more))) => {
-                    self.offers.extend(more);
-                    self.give_back().await?;
+                Ok(Ok(FrameworkEvent::Offers(new_offers))) => {
+                    self.offers.extend(new_offers);
+                    self.release_surplus_offers().await?;
                 }
-                Ok(Ok(Heard::Rescind(id))) => self.offers.retain(|it| it.id != id),
-                Ok(heard) => drop(heard?),
+                Ok(Ok(FrameworkEvent::Rescind(id))) => self.offers.retain(|it| it.id != id),
+                Ok(event) => drop(event?),
             }
         }
     }

@@ -1,19 +1,19 @@
 //! `launch`: accepted launches to acknowledged RUNNING, sustained.
 
 use super::{
-    client::Client,
-    cluster::{self, Cluster, MASTER, MASTERS, TRANSPORT},
-    load::{self, Counts, Limits, Pace},
+    client::FrameworkClient,
+    cluster::{self, BenchCluster, MASTER, MASTERS, TRANSPORT},
+    load::{self, LaunchRateLimit, LoadCounters, LoadLimits},
 };
 use crate::{
-    cpu, baseline,
+    baseline, cpu,
     harness::{
+        measurement::Measurement,
         parameters::number,
-        measurement::Measure,
-        result::Unit,
-        workload::{ANY, By, Goal, NO_BOUND, Workload},
+        result::MetricUnit,
+        workload::{ALL_SIZES, GoalStatistic, NO_LIMIT, PerformanceGoal, Workload},
     },
-    noop_agent::{Ending, Kind},
+    noop_agent::{AgentProfile, TaskLifetime},
 };
 use anyhow::{Result, bail};
 use std::{
@@ -22,20 +22,20 @@ use std::{
 };
 use tokio::task::JoinSet;
 
-const RATE: &str = "launches";
-const LEADER: &str = "leader's CPU a launch";
+const LAUNCH_RATE: &str = "launches";
+const LEADER_CPU: &str = "leader's CPU a launch";
 const MASTERS_CPU: &str = "CPU of all masters a launch";
-const OWN: &str = "CPU of agents and frameworks a launch";
-const APPEND: &str = "synced append of an ACCEPT";
-const BARE: &str = "launches by synced appends";
-const MEMORY: &str = "private memory of the largest master";
+const HARNESS_CPU: &str = "CPU of agents and frameworks a launch";
+const SYNCED_APPEND: &str = "synced append of an ACCEPT";
+const BASELINE_RATE: &str = "launches by synced appends";
+const MASTER_MEMORY: &str = "private memory of the largest master";
 
 /// Seconds before the first that counts.
-const WARM_UP: u64 = 3;
+const WARM_UP_SECS: u64 = 3;
 
 pub(super) static WORKLOAD: Workload = Workload {
     name: "launch",
-    about: "frameworks fill every offer with tasks that run nothing and end at once; counted are \
+    description: "frameworks fill every offer with tasks that run nothing and end at once; counted are \
             those whose RUNNING came and was acknowledged, a sample a second",
     parameters: &[
         cluster::agents(1_000),
@@ -49,7 +49,7 @@ pub(super) static WORKLOAD: Workload = Workload {
         cluster::tasks_per_accept("most tasks of one ACCEPT"),
         number(
             "alive",
-            Limits::ALIVE,
+            LoadLimits::DEFAULT_MAX_ACTIVE_TASKS,
             1,
             1_000_000,
             "tasks of each framework that were launched and have not ended, at most",
@@ -62,57 +62,63 @@ pub(super) static WORKLOAD: Workload = Workload {
     sizes: &[],
     repeats: 60,
     goals: &[
-        Goal {
-            metric: RATE,
-            by: By::Value,
+        PerformanceGoal {
+            metric: LAUNCH_RATE,
+            statistic: GoalStatistic::Median,
             must: 5_000.0,
             aim: 5_000.0,
-            sizes: ANY,
+            sizes: ALL_SIZES,
         },
-        Goal {
-            metric: LEADER,
-            by: By::Value,
-            must: NO_BOUND,
+        PerformanceGoal {
+            metric: LEADER_CPU,
+            statistic: GoalStatistic::Median,
+            must: NO_LIMIT,
             aim: 40e-6,
-            sizes: ANY,
+            sizes: ALL_SIZES,
         },
-        Goal {
-            metric: RATE,
-            by: By::Ratio(BARE),
-            must: NO_BOUND,
+        PerformanceGoal {
+            metric: LAUNCH_RATE,
+            statistic: GoalStatistic::MedianRatio(BASELINE_RATE),
+            must: NO_LIMIT,
             aim: 0.5,
-            sizes: ANY,
+            sizes: ALL_SIZES,
         },
     ],
-    memory: |values| cluster::memory(values, 200_000),
+    estimate_memory: |values| cluster::estimate_memory(values, 200_000),
     run: |measure| cluster::block_on(run(measure)),
 };
 
-async fn run(measure: &mut Measure) -> Result<()> {
+async fn run(measure: &mut Measurement) -> Result<()> {
     let per_accept = measure.number("tasks_per_accept");
-    let folder = tempfile::Builder::new().prefix("tepui-bench-").tempdir()?;
+    let temp_dir = tempfile::Builder::new().prefix("tepui-bench-").tempdir()?;
     let bytes = load::task_bytes();
     for _ in 0..10 {
-        let took = baseline::synced_append(folder.path(), bytes * per_accept as usize, 50)?;
-        measure.time(APPEND, took);
-        let rate = per_accept as f64 / took.as_secs_f64();
-        measure.sample(BARE, Unit::PerSecond, rate);
+        let latency = baseline::synced_append(temp_dir.path(), bytes * per_accept as usize, 50)?;
+        measure.record_duration(SYNCED_APPEND, latency);
+        let rate = per_accept as f64 / latency.as_secs_f64();
+        measure.record_sample(BASELINE_RATE, MetricUnit::PerSecond, rate);
     }
-    measure.count(APPEND, "bytes", (bytes as u64 * per_accept) as f64);
-    measure.is_denominator(APPEND);
-    measure.is_denominator(BARE);
-    let cluster = Cluster::start(measure, |_| Kind::ending(Ending::AtOnce)).await?;
-    let (pace, counts) = (Arc::new(Pace::default()), Arc::new(Counts::default()));
+    measure.record_count(SYNCED_APPEND, "bytes", (bytes as u64 * per_accept) as f64);
+    measure.mark_as_baseline(SYNCED_APPEND);
+    measure.mark_as_baseline(BASELINE_RATE);
+    let cluster = BenchCluster::start(measure, |_| {
+        AgentProfile::with_task_lifetime(TaskLifetime::Immediate)
+    })
+    .await?;
+    let (pace, counts) = (
+        Arc::new(LaunchRateLimit::default()),
+        Arc::new(LoadCounters::default()),
+    );
     let mut frameworks = JoinSet::new();
-    for at in 0..measure.number("frameworks") {
-        let limits = Limits {
-            alive: measure.number("alive"),
-            ..Limits::of(&measure.values)
+    for index in 0..measure.number("frameworks") {
+        let limits = LoadLimits {
+            max_active_tasks: measure.number("alive"),
+            ..LoadLimits::from_parameters(&measure.values)
         };
-        let name = format!("load-{at}");
+        let name = format!("load-{index}");
         let transport = measure.values.text("transport");
-        let client = Client::subscribe(&cluster.reach, transport, &name, "*").await?;
-        frameworks.spawn(load::launch(
+        let client = FrameworkClient::subscribe(&cluster.context, transport, &name, "*").await?;
+        frameworks.spawn(load::run_load_framework(
             client,
             name,
             limits,
@@ -120,84 +126,90 @@ async fn run(measure: &mut Measure) -> Result<()> {
             counts.clone(),
         ));
     }
-    let names = Names::default();
-    measure.begin(RATE, WARM_UP + measure.repeats);
-    sustain(measure, &cluster, &counts, &mut frameworks, &names).await?;
-    cluster.measure_memory(measure, MEMORY)?;
+    let metrics = ThroughputMetrics::default();
+    measure.begin_phase(LAUNCH_RATE, WARM_UP_SECS + measure.repeats);
+    sample_throughput(measure, &cluster, &counts, &mut frameworks, &metrics).await?;
+    cluster.measure_memory(measure, MASTER_MEMORY)?;
     frameworks.shutdown().await;
     Ok(())
 }
 
 /// Metrics of [`sustain`].
-pub(super) struct Names {
+pub(super) struct ThroughputMetrics {
     pub(super) rate: String,
-    pub(super) has_costs: bool,
+    pub(super) record_cpu: bool,
 }
 
-impl Default for Names {
-    fn default() -> Names {
-        Names {
-            rate: RATE.to_owned(),
-            has_costs: true,
+impl Default for ThroughputMetrics {
+    fn default() -> ThroughputMetrics {
+        ThroughputMetrics {
+            rate: LAUNCH_RATE.to_owned(),
+            record_cpu: true,
         }
     }
 }
 
 /// Counts what runs, second by second; whether the run goes on.
-pub(super) async fn sustain(
-    measure: &mut Measure,
-    cluster: &Cluster,
-    counts: &Counts,
+pub(super) async fn sample_throughput(
+    measure: &mut Measurement,
+    cluster: &BenchCluster,
+    counts: &LoadCounters,
     frameworks: &mut JoinSet<Result<()>>,
-    names: &Names,
+    metrics: &ThroughputMetrics,
 ) -> Result<bool> {
-    let take = || -> Result<_> {
-        let own = cpu::used(std::process::id())?;
+    let read_counters = || -> Result<_> {
+        let harness_cpu = cpu::process_cpu_time(std::process::id())?;
         let running = counts.running.load(Ordering::Relaxed);
         let launched = counts.launched.load(Ordering::Relaxed);
         let accepts = counts.accepts.load(Ordering::Relaxed);
-        Ok((running, launched, accepts, cluster.cpu()?, own))
+        Ok((
+            running,
+            launched,
+            accepts,
+            cluster.master_cpu_times()?,
+            harness_cpu,
+        ))
     };
-    let mut before = take()?;
-    for second in 0..WARM_UP + measure.repeats {
-        let at = tokio::time::Instant::now();
+    let mut before = read_counters()?;
+    for second in 0..WARM_UP_SECS + measure.repeats {
+        let started_at = tokio::time::Instant::now();
         tokio::select! {
             () = tokio::time::sleep(Duration::from_secs(1)) => {}
-            Some(ended) = frameworks.join_next() => {
-                ended??;
+            Some(result) = frameworks.join_next() => {
+                result??;
                 bail!("a framework ended while it was measured");
             }
         }
-        let seconds = at.elapsed().as_secs_f64();
-        let now = take()?;
-        if second >= WARM_UP {
+        let seconds = started_at.elapsed().as_secs_f64();
+        let now = read_counters()?;
+        if second >= WARM_UP_SECS {
             let running = (now.0 - before.0) as f64;
             let tasks = (now.1 - before.1) as f64;
             let accepts = (now.2 - before.2) as f64;
-            measure.sample(&names.rate, Unit::PerSecond, running / seconds);
-            measure.count(&names.rate, "tasks an ACCEPT", tasks / accepts.max(1.0));
-            measure.count(&names.rate, "bytes a task", load::task_bytes() as f64);
+            measure.record_sample(&metrics.rate, MetricUnit::PerSecond, running / seconds);
+            measure.record_count(&metrics.rate, "tasks an ACCEPT", tasks / accepts.max(1.0));
+            measure.record_count(&metrics.rate, "bytes a task", load::task_bytes() as f64);
             let masters = now.3.iter().zip(&before.3);
             let used: Vec<Duration> = masters.map(|(after, before)| *after - *before).collect();
-            if names.has_costs && running > 0.0 {
+            if metrics.record_cpu && running > 0.0 {
                 if let Some(busiest) = used.iter().max() {
-                    let all: Duration = used.iter().sum();
-                    let each = |it: Duration| it.as_secs_f64() / running;
-                    measure.sample(LEADER, Unit::Seconds, each(*busiest));
-                    measure.sample(MASTERS_CPU, Unit::Seconds, each(all));
+                    let total: Duration = used.iter().sum();
+                    let per_launch = |it: Duration| it.as_secs_f64() / running;
+                    measure.record_sample(LEADER_CPU, MetricUnit::Seconds, per_launch(*busiest));
+                    measure.record_sample(MASTERS_CPU, MetricUnit::Seconds, per_launch(total));
                 }
-                let own = now.4.saturating_sub(before.4).as_secs_f64();
-                measure.sample(OWN, Unit::Seconds, own / running);
+                let harness_cpu = now.4.saturating_sub(before.4).as_secs_f64();
+                measure.record_sample(HARNESS_CPU, MetricUnit::Seconds, harness_cpu / running);
             }
         }
         before = now;
-        if !measure.step() {
+        if !measure.finish_step() {
             return Ok(false);
         }
     }
     let failed = counts.failed.load(Ordering::Relaxed);
     if failed > 0 {
-        measure.note(format!(
+        measure.add_note(format!(
             "{failed} tasks ended in another way than they should"
         ));
     }

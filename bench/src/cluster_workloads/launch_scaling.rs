@@ -1,20 +1,20 @@
 //! `flatness`: whether launches are as fast in a full cluster as in an empty one.
 
 use super::{
-    client::Client,
-    cluster::{self, Cluster, MASTER, MASTERS, TRANSPORT},
-    launch::{Names, sustain},
-    load::{self, Counts, Limits, Pace},
+    client::FrameworkClient,
+    cluster::{self, BenchCluster, MASTER, MASTERS, TRANSPORT},
+    launch::{ThroughputMetrics, sample_throughput},
+    load::{self, LaunchRateLimit, LoadCounters, LoadLimits},
 };
 use crate::{
     harness::{
+        measurement::Measurement,
         parameters::number,
-        measurement::Measure,
-        result::Unit,
+        result::MetricUnit,
         statistics::median,
-        workload::{ANY, By, Goal, NO_BOUND, Workload},
+        workload::{ALL_SIZES, GoalStatistic, NO_LIMIT, PerformanceGoal, Workload},
     },
-    noop_agent::{Ending, Kind},
+    noop_agent::{AgentProfile, TaskLifetime},
 };
 use anyhow::{Result, bail};
 use std::{
@@ -23,12 +23,12 @@ use std::{
 };
 use tokio::task::JoinSet;
 
-const EMPTY: &str = "launches at 10 % full";
-const FULL: &str = "launches at 90 % full";
+const RATE_MOSTLY_EMPTY: &str = "launches at 10 % full";
+const RATE_MOSTLY_FULL: &str = "launches at 90 % full";
 
 pub(super) static WORKLOAD: Workload = Workload {
     name: "flatness",
-    about: "the rate of launches while 10 % and while 90 % of the agents are full of tasks that \
+    description: "the rate of launches while 10 % and while 90 % of the agents are full of tasks that \
             stay, each in a cluster of its own",
     parameters: &[
         cluster::agents(500),
@@ -47,93 +47,114 @@ pub(super) static WORKLOAD: Workload = Workload {
     size: Some("agents"),
     sizes: &[],
     repeats: 20,
-    goals: &[Goal {
-        metric: FULL,
-        by: By::Ratio(EMPTY),
-        must: NO_BOUND,
+    goals: &[PerformanceGoal {
+        metric: RATE_MOSTLY_FULL,
+        statistic: GoalStatistic::MedianRatio(RATE_MOSTLY_EMPTY),
+        must: NO_LIMIT,
         aim: 0.9,
-        sizes: ANY,
+        sizes: ALL_SIZES,
     }],
-    memory: |values| {
+    estimate_memory: |values| {
         let tasks = values.number("agents") * values.number("tasks_per_agent");
-        cluster::memory(values, tasks + 50_000)
+        cluster::estimate_memory(values, tasks + 50_000)
     },
     run: |measure| cluster::block_on(run(measure)),
 };
 
-async fn run(measure: &mut Measure) -> Result<()> {
+async fn run(measure: &mut Measurement) -> Result<()> {
     if !measure.values.text("master").is_empty() {
         bail!("flatness fills agents of its own; run it without master");
     }
-    for (percent, metric) in [(10, EMPTY), (90, FULL)] {
-        if !one(measure, percent, metric).await? {
+    for (percent, metric) in [(10, RATE_MOSTLY_EMPTY), (90, RATE_MOSTLY_FULL)] {
+        if !measure_at_fill_level(measure, percent, metric).await? {
             return Ok(());
         }
     }
     Ok(())
 }
 
-async fn one(measure: &mut Measure, percent: u64, metric: &str) -> Result<bool> {
-    let full = (measure.number("agents") * percent / 100).max(1);
-    let (cluster, filler) = filled(measure, full).await?;
-    let (pace, counts) = (Arc::new(Pace::default()), Arc::new(Counts::default()));
+async fn measure_at_fill_level(
+    measure: &mut Measurement,
+    percent: u64,
+    metric: &str,
+) -> Result<bool> {
+    let full_agents = (measure.number("agents") * percent / 100).max(1);
+    let (cluster, filler) = start_filled_cluster(measure, full_agents).await?;
+    let (pace, counts) = (
+        Arc::new(LaunchRateLimit::default()),
+        Arc::new(LoadCounters::default()),
+    );
     let mut frameworks = JoinSet::new();
-    frameworks.spawn(load::keep(filler));
+    frameworks.spawn(load::drain_events(filler));
     let transport = measure.values.text("transport");
-    let client = Client::subscribe(&cluster.reach, transport, "load", "load").await?;
-    let limits = Limits::of(&measure.values);
-    frameworks.spawn(load::launch(
+    let client = FrameworkClient::subscribe(&cluster.context, transport, "load", "load").await?;
+    let limits = LoadLimits::from_parameters(&measure.values);
+    frameworks.spawn(load::run_load_framework(
         client,
         "load".into(),
         limits,
         pace,
         counts.clone(),
     ));
-    let names = Names {
+    let names = ThroughputMetrics {
         rate: metric.to_owned(),
-        has_costs: false,
+        record_cpu: false,
     };
-    measure.begin(metric, measure.repeats);
-    let goes_on = sustain(measure, &cluster, &counts, &mut frameworks, &names).await?;
-    let tasks = full * measure.number("tasks_per_agent");
-    measure.count(metric, "tasks that stay", tasks as f64);
+    measure.begin_phase(metric, measure.repeats);
+    let should_continue =
+        sample_throughput(measure, &cluster, &counts, &mut frameworks, &names).await?;
+    let tasks = full_agents * measure.number("tasks_per_agent");
+    measure.record_count(metric, "tasks that stay", tasks as f64);
     frameworks.shutdown().await;
-    Ok(goes_on)
+    Ok(should_continue)
 }
 
 /// A cluster of which the first `full` agents are full, and the framework that fills them.
-pub(super) async fn filled(measure: &mut Measure, full: u64) -> Result<(Cluster, Client)> {
-    let kind = |at| match at >= full {
-        true => Kind::ending(Ending::AtOnce),
-        false => Kind::ending(Ending::Never),
+pub(super) async fn start_filled_cluster(
+    measure: &mut Measurement,
+    full_agents: u64,
+) -> Result<(BenchCluster, FrameworkClient)> {
+    let kind = |index| match index >= full_agents {
+        true => AgentProfile::with_task_lifetime(TaskLifetime::Immediate),
+        false => AgentProfile::with_task_lifetime(TaskLifetime::Unlimited),
     };
-    let cluster = Cluster::start(measure, kind).await?;
+    let cluster = BenchCluster::start(measure, kind).await?;
     let per_agent = measure.number("tasks_per_agent");
-    let client = Client::subscribe(&cluster.reach, "grpc", "filler", "filler").await?;
-    measure.begin("filling agents", full * per_agent);
-    let since = Instant::now();
+    let client = FrameworkClient::subscribe(&cluster.context, "grpc", "filler", "filler").await?;
+    measure.begin_phase("filling agents", full_agents * per_agent);
+    let started_at = Instant::now();
     // A rate for each tenth, to be told which of them was slow.
-    let parts = Mutex::new((Vec::new(), Instant::now()));
-    let tenth = (full * per_agent / 10).max(1);
+    let intervals = Mutex::new((Vec::new(), Instant::now()));
+    let tenth = (full_agents * per_agent / 10).max(1);
     let progress = |running: u64| {
-        measure.reached(running);
+        measure.set_progress(running);
         if running.is_multiple_of(tenth) {
-            let mut parts = parts.lock().unwrap_or_else(PoisonError::into_inner);
-            let took = parts.1.elapsed().as_secs_f64();
-            parts.0.push(tenth as f64 / took);
-            parts.1 = Instant::now();
+            let mut intervals = intervals.lock().unwrap_or_else(PoisonError::into_inner);
+            let elapsed = intervals.1.elapsed().as_secs_f64();
+            intervals.0.push(tenth as f64 / elapsed);
+            intervals.1 = Instant::now();
         }
     };
-    let client = load::fill_agents(client, full, per_agent, &load::sleeper(), progress).await?;
-    let took = since.elapsed();
-    let rates = parts.into_inner().unwrap_or_else(PoisonError::into_inner).0;
+    let client = load::fill_agents(
+        client,
+        full_agents,
+        per_agent,
+        &load::long_running_task(),
+        progress,
+    )
+    .await?;
+    let elapsed = started_at.elapsed();
+    let rates = intervals
+        .into_inner()
+        .unwrap_or_else(PoisonError::into_inner)
+        .0;
     let rate = median(&rates);
     if rate.is_finite() {
-        let name = format!("launches while {full} agents were filled");
-        for it in rates {
-            measure.sample(&name, Unit::PerSecond, it);
+        let name = format!("launches while {full_agents} agents were filled");
+        for interval_rate in rates {
+            measure.record_sample(&name, MetricUnit::PerSecond, interval_rate);
         }
-        measure.count(&name, "seconds", took.as_secs_f64());
+        measure.record_count(&name, "seconds", elapsed.as_secs_f64());
     }
     Ok((cluster, client))
 }

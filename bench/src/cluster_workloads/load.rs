@@ -1,7 +1,7 @@
 //! A framework that launches as fast as it can, or at a given rate, and one that fills agents.
 
-use super::client::{Client, Heard};
-use crate::harness::{parameters::Values, interrupt};
+use super::client::{FrameworkClient, FrameworkEvent};
+use crate::harness::{interrupt, parameters::ParameterValues};
 use anyhow::{Context, Result, bail};
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use std::{
@@ -20,7 +20,7 @@ const MEM_MB: f64 = 32.0;
 
 /// What frameworks of a run count together.
 #[derive(Debug, Default)]
-pub(super) struct Counts {
+pub(super) struct LoadCounters {
     /// Tasks in ACCEPT calls.
     pub(super) launched: AtomicU64,
     /// ACCEPT calls.
@@ -33,100 +33,100 @@ pub(super) struct Counts {
 
 /// Tasks a second that a framework may launch; none for as many as it can.
 #[derive(Debug, Default)]
-pub(super) struct Pace(AtomicU64);
+pub(super) struct LaunchRateLimit(AtomicU64);
 
-impl Pace {
+impl LaunchRateLimit {
     /// At most so many a second from now on; zero for no bound.
-    pub(super) fn set(&self, tasks_a_second: u64) {
-        self.0.store(tasks_a_second, Ordering::Relaxed);
+    pub(super) fn set(&self, tasks_per_second: u64) {
+        self.0.store(tasks_per_second, Ordering::Relaxed);
     }
 }
 
 /// ACCEPT calls that wait for their answers: events are read meanwhile, and offers do not wait for
 /// each other's.
-const CALLS: usize = 16;
+const MAX_CALLS_IN_FLIGHT: usize = 16;
 
 /// What a framework does at most.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Limits {
+pub(super) struct LoadLimits {
     /// Tasks of one ACCEPT.
     pub(super) tasks_per_accept: u64,
     /// Tasks that have been launched and have not ended: a framework that launches faster than its
     /// tasks end has ever more of them, until every agent is full.
-    pub(super) alive: u64,
+    pub(super) max_active_tasks: u64,
 }
 
-impl Limits {
+impl LoadLimits {
     /// Tasks that have not ended, when nothing else is said.
-    pub(super) const ALIVE: u64 = 1_000;
+    pub(super) const DEFAULT_MAX_ACTIVE_TASKS: u64 = 1_000;
 
     /// Those of a run that says how many tasks an ACCEPT has.
-    pub(super) fn of(values: &Values) -> Limits {
-        Limits {
+    pub(super) fn from_parameters(values: &ParameterValues) -> LoadLimits {
+        LoadLimits {
             tasks_per_accept: values.number("tasks_per_accept"),
-            alive: Limits::ALIVE,
+            max_active_tasks: LoadLimits::DEFAULT_MAX_ACTIVE_TASKS,
         }
     }
 }
 
 /// Takes every offer for tasks that end by themselves, for ever.
-pub(super) async fn launch(
-    mut client: Client,
+pub(super) async fn run_load_framework(
+    mut client: FrameworkClient,
     name: String,
-    limits: Limits,
-    pace: Arc<Pace>,
-    counts: Arc<Counts>,
+    limits: LoadLimits,
+    rate_limit: Arc<LaunchRateLimit>,
+    counts: Arc<LoadCounters>,
 ) -> Result<()> {
     let mut offers: VecDeque<v1::Offer> = VecDeque::new();
     let mut calls = FuturesUnordered::new();
-    let (mut next, mut alive, mut allowed) = (0_u64, 0_u64, 0.0_f64);
-    let most = limits.tasks_per_accept;
-    let mut last = Instant::now();
+    let (mut next_task_id, mut active_tasks, mut tokens) = (0_u64, 0_u64, 0.0_f64);
+    let max_tasks = limits.tasks_per_accept;
+    let mut last_refill = Instant::now();
     loop {
-        let bound = pace.0.load(Ordering::Relaxed);
-        allowed = match bound {
-            0 => most as f64,
+        let max_rate = rate_limit.0.load(Ordering::Relaxed);
+        tokens = match max_rate {
+            0 => max_tasks as f64,
             // No more than a tenth of a second's at once.
-            _ => (allowed + last.elapsed().as_secs_f64() * bound as f64)
-                .min((bound as f64 / 10.0).max(1.0)),
+            _ => (tokens + last_refill.elapsed().as_secs_f64() * max_rate as f64)
+                .min((max_rate as f64 / 10.0).max(1.0)),
         };
-        last = Instant::now();
-        while allowed >= 1.0
-            && calls.len() < CALLS
-            && alive + most <= limits.alive.max(most)
+        last_refill = Instant::now();
+        while tokens >= 1.0
+            && calls.len() < MAX_CALLS_IN_FLIGHT
+            && active_tasks + max_tasks <= limits.max_active_tasks.max(max_tasks)
             && let Some(offer) = offers.pop_front()
         {
-            let most = most.min(allowed as u64);
-            let tasks = fill(&offer, &name, most, &mut next);
+            let max_tasks = max_tasks.min(tokens as u64);
+            let tasks = tasks_for_offer(&offer, &name, max_tasks, &mut next_task_id);
             let count = tasks.len() as u64;
-            alive += count;
+            active_tasks += count;
             let driver = client.calls.clone();
             calls.push(async move { driver.launch(&offer, tasks).await });
             counts.launched.fetch_add(count, Ordering::Relaxed);
             counts.accepts.fetch_add(1, Ordering::Relaxed);
-            if bound > 0 {
-                allowed -= count as f64;
+            if max_rate > 0 {
+                tokens -= count as f64;
             }
         }
         // With offers in hand it looks again when there is something to launch.
-        let patience = match offers.is_empty() || bound == 0 {
+        let wake_after = match offers.is_empty() || max_rate == 0 {
             true => Duration::from_secs(3600),
             false => Duration::from_millis(2),
         };
-        let heard = tokio::select! {
-            heard = client.next() => heard?,
-            Some(answered) = calls.next() => {
-                answered?;
+        let event = tokio::select! {
+            event = client.next() => event?,
+            Some(result) = calls.next() => {
+                result?;
                 continue;
             }
-            () = tokio::time::sleep(patience) => continue,
+            () = tokio::time::sleep(wake_after) => continue,
         };
-        match heard {
-            Heard::Offers(more) => offers.extend(more),
-            Heard::Rescind(id) => offers.retain(|it| it.id != id),
-            Heard::Update(status) => {
+        match event {
+            FrameworkEvent::Offers(new_offers) => offers.extend(new_offers),
+            FrameworkEvent::Rescind(id) => offers.retain(|it| it.id != id),
+            FrameworkEvent::Update(status) => {
                 let state = status.state();
-                alive = alive.saturating_sub(u64::from(task::is_terminal(state)));
+                active_tasks = active_tasks.saturating_sub(u64::from(task::is_terminal(state)));
                 let count = match state {
                     v1::TaskState::TaskRunning => &counts.running,
                     v1::TaskState::TaskFinished => continue,
@@ -134,19 +134,28 @@ pub(super) async fn launch(
                 };
                 count.fetch_add(1, Ordering::Relaxed);
             }
-            Heard::Other => {}
+            FrameworkEvent::Other => {}
         }
     }
 }
 
 /// Tasks that fill an offer.
-fn fill(offer: &v1::Offer, name: &str, most: u64, next: &mut u64) -> Vec<v1::TaskInfo> {
-    let room = |name: &str, each: f64| (task::amount(&offer.resources, name) / each).floor() as u64;
-    let count = room("cpus", CPUS).min(room("mem", MEM_MB)).min(most);
+fn tasks_for_offer(
+    offer: &v1::Offer,
+    name: &str,
+    max_tasks: u64,
+    next_task_id: &mut u64,
+) -> Vec<v1::TaskInfo> {
+    let capacity = |name: &str, per_task: f64| {
+        (task::amount(&offer.resources, name) / per_task).floor() as u64
+    };
+    let count = capacity("cpus", CPUS)
+        .min(capacity("mem", MEM_MB))
+        .min(max_tasks);
     let mut tasks = Vec::with_capacity(count as usize);
     for _ in 0..count {
-        let id = format!("{name}-{next}");
-        *next += 1;
+        let id = format!("{name}-{next_task_id}");
+        *next_task_id += 1;
         tasks.push(task::task(id, offer, CPUS, MEM_MB, task::shell("true")));
     }
     tasks
@@ -165,10 +174,10 @@ pub(super) fn task_bytes() -> usize {
 }
 
 /// Tasks that may have been launched and not been heard of.
-const UNREAD: u64 = 10_000;
+const MAX_PENDING_TASKS: u64 = 10_000;
 
 /// A task that stays.
-pub(super) fn sleeper() -> v1::TaskInfo {
+pub(super) fn long_running_task() -> v1::TaskInfo {
     v1::TaskInfo {
         command: Some(task::shell("sleep 1000000")),
         ..Default::default()
@@ -178,61 +187,62 @@ pub(super) fn sleeper() -> v1::TaskInfo {
 /// Launches tasks described as one of them, so many on each of the first agents, which are full then; returns the
 /// subscription, which keeps them, when all of them have run.
 pub(super) async fn fill_agents(
-    mut client: Client,
+    mut client: FrameworkClient,
     agents: u64,
     tasks_per_agent: u64,
-    like: &v1::TaskInfo,
+    template: &v1::TaskInfo,
     mut progress: impl FnMut(u64),
-) -> Result<Client> {
-    const PATIENCE: Duration = Duration::from_secs(300);
-    let wanted = agents * tasks_per_agent;
+) -> Result<FrameworkClient> {
+    const FILL_TIMEOUT: Duration = Duration::from_secs(300);
+    let target = agents * tasks_per_agent;
     let (mut launched, mut running) = (0, 0);
-    let mut waiting: VecDeque<v1::Offer> = VecDeque::new();
-    let since = Instant::now();
-    while running < wanted {
+    let mut pending_offers: VecDeque<v1::Offer> = VecDeque::new();
+    let started_at = Instant::now();
+    while running < target {
         // Who launches everything before he reads on is cut off, as one that has stopped.
-        if launched < running + UNREAD
-            && let Some(offer) = waiting.pop_front()
+        if launched < running + MAX_PENDING_TASKS
+            && let Some(offer) = pending_offers.pop_front()
         {
             let cpus = task::amount(&offer.resources, "cpus");
-            let each = (cpus / tasks_per_agent as f64 * 1000.0).floor() / 1000.0;
+            let cpus_per_task = (cpus / tasks_per_agent as f64 * 1000.0).floor() / 1000.0;
             let task = |it: u64| {
                 let id = format!("filler-{}", launched + it);
-                let task = task::task(id, &offer, each, 1.0, v1::CommandInfo::default());
+                let task = task::task(id, &offer, cpus_per_task, 1.0, v1::CommandInfo::default());
                 v1::TaskInfo {
                     name: task.name,
                     task_id: task.task_id,
                     agent_id: task.agent_id,
                     resources: task.resources,
-                    ..like.clone()
+                    ..template.clone()
                 }
             };
             let tasks: Vec<_> = (0..tasks_per_agent).map(task).collect();
             launched += tasks_per_agent;
             client.calls.launch(&offer, tasks).await?;
-            if launched >= wanted {
+            if launched >= target {
                 client.calls.call(call::suppress(Vec::new())).await?;
             }
             continue;
         }
-        if since.elapsed() > PATIENCE || interrupt::asked() {
+        if started_at.elapsed() > FILL_TIMEOUT || interrupt::is_requested() {
             bail!(
-                "only {running} of {wanted} tasks ran within {:?}",
-                since.elapsed()
+                "only {running} of {target} tasks ran within {:?}",
+                started_at.elapsed()
             );
         }
-        let heard = tokio::time::timeout(PATIENCE, client.next()).await;
-        match heard.context("nothing was heard while agents were filled")?? {
-            Heard::Offers(offers) => {
-                let (ours, others): (Vec<_>, Vec<_>) =
-                    offers.into_iter().partition(|it| is_first(it, agents));
-                let others: Vec<v1::OfferId> = others.into_iter().map(|it| it.id).collect();
-                if !others.is_empty() {
-                    client.calls.decline(others, 1e6).await?;
+        let event = tokio::time::timeout(FILL_TIMEOUT, client.next()).await;
+        match event.context("nothing was heard while agents were filled")?? {
+            FrameworkEvent::Offers(offers) => {
+                let (to_fill, to_decline): (Vec<_>, Vec<_>) = offers
+                    .into_iter()
+                    .partition(|it| is_from_first_agents(it, agents));
+                let to_decline: Vec<v1::OfferId> = to_decline.into_iter().map(|it| it.id).collect();
+                if !to_decline.is_empty() {
+                    client.calls.decline(to_decline, 1e6).await?;
                 }
-                waiting.extend(ours);
+                pending_offers.extend(to_fill);
             }
-            Heard::Update(status) => match status.state() {
+            FrameworkEvent::Update(status) => match status.state() {
                 v1::TaskState::TaskRunning => {
                     running += 1;
                     progress(running);
@@ -241,14 +251,14 @@ pub(super) async fn fill_agents(
                 v1::TaskState::TaskFinished => {}
                 other => bail!("a task that fills an agent became {}", other.as_str_name()),
             },
-            Heard::Rescind(_) | Heard::Other => {}
+            FrameworkEvent::Rescind(_) | FrameworkEvent::Other => {}
         }
     }
     Ok(client)
 }
 
 /// Whether the offer is of one of the agents with the smallest numbers.
-fn is_first(offer: &v1::Offer, agents: u64) -> bool {
+fn is_from_first_agents(offer: &v1::Offer, agents: u64) -> bool {
     let number = offer
         .hostname
         .rsplit('-')
@@ -258,14 +268,14 @@ fn is_first(offer: &v1::Offer, agents: u64) -> bool {
 }
 
 /// Reads a subscription so that its master does not think it is stuck.
-pub(super) async fn keep(mut client: Client) -> Result<()> {
+pub(super) async fn drain_events(mut client: FrameworkClient) -> Result<()> {
     loop {
         match client.next().await? {
-            Heard::Offers(offers) => {
+            FrameworkEvent::Offers(offers) => {
                 let ids = offers.into_iter().map(|it| it.id).collect();
                 client.calls.decline(ids, 1e6).await?;
             }
-            Heard::Rescind(_) | Heard::Update(_) | Heard::Other => {}
+            FrameworkEvent::Rescind(_) | FrameworkEvent::Update(_) | FrameworkEvent::Other => {}
         }
     }
 }

@@ -7,14 +7,14 @@
 
 mod client;
 mod cluster;
-mod raw_http;
-mod launch_scaling;
 mod hostile;
 mod jobs;
 mod latency;
 mod launch;
+mod launch_scaling;
 mod load;
 mod offers;
+mod raw_http;
 mod readers;
 mod scale;
 mod services;

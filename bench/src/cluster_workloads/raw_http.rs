@@ -7,45 +7,45 @@ use tepui_tls::stream::{self, Io};
 
 /// A master, and how it is spoken to.
 #[derive(Clone, Debug)]
-pub(super) struct Door {
+pub(super) struct MasterEndpoint {
     /// `HOST:PORT`.
     pub(super) master: String,
     /// With the others of its cluster.
-    pub(super) reach: Context,
+    pub(super) context: Context,
 }
 
-impl Door {
+impl MasterEndpoint {
     /// That of the master that leads.
-    pub(super) async fn of_leader(reach: &Context) -> Result<Door> {
-        for master in reach.masters() {
+    pub(super) async fn find_leader(context: &Context) -> Result<MasterEndpoint> {
+        for master in context.masters() {
             // Each speaks for itself here; nobody is sent on.
-            let own = reach.api_at(vec![master.clone()])?;
-            let metrics = own.master("/metrics/snapshot", &[]).await?;
+            let master_api = context.api_for(vec![master.clone()])?;
+            let metrics = master_api.master("/metrics/snapshot", &[]).await?;
             if metrics["master/elected"].as_f64() == Some(1.0) {
-                let reach = reach.clone();
-                return Ok(Door { master, reach });
+                let context = context.clone();
+                return Ok(MasterEndpoint { master, context });
             }
         }
         bail!("none of the masters leads")
     }
 
     /// A connection on which nothing was said yet.
-    pub(super) async fn open(&self) -> Result<Box<dyn Io>> {
+    pub(super) async fn connect(&self) -> Result<Box<dyn Io>> {
         let (host, port) = self.master.rsplit_once(':').context("no port")?;
-        let at = (host, port.parse()?);
-        let opened = stream::connect(at, self.reach.tls.as_ref(), &["http/1.1"]).await;
-        opened.with_context(|| self.master.clone())
+        let address = (host, port.parse()?);
+        let connection = stream::connect(address, self.context.tls.as_ref(), &["http/1.1"]).await;
+        connection.with_context(|| self.master.clone())
     }
 
     /// A request's first lines, with `more` of them, up to the body.
-    pub(super) fn head(&self, first: &str, more: &str) -> String {
-        let account = self.reach.credentials.as_ref().map(|it| {
+    pub(super) fn request_head(&self, request_line: &str, extra_headers: &str) -> String {
+        let authorization = self.context.credentials.as_ref().map(|it| {
             let pair = BASE64_STANDARD.encode(format!("{}:{}", it.principal, it.secret));
             format!("Authorization: Basic {pair}\r\n")
         });
-        let account = account.unwrap_or_default();
+        let authorization = authorization.unwrap_or_default();
         format!(
-            "{first} HTTP/1.1\r\nHost: {}\r\n{account}{more}\r\n",
+            "{request_line} HTTP/1.1\r\nHost: {}\r\n{authorization}{extra_headers}\r\n",
             self.master
         )
     }

@@ -1,18 +1,18 @@
 //! `readers`: what those who only look cost those who work.
 
 use super::{
-    client::Client,
-    cluster::{self, Cluster, MASTER, MASTERS, TRANSPORT},
-    raw_http::Door,
-    launch_scaling::filled,
-    latency::Probe,
-    load::{self, Counts, Limits, Pace},
+    client::FrameworkClient,
+    cluster::{self, BenchCluster, MASTER, MASTERS, TRANSPORT},
+    latency::LatencyProbe,
+    launch_scaling::start_filled_cluster,
+    load::{self, LaunchRateLimit, LoadCounters, LoadLimits},
+    raw_http::MasterEndpoint,
 };
 use crate::harness::{
+    measurement::Measurement,
     parameters::number,
-    measurement::Measure,
-    result::Unit,
-    workload::{ANY, By, Goal, Workload},
+    result::MetricUnit,
+    workload::{ALL_SIZES, GoalStatistic, PerformanceGoal, Workload},
 };
 use anyhow::{Context as _, Result, bail};
 use serde_json::{Value, json};
@@ -31,11 +31,11 @@ use tokio::{
     task::JoinSet,
 };
 
-const ANSWERS: &str = "answers to /state";
-const EVENTS: &str = "changes of pages";
+const STATE_RESPONSE_RATE: &str = "answers to /state";
+const PAGE_EVENT_RATE: &str = "changes of pages";
 
 /// The times of the probe: from an offer in hand to RUNNING, and from declined to offered again.
-macro_rules! times {
+macro_rules! latency_metrics {
     ($beside:literal) => {
         [
             concat!("launched to running, ", $beside),
@@ -44,34 +44,38 @@ macro_rules! times {
     };
 }
 
-const ALONE: [&str; 2] = times!("alone");
-const VIEWED: [&str; 2] = times!("beside viewers");
+const BASELINE_METRICS: [&str; 2] = latency_metrics!("alone");
+const VIEWER_METRICS: [&str; 2] = latency_metrics!("beside viewers");
 
 /// Who reads meanwhile, the rate of launches of the load, and the times of the probe.
-static PHASES: [(Option<Kind>, &str, [&str; 2]); 4] = [
-    (None, "launches, alone", ALONE),
-    (Some(Kind::Viewer), "launches, beside viewers", VIEWED),
+static PHASES: [(Option<ReaderKind>, &str, [&str; 2]); 4] = [
+    (None, "launches, alone", BASELINE_METRICS),
     (
-        Some(Kind::Poller),
-        "launches, beside pollers",
-        times!("beside pollers"),
+        Some(ReaderKind::Viewer),
+        "launches, beside viewers",
+        VIEWER_METRICS,
     ),
     (
-        Some(Kind::Stuck),
+        Some(ReaderKind::Poller),
+        "launches, beside pollers",
+        latency_metrics!("beside pollers"),
+    ),
+    (
+        Some(ReaderKind::Stalled),
         "launches, beside stuck streams",
-        times!("beside stuck streams"),
+        latency_metrics!("beside stuck streams"),
     ),
 ];
 
 /// Lists, and how long the first page of each takes whom nobody was before for a while.
 static LISTS: [(&str, &str); 5] = [
-    ("tasks", FIRST_PAGES[0]),
-    ("agents", FIRST_PAGES[1]),
-    ("frameworks", FIRST_PAGES[2]),
-    ("roles", FIRST_PAGES[3]),
-    ("offers", FIRST_PAGES[4]),
+    ("tasks", FIRST_PAGE_METRICS[0]),
+    ("agents", FIRST_PAGE_METRICS[1]),
+    ("frameworks", FIRST_PAGE_METRICS[2]),
+    ("roles", FIRST_PAGE_METRICS[3]),
+    ("offers", FIRST_PAGE_METRICS[4]),
 ];
-const FIRST_PAGES: [&str; 5] = [
+const FIRST_PAGE_METRICS: [&str; 5] = [
     "first page of tasks",
     "first page of agents",
     "first page of frameworks",
@@ -80,33 +84,33 @@ const FIRST_PAGES: [&str; 5] = [
 ];
 
 /// Before a phase is measured: those who read have begun, and the ones before are gone.
-const BETWEEN: Duration = Duration::from_millis(1500);
+const SETTLE_TIME: Duration = Duration::from_millis(1500);
 /// How long one is measured at a time.
-const PHASE: Duration = Duration::from_millis(2500);
+const PHASE_DURATION: Duration = Duration::from_millis(2500);
 
-const fn tail(at: usize) -> Goal {
-    Goal {
-        metric: VIEWED[at],
-        by: By::Tail(ALONE[at]),
+const fn tail_latency_goal(index: usize) -> PerformanceGoal {
+    PerformanceGoal {
+        metric: VIEWER_METRICS[index],
+        statistic: GoalStatistic::P99Ratio(BASELINE_METRICS[index]),
         must: 1.2,
         aim: 1.05,
-        sizes: ANY,
+        sizes: ALL_SIZES,
     }
 }
 
-const fn within(at: usize) -> Goal {
-    Goal {
-        metric: FIRST_PAGES[at],
-        by: By::Value,
+const fn first_page_goal(index: usize) -> PerformanceGoal {
+    PerformanceGoal {
+        metric: FIRST_PAGE_METRICS[index],
+        statistic: GoalStatistic::Median,
         must: 0.2,
         aim: 0.1,
-        sizes: ANY,
+        sizes: ALL_SIZES,
     }
 }
 
 pub(super) static WORKLOAD: Workload = Workload {
     name: "readers",
-    about: "how long a launch takes, and declined resources until they are offered again, beside a \
+    description: "how long a launch takes, and declined resources until they are offered again, beside a \
             framework that launches as fast as it can: alone, beside people who watch lists, beside pollers \
             of /state, and beside readers of the event stream that are stuck; the masters keep many tasks \
             meanwhile",
@@ -156,176 +160,191 @@ pub(super) static WORKLOAD: Workload = Workload {
     sizes: &[],
     repeats: 10,
     goals: &[
-        tail(0),
-        tail(1),
-        within(0),
-        within(1),
-        within(2),
-        within(3),
-        within(4),
+        tail_latency_goal(0),
+        tail_latency_goal(1),
+        first_page_goal(0),
+        first_page_goal(1),
+        first_page_goal(2),
+        first_page_goal(3),
+        first_page_goal(4),
     ],
-    memory: |values| {
+    estimate_memory: |values| {
         let tasks = values.number("agents") * values.number("tasks_per_agent");
         // An answer is about 700 bytes a task; a few are made at a time.
-        cluster::memory(values, tasks + 50_000) + tasks * 700 * 4
+        cluster::estimate_memory(values, tasks + 50_000) + tasks * 700 * 4
     },
     run: |measure| cluster::block_on(run(measure)),
 };
 
 /// Who looks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Kind {
+enum ReaderKind {
     /// Has a page open, which shows what changes.
     Viewer,
     /// Asks for everything again and again.
     Poller,
     /// Reads nothing of what it has subscribed to.
-    Stuck,
+    Stalled,
 }
 
-impl Kind {
+impl ReaderKind {
     /// How many there are.
-    fn count(self, measure: &Measure) -> u64 {
+    fn count(self, measure: &Measurement) -> u64 {
         measure.number(match self {
-            Kind::Viewer => "viewers",
-            Kind::Poller => "pollers",
-            Kind::Stuck => "stuck",
+            ReaderKind::Viewer => "viewers",
+            ReaderKind::Poller => "pollers",
+            ReaderKind::Stalled => "stuck",
         })
     }
 }
 
 /// What readers got.
 #[derive(Debug, Default)]
-struct Got {
-    answers: AtomicU64,
+struct ReaderCounters {
+    responses: AtomicU64,
     bytes: AtomicU64,
 }
 
-impl Got {
+impl ReaderCounters {
     /// Tasks of the load that have run, answers and bytes so far.
-    fn count(&self, load: &Counts) -> [u64; 3] {
-        [&load.running, &self.answers, &self.bytes].map(|it| it.load(Ordering::Relaxed))
+    fn snapshot(&self, load: &LoadCounters) -> [u64; 3] {
+        [&load.running, &self.responses, &self.bytes].map(|it| it.load(Ordering::Relaxed))
     }
 }
 
-async fn run(measure: &mut Measure) -> Result<()> {
+async fn run(measure: &mut Measurement) -> Result<()> {
     if !measure.values.text("master").is_empty() {
         bail!("readers fills agents of its own; run it without master");
     }
-    let full = (measure.number("agents") * measure.number("full_percent") / 100).max(1);
-    let (cluster, filler) = filled(measure, full).await?;
+    let full_agents = (measure.number("agents") * measure.number("full_percent") / 100).max(1);
+    let (cluster, filler) = start_filled_cluster(measure, full_agents).await?;
     let transport = measure.values.text("transport").to_owned();
     let mut frameworks = JoinSet::new();
-    frameworks.spawn(load::keep(filler));
-    let client = Client::subscribe(&cluster.reach, &transport, "load", "load").await?;
-    let counts = Arc::new(Counts::default());
-    let limits = Limits::of(&measure.values);
-    let pace = Arc::new(Pace::default());
-    frameworks.spawn(load::launch(
+    frameworks.spawn(load::drain_events(filler));
+    let client = FrameworkClient::subscribe(&cluster.context, &transport, "load", "load").await?;
+    let counts = Arc::new(LoadCounters::default());
+    let limits = LoadLimits::from_parameters(&measure.values);
+    let rate_limit = Arc::new(LaunchRateLimit::default());
+    frameworks.spawn(load::run_load_framework(
         client,
         "load".into(),
         limits,
-        pace,
+        rate_limit,
         counts.clone(),
     ));
-    let leader = leader(&cluster).await?;
-    prefer(&cluster.reach, "probe").await?;
-    let client = Client::subscribe(&cluster.reach, &transport, "probe", "probe").await?;
-    let mut probe = Probe::new(client);
+    let leader = leader_addr(&cluster).await?;
+    prioritize_role(&cluster.context, "probe").await?;
+    let client = FrameworkClient::subscribe(&cluster.context, &transport, "probe", "probe").await?;
+    let mut probe = LatencyProbe::new(client);
     probe.idle(Duration::from_secs(2)).await?;
-    let got = Arc::new(Got::default());
+    let reader_counters = Arc::new(ReaderCounters::default());
     let phases = PHASES.iter();
     let phases = phases.filter(|(kind, ..)| kind.is_none_or(|it| it.count(measure) > 0));
     let phases: Vec<_> = phases.collect();
-    measure.begin("readers", measure.repeats * phases.len() as u64);
+    measure.begin_phase("readers", measure.repeats * phases.len() as u64);
     // In turns: whatever else the machine does meanwhile happens to all of them.
     for _ in 0..measure.repeats {
-        for (kind, rate, times) in &phases {
+        for (kind, rate, latency_names) in &phases {
             let mut readers = JoinSet::new();
             for number in 0..kind.map_or(0, |it| it.count(measure)) {
                 match kind {
-                    Some(Kind::Viewer) => readers.spawn(view(leader, number, got.clone())),
-                    Some(Kind::Poller) => readers.spawn(poll(leader, got.clone())),
-                    Some(Kind::Stuck) => readers.spawn(stuck(leader)),
+                    Some(ReaderKind::Viewer) => {
+                        readers.spawn(run_viewer(leader, number, reader_counters.clone()))
+                    }
+                    Some(ReaderKind::Poller) => {
+                        readers.spawn(run_poller(leader, reader_counters.clone()))
+                    }
+                    Some(ReaderKind::Stalled) => readers.spawn(run_stalled_subscriber(leader)),
                     None => break,
                 };
             }
             if kind.is_none() {
-                first_pages(measure, leader).await?;
+                measure_first_pages(measure, leader).await?;
             }
-            probe.idle(BETWEEN).await?;
-            let (since, before) = (Instant::now(), got.count(&counts));
-            while since.elapsed() < PHASE {
+            probe.idle(SETTLE_TIME).await?;
+            let (started_at, before) = (Instant::now(), reader_counters.snapshot(&counts));
+            while started_at.elapsed() < PHASE_DURATION {
                 let launched = probe.launch(false).await?;
-                measure.time(times[0], launched.running);
+                measure.record_duration(latency_names[0], launched.running);
                 let offered = probe.decline().await?;
-                measure.time(times[1], offered);
-                probe.give_back().await?;
+                measure.record_duration(latency_names[1], offered);
+                probe.release_surplus_offers().await?;
             }
-            let seconds = since.elapsed().as_secs_f64();
-            let [running, answers, bytes] = got.count(&counts);
+            let seconds = started_at.elapsed().as_secs_f64();
+            let [running, responses, bytes] = reader_counters.snapshot(&counts);
             let running = (running - before[0]) as f64 / seconds;
-            measure.sample(rate, Unit::PerSecond, running);
-            let what = match kind {
-                Some(Kind::Viewer) => Some((EVENTS, "bytes a change")),
-                Some(Kind::Poller) => Some((ANSWERS, "bytes an answer")),
-                Some(Kind::Stuck) | None => None,
+            measure.record_sample(rate, MetricUnit::PerSecond, running);
+            let rate_metric = match kind {
+                Some(ReaderKind::Viewer) => Some((PAGE_EVENT_RATE, "bytes a change")),
+                Some(ReaderKind::Poller) => Some((STATE_RESPONSE_RATE, "bytes an answer")),
+                Some(ReaderKind::Stalled) | None => None,
             };
-            if let Some((what, size)) = what {
-                let answers = (answers - before[1]) as f64;
-                measure.sample(what, Unit::PerSecond, answers / seconds);
-                measure.count(what, size, (bytes - before[2]) as f64 / answers.max(1.0));
+            if let Some((rate_metric, size_metric)) = rate_metric {
+                let responses = (responses - before[1]) as f64;
+                measure.record_sample(rate_metric, MetricUnit::PerSecond, responses / seconds);
+                measure.record_count(
+                    rate_metric,
+                    size_metric,
+                    (bytes - before[2]) as f64 / responses.max(1.0),
+                );
             }
-            let of_frameworks = frameworks.try_join_next();
-            let of_readers = readers.try_join_next();
-            if let Some(ended) = of_frameworks.or(of_readers) {
-                ended??;
+            let framework_exit = frameworks.try_join_next();
+            let reader_exit = readers.try_join_next();
+            if let Some(result) = framework_exit.or(reader_exit) {
+                result??;
             }
             readers.shutdown().await;
-            if !measure.step() {
+            if !measure.finish_step() {
                 return Ok(());
             }
         }
     }
-    let stay = full * measure.number("tasks_per_agent");
-    measure.count(PHASES[0].1, "tasks that stay", stay as f64);
+    let long_running_tasks = full_agents * measure.number("tasks_per_agent");
+    measure.record_count(PHASES[0].1, "tasks that stay", long_running_tasks as f64);
     frameworks.shutdown().await;
     Ok(())
 }
 
 /// Asks for the first page of each list, as who opens the web interface does.
-async fn first_pages(measure: &mut Measure, leader: SocketAddr) -> Result<()> {
+async fn measure_first_pages(measure: &mut Measurement, leader: SocketAddr) -> Result<()> {
     for (list, metric) in LISTS {
-        let since = Instant::now();
+        let started_at = Instant::now();
         let path = format!("/tepui/v1/list/{list}");
-        let (status, answer) = crate::http_client::request(leader, "GET", &path, "").await?;
+        let (status, body) = crate::http_client::send_request(leader, "GET", &path, "").await?;
         if status != 200 {
-            bail!("{path} was answered by {status}: {answer}");
+            bail!("{path} was answered by {status}: {body}");
         }
-        measure.time(metric, since.elapsed());
+        measure.record_duration(metric, started_at.elapsed());
     }
     Ok(())
 }
 
 /// Gives a role so much weight that it is always the next to be served: what it gives back comes
 /// back, whatever others want.
-pub(super) async fn prefer(masters: &Context, role: &str) -> Result<()> {
-    weigh(masters, json!([{ "role": role, "weight": 1_000_000 }])).await
+pub(super) async fn prioritize_role(masters: &Context, role: &str) -> Result<()> {
+    update_weights(masters, json!([{ "role": role, "weight": 1_000_000 }])).await
 }
 
 /// Gives roles their weights, as an operator would.
-pub(super) async fn weigh(masters: &Context, weights: Value) -> Result<()> {
+pub(super) async fn update_weights(masters: &Context, weights: Value) -> Result<()> {
     let weights = json!({ "weight_infos": weights });
-    let done = masters.api()?.call("UPDATE_WEIGHTS", weights).await;
-    done.map(drop).context("weights of roles")
+    let result = masters.api()?.call("UPDATE_WEIGHTS", weights).await;
+    result.map(drop).context("weights of roles")
 }
 
-async fn leader(cluster: &Cluster) -> Result<SocketAddr> {
-    Ok(Door::of_leader(&cluster.reach).await?.master.parse()?)
+async fn leader_addr(cluster: &BenchCluster) -> Result<SocketAddr> {
+    Ok(MasterEndpoint::find_leader(&cluster.context)
+        .await?
+        .master
+        .parse()?)
 }
 
 /// Watches a page of the tasks, sorted and filtered as nobody else's.
-async fn view(master: SocketAddr, number: u64, got: Arc<Got>) -> Result<()> {
+async fn run_viewer(
+    master: SocketAddr,
+    number: u64,
+    reader_counters: Arc<ReaderCounters>,
+) -> Result<()> {
     let sort = ["-since", "mem", "name", "host,-cpus"][number as usize % 4];
     let request = format!(
         "GET /tepui/v1/list/tasks?where=id!={number}&sort={sort}&limit=100 HTTP/1.1\r\n\
@@ -340,27 +359,30 @@ async fn view(master: SocketAddr, number: u64, got: Arc<Got>) -> Result<()> {
             bail!("a page of tasks ended");
         }
         // An event is written at once.
-        let begins = buffer[..count].windows(7).filter(|it| it == b"event: ");
-        got.answers
-            .fetch_add(begins.count() as u64, Ordering::Relaxed);
-        got.bytes.fetch_add(count as u64, Ordering::Relaxed);
+        let event_starts = buffer[..count].windows(7).filter(|it| it == b"event: ");
+        reader_counters
+            .responses
+            .fetch_add(event_starts.count() as u64, Ordering::Relaxed);
+        reader_counters
+            .bytes
+            .fetch_add(count as u64, Ordering::Relaxed);
     }
 }
 
 /// Asks for the state, and throws the answer away, again and again.
-async fn poll(master: SocketAddr, got: Arc<Got>) -> Result<()> {
+async fn run_poller(master: SocketAddr, reader_counters: Arc<ReaderCounters>) -> Result<()> {
     let request = format!("GET /state HTTP/1.0\r\nHost: {master}\r\n\r\n");
     let mut buffer = vec![0; 256 << 10];
     loop {
         let mut stream = TcpStream::connect(master).await?;
         stream.write_all(request.as_bytes()).await?;
-        let mut first = true;
+        let mut is_first_chunk = true;
         loop {
             let count = stream.read(&mut buffer).await?;
             if count == 0 {
                 break;
             }
-            if first
+            if is_first_chunk
                 && !buffer[..count].starts_with(b"HTTP/1.0 200")
                 && !buffer[..count].starts_with(b"HTTP/1.1 200")
             {
@@ -369,15 +391,17 @@ async fn poll(master: SocketAddr, got: Arc<Got>) -> Result<()> {
                     String::from_utf8_lossy(&buffer[..count.min(200)])
                 );
             }
-            first = false;
-            got.bytes.fetch_add(count as u64, Ordering::Relaxed);
+            is_first_chunk = false;
+            reader_counters
+                .bytes
+                .fetch_add(count as u64, Ordering::Relaxed);
         }
-        got.answers.fetch_add(1, Ordering::Relaxed);
+        reader_counters.responses.fetch_add(1, Ordering::Relaxed);
     }
 }
 
 /// Subscribes to all events, and reads none of them.
-async fn stuck(master: SocketAddr) -> Result<()> {
+async fn run_stalled_subscriber(master: SocketAddr) -> Result<()> {
     let body = r#"{"type":"SUBSCRIBE"}"#;
     let request = format!(
         "POST /api/v1 HTTP/1.1\r\nHost: {master}\r\nContent-Type: application/json\r\n\

@@ -1,33 +1,33 @@
 //! `scale`: a million agents and tasks in one process, as a master keeps them.
 
 use crate::harness::{
+    measurement::{Measurement, time_call},
     memory,
     parameters::number,
-    measurement::{Measure, take},
-    result::Unit,
+    result::MetricUnit,
     workload::Workload,
 };
 use crate::large_state;
 use anyhow::Result;
-use tepui_master_machine::{Config, Machine};
+use tepui_master_machine::{Machine, MachineConfig};
 use tepui_model::time::{Instant, WallTime};
 use tepui_state::ClusterState;
 
-const AGENT: &str = "an agent is applied";
+const AGENT_APPLY_TIME: &str = "an agent is applied";
 const AGENT_BYTES: &str = "memory of an agent";
-const TASK: &str = "a task is applied";
+const TASK_APPLY_TIME: &str = "a task is applied";
 const TASK_BYTES: &str = "memory of a task";
-const HASH: &str = "hash of all rows";
-const BIRTH: &str = "birth of a leader's machine";
-const BIRTH_BYTES: &str = "memory that the machine adds";
+const STATE_HASH_TIME: &str = "hash of all rows";
+const RECOVERY_TIME: &str = "birth of a leader's machine";
+const RECOVERY_BYTES: &str = "memory that the machine adds";
 
 /// Rows between two samples: what one call takes would be the stopwatch's.
-const GROUP: u64 = 1_000;
+const BATCH_SIZE: u64 = 1_000;
 const FRAMEWORKS: u64 = 10;
 
 pub(super) static WORKLOAD: Workload = Workload {
     name: "scale",
-    about: "agents and running tasks are applied to one copy of the state, and a leader's machine \
+    description: "agents and running tasks are applied to one copy of the state, and a leader's machine \
             is born over it: time and memory of each, in one process and without sockets",
     parameters: &[
         number("agents", 100_000, 1, 2_000_000, "agents"),
@@ -37,77 +37,81 @@ pub(super) static WORKLOAD: Workload = Workload {
     sizes: &[10_000, 100_000],
     repeats: 1,
     goals: &[],
-    memory: |values| {
+    estimate_memory: |values| {
         let agents = values.number("agents");
         agents * 6_000 + agents * values.number("tasks_per_agent") * 4_000
     },
     run,
 };
 
-fn run(measure: &mut Measure) -> Result<()> {
-    let (agents, each) = (measure.number("agents"), measure.number("tasks_per_agent"));
+fn run(measure: &mut Measurement) -> Result<()> {
+    let (agents, tasks_per_agent) = (measure.number("agents"), measure.number("tasks_per_agent"));
     let mut state = ClusterState::new();
-    for at in 0..FRAMEWORKS {
-        large_state::apply(&mut state, large_state::framework(at as usize))?;
+    for index in 0..FRAMEWORKS {
+        large_state::apply(&mut state, large_state::put_framework_op(index as usize))?;
     }
-    let id = |at: u64| format!("8d2f4a0e-5c1b-4f0a-9d53-0e2b7c9a1f64-S{at}");
-    let mut live = memory::counts().live;
-    let mut kept = |measure: &mut Measure, name: &str, count: u64| {
-        let now = memory::counts().live;
-        measure.sample(name, Unit::Bytes, (now - live) as f64 / count.max(1) as f64);
+    let id = |index: u64| format!("8d2f4a0e-5c1b-4f0a-9d53-0e2b7c9a1f64-S{index}");
+    let mut live = memory::thread_counts().live_bytes;
+    let mut record_memory = |measure: &mut Measurement, name: &str, count: u64| {
+        let now = memory::thread_counts().live_bytes;
+        measure.record_sample(
+            name,
+            MetricUnit::Bytes,
+            (now - live) as f64 / count.max(1) as f64,
+        );
         live = now;
     };
-    measure.begin("agents", agents.div_ceil(GROUP));
-    for first in (0..agents).step_by(GROUP as usize) {
-        let group = first..agents.min(first + GROUP);
-        let count = group.end - group.start;
-        let operations: Result<Vec<_>> = group
-            .map(|at| large_state::agent(&id(at), at as usize))
+    measure.begin_phase("agents", agents.div_ceil(BATCH_SIZE));
+    for first in (0..agents).step_by(BATCH_SIZE as usize) {
+        let batch = first..agents.min(first + BATCH_SIZE);
+        let count = batch.end - batch.start;
+        let operations: Result<Vec<_>> = batch
+            .map(|index| large_state::put_agent_op(&id(index), index as usize))
             .collect();
         let operations = operations?;
-        let (took, applied) = take(|| {
-            let mut all = operations.into_iter();
-            all.try_for_each(|it| large_state::apply(&mut state, it))
+        let (cost, applied) = time_call(|| {
+            let mut remaining = operations.into_iter();
+            remaining.try_for_each(|it| large_state::apply(&mut state, it))
         });
         applied?;
         state.take_dirty();
-        measure.each(AGENT, took, count);
-        if !measure.step() {
+        measure.record_per_call(AGENT_APPLY_TIME, cost, count);
+        if !measure.finish_step() {
             return Ok(());
         }
     }
-    kept(measure, AGENT_BYTES, agents);
-    measure.begin("tasks", (agents * each).div_ceil(GROUP));
-    for first in (0..agents * each).step_by(GROUP as usize) {
-        let group = first..(agents * each).min(first + GROUP);
-        let count = group.end - group.start;
-        let operations: Result<Vec<_>> = group
-            .map(|at| large_state::launch(&id(at / each), at as usize))
+    record_memory(measure, AGENT_BYTES, agents);
+    measure.begin_phase("tasks", (agents * tasks_per_agent).div_ceil(BATCH_SIZE));
+    for first in (0..agents * tasks_per_agent).step_by(BATCH_SIZE as usize) {
+        let batch = first..(agents * tasks_per_agent).min(first + BATCH_SIZE);
+        let count = batch.end - batch.start;
+        let operations: Result<Vec<_>> = batch
+            .map(|index| large_state::launch_task_op(&id(index / tasks_per_agent), index as usize))
             .collect();
         let operations = operations?;
-        let (took, applied) = take(|| {
-            let mut all = operations.into_iter();
-            all.try_for_each(|it| large_state::apply(&mut state, it))
+        let (cost, applied) = time_call(|| {
+            let mut remaining = operations.into_iter();
+            remaining.try_for_each(|it| large_state::apply(&mut state, it))
         });
         applied?;
         state.take_dirty();
-        measure.each(TASK, took, count);
-        if !measure.step() {
+        measure.record_per_call(TASK_APPLY_TIME, cost, count);
+        if !measure.finish_step() {
             return Ok(());
         }
     }
-    if each > 0 {
-        kept(measure, TASK_BYTES, agents * each);
+    if tasks_per_agent > 0 {
+        record_memory(measure, TASK_BYTES, agents * tasks_per_agent);
     }
-    let (took, _) = take(|| state.hash());
-    measure.each(HASH, took, 1);
-    let config = Config {
+    let (cost, _) = time_call(|| state.hash());
+    measure.record_per_call(STATE_HASH_TIME, cost, 1);
+    let config = MachineConfig {
         cluster_id: "cluster".into(),
-        ..Config::default()
+        ..MachineConfig::default()
     };
     let copy = state.clone();
-    let (took, born) = take(|| {
-        Machine::birth(
+    let (cost, machine) = time_call(|| {
+        Machine::recover(
             copy,
             2,
             Instant(0),
@@ -117,8 +121,12 @@ fn run(measure: &mut Measure) -> Result<()> {
             config,
         )
     });
-    measure.each(BIRTH, took, 1);
-    measure.sample(BIRTH_BYTES, Unit::Bytes, took.memory.live as f64);
-    drop(born);
+    measure.record_per_call(RECOVERY_TIME, cost, 1);
+    measure.record_sample(
+        RECOVERY_BYTES,
+        MetricUnit::Bytes,
+        cost.memory.live_bytes as f64,
+    );
+    drop(machine);
     Ok(())
 }

@@ -1,21 +1,21 @@
 //! `services`: apps of `tepui-marathon` from the request to the last running instance.
 
 use super::{
-    client::Client,
-    cluster::{self, Cluster, MASTER, MASTERS, TRANSPORT},
+    client::FrameworkClient,
+    cluster::{self, BenchCluster, MASTER, MASTERS, TRANSPORT},
     load,
 };
 use crate::{
-    cluster::{Process, start_services},
+    cluster::{ChildProcess, start_marathon},
     cpu,
     harness::{
-        parameters::number,
-        measurement::Measure,
-        result::Unit,
         interrupt,
-        workload::{ANY, By, Goal, NO_BOUND, Workload},
+        measurement::Measurement,
+        parameters::number,
+        result::MetricUnit,
+        workload::{ALL_SIZES, GoalStatistic, NO_LIMIT, PerformanceGoal, Workload},
     },
-    noop_agent::{Ending, Kind},
+    noop_agent::{AgentProfile, TaskLifetime},
 };
 use anyhow::{Context as _, Result, bail, ensure};
 use futures_util::StreamExt as _;
@@ -24,17 +24,17 @@ use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 use tepui_scheduler_api::v1;
 
-const ALL_RUN: &str = "all instances run";
-const BARE: &str = "as many bare launches";
-const LIST: &str = "all apps with their tasks read";
-const CHANGE: &str = "a change answered";
-const EVENTS: &str = "events a second";
-const SUCCESSION: &str = "death of the leader to the next change";
+const TIME_TO_ALL_RUNNING: &str = "all instances run";
+const BASELINE_LAUNCH_TIME: &str = "as many bare launches";
+const LIST_LATENCY: &str = "all apps with their tasks read";
+const UPDATE_LATENCY: &str = "a change answered";
+const EVENT_RATE: &str = "events a second";
+const FAILOVER_TIME: &str = "death of the leader to the next change";
 const APP_MEMORY: &str = "memory an app";
 const INSTANCE_MEMORY: &str = "memory an instance";
 
 /// How long anything may take.
-const PATIENCE: Duration = Duration::from_secs(300);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(300);
 /// Apps come in so many groups, a request each.
 const GROUPS: u64 = 10;
 /// Lists that are read, and changes that are made, to time one.
@@ -42,7 +42,7 @@ const REQUESTS: u64 = 100;
 
 pub(super) static WORKLOAD: Workload = Workload {
     name: "services",
-    about: "tepui-marathon is sent apps in ten groups, and then read, changed and killed; agents run nothing; \
+    description: "tepui-marathon is sent apps in ten groups, and then read, changed and killed; agents run nothing; \
             beside it a bare framework launches as many of the same tasks on a cluster of the same kind",
     parameters: &[
         number("apps", 1_000, GROUPS, 100_000, "apps"),
@@ -56,171 +56,195 @@ pub(super) static WORKLOAD: Workload = Workload {
     sizes: &[],
     repeats: 3,
     goals: &[
-        Goal {
-            metric: ALL_RUN,
-            by: By::Ratio(BARE),
+        PerformanceGoal {
+            metric: TIME_TO_ALL_RUNNING,
+            statistic: GoalStatistic::MedianRatio(BASELINE_LAUNCH_TIME),
             must: 2.0,
             aim: 1.2,
-            sizes: ANY,
+            sizes: ALL_SIZES,
         },
-        Goal {
-            metric: SUCCESSION,
-            by: By::Value,
+        PerformanceGoal {
+            metric: FAILOVER_TIME,
+            statistic: GoalStatistic::Median,
             must: 1.0,
             aim: 0.3,
-            sizes: ANY,
+            sizes: ALL_SIZES,
         },
-        Goal {
-            metric: CHANGE,
-            by: By::Value,
-            must: NO_BOUND,
+        PerformanceGoal {
+            metric: UPDATE_LATENCY,
+            statistic: GoalStatistic::Median,
+            must: NO_LIMIT,
             aim: 0.007,
-            sizes: ANY,
+            sizes: ALL_SIZES,
         },
     ],
-    memory: |values| cluster::memory(values, values.number("apps") * values.number("instances")),
+    estimate_memory: |values| {
+        cluster::estimate_memory(values, values.number("apps") * values.number("instances"))
+    },
     run: |measure| cluster::block_on(run(measure)),
 };
 
-async fn run(measure: &mut Measure) -> Result<()> {
+async fn run(measure: &mut Measurement) -> Result<()> {
     for _ in 0..measure.repeats {
-        let task = serve(measure).await?;
-        if interrupt::asked() {
+        let task = measure_marathon(measure).await?;
+        if interrupt::is_requested() {
             break;
         }
-        launch_bare(measure, &task).await?;
-        if !measure.step() {
+        measure_baseline(measure, &task).await?;
+        if !measure.finish_step() {
             break;
         }
     }
-    measure.is_denominator(BARE);
+    measure.mark_as_baseline(BASELINE_LAUNCH_TIME);
     Ok(())
 }
 
 /// A framework that launches as many of the same tasks as fast as it can.
-async fn launch_bare(measure: &mut Measure, task: &v1::TaskInfo) -> Result<()> {
-    let cluster = Cluster::start(measure, |_| Kind::ending(Ending::Never)).await?;
+async fn measure_baseline(measure: &mut Measurement, task: &v1::TaskInfo) -> Result<()> {
+    let cluster = BenchCluster::start(measure, |_| {
+        AgentProfile::with_task_lifetime(TaskLifetime::Unlimited)
+    })
+    .await?;
     let transport = measure.values.text("transport");
-    let client = Client::subscribe(&cluster.reach, transport, "bare", "*").await?;
+    let client = FrameworkClient::subscribe(&cluster.context, transport, "bare", "*").await?;
     let agents = measure.number("agents");
     let tasks = measure.number("apps") * measure.number("instances");
-    let each = tasks.div_ceil(agents);
+    let tasks_per_agent = tasks.div_ceil(agents);
     let start = Instant::now();
-    let _client = load::fill_agents(client, agents, each, task, |it| measure.reached(it)).await?;
-    let took = start
+    let _client = load::fill_agents(client, agents, tasks_per_agent, task, |it| {
+        measure.set_progress(it)
+    })
+    .await?;
+    let elapsed = start
         .elapsed()
-        .mul_f64(tasks as f64 / (agents * each) as f64);
-    measure.time(BARE, took);
+        .mul_f64(tasks as f64 / (agents * tasks_per_agent) as f64);
+    measure.record_duration(BASELINE_LAUNCH_TIME, elapsed);
     Ok(())
 }
 
 /// Returns one of the tasks, as `tepui-marathon` has described it.
-async fn serve(measure: &mut Measure) -> Result<v1::TaskInfo> {
+async fn measure_marathon(measure: &mut Measurement) -> Result<v1::TaskInfo> {
     let (apps, instances) = (measure.number("apps"), measure.number("instances"));
-    let cluster = Cluster::start(measure, |_| Kind::ending(Ending::Never)).await?;
-    let folder = tempfile::Builder::new().prefix("tepui-bench-").tempdir()?;
-    let leader = start_services(folder.path(), &cluster.reach).await?;
-    let services = Services::of(&leader)?;
-    services.wait_for_leader().await?;
-    let follower = start_services(folder.path(), &cluster.reach).await?;
+    let cluster = BenchCluster::start(measure, |_| {
+        AgentProfile::with_task_lifetime(TaskLifetime::Unlimited)
+    })
+    .await?;
+    let temp_dir = tempfile::Builder::new().prefix("tepui-bench-").tempdir()?;
+    let leader = start_marathon(temp_dir.path(), &cluster.context).await?;
+    let marathon = MarathonBenchClient::for_process(&leader)?;
+    marathon.wait_for_leader().await?;
+    let follower = start_marathon(temp_dir.path(), &cluster.context).await?;
 
-    let idle = cpu::private_memory(leader.id())?;
-    let events = services.events().await?;
+    let idle_memory = cpu::private_memory(leader.id())?;
+    let events = marathon.subscribe_events().await?;
     let start = Instant::now();
-    let (made, seen) = tokio::join!(
-        services.make("g", apps, instances),
-        events.until_running(apps * instances),
+    let (created, event_count) = tokio::join!(
+        marathon.create_apps("g", apps, instances),
+        events.wait_for_running(apps * instances),
     );
-    made?;
-    let (took, count) = (start.elapsed(), seen?);
-    measure.time(ALL_RUN, took);
-    measure.sample(EVENTS, Unit::PerSecond, count as f64 / took.as_secs_f64());
-    services.wait_until_quiet().await?;
-    let full = cpu::private_memory(leader.id())?;
+    created?;
+    let (elapsed, count) = (start.elapsed(), event_count?);
+    measure.record_duration(TIME_TO_ALL_RUNNING, elapsed);
+    measure.record_sample(
+        EVENT_RATE,
+        MetricUnit::PerSecond,
+        count as f64 / elapsed.as_secs_f64(),
+    );
+    marathon.wait_for_deployments().await?;
+    let loaded_memory = cpu::private_memory(leader.id())?;
 
-    for at in 0..REQUESTS {
+    for index in 0..REQUESTS {
         let start = Instant::now();
-        services
-            .ask(Method::GET, "/v2/apps?embed=apps.tasks", &Value::Null)
+        marathon
+            .request(Method::GET, "/v2/apps?embed=apps.tasks", &Value::Null)
             .await?;
-        measure.time(LIST, start.elapsed());
-        let app = format!("/v2/apps/g{}/a{at}", at % GROUPS);
+        measure.record_duration(LIST_LATENCY, start.elapsed());
+        let app = format!("/v2/apps/g{}/a{index}", index % GROUPS);
         let start = Instant::now();
-        let more = json!({"instances": instances + 1});
-        services.ask(Method::PUT, &app, &more).await?;
-        measure.time(CHANGE, start.elapsed());
+        let scale_up = json!({"instances": instances + 1});
+        marathon.request(Method::PUT, &app, &scale_up).await?;
+        measure.record_duration(UPDATE_LATENCY, start.elapsed());
     }
-    services.wait_until_quiet().await?;
+    marathon.wait_for_deployments().await?;
 
     let before = cpu::private_memory(leader.id())?;
-    services.make("idle", apps, 0).await?;
-    services.wait_until_quiet().await?;
+    marathon.create_apps("idle", apps, 0).await?;
+    marathon.wait_for_deployments().await?;
     let after = cpu::private_memory(leader.id())?;
-    let an_app = after.saturating_sub(before) as f64 / apps as f64;
-    measure.sample(APP_MEMORY, Unit::Bytes, an_app);
-    let an_instance = full.saturating_sub(idle) as f64 / apps as f64 - an_app;
-    let an_instance = an_instance.max(0.0) / instances as f64;
-    measure.sample(INSTANCE_MEMORY, Unit::Bytes, an_instance);
+    let bytes_per_app = after.saturating_sub(before) as f64 / apps as f64;
+    measure.record_sample(APP_MEMORY, MetricUnit::Bytes, bytes_per_app);
+    let bytes_per_instance =
+        loaded_memory.saturating_sub(idle_memory) as f64 / apps as f64 - bytes_per_app;
+    let bytes_per_instance = bytes_per_instance.max(0.0) / instances as f64;
+    measure.record_sample(INSTANCE_MEMORY, MetricUnit::Bytes, bytes_per_instance);
 
-    let successor = Services::of(&follower)?;
+    let new_leader = MarathonBenchClient::for_process(&follower)?;
     let start = Instant::now();
     drop(leader);
-    let start_over = json!({"instances": instances});
-    while successor
-        .ask(Method::PUT, "/v2/apps/g0/a0", &start_over)
+    let scale_down = json!({"instances": instances});
+    while new_leader
+        .request(Method::PUT, "/v2/apps/g0/a0", &scale_down)
         .await
         .is_err()
     {
-        ensure!(start.elapsed() < PATIENCE, "nobody leads services any more");
+        ensure!(
+            start.elapsed() < WAIT_TIMEOUT,
+            "nobody leads services any more"
+        );
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    measure.time(SUCCESSION, start.elapsed());
+    measure.record_duration(FAILOVER_TIME, start.elapsed());
     // Of somebody else's agents nothing is known.
-    Ok(cluster.example().cloned().unwrap_or_else(load::sleeper))
+    Ok(cluster
+        .example_task()
+        .cloned()
+        .unwrap_or_else(load::long_running_task))
 }
 
 /// A client of one process.
-struct Services {
+struct MarathonBenchClient {
     http: reqwest::Client,
     url: String,
 }
 
-impl Services {
-    fn of(process: &Process) -> Result<Services> {
+impl MarathonBenchClient {
+    fn for_process(process: &ChildProcess) -> Result<MarathonBenchClient> {
         tepui_tls::install_crypto();
         let http = reqwest::Client::builder()
             .tcp_nodelay(true)
             .tls_certs_only([])
             .build()?;
         let url = format!("http://{}", process.address);
-        Ok(Services { http, url })
+        Ok(MarathonBenchClient { http, url })
     }
 
-    async fn ask(&self, method: Method, path: &str, body: &Value) -> Result<bytes::Bytes> {
+    async fn request(&self, method: Method, path: &str, body: &Value) -> Result<bytes::Bytes> {
         let mut request = self.http.request(method, format!("{}{path}", self.url));
         if !body.is_null() {
-            let kind = (header::CONTENT_TYPE, "application/json");
-            request = request.header(kind.0, kind.1).body(body.to_string());
+            let content_type = (header::CONTENT_TYPE, "application/json");
+            request = request
+                .header(content_type.0, content_type.1)
+                .body(body.to_string());
         }
         let response = request.send().await?;
         let status = response.status();
         let bytes = response.bytes().await?;
-        let said = || String::from_utf8_lossy(&bytes).into_owned();
-        ensure!(status.is_success(), "{path}: {status}: {}", said());
+        let body_text = || String::from_utf8_lossy(&bytes).into_owned();
+        ensure!(status.is_success(), "{path}: {status}: {}", body_text());
         Ok(bytes)
     }
 
     /// Sends apps in ten groups.
-    async fn make(&self, name: &str, apps: u64, instances: u64) -> Result<()> {
+    async fn create_apps(&self, name: &str, apps: u64, instances: u64) -> Result<()> {
         for group in 0..GROUPS {
             let id = format!("/{name}{group}");
-            let app = |at| {
-                json!({"id": format!("{id}/a{at}"), "cmd": "sleep 1000000", "cpus": 0.01, "mem": 1,
+            let app = |index| {
+                json!({"id": format!("{id}/a{index}"), "cmd": "sleep 1000000", "cpus": 0.01, "mem": 1,
                     "instances": instances})
             };
             let members = (group..apps).step_by(GROUPS as usize).map(app);
             let body = json!({"id": id, "apps": members.collect::<Vec<_>>()});
-            self.ask(Method::POST, "/v2/groups", &body).await?;
+            self.request(Method::POST, "/v2/groups", &body).await?;
         }
         Ok(())
     }
@@ -228,65 +252,65 @@ impl Services {
     async fn wait_for_leader(&self) -> Result<()> {
         let start = Instant::now();
         while self
-            .ask(Method::GET, "/v2/leader", &Value::Null)
+            .request(Method::GET, "/v2/leader", &Value::Null)
             .await
             .is_err()
         {
-            ensure!(start.elapsed() < PATIENCE, "nobody leads services");
+            ensure!(start.elapsed() < WAIT_TIMEOUT, "nobody leads services");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         Ok(())
     }
 
-    async fn wait_until_quiet(&self) -> Result<()> {
+    async fn wait_for_deployments(&self) -> Result<()> {
         let start = Instant::now();
         while self
-            .ask(Method::GET, "/v2/deployments", &Value::Null)
+            .request(Method::GET, "/v2/deployments", &Value::Null)
             .await?
             != "[]"
         {
-            ensure!(start.elapsed() < PATIENCE, "deployments do not end");
+            ensure!(start.elapsed() < WAIT_TIMEOUT, "deployments do not end");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         Ok(())
     }
 
-    async fn events(&self) -> Result<Events> {
+    async fn subscribe_events(&self) -> Result<MarathonEventStream> {
         let request = self.http.get(format!("{}/v2/events", self.url));
         let request = request.header(header::ACCEPT, "text/event-stream");
         let response = request.send().await?.error_for_status()?;
-        Ok(Events(response))
+        Ok(MarathonEventStream(response))
     }
 }
 
 /// What happens.
-struct Events(reqwest::Response);
+struct MarathonEventStream(reqwest::Response);
 
-impl Events {
+impl MarathonEventStream {
     /// Reads until so many tasks have run; how many events there were by then.
-    async fn until_running(self, tasks: u64) -> Result<u64> {
+    async fn wait_for_running(self, tasks: u64) -> Result<u64> {
         let mut stream = self.0.bytes_stream();
-        let (mut count, mut running, mut rest) = (0, 0, Vec::new());
+        let (mut count, mut running, mut buffer) = (0, 0, Vec::new());
         while running < tasks {
-            let next = tokio::time::timeout(PATIENCE, stream.next()).await;
+            let next = tokio::time::timeout(WAIT_TIMEOUT, stream.next()).await;
             let Some(bytes) = next.context("nothing happens any more")? else {
                 bail!("the events ended when {running} of {tasks} tasks ran");
             };
-            rest.extend_from_slice(&bytes?);
-            let Some(end) = rest.iter().rposition(|it| *it == b'\n') else {
+            buffer.extend_from_slice(&bytes?);
+            let Some(end) = buffer.iter().rposition(|it| *it == b'\n') else {
                 continue;
             };
-            let left = rest.split_off(end + 1);
-            for line in rest.split(|it| *it == b'\n') {
+            let partial_line = buffer.split_off(end + 1);
+            for line in buffer.split(|it| *it == b'\n') {
                 count += u64::from(line.starts_with(b"event:"));
-                running += u64::from(has(line, br#""TASK_RUNNING""#));
+                running += u64::from(contains_bytes(line, br#""TASK_RUNNING""#));
             }
-            rest = left;
+            buffer = partial_line;
         }
         Ok(count)
     }
 }
 
-fn has(line: &[u8], part: &[u8]) -> bool {
-    line.windows(part.len()).any(|it| it == part)
+fn contains_bytes(line: &[u8], needle: &[u8]) -> bool {
+    line.windows(needle.len()).any(|it| it == needle)
 }

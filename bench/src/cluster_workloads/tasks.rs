@@ -1,23 +1,24 @@
 //! `tasks`: real agents run real tasks, from the first ACCEPT to the last end.
 
 use super::{
-    client::{Client, Heard, TRANSPORTS},
+    client::{FrameworkClient, FrameworkEvent, TRANSPORTS},
     cluster,
-    latency::Probe,
+    latency::LatencyProbe,
 };
 use crate::{
-    cluster::{Masters, Process, start_agent},
-    cpu, baseline,
+    baseline,
+    baseline_isolated::SandboxRoot,
+    baseline_spawn::{self, SpawnKind},
+    cluster::{ChildProcess, LocalMasters, start_agent},
+    cpu,
     harness::{
-        parameters::{Parameter, choice, number, text},
-        measurement::Measure,
-        result::Unit,
         interrupt,
-        workload::{ANY, By, Goal, NO_BOUND, Workload},
+        measurement::Measurement,
+        parameters::{WorkloadParameter, choice, number, text},
+        result::MetricUnit,
+        workload::{ALL_SIZES, GoalStatistic, NO_LIMIT, PerformanceGoal, Workload},
     },
-    baseline_isolated::Sandboxes,
-    baseline_spawn::{self, Kind},
-    system_calls::Tracer,
+    system_calls::SyscallCounter,
 };
 use anyhow::{Context as _, Result, bail};
 use std::{
@@ -27,15 +28,15 @@ use std::{
 use tepui_cli::Context;
 use tepui_scheduler_api::{task, v1};
 
-const RATE: &str = "tasks";
-const BARE: &str = "the same without a cluster";
-const ISOLATED: &str = "the same in sandboxes and namespaces";
-const RUNNING: &str = "ACCEPT to RUNNING, one at a time";
-const MASTER: &str = "master's CPU a task";
-const AGENTS: &str = "agents' CPU a task";
-const OWN: &str = "framework's CPU a task";
-const MACHINE: &str = "CPU of the whole machine a task";
-const CALLS: &str = "system calls a task";
+const TASK_RATE: &str = "tasks";
+const BASELINE_RATE: &str = "the same without a cluster";
+const ISOLATED_BASELINE_RATE: &str = "the same in sandboxes and namespaces";
+const LAUNCH_LATENCY: &str = "ACCEPT to RUNNING, one at a time";
+const MASTER_CPU: &str = "master's CPU a task";
+const AGENT_CPU: &str = "agents' CPU a task";
+const FRAMEWORK_CPU: &str = "framework's CPU a task";
+const HOST_CPU: &str = "CPU of the whole machine a task";
+const SYSCALLS_PER_TASK: &str = "system calls a task";
 
 /// Of one task.
 const CPUS: f64 = 0.1;
@@ -43,11 +44,11 @@ const MEM_MB: f64 = 32.0;
 /// What each agent offers: room for 640 tasks.
 const RESOURCES: &str = "--resources=cpus:64;mem:65536;disk:65536;ports:[31000-32000]";
 /// Nothing takes longer while all is well.
-const PATIENCE: Duration = Duration::from_secs(60);
+const EVENT_TIMEOUT: Duration = Duration::from_secs(60);
 
 const KINDS: &[&str] = &["true", "sleep", "docker"];
 
-const PARAMETERS: &[Parameter] = &[
+const PARAMETERS: &[WorkloadParameter] = &[
     number(
         "agents",
         1,
@@ -86,123 +87,139 @@ const PARAMETERS: &[Parameter] = &[
 
 pub(super) static WORKLOAD: Workload = Workload {
     name: "tasks",
-    about: "a framework has real agents run tasks that do nothing; a sample is all of them, from the \
+    description: "a framework has real agents run tasks that do nothing; a sample is all of them, from the \
             first ACCEPT to the last TASK_FINISHED, beside as many spawned without a cluster",
     parameters: PARAMETERS,
     size: Some("agents"),
     sizes: &[1, 4],
     repeats: 3,
-    goals: &[Goal {
-        metric: RUNNING,
-        by: By::Value,
-        must: NO_BOUND,
+    goals: &[PerformanceGoal {
+        metric: LAUNCH_LATENCY,
+        statistic: GoalStatistic::Median,
+        must: NO_LIMIT,
         aim: 5e-3,
-        sizes: ANY,
+        sizes: ALL_SIZES,
     }],
-    memory: |values| (400 << 20) + values.number("agents") * (50 << 20),
+    estimate_memory: |values| (400 << 20) + values.number("agents") * (50 << 20),
     run: |measure| cluster::block_on(run(measure)),
 };
 
-async fn run(measure: &mut Measure) -> Result<()> {
+async fn run(measure: &mut Measurement) -> Result<()> {
     let kind = match measure.values.text("kind") {
-        "sleep" => Kind::Sleep,
-        "docker" => Kind::Docker(match measure.values.text("image") {
+        "sleep" => SpawnKind::Sleep,
+        "docker" => SpawnKind::Docker(match measure.values.text("image") {
             "" => "tepui-test:1".to_owned(),
             image => image.to_owned(),
         }),
-        _ => Kind::True,
+        _ => SpawnKind::True,
     };
-    let (tasks, alive) = (measure.number("tasks"), measure.number("alive"));
+    let (tasks, max_active_tasks) = (measure.number("tasks"), measure.number("alive"));
     for _ in 0..measure.repeats {
-        let took = baseline_spawn::run(&kind, tasks, alive).await?;
-        measure.sample(BARE, Unit::PerSecond, tasks as f64 / took.as_secs_f64());
+        let elapsed = baseline_spawn::run(&kind, tasks, max_active_tasks).await?;
+        measure.record_sample(
+            BASELINE_RATE,
+            MetricUnit::PerSecond,
+            tasks as f64 / elapsed.as_secs_f64(),
+        );
     }
-    measure.is_denominator(BARE);
-    let sandboxes = Sandboxes::new()?;
-    if kind == Kind::True {
-        time_isolated(measure, &sandboxes, tasks, alive)?;
+    measure.mark_as_baseline(BASELINE_RATE);
+    let sandboxes = SandboxRoot::new()?;
+    if kind == SpawnKind::True {
+        measure_isolated_baseline(measure, &sandboxes, tasks, max_active_tasks)?;
     }
-    let folder = tempfile::Builder::new().prefix("tepui-bench-").tempdir()?;
-    measure.time(cluster::ROUND_TRIP, baseline::round_trip(2000)?);
-    measure.is_denominator(cluster::ROUND_TRIP);
-    let masters = Masters::start(folder.path(), measure.number("masters") as usize).await?;
+    let dir = tempfile::Builder::new().prefix("tepui-bench-").tempdir()?;
+    measure.record_duration(cluster::ROUND_TRIP_METRIC, baseline::round_trip(2000)?);
+    measure.mark_as_baseline(cluster::ROUND_TRIP_METRIC);
+    let masters = LocalMasters::start(dir.path(), measure.number("masters") as usize).await?;
     let containerizers = match kind {
-        Kind::Docker(_) => "--containerizers=docker",
+        SpawnKind::Docker(_) => "--containerizers=docker",
         _ => "--containerizers=mesos",
     };
     let mut agents = Vec::new();
-    for at in 0..measure.number("agents") {
-        let folder = folder.path().join(format!("agent-{at}"));
-        std::fs::create_dir(&folder)?;
+    for index in 0..measure.number("agents") {
+        let dir = dir.path().join(format!("agent-{index}"));
+        std::fs::create_dir(&dir)?;
         let master = masters.addresses()[0];
-        agents.push(start_agent(&folder, master, &[containerizers, RESOURCES]).await?);
+        agents.push(start_agent(&dir, master, &[containerizers, RESOURCES]).await?);
     }
-    let reach = cluster::open(masters.addresses());
+    let context = cluster::local_context(masters.addresses());
     let transport = measure.values.text("transport").to_owned();
-    if kind == Kind::True {
-        time_launches(measure, &reach, &transport).await?;
+    if kind == SpawnKind::True {
+        measure_launch_latency(measure, &context, &transport).await?;
     }
-    let client = Client::subscribe(&reach, &transport, "tasks", "*").await?;
-    let mut framework = Framework {
+    let client = FrameworkClient::subscribe(&context, &transport, "tasks", "*").await?;
+    let mut framework = TaskBatchFramework {
         client,
         kind,
         offers: VecDeque::new(),
-        next: 0,
-        alive,
-        per_accept: measure.number("tasks_per_accept"),
+        next_task_id: 0,
+        max_active_tasks,
+        tasks_per_accept: measure.number("tasks_per_accept"),
     };
     // Users are looked up, and a shim waits ready, from the first task on.
-    framework.run(alive.min(tasks)).await?;
-    measure.begin(RATE, measure.repeats);
+    framework.run(max_active_tasks.min(tasks)).await?;
+    measure.begin_phase(TASK_RATE, measure.repeats);
     for _ in 0..measure.repeats {
-        let before = Used::take(&masters, &agents)?;
-        let took = framework.run(tasks).await?;
-        let used = Used::take(&masters, &agents)?;
-        measure.sample(RATE, Unit::PerSecond, tasks as f64 / took.as_secs_f64());
-        used.note(measure, &before, tasks);
-        if !measure.step() {
+        let before = ComponentCpuTimes::take(&masters, &agents)?;
+        let elapsed = framework.run(tasks).await?;
+        let used = ComponentCpuTimes::take(&masters, &agents)?;
+        measure.record_sample(
+            TASK_RATE,
+            MetricUnit::PerSecond,
+            tasks as f64 / elapsed.as_secs_f64(),
+        );
+        used.record_per_task(measure, &before, tasks);
+        if !measure.finish_step() {
             return Ok(());
         }
     }
     // By itself, for it slows down what it counts.
-    let ids: Vec<u32> = agents.iter().map(Process::id).collect();
-    if let Some(tracer) = Tracer::begin(&ids, folder.path())? {
+    let pids: Vec<u32> = agents.iter().map(ChildProcess::id).collect();
+    if let Some(tracer) = SyscallCounter::start(&pids, dir.path())? {
         framework.run(tasks).await?;
-        let calls = tracer.finish()? as f64 / tasks as f64;
-        measure.sample(CALLS, Unit::Count, calls);
+        let syscalls = tracer.finish()? as f64 / tasks as f64;
+        measure.record_sample(SYSCALLS_PER_TASK, MetricUnit::Count, syscalls);
     } else {
-        measure.note("system calls were not counted: there is no `perf` that may".to_owned());
+        measure.add_note("system calls were not counted: there is no `perf` that may".to_owned());
     }
     Ok(())
 }
 
-fn time_isolated(
-    measure: &mut Measure,
-    sandboxes: &Sandboxes,
+fn measure_isolated_baseline(
+    measure: &mut Measurement,
+    sandboxes: &SandboxRoot,
     tasks: u64,
-    alive: u64,
+    max_active_tasks: u64,
 ) -> Result<()> {
     if let Err(error) = sandboxes.run() {
-        measure.note(format!("nothing was spawned in namespaces: {error}"));
+        measure.add_note(format!("nothing was spawned in namespaces: {error}"));
         return Ok(());
     }
     for _ in 0..measure.repeats {
-        let took = baseline_spawn::isolated(sandboxes, tasks, alive)?;
-        measure.sample(ISOLATED, Unit::PerSecond, tasks as f64 / took.as_secs_f64());
+        let elapsed = baseline_spawn::run_isolated(sandboxes, tasks, max_active_tasks)?;
+        measure.record_sample(
+            ISOLATED_BASELINE_RATE,
+            MetricUnit::PerSecond,
+            tasks as f64 / elapsed.as_secs_f64(),
+        );
     }
-    measure.is_denominator(ISOLATED);
+    measure.mark_as_baseline(ISOLATED_BASELINE_RATE);
     Ok(())
 }
 
-async fn time_launches(measure: &mut Measure, masters: &Context, transport: &str) -> Result<()> {
-    let client = Client::subscribe(masters, transport, "probe", "*").await?;
-    let mut probe = Probe::new(client);
+async fn measure_launch_latency(
+    measure: &mut Measurement,
+    masters: &Context,
+    transport: &str,
+) -> Result<()> {
+    let client = FrameworkClient::subscribe(masters, transport, "probe", "*").await?;
+    let mut probe = LatencyProbe::new(client);
     let launches = measure.number("launches");
-    measure.begin(RUNNING, launches);
+    measure.begin_phase(LAUNCH_LATENCY, launches);
     for _ in 0..launches {
-        let took = probe.launch(false).await?;
-        measure.time(RUNNING, took.running);
-        if !measure.step() {
+        let latency = probe.launch(false).await?;
+        measure.record_duration(LAUNCH_LATENCY, latency.running);
+        if !measure.finish_step() {
             bail!("interrupted before the tasks were run");
         }
     }
@@ -210,77 +227,77 @@ async fn time_launches(measure: &mut Measure, masters: &Context, transport: &str
 }
 
 /// Processor time so far.
-struct Used {
+struct ComponentCpuTimes {
     master: Duration,
     agents: Duration,
-    own: Duration,
-    machine: Duration,
+    framework: Duration,
+    host: Duration,
 }
 
-impl Used {
-    fn take(masters: &Masters, agents: &[Process]) -> Result<Used> {
-        let masters = masters.ids().map(cpu::used);
-        let agents = agents.iter().map(|it| cpu::used(it.id()));
-        Ok(Used {
+impl ComponentCpuTimes {
+    fn take(masters: &LocalMasters, agents: &[ChildProcess]) -> Result<ComponentCpuTimes> {
+        let masters = masters.ids().map(cpu::process_cpu_time);
+        let agents = agents.iter().map(|it| cpu::process_cpu_time(it.id()));
+        Ok(ComponentCpuTimes {
             master: masters.sum::<Result<_>>()?,
             agents: agents.sum::<Result<_>>()?,
-            own: cpu::used(std::process::id())?,
-            machine: cpu::used_by_all()?,
+            framework: cpu::process_cpu_time(std::process::id())?,
+            host: cpu::host_cpu_time()?,
         })
     }
 
-    fn note(&self, measure: &mut Measure, before: &Used, tasks: u64) {
+    fn record_per_task(&self, measure: &mut Measurement, before: &ComponentCpuTimes, tasks: u64) {
         for (name, now, before) in [
-            (MASTER, self.master, before.master),
-            (AGENTS, self.agents, before.agents),
-            (OWN, self.own, before.own),
-            (MACHINE, self.machine, before.machine),
+            (MASTER_CPU, self.master, before.master),
+            (AGENT_CPU, self.agents, before.agents),
+            (FRAMEWORK_CPU, self.framework, before.framework),
+            (HOST_CPU, self.host, before.host),
         ] {
-            let each = now.saturating_sub(before).as_secs_f64() / tasks as f64;
-            measure.sample(name, Unit::Seconds, each);
+            let per_task = now.saturating_sub(before).as_secs_f64() / tasks as f64;
+            measure.record_sample(name, MetricUnit::Seconds, per_task);
         }
     }
 }
 
 /// Has tasks run, and keeps the offers that it does not need.
-struct Framework {
-    client: Client,
-    kind: Kind,
+struct TaskBatchFramework {
+    client: FrameworkClient,
+    kind: SpawnKind,
     offers: VecDeque<v1::Offer>,
-    next: u64,
-    alive: u64,
-    per_accept: u64,
+    next_task_id: u64,
+    max_active_tasks: u64,
+    tasks_per_accept: u64,
 }
 
-impl Framework {
+impl TaskBatchFramework {
     /// Runs so many tasks: the time from the first ACCEPT to the last end.
     async fn run(&mut self, tasks: u64) -> Result<Duration> {
         let (mut launched, mut ended) = (0, 0);
-        let mut since = None;
-        let mut heard_at = Instant::now();
+        let mut first_accept_at = None;
+        let mut last_event_at = Instant::now();
         while ended < tasks {
-            let room = (tasks - launched).min(self.alive - (launched - ended));
-            if room > 0
+            let capacity = (tasks - launched).min(self.max_active_tasks - (launched - ended));
+            if capacity > 0
                 && let Some(offer) = self.offers.pop_front()
             {
-                let some = self.tasks(&offer, room.min(self.per_accept));
-                launched += some.len() as u64;
-                since.get_or_insert_with(Instant::now);
-                self.client.calls.launch(&offer, some).await?;
+                let batch = self.tasks_for_offer(&offer, capacity.min(self.tasks_per_accept));
+                launched += batch.len() as u64;
+                first_accept_at.get_or_insert_with(Instant::now);
+                self.client.calls.launch(&offer, batch).await?;
                 continue;
             }
-            if interrupt::asked() || heard_at.elapsed() > PATIENCE {
+            if interrupt::is_requested() || last_event_at.elapsed() > EVENT_TIMEOUT {
                 bail!("{ended} of {tasks} tasks had ended when nothing more was heard");
             }
-            const SOON: Duration = Duration::from_millis(500);
-            let Ok(heard) = tokio::time::timeout(SOON, self.client.next()).await else {
+            const POLL_TIMEOUT: Duration = Duration::from_millis(500);
+            let Ok(event) = tokio::time::timeout(POLL_TIMEOUT, self.client.next()).await else {
                 continue;
             };
-            heard_at = Instant::now();
-            match heard? {
-                Heard::Offers(more) => self.offers.extend(more),
-                Heard::Rescind(id) => self.offers.retain(|it| it.id != id),
-                Heard::Update(status) => match status.state() {
+            last_event_at = Instant::now();
+            match event? {
+                FrameworkEvent::Offers(new_offers) => self.offers.extend(new_offers),
+                FrameworkEvent::Rescind(id) => self.offers.retain(|it| it.id != id),
+                FrameworkEvent::Update(status) => match status.state() {
                     v1::TaskState::TaskFinished => ended += 1,
                     state if task::is_terminal(state) => {
                         bail!(
@@ -291,28 +308,31 @@ impl Framework {
                     }
                     _ => {}
                 },
-                Heard::Other => {}
+                FrameworkEvent::Other => {}
             }
         }
-        since
+        first_accept_at
             .map(|it| it.elapsed())
             .context("there was nothing to run")
     }
 
     /// As many tasks as the offer has room for.
-    fn tasks(&mut self, offer: &v1::Offer, most: u64) -> Vec<v1::TaskInfo> {
-        let room = |name: &str, each: f64| (task::amount(&offer.resources, name) / each) as u64;
-        let count = room("cpus", CPUS).min(room("mem", MEM_MB)).min(most);
-        let first = self.next;
-        self.next += count;
-        let one = |number| {
+    fn tasks_for_offer(&mut self, offer: &v1::Offer, max_tasks: u64) -> Vec<v1::TaskInfo> {
+        let capacity =
+            |name: &str, per_task: f64| (task::amount(&offer.resources, name) / per_task) as u64;
+        let count = capacity("cpus", CPUS)
+            .min(capacity("mem", MEM_MB))
+            .min(max_tasks);
+        let first = self.next_task_id;
+        self.next_task_id += count;
+        let build_task = |number| {
             let id = format!("task-{number}");
             let mut task = task::task(id, offer, CPUS, MEM_MB, task::shell(self.kind.command()));
-            if let Kind::Docker(image) = &self.kind {
+            if let SpawnKind::Docker(image) = &self.kind {
                 task.container = Some(task::docker(image));
             }
             task
         };
-        (first..self.next).map(one).collect()
+        (first..self.next_task_id).map(build_task).collect()
     }
 }

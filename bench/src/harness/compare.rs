@@ -7,10 +7,10 @@
 //! differences down to [`PAIRED`] count.
 
 use super::{
-    format,
-    result::{Metric, Results, Unit},
-    statistics::{self, Interval},
-    interrupt, table,
+    format, interrupt,
+    result::{MetricSamples, MetricUnit, RunResults},
+    statistics::{self, ConfidenceInterval},
+    table,
 };
 use anyhow::{Context, Result, bail};
 use indicatif::{ProgressBar, ProgressStyle};
@@ -21,19 +21,19 @@ use std::{
 };
 
 /// How unlikely what is seen must be if nothing differed.
-const LEVEL: f64 = 0.01;
+const SIGNIFICANCE_LEVEL: f64 = 0.01;
 /// The least difference that is claimed between runs at two times.
-const APART: f64 = 0.05;
+const MIN_UNPAIRED_DIFFERENCE: f64 = 0.05;
 /// The least that is claimed between runs in turn.
-const PAIRED: f64 = 0.01;
+const MIN_PAIRED_DIFFERENCE: f64 = 0.01;
 /// With fewer samples on a side ranks cannot be uneven enough for [`LEVEL`].
-const FEWEST: usize = 5;
+const MIN_SAMPLES: usize = 5;
 /// With fewer rounds the same holds for pairs.
-const FEWEST_ROUNDS: usize = 8;
+const MIN_ROUNDS: usize = 8;
 
 /// Options of `tepui-bench compare`.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Options {
+pub(crate) struct CompareOptions {
     /// Two results; or, with --a and --b, the workload to run
     #[arg(required = true, num_args = 1..=2, value_name = "A.json B.json | NAME")]
     what: Vec<String>,
@@ -66,7 +66,7 @@ pub(crate) struct Options {
 /// What is to be said of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Finding {
+pub(crate) enum ComparisonOutcome {
     /// B needs less, or does more.
     Better,
     /// B needs more, or does less.
@@ -79,12 +79,12 @@ pub(crate) enum Finding {
 
 /// One metric of both sides.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub(crate) struct Comparison {
+pub(crate) struct MetricComparison {
     /// Which.
     pub(crate) metric: String,
     /// At which size.
     pub(crate) size: Option<u64>,
-    pub(crate) unit: Unit,
+    pub(crate) unit: MetricUnit,
     pub(crate) is_denominator: bool,
     /// Medians.
     pub(crate) a: f64,
@@ -96,17 +96,17 @@ pub(crate) struct Comparison {
     pub(crate) high: f64,
     /// How likely as much would be seen if nothing differed.
     pub(crate) probability: f64,
-    pub(crate) finding: Finding,
+    pub(crate) finding: ComparisonOutcome,
 }
 
 /// Everything that both sides measured.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Report {
+pub(crate) struct ComparisonReport {
     /// Names of the sides.
     pub(crate) a: String,
     pub(crate) b: String,
     pub(crate) workload: String,
-    pub(crate) comparisons: Vec<Comparison>,
+    pub(crate) comparisons: Vec<MetricComparison>,
     /// What speaks against comparing them.
     pub(crate) warnings: Vec<String>,
 }
@@ -115,43 +115,61 @@ pub(crate) struct Report {
 ///
 /// # Errors
 /// The two have nothing in common, or a binary failed.
-pub(crate) fn run(options: &Options) -> Result<i32> {
+pub(crate) fn run(options: &CompareOptions) -> Result<i32> {
     let report = match (&options.a, &options.b, options.what.as_slice()) {
-        (Some(a), Some(b), [name]) => interleaved(a, b, name, options)?,
+        (Some(a), Some(b), [name]) => compare_binaries(a, b, name, options)?,
         (None, None, [a, b]) => {
-            let read = |path: &String| Results::read(Path::new(path));
-            files(&read(a)?, &read(b)?, a, b)?
+            let read = |path: &String| RunResults::read(Path::new(path));
+            compare_results(&read(a)?, &read(b)?, a, b)?
         }
         (None, None, _) => bail!("expected two results, or --a and --b and a workload"),
         _ => bail!("expected the name of one workload behind --a and --b"),
     };
     if let Some(path) = &options.out {
-        super::result::write_whole(path, &super::plot::comparison(&report))?;
+        super::result::write_atomically(path, &super::plot::comparison(&report))?;
     }
     match options.json {
         true => println!("{}", serde_json::to_string_pretty(&report)?),
-        false => print!("{}", print(&report)),
+        false => print!("{}", format_report(&report)),
     }
-    Ok(if interrupt::asked() { interrupt::INTERRUPTED } else { 0 })
+    Ok(if interrupt::is_requested() {
+        interrupt::EXIT_INTERRUPTED
+    } else {
+        0
+    })
 }
 
 /// Compares two results.
 ///
 /// # Errors
 /// They are of different workloads, or share no metric at any size.
-pub(crate) fn files(a: &Results, b: &Results, a_name: &str, b_name: &str) -> Result<Report> {
+pub(crate) fn compare_results(
+    a: &RunResults,
+    b: &RunResults,
+    a_name: &str,
+    b_name: &str,
+) -> Result<ComparisonReport> {
     if a.workload != b.workload {
         bail!("{a_name} is of {}, {b_name} of {}", a.workload, b.workload);
     }
     let mut warnings = Vec::new();
-    let mut warn = |differs: bool, text: String| {
+    let mut warn = |differs: bool, message: String| {
         if differs {
-            warnings.push(text);
+            warnings.push(message);
         }
     };
-    let (on_a, on_b) = (&a.machine, &b.machine);
-    let is_same = (&on_a.cpu, on_a.cores, on_a.memory_bytes, &on_a.kernel)
-        == (&on_b.cpu, on_b.cores, on_b.memory_bytes, &on_b.kernel);
+    let (host_a, host_b) = (&a.machine, &b.machine);
+    let is_same = (
+        &host_a.cpu,
+        host_a.cores,
+        host_a.memory_bytes,
+        &host_a.kernel,
+    ) == (
+        &host_b.cpu,
+        host_b.cores,
+        host_b.memory_bytes,
+        &host_b.kernel,
+    );
     warn(!is_same, "they were measured on different machines".into());
     let profiles = (&a.versions.profile, &b.versions.profile);
     warn(
@@ -182,35 +200,38 @@ pub(crate) fn files(a: &Results, b: &Results, a_name: &str, b_name: &str) -> Res
             warnings.push(format!("their parameters differ: {}", names.join(", ")));
         }
         for metric in &point.metrics {
-            let same = other.metric(&metric.name);
-            if let Some(same) = same.filter(|it| it.unit == metric.unit) {
-                comparisons.push(of_samples(metric, same, point.size));
+            let counterpart = other.metric(&metric.name);
+            if let Some(counterpart) = counterpart.filter(|it| it.unit == metric.unit) {
+                comparisons.push(compare_unpaired(metric, counterpart, point.size));
             }
         }
     }
     if comparisons.is_empty() {
         bail!("{a_name} and {b_name} share no metric at any size");
     }
-    let moved = machine_moved(&comparisons);
-    if moved > APART {
+    let drift = baseline_drift(&comparisons);
+    if drift > MIN_UNPAIRED_DIFFERENCE {
         warnings.push(format!(
             "the denominators, which both have alike, differ by {:.0} %: the machine was not the \
              same, and no smaller difference is claimed",
-            moved * 100.0
+            drift * 100.0
         ));
         for it in &mut comparisons {
-            let is_claimed = matches!(it.finding, Finding::Better | Finding::Worse);
-            if is_claimed && !it.is_denominator && apart(it.ratio) <= moved {
-                it.finding = Finding::NoneSeen;
+            let is_significant = matches!(
+                it.finding,
+                ComparisonOutcome::Better | ComparisonOutcome::Worse
+            );
+            if is_significant && !it.is_denominator && relative_difference(it.ratio) <= drift {
+                it.finding = ComparisonOutcome::NoneSeen;
             }
         }
     }
     warnings.push(format!(
         "two runs at two times: differences under {:.0} % are taken for the machine's; \
          --a and --b with the binaries see smaller ones",
-        APART * 100.0
+        MIN_UNPAIRED_DIFFERENCE * 100.0
     ));
-    Ok(Report::new(
+    Ok(ComparisonReport::new(
         a_name,
         b_name,
         &a.workload,
@@ -220,30 +241,38 @@ pub(crate) fn files(a: &Results, b: &Results, a_name: &str, b_name: &str) -> Res
 }
 
 /// How far two values in this ratio are apart, whichever is larger.
-fn apart(ratio: f64) -> f64 {
+fn relative_difference(ratio: f64) -> f64 {
     ratio.ln().abs().exp() - 1.0
 }
 
 /// How far the machine's own speed moved between two runs: what the denominators that are long
 /// enough to be timed well differ by at most.
-fn machine_moved(comparisons: &[Comparison]) -> f64 {
-    const LONG: f64 = 1e-5;
-    let differs = |it: &&Comparison| {
-        it.is_denominator && it.a > LONG && matches!(it.finding, Finding::Better | Finding::Worse)
+fn baseline_drift(comparisons: &[MetricComparison]) -> f64 {
+    const MIN_SECONDS: f64 = 1e-5;
+    let differs = |it: &&MetricComparison| {
+        it.is_denominator
+            && it.a > MIN_SECONDS
+            && matches!(
+                it.finding,
+                ComparisonOutcome::Better | ComparisonOutcome::Worse
+            )
     };
-    let moved = comparisons.iter().filter(differs).map(|it| apart(it.ratio));
-    moved.fold(0.0, f64::max)
+    let drift = comparisons
+        .iter()
+        .filter(differs)
+        .map(|it| relative_difference(it.ratio));
+    drift.fold(0.0, f64::max)
 }
 
-impl Report {
+impl ComparisonReport {
     fn new(
         a: &str,
         b: &str,
         workload: &str,
-        comparisons: Vec<Comparison>,
+        comparisons: Vec<MetricComparison>,
         warnings: Vec<String>,
-    ) -> Report {
-        Report {
+    ) -> ComparisonReport {
+        ComparisonReport {
             a: a.to_owned(),
             b: b.to_owned(),
             workload: workload.to_owned(),
@@ -253,16 +282,23 @@ impl Report {
     }
 }
 
-fn of_samples(a: &Metric, b: &Metric, size: Option<u64>) -> Comparison {
+fn compare_unpaired(a: &MetricSamples, b: &MetricSamples, size: Option<u64>) -> MetricComparison {
     let probability = statistics::mann_whitney(&a.samples, &b.samples);
-    let enough = a.samples.len().min(b.samples.len()) >= FEWEST;
-    let interval = statistics::ratio_of_medians(&a.samples, &b.samples);
+    let has_enough_samples = a.samples.len().min(b.samples.len()) >= MIN_SAMPLES;
+    let interval = statistics::median_ratio_interval(&a.samples, &b.samples);
     let ratio = b.median() / a.median();
-    conclude(a, b, size, (ratio, interval, probability), enough, APART)
+    build_comparison(
+        a,
+        b,
+        size,
+        (ratio, interval, probability),
+        has_enough_samples,
+        MIN_UNPAIRED_DIFFERENCE,
+    )
 }
 
 /// Medians of the rounds, in pairs.
-fn of_pairs(a: &Metric, b: &Metric, size: Option<u64>) -> Comparison {
+fn compare_paired(a: &MetricSamples, b: &MetricSamples, size: Option<u64>) -> MetricComparison {
     let pairs = a.samples.iter().zip(&b.samples);
     let ratios: Vec<f64> = pairs
         .map(|(a, b)| b / a)
@@ -270,34 +306,44 @@ fn of_pairs(a: &Metric, b: &Metric, size: Option<u64>) -> Comparison {
         .collect();
     let logarithms: Vec<f64> = ratios.iter().map(|it| it.ln()).collect();
     let probability = statistics::wilcoxon(&logarithms);
-    let interval = statistics::median_of(&ratios);
+    let interval = statistics::median_interval(&ratios);
     let ratio = statistics::median(&ratios);
-    let enough = ratios.len() >= FEWEST_ROUNDS;
-    conclude(a, b, size, (ratio, interval, probability), enough, PAIRED)
+    let has_enough_samples = ratios.len() >= MIN_ROUNDS;
+    build_comparison(
+        a,
+        b,
+        size,
+        (ratio, interval, probability),
+        has_enough_samples,
+        MIN_PAIRED_DIFFERENCE,
+    )
 }
 
-fn conclude(
-    a: &Metric,
-    b: &Metric,
+fn build_comparison(
+    a: &MetricSamples,
+    b: &MetricSamples,
     size: Option<u64>,
-    (ratio, Interval { low, high }, probability): (f64, Interval, f64),
-    enough: bool,
-    least: f64,
-) -> Comparison {
+    (ratio, ConfidenceInterval { low, high }, probability): (f64, ConfidenceInterval, f64),
+    has_enough_samples: bool,
+    min_difference: f64,
+) -> MetricComparison {
     let is_same = a.samples == b.samples;
-    let is_apart = low > 1.0 || high < 1.0;
+    let excludes_one = low > 1.0 || high < 1.0;
     let finding = if is_same {
-        Finding::NoneSeen
-    } else if !enough || !ratio.is_finite() {
-        Finding::TooFew
-    } else if probability >= LEVEL || !is_apart || (ratio - 1.0).abs() < least {
-        Finding::NoneSeen
-    } else if (ratio > 1.0) == a.unit.more_is_better() {
-        Finding::Better
+        ComparisonOutcome::NoneSeen
+    } else if !has_enough_samples || !ratio.is_finite() {
+        ComparisonOutcome::TooFew
+    } else if probability >= SIGNIFICANCE_LEVEL
+        || !excludes_one
+        || (ratio - 1.0).abs() < min_difference
+    {
+        ComparisonOutcome::NoneSeen
+    } else if (ratio > 1.0) == a.unit.higher_is_better() {
+        ComparisonOutcome::Better
     } else {
-        Finding::Worse
+        ComparisonOutcome::Worse
     };
-    Comparison {
+    MetricComparison {
         metric: a.name.clone(),
         size,
         unit: a.unit,
@@ -313,44 +359,49 @@ fn conclude(
 }
 
 /// Runs both binaries in turn, in alternating order.
-fn interleaved(a: &Path, b: &Path, name: &str, options: &Options) -> Result<Report> {
-    interrupt::listen();
+fn compare_binaries(
+    a: &Path,
+    b: &Path,
+    name: &str,
+    options: &CompareOptions,
+) -> Result<ComparisonReport> {
+    interrupt::install_handler();
     let progress = ProgressBar::new(u64::from(options.rounds));
     let style = "{msg:30} {bar:30} {pos}/{len} {per_sec:12} {eta} to go";
     progress.set_style(ProgressStyle::with_template(style)?);
     progress.set_message(format!("rounds of {name}"));
-    let mut gathered: [Vec<(Option<u64>, Metric)>; 2] = Default::default();
+    let mut medians: [Vec<(Option<u64>, MetricSamples)>; 2] = Default::default();
     'rounds: for round in 0..options.rounds {
         let mut pair = [None, None];
         for turn in 0..2 {
             let side = (turn + round as usize) % 2;
-            let results = one_run([a, b][side], name, options)?;
-            if results.interrupted || interrupt::asked() {
+            let results = run_binary([a, b][side], name, options)?;
+            if results.interrupted || interrupt::is_requested() {
                 break 'rounds;
             }
             pair[side] = Some(results);
         }
-        for (gathered, results) in gathered.iter_mut().zip(pair.into_iter().flatten()) {
-            gather(gathered, &results);
+        for (medians, results) in medians.iter_mut().zip(pair.into_iter().flatten()) {
+            collect_medians(medians, &results);
         }
         progress.inc(1);
     }
     progress.finish_and_clear();
-    let [of_a, of_b] = gathered;
+    let [medians_a, medians_b] = medians;
     let mut comparisons = Vec::new();
-    for (size, metric) in &of_a {
-        let mut others = of_b.iter();
+    for (size, metric) in &medians_a {
+        let mut others = medians_b.iter();
         let is_same =
-            |(other, it): &&(Option<u64>, Metric)| other == size && it.name == metric.name;
+            |(other, it): &&(Option<u64>, MetricSamples)| other == size && it.name == metric.name;
         if let Some((_, other)) = others.find(is_same) {
-            comparisons.push(of_pairs(metric, other, *size));
+            comparisons.push(compare_paired(metric, other, *size));
         }
     }
     if comparisons.is_empty() {
         bail!("no round was finished, or the binaries share no metric");
     }
     let name_of = |it: &Path| it.display().to_string();
-    Ok(Report::new(
+    Ok(ComparisonReport::new(
         &name_of(a),
         &name_of(b),
         name,
@@ -360,27 +411,27 @@ fn interleaved(a: &Path, b: &Path, name: &str, options: &Options) -> Result<Repo
 }
 
 /// Adds the medians of one run.
-fn gather(gathered: &mut Vec<(Option<u64>, Metric)>, results: &Results) {
+fn collect_medians(medians: &mut Vec<(Option<u64>, MetricSamples)>, results: &RunResults) {
     for point in &results.points {
         for metric in &point.metrics {
             let median = metric.median();
-            let mut known = gathered.iter_mut();
-            match known.find(|(size, it)| *size == point.size && it.name == metric.name) {
+            let mut existing = medians.iter_mut();
+            match existing.find(|(size, it)| *size == point.size && it.name == metric.name) {
                 Some((_, it)) => it.samples.push(median),
                 None => {
                     let samples = vec![median];
-                    let metric = Metric {
+                    let metric = MetricSamples {
                         samples,
                         ..metric.clone()
                     };
-                    gathered.push((point.size, metric));
+                    medians.push((point.size, metric));
                 }
             }
         }
     }
 }
 
-fn one_run(binary: &Path, name: &str, options: &Options) -> Result<Results> {
+fn run_binary(binary: &Path, name: &str, options: &CompareOptions) -> Result<RunResults> {
     let mut command = Command::new(binary);
     command.args(["run", name, "--json"]);
     for it in &options.parameters {
@@ -398,122 +449,151 @@ fn one_run(binary: &Path, name: &str, options: &Options) -> Result<Results> {
         .output()
         .with_context(|| format!("starting {}", binary.display()))?;
     serde_json::from_slice(&output.stdout).with_context(|| {
-        let said = String::from_utf8_lossy(&output.stderr);
-        format!("{} run {name}: {}", binary.display(), said.trim())
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        format!("{} run {name}: {}", binary.display(), stderr.trim())
     })
 }
 
-fn print(report: &Report) -> String {
-    let mut all = table::table(&["metric", "size", "a", "b", "b / a", "95 %", "p", "finding"]);
-    for it in &report.comparisons {
-        all.add_row([
-            it.metric.clone(),
-            it.size
+fn format_report(report: &ComparisonReport) -> String {
+    let mut rows = table::new_table(&["metric", "size", "a", "b", "b / a", "95 %", "p", "finding"]);
+    for entry in &report.comparisons {
+        rows.add_row([
+            entry.metric.clone(),
+            entry
+                .size
                 .map_or("-".to_owned(), |it| format::number(it as f64)),
-            format::value(it.a, it.unit),
-            format::value(it.b, it.unit),
-            format!("{:.3}", it.ratio),
-            format!("{:.3} to {:.3}", it.low, it.high),
-            format!("{:.4}", it.probability),
-            words(it),
+            format::value(entry.a, entry.unit),
+            format::value(entry.b, entry.unit),
+            format!("{:.3}", entry.ratio),
+            format!("{:.3} to {:.3}", entry.low, entry.high),
+            format!("{:.4}", entry.probability),
+            describe_outcome(entry),
         ]);
     }
-    let mut text = format!(
-        "{}: a = {}, b = {}\n{all}\n",
+    let mut output = format!(
+        "{}: a = {}, b = {}\n{rows}\n",
         report.workload, report.a, report.b
     );
-    for it in &report.warnings {
-        text += &format!("note: {it}\n");
+    for entry in &report.warnings {
+        output += &format!("note: {entry}\n");
     }
-    text
+    output
 }
 
 /// The finding as a sentence.
-pub(crate) fn words(it: &Comparison) -> String {
-    let percent = (it.ratio - 1.0).abs() * 100.0;
-    let (less, more) = match it.unit {
-        Unit::Seconds => ("faster", "slower"),
-        Unit::Bytes | Unit::Count => ("less", "more"),
-        Unit::PerSecond => ("lower", "higher"),
+pub(crate) fn describe_outcome(comparison: &MetricComparison) -> String {
+    let percent = (comparison.ratio - 1.0).abs() * 100.0;
+    let (less, more) = match comparison.unit {
+        MetricUnit::Seconds => ("faster", "slower"),
+        MetricUnit::Bytes | MetricUnit::Count => ("less", "more"),
+        MetricUnit::PerSecond => ("lower", "higher"),
     };
-    let direction = if it.ratio < 1.0 { less } else { more };
-    match it.finding {
-        Finding::Better => format!("b is {percent:.1} % {direction} (better)"),
-        Finding::Worse => format!("b is {percent:.1} % {direction} (worse)"),
-        Finding::NoneSeen => "no difference seen".to_owned(),
-        Finding::TooFew => "too few samples to say".to_owned(),
+    let direction = if comparison.ratio < 1.0 { less } else { more };
+    match comparison.finding {
+        ComparisonOutcome::Better => format!("b is {percent:.1} % {direction} (better)"),
+        ComparisonOutcome::Worse => format!("b is {percent:.1} % {direction} (worse)"),
+        ComparisonOutcome::NoneSeen => "no difference seen".to_owned(),
+        ComparisonOutcome::TooFew => "too few samples to say".to_owned(),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::harness::{random::Random, result::Point};
+    use crate::harness::{random::WorkloadRng, result::SizeResult};
 
-    fn results(median: f64, count: usize, stream: u64) -> Results {
-        let mut random = Random::new(5, stream);
+    fn sample_results(median: f64, count: usize, stream: u64) -> RunResults {
+        let mut random = WorkloadRng::new(5, stream);
         let samples = (0..count).map(|_| random.log_normal(median, 0.1)).collect();
-        let metric = Metric {
+        let metric = MetricSamples {
             name: "cycle".into(),
-            unit: Unit::Seconds,
+            unit: MetricUnit::Seconds,
             is_denominator: false,
             samples,
             counts: Default::default(),
         };
-        Results {
+        RunResults {
             workload: "w".into(),
-            points: vec![Point {
+            points: vec![SizeResult {
                 metrics: vec![metric],
-                ..Point::default()
+                ..SizeResult::default()
             }],
-            ..Results::default()
+            ..RunResults::default()
         }
     }
 
-    fn finding(a: &Results, b: &Results) -> Finding {
-        files(a, b, "a", "b").unwrap().comparisons[0].finding
+    fn first_outcome(a: &RunResults, b: &RunResults) -> ComparisonOutcome {
+        compare_results(a, b, "a", "b").unwrap().comparisons[0].finding
     }
 
     #[test]
-    fn noise_is_no_difference_and_a_difference_is_one() {
-        let a = results(1.0, 30, 1);
-        assert_eq!(finding(&a, &a), Finding::NoneSeen);
-        assert_eq!(finding(&a, &results(1.0, 30, 2)), Finding::NoneSeen);
-        assert_eq!(finding(&a, &results(2.0, 30, 3)), Finding::Worse);
-        assert_eq!(finding(&a, &results(0.5, 30, 4)), Finding::Better);
-        assert_eq!(finding(&a, &results(2.0, 3, 5)), Finding::TooFew);
-        let mut other = results(1.0, 30, 1);
+    fn distinguishes_real_differences_from_noise() {
+        let a = sample_results(1.0, 30, 1);
+        assert_eq!(first_outcome(&a, &a), ComparisonOutcome::NoneSeen);
+        assert_eq!(
+            first_outcome(&a, &sample_results(1.0, 30, 2)),
+            ComparisonOutcome::NoneSeen
+        );
+        assert_eq!(
+            first_outcome(&a, &sample_results(2.0, 30, 3)),
+            ComparisonOutcome::Worse
+        );
+        assert_eq!(
+            first_outcome(&a, &sample_results(0.5, 30, 4)),
+            ComparisonOutcome::Better
+        );
+        assert_eq!(
+            first_outcome(&a, &sample_results(2.0, 3, 5)),
+            ComparisonOutcome::TooFew
+        );
+        let mut other = sample_results(1.0, 30, 1);
         other.workload = "v".into();
-        assert!(files(&a, &other, "a", "b").is_err());
+        assert!(compare_results(&a, &other, "a", "b").is_err());
     }
 
     #[test]
-    fn what_the_machine_did_to_the_denominator_too_is_no_finding() {
-        let with_loop = |cycle: f64, of_loop: f64, stream: u64| {
-            let mut it = results(cycle, 30, stream);
-            let mut denominator = results(of_loop, 30, stream + 10).points[0].metrics[0].clone();
+    fn ignores_differences_explained_by_baseline_drift() {
+        let with_loop = |cycle: f64, loop_median: f64, stream: u64| {
+            let mut it = sample_results(cycle, 30, stream);
+            let mut denominator =
+                sample_results(loop_median, 30, stream + 10).points[0].metrics[0].clone();
             denominator.name = "loop".into();
             denominator.is_denominator = true;
             it.points[0].metrics.push(denominator);
             it
         };
         let a = with_loop(1.0, 1.0, 1);
-        assert_eq!(finding(&a, &with_loop(1.5, 1.6, 2)), Finding::NoneSeen);
-        assert_eq!(finding(&a, &with_loop(1.5, 1.0, 3)), Finding::Worse);
-        assert_eq!(finding(&a, &with_loop(3.0, 1.6, 4)), Finding::Worse);
+        assert_eq!(
+            first_outcome(&a, &with_loop(1.5, 1.6, 2)),
+            ComparisonOutcome::NoneSeen
+        );
+        assert_eq!(
+            first_outcome(&a, &with_loop(1.5, 1.0, 3)),
+            ComparisonOutcome::Worse
+        );
+        assert_eq!(
+            first_outcome(&a, &with_loop(3.0, 1.6, 4)),
+            ComparisonOutcome::Worse
+        );
     }
 
     #[test]
-    fn pairs_see_through_drift() {
+    fn paired_comparison_detects_difference_despite_drift() {
         // The machine gets twice as slow meanwhile; b is 5 % faster throughout.
-        let metric = |scale: f64| Metric {
+        let metric = |scale: f64| MetricSamples {
             samples: (0..12)
                 .map(|it| scale * (1.0 + f64::from(it) / 12.0))
                 .collect(),
-            ..results(1.0, 1, 1).points[0].metrics[0].clone()
+            ..sample_results(1.0, 1, 1).points[0].metrics[0].clone()
         };
         let (a, b) = (metric(1.0), metric(0.95));
-        assert_eq!(of_samples(&a, &b, None).finding, Finding::NoneSeen);
-        assert_eq!(of_pairs(&a, &b, None).finding, Finding::Better);
+        assert_eq!(
+            compare_unpaired(&a, &b, None).finding,
+            ComparisonOutcome::NoneSeen
+        );
+        assert_eq!(
+            compare_paired(&a, &b, None).finding,
+            ComparisonOutcome::Better
+        );
     }
 }

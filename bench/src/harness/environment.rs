@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// The machine of a result.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Machine {
+pub(crate) struct BenchHost {
     /// The processor, as it names itself.
     pub(crate) cpu: String,
     /// Processors that this process may use.
@@ -21,17 +21,17 @@ pub(crate) struct Machine {
     pub(crate) load: f32,
 }
 
-impl Machine {
+impl BenchHost {
     /// This one, now.
-    pub(crate) fn this() -> Machine {
+    pub(crate) fn current() -> BenchHost {
         let cpu = procfs::CpuInfo::current().ok();
         let cpu = cpu.and_then(|it| it.model_name(0).map(str::to_owned));
         let kernel = std::fs::read_to_string("/proc/sys/kernel/osrelease");
-        Machine {
+        BenchHost {
             cpu: cpu.unwrap_or_else(|| std::env::consts::ARCH.to_owned()),
             cores: std::thread::available_parallelism().map_or(1, |it| it.get() as u64),
-            memory_bytes: memory::total().unwrap_or(0),
-            available_bytes: memory::available().unwrap_or(0),
+            memory_bytes: memory::total_bytes().unwrap_or(0),
+            available_bytes: memory::available_bytes().unwrap_or(0),
             kernel: kernel.unwrap_or_default().trim().to_owned(),
             load: procfs::LoadAverage::current().map_or(0.0, |it| it.one),
         }
@@ -40,7 +40,7 @@ impl Machine {
 
 /// The versions of a result.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Versions {
+pub(crate) struct BuildInfo {
     /// Of the harness and all that it links.
     pub(crate) tepui: String,
     /// The commit, where it was built from a repository.
@@ -49,15 +49,15 @@ pub(crate) struct Versions {
     pub(crate) profile: String,
 }
 
-impl Versions {
+impl BuildInfo {
     /// This build's.
-    pub(crate) fn this() -> Versions {
+    pub(crate) fn current() -> BuildInfo {
         let profile = if cfg!(debug_assertions) {
             "debug"
         } else {
             "release"
         };
-        Versions {
+        BuildInfo {
             tepui: env!("CARGO_PKG_VERSION").to_owned(),
             commit: option_env!("TEPUI_COMMIT").unwrap_or("").to_owned(),
             profile: profile.to_owned(),

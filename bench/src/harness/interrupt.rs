@@ -5,15 +5,15 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
-static ASKED: AtomicBool = AtomicBool::new(false);
-static LISTENS: Once = Once::new();
+static REQUESTED: AtomicBool = AtomicBool::new(false);
+static INSTALL_HANDLER: Once = Once::new();
 
 /// The code that shells give for a process that Ctrl-C ended.
-pub(crate) const INTERRUPTED: i32 = 130;
+pub(crate) const EXIT_INTERRUPTED: i32 = 130;
 
 /// From now on the first Ctrl-C is noted, see [`asked`].
-pub(crate) fn listen() {
-    LISTENS.call_once(|| {
+pub(crate) fn install_handler() {
+    INSTALL_HANDLER.call_once(|| {
         std::thread::spawn(|| {
             let runtime = tokio::runtime::Builder::new_current_thread()
                 .enable_all()
@@ -23,10 +23,10 @@ pub(crate) fn listen() {
                 if tokio::signal::ctrl_c().await.is_err() {
                     return;
                 }
-                ASKED.store(true, Ordering::Relaxed);
+                REQUESTED.store(true, Ordering::Relaxed);
                 eprintln!("interrupted: ending with what was measured; once more to end at once");
                 if tokio::signal::ctrl_c().await.is_ok() {
-                    std::process::exit(INTERRUPTED);
+                    std::process::exit(EXIT_INTERRUPTED);
                 }
             });
         });
@@ -34,6 +34,6 @@ pub(crate) fn listen() {
 }
 
 /// Whether the run is asked to end.
-pub(crate) fn asked() -> bool {
-    ASKED.load(Ordering::Relaxed)
+pub(crate) fn is_requested() -> bool {
+    REQUESTED.load(Ordering::Relaxed)
 }

@@ -6,17 +6,17 @@
 //! [`compare`], [`plot`] and the report read nothing but such files.
 
 pub(crate) mod compare;
-pub(crate) mod format;
 pub(crate) mod environment;
+pub(crate) mod format;
+pub(crate) mod interrupt;
+pub(crate) mod measurement;
 pub(crate) mod memory;
 pub(crate) mod parameters;
 pub(crate) mod plot;
-pub(crate) mod measurement;
 pub(crate) mod random;
 pub(crate) mod report;
 pub(crate) mod result;
 pub(crate) mod runner;
 pub(crate) mod statistics;
-pub(crate) mod interrupt;
 pub(crate) mod table;
 pub(crate) mod workload;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 /// What a parameter may be.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Kind {
+pub(crate) enum ParameterKind {
     /// A whole number.
     Number {
         /// When it is not given.
@@ -18,7 +18,7 @@ pub(crate) enum Kind {
     /// One of some words.
     Choice {
         /// All of them, the default first.
-        of: &'static [&'static str],
+        choices: &'static [&'static str],
     },
     /// Any text; empty for none.
     Text,
@@ -26,11 +26,11 @@ pub(crate) enum Kind {
 
 /// One parameter of a workload.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Parameter {
+pub(crate) struct WorkloadParameter {
     /// As in `--param name=value`.
     pub(crate) name: &'static str,
     /// What it may be.
-    pub(crate) kind: Kind,
+    pub(crate) kind: ParameterKind,
     /// What it means.
     pub(crate) help: &'static str,
 }
@@ -42,45 +42,45 @@ pub(crate) const fn number(
     min: u64,
     max: u64,
     help: &'static str,
-) -> Parameter {
-    let kind = Kind::Number { default, min, max };
-    Parameter { name, kind, help }
+) -> WorkloadParameter {
+    let kind = ParameterKind::Number { default, min, max };
+    WorkloadParameter { name, kind, help }
 }
 
 /// One of some words, the default first.
 pub(crate) const fn choice(
     name: &'static str,
-    of: &'static [&'static str],
+    choices: &'static [&'static str],
     help: &'static str,
-) -> Parameter {
-    let kind = Kind::Choice { of };
-    Parameter { name, kind, help }
+) -> WorkloadParameter {
+    let kind = ParameterKind::Choice { choices };
+    WorkloadParameter { name, kind, help }
 }
 
 /// Any text, empty by default.
-pub(crate) const fn text(name: &'static str, help: &'static str) -> Parameter {
-    let kind = Kind::Text;
-    Parameter { name, kind, help }
+pub(crate) const fn text(name: &'static str, help: &'static str) -> WorkloadParameter {
+    let kind = ParameterKind::Text;
+    WorkloadParameter { name, kind, help }
 }
 
 /// Why parameters are refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Error {
+pub(crate) enum ParameterError {
     #[error("cannot read {0:?}: expected name=value")]
-    Form(String),
+    Malformed(String),
     #[error("no parameter {name:?}; this workload has {known}")]
     Unknown { name: String, known: String },
     #[error("parameter {0} is given twice")]
-    Twice(&'static str),
+    Duplicate(&'static str),
     #[error("{name} is {given:?}; expected a whole number from {min} to {max}")]
-    Number {
+    InvalidNumber {
         name: &'static str,
         given: String,
         min: u64,
         max: u64,
     },
     #[error("{name} is {given:?}; expected one of {of}")]
-    Choice {
+    InvalidChoice {
         name: &'static str,
         given: String,
         of: String,
@@ -88,26 +88,29 @@ pub(crate) enum Error {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Value {
+enum ParameterValue {
     Number(u64),
     Text(String),
 }
 
 /// A value for each parameter of a workload, within bounds.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Values(BTreeMap<&'static str, Value>);
+pub(crate) struct ParameterValues(BTreeMap<&'static str, ParameterValue>);
 
-impl Values {
+impl ParameterValues {
     /// What `given` (texts of the form `name=value`) says, defaults otherwise.
     ///
     /// # Errors
     /// What cannot be read or is out of bounds, with the bounds.
-    pub(crate) fn read(parameters: &[Parameter], given: &[String]) -> Result<Values, Error> {
+    pub(crate) fn parse(
+        parameters: &[WorkloadParameter],
+        args: &[String],
+    ) -> Result<ParameterValues, ParameterError> {
         let mut values = BTreeMap::new();
-        for text in given {
-            let (name, value) = text
+        for arg in args {
+            let (name, value) = arg
                 .split_once('=')
-                .ok_or_else(|| Error::Form(text.clone()))?;
+                .ok_or_else(|| ParameterError::Malformed(arg.clone()))?;
             let name = name.trim();
             let Some(parameter) = parameters.iter().find(|it| it.name == name) else {
                 let known: Vec<&str> = parameters.iter().map(|it| it.name).collect();
@@ -116,26 +119,30 @@ impl Values {
                     false => known.join(", "),
                 };
                 let name = name.to_owned();
-                return Err(Error::Unknown { name, known });
+                return Err(ParameterError::Unknown { name, known });
             };
-            let value = parameter.read(value.trim())?;
+            let value = parameter.parse_value(value.trim())?;
             if values.insert(parameter.name, value).is_some() {
-                return Err(Error::Twice(parameter.name));
+                return Err(ParameterError::Duplicate(parameter.name));
             }
         }
         for it in parameters {
-            values.entry(it.name).or_insert_with(|| it.default());
+            values.entry(it.name).or_insert_with(|| it.default_value());
         }
-        Ok(Values(values))
+        Ok(ParameterValues(values))
     }
 
     /// The same with another value for a number, within its bounds.
     ///
     /// # Errors
     /// It is out of bounds.
-    pub(crate) fn with(&self, parameter: &Parameter, value: u64) -> Result<Values, Error> {
+    pub(crate) fn with_number(
+        &self,
+        parameter: &WorkloadParameter,
+        value: u64,
+    ) -> Result<ParameterValues, ParameterError> {
         let mut values = self.clone();
-        let value = parameter.read(&value.to_string())?;
+        let value = parameter.parse_value(&value.to_string())?;
         values.0.insert(parameter.name, value);
         Ok(values)
     }
@@ -146,7 +153,7 @@ impl Values {
     /// The workload has no such number.
     pub(crate) fn number(&self, name: &str) -> u64 {
         match self.0.get(name) {
-            Some(Value::Number(it)) => *it,
+            Some(ParameterValue::Number(it)) => *it,
             _ => panic!("no number {name} among the parameters"),
         }
     }
@@ -157,16 +164,16 @@ impl Values {
     /// The workload has no such text.
     pub(crate) fn text(&self, name: &str) -> &str {
         match self.0.get(name) {
-            Some(Value::Text(it)) => it,
+            Some(ParameterValue::Text(it)) => it,
             _ => panic!("no text {name} among the parameters"),
         }
     }
 
     /// For a result.
     pub(crate) fn to_json(&self) -> Map<String, Json> {
-        let json = |it: &Value| match it {
-            Value::Number(it) => Json::from(*it),
-            Value::Text(it) => Json::from(it.as_str()),
+        let json = |it: &ParameterValue| match it {
+            ParameterValue::Number(it) => Json::from(*it),
+            ParameterValue::Text(it) => Json::from(it.as_str()),
         };
         let all = self.0.iter();
         all.map(|(name, it)| ((*name).to_owned(), json(it)))
@@ -174,48 +181,52 @@ impl Values {
     }
 }
 
-impl Parameter {
-    fn read(&self, text: &str) -> Result<Value, Error> {
+impl WorkloadParameter {
+    fn parse_value(&self, input: &str) -> Result<ParameterValue, ParameterError> {
         match self.kind {
-            Kind::Number { min, max, .. } => match whole(text) {
-                Some(it) if (min..=max).contains(&it) => Ok(Value::Number(it)),
-                _ => Err(Error::Number {
+            ParameterKind::Number { min, max, .. } => match parse_integer(input) {
+                Some(it) if (min..=max).contains(&it) => Ok(ParameterValue::Number(it)),
+                _ => Err(ParameterError::InvalidNumber {
                     name: self.name,
-                    given: text.to_owned(),
+                    given: input.to_owned(),
                     min,
                     max,
                 }),
             },
-            Kind::Choice { of } if of.contains(&text) => Ok(Value::Text(text.to_owned())),
-            Kind::Choice { of } => Err(Error::Choice {
+            ParameterKind::Choice { choices } if choices.contains(&input) => {
+                Ok(ParameterValue::Text(input.to_owned()))
+            }
+            ParameterKind::Choice { choices } => Err(ParameterError::InvalidChoice {
                 name: self.name,
-                given: text.to_owned(),
-                of: of.join(", "),
+                given: input.to_owned(),
+                of: choices.join(", "),
             }),
-            Kind::Text => Ok(Value::Text(text.to_owned())),
+            ParameterKind::Text => Ok(ParameterValue::Text(input.to_owned())),
         }
     }
 
-    fn default(&self) -> Value {
+    fn default_value(&self) -> ParameterValue {
         match self.kind {
-            Kind::Number { default, .. } => Value::Number(default),
-            Kind::Choice { of } => Value::Text(of.first().copied().unwrap_or("").to_owned()),
-            Kind::Text => Value::Text(String::new()),
+            ParameterKind::Number { default, .. } => ParameterValue::Number(default),
+            ParameterKind::Choice { choices } => {
+                ParameterValue::Text(choices.first().copied().unwrap_or("").to_owned())
+            }
+            ParameterKind::Text => ParameterValue::Text(String::new()),
         }
     }
 
     /// What it may be, in words.
-    pub(crate) fn bounds(&self) -> String {
+    pub(crate) fn describe_allowed_values(&self) -> String {
         match self.kind {
-            Kind::Number { default, min, max } => format!("{default} ({min} to {max})"),
-            Kind::Choice { of } => of.join(" | "),
-            Kind::Text => "text".to_owned(),
+            ParameterKind::Number { default, min, max } => format!("{default} ({min} to {max})"),
+            ParameterKind::Choice { choices } => choices.join(" | "),
+            ParameterKind::Text => "text".to_owned(),
         }
     }
 }
 
 /// A whole number; `k` and `M` behind it for thousands and millions, `_` anywhere.
-pub(crate) fn whole(text: &str) -> Option<u64> {
+pub(crate) fn parse_integer(text: &str) -> Option<u64> {
     let text: String = text.chars().filter(|it| *it != '_').collect();
     let (text, scale) = match text.strip_suffix(['k', 'M']) {
         Some(rest) if text.ends_with('k') => (rest, 1000),
@@ -230,28 +241,28 @@ pub(crate) fn whole(text: &str) -> Option<u64> {
 mod tests {
     use super::*;
 
-    const ALL: &[Parameter] = &[
+    const ALL: &[WorkloadParameter] = &[
         number("agents", 10, 1, 1_000_000, "how many"),
         choice("kind", &["plain", "fancy"], "which"),
     ];
 
-    fn read(given: &[&str]) -> Result<Values, Error> {
+    fn parse_args(given: &[&str]) -> Result<ParameterValues, ParameterError> {
         let given: Vec<String> = given.iter().map(|it| (*it).to_owned()).collect();
-        Values::read(ALL, &given)
+        ParameterValues::parse(ALL, &given)
     }
 
     #[test]
-    fn defaults_and_what_is_given() {
-        let values = read(&["agents=20k"]).unwrap();
+    fn given_values_override_defaults() {
+        let values = parse_args(&["agents=20k"]).unwrap();
         assert_eq!(values.number("agents"), 20_000);
         assert_eq!(values.text("kind"), "plain");
-        assert_eq!(values.with(&ALL[0], 7).unwrap().number("agents"), 7);
-        assert!(values.with(&ALL[0], 0).is_err());
+        assert_eq!(values.with_number(&ALL[0], 7).unwrap().number("agents"), 7);
+        assert!(values.with_number(&ALL[0], 0).is_err());
     }
 
     #[test]
-    fn nonsense_is_refused_with_bounds() {
-        for (given, says) in [
+    fn invalid_values_are_rejected_with_allowed_range() {
+        for (given, expected) in [
             ("agents", "name=value"),
             ("agent=1", "this workload has agents, kind"),
             ("agents=0", "from 1 to 1000000"),
@@ -263,9 +274,12 @@ mod tests {
             ("agents=99999999999999999M", "from 1 to 1000000"),
             ("kind=x", "plain, fancy"),
         ] {
-            let text = read(&[given]).unwrap_err().to_string();
-            assert!(text.contains(says), "{given}: {text}");
+            let message = parse_args(&[given]).unwrap_err().to_string();
+            assert!(message.contains(expected), "{given}: {message}");
         }
-        assert_eq!(read(&["agents=1", "agents=2"]), Err(Error::Twice("agents")));
+        assert_eq!(
+            parse_args(&["agents=1", "agents=2"]),
+            Err(ParameterError::Duplicate("agents"))
+        );
     }
 }

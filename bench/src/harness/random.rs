@@ -4,15 +4,15 @@ use tepui_allocator::random::SplitMix64;
 
 /// A generator with the distributions that workloads need.
 #[derive(Clone, Debug)]
-pub(crate) struct Random(SplitMix64);
+pub(crate) struct WorkloadRng(SplitMix64);
 
-impl Random {
+impl WorkloadRng {
     /// A generator for one purpose: `stream` tells those of one seed apart.
-    pub(crate) fn new(seed: u64, stream: u64) -> Random {
+    pub(crate) fn new(seed: u64, stream: u64) -> WorkloadRng {
         let seed = seed ^ stream.wrapping_mul(0xd1b5_4a32_d192_ed03);
-        let mut it = Random(SplitMix64::new(seed));
-        it.next();
-        it
+        let mut rng = WorkloadRng(SplitMix64::new(seed));
+        rng.next();
+        rng
     }
 
     /// 64 bits.
@@ -26,32 +26,32 @@ impl Random {
     }
 
     /// From 0 (included) to 1.
-    pub(crate) fn unit(&mut self) -> f64 {
+    pub(crate) fn unit_interval(&mut self) -> f64 {
         (self.next() >> 11) as f64 / (1_u64 << 53) as f64
     }
 
     /// Exponentially distributed.
     pub(crate) fn exponential(&mut self, mean: f64) -> f64 {
-        -mean * (1.0 - self.unit()).ln()
+        -mean * (1.0 - self.unit_interval()).ln()
     }
 
     /// Distributed as `exp(N(ln median, sigma))`.
     pub(crate) fn log_normal(&mut self, median: f64, sigma: f64) -> f64 {
-        let (a, b) = (1.0 - self.unit(), self.unit());
+        let (a, b) = (1.0 - self.unit_interval(), self.unit_interval());
         let normal = (-2.0 * a.ln()).sqrt() * (std::f64::consts::TAU * b).cos();
         median * (sigma * normal).exp()
     }
 
     /// `count` different numbers below `bound`, in random order; all of them if there are fewer.
     pub(crate) fn distinct(&mut self, count: u64, bound: u64) -> Vec<u64> {
-        let mut all = std::collections::BTreeSet::new();
+        let mut seen = std::collections::BTreeSet::new();
         let mut order = Vec::new();
         // Floyd's way: no more draws than numbers.
-        for at in bound.saturating_sub(count)..bound {
-            let drawn = self.below(at + 1);
-            let it = if all.insert(drawn) { drawn } else { at };
-            all.insert(it);
-            order.push(it);
+        for upper in bound.saturating_sub(count)..bound {
+            let drawn = self.below(upper + 1);
+            let chosen = if seen.insert(drawn) { drawn } else { upper };
+            seen.insert(chosen);
+            order.push(chosen);
         }
         order
     }
@@ -62,10 +62,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_within_bounds_and_repeat_with_the_seed() {
-        let mut random = Random::new(7, 1);
-        let mut same = Random::new(7, 1);
-        let mut other = Random::new(7, 2);
+    fn values_are_in_range_and_reproducible() {
+        let mut random = WorkloadRng::new(7, 1);
+        let mut same = WorkloadRng::new(7, 1);
+        let mut other = WorkloadRng::new(7, 2);
         assert_eq!(random.next(), same.next());
         assert_ne!(random.next(), other.next());
         let mut distinct = random.distinct(50, 60);

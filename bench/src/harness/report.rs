@@ -3,9 +3,9 @@
 use super::{
     format,
     plot::{distributions, growth_curves},
-    result::{Results, Standing, Verdict, write_whole},
+    result::{GoalResult, GoalStatus, RunResults, write_atomically},
     statistics::quantile,
-    table::{goal, standing},
+    table::{format_goal_value, status_label},
 };
 use anyhow::Result;
 use std::{
@@ -15,7 +15,7 @@ use std::{
 
 /// Options of `tepui-bench report`.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Options {
+pub(crate) struct ReportOptions {
     /// Results of `tepui-bench run --out`
     #[arg(required = true, value_name = "FILE.json")]
     files: Vec<PathBuf>,
@@ -28,13 +28,13 @@ pub(crate) struct Options {
 ///
 /// # Errors
 /// A file is no result; the page cannot be written.
-pub(crate) fn run(options: &Options) -> Result<()> {
-    let all: Vec<Results> = options
+pub(crate) fn run(options: &ReportOptions) -> Result<()> {
+    let runs: Vec<RunResults> = options
         .files
         .iter()
-        .map(|it| Results::read(it))
+        .map(|it| RunResults::read(it))
         .collect::<Result<_>>()?;
-    write(&options.out, &all, &[])
+    write(&options.out, &runs, &[])
 }
 
 const STYLE: &str = "
@@ -55,21 +55,21 @@ td.missed { color: #b03a00; font-weight: 600 } td.open { color: #777 }
 ///
 /// # Errors
 /// The file cannot be written.
-pub(crate) fn write(path: &Path, all: &[Results], failures: &[(String, String)]) -> Result<()> {
-    write_whole(path, &page(all, failures))
+pub(crate) fn write(path: &Path, runs: &[RunResults], failures: &[(String, String)]) -> Result<()> {
+    write_atomically(path, &render_page(runs, failures))
 }
 
-fn page(all: &[Results], failures: &[(String, String)]) -> String {
+fn render_page(runs: &[RunResults], failures: &[(String, String)]) -> String {
     let mut out = format!(
         "<!doctype html>\n<html lang=\"en\"><head><meta charset=\"utf-8\">\n\
          <meta name=\"viewport\" content=\"width=device-width\">\n\
          <title>Tepui: measured</title><style>{STYLE}</style></head><body>\n\
          <h1>Tepui: measured</h1>\n"
     );
-    if let Some(first) = all.first() {
-        out += &circumstances(first);
+    if let Some(first) = runs.first() {
+        out += &render_environment(first);
     }
-    out += &summary(all);
+    out += &render_summary(runs);
     for (name, error) in failures {
         let _ = writeln!(
             out,
@@ -78,8 +78,8 @@ fn page(all: &[Results], failures: &[(String, String)]) -> String {
             escape(error)
         );
     }
-    for it in all {
-        out += &part(it);
+    for it in runs {
+        out += &render_workload(it);
     }
     out += "</body></html>\n";
     out
@@ -91,31 +91,34 @@ fn escape(text: &str) -> String {
         .replace('>', "&gt;")
 }
 
-fn circumstances(it: &Results) -> String {
-    let (machine, versions) = (&it.machine, &it.versions);
-    let mut text = format!(
+fn render_environment(results: &RunResults) -> String {
+    let (host, versions) = (&results.machine, &results.versions);
+    let mut html = format!(
         "<p class=\"quiet\">Version {} {} ({} build) on {} cores of {}, {} of memory, Linux {}; \
          load {:.1} when it began.</p>\n",
         escape(&versions.tepui),
         escape(&versions.commit),
         escape(&versions.profile),
-        machine.cores,
-        escape(&machine.cpu),
-        format::bytes(machine.memory_bytes as f64),
-        escape(&machine.kernel),
-        machine.load,
+        host.cores,
+        escape(&host.cpu),
+        format::bytes(host.memory_bytes as f64),
+        escape(&host.kernel),
+        host.load,
     );
     if versions.profile == "debug" {
-        text += "<p class=\"missed\">A debug build: its times say nothing.</p>\n";
+        html += "<p class=\"missed\">A debug build: its times say nothing.</p>\n";
     }
-    text += "<p class=\"quiet\">Names in brackets are denominators: what the machine can do at \
+    html += "<p class=\"quiet\">Names in brackets are denominators: what the machine can do at \
              least, measured in the same run. Ratios to them say something, absolute times depend \
              on the machine and on who else used it.</p>\n";
-    text
+    html
 }
 
 /// A table with a header; cells are escaped, the class of the last one is given.
-fn table(columns: &[&str], rows: impl Iterator<Item = (Vec<String>, &'static str)>) -> String {
+fn render_table(
+    columns: &[&str],
+    rows: impl Iterator<Item = (Vec<String>, &'static str)>,
+) -> String {
     let mut out = "<div class=\"scroll\"><table><tr>".to_owned();
     for it in columns {
         let _ = write!(out, "<th>{}</th>", escape(it));
@@ -124,8 +127,8 @@ fn table(columns: &[&str], rows: impl Iterator<Item = (Vec<String>, &'static str
     for (cells, class) in rows {
         out += "<tr>";
         let last = cells.len().saturating_sub(1);
-        for (at, it) in cells.iter().enumerate() {
-            let class = match at == last && !class.is_empty() {
+        for (index, it) in cells.iter().enumerate() {
+            let class = match index == last && !class.is_empty() {
                 true => format!(" class=\"{class}\""),
                 false => String::new(),
             };
@@ -136,39 +139,44 @@ fn table(columns: &[&str], rows: impl Iterator<Item = (Vec<String>, &'static str
     out + "</table></div>\n"
 }
 
-fn verdict(it: &Verdict) -> (Vec<String>, &'static str) {
-    let class = match it.standing {
-        Standing::Aim => "aim",
-        Standing::Met => "met",
-        Standing::Missed => "missed",
-        Standing::Open => "open",
+fn verdict_row(verdict: &GoalResult) -> (Vec<String>, &'static str) {
+    let class = match verdict.standing {
+        GoalStatus::Aim => "aim",
+        GoalStatus::Met => "met",
+        GoalStatus::Missed => "missed",
+        GoalStatus::Open => "open",
     };
     let cells = vec![
-        it.name.clone(),
-        it.size
+        verdict.name.clone(),
+        verdict
+            .size
             .map_or("all".to_owned(), |it| format::number(it as f64)),
-        it.value
-            .map_or("-".to_owned(), |value| goal(value, it.unit)),
-        goal(it.must, it.unit),
-        goal(it.aim, it.unit),
-        standing(it).to_owned(),
+        verdict.value.map_or("-".to_owned(), |value| {
+            format_goal_value(value, verdict.unit)
+        }),
+        format_goal_value(verdict.must, verdict.unit),
+        format_goal_value(verdict.aim, verdict.unit),
+        status_label(verdict).to_owned(),
     ];
     (cells, class)
 }
 
-fn summary(all: &[Results]) -> String {
-    let rows = all.iter().flat_map(|results| {
+fn render_summary(runs: &[RunResults]) -> String {
+    let rows = runs.iter().flat_map(|results| {
         results.verdicts.iter().map(move |it| {
-            let (mut cells, class) = verdict(it);
+            let (mut cells, class) = verdict_row(it);
             cells.insert(0, results.workload.clone());
             (cells, class)
         })
     });
     let columns = ["workload", "number", "size", "measured", "must", "aim", ""];
-    format!("<h2>What is demanded</h2>\n{}", table(&columns, rows))
+    format!(
+        "<h2>What is demanded</h2>\n{}",
+        render_table(&columns, rows)
+    )
 }
 
-fn part(it: &Results) -> String {
+fn render_workload(it: &RunResults) -> String {
     let mut out = format!(
         "<h2>{}</h2>\n<p>{}.</p>\n",
         escape(&it.workload),
@@ -197,7 +205,8 @@ fn part(it: &Results) -> String {
     let size = it.size_parameter.as_deref().unwrap_or("size");
     let rows = it.points.iter().flat_map(|point| {
         point.metrics.iter().map(move |metric| {
-            let show = |fraction| format::value(quantile(&metric.samples, fraction), metric.unit);
+            let format_quantile =
+                |fraction| format::value(quantile(&metric.samples, fraction), metric.unit);
             let counts = metric.counts.iter().filter(|(_, it)| **it != 0.0);
             let counts: Vec<String> = counts
                 .map(|(name, it)| format!("{} {name}", format::number(*it)))
@@ -212,9 +221,9 @@ fn part(it: &Results) -> String {
                     .size
                     .map_or("-".to_owned(), |it| format::number(it as f64)),
                 metric.samples.len().to_string(),
-                show(0.5),
-                show(0.9),
-                show(1.0),
+                format_quantile(0.5),
+                format_quantile(0.9),
+                format_quantile(1.0),
                 counts.join(", "),
             ];
             (cells, "quiet")
@@ -229,14 +238,14 @@ fn part(it: &Results) -> String {
         "max",
         "counted, for one sample",
     ];
-    out += &table(&columns, rows);
+    out += &render_table(&columns, rows);
     for note in it.points.iter().flat_map(|it| &it.notes) {
         let _ = writeln!(out, "<p>{}</p>", escape(note));
     }
-    let this = [(it.workload.clone(), it.clone())];
+    let plot_input = [(it.workload.clone(), it.clone())];
     out += &match it.points.len() {
-        0 | 1 => distributions(&this),
-        _ => growth_curves(&this),
+        0 | 1 => distributions(&plot_input),
+        _ => growth_curves(&plot_input),
     };
     out
 }
@@ -244,26 +253,26 @@ fn part(it: &Results) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::harness::result::{Metric, Point, Unit};
+    use crate::harness::result::{MetricSamples, MetricUnit, SizeResult};
 
     #[test]
-    fn the_page_is_whole_and_needs_nothing_else() {
-        let metric = Metric {
+    fn page_is_well_formed_and_self_contained() {
+        let metric = MetricSamples {
             name: "cycle <1>".into(),
-            unit: Unit::Seconds,
+            unit: MetricUnit::Seconds,
             is_denominator: false,
             samples: vec![1.0, 2.0],
             counts: [("agents".to_owned(), 3.0)].into(),
         };
-        let results = Results {
+        let results = RunResults {
             workload: "w".into(),
-            points: vec![Point {
+            points: vec![SizeResult {
                 metrics: vec![metric],
-                ..Point::default()
+                ..SizeResult::default()
             }],
-            ..Results::default()
+            ..RunResults::default()
         };
-        let page = page(&[results], &[("x".into(), "a & b".into())]);
+        let page = render_page(&[results], &[("x".into(), "a & b".into())]);
         assert!(page.contains("<svg") && page.ends_with("</html>\n"));
         assert!(page.contains("cycle &lt;1&gt;") && page.contains("a &amp; b"));
         // The only addresses are names of formats.

@@ -1,7 +1,7 @@
 //! Results as they are written and read: one JSON file a run.
 
 use super::{
-    environment::{Machine, Versions},
+    environment::{BenchHost, BuildInfo},
     statistics,
 };
 use anyhow::{Context, Result, bail};
@@ -10,14 +10,14 @@ use serde_json::{Map, Value};
 use std::{collections::BTreeMap, fs, os::unix::fs::PermissionsExt, path::Path};
 
 /// Changes when older readers would misread newer files.
-pub(crate) const FORMAT: u32 = 1;
+pub(crate) const FORMAT_VERSION: u32 = 1;
 /// Larger files are no results: a million samples of twenty metrics fit.
-const MAX_BYTES: u64 = 512 << 20;
+const MAX_FILE_BYTES: u64 = 512 << 20;
 
 /// What a metric counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Unit {
+pub(crate) enum MetricUnit {
     /// Time; less is better.
     Seconds,
     /// Memory; less is better.
@@ -28,20 +28,20 @@ pub(crate) enum Unit {
     Count,
 }
 
-impl Unit {
+impl MetricUnit {
     /// Whether more of it is better.
-    pub(crate) fn more_is_better(self) -> bool {
-        self == Unit::PerSecond
+    pub(crate) fn higher_is_better(self) -> bool {
+        self == MetricUnit::PerSecond
     }
 }
 
 /// One thing that was measured, at one size.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Metric {
+pub(crate) struct MetricSamples {
     /// What it is.
     pub(crate) name: String,
     /// What its samples count.
-    pub(crate) unit: Unit,
+    pub(crate) unit: MetricUnit,
     /// Whether it is what the machine can do, which others are set in proportion to.
     #[serde(default)]
     pub(crate) is_denominator: bool,
@@ -52,7 +52,7 @@ pub(crate) struct Metric {
     pub(crate) counts: BTreeMap<String, f64>,
 }
 
-impl Metric {
+impl MetricSamples {
     /// The middle of the samples.
     pub(crate) fn median(&self) -> f64 {
         statistics::median(&self.samples)
@@ -61,21 +61,21 @@ impl Metric {
 
 /// What was measured at one size.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Point {
+pub(crate) struct SizeResult {
     /// The value of the parameter that makes the size; none where there is none.
     pub(crate) size: Option<u64>,
     /// All parameters.
     pub(crate) parameters: Map<String, Value>,
     /// In the order in which they were first measured.
-    pub(crate) metrics: Vec<Metric>,
+    pub(crate) metrics: Vec<MetricSamples>,
     /// What else is to be said.
     #[serde(default)]
     pub(crate) notes: Vec<String>,
 }
 
-impl Point {
+impl SizeResult {
     /// The metric of this name.
-    pub(crate) fn metric(&self, name: &str) -> Option<&Metric> {
+    pub(crate) fn metric(&self, name: &str) -> Option<&MetricSamples> {
         self.metrics.iter().find(|it| it.name == name)
     }
 }
@@ -83,7 +83,7 @@ impl Point {
 /// How a number stands to what is demanded of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Standing {
+pub(crate) enum GoalStatus {
     /// As good as is aimed at.
     Aim,
     /// As good as it must be.
@@ -96,14 +96,14 @@ pub(crate) enum Standing {
 
 /// A number that is demanded.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Verdict {
+pub(crate) struct GoalResult {
     /// What of what.
     pub(crate) name: String,
     /// At which size; none for all together.
     pub(crate) size: Option<u64>,
     /// What the number counts; none for a ratio or an exponent.
     #[serde(default)]
-    pub(crate) unit: Option<Unit>,
+    pub(crate) unit: Option<MetricUnit>,
     /// What was measured.
     pub(crate) value: Option<f64>,
     /// What it must be, at most (at least where more is better).
@@ -111,12 +111,12 @@ pub(crate) struct Verdict {
     /// What is aimed at.
     pub(crate) aim: f64,
     /// Whether it is.
-    pub(crate) standing: Standing,
+    pub(crate) standing: GoalStatus,
 }
 
 /// How a metric grows with the size.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Growing {
+pub(crate) struct MetricGrowth {
     /// Which metric, or `metric: count` of it.
     pub(crate) metric: String,
     /// The exponent: 1 for twice as much at twice the size.
@@ -129,7 +129,7 @@ pub(crate) struct Growing {
 
 /// A whole run.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Results {
+pub(crate) struct RunResults {
     /// [`FORMAT`].
     pub(crate) format: u32,
     /// Which workload.
@@ -143,9 +143,9 @@ pub(crate) struct Results {
     /// The parameter that makes the size.
     pub(crate) size_parameter: Option<String>,
     /// Where.
-    pub(crate) machine: Machine,
+    pub(crate) machine: BenchHost,
     /// With what.
-    pub(crate) versions: Versions,
+    pub(crate) versions: BuildInfo,
     /// When it began, in seconds of the Unix epoch.
     pub(crate) started_at: u64,
     /// How long it took.
@@ -153,35 +153,35 @@ pub(crate) struct Results {
     /// It was ended before all was measured; what is here is whole.
     pub(crate) interrupted: bool,
     /// By rising size.
-    pub(crate) points: Vec<Point>,
+    pub(crate) points: Vec<SizeResult>,
     /// Over the sizes.
     #[serde(default)]
-    pub(crate) growth: Vec<Growing>,
+    pub(crate) growth: Vec<MetricGrowth>,
     /// What is demanded.
     #[serde(default)]
-    pub(crate) verdicts: Vec<Verdict>,
+    pub(crate) verdicts: Vec<GoalResult>,
 }
 
-impl Results {
+impl RunResults {
     /// Reads a file.
     ///
     /// # Errors
     /// It is no result, or one of another format.
-    pub(crate) fn read(path: &Path) -> Result<Results> {
+    pub(crate) fn read(path: &Path) -> Result<RunResults> {
         let name = path.display();
-        let size = fs::metadata(path).with_context(|| format!("reading {name}"))?;
-        if size.len() > MAX_BYTES {
+        let metadata = fs::metadata(path).with_context(|| format!("reading {name}"))?;
+        if metadata.len() > MAX_FILE_BYTES {
             bail!(
-                "{name} has {} bytes; results have at most {MAX_BYTES}",
-                size.len()
+                "{name} has {} bytes; results have at most {MAX_FILE_BYTES}",
+                metadata.len()
             );
         }
-        let text = fs::read_to_string(path).with_context(|| format!("reading {name}"))?;
-        let results: Results = serde_json::from_str(&text)
+        let contents = fs::read_to_string(path).with_context(|| format!("reading {name}"))?;
+        let results: RunResults = serde_json::from_str(&contents)
             .with_context(|| format!("{name} is no result of `tepui-bench run`"))?;
-        if results.format != FORMAT {
+        if results.format != FORMAT_VERSION {
             bail!(
-                "{name} has format {}; this harness reads {FORMAT}",
+                "{name} has format {}; this harness reads {FORMAT_VERSION}",
                 results.format
             );
         }
@@ -193,17 +193,17 @@ impl Results {
     /// # Errors
     /// The file cannot be written.
     pub(crate) fn write(&self, path: &Path) -> Result<()> {
-        let text = serde_json::to_string_pretty(self)?;
-        write_whole(path, &text)
+        let contents = serde_json::to_string_pretty(self)?;
+        write_atomically(path, &contents)
     }
 
     /// Fits a power law to each metric that was measured at several sizes, and to its counts.
-    pub(crate) fn fit(&mut self) {
-        let mut all: Vec<(String, Vec<(f64, f64)>)> = Vec::new();
+    pub(crate) fn fit_growth(&mut self) {
+        let mut series: Vec<(String, Vec<(f64, f64)>)> = Vec::new();
         let mut add =
-            |name: String, size: f64, value: f64| match all.iter_mut().find(|it| it.0 == name) {
+            |name: String, size: f64, value: f64| match series.iter_mut().find(|it| it.0 == name) {
                 Some((_, points)) => points.push((size, value)),
-                None => all.push((name, vec![(size, value)])),
+                None => series.push((name, vec![(size, value)])),
             };
         for point in &self.points {
             let Some(size) = point.size else { continue };
@@ -215,15 +215,15 @@ impl Results {
             }
         }
         let fit = |(metric, points): &(String, Vec<(f64, f64)>)| {
-            let it = statistics::growth(points)?;
-            Some(Growing {
+            let it = statistics::fit_power_law(points)?;
+            Some(MetricGrowth {
                 metric: metric.clone(),
                 exponent: it.exponent,
                 error: Some(it.error).filter(|it| it.is_finite()),
                 factor: it.factor,
             })
         };
-        self.growth = all.iter().filter_map(fit).collect();
+        self.growth = series.iter().filter_map(fit).collect();
     }
 }
 
@@ -231,19 +231,19 @@ impl Results {
 ///
 /// # Errors
 /// The folder is not there, or may not be written.
-pub(crate) fn write_whole(path: &Path, text: &str) -> Result<()> {
-    let folder = match path.parent() {
+pub(crate) fn write_atomically(path: &Path, contents: &str) -> Result<()> {
+    let dir = match path.parent() {
         Some(it) if !it.as_os_str().is_empty() => it,
         _ => Path::new("."),
     };
-    let written = (|| -> Result<()> {
+    let result = (|| -> Result<()> {
         // As any other new file: temporary ones are for their owner alone.
         let mut file = tempfile::Builder::new()
             .permissions(fs::Permissions::from_mode(0o666))
-            .tempfile_in(folder)?;
-        std::io::Write::write_all(&mut file, text.as_bytes())?;
+            .tempfile_in(dir)?;
+        std::io::Write::write_all(&mut file, contents.as_bytes())?;
         file.persist(path)?;
         Ok(())
     })();
-    written.with_context(|| format!("writing {}", path.display()))
+    result.with_context(|| format!("writing {}", path.display()))
 }

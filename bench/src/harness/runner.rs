@@ -1,31 +1,31 @@
 //! `run`: checks what is asked for, measures, writes what was measured.
 
 use super::{
-    format,
-    environment::{Machine, Versions},
+    environment::{BenchHost, BuildInfo},
+    format, interrupt,
+    measurement::Measurement,
     memory,
-    parameters::{self, Kind, Values},
-    measurement::Measure,
-    result::{FORMAT, Point, Results, Standing, Verdict},
+    parameters::{self, ParameterKind, ParameterValues},
+    result::{FORMAT_VERSION, GoalResult, GoalStatus, RunResults, SizeResult},
     statistics::quantile,
-    interrupt, table,
-    workload::{By, Goal, NO_BOUND, Workload},
+    table,
+    workload::{GoalStatistic, NO_LIMIT, PerformanceGoal, Workload},
 };
 use anyhow::{Context, Result, bail};
 use std::{
     path::PathBuf,
     time::{Instant, SystemTime, UNIX_EPOCH},
 };
-use tepui_cli::Access;
+use tepui_cli::ConnectionOptions;
 
 /// Part of the memory at hand that a run may take: the rest is for what it starts and for others.
-const MEMORY_SHARE: f64 = 0.85;
+const MAX_MEMORY_FRACTION: f64 = 0.85;
 /// More samples tell nothing more and take for ever.
 const MAX_REPEATS: u64 = 1_000_000;
 
 /// Options of `tepui-bench run`.
 #[derive(Clone, Debug, Default, clap::Args)]
-pub(crate) struct Options {
+pub(crate) struct WorkloadRunOptions {
     /// Which workload; `tepui-bench list` says which there are
     name: String,
     /// Sets a parameter; may be repeated
@@ -53,15 +53,15 @@ pub(crate) struct Options {
         flatten,
         next_help_heading = "For masters that are there already (-p master=)"
     )]
-    access: Access,
+    access: ConnectionOptions,
 }
 
 /// A checked request.
-struct Plan {
+struct RunPlan {
     workload: &'static Workload,
-    points: Vec<(Option<u64>, Values)>,
+    points: Vec<(Option<u64>, ParameterValues)>,
     repeats: u64,
-    access: Access,
+    access: ConnectionOptions,
 }
 
 /// Runs the workload: the status to end with.
@@ -69,29 +69,29 @@ struct Plan {
 /// # Errors
 /// What is asked for makes no sense or does not fit the memory; the workload failed before it
 /// measured anything.
-pub(crate) fn run(workloads: &[&'static Workload], options: &Options) -> Result<i32> {
-    let plan = plan(workloads, options, memory::available())?;
+pub(crate) fn run(workloads: &[&'static Workload], options: &WorkloadRunOptions) -> Result<i32> {
+    let plan = build_plan(workloads, options, memory::available_bytes())?;
     let out = options.out.as_deref();
     if let Some(path) = out {
         check_writable(path)?;
     }
-    let (results, failed) = measure(&plan, options.seed, |so_far| match out {
-        Some(path) => so_far.write(path),
+    let (results, failure) = execute_plan(&plan, options.seed, |partial_results| match out {
+        Some(path) => partial_results.write(path),
         None => Ok(()),
     })?;
     match options.json {
         true => println!("{}", serde_json::to_string_pretty(&results)?),
-        false => print!("{}", table::results(&results)),
+        false => print!("{}", table::format_results(&results)),
     }
-    if let Some(error) = failed {
+    if let Some(error) = failure {
         return Err(error.context("what was measured before this is whole"));
     }
     let missed = results
         .verdicts
         .iter()
-        .any(|it| it.standing == Standing::Missed);
+        .any(|it| it.standing == GoalStatus::Missed);
     Ok(match results.interrupted {
-        true => interrupt::INTERRUPTED,
+        true => interrupt::EXIT_INTERRUPTED,
         false => i32::from(options.check && missed),
     })
 }
@@ -105,54 +105,54 @@ pub(crate) fn run_with(
     parameters: &[&str],
     sizes: &[&str],
     repeats: Option<u64>,
-) -> Result<Results> {
-    let options = options(workload, parameters, sizes, repeats);
-    let plan = plan(&[workload], &options, memory::available())?;
-    let (results, failed) = measure(&plan, options.seed, |_| Ok(()))?;
-    match failed {
+) -> Result<RunResults> {
+    let options = options_for(workload, parameters, sizes, repeats);
+    let plan = build_plan(&[workload], &options, memory::available_bytes())?;
+    let (results, failure) = execute_plan(&plan, options.seed, |_| Ok(()))?;
+    match failure {
         Some(error) => Err(error),
         None => Ok(results),
     }
 }
 
-fn options(
+fn options_for(
     workload: &Workload,
     parameters: &[&str],
     sizes: &[&str],
     repeats: Option<u64>,
-) -> Options {
-    let owned = |texts: &[&str]| texts.iter().map(|it| (*it).to_owned()).collect();
-    Options {
+) -> WorkloadRunOptions {
+    let owned = |strings: &[&str]| strings.iter().map(|it| (*it).to_owned()).collect();
+    WorkloadRunOptions {
         name: workload.name.to_owned(),
         parameters: owned(parameters),
         sizes: owned(sizes),
         repeats,
         seed: 1,
-        ..Options::default()
+        ..WorkloadRunOptions::default()
     }
 }
 
 /// Whether a workload takes these, on a machine with memory enough.
 #[cfg(test)]
-pub(crate) fn check(
+pub(crate) fn validate_arguments(
     workload: &'static Workload,
     parameters: &[&str],
     sizes: &[&str],
 ) -> Result<()> {
-    plan(
+    build_plan(
         &[workload],
-        &options(workload, parameters, sizes, None),
+        &options_for(workload, parameters, sizes, None),
         None,
     )
     .map(drop)
 }
 
 fn check_writable(path: &std::path::Path) -> Result<()> {
-    let folder = match path.parent() {
+    let dir = match path.parent() {
         Some(it) if !it.as_os_str().is_empty() => it,
         _ => std::path::Path::new("."),
     };
-    tempfile::NamedTempFile::new_in(folder)
+    tempfile::NamedTempFile::new_in(dir)
         .with_context(|| format!("{} cannot be written", path.display()))?;
     if path.is_dir() {
         bail!(
@@ -163,11 +163,11 @@ fn check_writable(path: &std::path::Path) -> Result<()> {
     Ok(())
 }
 
-fn plan(
+fn build_plan(
     workloads: &[&'static Workload],
-    options: &Options,
+    options: &WorkloadRunOptions,
     available: Option<u64>,
-) -> Result<Plan> {
+) -> Result<RunPlan> {
     let Some(workload) = workloads.iter().find(|it| it.name == options.name) else {
         let names: Vec<&str> = workloads.iter().map(|it| it.name).collect();
         bail!(
@@ -180,14 +180,14 @@ fn plan(
     if !(1..=MAX_REPEATS).contains(&repeats) {
         bail!("--repeats is {repeats}; expected 1 to {MAX_REPEATS}");
     }
-    let values = Values::read(workload.parameters, &options.parameters)?;
-    let points = points(workload, options, &values)?;
+    let values = ParameterValues::parse(workload.parameters, &options.parameters)?;
+    let points = resolve_sizes(workload, options, &values)?;
     if let Some(available) = available {
         for (size, values) in &points {
             check_memory(workload, *size, values, available)?;
         }
     }
-    Ok(Plan {
+    Ok(RunPlan {
         workload,
         points,
         repeats,
@@ -195,11 +195,11 @@ fn plan(
     })
 }
 
-fn points(
+fn resolve_sizes(
     workload: &'static Workload,
-    options: &Options,
-    values: &Values,
-) -> Result<Vec<(Option<u64>, Values)>> {
+    options: &WorkloadRunOptions,
+    values: &ParameterValues,
+) -> Result<Vec<(Option<u64>, ParameterValues)>> {
     let Some(parameter) = workload.size_parameter() else {
         if !options.sizes.is_empty() {
             bail!("{} has no size to vary; use --param", workload.name);
@@ -219,7 +219,7 @@ fn points(
         (true, false) => workload.default_sizes(),
         (false, _) => {
             let read = |text: &String| {
-                parameters::whole(text.trim())
+                parameters::parse_integer(text.trim())
                     .with_context(|| format!("--sizes has {text:?}; expected whole numbers"))
             };
             options
@@ -231,7 +231,7 @@ fn points(
     };
     sizes.sort_unstable();
     sizes.dedup();
-    let point = |size: u64| Ok((Some(size), values.with(parameter, size)?));
+    let point = |size: u64| Ok((Some(size), values.with_number(parameter, size)?));
     sizes.into_iter().map(point).collect()
 }
 
@@ -239,29 +239,29 @@ fn points(
 fn check_memory(
     workload: &Workload,
     size: Option<u64>,
-    values: &Values,
+    values: &ParameterValues,
     available: u64,
 ) -> Result<()> {
-    let budget = (available as f64 * MEMORY_SHARE) as u64;
-    let need = (workload.memory)(values);
-    if need <= budget {
+    let budget = (available as f64 * MAX_MEMORY_FRACTION) as u64;
+    let required = (workload.estimate_memory)(values);
+    if required <= budget {
         return Ok(());
     }
-    let mut text = format!(
+    let mut message = format!(
         "{}{} needs about {} of memory; {} are at hand, of which a run may take {}",
         workload.name,
         size.map_or(String::new(), |it| format!(" at size {it}")),
-        format::bytes(need as f64),
+        format::bytes(required as f64),
         format::bytes(available as f64),
         format::bytes(budget as f64),
     );
     if let Some(parameter) = workload.size_parameter()
-        && let Kind::Number { min, .. } = parameter.kind
+        && let ParameterKind::Number { min, .. } = parameter.kind
         && let Some(size) = size
     {
         let fits = |size: u64| {
-            let values = values.with(parameter, size);
-            values.is_ok_and(|it| (workload.memory)(&it) <= budget)
+            let values = values.with_number(parameter, size);
+            values.is_ok_and(|it| (workload.estimate_memory)(&it) <= budget)
         };
         let (mut low, mut high) = (min, size);
         if fits(min) {
@@ -273,51 +273,51 @@ fn check_memory(
                     high = middle
                 }
             }
-            text += &format!("; {}={low} would fit", parameter.name);
+            message += &format!("; {}={low} would fit", parameter.name);
         }
     }
-    bail!(text)
+    bail!(message)
 }
 
 /// Measures all points, and tells `keep` of what there is after each. A workload that fails
 /// ends the run; what was measured before is kept, unless it is nothing.
-fn measure(
-    plan: &Plan,
+fn execute_plan(
+    plan: &RunPlan,
     seed: u64,
-    mut keep: impl FnMut(&Results) -> Result<()>,
-) -> Result<(Results, Option<anyhow::Error>)> {
-    interrupt::listen();
+    mut save: impl FnMut(&RunResults) -> Result<()>,
+) -> Result<(RunResults, Option<anyhow::Error>)> {
+    interrupt::install_handler();
     let workload = plan.workload;
     let started = Instant::now();
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH);
-    let mut results = Results {
-        format: FORMAT,
+    let mut results = RunResults {
+        format: FORMAT_VERSION,
         workload: workload.name.to_owned(),
-        about: workload.about.to_owned(),
+        about: workload.description.to_owned(),
         seed,
         repeats: plan.repeats,
         size_parameter: workload.size.map(str::to_owned),
-        machine: Machine::this(),
-        versions: Versions::this(),
+        machine: BenchHost::current(),
+        versions: BuildInfo::current(),
         started_at: since_epoch.map_or(0, |it| it.as_secs()),
-        ..Results::default()
+        ..RunResults::default()
     };
     for (size, values) in &plan.points {
-        let mut measure = Measure::new(values.clone(), *size, seed, plan.repeats);
+        let mut measure = Measurement::new(values.clone(), *size, seed, plan.repeats);
         measure.access.clone_from(&plan.access);
-        let ran = (workload.run)(&mut measure);
+        let outcome = (workload.run)(&mut measure);
         let point = measure.finish();
         if !point.metrics.is_empty() {
             results.points.push(point);
         }
-        results.interrupted = interrupt::asked() || ran.is_err();
+        results.interrupted = interrupt::is_requested() || outcome.is_err();
         results.seconds = started.elapsed().as_secs_f64();
-        results.fit();
-        results.verdicts = verdicts(workload.goals, &results);
+        results.fit_growth();
+        results.verdicts = evaluate_goals(workload.goals, &results);
         if !results.points.is_empty() {
-            keep(&results)?;
+            save(&results)?;
         }
-        if let Err(error) = ran {
+        if let Err(error) = outcome {
             return match results.points.is_empty() {
                 true => Err(error),
                 false => Ok((results, Some(error))),
@@ -330,92 +330,99 @@ fn measure(
     Ok((results, None))
 }
 
-fn verdicts(goals: &[Goal], results: &Results) -> Vec<Verdict> {
-    let mut all = Vec::new();
+fn evaluate_goals(goals: &[PerformanceGoal], results: &RunResults) -> Vec<GoalResult> {
+    let mut goal_results = Vec::new();
     for goal in goals {
         let verdict = |size: Option<u64>, value: Option<f64>| {
             let metric = results.points.iter().find_map(|it| it.metric(goal.metric));
-            let by_value = matches!(goal.by, By::Value | By::Ratio(_) | By::Tail(_));
-            let more = by_value && metric.is_some_and(|it| it.unit.more_is_better());
-            let reaches = |bound: f64, it: f64| match more {
-                true => it >= bound || bound == NO_BOUND,
+            let by_value = matches!(
+                goal.statistic,
+                GoalStatistic::Median | GoalStatistic::MedianRatio(_) | GoalStatistic::P99Ratio(_)
+            );
+            let higher_is_better = by_value && metric.is_some_and(|it| it.unit.higher_is_better());
+            let reaches = |bound: f64, it: f64| match higher_is_better {
+                true => it >= bound || bound == NO_LIMIT,
                 false => it <= bound,
             };
             let standing = match value {
-                None => Standing::Open,
-                Some(it) if reaches(goal.aim, it) => Standing::Aim,
-                Some(it) if reaches(goal.must, it) => Standing::Met,
-                Some(_) => Standing::Missed,
+                None => GoalStatus::Open,
+                Some(it) if reaches(goal.aim, it) => GoalStatus::Aim,
+                Some(it) if reaches(goal.must, it) => GoalStatus::Met,
+                Some(_) => GoalStatus::Missed,
             };
-            Verdict {
+            GoalResult {
                 name: goal.name(),
                 size,
                 unit: metric
                     .map(|it| it.unit)
-                    .filter(|_| matches!(goal.by, By::Value)),
+                    .filter(|_| matches!(goal.statistic, GoalStatistic::Median)),
                 value,
                 must: goal.must,
                 aim: goal.aim,
                 standing,
             }
         };
-        if let By::Exponent = goal.by {
-            let grows = results.growth.iter().find(|it| it.metric == goal.metric);
-            all.push(verdict(None, grows.map(|it| it.exponent)));
+        if let GoalStatistic::GrowthExponent = goal.statistic {
+            let growth = results.growth.iter().find(|it| it.metric == goal.metric);
+            goal_results.push(verdict(None, growth.map(|it| it.exponent)));
             continue;
         }
-        let is_meant = |it: &&Point| {
+        let is_in_range = |it: &&SizeResult| {
             it.size
                 .is_none_or(|it| (goal.sizes.0..=goal.sizes.1).contains(&it))
         };
-        for point in results.points.iter().filter(is_meant) {
+        for point in results.points.iter().filter(is_in_range) {
             let median = |name| point.metric(name).map(|it| it.median());
             let tail = |name| point.metric(name).map(|it| quantile(&it.samples, 0.99));
-            let value = match goal.by {
-                By::Ratio(other) => median(goal.metric).and_then(|it| Some(it / median(other)?)),
-                By::Tail(other) => tail(goal.metric).and_then(|it| Some(it / tail(other)?)),
+            let value = match goal.statistic {
+                GoalStatistic::MedianRatio(other) => {
+                    median(goal.metric).and_then(|it| Some(it / median(other)?))
+                }
+                GoalStatistic::P99Ratio(other) => {
+                    tail(goal.metric).and_then(|it| Some(it / tail(other)?))
+                }
                 _ => median(goal.metric),
             };
-            all.push(verdict(point.size, value.filter(|it| it.is_finite())));
+            goal_results.push(verdict(point.size, value.filter(|it| it.is_finite())));
         }
     }
-    all
+    goal_results
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::harness::{parameters::number, result::Unit, workload::ANY};
+    use crate::harness::{parameters::number, result::MetricUnit, workload::ALL_SIZES};
 
     static SQUARES: Workload = Workload {
         name: "squares",
-        about: "for tests",
+        description: "for tests",
         parameters: &[number("edge", 4, 1, 1000, "how long")],
         size: Some("edge"),
         sizes: &[2, 4, 8],
         repeats: 3,
         goals: &[
-            Goal {
+            PerformanceGoal {
                 metric: "area",
-                by: By::Exponent,
+                statistic: GoalStatistic::GrowthExponent,
                 must: 1.0,
                 aim: 0.5,
-                sizes: ANY,
+                sizes: ALL_SIZES,
             },
-            Goal {
+            PerformanceGoal {
                 metric: "area",
-                by: By::Ratio("edge"),
+                statistic: GoalStatistic::MedianRatio("edge"),
                 must: 4.0,
                 aim: 2.0,
-                sizes: ANY,
+                sizes: ALL_SIZES,
             },
         ],
-        memory: |values| values.number("edge") * 1000,
+        estimate_memory: |values| values.number("edge") * 1000,
         run: |measure| {
             let edge = measure.number("edge") as f64;
             for _ in 0..measure.repeats {
-                measure.sample("area", Unit::Count, edge * edge);
-                measure.sample("edge", Unit::Count, edge);
+                measure.record_sample("area", MetricUnit::Count, edge * edge);
+                measure.record_sample("edge", MetricUnit::Count, edge);
             }
             match edge == 13.0 {
                 true => bail!("bad luck"),
@@ -424,26 +431,26 @@ mod tests {
         },
     };
 
-    fn options(parameters: &[&str], sizes: &[&str]) -> Options {
-        let owned = |texts: &[&str]| texts.iter().map(|it| (*it).to_owned()).collect();
-        Options {
+    fn options(parameters: &[&str], sizes: &[&str]) -> WorkloadRunOptions {
+        let owned = |strings: &[&str]| strings.iter().map(|it| (*it).to_owned()).collect();
+        WorkloadRunOptions {
             name: "squares".into(),
             parameters: owned(parameters),
             sizes: owned(sizes),
-            ..Options::default()
+            ..WorkloadRunOptions::default()
         }
     }
 
-    fn refusal(options: &Options) -> String {
-        match plan(&[&SQUARES], options, Some(100_000)) {
+    fn rejection_message(options: &WorkloadRunOptions) -> String {
+        match build_plan(&[&SQUARES], options, Some(100_000)) {
             Ok(_) => String::new(),
             Err(error) => error.to_string(),
         }
     }
 
     #[test]
-    fn what_makes_no_sense_is_refused_before_anything_runs() {
-        for (options, says) in [
+    fn invalid_options_are_rejected_before_running() {
+        for (options, expected) in [
             (options(&[], &["x"]), "expected whole numbers"),
             (options(&[], &["0"]), "from 1 to 1000"),
             (options(&[], &["1M"]), "from 1 to 1000"),
@@ -454,52 +461,52 @@ mod tests {
                 "at size 100 needs about 100 kB",
             ),
             (
-                Options {
+                WorkloadRunOptions {
                     repeats: Some(0),
                     ..options(&[], &[])
                 },
                 "expected 1 to",
             ),
             (
-                Options {
+                WorkloadRunOptions {
                     name: "circles".into(),
                     ..options(&[], &[])
                 },
                 "there are squares",
             ),
         ] {
-            let text = refusal(&options);
-            assert!(text.contains(says), "{options:?}: {text:?}");
+            let message = rejection_message(&options);
+            assert!(message.contains(expected), "{options:?}: {message:?}");
         }
-        assert_eq!(refusal(&options(&[], &["85"])), "");
+        assert_eq!(rejection_message(&options(&[], &["85"])), "");
     }
 
     #[test]
-    fn goals_are_judged_by_value_ratio_and_growth() {
-        let plan = plan(&[&SQUARES], &options(&[], &[]), None).unwrap();
-        let (results, _) = measure(&plan, 1, |_| Ok(())).unwrap();
-        let standings: Vec<_> = results.verdicts.iter().map(|it| it.standing).collect();
-        use Standing::{Aim, Met, Missed};
-        assert_eq!(standings, [Missed, Aim, Met, Missed]);
+    fn goals_are_evaluated_by_ratio_and_growth() {
+        let plan = build_plan(&[&SQUARES], &options(&[], &[]), None).unwrap();
+        let (results, _) = execute_plan(&plan, 1, |_| Ok(())).unwrap();
+        let statuses: Vec<_> = results.verdicts.iter().map(|it| it.standing).collect();
+        use GoalStatus::{Aim, Met, Missed};
+        assert_eq!(statuses, [Missed, Aim, Met, Missed]);
         assert!((results.growth[0].exponent - 2.0).abs() < 1e-9);
     }
 
     #[test]
-    fn what_was_measured_before_a_failure_is_kept() {
-        let plan = plan(&[&SQUARES], &options(&[], &["2", "13", "14"]), None).unwrap();
-        let mut kept = Vec::new();
-        let (results, failed) = measure(&plan, 1, |it| {
-            kept.push(it.points.len());
+    fn results_before_a_failure_are_saved() {
+        let plan = build_plan(&[&SQUARES], &options(&[], &["2", "13", "14"]), None).unwrap();
+        let mut saved_counts = Vec::new();
+        let (results, failure) = execute_plan(&plan, 1, |it| {
+            saved_counts.push(it.points.len());
             Ok(())
         })
         .unwrap();
-        assert!(failed.is_some() && results.interrupted);
-        assert_eq!(kept, [1, 2]);
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("it.json");
+        assert!(failure.is_some() && results.interrupted);
+        assert_eq!(saved_counts, [1, 2]);
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("it.json");
         results.write(&path).unwrap();
-        assert_eq!(Results::read(&path).unwrap(), results);
+        assert_eq!(RunResults::read(&path).unwrap(), results);
         std::fs::write(&path, "{").unwrap();
-        assert!(Results::read(&path).is_err());
+        assert!(RunResults::read(&path).is_err());
     }
 }

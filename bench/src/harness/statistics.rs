@@ -3,13 +3,13 @@
 //! Times of a machine that others use too are skewed and have outliers, so nothing here assumes
 //! a normal distribution: medians, ranks and resampling.
 
-use super::random::Random;
+use super::random::WorkloadRng;
 use std::{cmp::Ordering, time::Duration};
 
 /// Resamples of a bootstrap: its 95 % bounds move by less than their last digit shown.
 const RESAMPLES: usize = 2000;
 /// Samples of each side up to which ranks are counted out exactly.
-const EXACT: usize = 20;
+const MAX_EXACT_SAMPLES: usize = 20;
 
 /// The samples by rising value; what is no number is left out.
 pub(crate) fn sorted(samples: &[f64]) -> Vec<f64> {
@@ -21,20 +21,23 @@ pub(crate) fn sorted(samples: &[f64]) -> Vec<f64> {
 /// The value below which this fraction of the samples lies, between two of them in proportion;
 /// not a number for none.
 pub(crate) fn quantile(samples: &[f64], fraction: f64) -> f64 {
-    of_sorted(&sorted(samples), fraction)
+    quantile_of_sorted(&sorted(samples), fraction)
 }
 
-fn of_sorted(sorted: &[f64], fraction: f64) -> f64 {
+fn quantile_of_sorted(sorted: &[f64], fraction: f64) -> f64 {
     let Some(last) = sorted.len().checked_sub(1) else {
         return f64::NAN;
     };
-    let at = fraction.clamp(0.0, 1.0) * last as f64;
-    let (below, above) = (sorted[at.floor() as usize], sorted[at.ceil() as usize]);
-    below + (above - below) * at.fract()
+    let position = fraction.clamp(0.0, 1.0) * last as f64;
+    let (below, above) = (
+        sorted[position.floor() as usize],
+        sorted[position.ceil() as usize],
+    );
+    below + (above - below) * position.fract()
 }
 
 /// [`quantile`] of times, in seconds; zero for none.
-pub(crate) fn quantile_of_times(times: &[Duration], fraction: f64) -> f64 {
+pub(crate) fn duration_quantile(times: &[Duration], fraction: f64) -> f64 {
     let seconds: Vec<f64> = times.iter().map(Duration::as_secs_f64).collect();
     match seconds.is_empty() {
         true => 0.0,
@@ -49,7 +52,7 @@ pub(crate) fn median(samples: &[f64]) -> f64 {
 
 /// An interval that holds the true value in 95 % of cases.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) struct Interval {
+pub(crate) struct ConfidenceInterval {
     /// Its lower end.
     pub(crate) low: f64,
     /// Its upper end.
@@ -57,29 +60,29 @@ pub(crate) struct Interval {
 }
 
 /// Bounds for the ratio of medians, `b` to `a`, by resampling both.
-pub(crate) fn ratio_of_medians(a: &[f64], b: &[f64]) -> Interval {
+pub(crate) fn median_ratio_interval(a: &[f64], b: &[f64]) -> ConfidenceInterval {
     let (a, b) = (sorted(a), sorted(b));
     bootstrap(|random| median(&resample(&b, random)) / median(&resample(&a, random)))
 }
 
 /// Bounds for the median of ratios that were measured in pairs.
-pub(crate) fn median_of(ratios: &[f64]) -> Interval {
+pub(crate) fn median_interval(ratios: &[f64]) -> ConfidenceInterval {
     let ratios = sorted(ratios);
     bootstrap(|random| median(&resample(&ratios, random)))
 }
 
-fn bootstrap(mut draw: impl FnMut(&mut Random) -> f64) -> Interval {
+fn bootstrap(mut draw: impl FnMut(&mut WorkloadRng) -> f64) -> ConfidenceInterval {
     // Always the same seed: a verdict does not change when it is looked at again.
-    let mut random = Random::new(1, 95);
-    let drawn: Vec<f64> = (0..RESAMPLES).map(|_| draw(&mut random)).collect();
-    let drawn = sorted(&drawn);
-    Interval {
-        low: of_sorted(&drawn, 0.025),
-        high: of_sorted(&drawn, 0.975),
+    let mut random = WorkloadRng::new(1, 95);
+    let estimates: Vec<f64> = (0..RESAMPLES).map(|_| draw(&mut random)).collect();
+    let estimates = sorted(&estimates);
+    ConfidenceInterval {
+        low: quantile_of_sorted(&estimates, 0.025),
+        high: quantile_of_sorted(&estimates, 0.975),
     }
 }
 
-fn resample(samples: &[f64], random: &mut Random) -> Vec<f64> {
+fn resample(samples: &[f64], random: &mut WorkloadRng) -> Vec<f64> {
     let count = samples.len();
     let draw = |_| samples[random.below(count as u64) as usize];
     (0..count).map(draw).collect()
@@ -93,31 +96,31 @@ pub(crate) fn mann_whitney(a: &[f64], b: &[f64]) -> f64 {
     if m == 0 || n == 0 {
         return 1.0;
     }
-    let mut above = 0.0; // Pairs in which the one of `a` is larger; half for ties.
+    let mut u_statistic = 0.0; // Pairs in which the one of `a` is larger; half for ties.
     let mut has_ties = false;
     for x in &a {
         for y in &b {
             match x.total_cmp(y) {
-                Ordering::Greater => above += 1.0,
+                Ordering::Greater => u_statistic += 1.0,
                 Ordering::Equal => {
-                    above += 0.5;
+                    u_statistic += 0.5;
                     has_ties = true;
                 }
                 Ordering::Less => {}
             }
         }
     }
-    let extreme = f64::min(above, (m * n) as f64 - above);
-    if !has_ties && m <= EXACT && n <= EXACT {
-        let ways = ways_of_pairs(m, n);
-        let total: f64 = ways.iter().sum();
-        let tail: f64 = ways.iter().take(extreme as usize + 1).sum();
+    let extreme = f64::min(u_statistic, (m * n) as f64 - u_statistic);
+    if !has_ties && m <= MAX_EXACT_SAMPLES && n <= MAX_EXACT_SAMPLES {
+        let counts = u_distribution(m, n);
+        let total: f64 = counts.iter().sum();
+        let tail: f64 = counts.iter().take(extreme as usize + 1).sum();
         return (2.0 * tail / total).min(1.0);
     }
     let (m, n) = (m as f64, n as f64);
-    let all: Vec<f64> = sorted(&[a, b].concat());
+    let combined: Vec<f64> = sorted(&[a, b].concat());
     let mut ties = 0.0;
-    for group in all.chunk_by(|x, y| x == y) {
+    for group in combined.chunk_by(|x, y| x == y) {
         let count = group.len() as f64;
         ties += count.powi(3) - count;
     }
@@ -126,48 +129,48 @@ pub(crate) fn mann_whitney(a: &[f64], b: &[f64]) -> f64 {
     if variance <= 0.0 {
         return 1.0;
     }
-    let distance = ((m * n / 2.0 - extreme).abs() - 0.5).max(0.0) / variance.sqrt();
-    two_sided(distance)
+    let z_score = ((m * n / 2.0 - extreme).abs() - 0.5).max(0.0) / variance.sqrt();
+    two_sided_p_value(z_score)
 }
 
 /// In how many orders of `m` and `n` samples each number of pairs is the wrong way round.
-fn ways_of_pairs(m: usize, n: usize) -> Vec<f64> {
+fn u_distribution(m: usize, n: usize) -> Vec<f64> {
     // Choosing places: the Gaussian binomial coefficient, one factor after the other.
-    let mut ways = vec![0.0; m * n + 1];
-    ways[0] = 1.0;
+    let mut counts = vec![0.0; m * n + 1];
+    counts[0] = 1.0;
     for i in 1..=n {
-        for at in (m + i..ways.len()).rev() {
-            ways[at] -= ways[at - m - i];
+        for u in (m + i..counts.len()).rev() {
+            counts[u] -= counts[u - m - i];
         }
-        for at in i..ways.len() {
-            ways[at] += ways[at - i];
+        for u in i..counts.len() {
+            counts[u] += counts[u - i];
         }
     }
-    ways
+    counts
 }
 
 /// Wilcoxon's test of pairs: how likely differences at least this one-sided are if there is none.
 pub(crate) fn wilcoxon(differences: &[f64]) -> f64 {
-    let mut sizes: Vec<f64> = differences
+    let mut by_magnitude: Vec<f64> = differences
         .iter()
         .copied()
         .filter(|it| *it != 0.0)
         .collect();
-    sizes.sort_by(|x, y| x.abs().total_cmp(&y.abs()));
-    let count = sizes.len();
+    by_magnitude.sort_by(|x, y| x.abs().total_cmp(&y.abs()));
+    let count = by_magnitude.len();
     if count == 0 {
         return 1.0;
     }
-    let positive = sizes.iter().zip(1..).filter(|(it, _)| **it > 0.0);
+    let positive = by_magnitude.iter().zip(1..).filter(|(it, _)| **it > 0.0);
     let positive: usize = positive.map(|(_, rank)| rank).sum();
-    let all = count * (count + 1) / 2;
-    let extreme = positive.min(all - positive);
-    if count <= EXACT {
+    let rank_total = count * (count + 1) / 2;
+    let extreme = positive.min(rank_total - positive);
+    if count <= MAX_EXACT_SAMPLES {
         // How many sets of ranks have each sum.
-        let mut sets = vec![0.0; all + 1];
+        let mut sets = vec![0.0; rank_total + 1];
         sets[0] = 1.0;
         for rank in 1..=count {
-            for sum in (rank..=all).rev() {
+            for sum in (rank..=rank_total).rev() {
                 sets[sum] += sets[sum - rank];
             }
         }
@@ -176,13 +179,13 @@ pub(crate) fn wilcoxon(differences: &[f64]) -> f64 {
     }
     let n = count as f64;
     let variance = n * (n + 1.0) * (2.0 * n + 1.0) / 24.0;
-    two_sided((all as f64 / 2.0 - extreme as f64 - 0.5).max(0.0) / variance.sqrt())
+    two_sided_p_value((rank_total as f64 / 2.0 - extreme as f64 - 0.5).max(0.0) / variance.sqrt())
 }
 
 /// How likely a normal variable is at least so many deviations away from its mean.
-fn two_sided(deviations: f64) -> f64 {
+fn two_sided_p_value(z_score: f64) -> f64 {
     // Abramowitz and Stegun 7.1.26: off by less than 1.5e-7.
-    let x = deviations / std::f64::consts::SQRT_2;
+    let x = z_score / std::f64::consts::SQRT_2;
     let t = 1.0 / (1.0 + 0.327_591_1 * x);
     let polynomial = t
         * (0.254_829_592
@@ -193,7 +196,7 @@ fn two_sided(deviations: f64) -> f64 {
 
 /// A power law through points: `value = factor * size ^ exponent`.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) struct Growth {
+pub(crate) struct PowerLawFit {
     /// The slope in a plot with logarithms on both axes.
     pub(crate) exponent: f64,
     /// Its standard error; not a number for two points, which a line always meets.
@@ -204,7 +207,7 @@ pub(crate) struct Growth {
 
 /// Fits a power law by least squares of logarithms; none for fewer than two different sizes.
 /// Points that are not positive say nothing.
-pub(crate) fn growth(points: &[(f64, f64)]) -> Option<Growth> {
+pub(crate) fn fit_power_law(points: &[(f64, f64)]) -> Option<PowerLawFit> {
     let usable = points.iter().filter(|(x, y)| *x > 0.0 && *y > 0.0);
     let logarithms: Vec<(f64, f64)> = usable.map(|(x, y)| (x.ln(), y.ln())).collect();
     let n = logarithms.len() as f64;
@@ -214,13 +217,13 @@ pub(crate) fn growth(points: &[(f64, f64)]) -> Option<Growth> {
     if logarithms.len() < 2 || spread <= 0.0 {
         return None;
     }
-    let both = |it: &(f64, f64)| (it.0 - mean_x) * (it.1 - mean_y);
-    let exponent = logarithms.iter().map(both).sum::<f64>() / spread;
-    let rest = |it: &(f64, f64)| (it.1 - mean_y - exponent * (it.0 - mean_x)).powi(2);
-    let rest: f64 = logarithms.iter().map(rest).sum();
-    Some(Growth {
+    let covariance_term = |it: &(f64, f64)| (it.0 - mean_x) * (it.1 - mean_y);
+    let exponent = logarithms.iter().map(covariance_term).sum::<f64>() / spread;
+    let residual = |it: &(f64, f64)| (it.1 - mean_y - exponent * (it.0 - mean_x)).powi(2);
+    let residual: f64 = logarithms.iter().map(residual).sum();
+    Some(PowerLawFit {
         exponent,
-        error: (rest / (n - 2.0) / spread).sqrt(),
+        error: (residual / (n - 2.0) / spread).sqrt(),
         factor: (mean_y - exponent * mean_x).exp(),
     })
 }
@@ -230,7 +233,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quantiles_lie_between_samples() {
+    fn quantiles_interpolate_between_samples() {
         assert_eq!(median(&[3.0, 1.0, 2.0]), 2.0);
         assert_eq!(median(&[1.0, 2.0]), 1.5);
         assert_eq!(quantile(&[1.0, 2.0, 3.0], 1.0), 3.0);
@@ -239,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn ranks_are_counted_out() {
+    fn exact_p_values_match_tables() {
         // From the tables: of 4 and 4 samples that do not overlap, 2 of 70 orders.
         let low = [1.0, 2.0, 3.0, 4.0];
         let high = [5.0, 6.0, 7.0, 8.0];
@@ -259,22 +262,22 @@ mod tests {
     }
 
     #[test]
-    fn the_approximation_meets_the_exact_count() {
-        let mut random = Random::new(3, 0);
-        let a: Vec<f64> = (0..20).map(|_| random.unit()).collect();
-        let b: Vec<f64> = (0..20).map(|_| random.unit() + 0.2).collect();
+    fn normal_approximation_matches_exact_test() {
+        let mut random = WorkloadRng::new(3, 0);
+        let a: Vec<f64> = (0..20).map(|_| random.unit_interval()).collect();
+        let b: Vec<f64> = (0..20).map(|_| random.unit_interval() + 0.2).collect();
         let exact = mann_whitney(&a, &b);
         // One more sample each goes over the limit; it changes little.
         let more = |it: &[f64]| [it, &[median(it)]].concat();
-        let near = mann_whitney(&more(&a), &more(&b));
-        assert!((exact - near).abs() < 0.03, "{exact} {near}");
-        assert!((two_sided(1.96) - 0.05).abs() < 1e-3);
+        let approximate = mann_whitney(&more(&a), &more(&b));
+        assert!((exact - approximate).abs() < 0.03, "{exact} {approximate}");
+        assert!((two_sided_p_value(1.96) - 0.05).abs() < 1e-3);
     }
 
     #[test]
-    fn equal_distributions_differ_seldom() {
-        let mut random = Random::new(1, 1);
-        let mut found = 0;
+    fn false_positive_rate_is_low() {
+        let mut random = WorkloadRng::new(1, 1);
+        let mut false_positives = 0;
         for _ in 0..400 {
             let mut draw = || {
                 (0..12)
@@ -282,33 +285,36 @@ mod tests {
                     .collect::<Vec<_>>()
             };
             let (a, b) = (draw(), draw());
-            found += u32::from(mann_whitney(&a, &b) < 0.01);
+            false_positives += u32::from(mann_whitney(&a, &b) < 0.01);
         }
-        assert!(found <= 12, "{found} of 400 at the level 0.01");
-    }
-
-    #[test]
-    fn intervals_hold_the_ratio() {
-        let mut random = Random::new(2, 1);
-        let a: Vec<f64> = (0..50).map(|_| random.log_normal(10.0, 0.1)).collect();
-        let b: Vec<f64> = (0..50).map(|_| random.log_normal(20.0, 0.1)).collect();
-        let it = ratio_of_medians(&a, &b);
         assert!(
-            it.low < 2.0 && 2.0 < it.high && it.high - it.low < 0.3,
-            "{it:?}"
+            false_positives <= 12,
+            "{false_positives} of 400 at the level 0.01"
         );
     }
 
     #[test]
-    fn exponents_are_found_again() {
+    fn confidence_interval_contains_true_ratio() {
+        let mut random = WorkloadRng::new(2, 1);
+        let a: Vec<f64> = (0..50).map(|_| random.log_normal(10.0, 0.1)).collect();
+        let b: Vec<f64> = (0..50).map(|_| random.log_normal(20.0, 0.1)).collect();
+        let interval = median_ratio_interval(&a, &b);
+        assert!(
+            interval.low < 2.0 && 2.0 < interval.high && interval.high - interval.low < 0.3,
+            "{interval:?}"
+        );
+    }
+
+    #[test]
+    fn power_law_fit_recovers_exponent() {
         let points: Vec<_> = [1e3, 1e4, 1e5]
-            .map(|it: f64| (it, 3.0 * it.powf(1.5)))
+            .map(|fit: f64| (fit, 3.0 * fit.powf(1.5)))
             .into();
-        let it = growth(&points).unwrap();
-        assert!((it.exponent - 1.5).abs() < 1e-9 && (it.factor - 3.0).abs() < 1e-6);
-        assert!(it.error < 1e-6);
-        assert_eq!(growth(&points[..1]), None);
-        assert_eq!(growth(&[(1.0, 2.0), (1.0, 3.0)]), None);
-        assert_eq!(growth(&[(1.0, 0.0), (2.0, 3.0)]), None);
+        let fit = fit_power_law(&points).unwrap();
+        assert!((fit.exponent - 1.5).abs() < 1e-9 && (fit.factor - 3.0).abs() < 1e-6);
+        assert!(fit.error < 1e-6);
+        assert_eq!(fit_power_law(&points[..1]), None);
+        assert_eq!(fit_power_law(&[(1.0, 2.0), (1.0, 3.0)]), None);
+        assert_eq!(fit_power_law(&[(1.0, 0.0), (2.0, 3.0)]), None);
     }
 }

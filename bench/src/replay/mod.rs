@@ -9,7 +9,7 @@ mod session;
 
 use anyhow::{Context, Result};
 use serde::Serialize;
-use session::Session;
+use session::ReplaySession;
 use std::{
     fs::File,
     io::{self, BufRead, BufReader, BufWriter, Read, Write},
@@ -18,24 +18,24 @@ use std::{
 use tepui_allocator::AgentOrder;
 
 /// Longer lines are refused: an agent with all the ranges that it may have takes a tenth of it.
-const MAX_LINE: u64 = 4 << 20;
+const MAX_LINE_BYTES: u64 = 4 << 20;
 
 /// Options of `tepui-bench replay`.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Options {
+pub(crate) struct ReplayOptions {
     /// Operations, one JSON object a line; `-` for standard input
     #[arg(value_name = "FILE")]
     file: PathBuf,
     /// In which order a cycle looks at agents
-    #[arg(long, value_enum, default_value_t = Order::Hashed)]
-    agent_order: Order,
+    #[arg(long, value_enum, default_value_t = AgentOrderArg::Hashed)]
+    agent_order: AgentOrderArg,
     /// The hashed order is drawn from it
     #[arg(long, default_value_t = 1)]
     seed: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-enum Order {
+enum AgentOrderArg {
     /// Drawn anew for each cycle
     Hashed,
     /// By rising id, compared as text
@@ -44,7 +44,7 @@ enum Order {
 
 /// What a bad line is answered by.
 #[derive(Debug, Serialize)]
-struct Refusal<'a> {
+struct ErrorLine<'a> {
     error: &'a str,
     line: u64,
 }
@@ -53,54 +53,60 @@ struct Refusal<'a> {
 ///
 /// # Errors
 /// The file cannot be read; standard output is closed.
-pub(crate) fn run(options: &Options) -> Result<()> {
+pub(crate) fn run(options: &ReplayOptions) -> Result<()> {
     let order = match options.agent_order {
-        Order::Hashed => AgentOrder::Hashed,
-        Order::Id => AgentOrder::Id,
+        AgentOrderArg::Hashed => AgentOrder::Hashed,
+        AgentOrderArg::Id => AgentOrder::Id,
     };
-    let session = Session::new(order, options.seed);
+    let session = ReplaySession::new(order, options.seed);
     let name = options.file.display();
     let out = BufWriter::new(io::stdout().lock());
-    let ended = match options.file.as_os_str() == "-" {
+    let result = match options.file.as_os_str() == "-" {
         true => replay(io::stdin().lock(), out, session),
         false => {
             let file = File::open(&options.file).with_context(|| format!("opening {name}"))?;
             replay(BufReader::new(file), out, session)
         }
     };
-    match ended {
+    match result {
         // Who reads it has enough.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
-        ended => ended.with_context(|| format!("replaying {name}")),
+        result => result.with_context(|| format!("replaying {name}")),
     }
 }
 
-fn replay(mut input: impl BufRead, mut out: impl Write, mut session: Session) -> io::Result<()> {
-    let mut number = 0;
+fn replay(
+    mut input: impl BufRead,
+    mut out: impl Write,
+    mut session: ReplaySession,
+) -> io::Result<()> {
+    let mut line_number = 0;
     let mut line = Vec::new();
     loop {
         line.clear();
-        let read = (&mut input).take(MAX_LINE).read_until(b'\n', &mut line)?;
-        if read == 0 {
+        let bytes_read = (&mut input)
+            .take(MAX_LINE_BYTES)
+            .read_until(b'\n', &mut line)?;
+        if bytes_read == 0 {
             return out.flush();
         }
-        number += 1;
-        let is_whole = line.last() == Some(&b'\n') || (read as u64) < MAX_LINE;
-        let answer = match is_whole {
-            true => answer(&mut session, &line),
+        line_number += 1;
+        let is_complete = line.last() == Some(&b'\n') || (bytes_read as u64) < MAX_LINE_BYTES;
+        let response = match is_complete {
+            true => process_line(&mut session, &line),
             false => {
                 input.skip_until(b'\n')?;
-                Err(format!("the line has more than {MAX_LINE} bytes"))
+                Err(format!("the line has more than {MAX_LINE_BYTES} bytes"))
             }
         };
-        match answer {
+        match response {
             Ok(None) => continue,
-            Ok(Some(answer)) => serde_json::to_writer(&mut out, &answer)?,
+            Ok(Some(response)) => serde_json::to_writer(&mut out, &response)?,
             Err(error) => serde_json::to_writer(
                 &mut out,
-                &Refusal {
+                &ErrorLine {
                     error: &error,
-                    line: number,
+                    line: line_number,
                 },
             )?,
         }
@@ -110,12 +116,15 @@ fn replay(mut input: impl BufRead, mut out: impl Write, mut session: Session) ->
     }
 }
 
-fn answer(session: &mut Session, line: &[u8]) -> Result<Option<session::Answer>, String> {
+fn process_line(
+    session: &mut ReplaySession,
+    line: &[u8],
+) -> Result<Option<session::CycleResponse>, String> {
     if line.trim_ascii().is_empty() {
         return Ok(None);
     }
     let text = std::str::from_utf8(line).map_err(|_| "the line is not UTF-8".to_owned())?;
-    session.apply(operation::read(text)?)
+    session.apply(operation::parse_operation(text)?)
 }
 
 #[cfg(test)]
@@ -125,23 +134,23 @@ mod tests {
 
     fn run(lines: &[String]) -> Vec<String> {
         let mut out = Vec::new();
-        let session = Session::new(AgentOrder::Id, 1);
+        let session = ReplaySession::new(AgentOrder::Id, 1);
         replay(lines.join("\n").as_bytes(), &mut out, session).unwrap();
         let text = String::from_utf8(out).unwrap();
         text.lines().map(str::to_owned).collect()
     }
 
-    fn answers(lines: &[&str]) -> Vec<String> {
+    fn replay_lines(lines: &[&str]) -> Vec<String> {
         let owned: Vec<String> = lines.iter().map(|it| (*it).to_owned()).collect();
         run(&owned)
     }
 
     #[test]
-    fn hostile_numbers_are_refused_by_name() {
+    fn invalid_lines_are_rejected_with_the_cause() {
         let deep = vec!["r"; 500].join("/");
         let ranges: Vec<String> = (0..20_000).map(|it| format!("{0}-{0}", it * 2)).collect();
         let ranges = ranges.join(",");
-        for (line, says) in [
+        for (line, expected) in [
             ("{", "no JSON: EOF while parsing an object at column 1"),
             ("[]", "expected an object"),
             ("{}", "op is missing"),
@@ -237,43 +246,43 @@ mod tests {
                 "ends with",
             ),
         ] {
-            let answers = answers(&[line, r#"{"op":"cycle"}"#]);
-            assert_eq!(answers.len(), 2, "{line}: {answers:?}");
-            let shown: String = line.chars().take(200).collect();
+            let responses = replay_lines(&[line, r#"{"op":"cycle"}"#]);
+            assert_eq!(responses.len(), 2, "{line}: {responses:?}");
+            let excerpt: String = line.chars().take(200).collect();
             assert!(
-                answers[0].starts_with("{\"error\":"),
-                "{shown}: {}",
-                answers[0]
+                responses[0].starts_with("{\"error\":"),
+                "{excerpt}: {}",
+                responses[0]
             );
-            let unquoted = answers[0].replace("\\\"", "\"");
-            assert!(unquoted.contains(says), "{shown}: {}", answers[0]);
-            assert!(answers[0].ends_with(",\"line\":1}"), "{}", answers[0]);
-            assert_eq!(answers[1], r#"{"cycle":1,"allotments":[]}"#);
+            let unquoted = responses[0].replace("\\\"", "\"");
+            assert!(unquoted.contains(expected), "{excerpt}: {}", responses[0]);
+            assert!(responses[0].ends_with(",\"line\":1}"), "{}", responses[0]);
+            assert_eq!(responses[1], r#"{"cycle":1,"allotments":[]}"#);
         }
     }
 
     #[test]
-    fn roles_500_deep_and_thousands_of_ranges_work() {
+    fn accepts_deep_roles_and_thousands_of_ranges() {
         let deep = vec!["r"; 500].join("/");
         let ranges: Vec<String> = (0..5_000).map(|it| format!("{0}-{0}", it * 2)).collect();
         let ranges = ranges.join(",");
-        let answers = answers(&[
+        let responses = replay_lines(&[
             &format!(r#"{{"op":"framework","id":"f","roles":["{deep}"]}}"#),
             &format!(r#"{{"op":"weight","role":"{deep}","weight":2.5}}"#),
             &format!(r#"{{"op":"agent","id":"a","resources":{{"cpus":1,"ports":"[{ranges}]"}}}}"#),
             r#"{"op":"cycle"}"#,
         ]);
-        assert_eq!(answers.len(), 1, "{answers:?}");
+        assert_eq!(responses.len(), 1, "{responses:?}");
         assert!(
-            answers[0].contains("\"cpus\":1,\"ports\":\"[0-0,2-2,"),
+            responses[0].contains("\"cpus\":1,\"ports\":\"[0-0,2-2,"),
             "{}",
-            answers[0]
+            responses[0]
         );
     }
 
     #[test]
-    fn quotas_within_each_other_must_fit() {
-        let answers = answers(&[
+    fn nested_quotas_must_fit_their_parent() {
+        let responses = replay_lines(&[
             r#"{"op":"quota","role":"a","guarantees":{"cpus":4},"limits":{"cpus":8}}"#,
             r#"{"op":"quota","role":"a/b","guarantees":{"cpus":3}}"#,
             r#"{"op":"quota","role":"a/c","guarantees":{"cpus":2}}"#,
@@ -282,19 +291,19 @@ mod tests {
             r#"{"op":"quota","role":"a/b"}"#,
             r#"{"op":"quota","role":"a","guarantees":{"cpus":2}}"#,
         ]);
-        assert_eq!(answers.len(), 3, "{answers:?}");
-        for (answer, line) in answers.iter().zip([3, 4, 5]) {
+        assert_eq!(responses.len(), 3, "{responses:?}");
+        for (response, line) in responses.iter().zip([3, 4, 5]) {
             let end = format!(",\"line\":{line}}}");
-            assert!(answer.ends_with(&end), "{answer}");
+            assert!(response.ends_with(&end), "{response}");
         }
     }
 
     #[test]
-    fn a_line_that_never_ends_is_refused_and_skipped() {
-        let long = "x".repeat(MAX_LINE as usize + 10);
-        let answers = answers(&[&long, r#"{"op":"cycle"}"#]);
-        assert!(answers[0].contains("more than"), "{}", answers[0]);
-        assert_eq!(answers[1], r#"{"cycle":1,"allotments":[]}"#);
+    fn overlong_line_is_rejected_and_skipped() {
+        let long = "x".repeat(MAX_LINE_BYTES as usize + 10);
+        let responses = replay_lines(&[&long, r#"{"op":"cycle"}"#]);
+        assert!(responses[0].contains("more than"), "{}", responses[0]);
+        assert_eq!(responses[1], r#"{"cycle":1,"allotments":[]}"#);
     }
 
     /// Lines of which about half are bad in one way or another.
@@ -315,8 +324,8 @@ mod tests {
         let operation = 0..13_u8;
         (operation, agent, framework, role, amount).prop_map(
             |(operation, agent, framework, role, amount)| {
-                let both = format!(r#""agent":"{agent}","framework":"{framework}","role":"{role}""#);
-                let part = format!(r#""resources":{{"cpus":{amount}}}"#);
+                let key_fields = format!(r#""agent":"{agent}","framework":"{framework}","role":"{role}""#);
+                let resources_field = format!(r#""resources":{{"cpus":{amount}}}"#);
                 match operation {
                     0 | 1 => format!(
                         r#"{{"op":"agent","id":"{agent}","resources":{{"cpus":{amount},"mem":64}}}}"#
@@ -328,9 +337,9 @@ mod tests {
                     7 => format!(
                         r#"{{"op":"quota","role":"{role}","guarantees":{{"cpus":{amount}}},"limits":{{"cpus":4}}}}"#
                     ),
-                    8 => format!(r#"{{"op":"use",{both},{part}}}"#),
-                    9 => format!(r#"{{"op":"decline",{both},"refuse_s":{amount}}}"#),
-                    10 => format!(r#"{{"op":"release",{both},{part}}}"#),
+                    8 => format!(r#"{{"op":"use",{key_fields},{resources_field}}}"#),
+                    9 => format!(r#"{{"op":"decline",{key_fields},"refuse_s":{amount}}}"#),
+                    10 => format!(r#"{{"op":"release",{key_fields},{resources_field}}}"#),
                     11 => format!(
                         r#"{{"op":"suppress","framework":"{framework}","role":"{role}"}}"#
                     ),
@@ -344,14 +353,14 @@ mod tests {
         #![proptest_config(ProptestConfig { cases: 300, ..ProptestConfig::default() })]
 
         #[test]
-        fn a_bad_line_changes_nothing(
+        fn rejected_line_has_no_effect(
             lines in proptest::collection::vec(
                 prop_oneof![2 => any_line(), 1 => Just(r#"{"op":"cycle"}"#.to_owned())], 1..60
             )
         ) {
-            let answers = run(&lines);
+            let responses = run(&lines);
             let (errors, cycles): (Vec<_>, Vec<_>) =
-                answers.into_iter().partition(|it| it.starts_with("{\"error\""));
+                responses.into_iter().partition(|it| it.starts_with("{\"error\""));
             let number = |it: &String| -> usize {
                 let rest = it.rsplit(':').next().unwrap();
                 rest.trim_end_matches('}').parse().unwrap()

@@ -16,17 +16,17 @@ use tepui_model::{
 /// Longer than anybody waits.
 const MAX_SECONDS: f64 = 1e9;
 /// Bounds of weights: what the allocator can tell apart, and what nobody needs.
-const WEIGHTS: std::ops::RangeInclusive<f64> = 1e-6..=1e9;
+const WEIGHT_RANGE: std::ops::RangeInclusive<f64> = 1e-6..=1e9;
 /// More roles of one framework are a mistake.
 const MAX_ROLES: usize = 1_000;
 /// Levels of a role; each costs a comparison in every visit.
-const MAX_DEPTH: usize = 1_000;
+const MAX_ROLE_DEPTH: usize = 1_000;
 /// More names in one list are a mistake.
-const MAX_NAMES: usize = 1_000;
+const MAX_ENTRIES: usize = 1_000;
 
 /// Whose part of which agent.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Part {
+pub(super) struct AllocationKey {
     pub(super) agent: AgentId,
     pub(super) framework: FrameworkId,
     pub(super) role: Role,
@@ -34,7 +34,7 @@ pub(super) struct Part {
 
 /// What a line asks for.
 #[derive(Clone, Debug)]
-pub(super) enum Operation {
+pub(super) enum ReplayOperation {
     Agent {
         id: AgentId,
         hostname: String,
@@ -50,7 +50,7 @@ pub(super) enum Operation {
     RemoveFramework(FrameworkId),
     Weight {
         role: Role,
-        micro: u64,
+        weight_micros: u64,
     },
     Quota {
         role: Role,
@@ -61,17 +61,17 @@ pub(super) enum Operation {
     Suppress(FrameworkId, Option<Role>),
     Revive(FrameworkId, Option<Role>),
     Use {
-        part: Part,
+        key: AllocationKey,
         resources: Resources,
-        refuse: Option<Duration>,
+        refuse_for: Option<Duration>,
     },
     Decline {
-        part: Part,
+        key: AllocationKey,
         resources: Option<Resources>,
-        refuse: Option<Duration>,
+        refuse_for: Option<Duration>,
     },
     Release {
-        part: Part,
+        key: AllocationKey,
         resources: Resources,
     },
     Cycle {
@@ -79,26 +79,27 @@ pub(super) enum Operation {
     },
 }
 
-const OPERATIONS: &str = "agent, remove_agent, framework, remove_framework, weight, quota, \
+const OPERATION_NAMES: &str = "agent, remove_agent, framework, remove_framework, weight, quota, \
                           suppress, revive, use, decline, release, cycle";
 
 /// Reads a line.
 ///
 /// # Errors
 /// What is wrong about it, with the field and what would be right.
-pub(super) fn read(text: &str) -> Result<Operation, String> {
-    let value: Value = serde_json::from_str(text.trim()).map_err(|error| no_json(&error))?;
+pub(super) fn parse_operation(text: &str) -> Result<ReplayOperation, String> {
+    let value: Value =
+        serde_json::from_str(text.trim()).map_err(|error| json_error_message(&error))?;
     let Value::Object(fields) = value else {
         return Err("expected an object, such as {\"op\":\"cycle\"}".to_owned());
     };
-    let mut fields = Fields(fields);
-    let name = fields.text("op")?;
+    let mut fields = LineFieldReader(fields);
+    let name = fields.string("op")?;
     let operation = match name.as_str() {
         "agent" => {
             let id = fields.agent("id")?;
-            Operation::Agent {
+            ReplayOperation::Agent {
                 hostname: match fields.has("hostname") {
-                    true => fields.text("hostname")?,
+                    true => fields.string("hostname")?,
                     false => id.as_str().to_owned(),
                 },
                 id,
@@ -106,56 +107,64 @@ pub(super) fn read(text: &str) -> Result<Operation, String> {
                 attributes: fields.attributes()?,
             }
         }
-        "remove_agent" => Operation::RemoveAgent(fields.agent("id")?),
-        "framework" => Operation::Framework {
+        "remove_agent" => ReplayOperation::RemoveAgent(fields.agent("id")?),
+        "framework" => ReplayOperation::Framework {
             id: fields.framework("id")?,
             roles: fields.roles()?,
             capabilities: fields.capabilities()?,
         },
-        "remove_framework" => Operation::RemoveFramework(fields.framework("id")?),
-        "weight" => Operation::Weight {
+        "remove_framework" => ReplayOperation::RemoveFramework(fields.framework("id")?),
+        "weight" => ReplayOperation::Weight {
             role: fields.role("role")?,
-            micro: fields.weight()?,
+            weight_micros: fields.weight()?,
         },
-        "quota" => quota(&mut fields)?,
-        "suppress" => Operation::Suppress(fields.framework("framework")?, fields.some_role()?),
-        "revive" => Operation::Revive(fields.framework("framework")?, fields.some_role()?),
-        "use" => Operation::Use {
-            part: fields.part()?,
+        "quota" => parse_quota(&mut fields)?,
+        "suppress" => {
+            ReplayOperation::Suppress(fields.framework("framework")?, fields.optional_role()?)
+        }
+        "revive" => {
+            ReplayOperation::Revive(fields.framework("framework")?, fields.optional_role()?)
+        }
+        "use" => ReplayOperation::Use {
+            key: fields.allocation_key()?,
             resources: fields.resources("resources")?,
-            refuse: fields.seconds("refuse_s")?,
+            refuse_for: fields.seconds("refuse_s")?,
         },
-        "decline" => Operation::Decline {
-            part: fields.part()?,
+        "decline" => ReplayOperation::Decline {
+            key: fields.allocation_key()?,
             resources: match fields.has("resources") {
                 true => Some(fields.resources("resources")?),
                 false => None,
             },
-            refuse: fields.seconds("refuse_s")?,
+            refuse_for: fields.seconds("refuse_s")?,
         },
-        "release" => Operation::Release {
-            part: fields.part()?,
+        "release" => ReplayOperation::Release {
+            key: fields.allocation_key()?,
             resources: fields.resources("resources")?,
         },
-        "cycle" => Operation::Cycle {
+        "cycle" => ReplayOperation::Cycle {
             advance: fields.seconds("advance_s")?.unwrap_or_default(),
         },
-        other => return Err(format!("op is {other:?}; expected one of {OPERATIONS}")),
+        other => {
+            return Err(format!(
+                "op is {other:?}; expected one of {OPERATION_NAMES}"
+            ));
+        }
     };
-    fields.end(&name)?;
+    fields.reject_unknown_fields(&name)?;
     Ok(operation)
 }
 
 /// Without the line's number, which would be one of a document.
-fn no_json(error: &serde_json::Error) -> String {
+fn json_error_message(error: &serde_json::Error) -> String {
     let text = error.to_string();
-    let what = text
+    let cause = text
         .rsplit_once(" at line")
         .map_or(text.as_str(), |it| it.0);
-    format!("no JSON: {what} at column {}", error.column())
+    format!("no JSON: {cause} at column {}", error.column())
 }
 
-fn quota(fields: &mut Fields) -> Result<Operation, String> {
+fn parse_quota(fields: &mut LineFieldReader) -> Result<ReplayOperation, String> {
     let role = fields.role("role")?;
     let guarantees = fields.quantities("guarantees")?;
     let limits = fields.quantities("limits")?;
@@ -168,7 +177,7 @@ fn quota(fields: &mut Fields) -> Result<Operation, String> {
             ));
         }
     }
-    Ok(Operation::Quota {
+    Ok(ReplayOperation::Quota {
         role,
         guarantees,
         limits,
@@ -176,10 +185,10 @@ fn quota(fields: &mut Fields) -> Result<Operation, String> {
 }
 
 /// The fields that were not read yet.
-struct Fields(Map<String, Value>);
+struct LineFieldReader(Map<String, Value>);
 
 /// A value as it is shown in an error: the beginning of it.
-fn shown(value: &Value) -> String {
+fn excerpt(value: &Value) -> String {
     let text = value.to_string();
     match text.char_indices().nth(80) {
         Some((at, _)) => format!("{}...", &text[..at]),
@@ -187,7 +196,7 @@ fn shown(value: &Value) -> String {
     }
 }
 
-impl Fields {
+impl LineFieldReader {
     fn has(&self, name: &str) -> bool {
         self.0.get(name).is_some_and(|it| !it.is_null())
     }
@@ -199,21 +208,21 @@ impl Fields {
         }
     }
 
-    fn text(&mut self, name: &str) -> Result<String, String> {
+    fn string(&mut self, name: &str) -> Result<String, String> {
         match self.take(name)? {
             Value::String(it) => Ok(it),
-            other => Err(format!("{name} is {}; expected a text", shown(&other))),
+            other => Err(format!("{name} is {}; expected a text", excerpt(&other))),
         }
     }
 
     fn number(&mut self, name: &str) -> Result<f64, String> {
         let value = self.take(name)?;
         let number = value.as_f64().filter(|it| it.is_finite());
-        number.ok_or_else(|| format!("{name} is {}; expected a number", shown(&value)))
+        number.ok_or_else(|| format!("{name} is {}; expected a number", excerpt(&value)))
     }
 
     fn id(&mut self, name: &'static str) -> Result<String, String> {
-        let text = self.text(name)?;
+        let text = self.string(name)?;
         id::validate(name, &text).map_err(|error| error.to_string())?;
         Ok(text)
     }
@@ -227,49 +236,58 @@ impl Fields {
     }
 
     fn role(&mut self, name: &str) -> Result<Role, String> {
-        role(&self.text(name)?)
+        parse_role(&self.string(name)?)
     }
 
-    fn some_role(&mut self) -> Result<Option<Role>, String> {
+    fn optional_role(&mut self) -> Result<Option<Role>, String> {
         match self.has("role") {
             true => self.role("role").map(Some),
             false => Ok(None),
         }
     }
 
-    fn part(&mut self) -> Result<Part, String> {
-        Ok(Part {
+    fn allocation_key(&mut self) -> Result<AllocationKey, String> {
+        Ok(AllocationKey {
             agent: self.agent("agent")?,
             framework: self.framework("framework")?,
             role: self.role("role")?,
         })
     }
 
-    fn names(&mut self, name: &str, most: usize) -> Result<Option<Vec<String>>, String> {
+    fn string_list(
+        &mut self,
+        name: &str,
+        max_entries: usize,
+    ) -> Result<Option<Vec<String>>, String> {
         if !self.has(name) {
             return Ok(None);
         }
         let value = self.take(name)?;
-        let bad = |it: &Value| format!("{name} is {}; expected a list of texts", shown(it));
-        let Value::Array(all) = value else {
-            return Err(bad(&value));
+        let type_error =
+            |it: &Value| format!("{name} is {}; expected a list of texts", excerpt(it));
+        let Value::Array(items) = value else {
+            return Err(type_error(&value));
         };
-        if all.len() > most {
+        if items.len() > max_entries {
             return Err(format!(
-                "{name} has {} entries; expected at most {most}",
-                all.len()
+                "{name} has {} entries; expected at most {max_entries}",
+                items.len()
             ));
         }
-        let one = |it: Value| match it {
+        let into_string = |it: Value| match it {
             Value::String(it) => Ok(it),
-            other => Err(bad(&other)),
+            other => Err(type_error(&other)),
         };
-        all.into_iter().map(one).collect::<Result<_, _>>().map(Some)
+        items
+            .into_iter()
+            .map(into_string)
+            .collect::<Result<_, _>>()
+            .map(Some)
     }
 
     /// `*` when there is no such field.
     fn roles(&mut self) -> Result<Vec<Role>, String> {
-        let Some(names) = self.names("roles", MAX_ROLES)? else {
+        let Some(names) = self.string_list("roles", MAX_ROLES)? else {
             return Ok(vec![Role::star()]);
         };
         if names.is_empty() {
@@ -277,31 +295,31 @@ impl Fields {
         }
         let mut roles: Vec<Role> = Vec::new();
         for name in names {
-            let it = role(&name)?;
-            if roles.contains(&it) {
+            let role = parse_role(&name)?;
+            if roles.contains(&role) {
                 return Err(format!("roles has {name:?} twice"));
             }
-            roles.push(it);
+            roles.push(role);
         }
         Ok(roles)
     }
 
     fn capabilities(&mut self) -> Result<FrameworkCapabilities, String> {
-        let names = self.names("capabilities", MAX_NAMES)?.unwrap_or_default();
-        let read = |it: &String| {
+        let names = self
+            .string_list("capabilities", MAX_ENTRIES)?
+            .unwrap_or_default();
+        let parse = |it: &String| {
             Capability::from_str_name(it)
                 .ok_or_else(|| format!("capabilities has {it:?}, which is none of Mesos'"))
         };
-        names.iter().map(read).collect()
+        names.iter().map(parse).collect()
     }
 
     fn weight(&mut self) -> Result<u64, String> {
         let weight = self.number("weight")?;
-        if !WEIGHTS.contains(&weight) {
-            let (least, most) = (WEIGHTS.start(), WEIGHTS.end());
-            return Err(format!(
-                "weight is {weight}; expected from {least} to {most}"
-            ));
+        if !WEIGHT_RANGE.contains(&weight) {
+            let (min, max) = (WEIGHT_RANGE.start(), WEIGHT_RANGE.end());
+            return Err(format!("weight is {weight}; expected from {min} to {max}"));
         }
         // In bounds, so a whole number of 64 bits.
         Ok((weight * 1e6).round() as u64)
@@ -322,46 +340,47 @@ impl Fields {
 
     fn object(&mut self, name: &str) -> Result<Map<String, Value>, String> {
         match self.take(name)? {
-            Value::Object(it) if it.len() <= MAX_NAMES => Ok(it),
+            Value::Object(it) if it.len() <= MAX_ENTRIES => Ok(it),
             Value::Object(it) => Err(format!(
-                "{name} has {} entries; expected at most {MAX_NAMES}",
+                "{name} has {} entries; expected at most {MAX_ENTRIES}",
                 it.len()
             )),
-            other => Err(format!("{name} is {}; expected an object", shown(&other))),
+            other => Err(format!("{name} is {}; expected an object", excerpt(&other))),
         }
     }
 
     fn resources(&mut self, name: &str) -> Result<Resources, String> {
-        let mut all = Resources::new();
+        let mut resources = Resources::new();
         for (key, value) in self.object(name)? {
-            all.push(resource(name, &key, &value)?);
+            resources.push(parse_resource(name, &key, &value)?);
         }
-        Ok(all)
+        Ok(resources)
     }
 
     fn quantities(&mut self, field: &str) -> Result<Quantities, String> {
-        let mut all = Quantities::new();
+        let mut quantities = Quantities::new();
         if !self.has(field) {
-            return Ok(all);
+            return Ok(quantities);
         }
         for (name, value) in self.object(field)? {
             let number = value.as_f64();
-            let number = number
-                .ok_or_else(|| format!("{field}.{name} is {}; expected a number", shown(&value)))?;
-            if !is_name(&name) {
-                return Err(bad_name(field, &name));
+            let number = number.ok_or_else(|| {
+                format!("{field}.{name} is {}; expected a number", excerpt(&value))
+            })?;
+            if !is_valid_name(&name) {
+                return Err(invalid_name_message(field, &name));
             }
             let amount = Scalar::from_f64(&name, number).map_err(|error| error.to_string())?;
-            all.insert(&name, amount);
+            quantities.insert(&name, amount);
         }
-        Ok(all)
+        Ok(quantities)
     }
 
     fn attributes(&mut self) -> Result<Attributes, String> {
         if !self.has("attributes") {
             return Ok(Attributes::default());
         }
-        let read = |(name, value): (String, Value)| {
+        let parse = |(name, value): (String, Value)| {
             let value = match &value {
                 Value::String(it) => AttributeValue::Text(it.as_str().into()),
                 Value::Number(it) => {
@@ -370,9 +389,9 @@ impl Fields {
                     AttributeValue::Scalar(scalar.map_err(|error| error.to_string())?)
                 }
                 other => {
-                    let shown = shown(other);
+                    let value_excerpt = excerpt(other);
                     return Err(format!(
-                        "attributes.{name} is {shown}; expected a text or a number"
+                        "attributes.{name} is {value_excerpt}; expected a text or a number"
                     ));
                 }
             };
@@ -382,11 +401,11 @@ impl Fields {
             let name = name.as_str().into();
             Ok(Attribute { name, value })
         };
-        self.object("attributes")?.into_iter().map(read).collect()
+        self.object("attributes")?.into_iter().map(parse).collect()
     }
 
     /// Every field was read.
-    fn end(&self, operation: &str) -> Result<(), String> {
+    fn reject_unknown_fields(&self, operation: &str) -> Result<(), String> {
         match self.0.keys().next() {
             None => Ok(()),
             Some(name) => Err(format!("{operation} has no field {name:?}")),
@@ -394,22 +413,22 @@ impl Fields {
     }
 }
 
-fn role(name: &str) -> Result<Role, String> {
+fn parse_role(name: &str) -> Result<Role, String> {
     let depth = name.split('/').count();
-    if depth > MAX_DEPTH {
+    if depth > MAX_ROLE_DEPTH {
         return Err(format!(
-            "the role has {depth} levels; expected at most {MAX_DEPTH}"
+            "the role has {depth} levels; expected at most {MAX_ROLE_DEPTH}"
         ));
     }
     Role::new(name).map_err(|error| error.to_string())
 }
 
-fn is_name(name: &str) -> bool {
-    let fits = |it: char| it.is_ascii_alphanumeric() || "_-.".contains(it);
-    !name.is_empty() && name.chars().all(fits)
+fn is_valid_name(name: &str) -> bool {
+    let is_allowed = |it: char| it.is_ascii_alphanumeric() || "_-.".contains(it);
+    !name.is_empty() && name.chars().all(is_allowed)
 }
 
-fn bad_name(field: &str, name: &str) -> String {
+fn invalid_name_message(field: &str, name: &str) -> String {
     format!(
         "{field} has the name {name:?}; expected letters, digits, '_', '-' and '.', with a role \
          in brackets behind it for what is reserved"
@@ -418,29 +437,30 @@ fn bad_name(field: &str, name: &str) -> String {
 
 /// A resource from a name, or `name(role)` for a reserved one, and an amount, or a text with
 /// ranges or a set as operators write them.
-fn resource(field: &str, key: &str, value: &Value) -> Result<Resource, String> {
+fn parse_resource(field: &str, key: &str, value: &Value) -> Result<Resource, String> {
     let (name, reserved) = match key.split_once('(') {
         None => (key, None),
         Some((name, rest)) => (name, rest.strip_suffix(')')),
     };
-    if !is_name(name) || key.contains('(') && reserved.is_none() {
-        return Err(bad_name(field, key));
+    if !is_valid_name(name) || key.contains('(') && reserved.is_none() {
+        return Err(invalid_name_message(field, key));
     }
     if let Some(it) = reserved {
-        role(it)?;
+        parse_role(it)?;
     }
     let text = match value {
         Value::Number(it) => it.to_string(),
         Value::String(it) if !it.contains(';') => it.clone(),
         other => {
-            let shown = shown(other);
+            let value_excerpt = excerpt(other);
             return Err(format!(
-                "{field}.{key} is {shown}; expected a number, or a text such as \"[1-5]\""
+                "{field}.{key} is {value_excerpt}; expected a number, or a text such as \"[1-5]\""
             ));
         }
     };
-    let all = Resources::parse(&format!("{key}:{text}"), "*").map_err(|error| error.to_string())?;
+    let resources =
+        Resources::parse(&format!("{key}:{text}"), "*").map_err(|error| error.to_string())?;
     // Nothing of it is no resource.
-    let one = all.iter().next().cloned();
-    Ok(one.unwrap_or_else(|| Resource::scalar(name, Scalar::ZERO)))
+    let first = resources.iter().next().cloned();
+    Ok(first.unwrap_or_else(|| Resource::scalar(name, Scalar::ZERO)))
 }

@@ -3,14 +3,16 @@
 //! Every operation is checked against that first and done then, so that what is refused has
 //! changed nothing.
 
-use super::operation::{Operation, Part};
+use super::operation::{AllocationKey, ReplayOperation};
 use serde::{Serialize, Serializer, ser::SerializeMap};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
     time::Duration,
 };
-use tepui_allocator::{AgentOrder, AgentSpec, Allocator, Allotment, FrameworkSpec, Options, Quota};
+use tepui_allocator::{
+    AgentOrder, AgentSpec, Allocator, AllocatorOptions, FrameworkSpec, OfferAllocation, Quota,
+};
 use tepui_model::{
     AgentId, FrameworkId, Quantities, Resources, Role, agent::AgentCapabilities,
     attribute::Attributes, framework::FrameworkCapabilities, resources::Value, time::Instant,
@@ -23,24 +25,24 @@ const MAX_FRAMEWORKS: usize = 100_000;
 
 /// What a cycle is answered by.
 #[derive(Debug, Serialize)]
-pub(super) struct Answer {
+pub(super) struct CycleResponse {
     cycle: u64,
-    allotments: Vec<Given>,
+    allotments: Vec<AllotmentJson>,
 }
 
 #[derive(Debug, Serialize)]
-struct Given {
+struct AllotmentJson {
     agent: String,
     framework: String,
     role: String,
-    resources: Amounts,
+    resources: ResourcesJson,
 }
 
 /// Resources as the protocol writes them.
 #[derive(Debug)]
-struct Amounts(Arc<Resources>);
+struct ResourcesJson(Arc<Resources>);
 
-impl Serialize for Amounts {
+impl Serialize for ResourcesJson {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(None)?;
         for it in self.0.iter() {
@@ -54,9 +56,9 @@ impl Serialize for Amounts {
                 }
                 Value::Scalar(it) => map.serialize_entry(&name, &it.as_f64())?,
                 Value::Ranges(it) => {
-                    let ends =
+                    let format_range =
                         |it: tepui_model::resources::Range| format!("{}-{}", it.begin, it.end);
-                    let all: Vec<String> = it.iter().map(ends).collect();
+                    let all: Vec<String> = it.iter().map(format_range).collect();
                     map.serialize_entry(&name, &format!("[{}]", all.join(",")))?;
                 }
                 Value::Set(it) => {
@@ -71,17 +73,23 @@ impl Serialize for Amounts {
 
 /// Whether quotas of roles within each other fit: what those below a role are guaranteed together
 /// is within what the role is guaranteed, and no limit is above that of a role around it.
-fn check_quotas(quotas: &BTreeMap<Role, Quota>) -> Result<(), String> {
-    let mut below: BTreeMap<Role, Quantities> = BTreeMap::new();
+fn validate_quota_hierarchy(quotas: &BTreeMap<Role, Quota>) -> Result<(), String> {
+    let mut child_guarantees: BTreeMap<Role, Quantities> = BTreeMap::new();
     for (role, quota) in quotas {
-        let Some((parent, around)) = role.ancestors().find_map(|it| quotas.get_key_value(&it))
+        let Some((parent, parent_quota)) =
+            role.ancestors().find_map(|it| quotas.get_key_value(&it))
         else {
             continue;
         };
-        let sum = below.entry(parent.clone()).or_default();
+        let sum = child_guarantees.entry(parent.clone()).or_default();
         sum.add(&quota.guarantees);
         for (name, limit) in quota.limits.iter() {
-            if around.limits.0.get(name).is_some_and(|it| *it < limit) {
+            if parent_quota
+                .limits
+                .0
+                .get(name)
+                .is_some_and(|it| *it < limit)
+            {
                 return Err(format!(
                     "limits.{name} of role {:?} is above that of role {:?} around it",
                     role.as_str(),
@@ -90,7 +98,7 @@ fn check_quotas(quotas: &BTreeMap<Role, Quota>) -> Result<(), String> {
             }
         }
     }
-    for (role, sum) in below {
+    for (role, sum) in child_guarantees {
         let guaranteed = quotas.get(&role).map(|it| &it.guarantees);
         if !guaranteed.is_some_and(|it| it.contains(&sum)) {
             return Err(format!(
@@ -102,15 +110,22 @@ fn check_quotas(quotas: &BTreeMap<Role, Quota>) -> Result<(), String> {
     Ok(())
 }
 
-fn too_much(asked: &Resources, there: &Resources, what: &str) -> String {
-    match there.is_empty() {
-        true => format!("resources are {asked}, of which nothing {what}"),
-        false => format!("resources are {asked}; only {} {what}", there.unallocate()),
+fn insufficient_resources_message(
+    requested: &Resources,
+    available: &Resources,
+    state: &str,
+) -> String {
+    match available.is_empty() {
+        true => format!("resources are {requested}, of which nothing {state}"),
+        false => format!(
+            "resources are {requested}; only {} {state}",
+            available.unallocate()
+        ),
     }
 }
 
 /// A replay under way.
-pub(super) struct Session {
+pub(super) struct ReplaySession {
     allocator: Allocator,
     now: Instant,
     cycles: u64,
@@ -120,95 +135,101 @@ pub(super) struct Session {
     frameworks: BTreeMap<FrameworkId, BTreeSet<Role>>,
     quotas: BTreeMap<Role, Quota>,
     /// What was given and not answered, allocated to the role.
-    open: BTreeMap<Part, Resources>,
+    offered: BTreeMap<AllocationKey, Resources>,
     /// What is used, allocated to the role.
-    used: BTreeMap<Part, Resources>,
+    used: BTreeMap<AllocationKey, Resources>,
 }
 
-impl Session {
-    pub(super) fn new(agent_order: AgentOrder, seed: u64) -> Session {
-        let options = Options {
+impl ReplaySession {
+    pub(super) fn new(agent_order: AgentOrder, seed: u64) -> ReplaySession {
+        let options = AllocatorOptions {
             agent_order,
-            ..Options::default()
+            ..AllocatorOptions::default()
         };
-        Session {
+        ReplaySession {
             allocator: Allocator::new(options, seed),
             now: Instant(0),
             cycles: 0,
             agents: BTreeMap::new(),
             frameworks: BTreeMap::new(),
             quotas: BTreeMap::new(),
-            open: BTreeMap::new(),
+            offered: BTreeMap::new(),
             used: BTreeMap::new(),
         }
     }
 
     /// Does it, or refuses it.
-    pub(super) fn apply(&mut self, operation: Operation) -> Result<Option<Answer>, String> {
+    pub(super) fn apply(
+        &mut self,
+        operation: ReplayOperation,
+    ) -> Result<Option<CycleResponse>, String> {
         match operation {
-            Operation::Agent {
+            ReplayOperation::Agent {
                 id,
                 hostname,
                 resources,
                 attributes,
             } => self.put_agent(id, &hostname, resources, attributes)?,
-            Operation::RemoveAgent(id) => {
-                self.known_agent(&id)?;
+            ReplayOperation::RemoveAgent(id) => {
+                self.check_agent_exists(&id)?;
                 self.allocator.remove_agent(&id);
                 self.agents.remove(&id);
-                self.open.retain(|part, _| part.agent != id);
-                self.used.retain(|part, _| part.agent != id);
+                self.offered.retain(|key, _| key.agent != id);
+                self.used.retain(|key, _| key.agent != id);
             }
-            Operation::Framework {
+            ReplayOperation::Framework {
                 id,
                 roles,
                 capabilities,
             } => self.put_framework(id, roles, capabilities)?,
-            Operation::RemoveFramework(id) => {
-                self.known_framework(&id, None)?;
+            ReplayOperation::RemoveFramework(id) => {
+                self.check_framework_exists(&id, None)?;
                 self.allocator.remove_framework(&id);
                 self.frameworks.remove(&id);
-                self.open.retain(|part, _| part.framework != id);
-                self.used.retain(|part, _| part.framework != id);
+                self.offered.retain(|key, _| key.framework != id);
+                self.used.retain(|key, _| key.framework != id);
             }
-            Operation::Weight { role, micro } => self.allocator.set_weight(role, micro),
-            Operation::Quota {
+            ReplayOperation::Weight {
+                role,
+                weight_micros,
+            } => self.allocator.set_weight(role, weight_micros),
+            ReplayOperation::Quota {
                 role,
                 guarantees,
                 limits,
             } => self.put_quota(role, guarantees, limits)?,
-            Operation::Suppress(id, role) => {
-                self.known_framework(&id, role.as_ref())?;
+            ReplayOperation::Suppress(id, role) => {
+                self.check_framework_exists(&id, role.as_ref())?;
                 self.allocator.suppress(&id, role.as_slice());
             }
-            Operation::Revive(id, role) => {
-                self.known_framework(&id, role.as_ref())?;
+            ReplayOperation::Revive(id, role) => {
+                self.check_framework_exists(&id, role.as_ref())?;
                 self.allocator.revive(&id, role.as_slice());
             }
-            Operation::Use {
-                part,
+            ReplayOperation::Use {
+                key,
                 resources,
-                refuse,
-            } => self.use_part(part, &resources, refuse)?,
-            Operation::Decline {
-                part,
+                refuse_for,
+            } => self.use_offer(key, &resources, refuse_for)?,
+            ReplayOperation::Decline {
+                key,
                 resources,
-                refuse,
-            } => self.decline(&part, resources.as_ref(), refuse)?,
-            Operation::Release { part, resources } => self.release(&part, &resources)?,
-            Operation::Cycle { advance } => return Ok(Some(self.cycle(advance))),
+                refuse_for,
+            } => self.decline(&key, resources.as_ref(), refuse_for)?,
+            ReplayOperation::Release { key, resources } => self.release(&key, &resources)?,
+            ReplayOperation::Cycle { advance } => return Ok(Some(self.cycle(advance))),
         }
         Ok(None)
     }
 
-    fn known_agent(&self, id: &AgentId) -> Result<(), String> {
+    fn check_agent_exists(&self, id: &AgentId) -> Result<(), String> {
         match self.agents.contains_key(id) {
             true => Ok(()),
             false => Err(format!("there is no agent {:?}", id.as_str())),
         }
     }
 
-    fn known_framework(&self, id: &FrameworkId, role: Option<&Role>) -> Result<(), String> {
+    fn check_framework_exists(&self, id: &FrameworkId, role: Option<&Role>) -> Result<(), String> {
         let Some(roles) = self.frameworks.get(id) else {
             return Err(format!("there is no framework {:?}", id.as_str()));
         };
@@ -235,7 +256,7 @@ impl Session {
         }
         if !is_new {
             let mut held = Resources::new();
-            let all = self.open.iter().chain(&self.used);
+            let all = self.offered.iter().chain(&self.used);
             for (_, part) in all.filter(|(part, _)| part.agent == id) {
                 held.add(&part.unallocate());
             }
@@ -297,125 +318,140 @@ impl Session {
         if role.is_star() {
             return Err("role is '*', which cannot have a quota".to_owned());
         }
-        let is_none =
+        let is_empty =
             guarantees.iter().all(|(_, it)| it.is_zero()) && limits.iter().next().is_none();
-        let quota = (!is_none).then_some(Quota { guarantees, limits });
+        let quota = (!is_empty).then_some(Quota { guarantees, limits });
         let mut quotas = self.quotas.clone();
         match &quota {
             Some(quota) => quotas.insert(role.clone(), quota.clone()),
             None => quotas.remove(&role),
         };
-        check_quotas(&quotas)?;
+        validate_quota_hierarchy(&quotas)?;
         self.quotas = quotas;
         self.allocator.set_quota(role, quota);
         Ok(())
     }
 
     /// What the part has been given and did not answer.
-    fn open(&self, part: &Part) -> Result<&Resources, String> {
-        self.known_agent(&part.agent)?;
-        self.known_framework(&part.framework, None)?;
-        self.open.get(part).ok_or_else(|| {
+    fn outstanding_offer(&self, key: &AllocationKey) -> Result<&Resources, String> {
+        self.check_agent_exists(&key.agent)?;
+        self.check_framework_exists(&key.framework, None)?;
+        self.offered.get(key).ok_or_else(|| {
             format!(
                 "nothing of agent {:?} is given to framework {:?} in role {:?} without an answer",
-                part.agent.as_str(),
-                part.framework.as_str(),
-                part.role.as_str()
+                key.agent.as_str(),
+                key.framework.as_str(),
+                key.role.as_str()
             )
         })
     }
 
-    fn use_part(
+    fn use_offer(
         &mut self,
-        part: Part,
+        key: AllocationKey,
         resources: &Resources,
-        refuse: Option<Duration>,
+        refuse_for: Option<Duration>,
     ) -> Result<(), String> {
-        let used = resources.allocate(&part.role);
-        let mut rest = self.open(&part)?.clone();
-        if !rest.try_sub(&used) {
-            return Err(too_much(resources, &rest, "was given"));
+        let used = resources.allocate(&key.role);
+        let mut remaining = self.outstanding_offer(&key)?.clone();
+        if !remaining.try_sub(&used) {
+            return Err(insufficient_resources_message(
+                resources,
+                &remaining,
+                "was given",
+            ));
         }
-        self.open.remove(&part);
-        let (framework, agent) = (&part.framework, &part.agent);
-        if !rest.is_empty() {
+        self.offered.remove(&key);
+        let (framework, agent) = (&key.framework, &key.agent);
+        if !remaining.is_empty() {
             self.allocator
-                .recover(self.now, framework, agent, &rest, refuse);
+                .recover(self.now, framework, agent, &remaining, refuse_for);
         }
         if !used.is_empty() {
-            self.used.entry(part).or_default().add(&used);
+            self.used.entry(key).or_default().add(&used);
         }
         Ok(())
     }
 
     fn decline(
         &mut self,
-        part: &Part,
+        key: &AllocationKey,
         resources: Option<&Resources>,
-        refuse: Option<Duration>,
+        refuse_for: Option<Duration>,
     ) -> Result<(), String> {
-        let given = self.open(part)?;
+        let offered = self.outstanding_offer(key)?;
         if let Some(resources) = resources
-            && !given.contains(&resources.allocate(&part.role))
+            && !offered.contains(&resources.allocate(&key.role))
         {
-            return Err(too_much(resources, given, "was given"));
+            return Err(insufficient_resources_message(
+                resources,
+                offered,
+                "was given",
+            ));
         }
-        let given = self.open.remove(part).unwrap_or_default();
-        let (framework, agent) = (&part.framework, &part.agent);
+        let offered = self.offered.remove(key).unwrap_or_default();
+        let (framework, agent) = (&key.framework, &key.agent);
         self.allocator
-            .recover(self.now, framework, agent, &given, refuse);
+            .recover(self.now, framework, agent, &offered, refuse_for);
         Ok(())
     }
 
-    fn release(&mut self, part: &Part, resources: &Resources) -> Result<(), String> {
-        self.known_agent(&part.agent)?;
-        self.known_framework(&part.framework, None)?;
-        let released = resources.allocate(&part.role);
-        let mut rest = self.used.get(part).cloned().unwrap_or_default();
-        if !rest.try_sub(&released) {
-            return Err(too_much(resources, &rest, "is used"));
+    fn release(&mut self, key: &AllocationKey, resources: &Resources) -> Result<(), String> {
+        self.check_agent_exists(&key.agent)?;
+        self.check_framework_exists(&key.framework, None)?;
+        let released = resources.allocate(&key.role);
+        let mut remaining = self.used.get(key).cloned().unwrap_or_default();
+        if !remaining.try_sub(&released) {
+            return Err(insufficient_resources_message(
+                resources, &remaining, "is used",
+            ));
         }
-        match rest.is_empty() {
-            true => self.used.remove(part),
-            false => self.used.insert(part.clone(), rest),
+        match remaining.is_empty() {
+            true => self.used.remove(key),
+            false => self.used.insert(key.clone(), remaining),
         };
-        let (framework, agent) = (&part.framework, &part.agent);
+        let (framework, agent) = (&key.framework, &key.agent);
         self.allocator
             .recover(self.now, framework, agent, &released, None);
         Ok(())
     }
 
-    fn cycle(&mut self, advance: Duration) -> Answer {
+    fn cycle(&mut self, advance: Duration) -> CycleResponse {
         self.now = self.now + advance;
         self.cycles += 1;
         let mut allotments = Vec::new();
         loop {
             let slice = self.allocator.allocate(self.now, u32::MAX);
-            allotments.extend(slice.allotments.into_iter().map(|it| self.given(it)));
-            if !slice.more {
+            allotments.extend(
+                slice
+                    .allocations
+                    .into_iter()
+                    .map(|it| self.record_offer(it)),
+            );
+            if !slice.has_more {
                 break;
             }
         }
-        Answer {
+        CycleResponse {
             cycle: self.cycles,
             allotments,
         }
     }
 
-    fn given(&mut self, it: Allotment) -> Given {
-        let allocated = it.allocated();
-        let given = Given {
-            agent: it.agent.as_str().to_owned(),
-            framework: it.framework.as_str().to_owned(),
-            role: it.role.as_str().to_owned(),
-            resources: Amounts(it.resources.clone()),
+    fn record_offer(&mut self, allocation: OfferAllocation) -> AllotmentJson {
+        let allocated = allocation.with_allocation_role();
+        let allotment = AllotmentJson {
+            agent: allocation.agent.as_str().to_owned(),
+            framework: allocation.framework.as_str().to_owned(),
+            role: allocation.role.as_str().to_owned(),
+            resources: ResourcesJson(allocation.resources.clone()),
         };
-        let part = Part {
-            agent: it.agent,
-            framework: it.framework,
-            role: it.role,
+        let key = AllocationKey {
+            agent: allocation.agent,
+            framework: allocation.framework,
+            role: allocation.role,
         };
-        self.open.entry(part).or_default().add(&allocated);
-        given
+        self.offered.entry(key).or_default().add(&allocated);
+        allotment
     }
 }

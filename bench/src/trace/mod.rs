@@ -3,27 +3,27 @@
 pub(crate) mod omniscient;
 pub(crate) mod parameters;
 
-use crate::harness::{measurement::Measure, random::Random, result::Unit};
+use crate::harness::{measurement::Measurement, random::WorkloadRng, result::MetricUnit};
 use anyhow::{Context, Result, bail};
 use std::{
     fmt::Write,
     path::{Path, PathBuf},
 };
 
-use omniscient::{Ran, Size};
+use omniscient::{JobTiming, ResourceSize};
 
 /// The header of a file.
 pub(crate) const COLUMNS: &str = "submit_s,job,user,tier,tasks,cpus,mem_mb,duration_s";
 
 /// Larger files are refused: about ten million jobs.
-const MAX_BYTES: u64 = 1 << 30;
+const MAX_FILE_BYTES: u64 = 1 << 30;
 const MAX_JOBS: usize = 10_000_000;
 
 /// Tasks of one kind that come together.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Job {
+pub(crate) struct TraceJob {
     /// Seconds from the beginning of the trace.
-    pub(crate) submit: f64,
+    pub(crate) submit_secs: f64,
     /// Its name.
     pub(crate) name: String,
     /// Whose.
@@ -47,7 +47,7 @@ pub(crate) struct Tier {
     /// Weight of the role in millionths.
     pub(crate) weight: u64,
     /// Of a hundred jobs.
-    jobs: u64,
+    percent_of_jobs: u64,
     /// Typical seconds of a task, and how widely they are spread.
     duration: (f64, f64),
 }
@@ -58,32 +58,32 @@ pub(crate) const TIERS: [Tier; 4] = [
     Tier {
         name: "production",
         weight: 8_000_000,
-        jobs: 8,
+        percent_of_jobs: 8,
         duration: (7_200.0, 1.2),
     },
     Tier {
         name: "mid",
         weight: 4_000_000,
-        jobs: 12,
+        percent_of_jobs: 12,
         duration: (900.0, 1.4),
     },
     Tier {
         name: "batch",
         weight: 2_000_000,
-        jobs: 45,
+        percent_of_jobs: 45,
         duration: (240.0, 1.5),
     },
     Tier {
         name: "free",
         weight: 1_000_000,
-        jobs: 35,
+        percent_of_jobs: 35,
         duration: (90.0, 1.5),
     },
 ];
 
 /// Options of `tepui-bench generate-trace`.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Options {
+pub(crate) struct GenerateTraceOptions {
     /// What is drawn is drawn from it
     #[arg(long, default_value_t = 1)]
     seed: u64,
@@ -108,56 +108,64 @@ pub(crate) struct Options {
 ///
 /// # Errors
 /// The file cannot be written.
-pub(crate) fn generate(options: &Options) -> Result<()> {
-    let jobs = draw(&Drawn {
+pub(crate) fn generate(options: &GenerateTraceOptions) -> Result<()> {
+    let jobs = synthesize(&SyntheticTraceSpec {
         seed: options.seed,
         jobs: options.jobs,
         users: options.users,
         cpus: options.cpus,
-        longest: options.longest_s,
+        max_duration_secs: options.longest_s,
     });
-    crate::harness::result::write_whole(&options.out, &write(&jobs))
+    crate::harness::result::write_atomically(&options.out, &to_csv(&jobs))
 }
 
 /// What a trace is drawn for.
-pub(crate) struct Drawn {
+pub(crate) struct SyntheticTraceSpec {
     pub(crate) seed: u64,
     pub(crate) jobs: u64,
     pub(crate) users: u64,
     /// Wanted on average.
     pub(crate) cpus: u64,
     /// Seconds of the longest task, at least 5.
-    pub(crate) longest: u64,
+    pub(crate) max_duration_secs: u64,
 }
 
 /// The metrics of a scheduler that sees everything: wait and response.
-pub(crate) const OMNISCIENT: (&str, &str) =
+pub(crate) const OMNISCIENT_METRICS: (&str, &str) =
     ("wait of a job, omniscient", "response of a job, omniscient");
 
 /// The jobs that the parameters ask for, each of which fits on a machine.
 ///
 /// # Errors
 /// A file that is none, or tasks that are larger than machines.
-pub(crate) fn jobs(measure: &Measure, machine: Size, agents: u64) -> Result<Vec<Job>> {
+pub(crate) fn load_jobs(
+    measure: &Measurement,
+    host_size: ResourceSize,
+    agents: u64,
+) -> Result<Vec<TraceJob>> {
     let file = measure.values.text("file");
     let jobs = match file.is_empty() {
         false => read(Path::new(file))?,
-        true => draw(&Drawn {
+        true => synthesize(&SyntheticTraceSpec {
             seed: measure.seed,
             jobs: measure.number("jobs"),
             users: measure.number("users"),
-            cpus: (agents * machine.cpus as u64 * measure.number("full_percent") / 100_000).max(1),
-            longest: measure.number("longest_s"),
+            cpus: (agents * host_size.cpus as u64 * measure.number("full_percent") / 100_000)
+                .max(1),
+            max_duration_secs: measure.number("longest_s"),
         }),
     };
-    if let Some(it) = jobs.iter().find(|it| !machine.holds(Size::of(it))) {
+    if let Some(it) = jobs
+        .iter()
+        .find(|it| !host_size.contains(ResourceSize::of_task(it)))
+    {
         bail!(
             "tasks of job {:?} take {} cpus and {} MB; machines have {} and {}",
             it.name,
             it.cpus_millis as f64 / 1e3,
             it.mem_mb,
-            machine.cpus / 1_000,
-            machine.mem,
+            host_size.cpus / 1_000,
+            host_size.mem,
         );
     }
     Ok(jobs)
@@ -165,56 +173,62 @@ pub(crate) fn jobs(measure: &Measure, machine: Size, agents: u64) -> Result<Vec<
 
 /// Adds a sample for each job that ran: from its submission to its first task's start, and to its
 /// last task's end.
-pub(crate) fn measure_responses(
-    measure: &mut Measure,
-    jobs: &[Job],
+pub(crate) fn record_response_times(
+    measure: &mut Measurement,
+    jobs: &[TraceJob],
     (wait, response): (&str, &str),
-    ran: &[Ran],
+    timings: &[JobTiming],
 ) {
-    for (job, it) in jobs.iter().zip(ran).filter(|it| it.1.ended > 0.0) {
-        measure.sample(wait, Unit::Seconds, it.started - job.submit);
-        measure.sample(response, Unit::Seconds, it.ended - job.submit);
+    for (job, timing) in jobs.iter().zip(timings).filter(|it| it.1.ended > 0.0) {
+        measure.record_sample(wait, MetricUnit::Seconds, timing.started - job.submit_secs);
+        measure.record_sample(
+            response,
+            MetricUnit::Seconds,
+            timing.ended - job.submit_secs,
+        );
     }
 }
 
 /// Draws a trace. Three quarters of the jobs have one task, the others are spread as by Pareto up
 /// to thousands; sizes and durations are log-normal, arrivals come at random; few users submit
 /// most jobs.
-pub(crate) fn draw(drawn: &Drawn) -> Vec<Job> {
-    let mut random = Random::new(drawn.seed, 6);
+pub(crate) fn synthesize(spec: &SyntheticTraceSpec) -> Vec<TraceJob> {
+    let mut random = WorkloadRng::new(spec.seed, 6);
     let mut jobs = Vec::new();
-    let mut work = 0.0;
-    for at in 0..drawn.jobs {
-        let mut place = random.below(100);
-        let tier = TIERS.iter().find(|it| match place.checked_sub(it.jobs) {
-            Some(rest) => {
-                place = rest;
-                false
-            }
-            None => true,
-        });
+    let mut cpu_seconds = 0.0;
+    for index in 0..spec.jobs {
+        let mut percentile = random.below(100);
+        let tier = TIERS
+            .iter()
+            .find(|it| match percentile.checked_sub(it.percent_of_jobs) {
+                Some(rest) => {
+                    percentile = rest;
+                    false
+                }
+                None => true,
+            });
         let tier = tier.unwrap_or(&TIERS[2]);
         let tasks = match random.below(4) {
-            0 => (2.0 / (1.0 - random.unit()).powf(1.0 / 1.1)).min(2_000.0) as u64,
+            0 => (2.0 / (1.0 - random.unit_interval()).powf(1.0 / 1.1)).min(2_000.0) as u64,
             _ => 1,
         };
         // A tenth of the users submit half of the jobs.
-        let few = drawn.users.div_ceil(10);
+        let heavy_users = spec.users.div_ceil(10);
         let user = match random.below(2) {
-            0 => random.below(few),
-            _ => random.below(drawn.users),
+            0 => random.below(heavy_users),
+            _ => random.below(spec.users),
         };
         let cpus = random.log_normal(600.0, 0.9).clamp(50.0, 8_000.0) as u64;
         let mem_mb = random.log_normal(1_500.0, 1.0).clamp(32.0, 16_000.0) as u64;
-        let (typical, spread) = tier.duration;
+        let (median, sigma) = tier.duration;
         let duration = random
-            .log_normal(typical, spread)
-            .clamp(5.0, drawn.longest as f64)
+            .log_normal(median, sigma)
+            .clamp(5.0, spec.max_duration_secs as f64)
             .round();
-        work += tasks as f64 * cpus as f64 / 1e3 * duration;
-        jobs.push(Job {
-            submit: 0.0,
-            name: format!("job-{at}"),
+        cpu_seconds += tasks as f64 * cpus as f64 / 1e3 * duration;
+        jobs.push(TraceJob {
+            submit_secs: 0.0,
+            name: format!("job-{index}"),
             user: format!("user-{user}"),
             tier: tier.name.to_owned(),
             tasks,
@@ -224,24 +238,24 @@ pub(crate) fn draw(drawn: &Drawn) -> Vec<Job> {
         });
     }
     // So far apart that they want as much as they are to, on average.
-    let apart = work / drawn.cpus.max(1) as f64 / drawn.jobs.max(1) as f64;
+    let mean_interarrival = cpu_seconds / spec.cpus.max(1) as f64 / spec.jobs.max(1) as f64;
     let mut now = 0.0;
     for it in &mut jobs {
-        now += random.exponential(apart);
-        it.submit = (now * 1e3).round() / 1e3;
+        now += random.exponential(mean_interarrival);
+        it.submit_secs = (now * 1e3).round() / 1e3;
     }
     jobs
 }
 
 /// As a file.
-fn write(jobs: &[Job]) -> String {
+fn to_csv(jobs: &[TraceJob]) -> String {
     let mut text = format!("{COLUMNS}\n");
     for it in jobs {
         let cpus = it.cpus_millis as f64 / 1e3;
         let _ = writeln!(
             text,
             "{},{},{},{},{},{cpus},{},{}",
-            it.submit, it.name, it.user, it.tier, it.tasks, it.mem_mb, it.duration
+            it.submit_secs, it.name, it.user, it.tier, it.tasks, it.mem_mb, it.duration
         );
     }
     text
@@ -251,19 +265,19 @@ fn write(jobs: &[Job]) -> String {
 ///
 /// # Errors
 /// A line that is not of the form, with its number.
-pub(crate) fn read(path: &Path) -> Result<Vec<Job>> {
+pub(crate) fn read(path: &Path) -> Result<Vec<TraceJob>> {
     let name = path.display();
     let size = std::fs::metadata(path)
         .with_context(|| format!("reading {name}"))?
         .len();
-    if size > MAX_BYTES {
-        bail!("{name} has {size} bytes; traces have at most {MAX_BYTES}");
+    if size > MAX_FILE_BYTES {
+        bail!("{name} has {size} bytes; traces have at most {MAX_FILE_BYTES}");
     }
     let text = std::fs::read_to_string(path).with_context(|| format!("reading {name}"))?;
     parse(&text).with_context(|| format!("{name} is no trace"))
 }
 
-fn parse(text: &str) -> Result<Vec<Job>> {
+fn parse(text: &str) -> Result<Vec<TraceJob>> {
     let mut lines = text.lines().zip(1..);
     match lines.next() {
         Some((header, _)) if header.trim() == COLUMNS => {}
@@ -280,27 +294,27 @@ fn parse(text: &str) -> Result<Vec<Job>> {
     if jobs.is_empty() {
         bail!("no job in it");
     }
-    jobs.sort_by(|a: &Job, b: &Job| a.submit.total_cmp(&b.submit));
+    jobs.sort_by(|a: &TraceJob, b: &TraceJob| a.submit_secs.total_cmp(&b.submit_secs));
     Ok(jobs)
 }
 
-fn parse_line(line: &str) -> Result<Job, String> {
+fn parse_line(line: &str) -> Result<TraceJob, String> {
     let fields: Vec<&str> = line.split(',').map(str::trim).collect();
     let [submit, name, user, tier, tasks, cpus, mem, duration] = fields[..] else {
         return Err(format!("{} columns; expected {COLUMNS}", fields.len()));
     };
-    let number = |what: &str, text: &str, least: f64, most: f64| match text.parse::<f64>() {
-        Ok(it) if (least..=most).contains(&it) => Ok(it),
+    let number = |column: &str, text: &str, min: f64, max: f64| match text.parse::<f64>() {
+        Ok(it) if (min..=max).contains(&it) => Ok(it),
         _ => Err(format!(
-            "{what} is {text:?}; expected a number from {least} to {most}"
+            "{column} is {text:?}; expected a number from {min} to {max}"
         )),
     };
     tepui_model::role::validate(tier).map_err(|error| format!("tier: {error}"))?;
     if name.is_empty() || user.is_empty() {
         return Err("job and user cannot be empty".to_owned());
     }
-    Ok(Job {
-        submit: number("submit_s", submit, 0.0, 1e9)?,
+    Ok(TraceJob {
+        submit_secs: number("submit_s", submit, 0.0, 1e9)?,
         name: name.to_owned(),
         user: user.to_owned(),
         tier: tier.to_owned(),
@@ -315,35 +329,38 @@ fn parse_line(line: &str) -> Result<Job, String> {
 mod tests {
     use super::*;
 
-    fn some() -> Vec<Job> {
-        draw(&Drawn {
+    fn sample_jobs() -> Vec<TraceJob> {
+        synthesize(&SyntheticTraceSpec {
             seed: 1,
             jobs: 2_000,
             users: 20,
             cpus: 1_000,
-            longest: 86_400,
+            max_duration_secs: 86_400,
         })
     }
 
     #[test]
-    fn what_is_drawn_is_read_again_and_repeats_with_the_seed() {
-        let jobs = some();
-        assert_eq!(parse(&write(&jobs)).unwrap(), jobs);
-        assert_eq!(some(), jobs);
+    fn synthetic_trace_round_trips_and_is_deterministic() {
+        let jobs = sample_jobs();
+        assert_eq!(parse(&to_csv(&jobs)).unwrap(), jobs);
+        assert_eq!(sample_jobs(), jobs);
         // It wants what it was drawn for.
-        let work: f64 = jobs
+        let cpu_seconds: f64 = jobs
             .iter()
             .map(|it| it.tasks as f64 * it.cpus_millis as f64 / 1e3 * it.duration)
             .sum();
-        let wanted = work / jobs.last().unwrap().submit;
-        assert!((800.0..1_250.0).contains(&wanted), "{wanted}");
+        let mean_cpu_demand = cpu_seconds / jobs.last().unwrap().submit_secs;
+        assert!(
+            (800.0..1_250.0).contains(&mean_cpu_demand),
+            "{mean_cpu_demand}"
+        );
         let single = jobs.iter().filter(|it| it.tasks == 1).count();
         assert!((1_350..1_650).contains(&single), "{single}");
     }
 
     #[test]
-    fn bad_lines_are_named() {
-        for (line, says) in [
+    fn parse_errors_name_the_line_and_column() {
+        for (line, expected) in [
             ("", "no job"),
             ("1,j,u,free,1,1,1", "7 columns"),
             ("-1,j,u,free,1,1,1,1", "line 2: submit_s is \"-1\""),
@@ -356,7 +373,7 @@ mod tests {
             let error = parse(&format!("{COLUMNS}\n{line}\n"))
                 .unwrap_err()
                 .to_string();
-            assert!(error.contains(says), "{line}: {error}");
+            assert!(error.contains(expected), "{line}: {error}");
         }
         assert!(parse("a,b\n").unwrap_err().to_string().contains("columns"));
     }

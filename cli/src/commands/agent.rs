@@ -2,18 +2,17 @@
 
 use crate::{
     Context,
-    confirm::{self, Deed},
-    time_format,
     commands::mesos_json,
+    confirm::{self, Impact},
+    exit_code::FailureKind,
     ids,
     lists::{
-        self, Listing,
-        columns::{AGENTS, TASKS, is_over, plain},
-        live::{Live, Rows},
-        pages::{Question, quoted},
+        self, ListOptions,
+        columns::{AGENTS, TASKS, format_field, is_terminated},
+        live::{ListSubscription, LivePage},
+        pages::{ListQuery, quote_value},
     },
-    output,
-    exit_code::Kind,
+    output, time_format,
 };
 use anyhow::Result;
 use clap::Subcommand;
@@ -23,25 +22,25 @@ use tepui_operator_api::{Api, list, text};
 
 /// Options of `tepui agent`.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Options {
+pub(crate) struct AgentCommandOptions {
     #[command(subcommand)]
-    command: Command,
+    command: AgentCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Command {
+enum AgentCommand {
     /// List agents
     #[command(visible_alias = "ls")]
-    List(Listed),
+    List(AgentListOptions),
     /// Print all about an agent, and what runs there
     #[command(visible_aliases = ["inspect", "status"])]
-    Show(One),
+    Show(AgentArg),
     /// End the tasks of an agent, so that its machine can be switched off; it gets no others
     Drain {
         #[command(flatten)]
-        agent: One,
+        agent: AgentArg,
         /// Time that tasks have to end at most, whatever they asked for
-        #[arg(long, value_name = "TIME", value_parser = time_format::duration)]
+        #[arg(long, value_name = "TIME", value_parser = time_format::parse_duration)]
         grace: Option<Duration>,
         /// Mark it gone afterwards: it does not come back
         #[arg(long)]
@@ -50,94 +49,108 @@ enum Command {
         #[arg(long)]
         no_wait: bool,
         /// Wait no longer than this
-        #[arg(long, value_name = "TIME", value_parser = time_format::duration, conflicts_with = "no_wait")]
+        #[arg(long, value_name = "TIME", value_parser = time_format::parse_duration, conflicts_with = "no_wait")]
         timeout: Option<Duration>,
     },
     /// Give an agent no more tasks; what runs there goes on
-    Deactivate(One),
+    Deactivate(AgentArg),
     /// Give an agent tasks again that was drained or deactivated
-    Reactivate(One),
+    Reactivate(AgentArg),
     /// Mark an agent gone for good: its tasks are over, and it is not let in again
-    Gone(One),
+    Gone(AgentArg),
 }
 
 /// Options of `tepui agents` and `tepui agent list`.
 #[derive(Debug, Default, clap::Args)]
-pub(crate) struct Listed {
+pub(crate) struct AgentListOptions {
     /// Also list agents that are gone
     #[arg(short, long)]
     all: bool,
     #[command(flatten)]
-    listing: Listing,
+    listing: ListOptions,
 }
 
 #[derive(Debug, clap::Args)]
-struct One {
+struct AgentArg {
     /// The agent's id, a part of it that no other has, or its host
     agent: String,
 }
 
 /// Runs one of them.
-pub(crate) async fn run(context: &Context, options: Options) -> Result<ExitCode> {
+pub(crate) async fn run(context: &Context, options: AgentCommandOptions) -> Result<ExitCode> {
     let api = context.api()?;
     match options.command {
-        Command::List(it) => lists::show(context, &AGENTS, &it.listing, it.all).await?,
-        Command::Show(it) => {
-            let agent = ids::find(&api, &AGENTS, &it.agent).await?;
+        AgentCommand::List(args) => {
+            lists::print_list(context, &AGENTS, &args.listing, args.all).await?
+        }
+        AgentCommand::Show(args) => {
+            let agent = ids::resolve(&api, &AGENTS, &args.agent).await?;
             show(context, &api, agent).await?;
         }
-        Command::Drain {
+        AgentCommand::Drain {
             agent,
             grace,
             gone,
             no_wait,
             timeout,
         } => {
-            let agent = ids::find(&api, &AGENTS, &agent.agent).await?;
-            let deed = if gone { Deed::Final } else { Deed::Usual };
-            confirm::ask(context, deed, &question("Drain", &agent))?;
-            let mut order = json!({ "agent_id": { "value": agent["id"] }, "mark_gone": gone });
+            let agent = ids::resolve(&api, &AGENTS, &agent.agent).await?;
+            let impact = if gone {
+                Impact::Irreversible
+            } else {
+                Impact::Normal
+            };
+            confirm::prompt(context, impact, &confirmation_question("Drain", &agent))?;
+            let mut request = json!({ "agent_id": { "value": agent["id"] }, "mark_gone": gone });
             if let Some(grace) = grace {
                 let (seconds, nanos) = (grace.as_secs(), grace.subsec_nanos());
-                order["max_grace_period"] = json!({ "seconds": seconds, "nanos": nanos });
+                request["max_grace_period"] = json!({ "seconds": seconds, "nanos": nanos });
             }
-            api.call("DRAIN_AGENT", order).await?;
+            api.call("DRAIN_AGENT", request).await?;
             let state = match no_wait {
                 true => "draining".to_owned(),
-                false => drained(&api, &agent, timeout).await?,
+                false => wait_until_drained(&api, &agent, timeout).await?,
             };
-            tell(context, &agent, &state)?;
+            print_state(context, &agent, &state)?;
         }
-        Command::Deactivate(it) => {
-            let agent = ids::find(&api, &AGENTS, &it.agent).await?;
-            confirm::ask(context, Deed::Usual, &question("Deactivate", &agent))?;
-            order(&api, "DEACTIVATE_AGENT", &agent).await?;
-            tell(context, &agent, "deactivated")?;
-        }
-        Command::Reactivate(it) => {
-            let agent = ids::find(&api, &AGENTS, &it.agent).await?;
-            confirm::ask(context, Deed::Usual, &question("Reactivate", &agent))?;
-            order(&api, "REACTIVATE_AGENT", &agent).await?;
-            tell(context, &agent, "active")?;
-        }
-        Command::Gone(it) => {
-            let agent = ids::find(&api, &AGENTS, &it.agent).await?;
-            confirm::ask(
+        AgentCommand::Deactivate(args) => {
+            let agent = ids::resolve(&api, &AGENTS, &args.agent).await?;
+            confirm::prompt(
                 context,
-                Deed::Final,
-                &question("Mark gone for good:", &agent),
+                Impact::Normal,
+                &confirmation_question("Deactivate", &agent),
             )?;
-            order(&api, "MARK_AGENT_GONE", &agent).await?;
-            tell(context, &agent, "gone")?;
+            send_agent_call(&api, "DEACTIVATE_AGENT", &agent).await?;
+            print_state(context, &agent, "deactivated")?;
+        }
+        AgentCommand::Reactivate(args) => {
+            let agent = ids::resolve(&api, &AGENTS, &args.agent).await?;
+            confirm::prompt(
+                context,
+                Impact::Normal,
+                &confirmation_question("Reactivate", &agent),
+            )?;
+            send_agent_call(&api, "REACTIVATE_AGENT", &agent).await?;
+            print_state(context, &agent, "active")?;
+        }
+        AgentCommand::Gone(args) => {
+            let agent = ids::resolve(&api, &AGENTS, &args.agent).await?;
+            confirm::prompt(
+                context,
+                Impact::Irreversible,
+                &confirmation_question("Mark gone for good:", &agent),
+            )?;
+            send_agent_call(&api, "MARK_AGENT_GONE", &agent).await?;
+            print_state(context, &agent, "gone")?;
         }
     }
     Ok(ExitCode::SUCCESS)
 }
 
 /// `tepui agents`: as `agent list`, but JSON has the objects of Mesos.
-pub(crate) async fn agents(context: &Context, options: Listed) -> Result<ExitCode> {
-    match mesos_json::are_wanted(context, &options.listing) {
-        false => lists::show(context, &AGENTS, &options.listing, options.all).await?,
+pub(crate) async fn run_agents(context: &Context, options: AgentListOptions) -> Result<ExitCode> {
+    match mesos_json::is_requested(context, &options.listing) {
+        false => lists::print_list(context, &AGENTS, &options.listing, options.all).await?,
         true => {
             let agents = list(context.api()?.master("/slaves", &[]).await?, "slaves")?;
             let id = |it: &Value| text(it, "id").to_owned();
@@ -148,68 +161,72 @@ pub(crate) async fn agents(context: &Context, options: Listed) -> Result<ExitCod
 }
 
 /// Names the agent and what ends with it.
-fn question(deed: &str, agent: &Value) -> String {
+fn confirmation_question(action: &str, agent: &Value) -> String {
     let (host, id) = (text(agent, "host"), text(agent, "id"));
-    let tasks = match plain(agent, "tasks").as_str() {
+    let tasks = match format_field(agent, "tasks").as_str() {
         "" | "0" => "nothing runs there".to_owned(),
         "1" => "one task runs there".to_owned(),
-        some => format!("{some} tasks run there"),
+        count => format!("{count} tasks run there"),
     };
-    format!("{deed} {host} ({id})? {tasks}.")
+    format!("{action} {host} ({id})? {tasks}.")
 }
 
-async fn order(api: &Api, call: &str, agent: &Value) -> Result<()> {
-    let order = json!({ "agent_id": { "value": agent["id"] } });
-    api.call(call, order).await?;
+async fn send_agent_call(api: &Api, call: &str, agent: &Value) -> Result<()> {
+    let request = json!({ "agent_id": { "value": agent["id"] } });
+    api.call(call, request).await?;
     Ok(())
 }
 
-fn tell(context: &Context, agent: &Value, state: &str) -> Result<()> {
-    let answer = json!({ "id": agent["id"], "host": agent["host"], "state": state });
-    let sentence = format!("{} is {state}", text(agent, "id"));
-    output::tell_answer(context, &answer, &sentence)
+fn print_state(context: &Context, agent: &Value, state: &str) -> Result<()> {
+    let result = json!({ "id": agent["id"], "host": agent["host"], "state": state });
+    let message = format!("{} is {state}", text(agent, "id"));
+    output::print_result(context, &result, &message)
 }
 
 /// Waits until nothing runs on an agent, and says how far that is. The answer is its state.
-async fn drained(api: &Api, agent: &Value, timeout: Option<Duration>) -> Result<String> {
+async fn wait_until_drained(api: &Api, agent: &Value, timeout: Option<Duration>) -> Result<String> {
     let id = text(agent, "id");
-    let question = Question {
+    let query = ListQuery {
         path: AGENTS.path,
-        filter: format!("id={}", quoted(id)),
+        filter: format!("id={}", quote_value(id)),
         columns: "id,state,tasks".into(),
-        ..Question::default()
+        ..ListQuery::default()
     };
-    let mut live = Live::of(api.clone(), &question);
-    let mut rows = Rows::default();
-    let mut said = String::new();
-    let (mut told, mut has_begun) = (false, false);
+    let mut live = ListSubscription::for_list(api.clone(), &query);
+    let mut rows = LivePage::default();
+    let mut last_count = String::new();
+    let (mut reported_unacknowledged, mut has_started) = (false, false);
     let wait = async {
         loop {
             let event = live.next().await?;
             // Nothing changes any more, and yet it is not drained.
-            let is_still = event.name == "beat";
-            rows.take(event);
-            let Some(now) = rows.all().into_iter().find(|it| text(it, "id") == id) else {
+            let is_heartbeat = event.name == "beat";
+            rows.apply(event);
+            let Some(current) = rows.to_vec().into_iter().find(|it| text(it, "id") == id) else {
                 return Ok("gone".to_owned());
             };
-            let state = text(&now, "state");
-            has_begun |= state == "draining";
-            if state == "active" && !has_begun && !is_still {
+            let state = text(&current, "state");
+            has_started |= state == "draining";
+            if state == "active" && !has_started && !is_heartbeat {
                 // What is listed may be from a moment before the order.
                 continue;
             }
             if state != "draining" {
                 return Ok::<_, anyhow::Error>(state.to_owned());
             }
-            let left = plain(&now, "tasks");
-            if left != said {
-                let of = if left == "1" { "task is" } else { "tasks are" };
-                eprintln!("tepui: {left} {of} left on {id}");
-                said = left;
-            } else if is_still && left == "0" && !told {
-                let ended = unheard(api, id).await?;
-                told = !ended.is_empty();
-                for line in ended {
+            let remaining = format_field(&current, "tasks");
+            if remaining != last_count {
+                let subject = if remaining == "1" {
+                    "task is"
+                } else {
+                    "tasks are"
+                };
+                eprintln!("tepui: {remaining} {subject} left on {id}");
+                last_count = remaining;
+            } else if is_heartbeat && remaining == "0" && !reported_unacknowledged {
+                let unacknowledged = describe_unacknowledged_tasks(api, id).await?;
+                reported_unacknowledged = !unacknowledged.is_empty();
+                for line in unacknowledged {
                     eprintln!("tepui: {line}");
                 }
             }
@@ -217,11 +234,11 @@ async fn drained(api: &Api, agent: &Value, timeout: Option<Duration>) -> Result<
     };
     match timeout {
         None => wait.await,
-        Some(longest) => match tokio::time::timeout(longest, wait).await {
+        Some(timeout) => match tokio::time::timeout(timeout, wait).await {
             Ok(state) => state,
             Err(_) => {
-                let text = format!("{id} is still draining; it goes on with that");
-                Err(Kind::TimedOut.error(text))
+                let message = format!("{id} is still draining; it goes on with that");
+                Err(FailureKind::TimedOut.error(message))
             }
         },
     }
@@ -229,17 +246,22 @@ async fn drained(api: &Api, agent: &Value, timeout: Option<Duration>) -> Result<
 
 /// Says of which tasks of an agent the end was not acknowledged: it is drained when their frameworks have, or
 /// are gone.
-async fn unheard(api: &Api, id: &str) -> Result<Vec<String>> {
-    let question = Question {
+async fn describe_unacknowledged_tasks(api: &Api, id: &str) -> Result<Vec<String>> {
+    let query = ListQuery {
         path: TASKS.path,
-        filter: format!("agent={} over=false", quoted(id)),
+        filter: format!("agent={} over=false", quote_value(id)),
         columns: "state,framework,framework_name".into(),
-        ..Question::default()
+        ..ListQuery::default()
     };
     let mut frameworks: BTreeMap<String, usize> = BTreeMap::new();
-    for task in question.rows(api).await?.iter().filter(|it| is_over(it)) {
+    for task in query
+        .fetch_all(api)
+        .await?
+        .iter()
+        .filter(|it| is_terminated(it))
+    {
         let (id, name) = (text(task, "framework"), text(task, "framework_name"));
-        let name = format!("{name} ({})", ids::short(id));
+        let name = format!("{name} ({})", ids::abbreviate(id));
         *frameworks.entry(name).or_default() += 1;
     }
     let lines = frameworks.into_iter().map(|(name, count)| {
@@ -255,27 +277,27 @@ async fn unheard(api: &Api, id: &str) -> Result<Vec<String>> {
 
 /// Prints an agent's row, and those of its tasks.
 pub(crate) async fn show(context: &Context, api: &Api, mut agent: Value) -> Result<()> {
-    let condition = format!("agent={}", quoted(text(&agent, "id")));
-    let tasks = lists::of(context, api, &TASKS, condition).await?;
+    let filter = format!("agent={}", quote_value(text(&agent, "id")));
+    let tasks = lists::fetch_related(context, api, &TASKS, filter).await?;
     if context.json {
         agent["running"] = tasks.into();
-        return Ok(output::line(format_args!("{agent:#}"))?);
+        return Ok(output::print_line(format_args!("{agent:#}"))?);
     }
-    let field = |name: &str| plain(&agent, name);
+    let field = |name: &str| format_field(&agent, name);
     let amounts = |kind: &str, unit: &str| {
-        let amount = |what: &str| field(&format!("{kind}_{what}"));
-        let more = ["reserved", "offered"].map(|what| match amount(what).as_str() {
+        let amount = |metric: &str| field(&format!("{kind}_{metric}"));
+        let extras = ["reserved", "offered"].map(|metric| match amount(metric).as_str() {
             "" | "0" => String::new(),
-            some => format!(", {some} {what}"),
+            value => format!(", {value} {metric}"),
         });
         format!(
             "{} of {}{unit} used{}",
             amount("used"),
             amount("total"),
-            more.concat()
+            extras.concat()
         )
     };
-    output::print_facts(&[
+    output::print_fields(&[
         ("agent", field("id")),
         ("host", field("host")),
         ("address", field("address")),
@@ -291,5 +313,5 @@ pub(crate) async fn show(context: &Context, api: &Api, mut agent: Value) -> Resu
         ("zone", field("zone")),
         ("version", field("version")),
     ])?;
-    lists::print_below(&TASKS, &tasks)
+    lists::print_related(&TASKS, &tasks)
 }

@@ -1,10 +1,10 @@
 //! `tepui context`: clusters by name, in a file of the person's own.
 
 use crate::{
-    context::Global,
-    contexts::{self, Saved},
-    output::{self, Column},
-    exit_code::Kind,
+    context::GlobalOptions,
+    contexts::{self, SavedContext},
+    exit_code::FailureKind,
+    output::{self, TableColumn},
 };
 use anyhow::{Result, ensure};
 use clap::Subcommand;
@@ -14,13 +14,13 @@ use tepui_operator_api::text;
 
 /// Options of `tepui context`.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Options {
+pub(crate) struct ContextOptions {
     #[command(subcommand)]
-    command: Command,
+    command: ContextCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Command {
+enum ContextCommand {
     /// List contexts
     #[command(visible_alias = "ls")]
     List,
@@ -48,7 +48,7 @@ enum Command {
     },
 }
 
-const COLUMNS: &[Column] = &[
+const COLUMNS: &[TableColumn] = &[
     ("", |it| {
         if it["current"] == true { "*" } else { "" }.to_owned()
     }),
@@ -61,7 +61,7 @@ const COLUMNS: &[Column] = &[
 ];
 
 /// Says which variables count before the current context.
-fn warn_of_variables() {
+fn warn_about_env_overrides() {
     for name in ["TEPUI_MASTER", "TEPUI_CONTEXT"] {
         if let Some(value) = std::env::var(name).ok().filter(|it| !it.is_empty()) {
             eprintln!("tepui: {name}={value} is set, and counts before the current context");
@@ -70,25 +70,29 @@ fn warn_of_variables() {
 }
 
 /// Runs one of them; none talks to a cluster.
-pub(crate) fn run(global: Global, options: Options) -> Result<ExitCode> {
+pub(crate) fn run(global: GlobalOptions, options: ContextOptions) -> Result<ExitCode> {
     match options.command {
-        Command::List => {
-            let contexts = contexts::read()?;
+        ContextCommand::List => {
+            let contexts = contexts::load()?;
             let current = contexts.current.as_deref();
-            let rows = contexts.all.iter().map(|(name, it)| row(name, it, current));
+            let rows = contexts
+                .all
+                .iter()
+                .map(|(name, it)| context_row(name, it, current));
             let rows: Vec<Value> = rows.collect();
-            let none = "no context is saved; `tepui context add NAME --master HOST:PORT` saves one";
-            output::print_or(&global.alone()?, &rows, COLUMNS, none)?;
-            warn_of_variables();
+            let empty_message =
+                "no context is saved; `tepui context add NAME --master HOST:PORT` saves one";
+            output::print_table_or(&global.without_cluster()?, &rows, COLUMNS, empty_message)?;
+            warn_about_env_overrides();
         }
-        Command::Use { name } => {
-            contexts::choose(&name)?;
-            warn_of_variables();
-            let answer = json!({ "current": name });
-            let sentence = format!("{name} is the current context");
-            output::tell_answer(&global.alone()?, &answer, &sentence)?;
+        ContextCommand::Use { name } => {
+            contexts::set_current(&name)?;
+            warn_about_env_overrides();
+            let result = json!({ "current": name });
+            let message = format!("{name} is the current context");
+            output::print_result(&global.without_cluster()?, &result, &message)?;
         }
-        Command::Add {
+        ContextCommand::Add {
             name,
             secret_command,
             confirm,
@@ -96,9 +100,9 @@ pub(crate) fn run(global: Global, options: Options) -> Result<ExitCode> {
             let masters = global.master.clone().unwrap_or_default();
             ensure!(
                 !masters.is_empty(),
-                Kind::Usage.error("expected --master, the cluster's masters")
+                FailureKind::Usage.error("expected --master, the cluster's masters")
             );
-            let saved = Saved {
+            let saved = SavedContext {
                 masters,
                 principal: global.access.account.principal.clone(),
                 secret_command,
@@ -107,20 +111,20 @@ pub(crate) fn run(global: Global, options: Options) -> Result<ExitCode> {
                 key_file: global.access.tls.key.clone(),
                 confirm,
             };
-            let file = contexts::put(&name, &saved)?;
-            let current = contexts::read()?.current;
-            let answer = row(&name, &saved, current.as_deref());
-            let sentence = format!("{name} is in {}", file.display());
+            let file = contexts::save(&name, &saved)?;
+            let current = contexts::load()?.current;
+            let result = context_row(&name, &saved, current.as_deref());
+            let message = format!("{name} is in {}", file.display());
             match global.json {
-                true => output::line(format_args!("{answer:#}"))?,
-                false => output::line(format_args!("{sentence}"))?,
+                true => output::print_line(format_args!("{result:#}"))?,
+                false => output::print_line(format_args!("{message}"))?,
             }
         }
     }
     Ok(ExitCode::SUCCESS)
 }
 
-fn row(name: &str, saved: &Saved, current: Option<&str>) -> Value {
+fn context_row(name: &str, saved: &SavedContext, current: Option<&str>) -> Value {
     json!({
         "name": name,
         "masters": saved.masters,

@@ -6,8 +6,8 @@
 
 use crate::{
     Context,
-    output::{self, tell},
-    sandbox::{From, Place, Source, Stream, To},
+    output::{self, try_println},
+    sandbox::{AgentLocation, LogDestination, LogStream, StartPosition, TaskLogReader},
 };
 use anyhow::{Context as _, Result, bail};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
@@ -21,16 +21,16 @@ use tepui_operator_api::text;
 use tepui_scheduler_api::{Event, Session, task, v1};
 
 /// The primes below this are counted.
-const BOUND: u32 = 24_000;
+const PRIME_LIMIT: u32 = 24_000;
 /// How many there are.
-const PRIMES: u32 = 2_668;
+const EXPECTED_PRIMES: u32 = 2_668;
 /// In so many tasks.
-const SHARDS: u32 = 12;
+const SHARD_COUNT: u32 = 12;
 /// Room of one task.
 const CPUS: f64 = 0.5;
 const MEM_MB: f64 = 64.0;
 /// How long the whole may take before something is wrong.
-const PATIENCE: Duration = Duration::from_secs(180);
+const WORKLOAD_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// One task of the workload.
 #[derive(Debug, Default)]
@@ -38,7 +38,7 @@ struct Shard {
     command: String,
     agent: String,
     address: String,
-    launched: Option<Instant>,
+    launched_at: Option<Instant>,
     seconds: f64,
     state: Option<v1::TaskState>,
     message: String,
@@ -46,11 +46,11 @@ struct Shard {
     in_docker: bool,
 }
 
-fn shards() -> BTreeMap<String, Shard> {
-    let each = BOUND / SHARDS;
-    (0..SHARDS)
+fn create_shards() -> BTreeMap<String, Shard> {
+    let shard_size = PRIME_LIMIT / SHARD_COUNT;
+    (0..SHARD_COUNT)
         .map(|index| {
-            let (low, high) = ((index * each).max(2), (index + 1) * each);
+            let (low, high) = ((index * shard_size).max(2), (index + 1) * shard_size);
             // Portable shell arithmetic: busybox in a container, any sh in a process.
             let command = format!(
                 "n={low}; c=0; while [ $n -lt {high} ]; do d=2; p=1; \
@@ -69,17 +69,17 @@ fn shards() -> BTreeMap<String, Shard> {
 /// Runs the workload and prints what ran where with what result. With `image` every other
 /// task is a Docker container.
 pub(crate) async fn run(context: &Context, image: Option<&str>) -> Result<ExitCode> {
-    tell!(
-        "==> counting the primes below {BOUND} in {SHARDS} tasks{}",
+    try_println!(
+        "==> counting the primes below {PRIME_LIMIT} in {SHARD_COUNT} tasks{}",
         match image {
             Some(image) => format!(", every other one in a container of {image}"),
             None => String::new(),
         }
     );
-    let mut shards = shards();
-    let options = context.session(task::framework("", "demo"));
+    let mut shards = create_shards();
+    let options = context.scheduler_options(task::framework("", "demo"));
     let Session { driver, mut events } = Session::start(options)?;
-    let progress = ProgressBar::new(SHARDS.into());
+    let progress = ProgressBar::new(SHARD_COUNT.into());
     progress.set_style(ProgressStyle::with_template(
         "    {bar:30} {pos}/{len} {msg}",
     )?);
@@ -88,9 +88,9 @@ pub(crate) async fn run(context: &Context, image: Option<&str>) -> Result<ExitCo
 
     let started = Instant::now();
     let mut framework_id = String::new();
-    while shards.values().any(|shard| !shard.ended()) {
-        let left = PATIENCE.saturating_sub(started.elapsed());
-        let event = tokio::time::timeout(left, events.next())
+    while shards.values().any(|shard| !shard.is_terminal()) {
+        let remaining = WORKLOAD_TIMEOUT.saturating_sub(started.elapsed());
+        let event = tokio::time::timeout(remaining, events.next())
             .await
             .context("the workload takes too long")?
             .context("the session ended")??;
@@ -100,7 +100,7 @@ pub(crate) async fn run(context: &Context, image: Option<&str>) -> Result<ExitCo
             } => framework_id = id.value,
             Event::Offers(offers) => {
                 for offer in offers {
-                    let tasks = fill(&offer, &mut shards, image);
+                    let tasks = tasks_for_offer(&offer, &mut shards, image);
                     if tasks.is_empty() {
                         driver
                             .decline(offer.id, Some(Duration::from_secs(1)))
@@ -116,7 +116,7 @@ pub(crate) async fn run(context: &Context, image: Option<&str>) -> Result<ExitCo
                 };
                 progress.set_message(format!("{} {:?}", status.task_id.value, status.state()));
                 if task::is_terminal(status.state()) {
-                    let launched = shard.launched.unwrap_or(started);
+                    let launched = shard.launched_at.unwrap_or(started);
                     shard.seconds = launched.elapsed().as_secs_f64();
                     shard.state = Some(status.state());
                     shard.message = status.message.clone().unwrap_or_default();
@@ -130,52 +130,54 @@ pub(crate) async fn run(context: &Context, image: Option<&str>) -> Result<ExitCo
 
     let api = context.api()?;
     for (id, shard) in &mut shards {
-        let of = json!({ "id": id, "framework": framework_id, "state": "finished" });
-        let place = Place {
+        let task_row = json!({ "id": id, "framework": framework_id, "state": "finished" });
+        let location = AgentLocation {
             agent: shard.agent.clone(),
             address: shard.address.clone(),
         };
-        let stdout = Source::at(&api, place, &of);
-        let mut text = To::Memory(Vec::new());
+        let stdout = TaskLogReader::for_task_at(&api, location, &task_row);
+        let mut text = LogDestination::Memory(Vec::new());
         let copied = stdout
-            .copy(Stream::Stdout, From::Start, true, &mut text)
+            .copy(LogStream::Stdout, StartPosition::Start, true, &mut text)
             .await;
-        if let (Ok(_), To::Memory(text)) = (copied, text) {
+        if let (Ok(_), LogDestination::Memory(text)) = (copied, text) {
             shard.count = String::from_utf8_lossy(&text).trim().parse().ok();
         }
     }
     driver.teardown().await?;
-    print(context, &shards);
+    print_results(context, &shards);
     let sum: u32 = shards.values().filter_map(|shard| shard.count).sum();
     let seconds = started.elapsed().as_secs_f64();
-    if sum != PRIMES {
-        bail!("the tasks counted {sum} primes below {BOUND}, but there are {PRIMES}");
+    if sum != EXPECTED_PRIMES {
+        bail!(
+            "the tasks counted {sum} primes below {PRIME_LIMIT}, but there are {EXPECTED_PRIMES}"
+        );
     }
-    tell!("==> {sum} primes, as there should be, in {seconds:.1} s");
+    try_println!("==> {sum} primes, as there should be, in {seconds:.1} s");
     Ok(ExitCode::SUCCESS)
 }
 
 impl Shard {
-    fn ended(&self) -> bool {
+    fn is_terminal(&self) -> bool {
         self.state.is_some()
     }
 }
 
 /// Tasks for the shards that still wait, as many as the offer has room for, but not more
 /// than an even share: the workload should be seen on every agent.
-fn fill(
+fn tasks_for_offer(
     offer: &v1::Offer,
     shards: &mut BTreeMap<String, Shard>,
     image: Option<&str>,
 ) -> Vec<v1::TaskInfo> {
-    let room = |name, each| (task::amount(&offer.resources, name) / each) as usize;
-    let most = room("cpus", CPUS).min(room("mem", MEM_MB)).min(4);
-    let waiting = shards
+    let capacity = |name, per_task| (task::amount(&offer.resources, name) / per_task) as usize;
+    let max_tasks = capacity("cpus", CPUS).min(capacity("mem", MEM_MB)).min(4);
+    let pending = shards
         .iter_mut()
         .enumerate()
-        .filter(|(_, (_, shard))| shard.launched.is_none());
+        .filter(|(_, (_, shard))| shard.launched_at.is_none());
     let mut tasks = Vec::new();
-    for (index, (id, shard)) in waiting.take(most) {
+    for (index, (id, shard)) in pending.take(max_tasks) {
         let mut task = task::task(id, offer, CPUS, MEM_MB, task::shell(&shard.command));
         if let Some(image) = image.filter(|_| index % 2 == 0) {
             task.container = Some(task::docker(image));
@@ -186,13 +188,13 @@ fn fill(
             shard.address = format!("{host}:{}", url.address.port);
         }
         shard.agent.clone_from(&offer.agent_id.value);
-        shard.launched = Some(Instant::now());
+        shard.launched_at = Some(Instant::now());
         tasks.push(task);
     }
     tasks
 }
 
-fn print(context: &Context, shards: &BTreeMap<String, Shard>) {
+fn print_results(context: &Context, shards: &BTreeMap<String, Shard>) {
     let rows: Vec<serde_json::Value> = shards
         .iter()
         .map(|(id, shard)| {
@@ -209,14 +211,14 @@ fn print(context: &Context, shards: &BTreeMap<String, Shard>) {
         })
         .collect();
     // Whoever stopped reading does not want to know.
-    drop(output::print(
+    drop(output::print_table(
         context,
         &rows,
         &[
             ("TASK", |row| text(row, "task").to_owned()),
             ("AGENT", |row| text(row, "agent").to_owned()),
             ("RUNS AS", |row| text(row, "runs_as").to_owned()),
-            ("STATE", output::state),
+            ("STATE", output::task_state),
             ("SECONDS", |row| text(row, "seconds").to_owned()),
             ("PRIMES", |row| row["primes"].to_string()),
             ("MESSAGE", |row| text(row, "message").to_owned()),
@@ -229,14 +231,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_expected_sum_is_right() {
+    fn expected_prime_count_is_correct() {
         let is_prime = |n: u32| {
             (2..)
                 .take_while(|d| d * d <= n)
                 .all(|d| !n.is_multiple_of(d))
         };
-        let count = (2..BOUND).filter(|n| is_prime(*n)).count();
-        assert_eq!(count, PRIMES as usize);
-        assert_eq!(BOUND % SHARDS, 0);
+        let count = (2..PRIME_LIMIT).filter(|n| is_prime(*n)).count();
+        assert_eq!(count, EXPECTED_PRIMES as usize);
+        assert_eq!(PRIME_LIMIT % SHARD_COUNT, 0);
     }
 }

@@ -1,15 +1,16 @@
 //! `tepui events`: what happened, for seven days back.
 
 use crate::{
-    Context, time_format,
+    Context,
+    exit_code::FailureKind,
     lists::{
-        Listing,
-        columns::{EVENTS, plain},
-        live::{Change, Live, Rows},
-        pages::{Pages, Question},
+        ListOptions,
+        columns::{EVENTS, format_field},
+        live::{ListSubscription, LivePage, RowChange},
+        pages::{ListQuery, Paginator},
     },
-    output::{self, Look},
-    exit_code::Kind,
+    output::{self, TableStyle},
+    time_format,
 };
 use anyhow::Result;
 use serde_json::Value;
@@ -17,26 +18,26 @@ use std::process::ExitCode;
 use tepui_operator_api::text;
 
 /// Events that are shown unless more are asked for.
-const NEWEST: usize = 50;
+const DEFAULT_EVENT_LIMIT: usize = 50;
 
 /// Options of `tepui event`.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Noun {
+pub(crate) struct EventOptions {
     #[command(subcommand)]
-    pub(crate) verb: Verb,
+    pub(crate) verb: EventCommand,
 }
 
 /// What can be done with events.
 #[derive(Debug, clap::Subcommand)]
-pub(crate) enum Verb {
+pub(crate) enum EventCommand {
     /// Say what happened, as far as seven days back
     #[command(visible_alias = "ls")]
-    List(Options),
+    List(EventListOptions),
 }
 
 /// Options of `tepui events` and `tepui event list`.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Options {
+pub(crate) struct EventListOptions {
     /// Only from then on: 03:10, "2026-12-22 03:10", or 2h for the last two hours
     #[arg(long, value_name = "TIME")]
     from: Option<String>,
@@ -47,33 +48,34 @@ pub(crate) struct Options {
     #[arg(short, long)]
     follow: bool,
     #[command(flatten)]
-    listing: Listing,
+    listing: ListOptions,
 }
 
 /// Prints events, the newest last.
-pub(crate) async fn run(context: &Context, options: Options) -> Result<ExitCode> {
+pub(crate) async fn run(context: &Context, options: EventListOptions) -> Result<ExitCode> {
     let listing = &options.listing;
     let follow = options.follow || listing.watch;
-    let mut question = listing.question(&EVENTS, true, context.json);
+    let mut query = listing.to_query(&EVENTS, true, context.json);
     let now = time_format::now();
     for (name, time) in [("from", &options.from), ("to", &options.to)] {
         if let Some(time) = time {
-            let at = moment(time, now).map_err(|it| Kind::Usage.error(format!("--{name} {it}")))?;
-            question.more.push((name, at.to_string()));
+            let at = parse_past_time(time, now)
+                .map_err(|it| FailureKind::Usage.error(format!("--{name} {it}")))?;
+            query.extra_params.push((name, at.to_string()));
         }
     }
-    let most = match (listing.limit, &options.from) {
+    let max_events = match (listing.limit, &options.from) {
         (Some(limit), _) => limit,
         (None, Some(_)) => usize::MAX,
-        (None, None) => NEWEST,
+        (None, None) => DEFAULT_EVENT_LIMIT,
     };
     if follow {
-        return watch(context, listing, question, most).await;
+        return follow_events(context, listing, query, max_events).await;
     }
-    let mut pages = Pages::new(context.api()?, question);
+    let mut pages = Paginator::new(context.api()?, query);
     let mut events = Vec::new();
-    while events.len() < most {
-        let rows = pages.next(most - events.len()).await?;
+    while events.len() < max_events {
+        let rows = pages.next_page(max_events - events.len()).await?;
         if rows.is_empty() {
             break;
         }
@@ -83,65 +85,73 @@ pub(crate) async fn run(context: &Context, options: Options) -> Result<ExitCode>
     events.reverse();
     match (context.json, listing.quiet) {
         (_, true) => {
-            let ids = events.iter().map(|it| text(it, EVENTS.id).to_owned());
-            output::lines(&ids.collect::<Vec<_>>())?;
+            let ids = events.iter().map(|it| text(it, EVENTS.id_field).to_owned());
+            output::print_lines(&ids.collect::<Vec<_>>())?;
         }
-        (true, false) => output::print(context, &events, &[])?,
-        (false, false) if events.is_empty() && output::tell_empty(&listing.none(&EVENTS, true)) => {
+        (true, false) => output::print_table(context, &events, &[])?,
+        (false, false)
+            if events.is_empty() && output::report_empty(&listing.empty_message(&EVENTS, true)) => {
         }
         (false, false) => {
-            let (headings, cells) = listing.cells(&EVENTS, &events);
-            output::lines(&output::table(&Look::of_stdout(), headings, cells))?;
+            let (headings, cells) = listing.table_cells(&EVENTS, &events);
+            output::print_lines(&output::render_table(
+                &TableStyle::for_stdout(),
+                headings,
+                cells,
+            ))?;
         }
     }
     Ok(ExitCode::SUCCESS)
 }
 
 /// A time, or how long ago.
-fn moment(text: &str, now: f64) -> Result<f64, String> {
-    if let Ok(ago) = time_format::duration(text) {
+fn parse_past_time(input: &str, now: f64) -> Result<f64, String> {
+    if let Ok(ago) = time_format::parse_duration(input) {
         return Ok(now - ago.as_secs_f64());
     }
-    let at = time_format::read(text, now)?;
+    let at = time_format::parse_time(input, now)?;
     // The next 22:00 has not happened yet.
     Ok(if at > now { at - 86_400.0 } else { at })
 }
 
 /// Prints events as they come, one a line.
-async fn watch(
+async fn follow_events(
     context: &Context,
-    listing: &Listing,
-    question: Question,
-    most: usize,
+    listing: &ListOptions,
+    query: ListQuery,
+    max_events: usize,
 ) -> Result<ExitCode> {
-    let mut live = Live::of(context.api()?, &question);
-    let mut rows = Rows::default();
-    let mut first = true;
+    let mut live = ListSubscription::for_list(context.api()?, &query);
+    let mut rows = LivePage::default();
+    let mut is_first_batch = true;
     loop {
         let event = live.next().await?;
-        let mut news: Vec<Value> = rows
-            .take(event)
+        let mut new_events: Vec<Value> = rows
+            .apply(event)
             .into_iter()
             .filter_map(|it| match it {
-                Change::Set(row) => Some(row),
+                RowChange::Set(row) => Some(row),
                 // It has only left the page.
-                Change::Gone(_) => None,
+                RowChange::Removed(_) => None,
             })
             .collect();
-        if std::mem::take(&mut first) {
-            news.truncate(most);
+        if std::mem::take(&mut is_first_batch) {
+            new_events.truncate(max_events);
         }
-        for event in news.iter().rev() {
+        for event in new_events.iter().rev() {
             if context.json {
-                output::line(format_args!("{event}"))?;
+                output::print_line(format_args!("{event}"))?;
                 continue;
             }
             let cells: Vec<String> = match &listing.columns {
-                Some(names) => names.split(',').map(|it| plain(event, it.trim())).collect(),
+                Some(names) => names
+                    .split(',')
+                    .map(|it| format_field(event, it.trim()))
+                    .collect(),
                 None => EVENTS.columns.iter().map(|it| (it.show)(event)).collect(),
             };
             let cells: Vec<String> = cells.into_iter().filter(|it| !it.is_empty()).collect();
-            output::line(format_args!("{}", cells.join("  ")))?;
+            output::print_line(format_args!("{}", cells.join("  ")))?;
         }
     }
 }
@@ -151,11 +161,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn moments_lie_in_the_past() {
+    fn time_arguments_resolve_to_the_past() {
         let now = 1_766_428_000.0;
-        assert_eq!(moment("2h", now), Ok(now - 7200.0));
-        assert_eq!(moment("2025-12-22T18:00:00Z", now), Ok(now - 1600.0));
-        assert!(moment("23:59", now).is_ok_and(|it| it <= now && it > now - 86_400.0));
-        assert!(moment("soon", now).is_err());
+        assert_eq!(parse_past_time("2h", now), Ok(now - 7200.0));
+        assert_eq!(
+            parse_past_time("2025-12-22T18:00:00Z", now),
+            Ok(now - 1600.0)
+        );
+        assert!(parse_past_time("23:59", now).is_ok_and(|it| it <= now && it > now - 86_400.0));
+        assert!(parse_past_time("soon", now).is_err());
     }
 }

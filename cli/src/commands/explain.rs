@@ -4,7 +4,7 @@ use crate::{
     Context, ids,
     lists::{
         columns::{AGENTS, FRAMEWORKS, ROLES},
-        pages::{Question, quoted},
+        pages::{ListQuery, quote_value},
     },
     output,
 };
@@ -24,13 +24,13 @@ use tepui_operator_api::{Api, text};
 use tepui_proto::json;
 
 /// Roles that are explained at once: each may cost the master some milliseconds.
-const ROLES_ASKED: usize = 20;
+const MAX_ROLES: usize = 20;
 /// Things of a kind whose names are asked for.
-const NAMED: usize = 50;
+const MAX_NAME_LOOKUPS: usize = 50;
 
 /// Options of `tepui explain`.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Options {
+pub(crate) struct ExplainOptions {
     /// The framework's id, or an unambiguous beginning or end of it, or its name; all that wait for offers
     /// when neither it nor a role is given
     framework: Option<String>,
@@ -40,10 +40,10 @@ pub(crate) struct Options {
 }
 
 /// Asks the master, and prints one line for each group of agents.
-pub(crate) async fn run(context: &Context, options: Options) -> Result<ExitCode> {
+pub(crate) async fn run(context: &Context, options: ExplainOptions) -> Result<ExitCode> {
     let api = context.api()?;
     let framework = match &options.framework {
-        Some(wanted) => Some(ids::find(&api, &FRAMEWORKS, wanted).await?),
+        Some(name_or_id) => Some(ids::resolve(&api, &FRAMEWORKS, name_or_id).await?),
         None => None,
     };
     let mut query = Vec::new();
@@ -53,72 +53,73 @@ pub(crate) async fn run(context: &Context, options: Options) -> Result<ExitCode>
     if let Some(role) = &options.role {
         query.push(("role", role.as_str()));
     }
-    let answer = match query.as_slice() {
-        [] => json::to_value(&waiting(&api).await?),
+    let response = match query.as_slice() {
+        [] => json::to_value(&explain_waiting_frameworks(&api).await?),
         query => api.master("/allocator/explain", query).await?,
     };
     if context.json {
-        output::line(format_args!("{answer:#}"))?;
+        output::print_line(format_args!("{response:#}"))?;
         return Ok(ExitCode::SUCCESS);
     }
-    let answer: Explanation = json::from_value(&answer).context(OTHER)?;
-    if query.is_empty() && answer.clients.is_empty() {
-        let text = "no framework waits for offers; `tepui explain FRAMEWORK` says why one does not";
-        output::line(format_args!("{text}"))?;
+    let response: Explanation = json::from_value(&response).context(INCOMPATIBLE_RESPONSE)?;
+    if query.is_empty() && response.clients.is_empty() {
+        let message =
+            "no framework waits for offers; `tepui explain FRAMEWORK` says why one does not";
+        output::print_line(format_args!("{message}"))?;
         return Ok(ExitCode::SUCCESS);
     }
-    let names = Names::of(&api, &answer).await;
-    output::lines(&lines(&answer, &names)?)?;
+    let names = DisplayNames::fetch(&api, &response).await;
+    output::print_lines(&format_explanation(&response, &names)?)?;
     Ok(ExitCode::SUCCESS)
 }
 
 /// Where an answer cannot be read.
-const OTHER: &str = "/allocator/explain is of another release";
+const INCOMPATIBLE_RESPONSE: &str = "/allocator/explain is of another release";
 
 /// Explains all frameworks that want offers, role by role.
-async fn waiting(api: &Api) -> Result<Explanation> {
-    let question = Question {
+async fn explain_waiting_frameworks(api: &Api) -> Result<Explanation> {
+    let query = ListQuery {
         path: ROLES.path,
         filter: "waiting>0".into(),
         columns: "name".into(),
-        ..Question::default()
+        ..ListQuery::default()
     };
-    let rows = question.rows(api).await?;
+    let rows = query.fetch_all(api).await?;
     // Roles below another come with it.
     let roles = rows.iter().map(|it| text(it, "name"));
     let roles: Vec<&str> = roles.filter(|it| !it.contains('/')).collect();
-    let mut whole = Explanation {
+    let mut merged = Explanation {
         complete: true,
         ..Explanation::default()
     };
-    for role in roles.iter().take(ROLES_ASKED) {
-        let answer = api.master("/allocator/explain", &[("role", role)]).await?;
-        let answer: Explanation = json::from_value(&answer).context(OTHER)?;
-        let wait = answer.clients.into_iter().filter(|it| it.place.is_some());
-        whole.clients.extend(wait);
-        whole.agents = answer.agents;
-        whole.agents_looked_at = answer.agents_looked_at;
-        whole.more_clients += answer.more_clients;
-        whole.complete &= answer.complete;
+    for role in roles.iter().take(MAX_ROLES) {
+        let response = api.master("/allocator/explain", &[("role", role)]).await?;
+        let response: Explanation = json::from_value(&response).context(INCOMPATIBLE_RESPONSE)?;
+        let waiting = response.clients.into_iter().filter(|it| it.place.is_some());
+        merged.clients.extend(waiting);
+        merged.agents = response.agents;
+        merged.agents_looked_at = response.agents_looked_at;
+        merged.more_clients += response.more_clients;
+        merged.complete &= response.complete;
     }
-    if roles.len() > ROLES_ASKED {
-        let more = roles.len() - ROLES_ASKED;
+    if roles.len() > MAX_ROLES {
+        let more = roles.len() - MAX_ROLES;
         eprintln!("tepui: frameworks wait in {more} more roles: --role explains one");
     }
-    Ok(whole)
+    Ok(merged)
 }
 
 /// Hosts of agents and names of frameworks, by their ids.
 #[derive(Debug, Default)]
-pub(crate) struct Names(BTreeMap<String, String>);
+pub(crate) struct DisplayNames(BTreeMap<String, String>);
 
-impl Names {
+impl DisplayNames {
     /// Of those that an explanation speaks of. Where the master does not tell, ids have to do.
-    pub(crate) async fn of(api: &Api, answer: &Explanation) -> Names {
-        let clients = || answer.clients.iter();
-        let gets = clients().flat_map(|it| &it.gets).map(|it| &it.agent_id);
+    pub(crate) async fn fetch(api: &Api, explanation: &Explanation) -> DisplayNames {
+        let clients = || explanation.clients.iter();
+        let allocations = clients().flat_map(|it| &it.gets).map(|it| &it.agent_id);
         let examples = clients().flat_map(|it| &it.reasons);
-        let agents = gets.chain(examples.map(|it| &it.example));
+        let agents = allocations.chain(examples.map(|it| &it.example));
         let agents: BTreeSet<&str> = agents.map(|it| it.value.as_str()).collect();
         let frameworks = clients().map(|it| it.framework_id.value.as_str());
         let mut names = BTreeMap::new();
@@ -126,28 +127,32 @@ impl Names {
             (&AGENTS, "host", agents),
             (&FRAMEWORKS, "name", frameworks.collect()),
         ] {
-            let ids: Vec<String> = ids.into_iter().take(NAMED).map(quoted).collect();
-            let question = Question {
+            let ids: Vec<String> = ids
+                .into_iter()
+                .take(MAX_NAME_LOOKUPS)
+                .map(quote_value)
+                .collect();
+            let query = ListQuery {
                 path: list.path,
                 filter: format!("id={}", ids.join(",")),
                 columns: format!("id,{name}"),
-                ..Question::default()
+                ..ListQuery::default()
             };
             let rows = match ids.is_empty() {
                 true => Vec::new(),
-                false => question.rows(api).await.unwrap_or_default(),
+                false => query.fetch_all(api).await.unwrap_or_default(),
             };
             let pairs = rows.iter().map(|it| (text(it, "id"), text(it, name)));
             names.extend(pairs.map(|(id, name)| (id.to_owned(), name.to_owned())));
         }
-        Names(names)
+        DisplayNames(names)
     }
 
     /// The name, and as much of the id as commands need.
-    fn get(&self, id: &str) -> String {
+    fn display(&self, id: &str) -> String {
         match self.0.get(id) {
             Some(name) if !name.is_empty() => {
-                format!("{} ({})", output::harmless(name), ids::short(id))
+                format!("{} ({})", output::sanitize(name), ids::abbreviate(id))
             }
             _ => id.to_owned(),
         }
@@ -155,34 +160,37 @@ impl Names {
 }
 
 /// An explanation as people read it.
-pub(crate) fn lines(answer: &Explanation, names: &Names) -> Result<Vec<String>> {
+pub(crate) fn format_explanation(
+    explanation: &Explanation,
+    names: &DisplayNames,
+) -> Result<Vec<String>> {
     let mut lines = Vec::new();
-    if answer.clients.is_empty() {
+    if explanation.clients.is_empty() {
         lines.push("nobody is subscribed there".to_owned());
     }
-    for it in &answer.clients {
-        client(it, names, &mut lines)?;
+    for client in &explanation.clients {
+        format_client(client, names, &mut lines)?;
     }
-    if answer.more_clients > 0 {
-        lines.push(format!("{} more are not shown", answer.more_clients));
+    if explanation.more_clients > 0 {
+        lines.push(format!("{} more are not shown", explanation.more_clients));
     }
-    let (agents, looked_at) = (answer.agents, answer.agents_looked_at);
-    if looked_at < agents {
-        lines.push(format!("{looked_at} of {agents} agents were looked at"));
+    let (agents, examined) = (explanation.agents, explanation.agents_looked_at);
+    if examined < agents {
+        lines.push(format!("{examined} of {agents} agents were looked at"));
     }
-    if !answer.complete {
+    if !explanation.complete {
         lines.push("a cycle is under way: some of this may be about to change".to_owned());
     }
     Ok(lines)
 }
 
-fn client(client: &Client, names: &Names, lines: &mut Vec<String>) -> Result<()> {
-    let place = match client.place {
-        Some(place) => format!("served as number {place}"),
+fn format_client(client: &Client, names: &DisplayNames, lines: &mut Vec<String>) -> Result<()> {
+    let position = match client.place {
+        Some(position) => format!("served as number {position}"),
         None => "not served".to_owned(),
     };
-    let (name, role) = (names.get(&client.framework_id.value), &client.role);
-    lines.push(format!("{name} in role {role}: {place}"));
+    let (name, role) = (names.display(&client.framework_id.value), &client.role);
+    lines.push(format!("{name} in role {role}: {position}"));
     if client.dormant {
         let dormant = "  it let offers lie that others could use, and is served after all others";
         lines.push(dormant.to_owned());
@@ -190,37 +198,37 @@ fn client(client: &Client, names: &Names, lines: &mut Vec<String>) -> Result<()>
     if let Some(silent) = &client.silent {
         lines.push(format!("  gets nothing: {silent}"));
     }
-    for it in &client.gets {
-        let agent = names.get(&it.agent_id.value);
-        let resources = Resources::from_wire(&it.resources)?;
+    for entry in &client.gets {
+        let agent = names.display(&entry.agent_id.value);
+        let resources = Resources::from_wire(&entry.resources)?;
         lines.push(format!("  gets of {agent} now: {resources}"));
     }
     lines.extend(
         client
             .reasons
             .iter()
-            .map(|it| format!("  {}", reason(it, names))),
+            .map(|it| format!("  {}", format_reason(it, names))),
     );
     Ok(())
 }
 
 /// One group of agents and what it stands in the way of.
-pub(crate) fn reason(it: &Reason, names: &Names) -> String {
-    let until = it.last_ends_in_seconds.map_or(String::new(), |last| {
-        let first = it.first_ends_in_seconds.unwrap_or(last);
+pub(crate) fn format_reason(group: &Reason, names: &DisplayNames) -> String {
+    let remaining = group.last_ends_in_seconds.map_or(String::new(), |last| {
+        let first = group.first_ends_in_seconds.unwrap_or(last);
         match (format!("{first:.1}"), format!("{last:.1}")) {
             (first, last) if first == last => format!(", for {last} s more"),
             (first, last) => format!(", for {first} to {last} s more"),
         }
     });
-    let (count, example) = (it.agents, names.get(&it.example.value));
-    let (agents, such_as) = match count {
+    let (count, example) = (group.agents, names.display(&group.example.value));
+    let (agents, example_prefix) = match count {
         1 => ("agent", ""),
         _ => ("agents", "such as "),
     };
     // It has names that frameworks gave themselves.
-    let (reason, message) = (&it.reason, output::harmless(&it.message));
-    format!("{count:>7} {agents:<6}  {reason:<22} {message}{until}: {such_as}{example}")
+    let (reason, message) = (&group.reason, output::sanitize(&group.message));
+    format!("{count:>7} {agents:<6}  {reason:<22} {message}{remaining}: {example_prefix}{example}")
 }
 
 #[cfg(test)]
@@ -228,9 +236,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_agent_is_called_by_its_name() {
+    fn reason_names_agent_by_hostname() {
         let id = "15a92037-0808-4462-babb-122b5c06c8d2-S1";
-        let mut it = Reason {
+        let mut group = Reason {
             reason: "FILTERED".into(),
             message: "it was declined".into(),
             agents: 1,
@@ -238,18 +246,18 @@ mod tests {
             last_ends_in_seconds: Some(3.52),
             ..Reason::default()
         };
-        it.example.value = id.into();
-        let names = Names(BTreeMap::from([(id.to_owned(), "a7".to_owned())]));
-        let line = reason(&it, &names);
+        group.example.value = id.into();
+        let names = DisplayNames(BTreeMap::from([(id.to_owned(), "a7".to_owned())]));
+        let line = format_reason(&group, &names);
         assert!(line.contains(" 1 agent  "), "{line}");
         assert!(
             line.ends_with("declined, for 3.5 s more: a7 (c8d2-S1)"),
             "{line}"
         );
-        (it.agents, it.last_ends_in_seconds) = (2, Some(5.0));
-        let line = reason(&it, &Names::default());
+        (group.agents, group.last_ends_in_seconds) = (2, Some(5.0));
+        let line = format_reason(&group, &DisplayNames::default());
         assert!(line.contains(" 2 agents "), "{line}");
-        let end = format!("for 3.5 to 5.0 s more: such as {id}");
-        assert!(line.ends_with(&end), "{line}");
+        let suffix = format!("for 3.5 to 5.0 s more: such as {id}");
+        assert!(line.ends_with(&suffix), "{line}");
     }
 }

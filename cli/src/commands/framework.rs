@@ -2,13 +2,13 @@
 
 use crate::{
     Context,
-    confirm::{self, Deed},
     commands::{explain, mesos_json},
+    confirm::{self, Impact},
     ids,
     lists::{
-        self, Listing,
-        columns::{FRAMEWORKS, TASKS, plain},
-        pages::quoted,
+        self, ListOptions,
+        columns::{FRAMEWORKS, TASKS, format_field},
+        pages::quote_value,
     },
     output,
 };
@@ -20,98 +20,111 @@ use tepui_operator_api::{Api, list, text};
 
 /// Options of `tepui framework`.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Options {
+pub(crate) struct FrameworkOptions {
     #[command(subcommand)]
-    command: Command,
+    command: FrameworkCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Command {
+enum FrameworkCommand {
     /// List frameworks
     #[command(visible_alias = "ls")]
-    List(Listed),
+    List(FrameworkListOptions),
     /// Print all about a framework, and its tasks
     #[command(visible_aliases = ["inspect", "status"])]
-    Show(One),
+    Show(FrameworkArg),
     /// Say why a framework is offered what it is offered
-    Explain(explain::Options),
+    Explain(explain::ExplainOptions),
     /// End a framework and all its tasks
-    Teardown(One),
+    Teardown(FrameworkArg),
 }
 
 /// Options of `tepui frameworks` and `tepui framework list`.
 #[derive(Debug, Default, clap::Args)]
-pub(crate) struct Listed {
+pub(crate) struct FrameworkListOptions {
     /// Also list frameworks that have ended
     #[arg(short, long)]
     all: bool,
     #[command(flatten)]
-    listing: Listing,
+    listing: ListOptions,
 }
 
 #[derive(Debug, clap::Args)]
-struct One {
+struct FrameworkArg {
     /// The framework's id, a part of it that no other has, or its name
     framework: String,
 }
 
 /// Runs one of them.
-pub(crate) async fn run(context: &Context, options: Options) -> Result<ExitCode> {
+pub(crate) async fn run(context: &Context, options: FrameworkOptions) -> Result<ExitCode> {
     let api = context.api()?;
     match options.command {
-        Command::List(it) => lists::show(context, &FRAMEWORKS, &it.listing, it.all).await?,
-        Command::Show(it) => {
-            let framework = ids::find(&api, &FRAMEWORKS, &it.framework).await?;
+        FrameworkCommand::List(args) => {
+            lists::print_list(context, &FRAMEWORKS, &args.listing, args.all).await?
+        }
+        FrameworkCommand::Show(args) => {
+            let framework = ids::resolve(&api, &FRAMEWORKS, &args.framework).await?;
             show(context, &api, framework).await?;
         }
-        Command::Explain(it) => return explain::run(context, it).await,
-        Command::Teardown(it) => {
-            let framework = ids::find(&api, &FRAMEWORKS, &it.framework).await?;
+        FrameworkCommand::Explain(args) => return explain::run(context, args).await,
+        FrameworkCommand::Teardown(args) => {
+            let framework = ids::resolve(&api, &FRAMEWORKS, &args.framework).await?;
             let (id, name) = (text(&framework, "id"), text(&framework, "name"));
-            let tasks = running(&framework);
+            let tasks = active_task_count(&framework);
             let question = format!("Tear down {name} ({id})? {tasks} of its tasks end.");
-            confirm::ask(context, Deed::Final, &question)?;
-            let order = json!({ "framework_id": { "value": id } });
-            api.call("TEARDOWN", order).await?;
-            let answer = json!({ "id": id, "name": name, "state": "completed" });
-            output::tell_answer(context, &answer, &format!("{name} ({id}) is torn down"))?;
+            confirm::prompt(context, Impact::Irreversible, &question)?;
+            let request = json!({ "framework_id": { "value": id } });
+            api.call("TEARDOWN", request).await?;
+            let result = json!({ "id": id, "name": name, "state": "completed" });
+            output::print_result(context, &result, &format!("{name} ({id}) is torn down"))?;
         }
     }
     Ok(ExitCode::SUCCESS)
 }
 
-fn running(framework: &Value) -> f64 {
+fn active_task_count(framework: &Value) -> f64 {
     let counts = ["running", "starting", "unreachable"];
     counts.iter().filter_map(|it| framework[*it].as_f64()).sum()
 }
 
 /// `tepui frameworks`: as `framework list`, but JSON has the objects of Mesos.
-pub(crate) async fn frameworks(context: &Context, options: Listed) -> Result<ExitCode> {
-    if !mesos_json::are_wanted(context, &options.listing) {
-        lists::show(context, &FRAMEWORKS, &options.listing, options.all).await?;
+pub(crate) async fn run_frameworks(
+    context: &Context,
+    options: FrameworkListOptions,
+) -> Result<ExitCode> {
+    if !mesos_json::is_requested(context, &options.listing) {
+        lists::print_list(context, &FRAMEWORKS, &options.listing, options.all).await?;
         return Ok(ExitCode::SUCCESS);
     }
-    let mut answer = context.api()?.master("/frameworks", &[]).await?;
-    let completed = answer["completed_frameworks"].take();
-    let mut all = list(answer, "frameworks")?;
+    let mut response = context.api()?.master("/frameworks", &[]).await?;
+    let completed = response["completed_frameworks"].take();
+    let mut objects = list(response, "frameworks")?;
     if let (true, Value::Array(completed)) = (options.all, completed) {
-        all.extend(completed);
+        objects.extend(completed);
     }
     let id = |it: &Value| text(it, "id").to_owned();
-    mesos_json::print(context, &FRAMEWORKS, &options.listing, options.all, all, id).await?;
+    mesos_json::print(
+        context,
+        &FRAMEWORKS,
+        &options.listing,
+        options.all,
+        objects,
+        id,
+    )
+    .await?;
     Ok(ExitCode::SUCCESS)
 }
 
 /// Prints a framework's row, and those of its tasks.
 pub(crate) async fn show(context: &Context, api: &Api, mut framework: Value) -> Result<()> {
     let id = text(&framework, "id").to_owned();
-    let condition = format!("framework={}", quoted(&id));
-    let tasks = lists::of(context, api, &TASKS, condition).await?;
+    let filter = format!("framework={}", quote_value(&id));
+    let tasks = lists::fetch_related(context, api, &TASKS, filter).await?;
     if context.json {
         framework["tasks"] = tasks.into();
-        return Ok(output::line(format_args!("{framework:#}"))?);
+        return Ok(output::print_line(format_args!("{framework:#}"))?);
     }
-    let field = |name: &str| plain(&framework, name);
+    let field = |name: &str| format_field(&framework, name);
     let counts = [
         "starting",
         "running",
@@ -122,10 +135,10 @@ pub(crate) async fn show(context: &Context, api: &Api, mut framework: Value) -> 
     ];
     let counts = counts.map(|it| match field(it).as_str() {
         "" | "0" => String::new(),
-        some => format!("{some} {it}"),
+        count => format!("{count} {it}"),
     });
     let counts: Vec<_> = counts.into_iter().filter(|it| !it.is_empty()).collect();
-    output::print_facts(&[
+    output::print_fields(&[
         ("framework", id.clone()),
         ("name", field("name")),
         (
@@ -153,7 +166,7 @@ pub(crate) async fn show(context: &Context, api: &Api, mut framework: Value) -> 
         ("runs on", field("host")),
         ("its own page", field("url")),
     ])?;
-    lists::print_below(&TASKS, &tasks)?;
+    lists::print_related(&TASKS, &tasks)?;
     if tasks.is_empty() && field("state") == "active" {
         eprintln!("tepui: `tepui explain {id}` says what stands in the way of its tasks");
     }

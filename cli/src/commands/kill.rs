@@ -2,9 +2,9 @@
 
 use crate::{
     Context,
-    confirm::{self, Deed},
+    confirm::{self, Impact},
     ids,
-    lists::columns::{TASKS, is_over},
+    lists::columns::{TASKS, is_terminated},
     output,
 };
 use anyhow::{Result, bail};
@@ -14,33 +14,33 @@ use tepui_operator_api::text;
 
 /// Options of `tepui kill`.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Options {
+pub(crate) struct KillOptions {
     /// Task ids, or parts of them that no other has
     #[arg(required = true)]
     tasks: Vec<String>,
 }
 
 /// Asks the master to kill the tasks; the framework is told as of any other end.
-pub(crate) async fn run(context: &Context, options: Options) -> Result<ExitCode> {
+pub(crate) async fn run(context: &Context, options: KillOptions) -> Result<ExitCode> {
     let api = context.api()?;
     let mut killed = Vec::new();
-    for wanted in &options.tasks {
-        let task = ids::find(&api, &TASKS, wanted).await?;
+    for task_id in &options.tasks {
+        let task = ids::resolve(&api, &TASKS, task_id).await?;
         let (id, framework) = (text(&task, "id"), text(&task, "framework"));
-        if is_over(&task) {
+        if is_terminated(&task) {
             bail!("task {id} has already ended ({})", text(&task, "state"));
         }
         let question = format!("Kill {id} of {}?", text(&task, "framework_name"));
-        confirm::ask(context, Deed::Usual, &question)?;
+        confirm::prompt(context, Impact::Normal, &question)?;
         let body = json!({ "framework_id": framework, "task_id": id });
         api.post("/tepui/v1/kill", &body).await?;
         if !context.json {
-            output::line(format_args!("killing {id}"))?;
+            output::print_line(format_args!("killing {id}"))?;
         }
         killed.push(body);
     }
     if context.json {
-        output::line(format_args!("{:#}", serde_json::Value::Array(killed)))?;
+        output::print_line(format_args!("{:#}", serde_json::Value::Array(killed)))?;
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -7,8 +7,8 @@
 use crate::{
     Context,
     commands::{demo, job, service::hello},
-    output::tell,
-    exit_code::Kind,
+    exit_code::FailureKind,
+    output::try_println,
 };
 use anyhow::{Context as _, Result, bail, ensure};
 use std::{
@@ -36,15 +36,15 @@ const SERVICES_PORT: u16 = 8080;
 const JOBS_PORT: u16 = 4400;
 /// What masters keep for frameworks without an account, which are all here: room for both schedulers, with a hundred
 /// thousand jobs, and for others.
-const QUOTA: &str = "3GB";
+const STATE_QUOTA: &str = "3GB";
 /// Of that, for each of the two.
-const SCHEDULER_QUOTA: &str = "1GB";
+const SCHEDULER_STATE_QUOTA: &str = "1GB";
 /// How long the agents of a cluster may take to register, and another cluster to start.
-const PATIENCE: Duration = Duration::from_secs(30);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Options of `tepui local`.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Options {
+pub(crate) struct LocalOptions {
     /// Masters to start; the second and later ones take two ports each behind the agents'
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=7))]
     masters: u16,
@@ -71,34 +71,34 @@ pub(crate) struct Options {
 }
 
 /// A running cluster.
-struct Cluster {
+struct LocalCluster {
     /// The first one listens on the port that was chosen.
-    masters: Vec<tepui_master::Handle>,
-    agents: Vec<tepui_agent::Handle>,
-    services: tepui_marathon::Handle,
-    jobs: tepui_chronos::Handle,
+    masters: Vec<tepui_master::MasterHandle>,
+    agents: Vec<tepui_agent::AgentHandle>,
+    services: tepui_marathon::MarathonHandle,
+    jobs: tepui_chronos::ChronosHandle,
     /// Removed when dropped, unless the person named a folder.
-    _folder: Option<TempDir>,
+    _temp_dir: Option<TempDir>,
 }
 
 /// Starts the cluster, runs the workload if asked, stays until Ctrl-C.
-pub(crate) async fn run(context: &Context, options: Options) -> Result<ExitCode> {
-    tepui_beneath::keep_private();
+pub(crate) async fn run(context: &Context, options: LocalOptions) -> Result<ExitCode> {
+    tepui_beneath::set_private_umask();
     use std::io::IsTerminal;
-    let engine = docker_answers();
-    let containerizers = match (&options.containerizers, engine) {
+    let has_docker = is_docker_available();
+    let containerizers = match (&options.containerizers, has_docker) {
         (Some(chosen), _) => chosen.clone(),
         (None, true) => "docker,process".to_owned(),
         (None, false) => "process".to_owned(),
     };
-    tell!(
+    try_println!(
         "==> starting {} and {} agents on 127.0.0.1; tasks run {}",
         match options.masters {
             1 => "one master".to_owned(),
             count => format!("{count} masters"),
         },
         options.agents,
-        match (options.containerizers.as_deref(), engine) {
+        match (options.containerizers.as_deref(), has_docker) {
             (None, false) => "as processes (no Docker engine answers)",
             (Some("process"), _) => "as processes",
             (Some(_), false) => "as asked, but no Docker engine answers",
@@ -106,8 +106,8 @@ pub(crate) async fn run(context: &Context, options: Options) -> Result<ExitCode>
             (_, true) => "as Docker containers and as processes",
         }
     );
-    let mut end = end()?;
-    let cluster = start(&options, &containerizers).await?;
+    let mut shutdown = shutdown_signal()?;
+    let cluster = start_cluster(&options, &containerizers).await?;
     let addresses: Vec<String> = cluster
         .masters
         .iter()
@@ -123,15 +123,15 @@ pub(crate) async fn run(context: &Context, options: Options) -> Result<ExitCode>
     let work = async {
         wait_for_agents(&context, options.agents).await?;
         for address in &addresses {
-            tell!("    master   http://{address}  (open it in a browser)");
+            try_println!("    master   http://{address}  (open it in a browser)");
         }
         for agent in &cluster.agents {
-            tell!("    agent    http://{}", agent.address());
+            try_println!("    agent    http://{}", agent.address());
         }
         let services = cluster.services.address();
-        tell!("    services http://{services}  (open it in a browser; Marathon's API)");
+        try_println!("    services http://{services}  (open it in a browser; Marathon's API)");
         let jobs = cluster.jobs.address();
-        tell!("    jobs     http://{jobs}  (open it in a browser; Chronos' API)");
+        try_println!("    jobs     http://{jobs}  (open it in a browser; Chronos' API)");
         if options.demo {
             code = demo::run(&context, options.demo_image.as_deref()).await?;
             if containerizers.split(',').any(|it| it == "process") {
@@ -140,24 +140,26 @@ pub(crate) async fn run(context: &Context, options: Options) -> Result<ExitCode>
             }
         }
         if !options.demo || std::io::stdin().is_terminal() {
-            tell!("==> the cluster is up; try, in another terminal:");
-            tell!("    tepui --master={master} run -- echo hello");
-            tell!("    tepui --master={master} agents");
-            tell!("    tepui --master={master} service list");
-            tell!("    tepui --master={master} job list");
-            if let Some(program) = far_program() {
-                tell!("    where `tepui` is {program}: `make install` puts it into your PATH");
+            try_println!("==> the cluster is up; try, in another terminal:");
+            try_println!("    tepui --master={master} run -- echo hello");
+            try_println!("    tepui --master={master} agents");
+            try_println!("    tepui --master={master} service list");
+            try_println!("    tepui --master={master} job list");
+            if let Some(program) = program_outside_path() {
+                try_println!(
+                    "    where `tepui` is {program}: `make install` puts it into your PATH"
+                );
             }
-            tell!("    Ctrl-C ends it");
+            try_println!("    Ctrl-C ends it");
             std::future::pending::<()>().await;
         }
         Ok(())
     };
     let outcome = tokio::select! {
         outcome = work => outcome,
-        _ = end.wait_for(|it| *it) => Ok(()),
+        _ = shutdown.wait_for(|it| *it) => Ok(()),
     };
-    tell!("==> stopping the cluster and what runs on it");
+    try_println!("==> stopping the cluster and what runs on it");
     // First, or it would replace what ends.
     cluster.services.shutdown().await;
     cluster.jobs.shutdown().await;
@@ -171,32 +173,32 @@ pub(crate) async fn run(context: &Context, options: Options) -> Result<ExitCode>
 }
 
 /// This program, as a shell finds it from here; none where its name is enough.
-fn far_program() -> Option<String> {
+fn program_outside_path() -> Option<String> {
     let program = std::env::current_exe().ok()?;
     let path = std::env::var_os("PATH").unwrap_or_default();
     if std::env::split_paths(&path).any(|it| it.join("tepui").is_file()) {
         return None;
     }
-    let here = std::env::current_dir().ok()?;
-    let near = program.strip_prefix(here).unwrap_or(&program);
-    Some(near.display().to_string())
+    let current_dir = std::env::current_dir().ok()?;
+    let relative = program.strip_prefix(current_dir).unwrap_or(&program);
+    Some(relative.display().to_string())
 }
 
 /// Turns true when somebody wants the cluster to end: by Ctrl-C or `kill`. The second time nothing
 /// is waited for.
-fn end() -> Result<watch::Receiver<bool>> {
+fn shutdown_signal() -> Result<watch::Receiver<bool>> {
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
-    let (asked, end) = watch::channel(false);
+    let (sender, receiver) = watch::channel(false);
     // The terminal is closed, unless `nohup` has said that this is nothing. Shells and the kernel say it both.
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let ignored = status.lines().find_map(|it| it.strip_prefix("SigIgn:"));
     let ignored = ignored.and_then(|it| u64::from_str_radix(it.trim(), 16).ok());
     if ignored.is_none_or(|it| it & 1 == 0) {
-        let (mut hangup, asked) = (signal(SignalKind::hangup())?, asked.clone());
+        let (mut hangup, sender) = (signal(SignalKind::hangup())?, sender.clone());
         tokio::spawn(async move {
             while hangup.recv().await.is_some() {
-                asked.send_replace(true);
+                sender.send_replace(true);
             }
         });
     }
@@ -206,49 +208,50 @@ fn end() -> Result<watch::Receiver<bool>> {
                 _ = interrupt.recv() => {}
                 _ = terminate.recv() => {}
             }
-            if asked.send_replace(true) {
-                std::process::exit(Kind::Interrupted.status().into());
+            if sender.send_replace(true) {
+                std::process::exit(FailureKind::Interrupted.exit_status().into());
             }
         }
     });
-    Ok(end)
+    Ok(receiver)
 }
 
 /// Whether a Docker engine answers on its socket.
-fn docker_answers() -> bool {
+fn is_docker_available() -> bool {
     use std::io::{Read, Write};
     let Ok(mut socket) = std::os::unix::net::UnixStream::connect("/var/run/docker.sock") else {
         return false;
     };
-    let patience = Some(Duration::from_secs(3));
+    let timeout = Some(Duration::from_secs(3));
     let ping = b"GET /_ping HTTP/1.0\r\nHost: docker\r\n\r\n";
-    let mut answer = [0; 12];
-    socket.set_read_timeout(patience).is_ok()
+    let mut response = [0; 12];
+    socket.set_read_timeout(timeout).is_ok()
         && socket.write_all(ping).is_ok()
-        && socket.read_exact(&mut answer).is_ok()
-        && answer.ends_with(b"200")
+        && socket.read_exact(&mut response).is_ok()
+        && response.ends_with(b"200")
 }
 
-async fn start(options: &Options, containerizers: &str) -> Result<Cluster> {
-    let (folder, temporary) = match &options.work_dir {
-        Some(folder) => (folder.clone(), None),
+async fn start_cluster(options: &LocalOptions, containerizers: &str) -> Result<LocalCluster> {
+    let (dir, temp_dir) = match &options.work_dir {
+        Some(dir) => (dir.clone(), None),
         None => {
-            let folder = tempfile::Builder::new().prefix("tepui-local-").tempdir()?;
-            (folder.path().to_owned(), Some(folder))
+            let dir = tempfile::Builder::new().prefix("tepui-local-").tempdir()?;
+            (dir.path().to_owned(), Some(dir))
         }
     };
-    let _turn = turn().await;
-    let chosen = Ports::choose(options.port, options.masters, options.agents, is_free)?;
-    for port in chosen.taken {
+    let _startup_lock = acquire_startup_lock().await;
+    let chosen =
+        PortAssignment::choose(options.port, options.masters, options.agents, is_port_free)?;
+    for port in chosen.in_use {
         let holder = tepui_master::port_holder(loopback(port));
-        tell!(
+        try_println!(
             "    port {port} is taken by {}; taking the next free one",
             holder.as_deref().unwrap_or("another program")
         );
     }
     let ports = chosen.masters;
-    let masters = start_masters(&folder, &ports).await?;
-    let named: Vec<String> = ports
+    let masters = start_masters(&dir, &ports).await?;
+    let master_addresses: Vec<String> = ports
         .iter()
         .map(|(port, _)| loopback(*port).to_string())
         .collect();
@@ -257,13 +260,13 @@ async fn start(options: &Options, containerizers: &str) -> Result<Cluster> {
         let flags = [
             format!(
                 "--work_dir={}",
-                folder.join(format!("agent-{index}")).display()
+                dir.join(format!("agent-{index}")).display()
             ),
-            format!("--master={}", named.join(",")),
-            format!("--ip={}", address(index)),
+            format!("--master={}", master_addresses.join(",")),
+            format!("--ip={}", agent_ip(index)),
             format!("--port={port}"),
             format!("--containerizers={containerizers}"),
-            format!("--resources={}", resources(options.agents, index)),
+            format!("--resources={}", agent_resources(options.agents, index)),
             format!("--attributes=local:agent-{index}"),
         ];
         let agent = tepui_agent::start(&flags)
@@ -273,33 +276,33 @@ async fn start(options: &Options, containerizers: &str) -> Result<Cluster> {
     }
     let flags = |port: u16| {
         [
-            format!("--master={}", named.join(",")),
+            format!("--master={}", master_addresses.join(",")),
             "--http_address=127.0.0.1".to_owned(),
             format!("--http_port={port}"),
-            format!("--state_quota={SCHEDULER_QUOTA}"),
+            format!("--state_quota={SCHEDULER_STATE_QUOTA}"),
         ]
     };
     let services = tepui_marathon::start(&flags(chosen.services)).await;
     let jobs = tepui_chronos::start(&flags(chosen.jobs)).await;
-    Ok(Cluster {
+    Ok(LocalCluster {
         masters,
         agents,
         services: services.context("services do not start")?,
         jobs: jobs.context("jobs do not start")?,
-        _folder: temporary,
+        _temp_dir: temp_dir,
     })
 }
 
 /// Clusters that start together do so one after the other, or they would choose the same ports. The
 /// name is known where the ports are, in this network namespace, and is free again when its owner
 /// ends, however it does. Somebody who keeps it does not stop others for ever.
-async fn turn() -> Option<UnixListener> {
+async fn acquire_startup_lock() -> Option<UnixListener> {
     let name = unix::SocketAddr::from_abstract_name("tepui-local-ports").ok()?;
     let started = Instant::now();
     loop {
         match UnixListener::bind_addr(&name) {
-            Ok(turn) => return Some(turn),
-            Err(_) if started.elapsed() > PATIENCE => return None,
+            Ok(lock) => return Some(lock),
+            Err(_) if started.elapsed() > STARTUP_TIMEOUT => return None,
             Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
         }
     }
@@ -307,9 +310,9 @@ async fn turn() -> Option<UnixListener> {
 
 /// Starts the masters, which found a cluster together when there are several.
 async fn start_masters(
-    folder: &std::path::Path,
+    dir: &std::path::Path,
     ports: &[(u16, u16)],
-) -> Result<Vec<tepui_master::Handle>> {
+) -> Result<Vec<tepui_master::MasterHandle>> {
     let peers: Vec<String> = ports
         .iter()
         .map(|(_, raft)| format!("127.0.0.1:{raft}"))
@@ -321,12 +324,12 @@ async fn start_masters(
             later => format!("master-{}", later + 1),
         };
         let mut flags = vec![
-            format!("--work_dir={}", folder.join(name).display()),
+            format!("--work_dir={}", dir.join(name).display()),
             "--ip=127.0.0.1".to_owned(),
             format!("--port={port}"),
             format!("--raft_port={raft}"),
             "--cluster=local".to_owned(),
-            format!("--state_quota={QUOTA}"),
+            format!("--state_quota={STATE_QUOTA}"),
         ];
         if ports.len() > 1 {
             flags.push(format!("--peers={}", peers.join(",")));
@@ -346,7 +349,7 @@ async fn start_masters(
 /// Each agent's part of this machine: cores and memory are shared out, ports never
 /// overlap. A small machine is made to look larger, so that the first steps do not fail
 /// for want of a core.
-fn resources(agents: u16, index: u16) -> String {
+fn agent_resources(agents: u16, index: u16) -> String {
     let cores = std::thread::available_parallelism().map_or(2, usize::from);
     let cpus = (cores / usize::from(agents.max(1))).max(2);
     let begin = 31000 + 1000 * u32::from(index);
@@ -358,7 +361,7 @@ fn resources(agents: u16, index: u16) -> String {
 
 /// Each agent has an address of its own on loopback, so that people can tell them apart as they do
 /// machines.
-fn address(agent: u16) -> Ipv4Addr {
+fn agent_ip(agent: u16) -> Ipv4Addr {
     // From 127.0.0.1 on; there are more of them than ports.
     Ipv4Addr::from(u32::from(Ipv4Addr::LOCALHOST) + u32::from(agent))
 }
@@ -369,7 +372,7 @@ fn loopback(port: u16) -> SocketAddr {
 
 /// Where everybody listens.
 #[derive(Debug, PartialEq)]
-struct Ports {
+struct PortAssignment {
     /// Client and raft port of each master.
     masters: Vec<(u16, u16)>,
     agents: Vec<u16>,
@@ -378,10 +381,10 @@ struct Ports {
     /// Of `tepui-chronos`.
     jobs: u16,
     /// Ports between them that somebody else has.
-    taken: Vec<u16>,
+    in_use: Vec<u16>,
 }
 
-impl Ports {
+impl PortAssignment {
     /// The first master has `port`, or 5050 or a later one when the person named none; the others
     /// have the free ones behind it, and so have `tepui-marathon` and `tepui-chronos`, unless they can be where
     /// others look for them.
@@ -390,7 +393,7 @@ impl Ports {
         masters: u16,
         agents: u16,
         is_free: impl Fn(u16) -> bool,
-    ) -> Result<Ports> {
+    ) -> Result<PortAssignment> {
         let first = port.unwrap_or(DEFAULT_PORT);
         if port.is_some() && !is_free(first) {
             let holder = tepui_master::port_holder(loopback(first));
@@ -400,74 +403,78 @@ impl Ports {
             );
         }
         let agents = usize::from(agents);
-        let wanted = 2 * usize::from(masters) + agents;
-        let (mut free, mut taken) = (Vec::new(), Vec::new());
+        let needed = 2 * usize::from(masters) + agents;
+        let (mut free, mut in_use) = (Vec::new(), Vec::new());
         for port in first..=u16::MAX {
-            if free.len() == wanted {
+            if free.len() == needed {
                 break;
             }
             if is_free(port) {
                 free.push(port);
             } else {
-                taken.push(port);
+                in_use.push(port);
             }
         }
         ensure!(
-            free.len() == wanted,
+            free.len() == needed,
             "behind port {first} is no room for {masters} masters and {agents} agents; --port chooses another"
         );
-        let mut behind = free.last().map_or(first, |it| it.saturating_add(1));
-        let mut scheduler = |home: u16, binary: &str| {
-            let near = if port.is_some() { behind } else { home };
+        let mut next_port = free.last().map_or(first, |it| it.saturating_add(1));
+        let mut choose_scheduler_port = |default_port: u16, binary: &str| {
+            let near = if port.is_some() {
+                next_port
+            } else {
+                default_port
+            };
             let found = (near..=u16::MAX).find(|it| !free.contains(it) && is_free(*it));
             let found = found.with_context(|| format!("there is no free port for {binary}"))?;
-            taken.extend((near..found).filter(|it| !free.contains(it)));
-            behind = found.saturating_add(1);
+            in_use.extend((near..found).filter(|it| !free.contains(it)));
+            next_port = found.saturating_add(1);
             anyhow::Ok(found)
         };
-        let services = scheduler(SERVICES_PORT, "tepui-marathon")?;
-        let jobs = scheduler(JOBS_PORT, "tepui-chronos")?;
+        let services = choose_scheduler_port(SERVICES_PORT, "tepui-marathon")?;
+        let jobs = choose_scheduler_port(JOBS_PORT, "tepui-chronos")?;
         // The first agent is where agents are looked for, between the master's two ports.
         let raft = 1 + agents.min(1);
-        let (near, far) = free.split_at(2 + agents);
-        let others = far.chunks_exact(2).map(|it| (it[0], it[1]));
-        Ok(Ports {
+        let (near, extra_master_ports) = free.split_at(2 + agents);
+        let others = extra_master_ports.chunks_exact(2).map(|it| (it[0], it[1]));
+        Ok(PortAssignment {
             masters: std::iter::once((near[0], near[raft]))
                 .chain(others)
                 .collect(),
             agents: [&near[1..raft], &near[raft + 1..]].concat(),
             services,
             jobs,
-            taken,
+            in_use,
         })
     }
 }
 
-fn is_free(port: u16) -> bool {
+fn is_port_free(port: u16) -> bool {
     TcpListener::bind(loopback(port)).is_ok()
 }
 
-async fn wait_for_agents(context: &Context, wanted: u16) -> Result<()> {
+async fn wait_for_agents(context: &Context, expected: u16) -> Result<()> {
     let api = context.api()?;
     let started = Instant::now();
     loop {
-        let answer = api.master("/slaves", &[]).await;
-        let active = |answer: &serde_json::Value| {
-            let agents = answer["slaves"].as_array();
+        let response = api.master("/slaves", &[]).await;
+        let active = |response: &serde_json::Value| {
+            let agents = response["slaves"].as_array();
             let active = agents
                 .into_iter()
                 .flatten()
                 .filter(|it| it["active"] == true);
             active.filter(|it| !text(it, "id").is_empty()).count()
         };
-        if answer
+        if response
             .as_ref()
-            .is_ok_and(|it| active(it) >= usize::from(wanted))
+            .is_ok_and(|it| active(it) >= usize::from(expected))
         {
             return Ok(());
         }
-        if started.elapsed() > PATIENCE {
-            answer?;
+        if started.elapsed() > STARTUP_TIMEOUT {
+            response?;
             bail!("the agents did not register within 30 s");
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
@@ -476,27 +483,28 @@ async fn wait_for_agents(context: &Context, wanted: u16) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::Ports;
+    use super::PortAssignment;
 
     fn choose(
         port: Option<u16>,
         masters: u16,
         agents: u16,
-        taken: &[u16],
-    ) -> Result<Ports, String> {
-        Ports::choose(port, masters, agents, |it| !taken.contains(&it)).map_err(|it| it.to_string())
+        in_use: &[u16],
+    ) -> Result<PortAssignment, String> {
+        PortAssignment::choose(port, masters, agents, |it| !in_use.contains(&it))
+            .map_err(|it| it.to_string())
     }
 
     #[test]
-    fn ports_that_are_taken_are_passed_over() {
-        type Case<'a> = (
+    fn skips_ports_in_use() {
+        type TestCase<'a> = (
             Option<u16>,
             &'a [u16],
             &'a [(u16, u16)],
             &'a [u16],
             [u16; 2],
         );
-        let cases: &[Case] = &[
+        let cases: &[TestCase] = &[
             (None, &[], &[(5050, 5052)], &[5051, 5053], [8080, 4400]),
             (
                 None,
@@ -521,21 +529,21 @@ mod tests {
                 [8080, 4400],
             ),
         ];
-        for (port, taken, masters, agents, [services, jobs]) in cases {
-            let chosen = choose(*port, masters.len() as u16, agents.len() as u16, taken);
-            let expected = Ports {
+        for (port, in_use, masters, agents, [services, jobs]) in cases {
+            let chosen = choose(*port, masters.len() as u16, agents.len() as u16, in_use);
+            let expected = PortAssignment {
                 masters: masters.to_vec(),
                 agents: agents.to_vec(),
                 services: *services,
                 jobs: *jobs,
-                taken: taken.to_vec(),
+                in_use: in_use.to_vec(),
             };
-            assert_eq!(chosen, Ok(expected), "{port:?} {taken:?}");
+            assert_eq!(chosen, Ok(expected), "{port:?} {in_use:?}");
         }
     }
 
     #[test]
-    fn a_port_that_was_named_is_not_changed() {
+    fn explicit_port_has_no_fallback() {
         let error = choose(Some(7000), 1, 1, &[7000]).unwrap_err();
         assert!(error.starts_with("--port=7000 is taken by"), "{error}");
         let error = choose(Some(65534), 1, 2, &[]).unwrap_err();

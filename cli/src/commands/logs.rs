@@ -1,11 +1,12 @@
 //! `tepui logs`: what a task wrote.
 
 use crate::{
-    Context, ids,
+    Context,
+    exit_code::FailureKind,
+    ids,
     lists::columns::TASKS,
     output,
-    exit_code::Kind,
-    sandbox::{self, From, Last, Source, Stream, To},
+    sandbox::{self, LogDestination, LogStream, StartPosition, TailSize, TaskLogReader},
 };
 use anyhow::Result;
 use serde_json::json;
@@ -19,7 +20,7 @@ lead to the same place, such as a terminal, a file or a pipe of `2>&1`.
 
 Exit status: 0 when everything was printed; 3 when there is no such task; 123 when a part of the \
 output was lost, because it had been rotated away (standard error says how much).")]
-pub(crate) struct Options {
+pub(crate) struct LogsOptions {
     /// Task id, or a part of it that no other has
     task: String,
     /// Go on until the task has ended
@@ -39,10 +40,10 @@ pub(crate) struct Options {
     bytes: Option<u64>,
 }
 
-impl Options {
+impl LogsOptions {
     /// Of one task, with both of its streams.
-    pub(crate) fn of(task: String, follow: bool, lines: Option<usize>) -> Options {
-        Options {
+    pub(crate) fn for_task(task: String, follow: bool, lines: Option<usize>) -> LogsOptions {
+        LogsOptions {
             task,
             follow,
             stdout: false,
@@ -54,48 +55,52 @@ impl Options {
 }
 
 /// Prints the task's output from the agent that ran it.
-pub(crate) async fn run(context: &Context, options: Options) -> Result<ExitCode> {
+pub(crate) async fn run(context: &Context, options: LogsOptions) -> Result<ExitCode> {
     let api = context.api()?;
-    let task = ids::find(&api, &TASKS, &options.task).await?;
-    let streams: &'static [Stream] = match (options.stdout, options.stderr) {
-        (true, false) => &[Stream::Stdout],
-        (false, true) => &[Stream::Stderr],
-        _ => &[Stream::Stdout, Stream::Stderr],
+    let task = ids::resolve(&api, &TASKS, &options.task).await?;
+    let streams: &'static [LogStream] = match (options.stdout, options.stderr) {
+        (true, false) => &[LogStream::Stdout],
+        (false, true) => &[LogStream::Stderr],
+        _ => &[LogStream::Stdout, LogStream::Stderr],
     };
-    let source = Source::of_task(&api, &task).await?;
-    let last = options.lines.map(Last::Lines);
-    match (last.or(options.bytes.map(Last::Bytes)), streams) {
-        (Some(Last::Lines(lines)), [stream]) => source.go_back(*stream, lines).await?,
-        (Some(last), [_, _]) => source.go_back_in_both(last).await?,
+    let source = TaskLogReader::for_task(&api, &task).await?;
+    let last = options.lines.map(TailSize::Lines);
+    match (last.or(options.bytes.map(TailSize::Bytes)), streams) {
+        (Some(TailSize::Lines(lines)), [stream]) => {
+            source.seek_to_last_lines(*stream, lines).await?
+        }
+        (Some(last), [_, _]) => source.seek_to_interleaved_tail(last).await?,
         // One stream is asked for its last bytes by the copy.
         _ => {}
     }
-    let _held = source.hold(streams);
-    let to = |own: Stream| match context.json {
-        true => To::Memory(Vec::new()),
-        false => To::Own(own),
+    let _reader_guard = source.attach(streams);
+    let destination = |target: LogStream| match context.json {
+        true => LogDestination::Memory(Vec::new()),
+        false => LogDestination::Stdio(target),
     };
-    let copy = |stream: Stream| {
-        let own = if streams.len() == 1 {
-            Stream::Stdout
+    let copy = |stream: LogStream| {
+        let target = if streams.len() == 1 {
+            LogStream::Stdout
         } else {
             stream
         };
         let from = options.bytes.filter(|_| streams.len() == 1);
-        let from = from.map_or(From::Start, From::Tail);
-        copy(&source, stream, from, options.follow, to(own))
+        let from = from.map_or(StartPosition::Start, StartPosition::Tail);
+        copy_stream(&source, stream, from, options.follow, destination(target))
     };
     let copies = match (options.follow, streams) {
-        (follow, [one, other]) if !context.json && sandbox::go_to_one_place() => {
-            let mut to = [to(*one), to(*other)];
-            let lost = source.copy_both(follow, &mut to).await?;
+        (follow, [first, second])
+            if !context.json && sandbox::stdout_and_stderr_are_same_file() =>
+        {
+            let mut destination = [destination(*first), destination(*second)];
+            let lost = source.copy_interleaved(follow, &mut destination).await?;
             let pairs = streams.iter().zip(lost);
-            pairs.for_each(|(stream, lost)| sandbox::tell_lost(*stream, lost));
-            lost.into_iter().zip(to).collect()
+            pairs.for_each(|(stream, lost)| sandbox::report_lost(*stream, lost));
+            lost.into_iter().zip(destination).collect()
         }
-        (true, [one, other]) => {
-            let (one, other) = tokio::try_join!(copy(*one), copy(*other))?;
-            vec![one, other]
+        (true, [first, second]) => {
+            let (first, second) = tokio::try_join!(copy(*first), copy(*second))?;
+            vec![first, second]
         }
         // One after the other, so that it reads the same each time.
         _ => {
@@ -108,29 +113,29 @@ pub(crate) async fn run(context: &Context, options: Options) -> Result<ExitCode>
     };
     let lost: u64 = copies.iter().map(|(lost, _)| lost).sum();
     if context.json {
-        let mut answer = json!({ "task": task["id"], "output_lost": lost });
-        for (name, (_, to)) in ["data", "stderr"].into_iter().zip(&copies) {
-            if let To::Memory(data) = to {
-                output::put_bytes(&mut answer, name, data);
+        let mut result = json!({ "task": task["id"], "output_lost": lost });
+        for (name, (_, destination)) in ["data", "stderr"].into_iter().zip(&copies) {
+            if let LogDestination::Memory(data) = destination {
+                output::insert_bytes(&mut result, name, data);
             }
         }
-        output::line(format_args!("{answer:#}"))?;
+        output::print_line(format_args!("{result:#}"))?;
     }
     Ok(match lost {
         0 => ExitCode::SUCCESS,
-        _ => ExitCode::from(Kind::OutputLost.status()),
+        _ => ExitCode::from(FailureKind::OutputLost.exit_status()),
     })
 }
 
 /// Copies one stream. The answer is how many of its bytes were lost, and where it went.
-async fn copy(
-    source: &Source,
-    stream: Stream,
-    from: From,
+async fn copy_stream(
+    source: &TaskLogReader,
+    stream: LogStream,
+    from: StartPosition,
     follow: bool,
-    mut to: To,
-) -> Result<(u64, To)> {
-    let lost = source.copy(stream, from, follow, &mut to).await?;
-    sandbox::tell_lost(stream, lost);
-    Ok((lost, to))
+    mut destination: LogDestination,
+) -> Result<(u64, LogDestination)> {
+    let lost = source.copy(stream, from, follow, &mut destination).await?;
+    sandbox::report_lost(stream, lost);
+    Ok((lost, destination))
 }

@@ -5,8 +5,8 @@
 
 use crate::{
     Context,
-    confirm::{self, Deed},
-    output::{self, Column},
+    confirm::{self, Impact},
+    output::{self, TableColumn},
 };
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Subcommand;
@@ -21,23 +21,23 @@ use tokio::io::AsyncWriteExt;
 
 /// Options of `tepui master`.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Options {
+pub(crate) struct MasterCommandOptions {
     #[command(subcommand)]
-    command: Command,
+    command: MasterCommand,
 }
 
-impl Options {
+impl MasterCommandOptions {
     /// Works on the folder of a master that does not run, and talks to none.
     pub(crate) fn is_offline(&self) -> bool {
         matches!(
             self.command,
-            Command::Restore { .. } | Command::Recover { .. }
+            MasterCommand::Restore { .. } | MasterCommand::Recover { .. }
         )
     }
 }
 
 #[derive(Debug, Subcommand)]
-enum Command {
+enum MasterCommand {
     /// List the masters: who leads, who votes, who lags behind
     List,
     /// Add a master that was started with an empty work folder and --join=wait (or any --join):
@@ -101,11 +101,11 @@ enum Command {
 }
 
 /// How long a new master may take to get a vote.
-const CATCH_UP: Duration = Duration::from_secs(300);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(300);
 /// So often a master that is to go hands leadership over again, when it has got it back.
-const HAND_OVERS: u32 = 3;
+const MAX_TRANSFER_RETRIES: u32 = 3;
 
-const COLUMNS: &[Column] = &[
+const COLUMNS: &[TableColumn] = &[
     ("ID", |it| it["id"].to_string()),
     ("ROLE", |it| text(it, "role").to_owned()),
     ("STATE", |it| {
@@ -129,45 +129,52 @@ const COLUMNS: &[Column] = &[
 ];
 
 /// Runs one of them.
-pub(crate) async fn run(context: &Context, options: Options) -> Result<ExitCode> {
+pub(crate) async fn run(context: &Context, options: MasterCommandOptions) -> Result<ExitCode> {
     match options.command {
-        Command::List => list(context).await?,
-        Command::Add { address, no_wait } => {
-            confirm::ask(context, Deed::Usual, &format!("Add master {address}?"))?;
+        MasterCommand::List => list(context).await?,
+        MasterCommand::Add { address, no_wait } => {
+            confirm::prompt(context, Impact::Normal, &format!("Add master {address}?"))?;
             add(context, &address, no_wait).await?;
         }
-        Command::Remove { member, force } => {
-            confirm::ask(context, Deed::Final, &format!("Remove master {member}?"))?;
+        MasterCommand::Remove { member, force } => {
+            confirm::prompt(
+                context,
+                Impact::Irreversible,
+                &format!("Remove master {member}?"),
+            )?;
             remove(context, &member, force).await?;
         }
-        Command::Transfer { to } => {
-            confirm::ask(context, Deed::Usual, "Have another master lead?")?;
-            let answer = ask(context, "transfer", &json!({ "to": to })).await?;
-            output::tell_answer(
+        MasterCommand::Transfer { to } => {
+            confirm::prompt(context, Impact::Normal, "Have another master lead?")?;
+            let response =
+                post_membership_request(context, "transfer", &json!({ "to": to })).await?;
+            output::print_result(
                 context,
-                &answer,
-                &format!("master {} leads", answer["leader"]),
+                &response,
+                &format!("master {} leads", response["leader"]),
             )?;
         }
-        Command::Upgrade { to } => {
+        MasterCommand::Upgrade { to } => {
             let question = "Raise the cluster's version? Older releases cannot follow any more.";
-            confirm::ask(context, Deed::Final, question)?;
-            let answer = ask(context, "upgrade", &json!({ "version": to })).await?;
-            let version = &answer["cluster_version"];
-            output::tell_answer(
+            confirm::prompt(context, Impact::Irreversible, question)?;
+            let response =
+                post_membership_request(context, "upgrade", &json!({ "version": to })).await?;
+            let version = &response["cluster_version"];
+            output::print_result(
                 context,
-                &answer,
+                &response,
                 &format!("the cluster is at version {version}"),
             )?;
         }
-        Command::Backup { output } => backup(context, &output).await?,
-        Command::Restore { input, work_dir } => {
-            let done = offline(move || tepui_master::offline::restore(&input, &work_dir)).await?;
-            let next = "start it with --work_dir as given; others join it with an empty --work_dir \
+        MasterCommand::Backup { output } => backup(context, &output).await?,
+        MasterCommand::Restore { input, work_dir } => {
+            let outcome =
+                run_offline(move || tepui_master::offline::restore(&input, &work_dir)).await?;
+            let next_steps = "start it with --work_dir as given; others join it with an empty --work_dir \
                         and --join";
-            tell_done(context, &done, next)?;
+            print_offline_result(context, &outcome, next_steps)?;
         }
-        Command::Recover {
+        MasterCommand::Recover {
             work_dir,
             others_are_gone,
         } => {
@@ -177,51 +184,60 @@ pub(crate) async fn run(context: &Context, options: Options) -> Result<ExitCode>
                      again with their present folders: say --others-are-gone if that is so"
                 );
             }
-            let done = offline(move || tepui_master::offline::recover(&work_dir)).await?;
-            let next = "start it as before; others join it with an empty --work_dir and --join";
-            tell_done(context, &done, next)?;
+            let outcome = run_offline(move || tepui_master::offline::recover(&work_dir)).await?;
+            let next_steps =
+                "start it as before; others join it with an empty --work_dir and --join";
+            print_offline_result(context, &outcome, next_steps)?;
         }
     }
     Ok(ExitCode::SUCCESS)
 }
 
-async fn offline(
-    work: impl FnOnce() -> Result<tepui_master::offline::Done> + Send + 'static,
-) -> Result<tepui_master::offline::Done> {
+async fn run_offline(
+    work: impl FnOnce() -> Result<tepui_master::offline::RecoveredCluster> + Send + 'static,
+) -> Result<tepui_master::offline::RecoveredCluster> {
     tokio::task::spawn_blocking(work).await?
 }
 
-fn tell_done(context: &Context, done: &tepui_master::offline::Done, next: &str) -> Result<()> {
-    let answer = json!({
-        "cluster_id": done.cluster_id,
-        "incarnation": done.incarnation,
-        "id": done.node_id,
-        "rows": done.rows,
+fn print_offline_result(
+    context: &Context,
+    outcome: &tepui_master::offline::RecoveredCluster,
+    next_steps: &str,
+) -> Result<()> {
+    let result = json!({
+        "cluster_id": outcome.cluster_id,
+        "incarnation": outcome.incarnation,
+        "id": outcome.node_id,
+        "rows": outcome.record_count,
     });
-    let sentence = format!(
-        "master {} is the whole of cluster {} now, incarnation {}, with {} rows on its disk; {next}",
-        done.node_id, done.cluster_id, done.incarnation, done.rows
+    let message = format!(
+        "master {} is the whole of cluster {} now, incarnation {}, with {} rows on its disk; {next_steps}",
+        outcome.node_id, outcome.cluster_id, outcome.incarnation, outcome.record_count
     );
-    output::tell_answer(context, &answer, &sentence)
+    output::print_result(context, &result, &message)
 }
 
-async fn ask(context: &Context, what: &str, body: &Value) -> Result<Value> {
-    let path = format!("/tepui/v1/masters/{what}");
-    let answer = context.api()?.post(&path, body).await?;
-    serde_json::from_str(&answer).context("the master did not answer JSON")
+async fn post_membership_request(
+    context: &Context,
+    operation: &str,
+    body: &Value,
+) -> Result<Value> {
+    let path = format!("/tepui/v1/masters/{operation}");
+    let response = context.api()?.post(&path, body).await?;
+    serde_json::from_str(&response).context("the master did not answer JSON")
 }
 
-async fn masters(context: &Context) -> Result<Value> {
+async fn get_members(context: &Context) -> Result<Value> {
     Ok(context.api()?.members().await?)
 }
 
 async fn list(context: &Context) -> Result<()> {
-    let answer = masters(context).await?;
+    let response = get_members(context).await?;
     if context.json {
-        return Ok(output::line(format_args!("{answer:#}"))?);
+        return Ok(output::print_line(format_args!("{response:#}"))?);
     }
-    let leaderless = answer["leader"].is_null();
-    output::print(context, &api::list(answer, "masters")?, COLUMNS)?;
+    let leaderless = response["leader"].is_null();
+    output::print_table(context, &api::list(response, "masters")?, COLUMNS)?;
     if leaderless {
         bail!("no master leads: a majority of those that vote must be connected");
     }
@@ -229,73 +245,76 @@ async fn list(context: &Context) -> Result<()> {
 }
 
 async fn add(context: &Context, address: &str, no_wait: bool) -> Result<()> {
-    let mut answer = ask(context, "add", &json!({ "address": address })).await?;
-    let id = answer["id"].clone();
-    let began = Instant::now();
-    while !no_wait && answer["role"] == "learner" {
-        if began.elapsed() > CATCH_UP {
+    let mut response =
+        post_membership_request(context, "add", &json!({ "address": address })).await?;
+    let id = response["id"].clone();
+    let started = Instant::now();
+    while !no_wait && response["role"] == "learner" {
+        if started.elapsed() > CATCH_UP_TIMEOUT {
             bail!(
                 "master {id} is a learner and has not caught up yet; `tepui master list` shows it"
             );
         }
         tokio::time::sleep(Duration::from_millis(200)).await;
         // Leadership may change meanwhile.
-        let Ok(now) = masters(context).await else {
+        let Ok(members) = get_members(context).await else {
             continue;
         };
-        let found = api::list(now, "masters")?
+        let member = api::list(members, "masters")?
             .into_iter()
             .find(|it| it["id"] == id);
-        let found =
-            found.with_context(|| format!("master {id} is none of the masters any more"))?;
-        if found["votes"] == true {
-            answer["role"] = json!("voter");
+        let member =
+            member.with_context(|| format!("master {id} is none of the masters any more"))?;
+        if member["votes"] == true {
+            response["role"] = json!("voter");
         }
     }
-    let sentence = format!("master {id} at {address} is a {}", text(&answer, "role"));
-    output::tell_answer(context, &answer, &sentence)
+    let message = format!("master {id} at {address} is a {}", text(&response, "role"));
+    output::print_result(context, &response, &message)
 }
 
 /// Whatever a member may be called.
-fn names(it: &Value) -> [String; 3] {
+fn member_identifiers(member: &Value) -> [String; 3] {
     [
-        it["id"].to_string(),
-        text(it, "address").to_owned(),
-        text(it, "raft_address").to_owned(),
+        member["id"].to_string(),
+        text(member, "address").to_owned(),
+        text(member, "raft_address").to_owned(),
     ]
 }
 
 async fn remove(context: &Context, member: &str, force: bool) -> Result<()> {
-    let list = api::list(masters(context).await?, "masters")?;
-    if list.iter().filter(|it| it["votes"] == true).count() == 1 && !force {
-        let only = list.iter().find(|it| it["votes"] == true);
-        let only = only.map(names).unwrap_or_default();
+    let members = api::list(get_members(context).await?, "masters")?;
+    if members.iter().filter(|it| it["votes"] == true).count() == 1 && !force {
+        let only_voter = members.iter().find(|it| it["votes"] == true);
+        let only_voter = only_voter.map(member_identifiers).unwrap_or_default();
         ensure!(
-            only.iter().all(|it| it != member),
+            only_voter.iter().all(|it| it != member),
             "it is the only master that votes: without it there is no cluster; add others first"
         );
     }
     let body = json!({ "master": member, "force": force });
-    let mut hand_overs = 0;
-    let answer = loop {
-        if leads(context, member).await? {
-            ask(context, "transfer", &json!({})).await?;
+    let mut retries = 0;
+    let response = loop {
+        if is_leader(context, member).await? {
+            post_membership_request(context, "transfer", &json!({})).await?;
         }
-        match ask(context, "remove", &body).await {
+        match post_membership_request(context, "remove", &body).await {
             // It has come to lead meanwhile.
-            Err(_) if hand_overs < HAND_OVERS && leads(context, member).await? => hand_overs += 1,
-            answer => break answer?,
+            Err(_) if retries < MAX_TRANSFER_RETRIES && is_leader(context, member).await? => {
+                retries += 1
+            }
+            response => break response?,
         }
     };
-    let sentence = format!("master {} is removed", answer["removed"]);
-    output::tell_answer(context, &answer, &sentence)
+    let message = format!("master {} is removed", response["removed"]);
+    output::print_result(context, &response, &message)
 }
 
 /// Whether the master that is called so leads.
-async fn leads(context: &Context, member: &str) -> Result<bool> {
-    let list = api::list(masters(context).await?, "masters")?;
-    let mut leader = list.iter().filter(|it| it["role"] == "leader");
-    Ok(leader.any(|it| names(it).iter().any(|it| it == member)))
+async fn is_leader(context: &Context, member: &str) -> Result<bool> {
+    let members = api::list(get_members(context).await?, "masters")?;
+    let mut leader = members.iter().filter(|it| it["role"] == "leader");
+    Ok(leader.any(|it| member_identifiers(it).iter().any(|it| it == member)))
 }
 
 async fn backup(context: &Context, path: &Path) -> Result<()> {
@@ -319,12 +338,12 @@ async fn backup(context: &Context, path: &Path) -> Result<()> {
     };
     match written.await {
         Ok(bytes) => {
-            let answer = json!({ "file": path.display().to_string(), "bytes": bytes });
-            let sentence = format!(
+            let response = json!({ "file": path.display().to_string(), "bytes": bytes });
+            let message = format!(
                 "{bytes} bytes are in {}: all that frameworks and tasks were told, secrets among it",
                 path.display()
             );
-            output::tell_answer(context, &answer, &sentence)
+            output::print_result(context, &response, &message)
         }
         Err(error) => {
             // Half of a backup is none.

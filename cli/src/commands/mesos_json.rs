@@ -3,16 +3,16 @@
 
 use crate::{
     Context,
-    lists::{Listing, columns::List},
+    exit_code::FailureKind,
+    lists::{ListOptions, columns::ListSpec},
     output,
-    exit_code::Kind,
 };
 use anyhow::{Result, ensure};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
 /// Whether objects are asked for: ids and changes are the same in both forms.
-pub(crate) fn are_wanted(context: &Context, listing: &Listing) -> bool {
+pub(crate) fn is_requested(context: &Context, listing: &ListOptions) -> bool {
     context.json && !listing.quiet && !listing.watch
 }
 
@@ -20,32 +20,32 @@ pub(crate) fn are_wanted(context: &Context, listing: &Listing) -> bool {
 /// and its row.
 pub(crate) async fn print(
     context: &Context,
-    list: &'static List,
-    listing: &Listing,
-    all: bool,
+    list: &'static ListSpec,
+    listing: &ListOptions,
+    include_all: bool,
     objects: Vec<Value>,
-    name: impl Fn(&Value) -> String,
+    key: impl Fn(&Value) -> String,
 ) -> Result<()> {
     ensure!(
         listing.columns.is_none(),
-        Kind::Usage.error(format!(
+        FailureKind::Usage.error(format!(
             "--columns: here JSON has whole objects of Mesos; `tepui {} list` has columns",
-            list.one
+            list.singular
         ))
     );
     let mut objects = objects;
     if listing.filter.is_some() || listing.sort.is_some() {
         let rows = listing
-            .question(list, all, true)
-            .rows(&context.api()?)
+            .to_query(list, include_all, true)
+            .fetch_all(&context.api()?)
             .await?;
-        let named = objects.into_iter().map(|it| (name(&it), it));
-        let mut named: BTreeMap<String, Value> = named.collect();
+        let by_key = objects.into_iter().map(|it| (key(&it), it));
+        let mut by_key: BTreeMap<String, Value> = by_key.collect();
         objects = rows
             .iter()
-            .filter_map(|row| named.remove(&name(row)))
+            .filter_map(|row| by_key.remove(&key(row)))
             .collect();
     }
     objects.truncate(listing.limit.unwrap_or(usize::MAX));
-    Ok(output::print(context, &objects, &[])?)
+    Ok(output::print_table(context, &objects, &[])?)
 }

@@ -1,6 +1,7 @@
 //! One file a noun or a command. `ps`, `agents` and `frameworks` are with their nouns.
 
 pub(crate) mod agent;
+pub(crate) mod completions;
 pub(crate) mod context;
 pub(crate) mod demo;
 pub(crate) mod events;
@@ -17,7 +18,6 @@ pub(crate) mod quota;
 pub(crate) mod role;
 pub(crate) mod run;
 pub(crate) mod service;
-pub(crate) mod completions;
 pub(crate) mod state;
 pub(crate) mod status;
 pub(crate) mod task;

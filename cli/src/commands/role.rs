@@ -2,12 +2,12 @@
 
 use crate::{
     Context,
-    confirm::{self, Deed},
+    confirm::{self, Impact},
     ids,
     lists::{
-        self, Listing,
-        columns::{FRAMEWORKS, ROLES, plain},
-        pages::quoted,
+        self, ListOptions,
+        columns::{FRAMEWORKS, ROLES, format_field},
+        pages::quote_value,
     },
     output,
 };
@@ -19,16 +19,16 @@ use tepui_operator_api::{Api, text};
 
 /// Options of `tepui role`.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Options {
+pub(crate) struct RoleOptions {
     #[command(subcommand)]
-    command: Command,
+    command: RoleCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Command {
+enum RoleCommand {
     /// List roles
     #[command(visible_alias = "ls")]
-    List(Listing),
+    List(ListOptions),
     /// Print all about a role, and its frameworks
     #[command(visible_aliases = ["inspect", "status"])]
     Show {
@@ -45,21 +45,21 @@ enum Command {
 }
 
 /// Runs one of them.
-pub(crate) async fn run(context: &Context, options: Options) -> Result<ExitCode> {
+pub(crate) async fn run(context: &Context, options: RoleOptions) -> Result<ExitCode> {
     match options.command {
-        Command::List(listing) => lists::show(context, &ROLES, &listing, true).await?,
-        Command::Show { role } => {
+        RoleCommand::List(listing) => lists::print_list(context, &ROLES, &listing, true).await?,
+        RoleCommand::Show { role } => {
             let api = context.api()?;
-            let role = ids::find(&api, &ROLES, &role).await?;
+            let role = ids::resolve(&api, &ROLES, &role).await?;
             show(context, &api, role).await?;
         }
-        Command::Weight { role, weight } => {
+        RoleCommand::Weight { role, weight } => {
             let question = format!("Give role {role} the weight {weight}?");
-            confirm::ask(context, Deed::Usual, &question)?;
-            let order = json!({ "weight_infos": [{ "role": role, "weight": weight }] });
-            context.api()?.call("UPDATE_WEIGHTS", order).await?;
-            let answer = json!({ "name": role, "weight": weight });
-            output::tell_answer(context, &answer, &format!("{role} has the weight {weight}"))?;
+            confirm::prompt(context, Impact::Normal, &question)?;
+            let request = json!({ "weight_infos": [{ "role": role, "weight": weight }] });
+            context.api()?.call("UPDATE_WEIGHTS", request).await?;
+            let result = json!({ "name": role, "weight": weight });
+            output::print_result(context, &result, &format!("{role} has the weight {weight}"))?;
         }
     }
     Ok(ExitCode::SUCCESS)
@@ -68,24 +68,24 @@ pub(crate) async fn run(context: &Context, options: Options) -> Result<ExitCode>
 /// Prints a role's row, and those of its frameworks.
 pub(crate) async fn show(context: &Context, api: &Api, mut role: Value) -> Result<()> {
     let name = text(&role, "name");
-    let condition = format!("roles={}", quoted(name));
-    let frameworks = lists::of(context, api, &FRAMEWORKS, condition).await?;
+    let filter = format!("roles={}", quote_value(name));
+    let frameworks = lists::fetch_related(context, api, &FRAMEWORKS, filter).await?;
     if context.json {
         role["members"] = frameworks.into();
-        return Ok(output::line(format_args!("{role:#}"))?);
+        return Ok(output::print_line(format_args!("{role:#}"))?);
     }
-    let field = |name: &str| plain(&role, name);
+    let field = |name: &str| format_field(&role, name);
     let amounts = |kind: &str, unit: &str| {
-        let said = ["used", "offered", "reserved", "guarantee", "limit"];
-        let said = said.map(|what| match field(&format!("{kind}_{what}")).as_str() {
+        let parts = ["used", "offered", "reserved", "guarantee", "limit"];
+        let parts = parts.map(|metric| match field(&format!("{kind}_{metric}")).as_str() {
             "" => String::new(),
-            "0" if what != "limit" => String::new(),
-            some => format!("{some}{unit} {what}"),
+            "0" if metric != "limit" => String::new(),
+            value => format!("{value}{unit} {metric}"),
         });
-        let said: Vec<_> = said.into_iter().filter(|it| !it.is_empty()).collect();
-        said.join(", ")
+        let parts: Vec<_> = parts.into_iter().filter(|it| !it.is_empty()).collect();
+        parts.join(", ")
     };
-    output::print_facts(&[
+    output::print_fields(&[
         ("role", field("name")),
         ("weight", field("weight")),
         (
@@ -102,5 +102,5 @@ pub(crate) async fn show(context: &Context, api: &Api, mut role: Value) -> Resul
         ("disk", amounts("disk", " MB")),
         ("gpus", amounts("gpus", "")),
     ])?;
-    lists::print_below(&FRAMEWORKS, &frameworks)
+    lists::print_related(&FRAMEWORKS, &frameworks)
 }

@@ -1,10 +1,11 @@
 //! `tepui state`: variables that frameworks keep in the masters' log.
 
 use crate::{
-    Context, credentials,
-    confirm::{self, Deed},
-    output::{self, Column},
-    exit_code::Kind,
+    Context,
+    confirm::{self, Impact},
+    credentials,
+    exit_code::FailureKind,
+    output::{self, TableColumn},
 };
 use anyhow::{Context as _, Result, bail};
 use clap::Subcommand;
@@ -18,15 +19,15 @@ use tepui_scheduler_api::state::{self, Expect, State, Variable, Written};
 
 /// Options of `tepui state`.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Options {
+pub(crate) struct StateOptions {
     /// The account's secret. Others on this machine see it there: --secret_file hides it
     #[arg(long, global = true, value_name = "SECRET")]
     secret: Option<String>,
     #[command(subcommand)]
-    command: Command,
+    command: StateCommand,
 }
 
-impl Options {
+impl StateOptions {
     /// What stands on the command line, with a warning.
     pub(crate) fn secret(&self) -> Option<String> {
         if self.secret.is_some() {
@@ -37,7 +38,7 @@ impl Options {
 }
 
 #[derive(Debug, Subcommand)]
-enum Command {
+enum StateCommand {
     /// Print the value of a variable, byte for byte
     Get {
         /// Its name
@@ -50,7 +51,7 @@ enum Command {
         /// Its value; `-` reads it from standard input
         value: String,
         #[command(flatten)]
-        condition: Condition,
+        condition: WriteCondition,
     },
     /// List variables
     List {
@@ -76,7 +77,7 @@ enum Command {
 
 #[derive(Debug, clap::Args)]
 #[group(multiple = false)]
-struct Condition {
+struct WriteCondition {
     /// Only if it is in this version
     #[arg(long, value_name = "VERSION")]
     if_version: Option<u64>,
@@ -85,7 +86,7 @@ struct Condition {
     if_absent: bool,
 }
 
-const COLUMNS: &[Column] = &[
+const COLUMNS: &[TableColumn] = &[
     ("NAME", |it| text(it, "name").to_owned()),
     ("VERSION", |it| it["version"].to_string()),
     ("BYTES", |it| it["bytes"].to_string()),
@@ -96,27 +97,27 @@ const COLUMNS: &[Column] = &[
 ];
 
 /// Runs the command.
-pub(crate) async fn run(context: &Context, options: Options) -> Result<ExitCode> {
-    let done = try_run(context, options).await;
-    done.map_err(credentials::advise)
+pub(crate) async fn run(context: &Context, options: StateOptions) -> Result<ExitCode> {
+    let result = try_run(context, options).await;
+    result.map_err(credentials::add_credentials_hint)
 }
 
-async fn try_run(context: &Context, options: Options) -> Result<ExitCode> {
-    let mut given = state::Options::new(context.masters());
-    given.tls.clone_from(&context.tls);
-    if let Some(it) = &context.credentials {
-        given = given.credentials(&it.principal, &it.secret);
+async fn try_run(context: &Context, options: StateOptions) -> Result<ExitCode> {
+    let mut state_options = state::Options::new(context.masters());
+    state_options.tls.clone_from(&context.tls);
+    if let Some(credentials) = &context.credentials {
+        state_options = state_options.credentials(&credentials.principal, &credentials.secret);
     }
-    let state = State::with(given)?;
+    let state = State::with(state_options)?;
     match options.command {
-        Command::Get { name } => get(context, &state, &name).await?,
-        Command::Set {
+        StateCommand::Get { name } => get(context, &state, &name).await?,
+        StateCommand::Set {
             name,
             value,
             condition,
         } => {
             let value = match value.as_str() {
-                "-" => standard_input().await?,
+                "-" => read_stdin().await?,
                 _ => value.into_bytes(),
             };
             let expect = match (condition.if_version, condition.if_absent) {
@@ -124,32 +125,32 @@ async fn try_run(context: &Context, options: Options) -> Result<ExitCode> {
                 (None, true) => Expect::Absent,
                 (None, false) => Expect::Any,
             };
-            confirm::ask(context, Deed::Usual, &format!("Set {name}?"))?;
+            confirm::prompt(context, Impact::Normal, &format!("Set {name}?"))?;
             let written = state.set(&name, value, expect).await?;
-            let version = done(&name, written)?;
-            let answer = json!({ "name": name, "version": version });
-            let sentence = format!("{name} is at version {version}");
-            output::tell_answer(context, &answer, &sentence)?;
+            let version = written_version(&name, written)?;
+            let result = json!({ "name": name, "version": version });
+            let message = format!("{name} is at version {version}");
+            output::print_result(context, &result, &message)?;
         }
-        Command::List { prefix } => {
+        StateCommand::List { prefix } => {
             let variables = state.list(prefix).await?;
-            let rows: Vec<Value> = variables.iter().map(describe).collect();
-            output::print(context, &rows, COLUMNS)?;
+            let rows: Vec<Value> = variables.iter().map(metadata_json).collect();
+            output::print_table(context, &rows, COLUMNS)?;
         }
-        Command::Watch { prefix } => watch(context, &state, prefix).await?,
-        Command::Delete { name, if_version } => {
+        StateCommand::Watch { prefix } => watch(context, &state, prefix).await?,
+        StateCommand::Delete { name, if_version } => {
             let question = format!("Delete {name}? What a framework keeps there is gone then.");
-            confirm::ask(context, Deed::Final, &question)?;
+            confirm::prompt(context, Impact::Irreversible, &question)?;
             let expect = if_version.map_or(Expect::Any, Expect::Version);
-            let version = done(&name, state.expunge(&name, expect).await?)?;
-            let answer = json!({ "name": name, "deleted_at": version });
-            output::tell_answer(context, &answer, &format!("{name} is deleted"))?;
+            let version = written_version(&name, state.expunge(&name, expect).await?)?;
+            let result = json!({ "name": name, "deleted_at": version });
+            output::print_result(context, &result, &format!("{name} is deleted"))?;
         }
     }
     Ok(ExitCode::SUCCESS)
 }
 
-async fn standard_input() -> Result<Vec<u8>> {
+async fn read_stdin() -> Result<Vec<u8>> {
     let read = tokio::task::spawn_blocking(|| {
         let mut value = Vec::new();
         std::io::stdin().lock().read_to_end(&mut value)?;
@@ -160,10 +161,13 @@ async fn standard_input() -> Result<Vec<u8>> {
 
 async fn get(context: &Context, state: &State, name: &str) -> Result<()> {
     let variable = state.get(name).await?;
-    let missing = || Kind::NotFound.with(format!("there is no variable {name:?}"));
-    let variable = variable.with_context(missing)?;
+    let not_found = || FailureKind::NotFound.with_message(format!("there is no variable {name:?}"));
+    let variable = variable.with_context(not_found)?;
     if context.json {
-        return Ok(output::line(format_args!("{:#}", shown(&variable)))?);
+        return Ok(output::print_line(format_args!(
+            "{:#}",
+            variable_json(&variable)
+        ))?);
     }
     let mut stdout = std::io::stdout().lock();
     stdout.write_all(&variable.value)?;
@@ -171,22 +175,22 @@ async fn get(context: &Context, state: &State, name: &str) -> Result<()> {
 }
 
 /// The version that a write has made.
-fn done(name: &str, written: Written) -> Result<u64> {
+fn written_version(name: &str, written: Written) -> Result<u64> {
     match written {
         Written::Done(version) => Ok(version),
-        Written::Conflict(Some(there)) => {
+        Written::Conflict(Some(current)) => {
             bail!(
                 "nothing was changed: {name} is there in version {}",
-                there.version
+                current.version
             )
         }
-        Written::Conflict(None) => Err(Kind::NotFound.error(format!(
+        Written::Conflict(None) => Err(FailureKind::NotFound.error(format!(
             "nothing was changed: there is no variable {name:?}"
         ))),
     }
 }
 
-fn describe(variable: &Variable) -> Value {
+fn metadata_json(variable: &Variable) -> Value {
     json!({
         "name": variable.name,
         "version": variable.version,
@@ -196,13 +200,13 @@ fn describe(variable: &Variable) -> Value {
 }
 
 /// With the value: as text where it is text, otherwise as bytes in hexadecimal.
-fn shown(variable: &Variable) -> Value {
-    let mut all = describe(variable);
+fn variable_json(variable: &Variable) -> Value {
+    let mut object = metadata_json(variable);
     match std::str::from_utf8(&variable.value) {
-        Ok(text) => all["value"] = json!(text),
-        Err(_) => all["value_hex"] = json!(format!("{:x}", variable.value)),
+        Ok(text) => object["value"] = json!(text),
+        Err(_) => object["value_hex"] = json!(format!("{:x}", variable.value)),
     }
-    all
+    object
 }
 
 async fn watch(context: &Context, state: &State, prefix: String) -> Result<()> {
@@ -211,28 +215,31 @@ async fn watch(context: &Context, state: &State, prefix: String) -> Result<()> {
         let change = watch.next().await?;
         if context.json {
             for variable in &change.set {
-                output::line(format_args!("{}", json!({ "set": shown(variable) })))?;
+                output::print_line(format_args!(
+                    "{}",
+                    json!({ "set": variable_json(variable) })
+                ))?;
             }
             for name in &change.expunged {
-                output::line(format_args!("{}", json!({ "deleted": { "name": name } })))?;
+                output::print_line(format_args!("{}", json!({ "deleted": { "name": name } })))?;
             }
             if change.began {
                 let current = json!({ "current": { "revision": change.revision } });
-                output::line(format_args!("{current}"))?;
+                output::print_line(format_args!("{current}"))?;
             }
             continue;
         }
-        for it in &change.set {
-            let (name, version) = (&it.name, it.version);
-            let value = String::from_utf8_lossy(&it.value);
+        for variable in &change.set {
+            let (name, version) = (&variable.name, variable.version);
+            let value = String::from_utf8_lossy(&variable.value);
             // A line each, whatever is in the value.
-            output::line(format_args!(
+            output::print_line(format_args!(
                 "set {name} {version} {}",
                 value.escape_debug()
             ))?;
         }
         for name in &change.expunged {
-            output::line(format_args!("deleted {name}"))?;
+            output::print_line(format_args!("deleted {name}"))?;
         }
     }
 }

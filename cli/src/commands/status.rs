@@ -1,13 +1,14 @@
 //! `tepui status`: how the cluster is, worst first; with a name, what that is.
 
 use crate::{
-    Context, commands, ids,
+    Context, commands,
+    exit_code::FailureKind,
+    ids,
     lists::{
-        columns::{AGENTS, FRAMEWORKS, List, ROLES, TASKS, plain},
-        pages::get,
+        columns::{AGENTS, FRAMEWORKS, ListSpec, ROLES, TASKS, format_field},
+        pages::get_json,
     },
-    output::{self, Column},
-    exit_code::Kind,
+    output::{self, TableColumn},
 };
 use anyhow::Result;
 use serde_json::Value;
@@ -16,61 +17,65 @@ use tepui_operator_api::{Api, list, text};
 
 /// Options of `tepui status`.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Options {
+pub(crate) struct StatusOptions {
     /// A task, an agent, a framework or a role: a part of its id, name or host
     #[arg(id = "anything", value_name = "NAME")]
     name: Option<String>,
 }
 
 /// Things that were found.
-const FOUND: &[Column] = &[
-    ("WHAT", |it| one(it).to_owned()),
+const SEARCH_RESULT_COLUMNS: &[TableColumn] = &[
+    ("WHAT", |it| result_kind(it).to_owned()),
     ("ID", |it| text(it, "id").to_owned()),
     ("NAME", |it| text(it, "name").to_owned()),
     ("", |it| text(it, "detail").to_owned()),
 ];
 
 /// The lists that a name may be of.
-fn list_of(about: &str) -> Option<&'static List> {
+fn list_by_kind(kind: &str) -> Option<&'static ListSpec> {
     let lists = [&TASKS, &AGENTS, &FRAMEWORKS, &ROLES];
     let mut lists = lists.into_iter();
-    lists.find(|it| it.path.strip_prefix("list/") == Some(about))
+    lists.find(|it| it.path.strip_prefix("list/") == Some(kind))
 }
 
-fn one(found: &Value) -> &'static str {
-    list_of(text(found, "about")).map_or("", |it| it.one)
+fn result_kind(result: &Value) -> &'static str {
+    list_by_kind(text(result, "about")).map_or("", |it| it.singular)
 }
 
 /// Prints it.
-pub(crate) async fn run(context: &Context, options: Options) -> Result<ExitCode> {
+pub(crate) async fn run(context: &Context, options: StatusOptions) -> Result<ExitCode> {
     let api = context.api()?;
     let Some(name) = options.name else {
-        let overview = get(&api, "overview", &[]).await?;
+        let overview = get_json(&api, "overview", &[]).await?;
         match context.json {
-            true => output::line(format_args!("{overview:#}"))?,
-            false => print(&overview)?,
+            true => output::print_line(format_args!("{overview:#}"))?,
+            false => print_overview(&overview)?,
         }
         return Ok(ExitCode::SUCCESS);
     };
-    let found = get(&api, "search", &[("q", &name)]).await?;
-    let found = list(found, "found")?;
+    let results = get_json(&api, "search", &[("q", &name)]).await?;
+    let results = list(results, "found")?;
     let exact = |it: &&Value| text(it, "id") == name || text(it, "name") == name;
-    let exact: Vec<&Value> = found.iter().filter(exact).collect();
-    match (exact.as_slice(), found.as_slice()) {
-        (_, []) => return Err(Kind::NotFound.error(format!("nothing is called {name:?}"))),
-        ([only], _) => show(context, &api, only).await?,
-        (_, [only]) => show(context, &api, only).await?,
-        _ => output::print(context, &found, FOUND)?,
+    let exact: Vec<&Value> = results.iter().filter(exact).collect();
+    match (exact.as_slice(), results.as_slice()) {
+        (_, []) => return Err(FailureKind::NotFound.error(format!("nothing is called {name:?}"))),
+        ([only], _) => show_result(context, &api, only).await?,
+        (_, [only]) => show_result(context, &api, only).await?,
+        _ => output::print_table(context, &results, SEARCH_RESULT_COLUMNS)?,
     }
     Ok(ExitCode::SUCCESS)
 }
 
-async fn show(context: &Context, api: &Api, found: &Value) -> Result<()> {
-    let Some(list) = list_of(text(found, "about")) else {
-        return Ok(output::print(context, std::slice::from_ref(found), FOUND)?);
+async fn show_result(context: &Context, api: &Api, result: &Value) -> Result<()> {
+    let Some(list) = list_by_kind(text(result, "about")) else {
+        return Ok(output::print_table(
+            context,
+            std::slice::from_ref(result),
+            SEARCH_RESULT_COLUMNS,
+        )?);
     };
-    let row = ids::find(api, list, text(found, "id")).await?;
-    match list.one {
+    let row = ids::resolve(api, list, text(result, "id")).await?;
+    match list.singular {
         "task" => commands::task::show(context, api, row, 10).await,
         "agent" => commands::agent::show(context, api, row).await,
         "framework" => commands::framework::show(context, api, row).await,
@@ -79,51 +84,55 @@ async fn show(context: &Context, api: &Api, found: &Value) -> Result<()> {
 }
 
 /// Counts by state: `38 active, 2 unreachable`.
-fn counts(all: &Value) -> String {
-    let all = all.as_object().into_iter().flatten();
-    let all = all.map(|(state, count)| format!("{count} {}", state.replace('_', " ")));
-    match all.collect::<Vec<_>>() {
+fn format_counts(counts: &Value) -> String {
+    let counts = counts.as_object().into_iter().flatten();
+    let counts = counts.map(|(state, count)| format!("{count} {}", state.replace('_', " ")));
+    match counts.collect::<Vec<_>>() {
         none if none.is_empty() => "none".to_owned(),
         some => some.join(", "),
     }
 }
 
 /// What a cluster is made of, a line each.
-pub(crate) fn facts(overview: &Value) -> Vec<(&'static str, String)> {
+pub(crate) fn summary_fields(overview: &Value) -> Vec<(&'static str, String)> {
     let resources = &overview["resources"];
     let amounts = |kind: &str, unit: &str| {
-        let amount = |what: &str| plain(&resources[kind], what);
+        let amount = |key: &str| format_field(&resources[kind], key);
         if ["", "0"].contains(&amount("total").as_str()) {
             return String::new();
         }
-        let more = ["reserved", "offered"].map(|what| match amount(what).as_str() {
+        let extras = ["reserved", "offered"].map(|key| match amount(key).as_str() {
             "" | "0" => String::new(),
-            some => format!(", {some} {what}"),
+            value => format!(", {value} {key}"),
         });
         format!(
             "{} of {}{unit} used{}",
             amount("used"),
             amount("total"),
-            more.concat()
+            extras.concat()
         )
     };
     let version = match overview["versions"].as_object() {
-        Some(of_agents) if of_agents.keys().any(|it| *it != plain(overview, "version")) => {
-            let agents = of_agents
+        Some(agent_versions)
+            if agent_versions
+                .keys()
+                .any(|it| *it != format_field(overview, "version")) =>
+        {
+            let agents = agent_versions
                 .iter()
                 .map(|(version, count)| format!("{version} on {count}"));
             let agents = agents.collect::<Vec<_>>().join(", ");
-            format!("{}; agents: {agents}", plain(overview, "version"))
+            format!("{}; agents: {agents}", format_field(overview, "version"))
         }
-        _ => plain(overview, "version"),
+        _ => format_field(overview, "version"),
     };
     vec![
-        ("cluster", plain(overview, "cluster")),
+        ("cluster", format_field(overview, "cluster")),
         ("version", version),
-        ("leader", plain(overview, "leader")),
-        ("agents", counts(&overview["agents"])),
-        ("frameworks", counts(&overview["frameworks"])),
-        ("tasks", counts(&overview["tasks"])),
+        ("leader", format_field(overview, "leader")),
+        ("agents", format_counts(&overview["agents"])),
+        ("frameworks", format_counts(&overview["frameworks"])),
+        ("tasks", format_counts(&overview["tasks"])),
         ("cpus", amounts("cpus", "")),
         ("memory", amounts("mem", " MB")),
         ("disk", amounts("disk", " MB")),
@@ -132,32 +141,32 @@ pub(crate) fn facts(overview: &Value) -> Vec<(&'static str, String)> {
 }
 
 /// What somebody should look at, with the command that shows it.
-pub(crate) fn attention(overview: &Value) -> Vec<(String, String, String)> {
-    let all = overview["attention"].as_array().into_iter().flatten();
-    let rows = all.map(|it| {
-        let (about, filter) = (text(it, "about"), text(it, "where"));
+pub(crate) fn alerts(overview: &Value) -> Vec<(String, String, String)> {
+    let entries = overview["attention"].as_array().into_iter().flatten();
+    let rows = entries.map(|it| {
+        let (kind, filter) = (text(it, "about"), text(it, "where"));
         let filter = format!("--where='{}'", filter.replace('\'', "'\\''"));
-        let command = match (list_of(about), about) {
-            (Some(list), _) => format!("tepui {} list {filter}", list.one),
+        let command = match (list_by_kind(kind), kind) {
+            (Some(list), _) => format!("tepui {} list {filter}", list.singular),
             (None, "masters") => "tepui master list".to_owned(),
             (None, _) => format!("tepui events {filter}"),
         };
-        let said = |name: &str| text(it, name).to_owned();
-        (said("level"), said("text"), command)
+        let field = |name: &str| text(it, name).to_owned();
+        (field("level"), field("text"), command)
     });
     rows.collect()
 }
 
-fn print(overview: &Value) -> Result<()> {
-    output::print_facts(&facts(overview))?;
-    let attention = attention(overview);
-    output::line(format_args!(""))?;
-    if attention.is_empty() {
-        return Ok(output::line(format_args!("nothing needs attention"))?);
+fn print_overview(overview: &Value) -> Result<()> {
+    output::print_fields(&summary_fields(overview))?;
+    let alert_rows = alerts(overview);
+    output::print_line(format_args!(""))?;
+    if alert_rows.is_empty() {
+        return Ok(output::print_line(format_args!("nothing needs attention"))?);
     }
-    for (level, what, command) in attention {
-        output::line(format_args!("{level:<8} {}", output::harmless(&what)))?;
-        output::line(format_args!("         {command}"))?;
+    for (level, message, command) in alert_rows {
+        output::print_line(format_args!("{level:<8} {}", output::sanitize(&message)))?;
+        output::print_line(format_args!("         {command}"))?;
     }
     Ok(())
 }

@@ -5,11 +5,11 @@ use crate::{
     commands::{kill, logs, mesos_json},
     ids,
     lists::{
-        self, Listing,
-        columns::{NAMED_TASKS, TASKS, is_over, plain},
+        self, ListOptions,
+        columns::{NAMED_TASKS, TASKS, format_field, is_terminated},
     },
     output,
-    sandbox::{From, Source, Stream, To},
+    sandbox::{LogDestination, LogStream, StartPosition, TaskLogReader},
 };
 use anyhow::Result;
 use clap::Subcommand;
@@ -18,42 +18,42 @@ use std::{process::ExitCode, time::Duration};
 use tepui_operator_api::{Api, is_terminal, text};
 
 /// How long `show` waits for what a task has written.
-const PATIENCE: Duration = Duration::from_secs(3);
+const LOG_TAIL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Options of `tepui task`.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Options {
+pub(crate) struct TaskOptions {
     #[command(subcommand)]
-    command: Command,
+    command: TaskCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Command {
+enum TaskCommand {
     /// List tasks
     #[command(visible_alias = "ls")]
-    List(List),
+    List(TaskListOptions),
     /// Print all about a task: what happened to it, and what it wrote last
     #[command(visible_aliases = ["inspect", "status"])]
-    Show(Show),
+    Show(TaskShowOptions),
     /// Print what a task wrote
-    Logs(logs::Options),
+    Logs(logs::LogsOptions),
     /// Kill tasks of any framework
     #[command(visible_alias = "stop")]
-    Kill(kill::Options),
+    Kill(kill::KillOptions),
 }
 
 /// Options of `tepui ps` and `tepui task list`.
 #[derive(Debug, Default, clap::Args)]
-pub(crate) struct List {
+pub(crate) struct TaskListOptions {
     /// Also list tasks that have ended
     #[arg(short, long)]
     all: bool,
     #[command(flatten)]
-    listing: Listing,
+    listing: ListOptions,
 }
 
 #[derive(Debug, clap::Args)]
-struct Show {
+struct TaskShowOptions {
     /// Task id, or a part of it that no other has
     task: String,
     /// Last lines of each of its streams that are shown, too
@@ -62,41 +62,43 @@ struct Show {
 }
 
 /// Runs one of them.
-pub(crate) async fn run(context: &Context, options: Options) -> Result<ExitCode> {
+pub(crate) async fn run(context: &Context, options: TaskOptions) -> Result<ExitCode> {
     match options.command {
-        Command::List(it) => lists::show(context, list(), &it.listing, it.all).await?,
-        Command::Show(it) => {
-            let api = context.api()?;
-            let task = ids::find(&api, &TASKS, &it.task).await?;
-            show(context, &api, task, it.lines).await?;
+        TaskCommand::List(args) => {
+            lists::print_list(context, task_list_spec(), &args.listing, args.all).await?
         }
-        Command::Logs(it) => return logs::run(context, it).await,
-        Command::Kill(it) => return kill::run(context, it).await,
+        TaskCommand::Show(args) => {
+            let api = context.api()?;
+            let task = ids::resolve(&api, &TASKS, &args.task).await?;
+            show(context, &api, task, args.lines).await?;
+        }
+        TaskCommand::Logs(args) => return logs::run(context, args).await,
+        TaskCommand::Kill(args) => return kill::run(context, args).await,
     }
     Ok(ExitCode::SUCCESS)
 }
 
 /// What is shown of tasks: names where ids would be shortened, whole ids elsewhere.
-fn list() -> &'static lists::columns::List {
-    match output::Look::of_stdout().width {
+fn task_list_spec() -> &'static lists::columns::ListSpec {
+    match output::TableStyle::for_stdout().width {
         Some(_) => &NAMED_TASKS,
         None => &TASKS,
     }
 }
 
 /// `tepui ps`: as `task list`, but JSON has the objects of Mesos.
-pub(crate) async fn ps(context: &Context, options: List) -> Result<ExitCode> {
-    if !mesos_json::are_wanted(context, &options.listing) {
-        lists::show(context, list(), &options.listing, options.all).await?;
+pub(crate) async fn ps(context: &Context, options: TaskListOptions) -> Result<ExitCode> {
+    if !mesos_json::is_requested(context, &options.listing) {
+        lists::print_list(context, task_list_spec(), &options.listing, options.all).await?;
         return Ok(ExitCode::SUCCESS);
     }
     let mut tasks = context.api()?.tasks().await?;
     if !options.all && options.listing.filter.is_none() {
         tasks.retain(|task| !is_terminal(text(task, "state")));
     }
-    tasks.iter_mut().for_each(add_message);
+    tasks.iter_mut().for_each(add_status_message);
     // The same id may have run before.
-    let name = |it: &Value| {
+    let row_key = |it: &Value| {
         let state = text(it, "state").to_uppercase();
         let state = state.trim_start_matches("TASK_").to_owned();
         let framework = text(it, "framework_id");
@@ -107,17 +109,25 @@ pub(crate) async fn ps(context: &Context, options: List) -> Result<ExitCode> {
         };
         format!("{framework}/{}/{state}", text(it, "id"))
     };
-    mesos_json::print(context, &TASKS, &options.listing, options.all, tasks, name).await?;
+    mesos_json::print(
+        context,
+        &TASKS,
+        &options.listing,
+        options.all,
+        tasks,
+        row_key,
+    )
+    .await?;
     Ok(ExitCode::SUCCESS)
 }
 
 /// Puts what the last status says beside the state.
-fn add_message(task: &mut Value) {
+fn add_status_message(task: &mut Value) {
     let last = task["statuses"].as_array().and_then(|it| it.last());
     let last = last.cloned().unwrap_or_default();
     for field in ["message", "reason"] {
-        if let Some(said) = last.get(field) {
-            task[field] = said.clone();
+        if let Some(value) = last.get(field) {
+            task[field] = value.clone();
         }
     }
 }
@@ -131,33 +141,33 @@ pub(crate) async fn show(
 ) -> Result<()> {
     let id = text(&task, "id").to_owned();
     let query = [("framework_id", text(&task, "framework")), ("task_id", &id)];
-    let mut all = tepui_operator_api::list(api.master("/tasks", &query).await?, "tasks")?;
+    let mut tasks = tepui_operator_api::list(api.master("/tasks", &query).await?, "tasks")?;
     let container = text(&task, "container");
-    let is_it = |it: &Value| it.to_string().contains(container);
-    let at = all.iter().position(is_it).unwrap_or(0);
-    if at < all.len() {
-        task["statuses"] = all.swap_remove(at)["statuses"].take();
+    let is_same_run = |it: &Value| it.to_string().contains(container);
+    let index = tasks.iter().position(is_same_run).unwrap_or(0);
+    if index < tasks.len() {
+        task["statuses"] = tasks.swap_remove(index)["statuses"].take();
     }
     if context.json {
-        return Ok(output::line(format_args!("{task:#}"))?);
+        return Ok(output::print_line(format_args!("{task:#}"))?);
     }
-    let field = |name: &str| plain(&task, name);
-    let with = |name: &str, other: &str| match field(other) {
+    let field = |name: &str| format_field(&task, name);
+    let field_with_detail = |name: &str, other: &str| match field(other) {
         none if none.is_empty() || none == field(name) => field(name),
-        more => format!("{} ({more})", field(name)),
+        detail => format!("{} ({detail})", field(name)),
     };
-    let mut needs = vec![format!("{} cpus, {} MB", field("cpus"), field("mem"))];
+    let mut resources = vec![format!("{} cpus, {} MB", field("cpus"), field("mem"))];
     for (name, unit) in [
         ("disk", "MB of disk"),
         ("gpus", "gpus"),
         ("ports", "as ports"),
     ] {
         if !field(name).is_empty() {
-            needs.push(format!("{} {unit}", field(name)));
+            resources.push(format!("{} {unit}", field(name)));
         }
     }
-    output::print_facts(&[
-        ("task", with("id", "name")),
+    output::print_fields(&[
+        ("task", field_with_detail("id", "name")),
         (
             "state",
             format!("{}, for {}", field("state"), field("since")),
@@ -165,26 +175,30 @@ pub(crate) async fn show(
         ("message", field("message")),
         ("reason", field("reason")),
         ("healthy", field("healthy")),
-        ("framework", with("framework", "framework_name")),
-        ("agent", with("agent", "host")),
-        ("has", needs.join(", ")),
+        (
+            "framework",
+            field_with_detail("framework", "framework_name"),
+        ),
+        ("agent", field_with_detail("agent", "host")),
+        ("has", resources.join(", ")),
         ("role", field("role")),
         ("user", field("user")),
         ("labels", field("labels")),
     ])?;
     let statuses = task["statuses"].as_array().into_iter().flatten();
     for status in statuses {
-        let (at, state) = (status["timestamp"].as_f64(), output::state(status));
+        let (index, state) = (status["timestamp"].as_f64(), output::task_state(status));
         let line = format!(
             "{:>6} ago  {state:<12}  {}",
-            output::age(at),
+            output::format_age(index),
             text(status, "message")
         );
-        output::line(format_args!("{}", line.trim_end()))?;
+        output::print_line(format_args!("{}", line.trim_end()))?;
     }
     if lines > 0 {
-        let shown = tokio::time::timeout(PATIENCE, last_words(api, &task, lines)).await;
-        if !matches!(shown, Ok(Ok(()))) {
+        let result =
+            tokio::time::timeout(LOG_TAIL_TIMEOUT, print_log_tail(api, &task, lines)).await;
+        if !matches!(result, Ok(Ok(()))) {
             eprintln!("tepui: its agent does not say what it wrote: `tepui logs {id}` tells why");
         }
     }
@@ -192,24 +206,28 @@ pub(crate) async fn show(
 }
 
 /// Prints the last lines of both streams.
-async fn last_words(api: &Api, task: &Value, lines: usize) -> Result<()> {
-    let source = Source::of_task(api, task).await?;
-    for stream in [Stream::Stdout, Stream::Stderr] {
-        source.go_back(stream, lines).await?;
-        let mut to = To::Memory(Vec::new());
-        source.copy(stream, From::Start, false, &mut to).await?;
-        let To::Memory(data) = to else { continue };
+async fn print_log_tail(api: &Api, task: &Value, lines: usize) -> Result<()> {
+    let reader = TaskLogReader::for_task(api, task).await?;
+    for stream in [LogStream::Stdout, LogStream::Stderr] {
+        reader.seek_to_last_lines(stream, lines).await?;
+        let mut sink = LogDestination::Memory(Vec::new());
+        reader
+            .copy(stream, StartPosition::Start, false, &mut sink)
+            .await?;
+        let LogDestination::Memory(data) = sink else {
+            continue;
+        };
         if data.is_empty() {
             continue;
         }
-        let ended = if is_over(task) {
+        let title = if is_terminated(task) {
             "last lines"
         } else {
             "newest lines"
         };
-        output::line(format_args!("\n{ended} of {}:", stream.name()))?;
+        output::print_line(format_args!("\n{title} of {}:", stream.name()))?;
         for line in String::from_utf8_lossy(&data).lines() {
-            output::line(format_args!("  {line}"))?;
+            output::print_line(format_args!("  {line}"))?;
         }
     }
     Ok(())

@@ -1,6 +1,6 @@
 //! `tepui ui`: the address of the web interface, opened where there is a browser.
 
-use crate::{Context, lists::pages::get, output};
+use crate::{Context, lists::pages::get_json, output};
 use anyhow::Result;
 use serde_json::json;
 use std::{
@@ -11,19 +11,19 @@ use tepui_operator_api::text;
 
 /// Options of `tepui ui`.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Options {
+pub(crate) struct UiOptions {
     /// Only print the address
     #[arg(long)]
     print: bool,
 }
 
 /// Prints it, and opens it for a person who has a screen.
-pub(crate) async fn run(context: &Context, options: Options) -> Result<ExitCode> {
-    let overview = get(&context.api()?, "overview", &[]).await?;
+pub(crate) async fn run(context: &Context, options: UiOptions) -> Result<ExitCode> {
+    let overview = get_json(&context.api()?, "overview", &[]).await?;
     // Every master has the pages; the one that leads is there now.
-    let own = context.masters().into_iter().next().unwrap_or_default();
+    let first_master = context.masters().into_iter().next().unwrap_or_default();
     let master = match text(&overview, "leader") {
-        "" => &own,
+        "" => &first_master,
         leader => leader,
     };
     let scheme = if context.tls.is_some() {
@@ -32,10 +32,10 @@ pub(crate) async fn run(context: &Context, options: Options) -> Result<ExitCode>
         "http"
     };
     let url = format!("{scheme}://{master}/ui/");
-    output::tell_answer(context, &json!({ "url": url }), &url)?;
-    let set = |name| std::env::var_os(name).is_some_and(|it| !it.is_empty());
-    let has_screen = set("DISPLAY") || set("WAYLAND_DISPLAY");
-    if !options.print && !context.json && has_screen && io::stdout().is_terminal() {
+    output::print_result(context, &json!({ "url": url }), &url)?;
+    let is_set = |name| std::env::var_os(name).is_some_and(|it| !it.is_empty());
+    let has_display = is_set("DISPLAY") || is_set("WAYLAND_DISPLAY");
+    if !options.print && !context.json && has_display && io::stdout().is_terminal() {
         let quiet = Stdio::null;
         let mut browser = Command::new("xdg-open");
         browser

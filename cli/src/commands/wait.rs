@@ -1,14 +1,15 @@
 //! `tepui wait`: until something is as it should be.
 
 use crate::{
-    Context, time_format, ids,
+    Context,
+    exit_code::FailureKind,
+    ids,
     lists::{
-        columns::{AGENTS, FRAMEWORKS, List, TASKS, is_over},
-        live::{Live, Rows},
-        pages::{Question, quoted},
+        columns::{AGENTS, FRAMEWORKS, ListSpec, TASKS, is_terminated},
+        live::{ListSubscription, LivePage},
+        pages::{ListQuery, quote_value},
     },
-    output,
-    exit_code::Kind,
+    output, time_format,
 };
 use anyhow::{Context as _, Result, bail};
 use clap::Subcommand;
@@ -20,23 +21,23 @@ use tepui_operator_api::text;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Exit status: 0 when it came true; 1 when it cannot any more; 3 when there is no such thing; 124 after --timeout.")]
-pub(crate) struct Options {
+pub(crate) struct WaitOptions {
     #[command(subcommand)]
-    what: What,
+    what: WaitTarget,
 }
 
 #[derive(Debug, Subcommand)]
-enum What {
+enum WaitTarget {
     /// For a task
     Task {
         /// Task id, or a part of it that no other has
         #[arg(id = "task")]
         id: String,
         /// What it should be
-        #[arg(long = "for", value_enum, default_value_t = Task::Ended)]
-        wanted: Task,
+        #[arg(long = "for", value_enum, default_value_t = TaskCondition::Ended)]
+        wanted: TaskCondition,
         #[command(flatten)]
-        patience: Patience,
+        patience: WaitTimeout,
     },
     /// For an agent
     Agent {
@@ -44,10 +45,10 @@ enum What {
         #[arg(id = "agent")]
         id: String,
         /// What it should be
-        #[arg(long = "for", value_enum, default_value_t = Agent::Active)]
-        wanted: Agent,
+        #[arg(long = "for", value_enum, default_value_t = AgentCondition::Active)]
+        wanted: AgentCondition,
         #[command(flatten)]
-        patience: Patience,
+        patience: WaitTimeout,
     },
     /// For a framework
     Framework {
@@ -55,23 +56,23 @@ enum What {
         #[arg(id = "framework")]
         id: String,
         /// What it should be
-        #[arg(long = "for", value_enum, default_value_t = Framework::Ended)]
-        wanted: Framework,
+        #[arg(long = "for", value_enum, default_value_t = FrameworkCondition::Ended)]
+        wanted: FrameworkCondition,
         #[command(flatten)]
-        patience: Patience,
+        patience: WaitTimeout,
     },
 }
 
 #[derive(Debug, clap::Args)]
-struct Patience {
+struct WaitTimeout {
     /// Give up after so long: 90s, 5m; for ever when not given
-    #[arg(long, value_name = "TIME", value_parser = time_format::duration)]
+    #[arg(long, value_name = "TIME", value_parser = time_format::parse_duration)]
     timeout: Option<Duration>,
 }
 
 /// What a task can be waited for to be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-enum Task {
+enum TaskCondition {
     /// It runs
     Running,
     /// It runs, and its health check says that it is well
@@ -82,7 +83,7 @@ enum Task {
 
 /// What an agent can be waited for to be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-enum Agent {
+enum AgentCondition {
     /// It takes tasks
     Active,
     /// It has been drained: nothing runs there
@@ -91,7 +92,7 @@ enum Agent {
 
 /// What a framework can be waited for to be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-enum Framework {
+enum FrameworkCondition {
     /// It is connected and takes offers
     Active,
     /// It is torn down or gone, and its tasks with it
@@ -100,77 +101,77 @@ enum Framework {
 
 /// What a row says.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Answer {
-    Yes,
-    NotYet,
-    Never,
+enum WaitStatus {
+    Met,
+    Pending,
+    Impossible,
 }
 
-impl Task {
-    fn look(self, row: &Value) -> Answer {
-        let runs = text(row, "state") == "running";
+impl TaskCondition {
+    fn check(self, row: &Value) -> WaitStatus {
+        let is_running = text(row, "state") == "running";
         match self {
-            _ if is_over(row) && self == Task::Ended => Answer::Yes,
-            _ if is_over(row) => Answer::Never,
-            Task::Running if runs => Answer::Yes,
-            Task::Healthy if runs && row["healthy"] == true => Answer::Yes,
-            _ => Answer::NotYet,
+            _ if is_terminated(row) && self == TaskCondition::Ended => WaitStatus::Met,
+            _ if is_terminated(row) => WaitStatus::Impossible,
+            TaskCondition::Running if is_running => WaitStatus::Met,
+            TaskCondition::Healthy if is_running && row["healthy"] == true => WaitStatus::Met,
+            _ => WaitStatus::Pending,
         }
     }
 }
 
 /// Whether a state is the one that is waited for; `last` are those that nothing leaves.
-fn is(row: &Value, wanted: &str, last: &[&str]) -> Answer {
+fn check_state(row: &Value, target: &str, terminal_states: &[&str]) -> WaitStatus {
     match text(row, "state") {
-        state if state == wanted => Answer::Yes,
-        state if last.contains(&state) => Answer::Never,
-        _ => Answer::NotYet,
+        state if state == target => WaitStatus::Met,
+        state if terminal_states.contains(&state) => WaitStatus::Impossible,
+        _ => WaitStatus::Pending,
     }
 }
 
 /// Waits.
-pub(crate) async fn run(context: &Context, options: Options) -> Result<ExitCode> {
+pub(crate) async fn run(context: &Context, options: WaitOptions) -> Result<ExitCode> {
     match options.what {
-        What::Task {
+        WaitTarget::Task {
             id,
-            wanted,
-            patience,
+            wanted: condition,
+            patience: timeout,
         } => {
-            let state = match wanted {
-                Task::Running => "running",
-                Task::Healthy => "healthy",
-                Task::Ended => "over",
+            let state = match condition {
+                TaskCondition::Running => "running",
+                TaskCondition::Healthy => "healthy",
+                TaskCondition::Ended => "over",
             };
-            let look = |it: &Value| wanted.look(it);
-            wait(context, &TASKS, &id, state, &patience, look).await
+            let check = |row: &Value| condition.check(row);
+            wait(context, &TASKS, &id, state, &timeout, check).await
         }
-        What::Agent {
+        WaitTarget::Agent {
             id,
-            wanted,
-            patience,
+            wanted: condition,
+            patience: timeout,
         } => {
-            let state = if wanted == Agent::Active {
+            let state = if condition == AgentCondition::Active {
                 "active"
             } else {
                 "drained"
             };
-            wait(context, &AGENTS, &id, state, &patience, |it| {
-                is(it, state, &["gone"])
+            wait(context, &AGENTS, &id, state, &timeout, |row| {
+                check_state(row, state, &["gone"])
             })
             .await
         }
-        What::Framework {
+        WaitTarget::Framework {
             id,
-            wanted,
-            patience,
+            wanted: condition,
+            patience: timeout,
         } => {
-            let state = if wanted == Framework::Active {
+            let state = if condition == FrameworkCondition::Active {
                 "active"
             } else {
                 "completed"
             };
-            wait(context, &FRAMEWORKS, &id, state, &patience, |it| {
-                is(it, state, &["completed"])
+            wait(context, &FRAMEWORKS, &id, state, &timeout, |row| {
+                check_state(row, state, &["completed"])
             })
             .await
         }
@@ -180,58 +181,65 @@ pub(crate) async fn run(context: &Context, options: Options) -> Result<ExitCode>
 /// Waits until `look` says that `wanted` is as it should be; `state` names that.
 async fn wait(
     context: &Context,
-    list: &'static List,
-    wanted: &str,
+    list: &'static ListSpec,
+    name_or_id: &str,
     state: &str,
-    patience: &Patience,
-    look: impl Fn(&Value) -> Answer,
+    options: &WaitTimeout,
+    check: impl Fn(&Value) -> WaitStatus,
 ) -> Result<ExitCode> {
     let api = context.api()?;
-    let row = ids::find(&api, list, wanted).await?;
-    let (id, key) = (text(&row, list.id).to_owned(), text(&row, "key").to_owned());
-    let question = Question {
+    let row = ids::resolve(&api, list, name_or_id).await?;
+    let (id, key) = (
+        text(&row, list.id_field).to_owned(),
+        text(&row, "key").to_owned(),
+    );
+    let query = ListQuery {
         path: list.path,
-        filter: format!("{}={}", list.id, quoted(&id)),
-        ..Question::default()
+        filter: format!("{}={}", list.id_field, quote_value(&id)),
+        ..ListQuery::default()
     };
-    let mut live = Live::of(api, &question);
-    let mut rows = Rows::default();
+    let mut events = ListSubscription::for_list(api, &query);
+    let mut rows = LivePage::default();
     let mut last = row;
-    let came = async {
+    let result = async {
         loop {
-            match look(&last) {
-                Answer::Yes => return Ok(()),
-                Answer::Never => bail!("{} {id} is {} for good", list.one, text(&last, "state")),
-                Answer::NotYet => {}
+            match check(&last) {
+                WaitStatus::Met => return Ok(()),
+                WaitStatus::Impossible => bail!(
+                    "{} {id} is {} for good",
+                    list.singular,
+                    text(&last, "state")
+                ),
+                WaitStatus::Pending => {}
             }
-            rows.take(live.next().await?);
-            let found = rows.all().into_iter().find(|it| text(it, "key") == key);
-            last =
-                found.with_context(|| format!("{} {id} is not remembered any more", list.one))?;
+            rows.apply(events.next().await?);
+            let updated = rows.to_vec().into_iter().find(|it| text(it, "key") == key);
+            last = updated
+                .with_context(|| format!("{} {id} is not remembered any more", list.singular))?;
         }
     };
-    match patience.timeout {
-        None => came.await?,
-        Some(longest) => {
-            let came = tokio::time::timeout(longest, came).await;
-            came.unwrap_or_else(|_| {
-                let is_agent = list.one == AGENTS.one;
+    match options.timeout {
+        None => result.await?,
+        Some(timeout) => {
+            let result = tokio::time::timeout(timeout, result).await;
+            result.unwrap_or_else(|_| {
+                let is_agent = list.singular == AGENTS.singular;
                 let name = if is_agent {
                     text(&last, "host")
                 } else {
                     id.as_str()
                 };
-                let is = text(&last, "state").replace('_', " ");
-                let text = format!(
-                    "{} {name} is still {is} after {longest:?}: it was not {state} in time",
-                    list.one
+                let current_state = text(&last, "state").replace('_', " ");
+                let message = format!(
+                    "{} {name} is still {current_state} after {timeout:?}: it was not {state} in time",
+                    list.singular
                 );
-                Err(Kind::TimedOut.error(text))
+                Err(FailureKind::TimedOut.error(message))
             })?;
         }
     }
-    let sentence = format!("{} {id} is {}", list.one, text(&last, "state"));
-    output::tell_answer(context, &last, &sentence)?;
+    let summary = format!("{} {id} is {}", list.singular, text(&last, "state"));
+    output::print_result(context, &last, &summary)?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -241,20 +249,29 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn rows_say_whether_to_go_on_waiting() {
-        use Answer::{Never, NotYet, Yes};
+    fn task_conditions_by_state_and_health() {
+        use WaitStatus::{Impossible, Met, Pending};
         for (state, healthy, expected) in [
-            ("staging", None, [NotYet, NotYet, NotYet]),
-            ("running", None, [Yes, NotYet, NotYet]),
-            ("running", Some(true), [Yes, Yes, NotYet]),
-            ("running", Some(false), [Yes, NotYet, NotYet]),
-            ("unreachable", None, [NotYet, NotYet, NotYet]),
-            ("failed", None, [Never, Never, Yes]),
-            ("gone_by_operator", Some(true), [Never, Never, Yes]),
+            ("staging", None, [Pending, Pending, Pending]),
+            ("running", None, [Met, Pending, Pending]),
+            ("running", Some(true), [Met, Met, Pending]),
+            ("running", Some(false), [Met, Pending, Pending]),
+            ("unreachable", None, [Pending, Pending, Pending]),
+            ("failed", None, [Impossible, Impossible, Met]),
+            (
+                "gone_by_operator",
+                Some(true),
+                [Impossible, Impossible, Met],
+            ),
         ] {
             let row = json!({ "state": state, "healthy": healthy });
-            let seen = [Task::Running, Task::Healthy, Task::Ended].map(|it| it.look(&row));
-            assert_eq!(seen, expected, "{state} {healthy:?}");
+            let actual = [
+                TaskCondition::Running,
+                TaskCondition::Healthy,
+                TaskCondition::Ended,
+            ]
+            .map(|it| it.check(&row));
+            assert_eq!(actual, expected, "{state} {healthy:?}");
         }
     }
 }

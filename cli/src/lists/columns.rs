@@ -1,13 +1,13 @@
 //! What people see of each list: one definition for tables, `--watch` and `tepui top`.
 
-use super::joined;
-use crate::{time_format, output::age};
+use super::join_unique;
+use crate::{output::format_age, time_format};
 use serde_json::Value;
 use tepui_operator_api::{is_terminal, text};
 
 /// One column.
 #[derive(Clone, Copy)]
-pub(crate) struct Column {
+pub(crate) struct ListColumn {
     pub(crate) heading: &'static str,
     /// Fields of a row that it is made of.
     pub(crate) fields: &'static [&'static str],
@@ -16,40 +16,40 @@ pub(crate) struct Column {
 
 /// A list of a master.
 #[derive(Clone, Copy)]
-pub(crate) struct List {
+pub(crate) struct ListSpec {
     /// Below `/tepui/v1/`.
     pub(crate) path: &'static str,
     /// One of it, in a sentence.
-    pub(crate) one: &'static str,
+    pub(crate) singular: &'static str,
     /// The command that lists all of them.
-    pub(crate) command: &'static str,
+    pub(crate) list_command: &'static str,
     /// The field that people know a row by.
-    pub(crate) id: &'static str,
+    pub(crate) id_field: &'static str,
     /// What a row may be called besides: fields of which one is enough, the id first.
-    pub(crate) names: &'static [&'static str],
+    pub(crate) name_fields: &'static [&'static str],
     /// Leaves out what is over.
-    pub(crate) present: &'static str,
+    pub(crate) live_filter: &'static str,
     /// Whether that is so of a row.
-    pub(crate) is_over: fn(&Value) -> bool,
-    pub(crate) columns: &'static [Column],
+    pub(crate) is_terminated: fn(&Value) -> bool,
+    pub(crate) columns: &'static [ListColumn],
 }
 
-impl std::fmt::Debug for List {
-    fn fmt(&self, to: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        to.write_str(self.path)
+impl std::fmt::Debug for ListSpec {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(self.path)
     }
 }
 
-impl List {
+impl ListSpec {
     /// The fields that its columns need.
-    pub(crate) fn fields(&self) -> String {
-        joined(self.columns.iter().flat_map(|it| it.fields.iter().copied()))
+    pub(crate) fn required_fields(&self) -> String {
+        join_unique(self.columns.iter().flat_map(|it| it.fields.iter().copied()))
     }
 }
 
 macro_rules! column {
     ($heading:literal, $fields:expr, $show:expr) => {
-        Column {
+        ListColumn {
             heading: $heading,
             fields: &$fields,
             show: $show,
@@ -57,23 +57,23 @@ macro_rules! column {
     };
     // One field as it is.
     ($heading:literal, $field:literal) => {
-        column!($heading, [$field], |it| plain(it, $field))
+        column!($heading, [$field], |it| format_field(it, $field))
     };
 }
 
 /// Whether a task has ended; one whose end its framework has not heard of is on no past list yet.
-pub(crate) fn is_over(task: &Value) -> bool {
+pub(crate) fn is_terminated(task: &Value) -> bool {
     is_terminal(&format!("TASK_{}", text(task, "state").to_uppercase()))
 }
 
-pub(crate) static TASKS: List = List {
+pub(crate) static TASKS: ListSpec = ListSpec {
     path: "list/tasks",
-    one: "task",
-    command: "tepui ps --all",
-    id: "id",
-    names: &["id"],
-    present: "state!=finished,failed,killed,lost,error,dropped,gone,gone_by_operator",
-    is_over,
+    singular: "task",
+    list_command: "tepui ps --all",
+    id_field: "id",
+    name_fields: &["id"],
+    live_filter: "state!=finished,failed,killed,lost,error,dropped,gone,gone_by_operator",
+    is_terminated,
     columns: &[
         column!("TASK", "id"),
         column!("STATE", ["state"], |it| text(it, "state").to_uppercase()),
@@ -87,16 +87,18 @@ pub(crate) static TASKS: List = List {
 };
 
 /// Tasks as they are read at a terminal: hosts and frameworks by name.
-pub(crate) static NAMED_TASKS: List = List {
+pub(crate) static NAMED_TASKS: ListSpec = ListSpec {
     columns: &[
         column!("TASK", "id"),
         column!("STATE", ["state"], |it| text(it, "state").to_uppercase()),
         column!("AGE", "launched"),
         column!("CPUS", "cpus"),
         column!("MB", "mem"),
-        column!("HOST", ["host", "agent"], |it| named(it, "host", "agent")),
+        column!("HOST", ["host", "agent"], |it| name_or_id(
+            it, "host", "agent"
+        )),
         column!("FRAMEWORK", ["framework_name", "framework"], |it| {
-            named(it, "framework_name", "framework")
+            name_or_id(it, "framework_name", "framework")
         }),
         column!("MESSAGE", "message"),
     ],
@@ -104,43 +106,45 @@ pub(crate) static NAMED_TASKS: List = List {
 };
 
 /// A name, or the id of what has none.
-fn named(row: &Value, name: &str, id: &str) -> String {
+fn name_or_id(row: &Value, name: &str, id: &str) -> String {
     match text(row, name) {
         "" => text(row, id).to_owned(),
         name => name.to_owned(),
     }
 }
 
-pub(crate) static AGENTS: List = List {
+pub(crate) static AGENTS: ListSpec = ListSpec {
     path: "list/agents",
-    one: "agent",
-    command: "tepui agents",
-    id: "id",
-    names: &["id", "host", "address"],
-    present: "state!=gone",
-    is_over: |it| text(it, "state") == "gone",
+    singular: "agent",
+    list_command: "tepui agents",
+    id_field: "id",
+    name_fields: &["id", "host", "address"],
+    live_filter: "state!=gone",
+    is_terminated: |it| text(it, "state") == "gone",
     columns: &[
         column!("AGENT", "id"),
         column!("ADDRESS", "address"),
         column!("STATE", "state"),
         column!("AGE", "registered"),
-        column!("CPUS USED", ["cpus_used", "cpus_total"], |it| used(
+        column!("CPUS USED", ["cpus_used", "cpus_total"], |it| format_usage(
             it, "cpus"
         )),
-        column!("MB USED", ["mem_used", "mem_total"], |it| used(it, "mem")),
+        column!("MB USED", ["mem_used", "mem_total"], |it| format_usage(
+            it, "mem"
+        )),
         column!("TASKS", "tasks"),
         column!("ATTRIBUTES", "attributes"),
     ],
 };
 
-pub(crate) static FRAMEWORKS: List = List {
+pub(crate) static FRAMEWORKS: ListSpec = ListSpec {
     path: "list/frameworks",
-    one: "framework",
-    command: "tepui frameworks",
-    id: "id",
-    names: &["id", "name"],
-    present: "state!=completed",
-    is_over: |it| text(it, "state") == "completed",
+    singular: "framework",
+    list_command: "tepui frameworks",
+    id_field: "id",
+    name_fields: &["id", "name"],
+    live_filter: "state!=completed",
+    is_terminated: |it| text(it, "state") == "completed",
     columns: &[
         column!("FRAMEWORK", "id"),
         column!("NAME", "name"),
@@ -154,19 +158,19 @@ pub(crate) static FRAMEWORKS: List = List {
         column!("CPUS", "cpus_used"),
         column!("MB", "mem_used"),
         column!("OFFERED", ["cpus_offered"], |it| {
-            format!("{} cpus", plain(it, "cpus_offered"))
+            format!("{} cpus", format_field(it, "cpus_offered"))
         }),
     ],
 };
 
-pub(crate) static ROLES: List = List {
+pub(crate) static ROLES: ListSpec = ListSpec {
     path: "list/roles",
-    one: "role",
-    command: "tepui role list",
-    id: "name",
-    names: &["name"],
-    present: "",
-    is_over: |_| false,
+    singular: "role",
+    list_command: "tepui role list",
+    id_field: "name",
+    name_fields: &["name"],
+    live_filter: "",
+    is_terminated: |_| false,
     columns: &[
         column!("ROLE", "name"),
         column!("WEIGHT", "weight"),
@@ -176,13 +180,13 @@ pub(crate) static ROLES: List = List {
         column!("CPUS", "cpus_used"),
         column!("MB", "mem_used"),
         column!("OFFERED", ["cpus_offered"], |it| {
-            format!("{} cpus", plain(it, "cpus_offered"))
+            format!("{} cpus", format_field(it, "cpus_offered"))
         }),
     ],
 };
 
 /// Roles by what they may have. An amount that is not limited is left empty.
-pub(crate) static QUOTAS: List = List {
+pub(crate) static QUOTAS: ListSpec = ListSpec {
     columns: &[
         column!("ROLE", "name"),
         column!("CPUS", "cpus_consumed"),
@@ -193,18 +197,18 @@ pub(crate) static QUOTAS: List = List {
         column!("GUARANTEED", "mem_guarantee"),
         column!("WAITING", "waiting"),
     ],
-    command: "tepui quota list",
+    list_command: "tepui quota list",
     ..ROLES
 };
 
-pub(crate) static EVENTS: List = List {
+pub(crate) static EVENTS: ListSpec = ListSpec {
     path: "history",
-    one: "event",
-    command: "tepui events",
-    id: "key",
-    names: &["key"],
-    present: "",
-    is_over: |_| false,
+    singular: "event",
+    list_command: "tepui events",
+    id_field: "key",
+    name_fields: &["key"],
+    live_filter: "",
+    is_terminated: |_| false,
     columns: &[
         column!("TIME", "at"),
         column!("LEVEL", "level"),
@@ -214,32 +218,40 @@ pub(crate) static EVENTS: List = List {
 };
 
 /// Fields that are seconds since the epoch, of which people want to know how long ago that was.
-const AGES: [&str; 3] = ["since", "launched", "registered"];
+const AGE_FIELDS: [&str; 3] = ["since", "launched", "registered"];
 /// The same, where the time itself is what matters.
-const TIMES: [&str; 2] = ["at", "ends_at"];
+const TIMESTAMP_FIELDS: [&str; 2] = ["at", "ends_at"];
 
 /// A field as people read it; empty when the row has none.
-pub(crate) fn plain(row: &Value, field: &str) -> String {
+pub(crate) fn format_field(row: &Value, field: &str) -> String {
     let (name, entry) = field.split_once('.').unwrap_or((field, ""));
     let value = &row[name];
-    if AGES.contains(&name) {
-        return age(value.as_f64());
+    if AGE_FIELDS.contains(&name) {
+        return format_age(value.as_f64());
     }
-    if let (true, Some(at)) = (TIMES.contains(&name), value.as_f64()) {
-        return time_format::local(at);
+    if let (true, Some(timestamp)) = (TIMESTAMP_FIELDS.contains(&name), value.as_f64()) {
+        return time_format::format_local(timestamp);
     }
     match value {
-        Value::Object(pairs) if !entry.is_empty() => pairs.get(entry).map_or(String::new(), one),
+        Value::Object(pairs) if !entry.is_empty() => {
+            pairs.get(entry).map_or(String::new(), format_scalar)
+        }
         Value::Object(pairs) => {
-            let pairs = pairs.iter().map(|(name, it)| format!("{name}={}", one(it)));
+            let pairs = pairs
+                .iter()
+                .map(|(name, it)| format!("{name}={}", format_scalar(it)));
             pairs.collect::<Vec<_>>().join(" ")
         }
-        Value::Array(all) => all.iter().map(one).collect::<Vec<_>>().join(","),
-        single => one(single),
+        Value::Array(items) => items
+            .iter()
+            .map(format_scalar)
+            .collect::<Vec<_>>()
+            .join(","),
+        single => format_scalar(single),
     }
 }
 
-fn one(value: &Value) -> String {
+fn format_scalar(value: &Value) -> String {
     match value {
         Value::Null => String::new(),
         Value::String(text) => text.clone(),
@@ -253,8 +265,8 @@ fn one(value: &Value) -> String {
 }
 
 /// Of how much.
-fn used(row: &Value, kind: &str) -> String {
-    let amount = |what: &str| plain(row, &format!("{kind}_{what}"));
+fn format_usage(row: &Value, kind: &str) -> String {
+    let amount = |suffix: &str| format_field(row, &format!("{kind}_{suffix}"));
     format!("{} of {}", amount("used"), amount("total"))
 }
 
@@ -264,12 +276,12 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn fields_are_read_as_people_do() {
+    fn formats_fields_for_display() {
         let row = json!({
             "cpus": 2.0, "mem": 0.5, "healthy": true, "roles": ["a", "b"],
             "attributes": { "rack": "r1", "zone": "b" }, "ports": ["31000", "31002-31005"],
         });
-        for (field, shown) in [
+        for (field, expected) in [
             ("cpus", "2"),
             ("mem", "0.5"),
             ("healthy", "true"),
@@ -281,13 +293,13 @@ mod tests {
             ("message", ""),
             ("since", ""),
         ] {
-            assert_eq!(plain(&row, field), shown, "{field}");
+            assert_eq!(format_field(&row, field), expected, "{field}");
         }
     }
 
     #[test]
-    fn columns_are_fields_of_their_lists() {
-        let text = include_str!("../../../docs/web-api.md");
+    fn column_fields_are_documented() {
+        let docs = include_str!("../../../docs/web-api.md");
         for (list, title) in [
             (&TASKS, "tasks"),
             (&NAMED_TASKS, "tasks"),
@@ -297,9 +309,9 @@ mod tests {
             (&QUOTAS, "roles"),
             (&EVENTS, "events"),
         ] {
-            let at = text.find(&format!("\n### {title}\n")).expect(title);
-            let section = text[at + 1..].split("\n#").next().expect(title);
-            for field in list.fields().split(',') {
+            let start = docs.find(&format!("\n### {title}\n")).expect(title);
+            let section = docs[start + 1..].split("\n#").next().expect(title);
+            for field in list.required_fields().split(',') {
                 assert!(section.contains(&format!("`{field}`")), "{title}: {field}");
             }
         }

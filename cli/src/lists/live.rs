@@ -3,7 +3,7 @@
 //! A stream ends when its master does; whoever reads is led to the next one, and gets the whole page once
 //! more, of which [`Rows`] tells what is new.
 
-use super::pages::{PAGE, Question, checked};
+use super::pages::{ListQuery, MAX_PAGE_SIZE, check_response};
 use anyhow::{Result, bail, ensure};
 use serde_json::Value;
 use std::{
@@ -14,85 +14,85 @@ use tepui_operator_api::{Api, Error, Response, text};
 use tokio::sync::mpsc;
 
 /// Of a master that says nothing for longer the client breaks the connection; streams beat every 2 s.
-const LONG: Duration = Duration::from_secs(24 * 3600);
+const STREAM_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 /// Between two tries to find a master that leads: the first, and the longest.
-const PAUSES: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(2)];
+const RECONNECT_BACKOFF: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(2)];
 /// An event has a page of rows, at some kilobytes each.
-const LARGEST: usize = 64 << 20;
+const MAX_EVENT_BYTES: usize = 64 << 20;
 
 /// Events that wait for their reader: the master holds back the rest.
-const AHEAD: usize = 2;
+const CHANNEL_CAPACITY: usize = 2;
 
 /// One event of a stream.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Event {
+pub(crate) struct ServerSentEvent {
     pub(crate) name: String,
     pub(crate) data: Value,
 }
 
 /// A stream that goes on with another master where one stops.
 #[derive(Debug)]
-pub(crate) struct Live {
+pub(crate) struct ListSubscription {
     api: Api,
     path: String,
     query: Vec<(String, String)>,
-    answer: Option<Response>,
+    response: Option<Response>,
     /// What came and is no whole event yet.
-    waiting: Vec<u8>,
-    pause: Duration,
+    buffer: Vec<u8>,
+    backoff: Duration,
     /// Whether anything was heard so far: until then a problem is the caller's.
-    heard: bool,
+    has_received: bool,
 }
 
-impl Live {
-    pub(crate) fn new(api: Api, path: &str, query: &[(&str, &str)]) -> Live {
+impl ListSubscription {
+    pub(crate) fn new(api: Api, path: &str, query: &[(&str, &str)]) -> ListSubscription {
         let query = query
             .iter()
             .map(|(name, it)| ((*name).into(), (*it).into()));
-        Live {
+        ListSubscription {
             api,
             path: format!("/tepui/v1/{path}"),
             query: query.collect(),
-            answer: None,
-            waiting: Vec::new(),
-            pause: PAUSES[0],
-            heard: false,
+            response: None,
+            buffer: Vec::new(),
+            backoff: RECONNECT_BACKOFF[0],
+            has_received: false,
         }
     }
 
     /// Of the first rows of a list, as many as a page has at most.
-    pub(crate) fn of(api: Api, question: &Question) -> Live {
-        let limit = PAGE.to_string();
-        let mut query = question.query();
+    pub(crate) fn for_list(api: Api, list_query: &ListQuery) -> ListSubscription {
+        let limit = MAX_PAGE_SIZE.to_string();
+        let mut query = list_query.to_params();
         query.push(("limit", &limit));
-        Live::new(api, question.path, &query)
+        ListSubscription::new(api, list_query.path, &query)
     }
 
     /// The next event.
     ///
     /// # Errors
     /// The first time, when no master answers; later, when one does not let us read on.
-    pub(crate) async fn next(&mut self) -> Result<Event> {
+    pub(crate) async fn next(&mut self) -> Result<ServerSentEvent> {
         loop {
             match self.try_next().await {
                 Ok(event) => {
-                    self.heard = true;
-                    self.pause = PAUSES[0];
+                    self.has_received = true;
+                    self.backoff = RECONNECT_BACKOFF[0];
                     return Ok(event);
                 }
-                Err(error) if !self.heard || is_for_good(&error) => return Err(error),
+                Err(error) if !self.has_received || is_permanent(&error) => return Err(error),
                 Err(_) => {
-                    self.answer = None;
-                    tokio::time::sleep(self.pause).await;
-                    self.pause = (self.pause * 2).min(PAUSES[1]);
+                    self.response = None;
+                    tokio::time::sleep(self.backoff).await;
+                    self.backoff = (self.backoff * 2).min(RECONNECT_BACKOFF[1]);
                 }
             }
         }
     }
 
     /// Reads on whatever else its reader waits for; ends with an error, or when nobody listens.
-    pub(crate) fn in_background(mut self) -> mpsc::Receiver<Result<Event>> {
-        let (sender, events) = mpsc::channel(AHEAD);
+    pub(crate) fn spawn(mut self) -> mpsc::Receiver<Result<ServerSentEvent>> {
+        let (sender, events) = mpsc::channel(CHANNEL_CAPACITY);
         tokio::spawn(async move {
             loop {
                 let event = self.next().await;
@@ -105,85 +105,88 @@ impl Live {
         events
     }
 
-    async fn try_next(&mut self) -> Result<Event> {
-        if self.answer.is_none() {
+    async fn try_next(&mut self) -> Result<ServerSentEvent> {
+        if self.response.is_none() {
             let query = self
                 .query
                 .iter()
                 .map(|(name, it)| (name.as_str(), it.as_str()));
             let query: Vec<_> = query.collect();
-            let kind = "text/event-stream";
-            let answer = self.api.read(&self.path, &query, kind, LONG).await?;
-            self.waiting.clear();
-            self.answer = Some(checked(answer, &self.path).await?);
+            let accept = "text/event-stream";
+            let response = self
+                .api
+                .read(&self.path, &query, accept, STREAM_TIMEOUT)
+                .await?;
+            self.buffer.clear();
+            self.response = Some(check_response(response, &self.path).await?);
         }
         loop {
-            if let Some(event) = cut(&mut self.waiting)? {
+            if let Some(event) = take_event(&mut self.buffer)? {
                 return Ok(event);
             }
-            let answer = self.answer.as_mut();
-            let more = match answer {
-                Some(answer) => answer.chunk().await?,
+            let response = self.response.as_mut();
+            let chunk = match response {
+                Some(response) => response.chunk().await?,
                 None => None,
             };
-            let Some(more) = more else {
+            let Some(chunk) = chunk else {
                 bail!("the master ended the stream");
             };
-            self.waiting.extend_from_slice(&more);
-            ensure!(self.waiting.len() < LARGEST, "an event is too long");
+            self.buffer.extend_from_slice(&chunk);
+            ensure!(self.buffer.len() < MAX_EVENT_BYTES, "an event is too long");
         }
     }
 }
 
 /// Whether asking again is of no use: the master has understood, and refuses.
-fn is_for_good(error: &anyhow::Error) -> bool {
+fn is_permanent(error: &anyhow::Error) -> bool {
     match error.downcast_ref::<Error>() {
         Some(Error::Refused { status, .. }) => status.is_client_error(),
-        Some(error) => error.is_not_admitted(),
-        None => crate::exit_code::Kind::of(error).is_some(),
+        Some(error) => error.is_unauthorized(),
+        None => crate::exit_code::FailureKind::from_error(error).is_some(),
     }
 }
 
 /// Takes the first whole event out of what has come.
-fn cut(waiting: &mut Vec<u8>) -> Result<Option<Event>> {
-    let Some(end) = waiting.windows(2).position(|it| it == b"\n\n") else {
+fn take_event(buffer: &mut Vec<u8>) -> Result<Option<ServerSentEvent>> {
+    let Some(end) = buffer.windows(2).position(|it| it == b"\n\n") else {
         return Ok(None);
     };
-    let event: Vec<u8> = waiting.drain(..end + 2).collect();
+    let event: Vec<u8> = buffer.drain(..end + 2).collect();
     let (mut name, mut data) = (String::new(), String::new());
     for line in String::from_utf8_lossy(&event).lines() {
         match line.split_once(": ") {
-            Some(("event", it)) => it.clone_into(&mut name),
-            Some(("data", it)) => data.push_str(it),
+            Some(("event", value)) => value.clone_into(&mut name),
+            Some(("data", value)) => data.push_str(value),
             _ => {}
         }
     }
     let data = serde_json::from_str(&data)?;
-    Ok(Some(Event { name, data }))
+    Ok(Some(ServerSentEvent { name, data }))
 }
 
 /// What happened to a row.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Change {
+pub(crate) enum RowChange {
     /// It came, or is another now.
     Set(Value),
     /// It does not belong to the list any more.
-    Gone(String),
+    Removed(String),
 }
 
 /// The rows of a page, kept up to date.
 #[derive(Debug, Default)]
-pub(crate) struct Rows {
+pub(crate) struct LivePage {
     rows: BTreeMap<String, Value>,
     keys: Vec<String>,
     /// Rows of the whole list.
     pub(crate) matched: usize,
 }
 
-impl Rows {
+impl LivePage {
     /// Takes an event in, and says what it changed.
-    pub(crate) fn take(&mut self, event: Event) -> Vec<Change> {
-        let Event { name, mut data } = event;
+    pub(crate) fn apply(&mut self, event: ServerSentEvent) -> Vec<RowChange> {
+        let ServerSentEvent { name, mut data } = event;
         if name != "page" && name != "change" {
             return Vec::new();
         }
@@ -204,26 +207,26 @@ impl Rows {
         let mut changes = Vec::new();
         for row in rows {
             let key = text(&row, "key").to_owned();
-            let before = self.rows.insert(key, row.clone());
-            if before.as_ref() != Some(&row) {
-                changes.push(Change::Set(row));
+            let previous = self.rows.insert(key, row.clone());
+            if previous.as_ref() != Some(&row) {
+                changes.push(RowChange::Set(row));
             }
         }
         if let Some(keys) = keys {
-            let stay: BTreeSet<&String> = keys.iter().collect();
-            let gone = |it: &&String| !stay.contains(it);
-            let gone: Vec<String> = self.keys.iter().filter(gone).cloned().collect();
-            for key in &gone {
+            let retained: BTreeSet<&String> = keys.iter().collect();
+            let removed = |it: &&String| !retained.contains(it);
+            let removed: Vec<String> = self.keys.iter().filter(removed).cloned().collect();
+            for key in &removed {
                 self.rows.remove(key);
             }
-            changes.extend(gone.into_iter().map(Change::Gone));
+            changes.extend(removed.into_iter().map(RowChange::Removed));
             self.keys = keys;
         }
         changes
     }
 
     /// In the order of the list.
-    pub(crate) fn all(&self) -> Vec<Value> {
+    pub(crate) fn to_vec(&self) -> Vec<Value> {
         let rows = self.keys.iter().filter_map(|key| self.rows.get(key));
         rows.cloned().collect()
     }
@@ -235,28 +238,28 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn events_are_cut_where_they_end() -> Result<()> {
-        let mut waiting = b"event: page\ndata: {\"rows\":[]}\n\nevent: beat\nda".to_vec();
-        let event = cut(&mut waiting)?.unwrap();
+    fn splits_events_at_blank_lines() -> Result<()> {
+        let mut buffer = b"event: page\ndata: {\"rows\":[]}\n\nevent: beat\nda".to_vec();
+        let event = take_event(&mut buffer)?.unwrap();
         assert_eq!(
             (event.name.as_str(), event.data),
             ("page", json!({ "rows": [] }))
         );
-        assert_eq!(cut(&mut waiting)?, None);
-        waiting.extend(b"ta: {\"at\":1}\n\n");
-        assert_eq!(cut(&mut waiting)?.unwrap().data["at"], 1);
-        assert!(waiting.is_empty());
+        assert_eq!(take_event(&mut buffer)?, None);
+        buffer.extend(b"ta: {\"at\":1}\n\n");
+        assert_eq!(take_event(&mut buffer)?.unwrap().data["at"], 1);
+        assert!(buffer.is_empty());
         Ok(())
     }
 
     #[test]
-    fn rows_follow_their_list() {
-        let mut rows = Rows::default();
-        let mut tell = |name: &str, data: Value| {
+    fn page_applies_events_and_reports_changes() {
+        let mut rows = LivePage::default();
+        let mut apply_event = |name: &str, data: Value| {
             let name = name.to_owned();
-            let changes = rows.take(Event { name, data });
+            let changes = rows.apply(ServerSentEvent { name, data });
             let keys = rows
-                .all()
+                .to_vec()
                 .iter()
                 .map(|it| text(it, "key").to_owned())
                 .collect::<String>();
@@ -264,18 +267,18 @@ mod tests {
         };
         let row = |key: &str, state: &str| json!({ "key": key, "state": state });
         let (a, b, c) = (row("a", "x"), row("b", "x"), row("c", "x"));
-        let set = |row: &Value| Change::Set(row.clone());
-        let (changes, keys) = tell("page", json!({ "rows": [a, b], "matched": 2 }));
+        let set = |row: &Value| RowChange::Set(row.clone());
+        let (changes, keys) = apply_event("page", json!({ "rows": [a, b], "matched": 2 }));
         assert_eq!((changes, &*keys), (vec![set(&a), set(&b)], "ab"));
-        assert_eq!(tell("beat", json!({ "at": 1 })).0, vec![]);
-        let (changes, keys) = tell("change", json!({ "rows": [c], "keys": ["c", "b"] }));
+        assert_eq!(apply_event("beat", json!({ "at": 1 })).0, vec![]);
+        let (changes, keys) = apply_event("change", json!({ "rows": [c], "keys": ["c", "b"] }));
         assert_eq!(
             (changes, &*keys),
-            (vec![set(&c), Change::Gone("a".into())], "cb")
+            (vec![set(&c), RowChange::Removed("a".into())], "cb")
         );
         // Another master leads: the same rows are no news.
         let other = row("b", "y");
-        let (changes, keys) = tell("page", json!({ "rows": [c, other] }));
+        let (changes, keys) = apply_event("page", json!({ "rows": [c, other] }));
         assert_eq!((changes, &*keys), (vec![set(&other)], "cb"));
     }
 }

@@ -10,11 +10,11 @@ mod watch;
 
 use crate::{
     Context,
-    output::{self, Look, Rows},
+    output::{self, JsonArrayWriter, TableStyle},
 };
 use anyhow::Result;
-use columns::List;
-use pages::{Pages, Question};
+use columns::ListSpec;
+use pages::{ListQuery, Paginator};
 use serde_json::Value;
 use std::{
     collections::BTreeSet,
@@ -23,12 +23,12 @@ use std::{
 use tepui_operator_api::{Api, text};
 
 /// Rows that a person gets to see at most, unless more are asked for.
-const READABLE: usize = 1000;
+const DEFAULT_TERMINAL_LIMIT: usize = 1000;
 
 /// Options of every command that lists something.
 #[derive(Debug, Clone, Default, clap::Args)]
 #[command(next_help_heading = "Which rows, and what of them")]
-pub(crate) struct Listing {
+pub(crate) struct ListOptions {
     /// Only rows that meet all conditions, such as "state=failed since<10m name~web"
     #[arg(long = "where", value_name = "CONDITIONS")]
     pub(crate) filter: Option<String>,
@@ -49,44 +49,55 @@ pub(crate) struct Listing {
     pub(crate) watch: bool,
 }
 
-impl Listing {
+impl ListOptions {
     /// What the master is asked. Things that are over are left out unless `all` is true or the
     /// conditions speak of states themselves.
-    pub(crate) fn question(&self, list: &List, all: bool, json: bool) -> Question {
-        let own = self.filter.as_deref().unwrap_or_default();
-        let speaks = ["state", "over"].iter().any(|it| names(own, it));
-        let filter = match all || speaks {
-            true => own.to_owned(),
-            false => format!("{} {own}", list.present).trim().to_owned(),
+    pub(crate) fn to_query(&self, list: &ListSpec, all: bool, json: bool) -> ListQuery {
+        let user_filter = self.filter.as_deref().unwrap_or_default();
+        let overrides_default = ["state", "over"]
+            .iter()
+            .any(|it| filters_on(user_filter, it));
+        let filter = match all || overrides_default {
+            true => user_filter.to_owned(),
+            false => format!("{} {user_filter}", list.live_filter)
+                .trim()
+                .to_owned(),
         };
         let columns = match &self.columns {
-            _ if self.quiet => list.id.to_owned(),
-            Some(some) => some.clone(),
+            _ if self.quiet => list.id_field.to_owned(),
+            Some(requested) => requested.clone(),
             None if json => String::new(),
-            None => list.fields(),
+            None => list.required_fields(),
         };
-        Question {
+        ListQuery {
             path: list.path,
             filter,
             sort: self.sort.clone().unwrap_or_default(),
             columns,
-            more: Vec::new(),
+            extra_params: Vec::new(),
         }
     }
 
     /// That there is nothing to list, and what else to ask for.
-    pub(crate) fn none(&self, list: &List, all: bool) -> String {
-        match (&self.filter, all || list.present.is_empty()) {
-            (Some(_), _) => format!("no {} matches", list.one),
-            (None, true) => format!("there is no {}", list.one),
+    pub(crate) fn empty_message(&self, list: &ListSpec, all: bool) -> String {
+        match (&self.filter, all || list.live_filter.is_empty()) {
+            (Some(_), _) => format!("no {} matches", list.singular),
+            (None, true) => format!("there is no {}", list.singular),
             (None, false) => {
-                format!("there is no {}; --all lists those that are over", list.one)
+                format!(
+                    "there is no {}; --all lists those that are over",
+                    list.singular
+                )
             }
         }
     }
 
     /// Headings and cells of rows, as they are asked for.
-    pub(crate) fn cells(&self, list: &List, rows: &[Value]) -> (Vec<String>, Vec<Vec<String>>) {
+    pub(crate) fn table_cells(
+        &self,
+        list: &ListSpec,
+        rows: &[Value],
+    ) -> (Vec<String>, Vec<Vec<String>>) {
         let Some(columns) = &self.columns else {
             let headings = list.columns.iter().map(|it| it.heading.to_owned());
             let cells = |row| list.columns.iter().map(|it| (it.show)(row)).collect();
@@ -94,13 +105,18 @@ impl Listing {
         };
         let names: Vec<&str> = columns.split(',').map(str::trim).collect();
         let headings = names.iter().map(|it| it.replace('_', " ").to_uppercase());
-        let cells = |row: &Value| names.iter().map(|it| columns::plain(row, it)).collect();
+        let cells = |row: &Value| {
+            names
+                .iter()
+                .map(|it| columns::format_field(row, it))
+                .collect()
+        };
         (headings.collect(), rows.iter().map(cells).collect())
     }
 }
 
 /// Whether conditions are about a field.
-fn names(filter: &str, field: &str) -> bool {
+fn filters_on(filter: &str, field: &str) -> bool {
     filter.split_whitespace().any(|word| {
         let rest = word.strip_prefix(field);
         rest.is_some_and(|it| it.starts_with(['=', '!', '~']))
@@ -108,78 +124,83 @@ fn names(filter: &str, field: &str) -> bool {
 }
 
 /// The rows that belong to one thing, as `condition` says, without what is over.
-pub(crate) async fn of(
+pub(crate) async fn fetch_related(
     context: &Context,
     api: &Api,
-    list: &List,
+    list: &ListSpec,
     condition: String,
 ) -> Result<Vec<Value>> {
-    let listing = Listing {
+    let options = ListOptions {
         filter: Some(condition),
-        ..Listing::default()
+        ..ListOptions::default()
     };
-    let question = listing.question(list, false, context.json);
-    question.rows(api).await
+    let query = options.to_query(list, false, context.json);
+    query.fetch_all(api).await
 }
 
 /// Prints them below what they belong to.
-pub(crate) fn print_below(list: &List, rows: &[Value]) -> Result<()> {
+pub(crate) fn print_related(list: &ListSpec, rows: &[Value]) -> Result<()> {
     if rows.is_empty() {
         return Ok(());
     }
-    let (headings, cells) = Listing::default().cells(list, rows);
-    output::line(format_args!(""))?;
-    let table = output::table(&Look::of_stdout(), headings, cells);
-    Ok(output::lines(&table)?)
+    let (headings, cells) = ListOptions::default().table_cells(list, rows);
+    output::print_line(format_args!(""))?;
+    let table = output::render_table(&TableStyle::for_stdout(), headings, cells);
+    Ok(output::print_lines(&table)?)
 }
 
 /// Prints a list, or follows it.
-pub(crate) async fn show(
+pub(crate) async fn print_list(
     context: &Context,
-    list: &'static List,
-    listing: &Listing,
+    list: &'static ListSpec,
+    options: &ListOptions,
     all: bool,
 ) -> Result<()> {
-    let question = listing.question(list, all, context.json);
-    if listing.watch {
-        return watch::watch(context, list, listing, question).await;
+    let query = options.to_query(list, all, context.json);
+    if options.watch {
+        return watch::watch(context, list, options, query).await;
     }
-    let terminal = io::stdout().is_terminal();
-    let most = match (listing.limit, terminal && !context.json) {
+    let is_terminal = io::stdout().is_terminal();
+    let max_rows = match (options.limit, is_terminal && !context.json) {
         (Some(limit), _) => limit,
-        (None, true) => READABLE,
+        (None, true) => DEFAULT_TERMINAL_LIMIT,
         (None, false) => usize::MAX,
     };
-    let mut pages = Pages::new(context.api()?, question);
+    let mut pages = Paginator::new(context.api()?, query);
     let mut seen = 0;
     let mut table = Vec::new();
-    let mut json = Rows::default();
-    while seen < most {
-        let rows = pages.next(most - seen).await?;
+    let mut json = JsonArrayWriter::default();
+    while seen < max_rows {
+        let rows = pages.next_page(max_rows - seen).await?;
         if rows.is_empty() {
             break;
         }
         seen += rows.len();
-        match (listing.quiet, context.json) {
-            (true, _) => ids(list, &rows)?,
+        match (options.quiet, context.json) {
+            (true, _) => print_ids(list, &rows)?,
             // A cluster has more than should be held here at once.
-            (false, true) => json.put(&rows)?,
+            (false, true) => json.write_rows(&rows)?,
             (false, false) => table.extend(rows),
         }
     }
-    match (listing.quiet, context.json) {
+    match (options.quiet, context.json) {
         (true, _) => {}
-        (false, true) => json.end()?,
-        (false, false) if table.is_empty() && output::tell_empty(&listing.none(list, all)) => {}
+        (false, true) => json.finish()?,
+        (false, false)
+            if table.is_empty() && output::report_empty(&options.empty_message(list, all)) => {}
         (false, false) => {
-            let (headings, cells) = listing.cells(list, &table);
-            output::lines(&output::table(&Look::of_stdout(), headings, cells))?;
+            let (headings, cells) = options.table_cells(list, &table);
+            output::print_lines(&output::render_table(
+                &TableStyle::for_stdout(),
+                headings,
+                cells,
+            ))?;
         }
     }
-    if listing.limit.is_none() && pages.matched > seen {
-        let more = pages.matched - seen;
+    if options.limit.is_none() && pages.matched > seen {
+        let remaining = pages.matched - seen;
         eprintln!(
-            "tepui: {more} more; --where leaves out, --limit={} shows all",
+            "tepui: {remaining} more; --where leaves out, --limit={} shows all",
             pages.matched
         );
     }
@@ -187,15 +208,15 @@ pub(crate) async fn show(
 }
 
 /// Prints what rows are known by.
-fn ids(list: &List, rows: &[Value]) -> Result<()> {
+fn print_ids(list: &ListSpec, rows: &[Value]) -> Result<()> {
     for row in rows {
-        output::line(format_args!("{}", text(row, list.id)))?;
+        output::print_line(format_args!("{}", text(row, list.id_field)))?;
     }
     Ok(())
 }
 
 /// The fields of several columns, each once, as `columns` of a question wants them.
-fn joined<'a>(fields: impl Iterator<Item = &'a str>) -> String {
+fn join_unique<'a>(fields: impl Iterator<Item = &'a str>) -> String {
     let mut seen = BTreeSet::new();
     let fields: Vec<&str> = fields.filter(|it| seen.insert(*it)).collect();
     fields.join(",")
@@ -207,9 +228,9 @@ mod tests {
     use columns::TASKS;
 
     #[test]
-    fn what_is_over_is_left_out_unless_somebody_speaks_of_it() {
+    fn default_filter_hides_terminated_unless_overridden() {
         for (filter, all, expected) in [
-            (None, false, TASKS.present),
+            (None, false, TASKS.live_filter),
             (None, true, ""),
             (Some("name~web"), true, "name~web"),
             (
@@ -219,35 +240,35 @@ mod tests {
             ),
             (Some("over=true"), false, "over=true"),
         ] {
-            let listing = Listing {
+            let options = ListOptions {
                 filter: filter.map(str::to_owned),
-                ..Listing::default()
+                ..ListOptions::default()
             };
-            assert_eq!(listing.question(&TASKS, all, false).filter, expected);
+            assert_eq!(options.to_query(&TASKS, all, false).filter, expected);
         }
-        let listing = Listing {
+        let options = ListOptions {
             filter: Some("statement".into()),
-            ..Listing::default()
+            ..ListOptions::default()
         };
-        let filter = listing.question(&TASKS, false, false).filter;
-        assert_eq!(filter, format!("{} statement", TASKS.present));
+        let filter = options.to_query(&TASKS, false, false).filter;
+        assert_eq!(filter, format!("{} statement", TASKS.live_filter));
     }
 
     #[test]
-    fn only_what_is_shown_is_asked_for() {
-        let mut listing = Listing::default();
-        let columns = |it: &Listing, json| it.question(&TASKS, true, json).columns;
-        assert!(columns(&listing, false).starts_with("id,state,"));
-        assert_eq!(columns(&listing, true), "");
-        listing.columns = Some("id, host".into());
-        assert_eq!(columns(&listing, true), "id, host");
+    fn query_requests_only_displayed_columns() {
+        let mut options = ListOptions::default();
+        let columns = |it: &ListOptions, json| it.to_query(&TASKS, true, json).columns;
+        assert!(columns(&options, false).starts_with("id,state,"));
+        assert_eq!(columns(&options, true), "");
+        options.columns = Some("id, host".into());
+        assert_eq!(columns(&options, true), "id, host");
         let row = serde_json::json!({ "id": "a", "host": "h" });
         let cells = (
             vec!["ID".into(), "HOST".into()],
             vec![vec!["a".into(), "h".into()]],
         );
-        assert_eq!(listing.cells(&TASKS, &[row]), cells);
-        listing.quiet = true;
-        assert_eq!(columns(&listing, false), "id");
+        assert_eq!(options.table_cells(&TASKS, &[row]), cells);
+        options.quiet = true;
+        assert_eq!(columns(&options, false), "id");
     }
 }

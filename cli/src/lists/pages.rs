@@ -1,22 +1,22 @@
 //! Asks a master for rows, page by page.
 
-use crate::exit_code::Kind;
+use crate::exit_code::FailureKind;
 use anyhow::{Context as _, Result, anyhow};
 use serde_json::Value;
 use std::{
     sync::atomic::{AtomicBool, Ordering::Relaxed},
     time::Duration,
 };
-use tepui_operator_api::{Api, Error, Response, StatusCode, is_of_the_past, list, taken};
+use tepui_operator_api::{Api, Error, Response, StatusCode, error_for_status, is_stale, list};
 
 /// Rows that a master gives at once, at most.
-pub(crate) const PAGE: usize = 1000;
+pub(crate) const MAX_PAGE_SIZE: usize = 1000;
 /// How long an answer may take.
-const PATIENCE: Duration = Duration::from_secs(30);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What is asked of a list.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Question {
+pub(crate) struct ListQuery {
     /// Below `/tepui/v1/`.
     pub(crate) path: &'static str,
     pub(crate) filter: String,
@@ -24,76 +24,79 @@ pub(crate) struct Question {
     /// All when empty.
     pub(crate) columns: String,
     /// Parameters that this list alone has.
-    pub(crate) more: Vec<(&'static str, String)>,
+    pub(crate) extra_params: Vec<(&'static str, String)>,
 }
 
-impl Question {
+impl ListQuery {
     /// The parameters that are not left to the master.
-    pub(crate) fn query(&self) -> Vec<(&'static str, &str)> {
-        let all = [
+    pub(crate) fn to_params(&self) -> Vec<(&'static str, &str)> {
+        let params = [
             ("where", self.filter.as_str()),
             ("sort", &self.sort),
             ("columns", &self.columns),
         ];
-        let more = self.more.iter().map(|(name, it)| (*name, it.as_str()));
-        let all = all.into_iter().chain(more);
-        all.filter(|(_, it)| !it.is_empty()).collect()
+        let extra = self
+            .extra_params
+            .iter()
+            .map(|(name, it)| (*name, it.as_str()));
+        let params = params.into_iter().chain(extra);
+        params.filter(|(_, it)| !it.is_empty()).collect()
     }
 
     /// All rows, of what cannot be many.
-    pub(crate) async fn rows(self, api: &Api) -> Result<Vec<Value>> {
-        let mut pages = Pages::new(api.clone(), self);
-        let mut all = Vec::new();
+    pub(crate) async fn fetch_all(self, api: &Api) -> Result<Vec<Value>> {
+        let mut pages = Paginator::new(api.clone(), self);
+        let mut all_rows = Vec::new();
         loop {
-            let rows = pages.next(usize::MAX).await?;
+            let rows = pages.next_page(usize::MAX).await?;
             if rows.is_empty() {
-                return Ok(all);
+                return Ok(all_rows);
             }
-            all.extend(rows);
+            all_rows.extend(rows);
         }
     }
 }
 
 /// The pages of a list, one after the other.
 #[derive(Debug)]
-pub(crate) struct Pages {
+pub(crate) struct Paginator {
     api: Api,
-    question: Question,
+    query: ListQuery,
     /// `after` of the next page; nothing behind the last.
-    next: Option<String>,
+    cursor: Option<String>,
     /// Rows that the whole list has.
     pub(crate) matched: usize,
 }
 
-impl Pages {
-    pub(crate) fn new(api: Api, question: Question) -> Pages {
-        Pages {
+impl Paginator {
+    pub(crate) fn new(api: Api, query: ListQuery) -> Paginator {
+        Paginator {
             api,
-            question,
-            next: Some(String::new()),
+            query,
+            cursor: Some(String::new()),
             matched: 0,
         }
     }
 
     /// The next rows, `most` of them at most; none at the end.
-    pub(crate) async fn next(&mut self, most: usize) -> Result<Vec<Value>> {
-        let Some(after) = self.next.take() else {
+    pub(crate) async fn next_page(&mut self, max_rows: usize) -> Result<Vec<Value>> {
+        let Some(after) = self.cursor.take() else {
             return Ok(Vec::new());
         };
-        let limit = most.min(PAGE).to_string();
-        let mut query = self.question.query();
-        query.push(("limit", &limit));
+        let limit = max_rows.min(MAX_PAGE_SIZE).to_string();
+        let mut params = self.query.to_params();
+        params.push(("limit", &limit));
         if !after.is_empty() {
-            query.push(("after", &after));
+            params.push(("after", &after));
         }
-        let answer = get(&self.api, self.question.path, &query).await?;
-        self.next = answer["next"].as_str().map(str::to_owned);
+        let response = get_json(&self.api, self.query.path, &params).await?;
+        self.cursor = response["next"].as_str().map(str::to_owned);
         // What the first page says holds for all: later ones count what came meanwhile, too.
         if after.is_empty() {
-            let matched = answer["matched"].as_u64().unwrap_or_default();
+            let matched = response["matched"].as_u64().unwrap_or_default();
             self.matched = usize::try_from(matched).unwrap_or(usize::MAX);
         }
-        Ok(list(answer, "rows")?)
+        Ok(list(response, "rows")?)
     }
 }
 
@@ -101,37 +104,41 @@ impl Pages {
 ///
 /// # Errors
 /// As [`checked`], and where no master answers.
-pub(crate) async fn get(api: &Api, path: &str, query: &[(&str, &str)]) -> Result<Value> {
+pub(crate) async fn get_json(api: &Api, path: &str, query: &[(&str, &str)]) -> Result<Value> {
     let path = format!("/tepui/v1/{path}");
-    let answer = api.read(&path, query, "application/json", PATIENCE).await?;
-    let answer = checked(answer, &path).await?.text().await?;
-    serde_json::from_str(&answer).with_context(|| format!("{path} did not answer JSON"))
+    let response = api
+        .read(&path, query, "application/json", REQUEST_TIMEOUT)
+        .await?;
+    let response = check_response(response, &path).await?.text().await?;
+    serde_json::from_str(&response).with_context(|| format!("{path} did not answer JSON"))
 }
 
 /// Says once that an answer is of the past.
 ///
 /// # Errors
 /// The master cannot make sense of the question, or it is of a release that does not know it.
-pub(crate) async fn checked(answer: Response, path: &str) -> Result<Response> {
-    static SAID: AtomicBool = AtomicBool::new(false);
-    if is_of_the_past(&answer) && !SAID.swap(true, Relaxed) {
+pub(crate) async fn check_response(response: Response, path: &str) -> Result<Response> {
+    static STALE_WARNING_PRINTED: AtomicBool = AtomicBool::new(false);
+    if is_stale(&response) && !STALE_WARNING_PRINTED.swap(true, Relaxed) {
         eprintln!("tepui: no master leads: this is what one of them knew before");
     }
-    taken(answer).await.map_err(|error| match error {
-        Error::Refused { status, said } if status == StatusCode::BAD_REQUEST => {
-            Kind::Usage.error(said)
-        }
-        Error::Refused { status, said } if status == StatusCode::NOT_FOUND => {
-            match said.contains("nothing at this path") {
-                true => anyhow!("this master has no {path}: it is of an older release"),
-                false => Kind::NotFound.error(said),
+    error_for_status(response)
+        .await
+        .map_err(|error| match error {
+            Error::Refused { status, said: body } if status == StatusCode::BAD_REQUEST => {
+                FailureKind::Usage.error(body)
             }
-        }
-        other => other.into(),
-    })
+            Error::Refused { status, said: body } if status == StatusCode::NOT_FOUND => {
+                match body.contains("nothing at this path") {
+                    true => anyhow!("this master has no {path}: it is of an older release"),
+                    false => FailureKind::NotFound.error(body),
+                }
+            }
+            other => other.into(),
+        })
 }
 
 /// A value as conditions take it, whatever is in it.
-pub(crate) fn quoted(text: &str) -> String {
+pub(crate) fn quote_value(text: &str) -> String {
     format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
 }

@@ -1,14 +1,14 @@
 //! `--watch`: a terminal is drawn anew with each change, programs get one JSON object for it.
 
 use super::{
-    Listing,
-    columns::List,
-    live::{Change, Live, Rows},
-    pages::{PAGE, Question},
+    ListOptions,
+    columns::ListSpec,
+    live::{ListSubscription, LivePage, RowChange},
+    pages::{ListQuery, MAX_PAGE_SIZE},
 };
 use crate::{
     Context,
-    output::{self, Look},
+    output::{self, TableStyle},
 };
 use anyhow::Result;
 use crossterm::{
@@ -22,38 +22,40 @@ use tepui_operator_api::text;
 /// Shows a list until somebody ends it.
 pub(super) async fn watch(
     context: &Context,
-    list: &List,
-    listing: &Listing,
-    question: Question,
+    list: &ListSpec,
+    options: &ListOptions,
+    query: ListQuery,
 ) -> Result<()> {
-    let mut live = Live::of(context.api()?, &question);
-    let mut rows = Rows::default();
-    let draws = io::stdout().is_terminal() && !context.json && !listing.quiet;
+    let mut events = ListSubscription::for_list(context.api()?, &query);
+    let mut rows = LivePage::default();
+    let redraw = io::stdout().is_terminal() && !context.json && !options.quiet;
     loop {
-        let event = live.next().await?;
-        let is_whole = event.name == "page";
-        let changes = rows.take(event);
-        if is_whole && rows.matched > PAGE {
+        let event = events.next().await?;
+        let is_full_page = event.name == "page";
+        let changes = rows.apply(event);
+        if is_full_page && rows.matched > MAX_PAGE_SIZE {
             eprintln!(
-                "tepui: only the first {PAGE} of {} are watched",
+                "tepui: only the first {MAX_PAGE_SIZE} of {} are watched",
                 rows.matched
             );
         }
-        if draws {
+        if redraw {
             // Also for a beat: ages grow.
-            draw(list, listing, &rows)?;
+            draw(list, options, &rows)?;
             continue;
         }
         for change in changes {
             match change {
-                Change::Set(row) if listing.quiet => {
-                    output::line(format_args!("{}", text(&row, list.id)))?;
+                RowChange::Set(row) if options.quiet => {
+                    output::print_line(format_args!("{}", text(&row, list.id_field)))?;
                 }
-                Change::Set(row) => output::line(format_args!("{}", json!({ "set": row })))?,
-                Change::Gone(_) if listing.quiet => {}
-                Change::Gone(key) => {
-                    let gone = json!({ "deleted": { "key": key } });
-                    output::line(format_args!("{gone}"))?;
+                RowChange::Set(row) => {
+                    output::print_line(format_args!("{}", json!({ "set": row })))?
+                }
+                RowChange::Removed(_) if options.quiet => {}
+                RowChange::Removed(key) => {
+                    let deleted = json!({ "deleted": { "key": key } });
+                    output::print_line(format_args!("{deleted}"))?;
                 }
             }
         }
@@ -61,31 +63,31 @@ pub(super) async fn watch(
 }
 
 /// As much as there is room for.
-fn draw(list: &List, listing: &Listing, rows: &Rows) -> Result<()> {
+fn draw(list: &ListSpec, options: &ListOptions, rows: &LivePage) -> Result<()> {
     let height = terminal::size().map_or(24, |(_, height)| usize::from(height));
-    let most = height.saturating_sub(3);
-    let shown: Vec<_> = rows
-        .all()
+    let max_rows = height.saturating_sub(3);
+    let visible: Vec<_> = rows
+        .to_vec()
         .into_iter()
-        .take(listing.limit.unwrap_or(most))
+        .take(options.limit.unwrap_or(max_rows))
         .collect();
-    let (headings, cells) = listing.cells(list, &shown);
-    let look = Look {
-        wraps: false,
-        ..Look::of_stdout()
+    let (headings, cells) = options.table_cells(list, &visible);
+    let style = TableStyle {
+        wrap: false,
+        ..TableStyle::for_stdout()
     };
-    let mut lines = output::table(&look, headings, cells);
-    lines.truncate(most + 1);
-    if rows.matched > shown.len() {
-        lines.push(format!(" {} more", rows.matched - shown.len()));
+    let mut lines = output::render_table(&style, headings, cells);
+    lines.truncate(max_rows + 1);
+    if rows.matched > visible.len() {
+        lines.push(format!(" {} more", rows.matched - visible.len()));
     }
-    let mut to = io::stdout().lock();
-    crossterm::queue!(to, MoveTo(0, 0))?;
+    let mut stdout = io::stdout().lock();
+    crossterm::queue!(stdout, MoveTo(0, 0))?;
     for line in lines {
-        write!(to, "{line}")?;
-        crossterm::queue!(to, Clear(ClearType::UntilNewLine))?;
-        to.write_all(b"\r\n")?;
+        write!(stdout, "{line}")?;
+        crossterm::queue!(stdout, Clear(ClearType::UntilNewLine))?;
+        stdout.write_all(b"\r\n")?;
     }
-    crossterm::queue!(to, Clear(ClearType::FromCursorDown))?;
-    Ok(to.flush()?)
+    crossterm::queue!(stdout, Clear(ClearType::FromCursorDown))?;
+    Ok(stdout.flush()?)
 }

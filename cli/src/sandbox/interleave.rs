@@ -3,7 +3,10 @@
 //! That order can be seen where both of ours come to the same place, such as a terminal. Where they do not, each is
 //! copied by itself: who reads one of them to its end before the other would otherwise wait for ever.
 
-use super::{ANSWERED, LINE, Piece, Source, Stream, To, last_lines};
+use super::{
+    ESTIMATED_LINE_BYTES, LogChunk, LogDestination, LogStream, MAX_CHUNK_BYTES, TaskLogReader,
+    find_last_lines,
+};
 use anyhow::{Context as _, Result};
 use bytes::Bytes;
 use std::{
@@ -13,48 +16,48 @@ use std::{
     sync::atomic::Ordering::Relaxed,
 };
 
-const STREAMS: [Stream; 2] = [Stream::Stdout, Stream::Stderr];
+const STREAMS: [LogStream; 2] = [LogStream::Stdout, LogStream::Stderr];
 /// What an agent gives of the end at once, in bytes.
-const MOST: u64 = ANSWERED / 2;
+const MAX_TAIL_BYTES: u64 = MAX_CHUNK_BYTES / 2;
 /// Before the bytes of a frame: the stream's number, three zeros, and their count.
-const HEAD: usize = 8;
+const FRAME_HEADER_LEN: usize = 8;
 
 /// What one stream got before the other got something.
-type Frame = (Stream, Bytes);
+type LogFrame = (LogStream, Bytes);
 
 /// How far before the end of both streams a copy begins.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Last {
+pub(crate) enum TailSize {
     Lines(usize),
     Bytes(u64),
 }
 
 /// Whether what we write to our own two streams comes to the same place.
-pub(crate) fn go_to_one_place() -> bool {
-    let place = |stream: &dyn AsFd| {
+pub(crate) fn stdout_and_stderr_are_same_file() -> bool {
+    let file_id = |stream: &dyn AsFd| {
         let file = File::from(stream.as_fd().try_clone_to_owned().ok()?);
         let metadata = file.metadata().ok()?;
         Some((metadata.dev(), metadata.ino()))
     };
-    let stdout = place(&io::stdout());
-    stdout.is_some() && stdout == place(&io::stderr())
+    let stdout = file_id(&io::stdout());
+    stdout.is_some() && stdout == file_id(&io::stderr())
 }
 
 /// The frames of an answer, as the agent's `merged.rs` writes them.
-fn frames(mut data: Bytes) -> Result<Vec<Frame>> {
+fn parse_frames(mut data: Bytes) -> Result<Vec<LogFrame>> {
     let mut frames = Vec::new();
     while !data.is_empty() {
-        let head = data.first_chunk::<HEAD>();
-        let head = *head.context("the agent's answer ends within a frame")?;
-        let length = u32::from_be_bytes([head[4], head[5], head[6], head[7]]) as usize;
-        let stream = if head[0] == 2 {
-            Stream::Stderr
+        let header = data.first_chunk::<FRAME_HEADER_LEN>();
+        let header = *header.context("the agent's answer ends within a frame")?;
+        let length = u32::from_be_bytes([header[4], header[5], header[6], header[7]]) as usize;
+        let stream = if header[0] == 2 {
+            LogStream::Stderr
         } else {
-            Stream::Stdout
+            LogStream::Stdout
         };
-        let end = HEAD.saturating_add(length);
+        let end = FRAME_HEADER_LEN.saturating_add(length);
         anyhow::ensure!(end <= data.len(), "the agent's answer ends within a frame");
-        frames.push((stream, data.slice(HEAD..end)));
+        frames.push((stream, data.slice(FRAME_HEADER_LEN..end)));
         data = data.slice(end..);
     }
     Ok(frames)
@@ -62,35 +65,35 @@ fn frames(mut data: Bytes) -> Result<Vec<Frame>> {
 
 /// How many bytes of each stream the last so many lines or bytes of these frames are; `None` when there may be more of
 /// them before.
-fn from_the_end(frames: &[Frame], last: Last) -> Option<[u64; 2]> {
-    let (mut sizes, mut left) = ([0; 2], last);
+fn tail_lengths(frames: &[LogFrame], tail: TailSize) -> Option<[u64; 2]> {
+    let (mut sizes, mut remaining) = ([0; 2], tail);
     for (stream, data) in frames.iter().rev() {
-        let (from, rest) = match left {
-            Last::Lines(lines) => {
+        let (from, rest) = match remaining {
+            TailSize::Lines(lines) => {
                 let breaks = data.iter().filter(|it| **it == b'\n').count();
-                let whole = breaks + usize::from(!data.ends_with(b"\n"));
+                let line_count = breaks + usize::from(!data.ends_with(b"\n"));
                 (
-                    last_lines(data, lines),
-                    Last::Lines(lines.saturating_sub(whole)),
+                    find_last_lines(data, lines),
+                    TailSize::Lines(lines.saturating_sub(line_count)),
                 )
             }
-            Last::Bytes(bytes) => {
+            TailSize::Bytes(bytes) => {
                 let length = data.len() as u64;
                 let from = length.checked_sub(bytes).map(|it| it as usize);
-                (from, Last::Bytes(bytes.saturating_sub(length)))
+                (from, TailSize::Bytes(bytes.saturating_sub(length)))
             }
         };
         sizes[*stream as usize] += (data.len() - from.unwrap_or(0)) as u64;
         if from.is_some() {
             return Some(sizes);
         }
-        left = rest;
+        remaining = rest;
     }
     None
 }
 
-impl Source {
-    fn position(&self, stream: Stream) -> u64 {
+impl TaskLogReader {
+    fn position(&self, stream: LogStream) -> u64 {
         self.inner.positions[stream as usize].load(Relaxed)
     }
 
@@ -98,34 +101,36 @@ impl Source {
     ///
     /// # Errors
     /// As [`Source::copy`].
-    pub(crate) async fn go_back_in_both(&self, last: Last) -> Result<()> {
-        let mut bytes = match last {
-            Last::Lines(lines) => LINE.saturating_mul((lines as u64).saturating_add(1)),
-            Last::Bytes(bytes) => bytes,
+    pub(crate) async fn seek_to_interleaved_tail(&self, tail: TailSize) -> Result<()> {
+        let mut bytes = match tail {
+            TailSize::Lines(lines) => {
+                ESTIMATED_LINE_BYTES.saturating_mul((lines as u64).saturating_add(1))
+            }
+            TailSize::Bytes(bytes) => bytes,
         };
         loop {
-            bytes = bytes.min(MOST);
+            bytes = bytes.min(MAX_TAIL_BYTES);
             let back = bytes.to_string();
-            let asked = [("streams", "both"), ("back", &*back)];
-            let Some(piece) = self.output(&asked, false).await? else {
+            let params = [("streams", "both"), ("back", &*back)];
+            let Some(chunk) = self.fetch_output(&params, false).await? else {
                 return Ok(());
             };
-            let begin = [piece.at("stdout")?, piece.at("stderr")?];
-            let frames = frames(piece.data)?;
+            let begin = [chunk.position("stdout")?, chunk.position("stderr")?];
+            let frames = parse_frames(chunk.data)?;
             let mut ends = begin;
             for (stream, data) in &frames {
                 ends[*stream as usize] += data.len() as u64;
             }
-            let sizes = from_the_end(&frames, last);
-            let got = ends[0] - begin[0] + ends[1] - begin[1];
-            if sizes.is_none() && bytes < MOST && got >= bytes {
+            let sizes = tail_lengths(&frames, tail);
+            let received = ends[0] - begin[0] + ends[1] - begin[1];
+            if sizes.is_none() && bytes < MAX_TAIL_BYTES && received >= bytes {
                 bytes = bytes.saturating_mul(8);
                 continue;
             }
             for stream in STREAMS {
-                let it = stream as usize;
-                let from = sizes.map_or(begin[it], |sizes| ends[it] - sizes[it]);
-                self.inner.positions[it].store(from, Relaxed);
+                let index = stream as usize;
+                let from = sizes.map_or(begin[index], |sizes| ends[index] - sizes[index]);
+                self.inner.positions[index].store(from, Relaxed);
             }
             return Ok(());
         }
@@ -136,70 +141,76 @@ impl Source {
     ///
     /// # Errors
     /// As [`Source::copy`].
-    pub(crate) async fn copy_both(&self, follow: bool, to: &mut [To; 2]) -> Result<[u64; 2]> {
-        let (mut lost, mut last) = ([0; 2], None);
-        let mut waiting = Vec::new();
+    pub(crate) async fn copy_interleaved(
+        &self,
+        follow: bool,
+        sinks: &mut [LogDestination; 2],
+    ) -> Result<[u64; 2]> {
+        let (mut lost, mut initial_ends) = ([0; 2], None);
+        let mut pending = Vec::new();
         loop {
             // The next piece comes while the last one is written.
-            let written = write(to, std::mem::take(&mut waiting));
-            let ((), piece) = tokio::try_join!(written, self.next_of_both(follow))?;
-            let Some(piece) = piece else {
+            let written = write_frames(sinks, std::mem::take(&mut pending));
+            let ((), chunk) = tokio::try_join!(written, self.next_interleaved_chunk(follow))?;
+            let Some(chunk) = chunk else {
                 return Ok(lost);
             };
-            let ends = [piece.at("stdout-end")?, piece.at("stderr-end")?];
+            let ends = [chunk.position("stdout-end")?, chunk.position("stderr-end")?];
             for stream in STREAMS {
-                let begin = piece.at(stream.name())?;
+                let begin = chunk.position(stream.name())?;
                 lost[stream as usize] += begin.saturating_sub(self.position(stream));
                 self.inner.positions[stream as usize].store(begin, Relaxed);
             }
-            waiting = frames(piece.data)?;
-            for (stream, data) in &waiting {
+            pending = parse_frames(chunk.data)?;
+            for (stream, data) in &pending {
                 let position = &self.inner.positions[*stream as usize];
                 position.fetch_add(data.len() as u64, Relaxed);
             }
-            let last = *last.get_or_insert(ends);
-            let is_at = |ends: [u64; 2]| {
+            let initial_ends = *initial_ends.get_or_insert(ends);
+            let has_reached = |ends: [u64; 2]| {
                 STREAMS
                     .iter()
                     .all(|it| self.position(*it) >= ends[*it as usize])
             };
-            if (piece.ended && is_at(ends)) || (!follow && is_at(last)) {
-                write(to, waiting).await?;
+            if (chunk.ended && has_reached(ends)) || (!follow && has_reached(initial_ends)) {
+                write_frames(sinks, pending).await?;
                 return Ok(lost);
             }
         }
     }
 
-    async fn next_of_both(&self, follow: bool) -> Result<Option<Piece>> {
+    async fn next_interleaved_chunk(&self, follow: bool) -> Result<Option<LogChunk>> {
         let [stdout, stderr] = STREAMS.map(|it| self.position(it).to_string());
-        let asked = [
+        let params = [
             ("streams", "both"),
             ("stdout", &*stdout),
             ("stderr", &*stderr),
         ];
-        self.output(&asked, follow).await
+        self.fetch_output(&params, follow).await
     }
 }
 
 /// Writes frames in their order, where that may take as long as it likes.
-async fn write(to: &mut [To; 2], frames: Vec<Frame>) -> Result<()> {
-    let mut own = Vec::new();
+async fn write_frames(to: &mut [LogDestination; 2], frames: Vec<LogFrame>) -> Result<()> {
+    let mut stdio_frames = Vec::new();
     for (stream, data) in frames {
         match &mut to[stream as usize] {
-            To::Memory(all) => all.extend_from_slice(&data),
-            To::Own(stream) => own.push((*stream, data)),
-            To::Lines(stream, lines) => own.push((*stream, lines.take(&data).into())),
+            LogDestination::Memory(buffer) => buffer.extend_from_slice(&data),
+            LogDestination::Stdio(stream) => stdio_frames.push((*stream, data)),
+            LogDestination::Prefixed(stream, prefixer) => {
+                stdio_frames.push((*stream, prefixer.push(&data).into()))
+            }
         }
     }
-    if own.is_empty() {
+    if stdio_frames.is_empty() {
         return Ok(());
     }
     let written = tokio::task::spawn_blocking(move || {
         let (mut stdout, mut stderr) = (io::stdout().lock(), io::stderr().lock());
-        for (stream, data) in own {
+        for (stream, data) in stdio_frames {
             let to: &mut dyn Write = match stream {
-                Stream::Stdout => &mut stdout,
-                Stream::Stderr => &mut stderr,
+                LogStream::Stdout => &mut stdout,
+                LogStream::Stderr => &mut stderr,
             };
             to.write_all(&data)?;
             to.flush()?;
@@ -214,31 +225,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_lines_of_both_are_found() {
+    fn tail_spans_both_streams() {
         let frame = |stream, text: &'static str| (stream, Bytes::from_static(text.as_bytes()));
-        let all = [
-            frame(Stream::Stdout, "one\ntwo\n"),
-            frame(Stream::Stderr, "oops\n"),
-            frame(Stream::Stdout, "three\nfour"),
+        let frames = [
+            frame(LogStream::Stdout, "one\ntwo\n"),
+            frame(LogStream::Stderr, "oops\n"),
+            frame(LogStream::Stdout, "three\nfour"),
         ];
-        for (last, expected) in [
-            (Last::Lines(0), Some([0, 0])),
-            (Last::Lines(1), Some([4, 0])),
-            (Last::Lines(2), Some([10, 0])),
-            (Last::Lines(3), Some([10, 5])),
-            (Last::Lines(4), Some([14, 5])),
-            (Last::Lines(5), None),
-            (Last::Bytes(0), Some([0, 0])),
-            (Last::Bytes(12), Some([10, 2])),
-            (Last::Bytes(23), Some([18, 5])),
-            (Last::Bytes(24), None),
+        for (tail, expected) in [
+            (TailSize::Lines(0), Some([0, 0])),
+            (TailSize::Lines(1), Some([4, 0])),
+            (TailSize::Lines(2), Some([10, 0])),
+            (TailSize::Lines(3), Some([10, 5])),
+            (TailSize::Lines(4), Some([14, 5])),
+            (TailSize::Lines(5), None),
+            (TailSize::Bytes(0), Some([0, 0])),
+            (TailSize::Bytes(12), Some([10, 2])),
+            (TailSize::Bytes(23), Some([18, 5])),
+            (TailSize::Bytes(24), None),
         ] {
-            assert_eq!(from_the_end(&all, last), expected, "{last:?}");
+            assert_eq!(tail_lengths(&frames, tail), expected, "{tail:?}");
         }
     }
 
     #[test]
-    fn frames_are_whole() {
+    fn parses_frames_and_rejects_truncated_ones() {
         let written = [
             &[2, 0, 0, 0, 0, 0, 0, 2][..],
             b"ab",
@@ -246,18 +257,18 @@ mod tests {
             b"c",
         ]
         .concat();
-        let read = frames(Bytes::from(written.clone())).unwrap();
+        let read = parse_frames(Bytes::from(written.clone())).unwrap();
         let texts: Vec<_> = read
             .iter()
             .map(|(stream, data)| (*stream, &data[..]))
             .collect();
         assert_eq!(
             texts,
-            [(Stream::Stderr, &b"ab"[..]), (Stream::Stdout, b"c")]
+            [(LogStream::Stderr, &b"ab"[..]), (LogStream::Stdout, b"c")]
         );
         for length in [1, 9, 11, 18] {
             assert!(
-                frames(Bytes::copy_from_slice(&written[..length])).is_err(),
+                parse_frames(Bytes::copy_from_slice(&written[..length])).is_err(),
                 "{length}"
             );
         }

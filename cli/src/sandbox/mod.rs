@@ -10,14 +10,14 @@
 
 mod interleave;
 
-pub(crate) use interleave::{Last, go_to_one_place};
+pub(crate) use interleave::{TailSize, stdout_and_stderr_are_same_file};
 
 use crate::{
+    exit_code::FailureKind,
     lists::{
-        columns::{AGENTS, TASKS, is_over},
-        pages::{Question, quoted},
+        columns::{AGENTS, TASKS, is_terminated},
+        pages::{ListQuery, quote_value},
     },
-    exit_code::Kind,
 };
 use anyhow::{Context as _, Result, bail};
 use bytes::Bytes;
@@ -35,39 +35,39 @@ use tepui_operator_api::{Api, Error, Response, StatusCode, text};
 use tokio::{sync::watch, task::JoinHandle, time::Instant};
 
 /// Seconds for which the agent is asked to wait for something new.
-const WAIT: &str = "5";
+const LONG_POLL_SECONDS: &str = "5";
 /// How long one answer may take.
-const ANSWER: Duration = Duration::from_secs(30);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Between two tries to reach an agent: the first, and the longest.
-const PAUSES: [Duration; 2] = [Duration::from_millis(10), Duration::from_millis(500)];
+const RETRY_BACKOFF: [Duration; 2] = [Duration::from_millis(10), Duration::from_millis(500)];
 /// How long an agent may be away after its task has ended.
-const AWAY: Duration = Duration::from_secs(20);
+const AGENT_UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Bytes of a line, as a first guess.
-const LINE: u64 = 200;
+const ESTIMATED_LINE_BYTES: u64 = 200;
 /// What an agent gives at once, in bytes.
-const ANSWERED: u64 = 1 << 20;
+const MAX_CHUNK_BYTES: u64 = 1 << 20;
 /// For connections that last.
-const DAY: Duration = Duration::from_secs(24 * 3600);
+const READER_CONNECTION_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
 /// One of a task's two streams.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Stream {
+pub(crate) enum LogStream {
     Stdout,
     Stderr,
 }
 
-impl Stream {
+impl LogStream {
     pub(crate) fn name(self) -> &'static str {
         match self {
-            Stream::Stdout => "stdout",
-            Stream::Stderr => "stderr",
+            LogStream::Stdout => "stdout",
+            LogStream::Stderr => "stderr",
         }
     }
 }
 
 /// Where a copy begins.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum From {
+pub(crate) enum StartPosition {
     /// At the first byte that was written.
     Start,
     /// So many bytes before the end.
@@ -76,54 +76,54 @@ pub(crate) enum From {
 
 /// Where it goes.
 #[derive(Debug)]
-pub(crate) enum To {
+pub(crate) enum LogDestination {
     /// A stream of ours.
-    Own(Stream),
+    Stdio(LogStream),
     /// A stream of ours that several tasks write to: whole lines, with whose they are before each.
-    Lines(Stream, Lines),
+    Prefixed(LogStream, LinePrefixer),
     /// Here.
     Memory(Vec<u8>),
 }
 
 /// Lines of one task among those of others.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Lines {
+pub(crate) struct LinePrefixer {
     /// What is written before each.
     pub(crate) prefix: String,
     /// The beginning of one whose end has not come yet.
-    rest: Vec<u8>,
+    partial_line: Vec<u8>,
 }
 
 /// A line is not waited for any longer than this, in bytes.
-const LONGEST: usize = 64 << 10;
+const MAX_LINE_BYTES: usize = 64 << 10;
 
-impl Lines {
-    pub(crate) fn new(prefix: String) -> Lines {
-        Lines {
+impl LinePrefixer {
+    pub(crate) fn new(prefix: String) -> LinePrefixer {
+        LinePrefixer {
             prefix,
-            rest: Vec::new(),
+            partial_line: Vec::new(),
         }
     }
 
     /// The lines that are whole by now, with what is before each.
-    fn take(&mut self, data: &[u8]) -> Vec<u8> {
-        let mut all = Vec::with_capacity(data.len() + self.rest.len());
+    fn push(&mut self, data: &[u8]) -> Vec<u8> {
+        let mut output = Vec::with_capacity(data.len() + self.partial_line.len());
         for part in data.split_inclusive(|it| *it == b'\n') {
-            self.rest.extend_from_slice(part);
-            if part.ends_with(b"\n") || self.rest.len() >= LONGEST {
-                all.extend(self.end());
+            self.partial_line.extend_from_slice(part);
+            if part.ends_with(b"\n") || self.partial_line.len() >= MAX_LINE_BYTES {
+                output.extend(self.flush());
             }
         }
-        all
+        output
     }
 
     /// What is left, as a line of its own.
-    pub(crate) fn end(&mut self) -> Vec<u8> {
-        if self.rest.is_empty() {
+    pub(crate) fn flush(&mut self) -> Vec<u8> {
+        if self.partial_line.is_empty() {
             return Vec::new();
         }
         let mut line = self.prefix.clone().into_bytes();
-        line.append(&mut self.rest);
+        line.append(&mut self.partial_line);
         if !line.ends_with(b"\n") {
             line.push(b'\n');
         }
@@ -133,7 +133,7 @@ impl Lines {
 
 /// Where a task runs.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Place {
+pub(crate) struct AgentLocation {
     /// The agent's id.
     pub(crate) agent: String,
     /// Its own port, `host:port`.
@@ -141,72 +141,72 @@ pub(crate) struct Place {
 }
 
 /// With every answer that came from an agent by way of a master.
-const FROM_AGENT: &str = "tepui-agent";
+const AGENT_HEADER: &str = "tepui-agent";
 
 /// A run of a task on an agent, of which we read.
 #[derive(Debug, Clone)]
-pub(crate) struct Source {
-    inner: Arc<Inner>,
+pub(crate) struct TaskLogReader {
+    inner: Arc<TaskLogReaderInner>,
 }
 
 #[derive(Debug)]
-struct Inner {
+struct TaskLogReaderInner {
     api: Api,
-    place: Place,
+    location: AgentLocation,
     /// Whether it answers through a master, and not here.
-    afar: AtomicBool,
+    via_master: AtomicBool,
     framework: String,
     executor: String,
     /// The run: told by the first answer, so that a later one of the same name is not taken
     /// for it.
     container: OnceLock<String>,
     /// How the agent knows us.
-    reader: String,
+    reader_id: String,
     /// Bytes got of stdout and stderr.
     positions: [AtomicU64; 2],
     /// Whether the task has ended, as far as the master knows.
-    over: watch::Receiver<bool>,
+    terminated: watch::Receiver<bool>,
 }
 
 /// What an agent has answered.
-struct Piece {
+struct LogChunk {
     /// Its headers that are positions, without `tepui-` before their names.
-    places: BTreeMap<String, u64>,
+    positions: BTreeMap<String, u64>,
     /// Nothing comes behind what is there.
     ended: bool,
     data: Bytes,
 }
 
-impl Piece {
-    fn at(&self, name: &str) -> Result<u64> {
-        let place = self.places.get(name).copied();
-        place.with_context(|| format!("the agent's answer has no tepui-{name}"))
+impl LogChunk {
+    fn position(&self, name: &str) -> Result<u64> {
+        let position = self.positions.get(name).copied();
+        position.with_context(|| format!("the agent's answer has no tepui-{name}"))
     }
 }
 
-impl Source {
+impl TaskLogReader {
     /// A task of `framework` on an agent; a command task is its own executor.
     /// `over` turns true when the task has ended: from then on an agent that is away is not
     /// waited for much longer.
     pub(crate) fn new(
         api: &Api,
-        place: Place,
+        location: AgentLocation,
         framework: &str,
         executor: &str,
-        reader: &str,
-        over: watch::Receiver<bool>,
-    ) -> Source {
-        Source {
-            inner: Arc::new(Inner {
+        reader_id: &str,
+        terminated: watch::Receiver<bool>,
+    ) -> TaskLogReader {
+        TaskLogReader {
+            inner: Arc::new(TaskLogReaderInner {
                 api: api.clone(),
-                place,
-                afar: AtomicBool::new(false),
+                location,
+                via_master: AtomicBool::new(false),
                 framework: framework.to_owned(),
                 executor: executor.to_owned(),
                 container: OnceLock::new(),
-                reader: reader.to_owned(),
+                reader_id: reader_id.to_owned(),
                 positions: Default::default(),
-                over,
+                terminated,
             }),
         }
     }
@@ -215,110 +215,132 @@ impl Source {
     ///
     /// # Errors
     /// The master does not say where its agent is.
-    pub(crate) async fn of_task(api: &Api, task: &Value) -> Result<Source> {
+    pub(crate) async fn for_task(api: &Api, task: &Value) -> Result<TaskLogReader> {
         let agent = text(task, "agent").to_owned();
-        let question = Question {
+        let query = ListQuery {
             path: AGENTS.path,
-            filter: format!("id={}", quoted(&agent)),
+            filter: format!("id={}", quote_value(&agent)),
             columns: "id,address".into(),
-            ..Question::default()
+            ..ListQuery::default()
         };
-        let rows = question.rows(api).await?;
+        let rows = query.fetch_all(api).await?;
         let address = rows.iter().find(|it| text(it, "id") == agent);
         let address = address.map(|it| text(it, "address").to_owned());
-        let place = Place {
+        let location = AgentLocation {
             address: address.with_context(|| format!("agent {agent} is gone, and its files"))?,
             agent,
         };
-        Ok(Source::at(api, place, task))
+        Ok(TaskLogReader::for_task_at(api, location, task))
     }
 
     /// The same, of one whose agent is known.
-    pub(crate) fn at(api: &Api, place: Place, task: &Value) -> Source {
+    pub(crate) fn for_task_at(api: &Api, location: AgentLocation, task: &Value) -> TaskLogReader {
         let executor = match text(task, "executor") {
             "" => text(task, "id"),
             executor => executor,
         };
         // Nobody has to change it: the copy ends when the agent says so.
-        let (_, over) = watch::channel(is_over(task));
+        let (_, terminated) = watch::channel(is_terminated(task));
         let framework = text(task, "framework");
-        Source::new(api, place, framework, executor, &reader_name(), over)
+        TaskLogReader::new(
+            api,
+            location,
+            framework,
+            executor,
+            &new_reader_id(),
+            terminated,
+        )
     }
 
     /// Tells the agent that we are here, for as long as the answer lives.
-    pub(crate) fn hold(&self, streams: &'static [Stream]) -> Held {
-        let source = self.clone();
-        Held(tokio::spawn(async move {
-            let mut pause = PAUSES[0];
+    pub(crate) fn attach(&self, streams: &'static [LogStream]) -> AttachGuard {
+        let reader = self.clone();
+        AttachGuard(tokio::spawn(async move {
+            let mut backoff = RETRY_BACKOFF[0];
             loop {
                 // Ends when the agent does, and before the task has a sandbox.
-                if source.hold_once(streams).await.is_ok() {
-                    pause = PAUSES[0];
+                if reader.attach_once(streams).await.is_ok() {
+                    backoff = RETRY_BACKOFF[0];
                 }
-                tokio::time::sleep(pause).await;
-                pause = (pause * 2).min(PAUSES[1]);
+                tokio::time::sleep(backoff).await;
+                backoff = (backoff * 2).min(RETRY_BACKOFF[1]);
             }
         }))
     }
 
-    async fn hold_once(&self, streams: &[Stream]) -> Result<()> {
+    async fn attach_once(&self, streams: &[LogStream]) -> Result<()> {
         let positions = streams.iter().map(|stream| {
             let position = self.inner.positions[*stream as usize].load(Relaxed);
             (stream.name(), position.to_string())
         });
         let positions: Vec<_> = positions.collect();
-        let more = positions.iter().map(|(name, it)| (*name, it.as_str()));
-        let more: Vec<_> = more.collect();
-        let it = &self.inner;
-        let query = self.query(&more);
+        let extra_params = positions
+            .iter()
+            .map(|(name, inner)| (*name, inner.as_str()));
+        let extra_params: Vec<_> = extra_params.collect();
+        let inner = &self.inner;
+        let query = self.query_params(&extra_params);
         let path = "/tepui/v1/output/reader";
-        let mut answer = it.api.agent(&it.place.address, path, &query, DAY).await?;
-        if !answer.status().is_success() {
-            bail!("{}", answer.status());
+        let mut response = inner
+            .api
+            .agent(
+                &inner.location.address,
+                path,
+                &query,
+                READER_CONNECTION_TIMEOUT,
+            )
+            .await?;
+        if !response.status().is_success() {
+            bail!("{}", response.status());
         }
-        while answer.chunk().await?.is_some() {}
+        while response.chunk().await?.is_some() {}
         Ok(())
     }
 
-    fn query<'a>(&'a self, more: &[(&'a str, &'a str)]) -> Vec<(&'a str, &'a str)> {
-        let it = &self.inner;
+    fn query_params<'a>(&'a self, extra_params: &[(&'a str, &'a str)]) -> Vec<(&'a str, &'a str)> {
+        let inner = &self.inner;
         let mut query = vec![
-            ("framework", it.framework.as_str()),
-            ("executor", &it.executor),
-            ("reader", &it.reader),
+            ("framework", inner.framework.as_str()),
+            ("executor", &inner.executor),
+            ("reader", &inner.reader_id),
         ];
-        if let Some(container) = it.container.get() {
+        if let Some(container) = inner.container.get() {
             query.push(("container", container));
         }
-        query.extend_from_slice(more);
+        query.extend_from_slice(extra_params);
         query
     }
 
     /// Asks the agent, or a master where the agent cannot be reached.
-    async fn ask(&self, path: &str, more: &[(&str, &str)], patience: Duration) -> Result<Response> {
-        let (it, query) = (&self.inner, self.query(more));
-        let mut problem = None;
-        if !it.afar.load(Relaxed) {
-            match it
+    async fn request(
+        &self,
+        path: &str,
+        extra_params: &[(&str, &str)],
+        timeout: Duration,
+    ) -> Result<Response> {
+        let (inner, query) = (&self.inner, self.query_params(extra_params));
+        let mut connect_error = None;
+        if !inner.via_master.load(Relaxed) {
+            match inner
                 .api
-                .agent(&it.place.address, path, &query, patience)
+                .agent(&inner.location.address, path, &query, timeout)
                 .await
             {
-                Err(Error::Connection(error)) if error.is_connect() => problem = Some(error),
-                answer => return Ok(answer?),
+                Err(Error::Connection(error)) if error.is_connect() => connect_error = Some(error),
+                response => return Ok(response?),
             }
         }
-        let path = format!("/tepui/v1/agents/{}{path}", it.place.agent);
-        let answer = it.api.read(&path, &query, "*/*", patience).await;
+        let path = format!("/tepui/v1/agents/{}{path}", inner.location.agent);
+        let response = inner.api.read(&path, &query, "*/*", timeout).await;
         // A master's own words are about the way, and not about the task.
-        let answer = answer
+        let response = response
             .ok()
-            .filter(|it| it.headers().contains_key(FROM_AGENT));
-        it.afar.store(answer.is_some(), Relaxed);
-        match (answer, problem) {
-            (Some(answer), _) => Ok(answer),
-            (None, Some(problem)) => Err(Error::Connection(problem).into()),
-            (None, None) => bail!("no master can ask agent {}", it.place.agent),
+            .filter(|it| it.headers().contains_key(AGENT_HEADER));
+        inner.via_master.store(response.is_some(), Relaxed);
+        match (response, connect_error) {
+            (Some(response), _) => Ok(response),
+            (None, Some(connect_error)) => Err(Error::Connection(connect_error).into()),
+            (None, None) => bail!("no master can ask agent {}", inner.location.agent),
         }
     }
 
@@ -326,19 +348,22 @@ impl Source {
     ///
     /// # Errors
     /// As [`Source::copy`].
-    pub(crate) async fn go_back(&self, stream: Stream, lines: usize) -> Result<()> {
-        let mut bytes = LINE.saturating_mul((lines as u64).saturating_add(1));
+    pub(crate) async fn seek_to_last_lines(&self, stream: LogStream, lines: usize) -> Result<()> {
+        let mut bytes = ESTIMATED_LINE_BYTES.saturating_mul((lines as u64).saturating_add(1));
         loop {
-            bytes = bytes.min(ANSWERED);
-            let Some(piece) = self.next(stream, From::Tail(bytes), false).await? else {
+            bytes = bytes.min(MAX_CHUNK_BYTES);
+            let Some(chunk) = self
+                .next_chunk(stream, StartPosition::Tail(bytes), false)
+                .await?
+            else {
                 return Ok(());
             };
-            let at = last_lines(&piece.data, lines);
-            if at.is_none() && bytes < ANSWERED && piece.data.len() as u64 >= bytes {
+            let start = find_last_lines(&chunk.data, lines);
+            if start.is_none() && bytes < MAX_CHUNK_BYTES && chunk.data.len() as u64 >= bytes {
                 bytes *= 8;
                 continue;
             }
-            let begin = piece.at("offset")? + at.unwrap_or(0) as u64;
+            let begin = chunk.position("offset")? + start.unwrap_or(0) as u64;
             self.inner.positions[stream as usize].store(begin, Relaxed);
             return Ok(());
         }
@@ -351,132 +376,152 @@ impl Source {
     /// Our own output cannot be written, or the agent does not let us read.
     pub(crate) async fn copy(
         &self,
-        stream: Stream,
-        from: From,
+        stream: LogStream,
+        from: StartPosition,
         follow: bool,
-        to: &mut To,
+        sink: &mut LogDestination,
     ) -> Result<u64> {
         let mut from = from;
         let mut lost = 0;
-        let mut last = None;
-        let mut waiting = Bytes::new();
+        let mut initial_end = None;
+        let mut pending = Bytes::new();
         loop {
             // The next piece comes while the last one is written.
-            let written = write(to, std::mem::take(&mut waiting));
-            let ((), piece) = tokio::try_join!(written, self.next(stream, from, follow))?;
-            let Some(piece) = piece else {
+            let write_task = write_to_sink(sink, std::mem::take(&mut pending));
+            let ((), chunk) = tokio::try_join!(write_task, self.next_chunk(stream, from, follow))?;
+            let Some(chunk) = chunk else {
                 return Ok(lost);
             };
             let position = &self.inner.positions[stream as usize];
-            let (begin, end) = (piece.at("offset")?, piece.at("end")?);
-            if let From::Start = from {
+            let (begin, end) = (chunk.position("offset")?, chunk.position("end")?);
+            if let StartPosition::Start = from {
                 lost += begin.saturating_sub(position.load(Relaxed));
             }
-            from = From::Start;
-            let got = begin + piece.data.len() as u64;
-            position.store(got, Relaxed);
-            waiting = piece.data;
-            let last = *last.get_or_insert(end);
-            if (piece.ended && got >= end) || (!follow && got >= last) {
-                write(to, waiting).await?;
+            from = StartPosition::Start;
+            let new_position = begin + chunk.data.len() as u64;
+            position.store(new_position, Relaxed);
+            pending = chunk.data;
+            let initial_end = *initial_end.get_or_insert(end);
+            if (chunk.ended && new_position >= end) || (!follow && new_position >= initial_end) {
+                write_to_sink(sink, pending).await?;
                 return Ok(lost);
             }
         }
     }
 
     /// The next bytes of a stream, or news; `None` when there never was anything.
-    async fn next(&self, stream: Stream, from: From, follow: bool) -> Result<Option<Piece>> {
-        let place = match from {
-            From::Start => {
+    async fn next_chunk(
+        &self,
+        stream: LogStream,
+        from: StartPosition,
+        follow: bool,
+    ) -> Result<Option<LogChunk>> {
+        let start_param = match from {
+            StartPosition::Start => {
                 let position = self.inner.positions[stream as usize].load(Relaxed);
                 ("offset", position.to_string())
             }
-            From::Tail(bytes) => ("tail", bytes.to_string()),
+            StartPosition::Tail(bytes) => ("tail", bytes.to_string()),
         };
-        let asked = [("stream", stream.name()), (place.0, place.1.as_str())];
-        self.output(&asked, follow).await
+        let params = [
+            ("stream", stream.name()),
+            (start_param.0, start_param.1.as_str()),
+        ];
+        self.fetch_output(&params, follow).await
     }
 
     /// The answer to one question, which begins with the streams that are meant; `None` when there never was anything.
-    async fn output(&self, asked: &[(&str, &str)], follow: bool) -> Result<Option<Piece>> {
-        let mut pause = PAUSES[0];
-        let (mut away, mut told) = (None, false);
+    async fn fetch_output(
+        &self,
+        params: &[(&str, &str)],
+        follow: bool,
+    ) -> Result<Option<LogChunk>> {
+        let mut backoff = RETRY_BACKOFF[0];
+        let (mut unreachable_since, mut warned) = (None, false);
         loop {
-            let over = *self.inner.over.borrow();
-            let mut more = asked.to_vec();
+            let terminated = *self.inner.terminated.borrow();
+            let mut extra_params = params.to_vec();
             if follow {
-                more.push(("wait", WAIT));
+                extra_params.push(("wait", LONG_POLL_SECONDS));
             }
-            let answer = self.ask("/tepui/v1/output", &more, ANSWER);
-            let problem = match answer.await {
-                Ok(answer) if answer.status() == StatusCode::NOT_FOUND => {
+            let response = self.request("/tepui/v1/output", &extra_params, REQUEST_TIMEOUT);
+            let failure = match response.await {
+                Ok(response) if response.status() == StatusCode::NOT_FOUND => {
                     // Its sandbox is about to be made, unless the task is over.
-                    if over || !follow {
+                    if terminated || !follow {
                         return Ok(None);
                     }
                     None
                 }
-                Ok(answer)
+                Ok(response)
                     if matches!(
-                        answer.status(),
+                        response.status(),
                         StatusCode::BAD_REQUEST | StatusCode::FORBIDDEN
                     ) =>
                 {
-                    bail!("{}", answer.text().await?.trim());
+                    bail!("{}", response.text().await?.trim());
                 }
-                Ok(answer) => match self.piece(answer).await {
-                    Ok(piece) => return Ok(Some(piece)),
+                Ok(response) => match self.parse_chunk(response).await {
+                    Ok(chunk) => return Ok(Some(chunk)),
                     Err(error) => Some(error),
                 },
-                Err(error) if is_refused(&error) => return Err(error.context("not admitted")),
+                Err(error) if is_unauthorized(&error) => return Err(error.context("not admitted")),
                 Err(error) => Some(error),
             };
-            if let Some(problem) = problem {
-                let since = *away.get_or_insert_with(Instant::now);
-                let is_late = since.elapsed() > AWAY;
-                if is_late && !told {
-                    told = true;
-                    let address = &self.inner.place.address;
+            if let Some(failure) = failure {
+                let since = *unreachable_since.get_or_insert_with(Instant::now);
+                let timed_out = since.elapsed() > AGENT_UNREACHABLE_TIMEOUT;
+                if timed_out && !warned {
+                    warned = true;
+                    let address = &self.inner.location.address;
                     eprintln!("tepui: agent {address} does not answer");
                 }
-                if is_late && (over || !follow || self.has_ended().await) {
-                    let missing = match asked.first() {
+                if timed_out && (terminated || !follow || self.is_task_terminated().await) {
+                    let missing = match params.first() {
                         Some((_, stream @ ("stdout" | "stderr"))) => stream,
                         _ => "its output",
                     };
-                    let text = format!(
+                    let message = format!(
                         "agent {} does not answer: the end of {missing} is missing",
-                        self.inner.place.address,
+                        self.inner.location.address,
                     );
-                    return Err(problem.context(Kind::OutputLost.with(text)));
+                    return Err(failure.context(FailureKind::OutputLost.with_message(message)));
                 }
             }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(PAUSES[1]);
+            tokio::time::sleep(backoff).await;
+            backoff = (backoff * 2).min(RETRY_BACKOFF[1]);
         }
     }
 
     /// Whether the masters have given the task up, or heard of its end, while its agent says nothing.
-    async fn has_ended(&self) -> bool {
-        let it = &self.inner;
-        let (framework, id) = (quoted(&it.framework), quoted(&it.executor));
-        let by = |field: &str| Question {
+    async fn is_task_terminated(&self) -> bool {
+        let inner = &self.inner;
+        let (framework, id) = (quote_value(&inner.framework), quote_value(&inner.executor));
+        let query_by = |field: &str| ListQuery {
             path: TASKS.path,
             filter: format!("framework={framework} {field}={id}"),
-            ..Question::default()
+            ..ListQuery::default()
         };
         // A command task is its own executor.
-        let mut rows = by("executor").rows(&it.api).await.unwrap_or_default();
-        rows.extend(by("id").rows(&it.api).await.unwrap_or_default());
-        !rows.is_empty() && rows.iter().all(is_over)
+        let mut rows = query_by("executor")
+            .fetch_all(&inner.api)
+            .await
+            .unwrap_or_default();
+        rows.extend(
+            query_by("id")
+                .fetch_all(&inner.api)
+                .await
+                .unwrap_or_default(),
+        );
+        !rows.is_empty() && rows.iter().all(is_terminated)
     }
 
-    async fn piece(&self, answer: Response) -> Result<Piece> {
-        if !answer.status().is_success() {
-            let status = answer.status();
-            bail!("{status}: {}", answer.text().await?.trim());
+    async fn parse_chunk(&self, response: Response) -> Result<LogChunk> {
+        if !response.status().is_success() {
+            let status = response.status();
+            bail!("{status}: {}", response.text().await?.trim());
         }
-        let headers = answer.headers().iter().filter_map(|(name, value)| {
+        let headers = response.headers().iter().filter_map(|(name, value)| {
             let name = name.as_str().strip_prefix("tepui-")?;
             Some((name.to_owned(), value.to_str().ok()?.to_owned()))
         });
@@ -485,54 +530,54 @@ impl Source {
             let _ = self.inner.container.set(container.clone());
         }
         let ended = headers.contains_key("ended");
-        let places = headers.into_iter();
-        let places = places.filter_map(|(name, value)| Some((name, value.parse().ok()?)));
-        Ok(Piece {
-            places: places.collect(),
+        let positions = headers.into_iter();
+        let positions = positions.filter_map(|(name, value)| Some((name, value.parse().ok()?)));
+        Ok(LogChunk {
+            positions: positions.collect(),
             ended,
-            data: answer.bytes().await?,
+            data: response.bytes().await?,
         })
     }
 }
 
 /// Where the last so many lines begin; `None` when there may be more of them before `data`.
-fn last_lines(data: &[u8], lines: usize) -> Option<usize> {
+fn find_last_lines(data: &[u8], lines: usize) -> Option<usize> {
     // The last line break ends a line, and begins none.
-    let whole = data.strip_suffix(b"\n").unwrap_or(data);
-    let breaks = whole
+    let trimmed = data.strip_suffix(b"\n").unwrap_or(data);
+    let breaks = trimmed
         .iter()
         .enumerate()
         .rev()
         .filter(|(_, it)| **it == b'\n');
     match lines {
         0 => Some(data.len()),
-        _ => breaks.map(|(at, _)| at + 1).nth(lines - 1),
+        _ => breaks.map(|(index, _)| index + 1).nth(lines - 1),
     }
 }
 
 /// Whether the agent does not admit the account: no use in asking again.
-fn is_refused(error: &anyhow::Error) -> bool {
+fn is_unauthorized(error: &anyhow::Error) -> bool {
     let error = error.downcast_ref::<Error>();
-    error.is_some_and(Error::is_not_admitted)
+    error.is_some_and(Error::is_unauthorized)
 }
 
 /// A connection by which the agent knows that we read.
 #[derive(Debug)]
-pub(crate) struct Held(JoinHandle<()>);
+pub(crate) struct AttachGuard(JoinHandle<()>);
 
-impl Drop for Held {
+impl Drop for AttachGuard {
     fn drop(&mut self) {
         self.0.abort();
     }
 }
 
 /// A name for a reader that nobody else has.
-pub(crate) fn reader_name() -> String {
+pub(crate) fn new_reader_id() -> String {
     format!("reader-{}", uuid::Uuid::new_v4().simple())
 }
 
 /// Says that something is missing.
-pub(crate) fn tell_lost(stream: Stream, bytes: u64) {
+pub(crate) fn report_lost(stream: LogStream, bytes: u64) {
     if bytes > 0 {
         let name = stream.name();
         eprintln!(
@@ -542,43 +587,45 @@ pub(crate) fn tell_lost(stream: Stream, bytes: u64) {
 }
 
 /// Writes where that may take as long as it likes.
-async fn write(to: &mut To, data: Bytes) -> Result<()> {
+async fn write_to_sink(sink: &mut LogDestination, data: Bytes) -> Result<()> {
     if data.is_empty() {
         return Ok(());
     }
-    let (stream, data) = match to {
-        To::Memory(all) => {
-            all.extend_from_slice(&data);
+    let (stream, data) = match sink {
+        LogDestination::Memory(buffer) => {
+            buffer.extend_from_slice(&data);
             return Ok(());
         }
-        To::Own(stream) => (*stream, data),
-        To::Lines(stream, lines) => (*stream, lines.take(&data).into()),
+        LogDestination::Stdio(stream) => (*stream, data),
+        LogDestination::Prefixed(stream, prefixer) => (*stream, prefixer.push(&data).into()),
     };
-    put(stream, data).await
+    write_stdio(stream, data).await
 }
 
 /// Writes to a stream of ours, in one piece.
-async fn put(stream: Stream, data: Bytes) -> Result<()> {
-    let written = tokio::task::spawn_blocking(move || {
-        let mut own: Box<dyn Write> = match stream {
-            Stream::Stdout => Box::new(io::stdout().lock()),
-            Stream::Stderr => Box::new(io::stderr().lock()),
+async fn write_stdio(stream: LogStream, data: Bytes) -> Result<()> {
+    let write_task = tokio::task::spawn_blocking(move || {
+        let mut stdio: Box<dyn Write> = match stream {
+            LogStream::Stdout => Box::new(io::stdout().lock()),
+            LogStream::Stderr => Box::new(io::stderr().lock()),
         };
-        own.write_all(&data)?;
-        own.flush()
+        stdio.write_all(&data)?;
+        stdio.flush()
     });
-    Ok(written.await??)
+    Ok(write_task.await??)
 }
 
-impl To {
+impl LogDestination {
     /// Writes what waits for the end of its line.
     ///
     /// # Errors
     /// Our own output cannot be written.
     pub(crate) async fn finish(&mut self) -> Result<()> {
         match self {
-            To::Lines(stream, lines) => put(*stream, lines.end().into()).await,
-            To::Own(_) | To::Memory(_) => Ok(()),
+            LogDestination::Prefixed(stream, prefixer) => {
+                write_stdio(*stream, prefixer.flush().into()).await
+            }
+            LogDestination::Stdio(_) | LogDestination::Memory(_) => Ok(()),
         }
     }
 }
@@ -588,7 +635,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_lines_are_found() {
+    fn finds_start_of_last_lines() {
         for (data, lines, expected) in [
             (&b"a\nb\nc\n"[..], 1, Some(4)),
             (b"a\nb\nc", 1, Some(4)),
@@ -598,18 +645,18 @@ mod tests {
             (b"a\nb", 0, Some(3)),
             (b"", 1, None),
         ] {
-            assert_eq!(last_lines(data, lines), expected, "{data:?} {lines}");
+            assert_eq!(find_last_lines(data, lines), expected, "{data:?} {lines}");
         }
     }
 
     #[test]
-    fn lines_of_several_tasks_stay_whole() {
-        let mut lines = Lines::new("a | ".into());
-        assert_eq!(lines.take(b"one\ntw"), b"a | one\n");
-        assert_eq!(lines.take(b"o\n\nth"), b"a | two\na | \n");
-        assert_eq!(lines.end(), b"a | th\n");
-        assert_eq!(lines.end(), b"");
-        let long = vec![b'x'; LONGEST];
-        assert_eq!(lines.take(&long).len(), 4 + LONGEST + 1);
+    fn prefixer_emits_only_complete_lines() {
+        let mut prefixer = LinePrefixer::new("a | ".into());
+        assert_eq!(prefixer.push(b"one\ntw"), b"a | one\n");
+        assert_eq!(prefixer.push(b"o\n\nth"), b"a | two\na | \n");
+        assert_eq!(prefixer.flush(), b"a | th\n");
+        assert_eq!(prefixer.flush(), b"");
+        let long = vec![b'x'; MAX_LINE_BYTES];
+        assert_eq!(prefixer.push(&long).len(), 4 + MAX_LINE_BYTES + 1);
     }
 }

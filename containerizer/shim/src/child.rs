@@ -1,7 +1,7 @@
 //! From fork to exec: what the task's first process does to itself.
 
 use crate::{
-    protocol::{Bind, Spec},
+    protocol::{BindMount, ShimSpec},
     sys,
 };
 use libc::{c_char, pid_t};
@@ -21,30 +21,30 @@ unsafe extern "C" {
 }
 
 /// A number names a descriptor of this process there.
-const DESCRIPTORS: &CStr = c"/proc/self/fd";
+const PROC_SELF_FD: &CStr = c"/proc/self/fd";
 
 /// Where the three standard descriptors come from.
-pub struct Streams {
+pub struct StdioFds {
     pub stdin: RawFd,
     pub stdout: RawFd,
     pub stderr: RawFd,
 }
 
 /// The task's cgroups, open: while paths lead where we mean. The failure is as that of [`become_task`].
-pub fn open_groups(spec: &Spec<'_>) -> Result<Vec<OwnedFd>, (String, io::Error)> {
+pub fn open_cgroups(spec: &ShimSpec<'_>) -> Result<Vec<OwnedFd>, (String, io::Error)> {
     let open = |file: &&CStr| {
-        let opened = sys::openat(libc::AT_FDCWD, file, libc::O_WRONLY, 0);
-        opened.map_err(|error| (format!("join cgroup {}", file.to_string_lossy()), error))
+        let result = sys::openat(libc::AT_FDCWD, file, libc::O_WRONLY, 0);
+        result.map_err(|error| (format!("join cgroup {}", file.to_string_lossy()), error))
     };
     spec.cgroups.iter().map(open).collect()
 }
 
 /// Moves this process into cgroups: before all else, for what follows is the task's and not ours.
-pub fn join_groups(groups: &[OwnedFd]) -> Result<(), (String, io::Error)> {
-    groups.iter().try_for_each(|file| {
+pub fn join_cgroups(cgroups: &[OwnedFd]) -> Result<(), (String, io::Error)> {
+    cgroups.iter().try_for_each(|file| {
         // "0" is the writer itself.
-        let joined = sys::write(file.as_raw_fd(), b"0");
-        joined
+        let result = sys::write(file.as_raw_fd(), b"0");
+        result
             .map(drop)
             .map_err(|error| ("join a cgroup".into(), error))
     })
@@ -52,19 +52,19 @@ pub fn join_groups(groups: &[OwnedFd]) -> Result<(), (String, io::Error)> {
 
 /// Sees to it that no program runs with more rights than its caller's: `su` would believe an `/etc/shadow`
 /// of the task's.
-pub fn give_up_privileges() -> io::Result<()> {
+pub fn set_no_new_privs() -> io::Result<()> {
     // SAFETY: a plain system call.
-    sys::check(unsafe { libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) }).map(drop)
+    sys::check_errno(unsafe { libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) }).map(drop)
 }
 
 /// Prepares the process, and executes as long as `parent` lives, if there is one to live with. Returns only on failure,
 /// with the step that failed.
-pub fn become_task(
-    spec: &Spec<'_>,
-    streams: &Streams,
+pub fn exec_task(
+    spec: &ShimSpec<'_>,
+    stdio: &StdioFds,
     parent: Option<pid_t>,
 ) -> (String, io::Error) {
-    match prepare(spec, streams, parent) {
+    match setup_and_exec(spec, stdio, parent) {
         Ok(never) => match never {},
         Err(failure) => failure,
     }
@@ -74,61 +74,61 @@ enum Never {}
 
 /// The folder to work in. A task can have others mounted over those above it, with links that lead where its user
 /// may not go: so it is found before, and has to be the same behind the mounts.
-pub struct Workplace<'a> {
+pub struct WorkingDir<'a> {
     path: &'a CStr,
-    identity: Identity,
+    id: FileId,
 }
 
 /// Device and inode.
-pub type Identity = (u64, u64);
+pub type FileId = (u64, u64);
 
 /// Which file or folder that is.
-pub fn identity(file: &impl AsRawFd) -> io::Result<Identity> {
-    let found = sys::status(file)?;
-    Ok((found.st_dev, found.st_ino))
+pub fn file_id(file: &impl AsRawFd) -> io::Result<FileId> {
+    let stat = sys::fstat(file)?;
+    Ok((stat.st_dev, stat.st_ino))
 }
 
-impl Workplace<'_> {
+impl WorkingDir<'_> {
     /// Finds it where paths are the machine's. The failure is as that of [`become_task`].
-    pub fn find(path: &CStr) -> Result<Workplace<'_>, (String, io::Error)> {
-        let (_, identity) = open_folder(path)?;
-        Ok(Workplace { path, identity })
+    pub fn resolve(path: &CStr) -> Result<WorkingDir<'_>, (String, io::Error)> {
+        let (_, id) = open_dir(path)?;
+        Ok(WorkingDir { path, id })
     }
 
     /// Makes it the working directory.
     pub fn enter(&self) -> Result<(), (String, io::Error)> {
-        let (folder, identity) = open_folder(self.path)?;
-        if identity != self.identity {
+        let (dir, id) = open_dir(self.path)?;
+        if id != self.id {
             let error = io::Error::other("another folder is mounted over it");
-            return Err(not_entered(self.path, error));
+            return Err(chdir_error(self.path, error));
         }
         // SAFETY: an open descriptor.
-        let entered = sys::check(unsafe { libc::fchdir(folder.as_raw_fd()) });
-        entered
+        let result = sys::check_errno(unsafe { libc::fchdir(dir.as_raw_fd()) });
+        result
             .map(drop)
-            .map_err(|error| not_entered(self.path, error))
+            .map_err(|error| chdir_error(self.path, error))
     }
 }
 
-fn open_folder(path: &CStr) -> Result<(OwnedFd, Identity), (String, io::Error)> {
+fn open_dir(path: &CStr) -> Result<(OwnedFd, FileId), (String, io::Error)> {
     let opened = sys::openat(libc::AT_FDCWD, path, libc::O_PATH | libc::O_DIRECTORY, 0);
-    let known = opened.and_then(|it| Ok((identity(&it)?, it)));
-    let known = known.map(|(identity, it)| (it, identity));
-    known.map_err(|error| not_entered(path, error))
+    let dir_and_id = opened.and_then(|it| Ok((file_id(&it)?, it)));
+    let dir_and_id = dir_and_id.map(|(id, it)| (it, id));
+    dir_and_id.map_err(|error| chdir_error(path, error))
 }
 
-fn not_entered(path: &CStr, error: io::Error) -> (String, io::Error) {
+fn chdir_error(path: &CStr, error: io::Error) -> (String, io::Error) {
     (format!("enter {}", path.to_string_lossy()), error)
 }
 
-fn prepare(
-    spec: &Spec<'_>,
-    streams: &Streams,
+fn setup_and_exec(
+    spec: &ShimSpec<'_>,
+    stdio: &StdioFds,
     parent: Option<pid_t>,
 ) -> Result<Never, (String, io::Error)> {
-    let at = |step: &'static str| move |error: io::Error| (step.to_owned(), error);
-    if !is_direct(spec) {
-        sys::lead_session();
+    let failed_step = |step: &'static str| move |error: io::Error| (step.to_owned(), error);
+    if !bypasses_shell(spec) {
+        sys::start_session();
     }
 
     if let Some(score) = spec.oom_score_adj {
@@ -137,27 +137,28 @@ fn prepare(
         let _ = std::fs::write("/proc/self/oom_score_adj", score.to_bytes());
     }
     // Only a volume can lead its path elsewhere.
-    let at_risk = spec.cwd.filter(|_| !spec.binds.is_empty());
-    let workplace = at_risk.map(Workplace::find).transpose()?;
+    let cwd_to_verify = spec.cwd.filter(|_| !spec.binds.is_empty());
+    let working_dir = cwd_to_verify.map(WorkingDir::resolve).transpose()?;
     if spec.mount_namespace {
-        mounts(spec)?;
+        setup_mounts(spec)?;
     }
-    for (target, source) in [streams.stdin, streams.stdout, streams.stderr]
+    for (target, source) in [stdio.stdin, stdio.stdout, stdio.stderr]
         .into_iter()
         .enumerate()
     {
         // SAFETY: both are open descriptors. The sources are above 2 (see `above_standard`),
         // so none is overwritten before it was used.
-        sys::check(unsafe { libc::dup2(source, target as RawFd) }).map_err(at("set streams"))?;
+        sys::check_errno(unsafe { libc::dup2(source, target as RawFd) })
+            .map_err(failed_step("set streams"))?;
     }
     if spec.tty.is_some() {
         // SAFETY: a plain system call. The session is new and has no other terminal.
-        sys::check(unsafe { libc::ioctl(0, libc::TIOCSCTTY, 0) })
-            .map_err(at("take the terminal"))?;
+        sys::check_errno(unsafe { libc::ioctl(0, libc::TIOCSCTTY, 0) })
+            .map_err(failed_step("take the terminal"))?;
     }
-    match (workplace, spec.cwd) {
-        (Some(workplace), _) => workplace.enter()?,
-        (None, Some(path)) => sys::enter(path).map_err(|error| not_entered(path, error))?,
+    match (working_dir, spec.cwd) {
+        (Some(working_dir), _) => working_dir.enter()?,
+        (None, Some(path)) => sys::trampoline(path).map_err(|error| chdir_error(path, error))?,
         (None, None) => {}
     }
     // Behind all that opens files, of which the task may have few.
@@ -167,15 +168,15 @@ fn prepare(
             rlim_max: limit.hard,
         };
         // SAFETY: `value` is a valid rlimit; the kernel refuses unknown resources.
-        sys::check(unsafe { libc::setrlimit(limit.resource as _, &value) })
+        sys::check_errno(unsafe { libc::setrlimit(limit.resource as _, &value) })
             .map_err(|error| (format!("set rlimit {}", limit.resource), error))?;
     }
     if let Some((uid, gid)) = spec.user {
         // SAFETY: the slice is valid for its length. Groups go first, while we still may.
         unsafe {
-            sys::check(libc::setgroups(spec.groups.len(), spec.groups.as_ptr()))
-                .and_then(|_| sys::check(libc::setgid(gid)))
-                .and_then(|_| sys::check(libc::setuid(uid)))
+            sys::check_errno(libc::setgroups(spec.groups.len(), spec.groups.as_ptr()))
+                .and_then(|_| sys::check_errno(libc::setgid(gid)))
+                .and_then(|_| sys::check_errno(libc::setuid(uid)))
                 .map_err(|error| (format!("become user {uid}:{gid}"), error))?;
         }
     }
@@ -183,48 +184,51 @@ fn prepare(
     // clears it; the parent may have died before, then nobody would be told.
     unsafe {
         libc::umask(0o022);
-        sys::check(libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL))
-            .map_err(at("bind the task's life to the shim's"))?;
+        sys::check_errno(libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL))
+            .map_err(failed_step("bind the task's life to the shim's"))?;
     }
     // Who covers files of the machine for himself alone must not run programs of root's that read them. And without mounts
     // of its own a task sees what others, who are root in their containers, have made programs of root's.
-    let covers = spec.binds.iter().any(|it| !is_beneath(it.to, spec));
-    if !is_root(spec) && (covers || !spec.mount_namespace) {
-        give_up_privileges().map_err(at("give up further privileges"))?;
+    let mounts_over_host_path = spec
+        .binds
+        .iter()
+        .any(|it| !is_in_task_writable_dir(it.to, spec));
+    if !runs_as_root(spec) && (mounts_over_host_path || !spec.mount_namespace) {
+        set_no_new_privs().map_err(failed_step("give up further privileges"))?;
     }
     // SAFETY: a plain system call. Of who died before the death signal was set nobody tells us.
     if parent.is_some_and(|it| it != unsafe { libc::getppid() }) {
         return Err(("find the shim".into(), io::ErrorKind::NotFound.into()));
     }
-    sys::reset_signals();
-    Err(execute(spec))
+    sys::unblock_signals();
+    Err(exec_program(spec))
 }
 
 /// Whether the task runs with all rights that we have.
-pub fn is_root(spec: &Spec<'_>) -> bool {
+pub fn runs_as_root(spec: &ShimSpec<'_>) -> bool {
     spec.user.is_none_or(|(uid, _)| uid == 0)
 }
 
 /// Whether a path is in a folder of the task's own: one in which [`sys::find`] follows no link, and that it does not
 /// leave again.
-fn is_beneath(path: &CStr, spec: &Spec<'_>) -> bool {
-    let found = sys::innermost(path, &spec.beneath);
-    found.is_some_and(|(_, rest)| rest.split(|it| *it == b'/').all(|it| it != b".."))
+fn is_in_task_writable_dir(path: &CStr, spec: &ShimSpec<'_>) -> bool {
+    let matched = sys::innermost_dir(path, &spec.task_writable_dirs);
+    matched.is_some_and(|(_, rest)| rest.split(|it| *it == b'/').all(|it| it != b".."))
 }
 
 /// Whether a program takes the place of its shell. Then the shim leads the session, as the shell would: programs call
 /// `setsid`, which no leader may. Only an init can do so, whom the signals to its group do not reach.
-pub fn is_direct(spec: &Spec<'_>) -> bool {
-    !spec.words.is_empty()
+pub fn bypasses_shell(spec: &ShimSpec<'_>) -> bool {
+    !spec.direct_argv.is_empty()
         && spec.pid_namespace
-        && spec.join.is_none()
+        && spec.join_pid.is_none()
         && spec.tty.is_none()
-        && spec.env.iter().all(|it| passes_a_shell(it))
+        && spec.env.iter().all(|it| is_preserved_by_shell(it))
 }
 
 /// Whether a shell hands a variable on to its programs as it is.
-fn passes_a_shell(line: &CStr) -> bool {
-    let name = line
+fn is_preserved_by_shell(variable: &CStr) -> bool {
+    let name = variable
         .to_bytes()
         .split(|it| *it == b'=')
         .next()
@@ -235,20 +239,20 @@ fn passes_a_shell(line: &CStr) -> bool {
         && ![&b"PWD"[..], b"OLDPWD", b"IFS", b"OPTIND"].contains(&name)
 }
 
-fn execute(spec: &Spec<'_>) -> (String, io::Error) {
+fn exec_program(spec: &ShimSpec<'_>) -> (String, io::Error) {
     let Some(program) = spec.program else {
         return ("execute".into(), io::ErrorKind::InvalidInput.into());
     };
-    let pointers = |texts: &[&CStr]| -> Vec<*const c_char> {
-        texts
+    let to_pointers = |strings: &[&CStr]| -> Vec<*const c_char> {
+        strings
             .iter()
             .map(|it| it.as_ptr())
             .chain([ptr::null()])
             .collect()
     };
     let run = |program: &CStr, arguments: &[&CStr], environment: &[&CStr]| {
-        let arguments = pointers(arguments);
-        let environment = pointers(environment);
+        let arguments = to_pointers(arguments);
+        let environment = to_pointers(environment);
         // SAFETY: both arrays end in NULL and live until exec; nobody else reads `environ` meanwhile. In memory that
         // the shim has as well (`sys::spawn`), it is left with theirs, which never goes.
         unsafe {
@@ -256,68 +260,73 @@ fn execute(spec: &Spec<'_>) -> (String, io::Error) {
             libc::execvp(program.as_ptr(), arguments.as_ptr());
         }
     };
-    if let Some(first) = spec.words.first()
-        && is_direct(spec)
-        && let Ok(place) = std::env::current_dir()
+    if let Some(first) = spec.direct_argv.first()
+        && bypasses_shell(spec)
+        && let Ok(pwd) = std::env::current_dir()
     {
         // The one thing that the shell adds.
-        let place = [b"PWD=", place.as_os_str().as_bytes()].concat();
-        let place = CString::new(place).unwrap_or_default();
-        let environment: Vec<&CStr> = spec.env.iter().copied().chain([&*place]).collect();
-        run(first, &spec.words, &environment);
+        let pwd = [b"PWD=", pwd.as_os_str().as_bytes()].concat();
+        let pwd = CString::new(pwd).unwrap_or_default();
+        let environment: Vec<&CStr> = spec.env.iter().copied().chain([&*pwd]).collect();
+        run(first, &spec.direct_argv, &environment);
         // The shell says why there is none, in its words.
     }
     run(program, &spec.args, &spec.env);
     let error = io::Error::last_os_error();
     let program = program.to_string_lossy();
     // The kernel says the same of both.
-    let found = error.kind() == io::ErrorKind::NotFound && std::path::Path::new(&*program).exists();
-    let what = if found { "the interpreter of " } else { "" };
-    (format!("execute {what}{program}"), error)
+    let program_exists =
+        error.kind() == io::ErrorKind::NotFound && std::path::Path::new(&*program).exists();
+    let qualifier = if program_exists {
+        "the interpreter of "
+    } else {
+        ""
+    };
+    (format!("execute {qualifier}{program}"), error)
 }
 
 /// Enters a new mount namespace. Below a `chroot` this fails: `/` is no mount point there.
-pub fn own_mounts() -> io::Result<()> {
-    let none = ptr::null::<c_char>();
+pub fn unshare_mount_namespace() -> io::Result<()> {
+    let null = ptr::null::<c_char>();
     // Mounts of the host go on to appear here, ours do not appear there.
     let flags = libc::MS_REC | libc::MS_SLAVE;
     // SAFETY: paths end in NUL, absent arguments are NULL, as mount allows.
     unsafe {
-        sys::check(libc::unshare(libc::CLONE_NEWNS))?;
-        sys::check(libc::mount(none, c"/".as_ptr(), none, flags, ptr::null()))?;
+        sys::check_errno(libc::unshare(libc::CLONE_NEWNS))?;
+        sys::check_errno(libc::mount(null, c"/".as_ptr(), null, flags, ptr::null()))?;
     }
     Ok(())
 }
 
 /// Mounts the `/proc` of this process' pid namespace.
-pub fn own_proc() -> io::Result<()> {
+pub fn mount_proc() -> io::Result<()> {
     let flags = libc::MS_NOSUID | libc::MS_NODEV | libc::MS_NOEXEC;
     let proc = c"proc".as_ptr();
     // SAFETY: paths end in NUL, absent arguments are NULL, as mount allows.
-    sys::check(unsafe { libc::mount(proc, c"/proc".as_ptr(), proc, flags, ptr::null()) })?;
+    sys::check_errno(unsafe { libc::mount(proc, c"/proc".as_ptr(), proc, flags, ptr::null()) })?;
     Ok(())
 }
 
-fn mounts(spec: &Spec<'_>) -> Result<(), (String, io::Error)> {
-    own_mounts().map_err(|error| ("make a mount namespace".to_owned(), error))?;
-    for folder in spec.harmless.iter().filter(|_| !is_root(spec)) {
-        match make_harmless(folder) {
+fn setup_mounts(spec: &ShimSpec<'_>) -> Result<(), (String, io::Error)> {
+    unshare_mount_namespace().map_err(|error| ("make a mount namespace".to_owned(), error))?;
+    for dir in spec.nosuid_dirs.iter().filter(|_| !runs_as_root(spec)) {
+        match remount_nosuid_nodev(dir) {
             // A disk that was taken out.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             // One that does not work keeps no task from running, and gives no rights either.
-            Err(_) => give_up_privileges().map_err(|error| {
-                let folder = folder.to_string_lossy();
-                (format!("keep {folder} from giving rights"), error)
+            Err(_) => set_no_new_privs().map_err(|error| {
+                let dir = dir.to_string_lossy();
+                (format!("keep {dir} from giving rights"), error)
             })?,
             Ok(()) => {}
         }
     }
     if !spec.binds.is_empty() {
         // One of them may cover `/proc`, and the others must not be led elsewhere by what the task has put there.
-        sys::enter(DESCRIPTORS).map_err(|error| not_entered(DESCRIPTORS, error))?;
+        sys::trampoline(PROC_SELF_FD).map_err(|error| chdir_error(PROC_SELF_FD, error))?;
     }
     for bind in &spec.binds {
-        mount_bind(bind, spec).map_err(|error| {
+        mount_volume(bind, spec).map_err(|error| {
             (
                 format!(
                     "mount {} at {}",
@@ -329,68 +338,70 @@ fn mounts(spec: &Spec<'_>) -> Result<(), (String, io::Error)> {
         })?;
     }
     if spec.pid_namespace {
-        own_proc().map_err(|error| ("mount /proc".to_owned(), error))?;
+        mount_proc().map_err(|error| ("mount /proc".to_owned(), error))?;
     }
     Ok(())
 }
 
 /// Mounts a folder at its own place, where nothing in it can give rights: who is root in a container may have put a
 /// `su` of his own there, or the disk of the machine. So it is for all that is mounted in the folder.
-fn make_harmless(folder: &CStr) -> io::Result<()> {
-    bind(folder, folder)?;
-    match sys::restrict_all(folder, libc::MOUNT_ATTR_NOSUID | libc::MOUNT_ATTR_NODEV) {
+fn remount_nosuid_nodev(dir: &CStr) -> io::Result<()> {
+    bind_mount(dir, dir)?;
+    match sys::add_mount_flags_recursive(dir, libc::MOUNT_ATTR_NOSUID | libc::MOUNT_ATTR_NODEV) {
         // An older kernel, or a filter that does not know the call, for we may mount. What is mounted in the folder
         // stays as it is then.
         Err(error) if matches!(error.raw_os_error(), Some(libc::ENOSYS | libc::EPERM)) => {
-            sys::restrict(folder, libc::MS_NOSUID | libc::MS_NODEV)
+            sys::add_mount_flags(dir, libc::MS_NOSUID | libc::MS_NODEV)
         }
-        done => done,
+        result => result,
     }
 }
 
-fn bind(from: &CStr, to: &CStr) -> io::Result<()> {
-    let none = ptr::null::<c_char>();
+fn bind_mount(from: &CStr, to: &CStr) -> io::Result<()> {
+    let null = ptr::null::<c_char>();
     let flags = libc::MS_BIND | libc::MS_REC;
     // SAFETY: paths end in NUL, absent arguments are NULL.
-    sys::check(unsafe { libc::mount(from.as_ptr(), to.as_ptr(), none, flags, ptr::null()) })
+    sys::check_errno(unsafe { libc::mount(from.as_ptr(), to.as_ptr(), null, flags, ptr::null()) })
         .map(drop)
 }
 
 /// Finds what a task is to see elsewhere. Where it does not write itself, that has to be what its user could reach:
 /// mounted elsewhere, a file is not guarded by the folders above it any more.
-fn find_source(path: &CStr, spec: &Spec<'_>) -> io::Result<OwnedFd> {
-    let find = || sys::find(path, &spec.beneath);
-    match spec.user.filter(|_| !is_root(spec)) {
-        Some(user) if !is_beneath(path, spec) => sys::as_user(user, &spec.groups, find),
-        _ => find(),
+fn open_volume_source(path: &CStr, spec: &ShimSpec<'_>) -> io::Result<OwnedFd> {
+    let open = || sys::open_mount_path(path, &spec.task_writable_dirs);
+    match spec.user.filter(|_| !runs_as_root(spec)) {
+        Some(user) if !is_in_task_writable_dir(path, spec) => {
+            sys::with_fs_user(user, &spec.groups, open)
+        }
+        _ => open(),
     }
 }
 
 /// Mounts a volume. The working directory is [`DESCRIPTORS`].
-fn mount_bind(it: &Bind<'_>, spec: &Spec<'_>) -> io::Result<()> {
+fn mount_volume(volume: &BindMount<'_>, spec: &ShimSpec<'_>) -> io::Result<()> {
     // By descriptor: a task of the same user may swap what the names stand for.
-    let name = |fd: &OwnedFd| CString::new(fd.as_raw_fd().to_string());
+    let fd_path = |fd: &OwnedFd| CString::new(fd.as_raw_fd().to_string());
     let (from, to) = (
-        find_source(it.from, spec)?,
-        sys::find(it.to, &spec.beneath)?,
+        open_volume_source(volume.from, spec)?,
+        sys::open_mount_path(volume.to, &spec.task_writable_dirs)?,
     );
-    bind(&name(&from)?, &name(&to)?)?;
-    if it.read_only {
+    bind_mount(&fd_path(&from)?, &fd_path(&to)?)?;
+    if volume.read_only {
         // The kernel takes read-only in a second step only, at what is mounted there now.
-        let mounted = sys::find(it.to, &spec.beneath)?;
-        sys::restrict(&name(&mounted)?, libc::MS_RDONLY)?;
+        let mounted = sys::open_mount_path(volume.to, &spec.task_writable_dirs)?;
+        sys::add_mount_flags(&fd_path(&mounted)?, libc::MS_RDONLY)?;
     }
     Ok(())
 }
 
 /// Moves a descriptor out of the way of 0, 1 and 2.
-pub fn above_standard(fd: OwnedFd) -> io::Result<OwnedFd> {
+pub fn move_above_stdio(fd: OwnedFd) -> io::Result<OwnedFd> {
     if fd.as_raw_fd() > 2 {
         return Ok(fd);
     }
     // SAFETY: an open descriptor of ours; the copy is ours alone.
     unsafe {
-        let copy = sys::check(libc::fcntl(fd.as_raw_fd(), libc::F_DUPFD_CLOEXEC, 3))?;
+        let copy = sys::check_errno(libc::fcntl(fd.as_raw_fd(), libc::F_DUPFD_CLOEXEC, 3))?;
         Ok(OwnedFd::from_raw_fd(copy))
     }
 }

@@ -4,7 +4,7 @@
 //! and in a user namespace of its own. So whatever is opened with our rights is opened [before](Entry).
 
 use crate::{
-    child::{self, Streams, Workplace, above_standard, identity},
+    child::{self, StdioFds, WorkingDir, file_id, move_above_stdio},
     protocol, sys,
 };
 use std::{
@@ -14,49 +14,52 @@ use std::{
 };
 
 /// Exit code that says that the command could not be run; the reason is on standard output.
-const FAILED: i32 = 1;
+const EXIT_FAILED: i32 = 1;
 
 /// Runs the command of the spec on standard input: a length line, that many bytes, and then
 /// the pipe stays open for as long as the agent wants the command to live. Prints
 /// `status <wait status>` or `failed <text>`.
 pub fn run() -> i32 {
-    let answer = match execute() {
+    let reply = match run_command() {
         Ok(status) => format!("status {status}\n"),
-        Err(text) => format!("failed {text}\n"),
+        Err(message) => format!("failed {message}\n"),
     };
-    let _ = sys::write(1, answer.as_bytes());
-    i32::from(answer.starts_with('f')) * FAILED
+    let _ = sys::write(1, reply.as_bytes());
+    i32::from(reply.starts_with('f')) * EXIT_FAILED
 }
 
-fn execute() -> Result<i32, String> {
+fn run_command() -> Result<i32, String> {
     let bytes = read_spec().map_err(|error| format!("spec: {error}"))?;
     let mut spec = protocol::parse(&bytes)?;
-    sys::take_signals();
+    sys::block_signals();
     let signals = sys::signal_fd().map_err(|error| format!("signalfd: {error}"))?;
     let null = sys::openat(libc::AT_FDCWD, c"/dev/null", libc::O_RDWR, 0)
-        .and_then(above_standard)
+        .and_then(move_above_stdio)
         .map_err(|error| format!("/dev/null: {error}"))?;
-    let failed = |(step, error): (String, io::Error)| format!("{step}: {error}");
-    let groups = child::open_groups(&spec).map_err(failed)?;
-    if let Some(pid) = spec.join {
-        let workplace = spec.cwd.take().map(Workplace::find).transpose();
-        let workplace = workplace.map_err(failed)?;
-        let entered = Entry::open(pid, spec.started).and_then(Entry::enter);
+    let format_error = |(step, error): (String, io::Error)| format!("{step}: {error}");
+    let cgroups = child::open_cgroups(&spec).map_err(format_error)?;
+    if let Some(pid) = spec.join_pid {
+        let working_dir = spec.cwd.take().map(WorkingDir::resolve).transpose();
+        let working_dir = working_dir.map_err(format_error)?;
+        let entered =
+            TaskNamespaces::open(pid, spec.join_start_time).and_then(TaskNamespaces::enter);
         entered.map_err(|error| format!("enter the namespaces of process {pid}: {error}"))?;
-        workplace.map_or(Ok(()), |it| it.enter()).map_err(failed)?;
+        working_dir
+            .map_or(Ok(()), |it| it.enter())
+            .map_err(format_error)?;
     }
-    let (fail_read, fail_write) = sys::pipe().map_err(|error| format!("pipe: {error}"))?;
+    let (error_reader, error_writer) = sys::pipe().map_err(|error| format!("pipe: {error}"))?;
     let child = match sys::fork().map_err(|error| format!("fork: {error}"))? {
         0 => {
-            let streams = Streams {
+            let stdio = StdioFds {
                 stdin: null.as_raw_fd(),
                 stdout: null.as_raw_fd(),
                 stderr: null.as_raw_fd(),
             };
-            let (step, error) = (child::join_groups(&groups).err())
-                .unwrap_or_else(|| child::become_task(&spec, &streams, None));
+            let (step, error) = (child::join_cgroups(&cgroups).err())
+                .unwrap_or_else(|| child::exec_task(&spec, &stdio, None));
             let _ = sys::write(
-                fail_write.as_raw_fd(),
+                error_writer.as_raw_fd(),
                 format!("{step}: {error}").as_bytes(),
             );
             // SAFETY: ends the child without running anything of the parent's.
@@ -64,58 +67,58 @@ fn execute() -> Result<i32, String> {
         }
         pid => pid,
     };
-    drop(fail_write);
+    drop(error_writer);
     // The task may keep it from ever running: by a program on a file system that does not answer, or a signal.
-    if !speaks(&fail_read) {
+    if !wait_readable(&error_reader) {
         sys::kill(child, libc::SIGKILL);
         return Err("the agent gave up".into());
     }
-    let mut text = [0; 512];
-    let length = sys::read(fail_read.as_raw_fd(), &mut text).unwrap_or(0);
+    let mut message = [0; 512];
+    let length = sys::read(error_reader.as_raw_fd(), &mut message).unwrap_or(0);
     if length > 0 {
         let _ = sys::wait(child);
-        return Err(String::from_utf8_lossy(&text[..length]).into_owned());
+        return Err(String::from_utf8_lossy(&message[..length]).into_owned());
     }
-    let by_itself = supervise(child, &signals);
+    let exited = wait_for_exit(child, &signals);
     // What the command left running in its process group goes with it. Before the command is reaped: its number could
     // be another group's after that.
     sys::kill(-child, libc::SIGKILL);
     let status = sys::wait(child).map_err(|error| format!("wait: {error}"))?;
-    by_itself
+    exited
         .then_some(status)
         .ok_or_else(|| "the agent gave up".into())
 }
 
 /// Waits until there is something to read, or the end of it; `false` when standard input ends before.
-fn speaks(pipe: &OwnedFd) -> bool {
-    let mut descriptors = [pipe.as_raw_fd(), 0].map(|fd| libc::pollfd {
+fn wait_readable(pipe: &OwnedFd) -> bool {
+    let mut poll_fds = [pipe.as_raw_fd(), 0].map(|fd| libc::pollfd {
         fd,
         events: libc::POLLIN,
         revents: 0,
     });
-    while descriptors.iter().all(|it| it.revents == 0) {
-        sys::poll(&mut descriptors, -1);
+    while poll_fds.iter().all(|it| it.revents == 0) {
+        sys::poll(&mut poll_fds, -1);
     }
-    descriptors[0].revents != 0
+    poll_fds[0].revents != 0
 }
 
 /// Waits for the end of the child, or of standard input. Whether it was the child's.
-fn supervise(child: libc::pid_t, signals: &OwnedFd) -> bool {
+fn wait_for_exit(child: libc::pid_t, signals: &OwnedFd) -> bool {
     loop {
-        let mut descriptors = [signals.as_raw_fd(), 0].map(|fd| libc::pollfd {
+        let mut poll_fds = [signals.as_raw_fd(), 0].map(|fd| libc::pollfd {
             fd,
             events: libc::POLLIN,
             revents: 0,
         });
-        sys::poll(&mut descriptors, -1);
-        let mut ended = descriptors[1].revents != 0;
+        sys::poll(&mut poll_fds, -1);
+        let mut aborted = poll_fds[1].revents != 0;
         while let Some((signal, _)) = sys::next_signal(signals.as_raw_fd()) {
-            ended |= signal != libc::SIGCHLD;
+            aborted |= signal != libc::SIGCHLD;
         }
-        if sys::has_ended(child) {
+        if sys::has_exited(child) {
             return true;
         }
-        if ended {
+        if aborted {
             return false;
         }
     }
@@ -137,38 +140,39 @@ fn read_spec() -> io::Result<Vec<u8>> {
         }
     }
     let mut spec = vec![0; length];
-    let mut at = 0;
-    while at < length {
-        match sys::read(0, &mut spec[at..])? {
+    let mut offset = 0;
+    while offset < length {
+        match sys::read(0, &mut spec[offset..])? {
             0 => return Err(io::ErrorKind::UnexpectedEof.into()),
-            count => at += count,
+            count => offset += count,
         }
     }
     Ok(spec)
 }
 
 /// The way into the pid and mount namespaces of a process.
-struct Entry {
-    pids: File,
-    mounts: File,
+struct TaskNamespaces {
+    pid_ns: File,
+    mount_ns: File,
     /// Whether programs there may not give their callers more rights.
-    confined: bool,
+    no_new_privs: bool,
 }
 
-impl Entry {
-    fn open(pid: u32, started: Option<u64>) -> io::Result<Entry> {
+impl TaskNamespaces {
+    fn open(pid: u32, start_time: Option<u64>) -> io::Result<TaskNamespaces> {
         let open = |name: &str| File::open(format!("/proc/{pid}/{name}"));
-        let mounts = open("ns/mnt")?;
+        let mount_ns = open("ns/mnt")?;
         let mut status = String::new();
         open("status")?.read_to_string(&mut status)?;
-        let entry = Entry {
-            pids: open("ns/pid")?,
-            confined: status.contains("\nNoNewPrivs:\t1\n") || !is_of_our_users(&mounts)?,
-            mounts,
+        let namespaces = TaskNamespaces {
+            pid_ns: open("ns/pid")?,
+            no_new_privs: status.contains("\nNoNewPrivs:\t1\n")
+                || !is_owned_by_own_user_ns(&mount_ns)?,
+            mount_ns,
         };
         // Looked at last: then all of these were of the process that is meant, and no later one of its number.
-        match started.is_none_or(|it| sys::start_time(pid as libc::pid_t) == Some(it)) {
-            true => Ok(entry),
+        match start_time.is_none_or(|it| sys::start_time(pid as libc::pid_t) == Some(it)) {
+            true => Ok(namespaces),
             false => Err(io::ErrorKind::NotFound.into()),
         }
     }
@@ -176,14 +180,14 @@ impl Entry {
     /// Enters; children are born in the pid namespace. That leaves us in the root of these mounts.
     fn enter(self) -> io::Result<()> {
         for (namespace, kind) in [
-            (self.pids, libc::CLONE_NEWPID),
-            (self.mounts, libc::CLONE_NEWNS),
+            (self.pid_ns, libc::CLONE_NEWPID),
+            (self.mount_ns, libc::CLONE_NEWNS),
         ] {
             // SAFETY: an open descriptor of a namespace.
-            sys::check(unsafe { libc::setns(namespace.as_raw_fd(), kind) })?;
+            sys::check_errno(unsafe { libc::setns(namespace.as_raw_fd(), kind) })?;
         }
-        match self.confined {
-            true => child::give_up_privileges(),
+        match self.no_new_privs {
+            true => child::set_no_new_privs(),
             false => Ok(()),
         }
     }
@@ -193,40 +197,44 @@ impl Entry {
 const NS_GET_USERNS: libc::Ioctl = 0xb701;
 
 /// Whether a namespace belongs to the users that we know: who is root in one of his own may mount in his.
-fn is_of_our_users(namespace: &File) -> io::Result<bool> {
+fn is_owned_by_own_user_ns(namespace: &File) -> io::Result<bool> {
     // SAFETY: an open descriptor; the answer is one that is ours alone.
     let owner = unsafe {
         let owner = libc::ioctl(namespace.as_raw_fd(), NS_GET_USERNS);
-        match sys::check(owner) {
+        match sys::check_errno(owner) {
             Ok(owner) => OwnedFd::from_raw_fd(owner),
             // It is none of ours and of those below it, or the kernel is older than 4.9.
             Err(_) => return Ok(false),
         }
     };
-    Ok(identity(&owner)? == identity(&File::open("/proc/self/ns/user")?)?)
+    Ok(file_id(&owner)? == file_id(&File::open("/proc/self/ns/user")?)?)
 }
 
 /// Prints which namespaces can be made here, found out by doing for each what a task does.
-pub fn probe() -> i32 {
-    let mut found = String::new();
+pub fn probe_namespaces() -> i32 {
+    let mut supported = String::new();
     // In a child each, since the process that tried may not try again.
-    if succeeds(sys::fork, || child::own_mounts().is_ok()) {
-        found.push_str("mount");
+    if succeeds_in_child(sys::fork, || child::unshare_mount_namespace().is_ok()) {
+        supported.push_str("mount");
         // A pid namespace is of use only with a /proc of its own.
-        let own_proc = || child::own_mounts().and_then(|()| child::own_proc()).is_ok();
+        let can_mount_proc = || {
+            child::unshare_mount_namespace()
+                .and_then(|()| child::mount_proc())
+                .is_ok()
+        };
         // Forked as shims are: a filter may refuse this and nothing else that makes namespaces.
-        if succeeds(sys::fork_init, own_proc) {
-            found.push_str(" pid");
+        if succeeds_in_child(sys::fork_into_pid_namespace, can_mount_proc) {
+            supported.push_str(" pid");
         }
     }
-    println!("{found}");
+    println!("{supported}");
     0
 }
 
-fn succeeds(fork: fn() -> io::Result<libc::pid_t>, what: impl FnOnce() -> bool) -> bool {
+fn succeeds_in_child(fork: fn() -> io::Result<libc::pid_t>, test: impl FnOnce() -> bool) -> bool {
     match fork() {
         // SAFETY: ends the child at once.
-        Ok(0) => unsafe { libc::_exit(i32::from(!what())) },
+        Ok(0) => unsafe { libc::_exit(i32::from(!test())) },
         Ok(pid) => sys::wait(pid).is_ok_and(|status| status == 0),
         Err(_) => false,
     }

@@ -12,9 +12,9 @@
 //! folder is gone. This process ends when the agent has gone; its shims live on.
 
 use crate::{
-    child::above_standard,
+    child::move_above_stdio,
     packets,
-    supervise::{self, Home},
+    supervise::{self, ContainerDir},
     sys,
 };
 use std::{
@@ -24,66 +24,68 @@ use std::{
 };
 
 /// Longest order: a path, as the kernel has it, and what is behind it.
-const LONGEST_ORDER: usize = 4096 + INIT.len();
+const MAX_REQUEST_LEN: usize = 4096 + INIT_SUFFIX.len();
 
 /// Behind the path in an order.
-const INIT: &[u8] = b"\0init";
+const INIT_SUFFIX: &[u8] = b"\0init";
 
 /// Bytes of a spec that come in one packet: no less than the agent sends.
-const PACKET: usize = 16 << 10;
+const MAX_PACKET_LEN: usize = 16 << 10;
 
 /// Last record of a spec, with the end of the one before.
-const END: &[u8] = b"\0end\0";
+const SPEC_END: &[u8] = b"\0end\0";
 
 /// What a shim says first.
-const FORKED: &[u8] = b"forked\n";
+const FORKED_REPLY: &[u8] = b"forked\n";
 
 /// Forks shims until the agent has gone.
 pub fn run() -> i32 {
-    let Ok(orders) = prepare() else { return 1 };
-    let mut title = Title::find();
+    let Ok(requests) = init_server() else {
+        return 1;
+    };
+    let mut title = ProcessTitle::current();
     loop {
         let mut path = Vec::new();
-        let order = packets::receive(orders.as_raw_fd(), &mut path, LONGEST_ORDER);
-        let Ok(beside) = order else { return 1 };
+        let request = packets::receive(requests.as_raw_fd(), &mut path, MAX_REQUEST_LEN);
+        let Ok(descriptors) = request else { return 1 };
         if path.is_empty() {
             return 0;
         }
-        let is_init = path.ends_with(INIT);
+        let is_init = path.ends_with(INIT_SUFFIX);
         if is_init {
-            path.truncate(path.len() - INIT.len());
+            path.truncate(path.len() - INIT_SUFFIX.len());
         }
-        let (Ok([folder, agent]), Ok(path)) =
-            (<[OwnedFd; 2]>::try_from(beside), CString::new(path))
+        let (Ok([dir_fd, agent]), Ok(path)) =
+            (<[OwnedFd; 2]>::try_from(descriptors), CString::new(path))
         else {
             continue;
         };
         let forked = match is_init {
-            true => sys::fork_init(),
+            true => sys::fork_into_pid_namespace(),
             false => sys::fork(),
         };
         match forked {
             Ok(0) => {
-                drop(orders);
+                drop(requests);
                 if let Some(title) = &mut title {
-                    title.show(path.as_bytes());
+                    title.set(path.as_bytes());
                 }
-                let code = shim(&Home { path, folder }, agent);
+                let exit_code = run_shim(&ContainerDir { path, fd: dir_fd }, agent);
                 // SAFETY: ends the process. Nothing waits in a buffer, and to clean up what goes anyway costs.
-                unsafe { libc::_exit(code) }
+                unsafe { libc::_exit(exit_code) }
             }
             Ok(_) => {}
             Err(error) => {
-                let text = format!("failed fork: {error}\n");
-                let _ = packets::send(agent.as_raw_fd(), text.as_bytes(), None);
+                let reply = format!("failed fork: {error}\n");
+                let _ = packets::send(agent.as_raw_fd(), reply.as_bytes(), None);
             }
         }
     }
 }
 
 /// Moves the socket out of the way of the standard descriptors, and sets what all shims begin with.
-fn prepare() -> io::Result<OwnedFd> {
-    sys::take_signals();
+fn init_server() -> io::Result<OwnedFd> {
+    sys::block_signals();
     // SAFETY: plain system calls, and standard input is ours alone. What is meant for the agent's terminal
     // is not meant for shims. Nobody waits for them, so the kernel has to keep nothing of them.
     let input = unsafe {
@@ -91,66 +93,66 @@ fn prepare() -> io::Result<OwnedFd> {
         libc::signal(libc::SIGCHLD, libc::SIG_IGN);
         OwnedFd::from_raw_fd(0)
     };
-    let orders = above_standard(input)?;
+    let requests = move_above_stdio(input)?;
     // It becomes standard input, as the lowest that is free.
     let null = sys::openat(libc::AT_FDCWD, c"/dev/null", libc::O_RDWR, 0)?;
     let _ = null.into_raw_fd();
-    Ok(orders)
+    Ok(requests)
 }
 
 /// What a forked shim does with its life.
-fn shim(home: &Home, agent: OwnedFd) -> i32 {
+fn run_shim(container_dir: &ContainerDir, agent: OwnedFd) -> i32 {
     // SAFETY: a plain system call. The task is waited for.
     unsafe { libc::signal(libc::SIGCHLD, libc::SIG_DFL) };
-    let own = sys::pidfd(std::process::id() as libc::pid_t);
-    let first = match &own {
-        Ok(_) => FORKED.to_owned(),
+    let pidfd = sys::pidfd_open(std::process::id() as libc::pid_t);
+    let greeting = match &pidfd {
+        Ok(_) => FORKED_REPLY.to_owned(),
         Err(error) => format!("failed pidfd: {error}\n").into_bytes(),
     };
-    let sent = packets::send(agent.as_raw_fd(), &first, own.as_ref().ok());
-    if sent.is_err() || own.is_err() {
+    let sent = packets::send(agent.as_raw_fd(), &greeting, pidfd.as_ref().ok());
+    if sent.is_err() || pidfd.is_err() {
         return 1;
     }
-    drop(own);
+    drop(pidfd);
     let mut spec = Vec::new();
-    while !spec.ends_with(END) {
-        let before = spec.len();
-        let received = packets::receive(agent.as_raw_fd(), &mut spec, PACKET);
-        if received.is_err() || spec.len() == before {
+    while !spec.ends_with(SPEC_END) {
+        let previous_len = spec.len();
+        let received = packets::receive(agent.as_raw_fd(), &mut spec, MAX_PACKET_LEN);
+        if received.is_err() || spec.len() == previous_len {
             // The agent has died: the next one begins anew.
             return 1;
         }
     }
     let mut agent = Some(agent);
-    supervise::task(home, &spec, |text| {
+    supervise::run_task(container_dir, &spec, |reply| {
         // There is one answer.
         if let Some(agent) = agent.take() {
-            let _ = packets::send(agent.as_raw_fd(), text.as_bytes(), None);
+            let _ = packets::send(agent.as_raw_fd(), reply.as_bytes(), None);
         }
     })
 }
 
 /// The command line of this process, as others see it.
-struct Title<'a>(&'a mut [u8]);
+struct ProcessTitle<'a>(&'a mut [u8]);
 
-impl Title<'_> {
-    fn find() -> Option<Title<'static>> {
-        let (begin, length) = sys::arguments()?;
+impl ProcessTitle<'_> {
+    fn current() -> Option<ProcessTitle<'static>> {
+        let (address, length) = sys::argv_range()?;
         // SAFETY: the kernel has put the arguments there for as long as the process lives, and `main`
         // works with copies.
-        let all = unsafe { std::slice::from_raw_parts_mut(begin as *mut u8, length) };
-        Some(Title(all))
+        let bytes = unsafe { std::slice::from_raw_parts_mut(address as *mut u8, length) };
+        Some(ProcessTitle(bytes))
     }
 
     /// Becomes `tepui-shim run FOLDER`. The agent has left room for the folder.
-    fn show(&mut self, folder: &[u8]) {
-        let program = self.0.iter().position(|it| *it == 0).unwrap_or_default();
-        let rest = &mut self.0[program..];
+    fn set(&mut self, dir: &[u8]) {
+        let program_len = self.0.iter().position(|it| *it == 0).unwrap_or_default();
+        let rest = &mut self.0[program_len..];
         rest.fill(0);
-        let words = [b"\0run\0", folder].concat();
+        let arguments = [b"\0run\0", dir].concat();
         // The last byte stays a NUL.
-        let length = words.len().min(rest.len().saturating_sub(1));
-        rest[..length].copy_from_slice(&words[..length]);
+        let length = arguments.len().min(rest.len().saturating_sub(1));
+        rest[..length].copy_from_slice(&arguments[..length]);
     }
 }
 
@@ -159,15 +161,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_command_line_is_replaced_within_its_room() {
-        let show = |folder: &[u8]| {
+    fn process_title_is_truncated_to_available_space() {
+        let title_for = |dir: &[u8]| {
             let mut line = *b"/bin/tepui-shim\0ready\0/a/b     \0";
-            Title(&mut line).show(folder);
+            ProcessTitle(&mut line).set(dir);
             String::from_utf8_lossy(&line).replace('\0', "|")
         };
-        assert_eq!(show(b"/a/b/c1"), "/bin/tepui-shim|run|/a/b/c1|||||");
+        assert_eq!(title_for(b"/a/b/c1"), "/bin/tepui-shim|run|/a/b/c1|||||");
         assert_eq!(
-            show(b"/a/b/longer-than"),
+            title_for(b"/a/b/longer-than"),
             "/bin/tepui-shim|run|/a/b/longer|"
         );
     }

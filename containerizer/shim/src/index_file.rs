@@ -13,84 +13,86 @@ use std::{
 };
 
 /// Lines at most: some 100 KB.
-pub const LINES: usize = 4096;
+pub const MAX_LINES: usize = 4096;
 
 /// Bytes of a line, with two numbers.
-const LONGEST: usize = 48;
+const MAX_LINE_LEN: usize = 48;
 
 /// The lines of one file, which is made for the first of them.
-pub struct Marks {
+pub struct IndexFile {
     name: CString,
-    temporary: CString,
+    temp_name: CString,
     file: Option<File>,
-    lines: usize,
+    line_count: usize,
     /// Of so many newest lines none goes.
-    whole: usize,
+    keep_newest: usize,
 }
 
-impl Marks {
+impl IndexFile {
     /// Of a stream that begins.
-    pub fn new(name: &CStr, whole: usize) -> Marks {
+    pub fn new(name: &CStr, keep_newest: usize) -> IndexFile {
         // Neither has a NUL.
-        let temporary = CString::new([name.to_bytes(), b".tmp"].concat());
-        Marks {
+        let temp_name = CString::new([name.to_bytes(), b".tmp"].concat());
+        IndexFile {
             name: name.to_owned(),
-            temporary: temporary.unwrap_or_default(),
+            temp_name: temp_name.unwrap_or_default(),
             file: None,
-            lines: 0,
-            whole,
+            line_count: 0,
+            keep_newest,
         }
     }
 
     /// Adds a line of two numbers. The answer is whether others had to go for it.
-    pub fn add(&mut self, folder: RawFd, one: u64, other: u64) -> io::Result<bool> {
-        let is_full = self.lines >= LINES;
+    pub fn append(&mut self, dir: RawFd, first: u64, second: u64) -> io::Result<bool> {
+        let is_full = self.line_count >= MAX_LINES;
         if is_full {
-            self.thin_out(folder)?;
+            self.downsample(dir)?;
         }
         let file = match &self.file {
             Some(file) => file,
             None => {
-                let file = new_file(folder, &self.name)?;
+                let file = replace_file(dir, &self.name)?;
                 self.file.insert(file)
             }
         };
-        sys::write(file.as_raw_fd(), format!("{one} {other}\n").as_bytes())?;
-        self.lines += 1;
+        sys::write(file.as_raw_fd(), format!("{first} {second}\n").as_bytes())?;
+        self.line_count += 1;
         Ok(is_full)
     }
 
     /// Keeps every second line, and the newest.
-    fn thin_out(&mut self, folder: RawFd) -> io::Result<()> {
+    fn downsample(&mut self, dir: RawFd) -> io::Result<()> {
         // Never by its name: root in a container can put a device there, and we may open any.
         let old = self.file.as_ref().ok_or(io::ErrorKind::NotFound)?;
         // The task may have written to it: no more is read than we would have written.
-        let mut text = vec![0; LINES * LONGEST];
+        let mut buffer = vec![0; MAX_LINES * MAX_LINE_LEN];
         let mut length = 0;
-        while let count @ 1.. = old.read_at(&mut text[length..], length as u64)? {
+        while let count @ 1.. = old.read_at(&mut buffer[length..], length as u64)? {
             length += count;
         }
-        let lines: Vec<&[u8]> = text[..length].split_inclusive(|it| *it == b'\n').collect();
-        let (older, newest) = lines.split_at(lines.len().saturating_sub(self.whole));
-        let mut kept: Vec<&[u8]> = older.iter().copied().step_by(2).collect();
-        kept.extend(newest);
-        let new = new_file(folder, &self.temporary)?;
-        sys::write(new.as_raw_fd(), &kept.concat())?;
-        let (from, to) = (self.temporary.as_ptr(), self.name.as_ptr());
+        let lines: Vec<&[u8]> = buffer[..length]
+            .split_inclusive(|it| *it == b'\n')
+            .collect();
+        let (older, newest) = lines.split_at(lines.len().saturating_sub(self.keep_newest));
+        let mut retained: Vec<&[u8]> = older.iter().copied().step_by(2).collect();
+        retained.extend(newest);
+        let new = replace_file(dir, &self.temp_name)?;
+        sys::write(new.as_raw_fd(), &retained.concat())?;
+        let (from, to) = (self.temp_name.as_ptr(), self.name.as_ptr());
         // SAFETY: both names end in NUL.
-        sys::check(unsafe { libc::renameat(folder, from, folder, to) })?;
-        self.lines = kept.len();
+        sys::check_errno(unsafe { libc::renameat(dir, from, dir, to) })?;
+        self.line_count = retained.len();
         self.file = Some(new);
         Ok(())
     }
 }
 
 /// A file of ours in the place of whatever has that name.
-fn new_file(folder: RawFd, name: &CStr) -> io::Result<File> {
+fn replace_file(dir: RawFd, name: &CStr) -> io::Result<File> {
     // SAFETY: the name ends in NUL. Mostly there is nothing.
-    unsafe { libc::unlinkat(folder, name.as_ptr(), 0) };
+    unsafe { libc::unlinkat(dir, name.as_ptr(), 0) };
     let flags = libc::O_RDWR | libc::O_APPEND | libc::O_CREAT | libc::O_EXCL | libc::O_NOFOLLOW;
-    sys::openat(folder, name, flags, 0o644).map(File::from)
+    sys::openat(dir, name, flags, 0o644).map(File::from)
 }
 
 #[cfg(test)]
@@ -99,20 +101,20 @@ mod tests {
     use std::fs;
 
     #[test]
-    fn what_has_taken_the_place_of_the_file_is_not_read() -> io::Result<()> {
-        let folder = tempfile::tempdir()?;
-        let handle = File::open(folder.path())?;
-        let mut marks = Marks::new(c"marks", 0);
-        for number in 0..LINES as u64 {
-            assert!(!marks.add(handle.as_raw_fd(), number, 7)?);
+    fn replaced_index_file_is_not_read() -> io::Result<()> {
+        let dir = tempfile::tempdir()?;
+        let handle = File::open(dir.path())?;
+        let mut index = IndexFile::new(c"marks", 0);
+        for number in 0..MAX_LINES as u64 {
+            assert!(!index.append(handle.as_raw_fd(), number, 7)?);
         }
-        let path = folder.path().join("marks");
+        let path = dir.path().join("marks");
         fs::remove_file(&path)?;
         fs::write(&path, "of others\n")?;
-        assert!(marks.add(handle.as_raw_fd(), LINES as u64, 7)?);
+        assert!(index.append(handle.as_raw_fd(), MAX_LINES as u64, 7)?);
         let text = fs::read_to_string(&path)?;
         assert!(text.starts_with("0 7\n2 7\n"), "{text}");
-        assert!(text.ends_with(&format!("\n{LINES} 7\n")), "{text}");
+        assert!(text.ends_with(&format!("\n{MAX_LINES} 7\n")), "{text}");
         Ok(())
     }
 }

@@ -14,9 +14,9 @@
 //! without a reader it goes on, and what the disk does not take is lost.
 
 use crate::{
-    readers::{self, Patience},
+    readers::{self, WaitBudget},
     sys,
-    time_index::Times,
+    time_index::TimeIndex,
 };
 use std::{
     ffi::{CStr, CString},
@@ -26,32 +26,33 @@ use std::{
 
 /// A disk with less free is full. More than what can be on its way when a task ends, for whose last
 /// words nobody waits.
-const LEAST_FREE: u64 = 4 << 20;
+const MIN_FREE_BYTES: u64 = 4 << 20;
 /// Of a small disk it is this part: less than what the agent keeps free by removing old sandboxes.
-const LEAST_PART: u64 = 32;
+const MIN_FREE_DIVISOR: u64 = 32;
 
 /// For a file that nobody has made.
-const NEW: libc::c_int = libc::O_WRONLY | libc::O_APPEND | libc::O_CREAT | libc::O_EXCL;
+const CREATE_NEW_FLAGS: libc::c_int =
+    libc::O_WRONLY | libc::O_APPEND | libc::O_CREAT | libc::O_EXCL;
 
 /// Gives a new file to the sandbox's owner, readable as Mesos has it.
-fn give_away(folder: RawFd, file: &OwnedFd) {
+fn chown_to_sandbox_owner(sandbox_fd: RawFd, file: &OwnedFd) {
     // SAFETY: descriptors of ours, and a valid place for the answer. Failing only leaves the file
     // to the agent's user.
     unsafe {
         libc::fchmod(file.as_raw_fd(), 0o644);
         let mut owner: libc::stat = std::mem::zeroed();
-        if libc::fstat(folder, &mut owner) == 0 {
+        if libc::fstat(sandbox_fd, &mut owner) == 0 {
             libc::fchown(file.as_raw_fd(), owner.st_uid, owner.st_gid);
         }
     }
 }
 
 /// Opens a file that somebody else has made, if it is an ordinary one with no other name: with its size.
-fn open_old(folder: RawFd, name: &CStr) -> io::Result<(OwnedFd, u64)> {
+fn open_existing(sandbox_fd: RawFd, name: &CStr) -> io::Result<(OwnedFd, u64)> {
     // Without O_NONBLOCK a FIFO in the place of the file would stop us here for ever.
     let flags = libc::O_WRONLY | libc::O_APPEND | libc::O_NOFOLLOW | libc::O_NONBLOCK;
-    let file = sys::openat(folder, name, flags, 0)?;
-    let stat = sys::status(&file)?;
+    let file = sys::openat(sandbox_fd, name, flags, 0)?;
+    let stat = sys::fstat(&file)?;
     if stat.st_mode & libc::S_IFMT != libc::S_IFREG || stat.st_nlink > 1 {
         return Err(io::Error::from_raw_os_error(libc::EEXIST));
     }
@@ -59,132 +60,149 @@ fn open_old(folder: RawFd, name: &CStr) -> io::Result<(OwnedFd, u64)> {
 }
 
 /// One of `stdout` and `stderr`.
-pub struct Log {
-    folder: RawFd,
+pub struct RotatingLog {
+    sandbox_fd: RawFd,
     name: &'static CStr,
     file: Option<OwnedFd>,
     /// Position of the first byte of `file`.
-    begin: u64,
+    start_position: u64,
     size: u64,
-    limit: u64,
-    rotated: u32,
+    max_size: u64,
+    max_rotated: u32,
     /// Bytes that could not be written since the last that could: the disk is full.
-    lost: u64,
-    times: Times,
-    patience: Patience,
+    lost_bytes: u64,
+    time_index: TimeIndex,
+    wait_budget: WaitBudget,
 }
 
-impl Log {
+impl RotatingLog {
     /// Opens the file for appending, as Mesos' default logger does.
-    pub fn open(folder: RawFd, name: &'static CStr, limit: u64, rotated: u32) -> io::Result<Log> {
-        let (file, size) = match sys::openat(folder, name, NEW, 0o644) {
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => open_old(folder, name)?,
-            new => (new.inspect(|it| give_away(folder, it))?, 0),
+    pub fn open(
+        sandbox_fd: RawFd,
+        name: &'static CStr,
+        max_size: u64,
+        max_rotated: u32,
+    ) -> io::Result<RotatingLog> {
+        let (file, size) = match sys::openat(sandbox_fd, name, CREATE_NEW_FLAGS, 0o644) {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+                open_existing(sandbox_fd, name)?
+            }
+            new => (new.inspect(|it| chown_to_sandbox_owner(sandbox_fd, it))?, 0),
         };
-        Ok(Log {
-            folder,
+        Ok(RotatingLog {
+            sandbox_fd,
             name,
             file: Some(file),
-            begin: 0,
+            start_position: 0,
             size,
-            limit,
-            rotated,
-            lost: 0,
-            times: Times::new(name),
-            patience: Patience::new(),
+            max_size,
+            max_rotated,
+            lost_bytes: 0,
+            time_index: TimeIndex::new(name),
+            wait_budget: WaitBudget::new(),
         })
     }
 
     /// Whether so many bytes can be written without losing any that a reader still wants. The
     /// readers are told in `folder`, the shim's own.
-    pub fn has_room(&mut self, length: usize, folder: RawFd) -> bool {
-        let is_full = sys::room(self.folder)
-            .is_some_and(|(free, all)| free < LEAST_FREE.min(all / LEAST_PART));
-        self.has_room_on(is_full, length, folder)
+    pub fn can_write(&mut self, length: usize, runtime_dir_fd: RawFd) -> bool {
+        let disk_full = sys::disk_space(self.sandbox_fd)
+            .is_some_and(|(free, total)| free < MIN_FREE_BYTES.min(total / MIN_FREE_DIVISOR));
+        self.can_write_given_disk(disk_full, length, runtime_dir_fd)
     }
 
-    fn has_room_on(&mut self, full_disk: bool, length: usize, folder: RawFd) -> bool {
-        let for_all = self.patience.look(sys::monotonic_ms());
-        let deleted = match self.is_full(length) {
-            true => self.deleted_next(),
+    fn can_write_given_disk(
+        &mut self,
+        disk_full: bool,
+        length: usize,
+        runtime_dir_fd: RawFd,
+    ) -> bool {
+        let include_non_owners = self.wait_budget.update(sys::monotonic_ms());
+        let deletion_end = match self.needs_rotation(length) {
+            true => self.end_of_next_deletion(),
             false => None,
         };
-        if deleted.is_none() && !full_disk {
+        if deletion_end.is_none() && !disk_full {
             return true;
         }
-        let Some(reader) = readers::slowest(folder, self.name, for_all) else {
+        let Some(reader) = readers::slowest_reader(runtime_dir_fd, self.name, include_non_owners)
+        else {
             return true;
         };
-        if full_disk {
-            self.give_up(reader.position);
+        if disk_full {
+            self.delete_consumed(reader.position);
         }
-        let has_room = !full_disk && deleted.is_none_or(|it| reader.position >= it);
-        if !has_room && !reader.owns {
-            self.patience.wait();
+        let can_write = !disk_full && deletion_end.is_none_or(|it| reader.position >= it);
+        if !can_write && !reader.is_owner {
+            self.wait_budget.start_waiting();
         }
-        has_room
+        can_write
     }
 
     /// Deletes what has been read up to `read`, file by file, as far as that makes room.
-    fn give_up(&mut self, read: u64) {
-        let mut end = self.begin;
-        for number in 1..=self.rotated {
+    fn delete_consumed(&mut self, read_position: u64) {
+        let mut end = self.start_position;
+        for number in 1..=self.max_rotated {
             let name = self.rotated_name(number);
-            let Some(size) = sys::size_at(self.folder, &name) else {
+            let Some(size) = sys::file_size_at(self.sandbox_fd, &name) else {
                 break;
             };
-            if end <= read {
+            if end <= read_position {
                 // SAFETY: the name ends in NUL. What cannot be deleted stays.
-                unsafe { libc::unlinkat(self.folder, name.as_ptr(), 0) };
+                unsafe { libc::unlinkat(self.sandbox_fd, name.as_ptr(), 0) };
             }
             end = end.saturating_sub(size);
         }
-        if self.size >= LEAST_FREE && self.begin + self.size <= read {
+        if self.size >= MIN_FREE_BYTES && self.start_position + self.size <= read_position {
             self.rotate();
         }
     }
 
-    fn is_full(&self, length: usize) -> bool {
-        self.size > 0 && self.size + length as u64 > self.limit
+    fn needs_rotation(&self, length: usize) -> bool {
+        self.size > 0 && self.size + length as u64 > self.max_size
     }
 
     /// Where that ends which the next rotation deletes, if it deletes anything.
-    fn deleted_next(&self) -> Option<u64> {
-        if self.rotated == 0 {
-            return Some(self.begin + self.size);
+    fn end_of_next_deletion(&self) -> Option<u64> {
+        if self.max_rotated == 0 {
+            return Some(self.start_position + self.size);
         }
-        let size = |number| sys::size_at(self.folder, &self.rotated_name(number));
-        size(self.rotated)?;
-        let kept = (1..self.rotated).filter_map(size).sum();
-        Some(self.begin.saturating_sub(kept))
+        let size = |number| sys::file_size_at(self.sandbox_fd, &self.rotated_name(number));
+        size(self.max_rotated)?;
+        let retained_bytes = (1..self.max_rotated).filter_map(size).sum();
+        Some(self.start_position.saturating_sub(retained_bytes))
     }
 
     /// Position behind the last byte.
     pub fn position(&self) -> u64 {
-        self.begin + self.size
+        self.start_position + self.size
     }
 
     /// Appends; output that the disk does not take is counted, never waited for, so that a
     /// full disk does not stop the task. With `whole` no rotation makes room first.
-    pub fn write(&mut self, mut bytes: &[u8], whole: bool) {
-        if self.is_full(bytes.len()) && !whole {
+    pub fn write(&mut self, mut bytes: &[u8], skip_rotation: bool) {
+        if self.needs_rotation(bytes.len()) && !skip_rotation {
             self.rotate();
         }
         if self.file.is_none() {
-            self.create();
+            self.create_file();
         }
         let now = sys::wall_ms() / 1000;
-        self.times.mark(self.folder, now, self.position());
-        if self.lost > 0 {
-            let note = format!("\n[{} bytes of output were lost: no room]\n", self.lost);
-            if self.append(note.as_bytes()) == note.len() {
-                self.lost = 0;
+        self.time_index
+            .record_write(self.sandbox_fd, now, self.position());
+        if self.lost_bytes > 0 {
+            let notice = format!(
+                "\n[{} bytes of output were lost: no room]\n",
+                self.lost_bytes
+            );
+            if self.append(notice.as_bytes()) == notice.len() {
+                self.lost_bytes = 0;
             }
         }
         while !bytes.is_empty() {
             match self.append(bytes) {
                 0 => {
-                    self.lost += bytes.len() as u64;
+                    self.lost_bytes += bytes.len() as u64;
                     return;
                 }
                 count => bytes = &bytes[count..],
@@ -200,20 +218,20 @@ impl Log {
     }
 
     fn rotate(&mut self) {
-        for number in (0..self.rotated).rev() {
+        for number in (0..self.max_rotated).rev() {
             let from = self.rotated_name(number);
             let to = self.rotated_name(number + 1);
             // SAFETY: both names end in NUL. Failures are normal (no such file yet) or the
             // task's doing; `create` copes with both.
-            unsafe { libc::renameat(self.folder, from.as_ptr(), self.folder, to.as_ptr()) };
+            unsafe { libc::renameat(self.sandbox_fd, from.as_ptr(), self.sandbox_fd, to.as_ptr()) };
         }
-        if self.rotated == 0 {
+        if self.max_rotated == 0 {
             // SAFETY: the name ends in NUL.
-            unsafe { libc::unlinkat(self.folder, self.name.as_ptr(), 0) };
+            unsafe { libc::unlinkat(self.sandbox_fd, self.name.as_ptr(), 0) };
         }
         let old = self.file.take();
-        let begin = self.begin + self.size;
-        self.create();
+        let start_position = self.start_position + self.size;
+        self.create_file();
         if self.file.is_none() {
             // The name is occupied by something that would not move. Go on in the old file.
             if let Some(old) = old {
@@ -223,38 +241,38 @@ impl Log {
                 self.size = 0;
             }
         }
-        self.begin = begin;
+        self.start_position = start_position;
         // Without it - the name may be occupied, the disk full - readers reckon from the last.
-        let _ = self.record();
+        let _ = self.write_position_file();
     }
 
     /// Tells readers where the current file begins.
-    fn record(&self) -> io::Result<()> {
+    fn write_position_file(&self) -> io::Result<()> {
         let Some(file) = &self.file else {
             return Ok(());
         };
-        let inode = sys::status(file)?.st_ino;
-        let name = |end: &str| CString::new([self.name.to_bytes(), end.as_bytes()].concat());
-        let (name, temporary) = (name(".position")?, name(".position.tmp")?);
+        let inode = sys::fstat(file)?.st_ino;
+        let name = |suffix: &str| CString::new([self.name.to_bytes(), suffix.as_bytes()].concat());
+        let (name, temp_name) = (name(".position")?, name(".position.tmp")?);
         // SAFETY: the name ends in NUL. Whatever is there is not ours to write into.
-        unsafe { libc::unlinkat(self.folder, temporary.as_ptr(), 0) };
+        unsafe { libc::unlinkat(self.sandbox_fd, temp_name.as_ptr(), 0) };
         let flags = libc::O_WRONLY | libc::O_CREAT | libc::O_EXCL | libc::O_NOFOLLOW;
-        let target = sys::openat(self.folder, &temporary, flags, 0o644)?;
-        let text = format!("{inode} {}\n", self.begin);
-        if sys::write(target.as_raw_fd(), text.as_bytes())? != text.len() {
+        let target = sys::openat(self.sandbox_fd, &temp_name, flags, 0o644)?;
+        let content = format!("{inode} {}\n", self.start_position);
+        if sys::write(target.as_raw_fd(), content.as_bytes())? != content.len() {
             return Err(io::ErrorKind::WriteZero.into());
         }
-        let (from, to) = (temporary.as_ptr(), name.as_ptr());
+        let (from, to) = (temp_name.as_ptr(), name.as_ptr());
         // SAFETY: both names end in NUL.
-        sys::check(unsafe { libc::renameat(self.folder, from, self.folder, to) })?;
+        sys::check_errno(unsafe { libc::renameat(self.sandbox_fd, from, self.sandbox_fd, to) })?;
         Ok(())
     }
 
-    fn create(&mut self) {
-        self.file = sys::openat(self.folder, self.name, NEW, 0o644).ok();
+    fn create_file(&mut self) {
+        self.file = sys::openat(self.sandbox_fd, self.name, CREATE_NEW_FLAGS, 0o644).ok();
         self.size = 0;
         if let Some(file) = &self.file {
-            give_away(self.folder, file);
+            chown_to_sandbox_owner(self.sandbox_fd, file);
         }
     }
 
@@ -272,13 +290,13 @@ mod tests {
     use super::*;
     use std::{fs, os::fd::AsFd};
 
-    fn log(folder: &fs::File, limit: u64, rotated: u32) -> Log {
-        Log::open(folder.as_fd().as_raw_fd(), c"stdout", limit, rotated)
+    fn open_log(dir: &fs::File, max_size: u64, max_rotated: u32) -> RotatingLog {
+        RotatingLog::open(dir.as_fd().as_raw_fd(), c"stdout", max_size, max_rotated)
             .unwrap_or_else(|error| panic!("{error}"))
     }
 
-    fn sizes(folder: &std::path::Path) -> Vec<(String, u64)> {
-        let mut all: Vec<_> = fs::read_dir(folder)
+    fn file_sizes(dir: &std::path::Path) -> Vec<(String, u64)> {
+        let mut files: Vec<_> = fs::read_dir(dir)
             .into_iter()
             .flatten()
             .flatten()
@@ -288,125 +306,131 @@ mod tests {
             })
             .filter(|(name, _)| name != "stdout.position")
             .collect();
-        all.sort();
-        all
+        files.sort();
+        files
     }
 
     #[test]
-    fn an_endless_writer_holds_a_bounded_number_of_bytes() {
-        let folder = tempfile::tempdir().unwrap_or_else(|error| panic!("{error}"));
-        let handle = fs::File::open(folder.path()).unwrap_or_else(|error| panic!("{error}"));
-        let mut log = log(&handle, 100, 2);
+    fn rotation_limits_total_size() {
+        let dir = tempfile::tempdir().unwrap_or_else(|error| panic!("{error}"));
+        let handle = fs::File::open(dir.path()).unwrap_or_else(|error| panic!("{error}"));
+        let mut log = open_log(&handle, 100, 2);
         for round in 0..1000_u32 {
             log.write(format!("{round:09}\n").as_bytes(), false);
         }
-        let all = sizes(folder.path());
+        let files = file_sizes(dir.path());
         assert_eq!(
-            all,
+            files,
             [("stdout", 100), ("stdout.1", 100), ("stdout.2", 100)].map(|(n, s)| (n.into(), s))
         );
-        let newest = fs::read_to_string(folder.path().join("stdout")).unwrap_or_default();
+        let newest = fs::read_to_string(dir.path().join("stdout")).unwrap_or_default();
         assert!(newest.ends_with("000000999\n"));
     }
 
     #[test]
-    fn without_rotation_the_file_starts_anew() {
-        let folder = tempfile::tempdir().unwrap_or_else(|error| panic!("{error}"));
-        let handle = fs::File::open(folder.path()).unwrap_or_else(|error| panic!("{error}"));
-        let mut log = log(&handle, 100, 0);
+    fn file_restarts_empty_without_rotated_files() {
+        let dir = tempfile::tempdir().unwrap_or_else(|error| panic!("{error}"));
+        let handle = fs::File::open(dir.path()).unwrap_or_else(|error| panic!("{error}"));
+        let mut log = open_log(&handle, 100, 0);
         (0..55).for_each(|_| log.write(b"123456789\n", false));
-        assert_eq!(sizes(folder.path()), [("stdout".into(), 50)]);
+        assert_eq!(file_sizes(dir.path()), [("stdout".into(), 50)]);
     }
 
     #[test]
-    fn the_bound_holds_when_the_task_blocks_the_rotation() {
-        let folder = tempfile::tempdir().unwrap_or_else(|error| panic!("{error}"));
-        let handle = fs::File::open(folder.path()).unwrap_or_else(|error| panic!("{error}"));
-        let mut log = log(&handle, 100, 1);
+    fn size_limit_holds_when_task_blocks_rotation() {
+        let dir = tempfile::tempdir().unwrap_or_else(|error| panic!("{error}"));
+        let handle = fs::File::open(dir.path()).unwrap_or_else(|error| panic!("{error}"));
+        let mut log = open_log(&handle, 100, 1);
         log.write(&[b'a'; 90], false);
         // A directory cannot be replaced by a file, so `stdout` stays where it is.
-        fs::create_dir(folder.path().join("stdout.1")).unwrap_or_else(|error| panic!("{error}"));
+        fs::create_dir(dir.path().join("stdout.1")).unwrap_or_else(|error| panic!("{error}"));
         log.write(&[b'b'; 90], false);
         assert_eq!(
-            fs::read(folder.path().join("stdout")).unwrap_or_default(),
+            fs::read(dir.path().join("stdout")).unwrap_or_default(),
             vec![b'b'; 90]
         );
     }
 
     #[test]
-    fn on_a_full_disk_a_reader_is_waited_for_and_what_it_has_read_goes() {
-        let folder = tempfile::tempdir().unwrap_or_else(|error| panic!("{error}"));
-        let handle = fs::File::open(folder.path()).unwrap_or_else(|error| panic!("{error}"));
-        let own = handle.as_raw_fd();
-        let large = LEAST_FREE as usize;
-        let mut log = log(&handle, LEAST_FREE, 4);
+    fn full_disk_waits_for_reader_and_deletes_consumed_files() {
+        let dir = tempfile::tempdir().unwrap_or_else(|error| panic!("{error}"));
+        let handle = fs::File::open(dir.path()).unwrap_or_else(|error| panic!("{error}"));
+        let runtime_dir_fd = handle.as_raw_fd();
+        let large = MIN_FREE_BYTES as usize;
+        let mut log = open_log(&handle, MIN_FREE_BYTES, 4);
         for _ in 0..3 {
             log.write(&vec![b'x'; large], false);
         }
-        let reads = |position: u64| {
+        let set_reader_position = |position: u64| {
             let line = format!("stdout {position} {} me\n", u64::MAX);
-            fs::write(folder.path().join("readers"), line).unwrap_or_else(|it| panic!("{it}"));
+            fs::write(dir.path().join("readers"), line).unwrap_or_else(|it| panic!("{it}"));
         };
-        let kept = || {
-            let all = sizes(folder.path());
-            all.iter().filter(|(_, size)| *size == LEAST_FREE).count()
+        let full_files = || {
+            let files = file_sizes(dir.path());
+            files
+                .iter()
+                .filter(|(_, size)| *size == MIN_FREE_BYTES)
+                .count()
         };
-        assert!(log.has_room_on(true, 1, own), "nobody reads");
-        reads(LEAST_FREE + 1);
-        assert!(log.has_room_on(false, 1, own));
-        assert_eq!(kept(), 3);
-        assert!(!log.has_room_on(true, 1, own));
-        assert_eq!(kept(), 2, "the first was read");
-        reads(3 * LEAST_FREE);
-        while kept() > 0 {
-            assert!(!log.has_room_on(true, 1, own));
-        }
-        assert!(log.has_room_on(false, 1, own));
-        log.write(b"end", false);
-        let record = fs::read_to_string(folder.path().join("stdout.position"));
-        let begin = record.unwrap_or_default();
         assert!(
-            begin.ends_with(&format!(" {}\n", 3 * LEAST_FREE)),
-            "{begin}"
+            log.can_write_given_disk(true, 1, runtime_dir_fd),
+            "nobody reads"
+        );
+        set_reader_position(MIN_FREE_BYTES + 1);
+        assert!(log.can_write_given_disk(false, 1, runtime_dir_fd));
+        assert_eq!(full_files(), 3);
+        assert!(!log.can_write_given_disk(true, 1, runtime_dir_fd));
+        assert_eq!(full_files(), 2, "the first was read");
+        set_reader_position(3 * MIN_FREE_BYTES);
+        while full_files() > 0 {
+            assert!(!log.can_write_given_disk(true, 1, runtime_dir_fd));
+        }
+        assert!(log.can_write_given_disk(false, 1, runtime_dir_fd));
+        log.write(b"end", false);
+        let position_file = fs::read_to_string(dir.path().join("stdout.position"));
+        let content = position_file.unwrap_or_default();
+        assert!(
+            content.ends_with(&format!(" {}\n", 3 * MIN_FREE_BYTES)),
+            "{content}"
         );
     }
 
     #[test]
-    fn a_reader_that_does_not_read_stops_a_task_for_a_minute_unless_it_is_its_owner() {
-        let folder = tempfile::tempdir().unwrap_or_else(|error| panic!("{error}"));
-        let handle = fs::File::open(folder.path()).unwrap_or_else(|error| panic!("{error}"));
-        let own = handle.as_raw_fd();
-        let mut log = log(&handle, 100, 0);
+    fn stalled_reader_blocks_task_for_one_minute_unless_it_is_owner() {
+        let dir = tempfile::tempdir().unwrap_or_else(|error| panic!("{error}"));
+        let handle = fs::File::open(dir.path()).unwrap_or_else(|error| panic!("{error}"));
+        let runtime_dir_fd = handle.as_raw_fd();
+        let mut log = open_log(&handle, 100, 0);
         log.write(&[b'x'; 100], false);
-        let is_there = |name: &str| {
+        let register_reader = |name: &str| {
             let line = format!("stdout 0 {} {name}\n", u64::MAX);
-            fs::write(folder.path().join("readers"), line).unwrap_or_else(|it| panic!("{it}"));
+            fs::write(dir.path().join("readers"), line).unwrap_or_else(|it| panic!("{it}"));
         };
-        is_there("me");
-        for full_disk in [false, true] {
-            assert!(!log.has_room_on(full_disk, 1, own));
+        register_reader("me");
+        for disk_full in [false, true] {
+            assert!(!log.can_write_given_disk(disk_full, 1, runtime_dir_fd));
             // As if it had waited for so long.
-            log.patience.look(sys::monotonic_ms() - 61_000);
-            log.patience.wait();
-            assert!(log.has_room_on(full_disk, 1, own));
-            log.patience = Patience::new();
+            log.wait_budget.update(sys::monotonic_ms() - 61_000);
+            log.wait_budget.start_waiting();
+            assert!(log.can_write_given_disk(disk_full, 1, runtime_dir_fd));
+            log.wait_budget = WaitBudget::new();
         }
-        is_there("me owner");
-        assert!(!log.has_room_on(false, 1, own));
-        log.patience.look(sys::monotonic_ms() - 61_000);
-        log.patience.wait();
-        assert!(!log.has_room_on(false, 1, own));
+        register_reader("me owner");
+        assert!(!log.can_write_given_disk(false, 1, runtime_dir_fd));
+        log.wait_budget.update(sys::monotonic_ms() - 61_000);
+        log.wait_budget.start_waiting();
+        assert!(!log.can_write_given_disk(false, 1, runtime_dir_fd));
     }
 
     #[test]
-    fn a_link_in_the_place_of_the_file_is_not_followed() {
-        let folder = tempfile::tempdir().unwrap_or_else(|error| panic!("{error}"));
-        let target = folder.path().join("elsewhere");
+    fn symlink_at_log_path_is_not_followed() {
+        let dir = tempfile::tempdir().unwrap_or_else(|error| panic!("{error}"));
+        let target = dir.path().join("elsewhere");
         fs::write(&target, "precious").unwrap_or_else(|error| panic!("{error}"));
-        std::os::unix::fs::symlink(&target, folder.path().join("stdout"))
+        std::os::unix::fs::symlink(&target, dir.path().join("stdout"))
             .unwrap_or_else(|error| panic!("{error}"));
-        let handle = fs::File::open(folder.path()).unwrap_or_else(|error| panic!("{error}"));
-        assert!(Log::open(handle.as_raw_fd(), c"stdout", 100, 1).is_err());
+        let handle = fs::File::open(dir.path()).unwrap_or_else(|error| panic!("{error}"));
+        assert!(RotatingLog::open(handle.as_raw_fd(), c"stdout", 100, 1).is_err());
         assert_eq!(fs::read(&target).unwrap_or_default(), b"precious");
     }
 }

@@ -27,19 +27,19 @@
 
 mod child;
 mod exec;
-mod logs;
+mod fork_server;
 mod index_file;
 mod interleave_index;
+mod logs;
 mod packets;
+mod process_tree;
 mod protocol;
 mod readers;
-mod fork_server;
 mod relay;
 mod supervise;
 mod sys;
 mod terminal;
 mod time_index;
-mod process_tree;
 
 use std::process::exit;
 
@@ -47,15 +47,15 @@ fn main() {
     // What is ours is nobody else's to read; the task gets a mask of its own.
     // SAFETY: a plain system call.
     unsafe { libc::umask(0o077) };
-    sys::close_inherited();
+    sys::close_inherited_fds();
     let mut arguments = std::env::args_os().skip(1);
     let mode = arguments.next().unwrap_or_default();
-    let code = match (mode.to_str(), arguments.next(), arguments.next()) {
+    let exit_code = match (mode.to_str(), arguments.next(), arguments.next()) {
         // The second argument only takes up room.
         (Some("ready"), Some(_), None) => fork_server::run(),
-        (Some("relay"), Some(folder), None) => relay::run(folder),
+        (Some("relay"), Some(dir), None) => relay::run(dir),
         (Some("exec"), None, None) => exec::run(),
-        (Some("probe"), None, None) => exec::probe(),
+        (Some("probe"), None, None) => exec::probe_namespaces(),
         (Some("--version"), None, None) => {
             println!("tepui-shim {}", env!("CARGO_PKG_VERSION"));
             0
@@ -65,5 +65,5 @@ fn main() {
             2
         }
     };
-    exit(code);
+    exit(exit_code);
 }

@@ -7,38 +7,38 @@ use std::{
 
 /// Room beside a packet for two descriptors, which is the most that anybody sends; in words, for the
 /// kernel wants it aligned.
-type Beside = [u64; 4];
+type ControlBuffer = [u64; 4];
 
 /// Appends the next packet, at most `longest` bytes of it, and gives the descriptors that came with
 /// it. Without a byte it was the end.
-pub fn receive(socket: RawFd, into: &mut Vec<u8>, longest: usize) -> io::Result<Vec<OwnedFd>> {
-    into.reserve(longest);
-    let mut part = libc::iovec {
-        iov_base: into.spare_capacity_mut().as_mut_ptr().cast(),
-        iov_len: longest,
+pub fn receive(socket: RawFd, buffer: &mut Vec<u8>, max_len: usize) -> io::Result<Vec<OwnedFd>> {
+    buffer.reserve(max_len);
+    let mut iov = libc::iovec {
+        iov_base: buffer.spare_capacity_mut().as_mut_ptr().cast(),
+        iov_len: max_len,
     };
-    let mut beside: Beside = [0; 4];
+    let mut control: ControlBuffer = [0; 4];
     let mut descriptors = Vec::new();
     // SAFETY: all-zero is a valid header, which then names `part` and `beside` with their lengths.
     // The kernel fills `count` bytes of the room that was reserved, and the descriptors that it says
     // are there are ours alone.
     unsafe {
         let mut message: libc::msghdr = std::mem::zeroed();
-        message.msg_iov = &mut part;
+        message.msg_iov = &mut iov;
         message.msg_iovlen = 1;
-        message.msg_control = (&raw mut beside).cast();
-        message.msg_controllen = size_of::<Beside>();
+        message.msg_control = (&raw mut control).cast();
+        message.msg_controllen = size_of::<ControlBuffer>();
         let count = libc::recvmsg(socket, &mut message, libc::MSG_CMSG_CLOEXEC);
         if count < 0 {
             return Err(io::Error::last_os_error());
         }
-        into.set_len(into.len() + count as usize);
+        buffer.set_len(buffer.len() + count as usize);
         let header = libc::CMSG_FIRSTHDR(&message);
         if !header.is_null() && (*header).cmsg_type == libc::SCM_RIGHTS {
             let bytes = (*header).cmsg_len - libc::CMSG_LEN(0) as usize;
             let first = libc::CMSG_DATA(header).cast::<RawFd>();
-            for at in 0..bytes / size_of::<RawFd>() {
-                let descriptor = first.add(at).read_unaligned();
+            for index in 0..bytes / size_of::<RawFd>() {
+                let descriptor = first.add(index).read_unaligned();
                 descriptors.push(OwnedFd::from_raw_fd(descriptor));
             }
         }
@@ -48,20 +48,20 @@ pub fn receive(socket: RawFd, into: &mut Vec<u8>, longest: usize) -> io::Result<
 
 /// Sends a packet, with a descriptor beside it if there is one.
 pub fn send(socket: RawFd, bytes: &[u8], descriptor: Option<&OwnedFd>) -> io::Result<()> {
-    let mut part = libc::iovec {
+    let mut iov = libc::iovec {
         iov_base: bytes.as_ptr().cast_mut().cast(),
         iov_len: bytes.len(),
     };
-    let mut beside: Beside = [0; 4];
+    let mut control: ControlBuffer = [0; 4];
     // SAFETY: all-zero is a valid header, which then names `part` and `beside`, where there is room for
     // one descriptor. The kernel only reads.
     let count = unsafe {
         let mut message: libc::msghdr = std::mem::zeroed();
-        message.msg_iov = &mut part;
+        message.msg_iov = &mut iov;
         message.msg_iovlen = 1;
         if let Some(descriptor) = descriptor {
             let length = size_of::<RawFd>() as libc::c_uint;
-            message.msg_control = (&raw mut beside).cast();
+            message.msg_control = (&raw mut control).cast();
             message.msg_controllen = libc::CMSG_SPACE(length) as usize;
             let header = libc::CMSG_FIRSTHDR(&message);
             (*header).cmsg_level = libc::SOL_SOCKET;
@@ -88,15 +88,15 @@ mod tests {
     };
 
     #[test]
-    fn a_descriptor_arrives_with_its_packet() -> io::Result<()> {
-        let (one, other) = UnixDatagram::pair()?;
+    fn descriptor_is_received_with_its_packet() -> io::Result<()> {
+        let (sender, receiver) = UnixDatagram::pair()?;
         let mut file = tempfile::tempfile()?;
         file.write_all(b"content")?;
         file.rewind()?;
-        send(one.as_raw_fd(), b"first", Some(&file.into()))?;
-        send(one.as_raw_fd(), b"second", None)?;
+        send(sender.as_raw_fd(), b"first", Some(&file.into()))?;
+        send(sender.as_raw_fd(), b"second", None)?;
         let mut bytes = b"> ".to_vec();
-        let mut descriptors = receive(other.as_raw_fd(), &mut bytes, 100)?;
+        let mut descriptors = receive(receiver.as_raw_fd(), &mut bytes, 100)?;
         assert_eq!((bytes.as_slice(), descriptors.len()), (&b"> first"[..], 1));
         let mut text = String::new();
         let file = descriptors.pop().map(File::from);
@@ -104,7 +104,7 @@ mod tests {
         file.read_to_string(&mut text)?;
         assert_eq!(text, "content");
         // What is longer is cut.
-        assert!(receive(other.as_raw_fd(), &mut bytes, 3)?.is_empty());
+        assert!(receive(receiver.as_raw_fd(), &mut bytes, 3)?.is_empty());
         assert_eq!(bytes, b"> firstsec");
         Ok(())
     }

@@ -4,19 +4,19 @@
 //! else, and when the shim is killed the kernel kills them. Without one the shim is the subreaper: whatever forks,
 //! starts sessions and loses its parents stays a descendant, so the descendants are walked until there are none.
 
-use crate::sys::{self, Reaped};
+use crate::sys::{self, ReapResult};
 use libc::{c_int, pid_t};
 use std::{ffi::CStr, os::fd::RawFd};
 
 /// How the tree of a task is reached.
-pub struct Tree<'a> {
+pub struct ProcessTree<'a> {
     /// This process is the init of the task's pid namespace.
     pub is_init: bool,
     /// A `cgroup.kill` file.
     pub cgroup_kill: Option<&'a CStr>,
 }
 
-impl Tree<'_> {
+impl ProcessTree<'_> {
     /// SIGTERM to all, and SIGCONT, for one that is stopped takes nothing else.
     pub fn terminate(&self) {
         self.signal(&[libc::SIGTERM, libc::SIGCONT]);
@@ -30,7 +30,7 @@ impl Tree<'_> {
     }
 
     /// Whether a signal is obeyed: the task's own processes cannot make its init do anything.
-    pub fn obeys(&self, sender: pid_t) -> bool {
+    pub fn accepts_signal_from(&self, sender: pid_t) -> bool {
         !self.is_init || sender == 0
     }
 
@@ -47,7 +47,7 @@ impl Tree<'_> {
     }
 
     /// Kills until no child is left.
-    pub fn kill_all(&self, signals: RawFd) {
+    pub fn kill_and_reap_all(&self, signal_fd: RawFd) {
         if self.is_init {
             // A command that runs beside the task is nobody's child here.
             self.signal(&[libc::SIGKILL]);
@@ -56,76 +56,78 @@ impl Tree<'_> {
             // First a look: the usual task has left nothing behind, and a walk is not free.
             loop {
                 match sys::reap() {
-                    Reaped::Child(..) => {}
-                    Reaped::None => return,
-                    Reaped::Running => break,
+                    ReapResult::Exited(..) => {}
+                    ReapResult::NoChildren => return,
+                    ReapResult::Running => break,
                 }
             }
             self.kill();
             // The next SIGCHLD, or in 20 ms another round: something may have forked between
             // the walk and the signal.
-            let mut descriptor = [libc::pollfd {
-                fd: signals,
+            let mut poll_fds = [libc::pollfd {
+                fd: signal_fd,
                 events: libc::POLLIN,
                 revents: 0,
             }];
-            sys::poll(&mut descriptor, 20);
-            while sys::next_signal(signals).is_some() {}
+            sys::poll(&mut poll_fds, 20);
+            while sys::next_signal(signal_fd).is_some() {}
         }
     }
 }
 
 /// A process as it was seen.
-struct Process {
+struct ProcessInfo {
     pid: pid_t,
     parent: pid_t,
     /// Tells it from a later one of its number.
-    start: u64,
+    start_time: u64,
 }
 
-impl Process {
+impl ProcessInfo {
     /// Signals this process, and no later one of its number.
     fn signal(&self, signals: &[c_int]) {
         // The descriptor first: then it is the one that is looked at.
-        if let Ok(process) = sys::pidfd(self.pid)
-            && sys::start_time(self.pid) == Some(self.start)
+        if let Ok(pidfd) = sys::pidfd_open(self.pid)
+            && sys::start_time(self.pid) == Some(self.start_time)
         {
-            signals.iter().for_each(|it| sys::signal(&process, *it));
+            signals
+                .iter()
+                .for_each(|it| sys::pidfd_send_signal(&pidfd, *it));
         }
     }
 }
 
 /// Every descendant of this process, from one pass over `/proc`.
-fn descendants() -> impl Iterator<Item = Process> {
-    let mut others: Vec<Process> = std::fs::read_dir("/proc")
+fn descendants() -> impl Iterator<Item = ProcessInfo> {
+    let mut remaining: Vec<ProcessInfo> = std::fs::read_dir("/proc")
         .into_iter()
         .flatten()
         .flatten()
-        .filter_map(|entry| look(entry.file_name().to_str()?.parse().ok()?))
+        .filter_map(|entry| read_process_info(entry.file_name().to_str()?.parse().ok()?))
         .collect();
-    let mut found = Vec::new();
+    let mut tree = Vec::new();
     let mut parent = std::process::id() as pid_t;
-    let mut at = 0;
+    let mut index = 0;
     loop {
-        found.extend(others.extract_if(.., |it| it.parent == parent));
-        let Some(next) = found.get(at) else { break };
+        tree.extend(remaining.extract_if(.., |it| it.parent == parent));
+        let Some(next) = tree.get(index) else { break };
         parent = next.pid;
-        at += 1;
+        index += 1;
     }
-    found.into_iter()
+    tree.into_iter()
 }
 
 /// Fields 4 and 22 of `/proc/<pid>/stat`.
-fn look(pid: pid_t) -> Option<Process> {
+fn read_process_info(pid: pid_t) -> Option<ProcessInfo> {
     let stat = std::fs::read(format!("/proc/{pid}/stat")).ok()?;
-    let after = stat.iter().rposition(|it| *it == b')')?;
-    let mut fields = std::str::from_utf8(&stat[after + 1..])
+    let name_end = stat.iter().rposition(|it| *it == b')')?;
+    let mut fields = std::str::from_utf8(&stat[name_end + 1..])
         .ok()?
         .split_ascii_whitespace();
-    Some(Process {
+    Some(ProcessInfo {
         pid,
         parent: fields.nth(1)?.parse().ok()?,
-        start: fields.nth(17)?.parse().ok()?,
+        start_time: fields.nth(17)?.parse().ok()?,
     })
 }
 
@@ -135,15 +137,15 @@ mod tests {
     use std::{io, os::unix::process::ExitStatusExt, process::Command};
 
     #[test]
-    fn a_later_process_of_the_same_number_is_not_signalled() -> io::Result<()> {
+    fn reused_pid_is_not_signaled() -> io::Result<()> {
         let mut child = Command::new("sleep").arg("1000").spawn()?;
         let pid = child.id() as pid_t;
-        let found = descendants().find(|it| it.pid == pid);
-        let mut found = found.ok_or(io::ErrorKind::NotFound)?;
-        found.start -= 1;
-        found.signal(&[libc::SIGKILL]);
-        found.start += 1;
-        found.signal(&[libc::SIGTERM]);
+        let process = descendants().find(|it| it.pid == pid);
+        let mut process = process.ok_or(io::ErrorKind::NotFound)?;
+        process.start_time -= 1;
+        process.signal(&[libc::SIGKILL]);
+        process.start_time += 1;
+        process.signal(&[libc::SIGTERM]);
         assert_eq!(child.wait()?.signal(), Some(libc::SIGTERM));
         Ok(())
     }

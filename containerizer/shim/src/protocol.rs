@@ -69,7 +69,7 @@ use std::ffi::CStr;
 const HEADER: &[u8] = b"tepui-shim 1";
 
 /// A directory or file made visible at another path.
-pub struct Bind<'a> {
+pub struct BindMount<'a> {
     pub read_only: bool,
     pub from: &'a CStr,
     pub to: &'a CStr,
@@ -84,9 +84,9 @@ pub struct Rlimit {
 
 /// A parsed spec; every text is borrowed from the file's bytes, NUL included.
 #[derive(Default)]
-pub struct Spec<'a> {
+pub struct ShimSpec<'a> {
     /// A program with its arguments that takes the place of `program`, where there is one.
-    pub words: Vec<&'a CStr>,
+    pub direct_argv: Vec<&'a CStr>,
     pub program: Option<&'a CStr>,
     pub args: Vec<&'a CStr>,
     pub env: Vec<&'a CStr>,
@@ -97,25 +97,25 @@ pub struct Spec<'a> {
     pub user: Option<(u32, u32)>,
     pub groups: Vec<u32>,
     pub cgroups: Vec<&'a CStr>,
-    pub cgroup_folder: Option<&'a CStr>,
+    pub cgroup_dir: Option<&'a CStr>,
     pub cgroup_kill: Option<&'a CStr>,
     pub pid_namespace: bool,
     pub mount_namespace: bool,
-    pub binds: Vec<Bind<'a>>,
-    pub beneath: Vec<&'a CStr>,
-    pub harmless: Vec<&'a CStr>,
+    pub binds: Vec<BindMount<'a>>,
+    pub task_writable_dirs: Vec<&'a CStr>,
+    pub nosuid_dirs: Vec<&'a CStr>,
     pub rlimits: Vec<Rlimit>,
     pub oom_score_adj: Option<&'a CStr>,
     pub grace_ms: u64,
     pub completion_ms: Option<u64>,
     pub tty: Option<(u16, u16)>,
     /// The process whose namespaces are entered, and when it started: in clock ticks since boot.
-    pub join: Option<u32>,
-    pub started: Option<u64>,
+    pub join_pid: Option<u32>,
+    pub join_start_time: Option<u64>,
 }
 
 /// Reads a spec; the error names the record.
-pub fn parse(bytes: &[u8]) -> Result<Spec<'_>, String> {
+pub fn parse(bytes: &[u8]) -> Result<ShimSpec<'_>, String> {
     let mut records = bytes.split_inclusive(|it| *it == 0).map(|record| {
         CStr::from_bytes_with_nul(record).map_err(|_| "spec: cut off before `end`".to_owned())
     });
@@ -123,66 +123,66 @@ pub fn parse(bytes: &[u8]) -> Result<Spec<'_>, String> {
         Some(Ok(it)) if it.to_bytes() == HEADER => {}
         _ => return Err("spec: must begin with `tepui-shim 1`".into()),
     }
-    let mut spec = Spec {
+    let mut spec = ShimSpec {
         log_bytes: 10 << 20,
         log_rotated: 4,
         grace_ms: 3000,
-        ..Spec::default()
+        ..ShimSpec::default()
     };
-    let mut ended = false;
+    let mut has_end = false;
     while let Some(record) = records.next() {
         let record = record?;
         if record.to_bytes() == b"end" {
-            ended = true;
+            has_end = true;
             break;
         }
-        let (key, value) = split(record)?;
+        let (key, value) = split_record(record)?;
         match key {
             b"program" => spec.program = Some(value),
             b"arg" => spec.args.push(value),
             b"env" => spec.env.push(value),
             b"cwd" => spec.cwd = Some(value),
             b"log_dir" => spec.log_dir = Some(value),
-            b"log_bytes" => spec.log_bytes = number(key, value)?,
-            b"log_rotated" => spec.log_rotated = number(key, value)?,
+            b"log_bytes" => spec.log_bytes = parse_value(key, value)?,
+            b"log_rotated" => spec.log_rotated = parse_value(key, value)?,
             b"user" => {
-                let (uid, gid) = text(key, value)?
+                let (uid, gid) = value_as_str(key, value)?
                     .split_once(':')
                     .ok_or("spec: user must be uid:gid")?;
                 spec.user = Some((parse_number(key, uid)?, parse_number(key, gid)?));
             }
             b"tty" => {
-                let (rows, columns) = text(key, value)?
+                let (rows, columns) = value_as_str(key, value)?
                     .split_once(':')
                     .ok_or("spec: tty must be rows:columns")?;
                 spec.tty = Some((parse_number(key, rows)?, parse_number(key, columns)?));
             }
-            b"group" => spec.groups.push(number(key, value)?),
+            b"group" => spec.groups.push(parse_value(key, value)?),
             b"cgroup" => spec.cgroups.push(value),
-            b"cgroup_folder" => spec.cgroup_folder = Some(value),
+            b"cgroup_folder" => spec.cgroup_dir = Some(value),
             b"cgroup_kill" => spec.cgroup_kill = Some(value),
             b"pid_namespace" => spec.pid_namespace = value.to_bytes() == b"1",
             b"mount_namespace" => spec.mount_namespace = value.to_bytes() == b"1",
             b"bind" => {
-                let mut next = |wanted: &[u8]| match records.next() {
-                    Some(Ok(record)) => match split(record) {
-                        Ok((key, value)) if key == wanted => Ok(value),
+                let mut next = |expected_key: &[u8]| match records.next() {
+                    Some(Ok(record)) => match split_record(record) {
+                        Ok((key, value)) if key == expected_key => Ok(value),
                         _ => Err("spec: bind must be followed by from and to".to_owned()),
                     },
                     _ => Err("spec: bind must be followed by from and to".to_owned()),
                 };
                 let from = next(b"from")?;
                 let to = next(b"to")?;
-                spec.binds.push(Bind {
+                spec.binds.push(BindMount {
                     read_only: value.to_bytes() == b"ro",
                     from,
                     to,
                 });
             }
-            b"beneath" => spec.beneath.push(value),
-            b"harmless" => spec.harmless.push(value),
+            b"beneath" => spec.task_writable_dirs.push(value),
+            b"harmless" => spec.nosuid_dirs.push(value),
             b"rlimit" => {
-                let mut parts = text(key, value)?.splitn(3, ':');
+                let mut parts = value_as_str(key, value)?.splitn(3, ':');
                 let mut next = || parts.next().unwrap_or_default();
                 spec.rlimits.push(Rlimit {
                     resource: parse_number(key, next())?,
@@ -191,15 +191,15 @@ pub fn parse(bytes: &[u8]) -> Result<Spec<'_>, String> {
                 });
             }
             b"oom_score_adj" => spec.oom_score_adj = Some(value),
-            b"grace_ms" => spec.grace_ms = number(key, value)?,
-            b"completion_ms" => spec.completion_ms = Some(number(key, value)?),
-            b"word" => spec.words.push(value),
-            b"join" => spec.join = Some(number(key, value)?),
-            b"started" => spec.started = Some(number(key, value)?),
+            b"grace_ms" => spec.grace_ms = parse_value(key, value)?,
+            b"completion_ms" => spec.completion_ms = Some(parse_value(key, value)?),
+            b"word" => spec.direct_argv.push(value),
+            b"join" => spec.join_pid = Some(parse_value(key, value)?),
+            b"started" => spec.join_start_time = Some(parse_value(key, value)?),
             _ => return Err(format!("spec: unknown key {}", key.escape_ascii())),
         }
     }
-    if !ended {
+    if !has_end {
         return Err("spec: cut off before `end`".into());
     }
     if spec.program.is_none() {
@@ -219,27 +219,27 @@ pub fn parse_control(bytes: &[u8]) -> Option<u64> {
 }
 
 /// Splits at the first `=`; the value keeps its NUL.
-fn split(record: &CStr) -> Result<(&[u8], &CStr), String> {
+fn split_record(record: &CStr) -> Result<(&[u8], &CStr), String> {
     let bytes = record.to_bytes_with_nul();
-    let at = bytes.iter().position(|it| *it == b'=').ok_or_else(|| {
+    let separator = bytes.iter().position(|it| *it == b'=').ok_or_else(|| {
         format!(
             "spec: {} is not key=value",
             record.to_bytes().escape_ascii()
         )
     })?;
-    let value = CStr::from_bytes_with_nul(&bytes[at + 1..])
+    let value = CStr::from_bytes_with_nul(&bytes[separator + 1..])
         .map_err(|_| "spec: cut off before `end`".to_owned())?;
-    Ok((&bytes[..at], value))
+    Ok((&bytes[..separator], value))
 }
 
-fn text<'a>(key: &[u8], value: &'a CStr) -> Result<&'a str, String> {
+fn value_as_str<'a>(key: &[u8], value: &'a CStr) -> Result<&'a str, String> {
     value
         .to_str()
         .map_err(|_| format!("spec: {} must be a number", key.escape_ascii()))
 }
 
-fn number<N: std::str::FromStr>(key: &[u8], value: &CStr) -> Result<N, String> {
-    parse_number(key, text(key, value)?)
+fn parse_value<N: std::str::FromStr>(key: &[u8], value: &CStr) -> Result<N, String> {
+    parse_number(key, value_as_str(key, value)?)
 }
 
 fn parse_number<N: std::str::FromStr>(key: &[u8], value: &str) -> Result<N, String> {
@@ -252,26 +252,26 @@ fn parse_number<N: std::str::FromStr>(key: &[u8], value: &str) -> Result<N, Stri
 mod tests {
     use super::*;
 
-    const GOOD: &[u8] = b"tepui-shim 1\0program=/bin/sh\0arg=sh\0arg=-c\0arg=a=b\nc\0\
+    const VALID_SPEC: &[u8] = b"tepui-shim 1\0program=/bin/sh\0arg=sh\0arg=-c\0arg=a=b\nc\0\
         env=A=1\0user=1:2\0group=7\0bind=ro\0from=/a\0to=/b\0rlimit=7:1:2\0join=9\0end\0";
 
     #[test]
-    fn every_prefix_of_a_spec_is_refused_and_none_panics() {
-        let spec = parse(GOOD).map_err(|it| panic!("{it}"));
+    fn truncated_spec_is_rejected_without_panic() {
+        let spec = parse(VALID_SPEC).map_err(|it| panic!("{it}"));
         let spec = spec.unwrap_or_default();
         assert_eq!(spec.args[2].to_bytes(), b"a=b\nc");
         assert_eq!(spec.user, Some((1, 2)));
         assert_eq!(spec.groups, [7]);
         assert!(spec.binds[0].read_only && spec.binds[0].to.to_bytes() == b"/b");
         assert_eq!((spec.rlimits[0].resource, spec.rlimits[0].hard), (7, 2));
-        for end in 0..GOOD.len() - 1 {
-            assert!(parse(&GOOD[..end]).is_err(), "prefix of {end} bytes");
+        for end in 0..VALID_SPEC.len() - 1 {
+            assert!(parse(&VALID_SPEC[..end]).is_err(), "prefix of {end} bytes");
         }
     }
 
     #[test]
-    fn refusals_name_the_record() {
-        for (record, text) in [
+    fn errors_name_the_invalid_record() {
+        for (record, expected) in [
             (&b"colour=red"[..], "unknown key colour"),
             (b"user=1", "user must be uid:gid"),
             (b"grace_ms=soon", "grace_ms must be a number"),
@@ -280,12 +280,12 @@ mod tests {
         ] {
             let spec = [b"tepui-shim 1\0program=x\0", record, b"\0end\0"].concat();
             let error = parse(&spec).err().unwrap_or_default();
-            assert!(error.contains(text), "{error}");
+            assert!(error.contains(expected), "{error}");
         }
     }
 
     #[test]
-    fn control_is_one_line() {
+    fn control_file_is_parsed() {
         assert_eq!(parse_control(b"kill 250\n"), Some(250));
         assert_eq!(parse_control(b"kill -1\n"), None);
         assert_eq!(parse_control(b""), None);

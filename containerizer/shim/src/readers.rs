@@ -15,72 +15,98 @@ use std::{
 };
 
 /// Bytes of the file that are looked at: more than the agent writes.
-const LARGEST: usize = 8 << 10;
+const MAX_FILE_SIZE: usize = 8 << 10;
 
 /// For how long a task waits for readers that it was not started for: a minute, and a tenth of the time in which it
 /// does not. Anybody who may read its output could stop it otherwise.
-pub struct Patience {
+pub struct WaitBudget {
     /// In tenths of milliseconds. A wait ends a little late, and what it took too much counts.
-    left: i64,
-    looked: u64,
-    waits: bool,
+    remaining: i64,
+    updated_ms: u64,
+    is_waiting: bool,
 }
 
-impl Patience {
-    const MOST: i64 = 600_000;
+impl WaitBudget {
+    const MAX: i64 = 600_000;
 
     /// All of it.
-    pub fn new() -> Patience {
-        Patience {
-            left: Patience::MOST,
-            looked: 0,
-            waits: false,
+    pub fn new() -> WaitBudget {
+        WaitBudget {
+            remaining: WaitBudget::MAX,
+            updated_ms: 0,
+            is_waiting: false,
         }
     }
 
     /// Whether there is any left at `now`, in milliseconds. Until the next look the task does not wait, unless
     /// [`Patience::wait`] says so.
-    pub fn look(&mut self, now: u64) -> bool {
-        let passed = now.saturating_sub(self.looked).min(Patience::MOST as u64) as i64;
-        let change = if self.waits { -10 * passed } else { passed };
-        self.left = (self.left + change).clamp(-Patience::MOST, Patience::MOST);
-        self.looked = now;
-        self.waits = false;
-        self.left > 0
+    pub fn update(&mut self, now: u64) -> bool {
+        let elapsed = now
+            .saturating_sub(self.updated_ms)
+            .min(WaitBudget::MAX as u64) as i64;
+        let change = if self.is_waiting {
+            -10 * elapsed
+        } else {
+            elapsed
+        };
+        self.remaining = (self.remaining + change).clamp(-WaitBudget::MAX, WaitBudget::MAX);
+        self.updated_ms = now;
+        self.is_waiting = false;
+        self.remaining > 0
     }
 
     /// The task waits from the last look to the next one.
-    pub fn wait(&mut self) {
-        self.waits = true;
+    pub fn start_waiting(&mut self) {
+        self.is_waiting = true;
     }
 }
 
 /// Where a reader is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Reader {
+pub struct OutputReader {
     pub position: u64,
     /// The task was started for it.
-    pub owns: bool,
+    pub is_owner: bool,
 }
 
 /// The slowest reader of a stream, if it has any: of all, or of its owners.
-pub fn slowest(folder: RawFd, stream: &CStr, all: bool) -> Option<Reader> {
-    let file = sys::openat(folder, c"readers", libc::O_RDONLY, 0).ok()?;
-    let mut text = [0; LARGEST];
-    let length = sys::read(file.as_raw_fd(), &mut text).ok()?;
-    parse(&text[..length], stream.to_bytes(), all, sys::monotonic_ms())
+pub fn slowest_reader(
+    runtime_dir_fd: RawFd,
+    stream: &CStr,
+    include_non_owners: bool,
+) -> Option<OutputReader> {
+    let file = sys::openat(runtime_dir_fd, c"readers", libc::O_RDONLY, 0).ok()?;
+    let mut buffer = [0; MAX_FILE_SIZE];
+    let length = sys::read(file.as_raw_fd(), &mut buffer).ok()?;
+    parse_slowest(
+        &buffer[..length],
+        stream.to_bytes(),
+        include_non_owners,
+        sys::monotonic_ms(),
+    )
 }
 
-fn parse(text: &[u8], stream: &[u8], all: bool, now: u64) -> Option<Reader> {
-    let readers = text.split(|it| *it == b'\n').filter_map(|line| {
-        let mut words = line.split(|it| *it == b' ');
-        let its = words.next()? == stream;
-        let mut number = || std::str::from_utf8(words.next()?).ok()?.parse::<u64>().ok();
-        let (position, until) = (number()?, number()?);
-        let owns = words.nth(1).is_some();
-        (its && until > now && (owns || all)).then_some(Reader { position, owns })
+fn parse_slowest(
+    content: &[u8],
+    stream: &[u8],
+    include_non_owners: bool,
+    now: u64,
+) -> Option<OutputReader> {
+    let readers = content.split(|it| *it == b'\n').filter_map(|line| {
+        let mut fields = line.split(|it| *it == b' ');
+        let matches_stream = fields.next()? == stream;
+        let mut number = || {
+            std::str::from_utf8(fields.next()?)
+                .ok()?
+                .parse::<u64>()
+                .ok()
+        };
+        let (position, expires_ms) = (number()?, number()?);
+        let is_owner = fields.nth(1).is_some();
+        (matches_stream && expires_ms > now && (is_owner || include_non_owners))
+            .then_some(OutputReader { position, is_owner })
     });
-    readers.min_by_key(|it| (it.position, !it.owns))
+    readers.min_by_key(|it| (it.position, !it.is_owner))
 }
 
 #[cfg(test)]
@@ -88,12 +114,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_slowest_of_those_that_are_there_counts() {
+    fn slowest_unexpired_reader_is_selected() {
         let text =
             b"stdout 70 100 a owner\nstdout 50 100 b\nstderr 3 100 b\nstdout 1 99 gone\nstdout\n";
-        let slowest = |stream: &[u8], all, now| {
-            let found = parse(text, stream, all, now);
-            found.map(|it| (it.position, it.owns))
+        let slowest = |stream: &[u8], include_non_owners, now| {
+            let reader = parse_slowest(text, stream, include_non_owners, now);
+            reader.map(|it| (it.position, it.is_owner))
         };
         assert_eq!(slowest(b"stdout", true, 99), Some((50, false)));
         assert_eq!(slowest(b"stdout", false, 99), Some((70, true)));
@@ -101,27 +127,27 @@ mod tests {
         assert_eq!(slowest(b"stderr", false, 99), None);
         assert_eq!(slowest(b"stdout", true, 98), Some((1, false)));
         assert_eq!(slowest(b"stdout", true, 100), None);
-        assert_eq!(parse(b"", b"stdout", true, 0), None);
+        assert_eq!(parse_slowest(b"", b"stdout", true, 0), None);
     }
 
     #[test]
-    fn a_task_loses_a_minute_and_a_tenth_of_its_time() {
-        let mut patience = Patience::new();
-        let mut lost = |from: u64, to: u64| {
+    fn wait_is_limited_to_one_minute_plus_a_tenth_of_run_time() {
+        let mut budget = WaitBudget::new();
+        let mut blocked_ms = |from: u64, to: u64| {
             // The shim looks every 5 ms.
             let waits = (from..to).step_by(5).filter(|now| {
-                let waits = patience.look(*now);
+                let waits = budget.update(*now);
                 if waits {
-                    patience.wait();
+                    budget.start_waiting();
                 }
                 waits
             });
             5 * waits.count()
         };
         let hour = 3_600_000;
-        let first = lost(hour, 2 * hour);
+        let first = blocked_ms(hour, 2 * hour);
         assert!((60_000..60_000 + 360_000).contains(&first), "{first}");
-        let second = lost(2 * hour, 3 * hour);
+        let second = blocked_ms(2 * hour, 3 * hour);
         assert!((300_000..360_000).contains(&second), "{second}");
     }
 }

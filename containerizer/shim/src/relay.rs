@@ -14,9 +14,9 @@
 //! has ended: it waits for no reader then.
 
 use crate::{
-    interleave_index::Output,
+    interleave_index::TaskOutput,
     protocol,
-    supervise::{READER_PAUSE, answer, open_output, read_all},
+    supervise::{READER_POLL_INTERVAL_MS, open_output, read_file, reply_and_detach},
     sys,
 };
 use std::{
@@ -33,117 +33,124 @@ use std::{
 };
 
 /// Read from the engine in one go.
-const CHUNK: usize = 16 << 10;
+const CHUNK_SIZE: usize = 16 << 10;
 /// The engine's answer before the stream begins is shorter.
-const LONGEST_ANSWER: usize = 4 << 10;
+const MAX_RESPONSE_HEADER_LEN: usize = 4 << 10;
 
 /// Copies until the container has ended; the exit code says whether it could.
-pub fn run(folder: OsString) -> i32 {
-    match start(folder) {
+pub fn run(dir: OsString) -> i32 {
+    match attach_and_copy(dir) {
         Ok(()) => 0,
         Err(message) => {
-            answer(&format!("failed {message}\n"));
+            reply_and_detach(&format!("failed {message}\n"));
             1
         }
     }
 }
 
-fn start(folder: OsString) -> Result<(), String> {
+fn attach_and_copy(dir: OsString) -> Result<(), String> {
     // SAFETY: plain system call. The agent's terminal does not reach us from here on.
     unsafe { libc::setsid() };
-    let path = CString::new(folder.into_vec()).map_err(|_| "folder: NUL in its name")?;
-    let directory = libc::O_RDONLY | libc::O_DIRECTORY;
-    let folder = sys::openat(libc::AT_FDCWD, &path, directory, 0)
+    let path = CString::new(dir.into_vec()).map_err(|_| "folder: NUL in its name")?;
+    let flags = libc::O_RDONLY | libc::O_DIRECTORY;
+    let dir = sys::openat(libc::AT_FDCWD, &path, flags, 0)
         .map_err(|error| format!("open {}: {error}", path.to_string_lossy()))?
         .into_raw_fd();
-    let bytes = read_all(folder, c"relay").map_err(|error| format!("relay: {error}"))?;
+    let bytes = read_file(dir, c"relay").map_err(|error| format!("relay: {error}"))?;
     let spec = protocol::parse(&bytes)?;
     let output = open_output(&spec)?;
     let socket = spec.program.unwrap_or_default();
     let name = spec.args.first().copied().unwrap_or_default();
-    let wanted = spec.args.get(1).copied().unwrap_or_default();
-    let stream = attach(socket, name, wanted)
+    let query = spec.args.get(1).copied().unwrap_or_default();
+    let stream = attach(socket, name, query)
         .map_err(|error| format!("attach to {}: {error}", name.to_string_lossy()))?;
     let pid = std::process::id() as libc::pid_t;
-    let born = sys::start_time(pid).ok_or("it is not in /proc")?;
-    let mut text = String::with_capacity(32);
-    let _ = writeln!(text, "{pid} {born}");
-    sys::write_file(folder, c"relay.state", text.as_bytes())
+    let start_time = sys::start_time(pid).ok_or("it is not in /proc")?;
+    let mut content = String::with_capacity(32);
+    let _ = writeln!(content, "{pid} {start_time}");
+    sys::write_file(dir, c"relay.state", content.as_bytes())
         .map_err(|error| format!("write relay.state: {error}"))?;
-    answer("started\n");
+    reply_and_detach("started\n");
     let framed = spec.args.get(2).is_none_or(|it| it.to_bytes() != b"tty");
-    if copy(stream, output, folder, framed).is_ok() {
-        text.clear();
-        let _ = writeln!(text, "{}", sys::wall_ms());
+    if copy_output(stream, output, dir, framed).is_ok() {
+        content.clear();
+        let _ = writeln!(content, "{}", sys::wall_ms());
         // Without it the agent looks for the rest in the engine's log.
-        let _ = sys::write_file(folder, c"relay.end", text.as_bytes());
+        let _ = sys::write_file(dir, c"relay.end", content.as_bytes());
     }
     Ok(())
 }
 
 /// Asks the engine for what the container is going to write.
-fn attach(socket: &CStr, name: &CStr, wanted: &CStr) -> io::Result<UnixStream> {
+fn attach(socket: &CStr, name: &CStr, query: &CStr) -> io::Result<UnixStream> {
     let socket = std::ffi::OsStr::from_bytes(socket.to_bytes());
     let mut stream = UnixStream::connect(socket)?;
-    let (name, wanted) = (name.to_string_lossy(), wanted.to_string_lossy());
+    let (name, query) = (name.to_string_lossy(), query.to_string_lossy());
     write!(
         stream,
-        "POST /containers/{name}/attach?stream=1{wanted} HTTP/1.1\r\nHost: docker\r\n\
+        "POST /containers/{name}/attach?stream=1{query} HTTP/1.1\r\nHost: docker\r\n\
          Connection: Upgrade\r\nUpgrade: tcp\r\nContent-Length: 0\r\n\r\n"
     )?;
     // Byte by byte, since what follows the headers belongs to the container.
-    let mut headers = Vec::with_capacity(LONGEST_ANSWER);
+    let mut headers = Vec::with_capacity(MAX_RESPONSE_HEADER_LEN);
     while !headers.ends_with(b"\r\n\r\n") {
         let mut byte = [0];
         stream.read_exact(&mut byte)?;
         headers.push(byte[0]);
-        if headers.len() == LONGEST_ANSWER {
+        if headers.len() == MAX_RESPONSE_HEADER_LEN {
             return Err(io::Error::other("the engine's answer does not end"));
         }
     }
-    let answer = String::from_utf8_lossy(&headers);
-    let line = answer.lines().next().unwrap_or_default();
-    match line.split(' ').nth(1) {
+    let response = String::from_utf8_lossy(&headers);
+    let status_line = response.lines().next().unwrap_or_default();
+    match status_line.split(' ').nth(1) {
         Some("101" | "200") => Ok(stream),
-        _ => Err(io::Error::other(format!("the engine answered {line}"))),
+        _ => Err(io::Error::other(format!(
+            "the engine answered {status_line}"
+        ))),
     }
 }
 
 /// Copies frames: the stream's number, three zeros, the length in four bytes, the bytes. A
 /// terminal's output comes without frames and is one stream.
-fn copy(mut stream: UnixStream, mut output: Output, folder: RawFd, framed: bool) -> io::Result<()> {
-    let mut chunk = [0; CHUNK];
-    let mut drains = false;
+fn copy_output(
+    mut stream: UnixStream,
+    mut output: TaskOutput,
+    runtime_dir_fd: RawFd,
+    framed: bool,
+) -> io::Result<()> {
+    let mut chunk = [0; CHUNK_SIZE];
+    let mut draining = false;
     loop {
-        let (number, mut left) = match framed {
-            true => match frame(&mut stream)? {
+        let (log_index, mut remaining) = match framed {
+            true => match read_frame_header(&mut stream)? {
                 Some(frame) => frame,
                 None => return Ok(()),
             },
             false => (0, usize::MAX),
         };
-        while left > 0 {
-            let count = match stream.read(&mut chunk[..left.min(CHUNK)]) {
+        while remaining > 0 {
+            let count = match stream.read(&mut chunk[..remaining.min(CHUNK_SIZE)]) {
                 Ok(0) if !framed => return Ok(()),
                 Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
                 Ok(count) => count,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
                 Err(error) => return Err(error),
             };
-            left -= count;
-            let mut has_room = output.has_room(number, count, folder);
-            while !has_room && !drains {
-                sys::poll(&mut [], READER_PAUSE);
-                drains = sys::size_at(folder, c"drain").is_some();
-                has_room = output.has_room(number, count, folder);
+            remaining -= count;
+            let mut can_write = output.can_write(log_index, count, runtime_dir_fd);
+            while !can_write && !draining {
+                sys::poll(&mut [], READER_POLL_INTERVAL_MS);
+                draining = sys::file_size_at(runtime_dir_fd, c"drain").is_some();
+                can_write = output.can_write(log_index, count, runtime_dir_fd);
             }
-            output.write(number, &chunk[..count], !has_room);
+            output.write(log_index, &chunk[..count], !can_write);
         }
     }
 }
 
 /// The head of the next frame: which log it goes to, and its length.
-fn frame(stream: &mut UnixStream) -> io::Result<Option<(usize, usize)>> {
+fn read_frame_header(stream: &mut UnixStream) -> io::Result<Option<(usize, usize)>> {
     let mut header = [0; 8];
     loop {
         match stream.read(&mut header[..1]) {
@@ -161,17 +168,20 @@ fn frame(stream: &mut UnixStream) -> io::Result<Option<(usize, usize)>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::logs::Log;
+    use crate::logs::RotatingLog;
     use std::os::fd::{AsFd, AsRawFd};
 
     #[test]
-    fn frames_go_to_their_files_byte_for_byte() {
-        let folder = tempfile::tempdir().unwrap_or_else(|error| panic!("{error}"));
-        let handle = std::fs::File::open(folder.path()).unwrap_or_else(|error| panic!("{error}"));
+    fn frames_are_demultiplexed_byte_for_byte() {
+        let dir = tempfile::tempdir().unwrap_or_else(|error| panic!("{error}"));
+        let handle = std::fs::File::open(dir.path()).unwrap_or_else(|error| panic!("{error}"));
         let fd = handle.as_fd().as_raw_fd();
-        let open = |name| Log::open(fd, name, 1 << 20, 1).unwrap_or_else(|error| panic!("{error}"));
-        let (mut engine, ours) = UnixStream::pair().unwrap_or_else(|error| panic!("{error}"));
-        let long = vec![b'x'; 3 * CHUNK + 1];
+        let open = |name| {
+            RotatingLog::open(fd, name, 1 << 20, 1).unwrap_or_else(|error| panic!("{error}"))
+        };
+        let (mut engine, relay_socket) =
+            UnixStream::pair().unwrap_or_else(|error| panic!("{error}"));
+        let long = vec![b'x'; 3 * CHUNK_SIZE + 1];
         for (stream, bytes) in [(1, &b"a\xff\0b"[..]), (2, b"error"), (1, &long), (1, b"")] {
             let mut frame = vec![stream, 0, 0, 0];
             frame.extend_from_slice(&(bytes.len() as u32).to_be_bytes());
@@ -181,9 +191,9 @@ mod tests {
                 .unwrap_or_else(|error| panic!("{error}"));
         }
         drop(engine);
-        let output = Output::new(fd, [open(c"stdout"), open(c"stderr")]);
-        copy(ours, output, fd, true).unwrap_or_else(|it| panic!("{it}"));
-        let read = |name| std::fs::read(folder.path().join(name)).unwrap_or_default();
+        let output = TaskOutput::new(fd, [open(c"stdout"), open(c"stderr")]);
+        copy_output(relay_socket, output, fd, true).unwrap_or_else(|it| panic!("{it}"));
+        let read = |name| std::fs::read(dir.path().join(name)).unwrap_or_default();
         assert_eq!(read("stdout"), [b"a\xff\0b", &long[..]].concat());
         assert_eq!(read("stderr"), b"error");
         // What is long came after it.

@@ -4,49 +4,49 @@
 //! It appears when output has gone on for a minute. A long life thins it out: half of the lines go when there
 //! are too many, and new ones come half as often.
 
-use crate::index_file::Marks;
+use crate::index_file::IndexFile;
 use std::{
     ffi::{CStr, CString},
     os::fd::RawFd,
 };
 
 /// Until the first line. Whoever wants something of the first minute reads from the beginning.
-const FIRST: u64 = 60;
+const INITIAL_DELAY_SECS: u64 = 60;
 /// Seconds between two lines, at first.
-const APART: u64 = 10;
+const INITIAL_INTERVAL_SECS: u64 = 10;
 
 /// The lines of one stream.
-pub struct Times {
-    marks: Marks,
+pub struct TimeIndex {
+    file: IndexFile,
     /// When the next line is due; 0 before anything was written.
-    due: u64,
-    apart: u64,
+    next_due: u64,
+    interval_secs: u64,
 }
 
-impl Times {
+impl TimeIndex {
     /// Of a stream that begins.
-    pub fn new(stream: &CStr) -> Times {
+    pub fn new(stream: &CStr) -> TimeIndex {
         // Neither has a NUL.
         let name = CString::new([stream.to_bytes(), b".times"].concat()).unwrap_or_default();
-        Times {
-            marks: Marks::new(&name, 0),
-            due: 0,
-            apart: APART,
+        TimeIndex {
+            file: IndexFile::new(&name, 0),
+            next_due: 0,
+            interval_secs: INITIAL_INTERVAL_SECS,
         }
     }
 
     /// Something is about to be written at `position`, at `now` in seconds since the epoch.
-    pub fn mark(&mut self, folder: RawFd, now: u64, position: u64) {
-        if self.due == 0 {
-            self.due = now + FIRST;
+    pub fn record_write(&mut self, sandbox_fd: RawFd, now: u64, position: u64) {
+        if self.next_due == 0 {
+            self.next_due = now + INITIAL_DELAY_SECS;
         }
-        if now < self.due {
+        if now < self.next_due {
             return;
         }
-        self.due = now + self.apart;
+        self.next_due = now + self.interval_secs;
         // Without the line readers begin earlier than they asked for; it is tried again.
-        if let Ok(true) = self.marks.add(folder, now, position) {
-            self.apart *= 2;
+        if let Ok(true) = self.file.append(sandbox_fd, now, position) {
+            self.interval_secs *= 2;
         }
     }
 }
@@ -54,26 +54,26 @@ impl Times {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::index_file::LINES;
+    use crate::index_file::MAX_LINES;
     use std::{
         fs,
         os::fd::{AsFd, AsRawFd},
     };
 
     #[test]
-    fn a_long_life_has_a_bounded_number_of_lines() {
-        let folder = tempfile::tempdir().unwrap_or_else(|error| panic!("{error}"));
-        let handle = fs::File::open(folder.path()).unwrap_or_else(|error| panic!("{error}"));
+    fn index_size_is_bounded_for_long_running_task() {
+        let dir = tempfile::tempdir().unwrap_or_else(|error| panic!("{error}"));
+        let handle = fs::File::open(dir.path()).unwrap_or_else(|error| panic!("{error}"));
         let handle = handle.as_fd().as_raw_fd();
-        let path = folder.path().join("stdout.times");
-        let mut times = Times::new(c"stdout");
+        let path = dir.path().join("stdout.times");
+        let mut index = TimeIndex::new(c"stdout");
         for second in 1..=59 {
-            times.mark(handle, 1000 + second, second);
+            index.record_write(handle, 1000 + second, second);
         }
         assert!(!path.exists());
-        let end = 20 * LINES as u64 * APART;
+        let end = 20 * MAX_LINES as u64 * INITIAL_INTERVAL_SECS;
         for second in 60..end {
-            times.mark(handle, 1000 + second, second);
+            index.record_write(handle, 1000 + second, second);
         }
         let text = fs::read_to_string(&path).unwrap_or_default();
         let lines: Vec<(u64, u64)> = text
@@ -81,13 +81,17 @@ mod tests {
             .filter_map(|it| it.split_once(' '))
             .filter_map(|(time, position)| Some((time.parse().ok()?, position.parse().ok()?)))
             .collect();
-        assert!(lines.len() <= LINES && lines.len() > LINES / 4);
+        assert!(lines.len() <= MAX_LINES && lines.len() > MAX_LINES / 4);
         assert!(
             lines
                 .iter()
                 .all(|(time, position)| *time == 1000 + position)
         );
         assert!(lines.is_sorted());
-        assert!(lines.last().is_some_and(|(_, it)| end - it <= times.apart));
+        assert!(
+            lines
+                .last()
+                .is_some_and(|(_, it)| end - it <= index.interval_secs)
+        );
     }
 }

@@ -5,7 +5,7 @@
 //! machine's own `/dev` lets everybody open, GPUs, and what `--allowed_devices` names. Version 1 of cgroups has a
 //! controller for that; with version 2 a small program decides, which the kernel runs at each opening.
 
-use super::Group;
+use super::Cgroup;
 use std::{
     collections::BTreeMap,
     fs, io,
@@ -17,11 +17,11 @@ use std::{
 };
 
 /// Folders below `/dev` are as deep, such as `/dev/bus/usb/001`.
-const DEPTH: u32 = 4;
+const MAX_DEV_DEPTH: u32 = 4;
 
 /// What is open to everybody on each machine, also where `/dev` lacks it: null, zero, full, random, urandom, tty, ptmx,
 /// and all terminals that it gives out.
-const USUAL: [(u32, Option<u32>); 8] = [
+const STANDARD_DEVICES: [(u32, Option<u32>); 8] = [
     (1, Some(3)),
     (1, Some(5)),
     (1, Some(7)),
@@ -33,14 +33,14 @@ const USUAL: [(u32, Option<u32>); 8] = [
 ];
 
 /// GPUs, to compute with: their nodes are often for members of a group alone.
-const GPUS: [&str; 2] = ["/dev/dri/renderD", "/dev/kfd"];
+const GPU_PATH_PREFIXES: [&str; 2] = ["/dev/dri/renderD", "/dev/kfd"];
 
 /// Drivers whose nodes come into being when they are used first, by the hand of whoever uses them: all that are theirs.
-const MADE_LATER: &str = "nvidia";
+const ON_DEMAND_DRIVER_PREFIX: &str = "nvidia";
 
 /// A device that may be opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Device {
+pub struct DeviceRule {
     /// A block device; a character device otherwise.
     pub is_block: bool,
     /// The driver's number.
@@ -48,12 +48,12 @@ pub struct Device {
     /// The device's number there; `None` for all.
     pub minor: Option<u32>,
     /// How it may be used.
-    pub access: Access,
+    pub access: DeviceAccess,
 }
 
 /// Ways to use a device.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Access {
+pub struct DeviceAccess {
     /// Reading.
     pub read: bool,
     /// Writing.
@@ -62,28 +62,28 @@ pub struct Access {
     pub mknod: bool,
 }
 
-impl Access {
-    const OPEN: Access = Access {
+impl DeviceAccess {
+    const READ_WRITE: DeviceAccess = DeviceAccess {
         read: true,
         write: true,
         mknod: false,
     };
 
-    fn is_none(self) -> bool {
-        self == Access::default()
+    fn is_empty(self) -> bool {
+        self == DeviceAccess::default()
     }
 
     /// What of this is not in the other.
-    fn without(self, other: Access) -> Access {
-        Access {
+    fn difference(self, other: DeviceAccess) -> DeviceAccess {
+        DeviceAccess {
             read: self.read && !other.read,
             write: self.write && !other.write,
             mknod: self.mknod && !other.mknod,
         }
     }
 
-    fn with(self, other: Access) -> Access {
-        Access {
+    fn union(self, other: DeviceAccess) -> DeviceAccess {
+        DeviceAccess {
             read: self.read || other.read,
             write: self.write || other.write,
             mknod: self.mknod || other.mknod,
@@ -91,33 +91,33 @@ impl Access {
     }
 
     /// As version 1 has it: `rwm`.
-    fn letters(self) -> String {
-        let all = [(self.read, 'r'), (self.write, 'w'), (self.mknod, 'm')];
-        let there = all.iter().filter(|(is, _)| *is);
-        there.map(|(_, letter)| letter).collect()
+    fn to_letters(self) -> String {
+        let flags = [(self.read, 'r'), (self.write, 'w'), (self.mknod, 'm')];
+        let granted = flags.iter().filter(|(is_set, _)| *is_set);
+        granted.map(|(_, letter)| letter).collect()
     }
 
-    fn of_letters(text: &str) -> Access {
-        Access {
-            read: text.contains('r'),
-            write: text.contains('w'),
-            mknod: text.contains('m'),
+    fn from_letters(letters: &str) -> DeviceAccess {
+        DeviceAccess {
+            read: letters.contains('r'),
+            write: letters.contains('w'),
+            mknod: letters.contains('m'),
         }
     }
 }
 
-impl Device {
+impl DeviceRule {
     /// The device that a node stands for.
     ///
     /// # Errors
     /// There is no such node.
-    pub fn of_node(path: &Path, access: Access) -> io::Result<Device> {
+    pub fn from_node(path: &Path, access: DeviceAccess) -> io::Result<DeviceRule> {
         let node = fs::metadata(path)?;
         let kind = node.file_type();
         if !kind.is_block_device() && !kind.is_char_device() {
             return Err(io::Error::other("it is no device"));
         }
-        Ok(Device {
+        Ok(DeviceRule {
             is_block: kind.is_block_device(),
             major: libc::major(node.rdev()),
             minor: Some(libc::minor(node.rdev())),
@@ -126,7 +126,7 @@ impl Device {
     }
 
     /// As version 1 has it, without the access: `c 1:3`.
-    fn name(&self) -> String {
+    fn v1_name(&self) -> String {
         let kind = if self.is_block { 'b' } else { 'c' };
         let minor = self.minor.map_or("*".into(), |it| it.to_string());
         format!("{kind} {}:{minor}", self.major)
@@ -135,101 +135,101 @@ impl Device {
 
 /// What every task may open: the usual devices, those that everybody may open by the modes of their nodes below `dev`,
 /// and GPUs.
-fn of_everybody(dev: &Path) -> Vec<Device> {
-    let character = |major, minor, access| Device {
+fn default_allowlist(dev: &Path) -> Vec<DeviceRule> {
+    let character = |major, minor, access| DeviceRule {
         is_block: false,
         major,
         minor,
         access,
     };
-    let usual = USUAL.map(|(major, minor)| character(major, minor, Access::OPEN));
-    let mut found = Vec::from(usual);
+    let standard = STANDARD_DEVICES.map(|(major, minor)| character(major, minor, DeviceAccess::READ_WRITE));
+    let mut allowed = Vec::from(standard);
     let drivers = fs::read_to_string("/proc/devices").unwrap_or_default();
-    let later = drivers.lines().filter_map(|line| {
+    let on_demand_majors = drivers.lines().filter_map(|line| {
         let (major, name) = line.trim().split_once(' ')?;
-        let is_so = name.starts_with(MADE_LATER);
-        major.parse().ok().filter(|_| is_so)
+        let is_on_demand = name.starts_with(ON_DEMAND_DRIVER_PREFIX);
+        major.parse().ok().filter(|_| is_on_demand)
     });
-    found.extend(later.map(|major| {
-        let access = Access {
+    allowed.extend(on_demand_majors.map(|major| {
+        let access = DeviceAccess {
             mknod: true,
-            ..Access::OPEN
+            ..DeviceAccess::READ_WRITE
         };
         character(major, None, access)
     }));
     // What is mounted below it is not the machine's alone: containers may share `/dev/shm`.
-    let own = fs::metadata(dev).map(|it| it.dev()).ok();
-    let mut folders = vec![(dev.to_owned(), DEPTH)];
-    while let Some((folder, depth)) = folders.pop() {
-        for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
+    let dev_filesystem = fs::metadata(dev).map(|it| it.dev()).ok();
+    let mut pending_dirs = vec![(dev.to_owned(), MAX_DEV_DEPTH)];
+    while let Some((dir, depth)) = pending_dirs.pop() {
+        for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
             let (path, node) = (entry.path(), entry.metadata());
-            let Some(node) = node.ok().filter(|it| Some(it.dev()) == own) else {
+            let Some(node) = node.ok().filter(|it| Some(it.dev()) == dev_filesystem) else {
                 continue;
             };
             if node.is_dir() && depth > 1 {
-                folders.push((path, depth - 1));
+                pending_dirs.push((path, depth - 1));
                 continue;
             }
             let name = path.to_string_lossy();
-            let is_gpu = GPUS.iter().any(|it| name.starts_with(it));
-            let access = Access {
+            let is_gpu = GPU_PATH_PREFIXES.iter().any(|it| name.starts_with(it));
+            let access = DeviceAccess {
                 read: is_gpu || node.mode() & 0o4 != 0,
                 write: is_gpu || node.mode() & 0o2 != 0,
                 mknod: false,
             };
-            if !node.is_symlink() && !access.is_none() {
-                found.extend(Device::of_node(&path, access).ok());
+            if !node.is_symlink() && !access.is_empty() {
+                allowed.extend(DeviceRule::from_node(&path, access).ok());
             }
         }
     }
-    found
+    allowed
 }
 
 /// Holds processes to some devices.
 #[derive(Debug)]
-pub enum Fence {
+pub enum DeviceFilter {
     /// One group of version 1 for all of them: the file that a process joins it by.
     V1(PathBuf),
     /// A program that each of their groups of version 2 gets.
     V2(OwnedFd),
 }
 
-impl Fence {
+impl DeviceFilter {
     /// Lets processes open what everybody may, and `more`. `root` names our folder, as for [`super::Tree::open`].
     ///
     /// # Errors
     /// In words for the log: the kernel does not offer it, or not to us.
-    pub fn build(hierarchy: &Path, root: &str, more: &[Device]) -> Result<Fence, String> {
-        let mut allowed = of_everybody(Path::new("/dev"));
-        allowed.extend(more);
+    pub fn build(hierarchy: &Path, root: &str, extra: &[DeviceRule]) -> Result<DeviceFilter, String> {
+        let mut allowed = default_allowlist(Path::new("/dev"));
+        allowed.extend(extra);
         if hierarchy.join("cgroup.controllers").exists() {
-            let program = load(&program(&allowed));
+            let program = load_program(&compile_program(&allowed));
             return program
-                .map(Fence::V2)
+                .map(DeviceFilter::V2)
                 .map_err(|error| format!("load a program for devices: {error}"));
         }
-        let folder = hierarchy.join("devices").join(root);
+        let dir = hierarchy.join("devices").join(root);
         if !hierarchy.join("devices/cgroup.procs").exists() {
             return Err(format!("no devices below {}", hierarchy.display()));
         }
-        tepui_beneath::shared_folder(&folder)
-            .map_err(|error| format!("create {}: {error}", folder.display()))?;
-        hold(&folder, &allowed)?;
-        Ok(Fence::V1(folder.join("tasks")))
+        tepui_beneath::create_shared_dir(&dir)
+            .map_err(|error| format!("create {}: {error}", dir.display()))?;
+        sync_v1_allowlist(&dir, &allowed)?;
+        Ok(DeviceFilter::V1(dir.join("tasks")))
     }
 
     /// The agent ends: the group goes with the last process in it, or with the last of a later agent.
-    pub fn leave(&self) {
-        if let Some(group) = self.door().and_then(Path::parent) {
+    pub fn remove_if_empty(&self) {
+        if let Some(group) = self.join_file().and_then(Path::parent) {
             let _ = fs::remove_dir(group);
         }
     }
 
     /// Where a process has to go itself, by writing `0`.
-    pub fn door(&self) -> Option<&Path> {
+    pub fn join_file(&self) -> Option<&Path> {
         match self {
-            Fence::V1(file) => Some(file),
-            Fence::V2(_) => None,
+            DeviceFilter::V1(file) => Some(file),
+            DeviceFilter::V2(_) => None,
         }
     }
 
@@ -237,9 +237,9 @@ impl Fence {
     ///
     /// # Errors
     /// The kernel refuses.
-    pub fn surround(&self, group: &Group) -> io::Result<()> {
+    pub fn attach_to(&self, group: &Cgroup) -> io::Result<()> {
         match (self, group) {
-            (Fence::V2(program), Group::V2(group)) => attach(program, group.folder()),
+            (DeviceFilter::V2(program), Cgroup::V2(group)) => attach_program(program, group.dir()),
             _ => Ok(()),
         }
     }
@@ -247,38 +247,38 @@ impl Fence {
 
 /// Makes a group of version 1 hold to these devices. Tasks of an earlier agent may run in it, so what stays allowed is so at
 /// every moment.
-fn hold(folder: &Path, allowed: &[Device]) -> Result<(), String> {
-    let list = || fs::read_to_string(folder.join("devices.list")).unwrap_or_default();
+fn sync_v1_allowlist(dir: &Path, allowed: &[DeviceRule]) -> Result<(), String> {
+    let list = || fs::read_to_string(dir.join("devices.list")).unwrap_or_default();
     if list().starts_with('a') {
-        super::write(folder.join("devices.deny"), "a")?;
+        super::write_value(dir.join("devices.deny"), "a")?;
     }
     let list = list();
-    let there = list.lines().filter_map(|it| it.rsplit_once(' '));
-    let there: BTreeMap<&str, Access> = there
-        .map(|(name, letters)| (name, Access::of_letters(letters)))
+    let current = list.lines().filter_map(|it| it.rsplit_once(' '));
+    let current: BTreeMap<&str, DeviceAccess> = current
+        .map(|(name, letters)| (name, DeviceAccess::from_letters(letters)))
         .collect();
-    let mut wanted: BTreeMap<String, Access> = BTreeMap::new();
+    let mut desired: BTreeMap<String, DeviceAccess> = BTreeMap::new();
     for device in allowed {
-        let access = wanted.entry(device.name()).or_default();
-        *access = access.with(device.access);
+        let access = desired.entry(device.v1_name()).or_default();
+        *access = access.union(device.access);
     }
-    for (name, access) in &wanted {
-        let missing = access.without(there.get(name.as_str()).copied().unwrap_or_default());
-        if missing.is_none() {
+    for (name, access) in &desired {
+        let missing = access.difference(current.get(name.as_str()).copied().unwrap_or_default());
+        if missing.is_empty() {
             continue;
         }
-        let rule = format!("{name} {}", missing.letters());
-        match fs::write(folder.join("devices.allow"), &rule) {
+        let rule = format!("{name} {}", missing.to_letters());
+        match fs::write(dir.join("devices.allow"), &rule) {
             // Not even the agent may open it.
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {}
             other => other.map_err(|error| format!("allow device {rule}: {error}"))?,
         }
     }
-    for (name, access) in there.iter().filter(|(name, _)| **name != "a *:*") {
-        let surplus = access.without(wanted.get(*name).copied().unwrap_or_default());
-        if !surplus.is_none() {
-            let rule = format!("{name} {}", surplus.letters());
-            super::write(folder.join("devices.deny"), rule)?;
+    for (name, access) in current.iter().filter(|(name, _)| **name != "a *:*") {
+        let surplus = access.difference(desired.get(*name).copied().unwrap_or_default());
+        if !surplus.is_empty() {
+            let rule = format!("{name} {}", surplus.to_letters());
+            super::write_value(dir.join("devices.deny"), rule)?;
         }
     }
     Ok(())
@@ -287,81 +287,81 @@ fn hold(folder: &Path, allowed: &[Device]) -> Result<(), String> {
 /// An instruction of the kernel's virtual machine.
 #[repr(C)]
 #[derive(Clone, Copy, Debug, PartialEq)]
-struct Instruction {
+struct BpfInstruction {
     code: u8,
     /// Target in the lower half, source in the upper.
     registers: u8,
-    jump: i16,
+    offset: i16,
     value: i32,
 }
 
-const fn instruction(code: u8, target: u8, source: u8, jump: i16, value: i32) -> Instruction {
-    Instruction {
+const fn instruction(code: u8, target: u8, source: u8, offset: i16, value: i32) -> BpfInstruction {
+    BpfInstruction {
         code,
         registers: target | source << 4,
-        jump,
+        offset,
         value,
     }
 }
 
 /// The ways of access.
-const MKNOD: i32 = 1;
-const READ: i32 = 2;
-const WRITE: i32 = 4;
+const ACCESS_MKNOD: i32 = 1;
+const ACCESS_READ: i32 = 2;
+const ACCESS_WRITE: i32 = 4;
 
 /// Says 1 for an access to one of the devices, and 0 for any other.
-fn program(allowed: &[Device]) -> Vec<Instruction> {
+fn compile_program(allowed: &[DeviceRule]) -> Vec<BpfInstruction> {
     const LOAD: u8 = 0x61;
     const AND: u8 = 0x54;
     const SHIFT_RIGHT: u8 = 0x74;
-    const COPY: u8 = 0xbf;
-    const SET: u8 = 0xb7;
-    const JUMP_UNLESS: u8 = 0x55;
+    const MOV_REG: u8 = 0xbf;
+    const MOV_IMM: u8 = 0xb7;
+    const JUMP_IF_NOT_EQUAL: u8 = 0x55;
     const EXIT: u8 = 0x95;
     // Register 1 leads to three words: kind and access, major, minor. They go to 2 and 3, 4, and 5.
     let mut program = vec![
         instruction(LOAD, 2, 1, 0, 0),
         instruction(LOAD, 4, 1, 4, 0),
         instruction(LOAD, 5, 1, 8, 0),
-        instruction(COPY, 3, 2, 0, 0),
+        instruction(MOV_REG, 3, 2, 0, 0),
         instruction(AND, 2, 0, 0, 0xffff),
         instruction(SHIFT_RIGHT, 3, 0, 0, 16),
     ];
     for device in allowed {
-        let Access { read, write, mknod } = device.access;
-        let ways = [(read, READ), (write, WRITE), (mknod, MKNOD)];
-        let ways: i32 = ways.iter().filter(|(is, _)| *is).map(|(_, bit)| bit).sum();
+        let DeviceAccess { read, write, mknod } = device.access;
+        let access_mask = [(read, ACCESS_READ), (write, ACCESS_WRITE), (mknod, ACCESS_MKNOD)];
+        let access_mask: i32 = access_mask.iter().filter(|(is_set, _)| *is_set).map(|(_, bit)| bit).sum();
         let kind = if device.is_block { 1 } else { 2 };
         // Each condition that fails leads behind the two instructions that say 1.
         let mut conditions = vec![(2, kind), (4, device.major as i32)];
         conditions.extend(device.minor.map(|it| (5, it as i32)));
-        let behind = conditions.len() as i16 + 4;
-        for (at, (register, value)) in conditions.into_iter().enumerate() {
+        let skip_length = conditions.len() as i16 + 4;
+        for (index, (register, value)) in conditions.into_iter().enumerate() {
             program.push(instruction(
-                JUMP_UNLESS,
+                JUMP_IF_NOT_EQUAL,
                 register,
                 0,
-                behind - at as i16,
+                skip_length - index as i16,
                 value,
             ));
         }
         program.extend([
-            instruction(COPY, 1, 3, 0, 0),
-            instruction(AND, 1, 0, 0, !ways),
-            instruction(JUMP_UNLESS, 1, 0, 2, 0),
-            instruction(SET, 0, 0, 0, 1),
+            instruction(MOV_REG, 1, 3, 0, 0),
+            instruction(AND, 1, 0, 0, !access_mask),
+            instruction(JUMP_IF_NOT_EQUAL, 1, 0, 2, 0),
+            instruction(MOV_IMM, 0, 0, 0, 1),
             instruction(EXIT, 0, 0, 0, 0),
         ]);
     }
-    program.extend([instruction(SET, 0, 0, 0, 0), instruction(EXIT, 0, 0, 0, 0)]);
+    program.extend([instruction(MOV_IMM, 0, 0, 0, 0), instruction(EXIT, 0, 0, 0, 0)]);
     program
 }
 
 /// The beginning of what `BPF_PROG_LOAD` takes.
 #[repr(C)]
 #[derive(Default)]
-struct Load {
-    kind: u32,
+struct BpfProgLoadAttr {
+    prog_type: u32,
     count: u32,
     instructions: u64,
     license: u64,
@@ -372,48 +372,48 @@ struct Load {
 /// What `BPF_PROG_ATTACH` takes.
 #[repr(C)]
 #[derive(Default)]
-struct Attach {
+struct BpfProgAttachAttr {
     target: u32,
     program: u32,
-    kind: u32,
+    attach_type: u32,
     flags: u32,
 }
 
-fn load(program: &[Instruction]) -> io::Result<OwnedFd> {
+fn load_program(program: &[BpfInstruction]) -> io::Result<OwnedFd> {
     const PROG_LOAD: libc::c_int = 5;
     const CGROUP_DEVICE: u32 = 15;
-    let order = Load {
-        kind: CGROUP_DEVICE,
+    let attr = BpfProgLoadAttr {
+        prog_type: CGROUP_DEVICE,
         count: program.len() as u32,
         instructions: program.as_ptr() as u64,
         license: c"Apache-2.0".as_ptr() as u64,
-        ..Load::default()
+        ..BpfProgLoadAttr::default()
     };
-    let program = bpf(PROG_LOAD, &order)?;
+    let program = bpf(PROG_LOAD, &attr)?;
     // SAFETY: the kernel has just opened it for us.
     Ok(unsafe { OwnedFd::from_raw_fd(program) })
 }
 
-fn attach(program: &OwnedFd, folder: &Path) -> io::Result<()> {
+fn attach_program(program: &OwnedFd, dir: &Path) -> io::Result<()> {
     const PROG_ATTACH: libc::c_int = 8;
     const CGROUP_DEVICE: u32 = 6;
     // Beside those of the groups around it, which hold as well.
     const ALLOW_MULTI: u32 = 2;
-    let folder = fs::File::open(folder)?;
-    let order = Attach {
-        target: folder.as_raw_fd() as u32,
+    let dir = fs::File::open(dir)?;
+    let attr = BpfProgAttachAttr {
+        target: dir.as_raw_fd() as u32,
         program: program.as_raw_fd() as u32,
-        kind: CGROUP_DEVICE,
+        attach_type: CGROUP_DEVICE,
         flags: ALLOW_MULTI,
     };
-    bpf(PROG_ATTACH, &order).map(drop)
+    bpf(PROG_ATTACH, &attr).map(drop)
 }
 
-fn bpf<T>(command: libc::c_int, order: &T) -> io::Result<RawFd> {
+fn bpf<T>(command: libc::c_int, attr: &T) -> io::Result<RawFd> {
     // SAFETY: the kernel reads `order`, of that size, and what it points to, which outlives the call.
-    let answer = unsafe { libc::syscall(libc::SYS_bpf, command, order, size_of::<T>()) };
-    match answer {
-        0.. => Ok(answer as RawFd),
+    let result = unsafe { libc::syscall(libc::SYS_bpf, command, attr, size_of::<T>()) };
+    match result {
+        0.. => Ok(result as RawFd),
         _ => Err(io::Error::last_os_error()),
     }
 }
@@ -423,43 +423,43 @@ mod tests {
     use super::*;
 
     #[test]
-    fn everybody_may_open_what_the_machine_lets_them() {
-        let found = of_everybody(Path::new("/dev"));
+    fn default_allowlist_has_standard_devices_and_no_disks() {
+        let allowed = default_allowlist(Path::new("/dev"));
         for name in ["c 1:3", "c 1:9", "c 5:2", "c 136:*"] {
-            let device = found.iter().find(|it| it.name() == name);
+            let device = allowed.iter().find(|it| it.v1_name() == name);
             let access = device.map(|it| it.access);
-            assert_eq!(access, Some(Access::OPEN), "{name} in {found:?}");
+            assert_eq!(access, Some(DeviceAccess::READ_WRITE), "{name} in {allowed:?}");
         }
         // Disks are nobody's but root's.
-        assert!(!found.iter().any(|it| it.is_block), "{found:?}");
-        assert!(found.iter().all(|it| !it.access.is_none()));
+        assert!(!allowed.iter().any(|it| it.is_block), "{allowed:?}");
+        assert!(allowed.iter().all(|it| !it.access.is_empty()));
     }
 
     #[test]
-    fn a_group_of_version_1_gains_and_loses_rules() {
-        let folder = tempfile::tempdir().expect("a temporary directory");
-        let file = |name: &str| folder.path().join(name);
+    fn v1_rules_are_added_and_removed() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let file = |name: &str| dir.path().join(name);
         let read = |name: &str| fs::read_to_string(file(name)).unwrap_or_default();
-        let null = |access| Device::of_node(Path::new("/dev/null"), access).expect("a device");
-        let (open, read_only) = (null(Access::OPEN), Access::of_letters("r"));
+        let null = |access| DeviceRule::from_node(Path::new("/dev/null"), access).expect("a device");
+        let (read_write, read_only) = (null(DeviceAccess::READ_WRITE), DeviceAccess::from_letters("r"));
         // What is there, what is wanted, and the last that is said of each kind.
-        for (there, wanted, allow, deny) in [
-            ("a *:* rwm\n", open, "c 1:3 rw", "a"),
-            ("c 1:3 rw\nb 8:0 rw\n", open, "", "b 8:0 rw"),
-            ("c 1:3 rwm\n", open, "", "c 1:3 m"),
-            ("c 1:3 r\n", open, "c 1:3 w", ""),
+        for (current, desired, allow, deny) in [
+            ("a *:* rwm\n", read_write, "c 1:3 rw", "a"),
+            ("c 1:3 rw\nb 8:0 rw\n", read_write, "", "b 8:0 rw"),
+            ("c 1:3 rwm\n", read_write, "", "c 1:3 m"),
+            ("c 1:3 r\n", read_write, "c 1:3 w", ""),
             ("c 1:3 rw\n", null(read_only), "", "c 1:3 w"),
         ] {
-            for (name, text) in [
-                ("devices.list", there),
+            for (name, content) in [
+                ("devices.list", current),
                 ("devices.allow", ""),
                 ("devices.deny", ""),
             ] {
-                fs::write(file(name), text).expect("write");
+                fs::write(file(name), content).expect("write");
             }
-            hold(folder.path(), &[wanted]).expect("hold");
-            let said = (read("devices.allow"), read("devices.deny"));
-            assert_eq!(said, (allow.to_owned(), deny.to_owned()), "{there}");
+            sync_v1_allowlist(dir.path(), &[desired]).expect("hold");
+            let written = (read("devices.allow"), read("devices.deny"));
+            assert_eq!(written, (allow.to_owned(), deny.to_owned()), "{current}");
         }
     }
 }

@@ -30,11 +30,11 @@ pub const MIN_QUOTA_US: u64 = 1000;
 pub const PERIOD_US: u64 = 100_000;
 
 /// Processes that are killed together where the kernel does not do it: each takes a descriptor.
-const AT_ONCE: usize = 64;
+const KILL_BATCH_SIZE: usize = 64;
 
 /// What a container may use. `None` sets nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Limits {
+pub struct CgroupLimits {
     /// Share of the processors when they are contended; 1024 is one.
     pub cpu_shares: Option<u64>,
     /// Processor time per [`PERIOD_US`], in microseconds.
@@ -50,16 +50,16 @@ pub struct Limits {
 }
 
 /// `--cpu-shares` of a number of processors; next to nothing for one that comes last.
-pub fn shares(cpus: f64, comes_last: bool) -> u64 {
-    let each = match comes_last {
+pub fn cpu_shares(cpus: f64, revocable: bool) -> u64 {
+    let per_cpu = match revocable {
         true => SHARES_PER_REVOCABLE_CPU,
         false => SHARES_PER_CPU,
     };
-    ((cpus * each) as u64).max(MIN_SHARES)
+    ((cpus * per_cpu) as u64).max(MIN_SHARES)
 }
 
 /// `--cpu-quota` of a number of processors, in microseconds.
-pub fn quota_us(cpus: f64) -> u64 {
+pub fn cpu_quota_us(cpus: f64) -> u64 {
     ((cpus * PERIOD_US as f64) as u64).max(MIN_QUOTA_US)
 }
 
@@ -70,7 +70,7 @@ pub fn memory_bytes(megabytes: f64) -> u64 {
 
 /// What a container has used.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Usage {
+pub struct CgroupUsage {
     /// Processor time in user mode.
     pub cpu_user: Duration,
     /// Processor time in the kernel.
@@ -105,69 +105,69 @@ pub struct Usage {
 
 /// The cgroup tree of this agent.
 #[derive(Clone, Debug)]
-pub enum Tree {
+pub enum CgroupTree {
     /// A hierarchy per controller.
-    V1(v1::Tree),
+    V1(v1::CgroupTreeV1),
     /// One hierarchy.
-    V2(v2::Tree),
+    V2(v2::CgroupTreeV2),
 }
 
 /// The cgroup of one container.
 #[derive(Clone, Debug)]
-pub enum Group {
+pub enum Cgroup {
     /// Version 1.
-    V1(v1::Group),
+    V1(v1::CgroupV1),
     /// Version 2.
-    V2(v2::Group),
+    V2(v2::CgroupV2),
 }
 
-impl Tree {
+impl CgroupTree {
     /// Finds out what is mounted at `hierarchy` and makes our folder (`root` names it, such as
     /// `tepui/<owner>`) where containers go.
     ///
     /// # Errors
     /// In words for the log, when there is nothing usable or we may not use it.
-    pub fn open(hierarchy: &Path, root: &str) -> Result<Tree, String> {
+    pub fn open(hierarchy: &Path, root: &str) -> Result<CgroupTree, String> {
         if hierarchy.join("cgroup.controllers").exists() {
-            v2::Tree::open(hierarchy, root).map(Tree::V2)
+            v2::CgroupTreeV2::open(hierarchy, root).map(CgroupTree::V2)
         } else {
-            v1::Tree::open(hierarchy, root).map(Tree::V1)
+            v1::CgroupTreeV1::open(hierarchy, root).map(CgroupTree::V1)
         }
     }
 
     /// The group of a container, made or not.
-    pub fn group(&self, name: &str) -> Group {
+    pub fn cgroup(&self, name: &str) -> Cgroup {
         match self {
-            Tree::V1(tree) => Group::V1(tree.group(name)),
-            Tree::V2(tree) => Group::V2(tree.group(name)),
+            CgroupTree::V1(tree) => Cgroup::V1(tree.cgroup(name)),
+            CgroupTree::V2(tree) => Cgroup::V2(tree.cgroup(name)),
         }
     }
 
     /// Returns the tree of another owner under the same root, if it exists. Creates nothing.
-    pub fn sibling(&self, owner: &str) -> Option<Tree> {
+    pub fn sibling(&self, owner: &str) -> Option<CgroupTree> {
         match self {
-            Tree::V1(tree) => tree.sibling(owner).map(Tree::V1),
-            Tree::V2(tree) => tree.sibling(owner).map(Tree::V2),
+            CgroupTree::V1(tree) => tree.sibling(owner).map(CgroupTree::V1),
+            CgroupTree::V2(tree) => tree.sibling(owner).map(CgroupTree::V2),
         }
     }
 
     /// Removes the owner's directories, unless they still contain a container's cgroup.
-    pub fn leave(&self) {
-        let ours: Vec<PathBuf> = match self {
-            Tree::V1(tree) => tree.folders().collect(),
-            Tree::V2(tree) => vec![tree.folder().to_owned()],
+    pub fn remove_if_empty(&self) {
+        let dirs: Vec<PathBuf> = match self {
+            CgroupTree::V1(tree) => tree.dirs().collect(),
+            CgroupTree::V2(tree) => vec![tree.dir().to_owned()],
         };
-        for folder in ours {
+        for dir in dirs {
             // Fails while there are some.
-            let _ = fs::remove_dir(folder);
+            let _ = fs::remove_dir(dir);
         }
     }
 
     /// Names of all containers' groups that are there.
     pub fn list(&self) -> Vec<String> {
         let mut names: Vec<String> = match self {
-            Tree::V1(tree) => tree.folders().flat_map(|it| folders(&it)).collect(),
-            Tree::V2(tree) => folders(tree.folder()),
+            CgroupTree::V1(tree) => tree.dirs().flat_map(|it| subdirectories(&it)).collect(),
+            CgroupTree::V2(tree) => subdirectories(tree.dir()),
         };
         names.sort();
         names.dedup();
@@ -177,20 +177,20 @@ impl Tree {
     /// For the log: `version 1 (cpu, memory...)`.
     pub fn describe(&self) -> String {
         match self {
-            Tree::V1(tree) => format!("version 1 ({})", tree.controllers().join(", ")),
-            Tree::V2(tree) => format!("version 2 ({})", tree.controllers().join(", ")),
+            CgroupTree::V1(tree) => format!("version 1 ({})", tree.controllers().join(", ")),
+            CgroupTree::V2(tree) => format!("version 2 ({})", tree.controllers().join(", ")),
         }
     }
 }
 
-impl Group {
+impl Cgroup {
     /// The group that a process is in, whoever made it.
-    pub fn of_process(hierarchy: &Path, pid: u32) -> Option<Group> {
+    pub fn for_process(hierarchy: &Path, pid: u32) -> Option<Cgroup> {
         let text = fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?;
         if hierarchy.join("cgroup.controllers").exists() {
-            v2::Group::of(hierarchy, &text).map(Group::V2)
+            v2::CgroupV2::from_proc_cgroup(hierarchy, &text).map(Cgroup::V2)
         } else {
-            v1::Group::of(hierarchy, &text).map(Group::V1)
+            v1::CgroupV1::from_proc_cgroup(hierarchy, &text).map(Cgroup::V1)
         }
     }
 
@@ -198,8 +198,8 @@ impl Group {
     pub fn is_out_of_memory(&self) -> bool {
         match self {
             // The descriptor tells nothing else, and it tells before the kernel counts.
-            Group::V1(_) => true,
-            Group::V2(group) => group.oom_kills() > 0,
+            Cgroup::V1(_) => true,
+            Cgroup::V2(group) => group.oom_kills() > 0,
         }
     }
 
@@ -207,60 +207,60 @@ impl Group {
     ///
     /// # Errors
     /// Names the file that the kernel refused.
-    pub fn create(&self, limits: &Limits) -> Result<(), String> {
+    pub fn create(&self, limits: &CgroupLimits) -> Result<(), String> {
         match self {
-            Group::V1(group) => group.create(limits),
-            Group::V2(group) => group.create(limits),
+            Cgroup::V1(group) => group.create(limits),
+            Cgroup::V2(group) => group.create(limits),
         }
     }
 
     /// Returns whether the group exists in at least one hierarchy.
     pub fn exists(&self) -> bool {
         match self {
-            Group::V1(group) => group.folders().any(|it| it.is_dir()),
-            Group::V2(group) => group.folder().is_dir(),
+            Cgroup::V1(group) => group.dirs().any(|it| it.is_dir()),
+            Cgroup::V2(group) => group.dir().is_dir(),
         }
     }
 
     /// Files that tell which processes are in the group.
-    fn procs(&self) -> Vec<PathBuf> {
+    fn procs_files(&self) -> Vec<PathBuf> {
         match self {
-            Group::V1(group) => group.folders().map(|it| it.join("cgroup.procs")).collect(),
-            Group::V2(group) => vec![group.folder().join("cgroup.procs")],
+            Cgroup::V1(group) => group.dirs().map(|it| it.join("cgroup.procs")).collect(),
+            Cgroup::V2(group) => vec![group.dir().join("cgroup.procs")],
         }
     }
 
     /// The files that a process of a single thread joins by writing `0`. Version 1 takes a thread alone, without
     /// the lock on all processes that may wait for milliseconds.
-    pub fn doors(&self) -> Vec<PathBuf> {
+    pub fn join_files(&self) -> Vec<PathBuf> {
         match self {
-            Group::V1(group) => group.folders().map(|it| it.join("tasks")).collect(),
-            Group::V2(_) => self.procs(),
+            Cgroup::V1(group) => group.dirs().map(|it| it.join("tasks")).collect(),
+            Cgroup::V2(_) => self.procs_files(),
         }
     }
 
     /// The folder, if a process may be born in the group instead of joining it: the kernel has that
     /// for version 2 alone.
-    pub fn birthplace(&self) -> Option<&Path> {
+    pub fn clone_into_dir(&self) -> Option<&Path> {
         match self {
-            Group::V1(_) => None,
-            Group::V2(group) => Some(group.folder()),
+            Cgroup::V1(_) => None,
+            Cgroup::V2(group) => Some(group.dir()),
         }
     }
 
     /// The file that kills all processes of the group, where the kernel has it.
     pub fn kill_file(&self) -> Option<PathBuf> {
         match self {
-            Group::V1(_) => None,
-            Group::V2(group) => Some(group.folder().join("cgroup.kill")).filter(|it| it.exists()),
+            Cgroup::V1(_) => None,
+            Cgroup::V2(group) => Some(group.dir().join("cgroup.kill")).filter(|it| it.exists()),
         }
     }
 
     /// How many out-of-memory kills there were in the group.
     pub fn oom_kills(&self) -> u64 {
         match self {
-            Group::V1(group) => group.oom_kills(),
-            Group::V2(group) => group.oom_kills(),
+            Cgroup::V1(group) => group.oom_kills(),
+            Cgroup::V2(group) => group.oom_kills(),
         }
     }
 
@@ -271,23 +271,23 @@ impl Group {
     /// When the kernel does not offer it; the count at the end still tells.
     pub fn oom_events(&self) -> io::Result<OwnedFd> {
         match self {
-            Group::V1(group) => group.oom_events(),
-            Group::V2(group) => group.oom_events(),
+            Cgroup::V1(group) => group.oom_events(),
+            Cgroup::V2(group) => group.oom_events(),
         }
     }
 
     /// What was used so far.
-    pub fn usage(&self) -> Usage {
+    pub fn usage(&self) -> CgroupUsage {
         match self {
-            Group::V1(group) => group.usage(),
-            Group::V2(group) => group.usage(),
+            Cgroup::V1(group) => group.usage(),
+            Cgroup::V2(group) => group.usage(),
         }
     }
 
     /// Processes in the group.
     pub fn processes(&self) -> Vec<i32> {
-        let mut all: Vec<i32> = self
-            .procs()
+        let mut pids: Vec<i32> = self
+            .procs_files()
             .iter()
             .filter_map(|it| fs::read_to_string(it).ok())
             .flat_map(|it| {
@@ -296,9 +296,9 @@ impl Group {
                     .collect::<Vec<_>>()
             })
             .collect();
-        all.sort_unstable();
-        all.dedup();
-        all
+        pids.sort_unstable();
+        pids.dedup();
+        pids
     }
 
     /// SIGKILL to every process in it, in one go where the kernel can, by list otherwise.
@@ -314,10 +314,10 @@ impl Group {
         };
         // Not by number: that may be another process's by now. Who is in the group when the descriptors are open is
         // who they stand for.
-        for some in self.processes().chunks(AT_ONCE) {
-            let opened: Vec<(i32, OwnedFd)> = some.iter().filter_map(open).collect();
-            let there = self.processes();
-            for (_, process) in opened.iter().filter(|(pid, _)| there.contains(pid)) {
+        for batch in self.processes().chunks(KILL_BATCH_SIZE) {
+            let pidfds: Vec<(i32, OwnedFd)> = batch.iter().filter_map(open).collect();
+            let members = self.processes();
+            for (_, process) in pidfds.iter().filter(|(pid, _)| members.contains(pid)) {
                 // Gone already is as good as killed.
                 let _ = pidfd_send_signal(process, Signal::KILL);
             }
@@ -330,30 +330,30 @@ impl Group {
     /// When a process is still in it: kill first, then try again.
     pub fn remove(&self) -> io::Result<()> {
         match self {
-            Group::V1(group) => group.folders().try_for_each(|it| remove(&it)),
-            Group::V2(group) => remove(group.folder()),
+            Cgroup::V1(group) => group.dirs().try_for_each(|it| remove_recursive(&it)),
+            Cgroup::V2(group) => remove_recursive(group.dir()),
         }
     }
 }
 
 /// Removes a group and those that a task made below it.
-fn remove(folder: &Path) -> io::Result<()> {
-    match fs::remove_dir(folder) {
+fn remove_recursive(dir: &Path) -> io::Result<()> {
+    match fs::remove_dir(dir) {
         Ok(()) => Ok(()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(error) => {
-            let below = folders(folder);
-            if below.is_empty() {
+            let children = subdirectories(dir);
+            if children.is_empty() {
                 return Err(error);
             }
-            below.iter().try_for_each(|it| remove(&folder.join(it)))?;
-            fs::remove_dir(folder)
+            children.iter().try_for_each(|it| remove_recursive(&dir.join(it)))?;
+            fs::remove_dir(dir)
         }
     }
 }
 
-fn folders(folder: &Path) -> Vec<String> {
-    fs::read_dir(folder)
+fn subdirectories(dir: &Path) -> Vec<String> {
+    fs::read_dir(dir)
         .into_iter()
         .flatten()
         .flatten()
@@ -364,7 +364,7 @@ fn folders(folder: &Path) -> Vec<String> {
 
 /// A file of a line or a few, which the kernel gives in one go: half the system calls of who asks for its size and
 /// its end. Empty if it cannot be read.
-fn read_short(file: &Path) -> String {
+fn read_small_file(file: &Path) -> String {
     let mut bytes = [0; 512];
     let length = fs::File::open(file).and_then(|mut it| io::Read::read(&mut it, &mut bytes));
     String::from_utf8_lossy(&bytes[..length.unwrap_or(0)]).into_owned()
@@ -372,11 +372,11 @@ fn read_short(file: &Path) -> String {
 
 /// A number alone in a file; `max` and anything else is `None`.
 fn read_number(file: &Path) -> Option<u64> {
-    read_short(file).trim().parse().ok()
+    read_small_file(file).trim().parse().ok()
 }
 
 /// The value of a `key value` line.
-fn field(text: &str, key: &str) -> Option<u64> {
+fn keyed_value(text: &str, key: &str) -> Option<u64> {
     text.lines().find_map(|line| {
         line.strip_prefix(key)?
             .strip_prefix(' ')?
@@ -386,7 +386,7 @@ fn field(text: &str, key: &str) -> Option<u64> {
     })
 }
 
-fn write(file: PathBuf, value: impl ToString) -> Result<(), String> {
+fn write_value(file: PathBuf, value: impl ToString) -> Result<(), String> {
     let value = value.to_string();
     fs::write(&file, &value)
         .map_err(|error| format!("write {value} to {}: {error}", file.display()))
@@ -402,10 +402,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn amounts_have_mesos_floors() {
-        assert_eq!([0.0, 0.5, 2.0].map(|it| shares(it, false)), [2, 512, 2048]);
-        assert_eq!([0.0, 0.5, 2.0].map(|it| shares(it, true)), [2, 5, 20]);
-        assert_eq!([quota_us(0.001), quota_us(0.5)], [1000, 50_000]);
+    fn limits_have_mesos_minimums() {
+        assert_eq!([0.0, 0.5, 2.0].map(|it| cpu_shares(it, false)), [2, 512, 2048]);
+        assert_eq!([0.0, 0.5, 2.0].map(|it| cpu_shares(it, true)), [2, 5, 20]);
+        assert_eq!([cpu_quota_us(0.001), cpu_quota_us(0.5)], [1000, 50_000]);
         assert_eq!(
             [memory_bytes(1.0), memory_bytes(64.0)],
             [32 << 20, 64 << 20]
@@ -413,9 +413,9 @@ mod tests {
     }
 
     #[test]
-    fn fields_match_whole_keys() {
+    fn keyed_value_matches_whole_keys() {
         let text = "oom 3\noom_kill 2\noom_group_kill 1\n";
-        assert_eq!(field(text, "oom_kill"), Some(2));
-        assert_eq!(field(text, "oom_k"), None);
+        assert_eq!(keyed_value(text, "oom_kill"), Some(2));
+        assert_eq!(keyed_value(text, "oom_k"), None);
     }
 }

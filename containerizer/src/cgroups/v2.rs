@@ -1,6 +1,6 @@
 //! Version 2: one hierarchy, controllers switched on folder by folder.
 
-use super::{Limits, PERIOD_US, Usage, count_lines, field, read_number, write};
+use super::{CgroupLimits, PERIOD_US, CgroupUsage, count_lines, keyed_value, read_number, write_value};
 use std::{
     ffi::CString,
     fs, io,
@@ -17,68 +17,68 @@ const CONTROLLERS: [&str; 3] = ["cpu", "memory", "pids"];
 
 /// Our folder.
 #[derive(Clone, Debug)]
-pub struct Tree {
-    folder: PathBuf,
+pub struct CgroupTreeV2 {
+    dir: PathBuf,
     controllers: Vec<&'static str>,
 }
 
 /// The folder of one container.
 #[derive(Clone, Debug)]
-pub struct Group {
-    folder: PathBuf,
+pub struct CgroupV2 {
+    dir: PathBuf,
     controllers: Vec<&'static str>,
 }
 
 /// Weight of version 2 (1 to 10000, 100 is usual) that stands for shares of version 1 (2 to
 /// 262144, 1024 is usual): the conversion that container engines have agreed on.
-pub(super) fn weight(shares: u64) -> u64 {
+pub(super) fn shares_to_weight(shares: u64) -> u64 {
     1 + (shares.clamp(2, 262_144) - 2) * 9999 / 262_142
 }
 
-impl Tree {
-    pub(super) fn open(hierarchy: &Path, root: &str) -> Result<Tree, String> {
-        let read = |folder: &Path| {
-            fs::read_to_string(folder.join("cgroup.controllers")).unwrap_or_default()
+impl CgroupTreeV2 {
+    pub(super) fn open(hierarchy: &Path, root: &str) -> Result<CgroupTreeV2, String> {
+        let read = |dir: &Path| {
+            fs::read_to_string(dir.join("cgroup.controllers")).unwrap_or_default()
         };
-        let offered = read(hierarchy);
+        let available = read(hierarchy);
         let controllers: Vec<&'static str> = CONTROLLERS
             .into_iter()
-            .filter(|it| offered.split_ascii_whitespace().any(|one| one == *it))
+            .filter(|it| available.split_ascii_whitespace().any(|name| name == *it))
             .collect();
         // A controller must be switched on in every folder above those that use it.
-        let mut folder = hierarchy.to_owned();
-        enable(&folder, &controllers)?;
-        for part in Path::new(root) {
-            folder.push(part);
-            if !folder.is_dir() {
-                tepui_beneath::shared_folder(&folder)
-                    .map_err(|error| format!("create {}: {error}", folder.display()))?;
+        let mut dir = hierarchy.to_owned();
+        enable_controllers(&dir, &controllers)?;
+        for component in Path::new(root) {
+            dir.push(component);
+            if !dir.is_dir() {
+                tepui_beneath::create_shared_dir(&dir)
+                    .map_err(|error| format!("create {}: {error}", dir.display()))?;
             }
-            enable(&folder, &controllers)?;
+            enable_controllers(&dir, &controllers)?;
         }
-        Ok(Tree {
-            folder,
+        Ok(CgroupTreeV2 {
+            dir,
             controllers,
         })
     }
 
-    pub(super) fn sibling(&self, owner: &str) -> Option<Tree> {
-        let folder = self.folder.with_file_name(owner);
-        folder.is_dir().then(|| Tree {
-            folder,
+    pub(super) fn sibling(&self, owner: &str) -> Option<CgroupTreeV2> {
+        let dir = self.dir.with_file_name(owner);
+        dir.is_dir().then(|| CgroupTreeV2 {
+            dir,
             controllers: self.controllers.clone(),
         })
     }
 
-    pub(super) fn group(&self, name: &str) -> Group {
-        Group {
-            folder: self.folder.join(name),
+    pub(super) fn cgroup(&self, name: &str) -> CgroupV2 {
+        CgroupV2 {
+            dir: self.dir.join(name),
             controllers: self.controllers.clone(),
         }
     }
 
-    pub(super) fn folder(&self) -> &Path {
-        &self.folder
+    pub(super) fn dir(&self) -> &Path {
+        &self.dir
     }
 
     pub(super) fn controllers(&self) -> &[&'static str] {
@@ -86,79 +86,79 @@ impl Tree {
     }
 }
 
-fn enable(folder: &Path, controllers: &[&str]) -> Result<(), String> {
-    let file = folder.join("cgroup.subtree_control");
-    let on = fs::read_to_string(&file).unwrap_or_default();
+fn enable_controllers(dir: &Path, controllers: &[&str]) -> Result<(), String> {
+    let file = dir.join("cgroup.subtree_control");
+    let enabled = fs::read_to_string(&file).unwrap_or_default();
     for controller in controllers {
-        if !on.split_ascii_whitespace().any(|it| it == *controller) {
-            write(file.clone(), format!("+{controller}"))?;
+        if !enabled.split_ascii_whitespace().any(|it| it == *controller) {
+            write_value(file.clone(), format!("+{controller}"))?;
         }
     }
     Ok(())
 }
 
-impl Group {
+impl CgroupV2 {
     /// From the text of `/proc/<pid>/cgroup`: a line `0::<path>`.
-    pub(super) fn of(hierarchy: &Path, text: &str) -> Option<Group> {
+    pub(super) fn from_proc_cgroup(hierarchy: &Path, text: &str) -> Option<CgroupV2> {
         let path = text.lines().find_map(|it| it.strip_prefix("0::/"))?;
-        (!path.is_empty()).then(|| Group {
-            folder: hierarchy.join(path),
+        (!path.is_empty()).then(|| CgroupV2 {
+            dir: hierarchy.join(path),
             controllers: CONTROLLERS.to_vec(),
         })
     }
 
-    pub(super) fn folder(&self) -> &Path {
-        &self.folder
+    pub(super) fn dir(&self) -> &Path {
+        &self.dir
     }
 
-    fn has(&self, controller: &str) -> bool {
+    fn has_controller(&self, controller: &str) -> bool {
         self.controllers.contains(&controller)
     }
 
-    pub(super) fn create(&self, limits: &Limits) -> Result<(), String> {
-        let file = |name: &str| self.folder.join(name);
-        tepui_beneath::shared_folder(&self.folder)
-            .map_err(|error| format!("create {}: {error}", self.folder.display()))?;
-        if self.has("cpu") {
+    pub(super) fn create(&self, limits: &CgroupLimits) -> Result<(), String> {
+        let file = |name: &str| self.dir.join(name);
+        tepui_beneath::create_shared_dir(&self.dir)
+            .map_err(|error| format!("create {}: {error}", self.dir.display()))?;
+        if self.has_controller("cpu") {
             if let Some(shares) = limits.cpu_shares {
-                write(file("cpu.weight"), weight(shares))?;
+                write_value(file("cpu.weight"), shares_to_weight(shares))?;
             }
             if let Some(quota) = limits.cpu_quota_us {
-                write(file("cpu.max"), format!("{quota} {PERIOD_US}"))?;
+                write_value(file("cpu.max"), format!("{quota} {PERIOD_US}"))?;
             }
         }
-        if self.has("memory") {
+        if self.has_controller("memory") {
             if let Some(bytes) = limits.memory_reservation {
-                write(file("memory.low"), bytes)?;
+                write_value(file("memory.low"), bytes)?;
             }
             if let Some(bytes) = limits.memory {
-                write(file("memory.max"), bytes)?;
+                write_value(file("memory.max"), bytes)?;
                 // The limit of swap is apart here: none at all holds both to `memory.max`.
                 if limits.limit_swap && file("memory.swap.max").exists() {
-                    write(file("memory.swap.max"), 0)?;
+                    write_value(file("memory.swap.max"), 0)?;
                 }
                 // A task without one of its processes is of no use; the kernel takes all.
                 if file("memory.oom.group").exists() {
-                    write(file("memory.oom.group"), 1)?;
+                    write_value(file("memory.oom.group"), 1)?;
                 }
             }
         }
-        if let (true, Some(most)) = (self.has("pids"), limits.pids) {
-            write(file("pids.max"), most)?;
+        if let (true, Some(max_pids)) = (self.has_controller("pids"), limits.pids) {
+            write_value(file("pids.max"), max_pids)?;
         }
         Ok(())
     }
 
     pub(super) fn oom_kills(&self) -> u64 {
-        fs::read_to_string(self.folder.join("memory.events"))
+        fs::read_to_string(self.dir.join("memory.events"))
             .ok()
-            .and_then(|it| field(&it, "oom_kill"))
+            .and_then(|it| keyed_value(&it, "oom_kill"))
             .unwrap_or(0)
     }
 
     /// An inotify descriptor: the kernel reports a change of `memory.events` as a write.
     pub(super) fn oom_events(&self) -> io::Result<OwnedFd> {
-        let file = self.folder.join("memory.events");
+        let file = self.dir.join("memory.events");
         let path = CString::new(file.as_os_str().as_bytes())?;
         // SAFETY: the path ends in NUL; the descriptor is ours alone on success.
         unsafe {
@@ -174,29 +174,29 @@ impl Group {
         }
     }
 
-    pub(super) fn usage(&self) -> Usage {
-        let read = |name: &str| fs::read_to_string(self.folder.join(name)).unwrap_or_default();
-        let number = |name: &str| read_number(&self.folder.join(name));
+    pub(super) fn usage(&self) -> CgroupUsage {
+        let read = |name: &str| fs::read_to_string(self.dir.join(name)).unwrap_or_default();
+        let number = |name: &str| read_number(&self.dir.join(name));
         let cpu = read("cpu.stat");
-        let micros = |key| field(&cpu, key).map(Duration::from_micros);
+        let micros = |key| keyed_value(&cpu, key).map(Duration::from_micros);
         let memory = read("memory.stat");
         let (total, swap) = (number("memory.current"), number("memory.swap.current"));
-        Usage {
+        CgroupUsage {
             cpu_user: micros("user_usec").unwrap_or_default(),
             cpu_system: micros("system_usec").unwrap_or_default(),
-            periods: field(&cpu, "nr_periods"),
-            throttled_periods: field(&cpu, "nr_throttled"),
+            periods: keyed_value(&cpu, "nr_periods"),
+            throttled_periods: keyed_value(&cpu, "nr_throttled"),
             throttled: micros("throttled_usec"),
             memory_total: total,
             memory_swap_total: total.map(|it| it + swap.unwrap_or(0)),
-            memory_rss: field(&memory, "anon"),
-            memory_cache: field(&memory, "file"),
-            memory_mapped: field(&memory, "file_mapped"),
+            memory_rss: keyed_value(&memory, "anon"),
+            memory_cache: keyed_value(&memory, "file"),
+            memory_mapped: keyed_value(&memory, "file_mapped"),
             swap,
-            unevictable: field(&memory, "unevictable"),
+            unevictable: keyed_value(&memory, "unevictable"),
             memory_limit: number("memory.max"),
-            processes: count_lines(&self.folder.join("cgroup.procs")),
-            threads: count_lines(&self.folder.join("cgroup.threads")),
+            processes: count_lines(&self.dir.join("cgroup.procs")),
+            threads: count_lines(&self.dir.join("cgroup.threads")),
         }
     }
 }
@@ -206,26 +206,26 @@ mod tests {
     use super::*;
 
     /// A tree of plain files in the place of the kernel's.
-    fn fake() -> (tempfile::TempDir, Group) {
+    fn fake_hierarchy() -> (tempfile::TempDir, CgroupV2) {
         let mount = tempfile::tempdir().expect("a temporary directory");
         fs::write(
             mount.path().join("cgroup.controllers"),
             "cpuset cpu io memory pids\n",
         )
         .expect("write");
-        let tree = Tree::open(mount.path(), "tepui/owner").expect("open");
-        let group = tree.group("c1");
+        let tree = CgroupTreeV2::open(mount.path(), "tepui/owner").expect("open");
+        let group = tree.cgroup("c1");
         (mount, group)
     }
 
     #[test]
-    fn limits_land_in_the_files_of_version_2() {
-        let (_mount, group) = fake();
-        fs::create_dir_all(group.folder()).expect("create");
-        fs::write(group.folder().join("memory.swap.max"), "max").expect("write");
-        fs::write(group.folder().join("memory.oom.group"), "0").expect("write");
+    fn limits_are_written_to_v2_files() {
+        let (_mount, group) = fake_hierarchy();
+        fs::create_dir_all(group.dir()).expect("create");
+        fs::write(group.dir().join("memory.swap.max"), "max").expect("write");
+        fs::write(group.dir().join("memory.oom.group"), "0").expect("write");
         group
-            .create(&Limits {
+            .create(&CgroupLimits {
                 cpu_shares: Some(512),
                 cpu_quota_us: Some(50_000),
                 memory: Some(64 << 20),
@@ -243,29 +243,29 @@ mod tests {
             ("memory.oom.group", "1"),
             ("pids.max", "100"),
         ] {
-            let found = fs::read_to_string(group.folder().join(name)).unwrap_or_default();
-            assert_eq!(found, value, "{name}");
+            let actual = fs::read_to_string(group.dir().join(name)).unwrap_or_default();
+            assert_eq!(actual, value, "{name}");
         }
     }
 
     #[test]
-    fn controllers_are_switched_on_on_the_way_down() {
-        let (mount, _group) = fake();
-        for folder in ["", "tepui", "tepui/owner"] {
-            let file = mount.path().join(folder).join("cgroup.subtree_control");
+    fn controllers_are_enabled_in_all_ancestors() {
+        let (mount, _group) = fake_hierarchy();
+        for dir in ["", "tepui", "tepui/owner"] {
+            let file = mount.path().join(dir).join("cgroup.subtree_control");
             // Plain files keep the last write only; the kernel would keep all three.
             assert_eq!(
                 fs::read_to_string(file).unwrap_or_default(),
                 "+pids",
-                "{folder}"
+                "{dir}"
             );
         }
     }
 
     #[test]
-    fn usage_and_kills_are_read() {
-        let (_mount, group) = fake();
-        fs::create_dir_all(group.folder()).expect("create");
+    fn usage_and_oom_kills_are_read() {
+        let (_mount, group) = fake_hierarchy();
+        fs::create_dir_all(group.dir()).expect("create");
         for (name, text) in [
             (
                 "cpu.stat",
@@ -280,7 +280,7 @@ mod tests {
             ("memory.stat", "anon 10\nfile 20\nfile_mapped 5\n"),
             ("cgroup.procs", "1\n2\n"),
         ] {
-            fs::write(group.folder().join(name), text).expect("write");
+            fs::write(group.dir().join(name), text).expect("write");
         }
         let usage = group.usage();
         assert_eq!(usage.cpu_user, Duration::from_micros(5));
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn weights_agree_with_the_ends_and_the_usual_value() {
-        assert_eq!([2, 1024, 262_144].map(weight), [1, 39, 10_000]);
+    fn min_default_and_max_shares_convert_to_weights() {
+        assert_eq!([2, 1024, 262_144].map(shares_to_weight), [1, 39, 10_000]);
     }
 }

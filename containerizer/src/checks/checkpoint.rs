@@ -20,11 +20,11 @@ use std::{
 use tokio::sync::Notify;
 
 /// Time between two writes.
-const PAUSE: Duration = Duration::from_secs(1);
+const MIN_WRITE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What is in the file.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Kept {
+pub(super) struct CheckCheckpoint {
     pub health: HealthState,
     pub check_last_ms: u64,
     #[serde(default)]
@@ -32,81 +32,81 @@ pub(super) struct Kept {
 }
 
 /// Keeps the file.
-pub(super) struct Keeper {
+pub(super) struct CheckCheckpointer {
     file: PathBuf,
-    state: Mutex<State>,
-    waits: Notify,
+    state: Mutex<CheckpointerState>,
+    flush_needed: Notify,
 }
 
-struct State {
-    kept: Kept,
-    written: Option<Instant>,
-    is_written: bool,
+struct CheckpointerState {
+    checkpoint: CheckCheckpoint,
+    last_write: Option<Instant>,
+    is_flushed: bool,
 }
 
-impl Keeper {
+impl CheckCheckpointer {
     /// Of a file that may be there; one that cannot be read costs a first delay, no more.
-    pub fn new(file: PathBuf) -> Keeper {
-        let state = State {
-            kept: read_json(&file).unwrap_or_default().unwrap_or_default(),
-            written: None,
-            is_written: true,
+    pub fn new(file: PathBuf) -> CheckCheckpointer {
+        let state = CheckpointerState {
+            checkpoint: read_json(&file).unwrap_or_default().unwrap_or_default(),
+            last_write: None,
+            is_flushed: true,
         };
-        Keeper {
+        CheckCheckpointer {
             file,
             state: Mutex::new(state),
-            waits: Notify::new(),
+            flush_needed: Notify::new(),
         }
     }
 
     /// What an earlier agent has left.
-    pub fn kept(&self) -> Kept {
-        lock(&self.state).kept.clone()
+    pub fn current(&self) -> CheckCheckpoint {
+        lock(&self.state).checkpoint.clone()
     }
 
     /// Changes it; the file follows at once, or within a second.
-    pub fn keep(&self, change: impl FnOnce(&mut Kept)) {
+    pub fn update(&self, change: impl FnOnce(&mut CheckCheckpoint)) {
         let mut state = lock(&self.state);
-        change(&mut state.kept);
-        state.is_written = false;
-        match state.written.is_some_and(|it| it.elapsed() < PAUSE) {
-            true => self.waits.notify_one(),
-            false => self.write(&mut state),
+        change(&mut state.checkpoint);
+        state.is_flushed = false;
+        match state.last_write.is_some_and(|it| it.elapsed() < MIN_WRITE_INTERVAL) {
+            true => self.flush_needed.notify_one(),
+            false => self.write_if_dirty(&mut state),
         }
     }
 
     /// Writes what waits now.
     pub fn flush(&self) {
-        self.write(&mut lock(&self.state));
+        self.write_if_dirty(&mut lock(&self.state));
     }
 
     /// Writes what waits, again and again. Never ends.
-    pub async fn follow(&self) {
+    pub async fn run_flush_loop(&self) {
         loop {
-            self.waits.notified().await;
-            tokio::time::sleep(PAUSE).await;
+            self.flush_needed.notified().await;
+            tokio::time::sleep(MIN_WRITE_INTERVAL).await;
             self.flush();
         }
     }
 
-    fn write(&self, state: &mut State) {
-        if state.is_written {
+    fn write_if_dirty(&self, state: &mut CheckpointerState) {
+        if state.is_flushed {
             return;
         }
-        match write_json(&self.file, &state.kept) {
+        match write_json(&self.file, &state.checkpoint) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
                 tracing::warn!(file = %self.file.display(), %error, "keep check times");
             }
             // Its container is removed.
             _ => {}
         }
-        state.written = Some(Instant::now());
-        state.is_written = true;
+        state.last_write = Some(Instant::now());
+        state.is_flushed = true;
     }
 }
 
 /// An agent that stops leaves the newest.
-impl Drop for Keeper {
+impl Drop for CheckCheckpointer {
     fn drop(&mut self) {
         self.flush();
     }
@@ -117,22 +117,22 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn many_looks_are_written_once() {
-        let folder = tempfile::tempdir().expect("a temporary directory");
-        let file = folder.path().join("checks");
-        let in_file = || Keeper::new(file.clone()).kept().check_last_ms;
-        let keeper = Keeper::new(file.clone());
-        for look in 1..=1000 {
-            keeper.keep(|it| it.check_last_ms = look);
+    async fn rapid_updates_are_coalesced() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let file = dir.path().join("checks");
+        let read_from_file = || CheckCheckpointer::new(file.clone()).current().check_last_ms;
+        let checkpointer = CheckCheckpointer::new(file.clone());
+        for time_ms in 1..=1000 {
+            checkpointer.update(|it| it.check_last_ms = time_ms);
         }
-        assert!(in_file() < 1000);
-        keeper.flush();
-        assert_eq!(in_file(), 1000);
-        keeper.keep(|it| it.check_last_ms = 1001);
-        let _ = tokio::time::timeout(PAUSE * 2, keeper.follow()).await;
-        assert_eq!(in_file(), 1001);
-        keeper.keep(|it| it.check_last_ms = 1002);
-        drop(keeper);
-        assert_eq!(in_file(), 1002);
+        assert!(read_from_file() < 1000);
+        checkpointer.flush();
+        assert_eq!(read_from_file(), 1000);
+        checkpointer.update(|it| it.check_last_ms = 1001);
+        let _ = tokio::time::timeout(MIN_WRITE_INTERVAL * 2, checkpointer.run_flush_loop()).await;
+        assert_eq!(read_from_file(), 1001);
+        checkpointer.update(|it| it.check_last_ms = 1002);
+        drop(checkpointer);
+        assert_eq!(read_from_file(), 1002);
     }
 }

@@ -7,7 +7,7 @@ use tepui_model::wire;
 
 /// Times of a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Schedule {
+pub struct CheckSchedule {
     /// From the task's start to the first check.
     pub delay_ms: u64,
     /// From the end of one check to the next.
@@ -16,19 +16,19 @@ pub struct Schedule {
     pub timeout_ms: Option<u64>,
 }
 
-pub(super) fn ms(seconds: Option<f64>, default: f64) -> u64 {
+pub(super) fn seconds_to_ms(seconds: Option<f64>, default: f64) -> u64 {
     // Validation has refused negative values; a cast of anything else saturates.
     (seconds.unwrap_or(default).max(0.0) * 1000.0) as u64
 }
 
-impl Schedule {
+impl CheckSchedule {
     /// From seconds; the defaults are the same for all kinds of checks.
-    pub fn new(delay: Option<f64>, interval: Option<f64>, timeout: Option<f64>) -> Schedule {
-        Schedule {
-            delay_ms: ms(delay, 15.0),
+    pub fn new(delay: Option<f64>, interval: Option<f64>, timeout: Option<f64>) -> CheckSchedule {
+        CheckSchedule {
+            delay_ms: seconds_to_ms(delay, 15.0),
             // Many a check starts a process, and a task may have dozens.
-            interval_ms: ms(interval, 10.0).max(100),
-            timeout_ms: Some(ms(timeout, 20.0)).filter(|it| *it > 0),
+            interval_ms: seconds_to_ms(interval, 10.0).max(100),
+            timeout_ms: Some(seconds_to_ms(timeout, 20.0)).filter(|it| *it > 0),
         }
     }
 
@@ -59,7 +59,7 @@ pub struct HealthState {
 
 /// A result that the framework must hear of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Report {
+pub struct HealthCheckReport {
     /// Healthy or not.
     pub healthy: bool,
     /// Failures in a row.
@@ -70,28 +70,28 @@ pub struct Report {
 
 /// The health check of one task.
 #[derive(Clone, Debug)]
-pub struct Health {
+pub struct HealthCheckMachine {
     /// Its times.
-    pub schedule: Schedule,
+    pub schedule: CheckSchedule,
     /// What is kept.
     pub state: HealthState,
     grace_ms: u64,
-    threshold: u32,
+    failure_threshold: u32,
     started_ms: u64,
 }
 
-impl Health {
+impl HealthCheckMachine {
     /// From the task's description; `state` is what was kept, or the default.
-    pub fn new(check: &wire::HealthCheck, started_ms: u64, state: HealthState) -> Health {
-        Health {
-            schedule: Schedule::new(
+    pub fn new(check: &wire::HealthCheck, started_ms: u64, state: HealthState) -> HealthCheckMachine {
+        HealthCheckMachine {
+            schedule: CheckSchedule::new(
                 check.delay_seconds,
                 check.interval_seconds,
                 check.timeout_seconds,
             ),
             state,
-            grace_ms: ms(check.grace_period_seconds, 10.0),
-            threshold: check.consecutive_failures.unwrap_or(3).max(1),
+            grace_ms: seconds_to_ms(check.grace_period_seconds, 10.0),
+            failure_threshold: check.consecutive_failures.unwrap_or(3).max(1),
             started_ms,
         }
     }
@@ -103,8 +103,8 @@ impl Health {
 
     /// The success that an earlier agent has told, or was about to: it may have died in between.
     /// Failures are told each time.
-    pub fn again(&self) -> Option<Report> {
-        (self.state.healthy == Some(true)).then_some(Report {
+    pub fn report_after_recovery(&self) -> Option<HealthCheckReport> {
+        (self.state.healthy == Some(true)).then_some(HealthCheckReport {
             healthy: true,
             consecutive_failures: 0,
             kill: false,
@@ -115,13 +115,13 @@ impl Health {
     ///
     /// The first success, the change to healthy and every failure are reported; failures before
     /// the first success within the grace period are not even counted.
-    pub fn result(&mut self, now_ms: u64, success: bool) -> Option<Report> {
+    pub fn handle_result(&mut self, now_ms: u64, success: bool) -> Option<HealthCheckReport> {
         self.state.last_ms = now_ms;
         if success {
-            let news = self.state.healthy != Some(true);
+            let changed = self.state.healthy != Some(true);
             self.state.healthy = Some(true);
             self.state.failures = 0;
-            return news.then_some(Report {
+            return changed.then_some(HealthCheckReport {
                 healthy: true,
                 consecutive_failures: 0,
                 kill: false,
@@ -133,38 +133,38 @@ impl Health {
         }
         self.state.healthy = Some(false);
         self.state.failures = self.state.failures.saturating_add(1);
-        Some(Report {
+        Some(HealthCheckReport {
             healthy: false,
             consecutive_failures: self.state.failures,
-            kill: self.state.failures >= self.threshold,
+            kill: self.state.failures >= self.failure_threshold,
         })
     }
 }
 
 /// The `check` of one task: it only tells.
 #[derive(Clone, Debug)]
-pub struct Check {
+pub struct CheckMachine {
     /// Its times.
-    pub schedule: Schedule,
+    pub schedule: CheckSchedule,
     started_ms: u64,
     /// End of the last check; 0 before the first.
     pub last_ms: u64,
-    last: Option<wire::CheckStatusInfo>,
+    last_status: Option<wire::CheckStatusInfo>,
 }
 
-impl Check {
+impl CheckMachine {
     /// From the task's description. What the last result was need not be kept: after a restart
     /// the first one is told again.
-    pub fn new(check: &wire::CheckInfo, started_ms: u64, last_ms: u64) -> Check {
-        Check {
-            schedule: Schedule::new(
+    pub fn new(check: &wire::CheckInfo, started_ms: u64, last_ms: u64) -> CheckMachine {
+        CheckMachine {
+            schedule: CheckSchedule::new(
                 check.delay_seconds,
                 check.interval_seconds,
                 check.timeout_seconds,
             ),
             started_ms,
             last_ms,
-            last: None,
+            last_status: None,
         }
     }
 
@@ -174,16 +174,16 @@ impl Check {
     }
 
     /// Takes a result; gives it back when it is news.
-    pub fn result(
+    pub fn handle_result(
         &mut self,
         now_ms: u64,
         status: wire::CheckStatusInfo,
     ) -> Option<wire::CheckStatusInfo> {
         self.last_ms = now_ms;
-        if self.last.as_ref() == Some(&status) {
+        if self.last_status.as_ref() == Some(&status) {
             return None;
         }
-        self.last = Some(status);
+        self.last_status = Some(status);
         Some(status)
     }
 }
@@ -192,7 +192,7 @@ impl Check {
 mod tests {
     use super::*;
 
-    fn health(state: HealthState) -> Health {
+    fn health_machine(state: HealthState) -> HealthCheckMachine {
         let check = wire::HealthCheck {
             delay_seconds: Some(1.0),
             interval_seconds: Some(2.0),
@@ -200,11 +200,11 @@ mod tests {
             grace_period_seconds: Some(10.0),
             ..Default::default()
         };
-        Health::new(&check, 100_000, state)
+        HealthCheckMachine::new(&check, 100_000, state)
     }
 
-    fn report(healthy: bool, consecutive_failures: u32, kill: bool) -> Option<Report> {
-        Some(Report {
+    fn report(healthy: bool, consecutive_failures: u32, kill: bool) -> Option<HealthCheckReport> {
+        Some(HealthCheckReport {
             healthy,
             consecutive_failures,
             kill,
@@ -212,74 +212,74 @@ mod tests {
     }
 
     #[test]
-    fn defaults_are_those_of_mesos() {
-        let it = Health::new(&wire::HealthCheck::default(), 0, HealthState::default());
+    fn defaults_match_mesos() {
+        let machine = HealthCheckMachine::new(&wire::HealthCheck::default(), 0, HealthState::default());
         assert_eq!(
-            it.schedule,
-            Schedule {
+            machine.schedule,
+            CheckSchedule {
                 delay_ms: 15_000,
                 interval_ms: 10_000,
                 timeout_ms: Some(20_000)
             }
         );
-        assert_eq!((it.grace_ms, it.threshold), (10_000, 3));
-        let none = wire::HealthCheck {
+        assert_eq!((machine.grace_ms, machine.failure_threshold), (10_000, 3));
+        let no_timeout = wire::HealthCheck {
             timeout_seconds: Some(0.0),
             ..Default::default()
         };
-        let it = Health::new(&none, 0, HealthState::default());
-        assert_eq!(it.schedule.timeout_ms, None);
-        assert_eq!(Schedule::new(None, Some(0.0), None).interval_ms, 100);
+        let machine = HealthCheckMachine::new(&no_timeout, 0, HealthState::default());
+        assert_eq!(machine.schedule.timeout_ms, None);
+        assert_eq!(CheckSchedule::new(None, Some(0.0), None).interval_ms, 100);
     }
 
     #[test]
-    fn a_life_with_grace_recovery_and_death() {
-        let mut it = health(HealthState::default());
-        assert_eq!(it.due_ms(), 101_000);
+    fn grace_period_then_recovery_then_kill() {
+        let mut machine = health_machine(HealthState::default());
+        assert_eq!(machine.due_ms(), 101_000);
         // Failures within the grace period do not even count.
-        assert_eq!(it.result(101_500, false), None);
-        assert_eq!(it.due_ms(), 103_500);
-        assert_eq!(it.result(109_999, false), None);
+        assert_eq!(machine.handle_result(101_500, false), None);
+        assert_eq!(machine.due_ms(), 103_500);
+        assert_eq!(machine.handle_result(109_999, false), None);
         // After it they do.
-        assert_eq!(it.result(110_000, false), report(false, 1, false));
-        assert_eq!(it.result(112_000, true), report(true, 0, false));
-        assert_eq!(it.result(114_000, true), None);
-        assert_eq!(it.result(116_000, false), report(false, 1, false));
-        assert_eq!(it.result(118_000, false), report(false, 2, true));
+        assert_eq!(machine.handle_result(110_000, false), report(false, 1, false));
+        assert_eq!(machine.handle_result(112_000, true), report(true, 0, false));
+        assert_eq!(machine.handle_result(114_000, true), None);
+        assert_eq!(machine.handle_result(116_000, false), report(false, 1, false));
+        assert_eq!(machine.handle_result(118_000, false), report(false, 2, true));
         // Every failure is told, the task may be slow to die.
-        assert_eq!(it.result(120_000, false), report(false, 3, true));
+        assert_eq!(machine.handle_result(120_000, false), report(false, 3, true));
     }
 
     #[test]
-    fn after_the_first_success_there_is_no_grace() {
-        let mut it = health(HealthState::default());
-        assert_eq!(it.result(101_000, true), report(true, 0, false));
-        assert_eq!(it.result(102_000, false), report(false, 1, false));
+    fn first_success_ends_grace_period() {
+        let mut machine = health_machine(HealthState::default());
+        assert_eq!(machine.handle_result(101_000, true), report(true, 0, false));
+        assert_eq!(machine.handle_result(102_000, false), report(false, 1, false));
     }
 
     #[test]
-    fn a_restarted_agent_goes_on_counting() {
-        let mut first = health(HealthState::default());
-        first.result(111_000, false);
-        let kept = first.state;
-        let mut second = health(kept);
+    fn failure_count_survives_agent_restart() {
+        let mut first = health_machine(HealthState::default());
+        first.handle_result(111_000, false);
+        let checkpoint = first.state;
+        let mut second = health_machine(checkpoint);
         assert_eq!(second.due_ms(), 113_000);
-        assert_eq!(second.result(113_000, false), report(false, 2, true));
+        assert_eq!(second.handle_result(113_000, false), report(false, 2, true));
     }
 
     #[test]
-    fn checks_tell_changes_only() {
+    fn check_reports_only_changes() {
         let status = |code| wire::CheckStatusInfo {
             command: Some(wire::check_status_info::Command {
                 exit_code: Some(code),
             }),
             ..Default::default()
         };
-        let mut it = Check::new(&wire::CheckInfo::default(), 0, 0);
-        assert_eq!(it.due_ms(), 15_000);
-        assert_eq!(it.result(15_000, status(0)), Some(status(0)));
-        assert_eq!(it.result(25_000, status(0)), None);
-        assert_eq!(it.result(35_000, status(1)), Some(status(1)));
-        assert_eq!(it.due_ms(), 45_000);
+        let mut machine = CheckMachine::new(&wire::CheckInfo::default(), 0, 0);
+        assert_eq!(machine.due_ms(), 15_000);
+        assert_eq!(machine.handle_result(15_000, status(0)), Some(status(0)));
+        assert_eq!(machine.handle_result(25_000, status(0)), None);
+        assert_eq!(machine.handle_result(35_000, status(1)), Some(status(1)));
+        assert_eq!(machine.due_ms(), 45_000);
     }
 }

@@ -11,72 +11,72 @@ pub mod probe;
 mod network;
 
 use crate::{
-    containerizer::{Handle, Inner},
-    event::{ContainerEvent, Started},
+    containerizer::{ContainerHandle, ContainerizerInner},
+    event::{ContainerEvent, StartedContainer},
     runtime::now_ms,
     spec::ContainerSpec,
 };
 use futures_util::future::join_all;
-use checkpoint::Keeper;
-use runner::Looker;
-use machine::{Check, Health};
-use rate_limit::Pace;
-use probe::Probe;
+use checkpoint::CheckCheckpointer;
+use runner::CheckRunner;
+use machine::{CheckMachine, HealthCheckMachine};
+use rate_limit::CheckRateLimiter;
+use probe::ProbeMachine;
 use std::{sync::Arc, time::Duration};
 use tepui_model::{probes, wire};
 
 /// Whether there is anything to look at.
-pub(crate) fn are_wanted(spec: &ContainerSpec) -> bool {
+pub(crate) fn has_checks(spec: &ContainerSpec) -> bool {
     spec.health_check.is_some() || spec.check.is_some() || !spec.probes.is_empty()
 }
 
 /// Runs the checks of a task until it is dropped or the task has to end: the failures of a
 /// dying task are no news.
-pub(crate) async fn run(inner: Arc<Inner>, handle: Arc<Handle>, started: Started) {
-    let keeper = Keeper::new(handle.folder.file("checks"));
-    let mut kept = keeper.kept();
-    let looker = Looker {
+pub(crate) async fn run(inner: Arc<ContainerizerInner>, handle: Arc<ContainerHandle>, started: StartedContainer) {
+    let checkpointer = CheckCheckpointer::new(handle.folder.file("checks"));
+    let mut checkpoint = checkpointer.current();
+    let runner = CheckRunner {
         inner: &inner,
         handle: &handle,
         started: &started,
-        keeper: &keeper,
-        pace: Pace::default(),
+        checkpointer: &checkpointer,
+        rate_limiter: CheckRateLimiter::default(),
     };
     let health = async {
         if let Some(check) = &handle.spec.health_check {
-            let machine = Health::new(check, started.started_ms, kept.health);
-            run_health(&looker, check, machine).await;
+            let machine = HealthCheckMachine::new(check, started.started_ms, checkpoint.health);
+            run_health_check(&runner, check, machine).await;
         }
     };
     let check = async {
         if let Some(check) = &handle.spec.check {
-            let machine = Check::new(check, started.started_ms, kept.check_last_ms);
-            run_check(&looker, check, machine).await;
+            let machine = CheckMachine::new(check, started.started_ms, checkpoint.check_last_ms);
+            run_check(&runner, check, machine).await;
         }
     };
     let probes = handle.spec.probes.iter().map(|it| {
-        let state = kept.probes.remove(&it.name).unwrap_or_default();
-        run_probe(&looker, it, Probe::new(it, started.started_ms, state))
+        let state = checkpoint.probes.remove(&it.name).unwrap_or_default();
+        run_probe(&runner, it, ProbeMachine::new(it, started.started_ms, state))
     });
     let probes = join_all(probes);
     tokio::select! {
         _ = async { tokio::join!(health, check, probes) } => {}
-        () = keeper.follow() => {}
-        () = handle.doomed() => {}
+        () = checkpointer.run_flush_loop() => {}
+        () = handle.wait_for_kill() => {}
     }
 }
 
-async fn sleep_until_ms(at: u64) {
-    tokio::time::sleep(Duration::from_millis(at.saturating_sub(now_ms()))).await;
+async fn sleep_until_ms(deadline_ms: u64) {
+    tokio::time::sleep(Duration::from_millis(deadline_ms.saturating_sub(now_ms()))).await;
 }
 
 /// How long a failure waits for the news that the task has ended. A command inside dies
 /// with the task, and before the end of the task can be seen.
-const SETTLE: Duration = Duration::from_millis(100);
+const EXIT_DETECTION_DELAY: Duration = Duration::from_millis(100);
 
 /// Whether the task is over: then a failure tells of its end, which comes by itself.
-async fn is_over(pid: u32) -> bool {
-    tokio::time::sleep(SETTLE).await;
+async fn has_task_exited(pid: u32) -> bool {
+    tokio::time::sleep(EXIT_DETECTION_DELAY).await;
     !is_alive(pid)
 }
 
@@ -91,82 +91,82 @@ fn is_alive(pid: u32) -> bool {
     !matches!(state, None | Some('Z' | 'X'))
 }
 
-async fn run_health(looker: &Looker<'_>, check: &wire::HealthCheck, mut machine: Health) {
-    let tell = async |report: machine::Report, message| {
+async fn run_health_check(runner: &CheckRunner<'_>, check: &wire::HealthCheck, mut machine: HealthCheckMachine) {
+    let emit = async |report: machine::HealthCheckReport, message| {
         let event = ContainerEvent::Health {
-            container_id: looker.handle.spec.container_id.clone(),
+            container_id: runner.handle.spec.container_id.clone(),
             healthy: report.healthy,
             consecutive_failures: report.consecutive_failures,
             kill: report.kill,
             message,
         };
-        looker.tell(event).await;
+        runner.emit(event).await;
     };
-    if let Some(report) = machine.again() {
-        tell(report, String::new()).await;
+    if let Some(report) = machine.report_after_recovery() {
+        emit(report, String::new()).await;
     }
     loop {
         sleep_until_ms(machine.due_ms()).await;
-        let result = looker.health(check, machine.schedule.timeout()).await;
-        if result.is_err() && is_over(looker.started.pid).await {
+        let result = runner.run_health_check(check, machine.schedule.timeout()).await;
+        if result.is_err() && has_task_exited(runner.started.pid).await {
             return;
         }
-        let report = machine.result(now_ms(), result.is_ok());
+        let report = machine.handle_result(now_ms(), result.is_ok());
         let state = machine.state;
-        looker.keeper.keep(|it| it.health = state);
+        runner.checkpointer.update(|it| it.health = state);
         if let Some(report) = report {
-            tell(report, result.err().unwrap_or_default()).await;
+            emit(report, result.err().unwrap_or_default()).await;
         }
     }
 }
 
-async fn run_check(looker: &Looker<'_>, check: &wire::CheckInfo, mut machine: Check) {
+async fn run_check(runner: &CheckRunner<'_>, check: &wire::CheckInfo, mut machine: CheckMachine) {
     loop {
         sleep_until_ms(machine.due_ms()).await;
-        let status = looker.check(check, machine.schedule.timeout()).await;
+        let status = runner.run_check(check, machine.schedule.timeout()).await;
         // A command that could not run or was killed; other results do not come of an end.
-        let cut_short =
+        let was_aborted =
             |it: &wire::check_status_info::Command| it.exit_code.is_none_or(|it| it > 128);
-        if status.command.as_ref().is_some_and(cut_short) && is_over(looker.started.pid).await {
+        if status.command.as_ref().is_some_and(was_aborted) && has_task_exited(runner.started.pid).await {
             return;
         }
         let now = now_ms();
-        looker.keeper.keep(|it| it.check_last_ms = now);
-        if let Some(status) = machine.result(now, status) {
-            let container_id = looker.handle.spec.container_id.clone();
+        runner.checkpointer.update(|it| it.check_last_ms = now);
+        if let Some(status) = machine.handle_result(now, status) {
+            let container_id = runner.handle.spec.container_id.clone();
             let event = ContainerEvent::Check {
                 container_id,
                 status,
             };
-            looker.tell(event).await;
+            runner.emit(event).await;
         }
     }
 }
 
-async fn run_probe(looker: &Looker<'_>, wanted: &probes::Probe, mut machine: Probe<'_>) {
-    let tell = async |report: probe::Report| {
+async fn run_probe(runner: &CheckRunner<'_>, config: &probes::Probe, mut machine: ProbeMachine<'_>) {
+    let emit = async |report: probe::ProbeReport| {
         let event = ContainerEvent::Probe {
-            container_id: looker.handle.spec.container_id.clone(),
+            container_id: runner.handle.spec.container_id.clone(),
             status: Box::new(report.status),
             kill: report.kill,
         };
-        looker.tell(event).await;
+        runner.emit(event).await;
     };
-    if let Some(report) = machine.again() {
-        tell(report).await;
+    if let Some(report) = machine.report_after_recovery() {
+        emit(report).await;
     }
     while !machine.is_done() {
         sleep_until_ms(machine.due_ms()).await;
-        let found = looker.probe(wanted, machine.schedule.timeout()).await;
-        if found.success == Some(false) && is_over(looker.started.pid).await {
+        let outcome = runner.run_probe(config, machine.schedule.timeout()).await;
+        if outcome.success == Some(false) && has_task_exited(runner.started.pid).await {
             return;
         }
-        let report = machine.result(now_ms(), found);
-        looker.keeper.keep(|it| {
-            it.probes.insert(wanted.name.clone(), machine.state.clone());
+        let report = machine.handle_result(now_ms(), outcome);
+        runner.checkpointer.update(|it| {
+            it.probes.insert(config.name.clone(), machine.state.clone());
         });
         if let Some(report) = report {
-            tell(report).await;
+            emit(report).await;
         }
     }
 }
@@ -176,7 +176,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_is_alive_until_it_has_ended() {
+    fn is_alive_is_false_for_zombie_and_missing_process() {
         assert!(is_alive(std::process::id()) && is_alive(0));
         let mut child = std::process::Command::new("true").spawn().unwrap();
         let pid = child.id();

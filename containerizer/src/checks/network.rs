@@ -18,14 +18,14 @@ use tepui_model::wire;
 /// Redirections that are followed.
 const MAX_REDIRECTS: usize = 10;
 /// Longest time of a look, whatever its own limit is: its thread has to end some day.
-const LONGEST: Duration = Duration::from_secs(3600);
+const MAX_TIMEOUT: Duration = Duration::from_secs(3600);
 /// Bytes of the name of a body's type. The task answers what it likes, and every status of it says so.
-const MAX_CONTENT_TYPE: usize = 255;
+const MAX_CONTENT_TYPE_LEN: usize = 255;
 
 /// What to look at over the network.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Target {
-    kind: Kind,
+pub(crate) struct CheckTarget {
+    protocol: CheckProtocol,
     port: u16,
     /// Where the task may listen, in the order in which they are tried; the next one when nobody
     /// listens there.
@@ -33,22 +33,22 @@ pub(crate) struct Target {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Kind {
+enum CheckProtocol {
     /// Connect.
     Tcp,
     /// GET.
     Http {
         scheme: String,
         path: String,
-        follows: bool,
+        follow_redirects: bool,
         /// Bytes of the body that are wanted.
-        body: usize,
+        max_body_len: usize,
     },
 }
 
 /// What came back.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Answer {
+pub(crate) struct CheckResponse {
     /// Of HTTP; 0 for a connection.
     pub status: u32,
     /// What the body is, when it was wanted.
@@ -58,48 +58,48 @@ pub(crate) struct Answer {
 }
 
 /// Why nothing came back.
-struct Miss {
-    nobody_listens: bool,
-    text: String,
+struct AttemptError {
+    connection_refused: bool,
+    message: String,
 }
 
-impl Miss {
-    fn new(text: String) -> Miss {
-        Miss {
-            nobody_listens: false,
-            text,
+impl AttemptError {
+    fn new(message: String) -> AttemptError {
+        AttemptError {
+            connection_refused: false,
+            message,
         }
     }
 
-    fn of(what: &str, error: &(dyn Error + 'static)) -> Miss {
-        Miss {
-            nobody_listens: is_refused(error),
-            text: format!("{what}: {}", tepui_errors::chain(error)),
+    fn from_error(action: &str, error: &(dyn Error + 'static)) -> AttemptError {
+        AttemptError {
+            connection_refused: is_connection_refused(error),
+            message: format!("{action}: {}", tepui_errors::chain(error)),
         }
     }
 }
 
 /// Whether an error comes of a port on which nobody listens.
-fn is_refused(error: &(dyn Error + 'static)) -> bool {
+fn is_connection_refused(error: &(dyn Error + 'static)) -> bool {
     let io = error.downcast_ref::<io::Error>();
     io.is_some_and(|it| it.kind() == io::ErrorKind::ConnectionRefused)
-        || error.source().is_some_and(is_refused)
+        || error.source().is_some_and(is_connection_refused)
 }
 
 /// For tasks on our own network; those that follow redirections, and those that do not.
 static CLIENTS: LazyLock<[Result<reqwest::Client, String>; 2]> =
-    LazyLock::new(|| [client(false), client(true)]);
+    LazyLock::new(|| [build_client(false), build_client(true)]);
 
-fn client(follows: bool) -> Result<reqwest::Client, String> {
+fn build_client(follow_redirects: bool) -> Result<reqwest::Client, String> {
     tepui_tls::install_crypto();
-    let redirections = match follows {
+    let redirect_policy = match follow_redirects {
         true => reqwest::redirect::Policy::limited(MAX_REDIRECTS),
         false => reqwest::redirect::Policy::none(),
     };
     // As Mesos has it: whoever runs in the container answers for itself, so its certificate
     // proves nothing.
     reqwest::Client::builder()
-        .redirect(redirections)
+        .redirect(redirect_policy)
         .tls_danger_accept_invalid_certs(true)
         .pool_max_idle_per_host(0)
         .no_proxy()
@@ -119,15 +119,15 @@ pub(crate) fn is_ipv6(protocol: Option<i32>) -> bool {
     protocol == Some(wire::network_info::Protocol::IPv6 as i32)
 }
 
-impl Target {
+impl CheckTarget {
     /// A connection to this port.
     ///
     /// # Errors
     /// It is not a port.
-    pub fn tcp(port: u32, ipv6: bool) -> Result<Target, String> {
+    pub fn tcp(port: u32, ipv6: bool) -> Result<CheckTarget, String> {
         let port = u16::try_from(port).map_err(|_| format!("port {port} is too large"))?;
-        Ok(Target {
-            kind: Kind::Tcp,
+        Ok(CheckTarget {
+            protocol: CheckProtocol::Tcp,
             port,
             hosts: vec![loopback(ipv6)],
         })
@@ -137,33 +137,33 @@ impl Target {
     ///
     /// # Errors
     /// It is not a port.
-    pub fn http(port: u32, ipv6: bool, scheme: &str, path: &str) -> Result<Target, String> {
-        let tcp = Target::tcp(port, ipv6)?;
-        Ok(Target {
-            kind: Kind::Http {
+    pub fn http(port: u32, ipv6: bool, scheme: &str, path: &str) -> Result<CheckTarget, String> {
+        let tcp = CheckTarget::tcp(port, ipv6)?;
+        Ok(CheckTarget {
+            protocol: CheckProtocol::Http {
                 scheme: scheme.to_owned(),
                 path: path.to_owned(),
-                follows: true,
-                body: 0,
+                follow_redirects: true,
+                max_body_len: 0,
             },
             ..tcp
         })
     }
 
     /// Changes whether redirections are followed, and how much of the body is wanted.
-    pub fn answered(mut self, with_redirections: bool, bytes: usize) -> Target {
-        if let Kind::Http { follows, body, .. } = &mut self.kind {
-            (*follows, *body) = (with_redirections, bytes);
+    pub fn with_http_options(mut self, follow: bool, body_bytes: usize) -> CheckTarget {
+        if let CheckProtocol::Http { follow_redirects, max_body_len, .. } = &mut self.protocol {
+            (*follow_redirects, *max_body_len) = (follow, body_bytes);
         }
         self
     }
 
     /// Looks at these addresses as well when nobody listens at the ones before.
-    pub fn or_at(mut self, others: impl IntoIterator<Item = IpAddr>) -> Target {
+    pub fn with_fallback_hosts(mut self, fallback_hosts: impl IntoIterator<Item = IpAddr>) -> CheckTarget {
         let ipv6 = self.hosts[0].is_ipv6();
-        for it in others.into_iter().filter(|it| it.is_ipv6() == ipv6) {
-            if !self.hosts.contains(&it) {
-                self.hosts.push(it);
+        for host in fallback_hosts.into_iter().filter(|it| it.is_ipv6() == ipv6) {
+            if !self.hosts.contains(&host) {
+                self.hosts.push(host);
             }
         }
         self
@@ -173,21 +173,21 @@ impl Target {
     ///
     /// # Errors
     /// Why nothing came back, for people.
-    pub async fn look(self, pid: u32, timeout: Option<Duration>) -> Result<Answer, String> {
-        let namespace = match foreign_namespace(pid) {
+    pub async fn run(self, pid: u32, timeout: Option<Duration>) -> Result<CheckResponse, String> {
+        let namespace = match open_foreign_net_namespace(pid) {
             Ok(it) => it,
             Err(error) => return Err(format!("network of process {pid}: {error}")),
         };
-        let limit = timeout.map_or(LONGEST, |it| it.min(LONGEST));
-        let own_network = namespace.is_none();
-        let timed = async move {
-            match tokio::time::timeout(limit, self.ask(own_network)).await {
+        let limit = timeout.map_or(MAX_TIMEOUT, |it| it.min(MAX_TIMEOUT));
+        let in_agent_network = namespace.is_none();
+        let check = async move {
+            match tokio::time::timeout(limit, self.try_hosts(in_agent_network)).await {
                 Ok(result) => result,
                 Err(_) => Err(format!("timed out after {} ms", limit.as_millis())),
             }
         };
         let Some(namespace) = namespace else {
-            return timed.await;
+            return check.await;
         };
         let (mut sender, receiver) = tokio::sync::oneshot::channel();
         let thread = std::thread::Builder::new()
@@ -209,7 +209,7 @@ impl Target {
                 .and_then(|runtime| {
                     runtime.block_on(async {
                         tokio::select! {
-                            result = timed => result,
+                            result = check => result,
                             // The container has ended meanwhile.
                             () = sender.closed() => Err("nobody waits for it".to_owned()),
                         }
@@ -224,75 +224,75 @@ impl Target {
     }
 
     /// Asks one address after the other; the first one's reason is told when nobody listens at any.
-    async fn ask(self, own_network: bool) -> Result<Answer, String> {
-        let mut first = None;
+    async fn try_hosts(self, in_agent_network: bool) -> Result<CheckResponse, String> {
+        let mut first_error = None;
         for host in &self.hosts {
             let address = SocketAddr::new(*host, self.port);
-            match self.kind.ask(address, own_network).await {
-                Err(miss) if miss.nobody_listens => {
-                    first.get_or_insert(miss.text);
+            match self.protocol.attempt(address, in_agent_network).await {
+                Err(error) if error.connection_refused => {
+                    first_error.get_or_insert(error.message);
                 }
-                other => return other.map_err(|it| it.text),
+                other => return other.map_err(|it| it.message),
             }
         }
-        Err(first.unwrap_or_default())
+        Err(first_error.unwrap_or_default())
     }
 }
 
-impl Kind {
-    async fn ask(&self, address: SocketAddr, own_network: bool) -> Result<Answer, Miss> {
-        let Kind::Http {
+impl CheckProtocol {
+    async fn attempt(&self, address: SocketAddr, in_agent_network: bool) -> Result<CheckResponse, AttemptError> {
+        let CheckProtocol::Http {
             scheme,
             path,
-            follows,
-            body,
+            follow_redirects,
+            max_body_len,
         } = self
         else {
             let connected = tokio::net::TcpStream::connect(address).await;
             return connected
-                .map(|_| Answer::default())
-                .map_err(|error| Miss::of(&format!("connect to {address}"), &error));
+                .map(|_| CheckResponse::default())
+                .map_err(|error| AttemptError::from_error(&format!("connect to {address}"), &error));
         };
-        let client = match own_network {
-            true => CLIENTS[usize::from(*follows)].clone(),
+        let client = match in_agent_network {
+            true => CLIENTS[usize::from(*follow_redirects)].clone(),
             // A client belongs to the runtime, hence to the network, that it was made in.
-            false => client(*follows),
+            false => build_client(*follow_redirects),
         };
         let url = format!("{scheme}://{address}{path}");
-        let request = client.map_err(Miss::new)?.get(&url);
-        let answer = request.send().await;
-        let mut answer = answer.map_err(|error| Miss::of(&format!("GET {url}"), &error))?;
-        let mut found = Answer {
-            status: answer.status().as_u16().into(),
-            ..Answer::default()
+        let request = client.map_err(AttemptError::new)?.get(&url);
+        let response = request.send().await;
+        let mut response = response.map_err(|error| AttemptError::from_error(&format!("GET {url}"), &error))?;
+        let mut result = CheckResponse {
+            status: response.status().as_u16().into(),
+            ..CheckResponse::default()
         };
-        if *body == 0 {
-            return Ok(found);
+        if *max_body_len == 0 {
+            return Ok(result);
         }
-        let content_type = answer.headers().get(reqwest::header::CONTENT_TYPE);
-        found.content_type = content_type.map(|it| {
-            let mut text = String::from_utf8_lossy(it.as_bytes()).into_owned();
-            text.truncate(text.floor_char_boundary(MAX_CONTENT_TYPE));
-            text
+        let content_type = response.headers().get(reqwest::header::CONTENT_TYPE);
+        result.content_type = content_type.map(|it| {
+            let mut value = String::from_utf8_lossy(it.as_bytes()).into_owned();
+            value.truncate(value.floor_char_boundary(MAX_CONTENT_TYPE_LEN));
+            value
         });
         // A body that breaks off, or never ends, has a beginning all the same.
-        while found.body.len() < *body
-            && let Ok(Some(chunk)) = answer.chunk().await
+        while result.body.len() < *max_body_len
+            && let Ok(Some(chunk)) = response.chunk().await
         {
-            found.body.extend_from_slice(&chunk);
+            result.body.extend_from_slice(&chunk);
         }
-        found.body.truncate(*body);
-        Ok(found)
+        result.body.truncate(*max_body_len);
+        Ok(result)
     }
 }
 
 /// The network namespace of a process, unless it is our own.
-fn foreign_namespace(pid: u32) -> io::Result<Option<File>> {
-    let its = File::open(format!("/proc/{pid}/ns/net"))?;
-    let ours = std::fs::metadata("/proc/self/ns/net")?;
-    let metadata = its.metadata()?;
-    let same = (metadata.dev(), metadata.ino()) == (ours.dev(), ours.ino());
-    Ok((!same).then_some(its))
+fn open_foreign_net_namespace(pid: u32) -> io::Result<Option<File>> {
+    let task_ns = File::open(format!("/proc/{pid}/ns/net"))?;
+    let agent_ns = std::fs::metadata("/proc/self/ns/net")?;
+    let metadata = task_ns.metadata()?;
+    let same = (metadata.dev(), metadata.ino()) == (agent_ns.dev(), agent_ns.ino());
+    Ok((!same).then_some(task_ns))
 }
 
 #[cfg(test)]
@@ -300,58 +300,58 @@ mod tests {
     use super::*;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-    async fn look(target: Target) -> Result<Answer, String> {
-        let patience = Some(Duration::from_secs(10));
-        target.look(std::process::id(), patience).await
+    async fn run_check(target: CheckTarget) -> Result<CheckResponse, String> {
+        let timeout = Some(Duration::from_secs(10));
+        target.run(std::process::id(), timeout).await
     }
 
     #[tokio::test]
-    async fn a_task_may_listen_at_its_own_address_only() {
-        let elsewhere: IpAddr = "127.0.0.9".parse().unwrap();
-        let listener = tokio::net::TcpListener::bind((elsewhere, 0)).await.unwrap();
+    async fn fallback_address_is_tried_when_loopback_refuses() {
+        let task_address: IpAddr = "127.0.0.9".parse().unwrap();
+        let listener = tokio::net::TcpListener::bind((task_address, 0)).await.unwrap();
         let port = listener.local_addr().unwrap().port().into();
-        let target = Target::tcp(port, false).unwrap();
-        let alone = look(target.clone()).await.unwrap_err();
-        assert!(alone.contains("127.0.0.1"), "{alone}");
-        let others = ["::1".parse().unwrap(), elsewhere];
-        assert_eq!(look(target.or_at(others)).await, Ok(Answer::default()));
+        let target = CheckTarget::tcp(port, false).unwrap();
+        let error = run_check(target.clone()).await.unwrap_err();
+        assert!(error.contains("127.0.0.1"), "{error}");
+        let fallback_hosts = ["::1".parse().unwrap(), task_address];
+        assert_eq!(run_check(target.with_fallback_hosts(fallback_hosts)).await, Ok(CheckResponse::default()));
     }
 
     /// The port of a task that answers every request so.
-    async fn answering(answer: String) -> u32 {
+    async fn serve_response(response: String) -> u32 {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port().into();
         tokio::spawn(async move {
             while let Ok((mut client, _)) = listener.accept().await {
                 let mut request = [0; 1024];
                 let _ = client.read(&mut request).await;
-                let _ = client.write_all(answer.as_bytes()).await;
+                let _ = client.write_all(response.as_bytes()).await;
             }
         });
         port
     }
 
     #[tokio::test]
-    async fn a_type_is_cut_between_characters() {
+    async fn content_type_is_truncated_at_char_boundary() {
         let content_type = "ä".repeat(1000);
-        let answer = format!("HTTP/1.1 200 OK\r\ncontent-type: {content_type}\r\n\r\nhello");
-        let port = answering(answer).await;
-        let target = Target::http(port, false, "http", "/").unwrap();
-        let answer = look(target.answered(false, 5)).await.unwrap();
-        assert_eq!(answer.content_type, Some("ä".repeat(127)));
+        let response = format!("HTTP/1.1 200 OK\r\ncontent-type: {content_type}\r\n\r\nhello");
+        let port = serve_response(response).await;
+        let target = CheckTarget::http(port, false, "http", "/").unwrap();
+        let response = run_check(target.with_http_options(false, 5)).await.unwrap();
+        assert_eq!(response.content_type, Some("ä".repeat(127)));
     }
 
     #[tokio::test]
-    async fn a_redirection_is_an_answer_and_a_body_has_a_bound() {
+    async fn redirect_can_be_returned_and_body_is_limited() {
         // It promises more than it ever sends.
-        let answer = "HTTP/1.1 302 Found\r\nlocation: http://nowhere.invalid/\r\n\
+        let response = "HTTP/1.1 302 Found\r\nlocation: http://nowhere.invalid/\r\n\
                       content-type: text/plain\r\ncontent-length: 99\r\n\r\nhello, world";
-        let port = answering(answer.to_owned()).await;
-        let target = Target::http(port, false, "http", "/").unwrap();
-        assert!(look(target.clone()).await.is_err());
-        let answer = look(target.answered(false, 5)).await.unwrap();
-        assert_eq!(answer.status, 302);
-        assert_eq!(answer.content_type.as_deref(), Some("text/plain"));
-        assert_eq!(answer.body, b"hello");
+        let port = serve_response(response.to_owned()).await;
+        let target = CheckTarget::http(port, false, "http", "/").unwrap();
+        assert!(run_check(target.clone()).await.is_err());
+        let response = run_check(target.with_http_options(false, 5)).await.unwrap();
+        assert_eq!(response.status, 302);
+        assert_eq!(response.content_type.as_deref(), Some("text/plain"));
+        assert_eq!(response.body, b"hello");
     }
 }

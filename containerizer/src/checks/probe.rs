@@ -1,7 +1,7 @@
 //! What the results of a probe mean: when they count, and which of them are news. Pure, as
 //! [`machine`](super::machine).
 
-use super::machine::Schedule;
+use super::machine::CheckSchedule;
 use crate::runtime::wire_field;
 use serde::{Deserialize, Serialize};
 use tepui_model::{
@@ -11,7 +11,7 @@ use tepui_model::{
 
 /// Bytes of what is said of a failure. An error quotes the path that was asked for, and every status of the task has
 /// the messages of all its probes.
-const MAX_MESSAGE: usize = 1 << 10;
+const MAX_MESSAGE_LEN: usize = 1 << 10;
 
 /// What is kept over a restart of the agent.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -27,7 +27,7 @@ pub struct ProbeState {
 
 /// What one look has found.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Finding {
+pub struct ProbeOutcome {
     /// `None` when it says neither.
     pub success: Option<bool>,
     /// Why it failed.
@@ -40,7 +40,7 @@ pub struct Finding {
 
 /// Something that the framework must hear of.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Report {
+pub struct ProbeReport {
     /// What the probe says now.
     pub status: ProbeStatus,
     /// The task has to be killed.
@@ -49,26 +49,26 @@ pub struct Report {
 
 /// A probe of one task.
 #[derive(Clone, Debug)]
-pub struct Probe<'a> {
+pub struct ProbeMachine<'a> {
     /// Its times.
-    pub schedule: Schedule,
+    pub schedule: CheckSchedule,
     /// What is kept.
     pub state: ProbeState,
-    wanted: &'a probes::Probe,
+    config: &'a probes::Probe,
     started_ms: u64,
 }
 
-impl<'a> Probe<'a> {
+impl<'a> ProbeMachine<'a> {
     /// From the task's description; `state` is what was kept, or the default.
-    pub fn new(wanted: &'a probes::Probe, started_ms: u64, state: ProbeState) -> Probe<'a> {
-        Probe {
-            schedule: Schedule::new(
-                wanted.delay_seconds,
-                wanted.interval_seconds,
-                wanted.timeout_seconds,
+    pub fn new(config: &'a probes::Probe, started_ms: u64, state: ProbeState) -> ProbeMachine<'a> {
+        ProbeMachine {
+            schedule: CheckSchedule::new(
+                config.delay_seconds,
+                config.interval_seconds,
+                config.timeout_seconds,
             ),
             state,
-            wanted,
+            config,
             started_ms,
         }
     }
@@ -81,11 +81,11 @@ impl<'a> Probe<'a> {
     /// Whether there is nothing more to look for.
     pub fn is_done(&self) -> bool {
         let succeeded = self.state.told.as_ref().is_some_and(|it| it.success);
-        self.wanted.until_success() && succeeded
+        self.config.until_success() && succeeded
     }
 
     /// What an earlier agent has told, or was about to: it may have died in between.
-    pub fn again(&self) -> Option<Report> {
+    pub fn report_after_recovery(&self) -> Option<ProbeReport> {
         self.state.told.clone().map(|it| self.report(it))
     }
 
@@ -94,13 +94,13 @@ impl<'a> Probe<'a> {
     /// - it is a failure that somebody counts, or one that doubles their number.
     ///
     /// Failures before the first success within the grace period are not even counted.
-    pub fn result(&mut self, now_ms: u64, found: Finding) -> Option<Report> {
+    pub fn handle_result(&mut self, now_ms: u64, outcome: ProbeOutcome) -> Option<ProbeReport> {
         self.state.last_ms = now_ms;
-        let success = found.success?;
-        let grace = super::machine::ms(self.wanted.grace_period_seconds, 10.0);
+        let success = outcome.success?;
+        let grace = super::machine::seconds_to_ms(self.config.grace_period_seconds, 10.0);
         let in_grace = now_ms < self.started_ms.saturating_add(grace);
-        let told = self.state.told.as_ref();
-        if !success && told.is_none() && in_grace {
+        let last_reported = self.state.told.as_ref();
+        if !success && last_reported.is_none() && in_grace {
             return None;
         }
         self.state.failures = match success {
@@ -108,42 +108,42 @@ impl<'a> Probe<'a> {
             false => self.state.failures.saturating_add(1),
         };
         let failures = self.state.failures;
-        let same = told.is_some_and(|it| {
-            (it.success, &it.http, it.exit_code) == (success, &found.http, found.exit_code)
+        let unchanged = last_reported.is_some_and(|it| {
+            (it.success, &it.http, it.exit_code) == (success, &outcome.http, outcome.exit_code)
         });
-        let counts = !success && (failures <= self.threshold() || failures.is_power_of_two());
-        if same && !counts {
+        let report_failure = !success && (failures <= self.failure_threshold() || failures.is_power_of_two());
+        if unchanged && !report_failure {
             return None;
         }
         let now = now_ms as f64 / 1000.0;
         let mut status = ProbeStatus {
-            name: self.wanted.name.clone(),
+            name: self.config.name.clone(),
             success,
             consecutive_failures: Some(failures),
-            http: found.http,
-            exit_code: found.exit_code,
-            ..told.cloned().unwrap_or_default()
+            http: outcome.http,
+            exit_code: outcome.exit_code,
+            ..last_reported.cloned().unwrap_or_default()
         };
         if success {
             status.first_success.get_or_insert(now);
             status.last_success = Some(now);
         } else {
             status.last_failure = Some(now);
-            status.message = Some(truncate::cut(&found.message, MAX_MESSAGE).into_owned());
+            status.message = Some(truncate::truncate_str(&outcome.message, MAX_MESSAGE_LEN).into_owned());
         }
         self.state.told = Some(status.clone());
         Some(self.report(status))
     }
 
-    fn threshold(&self) -> u32 {
-        self.wanted.consecutive_failures()
+    fn failure_threshold(&self) -> u32 {
+        self.config.consecutive_failures()
     }
 
-    fn report(&self, status: ProbeStatus) -> Report {
-        let enough = self.state.failures >= self.threshold().max(1);
-        Report {
+    fn report(&self, status: ProbeStatus) -> ProbeReport {
+        let threshold_reached = self.state.failures >= self.failure_threshold().max(1);
+        ProbeReport {
             status,
-            kill: self.wanted.kill() && enough,
+            kill: self.config.kill() && threshold_reached,
         }
     }
 }
@@ -152,7 +152,7 @@ impl<'a> Probe<'a> {
 mod tests {
     use super::*;
 
-    fn wanted() -> probes::Probe {
+    fn probe_config() -> probes::Probe {
         probes::Probe {
             name: "web".into(),
             grace_period_seconds: Some(10.0),
@@ -163,37 +163,37 @@ mod tests {
         }
     }
 
-    fn found(success: bool) -> Finding {
-        Finding {
+    fn outcome(success: bool) -> ProbeOutcome {
+        ProbeOutcome {
             success: Some(success),
             ..Default::default()
         }
     }
 
-    fn answered(status_code: u32) -> Finding {
-        Finding {
+    fn http_outcome(status_code: u32) -> ProbeOutcome {
+        ProbeOutcome {
             http: Some(probe_status::Http {
                 status_code,
                 ..Default::default()
             }),
-            ..found(status_code < 400)
+            ..outcome(status_code < 400)
         }
     }
 
     /// Success, failures and whether to kill.
-    fn told(report: Option<Report>) -> Option<(bool, u32, bool)> {
-        let it = report?;
-        let failures = it.status.consecutive_failures?;
-        Some((it.status.success, failures, it.kill))
+    fn summarize(report: Option<ProbeReport>) -> Option<(bool, u32, bool)> {
+        let inner = report?;
+        let failures = inner.status.consecutive_failures?;
+        Some((inner.status.success, failures, inner.kill))
     }
 
     #[test]
-    fn failures_count_after_the_grace_and_kill_when_there_are_enough() {
-        let wanted = wanted();
-        let mut it = Probe::new(&wanted, 100_000, ProbeState::default());
-        assert_eq!(told(it.result(109_000, found(false))), None);
+    fn failures_count_after_grace_period_and_kill_at_threshold() {
+        let config = probe_config();
+        let mut machine = ProbeMachine::new(&config, 100_000, ProbeState::default());
+        assert_eq!(summarize(machine.handle_result(109_000, outcome(false))), None);
         let failures: Vec<_> = (0..20)
-            .filter_map(|at| told(it.result(110_000 + at * 1000, found(false))))
+            .filter_map(|second| summarize(machine.handle_result(110_000 + second * 1000, outcome(false))))
             .collect();
         assert_eq!(
             failures,
@@ -209,31 +209,31 @@ mod tests {
     }
 
     #[test]
-    fn a_long_message_is_cut() {
-        let wanted = wanted();
-        let mut it = Probe::new(&wanted, 0, ProbeState::default());
-        let failure = Finding {
+    fn long_message_is_truncated() {
+        let config = probe_config();
+        let mut machine = ProbeMachine::new(&config, 0, ProbeState::default());
+        let failure = ProbeOutcome {
             message: "x".repeat(1 << 20),
-            ..found(false)
+            ..outcome(false)
         };
-        let report = it.result(20_000, failure).expect("news");
+        let report = machine.handle_result(20_000, failure).expect("news");
         let message = report.status.message.expect("a message");
         assert!(message.len() < 1100 && message.ends_with("(1048576 bytes)"));
     }
 
     #[test]
-    fn successes_are_told_once_and_changed_answers_each_time() {
-        let wanted = wanted();
-        let mut it = Probe::new(&wanted, 0, ProbeState::default());
-        let first = it.result(1000, answered(200)).map(|it| it.status);
+    fn success_is_reported_once_and_again_when_response_changes() {
+        let config = probe_config();
+        let mut machine = ProbeMachine::new(&config, 0, ProbeState::default());
+        let first = machine.handle_result(1000, http_outcome(200)).map(|it| it.status);
         let first = first.expect("news");
         assert_eq!((first.first_success, first.last_failure), (Some(1.0), None));
-        assert_eq!(it.result(2000, answered(200)), None);
-        assert!(it.result(3000, answered(204)).is_some());
+        assert_eq!(machine.handle_result(2000, http_outcome(200)), None);
+        assert!(machine.handle_result(3000, http_outcome(204)).is_some());
         // Neither a success nor a failure.
-        assert_eq!(it.result(4000, Finding::default()), None);
-        assert!(it.result(5000, answered(500)).is_some());
-        let last = it.result(6000, answered(200)).map(|it| it.status);
+        assert_eq!(machine.handle_result(4000, ProbeOutcome::default()), None);
+        assert!(machine.handle_result(5000, http_outcome(500)).is_some());
+        let last = machine.handle_result(6000, http_outcome(200)).map(|it| it.status);
         let last = last.expect("news");
         assert_eq!(
             (last.first_success, last.last_success),
@@ -246,26 +246,26 @@ mod tests {
     }
 
     #[test]
-    fn the_next_agent_goes_on_and_says_again_what_it_may_have_missed() {
-        let wanted = probes::Probe {
+    fn restarted_agent_resumes_and_repeats_last_report() {
+        let config = probes::Probe {
             until_success: Some(true),
-            ..wanted()
+            ..probe_config()
         };
-        let mut first = Probe::new(&wanted, 0, ProbeState::default());
-        assert_eq!(first.again(), None);
-        first.result(10_000, found(false));
-        first.result(11_000, found(false));
-        let kept = serde_json::to_string(&first.state).expect("JSON");
-        let kept = serde_json::from_str(&kept).expect("what was written");
-        let mut second = Probe::new(&wanted, 0, kept);
-        assert_eq!(told(second.again()), Some((false, 2, false)));
+        let mut first = ProbeMachine::new(&config, 0, ProbeState::default());
+        assert_eq!(first.report_after_recovery(), None);
+        first.handle_result(10_000, outcome(false));
+        first.handle_result(11_000, outcome(false));
+        let checkpoint = serde_json::to_string(&first.state).expect("JSON");
+        let checkpoint = serde_json::from_str(&checkpoint).expect("what was written");
+        let mut second = ProbeMachine::new(&config, 0, checkpoint);
+        assert_eq!(summarize(second.report_after_recovery()), Some((false, 2, false)));
         assert_eq!(second.due_ms(), 12_000);
         assert_eq!(
-            told(second.result(12_000, found(false))),
+            summarize(second.handle_result(12_000, outcome(false))),
             Some((false, 3, true))
         );
         assert!(!second.is_done());
-        second.result(13_000, found(true));
+        second.handle_result(13_000, outcome(true));
         assert!(second.is_done());
     }
 }

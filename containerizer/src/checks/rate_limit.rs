@@ -11,33 +11,33 @@ use std::{
 };
 
 /// Between two news.
-const STEP: Duration = Duration::from_millis(100);
+const INTERVAL: Duration = Duration::from_millis(100);
 /// News that come at once.
 const BURST: u32 = 100;
 
 /// The pace of one task.
 #[derive(Default)]
-pub(super) struct Pace {
+pub(super) struct CheckRateLimiter {
     /// Until when all its turns are taken.
-    taken: Mutex<Option<Instant>>,
+    reserved_until: Mutex<Option<Instant>>,
 }
 
-impl Pace {
+impl CheckRateLimiter {
     /// Waits for the next turn.
-    pub async fn turn(&self) {
-        let wait = self.take(Instant::now());
+    pub async fn acquire(&self) {
+        let wait = self.reserve(Instant::now());
         if !wait.is_zero() {
             tokio::time::sleep(wait).await;
         }
     }
 
     /// Takes the next turn, and says how long it is until then.
-    fn take(&self, now: Instant) -> Duration {
-        let mut taken = lock(&self.taken);
+    fn reserve(&self, now: Instant) -> Duration {
+        let mut reserved_until = lock(&self.reserved_until);
         // What was not used is there for a burst.
-        let turn = taken.map_or(now, |it| it.max(now)) + STEP;
-        *taken = Some(turn);
-        turn.saturating_duration_since(now + STEP * BURST)
+        let slot_end = reserved_until.map_or(now, |it| it.max(now)) + INTERVAL;
+        *reserved_until = Some(slot_end);
+        slot_end.saturating_duration_since(now + INTERVAL * BURST)
     }
 }
 
@@ -46,11 +46,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_hundred_come_at_once_and_then_ten_a_second() {
-        let (pace, now) = (Pace::default(), Instant::now());
-        assert!((0..100).all(|_| pace.take(now).is_zero()));
-        assert_eq!([1, 2].map(|_| pace.take(now)), [STEP, STEP * 2]);
+    fn allows_burst_of_100_then_10_per_second() {
+        let (limiter, now) = (CheckRateLimiter::default(), Instant::now());
+        assert!((0..100).all(|_| limiter.reserve(now).is_zero()));
+        assert_eq!([1, 2].map(|_| limiter.reserve(now)), [INTERVAL, INTERVAL * 2]);
         let later = now + Duration::from_secs(5);
-        assert_eq!(pace.take(later), Duration::ZERO);
+        assert_eq!(limiter.reserve(later), Duration::ZERO);
     }
 }

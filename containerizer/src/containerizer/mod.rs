@@ -9,22 +9,22 @@ mod handle;
 mod recovery;
 mod usage;
 
-pub(crate) use handle::Handle;
+pub(crate) use handle::ContainerHandle;
 
 use crate::{
-    trash::Attic,
-    config::Config,
-    docker::Engine,
-    error::Error,
+    trash::Trash,
+    config::ContainerizerConfig,
+    docker::DockerBackend,
+    error::ContainerizerError,
     event::{ContainerEvent, Exit},
-    runtime_dirs::Places,
-    process::{self, Launcher},
-    readers::Readers,
+    runtime_dirs::RuntimeDirs,
+    process::{self, ProcessLauncher},
+    readers::OutputReaders,
     runtime::validate_id,
-    secrets::Secrets,
-    spec::{Amounts, ContainerSpec, Kind},
+    secrets::SecretFiles,
+    spec::{ResourceAmounts, ContainerSpec, ContainerizerKind},
 };
-use handle::Phase;
+use handle::ContainerPhase;
 use std::{
     collections::BTreeMap,
     net::IpAddr,
@@ -38,27 +38,27 @@ use tokio::sync::{OnceCell, mpsc};
 const PING_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a look at a task may wait for the machine's own name to be looked up.
-const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(1);
+const DNS_LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Runs containers. Cheap to clone; all clones are one.
 #[derive(Clone)]
 pub struct Containerizer {
-    inner: Arc<Inner>,
+    inner: Arc<ContainerizerInner>,
 }
 
 /// What all containers share.
-pub(crate) struct Inner {
-    config: Config,
+pub(crate) struct ContainerizerInner {
+    config: ContainerizerConfig,
     events: mpsc::Sender<ContainerEvent>,
-    containers: Mutex<BTreeMap<String, Arc<Handle>>>,
-    docker: Option<Engine>,
-    process: Option<Launcher>,
+    containers: Mutex<BTreeMap<String, Arc<ContainerHandle>>>,
+    docker: Option<DockerBackend>,
+    process: Option<ProcessLauncher>,
     unavailable: BTreeMap<&'static str, String>,
-    readers: Readers,
+    readers: OutputReaders,
     host_addresses: OnceCell<Vec<IpAddr>>,
-    secrets: Secrets,
-    places: Arc<Places>,
-    attic: Attic,
+    secrets: SecretFiles,
+    runtime_dirs: Arc<RuntimeDirs>,
+    trash: Trash,
 }
 
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -76,11 +76,11 @@ impl Containerizer {
     /// # Errors
     /// When the runtime directory cannot be made.
     pub async fn new(
-        config: Config,
+        config: ContainerizerConfig,
         events: mpsc::Sender<ContainerEvent>,
-    ) -> Result<Containerizer, Error> {
-        let places = Places::make(&config).map_err(Error::file("create", &config.runtime_dir))?;
-        let places = Arc::new(places);
+    ) -> Result<Containerizer, ContainerizerError> {
+        let runtime_dirs = RuntimeDirs::create(&config).map_err(ContainerizerError::file("create", &config.runtime_dir))?;
+        let runtime_dirs = Arc::new(runtime_dirs);
         let mut unavailable = BTreeMap::new();
         let shim = match &config.process {
             Some(process) => process.shim.clone(),
@@ -89,7 +89,7 @@ impl Containerizer {
         let docker = config
             .docker
             .as_ref()
-            .map(|it| Engine::new(it, &config.owner, places.disk(), config.logs, shim));
+            .map(|it| DockerBackend::new(it, &config.owner, runtime_dirs.disk(), config.logs, shim));
         match &docker {
             None => {
                 unavailable.insert("docker", "switched off by --containerizers".to_owned());
@@ -109,9 +109,9 @@ impl Containerizer {
             None => {
                 unavailable.insert("process", "switched off by --containerizers".to_owned());
             }
-            Some(settings) => {
+            Some(process_config) => {
                 let (owner, legacy_owner) = (&config.owner, config.legacy_owner.as_deref());
-                match Launcher::new(settings, owner, legacy_owner, &places, config.logs).await {
+                match ProcessLauncher::new(process_config, owner, legacy_owner, &runtime_dirs, config.logs).await {
                     Ok(launcher) => process = Some(launcher),
                     Err(error) => {
                         unavailable.insert("process", error);
@@ -120,11 +120,11 @@ impl Containerizer {
             }
         }
         Ok(Containerizer {
-            inner: Arc::new(Inner {
-                readers: Readers::new(places.clone()),
-                secrets: Secrets::new(&config.owner),
-                attic: Attic::new(places.disk()),
-                places,
+            inner: Arc::new(ContainerizerInner {
+                readers: OutputReaders::new(runtime_dirs.clone()),
+                secrets: SecretFiles::new(&config.owner),
+                trash: Trash::new(runtime_dirs.disk()),
+                runtime_dirs,
                 config,
                 events,
                 containers: Mutex::default(),
@@ -137,14 +137,14 @@ impl Containerizer {
     }
 
     /// Why a containerizer is not there; `None` when it is.
-    pub fn unavailable(&self, kind: Kind) -> Option<String> {
-        self.inner.unavailable.get(name(kind)).cloned()
+    pub fn unavailable_reason(&self, kind: ContainerizerKind) -> Option<String> {
+        self.inner.unavailable.get(kind_name(kind)).cloned()
     }
 
     /// Why processes have no limits of cpus and memory; `None` when they have, or when there
     /// are no processes.
-    pub fn unlimited(&self) -> Option<&str> {
-        self.inner.process.as_ref()?.unlimited()
+    pub fn no_limits_reason(&self) -> Option<&str> {
+        self.inner.process.as_ref()?.cgroups_error()
     }
 
     /// Starts to launch. The answer only says that the launch is on disk and under way;
@@ -152,23 +152,23 @@ impl Containerizer {
     ///
     /// # Errors
     /// A bad or known id, a containerizer that is not there, or a full disk. No event follows.
-    pub async fn launch(&self, spec: ContainerSpec) -> Result<(), Error> {
+    pub async fn launch(&self, spec: ContainerSpec) -> Result<(), ContainerizerError> {
         validate_id(&spec.container_id)?;
-        let there = match spec.kind {
-            Kind::Docker => self.inner.docker.is_some(),
-            Kind::Process => self.inner.process.is_some(),
+        let is_available = match spec.kind {
+            ContainerizerKind::Docker => self.inner.docker.is_some(),
+            ContainerizerKind::Process => self.inner.process.is_some(),
         };
-        if !there {
-            let reason = self.unavailable(spec.kind).unwrap_or_default();
-            return Err(Error::Unavailable(spec.kind, reason));
+        if !is_available {
+            let reason = self.unavailable_reason(spec.kind).unwrap_or_default();
+            return Err(ContainerizerError::Unavailable(spec.kind, reason));
         }
         let id = spec.container_id.clone();
-        let folder = self.inner.places.choose(&id, spec.kind);
-        let handle = Arc::new(Handle::new(folder, spec));
+        let dir = self.inner.runtime_dirs.choose(&id, spec.kind);
+        let handle = Arc::new(ContainerHandle::new(dir, spec));
         {
             let mut containers = lock(&self.inner.containers);
             if containers.contains_key(&id) {
-                return Err(Error::Duplicate(id));
+                return Err(ContainerizerError::Duplicate(id));
             }
             containers.insert(id.clone(), handle.clone());
         }
@@ -179,9 +179,9 @@ impl Containerizer {
             return Err(error);
         }
         // Refused ones do not count: on a full disk, what waits has to go.
-        self.inner.attic.launched();
+        self.inner.trash.record_launch();
         let inner = self.inner.clone();
-        let driver = tokio::spawn(inner.drive(handle.clone()));
+        let driver = tokio::spawn(inner.run_container(handle.clone()));
         *lock(&handle.driver) = Some(driver.abort_handle());
         Ok(())
     }
@@ -192,7 +192,7 @@ impl Containerizer {
     ///
     /// # Errors
     /// An unknown container.
-    pub async fn kill(&self, id: &str, grace: Option<Duration>) -> Result<(), Error> {
+    pub async fn kill(&self, id: &str, grace: Option<Duration>) -> Result<(), ContainerizerError> {
         let handle = self.inner.handle(id)?;
         handle.kill(grace.unwrap_or(handle.spec.kill_grace), None);
         Ok(())
@@ -203,23 +203,23 @@ impl Containerizer {
     ///
     /// # Errors
     /// Unknown or not running, or the engine or the kernel refuses.
-    pub async fn resize(&self, id: &str, amounts: &Amounts) -> Result<(), Error> {
+    pub async fn resize(&self, id: &str, amounts: &ResourceAmounts) -> Result<(), ContainerizerError> {
         let handle = self.inner.handle(id)?;
-        handle.running()?;
+        handle.require_running()?;
         *lock(&handle.amounts) = amounts.clone();
-        let resized = match (handle.spec.kind, &self.inner.docker, &self.inner.process) {
-            (Kind::Docker, Some(engine), _) => engine.resize(&handle.spec, amounts).await,
-            (Kind::Process, _, Some(launcher)) => launcher.resize(id, amounts),
+        let result = match (handle.spec.kind, &self.inner.docker, &self.inner.process) {
+            (ContainerizerKind::Docker, Some(engine), _) => engine.resize(&handle.spec, amounts).await,
+            (ContainerizerKind::Process, _, Some(launcher)) => launcher.resize(id, amounts),
             _ => Ok(()),
         };
-        resized.map_err(Error::Engine)
+        result.map_err(ContainerizerError::Engine)
     }
 
     /// Kills at once, without grace.
     ///
     /// # Errors
     /// An unknown container.
-    pub async fn destroy(&self, id: &str) -> Result<(), Error> {
+    pub async fn destroy(&self, id: &str) -> Result<(), ContainerizerError> {
         self.kill(id, Some(Duration::ZERO)).await
     }
 
@@ -229,7 +229,7 @@ impl Containerizer {
     ///
     /// # Errors
     /// When something could not be deleted; call again later.
-    pub async fn remove(&self, id: &str) -> Result<(), Error> {
+    pub async fn remove(&self, id: &str) -> Result<(), ContainerizerError> {
         let Ok(handle) = self.inner.handle(id) else {
             return Ok(());
         };
@@ -239,7 +239,7 @@ impl Containerizer {
             // The sender lives in the handle that we hold.
             let _ = ended.wait_for(|it| *it).await;
         }
-        self.inner.put_aside(&handle).await?;
+        self.inner.move_to_trash(&handle).await?;
         lock(&self.inner.containers).remove(id);
         Ok(())
     }
@@ -254,17 +254,17 @@ impl Containerizer {
         id: &str,
         command: &wire::CommandInfo,
         timeout: Option<Duration>,
-    ) -> Result<Exit, Error> {
+    ) -> Result<Exit, ContainerizerError> {
         let handle = self.inner.handle(id)?;
-        handle.running()?;
+        handle.require_running()?;
         self.inner
             .exec(&handle, command, timeout)
             .await
-            .map_err(|cause| Error::Exec(id.to_owned(), cause))
+            .map_err(|cause| ContainerizerError::Exec(id.to_owned(), cause))
     }
 
     /// Who reads the containers' output.
-    pub fn readers(&self) -> &Readers {
+    pub fn readers(&self) -> &OutputReaders {
         &self.inner.readers
     }
 
@@ -289,26 +289,26 @@ impl Containerizer {
                 driver.abort();
             }
         }
-        self.inner.places.leave();
+        self.inner.runtime_dirs.remove_if_empty();
         if let Some(launcher) = &self.inner.process {
-            launcher.leave();
+            launcher.remove_agent_cgroups();
         }
     }
 }
 
-fn name(kind: Kind) -> &'static str {
+fn kind_name(kind: ContainerizerKind) -> &'static str {
     match kind {
-        Kind::Docker => "docker",
-        Kind::Process => "process",
+        ContainerizerKind::Docker => "docker",
+        ContainerizerKind::Process => "process",
     }
 }
 
-impl Inner {
-    fn handle(&self, id: &str) -> Result<Arc<Handle>, Error> {
+impl ContainerizerInner {
+    fn handle(&self, id: &str) -> Result<Arc<ContainerHandle>, ContainerizerError> {
         lock(&self.containers)
             .get(id)
             .cloned()
-            .ok_or_else(|| Error::NotFound(id.to_owned()))
+            .ok_or_else(|| ContainerizerError::NotFound(id.to_owned()))
     }
 
     pub(crate) async fn emit(&self, event: ContainerEvent) {
@@ -321,27 +321,27 @@ impl Inner {
         let Some(name) = &self.config.hostname else {
             return Vec::new();
         };
-        let look_up = async || match tokio::net::lookup_host((name.as_str(), 0)).await {
-            Ok(found) => Ok(found.map(|it| it.ip()).collect()),
+        let resolve = async || match tokio::net::lookup_host((name.as_str(), 0)).await {
+            Ok(addresses) => Ok(addresses.map(|it| it.ip()).collect()),
             Err(error) => Err(error),
         };
-        let found = self.host_addresses.get_or_try_init(look_up);
-        match tokio::time::timeout(LOOK_UP_TIMEOUT, found).await {
-            Ok(Ok(found)) => found.clone(),
+        let addresses = self.host_addresses.get_or_try_init(resolve);
+        match tokio::time::timeout(DNS_LOOKUP_TIMEOUT, addresses).await {
+            Ok(Ok(addresses)) => addresses.clone(),
             _ => Vec::new(),
         }
     }
 
     pub(crate) async fn exec(
         &self,
-        handle: &Handle,
+        handle: &ContainerHandle,
         command: &wire::CommandInfo,
         timeout: Option<Duration>,
     ) -> Result<Exit, String> {
-        handle.running().map_err(|it| it.to_string())?;
+        handle.require_running().map_err(|it| it.to_string())?;
         match (handle.spec.kind, &self.docker, &self.process) {
-            (Kind::Docker, Some(engine), _) => engine.exec(&handle.spec, command, timeout).await,
-            (Kind::Process, _, Some(launcher)) => {
+            (ContainerizerKind::Docker, Some(engine), _) => engine.exec(&handle.spec, command, timeout).await,
+            (ContainerizerKind::Process, _, Some(launcher)) => {
                 launcher
                     .exec(&handle.spec, &handle.folder, command, timeout)
                     .await

@@ -1,23 +1,23 @@
 //! After a restart of the agent: what still runs is attached to, what nobody expects is removed.
 
 use super::{
-    Containerizer, Handle, Inner, Phase,
-    driver::{Running, last_output},
+    Containerizer, ContainerHandle, ContainerizerInner, ContainerPhase,
+    driver::{RunningContainer, read_last_output},
     lock,
 };
 use crate::{
     docker,
-    error::Error,
-    event::{Recovered, RecoveredState, Started},
-    process::{self, End},
-    runtime::{Folder, GONE, now_ms, validate_id},
-    spec::Kind,
+    error::ContainerizerError,
+    event::{RecoveredContainer, RecoveredState, StartedContainer},
+    process::{self, ShimExit},
+    runtime::{ContainerDir, TRASH_SUFFIX, now_ms, validate_id},
+    spec::ContainerizerKind,
 };
 use futures_util::{StreamExt, stream};
 use std::{collections::BTreeSet, iter, sync::Arc, time::Duration};
 
 /// Containers that are looked for at the same time; more would only queue at the engine.
-const RECOVER_AT_ONCE: usize = 16;
+const MAX_CONCURRENT_RECOVERIES: usize = 16;
 
 impl Containerizer {
     /// Finds the containers of an earlier life of this agent: attaches to those expected and
@@ -26,48 +26,48 @@ impl Containerizer {
     /// # Errors
     /// When the runtime directory cannot be read. An engine that does not answer is waited
     /// for in the background; its containers count as running until it says otherwise.
-    pub async fn recover(&self, expected: &[String]) -> Result<Vec<Recovered>, Error> {
+    pub async fn recover(&self, expected: &[String]) -> Result<Vec<RecoveredContainer>, ContainerizerError> {
         let inner = &self.inner;
-        let wanted: BTreeSet<&String> = expected.iter().collect();
+        let expected_set: BTreeSet<&String> = expected.iter().collect();
         let recovered = stream::iter(expected)
-            .map(|id| inner.clone().recover_one(id.clone()))
-            .buffered(RECOVER_AT_ONCE)
+            .map(|id| inner.clone().recover_container(id.clone()))
+            .buffered(MAX_CONCURRENT_RECOVERIES)
             .collect()
             .await;
-        for id in inner.places.list()? {
-            if id.ends_with(GONE) {
-                inner.attic.add(id);
-            } else if validate_id(&id).is_ok() && !wanted.contains(&id) {
+        for id in inner.runtime_dirs.list()? {
+            if id.ends_with(TRASH_SUFFIX) {
+                inner.trash.enqueue(id);
+            } else if validate_id(&id).is_ok() && !expected_set.contains(&id) {
                 inner.clone().remove_orphan(id).await;
             }
         }
-        inner.remove_strays().await;
-        let running = |id: &str| inner.handle(id).is_ok_and(|it| it.running().is_ok());
-        inner.secrets.keep_only(running);
+        inner.kill_orphaned_processes().await;
+        let is_running = |id: &str| inner.handle(id).is_ok_and(|it| it.require_running().is_ok());
+        inner.secrets.retain(is_running);
         if let Some(process) = &inner.process {
-            for id in process.groups() {
-                if !wanted.contains(&id) {
+            for id in process.list_cgroups() {
+                if !expected_set.contains(&id) {
                     let _ = process.cleanup(&id).await;
                 }
             }
             process.remove_empty_legacy_tree();
         }
-        if inner.removes_orphans(Kind::Docker) {
-            let kept: BTreeSet<String> = expected.iter().cloned().collect();
+        if inner.should_remove_orphans(ContainerizerKind::Docker) {
+            let expected_ids: BTreeSet<String> = expected.iter().cloned().collect();
             let inner = inner.clone();
             // An engine that is away must not hold up the processes.
-            tokio::spawn(async move { inner.remove_docker_orphans(kept).await });
+            tokio::spawn(async move { inner.remove_docker_orphans(expected_ids).await });
         }
         Ok(recovered)
     }
 }
 
 /// So long an orphan may take to die before the agent goes on without that.
-const ORPHAN: Duration = Duration::from_secs(30);
+const ORPHAN_KILL_TIMEOUT: Duration = Duration::from_secs(30);
 
-impl Inner {
-    async fn recover_one(self: Arc<Self>, id: String) -> Recovered {
-        let gone = |spec| Recovered {
+impl ContainerizerInner {
+    async fn recover_container(self: Arc<Self>, id: String) -> RecoveredContainer {
+        let gone = |spec| RecoveredContainer {
             container_id: id.clone(),
             spec,
             state: RecoveredState::Gone,
@@ -75,8 +75,8 @@ impl Inner {
         if validate_id(&id).is_err() {
             return gone(None);
         }
-        let folder = self.places.find(&id);
-        let spec = match folder.spec() {
+        let folder = self.runtime_dirs.find(&id);
+        let spec = match folder.read_spec() {
             Ok(Some(spec)) => spec,
             other => {
                 if let Err(error) = other {
@@ -93,38 +93,38 @@ impl Inner {
                 return gone(None);
             }
         };
-        let handle = Arc::new(Handle::new(folder.clone(), spec));
-        let progress = folder.progress();
+        let handle = Arc::new(ContainerHandle::new(folder.clone(), spec));
+        let progress = folder.read_progress();
         let found = match (handle.spec.kind, &self.docker, &self.process) {
-            (Kind::Docker, Some(engine), _) => match engine.find(&handle.spec, &folder).await {
-                Ok(docker::Found::Running(attached)) => {
-                    let started = attached.started.clone().unwrap_or_else(|| Started {
+            (ContainerizerKind::Docker, Some(engine), _) => match engine.recover(&handle.spec, &folder).await {
+                Ok(docker::RecoveredDockerContainer::Running(attached)) => {
+                    let started = attached.started.clone().unwrap_or_else(|| StartedContainer {
                         pid: 0,
                         ip_addresses: Vec::new(),
                         inspect: None,
                         started_ms: progress.started_ms,
                     });
-                    Some(Ok((started, Running::Docker(attached))))
+                    Some(Ok((started, RunningContainer::Docker(attached))))
                 }
-                Ok(docker::Found::Ended(termination)) => Some(Err(termination)),
-                Ok(docker::Found::Nothing) => None,
+                Ok(docker::RecoveredDockerContainer::Ended(termination)) => Some(Err(termination)),
+                Ok(docker::RecoveredDockerContainer::NeverStarted) => None,
                 Err(error) => {
                     tracing::warn!(container = id, %error, "look for a docker container");
                     None
                 }
             },
-            (Kind::Process, _, Some(launcher)) => match launcher.find(&handle.spec, &folder) {
-                Ok(process::Found::Running(shim)) => Some(Ok((
-                    process::started(&shim),
-                    Running::Process(Box::new(shim)),
+            (ContainerizerKind::Process, _, Some(launcher)) => match launcher.find(&handle.spec, &folder) {
+                Ok(process::RecoveredShim::Running(shim)) => Some(Ok((
+                    process::started_event(&shim),
+                    RunningContainer::Process(Box::new(shim)),
                 ))),
-                Ok(process::Found::Ended(end)) => {
+                Ok(process::RecoveredShim::Exited(end)) => {
                     Some(Err(self.process_termination(&handle, &end)))
                 }
-                Ok(process::Found::Nothing) => None,
+                Ok(process::RecoveredShim::NeverStarted) => None,
                 Err(error) => {
                     tracing::warn!(container = id, %error, "read the shim's files");
-                    Some(Err(self.process_termination(&handle, &End::Lost)))
+                    Some(Err(self.process_termination(&handle, &ShimExit::Lost)))
                 }
             },
             // Nobody here could attach to it; an agent that can will find its files.
@@ -135,25 +135,25 @@ impl Inner {
         };
         let state = match found {
             None => {
-                let _ = self.discard(&handle).await;
+                let _ = self.delete_container(&handle).await;
                 return gone(Some(handle.spec.clone()));
             }
             Some(Err(mut termination)) => {
-                termination.last_output = last_output(&handle.spec).await;
-                self.forget_launch(&folder, &handle);
-                *lock(&handle.phase) = Phase::Ended;
+                termination.last_output = read_last_output(&handle.spec).await;
+                self.trim_launch_record(&folder, &handle);
+                *lock(&handle.phase) = ContainerPhase::Ended;
                 let _ = handle.ended.send_replace(true);
                 lock(&self.containers).insert(id.clone(), handle.clone());
                 RecoveredState::Exited(termination)
             }
             Some(Ok((started, running))) => {
-                self.forget_launch(&folder, &handle);
-                *lock(&handle.phase) = Phase::Running(started.clone());
+                self.trim_launch_record(&folder, &handle);
+                *lock(&handle.phase) = ContainerPhase::Running(started.clone());
                 lock(&self.containers).insert(id.clone(), handle.clone());
                 // A grace that was running goes on.
                 if progress.killed || progress.limitation.is_some() {
-                    let left = |until: u64| Duration::from_millis(until.saturating_sub(now_ms()));
-                    let grace = progress.grace_until_ms.map_or(handle.spec.kill_grace, left);
+                    let remaining = |until: u64| Duration::from_millis(until.saturating_sub(now_ms()));
+                    let grace = progress.grace_until_ms.map_or(handle.spec.kill_grace, remaining);
                     handle.kill(grace, progress.limitation.clone());
                 }
                 let driver = tokio::spawn(self.clone().watch(handle.clone(), running));
@@ -161,7 +161,7 @@ impl Inner {
                 RecoveredState::Running(started)
             }
         };
-        Recovered {
+        RecoveredContainer {
             container_id: id.clone(),
             spec: Some(handle.spec.clone()),
             state,
@@ -169,48 +169,48 @@ impl Inner {
     }
 
     /// An agent of before may have written down more than the next one needs.
-    fn forget_launch(&self, folder: &Folder, handle: &Handle) {
-        if let Err(error) = folder.shorten(&handle.spec) {
+    fn trim_launch_record(&self, folder: &ContainerDir, handle: &ContainerHandle) {
+        if let Err(error) = folder.strip_launch_data(&handle.spec) {
             let id = &handle.spec.container_id;
             tracing::warn!(container = id, %error, "forget what its launch needed");
         }
     }
 
     /// Whether containers of this kind that nobody expects are ours to remove.
-    fn removes_orphans(&self, kind: Kind) -> bool {
+    fn should_remove_orphans(&self, kind: ContainerizerKind) -> bool {
         match kind {
-            Kind::Docker => {
-                let wanted = self
+            ContainerizerKind::Docker => {
+                let kill_orphans = self
                     .config
                     .docker
                     .as_ref()
                     .is_some_and(|it| it.kill_orphans);
-                wanted && self.docker.is_some()
+                kill_orphans && self.docker.is_some()
             }
-            Kind::Process => self.process.is_some(),
+            ContainerizerKind::Process => self.process.is_some(),
         }
     }
 
     /// Kills and removes a container that nobody expects.
     async fn remove_orphan(self: Arc<Self>, id: String) {
         tracing::info!(container = id, "removing an orphan");
-        let folder = self.places.find(&id);
+        let folder = self.runtime_dirs.find(&id);
         // A folder that was put aside is no container, and the one that it was may run again.
-        if let Ok(Some(spec)) = folder.spec()
+        if let Ok(Some(spec)) = folder.read_spec()
             && spec.container_id == id
         {
-            let handle = Handle::new(folder.clone(), spec);
-            if !self.removes_orphans(handle.spec.kind) {
+            let handle = ContainerHandle::new(folder.clone(), spec);
+            if !self.should_remove_orphans(handle.spec.kind) {
                 return;
             }
-            if let (Kind::Process, Some(launcher)) = (handle.spec.kind, &self.process)
-                && let Ok(process::Found::Running(mut shim)) = launcher.find(&handle.spec, &folder)
+            if let (ContainerizerKind::Process, Some(launcher)) = (handle.spec.kind, &self.process)
+                && let Ok(process::RecoveredShim::Running(mut shim)) = launcher.find(&handle.spec, &folder)
             {
                 let _ = shim.kill(Duration::ZERO);
                 // One that waits for a disk that is gone cannot die.
-                let _ = tokio::time::timeout(ORPHAN, shim.ended()).await;
+                let _ = tokio::time::timeout(ORPHAN_KILL_TIMEOUT, shim.wait()).await;
             }
-            if let Err(error) = self.discard(&handle).await {
+            if let Err(error) = self.delete_container(&handle).await {
                 // The next start tries again.
                 tracing::warn!(container = id, %error, "remove an orphan");
             }
@@ -220,34 +220,34 @@ impl Inner {
     }
 
     /// Ends process tasks whose files are gone: nothing else would ever find them.
-    async fn remove_strays(&self) {
+    async fn kill_orphaned_processes(&self) {
         // One that has a folder is known, or is left to an agent that runs processes.
-        let has_files = |id: &str| self.places.find(id).path().exists();
-        let strays = process::orphans::of(&self.places);
-        let strays = strays.iter().filter(|it| !has_files(&it.id));
-        let ends = strays.map(|stray| async move {
-            tracing::info!(container = stray.id, "ending a task whose files are gone");
-            if !stray.end().await {
-                tracing::warn!(container = stray.id, "it does not end");
+        let has_files = |id: &str| self.runtime_dirs.find(id).path().exists();
+        let orphans = process::orphans::find_all(&self.runtime_dirs);
+        let orphans = orphans.iter().filter(|it| !has_files(&it.id));
+        let kills = orphans.map(|orphan| async move {
+            tracing::info!(container = orphan.id, "ending a task whose files are gone");
+            if !orphan.kill().await {
+                tracing::warn!(container = orphan.id, "it does not end");
             }
         });
-        futures_util::future::join_all(ends).await;
+        futures_util::future::join_all(kills).await;
     }
 
     async fn remove_docker_orphans(&self, expected: BTreeSet<String>) {
         let Some(engine) = &self.docker else { return };
-        let mut found = Vec::new();
+        let mut container_ids = Vec::new();
         // One request per owner: the engine combines label filters with AND.
         for owner in iter::once(&self.config.owner).chain(&self.config.legacy_owner) {
-            found.extend(loop {
-                match engine.list(owner).await {
-                    Ok(found) => break found,
+            container_ids.extend(loop {
+                match engine.list_owned(owner).await {
+                    Ok(container_ids) => break container_ids,
                     Err(error) => tracing::debug!(%error, "list containers"),
                 }
                 tokio::time::sleep(Duration::from_secs(5)).await;
             });
         }
-        for id in found {
+        for id in container_ids {
             // Launched meanwhile is no orphan.
             if expected.contains(&id) || lock(&self.containers).contains_key(&id) {
                 continue;

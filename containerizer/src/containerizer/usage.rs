@@ -1,11 +1,11 @@
 //! What a running container uses, and where it is reached.
 
-use super::{Containerizer, Inner, lock};
+use super::{Containerizer, ContainerizerInner, lock};
 use crate::{
-    cgroups::Group,
-    error::Error,
+    cgroups::Cgroup,
+    error::ContainerizerError,
     runtime::now_ms,
-    spec::{Amounts, Kind},
+    spec::{ResourceAmounts, ContainerizerKind},
 };
 use std::{path::Path, sync::atomic::Ordering::Relaxed};
 use tepui_model::wire;
@@ -15,21 +15,21 @@ impl Containerizer {
     ///
     /// # Errors
     /// Unknown or not running.
-    pub async fn statistics(&self, id: &str) -> Result<wire::ResourceStatistics, Error> {
+    pub async fn statistics(&self, id: &str) -> Result<wire::ResourceStatistics, ContainerizerError> {
         let handle = self.inner.handle(id)?;
-        let started = handle.running()?;
+        let started = handle.require_running()?;
         let usage = match handle.spec.kind {
-            Kind::Process => self
+            ContainerizerKind::Process => self
                 .inner
                 .process
                 .as_ref()
                 .map(|it| it.usage(id, started.pid as i32)),
-            Kind::Docker => self.inner.docker_group(started.pid).map(|it| it.usage()),
+            ContainerizerKind::Docker => self.inner.docker_cgroup(started.pid).map(|it| it.usage()),
         };
         let usage = usage.unwrap_or_default();
         let amounts = lock(&handle.amounts).clone();
-        let bytes = |megabytes: f64| (megabytes * (1 << 20) as f64) as u64;
-        let requested = Some(amounts.mem).filter(|it| *it > 0.0).map(bytes);
+        let to_bytes = |megabytes: f64| (megabytes * (1 << 20) as f64) as u64;
+        let requested = Some(amounts.mem).filter(|it| *it > 0.0).map(to_bytes);
         Ok(wire::ResourceStatistics {
             timestamp: now_ms() as f64 / 1000.0,
             processes: usage.processes,
@@ -55,8 +55,8 @@ impl Containerizer {
             mem_unevictable_bytes: usage.unevictable,
             disk_used_bytes: Some(handle.disk_used.load(Relaxed)).filter(|it| *it > 0),
             disk_limit_bytes: Some(amounts.disk)
-                .filter(|it| *it > 0.0 && self.inner.config.disk_watch.is_some())
-                .map(bytes),
+                .filter(|it| *it > 0.0 && self.inner.config.disk_watch_interval.is_some())
+                .map(to_bytes),
             ..Default::default()
         })
     }
@@ -66,9 +66,9 @@ impl Containerizer {
     ///
     /// # Errors
     /// Unknown or not running.
-    pub async fn status(&self, id: &str) -> Result<wire::ContainerStatus, Error> {
+    pub async fn status(&self, id: &str) -> Result<wire::ContainerStatus, ContainerizerError> {
         let handle = self.inner.handle(id)?;
-        let started = handle.running()?;
+        let started = handle.require_running()?;
         let declared = handle
             .spec
             .container
@@ -95,24 +95,24 @@ impl Containerizer {
     }
 }
 
-impl Inner {
+impl ContainerizerInner {
     /// The processors that a container gets at most; `None` when nothing holds it back.
-    fn cpus_limit(&self, kind: Kind, amounts: &Amounts) -> Option<f64> {
+    fn cpus_limit(&self, kind: ContainerizerKind, amounts: &ResourceAmounts) -> Option<f64> {
         let enforced = match (kind, &self.config.docker, &self.process) {
-            (Kind::Docker, Some(config), _) => config.enable_cfs,
-            (Kind::Process, _, Some(launcher)) => launcher.limits_cpus()?,
+            (ContainerizerKind::Docker, Some(config), _) => config.enable_cfs,
+            (ContainerizerKind::Process, _, Some(launcher)) => launcher.limits_cpus()?,
             _ => return None,
         };
         amounts.cpu_quota(enforced)
     }
 
-    fn docker_group(&self, pid: u32) -> Option<Group> {
+    fn docker_cgroup(&self, pid: u32) -> Option<Cgroup> {
         let hierarchy = self
             .config
             .process
             .as_ref()
             .and_then(|it| it.cgroups_hierarchy.as_deref())
             .unwrap_or(Path::new("/sys/fs/cgroup"));
-        Group::of_process(hierarchy, pid)
+        Cgroup::for_process(hierarchy, pid)
     }
 }

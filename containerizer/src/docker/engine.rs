@@ -18,19 +18,19 @@ use tepui_errors::chain;
 use tokio::sync::OnceCell;
 
 /// Bollard's own limit on an answer; ours are shorter, but this one must not cut a slow pull.
-const OUTER_TIMEOUT_SECONDS: u64 = 3600;
+const BOLLARD_TIMEOUT_SECONDS: u64 = 3600;
 /// Longest wait for one call to an engine that answers others.
-const LONGEST_CALL: Duration = Duration::from_secs(600);
+const MAX_CALL_DURATION: Duration = Duration::from_secs(600);
 
 /// Why a call has failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum EngineError {
     /// The engine answered with a refusal.
     #[error("{message}")]
-    Refused { status: u16, message: String },
+    Rejected { status: u16, message: String },
     /// No answer in time.
     #[error("the engine did not answer to {call} within {seconds} s")]
-    Silent { call: &'static str, seconds: u64 },
+    TimedOut { call: &'static str, seconds: u64 },
     /// No connection, or a broken one.
     #[error("{0}")]
     Unreachable(String),
@@ -38,16 +38,16 @@ pub(crate) enum EngineError {
 
 impl EngineError {
     pub fn is_not_found(&self) -> bool {
-        matches!(self, EngineError::Refused { status: 404, .. })
+        matches!(self, EngineError::Rejected { status: 404, .. })
     }
 
     /// Whether the engine may have done what was asked, or may still do it.
-    pub fn leaves_doubt(&self) -> bool {
-        !matches!(self, EngineError::Refused { .. })
+    pub fn is_outcome_unknown(&self) -> bool {
+        !matches!(self, EngineError::Rejected { .. })
     }
 
     pub fn is_conflict(&self) -> bool {
-        matches!(self, EngineError::Refused { status: 409, .. })
+        matches!(self, EngineError::Rejected { status: 409, .. })
     }
 }
 
@@ -57,14 +57,14 @@ impl From<BollardError> for EngineError {
             BollardError::DockerResponseServerError {
                 status_code: status,
                 message,
-            } => EngineError::Refused { status, message },
-            other => EngineError::Unreachable(words(other)),
+            } => EngineError::Rejected { status, message },
+            other => EngineError::Unreachable(error_message(other)),
         }
     }
 }
 
 /// What the engine or the registry said, without bollard's wrapping.
-pub(super) fn words(error: BollardError) -> String {
+pub(super) fn error_message(error: BollardError) -> String {
     match error {
         BollardError::DockerResponseServerError { message, .. } => message,
         BollardError::DockerStreamError { error } => error,
@@ -75,7 +75,7 @@ pub(super) fn words(error: BollardError) -> String {
 
 /// A connection to the engine, made when it is first there; every call opens its own socket.
 #[derive(Clone)]
-pub(crate) struct Client {
+pub(crate) struct EngineClient {
     socket: PathBuf,
     timeout: Duration,
     docker: Arc<Mutex<Option<Docker>>>,
@@ -83,8 +83,8 @@ pub(crate) struct Client {
     http: Result<reqwest::Client, String>,
 }
 
-impl Client {
-    pub fn new(socket: PathBuf, timeout: Duration) -> Client {
+impl EngineClient {
+    pub fn new(socket: PathBuf, timeout: Duration) -> EngineClient {
         tepui_tls::install_crypto();
         // A kept connection may have died with the engine, and a create call must not be sent
         // twice.
@@ -92,7 +92,7 @@ impl Client {
             .pool_max_idle_per_host(0)
             .tls_certs_only([])
             .unix_socket(socket.clone());
-        Client {
+        EngineClient {
             http: http.build().map_err(|error| chain(&error)),
             socket,
             timeout,
@@ -108,55 +108,55 @@ impl Client {
 
     /// The connection; asks the engine for its version the first time.
     pub async fn docker(&self) -> Result<Docker, EngineError> {
-        let known = self.lock().clone();
-        if let Some(docker) = known {
+        let cached = self.lock().clone();
+        if let Some(docker) = cached {
             return Ok(docker);
         }
         let path = self.socket.to_string_lossy();
-        let docker = Docker::connect_with_unix(&path, OUTER_TIMEOUT_SECONDS, API_DEFAULT_VERSION)?;
-        let agreed = self.limited("negotiate_version", docker.negotiate_version());
-        let docker = agreed.await?;
+        let docker = Docker::connect_with_unix(&path, BOLLARD_TIMEOUT_SECONDS, API_DEFAULT_VERSION)?;
+        let negotiated = self.with_timeout("negotiate_version", docker.negotiate_version());
+        let docker = negotiated.await?;
         *self.lock() = Some(docker.clone());
         Ok(docker)
     }
 
     /// The engine was restarted: it may be another release, which no longer speaks the version of
     /// the API that was agreed on.
-    pub fn agree_again(&self) {
+    pub fn reset_api_version(&self) {
         *self.lock() = None;
     }
 
-    async fn limited<T>(
+    async fn with_timeout<T>(
         &self,
         call: &'static str,
         future: impl Future<Output = Result<T, BollardError>>,
     ) -> Result<T, EngineError> {
         match tokio::time::timeout(self.timeout, future).await {
-            Err(_) => Err(EngineError::Silent {
+            Err(_) => Err(EngineError::TimedOut {
                 call,
                 seconds: self.timeout.as_secs(),
             }),
-            Ok(answer) => answer.map_err(EngineError::from),
+            Ok(response) => response.map_err(EngineError::from),
         }
     }
 
     /// Waits longer for what may rightly take long, such as unpacking an image for its first
     /// container on a slow disk, as long as the engine answers others and the task is wanted.
-    async fn patiently<T>(
+    async fn with_extended_timeout<T>(
         &self,
         call: &'static str,
         is_killed: impl Fn() -> bool,
         future: impl Future<Output = T>,
     ) -> Result<T, EngineError> {
-        let (mut future, begun) = (pin!(future), Instant::now());
+        let (mut future, started_at) = (pin!(future), Instant::now());
         loop {
-            if let Ok(answer) = tokio::time::timeout(self.timeout, &mut future).await {
-                return Ok(answer);
+            if let Ok(response) = tokio::time::timeout(self.timeout, &mut future).await {
+                return Ok(response);
             }
-            let is_over = is_killed() || begun.elapsed() >= LONGEST_CALL;
-            if is_over || self.ping().await.is_err() {
-                let seconds = begun.elapsed().as_secs();
-                return Err(EngineError::Silent { call, seconds });
+            let should_give_up = is_killed() || started_at.elapsed() >= MAX_CALL_DURATION;
+            if should_give_up || self.ping().await.is_err() {
+                let seconds = started_at.elapsed().as_secs();
+                return Err(EngineError::TimedOut { call, seconds });
             }
         }
     }
@@ -170,13 +170,13 @@ impl Client {
 
     /// The log driver of containers that name none, as the engine first told.
     pub async fn log_driver(&self) -> Result<Option<&str>, EngineError> {
-        let ask = async || {
+        let query = async || {
             let info = self
                 .call("info", async |docker| docker.info().await)
                 .await?;
             Ok::<_, EngineError>(info.logging_driver)
         };
-        let driver = self.log_driver.get_or_try_init(ask).await?;
+        let driver = self.log_driver.get_or_try_init(query).await?;
         Ok(driver.as_deref())
     }
 
@@ -194,7 +194,7 @@ impl Client {
     pub async fn start(&self, name: &str, is_killed: impl Fn() -> bool) -> Result<(), EngineError> {
         let docker = self.docker().await?;
         let start = docker.start_container(name, None::<StartContainerOptions>);
-        Ok(self.patiently("start", is_killed, start).await??)
+        Ok(self.with_extended_timeout("start", is_killed, start).await??)
     }
 
     /// The minor version of the API that is spoken.
@@ -222,19 +222,19 @@ impl Client {
         let url = reqwest::Url::parse_with_params(&url, query)
             .map_err(|it| EngineError::Unreachable(it.to_string()))?;
         let call = async {
-            let answer = http.post(url).json(body).send().await?;
-            Ok::<_, reqwest::Error>((answer.status(), answer.bytes().await?))
+            let response = http.post(url).json(body).send().await?;
+            Ok::<_, reqwest::Error>((response.status(), response.bytes().await?))
         };
-        let answer = self.patiently("create", is_killed, call).await?;
-        let (status, text) = answer.map_err(|it| EngineError::Unreachable(chain(&it)))?;
+        let response = self.with_extended_timeout("create", is_killed, call).await?;
+        let (status, response_body) = response.map_err(|it| EngineError::Unreachable(chain(&it)))?;
         if status.is_success() {
             return Ok(());
         }
-        let said = serde_json::from_slice::<Value>(&text).ok();
-        let said = said.and_then(|it| Some(it.get("message")?.as_str()?.to_owned()));
-        Err(EngineError::Refused {
+        let message = serde_json::from_slice::<Value>(&response_body).ok();
+        let message = message.and_then(|it| Some(it.get("message")?.as_str()?.to_owned()));
+        Err(EngineError::Rejected {
             status: status.as_u16(),
-            message: said.unwrap_or_else(|| String::from_utf8_lossy(&text).into_owned()),
+            message: message.unwrap_or_else(|| String::from_utf8_lossy(&response_body).into_owned()),
         })
     }
 
@@ -245,7 +245,7 @@ impl Client {
         call: impl AsyncFnOnce(&Docker) -> Result<T, BollardError>,
     ) -> Result<T, EngineError> {
         let docker = self.docker().await?;
-        self.limited(name, call(&docker)).await
+        self.with_timeout(name, call(&docker)).await
     }
 }
 
@@ -256,27 +256,27 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     #[tokio::test]
-    async fn another_release_of_the_engine_is_spoken_to_in_its_own_version() {
-        let folder = tempfile::tempdir().expect("a temporary directory");
-        let socket = folder.path().join("docker.sock");
+    async fn api_version_is_renegotiated_after_reset() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let socket = dir.path().join("docker.sock");
         let listener = tokio::net::UnixListener::bind(&socket).expect("bind");
         let minor = Arc::new(AtomicUsize::new(41));
-        let speaks = minor.clone();
+        let served_minor = minor.clone();
         let engine = tokio::spawn(async move {
             while let Ok((mut stream, _)) = listener.accept().await {
                 let _ = stream.read(&mut [0; 4096]).await;
-                let minor = speaks.load(Ordering::Relaxed);
+                let minor = served_minor.load(Ordering::Relaxed);
                 let body = format!("{{\"ApiVersion\":\"1.{minor}\"}}");
                 let head = "HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nConnection: close";
-                let answer = format!("{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len());
-                let _ = stream.write_all(answer.as_bytes()).await;
+                let response = format!("{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+                let _ = stream.write_all(response.as_bytes()).await;
             }
         });
-        let client = Client::new(socket, Duration::from_secs(30));
+        let client = EngineClient::new(socket, Duration::from_secs(30));
         assert_eq!(client.minor_version().await, Ok(41));
         minor.store(44, Ordering::Relaxed);
         assert_eq!(client.minor_version().await, Ok(41));
-        client.agree_again();
+        client.reset_api_version();
         assert_eq!(client.minor_version().await, Ok(44));
         engine.abort();
     }

@@ -4,7 +4,7 @@
 //! and inspects again after each bump. So nothing depends on the content or the order of
 //! events, and after a broken connection everybody is bumped once.
 
-use super::{engine::Client, mapping::CONTAINER_LABEL};
+use super::{engine::EngineClient, mapping::CONTAINER_LABEL};
 use crate::runtime::now_ms;
 use bollard::query_parameters::EventsOptions;
 use futures_util::StreamExt;
@@ -20,24 +20,24 @@ use std::{
 use tokio::sync::watch;
 
 /// First pause before a new connection; doubles up to [`LONGEST_PAUSE`].
-const FIRST_PAUSE: Duration = Duration::from_millis(100);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
 /// Longest pause before a new connection.
-const LONGEST_PAUSE: Duration = Duration::from_secs(5);
+const MAX_BACKOFF: Duration = Duration::from_secs(5);
 /// Milliseconds within which everybody on a busy machine notices that the engine is gone.
-const NOTICED: u64 = 10_000;
+const DISCONNECT_SLACK_MS: u64 = 10_000;
 
 /// Who waits for which container.
 #[derive(Clone, Default)]
-pub(crate) struct Hub {
-    waiting: Arc<Mutex<HashMap<String, watch::Sender<u64>>>>,
+pub(crate) struct EventHub {
+    watchers: Arc<Mutex<HashMap<String, watch::Sender<u64>>>>,
     /// When the engine last broke the stream off, in milliseconds since the epoch.
-    broke_ms: Arc<AtomicU64>,
+    disconnected_at_ms: Arc<AtomicU64>,
 }
 
-impl Hub {
+impl EventHub {
     fn lock(&self) -> MutexGuard<'_, HashMap<String, watch::Sender<u64>>> {
         // Nothing in a critical section here can panic half-way through a change.
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.watchers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Registers for a container; the receiver changes whenever it may have changed.
@@ -49,17 +49,17 @@ impl Hub {
     }
 
     /// Ends a registration.
-    pub fn forget(&self, id: &str) {
+    pub fn unregister(&self, id: &str) {
         self.lock().remove(id);
     }
 
-    fn bump(&self, id: &str) {
+    fn notify(&self, id: &str) {
         if let Some(sender) = self.lock().get(id) {
             sender.send_modify(|it| *it += 1);
         }
     }
 
-    fn bump_all(&self) {
+    fn notify_all(&self) {
         for sender in self.lock().values() {
             sender.send_modify(|it| *it += 1);
         }
@@ -67,15 +67,15 @@ impl Hub {
 
     /// Whether the engine was cut off from us at this time or after it. Its other connections
     /// broke at the same moment, but who held them may have noticed later.
-    pub fn broke_since(&self, ms: u64) -> bool {
-        self.broke_ms.load(Ordering::Relaxed) + NOTICED >= ms
+    pub fn disconnected_since(&self, time_ms: u64) -> bool {
+        self.disconnected_at_ms.load(Ordering::Relaxed) + DISCONNECT_SLACK_MS >= time_ms
     }
 
     /// Reads events for ever.
-    pub async fn run(self, client: Client) {
-        let mut pause = FIRST_PAUSE;
+    pub async fn run(self, client: EngineClient) {
+        let mut backoff = INITIAL_BACKOFF;
         loop {
-            client.agree_again();
+            client.reset_api_version();
             match client.docker().await {
                 Ok(docker) => {
                     // The engine repeats what happened since a time, so nothing is missed
@@ -96,17 +96,17 @@ impl Hub {
                         ])),
                     }));
                     let mut stream = pin!(stream);
-                    self.bump_all();
+                    self.notify_all();
                     while let Some(event) = stream.next().await {
                         match event {
                             Ok(event) => {
-                                pause = FIRST_PAUSE;
+                                backoff = INITIAL_BACKOFF;
                                 let id = event
                                     .actor
                                     .and_then(|it| it.attributes)
                                     .and_then(|mut it| it.remove(CONTAINER_LABEL));
                                 if let Some(id) = id {
-                                    self.bump(&id);
+                                    self.notify(&id);
                                 }
                             }
                             Err(error) => {
@@ -115,12 +115,12 @@ impl Hub {
                             }
                         }
                     }
-                    self.broke_ms.store(now_ms(), Ordering::Relaxed);
+                    self.disconnected_at_ms.store(now_ms(), Ordering::Relaxed);
                 }
                 Err(error) => tracing::debug!(%error, "docker engine does not answer"),
             }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(LONGEST_PAUSE);
+            tokio::time::sleep(backoff).await;
+            backoff = (backoff * 2).min(MAX_BACKOFF);
         }
     }
 }

@@ -8,46 +8,46 @@ use std::{
 
 /// The indices that containers hold.
 #[derive(Default)]
-pub(super) struct Gpus {
-    held: Mutex<BTreeMap<String, Vec<usize>>>,
+pub(super) struct GpuAllocator {
+    allocations: Mutex<BTreeMap<String, Vec<usize>>>,
 }
 
-impl Gpus {
+impl GpuAllocator {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Vec<usize>>> {
         // Nothing in a critical section here can panic half-way through a change.
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+        self.allocations.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The lowest free indices, or those that the container holds already. That there are as many
     /// is for the agent to see to, which counts what its tasks have.
-    pub fn take(&self, container: &str, number: usize) -> Vec<String> {
-        let mut held = self.lock();
-        held.remove(container);
-        let taken: Vec<usize> = held.values().flatten().copied().collect();
-        let free = (0..).filter(|it| !taken.contains(it));
-        let own: Vec<usize> = free.take(number).collect();
-        let names = own.iter().map(usize::to_string).collect();
-        held.insert(container.to_owned(), own);
+    pub fn allocate(&self, container: &str, count: usize) -> Vec<String> {
+        let mut allocations = self.lock();
+        allocations.remove(container);
+        let in_use: Vec<usize> = allocations.values().flatten().copied().collect();
+        let free = (0..).filter(|it| !in_use.contains(it));
+        let indices: Vec<usize> = free.take(count).collect();
+        let names = indices.iter().map(usize::to_string).collect();
+        allocations.insert(container.to_owned(), indices);
         names
     }
 
     /// A container of an earlier agent that has so many was asked for with these, beside devices that have names. Where
     /// their number alone was said, the engine gave it the first ones.
-    pub fn know<'a>(&self, container: &str, number: usize, ids: impl Iterator<Item = &'a String>) {
-        let mut held = self.lock();
-        if held.contains_key(container) {
+    pub fn recover<'a>(&self, container: &str, count: usize, ids: impl Iterator<Item = &'a String>) {
+        let mut allocations = self.lock();
+        if allocations.contains_key(container) {
             return;
         }
         let ids: Vec<usize> = ids.filter_map(|it| it.parse().ok()).collect();
         let ids = match ids.is_empty() {
-            true => (0..number).collect(),
+            true => (0..count).collect(),
             false => ids,
         };
-        held.insert(container.to_owned(), ids);
+        allocations.insert(container.to_owned(), ids);
     }
 
     /// The container has ended.
-    pub fn forget(&self, container: &str) {
+    pub fn release(&self, container: &str) {
         self.lock().remove(container);
     }
 }
@@ -57,17 +57,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_two_containers_have_the_same() {
-        let gpus = Gpus::default();
+    fn containers_never_share_a_gpu() {
+        let gpus = GpuAllocator::default();
         let known = ["1", "vendor.com/class=a"].map(str::to_owned);
-        gpus.know("earlier", 1, known.iter());
-        assert_eq!(gpus.take("a", 2), ["0", "2"]);
-        assert_eq!(gpus.take("b", 1), ["3"]);
-        gpus.forget("a");
-        gpus.know("older", 1, [].iter());
-        assert_eq!(gpus.take("c", 1), ["2"]);
-        gpus.forget("older");
+        gpus.recover("earlier", 1, known.iter());
+        assert_eq!(gpus.allocate("a", 2), ["0", "2"]);
+        assert_eq!(gpus.allocate("b", 1), ["3"]);
+        gpus.release("a");
+        gpus.recover("older", 1, [].iter());
+        assert_eq!(gpus.allocate("c", 1), ["2"]);
+        gpus.release("older");
         // A second attempt to create it.
-        assert_eq!(gpus.take("c", 1), ["0"]);
+        assert_eq!(gpus.allocate("c", 1), ["0"]);
     }
 }

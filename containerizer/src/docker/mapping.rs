@@ -5,17 +5,17 @@
 //! parameter `user` does.
 
 use super::{
-    create_request::Creation,
+    create_request::CreateRequest,
     container_info,
-    parameters::{self, Files},
+    parameters::{self, ParameterFiles},
     volumes,
 };
 use crate::{
     cgroups,
     config::DockerConfig,
     environment::{self, Environment},
-    spec::{ContainerSpec, Limit},
-    sandbox_paths::{Place, View},
+    spec::{ContainerSpec, ResourceLimit},
+    sandbox_paths::{ResolvedPath, SandboxView},
 };
 use bollard::models::{ContainerCreateBody, HostConfig};
 use std::collections::HashMap;
@@ -32,7 +32,7 @@ pub const FRAMEWORK_LABEL: &str = "tepui.framework";
 
 /// What the mapping must know of the machine.
 #[derive(Clone, Copy, Debug)]
-pub struct Machine {
+pub struct HostInfo {
     /// All memory in bytes, for the score that the out-of-memory killer goes by.
     pub memory: u64,
 }
@@ -41,13 +41,13 @@ pub struct Machine {
 ///
 /// # Errors
 /// A text that names the field and what would be right.
-pub fn create(
+pub fn build_create_request(
     spec: &ContainerSpec,
     config: &DockerConfig,
     owner: &str,
-    machine: Machine,
-    read: &dyn Fn(&Place) -> Result<String, String>,
-) -> Result<Creation, String> {
+    host_info: HostInfo,
+    read: &dyn Fn(&ResolvedPath) -> Result<String, String>,
+) -> Result<CreateRequest, String> {
     let container = spec
         .container
         .as_ref()
@@ -62,11 +62,11 @@ pub fn create(
     // Deprecated in the messages, still what frameworks send.
     #[allow(deprecated)]
     let volume_driver = docker.volume_driver.clone();
-    let view = View::new(&spec.sandbox, &spec.volumes)?;
-    let mut creation = Creation {
+    let resolver = SandboxView::new(&spec.sandbox, &spec.volumes)?;
+    let mut request = CreateRequest {
         body: ContainerCreateBody {
             image: Some(docker.image.clone()),
-            labels: Some(labels(spec, owner)),
+            labels: Some(build_labels(spec, owner)),
             host_config: Some(HostConfig {
                 privileged: Some(docker.privileged.unwrap_or(false)),
                 volume_driver,
@@ -74,41 +74,41 @@ pub fn create(
             }),
             ..ContainerCreateBody::default()
         },
-        environment: environment(spec, config)?,
-        ..Creation::default()
+        environment: build_environment(spec, config)?,
+        ..CreateRequest::default()
     };
-    command(&mut creation.body, &spec.command);
-    resources(creation.host(), spec, config, machine);
+    apply_command(&mut request.body, &spec.command);
+    apply_resources(request.host_config(), spec, config, host_info);
     if spec.amounts.gpus > 0.0 {
-        creation.needs("the resource gpus", 40..);
-        creation.gpus = spec.amounts.gpus as usize;
+        request.require_api_version("the resource gpus", 40..);
+        request.gpus = spec.amounts.gpus as usize;
     }
-    volumes::mount(&mut creation, spec, &view, config)?;
-    network(&mut creation, spec, container, docker)?;
-    container_info::apply(&mut creation, container)?;
-    let files = Files::new(&view, read);
+    volumes::add_mounts(&mut request, spec, &resolver, config)?;
+    apply_network(&mut request, spec, container, docker)?;
+    container_info::apply(&mut request, container)?;
+    let files = ParameterFiles::new(&resolver, read);
     for parameter in &docker.parameters {
-        parameters::apply(&mut creation, &parameter.key, &parameter.value, &files)?;
+        parameters::apply(&mut request, &parameter.key, &parameter.value, &files)?;
     }
-    dns(&mut creation.body, config);
-    creation.finish();
-    Ok(creation)
+    apply_default_dns(&mut request.body, config);
+    request.finish();
+    Ok(request)
 }
 
-fn environment(spec: &ContainerSpec, config: &DockerConfig) -> Result<Environment, String> {
-    let its = environment::of_command(&spec.command).map_err(|it| it.message)?;
-    let mut all = Environment::default();
-    all.extend(spec.environment.iter().cloned());
-    all.extend([
+fn build_environment(spec: &ContainerSpec, config: &DockerConfig) -> Result<Environment, String> {
+    let command_variables = environment::command_variables(&spec.command).map_err(|it| it.message)?;
+    let mut variables = Environment::default();
+    variables.extend(spec.environment.iter().cloned());
+    variables.extend([
         ("MESOS_SANDBOX".to_owned(), config.sandbox_directory.clone()),
         ("MESOS_CONTAINER_NAME".to_owned(), spec.docker_name()),
     ]);
-    all.extend(its);
-    Ok(all)
+    variables.extend(command_variables);
+    Ok(variables)
 }
 
-fn labels(spec: &ContainerSpec, owner: &str) -> HashMap<String, String> {
-    let ours = [
+fn build_labels(spec: &ContainerSpec, owner: &str) -> HashMap<String, String> {
+    let builtin = [
         (OWNER_LABEL, owner),
         (CONTAINER_LABEL, &spec.container_id),
         (TASK_LABEL, &spec.task_id),
@@ -118,11 +118,11 @@ fn labels(spec: &ContainerSpec, owner: &str) -> HashMap<String, String> {
     spec.labels
         .iter()
         .cloned()
-        .chain(ours.map(|(key, value)| (key.to_owned(), value.to_owned())))
+        .chain(builtin.map(|(key, value)| (key.to_owned(), value.to_owned())))
         .collect()
 }
 
-fn command(body: &mut ContainerCreateBody, command: &wire::CommandInfo) {
+fn apply_command(body: &mut ContainerCreateBody, command: &wire::CommandInfo) {
     if command.shell.unwrap_or(true) {
         if let Some(value) = &command.value {
             body.entrypoint = Some(vec!["/bin/sh".into()]);
@@ -130,33 +130,33 @@ fn command(body: &mut ContainerCreateBody, command: &wire::CommandInfo) {
         }
         return;
     }
-    let words: Vec<String> = command
+    let argv: Vec<String> = command
         .value
         .iter()
         .chain(&command.arguments)
         .cloned()
         .collect();
     // Without any the image's own command runs.
-    body.cmd = (!words.is_empty()).then_some(words);
+    body.cmd = (!argv.is_empty()).then_some(argv);
 }
 
-fn resources(host: &mut HostConfig, spec: &ContainerSpec, config: &DockerConfig, machine: Machine) {
+fn apply_resources(host: &mut HostConfig, spec: &ContainerSpec, config: &DockerConfig, host_info: HostInfo) {
     let amounts = &spec.amounts;
-    host.cpu_shares = Some(cgroups::shares(amounts.cpus, amounts.comes_last) as i64);
+    host.cpu_shares = Some(cgroups::cpu_shares(amounts.cpus, amounts.comes_last) as i64);
     if let Some(cpus) = amounts.cpu_quota(config.enable_cfs) {
         host.cpu_period = Some(cgroups::PERIOD_US as i64);
-        host.cpu_quota = Some(cgroups::quota_us(cpus) as i64);
+        host.cpu_quota = Some(cgroups::cpu_quota_us(cpus) as i64);
     }
     let request = (amounts.mem > 0.0).then(|| cgroups::memory_bytes(amounts.mem));
     match amounts.mem_limit {
         None => host.memory = request.map(|it| it as i64),
         Some(limit) => {
-            if let Limit::At(mem) = limit {
+            if let ResourceLimit::At(mem) = limit {
                 host.memory = Some(cgroups::memory_bytes(mem) as i64);
             }
             host.memory_reservation = request.map(|it| it as i64);
             if host.memory != host.memory_reservation {
-                host.oom_score_adj = Some(burstable_score(request.unwrap_or(0), machine.memory));
+                host.oom_score_adj = Some(burstable_oom_score_adj(request.unwrap_or(0), host_info.memory));
             }
         }
     }
@@ -164,15 +164,15 @@ fn resources(host: &mut HostConfig, spec: &ContainerSpec, config: &DockerConfig,
 
 /// The more of the machine a task has asked for, the later it is killed; never as late as the
 /// agent and never before tasks that asked for nothing.
-fn burstable_score(request: u64, total: u64) -> i64 {
+fn burstable_oom_score_adj(request: u64, total: u64) -> i64 {
     let share = (u128::from(request) * 1000)
         .checked_div(u128::from(total))
         .unwrap_or(0);
     (1000 - i64::try_from(share).unwrap_or(1000)).clamp(3, 999)
 }
 
-fn network(
-    creation: &mut Creation,
+fn apply_network(
+    request: &mut CreateRequest,
     spec: &ContainerSpec,
     container: &wire::ContainerInfo,
     docker: &wire::container_info::DockerInfo,
@@ -185,7 +185,7 @@ fn network(
         Network::Bridge => "bridge".to_owned(),
         Network::None => "none".to_owned(),
         Network::User => match container.network_infos.as_slice() {
-            [one] => one
+            [network_info] => network_info
                 .name
                 .clone()
                 .filter(|it| !it.is_empty())
@@ -204,52 +204,52 @@ fn network(
             }
         },
     };
-    if let Some(one) = container.network_infos.first() {
-        container_info::endpoint(creation, network, one)?;
+    if let Some(network_info) = container.network_infos.first() {
+        container_info::apply_network_info(request, network, network_info)?;
     }
     if let Some(hostname) = &container.hostname {
         if network == Network::Host {
             return Err("container.hostname must not be set with the HOST network".into());
         }
-        creation.body.hostname = Some(hostname.clone());
+        request.body.hostname = Some(hostname.clone());
     }
     if network == Network::User {
         // Present, though empty.
-        creation.endpoint();
+        request.endpoint();
     }
     if !docker.port_mappings.is_empty() && !matches!(network, Network::Bridge | Network::User) {
         return Err("container.docker.port_mappings need the BRIDGE or a USER network".to_owned());
     }
     for mapping in &docker.port_mappings {
-        let owned = u16::try_from(mapping.host_port).is_ok_and(|port| {
+        let is_allocated = u16::try_from(mapping.host_port).is_ok_and(|port| {
             spec.amounts
                 .ports
                 .iter()
                 .any(|(first, last)| (*first..=*last).contains(&port))
         });
-        if !owned {
+        if !is_allocated {
             return Err(format!(
                 "container.docker.port_mappings: host_port {} is not in the task's resources",
                 mapping.host_port
             ));
         }
-        let (outside, inside) = (mapping.host_port, mapping.container_port);
-        creation.publish(outside, inside, mapping.protocol.as_deref());
+        let (host_port, container_port) = (mapping.host_port, mapping.container_port);
+        request.publish_port(host_port, container_port, mapping.protocol.as_deref());
     }
-    creation.host().network_mode = Some(mode);
+    request.host_config().network_mode = Some(mode);
     Ok(())
 }
 
 /// `--default_container_dns`, unless parameters have set a server; only where the engine runs
 /// a resolver of its own: bridge and user networks.
-fn dns(body: &mut ContainerCreateBody, config: &DockerConfig) {
+fn apply_default_dns(body: &mut ContainerCreateBody, config: &DockerConfig) {
     let host = body.host_config.get_or_insert_default();
     let mode = host.network_mode.clone().unwrap_or_default();
     if host.dns.is_some() || matches!(mode.as_str(), "host" | "none") || mode.contains(':') {
         return;
     }
-    let wanted = (mode != "bridge").then_some(mode);
-    if let Some(dns) = config.dns.iter().find(|it| it.network == wanted) {
+    let network_name = (mode != "bridge").then_some(mode);
+    if let Some(dns) = config.dns.iter().find(|it| it.network == network_name) {
         host.dns = Some(dns.nameservers.clone());
         host.dns_search = Some(dns.search.clone());
         host.dns_options = Some(dns.options.clone());

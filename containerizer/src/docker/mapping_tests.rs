@@ -3,7 +3,7 @@
 use super::*;
 use crate::{
     config::DockerDns,
-    spec::{Amounts, Kind},
+    spec::{ResourceAmounts, ContainerizerKind},
 };
 use std::time::Duration;
 use wire::container_info::{DockerInfo, docker_info};
@@ -16,7 +16,7 @@ fn spec() -> ContainerSpec {
         framework_id: "F".into(),
         executor_id: "t".into(),
         task_id: "t".into(),
-        kind: Kind::Docker,
+        kind: ContainerizerKind::Docker,
         command: wire::CommandInfo {
             value: Some("echo hi".into()),
             ..Default::default()
@@ -29,11 +29,11 @@ fn spec() -> ContainerSpec {
             }),
             ..Default::default()
         }),
-        amounts: Amounts {
+        amounts: ResourceAmounts {
             cpus: 0.5,
             mem: 64.0,
             ports: vec![(31000, 31005)],
-            ..Amounts::default()
+            ..ResourceAmounts::default()
         },
         user: Some("nobody".into()),
         environment: vec![("MESOS_ALLOCATION_ROLE".into(), "*".into())],
@@ -52,7 +52,7 @@ fn spec() -> ContainerSpec {
     }
 }
 
-fn with(change: impl FnOnce(&mut ContainerSpec)) -> ContainerSpec {
+fn spec_with(change: impl FnOnce(&mut ContainerSpec)) -> ContainerSpec {
     let mut spec = spec();
     change(&mut spec);
     spec
@@ -69,14 +69,14 @@ fn container(spec: &mut ContainerSpec) -> &mut wire::ContainerInfo {
     spec.container.as_mut().expect("spec() has one")
 }
 
-fn no_file(place: &Place) -> Result<String, String> {
-    Err(format!("a file, which {} is not", place.path().display()))
+fn read_no_file(location: &ResolvedPath) -> Result<String, String> {
+    Err(format!("a file, which {} is not", location.path().display()))
 }
 
 fn try_map(spec: &ContainerSpec) -> Result<ContainerCreateBody, String> {
     let config = DockerConfig::default();
-    let machine = Machine { memory: 16 * GIB };
-    create(spec, &config, "owner-1", machine, &no_file).map(|it| it.body)
+    let host_info = HostInfo { memory: 16 * GIB };
+    build_create_request(spec, &config, "owner-1", host_info, &read_no_file).map(|it| it.body)
 }
 
 fn map(spec: &ContainerSpec) -> (ContainerCreateBody, HostConfig) {
@@ -86,9 +86,9 @@ fn map(spec: &ContainerSpec) -> (ContainerCreateBody, HostConfig) {
 }
 
 #[track_caller]
-fn refused(spec: &ContainerSpec, text: &str) {
+fn assert_rejected(spec: &ContainerSpec, expected: &str) {
     let error = try_map(spec).expect_err("must be refused");
-    assert!(error.contains(text), "{error:?} should contain {text:?}");
+    assert!(error.contains(expected), "{error:?} should contain {expected:?}");
 }
 
 fn volume(container_path: &str, host_path: Option<&str>, mode: wire::volume::Mode) -> wire::Volume {
@@ -101,7 +101,7 @@ fn volume(container_path: &str, host_path: Option<&str>, mode: wire::volume::Mod
 }
 
 #[test]
-fn always_sandbox_name_labels_and_bounded_log() {
+fn sandbox_mount_name_labels_and_log_limit_are_always_set() {
     let (body, host) = map(&spec());
     let mounts = host.mounts.expect("the sandbox");
     assert_eq!(mounts[0].source.as_deref(), Some("/work:dir/sandbox"));
@@ -118,7 +118,7 @@ fn always_sandbox_name_labels_and_bounded_log() {
 #[test]
 fn privileged() {
     assert_eq!(map(&spec()).1.privileged, Some(false));
-    let it = with(|it| docker(it).privileged = Some(true));
+    let it = spec_with(|it| docker(it).privileged = Some(true));
     assert_eq!(map(&it).1.privileged, Some(true));
 }
 
@@ -128,34 +128,34 @@ fn cpu_shares_and_quota() {
         (0.5, None, 512, Some(50_000)),
         (0.001, None, 2, Some(1000)),
         (2.0, None, 2048, Some(200_000)),
-        (0.5, Some(Limit::At(1.5)), 512, Some(150_000)),
-        (0.5, Some(Limit::Infinite), 512, None),
+        (0.5, Some(ResourceLimit::At(1.5)), 512, Some(150_000)),
+        (0.5, Some(ResourceLimit::Infinite), 512, None),
     ] {
-        let it = with(|it| {
+        let it = spec_with(|it| {
             it.amounts.cpus = cpus;
             it.amounts.cpus_limit = limit;
         });
         let (_, host) = map(&it);
         assert_eq!((host.cpu_shares, host.cpu_quota), (Some(shares), quota));
     }
-    let last = with(|it| {
+    let low_priority = spec_with(|it| {
         it.amounts.cpus = 2.0;
         it.amounts.comes_last = true;
     });
-    assert_eq!(map(&last).1.cpu_shares, Some(20));
+    assert_eq!(map(&low_priority).1.cpu_shares, Some(20));
 }
 
 #[test]
-fn memory_limit_reservation_and_score() {
+fn memory_limit_reservation_and_oom_score_adj() {
     let mb = |it: i64| Some(it << 20);
     for (mem, limit, hard, soft, score) in [
         (64.0, None, mb(64), None, None),
         (1.0, None, mb(32), None, None),
-        (64.0, Some(Limit::At(128.0)), mb(128), mb(64), Some(997)),
-        (64.0, Some(Limit::At(64.0)), mb(64), mb(64), None),
-        (8192.0, Some(Limit::Infinite), None, mb(8192), Some(500)),
+        (64.0, Some(ResourceLimit::At(128.0)), mb(128), mb(64), Some(997)),
+        (64.0, Some(ResourceLimit::At(64.0)), mb(64), mb(64), None),
+        (8192.0, Some(ResourceLimit::Infinite), None, mb(8192), Some(500)),
     ] {
-        let it = with(|it| {
+        let it = spec_with(|it| {
             it.amounts.mem = mem;
             it.amounts.mem_limit = limit;
         });
@@ -169,8 +169,8 @@ fn memory_limit_reservation_and_score() {
 }
 
 #[test]
-fn environment_of_the_command_wins() {
-    let it = with(|it| {
+fn command_environment_takes_precedence() {
+    let it = spec_with(|it| {
         it.command.environment = Some(wire::Environment {
             variables: vec![wire::environment::Variable {
                 name: "MESOS_SANDBOX".into(),
@@ -192,7 +192,7 @@ fn environment_of_the_command_wins() {
 /// What is mounted where, without the sandbox itself: `kind source target mode`.
 fn mounts(spec: &ContainerSpec) -> Vec<String> {
     let all = map(spec).1.mounts.expect("the sandbox");
-    let words = all[1..].iter().map(|it| {
+    let descriptions = all[1..].iter().map(|it| {
         format!(
             "{} {} {} {}",
             it.typ.expect("a kind"),
@@ -205,14 +205,14 @@ fn mounts(spec: &ContainerSpec) -> Vec<String> {
             }
         )
     });
-    words.collect()
+    descriptions.collect()
 }
 
 #[allow(deprecated)]
 #[test]
 fn host_path_volumes() {
     use wire::volume::Mode::{Ro, Rw};
-    let it = with(|it| {
+    let it = spec_with(|it| {
         container(it).volumes = vec![
             volume("/data", Some("/srv:1"), Ro),
             volume("/in", Some("./sub//x/"), Rw),
@@ -227,27 +227,27 @@ fn host_path_volumes() {
             "bind /srv /mnt/mesos/sandbox/rel rw"
         ]
     );
-    let refuse = |at: &str, host: Option<&str>, text: &str| {
-        let it = with(|it| container(it).volumes = vec![volume(at, host, Rw)]);
-        refused(&it, text);
+    let assert_volume_rejected = |container_path: &str, host: Option<&str>, expected: &str| {
+        let it = spec_with(|it| container(it).volumes = vec![volume(container_path, host, Rw)]);
+        assert_rejected(&it, expected);
     };
-    refuse("rel", Some("sub"), "must not both be relative");
-    refuse("/data", None, "host_path or source must be given");
-    refuse("/data", Some("../../other"), "inside the sandbox");
-    refuse("../up", Some("/srv"), "container_path");
-    let it = with(|it| {
+    assert_volume_rejected("rel", Some("sub"), "must not both be relative");
+    assert_volume_rejected("/data", None, "host_path or source must be given");
+    assert_volume_rejected("/data", Some("../../other"), "inside the sandbox");
+    assert_volume_rejected("../up", Some("/srv"), "container_path");
+    let it = spec_with(|it| {
         docker(it).volume_driver = Some("nfs".into());
         container(it).volumes = vec![volume("/data", Some("name"), Rw)];
     });
     assert_eq!(mounts(&it), ["volume name /data rw"]);
-    assert_eq!(driver(&it, 1).as_deref(), Some("nfs"));
+    assert_eq!(volume_driver_at(&it, 1).as_deref(), Some("nfs"));
 }
 
 #[test]
-fn a_relative_host_path_reaches_the_persistent_volume_there() {
+fn relative_host_path_resolves_into_persistent_volume() {
     use wire::volume::Mode::{Ro, Rw};
     let mapped = |host_path: &str, read_only: bool| {
-        let it = with(|it| {
+        let it = spec_with(|it| {
             it.volumes = vec![("/volumes/a:b/rows".into(), "data".into(), read_only)];
             container(it).volumes = vec![volume("/var/lib/mysql", Some(host_path), Rw)];
         });
@@ -260,8 +260,8 @@ fn a_relative_host_path_reaches_the_persistent_volume_there() {
         ("x/../data/db", "/volumes/a:b/rows/db"),
         ("database", "/work:dir/sandbox/database"),
     ] {
-        let wanted = format!("bind {source} /var/lib/mysql rw");
-        assert_eq!(mapped(host_path, false), [wanted], "{host_path}");
+        let expected = format!("bind {source} /var/lib/mysql rw");
+        assert_eq!(mapped(host_path, false), [expected], "{host_path}");
     }
     assert_eq!(
         mapped("data/db", true),
@@ -274,7 +274,7 @@ fn a_relative_host_path_reaches_the_persistent_volume_there() {
             "bind /volumes/a:b/rows /var/lib/mysql/data rw"
         ]
     );
-    let covered = with(|it| {
+    let overridden = spec_with(|it| {
         it.volumes = vec![("/volumes/v".into(), "data".into(), false)];
         container(it).volumes = vec![
             volume("/all", Some("."), Ro),
@@ -282,22 +282,22 @@ fn a_relative_host_path_reaches_the_persistent_volume_there() {
         ];
     });
     assert_eq!(
-        mounts(&covered)[1..],
+        mounts(&overridden)[1..],
         ["bind /work:dir/sandbox /all ro", "bind /srv /all/data rw"]
     );
 }
 
-fn driver(spec: &ContainerSpec, at: usize) -> Option<String> {
-    let mount = map(spec).1.mounts?.remove(at);
+fn volume_driver_at(spec: &ContainerSpec, index: usize) -> Option<String> {
+    let mount = map(spec).1.mounts?.remove(index);
     mount.volume_options?.driver_config?.name
 }
 
-fn from_source(source: wire::volume::Source) -> ContainerSpec {
+fn spec_with_volume_source(source: wire::volume::Source) -> ContainerSpec {
     let volume = wire::Volume {
         source: Some(source),
         ..volume("/data", None, wire::volume::Mode::Rw)
     };
-    with(|it| container(it).volumes = vec![volume])
+    spec_with(|it| container(it).volumes = vec![volume])
 }
 
 #[test]
@@ -317,37 +317,37 @@ fn docker_volumes_have_drivers_and_options() {
         }),
         ..Default::default()
     };
-    let it = from_source(named("v", Some("rexray")));
+    let it = spec_with_volume_source(named("v", Some("rexray")));
     assert_eq!(mounts(&it), ["volume v /data rw"]);
-    assert_eq!(driver(&it, 1).as_deref(), Some("rexray"));
+    assert_eq!(volume_driver_at(&it, 1).as_deref(), Some("rexray"));
     let options = map(&it).1.mounts.expect("mounts")[1]
         .volume_options
         .clone()
         .and_then(|it| it.driver_config?.options);
     assert_eq!(options.expect("options")["size"], "5:6");
-    assert_eq!(driver(&from_source(named("v", None)), 1), None);
+    assert_eq!(volume_driver_at(&spec_with_volume_source(named("v", None)), 1), None);
     assert_eq!(
-        mounts(&from_source(named("/srv", None))),
+        mounts(&spec_with_volume_source(named("/srv", None))),
         ["bind /srv /data rw"]
     );
 }
 
 #[test]
-fn other_sources_work_or_are_named() {
+fn other_volume_sources_are_mapped_or_rejected() {
     use wire::volume::source::{HostPath, SandboxPath, Type, sandbox_path};
-    let of = |r#type: Type| wire::volume::Source {
+    let source_of_type = |r#type: Type| wire::volume::Source {
         r#type: Some(r#type as i32),
         ..Default::default()
     };
     let host = |mode: wire::mount_propagation::Mode| {
-        let it = from_source(wire::volume::Source {
+        let it = spec_with_volume_source(wire::volume::Source {
             host_path: Some(HostPath {
                 path: "/srv".into(),
                 mount_propagation: Some(wire::MountPropagation {
                     mode: Some(mode as i32),
                 }),
             }),
-            ..of(Type::HostPath)
+            ..source_of_type(Type::HostPath)
         });
         let mount = map(&it).1.mounts.expect("mounts").remove(1);
         mount.bind_options.and_then(|it| it.propagation)
@@ -358,31 +358,31 @@ fn other_sources_work_or_are_named() {
     assert_eq!(host(Mode::HostToContainer), Some(Propagation::RSLAVE));
     assert_eq!(host(Mode::Unknown), None);
     let sandbox = |kind: sandbox_path::Type| {
-        from_source(wire::volume::Source {
+        spec_with_volume_source(wire::volume::Source {
             sandbox_path: Some(SandboxPath {
                 r#type: Some(kind as i32),
                 path: "logs".into(),
             }),
-            ..of(Type::SandboxPath)
+            ..source_of_type(Type::SandboxPath)
         })
     };
     assert_eq!(
         mounts(&sandbox(sandbox_path::Type::Self_)),
         ["bind /work:dir/sandbox/logs /data rw"]
     );
-    refused(&sandbox(sandbox_path::Type::Parent), "PARENT");
-    refused(&from_source(of(Type::Secret)), "source.type SECRET");
-    refused(&from_source(of(Type::CsiVolume)), "source.type CSI_VOLUME");
-    refused(&from_source(of(Type::HostPath)), "source.host_path");
-    let mut both = from_source(of(Type::HostPath));
+    assert_rejected(&sandbox(sandbox_path::Type::Parent), "PARENT");
+    assert_rejected(&spec_with_volume_source(source_of_type(Type::Secret)), "source.type SECRET");
+    assert_rejected(&spec_with_volume_source(source_of_type(Type::CsiVolume)), "source.type CSI_VOLUME");
+    assert_rejected(&spec_with_volume_source(source_of_type(Type::HostPath)), "source.host_path");
+    let mut both = spec_with_volume_source(source_of_type(Type::HostPath));
     container(&mut both).volumes[0].host_path = Some("/srv".into());
-    refused(&both, "must not both be given");
+    assert_rejected(&both, "must not both be given");
     let mut image = spec();
     container(&mut image).volumes = vec![wire::Volume {
         image: Some(wire::Image::default()),
         ..volume("/data", None, wire::volume::Mode::Rw)
     }];
-    refused(&image, "image is not supported");
+    assert_rejected(&image, "image is not supported");
 }
 
 #[test]
@@ -393,11 +393,11 @@ fn networks() {
         (docker_info::Network::Bridge, "bridge"),
         (docker_info::Network::None, "none"),
     ] {
-        let it = with(|it| docker(it).network = Some(network as i32));
+        let it = spec_with(|it| docker(it).network = Some(network as i32));
         assert_eq!(mode(&it).as_deref(), Some(name));
     }
     let user = |infos: usize| {
-        with(|it| {
+        spec_with(|it| {
             docker(it).network = Some(docker_info::Network::User as i32);
             container(it).network_infos = vec![
                 wire::NetworkInfo {
@@ -409,15 +409,15 @@ fn networks() {
         })
     };
     assert_eq!(mode(&user(1)).as_deref(), Some("overlay"));
-    refused(&user(0), "exactly one");
-    refused(&user(2), "exactly one");
+    assert_rejected(&user(0), "exactly one");
+    assert_rejected(&user(2), "exactly one");
 }
 
 #[test]
-fn general_fields_work_or_are_named() {
+fn generic_container_info_fields_are_mapped_or_rejected() {
     use wire::{LinuxInfo, RLimitInfo, capability_info::Capability, r_limit_info::r_limit::Type};
     let limit = |kind: Type, soft, hard| {
-        with(|it| {
+        spec_with(|it| {
             container(it).rlimit_info = Some(RLimitInfo {
                 rlimits: vec![wire::r_limit_info::RLimit {
                     r#type: Some(kind as i32),
@@ -430,9 +430,9 @@ fn general_fields_work_or_are_named() {
     let host = map(&limit(Type::RlmtNofile, Some(1), Some(2))).1;
     let limits = host.ulimits.expect("limits");
     assert_eq!(limits[0].name.as_deref(), Some("nofile"));
-    refused(&limit(Type::RlmtNofile, Some(2), Some(1)), "rlimit_info");
-    refused(&limit(Type::RlmtAs, None, None), "type AS");
-    let linux = |info: LinuxInfo| with(|it| container(it).linux_info = Some(info));
+    assert_rejected(&limit(Type::RlmtNofile, Some(2), Some(1)), "rlimit_info");
+    assert_rejected(&limit(Type::RlmtAs, None, None), "type AS");
+    let linux = |info: LinuxInfo| spec_with(|it| container(it).linux_info = Some(info));
     let host = map(&linux(LinuxInfo {
         effective_capabilities: Some(wire::CapabilityInfo {
             capabilities: vec![Capability::Chown as i32],
@@ -460,18 +460,18 @@ fn general_fields_work_or_are_named() {
         share_pid_namespace: Some(true),
         ..Default::default()
     };
-    refused(&linux(shared), "linux_info.share_pid_namespace");
-    let network = |info: wire::NetworkInfo| with(|it| container(it).network_infos = vec![info]);
+    assert_rejected(&linux(shared), "linux_info.share_pid_namespace");
+    let network = |info: wire::NetworkInfo| spec_with(|it| container(it).network_infos = vec![info]);
     let named = wire::NetworkInfo {
         name: Some("overlay".into()),
         ..Default::default()
     };
-    refused(&network(named), "network_infos[0].name needs");
+    assert_rejected(&network(named), "network_infos[0].name needs");
     let grouped = wire::NetworkInfo {
         groups: vec!["a".into()],
         ..Default::default()
     };
-    refused(&network(grouped), "network_infos[0].groups");
+    assert_rejected(&network(grouped), "network_infos[0].groups");
     assert!(try_map(&network(wire::NetworkInfo::default())).is_ok());
     let mut mapped = network(wire::NetworkInfo {
         port_mappings: vec![wire::network_info::PortMapping {
@@ -481,7 +481,7 @@ fn general_fields_work_or_are_named() {
         }],
         ..Default::default()
     });
-    refused(&mapped, "network_infos[0].port_mappings need");
+    assert_rejected(&mapped, "network_infos[0].port_mappings need");
     docker(&mut mapped).network = Some(docker_info::Network::Bridge as i32);
     let bindings = map(&mapped).1.port_bindings.expect("bindings");
     let binding = bindings["8080/tcp"].as_ref().expect("one");
@@ -489,10 +489,10 @@ fn general_fields_work_or_are_named() {
 }
 
 #[test]
-fn hostname_needs_a_network_of_its_own() {
-    let it = with(|it| container(it).hostname = Some("h".into()));
-    refused(&it, "HOST network");
-    let it = with(|it| {
+fn hostname_is_rejected_on_host_network() {
+    let it = spec_with(|it| container(it).hostname = Some("h".into()));
+    assert_rejected(&it, "HOST network");
+    let it = spec_with(|it| {
         container(it).hostname = Some("h".into());
         docker(it).network = Some(docker_info::Network::Bridge as i32);
     });
@@ -502,7 +502,7 @@ fn hostname_needs_a_network_of_its_own() {
 #[test]
 fn port_mappings() {
     let mapped = |network: docker_info::Network, host_port: u32| {
-        with(|it| {
+        spec_with(|it| {
             docker(it).network = Some(network as i32);
             docker(it).port_mappings = vec![docker_info::PortMapping {
                 host_port,
@@ -517,16 +517,16 @@ fn port_mappings() {
     assert_eq!(binding[0].host_port.as_deref(), Some("31002"));
     assert_eq!(body.exposed_ports.expect("exposed"), ["80/udp"]);
     for port in [80, 31006, 70_000] {
-        refused(
+        assert_rejected(
             &mapped(docker_info::Network::Bridge, port),
             "not in the task's resources",
         );
     }
-    refused(&mapped(docker_info::Network::Host, 31002), "BRIDGE");
+    assert_rejected(&mapped(docker_info::Network::Host, 31002), "BRIDGE");
 }
 
 #[test]
-fn default_dns_yields_to_parameters_and_needs_a_bridge() {
+fn default_dns_is_skipped_on_host_network_and_overridden_by_parameters() {
     let config = DockerConfig {
         dns: vec![DockerDns {
             nameservers: vec!["9.9.9.9".into()],
@@ -535,7 +535,7 @@ fn default_dns_yields_to_parameters_and_needs_a_bridge() {
         ..DockerConfig::default()
     };
     let dns = |spec: &ContainerSpec| {
-        create(spec, &config, "o", Machine { memory: GIB }, &no_file)
+        build_create_request(spec, &config, "o", HostInfo { memory: GIB }, &read_no_file)
             .ok()
             .and_then(|it| it.body.host_config)
             .and_then(|it| it.dns)
@@ -543,8 +543,8 @@ fn default_dns_yields_to_parameters_and_needs_a_bridge() {
     assert_eq!(dns(&spec()), None);
     let bridge =
         |it: &mut ContainerSpec| docker(it).network = Some(docker_info::Network::Bridge as i32);
-    assert_eq!(dns(&with(bridge)), Some(vec!["9.9.9.9".into()]));
-    let it = with(|it| {
+    assert_eq!(dns(&spec_with(bridge)), Some(vec!["9.9.9.9".into()]));
+    let it = spec_with(|it| {
         bridge(it);
         docker(it).parameters = vec![wire::Parameter {
             key: "dns".into(),
@@ -564,7 +564,7 @@ fn commands() {
         (None, vec!["b"], Some(vec!["b"])),
         (None, vec![], None),
     ] {
-        let it = with(|it| {
+        let it = spec_with(|it| {
             it.command.shell = Some(false);
             it.command.value = value.map(Into::into);
             it.command.arguments = arguments.iter().map(|it| (*it).into()).collect();
@@ -579,9 +579,9 @@ fn commands() {
 }
 
 #[test]
-fn the_image_says_who_runs_unless_a_parameter_does() {
+fn only_user_parameter_overrides_image_user() {
     assert_eq!(map(&spec()).0.user, None);
-    let mut it = with(|it| it.command.user = Some("daemon".into()));
+    let mut it = spec_with(|it| it.command.user = Some("daemon".into()));
     assert_eq!(map(&it).0.user, None);
     docker(&mut it).parameters = vec![wire::Parameter {
         key: "user".into(),
@@ -591,14 +591,14 @@ fn the_image_says_who_runs_unless_a_parameter_does() {
 }
 
 #[test]
-fn what_is_missing_is_named() {
-    refused(&with(|it| it.container = None), "container is missing");
-    refused(
-        &with(|it| container(it).docker = None),
+fn errors_name_the_missing_field() {
+    assert_rejected(&spec_with(|it| it.container = None), "container is missing");
+    assert_rejected(
+        &spec_with(|it| container(it).docker = None),
         "container.docker is missing",
     );
-    refused(
-        &with(|it| docker(it).image.clear()),
+    assert_rejected(
+        &spec_with(|it| docker(it).image.clear()),
         "container.docker.image",
     );
 }

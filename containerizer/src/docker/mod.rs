@@ -16,33 +16,33 @@ mod unified;
 mod volumes;
 
 pub(crate) use engine::EngineError;
-pub(crate) use unified::{is_unified, translate};
+pub(crate) use unified::{is_unified, to_docker_spec};
 
 use crate::{
     cgroups,
-    config::{DockerConfig, LogBounds},
-    blocking_io::patiently,
-    event::{Exit, FailureClass, Limitation, Started, Termination},
+    config::{DockerConfig, LogLimits},
+    blocking_io::run_blocking_with_timeout,
+    event::{Exit, FailureClass, Limitation, StartedContainer, Termination},
     fetcher,
-    process::Failure,
-    runtime::{Folder, now_ms},
-    spec::{Amounts, ContainerSpec},
+    process::LaunchError,
+    runtime::{ContainerDir, now_ms},
+    spec::{ResourceAmounts, ContainerSpec},
     users::User,
-    sandbox_paths::Place,
+    sandbox_paths::ResolvedPath,
 };
 use bollard::{
     models::{ContainerInspectResponse, ContainerUpdateBody, ExecConfig},
     query_parameters::{KillContainerOptions, ListContainersOptions, RemoveContainerOptions},
 };
-use create_request::{Creation, ENGINE_LOG_DRIVER, Streams};
-use engine::Client;
-use events::Hub;
+use create_request::{CreateRequest, DEFAULT_LOG_DRIVER, AttachedStreams};
+use engine::EngineClient;
+use events::EventHub;
 use futures_util::StreamExt;
-use gpus::Gpus;
-use mapping::{CONTAINER_LABEL, Machine, OWNER_LABEL};
-use parameters::Pull;
-use volume_pins::Pins;
-use relay::Relay;
+use gpus::GpuAllocator;
+use mapping::{CONTAINER_LABEL, HostInfo, OWNER_LABEL};
+use parameters::PullPolicy;
+use volume_pins::VolumePinner;
+use relay::OutputRelay;
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use std::{
     collections::HashMap,
@@ -51,7 +51,7 @@ use std::{
     path::{Path, PathBuf},
     time::Duration,
 };
-use tepui_beneath::Beneath;
+use tepui_beneath::SafeDir;
 use tepui_model::wire;
 use tokio::{
     sync::{mpsc, watch},
@@ -61,64 +61,64 @@ use tokio::{
 
 /// How long the end of a container waits for the rest of its output. The engine's buffer is
 /// bounded, so this is for an engine that stops answering.
-const DRAIN: Duration = Duration::from_secs(60);
+const LOG_DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long after a SIGKILL another one is tried.
-const KILL_AGAIN: Duration = Duration::from_secs(10);
+const KILL_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// Between two looks for a container of which it is not known whether it was made.
-const DOUBT_INTERVAL: Duration = Duration::from_secs(5);
+const CLEANUP_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// Times that the engine has to say that there is none before it is believed.
-const ABSENCES: u32 = 3;
+const CLEANUP_NOT_FOUND_COUNT: u32 = 3;
 /// Most bytes that are read of a file which a task names.
-const MAX_TEXT: u64 = 1 << 20;
+const MAX_FILE_BYTES: u64 = 1 << 20;
 /// How long after an order, or a failed look, the engine is asked again.
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
+const INSPECT_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The Docker side.
-pub(crate) struct Engine {
-    client: Client,
-    hub: Hub,
+pub(crate) struct DockerBackend {
+    client: EngineClient,
+    events: EventHub,
     config: DockerConfig,
     owner: String,
-    machine: Machine,
-    logs: LogBounds,
+    host_info: HostInfo,
+    log_limits: LogLimits,
     shim: PathBuf,
-    pins: Pins,
-    gpus: Gpus,
-    stream: JoinHandle<()>,
+    volume_pinner: VolumePinner,
+    gpu_allocator: GpuAllocator,
+    event_task: JoinHandle<()>,
 }
 
-impl Drop for Engine {
+impl Drop for DockerBackend {
     fn drop(&mut self) {
-        self.stream.abort();
+        self.event_task.abort();
     }
 }
 
 /// A container of ours on the engine.
-pub(crate) struct Attached {
-    wake: watch::Receiver<u64>,
-    log: Option<JoinHandle<()>>,
+pub(crate) struct AttachedContainer {
+    event_rx: watch::Receiver<u64>,
+    log_task: Option<JoinHandle<()>>,
     /// When the container ended, in milliseconds since the epoch.
-    log_ended: watch::Sender<Option<u64>>,
-    folder: Folder,
+    finished_tx: watch::Sender<Option<u64>>,
+    container_dir: ContainerDir,
     /// `None` when the engine has not told yet.
-    pub started: Option<Started>,
+    pub started: Option<StartedContainer>,
 }
 
-impl Attached {
+impl AttachedContainer {
     /// The container ended then: waits until its output is in the sandbox.
-    async fn drain(&mut self, finished_ms: u64) {
-        relay::drain(&self.folder);
-        let _ = self.log_ended.send(Some(finished_ms));
-        if let Some(log) = &mut self.log {
-            let _ = tokio::time::timeout(DRAIN, log).await;
+    async fn drain_output(&mut self, finished_ms: u64) {
+        relay::request_drain(&self.container_dir);
+        let _ = self.finished_tx.send(Some(finished_ms));
+        if let Some(log) = &mut self.log_task {
+            let _ = tokio::time::timeout(LOG_DRAIN_TIMEOUT, log).await;
         }
-        self.log = None;
+        self.log_task = None;
     }
 }
 
-impl Drop for Attached {
+impl Drop for AttachedContainer {
     fn drop(&mut self) {
-        if let Some(log) = &self.log {
+        if let Some(log) = &self.log_task {
             log.abort();
         }
     }
@@ -126,7 +126,7 @@ impl Drop for Attached {
 
 /// What the driver of a container wants done to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Order {
+pub(crate) enum StopRequest {
     /// The stop signal.
     Terminate,
     /// SIGKILL.
@@ -134,7 +134,7 @@ pub(crate) enum Order {
 }
 
 /// What the engine says of a container.
-enum Look {
+enum InspectedState {
     Running(Box<ContainerInspectResponse>),
     /// Created, never started.
     Created,
@@ -150,43 +150,43 @@ enum Look {
 /// Why a container was not started.
 pub(crate) enum StartError {
     /// The image is not here: pull it and try again.
-    NoImage,
+    ImageNotFound,
     /// For good.
-    Failed(Failure),
+    Failed(LaunchError),
 }
 
 /// What recovery found.
-pub(crate) enum Found {
-    Running(Attached),
+pub(crate) enum RecoveredDockerContainer {
+    Running(AttachedContainer),
     Ended(Termination),
-    Nothing,
+    NeverStarted,
 }
 
-impl Engine {
+impl DockerBackend {
     /// Gets ready; the engine need not be there yet. `shim` copies what containers write.
     pub fn new(
         config: &DockerConfig,
         owner: &str,
         runtime_dir: &Path,
-        logs: LogBounds,
+        log_limits: LogLimits,
         shim: PathBuf,
-    ) -> Engine {
-        let client = Client::new(config.socket.clone(), config.call_timeout);
-        let hub = Hub::default();
-        let stream = tokio::spawn(hub.clone().run(client.clone()));
+    ) -> DockerBackend {
+        let client = EngineClient::new(config.socket.clone(), config.call_timeout);
+        let events = EventHub::default();
+        let event_task = tokio::spawn(events.clone().run(client.clone()));
         // Unknown counts as none: every burstable task is then killed last but one.
         let memory = total_memory();
-        Engine {
+        DockerBackend {
             client,
-            hub,
+            events,
             config: config.clone(),
             owner: owner.to_owned(),
-            machine: Machine { memory },
-            logs,
+            host_info: HostInfo { memory },
+            log_limits,
             shim,
-            pins: Pins::new(runtime_dir, &config.socket),
-            gpus: Gpus::default(),
-            stream,
+            volume_pinner: VolumePinner::new(runtime_dir, &config.socket),
+            gpu_allocator: GpuAllocator::default(),
+            event_task,
         }
     }
 
@@ -196,27 +196,27 @@ impl Engine {
     }
 
     /// The create call of a task.
-    async fn creation(
+    async fn build_create_request(
         &self,
         spec: &ContainerSpec,
         user: Option<&User>,
-    ) -> Result<Creation, Failure> {
-        let (spec, user, machine) = (spec.clone(), user.cloned(), self.machine);
+    ) -> Result<CreateRequest, LaunchError> {
+        let (spec, user, host_info) = (spec.clone(), user.cloned(), self.host_info);
         let (config, owner) = (self.config.clone(), self.owner.clone());
         let create = move || {
-            let read = |place: &Place| read_named(place, user.as_ref());
-            mapping::create(&spec, &config, &owner, machine, &read)
+            let read = |location: &ResolvedPath| read_parameter_file(location, user.as_ref());
+            mapping::build_create_request(&spec, &config, &owner, host_info, &read)
         };
-        aside(create).await.map_err(Failure::invalid)
+        run_blocking(create).await.map_err(LaunchError::invalid)
     }
 
     /// Refuses what is invalid, and pulls the image if the task insists on a fresh one. May
     /// take long, and may be dropped at any time.
-    pub async fn prepare(&self, spec: &ContainerSpec, user: Option<&User>) -> Result<(), Failure> {
-        let creation = self.creation(spec, user).await?;
+    pub async fn prepare(&self, spec: &ContainerSpec, user: Option<&User>) -> Result<(), LaunchError> {
+        let request = self.build_create_request(spec, user).await?;
         let docker = spec.container.as_ref().and_then(|it| it.docker.as_ref());
         let forced = docker.is_some_and(|it| it.force_pull_image.unwrap_or(false));
-        if forced || creation.pull == Pull::Always {
+        if forced || request.pull == PullPolicy::Always {
             self.pull(spec, user).await?;
         }
         Ok(())
@@ -224,55 +224,55 @@ impl Engine {
 
     /// Pulls the image with the credentials of the task, else of the agent. May take long, and
     /// may be dropped at any time.
-    pub async fn pull(&self, spec: &ContainerSpec, user: Option<&User>) -> Result<(), Failure> {
+    pub async fn pull(&self, spec: &ContainerSpec, user: Option<&User>) -> Result<(), LaunchError> {
         let docker = spec.container.as_ref().and_then(|it| it.docker.as_ref());
         let image = docker.map(|it| it.image.as_str()).unwrap_or_default();
-        let failed = |cause: String| {
-            Failure::new(
+        let pull_error = |cause: String| {
+            LaunchError::new(
                 FailureClass::Image,
                 format!("Failed to pull image '{image}': {cause}"),
             )
         };
-        let creation = self.creation(spec, user).await?;
-        if creation.pull == Pull::Never {
-            return Err(failed(
+        let request = self.build_create_request(spec, user).await?;
+        if request.pull == PullPolicy::Never {
+            return Err(pull_error(
                 "the engine does not have it, and docker parameter pull=never forbids to pull it"
                     .into(),
             ));
         }
-        let platform = creation.platform.unwrap_or_default();
+        let platform = request.platform.unwrap_or_default();
         let registry = pull::parse_reference(image).registry;
-        let task = credentials::Task {
+        let task = credentials::TaskIdentity {
             user: user.cloned(),
         };
-        let own = pull::task_config(spec.container.as_ref()).map_err(failed)?;
-        let of_task = [
-            ("image.docker.config", own),
-            ("the sandbox", sandbox_config(&spec.sandbox)),
+        let inline_config = pull::inline_docker_config(spec.container.as_ref()).map_err(pull_error)?;
+        let task_sources = [
+            ("image.docker.config", inline_config),
+            ("the sandbox", read_sandbox_docker_config(&spec.sandbox)),
         ];
-        let of_task = of_task.map(|(name, text)| (name, text, Some(task.clone())));
-        let login = || std::fs::read_to_string(self.config.login.as_ref()?).ok();
-        let of_agent = match self.config.registry_config.clone() {
-            Some(text) => ("--docker_config", Some(text), None),
+        let task_sources = task_sources.map(|(name, content)| (name, content, Some(task.clone())));
+        let login = || std::fs::read_to_string(self.config.login_config_path.as_ref()?).ok();
+        let agent_source = match self.config.registry_config.clone() {
+            Some(content) => ("--docker_config", Some(content), None),
             None => ("docker login on the agent", login(), None),
         };
-        let sources: Vec<credentials::Source> = of_task
+        let sources: Vec<credentials::CredentialSource> = task_sources
             .into_iter()
-            .chain([of_agent])
-            .filter_map(|(name, text, task)| {
-                let text = text?;
-                Some(credentials::Source { name, text, task })
+            .chain([agent_source])
+            .filter_map(|(name, content, task)| {
+                let content = content?;
+                Some(credentials::CredentialSource { name, content, task })
             })
             .collect();
-        let limit = self.config.call_timeout;
-        let (found, problems) = credentials::find(&sources, registry, limit).await;
-        pull::pull(&self.client, image, &platform, found, self.config.pull_idle)
+        let timeout = self.config.call_timeout;
+        let (credentials, errors) = credentials::find_credentials(&sources, registry, timeout).await;
+        pull::pull_image(&self.client, image, &platform, credentials, self.config.pull_idle_timeout)
             .await
             .map_err(|mut cause| {
-                for problem in &problems {
-                    cause.push_str(&format!("; credentials of {problem}"));
+                for error in &errors {
+                    cause.push_str(&format!("; credentials of {error}"));
                 }
-                failed(cause)
+                pull_error(cause)
             })
     }
 
@@ -281,119 +281,119 @@ impl Engine {
     pub async fn start(
         &self,
         spec: &ContainerSpec,
-        folder: &Folder,
+        container_dir: &ContainerDir,
         user: Option<&User>,
         is_killed: impl Fn() -> bool,
-    ) -> Result<Attached, StartError> {
-        let engine = |error: EngineError| {
+    ) -> Result<AttachedContainer, StartError> {
+        let engine_error = |error: EngineError| {
             let message = format!("Failed to run the docker container: {error}");
-            StartError::Failed(Failure::runtime(message))
+            StartError::Failed(LaunchError::runtime(message))
         };
-        let creation = self.creation(spec, user).await;
-        let mut creation = creation.map_err(StartError::Failed)?;
+        let request = self.build_create_request(spec, user).await;
+        let mut request = request.map_err(StartError::Failed)?;
         if unified::is_unified(spec) {
-            unified::begin(&self.client, &self.config.sandbox_directory, &mut creation).await?;
+            unified::set_default_working_dir(&self.client, &self.config.sandbox_directory, &mut request).await?;
         }
-        let minor = self.client.minor_version().await.map_err(engine)?;
-        let invalid = |it: String| StartError::Failed(Failure::invalid(it));
+        let minor = self.client.minor_version().await.map_err(engine_error)?;
+        let invalid = |it: String| StartError::Failed(LaunchError::invalid(it));
         // Before anything is made for it.
-        creation.suits(minor).map_err(invalid)?;
-        let places = std::mem::take(&mut creation.places);
-        let make = move || {
-            let made = volumes::make_missing(&mut creation, &places);
-            made.map(|()| (creation, places))
+        request.check_api_version(minor).map_err(invalid)?;
+        let locations = std::mem::take(&mut request.sandbox_sources);
+        let create_dirs = move || {
+            let result = volumes::create_missing_sources(&mut request, &locations);
+            result.map(|()| (request, locations))
         };
-        let (mut creation, places) = aside(make).await.map_err(invalid)?;
+        let (mut request, locations) = run_blocking(create_dirs).await.map_err(invalid)?;
         let id = &spec.container_id;
-        let pins = self.pins.hold(id, &mut creation, &places).await;
+        let pins = self.volume_pinner.pin_sources(id, &mut request, &locations).await;
         // Until the container has started.
         let pins = pins.map_err(invalid)?;
-        if !pins.is_empty() && creation.restarts() {
-            let text = "the parameter 'restart' does not go with a volume from the sandbox: the engine would look \
+        if !pins.is_empty() && request.has_restart_policy() {
+            let reason = "the parameter 'restart' does not go with a volume from the sandbox: the engine would look \
                         for it under a name that is gone";
-            return Err(invalid(text.to_owned()));
+            return Err(invalid(reason.to_owned()));
         }
-        if creation.gpus > 0 {
-            let ids = self.gpus.take(id, creation.gpus);
-            creation.give_gpus(ids);
+        if request.gpus > 0 {
+            let ids = self.gpu_allocator.allocate(id, request.gpus);
+            request.assign_gpus(ids);
         }
-        if creation.log_driver.is_none() {
+        if request.log_driver.is_none() {
             // Who has set another one on the engine collects the logs of all containers there. An
             // engine that does not say so is asked for the container all the same.
-            let own = self.client.log_driver().await.ok().flatten();
-            if own.is_some_and(|it| it != ENGINE_LOG_DRIVER) {
-                creation.leave_log_driver();
+            let default_driver = self.client.log_driver().await.ok().flatten();
+            if default_driver.is_some_and(|it| it != DEFAULT_LOG_DRIVER) {
+                request.use_engine_log_driver();
             }
         }
-        let body = creation.json(minor).map_err(invalid)?;
+        let body = request.to_json(minor).map_err(invalid)?;
         // First, so that no event is missed.
-        let wake = self.hub.register(&spec.container_id);
+        let event_rx = self.events.register(&spec.container_id);
         let name = spec.docker_name();
-        let platform = creation.platform.unwrap_or_default();
+        let platform = request.platform.unwrap_or_default();
         let create = || self.client.create(&name, &platform, &body, &is_killed);
         let mut created = create().await;
-        let mut certain = !created.as_ref().is_err_and(EngineError::leaves_doubt);
+        let mut is_outcome_known = !created.as_ref().is_err_and(EngineError::is_outcome_unknown);
         if created.as_ref().is_err_and(EngineError::is_conflict) {
             // Left by a launch that died with an earlier agent; its name is ours.
-            self.remove(&spec.container_id).await.map_err(engine)?;
+            self.remove(&spec.container_id).await.map_err(engine_error)?;
             created = create().await;
-            certain &= !created.as_ref().is_err_and(EngineError::leaves_doubt);
+            is_outcome_known &= !created.as_ref().is_err_and(EngineError::is_outcome_unknown);
         }
         let mut relay = None;
         let result = match created {
             Ok(()) => {
-                let terminal = creation.body.tty == Some(true);
-                relay = self.relay(spec, folder, terminal).await;
+                let terminal = request.body.tty == Some(true);
+                relay = self.start_relay(spec, container_dir, terminal).await;
                 let started = self.client.start(&name, &is_killed);
-                started.await.map_err(engine)
+                started.await.map_err(engine_error)
             }
-            Err(EngineError::Refused {
+            Err(EngineError::Rejected {
                 status: 404,
                 message,
-            }) if lacks_image(&message) => Err(StartError::NoImage),
-            Err(error) => Err(engine(error)),
+            }) if is_missing_image_error(&message) => Err(StartError::ImageNotFound),
+            Err(error) => Err(engine_error(error)),
         };
         if let Err(failure) = result {
             // Nothing was made; asking the engine to remove it would only take time.
-            if !matches!(failure, StartError::NoImage) {
-                certain &= self.remove(&spec.container_id).await.is_ok();
+            if !matches!(failure, StartError::ImageNotFound) {
+                is_outcome_known &= self.remove(&spec.container_id).await.is_ok();
             }
-            if !certain {
+            if !is_outcome_known {
                 let id = spec.container_id.clone();
-                tokio::spawn(remove_doubtful(self.client.clone(), id));
+                tokio::spawn(remove_after_ambiguous_create(self.client.clone(), id));
             }
             return Err(failure);
         }
-        let started = match self.look(&name).await {
-            Ok(Look::Running(inspect)) => Some(started(&inspect, spec)),
+        let started = match self.inspect_state(&name).await {
+            Ok(InspectedState::Running(inspect)) => Some(started_from_inspect(&inspect, spec)),
             // It ended at once: it ran all the same.
-            Ok(_) => Some(Started {
+            Ok(_) => Some(StartedContainer {
                 pid: 0,
                 ip_addresses: Vec::new(),
-                inspect: self.inspect_text(spec).await,
+                inspect: self.inspect_json(spec).await,
                 started_ms: now_ms(),
             }),
             Err(_) => None,
         };
-        Ok(self.attach(spec, folder, wake, started, relay))
+        Ok(self.attach(spec, container_dir, event_rx, started, relay))
     }
 
     /// Gives a running container other amounts.
-    pub async fn resize(&self, spec: &ContainerSpec, amounts: &Amounts) -> Result<(), String> {
+    pub async fn resize(&self, spec: &ContainerSpec, amounts: &ResourceAmounts) -> Result<(), String> {
         let name = spec.docker_name();
         let mut update = ContainerUpdateBody {
-            cpu_shares: Some(cgroups::shares(amounts.cpus, amounts.comes_last) as i64),
+            cpu_shares: Some(cgroups::cpu_shares(amounts.cpus, amounts.comes_last) as i64),
             ..Default::default()
         };
         if let Some(cpus) = amounts.cpu_quota(self.config.enable_cfs) {
             update.cpu_period = Some(cgroups::PERIOD_US as i64);
-            update.cpu_quota = Some(cgroups::quota_us(cpus) as i64);
+            update.cpu_quota = Some(cgroups::cpu_quota_us(cpus) as i64);
         }
         let inspect = self.client.inspect(&name);
         let inspect = inspect.await.map_err(|error| error.to_string())?;
-        let before = inspect.host_config.and_then(|it| it.memory).unwrap_or(0);
+        let current_memory = inspect.host_config.and_then(|it| it.memory).unwrap_or(0);
         let memory = cgroups::memory_bytes(amounts.mem) as i64;
-        if amounts.mem > 0.0 && before > 0 && memory > before {
+        if amounts.mem > 0.0 && current_memory > 0 && memory > current_memory {
             update.memory = Some(memory);
             // The engine's own measure for one that names none.
             update.memory_swap = Some(memory * 2);
@@ -406,9 +406,9 @@ impl Engine {
 
     /// Starts what copies the output of a container that was made and not started. Without it
     /// the output comes from the engine's log.
-    async fn relay(&self, spec: &ContainerSpec, folder: &Folder, terminal: bool) -> Option<Relay> {
+    async fn start_relay(&self, spec: &ContainerSpec, container_dir: &ContainerDir, terminal: bool) -> Option<OutputRelay> {
         let socket = &self.config.socket;
-        match Relay::start(&self.shim, socket, spec, folder, self.logs, terminal).await {
+        match OutputRelay::start(&self.shim, socket, spec, container_dir, self.log_limits, terminal).await {
             Ok(relay) => Some(relay),
             Err(error) => {
                 tracing::warn!(
@@ -424,47 +424,47 @@ impl Engine {
     fn attach(
         &self,
         spec: &ContainerSpec,
-        folder: &Folder,
-        wake: watch::Receiver<u64>,
-        started: Option<Started>,
-        relay: Option<Relay>,
-    ) -> Attached {
-        let (log_ended, ended) = watch::channel(None);
-        let copy = logs::Copy {
+        container_dir: &ContainerDir,
+        event_rx: watch::Receiver<u64>,
+        started: Option<StartedContainer>,
+        relay: Option<OutputRelay>,
+    ) -> AttachedContainer {
+        let (finished_tx, finished_rx) = watch::channel(None);
+        let copier = logs::LogCopier {
             client: self.client.clone(),
-            hub: self.hub.clone(),
+            events: self.events.clone(),
             name: spec.docker_name(),
             sandbox: spec.sandbox.clone(),
-            cursor_file: folder.file("cursor"),
-            bounds: self.logs,
-            streams: Streams::of(spec.container.as_ref()),
+            cursor_file: container_dir.file("cursor"),
+            limits: self.log_limits,
+            streams: AttachedStreams::from_container(spec.container.as_ref()),
         };
-        Attached {
-            wake,
-            log: Some(tokio::spawn(logs::copy(copy, relay, ended))),
-            log_ended,
-            folder: folder.clone(),
+        AttachedContainer {
+            event_rx,
+            log_task: Some(tokio::spawn(logs::copy_output(copier, relay, finished_rx))),
+            finished_tx,
+            container_dir: container_dir.clone(),
             started,
         }
     }
 
-    async fn look(&self, name: &str) -> Result<Look, EngineError> {
+    async fn inspect_state(&self, name: &str) -> Result<InspectedState, EngineError> {
         let inspect = self.client.inspect(name).await;
         let inspect = match inspect {
             Ok(inspect) => inspect,
-            Err(error) if error.is_not_found() => return Ok(Look::Missing),
+            Err(error) if error.is_not_found() => return Ok(InspectedState::Missing),
             Err(error) => return Err(error),
         };
         let state = inspect.state.clone().unwrap_or_default();
         if state.running == Some(true) {
-            return Ok(Look::Running(Box::new(inspect)));
+            return Ok(InspectedState::Running(Box::new(inspect)));
         }
         use bollard::models::ContainerStateStatusEnum as Status;
         if state.status == Some(Status::CREATED) {
-            return Ok(Look::Created);
+            return Ok(InspectedState::Created);
         }
         let finished = state.finished_at.as_deref().and_then(logs::parse_millis);
-        Ok(Look::Ended {
+        Ok(InspectedState::Ended {
             finished_ms: finished.unwrap_or_else(now_ms),
             exit: state
                 .exit_code
@@ -477,10 +477,10 @@ impl Engine {
         })
     }
 
-    async fn inspect_text(&self, spec: &ContainerSpec) -> Option<String> {
+    async fn inspect_json(&self, spec: &ContainerSpec) -> Option<String> {
         let name = spec.docker_name();
         let inspect = self.client.inspect(&name);
-        told(&inspect.await.ok()?, spec)
+        redacted_inspect_json(&inspect.await.ok()?, spec)
     }
 
     /// Waits for the end of a container, carrying out orders meanwhile. `None` when `orders`
@@ -488,63 +488,63 @@ impl Engine {
     pub async fn wait(
         &self,
         spec: &ContainerSpec,
-        attached: &mut Attached,
-        orders: &mut mpsc::Receiver<Order>,
+        attached: &mut AttachedContainer,
+        stop_requests: &mut mpsc::Receiver<StopRequest>,
     ) -> Option<(Exit, bool, u64)> {
         let name = spec.docker_name();
-        let mut look_at: Option<Instant>;
-        let (mut ordered, mut killing) = (false, false);
+        let mut next_inspect_at: Option<Instant>;
+        let (mut stop_requested, mut killing) = (false, false);
         // To many a server a second stop signal means "at once": an agent that was restarted
         // meanwhile does not repeat it.
-        let told = attached.folder.file("told");
-        let mut is_told = told.exists();
-        let (found, finished_ms) = loop {
-            attached.wake.borrow_and_update();
-            match self.look(&name).await {
-                Ok(Look::Running(inspect)) => {
-                    self.know_gpus(spec, &inspect);
+        let marker_file = attached.container_dir.file("told");
+        let mut stop_signal_sent = marker_file.exists();
+        let (outcome, finished_ms) = loop {
+            attached.event_rx.borrow_and_update();
+            match self.inspect_state(&name).await {
+                Ok(InspectedState::Running(inspect)) => {
+                    self.recover_gpus(spec, &inspect);
                     let state = inspect.state.unwrap_or_default();
-                    let pause = match state.restarting {
+                    let delay = match state.restarting {
                         // Without an event an engine gives up a restart that is ahead.
-                        Some(true) if ordered => Some(LOOK_AGAIN),
-                        _ if killing => Some(KILL_AGAIN),
-                        _ => (ordered && !is_told).then_some(LOOK_AGAIN),
+                        Some(true) if stop_requested => Some(INSPECT_RETRY_INTERVAL),
+                        _ if killing => Some(KILL_RETRY_INTERVAL),
+                        _ => (stop_requested && !stop_signal_sent).then_some(INSPECT_RETRY_INTERVAL),
                     };
-                    look_at = pause.map(|it| Instant::now() + it);
+                    next_inspect_at = delay.map(|it| Instant::now() + it);
                 }
-                Ok(Look::Ended {
+                Ok(InspectedState::Ended {
                     exit,
                     out_of_memory,
                     memory_limit,
                     finished_ms,
                 }) => break ((exit, out_of_memory, memory_limit), finished_ms),
-                Ok(Look::Created | Look::Missing) => break ((Exit::Unknown, false, 0), 0),
+                Ok(InspectedState::Created | InspectedState::Missing) => break ((Exit::Unknown, false, 0), 0),
                 // Not polling: the engine has just refused to say.
                 Err(error) => {
                     tracing::warn!(container = name, %error, "docker inspect");
-                    look_at = Some(Instant::now() + LOOK_AGAIN);
+                    next_inspect_at = Some(Instant::now() + INSPECT_RETRY_INTERVAL);
                 }
             }
             loop {
                 tokio::select! {
-                    changed = attached.wake.changed() => match changed {
+                    changed = attached.event_rx.changed() => match changed {
                         Ok(()) => break,
                         // Nobody keeps our registration: look without events, in time.
                         Err(_) => {
-                            tokio::time::sleep(LOOK_AGAIN).await;
+                            tokio::time::sleep(INSPECT_RETRY_INTERVAL).await;
                             break;
                         }
                     },
-                    order = orders.recv() => {
-                        ordered = true;
-                        killing |= order? == Order::Kill;
-                        is_told |= self.stop(&name, killing, is_told, &told).await;
+                    request = stop_requests.recv() => {
+                        stop_requested = true;
+                        killing |= request? == StopRequest::Kill;
+                        stop_signal_sent |= self.send_stop_signal(&name, killing, stop_signal_sent, &marker_file).await;
                         // No event comes from an engine that was restarted meanwhile.
-                        look_at = Some(Instant::now() + LOOK_AGAIN);
+                        next_inspect_at = Some(Instant::now() + INSPECT_RETRY_INTERVAL);
                     }
-                    () = until(look_at) => {
-                        if ordered {
-                            is_told |= self.stop(&name, killing, is_told, &told).await;
+                    () = sleep_until_opt(next_inspect_at) => {
+                        if stop_requested {
+                            stop_signal_sent |= self.send_stop_signal(&name, killing, stop_signal_sent, &marker_file).await;
                         }
                         break;
                     }
@@ -552,36 +552,36 @@ impl Engine {
             }
         };
         // The next task may have them as soon as this one is known to have ended.
-        self.gpus.forget(&spec.container_id);
-        attached.drain(finished_ms).await;
-        Some(found)
+        self.gpu_allocator.release(&spec.container_id);
+        attached.drain_output(finished_ms).await;
+        Some(outcome)
     }
 
     /// Sends SIGKILL, or the stop signal unless the container has had it, and writes that down in `told`. Whether the
     /// engine has taken one.
-    async fn stop(&self, name: &str, killing: bool, is_told: bool, told: &Path) -> bool {
+    async fn send_stop_signal(&self, name: &str, killing: bool, stop_signal_sent: bool, marker_file: &Path) -> bool {
         let signal = killing.then_some("SIGKILL");
-        let is_sent = (killing || !is_told) && self.signal(name, signal).await;
+        let is_sent = (killing || !stop_signal_sent) && self.send_signal(name, signal).await;
         if is_sent {
-            let _ = std::fs::write(told, "");
+            let _ = std::fs::write(marker_file, "");
         }
         is_sent
     }
 
     /// Which GPUs a container has that this agent did not start.
-    fn know_gpus(&self, spec: &ContainerSpec, inspect: &ContainerInspectResponse) {
+    fn recover_gpus(&self, spec: &ContainerSpec, inspect: &ContainerInspectResponse) {
         if spec.amounts.gpus > 0.0 {
             let host = inspect.host_config.as_ref();
             let requests = host.and_then(|it| it.device_requests.as_ref());
             let requests = requests.into_iter().flatten();
             let ids = requests.flat_map(|it| it.device_ids.iter().flatten());
-            let number = spec.amounts.gpus as usize;
-            self.gpus.know(&spec.container_id, number, ids);
+            let count = spec.amounts.gpus as usize;
+            self.gpu_allocator.recover(&spec.container_id, count, ids);
         }
     }
 
     /// Sends a signal, the image's own stop signal by default. Whether the engine has taken it.
-    async fn signal(&self, name: &str, signal: Option<&str>) -> bool {
+    async fn send_signal(&self, name: &str, signal: Option<&str>) -> bool {
         let signal = match signal {
             Some(signal) => signal.to_owned(),
             None => {
@@ -613,12 +613,12 @@ impl Engine {
     }
 
     /// Builds the one end of a container.
-    pub fn termination(
+    pub fn build_termination(
         (exit, out_of_memory, memory_limit): (Exit, bool, u64),
-        noticed: Option<Limitation>,
+        detected: Option<Limitation>,
         killed: bool,
     ) -> Termination {
-        let limitation = match noticed {
+        let limitation = match detected {
             Some(it) if !exit.is_success() => Some(it),
             _ if out_of_memory && !exit.is_success() => Some(Limitation::Memory {
                 limit_bytes: memory_limit,
@@ -636,54 +636,54 @@ impl Engine {
     }
 
     /// Finds a container of an earlier agent.
-    pub async fn find(&self, spec: &ContainerSpec, folder: &Folder) -> Result<Found, EngineError> {
-        let wake = self.hub.register(&spec.container_id);
-        let progress = folder.progress();
-        match self.look(&spec.docker_name()).await {
-            Ok(Look::Running(inspect)) => {
-                let mut started = started(&inspect, spec);
+    pub async fn recover(&self, spec: &ContainerSpec, container_dir: &ContainerDir) -> Result<RecoveredDockerContainer, EngineError> {
+        let event_rx = self.events.register(&spec.container_id);
+        let progress = container_dir.read_progress();
+        match self.inspect_state(&spec.docker_name()).await {
+            Ok(InspectedState::Running(inspect)) => {
+                let mut started = started_from_inspect(&inspect, spec);
                 if progress.started_ms > 0 {
                     started.started_ms = progress.started_ms;
                 }
-                let relay = Relay::find(folder);
-                let attached = self.attach(spec, folder, wake, Some(started), relay);
-                Ok(Found::Running(attached))
+                let relay = OutputRelay::recover(container_dir);
+                let attached = self.attach(spec, container_dir, event_rx, Some(started), relay);
+                Ok(RecoveredDockerContainer::Running(attached))
             }
-            Ok(Look::Ended {
+            Ok(InspectedState::Ended {
                 exit,
                 out_of_memory,
                 memory_limit,
                 finished_ms,
             }) => {
                 // What it wrote after the agent's death goes to the sandbox first.
-                let relay = Relay::find(folder);
-                let mut attached = self.attach(spec, folder, wake, None, relay);
-                attached.drain(finished_ms).await;
-                Ok(Found::Ended(Engine::termination(
+                let relay = OutputRelay::recover(container_dir);
+                let mut attached = self.attach(spec, container_dir, event_rx, None, relay);
+                attached.drain_output(finished_ms).await;
+                Ok(RecoveredDockerContainer::Ended(DockerBackend::build_termination(
                     (exit, out_of_memory, memory_limit),
                     progress.limitation,
                     progress.killed,
                 )))
             }
-            Ok(Look::Created | Look::Missing) if progress.started_ms == 0 => {
+            Ok(InspectedState::Created | InspectedState::Missing) if progress.started_ms == 0 => {
                 self.remove(&spec.container_id).await?;
-                Ok(Found::Nothing)
+                Ok(RecoveredDockerContainer::NeverStarted)
             }
-            Ok(Look::Created | Look::Missing) => Ok(Found::Ended(Engine::termination(
+            Ok(InspectedState::Created | InspectedState::Missing) => Ok(RecoveredDockerContainer::Ended(DockerBackend::build_termination(
                 (Exit::Unknown, false, 0),
                 progress.limitation,
                 progress.killed,
             ))),
             Err(error) => {
                 tracing::warn!(container = spec.container_id, %error, "waiting for docker");
-                let relay = Relay::find(folder);
-                Ok(Found::Running(self.attach(spec, folder, wake, None, relay)))
+                let relay = OutputRelay::recover(container_dir);
+                Ok(RecoveredDockerContainer::Running(self.attach(spec, container_dir, event_rx, None, relay)))
             }
         }
     }
 
     /// Returns the ids of all containers that are labelled with this owner.
-    pub async fn list(&self, owner: &str) -> Result<Vec<String>, EngineError> {
+    pub async fn list_owned(&self, owner: &str) -> Result<Vec<String>, EngineError> {
         let options = ListContainersOptions {
             all: true,
             filters: Some(HashMap::from([(
@@ -692,13 +692,13 @@ impl Engine {
             )])),
             ..ListContainersOptions::default()
         };
-        let all = self
+        let containers = self
             .client
             .call("list", async |docker| {
                 docker.list_containers(Some(options)).await
             })
             .await?;
-        Ok(all
+        Ok(containers
             .into_iter()
             .filter_map(|it| it.labels?.remove(CONTAINER_LABEL))
             .collect())
@@ -706,7 +706,7 @@ impl Engine {
 
     /// Deletes a container, running or not; no error when it is gone.
     pub async fn remove(&self, id: &str) -> Result<(), EngineError> {
-        match remove(&self.client, id).await {
+        match force_remove(&self.client, id).await {
             Ok(()) => Ok(()),
             // Gone, or going.
             Err(error) if error.is_not_found() || error.is_conflict() => Ok(()),
@@ -715,9 +715,9 @@ impl Engine {
     }
 
     /// Ends the registration for events.
-    pub fn forget(&self, id: &str) {
-        self.hub.forget(id);
-        self.gpus.forget(id);
+    pub fn unregister(&self, id: &str) {
+        self.events.unregister(id);
+        self.gpu_allocator.release(id);
     }
 
     /// Runs a command inside a container.
@@ -731,9 +731,9 @@ impl Engine {
         let config = ExecConfig {
             attach_stdout: Some(true),
             attach_stderr: Some(true),
-            cmd: Some(words_of(command)?),
+            cmd: Some(exec_argv(command)?),
             env: Some(
-                crate::environment::of_command(command)
+                crate::environment::command_variables(command)
                     .map_err(|it| it.message)?
                     .into_iter()
                     .map(|(name, value)| format!("{name}={value}"))
@@ -787,16 +787,16 @@ impl Engine {
     /// The engine cannot kill an exec, but it tells its process.
     async fn kill_exec(&self, id: &str) {
         // Asked again, it says whether the descriptor is that process's and not a later one's of its number.
-        if let Some(pid) = self.exec_process(id).await
+        if let Some(pid) = self.exec_pid(id).await
             && let Ok(process) = pidfd_open(pid, PidfdFlags::empty())
-            && self.exec_process(id).await == Some(pid)
+            && self.exec_pid(id).await == Some(pid)
         {
             let _ = pidfd_send_signal(process, Signal::KILL);
         }
     }
 
     /// The process of an exec that runs.
-    async fn exec_process(&self, id: &str) -> Option<Pid> {
+    async fn exec_pid(&self, id: &str) -> Option<Pid> {
         let state = self
             .client
             .call("inspect exec", async |docker| docker.inspect_exec(id).await)
@@ -809,13 +809,13 @@ impl Engine {
 
 /// Whether the engine refuses a container because its image is not here: not at all, or for
 /// another platform only.
-fn lacks_image(message: &str) -> bool {
+fn is_missing_image_error(message: &str) -> bool {
     let message = message.to_lowercase();
     message.contains("no such image") || message.contains("does not match the specified platform")
 }
 
 /// The words that a check's command comes to inside of a container.
-fn words_of(command: &wire::CommandInfo) -> Result<Vec<String>, String> {
+fn exec_argv(command: &wire::CommandInfo) -> Result<Vec<String>, String> {
     let value = command.value.clone().ok_or("command.value is missing")?;
     if command.shell.unwrap_or(true) {
         return Ok(vec!["/bin/sh".into(), "-c".into(), value]);
@@ -828,46 +828,46 @@ fn words_of(command: &wire::CommandInfo) -> Result<Vec<String>, String> {
 }
 
 /// Does what reads the disk where no other task waits for it: the disk may not answer.
-async fn aside<T: Send + 'static>(
+async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, String> + Send + 'static,
 ) -> Result<T, String> {
-    patiently(work).await.unwrap_or_else(Err)
+    run_blocking_with_timeout(work).await.unwrap_or_else(Err)
 }
 
 /// Reads a file that a parameter names, with the rights of the task's user.
-fn read_named(place: &Place, user: Option<&User>) -> Result<String, String> {
-    let failed = |error: std::io::Error| format!("a file that can be read: {error}");
-    let file = match place.below.as_os_str().is_empty() {
-        true => fetcher::open_as(&place.top, user).map_err(failed)?,
-        false => Beneath::open(&place.top)
-            .and_then(|it| it.read(&place.below))
-            .map_err(|error| failed(error.into()))?,
+fn read_parameter_file(location: &ResolvedPath, user: Option<&User>) -> Result<String, String> {
+    let read_error = |error: std::io::Error| format!("a file that can be read: {error}");
+    let file = match location.relative.as_os_str().is_empty() {
+        true => fetcher::open_as(&location.root, user).map_err(read_error)?,
+        false => SafeDir::open(&location.root)
+            .and_then(|it| it.open_read(&location.relative))
+            .map_err(|error| read_error(error.into()))?,
     };
     // A device or a FIFO would never end.
-    if !file.metadata().map_err(failed)?.is_file() {
+    if !file.metadata().map_err(read_error)?.is_file() {
         return Err("a regular file".into());
     }
-    read_text(file).map_err(failed)
+    read_limited(file).map_err(read_error)
 }
 
-fn read_text(file: File) -> std::io::Result<String> {
+fn read_limited(file: File) -> std::io::Result<String> {
     let mut text = String::new();
-    file.take(MAX_TEXT).read_to_string(&mut text)?;
+    file.take(MAX_FILE_BYTES).read_to_string(&mut text)?;
     Ok(text)
 }
 
 /// Credentials that the task fetched into its sandbox, as `docker pull` with the sandbox as
 /// home directory would find them. Not through links that leave it: those files are not the
 /// task's.
-fn sandbox_config(sandbox: &Path) -> Option<String> {
-    let sandbox = Beneath::open(sandbox).ok()?;
+fn read_sandbox_docker_config(sandbox: &Path) -> Option<String> {
+    let sandbox = SafeDir::open(sandbox).ok()?;
     [".docker/config.json", ".dockercfg"]
         .iter()
-        .filter_map(|it| sandbox.existing(Path::new(it)))
-        .find_map(|it| read_text(it).ok())
+        .filter_map(|it| sandbox.open_no_follow(Path::new(it)))
+        .find_map(|it| read_limited(it).ok())
 }
 
-fn started(inspect: &ContainerInspectResponse, spec: &ContainerSpec) -> Started {
+fn started_from_inspect(inspect: &ContainerInspectResponse, spec: &ContainerSpec) -> StartedContainer {
     let state = inspect.state.as_ref();
     let networks = inspect
         .network_settings
@@ -881,43 +881,43 @@ fn started(inspect: &ContainerInspectResponse, spec: &ContainerSpec) -> Started 
         .filter(|it| !it.is_empty())
         .collect();
     ip_addresses.sort();
-    Started {
+    StartedContainer {
         pid: state
             .and_then(|it| it.pid)
             .and_then(|it| u32::try_from(it).ok())
             .unwrap_or(0),
         ip_addresses,
-        inspect: told(inspect, spec),
+        inspect: redacted_inspect_json(inspect, spec),
         started_ms: now_ms(),
     }
 }
 
 /// What frameworks and operators are told of a container: all that the engine says, but for the
 /// values of secrets. Who did not ask for Docker is told nothing, as by Mesos.
-fn told(inspect: &ContainerInspectResponse, spec: &ContainerSpec) -> Option<String> {
+fn redacted_inspect_json(inspect: &ContainerInspectResponse, spec: &ContainerSpec) -> Option<String> {
     if unified::is_unified(spec) {
         return None;
     }
     use wire::environment::variable::Type;
     let variables = spec.command.environment.iter().flat_map(|it| &it.variables);
-    let secret: Vec<&str> = variables
+    let secret_names: Vec<&str> = variables
         .filter(|it| it.r#type() == Type::Secret)
         .map(|it| it.name.as_str())
         .collect();
     let mut inspect = inspect.clone();
-    let config = inspect.config.as_mut().and_then(|it| it.env.as_mut());
-    for variable in config.into_iter().flatten() {
+    let env = inspect.config.as_mut().and_then(|it| it.env.as_mut());
+    for variable in env.into_iter().flatten() {
         let name = variable.split('=').next().unwrap_or_default();
-        if secret.contains(&name) {
+        if secret_names.contains(&name) {
             *variable = format!("{name}=");
         }
     }
     serde_json::to_string(&[inspect]).ok()
 }
 
-async fn until(at: Option<Instant>) {
-    match at {
-        Some(at) => tokio::time::sleep_until(at).await,
+async fn sleep_until_opt(deadline: Option<Instant>) {
+    match deadline {
+        Some(deadline) => tokio::time::sleep_until(deadline).await,
         None => std::future::pending().await,
     }
 }
@@ -928,7 +928,7 @@ fn total_memory() -> u64 {
     procfs::Meminfo::current().map_or(0, |it| it.mem_total)
 }
 
-async fn remove(client: &Client, id: &str) -> Result<(), EngineError> {
+async fn force_remove(client: &EngineClient, id: &str) -> Result<(), EngineError> {
     let name = format!("mesos-{id}");
     let options = RemoveContainerOptions {
         v: true,
@@ -944,13 +944,13 @@ async fn remove(client: &Client, id: &str) -> Result<(), EngineError> {
 /// Removes a container that the engine may still make: it did not answer, and carries out what
 /// waited when it comes to life again. Should the agent end before, the container is an orphan
 /// of its next start.
-async fn remove_doubtful(client: Client, id: String) {
-    let mut absences = 0;
-    while absences < ABSENCES {
-        tokio::time::sleep(DOUBT_INTERVAL).await;
-        match remove(&client, &id).await {
+async fn remove_after_ambiguous_create(client: EngineClient, id: String) {
+    let mut not_found_count = 0;
+    while not_found_count < CLEANUP_NOT_FOUND_COUNT {
+        tokio::time::sleep(CLEANUP_RETRY_INTERVAL).await;
+        match force_remove(&client, &id).await {
             Ok(()) => return,
-            Err(error) if error.is_not_found() => absences += 1,
+            Err(error) if error.is_not_found() => not_found_count += 1,
             Err(error) => tracing::debug!(container = id, %error, "remove what may be there"),
         }
     }

@@ -1,6 +1,6 @@
 //! Images from registries.
 
-use super::engine::Client;
+use super::engine::EngineClient;
 use bollard::{auth::DockerCredentials, query_parameters::CreateImageOptions};
 use futures_util::StreamExt;
 use std::{
@@ -10,14 +10,14 @@ use std::{
 use tepui_model::wire;
 
 /// Host that stands for Docker Hub in references without a registry.
-pub(super) const HUB: &str = "docker.io";
+pub(super) const DOCKER_HUB: &str = "docker.io";
 
 /// How many times the idle limit an engine that answers others may say nothing of a pull.
-const SILENCES: u32 = 10;
+const MAX_IDLE_PERIODS: u32 = 10;
 
 /// Registry, repository and tag of a reference.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Reference<'a> {
+pub(super) struct ImageReference<'a> {
     pub registry: &'a str,
     /// What the engine is asked for: the reference without its tag.
     pub name: &'a str,
@@ -25,7 +25,7 @@ pub(super) struct Reference<'a> {
     pub tag: &'a str,
 }
 
-pub(super) fn parse_reference(image: &str) -> Reference<'_> {
+pub(super) fn parse_reference(image: &str) -> ImageReference<'_> {
     let (name, tag) = match image.split_once('@') {
         // The engine takes a digest in the place of the tag.
         Some((name, digest)) => (
@@ -42,9 +42,9 @@ pub(super) fn parse_reference(image: &str) -> Reference<'_> {
     };
     let registry = match name.split_once('/') {
         Some((first, _)) if first.contains(['.', ':']) || first == "localhost" => first,
-        _ => HUB,
+        _ => DOCKER_HUB,
     };
-    Reference {
+    ImageReference {
         registry,
         name,
         tag,
@@ -56,7 +56,7 @@ pub(super) fn parse_reference(image: &str) -> Reference<'_> {
 ///
 /// # Errors
 /// When it is a reference to a secret store, which this agent has not.
-pub(super) fn task_config(
+pub(super) fn inline_docker_config(
     container: Option<&wire::ContainerInfo>,
 ) -> Result<Option<String>, String> {
     let secret = container
@@ -77,12 +77,12 @@ pub(super) fn task_config(
 }
 
 /// Pulls an image; the error carries the registry's own words.
-pub(super) async fn pull(
-    client: &Client,
+pub(super) async fn pull_image(
+    client: &EngineClient,
     image: &str,
     platform: &str,
     credentials: Option<DockerCredentials>,
-    idle: Duration,
+    idle_timeout: Duration,
 ) -> Result<(), String> {
     let docker = client.docker().await.map_err(|it| it.to_string())?;
     let reference = parse_reference(image);
@@ -93,18 +93,18 @@ pub(super) async fn pull(
         ..CreateImageOptions::default()
     };
     let mut stream = pin!(docker.create_image(Some(options), None, credentials));
-    let mut heard = Instant::now();
+    let mut last_progress = Instant::now();
     loop {
-        let next = tokio::time::timeout(idle, stream.next()).await;
+        let next = tokio::time::timeout(idle_timeout, stream.next()).await;
         if next.is_ok() {
-            heard = Instant::now();
+            last_progress = Instant::now();
         }
         match next {
             // An engine tells nothing while it unpacks a large layer, or waits for another pull of
             // the same one.
-            Err(_) if heard.elapsed() < idle * SILENCES && client.ping().await.is_ok() => {}
+            Err(_) if last_progress.elapsed() < idle_timeout * MAX_IDLE_PERIODS && client.ping().await.is_ok() => {}
             Err(_) => {
-                return Err(format!("no progress for {} s", heard.elapsed().as_secs()));
+                return Err(format!("no progress for {} s", last_progress.elapsed().as_secs()));
             }
             Ok(None) => return Ok(()),
             Ok(Some(Ok(progress))) => {
@@ -112,7 +112,7 @@ pub(super) async fn pull(
                     return Err(error.message.unwrap_or_else(|| "refused".into()));
                 }
             }
-            Ok(Some(Err(error))) => return Err(super::engine::words(error)),
+            Ok(Some(Err(error))) => return Err(super::engine::error_message(error)),
         }
     }
 }
@@ -122,10 +122,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn references_as_docker_reads_them() {
+    fn parses_references_like_docker() {
         for (image, registry, name, tag) in [
-            ("busybox", HUB, "busybox", "latest"),
-            ("library/busybox:1", HUB, "library/busybox", "1"),
+            ("busybox", DOCKER_HUB, "busybox", "latest"),
+            ("library/busybox:1", DOCKER_HUB, "library/busybox", "1"),
             (
                 "127.0.0.1:5000/a/b",
                 "127.0.0.1:5000",
@@ -137,7 +137,7 @@ mod tests {
         ] {
             assert_eq!(
                 parse_reference(image),
-                Reference {
+                ImageReference {
                     registry,
                     name,
                     tag

@@ -3,11 +3,11 @@
 //! It is started between the container's creation and its start, and lives on when the agent
 //! dies.
 
-use super::create_request::Streams;
+use super::create_request::AttachedStreams;
 use crate::{
-    config::LogBounds,
+    config::LogLimits,
     process::{self, SpecWriter},
-    runtime::{Folder, write_atomic},
+    runtime::{ContainerDir, write_atomic},
     spec::ContainerSpec,
 };
 use std::{path::Path, process::Stdio, time::Duration};
@@ -17,43 +17,43 @@ use tokio::{
 };
 
 /// How long the relay may take to reach the engine.
-const START: Duration = Duration::from_secs(20);
+const START_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A relay that was started, by us or by an earlier agent.
-pub(super) struct Relay {
-    folder: Folder,
+pub(super) struct OutputRelay {
+    container_dir: ContainerDir,
     /// Set when it is our own child. Dropped before its end, it is reaped all the same.
     child: Option<Child>,
 }
 
-impl Relay {
+impl OutputRelay {
     /// Attaches to a container that has not been started yet. One that writes to a `terminal` has
     /// one stream.
     pub async fn start(
         shim: &Path,
         socket: &Path,
         spec: &ContainerSpec,
-        folder: &Folder,
-        logs: LogBounds,
+        container_dir: &ContainerDir,
+        log_limits: LogLimits,
         terminal: bool,
-    ) -> Result<Relay, String> {
-        let streams = Streams::of(spec.container.as_ref());
-        let asked = [("stdout", streams.stdout), ("stderr", streams.stderr)];
-        let asked = asked.map(|(name, wanted)| format!("&{name}={}", u8::from(wanted)));
-        let mut out = SpecWriter::new();
-        out.put("program", socket).put("arg", spec.docker_name());
-        out.put("arg", asked.concat());
+    ) -> Result<OutputRelay, String> {
+        let streams = AttachedStreams::from_container(spec.container.as_ref());
+        let query = [("stdout", streams.stdout), ("stderr", streams.stderr)];
+        let query = query.map(|(name, enabled)| format!("&{name}={}", u8::from(enabled)));
+        let mut writer = SpecWriter::new();
+        writer.put("program", socket).put("arg", spec.docker_name());
+        writer.put("arg", query.concat());
         if terminal {
-            out.put("arg", "tty");
+            writer.put("arg", "tty");
         }
-        out.put("log_dir", &spec.sandbox);
-        out.put("log_bytes", logs.bytes.to_string());
-        out.put("log_rotated", logs.rotated.to_string());
-        let content = out.finish()?;
-        write_atomic(&folder.file("relay"), &content).map_err(|it| it.to_string())?;
+        writer.put("log_dir", &spec.sandbox);
+        writer.put("log_bytes", log_limits.bytes.to_string());
+        writer.put("log_rotated", log_limits.rotated.to_string());
+        let content = writer.finish()?;
+        write_atomic(&container_dir.file("relay"), &content).map_err(|it| it.to_string())?;
         let mut child = Command::new(shim)
             .arg("relay")
-            .arg(folder.path())
+            .arg(container_dir.path())
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
@@ -61,17 +61,17 @@ impl Relay {
             .current_dir("/")
             .spawn()
             .map_err(|error| format!("start {}: {error}", shim.display()))?;
-        let said = async {
+        let status_line = async {
             let mut output = child.stdout.take().ok_or(std::io::ErrorKind::BrokenPipe)?;
             let mut line = String::new();
             // The shim closes its output after one line.
             output.read_to_string(&mut line).await?;
             Ok::<_, std::io::Error>(line)
         };
-        let said = tokio::time::timeout(START, said).await;
-        match said {
-            Ok(Ok(line)) if line.starts_with("started") => Ok(Relay {
-                folder: folder.clone(),
+        let status_line = tokio::time::timeout(START_TIMEOUT, status_line).await;
+        match status_line {
+            Ok(Ok(line)) if line.starts_with("started") => Ok(OutputRelay {
+                container_dir: container_dir.clone(),
                 child: Some(child),
             }),
             other => {
@@ -86,17 +86,17 @@ impl Relay {
     }
 
     /// The relay of an earlier agent, running or not; none when the container never had one.
-    pub fn find(folder: &Folder) -> Option<Relay> {
-        folder.file("relay.state").exists().then(|| Relay {
-            folder: folder.clone(),
+    pub fn recover(container_dir: &ContainerDir) -> Option<OutputRelay> {
+        container_dir.file("relay.state").exists().then(|| OutputRelay {
+            container_dir: container_dir.clone(),
             child: None,
         })
     }
 
     /// Waits for its end. When the engine closed the stream: milliseconds since the epoch.
-    pub async fn ended(&mut self) -> Option<u64> {
-        let read = |name| std::fs::read_to_string(self.folder.file(name)).ok();
-        process::gone(read("relay.state").as_deref().unwrap_or_default()).await;
+    pub async fn wait_for_exit(&mut self) -> Option<u64> {
+        let read = |name| std::fs::read_to_string(self.container_dir.file(name)).ok();
+        process::wait_for_exit(read("relay.state").as_deref().unwrap_or_default()).await;
         if let Some(child) = &mut self.child {
             let _ = child.wait().await;
         }
@@ -106,6 +106,6 @@ impl Relay {
 
 /// Tells the relay that the container has ended, if there is a relay: readers that are behind
 /// must not hold up the news.
-pub(super) fn drain(folder: &Folder) {
-    let _ = std::fs::write(folder.file("drain"), "");
+pub(super) fn request_drain(container_dir: &ContainerDir) {
+    let _ = std::fs::write(container_dir.file("drain"), "");
 }

@@ -1,6 +1,6 @@
 //! The stored format of the Docker log position, the runtime file `cursor`.
 
-use super::Cursor;
+use super::LogCursor;
 use crate::stored_format_tests::samples_of;
 use tepui_format_test::Coverage;
 
@@ -8,7 +8,7 @@ use tepui_format_test::Coverage;
 fn log_cursor_round_trips_and_covers_every_field() {
     let coverage = Coverage::default();
     for sample in samples_of("cursor") {
-        sample.assert_serialized(&coverage.read::<Cursor>(&sample.value));
+        sample.assert_serialized(&coverage.read::<LogCursor>(&sample.value));
     }
     coverage.assert_complete();
 }

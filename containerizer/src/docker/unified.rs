@@ -4,10 +4,10 @@
 //! image's, it begins in the sandbox unless the image says where, and the first argument of a program
 //! is its name.
 
-use super::{StartError, create_request::Creation, engine::Client};
+use super::{StartError, create_request::CreateRequest, engine::EngineClient};
 use crate::{
-    process::Failure,
-    spec::{ContainerSpec, Kind},
+    process::LaunchError,
+    spec::{ContainerSpec, ContainerizerKind},
     users::User,
 };
 use std::borrow::Cow;
@@ -17,22 +17,22 @@ use tepui_model::wire::{
 };
 
 /// The network that Marathon asks Mesos' containerizer for in the place of Docker's bridge.
-const BRIDGE: &str = "mesos-bridge";
+const MESOS_BRIDGE_NETWORK: &str = "mesos-bridge";
 
 /// Whether it is such a container.
 pub(crate) fn is_unified(spec: &ContainerSpec) -> bool {
     let container = spec.container.as_ref();
-    spec.kind == Kind::Docker && container.is_some_and(|it| it.r#type() == Type::Mesos)
+    spec.kind == ContainerizerKind::Docker && container.is_some_and(|it| it.r#type() == Type::Mesos)
 }
 
 /// Such a container in the words of one of type `DOCKER`; others as they are.
 ///
 /// # Errors
 /// Names what is missing.
-pub(crate) fn translate<'a>(
+pub(crate) fn to_docker_spec<'a>(
     spec: Cow<'a, ContainerSpec>,
     user: Option<&User>,
-) -> Result<Cow<'a, ContainerSpec>, Failure> {
+) -> Result<Cow<'a, ContainerSpec>, LaunchError> {
     if !is_unified(&spec) {
         return Ok(spec);
     }
@@ -40,9 +40,9 @@ pub(crate) fn translate<'a>(
     let container = spec.container.get_or_insert_default();
     let image = container.mesos.clone().and_then(|it| it.image);
     let image = image.unwrap_or_default();
-    let missing = || Failure::invalid("container.mesos.image.docker is missing");
+    let missing = || LaunchError::invalid("container.mesos.image.docker is missing");
     let name = image.docker.as_ref().ok_or_else(missing)?.name.clone();
-    let mut parameters = run_as(user);
+    let mut parameters = user_parameters(user);
     let command = &mut spec.command;
     if !command.shell() && command.value.is_some() {
         // Alone: the image's own entry point does not run before it.
@@ -55,7 +55,7 @@ pub(crate) fn translate<'a>(
     });
     container.docker = Some(DockerInfo {
         image: name,
-        network: Some(network(&mut container.network_infos) as i32),
+        network: Some(network_mode(&mut container.network_infos) as i32),
         force_pull_image: Some(!image.cached()),
         parameters: parameters.collect(),
         ..Default::default()
@@ -67,45 +67,45 @@ pub(crate) fn translate<'a>(
 ///
 /// # Errors
 /// The engine does not have the image, or does not answer.
-pub(super) async fn begin(
-    client: &Client,
+pub(super) async fn set_default_working_dir(
+    client: &EngineClient,
     sandbox: &str,
-    creation: &mut Creation,
+    request: &mut CreateRequest,
 ) -> Result<(), StartError> {
-    let name = creation.body.image.clone().unwrap_or_default();
+    let name = request.body.image.clone().unwrap_or_default();
     let image = client.call("inspect image", async |docker| {
         docker.inspect_image(&name).await
     });
     let image = image.await.map_err(|error| match error.is_not_found() {
-        true => StartError::NoImage,
-        false => StartError::Failed(Failure::runtime(format!("inspect image {name}: {error}"))),
+        true => StartError::ImageNotFound,
+        false => StartError::Failed(LaunchError::runtime(format!("inspect image {name}: {error}"))),
     })?;
-    let own = image.config.and_then(|it| it.working_dir);
-    if own.is_none_or(|it| it.is_empty()) {
-        creation.body.working_dir = Some(sandbox.to_owned());
+    let image_working_dir = image.config.and_then(|it| it.working_dir);
+    if image_working_dir.is_none_or(|it| it.is_empty()) {
+        request.body.working_dir = Some(sandbox.to_owned());
     }
     Ok(())
 }
 
 /// Parameters for the user of the machine that the task runs as.
-fn run_as(user: Option<&User>) -> Vec<(&'static str, String)> {
+fn user_parameters(user: Option<&User>) -> Vec<(&'static str, String)> {
     let Some(user) = user else {
         let (uid, gid) = (rustix::process::geteuid(), rustix::process::getegid());
         return vec![("user", format!("{}:{}", uid.as_raw(), gid.as_raw()))];
     };
-    let others = user.groups.iter().filter(|it| **it != user.gid);
-    let others = others.map(|it| ("group-add", it.to_string()));
-    let own = ("user", format!("{}:{}", user.uid, user.gid));
-    [own].into_iter().chain(others).collect()
+    let extra_groups = user.groups.iter().filter(|it| **it != user.gid);
+    let extra_groups = extra_groups.map(|it| ("group-add", it.to_string()));
+    let primary = ("user", format!("{}:{}", user.uid, user.gid));
+    [primary].into_iter().chain(extra_groups).collect()
 }
 
 /// The kind of network that is meant: the machine's own unless one is named.
-fn network(infos: &mut [wire::NetworkInfo]) -> Network {
+fn network_mode(infos: &mut [wire::NetworkInfo]) -> Network {
     let names = infos.iter().filter_map(|it| it.name.as_deref());
     let names: Vec<&str> = names.filter(|it| !it.is_empty()).collect();
     match names[..] {
         [] => Network::Host,
-        [BRIDGE] => {
+        [MESOS_BRIDGE_NETWORK] => {
             infos.iter_mut().for_each(|it| it.name = None);
             Network::Bridge
         }

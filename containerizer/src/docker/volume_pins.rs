@@ -5,35 +5,35 @@
 //! in a folder of ours (see [`Pin`]). That needs an engine which sees the machine as we do, and an agent that
 //! may mount; others are told the path.
 
-use super::create_request::Creation;
-use crate::sandbox_paths::Place;
+use super::create_request::CreateRequest;
+use crate::sandbox_paths::ResolvedPath;
 use std::{
     fs,
     path::{Path, PathBuf},
 };
-use tepui_beneath::{Beneath, Pin};
+use tepui_beneath::{SafeDir, PinnedPath};
 use tokio::net::UnixStream;
 
 /// Below the runtime directory; no container is called so.
-const FOLDER: &str = ".pins";
+const PINS_DIR: &str = ".pins";
 
 /// Where such names are.
-pub(super) struct Pins {
-    folder: PathBuf,
+pub(super) struct VolumePinner {
+    dir: PathBuf,
     /// The engine's.
-    socket: PathBuf,
+    engine_socket: PathBuf,
 }
 
-impl Pins {
+impl VolumePinner {
     /// Takes away what an agent that was killed has left.
-    pub fn new(runtime_dir: &Path, socket: &Path) -> Pins {
-        let folder = runtime_dir.join(FOLDER);
-        if let Err(error) = Pin::clear(&folder) {
+    pub fn new(runtime_dir: &Path, socket: &Path) -> VolumePinner {
+        let folder = runtime_dir.join(PINS_DIR);
+        if let Err(error) = PinnedPath::remove_stale(&folder) {
             tracing::warn!(%error, folder = %folder.display(), "names of volumes are left over");
         }
-        Pins {
-            folder,
-            socket: socket.to_owned(),
+        VolumePinner {
+            dir: folder,
+            engine_socket: socket.to_owned(),
         }
     }
 
@@ -42,32 +42,32 @@ impl Pins {
     ///
     /// # Errors
     /// Names the volume that leaves the sandbox, or is not there.
-    pub async fn hold(
+    pub async fn pin_sources(
         &self,
         container: &str,
-        creation: &mut Creation,
-        places: &[Place],
-    ) -> Result<Vec<Pin>, String> {
+        request: &mut CreateRequest,
+        locations: &[ResolvedPath],
+    ) -> Result<Vec<PinnedPath>, String> {
         // The tops are ours.
-        let swappable = |it: &&Place| !it.below.as_os_str().is_empty();
-        let places: Vec<&Place> = places.iter().filter(swappable).collect();
+        let is_swappable = |it: &&ResolvedPath| !it.relative.as_os_str().is_empty();
+        let locations: Vec<&ResolvedPath> = locations.iter().filter(is_swappable).collect();
         let mut pins = Vec::new();
-        if places.is_empty() || !self.is_seen_by_engine().await {
+        if locations.is_empty() || !self.engine_shares_mount_namespace().await {
             return Ok(pins);
         }
         // Ours alone as everything that is made here, and below a folder that is.
-        match fs::create_dir(&self.folder) {
+        match fs::create_dir(&self.dir) {
             Err(error) if error.kind() != std::io::ErrorKind::AlreadyExists => {
-                return Err(format!("{}: {error}", self.folder.display()));
+                return Err(format!("{}: {error}", self.dir.display()));
             }
             _ => {}
         }
-        for mount in creation.mounts() {
+        for mount in request.mounts() {
             let source = mount.source.as_deref().unwrap_or_default();
-            let place = places.iter().find(|it| it.path() == Path::new(source));
-            let Some(place) = place else { continue };
-            let name = self.folder.join(format!("{container}.{}", pins.len()));
-            let pinned = Beneath::open(&place.top).and_then(|it| it.pin(&place.below, name));
+            let location = locations.iter().find(|it| it.path() == Path::new(source));
+            let Some(location) = location else { continue };
+            let pin_path = self.dir.join(format!("{container}.{}", pins.len()));
+            let pinned = SafeDir::open(&location.root).and_then(|it| it.pin(&location.relative, pin_path));
             let pin = match pinned {
                 Ok(Some(pin)) => pin,
                 Ok(None) => {
@@ -87,13 +87,13 @@ impl Pins {
     }
 
     /// Whether what we mount is there for the engine, too: whoever listens on its socket has our mounts.
-    async fn is_seen_by_engine(&self) -> bool {
-        let Ok(connection) = UnixStream::connect(&self.socket).await else {
+    async fn engine_shares_mount_namespace(&self) -> bool {
+        let Ok(connection) = UnixStream::connect(&self.engine_socket).await else {
             return false;
         };
         let pid = connection.peer_cred().ok().and_then(|it| it.pid());
-        let mounts = |whose: &str| fs::read_link(format!("/proc/{whose}/ns/mnt")).ok();
-        let theirs = pid.and_then(|it| mounts(&it.to_string()));
-        theirs.is_some() && theirs == mounts("self")
+        let mount_namespace = |process: &str| fs::read_link(format!("/proc/{process}/ns/mnt")).ok();
+        let engine_namespace = pid.and_then(|it| mount_namespace(&it.to_string()));
+        engine_namespace.is_some() && engine_namespace == mount_namespace("self")
     }
 }

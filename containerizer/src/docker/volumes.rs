@@ -4,19 +4,19 @@
 //! They are given to the engine as structures. The `source:target:mode` text of `docker run -v`
 //! cannot say a path with a colon, and task ids, volume ids and work directories may have one.
 
-use super::create_request::Creation;
+use super::create_request::CreateRequest;
 use crate::{
     config::DockerConfig,
     blocking_io::MAX_MOUNTS,
     spec::ContainerSpec,
-    sandbox_paths::{self, Place, View},
+    sandbox_paths::{self, ResolvedPath, SandboxView},
 };
 use bollard::models::{
     Mount, MountBindOptions, MountBindOptionsPropagationEnum as Propagation, MountType,
     MountVolumeOptions, MountVolumeOptionsDriverConfig,
 };
 use std::{fs, path::Path};
-use tepui_beneath::shared_folder;
+use tepui_beneath::create_shared_dir;
 use tepui_model::wire::{
     self, MountPropagation,
     volume::{
@@ -30,43 +30,43 @@ use tepui_model::wire::{
 ///
 /// # Errors
 /// Names the volume, its field, and what would be right.
-pub(super) fn mount(
-    creation: &mut Creation,
+pub(super) fn add_mounts(
+    request: &mut CreateRequest,
     spec: &ContainerSpec,
-    view: &View,
+    resolver: &SandboxView,
     config: &DockerConfig,
 ) -> Result<(), String> {
-    let mounts = creation.mounts();
-    mounts.push(bind(&spec.sandbox, config.sandbox_directory.clone(), false));
-    for (folder, path, read_only) in &spec.volumes {
-        mounts.push(bind(folder, target(path, config)?, *read_only));
+    let mounts = request.mounts();
+    mounts.push(bind_mount(&spec.sandbox, config.sandbox_directory.clone(), false));
+    for (dir, path, read_only) in &spec.volumes {
+        mounts.push(bind_mount(dir, absolute_target(path, config)?, *read_only));
     }
-    let driver = creation.host().volume_driver.clone();
+    let driver = request.host_config().volume_driver.clone();
     for volume in spec.container.iter().flat_map(|it| &it.volumes) {
         let path = &volume.container_path;
-        let named = |it: String| format!("volume at {path}: {it}");
-        let at = target(path, config)?;
+        let volume_error = |it: String| format!("volume at {path}: {it}");
+        let target_path = absolute_target(path, config)?;
         let mount = Mount {
-            target: Some(at),
+            target: Some(target_path),
             read_only: Some(volume.mode() == Mode::Ro),
             ..Mount::default()
         };
-        match source(volume, driver.as_ref()).map_err(named)? {
-            Source::Host(from, propagation) => creation.mounts().push(Mount {
-                source: Some(from.to_owned()),
-                ..of_host(mount, propagation)
+        match parse_source(volume, driver.as_ref()).map_err(volume_error)? {
+            MountSource::Host(source_path, propagation) => request.mounts().push(Mount {
+                source: Some(source_path.to_owned()),
+                ..host_bind_mount(mount, propagation)
             }),
-            Source::Sandbox(from, propagation) => {
+            MountSource::Sandbox(source_path, propagation) => {
                 if !path.starts_with('/') {
-                    return Err(named(format!(
-                        "{from} is relative, too; host_path and container_path must not both be \
+                    return Err(volume_error(format!(
+                        "{source_path} is relative, too; host_path and container_path must not both be \
                          relative"
                     )));
                 }
-                let mount = of_host(mount, propagation);
-                through_sandbox(creation, view, from, mount).map_err(named)?;
+                let mount = host_bind_mount(mount, propagation);
+                mount_sandbox_path(request, resolver, source_path, mount).map_err(volume_error)?;
             }
-            Source::Named(name, options) => creation.mounts().push(Mount {
+            MountSource::Named(name, options) => request.mounts().push(Mount {
                 source: Some(name.to_owned()),
                 typ: Some(MountType::VOLUME),
                 volume_options: options.map(|it| MountVolumeOptions {
@@ -81,7 +81,7 @@ pub(super) fn mount(
 }
 
 /// A bind mount whose source comes into being when it is missing.
-fn of_host(mount: Mount, propagation: Option<Propagation>) -> Mount {
+fn host_bind_mount(mount: Mount, propagation: Option<Propagation>) -> Mount {
     Mount {
         typ: Some(MountType::BIND),
         bind_options: Some(MountBindOptions {
@@ -98,38 +98,38 @@ fn of_host(mount: Mount, propagation: Option<Propagation>) -> Mount {
 ///
 /// # Errors
 /// A path that leaves the sandbox.
-pub(super) fn through_sandbox(
-    creation: &mut Creation,
-    view: &View,
+pub(super) fn mount_sandbox_path(
+    request: &mut CreateRequest,
+    resolver: &SandboxView,
     path: &str,
     mount: Mount,
 ) -> Result<(), String> {
-    let place = view.resolve(path)?;
+    let location = resolver.resolve(path)?;
     let read_only = mount.read_only == Some(true);
-    let at = mount.target.clone().unwrap_or_default();
-    let at = at.trim_end_matches('/');
-    let length = creation.implied.len() + place.within.len();
-    if length > MAX_MOUNTS {
+    let target_path = mount.target.clone().unwrap_or_default();
+    let target_path = target_path.trim_end_matches('/');
+    let mount_count = request.nested_mounts.len() + location.nested_volumes.len();
+    if mount_count > MAX_MOUNTS {
         return Err(format!(
-            "with the volumes within one another there are {length} mounts: expected at most {MAX_MOUNTS}"
+            "with the volumes within one another there are {mount_count} mounts: expected at most {MAX_MOUNTS}"
         ));
     }
-    for it in &place.within {
-        let target = format!("{at}/{}", it.at.display());
-        let inner = bind(&it.folder, target, read_only || it.read_only);
-        creation.implied.push(inner);
+    for nested in &location.nested_volumes {
+        let target = format!("{target_path}/{}", nested.mount_point.display());
+        let inner = bind_mount(&nested.host_dir, target, read_only || nested.read_only);
+        request.nested_mounts.push(inner);
     }
-    creation.mounts().push(Mount {
-        source: Some(place.path().to_string_lossy().into_owned()),
-        read_only: Some(read_only || place.read_only),
+    request.mounts().push(Mount {
+        source: Some(location.path().to_string_lossy().into_owned()),
+        read_only: Some(read_only || location.read_only),
         ..mount
     });
-    creation.places.push(place);
+    request.sandbox_sources.push(location);
     Ok(())
 }
 
 /// Where a volume comes from.
-enum Source<'a> {
+enum MountSource<'a> {
     /// An absolute path of the host.
     Host(&'a str, Option<Propagation>),
     /// A path below the sandbox.
@@ -140,13 +140,13 @@ enum Source<'a> {
 
 // Deprecated in the messages, still what frameworks send.
 #[allow(deprecated)]
-fn source<'a>(volume: &'a wire::Volume, driver: Option<&String>) -> Result<Source<'a>, String> {
+fn parse_source<'a>(volume: &'a wire::Volume, driver: Option<&String>) -> Result<MountSource<'a>, String> {
     if volume.image.is_some() {
         return Err("image is not supported: Docker mounts folders and volumes, no images".into());
     }
     let host = |path: &'a str, propagation| match path.starts_with('/') {
-        true => Source::Host(path, propagation),
-        false => Source::Sandbox(path, propagation),
+        true => MountSource::Host(path, propagation),
+        false => MountSource::Sandbox(path, propagation),
     };
     let source = match (&volume.host_path, &volume.source) {
         (Some(_), Some(_)) => {
@@ -156,7 +156,7 @@ fn source<'a>(volume: &'a wire::Volume, driver: Option<&String>) -> Result<Sourc
         // With a driver a relative path is the name of a volume.
         (Some(path), None) => {
             return Ok(match driver {
-                Some(driver) if !path.starts_with('/') => named(path, Some(driver), None),
+                Some(driver) if !path.starts_with('/') => named_volume(path, Some(driver), None),
                 _ => host(path, None),
             });
         }
@@ -184,7 +184,7 @@ fn source<'a>(volume: &'a wire::Volume, driver: Option<&String>) -> Result<Sourc
             // As `docker run -v` reads it.
             match it.name.starts_with('/') {
                 true => Ok(host(&it.name, None)),
-                false => Ok(named(&it.name, driver, it.driver_options.as_ref())),
+                false => Ok(named_volume(&it.name, driver, it.driver_options.as_ref())),
             }
         }
         Type::SandboxPath => {
@@ -202,7 +202,7 @@ fn source<'a>(volume: &'a wire::Volume, driver: Option<&String>) -> Result<Sourc
             if it.path.starts_with('/') {
                 return Err("source.sandbox_path.path must be relative".into());
             }
-            Ok(Source::Sandbox(&it.path, None))
+            Ok(MountSource::Sandbox(&it.path, None))
         }
         other => Err(format!(
             "source.type {} is not supported for Docker tasks: use HOST_PATH, SANDBOX_PATH or \
@@ -212,11 +212,11 @@ fn source<'a>(volume: &'a wire::Volume, driver: Option<&String>) -> Result<Sourc
     }
 }
 
-fn named<'a>(
+fn named_volume<'a>(
     name: &'a str,
     driver: Option<&String>,
     options: Option<&wire::Parameters>,
-) -> Source<'a> {
+) -> MountSource<'a> {
     let options = options.map(|all| {
         let pairs = all.parameter.iter();
         pairs.map(|it| (it.key.clone(), it.value.clone())).collect()
@@ -225,10 +225,10 @@ fn named<'a>(
         name: driver.cloned(),
         options,
     });
-    Source::Named(name, config)
+    MountSource::Named(name, config)
 }
 
-fn bind(source: &Path, target: String, read_only: bool) -> Mount {
+fn bind_mount(source: &Path, target: String, read_only: bool) -> Mount {
     Mount {
         target: Some(target),
         source: Some(source.to_string_lossy().into_owned()),
@@ -239,15 +239,15 @@ fn bind(source: &Path, target: String, read_only: bool) -> Mount {
 }
 
 /// A container path as the container has it: relative ones are below the sandbox.
-fn target(path: &str, config: &DockerConfig) -> Result<String, String> {
+fn absolute_target(path: &str, config: &DockerConfig) -> Result<String, String> {
     if path.starts_with('/') {
         return Ok(path.to_owned());
     }
-    let below = sandbox_paths::normal(Path::new(path)).filter(|it| !it.as_os_str().is_empty());
-    let below = below.ok_or_else(|| {
+    let relative = sandbox_paths::normalize(Path::new(path)).filter(|it| !it.as_os_str().is_empty());
+    let relative = relative.ok_or_else(|| {
         format!("volume at {path:?}: container_path must name a place inside the sandbox")
     })?;
-    Ok(format!("{}/{}", config.sandbox_directory, below.display()))
+    Ok(format!("{}/{}", config.sandbox_directory, relative.display()))
 }
 
 /// Makes the folders of the host that are to be mounted and are missing, as `docker run -v` does;
@@ -257,22 +257,22 @@ fn target(path: &str, config: &DockerConfig) -> Result<String, String> {
 ///
 /// # Errors
 /// Names what is in the way in the sandbox.
-pub(super) fn make_missing(creation: &mut Creation, places: &[Place]) -> Result<(), String> {
-    for mount in creation.mounts() {
-        let wanted = mount.bind_options.as_ref();
-        let wanted = wanted.is_some_and(|it| it.create_mountpoint == Some(true));
-        let Some(path) = mount.source.as_ref().filter(|_| wanted).map(Path::new) else {
+pub(super) fn create_missing_sources(request: &mut CreateRequest, locations: &[ResolvedPath]) -> Result<(), String> {
+    for mount in request.mounts() {
+        let should_create = mount.bind_options.as_ref();
+        let should_create = should_create.is_some_and(|it| it.create_mountpoint == Some(true));
+        let Some(path) = mount.source.as_ref().filter(|_| should_create).map(Path::new) else {
             continue;
         };
-        if let Some(place) = places.iter().find(|it| it.path() == path) {
-            let made = place.make();
-            made.map_err(|error| format!("volume {}: {error}", path.display()))?;
+        if let Some(location) = locations.iter().find(|it| it.path() == path) {
+            let created = location.ensure_dir();
+            created.map_err(|error| format!("volume {}: {error}", path.display()))?;
             continue;
         }
         if fs::symlink_metadata(path).is_ok() {
             continue;
         }
-        if let Err(error) = shared_folder(path) {
+        if let Err(error) = create_shared_dir(path) {
             tracing::debug!(path = %path.display(), %error, "cannot make the folder of a volume");
         }
     }

@@ -1,6 +1,6 @@
 //! What a `CommandInfo` and the task's limits come to for a process.
 
-use super::{Failure, default_path, protocol::SpecWriter};
+use super::{LaunchError, default_path, protocol::SpecWriter};
 use crate::{
     environment::{self, Environment},
     spec::ContainerSpec,
@@ -9,7 +9,7 @@ use std::sync::LazyLock;
 use tepui_model::wire;
 
 /// Builtins and reserved words of `dash`.
-const OF_SHELL: &[&str] = &[
+const SHELL_BUILTINS: &[&str] = &[
     ".", ":", "alias", "bg", "break", "case", "cd", "chdir", "command", "continue", "do", "done",
     "echo", "elif", "else", "esac", "eval", "exec", "exit", "export", "false", "fc", "fg", "fi",
     "for", "getopts", "hash", "if", "in", "jobs", "kill", "local", "printf", "pwd", "read",
@@ -18,33 +18,33 @@ const OF_SHELL: &[&str] = &[
 ];
 
 /// The machine's shell. What others tell the programs that they start is different (`SHLVL`, `_`).
-static IS_DASH: LazyLock<bool> = LazyLock::new(|| {
+static SHELL_IS_DASH: LazyLock<bool> = LazyLock::new(|| {
     let shell = std::fs::canonicalize("/bin/sh");
     shell.is_ok_and(|it| it.ends_with("dash"))
 });
 
 /// The words of a line of which a shell would only start a program: the program can be started without one, as
 /// `make` does. Nothing for any other line.
-fn plain_words(line: &str) -> Option<Vec<&str>> {
+fn split_simple_command(line: &str) -> Option<Vec<&str>> {
     let is_plain = |it: char| it.is_ascii_alphanumeric() || " \t_./:,+@%-=".contains(it);
     let words: Vec<&str> = line
         .split([' ', '\t'])
         .filter(|it| !it.is_empty())
         .collect();
     let program = words.first()?;
-    let is_program = !program.contains('=') && !OF_SHELL.contains(program);
+    let is_program = !program.contains('=') && !SHELL_BUILTINS.contains(program);
     (is_program && line.chars().all(is_plain)).then_some(words)
 }
 
 /// Puts the program and its arguments: `/bin/sh -c value` for shell commands, else `value`
 /// with `arguments`, the first of which is `argv[0]`.
-pub(super) fn put(out: &mut SpecWriter, command: &wire::CommandInfo) -> Result<(), Failure> {
+pub(super) fn put_command(out: &mut SpecWriter, command: &wire::CommandInfo) -> Result<(), LaunchError> {
     let value = command
         .value
         .as_deref()
-        .ok_or_else(|| Failure::invalid("command.value is missing: a process needs a command"))?;
+        .ok_or_else(|| LaunchError::invalid("command.value is missing: a process needs a command"))?;
     if command.shell.unwrap_or(true) {
-        let words = plain_words(value).filter(|_| *IS_DASH);
+        let words = split_simple_command(value).filter(|_| *SHELL_IS_DASH);
         for word in words.into_iter().flatten() {
             out.put("word", word);
         }
@@ -67,28 +67,28 @@ pub(super) fn put_environment(
     out: &mut SpecWriter,
     spec: &ContainerSpec,
     command: &wire::CommandInfo,
-) -> Result<(), Failure> {
+) -> Result<(), LaunchError> {
     let sandbox = spec.sandbox.to_string_lossy().into_owned();
-    let mut all = Environment::default();
-    all.extend([default_path()]);
-    all.extend(spec.environment.iter().cloned());
-    all.extend([
+    let mut variables = Environment::default();
+    variables.extend([default_path()]);
+    variables.extend(spec.environment.iter().cloned());
+    variables.extend([
         ("MESOS_DIRECTORY".to_owned(), sandbox.clone()),
         ("MESOS_SANDBOX".to_owned(), sandbox),
     ]);
-    all.extend(environment::of_command(&spec.command)?);
+    variables.extend(environment::command_variables(&spec.command)?);
     // A check's command may bring variables of its own.
     if !std::ptr::eq(command, &spec.command) {
-        all.extend(environment::of_command(command)?);
+        variables.extend(environment::command_variables(command)?);
     }
-    for line in all.into_lines() {
+    for line in variables.into_lines() {
         out.put("env", line);
     }
     Ok(())
 }
 
 /// Puts `container.rlimit_info`.
-pub(super) fn put_rlimits(out: &mut SpecWriter, spec: &ContainerSpec) -> Result<(), Failure> {
+pub(super) fn put_rlimits(out: &mut SpecWriter, spec: &ContainerSpec) -> Result<(), LaunchError> {
     use wire::r_limit_info::r_limit::Type;
     let limits = spec
         .container
@@ -114,7 +114,7 @@ pub(super) fn put_rlimits(out: &mut SpecWriter, spec: &ContainerSpec) -> Result<
             Type::RlmtSigpending => libc::RLIMIT_SIGPENDING,
             Type::RlmtStack => libc::RLIMIT_STACK,
             Type::Unknown => {
-                return Err(Failure::invalid("rlimit_info: unknown type of limit"));
+                return Err(LaunchError::invalid("rlimit_info: unknown type of limit"));
             }
         };
         // Both or none; none is "no limit".
@@ -122,10 +122,10 @@ pub(super) fn put_rlimits(out: &mut SpecWriter, spec: &ContainerSpec) -> Result<
             (Some(soft), Some(hard)) if soft <= hard => (soft, hard),
             (None, None) => (libc::RLIM_INFINITY, libc::RLIM_INFINITY),
             (Some(_), Some(_)) => {
-                return Err(Failure::invalid("rlimit_info: soft must not exceed hard"));
+                return Err(LaunchError::invalid("rlimit_info: soft must not exceed hard"));
             }
             _ => {
-                return Err(Failure::invalid(
+                return Err(LaunchError::invalid(
                     "rlimit_info: soft and hard must be given together",
                 ));
             }
@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_shell_is_left_out_where_it_would_do_nothing() {
+    fn only_simple_commands_bypass_the_shell() {
         for (line, words) in [
             ("sleep 100", Some(vec!["sleep", "100"])),
             (
@@ -164,7 +164,7 @@ mod tests {
             ("run\nrun", None),
             ("run \u{e4}", None),
         ] {
-            assert_eq!(plain_words(line), words, "{line:?}");
+            assert_eq!(split_simple_command(line), words, "{line:?}");
         }
     }
 }

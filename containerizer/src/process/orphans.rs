@@ -5,85 +5,85 @@
 //! the task: when those die, it ends by its own rules.
 
 use super::{
-    protocol::Recorded,
-    shim::{open_pidfd, signal},
+    protocol::ProcessIdentity,
+    shim::{open_pidfd, signal_process},
 };
-use crate::runtime_dirs::Places;
+use crate::runtime_dirs::RuntimeDirs;
 use procfs::process::{Process, Stat, all_processes};
 use rustix::process::{Signal, geteuid};
 use std::{fs, os::unix::fs::MetadataExt, path::Path, time::Duration};
 
 /// Between two looks at the children of a shim that has not ended.
-const AGAIN: Duration = Duration::from_millis(100);
+const KILL_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// Looks until a task is given up that the kernel does not let go.
-const LOOKS: usize = 100;
+const MAX_KILL_ATTEMPTS: usize = 100;
 
 /// A shim that runs.
-pub(crate) struct Stray {
+pub(crate) struct OrphanShim {
     /// The container's id.
     pub id: String,
-    shim: Recorded,
+    shim: ProcessIdentity,
 }
 
 /// All shims that were started for an agent's folders, which may have been removed and made
 /// anew since. Agents behind another root (`chroot`, containers) may use the same path for
 /// another directory: theirs are not among them.
-pub(crate) fn of(places: &Places) -> Vec<Stray> {
+pub(crate) fn find_all(runtime_dirs: &RuntimeDirs) -> Vec<OrphanShim> {
     let Ok(root) = fs::metadata("/") else {
         return Vec::new();
     };
-    let mut found: Vec<(Stat, String)> = Vec::new();
+    let mut candidates: Vec<(Stat, String)> = Vec::new();
     // Processes come and go while we look, and others' cannot be read: those are none of ours.
     for process in all_processes().into_iter().flatten().flatten() {
         // Anybody may call himself a shim.
-        let is_ours = process.uid().is_ok_and(|it| it == geteuid().as_raw());
-        if is_ours
-            && let Some(id) = container_of(&process, places)
-            && let Ok(its) = fs::metadata(format!("/proc/{}/root", process.pid()))
-            && (its.dev(), its.ino()) == (root.dev(), root.ino())
+        let is_same_user = process.uid().is_ok_and(|it| it == geteuid().as_raw());
+        if is_same_user
+            && let Some(id) = container_id_of(&process, runtime_dirs)
+            && let Ok(process_root) = fs::metadata(format!("/proc/{}/root", process.pid()))
+            && (process_root.dev(), process_root.ino()) == (root.dev(), root.ino())
             && let Ok(stat) = process.stat()
         {
-            found.push((stat, id));
+            candidates.push((stat, id));
         }
     }
     // What a shim forks looks like it until it executes something else; init never does.
-    let shims: Vec<i32> = found.iter().map(|(stat, _)| stat.pid).collect();
-    found
+    let shim_pids: Vec<i32> = candidates.iter().map(|(stat, _)| stat.pid).collect();
+    candidates
         .into_iter()
-        .filter(|(stat, _)| stat.state != 'Z' && !shims.contains(&stat.ppid))
-        .map(|(stat, id)| Stray {
+        .filter(|(stat, _)| stat.state != 'Z' && !shim_pids.contains(&stat.ppid))
+        .map(|(stat, id)| OrphanShim {
             id,
-            shim: recorded(&stat),
+            shim: identity_of(&stat),
         })
         .collect()
 }
 
 /// The container of `tepui-shim run <place>/<container>`.
-fn container_of(process: &Process, places: &Places) -> Option<String> {
-    let words = process.cmdline().ok()?;
-    let [program, mode, folder] = words.as_slice() else {
+fn container_id_of(process: &Process, runtime_dirs: &RuntimeDirs) -> Option<String> {
+    let args = process.cmdline().ok()?;
+    let [program, mode, dir] = args.as_slice() else {
         return None;
     };
-    let folder = Path::new(folder);
-    let parent = folder.parent()?;
-    let is_ours = |parent: &Path| places.all().any(|it| it == parent);
-    let ours = Path::new(program).file_name()? == "tepui-shim"
+    let dir = Path::new(dir);
+    let parent = dir.parent()?;
+    let is_runtime_dir = |parent: &Path| runtime_dirs.roots().any(|it| it == parent);
+    let is_own_shim = Path::new(program).file_name()? == "tepui-shim"
         && mode == "run"
-        && (is_ours(parent) || parent.canonicalize().is_ok_and(|it| is_ours(&it)));
-    ours.then(|| folder.file_name()?.to_str().map(str::to_owned))?
+        && (is_runtime_dir(parent) || parent.canonicalize().is_ok_and(|it| is_runtime_dir(&it)));
+    is_own_shim.then(|| dir.file_name()?.to_str().map(str::to_owned))?
 }
 
-fn recorded(stat: &Stat) -> Recorded {
-    Recorded {
+fn identity_of(stat: &Stat) -> ProcessIdentity {
+    ProcessIdentity {
         pid: stat.pid,
-        start: stat.starttime,
+        start_time: stat.starttime,
     }
 }
 
-impl Stray {
+impl OrphanShim {
     /// Kills the task and waits for its shim, which sees to what else there is of it. `false`
     /// when it did not end.
-    pub async fn end(&self) -> bool {
+    pub async fn kill(&self) -> bool {
         // The descriptor first, the look at the start time after: then it is this process's.
         let Ok(pidfd) = open_pidfd(self.shim.pid) else {
             return true;
@@ -91,21 +91,21 @@ impl Stray {
         if !self.shim.is_alive() {
             return true;
         }
-        for _ in 0..LOOKS {
+        for _ in 0..MAX_KILL_ATTEMPTS {
             let mut has_children = false;
             for process in all_processes().into_iter().flatten().flatten() {
                 if let Ok(stat) = process.stat()
                     && stat.ppid == self.shim.pid
                 {
                     has_children = true;
-                    signal(recorded(&stat), Signal::KILL);
+                    signal_process(identity_of(&stat), Signal::KILL);
                 }
             }
             if !has_children {
                 // Left from a launch that did not come to its task.
-                signal(self.shim, Signal::KILL);
+                signal_process(self.shim, Signal::KILL);
             }
-            if tokio::time::timeout(AGAIN, pidfd.readable()).await.is_ok() {
+            if tokio::time::timeout(KILL_RETRY_INTERVAL, pidfd.readable()).await.is_ok() {
                 return true;
             }
         }

@@ -6,21 +6,21 @@ use std::{collections::BTreeMap, ffi::OsStr, fs, io, os::unix::ffi::OsStrExt, pa
 pub(crate) struct SpecWriter {
     bytes: Vec<u8>,
     /// First value that holds a NUL byte, which the kernel could not pass on either.
-    nul: Option<&'static str>,
+    first_nul_key: Option<&'static str>,
 }
 
 impl SpecWriter {
     pub fn new() -> SpecWriter {
         SpecWriter {
             bytes: b"tepui-shim 1\0".to_vec(),
-            nul: None,
+            first_nul_key: None,
         }
     }
 
     pub fn put(&mut self, key: &'static str, value: impl AsRef<OsStr>) -> &mut SpecWriter {
         let value = value.as_ref().as_bytes();
         if value.contains(&0) {
-            self.nul = self.nul.or(Some(key));
+            self.first_nul_key = self.first_nul_key.or(Some(key));
         }
         self.bytes.extend_from_slice(key.as_bytes());
         self.bytes.push(b'=');
@@ -31,7 +31,7 @@ impl SpecWriter {
 
     /// All of it, or the key whose value cannot be passed on.
     pub fn finish(mut self) -> Result<Vec<u8>, String> {
-        if let Some(key) = self.nul {
+        if let Some(key) = self.first_nul_key {
             return Err(format!("{key} must not contain a NUL byte"));
         }
         self.bytes.extend_from_slice(b"end\0");
@@ -41,53 +41,53 @@ impl SpecWriter {
 
 /// A process as the shim recorded it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Recorded {
+pub(crate) struct ProcessIdentity {
     pub pid: i32,
-    pub start: u64,
+    pub start_time: u64,
 }
 
-impl Recorded {
+impl ProcessIdentity {
     /// Whether this very process (and no later one of the same number) is there.
     pub fn is_alive(self) -> bool {
-        start_time(self.pid) == Some(self.start)
+        start_time(self.pid) == Some(self.start_time)
     }
 
-    pub fn parse(text: &str) -> Option<Recorded> {
+    pub fn parse(text: &str) -> Option<ProcessIdentity> {
         let (pid, start) = text.split_once(' ')?;
-        Some(Recorded {
+        Some(ProcessIdentity {
             pid: pid.parse().ok()?,
-            start: start.parse().ok()?,
+            start_time: start.parse().ok()?,
         })
     }
 }
 
 /// What is in the `state` file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct State {
-    pub shim: Recorded,
-    pub init: Option<Recorded>,
-    pub task: Recorded,
+pub(crate) struct ShimState {
+    pub shim: ProcessIdentity,
+    pub init: Option<ProcessIdentity>,
+    pub task: ProcessIdentity,
     pub started_ms: u64,
 }
 
-impl State {
-    pub fn read(file: &Path) -> io::Result<Option<State>> {
-        let Some(text) = read(file)? else {
+impl ShimState {
+    pub fn read(file: &Path) -> io::Result<Option<ShimState>> {
+        let Some(text) = read_if_exists(file)? else {
             return Ok(None);
         };
-        let missing = || io::Error::new(io::ErrorKind::InvalidData, "shim and task are missing");
-        State::parse(&text).ok_or_else(missing).map(Some)
+        let invalid = || io::Error::new(io::ErrorKind::InvalidData, "shim and task are missing");
+        ShimState::parse(&text).ok_or_else(invalid).map(Some)
     }
 
     /// `None` when it does not name shim and task.
-    pub fn parse(text: &str) -> Option<State> {
-        let lines = lines(text);
-        let recorded = |key: &str| lines.get(key).and_then(|it| Recorded::parse(it));
-        Some(State {
-            shim: recorded("shim")?,
-            init: recorded("init"),
-            task: recorded("task")?,
-            started_ms: number(&lines, "started_ms").unwrap_or(0),
+    pub fn parse(text: &str) -> Option<ShimState> {
+        let entries = parse_key_values(text);
+        let process = |key: &str| entries.get(key).and_then(|it| ProcessIdentity::parse(it));
+        Some(ShimState {
+            shim: process("shim")?,
+            init: process("init"),
+            task: process("task")?,
+            started_ms: parse_number(&entries, "started_ms").unwrap_or(0),
         })
     }
 }
@@ -104,11 +104,11 @@ pub(crate) struct ExitFile {
 
 impl ExitFile {
     pub fn read(file: &Path) -> io::Result<Option<ExitFile>> {
-        let Some(text) = read(file)? else {
+        let Some(text) = read_if_exists(file)? else {
             return Ok(None);
         };
-        let lines = lines(&text);
-        let status = match (lines.get("status"), lines.get("failed")) {
+        let entries = parse_key_values(&text);
+        let status = match (entries.get("status"), entries.get("failed")) {
             (_, Some(text)) => Err((*text).to_owned()),
             (Some(text), None) => Ok(text.parse().map_err(|_| {
                 io::Error::new(io::ErrorKind::InvalidData, "status is not a number")
@@ -120,29 +120,29 @@ impl ExitFile {
                 ));
             }
         };
-        let is_set = |key: &str| lines.get(key).is_some_and(|it| *it == "1");
+        let is_set = |key: &str| entries.get(key).is_some_and(|it| *it == "1");
         Ok(Some(ExitFile {
             status,
             killed: is_set("killed"),
             completion: is_set("completion"),
-            finished_ms: number(&lines, "finished_ms").unwrap_or(0),
+            finished_ms: parse_number(&entries, "finished_ms").unwrap_or(0),
         }))
     }
 }
 
-fn read(file: &Path) -> io::Result<Option<String>> {
+fn read_if_exists(file: &Path) -> io::Result<Option<String>> {
     match fs::read_to_string(file) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         other => other.map(Some),
     }
 }
 
-fn lines(text: &str) -> BTreeMap<&str, &str> {
+fn parse_key_values(text: &str) -> BTreeMap<&str, &str> {
     text.lines().filter_map(|it| it.split_once('=')).collect()
 }
 
-fn number(lines: &BTreeMap<&str, &str>, key: &str) -> Option<u64> {
-    lines.get(key)?.parse().ok()
+fn parse_number(entries: &BTreeMap<&str, &str>, key: &str) -> Option<u64> {
+    entries.get(key)?.parse().ok()
 }
 
 /// When a process started, in clock ticks since boot: field 22 of its `stat`. A zombie is as
@@ -162,7 +162,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nul_bytes_are_refused_by_name() {
+    fn nul_byte_error_names_the_key() {
         let mut spec = SpecWriter::new();
         spec.put("env", "A=1").put("arg", "a\0b");
         assert_eq!(
@@ -172,14 +172,14 @@ mod tests {
     }
 
     #[test]
-    fn a_process_is_told_from_a_later_one_of_its_number() {
+    fn start_time_detects_pid_reuse() {
         let pid = std::process::id() as i32;
         let start = start_time(pid).unwrap_or(0);
-        assert!(Recorded { pid, start }.is_alive());
+        assert!(ProcessIdentity { pid, start_time: start }.is_alive());
         assert!(
-            !Recorded {
+            !ProcessIdentity {
                 pid,
-                start: start + 1
+                start_time: start + 1
             }
             .is_alive()
         );

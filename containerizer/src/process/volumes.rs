@@ -1,153 +1,153 @@
 //! Volumes of process tasks: bind mounts in the task's mount namespace, or links in the
 //! sandbox where there is no such namespace.
 
-use super::{Failure, protocol::SpecWriter};
+use super::{LaunchError, protocol::SpecWriter};
 use crate::{
-    blocking_io::{MAX_MOUNTS, patiently},
+    blocking_io::{MAX_MOUNTS, run_blocking_with_timeout},
     spec::ContainerSpec,
-    sandbox_paths::{self, Place, View},
+    sandbox_paths::{self, ResolvedPath, SandboxView},
 };
 use std::{
     fs,
     path::{Path, PathBuf},
 };
-use tepui_beneath::Beneath;
+use tepui_beneath::SafeDir;
 use tepui_model::wire;
 
 /// A folder or a file that the task sees at another place.
-struct Bind {
+struct BindMount {
     from: PathBuf,
     to: PathBuf,
     read_only: bool,
 }
 
 /// Where a volume comes from.
-enum Source {
+enum VolumeSource {
     /// A path of the machine: the operator's, or one that the framework named.
     Host(PathBuf),
     /// Where the task writes.
-    Place(Place),
+    Sandbox(ResolvedPath),
 }
 
-impl Source {
+impl VolumeSource {
     fn path(&self) -> PathBuf {
         match self {
-            Source::Host(path) => path.clone(),
-            Source::Place(place) => place.path(),
+            VolumeSource::Host(path) => path.clone(),
+            VolumeSource::Sandbox(resolved) => resolved.path(),
         }
     }
 
-    fn is_folder(&self) -> Result<bool, Failure> {
-        let is_folder = match self {
-            Source::Host(path) => fs::metadata(path).map(|it| it.is_dir()),
-            Source::Place(it) => Beneath::open(&it.top)
-                .and_then(|top| top.is_folder(&it.below))
+    fn is_dir(&self) -> Result<bool, LaunchError> {
+        let is_dir = match self {
+            VolumeSource::Host(path) => fs::metadata(path).map(|it| it.is_dir()),
+            VolumeSource::Sandbox(it) => SafeDir::open(&it.root)
+                .and_then(|root| root.is_dir(&it.relative))
                 .map_err(Into::into),
         };
-        is_folder.map_err(|error| failed(&self.path(), &error))
+        is_dir.map_err(|error| volume_error(&self.path(), &error))
     }
 }
 
 /// Puts every volume of the task. A disk that does not answer keeps no other task waiting.
-pub(super) async fn put(
+pub(super) async fn put_volumes(
     mut out: SpecWriter,
     spec: &ContainerSpec,
     mount_namespace: bool,
-) -> Result<SpecWriter, Failure> {
+) -> Result<SpecWriter, LaunchError> {
     let container = spec.container.as_ref();
     if spec.volumes.is_empty() && container.is_none_or(|it| it.volumes.is_empty()) {
-        put_all(&mut out, spec, mount_namespace)?;
+        put_volumes_blocking(&mut out, spec, mount_namespace)?;
         return Ok(out);
     }
     let spec = spec.clone();
-    let put = move || put_all(&mut out, &spec, mount_namespace).map(|()| out);
-    patiently(put)
+    let put = move || put_volumes_blocking(&mut out, &spec, mount_namespace).map(|()| out);
+    run_blocking_with_timeout(put)
         .await
-        .unwrap_or_else(|error| Err(Failure::runtime(error)))
+        .unwrap_or_else(|error| Err(LaunchError::runtime(error)))
 }
 
-fn put_all(
+fn put_volumes_blocking(
     out: &mut SpecWriter,
     spec: &ContainerSpec,
     mount_namespace: bool,
-) -> Result<(), Failure> {
+) -> Result<(), LaunchError> {
     let mut binds = Vec::new();
-    collect(&mut binds, spec, mount_namespace)?;
+    collect_binds(&mut binds, spec, mount_namespace)?;
     if binds.len() > MAX_MOUNTS {
-        return Err(Failure::invalid(format!(
+        return Err(LaunchError::invalid(format!(
             "its volumes come to {} mounts, with those within one another: expected at most {MAX_MOUNTS}",
             binds.len()
         )));
     }
     // The outer ones first: they would cover those within them.
-    binds.sort_by_key(|it: &Bind| it.to.components().count());
-    for folder in folders(spec) {
-        out.put("beneath", folder);
+    binds.sort_by_key(|bind: &BindMount| bind.to.components().count());
+    for dir in task_writable_dirs(spec) {
+        out.put("beneath", dir);
     }
-    for (at, it) in binds.iter().enumerate() {
-        let within = |outer: &Bind| {
-            let below = it.to.strip_prefix(&outer.to).ok()?;
-            (below != Path::new("")).then(|| outer.from.join(below))
+    for (index, bind) in binds.iter().enumerate() {
+        let path_in_outer = |outer: &BindMount| {
+            let relative = bind.to.strip_prefix(&outer.to).ok()?;
+            (relative != Path::new("")).then(|| outer.from.join(relative))
         };
-        if let Some(place) = binds[..at].iter().rev().find_map(within)
-            && !make(spec, &place)?
+        if let Some(mount_point) = binds[..index].iter().rev().find_map(path_in_outer)
+            && !ensure_mount_point(spec, &mount_point)?
         {
-            let (to, place) = (it.to.display(), place.display());
-            return Err(Failure::invalid(format!(
-                "volume at {to}: it is within another volume, so {place} must exist"
+            let (to, mount_point) = (bind.to.display(), mount_point.display());
+            return Err(LaunchError::invalid(format!(
+                "volume at {to}: it is within another volume, so {mount_point} must exist"
             )));
         }
-        out.put("bind", if it.read_only { "ro" } else { "rw" })
-            .put("from", &it.from)
-            .put("to", &it.to);
+        out.put("bind", if bind.read_only { "ro" } else { "rw" })
+            .put("from", &bind.from)
+            .put("to", &bind.to);
     }
     Ok(())
 }
 
-fn collect(
-    binds: &mut Vec<Bind>,
+fn collect_binds(
+    binds: &mut Vec<BindMount>,
     spec: &ContainerSpec,
     mount_namespace: bool,
-) -> Result<(), Failure> {
+) -> Result<(), LaunchError> {
     for (host, container, read_only) in &spec.volumes {
-        let source = Source::Host(host.clone());
-        one(binds, spec, mount_namespace, &source, container, *read_only)?;
+        let source = VolumeSource::Host(host.clone());
+        add_volume(binds, spec, mount_namespace, &source, container, *read_only)?;
     }
     let Some(container) = &spec.container else {
         return Ok(());
     };
-    let view = View::new(&spec.sandbox, &spec.volumes).map_err(Failure::invalid)?;
+    let view = SandboxView::new(&spec.sandbox, &spec.volumes).map_err(LaunchError::invalid)?;
     for volume in &container.volumes {
         let host = host_path(volume).ok_or_else(|| {
-            Failure::invalid(format!(
+            LaunchError::invalid(format!(
                 "volume at {}: only paths of the machine and of the sandbox can be volumes of processes",
                 volume.container_path
             ))
         })?;
         let mut read_only = volume.mode() == wire::volume::Mode::Ro;
-        let mut within = Vec::new();
+        let mut nested = Vec::new();
         let source = if Path::new(host).is_absolute() {
-            Source::Host(host.into())
+            VolumeSource::Host(host.into())
         } else {
             // A relative host path is below the sandbox, and comes into being there.
-            let mut place = view.resolve(host).map_err(Failure::invalid)?;
-            let made = place.make();
-            made.map_err(|error| failed(&place.path(), &error))?;
-            read_only |= place.read_only;
-            within = std::mem::take(&mut place.within);
-            Source::Place(place)
+            let mut resolved = view.resolve(host).map_err(LaunchError::invalid)?;
+            let created = resolved.ensure_dir();
+            created.map_err(|error| volume_error(&resolved.path(), &error))?;
+            read_only |= resolved.read_only;
+            nested = std::mem::take(&mut resolved.nested_volumes);
+            VolumeSource::Sandbox(resolved)
         };
         let path = &volume.container_path;
-        one(binds, spec, mount_namespace, &source, path, read_only)?;
+        add_volume(binds, spec, mount_namespace, &source, path, read_only)?;
         if binds.len() > MAX_MOUNTS {
             return Ok(());
         }
         // Without mounts there are links in that folder already.
-        for it in within.iter().filter(|_| mount_namespace) {
-            let at = spec.sandbox.join(path).join(&it.at);
-            binds.push(Bind {
-                from: it.folder.clone(),
-                to: at,
+        for it in nested.iter().filter(|_| mount_namespace) {
+            let target = spec.sandbox.join(path).join(&it.mount_point);
+            binds.push(BindMount {
+                from: it.host_dir.clone(),
+                to: target,
                 read_only: read_only || it.read_only,
             });
         }
@@ -165,87 +165,87 @@ fn host_path(volume: &wire::Volume) -> Option<&str> {
     })
 }
 
-fn one(
-    binds: &mut Vec<Bind>,
+fn add_volume(
+    binds: &mut Vec<BindMount>,
     spec: &ContainerSpec,
     mount_namespace: bool,
-    source: &Source,
-    container: &str,
+    source: &VolumeSource,
+    container_path: &str,
     read_only: bool,
-) -> Result<(), Failure> {
-    let is_folder = source.is_folder()?;
-    let relative = !Path::new(container).is_absolute();
-    let target = if relative {
-        inside(&spec.sandbox, container)?
+) -> Result<(), LaunchError> {
+    let is_dir = source.is_dir()?;
+    let is_relative = !Path::new(container_path).is_absolute();
+    let target = if is_relative {
+        path_in_sandbox(&spec.sandbox, container_path)?
     } else {
-        Place::of(PathBuf::from(container))
+        ResolvedPath::from_root(PathBuf::from(container_path))
     };
     let to = target.path();
     if mount_namespace {
-        if relative {
-            let made = match is_folder {
-                true => target.make(),
-                false => target.make_file(),
+        if is_relative {
+            let created = match is_dir {
+                true => target.ensure_dir(),
+                false => target.ensure_file(),
             };
-            made.map_err(|error| failed(&to, &error))?;
+            created.map_err(|error| volume_error(&to, &error))?;
         } else if !to.exists() {
-            return Err(Failure::invalid(format!(
-                "volume at {container}: an absolute path must exist on the agent"
+            return Err(LaunchError::invalid(format!(
+                "volume at {container_path}: an absolute path must exist on the agent"
             )));
         }
-        binds.push(Bind {
+        binds.push(BindMount {
             from: source.path(),
             to,
             read_only,
         });
         return Ok(());
     }
-    if !relative || read_only {
-        return Err(Failure::invalid(format!(
-            "volume at {container}: absolute and read-only volumes of processes need mount \
+    if !is_relative || read_only {
+        return Err(LaunchError::invalid(format!(
+            "volume at {container_path}: absolute and read-only volumes of processes need mount \
              namespaces, which this agent has not"
         )));
     }
     // An empty folder gives way to the link; with anything in it, it would hide the volume, and
     // the task would write beside it.
-    Beneath::open(&spec.sandbox)
-        .and_then(|it| it.symlink(Path::new(container), &source.path()))
-        .map_err(|error| failed(&to, &error))
+    SafeDir::open(&spec.sandbox)
+        .and_then(|it| it.symlink(Path::new(container_path), &source.path()))
+        .map_err(|error| volume_error(&to, &error))
 }
 
 /// A path below the sandbox, if it is one.
-fn inside(sandbox: &Path, path: &str) -> Result<Place, Failure> {
-    match sandbox_paths::normal(Path::new(path)).filter(|_| !path.is_empty()) {
-        Some(below) => Ok(Place {
-            below,
-            ..Place::of(sandbox.to_owned())
+fn path_in_sandbox(sandbox: &Path, path: &str) -> Result<ResolvedPath, LaunchError> {
+    match sandbox_paths::normalize(Path::new(path)).filter(|_| !path.is_empty()) {
+        Some(relative) => Ok(ResolvedPath {
+            relative,
+            ..ResolvedPath::from_root(sandbox.to_owned())
         }),
-        None => Err(Failure::invalid(format!(
+        None => Err(LaunchError::invalid(format!(
             "volume path {path:?} must stay inside the sandbox"
         ))),
     }
 }
 
 /// The folders that the task writes to: there may be links in them at any moment.
-fn folders(spec: &ContainerSpec) -> impl Iterator<Item = &PathBuf> {
-    let volumes = spec.volumes.iter().map(|(folder, ..)| folder);
+fn task_writable_dirs(spec: &ContainerSpec) -> impl Iterator<Item = &PathBuf> {
+    let volumes = spec.volumes.iter().map(|(dir, ..)| dir);
     volumes.chain([&spec.sandbox])
 }
 
 /// Makes a folder in the sandbox or in one of its volumes. Whether there is something.
-fn make(spec: &ContainerSpec, path: &Path) -> Result<bool, Failure> {
-    let place = folders(spec).find_map(|it| Some((it, path.strip_prefix(it).ok()?)));
-    let Some((top, below)) = place else {
+fn ensure_mount_point(spec: &ContainerSpec, path: &Path) -> Result<bool, LaunchError> {
+    let resolved = task_writable_dirs(spec).find_map(|it| Some((it, path.strip_prefix(it).ok()?)));
+    let Some((root, relative)) = resolved else {
         return Ok(path.exists());
     };
-    let place = Place {
-        below: below.to_owned(),
-        ..Place::of(top.clone())
+    let resolved = ResolvedPath {
+        relative: relative.to_owned(),
+        ..ResolvedPath::from_root(root.clone())
     };
-    let made = place.make();
-    made.map_err(|error| failed(path, &error)).map(|()| true)
+    let created = resolved.ensure_dir();
+    created.map_err(|error| volume_error(path, &error)).map(|()| true)
 }
 
-fn failed(path: &Path, error: &dyn std::fmt::Display) -> Failure {
-    Failure::runtime(format!("volume {}: {error}", path.display()))
+fn volume_error(path: &Path, error: &dyn std::fmt::Display) -> LaunchError {
+    LaunchError::runtime(format!("volume {}: {error}", path.display()))
 }

@@ -11,17 +11,18 @@ use std::{
     time::Duration,
 };
 use tepui_containerizer::{
-    Amounts, Config, ContainerEvent, ContainerSpec, Containerizer, DockerConfig, Kind, LogBounds,
-    ProcessConfig, Started, Termination, ownership_label, sandbox,
+    ContainerEvent, ContainerSpec, Containerizer, ContainerizerConfig, ContainerizerKind,
+    DockerConfig, LogLimits, ProcessConfig, ResourceAmounts, StartedContainer, Termination,
+    ownership_label, sandbox,
 };
 use tepui_model::wire;
 use tokio::sync::mpsc;
 
 /// Longest wait for anything; a condition that takes this long will not come.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The shim, built once.
-pub fn shim() -> PathBuf {
+pub fn shim_path() -> PathBuf {
     static SHIM: OnceLock<PathBuf> = OnceLock::new();
     SHIM.get_or_init(|| {
         let test = std::env::current_exe().expect("path of this test");
@@ -44,7 +45,7 @@ pub fn shim() -> PathBuf {
 }
 
 /// Where cgroups of version 2 are, also beside those of version 1.
-pub fn unified() -> PathBuf {
+pub fn cgroup2_mount() -> PathBuf {
     let mounts = ["/sys/fs/cgroup/unified", "/sys/fs/cgroup"].map(PathBuf::from);
     let mut unified = mounts.into_iter();
     unified
@@ -53,7 +54,7 @@ pub fn unified() -> PathBuf {
 }
 
 /// The test image, made once; fails loudly without an engine.
-pub fn image() -> &'static str {
+pub fn test_image() -> &'static str {
     static IMAGE: OnceLock<()> = OnceLock::new();
     IMAGE.get_or_init(|| {
         let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/test-image.sh");
@@ -66,44 +67,46 @@ pub fn image() -> &'static str {
     "tepui-test:1"
 }
 
-pub struct World {
-    pub work: tempfile::TempDir,
-    pub config: Config,
+pub struct TestEnv {
+    pub work_dir: tempfile::TempDir,
+    pub config: ContainerizerConfig,
     pub containerizer: Containerizer,
     pub events: mpsc::Receiver<ContainerEvent>,
 }
 
-impl World {
-    pub async fn new() -> World {
-        World::with(|_| {}).await
+impl TestEnv {
+    pub async fn new() -> TestEnv {
+        TestEnv::with_config(|_| {}).await
     }
 
-    pub async fn with(change: impl FnOnce(&mut Config)) -> World {
-        let work = tempfile::tempdir().expect("a temporary directory");
+    pub async fn with_config(configure: impl FnOnce(&mut ContainerizerConfig)) -> TestEnv {
+        let work_dir = tempfile::tempdir().expect("a temporary directory");
         // Task users have to get through to their sandboxes.
         let mode = std::os::unix::fs::PermissionsExt::from_mode(0o755);
-        std::fs::set_permissions(work.path(), mode).expect("chmod");
-        let runtime = work.path().join("containers");
-        let owner = ownership_label::of(work.path()).expect("owner");
-        let mut config = Config::new(runtime, owner);
+        std::fs::set_permissions(work_dir.path(), mode).expect("chmod");
+        let runtime = work_dir.path().join("containers");
+        let owner = ownership_label::for_work_dir(work_dir.path()).expect("owner");
+        let mut config = ContainerizerConfig::new(runtime, owner);
         config.process = Some(ProcessConfig {
-            shim: shim(),
+            shim: shim_path(),
             cgroups_root: "tepui-test".into(),
             ..ProcessConfig::default()
         });
         config.docker = Some(DockerConfig::default());
-        config.logs = LogBounds::default();
-        change(&mut config);
-        let (containerizer, events) = World::start(&config).await;
-        World {
-            work,
+        config.logs = LogLimits::default();
+        configure(&mut config);
+        let (containerizer, events) = TestEnv::start(&config).await;
+        TestEnv {
+            work_dir,
             config,
             containerizer,
             events,
         }
     }
 
-    async fn start(config: &Config) -> (Containerizer, mpsc::Receiver<ContainerEvent>) {
+    async fn start(
+        config: &ContainerizerConfig,
+    ) -> (Containerizer, mpsc::Receiver<ContainerEvent>) {
         let (sender, events) = mpsc::channel(64);
         let containerizer = Containerizer::new(config.clone(), sender)
             .await
@@ -114,16 +117,16 @@ impl World {
     /// What `kill -9` of an agent and its restart come to, seen from here.
     pub async fn restart(&mut self) {
         self.containerizer.detach();
-        let (containerizer, events) = World::start(&self.config).await;
+        let (containerizer, events) = TestEnv::start(&self.config).await;
         self.containerizer = containerizer;
         self.events = events;
     }
 
-    pub fn spec(&self, kind: Kind, id: &str, command: &str) -> ContainerSpec {
-        let container = (kind == Kind::Docker).then(|| wire::ContainerInfo {
+    pub fn spec(&self, kind: ContainerizerKind, id: &str, command: &str) -> ContainerSpec {
+        let container = (kind == ContainerizerKind::Docker).then(|| wire::ContainerInfo {
             r#type: wire::container_info::Type::Docker as i32,
             docker: Some(wire::container_info::DockerInfo {
-                image: image().into(),
+                image: test_image().into(),
                 network: Some(wire::container_info::docker_info::Network::Host as i32),
                 ..Default::default()
             }),
@@ -132,7 +135,7 @@ impl World {
         // Docker container names are shared by all tests of this machine.
         let id = format!("{id}-{}", &self.config.owner[..8]);
         ContainerSpec {
-            sandbox: sandbox::path(self.work.path(), "S0", "F0", &id, &id),
+            sandbox: sandbox::path(self.work_dir.path(), "S0", "F0", &id, &id),
             container_id: id,
             framework_id: "F0".into(),
             executor_id: "t".into(),
@@ -143,10 +146,10 @@ impl World {
                 ..Default::default()
             },
             container,
-            amounts: Amounts {
+            amounts: ResourceAmounts {
                 cpus: 1.0,
                 mem: 64.0,
-                ..Amounts::default()
+                ..ResourceAmounts::default()
             },
             user: None,
             environment: vec![("FROM_AGENT".into(), "yes".into())],
@@ -161,22 +164,22 @@ impl World {
         }
     }
 
-    pub async fn next(&mut self) -> ContainerEvent {
-        tokio::time::timeout(PATIENCE, self.events.recv())
+    pub async fn next_event(&mut self) -> ContainerEvent {
+        tokio::time::timeout(WAIT_TIMEOUT, self.events.recv())
             .await
             .expect("an event in time")
             .expect("the containerizer lives")
     }
 
-    pub async fn started(&mut self) -> Started {
-        match self.next().await {
-            ContainerEvent::Started { started, .. } => started,
+    pub async fn wait_started(&mut self) -> StartedContainer {
+        match self.next_event().await {
+            ContainerEvent::StartedContainer { started, .. } => started,
             other => panic!("not a start: {other:?}"),
         }
     }
 
-    pub async fn exited(&mut self) -> Termination {
-        match self.next().await {
+    pub async fn wait_exited(&mut self) -> Termination {
+        match self.next_event().await {
             ContainerEvent::Exited { termination, .. } => termination,
             other => panic!("not an end: {other:?}"),
         }
@@ -185,19 +188,19 @@ impl World {
     /// Launches and waits for start and end.
     pub async fn run(&mut self, spec: &ContainerSpec) -> Termination {
         self.launch(spec).await;
-        self.exited().await
+        self.wait_exited().await
     }
 
-    pub async fn launch(&mut self, spec: &ContainerSpec) -> Started {
+    pub async fn launch(&mut self, spec: &ContainerSpec) -> StartedContainer {
         self.containerizer
             .launch(spec.clone())
             .await
             .expect("launch");
-        self.started().await
+        self.wait_started().await
     }
 }
 
-impl Drop for World {
+impl Drop for TestEnv {
     fn drop(&mut self) {
         self.containerizer.detach();
         let owner = self.config.owner.clone();
@@ -229,8 +232,12 @@ impl Drop for World {
         for controller in [
             "cpu", "cpuacct", "memory", "pids", "devices", "unified", ".",
         ] {
-            let ours = root.join(controller).join("tepui-test").join(&owner);
-            for group in std::fs::read_dir(&ours).into_iter().flatten().flatten() {
+            let owner_dir = root.join(controller).join("tepui-test").join(&owner);
+            for group in std::fs::read_dir(&owner_dir)
+                .into_iter()
+                .flatten()
+                .flatten()
+            {
                 let deadline = std::time::Instant::now() + Duration::from_secs(5);
                 while group.path().is_dir()
                     && std::fs::remove_dir(group.path()).is_err()
@@ -239,25 +246,25 @@ impl Drop for World {
                     std::thread::yield_now();
                 }
             }
-            let _ = std::fs::remove_dir(ours);
+            let _ = std::fs::remove_dir(owner_dir);
         }
     }
 }
 
 /// Seconds that a container has used of the processors.
-pub fn used(usage: &wire::ResourceStatistics) -> f64 {
+pub fn cpu_seconds(usage: &wire::ResourceStatistics) -> f64 {
     usage.cpus_user_time_secs.unwrap_or(0.0) + usage.cpus_system_time_secs.unwrap_or(0.0)
 }
 
 /// Waits until a condition holds.
-pub async fn eventually(what: &str, condition: impl Fn() -> bool) {
+pub async fn eventually(description: &str, condition: impl Fn() -> bool) {
     let wait = async {
         while !condition() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    if tokio::time::timeout(PATIENCE, wait).await.is_err() {
-        panic!("never: {what}");
+    if tokio::time::timeout(WAIT_TIMEOUT, wait).await.is_err() {
+        panic!("never: {description}");
     }
 }
 
@@ -273,9 +280,9 @@ pub fn is_running(marker: &str) -> bool {
         .flatten()
         .filter(|it| it.file_name().to_string_lossy().parse::<u32>().is_ok())
         .any(|it| {
-            let line = std::fs::read(it.path().join("cmdline")).unwrap_or_default();
-            String::from_utf8_lossy(&line)
+            let cmdline = std::fs::read(it.path().join("cmdline")).unwrap_or_default();
+            String::from_utf8_lossy(&cmdline)
                 .split('\0')
-                .any(|word| word == marker)
+                .any(|arg| arg == marker)
         })
 }

@@ -20,35 +20,35 @@ use std::{
 };
 
 /// What the registry says to those who are not let in.
-pub const REFUSAL: &str = "the librarian does not know you";
-const USER: &str = "reader:s3cret:word";
+pub const UNAUTHORIZED_MESSAGE: &str = "the librarian does not know you";
+const CREDENTIALS: &str = "reader:s3cret:word";
 
-pub struct Registry {
+pub struct MockRegistry {
     /// Reference of the one image.
     pub image: String,
     host: String,
-    shelf: Arc<Shelf>,
+    store: Arc<ImageStore>,
 }
 
-struct Shelf {
+struct ImageStore {
     manifest: Vec<u8>,
     blobs: HashMap<String, Vec<u8>>,
     manifests_served: AtomicUsize,
 }
 
-impl Registry {
+impl MockRegistry {
     /// A `config.json` that opens it.
-    pub fn config(&self) -> String {
+    pub fn docker_config(&self) -> String {
         format!(
             r#"{{"auths": {{"{}": {{"auth": "{}"}}}}}}"#,
             self.host,
-            STANDARD.encode(USER)
+            STANDARD.encode(CREDENTIALS)
         )
     }
 
     /// How many manifests were given out.
-    pub fn pulls(&self) -> usize {
-        self.shelf.manifests_served.load(Ordering::SeqCst)
+    pub fn pull_count(&self) -> usize {
+        self.store.manifests_served.load(Ordering::SeqCst)
     }
 }
 
@@ -69,7 +69,7 @@ fn digest(bytes: &[u8]) -> String {
 }
 
 /// Serves a copy of an image of the engine.
-pub async fn start(image: &str) -> Registry {
+pub async fn start(image: &str) -> MockRegistry {
     let saved = Command::new("docker")
         .args(["save", image])
         .output()
@@ -106,36 +106,38 @@ pub async fn start(image: &str) -> Registry {
             "digest": digest(&layer),
         }],
     });
-    let shelf = Arc::new(Shelf {
+    let store = Arc::new(ImageStore {
         manifest: manifest.to_string().into_bytes(),
         blobs: HashMap::from([(digest(&config), config), (digest(&layer), layer)]),
         manifests_served: AtomicUsize::new(0),
     });
     let routes = Router::new()
         .route("/v2/", get(ping))
-        .route("/v2/private/bb/manifests/{tag}", get(manifest_of))
-        .route("/v2/private/bb/blobs/{digest}", get(blob))
-        .with_state(shelf.clone());
+        .route("/v2/private/bb/manifests/{tag}", get(get_manifest))
+        .route("/v2/private/bb/blobs/{digest}", get(get_blob))
+        .with_state(store.clone());
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0")
         .await
         .expect("bind");
     let host = listener.local_addr().expect("address").to_string();
     // Ends with the test's runtime.
     tokio::spawn(async move { axum::serve(listener, routes).await });
-    Registry {
+    MockRegistry {
         image: format!("{host}/private/bb:1"),
         host,
-        shelf,
+        store,
     }
 }
 
-fn admit(headers: &HeaderMap) -> Result<(), Box<Response>> {
-    let wanted = format!("Basic {}", STANDARD.encode(USER));
+fn authenticate(headers: &HeaderMap) -> Result<(), Box<Response>> {
+    let expected = format!("Basic {}", STANDARD.encode(CREDENTIALS));
     let given = headers.get(header::AUTHORIZATION);
-    if given.is_some_and(|it| it.as_bytes() == wanted.as_bytes()) {
+    if given.is_some_and(|it| it.as_bytes() == expected.as_bytes()) {
         return Ok(());
     }
-    let body = format!(r#"{{"errors": [{{"code": "UNAUTHORIZED", "message": "{REFUSAL}"}}]}}"#);
+    let body = format!(
+        r#"{{"errors": [{{"code": "UNAUTHORIZED", "message": "{UNAUTHORIZED_MESSAGE}"}}]}}"#
+    );
     let headers = [
         (header::WWW_AUTHENTICATE, "Basic realm=\"library\""),
         (header::CONTENT_TYPE, "application/json"),
@@ -146,17 +148,17 @@ fn admit(headers: &HeaderMap) -> Result<(), Box<Response>> {
 }
 
 async fn ping(headers: HeaderMap) -> Response {
-    match admit(&headers) {
+    match authenticate(&headers) {
         Ok(()) => "{}".into_response(),
-        Err(refusal) => *refusal,
+        Err(rejection) => *rejection,
     }
 }
 
-async fn manifest_of(State(shelf): State<Arc<Shelf>>, headers: HeaderMap) -> Response {
-    if let Err(refusal) = admit(&headers) {
-        return *refusal;
+async fn get_manifest(State(store): State<Arc<ImageStore>>, headers: HeaderMap) -> Response {
+    if let Err(rejection) = authenticate(&headers) {
+        return *rejection;
     }
-    shelf.manifests_served.fetch_add(1, Ordering::SeqCst);
+    store.manifests_served.fetch_add(1, Ordering::SeqCst);
     let headers = [
         (
             header::CONTENT_TYPE,
@@ -164,21 +166,21 @@ async fn manifest_of(State(shelf): State<Arc<Shelf>>, headers: HeaderMap) -> Res
         ),
         (
             header::HeaderName::from_static("docker-content-digest"),
-            digest(&shelf.manifest),
+            digest(&store.manifest),
         ),
     ];
-    (headers, shelf.manifest.clone()).into_response()
+    (headers, store.manifest.clone()).into_response()
 }
 
-async fn blob(
-    State(shelf): State<Arc<Shelf>>,
+async fn get_blob(
+    State(store): State<Arc<ImageStore>>,
     Path(digest): Path<String>,
     headers: HeaderMap,
 ) -> Response {
-    if let Err(refusal) = admit(&headers) {
-        return *refusal;
+    if let Err(rejection) = authenticate(&headers) {
+        return *rejection;
     }
-    match shelf.blobs.get(&digest) {
+    match store.blobs.get(&digest) {
         Some(content) => content.clone().into_response(),
         None => StatusCode::NOT_FOUND.into_response(),
     }

@@ -1,7 +1,7 @@
 //! What answers at the port: requests go to `tepui_chronos_machine::api`, and what that leaves to the process is done
 //! here.
 
-use crate::{config::Config, metrics};
+use crate::{config::ChronosConfig, metrics};
 use axum::{Router, body::HttpBody as _, extract::Request, response::Response};
 use bytes::Bytes;
 use http::{StatusCode, request::Parts};
@@ -9,75 +9,81 @@ use include_dir::{Dir, include_dir};
 use serde_json::{Value, json};
 use std::sync::{Arc, LazyLock};
 use tepui_chronos_machine::{
-    Jobs, Settings,
+    ChronosScheduler, ChronosSettings,
     api::{
-        self, Handled, Present, Then,
-        ui_stream::{self, Scene},
+        self, ChronosApiAction, ChronosSnapshot, ReplyToResponse,
+        ui_stream::{self, StreamContext},
     },
-    command::Ask,
-    state::View,
+    command::ChronosCommand,
+    state::ChronosView,
 };
 use tepui_driver::{
-    Handle,
+    SchedulerHandle,
     api::{
-        Doors, cluster_proxy,
-        response::{pack, reword, size},
-        web_ui::Face,
-        change_stream::{self, Told},
+        SchedulerApi,
+        change_stream::{self, ViewRenderer},
+        cluster_proxy,
+        response::{body_size, encode_response, text_error_to_json},
+        web_ui::WebUi,
     },
     machine::Timestamp,
-    metrics::{CONTENT_TYPE, Traffic},
-    process::{Port, Program as _},
+    metrics::{CONTENT_TYPE, HttpMetrics},
+    process::{SchedulerProgram as _, ServerContext},
 };
 use tepui_operator_api::Api;
 use tepui_server::{
     body,
-    web_ui::Pages,
-    listener::Stop,
-    respond::{self, Shape},
-    common_endpoints::disk,
+    common_endpoints::run_blocking,
+    listener::ShutdownSignal,
+    respond::{self, ResponseOptions},
     system,
+    web_ui::EmbeddedAssets,
 };
 
-static BUILT: Dir = include_dir!("$CARGO_MANIFEST_DIR/../../web/dist/jobs");
-static PAGES: LazyLock<Pages> = LazyLock::new(|| {
+static UI_DIST: Dir = include_dir!("$CARGO_MANIFEST_DIR/../../web/dist/jobs");
+static UI_ASSETS: LazyLock<EmbeddedAssets> = LazyLock::new(|| {
     let page = include_str!("../../../web/dist/jobs/index.html");
-    Pages::new(&BUILT, page)
+    EmbeddedAssets::new(&UI_DIST, page)
 });
 
 /// Parts of the process that all requests share.
-struct App {
-    doors: Doors<Jobs>,
-    settings: Settings,
+struct ChronosApiState {
+    api: SchedulerApi<ChronosScheduler>,
+    settings: ChronosSettings,
     /// The masters, for what is not a scheduler's business.
     cluster: Api,
     has_mail: bool,
-    traffic: Traffic,
-    stop: Stop,
+    http_metrics: HttpMetrics,
+    shutdown: ShutdownSignal,
 }
 
 /// The router of the port; owners are told what happens from now on.
-pub(crate) fn router(config: Config, port: Port<Jobs>) -> Router {
-    let settings = config.settings(&port.url);
-    let face = Face::new(&PAGES, config.surroundings(), port.address, config.name());
-    let people = settings.webui_url.clone();
-    let app = Arc::new(App {
-        doors: port.doors,
+pub(crate) fn router(config: ChronosConfig, context: ServerContext<ChronosScheduler>) -> Router {
+    let settings = config.settings(&context.url);
+    let web_ui = WebUi::new(
+        &UI_ASSETS,
+        config.process_config(),
+        context.address,
+        config.framework_name(),
+    );
+    let webui_url = settings.webui_url.clone();
+    let state = Arc::new(ChronosApiState {
+        api: context.api,
         settings,
-        cluster: port.cluster,
-        has_mail: config.notices.has_mail(),
-        traffic: Traffic::default(),
-        stop: port.stop,
+        cluster: context.cluster,
+        has_mail: config.notifier.has_mail(),
+        http_metrics: HttpMetrics::default(),
+        shutdown: context.stop,
     });
-    let (own, jobs) = (app.clone(), app.handle().clone());
+    let (background, scheduler) = (state.clone(), state.handle().clone());
     tokio::spawn(async move {
         tokio::select! {
-            () = own.traffic.follow() => {}
-            () = config.notices.follow(jobs, people) => {}
-            () = own.stop.stopped() => {}
+            () = background.http_metrics.run_ticker() => {}
+            () = config.notifier.run(scheduler, webui_url) => {}
+            () = background.shutdown.stopped() => {}
         }
     });
-    face.router(move |request| answer(app.clone(), request))
+    web_ui.router(move |request| handle_request(state.clone(), request))
 }
 
 fn now() -> Timestamp {
@@ -87,66 +93,66 @@ fn now() -> Timestamp {
 
 /// What pages are told of jobs.
 #[derive(Clone, Copy)]
-struct Browsed {
+struct JobListRenderer {
     has_mail: bool,
 }
 
-impl Told<View> for Browsed {
-    fn page(&self, view: &View, is_past: bool) -> Vec<u8> {
-        let scene = Scene {
+impl ViewRenderer<ChronosView> for JobListRenderer {
+    fn snapshot(&self, view: &ChronosView, is_stale: bool) -> Vec<u8> {
+        let context = StreamContext {
             now: now(),
-            is_past,
-            has_mail: self.has_mail,
+            is_stale,
+            is_mail_enabled: self.has_mail,
         };
-        ui_stream::page(view, scene)
+        ui_stream::full_snapshot(view, context)
     }
 
-    fn change(&self, before: &View, view: &View) -> Option<Vec<u8>> {
-        ui_stream::change(before, view, now())
+    fn delta(&self, before: &ChronosView, view: &ChronosView) -> Option<Vec<u8>> {
+        ui_stream::delta(before, view, now())
     }
 }
 
-async fn answer(app: Arc<App>, request: Request) -> Response {
+async fn handle_request(state: Arc<ChronosApiState>, request: Request) -> Response {
     // 2.4 says in plain text what is wrong.
-    let is_old = request.uri().path().starts_with("/scheduler");
-    let asked = app.traffic.asked(size(request.body()));
-    let own = app.clone();
-    let here = |_, request| own.answer(request);
-    let mut response = match app.doors.admit(request) {
-        Ok(admitted) => app.doors.answer(admitted, here).await,
-        Err(refusal) => *refusal,
+    let is_v2_api = request.uri().path().starts_with("/scheduler");
+    let request_metrics = state.http_metrics.start_request(body_size(request.body()));
+    let leader_state = state.clone();
+    let handle_locally = |_, request| leader_state.handle_on_leader(request);
+    let mut response = match state.api.authenticate(request) {
+        Ok(authenticated) => state.api.dispatch(authenticated, handle_locally).await,
+        Err(rejection) => *rejection,
     };
-    if !is_old {
-        response = reword(response, said).await;
+    if !is_v2_api {
+        response = text_error_to_json(response, chronos_error_json).await;
     }
-    asked.answered(response.status(), size(response.body()));
+    request_metrics.record_response(response.status(), body_size(response.body()));
     response
 }
 
 /// A reason as clients of Chronos 3 read it.
-fn said(status: StatusCode, reason: &str) -> Value {
+fn chronos_error_json(status: StatusCode, reason: &str) -> Value {
     json!({ "message": reason, "status": status.canonical_reason() })
 }
 
 /// What became of a request.
-enum Done {
+enum DispatchResult {
     Response(Response),
     /// The machine is still to decide.
-    Ask(Ask, Then, Shape),
+    Command(ChronosCommand, ReplyToResponse, ResponseOptions),
 }
 
-impl App {
-    fn handle(&self) -> &Handle<Jobs> {
-        self.doors.handle()
+impl ChronosApiState {
+    fn handle(&self) -> &SchedulerHandle<ChronosScheduler> {
+        self.api.handle()
     }
 
-    fn view(&self) -> View {
+    fn view(&self) -> ChronosView {
         self.handle().view().unwrap_or_default()
     }
 
-    fn present(&self) -> Present {
-        let leader = self.handle().leader();
-        Present {
+    fn request_context(&self) -> ChronosSnapshot {
+        let leader = self.handle().leader_url();
+        ChronosSnapshot {
             view: self.view(),
             settings: self.settings.clone(),
             leader: leader.map(|url| url.split_once("://").map_or(&*url, |it| it.1).to_owned()),
@@ -155,9 +161,9 @@ impl App {
     }
 
     /// Answers a client that was let in, in the process that leads.
-    async fn answer(self: Arc<Self>, request: Request) -> Response {
+    async fn handle_on_leader(self: Arc<Self>, request: Request) -> Response {
         let (parts, body) = request.into_parts();
-        if let Some(response) = self.clone().own(&parts).await {
+        if let Some(response) = self.clone().handle_process_endpoint(&parts).await {
             return response;
         }
         // Most have none, and nothing to be waited for.
@@ -165,55 +171,76 @@ impl App {
             true => Bytes::new(),
             false => match body::read(&parts.headers, body).await {
                 Ok(bytes) => bytes,
-                Err(refusal) => return *refusal,
+                Err(rejection) => return *rejection,
             },
         };
-        let (own, shape) = (self.clone(), Shape::of(&parts));
+        let (state, options) = (self.clone(), ResponseOptions::from_request(&parts));
         // There may be many jobs, and an answer shows all of them.
-        let done = disk(move || {
+        let result = run_blocking(move || {
             let request = http::Request::from_parts(parts, bytes);
-            match api::handle(&own.present(), &request) {
-                Handled::Answer(answer) => Done::Response(pack(&shape, answer)),
-                Handled::Ask(ask, then) => Done::Ask(ask, then, shape),
+            match api::handle(&state.request_context(), &request) {
+                ChronosApiAction::Respond(api_response) => {
+                    DispatchResult::Response(encode_response(&options, api_response))
+                }
+                ChronosApiAction::Submit(command, respond_with) => {
+                    DispatchResult::Command(command, respond_with, options)
+                }
             }
         });
-        match done.await {
-            Done::Response(response) => response,
-            Done::Ask(ask, then, shape) => match self.handle().ask(ask).await {
-                Ok(reply) => pack(&shape, then(reply)),
-                Err(error) => respond::text(error.status(), error.to_string()),
-            },
+        match result.await {
+            DispatchResult::Response(response) => response,
+            DispatchResult::Command(command, respond_with, options) => {
+                match self.handle().execute(command).await {
+                    Ok(reply) => encode_response(&options, respond_with(reply)),
+                    Err(error) => respond::text(error.status(), error.to_string()),
+                }
+            }
         }
     }
 
     /// What only the process knows, if that is asked for.
-    async fn own(self: Arc<Self>, parts: &Parts) -> Option<Response> {
+    async fn handle_process_endpoint(self: Arc<Self>, parts: &Parts) -> Option<Response> {
         let path = parts.uri.path();
-        let told = path.strip_prefix("/tepui/v1/").unwrap_or_default();
-        if cluster_proxy::is_told(told) {
+        let resource = path.strip_prefix("/tepui/v1/").unwrap_or_default();
+        if cluster_proxy::is_proxied_path(resource) {
             let framework = self.view().framework_id;
             let framework = framework.as_deref();
-            return Some(cluster_proxy::answer(&self.cluster, self.handle(), framework, told, parts).await);
+            return Some(
+                cluster_proxy::proxy_request(
+                    &self.cluster,
+                    self.handle(),
+                    framework,
+                    resource,
+                    parts,
+                )
+                .await,
+            );
         }
         if !matches!(path, "/metrics" | "/metrics/prometheus" | "/tepui/v1/jobs") {
             return None;
         }
-        if let Err(refusal) = respond::check_method(&parts.method, "GET") {
-            return Some(*refusal);
+        if let Err(rejection) = respond::check_method(&parts.method, "GET") {
+            return Some(*rejection);
         }
-        if told == "jobs" {
+        if resource == "jobs" {
             let has_mail = self.has_mail;
-            let told = Browsed { has_mail };
-            return Some(change_stream::answer(self.handle(), &self.stop, parts, told).await);
+            let resource = JobListRenderer { has_mail };
+            return Some(
+                change_stream::serve_change_stream(self.handle(), &self.shutdown, parts, resource)
+                    .await,
+            );
         }
-        let (is_json, shape) = (path == "/metrics", Shape::of(parts));
-        let measured = disk(move || {
-            let (traffic, view) = (&self.traffic, self.view());
+        let (is_json, options) = (path == "/metrics", ResponseOptions::from_request(parts));
+        let response = run_blocking(move || {
+            let (http_metrics, view) = (&self.http_metrics, self.view());
             match is_json {
-                true => shape.json(metrics::json(traffic, &view).to_string()),
-                false => shape.body(CONTENT_TYPE, metrics::text(traffic, &view).into()),
+                true => options.json(metrics::json(http_metrics, &view).to_string()),
+                false => options.body(
+                    CONTENT_TYPE,
+                    metrics::prometheus_text(http_metrics, &view).into(),
+                ),
             }
         });
-        Some(measured.await)
+        Some(response.await)
     }
 }

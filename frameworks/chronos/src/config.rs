@@ -2,46 +2,46 @@
 
 use crate::{
     api,
-    flags::{Flags, TABLE},
-    notifications::Notices,
+    flags::{FLAG_TABLE, Flags},
+    notifications::Notifier,
 };
 use anyhow::Result;
 use axum::Router;
 use http::HeaderName;
-use tepui_chronos_machine::{Jobs, Settings, job::Defaults};
-use tepui_driver::process::{Asked, Port, Program, Surroundings};
+use tepui_chronos_machine::{ChronosScheduler, ChronosSettings, job::JobDefaults};
+use tepui_driver::process::{ProcessConfig, ProcessFlags, SchedulerProgram, ServerContext};
 use tepui_server::{
-    flags::{Parsed, Start, Table},
-    startup_errors::Problems,
+    flags::{FlagTable, ParsedFlags, StartupInfo},
+    startup_errors::StartupErrors,
 };
 
 /// Everything that `tepui-chronos` needs to start.
-pub(crate) struct Config {
-    around: Surroundings,
+pub(crate) struct ChronosConfig {
+    process: ProcessConfig,
     flags: Flags,
-    start: Start,
+    startup: StartupInfo,
     /// Who is told, and how.
-    pub(crate) notices: Notices,
+    pub(crate) notifier: Notifier,
 }
 
-impl Program for Config {
+impl SchedulerProgram for ChronosConfig {
     type Flags = Flags;
-    type Scheduler = Jobs;
+    type Scheduler = ChronosScheduler;
 
-    const TABLE: Table<Flags> = TABLE;
-    const FOLDER: &'static str = "/etc/tepui-chronos";
-    const VIA: HeaderName = HeaderName::from_static("x-chronos-via");
+    const FLAG_TABLE: FlagTable<Flags> = FLAG_TABLE;
+    const CONFIG_DIR: &'static str = "/etc/tepui-chronos";
+    const VIA_HEADER: HeaderName = HeaderName::from_static("x-chronos-via");
 
-    fn read(parsed: Parsed<Flags>, wrong: &mut Problems) -> Config {
-        let Parsed {
+    fn from_flags(parsed: ParsedFlags<Flags>, errors: &mut StartupErrors) -> ChronosConfig {
+        let ParsedFlags {
             flags,
-            start,
-            problems,
+            startup,
+            errors: flag_errors,
         } = parsed;
-        for problem in problems {
-            wrong.check(Err(problem));
+        for error in flag_errors {
+            errors.check(Err(error));
         }
-        let asked = Asked {
+        let process_flags = ProcessFlags {
             master: flags.master.clone(),
             hostname: flags.hostname.clone(),
             http_address: flags.http_address,
@@ -54,56 +54,56 @@ impl Program for Config {
             mesos_authentication_secret: None,
             mesos_authentication_secret_file: flags.mesos_authentication_secret_file.clone(),
         };
-        Config {
-            around: Surroundings::read(asked, &start, wrong),
-            notices: Notices::read(&flags, wrong),
+        ChronosConfig {
+            process: ProcessConfig::from_flags(process_flags, &startup, errors),
+            notifier: Notifier::from_flags(&flags, errors),
             flags,
-            start,
+            startup,
         }
     }
 
-    fn start(&self) -> &Start {
-        &self.start
+    fn startup_info(&self) -> &StartupInfo {
+        &self.startup
     }
 
-    fn surroundings(&self) -> &Surroundings {
-        &self.around
+    fn process_config(&self) -> &ProcessConfig {
+        &self.process
     }
 
-    fn name(&self) -> &str {
+    fn framework_name(&self) -> &str {
         &self.flags.mesos_framework_name
     }
 
-    fn settings(&self, url: &str) -> Settings {
+    fn settings(&self, url: &str) -> ChronosSettings {
         let flags = &self.flags;
-        let count = |it: u64| usize::try_from(it).unwrap_or(usize::MAX);
-        Settings {
+        let to_usize = |it: u64| usize::try_from(it).unwrap_or(usize::MAX);
+        ChronosSettings {
             framework_name: flags.mesos_framework_name.clone(),
             role: flags.mesos_role.clone(),
             principal: flags.mesos_authentication_principal.clone(),
             webui_url: flags.webui_url.clone().unwrap_or_else(|| url.to_owned()),
             failover_timeout: flags.failover_timeout.0,
-            defaults: Defaults {
+            defaults: JobDefaults {
                 cpus: flags.mesos_task_cpu,
                 mem: flags.mesos_task_mem,
                 disk: flags.mesos_task_disk,
                 user: flags.user.clone(),
             },
-            failure_retry: flags.failure_retry.0,
+            failure_retry_delay: flags.failure_retry.0,
             disable_after_failures: i64::try_from(flags.disable_after_failures).unwrap_or(i64::MAX),
-            has_news: self.notices.has_ways(),
-            history_limit: count(flags.job_history_limit),
-            kept_runs: count(flags.kept_runs),
+            notifications_enabled: self.notifier.has_channels(),
+            history_limit: to_usize(flags.job_history_limit),
+            retained_runs: to_usize(flags.kept_runs),
             state_quota: flags.state_quota.0,
             decline_duration: flags.decline_offer_duration.0,
             revive_interval: flags.min_revive_offers_interval.0,
             reconcile_interval: flags.reconciliation_interval.0,
-            ..Settings::default()
+            ..ChronosSettings::default()
         }
     }
 
-    fn open(self, port: Port<Jobs>) -> Result<Router> {
-        Ok(api::router(self, port))
+    fn build_router(self, context: ServerContext<ChronosScheduler>) -> Result<Router> {
+        Ok(api::router(self, context))
     }
 }
 
@@ -112,21 +112,24 @@ mod tests {
     use super::*;
     use std::time::Duration;
 
-    fn read(flags: &[&str]) -> Result<Config, String> {
-        let parsed = TABLE.parse(flags.iter().copied(), [], None).unwrap();
-        let mut wrong = Problems::default();
-        let config = Config::read(parsed, &mut wrong);
-        wrong.finish().map(|()| config).map_err(|it| it.to_string())
+    fn parse_config(flags: &[&str]) -> Result<ChronosConfig, String> {
+        let parsed = FLAG_TABLE.parse(flags.iter().copied(), [], None).unwrap();
+        let mut errors = StartupErrors::default();
+        let config = ChronosConfig::from_flags(parsed, &mut errors);
+        errors
+            .finish()
+            .map(|()| config)
+            .map_err(|it| it.to_string())
     }
 
-    fn taken(flags: &[&str]) -> Config {
-        read(flags).unwrap_or_else(|wrong| panic!("{flags:?}: {wrong}"))
+    fn valid_config(flags: &[&str]) -> ChronosConfig {
+        parse_config(flags).unwrap_or_else(|errors| panic!("{flags:?}: {errors}"))
     }
 
     /// Operators of Chronos start it so.
     #[test]
-    fn a_usual_command_line_is_understood() {
-        let config = taken(&[
+    fn typical_chronos_command_line_is_accepted() {
+        let config = valid_config(&[
             "--master",
             "zk://10.0.0.1:2181,10.0.0.2:2181/mesos",
             "--zk_hosts",
@@ -140,24 +143,27 @@ mod tests {
             "--mail_from=chronos@example.org",
         ]);
         let settings = config.settings("http://a:4400");
-        assert_eq!(settings.failure_retry, Duration::from_secs(30));
+        assert_eq!(settings.failure_retry_delay, Duration::from_secs(30));
         assert_eq!(settings.webui_url, "http://a:4400");
-        assert!(config.notices.has_mail());
-        let left_out = &config.start.left_out;
-        assert_eq!(left_out.len(), 2, "{left_out:?}");
+        assert!(config.notifier.has_mail());
+        let ignored = &config.startup.ignored;
+        assert_eq!(ignored.len(), 2, "{ignored:?}");
         assert!(
-            left_out
+            ignored
                 .iter()
                 .any(|it| it.contains("--zk_hosts: the masters"))
         );
-        assert_eq!(taken(&[]).around.listen.to_string(), "127.0.0.1:4400");
-        let guarded = taken(&["--http_credentials=ann:secret"]);
-        assert_eq!(guarded.around.listen.to_string(), "0.0.0.0:4400");
+        assert_eq!(
+            valid_config(&[]).process.listen.to_string(),
+            "127.0.0.1:4400"
+        );
+        let authenticated = valid_config(&["--http_credentials=ann:secret"]);
+        assert_eq!(authenticated.process.listen.to_string(), "0.0.0.0:4400");
     }
 
     #[test]
-    fn what_does_not_go_together_is_said() {
-        for (flags, text) in [
+    fn invalid_flags_are_reported() {
+        for (flags, expected) in [
             (&["--mail_server=a:25"][..], "needs --mail_from"),
             (&["--mail_server=a:b", "--mail_from=a@b"], "not HOST:PORT"),
             (&["--mail_server=a:25", "--mail_from=nobody"], "--mail_from"),
@@ -165,8 +171,8 @@ mod tests {
             (&["--raven_dsn=http://a"], "--slack_url"),
             (&["--no-mesos_checkpoint"], "outlive a restart"),
         ] {
-            let error = read(flags).err().unwrap_or_default();
-            assert!(error.contains(text), "{flags:?}: {error}");
+            let error = parse_config(flags).err().unwrap_or_default();
+            assert!(error.contains(expected), "{flags:?}: {error}");
         }
     }
 }

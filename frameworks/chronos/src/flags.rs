@@ -1,30 +1,32 @@
 //! The flags of `tepui-chronos`: Chronos' names, defaults and forms, as far as they mean something here.
 
 use std::{net::IpAddr, path::PathBuf};
-use tepui_driver::process::flag_values::{Account, Masters, Millis, Password, Seconds};
+use tepui_driver::process::flag_values::{
+    BasicCredentials, MasterSource, Millis, Password, Seconds,
+};
 use tepui_server::{
     flags,
     flags::{
-        Absent, Installation, Original, Table,
-        value::{Problem, Size, Value},
+        FlagTable, MesosInstallation, UnsupportedFlag, UpstreamProgram,
+        value::{ByteSize, FlagValue, FlagValueError},
     },
 };
 use url::Url;
 
 /// An address of the web that messages are sent to. Whoever knows all of it can send some, too.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Hook(pub(crate) Url);
+pub(crate) struct WebhookUrl(pub(crate) Url);
 
-impl Value for Hook {
-    fn parse(text: &str) -> Result<Self, Problem> {
+impl FlagValue for WebhookUrl {
+    fn parse(text: &str) -> Result<Self, FlagValueError> {
         let url = Url::parse(text).map_err(|error| format!("it is no URL: {error}"))?;
         match url.scheme() {
-            "http" | "https" if url.has_host() => Ok(Hook(url)),
+            "http" | "https" if url.has_host() => Ok(WebhookUrl(url)),
             _ => Err("expected http://HOST/PATH or https://HOST/PATH".into()),
         }
     }
 
-    fn shown(text: &str) -> String {
+    fn display(text: &str) -> String {
         let host = Url::parse(text).ok();
         let host = host.and_then(|it| Some(format!("{}://{}/***", it.scheme(), it.host_str()?)));
         host.unwrap_or_else(|| "***".to_owned())
@@ -53,11 +55,11 @@ flags! {
         /// machine alone is served.
         pub http_address: Option<IpAddr>,
         /// USER:PASSWORD of who may use this scheduler; everybody without any account.
-        pub http_credentials: Option<Account>,
+        pub http_credentials: Option<BasicCredentials>,
         /// USER:PASSWORD for --http_notification_url.
-        pub http_notification_credentials: Option<Account>,
+        pub http_notification_credentials: Option<BasicCredentials>,
         /// Where to POST what owners are told, as JSON.
-        pub http_notification_url: Option<Hook>,
+        pub http_notification_url: Option<WebhookUrl>,
         /// Port to listen on.
         pub http_port: u16 = "4400",
         /// What browsers call this scheduler when they ask for a password.
@@ -77,9 +79,9 @@ flags! {
         /// Who this scheduler is to the mail server.
         pub mail_user: Option<String>,
         /// HOST:PORT of masters, separated by commas, or zk://HOST:PORT,.../PATH where the leader is published.
-        pub master: Masters = "127.0.0.1:5050",
+        pub master: MasterSource = "127.0.0.1:5050",
         /// The address of an incoming webhook of Mattermost, for what owners are told.
-        pub mattermost_url: Option<Hook>,
+        pub mattermost_url: Option<WebhookUrl>,
         /// Who this scheduler is to the masters.
         pub mesos_authentication_principal: Option<String>,
         /// File with the secret that proves it.
@@ -100,10 +102,10 @@ flags! {
         /// Seconds after which masters are asked what has become of all tasks.
         pub reconciliation_interval: Seconds = "600",
         /// The address of an incoming webhook of Slack, for what owners are told.
-        pub slack_url: Option<Hook>,
+        pub slack_url: Option<WebhookUrl>,
         /// What masters keep for the principal of this scheduler: their own --state_quota. Jobs beyond it are refused,
         /// so that there is room for the runs of all others.
-        pub state_quota: Size = "64MB",
+        pub state_quota: ByteSize = "64MB",
         /// Whom tasks run as that do not say so.
         pub user: String = "root",
         /// Where people find this scheduler; what --hostname and --http_port say without.
@@ -111,89 +113,89 @@ flags! {
     }
 }
 
-const GRAPHITE: &str = "nothing is pushed: fetch /metrics/prometheus";
-const HISTORY: &str = "the masters keep the history of runs: there is no Cassandra";
-const KEYSTORE: &str =
+const NO_METRICS_PUSH: &str = "nothing is pushed: fetch /metrics/prometheus";
+const NO_CASSANDRA: &str = "the masters keep the history of runs: there is no Cassandra";
+const NO_KEYSTORE: &str =
     "Java's key stores are not read: give PEM files, --tls_cert_file and --tls_key_file";
-const PACKED: &str = "clients that want compressed answers get them";
-const STATE: &str =
+const COMPRESSION_IS_AUTOMATIC: &str = "clients that want compressed answers get them";
+const NO_ZOOKEEPER: &str =
     "the masters keep the state and elect who leads: there is no ZooKeeper and nothing to set up";
 
 /// Flags of Chronos, of 2.4 and 3.0, that are not there; `docs/chronos-flags.md` has all of them.
-const ABSENT: &[Absent] = &[
-    Absent::harmless("cassandra_consistency", HISTORY),
-    Absent::harmless("cassandra_contact_points", HISTORY),
-    Absent::harmless("cassandra_keyspace", HISTORY),
-    Absent::harmless("cassandra_password", HISTORY),
-    Absent::harmless("cassandra_port", HISTORY),
-    Absent::harmless("cassandra_stat_count_table", HISTORY),
-    Absent::harmless("cassandra_table", HISTORY),
-    Absent::harmless("cassandra_ttl", HISTORY),
-    Absent::harmless("cassandra_user", HISTORY),
-    Absent::harmless(
+const UNSUPPORTED_FLAGS: &[UnsupportedFlag] = &[
+    UnsupportedFlag::ignored("cassandra_consistency", NO_CASSANDRA),
+    UnsupportedFlag::ignored("cassandra_contact_points", NO_CASSANDRA),
+    UnsupportedFlag::ignored("cassandra_keyspace", NO_CASSANDRA),
+    UnsupportedFlag::ignored("cassandra_password", NO_CASSANDRA),
+    UnsupportedFlag::ignored("cassandra_port", NO_CASSANDRA),
+    UnsupportedFlag::ignored("cassandra_stat_count_table", NO_CASSANDRA),
+    UnsupportedFlag::ignored("cassandra_table", NO_CASSANDRA),
+    UnsupportedFlag::ignored("cassandra_ttl", NO_CASSANDRA),
+    UnsupportedFlag::ignored("cassandra_user", NO_CASSANDRA),
+    UnsupportedFlag::ignored(
         "disable_http",
         "with --tls_cert_file the one port speaks TLS alone",
     ),
-    Absent::harmless("disable_http_compression", PACKED),
-    Absent::harmless("graphite_group_prefix", GRAPHITE),
-    Absent::refused("graphite_host_port", GRAPHITE),
-    Absent::harmless("graphite_reporting_interval", GRAPHITE),
-    Absent::harmless("http_compression", PACKED),
-    Absent::harmless("https_address", "TLS is spoken at --http_address"),
-    Absent::harmless("https_port", "TLS is spoken at --http_port"),
-    Absent::harmless("leader_max_idle_time", STATE),
-    Absent::only(
+    UnsupportedFlag::ignored("disable_http_compression", COMPRESSION_IS_AUTOMATIC),
+    UnsupportedFlag::ignored("graphite_group_prefix", NO_METRICS_PUSH),
+    UnsupportedFlag::rejected("graphite_host_port", NO_METRICS_PUSH),
+    UnsupportedFlag::ignored("graphite_reporting_interval", NO_METRICS_PUSH),
+    UnsupportedFlag::ignored("http_compression", COMPRESSION_IS_AUTOMATIC),
+    UnsupportedFlag::ignored("https_address", "TLS is spoken at --http_address"),
+    UnsupportedFlag::ignored("https_port", "TLS is spoken at --http_port"),
+    UnsupportedFlag::ignored("leader_max_idle_time", NO_ZOOKEEPER),
+    UnsupportedFlag::allow_only(
         "mesos_checkpoint",
         &["true"],
         "tasks always outlive a restart of their agent",
     ),
-    Absent::refused(
+    UnsupportedFlag::rejected(
         "raven_dsn",
         "Sentry is not told: owners hear by mail, --slack_url, --mattermost_url or --http_notification_url",
     ),
-    Absent::harmless(
+    UnsupportedFlag::ignored(
         "revive_offers_for_new_jobs",
         "offers are asked for as soon as there is use for them",
     ),
-    Absent::harmless(
+    UnsupportedFlag::ignored(
         "schedule_horizon",
         "nothing is planned ahead: a run begins when it is due",
     ),
-    Absent::refused("ssl_keystore_password", KEYSTORE),
-    Absent::refused("ssl_keystore_path", KEYSTORE),
-    Absent::harmless(
+    UnsupportedFlag::rejected("ssl_keystore_password", NO_KEYSTORE),
+    UnsupportedFlag::rejected("ssl_keystore_path", NO_KEYSTORE),
+    UnsupportedFlag::ignored(
         "task_epsilon",
         "a late run still begins, unless its job says otherwise (misfirePolicy, misfireWindow)",
     ),
-    Absent::harmless("zk_auth", STATE),
-    Absent::harmless("zk_hosts", STATE),
-    Absent::harmless("zk_path", STATE),
-    Absent::harmless("zk_timeout", STATE),
+    UnsupportedFlag::ignored("zk_auth", NO_ZOOKEEPER),
+    UnsupportedFlag::ignored("zk_hosts", NO_ZOOKEEPER),
+    UnsupportedFlag::ignored("zk_path", NO_ZOOKEEPER),
+    UnsupportedFlag::ignored("zk_timeout", NO_ZOOKEEPER),
 ];
 
 /// The table of `tepui-chronos`.
-pub(crate) const TABLE: Table<Flags> = Table {
+pub(crate) const FLAG_TABLE: FlagTable<Flags> = FlagTable {
     binary: "tepui-chronos",
     about: "Runs jobs on a Tepui cluster, with Chronos' API. `tepui-chronos import URL` takes them over from a \
             Chronos (`import --help`).",
     flags: Flags::DECLARED,
-    original: Original {
+    upstream: UpstreamProgram {
         name: "Chronos",
-        prefix: "chronos_",
-        off: "no-",
-        is_bare_on: true,
-        variables: &[
+        env_prefix: "chronos_",
+        negation_prefix: "no-",
+        empty_env_enables: true,
+        env_aliases: &[
             ("mesosphere_http_credentials", "http_credentials"),
             ("mesosphere_keystore_path", "ssl_keystore_path"),
             ("mesosphere_keystore_pass", "ssl_keystore_password"),
         ],
     },
-    absent: ABSENT,
-    installation: Installation {
+    unsupported: UNSUPPORTED_FLAGS,
+    installation: MesosInstallation {
         names: &["chronos", "chronos/conf"],
         variables: &[],
-        zookeeper: "master",
-        lists: &[],
+        zookeeper_flag: "master",
+        list_flags: &[],
     },
 };
 
@@ -203,7 +205,7 @@ mod tests {
 
     /// Every flag that Chronos had is decided, and the page says how.
     #[test]
-    fn flags_of_chronos_are_decided_and_documented() {
+    fn every_chronos_flag_is_classified_and_documented() {
         let api = include_str!("../../../tests/golden/chronos.tsv");
         let flags = api.lines().filter_map(|it| {
             let mut columns = it.split('\t');
@@ -211,8 +213,8 @@ mod tests {
             let name = columns.nth(1)?.strip_prefix("--")?;
             is_flag.then(|| format!("chronos\t{name}\t\n"))
         });
-        let rows = TABLE
-            .of_original(&flags.collect::<String>(), "chronos")
+        let rows = FLAG_TABLE
+            .compatibility_table(&flags.collect::<String>(), "chronos")
             .unwrap();
         let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/chronos-flags.md");
         let page = std::fs::read_to_string(page).unwrap();
@@ -220,12 +222,12 @@ mod tests {
     }
 
     #[test]
-    fn addresses_that_are_secrets_are_not_shown() {
+    fn webhook_urls_are_validated_and_redacted() {
         let slack = "https://hooks.slack.com/services/T0/B0/secret";
-        assert_eq!(Hook::shown(slack), "https://hooks.slack.com/***");
-        assert_eq!(Hook::parse(slack).unwrap().0.as_str(), slack);
+        assert_eq!(WebhookUrl::display(slack), "https://hooks.slack.com/***");
+        assert_eq!(WebhookUrl::parse(slack).unwrap().0.as_str(), slack);
         for text in ["hooks.slack.com", "ftp://a/b", "http:"] {
-            assert!(Hook::parse(text).is_err(), "{text}");
+            assert!(WebhookUrl::parse(text).is_err(), "{text}");
         }
     }
 }

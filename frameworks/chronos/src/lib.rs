@@ -9,27 +9,27 @@
 //! - No run waits for a mail server, and no way to an owner waits for another one.
 //! - Without accounts this machine alone is served.
 
-mod config;
 mod api;
+mod config;
 mod flags;
 mod import;
 mod metrics;
 mod notifications;
 
-use config::Config;
+use config::ChronosConfig;
 use std::process::ExitCode;
-use tepui_chronos_machine::Jobs;
-use tepui_driver::process::{self, Running};
+use tepui_chronos_machine::ChronosScheduler;
+use tepui_driver::process::{self, RunningScheduler};
 
 /// A scheduler of jobs that runs in this process.
-pub type Handle = Running<Jobs>;
+pub type ChronosHandle = RunningScheduler<ChronosScheduler>;
 
 /// Starts it with the flags given, as on a command line; the environment is not read.
 ///
 /// # Errors
 /// Flags that cannot be used, an address that is taken.
-pub async fn start(flags: &[String]) -> anyhow::Result<Handle> {
-    process::start::<Config>(flags).await
+pub async fn start(flags: &[String]) -> anyhow::Result<ChronosHandle> {
+    process::start::<ChronosConfig>(flags).await
 }
 
 /// The binary: flags of the command line and the environment, until a signal.
@@ -37,6 +37,6 @@ pub async fn run() -> ExitCode {
     let mut arguments = process::arguments().peekable();
     match arguments.next_if(|it| it == "import") {
         Some(_) => import::run(arguments).await,
-        None => process::run::<Config>(arguments).await,
+        None => process::run::<ChronosConfig>(arguments).await,
     }
 }

@@ -12,53 +12,63 @@ use axum::{Router, extract::Request, response::Response};
 use http::{HeaderName, Method, StatusCode};
 use std::{net::Ipv4Addr, sync::Arc};
 use tepui_driver::{
-    Options,
-    api::{self, Doors},
-    machine::{BadRow, Input, Instant, Moment, Output, Room, Row, Scheduler, Write, wire},
+    RuntimeOptions,
+    api::{self, SchedulerApi},
+    machine::{
+        Instant, InvalidRecord, Now, RecordWrite, Scheduler, SchedulerInput, SchedulerOutput,
+        StorageQuota, StoredRecord, wire,
+    },
 };
 use tepui_server::{
-    auth::Authority,
-    listener::{Listener, Stop},
-    reload::Live,
+    auth::BasicAuthenticator,
+    listener::{Listener, ShutdownSignal},
+    reload::Reloadable,
     respond,
 };
 
 #[derive(Debug)]
 struct Counter {
     count: u64,
-    room: Room,
+    quota: StorageQuota,
 }
 
 impl Scheduler for Counter {
     type Settings = ();
-    type Ask = ();
+    type Command = ();
     type Reply = u64;
-    type Note = u64;
+    type Event = u64;
     type View = u64;
 
-    fn birth((): (), rows: Vec<Row>, _: Moment, _: u64) -> Result<Counter, BadRow> {
-        let room = Room::new(1 << 20, &rows);
-        let Some(row) = rows.into_iter().next() else {
-            return Ok(Counter { count: 0, room });
+    fn recover(
+        (): (),
+        records: Vec<StoredRecord>,
+        _: Now,
+        _: u64,
+    ) -> Result<Counter, InvalidRecord> {
+        let quota = StorageQuota::new(1 << 20, &records);
+        let Some(record) = records.into_iter().next() else {
+            return Ok(Counter { count: 0, quota });
         };
-        let count = std::str::from_utf8(&row.value).ok();
-        let count = count.and_then(|it| it.parse().ok()).ok_or_else(|| BadRow {
-            name: row.name,
-            problem: "it is no number".to_owned(),
-        });
-        count.map(|count| Counter { count, room })
+        let count = std::str::from_utf8(&record.value).ok();
+        let count = count
+            .and_then(|it| it.parse().ok())
+            .ok_or_else(|| InvalidRecord {
+                name: record.name,
+                reason: "it is no number".to_owned(),
+            });
+        count.map(|count| Counter { count, quota })
     }
 
-    fn step(&mut self, _: Moment, input: Input<()>) -> Output<u64, u64> {
-        let mut output = Output::default();
-        if let Input::Ask(ticket, ()) = input {
+    fn step(&mut self, _: Now, input: SchedulerInput<()>) -> SchedulerOutput<u64, u64> {
+        let mut output = SchedulerOutput::default();
+        if let SchedulerInput::Command(request_id, ()) = input {
             self.count += 1;
-            output.write.push(Write::Put(Row {
+            output.writes.push(RecordWrite::Put(StoredRecord {
                 name: "count".to_owned(),
                 value: self.count.to_string().into(),
             }));
-            output.reply.push((ticket, self.count));
-            output.tell.push(self.count);
+            output.replies.push((request_id, self.count));
+            output.events.push(self.count);
         }
         output
     }
@@ -67,7 +77,7 @@ impl Scheduler for Counter {
         None
     }
 
-    fn framework(&self) -> wire::FrameworkInfo {
+    fn framework_info(&self) -> wire::FrameworkInfo {
         wire::FrameworkInfo {
             user: "root".to_owned(),
             name: "count".to_owned(),
@@ -80,16 +90,16 @@ impl Scheduler for Counter {
         self.count
     }
 
-    fn room(&mut self) -> &mut Room {
-        &mut self.room
+    fn storage_quota(&mut self) -> &mut StorageQuota {
+        &mut self.quota
     }
 }
 
 /// POST counts, GET reads, DELETE has the leader make way.
-async fn answer(doors: &Doors<Counter>, request: Request) -> Response {
-    let handle = doors.handle();
+async fn handle_request(api: &SchedulerApi<Counter>, request: Request) -> Response {
+    let handle = api.handle();
     match *request.method() {
-        Method::POST => match handle.ask(()).await {
+        Method::POST => match handle.execute(()).await {
             Ok(count) => respond::text(StatusCode::OK, format!("{count}\n")),
             Err(error) => respond::text(error.status(), format!("{error}\n")),
         },
@@ -99,7 +109,7 @@ async fn answer(doors: &Doors<Counter>, request: Request) -> Response {
         }
         _ => {
             let count = handle.view().unwrap_or_default();
-            let leader = handle.leader().unwrap_or_default();
+            let leader = handle.leader_url().unwrap_or_default();
             respond::text(StatusCode::OK, format!("{count} {leader}\n"))
         }
     }
@@ -115,37 +125,37 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         .unwrap_or(8081);
     let listener = Listener::bind((Ipv4Addr::LOCALHOST, port).into()).await?;
     let node = listener.address().to_string();
-    let handle = tepui_driver::start::<Counter>(Options {
+    let handle = tepui_driver::start::<Counter>(RuntimeOptions {
         masters: masters.split(',').map(str::to_owned).collect(),
         credentials: None,
         tls: None,
-        folder: "example-count".to_owned(),
+        key_prefix: "example-count".to_owned(),
         url: format!("http://{node}"),
         settings: (),
     })?;
-    let doors = Arc::new(Doors::new(
+    let api = Arc::new(SchedulerApi::new(
         handle.clone(),
-        api::Settings {
-            via: HeaderName::from_static("count-via"),
+        api::ApiSettings {
+            via_header: HeaderName::from_static("count-via"),
             node,
-            authority: Live::fixed(Authority::open()),
+            authority: Reloadable::fixed(BasicAuthenticator::disabled()),
             realm: "count".to_owned(),
             tls: None,
         },
     )?);
     let router = Router::new().fallback(move |request: Request| {
-        let doors = doors.clone();
+        let api = api.clone();
         async move {
-            match doors.admit(request) {
-                Ok(admitted) => {
-                    let here = |_, request| answer(&doors, request);
-                    doors.answer(admitted, here).await
+            match api.authenticate(request) {
+                Ok(authenticated) => {
+                    let local_handler = |_, request| handle_request(&api, request);
+                    api.dispatch(authenticated, local_handler).await
                 }
-                Err(refusal) => *refusal,
+                Err(rejection) => *rejection,
             }
         }
     });
-    let stop = Stop::new();
+    let stop = ShutdownSignal::new();
     let server = tokio::spawn(listener.serve(router, stop.clone()));
     tokio::signal::ctrl_c().await?;
     handle.stop().await;

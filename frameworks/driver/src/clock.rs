@@ -4,23 +4,23 @@ use std::{
     future::Future,
     time::{SystemTime, UNIX_EPOCH},
 };
-use tepui_driver_machine::{Instant, Moment, Timestamp};
+use tepui_driver_machine::{Instant, Now, Timestamp};
 use tokio::time;
 
 /// A clock, from when it was started.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Clock(time::Instant);
+pub(crate) struct SchedulerClock(time::Instant);
 
-impl Clock {
-    pub fn start() -> Clock {
-        Clock(time::Instant::now())
+impl SchedulerClock {
+    pub fn start() -> SchedulerClock {
+        SchedulerClock(time::Instant::now())
     }
 
-    pub fn now(&self) -> Moment {
+    pub fn now(&self) -> Now {
         let wall = SystemTime::now().duration_since(UNIX_EPOCH);
         let wall = wall.map_or(0, |it| i64::try_from(it.as_millis()).unwrap_or(i64::MAX));
-        Moment {
-            at: Instant::ZERO + self.0.elapsed(),
+        Now {
+            monotonic: Instant::ZERO + self.0.elapsed(),
             wall: Timestamp(wall),
         }
     }

@@ -7,42 +7,42 @@ use std::{
 
 /// Only ever rises.
 #[derive(Debug, Default)]
-pub(crate) struct Count(AtomicU64);
+pub(crate) struct AtomicCounter(AtomicU64);
 
-impl Count {
-    pub fn add(&self, more: usize) {
-        self.0.fetch_add(more as u64, Relaxed);
+impl AtomicCounter {
+    pub fn add(&self, amount: usize) {
+        self.0.fetch_add(amount as u64, Relaxed);
     }
 
     /// In microseconds.
-    pub fn add_time(&self, more: Duration) {
-        let more = u64::try_from(more.as_micros()).unwrap_or(u64::MAX);
-        self.0.fetch_add(more, Relaxed);
+    pub fn add_duration(&self, amount: Duration) {
+        let amount = u64::try_from(amount.as_micros()).unwrap_or(u64::MAX);
+        self.0.fetch_add(amount, Relaxed);
     }
 }
 
-macro_rules! tally {
+macro_rules! counters {
     ($($(#[$doc:meta])* $name:ident,)*) => {
         #[derive(Debug, Default)]
-        pub(crate) struct Tally {
-            $(pub $name: Count,)*
+        pub(crate) struct RuntimeCounters {
+            $(pub $name: AtomicCounter,)*
         }
 
         /// What was done since the process was started.
         #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-        pub struct Counts {
+        pub struct CounterSnapshot {
             $($(#[$doc])* pub $name: u64,)*
         }
 
-        impl Tally {
-            pub fn read(&self) -> Counts {
-                Counts { $($name: self.$name.0.load(Relaxed),)* }
+        impl RuntimeCounters {
+            pub fn read(&self) -> CounterSnapshot {
+                CounterSnapshot { $($name: self.$name.0.load(Relaxed),)* }
             }
         }
     };
 }
 
-tally! {
+counters! {
     /// Steps of the machine.
     steps,
     /// Microseconds that they took.

@@ -12,164 +12,172 @@ use std::{
 use tokio::sync::Notify;
 
 /// Notes that are kept.
-const KEPT: usize = 8192;
+const MAX_BUFFERED_EVENTS: usize = 8192;
 
 /// Names a note: those of a later leadership have a higher term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Id {
+pub struct EventId {
     /// Rises with each leadership.
     pub term: u64,
     /// From 0 in each term.
     pub number: u64,
 }
 
-impl fmt::Display for Id {
+impl fmt::Display for EventId {
     /// `7-42`, without a blank: for `Last-Event-ID`.
-    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(to, "{}-{}", self.term, self.number)
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}", self.term, self.number)
     }
 }
 
 /// A text that names no note.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is no event's id: they look like 7-42")]
-pub struct InvalidId(String);
+pub struct InvalidEventId(String);
 
-impl FromStr for Id {
-    type Err = InvalidId;
+impl FromStr for EventId {
+    type Err = InvalidEventId;
 
-    fn from_str(text: &str) -> Result<Id, InvalidId> {
+    fn from_str(text: &str) -> Result<EventId, InvalidEventId> {
         let parts = text.trim().split_once('-');
         let parts =
             parts.and_then(|(term, number)| Some((term.parse().ok()?, number.parse().ok()?)));
-        let (term, number) = parts.ok_or_else(|| InvalidId(text.to_owned()))?;
-        Ok(Id { term, number })
+        let (term, number) = parts.ok_or_else(|| InvalidEventId(text.to_owned()))?;
+        Ok(EventId { term, number })
     }
 }
 
 /// The notes of one leadership.
 #[derive(Debug)]
-struct Ring<N> {
+struct EventRing<N> {
     /// The number of the first one that is kept.
-    first: u64,
-    notes: VecDeque<Arc<N>>,
+    first_number: u64,
+    events: VecDeque<Arc<N>>,
     /// No more come.
-    is_over: bool,
+    is_closed: bool,
 }
 
 #[derive(Debug)]
-struct Reign<N> {
+struct TermEvents<N> {
     term: u64,
-    ring: Mutex<Ring<N>>,
+    ring: Mutex<EventRing<N>>,
     changed: Notify,
 }
 
-impl<N> Reign<N> {
+impl<N> TermEvents<N> {
     /// Never held while something is waited for.
-    fn ring(&self) -> MutexGuard<'_, Ring<N>> {
+    fn ring(&self) -> MutexGuard<'_, EventRing<N>> {
         self.ring.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Where notes are put.
 #[derive(Debug)]
-pub(crate) struct Board<N> {
+pub(crate) struct EventBuffer<N> {
     /// `None`: this process does not lead.
-    present: Mutex<Option<Arc<Reign<N>>>>,
+    current_term: Mutex<Option<Arc<TermEvents<N>>>>,
 }
 
-impl<N> Board<N> {
-    pub fn new() -> Board<N> {
-        Board {
-            present: Mutex::new(None),
+impl<N> EventBuffer<N> {
+    pub fn new() -> EventBuffer<N> {
+        EventBuffer {
+            current_term: Mutex::new(None),
         }
     }
 
     /// Never held while something is waited for.
-    fn present(&self) -> MutexGuard<'_, Option<Arc<Reign<N>>>> {
-        self.present.lock().unwrap_or_else(PoisonError::into_inner)
+    fn current_term(&self) -> MutexGuard<'_, Option<Arc<TermEvents<N>>>> {
+        self.current_term
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// A leadership begins, or ends: those who follow the last one come to their end when they have read all of it.
-    pub fn turn(&self, term: Option<u64>) {
+    pub fn set_term(&self, term: Option<u64>) {
         let next = term.map(|term| {
-            Arc::new(Reign {
+            Arc::new(TermEvents {
                 term,
-                ring: Mutex::new(Ring {
-                    first: 0,
-                    notes: VecDeque::new(),
-                    is_over: false,
+                ring: Mutex::new(EventRing {
+                    first_number: 0,
+                    events: VecDeque::new(),
+                    is_closed: false,
                 }),
                 changed: Notify::new(),
             })
         });
-        let last = std::mem::replace(&mut *self.present(), next);
-        if let Some(last) = last {
-            last.ring().is_over = true;
-            last.changed.notify_waiters();
+        let previous = std::mem::replace(&mut *self.current_term(), next);
+        if let Some(previous) = previous {
+            previous.ring().is_closed = true;
+            previous.changed.notify_waiters();
         }
     }
 
-    pub fn put(&self, notes: Vec<N>) {
-        let present = self.present().clone();
-        let Some(reign) = present.filter(|_| !notes.is_empty()) else {
+    pub fn publish(&self, events: Vec<N>) {
+        let current = self.current_term().clone();
+        let Some(term_events) = current.filter(|_| !events.is_empty()) else {
             return;
         };
-        let mut ring = reign.ring();
-        for note in notes {
-            if ring.notes.len() == KEPT {
-                ring.notes.pop_front();
-                ring.first += 1;
+        let mut ring = term_events.ring();
+        for event in events {
+            if ring.events.len() == MAX_BUFFERED_EVENTS {
+                ring.events.pop_front();
+                ring.first_number += 1;
             }
-            ring.notes.push_back(Arc::new(note));
+            ring.events.push_back(Arc::new(event));
         }
         drop(ring);
-        reign.changed.notify_waiters();
+        term_events.changed.notify_waiters();
     }
 }
 
 /// Somebody who follows the notes of this leadership.
 #[derive(Debug)]
-pub struct Follower<N> {
-    reign: Arc<Reign<N>>,
-    next: u64,
+pub struct EventSubscriber<N> {
+    term_events: Arc<TermEvents<N>>,
+    next_number: u64,
 }
 
-impl<N> Follower<N> {
+impl<N> EventSubscriber<N> {
     /// From what comes next on, or with everything that is known after the one named; `None` when this
     /// process does not lead.
-    pub(crate) fn new(board: &Board<N>, after: Option<Id>) -> Option<Follower<N>> {
-        let reign = board.present().clone()?;
-        let ring = reign.ring();
-        let next = match after {
-            None => ring.first + ring.notes.len() as u64,
-            Some(after) if after.term == reign.term => {
-                ring.first.max(after.number.saturating_add(1))
+    pub(crate) fn new(
+        buffer: &EventBuffer<N>,
+        after: Option<EventId>,
+    ) -> Option<EventSubscriber<N>> {
+        let term_events = buffer.current_term().clone()?;
+        let ring = term_events.ring();
+        let next_number = match after {
+            None => ring.first_number + ring.events.len() as u64,
+            Some(after) if after.term == term_events.term => {
+                ring.first_number.max(after.number.saturating_add(1))
             }
             // All of this leadership is new to those who have seen another one.
-            Some(_) => ring.first,
+            Some(_) => ring.first_number,
         };
         drop(ring);
-        Some(Follower { reign, next })
+        Some(EventSubscriber {
+            term_events,
+            next_number,
+        })
     }
 
     /// The next one; `None` at the end of the leadership, or when too many were missed. Cancel safe.
-    pub async fn next(&mut self) -> Option<(Id, Arc<N>)> {
+    pub async fn next(&mut self) -> Option<(EventId, Arc<N>)> {
         loop {
-            let changed = self.reign.changed.notified();
+            let changed = self.term_events.changed.notified();
             tokio::pin!(changed);
             // What comes from here on wakes it up.
             changed.as_mut().enable();
             {
-                let ring = self.reign.ring();
-                let at = self.next.checked_sub(ring.first)?;
-                let at = usize::try_from(at).unwrap_or(usize::MAX);
-                if let Some(note) = ring.notes.get(at) {
-                    let (term, number) = (self.reign.term, self.next);
-                    self.next += 1;
-                    return Some((Id { term, number }, note.clone()));
+                let ring = self.term_events.ring();
+                let index = self.next_number.checked_sub(ring.first_number)?;
+                let index = usize::try_from(index).unwrap_or(usize::MAX);
+                if let Some(event) = ring.events.get(index) {
+                    let (term, number) = (self.term_events.term, self.next_number);
+                    self.next_number += 1;
+                    return Some((EventId { term, number }, event.clone()));
                 }
-                if ring.is_over {
+                if ring.is_closed {
                     return None;
                 }
             }
@@ -182,40 +190,50 @@ impl<N> Follower<N> {
 mod tests {
     use super::*;
 
-    async fn take(follower: &mut Follower<u64>, count: usize) -> Vec<u64> {
-        let mut notes = Vec::new();
-        while notes.len() < count
-            && let Some((id, note)) = follower.next().await
+    async fn read_events(subscriber: &mut EventSubscriber<u64>, count: usize) -> Vec<u64> {
+        let mut events = Vec::new();
+        while events.len() < count
+            && let Some((id, event)) = subscriber.next().await
         {
-            assert_eq!(id.number, *note);
-            notes.push(*note);
+            assert_eq!(id.number, *event);
+            events.push(*event);
         }
-        notes
+        events
     }
 
     #[tokio::test]
-    async fn followers_go_on_where_they_were() {
-        let board = Arc::new(Board::new());
-        let follow =
-            |after: Option<&str>| Follower::new(&board, after.map(|it| it.parse().unwrap()));
-        assert!(follow(None).is_none(), "nobody leads here");
-        board.turn(Some(7));
-        board.put(vec![0, 1, 2]);
-        let mut new = follow(None).unwrap();
-        let late = tokio::spawn(async move { take(&mut new, 2).await });
-        board.put(vec![3, 4]);
+    async fn subscribers_resume_after_their_last_event_id() {
+        let buffer = Arc::new(EventBuffer::new());
+        let subscribe = |after: Option<&str>| {
+            EventSubscriber::new(&buffer, after.map(|it| it.parse().unwrap()))
+        };
+        assert!(subscribe(None).is_none(), "nobody leads here");
+        buffer.set_term(Some(7));
+        buffer.publish(vec![0, 1, 2]);
+        let mut new = subscribe(None).unwrap();
+        let late = tokio::spawn(async move { read_events(&mut new, 2).await });
+        buffer.publish(vec![3, 4]);
         assert_eq!(late.await.unwrap(), [3, 4]);
-        assert_eq!(take(&mut follow(Some("7-1")).unwrap(), 3).await, [2, 3, 4]);
-        assert_eq!(take(&mut follow(Some("6-9")).unwrap(), 2).await, [0, 1]);
+        assert_eq!(
+            read_events(&mut subscribe(Some("7-1")).unwrap(), 3).await,
+            [2, 3, 4]
+        );
+        assert_eq!(
+            read_events(&mut subscribe(Some("6-9")).unwrap(), 2).await,
+            [0, 1]
+        );
 
-        let mut slow = follow(Some("7-0")).unwrap();
-        board.put((5..KEPT as u64 + 5).collect());
-        assert!(take(&mut slow, 1).await.is_empty(), "it is left behind");
-        let mut last = follow(None).unwrap();
-        let end = KEPT as u64 + 5;
-        board.put(vec![end, end + 1]);
-        board.turn(None);
-        assert_eq!(take(&mut last, 3).await, [end, end + 1]);
-        assert!("x".parse::<Id>().is_err());
+        let mut slow = subscribe(Some("7-0")).unwrap();
+        buffer.publish((5..MAX_BUFFERED_EVENTS as u64 + 5).collect());
+        assert!(
+            read_events(&mut slow, 1).await.is_empty(),
+            "it is left behind"
+        );
+        let mut last = subscribe(None).unwrap();
+        let end = MAX_BUFFERED_EVENTS as u64 + 5;
+        buffer.publish(vec![end, end + 1]);
+        buffer.set_term(None);
+        assert_eq!(read_events(&mut last, 3).await, [end, end + 1]);
+        assert!("x".parse::<EventId>().is_err());
     }
 }

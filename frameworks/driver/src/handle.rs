@@ -1,73 +1,73 @@
 //! What doors see of a scheduler: who leads, what there is, and the way to ask for more.
 
 use crate::{
-    Service,
-    leader_record::Leader,
-    event_buffer::{Board, Follower, Id},
-    counters::{Counts, Tally},
+    SendScheduler,
+    counters::{CounterSnapshot, RuntimeCounters},
+    event_buffer::{EventBuffer, EventId, EventSubscriber},
+    leader_record::LeaderRecord,
 };
 use http::StatusCode;
 use std::{fmt, sync::Arc, time::Duration};
-use tepui_driver_machine::{Scheduler, Unfit, wire};
+use tepui_driver_machine::{Scheduler, StorageLimitError, wire};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 
 /// Asks that may wait for the machine; more wait at their doors.
-const ASKS: usize = 256;
+const COMMAND_QUEUE_CAPACITY: usize = 256;
 
 /// An ask and where its reply goes.
-pub(crate) type Question<S> = (
-    <S as Scheduler>::Ask,
-    oneshot::Sender<Result<<S as Scheduler>::Reply, Unfit>>,
+pub(crate) type QueuedCommand<S> = (
+    <S as Scheduler>::Command,
+    oneshot::Sender<Result<<S as Scheduler>::Reply, StorageLimitError>>,
 );
 
 /// Who leads, as this process sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Place {
+pub enum LeaderLocation {
     /// This process, and its machine answers.
-    Here,
+    Local,
     /// Another one.
-    There(Leader),
+    Remote(LeaderRecord),
     /// Nobody who would answer, at the moment.
-    Nowhere,
+    NoLeader,
 }
 
 /// What this process knows of the leadership.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Standing {
+pub(crate) struct LeaderStatus {
     /// Another process that leads, or has led: its token and its row.
-    pub other: Option<(u64, Leader)>,
+    pub other_leader: Option<(u64, LeaderRecord)>,
     /// The last token that this process was elected with.
-    pub own: Option<u64>,
+    pub own_token: Option<u64>,
     /// Its machine answers.
-    pub serves: bool,
+    pub is_serving: bool,
 }
 
-impl Standing {
-    pub fn place(&self) -> Place {
-        match &self.other {
+impl LeaderStatus {
+    pub fn leader_location(&self) -> LeaderLocation {
+        match &self.other_leader {
             // What is seen of the others comes later than one's own election.
-            Some((token, leader)) if self.own.is_none_or(|own| own < *token) => {
-                Place::There(leader.clone())
+            Some((token, leader)) if self.own_token.is_none_or(|own_token| own_token < *token) => {
+                LeaderLocation::Remote(leader.clone())
             }
-            _ if self.serves => Place::Here,
-            _ => Place::Nowhere,
+            _ if self.is_serving => LeaderLocation::Local,
+            _ => LeaderLocation::NoLeader,
         }
     }
 }
 
 /// What the leadership's thread shares with the doors.
 #[derive(Debug)]
-pub(crate) struct Shared<S: Scheduler> {
+pub(crate) struct SharedState<S: Scheduler> {
     /// What this process writes into the leader's row.
-    pub own: Leader,
-    pub standing: watch::Sender<Standing>,
+    pub own_record: LeaderRecord,
+    pub leader_status: watch::Sender<LeaderStatus>,
     pub view: watch::Sender<Option<S::View>>,
     /// The master that has taken the framework in.
     pub master: watch::Sender<Option<wire::MasterInfo>>,
-    pub tally: Tally,
+    pub counters: RuntimeCounters,
     /// The way to the machine, while there is one.
-    pub inbox: watch::Sender<Option<mpsc::Sender<Question<S>>>>,
-    pub notes: Arc<Board<S::Note>>,
+    pub command_sender: watch::Sender<Option<mpsc::Sender<QueuedCommand<S>>>>,
+    pub events: Arc<EventBuffer<S::Event>>,
     /// This process is to make way for another one.
     pub resign: Notify,
     /// This process ends.
@@ -76,16 +76,16 @@ pub(crate) struct Shared<S: Scheduler> {
     pub stopped: watch::Sender<bool>,
 }
 
-impl<S: Scheduler> Shared<S> {
-    pub fn new(url: &str) -> Shared<S> {
-        Shared {
-            own: Leader::new(url),
-            standing: watch::Sender::default(),
+impl<S: Scheduler> SharedState<S> {
+    pub fn new(url: &str) -> SharedState<S> {
+        SharedState {
+            own_record: LeaderRecord::new(url),
+            leader_status: watch::Sender::default(),
             view: watch::Sender::new(None),
             master: watch::Sender::new(None),
-            tally: Tally::default(),
-            inbox: watch::Sender::new(None),
-            notes: Arc::new(Board::new()),
+            counters: RuntimeCounters::default(),
+            command_sender: watch::Sender::new(None),
+            events: Arc::new(EventBuffer::new()),
             resign: Notify::new(),
             stop: watch::Sender::new(false),
             stopped: watch::Sender::new(false),
@@ -93,22 +93,22 @@ impl<S: Scheduler> Shared<S> {
     }
 
     /// The machine of this leadership answers from now on.
-    pub fn begin(&self, token: u64) -> mpsc::Receiver<Question<S>> {
-        let (sender, inbox) = mpsc::channel(ASKS);
-        self.notes.turn(Some(token));
-        self.inbox.send_replace(Some(sender));
-        self.standing.send_modify(|it| it.serves = true);
-        inbox
+    pub fn begin_term(&self, token: u64) -> mpsc::Receiver<QueuedCommand<S>> {
+        let (sender, receiver) = mpsc::channel(COMMAND_QUEUE_CAPACITY);
+        self.events.set_term(Some(token));
+        self.command_sender.send_replace(Some(sender));
+        self.leader_status.send_modify(|it| it.is_serving = true);
+        receiver
     }
 
     /// It does not any more. What readers saw last stays.
-    pub fn end(&self) {
-        self.standing.send_modify(|it| it.serves = false);
-        self.inbox.send_replace(None);
-        self.notes.turn(None);
+    pub fn end_term(&self) {
+        self.leader_status.send_modify(|it| it.is_serving = false);
+        self.command_sender.send_replace(None);
+        self.events.set_term(None);
     }
 
-    pub async fn told_to_stop(&self) {
+    pub async fn wait_for_stop(&self) {
         // The sender lives as long as this.
         let _ = self.stop.subscribe().wait_for(|it| *it).await;
     }
@@ -116,80 +116,86 @@ impl<S: Scheduler> Shared<S> {
 
 /// Why an ask has no reply.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Unanswered {
+pub enum CommandError {
     /// The leadership ended, or there was none, before the reply was known. What was asked for was done, or
     /// will never be.
     #[error("the leadership changed before the answer was known")]
-    Lost,
+    LeadershipLost,
     /// It cannot be stored, and nothing of it was done.
     #[error(transparent)]
-    Unfit(#[from] Unfit),
+    StorageLimit(#[from] StorageLimitError),
 }
 
-impl Unanswered {
+impl CommandError {
     /// What clients are told in one number.
     pub fn status(&self) -> StatusCode {
         match self {
-            Unanswered::Lost => StatusCode::SERVICE_UNAVAILABLE,
-            Unanswered::Unfit(Unfit::Full { .. }) => StatusCode::INSUFFICIENT_STORAGE,
-            Unanswered::Unfit(_) => StatusCode::BAD_REQUEST,
+            CommandError::LeadershipLost => StatusCode::SERVICE_UNAVAILABLE,
+            CommandError::StorageLimit(StorageLimitError::QuotaExceeded { .. }) => {
+                StatusCode::INSUFFICIENT_STORAGE
+            }
+            CommandError::StorageLimit(_) => StatusCode::BAD_REQUEST,
         }
     }
 }
 
 /// A scheduler that runs in this process, or takes part in its elections. Cheap to clone.
-pub struct Handle<S: Scheduler>(Arc<Shared<S>>);
+pub struct SchedulerHandle<S: Scheduler>(Arc<SharedState<S>>);
 
-impl<S: Scheduler> Clone for Handle<S> {
-    fn clone(&self) -> Handle<S> {
-        Handle(self.0.clone())
+impl<S: Scheduler> Clone for SchedulerHandle<S> {
+    fn clone(&self) -> SchedulerHandle<S> {
+        SchedulerHandle(self.0.clone())
     }
 }
 
-impl<S: Scheduler> fmt::Debug for Handle<S> {
-    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
-        to.debug_tuple("Handle").field(&self.place()).finish()
+impl<S: Scheduler> fmt::Debug for SchedulerHandle<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Handle")
+            .field(&self.leader_location())
+            .finish()
     }
 }
 
-impl<S: Scheduler> Handle<S> {
-    pub(crate) fn new(shared: Arc<Shared<S>>) -> Handle<S> {
-        Handle(shared)
+impl<S: Scheduler> SchedulerHandle<S> {
+    pub(crate) fn new(shared: Arc<SharedState<S>>) -> SchedulerHandle<S> {
+        SchedulerHandle(shared)
     }
 
     /// Who leads.
-    pub fn place(&self) -> Place {
-        self.0.standing.borrow().place()
+    pub fn leader_location(&self) -> LeaderLocation {
+        self.0.leader_status.borrow().leader_location()
     }
 
     /// Who leads, when somebody does; [`Place::Nowhere`] when nobody does for so long.
-    pub async fn find(&self, patience: Duration) -> Place {
-        let mut standing = self.0.standing.subscribe();
-        let known = standing.wait_for(|it| it.place() != Place::Nowhere);
-        match tokio::time::timeout(patience, known).await {
-            Ok(Ok(standing)) => standing.place(),
-            _ => Place::Nowhere,
+    pub async fn wait_for_leader(&self, timeout: Duration) -> LeaderLocation {
+        let mut status = self.0.leader_status.subscribe();
+        let leader_known = status.wait_for(|it| it.leader_location() != LeaderLocation::NoLeader);
+        match tokio::time::timeout(timeout, leader_known).await {
+            Ok(Ok(status)) => status.leader_location(),
+            _ => LeaderLocation::NoLeader,
         }
     }
 
     /// Waits until somebody else leads than `place` says, or nobody.
-    pub async fn changed(&self, place: &Place) {
-        let mut standing = self.0.standing.subscribe();
+    pub async fn wait_for_leader_change(&self, location: &LeaderLocation) {
+        let mut status = self.0.leader_status.subscribe();
         // The sender lives as long as this.
-        let _ = standing.wait_for(|it| it.place() != *place).await;
+        let _ = status
+            .wait_for(|it| it.leader_location() != *location)
+            .await;
     }
 
     /// This process, as the others know it when it leads.
-    pub(crate) fn own(&self) -> &Leader {
-        &self.0.own
+    pub(crate) fn own_record(&self) -> &LeaderRecord {
+        &self.0.own_record
     }
 
     /// The URL of the leader, be it this process or another one.
-    pub fn leader(&self) -> Option<String> {
-        match self.place() {
-            Place::Here => Some(self.0.own.url.clone()),
-            Place::There(leader) => Some(leader.url),
-            Place::Nowhere => None,
+    pub fn leader_url(&self) -> Option<String> {
+        match self.leader_location() {
+            LeaderLocation::Local => Some(self.0.own_record.url.clone()),
+            LeaderLocation::Remote(leader) => Some(leader.url),
+            LeaderLocation::NoLeader => None,
         }
     }
 
@@ -200,7 +206,7 @@ impl<S: Scheduler> Handle<S> {
     }
 
     /// The same, for who wants to know when it changes.
-    pub fn views(&self) -> watch::Receiver<Option<S::View>> {
+    pub fn watch_view(&self) -> watch::Receiver<Option<S::View>> {
         self.0.view.subscribe()
     }
 
@@ -210,14 +216,14 @@ impl<S: Scheduler> Handle<S> {
     }
 
     /// What was done since the process was started.
-    pub fn counts(&self) -> Counts {
-        self.0.tally.read()
+    pub fn counters(&self) -> CounterSnapshot {
+        self.0.counters.read()
     }
 
     /// What happens from now on, or everything that is known after the note named; `None` when this
     /// process does not lead.
-    pub fn notes(&self, after: Option<Id>) -> Option<Follower<S::Note>> {
-        Follower::new(&self.0.notes, after)
+    pub fn subscribe_events(&self, after: Option<EventId>) -> Option<EventSubscriber<S::Event>> {
+        EventSubscriber::new(&self.0.events, after)
     }
 
     /// Makes way for another process, or for itself when there is none: at once, with nothing lost.
@@ -227,20 +233,20 @@ impl<S: Scheduler> Handle<S> {
     }
 }
 
-impl<S: Service> Handle<S> {
+impl<S: SendScheduler> SchedulerHandle<S> {
     /// Asks the machine, and waits until what it decides is stored.
     ///
     /// # Errors
     /// This process does not lead, or has ceased to; or it cannot be stored.
-    pub async fn ask(&self, ask: S::Ask) -> Result<S::Reply, Unanswered> {
-        let inbox = self.0.inbox.borrow().clone();
-        let (reply, answer) = oneshot::channel();
-        inbox
-            .ok_or(Unanswered::Lost)?
-            .send((ask, reply))
+    pub async fn execute(&self, command: S::Command) -> Result<S::Reply, CommandError> {
+        let command_sender = self.0.command_sender.borrow().clone();
+        let (reply_sender, receiver) = oneshot::channel();
+        command_sender
+            .ok_or(CommandError::LeadershipLost)?
+            .send((command, reply_sender))
             .await
-            .map_err(|_| Unanswered::Lost)?;
-        Ok(answer.await.map_err(|_| Unanswered::Lost)??)
+            .map_err(|_| CommandError::LeadershipLost)?;
+        Ok(receiver.await.map_err(|_| CommandError::LeadershipLost)??)
     }
 
     /// Ends this process' part: a leader resigns first. The tasks run on.
@@ -256,24 +262,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_newest_leader_counts() {
-        let leader = Leader::new("there");
-        let there = Place::There(leader.clone());
-        for (other, own, serves, place) in [
-            (None, None, false, Place::Nowhere),
-            (Some(3), None, false, there.clone()),
-            (Some(3), Some(5), true, Place::Here),
-            (Some(3), Some(5), false, Place::Nowhere),
-            (Some(7), Some(5), true, there.clone()),
-            (Some(7), Some(5), false, there),
-            (None, Some(5), true, Place::Here),
+    fn leader_with_the_newest_token_wins() {
+        let leader = LeaderRecord::new("there");
+        let remote = LeaderLocation::Remote(leader.clone());
+        for (other, own_token, is_serving, location) in [
+            (None, None, false, LeaderLocation::NoLeader),
+            (Some(3), None, false, remote.clone()),
+            (Some(3), Some(5), true, LeaderLocation::Local),
+            (Some(3), Some(5), false, LeaderLocation::NoLeader),
+            (Some(7), Some(5), true, remote.clone()),
+            (Some(7), Some(5), false, remote),
+            (None, Some(5), true, LeaderLocation::Local),
         ] {
-            let standing = Standing {
-                other: other.map(|it| (it, leader.clone())),
-                own,
-                serves,
+            let status = LeaderStatus {
+                other_leader: other.map(|it| (it, leader.clone())),
+                own_token,
+                is_serving,
             };
-            assert_eq!(standing.place(), place, "{standing:?}");
+            assert_eq!(status.leader_location(), location, "{status:?}");
         }
     }
 }

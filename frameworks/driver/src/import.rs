@@ -14,11 +14,11 @@ use std::{
 use tepui_operator_api::{Api, Error, StatusCode, Tls, text};
 
 /// How long one may think.
-const PATIENCE: Duration = Duration::from_secs(120);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Who asks, and who may answer.
 #[derive(Debug, clap::Args)]
-pub struct Accounts {
+pub struct ImportAuthArgs {
     /// File with USER:PASSWORD for the old one
     #[arg(
         long = "from_credentials",
@@ -34,16 +34,16 @@ pub struct Accounts {
     tls_ca_file: Option<PathBuf>,
 }
 
-impl Accounts {
+impl ImportAuthArgs {
     /// The old one and the new one, by their URLs.
     ///
     /// # Errors
     /// A URL or a file cannot be used.
-    pub fn sides(&self, from: &str, to: &str) -> Result<(Side, Side)> {
+    pub fn create_clients(&self, from: &str, to: &str) -> Result<(ImportClient, ImportClient)> {
         let tls = self.tls_ca_file.clone().map(Tls::new);
-        let old = Side::new(from, self.from_credentials.as_deref(), tls.as_ref())?;
-        let new = Side::new(to, self.to_credentials.as_deref(), tls.as_ref())?;
-        Ok((old, new))
+        let source = ImportClient::new(from, self.from_credentials.as_deref(), tls.as_ref())?;
+        let target = ImportClient::new(to, self.to_credentials.as_deref(), tls.as_ref())?;
+        Ok((source, target))
     }
 }
 
@@ -73,7 +73,7 @@ pub async fn run<O: Parser>(
 }
 
 /// Prints a part of an answer.
-pub fn say(text: &str) {
+pub fn print_stdout(text: &str) {
     // Who reads may have gone.
     let _ = io::stdout().write_all(text.as_bytes());
     let _ = io::stdout().flush();
@@ -83,27 +83,27 @@ pub fn say(text: &str) {
 ///
 /// # Errors
 /// The answer cannot be read.
-pub fn agreed(yes: bool) -> Result<bool> {
+pub fn confirm(yes: bool) -> Result<bool> {
     if yes {
         return Ok(true);
     }
     if !io::stdin().is_terminal() {
-        say("\nnothing was done: --yes does it\n");
+        print_stdout("\nnothing was done: --yes does it\n");
         return Ok(false);
     }
-    say("\nGo on? [y/N] ");
-    let mut answer = String::new();
-    io::stdin().read_line(&mut answer)?;
-    let agreed = matches!(answer.trim().to_ascii_lowercase().as_str(), "y" | "yes");
-    if !agreed {
-        say("nothing was done\n");
+    print_stdout("\nGo on? [y/N] ");
+    let mut input = String::new();
+    io::stdin().read_line(&mut input)?;
+    let confirmed = matches!(input.trim().to_ascii_lowercase().as_str(), "y" | "yes");
+    if !confirmed {
+        print_stdout("nothing was done\n");
     }
-    Ok(agreed)
+    Ok(confirmed)
 }
 
 /// One of the two, by its URL: who is taken from, or who takes.
 #[derive(Debug)]
-pub struct Side {
+pub struct ImportClient {
     api: Api,
     /// Without an account.
     pub url: String,
@@ -112,38 +112,38 @@ pub struct Side {
 /// It says that it has not done it, and why.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub struct Refused(pub String);
+pub struct RequestRejected(pub String);
 
 /// What may be printed of a URL.
-fn without_account(url: &str) -> &str {
+fn strip_credentials(url: &str) -> &str {
     url.rsplit_once('@').map_or(url, |it| it.1)
 }
 
-impl Side {
+impl ImportClient {
     /// `account` is a file with one, for who does not want it in the URL.
     ///
     /// # Errors
     /// The URL or a file cannot be used.
-    pub fn new(url: &str, account: Option<&Path>, tls: Option<&Tls>) -> Result<Side> {
-        let whole = match url.contains("://") {
+    pub fn new(url: &str, credentials: Option<&Path>, tls: Option<&Tls>) -> Result<ImportClient> {
+        let full_url = match url.contains("://") {
             true => url.to_owned(),
             false => format!("http://{url}"),
         };
-        let uri: Uri = whole
+        let uri: Uri = full_url
             .parse()
-            .with_context(|| format!("{:?} is no URL", without_account(url)))?;
+            .with_context(|| format!("{:?} is no URL", strip_credentials(url)))?;
         let authority = uri
             .authority()
-            .with_context(|| format!("{:?} names no host", without_account(url)))?;
-        let plain = |it: &str| percent_decode_str(it).decode_utf8_lossy().into_owned();
-        let (named, host) = match authority.as_str().rsplit_once('@') {
-            Some((account, host)) => (Some(pair(account).map(plain)), host),
+            .with_context(|| format!("{:?} names no host", strip_credentials(url)))?;
+        let decode = |it: &str| percent_decode_str(it).decode_utf8_lossy().into_owned();
+        let (url_credentials, host) = match authority.as_str().rsplit_once('@') {
+            Some((credentials, host)) => (Some(split_credentials(credentials).map(decode)), host),
             None => (None, authority.as_str()),
         };
         // Behind a proxy it may have a path.
         let host = format!("{host}{}", uri.path().trim_end_matches('/'));
         // A large one takes its time.
-        let mut api = Api::new([host.clone()])?.patient(PATIENCE)?;
+        let mut api = Api::new([host.clone()])?.read_timeout(REQUEST_TIMEOUT)?;
         let scheme = uri.scheme_str().unwrap_or("http");
         match (scheme, tls) {
             ("http", _) => {}
@@ -153,14 +153,14 @@ impl Side {
             }
             _ => bail!("{scheme}://{host}: expected http:// or https://"),
         }
-        let account = match account {
-            Some(file) => Some(pair(&read(file)?).map(str::to_owned)),
-            None => named,
+        let credentials = match credentials {
+            Some(file) => Some(split_credentials(&read_credentials_file(file)?).map(str::to_owned)),
+            None => url_credentials,
         };
-        if let Some([principal, secret]) = account {
+        if let Some([principal, secret]) = credentials {
             api = api.credentials(&principal, &secret);
         }
-        Ok(Side {
+        Ok(ImportClient {
             api,
             url: format!("{scheme}://{host}"),
         })
@@ -170,13 +170,19 @@ impl Side {
     ///
     /// # Errors
     /// What it says, or why it says nothing.
-    pub async fn ask(&self, method: &str, path: &str, body: &Value) -> Result<Value> {
-        let answer = self.api.request(method, path, &[], body).await;
-        answer.map_err(|error| match error {
-            Error::Refused { status, said } if is_decided(status) => {
-                Refused(reasons(status, &said)).into()
+    pub async fn request(&self, method: &str, path: &str, body: &Value) -> Result<Value> {
+        let result = self.api.request(method, path, &[], body).await;
+        result.map_err(|error| match error {
+            Error::Refused {
+                status,
+                said: response_body,
+            } if is_definite_rejection(status) => {
+                RequestRejected(format_error_body(status, &response_body)).into()
             }
-            Error::Refused { status, said } => anyhow::anyhow!(reasons(status, &said)),
+            Error::Refused {
+                status,
+                said: response_body,
+            } => anyhow::anyhow!(format_error_body(status, &response_body)),
             Error::Unreachable { source: None, .. } => {
                 anyhow::anyhow!("{} cannot be asked", self.url)
             }
@@ -185,8 +191,11 @@ impl Side {
                 ..
             } => anyhow::Error::new(source).context(format!("{} cannot be asked", self.url)),
             Error::NoAccount(_) => anyhow::anyhow!("{} asks for an account", self.url),
-            Error::WrongAccount { said, .. } => {
-                anyhow::anyhow!("{} does not know this account: {said}", self.url)
+            Error::WrongAccount {
+                said: response_body,
+                ..
+            } => {
+                anyhow::anyhow!("{} does not know this account: {response_body}", self.url)
             }
             error => error.into(),
         })
@@ -197,45 +206,50 @@ impl Side {
     /// # Errors
     /// As [`Side::ask`].
     pub async fn get(&self, path: &str) -> Result<Value> {
-        self.ask("GET", path, &Value::Null).await
+        self.request("GET", path, &Value::Null).await
     }
 }
 
 /// Of `USER:PASSWORD`, or with a space between them.
-fn pair(account: &str) -> [&str; 2] {
-    let (principal, secret) = account.split_once([':', ' ']).unwrap_or((account, ""));
+fn split_credentials(credentials: &str) -> [&str; 2] {
+    let (principal, secret) = credentials
+        .split_once([':', ' '])
+        .unwrap_or((credentials, ""));
     [principal, secret]
 }
 
 /// An account in a file.
-fn read(file: &Path) -> Result<String> {
+fn read_credentials_file(file: &Path) -> Result<String> {
     let text = std::fs::read_to_string(file).with_context(|| file.display().to_string())?;
     let first = text.lines().map(str::trim).find(|it| !it.is_empty());
     let first = first.with_context(|| format!("{}: no account is in it", file.display()))?;
     Ok(first.to_owned())
 }
 
-fn list<'a>(value: &'a Value, key: &str) -> &'a [Value] {
+fn json_array<'a>(value: &'a Value, key: &str) -> &'a [Value] {
     value[key].as_array().map_or(&[], Vec::as_slice)
 }
 
 /// Whether a refusal says that nothing was changed: one for lack of room does, too.
-fn is_decided(status: StatusCode) -> bool {
+fn is_definite_rejection(status: StatusCode) -> bool {
     status.is_client_error() || status == StatusCode::INSUFFICIENT_STORAGE
 }
 
 /// `{"message", "details": [{"path", "errors"}]}` in a line.
-fn reasons(status: StatusCode, said: &str) -> String {
-    let said: Value = serde_json::from_str(said).unwrap_or_else(|_| Value::from(said));
+fn format_error_body(status: StatusCode, body: &str) -> String {
+    let body: Value = serde_json::from_str(body).unwrap_or_else(|_| Value::from(body));
     let mut reasons = Vec::new();
-    for detail in list(&said, "details") {
-        for error in list(detail, "errors").iter().filter_map(Value::as_str) {
+    for detail in json_array(&body, "details") {
+        for error in json_array(detail, "errors")
+            .iter()
+            .filter_map(Value::as_str)
+        {
             reasons.push(format!("{}: {error}", text(detail, "path")));
         }
     }
     match (
         reasons.is_empty(),
-        said["message"].as_str().or(said.as_str()),
+        body["message"].as_str().or(body.as_str()),
     ) {
         (false, _) => reasons.join("; "),
         (true, Some(message)) if !message.is_empty() => message.to_owned(),
@@ -248,11 +262,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn urls_may_have_an_account_and_a_path() {
-        let side = Side::new("http://ann:s3cret@old:8080/marathon/", None, None).unwrap();
-        assert_eq!(side.url, "http://old:8080/marathon");
+    fn url_may_contain_credentials_and_a_path() {
+        let client = ImportClient::new("http://ann:s3cret@old:8080/marathon/", None, None).unwrap();
+        assert_eq!(client.url, "http://old:8080/marathon");
         assert_eq!(
-            Side::new("old:8080", None, None).unwrap().url,
+            ImportClient::new("old:8080", None, None).unwrap().url,
             "http://old:8080"
         );
         for (url, text) in [
@@ -260,18 +274,18 @@ mod tests {
             ("ftp://old", "expected http"),
             ("http://", "no URL"),
         ] {
-            let error = format!("{:#}", Side::new(url, None, None).unwrap_err());
+            let error = format!("{:#}", ImportClient::new(url, None, None).unwrap_err());
             assert!(error.contains(text), "{url}: {error}");
         }
     }
 
     #[test]
-    fn refusals_are_a_line() {
-        let said = r#"{"message": "Object is not valid", "details": [
+    fn error_body_is_formatted_as_one_line() {
+        let body = r#"{"message": "Object is not valid", "details": [
             {"path": "/a", "errors": ["b", "c"]}, {"path": "/d", "errors": ["e"]}]}"#;
-        let refused = |said| reasons(StatusCode::UNPROCESSABLE_ENTITY, said);
-        assert_eq!(refused(said), "/a: b; /a: c; /d: e");
-        assert_eq!(refused("gone"), "gone");
-        assert_eq!(refused(""), "422 Unprocessable Entity");
+        let format_body = |body| format_error_body(StatusCode::UNPROCESSABLE_ENTITY, body);
+        assert_eq!(format_body(body), "/a: b; /a: c; /d: e");
+        assert_eq!(format_body("gone"), "gone");
+        assert_eq!(format_body(""), "422 Unprocessable Entity");
     }
 }

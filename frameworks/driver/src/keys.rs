@@ -2,24 +2,24 @@
 
 /// Where a scheduler has its rows.
 #[derive(Debug, Clone)]
-pub(crate) struct Folder {
+pub(crate) struct StateKeys {
     /// Who leads, under its lease: a [`Leader`](crate::Leader).
     pub leader: String,
     /// The framework's id.
-    pub framework: String,
+    pub framework_id: String,
     /// The format version of the rows.
     pub format: String,
     /// Before the names of the machine's rows.
-    pub rows: String,
+    pub records_prefix: String,
 }
 
-impl Folder {
-    pub fn new(name: &str) -> Folder {
-        Folder {
+impl StateKeys {
+    pub fn new(name: &str) -> StateKeys {
+        StateKeys {
             leader: format!("{name}/leader"),
-            framework: format!("{name}/framework"),
+            framework_id: format!("{name}/framework"),
             format: format!("{name}/format"),
-            rows: format!("{name}/rows/"),
+            records_prefix: format!("{name}/rows/"),
         }
     }
 }
@@ -30,14 +30,14 @@ mod tests {
 
     #[test]
     fn stored_variable_names_are_unchanged() {
-        let Folder {
+        let StateKeys {
             leader,
-            framework,
+            framework_id,
             format,
-            rows,
-        } = Folder::new("a");
+            records_prefix,
+        } = StateKeys::new("a");
         assert_eq!(
-            [leader, framework, format, rows],
+            [leader, framework_id, format, records_prefix],
             ["a/leader", "a/framework", "a/format", "a/rows/"]
         );
     }

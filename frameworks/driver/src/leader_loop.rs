@@ -1,12 +1,12 @@
 //! One leadership: the machine between the state service, the masters and the doors.
 
 use crate::{
-    Options, Service,
-    clock::Clock,
-    keys::Folder,
-    handle::{Question, Shared},
-    leader_record::Leader,
-    session::{Heard, Way},
+    RuntimeOptions, SendScheduler,
+    clock::SchedulerClock,
+    handle::{QueuedCommand, SharedState},
+    keys::StateKeys,
+    leader_record::LeaderRecord,
+    session::{MasterSession, MasterSessionEvent},
 };
 use std::{
     collections::BTreeMap,
@@ -16,7 +16,8 @@ use std::{
     sync::Arc,
 };
 use tepui_driver_machine::{
-    Input, Journal, Outcome, Row, Said, Spoilt, Ticket, Unfit, Write, format,
+    Journal, JournalEffects, JournalOutput, Poisoned, RecordWrite, RequestId, SchedulerInput,
+    StorageLimitError, StoredRecord, format,
 };
 use tepui_scheduler_api::{
     Error, Event, Result,
@@ -26,7 +27,7 @@ use tokio::sync::{mpsc, oneshot};
 
 /// Why a leadership is over.
 #[derive(Debug)]
-pub(crate) enum End {
+pub(crate) enum TermEnd {
     /// Somebody else leads.
     Deposed,
     /// Somebody else may lead.
@@ -34,7 +35,7 @@ pub(crate) enum End {
     /// This process cannot lead: another one may.
     Failed(String),
     /// What was asked for last cannot be stored: the machine has to be born again, and nothing else has changed.
-    Spoilt(Unfit),
+    Poisoned(StorageLimitError),
     /// It was asked to make way.
     Resigned,
     /// The process ends.
@@ -43,124 +44,132 @@ pub(crate) enum End {
 
 /// Who may write, and where.
 #[derive(Clone)]
-pub(crate) struct Pen {
+pub(crate) struct FencedWriter {
     pub state: State,
-    pub folder: Folder,
+    pub keys: StateKeys,
     pub token: u64,
 }
 
-struct Reign<S: Service> {
+struct LeaderLoop<S: SendScheduler> {
     journal: Journal<S>,
-    clock: Clock,
-    pen: Pen,
-    shared: Arc<Shared<S>>,
-    inbox: mpsc::Receiver<Question<S>>,
-    clients: BTreeMap<Ticket, oneshot::Sender<Result<S::Reply, Unfit>>>,
-    tickets: u64,
+    clock: SchedulerClock,
+    writer: FencedWriter,
+    shared: Arc<SharedState<S>>,
+    commands: mpsc::Receiver<QueuedCommand<S>>,
+    reply_senders: BTreeMap<RequestId, oneshot::Sender<Result<S::Reply, StorageLimitError>>>,
+    last_request_id: u64,
     /// The commit under way.
-    storing: Option<Storing>,
-    way: Way,
+    in_flight_commit: Option<CommitFuture>,
+    session: MasterSession,
 }
 
-type Storing = Pin<Box<dyn Future<Output = Result<()>> + Send>>;
+type CommitFuture = Pin<Box<dyn Future<Output = Result<()>> + Send>>;
 
 /// What a reign waits for.
-enum Happened<S: Service> {
-    Stored(Result<()>),
-    Asked(Question<S>),
-    Heard(Heard),
+enum LoopEvent<S: SendScheduler> {
+    CommitFinished(Result<()>),
+    Command(QueuedCommand<S>),
+    Session(MasterSessionEvent),
     Tick,
 }
 
 /// Leads until the end.
-pub(crate) async fn run<S: Service>(
-    options: &Options<S::Settings>,
-    folder: &Folder,
+pub(crate) async fn run<S: SendScheduler>(
+    options: &RuntimeOptions<S::Settings>,
+    keys: &StateKeys,
     state: &State,
-    shared: &Arc<Shared<S>>,
+    shared: &Arc<SharedState<S>>,
     elected: &Elected,
-) -> End {
-    let pen = Pen {
+) -> TermEnd {
+    let writer = FencedWriter {
         state: state.clone(),
-        folder: folder.clone(),
+        keys: keys.clone(),
         token: elected.token(),
     };
-    let reign = async {
-        match Reign::begin(options, pen, shared.clone()).await {
-            Ok(reign) => reign.go_on().await,
+    let term = async {
+        match LeaderLoop::recover(options, writer, shared.clone()).await {
+            Ok(term) => term.run_loop().await,
             Err(end) => end,
         }
     };
     let deposed = async {
-        let mut standing = shared.standing.subscribe();
-        let newer = |it: &(u64, Leader)| it.0 > elected.token();
+        let mut status = shared.leader_status.subscribe();
+        let is_newer = |it: &(u64, LeaderRecord)| it.0 > elected.token();
         // The sender lives as long as this.
-        let _ = standing
-            .wait_for(|it| it.other.as_ref().is_some_and(newer))
+        let _ = status
+            .wait_for(|it| it.other_leader.as_ref().is_some_and(is_newer))
             .await;
     };
     tokio::select! {
-        end = reign => end,
-        () = elected.lost() => End::Lost("the masters were not reached in time".to_owned()),
-        () = deposed => End::Deposed,
-        () = shared.resign.notified() => End::Resigned,
-        () = shared.told_to_stop() => End::Stopped,
+        end = term => end,
+        () = elected.lost() => TermEnd::Lost("the masters were not reached in time".to_owned()),
+        () = deposed => TermEnd::Deposed,
+        () = shared.resign.notified() => TermEnd::Resigned,
+        () = shared.wait_for_stop() => TermEnd::Stopped,
     }
 }
 
-impl<S: Service> Reign<S> {
-    async fn begin(
-        options: &Options<S::Settings>,
-        pen: Pen,
-        shared: Arc<Shared<S>>,
-    ) -> Result<Reign<S>, End> {
-        let lost = |error: Error| End::Lost(error.to_string());
-        let (rows, framework, marker) = tokio::try_join!(
-            pen.state.list(pen.folder.rows.clone()),
-            pen.state.get(pen.folder.framework.clone()),
-            pen.state.get(pen.folder.format.clone()),
+impl<S: SendScheduler> LeaderLoop<S> {
+    async fn recover(
+        options: &RuntimeOptions<S::Settings>,
+        writer: FencedWriter,
+        shared: Arc<SharedState<S>>,
+    ) -> Result<LeaderLoop<S>, TermEnd> {
+        let lost = |error: Error| TermEnd::Lost(error.to_string());
+        let (records, framework_id, marker) = tokio::try_join!(
+            writer.state.list(writer.keys.records_prefix.clone()),
+            writer.state.get(writer.keys.framework_id.clone()),
+            writer.state.get(writer.keys.format.clone()),
         )
         .map_err(lost)?;
         // A newer leader may have raised the version while this process waited for the election.
         let marker = marker.as_ref().map(|variable| &*variable.value);
-        format::check(marker, S::FORMAT_VERSION).map_err(|error| End::Failed(error.to_string()))?;
-        let clock = Clock::start();
-        let rows = rows.into_iter().map(|it| row(&pen.folder, it)).collect();
+        format::check(marker, S::FORMAT_VERSION)
+            .map_err(|error| TermEnd::Failed(error.to_string()))?;
+        let clock = SchedulerClock::start();
+        let records = records
+            .into_iter()
+            .map(|it| to_record(&writer.keys, it))
+            .collect();
         let settings = options.settings.clone();
-        let birth = || Journal::<S>::birth(settings, rows, clock.now(), rand::random());
-        let (journal, mut outcome) = guard(birth)?.map_err(|bad| End::Failed(bad.to_string()))?;
+        let recover = || Journal::<S>::recover(settings, records, clock.now(), rand::random());
+        let (journal, mut output) =
+            catch_panic(recover)?.map_err(|error| TermEnd::Failed(error.to_string()))?;
         let version = S::FORMAT_VERSION.to_string();
         if marker != Some(version.as_bytes()) {
-            let commit = pen.commit().set(&pen.folder.format, version);
-            pen.write(commit).await.map_err(not_stored)?;
+            let commit = writer.new_commit().set(&writer.keys.format, version);
+            writer
+                .write(commit)
+                .await
+                .map_err(commit_error_to_term_end)?;
         }
-        let way = Way::new(options, pen.clone(), framework).await;
-        let way = way.map_err(not_stored)?;
+        let session = MasterSession::new(options, writer.clone(), framework_id).await;
+        let session = session.map_err(commit_error_to_term_end)?;
         // Who waits for a leader reads at once when there is one, and must not find nothing.
-        if let Some(view) = outcome.say.view.take() {
+        if let Some(view) = output.effects.view.take() {
             shared.view.send_replace(Some(view));
         }
-        let mut reign = Reign {
-            inbox: shared.begin(pen.token),
+        let mut leader_loop = LeaderLoop {
+            commands: shared.begin_term(writer.token),
             journal,
             clock,
-            pen,
+            writer,
             shared,
-            clients: BTreeMap::new(),
-            tickets: 0,
-            storing: None,
-            way,
+            reply_senders: BTreeMap::new(),
+            last_request_id: 0,
+            in_flight_commit: None,
+            session,
         };
-        reign.perform(outcome)?;
-        Ok(reign)
+        leader_loop.apply_output(output)?;
+        Ok(leader_loop)
     }
 
-    async fn go_on(mut self) -> End {
+    async fn run_loop(mut self) -> TermEnd {
         loop {
-            let happened = self.next().await;
-            match self.take(happened).await {
-                Ok(Some(outcome)) => {
-                    if let Err(end) = self.perform(outcome) {
+            let loop_event = self.next_event().await;
+            match self.handle_event(loop_event).await {
+                Ok(Some(output)) => {
+                    if let Err(end) = self.apply_output(output) {
                         return end;
                     }
                 }
@@ -170,135 +179,149 @@ impl<S: Service> Reign<S> {
         }
     }
 
-    async fn next(&mut self) -> Happened<S> {
+    async fn next_event(&mut self) -> LoopEvent<S> {
         // Behind what waits to be stored or said, others wait at their doors and in their sockets.
         let is_full = self.journal.is_full();
-        let takes = !is_full && !self.way.is_full();
+        let accepts_input = !is_full && !self.session.is_full();
         let deadline = self.journal.next_deadline();
-        let framework = || self.journal.machine().framework();
-        let stored = async {
-            match &mut self.storing {
-                Some(storing) => storing.await,
+        let framework_info = || self.journal.machine().framework_info();
+        let committed = async {
+            match &mut self.in_flight_commit {
+                Some(commit) => commit.await,
                 None => std::future::pending().await,
             }
         };
         tokio::select! {
-            result = stored => Happened::Stored(result),
-            heard = self.way.next(takes, framework) => Happened::Heard(heard),
-            Some(question) = self.inbox.recv(), if takes => Happened::Asked(question),
+            result = committed => LoopEvent::CommitFinished(result),
+            session_event = self.session.next_event(accepts_input, framework_info) => LoopEvent::Session(session_event),
+            Some(command) = self.commands.recv(), if accepts_input => LoopEvent::Command(command),
             // A full journal has a commit under way, and its end comes first.
-            () = self.clock.sleep_until(deadline), if !is_full => Happened::Tick,
+            () = self.clock.sleep_until(deadline), if !is_full => LoopEvent::Tick,
         }
     }
 
-    async fn take(&mut self, happened: Happened<S>) -> Result<Option<Outcome<S>>, End> {
-        let input = match happened {
-            Happened::Stored(result) => {
-                self.storing = None;
-                result.map_err(not_stored)?;
-                return Ok(Some(self.journal.stored(self.clock.now().at)));
+    async fn handle_event(
+        &mut self,
+        loop_event: LoopEvent<S>,
+    ) -> Result<Option<JournalOutput<S>>, TermEnd> {
+        let input = match loop_event {
+            LoopEvent::CommitFinished(result) => {
+                self.in_flight_commit = None;
+                result.map_err(commit_error_to_term_end)?;
+                return Ok(Some(
+                    self.journal.handle_committed(self.clock.now().monotonic),
+                ));
             }
-            Happened::Asked((ask, client)) => {
-                self.tickets += 1;
-                let ticket = Ticket(self.tickets);
-                self.clients.insert(ticket, client);
-                Input::Ask(ticket, ask)
+            LoopEvent::Command((command, reply_sender)) => {
+                self.last_request_id += 1;
+                let request_id = RequestId(self.last_request_id);
+                self.reply_senders.insert(request_id, reply_sender);
+                SchedulerInput::Command(request_id, command)
             }
-            Happened::Heard(heard) => {
-                if let Heard::Event(event) = &heard
+            LoopEvent::Session(session_event) => {
+                if let MasterSessionEvent::Event(event) = &session_event
                     && let Event::Subscribed { master, .. } = &**event
                 {
                     self.shared.master.send_replace(master.clone());
                 }
-                match self.way.input(heard).await.map_err(not_stored)? {
+                match self
+                    .session
+                    .to_input(session_event)
+                    .await
+                    .map_err(commit_error_to_term_end)?
+                {
                     Some(input) => input,
                     None => return Ok(None),
                 }
             }
-            Happened::Tick => Input::Tick,
+            LoopEvent::Tick => SchedulerInput::Tick,
         };
-        let tally = &self.shared.tally;
+        let counters = &self.shared.counters;
         match &input {
-            Input::Offers(offers) => tally.offers.add(offers.len()),
-            Input::Status(_) => tally.statuses.add(1),
+            SchedulerInput::Offers(offers) => counters.offers.add(offers.len()),
+            SchedulerInput::StatusUpdate(_) => counters.statuses.add(1),
             _ => {}
         }
         let now = self.clock.now();
-        let outcome = guard(|| self.journal.step(now, input))?;
-        tally.steps.add(1);
-        tally.busy_us.add_time(self.clock.now().at - now.at);
-        Ok(Some(outcome))
+        let output = catch_panic(|| self.journal.step(now, input))?;
+        counters.steps.add(1);
+        counters
+            .busy_us
+            .add_duration(self.clock.now().monotonic - now.monotonic);
+        Ok(Some(output))
     }
 
-    fn perform(&mut self, outcome: Outcome<S>) -> Result<(), End> {
-        let Said {
-            call,
-            reply,
-            tell,
+    fn apply_output(&mut self, output: JournalOutput<S>) -> Result<(), TermEnd> {
+        let JournalEffects {
+            calls,
+            replies,
+            events,
             view,
-        } = outcome.say;
+        } = output.effects;
         // Whoever is answered finds what was done.
         if let Some(view) = view {
             self.shared.view.send_replace(Some(view));
         }
-        self.shared.notes.put(tell);
-        for (ticket, reply) in reply {
-            if let Some(client) = self.clients.remove(&ticket) {
+        self.shared.events.publish(events);
+        for (request_id, replies) in replies {
+            if let Some(reply_sender) = self.reply_senders.remove(&request_id) {
                 // It may have gone.
-                let _ = client.send(Ok(reply));
+                let _ = reply_sender.send(Ok(replies));
             }
         }
-        self.shared.tally.calls.add(call.len());
-        self.way.say(call);
-        if let Some(writes) = outcome.store {
-            self.shared.tally.commits.add(1);
-            self.shared.tally.rows.add(writes.len());
-            self.storing = Some(Box::pin(store(self.pen.clone(), writes)));
+        self.shared.counters.calls.add(calls.len());
+        self.session.queue_calls(calls);
+        if let Some(writes) = output.commit {
+            self.shared.counters.commits.add(1);
+            self.shared.counters.rows.add(writes.len());
+            self.in_flight_commit = Some(Box::pin(commit_writes(self.writer.clone(), writes)));
         }
-        for unfit in outcome.left_out {
-            tracing::error!(%unfit, "something that happened cannot be stored, and is forgotten at the next change of leader");
+        for error in output.dropped_writes {
+            tracing::error!(%error, "something that happened cannot be stored, and is forgotten at the next change of leader");
         }
-        let Some(Spoilt { ticket, unfit }) = outcome.spoilt else {
+        let Some(Poisoned { request_id, error }) = output.poisoned else {
             return Ok(());
         };
-        if let Some(client) = self.clients.remove(&ticket) {
+        if let Some(reply_sender) = self.reply_senders.remove(&request_id) {
             // It may have gone.
-            let _ = client.send(Err(unfit.clone()));
+            let _ = reply_sender.send(Err(error.clone()));
         }
-        Err(End::Spoilt(unfit))
+        Err(TermEnd::Poisoned(error))
     }
 }
 
 /// A step that panics is a fault of the machine; nothing of it has left.
-fn guard<T>(step: impl FnOnce() -> T) -> Result<T, End> {
+fn catch_panic<T>(step: impl FnOnce() -> T) -> Result<T, TermEnd> {
     catch_unwind(AssertUnwindSafe(step)).map_err(|_| {
         let reason = "a step of the scheduler has panicked, which is a fault of it";
-        End::Failed(reason.to_owned())
+        TermEnd::Failed(reason.to_owned())
     })
 }
 
-fn row(folder: &Folder, variable: Variable) -> Row {
-    let name = variable.name.strip_prefix(&folder.rows);
-    Row {
+fn to_record(keys: &StateKeys, variable: Variable) -> StoredRecord {
+    let name = variable.name.strip_prefix(&keys.records_prefix);
+    StoredRecord {
         name: name.unwrap_or(&variable.name).to_owned(),
         value: variable.value,
     }
 }
 
 /// Writes all of it, if this leadership is still the last one.
-async fn store(pen: Pen, writes: Vec<Write>) -> Result<()> {
-    let rows = &pen.folder.rows;
-    let commit = writes.into_iter().fold(pen.commit(), |all, it| match it {
-        Write::Put(row) => all.set(format!("{rows}{}", row.name), row.value),
-        Write::Remove(name) => all.expunge(format!("{rows}{name}")),
-    });
-    pen.write(commit).await
+async fn commit_writes(writer: FencedWriter, writes: Vec<RecordWrite>) -> Result<()> {
+    let prefix = &writer.keys.records_prefix;
+    let commit = writes
+        .into_iter()
+        .fold(writer.new_commit(), |all, it| match it {
+            RecordWrite::Put(record) => all.set(format!("{prefix}{}", record.name), record.value),
+            RecordWrite::Remove(name) => all.expunge(format!("{prefix}{name}")),
+        });
+    writer.write(commit).await
 }
 
-impl Pen {
+impl FencedWriter {
     /// Something to write that holds only for this leadership.
-    pub fn commit(&self) -> Commit {
-        Commit::new().expect(&self.folder.leader, Expect::Version(self.token))
+    pub fn new_commit(&self) -> Commit {
+        Commit::new().expect(&self.keys.leader, Expect::Version(self.token))
     }
 
     /// Stores it.
@@ -313,11 +336,13 @@ impl Pen {
     }
 }
 
-fn not_stored(error: Error) -> End {
+fn commit_error_to_term_end(error: Error) -> TermEnd {
     match error {
-        Error::Closed => End::Deposed,
+        Error::Closed => TermEnd::Deposed,
         // The quota, or a right that is missing.
-        Error::Rejected { .. } => End::Failed(format!("what it decides is not stored: {error}")),
-        other => End::Lost(other.to_string()),
+        Error::Rejected { .. } => {
+            TermEnd::Failed(format!("what it decides is not stored: {error}"))
+        }
+        other => TermEnd::Lost(other.to_string()),
     }
 }

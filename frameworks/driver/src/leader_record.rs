@@ -6,47 +6,47 @@ use subtle::ConstantTimeEq as _;
 /// Where a process is reached, and a word that it made up at its start. Nobody but this scheduler reads its
 /// rows: who says the word to the leader is one of its processes.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Leader {
+pub struct LeaderRecord {
     pub(crate) url: String,
-    word: String,
+    secret: String,
 }
 
-impl Leader {
+impl LeaderRecord {
     /// This process, in case that it leads.
-    pub(crate) fn new(url: &str) -> Leader {
-        let word: [u8; 32] = rand::random();
-        Leader {
+    pub(crate) fn new(url: &str) -> LeaderRecord {
+        let secret: [u8; 32] = rand::random();
+        LeaderRecord {
             url: url.to_owned(),
-            word: word.iter().map(|it| format!("{it:02x}")).collect(),
+            secret: secret.iter().map(|it| format!("{it:02x}")).collect(),
         }
     }
 
     /// What is stored of it.
-    pub(crate) fn row(&self) -> String {
-        format!("{} {}", self.url, self.word)
+    pub(crate) fn encode(&self) -> String {
+        format!("{} {}", self.url, self.secret)
     }
 
     /// A row that was stored.
-    pub(crate) fn read(row: &[u8]) -> Option<Leader> {
-        let (url, word) = std::str::from_utf8(row).ok()?.split_once(' ')?;
-        Some(Leader {
+    pub(crate) fn decode(value: &[u8]) -> Option<LeaderRecord> {
+        let (url, secret) = std::str::from_utf8(value).ok()?.split_once(' ')?;
+        Some(LeaderRecord {
             url: url.to_owned(),
-            word: word.to_owned(),
+            secret: secret.to_owned(),
         })
     }
 
     /// What proves to it that somebody belongs to its scheduler.
-    pub(crate) fn word(&self) -> &str {
-        &self.word
+    pub(crate) fn secret(&self) -> &str {
+        &self.secret
     }
 
     /// Whether this is the word, in the same time for every wrong one.
-    pub(crate) fn knows(&self, word: &str) -> bool {
-        self.word.as_bytes().ct_eq(word.as_bytes()).into()
+    pub(crate) fn matches_secret(&self, secret: &str) -> bool {
+        self.secret.as_bytes().ct_eq(secret.as_bytes()).into()
     }
 }
 
-impl fmt::Debug for Leader {
+impl fmt::Debug for LeaderRecord {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.url)
     }
@@ -59,11 +59,11 @@ mod tests {
     #[test]
     fn stored_format_is_unchanged() {
         let stored = "http://host-a:8080 00ff";
-        let leader = Leader::read(stored.as_bytes()).unwrap();
+        let leader = LeaderRecord::decode(stored.as_bytes()).unwrap();
         assert_eq!(
-            (&*leader.url, leader.word()),
+            (&*leader.url, leader.secret()),
             ("http://host-a:8080", "00ff")
         );
-        assert_eq!(leader.row(), stored);
+        assert_eq!(leader.encode(), stored);
     }
 }

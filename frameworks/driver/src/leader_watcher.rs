@@ -5,7 +5,7 @@
 //! breaks and cannot be opened again, its place is vacant. Should the leader live all the same, it can store
 //! nothing once somebody else has taken it, and knows soon.
 
-use crate::{keys::Folder, handle::Standing, leader_record::Leader};
+use crate::{handle::LeaderStatus, keys::StateKeys, leader_record::LeaderRecord};
 use std::{io::ErrorKind, time::Duration};
 use tepui_scheduler_api::state::{State, Variable, Watch};
 use tokio::{
@@ -17,134 +17,142 @@ use tokio::{
 };
 
 /// For a connection to the leader.
-const PATIENCE: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Between two tries: at first, and when it goes on like that.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(500));
+const RECONNECT_BACKOFF: (Duration, Duration) =
+    (Duration::from_millis(10), Duration::from_millis(500));
 /// After the masters have refused to say who leads.
-const REFUSED: Duration = Duration::from_secs(5);
+const WATCH_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// Follows the leader's row for as long as the process lives.
-pub(crate) struct Follower {
+pub(crate) struct LeaderWatcher {
     state: State,
-    folder: Folder,
+    keys: StateKeys,
     url: String,
     watch: Watch,
     /// The watch has shown nothing yet: its first change shows everything.
-    is_new: bool,
-    standing: watch::Sender<Standing>,
+    awaits_snapshot: bool,
+    status: watch::Sender<LeaderStatus>,
     /// The token of a leader that has ended.
-    vacant: watch::Sender<Option<u64>>,
-    vigil: Option<AbortHandle>,
+    dead_leader_token: watch::Sender<Option<u64>>,
+    exit_monitor: Option<AbortHandle>,
 }
 
-impl Follower {
+impl LeaderWatcher {
     /// Looks who leads now. A row with the URL of this process is of an earlier life, since two cannot
     /// listen at one port. That is believed this once: should it be wrong, two would depose each other
     /// for ever.
     pub async fn start(
         state: State,
-        folder: Folder,
-        own: &Leader,
-        standing: watch::Sender<Standing>,
-        vacant: watch::Sender<Option<u64>>,
-    ) -> Follower {
-        let mut follower = Follower {
-            watch: state.watch(folder.leader.clone()),
-            is_new: true,
+        keys: StateKeys,
+        own_record: &LeaderRecord,
+        status: watch::Sender<LeaderStatus>,
+        dead_leader_token: watch::Sender<Option<u64>>,
+    ) -> LeaderWatcher {
+        let mut watcher = LeaderWatcher {
+            watch: state.watch(keys.leader.clone()),
+            awaits_snapshot: true,
             state,
-            folder,
-            url: own.url.clone(),
-            standing,
-            vacant,
-            vigil: None,
+            keys,
+            url: own_record.url.clone(),
+            status,
+            dead_leader_token,
+            exit_monitor: None,
         };
-        let row = loop {
-            if let Some(row) = follower.next().await {
-                break row;
+        let variable = loop {
+            if let Some(variable) = watcher.next_change().await {
+                break variable;
             }
         };
-        let leads = row.as_ref().and_then(|it| Leader::read(&it.value));
-        if let (Some(row), Some(leader)) = (&row, leads)
-            && leader.url == follower.url
+        let current_leader = variable
+            .as_ref()
+            .and_then(|it| LeaderRecord::decode(&it.value));
+        if let (Some(variable), Some(leader)) = (&variable, current_leader)
+            && leader.url == watcher.url
         {
             tracing::info!("an earlier life of this process still leads");
-            follower.vacant.send_replace(Some(row.version));
+            watcher
+                .dead_leader_token
+                .send_replace(Some(variable.version));
         }
-        follower.see(row);
-        follower
+        watcher.handle_leader_record(variable);
+        watcher
     }
 
     pub async fn run(mut self) {
         loop {
-            if let Some(row) = self.next().await {
-                self.see(row);
+            if let Some(variable) = self.next_change().await {
+                self.handle_leader_record(variable);
             }
         }
     }
 
     /// The leader's row, if the next change is one of it.
-    async fn next(&mut self) -> Option<Option<Variable>> {
+    async fn next_change(&mut self) -> Option<Option<Variable>> {
         match self.watch.next().await {
             Ok(change) => {
                 // Others may begin with the same letters.
-                let is_leader = |name: &String| *name == self.folder.leader;
-                let is_first = std::mem::take(&mut self.is_new);
-                let gone = is_first || change.expunged.iter().any(is_leader);
+                let is_leader = |name: &String| *name == self.keys.leader;
+                let is_first = std::mem::take(&mut self.awaits_snapshot);
+                let is_removed = is_first || change.expunged.iter().any(is_leader);
                 let set = change.set.into_iter().find(|it| is_leader(&it.name));
-                (set.is_some() || gone).then_some(set)
+                (set.is_some() || is_removed).then_some(set)
             }
             Err(error) => {
                 tracing::warn!(%error, "the masters do not say who leads");
-                tokio::time::sleep(REFUSED).await;
-                self.watch = self.state.watch(self.folder.leader.clone());
-                self.is_new = true;
+                tokio::time::sleep(WATCH_RETRY_DELAY).await;
+                self.watch = self.state.watch(self.keys.leader.clone());
+                self.awaits_snapshot = true;
                 None
             }
         }
     }
 
-    fn see(&mut self, row: Option<Variable>) {
-        if let Some(vigil) = self.vigil.take() {
-            vigil.abort();
+    fn handle_leader_record(&mut self, variable: Option<Variable>) {
+        if let Some(exit_monitor) = self.exit_monitor.take() {
+            exit_monitor.abort();
         }
-        let other = row.and_then(|it| Some((it.version, Leader::read(&it.value)?)));
+        let other = variable.and_then(|it| Some((it.version, LeaderRecord::decode(&it.value)?)));
         let other = other.filter(|(_, leader)| leader.url != self.url);
         if let Some((token, leader)) = &other {
-            let (vacant, token, url) = (self.vacant.clone(), *token, leader.url.clone());
-            let vigil = async move {
-                ended(&url).await;
+            let (dead_leader_token, token, url) =
+                (self.dead_leader_token.clone(), *token, leader.url.clone());
+            let exit_monitor = async move {
+                wait_for_leader_exit(&url).await;
                 tracing::info!(url, "the leader has ended");
-                vacant.send_replace(Some(token));
+                dead_leader_token.send_replace(Some(token));
             };
-            self.vigil = Some(tokio::spawn(vigil).abort_handle());
+            self.exit_monitor = Some(tokio::spawn(exit_monitor).abort_handle());
         }
-        self.standing.send_modify(|it| it.other = other);
+        self.status.send_modify(|it| it.other_leader = other);
     }
 }
 
 /// Holds a connection to a leader until its process has ended.
-async fn ended(url: &str) {
+async fn wait_for_leader_exit(url: &str) {
     let Some((_, address)) = url.trim_end_matches('/').split_once("://") else {
         return std::future::pending().await;
     };
     // Who was never reached may be behind a wall that refuses connections.
-    let mut reached = false;
-    let mut pause = PAUSES.0;
+    let mut was_connected = false;
+    let mut backoff = RECONNECT_BACKOFF.0;
     loop {
-        match timeout(PATIENCE, TcpStream::connect(address)).await {
+        match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
             Ok(Ok(mut socket)) => {
-                reached = true;
-                let opened = Instant::now();
+                was_connected = true;
+                let opened_at = Instant::now();
                 // It says nothing, and hears of the end alone: now and then the leader closes it.
                 let _ = socket.read(&mut [0]).await;
-                if opened.elapsed() > PAUSES.1 {
-                    pause = PAUSES.0;
+                if opened_at.elapsed() > RECONNECT_BACKOFF.1 {
+                    backoff = RECONNECT_BACKOFF.0;
                 }
             }
-            Ok(Err(error)) if reached && error.kind() == ErrorKind::ConnectionRefused => return,
+            Ok(Err(error)) if was_connected && error.kind() == ErrorKind::ConnectionRefused => {
+                return;
+            }
             _ => {}
         }
-        tokio::time::sleep(pause).await;
-        pause = (pause * 2).min(PAUSES.1);
+        tokio::time::sleep(backoff).await;
+        backoff = (backoff * 2).min(RECONNECT_BACKOFF.1);
     }
 }

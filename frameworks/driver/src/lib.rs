@@ -19,29 +19,29 @@
 //! - Rows in a newer format version are never parsed or changed, and the framework does not subscribe.
 //! - Losing the leadership ends no process: the machine is thrown away, and the process stands again.
 
-mod clock;
 pub mod api;
-mod keys;
-mod leader_watcher;
+mod clock;
+mod counters;
+mod event_buffer;
 mod handle;
 pub mod import;
-mod leader_record;
+mod keys;
 mod leader_election;
-pub mod metrics;
-mod event_buffer;
-pub mod process;
 mod leader_loop;
-mod counters;
+mod leader_record;
+mod leader_watcher;
+pub mod metrics;
+pub mod process;
 mod session;
 
-pub use handle::{Handle, Place, Unanswered};
-pub use leader_record::Leader;
-pub use event_buffer::{Follower as Notes, Id as NoteId};
-pub use counters::Counts;
+pub use counters::CounterSnapshot;
+pub use event_buffer::{EventId, EventSubscriber};
+pub use handle::{CommandError, LeaderLocation, SchedulerHandle};
+pub use leader_record::LeaderRecord;
 pub use tepui_driver_machine as machine;
 pub use tepui_scheduler_api::Credentials;
 
-use handle::Shared;
+use handle::SharedState;
 use machine::Scheduler;
 use std::{sync::Arc, time::Duration};
 use tepui_scheduler_api::{
@@ -50,19 +50,24 @@ use tepui_scheduler_api::{
 };
 
 /// A scheduler whose parts can go from thread to thread: every one of ours.
-pub trait Service:
-    Scheduler<Settings: Send + Sync, Ask: Send, Reply: Send, Note: Send + Sync, View: Send + Sync>
-    + Send
+pub trait SendScheduler:
+    Scheduler<
+        Settings: Send + Sync,
+        Command: Send,
+        Reply: Send,
+        Event: Send + Sync,
+        View: Send + Sync,
+    > + Send
     + 'static
 {
 }
 
-impl<S> Service for S where
+impl<S> SendScheduler for S where
     S: Scheduler<
             Settings: Send + Sync,
-            Ask: Send,
+            Command: Send,
             Reply: Send,
-            Note: Send + Sync,
+            Event: Send + Sync,
             View: Send + Sync,
         > + Send
         + 'static
@@ -71,11 +76,11 @@ impl<S> Service for S where
 
 /// How long a leader that says nothing keeps the leadership. One that ends is missed at once, so this is
 /// for machines that fall silent; an election of the masters is far shorter.
-const LEASE: Duration = Duration::from_secs(5);
+const LEADER_LEASE_TTL: Duration = Duration::from_secs(5);
 
 /// How a scheduler is run.
 #[derive(Debug, Clone)]
-pub struct Options<T> {
+pub struct RuntimeOptions<T> {
     /// `host:port` of some or all masters.
     pub masters: Vec<String>,
     /// Who the scheduler is, where the masters ask for it.
@@ -83,7 +88,7 @@ pub struct Options<T> {
     /// How to know masters that speak TLS; in clear text without.
     pub tls: Option<Tls>,
     /// Where its rows are in the state service: others with the same folder take part in its elections.
-    pub folder: String,
+    pub key_prefix: String,
     /// Where others reach the doors of this process: `http://host:port`.
     pub url: String,
     /// For the machine.
@@ -92,7 +97,7 @@ pub struct Options<T> {
 
 /// Why a scheduler cannot be run.
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
+pub enum StartError {
     /// The list of masters is empty or malformed.
     #[error(transparent)]
     Masters(tepui_scheduler_api::Error),
@@ -106,15 +111,17 @@ pub enum Error {
 ///
 /// # Errors
 /// It cannot be run. That no master answers is no error.
-pub fn start<S: Service>(options: Options<S::Settings>) -> Result<Handle<S>, Error> {
+pub fn start<S: SendScheduler>(
+    options: RuntimeOptions<S::Settings>,
+) -> Result<SchedulerHandle<S>, StartError> {
     let state = State::with(state::Options {
         masters: options.masters.clone(),
         credentials: options.credentials.clone(),
         tls: options.tls.clone(),
         patience: Duration::from_secs(30),
     });
-    let shared = Arc::new(Shared::new(&options.url));
-    leader_election::start(options, state.map_err(Error::Masters)?, shared.clone())
-        .map_err(Error::Thread)?;
-    Ok(Handle::new(shared))
+    let shared = Arc::new(SharedState::new(&options.url));
+    leader_election::start(options, state.map_err(StartError::Masters)?, shared.clone())
+        .map_err(StartError::Thread)?;
+    Ok(SchedulerHandle::new(shared))
 }

@@ -3,61 +3,61 @@
 //! The id is made here and stored before the masters hear of it, so that no framework is ever left behind.
 //! When the masters have removed it, and its tasks with it, the framework goes on under a new one.
 
-use crate::{Options, leader_loop::Pen};
+use crate::{RuntimeOptions, leader_loop::FencedWriter};
 use std::{collections::VecDeque, future::Future, pin::Pin, time::Duration};
 use tepui_driver_machine::{
-    Input, Uuid,
-    offer_demand::is_named,
+    SchedulerInput, Uuid,
+    offer_demand::mentions_role,
     wire::{self, scheduler::Call},
 };
 use tepui_scheduler_api::{Acknowledge, Error, Event, Result, Session, state::Variable};
 use tokio::time::Instant;
 
 /// Calls that may wait here before the machine is asked for no more.
-const CALLS: usize = 1024;
+const MAX_QUEUED_CALLS: usize = 1024;
 /// After the masters have refused the framework.
-const REFUSED: Duration = Duration::from_secs(5);
+const RESUBSCRIBE_DELAY: Duration = Duration::from_secs(5);
 /// What masters say to a framework that was torn down, or away for too long.
-const REMOVED: &str = "Framework has been removed";
+const FRAMEWORK_REMOVED_MESSAGE: &str = "Framework has been removed";
 
 /// What the masters answer to a change of who the framework is.
-type Answer = Pin<Box<dyn Future<Output = Result<()>> + Send>>;
+type UpdateFrameworkFuture = Pin<Box<dyn Future<Output = Result<()>> + Send>>;
 
 /// What comes from the masters.
-pub(crate) enum Heard {
+pub(crate) enum MasterSessionEvent {
     Event(Box<Event>),
     /// The session has ended.
-    Over(Error),
+    Ended(Error),
     /// They refuse who the framework is, or a change of it.
-    Refused(String),
+    Rejected(String),
     /// So much has been said that the machine may decide more.
-    Eased,
+    BackpressureReleased,
 }
 
-pub(crate) struct Way {
+pub(crate) struct MasterSession {
     options: tepui_scheduler_api::Options,
-    pen: Pen,
-    framework: String,
+    writer: FencedWriter,
+    framework_id: String,
     session: Option<Session>,
     /// Those that the framework was last said to have.
     roles: Vec<String>,
     /// Of the last change that was said.
-    change: Option<Answer>,
+    pending_update: Option<UpdateFrameworkFuture>,
     /// Why the last session was refused, which the machine is still to be told.
-    refusal: Option<String>,
+    pending_rejection: Option<String>,
     /// No session is started before.
-    rests_until: Instant,
+    resubscribe_at: Instant,
     calls: VecDeque<Call>,
 }
 
-impl Way {
+impl MasterSession {
     /// # Errors
     /// A new framework's id could not be stored.
     pub async fn new<T>(
-        options: &Options<T>,
-        pen: Pen,
-        framework: Option<Variable>,
-    ) -> Result<Way> {
+        options: &RuntimeOptions<T>,
+        writer: FencedWriter,
+        stored_id: Option<Variable>,
+    ) -> Result<MasterSession> {
         let info = wire::FrameworkInfo::default();
         let masters = options.masters.clone();
         let mut session = tepui_scheduler_api::Options::new(masters, info);
@@ -66,89 +66,93 @@ impl Way {
         session.acknowledge = Acknowledge::Explicit;
         // The machine asks for what it does not know.
         session.reconcile = false;
-        let framework = framework.and_then(|it| String::from_utf8(it.value.into()).ok());
-        Ok(Way {
+        let stored_id = stored_id.and_then(|it| String::from_utf8(it.value.into()).ok());
+        Ok(MasterSession {
             options: session,
-            framework: match framework {
+            framework_id: match stored_id {
                 Some(id) => id,
-                None => new_id(&pen).await?,
+                None => generate_framework_id(&writer).await?,
             },
-            pen,
+            writer,
             session: None,
             roles: Vec::new(),
-            change: None,
-            refusal: None,
-            rests_until: Instant::now(),
+            pending_update: None,
+            pending_rejection: None,
+            resubscribe_at: Instant::now(),
             calls: VecDeque::new(),
         })
     }
 
     /// Whether so much waits to be said that nothing more had better be decided.
     pub fn is_full(&self) -> bool {
-        self.calls.len() >= CALLS
+        self.calls.len() >= MAX_QUEUED_CALLS
     }
 
-    pub fn say(&mut self, calls: Vec<Call>) {
+    pub fn queue_calls(&mut self, calls: Vec<Call>) {
         self.calls.extend(calls);
     }
 
     /// What comes next from the masters, if it is wanted; says meanwhile what is to be said. `info` is who
     /// the framework is. Cancel safe.
-    pub async fn next(&mut self, wanted: bool, info: impl Fn() -> wire::FrameworkInfo) -> Heard {
+    pub async fn next_event(
+        &mut self,
+        accepts_events: bool,
+        info: impl Fn() -> wire::FrameworkInfo,
+    ) -> MasterSessionEvent {
         loop {
-            if let Some(reason) = self.refusal.take() {
-                return Heard::Refused(reason);
+            if let Some(reason) = self.pending_rejection.take() {
+                return MasterSessionEvent::Rejected(reason);
             }
             let Some(session) = &mut self.session else {
-                tokio::time::sleep_until(self.rests_until).await;
-                match self.start(info()) {
+                tokio::time::sleep_until(self.resubscribe_at).await;
+                match self.subscribe(info()) {
                     Ok(session) => self.session = Some(session),
-                    Err(error) => return Heard::Over(error),
+                    Err(error) => return MasterSessionEvent::Ended(error),
                 }
                 continue;
             };
-            let change = async {
-                match &mut self.change {
-                    Some(answer) => answer.await,
+            let update_result = async {
+                match &mut self.pending_update {
+                    Some(response) => response.await,
                     None => std::future::pending().await,
                 }
             };
             tokio::select! {
-                answer = change => {
-                    self.change = None;
-                    if let Err(Error::Rejected { message, .. }) = answer {
-                        return Heard::Refused(message);
+                response = update_result => {
+                    self.pending_update = None;
+                    if let Err(Error::Rejected { message, .. }) = response {
+                        return MasterSessionEvent::Rejected(message);
                     }
                 }
-                event = session.events.next(), if wanted => {
+                event = session.events.next(), if accepts_events => {
                     return match event.unwrap_or(Err(Error::Closed)) {
-                        Ok(event) => Heard::Event(Box::new(event)),
-                        Err(error) => Heard::Over(error),
+                        Ok(event) => MasterSessionEvent::Event(Box::new(event)),
+                        Err(error) => MasterSessionEvent::Ended(error),
                     };
                 }
-                room = session.driver.room(), if !self.calls.is_empty() => {
-                    if let (Ok(room), Some(call)) = (room, self.calls.pop_front()) {
+                permit = session.driver.reserve(), if !self.calls.is_empty() => {
+                    if let (Ok(permit), Some(call)) = (permit, self.calls.pop_front()) {
                         match &call.update_framework {
                             Some(it) => {
                                 self.roles.clone_from(&it.framework_info.roles);
-                                self.change = Some(Box::pin(room.ask(call)));
+                                self.pending_update = Some(Box::pin(permit.call_with_response(call)));
                             }
-                            None => room.call(call),
+                            None => permit.call(call),
                         }
                     }
-                    if !wanted && self.calls.len() + 1 == CALLS {
-                        return Heard::Eased;
+                    if !accepts_events && self.calls.len() + 1 == MAX_QUEUED_CALLS {
+                        return MasterSessionEvent::BackpressureReleased;
                     }
                 }
             }
         }
     }
 
-    fn start(&mut self, info: wire::FrameworkInfo) -> Result<Session> {
+    fn subscribe(&mut self, info: wire::FrameworkInfo) -> Result<Session> {
         self.roles.clone_from(&info.roles);
         let mut options = self.options.clone();
         let principal = options.credentials.as_ref().map(|it| it.principal.clone());
-        let value = self.framework.clone();
+        let value = self.framework_id.clone();
         options.framework = wire::FrameworkInfo {
             id: Some(wire::FrameworkId { value }),
             principal: principal.or(info.principal),
@@ -161,14 +165,17 @@ impl Way {
     ///
     /// # Errors
     /// The id could not be stored.
-    pub async fn input<A>(&mut self, heard: Heard) -> Result<Option<Input<A>>> {
-        let event = match heard {
-            Heard::Eased => return Ok(None),
-            Heard::Event(event) => *event,
-            Heard::Over(error) => return self.over(error).await,
-            Heard::Refused(reason) => {
+    pub async fn to_input<A>(
+        &mut self,
+        session_event: MasterSessionEvent,
+    ) -> Result<Option<SchedulerInput<A>>> {
+        let event = match session_event {
+            MasterSessionEvent::BackpressureReleased => return Ok(None),
+            MasterSessionEvent::Event(event) => *event,
+            MasterSessionEvent::Ended(error) => return self.handle_session_end(error).await,
+            MasterSessionEvent::Rejected(reason) => {
                 tracing::warn!(reason, "the masters refuse what the framework wants to be");
-                return Ok(Some(Input::Refused(reason)));
+                return Ok(Some(SchedulerInput::FrameworkRejected(reason)));
             }
         };
         Ok(Some(match event {
@@ -178,55 +185,57 @@ impl Way {
                 ..
             } => {
                 let domain = master.and_then(|it| it.domain?.fault_domain);
-                Input::Subscribed {
-                    framework: framework_id,
+                SchedulerInput::Subscribed {
+                    framework_id,
                     region: domain.map(|it| it.region.name),
                 }
             }
             Event::Disconnected { .. } => {
                 // What they are about may be void by the time when somebody listens again.
                 self.calls.clear();
-                Input::Disconnected
+                SchedulerInput::Disconnected
             }
-            Event::Offers(offers) => Input::Offers(offers),
-            Event::Rescind(offer) => Input::Rescind(offer),
-            Event::Update(status) => Input::Status(status),
+            Event::Offers(offers) => SchedulerInput::Offers(offers),
+            Event::Rescind(offer) => SchedulerInput::Rescind(offer),
+            Event::Update(status) => SchedulerInput::StatusUpdate(status),
             Event::Failure {
                 agent_id: Some(agent),
                 executor_id: None,
                 ..
-            } => Input::AgentLost(agent),
+            } => SchedulerInput::AgentLost(agent),
             _ => return Ok(None),
         }))
     }
 
-    async fn over<A>(&mut self, error: Error) -> Result<Option<Input<A>>> {
+    async fn handle_session_end<A>(&mut self, error: Error) -> Result<Option<SchedulerInput<A>>> {
         self.session = None;
-        self.change = None;
+        self.pending_update = None;
         self.calls.clear();
         match error {
-            Error::Refused(why) if why.contains(REMOVED) => {
+            Error::Refused(reason) if reason.contains(FRAMEWORK_REMOVED_MESSAGE) => {
                 tracing::warn!("the masters have removed the framework: it goes on under a new id");
-                self.framework = new_id(&self.pen).await?;
+                self.framework_id = generate_framework_id(&self.writer).await?;
             }
             // It goes on at once without them.
-            Error::Refused(why) if self.roles.iter().any(|it| is_named(it, &why)) => {
-                self.refusal = Some(why);
+            Error::Refused(reason) if self.roles.iter().any(|it| mentions_role(it, &reason)) => {
+                self.pending_rejection = Some(reason);
             }
             error => {
                 tracing::error!(%error, "the masters refuse the framework");
-                self.rests_until = Instant::now() + REFUSED;
+                self.resubscribe_at = Instant::now() + RESUBSCRIBE_DELAY;
             }
         }
-        Ok(Some(Input::Disconnected))
+        Ok(Some(SchedulerInput::Disconnected))
     }
 }
 
 /// An id that no cluster has seen, in the form of those that masters make.
-async fn new_id(pen: &Pen) -> Result<String> {
+async fn generate_framework_id(writer: &FencedWriter) -> Result<String> {
     let id = format!("{}-0000", Uuid(rand::random()));
-    let commit = pen.commit().set(&pen.folder.framework, id.clone());
-    pen.write(commit).await?;
+    let commit = writer
+        .new_commit()
+        .set(&writer.keys.framework_id, id.clone());
+    writer.write(commit).await?;
     tracing::info!(framework_id = id, "the framework has a new id");
     Ok(id)
 }

@@ -2,8 +2,10 @@
 
 use crate::{
     api,
-    flag_values::{Accepted, Compatibility, EnforceRole, Gpus, Old},
-    flags::{Flags, TABLE},
+    flag_values::{
+        AcceptedRolesDefault, Compatibility, DeprecatedFeature, EnforceRole, GpuScheduling,
+    },
+    flags::{FLAG_TABLE, Flags},
 };
 use anyhow::Result;
 use axum::Router;
@@ -11,50 +13,50 @@ use http::HeaderName;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use tepui_driver::process::{
-    Asked, Port, Program, Surroundings,
+    ProcessConfig, ProcessFlags, SchedulerProgram, ServerContext,
     flag_values::{Millis, Seconds},
 };
-use tepui_marathon_machine::{Services, Settings, api::Server};
+use tepui_marathon_machine::{MarathonScheduler, Settings, api::ServerInfo};
 use tepui_server::{
-    flags::{Parsed, Start, Table},
-    startup_errors::Problems,
+    flags::{FlagTable, ParsedFlags, StartupInfo},
+    startup_errors::StartupErrors,
     version,
 };
 
 /// Everything that `tepui-marathon` needs to start.
 #[derive(Debug, Clone)]
-pub(crate) struct Config {
+pub(crate) struct MarathonConfig {
     /// Where it listens, and whom it knows.
-    pub(crate) around: Surroundings,
+    pub(crate) process: ProcessConfig,
     /// Its own flags.
     pub(crate) flags: Flags,
     /// How it was started, beside them.
-    pub(crate) start: Start,
+    pub(crate) startup: StartupInfo,
 }
 
-impl Program for Config {
+impl SchedulerProgram for MarathonConfig {
     type Flags = Flags;
-    type Scheduler = Services;
+    type Scheduler = MarathonScheduler;
 
-    const TABLE: Table<Flags> = TABLE;
-    const FOLDER: &'static str = "/etc/tepui-marathon";
-    const VIA: HeaderName = HeaderName::from_static("x-marathon-via");
+    const FLAG_TABLE: FlagTable<Flags> = FLAG_TABLE;
+    const CONFIG_DIR: &'static str = "/etc/tepui-marathon";
+    const VIA_HEADER: HeaderName = HeaderName::from_static("x-marathon-via");
 
-    fn read(parsed: Parsed<Flags>, wrong: &mut Problems) -> Config {
-        let Parsed {
+    fn from_flags(parsed: ParsedFlags<Flags>, errors: &mut StartupErrors) -> MarathonConfig {
+        let ParsedFlags {
             flags,
-            start,
-            problems,
+            startup,
+            errors: flag_errors,
         } = parsed;
-        for problem in problems {
-            wrong.check(Err(problem));
+        for error in flag_errors {
+            errors.check(Err(error));
         }
         if flags.local_port_min > flags.local_port_max {
-            wrong.add(
+            errors.add(
                 "--local_port_min is above --local_port_max: no service port could be assigned",
             );
         }
-        let asked = Asked {
+        let process_flags = ProcessFlags {
             master: flags.master.clone(),
             hostname: flags.hostname.clone(),
             http_address: flags.http_address,
@@ -67,38 +69,39 @@ impl Program for Config {
             mesos_authentication_secret: flags.mesos_authentication_secret.clone(),
             mesos_authentication_secret_file: flags.mesos_authentication_secret_file.clone(),
         };
-        Config {
-            around: Surroundings::read(asked, &start, wrong),
+        MarathonConfig {
+            process: ProcessConfig::from_flags(process_flags, &startup, errors),
             flags,
-            start,
+            startup,
         }
     }
 
-    fn start(&self) -> &Start {
-        &self.start
+    fn startup_info(&self) -> &StartupInfo {
+        &self.startup
     }
 
-    fn surroundings(&self) -> &Surroundings {
-        &self.around
+    fn process_config(&self) -> &ProcessConfig {
+        &self.process
     }
 
-    fn name(&self) -> &str {
+    fn framework_name(&self) -> &str {
         &self.flags.framework_name
     }
 
     fn settings(&self, url: &str) -> Settings {
         let flags = &self.flags;
-        let own = self.around.credentials.as_ref();
-        let own = own.map(|it| it.principal.clone());
+        let principal = self.process.credentials.as_ref();
+        let principal = principal.map(|it| it.principal.clone());
         let default_roles = flags.default_accepted_resource_roles.clone();
-        let unreserved = flags.accepted_resource_roles_default_behavior == Accepted::Unreserved;
+        let unreserved =
+            flags.accepted_resource_roles_default_behavior == AcceptedRolesDefault::Unreserved;
         let unreserved = unreserved.then(|| vec!["*".to_owned()]);
-        let count = |it: u64| usize::try_from(it).unwrap_or(usize::MAX);
+        let to_usize = |it: u64| usize::try_from(it).unwrap_or(usize::MAX);
         Settings {
             framework_name: flags.framework_name.clone(),
             role: flags.mesos_role.clone(),
-            user: flags.mesos_user.clone().unwrap_or_else(own_user),
-            principal: flags.mesos_authentication_principal.clone().or(own),
+            user: flags.mesos_user.clone().unwrap_or_else(current_user_name),
+            principal: flags.mesos_authentication_principal.clone().or(principal),
             webui_url: flags.webui_url.clone().unwrap_or_else(|| url.to_owned()),
             failover_timeout: flags.failover_timeout.0,
             features: flags.enable_features.iter().cloned().collect(),
@@ -107,20 +110,20 @@ impl Program for Config {
             bridge_name: flags.mesos_bridge_name.clone(),
             env_prefix: flags.env_vars_prefix.clone(),
             service_ports: flags.local_port_min..=flags.local_port_max,
-            max_apps: flags.max_apps.map(count),
+            max_apps: flags.max_apps.map(to_usize),
             max_instances: flags.max_instances,
             state_quota: flags.state_quota.0,
-            max_instances_per_offer: flags.max_instances_per_offer.map(|it| count(it.max(1))),
-            max_versions: count(flags.zk_max_versions),
-            draining: flags.maintenance_mode.then_some(flags.draining_seconds.0),
-            gpus_for_all: flags.gpu_scheduling_behavior != Gpus::Restricted,
+            max_instances_per_offer: flags.max_instances_per_offer.map(|it| to_usize(it.max(1))),
+            max_versions: to_usize(flags.zk_max_versions),
+            draining_window: flags.maintenance_mode.then_some(flags.draining_seconds.0),
+            unrestricted_gpus: flags.gpu_scheduling_behavior != GpuScheduling::Restricted,
             decline_duration: flags.decline_offer_duration.0,
             revive_interval: flags.min_revive_offers_interval.0,
             launch_timeouts: (
                 flags.task_launch_confirm_timeout.0,
                 flags.task_launch_timeout.0,
             ),
-            kill_retry: flags.kill_retry_timeout.0,
+            kill_retry_timeout: flags.kill_retry_timeout.0,
             reconcile_interval: flags.reconciliation_interval.0,
             expunge_interval: flags.task_lost_expunge_interval.0,
             new_groups_enforce_role: flags.new_group_enforce_role == EnforceRole::Top,
@@ -128,27 +131,27 @@ impl Program for Config {
         }
     }
 
-    fn open(self, port: Port<Services>) -> Result<Router> {
-        Ok(api::router(&self, port))
+    fn build_router(self, context: ServerContext<MarathonScheduler>) -> Result<Router> {
+        Ok(api::router(&self, context))
     }
 }
 
-impl Config {
+impl MarathonConfig {
     /// What answers say of how it was started.
-    pub(crate) fn server(&self, settings: &Settings, node: &str) -> Server {
-        let has = |old| self.flags.deprecated_features.0.contains(&old);
-        Server {
-            build: format!("tepui-{}", version::OWN),
-            flags: self.start.shown.clone(),
-            config: self.info(settings, node),
-            has_text_tasks: has(Old::TextPlainTasks),
-            has_heavy_events: has(Old::ApiHeavyEvents),
+    pub(crate) fn server_info(&self, settings: &Settings, node: &str) -> ServerInfo {
+        let is_enabled = |feature| self.flags.deprecated_features.0.contains(&feature);
+        ServerInfo {
+            build: format!("tepui-{}", version::TEPUI),
+            flags: self.startup.display_values.clone(),
+            config: self.config_json(settings, node),
+            plain_text_tasks: is_enabled(DeprecatedFeature::TextPlainTasks),
+            heavy_events: is_enabled(DeprecatedFeature::ApiHeavyEvents),
         }
     }
 
     /// The configuration in `/v2/info`. Clients know these keys and take no others; what has no part
     /// here has Marathon's default.
-    fn info(&self, settings: &Settings, node: &str) -> Value {
+    fn config_json(&self, settings: &Settings, node: &str) -> Value {
         let flags = &self.flags;
         let host = node.rsplit_once(':').map_or(node, |it| it.0);
         let millis = |it: Millis| u64::try_from(it.0.as_millis()).unwrap_or(u64::MAX);
@@ -173,7 +176,7 @@ impl Config {
                 "local_port_max": flags.local_port_max,
                 "local_port_min": flags.local_port_min,
                 "maintenance_mode": flags.maintenance_mode,
-                "master": self.start.shown.get("master"),
+                "master": self.startup.display_values.get("master"),
                 "max_instances_per_offer": flags.max_instances_per_offer.unwrap_or(5),
                 "mesos_bridge_name": flags.mesos_bridge_name,
                 "mesos_heartbeat_failure_threshold": 5,
@@ -210,21 +213,21 @@ impl Config {
                 "zk_session_timeout": 10000,
                 "zk_timeout": 10000,
             },
-            "http_config": {"http_port": self.around.listen.port(), "https_port": 8443},
+            "http_config": {"http_port": self.process.listen.port(), "https_port": 8443},
         })
     }
 }
 
 /// Whoever runs this process, by name if it has one.
-fn own_user() -> String {
-    let id = rustix::process::getuid().as_raw().to_string();
-    let users = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
-    let named = users.lines().find_map(|line| {
+fn current_user_name() -> String {
+    let uid = rustix::process::getuid().as_raw().to_string();
+    let passwd = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
+    let user_name = passwd.lines().find_map(|line| {
         let mut fields = line.split(':');
         let name = fields.next()?;
-        (fields.nth(1) == Some(&id)).then(|| name.to_owned())
+        (fields.nth(1) == Some(&uid)).then(|| name.to_owned())
     });
-    named.unwrap_or(id)
+    user_name.unwrap_or(uid)
 }
 
 #[cfg(test)]
@@ -232,29 +235,32 @@ mod tests {
     use super::*;
     use std::time::Duration;
 
-    fn read(flags: &[&str]) -> Result<Config, String> {
-        let parsed = TABLE.parse(flags.iter().copied(), [], None).unwrap();
-        let mut wrong = Problems::default();
-        let config = Config::read(parsed, &mut wrong);
-        wrong.finish().map(|()| config).map_err(|it| it.to_string())
+    fn parse_config(flags: &[&str]) -> Result<MarathonConfig, String> {
+        let parsed = FLAG_TABLE.parse(flags.iter().copied(), [], None).unwrap();
+        let mut errors = StartupErrors::default();
+        let config = MarathonConfig::from_flags(parsed, &mut errors);
+        errors
+            .finish()
+            .map(|()| config)
+            .map_err(|it| it.to_string())
     }
 
     /// Without accounts everybody could run services here.
     #[test]
-    fn only_accounts_open_the_door_to_others() {
-        let listen = |flags: &[&str]| read(flags).unwrap().around.listen.to_string();
+    fn listens_on_loopback_unless_authentication_is_configured() {
+        let listen = |flags: &[&str]| parse_config(flags).unwrap().process.listen.to_string();
         assert_eq!(listen(&[]), "127.0.0.1:8080");
         assert_eq!(listen(&["--http_credentials=a:b"]), "0.0.0.0:8080");
         assert_eq!(listen(&["--http_address=0.0.0.0"]), "0.0.0.0:8080");
-        let config = read(&["--http_credentials=ann:secret"]).unwrap();
-        let authority = config.around.authority.now();
-        assert!(authority.credentials().admits("ann", "secret"));
-        assert_eq!(config.start.shown["http_credentials"], "ann:***");
+        let config = parse_config(&["--http_credentials=ann:secret"]).unwrap();
+        let authority = config.process.authority.current();
+        assert!(authority.credentials().verify("ann", "secret"));
+        assert_eq!(config.startup.display_values["http_credentials"], "ann:***");
     }
 
     #[test]
-    fn what_does_not_go_together_is_said() {
-        for (flags, text) in [
+    fn invalid_flag_combinations_are_reported() {
+        for (flags, expected) in [
             (
                 &["--mesos_authentication_secret=x"][..],
                 "the secret is of nobody",
@@ -274,15 +280,15 @@ mod tests {
             (&["--plugin_dir=/x"], "there are no plugins"),
             (&["--disable_checkpoint"], "outlive a restart"),
         ] {
-            let error = read(flags).err().unwrap_or_default();
-            assert!(error.contains(text), "{flags:?}: {error}");
+            let error = parse_config(flags).err().unwrap_or_default();
+            assert!(error.contains(expected), "{flags:?}: {error}");
         }
     }
 
     /// Operators of Marathon start it so.
     #[test]
-    fn a_usual_command_line_is_understood() {
-        let config = read(&[
+    fn typical_marathon_command_line_is_accepted() {
+        let config = parse_config(&[
             "--master=zk://10.0.0.1:2181/mesos",
             "--zk=zk://10.0.0.1:2181/marathon",
             "--event_stream_max_outstanding_messages=50",
@@ -294,13 +300,13 @@ mod tests {
         let settings = config.settings("http://a:8080");
         assert_eq!(settings.launch_timeouts.1, Duration::from_secs(600));
         assert!(settings.features.contains("secrets"));
-        let info = config.server(&settings, "a:8080").config;
+        let info = config.server_info(&settings, "a:8080").config;
         assert_eq!(info["marathon_config"]["hostname"], "a");
         assert_eq!(
-            config.start.left_out.len(),
+            config.startup.ignored.len(),
             3,
             "{:?}",
-            config.start.left_out
+            config.startup.ignored
         );
     }
 }

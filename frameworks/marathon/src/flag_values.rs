@@ -1,6 +1,6 @@
 //! Types of flags that only Marathon has.
 
-use tepui_server::flags::value::{Problem, Value, list};
+use tepui_server::flags::value::{FlagValue, FlagValueError, split_list};
 
 /// Declares a type whose values are words.
 macro_rules! words {
@@ -11,8 +11,8 @@ macro_rules! words {
             $($(#[doc = $help])+ $value,)*
         }
 
-        impl Value for $name {
-            fn parse(text: &str) -> Result<Self, Problem> {
+        impl FlagValue for $name {
+            fn parse(text: &str) -> Result<Self, FlagValueError> {
                 match &*text.to_lowercase() {
                     $($word => Ok($name::$value),)*
                     _ => Err(concat!("expected one of:", $(" ", $word),*).into()),
@@ -24,7 +24,7 @@ macro_rules! words {
 
 words! {
     /// Whose resources an app uses that does not say so.
-    Accepted {
+    AcceptedRolesDefault {
         /// Those of its role and those of nobody.
         Any = "any",
         /// Those of nobody.
@@ -44,7 +44,7 @@ words! {
 
 words! {
     /// Who may run on agents with graphics processors.
-    Gpus {
+    GpuScheduling {
         /// Who needs one.
         Restricted = "restricted",
         /// Everybody.
@@ -60,13 +60,13 @@ words! {
         /// Those from before apps had roles of their own.
         Lenient = "1.8",
         /// The last ones.
-        Last = "1.11",
+        Latest = "1.11",
     }
 }
 
 words! {
     /// What Marathon gave up, and can be had back.
-    Old {
+    DeprecatedFeature {
         /// Tasks are also told as text.
         TextPlainTasks = "text_plain_tasks",
         /// Deployments come with all groups, before and after, also when nobody asks for that.
@@ -76,13 +76,13 @@ words! {
 
 /// Several of them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Olds(pub(crate) Vec<Old>);
+pub(crate) struct DeprecatedFeatures(pub(crate) Vec<DeprecatedFeature>);
 
-impl Value for Olds {
-    fn parse(text: &str) -> Result<Self, Problem> {
-        list(text)
-            .map(Old::parse)
+impl FlagValue for DeprecatedFeatures {
+    fn parse(text: &str) -> Result<Self, FlagValueError> {
+        split_list(text)
+            .map(DeprecatedFeature::parse)
             .collect::<Result<_, _>>()
-            .map(Olds)
+            .map(DeprecatedFeatures)
     }
 }

@@ -11,33 +11,33 @@
 // For the long object of `/v2/info`.
 #![recursion_limit = "256"]
 
-mod config;
 mod api;
+mod config;
 mod flag_values;
 mod flags;
 mod import;
 
-use config::Config;
+use config::MarathonConfig;
 use std::process::ExitCode;
-use tepui_driver::process::{self, Running};
-use tepui_marathon_machine::Services;
+use tepui_driver::process::{self, RunningScheduler};
+use tepui_marathon_machine::MarathonScheduler;
 
 /// A service that runs in this process.
-pub type Handle = Running<Services>;
+pub type MarathonHandle = RunningScheduler<MarathonScheduler>;
 
 /// Starts it with the flags given, as on a command line; the environment is not read.
 ///
 /// # Errors
 /// Flags that cannot be used, an address that is taken.
-pub async fn start(flags: &[String]) -> anyhow::Result<Handle> {
-    process::start::<Config>(flags).await
+pub async fn start(flags: &[String]) -> anyhow::Result<MarathonHandle> {
+    process::start::<MarathonConfig>(flags).await
 }
 
 /// The binary: flags of the command line and the environment, until a signal.
 pub async fn run() -> ExitCode {
     let mut arguments = process::arguments().peekable();
-    match arguments.next_if(|it| it == "import") {
+    match arguments.next_if(|argument| argument == "import") {
         Some(_) => import::run(arguments).await,
-        None => process::run::<Config>(arguments).await,
+        None => process::run::<MarathonConfig>(arguments).await,
     }
 }

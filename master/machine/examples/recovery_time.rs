@@ -5,7 +5,7 @@
 
 use prost::Message;
 use tepui_master_machine::{
-    Config, Machine,
+    Machine, MachineConfig,
     model::{
         log::{self, operation::Kind},
         time::{Instant, WallTime},
@@ -17,17 +17,17 @@ use tepui_state::ClusterState;
 
 /// Time on a processor: other work on the machine does not count.
 #[derive(Clone, Copy)]
-struct Clock(u64);
+struct CpuTime(u64);
 
-impl Clock {
-    fn now() -> Clock {
-        let text = std::fs::read_to_string("/proc/self/schedstat").expect("Linux");
-        let first = text.split(' ').next().and_then(|it| it.parse().ok());
-        Clock(first.expect("nanoseconds"))
+impl CpuTime {
+    fn now() -> CpuTime {
+        let schedstat = std::fs::read_to_string("/proc/self/schedstat").expect("Linux");
+        let first = schedstat.split(' ').next().and_then(|it| it.parse().ok());
+        CpuTime(first.expect("nanoseconds"))
     }
 
     fn elapsed(self) -> f64 {
-        (Clock::now().0 - self.0) as f64
+        (CpuTime::now().0 - self.0) as f64
     }
 }
 
@@ -136,35 +136,38 @@ fn main() {
             put_task(&mut state, &agent_id, &framework, agent * tasks + task);
         }
     }
-    let rows = agents * (tasks + 1);
-    let report = |what: &str, began: Clock| {
-        let took = began.elapsed();
-        let each = took / rows as f64;
-        println!("{what:<28} {:>9.1} ms {each:>8.0} ns a row", took / 1e6);
+    let records = agents * (tasks + 1);
+    let report = |label: &str, start: CpuTime| {
+        let elapsed_ns = start.elapsed();
+        let ns_per_record = elapsed_ns / records as f64;
+        println!(
+            "{label:<28} {:>9.1} ms {ns_per_record:>8.0} ns a row",
+            elapsed_ns / 1e6
+        );
     };
-    println!("{rows} rows of agents and tasks");
-    let began = Clock::now();
+    println!("{records} rows of agents and tasks");
+    let start = CpuTime::now();
     state.hash();
-    report("hash of everything", began);
-    let began = Clock::now();
+    report("hash of everything", start);
+    let start = CpuTime::now();
     let copy = state.clone();
-    report("copy of the state", began);
-    let began = Clock::now();
-    let (machine, output) = Machine::birth(
+    report("copy of the state", start);
+    let start = CpuTime::now();
+    let (machine, output) = Machine::recover(
         copy,
         2,
         Instant(0),
         WallTime(0.0),
         7,
         "m2",
-        Config {
+        MachineConfig {
             cluster_id: "cluster".into(),
-            ..Config::default()
+            ..MachineConfig::default()
         },
     );
-    report("birth of the machine", began);
-    assert!(!output.log.is_empty());
-    let began = Clock::now();
+    report("birth of the machine", start);
+    assert!(!output.operations.is_empty());
+    let start = CpuTime::now();
     drop(machine);
-    report("its end", began);
+    report("its end", start);
 }

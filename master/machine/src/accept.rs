@@ -13,73 +13,78 @@ use tepui_model::wire::TaskState;
 use tepui_model::wire::task_status::Reason;
 
 use crate::counters::Counter;
-use crate::input::Slice;
+use crate::framework_metrics::OfferOutcome;
+use crate::input::AcceptBatch;
 use crate::machine::Machine;
-use crate::offer_table::Outstanding;
-use crate::framework_metrics::OfferFate;
+use crate::offer_table::OutstandingOffer;
 
 /// One ACCEPT on its way: whose, of what, and what is still there.
 #[derive(Debug)]
-pub(crate) struct Accepting {
+pub(crate) struct AcceptContext {
     pub(crate) framework_id: FrameworkId,
     pub(crate) agent_id: AgentId,
     pub(crate) role: Role,
     /// What the next operation may use; all of it allocated to `role`.
     pub(crate) pool: Resources,
     /// Shared volumes that launched tasks use, once for each use.
-    pub(crate) shared_used: Resources,
+    pub(crate) shared_volume_uses: Resources,
 }
 
 impl Machine {
-    pub(crate) fn accept(
+    pub(crate) fn handle_accept(
         &mut self,
         framework_id: &FrameworkId,
         offer_ids: &[OfferId],
         operations: Vec<OfferOperation>,
-        refuse: Option<Duration>,
-        slice: Slice,
+        refuse_for: Option<Duration>,
+        batch: AcceptBatch,
     ) {
-        for operation in operations.iter().filter(|_| !slice.follows) {
+        for operation in operations.iter().filter(|_| !batch.has_previous) {
             if let OperationKind::Launch { tasks } = &operation.kind {
-                self.counters.add(match tasks.is_empty() {
+                self.counters.increment(match tasks.is_empty() {
                     true => Counter::MessagesDeclineOffers,
                     false => Counter::MessagesLaunchTasks,
                 });
             }
         }
-        self.offer_answered(framework_id, offer_ids);
-        let checked = self.check_offers(framework_id, offer_ids);
+        self.record_offer_response(framework_id, offer_ids);
+        let validation = self.validate_offers(framework_id, offer_ids);
         let mut offered = Resources::default();
         // What it was before the slices that came before this one.
-        let mut whole = Resources::default();
-        let mut origin = None;
-        let listed: BTreeSet<u64> = offer_ids
+        let mut original_resources = Resources::default();
+        let mut accepted_offer = None;
+        let offer_numbers: BTreeSet<u64> = offer_ids
             .iter()
-            .filter_map(|offer_id| self.own_offer(framework_id, offer_id))
+            .filter_map(|offer_id| self.find_framework_offer(framework_id, offer_id))
             .collect();
-        if checked.is_ok()
-            && !slice.follows
-            && let Some(tally) = self.frameworks.tally(framework_id)
+        if validation.is_ok()
+            && !batch.has_previous
+            && let Some(metrics) = self.frameworks.metrics(framework_id)
         {
-            tally.offers.add(OfferFate::Accepted, listed.len());
+            metrics
+                .offers
+                .add(OfferOutcome::Accepted, offer_numbers.len());
         }
-        for number in listed {
-            let Some(offer) = self.take_offer(number) else {
+        for number in offer_numbers {
+            let Some(offer) = self.remove_offer(number) else {
                 continue;
             };
-            if checked.is_ok() {
+            if validation.is_ok() {
                 offered += offer.resources.allocate(&offer.role);
-                let before = offer.whole.as_ref().unwrap_or(&offer.resources);
-                whole += before.allocate(&offer.role);
-                origin = Some(offer);
+                let before = offer
+                    .original_resources
+                    .as_ref()
+                    .unwrap_or(&offer.resources);
+                original_resources += before.allocate(&offer.role);
+                accepted_offer = Some(offer);
             } else {
                 self.recover_offer(&offer, None);
             }
         }
-        let offer = match (checked, origin) {
-            (Ok(()), Some(origin)) => origin,
+        let offer = match (validation, accepted_offer) {
+            (Ok(()), Some(accepted_offer)) => accepted_offer,
             (Err(message), _) => {
-                self.refuse_operations(
+                self.reject_operations(
                     framework_id,
                     &operations,
                     TaskState::TaskDropped,
@@ -91,16 +96,16 @@ impl Machine {
             (Ok(()), None) => return,
         };
         let agent_id = offer.agent_id.clone();
-        if !self.agents.is_attached(&agent_id) {
+        if !self.agents.is_connected(&agent_id) {
             // Its offers went with it; kept for the day they do not.
             let known = self.agents.get(&agent_id).is_some();
-            self.recover(framework_id, &agent_id, &offered, None);
+            self.recover_resources(framework_id, &agent_id, &offered, None);
             let (reason, message) = if known {
                 (Reason::AgentDisconnected, "Agent disconnected")
             } else {
                 (Reason::AgentRemoved, "Agent removed")
             };
-            self.refuse_operations(
+            self.reject_operations(
                 framework_id,
                 &operations,
                 TaskState::TaskDropped,
@@ -109,25 +114,29 @@ impl Machine {
             );
             return;
         }
-        let accepting = Accepting {
+        let accept = AcceptContext {
             framework_id: framework_id.clone(),
             agent_id,
             role: offer.role.clone(),
             pool: offered,
-            shared_used: Resources::default(),
+            shared_volume_uses: Resources::default(),
         };
-        let accepting = self.run_operations(accepting, operations);
-        if slice.goes_on {
+        let accept = self.apply_operations(accept, operations);
+        if batch.has_next {
             let id = offer_ids[0].clone();
-            self.keep_rest(accepting, whole, Outstanding { id, ..offer });
+            self.hold_remainder_for_next_batch(
+                accept,
+                original_resources,
+                OutstandingOffer { id, ..offer },
+            );
         } else {
-            let refuse = self.refusal(offer.made_at, refuse);
-            self.return_rest(accepting, &whole, refuse);
+            let refuse_for = self.filter_duration(offer.made_at, refuse_for);
+            self.return_remainder(accept, &original_resources, refuse_for);
         }
     }
 
     /// Section 4.1: one fault and the whole call fails.
-    fn check_offers(
+    fn validate_offers(
         &self,
         framework_id: &FrameworkId,
         offer_ids: &[OfferId],
@@ -141,7 +150,7 @@ impl Machine {
             if !seen.insert(offer_id) {
                 return Err(format!("Duplicate offer '{offer_id}' in offer list"));
             }
-            let number = self.offer_number(offer_id);
+            let number = self.parse_offer_number(offer_id);
             let Some(offer) = number.and_then(|number| self.offers.get(number)) else {
                 return Err(format!("Offer '{offer_id}' is no longer valid"));
             };
@@ -166,7 +175,7 @@ impl Machine {
     }
 
     /// Every task of every launch, and every operation with an id, is told the same.
-    fn refuse_operations(
+    fn reject_operations(
         &mut self,
         framework_id: &FrameworkId,
         operations: &[OfferOperation],
@@ -176,15 +185,15 @@ impl Machine {
     ) {
         for operation in operations {
             if is_launch(operation) {
-                self.refuse_launch(framework_id, operation, state, reason, message);
+                self.reject_launch(framework_id, operation, state, reason, message);
             } else {
-                self.refuse_operation(framework_id, operation, None, message);
+                self.reject_operation(framework_id, operation, None, message);
             }
         }
     }
 
     /// Every task of one launch is told the same.
-    pub(crate) fn refuse_launch(
+    pub(crate) fn reject_launch(
         &mut self,
         framework_id: &FrameworkId,
         operation: &OfferOperation,
@@ -193,7 +202,7 @@ impl Machine {
         message: &str,
     ) {
         for task in operation.tasks() {
-            self.refuse_task(
+            self.reject_task(
                 framework_id,
                 task.task_id.as_str(),
                 task.agent_id.as_str(),
@@ -204,27 +213,27 @@ impl Machine {
         }
     }
 
-    fn run_operations(
+    fn apply_operations(
         &mut self,
-        mut accepting: Accepting,
+        mut accept: AcceptContext,
         operations: Vec<OfferOperation>,
-    ) -> Accepting {
+    ) -> AcceptContext {
         // Mesos reads the resources of a call's launches together: one that cannot be read
         // fails every task of the call.
-        let unreadable = operations
+        let parse_error = operations
             .iter()
             .filter(|operation| is_launch(operation))
-            .find_map(OfferOperation::fault);
+            .find_map(OfferOperation::parse_error);
         for mut operation in operations {
-            operation.inject_allocation(&accepting.role);
+            operation.inject_allocation(&accept.role);
             if !is_launch(&operation) {
-                let done = self
-                    .authorize_operation(&accepting, &operation)
-                    .and_then(|()| self.operate_on_offer(&mut accepting, &operation));
-                if let Err(message) = done {
+                let result = self
+                    .authorize_operation(&accept, &operation)
+                    .and_then(|()| self.apply_framework_operation(&mut accept, &operation));
+                if let Err(message) = result {
                     let (framework_id, agent_id) =
-                        (accepting.framework_id.clone(), accepting.agent_id.clone());
-                    self.refuse_operation(&framework_id, &operation, Some(&agent_id), &message);
+                        (accept.framework_id.clone(), accept.agent_id.clone());
+                    self.reject_operation(&framework_id, &operation, Some(&agent_id), &message);
                 }
                 continue;
             }
@@ -234,16 +243,16 @@ impl Machine {
             } else {
                 Reason::TaskInvalid
             };
-            let fault = unreadable.clone().or_else(|| {
+            let error = parse_error.clone().or_else(|| {
                 let kind = if group { "LAUNCH_GROUP" } else { "LAUNCH" };
                 operation.id.as_ref().map(|id| {
                     format!("{kind} has the id '{id}': tasks are told by their own updates")
                 })
             });
-            match fault {
+            match error {
                 Some(message) => {
-                    let framework_id = accepting.framework_id.clone();
-                    self.refuse_launch(
+                    let framework_id = accept.framework_id.clone();
+                    self.reject_launch(
                         &framework_id,
                         &operation,
                         TaskState::TaskError,
@@ -251,58 +260,68 @@ impl Machine {
                         &message,
                     );
                 }
-                None if group => self.launch_group(&mut accepting, &operation),
-                None => self.launch_tasks(&mut accepting, &operation),
+                None if group => self.launch_group(&mut accept, &operation),
+                None => self.launch_tasks(&mut accept, &operation),
             }
         }
-        accepting
+        accept
     }
 
     /// What a slice leaves is an offer to the next one, under the id that the framework knows.
-    fn keep_rest(&mut self, accepting: Accepting, whole: Resources, offer: Outstanding) {
-        let Some(number) = self.offer_number(&offer.id) else {
+    fn hold_remainder_for_next_batch(
+        &mut self,
+        accept: AcceptContext,
+        original_resources: Resources,
+        offer: OutstandingOffer,
+    ) {
+        let Some(number) = self.parse_offer_number(&offer.id) else {
             return;
         };
-        for (volume, uses) in accepting.shared_used.iter_counted() {
+        for (volume, uses) in accept.shared_volume_uses.iter_counted() {
             // The offer goes on holding its copy.
             let copy = Resources::from(volume.clone());
             for _ in 0..uses {
-                let (framework_id, agent_id) = (&accepting.framework_id, &accepting.agent_id);
+                let (framework_id, agent_id) = (&accept.framework_id, &accept.agent_id);
                 self.allocator.add_allocation(framework_id, agent_id, &copy);
             }
         }
-        let rest = Outstanding {
-            resources: Arc::new(accepting.pool.unallocate()),
-            whole: Some(Arc::new(whole.unallocate())),
+        let remainder = OutstandingOffer {
+            resources: Arc::new(accept.pool.unallocate()),
+            original_resources: Some(Arc::new(original_resources.unallocate())),
             ..offer
         };
-        self.offers.insert(number, rest, None);
+        self.offers.insert(number, remainder, None);
     }
 
     fn authorize_operation(
         &mut self,
-        accepting: &Accepting,
+        accept: &AcceptContext,
         operation: &OfferOperation,
     ) -> Result<(), String> {
-        let framework_id = &accepting.framework_id;
-        let permitted = self.permit_operation(framework_id, &operation.kind);
+        let framework_id = &accept.framework_id;
+        let permitted = self.check_operation_permissions(framework_id, &operation.kind);
         permitted.map_err(|forbidden| {
-            let what = operation.kind.kind().as_str_name();
-            self.denied_to(framework_id, what, forbidden.to_string())
+            let action = operation.kind.kind().as_str_name();
+            self.record_denial(framework_id, action, forbidden.to_string())
         })
     }
 
     /// What was converted and not used comes back without a filter, what was not touched
     /// with that of the call.
-    fn return_rest(&mut self, accepting: Accepting, offered: &Resources, refuse: Option<Duration>) {
-        let Accepting {
+    fn return_remainder(
+        &mut self,
+        accept: AcceptContext,
+        offered: &Resources,
+        refuse_for: Option<Duration>,
+    ) {
+        let AcceptContext {
             framework_id,
             agent_id,
             mut pool,
-            shared_used,
+            shared_volume_uses,
             ..
-        } = accepting;
-        for (volume, uses) in shared_used.iter_counted() {
+        } = accept;
+        for (volume, uses) in shared_volume_uses.iter_counted() {
             // The offer held one copy, each use takes one.
             let copy = Resources::from(volume.clone());
             pool.saturating_sub(&copy);
@@ -313,8 +332,8 @@ impl Machine {
         }
         let converted = pool.difference(offered);
         let untouched = pool.difference(&converted);
-        self.leave_over(&framework_id, &agent_id, &converted, None);
-        self.leave_over(&framework_id, &agent_id, &untouched, refuse);
+        self.return_unused_resources(&framework_id, &agent_id, &converted, None);
+        self.return_unused_resources(&framework_id, &agent_id, &untouched, refuse_for);
     }
 }
 

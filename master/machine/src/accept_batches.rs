@@ -12,51 +12,56 @@ use tepui_model::{
     task::TaskInfo,
 };
 
-use crate::input::{Input, SchedulerCall, Slice};
+use crate::input::{AcceptBatch, MasterInput, SchedulerCall};
 
 /// What one slice costs at most: a task counts one, and one more for each [`BYTES`].
-pub const BUDGET: usize = 64;
+pub const BATCH_BUDGET: usize = 64;
 /// Bytes of a task's description that cost as much as a small task.
-const BYTES: usize = 4096;
+const BYTES_PER_COST_UNIT: usize = 4096;
 
 /// A call of more operations comes in slices whatever is wrong with it.
-const OPERATIONS: usize = 1_000;
+const ALWAYS_SPLIT_OPERATIONS: usize = 1_000;
 
-fn cost(task: &TaskInfo) -> usize {
-    1 + task.payload.len() / BYTES
+fn task_cost(task: &TaskInfo) -> usize {
+    1 + task.payload.len() / BYTES_PER_COST_UNIT
 }
 
 /// Queues an input, cut into slices of this budget when it is an ACCEPT that costs more.
-pub(crate) fn push(queue: &mut VecDeque<Input>, input: Input, budget: usize) {
+pub(crate) fn push(queue: &mut VecDeque<MasterInput>, input: MasterInput, budget: usize) {
     match input {
-        Input::SchedulerCall(call) if is_long(&call.call, budget) => {
-            queue.extend(cut(call, budget).into_iter().map(Input::SchedulerCall));
+        MasterInput::SchedulerCall(call) if should_split(&call.call, budget) => {
+            queue.extend(
+                split_call(call, budget)
+                    .into_iter()
+                    .map(MasterInput::SchedulerCall),
+            );
         }
         input => queue.push_back(input),
     }
 }
 
 /// What an operation without tasks costs: all that its agent has, which may be a megabyte, is written down anew for it.
-const OTHER: usize = 16;
+const NON_LAUNCH_COST: usize = 16;
 
-fn weight(operation: &OfferOperation) -> usize {
+fn operation_cost(operation: &OfferOperation) -> usize {
     match operation.tasks() {
-        [] => OTHER,
-        tasks => tasks.iter().map(|it| cost(it)).sum(),
+        [] => NON_LAUNCH_COST,
+        tasks => tasks.iter().map(|it| task_cost(it)).sum(),
     }
 }
 
-fn is_long(call: &Call, budget: usize) -> bool {
+fn should_split(call: &Call, budget: usize) -> bool {
     let Call::Accept { operations, .. } = call else {
         return false;
     };
     // One that cannot be read fails all tasks of the call: they are refused together.
     let mut launches = operations.iter().filter(|it| !it.tasks().is_empty());
-    operations.iter().map(weight).sum::<usize>() > budget
-        && (operations.len() > OPERATIONS || launches.all(|it| it.fault().is_none()))
+    operations.iter().map(operation_cost).sum::<usize>() > budget
+        && (operations.len() > ALWAYS_SPLIT_OPERATIONS
+            || launches.all(|it| it.parse_error().is_none()))
 }
 
-fn cut(call: SchedulerCall, budget: usize) -> Vec<SchedulerCall> {
+fn split_call(call: SchedulerCall, budget: usize) -> Vec<SchedulerCall> {
     let Call::Accept {
         mut offer_ids,
         operations,
@@ -65,11 +70,11 @@ fn cut(call: SchedulerCall, budget: usize) -> Vec<SchedulerCall> {
     else {
         return vec![call];
     };
-    let slices = slices(operations, budget);
-    let last = slices.len() - 1;
-    let of_slice = |(index, operations)| {
-        let follows = index > 0;
-        let rest = offer_ids.iter().take(1).cloned().collect();
+    let batches = split_operations(operations, budget);
+    let last = batches.len() - 1;
+    let to_call = |(index, operations)| {
+        let has_previous = index > 0;
+        let first_offer = offer_ids.iter().take(1).cloned().collect();
         SchedulerCall {
             // Answered when all is done.
             reply: call.reply.filter(|_| index == last),
@@ -77,26 +82,26 @@ fn cut(call: SchedulerCall, budget: usize) -> Vec<SchedulerCall> {
             stream: call.stream.clone(),
             principal: call.principal.clone(),
             call: Call::Accept {
-                offer_ids: match follows {
-                    true => rest,
-                    false => std::mem::replace(&mut offer_ids, rest),
+                offer_ids: match has_previous {
+                    true => first_offer,
+                    false => std::mem::replace(&mut offer_ids, first_offer),
                 },
                 operations,
                 filters,
             },
-            slice: Slice {
-                follows,
-                goes_on: index < last,
+            batch: AcceptBatch {
+                has_previous,
+                has_next: index < last,
             },
         }
     };
-    slices.into_iter().enumerate().map(of_slice).collect()
+    batches.into_iter().enumerate().map(to_call).collect()
 }
 
 /// The operations in their order; a LAUNCH is cut where a slice is full.
-fn slices(operations: Vec<OfferOperation>, budget: usize) -> Vec<Vec<OfferOperation>> {
-    let mut slices = vec![];
-    let (mut slice, mut spent) = (vec![], 0);
+fn split_operations(operations: Vec<OfferOperation>, budget: usize) -> Vec<Vec<OfferOperation>> {
+    let mut batches = vec![];
+    let (mut batch, mut spent) = (vec![], 0);
     let is_full = |spent: usize, cost: usize| spent > 0 && spent + cost > budget;
     for operation in operations {
         let tasks = match operation {
@@ -104,34 +109,34 @@ fn slices(operations: Vec<OfferOperation>, budget: usize) -> Vec<Vec<OfferOperat
                 id: None,
                 kind: OperationKind::Launch { tasks },
             } => tasks,
-            whole => {
-                let cost = weight(&whole);
+            unsplittable => {
+                let cost = operation_cost(&unsplittable);
                 if is_full(spent, cost) {
-                    slices.push(std::mem::take(&mut slice));
+                    batches.push(std::mem::take(&mut batch));
                     spent = 0;
                 }
                 spent += cost;
-                slice.push(whole);
+                batch.push(unsplittable);
                 continue;
             }
         };
         let mut part = Vec::new();
         for task in tasks {
-            if is_full(spent, cost(&task)) {
-                slice.extend(launch(std::mem::take(&mut part)));
-                slices.push(std::mem::take(&mut slice));
+            if is_full(spent, task_cost(&task)) {
+                batch.extend(launch_operation(std::mem::take(&mut part)));
+                batches.push(std::mem::take(&mut batch));
                 spent = 0;
             }
-            spent += cost(&task);
+            spent += task_cost(&task);
             part.push(task);
         }
-        slice.extend(launch(part));
+        batch.extend(launch_operation(part));
     }
-    slices.push(slice);
-    slices
+    batches.push(batch);
+    batches
 }
 
-fn launch(tasks: Vec<Arc<TaskInfo>>) -> Option<OfferOperation> {
+fn launch_operation(tasks: Vec<Arc<TaskInfo>>) -> Option<OfferOperation> {
     (!tasks.is_empty()).then_some(OfferOperation {
         id: None,
         kind: OperationKind::Launch { tasks },
@@ -144,7 +149,7 @@ mod tests {
     use crate::input::{RequestId, StreamRef};
     use tepui_model::{FrameworkId, wire};
 
-    fn launch_of(ids: std::ops::Range<usize>, bytes: usize) -> wire::offer::Operation {
+    fn wire_launch(ids: std::ops::Range<usize>, bytes: usize) -> wire::offer::Operation {
         let task = |id: usize| wire::TaskInfo {
             name: "x".repeat(bytes),
             task_id: wire::TaskId {
@@ -162,7 +167,7 @@ mod tests {
     }
 
     /// Tasks, offers, whether it follows and goes on, and whether it is answered, of each slice.
-    fn cut_up(
+    fn describe_batches(
         operations: Vec<wire::offer::Operation>,
         budget: usize,
     ) -> Vec<(usize, usize, [bool; 3])> {
@@ -180,19 +185,19 @@ mod tests {
             ..Default::default()
         };
         let mut queue = VecDeque::new();
-        let input = Input::SchedulerCall(SchedulerCall {
+        let input = MasterInput::SchedulerCall(SchedulerCall {
             reply: Some(RequestId(1)),
             framework_id: FrameworkId::from("f"),
             stream: StreamRef::Header(None),
             principal: None,
             call: Call::from_wire(call, None).expect("an ACCEPT").1,
-            slice: Slice::default(),
+            batch: AcceptBatch::default(),
         });
         push(&mut queue, input, budget);
         let described = queue.into_iter().map(|it| match it {
-            Input::SchedulerCall(SchedulerCall {
+            MasterInput::SchedulerCall(SchedulerCall {
                 reply,
-                slice,
+                batch,
                 call:
                     Call::Accept {
                         offer_ids,
@@ -202,7 +207,7 @@ mod tests {
                 ..
             }) => {
                 let tasks = operations.iter().map(|it| it.tasks().len()).sum();
-                let flags = [slice.follows, slice.goes_on, reply.is_some()];
+                let flags = [batch.has_previous, batch.has_next, reply.is_some()];
                 (tasks, offer_ids.len(), flags)
             }
             other => panic!("{other:?}"),
@@ -211,46 +216,52 @@ mod tests {
     }
 
     #[test]
-    fn what_is_short_stays_whole() {
+    fn small_accept_is_not_split() {
         let whole = [(4, 2, [false, false, true])];
-        assert_eq!(cut_up(vec![launch_of(0..4, 1)], 4), whole);
+        assert_eq!(describe_batches(vec![wire_launch(0..4, 1)], 4), whole);
     }
 
     #[test]
-    fn operations_without_tasks_come_in_slices_too() {
-        let other = wire::offer::Operation {
+    fn operations_without_tasks_are_batched() {
+        let reserve = wire::offer::Operation {
             r#type: Some(wire::offer::operation::Type::Reserve as i32),
             reserve: Some(wire::offer::operation::Reserve::default()),
             ..Default::default()
         };
-        let cut = cut_up(vec![other; 6], BUDGET);
+        let batches = describe_batches(vec![reserve; 6], BATCH_BUDGET);
         assert_eq!(
-            cut,
+            batches,
             [(0, 2, [false, true, false]), (0, 1, [true, false, true])]
         );
     }
 
     #[test]
-    fn no_step_launches_hundreds() {
-        let cut = cut_up(vec![launch_of(0..10_000, 1)], BUDGET);
-        assert!(cut.iter().all(|(tasks, ..)| *tasks <= 100), "{cut:?}");
-        assert_eq!(cut.iter().map(|(tasks, ..)| tasks).sum::<usize>(), 10_000);
+    fn batch_has_at_most_100_tasks() {
+        let batches = describe_batches(vec![wire_launch(0..10_000, 1)], BATCH_BUDGET);
+        assert!(
+            batches.iter().all(|(tasks, ..)| *tasks <= 100),
+            "{batches:?}"
+        );
+        assert_eq!(
+            batches.iter().map(|(tasks, ..)| tasks).sum::<usize>(),
+            10_000
+        );
     }
 
     #[test]
-    fn many_tasks_come_in_slices_and_large_ones_count_more() {
+    fn launches_are_split_by_task_count_and_size() {
         let first = (4, 2, [false, true, false]);
         assert_eq!(
-            cut_up(vec![launch_of(0..6, 1), launch_of(6..9, 1)], 4),
+            describe_batches(vec![wire_launch(0..6, 1), wire_launch(6..9, 1)], 4),
             [
                 first,
                 (4, 1, [true, true, false]),
                 (1, 1, [true, false, true])
             ]
         );
-        let alone = cut_up(vec![launch_of(0..2, 10 * BYTES)], 4);
+        let large_tasks = describe_batches(vec![wire_launch(0..2, 10 * BYTES_PER_COST_UNIT)], 4);
         assert_eq!(
-            alone,
+            large_tasks,
             [(1, 2, [false, true, false]), (1, 1, [true, false, true])]
         );
     }

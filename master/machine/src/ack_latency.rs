@@ -11,62 +11,69 @@ use tepui_model::time::Instant;
 
 /// Who takes longer has other things to do than to wait for the next word. More than what is told later on
 /// this account, or a framework would stay behind because it once was.
-const BEHIND: Duration = Duration::from_millis(20);
+const LAG_THRESHOLD: Duration = Duration::from_millis(20);
 
 /// How long a measurement counts, and how long an acknowledgement is waited for: many never come.
-const MEMORY: Duration = Duration::from_millis(500);
+const SAMPLE_TTL: Duration = Duration::from_millis(500);
 
 /// Of one subscription: measured by one update after the other, from the step that decides to tell it. So a log that
 /// is as slow makes everybody behind, and what is told then later by little.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Lag {
-    watched: Option<Watched>,
+pub(crate) struct AckLatency {
+    pending: Option<PendingSample>,
     // When one was last acknowledged, and how long that had taken; nothing when there was no more to read.
-    last: Option<(Instant, Duration)>,
+    last_sample: Option<(Instant, Duration)>,
 }
 
 #[derive(Clone, Debug)]
-struct Watched {
+struct PendingSample {
     uuid: Bytes,
-    told: Instant,
+    sent_at: Instant,
     /// Another update was told since.
-    is_followed: bool,
+    has_later_update: bool,
 }
 
-impl Lag {
+impl AckLatency {
     /// The framework is told of an update with this uuid.
-    pub(crate) fn told(&mut self, uuid: &Bytes, now: Instant) {
-        match &mut self.watched {
-            Some(it) if is_fresh(it.told, now) => it.is_followed = true,
-            watched => {
-                *watched = Some(Watched {
+    pub(crate) fn record_sent(&mut self, uuid: &Bytes, now: Instant) {
+        match &mut self.pending {
+            Some(sample) if is_fresh(sample.sent_at, now) => sample.has_later_update = true,
+            pending => {
+                *pending = Some(PendingSample {
                     uuid: uuid.clone(),
-                    told: now,
-                    is_followed: false,
+                    sent_at: now,
+                    has_later_update: false,
                 });
             }
         }
     }
 
     /// The framework acknowledges it.
-    pub(crate) fn acknowledged(&mut self, uuid: &Bytes, now: Instant) {
-        if let Some(it) = self.watched.take_if(|it| it.uuid == *uuid) {
-            self.last = it.is_followed.then(|| (now, now.saturating_since(it.told)));
+    pub(crate) fn record_acknowledged(&mut self, uuid: &Bytes, now: Instant) {
+        if let Some(sample) = self.pending.take_if(|it| it.uuid == *uuid) {
+            self.last_sample = sample
+                .has_later_update
+                .then(|| (now, now.saturating_since(sample.sent_at)));
         }
     }
 
     /// Whether it has other things to do than to wait for the next word.
-    pub(crate) fn is_behind(&self, now: Instant) -> bool {
-        let took = self.last.filter(|it| is_fresh(it.0, now)).map(|it| it.1);
-        let watched = self.watched.as_ref();
-        let watched = watched.filter(|it| it.is_followed && is_fresh(it.told, now));
-        let takes = watched.map(|it| now.saturating_since(it.told));
-        took.max(takes).is_some_and(|it| it >= BEHIND)
+    pub(crate) fn is_lagging(&self, now: Instant) -> bool {
+        let last_latency = self
+            .last_sample
+            .filter(|it| is_fresh(it.0, now))
+            .map(|it| it.1);
+        let pending = self.pending.as_ref();
+        let pending = pending.filter(|it| it.has_later_update && is_fresh(it.sent_at, now));
+        let pending_latency = pending.map(|it| now.saturating_since(it.sent_at));
+        last_latency
+            .max(pending_latency)
+            .is_some_and(|it| it >= LAG_THRESHOLD)
     }
 }
 
 fn is_fresh(at: Instant, now: Instant) -> bool {
-    now.saturating_since(at) < MEMORY
+    now.saturating_since(at) < SAMPLE_TTL
 }
 
 #[cfg(test)]
@@ -82,47 +89,47 @@ mod tests {
     }
 
     #[test]
-    fn who_acknowledges_at_once_is_not_behind() {
-        let mut lag = Lag::default();
+    fn prompt_acknowledgements_are_not_lagging() {
+        let mut latency = AckLatency::default();
         for time in 0..100 {
-            lag.told(&uuid(time), at(time.into()));
-            assert!(!lag.is_behind(at(time.into())));
-            lag.acknowledged(&uuid(time), at(u64::from(time) + 1));
+            latency.record_sent(&uuid(time), at(time.into()));
+            assert!(!latency.is_lagging(at(time.into())));
+            latency.record_acknowledged(&uuid(time), at(u64::from(time) + 1));
         }
-        assert!(!lag.is_behind(at(101)));
+        assert!(!latency.is_lagging(at(101)));
     }
 
     #[test]
-    fn who_takes_long_is_behind_for_a_while() {
-        let mut lag = Lag::default();
-        lag.told(&uuid(1), at(0));
-        lag.told(&uuid(2), at(1));
-        assert!(!lag.is_behind(at(19)));
-        assert!(lag.is_behind(at(20)), "it has not even said a word");
-        lag.acknowledged(&uuid(1), at(30));
-        assert!(lag.is_behind(at(31)));
-        lag.told(&uuid(3), at(40));
-        lag.acknowledged(&uuid(3), at(41));
-        assert!(!lag.is_behind(at(41)), "it has caught up");
+    fn slow_acknowledgement_is_lagging_until_caught_up() {
+        let mut latency = AckLatency::default();
+        latency.record_sent(&uuid(1), at(0));
+        latency.record_sent(&uuid(2), at(1));
+        assert!(!latency.is_lagging(at(19)));
+        assert!(latency.is_lagging(at(20)), "it has not even said a word");
+        latency.record_acknowledged(&uuid(1), at(30));
+        assert!(latency.is_lagging(at(31)));
+        latency.record_sent(&uuid(3), at(40));
+        latency.record_acknowledged(&uuid(3), at(41));
+        assert!(!latency.is_lagging(at(41)), "it has caught up");
     }
 
     #[test]
-    fn who_has_nothing_else_to_read_waits_for_the_next_word() {
-        let mut lag = Lag::default();
+    fn slow_framework_without_backlog_is_not_lagging() {
+        let mut latency = AckLatency::default();
         for number in 0..3 {
             let now = 50 * u64::from(number);
-            lag.told(&uuid(number), at(now));
-            assert!(!lag.is_behind(at(now + 49)));
-            lag.acknowledged(&uuid(number), at(now + 49));
+            latency.record_sent(&uuid(number), at(now));
+            assert!(!latency.is_lagging(at(now + 49)));
+            latency.record_acknowledged(&uuid(number), at(now + 49));
         }
     }
 
     #[test]
-    fn who_never_acknowledges_is_waited_for_no_longer() {
-        let mut lag = Lag::default();
-        lag.told(&uuid(1), at(0));
-        lag.told(&uuid(2), at(0));
-        assert!(lag.is_behind(at(499)));
-        assert!(!lag.is_behind(at(500)));
+    fn unacknowledged_sample_expires() {
+        let mut latency = AckLatency::default();
+        latency.record_sent(&uuid(1), at(0));
+        latency.record_sent(&uuid(2), at(0));
+        assert!(latency.is_lagging(at(499)));
+        assert!(!latency.is_lagging(at(500)));
     }
 }

@@ -19,62 +19,74 @@ use tepui_model::link::master_message::Kind as ToAgent;
 use tepui_model::log::operation::Kind;
 use tepui_model::resources::Resources;
 use tepui_model::{link, log};
-use tepui_state::Agent;
+use tepui_state::AgentRecord;
 
-use crate::agent_table::{Address, Link};
+use crate::agent_table::{AgentAddr, AgentTableEntry};
 use crate::counters::Counter;
 use crate::machine::Machine;
-use crate::offer_operations::check_pieces;
-use crate::output::{Destination, Status};
-use crate::registration::{Refusal, Registration};
-use crate::unreachable::Leaving;
+use crate::offer_operations::check_range_and_item_limit;
+use crate::output::{Destination, ResponseStatus};
+use crate::registration::{RegistrationRejection, ValidatedRegistration};
+use crate::unreachable::AgentRemovalReason;
 
 impl Machine {
-    pub(crate) fn attach(&mut self, registration: Registration) -> Result<(), Refusal> {
+    pub(crate) fn admit_agent(
+        &mut self,
+        registration: ValidatedRegistration,
+    ) -> Result<(), RegistrationRejection> {
         if registration.register.agent_id.is_empty() {
-            self.attach_new(registration)
+            self.admit_new_agent(registration)
         } else {
-            self.attach_known(registration)
+            self.readmit_agent(registration)
         }
     }
 
     // ------------------------------------------------------------ a new agent
 
-    fn attach_new(&mut self, registration: Registration) -> Result<(), Refusal> {
+    fn admit_new_agent(
+        &mut self,
+        registration: ValidatedRegistration,
+    ) -> Result<(), RegistrationRejection> {
         let mut repeated = None;
-        if let Some(known) = self.agents.at_address(&registration.address).cloned() {
+        if let Some(known) = self.agents.find_by_address(&registration.address).cloned() {
             if self.is_repeated_registration(&known, &registration) {
                 repeated = Some(known);
             } else {
                 // Its work directory was wiped, or another agent has its address.
-                self.check_owner(&known, &registration)?;
-                self.check_not_attached(&known, &registration)?;
-                self.remove_agent(&known, Leaving::Replaced);
+                self.check_agent_principal(&known, &registration)?;
+                self.check_address_not_in_use(&known, &registration)?;
+                self.remove_agent(&known, AgentRemovalReason::Replaced);
             }
         }
         let agent_id = match repeated {
             Some(agent_id) => {
-                self.take_over_link(&agent_id);
+                self.close_previous_link(&agent_id);
                 agent_id
             }
-            None => self.unused_agent_id(),
+            None => self.next_unused_agent_id(),
         };
         // Reservations and volumes of another id, if it remembers any, were the log's and
         // are gone with that id.
         let total = registration.info.resources.clone();
-        let mut row = self.agent_row(&agent_id, &registration, &total);
-        row.wall_registered = self.wall.as_secs();
-        self.log(Kind::PutAgent(Box::new(log::PutAgent { agent: Some(row) })));
-        self.counters.add(Counter::SlaveRegistrations);
-        self.bind(&agent_id, &registration, total, false);
+        let mut record = self.build_agent_record(&agent_id, &registration, &total);
+        record.wall_registered = self.wall.as_secs();
+        self.log_operation(Kind::PutAgent(Box::new(log::PutAgent {
+            agent: Some(record),
+        })));
+        self.counters.increment(Counter::SlaveRegistrations);
+        self.bind_agent_link(&agent_id, &registration, total, false);
         Ok(())
     }
 
     /// An agent is replaced by nobody but who registered it.
-    fn check_owner(&self, agent_id: &AgentId, registration: &Registration) -> Result<(), Refusal> {
-        match self.is_its_own(agent_id, registration.principal.as_ref()) {
+    fn check_agent_principal(
+        &self,
+        agent_id: &AgentId,
+        registration: &ValidatedRegistration,
+    ) -> Result<(), RegistrationRejection> {
+        match self.is_agent_owner(agent_id, registration.principal.as_ref()) {
             true => Ok(()),
-            false => Err(Refusal::retry(format!(
+            false => Err(RegistrationRejection::retry(format!(
                 "agent '{agent_id}' was registered by another account: come as that one, or mark it gone and \
                  begin with an empty work directory"
             ))),
@@ -83,24 +95,24 @@ impl Machine {
 
     /// Who is attached is alive: two agents say that they have the same address, as they
     /// do when both are left at their default on the loopback device.
-    fn check_not_attached(
+    fn check_address_not_in_use(
         &self,
         other: &AgentId,
-        registration: &Registration,
-    ) -> Result<(), Refusal> {
-        if !self.agents.is_attached(other) {
+        registration: &ValidatedRegistration,
+    ) -> Result<(), RegistrationRejection> {
+        if !self.agents.is_connected(other) {
             return Ok(());
         }
-        Err(Refusal::retry(format!(
+        Err(RegistrationRejection::retry(format!(
             "agent '{other}' is attached and has the address {}, too: give each agent its own --ip and --port",
             registration.register.address
         )))
     }
 
     /// Somebody may have come with an id that this term would make next.
-    fn unused_agent_id(&mut self) -> AgentId {
+    fn next_unused_agent_id(&mut self) -> AgentId {
         loop {
-            let id = self.ids.agent();
+            let id = self.ids.next_agent_id();
             if self.state.agent(&id).is_none() {
                 return id;
             }
@@ -109,32 +121,39 @@ impl Machine {
 
     /// The agent did not get the answer to its first registration: nothing can have
     /// happened on it since, and it may have the same id.
-    fn is_repeated_registration(&self, known: &AgentId, registration: &Registration) -> bool {
-        let Some(row) = self.state.agent(known) else {
+    fn is_repeated_registration(
+        &self,
+        known: &AgentId,
+        registration: &ValidatedRegistration,
+    ) -> bool {
+        let Some(record) = self.state.agent(known) else {
             return false;
         };
-        row.boot_id == registration.register.boot_id
-            && row.info_payload == registration.register.info_payload
-            && row.last_command == 0
-            && row.wall_reregistered.is_none()
+        record.boot_id == registration.register.boot_id
+            && record.info_payload == registration.register.info_payload
+            && record.last_command == 0
+            && record.wall_reregistered.is_none()
             && self.state.tasks_of_agent(known).next().is_none()
     }
 
     // ------------------------------------------------------------ a known agent
 
-    fn attach_known(&mut self, registration: Registration) -> Result<(), Refusal> {
+    fn readmit_agent(
+        &mut self,
+        registration: ValidatedRegistration,
+    ) -> Result<(), RegistrationRejection> {
         let agent_id = AgentId::from(registration.register.agent_id.as_str());
         tepui_model::id::validate("agent_id", agent_id.as_str())
-            .map_err(|error| Refusal::retry(error.to_string()))?;
-        self.check_owner(&agent_id, &registration)?;
+            .map_err(|error| RegistrationRejection::retry(error.to_string()))?;
+        self.check_agent_principal(&agent_id, &registration)?;
         let known = self.state.agent(&agent_id).cloned();
-        let adopt = match &known {
+        let should_adopt = match &known {
             None => true,
-            Some(row) => {
-                if row.state() == log::AgentState::Gone {
-                    return Err(Refusal::shutdown("the agent was marked gone"));
+            Some(record) => {
+                if record.state() == log::AgentState::Gone {
+                    return Err(RegistrationRejection::shutdown("the agent was marked gone"));
                 }
-                self.check_same_machine(row, &registration)?;
+                self.check_same_host(record, &registration)?;
                 // Restored from a backup: the agent may know more than the log.
                 let fence = registration.register.fence.as_ref();
                 fence.is_some_and(|fence| fence.incarnation < self.state.cluster().incarnation)
@@ -142,71 +161,73 @@ impl Machine {
         };
         let total = match &known {
             None => registration.total.clone(),
-            Some(row) => total_after(row, &registration)?,
+            Some(record) => total_after_reregistration(record, &registration)?,
         };
-        self.check_still_fits(&agent_id, &total)?;
-        if let Some(other) = self.agents.at_address(&registration.address).cloned()
+        self.check_usage_fits_total(&agent_id, &total)?;
+        if let Some(other) = self.agents.find_by_address(&registration.address).cloned()
             && other != agent_id
         {
             // Two agents cannot listen at one address: the other one is no more.
-            self.check_owner(&other, &registration)?;
-            self.check_not_attached(&other, &registration)?;
-            self.remove_agent(&other, Leaving::Replaced);
+            self.check_agent_principal(&other, &registration)?;
+            self.check_address_not_in_use(&other, &registration)?;
+            self.remove_agent(&other, AgentRemovalReason::Replaced);
         }
-        self.take_over_link(&agent_id);
+        self.close_previous_link(&agent_id);
 
         let was_unreachable = known
             .as_ref()
-            .is_some_and(|row| row.state() == log::AgentState::Unreachable);
+            .is_some_and(|record| record.state() == log::AgentState::Unreachable);
         // A log that forgot the agent, or is older than it, goes on counting where the agent
         // is: it takes a command with a number that it has seen for one that is done.
         let commands_done = registration.register.commands_done;
-        let is_ahead = adopt
+        let is_agent_ahead = should_adopt
             && known
                 .as_ref()
-                .is_none_or(|row| row.last_command < commands_done);
-        let changed = is_ahead
-            || self.gets_owner(&agent_id, registration.principal.as_ref())
+                .is_none_or(|record| record.last_command < commands_done);
+        let changed = is_agent_ahead
+            || self.needs_principal_stored(&agent_id, registration.principal.as_ref())
             || known
                 .as_ref()
-                .is_none_or(|row| differs(row, &registration, &total));
+                .is_none_or(|record| is_record_outdated(record, &registration, &total));
         if changed {
-            let mut row = self.agent_row(&agent_id, &registration, &total);
-            if is_ahead {
-                row.last_command = commands_done;
+            let mut record = self.build_agent_record(&agent_id, &registration, &total);
+            if is_agent_ahead {
+                record.last_command = commands_done;
             }
-            row.wall_registered = known
+            record.wall_registered = known
                 .as_ref()
-                .map_or(self.wall.as_secs(), |row| row.wall_registered);
-            self.log(Kind::PutAgent(Box::new(log::PutAgent { agent: Some(row) })));
+                .map_or(self.wall.as_secs(), |record| record.wall_registered);
+            self.log_operation(Kind::PutAgent(Box::new(log::PutAgent {
+                agent: Some(record),
+            })));
         }
-        self.log(Kind::AgentConnected(log::AgentConnected {
+        self.log_operation(Kind::AgentConnected(log::AgentConnected {
             agent_id: agent_id.as_str().to_owned(),
             wall_time: self.wall.as_secs(),
         }));
         self.confirm_commands(&agent_id, registration.register.commands_done);
-        self.outdate_totals(&agent_id, &total);
-        self.counters.add(Counter::SlaveReregistrations);
-        self.bind(&agent_id, &registration, total, true);
-        self.compare_executors(&agent_id, &registration);
-        if adopt {
-            self.make_room(&agent_id, &registration);
-            self.adopt_reported(&agent_id, &registration);
+        self.supersede_stale_totals(&agent_id, &total);
+        self.counters.increment(Counter::SlaveReregistrations);
+        self.bind_agent_link(&agent_id, &registration, total, true);
+        self.reconcile_agent_executors(&agent_id, &registration);
+        if should_adopt {
+            self.release_tasks_ended_since_backup(&agent_id, &registration);
+            self.adopt_reported_state(&agent_id, &registration);
         }
-        self.compare_tasks(&agent_id, &registration, was_unreachable || known.is_none());
+        self.reconcile_agent_tasks(&agent_id, &registration, was_unreachable || known.is_none());
         if was_unreachable {
-            self.executors_are_back(&agent_id, &registration);
+            self.restore_executors(&agent_id, &registration);
         }
-        self.end_unknown_executors(&agent_id, &registration);
-        self.resume_operations(&agent_id);
+        self.shut_down_unknown_executors(&agent_id, &registration);
+        self.mark_operations_pending(&agent_id);
         // Its last task may have been forgotten while it was unreachable.
-        self.check_drained(&agent_id);
+        self.finish_drain_if_empty(&agent_id);
         Ok(())
     }
 
     /// Commands on their way may carry totals from before a reconfiguration: a last one
     /// says what they are now.
-    fn outdate_totals(&mut self, agent_id: &AgentId, total: &Resources) {
+    fn supersede_stale_totals(&mut self, agent_id: &AgentId, total: &Resources) {
         let newest = self.state.pending_commands(agent_id).filter_map(|command| {
             match command.decode().kind {
                 Some(log::command::Kind::ApplyOperation(it)) => Some(it.total),
@@ -221,19 +242,23 @@ impl Machine {
             let set = log::SetResources {
                 total: total.to_wire(),
             };
-            self.order(agent_id, log::command::Kind::SetResources(set));
+            self.issue_command(agent_id, log::command::Kind::SetResources(set));
         }
     }
 
-    fn check_same_machine(&self, row: &Agent, registration: &Registration) -> Result<(), Refusal> {
-        let known = Address::parse(&row.address);
-        let hostname = Host::from_payload(&row.info_payload).hostname;
+    fn check_same_host(
+        &self,
+        record: &AgentRecord,
+        registration: &ValidatedRegistration,
+    ) -> Result<(), RegistrationRejection> {
+        let known = AgentAddr::parse(&record.address);
+        let hostname = Host::from_payload(&record.info_payload).hostname;
         if known.is_some_and(|known| known.ip != registration.address.ip)
             || *hostname != *registration.info.hostname
         {
-            return Err(Refusal::shutdown(format!(
+            return Err(RegistrationRejection::shutdown(format!(
                 "the agent was registered as {hostname} at {}, and now comes as {} at {}",
-                row.address, registration.info.hostname, registration.register.address
+                record.address, registration.info.hostname, registration.register.address
             )));
         }
         Ok(())
@@ -241,155 +266,167 @@ impl Machine {
 
     /// What runs or may come back has to fit into the totals. What is oversubscribed is not
     /// known yet, and may be less than what is used of it.
-    fn check_still_fits(&self, agent_id: &AgentId, total: &Resources) -> Result<(), Refusal> {
-        let mut used = self.used_on(agent_id);
+    fn check_usage_fits_total(
+        &self,
+        agent_id: &AgentId,
+        total: &Resources,
+    ) -> Result<(), RegistrationRejection> {
+        let mut used = self.used_resources(agent_id);
         for (_, _, task) in self.state.tasks_of_agent(agent_id) {
             if task.unreachable {
-                used.add(&task.given().unallocate());
+                used.add(&task.allocated_resources().unallocate());
             }
         }
         let used = used.non_shared().non_revocable();
         if total.contains(&used) {
             return Ok(());
         }
-        Err(Refusal::shutdown(format!(
+        Err(RegistrationRejection::shutdown(format!(
             "the agent's resources are {total}, less than what its tasks use: {used}"
         )))
     }
 
     /// An older link of the same agent, if any, is closed: the newest one speaks.
-    pub(crate) fn take_over_link(&mut self, agent_id: &AgentId) {
+    pub(crate) fn close_previous_link(&mut self, agent_id: &AgentId) {
         if let Some(connection) = self.agents.connection(agent_id) {
             self.detach_agent(agent_id);
-            self.close(
+            self.close_connection(
                 Destination::Agent(connection),
-                Status::Conflict,
+                ResponseStatus::Conflict,
                 "the agent attached again on another link",
             );
         }
     }
 
-    fn agent_row(
+    fn build_agent_record(
         &self,
         agent_id: &AgentId,
-        registration: &Registration,
+        registration: &ValidatedRegistration,
         total: &Resources,
     ) -> log::Agent {
-        let mut row = match self.state.agent(agent_id) {
-            Some(row) => row.decode(),
+        let mut record = match self.state.agent(agent_id) {
+            Some(record) => record.decode(),
             None => log::Agent::default(),
         };
         let register = &registration.register;
-        row.agent_id = agent_id.as_str().to_owned();
-        row.set_state(log::AgentState::Admitted);
-        row.info_payload = register.info_payload.clone();
-        row.address = register.address.clone();
-        row.version = register.version.clone();
-        row.capabilities = register.capabilities.clone();
-        row.boot_id = register.boot_id.clone();
-        row.total = total.to_wire();
-        row.resource_version_uuid = register.resource_version_uuid.clone();
-        row.disconnected_at_ns = None;
+        record.agent_id = agent_id.as_str().to_owned();
+        record.set_state(log::AgentState::Admitted);
+        record.info_payload = register.info_payload.clone();
+        record.address = register.address.clone();
+        record.version = register.version.clone();
+        record.capabilities = register.capabilities.clone();
+        record.boot_id = register.boot_id.clone();
+        record.total = total.to_wire();
+        record.resource_version_uuid = register.resource_version_uuid.clone();
+        record.disconnected_at_ns = None;
         if let Some(principal) = &registration.principal {
-            row.principal = principal.as_str().to_owned();
+            record.principal = principal.as_str().to_owned();
         }
-        row
+        record
     }
 
     /// Binds the link: the agent is told its id, totals and pending commands, and
     /// offered.
-    fn bind(
+    fn bind_agent_link(
         &mut self,
         agent_id: &AgentId,
-        registration: &Registration,
+        registration: &ValidatedRegistration,
         total: Resources,
-        again: bool,
+        is_reregistration: bool,
     ) {
-        let total = self.agents.kind(total);
-        let link = Link {
+        let total = self.agents.intern_total(total);
+        let agent = AgentTableEntry {
             connection: Some(registration.connection),
-            seen: true,
-            unanswered: 0,
+            has_connected: true,
+            unanswered_pings: 0,
             host: Arc::new(Host::from_payload(&registration.register.info_payload)),
             address: registration.address.clone(),
             capabilities: registration.capabilities,
             total,
             oversubscribed: None,
         };
-        self.agents.put_attached(
+        self.agents.insert_connected(
             agent_id,
             registration.connection,
-            link,
+            agent,
             self.now,
             self.config.agent_ping_timeout,
         );
-        self.answer_registration(agent_id, again);
-        self.offer_agent(agent_id);
-        self.view_agent(agent_id);
+        self.send_registered(agent_id, is_reregistration);
+        self.sync_agent_to_allocator(agent_id);
+        self.publish_agent_status(agent_id);
     }
 
     /// The agent's id, totals, pending commands, and a first ping.
-    pub(crate) fn answer_registration(&mut self, agent_id: &AgentId, again: bool) {
+    pub(crate) fn send_registered(&mut self, agent_id: &AgentId, is_reregistration: bool) {
         let total_ping_timeout = self.config.total_ping_timeout();
         let total = self
             .state
             .agent(agent_id)
-            .map(|row| row.total())
+            .map(|record| record.total())
             .unwrap_or_default();
-        self.send_agent(
+        self.send_to_agent(
             agent_id,
             ToAgent::Registered(link::Registered {
                 agent_id: agent_id.as_str().to_owned(),
                 total_ping_timeout_ns: u64::try_from(total_ping_timeout.as_nanos())
                     .unwrap_or(u64::MAX),
                 total,
-                reregistered: again,
+                reregistered: is_reregistration,
             }),
         );
-        self.send_pending(agent_id);
-        self.send_agent(agent_id, ToAgent::Ping(link::Ping { connected: true }));
+        self.send_pending_commands(agent_id);
+        self.send_to_agent(agent_id, ToAgent::Ping(link::Ping { connected: true }));
     }
 
     /// Every command that the agent has not confirmed, in order.
-    pub(crate) fn send_pending(&mut self, agent_id: &AgentId) {
+    pub(crate) fn send_pending_commands(&mut self, agent_id: &AgentId) {
         let pending = self.state.pending_commands(agent_id);
         let pending: Vec<_> = pending.map(|it| it.decode()).collect();
         for command in pending {
-            self.send_agent(agent_id, ToAgent::Command(command));
+            self.send_to_agent(agent_id, ToAgent::Command(command));
         }
     }
 }
 
 /// The totals after a re-registration: the log's, moved by what the operator changed in
 /// the agent's configuration. What is reserved or a volume cannot be configured away.
-fn total_after(row: &Agent, registration: &Registration) -> Result<Resources, Refusal> {
-    let mut total = Resources::from_wire(&row.total())
-        .map_err(|error| Refusal::retry(format!("totals of the agent's row: {error}")))?;
-    let before = AgentInfo::from_payload(row.info_payload.clone()).resources;
-    let after = &registration.info.resources;
-    if before.is_equivalent(after) {
+fn total_after_reregistration(
+    record: &AgentRecord,
+    registration: &ValidatedRegistration,
+) -> Result<Resources, RegistrationRejection> {
+    let mut total = Resources::from_wire(&record.total()).map_err(|error| {
+        RegistrationRejection::retry(format!("totals of the agent's row: {error}"))
+    })?;
+    let old_resources = AgentInfo::from_payload(record.info_payload.clone()).resources;
+    let new_resources = &registration.info.resources;
+    if old_resources.is_equivalent(new_resources) {
         return Ok(total);
     }
-    let removed = before.difference(after);
+    let removed = old_resources.difference(new_resources);
     if !total.try_sub(&removed) {
-        return Err(Refusal::shutdown(format!(
+        return Err(RegistrationRejection::shutdown(format!(
             "the agent's resources shrank by {removed}, of which some are reserved or volumes: {total}"
         )));
     }
-    total.add(&after.difference(&before));
-    check_pieces(&total).map_err(Refusal::shutdown)?;
+    total.add(&new_resources.difference(&old_resources));
+    check_range_and_item_limit(&total).map_err(RegistrationRejection::shutdown)?;
     Ok(total)
 }
 
 /// Something of the row is to be replaced.
-fn differs(row: &Agent, registration: &Registration, total: &Resources) -> bool {
+fn is_record_outdated(
+    record: &AgentRecord,
+    registration: &ValidatedRegistration,
+    total: &Resources,
+) -> bool {
     let register = &registration.register;
-    row.info_payload != register.info_payload
-        || row.address != register.address
-        || row.version != register.version
-        || *row.capabilities != *register.capabilities
-        || row.boot_id != register.boot_id
-        || row.resource_version_uuid != register.resource_version_uuid
-        || row.state() != log::AgentState::Admitted
-        || !row.resources().is_equivalent(total)
+    record.info_payload != register.info_payload
+        || record.address != register.address
+        || record.version != register.version
+        || *record.capabilities != *register.capabilities
+        || record.boot_id != register.boot_id
+        || record.resource_version_uuid != register.resource_version_uuid
+        || record.state() != log::AgentState::Admitted
+        || !record.resources().is_equivalent(total)
 }

@@ -15,13 +15,17 @@ use tepui_model::wire::{self, TaskState};
 use tepui_model::{link, log};
 
 use crate::machine::Machine;
-use crate::registration::Registration;
-use crate::statuses::{self, Verdict, is_terminal};
+use crate::registration::ValidatedRegistration;
+use crate::statuses::{self, MasterStatus, is_terminal};
 
 impl Machine {
     /// Tasks of the log that have ended on the agent since the backup hold nothing: what it
     /// runs now may be in their place.
-    pub(crate) fn make_room(&mut self, agent_id: &AgentId, registration: &Registration) {
+    pub(crate) fn release_tasks_ended_since_backup(
+        &mut self,
+        agent_id: &AgentId,
+        registration: &ValidatedRegistration,
+    ) {
         let key = |it: &link::AgentTask| {
             (
                 FrameworkId::from(it.framework_id.as_str()),
@@ -33,37 +37,41 @@ impl Machine {
         let launching = self.unconfirmed_launches(agent_id, 0);
         for key in self.task_keys_of_agent(agent_id) {
             match reported.get(&key) {
-                Some(state) if is_terminal(*state) => self.task_has_ended(&key, *state),
-                None if !launching.contains(&key) => self.task_is_missing(&key),
+                Some(state) if is_terminal(*state) => self.mark_task_ended(&key, *state),
+                None if !launching.contains(&key) => self.drop_missing_task(&key),
                 _ => {}
             }
         }
     }
 
     /// The agent's stream tells the framework how.
-    fn task_has_ended(&mut self, (framework_id, task_id): &(FrameworkId, TaskId), state: i32) {
-        let Some(row) = self.state.task(framework_id, task_id).cloned() else {
+    fn mark_task_ended(&mut self, (framework_id, task_id): &(FrameworkId, TaskId), state: i32) {
+        let Some(record) = self.state.task(framework_id, task_id).cloned() else {
             return;
         };
-        if is_terminal(row.state) {
+        if is_terminal(record.state) {
             return;
         }
-        let verdict = Verdict {
+        let verdict = MasterStatus {
             task_id: task_id.as_str(),
-            agent_id: Some(row.agent_id.as_str()),
+            agent_id: Some(record.agent_id.as_str()),
             state: TaskState::TaskLost,
             reason: Reason::AgentReregistered,
             message: "Agent registered again",
             wall: self.wall,
         };
-        let status = statuses::of_known_task(&row, state, &verdict);
+        let status = statuses::known_task_status(&record, state, &verdict);
         self.update_task(framework_id, task_id, &status, None, false);
-        self.event(framework_id, Event::Update(Box::new(status)));
+        self.send_event(framework_id, Event::Update(Box::new(status)));
     }
 
     /// The log does not know the agent, or is a restored backup: what it reports is
     /// taken over, except what belongs to completed frameworks.
-    pub(crate) fn adopt_reported(&mut self, agent_id: &AgentId, registration: &Registration) {
+    pub(crate) fn adopt_reported_state(
+        &mut self,
+        agent_id: &AgentId,
+        registration: &ValidatedRegistration,
+    ) {
         // Whatever else an agent remembers, or says that it does: one of which nothing runs can subscribe anew.
         let running = registration.register.tasks.iter();
         let running = running.filter(|it| !is_terminal(it.state));
@@ -75,7 +83,7 @@ impl Machine {
         for payload in &registration.register.framework_info_payloads {
             self.adopt_framework(payload, &running);
         }
-        let mut free = self.unused_on(agent_id);
+        let mut free = self.unused_resources(agent_id);
         for executor in &registration.register.executors {
             self.adopt_executor(agent_id, executor, &mut free);
         }
@@ -93,7 +101,7 @@ impl Machine {
         {
             return;
         }
-        self.log(Kind::PutFramework(Box::new(log::PutFramework {
+        self.log_operation(Kind::PutFramework(Box::new(log::PutFramework {
             framework: Some(log::Framework {
                 framework_id: framework_id.as_str().to_owned(),
                 info_payload: payload.clone(),
@@ -128,16 +136,16 @@ impl Machine {
         let Ok(resources) = Resources::from_wire(&executor.resources) else {
             return;
         };
-        if !self.is_live(&framework_id)
+        if !self.is_framework_live(&framework_id)
             || self
                 .state
                 .executor(&framework_id, agent_id, &executor_id)
                 .is_some()
-            || !take(free, &resources)
+            || !try_consume(free, &resources)
         {
             return;
         }
-        self.log(Kind::LaunchTask(Box::new(log::LaunchTask {
+        self.log_operation(Kind::LaunchTask(Box::new(log::LaunchTask {
             task: None,
             executor: Some(log::Executor {
                 framework_id: framework_id.as_str().to_owned(),
@@ -165,8 +173,12 @@ impl Machine {
             .state
             .completed_tasks(&framework_id)
             .any(|it| it.task_id == task_id && it.agent_id == *agent_id);
-        let holds = !is_terminal(task.state);
-        if known || ended || !self.is_live(&framework_id) || (holds && !take(free, &resources)) {
+        let holds_resources = !is_terminal(task.state);
+        if known
+            || ended
+            || !self.is_framework_live(&framework_id)
+            || (holds_resources && !try_consume(free, &resources))
+        {
             return;
         }
         let name = wire::TaskInfo::decode(task.task_info_payload.clone())
@@ -177,7 +189,7 @@ impl Machine {
             .find_map(|resource| resource.allocation_role.clone())
             .map(|role| role.as_str().to_owned())
             .unwrap_or_else(|| "*".to_owned());
-        self.log(Kind::LaunchTask(Box::new(log::LaunchTask {
+        self.log_operation(Kind::LaunchTask(Box::new(log::LaunchTask {
             task: Some(log::Task {
                 framework_id: framework_id.as_str().to_owned(),
                 task_id: task_id.as_str().to_owned(),
@@ -199,29 +211,29 @@ impl Machine {
             executor: None,
             command: None,
         })));
-        if holds {
+        if holds_resources {
             self.allocator
                 .add_allocation(&framework_id, agent_id, &resources);
         }
     }
 
     /// What of the agent's total nobody uses.
-    pub(crate) fn unused_on(&self, agent_id: &AgentId) -> Resources {
-        let Some(link) = self.agents.get(agent_id) else {
+    pub(crate) fn unused_resources(&self, agent_id: &AgentId) -> Resources {
+        let Some(agent) = self.agents.get(agent_id) else {
             return Resources::default();
         };
-        let mut free = Resources::clone(&link.total);
-        free.saturating_sub(&self.used_on(agent_id));
+        let mut free = Resources::clone(&agent.total);
+        free.saturating_sub(&self.used_resources(agent_id));
         free
     }
 }
 
 /// Takes resources out of those that nobody uses, if they are among them. Revocable ones are in no total.
-fn take(free: &mut Resources, resources: &Resources) -> bool {
-    let wanted = resources.unallocate().non_revocable();
-    let is_there = free.contains(&wanted);
-    if is_there {
-        free.saturating_sub(&wanted);
+fn try_consume(free: &mut Resources, resources: &Resources) -> bool {
+    let required = resources.unallocate().non_revocable();
+    let is_available = free.contains(&required);
+    if is_available {
+        free.saturating_sub(&required);
     }
-    is_there
+    is_available
 }

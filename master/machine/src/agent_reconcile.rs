@@ -16,17 +16,17 @@ use tepui_model::wire::TaskState;
 use tepui_model::wire::task_status::Reason;
 use tepui_model::{link, log, wire};
 
+use crate::lifecycle::TaskDisposition;
 use crate::machine::Machine;
-use crate::registration::Registration;
-use crate::statuses::{self, Verdict, is_terminal};
-use crate::lifecycle::Fate;
+use crate::registration::ValidatedRegistration;
+use crate::statuses::{self, MasterStatus, is_terminal};
 
 impl Machine {
-    pub(crate) fn compare_tasks(
+    pub(crate) fn reconcile_agent_tasks(
         &mut self,
         agent_id: &AgentId,
-        registration: &Registration,
-        returned: bool,
+        registration: &ValidatedRegistration,
+        was_unreachable: bool,
     ) {
         let mut reported: BTreeMap<(FrameworkId, TaskId), &link::AgentTask> = BTreeMap::new();
         for task in &registration.register.tasks {
@@ -41,18 +41,18 @@ impl Machine {
         let launching = self.unconfirmed_launches(agent_id, 0);
         for key in self.task_keys_of_agent(agent_id) {
             match reported.get(&key) {
-                Some(task) => self.task_is_there(agent_id, &key, task, returned),
-                None if launching.contains(&key) => self.task_will_come(&key),
-                None => self.task_is_missing(&key),
+                Some(task) => self.reconcile_reported_task(agent_id, &key, task, was_unreachable),
+                None if launching.contains(&key) => self.restore_staging_task(&key),
+                None => self.drop_missing_task(&key),
             }
         }
-        let on_agent: BTreeSet<_> = self.task_keys_of_agent(agent_id).into_iter().collect();
+        let logged_tasks: BTreeSet<_> = self.task_keys_of_agent(agent_id).into_iter().collect();
         for ((framework_id, task_id), task) in reported {
             // An ended one only waits for an acknowledgement, which will come or be made up.
-            if !on_agent.contains(&(framework_id.clone(), task_id.clone()))
+            if !logged_tasks.contains(&(framework_id.clone(), task_id.clone()))
                 && !is_terminal(task.state)
             {
-                self.kill_unknown(agent_id, &framework_id, &task_id);
+                self.kill_unknown_task(agent_id, &framework_id, &task_id);
             }
         }
     }
@@ -62,12 +62,12 @@ impl Machine {
     pub(crate) fn unconfirmed_launches(
         &self,
         agent_id: &AgentId,
-        done: u64,
+        commands_done: u64,
     ) -> BTreeSet<(FrameworkId, TaskId)> {
         let mut launching = BTreeSet::new();
         let pending = self.state.pending_commands(agent_id);
-        for command in pending.filter(|it| it.sequence > done) {
-            for task in launches(command) {
+        for command in pending.filter(|it| it.sequence > commands_done) {
+            for task in launched_tasks(command) {
                 launching.insert((
                     FrameworkId::from(task.framework_id.as_str()),
                     TaskId::from(task.task_id.as_str()),
@@ -78,40 +78,47 @@ impl Machine {
     }
 
     /// Containers of executors that the agent is to launch, and has not by command `done`.
-    pub(crate) fn unconfirmed_executors(&self, agent_id: &AgentId, done: u64) -> BTreeSet<String> {
+    pub(crate) fn unconfirmed_executors(
+        &self,
+        agent_id: &AgentId,
+        commands_done: u64,
+    ) -> BTreeSet<String> {
         let pending = self.state.pending_commands(agent_id);
-        let coming = pending.filter(|it| it.sequence > done).flat_map(launches);
-        let new = coming.filter(|it| !it.executor_runs && !it.executor_info_payload.is_empty());
+        let pending_launches = pending
+            .filter(|it| it.sequence > commands_done)
+            .flat_map(launched_tasks);
+        let new =
+            pending_launches.filter(|it| !it.executor_runs && !it.executor_info_payload.is_empty());
         new.map(|it| it.container_id).collect()
     }
 
-    fn task_is_there(
+    fn reconcile_reported_task(
         &mut self,
         agent_id: &AgentId,
         (framework_id, task_id): &(FrameworkId, TaskId),
         task: &link::AgentTask,
-        returned: bool,
+        was_unreachable: bool,
     ) {
-        if !self.is_live(framework_id) {
+        if !self.is_framework_live(framework_id) {
             // It was away when its framework left, whose tasks go one after the other.
-            self.kill_unknown(agent_id, framework_id, task_id);
+            self.kill_unknown_task(agent_id, framework_id, task_id);
             return;
         }
-        let Some(row) = self.state.task(framework_id, task_id).cloned() else {
+        let Some(record) = self.state.task(framework_id, task_id).cloned() else {
             return;
         };
-        if is_terminal(row.state) && !row.unreachable {
+        if is_terminal(record.state) && !record.unreachable {
             // The master ended it (its verdict stands) while it runs on.
             if !is_terminal(task.state) {
-                self.kill_unknown(agent_id, framework_id, task_id);
+                self.kill_unknown_task(agent_id, framework_id, task_id);
             }
             return;
         }
-        if !returned {
+        if !was_unreachable {
             // Its stream sends what the framework has not acknowledged.
             return;
         }
-        let verdict = Verdict {
+        let verdict = MasterStatus {
             task_id: task_id.as_str(),
             agent_id: Some(agent_id.as_str()),
             state: TaskState::TaskRunning,
@@ -119,20 +126,24 @@ impl Machine {
             message: "Agent registered again",
             wall: self.wall,
         };
-        let status = statuses::of_known_task(&row, task.state, &verdict);
+        let status = statuses::known_task_status(&record, task.state, &verdict);
         self.update_task(framework_id, task_id, &status, None, false);
-        self.event(framework_id, Event::Update(Box::new(status)));
+        self.send_event(framework_id, Event::Update(Box::new(status)));
     }
 
     /// An unreachable agent is taken for one without executors. Now it says which run; others
     /// will, since their tasks are launched again.
-    pub(crate) fn executors_are_back(&mut self, agent_id: &AgentId, registration: &Registration) {
-        let mut free = self.unused_on(agent_id);
+    pub(crate) fn restore_executors(
+        &mut self,
+        agent_id: &AgentId,
+        registration: &ValidatedRegistration,
+    ) {
+        let mut free = self.unused_resources(agent_id);
         for executor in &registration.register.executors {
             self.adopt_executor(agent_id, executor, &mut free);
         }
         let launched = self.state.pending_commands(agent_id);
-        let launched = launched.flat_map(launches);
+        let launched = launched.flat_map(launched_tasks);
         let executors: Vec<_> = launched
             // One that was said to run then may have ended meanwhile: its tasks are dropped.
             .filter(|it| !it.executor_runs && !it.executor_info_payload.is_empty())
@@ -150,29 +161,34 @@ impl Machine {
 
     /// Executors of the log that the agent does not have, and does not get either, have ended: the word of that was lost
     /// with its link, or with the leader who heard it.
-    pub(crate) fn compare_executors(&mut self, agent_id: &AgentId, registration: &Registration) {
+    pub(crate) fn reconcile_agent_executors(
+        &mut self,
+        agent_id: &AgentId,
+        registration: &ValidatedRegistration,
+    ) {
         let reported = registration.register.executors.iter();
-        let mut there: BTreeSet<String> = reported.map(|it| it.container_id.clone()).collect();
-        there.extend(self.unconfirmed_executors(agent_id, 0));
+        let mut live_containers: BTreeSet<String> =
+            reported.map(|it| it.container_id.clone()).collect();
+        live_containers.extend(self.unconfirmed_executors(agent_id, 0));
         let known = self.state.executors_of_agent(agent_id);
-        let ended = known.filter(|(_, _, row)| !there.contains(&row.container_id));
-        let ended = ended.map(|(framework_id, executor_id, row)| link::ExecutorExited {
-            container_id: row.container_id.clone(),
+        let ended = known.filter(|(_, _, record)| !live_containers.contains(&record.container_id));
+        let ended = ended.map(|(framework_id, executor_id, record)| link::ExecutorExited {
+            container_id: record.container_id.clone(),
             framework_id: framework_id.as_str().to_owned(),
             executor_id: executor_id.as_str().to_owned(),
             // Nobody knows it any more.
             status: 0,
         });
         for exited in ended.collect::<Vec<_>>() {
-            self.executor_exited(agent_id, &exited);
+            self.handle_executor_exited(agent_id, &exited);
         }
     }
 
     /// Executors that the log does not have, and could not take over, run for nobody, with what belongs to others.
-    pub(crate) fn end_unknown_executors(
+    pub(crate) fn shut_down_unknown_executors(
         &mut self,
         agent_id: &AgentId,
-        registration: &Registration,
+        registration: &ValidatedRegistration,
     ) {
         for executor in &registration.register.executors {
             let payload = executor.executor_info_payload.clone();
@@ -185,45 +201,50 @@ impl Machine {
                     framework_id: executor.framework_id.clone(),
                     executor_id: info.executor_id.value,
                 };
-                self.order(agent_id, log::command::Kind::ShutdownExecutor(shutdown));
+                self.issue_command(agent_id, log::command::Kind::ShutdownExecutor(shutdown));
             }
         }
     }
 
     /// Unreachable with its launch still under way: it is awaited again.
-    fn task_will_come(&mut self, (framework_id, task_id): &(FrameworkId, TaskId)) {
-        let Some(row) = self.state.task(framework_id, task_id).cloned() else {
+    fn restore_staging_task(&mut self, (framework_id, task_id): &(FrameworkId, TaskId)) {
+        let Some(record) = self.state.task(framework_id, task_id).cloned() else {
             return;
         };
-        if !row.unreachable {
+        if !record.unreachable {
             return;
         }
-        let verdict = Verdict {
+        let verdict = MasterStatus {
             task_id: task_id.as_str(),
-            agent_id: Some(row.agent_id.as_str()),
+            agent_id: Some(record.agent_id.as_str()),
             state: TaskState::TaskStaging,
             reason: Reason::AgentReregistered,
             message: "Agent registered again; the launch was sent again",
             wall: self.wall,
         };
-        let status = statuses::of_known_task(&row, TaskState::TaskStaging as i32, &verdict);
+        let status = statuses::known_task_status(&record, TaskState::TaskStaging as i32, &verdict);
         self.update_task(framework_id, task_id, &status, None, false);
-        self.event(framework_id, Event::Update(Box::new(status)));
+        self.send_event(framework_id, Event::Update(Box::new(status)));
     }
 
-    pub(crate) fn task_is_missing(&mut self, (framework_id, task_id): &(FrameworkId, TaskId)) {
-        self.decide_task(
+    pub(crate) fn drop_missing_task(&mut self, (framework_id, task_id): &(FrameworkId, TaskId)) {
+        self.transition_task(
             framework_id,
             task_id,
             TaskState::TaskDropped,
             Reason::Reconciliation,
             "The agent registered again without the task",
-            Fate::Completed,
+            TaskDisposition::Completed,
         );
     }
 
-    fn kill_unknown(&mut self, agent_id: &AgentId, framework_id: &FrameworkId, task_id: &TaskId) {
-        self.send_agent(
+    fn kill_unknown_task(
+        &mut self,
+        agent_id: &AgentId,
+        framework_id: &FrameworkId,
+        task_id: &TaskId,
+    ) {
+        self.send_to_agent(
             agent_id,
             ToAgent::KillUnknown(link::KillUnknown {
                 framework_id: framework_id.as_str().to_owned(),
@@ -234,7 +255,7 @@ impl Machine {
 }
 
 /// The tasks that a command launches.
-fn launches(command: &tepui_state::Command) -> Vec<log::RunTask> {
+fn launched_tasks(command: &tepui_state::CommandRecord) -> Vec<log::RunTask> {
     match command.decode().kind {
         Some(log::command::Kind::RunTask(task)) => vec![task],
         Some(log::command::Kind::RunTaskGroup(group)) => group.tasks,

@@ -4,7 +4,7 @@
 //! here. Each `match` names every request, so that a new one does not compile without what it needs.
 
 use tepui_auth::acls::{Action, Forbidden};
-use tepui_auth::users::{effective, is_root};
+use tepui_auth::users::{effective_user, is_root};
 use tepui_model::call::Call;
 use tepui_model::executor::ExecutorInfo;
 use tepui_model::framework::FrameworkInfo;
@@ -16,64 +16,70 @@ use tepui_model::wire::resource::disk_info::source::Type as Disk;
 
 use crate::input::OperatorRequest;
 use crate::machine::Machine;
-use crate::output::Denied;
-use crate::privileged::reaches_machine;
+use crate::output::AuditDenial;
+use crate::privileged::find_privileged_setting;
 
 /// Somebody's wish to do something to an object; without one, to nothing in particular.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Act {
+pub(crate) struct AuthzRequest {
     action: Action,
     object: Option<String>,
 }
 
-impl Act {
+impl AuthzRequest {
     /// To nothing in particular.
-    fn whole(action: Action) -> Vec<Act> {
-        vec![Act {
+    fn without_object(action: Action) -> Vec<AuthzRequest> {
+        vec![AuthzRequest {
             action,
             object: None,
         }]
     }
 
     /// To what belongs to each of these, or to nobody.
-    fn each_of<'a>(action: Action, owners: impl Iterator<Item = Option<&'a str>>) -> Vec<Act> {
-        let acts = owners.map(|it| Act {
+    fn for_each_owner<'a>(
+        action: Action,
+        owners: impl Iterator<Item = Option<&'a str>>,
+    ) -> Vec<AuthzRequest> {
+        let authz_requests = owners.map(|it| AuthzRequest {
             action,
             object: it.map(str::to_owned),
         });
-        let acts: Vec<Act> = acts.collect();
-        match acts.is_empty() {
-            true => Act::whole(action),
-            false => acts,
+        let authz_requests: Vec<AuthzRequest> = authz_requests.collect();
+        match authz_requests.is_empty() {
+            true => AuthzRequest::without_object(action),
+            false => authz_requests,
         }
     }
 
     /// To each of these; to nothing in particular where there are none.
-    fn each<T: AsRef<str>>(action: Action, objects: impl IntoIterator<Item = T>) -> Vec<Act> {
-        let acts = objects.into_iter().map(|it| Act {
+    fn for_each_object<T: AsRef<str>>(
+        action: Action,
+        objects: impl IntoIterator<Item = T>,
+    ) -> Vec<AuthzRequest> {
+        let authz_requests = objects.into_iter().map(|it| AuthzRequest {
             action,
             object: Some(it.as_ref().to_owned()),
         });
-        let acts: Vec<Act> = acts.collect();
-        match acts.is_empty() {
-            true => Act::whole(action),
-            false => acts,
+        let authz_requests: Vec<AuthzRequest> = authz_requests.collect();
+        match authz_requests.is_empty() {
+            true => AuthzRequest::without_object(action),
+            false => authz_requests,
         }
     }
 }
 
 /// Every user that something of the task is run as: what its command or its executor's says, or the
 /// framework's.
-fn users<'a>(
+fn task_users<'a>(
     framework: &'a FrameworkInfo,
     task: &'a TaskInfo,
     executor: Option<&'a ExecutorInfo>,
 ) -> Vec<&'a str> {
     let executor = task.executor.as_ref().or(executor);
-    let of_executor = executor.and_then(|it| it.wire.command.as_ref());
-    let commands = task.wire.command.iter().chain(of_executor);
-    let named = commands.map(|it| it.user.as_deref().unwrap_or(&framework.user));
-    let mut users: Vec<&str> = named.collect();
+    let executor_command = executor.and_then(|it| it.wire.command.as_ref());
+    let commands = task.wire.command.iter().chain(executor_command);
+    let command_users = commands.map(|it| it.user.as_deref().unwrap_or(&framework.user));
+    let mut users: Vec<&str> = command_users.collect();
     if users.is_empty() {
         users.push(&framework.user);
     }
@@ -85,89 +91,108 @@ impl Machine {
     ///
     /// # Errors
     /// The first thing that is not.
-    pub(crate) fn permit(
+    pub(crate) fn authorize(
         &self,
         principal: Option<&Principal>,
-        acts: &[Act],
+        authz_requests: &[AuthzRequest],
     ) -> Result<(), Forbidden> {
-        let rules = &self.config.rules;
-        acts.iter()
-            .try_for_each(|it| rules.permit(principal, it.action, it.object.as_deref()))
+        let rules = &self.config.authorizer;
+        authz_requests
+            .iter()
+            .try_for_each(|it| rules.authorize(principal, it.action, it.object.as_deref()))
     }
 
     /// Notes for the audit log what a framework may not do, and returns why.
-    pub(crate) fn denied_to(
+    pub(crate) fn record_denial(
         &mut self,
         framework_id: &FrameworkId,
-        what: &str,
-        why: impl Into<String>,
+        action: &str,
+        reason: impl Into<String>,
     ) -> String {
-        let (info, why) = (self.framework_infos.get(framework_id), why.into());
-        self.out.denied.push(Denied {
+        let (info, reason) = (self.framework_infos.get(framework_id), reason.into());
+        self.output.denials.push(AuditDenial {
             principal: info.and_then(|it| it.principal.clone()),
-            what: format!("{what} of framework '{framework_id}'"),
-            why: why.clone(),
+            action: format!("{action} of framework '{framework_id}'"),
+            reason: reason.clone(),
         });
-        why
+        reason
     }
 
     /// What an operator's request needs.
-    pub(crate) fn acts_of_operator(&self, request: &OperatorRequest) -> Vec<Act> {
+    pub(crate) fn operator_authz_requests(&self, request: &OperatorRequest) -> Vec<AuthzRequest> {
         match request {
-            OperatorRequest::RaiseClusterVersion { .. } => Act::whole(Action::ManageMasters),
+            OperatorRequest::RaiseClusterVersion { .. } => {
+                AuthzRequest::without_object(Action::ManageMasters)
+            }
             OperatorRequest::Teardown { framework_id }
             | OperatorRequest::KillTask { framework_id, .. } => {
-                let principal = self.principal_of(framework_id);
-                Act::each(Action::TeardownFrameworks, principal)
+                let principal = self.framework_principal(framework_id);
+                AuthzRequest::for_each_object(Action::TeardownFrameworks, principal)
             }
-            OperatorRequest::MarkAgentGone { .. } => Act::whole(Action::MarkAgentsGone),
-            OperatorRequest::DeactivateAgent { .. } => Act::whole(Action::DeactivateAgents),
-            OperatorRequest::ReactivateAgent { .. } => Act::whole(Action::ReactivateAgents),
+            OperatorRequest::MarkAgentGone { .. } => {
+                AuthzRequest::without_object(Action::MarkAgentsGone)
+            }
+            OperatorRequest::DeactivateAgent { .. } => {
+                AuthzRequest::without_object(Action::DeactivateAgents)
+            }
+            OperatorRequest::ReactivateAgent { .. } => {
+                AuthzRequest::without_object(Action::ReactivateAgents)
+            }
             OperatorRequest::DrainAgent { mark_gone, .. } => {
-                let mut acts = Act::whole(Action::DrainAgents);
+                let mut authz_requests = AuthzRequest::without_object(Action::DrainAgents);
                 if *mark_gone {
-                    acts.extend(Act::whole(Action::MarkAgentsGone));
+                    authz_requests.extend(AuthzRequest::without_object(Action::MarkAgentsGone));
                 }
-                acts
+                authz_requests
             }
             OperatorRequest::UpdateWeights { weights } => {
                 let roles = weights.iter().map(|(role, _)| role);
-                Act::each(Action::UpdateWeights, roles)
+                AuthzRequest::for_each_object(Action::UpdateWeights, roles)
             }
             OperatorRequest::UpdateQuota { configs, .. } => {
                 let roles = configs.iter().map(|it| &it.role);
-                Act::each(Action::UpdateQuotas, roles)
+                AuthzRequest::for_each_object(Action::UpdateQuotas, roles)
             }
             OperatorRequest::AgentOperation { operation, .. } => {
                 let operation = OfferOperation::from_wire((**operation).clone(), None);
-                acts_of_operation(&operation.kind)
+                operation_authz_requests(&operation.kind)
             }
             OperatorRequest::Explain { framework_id, role } => {
                 let info = framework_id
                     .as_ref()
                     .and_then(|it| self.framework_infos.get(it));
-                let mut acts = Vec::new();
+                let mut authz_requests = Vec::new();
                 if let Some(info) = info {
-                    acts = Act::each(Action::ViewFrameworks, [effective(&info.user)]);
+                    authz_requests = AuthzRequest::for_each_object(
+                        Action::ViewFrameworks,
+                        [effective_user(&info.user)],
+                    );
                 }
                 if let Some(role) = role {
-                    acts.extend(Act::each(Action::ViewRoles, [role.as_str()]));
+                    authz_requests.extend(AuthzRequest::for_each_object(
+                        Action::ViewRoles,
+                        [role.as_str()],
+                    ));
                 }
-                acts
+                authz_requests
             }
             OperatorRequest::UpdateMaintenanceSchedule { .. } => {
-                Act::whole(Action::UpdateMaintenanceSchedules)
+                AuthzRequest::without_object(Action::UpdateMaintenanceSchedules)
             }
-            OperatorRequest::StartMaintenance { .. } => Act::whole(Action::StartMaintenances),
-            OperatorRequest::StopMaintenance { .. } => Act::whole(Action::StopMaintenances),
+            OperatorRequest::StartMaintenance { .. } => {
+                AuthzRequest::without_object(Action::StartMaintenances)
+            }
+            OperatorRequest::StopMaintenance { .. } => {
+                AuthzRequest::without_object(Action::StopMaintenances)
+            }
         }
     }
 
     /// What a scheduler's call needs as a whole.
-    pub(crate) fn acts_of_call(&self, call: &Call) -> Vec<Act> {
+    pub(crate) fn call_authz_requests(&self, call: &Call) -> Vec<AuthzRequest> {
         match call {
             Call::Subscribe(it) | Call::UpdateFramework(it) => {
-                acts_of_framework(&it.framework_info)
+                framework_authz_requests(&it.framework_info)
             }
             // Each of its operations is asked for on its own.
             Call::Accept { .. } => Vec::new(),
@@ -193,7 +218,7 @@ impl Machine {
     ///
     /// # Errors
     /// Why not.
-    pub(crate) fn permit_task(
+    pub(crate) fn check_task_permissions(
         &self,
         framework_id: &FrameworkId,
         task: &TaskInfo,
@@ -202,18 +227,18 @@ impl Machine {
         let Some(framework) = self.framework_infos.get(framework_id) else {
             return Ok(());
         };
-        let of_executor = task.executor.as_ref().or(executor);
-        let of_executor = of_executor.and_then(|it| it.wire.container.as_ref());
-        let mut containers = task.wire.container.iter().chain(of_executor);
+        let executor_container = task.executor.as_ref().or(executor);
+        let executor_container = executor_container.and_then(|it| it.wire.container.as_ref());
+        let mut containers = task.wire.container.iter().chain(executor_container);
         if !self.config.root_submissions
-            && let Some(what) = containers.find_map(reaches_machine)
+            && let Some(setting) = containers.find_map(find_privileged_setting)
         {
             return Err(format!(
-                "Task '{}' would be root of its agent by {what}, and --root_submissions is off",
+                "Task '{}' would be root of its agent by {setting}, and --root_submissions is off",
                 task.task_id
             ));
         }
-        for user in users(framework, task, executor) {
+        for user in task_users(framework, task, executor) {
             if is_root(user) && !self.config.root_submissions {
                 return Err(format!(
                     "Task '{}' would run as {}, and --root_submissions is off: name another user \
@@ -225,9 +250,12 @@ impl Machine {
                     }
                 ));
             }
-            let user = Some(effective(user));
+            let user = Some(effective_user(user));
             let principal = framework.principal.as_ref();
-            let permitted = self.config.rules.permit(principal, Action::RunTasks, user);
+            let permitted = self
+                .config
+                .authorizer
+                .authorize(principal, Action::RunTasks, user);
             permitted.map_err(|it| format!("Task '{}' is not authorized: {it}", task.task_id))?;
         }
         Ok(())
@@ -237,52 +265,57 @@ impl Machine {
     ///
     /// # Errors
     /// Why not.
-    pub(crate) fn permit_operation(
+    pub(crate) fn check_operation_permissions(
         &self,
         framework_id: &FrameworkId,
         kind: &OperationKind,
     ) -> Result<(), Forbidden> {
         let info = self.framework_infos.get(framework_id);
         let principal = info.and_then(|it| it.principal.as_ref());
-        self.permit(principal, &acts_of_operation(kind))
+        self.authorize(principal, &operation_authz_requests(kind))
     }
 
-    fn principal_of(&self, framework_id: &FrameworkId) -> Option<&str> {
-        let row = self.state.framework(framework_id)?;
-        Some(row.principal.as_str()).filter(|it| !it.is_empty())
+    fn framework_principal(&self, framework_id: &FrameworkId) -> Option<&str> {
+        let record = self.state.framework(framework_id)?;
+        Some(record.principal.as_str()).filter(|it| !it.is_empty())
     }
 }
 
 /// What a framework needs to be what it says.
-pub(crate) fn acts_of_framework(info: &FrameworkInfo) -> Vec<Act> {
+pub(crate) fn framework_authz_requests(info: &FrameworkInfo) -> Vec<AuthzRequest> {
     let roles = info.roles.iter().map(|it| it.as_str());
-    Act::each(Action::RegisterFrameworks, roles)
+    AuthzRequest::for_each_object(Action::RegisterFrameworks, roles)
 }
 
 /// What an agent needs to be one.
-pub(crate) fn acts_of_agent() -> Vec<Act> {
-    Act::whole(Action::RegisterAgents)
+pub(crate) fn agent_authz_requests() -> Vec<AuthzRequest> {
+    AuthzRequest::without_object(Action::RegisterAgents)
 }
 
 /// What an operation on resources needs.
-fn acts_of_operation(kind: &OperationKind) -> Vec<Act> {
+fn operation_authz_requests(kind: &OperationKind) -> Vec<AuthzRequest> {
     match kind {
         // See `permit_task`; and operators launch nothing.
         OperationKind::Launch { .. } | OperationKind::LaunchGroup { .. } => Vec::new(),
-        OperationKind::Reserve { source, resources } => acts_of_reserve(source, resources),
+        OperationKind::Reserve { source, resources } => reserve_authz_requests(source, resources),
         OperationKind::Unreserve { resources } => {
             let reservations = resources.iter().filter_map(|it| it.reservations.last());
-            Act::each_of(Action::UnreserveResources, reservers(reservations))
+            AuthzRequest::for_each_owner(
+                Action::UnreserveResources,
+                reservation_principals(reservations),
+            )
         }
-        OperationKind::Create { volumes } => Act::each(Action::CreateVolumes, roles(volumes)),
+        OperationKind::Create { volumes } => {
+            AuthzRequest::for_each_object(Action::CreateVolumes, reservation_roles(volumes))
+        }
         OperationKind::Destroy { volumes } => {
             let disks = volumes.iter().filter_map(|it| it.disk.as_ref());
             let volumes = disks.filter_map(|it| it.persistence.as_ref());
             let creators = volumes.map(|it| it.principal.as_ref().map(|it| it.as_str()));
-            Act::each_of(Action::DestroyVolumes, creators)
+            AuthzRequest::for_each_owner(Action::DestroyVolumes, creators)
         }
         OperationKind::GrowVolume { volume, .. } | OperationKind::ShrinkVolume { volume, .. } => {
-            Act::each(Action::ResizeVolumes, role(volume))
+            AuthzRequest::for_each_object(Action::ResizeVolumes, reservation_role(volume))
         }
         OperationKind::CreateDisk {
             source,
@@ -293,7 +326,7 @@ fn acts_of_operation(kind: &OperationKind) -> Vec<Act> {
                 Disk::Block => Action::CreateBlockDisks,
                 _ => Action::CreateMountDisks,
             };
-            Act::each(action, role(source))
+            AuthzRequest::for_each_object(action, reservation_role(source))
         }
         OperationKind::DestroyDisk { source } => {
             let kind = source.disk.as_ref().and_then(|it| it.source.as_ref());
@@ -302,7 +335,7 @@ fn acts_of_operation(kind: &OperationKind) -> Vec<Act> {
                 Some(DiskKind::Mount) => Action::DestroyMountDisks,
                 _ => Action::DestroyRawDisks,
             };
-            Act::each(action, role(source))
+            AuthzRequest::for_each_object(action, reservation_role(source))
         }
         // It is refused in any case, with what is wrong about it.
         OperationKind::Invalid { .. } => Vec::new(),
@@ -310,15 +343,15 @@ fn acts_of_operation(kind: &OperationKind) -> Vec<Act> {
 }
 
 /// The role that a resource is reserved to.
-fn role(resource: &Resource) -> Option<&str> {
+fn reservation_role(resource: &Resource) -> Option<&str> {
     resource.reservation_role().map(|it| it.as_str())
 }
 
-fn roles(resources: &Resources) -> impl Iterator<Item = &str> {
-    resources.iter().filter_map(role)
+fn reservation_roles(resources: &Resources) -> impl Iterator<Item = &str> {
+    resources.iter().filter_map(reservation_role)
 }
 
-fn reservers<'a>(
+fn reservation_principals<'a>(
     reservations: impl Iterator<Item = &'a Reservation>,
 ) -> impl Iterator<Item = Option<&'a str>> {
     let dynamic = reservations.filter(|it| it.is_dynamic());
@@ -327,24 +360,33 @@ fn reservers<'a>(
 
 /// With a source, everything that its reservations have beyond those of the result is taken away,
 /// and the rest of the result's is put there; without one it is the innermost.
-fn acts_of_reserve(source: &Resources, resources: &Resources) -> Vec<Act> {
+fn reserve_authz_requests(source: &Resources, resources: &Resources) -> Vec<AuthzRequest> {
     let Some(source) = source.iter().next() else {
-        return Act::each(Action::ReserveResources, roles(resources));
+        return AuthzRequest::for_each_object(
+            Action::ReserveResources,
+            reservation_roles(resources),
+        );
     };
-    let mut acts = Vec::new();
+    let mut authz_requests = Vec::new();
     for resource in resources.iter() {
         let (before, after) = (&source.reservations, &resource.reservations);
         let pairs = before.iter().zip(after);
         let common = pairs.take_while(|(one, other)| one == other).count();
-        let taken = reservers(before[common..].iter());
+        let unreserved_owners = reservation_principals(before[common..].iter());
         if before.len() > common {
-            acts.extend(Act::each_of(Action::UnreserveResources, taken));
+            authz_requests.extend(AuthzRequest::for_each_owner(
+                Action::UnreserveResources,
+                unreserved_owners,
+            ));
         }
-        let given = after[common..].iter().map(|it| it.role.as_str());
-        acts.extend(Act::each(Action::ReserveResources, given));
+        let reserved_roles = after[common..].iter().map(|it| it.role.as_str());
+        authz_requests.extend(AuthzRequest::for_each_object(
+            Action::ReserveResources,
+            reserved_roles,
+        ));
     }
-    match acts.is_empty() {
-        true => Act::whole(Action::ReserveResources),
-        false => acts,
+    match authz_requests.is_empty() {
+        true => AuthzRequest::without_object(Action::ReserveResources),
+        false => authz_requests,
     }
 }

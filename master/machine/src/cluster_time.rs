@@ -10,46 +10,50 @@ use tepui_model::time::Instant;
 use crate::machine::Machine;
 
 /// How much of a running clock a change of leader may forget.
-pub(crate) const INTERVAL: Duration = Duration::from_secs(10);
+pub(crate) const TIMESTAMP_INTERVAL: Duration = Duration::from_secs(10);
 
 impl Machine {
     /// Asks for an entry when nothing was logged for [`INTERVAL`] and a clock runs that the next
     /// leader goes on with.
-    pub(crate) fn stamp_time(&mut self) {
-        if self.stamp_at > self.now {
+    pub(crate) fn log_timestamp_if_due(&mut self) {
+        if self.next_timestamp_at > self.now {
             return;
         }
-        let due = self.last_stamp() + INTERVAL;
+        let due = self.last_timestamp() + TIMESTAMP_INTERVAL;
         if due > self.now {
-            self.stamp_at = due;
+            self.next_timestamp_at = due;
             return;
         }
-        self.stamp_at = self.now + INTERVAL;
-        self.out.stamp = self.runs_clock();
+        self.next_timestamp_at = self.now + TIMESTAMP_INTERVAL;
+        self.output.needs_timestamp = self.has_logged_disconnection();
     }
 
     /// When to look again; never while nobody is away.
-    pub(crate) fn next_stamp(&self) -> Option<Instant> {
-        let mut frameworks = self.frameworks.away();
-        let anybody = frameworks.next().is_some() || self.agents.away().next().is_some();
-        anybody.then_some(self.stamp_at)
+    pub(crate) fn next_timestamp_deadline(&self) -> Option<Instant> {
+        let mut frameworks = self.frameworks.disconnected();
+        let any_disconnected =
+            frameworks.next().is_some() || self.agents.disconnected().next().is_some();
+        any_disconnected.then_some(self.next_timestamp_at)
     }
 
     /// Somebody is away whose time-out a later leader counts from the log. Those that were
     /// connected to the last leader get their whole time from every next one.
-    fn runs_clock(&self) -> bool {
-        let framework = |id| {
-            let row = self.state.framework(id);
-            row.is_some_and(|it| it.disconnected_at_ns.is_some())
+    fn has_logged_disconnection(&self) -> bool {
+        let is_framework_disconnected = |id| {
+            let record = self.state.framework(id);
+            record.is_some_and(|it| it.disconnected_at_ns.is_some())
         };
-        let agent = |id| {
-            let row = self.state.agent(id);
-            row.is_some_and(|it| it.disconnected_at_ns.is_some())
+        let is_agent_disconnected = |id| {
+            let record = self.state.agent(id);
+            record.is_some_and(|it| it.disconnected_at_ns.is_some())
         };
-        self.frameworks.away().any(framework) || self.agents.away().any(agent)
+        self.frameworks
+            .disconnected()
+            .any(is_framework_disconnected)
+            || self.agents.disconnected().any(is_agent_disconnected)
     }
 
-    fn last_stamp(&self) -> Instant {
-        self.instant_of(self.state.cluster_time())
+    fn last_timestamp(&self) -> Instant {
+        self.to_local_instant(self.state.cluster_time())
     }
 }

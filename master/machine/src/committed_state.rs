@@ -13,9 +13,9 @@ pub struct CommittedState {
     /// What readers and births copy. Only [`CommittedState::apply`] brings entries to it.
     pub state: ClusterState,
     // Term and sequence number of the newest entry.
-    applied: (u64, u64),
+    last_applied: (u64, u64),
     // The machine's state after the entry named, which was not committed yet when it came.
-    shared: Option<((u64, u64), Box<ClusterState>)>,
+    leader_snapshot: Option<((u64, u64), Box<ClusterState>)>,
 }
 
 impl CommittedState {
@@ -23,8 +23,8 @@ impl CommittedState {
     pub fn new(state: ClusterState) -> CommittedState {
         CommittedState {
             state,
-            applied: (0, 0),
-            shared: None,
+            last_applied: (0, 0),
+            leader_snapshot: None,
         }
     }
 
@@ -35,49 +35,53 @@ impl CommittedState {
     /// It cannot be applied, or the state before it is not the leader's.
     pub fn apply(
         &mut self,
-        at: (u64, u64),
+        position: (u64, u64),
         entry: &EncodedEntry<'_>,
     ) -> Result<Option<ClusterState>, ApplyError> {
-        self.apply_seen(at, entry, |_, _, _| {})
+        self.apply_with_observer(position, entry, |_, _, _| {})
     }
 
     /// The same for somebody who looks at operations, as in [`ClusterState::apply_encoded`].
     ///
     /// # Errors
     /// As there.
-    pub fn apply_seen(
+    pub fn apply_with_observer(
         &mut self,
-        at: (u64, u64),
+        position: (u64, u64),
         entry: &EncodedEntry<'_>,
-        see: impl FnMut(&ClusterState, usize, &Kind),
+        observer: impl FnMut(&ClusterState, usize, &Kind),
     ) -> Result<Option<ClusterState>, ApplyError> {
-        self.state.apply_encoded(entry, see)?;
-        self.applied = at;
-        Ok(self.settle())
+        self.state.apply_encoded(entry, observer)?;
+        self.last_applied = position;
+        Ok(self.share_if_caught_up())
     }
 
     /// Holds the rows of a leader's machine once the entry `at` has been applied, after which
     /// that had them. Returns what nobody needs any more.
-    pub fn share(&mut self, at: (u64, u64), state: Box<ClusterState>) -> Option<ClusterState> {
-        self.shared = Some((at, state));
-        self.settle()
+    pub fn share_records(
+        &mut self,
+        position: (u64, u64),
+        state: Box<ClusterState>,
+    ) -> Option<ClusterState> {
+        self.leader_snapshot = Some((position, state));
+        self.share_if_caught_up()
     }
 
     /// The leadership is over: what its machine decided may never be committed. Returns what
     /// nobody needs any more.
-    pub fn forget_shared(&mut self) -> Option<ClusterState> {
-        self.shared.take().map(|(_, state)| *state)
+    pub fn discard_leader_snapshot(&mut self) -> Option<ClusterState> {
+        self.leader_snapshot.take().map(|(_, state)| *state)
     }
 
-    fn settle(&mut self) -> Option<ClusterState> {
-        let (at, state) = self.shared.take()?;
-        if at == self.applied {
-            return Some(self.state.share(*state));
+    fn share_if_caught_up(&mut self) -> Option<ClusterState> {
+        let (position, state) = self.leader_snapshot.take()?;
+        if position == self.last_applied {
+            return Some(self.state.share_records(*state));
         }
-        if at < self.applied {
+        if position < self.last_applied {
             return Some(*state);
         }
-        self.shared = Some((at, state));
+        self.leader_snapshot = Some((position, state));
         None
     }
 }

@@ -5,15 +5,15 @@ use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use tepui_allocator::Options as AllocatorOptions;
-use tepui_auth::acls::Rules;
+use tepui_allocator::AllocatorOptions;
+use tepui_auth::acls::Authorizer;
 use tepui_model::role::Role;
 use tepui_model::wire;
 
 /// Settings of one machine. Equal on every master of a cluster where they decide
 /// replicated facts; nothing depends on it for safety.
 #[derive(Clone, Debug)]
-pub struct Config {
+pub struct MachineConfig {
     /// Cluster id given to a state that has none yet (`FormCluster`).
     pub cluster_id: String,
     /// Of this master's store: one more than the state's after a restoration or recovery.
@@ -32,11 +32,11 @@ pub struct Config {
     /// `--offer_timeout`: age at which an offer is rescinded; `None` = never.
     pub offer_timeout: Option<Duration>,
     /// `--preemption`: which roles may preempt and be preempted; none by default.
-    pub preemption: Preemption,
+    pub preemption: PreemptionConfig,
     /// `--root_submissions`: frameworks and tasks may run as root; true.
     pub root_submissions: bool,
     /// `--acls` and `--operators`; [`Input::Rules`](crate::input::Input::Rules) replaces them.
-    pub rules: Arc<Rules>,
+    pub authorizer: Arc<Authorizer>,
     /// `--roles`: when set, the only roles that frameworks may subscribe to.
     pub roles: Option<BTreeSet<String>>,
     /// `--require_agent_domain`: agents without a domain are refused.
@@ -47,7 +47,7 @@ pub struct Config {
     /// about 1 ms.
     pub allocation_budget: u32,
     /// Tasks of a framework that is removed that end in one step.
-    pub removal_budget: usize,
+    pub task_removals_per_step: usize,
     /// `--max_operator_event_stream_subscribers` and the like stay in the shell;
     /// this bounds the tasks that one explicit RECONCILE may name.
     pub max_reconcile_tasks: usize,
@@ -59,36 +59,39 @@ pub struct Config {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StateQuota {
     /// Of each principal that is not named.
-    pub others: u64,
+    pub default_bytes: u64,
     /// By principal.
-    pub named: BTreeMap<String, u64>,
+    pub by_principal: BTreeMap<String, u64>,
 }
 
 impl StateQuota {
     /// What a principal may have; the empty name is that of all who have no account.
-    pub fn of(&self, principal: &str) -> u64 {
-        self.named.get(principal).copied().unwrap_or(self.others)
+    pub fn limit_for(&self, principal: &str) -> u64 {
+        self.by_principal
+            .get(principal)
+            .copied()
+            .unwrap_or(self.default_bytes)
     }
 }
 
 impl From<u64> for StateQuota {
     /// The same for everybody.
-    fn from(others: u64) -> StateQuota {
+    fn from(default_bytes: u64) -> StateQuota {
         StateQuota {
-            others,
-            named: BTreeMap::new(),
+            default_bytes,
+            by_principal: BTreeMap::new(),
         }
     }
 }
 
 /// Who may take resources from whom by having tasks killed; see `docs/decisions/0008-preemption.md`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Preemption {
+pub struct PreemptionConfig {
     /// By role; a setting holds for the roles below it that have none of their own. Roles
     /// without one neither preempt nor are preempted.
     pub roles: BTreeMap<String, RolePriority>,
     /// How long victims have to end.
-    pub grace: Duration,
+    pub grace_period: Duration,
 }
 
 /// How important a role is.
@@ -102,31 +105,31 @@ pub struct RolePriority {
     pub preemptible: bool,
 }
 
-impl Default for Preemption {
-    fn default() -> Preemption {
-        Preemption {
+impl Default for PreemptionConfig {
+    fn default() -> PreemptionConfig {
+        PreemptionConfig {
             roles: BTreeMap::new(),
-            grace: Duration::from_secs(30),
+            grace_period: Duration::from_secs(30),
         }
     }
 }
 
-impl Preemption {
+impl PreemptionConfig {
     /// The setting of the role or of the nearest role around it.
-    pub fn of(&self, role: &Role) -> Option<&RolePriority> {
+    pub fn priority_for(&self, role: &Role) -> Option<&RolePriority> {
         let mut name = role.as_str();
         loop {
-            if let Some(it) = self.roles.get(name) {
-                return Some(it);
+            if let Some(priority) = self.roles.get(name) {
+                return Some(priority);
             }
             name = &name[..name.rfind('/')?];
         }
     }
 }
 
-impl Default for Config {
-    fn default() -> Config {
-        Config {
+impl Default for MachineConfig {
+    fn default() -> MachineConfig {
+        MachineConfig {
             cluster_id: String::new(),
             incarnation: 1,
             master_info: wire::MasterInfo::default(),
@@ -135,14 +138,14 @@ impl Default for Config {
             max_agent_ping_timeouts: 5,
             agent_reregister_timeout: Duration::from_secs(600),
             offer_timeout: None,
-            preemption: Preemption::default(),
+            preemption: PreemptionConfig::default(),
             root_submissions: true,
-            rules: Arc::default(),
+            authorizer: Arc::default(),
             roles: None,
             require_agent_domain: false,
             allocator: AllocatorOptions::default(),
             allocation_budget: 20_000,
-            removal_budget: 500,
+            task_removals_per_step: 500,
             max_reconcile_tasks: 1_000_000,
             // Both schedulers of ours, where they have no accounts, and others.
             state_quota: (192 << 20).into(),
@@ -150,7 +153,7 @@ impl Default for Config {
     }
 }
 
-impl Config {
+impl MachineConfig {
     /// Time without a ping after which an agent gives a master up:
     /// `agent_ping_timeout` times `max_agent_ping_timeouts` (75 s).
     pub fn total_ping_timeout(&self) -> Duration {

@@ -78,44 +78,48 @@ counters! {
     /// Not of Mesos:
     OffersRescinded => "offers_rescinded",
     /// Those of them that lay while somebody else could use them. Not of Mesos:
-    OffersRescindedHoarded => "offers_rescinded_hoarded",
+    IdleOffersRescinded => "offers_rescinded_hoarded",
     /// Not of Mesos:
     TasksPreempted => "tasks_preempted",
 }
 
 /// All counters of one machine.
 #[derive(Clone, Debug)]
-pub struct Counters {
+pub struct MasterCounters {
     values: Vec<u64>,
     // Terminal states by (state, source, reason), numbers of the v1 enums; reason -1 = none.
-    terminal: BTreeMap<(i32, i32, i32), u64>,
+    terminal_tasks: BTreeMap<(i32, i32, i32), u64>,
     // Operations on offers that are over, by (type, state), numbers of the v1 enums.
     operations: BTreeMap<(i32, i32), u64>,
 }
 
-impl Default for Counters {
-    fn default() -> Counters {
-        Counters {
+impl Default for MasterCounters {
+    fn default() -> MasterCounters {
+        MasterCounters {
             values: vec![0; NAMES.len()],
-            terminal: BTreeMap::new(),
+            terminal_tasks: BTreeMap::new(),
             operations: BTreeMap::new(),
         }
     }
 }
 
-impl Counters {
-    pub(crate) fn add(&mut self, counter: Counter) {
+impl MasterCounters {
+    pub(crate) fn increment(&mut self, counter: Counter) {
         self.values[counter as usize] += 1;
     }
 
-    pub(crate) fn add_terminal(&mut self, state: i32, source: i32, reason: Option<i32>) {
+    pub(crate) fn count_terminal_task(&mut self, state: i32, source: i32, reason: Option<i32>) {
         *self
-            .terminal
+            .terminal_tasks
             .entry((state, source, reason.unwrap_or(-1)))
             .or_default() += 1;
     }
 
-    pub(crate) fn add_operation(&mut self, kind: operation::Type, state: OperationState) {
+    pub(crate) fn count_terminal_operation(
+        &mut self,
+        kind: operation::Type,
+        state: OperationState,
+    ) {
         let key = (kind as i32, state as i32);
         *self.operations.entry(key).or_default() += 1;
     }
@@ -140,8 +144,8 @@ impl Counters {
     /// Terminal task states counted by numbers of `TaskState`, `TaskStatus.Source`
     /// and `TaskStatus.Reason` (`None` when the status had none), for
     /// `master/<task_state>/<source>/<reason>`.
-    pub fn terminal(&self) -> impl Iterator<Item = (i32, i32, Option<i32>, u64)> + '_ {
-        self.terminal
+    pub fn terminal_tasks(&self) -> impl Iterator<Item = (i32, i32, Option<i32>, u64)> + '_ {
+        self.terminal_tasks
             .iter()
             .map(|((state, source, reason), count)| {
                 (*state, *source, (*reason >= 0).then_some(*reason), *count)
@@ -154,10 +158,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_counter_has_its_own_name() {
-        let mut counters = Counters::default();
-        counters.add(Counter::OffersRescinded);
-        counters.add_terminal(2, 0, None);
+    fn counter_names_are_unique() {
+        let mut counters = MasterCounters::default();
+        counters.increment(Counter::OffersRescinded);
+        counters.count_terminal_task(2, 0, None);
         assert_eq!(counters.get(Counter::OffersRescinded), 1);
         assert_eq!(
             counters
@@ -166,7 +170,10 @@ mod tests {
                 .collect::<Vec<_>>(),
             [("offers_rescinded", 1)]
         );
-        assert_eq!(counters.terminal().collect::<Vec<_>>(), [(2, 0, None, 1)]);
+        assert_eq!(
+            counters.terminal_tasks().collect::<Vec<_>>(),
+            [(2, 0, None, 1)]
+        );
         let names: std::collections::BTreeSet<_> = counters.iter().map(|(name, _)| name).collect();
         assert_eq!(names.len(), NAMES.len());
     }

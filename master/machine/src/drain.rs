@@ -6,16 +6,16 @@ use tepui_model::log::operation::Kind;
 use tepui_model::wire::DrainState;
 
 use crate::machine::Machine;
-use crate::unreachable::Leaving;
+use crate::unreachable::AgentRemovalReason;
 
 impl Machine {
     /// A draining agent without tasks (every terminal update acknowledged) and operations
     /// is DRAINED, and gone when that was asked for.
-    pub(crate) fn check_drained(&mut self, agent_id: &AgentId) {
-        let Some(row) = self.state.agent(agent_id) else {
+    pub(crate) fn finish_drain_if_empty(&mut self, agent_id: &AgentId) {
+        let Some(record) = self.state.agent(agent_id) else {
             return;
         };
-        let Some(drain) = &row.drain else {
+        let Some(drain) = &record.drain else {
             return;
         };
         // Not while it is being removed.
@@ -26,18 +26,18 @@ impl Machine {
         {
             return;
         }
-        let (deactivated, mark_gone) = (row.deactivated, drain.mark_gone);
+        let (deactivated, mark_gone) = (record.deactivated, drain.mark_gone);
         let drain = log::DrainInfo {
             state: DrainState::Drained as i32,
             ..*drain
         };
-        self.log(Kind::SetAgentActivation(log::SetAgentActivation {
+        self.log_operation(Kind::SetAgentActivation(log::SetAgentActivation {
             agent_id: agent_id.as_str().to_owned(),
             deactivated,
             drain: Some(drain),
         }));
         if mark_gone {
-            self.remove_agent(agent_id, Leaving::Gone);
+            self.remove_agent(agent_id, AgentRemovalReason::Gone);
         }
     }
 }

@@ -13,8 +13,8 @@ use std::collections::{BTreeMap, VecDeque};
 use tepui_model::link::agent_message::Kind as FromAgent;
 
 use crate::{
-    input::{ConnectionId, Input},
     accept_batches,
+    input::{ConnectionId, MasterInput},
 };
 
 /// Inputs taken from one connection before the next one has its turn.
@@ -22,11 +22,11 @@ pub const QUANTUM: usize = 16;
 
 /// Every so manieth turn is a client's, if one waits: after a failover all agents of a large
 /// cluster come back, and frameworks need not wait for the last of them.
-const CLIENTS_TURN: u64 = 8;
+const CLIENT_TURN_INTERVAL: u64 = 8;
 
 /// What a connection is, in order of precedence.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Class {
+pub enum ConnectionClass {
     /// Agents: their pongs and updates keep the cluster alive.
     Agent,
     /// Schedulers and operators.
@@ -35,24 +35,24 @@ pub enum Class {
 
 /// Inputs taken out of one queue.
 #[derive(Debug)]
-pub struct Turn<R> {
+pub struct QueueTurn<R> {
     /// The connection that sent them, and is to blame for them.
     pub source: ConnectionId,
     /// In order.
-    pub inputs: Vec<Input>,
+    pub inputs: Vec<MasterInput>,
     /// How many places are free again in its queue.
-    pub taken: usize,
+    pub freed_slots: usize,
     /// As [`Rota::connect`] was given it.
-    pub room: R,
+    pub permits: R,
 }
 
 #[derive(Debug)]
-struct Queue<R> {
-    class: Class,
-    inputs: VecDeque<Input>,
-    room: R,
+struct ConnectionQueue<R> {
+    class: ConnectionClass,
+    inputs: VecDeque<MasterInput>,
+    permits: R,
     // It is in its class's ring.
-    listed: bool,
+    is_in_ring: bool,
     // Nobody is left who could send: it goes when it is empty.
     closed: bool,
 }
@@ -60,18 +60,18 @@ struct Queue<R> {
 /// The queues; see the module's documentation. `R` is what the shell keeps with each of them, such
 /// as the room that is left in it.
 #[derive(Debug)]
-pub struct Rota<R = ()> {
+pub struct FairQueue<R = ()> {
     // What a slice of a long call costs.
-    budget: usize,
-    queues: BTreeMap<ConnectionId, Queue<R>>,
+    batch_budget: usize,
+    queues: BTreeMap<ConnectionId, ConnectionQueue<R>>,
     rings: [VecDeque<ConnectionId>; 2],
     turns: u64,
 }
 
-impl<R> Default for Rota<R> {
+impl<R> Default for FairQueue<R> {
     fn default() -> Self {
-        Rota {
-            budget: accept_batches::BUDGET,
+        FairQueue {
+            batch_budget: accept_batches::BATCH_BUDGET,
             queues: BTreeMap::new(),
             rings: [VecDeque::new(), VecDeque::new()],
             turns: 0,
@@ -79,33 +79,36 @@ impl<R> Default for Rota<R> {
     }
 }
 
-impl<R: Clone> Rota<R> {
+impl<R: Clone> FairQueue<R> {
     /// The same, with slices that cost so much, see [`slices`].
     #[must_use]
-    pub fn slicing(self, budget: usize) -> Rota<R> {
-        Rota { budget, ..self }
+    pub fn with_batch_budget(self, batch_budget: usize) -> FairQueue<R> {
+        FairQueue {
+            batch_budget,
+            ..self
+        }
     }
 
     /// A connection is open.
-    pub fn connect(&mut self, source: ConnectionId, class: Class, room: R) {
-        let queue = Queue {
+    pub fn connect(&mut self, source: ConnectionId, class: ConnectionClass, permits: R) {
+        let queue = ConnectionQueue {
             class,
             inputs: VecDeque::new(),
-            room,
-            listed: false,
+            permits,
+            is_in_ring: false,
             closed: false,
         };
         self.queues.insert(source, queue);
     }
 
     /// Queues what a connection says; what is said of one that is forgotten comes too late.
-    pub fn push(&mut self, source: ConnectionId, input: Input) {
+    pub fn push(&mut self, source: ConnectionId, input: MasterInput) {
         let Some(queue) = self.queues.get_mut(&source) else {
             return;
         };
-        accept_batches::push(&mut queue.inputs, input, self.budget);
-        if !queue.listed {
-            queue.listed = true;
+        accept_batches::push(&mut queue.inputs, input, self.batch_budget);
+        if !queue.is_in_ring {
+            queue.is_in_ring = true;
             self.rings[queue.class as usize].push_back(source);
         }
     }
@@ -121,14 +124,14 @@ impl<R: Clone> Rota<R> {
     }
 
     /// Takes out what a connection still wanted: it is to blame for a panic.
-    pub fn discard(&mut self, source: ConnectionId) -> Option<Turn<R>> {
+    pub fn discard(&mut self, source: ConnectionId) -> Option<QueueTurn<R>> {
         let queue = self.queues.get_mut(&source)?;
-        let inputs: Vec<Input> = queue.inputs.drain(..).collect();
-        Some(Turn {
+        let inputs: Vec<MasterInput> = queue.inputs.drain(..).collect();
+        Some(QueueTurn {
             source,
-            taken: inputs.iter().filter(|it| !goes_on(it)).count(),
+            freed_slots: inputs.iter().filter(|it| !is_non_final_batch(it)).count(),
             inputs,
-            room: queue.room.clone(),
+            permits: queue.permits.clone(),
         })
     }
 
@@ -143,9 +146,9 @@ impl<R: Clone> Rota<R> {
     }
 
     /// One connection's turn.
-    pub fn turn(&mut self) -> Option<Turn<R>> {
+    pub fn next_turn(&mut self) -> Option<QueueTurn<R>> {
         self.turns = self.turns.wrapping_add(1);
-        let clients_first = self.turns.is_multiple_of(CLIENTS_TURN);
+        let clients_first = self.turns.is_multiple_of(CLIENT_TURN_INTERVAL);
         let (ring, source) = loop {
             let [agents, clients] = &mut self.rings;
             let ring = match (agents.is_empty(), clients.is_empty()) {
@@ -159,54 +162,60 @@ impl<R: Clone> Rota<R> {
             // Discarded, and perhaps closed since: its turn is nobody's.
             match self.queues.get_mut(&source) {
                 Some(queue) if !queue.inputs.is_empty() => break (ring, source),
-                Some(queue) => queue.listed = false,
+                Some(queue) => queue.is_in_ring = false,
                 None => {}
             }
         };
         let queue = self.queues.get_mut(&source)?;
         // A slice is as much as a turn may cost.
-        let slice = queue.inputs.iter().take(QUANTUM).position(goes_on);
-        let length = slice.map_or(QUANTUM, |at| at + 1).min(queue.inputs.len());
-        let gone = queue.closed;
+        let batch_position = queue
+            .inputs
+            .iter()
+            .take(QUANTUM)
+            .position(is_non_final_batch);
+        let length = batch_position
+            .map_or(QUANTUM, |at| at + 1)
+            .min(queue.inputs.len());
+        let is_closed = queue.closed;
         // An empty queue keeps no room: there is one for every agent.
         let inputs = match length == queue.inputs.len() {
             true => std::mem::take(&mut queue.inputs),
             false => queue.inputs.drain(..length).collect(),
         };
-        let taken = inputs.iter().filter(|it| !goes_on(it)).count();
+        let freed_slots = inputs.iter().filter(|it| !is_non_final_batch(it)).count();
         let mut inputs = Vec::from(inputs);
         // Whoever asked has gone meanwhile, perhaps to another connection, whose subscription
         // this one would end.
-        inputs.retain(|input| !(gone && matches!(input, Input::Subscribe(_))));
-        drop_overtaken_confirmations(&mut inputs);
-        let room = queue.room.clone();
+        inputs.retain(|input| !(is_closed && matches!(input, MasterInput::Subscribe(_))));
+        drop_superseded_confirmations(&mut inputs);
+        let permits = queue.permits.clone();
         if queue.inputs.is_empty() {
-            queue.listed = false;
+            queue.is_in_ring = false;
             if queue.closed {
                 self.queues.remove(&source);
             }
         } else {
             ring.push_back(source);
         }
-        Some(Turn {
+        Some(QueueTurn {
             source,
             inputs,
-            taken,
-            room,
+            freed_slots,
+            permits,
         })
     }
 }
 
 /// It took no place in the queue of its own: the last slice stands for all.
-fn goes_on(input: &Input) -> bool {
-    matches!(input, Input::SchedulerCall(it) if it.slice.goes_on)
+fn is_non_final_batch(input: &MasterInput) -> bool {
+    matches!(input, MasterInput::SchedulerCall(it) if it.batch.has_next)
 }
 
 /// An agent confirms each command, and with it all before. A turn is in one entry of the log, for which its last
 /// confirmation is enough.
-fn drop_overtaken_confirmations(inputs: &mut Vec<Input>) {
-    let confirmed = |input: &Input| match input {
-        Input::AgentMessage { message, .. } => match &message.kind {
+fn drop_superseded_confirmations(inputs: &mut Vec<MasterInput>) {
+    let confirmed = |input: &MasterInput| match input {
+        MasterInput::AgentMessage { message, .. } => match &message.kind {
             Some(FromAgent::CommandsDone(done)) => Some(done.up_to),
             _ => None,
         },
@@ -220,64 +229,71 @@ fn drop_overtaken_confirmations(inputs: &mut Vec<Input>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::input::{SubscribeInput, Transport};
+    use crate::input::{SchedulerTransport, SubscribeInput};
     use tepui_model::{call::Call, link, wire};
 
-    fn rota(connections: &[(u64, Class)]) -> Rota {
-        let mut rota = Rota::default();
+    fn queue_with(connections: &[(u64, ConnectionClass)]) -> FairQueue {
+        let mut fair_queue = FairQueue::default();
         for (id, class) in connections {
-            rota.connect(ConnectionId(*id), *class, ());
+            fair_queue.connect(ConnectionId(*id), *class, ());
         }
-        rota
+        fair_queue
     }
 
     /// Connection and number of inputs of the next turn.
-    fn turn(rota: &mut Rota) -> Option<(u64, usize)> {
-        rota.turn().map(|it| (it.source.0, it.inputs.len()))
+    fn next_turn_summary(fair_queue: &mut FairQueue) -> Option<(u64, usize)> {
+        fair_queue
+            .next_turn()
+            .map(|it| (it.source.0, it.inputs.len()))
     }
 
     #[test]
-    fn a_busy_connection_does_not_hold_up_the_others() {
-        let mut rota = rota(&[(1, Class::Client), (2, Class::Client), (3, Class::Agent)]);
+    fn busy_connection_does_not_starve_others() {
+        let mut fair_queue = queue_with(&[
+            (1, ConnectionClass::Client),
+            (2, ConnectionClass::Client),
+            (3, ConnectionClass::Agent),
+        ]);
         for source in [vec![1; 40], vec![2, 3]].concat() {
-            rota.push(ConnectionId(source), Input::Tick);
+            fair_queue.push(ConnectionId(source), MasterInput::Tick);
         }
-        let turns: Vec<_> = std::iter::from_fn(|| turn(&mut rota)).collect();
+        let turns: Vec<_> = std::iter::from_fn(|| next_turn_summary(&mut fair_queue)).collect();
         assert_eq!(turns, [(3, 1), (1, QUANTUM), (2, 1), (1, QUANTUM), (1, 8)]);
-        assert!(rota.is_empty());
+        assert!(fair_queue.is_empty());
     }
 
     #[test]
-    fn a_client_need_not_wait_for_the_last_of_many_agents() {
-        let agents = (2..22).map(|id| (id, Class::Agent));
-        let all: Vec<_> = agents.chain([(1, Class::Client)]).collect();
-        let mut rota = rota(&all);
+    fn client_is_served_before_all_agents_are() {
+        let agents = (2..22).map(|id| (id, ConnectionClass::Agent));
+        let all: Vec<_> = agents.chain([(1, ConnectionClass::Client)]).collect();
+        let mut fair_queue = queue_with(&all);
         for (id, _) in &all {
-            rota.push(ConnectionId(*id), Input::Tick);
+            fair_queue.push(ConnectionId(*id), MasterInput::Tick);
         }
-        let turns: Vec<u64> = std::iter::from_fn(|| Some(turn(&mut rota)?.0)).collect();
+        let turns: Vec<u64> =
+            std::iter::from_fn(|| Some(next_turn_summary(&mut fair_queue)?.0)).collect();
         assert_eq!(turns[6..10], [8, 1, 9, 10]);
         assert_eq!(turns.len(), 21);
     }
 
     #[test]
-    fn the_last_confirmation_of_a_turn_is_enough() {
-        let says = |kind| Input::AgentMessage {
+    fn superseded_confirmations_in_a_turn_are_dropped() {
+        let agent_input = |kind| MasterInput::AgentMessage {
             connection: ConnectionId(1),
             principal: None,
             message: Box::new(link::AgentMessage { kind: Some(kind) }),
         };
         let done = |up_to| FromAgent::CommandsDone(link::CommandsDone { up_to });
         let pong = || FromAgent::Pong(link::Pong::default());
-        let mut rota = rota(&[(1, Class::Agent)]);
+        let mut fair_queue = queue_with(&[(1, ConnectionClass::Agent)]);
         // What cannot be true is for the machine to find.
         for kind in [done(1), pong(), done(900), done(2), done(3), pong()] {
-            rota.push(ConnectionId(1), says(kind));
+            fair_queue.push(ConnectionId(1), agent_input(kind));
         }
-        let turn = rota.turn().expect("a turn");
-        assert_eq!(turn.taken, 6);
+        let turn = fair_queue.next_turn().expect("a turn");
+        assert_eq!(turn.freed_slots, 6);
         let kinds = turn.inputs.into_iter().filter_map(|it| match it {
-            Input::AgentMessage { message, .. } => message.kind,
+            MasterInput::AgentMessage { message, .. } => message.kind,
             _ => None,
         });
         assert_eq!(
@@ -286,7 +302,7 @@ mod tests {
         );
     }
 
-    fn subscribe(connection: u64) -> Input {
+    fn subscribe(connection: u64) -> MasterInput {
         let call = wire::scheduler::Call {
             r#type: Some(wire::scheduler::call::Type::Subscribe as i32),
             subscribe: Some(wire::scheduler::call::Subscribe::default()),
@@ -295,39 +311,40 @@ mod tests {
         let Ok((_, Call::Subscribe(subscribe))) = Call::from_wire(call, None) else {
             panic!("it is a SUBSCRIBE")
         };
-        Input::Subscribe(SubscribeInput {
+        MasterInput::Subscribe(SubscribeInput {
             connection: ConnectionId(connection),
             stream_id: "stream".into(),
-            transport: Transport::Grpc,
+            transport: SchedulerTransport::Grpc,
             principal: None,
             subscribe,
         })
     }
 
     #[test]
-    fn who_has_gone_does_not_subscribe() {
-        let mut rota = rota(&[(1, Class::Client), (2, Class::Client)]);
-        rota.push(ConnectionId(1), subscribe(1));
-        rota.push(ConnectionId(1), Input::Tick);
-        rota.push(ConnectionId(2), subscribe(2));
-        rota.close(ConnectionId(1));
+    fn subscribe_from_closed_connection_is_dropped() {
+        let mut fair_queue =
+            queue_with(&[(1, ConnectionClass::Client), (2, ConnectionClass::Client)]);
+        fair_queue.push(ConnectionId(1), subscribe(1));
+        fair_queue.push(ConnectionId(1), MasterInput::Tick);
+        fair_queue.push(ConnectionId(2), subscribe(2));
+        fair_queue.close(ConnectionId(1));
         // What else it has sent counts.
-        let first = rota.turn().expect("a turn");
-        assert!(matches!(first.inputs[..], [Input::Tick]) && first.taken == 2);
-        assert_eq!(turn(&mut rota), Some((2, 1)));
+        let first = fair_queue.next_turn().expect("a turn");
+        assert!(matches!(first.inputs[..], [MasterInput::Tick]) && first.freed_slots == 2);
+        assert_eq!(next_turn_summary(&mut fair_queue), Some((2, 1)));
     }
 
     #[test]
-    fn what_is_discarded_has_no_turn() {
-        let mut rota = rota(&[(1, Class::Client)]);
-        rota.push(ConnectionId(1), Input::Tick);
-        let discarded = rota.discard(ConnectionId(1));
-        assert_eq!(discarded.map(|it| it.taken), Some(1));
-        assert_eq!(turn(&mut rota), None);
-        rota.push(ConnectionId(1), Input::Tick);
-        rota.close(ConnectionId(1));
-        assert_eq!(turn(&mut rota), Some((1, 1)));
-        rota.push(ConnectionId(1), Input::Tick);
-        assert_eq!(turn(&mut rota), None);
+    fn discarded_inputs_get_no_turn() {
+        let mut fair_queue = queue_with(&[(1, ConnectionClass::Client)]);
+        fair_queue.push(ConnectionId(1), MasterInput::Tick);
+        let discarded = fair_queue.discard(ConnectionId(1));
+        assert_eq!(discarded.map(|it| it.freed_slots), Some(1));
+        assert_eq!(next_turn_summary(&mut fair_queue), None);
+        fair_queue.push(ConnectionId(1), MasterInput::Tick);
+        fair_queue.close(ConnectionId(1));
+        assert_eq!(next_turn_summary(&mut fair_queue), Some((1, 1)));
+        fair_queue.push(ConnectionId(1), MasterInput::Tick);
+        assert_eq!(next_turn_summary(&mut fair_queue), None);
     }
 }

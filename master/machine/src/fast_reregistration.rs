@@ -5,13 +5,13 @@
 //! the first line: the agent is attached, unconfirmed commands are sent again, and nothing is
 //! logged. Otherwise the agent is asked for a registration.
 
-use tepui_model::digest::{Digest, Head};
+use tepui_model::digest::{Digest, DigestHeader};
 use tepui_model::id::{AgentId, Principal};
 use tepui_model::link;
 use tepui_model::link::master_message::Kind as ToAgent;
 use tepui_model::log;
 use tepui_model::log::operation::Kind;
-use tepui_state::Agent;
+use tepui_state::AgentRecord;
 
 use crate::counters::Counter;
 use crate::input::ConnectionId;
@@ -20,32 +20,32 @@ use crate::statuses::is_terminal;
 
 impl Machine {
     /// A frame of an agent that thinks the log has it as it is.
-    pub(crate) fn reattach(
+    pub(crate) fn handle_fast_reregistration(
         &mut self,
         connection: ConnectionId,
         principal: Option<&Principal>,
         attach: link::Attach,
     ) {
-        if !self.is_invited(attach.term) {
+        if !self.is_current_or_unset_term(attach.term) {
             return;
         }
         let agent_id = AgentId::from(attach.agent_id.as_str());
-        let bound = self.agents.of_connection(connection);
-        let known = bound.is_none_or(|bound| *bound == agent_id)
-            && self.is_its_own(&agent_id, principal)
-            && !self.gets_owner(&agent_id, principal)
-            && self.is_as_logged(&agent_id, &attach);
-        if !known {
-            self.send_link(connection, ToAgent::RegisterAgain(link::RegisterAgain {}));
+        let bound = self.agents.find_by_connection(connection);
+        let is_unchanged = bound.is_none_or(|bound| *bound == agent_id)
+            && self.is_agent_owner(&agent_id, principal)
+            && !self.needs_principal_stored(&agent_id, principal)
+            && self.matches_logged_state(&agent_id, &attach);
+        if !is_unchanged {
+            self.send_on_agent_link(connection, ToAgent::RegisterAgain(link::RegisterAgain {}));
             return;
         }
-        self.counters.add(Counter::MessagesReregisterSlave);
+        self.counters.increment(Counter::MessagesReregisterSlave);
         if bound.is_none() {
-            self.attach_unchanged(connection, &agent_id);
+            self.attach_unchanged_agent(connection, &agent_id);
         }
         self.confirm_commands(&agent_id, attach.commands_done);
         let timeout = self.config.total_ping_timeout().as_nanos();
-        self.send_agent(
+        self.send_to_agent(
             &agent_id,
             ToAgent::Registered(link::Registered {
                 agent_id: attach.agent_id,
@@ -55,92 +55,102 @@ impl Machine {
                 reregistered: true,
             }),
         );
-        self.send_pending(&agent_id);
-        self.resume_operations(&agent_id);
+        self.send_pending_commands(&agent_id);
+        self.mark_operations_pending(&agent_id);
     }
 
     /// Whether a frame answers an invitation of this term. One that was sent before the term
     /// may tell of a past in which tasks of this term do not exist.
-    pub(crate) fn is_invited(&self, term: u64) -> bool {
+    pub(crate) fn is_current_or_unset_term(&self, term: u64) -> bool {
         term == 0 || term == self.state.cluster().term
     }
 
     /// Returns whether the agent's principal is still to be stored, which takes a full registration.
     /// It is missing if the agent registered without authentication or at cluster version 1.
-    pub(crate) fn gets_owner(&self, agent_id: &AgentId, principal: Option<&Principal>) -> bool {
-        let row = self.state.agent(agent_id);
+    pub(crate) fn needs_principal_stored(
+        &self,
+        agent_id: &AgentId,
+        principal: Option<&Principal>,
+    ) -> bool {
+        let record = self.state.agent(agent_id);
         principal.is_some()
-            && row.is_some_and(|it| it.principal.is_empty())
+            && record.is_some_and(|it| it.principal.is_empty())
             && self.state.can_write("tepui.log.v1.Agent", "principal")
     }
 
-    fn attach_unchanged(&mut self, connection: ConnectionId, agent_id: &AgentId) {
-        self.take_over_link(agent_id);
-        let away = self
+    fn attach_unchanged_agent(&mut self, connection: ConnectionId, agent_id: &AgentId) {
+        self.close_previous_link(agent_id);
+        let was_disconnected = self
             .state
             .agent(agent_id)
-            .is_some_and(|row| row.disconnected_at_ns.is_some());
-        if away {
-            self.log(Kind::AgentConnected(log::AgentConnected {
+            .is_some_and(|record| record.disconnected_at_ns.is_some());
+        if was_disconnected {
+            self.log_operation(Kind::AgentConnected(log::AgentConnected {
                 agent_id: agent_id.as_str().to_owned(),
                 wall_time: self.wall.as_secs(),
             }));
         }
-        self.counters.add(Counter::SlaveReregistrations);
+        self.counters.increment(Counter::SlaveReregistrations);
         let interval = self.config.agent_ping_timeout;
-        self.agents.attach(agent_id, connection, self.now, interval);
-        self.offer_again(agent_id);
-        self.view_agent(agent_id);
+        self.agents
+            .mark_connected(agent_id, connection, self.now, interval);
+        self.reactivate_agent_in_allocator(agent_id);
+        self.publish_agent_status(agent_id);
     }
 
     /// The log holds the agent as its digest says.
-    fn is_as_logged(&self, agent_id: &AgentId, attach: &link::Attach) -> bool {
-        let (Some(row), Some(link)) = (self.state.agent(agent_id), self.agents.get(agent_id))
+    fn matches_logged_state(&self, agent_id: &AgentId, attach: &link::Attach) -> bool {
+        let (Some(record), Some(link)) = (self.state.agent(agent_id), self.agents.get(agent_id))
         else {
             return false;
         };
-        let done = attach.commands_done;
-        row.state() == log::AgentState::Admitted
+        let commands_done = attach.commands_done;
+        record.state() == log::AgentState::Admitted
             // A log that is older than the agent.
-            && done <= row.last_command
+            && commands_done <= record.last_command
             && !self.is_machine_down(&link.host.hostname, &link.address.ip)
-            && self.digest_of(agent_id, row, done) == Some(attach.digest)
+            && self.expected_digest(agent_id, record, commands_done) == Some(attach.digest)
     }
 
     /// The digest that an agent has which is as the log says and has done the commands up to
     /// `done`; nothing when its tasks need more than a comparison.
-    fn digest_of(&self, agent_id: &AgentId, row: &Agent, done: u64) -> Option<u64> {
+    fn expected_digest(
+        &self,
+        agent_id: &AgentId,
+        record: &AgentRecord,
+        commands_done: u64,
+    ) -> Option<u64> {
         let cluster = self.state.cluster();
-        let mut digest = Digest::new(Head {
+        let mut digest = Digest::new(DigestHeader {
             cluster_id: &cluster.cluster_id,
             incarnation: cluster.incarnation,
-            info_payload: &row.info_payload,
-            address: &row.address,
-            version: &row.version,
-            capabilities: &row.capabilities,
-            boot_id: &row.boot_id,
-            total: &row.total(),
+            info_payload: &record.info_payload,
+            address: &record.address,
+            version: &record.version,
+            capabilities: &record.capabilities,
+            boot_id: &record.boot_id,
+            total: &record.total(),
         });
-        let coming = self.unconfirmed_launches(agent_id, done);
+        let unconfirmed = self.unconfirmed_launches(agent_id, commands_done);
         for (framework_id, task_id, task) in self.state.tasks_of_agent(agent_id) {
             if task.unreachable {
                 return None;
             }
             let key = (framework_id.clone(), task_id.clone());
-            if coming.is_empty() || !coming.contains(&key) {
-                let ended = is_terminal(task.state);
+            if unconfirmed.is_empty() || !unconfirmed.contains(&key) {
+                let is_ended = is_terminal(task.state);
                 digest.task(
                     framework_id.as_str(),
                     task_id.as_str(),
                     task.container_id(),
-                    ended,
+                    is_ended,
                 );
             }
         }
-        let coming = self.unconfirmed_executors(agent_id, done);
+        let unconfirmed = self.unconfirmed_executors(agent_id, commands_done);
         for (framework_id, executor_id, executor) in self.state.executors_of_agent(agent_id) {
             let (framework_id, executor_id) = (framework_id.as_str(), executor_id.as_str());
-            if !coming.contains(&executor.container_id) {
+            if !unconfirmed.contains(&executor.container_id) {
                 digest.executor(framework_id, executor_id, &executor.container_id);
             }
         }

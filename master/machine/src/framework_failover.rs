@@ -11,25 +11,25 @@ use tepui_model::resources::Resources;
 use tepui_model::time::ClusterTime;
 use tepui_model::wire::TaskState;
 use tepui_model::wire::task_status::Reason;
-use tepui_state::{LEAVING, STEPS_VERSION};
+use tepui_state::{INCREMENTAL_REMOVAL_VERSION, REMOVAL_IN_PROGRESS};
 
 use crate::counters::Counter;
 use crate::input::ConnectionId;
+use crate::lifecycle::TaskDisposition;
 use crate::machine::{Machine, holds_resources};
-use crate::output::{Destination, Status, ViewChange};
-use crate::lifecycle::Fate;
+use crate::output::{Destination, ResponseStatus, ViewChange};
 
 /// So many frameworks without tasks may wait for the end of their time-out, which may be years away.
-const MAX_IDLE: usize = 1000;
+const MAX_IDLE_FRAMEWORKS: usize = 1000;
 /// Removed in one step because there are more; the next steps go on.
-const BATCH: usize = 100;
+const MAX_EVICTIONS_PER_STEP: usize = 100;
 /// Between two steps of the removal of a framework with many tasks.
-const PAUSE: Duration = Duration::from_millis(5);
+const REMOVAL_STEP_INTERVAL: Duration = Duration::from_millis(5);
 
 impl Machine {
     /// A subscription's stream broke.
-    pub(crate) fn scheduler_disconnected(&mut self, connection: ConnectionId) {
-        if let Some(framework_id) = self.frameworks.of_connection(connection).cloned() {
+    pub(crate) fn handle_scheduler_disconnected(&mut self, connection: ConnectionId) {
+        if let Some(framework_id) = self.frameworks.find_by_connection(connection).cloned() {
             self.disconnect_framework(&framework_id);
         }
     }
@@ -37,23 +37,23 @@ impl Machine {
     /// Offers come back, filters are dropped, the failover clock starts; with a time-out
     /// of 0 (the default of Mesos) the framework is removed at once.
     fn disconnect_framework(&mut self, framework_id: &FrameworkId) {
-        if self.frameworks.close(framework_id).is_none() {
+        if self.frameworks.close_session(framework_id).is_none() {
             return;
         }
-        self.take_back_offers(framework_id);
-        self.take_back_inverse_offers(framework_id);
+        self.recover_framework_offers(framework_id);
+        self.discard_framework_inverse_offers(framework_id);
         self.allocator.deactivate_framework(framework_id);
-        self.log(Kind::FrameworkDisconnected(log::FrameworkDisconnected {
+        self.log_operation(Kind::FrameworkDisconnected(log::FrameworkDisconnected {
             framework_id: framework_id.as_str().to_owned(),
             cluster_time_ns: self.cluster_time(self.now).as_nanos(),
             wall_time: self.wall.as_secs(),
         }));
-        self.out.view.push(ViewChange::Framework {
+        self.output.view_changes.push(ViewChange::Framework {
             framework_id: framework_id.clone(),
             connected: false,
             active: false,
             transport: None,
-            tally: self.frameworks.tally(framework_id).cloned(),
+            metrics: self.frameworks.metrics(framework_id).cloned(),
         });
         let timeout = self
             .framework_infos
@@ -63,65 +63,70 @@ impl Machine {
             self.remove_framework(framework_id);
         } else {
             self.frameworks
-                .set_failover(framework_id, self.now + timeout);
-            self.note_idle(framework_id);
+                .set_failover_deadline(framework_id, self.now + timeout);
+            self.track_idle_framework(framework_id);
         }
-        self.allocation.trigger(self.now);
+        self.allocation_schedule.trigger(self.now);
     }
 
     /// To be called when a framework or a task of it has left: one that is away and has no task
     /// is among those that may become too many. If it left its tasks to the master, it is removed
     /// at the end of this step.
-    pub(crate) fn note_idle(&mut self, framework_id: &FrameworkId) {
-        if self.frameworks.is_connected(framework_id) || self.frameworks.is_leaving(framework_id) {
+    pub(crate) fn track_idle_framework(&mut self, framework_id: &FrameworkId) {
+        if self.frameworks.is_connected(framework_id)
+            || self.frameworks.is_being_removed(framework_id)
+        {
             return;
         }
-        let row = self.state.framework(framework_id);
+        let record = self.state.framework(framework_id);
         // A change of leader is not its leaving.
-        let Some(since) = row.and_then(|it| it.disconnected_at_ns) else {
+        let Some(since) = record.and_then(|it| it.disconnected_at_ns) else {
             return;
         };
         if self.state.tasks_of_framework(framework_id).next().is_some() {
             return;
         }
-        match self.has_left_tasks(framework_id) {
-            true => self.frameworks.set_failover(framework_id, self.now),
+        match self.is_detached_framework(framework_id) {
+            true => self
+                .frameworks
+                .set_failover_deadline(framework_id, self.now),
             false => self.frameworks.set_idle(framework_id, ClusterTime(since)),
         }
     }
 
     /// Frameworks of the last leader that have not come to this one are away, too, once they had
     /// their time.
-    pub(crate) fn note_left_behind(&mut self) {
-        if self.now < self.born_at + self.config.agent_reregister_timeout {
+    pub(crate) fn track_idle_recovered_frameworks(&mut self) {
+        if self.now < self.recovered_at + self.config.agent_reregister_timeout {
             return;
         }
-        let left: Vec<FrameworkId> = self
+        let idle_frameworks: Vec<FrameworkId> = self
             .frameworks
-            .away()
+            .disconnected()
             .filter(|id| {
-                let row = self.state.framework(id);
-                row.is_some_and(|it| it.disconnected_at_ns.is_none())
+                let record = self.state.framework(id);
+                record.is_some_and(|it| it.disconnected_at_ns.is_none())
                     && self.state.tasks_of_framework(id).next().is_none()
             })
             .cloned()
             .collect();
-        for framework_id in left {
+        for framework_id in idle_frameworks {
             self.frameworks
-                .set_idle(&framework_id, self.cluster_time_at_birth);
+                .set_idle(&framework_id, self.cluster_time_at_recovery);
         }
     }
 
     /// Frameworks that did not come back in time; and of those without tasks, should too many be
     /// away, the ones that left first.
     pub(crate) fn expire_frameworks(&mut self) {
-        while let Some(framework_id) = self.frameworks.pop_failover(self.now) {
+        while let Some(framework_id) = self.frameworks.pop_failover_timeout(self.now) {
             if !self.frameworks.is_connected(&framework_id) {
                 self.remove_framework(&framework_id);
             }
         }
-        for _ in 0..BATCH {
-            let Some(framework_id) = self.frameworks.pop_idle_beyond(MAX_IDLE) else {
+        for _ in 0..MAX_EVICTIONS_PER_STEP {
+            let Some(framework_id) = self.frameworks.pop_idle_over_limit(MAX_IDLE_FRAMEWORKS)
+            else {
                 break;
             };
             // An agent may have brought a task back.
@@ -139,15 +144,16 @@ impl Machine {
     /// Removal, by TEARDOWN or time-out: agents shut the framework down, its tasks are
     /// over (KILLED, FRAMEWORK_REMOVED; nobody is told), its id is refused from now on.
     pub(crate) fn remove_framework(&mut self, framework_id: &FrameworkId) {
-        if !self.is_live(framework_id) {
+        if !self.is_framework_live(framework_id) {
             return;
         }
-        self.counters.add(Counter::MessagesUnregisterFramework);
-        self.take_back_offers(framework_id);
-        self.take_back_inverse_offers(framework_id);
-        let session = self.frameworks.close(framework_id);
-        self.frameworks.forget(framework_id);
-        self.early.forget_framework(framework_id);
+        self.counters
+            .increment(Counter::MessagesUnregisterFramework);
+        self.recover_framework_offers(framework_id);
+        self.discard_framework_inverse_offers(framework_id);
+        let session = self.frameworks.close_session(framework_id);
+        self.frameworks.remove(framework_id);
+        self.update_buffer.remove_framework(framework_id);
 
         let tasks = self.state.tasks_of_framework(framework_id);
         let executors = self.state.executors_of_framework(framework_id);
@@ -158,10 +164,11 @@ impl Machine {
         let agents: Vec<AgentId> = agents.into_iter().map(AgentId::from).collect();
         for agent_id in &agents {
             // One that is unreachable is told when it comes back, behind the launches that it has not heard of.
-            let row = self.state.agent(agent_id);
-            let is_away = row.is_some_and(|it| it.state() == log::AgentState::Unreachable);
-            if is_away || self.agents.get(agent_id).is_some() {
-                self.order(
+            let record = self.state.agent(agent_id);
+            let is_unreachable =
+                record.is_some_and(|it| it.state() == log::AgentState::Unreachable);
+            if is_unreachable || self.agents.get(agent_id).is_some() {
+                self.issue_command(
                     agent_id,
                     log::command::Kind::ShutdownFramework(log::ShutdownFramework {
                         framework_id: framework_id.as_str().to_owned(),
@@ -169,78 +176,81 @@ impl Machine {
                 );
             }
         }
-        let budget = self.config.removal_budget;
-        let is_long = self.state.tasks_of_framework(framework_id).nth(budget);
+        let budget = self.config.task_removals_per_step;
+        let first_over_budget = self.state.tasks_of_framework(framework_id).nth(budget);
         // Older releases would take one that is half gone for one that is away.
-        let knows_steps = self.state.cluster_version() >= STEPS_VERSION;
-        match is_long.is_some() && knows_steps {
-            true => self.begin_removal(framework_id),
-            false => self.finish_removal(framework_id),
+        let supports_incremental_removal =
+            self.state.cluster_version() >= INCREMENTAL_REMOVAL_VERSION;
+        match first_over_budget.is_some() && supports_incremental_removal {
+            true => self.begin_incremental_removal(framework_id),
+            false => self.finish_framework_removal(framework_id),
         }
         if let Some(session) = session {
-            self.close(
+            self.close_connection(
                 Destination::Scheduler(session.connection),
-                Status::Ok,
+                ResponseStatus::Ok,
                 "the framework was removed",
             );
         }
-        self.allocation.trigger(self.now);
+        self.allocation_schedule.trigger(self.now);
     }
 
     /// A framework with many tasks goes bit by bit: others are served in between. The next leader knows it by the time
     /// at which it has left.
-    fn begin_removal(&mut self, framework_id: &FrameworkId) {
-        self.log(Kind::FrameworkDisconnected(log::FrameworkDisconnected {
+    fn begin_incremental_removal(&mut self, framework_id: &FrameworkId) {
+        self.log_operation(Kind::FrameworkDisconnected(log::FrameworkDisconnected {
             framework_id: framework_id.as_str().to_owned(),
-            cluster_time_ns: LEAVING,
+            cluster_time_ns: REMOVAL_IN_PROGRESS,
             wall_time: self.wall.as_secs(),
         }));
         self.allocator.deactivate_framework(framework_id);
-        self.out.view.push(ViewChange::Framework {
+        self.output.view_changes.push(ViewChange::Framework {
             framework_id: framework_id.clone(),
             connected: false,
             active: false,
             transport: None,
-            tally: None,
+            metrics: None,
         });
-        self.frameworks.leave(framework_id, self.now);
+        self.frameworks
+            .schedule_removal_step(framework_id, self.now);
     }
 
     /// Ends some tasks of a framework that is being removed, as [`Kind::RemoveFramework`] does with the last of them.
-    pub(crate) fn go_on_removing(&mut self) {
-        let Some(framework_id) = self.frameworks.due_leaving(self.now).cloned() else {
+    pub(crate) fn continue_incremental_removal(&mut self) {
+        let Some(framework_id) = self.frameworks.next_due_removal(self.now).cloned() else {
             return;
         };
         let tasks = self.state.tasks_of_framework(&framework_id);
-        let budget = self.config.removal_budget;
+        let budget = self.config.task_removals_per_step;
         let tasks: Vec<TaskId> = tasks.take(budget + 1).map(|(id, _)| id.clone()).collect();
         if tasks.len() <= budget {
-            self.frameworks.forget(&framework_id);
-            self.finish_removal(&framework_id);
+            self.frameworks.remove(&framework_id);
+            self.finish_framework_removal(&framework_id);
             return;
         }
         let message = format!("Framework {framework_id} removed");
         for task_id in &tasks[..budget] {
-            self.decide_task(
+            self.transition_task(
                 &framework_id,
                 task_id,
                 TaskState::TaskKilled,
                 Reason::FrameworkRemoved,
                 &message,
-                Fate::Completed,
+                TaskDisposition::Completed,
             );
         }
-        self.frameworks.leave(&framework_id, self.now + PAUSE);
+        self.frameworks
+            .schedule_removal_step(&framework_id, self.now + REMOVAL_STEP_INTERVAL);
     }
 
-    fn finish_removal(&mut self, framework_id: &FrameworkId) {
+    fn finish_framework_removal(&mut self, framework_id: &FrameworkId) {
         let mut agents: BTreeSet<AgentId> = BTreeSet::new();
         // Added up: the allocator is told once for each agent, not for each of its tasks.
         let mut used: BTreeMap<AgentId, Resources> = BTreeMap::new();
         for (_, task) in self.state.tasks_of_framework(framework_id) {
             let agent_id = task.agent_id.clone();
             if holds_resources(task) {
-                let resources = task.given();
+                let resources = task.allocated_resources();
                 used.entry(agent_id.clone()).or_default().add(&resources);
             }
             agents.insert(agent_id);
@@ -252,23 +262,23 @@ impl Machine {
             agents.insert(agent_id);
         }
         for (agent_id, resources) in used {
-            self.release(framework_id, &agent_id, &resources);
+            self.release_resources(framework_id, &agent_id, &resources);
         }
         let operations = self.state.operations_of_framework(framework_id);
         agents.extend(operations.map(|it| AgentId::from(it.agent_id.as_str())));
-        self.log(Kind::RemoveFramework(log::RemoveFramework {
+        self.log_operation(Kind::RemoveFramework(log::RemoveFramework {
             framework_id: framework_id.as_str().to_owned(),
             wall_time: self.wall.as_secs(),
         }));
         self.allocator.remove_framework(framework_id);
         self.framework_infos.remove(framework_id);
-        self.out
-            .view
+        self.output
+            .view_changes
             .push(ViewChange::FrameworkRemoved(framework_id.clone()));
         // What it had there may have been all that was left.
         for agent_id in &agents {
-            self.check_drained(agent_id);
+            self.finish_drain_if_empty(agent_id);
         }
-        self.allocation.trigger(self.now);
+        self.allocation_schedule.trigger(self.now);
     }
 }

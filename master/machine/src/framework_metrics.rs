@@ -11,29 +11,29 @@ use tepui_model::event::Event;
 
 /// Counts by the number of an enum's value, which is below `N`.
 #[derive(Debug)]
-pub struct Counts<const N: usize>([AtomicU64; N]);
+pub struct EnumCounters<const N: usize>([AtomicU64; N]);
 
-impl<const N: usize> Default for Counts<N> {
+impl<const N: usize> Default for EnumCounters<N> {
     fn default() -> Self {
-        Counts(array::from_fn(|_| AtomicU64::new(0)))
+        EnumCounters(array::from_fn(|_| AtomicU64::new(0)))
     }
 }
 
-impl<const N: usize> Counts<N> {
-    fn cell(&self, number: i32) -> Option<&AtomicU64> {
+impl<const N: usize> EnumCounters<N> {
+    fn counter(&self, number: i32) -> Option<&AtomicU64> {
         self.0.get(usize::try_from(number).ok()?)
     }
 
     /// Numbers from `N` on belong to no value that is known here, and count as nothing.
-    pub(crate) fn add(&self, number: impl Into<i32>, by: usize) {
-        if let Some(cell) = self.cell(number.into()) {
-            cell.fetch_add(by as u64, Relaxed);
+    pub(crate) fn add(&self, number: impl Into<i32>, amount: usize) {
+        if let Some(counter) = self.counter(number.into()) {
+            counter.fetch_add(amount as u64, Relaxed);
         }
     }
 
     /// How often the value with this number was counted.
     pub fn get(&self, number: impl Into<i32>) -> u64 {
-        self.cell(number.into()).map_or(0, |it| it.load(Relaxed))
+        self.counter(number.into()).map_or(0, |it| it.load(Relaxed))
     }
 
     /// All values together.
@@ -45,7 +45,7 @@ impl<const N: usize> Counts<N> {
 /// What became of offers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(i32)]
-pub enum OfferFate {
+pub enum OfferOutcome {
     /// Made and sent.
     Sent,
     /// Named by an ACCEPT that was valid.
@@ -56,35 +56,35 @@ pub enum OfferFate {
     Rescinded,
 }
 
-impl From<OfferFate> for i32 {
-    fn from(fate: OfferFate) -> i32 {
-        fate as i32
+impl From<OfferOutcome> for i32 {
+    fn from(outcome: OfferOutcome) -> i32 {
+        outcome as i32
     }
 }
 
 /// The counts of one framework.
 #[derive(Debug, Default)]
-pub struct Tally {
+pub struct FrameworkMetrics {
     /// Calls that were let in, by `scheduler.Call.Type`.
-    pub calls: Counts<18>,
+    pub calls: EnumCounters<18>,
     /// Events on their way to it, by `scheduler.Event.Type`.
-    pub events: Counts<12>,
+    pub events: EnumCounters<12>,
     /// Its offers, by [`OfferFate`].
-    pub offers: Counts<4>,
+    pub offers: EnumCounters<4>,
     /// Operations on offers that took effect, by `Offer.Operation.Type`: each task of a LAUNCH
     /// counts, and each LAUNCH_GROUP.
-    pub operations: Counts<15>,
+    pub operations: EnumCounters<15>,
     /// Tasks that ended, by `TaskState`.
-    pub ended: Counts<14>,
+    pub terminal_tasks: EnumCounters<14>,
 }
 
-impl Tally {
+impl FrameworkMetrics {
     /// An event is on its way.
-    pub(crate) fn event(&self, event: &Event) {
+    pub(crate) fn record_event(&self, event: &Event) {
         self.events.add(event.kind(), 1);
         match event {
-            Event::Offers(offers) => self.offers.add(OfferFate::Sent, offers.len()),
-            Event::Rescind(_) => self.offers.add(OfferFate::Rescinded, 1),
+            Event::Offers(offers) => self.offers.add(OfferOutcome::Sent, offers.len()),
+            Event::Rescind(_) => self.offers.add(OfferOutcome::Rescinded, 1),
             _ => {}
         }
     }
@@ -96,36 +96,36 @@ mod tests {
     use tepui_model::wire::{TaskState, offer::operation, scheduler::call, scheduler::event};
 
     #[test]
-    fn every_value_of_the_wire_has_its_place() {
-        let tally = Tally::default();
+    fn every_protobuf_enum_value_has_a_counter() {
+        let metrics = FrameworkMetrics::default();
         let mut values = 0;
         for number in 0..100 {
             if let Ok(it) = call::Type::try_from(number) {
-                tally.calls.add(it, 1);
+                metrics.calls.add(it, 1);
                 values += 1;
             }
             if let Ok(it) = event::Type::try_from(number) {
-                tally.events.add(it, 1);
+                metrics.events.add(it, 1);
                 values += 1;
             }
             if let Ok(it) = operation::Type::try_from(number) {
-                tally.operations.add(it, 1);
+                metrics.operations.add(it, 1);
                 values += 1;
             }
             if let Ok(it) = TaskState::try_from(number) {
-                tally.ended.add(it, 1);
+                metrics.terminal_tasks.add(it, 1);
                 values += 1;
             }
         }
         let counted = [
-            tally.calls.sum(),
-            tally.events.sum(),
-            tally.operations.sum(),
-            tally.ended.sum(),
+            metrics.calls.sum(),
+            metrics.events.sum(),
+            metrics.operations.sum(),
+            metrics.terminal_tasks.sum(),
         ];
         assert_eq!(counted.iter().sum::<u64>(), values);
-        tally.calls.add(-1, 1);
-        tally.calls.add(100, 1);
-        assert_eq!(tally.calls.sum(), counted[0]);
+        metrics.calls.add(-1, 1);
+        metrics.calls.add(100, 1);
+        assert_eq!(metrics.calls.sum(), counted[0]);
     }
 }

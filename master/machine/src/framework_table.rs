@@ -10,80 +10,84 @@ use tepui_model::id::FrameworkId;
 use tepui_model::offer::FrameworkFormat;
 use tepui_model::time::{ClusterTime, Instant};
 
-use crate::input::{ConnectionId, StreamRef, Transport};
-use crate::ack_latency::Lag;
-use crate::output::{Destination, Message, Needs, Outgoing};
-use crate::reconcile::Reconciling;
-use crate::framework_metrics::Tally;
+use crate::ack_latency::AckLatency;
+use crate::framework_metrics::FrameworkMetrics;
+use crate::input::{ConnectionId, SchedulerTransport, StreamRef};
+use crate::output::{Destination, MessageBody, OutboxMessage, SendCondition};
+use crate::reconcile::PendingReconciliation;
 use crate::timers::Timers;
 
 /// Between two looks at all tasks of a framework.
-const ADDED_UP: Duration = Duration::from_secs(1);
+const UNACKNOWLEDGED_RECOUNT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// One open subscription.
 #[derive(Clone, Debug)]
-pub(crate) struct Session {
+pub(crate) struct FrameworkSession {
     pub(crate) connection: ConnectionId,
     pub(crate) stream_id: Arc<str>,
-    pub(crate) transport: Transport,
+    pub(crate) transport: SchedulerTransport,
     pub(crate) format: FrameworkFormat,
     /// The framework's; set when the session opens.
-    pub(crate) tally: Arc<Tally>,
+    pub(crate) metrics: Arc<FrameworkMetrics>,
     /// Between what it is told and what it says.
-    pub(crate) lag: Lag,
+    pub(crate) ack_latency: AckLatency,
 }
 
-impl Session {
+impl FrameworkSession {
     /// An event on its way to the subscription, counted.
-    pub(crate) fn event(&self, event: Arc<Event>, needs: Needs) -> Outgoing {
-        self.tally.event(&event);
-        Outgoing {
+    pub(crate) fn outgoing_event(
+        &self,
+        event: Arc<Event>,
+        condition: SendCondition,
+    ) -> OutboxMessage {
+        self.metrics.record_event(&event);
+        OutboxMessage {
             to: Destination::Scheduler(self.connection),
-            message: Message::Event {
+            message: MessageBody::Event {
                 event,
                 format: self.format,
             },
-            needs,
+            condition,
         }
     }
 }
 
 /// All open subscriptions and the clocks of frameworks.
 #[derive(Debug)]
-pub(crate) struct Frameworks {
-    sessions: BTreeMap<FrameworkId, Session>,
+pub(crate) struct FrameworkTable {
+    sessions: BTreeMap<FrameworkId, FrameworkSession>,
     by_connection: BTreeMap<ConnectionId, FrameworkId>,
     // Of those that were connected in this term.
-    tallies: BTreeMap<FrameworkId, Arc<Tally>>,
+    metrics_by_framework: BTreeMap<FrameworkId, Arc<FrameworkMetrics>>,
     // Of connected frameworks that asked.
-    reconciling: BTreeMap<FrameworkId, Reconciling>,
+    reconciliations: BTreeMap<FrameworkId, PendingReconciliation>,
     // Bytes of descriptions of tasks that have ended and are not acknowledged, and when they were added up.
-    unacknowledged: BTreeMap<FrameworkId, (Instant, usize)>,
-    heartbeats: Timers<FrameworkId>,
+    unacknowledged_bytes: BTreeMap<FrameworkId, (Instant, usize)>,
+    heartbeat_timers: Timers<FrameworkId>,
     // Of disconnected frameworks: when `failover_timeout` is over.
-    failovers: Timers<FrameworkId>,
+    failover_timers: Timers<FrameworkId>,
     // Those that are being removed, bit by bit.
-    leaving: Timers<FrameworkId>,
+    removal_timers: Timers<FrameworkId>,
     // Of those that have no task: since when they are away.
-    idle: Timers<FrameworkId, ClusterTime>,
+    idle_since: Timers<FrameworkId, ClusterTime>,
 }
 
-impl Frameworks {
-    pub(crate) fn new() -> Frameworks {
-        Frameworks {
+impl FrameworkTable {
+    pub(crate) fn new() -> FrameworkTable {
+        FrameworkTable {
             sessions: BTreeMap::new(),
             by_connection: BTreeMap::new(),
-            tallies: BTreeMap::new(),
-            reconciling: BTreeMap::new(),
-            unacknowledged: BTreeMap::new(),
-            heartbeats: Timers::new(),
-            failovers: Timers::new(),
-            leaving: Timers::new(),
-            idle: Timers::new(),
+            metrics_by_framework: BTreeMap::new(),
+            reconciliations: BTreeMap::new(),
+            unacknowledged_bytes: BTreeMap::new(),
+            heartbeat_timers: Timers::new(),
+            failover_timers: Timers::new(),
+            removal_timers: Timers::new(),
+            idle_since: Timers::new(),
         }
     }
 
-    pub(crate) fn session(&self, framework_id: &FrameworkId) -> Option<&Session> {
+    pub(crate) fn session(&self, framework_id: &FrameworkId) -> Option<&FrameworkSession> {
         self.sessions.get(framework_id)
     }
 
@@ -91,19 +95,24 @@ impl Frameworks {
         self.sessions.contains_key(framework_id)
     }
 
-    pub(crate) fn of_connection(&self, connection: ConnectionId) -> Option<&FrameworkId> {
+    pub(crate) fn find_by_connection(&self, connection: ConnectionId) -> Option<&FrameworkId> {
         self.by_connection.get(&connection)
     }
 
     /// The lag of its subscription.
-    pub(crate) fn lag(&mut self, framework_id: &FrameworkId) -> Option<&mut Lag> {
-        self.sessions.get_mut(framework_id).map(|it| &mut it.lag)
+    pub(crate) fn ack_latency_mut(
+        &mut self,
+        framework_id: &FrameworkId,
+    ) -> Option<&mut AckLatency> {
+        self.sessions
+            .get_mut(framework_id)
+            .map(|it| &mut it.ack_latency)
     }
 
     /// Whether it has other things to do than to wait for the next word.
-    pub(crate) fn is_behind(&self, framework_id: &str, now: Instant) -> bool {
+    pub(crate) fn is_lagging(&self, framework_id: &str, now: Instant) -> bool {
         let session = self.sessions.get(framework_id);
-        session.is_some_and(|it| it.lag.is_behind(now))
+        session.is_some_and(|it| it.ack_latency.is_lagging(now))
     }
 
     /// Every connected framework, in order of its id.
@@ -113,27 +122,30 @@ impl Frameworks {
 
     /// Opens a subscription and stops the failover clock; the one before, if any, is
     /// returned: its connection is to be closed.
-    pub(crate) fn open(
+    pub(crate) fn open_session(
         &mut self,
         framework_id: &FrameworkId,
-        mut session: Session,
+        mut session: FrameworkSession,
         now: Instant,
         heartbeat_interval: Duration,
-    ) -> Option<Session> {
-        let tally = self.tallies.entry(framework_id.clone()).or_default();
-        session.tally = tally.clone();
-        self.failovers.clear(framework_id);
-        self.idle.clear(framework_id);
-        self.heartbeats
+    ) -> Option<FrameworkSession> {
+        let metrics = self
+            .metrics_by_framework
+            .entry(framework_id.clone())
+            .or_default();
+        session.metrics = metrics.clone();
+        self.failover_timers.clear(framework_id);
+        self.idle_since.clear(framework_id);
+        self.heartbeat_timers
             .set(framework_id.clone(), now + heartbeat_interval);
         self.by_connection
             .insert(session.connection, framework_id.clone());
-        self.reconciling.remove(framework_id);
-        let before = self.sessions.insert(framework_id.clone(), session);
-        if let Some(before) = &before {
-            self.by_connection.remove(&before.connection);
+        self.reconciliations.remove(framework_id);
+        let previous = self.sessions.insert(framework_id.clone(), session);
+        if let Some(previous) = &previous {
+            self.by_connection.remove(&previous.connection);
         }
-        before
+        previous
     }
 
     /// Changes what the framework understands (UPDATE_FRAMEWORK).
@@ -144,100 +156,121 @@ impl Frameworks {
     }
 
     /// Closes the subscription.
-    pub(crate) fn close(&mut self, framework_id: &FrameworkId) -> Option<Session> {
+    pub(crate) fn close_session(&mut self, framework_id: &FrameworkId) -> Option<FrameworkSession> {
         let session = self.sessions.remove(framework_id)?;
         self.by_connection.remove(&session.connection);
-        self.heartbeats.clear(framework_id);
-        self.reconciling.remove(framework_id);
+        self.heartbeat_timers.clear(framework_id);
+        self.reconciliations.remove(framework_id);
         Some(session)
     }
 
     /// The same of all that have asked.
-    pub(crate) fn all_reconciling(&self) -> impl Iterator<Item = &Reconciling> {
-        self.reconciling.values()
+    pub(crate) fn reconciliations(&self) -> impl Iterator<Item = &PendingReconciliation> {
+        self.reconciliations.values()
     }
 
     /// What the subscription is still to be told because it asked; `None` when there is none.
-    pub(crate) fn reconciling(&mut self, framework_id: &FrameworkId) -> Option<&mut Reconciling> {
+    pub(crate) fn reconciliation_mut(
+        &mut self,
+        framework_id: &FrameworkId,
+    ) -> Option<&mut PendingReconciliation> {
         let connected = self.sessions.contains_key(framework_id);
-        connected.then(|| self.reconciling.entry(framework_id.clone()).or_default())
+        connected.then(|| {
+            self.reconciliations
+                .entry(framework_id.clone())
+                .or_default()
+        })
     }
 
     /// What is counted of the framework, once it was connected in this term.
-    pub(crate) fn tally(&self, framework_id: &FrameworkId) -> Option<&Arc<Tally>> {
-        self.tallies.get(framework_id)
+    pub(crate) fn metrics(&self, framework_id: &FrameworkId) -> Option<&Arc<FrameworkMetrics>> {
+        self.metrics_by_framework.get(framework_id)
     }
 
     /// Goes on counting where a machine before this one stopped.
-    pub(crate) fn set_tally(&mut self, framework_id: FrameworkId, tally: Arc<Tally>) {
-        self.tallies.insert(framework_id, tally);
+    pub(crate) fn set_metrics(
+        &mut self,
+        framework_id: FrameworkId,
+        metrics: Arc<FrameworkMetrics>,
+    ) {
+        self.metrics_by_framework.insert(framework_id, metrics);
     }
 
     /// Forgets the framework's clocks and counts too.
-    pub(crate) fn forget(&mut self, framework_id: &FrameworkId) {
-        self.tallies.remove(framework_id);
-        self.unacknowledged.remove(framework_id);
-        self.failovers.clear(framework_id);
-        self.idle.clear(framework_id);
-        self.heartbeats.clear(framework_id);
-        self.leaving.clear(framework_id);
+    pub(crate) fn remove(&mut self, framework_id: &FrameworkId) {
+        self.metrics_by_framework.remove(framework_id);
+        self.unacknowledged_bytes.remove(framework_id);
+        self.failover_timers.clear(framework_id);
+        self.idle_since.clear(framework_id);
+        self.heartbeat_timers.clear(framework_id);
+        self.removal_timers.clear(framework_id);
     }
 
-    pub(crate) fn set_failover(&mut self, framework_id: &FrameworkId, at: Instant) {
-        self.failovers.set(framework_id.clone(), at);
+    pub(crate) fn set_failover_deadline(&mut self, framework_id: &FrameworkId, at: Instant) {
+        self.failover_timers.set(framework_id.clone(), at);
     }
 
     /// Frameworks that may still come back.
-    pub(crate) fn away(&self) -> impl Iterator<Item = &FrameworkId> {
-        self.failovers.keys()
+    pub(crate) fn disconnected(&self) -> impl Iterator<Item = &FrameworkId> {
+        self.failover_timers.keys()
     }
 
     /// A framework whose failover time-out is over.
-    pub(crate) fn pop_failover(&mut self, now: Instant) -> Option<FrameworkId> {
-        self.failovers.pop_due(now)
+    pub(crate) fn pop_failover_timeout(&mut self, now: Instant) -> Option<FrameworkId> {
+        self.failover_timers.pop_due(now)
     }
 
     /// What was found last; see [`Frameworks::set_unacknowledged`].
-    pub(crate) fn unacknowledged(&self, framework_id: &FrameworkId) -> usize {
-        self.unacknowledged.get(framework_id).map_or(0, |it| it.1)
+    pub(crate) fn unacknowledged_bytes(&self, framework_id: &FrameworkId) -> usize {
+        self.unacknowledged_bytes
+            .get(framework_id)
+            .map_or(0, |it| it.1)
     }
 
     /// A task with a description of so many bytes is no more.
-    pub(crate) fn is_acknowledged(&mut self, framework_id: &FrameworkId, bytes: usize) {
-        if let Some((_, sum)) = self.unacknowledged.get_mut(framework_id) {
+    pub(crate) fn subtract_unacknowledged_bytes(
+        &mut self,
+        framework_id: &FrameworkId,
+        bytes: usize,
+    ) {
+        if let Some((_, sum)) = self.unacknowledged_bytes.get_mut(framework_id) {
             *sum = sum.saturating_sub(bytes);
         }
     }
 
     /// Whether it is time to add them up again.
-    pub(crate) fn is_unacknowledged_due(&self, framework_id: &FrameworkId, now: Instant) -> bool {
-        let last = self.unacknowledged.get(framework_id);
-        last.is_none_or(|(at, _)| *at + ADDED_UP <= now)
+    pub(crate) fn is_unacknowledged_recount_due(
+        &self,
+        framework_id: &FrameworkId,
+        now: Instant,
+    ) -> bool {
+        let last = self.unacknowledged_bytes.get(framework_id);
+        last.is_none_or(|(at, _)| *at + UNACKNOWLEDGED_RECOUNT_INTERVAL <= now)
     }
 
-    pub(crate) fn set_unacknowledged(
+    pub(crate) fn set_unacknowledged_bytes(
         &mut self,
         framework_id: &FrameworkId,
         now: Instant,
         bytes: usize,
     ) {
-        self.unacknowledged
+        self.unacknowledged_bytes
             .insert(framework_id.clone(), (now, bytes));
     }
 
     /// The framework goes, and comes back no more; its tasks follow step by step, the next ones then.
-    pub(crate) fn leave(&mut self, framework_id: &FrameworkId, next: Instant) {
-        self.forget(framework_id);
-        self.leaving.set(framework_id.clone(), next);
+    pub(crate) fn schedule_removal_step(&mut self, framework_id: &FrameworkId, next: Instant) {
+        self.remove(framework_id);
+        self.removal_timers.set(framework_id.clone(), next);
     }
 
-    pub(crate) fn is_leaving(&self, framework_id: &FrameworkId) -> bool {
-        self.leaving.get(framework_id).is_some()
+    pub(crate) fn is_being_removed(&self, framework_id: &FrameworkId) -> bool {
+        self.removal_timers.get(framework_id).is_some()
     }
 
     /// One of those whose next tasks are due.
-    pub(crate) fn due_leaving(&self, now: Instant) -> Option<&FrameworkId> {
-        self.leaving
+    pub(crate) fn next_due_removal(&self, now: Instant) -> Option<&FrameworkId> {
+        self.removal_timers
             .first()
             .filter(|(at, _)| *at <= now)
             .map(|(_, id)| id)
@@ -245,37 +278,46 @@ impl Frameworks {
 
     /// The framework is away and has no task.
     pub(crate) fn set_idle(&mut self, framework_id: &FrameworkId, since: ClusterTime) {
-        self.idle.set(framework_id.clone(), since);
+        self.idle_since.set(framework_id.clone(), since);
     }
 
     /// The one that has been away for longest, of more than `kept` without tasks.
-    pub(crate) fn pop_idle_beyond(&mut self, kept: usize) -> Option<FrameworkId> {
-        match self.idle.len() > kept {
-            true => self.idle.pop(),
+    pub(crate) fn pop_idle_over_limit(&mut self, limit: usize) -> Option<FrameworkId> {
+        match self.idle_since.len() > limit {
+            true => self.idle_since.pop(),
             false => None,
         }
     }
 
     /// A framework whose HEARTBEAT is due; the next one is set.
-    pub(crate) fn pop_heartbeat(
+    pub(crate) fn pop_due_heartbeat(
         &mut self,
         now: Instant,
         interval: Duration,
     ) -> Option<FrameworkId> {
-        let framework_id = self.heartbeats.pop_due(now)?;
+        let framework_id = self.heartbeat_timers.pop_due(now)?;
         // Counted from now: after a stall one heartbeat is enough.
-        self.heartbeats.set(framework_id.clone(), now + interval);
+        self.heartbeat_timers
+            .set(framework_id.clone(), now + interval);
         Some(framework_id)
     }
 
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
-        let all = [&self.heartbeats, &self.failovers, &self.leaving];
-        all.into_iter().filter_map(Timers::next).min()
+        let all = [
+            &self.heartbeat_timers,
+            &self.failover_timers,
+            &self.removal_timers,
+        ];
+        all.into_iter().filter_map(Timers::next_deadline).min()
     }
 
     /// Section 2.1 item 9, the last three checks: does the call ride on the current
     /// subscription?
-    pub(crate) fn check_stream(&self, session: &Session, stream: &StreamRef) -> Result<(), String> {
+    pub(crate) fn validate_stream(
+        &self,
+        session: &FrameworkSession,
+        stream: &StreamRef,
+    ) -> Result<(), String> {
         match stream {
             StreamRef::Header(None) => Err(
                 "'Mesos-Stream-Id' header is missing: send the one that came with the answer to SUBSCRIBE"
@@ -292,17 +334,17 @@ impl Frameworks {
     }
 
     pub(crate) fn check_invariants(&self) {
-        self.heartbeats.check_invariants();
-        self.failovers.check_invariants();
-        self.idle.check_invariants();
-        self.leaving.check_invariants();
-        for framework_id in self.leaving.keys() {
+        self.heartbeat_timers.check_invariants();
+        self.failover_timers.check_invariants();
+        self.idle_since.check_invariants();
+        self.removal_timers.check_invariants();
+        for framework_id in self.removal_timers.keys() {
             assert!(
                 !self.is_connected(framework_id),
                 "{framework_id} is connected and being removed"
             );
         }
-        for framework_id in self.idle.keys() {
+        for framework_id in self.idle_since.keys() {
             assert!(
                 !self.is_connected(framework_id),
                 "{framework_id} is connected and counts as away"
@@ -313,7 +355,7 @@ impl Frameworks {
             self.by_connection.len(),
             "frameworks: indexes differ"
         );
-        for framework_id in self.reconciling.keys() {
+        for framework_id in self.reconciliations.keys() {
             assert!(
                 self.is_connected(framework_id),
                 "{framework_id} asked and is gone"
@@ -325,11 +367,11 @@ impl Frameworks {
                 Some(framework_id)
             );
             assert!(
-                self.heartbeats.get(framework_id).is_some(),
+                self.heartbeat_timers.get(framework_id).is_some(),
                 "{framework_id} has no heartbeat"
             );
             assert!(
-                self.failovers.get(framework_id).is_none(),
+                self.failover_timers.get(framework_id).is_none(),
                 "{framework_id} is connected and about to be removed"
             );
         }

@@ -22,59 +22,62 @@ use tepui_model::log;
 use tepui_model::log::operation::Kind;
 use tepui_model::time::{Instant, WallTime};
 use tepui_model::wire::TaskState;
-use tepui_state::{ClusterState, Task};
+use tepui_state::{ClusterState, TaskRecord};
 
-use crate::config::Config;
-use crate::input::{ConnectionId, Input};
+use crate::config::MachineConfig;
+use crate::input::{ConnectionId, MasterInput};
 use crate::machine::Machine;
-use crate::outbox::{Outbox, Round};
-use crate::output::{Author, Denied, Message, Needs, Outgoing, Output, ViewChange};
-use crate::recovery_state::Survivors;
+use crate::outbox::{Outbox, ReadIndexRound};
+use crate::output::{
+    AuditDenial, MasterOutput, MessageBody, OperationAuthor, OutboxMessage, SendCondition,
+    ViewChange,
+};
+use crate::recovery_state::RecoveryState;
 
 /// How much a leadership does at once.
 #[derive(Clone, Copy, Debug)]
-pub struct Limits {
+pub struct LeaderTermLimits {
     /// Steps of one entry at most: it should not grow beyond what one sync carries.
-    pub steps: usize,
+    pub max_entry_steps: usize,
     /// Encoded operations of one entry at most, approximately.
-    pub bytes: usize,
+    pub max_entry_bytes: usize,
     /// Bytes proposed and not committed before stepping pauses.
-    pub in_flight_bytes: usize,
+    pub max_in_flight_bytes: usize,
     /// Entries proposed and not committed before stepping pauses: fewer than the log's threads
     /// take without making anybody wait, so that a stalled disk refuses no proposal.
-    pub in_flight_entries: usize,
+    pub max_in_flight_entries: usize,
     /// Entries after which one carries the hash of the state.
-    pub hash_entries: u32,
+    pub max_unhashed_entries: u32,
     /// Changed rows after which one does: what is compared at once must not keep a replica from
     /// its other work for long.
-    pub hash_rows: usize,
+    pub max_unhashed_records: usize,
     /// The machine's state, the committed one and that of readers hold each row once: what entries
     /// made three of is shared again so often. A row that lives shorter is never shared, and its
     /// changes cost no copy.
-    pub share: Duration,
+    pub share_interval: Duration,
     /// How long an entry is kept open for others: one that nobody waits for, or one behind another
     /// that is on its way.
-    pub company: Duration,
+    pub group_commit_delay: Duration,
 }
 
-impl Default for Limits {
-    fn default() -> Limits {
-        Limits {
-            steps: 512,
-            bytes: 1 << 20,
-            in_flight_bytes: 16 << 20,
-            in_flight_entries: 512,
-            hash_entries: 1024,
-            hash_rows: 16_384,
-            share: Duration::from_secs(1),
-            company: Duration::from_millis(5),
+impl Default for LeaderTermLimits {
+    fn default() -> LeaderTermLimits {
+        LeaderTermLimits {
+            max_entry_steps: 512,
+            max_entry_bytes: 1 << 20,
+            max_in_flight_bytes: 16 << 20,
+            max_in_flight_entries: 512,
+            max_unhashed_entries: 1024,
+            max_unhashed_records: 16_384,
+            share_interval: Duration::from_secs(1),
+            group_commit_delay: Duration::from_millis(5),
         }
     }
 }
 
 /// What a term begins with.
 #[derive(Debug)]
-pub struct Birth {
+pub struct TermStart {
     /// The term.
     pub term: u64,
     /// Everything that is committed.
@@ -88,28 +91,28 @@ pub struct Birth {
 /// What is to be done, in the order of the fields.
 #[must_use]
 #[derive(Default, Debug)]
-pub struct Flush {
+pub struct FlushActions {
     /// For readers. Before anything leaves: a client that was answered sees its write.
-    pub show: Vec<Show>,
+    pub view_updates: Vec<ViewUpdate>,
     /// To be appended to the log; [`Reign::committed`] is to hear of it.
-    pub propose: Option<Proposal>,
+    pub proposal: Option<EntryProposal>,
     /// For the audit log.
-    pub denied: Vec<Denied>,
+    pub denied: Vec<AuditDenial>,
     /// What may leave now.
-    pub leave: Vec<Outgoing>,
+    pub to_send: Vec<OutboxMessage>,
     /// A confirmation of leadership to be begun now; [`Reign::confirmed`] is to hear of it.
-    pub confirm: Option<Round>,
+    pub confirm_leadership: Option<ReadIndexRound>,
     /// For [`CommittedState::share`](crate::committed::CommittedState::share): the state after the entry with
     /// this sequence number.
-    pub share: Option<(u64, Box<ClusterState>)>,
+    pub shared_state: Option<(u64, Box<ClusterState>)>,
     /// A machine has panicked, and all that it decided is committed: the committed state is
     /// needed for [`Reign::succeed`].
-    pub ask_state: bool,
+    pub needs_committed_state: bool,
 }
 
 /// An entry of the log, encoded.
 #[derive(Debug)]
-pub struct Proposal {
+pub struct EntryProposal {
     /// Its number within the term, from 1 on without a gap.
     pub sequence: u64,
     /// A [`log::Entry`].
@@ -118,13 +121,13 @@ pub struct Proposal {
 
 /// What readers see next.
 #[derive(Debug)]
-pub enum Show {
+pub enum ViewUpdate {
     /// A machine was born over this state: what is volatile begins anew, with what is shown next.
-    Birth {
+    Reset {
         /// The committed state.
         state: Box<ClusterState>,
         /// In place of one of the same term: who subscribed has been told of all this.
-        again: bool,
+        after_panic: bool,
     },
     /// A committed entry.
     Entry {
@@ -133,19 +136,19 @@ pub enum Show {
         /// The changes that belong to it, in order.
         changes: Vec<ViewChange>,
         /// When it was proposed.
-        proposed: Instant,
+        proposed_at: Instant,
     },
     /// Changes that no entry belongs to.
     Changes(Vec<ViewChange>),
     /// The rows as they are now, to be shared with the machine.
-    Rows(Box<ClusterState>),
+    SharedState(Box<ClusterState>),
 }
 
 // An entry on its way.
 #[derive(Debug)]
-struct InFlight {
+struct InFlightEntry {
     sequence: u64,
-    proposed: Instant,
+    proposed_at: Instant,
     entry: Bytes,
     changes: Vec<ViewChange>,
     // The state after it, for readers to share its rows.
@@ -154,25 +157,26 @@ struct InFlight {
 
 // Since the last flush.
 #[derive(Debug, Default)]
-struct Drain {
-    outputs: Vec<Output>,
+struct PendingEntry {
+    outputs: Vec<MasterOutput>,
     // When the first of them was made that decided something.
-    since: Option<Instant>,
+    first_operation_at: Option<Instant>,
     // Somebody waits for one of them.
-    is_awaited: bool,
+    has_waiter: bool,
     // Their operations as fields of an entry: what is left to add to an
     // entry is little, and how long it gets is known.
     encoded: Vec<u8>,
 }
 
-impl Drain {
+impl PendingEntry {
     // `machine` is as it is after the step.
-    fn add(&mut self, now: Instant, mut output: Output, machine: &Machine) {
-        self.is_awaited |= is_awaited(&output, machine);
-        if !output.log.is_empty() {
-            self.since.get_or_insert(now);
+    fn add(&mut self, now: Instant, mut output: MasterOutput, machine: &Machine) {
+        self.has_waiter |= is_latency_sensitive(&output, machine);
+        if !output.operations.is_empty() {
+            self.first_operation_at.get_or_insert(now);
         }
-        self.encoded.extend(std::mem::take(&mut output.encoded));
+        self.encoded
+            .extend(std::mem::take(&mut output.encoded_operations));
         self.outputs.push(output);
     }
 }
@@ -180,113 +184,117 @@ impl Drain {
 // Whether somebody waits for what a step decided. Nobody does for the note that an agent has its commands, nor for
 // an acknowledgement that nothing follows soon: of a task that runs on, or that is no more. A framework that is behind
 // waits for no state of its tasks.
-fn is_awaited(output: &Output, machine: &Machine) -> bool {
-    let is_quiet = |it: &log::Operation| match &it.kind {
+fn is_latency_sensitive(output: &MasterOutput, machine: &Machine) -> bool {
+    let is_deferrable = |it: &log::Operation| match &it.kind {
         Some(Kind::ConfirmCommands(_) | Kind::RemoveTask(_)) => true,
-        Some(Kind::UpdateTask(it)) => machine.is_behind(&it.framework_id),
+        Some(Kind::UpdateTask(it)) => machine.is_framework_lagging(&it.framework_id),
         Some(Kind::AcknowledgeTask(it)) => {
             let (framework, task) = (it.framework_id.as_str(), it.task_id.as_str());
-            let row = machine.state().task_named(framework, task);
-            row.is_none_or(|it| runs_on(it)) || machine.is_behind(framework)
+            let record = machine.state().task_by_str(framework, task);
+            record.is_none_or(|it| is_reported_running(it))
+                || machine.is_framework_lagging(framework)
         }
         _ => false,
     };
     // One that rests on no operation repeats what was lost.
-    let is_first = !output.log.is_empty();
-    let has_time = |it: &Outgoing| match &it.message {
-        Message::ToAgent(it) => is_first && matches!(it.kind, Some(ToAgent::AcknowledgeUpdate(_))),
-        Message::Event { event, .. } => {
-            matches!(**event, Event::Update(_)) && machine.is_reader_behind(it.to)
+    let has_operations = !output.operations.is_empty();
+    let can_delay = |it: &OutboxMessage| match &it.message {
+        MessageBody::ToAgent(it) => {
+            has_operations && matches!(it.kind, Some(ToAgent::AcknowledgeUpdate(_)))
+        }
+        MessageBody::Event { event, .. } => {
+            matches!(**event, Event::Update(_)) && machine.is_destination_lagging(it.to)
         }
         _ => false,
     };
-    let says_nothing = output.view.is_empty() && output.denied.is_empty() && !output.stamp;
-    let is_quiet = output.log.iter().all(is_quiet);
-    !(says_nothing && is_quiet && output.send.iter().all(has_time))
+    let has_no_other_effects =
+        output.view_changes.is_empty() && output.denials.is_empty() && !output.needs_timestamp;
+    let is_deferrable = output.operations.iter().all(is_deferrable);
+    !(has_no_other_effects && is_deferrable && output.messages.iter().all(can_delay))
 }
 
 // Whether a task runs, and its framework has been told so. What comes before that is followed by TASK_RUNNING, which
 // its agent may not say earlier.
-fn runs_on(task: &Task) -> bool {
+fn is_reported_running(task: &TaskRecord) -> bool {
     let running = TaskState::TaskRunning as i32;
     task.state == running && task.last_status().is_some_and(|it| it.state == running)
 }
 
 // Whether the machine can be stepped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Health {
-    Sound,
+enum MachineHealth {
+    Healthy,
     // It panicked, and another one takes its place; whether the state for that was asked for.
-    Over { asked: bool },
+    Panicked { state_requested: bool },
 }
 
 /// One leadership; see the module's documentation.
 #[derive(Debug)]
-pub struct Reign {
+pub struct LeaderTerm {
     term: u64,
     machine: Machine,
-    health: Health,
-    limits: Limits,
-    drain: Drain,
+    health: MachineHealth,
+    limits: LeaderTermLimits,
+    pending: PendingEntry,
     // They need nothing.
-    answers: Vec<Outgoing>,
+    immediate_replies: Vec<OutboxMessage>,
     outbox: Outbox,
     // Of the newest entry proposed.
     sequence: u64,
     // Oldest first.
-    in_flight: VecDeque<InFlight>,
+    in_flight: VecDeque<InFlightEntry>,
     in_flight_bytes: usize,
-    survivors: Survivors,
+    recovery_state: RecoveryState,
     // Of the state before the next entry, when that is to carry it.
-    hash: Option<u64>,
+    next_entry_hash: Option<u64>,
     // Since the last one that did.
-    entries_unhashed: u32,
+    entries_since_hash: u32,
     // Of the newest step.
     wall: WallTime,
     // The newest entry after which the state was shared, and when.
-    shared: (u64, Instant),
-    births: Vec<Show>,
+    last_shared: (u64, Instant),
+    pending_resets: Vec<ViewUpdate>,
 }
 
-impl Reign {
+impl LeaderTerm {
     /// This master leads. What the birth decides is to be flushed before anything is stepped.
     pub fn begin(
-        birth: Birth,
+        start: TermStart,
         now: Instant,
         wall: WallTime,
-        config: Config,
-        limits: Limits,
-    ) -> Reign {
-        let Birth {
+        config: MachineConfig,
+        limits: LeaderTermLimits,
+    ) -> LeaderTerm {
+        let TermStart {
             term,
             state,
             master_id,
             seed,
-        } = birth;
-        let shown = Show::Birth {
+        } = start;
+        let reset = ViewUpdate::Reset {
             state: Box::new(state.clone()),
-            again: false,
+            after_panic: false,
         };
-        let (machine, output) = Machine::birth(state, term, now, wall, seed, &master_id, config);
-        let mut drain = Drain::default();
-        drain.add(now, output, &machine);
-        Reign {
+        let (machine, output) = Machine::recover(state, term, now, wall, seed, &master_id, config);
+        let mut pending = PendingEntry::default();
+        pending.add(now, output, &machine);
+        LeaderTerm {
             term,
             machine,
-            health: Health::Sound,
+            health: MachineHealth::Healthy,
             limits,
-            drain,
-            answers: Vec::new(),
+            pending,
+            immediate_replies: Vec::new(),
             outbox: Outbox::new(0),
             sequence: 0,
             in_flight: VecDeque::new(),
             in_flight_bytes: 0,
-            survivors: Survivors::default(),
-            hash: None,
-            entries_unhashed: 0,
+            recovery_state: RecoveryState::default(),
+            next_entry_hash: None,
+            entries_since_hash: 0,
             wall,
-            shared: (0, now),
-            births: vec![shown],
+            last_shared: (0, now),
+            pending_resets: vec![reset],
         }
     }
 
@@ -306,32 +314,32 @@ impl Reign {
     }
 
     /// What the steps since the last flush answered, in order.
-    pub fn undecided(&self) -> &[Output] {
-        &self.drain.outputs
+    pub fn pending_outputs(&self) -> &[MasterOutput] {
+        &self.pending.outputs
     }
 
     /// The hash of the machine's state right after a flush, when the next entry is to carry it.
-    pub fn hash(&self) -> Option<u64> {
-        self.hash
+    pub fn next_entry_hash(&self) -> Option<u64> {
+        self.next_entry_hash
     }
 
     /// No step may be made until the replica has said something: too much is on its way to the disk,
     /// or the machine has panicked.
     pub fn is_paused(&self) -> bool {
-        self.is_over()
-            || self.in_flight_bytes > self.limits.in_flight_bytes
-            || self.in_flight.len() >= self.limits.in_flight_entries
+        self.has_panicked()
+            || self.in_flight_bytes > self.limits.max_in_flight_bytes
+            || self.in_flight.len() >= self.limits.max_in_flight_entries
     }
 
     /// The machine has panicked, and [`Reign::succeed`] is awaited.
-    pub fn is_over(&self) -> bool {
-        self.health != Health::Sound
+    pub fn has_panicked(&self) -> bool {
+        self.health != MachineHealth::Healthy
     }
 
     /// Enough for one entry: it is time to flush.
     pub fn is_full(&self) -> bool {
-        self.drain.outputs.len() >= self.limits.steps
-            || self.drain.encoded.len() >= self.limits.bytes
+        self.pending.outputs.len() >= self.limits.max_entry_steps
+            || self.pending.encoded.len() >= self.limits.max_entry_bytes
     }
 
     /// When to step with [`Input::Tick`] or to flush, at the latest; never while paused.
@@ -339,8 +347,11 @@ impl Reign {
         if self.is_paused() {
             return None;
         }
-        let company = self.drain.since.map(|it| it + self.limits.company);
-        let deadlines = [self.machine.next_deadline(), self.share_at(), company];
+        let flush_at = self
+            .pending
+            .first_operation_at
+            .map(|it| it + self.limits.group_commit_delay);
+        let deadlines = [self.machine.next_deadline(), self.next_share_at(), flush_at];
         deadlines.into_iter().flatten().min()
     }
 
@@ -351,35 +362,35 @@ impl Reign {
     }
 
     /// One step. Whoever catches a panic of it says so to [`Reign::survive`].
-    pub fn step(&mut self, now: Instant, wall: WallTime, input: Input) {
-        debug_assert!(!self.is_over(), "a machine that panicked is stepped");
+    pub fn step(&mut self, now: Instant, wall: WallTime, input: MasterInput) {
+        debug_assert!(!self.has_panicked(), "a machine that panicked is stepped");
         self.wall = wall;
-        self.survivors.observe_input(&input);
+        self.recovery_state.observe_input(&input);
         let mut output = self.machine.step(now, wall, input);
-        self.survivors.observe_output(&output);
-        let needs_nothing = |it: &mut Outgoing| it.needs == Needs::Nothing;
-        self.answers
-            .extend(output.send.extract_if(.., needs_nothing));
-        self.drain.add(now, output, &self.machine);
+        self.recovery_state.observe_output(&output);
+        let is_immediate = |it: &mut OutboxMessage| it.condition == SendCondition::Immediate;
+        self.immediate_replies
+            .extend(output.messages.extract_if(.., is_immediate));
+        self.pending.add(now, output, &self.machine);
     }
 
     /// Answers that may leave at once, whatever becomes of the steps since the last flush.
-    pub fn answers(&mut self) -> Vec<Outgoing> {
-        std::mem::take(&mut self.answers)
+    pub fn take_immediate_replies(&mut self) -> Vec<OutboxMessage> {
+        std::mem::take(&mut self.immediate_replies)
     }
 
     /// Whether the next flush has time until [`Reign::next_deadline`], or until something is committed: with what
     /// comes until then it is one entry instead of two. Nobody waits for what was decided, or another entry is on
     /// its way, whose sync this one's would have to wait for.
-    pub fn has_time(&self, now: Instant) -> bool {
+    pub fn can_delay_flush(&self, now: Instant) -> bool {
         let is_due = |at: Option<Instant>| at.is_some_and(|it| it <= now);
-        let follows = !self.in_flight.is_empty();
+        let has_entry_in_flight = !self.in_flight.is_empty();
         let since = self
-            .drain
-            .since
-            .filter(|_| follows || !self.drain.is_awaited);
-        since.is_some_and(|it| now < it + self.limits.company)
-            && !is_due(self.share_at())
+            .pending
+            .first_operation_at
+            .filter(|_| has_entry_in_flight || !self.pending.has_waiter);
+        since.is_some_and(|it| now < it + self.limits.group_commit_delay)
+            && !is_due(self.next_share_at())
             && !self.is_paused()
             && !self.is_full()
     }
@@ -387,206 +398,230 @@ impl Reign {
     /// The step with this input panicked: `source`, whose connection it came on, is closed by now.
     /// Returns its principal, if it has one. To be flushed at once: what was decided before goes
     /// its way.
-    pub fn survive(&mut self, source: ConnectionId, input: &Input) -> Option<String> {
-        self.health = Health::Over { asked: false };
-        self.hash = None;
-        self.survivors.keep_counters(&self.machine);
-        self.survivors.blame(source, input)
+    pub fn handle_panic(&mut self, source: ConnectionId, input: &MasterInput) -> Option<String> {
+        self.health = MachineHealth::Panicked {
+            state_requested: false,
+        };
+        self.next_entry_hash = None;
+        self.recovery_state.save_counters(&self.machine);
+        self.recovery_state.evict_panic_source(source, input)
     }
 
     /// The committed state has come that was asked for: another machine goes on with the term. To
     /// be flushed at once.
-    pub fn succeed(&mut self, state: ClusterState, now: Instant, wall: WallTime, config: Config) {
-        if self.health != (Health::Over { asked: true }) {
+    pub fn recover_from_panic(
+        &mut self,
+        state: ClusterState,
+        now: Instant,
+        wall: WallTime,
+        config: MachineConfig,
+    ) {
+        if self.health
+            != (MachineHealth::Panicked {
+                state_requested: true,
+            })
+        {
             return;
         }
         self.wall = wall;
-        self.births.push(Show::Birth {
+        self.pending_resets.push(ViewUpdate::Reset {
             state: Box::new(state.clone()),
-            again: true,
+            after_panic: true,
         });
-        let legacy = self.machine.legacy();
-        let (mut machine, output) = Machine::rebirth(state, self.term, now, wall, legacy, config);
-        let restored = self.survivors.restore(&mut machine, now, wall);
+        let id_state = self.machine.id_generator_state();
+        let (mut machine, output) =
+            Machine::recover_after_panic(state, self.term, now, wall, id_state, config);
+        let restored = self.recovery_state.restore(&mut machine, now, wall);
         // From here on they have what this machine took over, no more.
-        self.survivors.forget_offers();
+        self.recovery_state.clear_offers();
         self.machine = machine;
-        self.health = Health::Sound;
-        self.shared = (self.sequence, now);
+        self.health = MachineHealth::Healthy;
+        self.last_shared = (self.sequence, now);
         for output in [output, restored] {
-            self.survivors.observe_output(&output);
-            self.drain.add(now, output, &self.machine);
+            self.recovery_state.observe_output(&output);
+            self.pending.add(now, output, &self.machine);
         }
     }
 
     /// A connection was closed that the machine has not heard of yet.
-    pub fn forget(&mut self, connection: ConnectionId) {
-        self.survivors.forget(connection);
+    pub fn forget_connection(&mut self, connection: ConnectionId) {
+        self.recovery_state.forget_connection(connection);
     }
 
     /// Ends a drain: what its steps decided becomes one entry, and what depends on it waits.
-    pub fn flush(&mut self, now: Instant) -> Flush {
-        (self.drain.since, self.drain.is_awaited) = (None, false);
-        let outputs = &mut self.drain.outputs;
+    pub fn flush(&mut self, now: Instant) -> FlushActions {
+        (self.pending.first_operation_at, self.pending.has_waiter) = (None, false);
+        let outputs = &mut self.pending.outputs;
         let mut operations = 0;
-        let mut send = Vec::with_capacity(outputs.iter().map(|it| it.send.len()).sum());
+        let mut send = Vec::with_capacity(outputs.iter().map(|it| it.messages.len()).sum());
         let mut changes = Vec::new();
         let mut denied = Vec::new();
         let mut authors = Vec::new();
         let mut stamp = false;
         for output in outputs.drain(..) {
-            authors.extend(output.author.map(|it| author(operations, it)));
-            denied.extend(output.denied);
-            operations += output.log.len();
-            send.extend(output.send);
-            changes.extend(output.view);
-            stamp |= output.stamp;
+            authors.extend(output.author.map(|it| to_log_author(operations, it)));
+            denied.extend(output.denials);
+            operations += output.operations.len();
+            send.extend(output.messages);
+            changes.extend(output.view_changes);
+            stamp |= output.needs_timestamp;
         }
-        let mut flush = Flush {
-            show: std::mem::take(&mut self.births),
+        let mut flush = FlushActions {
+            view_updates: std::mem::take(&mut self.pending_resets),
             denied,
-            ..Flush::default()
+            ..FlushActions::default()
         };
         if operations == 0 && !stamp {
             // Behind the entries on their way.
             match self.in_flight.back_mut() {
                 Some(last) => last.changes.extend(changes),
-                None if changes.is_empty() && flush.show.is_empty() => {}
-                None => flush.show.push(Show::Changes(changes)),
+                None if changes.is_empty() && flush.view_updates.is_empty() => {}
+                None => flush.view_updates.push(ViewUpdate::Changes(changes)),
             }
         } else {
-            flush.propose = Some(self.propose(now, authors, changes));
+            flush.proposal = Some(self.build_proposal(now, authors, changes));
         }
-        flush.leave = self.outbox.push(self.sequence, send);
-        flush.confirm = self.outbox.ask_confirmation();
-        if !self.is_over() {
-            self.share(now, &mut flush);
-            self.look_at_hash();
+        flush.to_send = self.outbox.push(self.sequence, send);
+        flush.confirm_leadership = self.outbox.start_read_index();
+        if !self.has_panicked() {
+            self.share_state_if_due(now, &mut flush);
+            self.compute_hash_if_due();
         }
-        flush.ask_state = self.asks_state();
+        flush.needs_committed_state = self.take_state_request();
         flush
     }
 
     /// Everything up to the entry with this number is committed.
-    pub fn committed(&mut self, sequence: u64) -> Flush {
-        let mut flush = Flush::default();
+    pub fn on_committed(&mut self, sequence: u64) -> FlushActions {
+        let mut flush = FlushActions::default();
         while let Some(first) = self.in_flight.pop_front_if(|it| it.sequence <= sequence) {
             self.in_flight_bytes -= first.entry.len();
-            flush.show.push(Show::Entry {
+            flush.view_updates.push(ViewUpdate::Entry {
                 entry: first.entry,
                 changes: first.changes,
-                proposed: first.proposed,
+                proposed_at: first.proposed_at,
             });
-            flush.show.extend(first.state.map(Show::Rows));
+            flush
+                .view_updates
+                .extend(first.state.map(ViewUpdate::SharedState));
         }
-        flush.leave = self.outbox.committed(sequence);
-        flush.ask_state = self.asks_state();
+        flush.to_send = self.outbox.on_committed(sequence);
+        flush.needs_committed_state = self.take_state_request();
         flush
     }
 
     /// A confirmation of leadership came back.
-    pub fn confirmed(&mut self, round: Round) -> Flush {
-        Flush {
-            leave: self.outbox.confirmed(round),
-            ..Flush::default()
+    pub fn on_leadership_confirmed(&mut self, round: ReadIndexRound) -> FlushActions {
+        FlushActions {
+            to_send: self.outbox.on_read_index(round),
+            ..FlushActions::default()
         }
     }
 
-    fn propose(
+    fn build_proposal(
         &mut self,
         now: Instant,
         authors: Vec<log::Author>,
         changes: Vec<ViewChange>,
-    ) -> Proposal {
+    ) -> EntryProposal {
         self.sequence += 1;
-        let stamp = self.machine.cluster_time(now);
+        let cluster_time = self.machine.cluster_time(now);
         // The machine's own state moves its clock as every replica will.
-        self.machine.advance(stamp);
-        let head = log::Entry {
+        self.machine.advance_cluster_time(cluster_time);
+        let header = log::Entry {
             decided_term: self.term,
-            cluster_time_ns: stamp.0,
+            cluster_time_ns: cluster_time.0,
             operations: Vec::new(),
-            state_hash: self.hash.take(),
+            state_hash: self.next_entry_hash.take(),
             wall_time: self.wall.as_secs(),
             authors,
         };
         // Behind the operations: the order of fields means nothing to who reads them.
-        let encoded = &mut self.drain.encoded;
-        head.encode(encoded)
+        let encoded = &mut self.pending.encoded;
+        header
+            .encode(encoded)
             .expect("a vector has room for everything");
         // A copy: it waits in the log's tail, whose bounds count what it says, and the room serves the next one.
         let entry = Bytes::copy_from_slice(encoded);
         encoded.clear();
-        encoded.shrink_to(self.limits.bytes);
-        self.entries_unhashed = match head.state_hash {
+        encoded.shrink_to(self.limits.max_entry_bytes);
+        self.entries_since_hash = match header.state_hash {
             Some(_) => 0,
-            None => self.entries_unhashed + 1,
+            None => self.entries_since_hash + 1,
         };
         self.in_flight_bytes += entry.len();
-        self.in_flight.push_back(InFlight {
+        self.in_flight.push_back(InFlightEntry {
             sequence: self.sequence,
-            proposed: now,
+            proposed_at: now,
             entry: entry.clone(),
             changes,
             state: None,
         });
-        Proposal {
+        EntryProposal {
             sequence: self.sequence,
             entry,
         }
     }
 
     // When the rows are to be shared again, if any changed since they were.
-    fn share_at(&self) -> Option<Instant> {
-        let (sequence, at) = self.shared;
-        (sequence != self.sequence).then_some(at + self.limits.share)
+    fn next_share_at(&self) -> Option<Instant> {
+        let (sequence, at) = self.last_shared;
+        (sequence != self.sequence).then_some(at + self.limits.share_interval)
     }
 
     // Lets the committed state and readers hold the rows that the machine holds. Between two
     // drains alone: the state is that after the newest entry.
-    fn share(&mut self, now: Instant, flush: &mut Flush) {
-        if self.share_at().is_none_or(|at| at > now) {
+    fn share_state_if_due(&mut self, now: Instant, flush: &mut FlushActions) {
+        if self.next_share_at().is_none_or(|at| at > now) {
             return;
         }
-        self.shared = (self.sequence, now);
+        self.last_shared = (self.sequence, now);
         // Hashed first: what one copy hashes later, the others would have to copy. Followers hash
         // with the next entry, before much has come together.
-        self.hash = Some(self.machine.state_hash());
+        self.next_entry_hash = Some(self.machine.state_hash());
         let state = Box::new(self.machine.state().clone());
         match self.in_flight.back_mut() {
             Some(last) => last.state = Some(state.clone()),
-            None => flush.show.push(Show::Rows(state.clone())),
+            None => flush
+                .view_updates
+                .push(ViewUpdate::SharedState(state.clone())),
         }
-        flush.share = Some((self.sequence, state));
+        flush.shared_state = Some((self.sequence, state));
     }
 
     // Before the steps of an entry: its hash is that of the state before it.
-    fn look_at_hash(&mut self) {
-        let due = self.entries_unhashed >= self.limits.hash_entries
-            || self.machine.state().unhashed_len() >= self.limits.hash_rows;
-        if due && self.hash.is_none() {
-            self.hash = Some(self.machine.state_hash());
+    fn compute_hash_if_due(&mut self) {
+        let due = self.entries_since_hash >= self.limits.max_unhashed_entries
+            || self.machine.state().unhashed_len() >= self.limits.max_unhashed_records;
+        if due && self.next_entry_hash.is_none() {
+            self.next_entry_hash = Some(self.machine.state_hash());
         }
     }
 
     // The state that the next machine begins with must have everything that the one before it
     // decided.
-    fn asks_state(&mut self) -> bool {
-        let asks = self.health == Health::Over { asked: false } && self.in_flight.is_empty();
-        if asks {
-            self.health = Health::Over { asked: true };
+    fn take_state_request(&mut self) -> bool {
+        let should_request = self.health
+            == MachineHealth::Panicked {
+                state_requested: false,
+            }
+            && self.in_flight.is_empty();
+        if should_request {
+            self.health = MachineHealth::Panicked {
+                state_requested: true,
+            };
         }
-        asks
+        should_request
     }
 }
 
 // Who asked for the operations of one step, whose first has this number in its entry.
-fn author(first: usize, it: Author) -> log::Author {
+fn to_log_author(first_operation: usize, it: OperationAuthor) -> log::Author {
     // An entry has far fewer: each takes some bytes.
-    let number = |at: usize| u32::try_from(at).unwrap_or(u32::MAX);
+    let to_index = |index: usize| u32::try_from(index).unwrap_or(u32::MAX);
     log::Author {
-        from: number(first),
-        to: number(first + it.operations),
+        from: to_index(first_operation),
+        to: to_index(first_operation + it.operation_count),
         principal: it.principal.map(|it| it.to_string()).unwrap_or_default(),
     }
 }

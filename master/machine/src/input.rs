@@ -9,7 +9,7 @@ use core::time::Duration;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tepui_auth::acls::Rules;
+use tepui_auth::acls::Authorizer;
 use tepui_model::call::{Call, Subscribe};
 use tepui_model::id::{AgentId, FrameworkId, Principal, TaskId};
 use tepui_model::link;
@@ -28,7 +28,7 @@ pub struct RequestId(pub u64);
 /// How a scheduler's events travel. An enum from day one, so that the v0 wire can
 /// join without a change of the tables.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Transport {
+pub enum SchedulerTransport {
     /// `/api/v1/scheduler`, RecordIO of JSON.
     V1Json,
     /// `/api/v1/scheduler`, RecordIO of protobuf.
@@ -39,7 +39,7 @@ pub enum Transport {
 
 /// Everything that can happen to the machine.
 #[derive(Clone, Debug)]
-pub enum Input {
+pub enum MasterInput {
     /// Time went on: the shell steps with this when [`next_deadline`](crate::Machine::next_deadline) is due.
     Tick,
     /// A scheduler subscribes (section 2.2).
@@ -55,15 +55,15 @@ pub enum Input {
     /// The reader of a subscription fell behind with its events, or caught up: no offers
     /// are made to the framework meanwhile, so that what waits for it is bounded by what it
     /// has launched. Unknown connections are ignored.
-    SchedulerPace {
+    SchedulerBackpressure {
         /// The connection given at subscription.
         connection: ConnectionId,
         /// Whether it is behind.
-        behind: bool,
+        is_behind: bool,
     },
     /// The reader of a subscription came to [`Message::Turn`](crate::output::Message::Turn): it has
     /// read everything that was sent before. Unknown connections are ignored.
-    SchedulerTurn {
+    SchedulerCaughtUp {
         /// The connection given at subscription.
         connection: ConnectionId,
     },
@@ -100,9 +100,9 @@ pub enum Input {
         connection: ConnectionId,
     },
     /// The file of `--whitelist` changed: host names that may be offered; `None` = all.
-    Whitelist(Option<Vec<String>>),
+    UpdateWhitelist(Option<Vec<String>>),
     /// Who may do what from now on. Who is connected stays so.
-    Rules(Arc<Rules>),
+    UpdateAcls(Arc<Authorizer>),
     /// Panics. Made by a listener only when the master was started for a test of
     /// the shell's recovery (`--inject_panics`); never otherwise.
     InjectPanic {
@@ -120,7 +120,7 @@ pub struct SubscribeInput {
     /// `Mesos-Stream-Id` that the shell drew for this subscription.
     pub stream_id: Arc<str>,
     /// How the events travel.
-    pub transport: Transport,
+    pub transport: SchedulerTransport,
     /// Who authenticated, if anybody.
     pub principal: Option<Principal>,
     /// The call, valid as far as section 2.1 item 6 goes.
@@ -152,16 +152,16 @@ pub struct SchedulerCall {
     /// The call. `Call::Subscribe` here is refused (400).
     pub call: Call,
     /// The whole call, but for an ACCEPT that was cut up, see [`slices`](crate::slices).
-    pub slice: Slice,
+    pub batch: AcceptBatch,
 }
 
 /// Which part of a call this is.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
-pub struct Slice {
+pub struct AcceptBatch {
     /// There is one before it.
-    pub follows: bool,
+    pub has_previous: bool,
     /// There is one behind it.
-    pub goes_on: bool,
+    pub has_next: bool,
 }
 
 /// A request to the state service. Sizes and names were checked by the shell.
@@ -177,7 +177,7 @@ pub struct StateInput {
 
 /// What must be there for a commit to happen.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Condition {
+pub struct VersionCondition {
     /// Of a variable.
     pub name: Arc<str>,
     /// Its version; 0 = there must be none.
@@ -186,7 +186,7 @@ pub struct Condition {
 
 /// What a commit does to one variable.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Write {
+pub enum VariableWrite {
     /// Sets it.
     Set {
         /// Its name.
@@ -203,22 +203,22 @@ pub enum Write {
     },
 }
 
-impl Write {
+impl VariableWrite {
     /// Of the variable.
     pub fn name(&self) -> &Arc<str> {
         match self {
-            Write::Set { name, .. } | Write::Expunge { name } => name,
+            VariableWrite::Set { name, .. } | VariableWrite::Expunge { name } => name,
         }
     }
 }
 
 /// The client's name for a write, so that it can be sent again.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub struct WriteMark {
+pub struct IdempotencyKey {
     /// Drawn anew for every write; empty = it is not sent again.
     pub id: Bytes,
     /// It was sent before, and may have taken effect.
-    pub repeated: bool,
+    pub is_retry: bool,
     /// A revision of the account that the client knew before it sent it first.
     pub seen_revision: u64,
 }
@@ -243,18 +243,18 @@ pub enum StateRequest {
     /// Sets and removes variables, all of them or none, in one revision.
     Commit {
         /// What must be there; all of it.
-        conditions: Vec<Condition>,
+        conditions: Vec<VersionCondition>,
         /// What shall be; each name at most once.
-        writes: Vec<Write>,
+        writes: Vec<VariableWrite>,
         /// The client's name for the write.
-        mark: WriteMark,
+        idempotency_key: IdempotencyKey,
     },
     /// A new lease; its id is the revision of the answer.
     GrantLease {
         /// How long it lives without renewal.
         ttl: Duration,
         /// The client's name for the write.
-        mark: WriteMark,
+        idempotency_key: IdempotencyKey,
     },
     /// The lease lives for its whole time again.
     RenewLease {
@@ -266,7 +266,7 @@ pub enum StateRequest {
         /// Which.
         lease_id: u64,
         /// The client's name for the write.
-        mark: WriteMark,
+        idempotency_key: IdempotencyKey,
     },
 }
 
@@ -278,7 +278,7 @@ pub struct OperatorInput {
     /// Who authenticated, if anybody.
     pub principal: Option<Principal>,
     /// This master asks for itself, and needs nobody's permission.
-    pub is_own: bool,
+    pub is_internal: bool,
     /// What is asked.
     pub request: OperatorRequest,
 }

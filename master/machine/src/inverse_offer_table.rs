@@ -9,18 +9,18 @@ use tepui_model::wire;
 
 /// All inverse offers. Their ids are numbered together with the offers'.
 #[derive(Debug, Default)]
-pub(crate) struct InverseOffers {
+pub(crate) struct InverseOfferTable {
     by_number: BTreeMap<u64, (AgentId, FrameworkId)>,
     by_pair: BTreeMap<(AgentId, FrameworkId), u64>,
     // After an answer: not before. Dropped by REVIVE and with the agent.
     filters: BTreeMap<(AgentId, FrameworkId), Instant>,
     /// Agents that an operator deactivated or drains, and since when.
-    pub(crate) withdrawn: BTreeMap<AgentId, wire::TimeInfo>,
+    pub(crate) deactivated_since: BTreeMap<AgentId, wire::TimeInfo>,
     /// Of the schedule, by machine, with the place of their window in it.
-    pub(crate) windows: BTreeMap<(String, String), (usize, wire::Unavailability)>,
+    pub(crate) maintenance_windows: BTreeMap<(String, String), (usize, wire::Unavailability)>,
 }
 
-impl InverseOffers {
+impl InverseOfferTable {
     pub(crate) fn get(&self, number: u64) -> Option<&(AgentId, FrameworkId)> {
         self.by_number.get(&number)
     }
@@ -51,18 +51,26 @@ impl InverseOffers {
     }
 
     /// The pair was answered: none is made again before `until`.
-    pub(crate) fn filter(&mut self, agent_id: AgentId, framework_id: FrameworkId, until: Instant) {
+    pub(crate) fn add_filter(
+        &mut self,
+        agent_id: AgentId,
+        framework_id: FrameworkId,
+        until: Instant,
+    ) {
         self.filters.insert((agent_id, framework_id), until);
     }
 
     /// REVIVE and disconnection drop a framework's filters.
-    pub(crate) fn drop_filters_of(&mut self, framework_id: &FrameworkId) {
+    pub(crate) fn clear_framework_filters(&mut self, framework_id: &FrameworkId) {
         self.filters
             .retain(|(_, framework), _| framework != framework_id);
     }
 
     /// Numbers of the agent's inverse offers; its filters are dropped.
-    pub(crate) fn take_agent(&mut self, agent_id: &AgentId) -> BTreeSet<u64> {
+    pub(crate) fn clear_agent_filters_and_list_offers(
+        &mut self,
+        agent_id: &AgentId,
+    ) -> BTreeSet<u64> {
         let first = (agent_id.clone(), FrameworkId::from(""));
         let filtered = self.filters.range(first.clone()..).map(|(pair, _)| pair);
         let filtered = filtered.take_while(|(agent, _)| agent == agent_id);
@@ -75,7 +83,7 @@ impl InverseOffers {
     }
 
     /// Numbers of the framework's inverse offers.
-    pub(crate) fn of_framework(&self, framework_id: &FrameworkId) -> BTreeSet<u64> {
+    pub(crate) fn numbers_for_framework(&self, framework_id: &FrameworkId) -> BTreeSet<u64> {
         self.by_number
             .iter()
             .filter(|(_, (_, framework))| framework == framework_id)
@@ -89,7 +97,7 @@ impl InverseOffers {
     }
 
     /// Forgets filters that are over.
-    pub(crate) fn expire(&mut self, now: Instant) -> bool {
+    pub(crate) fn expire_filters(&mut self, now: Instant) -> bool {
         let before = self.filters.len();
         self.filters.retain(|_, until| *until > now);
         before != self.filters.len()

@@ -15,36 +15,38 @@ impl Machine {
     /// KILL. The intent is a fact of the log: it reaches the agent now or when it comes
     /// back. A task that is not active is reconciled instead; one on another agent than
     /// said is left alone.
-    pub(crate) fn kill(
+    pub(crate) fn handle_kill(
         &mut self,
         framework_id: &FrameworkId,
         task_id: &TaskId,
         agent_id: Option<&AgentId>,
         policy: Option<&wire::KillPolicy>,
     ) {
-        self.counters.add(Counter::MessagesKillTask);
-        let Some(row) = self
+        self.counters.increment(Counter::MessagesKillTask);
+        let Some(record) = self
             .state
             .task(framework_id, task_id)
-            .filter(|row| !row.unreachable)
+            .filter(|record| !record.unreachable)
             .cloned()
         else {
             self.reconcile_task(framework_id, task_id, agent_id);
             return;
         };
-        if agent_id.is_some_and(|agent_id| *agent_id != row.agent_id) || is_terminal(row.state) {
+        if agent_id.is_some_and(|agent_id| *agent_id != record.agent_id)
+            || is_terminal(record.state)
+        {
             return;
         }
-        let agent_id = row.agent_id.clone();
+        let agent_id = record.agent_id.clone();
         let payload = policy
             .map(|policy| Bytes::from(policy.encode_to_vec()))
             .unwrap_or_default();
-        self.order_kill(framework_id, task_id, &agent_id, payload);
+        self.issue_kill_command(framework_id, task_id, &agent_id, payload);
     }
 
     /// Logs and sends the kill; one that waits unconfirmed with the same policy is sent
     /// again, so that repetitions do not fill the log.
-    pub(crate) fn order_kill(
+    pub(crate) fn issue_kill_command(
         &mut self,
         framework_id: &FrameworkId,
         task_id: &TaskId,
@@ -56,22 +58,22 @@ impl Machine {
             task_id: task_id.as_str().to_owned(),
             kill_policy_payload,
         });
-        if let Some(waiting) = self.state.pending_command(agent_id, &kill) {
-            self.send_agent(agent_id, ToAgent::Command(waiting.decode()));
+        if let Some(pending) = self.state.pending_command(agent_id, &kill) {
+            self.send_to_agent(agent_id, ToAgent::Command(pending.decode()));
             return;
         }
-        let command = self.command(agent_id, kill);
-        self.log(Kind::KillTask(Box::new(log::KillTask {
+        let command = self.next_command(agent_id, kill);
+        self.log_operation(Kind::KillTask(Box::new(log::KillTask {
             framework_id: framework_id.as_str().to_owned(),
             task_id: task_id.as_str().to_owned(),
             command: Some(command.clone()),
         })));
-        self.send_agent(agent_id, ToAgent::Command(command));
+        self.send_to_agent(agent_id, ToAgent::Command(command));
     }
 
     /// SHUTDOWN of an executor: no acknowledgement, nothing for unknown ones. A command
     /// task is an executor of its own, named like the task.
-    pub(crate) fn shutdown_executor(
+    pub(crate) fn handle_shutdown_executor(
         &mut self,
         framework_id: &FrameworkId,
         agent_id: &AgentId,
@@ -79,10 +81,12 @@ impl Machine {
     ) {
         let executor = self.state.executor(framework_id, agent_id, executor_id);
         let task = self.state.task(framework_id, &executor_id.as_str().into());
-        let runs = task.is_some_and(|row| {
-            row.agent_id == *agent_id && row.executor_id().is_empty() && !is_terminal(row.state)
+        let is_running_command_task = task.is_some_and(|record| {
+            record.agent_id == *agent_id
+                && record.executor_id().is_empty()
+                && !is_terminal(record.state)
         });
-        if executor.is_none() && !runs {
+        if executor.is_none() && !is_running_command_task {
             return;
         }
         let shutdown = log::command::Kind::ShutdownExecutor(log::ShutdownExecutor {
@@ -90,7 +94,7 @@ impl Machine {
             executor_id: executor_id.as_str().to_owned(),
         });
         if self.state.pending_command(agent_id, &shutdown).is_none() {
-            self.order(agent_id, shutdown);
+            self.issue_command(agent_id, shutdown);
         }
     }
 }

@@ -20,38 +20,41 @@ use tepui_model::wire::TaskState;
 use tepui_model::wire::offer::operation::Type;
 use tepui_model::wire::task_status::Reason;
 
-use crate::accept::Accepting;
-use crate::agent_table::Capabilities;
+use crate::accept::AcceptContext;
+use crate::agent_table::AgentFeatures;
 use crate::counters::Counter;
 use crate::machine::Machine;
 use crate::statuses::is_terminal;
 
 /// A task whose description has more bytes is launched only when not too much has ended that nobody has acknowledged.
-const LONG_DESCRIPTION: usize = 32 << 10;
+const LARGE_TASK_INFO_BYTES: usize = 32 << 10;
 /// Bytes of the descriptions of a framework's tasks of that kind.
-const MAX_UNACKNOWLEDGED: usize = 256 << 20;
+const MAX_UNACKNOWLEDGED_BYTES: usize = 256 << 20;
 
 impl Machine {
     /// Each task on its own: one that fails does not touch the others.
-    pub(crate) fn launch_tasks(&mut self, accepting: &mut Accepting, operation: &OfferOperation) {
+    pub(crate) fn launch_tasks(&mut self, accept: &mut AcceptContext, operation: &OfferOperation) {
         let OperationKind::Launch { tasks } = &operation.kind else {
             return;
         };
-        if tasks.iter().any(|it| it.payload.len() > LONG_DESCRIPTION) {
-            self.look_at_unacknowledged(&accepting.framework_id);
+        if tasks
+            .iter()
+            .any(|it| it.payload.len() > LARGE_TASK_INFO_BYTES)
+        {
+            self.recount_unacknowledged_bytes(&accept.framework_id);
         }
         for task in tasks {
-            let checked = match self.authorize_task(accepting, task, None) {
+            let validated = match self.authorize_task(accept, task, None) {
                 Ok(()) => self
-                    .check_task(accepting, task)
+                    .validate_task(accept, task)
                     .map_err(|message| (Reason::TaskInvalid, message)),
                 Err(message) => Err((Reason::TaskUnauthorized, message)),
             };
-            match checked {
-                Ok(executor) => self.launch_task(accepting, task, executor),
+            match validated {
+                Ok(executor) => self.launch_task(accept, task, executor),
                 Err((reason, message)) => {
-                    let framework_id = accepting.framework_id.clone();
-                    self.refuse_task(
+                    let framework_id = accept.framework_id.clone();
+                    self.reject_task(
                         &framework_id,
                         task.task_id.as_str(),
                         task.agent_id.as_str(),
@@ -65,25 +68,25 @@ impl Machine {
     }
 
     /// All tasks or none.
-    pub(crate) fn launch_group(&mut self, accepting: &mut Accepting, operation: &OfferOperation) {
+    pub(crate) fn launch_group(&mut self, accept: &mut AcceptContext, operation: &OfferOperation) {
         let OperationKind::LaunchGroup { executor, tasks } = &operation.kind else {
             return;
         };
-        if tasks.iter().map(|it| it.payload.len()).sum::<usize>() > LONG_DESCRIPTION {
-            self.look_at_unacknowledged(&accepting.framework_id);
+        if tasks.iter().map(|it| it.payload.len()).sum::<usize>() > LARGE_TASK_INFO_BYTES {
+            self.recount_unacknowledged_bytes(&accept.framework_id);
         }
         let permitted = tasks
             .iter()
-            .try_for_each(|task| self.authorize_task(accepting, task, Some(executor)));
-        let checked = match permitted {
+            .try_for_each(|task| self.authorize_task(accept, task, Some(executor)));
+        let validated = match permitted {
             Ok(()) => self
-                .check_group(accepting, executor, tasks)
+                .validate_task_group(accept, executor, tasks)
                 .map_err(|message| (Reason::TaskGroupInvalid, message)),
             Err(message) => Err((Reason::TaskGroupUnauthorized, message)),
         };
-        if let Err((reason, message)) = checked {
-            let framework_id = accepting.framework_id.clone();
-            self.refuse_launch(
+        if let Err((reason, message)) = validated {
+            let framework_id = accept.framework_id.clone();
+            self.reject_launch(
                 &framework_id,
                 operation,
                 TaskState::TaskError,
@@ -92,80 +95,82 @@ impl Machine {
             );
             return;
         }
-        self.count_operation(&accepting.framework_id, Type::LaunchGroup);
+        self.count_operation(&accept.framework_id, Type::LaunchGroup);
         let executor = Arc::clone(executor);
-        let new = self.is_new_executor(accepting, &executor);
+        let is_new_executor = self.is_new_executor(accept, &executor);
         let mut runs = Vec::with_capacity(tasks.len());
-        let mut rows = Vec::with_capacity(tasks.len());
-        let mut executor_row = None;
-        if new {
-            take(accepting, &executor.resources);
-            executor_row = Some(self.executor_row(accepting, &executor));
+        let mut records = Vec::with_capacity(tasks.len());
+        let mut executor_record = None;
+        if is_new_executor {
+            consume_resources(accept, &executor.resources);
+            executor_record = Some(self.build_executor_record(accept, &executor));
         }
         for (index, task) in tasks.iter().enumerate() {
             let container_id = match executor.kind {
                 // Within the executor's.
-                ExecutorKind::Default => self.ids.uuid().to_string(),
-                _ => self.container_under(accepting, &executor, executor_row.as_ref()),
+                ExecutorKind::Default => self.ids.next_uuid().to_string(),
+                _ => self.executor_container_id(accept, &executor, executor_record.as_ref()),
             };
-            take(accepting, &task.resources);
+            consume_resources(accept, &task.resources);
             // It may be a thousand times as long as a task: the first one says it for all.
-            let under = (index == 0).then_some((&*executor, new));
-            runs.push(self.run_task(accepting, task, under, &container_id));
-            rows.push(self.task_row(accepting, task, Some(&executor), container_id));
+            let task_executor = (index == 0).then_some((&*executor, is_new_executor));
+            runs.push(self.build_run_task(accept, task, task_executor, &container_id));
+            records.push(self.build_task_record(accept, task, Some(&executor), container_id));
         }
         let group = log::RunTaskGroup {
-            framework_id: accepting.framework_id.as_str().to_owned(),
+            framework_id: accept.framework_id.as_str().to_owned(),
             tasks: runs,
         };
-        let command = self.command(&accepting.agent_id, log::command::Kind::RunTaskGroup(group));
+        let command = self.next_command(&accept.agent_id, log::command::Kind::RunTaskGroup(group));
         // The command rides on the first fact; the others make the rows.
-        let mut first = Some((executor_row, command.clone()));
-        for row in rows {
+        let mut first = Some((executor_record, command.clone()));
+        for record in records {
             let (executor, command) = match first.take() {
                 Some((executor, command)) => (executor, Some(command)),
                 None => (None, None),
             };
-            self.counters.add(Counter::TasksLaunched);
-            self.log(Kind::LaunchTask(Box::new(log::LaunchTask {
-                task: Some(row),
+            self.counters.increment(Counter::TasksLaunched);
+            self.log_operation(Kind::LaunchTask(Box::new(log::LaunchTask {
+                task: Some(record),
                 executor,
                 command,
             })));
         }
-        self.send_agent(&accepting.agent_id, ToAgent::Command(command));
+        self.send_to_agent(&accept.agent_id, ToAgent::Command(command));
     }
 
     fn launch_task(
         &mut self,
-        accepting: &mut Accepting,
+        accept: &mut AcceptContext,
         task: &TaskInfo,
         executor: Option<ExecutorInfo>,
     ) {
-        take(accepting, &task.resources);
-        let mut executor_row = None;
+        consume_resources(accept, &task.resources);
+        let mut executor_record = None;
         if let Some(executor) = &executor
-            && self.is_new_executor(accepting, executor)
+            && self.is_new_executor(accept, executor)
         {
-            take(accepting, &executor.resources);
-            executor_row = Some(self.executor_row(accepting, executor));
+            consume_resources(accept, &executor.resources);
+            executor_record = Some(self.build_executor_record(accept, executor));
         }
         let container_id = match &executor {
-            None => self.ids.uuid().to_string(),
-            Some(executor) => self.container_under(accepting, executor, executor_row.as_ref()),
+            None => self.ids.next_uuid().to_string(),
+            Some(executor) => {
+                self.executor_container_id(accept, executor, executor_record.as_ref())
+            }
         };
-        let under = executor.as_ref().map(|it| (it, executor_row.is_some()));
-        let run = self.run_task(accepting, task, under, &container_id);
-        let row = self.task_row(accepting, task, executor.as_ref(), container_id);
-        let command = self.command(&accepting.agent_id, log::command::Kind::RunTask(run));
-        self.counters.add(Counter::TasksLaunched);
-        self.count_operation(&accepting.framework_id, Type::Launch);
-        self.log(Kind::LaunchTask(Box::new(log::LaunchTask {
-            task: Some(row),
-            executor: executor_row,
+        let task_executor = executor.as_ref().map(|it| (it, executor_record.is_some()));
+        let run = self.build_run_task(accept, task, task_executor, &container_id);
+        let record = self.build_task_record(accept, task, executor.as_ref(), container_id);
+        let command = self.next_command(&accept.agent_id, log::command::Kind::RunTask(run));
+        self.counters.increment(Counter::TasksLaunched);
+        self.count_operation(&accept.framework_id, Type::Launch);
+        self.log_operation(Kind::LaunchTask(Box::new(log::LaunchTask {
+            task: Some(record),
+            executor: executor_record,
             command: Some(command.clone()),
         })));
-        self.send_agent(&accepting.agent_id, ToAgent::Command(command));
+        self.send_to_agent(&accept.agent_id, ToAgent::Command(command));
     }
 
     // ------------------------------------------------------------ checks
@@ -173,34 +178,34 @@ impl Machine {
     /// Comes before everything else that may be wrong about a task.
     fn authorize_task(
         &mut self,
-        accepting: &Accepting,
+        accept: &AcceptContext,
         task: &TaskInfo,
         executor: Option<&ExecutorInfo>,
     ) -> Result<(), String> {
-        let framework_id = &accepting.framework_id;
-        let permitted = self.permit_task(framework_id, task, executor);
-        permitted.map_err(|why| {
-            let what = format!("LAUNCH of task '{}'", task.task_id);
-            self.denied_to(framework_id, &what, why)
+        let framework_id = &accept.framework_id;
+        let permitted = self.check_task_permissions(framework_id, task, executor);
+        permitted.map_err(|reason| {
+            let action = format!("LAUNCH of task '{}'", task.task_id);
+            self.record_denial(framework_id, &action, reason)
         })
     }
 
     /// Section 4.3. Returns the executor that runs it, its framework's id filled in.
-    fn check_task(
+    fn validate_task(
         &self,
-        accepting: &Accepting,
+        accept: &AcceptContext,
         task: &TaskInfo,
     ) -> Result<Option<ExecutorInfo>, String> {
         let message = |rejection: validation::Rejection| rejection.message;
-        let context = self.task_context(accepting);
+        let context = self.task_context(accept);
         validation::task_id(task).map_err(message)?;
-        self.check_unused_id(accepting, task)?;
+        self.validate_unique_task_id(accept, task)?;
         validation::task(task, &context).map_err(message)?;
-        self.check_unacknowledged(accepting, task.payload.len())?;
+        self.check_unacknowledged_limit(accept, task.payload.len())?;
         let executor = task
             .executor
             .as_ref()
-            .map(|executor| executor.with_framework_id(&accepting.framework_id));
+            .map(|executor| executor.with_framework_id(&accept.framework_id));
         match &executor {
             None => validation::launch(task, &context).map_err(message)?,
             Some(executor) => {
@@ -211,43 +216,47 @@ impl Machine {
                 validation::launch(&task, &context).map_err(message)?;
             }
         }
-        if executor.is_some() && !self.capabilities(accepting).custom_executor {
+        if executor.is_some() && !self.agent_features(accept).custom_executor {
             return Err(format!(
                 "Task '{}' names an executor of its own, which agent '{}' cannot run yet: use a command task",
-                task.task_id, accepting.agent_id
+                task.task_id, accept.agent_id
             ));
         }
-        let mut wanted = task.resources.clone();
+        let mut required = task.resources.clone();
         if let Some(executor) = &executor {
-            self.check_same_executor(accepting, executor)?;
-            if self.is_new_executor(accepting, executor) {
-                wanted.add(&executor.resources);
+            self.validate_executor_compatible(accept, executor)?;
+            if self.is_new_executor(accept, executor) {
+                required.add(&executor.resources);
             }
         }
-        check_pool(accepting, &wanted)?;
+        check_resources_available(accept, &required)?;
         Ok(executor)
     }
 
-    fn task_context<'a>(&self, accepting: &'a Accepting) -> TaskContext<'a> {
+    fn task_context<'a>(&self, accept: &'a AcceptContext) -> TaskContext<'a> {
         TaskContext {
-            framework_id: &accepting.framework_id,
-            agent_id: &accepting.agent_id,
-            agent_capabilities: self.capabilities(accepting).mesos,
+            framework_id: &accept.framework_id,
+            agent_id: &accept.agent_id,
+            agent_capabilities: self.agent_features(accept).mesos,
         }
     }
 
-    fn capabilities(&self, accepting: &Accepting) -> Capabilities {
+    fn agent_features(&self, accept: &AcceptContext) -> AgentFeatures {
         self.agents
-            .get(&accepting.agent_id)
-            .map(|link| link.capabilities)
+            .get(&accept.agent_id)
+            .map(|agent| agent.capabilities)
             .unwrap_or_default()
     }
 
     /// Item 2: unreachable tasks keep their ids, completed ones do not.
-    fn check_unused_id(&self, accepting: &Accepting, task: &TaskInfo) -> Result<(), String> {
+    fn validate_unique_task_id(
+        &self,
+        accept: &AcceptContext,
+        task: &TaskInfo,
+    ) -> Result<(), String> {
         if self
             .state
-            .task(&accepting.framework_id, &task.task_id)
+            .task(&accept.framework_id, &task.task_id)
             .is_some()
         {
             return Err(format!(
@@ -260,10 +269,10 @@ impl Machine {
 
     /// Adds up the descriptions of tasks that have ended and are not acknowledged. There may be a hundred thousand, so
     /// that is done once in a while.
-    fn look_at_unacknowledged(&mut self, framework_id: &FrameworkId) {
+    fn recount_unacknowledged_bytes(&mut self, framework_id: &FrameworkId) {
         if !self
             .frameworks
-            .is_unacknowledged_due(framework_id, self.now)
+            .is_unacknowledged_recount_due(framework_id, self.now)
         {
             return;
         }
@@ -271,33 +280,37 @@ impl Machine {
         let ended = tasks.filter(|(_, it)| is_terminal(it.state) && !it.unreachable);
         let bytes = ended.map(|(_, it)| it.info_payload().len()).sum();
         self.frameworks
-            .set_unacknowledged(framework_id, self.now, bytes);
+            .set_unacknowledged_bytes(framework_id, self.now, bytes);
     }
 
     /// Tasks that have ended take no resources, and stay until their framework has acknowledged that: those with long
     /// descriptions would fill the masters' memory.
-    fn check_unacknowledged(&self, accepting: &Accepting, new: usize) -> Result<(), String> {
-        if new <= LONG_DESCRIPTION {
+    fn check_unacknowledged_limit(
+        &self,
+        accept: &AcceptContext,
+        task_info_bytes: usize,
+    ) -> Result<(), String> {
+        if task_info_bytes <= LARGE_TASK_INFO_BYTES {
             return Ok(());
         }
-        let bytes = self.frameworks.unacknowledged(&accepting.framework_id);
-        match bytes > MAX_UNACKNOWLEDGED {
+        let bytes = self.frameworks.unacknowledged_bytes(&accept.framework_id);
+        match bytes > MAX_UNACKNOWLEDGED_BYTES {
             true => Err(format!(
                 "Tasks that have ended have descriptions of {bytes} bytes together; expected at most \
-                 {MAX_UNACKNOWLEDGED}: acknowledge their last updates"
+                 {MAX_UNACKNOWLEDGED_BYTES}: acknowledge their last updates"
             )),
             false => Ok(()),
         }
     }
 
-    fn check_same_executor(
+    fn validate_executor_compatible(
         &self,
-        accepting: &Accepting,
+        accept: &AcceptContext,
         executor: &ExecutorInfo,
     ) -> Result<(), String> {
         let known = self.state.executor(
-            &accepting.framework_id,
-            &accepting.agent_id,
+            &accept.framework_id,
+            &accept.agent_id,
             &executor.executor_id,
         );
         if let Some(known) = known {
@@ -305,7 +318,7 @@ impl Machine {
             if !known.is_same_executor(executor) {
                 return Err(format!(
                     "ExecutorInfo is not compatible with that of executor '{}' on agent '{}'",
-                    executor.executor_id, accepting.agent_id
+                    executor.executor_id, accept.agent_id
                 ));
             }
         }
@@ -313,46 +326,46 @@ impl Machine {
     }
 
     /// Section 4.4.
-    fn check_group(
+    fn validate_task_group(
         &self,
-        accepting: &Accepting,
+        accept: &AcceptContext,
         executor: &ExecutorInfo,
         tasks: &[Arc<TaskInfo>],
     ) -> Result<(), String> {
-        validation::group(executor, tasks, &self.task_context(accepting))
+        validation::group(executor, tasks, &self.task_context(accept))
             .map_err(|rejection| rejection.message)?;
-        let able = match executor.kind {
-            ExecutorKind::Default => self.capabilities(accepting).task_group,
+        let is_supported = match executor.kind {
+            ExecutorKind::Default => self.agent_features(accept).task_group,
             ExecutorKind::Custom | ExecutorKind::Unset => {
-                self.capabilities(accepting).custom_executor
+                self.agent_features(accept).custom_executor
             }
         };
-        if !able {
+        if !is_supported {
             return Err(format!(
                 "Agent '{}' cannot run task groups yet: launch command tasks",
-                accepting.agent_id
+                accept.agent_id
             ));
         }
         let bytes = tasks.iter().map(|it| it.payload.len());
-        self.check_unacknowledged(accepting, bytes.sum())?;
-        let mut wanted = Resources::default();
+        self.check_unacknowledged_limit(accept, bytes.sum())?;
+        let mut required = Resources::default();
         for task in tasks {
-            self.check_unused_id(accepting, task)?;
-            wanted.add(&task.resources);
+            self.validate_unique_task_id(accept, task)?;
+            required.add(&task.resources);
         }
-        self.check_same_executor(accepting, executor)?;
-        if self.is_new_executor(accepting, executor) {
-            wanted.add(&executor.resources);
+        self.validate_executor_compatible(accept, executor)?;
+        if self.is_new_executor(accept, executor) {
+            required.add(&executor.resources);
         }
-        check_pool(accepting, &wanted)?;
+        check_resources_available(accept, &required)?;
         Ok(())
     }
 
-    fn is_new_executor(&self, accepting: &Accepting, executor: &ExecutorInfo) -> bool {
+    fn is_new_executor(&self, accept: &AcceptContext, executor: &ExecutorInfo) -> bool {
         self.state
             .executor(
-                &accepting.framework_id,
-                &accepting.agent_id,
+                &accept.framework_id,
+                &accept.agent_id,
                 &executor.executor_id,
             )
             .is_none()
@@ -361,26 +374,26 @@ impl Machine {
     // ------------------------------------------------------------ rows and commands
 
     /// The container of an executor, which is that of all its tasks.
-    fn container_under(
+    fn executor_container_id(
         &self,
-        accepting: &Accepting,
+        accept: &AcceptContext,
         executor: &ExecutorInfo,
-        new: Option<&log::Executor>,
+        new_executor: Option<&log::Executor>,
     ) -> String {
-        let (framework_id, agent_id) = (&accepting.framework_id, &accepting.agent_id);
+        let (framework_id, agent_id) = (&accept.framework_id, &accept.agent_id);
         let known = self
             .state
             .executor(framework_id, agent_id, &executor.executor_id);
-        let id = new
+        let id = new_executor
             .map(|it| &it.container_id)
             .or(known.map(|it| &it.container_id));
         id.cloned().unwrap_or_default()
     }
 
     /// `executor` is the one that runs the task, and whether it is new; of a group its first task names it.
-    fn run_task(
+    fn build_run_task(
         &self,
-        accepting: &Accepting,
+        accept: &AcceptContext,
         task: &TaskInfo,
         executor: Option<(&ExecutorInfo, bool)>,
         container_id: &str,
@@ -388,7 +401,7 @@ impl Machine {
         let executor_runs = executor.is_some_and(|(_, is_new)| !is_new);
         let executor = executor.map(|(it, _)| it);
         log::RunTask {
-            framework_id: accepting.framework_id.as_str().to_owned(),
+            framework_id: accept.framework_id.as_str().to_owned(),
             // Told when it is sent: the log would hold it once for each task.
             framework_info_payload: Bytes::new(),
             task_info_payload: task.payload.clone(),
@@ -405,24 +418,24 @@ impl Machine {
         }
     }
 
-    fn task_row(
+    fn build_task_record(
         &self,
-        accepting: &Accepting,
+        accept: &AcceptContext,
         task: &TaskInfo,
         executor: Option<&ExecutorInfo>,
         container_id: String,
     ) -> log::Task {
         log::Task {
-            framework_id: accepting.framework_id.as_str().to_owned(),
+            framework_id: accept.framework_id.as_str().to_owned(),
             task_id: task.task_id.as_str().to_owned(),
-            agent_id: accepting.agent_id.as_str().to_owned(),
+            agent_id: accept.agent_id.as_str().to_owned(),
             executor_id: executor
                 .map(|it| it.executor_id.as_str().to_owned())
                 .unwrap_or_default(),
             container_id,
             task_info_payload: task.payload.clone(),
             resources: task.resources.to_wire(),
-            role: accepting.role.as_str().to_owned(),
+            role: accept.role.as_str().to_owned(),
             state: TaskState::TaskStaging as i32,
             wall_launched: self.wall.as_secs(),
             name: task.name.clone(),
@@ -430,19 +443,23 @@ impl Machine {
         }
     }
 
-    fn executor_row(&mut self, accepting: &Accepting, executor: &ExecutorInfo) -> log::Executor {
+    fn build_executor_record(
+        &mut self,
+        accept: &AcceptContext,
+        executor: &ExecutorInfo,
+    ) -> log::Executor {
         log::Executor {
-            framework_id: accepting.framework_id.as_str().to_owned(),
-            agent_id: accepting.agent_id.as_str().to_owned(),
+            framework_id: accept.framework_id.as_str().to_owned(),
+            agent_id: accept.agent_id.as_str().to_owned(),
             executor_id: executor.executor_id.as_str().to_owned(),
             executor_info_payload: executor.payload.clone(),
             resources: executor.resources.to_wire(),
-            container_id: self.ids.uuid().to_string(),
+            container_id: self.ids.next_uuid().to_string(),
         }
     }
 
     /// Tasks and executors of the agent use one of the volumes.
-    pub(crate) fn is_volume_used(
+    pub(crate) fn find_volume_user(
         &self,
         agent_id: &AgentId,
         volumes: &Resources,
@@ -471,23 +488,23 @@ impl Machine {
 
 /// What is wanted is still in the pool; a shared volume stays there however often it is
 /// used.
-fn check_pool(accepting: &Accepting, wanted: &Resources) -> Result<(), String> {
-    let shared_there = wanted
+fn check_resources_available(accept: &AcceptContext, required: &Resources) -> Result<(), String> {
+    let has_shared_volumes = required
         .shared()
         .iter()
-        .all(|volume| accepting.pool.contains_resource(volume));
-    if shared_there && accepting.pool.contains(&wanted.non_shared()) {
+        .all(|volume| accept.pool.contains_resource(volume));
+    if has_shared_volumes && accept.pool.contains(&required.non_shared()) {
         return Ok(());
     }
-    let told = |it: &Resources| truncate::begin(it, truncate::MAX_LIST);
+    let display = |it: &Resources| truncate::truncate_display(it, truncate::MAX_LIST);
     Err(format!(
         "Task uses more resources {} than available {}",
-        told(wanted),
-        told(&accepting.pool)
+        display(required),
+        display(&accept.pool)
     ))
 }
 
-fn take(accepting: &mut Accepting, resources: &Resources) {
-    accepting.pool.saturating_sub(&resources.non_shared());
-    accepting.shared_used.add(&resources.shared());
+fn consume_resources(accept: &mut AcceptContext, resources: &Resources) {
+    accept.pool.saturating_sub(&resources.non_shared());
+    accept.shared_volume_uses.add(&resources.shared());
 }

@@ -9,11 +9,11 @@ use crate::timers::Timers;
 
 /// Deadlines of all leases. They are not replicated: the next leader begins them anew.
 #[derive(Debug)]
-pub(crate) struct Leases(Timers<(Owner, u64)>);
+pub(crate) struct LeaseTimers(Timers<(Owner, u64)>);
 
-impl Leases {
-    pub(crate) fn new() -> Leases {
-        Leases(Timers::new())
+impl LeaseTimers {
+    pub(crate) fn new() -> LeaseTimers {
+        LeaseTimers(Timers::new())
     }
 
     /// The lease lives for its whole time from now on.
@@ -22,23 +22,23 @@ impl Leases {
         self.0.set(key, now + Duration::from_nanos(lease.ttl_ns));
     }
 
-    pub(crate) fn forget(&mut self, owner: &Owner, lease_id: u64) {
+    pub(crate) fn remove(&mut self, owner: &Owner, lease_id: u64) {
         self.0.clear(&(owner.clone(), lease_id));
     }
 
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
-        self.0.next()
+        self.0.next_deadline()
     }
 
     /// Takes one that has run out.
-    pub(crate) fn pop_due(&mut self, now: Instant) -> Option<(Owner, u64)> {
+    pub(crate) fn pop_expired(&mut self, now: Instant) -> Option<(Owner, u64)> {
         self.0.pop_due(now)
     }
 
-    pub(crate) fn check_invariants(&self, known: impl Iterator<Item = (Owner, u64)>) {
+    pub(crate) fn check_invariants(&self, leases: impl Iterator<Item = (Owner, u64)>) {
         self.0.check_invariants();
         let mut count = 0;
-        for lease in known {
+        for lease in leases {
             assert!(
                 self.0.get(&lease).is_some(),
                 "{lease:?} would live for ever"

@@ -12,11 +12,11 @@ use tepui_model::wire::{self, TaskState};
 
 use crate::counters::Counter;
 use crate::machine::{Machine, holds_resources};
-use crate::statuses::{Verdict, is_terminal};
+use crate::statuses::{MasterStatus, is_terminal};
 
 /// What a master's verdict does to the task's row.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Fate {
+pub(crate) enum TaskDisposition {
     /// It goes to the unreachable list and may come back.
     Unreachable,
     /// It is over; no acknowledgement is awaited, so it is completed at once.
@@ -39,7 +39,7 @@ impl Machine {
 
     /// Tells the framework the master's verdict about a task that has no row (refused
     /// before it was launched).
-    pub(crate) fn refuse_task(
+    pub(crate) fn reject_task(
         &mut self,
         framework_id: &FrameworkId,
         task_id: &str,
@@ -49,7 +49,7 @@ impl Machine {
         message: &str,
     ) {
         let state = self.visible_state(framework_id, state);
-        let status = Verdict {
+        let status = MasterStatus {
             task_id,
             agent_id: Some(agent_id),
             state,
@@ -57,10 +57,10 @@ impl Machine {
             message,
             wall: self.wall,
         }
-        .status();
-        self.count_ended(status.state);
+        .to_task_status();
+        self.count_terminal_task(status.state);
         self.count_reason(&status);
-        self.event(framework_id, Event::Update(Box::new(status)));
+        self.send_event(framework_id, Event::Update(Box::new(status)));
     }
 
     /// Logs a new state of a task, and lets go of its resources or takes them again.
@@ -74,118 +74,122 @@ impl Machine {
         latest: Option<i32>,
         unreachable: bool,
     ) {
-        let Some(row) = self.state.task(framework_id, task_id) else {
+        let Some(record) = self.state.task(framework_id, task_id) else {
             return;
         };
-        let held = holds_resources(row);
+        let held_resources = holds_resources(record);
         let newest = latest.unwrap_or(status.state);
         // Except that an unreachable one may come back, whatever was said of it.
-        let state = if is_terminal(row.state) && !row.unreachable {
-            row.state
+        let state = if is_terminal(record.state) && !record.unreachable {
+            record.state
         } else {
             newest
         };
-        let agent_id = row.agent_id.clone();
+        let agent_id = record.agent_id.clone();
         // The end counts when it is known, and its reason when it is told: what a short task's
         // agent says first is that it was running.
-        let ends = is_terminal(state)
-            && (!is_terminal(row.state) || row.unreachable && row.state != state);
-        let told = row.last_status();
-        let is_news = row.unreachable || !told.is_some_and(|it| is_terminal(it.state));
-        if ends {
-            self.count_ended(state);
-            if let Some(tally) = self.frameworks.tally(framework_id) {
-                tally.ended.add(state, 1);
+        let becomes_terminal = is_terminal(state)
+            && (!is_terminal(record.state) || record.unreachable && record.state != state);
+        let last_sent = record.last_status();
+        let is_first_report =
+            record.unreachable || !last_sent.is_some_and(|it| is_terminal(it.state));
+        if becomes_terminal {
+            self.count_terminal_task(state);
+            if let Some(metrics) = self.frameworks.metrics(framework_id) {
+                metrics.terminal_tasks.add(state, 1);
             }
         }
-        if is_news {
+        if is_first_report {
             self.count_reason(status);
         }
-        self.log(Kind::UpdateTask(Box::new(log::UpdateTask {
+        self.log_operation(Kind::UpdateTask(Box::new(log::UpdateTask {
             framework_id: framework_id.as_str().to_owned(),
             task_id: task_id.as_str().to_owned(),
             status: Some(task::status_to_log(status)),
             latest_state: (state != status.state).then_some(state),
             unreachable,
         })));
-        let Some(row) = self.state.task(framework_id, task_id) else {
+        let Some(record) = self.state.task(framework_id, task_id) else {
             return;
         };
-        let holds = holds_resources(row);
-        if held != holds {
-            let resources = self.allocation.resources_of(row);
-            if holds {
+        let now_holds_resources = holds_resources(record);
+        if held_resources != now_holds_resources {
+            let resources = self.allocation_schedule.task_resources(record);
+            if now_holds_resources {
                 self.allocator
                     .add_allocation(framework_id, &agent_id, &resources);
             } else {
-                self.release(framework_id, &agent_id, &resources);
+                self.release_resources(framework_id, &agent_id, &resources);
             }
         }
     }
 
     /// The master decides what became of a task: logged, told to the framework without a
     /// uuid. `state` is translated for frameworks without PARTITION_AWARE.
-    pub(crate) fn decide_task(
+    pub(crate) fn transition_task(
         &mut self,
         framework_id: &FrameworkId,
         task_id: &TaskId,
         state: TaskState,
         reason: Reason,
         message: &str,
-        fate: Fate,
+        disposition: TaskDisposition,
     ) {
-        let Some(row) = self.state.task(framework_id, task_id).cloned() else {
+        let Some(record) = self.state.task(framework_id, task_id).cloned() else {
             return;
         };
         // An end that only its agent knew of, and never told, is news.
-        let told = row.last_status().is_some_and(|it| is_terminal(it.state));
-        let ended = is_terminal(row.state) && told && !row.unreachable;
-        if !ended {
-            let mut status = Verdict {
+        let terminal_was_sent = record.last_status().is_some_and(|it| is_terminal(it.state));
+        let already_reported =
+            is_terminal(record.state) && terminal_was_sent && !record.unreachable;
+        if !already_reported {
+            let mut status = MasterStatus {
                 task_id: task_id.as_str(),
-                agent_id: Some(row.agent_id.as_str()),
+                agent_id: Some(record.agent_id.as_str()),
                 state: self.visible_state(framework_id, state),
                 reason,
                 message,
                 wall: self.wall,
             }
-            .status();
-            if fate == Fate::Unreachable {
+            .to_task_status();
+            if disposition == TaskDisposition::Unreachable {
                 status.unreachable_time = Some(self.wall.to_wire());
             }
-            if !row.executor_id().is_empty() {
+            if !record.executor_id().is_empty() {
                 status.executor_id = Some(wire::ExecutorId {
-                    value: row.executor_id().to_owned(),
+                    value: record.executor_id().to_owned(),
                 });
             }
-            let unreachable = fate == Fate::Unreachable;
+            let unreachable = disposition == TaskDisposition::Unreachable;
             self.update_task(framework_id, task_id, &status, None, unreachable);
-            self.event(framework_id, Event::Update(Box::new(status)));
+            self.send_event(framework_id, Event::Update(Box::new(status)));
         }
-        if fate == Fate::Completed {
+        if disposition == TaskDisposition::Completed {
             self.complete_task(framework_id, task_id);
         }
     }
 
     /// Moves a task to the completed ring of its framework.
     pub(crate) fn complete_task(&mut self, framework_id: &FrameworkId, task_id: &TaskId) {
-        let Some(row) = self.state.task(framework_id, task_id) else {
+        let Some(record) = self.state.task(framework_id, task_id) else {
             return;
         };
-        let bytes = row.info_payload().len();
-        let agent_id = row.agent_id.clone();
-        if holds_resources(row) {
-            let resources = self.allocation.resources_of(row);
-            self.release(framework_id, &agent_id, &resources);
+        let bytes = record.info_payload().len();
+        let agent_id = record.agent_id.clone();
+        if holds_resources(record) {
+            let resources = self.allocation_schedule.task_resources(record);
+            self.release_resources(framework_id, &agent_id, &resources);
         }
-        self.frameworks.is_acknowledged(framework_id, bytes);
-        self.early.forget_task(&agent_id, framework_id, task_id);
-        self.log(Kind::RemoveTask(log::RemoveTask {
+        self.frameworks
+            .subtract_unacknowledged_bytes(framework_id, bytes);
+        self.update_buffer
+            .remove_task(&agent_id, framework_id, task_id);
+        self.log_operation(Kind::RemoveTask(log::RemoveTask {
             framework_id: framework_id.as_str().to_owned(),
             task_id: task_id.as_str().to_owned(),
         }));
-        self.check_drained(&agent_id);
-        self.note_idle(framework_id);
+        self.finish_drain_if_empty(&agent_id);
+        self.track_idle_framework(framework_id);
     }
 
     /// Forgets an executor and lets go of its resources.
@@ -195,12 +199,12 @@ impl Machine {
         agent_id: &AgentId,
         executor_id: &tepui_model::id::ExecutorId,
     ) {
-        let Some(row) = self.state.executor(framework_id, agent_id, executor_id) else {
+        let Some(record) = self.state.executor(framework_id, agent_id, executor_id) else {
             return;
         };
-        let resources = Resources::from_wire(&row.resources).unwrap_or_default();
-        self.release(framework_id, agent_id, &resources);
-        self.log(Kind::RemoveExecutor(log::RemoveExecutor {
+        let resources = Resources::from_wire(&record.resources).unwrap_or_default();
+        self.release_resources(framework_id, agent_id, &resources);
+        self.log_operation(Kind::RemoveExecutor(log::RemoveExecutor {
             framework_id: framework_id.as_str().to_owned(),
             agent_id: agent_id.as_str().to_owned(),
             executor_id: executor_id.as_str().to_owned(),
@@ -208,11 +212,15 @@ impl Machine {
     }
 
     /// Forgets every executor of an agent, of one framework or of all.
-    pub(crate) fn remove_executors(&mut self, agent_id: &AgentId, of: Option<&FrameworkId>) {
+    pub(crate) fn remove_executors(
+        &mut self,
+        agent_id: &AgentId,
+        only_framework: Option<&FrameworkId>,
+    ) {
         let executors: Vec<_> = self
             .state
             .executors_of_agent(agent_id)
-            .filter(|(framework_id, _, _)| of.is_none_or(|it| it == *framework_id))
+            .filter(|(framework_id, _, _)| only_framework.is_none_or(|it| it == *framework_id))
             .map(|(framework_id, executor_id, _)| (framework_id.clone(), executor_id.clone()))
             .collect();
         for (framework_id, executor_id) in executors {
@@ -229,7 +237,7 @@ impl Machine {
     }
 
     /// A task ended in this state.
-    fn count_ended(&mut self, state: i32) {
+    fn count_terminal_task(&mut self, state: i32) {
         let counter = match TaskState::try_from(state) {
             Ok(TaskState::TaskFinished) => Counter::TasksFinished,
             Ok(TaskState::TaskFailed) => Counter::TasksFailed,
@@ -241,7 +249,7 @@ impl Machine {
             Ok(TaskState::TaskGoneByOperator) => Counter::TasksGoneByOperator,
             _ => return,
         };
-        self.counters.add(counter);
+        self.counters.increment(counter);
     }
 
     /// Counts why a task ended or cannot be reached, when the status says it.
@@ -249,7 +257,7 @@ impl Machine {
         if is_terminal(status.state) || status.state() == TaskState::TaskUnreachable {
             let source = status.source.unwrap_or_default();
             self.counters
-                .add_terminal(status.state, source, status.reason);
+                .count_terminal_task(status.state, source, status.reason);
         }
     }
 }

@@ -16,60 +16,63 @@ use tepui_model::resources::Resources;
 use tepui_model::role::Role;
 use tepui_model::time::{ClusterTime, Instant, WallTime};
 use tepui_model::{link, log, wire};
-use tepui_state::{ClusterState, Task, is_leaving};
+use tepui_state::{ClusterState, TaskRecord, is_being_removed};
 
-use crate::agent_table::{Address, Agents, Capabilities, Link};
-use crate::allocation::{Allocation, Lately};
-use crate::cluster_time;
-use crate::config::Config;
-use crate::counters::Counters;
-use crate::update_buffer::Early;
-use crate::framework_table::Frameworks;
 use crate::agent_gc;
-use crate::idle_offers::Hoarding;
-use crate::id_generator::Ids;
-use crate::input::{ConnectionId, Input, RequestId};
-use crate::inverse_offer_table::InverseOffers;
-use crate::lease_timers::Leases;
-use crate::offer_table::Offers;
-use crate::output::{Author, Destination, Message, Needs, Outgoing, Output, Status, ViewChange};
-use crate::preemption::Preemption;
+use crate::agent_table::{AgentAddr, AgentFeatures, AgentTable, AgentTableEntry};
+use crate::allocation::{AllocationSchedule, ResourceParseCache};
+use crate::cluster_time;
+use crate::config::MachineConfig;
+use crate::counters::MasterCounters;
+use crate::framework_table::FrameworkTable;
+use crate::id_generator::IdGenerator;
+use crate::idle_offers::IdleOffers;
+use crate::input::{ConnectionId, MasterInput, RequestId};
+use crate::inverse_offer_table::InverseOfferTable;
+use crate::lease_timers::LeaseTimers;
+use crate::offer_table::OfferTable;
+use crate::output::{
+    Destination, MasterOutput, MessageBody, OperationAuthor, OutboxMessage, ResponseStatus,
+    SendCondition, ViewChange,
+};
+use crate::preemption::PreemptionState;
+use crate::recovery_state::IdGeneratorState;
 use crate::statuses::is_terminal;
-use crate::recovery_state::Legacy;
+use crate::update_buffer::UpdateBuffer;
 use crate::watches::Watches;
 
 /// The master's machine of one term; see the crate's documentation.
 #[derive(Debug)]
 pub struct Machine {
-    pub(crate) config: Config,
+    pub(crate) config: MachineConfig,
     /// What SUBSCRIBED says, shared by all of them.
     pub(crate) master_info: Arc<wire::MasterInfo>,
     pub(crate) state: ClusterState,
-    pub(crate) ids: Ids,
-    pub(crate) frameworks: Frameworks,
+    pub(crate) ids: IdGenerator,
+    pub(crate) frameworks: FrameworkTable,
     /// Read once from the rows: what every call of a framework needs.
     pub(crate) framework_infos: BTreeMap<FrameworkId, Arc<FrameworkInfo>>,
-    pub(crate) agents: Agents,
-    pub(crate) offers: Offers,
-    pub(crate) inverse_offers: InverseOffers,
-    pub(crate) leases: Leases,
-    pub(crate) early: Early,
+    pub(crate) agents: AgentTable,
+    pub(crate) offers: OfferTable,
+    pub(crate) inverse_offers: InverseOfferTable,
+    pub(crate) leases: LeaseTimers,
+    pub(crate) update_buffer: UpdateBuffer,
     pub(crate) watches: Watches,
     pub(crate) allocator: Allocator,
-    pub(crate) allocation: Allocation,
-    pub(crate) hoarding: Hoarding,
-    pub(crate) preemption: Preemption,
+    pub(crate) allocation_schedule: AllocationSchedule,
+    pub(crate) idle_offers: IdleOffers,
+    pub(crate) preemption: PreemptionState,
     /// When agents that are away are next looked through.
-    pub(crate) gc_at: Instant,
+    pub(crate) next_gc_at: Instant,
     /// When it is next looked whether time alone is to be logged.
-    pub(crate) stamp_at: Instant,
-    pub(crate) counters: Counters,
+    pub(crate) next_timestamp_at: Instant,
+    pub(crate) counters: MasterCounters,
     /// Of the step that is running.
     pub(crate) now: Instant,
     pub(crate) wall: WallTime,
-    pub(crate) out: Output,
-    pub(crate) born_at: Instant,
-    pub(crate) cluster_time_at_birth: ClusterTime,
+    pub(crate) output: MasterOutput,
+    pub(crate) recovered_at: Instant,
+    pub(crate) cluster_time_at_recovery: ClusterTime,
 }
 
 impl Machine {
@@ -79,85 +82,85 @@ impl Machine {
     ///
     /// `seed` comes from the shell's randomness and is never replicated; `master_id` is
     /// a fresh UUID, the prefix of every id that this term makes.
-    pub fn birth(
+    pub fn recover(
         state: ClusterState,
         term: u64,
         now: Instant,
         wall: WallTime,
         seed: u64,
         master_id: &str,
-        config: Config,
-    ) -> (Machine, Output) {
-        let ids = Ids::new(master_id, seed);
-        Machine::begin(state, term, (now, wall), seed, ids, config)
+        config: MachineConfig,
+    ) -> (Machine, MasterOutput) {
+        let ids = IdGenerator::new(master_id, seed);
+        Machine::from_state(state, term, (now, wall), seed, ids, config)
     }
 
     /// Goes on within a term, over its committed state, in place of a machine that panicked:
     /// [`Machine::legacy`] is that one's. Otherwise as [`Machine::birth`].
-    pub fn rebirth(
+    pub fn recover_after_panic(
         state: ClusterState,
         term: u64,
         now: Instant,
         wall: WallTime,
-        Legacy(mut ids): Legacy,
-        config: Config,
-    ) -> (Machine, Output) {
+        IdGeneratorState(mut ids): IdGeneratorState,
+        config: MachineConfig,
+    ) -> (Machine, MasterOutput) {
         let seed = ids.next_seed();
-        Machine::begin(state, term, (now, wall), seed, ids, config)
+        Machine::from_state(state, term, (now, wall), seed, ids, config)
     }
 
     /// What the next machine of this term goes on from; also after a panic, when nothing else of
     /// this one is to be trusted.
-    pub fn legacy(&self) -> Legacy {
-        Legacy(self.ids.clone())
+    pub fn id_generator_state(&self) -> IdGeneratorState {
+        IdGeneratorState(self.ids.clone())
     }
 
-    fn begin(
+    fn from_state(
         state: ClusterState,
         term: u64,
         (now, wall): (Instant, WallTime),
         seed: u64,
-        ids: Ids,
-        mut config: Config,
-    ) -> (Machine, Output) {
+        ids: IdGenerator,
+        mut config: MachineConfig,
+    ) -> (Machine, MasterOutput) {
         config.master_info.id = ids.master_id().to_owned();
         let allocator = Allocator::new(config.allocator.clone(), seed);
-        let cluster_time_at_birth = state.cluster_time();
+        let cluster_time_at_recovery = state.cluster_time();
         let mut machine = Machine {
-            gc_at: now + agent_gc::INTERVAL,
-            stamp_at: now + cluster_time::INTERVAL,
-            allocation: Allocation::new(now, config.allocator.allocation_interval),
-            hoarding: Hoarding::new(now),
-            preemption: Preemption::new(now),
+            next_gc_at: now + agent_gc::GC_INTERVAL,
+            next_timestamp_at: now + cluster_time::TIMESTAMP_INTERVAL,
+            allocation_schedule: AllocationSchedule::new(now, config.allocator.allocation_interval),
+            idle_offers: IdleOffers::new(now),
+            preemption: PreemptionState::new(now),
             state,
             ids,
-            frameworks: Frameworks::new(),
+            frameworks: FrameworkTable::new(),
             framework_infos: BTreeMap::new(),
-            agents: Agents::new(),
-            offers: Offers::default(),
-            inverse_offers: InverseOffers::default(),
-            leases: Leases::new(),
-            early: Early::default(),
+            agents: AgentTable::new(),
+            offers: OfferTable::default(),
+            inverse_offers: InverseOfferTable::default(),
+            leases: LeaseTimers::new(),
+            update_buffer: UpdateBuffer::default(),
             watches: Watches::default(),
             allocator,
-            counters: Counters::default(),
+            counters: MasterCounters::default(),
             now,
             wall,
-            out: Output::default(),
-            born_at: now,
+            output: MasterOutput::default(),
+            recovered_at: now,
             master_info: Arc::new(config.master_info.clone()),
-            cluster_time_at_birth,
+            cluster_time_at_recovery,
             config,
         };
         machine.begin_term(term);
-        machine.index_windows();
-        machine.recover_settings();
+        machine.index_maintenance_windows();
+        machine.recover_weights_and_quotas();
         machine.recover_frameworks();
         machine.recover_agents();
-        machine.recover_withdrawn();
+        machine.recover_deactivated_agents();
         machine.recover_leases();
-        let out = std::mem::take(&mut machine.out);
-        (machine, out)
+        let output = std::mem::take(&mut machine.output);
+        (machine, output)
     }
 
     /// Takes one input. Total: whatever a client sends, the answer is an output.
@@ -166,40 +169,47 @@ impl Machine {
     ///
     /// # Panics
     /// On [`Input::InjectPanic`] alone.
-    pub fn step(&mut self, now: Instant, wall: WallTime, input: Input) -> Output {
+    pub fn step(&mut self, now: Instant, wall: WallTime, input: MasterInput) -> MasterOutput {
         self.now = self.now.max(now);
         self.wall = wall;
         match input {
-            Input::Tick => {}
-            Input::Subscribe(input) => self.subscribe(input),
-            Input::SchedulerCall(call) => self.scheduler_call(call),
-            Input::SchedulerDisconnected { connection } => self.scheduler_disconnected(connection),
-            Input::SchedulerPace { connection, behind } => {
-                self.set_scheduler_pace(connection, behind);
+            MasterInput::Tick => {}
+            MasterInput::Subscribe(input) => self.handle_subscribe(input),
+            MasterInput::SchedulerCall(call) => self.handle_scheduler_call(call),
+            MasterInput::SchedulerDisconnected { connection } => {
+                self.handle_scheduler_disconnected(connection)
             }
-            Input::SchedulerTurn { connection } => self.scheduler_turn(connection),
-            Input::AgentMessage {
+            MasterInput::SchedulerBackpressure {
+                connection,
+                is_behind,
+            } => {
+                self.set_scheduler_backpressure(connection, is_behind);
+            }
+            MasterInput::SchedulerCaughtUp { connection } => {
+                self.handle_scheduler_caught_up(connection)
+            }
+            MasterInput::AgentMessage {
                 connection,
                 principal,
                 message,
-            } => self.agent_message(connection, principal, *message),
-            Input::AgentDisconnected { connection } => self.agent_disconnected(connection),
-            Input::Operator(input) => self.operator(input),
-            Input::State(input) => self.state_request(input),
-            Input::StateWatch {
+            } => self.handle_agent_message(connection, principal, *message),
+            MasterInput::AgentDisconnected { connection } => self.agent_disconnected(connection),
+            MasterInput::Operator(input) => self.handle_operator_call(input),
+            MasterInput::State(input) => self.handle_state_request(input),
+            MasterInput::StateWatch {
                 connection,
                 principal,
                 prefix,
-            } => self.state_watch(connection, principal.as_ref(), prefix),
-            Input::StateWatchClosed { connection } => self.state_watch_closed(connection),
-            Input::Whitelist(hosts) => self.set_whitelist(hosts),
-            Input::Rules(rules) => self.config.rules = rules,
-            Input::InjectPanic { connection } => {
+            } => self.open_watch(connection, principal.as_ref(), prefix),
+            MasterInput::StateWatchClosed { connection } => self.close_watch(connection),
+            MasterInput::UpdateWhitelist(hosts) => self.set_whitelist(hosts),
+            MasterInput::UpdateAcls(rules) => self.config.authorizer = rules,
+            MasterInput::InjectPanic { connection } => {
                 panic!("a panic was injected for a test (connection {connection:?})")
             }
         }
         self.tick();
-        std::mem::take(&mut self.out)
+        std::mem::take(&mut self.output)
     }
 
     /// When to step with [`Input::Tick`] at the latest.
@@ -210,13 +220,13 @@ impl Machine {
             self.offers.next_deadline(),
             self.inverse_offers.next_deadline(),
             self.leases.next_deadline(),
-            self.allocation.next_deadline(),
+            self.allocation_schedule.next_deadline(),
             self.allocator.next_deadline(),
-            self.allocator.is_unsettled().then_some(self.now),
-            self.hoarding.next_deadline(),
+            self.allocator.has_unsynced_roles().then_some(self.now),
+            self.idle_offers.next_deadline(),
             self.preemption.next_deadline(),
-            Some(self.gc_at),
-            self.next_stamp(),
+            Some(self.next_gc_at),
+            self.next_timestamp_deadline(),
         ]
         .into_iter()
         .flatten()
@@ -226,13 +236,13 @@ impl Machine {
     /// The stamp for the log entry that holds what was stepped until `now`: advances
     /// with this leader's clock from where the cluster's stood at its birth.
     pub fn cluster_time(&self, now: Instant) -> ClusterTime {
-        self.cluster_time_at_birth + now.saturating_since(self.born_at)
+        self.cluster_time_at_recovery + now.saturating_since(self.recovered_at)
     }
 
     /// The shell made an entry with this stamp: the machine's state moves its clock as
     /// every replica will, after the entry's operations.
-    pub fn advance(&mut self, to: ClusterTime) {
-        self.state.advance(to);
+    pub fn advance_cluster_time(&mut self, to: ClusterTime) {
+        self.state.advance_time(to);
     }
 
     /// Hash over the state, for the entries that carry one.
@@ -251,32 +261,32 @@ impl Machine {
     }
 
     /// What was counted in this term.
-    pub fn counters(&self) -> &Counters {
+    pub fn counters(&self) -> &MasterCounters {
         &self.counters
     }
 
     /// How long after it was due the newest run of the allocator began.
-    pub fn allocation_waited(&self) -> Duration {
-        self.allocation.waited()
+    pub fn last_allocation_delay(&self) -> Duration {
+        self.allocation_schedule.last_run_delay()
     }
 
     /// How many declined offers are remembered for each role; takes time in proportion to the
     /// frameworks.
-    pub fn filters(&self) -> BTreeMap<Role, u64> {
-        self.allocator.filters()
+    pub fn filter_counts_by_role(&self) -> BTreeMap<Role, u64> {
+        self.allocator.filter_counts_by_role()
     }
 
     /// The settings it was born with; `master_info.id` is this term's.
-    pub fn config(&self) -> &Config {
+    pub fn config(&self) -> &MachineConfig {
         &self.config
     }
 
     /// What the agent's tasks and executors use, allocated to nobody.
-    pub(crate) fn used_on(&self, agent_id: &AgentId) -> Resources {
+    pub(crate) fn used_resources(&self, agent_id: &AgentId) -> Resources {
         let mut used = Resources::default();
         for (_, _, task) in self.state.tasks_of_agent(agent_id) {
             if holds_resources(task) {
-                used.add(&task.given().unallocate());
+                used.add(&task.allocated_resources().unallocate());
             }
         }
         for (_, _, executor) in self.state.executors_of_agent(agent_id) {
@@ -297,7 +307,7 @@ impl Machine {
                 incarnation: self.config.incarnation.max(1),
                 wall_time: self.wall.as_secs(),
             });
-            self.log(kind);
+            self.log_operation(kind);
         }
         if is_new {
             // There is nobody yet who has to be waited for.
@@ -311,29 +321,30 @@ impl Machine {
             wall_time: self.wall.as_secs(),
             address: self.config.client_address(),
         });
-        self.log(kind);
+        self.log_operation(kind);
         if self.state.cluster_version() >= tepui_state::SYNTHETIC_VERSION {
-            self.log(Kind::Synthetic(log::Synthetic {}));
+            self.log_operation(Kind::Synthetic(log::Synthetic {}));
         }
     }
 
     fn recover_frameworks(&mut self) {
-        let rows: Vec<_> = self
+        let records: Vec<_> = self
             .state
             .frameworks()
-            .map(|(id, row)| (id.clone(), row.clone()))
+            .map(|(id, record)| (id.clone(), record.clone()))
             .collect();
-        for (framework_id, row) in rows {
-            let info = Arc::new(FrameworkInfo::from_payload(row.info_payload.clone()));
+        for (framework_id, record) in records {
+            let info = Arc::new(FrameworkInfo::from_payload(record.info_payload.clone()));
             self.framework_infos
                 .insert(framework_id.clone(), info.clone());
             self.allocator
                 .add_framework(&framework_id, self.framework_spec(&framework_id, false));
-            if is_leaving(&row) {
-                self.frameworks.leave(&framework_id, self.now);
+            if is_being_removed(&record) {
+                self.frameworks
+                    .schedule_removal_step(&framework_id, self.now);
                 continue;
             }
-            let at = match row.disconnected_at_ns {
+            let deadline = match record.disconnected_at_ns {
                 // The change of leader is not its disconnection.
                 None => {
                     self.now
@@ -341,10 +352,13 @@ impl Machine {
                             .failover_timeout
                             .max(self.config.agent_reregister_timeout)
                 }
-                Some(at) => self.instant_of(ClusterTime(at) + info.failover_timeout),
+                Some(deadline) => {
+                    self.to_local_instant(ClusterTime(deadline) + info.failover_timeout)
+                }
             };
-            self.frameworks.set_failover(&framework_id, at);
-            self.note_idle(&framework_id);
+            self.frameworks
+                .set_failover_deadline(&framework_id, deadline);
+            self.track_idle_framework(&framework_id);
         }
     }
 
@@ -352,122 +366,135 @@ impl Machine {
         let timeout = self.config.agent_reregister_timeout;
         let mut recovered = Vec::with_capacity(self.state.agents().len());
         // Machines of a cluster come in few kinds.
-        let mut totals = Lately::default();
-        for (agent_id, row) in self.state.agents() {
-            if row.state() != log::AgentState::Admitted {
+        let mut totals = ResourceParseCache::default();
+        for (agent_id, record) in self.state.agents() {
+            if record.state() != log::AgentState::Admitted {
                 continue;
             }
-            let total = totals.read(row.total_key(), |_| Arc::new(row.resources()));
-            let link = Link {
+            let total =
+                totals.get_or_parse(record.total_cache_key(), |_| Arc::new(record.resources()));
+            let agent = AgentTableEntry {
                 connection: None,
-                seen: false,
-                unanswered: 0,
-                host: Arc::new(Host::from_payload(&row.info_payload)),
-                address: Address::parse(&row.address).unwrap_or(Address {
-                    ip: row.address.as_str().into(),
+                has_connected: false,
+                unanswered_pings: 0,
+                host: Arc::new(Host::from_payload(&record.info_payload)),
+                address: AgentAddr::parse(&record.address).unwrap_or(AgentAddr {
+                    ip: record.address.as_str().into(),
                     port: 0,
                 }),
-                capabilities: Capabilities::from_names(&row.capabilities),
+                capabilities: AgentFeatures::from_names(&record.capabilities),
                 total: total.clone(),
                 oversubscribed: None,
             };
-            let until = match row.disconnected_at_ns {
+            let deadline = match record.disconnected_at_ns {
                 None => self.now + timeout,
-                Some(at) => self.instant_of(ClusterTime(at) + timeout),
+                Some(at) => self.to_local_instant(ClusterTime(at) + timeout),
             };
-            recovered.push((agent_id.clone(), link, until));
+            recovered.push((agent_id.clone(), agent, deadline));
         }
         // The allocator learns of each when it is back, and of the others bit by bit: no framework
         // waits for that, however many there are.
-        let unread = recovered.iter().map(|(id, _, _)| id.clone());
-        self.allocation.read_later(unread.collect(), self.now);
+        let agent_ids = recovered.iter().map(|(id, _, _)| id.clone());
+        self.allocation_schedule
+            .queue_agents_to_load(agent_ids.collect(), self.now);
         self.agents.recover(recovered);
     }
 
     /// A moment of cluster time on this leader's clock; never before the birth.
-    pub(crate) fn instant_of(&self, at: ClusterTime) -> Instant {
-        self.born_at + at.saturating_since(self.cluster_time_at_birth)
+    pub(crate) fn to_local_instant(&self, at: ClusterTime) -> Instant {
+        self.recovered_at + at.saturating_since(self.cluster_time_at_recovery)
     }
 
     // ------------------------------------------------------------ tools of the coordinators
 
     /// Decides a fact: applies it and hands it to the log.
-    pub(crate) fn log(&mut self, kind: Kind) {
+    pub(crate) fn log_operation(&mut self, kind: Kind) {
         let mut operation = log::Operation { kind: Some(kind) };
-        if let Err(error) = self.state.record(&mut operation, &mut self.out.encoded) {
+        if let Err(error) = self
+            .state
+            .apply_and_append(&mut operation, &mut self.output.encoded_operations)
+        {
             // The panic discards the step, so no client is told of a change that is not in the log.
             panic!("cannot log an operation: {error}");
         }
-        self.out.log.push(operation);
+        self.output.operations.push(operation);
     }
 
     /// Names who has asked for everything that this step has logged so far.
-    pub(crate) fn sign(&mut self, principal: Option<&Principal>) {
-        let operations = self.out.log.len();
-        self.out.author = (operations > 0).then(|| Author {
+    pub(crate) fn set_author(&mut self, principal: Option<&Principal>) {
+        let operation_count = self.output.operations.len();
+        self.output.author = (operation_count > 0).then(|| OperationAuthor {
             principal: principal.cloned(),
-            operations,
+            operation_count,
         });
     }
 
     /// The framework is known, and neither completed nor on its way there.
-    pub(crate) fn is_live(&self, framework_id: &FrameworkId) -> bool {
-        let row = self.state.framework(framework_id);
-        row.is_some_and(|row| !row.completed) && !self.frameworks.is_leaving(framework_id)
+    pub(crate) fn is_framework_live(&self, framework_id: &FrameworkId) -> bool {
+        let record = self.state.framework(framework_id);
+        record.is_some_and(|record| !record.completed)
+            && !self.frameworks.is_being_removed(framework_id)
     }
 
     /// Whether the framework has other things to do than to wait for the next word.
-    pub(crate) fn is_behind(&self, framework_id: &str) -> bool {
-        self.frameworks.is_behind(framework_id, self.now)
+    pub(crate) fn is_framework_lagging(&self, framework_id: &str) -> bool {
+        self.frameworks.is_lagging(framework_id, self.now)
     }
 
     /// The same of whoever reads there.
-    pub(crate) fn is_reader_behind(&self, reader: Destination) -> bool {
-        let framework_id = match reader {
-            Destination::Scheduler(connection) => self.frameworks.of_connection(connection),
+    pub(crate) fn is_destination_lagging(&self, destination: Destination) -> bool {
+        let framework_id = match destination {
+            Destination::Scheduler(connection) => self.frameworks.find_by_connection(connection),
             _ => None,
         };
-        framework_id.is_some_and(|it| self.is_behind(it.as_str()))
+        framework_id.is_some_and(|it| self.is_framework_lagging(it.as_str()))
     }
 
     /// Sends an event, if the framework is connected.
-    pub(crate) fn event(&mut self, framework_id: &FrameworkId, event: Event) {
-        self.event_needing(framework_id, event, Needs::Committed);
+    pub(crate) fn send_event(&mut self, framework_id: &FrameworkId, event: Event) {
+        self.send_event_when(framework_id, event, SendCondition::Committed);
     }
 
     /// Sends an event that rests on the absence of something.
-    pub(crate) fn event_needing(&mut self, framework_id: &FrameworkId, event: Event, needs: Needs) {
+    pub(crate) fn send_event_when(
+        &mut self,
+        framework_id: &FrameworkId,
+        event: Event,
+        condition: SendCondition,
+    ) {
         if let Some(session) = self.frameworks.session(framework_id) {
-            self.out.send.push(session.event(Arc::new(event), needs));
+            self.output
+                .messages
+                .push(session.outgoing_event(Arc::new(event), condition));
         }
     }
 
     /// Sends the same event to every connected framework.
-    pub(crate) fn broadcast(&mut self, event: Event) {
+    pub(crate) fn broadcast_event(&mut self, event: Event) {
         let event = Arc::new(event);
         for framework_id in self.frameworks.connected() {
             if let Some(session) = self.frameworks.session(framework_id) {
-                let event = session.event(event.clone(), Needs::Committed);
-                self.out.send.push(event);
+                let event = session.outgoing_event(event.clone(), SendCondition::Committed);
+                self.output.messages.push(event);
             }
         }
     }
 
     /// Sends to an agent, if it is attached; says whether it was.
-    pub(crate) fn send_agent(&mut self, agent_id: &AgentId, kind: ToAgent) -> bool {
+    pub(crate) fn send_to_agent(&mut self, agent_id: &AgentId, kind: ToAgent) -> bool {
         let Some(connection) = self.agents.connection(agent_id) else {
             return false;
         };
         let kind = match kind {
-            ToAgent::Command(command) => ToAgent::Command(self.introduce(command)),
+            ToAgent::Command(command) => ToAgent::Command(self.attach_framework_info(command)),
             other => other,
         };
-        self.send_link(connection, kind);
+        self.send_on_agent_link(connection, kind);
         true
     }
 
     /// Adds the `FrameworkInfo` to a launch command. The log omits it, to avoid one copy per task.
-    fn introduce(&self, mut command: log::Command) -> log::Command {
+    fn attach_framework_info(&self, mut command: log::Command) -> log::Command {
         use log::command::Kind;
         let run = match &mut command.kind {
             Some(Kind::RunTask(run)) => Some(run),
@@ -475,77 +502,87 @@ impl Machine {
             _ => None,
         };
         if let Some(run) = run
-            && let Some(row) = self.state.framework_named(&run.framework_id)
+            && let Some(record) = self.state.framework_by_str(&run.framework_id)
         {
-            run.framework_info_payload = row.info_payload.clone();
+            run.framework_info_payload = record.info_payload.clone();
         }
         command
     }
 
     /// Sends on an agent's link, with the fence of this term.
-    pub(crate) fn send_link(&mut self, connection: ConnectionId, kind: ToAgent) {
-        let refusal = matches!(&kind, ToAgent::Refused(refused) if refused.shutdown);
+    pub(crate) fn send_on_agent_link(&mut self, connection: ConnectionId, kind: ToAgent) {
+        let is_shutdown_rejection = matches!(&kind, ToAgent::Refused(refused) if refused.shutdown);
         let cluster = self.state.cluster();
         let fence = link::Fence {
             cluster_id: cluster.cluster_id.clone(),
             incarnation: cluster.incarnation,
             term: cluster.term,
         };
-        self.out.send.push(Outgoing {
+        self.output.messages.push(OutboxMessage {
             to: Destination::Agent(connection),
-            message: Message::ToAgent(Box::new(link::MasterMessage {
+            message: MessageBody::ToAgent(Box::new(link::MasterMessage {
                 fence: Some(fence),
                 kind: Some(kind),
             })),
             // A refusal rests on nothing in the log, and one for good ends the agent and its tasks:
             // a leader that is none any more must not say it.
-            needs: match refusal {
-                true => Needs::Leadership,
-                false => Needs::Committed,
+            condition: match is_shutdown_rejection {
+                true => SendCondition::LeadershipConfirmed,
+                false => SendCondition::Committed,
             },
         });
     }
 
     /// Closes a connection after what was sent on it.
-    pub(crate) fn close(&mut self, to: Destination, status: Status, reason: &str) {
-        self.out.send.push(Outgoing {
+    pub(crate) fn close_connection(
+        &mut self,
+        to: Destination,
+        status: ResponseStatus,
+        reason: &str,
+    ) {
+        self.output.messages.push(OutboxMessage {
             to,
-            message: Message::Close {
+            message: MessageBody::Close {
                 status,
                 reason: reason.into(),
             },
-            needs: Needs::Committed,
+            condition: SendCondition::Committed,
         });
     }
 
     /// Answers a request.
-    pub(crate) fn answer(&mut self, reply: RequestId, status: Status, message: impl Into<String>) {
-        self.answer_needing(reply, status, message, Needs::Committed);
+    pub(crate) fn respond(
+        &mut self,
+        reply: RequestId,
+        status: ResponseStatus,
+        message: impl Into<String>,
+    ) {
+        self.respond_when(reply, status, message, SendCondition::Committed);
     }
 
     /// Answers a request, with leadership confirmed when the answer rests on absence.
-    pub(crate) fn answer_needing(
+    pub(crate) fn respond_when(
         &mut self,
         reply: RequestId,
-        status: Status,
+        status: ResponseStatus,
         message: impl Into<String>,
-        needs: Needs,
+        condition: SendCondition,
     ) {
-        self.out.send.push(Outgoing {
+        self.output.messages.push(OutboxMessage {
             to: Destination::Reply(reply),
-            message: Message::Answer {
+            message: MessageBody::Response {
                 status,
                 message: message.into(),
             },
-            needs,
+            condition,
         });
     }
 
     /// Tells readers about an agent's link.
-    pub(crate) fn view_agent(&mut self, agent_id: &AgentId) {
-        let connected = self.agents.is_attached(agent_id);
+    pub(crate) fn publish_agent_status(&mut self, agent_id: &AgentId) {
+        let connected = self.agents.is_connected(agent_id);
         let active = connected && !self.is_deactivated(agent_id);
-        self.out.view.push(ViewChange::Agent {
+        self.output.view_changes.push(ViewChange::Agent {
             agent_id: agent_id.clone(),
             connected,
             active,
@@ -553,8 +590,15 @@ impl Machine {
     }
 
     /// The agent's next command: numbers rise by one per agent.
-    pub(crate) fn command(&self, agent_id: &AgentId, kind: log::command::Kind) -> log::Command {
-        let last = self.state.agent(agent_id).map_or(0, |row| row.last_command);
+    pub(crate) fn next_command(
+        &self,
+        agent_id: &AgentId,
+        kind: log::command::Kind,
+    ) -> log::Command {
+        let last = self
+            .state
+            .agent(agent_id)
+            .map_or(0, |record| record.last_command);
         log::Command {
             sequence: last + 1,
             kind: Some(kind),
@@ -562,17 +606,17 @@ impl Machine {
     }
 
     /// Logs a command of its own and sends it, now or when the agent is back.
-    pub(crate) fn order(&mut self, agent_id: &AgentId, kind: log::command::Kind) {
-        let command = self.command(agent_id, kind);
-        self.log(Kind::AddCommand(Box::new(log::AddCommand {
+    pub(crate) fn issue_command(&mut self, agent_id: &AgentId, kind: log::command::Kind) {
+        let command = self.next_command(agent_id, kind);
+        self.log_operation(Kind::AddCommand(Box::new(log::AddCommand {
             agent_id: agent_id.as_str().to_owned(),
             command: Some(command.clone()),
         })));
-        self.send_agent(agent_id, ToAgent::Command(command));
+        self.send_to_agent(agent_id, ToAgent::Command(command));
     }
 }
 
 /// The task's resources count as used on its agent.
-pub(crate) fn holds_resources(task: &Task) -> bool {
+pub(crate) fn holds_resources(task: &TaskRecord) -> bool {
     !task.unreachable && !task.completed && !is_terminal(task.state)
 }

@@ -17,12 +17,12 @@ use tepui_model::wire::machine_info::Mode;
 
 use crate::machine::Machine;
 use crate::output::ViewChange;
-use crate::unreachable::Leaving;
+use crate::unreachable::AgentRemovalReason;
 
 /// Bytes of the longest host name (RFC 1035).
-const MAX_HOSTNAME: usize = 255;
+const MAX_HOSTNAME_BYTES: usize = 255;
 /// Bytes of a schedule. With the modes of its machines it is one entry of the log, behind which heartbeats wait.
-const MAX_SCHEDULE: usize = 2 << 20;
+const MAX_SCHEDULE_BYTES: usize = 2 << 20;
 
 /// A machine by host name and IP address, as agents of it are recognised.
 type MachineKey = (String, String);
@@ -31,29 +31,33 @@ impl Machine {
     // ------------------------------------------------------------ what the schedule says
 
     /// When the machine is scheduled to be unavailable.
-    pub(crate) fn unavailability(&self, hostname: &str, ip: &str) -> Option<wire::Unavailability> {
-        let windows = &self.inverse_offers.windows;
-        let found = names(hostname, ip).into_iter();
-        let found = found.filter_map(|it| windows.get(&it));
-        found.min_by_key(|it| it.0).map(|it| it.1)
+    pub(crate) fn scheduled_unavailability(
+        &self,
+        hostname: &str,
+        ip: &str,
+    ) -> Option<wire::Unavailability> {
+        let windows = &self.inverse_offers.maintenance_windows;
+        let matches = matching_machine_keys(hostname, ip).into_iter();
+        let matches = matches.filter_map(|it| windows.get(&it));
+        matches.min_by_key(|it| it.0).map(|it| it.1)
     }
 
     /// Every offer asks for it, and a schedule may have all machines.
-    pub(crate) fn index_windows(&mut self) {
+    pub(crate) fn index_maintenance_windows(&mut self) {
         let mut index = BTreeMap::new();
         let schedules = self.state.maintenance().map(|it| &it.schedules[..]);
         let windows = schedules
             .unwrap_or_default()
             .iter()
             .flat_map(|it| &it.windows);
-        for (at, window) in windows.enumerate() {
+        for (position, window) in windows.enumerate() {
             for id in &window.machine_ids {
                 index
-                    .entry(key_of(id))
-                    .or_insert((at, window.unavailability));
+                    .entry(machine_key(id))
+                    .or_insert((position, window.unavailability));
             }
         }
-        self.inverse_offers.windows = index;
+        self.inverse_offers.maintenance_windows = index;
     }
 
     /// Agents of DOWN machines are refused.
@@ -61,7 +65,7 @@ impl Machine {
         self.state.maintenance().is_some_and(|maintenance| {
             maintenance.machines.iter().any(|machine| {
                 machine.mode == Mode::Down as i32
-                    && is_machine(
+                    && matches_machine(
                         &wire::MachineId {
                             hostname: Some(machine.hostname.clone()),
                             ip: Some(machine.ip.clone()),
@@ -73,7 +77,7 @@ impl Machine {
         })
     }
 
-    fn modes(&self) -> BTreeMap<MachineKey, Mode> {
+    fn machine_modes(&self) -> BTreeMap<MachineKey, Mode> {
         let machines = self
             .state
             .maintenance()
@@ -90,12 +94,13 @@ impl Machine {
             .collect()
     }
 
-    fn agents_of(&self, machines: &BTreeSet<MachineKey>) -> Vec<AgentId> {
+    fn agents_on_machines(&self, machines: &BTreeSet<MachineKey>) -> Vec<AgentId> {
         self.agents
             .iter()
-            .filter(|(_, link)| {
-                let mut names = names(&link.host.hostname, &link.address.ip).into_iter();
-                names.any(|it| machines.contains(&it))
+            .filter(|(_, agent)| {
+                let mut keys =
+                    matching_machine_keys(&agent.host.hostname, &agent.address.ip).into_iter();
+                keys.any(|it| machines.contains(&it))
             })
             .map(|(agent_id, _)| agent_id.clone())
             .collect()
@@ -105,13 +110,13 @@ impl Machine {
 
     /// POST of a schedule: replaces the whole. New machines drain, missing ones are up
     /// again; a DOWN machine must stay in it.
-    pub(crate) fn update_schedule(
+    pub(crate) fn update_maintenance_schedule(
         &mut self,
         schedule: wire::maintenance::Schedule,
     ) -> Result<(), String> {
-        let scheduled = check_schedule(&schedule)?;
-        let before = self.modes();
-        for (key, mode) in &before {
+        let scheduled = validate_schedule(&schedule)?;
+        let old_modes = self.machine_modes();
+        for (key, mode) in &old_modes {
             if *mode == Mode::Down && !scheduled.contains(key) {
                 return Err(format!(
                     "machine '{}' ({}) is down and must stay in the schedule until it is up",
@@ -122,21 +127,21 @@ impl Machine {
         let machines: BTreeMap<MachineKey, Mode> = scheduled
             .into_iter()
             .map(|key| {
-                let mode = before.get(&key).copied().unwrap_or(Mode::Draining);
+                let mode = old_modes.get(&key).copied().unwrap_or(Mode::Draining);
                 (key, mode)
             })
             .collect();
-        let mut touched: BTreeSet<MachineKey> = before.into_keys().collect();
-        touched.extend(machines.keys().cloned());
+        let mut affected: BTreeSet<MachineKey> = old_modes.into_keys().collect();
+        affected.extend(machines.keys().cloned());
         self.set_maintenance(vec![schedule], machines);
-        self.maintenance_changed(&touched);
+        self.handle_schedule_change(&affected);
         Ok(())
     }
 
     /// `/machine/down`: DRAINING machines go DOWN, their agents are removed.
     pub(crate) fn start_maintenance(&mut self, machines: &[wire::MachineId]) -> Result<(), String> {
-        let keys = check_machines(machines)?;
-        let mut modes = self.modes();
+        let keys = validate_machines(machines)?;
+        let mut modes = self.machine_modes();
         for key in &keys {
             match modes.get(key) {
                 Some(Mode::Draining) => {}
@@ -151,17 +156,17 @@ impl Machine {
         for key in &keys {
             modes.insert(key.clone(), Mode::Down);
         }
-        self.set_maintenance(self.schedules(), modes);
-        for agent_id in self.agents_of(&keys) {
-            self.remove_agent(&agent_id, Leaving::MachineDown);
+        self.set_maintenance(self.maintenance_schedules(), modes);
+        for agent_id in self.agents_on_machines(&keys) {
+            self.remove_agent(&agent_id, AgentRemovalReason::MachineDown);
         }
         Ok(())
     }
 
     /// `/machine/up`: DOWN machines leave the schedule.
     pub(crate) fn stop_maintenance(&mut self, machines: &[wire::MachineId]) -> Result<(), String> {
-        let keys = check_machines(machines)?;
-        let mut modes = self.modes();
+        let keys = validate_machines(machines)?;
+        let mut modes = self.machine_modes();
         for key in &keys {
             if modes.get(key) != Some(&Mode::Down) {
                 return Err(format!(
@@ -171,10 +176,12 @@ impl Machine {
             }
         }
         modes.retain(|key, _| !keys.contains(key));
-        let mut schedules = self.schedules();
+        let mut schedules = self.maintenance_schedules();
         for schedule in &mut schedules {
             for window in &mut schedule.windows {
-                window.machine_ids.retain(|id| !keys.contains(&key_of(id)));
+                window
+                    .machine_ids
+                    .retain(|id| !keys.contains(&machine_key(id)));
             }
             schedule
                 .windows
@@ -185,7 +192,7 @@ impl Machine {
         Ok(())
     }
 
-    fn schedules(&self) -> Vec<wire::maintenance::Schedule> {
+    fn maintenance_schedules(&self) -> Vec<wire::maintenance::Schedule> {
         self.state
             .maintenance()
             .map(|it| it.schedules.clone())
@@ -205,37 +212,38 @@ impl Machine {
                 mode: mode as i32,
             })
             .collect();
-        self.log(Kind::SetMaintenance(log::SetMaintenance {
+        self.log_operation(Kind::SetMaintenance(log::SetMaintenance {
             schedules,
             machines,
         }));
-        self.index_windows();
+        self.index_maintenance_windows();
     }
 
     /// Agents whose machine's schedule changed: offers and inverse offers are made anew.
-    fn maintenance_changed(&mut self, machines: &BTreeSet<MachineKey>) {
-        for agent_id in self.agents_of(machines) {
-            self.rescind_agent(&agent_id);
-            self.withdraw_inverse_offers(&agent_id);
-            if let Some(link) = self.agents.get(&agent_id) {
-                let unavailability = self.unavailability(&link.host.hostname, &link.address.ip);
+    fn handle_schedule_change(&mut self, machines: &BTreeSet<MachineKey>) {
+        for agent_id in self.agents_on_machines(machines) {
+            self.rescind_agent_offers(&agent_id);
+            self.rescind_inverse_offers(&agent_id);
+            if let Some(agent) = self.agents.get(&agent_id) {
+                let unavailability =
+                    self.scheduled_unavailability(&agent.host.hostname, &agent.address.ip);
                 self.allocator.set_unavailability(&agent_id, unavailability);
             }
         }
         self.make_inverse_offers();
-        self.allocation.trigger(self.now);
+        self.allocation_schedule.trigger(self.now);
     }
 
     // ------------------------------------------------------------ inverse offers
 
     /// At birth: agents that were withdrawn before.
-    pub(crate) fn recover_withdrawn(&mut self) {
-        for (agent_id, row) in self.state.agents() {
-            if row.deactivated || row.drain.is_some() {
-                let began = row.drain.as_ref().and_then(|it| it.wall_began);
+    pub(crate) fn recover_deactivated_agents(&mut self) {
+        for (agent_id, record) in self.state.agents() {
+            if record.deactivated || record.drain.is_some() {
+                let began = record.drain.as_ref().and_then(|it| it.wall_began);
                 let since = began.map_or(self.wall, WallTime);
                 self.inverse_offers
-                    .withdrawn
+                    .deactivated_since
                     .insert(agent_id.clone(), since.to_wire());
             }
         }
@@ -243,16 +251,21 @@ impl Machine {
 
     /// Operators took the agent out of the offers, or drain it, or did so no longer: who uses
     /// something of it is asked for it, as for maintenance that begins now and does not end.
-    pub(crate) fn withdrawal_changed(&mut self, agent_id: &AgentId) {
+    pub(crate) fn handle_activation_change(&mut self, agent_id: &AgentId) {
         match self.is_deactivated(agent_id) {
             true => {
                 let since = self.wall.to_wire();
-                let withdrawn = &mut self.inverse_offers.withdrawn;
-                withdrawn.entry(agent_id.clone()).or_insert(since);
+                let deactivated_since = &mut self.inverse_offers.deactivated_since;
+                deactivated_since.entry(agent_id.clone()).or_insert(since);
             }
             false => {
-                if self.inverse_offers.withdrawn.remove(agent_id).is_some() {
-                    self.withdraw_inverse_offers(agent_id);
+                if self
+                    .inverse_offers
+                    .deactivated_since
+                    .remove(agent_id)
+                    .is_some()
+                {
+                    self.rescind_inverse_offers(agent_id);
                 }
             }
         }
@@ -266,16 +279,16 @@ impl Machine {
             .state
             .maintenance()
             .is_some_and(|it| it.schedules.iter().any(|it| !it.windows.is_empty()));
-        if !is_scheduled && self.inverse_offers.withdrawn.is_empty() {
+        if !is_scheduled && self.inverse_offers.deactivated_since.is_empty() {
             return;
         }
         let mut scheduled: BTreeMap<AgentId, wire::Unavailability> = BTreeMap::new();
         let agents = &self.agents;
         self.inverse_offers
-            .withdrawn
+            .deactivated_since
             .retain(|agent_id, _| agents.get(agent_id).is_some());
-        for (agent_id, since) in &self.inverse_offers.withdrawn {
-            if self.agents.is_attached(agent_id) {
+        for (agent_id, since) in &self.inverse_offers.deactivated_since {
+            if self.agents.is_connected(agent_id) {
                 let unavailability = wire::Unavailability {
                     start: *since,
                     duration: None,
@@ -284,17 +297,17 @@ impl Machine {
             }
         }
         let agents = self.agents.iter().filter(|_| is_scheduled);
-        for (agent_id, link) in agents {
-            if link.connection.is_some()
+        for (agent_id, agent) in agents {
+            if agent.connection.is_some()
                 && let Some(unavailability) =
-                    self.unavailability(&link.host.hostname, &link.address.ip)
+                    self.scheduled_unavailability(&agent.host.hostname, &agent.address.ip)
             {
                 scheduled.insert(agent_id.clone(), unavailability);
             }
         }
         let mut events: BTreeMap<FrameworkId, Vec<Arc<wire::InverseOffer>>> = BTreeMap::new();
         for (agent_id, unavailability) in scheduled {
-            for framework_id in self.users_of(&agent_id) {
+            for framework_id in self.frameworks_on_agent(&agent_id) {
                 if !self.frameworks.is_connected(&framework_id)
                     || !self
                         .inverse_offers
@@ -307,23 +320,23 @@ impl Machine {
             }
         }
         for (framework_id, offers) in events {
-            self.event(&framework_id, Event::InverseOffers(offers));
+            self.send_event(&framework_id, Event::InverseOffers(offers));
         }
     }
 
-    fn users_of(&self, agent_id: &AgentId) -> BTreeSet<FrameworkId> {
-        let mut users = self.offers.holders(agent_id);
-        users.extend(
+    fn frameworks_on_agent(&self, agent_id: &AgentId) -> BTreeSet<FrameworkId> {
+        let mut frameworks = self.offers.holders(agent_id);
+        frameworks.extend(
             self.state
                 .tasks_of_agent(agent_id)
                 .map(|(framework_id, _, _)| framework_id.clone()),
         );
-        users.extend(
+        frameworks.extend(
             self.state
                 .executors_of_agent(agent_id)
                 .map(|(framework_id, _, _)| framework_id.clone()),
         );
-        users
+        frameworks
     }
 
     fn make_inverse_offer(
@@ -332,11 +345,11 @@ impl Machine {
         framework_id: &FrameworkId,
         unavailability: &wire::Unavailability,
     ) -> Arc<wire::InverseOffer> {
-        let number = self.ids.offer_number();
+        let number = self.ids.next_offer_number();
         let url = self
             .agents
             .get(agent_id)
-            .map(|link| agent_url(&link.host.hostname, &link.address.ip, link.address.port));
+            .map(|agent| agent_url(&agent.host.hostname, &agent.address.ip, agent.address.port));
         let offer = Arc::new(wire::InverseOffer {
             id: self.ids.offer_id(number).to_wire(),
             url,
@@ -347,54 +360,62 @@ impl Machine {
         });
         self.inverse_offers
             .insert(number, agent_id.clone(), framework_id.clone());
-        self.out
-            .view
+        self.output
+            .view_changes
             .push(ViewChange::InverseOfferAdded(offer.clone()));
         offer
     }
 
     /// ACCEPT_INVERSE_OFFERS and DECLINE_INVERSE_OFFERS: recorded, and offered again
     /// after the filter.
-    pub(crate) fn answer_inverse_offers(
+    pub(crate) fn handle_inverse_offer_response(
         &mut self,
         framework_id: &FrameworkId,
         offer_ids: &[OfferId],
-        refuse: Option<Duration>,
+        refuse_for: Option<Duration>,
         accepted: bool,
     ) {
         for offer_id in offer_ids {
-            let Some(number) = self.ids.parse_offer(offer_id.as_str()) else {
+            let Some(number) = self.ids.parse_offer_id(offer_id.as_str()) else {
                 continue;
             };
-            let own = self
+            let is_owner = self
                 .inverse_offers
                 .get(number)
                 .is_some_and(|(_, owner)| owner == framework_id);
-            if !own {
+            if !is_owner {
                 continue;
             }
-            let Some((agent_id, framework_id)) = self.take_inverse_offer(number) else {
+            let Some((agent_id, framework_id)) = self.remove_inverse_offer(number) else {
                 continue;
             };
-            if let Some(refuse) = refuse {
+            if let Some(refuse_for) = refuse_for {
                 // On a beat, as those of offers: what was answered together comes back together.
-                let until = self.config.allocator.beat(self.now + refuse);
+                let until = self
+                    .config
+                    .allocator
+                    .round_up_to_tick(self.now + refuse_for);
                 self.inverse_offers
-                    .filter(agent_id.clone(), framework_id.clone(), until);
+                    .add_filter(agent_id.clone(), framework_id.clone(), until);
             }
-            self.out.view.push(ViewChange::InverseOfferAnswered {
-                agent_id,
-                framework_id,
-                accepted,
-            });
+            self.output
+                .view_changes
+                .push(ViewChange::InverseOfferAnswered {
+                    agent_id,
+                    framework_id,
+                    accepted,
+                });
         }
     }
 
     /// The agent's inverse offers are rescinded (RESCIND_INVERSE_OFFER).
-    pub(crate) fn withdraw_inverse_offers(&mut self, agent_id: &AgentId) {
-        for number in self.inverse_offers.take_agent(agent_id) {
-            if let Some((_, framework_id)) = self.take_inverse_offer(number) {
-                self.event(
+    pub(crate) fn rescind_inverse_offers(&mut self, agent_id: &AgentId) {
+        for number in self
+            .inverse_offers
+            .clear_agent_filters_and_list_offers(agent_id)
+        {
+            if let Some((_, framework_id)) = self.remove_inverse_offer(number) {
+                self.send_event(
                     &framework_id,
                     Event::RescindInverseOffer(self.ids.offer_id(number)),
                 );
@@ -403,23 +424,23 @@ impl Machine {
     }
 
     /// The framework's inverse offers and filters are forgotten silently.
-    pub(crate) fn take_back_inverse_offers(&mut self, framework_id: &FrameworkId) {
-        for number in self.inverse_offers.of_framework(framework_id) {
-            self.take_inverse_offer(number);
+    pub(crate) fn discard_framework_inverse_offers(&mut self, framework_id: &FrameworkId) {
+        for number in self.inverse_offers.numbers_for_framework(framework_id) {
+            self.remove_inverse_offer(number);
         }
-        self.inverse_offers.drop_filters_of(framework_id);
+        self.inverse_offers.clear_framework_filters(framework_id);
     }
 
-    fn take_inverse_offer(&mut self, number: u64) -> Option<(AgentId, FrameworkId)> {
+    fn remove_inverse_offer(&mut self, number: u64) -> Option<(AgentId, FrameworkId)> {
         let pair = self.inverse_offers.remove(number)?;
-        self.out
-            .view
+        self.output
+            .view_changes
             .push(ViewChange::InverseOfferRemoved(self.ids.offer_id(number)));
         Some(pair)
     }
 }
 
-fn key_of(id: &wire::MachineId) -> MachineKey {
+fn machine_key(id: &wire::MachineId) -> MachineKey {
     // Host names are compared in lower case.
     (
         id.hostname.as_deref().unwrap_or_default().to_lowercase(),
@@ -428,7 +449,7 @@ fn key_of(id: &wire::MachineId) -> MachineKey {
 }
 
 /// What a machine may be called in a schedule: an empty part stands for any.
-fn names(hostname: &str, ip: &str) -> [MachineKey; 3] {
+fn matching_machine_keys(hostname: &str, ip: &str) -> [MachineKey; 3] {
     let host = hostname.to_lowercase();
     [
         (host.clone(), ip.to_owned()),
@@ -437,20 +458,20 @@ fn names(hostname: &str, ip: &str) -> [MachineKey; 3] {
     ]
 }
 
-fn is_machine(id: &wire::MachineId, hostname: &str, ip: &str) -> bool {
-    let (wanted_hostname, wanted_ip) = key_of(id);
+fn matches_machine(id: &wire::MachineId, hostname: &str, ip: &str) -> bool {
+    let (wanted_hostname, wanted_ip) = machine_key(id);
     (wanted_hostname.is_empty() || wanted_hostname == hostname.to_lowercase())
         && (wanted_ip.is_empty() || wanted_ip == ip)
         && !(wanted_hostname.is_empty() && wanted_ip.is_empty())
 }
 
-fn check_machines(machines: &[wire::MachineId]) -> Result<BTreeSet<MachineKey>, String> {
+fn validate_machines(machines: &[wire::MachineId]) -> Result<BTreeSet<MachineKey>, String> {
     if machines.is_empty() {
         return Err("the list of machines is empty".to_owned());
     }
     let mut keys = BTreeSet::new();
     for id in machines {
-        let key = check_machine(id)?;
+        let key = validate_machine(id)?;
         if !keys.insert(key.clone()) {
             return Err(format!("machine '{}' ({}) is named twice", key.0, key.1));
         }
@@ -458,15 +479,15 @@ fn check_machines(machines: &[wire::MachineId]) -> Result<BTreeSet<MachineKey>, 
     Ok(keys)
 }
 
-fn check_machine(id: &wire::MachineId) -> Result<MachineKey, String> {
-    let key = key_of(id);
+fn validate_machine(id: &wire::MachineId) -> Result<MachineKey, String> {
+    let key = machine_key(id);
     if key.0.is_empty() && key.1.is_empty() {
         return Err("a machine has neither hostname nor ip: at least one is needed".to_owned());
     }
-    if key.0.len() > MAX_HOSTNAME {
+    if key.0.len() > MAX_HOSTNAME_BYTES {
         let length = key.0.len();
         return Err(format!(
-            "a machine's hostname has {length} bytes: at most {MAX_HOSTNAME} are possible"
+            "a machine's hostname has {length} bytes: at most {MAX_HOSTNAME_BYTES} are possible"
         ));
     }
     let is_ipv4 = || {
@@ -479,11 +500,13 @@ fn check_machine(id: &wire::MachineId) -> Result<MachineKey, String> {
     Ok(key)
 }
 
-fn check_schedule(schedule: &wire::maintenance::Schedule) -> Result<BTreeSet<MachineKey>, String> {
+fn validate_schedule(
+    schedule: &wire::maintenance::Schedule,
+) -> Result<BTreeSet<MachineKey>, String> {
     let bytes = schedule.encoded_len();
-    if bytes > MAX_SCHEDULE {
+    if bytes > MAX_SCHEDULE_BYTES {
         return Err(format!(
-            "the schedule has {bytes} bytes: at most {MAX_SCHEDULE} are possible"
+            "the schedule has {bytes} bytes: at most {MAX_SCHEDULE_BYTES} are possible"
         ));
     }
     let mut keys = BTreeSet::new();
@@ -500,7 +523,7 @@ fn check_schedule(schedule: &wire::maintenance::Schedule) -> Result<BTreeSet<Mac
             return Err("unavailability.duration is negative".to_owned());
         }
         for id in &window.machine_ids {
-            let key = check_machine(id)?;
+            let key = validate_machine(id)?;
             if !keys.insert(key.clone()) {
                 return Err(format!(
                     "machine '{}' ({}) is scheduled twice",

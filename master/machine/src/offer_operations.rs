@@ -13,155 +13,157 @@ use tepui_model::id::{AgentId, FrameworkId, Principal};
 use tepui_model::log;
 use tepui_model::log::operation::Kind;
 use tepui_model::operation::{OfferOperation, OperationKind};
-use tepui_model::resources::{Conversion, MAX_PIECES, MAX_RESOURCES, Resources};
+use tepui_model::resources::{Conversion, MAX_RANGES_AND_ITEMS, MAX_RESOURCES, Resources};
 use tepui_model::role::Role;
 use tepui_model::validation::{self, OperationContext};
 use tepui_model::wire::{self, OperationState, offer::operation::Type};
 
-use crate::accept::Accepting;
+use crate::accept::AcceptContext;
 use crate::machine::Machine;
-use crate::operator_calls::Refused;
-use crate::output::Status;
+use crate::operator_calls::OperatorRejection;
+use crate::output::ResponseStatus;
 
 /// Offers that an operator's write took away are not made again for this long.
-const OPERATOR_REFUSE: Duration = Duration::from_secs(5);
+const OPERATOR_RESCIND_FILTER: Duration = Duration::from_secs(5);
 /// Bytes of all that an agent has: each operation writes it down twice.
-const MAX_TOTAL: usize = 512 << 10;
+const MAX_TOTAL_BYTES: usize = 512 << 10;
 
 impl Machine {
     /// One operation of an ACCEPT against its pool.
-    pub(crate) fn operate_on_offer(
+    pub(crate) fn apply_framework_operation(
         &mut self,
-        accepting: &mut Accepting,
+        accept: &mut AcceptContext,
         operation: &OfferOperation,
     ) -> Result<(), String> {
-        let Some(info) = self.framework_infos.get(&accepting.framework_id).cloned() else {
+        let Some(info) = self.framework_infos.get(&accept.framework_id).cloned() else {
             return Err("the framework is not known".to_owned());
         };
-        self.check_operation(
-            &accepting.agent_id,
+        self.validate_operation(
+            &accept.agent_id,
             operation,
             info.principal.as_ref(),
-            Some((&info, &accepting.role)),
+            Some((&info, &accept.role)),
         )?;
         let conversion = operation.conversion().map_err(|error| error.to_string())?;
-        let stays = operation.result_stays_in_pool();
-        let mut pool = accepting.pool.clone();
+        let stays_in_pool = operation.result_stays_in_pool();
+        let mut pool = accept.pool.clone();
         if !pool.try_sub(&conversion.consumed) {
             return Err(format!(
                 "{} are not in what is left of the offers: {}",
-                conversion.consumed, accepting.pool
+                conversion.consumed, accept.pool
             ));
         }
-        let total = self.converted_total(&accepting.agent_id, &conversion)?;
-        check_pieces(&total)?;
-        self.check_size(&accepting.agent_id, &total)?;
+        let total = self.converted_total(&accept.agent_id, &conversion)?;
+        check_range_and_item_limit(&total)?;
+        self.check_total_size(&accept.agent_id, &total)?;
         if let OperationKind::Destroy { volumes } = &operation.kind {
-            self.rescind_offers_with(&accepting.agent_id, volumes);
+            self.rescind_offers_with_volumes(&accept.agent_id, volumes);
         }
-        if stays {
+        if stays_in_pool {
             pool.add(&conversion.converted);
         }
-        accepting.pool = pool;
-        self.agents.set_total(&accepting.agent_id, total);
-        self.tell_total(&accepting.agent_id);
+        accept.pool = pool;
+        self.agents.set_total(&accept.agent_id, total);
+        self.sync_total_to_allocator(&accept.agent_id);
         self.allocator.update_allocation(
-            &accepting.framework_id,
-            &accepting.agent_id,
+            &accept.framework_id,
+            &accept.agent_id,
             &conversion.consumed,
             &conversion.converted,
         );
-        let framework_id = accepting.framework_id.clone();
-        let role = accepting.role.clone();
+        let framework_id = accept.framework_id.clone();
+        let role = accept.role.clone();
         self.count_operation(&framework_id, operation.kind.kind());
-        self.commit_operation(&accepting.agent_id, Some((&framework_id, &role)), operation);
-        if !stays {
+        self.log_and_send_operation(&accept.agent_id, Some((&framework_id, &role)), operation);
+        if !stays_in_pool {
             // It can be used from a later offer on.
-            self.recover(
-                &framework_id,
-                &accepting.agent_id,
-                &conversion.converted,
-                None,
-            );
+            self.recover_resources(&framework_id, &accept.agent_id, &conversion.converted, None);
         }
         Ok(())
     }
 
     /// Counts an operation of the framework that takes effect.
     pub(crate) fn count_operation(&self, framework_id: &FrameworkId, kind: Type) {
-        if let Some(tally) = self.frameworks.tally(framework_id) {
-            tally.operations.add(kind, 1);
+        if let Some(metrics) = self.frameworks.metrics(framework_id) {
+            metrics.operations.add(kind, 1);
         }
     }
 
     /// An operator's operation: just enough offers are taken back, then it is applied to
     /// what is free; 409 when that is not enough.
-    pub(crate) fn operator_operation(
+    pub(crate) fn apply_operator_operation(
         &mut self,
         agent_id: &AgentId,
         operation: &wire::offer::Operation,
         principal: Option<&Principal>,
-    ) -> Result<(), Refused> {
-        let bad = |message: String| Refused::new(Status::BadRequest, message);
+    ) -> Result<(), OperatorRejection> {
+        let bad_request =
+            |message: String| OperatorRejection::new(ResponseStatus::BadRequest, message);
         let operation = OfferOperation::from_wire(operation.clone(), None);
         if self.agents.get(agent_id).is_none() {
-            return Err(bad(format!("agent_id: no agent '{agent_id}' is admitted")));
+            return Err(bad_request(format!(
+                "agent_id: no agent '{agent_id}' is admitted"
+            )));
         }
-        self.check_operation(agent_id, &operation, principal, None)
-            .map_err(bad)?;
+        self.validate_operation(agent_id, &operation, principal, None)
+            .map_err(bad_request)?;
         let conversion = operation
             .conversion()
-            .map_err(|error| bad(error.to_string()))?;
+            .map_err(|error| bad_request(error.to_string()))?;
         // Whether taking every offer back would be enough is known beforehand.
-        let mut reachable = self.free_on(agent_id);
-        for number in self.offers.of_agent(agent_id) {
+        let mut recoverable = self.available_resources(agent_id);
+        for number in self.offers.numbers_for_agent(agent_id) {
             if let Some(offer) = self.offers.get(number) {
-                reachable.add(&offer.resources);
+                recoverable.add(&offer.resources);
             }
         }
         let conflict = || {
-            Refused::new(
-                Status::Conflict,
+            OperatorRejection::new(
+                ResponseStatus::Conflict,
                 format!("{} are not free on agent '{agent_id}'", conversion.consumed),
             )
         };
-        if !reachable.contains(&conversion.consumed) {
+        if !recoverable.contains(&conversion.consumed) {
             return Err(conflict());
         }
         let total = self
             .converted_total(agent_id, &conversion)
             .map_err(|_| conflict())?;
-        check_pieces(&total).map_err(bad)?;
-        self.check_size(agent_id, &total).map_err(bad)?;
+        check_range_and_item_limit(&total).map_err(bad_request)?;
+        self.check_total_size(agent_id, &total)
+            .map_err(bad_request)?;
         // Nothing refuses it any more: a refusal takes nothing from others.
         if let OperationKind::Destroy { volumes } = &operation.kind {
-            self.rescind_offers_with(agent_id, volumes);
+            self.rescind_offers_with_volumes(agent_id, volumes);
         }
-        for number in self.offers.of_agent(agent_id) {
-            if self.free_on(agent_id).contains(&conversion.consumed) {
+        for number in self.offers.numbers_for_agent(agent_id) {
+            if self
+                .available_resources(agent_id)
+                .contains(&conversion.consumed)
+            {
                 break;
             }
-            self.rescind_filtered(number, Some(OPERATOR_REFUSE));
+            self.rescind_offer_with_filter(number, Some(OPERATOR_RESCIND_FILTER));
         }
         self.agents.set_total(agent_id, total);
-        self.tell_total(agent_id);
-        self.commit_operation(agent_id, None, &operation);
-        self.allocation.trigger(self.now);
+        self.sync_total_to_allocator(agent_id);
+        self.log_and_send_operation(agent_id, None, &operation);
+        self.allocation_schedule.trigger(self.now);
         Ok(())
     }
 
     /// Neither used nor offered.
-    pub(crate) fn free_on(&self, agent_id: &AgentId) -> Resources {
-        let Some(link) = self.agents.get(agent_id) else {
+    pub(crate) fn available_resources(&self, agent_id: &AgentId) -> Resources {
+        let Some(agent) = self.agents.get(agent_id) else {
             return Resources::default();
         };
-        let mut taken = self.used_on(agent_id);
-        for number in self.offers.of_agent(agent_id) {
+        let mut unavailable = self.used_resources(agent_id);
+        for number in self.offers.numbers_for_agent(agent_id) {
             if let Some(offer) = self.offers.get(number) {
-                taken.add(&offer.resources);
+                unavailable.add(&offer.resources);
             }
         }
-        link.offerable().difference(&taken)
+        agent.offerable_resources().difference(&unavailable)
     }
 
     fn converted_total(
@@ -169,10 +171,10 @@ impl Machine {
         agent_id: &AgentId,
         conversion: &Conversion,
     ) -> Result<Resources, String> {
-        let Some(link) = self.agents.get(agent_id) else {
+        let Some(agent) = self.agents.get(agent_id) else {
             return Err(format!("agent '{agent_id}' is not known"));
         };
-        let mut total = Resources::clone(&link.total);
+        let mut total = Resources::clone(&agent.total);
         let conversion = Conversion {
             consumed: conversion.consumed.unallocate(),
             converted: conversion.converted.unallocate(),
@@ -185,38 +187,40 @@ impl Machine {
 
     /// Whether all that the agent has is still short enough to be written down for each operation, and can be read
     /// back as one list. What makes it shorter is right in any case.
-    fn check_size(&self, agent_id: &AgentId, total: &Resources) -> Result<(), String> {
+    fn check_total_size(&self, agent_id: &AgentId, total: &Resources) -> Result<(), String> {
         let bytes = |it: &Resources| {
             it.to_wire()
                 .iter()
                 .map(wire::Resource::encoded_len)
                 .sum::<usize>()
         };
-        let now = self.agents.get(agent_id).map(|it| &it.total);
-        let grows = |size: &dyn Fn(&Resources) -> usize, most: usize| {
-            size(total) > most && now.is_none_or(|it| size(total) > size(it))
+        let current_total = self.agents.get(agent_id).map(|it| &it.total);
+        let grows_past_limit = |size: &dyn Fn(&Resources) -> usize, limit: usize| {
+            size(total) > limit && current_total.is_none_or(|it| size(total) > size(it))
         };
-        if grows(&Resources::len, MAX_RESOURCES) || grows(&bytes, MAX_TOTAL) {
+        if grows_past_limit(&Resources::len, MAX_RESOURCES)
+            || grows_past_limit(&bytes, MAX_TOTAL_BYTES)
+        {
             return Err(format!(
                 "the agent's reservations and volumes would be more than {MAX_RESOURCES}, or have more than \
-                 {MAX_TOTAL} bytes"
+                 {MAX_TOTAL_BYTES} bytes"
             ));
         }
         Ok(())
     }
 
     /// Facts and command of an operation that was checked; the table has the new total already.
-    fn commit_operation(
+    fn log_and_send_operation(
         &mut self,
         agent_id: &AgentId,
         origin: Option<(&FrameworkId, &Role)>,
         operation: &OfferOperation,
     ) {
-        let uuid = self.ids.uuid().to_string();
+        let uuid = self.ids.next_uuid().to_string();
         let info_payload = Bytes::from(operation.to_wire().encode_to_vec());
-        let link = self.agents.get(agent_id);
-        let wire_total = link.map(|it| it.total.to_wire()).unwrap_or_default();
-        self.log(Kind::SetAgentResources(log::SetAgentResources {
+        let agent = self.agents.get(agent_id);
+        let wire_total = agent.map(|it| it.total.to_wire()).unwrap_or_default();
+        self.log_operation(Kind::SetAgentResources(log::SetAgentResources {
             agent_id: agent_id.as_str().to_owned(),
             total: wire_total.clone(),
         }));
@@ -224,7 +228,7 @@ impl Machine {
             .map(|(framework_id, _)| framework_id.as_str().to_owned())
             .unwrap_or_default();
         match (origin, &operation.id) {
-            (Some((framework_id, role)), Some(id)) => self.put_operation(
+            (Some((framework_id, role)), Some(id)) => self.log_pending_operation(
                 &uuid,
                 framework_id,
                 agent_id,
@@ -235,9 +239,9 @@ impl Machine {
             // Nobody asks what became of it: that it is decided is all there is to count.
             _ => self
                 .counters
-                .add_operation(operation.kind.kind(), OperationState::OperationFinished),
+                .count_terminal_operation(operation.kind.kind(), OperationState::OperationFinished),
         }
-        self.order(
+        self.issue_command(
             agent_id,
             log::command::Kind::ApplyOperation(log::ApplyOperation {
                 uuid,
@@ -254,17 +258,17 @@ impl Machine {
     }
 
     /// DESTROY: other offers that hold the volume are rescinded first.
-    fn rescind_offers_with(&mut self, agent_id: &AgentId, volumes: &Resources) {
+    fn rescind_offers_with_volumes(&mut self, agent_id: &AgentId, volumes: &Resources) {
         let volumes = volumes.unallocate();
-        for number in self.offers.of_agent(agent_id) {
-            let holds = self.offers.get(number).is_some_and(|offer| {
+        for number in self.offers.numbers_for_agent(agent_id) {
+            let has_volume = self.offers.get(number).is_some_and(|offer| {
                 let resources = &offer.resources;
                 volumes
                     .iter()
                     .any(|volume| resources.contains_resource(volume))
             });
-            if holds {
-                self.rescind(number);
+            if has_volume {
+                self.rescind_offer(number);
             }
         }
     }
@@ -273,14 +277,14 @@ impl Machine {
 
     /// What needs no table is said by the model; here follow CSI, and volumes in use.
     /// `principal` is whose wish it is; `framework` whose offer of which role it is, none for an operator.
-    fn check_operation(
+    fn validate_operation(
         &self,
         agent_id: &AgentId,
         operation: &OfferOperation,
         principal: Option<&Principal>,
         framework: Option<(&FrameworkInfo, &Role)>,
     ) -> Result<(), String> {
-        let Some(link) = self.agents.get(agent_id) else {
+        let Some(agent) = self.agents.get(agent_id) else {
             return Err(format!("agent '{agent_id}' is not admitted"));
         };
         let context = OperationContext {
@@ -289,15 +293,15 @@ impl Machine {
             allocation_role: framework.map(|(_, role)| role),
             shared_resources: framework
                 .is_none_or(|(info, _)| info.is(Capability::SharedResources)),
-            agent_capabilities: link.capabilities.mesos,
-            agent_total: &link.total,
+            agent_capabilities: agent.capabilities.mesos,
+            agent_total: &agent.total,
         };
         validation::operation_id(operation, context.agent_capabilities)
             .map_err(|rejection| rejection.message)?;
         validation::operation(operation, &context)?;
         match &operation.kind {
             OperationKind::Destroy { volumes } => {
-                match self.is_volume_used(agent_id, &volumes.unallocate()) {
+                match self.find_volume_user(agent_id, &volumes.unallocate()) {
                     Some(user) => Err(format!("{volumes} are in use by framework '{user}'")),
                     None => Ok(()),
                 }
@@ -323,11 +327,11 @@ impl Machine {
 ///
 /// # Errors
 /// An agent cannot be divided into so many pieces.
-pub(crate) fn check_pieces(total: &Resources) -> Result<(), String> {
-    match total.pieces() {
-        0..=MAX_PIECES => Ok(()),
+pub(crate) fn check_range_and_item_limit(total: &Resources) -> Result<(), String> {
+    match total.range_and_item_count() {
+        0..=MAX_RANGES_AND_ITEMS => Ok(()),
         pieces => Err(format!(
-            "the agent's resources would have {pieces} ranges and items, and {MAX_PIECES} are allowed"
+            "the agent's resources would have {pieces} ranges and items, and {MAX_RANGES_AND_ITEMS} are allowed"
         )),
     }
 }

@@ -14,7 +14,7 @@ use tepui_model::time::Instant;
 
 /// One offer.
 #[derive(Clone, Debug)]
-pub(crate) struct Outstanding {
+pub(crate) struct OutstandingOffer {
     /// `<master id>-O<number>`.
     pub(crate) id: OfferId,
     pub(crate) framework_id: FrameworkId,
@@ -25,25 +25,30 @@ pub(crate) struct Outstanding {
     /// When it was made, or adopted from a machine before this one.
     pub(crate) made_at: Instant,
     /// While it is accepted slice by slice: what there was at first.
-    pub(crate) whole: Option<Arc<Resources>>,
+    pub(crate) original_resources: Option<Arc<Resources>>,
 }
 
 /// All outstanding offers.
 #[derive(Debug, Default)]
-pub(crate) struct Offers {
-    by_number: BTreeMap<u64, Outstanding>,
+pub(crate) struct OfferTable {
+    by_number: BTreeMap<u64, OutstandingOffer>,
     by_framework: BTreeMap<FrameworkId, BTreeSet<u64>>,
     by_agent: BTreeMap<AgentId, BTreeSet<u64>>,
     // Oldest first; only with an offer time-out. Numbers rise with time.
-    by_age: BTreeMap<u64, Instant>,
+    expiries: BTreeMap<u64, Instant>,
 }
 
-impl Offers {
-    pub(crate) fn get(&self, number: u64) -> Option<&Outstanding> {
+impl OfferTable {
+    pub(crate) fn get(&self, number: u64) -> Option<&OutstandingOffer> {
         self.by_number.get(&number)
     }
 
-    pub(crate) fn insert(&mut self, number: u64, offer: Outstanding, expires: Option<Instant>) {
+    pub(crate) fn insert(
+        &mut self,
+        number: u64,
+        offer: OutstandingOffer,
+        expires: Option<Instant>,
+    ) {
         self.by_framework
             .entry(offer.framework_id.clone())
             .or_default()
@@ -53,45 +58,45 @@ impl Offers {
             .or_default()
             .insert(number);
         if let Some(expires) = expires {
-            self.by_age.insert(number, expires);
+            self.expiries.insert(number, expires);
         }
         self.by_number.insert(number, offer);
     }
 
-    pub(crate) fn remove(&mut self, number: u64) -> Option<Outstanding> {
+    pub(crate) fn remove(&mut self, number: u64) -> Option<OutstandingOffer> {
         let offer = self.by_number.remove(&number)?;
-        remove_from(&mut self.by_framework, &offer.framework_id, number);
-        remove_from(&mut self.by_agent, &offer.agent_id, number);
-        self.by_age.remove(&number);
+        remove_from_index(&mut self.by_framework, &offer.framework_id, number);
+        remove_from_index(&mut self.by_agent, &offer.agent_id, number);
+        self.expiries.remove(&number);
         Some(offer)
     }
 
     /// Numbers of a framework's offers, oldest first.
-    pub(crate) fn of_framework(&self, framework_id: &FrameworkId) -> Vec<u64> {
-        numbers(self.by_framework.get(framework_id))
+    pub(crate) fn numbers_for_framework(&self, framework_id: &FrameworkId) -> Vec<u64> {
+        to_vec(self.by_framework.get(framework_id))
     }
 
     /// Numbers of an agent's offers, oldest first.
-    pub(crate) fn of_agent(&self, agent_id: &AgentId) -> Vec<u64> {
-        numbers(self.by_agent.get(agent_id))
+    pub(crate) fn numbers_for_agent(&self, agent_id: &AgentId) -> Vec<u64> {
+        to_vec(self.by_agent.get(agent_id))
     }
 
     /// Frameworks that hold an offer of the agent, in order.
     pub(crate) fn holders(&self, agent_id: &AgentId) -> BTreeSet<FrameworkId> {
-        self.of_agent(agent_id)
+        self.numbers_for_agent(agent_id)
             .into_iter()
             .filter_map(|number| Some(self.by_number.get(&number)?.framework_id.clone()))
             .collect()
     }
 
     /// The oldest offer whose time-out is over.
-    pub(crate) fn expired(&self, now: Instant) -> Option<u64> {
-        let (number, expires) = self.by_age.first_key_value()?;
+    pub(crate) fn next_expired(&self, now: Instant) -> Option<u64> {
+        let (number, expires) = self.expiries.first_key_value()?;
         (*expires <= now).then_some(*number)
     }
 
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
-        self.by_age.first_key_value().map(|(_, expires)| *expires)
+        self.expiries.first_key_value().map(|(_, expires)| *expires)
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -103,21 +108,21 @@ impl Offers {
     }
 
     /// Whether an offer to the framework is outstanding.
-    pub(crate) fn has_any(&self, framework_id: &FrameworkId) -> bool {
+    pub(crate) fn has_offer_for(&self, framework_id: &FrameworkId) -> bool {
         self.by_framework.contains_key(framework_id)
     }
 
     /// The first numbers behind this one, oldest first.
-    pub(crate) fn after(&self, number: u64, limit: usize) -> Vec<u64> {
-        let behind = match number {
+    pub(crate) fn numbers_after(&self, number: u64, limit: usize) -> Vec<u64> {
+        let following = match number {
             0 => self.by_number.range(0..),
             _ => self.by_number.range(number + 1..),
         };
-        behind.map(|(number, _)| *number).take(limit).collect()
+        following.map(|(number, _)| *number).take(limit).collect()
     }
 
     /// Every offer, oldest first.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, &Outstanding)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, &OutstandingOffer)> {
         self.by_number
             .iter()
             .map(|(number, offer)| (*number, offer))
@@ -131,22 +136,22 @@ impl Offers {
         for (number, offer) in &self.by_number {
             assert!(self.by_framework[&offer.framework_id].contains(number));
             assert!(self.by_agent[&offer.agent_id].contains(number));
-            let is_over = offer.resources.is_empty() && offer.whole.is_none();
-            assert!(!is_over, "offer {number} is empty");
+            let is_empty = offer.resources.is_empty() && offer.original_resources.is_none();
+            assert!(!is_empty, "offer {number} is empty");
         }
-        let mut before = Instant::ZERO;
-        for (number, expires) in &self.by_age {
+        let mut previous = Instant::ZERO;
+        for (number, expires) in &self.expiries {
             assert!(
                 self.by_number.contains_key(number),
                 "offer {number} has an age only"
             );
-            assert!(*expires >= before, "offers: a younger one expires first");
-            before = *expires;
+            assert!(*expires >= previous, "offers: a younger one expires first");
+            previous = *expires;
         }
     }
 }
 
-fn remove_from<K: Ord>(index: &mut BTreeMap<K, BTreeSet<u64>>, key: &K, number: u64) {
+fn remove_from_index<K: Ord>(index: &mut BTreeMap<K, BTreeSet<u64>>, key: &K, number: u64) {
     if let Some(set) = index.get_mut(key) {
         set.remove(&number);
         if set.is_empty() {
@@ -155,12 +160,12 @@ fn remove_from<K: Ord>(index: &mut BTreeMap<K, BTreeSet<u64>>, key: &K, number: 
     }
 }
 
-fn numbers(set: Option<&BTreeSet<u64>>) -> Vec<u64> {
+fn to_vec(set: Option<&BTreeSet<u64>>) -> Vec<u64> {
     set.map(|set| set.iter().copied().collect())
         .unwrap_or_default()
 }
 
 /// When an offer made now is rescinded.
-pub(crate) fn expiry(now: Instant, timeout: Option<Duration>) -> Option<Instant> {
+pub(crate) fn expires_at(now: Instant, timeout: Option<Duration>) -> Option<Instant> {
     timeout.map(|timeout| now + timeout)
 }

@@ -27,28 +27,28 @@ pub(crate) fn is_terminal(state: i32) -> bool {
 }
 
 /// The newest status of an operation, as its framework is told.
-pub(crate) fn status_of(row: &log::OfferOperation) -> wire::OperationStatus {
-    let known = wire::OperationStatus::decode(row.status_payload.clone()).unwrap_or_default();
+pub(crate) fn latest_status(record: &log::OfferOperation) -> wire::OperationStatus {
+    let stored = wire::OperationStatus::decode(record.status_payload.clone()).unwrap_or_default();
     wire::OperationStatus {
         operation_id: Some(wire::OperationId {
-            value: row.operation_id.clone(),
+            value: record.operation_id.clone(),
         }),
-        state: row.state,
+        state: record.state,
         agent_id: Some(wire::AgentId {
-            value: row.agent_id.clone(),
+            value: record.agent_id.clone(),
         }),
-        ..known
+        ..stored
     }
 }
 
-fn kind_of(row: &log::OfferOperation) -> Type {
-    let info = wire::offer::Operation::decode(row.info_payload.clone());
+fn operation_type(record: &log::OfferOperation) -> Type {
+    let info = wire::offer::Operation::decode(record.info_payload.clone());
     info.unwrap_or_default().r#type()
 }
 
 impl Machine {
     /// Logs an operation that wants feedback; it is PENDING until its agent answers.
-    pub(crate) fn put_operation(
+    pub(crate) fn log_pending_operation(
         &mut self,
         uuid: &str,
         framework_id: &FrameworkId,
@@ -57,7 +57,7 @@ impl Machine {
         info_payload: Bytes,
         role: &str,
     ) {
-        self.log(Kind::PutOperation(Box::new(log::PutOperation {
+        self.log_operation(Kind::PutOperation(Box::new(log::PutOperation {
             operation: Some(log::OfferOperation {
                 uuid: uuid.to_owned(),
                 framework_id: framework_id.as_str().to_owned(),
@@ -73,7 +73,7 @@ impl Machine {
 
     /// An operation that failed before it began: OPERATION_ERROR without a uuid, and
     /// nothing at all when it has no id.
-    pub(crate) fn refuse_operation(
+    pub(crate) fn reject_operation(
         &mut self,
         framework_id: &FrameworkId,
         operation: &OfferOperation,
@@ -82,7 +82,7 @@ impl Machine {
     ) {
         let kind = operation.kind.kind();
         self.counters
-            .add_operation(kind, OperationState::OperationError);
+            .count_terminal_operation(kind, OperationState::OperationError);
         let Some(operation_id) = &operation.id else {
             return;
         };
@@ -93,15 +93,21 @@ impl Machine {
             agent_id: agent_id.map(AgentId::to_wire),
             ..wire::OperationStatus::default()
         };
-        self.event(framework_id, Event::UpdateOperationStatus(Box::new(status)));
+        self.send_event(framework_id, Event::UpdateOperationStatus(Box::new(status)));
     }
 
     /// A status from an agent's stream: sent again until acknowledged. The master
     /// acknowledges for whoever cannot.
-    pub(crate) fn operation_update(&mut self, agent_id: &AgentId, update: link::OperationUpdate) {
-        self.counters.add(Counter::MessagesOperationStatusUpdate);
+    pub(crate) fn handle_operation_update(
+        &mut self,
+        agent_id: &AgentId,
+        update: link::OperationUpdate,
+    ) {
+        self.counters
+            .increment(Counter::MessagesOperationStatusUpdate);
         let Ok(mut status) = wire::OperationStatus::decode(update.status_payload.clone()) else {
-            self.counters.add(Counter::InvalidOperationStatusUpdates);
+            self.counters
+                .increment(Counter::InvalidOperationStatusUpdates);
             return;
         };
         let uuid = status
@@ -109,41 +115,44 @@ impl Machine {
             .as_ref()
             .map(|uuid| uuid.value.clone())
             .unwrap_or_default();
-        let row = self
+        let record = self
             .state
             .operation(&update.operation_uuid)
-            .filter(|row| row.agent_id == agent_id.as_str())
+            .filter(|record| record.agent_id == agent_id.as_str())
             .cloned();
         let framework_id = FrameworkId::from(update.framework_id.as_str());
-        let Some(row) = row.filter(|_| self.is_live(&framework_id)) else {
-            self.counters.add(Counter::InvalidOperationStatusUpdates);
-            self.acknowledge_operation_at_agent(agent_id, &update.operation_uuid, uuid);
+        let Some(record) = record.filter(|_| self.is_framework_live(&framework_id)) else {
+            self.counters
+                .increment(Counter::InvalidOperationStatusUpdates);
+            self.send_operation_acknowledgement(agent_id, &update.operation_uuid, uuid);
             return;
         };
-        self.counters.add(Counter::ValidOperationStatusUpdates);
+        self.counters
+            .increment(Counter::ValidOperationStatusUpdates);
         status.agent_id = Some(agent_id.to_wire());
         status.operation_id = Some(wire::OperationId {
-            value: row.operation_id.clone(),
+            value: record.operation_id.clone(),
         });
         let payload = Bytes::from(status.encode_to_vec());
-        if row.status_payload != payload || row.state != status.state {
-            if is_terminal(status.state) && !is_terminal(row.state) {
-                self.counters.add_operation(kind_of(&row), status.state());
+        if record.status_payload != payload || record.state != status.state {
+            if is_terminal(status.state) && !is_terminal(record.state) {
+                self.counters
+                    .count_terminal_operation(operation_type(&record), status.state());
             }
-            self.log(Kind::UpdateOperation(log::UpdateOperation {
-                operation_uuid: row.uuid.clone(),
+            self.log_operation(Kind::UpdateOperation(log::UpdateOperation {
+                operation_uuid: record.uuid.clone(),
                 status_payload: payload,
                 state: status.state,
             }));
         }
-        self.event(
+        self.send_event(
             &framework_id,
             Event::UpdateOperationStatus(Box::new(status)),
         );
     }
 
     /// ACKNOWLEDGE_OPERATION_STATUS: a terminal one removes the operation.
-    pub(crate) fn acknowledge_operation(
+    pub(crate) fn handle_operation_acknowledgement(
         &mut self,
         framework_id: &FrameworkId,
         agent_id: &AgentId,
@@ -151,41 +160,45 @@ impl Machine {
         uuid: Bytes,
     ) {
         self.counters
-            .add(Counter::MessagesOperationStatusUpdateAcknowledgement);
+            .increment(Counter::MessagesOperationStatusUpdateAcknowledgement);
         // A framework may have several of the same id.
         let acknowledged = self
             .state
             .operations_of_framework(framework_id)
-            .find(|row| {
-                let waits = || status_of(row).uuid.is_some_and(|it| it.value == uuid);
-                row.operation_id == operation_id.as_str()
-                    && row.agent_id == agent_id.as_str()
-                    && waits()
+            .find(|record| {
+                let has_uuid = || {
+                    latest_status(record)
+                        .uuid
+                        .is_some_and(|it| it.value == uuid)
+                };
+                record.operation_id == operation_id.as_str()
+                    && record.agent_id == agent_id.as_str()
+                    && has_uuid()
             })
             .cloned();
-        let Some(row) = acknowledged.filter(|_| self.agents.is_attached(agent_id)) else {
+        let Some(record) = acknowledged.filter(|_| self.agents.is_connected(agent_id)) else {
             self.counters
-                .add(Counter::InvalidOperationStatusUpdateAcknowledgements);
+                .increment(Counter::InvalidOperationStatusUpdateAcknowledgements);
             return;
         };
         self.counters
-            .add(Counter::ValidOperationStatusUpdateAcknowledgements);
-        if is_terminal(row.state) {
-            self.log(Kind::RemoveOperation(log::RemoveOperation {
-                operation_uuid: row.uuid.clone(),
+            .increment(Counter::ValidOperationStatusUpdateAcknowledgements);
+        if is_terminal(record.state) {
+            self.log_operation(Kind::RemoveOperation(log::RemoveOperation {
+                operation_uuid: record.uuid.clone(),
             }));
-            self.check_drained(agent_id);
+            self.finish_drain_if_empty(agent_id);
         }
-        self.acknowledge_operation_at_agent(agent_id, &row.uuid, uuid);
+        self.send_operation_acknowledgement(agent_id, &record.uuid, uuid);
     }
 
-    fn acknowledge_operation_at_agent(
+    fn send_operation_acknowledgement(
         &mut self,
         agent_id: &AgentId,
         operation_uuid: &str,
         uuid: Bytes,
     ) {
-        self.send_agent(
+        self.send_to_agent(
             agent_id,
             ToAgent::AcknowledgeOperation(link::AcknowledgeOperation {
                 operation_uuid: operation_uuid.to_owned(),
@@ -195,15 +208,20 @@ impl Machine {
     }
 
     /// The agent is unreachable or gone: so are its operations.
-    pub(crate) fn lose_operations(&mut self, agent_id: &AgentId, gone: bool) {
-        let rows: Vec<_> = self.state.operations_of_agent(agent_id).cloned().collect();
-        for row in rows {
-            if is_terminal(row.state) {
+    pub(crate) fn mark_operations_unreachable_or_gone(
+        &mut self,
+        agent_id: &AgentId,
+        is_gone: bool,
+    ) {
+        let records: Vec<_> = self.state.operations_of_agent(agent_id).cloned().collect();
+        for record in records {
+            if is_terminal(record.state) {
                 continue;
             }
-            let state = if gone {
+            let state = if is_gone {
                 let state = OperationState::OperationGoneByOperator;
-                self.counters.add_operation(kind_of(&row), state);
+                self.counters
+                    .count_terminal_operation(operation_type(&record), state);
                 state
             } else {
                 OperationState::OperationUnreachable
@@ -211,7 +229,7 @@ impl Machine {
             let status = wire::OperationStatus {
                 state: state as i32,
                 message: Some(
-                    if gone {
+                    if is_gone {
                         "Agent is gone"
                     } else {
                         "Agent is unreachable"
@@ -219,15 +237,15 @@ impl Machine {
                     .to_owned(),
                 ),
                 uuid: None,
-                ..status_of(&row)
+                ..latest_status(&record)
             };
-            self.log(Kind::UpdateOperation(log::UpdateOperation {
-                operation_uuid: row.uuid.clone(),
+            self.log_operation(Kind::UpdateOperation(log::UpdateOperation {
+                operation_uuid: record.uuid.clone(),
                 status_payload: Bytes::from(status.encode_to_vec()),
                 state: state as i32,
             }));
-            let framework_id = FrameworkId::from(row.framework_id.as_str());
-            self.event(
+            let framework_id = FrameworkId::from(record.framework_id.as_str());
+            self.send_event(
                 &framework_id,
                 Event::UpdateOperationStatus(Box::new(status)),
             );
@@ -235,12 +253,12 @@ impl Machine {
     }
 
     /// The agent is back: what was unreachable is pending again until it tells more.
-    pub(crate) fn resume_operations(&mut self, agent_id: &AgentId) {
-        let rows: Vec<_> = self.state.operations_of_agent(agent_id).cloned().collect();
-        for row in rows {
-            if row.state == OperationState::OperationUnreachable as i32 {
-                self.log(Kind::UpdateOperation(log::UpdateOperation {
-                    operation_uuid: row.uuid.clone(),
+    pub(crate) fn mark_operations_pending(&mut self, agent_id: &AgentId) {
+        let records: Vec<_> = self.state.operations_of_agent(agent_id).cloned().collect();
+        for record in records {
+            if record.state == OperationState::OperationUnreachable as i32 {
+                self.log_operation(Kind::UpdateOperation(log::UpdateOperation {
+                    operation_uuid: record.uuid.clone(),
                     status_payload: Bytes::new(),
                     state: OperationState::OperationPending as i32,
                 }));

@@ -5,22 +5,22 @@ use tepui_model::id::AgentId;
 use tepui_model::log;
 use tepui_model::log::operation::Kind;
 use tepui_model::wire::DrainState;
-use tepui_state::Agent;
+use tepui_state::AgentRecord;
 
 use crate::input::{OperatorInput, OperatorRequest};
 use crate::machine::Machine;
-use crate::output::{Needs, Status};
-use crate::unreachable::Leaving;
+use crate::output::{ResponseStatus, SendCondition};
+use crate::unreachable::AgentRemovalReason;
 
 /// A refusal: status and text; whether it rests on the absence of something.
-pub(crate) struct Refused {
-    pub(crate) status: Status,
+pub(crate) struct OperatorRejection {
+    pub(crate) status: ResponseStatus,
     pub(crate) message: String,
 }
 
-impl Refused {
-    pub(crate) fn new(status: Status, message: impl Into<String>) -> Refused {
-        Refused {
+impl OperatorRejection {
+    pub(crate) fn new(status: ResponseStatus, message: impl Into<String>) -> OperatorRejection {
+        OperatorRejection {
             status,
             message: message.into(),
         }
@@ -28,50 +28,64 @@ impl Refused {
 }
 
 impl Machine {
-    pub(crate) fn operator(&mut self, input: OperatorInput) {
+    pub(crate) fn handle_operator_call(&mut self, input: OperatorInput) {
         let reply = input.reply;
-        let acts = match input.is_own {
+        let authz_requests = match input.is_internal {
             true => Vec::new(),
-            false => self.acts_of_operator(&input.request),
+            false => self.operator_authz_requests(&input.request),
         };
-        if let Err(forbidden) = self.permit(input.principal.as_ref(), &acts) {
+        if let Err(forbidden) = self.authorize(input.principal.as_ref(), &authz_requests) {
             let message = forbidden.to_string();
-            self.answer_needing(reply, Status::Forbidden, message, Needs::Leadership);
+            self.respond_when(
+                reply,
+                ResponseStatus::Forbidden,
+                message,
+                SendCondition::LeadershipConfirmed,
+            );
             return;
         }
         if let OperatorRequest::Explain { framework_id, role } = &input.request {
             let principal = input.principal.as_ref();
-            self.explain(reply, principal, framework_id.as_ref(), role.as_ref());
+            self.handle_explain(reply, principal, framework_id.as_ref(), role.as_ref());
             return;
         }
-        let author = (!input.is_own).then(|| input.principal.clone());
-        let done = self.operate(input);
+        let author = (!input.is_internal).then(|| input.principal.clone());
+        let result = self.dispatch_operator_call(input);
         if let Some(principal) = author {
-            self.sign(principal.as_ref());
+            self.set_author(principal.as_ref());
         }
-        match done {
-            Ok(status) => self.answer(reply, status, ""),
-            Err(refused) => {
-                self.answer_needing(reply, refused.status, refused.message, Needs::Leadership);
+        match result {
+            Ok(status) => self.respond(reply, status, ""),
+            Err(rejection) => {
+                self.respond_when(
+                    reply,
+                    rejection.status,
+                    rejection.message,
+                    SendCondition::LeadershipConfirmed,
+                );
             }
         }
     }
 
-    fn operate(&mut self, input: OperatorInput) -> Result<Status, Refused> {
-        let bad = |message: String| Refused::new(Status::BadRequest, message);
+    fn dispatch_operator_call(
+        &mut self,
+        input: OperatorInput,
+    ) -> Result<ResponseStatus, OperatorRejection> {
+        let bad_request =
+            |message: String| OperatorRejection::new(ResponseStatus::BadRequest, message);
         match input.request {
             OperatorRequest::RaiseClusterVersion { version } => {
-                self.raise_cluster_version(version).map_err(bad)?;
+                self.raise_cluster_version(version).map_err(bad_request)?;
             }
             OperatorRequest::Teardown { framework_id } => {
-                if !self.is_live(&framework_id) {
-                    return Err(bad(format!(
+                if !self.is_framework_live(&framework_id) {
+                    return Err(bad_request(format!(
                         "framework_id: no framework '{framework_id}' is active"
                     )));
                 }
                 self.remove_framework(&framework_id);
             }
-            OperatorRequest::MarkAgentGone { agent_id } => self.mark_gone(&agent_id)?,
+            OperatorRequest::MarkAgentGone { agent_id } => self.mark_agent_gone(&agent_id)?,
             OperatorRequest::DeactivateAgent { agent_id } => self.deactivate_agent(&agent_id)?,
             OperatorRequest::ReactivateAgent { agent_id } => self.reactivate_agent(&agent_id)?,
             OperatorRequest::DrainAgent {
@@ -82,7 +96,7 @@ impl Machine {
                 self.drain_agent(&agent_id, max_grace_period_ns, mark_gone)?;
             }
             OperatorRequest::UpdateWeights { weights } => {
-                self.update_weights(&weights).map_err(bad)?
+                self.update_weights(&weights).map_err(bad_request)?
             }
             OperatorRequest::UpdateQuota { force, configs } => self.update_quota(force, configs)?,
             // Answered before.
@@ -91,8 +105,8 @@ impl Machine {
                 agent_id,
                 operation,
             } => {
-                self.operator_operation(&agent_id, &operation, input.principal.as_ref())?;
-                return Ok(Status::Accepted);
+                self.apply_operator_operation(&agent_id, &operation, input.principal.as_ref())?;
+                return Ok(ResponseStatus::Accepted);
             }
             OperatorRequest::KillTask {
                 framework_id,
@@ -101,45 +115,46 @@ impl Machine {
                 let active = self
                     .state
                     .task(&framework_id, &task_id)
-                    .is_some_and(|row| !row.unreachable && !row.completed);
+                    .is_some_and(|record| !record.unreachable && !record.completed);
                 if !active {
-                    return Err(Refused::new(
-                        Status::NotFound,
+                    return Err(OperatorRejection::new(
+                        ResponseStatus::NotFound,
                         format!(
                             "task_id: no task '{task_id}' of framework '{framework_id}' is active"
                         ),
                     ));
                 }
-                self.kill(&framework_id, &task_id, None, None);
-                return Ok(Status::Accepted);
+                self.handle_kill(&framework_id, &task_id, None, None);
+                return Ok(ResponseStatus::Accepted);
             }
             OperatorRequest::UpdateMaintenanceSchedule { schedule } => {
-                self.update_schedule(schedule).map_err(bad)?;
+                self.update_maintenance_schedule(schedule)
+                    .map_err(bad_request)?;
             }
             OperatorRequest::StartMaintenance { machines } => {
-                self.start_maintenance(&machines).map_err(bad)?
+                self.start_maintenance(&machines).map_err(bad_request)?
             }
             OperatorRequest::StopMaintenance { machines } => {
-                self.stop_maintenance(&machines).map_err(bad)?
+                self.stop_maintenance(&machines).map_err(bad_request)?
             }
         }
-        Ok(Status::Ok)
+        Ok(ResponseStatus::Ok)
     }
 
     pub(crate) fn raise_cluster_version(&mut self, version: u64) -> Result<(), String> {
-        let (now, newest) = (self.state.cluster_version(), self.state.supported_version());
-        if version < now {
+        let (current, supported) = (self.state.cluster_version(), self.state.supported_version());
+        if version < current {
             return Err(format!(
-                "version: the cluster is at version {now} already, and versions only rise"
+                "version: the cluster is at version {current} already, and versions only rise"
             ));
         }
-        if version > newest {
+        if version > supported {
             return Err(format!(
-                "version: this release knows versions up to {newest}: install the newer release first"
+                "version: this release knows versions up to {supported}: install the newer release first"
             ));
         }
-        if version > now {
-            self.log(Kind::SetClusterVersion(log::SetClusterVersion {
+        if version > current {
+            self.log_operation(Kind::SetClusterVersion(log::SetClusterVersion {
                 version,
                 wall_time: self.wall.as_secs(),
             }));
@@ -148,51 +163,53 @@ impl Machine {
     }
 
     /// Gone for good: also when it is unreachable, or gone already.
-    fn mark_gone(&mut self, agent_id: &AgentId) -> Result<(), Refused> {
-        match self.state.agent(agent_id).map(|row| row.state()) {
+    fn mark_agent_gone(&mut self, agent_id: &AgentId) -> Result<(), OperatorRejection> {
+        match self.state.agent(agent_id).map(|record| record.state()) {
             None => Err(unknown_agent(agent_id)),
             Some(log::AgentState::Gone) => Ok(()),
             Some(_) => {
-                self.remove_agent(agent_id, Leaving::Gone);
+                self.remove_agent(agent_id, AgentRemovalReason::Gone);
                 Ok(())
             }
         }
     }
 
-    fn admitted(&self, agent_id: &AgentId) -> Result<Agent, Refused> {
+    fn admitted_agent_record(&self, agent_id: &AgentId) -> Result<AgentRecord, OperatorRejection> {
         match self.state.agent(agent_id) {
-            Some(row) if row.state() == log::AgentState::Admitted => Ok(Agent::clone(row)),
+            Some(record) if record.state() == log::AgentState::Admitted => {
+                Ok(AgentRecord::clone(record))
+            }
             _ => Err(unknown_agent(agent_id)),
         }
     }
 
-    fn deactivate_agent(&mut self, agent_id: &AgentId) -> Result<(), Refused> {
-        let row = self.admitted(agent_id)?;
-        if !row.deactivated {
-            self.set_activation(agent_id, true, row.drain);
+    fn deactivate_agent(&mut self, agent_id: &AgentId) -> Result<(), OperatorRejection> {
+        let record = self.admitted_agent_record(agent_id)?;
+        if !record.deactivated {
+            self.set_agent_activation(agent_id, true, record.drain);
         }
         Ok(())
     }
 
-    fn reactivate_agent(&mut self, agent_id: &AgentId) -> Result<(), Refused> {
-        let row = self.admitted(agent_id)?;
-        if row
+    fn reactivate_agent(&mut self, agent_id: &AgentId) -> Result<(), OperatorRejection> {
+        let record = self.admitted_agent_record(agent_id)?;
+        if record
             .drain
             .is_some_and(|drain| drain.state != DrainState::Drained as i32)
         {
-            return Err(Refused::new(
-                Status::BadRequest,
+            return Err(OperatorRejection::new(
+                ResponseStatus::BadRequest,
                 format!("agent '{agent_id}' is still draining: wait until it is drained"),
             ));
         }
-        if row.drain.is_some() {
+        if record.drain.is_some() {
             let cancel = log::Drain {
                 cancel: true,
                 ..log::Drain::default()
             };
-            self.order(agent_id, log::command::Kind::Drain(cancel));
+            self.issue_command(agent_id, log::command::Kind::Drain(cancel));
         }
-        self.set_activation(agent_id, false, None);
+        self.set_agent_activation(agent_id, false, None);
         Ok(())
     }
 
@@ -201,51 +218,51 @@ impl Machine {
         agent_id: &AgentId,
         max_grace_period_ns: Option<u64>,
         mark_gone: bool,
-    ) -> Result<(), Refused> {
-        self.admitted(agent_id)?;
+    ) -> Result<(), OperatorRejection> {
+        self.admitted_agent_record(agent_id)?;
         let drain = log::DrainInfo {
             state: DrainState::Draining as i32,
             max_grace_period_ns,
             mark_gone,
             wall_began: Some(self.wall.as_secs()),
         };
-        self.set_activation(agent_id, true, Some(drain));
-        let order = log::Drain {
+        self.set_agent_activation(agent_id, true, Some(drain));
+        let command = log::Drain {
             max_grace_period_ns,
             mark_gone,
             cancel: false,
         };
-        self.order(agent_id, log::command::Kind::Drain(order));
-        self.check_drained(agent_id);
+        self.issue_command(agent_id, log::command::Kind::Drain(command));
+        self.finish_drain_if_empty(agent_id);
         Ok(())
     }
 
-    fn set_activation(
+    fn set_agent_activation(
         &mut self,
         agent_id: &AgentId,
         deactivated: bool,
         drain: Option<log::DrainInfo>,
     ) {
-        self.log(Kind::SetAgentActivation(log::SetAgentActivation {
+        self.log_operation(Kind::SetAgentActivation(log::SetAgentActivation {
             agent_id: agent_id.as_str().to_owned(),
             deactivated,
             drain,
         }));
         if deactivated {
-            self.rescind_agent(agent_id);
+            self.rescind_agent_offers(agent_id);
             self.allocator.deactivate_agent(agent_id);
-        } else if self.agents.is_attached(agent_id) {
+        } else if self.agents.is_connected(agent_id) {
             self.allocator.activate_agent(agent_id);
-            self.allocation.trigger(self.now);
+            self.allocation_schedule.trigger(self.now);
         }
-        self.withdrawal_changed(agent_id);
-        self.view_agent(agent_id);
+        self.handle_activation_change(agent_id);
+        self.publish_agent_status(agent_id);
     }
 }
 
-fn unknown_agent(agent_id: &AgentId) -> Refused {
-    Refused::new(
-        Status::NotFound,
+fn unknown_agent(agent_id: &AgentId) -> OperatorRejection {
+    OperatorRejection::new(
+        ResponseStatus::NotFound,
         format!("agent_id: no agent '{agent_id}' is admitted"),
     )
 }

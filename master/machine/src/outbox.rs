@@ -14,43 +14,43 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::output::{Destination, Needs, Outgoing};
+use crate::output::{Destination, OutboxMessage, SendCondition};
 
 /// Number of a round in which the other masters confirm that this one leads: it covers every
 /// message with its own or a smaller one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
-pub struct Round(pub u64);
+pub struct ReadIndexRound(pub u64);
 
 #[derive(Debug)]
-struct Waiting {
+struct QueuedMessage {
     index: u64,
     // `None` when only the commit counts.
-    round: Option<Round>,
-    outgoing: Outgoing,
+    round: Option<ReadIndexRound>,
+    outgoing: OutboxMessage,
 }
 
 /// Messages on their way out; see the module's documentation.
 #[derive(Debug, Default)]
 pub struct Outbox {
     // In the order pushed; indices never fall.
-    waiting: VecDeque<Waiting>,
+    awaiting_commit: VecDeque<QueuedMessage>,
     // Committed, but the first of each destination waits for its round.
-    held: BTreeMap<Destination, VecDeque<Waiting>>,
-    committed: u64,
-    confirmed: Round,
+    awaiting_read_index: BTreeMap<Destination, VecDeque<QueuedMessage>>,
+    commit_index: u64,
+    confirmed_round: ReadIndexRound,
     // Round of the confirmation asked for last.
-    asked: Round,
+    requested_round: ReadIndexRound,
     // Highest round given to a message.
-    newest: Round,
+    highest_round: ReadIndexRound,
     last_index: u64,
 }
 
 impl Outbox {
     /// An empty outbox for a new term; everything up to `committed` counts as durable.
-    pub fn new(committed: u64) -> Outbox {
+    pub fn new(commit_index: u64) -> Outbox {
         Outbox {
-            committed,
-            last_index: committed,
+            commit_index,
+            last_index: commit_index,
             ..Outbox::default()
         }
     }
@@ -58,117 +58,124 @@ impl Outbox {
     /// Takes the messages of one step. `index` is that of the entry which makes the
     /// step durable; a smaller one than before is raised to it, since a step relies
     /// on everything before it. What may leave at once is returned.
-    pub fn push(&mut self, index: u64, send: Vec<Outgoing>) -> Vec<Outgoing> {
+    pub fn push(&mut self, index: u64, messages: Vec<OutboxMessage>) -> Vec<OutboxMessage> {
         self.last_index = self.last_index.max(index);
-        for outgoing in send {
-            let round = match outgoing.needs {
+        for outgoing in messages {
+            let round = match outgoing.condition {
                 // Such answers do not come here: `Reign::answers`.
-                Needs::Nothing => None,
-                Needs::Committed => None,
+                SendCondition::Immediate => None,
+                SendCondition::Committed => None,
                 // One that has been asked for may have begun before this step.
-                Needs::Leadership => {
-                    self.newest = Round(self.asked.0 + 1);
-                    Some(self.newest)
+                SendCondition::LeadershipConfirmed => {
+                    self.highest_round = ReadIndexRound(self.requested_round.0 + 1);
+                    Some(self.highest_round)
                 }
             };
-            self.waiting.push_back(Waiting {
+            self.awaiting_commit.push_back(QueuedMessage {
                 index: self.last_index,
                 round,
                 outgoing,
             });
         }
-        self.drain()
+        self.release_committed()
     }
 
     /// The node committed everything up to `index`: returns what may leave now.
-    pub fn committed(&mut self, index: u64) -> Vec<Outgoing> {
-        self.committed = self.committed.max(index);
-        self.drain()
+    pub fn on_committed(&mut self, index: u64) -> Vec<OutboxMessage> {
+        self.commit_index = self.commit_index.max(index);
+        self.release_committed()
     }
 
     /// The round of a confirmation to begin now, when messages wait for one that
     /// has not been asked for. Asking marks it as begun.
-    pub fn ask_confirmation(&mut self) -> Option<Round> {
-        if self.newest <= self.asked {
+    pub fn start_read_index(&mut self) -> Option<ReadIndexRound> {
+        if self.highest_round <= self.requested_round {
             return None;
         }
-        self.asked = self.newest;
-        Some(self.asked)
+        self.requested_round = self.highest_round;
+        Some(self.requested_round)
     }
 
     /// A read index begun at [`ask_confirmation`](Outbox::ask_confirmation) came
     /// back: returns what may leave now. Unknown (never asked) rounds count only
     /// as far as was asked.
-    pub fn confirmed(&mut self, round: Round) -> Vec<Outgoing> {
-        self.confirmed = self.confirmed.max(round.min(self.asked));
-        let mut out = Vec::new();
-        let confirmed = self.confirmed;
-        self.held.retain(|_, queue| {
+    pub fn on_read_index(&mut self, round: ReadIndexRound) -> Vec<OutboxMessage> {
+        self.confirmed_round = self.confirmed_round.max(round.min(self.requested_round));
+        let mut released = Vec::new();
+        let confirmed = self.confirmed_round;
+        self.awaiting_read_index.retain(|_, queue| {
             while queue
                 .front()
                 .is_some_and(|first| first.round.is_none_or(|round| round <= confirmed))
             {
-                out.extend(queue.pop_front().map(|first| first.outgoing));
+                released.extend(queue.pop_front().map(|first| first.outgoing));
             }
             !queue.is_empty()
         });
-        out
+        released
     }
 
     /// Messages that wait, for back-pressure and metrics.
     pub fn len(&self) -> usize {
-        self.waiting.len() + self.held.values().map(VecDeque::len).sum::<usize>()
+        self.awaiting_commit.len()
+            + self
+                .awaiting_read_index
+                .values()
+                .map(VecDeque::len)
+                .sum::<usize>()
     }
 
     /// True when nothing waits.
     pub fn is_empty(&self) -> bool {
-        self.waiting.is_empty() && self.held.is_empty()
+        self.awaiting_commit.is_empty() && self.awaiting_read_index.is_empty()
     }
 
-    fn drain(&mut self) -> Vec<Outgoing> {
-        let mut out = Vec::new();
+    fn release_committed(&mut self) -> Vec<OutboxMessage> {
+        let mut released = Vec::new();
         while self
-            .waiting
+            .awaiting_commit
             .front()
-            .is_some_and(|first| first.index <= self.committed)
+            .is_some_and(|first| first.index <= self.commit_index)
         {
-            let Some(first) = self.waiting.pop_front() else {
+            let Some(first) = self.awaiting_commit.pop_front() else {
                 break;
             };
             let to = first.outgoing.to;
-            let waits = first.round.is_some_and(|round| round > self.confirmed);
-            match self.held.get_mut(&to) {
+            let needs_read_index = first
+                .round
+                .is_some_and(|round| round > self.confirmed_round);
+            match self.awaiting_read_index.get_mut(&to) {
                 Some(queue) => queue.push_back(first),
-                None if waits => {
-                    self.held.insert(to, VecDeque::from([first]));
+                None if needs_read_index => {
+                    self.awaiting_read_index.insert(to, VecDeque::from([first]));
                 }
-                None => out.push(first.outgoing),
+                None => released.push(first.outgoing),
             }
         }
-        out
+        released
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::output::{ConnectionId, Message, RequestId, Status};
+    use crate::output::{ConnectionId, MessageBody, RequestId, ResponseStatus};
 
-    fn message(to: Destination, needs: Needs, text: &str) -> Outgoing {
-        Outgoing {
+    fn message(to: Destination, condition: SendCondition, body: &str) -> OutboxMessage {
+        OutboxMessage {
             to,
-            needs,
-            message: Message::Answer {
-                status: Status::Ok,
-                message: text.to_owned(),
+            condition,
+            message: MessageBody::Response {
+                status: ResponseStatus::Ok,
+                message: body.to_owned(),
             },
         }
     }
 
-    fn texts(sent: Vec<Outgoing>) -> Vec<String> {
+    fn bodies(sent: Vec<OutboxMessage>) -> Vec<String> {
         sent.into_iter()
             .map(|outgoing| match outgoing.message {
-                Message::Answer { message, .. } => message,
+                MessageBody::Response { message, .. } => message,
                 other => format!("{other:?}"),
             })
             .collect()
@@ -178,95 +185,104 @@ mod tests {
     const B: Destination = Destination::Reply(RequestId(1));
 
     #[test]
-    fn nothing_leaves_before_its_commit() {
+    fn messages_wait_for_their_commit() {
         let mut outbox = Outbox::new(4);
         assert!(
             outbox
-                .push(5, vec![message(A, Needs::Committed, "one")])
+                .push(5, vec![message(A, SendCondition::Committed, "one")])
                 .is_empty()
         );
         assert!(
             outbox
-                .push(6, vec![message(B, Needs::Committed, "two")])
+                .push(6, vec![message(B, SendCondition::Committed, "two")])
                 .is_empty()
         );
-        assert!(outbox.committed(4).is_empty());
-        assert_eq!(texts(outbox.committed(5)), ["one"]);
-        assert_eq!(texts(outbox.committed(9)), ["two"]);
+        assert!(outbox.on_committed(4).is_empty());
+        assert_eq!(bodies(outbox.on_committed(5)), ["one"]);
+        assert_eq!(bodies(outbox.on_committed(9)), ["two"]);
         assert!(outbox.is_empty());
     }
 
     #[test]
-    fn a_step_without_log_relies_on_the_steps_before_it() {
+    fn step_without_operations_waits_for_earlier_steps() {
         let mut outbox = Outbox::new(0);
         assert!(outbox.push(7, vec![]).is_empty());
         // The shell gives the last index it knows of; a stale one changes nothing.
         assert!(
             outbox
-                .push(3, vec![message(A, Needs::Committed, "late")])
+                .push(3, vec![message(A, SendCondition::Committed, "late")])
                 .is_empty()
         );
-        assert!(outbox.committed(6).is_empty());
-        assert_eq!(texts(outbox.committed(7)), ["late"]);
+        assert!(outbox.on_committed(6).is_empty());
+        assert_eq!(bodies(outbox.on_committed(7)), ["late"]);
     }
 
     #[test]
-    fn what_is_durable_already_leaves_at_once() {
+    fn message_for_committed_index_is_released_immediately() {
         let mut outbox = Outbox::new(3);
         assert_eq!(
-            texts(outbox.push(3, vec![message(A, Needs::Committed, "now")])),
+            bodies(outbox.push(3, vec![message(A, SendCondition::Committed, "now")])),
             ["now"]
         );
     }
 
     #[test]
-    fn leadership_holds_back_its_own_destination_only() {
+    fn pending_read_index_blocks_only_its_destination() {
         let mut outbox = Outbox::new(3);
         let sent = outbox.push(
             3,
             vec![
-                message(A, Needs::Leadership, "read"),
-                message(A, Needs::Committed, "behind"),
-                message(B, Needs::Committed, "other"),
+                message(A, SendCondition::LeadershipConfirmed, "read"),
+                message(A, SendCondition::Committed, "behind"),
+                message(B, SendCondition::Committed, "other"),
             ],
         );
-        assert_eq!(texts(sent), ["other"]);
+        assert_eq!(bodies(sent), ["other"]);
         assert_eq!(outbox.len(), 2);
-        let round = outbox.ask_confirmation().expect("something waits");
-        assert_eq!(outbox.ask_confirmation(), None);
-        assert_eq!(texts(outbox.confirmed(round)), ["read", "behind"]);
+        let round = outbox.start_read_index().expect("something waits");
+        assert_eq!(outbox.start_read_index(), None);
+        assert_eq!(bodies(outbox.on_read_index(round)), ["read", "behind"]);
         assert!(outbox.is_empty());
     }
 
     #[test]
-    fn a_confirmation_begun_earlier_does_not_count() {
+    fn earlier_read_index_does_not_release_later_messages() {
         let mut outbox = Outbox::new(3);
         assert!(
             outbox
-                .push(3, vec![message(A, Needs::Leadership, "first")])
+                .push(
+                    3,
+                    vec![message(A, SendCondition::LeadershipConfirmed, "first")]
+                )
                 .is_empty()
         );
-        let earlier = outbox.ask_confirmation().expect("something waits");
+        let earlier = outbox.start_read_index().expect("something waits");
         assert!(
             outbox
-                .push(3, vec![message(B, Needs::Leadership, "second")])
+                .push(
+                    3,
+                    vec![message(B, SendCondition::LeadershipConfirmed, "second")]
+                )
                 .is_empty()
         );
-        assert_eq!(texts(outbox.confirmed(earlier)), ["first"]);
-        let later = outbox.ask_confirmation().expect("the second waits");
-        assert_eq!(texts(outbox.confirmed(later)), ["second"]);
+        assert_eq!(bodies(outbox.on_read_index(earlier)), ["first"]);
+        let later = outbox.start_read_index().expect("the second waits");
+        assert_eq!(bodies(outbox.on_read_index(later)), ["second"]);
     }
 
     #[test]
-    fn leadership_needs_the_commit_too() {
+    fn leadership_condition_also_waits_for_commit() {
         let mut outbox = Outbox::new(3);
         assert!(
             outbox
-                .push(4, vec![message(A, Needs::Leadership, "both")])
+                .push(
+                    4,
+                    vec![message(A, SendCondition::LeadershipConfirmed, "both")]
+                )
                 .is_empty()
         );
-        let round = outbox.ask_confirmation().expect("something waits");
-        assert!(outbox.confirmed(round).is_empty());
-        assert_eq!(texts(outbox.committed(4)), ["both"]);
+        let round = outbox.start_read_index().expect("something waits");
+        assert!(outbox.on_read_index(round).is_empty());
+        assert_eq!(bodies(outbox.on_committed(4)), ["both"]);
     }
 }

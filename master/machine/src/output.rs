@@ -9,71 +9,71 @@ use tepui_model::offer::{FrameworkFormat, Offer};
 use tepui_model::resources::Resources;
 use tepui_model::{link, log, operator, wire};
 
-use crate::framework_metrics::Tally;
+use crate::framework_metrics::FrameworkMetrics;
 
-pub use crate::input::{ConnectionId, RequestId, Transport};
+pub use crate::input::{ConnectionId, RequestId, SchedulerTransport};
 
 /// The result of one step. `log` is already applied to the machine's own state.
 #[must_use]
 #[derive(Default, Debug)]
-pub struct Output {
+pub struct MasterOutput {
     /// Decided facts, in order; one step's operations must stay in one log entry.
-    pub log: Vec<log::Operation>,
+    pub operations: Vec<log::Operation>,
     /// The same as fields of a [`log::Entry`].
-    pub encoded: Vec<u8>,
+    pub encoded_operations: Vec<u8>,
     /// Messages for the [`Outbox`](crate::outbox::Outbox), in order.
-    pub send: Vec<Outgoing>,
+    pub messages: Vec<OutboxMessage>,
     /// Changes that readers see and that are not in the log, in order. To be shown
     /// no earlier than the entry that holds `log`.
-    pub view: Vec<ViewChange>,
+    pub view_changes: Vec<ViewChange>,
     /// What was refused by a rule in the midst of a call that was answered otherwise.
-    pub denied: Vec<Denied>,
+    pub denials: Vec<AuditDenial>,
     /// An entry is due even if nothing is in `log`, for the sake of its stamp.
-    pub stamp: bool,
+    pub needs_timestamp: bool,
     /// Who asked for what is in `log`, where somebody did.
-    pub author: Option<Author>,
+    pub author: Option<OperationAuthor>,
 }
 
-impl Output {
+impl MasterOutput {
     /// True when nothing is in it.
     pub fn is_empty(&self) -> bool {
-        self.log.is_empty()
-            && self.send.is_empty()
-            && self.view.is_empty()
-            && self.denied.is_empty()
-            && !self.stamp
+        self.operations.is_empty()
+            && self.messages.is_empty()
+            && self.view_changes.is_empty()
+            && self.denials.is_empty()
+            && !self.needs_timestamp
     }
 }
 
 /// Somebody whom the log names, so that people can be told who did something.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Author {
+pub struct OperationAuthor {
     /// Who authenticated, if anybody.
     pub principal: Option<Principal>,
     /// How many operations are theirs: the first of the step. Those behind them were due anyway.
-    pub operations: usize,
+    pub operation_count: usize,
 }
 
 /// Something that somebody may not do, for the audit log.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Denied {
+pub struct AuditDenial {
     /// Who, if anybody in particular.
     pub principal: Option<Principal>,
     /// What was to be done, and to what.
-    pub what: String,
+    pub action: String,
     /// The rule.
-    pub why: String,
+    pub reason: String,
 }
 
 /// A message that waits in the outbox.
 #[derive(Clone, Debug)]
-pub struct Outgoing {
+pub struct OutboxMessage {
     /// Who gets it. First-in-first-out per destination.
     pub to: Destination,
     /// What.
-    pub message: Message,
+    pub message: MessageBody,
     /// What must be true before it may leave.
-    pub needs: Needs,
+    pub condition: SendCondition,
 }
 
 /// Where a message goes. The ids are those that the shell handed in.
@@ -91,19 +91,19 @@ pub enum Destination {
 
 /// What a message waits for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Needs {
+pub enum SendCondition {
     /// Nothing: it is true whatever becomes of this step. For answers of requests.
-    Nothing,
+    Immediate,
     /// Everything applied up to and including this step is durable on a quorum.
     Committed,
     /// That, and a read index begun after the step confirmed the leadership:
     /// answers that rest on the absence of something.
-    Leadership,
+    LeadershipConfirmed,
 }
 
 /// What is sent.
 #[derive(Clone, Debug)]
-pub enum Message {
+pub enum MessageBody {
     /// To a scheduler: encode `event` with [`Event::to_wire`] and this format.
     Event {
         /// The event; shared, never copied per subscriber.
@@ -113,28 +113,28 @@ pub enum Message {
     },
     /// To a scheduler's stream, not to its client: when the reader comes to it, say
     /// [`SchedulerTurn`](crate::input::Input::SchedulerTurn). What is left to send follows then.
-    Turn,
+    CatchUpMarker,
     /// To a scheduler or an agent: close the connection after everything sent
     /// before on it. The machine has forgotten the connection.
     Close {
         /// HTTP or gRPC status class, for streams that can still carry one.
-        status: Status,
+        status: ResponseStatus,
         /// Why, for the log of the master and for gRPC.
         reason: Arc<str>,
     },
     /// To an agent, fence included.
     ToAgent(Box<link::MasterMessage>),
     /// The answer of a request: status class and text (empty for 202).
-    Answer {
+    Response {
         /// Class; the shell maps it to an HTTP or gRPC status.
-        status: Status,
+        status: ResponseStatus,
         /// What was wrong and what would be right; empty on success.
         message: String,
     },
     /// The answer to EXPLAIN.
     Explanation(Box<operator::Explanation>),
     /// The answer of a request to the state service.
-    State(Box<StateAnswer>),
+    State(Box<StateResponse>),
     /// To a watch of the state service.
     StateEvent(StateEvent),
 }
@@ -142,7 +142,7 @@ pub enum Message {
 /// What the state service answers. `revision` is that of the principal's account at this
 /// moment where nothing else is said.
 #[derive(Clone, Debug)]
-pub enum StateAnswer {
+pub enum StateResponse {
     /// To GET.
     Variable {
         /// `None`: there is none of that name.
@@ -155,7 +155,7 @@ pub enum StateAnswer {
         /// By name.
         variables: Vec<Arc<log::Variable>>,
         /// There are more behind the last one.
-        more: bool,
+        has_more: bool,
         /// Of the account.
         revision: u64,
     },
@@ -167,7 +167,7 @@ pub enum StateAnswer {
     /// Nothing is done: some conditions do not hold.
     Conflict {
         /// What is there instead, by name, in the order of the conditions; at least one.
-        found: Vec<(Arc<str>, Option<Arc<log::Variable>>)>,
+        actual: Vec<(Arc<str>, Option<Arc<log::Variable>>)>,
         /// Of the account.
         revision: u64,
     },
@@ -180,9 +180,9 @@ pub enum StateAnswer {
         revision: u64,
     },
     /// Nothing is done.
-    Refused {
+    Rejected {
         /// The class.
-        why: StateRefusal,
+        kind: StateRejection,
         /// The field, what was wrong and what would be right.
         message: String,
     },
@@ -190,13 +190,13 @@ pub enum StateAnswer {
 
 /// Why the state service does not do something.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum StateRefusal {
+pub enum StateRejection {
     /// What it names is not there.
     NotFound,
     /// The quota does not allow it.
-    Exhausted,
+    QuotaExceeded,
     /// Whether a repeated write took effect cannot be told any more.
-    Unknown,
+    OutcomeUnknown,
 }
 
 /// What a watch sees.
@@ -222,7 +222,7 @@ pub enum StateEvent {
 
 impl StateEvent {
     /// What it holds back in a queue, bytes: values that the state may have dropped already.
-    pub fn weight(&self) -> usize {
+    pub fn queued_bytes(&self) -> usize {
         match self {
             // Rows of the state, which it holds anyway.
             StateEvent::Snapshot { .. } => 0,
@@ -236,7 +236,7 @@ impl StateEvent {
 
 /// Answer classes, named after the HTTP statuses that Mesos uses.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Status {
+pub enum ResponseStatus {
     /// 200.
     Ok,
     /// 202, accepted before any effect is known.
@@ -257,19 +257,19 @@ pub enum Status {
     Unavailable,
 }
 
-impl Status {
+impl ResponseStatus {
     /// The HTTP status code.
     pub fn http_code(self) -> u16 {
         match self {
-            Status::Ok => 200,
-            Status::Accepted => 202,
-            Status::BadRequest => 400,
-            Status::Forbidden => 403,
-            Status::NotFound => 404,
-            Status::Conflict => 409,
-            Status::TooManyRequests => 429,
-            Status::NotImplemented => 501,
-            Status::Unavailable => 503,
+            ResponseStatus::Ok => 200,
+            ResponseStatus::Accepted => 202,
+            ResponseStatus::BadRequest => 400,
+            ResponseStatus::Forbidden => 403,
+            ResponseStatus::NotFound => 404,
+            ResponseStatus::Conflict => 409,
+            ResponseStatus::TooManyRequests => 429,
+            ResponseStatus::NotImplemented => 501,
+            ResponseStatus::Unavailable => 503,
         }
     }
 }
@@ -292,9 +292,9 @@ pub enum ViewChange {
         /// Offers are made to it.
         active: bool,
         /// How it is connected; `None` while it is not.
-        transport: Option<Transport>,
+        transport: Option<SchedulerTransport>,
         /// What is counted of it, from now on too.
-        tally: Option<Arc<Tally>>,
+        metrics: Option<Arc<FrameworkMetrics>>,
     },
     /// The framework is forgotten (completed).
     FrameworkRemoved(FrameworkId),

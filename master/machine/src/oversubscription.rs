@@ -14,23 +14,27 @@ use tepui_model::resources::Resources;
 
 use crate::counters::Counter;
 use crate::machine::Machine;
-use crate::output::{Destination, Status, ViewChange};
+use crate::output::{Destination, ResponseStatus, ViewChange};
 
 impl Machine {
     /// An agent's word on what it oversubscribes, in the place of the one before.
-    pub(crate) fn oversubscribed(&mut self, agent_id: &AgentId, report: &link::Oversubscribed) {
-        self.counters.add(Counter::MessagesUpdateSlave);
-        match read(report) {
+    pub(crate) fn handle_oversubscribed(
+        &mut self,
+        agent_id: &AgentId,
+        report: &link::Oversubscribed,
+    ) {
+        self.counters.increment(Counter::MessagesUpdateSlave);
+        match parse_oversubscribed(report) {
             Ok(resources) => self.set_oversubscribed(agent_id, resources),
-            Err(problem) => {
+            Err(error) => {
                 let Some(connection) = self.agents.connection(agent_id) else {
                     return;
                 };
                 self.detach_agent(agent_id);
-                self.close(
+                self.close_connection(
                     Destination::Agent(connection),
-                    Status::BadRequest,
-                    &format!("oversubscribed: {problem}"),
+                    ResponseStatus::BadRequest,
+                    &format!("oversubscribed: {error}"),
                 );
             }
         }
@@ -39,49 +43,51 @@ impl Machine {
     /// Offers of the agent with revocable resources rest on an amount that is no more: they
     /// are rescinded, as in Mesos.
     pub(crate) fn set_oversubscribed(&mut self, agent_id: &AgentId, resources: Resources) {
-        let known = |it: &Arc<Resources>| it.is_equivalent(&resources);
-        let Some(link) = self.agents.get(agent_id) else {
+        let is_unchanged = |it: &Arc<Resources>| it.is_equivalent(&resources);
+        let Some(agent) = self.agents.get(agent_id) else {
             return;
         };
-        if link
+        if agent
             .oversubscribed
             .as_ref()
-            .map_or(resources.is_empty(), known)
+            .map_or(resources.is_empty(), is_unchanged)
         {
             return;
         }
-        for number in self.offers.of_agent(agent_id) {
+        for number in self.offers.numbers_for_agent(agent_id) {
             let is_revocable = |it: &Resources| it.iter().any(|it| it.revocable);
             if let Some(offer) = self.offers.get(number)
                 && is_revocable(&offer.resources)
             {
-                self.rescind(number);
+                self.rescind_offer(number);
             }
         }
         let resources = Arc::new(resources);
         self.agents.set_oversubscribed(agent_id, resources.clone());
-        self.tell_total(agent_id);
-        self.allocation.trigger(self.now);
-        self.out.view.push(ViewChange::Oversubscribed {
+        self.sync_total_to_allocator(agent_id);
+        self.allocation_schedule.trigger(self.now);
+        self.output.view_changes.push(ViewChange::Oversubscribed {
             agent_id: agent_id.clone(),
             resources,
         });
     }
 
     /// Tells the allocator what may be offered of an agent.
-    pub(crate) fn tell_total(&mut self, agent_id: &AgentId) {
-        if let Some(link) = self.agents.get(agent_id) {
-            let total = link.offerable();
+    pub(crate) fn sync_total_to_allocator(&mut self, agent_id: &AgentId) {
+        if let Some(agent) = self.agents.get(agent_id) {
+            let total = agent.offerable_resources();
             self.allocator.set_agent_total(agent_id, &total);
         }
     }
 }
 
-fn read(report: &link::Oversubscribed) -> Result<Resources, String> {
+fn parse_oversubscribed(report: &link::Oversubscribed) -> Result<Resources, String> {
     let resources = Resources::from_wire(&report.resources).map_err(|error| error.to_string())?;
-    for it in resources.iter() {
-        if !it.revocable || !it.is_unreserved() || it.disk.is_some() {
-            return Err(format!("{it} is not revocable, or is reserved or a volume"));
+    for resource in resources.iter() {
+        if !resource.revocable || !resource.is_unreserved() || resource.disk.is_some() {
+            return Err(format!(
+                "{resource} is not revocable, or is reserved or a volume"
+            ));
         }
     }
     Ok(resources)
@@ -99,20 +105,20 @@ mod tests {
     }
 
     #[test]
-    fn what_is_oversubscribed_is_revocable_and_nobodys() {
-        let revocable = |it: &mut wire::Resource| {
-            it.revocable = Some(wire::resource::RevocableInfo {});
+    fn oversubscribed_resources_must_be_revocable_and_unreserved() {
+        let revocable = |resource: &mut wire::Resource| {
+            resource.revocable = Some(wire::resource::RevocableInfo {});
         };
-        assert!(read(&report(revocable)).is_ok());
-        assert!(read(&report(|_| {})).is_err());
-        let reserved = |it: &mut wire::Resource| {
-            revocable(it);
-            it.reservations = vec![wire::resource::ReservationInfo {
+        assert!(parse_oversubscribed(&report(revocable)).is_ok());
+        assert!(parse_oversubscribed(&report(|_| {})).is_err());
+        let reserved = |resource: &mut wire::Resource| {
+            revocable(resource);
+            resource.reservations = vec![wire::resource::ReservationInfo {
                 r#type: Some(wire::resource::reservation_info::Type::Static as i32),
                 role: Some("web".to_owned()),
                 ..Default::default()
             }];
         };
-        assert!(read(&report(reserved)).is_err());
+        assert!(parse_oversubscribed(&report(reserved)).is_err());
     }
 }

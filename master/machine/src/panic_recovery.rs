@@ -12,22 +12,22 @@ use tepui_model::offer::{FrameworkFormat, Offer};
 use tepui_model::resources::Resources;
 use tepui_model::time::{Instant, WallTime};
 
-use crate::counters::Counters;
-use crate::framework_table::Session;
-use crate::input::{ConnectionId, Transport};
-use crate::ack_latency::Lag;
+use crate::ack_latency::AckLatency;
+use crate::counters::MasterCounters;
+use crate::framework_metrics::FrameworkMetrics;
+use crate::framework_table::FrameworkSession;
+use crate::input::{ConnectionId, SchedulerTransport};
 use crate::machine::Machine;
-use crate::offer_table::{self, Outstanding};
-use crate::output::{Destination, Output, Status, ViewChange};
-use crate::framework_metrics::Tally;
+use crate::offer_table::{self, OutstandingOffer};
+use crate::output::{Destination, MasterOutput, ResponseStatus, ViewChange};
 
-const NOT_ADOPTED: &str = "the master began anew without this connection";
+const LINK_NOT_RESTORED: &str = "the master began anew without this connection";
 
 /// What outlived a machine.
 #[derive(Clone, Debug, Default)]
-pub struct Adopted {
+pub struct VolatileState {
     /// Open subscriptions.
-    pub schedulers: Vec<AdoptedScheduler>,
+    pub schedulers: Vec<SchedulerSubscription>,
     /// Attached agents' links.
     pub agents: Vec<(ConnectionId, AgentId)>,
     /// What agents oversubscribe.
@@ -35,20 +35,20 @@ pub struct Adopted {
     /// Outstanding offers, in any order.
     pub offers: Vec<Arc<Offer>>,
     /// What was counted, when that is known.
-    pub counters: Option<Counters>,
+    pub counters: Option<MasterCounters>,
     /// What was counted of each framework.
-    pub tallies: Vec<(FrameworkId, Arc<Tally>)>,
+    pub framework_metrics: Vec<(FrameworkId, Arc<FrameworkMetrics>)>,
 }
 
 /// One open subscription.
 #[derive(Clone, Debug)]
-pub struct AdoptedScheduler {
+pub struct SchedulerSubscription {
     /// Its event stream.
     pub connection: ConnectionId,
     /// Its `Mesos-Stream-Id`.
     pub stream_id: Arc<str>,
     /// How its events travel.
-    pub transport: Transport,
+    pub transport: SchedulerTransport,
     /// Who authenticated, if anybody.
     pub principal: Option<Principal>,
     /// Whose it is.
@@ -59,71 +59,76 @@ impl Machine {
     /// Takes over what outlived the machine before, right after the birth. What does not
     /// fit the committed state is left out: such an offer is rescinded, such a
     /// connection closed (its client subscribes or registers again).
-    pub fn adopt_connections(&mut self, now: Instant, wall: WallTime, adopted: Adopted) -> Output {
+    pub fn restore_volatile_state(
+        &mut self,
+        now: Instant,
+        wall: WallTime,
+        volatile: VolatileState,
+    ) -> MasterOutput {
         self.now = self.now.max(now);
         self.wall = wall;
-        if let Some(counters) = adopted.counters {
+        if let Some(counters) = volatile.counters {
             self.counters = counters;
         }
-        for (framework_id, tally) in adopted.tallies {
-            if self.is_live(&framework_id) {
-                self.frameworks.set_tally(framework_id, tally);
+        for (framework_id, metrics) in volatile.framework_metrics {
+            if self.is_framework_live(&framework_id) {
+                self.frameworks.set_metrics(framework_id, metrics);
             }
         }
-        for (connection, agent_id) in adopted.agents {
-            self.adopt_link(connection, &agent_id);
+        for (connection, agent_id) in volatile.agents {
+            self.restore_agent_link(connection, &agent_id);
         }
-        for (agent_id, resources) in adopted.oversubscribed {
-            if self.agents.is_attached(&agent_id) {
+        for (agent_id, resources) in volatile.oversubscribed {
+            if self.agents.is_connected(&agent_id) {
                 self.set_oversubscribed(&agent_id, Resources::clone(&resources));
             }
         }
-        for scheduler in adopted.schedulers {
-            self.adopt_session(scheduler);
+        for scheduler in volatile.schedulers {
+            self.restore_subscription(scheduler);
         }
-        for offer in adopted.offers {
-            self.adopt_offer(offer);
+        for offer in volatile.offers {
+            self.restore_offer(offer);
         }
-        self.allocation.trigger(self.now);
-        std::mem::take(&mut self.out)
+        self.allocation_schedule.trigger(self.now);
+        std::mem::take(&mut self.output)
     }
 
-    fn adopt_link(&mut self, connection: ConnectionId, agent_id: &AgentId) {
-        let free = self.agents.of_connection(connection).is_none();
+    fn restore_agent_link(&mut self, connection: ConnectionId, agent_id: &AgentId) {
+        let is_unbound = self.agents.find_by_connection(connection).is_none();
         let link = self
             .agents
             .get(agent_id)
-            .filter(|link| free && link.connection.is_none());
+            .filter(|link| is_unbound && link.connection.is_none());
         let Some(link) = link.cloned() else {
-            self.close(
+            self.close_connection(
                 Destination::Agent(connection),
-                Status::Unavailable,
-                NOT_ADOPTED,
+                ResponseStatus::Unavailable,
+                LINK_NOT_RESTORED,
             );
             return;
         };
-        let away = self
+        let was_disconnected = self
             .state
             .agent(agent_id)
             .is_some_and(|row| row.disconnected_at_ns.is_some());
-        if away {
-            self.log(Kind::AgentConnected(log::AgentConnected {
+        if was_disconnected {
+            self.log_operation(Kind::AgentConnected(log::AgentConnected {
                 agent_id: agent_id.as_str().to_owned(),
                 wall_time: self.wall.as_secs(),
             }));
         }
         let interval = self.config.agent_ping_timeout;
         self.agents
-            .put_attached(agent_id, connection, link, self.now, interval);
+            .insert_connected(agent_id, connection, link, self.now, interval);
         // No ping is on its way.
-        self.agents.pong(agent_id);
+        self.agents.record_pong(agent_id);
         // What the old machine sent may not have left; twice is harmless.
-        self.send_pending(agent_id);
-        self.offer_agent(agent_id);
-        self.view_agent(agent_id);
+        self.send_pending_commands(agent_id);
+        self.sync_agent_to_allocator(agent_id);
+        self.publish_agent_status(agent_id);
     }
 
-    fn adopt_session(&mut self, scheduler: AdoptedScheduler) {
+    fn restore_subscription(&mut self, scheduler: SchedulerSubscription) {
         let framework_id = scheduler.framework_id;
         let Some(info) = self.framework_infos.get(&framework_id) else {
             return;
@@ -131,25 +136,25 @@ impl Machine {
         if self.frameworks.is_connected(&framework_id)
             || self
                 .frameworks
-                .of_connection(scheduler.connection)
+                .find_by_connection(scheduler.connection)
                 .is_some()
         {
             return;
         }
-        let session = Session {
+        let session = FrameworkSession {
             connection: scheduler.connection,
             stream_id: scheduler.stream_id,
             transport: scheduler.transport,
             format: FrameworkFormat::of(info),
-            tally: Arc::default(),
-            lag: Lag::default(),
+            metrics: Arc::default(),
+            ack_latency: AckLatency::default(),
         };
-        let away = self
+        let was_disconnected = self
             .state
             .framework(&framework_id)
             .is_some_and(|row| row.disconnected_at_ns.is_some());
-        if away {
-            self.log(Kind::FrameworkConnected(log::FrameworkConnected {
+        if was_disconnected {
+            self.log_operation(Kind::FrameworkConnected(log::FrameworkConnected {
                 framework_id: framework_id.as_str().to_owned(),
                 wall_time: self.wall.as_secs(),
             }));
@@ -157,37 +162,37 @@ impl Machine {
         self.bind_session(&framework_id, session);
     }
 
-    fn adopt_offer(&mut self, offer: Arc<Offer>) {
+    fn restore_offer(&mut self, offer: Arc<Offer>) {
         let framework_id = &offer.framework_id;
         // The machine before gave its ids in the same term.
-        let Some(number) = self.ids.parse_offer(offer.id.as_str()) else {
+        let Some(number) = self.ids.parse_offer_id(offer.id.as_str()) else {
             return;
         };
         if !self.frameworks.is_connected(framework_id) {
             return;
         }
-        let free = self.agents.is_attached(&offer.agent_id)
+        let is_available = self.agents.is_connected(&offer.agent_id)
             && !self.is_deactivated(&offer.agent_id)
             && self
-                .free_on(&offer.agent_id)
+                .available_resources(&offer.agent_id)
                 .contains(&offer.resources.non_shared());
-        if !free || self.offers.get(number).is_some() {
-            self.event(framework_id, Event::Rescind(offer.id.clone()));
+        if !is_available || self.offers.get(number).is_some() {
+            self.send_event(framework_id, Event::Rescind(offer.id.clone()));
             return;
         }
         self.allocator
             .add_allocation(framework_id, &offer.agent_id, &offer.allocated());
-        let outstanding = Outstanding {
+        let outstanding = OutstandingOffer {
             id: offer.id.clone(),
             framework_id: framework_id.clone(),
             agent_id: offer.agent_id.clone(),
             role: offer.role.clone(),
             resources: offer.resources.clone(),
             made_at: self.now,
-            whole: None,
+            original_resources: None,
         };
-        let expires = offer_table::expiry(self.now, self.config.offer_timeout);
+        let expires = offer_table::expires_at(self.now, self.config.offer_timeout);
         self.offers.insert(number, outstanding, expires);
-        self.out.view.push(ViewChange::OfferAdded(offer));
+        self.output.view_changes.push(ViewChange::OfferAdded(offer));
     }
 }

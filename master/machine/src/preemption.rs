@@ -25,26 +25,26 @@ use crate::counters::Counter;
 use crate::machine::{Machine, holds_resources};
 
 /// Between two looks.
-const INTERVAL: Duration = Duration::from_secs(1);
+const SCAN_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Agents considered in one look; the next one goes on behind them.
-const AGENTS_PER_LOOK: usize = 512;
+const MAX_AGENTS_PER_SCAN: usize = 512;
 
 /// Tasks of one agent that are considered, the least important first.
-const TASKS_PER_AGENT: usize = 128;
+const MAX_CANDIDATES_PER_AGENT: usize = 128;
 
 /// Up to so many tasks, the smallest set of victims is found by trying all sets, smaller ones
 /// first; beyond, by taking what helps most and leaving out what was not needed.
-const EXHAUSTIVE: usize = 10;
+const EXHAUSTIVE_SEARCH_LIMIT: usize = 10;
 
 /// What one framework may ask for at once.
-const MAX_REQUESTS: usize = 64;
+const MAX_REQUESTS_PER_FRAMEWORK: usize = 64;
 
 /// How long a request stands.
-const REQUEST_LASTS: Duration = Duration::from_secs(300);
+const REQUEST_TTL: Duration = Duration::from_secs(300);
 
 /// How long an agent is kept beyond the victims' grace period.
-const SLACK: Duration = Duration::from_secs(15);
+const CLAIM_MARGIN: Duration = Duration::from_secs(15);
 
 /// The label of a task that says how important it is among those of its role: an integer, 0
 /// when absent; lower ones are preempted first.
@@ -52,62 +52,62 @@ const PRIORITY_LABEL: &str = "priority";
 
 /// What a framework asked for and was not offered yet.
 #[derive(Clone, Debug)]
-struct Demand {
+struct ResourceDemand {
     role: Role,
     agent_id: Option<AgentId>,
     amounts: Quantities,
-    until: Instant,
+    expires_at: Instant,
     /// Tasks are being killed for it on this agent.
     claimed: Option<(AgentId, Instant)>,
 }
 
 /// Who asked for what.
 #[derive(Debug)]
-pub(crate) struct Preemption {
-    demands: BTreeMap<FrameworkId, Vec<Demand>>,
-    look_at: Instant,
+pub(crate) struct PreemptionState {
+    demands: BTreeMap<FrameworkId, Vec<ResourceDemand>>,
+    next_scan_at: Instant,
     /// The agent behind which the next look goes on.
     cursor: Option<AgentId>,
 }
 
-impl Preemption {
-    pub(crate) fn new(now: Instant) -> Preemption {
-        Preemption {
+impl PreemptionState {
+    pub(crate) fn new(now: Instant) -> PreemptionState {
+        PreemptionState {
             demands: BTreeMap::new(),
-            look_at: now,
+            next_scan_at: now,
             cursor: None,
         }
     }
 
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
-        (!self.demands.is_empty()).then_some(self.look_at)
+        (!self.demands.is_empty()).then_some(self.next_scan_at)
     }
 }
 
 /// A task that may be killed.
 #[derive(Clone, Debug)]
-struct Candidate {
+struct VictimCandidate {
     framework_id: FrameworkId,
     task_id: TaskId,
     role: Role,
     /// Of its role, then its own.
     priority: (i64, i64),
     /// What of it would be of use.
-    frees: Quantities,
+    usable_amounts: Quantities,
     /// What it uses of what guarantees are about.
-    free_amounts: Quantities,
+    quota_amounts: Quantities,
 }
 
 /// Whom to kill on one agent.
 #[derive(Debug)]
-struct Plan {
+struct PreemptionPlan {
     agent_id: AgentId,
     /// Offers to rescind.
     offers: Vec<u64>,
-    victims: Vec<Candidate>,
+    victims: Vec<VictimCandidate>,
 }
 
-impl Plan {
+impl PreemptionPlan {
     /// Smaller is better.
     fn cost(&self) -> (Option<(i64, i64)>, usize, usize, &AgentId) {
         let highest = self.victims.iter().map(|it| it.priority).max();
@@ -128,37 +128,37 @@ impl Machine {
         framework_id: &FrameworkId,
         requests: &[wire::Request],
     ) {
-        self.counters.add(Counter::MessagesResourceRequest);
+        self.counters.increment(Counter::MessagesResourceRequest);
         for demand in self
             .preemption
             .demands
             .remove(framework_id)
             .unwrap_or_default()
         {
-            self.give_up(&demand);
+            self.release_claim(&demand);
         }
-        let until = self.now + REQUEST_LASTS;
+        let expires_at = self.now + REQUEST_TTL;
         let mut demands = Vec::new();
-        for request in requests.iter().take(MAX_REQUESTS) {
+        for request in requests.iter().take(MAX_REQUESTS_PER_FRAMEWORK) {
             let Ok(resources) = Resources::from_wire(&request.resources) else {
                 continue;
             };
-            let named = resources.iter().find_map(|it| it.allocation_role.clone());
-            let Some(role) = self.preempting_role(framework_id, named.as_ref()) else {
+            let requested_role = resources.iter().find_map(|id| id.allocation_role.clone());
+            let Some(role) = self.preempting_role(framework_id, requested_role.as_ref()) else {
                 continue;
             };
             let amounts = resources.quantities();
             if amounts.is_empty() {
                 continue;
             }
-            demands.push(Demand {
+            demands.push(ResourceDemand {
                 role,
                 agent_id: request
                     .agent_id
                     .as_ref()
-                    .map(|it| AgentId::from(it.value.as_str())),
+                    .map(|id| AgentId::from(id.value.as_str())),
                 amounts,
-                until,
+                expires_at,
                 claimed: None,
             });
         }
@@ -166,68 +166,72 @@ impl Machine {
             self.preemption
                 .demands
                 .insert(framework_id.clone(), demands);
-            self.preemption.look_at = self.now;
-            self.allocation.trigger(self.now);
+            self.preemption.next_scan_at = self.now;
+            self.allocation_schedule.trigger(self.now);
         }
     }
 
     /// The named role of the framework, or its first, if it may preempt.
-    fn preempting_role(&self, framework_id: &FrameworkId, named: Option<&Role>) -> Option<Role> {
+    fn preempting_role(
+        &self,
+        framework_id: &FrameworkId,
+        requested_role: Option<&Role>,
+    ) -> Option<Role> {
         let info = self.framework_infos.get(framework_id)?;
-        let may = |role: &&Role| {
+        let can_preempt = |role: &&Role| {
             self.config
                 .preemption
-                .of(role)
+                .priority_for(role)
                 .is_some_and(|it| it.preempts)
-                && named.is_none_or(|named| named == *role)
+                && requested_role.is_none_or(|requested_role| requested_role == *role)
         };
-        info.roles.iter().find(may).cloned()
+        info.roles.iter().find(can_preempt).cloned()
     }
 
-    fn give_up(&mut self, demand: &Demand) {
+    fn release_claim(&mut self, demand: &ResourceDemand) {
         if let Some((agent_id, _)) = &demand.claimed {
             self.allocator.unclaim_agent(agent_id);
-            self.allocation.trigger(self.now);
+            self.allocation_schedule.trigger(self.now);
         }
     }
 
     /// After a cycle: frees what was asked for and cannot be had otherwise. One plan a look, so
     /// that its work is bounded and each sees what the one before changed.
     pub(crate) fn preempt(&mut self) {
-        if self.preemption.demands.is_empty() || self.now < self.preemption.look_at {
+        if self.preemption.demands.is_empty() || self.now < self.preemption.next_scan_at {
             return;
         }
-        self.preemption.look_at = self.now + INTERVAL;
-        self.settle_demands();
-        let mut open: Vec<(i64, FrameworkId, usize)> = Vec::new();
+        self.preemption.next_scan_at = self.now + SCAN_INTERVAL;
+        self.prune_demands();
+        let mut unclaimed: Vec<(i64, FrameworkId, usize)> = Vec::new();
         for (framework_id, demands) in &self.preemption.demands {
-            let waiting = demands.iter().position(|it| it.claimed.is_none());
-            if let Some(at) = waiting
-                && let Some(setting) = self.config.preemption.of(&demands[at].role)
+            let first_unclaimed = demands.iter().position(|it| it.claimed.is_none());
+            if let Some(index) = first_unclaimed
+                && let Some(setting) = self.config.preemption.priority_for(&demands[index].role)
                 && self.frameworks.is_connected(framework_id)
             {
-                open.push((-setting.priority, framework_id.clone(), at));
+                unclaimed.push((-setting.priority, framework_id.clone(), index));
             }
         }
-        open.sort();
-        let Some((priority, framework_id, at)) = open.into_iter().next() else {
+        unclaimed.sort();
+        let Some((priority, framework_id, index)) = unclaimed.into_iter().next() else {
             return;
         };
-        let demand = self.preemption.demands[&framework_id][at].clone();
-        if let Some(plan) = self.plan(&framework_id, &demand, -priority) {
-            self.carry_out(&framework_id, at, &demand, plan);
+        let demand = self.preemption.demands[&framework_id][index].clone();
+        if let Some(plan) = self.find_best_plan(&framework_id, &demand, -priority) {
+            self.execute_plan(&framework_id, index, &demand, plan);
         }
     }
 
     /// Drops demands that were met, are too old, or whose framework is gone.
-    fn settle_demands(&mut self) {
-        let mut all = std::mem::take(&mut self.preemption.demands);
-        for (framework_id, demands) in &mut all {
-            let lives = self.is_live(framework_id);
+    fn prune_demands(&mut self) {
+        let mut demands_by_framework = std::mem::take(&mut self.preemption.demands);
+        for (framework_id, demands) in &mut demands_by_framework {
+            let is_live = self.is_framework_live(framework_id);
             demands.retain_mut(|demand| {
-                let met = self.is_met(framework_id, demand);
-                if !lives || met || demand.until <= self.now {
-                    self.give_up(demand);
+                let met = self.is_demand_met(framework_id, demand);
+                if !is_live || met || demand.expires_at <= self.now {
+                    self.release_claim(demand);
                     return false;
                 }
                 if demand
@@ -240,14 +244,14 @@ impl Machine {
                 true
             });
         }
-        all.retain(|_, demands| !demands.is_empty());
-        self.preemption.demands = all;
+        demands_by_framework.retain(|_, demands| !demands.is_empty());
+        self.preemption.demands = demands_by_framework;
     }
 
     /// Whether the framework is offered so much on one agent.
-    fn is_met(&self, framework_id: &FrameworkId, demand: &Demand) -> bool {
+    fn is_demand_met(&self, framework_id: &FrameworkId, demand: &ResourceDemand) -> bool {
         let mut by_agent: BTreeMap<&AgentId, Quantities> = BTreeMap::new();
-        for number in self.offers.of_framework(framework_id) {
+        for number in self.offers.numbers_for_framework(framework_id) {
             if let Some(offer) = self.offers.get(number)
                 && offer.role == demand.role
                 && demand
@@ -263,7 +267,12 @@ impl Machine {
     }
 
     /// The best plan among the agents of this look; none when none of them can help.
-    fn plan(&mut self, framework_id: &FrameworkId, demand: &Demand, priority: i64) -> Option<Plan> {
+    fn find_best_plan(
+        &mut self,
+        framework_id: &FrameworkId,
+        demand: &ResourceDemand,
+        priority: i64,
+    ) -> Option<PreemptionPlan> {
         if !self
             .allocator
             .is_within_limits(&demand.role, &demand.amounts)
@@ -275,77 +284,81 @@ impl Machine {
             None => {
                 let cursor = self.preemption.cursor.take();
                 let ids = self.agents.iter().map(|(id, _)| id);
-                let behind = ids.skip_while(|id| cursor.as_ref().is_some_and(|it| *id <= it));
-                behind.take(AGENTS_PER_LOOK).cloned().collect()
+                let after_cursor = ids.skip_while(|id| cursor.as_ref().is_some_and(|it| *id <= it));
+                after_cursor.take(MAX_AGENTS_PER_SCAN).cloned().collect()
             }
         };
-        if agents.len() == AGENTS_PER_LOOK {
+        if agents.len() == MAX_AGENTS_PER_SCAN {
             self.preemption.cursor = agents.last().cloned();
         }
         let plans = agents
             .into_iter()
-            .filter_map(|it| self.plan_on(it, framework_id, demand, priority));
+            .filter_map(|it| self.plan_for_agent(it, framework_id, demand, priority));
         plans.min_by(|one, other| one.cost().cmp(&other.cost()))
     }
 
-    fn plan_on(
+    fn plan_for_agent(
         &self,
         agent_id: AgentId,
         framework_id: &FrameworkId,
-        demand: &Demand,
+        demand: &ResourceDemand,
         priority: i64,
-    ) -> Option<Plan> {
-        let left = self
-            .allocator
-            .left_for(self.now, &agent_id, framework_id, &demand.role)?;
-        let mut lacking = demand.amounts.clone();
-        lacking.saturating_sub(&left.quantities());
-        let mut plan = Plan {
+    ) -> Option<PreemptionPlan> {
+        let available =
+            self.allocator
+                .available_for(self.now, &agent_id, framework_id, &demand.role)?;
+        let mut shortfall = demand.amounts.clone();
+        shortfall.saturating_sub(&available.quantities());
+        let mut plan = PreemptionPlan {
             agent_id,
             offers: Vec::new(),
             victims: Vec::new(),
         };
-        let useful = |resources: &Resources| {
+        let usable_amounts = |resources: &Resources| {
             let resources = resources.unallocate();
             resources
                 .allocatable_to(&demand.role)
                 .non_revocable()
                 .quantities()
         };
-        for number in self.offers.of_agent(&plan.agent_id) {
-            if lacking.is_empty() {
+        for number in self.offers.numbers_for_agent(&plan.agent_id) {
+            if shortfall.is_empty() {
                 break;
             }
             let Some(offer) = self.offers.get(number) else {
                 continue;
             };
-            let frees = useful(&offer.resources);
+            let freed_amounts = usable_amounts(&offer.resources);
             if offer.framework_id == *framework_id && offer.role == demand.role {
                 // It has that already.
-                lacking.saturating_sub(&frees);
-            } else if self.is_below(&offer.role, priority) && helps(&frees, &lacking) {
-                lacking.saturating_sub(&frees);
+                shortfall.saturating_sub(&freed_amounts);
+            } else if self.is_preemptible_by(&offer.role, priority)
+                && reduces_shortfall(&freed_amounts, &shortfall)
+            {
+                shortfall.saturating_sub(&freed_amounts);
                 plan.offers.push(number);
             }
         }
-        if lacking.is_empty() {
+        if shortfall.is_empty() {
             return (!plan.offers.is_empty()).then_some(plan);
         }
-        let mut candidates = self.candidates(&plan.agent_id, priority, &lacking, useful);
+        let mut candidates =
+            self.find_candidates(&plan.agent_id, priority, &shortfall, usable_amounts);
         candidates.sort_by(|one, other| {
-            let key = |it: &Candidate| (it.priority, it.task_id.clone(), it.framework_id.clone());
+            let key =
+                |it: &VictimCandidate| (it.priority, it.task_id.clone(), it.framework_id.clone());
             key(one).cmp(&key(other))
         });
-        candidates.truncate(TASKS_PER_AGENT);
+        candidates.truncate(MAX_CANDIDATES_PER_AGENT);
         // The lowest priority up to which there is enough.
         let mut levels: Vec<(i64, i64)> = candidates.iter().map(|it| it.priority).collect();
         levels.dedup();
         for level in levels {
-            let up_to: Vec<&Candidate> = candidates
+            let eligible: Vec<&VictimCandidate> = candidates
                 .iter()
                 .filter(|it| it.priority <= level)
                 .collect();
-            if let Some(victims) = self.fewest(&up_to, &lacking) {
+            if let Some(victims) = self.select_victims(&eligible, &shortfall) {
                 plan.victims = victims;
                 return Some(plan);
             }
@@ -354,37 +367,44 @@ impl Machine {
     }
 
     /// Whether who is in the role may be preempted by somebody of this priority.
-    fn is_below(&self, role: &Role, priority: i64) -> bool {
-        let setting = self.config.preemption.of(role);
+    fn is_preemptible_by(&self, role: &Role, priority: i64) -> bool {
+        let setting = self.config.preemption.priority_for(role);
         setting.is_some_and(|it| it.preemptible && it.priority < priority)
     }
 
-    fn candidates(
+    fn find_candidates(
         &self,
         agent_id: &AgentId,
         priority: i64,
-        lacking: &Quantities,
-        useful: impl Fn(&Resources) -> Quantities,
-    ) -> Vec<Candidate> {
+        shortfall: &Quantities,
+        usable_amounts: impl Fn(&Resources) -> Quantities,
+    ) -> Vec<VictimCandidate> {
         let mut candidates = Vec::new();
         for (framework_id, task_id, task) in self.state.tasks_of_agent(agent_id) {
             let role = Role::from(task.role());
-            if !holds_resources(task) || task.kill_intended || !self.is_below(&role, priority) {
+            if !holds_resources(task)
+                || task.kill_intended
+                || !self.is_preemptible_by(&role, priority)
+            {
                 continue;
             }
-            let resources = task.given();
-            let frees = useful(&resources);
-            if !helps(&frees, lacking) {
+            let resources = task.allocated_resources();
+            let freed_amounts = usable_amounts(&resources);
+            if !reduces_shortfall(&freed_amounts, shortfall) {
                 continue;
             }
-            let of_role = self.config.preemption.of(&role).map_or(0, |it| it.priority);
-            candidates.push(Candidate {
+            let role_priority = self
+                .config
+                .preemption
+                .priority_for(&role)
+                .map_or(0, |it| it.priority);
+            candidates.push(VictimCandidate {
                 framework_id: framework_id.clone(),
                 task_id: task_id.clone(),
                 role,
-                priority: (of_role, task_priority(task)),
-                frees,
-                free_amounts: resources.unreserved().non_revocable().quantities(),
+                priority: (role_priority, task_priority(task)),
+                usable_amounts: freed_amounts,
+                quota_amounts: resources.unreserved().non_revocable().quantities(),
             });
         }
         candidates
@@ -392,53 +412,62 @@ impl Machine {
 
     /// The fewest of the candidates that free what is lacking and bring no role below its
     /// guarantee.
-    fn fewest(&self, candidates: &[&Candidate], lacking: &Quantities) -> Option<Vec<Candidate>> {
-        let is_enough = |chosen: &[&Candidate]| {
-            let mut rest = lacking.clone();
-            for it in chosen {
-                rest.saturating_sub(&it.frees);
+    fn select_victims(
+        &self,
+        candidates: &[&VictimCandidate],
+        shortfall: &Quantities,
+    ) -> Option<Vec<VictimCandidate>> {
+        let is_enough = |chosen: &[&VictimCandidate]| {
+            let mut uncovered = shortfall.clone();
+            for candidate in chosen {
+                uncovered.saturating_sub(&candidate.usable_amounts);
             }
-            rest.is_empty()
+            uncovered.is_empty()
         };
-        let owned = |chosen: &[&Candidate]| chosen.iter().map(|it| (*it).clone()).collect();
-        if candidates.len() <= EXHAUSTIVE {
+        let owned = |chosen: &[&VictimCandidate]| chosen.iter().map(|it| (*it).clone()).collect();
+        if candidates.len() <= EXHAUSTIVE_SEARCH_LIMIT {
             let mut sets: Vec<u32> = (1..1_u32 << candidates.len()).collect();
             sets.sort_by_key(|it| it.count_ones());
             for set in sets {
                 let members = candidates.iter().enumerate();
-                let chosen: Vec<&Candidate> = members
-                    .filter(|(at, _)| set >> at & 1 == 1)
-                    .map(|(_, it)| *it)
+                let chosen: Vec<&VictimCandidate> = members
+                    .filter(|(index, _)| set >> index & 1 == 1)
+                    .map(|(_, candidate)| *candidate)
                     .collect();
-                if is_enough(&chosen) && self.keeps_guarantees(&chosen) {
+                if is_enough(&chosen) && self.preserves_guarantees(&chosen) {
                     return Some(owned(&chosen));
                 }
             }
             return None;
         }
-        let (mut rest, mut chosen) = (lacking.clone(), Vec::new());
-        let mut open: Vec<&Candidate> = candidates.to_vec();
-        while !rest.is_empty() {
-            let best = open
+        let (mut uncovered, mut chosen) = (shortfall.clone(), Vec::new());
+        let mut remaining: Vec<&VictimCandidate> = candidates.to_vec();
+        while !uncovered.is_empty() {
+            let best = remaining
                 .iter()
                 .enumerate()
-                .max_by_key(|(at, it)| (help(&it.frees, &rest), core::cmp::Reverse(*at)))
-                .map(|(at, _)| at)?;
-            let it = open.remove(best);
-            if !helps(&it.frees, &rest) {
+                .max_by_key(|(index, candidate)| {
+                    (
+                        shortfall_coverage(&candidate.usable_amounts, &uncovered),
+                        core::cmp::Reverse(*index),
+                    )
+                })
+                .map(|(index, _)| index)?;
+            let candidate = remaining.remove(best);
+            if !reduces_shortfall(&candidate.usable_amounts, &uncovered) {
                 return None;
             }
-            chosen.push(it);
-            match self.keeps_guarantees(&chosen) {
-                true => rest.saturating_sub(&it.frees),
+            chosen.push(candidate);
+            match self.preserves_guarantees(&chosen) {
+                true => uncovered.saturating_sub(&candidate.usable_amounts),
                 false => {
                     chosen.pop();
                 }
             }
         }
-        for at in (0..chosen.len()).rev() {
+        for index in (0..chosen.len()).rev() {
             let mut fewer = chosen.clone();
-            fewer.remove(at);
+            fewer.remove(index);
             if is_enough(&fewer) {
                 chosen = fewer;
             }
@@ -446,76 +475,82 @@ impl Machine {
         Some(owned(&chosen))
     }
 
-    fn keeps_guarantees(&self, chosen: &[&Candidate]) -> bool {
-        let mut beyond: BTreeMap<Role, Quantities> = BTreeMap::new();
-        for it in chosen {
-            for (role, amounts) in self.allocator.beyond_guarantees(&it.role) {
-                let left = beyond.entry(role).or_insert(amounts);
-                for (name, amount) in it.free_amounts.iter() {
-                    let Some(left) = left.0.get_mut(name) else {
+    fn preserves_guarantees(&self, chosen: &[&VictimCandidate]) -> bool {
+        let mut surplus: BTreeMap<Role, Quantities> = BTreeMap::new();
+        for victim in chosen {
+            for (role, amounts) in self.allocator.excess_over_guarantees(&victim.role) {
+                let remaining = surplus.entry(role).or_insert(amounts);
+                for (name, amount) in victim.quota_amounts.iter() {
+                    let Some(remaining) = remaining.0.get_mut(name) else {
                         continue;
                     };
-                    if *left < amount {
+                    if *remaining < amount {
                         return false;
                     }
-                    *left = left.saturating_sub(amount);
+                    *remaining = remaining.saturating_sub(amount);
                 }
             }
         }
         true
     }
 
-    fn carry_out(&mut self, framework_id: &FrameworkId, at: usize, demand: &Demand, plan: Plan) {
-        let grace = self.config.preemption.grace;
-        let until = self.now + grace + SLACK;
+    fn execute_plan(
+        &mut self,
+        framework_id: &FrameworkId,
+        demand_index: usize,
+        demand: &ResourceDemand,
+        plan: PreemptionPlan,
+    ) {
+        let grace = self.config.preemption.grace_period;
+        let claim_expires_at = self.now + grace + CLAIM_MARGIN;
         self.allocator
-            .claim_agent(&plan.agent_id, framework_id, &demand.role, until);
+            .claim_agent(&plan.agent_id, framework_id, &demand.role, claim_expires_at);
         for number in plan.offers {
-            self.rescind(number);
+            self.rescind_offer(number);
         }
         let nanoseconds = i64::try_from(grace.as_nanos()).unwrap_or(i64::MAX);
         let policy = wire::KillPolicy {
             grace_period: Some(wire::DurationInfo { nanoseconds }),
         };
         let policy = Bytes::from(policy.encode_to_vec());
-        for it in plan.victims {
-            self.counters.add(Counter::TasksPreempted);
-            self.order_kill(
-                &it.framework_id,
-                &it.task_id,
+        for victim in plan.victims {
+            self.counters.increment(Counter::TasksPreempted);
+            self.issue_kill_command(
+                &victim.framework_id,
+                &victim.task_id,
                 &plan.agent_id,
                 policy.clone(),
             );
         }
         if let Some(demands) = self.preemption.demands.get_mut(framework_id)
-            && let Some(demand) = demands.get_mut(at)
+            && let Some(demand) = demands.get_mut(demand_index)
         {
-            demand.claimed = Some((plan.agent_id, until));
+            demand.claimed = Some((plan.agent_id, claim_expires_at));
         }
-        self.allocation.trigger(self.now);
+        self.allocation_schedule.trigger(self.now);
     }
 }
 
-fn task_priority(task: &tepui_state::Task) -> i64 {
+fn task_priority(task: &tepui_state::TaskRecord) -> i64 {
     let info = wire::TaskInfo::decode(task.info_payload()).unwrap_or_default();
     let labels = info.labels.map(|it| it.labels).unwrap_or_default();
-    let mut named = labels.iter().filter(|it| it.key == PRIORITY_LABEL);
-    let value = named.next().and_then(|it| it.value.as_deref());
+    let mut matching = labels.iter().filter(|it| it.key == PRIORITY_LABEL);
+    let value = matching.next().and_then(|it| it.value.as_deref());
     value.and_then(|it| it.trim().parse().ok()).unwrap_or(0)
 }
 
-fn helps(frees: &Quantities, lacking: &Quantities) -> bool {
-    lacking
+fn reduces_shortfall(freed_amounts: &Quantities, shortfall: &Quantities) -> bool {
+    shortfall
         .iter()
-        .any(|(name, it)| !it.is_zero() && !frees.get(name).is_zero())
+        .any(|(name, it)| !it.is_zero() && !freed_amounts.get(name).is_zero())
 }
 
 /// How much of what is lacking would be there, in millionths of each, summed up.
-fn help(frees: &Quantities, lacking: &Quantities) -> u128 {
-    let part = |(name, it): (&std::sync::Arc<str>, tepui_model::Scalar)| {
-        let it = u128::from(it.as_millis().unsigned_abs()).max(1);
-        let freed = u128::from(frees.get(name).as_millis().unsigned_abs()).min(it);
-        freed * 1_000_000 / it
+fn shortfall_coverage(freed_amounts: &Quantities, shortfall: &Quantities) -> u128 {
+    let coverage = |(name, needed): (&std::sync::Arc<str>, tepui_model::Scalar)| {
+        let needed = u128::from(needed.as_millis().unsigned_abs()).max(1);
+        let freed = u128::from(freed_amounts.get(name).as_millis().unsigned_abs()).min(needed);
+        freed * 1_000_000 / needed
     };
-    lacking.iter().map(part).sum()
+    shortfall.iter().map(coverage).sum()
 }

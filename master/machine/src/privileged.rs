@@ -15,7 +15,7 @@ use tepui_model::{truncate, wire};
 
 /// Parameters of a container by which its root gets nothing of the machine, and no more of it than the task was given.
 /// Annotations are not among them: engines hand them on to systemd, which does what some of them say.
-const HARMLESS: [&str; 39] = [
+const SAFE_DOCKER_PARAMETERS: [&str; 39] = [
     "add-host",
     "cap-drop",
     "cpu-period",
@@ -58,7 +58,7 @@ const HARMLESS: [&str; 39] = [
 ];
 
 /// What Docker lets every container do.
-const CAPABILITIES: [&str; 14] = [
+const DEFAULT_CAPABILITIES: [&str; 14] = [
     "AUDIT_WRITE",
     "CHOWN",
     "DAC_OVERRIDE",
@@ -77,7 +77,7 @@ const CAPABILITIES: [&str; 14] = [
 
 /// What makes whoever is root in the container root of its machine, or puts it before all others there, if anything does. A
 /// process has no root of its own: it is held to its user's rights.
-pub(crate) fn reaches_machine(container: &ContainerInfo) -> Option<String> {
+pub(crate) fn find_privileged_setting(container: &ContainerInfo) -> Option<String> {
     let ContainerInfo {
         r#type: _,
         volumes,
@@ -89,7 +89,7 @@ pub(crate) fn reaches_machine(container: &ContainerInfo) -> Option<String> {
         rlimit_info,
         tty_info: _,
     } = container;
-    if let Some(limit) = rlimit_info.as_ref().and_then(priority) {
+    if let Some(limit) = rlimit_info.as_ref().and_then(find_priority_rlimit) {
         return Some(limit);
     }
     let has_image = mesos.as_ref().is_some_and(|it| it.image.is_some());
@@ -102,21 +102,21 @@ pub(crate) fn reaches_machine(container: &ContainerInfo) -> Option<String> {
     }
     docker
         .as_ref()
-        .and_then(docker_info)
-        .or_else(|| linux_info.as_ref().and_then(linux))
-        .or_else(|| network_infos.iter().find_map(network))
-        .or_else(|| volumes.iter().find_map(volume))
+        .and_then(find_privileged_docker_setting)
+        .or_else(|| linux_info.as_ref().and_then(find_privileged_linux_setting))
+        .or_else(|| network_infos.iter().find_map(find_container_network))
+        .or_else(|| volumes.iter().find_map(find_host_mount))
 }
 
 /// A limit that puts a container before everybody else on its machine.
-fn priority(info: &RLimitInfo) -> Option<String> {
+fn find_priority_rlimit(info: &RLimitInfo) -> Option<String> {
     let mut types = info.rlimits.iter().map(wire::r_limit_info::RLimit::r#type);
     let limit = types.find(|it| matches!(it, RlmtRtprio | RlmtNice))?;
     Some(format!("the limit {}", limit.as_str_name()))
 }
 
 #[allow(deprecated)] // `volume_driver`: only with options does a driver mount any folder.
-fn docker_info(docker: &DockerInfo) -> Option<String> {
+fn find_privileged_docker_setting(docker: &DockerInfo) -> Option<String> {
     let DockerInfo {
         image: _,
         network: _,
@@ -130,17 +130,17 @@ fn docker_info(docker: &DockerInfo) -> Option<String> {
         return Some("docker.privileged".to_owned());
     }
     parameters.iter().find_map(|it| {
-        if !HARMLESS.contains(&it.key.as_str()) {
-            return Some(format!("the parameter '{}'", quoted(&it.key)));
+        if !SAFE_DOCKER_PARAMETERS.contains(&it.key.as_str()) {
+            return Some(format!("the parameter '{}'", truncate_name(&it.key)));
         }
         let name = it.value.split('=').next().unwrap_or_default();
         let is_priority = it.key == "ulimit" && ["rtprio", "nice"].contains(&name);
-        is_priority.then(|| format!("the parameter 'ulimit={}'", quoted(&it.value)))
+        is_priority.then(|| format!("the parameter 'ulimit={}'", truncate_name(&it.value)))
     })
 }
 
 #[allow(deprecated)] // `capability_info`: agents take it for `effective_capabilities`.
-fn linux(info: &LinuxInfo) -> Option<String> {
+fn find_privileged_linux_setting(info: &LinuxInfo) -> Option<String> {
     let LinuxInfo {
         capability_info,
         bounding_capabilities,
@@ -151,16 +151,17 @@ fn linux(info: &LinuxInfo) -> Option<String> {
         shm_size: _,
         share_cgroups: _,
     } = info;
-    let all = [
+    let capability_sets = [
         capability_info,
         bounding_capabilities,
         effective_capabilities,
     ];
-    let mut wanted = all
+    let mut requested = capability_sets
         .into_iter()
         .flatten()
         .flat_map(CapabilityInfo::capabilities);
-    if let Some(capability) = wanted.find(|it| !CAPABILITIES.contains(&it.as_str_name())) {
+    if let Some(capability) = requested.find(|it| !DEFAULT_CAPABILITIES.contains(&it.as_str_name()))
+    {
         let name = capability.as_str_name();
         return Some(format!("the capability {name}"));
     }
@@ -180,7 +181,7 @@ fn linux(info: &LinuxInfo) -> Option<String> {
 }
 
 /// Engines take `container:NAME` for the network of somebody else's container.
-fn network(info: &NetworkInfo) -> Option<String> {
+fn find_container_network(info: &NetworkInfo) -> Option<String> {
     let NetworkInfo {
         ip_addresses: _,
         name,
@@ -189,11 +190,11 @@ fn network(info: &NetworkInfo) -> Option<String> {
         port_mappings: _,
     } = info;
     let name = name.as_ref().filter(|it| it.contains(':'))?;
-    Some(format!("the network '{}'", quoted(name)))
+    Some(format!("the network '{}'", truncate_name(name)))
 }
 
 /// A volume that is a folder of the machine, or can be one.
-fn volume(volume: &Volume) -> Option<String> {
+fn find_host_mount(volume: &Volume) -> Option<String> {
     let Volume {
         mode: _,
         container_path: _,
@@ -201,8 +202,8 @@ fn volume(volume: &Volume) -> Option<String> {
         image: _,
         source,
     } = volume;
-    let is_folder = |it: &&String| it.starts_with('/');
-    let found = host_path.as_ref().filter(is_folder).or_else(|| {
+    let is_absolute = |it: &&String| it.starts_with('/');
+    let mount = host_path.as_ref().filter(is_absolute).or_else(|| {
         let Source {
             r#type: _,
             docker_volume,
@@ -212,13 +213,13 @@ fn volume(volume: &Volume) -> Option<String> {
             csi_volume: _,
         } = source.as_ref()?;
         let path = host_path.as_ref().map(|it| &it.path);
-        path.filter(is_folder)
-            .or_else(|| docker_volume.as_ref().and_then(folder_of_docker))
+        path.filter(is_absolute)
+            .or_else(|| docker_volume.as_ref().and_then(docker_volume_host_mount))
     })?;
-    Some(format!("the volume '{}'", quoted(found)))
+    Some(format!("the volume '{}'", truncate_name(mount)))
 }
 
-fn folder_of_docker(volume: &DockerVolume) -> Option<&String> {
+fn docker_volume_host_mount(volume: &DockerVolume) -> Option<&String> {
     let DockerVolume {
         driver,
         name,
@@ -228,15 +229,15 @@ fn folder_of_docker(volume: &DockerVolume) -> Option<&String> {
         .as_ref()
         .is_none_or(|it| it.is_empty() || it == "local");
     // Docker's own driver mounts whatever its options name, and others may do so with a path.
-    let names_any = driver_options.as_ref().is_some_and(|it| {
+    let may_mount_host_path = driver_options.as_ref().is_some_and(|it| {
         let mut values = it.parameter.iter().map(|it| &it.value);
         is_local || values.any(|it| it.contains('/'))
     });
-    (name.starts_with('/') || names_any).then_some(name)
+    (name.starts_with('/') || may_mount_host_path).then_some(name)
 }
 
-fn quoted(value: &str) -> impl std::fmt::Display {
-    truncate::cut(value, truncate::MAX_NAME)
+fn truncate_name(value: &str) -> impl std::fmt::Display {
+    truncate::truncate_str(value, truncate::MAX_NAME)
 }
 
 #[cfg(test)]
@@ -245,52 +246,58 @@ mod tests {
     use tepui_model::wire::{Image, Parameter, capability_info::Capability};
 
     /// What is wrong about a container of type DOCKER after this change.
-    fn reached(change: impl FnOnce(&mut ContainerInfo, &mut DockerInfo)) -> String {
+    fn privileged_setting_after(
+        change: impl FnOnce(&mut ContainerInfo, &mut DockerInfo),
+    ) -> String {
         let mut container = ContainerInfo::default();
         let mut docker = DockerInfo::default();
         change(&mut container, &mut docker);
         container.docker = Some(docker);
-        reaches_machine(&container).unwrap_or_default()
+        find_privileged_setting(&container).unwrap_or_default()
     }
 
     #[test]
-    fn powers_over_the_machine_are_known() {
+    fn detects_privileged_docker_and_linux_settings() {
         let parameter = |key: &str, value: &str| {
-            reached(|_, docker| {
+            privileged_setting_after(|_, docker| {
                 docker.parameters.push(Parameter {
                     key: key.to_owned(),
                     value: value.to_owned(),
                 });
             })
         };
-        assert_eq!(reached(|_, _| {}), "");
+        assert_eq!(privileged_setting_after(|_, _| {}), "");
         assert_eq!(parameter("env", "x"), "");
         assert_eq!(parameter("ulimit", "nofile=9:9"), "");
         assert_eq!(
-            reached(|_, docker| docker.privileged = Some(true)),
+            privileged_setting_after(|_, docker| docker.privileged = Some(true)),
             "docker.privileged"
         );
-        for (key, value, what) in [
+        for (key, value, expected) in [
             ("cap-add", "ALL", "'cap-add'"),
             ("v", "/:/host", "'v'"),
             ("annotation", "org.systemd.property.Wants=x", "'annotation'"),
             ("ulimit", "rtprio=99", "'ulimit=rtprio=99'"),
             ("ulimit", "nice=40:40", "'ulimit=nice=40:40'"),
         ] {
-            let told = parameter(key, value);
-            assert!(told.ends_with(what), "{told}");
+            let setting = parameter(key, value);
+            assert!(setting.ends_with(expected), "{setting}");
         }
-        let of_linux = |info: LinuxInfo| reached(|it, _| it.linux_info = Some(info));
-        let capable = |capability: Capability| {
-            of_linux(LinuxInfo {
+        let with_linux_info =
+            |info: LinuxInfo| privileged_setting_after(|it, _| it.linux_info = Some(info));
+        let with_capability = |capability: Capability| {
+            with_linux_info(LinuxInfo {
                 effective_capabilities: Some(CapabilityInfo {
                     capabilities: vec![capability as i32],
                 }),
                 ..LinuxInfo::default()
             })
         };
-        assert_eq!(capable(Capability::NetRaw), "");
-        assert_eq!(capable(Capability::SysModule), "the capability SYS_MODULE");
+        assert_eq!(with_capability(Capability::NetRaw), "");
+        assert_eq!(
+            with_capability(Capability::SysModule),
+            "the capability SYS_MODULE"
+        );
         let unconfined = LinuxInfo {
             seccomp: Some(SeccompInfo {
                 unconfined: Some(true),
@@ -298,35 +305,35 @@ mod tests {
             }),
             ..LinuxInfo::default()
         };
-        assert_eq!(of_linux(unconfined), "linux_info.seccomp");
+        assert_eq!(with_linux_info(unconfined), "linux_info.seccomp");
         let shared = LinuxInfo {
             ipc_mode: Some(IpcMode::ShareParent as i32),
             ..LinuxInfo::default()
         };
-        assert_eq!(of_linux(shared), "linux_info.ipc_mode SHARE_PARENT");
-        let neighbour = NetworkInfo {
+        assert_eq!(with_linux_info(shared), "linux_info.ipc_mode SHARE_PARENT");
+        let shared_network = NetworkInfo {
             name: Some("container:db".to_owned()),
             ..NetworkInfo::default()
         };
         assert_eq!(
-            reached(|it, _| it.network_infos.push(neighbour)),
+            privileged_setting_after(|it, _| it.network_infos.push(shared_network)),
             "the network 'container:db'"
         );
     }
 
     #[test]
-    fn a_volume_can_be_any_folder_of_the_machine() {
-        let reaches = |source: Option<Source>, path: Option<&str>| {
+    fn detects_volumes_that_can_mount_host_directories() {
+        let is_privileged = |source: Option<Source>, path: Option<&str>| {
             let volume = Volume {
                 host_path: path.map(str::to_owned),
                 source,
                 ..Volume::default()
             };
-            !reached(|it, _| it.volumes.push(volume)).is_empty()
+            !privileged_setting_after(|it, _| it.volumes.push(volume)).is_empty()
         };
-        assert!(reaches(None, Some("/")));
-        assert!(!reaches(None, Some("data")));
-        let named = |name: &str, driver: Option<&str>, option: Option<&str>| {
+        assert!(is_privileged(None, Some("/")));
+        assert!(!is_privileged(None, Some("data")));
+        let named_volume = |name: &str, driver: Option<&str>, option: Option<&str>| {
             let option = option.map(|it| Parameter {
                 key: "option".to_owned(),
                 value: it.to_owned(),
@@ -348,36 +355,36 @@ mod tests {
                 host_path: Some(decoy),
                 ..Source::default()
             };
-            reaches(Some(source), None)
+            is_privileged(Some(source), None)
         };
-        assert!(named("/", None, None));
-        assert!(named("/etc", Some("rexray"), None));
+        assert!(named_volume("/", None, None));
+        assert!(named_volume("/etc", Some("rexray"), None));
         for driver in [None, Some(""), Some("local")] {
-            assert!(named("data", driver, Some("bind")), "{driver:?}");
-            assert!(!named("data", driver, None), "{driver:?}");
+            assert!(named_volume("data", driver, Some("bind")), "{driver:?}");
+            assert!(!named_volume("data", driver, None), "{driver:?}");
         }
-        assert!(!named("data", Some("rexray"), Some("100")));
-        assert!(named("data", Some("local-persist"), Some("/etc")));
+        assert!(!named_volume("data", Some("rexray"), Some("100")));
+        assert!(named_volume("data", Some("local-persist"), Some("/etc")));
     }
 
     #[test]
-    fn an_image_has_a_root_of_its_own_whoever_runs_it() {
+    fn mesos_containers_are_checked_for_host_mounts_and_priority_rlimits() {
         let volume = Volume {
             host_path: Some("/".to_owned()),
             ..Volume::default()
         };
-        let of_mesos = |image: Option<Image>| {
+        let with_image = |image: Option<Image>| {
             let container = ContainerInfo {
                 r#type: Type::Mesos as i32,
                 mesos: Some(wire::container_info::MesosInfo { image }),
                 volumes: vec![volume.clone()],
                 ..ContainerInfo::default()
             };
-            reaches_machine(&container)
+            find_privileged_setting(&container)
         };
-        assert_eq!(of_mesos(None), None);
-        let reached = of_mesos(Some(Image::default()));
-        assert_eq!(reached.as_deref(), Some("the volume '/'"));
+        assert_eq!(with_image(None), None);
+        let setting = with_image(Some(Image::default()));
+        assert_eq!(setting.as_deref(), Some("the volume '/'"));
         // Before all others comes no process either.
         let limit = wire::r_limit_info::RLimit {
             r#type: Some(RlmtRtprio as i32),
@@ -390,7 +397,7 @@ mod tests {
             }),
             ..ContainerInfo::default()
         };
-        let reached = reaches_machine(&container);
-        assert_eq!(reached.as_deref(), Some("the limit RLMT_RTPRIO"));
+        let setting = find_privileged_setting(&container);
+        assert_eq!(setting.as_deref(), Some("the limit RLMT_RTPRIO"));
     }
 }

@@ -17,70 +17,74 @@ use tepui_model::{log, time::WallTime};
 use crate::counters::Counter;
 use crate::input::ConnectionId;
 use crate::machine::Machine;
-use crate::output::{Destination, Message, Needs, Outgoing};
-use crate::statuses::{self, Verdict};
+use crate::output::{Destination, MessageBody, OutboxMessage, SendCondition};
+use crate::statuses::{self, MasterStatus};
 
 /// Answers that may wait for a framework's reader at once.
-const SLICE: usize = 512;
+const RECONCILE_BATCH_SIZE: usize = 512;
 /// Questions of a framework that may wait in any case.
-const FEW: usize = 10_000;
+const GUARANTEED_PENDING_TASKS: usize = 10_000;
 /// Questions of all frameworks together that may wait when one of them asks for more.
-const ALL: usize = 2_000_000;
+const MAX_TOTAL_PENDING_TASKS: usize = 2_000_000;
 /// Operations that are answered at once.
-const OPERATIONS: usize = 10_000;
+const MAX_OPERATIONS_PER_CALL: usize = 10_000;
 
 /// What one framework asked and was not told yet.
 #[derive(Debug)]
-pub(crate) struct Reconciling {
+pub(crate) struct PendingReconciliation {
     // Tasks that it named, oldest question first.
-    named: VecDeque<ReconcileTask>,
-    all: Option<Sweep>,
+    explicit: VecDeque<ReconcileTask>,
+    implicit: Option<ImplicitScan>,
     // Answers until its reader is waited for.
     credit: usize,
 }
 
 /// On the way through all tasks of a framework, by id.
 #[derive(Debug, Default)]
-struct Sweep {
+struct ImplicitScan {
     after: Option<TaskId>,
     // It asked again since, and is to be told everything from then.
-    again: bool,
+    restart: bool,
 }
 
-impl Default for Reconciling {
-    fn default() -> Reconciling {
-        Reconciling {
-            named: VecDeque::new(),
-            all: None,
-            credit: SLICE,
+impl Default for PendingReconciliation {
+    fn default() -> PendingReconciliation {
+        PendingReconciliation {
+            explicit: VecDeque::new(),
+            implicit: None,
+            credit: RECONCILE_BATCH_SIZE,
         }
     }
 }
 
 /// The next answer to give.
-enum Question {
-    Named(ReconcileTask),
-    AllAfter(Option<TaskId>),
+enum ReconcileItem {
+    Explicit(ReconcileTask),
+    ImplicitAfter(Option<TaskId>),
 }
 
-impl Reconciling {
-    fn next(&mut self) -> Option<Question> {
+impl PendingReconciliation {
+    fn next(&mut self) -> Option<ReconcileItem> {
         if self.credit == 0 {
             return None;
         }
-        let named = self.named.pop_front().map(Question::Named);
-        let all = || Some(Question::AllAfter(self.all.as_ref()?.after.clone()));
-        let next = named.or_else(all)?;
+        let explicit = self.explicit.pop_front().map(ReconcileItem::Explicit);
+        let implicit = || {
+            Some(ReconcileItem::ImplicitAfter(
+                self.implicit.as_ref()?.after.clone(),
+            ))
+        };
+        let next = explicit.or_else(implicit)?;
         self.credit -= 1;
         Some(next)
     }
 
     /// The sweep has come so far; to the end, when there is nothing behind.
-    fn swept(&mut self, up_to: Option<TaskId>) {
-        match (up_to, &mut self.all) {
-            (Some(up_to), Some(sweep)) => sweep.after = Some(up_to),
-            (None, Some(sweep)) if sweep.again => *sweep = Sweep::default(),
-            (None, all) => *all = None,
+    fn advance_scan(&mut self, up_to: Option<TaskId>) {
+        match (up_to, &mut self.implicit) {
+            (Some(up_to), Some(scan)) => scan.after = Some(up_to),
+            (None, Some(scan)) if scan.restart => *scan = ImplicitScan::default(),
+            (None, implicit) => *implicit = None,
             (Some(_), None) => {}
         }
     }
@@ -89,77 +93,88 @@ impl Reconciling {
 impl Machine {
     /// Explicit RECONCILE of the tasks named, or of all active ones when none is.
     pub(crate) fn reconcile(&mut self, framework_id: &FrameworkId, tasks: &[ReconcileTask]) {
-        self.counters.add(Counter::MessagesReconcileTasks);
-        let Some(waiting) = self.frameworks.reconciling(framework_id) else {
+        self.counters.increment(Counter::MessagesReconcileTasks);
+        let Some(pending) = self.frameworks.reconciliation_mut(framework_id) else {
             return;
         };
-        let mut most = FEW;
-        if waiting.named.len() + tasks.len() > FEW {
-            let own = waiting.named.len();
-            let all = self.frameworks.all_reconciling();
-            let others = all.map(|it| it.named.len()).sum::<usize>() - own;
-            most = ALL.saturating_sub(others).max(FEW);
+        let mut limit = GUARANTEED_PENDING_TASKS;
+        if pending.explicit.len() + tasks.len() > GUARANTEED_PENDING_TASKS {
+            let own_pending = pending.explicit.len();
+            let all = self.frameworks.reconciliations();
+            let other_pending = all.map(|it| it.explicit.len()).sum::<usize>() - own_pending;
+            limit = MAX_TOTAL_PENDING_TASKS
+                .saturating_sub(other_pending)
+                .max(GUARANTEED_PENDING_TASKS);
         }
-        let most = most.min(self.config.max_reconcile_tasks);
-        let Some(waiting) = self.frameworks.reconciling(framework_id) else {
+        let limit = limit.min(self.config.max_reconcile_tasks);
+        let Some(pending) = self.frameworks.reconciliation_mut(framework_id) else {
             return;
         };
         if tasks.is_empty() {
-            match &mut waiting.all {
-                Some(sweep) => sweep.again |= sweep.after.is_some(),
-                none => *none = Some(Sweep::default()),
+            match &mut pending.implicit {
+                Some(scan) => scan.restart |= scan.after.is_some(),
+                none => *none = Some(ImplicitScan::default()),
             }
         } else {
-            let room = most.saturating_sub(waiting.named.len());
-            waiting.named.extend(tasks.iter().take(room).cloned());
+            let free_slots = limit.saturating_sub(pending.explicit.len());
+            pending
+                .explicit
+                .extend(tasks.iter().take(free_slots).cloned());
         }
-        self.go_on_reconciling(framework_id);
+        self.continue_reconciliation(framework_id);
     }
 
     /// A reader has read what was sent before.
-    pub(crate) fn scheduler_turn(&mut self, connection: ConnectionId) {
-        let Some(framework_id) = self.frameworks.of_connection(connection).cloned() else {
+    pub(crate) fn handle_scheduler_caught_up(&mut self, connection: ConnectionId) {
+        let Some(framework_id) = self.frameworks.find_by_connection(connection).cloned() else {
             return;
         };
-        if let Some(waiting) = self.frameworks.reconciling(&framework_id) {
-            waiting.credit = SLICE;
+        if let Some(pending) = self.frameworks.reconciliation_mut(&framework_id) {
+            pending.credit = RECONCILE_BATCH_SIZE;
         }
-        self.go_on_reconciling(&framework_id);
+        self.continue_reconciliation(&framework_id);
     }
 
-    fn go_on_reconciling(&mut self, framework_id: &FrameworkId) {
-        let mut answered = false;
-        while let Some(waiting) = self.frameworks.reconciling(framework_id)
-            && let Some(question) = waiting.next()
+    fn continue_reconciliation(&mut self, framework_id: &FrameworkId) {
+        let mut has_sent = false;
+        while let Some(pending) = self.frameworks.reconciliation_mut(framework_id)
+            && let Some(item) = pending.next()
         {
-            answered = true;
-            match question {
-                Question::Named(it) => {
-                    self.reconcile_task(framework_id, &it.task_id, it.agent_id.as_ref());
+            has_sent = true;
+            match item {
+                ReconcileItem::Explicit(pending_item) => {
+                    self.reconcile_task(
+                        framework_id,
+                        &pending_item.task_id,
+                        pending_item.agent_id.as_ref(),
+                    );
                 }
-                Question::AllAfter(after) => {
-                    let behind = self
+                ReconcileItem::ImplicitAfter(after) => {
+                    let remaining = self
                         .state
                         .tasks_of_framework_after(framework_id, after.as_ref());
-                    let next = behind.map(|(task_id, _)| task_id).next().cloned();
+                    let next = remaining.map(|(task_id, _)| task_id).next().cloned();
                     if let Some(task_id) = &next {
-                        self.reconcile_known(framework_id, task_id);
+                        self.reconcile_known_task(framework_id, task_id);
                     }
-                    if let Some(waiting) = self.frameworks.reconciling(framework_id) {
-                        waiting.swept(next);
+                    if let Some(pending) = self.frameworks.reconciliation_mut(framework_id) {
+                        pending.advance_scan(next);
                     }
                 }
             }
         }
-        let spent = |it: &mut Reconciling| it.credit == 0;
-        if answered
-            && self.frameworks.reconciling(framework_id).is_some_and(spent)
+        let is_out_of_credit = |pending_item: &mut PendingReconciliation| pending_item.credit == 0;
+        if has_sent
+            && self
+                .frameworks
+                .reconciliation_mut(framework_id)
+                .is_some_and(is_out_of_credit)
             && let Some(session) = self.frameworks.session(framework_id)
         {
-            self.out.send.push(Outgoing {
+            self.output.messages.push(OutboxMessage {
                 to: Destination::Scheduler(session.connection),
-                message: Message::Turn,
-                needs: Needs::Leadership,
+                message: MessageBody::CatchUpMarker,
+                condition: SendCondition::LeadershipConfirmed,
             });
         }
     }
@@ -171,27 +186,28 @@ impl Machine {
         task_id: &TaskId,
         agent_id: Option<&AgentId>,
     ) {
-        if self.reconcile_known(framework_id, task_id) {
+        if self.reconcile_known_task(framework_id, task_id) {
             return;
         }
-        let awaited = match agent_id {
+        let awaiting_reregistration = match agent_id {
             Some(agent_id) => self.agents.is_recovered(agent_id),
-            None => self.agents.any_recovered(),
+            None => self.agents.has_recovered_agents(),
         };
-        if awaited {
+        if awaiting_reregistration {
             return;
         }
-        let row = agent_id.and_then(|agent_id| self.state.agent(agent_id));
-        let (state, message, unreachable_time) = match row.map(|row| (row.state(), row)) {
+        let record = agent_id.and_then(|agent_id| self.state.agent(agent_id));
+        let (state, message, unreachable_time) = match record.map(|record| (record.state(), record))
+        {
             Some((log::AgentState::Admitted, _)) => (
                 TaskState::TaskGone,
                 "Reconciliation: Task is unknown to the agent",
                 None,
             ),
-            Some((log::AgentState::Unreachable, row)) => (
+            Some((log::AgentState::Unreachable, record)) => (
                 TaskState::TaskUnreachable,
                 "Reconciliation: Task is unreachable",
-                Some(WallTime(row.wall_unreachable.unwrap_or_default())),
+                Some(WallTime(record.wall_unreachable.unwrap_or_default())),
             ),
             Some((log::AgentState::Gone, _)) => (
                 TaskState::TaskGoneByOperator,
@@ -204,7 +220,7 @@ impl Machine {
                 None,
             ),
         };
-        let mut status = Verdict {
+        let mut status = MasterStatus {
             task_id: task_id.as_str(),
             agent_id: agent_id.map(AgentId::as_str),
             state: self.visible_state(framework_id, state),
@@ -212,38 +228,40 @@ impl Machine {
             message,
             wall: self.wall,
         }
-        .status();
+        .to_task_status();
         status.unreachable_time = unreachable_time.map(WallTime::to_wire);
-        self.event_needing(
+        self.send_event_when(
             framework_id,
             Event::Update(Box::new(status)),
-            Needs::Leadership,
+            SendCondition::LeadershipConfirmed,
         );
     }
 
-    fn reconcile_known(&mut self, framework_id: &FrameworkId, task_id: &TaskId) -> bool {
-        let Some(row) = self
+    fn reconcile_known_task(&mut self, framework_id: &FrameworkId, task_id: &TaskId) -> bool {
+        let Some(record) = self
             .state
             .task(framework_id, task_id)
-            .filter(|row| !row.unreachable)
+            .filter(|record| !record.unreachable)
         else {
             return false;
         };
         // What the framework was sent last; what happened since is on its way.
-        let state = row.last_status().map_or(row.state, |status| status.state);
-        let verdict = Verdict {
+        let state = record
+            .last_status()
+            .map_or(record.state, |status| status.state);
+        let master_status = MasterStatus {
             task_id: task_id.as_str(),
-            agent_id: Some(row.agent_id.as_str()),
+            agent_id: Some(record.agent_id.as_str()),
             state: TaskState::TaskStaging,
             reason: Reason::Reconciliation,
             message: "Reconciliation: Latest task state",
             wall: self.wall,
         };
-        let status = statuses::of_known_task(row, state, &verdict);
-        self.event_needing(
+        let status = statuses::known_task_status(record, state, &master_status);
+        self.send_event_when(
             framework_id,
             Event::Update(Box::new(status)),
-            Needs::Leadership,
+            SendCondition::LeadershipConfirmed,
         );
         true
     }
@@ -255,16 +273,17 @@ impl Machine {
         framework_id: &FrameworkId,
         operations: &[ReconcileOperation],
     ) {
-        self.counters.add(Counter::MessagesReconcileOperations);
+        self.counters
+            .increment(Counter::MessagesReconcileOperations);
         let known: BTreeMap<_, _> = self
             .state
             .operations_of_framework(framework_id)
-            .filter(|row| !row.operation_id.is_empty())
-            .map(|row| (row.operation_id.clone(), row.clone()))
+            .filter(|record| !record.operation_id.is_empty())
+            .map(|record| (record.operation_id.clone(), record.clone()))
             .collect();
         if operations.is_empty() {
-            for row in known.values().take(OPERATIONS) {
-                self.answer_operation(framework_id, row);
+            for record in known.values().take(MAX_OPERATIONS_PER_CALL) {
+                self.send_operation_status(framework_id, record);
             }
             return;
         }
@@ -274,20 +293,20 @@ impl Machine {
             ..
         } in operations
             .iter()
-            .take(OPERATIONS.min(self.config.max_reconcile_tasks))
+            .take(MAX_OPERATIONS_PER_CALL.min(self.config.max_reconcile_tasks))
         {
-            if let Some(row) = known.get(operation_id.as_str()) {
-                self.answer_operation(framework_id, row);
+            if let Some(record) = known.get(operation_id.as_str()) {
+                self.send_operation_status(framework_id, record);
                 continue;
             }
-            let row = agent_id
+            let record = agent_id
                 .as_ref()
                 .and_then(|agent_id| self.state.agent(agent_id));
-            let awaited = agent_id
+            let awaiting_reregistration = agent_id
                 .as_ref()
                 .is_some_and(|agent_id| self.agents.is_recovered(agent_id));
-            let state = match row.map(|row| row.state()) {
-                _ if awaited => OperationState::OperationRecovering,
+            let state = match record.map(|record| record.state()) {
+                _ if awaiting_reregistration => OperationState::OperationRecovering,
                 Some(log::AgentState::Unreachable) => OperationState::OperationUnreachable,
                 Some(log::AgentState::Gone) => OperationState::OperationGoneByOperator,
                 _ => OperationState::OperationUnknown,
@@ -299,21 +318,21 @@ impl Machine {
                 agent_id: agent_id.as_ref().map(AgentId::to_wire),
                 ..wire::OperationStatus::default()
             };
-            self.event_needing(
+            self.send_event_when(
                 framework_id,
                 Event::UpdateOperationStatus(Box::new(status)),
-                Needs::Leadership,
+                SendCondition::LeadershipConfirmed,
             );
         }
     }
 
-    fn answer_operation(&mut self, framework_id: &FrameworkId, row: &log::OfferOperation) {
-        let mut status = crate::operation_status::status_of(row);
+    fn send_operation_status(&mut self, framework_id: &FrameworkId, record: &log::OfferOperation) {
+        let mut status = crate::operation_status::latest_status(record);
         status.uuid = None;
-        self.event_needing(
+        self.send_event_when(
             framework_id,
             Event::UpdateOperationStatus(Box::new(status)),
-            Needs::Leadership,
+            SendCondition::LeadershipConfirmed,
         );
     }
 }

@@ -16,62 +16,62 @@ use tepui_model::{
 };
 
 use crate::{
-    counters::Counters,
-    id_generator::Ids,
-    input::{ConnectionId, Input, SubscribeInput},
+    counters::MasterCounters,
+    framework_metrics::FrameworkMetrics,
+    id_generator::IdGenerator,
+    input::{ConnectionId, MasterInput, SubscribeInput},
     machine::Machine,
-    output::{Destination, Message, Output, ViewChange},
-    panic_recovery::{Adopted, AdoptedScheduler},
-    framework_metrics::Tally,
+    output::{Destination, MasterOutput, MessageBody, ViewChange},
+    panic_recovery::{SchedulerSubscription, VolatileState},
 };
 
 /// Where the ids of a machine stand, for another one that goes on with its term: the term has one
 /// master id, and no number under it is given twice.
 #[derive(Clone, Debug)]
-pub struct Legacy(pub(crate) Ids);
+pub struct IdGeneratorState(pub(crate) IdGenerator);
 
 /// Connections and offers of the machine that runs.
 #[derive(Debug, Default)]
-pub struct Survivors {
+pub struct RecoveryState {
     /// Subscriptions on their way: what they came with.
-    subscribing: BTreeMap<ConnectionId, SubscribeInput>,
-    schedulers: BTreeMap<ConnectionId, AdoptedScheduler>,
+    pending_subscriptions: BTreeMap<ConnectionId, SubscribeInput>,
+    schedulers: BTreeMap<ConnectionId, SchedulerSubscription>,
     agents: BTreeMap<ConnectionId, AgentId>,
     /// The same, the other way round.
-    links: BTreeMap<AgentId, ConnectionId>,
+    connection_by_agent: BTreeMap<AgentId, ConnectionId>,
     oversubscribed: BTreeMap<AgentId, Arc<Resources>>,
     offers: BTreeMap<OfferId, Arc<Offer>>,
-    tallies: BTreeMap<FrameworkId, Arc<Tally>>,
-    counters: Option<Counters>,
+    framework_metrics: BTreeMap<FrameworkId, Arc<FrameworkMetrics>>,
+    counters: Option<MasterCounters>,
 }
 
-impl Survivors {
+impl RecoveryState {
     /// Looks at an input before it is stepped.
-    pub fn observe_input(&mut self, input: &Input) {
+    pub fn observe_input(&mut self, input: &MasterInput) {
         match input {
-            Input::Subscribe(subscribe) => {
-                self.subscribing
+            MasterInput::Subscribe(subscribe) => {
+                self.pending_subscriptions
                     .insert(subscribe.connection, subscribe.clone());
             }
-            Input::SchedulerDisconnected { connection }
-            | Input::AgentDisconnected { connection } => self.forget(*connection),
+            MasterInput::SchedulerDisconnected { connection }
+            | MasterInput::AgentDisconnected { connection } => self.forget_connection(*connection),
             _ => {}
         }
     }
 
     /// Looks at what a step answered.
-    pub fn observe_output(&mut self, output: &Output) {
-        for outgoing in &output.send {
+    pub fn observe_output(&mut self, output: &MasterOutput) {
+        for outgoing in &output.messages {
             match (outgoing.to, &outgoing.message) {
-                (Destination::Scheduler(connection), Message::Event { event, .. }) => {
+                (Destination::Scheduler(connection), MessageBody::Event { event, .. }) => {
                     if let Event::Subscribed { framework_id, .. } = event.as_ref() {
-                        self.subscribed(connection, framework_id);
+                        self.record_subscription(connection, framework_id);
                     }
                 }
-                (Destination::Agent(connection), Message::ToAgent(message)) => {
+                (Destination::Agent(connection), MessageBody::ToAgent(message)) => {
                     if let Some(master_message::Kind::Registered(it)) = &message.kind {
                         let id = AgentId::from(it.agent_id.as_str());
-                        if let Some(old) = self.links.insert(id.clone(), connection) {
+                        if let Some(old) = self.connection_by_agent.insert(id.clone(), connection) {
                             self.agents.remove(&old);
                         }
                         self.agents.insert(connection, id);
@@ -79,12 +79,12 @@ impl Survivors {
                 }
                 (
                     Destination::Scheduler(connection) | Destination::Agent(connection),
-                    Message::Close { .. },
-                ) => self.forget(connection),
+                    MessageBody::Close { .. },
+                ) => self.forget_connection(connection),
                 _ => {}
             }
         }
-        for change in &output.view {
+        for change in &output.view_changes {
             match change {
                 ViewChange::OfferAdded(offer) => {
                     self.offers.insert(offer.id.clone(), offer.clone());
@@ -101,13 +101,14 @@ impl Survivors {
                 }
                 ViewChange::Framework {
                     framework_id,
-                    tally: Some(tally),
+                    metrics: Some(metrics),
                     ..
                 } => {
-                    self.tallies.insert(framework_id.clone(), tally.clone());
+                    self.framework_metrics
+                        .insert(framework_id.clone(), metrics.clone());
                 }
                 ViewChange::FrameworkRemoved(id) => {
-                    self.tallies.remove(id);
+                    self.framework_metrics.remove(id);
                 }
                 ViewChange::Oversubscribed { agent_id, .. }
                 | ViewChange::AgentRemoved(agent_id) => {
@@ -118,17 +119,17 @@ impl Survivors {
         }
     }
 
-    fn subscribed(&mut self, connection: ConnectionId, framework_id: &FrameworkId) {
-        if let Some(came) = self.subscribing.remove(&connection) {
+    fn record_subscription(&mut self, connection: ConnectionId, framework_id: &FrameworkId) {
+        if let Some(request) = self.pending_subscriptions.remove(&connection) {
             self.schedulers
                 .retain(|_, known| known.framework_id != *framework_id);
             self.schedulers.insert(
                 connection,
-                AdoptedScheduler {
+                SchedulerSubscription {
                     connection,
-                    stream_id: came.stream_id,
-                    transport: came.transport,
-                    principal: came.principal,
+                    stream_id: request.stream_id,
+                    transport: request.transport,
+                    principal: request.principal,
                     framework_id: framework_id.clone(),
                 },
             );
@@ -136,47 +137,51 @@ impl Survivors {
     }
 
     /// The connection is gone.
-    pub fn forget(&mut self, connection: ConnectionId) {
-        self.subscribing.remove(&connection);
+    pub fn forget_connection(&mut self, connection: ConnectionId) {
+        self.pending_subscriptions.remove(&connection);
         self.schedulers.remove(&connection);
         if let Some(id) = self.agents.remove(&connection) {
-            self.links.remove(&id);
+            self.connection_by_agent.remove(&id);
             self.oversubscribed.remove(&id);
         }
     }
 
     /// Keeps what the machine that panicked had counted.
-    pub fn keep_counters(&mut self, machine: &Machine) {
+    pub fn save_counters(&mut self, machine: &Machine) {
         self.counters = Some(machine.counters().clone());
     }
 
     /// Forgets the offers, which the machine that takes them over names again.
-    pub fn forget_offers(&mut self) {
+    pub fn clear_offers(&mut self) {
         self.offers.clear();
     }
 
     /// Forgets the connection that caused a panic; its principal, if it has one.
-    pub fn blame(&mut self, source: ConnectionId, input: &Input) -> Option<String> {
-        let of_connection = self.schedulers.get(&source).map(|it| it.principal.clone());
-        self.forget(source);
+    pub fn evict_panic_source(
+        &mut self,
+        source: ConnectionId,
+        input: &MasterInput,
+    ) -> Option<String> {
+        let subscriber_principal = self.schedulers.get(&source).map(|it| it.principal.clone());
+        self.forget_connection(source);
         let principal = match input {
-            Input::Subscribe(it) => it.principal.clone(),
-            Input::SchedulerCall(it) => it.principal.clone(),
-            Input::AgentMessage { principal, .. } => principal.clone(),
-            Input::Operator(it) => it.principal.clone(),
-            Input::State(it) => it.principal.clone(),
-            Input::StateWatch { principal, .. } => principal.clone(),
-            _ => of_connection.flatten(),
+            MasterInput::Subscribe(it) => it.principal.clone(),
+            MasterInput::SchedulerCall(it) => it.principal.clone(),
+            MasterInput::AgentMessage { principal, .. } => principal.clone(),
+            MasterInput::Operator(it) => it.principal.clone(),
+            MasterInput::State(it) => it.principal.clone(),
+            MasterInput::StateWatch { principal, .. } => principal.clone(),
+            _ => subscriber_principal.flatten(),
         };
         principal.map(|it| it.as_str().to_owned())
     }
 
     /// Gives a new machine what the old one had.
-    pub fn restore(&self, machine: &mut Machine, now: Instant, wall: WallTime) -> Output {
-        machine.adopt_connections(
+    pub fn restore(&self, machine: &mut Machine, now: Instant, wall: WallTime) -> MasterOutput {
+        machine.restore_volatile_state(
             now,
             wall,
-            Adopted {
+            VolatileState {
                 schedulers: self.schedulers.values().cloned().collect(),
                 agents: self.agents.iter().map(|(c, a)| (*c, a.clone())).collect(),
                 oversubscribed: self
@@ -186,8 +191,8 @@ impl Survivors {
                     .collect(),
                 offers: self.offers.values().cloned().collect(),
                 counters: self.counters.clone(),
-                tallies: self
-                    .tallies
+                framework_metrics: self
+                    .framework_metrics
                     .iter()
                     .map(|(id, it)| (id.clone(), it.clone()))
                     .collect(),

@@ -12,15 +12,15 @@ use tepui_model::wire;
 use tepui_state::ClusterState;
 
 use crate::machine::{Machine, holds_resources};
-use crate::operator_calls::Refused;
-use crate::output::Status;
+use crate::operator_calls::OperatorRejection;
+use crate::output::ResponseStatus;
 
 /// A weight of 1e9 keeps the comparison of shares within its integers.
 const MAX_WEIGHT_MICRO: u64 = 1_000_000_000_000_000;
 
 impl Machine {
     /// Weights, quotas of the state, at birth.
-    pub(crate) fn recover_settings(&mut self) {
+    pub(crate) fn recover_weights_and_quotas(&mut self) {
         let weights: Vec<(Role, u64)> = self
             .state
             .weights()
@@ -31,7 +31,7 @@ impl Machine {
         }
         // What is in the log was read before.
         let quotas = self.state.quotas();
-        let quotas = quotas.map(|(role, config)| (Role::from(role), read_quota(config).ok()));
+        let quotas = quotas.map(|(role, config)| (Role::from(role), parse_quota(config).ok()));
         self.allocator.set_quotas(quotas.collect());
     }
 
@@ -52,7 +52,7 @@ impl Machine {
                 ));
             }
         }
-        self.log(Kind::SetWeights(log::SetWeights {
+        self.log_operation(Kind::SetWeights(log::SetWeights {
             weights: weights
                 .iter()
                 .map(|(role, micro)| log::Weight {
@@ -64,7 +64,7 @@ impl Machine {
         for (role, micro) in weights {
             self.allocator.set_weight(Role::from(role.as_str()), *micro);
         }
-        self.allocation.trigger(self.now);
+        self.allocation_schedule.trigger(self.now);
         Ok(())
     }
 
@@ -74,34 +74,41 @@ impl Machine {
         &mut self,
         force: bool,
         configs: Vec<wire::quota::QuotaConfig>,
-    ) -> Result<(), Refused> {
-        let bad = |message: String| Refused::new(Status::BadRequest, message);
+    ) -> Result<(), OperatorRejection> {
+        let bad_request =
+            |message: String| OperatorRejection::new(ResponseStatus::BadRequest, message);
         let mut quotas = BTreeMap::new();
         for config in &configs {
             role::validate(&config.role)
-                .map_err(|error| bad(format!("role '{}': {error}", config.role)))?;
+                .map_err(|error| bad_request(format!("role '{}': {error}", config.role)))?;
             if config.role == "*" {
-                return Err(bad("role '*': quota is set on named roles only".to_owned()));
+                return Err(bad_request(
+                    "role '*': quota is set on named roles only".to_owned(),
+                ));
             }
-            let quota = read_quota(config).map_err(bad)?;
+            let quota = parse_quota(config).map_err(bad_request)?;
             if quotas.insert(config.role.clone(), quota).is_some() {
-                return Err(bad(format!("role '{}' is named twice", config.role)));
+                return Err(bad_request(format!(
+                    "role '{}' is named twice",
+                    config.role
+                )));
             }
         }
-        self.check_nesting(&quotas).map_err(bad)?;
+        self.validate_quota_hierarchy(&quotas)
+            .map_err(bad_request)?;
         if !force {
-            self.check_quotas(&quotas).map_err(bad)?;
+            self.validate_quota_capacity(&quotas).map_err(bad_request)?;
         }
-        self.log(Kind::SetQuotas(log::SetQuotas { quotas: configs }));
+        self.log_operation(Kind::SetQuotas(log::SetQuotas { quotas: configs }));
         let quotas = quotas.into_iter().map(|(role, quota)| {
-            let set = self.state.quota(&role).is_some().then_some(quota);
-            (Role::from(role), set)
+            let stored = self.state.quota(&role).is_some().then_some(quota);
+            (Role::from(role), stored)
         });
         self.allocator.set_quotas(quotas.collect());
         // Best effort: what was offered before the change is made anew under it.
         let outstanding: Vec<u64> = self.offers.iter().map(|(number, _)| number).collect();
         for number in outstanding {
-            self.rescind(number);
+            self.rescind_offer(number);
         }
         Ok(())
     }
@@ -109,44 +116,44 @@ impl Machine {
     /// What is guaranteed to the children of a role together is within what the role is
     /// guaranteed; a child's limit is within its parent's. A child's parent here is the nearest
     /// role around it that has a quota.
-    fn check_nesting(&self, changes: &BTreeMap<String, Quota>) -> Result<(), String> {
-        let mut all: BTreeMap<String, Quota> = BTreeMap::new();
+    fn validate_quota_hierarchy(&self, changes: &BTreeMap<String, Quota>) -> Result<(), String> {
+        let mut quotas: BTreeMap<String, Quota> = BTreeMap::new();
         for (role, config) in self.state.quotas() {
-            all.insert(role.to_owned(), read_quota(config).unwrap_or_default());
+            quotas.insert(role.to_owned(), parse_quota(config).unwrap_or_default());
         }
         for (role, quota) in changes {
             match quota.guarantees.is_empty() && quota.limits.0.is_empty() {
-                true => all.remove(role),
-                false => all.insert(role.clone(), quota.clone()),
+                true => quotas.remove(role),
+                false => quotas.insert(role.clone(), quota.clone()),
             };
         }
         let mut sums: BTreeMap<&str, (Quantities, Vec<&str>)> = BTreeMap::new();
-        for (role, quota) in &all {
-            let Some(parent) = nearest(&all, role) else {
+        for (role, quota) in &quotas {
+            let Some(parent) = nearest_ancestor(&quotas, role) else {
                 continue;
             };
-            let of_parent = &all[parent];
+            let parent_quota = &quotas[parent];
             let sum = sums.entry(parent).or_default();
             sum.0.add(&quota.guarantees);
             if !quota.guarantees.is_empty() {
                 sum.1.push(role);
             }
             for (name, limit) in quota.limits.iter() {
-                if let Some(above) = of_parent.limits.0.get(name)
-                    && *above < limit
+                if let Some(parent_amount) = parent_quota.limits.0.get(name)
+                    && *parent_amount < limit
                 {
                     return Err(format!(
-                        "limits of '{role}': {name} is {limit}, and the limit of '{parent}' around it is {above}"
+                        "limits of '{role}': {name} is {limit}, and the limit of '{parent}' around it is {parent_amount}"
                     ));
                 }
             }
         }
         for (parent, (sum, children)) in sums {
             for (name, amount) in sum.iter() {
-                let above = all[parent].guarantees.get(name);
-                if amount > above {
+                let parent_amount = quotas[parent].guarantees.get(name);
+                if amount > parent_amount {
                     return Err(format!(
-                        "guarantees of '{}': {name} is {amount} together, and '{parent}' around them is guaranteed {above}",
+                        "guarantees of '{}': {name} is {amount} together, and '{parent}' around them is guaranteed {parent_amount}",
                         children.join("', '")
                     ));
                 }
@@ -155,7 +162,7 @@ impl Machine {
         Ok(())
     }
 
-    fn check_quotas(&self, quotas: &BTreeMap<String, Quota>) -> Result<(), String> {
+    fn validate_quota_capacity(&self, quotas: &BTreeMap<String, Quota>) -> Result<(), String> {
         let mut capacity = Quantities::new();
         for (_, link) in self.agents.iter() {
             capacity.add(&link.total.non_revocable().quantities());
@@ -164,16 +171,16 @@ impl Machine {
         for (role, config) in self.state.quotas() {
             // Those below another role's are a part of that one's.
             if !quotas.contains_key(role)
-                && !has_around(quotas, &self.state, role)
-                && let Ok(quota) = read_quota(config)
+                && !has_ancestor_with_quota(quotas, &self.state, role)
+                && let Ok(quota) = parse_quota(config)
             {
                 guaranteed.add(&quota.guarantees);
             }
         }
         let limited = quotas.iter().filter(|(_, it)| !it.limits.0.is_empty());
-        let consumed = self.consumed_by(limited.map(|(role, _)| role.as_str()));
+        let consumed = self.quota_consumption(limited.map(|(role, _)| role.as_str()));
         for (role, quota) in quotas {
-            if !has_around(quotas, &self.state, role) {
+            if !has_ancestor_with_quota(quotas, &self.state, role) {
                 guaranteed.add(&quota.guarantees);
             }
             let Some(consumed) = consumed.get(role.as_str()) else {
@@ -198,7 +205,7 @@ impl Machine {
 
     /// What counts against the quota of each of these roles: its reservations, used or not, and
     /// what its tasks and executors use of the unreserved.
-    fn consumed_by<'a>(
+    fn quota_consumption<'a>(
         &self,
         roles: impl Iterator<Item = &'a str>,
     ) -> BTreeMap<&'a str, Quantities> {
@@ -208,8 +215,8 @@ impl Machine {
             return consumed;
         }
         // First each amount counts for the nearest role alone.
-        let mut count = |owner: &Role, resources: &Resources| {
-            if let Some(role) = nearest_or_itself(&consumed, owner.as_str()).copied()
+        let mut add_consumption = |owner: &Role, resources: &Resources| {
+            if let Some(role) = nearest_ancestor_or_self(&consumed, owner.as_str()).copied()
                 && let Some(sum) = consumed.get_mut(role)
             {
                 sum.add(&resources.quantities());
@@ -217,27 +224,27 @@ impl Machine {
         };
         for (_, link) in self.agents.iter() {
             for (owner, resources) in link.total.reserved() {
-                count(&owner, &resources);
+                add_consumption(&owner, &resources);
             }
         }
         let tasks = self
             .state
             .tasks()
             .filter(|(_, _, task)| holds_resources(task));
-        let tasks = tasks.map(|(_, _, task)| task.given());
+        let tasks = tasks.map(|(_, _, task)| task.allocated_resources());
         let executors = self.state.executors();
         let executors = executors.filter_map(|it| Resources::from_wire(&it.resources).ok());
         for resources in tasks.chain(executors) {
             for (owner, resources) in resources.allocations() {
-                count(&owner, &resources.unreserved().non_revocable());
+                add_consumption(&owner, &resources.unreserved().non_revocable());
             }
         }
         // A role stands before those below it: in the other direction their sums are complete.
         let roles: Vec<&str> = consumed.keys().rev().copied().collect();
         for role in roles {
-            if let Some(around) = nearest(&consumed, role).copied() {
-                let below = consumed[role].clone();
-                consumed.entry(around).or_default().add(&below);
+            if let Some(ancestor) = nearest_ancestor(&consumed, role).copied() {
+                let subtree_sum = consumed[role].clone();
+                consumed.entry(ancestor).or_default().add(&subtree_sum);
             }
         }
         consumed
@@ -245,17 +252,20 @@ impl Machine {
 }
 
 /// The nearest role around `role` that is named in `all`.
-fn nearest<'a, K: Borrow<str> + Ord, T>(all: &'a BTreeMap<K, T>, role: &str) -> Option<&'a K> {
-    nearest_or_itself(all, &role[..role.rfind('/')?])
+fn nearest_ancestor<'a, K: Borrow<str> + Ord, T>(
+    by_role: &'a BTreeMap<K, T>,
+    role: &str,
+) -> Option<&'a K> {
+    nearest_ancestor_or_self(by_role, &role[..role.rfind('/')?])
 }
 
-fn nearest_or_itself<'a, K: Borrow<str> + Ord, T>(
-    all: &'a BTreeMap<K, T>,
+fn nearest_ancestor_or_self<'a, K: Borrow<str> + Ord, T>(
+    by_role: &'a BTreeMap<K, T>,
     role: &str,
 ) -> Option<&'a K> {
     let mut name = role;
     loop {
-        if let Some((key, _)) = all.get_key_value(name) {
+        if let Some((key, _)) = by_role.get_key_value(name) {
             return Some(key);
         }
         name = &name[..name.rfind('/')?];
@@ -263,34 +273,38 @@ fn nearest_or_itself<'a, K: Borrow<str> + Ord, T>(
 }
 
 /// Whether a role around this one has a quota, once `changes` are made.
-fn has_around(changes: &BTreeMap<String, Quota>, state: &ClusterState, role: &str) -> bool {
+fn has_ancestor_with_quota(
+    changes: &BTreeMap<String, Quota>,
+    state: &ClusterState,
+    role: &str,
+) -> bool {
     let mut name = role;
     while let Some(end) = name.rfind('/') {
         name = &name[..end];
-        let stays = match changes.get(name) {
+        let has_quota = match changes.get(name) {
             Some(quota) => !quota.guarantees.is_empty() || !quota.limits.0.is_empty(),
             None => state.quota(name).is_some(),
         };
-        if stays {
+        if has_quota {
             return true;
         }
     }
     false
 }
 
-fn read_quota(config: &wire::quota::QuotaConfig) -> Result<Quota, String> {
-    let read = |field: &str, all: &BTreeMap<String, wire::value::Scalar>| {
+fn parse_quota(config: &wire::quota::QuotaConfig) -> Result<Quota, String> {
+    let parse_amounts = |field: &str, amounts: &BTreeMap<String, wire::value::Scalar>| {
         // Zero is a value of its own here: a limit of nothing.
         let mut quantities = Quantities::new();
-        for (name, amount) in all {
+        for (name, amount) in amounts {
             let amount = tepui_model::Scalar::from_f64(name, amount.value)
                 .map_err(|error| format!("{field} of '{}': {error}", config.role))?;
             quantities.insert(name, amount);
         }
         Ok::<_, String>(quantities)
     };
-    let guarantees = read("guarantees", &config.guarantees)?;
-    let limits = read("limits", &config.limits)?;
+    let guarantees = parse_amounts("guarantees", &config.guarantees)?;
+    let limits = parse_amounts("limits", &config.limits)?;
     for (name, guarantee) in guarantees.iter() {
         if limits.0.get(name).is_some_and(|limit| *limit < guarantee) {
             return Err(format!(

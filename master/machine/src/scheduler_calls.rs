@@ -5,33 +5,35 @@
 use tepui_model::call::Call;
 use tepui_model::id::{FrameworkId, Principal};
 
-use crate::framework_table::Session;
-use crate::input::{SchedulerCall, Slice, StreamRef};
+use crate::framework_table::FrameworkSession;
+use crate::input::{AcceptBatch, SchedulerCall, StreamRef};
 use crate::machine::Machine;
-use crate::output::{Destination, Needs, Status};
+use crate::output::{Destination, ResponseStatus, SendCondition};
 
 impl Machine {
-    pub(crate) fn scheduler_call(&mut self, input: SchedulerCall) {
+    pub(crate) fn handle_scheduler_call(&mut self, input: SchedulerCall) {
         let SchedulerCall {
             reply,
             framework_id,
             stream,
             principal,
             call,
-            slice,
+            batch,
         } = input;
-        let admitted = self.admit(&framework_id, &stream, principal.as_ref(), &call);
+        let admitted = self.admit_scheduler_call(&framework_id, &stream, principal.as_ref(), &call);
         let counted = admitted.map(|session| {
-            let calls = usize::from(!slice.follows);
-            session.tally.calls.add(call.kind(), calls)
+            let calls = usize::from(!batch.has_previous);
+            session.metrics.calls.add(call.kind(), calls)
         });
         if let Err((status, message)) = counted {
             // It rests on what this leader does not know.
             match (reply, &stream) {
-                (Some(reply), _) => self.answer_needing(reply, status, message, Needs::Leadership),
+                (Some(reply), _) => {
+                    self.respond_when(reply, status, message, SendCondition::LeadershipConfirmed)
+                }
                 (None, StreamRef::Connection(connection)) => {
-                    self.scheduler_disconnected(*connection);
-                    self.close(Destination::Scheduler(*connection), status, &message);
+                    self.handle_scheduler_disconnected(*connection);
+                    self.close_connection(Destination::Scheduler(*connection), status, &message);
                 }
                 (None, StreamRef::Header(_)) => {}
             }
@@ -39,74 +41,75 @@ impl Machine {
         }
         // An update whose acknowledgement is lost comes again, as with Mesos, which answers before it
         // does anything. Frameworks send one for each state of a task, and many wait for the answer.
-        let needs = match call {
-            Call::Acknowledge { .. } => Needs::Nothing,
-            _ => Needs::Committed,
+        let condition = match call {
+            Call::Acknowledge { .. } => SendCondition::Immediate,
+            _ => SendCondition::Committed,
         };
-        let (status, message) = self.perform(&framework_id, principal.as_ref(), call, slice);
+        let (status, message) =
+            self.dispatch_scheduler_call(&framework_id, principal.as_ref(), call, batch);
         if let Some(reply) = reply {
-            self.answer_needing(reply, status, message, needs);
+            self.respond_when(reply, status, message, condition);
         } else if let StreamRef::Connection(connection) = stream
-            && !matches!(status, Status::Ok | Status::Accepted)
+            && !matches!(status, ResponseStatus::Ok | ResponseStatus::Accepted)
         {
-            self.scheduler_disconnected(connection);
-            self.close(Destination::Scheduler(connection), status, &message);
+            self.handle_scheduler_disconnected(connection);
+            self.close_connection(Destination::Scheduler(connection), status, &message);
         }
     }
 
-    fn admit(
+    fn admit_scheduler_call(
         &self,
         framework_id: &FrameworkId,
         stream: &StreamRef,
         principal: Option<&Principal>,
         call: &Call,
-    ) -> Result<&Session, (Status, String)> {
-        let bad = |message: String| Err((Status::BadRequest, message));
+    ) -> Result<&FrameworkSession, (ResponseStatus, String)> {
+        let bad_request = |message: String| Err((ResponseStatus::BadRequest, message));
         if matches!(call, Call::Subscribe(_)) {
-            return bad("SUBSCRIBE opens a stream of its own".to_owned());
+            return bad_request("SUBSCRIBE opens a stream of its own".to_owned());
         }
-        let row = self.state.framework(framework_id);
-        let Some(row) = row.filter(|_| self.is_live(framework_id)) else {
-            return bad(format!(
+        let record = self.state.framework(framework_id);
+        let Some(record) = record.filter(|_| self.is_framework_live(framework_id)) else {
+            return bad_request(format!(
                 "Framework '{framework_id}' cannot be found: subscribe first"
             ));
         };
         if let Some(principal) = principal
-            && principal.as_str() != row.principal
+            && principal.as_str() != record.principal
         {
-            return bad(format!(
+            return bad_request(format!(
                 "Authenticated principal '{principal}' is not that of framework '{framework_id}'"
             ));
         }
         let Some(session) = self.frameworks.session(framework_id) else {
             return Err((
-                Status::Forbidden,
+                ResponseStatus::Forbidden,
                 format!("Framework '{framework_id}' is not subscribed"),
             ));
         };
         self.frameworks
-            .check_stream(session, stream)
-            .map_err(|message| (Status::BadRequest, message))?;
+            .validate_stream(session, stream)
+            .map_err(|message| (ResponseStatus::BadRequest, message))?;
         let info = self.framework_infos.get(framework_id);
         let principal = info.and_then(|it| it.principal.as_ref());
-        self.permit(principal, &self.acts_of_call(call))
-            .map_err(|forbidden| (Status::Forbidden, forbidden.to_string()))?;
+        self.authorize(principal, &self.call_authz_requests(call))
+            .map_err(|forbidden| (ResponseStatus::Forbidden, forbidden.to_string()))?;
         Ok(session)
     }
 
-    fn perform(
+    fn dispatch_scheduler_call(
         &mut self,
         framework_id: &FrameworkId,
         principal: Option<&Principal>,
         call: Call,
-        slice: Slice,
-    ) -> (Status, String) {
+        slice: AcceptBatch,
+    ) -> (ResponseStatus, String) {
         let interval = self.config.allocator.allocation_interval;
         match call {
             // Refused at the door.
             Call::Subscribe(_) => {
                 return (
-                    Status::BadRequest,
+                    ResponseStatus::BadRequest,
                     "SUBSCRIBE opens a stream of its own".to_owned(),
                 );
             }
@@ -116,7 +119,7 @@ impl Machine {
                 operations,
                 filters,
             } => {
-                self.accept(
+                self.handle_accept(
                     framework_id,
                     &offer_ids,
                     operations,
@@ -125,13 +128,13 @@ impl Machine {
                 );
             }
             Call::Decline { offer_ids, filters } => {
-                self.decline(framework_id, &offer_ids, filters.at_least(interval).refuse);
+                self.handle_decline(framework_id, &offer_ids, filters.at_least(interval).refuse);
             }
             Call::AcceptInverseOffers { offer_ids, filters } => {
-                self.answer_inverse_offers(framework_id, &offer_ids, filters.refuse, true);
+                self.handle_inverse_offer_response(framework_id, &offer_ids, filters.refuse, true);
             }
             Call::DeclineInverseOffers { offer_ids, filters } => {
-                self.answer_inverse_offers(framework_id, &offer_ids, filters.refuse, false);
+                self.handle_inverse_offer_response(framework_id, &offer_ids, filters.refuse, false);
             }
             Call::Revive { roles } => self.set_suppressed(framework_id, &roles, false),
             Call::Suppress { roles } => self.set_suppressed(framework_id, &roles, true),
@@ -140,7 +143,7 @@ impl Machine {
                 agent_id,
                 kill_policy,
             } => {
-                self.kill(
+                self.handle_kill(
                     framework_id,
                     &task_id,
                     agent_id.as_ref(),
@@ -151,14 +154,14 @@ impl Machine {
                 executor_id,
                 agent_id,
             } => {
-                self.shutdown_executor(framework_id, &agent_id, &executor_id);
+                self.handle_shutdown_executor(framework_id, &agent_id, &executor_id);
             }
             Call::Acknowledge {
                 agent_id,
                 task_id,
                 uuid,
             } => {
-                self.acknowledge(framework_id, &agent_id, &task_id, uuid.to_bytes());
+                self.handle_acknowledgement(framework_id, &agent_id, &task_id, uuid.to_bytes());
             }
             Call::AcknowledgeOperationStatus {
                 agent_id,
@@ -166,7 +169,12 @@ impl Machine {
                 uuid,
                 ..
             } => {
-                self.acknowledge_operation(framework_id, &agent_id, &operation_id, uuid.to_bytes());
+                self.handle_operation_acknowledgement(
+                    framework_id,
+                    &agent_id,
+                    &operation_id,
+                    uuid.to_bytes(),
+                );
             }
             Call::Reconcile { tasks } => self.reconcile(framework_id, &tasks),
             Call::ReconcileOperations { operations } => {
@@ -177,17 +185,17 @@ impl Machine {
                 executor_id,
                 data,
             } => {
-                self.scheduler_message(framework_id, &agent_id, &executor_id, data);
+                self.forward_scheduler_message(framework_id, &agent_id, &executor_id, data);
             }
             // Of use to roles that may preempt; otherwise ignored, as in Mesos.
             Call::Request { requests } => self.request_resources(framework_id, &requests),
             Call::UpdateFramework(update) => {
                 return match self.update_framework(framework_id, principal, *update) {
-                    Ok(()) => (Status::Ok, String::new()),
-                    Err(message) => (Status::BadRequest, message),
+                    Ok(()) => (ResponseStatus::Ok, String::new()),
+                    Err(message) => (ResponseStatus::BadRequest, message),
                 };
             }
         }
-        (Status::Accepted, String::new())
+        (ResponseStatus::Accepted, String::new())
     }
 }

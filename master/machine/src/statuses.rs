@@ -6,10 +6,10 @@ use tepui_model::task;
 use tepui_model::time::WallTime;
 use tepui_model::wire::task_status::{Reason, Source};
 use tepui_model::wire::{self, TaskState};
-use tepui_state::Task;
+use tepui_state::TaskRecord;
 
 /// What the master says of a task: source MASTER, no uuid, so never acknowledged.
-pub(crate) struct Verdict<'a> {
+pub(crate) struct MasterStatus<'a> {
     pub(crate) task_id: &'a str,
     pub(crate) agent_id: Option<&'a str>,
     pub(crate) state: TaskState,
@@ -18,8 +18,8 @@ pub(crate) struct Verdict<'a> {
     pub(crate) wall: WallTime,
 }
 
-impl Verdict<'_> {
-    pub(crate) fn status(&self) -> wire::TaskStatus {
+impl MasterStatus<'_> {
+    pub(crate) fn to_task_status(&self) -> wire::TaskStatus {
         wire::TaskStatus {
             task_id: wire::TaskId {
                 value: self.task_id.to_owned(),
@@ -45,23 +45,27 @@ pub(crate) fn is_terminal(state: i32) -> bool {
 /// What a reconciliation or the return of an agent tells of a task that is known:
 /// `state`, and from its agent's newest status health, check, probes and container. That the agent
 /// was unreachable says nothing of them.
-pub(crate) fn of_known_task(task: &Task, state: i32, verdict: &Verdict<'_>) -> wire::TaskStatus {
-    let newest = task.statuses_of_agent().last();
-    let mut status = verdict.status();
+pub(crate) fn known_task_status(
+    task: &TaskRecord,
+    state: i32,
+    master_status: &MasterStatus<'_>,
+) -> wire::TaskStatus {
+    let newest = task.agent_statuses().last();
+    let mut status = master_status.to_task_status();
     status.state = state;
     status.executor_id = (!task.executor_id().is_empty()).then(|| wire::ExecutorId {
         value: task.executor_id().to_owned(),
     });
     if let Some(newest) = newest.map(|it| it.decode()) {
         status.healthy = newest.healthy;
-        status.check_status = decode(&newest.check_status_payload);
-        status.container_status = decode(&newest.container_status_payload);
+        status.check_status = decode_payload(&newest.check_status_payload);
+        status.container_status = decode_payload(&newest.container_status_payload);
         status.probe_statuses.clone_from(&newest.probe_statuses);
     }
     status
 }
 
-fn decode<M: prost::Message + Default>(payload: &Bytes) -> Option<M> {
+fn decode_payload<M: prost::Message + Default>(payload: &Bytes) -> Option<M> {
     if payload.is_empty() {
         return None;
     }
@@ -74,7 +78,7 @@ mod tests {
     use tepui_model::log;
 
     #[test]
-    fn a_task_that_is_back_is_as_healthy_as_it_was() {
+    fn task_keeps_its_health_after_being_unreachable() {
         let status = |state: TaskState, healthy: Option<bool>| log::TaskStatus {
             state: state as i32,
             uuid: healthy.map_or_else(Bytes::new, |_| vec![1; 16].into()),
@@ -89,7 +93,7 @@ mod tests {
             ..Default::default()
         };
         let running = TaskState::TaskRunning;
-        let verdict = Verdict {
+        let master_status = MasterStatus {
             task_id: "t",
             agent_id: None,
             state: running,
@@ -97,7 +101,7 @@ mod tests {
             message: "",
             wall: WallTime(0.0),
         };
-        let told = of_known_task(&Task::from(&task), running as i32, &verdict);
-        assert_eq!(told.healthy, Some(true));
+        let reported = known_task_status(&TaskRecord::from(&task), running as i32, &master_status);
+        assert_eq!(reported.healthy, Some(true));
     }
 }

@@ -21,61 +21,67 @@ use tepui_model::role::Role;
 use tepui_model::wire;
 use tepui_model::wire::scheduler::call::Type;
 
+use crate::ack_latency::AckLatency;
+use crate::authorization::framework_authz_requests;
 use crate::counters::Counter;
-use crate::framework_table::Session;
+use crate::framework_table::FrameworkSession;
 use crate::input::{ConnectionId, SubscribeInput};
-use crate::ack_latency::Lag;
 use crate::machine::Machine;
-use crate::output::{Destination, Message, Needs, Outgoing, Status, ViewChange};
-use crate::authorization::acts_of_framework;
+use crate::output::{
+    Destination, MessageBody, OutboxMessage, ResponseStatus, SendCondition, ViewChange,
+};
 
 /// Bytes of a framework's offer constraints.
-const MAX_CONSTRAINTS: usize = 1 << 20;
+const MAX_CONSTRAINTS_BYTES: usize = 1 << 20;
 /// From here on a framework is large, and what the large ones of an account are told by may have so many bytes together:
 /// whoever leads has all of it in memory, taken apart.
-const LARGE: usize = 32 << 10;
-const MAX_LARGE: usize = 64 << 20;
+const LARGE_FRAMEWORK_BYTES: usize = 32 << 10;
+const MAX_LARGE_BYTES_PER_PRINCIPAL: usize = 64 << 20;
 
 /// Bytes of constraints that are always few, and how much more others weigh: a hundred expressions take far more than
 /// their text.
-const FEW_CONSTRAINTS: usize = 1 << 10;
-const EXPRESSIONS: usize = 50;
+const SMALL_CONSTRAINTS_BYTES: usize = 1 << 10;
+const CONSTRAINTS_SIZE_FACTOR: usize = 50;
 
 /// What a framework's description weighs.
-fn weight(info: &FrameworkInfo, constraints: usize) -> usize {
+fn estimated_size(info: &FrameworkInfo, constraints: usize) -> usize {
     let constraints = match constraints {
-        0..=FEW_CONSTRAINTS => constraints,
-        _ => EXPRESSIONS * constraints,
+        0..=SMALL_CONSTRAINTS_BYTES => constraints,
+        _ => CONSTRAINTS_SIZE_FACTOR * constraints,
     };
     info.payload.len() + constraints
 }
 
 impl Machine {
-    pub(crate) fn subscribe(&mut self, input: SubscribeInput) {
+    pub(crate) fn handle_subscribe(&mut self, input: SubscribeInput) {
         let connection = input.connection;
         if let Err(message) = self.try_subscribe(input) {
             // The subscription that this connection may have had is not touched.
-            self.out.send.push(Outgoing {
+            self.output.messages.push(OutboxMessage {
                 to: Destination::Scheduler(connection),
-                message: Message::Event {
+                message: MessageBody::Event {
                     event: Arc::new(Event::Error(message.clone())),
                     format: FrameworkFormat {
                         multi_role: true,
                         refinement: true,
                     },
                 },
-                needs: Needs::Leadership,
+                condition: SendCondition::LeadershipConfirmed,
             });
-            self.close(
+            self.close_connection(
                 Destination::Scheduler(connection),
-                Status::BadRequest,
+                ResponseStatus::BadRequest,
                 &message,
             );
         }
     }
 
     fn try_subscribe(&mut self, input: SubscribeInput) -> Result<(), String> {
-        if self.frameworks.of_connection(input.connection).is_some() {
+        if self
+            .frameworks
+            .find_by_connection(input.connection)
+            .is_some()
+        {
             return Err("this stream is subscribed already".to_owned());
         }
         let subscribe = input.subscribe;
@@ -87,17 +93,17 @@ impl Machine {
             info = info.with_principal(principal);
         }
         let suppressed = subscribe.suppressed_roles;
-        self.check_framework(&info, &suppressed, subscribe.offer_constraints.as_deref())?;
-        self.permit(info.principal.as_ref(), &acts_of_framework(&info))
+        self.validate_framework(&info, &suppressed, subscribe.offer_constraints.as_deref())?;
+        self.authorize(info.principal.as_ref(), &framework_authz_requests(&info))
             .map_err(|forbidden| format!("Not authorized to use its roles: {forbidden}"))?;
         let constraints = subscribe.offer_constraints_payload;
-        let session = Session {
+        let session = FrameworkSession {
             connection: input.connection,
             stream_id: input.stream_id,
             transport: input.transport,
             format: FrameworkFormat::of(&info),
-            tally: Arc::default(),
-            lag: Lag::default(),
+            metrics: Arc::default(),
+            ack_latency: AckLatency::default(),
         };
         let known = info
             .id
@@ -113,7 +119,7 @@ impl Machine {
     }
 
     /// What is wrong about a framework's description, for SUBSCRIBE and UPDATE_FRAMEWORK.
-    fn check_framework(
+    fn validate_framework(
         &self,
         info: &FrameworkInfo,
         suppressed: &[Role],
@@ -138,64 +144,71 @@ impl Machine {
         }
         if let Some(id) = &info.id
             && self.state.framework(id).is_some()
-            && !self.is_live(id)
+            && !self.is_framework_live(id)
         {
             return Err("Framework has been removed".to_owned());
         }
         info.validate_suppressed(suppressed)
             .map_err(|error| error.to_string())?;
-        if self.has_stored(info, constraints) {
+        if self.matches_stored_framework(info, constraints) {
             // It was taken before, perhaps by an older release.
             return Ok(());
         }
         if let Some(constraints) = constraints {
             let bytes = constraints.encoded_len();
-            if bytes > MAX_CONSTRAINTS {
+            if bytes > MAX_CONSTRAINTS_BYTES {
                 return Err(format!(
-                    "offer_constraints has {bytes} bytes; expected at most {MAX_CONSTRAINTS}"
+                    "offer_constraints has {bytes} bytes; expected at most {MAX_CONSTRAINTS_BYTES}"
                 ));
             }
             info.validate_constraints(constraints)
                 .map_err(|error| error.to_string())?;
-            tepui_allocator::check_expressions(constraints).map_err(|error| error.to_string())?;
+            tepui_allocator::validate_constraint_regexes(constraints)
+                .map_err(|error| error.to_string())?;
         }
         let constraints = constraints.map_or(0, |it| it.encoded_len());
-        self.check_weight(info, weight(info, constraints))
+        self.check_size_limit(info, estimated_size(info, constraints))
     }
 
     /// Whether a framework is described as it was, constraints included.
-    fn has_stored(
+    fn matches_stored_framework(
         &self,
         info: &FrameworkInfo,
         constraints: Option<&wire::scheduler::OfferConstraints>,
     ) -> bool {
-        let row = info.id.as_ref().and_then(|it| self.state.framework(it));
-        row.is_some_and(|row| {
-            let known = &row.offer_constraints_payload;
-            let known = wire::scheduler::OfferConstraints::decode(known.clone());
-            row.info_payload == info.payload
-                && known.unwrap_or_default() == constraints.cloned().unwrap_or_default()
+        let record = info.id.as_ref().and_then(|it| self.state.framework(it));
+        record.is_some_and(|record| {
+            let stored = &record.offer_constraints_payload;
+            let stored = wire::scheduler::OfferConstraints::decode(stored.clone());
+            record.info_payload == info.payload
+                && stored.unwrap_or_default() == constraints.cloned().unwrap_or_default()
         })
     }
 
     /// Whether there is room for one more large framework of its account.
-    fn check_weight(&self, info: &FrameworkInfo, weighs: usize) -> Result<(), String> {
-        if weighs <= LARGE {
+    fn check_size_limit(&self, info: &FrameworkInfo, size: usize) -> Result<(), String> {
+        if size <= LARGE_FRAMEWORK_BYTES {
             return Ok(());
         }
         let others = self
             .framework_infos
             .iter()
             .filter(|(id, it)| it.principal == info.principal && info.id.as_ref() != Some(*id));
-        let weights = others.map(|(id, it)| {
-            let row = self.state.framework(id);
-            weight(it, row.map_or(0, |it| it.offer_constraints_payload.len()))
+        let sizes = others.map(|(id, it)| {
+            let record = self.state.framework(id);
+            estimated_size(
+                it,
+                record.map_or(0, |it| it.offer_constraints_payload.len()),
+            )
         });
-        let all = weights.filter(|it| *it > LARGE).sum::<usize>() + weighs;
-        match all > MAX_LARGE {
+        let total = sizes
+            .filter(|it| *it > LARGE_FRAMEWORK_BYTES)
+            .sum::<usize>()
+            + size;
+        match total > MAX_LARGE_BYTES_PER_PRINCIPAL {
             true => Err(format!(
-                "framework_info: large frameworks of this account would take {all} bytes; expected at most \
-                 {MAX_LARGE}: one of less than {LARGE} bytes is not large"
+                "framework_info: large frameworks of this account would take {total} bytes; expected at most \
+                 {MAX_LARGE_BYTES_PER_PRINCIPAL}: one of less than {LARGE_FRAMEWORK_BYTES} bytes is not large"
             )),
             false => Ok(()),
         }
@@ -206,20 +219,20 @@ impl Machine {
         info: FrameworkInfo,
         suppressed: &[Role],
         constraints: Bytes,
-        session: Session,
+        session: FrameworkSession,
     ) {
-        self.counters.add(Counter::MessagesRegisterFramework);
+        self.counters.increment(Counter::MessagesRegisterFramework);
         // An id that this cluster does not know is taken as it is (section 2.2).
         let framework_id = match info.id.clone() {
             Some(id) => id,
             None => self.unused_framework_id(),
         };
         let info = info.with_id(&framework_id);
-        self.log(Kind::PutFramework(Box::new(log::PutFramework {
+        self.log_operation(Kind::PutFramework(Box::new(log::PutFramework {
             framework: Some(log::Framework {
                 framework_id: framework_id.as_str().to_owned(),
                 info_payload: info.payload.clone(),
-                suppressed_roles: names(suppressed),
+                suppressed_roles: sorted_role_names(suppressed),
                 wall_registered: self.wall.as_secs(),
                 offer_constraints_payload: constraints,
                 principal: info
@@ -234,14 +247,14 @@ impl Machine {
             .insert(framework_id.clone(), Arc::new(info));
         let spec = self.framework_spec(&framework_id, false);
         self.allocator.add_framework(&framework_id, spec);
-        self.is_newcomer(&framework_id);
+        self.mark_newcomer(&framework_id);
         self.open_session(&framework_id, session);
     }
 
     /// Somebody may have come with an id that this term would make next.
     fn unused_framework_id(&mut self) -> FrameworkId {
         loop {
-            let id = self.ids.framework();
+            let id = self.ids.next_framework_id();
             if self.state.framework(&id).is_none() {
                 return id;
             }
@@ -254,7 +267,7 @@ impl Machine {
         info: FrameworkInfo,
         suppressed: &[Role],
         constraints: Bytes,
-        session: Session,
+        session: FrameworkSession,
     ) -> Result<(), String> {
         let known = self.framework_infos.get(framework_id).cloned();
         let info = match &known {
@@ -267,74 +280,77 @@ impl Machine {
             }
             None => info,
         };
-        self.counters.add(Counter::MessagesReregisterFramework);
+        self.counters
+            .increment(Counter::MessagesReregisterFramework);
         // On failover the offers come back silently: the allocator makes new ones.
-        self.take_back_offers(framework_id);
-        self.take_back_inverse_offers(framework_id);
-        if let Some(before) = self.frameworks.close(framework_id) {
-            let over = Arc::new(Event::Error("Framework failed over".to_owned()));
-            self.out.send.push(before.event(over, Needs::Committed));
-            self.close(
-                Destination::Scheduler(before.connection),
-                Status::Conflict,
+        self.recover_framework_offers(framework_id);
+        self.discard_framework_inverse_offers(framework_id);
+        if let Some(old_session) = self.frameworks.close_session(framework_id) {
+            let error = Arc::new(Event::Error("Framework failed over".to_owned()));
+            self.output
+                .messages
+                .push(old_session.outgoing_event(error, SendCondition::Committed));
+            self.close_connection(
+                Destination::Scheduler(old_session.connection),
+                ResponseStatus::Conflict,
                 "Framework failed over",
             );
             self.allocator.deactivate_framework(framework_id);
         }
-        self.change_framework(framework_id, info, suppressed, constraints);
-        self.log(Kind::FrameworkConnected(log::FrameworkConnected {
+        self.store_framework_update(framework_id, info, suppressed, constraints);
+        self.log_operation(Kind::FrameworkConnected(log::FrameworkConnected {
             framework_id: framework_id.as_str().to_owned(),
             wall_time: self.wall.as_secs(),
         }));
         self.open_session(framework_id, session);
         // Agents send at once what was not acknowledged, instead of after their back-off.
-        self.tell_agents(framework_id);
+        self.send_framework_info_to_agents(framework_id);
         Ok(())
     }
 
     /// Replaces the framework's description, in the log, the allocator and at the agents.
-    fn change_framework(
+    fn store_framework_update(
         &mut self,
         framework_id: &FrameworkId,
         info: FrameworkInfo,
         suppressed: &[Role],
         constraints: Bytes,
     ) {
-        let Some(row) = self.state.framework(framework_id).cloned() else {
+        let Some(record) = self.state.framework(framework_id).cloned() else {
             return;
         };
-        let lost: BTreeSet<Role> = match self.framework_infos.get(framework_id) {
+        let removed_roles: BTreeSet<Role> = match self.framework_infos.get(framework_id) {
             Some(known) => known.roles.difference(&info.roles).cloned().collect(),
             None => BTreeSet::new(),
         };
-        let suppressed_roles = names(suppressed);
-        let mut before = row.suppressed_roles.iter();
+        let suppressed_roles = sorted_role_names(suppressed);
+        let mut before = record.suppressed_roles.iter();
         if before.any(|it| !suppressed_roles.contains(it)) {
             // As REVIVE does; the allocator drops the filters of offers itself.
-            self.inverse_offers.drop_filters_of(framework_id);
+            self.inverse_offers.clear_framework_filters(framework_id);
         }
-        let changed = row.info_payload != info.payload
-            || row.suppressed_roles != suppressed_roles
-            || row.offer_constraints_payload != constraints;
+        let changed = record.info_payload != info.payload
+            || record.suppressed_roles != suppressed_roles
+            || record.offer_constraints_payload != constraints;
         if changed {
-            let mut row = log::Framework::clone(&row);
-            row.info_payload = info.payload.clone();
-            row.suppressed_roles = suppressed_roles;
-            row.offer_constraints_payload = constraints;
-            self.log(Kind::PutFramework(Box::new(log::PutFramework {
-                framework: Some(row),
+            let mut record = log::Framework::clone(&record);
+            record.info_payload = info.payload.clone();
+            record.suppressed_roles = suppressed_roles;
+            record.offer_constraints_payload = constraints;
+            self.log_operation(Kind::PutFramework(Box::new(log::PutFramework {
+                framework: Some(record),
             })));
         }
         self.framework_infos
             .insert(framework_id.clone(), Arc::new(info));
         // Offers for roles that were left are rescinded; tasks run on.
-        for number in self.offers.of_framework(framework_id) {
+        for number in self.offers.numbers_for_framework(framework_id) {
             if self
                 .offers
                 .get(number)
-                .is_some_and(|offer| lost.contains(&offer.role))
+                .is_some_and(|offer| removed_roles.contains(&offer.role))
             {
-                self.rescind(number);
+                self.rescind_offer(number);
             }
         }
         let active = self.frameworks.is_connected(framework_id);
@@ -342,7 +358,7 @@ impl Machine {
         self.allocator.update_framework(framework_id, spec);
     }
 
-    fn tell_agents(&mut self, framework_id: &FrameworkId) {
+    fn send_framework_info_to_agents(&mut self, framework_id: &FrameworkId) {
         let Some(info) = self.framework_infos.get(framework_id).cloned() else {
             return;
         };
@@ -358,7 +374,7 @@ impl Machine {
             )
             .collect();
         for agent_id in agents {
-            self.send_agent(
+            self.send_to_agent(
                 &agent_id.into(),
                 ToAgent::UpdateFramework(link::UpdateFramework {
                     framework_id: framework_id.as_str().to_owned(),
@@ -368,51 +384,51 @@ impl Machine {
         }
     }
 
-    fn open_session(&mut self, framework_id: &FrameworkId, session: Session) {
+    fn open_session(&mut self, framework_id: &FrameworkId, session: FrameworkSession) {
         self.bind_session(framework_id, session);
-        if let Some(tally) = self.frameworks.tally(framework_id) {
-            tally.calls.add(Type::Subscribe, 1);
+        if let Some(metrics) = self.frameworks.metrics(framework_id) {
+            metrics.calls.add(Type::Subscribe, 1);
         }
         let subscribed = Event::Subscribed {
             framework_id: framework_id.clone(),
             heartbeat_interval_seconds: self.config.heartbeat_interval.as_secs_f64(),
             master_info: self.master_info.clone(),
         };
-        self.event(framework_id, subscribed);
-        self.event(framework_id, Event::Heartbeat);
+        self.send_event(framework_id, subscribed);
+        self.send_event(framework_id, Event::Heartbeat);
     }
 
     /// The framework is connected and wants offers.
-    pub(crate) fn bind_session(&mut self, framework_id: &FrameworkId, session: Session) {
+    pub(crate) fn bind_session(&mut self, framework_id: &FrameworkId, session: FrameworkSession) {
         let transport = session.transport;
         let interval = self.config.heartbeat_interval;
-        let before = self
+        let old_session = self
             .frameworks
-            .open(framework_id, session, self.now, interval);
-        debug_assert!(before.is_none(), "an older session was not closed");
-        self.out.view.push(ViewChange::Framework {
+            .open_session(framework_id, session, self.now, interval);
+        debug_assert!(old_session.is_none(), "an older session was not closed");
+        self.output.view_changes.push(ViewChange::Framework {
             framework_id: framework_id.clone(),
             connected: true,
             active: true,
             transport: Some(transport),
-            tally: self.frameworks.tally(framework_id).cloned(),
+            metrics: self.frameworks.metrics(framework_id).cloned(),
         });
         // Nothing waits on a new connection.
         self.allocator.resume_framework(framework_id);
         self.allocator.activate_framework(framework_id);
-        self.allocation.trigger(self.now);
+        self.allocation_schedule.trigger(self.now);
     }
 
     /// Offers to a framework that does not read would only add to what waits for it.
-    pub(crate) fn set_scheduler_pace(&mut self, connection: ConnectionId, behind: bool) {
-        let Some(framework_id) = self.frameworks.of_connection(connection).cloned() else {
+    pub(crate) fn set_scheduler_backpressure(&mut self, connection: ConnectionId, behind: bool) {
+        let Some(framework_id) = self.frameworks.find_by_connection(connection).cloned() else {
             return;
         };
         if behind {
             self.allocator.pause_framework(&framework_id);
         } else {
             self.allocator.resume_framework(&framework_id);
-            self.allocation.trigger(self.now);
+            self.allocation_schedule.trigger(self.now);
         }
     }
 
@@ -435,7 +451,7 @@ impl Machine {
             info = info.with_principal(principal);
         }
         let suppressed = update.suppressed_roles;
-        self.check_framework(&info, &suppressed, update.offer_constraints.as_deref())?;
+        self.validate_framework(&info, &suppressed, update.offer_constraints.as_deref())?;
         known
             .validate_update(&info, true)
             .map_err(|error| error.to_string())?;
@@ -443,16 +459,16 @@ impl Machine {
         self.frameworks
             .set_format(framework_id, FrameworkFormat::of(&info));
         let changed = known.payload != info.payload;
-        self.change_framework(
+        self.store_framework_update(
             framework_id,
             info,
             &suppressed,
             update.offer_constraints_payload,
         );
         if changed {
-            self.tell_agents(framework_id);
+            self.send_framework_info_to_agents(framework_id);
         }
-        self.allocation.trigger(self.now);
+        self.allocation_schedule.trigger(self.now);
         Ok(())
     }
 
@@ -477,10 +493,10 @@ impl Machine {
         } else {
             roles.to_vec()
         };
-        let Some(row) = self.state.framework(framework_id) else {
+        let Some(record) = self.state.framework(framework_id) else {
             return;
         };
-        let before = &row.suppressed_roles;
+        let before = &record.suppressed_roles;
         let mut after: BTreeSet<String> = before.iter().cloned().collect();
         for role in &roles {
             if suppress {
@@ -491,25 +507,25 @@ impl Machine {
         }
         let after: Vec<String> = after.into_iter().collect();
         if *before != after {
-            self.log(Kind::SetSuppressed(log::SetSuppressed {
+            self.log_operation(Kind::SetSuppressed(log::SetSuppressed {
                 framework_id: framework_id.as_str().to_owned(),
                 suppressed_roles: after,
             }));
         }
         if suppress {
-            self.counters.add(Counter::MessagesSuppressOffers);
+            self.counters.increment(Counter::MessagesSuppressOffers);
             self.allocator.suppress(framework_id, &roles);
         } else {
-            self.counters.add(Counter::MessagesReviveOffers);
+            self.counters.increment(Counter::MessagesReviveOffers);
             self.allocator.revive(framework_id, &roles);
-            self.inverse_offers.drop_filters_of(framework_id);
-            self.allocation.trigger(self.now);
+            self.inverse_offers.clear_framework_filters(framework_id);
+            self.allocation_schedule.trigger(self.now);
         }
     }
 }
 
 // Sorted and each once, so that equal sets are equal rows.
-fn names(roles: &[Role]) -> Vec<String> {
+fn sorted_role_names(roles: &[Role]) -> Vec<String> {
     let names: BTreeSet<&str> = roles.iter().map(Role::as_str).collect();
     names.into_iter().map(str::to_owned).collect()
 }

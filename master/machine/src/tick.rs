@@ -10,20 +10,20 @@ impl Machine {
     /// leader without a quorum looks as dead as it is.
     pub(crate) fn tick(&mut self) {
         let interval = self.config.heartbeat_interval;
-        while let Some(framework_id) = self.frameworks.pop_heartbeat(self.now, interval) {
-            self.event(&framework_id, Event::Heartbeat);
+        while let Some(framework_id) = self.frameworks.pop_due_heartbeat(self.now, interval) {
+            self.send_event(&framework_id, Event::Heartbeat);
         }
         self.ping_agents();
         self.expire_agents();
         self.expire_frameworks();
-        self.go_on_removing();
+        self.continue_incremental_removal();
         self.expire_offers();
         self.expire_leases();
-        if self.inverse_offers.expire(self.now) {
+        if self.inverse_offers.expire_filters(self.now) {
             self.make_inverse_offers();
         }
         self.run_allocation();
-        self.collect_garbage();
-        self.stamp_time();
+        self.garbage_collect_agents();
+        self.log_timestamp_if_due();
     }
 }

@@ -20,7 +20,7 @@ impl<K: Ord + Clone, T: Ord + Copy> Timers<K, T> {
     }
 
     /// All at once; keys are distinct and rising.
-    pub(crate) fn of(deadlines: Vec<(K, T)>) -> Timers<K, T> {
+    pub(crate) fn from_sorted(deadlines: Vec<(K, T)>) -> Timers<K, T> {
         let mut by_time: Vec<_> = deadlines
             .iter()
             .map(|(key, at)| (*at, key.clone()))
@@ -48,7 +48,7 @@ impl<K: Ord + Clone, T: Ord + Copy> Timers<K, T> {
     }
 
     /// The next deadline.
-    pub(crate) fn next(&self) -> Option<T> {
+    pub(crate) fn next_deadline(&self) -> Option<T> {
         self.by_time.first().map(|(at, _)| *at)
     }
 
@@ -59,7 +59,7 @@ impl<K: Ord + Clone, T: Ord + Copy> Timers<K, T> {
 
     /// Takes one that is due, earliest first.
     pub(crate) fn pop_due(&mut self, now: T) -> Option<K> {
-        if self.next()? > now {
+        if self.next_deadline()? > now {
             return None;
         }
         self.pop()

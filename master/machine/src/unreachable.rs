@@ -12,13 +12,13 @@ use tepui_model::{link, log};
 
 use crate::counters::Counter;
 use crate::input::ConnectionId;
+use crate::lifecycle::TaskDisposition;
 use crate::machine::Machine;
-use crate::output::{Destination, Status, ViewChange};
-use crate::lifecycle::Fate;
+use crate::output::{Destination, ResponseStatus, ViewChange};
 
 /// Why an agent leaves the admitted ones for good.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Leaving {
+pub(crate) enum AgentRemovalReason {
     /// It said so itself.
     Unregistered,
     /// Another one registered at its address.
@@ -35,49 +35,49 @@ impl Machine {
     /// Unlike Mesos' agents, ours checkpoint for every framework: a lost link ends no
     /// task, whether `checkpoint` is set or not.
     pub(crate) fn agent_disconnected(&mut self, connection: ConnectionId) {
-        if let Some(agent_id) = self.agents.of_connection(connection).cloned() {
+        if let Some(agent_id) = self.agents.find_by_connection(connection).cloned() {
             self.detach_agent(&agent_id);
         }
     }
 
     pub(crate) fn detach_agent(&mut self, agent_id: &AgentId) {
-        if !self.agents.is_attached(agent_id) {
+        if !self.agents.is_connected(agent_id) {
             return;
         }
         self.agents
-            .detach(agent_id, self.now + self.config.agent_reregister_timeout);
-        self.log(Kind::AgentDisconnected(log::AgentDisconnected {
+            .mark_disconnected(agent_id, self.now + self.config.agent_reregister_timeout);
+        self.log_operation(Kind::AgentDisconnected(log::AgentDisconnected {
             agent_id: agent_id.as_str().to_owned(),
             cluster_time_ns: self.cluster_time(self.now).as_nanos(),
         }));
-        self.rescind_agent(agent_id);
-        self.withdraw_inverse_offers(agent_id);
+        self.rescind_agent_offers(agent_id);
+        self.rescind_inverse_offers(agent_id);
         self.allocator.deactivate_agent(agent_id);
-        self.early.forget_agent(agent_id);
+        self.update_buffer.remove_agent(agent_id);
         self.set_oversubscribed(agent_id, Resources::default());
-        self.view_agent(agent_id);
+        self.publish_agent_status(agent_id);
     }
 
     /// Pings that are due: the next one goes out, or the agent is unreachable after too
     /// many without an answer. A broken link answers nothing.
     pub(crate) fn ping_agents(&mut self) {
         let interval = self.config.agent_ping_timeout;
-        while let Some((agent_id, unanswered)) = self.agents.pop_ping(self.now, interval) {
+        while let Some((agent_id, unanswered)) = self.agents.pop_due_ping(self.now, interval) {
             if unanswered >= self.config.max_agent_ping_timeouts {
-                self.counters.add(Counter::SlaveUnreachableScheduled);
+                self.counters.increment(Counter::SlaveUnreachableScheduled);
                 self.mark_unreachable(&agent_id, "it did not answer pings");
             } else {
-                self.send_agent(&agent_id, ToAgent::Ping(link::Ping { connected: true }));
+                self.send_to_agent(&agent_id, ToAgent::Ping(link::Ping { connected: true }));
             }
         }
     }
 
     /// Agents that did not come back in `agent_reregister_timeout`.
     pub(crate) fn expire_agents(&mut self) {
-        while let Some(agent_id) = self.agents.pop_overdue(self.now) {
-            self.counters.add(Counter::SlaveUnreachableScheduled);
+        while let Some(agent_id) = self.agents.pop_reregistration_timeout(self.now) {
+            self.counters.increment(Counter::SlaveUnreachableScheduled);
             if self.agents.is_recovered(&agent_id) {
-                self.counters.add(Counter::RecoverySlaveRemovals);
+                self.counters.increment(Counter::RecoverySlaveRemovals);
             }
             self.mark_unreachable(&agent_id, "it did not register again in time");
         }
@@ -85,39 +85,40 @@ impl Machine {
 
     /// Moves the agent to the unreachable: first the log, then the tasks' updates, then
     /// FAILURE to every framework. Tasks may come back with it.
-    pub(crate) fn mark_unreachable(&mut self, agent_id: &AgentId, why: &str) {
-        self.rescind_agent(agent_id);
-        self.withdraw_inverse_offers(agent_id);
+    pub(crate) fn mark_unreachable(&mut self, agent_id: &AgentId, reason: &str) {
+        self.rescind_agent_offers(agent_id);
+        self.rescind_inverse_offers(agent_id);
         let Some(link) = self.agents.remove(agent_id) else {
             return;
         };
-        self.early.forget_agent(agent_id);
-        self.log(Kind::MarkUnreachable(log::MarkUnreachable {
+        self.update_buffer.remove_agent(agent_id);
+        self.log_operation(Kind::MarkUnreachable(log::MarkUnreachable {
             agent_id: agent_id.as_str().to_owned(),
             wall_time: self.wall.as_secs(),
         }));
-        let message = format!("Agent {} is unreachable: {why}", link.host.hostname);
+        let message = format!("Agent {} is unreachable: {reason}", link.host.hostname);
         for (framework_id, task_id) in self.task_keys_of_agent(agent_id) {
-            self.decide_task(
+            self.transition_task(
                 &framework_id,
                 &task_id,
                 TaskState::TaskUnreachable,
                 Reason::AgentRemoved,
                 &message,
-                Fate::Unreachable,
+                TaskDisposition::Unreachable,
             );
         }
         self.remove_executors(agent_id, None);
-        self.lose_operations(agent_id, false);
-        self.forget_agent(agent_id);
-        self.agent_left(agent_id);
-        self.counters.add(Counter::SlaveUnreachableCompleted);
-        self.counters.add(Counter::SlaveRemovals);
-        self.counters.add(Counter::SlaveRemovalsReasonUnhealthy);
+        self.mark_operations_unreachable_or_gone(agent_id, false);
+        self.remove_agent_from_allocator(agent_id);
+        self.announce_agent_removal(agent_id);
+        self.counters.increment(Counter::SlaveUnreachableCompleted);
+        self.counters.increment(Counter::SlaveRemovals);
+        self.counters
+            .increment(Counter::SlaveRemovalsReasonUnhealthy);
         if let Some(connection) = link.connection {
-            self.close(
+            self.close_connection(
                 Destination::Agent(connection),
-                Status::Unavailable,
+                ResponseStatus::Unavailable,
                 &message,
             );
         }
@@ -125,31 +126,31 @@ impl Machine {
 
     /// Removes an agent for good, admitted or unreachable: its tasks end, it is told to
     /// shut down.
-    pub(crate) fn remove_agent(&mut self, agent_id: &AgentId, leaving: Leaving) {
+    pub(crate) fn remove_agent(&mut self, agent_id: &AgentId, removal_reason: AgentRemovalReason) {
         if self.state.agent(agent_id).is_none() {
             return;
         }
-        self.rescind_agent(agent_id);
-        self.withdraw_inverse_offers(agent_id);
+        self.rescind_agent_offers(agent_id);
+        self.rescind_inverse_offers(agent_id);
         let link = self.agents.remove(agent_id);
-        self.early.forget_agent(agent_id);
-        let (state, reason, message) = match leaving {
-            Leaving::Unregistered => (
+        self.update_buffer.remove_agent(agent_id);
+        let (state, reason, message) = match removal_reason {
+            AgentRemovalReason::Unregistered => (
                 TaskState::TaskLost,
                 Reason::AgentRemoved,
                 "Agent unregistered".to_owned(),
             ),
-            Leaving::Replaced => (
+            AgentRemovalReason::Replaced => (
                 TaskState::TaskLost,
                 Reason::AgentRemoved,
                 "Agent removed: a new agent registered at its address".to_owned(),
             ),
-            Leaving::MachineDown => (
+            AgentRemovalReason::MachineDown => (
                 TaskState::TaskLost,
                 Reason::AgentRemoved,
                 "Agent removed: its machine is down for maintenance".to_owned(),
             ),
-            Leaving::Gone => (
+            AgentRemovalReason::Gone => (
                 TaskState::TaskGoneByOperator,
                 Reason::AgentRemovedByOperator,
                 "Agent was marked gone by an operator".to_owned(),
@@ -162,21 +163,24 @@ impl Machine {
             } else {
                 Reason::AgentRemoved
             };
-            self.decide_task(
+            self.transition_task(
                 &framework_id,
                 &task_id,
                 state,
                 reason,
                 &message,
-                Fate::Completed,
+                TaskDisposition::Completed,
             );
         }
         self.remove_executors(agent_id, None);
-        self.lose_operations(agent_id, leaving == Leaving::Gone);
+        self.mark_operations_unreachable_or_gone(
+            agent_id,
+            removal_reason == AgentRemovalReason::Gone,
+        );
         let id = agent_id.as_str().to_owned();
         let wall_time = self.wall.as_secs();
-        self.log(match leaving {
-            Leaving::Gone => Kind::MarkGone(log::MarkGone {
+        self.log_operation(match removal_reason {
+            AgentRemovalReason::Gone => Kind::MarkGone(log::MarkGone {
                 agent_id: id,
                 wall_time,
             }),
@@ -188,33 +192,37 @@ impl Machine {
         let Some(link) = link else {
             return;
         };
-        self.forget_agent(agent_id);
-        self.agent_left(agent_id);
-        self.counters.add(Counter::SlaveRemovals);
-        match leaving {
-            Leaving::Unregistered => self.counters.add(Counter::SlaveRemovalsReasonUnregistered),
-            Leaving::Replaced => self.counters.add(Counter::SlaveRemovalsReasonRegistered),
-            Leaving::MachineDown | Leaving::Gone => {}
+        self.remove_agent_from_allocator(agent_id);
+        self.announce_agent_removal(agent_id);
+        self.counters.increment(Counter::SlaveRemovals);
+        match removal_reason {
+            AgentRemovalReason::Unregistered => self
+                .counters
+                .increment(Counter::SlaveRemovalsReasonUnregistered),
+            AgentRemovalReason::Replaced => self
+                .counters
+                .increment(Counter::SlaveRemovalsReasonRegistered),
+            AgentRemovalReason::MachineDown | AgentRemovalReason::Gone => {}
         }
         if let Some(connection) = link.connection {
-            self.send_link(
+            self.send_on_agent_link(
                 connection,
                 ToAgent::Shutdown(link::Shutdown {
                     message: message.clone(),
                 }),
             );
-            self.close(Destination::Agent(connection), Status::Ok, &message);
+            self.close_connection(Destination::Agent(connection), ResponseStatus::Ok, &message);
         }
     }
 
-    fn agent_left(&mut self, agent_id: &AgentId) {
-        self.broadcast(Event::Failure {
+    fn announce_agent_removal(&mut self, agent_id: &AgentId) {
+        self.broadcast_event(Event::Failure {
             agent_id: Some(agent_id.clone()),
             executor_id: None,
             status: None,
         });
-        self.out
-            .view
+        self.output
+            .view_changes
             .push(ViewChange::AgentRemoved(agent_id.clone()));
     }
 }

@@ -10,77 +10,85 @@ use bytes::Bytes;
 
 use tepui_model::id::{AgentId, FrameworkId, TaskId};
 
-use crate::updates::Told;
+use crate::updates::ParsedUpdate;
 
 /// Updates of one task that are kept. What a task does at once is to start, run and end.
-const OF_TASK: usize = 4;
+const MAX_UPDATES_PER_TASK: usize = 4;
 /// Bytes that are kept of all agents, about.
-const BYTES: usize = 64 << 20;
+const MAX_BUFFERED_BYTES: usize = 64 << 20;
 /// What an update takes beside its texts.
-const EACH: usize = 512;
+const UPDATE_OVERHEAD_BYTES: usize = 512;
 
-type Key = (FrameworkId, TaskId);
+type TaskKey = (FrameworkId, TaskId);
 
 #[derive(Debug)]
-struct Waiting {
+struct BufferedUpdate {
     /// Uuid of the one before it.
-    after: Bytes,
-    told: Told,
+    predecessor: Bytes,
+    update: ParsedUpdate,
     bytes: usize,
 }
 
 /// See the module's documentation.
 #[derive(Debug, Default)]
-pub(crate) struct Early {
+pub(crate) struct UpdateBuffer {
     // No queue and no agent is kept empty.
-    agents: BTreeMap<AgentId, BTreeMap<Key, VecDeque<Waiting>>>,
+    agents: BTreeMap<AgentId, BTreeMap<TaskKey, VecDeque<BufferedUpdate>>>,
     bytes: usize,
 }
 
-impl Early {
+impl UpdateBuffer {
     /// Keeps an update behind the one with the uuid `after`, which is the newest of its task that is kept, or
     /// `in_flight`. Any other is of no use, and one for which there is no room is sent again.
-    pub(crate) fn keep(&mut self, agent_id: &AgentId, after: Bytes, told: Told, in_flight: &[u8]) {
-        let bytes = told.bytes() + EACH;
-        let key = (told.framework_id.clone(), told.task_id.clone());
-        let waiting = self.agents.get(agent_id).and_then(|it| it.get(&key));
-        let before = waiting.and_then(VecDeque::back);
-        let before = before.map_or(in_flight, |it| &it.told.uuid[..]);
-        let is_full = waiting.is_some_and(|it| it.len() >= OF_TASK) || self.bytes + bytes > BYTES;
-        if before.is_empty() || *before != after || is_full {
+    pub(crate) fn push(
+        &mut self,
+        agent_id: &AgentId,
+        predecessor: Bytes,
+        update: ParsedUpdate,
+        in_flight: &[u8],
+    ) {
+        let bytes = update.approximate_size() + UPDATE_OVERHEAD_BYTES;
+        let key = (update.framework_id.clone(), update.task_id.clone());
+        let queue = self.agents.get(agent_id).and_then(|it| it.get(&key));
+        let last_uuid = queue.and_then(VecDeque::back);
+        let last_uuid = last_uuid.map_or(in_flight, |it| &it.update.uuid[..]);
+        let is_full = queue.is_some_and(|it| it.len() >= MAX_UPDATES_PER_TASK)
+            || self.bytes + bytes > MAX_BUFFERED_BYTES;
+        if last_uuid.is_empty() || *last_uuid != predecessor || is_full {
             return;
         }
         self.bytes += bytes;
         let tasks = self.agents.entry(agent_id.clone()).or_default();
-        tasks
-            .entry(key)
-            .or_default()
-            .push_back(Waiting { after, told, bytes });
+        tasks.entry(key).or_default().push_back(BufferedUpdate {
+            predecessor,
+            update,
+            bytes,
+        });
     }
 
     /// The update behind the one with this uuid, whose turn has come, with the newest state of the task that is
     /// known here. What is kept behind another one is of no use any more.
-    pub(crate) fn take(
+    pub(crate) fn pop_next(
         &mut self,
         agent_id: &AgentId,
         framework_id: &FrameworkId,
         task_id: &TaskId,
-        after: &Bytes,
-    ) -> Option<Told> {
+        predecessor: &Bytes,
+    ) -> Option<ParsedUpdate> {
         let key = (framework_id.clone(), task_id.clone());
-        let waiting = self.agents.get_mut(agent_id)?.get_mut(&key)?;
-        let latest = waiting.back().and_then(|it| it.told.latest);
-        let next = waiting.pop_front_if(|it| it.after == *after);
-        if next.is_none() || waiting.is_empty() {
-            self.forget_task(agent_id, framework_id, task_id);
+        let queue = self.agents.get_mut(agent_id)?.get_mut(&key)?;
+        let latest = queue.back().and_then(|it| it.update.latest);
+        let next = queue.pop_front_if(|it| it.predecessor == *predecessor);
+        if next.is_none() || queue.is_empty() {
+            self.remove_task(agent_id, framework_id, task_id);
         }
-        let Waiting { told, bytes, .. } = next?;
+        let BufferedUpdate { update, bytes, .. } = next?;
         self.bytes -= bytes;
-        Some(Told { latest, ..told })
+        Some(ParsedUpdate { latest, ..update })
     }
 
     /// The task has no next update.
-    pub(crate) fn forget_task(
+    pub(crate) fn remove_task(
         &mut self,
         agent_id: &AgentId,
         framework_id: &FrameworkId,
@@ -89,30 +97,30 @@ impl Early {
         let Some(tasks) = self.agents.get_mut(agent_id) else {
             return;
         };
-        let waiting = tasks.remove(&(framework_id.clone(), task_id.clone()));
-        self.bytes -= sum(waiting.iter());
+        let queue = tasks.remove(&(framework_id.clone(), task_id.clone()));
+        self.bytes -= total_bytes(queue.iter());
         if tasks.is_empty() {
             self.agents.remove(agent_id);
         }
     }
 
     /// Nobody listens to its tasks any more.
-    pub(crate) fn forget_framework(&mut self, framework_id: &FrameworkId) {
+    pub(crate) fn remove_framework(&mut self, framework_id: &FrameworkId) {
         let bytes = &mut self.bytes;
         self.agents.retain(|_, tasks| {
-            tasks.retain(|key, waiting| {
-                let stays = key.0 != *framework_id;
-                *bytes -= if stays { 0 } else { sum([&*waiting]) };
-                stays
+            tasks.retain(|key, queue| {
+                let retain = key.0 != *framework_id;
+                *bytes -= if retain { 0 } else { total_bytes([&*queue]) };
+                retain
             });
             !tasks.is_empty()
         });
     }
 
     /// Its link has ended: it sends again what is not acknowledged.
-    pub(crate) fn forget_agent(&mut self, agent_id: &AgentId) {
+    pub(crate) fn remove_agent(&mut self, agent_id: &AgentId) {
         let tasks = self.agents.remove(agent_id).unwrap_or_default();
-        self.bytes -= sum(tasks.values());
+        self.bytes -= total_bytes(tasks.values());
     }
 
     /// Agents of which something is kept.
@@ -124,13 +132,13 @@ impl Early {
         let queues = self.agents.values().flat_map(BTreeMap::values);
         assert!(queues.clone().all(|it| !it.is_empty()), "an empty queue");
         assert!(self.agents.values().all(|it| !it.is_empty()));
-        assert_eq!(self.bytes, sum(queues), "bytes of early updates");
+        assert_eq!(self.bytes, total_bytes(queues), "bytes of early updates");
     }
 }
 
-fn sum<'a>(queues: impl IntoIterator<Item = &'a VecDeque<Waiting>>) -> usize {
-    let waiting = queues.into_iter().flatten();
-    waiting.map(|it| it.bytes).sum()
+fn total_bytes<'a>(queues: impl IntoIterator<Item = &'a VecDeque<BufferedUpdate>>) -> usize {
+    let updates = queues.into_iter().flatten();
+    updates.map(|it| it.bytes).sum()
 }
 
 #[cfg(test)]
@@ -141,8 +149,8 @@ mod tests {
         vec![number; 16].into()
     }
 
-    fn told(number: u8) -> Told {
-        Told {
+    fn update(number: u8) -> ParsedUpdate {
+        ParsedUpdate {
             framework_id: "f".into(),
             task_id: "t".into(),
             uuid: uuid(number),
@@ -152,63 +160,63 @@ mod tests {
     }
 
     /// Keeps updates, each given with the one before it, while the first is on its way.
-    fn kept(updates: &[(u8, u8)]) -> Early {
-        let mut early = Early::default();
-        for (after, number) in updates {
-            early.keep(&"a".into(), uuid(*after), told(*number), &uuid(1));
-            early.check_invariants();
+    fn buffer_with(updates: &[(u8, u8)]) -> UpdateBuffer {
+        let mut buffer = UpdateBuffer::default();
+        for (predecessor, number) in updates {
+            buffer.push(&"a".into(), uuid(*predecessor), update(*number), &uuid(1));
+            buffer.check_invariants();
         }
-        early
+        buffer
     }
 
-    fn take(early: &mut Early, after: u8) -> Option<u8> {
-        let next = early.take(&"a".into(), &"f".into(), &"t".into(), &uuid(after));
-        early.check_invariants();
+    fn pop_next(buffer: &mut UpdateBuffer, predecessor: u8) -> Option<u8> {
+        let next = buffer.pop_next(&"a".into(), &"f".into(), &"t".into(), &uuid(predecessor));
+        buffer.check_invariants();
         next.map(|it| it.uuid[0])
     }
 
     #[test]
-    fn updates_leave_in_their_order() {
-        let mut early = kept(&[(1, 2), (2, 3)]);
-        assert_eq!(take(&mut early, 1), Some(2));
-        assert_eq!(take(&mut early, 2), Some(3));
-        assert_eq!(take(&mut early, 3), None);
-        assert_eq!(early.agents().count(), 0);
+    fn updates_are_released_in_order() {
+        let mut buffer = buffer_with(&[(1, 2), (2, 3)]);
+        assert_eq!(pop_next(&mut buffer, 1), Some(2));
+        assert_eq!(pop_next(&mut buffer, 2), Some(3));
+        assert_eq!(pop_next(&mut buffer, 3), None);
+        assert_eq!(buffer.agents().count(), 0);
     }
 
     #[test]
-    fn one_that_does_not_follow_is_not_kept() {
-        let mut early = kept(&[(7, 8), (1, 2), (1, 3), (3, 4)]);
-        assert_eq!(take(&mut early, 1), Some(2));
-        assert_eq!(take(&mut early, 2), None);
+    fn out_of_order_update_is_dropped() {
+        let mut buffer = buffer_with(&[(7, 8), (1, 2), (1, 3), (3, 4)]);
+        assert_eq!(pop_next(&mut buffer, 1), Some(2));
+        assert_eq!(pop_next(&mut buffer, 2), None);
     }
 
     #[test]
-    fn what_waits_for_another_one_is_forgotten() {
-        let mut early = kept(&[(1, 2), (2, 3)]);
-        assert_eq!(take(&mut early, 9), None);
-        assert_eq!(take(&mut early, 1), None);
+    fn unexpected_acknowledgement_clears_the_queue() {
+        let mut buffer = buffer_with(&[(1, 2), (2, 3)]);
+        assert_eq!(pop_next(&mut buffer, 9), None);
+        assert_eq!(pop_next(&mut buffer, 1), None);
     }
 
     #[test]
-    fn a_task_has_few() {
+    fn updates_per_task_are_limited() {
         let many: Vec<_> = (1..100).map(|it| (it, it + 1)).collect();
-        let mut early = kept(&many);
-        let taken = (1..100).map_while(|it| take(&mut early, it));
-        assert_eq!(taken.count(), OF_TASK);
+        let mut buffer = buffer_with(&many);
+        let taken = (1..100).map_while(|it| pop_next(&mut buffer, it));
+        assert_eq!(taken.count(), MAX_UPDATES_PER_TASK);
     }
 
     #[test]
-    fn nothing_is_kept_of_who_has_gone() {
-        let mut early = kept(&[(1, 2), (2, 3)]);
-        early.forget_framework(&"g".into());
-        assert_eq!(early.agents().count(), 1);
-        early.forget_framework(&"f".into());
-        early.check_invariants();
-        assert_eq!(early.agents().count(), 0);
-        let mut early = kept(&[(1, 2)]);
-        early.forget_agent(&"a".into());
-        early.check_invariants();
-        assert_eq!(early.agents().count(), 0);
+    fn removing_a_framework_or_agent_drops_its_updates() {
+        let mut buffer = buffer_with(&[(1, 2), (2, 3)]);
+        buffer.remove_framework(&"g".into());
+        assert_eq!(buffer.agents().count(), 1);
+        buffer.remove_framework(&"f".into());
+        buffer.check_invariants();
+        assert_eq!(buffer.agents().count(), 0);
+        let mut buffer = buffer_with(&[(1, 2)]);
+        buffer.remove_agent(&"a".into());
+        buffer.check_invariants();
+        assert_eq!(buffer.agents().count(), 0);
     }
 }

@@ -9,35 +9,38 @@ use std::sync::Arc;
 
 use tepui_model::log;
 use tepui_model::log::operation::Kind;
-use tepui_state::{Owner, ROW_OVERHEAD, variable_bytes};
+use tepui_state::{Owner, RECORD_OVERHEAD, variable_bytes};
 
-use crate::input::{Condition, ConnectionId, StateInput, StateRequest, Write, WriteMark};
+use crate::input::{
+    ConnectionId, IdempotencyKey, StateInput, StateRequest, VariableWrite, VersionCondition,
+};
 use crate::machine::Machine;
 use crate::output::{
-    Destination, Message, Needs, Outgoing, StateAnswer, StateEvent, StateRefusal, Status,
+    Destination, MessageBody, OutboxMessage, ResponseStatus, SendCondition, StateEvent,
+    StateRejection, StateResponse,
 };
 use tepui_model::id::Principal;
 
 /// Variables of one page of a list.
-pub const MAX_PAGE: usize = 1000;
+pub const MAX_PAGE_SIZE: usize = 1000;
 /// Names and values of one page of a list, about.
-const PAGE_BYTES: u64 = 1 << 20;
+const MAX_PAGE_BYTES: u64 = 1 << 20;
 /// Variables of one lease: they go in one step.
-const MAX_LEASED: usize = 10_000;
+const MAX_VARIABLES_PER_LEASE: usize = 10_000;
 /// Leases and variables that end in one step, where a lease counts ten; the next step follows at once.
-const EXPIRED_AT_ONCE: usize = MAX_LEASED;
+const EXPIRY_BUDGET_PER_STEP: usize = MAX_VARIABLES_PER_LEASE;
 
 /// What is done instead of the write that was asked for.
-struct Instead(StateAnswer);
+struct EarlyResponse(StateResponse);
 
-impl From<StateAnswer> for Instead {
-    fn from(answer: StateAnswer) -> Instead {
-        Instead(answer)
+impl From<StateResponse> for EarlyResponse {
+    fn from(response: StateResponse) -> EarlyResponse {
+        EarlyResponse(response)
     }
 }
 
-fn refused(why: StateRefusal, message: String) -> Instead {
-    Instead(StateAnswer::Refused { why, message })
+fn rejection(kind: StateRejection, message: String) -> EarlyResponse {
+    EarlyResponse(StateResponse::Rejected { kind, message })
 }
 
 /// The owner of what a principal sets.
@@ -46,31 +49,35 @@ fn owner_of(principal: Option<&Principal>) -> Owner {
 }
 
 impl Machine {
-    pub(crate) fn state_request(&mut self, input: StateInput) {
+    pub(crate) fn handle_state_request(&mut self, input: StateInput) {
         let owner = owner_of(input.principal.as_ref());
         let reply = Destination::Reply(input.reply);
-        let (answer, needs) = match self.serve(&owner, input.request) {
-            Ok(answer) => {
-                let needs = match answer {
+        let (response, condition) = match self.execute_state_request(&owner, input.request) {
+            Ok(response) => {
+                let condition = match response {
                     // Its entry cannot be committed by one that does not lead.
-                    StateAnswer::Written { .. } => Needs::Committed,
-                    _ => Needs::Leadership,
+                    StateResponse::Written { .. } => SendCondition::Committed,
+                    _ => SendCondition::LeadershipConfirmed,
                 };
-                (answer, needs)
+                (response, condition)
             }
-            Err(Instead(answer)) => (answer, Needs::Leadership),
+            Err(EarlyResponse(response)) => (response, SendCondition::LeadershipConfirmed),
         };
-        self.out.send.push(Outgoing {
+        self.output.messages.push(OutboxMessage {
             to: reply,
-            message: Message::State(Box::new(answer)),
-            needs,
+            message: MessageBody::State(Box::new(response)),
+            condition,
         });
     }
 
-    fn serve(&mut self, owner: &Owner, request: StateRequest) -> Result<StateAnswer, Instead> {
+    fn execute_state_request(
+        &mut self,
+        owner: &Owner,
+        request: StateRequest,
+    ) -> Result<StateResponse, EarlyResponse> {
         let revision = self.state.state_revision(owner);
         match request {
-            StateRequest::Get { name } => Ok(StateAnswer::Variable {
+            StateRequest::Get { name } => Ok(StateResponse::Variable {
                 variable: self.state.variable(owner, &name).cloned(),
                 revision,
             }),
@@ -78,164 +85,199 @@ impl Machine {
                 prefix,
                 after,
                 limit,
-            } => Ok(self.list(owner, &prefix, after.as_deref(), limit)),
+            } => Ok(self.list_variables(owner, &prefix, after.as_deref(), limit)),
             StateRequest::Commit {
                 conditions,
                 writes,
-                mark,
+                idempotency_key,
             } => {
-                let at = self.begin_write(owner, &mark)?;
-                self.hold(owner, &conditions)?;
+                let write_revision = self.begin_write(owner, &idempotency_key)?;
+                self.check_conditions(owner, &conditions)?;
                 if writes.is_empty() {
                     // As for a read: nothing of it will be in the log.
-                    return Err(StateAnswer::Written { revision }.into());
+                    return Err(StateResponse::Written { revision }.into());
                 }
-                self.possible(owner, &writes)?;
-                self.write(owner, at, writes, mark.id);
-                Ok(StateAnswer::Written { revision: at })
+                self.validate_writes(owner, &writes)?;
+                self.apply_writes(owner, write_revision, writes, idempotency_key.id);
+                Ok(StateResponse::Written {
+                    revision: write_revision,
+                })
             }
-            StateRequest::GrantLease { ttl, mark } => {
-                let at = self.begin_write(owner, &mark)?;
-                self.within_quota(owner, "lease", ROW_OVERHEAD, 0)?;
+            StateRequest::GrantLease {
+                ttl,
+                idempotency_key,
+            } => {
+                let write_revision = self.begin_write(owner, &idempotency_key)?;
+                self.check_state_quota(owner, "lease", RECORD_OVERHEAD, 0)?;
                 let lease = log::Lease {
                     principal: owner.to_string(),
-                    lease_id: at,
+                    lease_id: write_revision,
                     ttl_ns: u64::try_from(ttl.as_nanos()).unwrap_or(u64::MAX),
                 };
                 self.leases.renew(&lease, self.now);
-                self.log(Kind::PutLease(log::PutLease {
+                self.log_operation(Kind::PutLease(log::PutLease {
                     lease: Some(lease),
-                    write_id: mark.id,
+                    write_id: idempotency_key.id,
                 }));
-                Ok(StateAnswer::Written { revision: at })
+                Ok(StateResponse::Written {
+                    revision: write_revision,
+                })
             }
             StateRequest::RenewLease { lease_id } => {
-                let lease = self.known_lease(owner, lease_id)?;
+                let lease = self.find_lease(owner, lease_id)?;
                 self.leases.renew(&lease, self.now);
-                Ok(StateAnswer::Renewed {
+                Ok(StateResponse::Renewed {
                     ttl: core::time::Duration::from_nanos(lease.ttl_ns),
                     revision,
                 })
             }
-            StateRequest::RevokeLease { lease_id, mark } => {
-                let at = self.begin_write(owner, &mark)?;
+            StateRequest::RevokeLease {
+                lease_id,
+                idempotency_key,
+            } => {
+                let write_revision = self.begin_write(owner, &idempotency_key)?;
                 if self.state.lease(owner, lease_id).is_none() {
                     // As it was wanted.
-                    return Ok(StateAnswer::Renewed {
+                    return Ok(StateResponse::Renewed {
                         ttl: core::time::Duration::ZERO,
                         revision,
                     });
                 }
-                self.remove_lease(owner, lease_id, mark.id);
-                Ok(StateAnswer::Written { revision: at })
+                self.remove_lease(owner, lease_id, idempotency_key.id);
+                Ok(StateResponse::Written {
+                    revision: write_revision,
+                })
             }
         }
     }
 
-    fn list(&self, owner: &str, prefix: &str, after: Option<&str>, limit: usize) -> StateAnswer {
-        let mut left = PAGE_BYTES;
+    fn list_variables(
+        &self,
+        owner: &str,
+        prefix: &str,
+        after: Option<&str>,
+        limit: usize,
+    ) -> StateResponse {
+        let mut remaining_bytes = MAX_PAGE_BYTES;
         let mut variables = Vec::new();
-        let mut more = false;
-        for row in self.state.variables(owner, prefix, after) {
-            let size = variable_bytes(&row.name, &row.value);
-            if variables.len() == limit.clamp(1, MAX_PAGE) || (size > left && !variables.is_empty())
+        let mut has_more = false;
+        for record in self.state.variables(owner, prefix, after) {
+            let size = variable_bytes(&record.name, &record.value);
+            if variables.len() == limit.clamp(1, MAX_PAGE_SIZE)
+                || (size > remaining_bytes && !variables.is_empty())
             {
-                more = true;
+                has_more = true;
                 break;
             }
-            left = left.saturating_sub(size);
-            variables.push(row.clone());
+            remaining_bytes = remaining_bytes.saturating_sub(size);
+            variables.push(record.clone());
         }
-        StateAnswer::Variables {
+        StateResponse::Variables {
             variables,
-            more,
+            has_more,
             revision: self.state.state_revision(owner),
         }
     }
 
     /// The revision that a write takes; instead of it what became of one that came before.
-    fn begin_write(&self, owner: &str, mark: &WriteMark) -> Result<u64, Instead> {
+    fn begin_write(&self, owner: &str, mark: &IdempotencyKey) -> Result<u64, EarlyResponse> {
         if !mark.id.is_empty() {
-            if let Some(revision) = self.state.state_write(owner, &mark.id) {
-                return Err(StateAnswer::Written { revision }.into());
+            if let Some(revision) = self.state.state_write_revision(owner, &mark.id) {
+                return Err(StateResponse::Written { revision }.into());
             }
-            if mark.repeated && !self.state.remembers_writes_since(owner, mark.seen_revision) {
+            if mark.is_retry && !self.state.remembers_writes_since(owner, mark.seen_revision) {
                 let message = format!(
                     "mark: so much was written since revision {} that nobody knows any more \
                      whether this write took effect when it was sent first; read what is there",
                     mark.seen_revision
                 );
-                return Err(refused(StateRefusal::Unknown, message));
+                return Err(rejection(StateRejection::OutcomeUnknown, message));
             }
         }
         Ok(self.state.state_revision(owner) + 1)
     }
 
     /// Shows what is there instead of what was expected.
-    fn hold(&self, owner: &str, conditions: &[Condition]) -> Result<(), Instead> {
-        let mut left = PAGE_BYTES;
-        let mut found = Vec::new();
-        for Condition { name, version } in conditions {
+    fn check_conditions(
+        &self,
+        owner: &str,
+        conditions: &[VersionCondition],
+    ) -> Result<(), EarlyResponse> {
+        let mut remaining_bytes = MAX_PAGE_BYTES;
+        let mut actual = Vec::new();
+        for VersionCondition { name, version } in conditions {
             let current = self.state.variable(owner, name);
             if current.map_or(0, |it| it.version) == *version {
                 continue;
             }
             let size = variable_bytes(name, current.map_or(&[], |it| &it.value));
-            if size > left && !found.is_empty() {
+            if size > remaining_bytes && !actual.is_empty() {
                 break;
             }
-            left = left.saturating_sub(size);
-            found.push((name.clone(), current.cloned()));
+            remaining_bytes = remaining_bytes.saturating_sub(size);
+            actual.push((name.clone(), current.cloned()));
         }
-        if found.is_empty() {
+        if actual.is_empty() {
             return Ok(());
         }
         let revision = self.state.state_revision(owner);
-        Err(StateAnswer::Conflict { found, revision }.into())
+        Err(StateResponse::Conflict { actual, revision }.into())
     }
 
     /// Whether the leases that the writes name are there, and the owner's quota has room.
-    fn possible(&self, owner: &Owner, writes: &[Write]) -> Result<(), Instead> {
-        let (mut more, mut less) = (0, 0);
-        let mut leased = BTreeMap::new();
+    fn validate_writes(
+        &self,
+        owner: &Owner,
+        writes: &[VariableWrite],
+    ) -> Result<(), EarlyResponse> {
+        let (mut added, mut removed_bytes) = (0, 0);
+        let mut added_per_lease = BTreeMap::new();
         for write in writes {
             let old = self.state.variable(owner, write.name());
-            if let Write::Set {
+            if let VariableWrite::Set {
                 name,
                 value,
                 lease_id,
             } = write
             {
                 if *lease_id != 0 {
-                    self.known_lease(owner, *lease_id)?;
+                    self.find_lease(owner, *lease_id)?;
                     let is_new = old.is_none_or(|it| it.lease_id != *lease_id);
-                    *leased.entry(*lease_id).or_insert(0) += usize::from(is_new);
+                    *added_per_lease.entry(*lease_id).or_insert(0) += usize::from(is_new);
                 }
-                more += variable_bytes(name, value);
+                added += variable_bytes(name, value);
             }
-            less += old.map_or(0, |it| variable_bytes(&it.name, &it.value));
+            removed_bytes += old.map_or(0, |it| variable_bytes(&it.name, &it.value));
         }
-        for (lease_id, more) in leased {
-            let held = self.state.variables_of_lease(owner, lease_id);
-            if more > 0 && held.take(MAX_LEASED).count() + more > MAX_LEASED {
+        for (lease_id, added) in added_per_lease {
+            let attached = self.state.variables_of_lease(owner, lease_id);
+            if added > 0
+                && attached.take(MAX_VARIABLES_PER_LEASE).count() + added > MAX_VARIABLES_PER_LEASE
+            {
                 let message = format!(
-                    "lease_id: lease {lease_id} would have more than {MAX_LEASED} variables: grant another one"
+                    "lease_id: lease {lease_id} would have more than {MAX_VARIABLES_PER_LEASE} variables: grant another one"
                 );
-                return Err(refused(StateRefusal::Exhausted, message));
+                return Err(rejection(StateRejection::QuotaExceeded, message));
             }
         }
-        self.within_quota(owner, "value", more, less)
+        self.check_state_quota(owner, "value", added, removed_bytes)
     }
 
     /// One revision is several operations, which never leave a log's entry in part: all of a
     /// step are in one.
-    fn write(&mut self, owner: &Owner, at: u64, writes: Vec<Write>, mut id: bytes::Bytes) {
+    fn apply_writes(
+        &mut self,
+        owner: &Owner,
+        revision: u64,
+        writes: Vec<VariableWrite>,
+        mut id: bytes::Bytes,
+    ) {
         let (mut set, mut expunged) = (Vec::new(), Vec::new());
         for write in writes {
             // The first one books the write under its name.
             let write_id = core::mem::take(&mut id);
             match write {
-                Write::Set {
+                VariableWrite::Set {
                     name,
                     value,
                     lease_id,
@@ -244,99 +286,107 @@ impl Machine {
                         principal: owner.to_string(),
                         name: name.to_string(),
                         value,
-                        version: at,
+                        version: revision,
                         lease_id,
                     };
-                    self.log(Kind::PutVariable(Box::new(log::PutVariable {
+                    self.log_operation(Kind::PutVariable(Box::new(log::PutVariable {
                         variable: Some(variable),
                         write_id,
                     })));
                     set.extend(self.state.variable(owner, &name).cloned());
                 }
-                Write::Expunge { name } => {
-                    let was = self.state.variable(owner, &name).is_some();
-                    self.log(Kind::RemoveVariable(log::RemoveVariable {
+                VariableWrite::Expunge { name } => {
+                    let existed = self.state.variable(owner, &name).is_some();
+                    self.log_operation(Kind::RemoveVariable(log::RemoveVariable {
                         principal: owner.to_string(),
                         name: name.to_string(),
-                        revision: at,
+                        revision,
                         write_id,
                     }));
-                    if was {
+                    if existed {
                         expunged.push(name);
                     }
                 }
             }
         }
-        self.tell(owner, at, &set, &expunged);
+        self.notify_watches(owner, revision, &set, &expunged);
     }
 
-    fn known_lease(&self, owner: &str, lease_id: u64) -> Result<log::Lease, Instead> {
+    fn find_lease(&self, owner: &str, lease_id: u64) -> Result<log::Lease, EarlyResponse> {
         let lease = self.state.lease(owner, lease_id);
         lease.map(|it| log::Lease::clone(it)).ok_or_else(|| {
             let message =
                 format!("lease_id: there is no lease {lease_id}, or no more: grant a new one");
-            refused(StateRefusal::NotFound, message)
+            rejection(StateRejection::NotFound, message)
         })
     }
 
-    fn within_quota(&self, owner: &str, field: &str, more: u64, less: u64) -> Result<(), Instead> {
-        let quota = self.config.state_quota.of(owner);
+    fn check_state_quota(
+        &self,
+        owner: &str,
+        field: &str,
+        added_bytes: u64,
+        removed_bytes: u64,
+    ) -> Result<(), EarlyResponse> {
+        let quota = self.config.state_quota.limit_for(owner);
         let used = self.state.state_bytes(owner);
-        let would = used.saturating_sub(less).saturating_add(more);
+        let projected_bytes = used
+            .saturating_sub(removed_bytes)
+            .saturating_add(added_bytes);
         // One that is over a quota which was lowered may become smaller.
-        if would <= quota || more <= less {
+        if projected_bytes <= quota || added_bytes <= removed_bytes {
             return Ok(());
         }
         let message = format!(
-            "{field}: {would} bytes with this, and the quota of principal '{owner}' is {quota} \
+            "{field}: {projected_bytes} bytes with this, and the quota of principal '{owner}' is {quota} \
              bytes (--state_quota): expunge something"
         );
-        Err(refused(StateRefusal::Exhausted, message))
+        Err(rejection(StateRejection::QuotaExceeded, message))
     }
 
     // ------------------------------------------------------------ leases
 
     /// At birth: every lease has its whole time again.
     pub(crate) fn recover_leases(&mut self) {
-        let rows: Vec<_> = self.state.leases().cloned().collect();
-        for lease in rows {
+        let leases: Vec<_> = self.state.leases().cloned().collect();
+        for lease in leases {
             self.leases.renew(&lease, self.now);
         }
     }
 
     /// Ends the leases that were not renewed in time.
     pub(crate) fn expire_leases(&mut self) {
-        let mut ended = 0;
-        while ended < EXPIRED_AT_ONCE {
-            let Some((owner, lease_id)) = self.leases.pop_due(self.now) else {
+        let mut cost = 0;
+        while cost < EXPIRY_BUDGET_PER_STEP {
+            let Some((owner, lease_id)) = self.leases.pop_expired(self.now) else {
                 return;
             };
-            ended += 10 + self.state.variables_of_lease(&owner, lease_id).count();
+            cost += 10 + self.state.variables_of_lease(&owner, lease_id).count();
             self.remove_lease(&owner, lease_id, bytes::Bytes::new());
         }
     }
 
     fn remove_lease(&mut self, owner: &Owner, lease_id: u64, write_id: bytes::Bytes) {
-        self.leases.forget(owner, lease_id);
+        self.leases.remove(owner, lease_id);
         let revision = self.state.state_revision(owner) + 1;
         let names: Vec<_> = self
             .state
             .variables_of_lease(owner, lease_id)
             .cloned()
             .collect();
-        self.log(Kind::RemoveLease(log::RemoveLease {
+        self.log_operation(Kind::RemoveLease(log::RemoveLease {
             principal: owner.to_string(),
             lease_id,
             revision,
             write_id,
         }));
-        self.tell(owner, revision, &[], &names);
+        self.notify_watches(owner, revision, &[], &names);
     }
 
     // ------------------------------------------------------------ watches
 
     /// Begins a watch: everything under the prefix, then every change.
-    pub(crate) fn state_watch(
+    pub(crate) fn open_watch(
         &mut self,
         connection: ConnectionId,
         principal: Option<&Principal>,
@@ -345,7 +395,7 @@ impl Machine {
         let owner = owner_of(principal);
         if let Err(reason) = self.watches.insert(connection, &owner, prefix.clone()) {
             let to = Destination::Watch(connection);
-            self.close(to, Status::TooManyRequests, reason);
+            self.close_connection(to, ResponseStatus::TooManyRequests, reason);
             return;
         }
         let variables = self
@@ -357,26 +407,26 @@ impl Machine {
             variables,
             revision: self.state.state_revision(&owner),
         };
-        self.out.send.push(Outgoing {
+        self.output.messages.push(OutboxMessage {
             to: Destination::Watch(connection),
-            message: Message::StateEvent(snapshot),
-            needs: Needs::Leadership,
+            message: MessageBody::StateEvent(snapshot),
+            condition: SendCondition::LeadershipConfirmed,
         });
     }
 
-    pub(crate) fn state_watch_closed(&mut self, connection: ConnectionId) {
+    pub(crate) fn close_watch(&mut self, connection: ConnectionId) {
         self.watches.remove(connection);
     }
 
     /// Each watch is told what it watches of a change, in one event.
-    fn tell(
+    fn notify_watches(
         &mut self,
         owner: &Owner,
         revision: u64,
         set: &[Arc<log::Variable>],
         expunged: &[Arc<str>],
     ) {
-        for (connection, prefix) in self.watches.of(owner) {
+        for (connection, prefix) in self.watches.for_owner(owner) {
             let set: Vec<_> = set
                 .iter()
                 .filter(|it| it.name.starts_with(prefix))
@@ -390,20 +440,20 @@ impl Machine {
             if set.is_empty() && expunged.is_empty() {
                 continue;
             }
-            self.out.send.push(Outgoing {
+            self.output.messages.push(OutboxMessage {
                 to: Destination::Watch(connection),
-                message: Message::StateEvent(StateEvent::Change {
+                message: MessageBody::StateEvent(StateEvent::Change {
                     set,
                     expunged,
                     revision,
                 }),
-                needs: Needs::Committed,
+                condition: SendCondition::Committed,
             });
         }
     }
 
     /// Leases that are known and those that have a deadline are the same.
-    pub(crate) fn check_leases(&self) {
+    pub(crate) fn check_lease_invariants(&self) {
         let known = self.state.leases();
         let known = known.map(|it| (Owner::from(it.principal.as_str()), it.lease_id));
         self.leases.check_invariants(known);

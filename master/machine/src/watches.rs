@@ -8,9 +8,9 @@ use tepui_state::Owner;
 use crate::input::ConnectionId;
 
 /// Watches of one principal. Each may hold back a snapshot and some MiB of changes.
-const MAX_PER_OWNER: usize = 256;
+const MAX_WATCHES_PER_OWNER: usize = 256;
 /// Watches of all principals.
-const MAX: usize = 10_000;
+const MAX_WATCHES: usize = 10_000;
 
 /// Open watches by owner; no inner table is kept empty.
 #[derive(Debug, Default)]
@@ -27,11 +27,11 @@ impl Watches {
         owner: &Owner,
         prefix: Arc<str>,
     ) -> Result<(), &'static str> {
-        if self.owners.len() >= MAX {
+        if self.owners.len() >= MAX_WATCHES {
             return Err("too many watches are open at this master");
         }
-        let of_owner = self.by_owner.get(owner).map_or(0, BTreeMap::len);
-        if of_owner >= MAX_PER_OWNER {
+        let owner_count = self.by_owner.get(owner).map_or(0, BTreeMap::len);
+        if owner_count >= MAX_WATCHES_PER_OWNER {
             return Err("too many watches of this principal are open: at most 256");
         }
         // A connection is used for one watch; of two, the later one counts.
@@ -55,7 +55,7 @@ impl Watches {
     }
 
     /// The owner's watches with their prefixes.
-    pub(crate) fn of(&self, owner: &str) -> impl Iterator<Item = (ConnectionId, &str)> {
+    pub(crate) fn for_owner(&self, owner: &str) -> impl Iterator<Item = (ConnectionId, &str)> {
         let table = self.by_owner.get(owner).into_iter().flatten();
         table.map(|(connection, prefix)| (*connection, &**prefix))
     }

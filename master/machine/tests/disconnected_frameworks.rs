@@ -2,61 +2,77 @@
 
 mod support;
 
-use support::{World, command};
-use tepui_master_machine::output::Output;
+use support::{MasterHarness, command};
+use tepui_master_machine::output::MasterOutput;
 
 /// As many without tasks stay.
-const KEPT: usize = 1000;
+const MAX_DISCONNECTED: usize = 1000;
 
-fn step(world: &mut World, text: &str) -> Output {
-    let input = command::input(world, text).expect("a command");
-    world.step(input)
+fn step(harness: &mut MasterHarness, line: &str) -> MasterOutput {
+    let input = command::parse_input(harness, line).expect("a command");
+    harness.step(input)
 }
 
-fn come_and_go(world: &mut World, name: &str) {
-    let _ = step(world, &format!("subscribe {name} failover=1000000000"));
-    let _ = step(world, &format!("disconnect {name}"));
+fn subscribe_and_disconnect(harness: &mut MasterHarness, name: &str) {
+    let _ = step(harness, &format!("subscribe {name} failover=1000000000"));
+    let _ = step(harness, &format!("disconnect {name}"));
 }
 
-fn live(world: &World) -> Vec<&str> {
-    let all = world.replica.frameworks();
+fn live_frameworks(harness: &MasterHarness) -> Vec<&str> {
+    let all = harness.replica.frameworks();
     all.map(|(id, _)| id.as_str()).collect()
 }
 
 #[test]
-fn of_too_many_without_tasks_who_left_first_is_removed() {
-    let mut world = World::new();
-    let _ = world.birth();
-    let _ = step(&mut world, "agent a1");
-    let _ = step(&mut world, "subscribe worker failover=1000000000");
-    world.advance(std::time::Duration::from_secs(2));
+fn oldest_disconnected_framework_without_tasks_is_evicted() {
+    let mut harness = MasterHarness::new();
+    let _ = harness.start_term();
+    let _ = step(&mut harness, "agent a1");
+    let _ = step(&mut harness, "subscribe worker failover=1000000000");
+    harness.advance(std::time::Duration::from_secs(2));
     let _ = step(
-        &mut world,
+        &mut harness,
         "accept worker @m1-S0 | launch t1 cpus:1;mem:32 agent=m1-S0",
     );
-    let _ = step(&mut world, "disconnect worker");
-    for at in 1..=KEPT {
-        world.advance(std::time::Duration::from_millis(1));
-        come_and_go(&mut world, &format!("c{at}"));
+    let _ = step(&mut harness, "disconnect worker");
+    for index in 1..=MAX_DISCONNECTED {
+        harness.advance(std::time::Duration::from_millis(1));
+        subscribe_and_disconnect(&mut harness, &format!("c{index}"));
     }
-    assert_eq!(live(&world).len(), 1 + KEPT, "the first has a task");
+    assert_eq!(
+        live_frameworks(&harness).len(),
+        1 + MAX_DISCONNECTED,
+        "the first has a task"
+    );
 
     // The oldest comes back for a moment, so that the next one is.
-    let _ = step(&mut world, "subscribe again id=m1-0001 failover=1000000000");
-    come_and_go(&mut world, "one-more");
-    let _ = step(&mut world, "disconnect again");
-    assert_eq!(live(&world).len(), 1 + KEPT);
-    assert_eq!(live(&world)[..3], ["m1-0000", "m1-0001", "m1-0003"]);
+    let _ = step(
+        &mut harness,
+        "subscribe again id=m1-0001 failover=1000000000",
+    );
+    subscribe_and_disconnect(&mut harness, "one-more");
+    let _ = step(&mut harness, "disconnect again");
+    assert_eq!(live_frameworks(&harness).len(), 1 + MAX_DISCONNECTED);
+    assert_eq!(
+        live_frameworks(&harness)[..3],
+        ["m1-0000", "m1-0001", "m1-0003"]
+    );
 
     // The next leader goes on with the same order, and counts nobody who was connected.
-    let _ = step(&mut world, "subscribe stays failover=1000000000");
-    let _ = world.birth();
-    come_and_go(&mut world, "after");
-    assert_eq!(live(&world)[..3], ["m1-0000", "m1-0001", "m1-0004"]);
-    assert_eq!(live(&world).len(), 2 + KEPT);
+    let _ = step(&mut harness, "subscribe stays failover=1000000000");
+    let _ = harness.start_term();
+    subscribe_and_disconnect(&mut harness, "after");
+    assert_eq!(
+        live_frameworks(&harness)[..3],
+        ["m1-0000", "m1-0001", "m1-0004"]
+    );
+    assert_eq!(live_frameworks(&harness).len(), 2 + MAX_DISCONNECTED);
 
     // Nor does it wait for years for those that never came to it.
-    world.advance(std::time::Duration::from_secs(30 * 60));
-    assert_eq!(live(&world).len(), 1 + KEPT);
-    assert_eq!(live(&world)[..3], ["m1-0000", "m1-0001", "m1-0005"]);
+    harness.advance(std::time::Duration::from_secs(30 * 60));
+    assert_eq!(live_frameworks(&harness).len(), 1 + MAX_DISCONNECTED);
+    assert_eq!(
+        live_frameworks(&harness)[..3],
+        ["m1-0000", "m1-0001", "m1-0005"]
+    );
 }

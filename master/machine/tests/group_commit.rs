@@ -3,97 +3,101 @@
 mod support;
 
 use std::time::Duration;
-use support::{World, command};
-use tepui_master_machine::input::Input;
-use tepui_master_machine::group_commit::{Birth, Limits, Reign};
+use support::{MasterHarness, command};
+use tepui_master_machine::group_commit::{LeaderTerm, LeaderTermLimits, TermStart};
+use tepui_master_machine::input::MasterInput;
 use tepui_state::{ClusterState, decode_entry};
 
 /// A leadership whose birth is committed.
-fn begin(world: &World) -> Reign {
-    let birth = Birth {
+fn begin_term(harness: &MasterHarness) -> LeaderTerm {
+    let start = TermStart {
         term: 1,
         state: ClusterState::new(),
         master_id: "m1".to_owned(),
         seed: 7,
     };
-    let (now, wall, config) = (world.now, world.wall(), world.config.clone());
-    let mut reign = Reign::begin(birth, now, wall, config, Limits::default());
-    commit(&mut reign, world);
-    reign
+    let (now, wall, config) = (harness.now, harness.wall(), harness.config.clone());
+    let mut leader = LeaderTerm::begin(start, now, wall, config, LeaderTermLimits::default());
+    commit(&mut leader, harness);
+    leader
 }
 
 /// Ends a drain, and has its entry committed: how many operations it has.
-fn commit(reign: &mut Reign, world: &World) -> usize {
-    let proposal = reign.flush(world.now).propose.expect("an entry");
-    let _ = reign.committed(proposal.sequence);
+fn commit(leader: &mut LeaderTerm, harness: &MasterHarness) -> usize {
+    let proposal = leader.flush(harness.now).proposal.expect("an entry");
+    let _ = leader.on_committed(proposal.sequence);
     decode_entry(&proposal.entry)
         .expect("an entry")
         .operations
         .len()
 }
 
-fn step(reign: &mut Reign, world: &mut World, text: &str) {
-    let input = command::input(world, text).expect("a command");
-    reign.step(world.now, world.wall(), input);
+fn step(leader: &mut LeaderTerm, harness: &mut MasterHarness, line: &str) {
+    let input = command::parse_input(harness, line).expect("a command");
+    leader.step(harness.now, harness.wall(), input);
 }
 
-fn subscribe(reign: &mut Reign, world: &mut World, connection: &str) {
-    step(reign, world, &format!("subscribe {connection} failover=60"));
+fn subscribe(leader: &mut LeaderTerm, harness: &mut MasterHarness, connection: &str) {
+    step(
+        leader,
+        harness,
+        &format!("subscribe {connection} failover=60"),
+    );
 }
 
 /// A framework has a task.
-fn launch(reign: &mut Reign, world: &mut World) {
-    subscribe(reign, world, "c1");
-    step(reign, world, "agent a1 term=1");
-    world.now = world.now + Duration::from_millis(2);
-    reign.step(world.now, world.wall(), Input::Tick);
-    step(reign, world, "accept c1 m1-O0 | launch t1 cpus:1;mem:32");
-    commit(reign, world);
+fn launch(leader: &mut LeaderTerm, harness: &mut MasterHarness) {
+    subscribe(leader, harness, "c1");
+    step(leader, harness, "agent a1 term=1");
+    harness.now = harness.now + Duration::from_millis(2);
+    leader.step(harness.now, harness.wall(), MasterInput::Tick);
+    step(leader, harness, "accept c1 m1-O0 | launch t1 cpus:1;mem:32");
+    commit(leader, harness);
 }
 
 #[test]
-fn what_comes_while_an_entry_is_on_its_way_shares_the_next() {
-    let mut world = World::new();
-    let mut reign = begin(&world);
-    subscribe(&mut reign, &mut world, "c1");
-    assert!(!reign.has_time(world.now), "somebody waits");
-    let first = reign.flush(world.now).propose.expect("an entry");
+fn steps_during_an_in_flight_entry_share_the_next_entry() {
+    let mut harness = MasterHarness::new();
+    let mut leader = begin_term(&harness);
+    subscribe(&mut leader, &mut harness, "c1");
+    assert!(!leader.can_delay_flush(harness.now), "somebody waits");
+    let first = leader.flush(harness.now).proposal.expect("an entry");
     for connection in ["c2", "c3"] {
-        subscribe(&mut reign, &mut world, connection);
+        subscribe(&mut leader, &mut harness, connection);
         assert!(
-            reign.has_time(world.now),
+            leader.can_delay_flush(harness.now),
             "{connection} waits for the disk anyway"
         );
     }
-    let _ = reign.committed(first.sequence);
-    assert!(!reign.has_time(world.now));
-    let alone = decode_entry(&first.entry)
+    let _ = leader.on_committed(first.sequence);
+    assert!(!leader.can_delay_flush(harness.now));
+    let operations_per_subscribe = decode_entry(&first.entry)
         .expect("an entry")
         .operations
         .len();
-    assert_eq!(commit(&mut reign, &world), 2 * alone);
+    assert_eq!(commit(&mut leader, &harness), 2 * operations_per_subscribe);
 }
 
 #[test]
-fn nobody_waits_long_for_an_entry_that_hangs() {
-    let mut world = World::new();
-    let mut reign = begin(&world);
-    subscribe(&mut reign, &mut world, "c1");
-    let _hangs = reign.flush(world.now);
-    subscribe(&mut reign, &mut world, "c2");
-    let since = world.now;
-    world.now = reign.next_deadline().expect("the entry's");
-    assert!(world.now <= since + Limits::default().company);
-    world.now = since + Limits::default().company;
-    assert!(!reign.has_time(world.now));
+fn stalled_entry_delays_a_flush_by_at_most_the_group_commit_delay() {
+    let mut harness = MasterHarness::new();
+    let mut leader = begin_term(&harness);
+    subscribe(&mut leader, &mut harness, "c1");
+    let _stalled = leader.flush(harness.now);
+    subscribe(&mut leader, &mut harness, "c2");
+    let started_at = harness.now;
+    harness.now = leader.next_deadline().expect("the entry's");
+    assert!(harness.now <= started_at + LeaderTermLimits::default().group_commit_delay);
+    harness.now = started_at + LeaderTermLimits::default().group_commit_delay;
+    assert!(!leader.can_delay_flush(harness.now));
 }
 
 #[test]
-fn an_acknowledgement_has_time_when_nothing_follows_soon() {
-    let mut world = World::new();
-    let mut reign = begin(&world);
-    launch(&mut reign, &mut world);
-    for (uuid, state, has_time) in [
+fn acknowledgement_is_delayed_if_no_update_follows_soon() {
+    let mut harness = MasterHarness::new();
+    let mut leader = begin_term(&harness);
+    launch(&mut leader, &mut harness);
+    for (uuid, state, can_delay) in [
         // The agent says TASK_RUNNING when it has this.
         (1, "TASK_STARTING", false),
         (2, "TASK_RUNNING", true),
@@ -101,49 +105,53 @@ fn an_acknowledgement_has_time_when_nothing_follows_soon() {
         (4, "TASK_KILLED", true),
     ] {
         let update = format!("update a1 m1-0000/t1 {state} uuid={uuid}");
-        step(&mut reign, &mut world, &update);
-        assert!(!reign.has_time(world.now), "{state}");
-        commit(&mut reign, &world);
+        step(&mut leader, &mut harness, &update);
+        assert!(!leader.can_delay_flush(harness.now), "{state}");
+        commit(&mut leader, &harness);
         let acknowledgement = format!("acknowledge c1 t1 agent=m1-S0 uuid={uuid}");
-        step(&mut reign, &mut world, &acknowledgement);
-        assert_eq!(reign.has_time(world.now), has_time, "{state}");
-        commit(&mut reign, &world);
+        step(&mut leader, &mut harness, &acknowledgement);
+        assert_eq!(leader.can_delay_flush(harness.now), can_delay, "{state}");
+        commit(&mut leader, &harness);
     }
 }
 
 #[test]
-fn an_acknowledgement_that_the_next_update_follows_has_none() {
-    let mut world = World::new();
-    let mut reign = begin(&world);
-    launch(&mut reign, &mut world);
-    for text in [
+fn acknowledgement_that_releases_a_buffered_update_is_not_delayed() {
+    let mut harness = MasterHarness::new();
+    let mut leader = begin_term(&harness);
+    launch(&mut leader, &mut harness);
+    for line in [
         "update a1 m1-0000/t1 TASK_RUNNING uuid=1",
         "update a1 m1-0000/t1 TASK_FINISHED uuid=2 after=1",
     ] {
-        step(&mut reign, &mut world, text);
+        step(&mut leader, &mut harness, line);
     }
-    commit(&mut reign, &world);
+    commit(&mut leader, &harness);
     step(
-        &mut reign,
-        &mut world,
+        &mut leader,
+        &mut harness,
         "acknowledge c1 t1 agent=m1-S0 uuid=1",
     );
-    assert!(!reign.has_time(world.now));
-    assert_eq!(commit(&mut reign, &world), 2);
+    assert!(!leader.can_delay_flush(harness.now));
+    assert_eq!(commit(&mut leader, &harness), 2);
 }
 
 #[test]
-fn a_framework_that_is_behind_waits_for_no_state_of_its_tasks() {
-    let mut world = World::new();
-    let mut reign = begin(&world);
-    launch(&mut reign, &mut world);
-    let mut update = |world: &mut World, text: &str| {
-        step(&mut reign, world, &format!("update a1 m1-0000/t1 {text}"));
-        let has_time = reign.has_time(world.now);
-        commit(&mut reign, world);
-        has_time
+fn status_updates_of_a_lagging_framework_are_delayed() {
+    let mut harness = MasterHarness::new();
+    let mut leader = begin_term(&harness);
+    launch(&mut leader, &mut harness);
+    let mut update = |harness: &mut MasterHarness, line: &str| {
+        step(
+            &mut leader,
+            harness,
+            &format!("update a1 m1-0000/t1 {line}"),
+        );
+        let can_delay = leader.can_delay_flush(harness.now);
+        commit(&mut leader, harness);
+        can_delay
     };
-    assert!(!update(&mut world, "TASK_STARTING uuid=1"));
-    world.now = world.now + Duration::from_millis(20);
-    assert!(update(&mut world, "TASK_RUNNING uuid=2"));
+    assert!(!update(&mut harness, "TASK_STARTING uuid=1"));
+    harness.now = harness.now + Duration::from_millis(20);
+    assert!(update(&mut harness, "TASK_RUNNING uuid=2"));
 }

@@ -5,31 +5,31 @@ mod support;
 
 use std::time::Duration;
 
-use support::{World, command};
-use tepui_master_machine::input::{ConnectionId, Input};
-use tepui_master_machine::output::{Destination, Message, Output};
+use support::{MasterHarness, command};
+use tepui_master_machine::input::{ConnectionId, MasterInput};
+use tepui_master_machine::output::{Destination, MasterOutput, MessageBody};
 use tepui_model::event::Event;
 
 const AGENTS: usize = 50;
-const HOARDERS: usize = 1000;
-const INTERVAL: Duration = Duration::from_secs(1);
+const IDLE_FRAMEWORKS: usize = 1000;
+const ALLOCATION_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Steps without the checks of [`World::step`], which look at everything each time.
-fn step(world: &mut World, text: &str) -> Output {
-    let input = command::input(world, text).expect("a command");
-    step_input(world, input)
+fn step(harness: &mut MasterHarness, line: &str) -> MasterOutput {
+    let input = command::parse_input(harness, line).expect("a command");
+    step_input(harness, input)
 }
 
-fn step_input(world: &mut World, input: Input) -> Output {
-    let (now, wall) = (world.now, world.wall());
-    world.machine().step(now, wall, input)
+fn step_input(harness: &mut MasterHarness, input: MasterInput) -> MasterOutput {
+    let (now, wall) = (harness.now, harness.wall());
+    harness.machine().step(now, wall, input)
 }
 
 /// Whether some of that are offers to this connection.
-fn has_offers(output: &Output, connection: ConnectionId) -> bool {
-    output.send.iter().any(|it| {
-        let is_offers = |message: &Message| match message {
-            Message::Event { event, .. } => matches!(&**event, Event::Offers(_)),
+fn has_offers(output: &MasterOutput, connection: ConnectionId) -> bool {
+    output.messages.iter().any(|it| {
+        let is_offers = |message: &MessageBody| match message {
+            MessageBody::Event { event, .. } => matches!(&**event, Event::Offers(_)),
             _ => false,
         };
         matches!(it.to, Destination::Scheduler(to) if to == connection) && is_offers(&it.message)
@@ -37,105 +37,105 @@ fn has_offers(output: &Output, connection: ConnectionId) -> bool {
 }
 
 /// Lets time pass until the connection gets an offer: how long that took.
-fn until_offered(world: &mut World, name: &str, at_most: Duration) -> Option<Duration> {
-    let (connection, start) = (world.connection(name), world.now);
-    while let Some(next) = world.machine().next_deadline() {
-        if next > start + at_most {
+fn wait_for_offer(harness: &mut MasterHarness, name: &str, timeout: Duration) -> Option<Duration> {
+    let (connection, start) = (harness.connection(name), harness.now);
+    while let Some(next) = harness.machine().next_deadline() {
+        if next > start + timeout {
             break;
         }
-        world.now = world.now.max(next);
-        let output = step_input(world, Input::Tick);
+        harness.now = harness.now.max(next);
+        let output = step_input(harness, MasterInput::Tick);
         if has_offers(&output, connection) {
-            return Some(world.now.saturating_since(start));
+            return Some(harness.now.saturating_since(start));
         }
     }
-    world.now = start + at_most;
+    harness.now = start + timeout;
     None
 }
 
-fn cluster(hoarders: usize) -> World {
-    let mut world = World::new();
+fn cluster(idle_frameworks: usize) -> MasterHarness {
+    let mut harness = MasterHarness::new();
     // Agents need not answer pings for as long as this takes.
-    world.config.max_agent_ping_timeouts = 1000;
-    let _ = world.birth();
-    for at in 0..AGENTS {
+    harness.config.max_agent_ping_timeouts = 1000;
+    let _ = harness.start_term();
+    for index in 0..AGENTS {
         let _ = step(
-            &mut world,
+            &mut harness,
             &format!(
-                "agent a{at} host=h{at} addr=127.0.0.1:{} boot=b{at}",
-                6000 + at
+                "agent a{index} host=h{index} addr=127.0.0.1:{} boot=b{index}",
+                6000 + index
             ),
         );
     }
-    for at in 0..hoarders {
+    for index in 0..idle_frameworks {
         let _ = step(
-            &mut world,
-            &format!("subscribe c{at} name=hoarder failover=60"),
+            &mut harness,
+            &format!("subscribe c{index} name=hoarder failover=60"),
         );
     }
-    world
+    harness
 }
 
 #[test]
-fn a_newcomer_waits_for_an_interval_however_long_a_cycle_takes() {
-    let mut world = World::new();
+fn new_framework_waits_one_interval_even_during_a_long_cycle() {
+    let mut harness = MasterHarness::new();
     // An agent at a time.
-    world.config.allocation_budget = 1;
-    let _ = world.birth();
-    let _ = step(&mut world, "subscribe c0 name=first failover=60");
-    let _ = until_offered(&mut world, "c0", INTERVAL);
-    for at in 0..AGENTS {
+    harness.config.allocation_budget = 1;
+    let _ = harness.start_term();
+    let _ = step(&mut harness, "subscribe c0 name=first failover=60");
+    let _ = wait_for_offer(&mut harness, "c0", ALLOCATION_INTERVAL);
+    for index in 0..AGENTS {
         let agent = format!(
-            "agent a{at} host=h{at} addr=127.0.0.1:{} boot=b{at}",
-            6000 + at
+            "agent a{index} host=h{index} addr=127.0.0.1:{} boot=b{index}",
+            6000 + index
         );
-        let _ = step(&mut world, &agent);
+        let _ = step(&mut harness, &agent);
     }
-    let _ = step(&mut world, "subscribe c1 name=second failover=60");
-    let (first, second) = (world.connection("c0"), world.connection("c1"));
-    let (mut to_first, start) = (0, world.now);
+    let _ = step(&mut harness, "subscribe c1 name=second failover=60");
+    let (first, second) = (harness.connection("c0"), harness.connection("c1"));
+    let (mut offers_to_first, start) = (0, harness.now);
     loop {
-        world.now = world.now + INTERVAL / 10;
-        let output = step_input(&mut world, Input::Tick);
-        to_first += u32::from(has_offers(&output, first));
+        harness.now = harness.now + ALLOCATION_INTERVAL / 10;
+        let output = step_input(&mut harness, MasterInput::Tick);
+        offers_to_first += u32::from(has_offers(&output, first));
         if has_offers(&output, second) {
             break;
         }
         assert!(
-            to_first < AGENTS as u32,
+            offers_to_first < AGENTS as u32,
             "it has waited for the end of the cycle"
         );
     }
-    let waited = world.now.saturating_since(start);
+    let waited = harness.now.saturating_since(start);
     assert!(
-        to_first > 5 && waited <= INTERVAL * 5 / 4,
-        "{to_first} agents, {waited:?}"
+        offers_to_first > 5 && waited <= ALLOCATION_INTERVAL * 5 / 4,
+        "{offers_to_first} agents, {waited:?}"
     );
 }
 
 #[test]
-fn who_comes_late_is_offered_something_within_two_intervals() {
-    let mut world = cluster(HOARDERS);
-    assert!(until_offered(&mut world, "nobody", Duration::from_secs(20)).is_none());
-    let _ = step(&mut world, "subscribe worker name=worker failover=60");
-    let took = until_offered(&mut world, "worker", 2 * INTERVAL);
-    assert!(took.is_some(), "not within two intervals");
-    world.machine().check_invariants();
+fn late_subscriber_gets_an_offer_within_two_intervals() {
+    let mut harness = cluster(IDLE_FRAMEWORKS);
+    assert!(wait_for_offer(&mut harness, "nobody", Duration::from_secs(20)).is_none());
+    let _ = step(&mut harness, "subscribe worker name=worker failover=60");
+    let elapsed = wait_for_offer(&mut harness, "worker", 2 * ALLOCATION_INTERVAL);
+    assert!(elapsed.is_some(), "not within two intervals");
+    harness.machine().check_invariants();
 }
 
 #[test]
-fn who_comes_with_them_is_offered_something_within_two_intervals() {
-    let mut world = cluster(HOARDERS);
-    let _ = step(&mut world, "subscribe worker name=worker failover=60");
-    let took = until_offered(&mut world, "worker", 2 * INTERVAL);
-    assert!(took.is_some(), "not within two intervals");
-    world.machine().check_invariants();
+fn simultaneous_subscriber_gets_an_offer_within_two_intervals() {
+    let mut harness = cluster(IDLE_FRAMEWORKS);
+    let _ = step(&mut harness, "subscribe worker name=worker failover=60");
+    let elapsed = wait_for_offer(&mut harness, "worker", 2 * ALLOCATION_INTERVAL);
+    assert!(elapsed.is_some(), "not within two intervals");
+    harness.machine().check_invariants();
 }
 
 #[test]
-fn who_is_alone_may_hold_offers_for_ever() {
-    let mut world = cluster(1);
-    assert!(until_offered(&mut world, "c0", INTERVAL).is_some());
+fn sole_framework_keeps_its_offers() {
+    let mut harness = cluster(1);
+    assert!(wait_for_offer(&mut harness, "c0", ALLOCATION_INTERVAL).is_some());
     // Every offer was made at once, and none is made again.
-    assert!(until_offered(&mut world, "c0", Duration::from_secs(120)).is_none());
+    assert!(wait_for_offer(&mut harness, "c0", Duration::from_secs(120)).is_none());
 }

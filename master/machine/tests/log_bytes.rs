@@ -6,10 +6,11 @@
 
 use prost::Message as _;
 use tepui_master_machine::input::{
-    ConnectionId, Input, SchedulerCall, Slice, StreamRef, SubscribeInput, Transport,
+    AcceptBatch, ConnectionId, MasterInput, SchedulerCall, SchedulerTransport, StreamRef,
+    SubscribeInput,
 };
-use tepui_master_machine::output::{Output, ViewChange};
-use tepui_master_machine::{Config, Machine};
+use tepui_master_machine::output::{MasterOutput, ViewChange};
+use tepui_master_machine::{Machine, MachineConfig};
 use tepui_model::call::Call;
 use tepui_model::link::agent_message::Kind;
 use tepui_model::resources::Resources;
@@ -20,33 +21,33 @@ use tepui_state::ClusterState;
 const FRAMEWORK: ConnectionId = ConnectionId(1);
 const HOUR: u64 = 3600;
 
-struct World {
+struct TestMaster {
     machine: Machine,
     now: Instant,
     /// The newest offer: its id and agent.
-    offer: Option<(String, String)>,
+    last_offer: Option<(String, String)>,
 }
 
-impl World {
-    fn step(&mut self, input: Input) -> Output {
+impl TestMaster {
+    fn step(&mut self, input: MasterInput) -> MasterOutput {
         let output = self.machine.step(self.now, WallTime(1.0), input);
-        for change in &output.view {
+        for change in &output.view_changes {
             if let ViewChange::OfferAdded(offer) = change {
-                self.offer = Some((offer.id.to_string(), offer.agent_id.to_string()));
+                self.last_offer = Some((offer.id.to_string(), offer.agent_id.to_string()));
             }
         }
         output
     }
 
-    fn agent(&mut self, index: u64, kind: Kind) -> Output {
-        self.step(Input::AgentMessage {
+    fn send_from_agent(&mut self, index: u64, kind: Kind) -> MasterOutput {
+        self.step(MasterInput::AgentMessage {
             connection: ConnectionId(10 + index),
             principal: None,
             message: Box::new(link::AgentMessage { kind: Some(kind) }),
         })
     }
 
-    fn register(&mut self, index: u64) -> Output {
+    fn register(&mut self, index: u64) -> MasterOutput {
         let total = Resources::parse("cpus:24;mem:65536;disk:65536;ports:[31000-32000]", "*");
         let total = total.unwrap().to_wire();
         let info = wire::AgentInfo {
@@ -64,34 +65,34 @@ impl World {
             total,
             ..Default::default()
         };
-        self.agent(index, Kind::Register(Box::new(register)))
+        self.send_from_agent(index, Kind::Register(Box::new(register)))
     }
 
-    fn call(&mut self, call: wire::scheduler::Call) -> Output {
+    fn send_call(&mut self, call: wire::scheduler::Call) -> MasterOutput {
         let (framework_id, call) = Call::from_wire(call, None).unwrap();
         let input = match call {
-            Call::Subscribe(subscribe) => Input::Subscribe(SubscribeInput {
+            Call::Subscribe(subscribe) => MasterInput::Subscribe(SubscribeInput {
                 connection: FRAMEWORK,
                 stream_id: "stream".into(),
-                transport: Transport::Grpc,
+                transport: SchedulerTransport::Grpc,
                 principal: None,
                 subscribe,
             }),
-            call => Input::SchedulerCall(SchedulerCall {
+            call => MasterInput::SchedulerCall(SchedulerCall {
                 reply: None,
                 framework_id: framework_id.unwrap(),
                 stream: StreamRef::Connection(FRAMEWORK),
                 principal: None,
                 call,
-                slice: Slice::default(),
+                batch: AcceptBatch::default(),
             }),
         };
         self.step(input)
     }
 }
 
-fn bytes(output: &Output) -> usize {
-    let operations = output.log.clone();
+fn entry_size(output: &MasterOutput) -> usize {
+    let operations = output.operations.clone();
     let entry = log::Entry {
         operations,
         ..Default::default()
@@ -102,7 +103,7 @@ fn bytes(output: &Output) -> usize {
     }
 }
 
-fn call(kind: wire::scheduler::call::Type) -> wire::scheduler::Call {
+fn new_call(kind: wire::scheduler::call::Type) -> wire::scheduler::Call {
     wire::scheduler::Call {
         framework_id: Some(wire::FrameworkId {
             value: "m-0000".into(),
@@ -116,24 +117,24 @@ fn call(kind: wire::scheduler::call::Type) -> wire::scheduler::Call {
 fn measure(agents: u64) -> [usize; 5] {
     use wire::scheduler::call;
     let now = Instant(1_000_000_000);
-    let (machine, _) = Machine::birth(
+    let (machine, _) = Machine::recover(
         ClusterState::new(),
         1,
         now,
         WallTime(1.0),
         7,
         "m",
-        Config::default(),
+        MachineConfig::default(),
     );
-    let mut world = World {
+    let mut master = TestMaster {
         machine,
         now,
-        offer: None,
+        last_offer: None,
     };
     for index in 0..agents {
-        drop(world.register(index));
+        drop(master.register(index));
     }
-    let registration = bytes(&world.register(agents));
+    let registration = entry_size(&master.register(agents));
 
     let subscribe = call::Subscribe {
         framework_info: wire::FrameworkInfo {
@@ -143,17 +144,17 @@ fn measure(agents: u64) -> [usize; 5] {
         },
         ..Default::default()
     };
-    drop(world.call(wire::scheduler::Call {
+    drop(master.send_call(wire::scheduler::Call {
         framework_id: None,
         subscribe: Some(subscribe),
-        ..self::call(call::Type::Subscribe)
+        ..self::new_call(call::Type::Subscribe)
     }));
     // Allocations go by slices.
-    while world.offer.is_none() {
-        world.now = world.machine.next_deadline().unwrap().max(world.now);
-        drop(world.step(Input::Tick));
+    while master.last_offer.is_none() {
+        master.now = master.machine.next_deadline().unwrap().max(master.now);
+        drop(master.step(MasterInput::Tick));
     }
-    let (offer, agent_id) = world.offer.clone().unwrap();
+    let (offer, agent_id) = master.last_offer.clone().unwrap();
     let task = wire::TaskInfo {
         name: "t".into(),
         task_id: wire::TaskId { value: "t".into() },
@@ -179,9 +180,9 @@ fn measure(agents: u64) -> [usize; 5] {
         operations: vec![launch],
         ..Default::default()
     };
-    let launch = world.call(wire::scheduler::Call {
+    let launch = master.send_call(wire::scheduler::Call {
         accept: Some(accept),
-        ..self::call(call::Type::Accept)
+        ..self::new_call(call::Type::Accept)
     });
 
     let index = agent_id.rsplit('S').next().unwrap().parse().unwrap();
@@ -195,7 +196,7 @@ fn measure(agents: u64) -> [usize; 5] {
         timestamp: Some(1.0),
         ..Default::default()
     };
-    let update = world.agent(
+    let update = master.send_from_agent(
         index,
         Kind::TaskUpdate(link::TaskUpdate {
             framework_id: "m-0000".into(),
@@ -208,36 +209,38 @@ fn measure(agents: u64) -> [usize; 5] {
         task_id: wire::TaskId { value: "t".into() },
         uuid: vec![5; 16].into(),
     };
-    let acknowledged = world.call(wire::scheduler::Call {
+    let acknowledged = master.send_call(wire::scheduler::Call {
         acknowledge: Some(acknowledge),
-        ..self::call(call::Type::Acknowledge)
+        ..self::new_call(call::Type::Acknowledge)
     });
     for output in [&launch, &update, &acknowledged] {
-        assert!(bytes(output) > 0);
+        assert!(entry_size(output) > 0);
     }
 
     // Everybody answers: agents their pings, the log nothing.
-    let until = Instant(world.now.0 + HOUR * 1_000_000_000);
-    let mut alive = 0;
-    while agents <= 10_000 && world.now < until {
-        world.now = world.machine.next_deadline().unwrap().max(world.now);
-        alive += bytes(&world.step(Input::Tick));
+    let until = Instant(master.now.0 + HOUR * 1_000_000_000);
+    let mut liveness_bytes = 0;
+    while agents <= 10_000 && master.now < until {
+        master.now = master.machine.next_deadline().unwrap().max(master.now);
+        liveness_bytes += entry_size(&master.step(MasterInput::Tick));
         for index in 0..=agents {
-            alive += bytes(&world.agent(index, Kind::Pong(link::Pong { connected: true })));
+            liveness_bytes += entry_size(
+                &master.send_from_agent(index, Kind::Pong(link::Pong { connected: true })),
+            );
         }
-        world.now = Instant(world.now.0 + 5_000_000_000);
+        master.now = Instant(master.now.0 + 5_000_000_000);
     }
     [
         registration,
-        bytes(&launch),
-        bytes(&update),
-        bytes(&acknowledged),
-        alive,
+        entry_size(&launch),
+        entry_size(&update),
+        entry_size(&acknowledged),
+        liveness_bytes,
     ]
 }
 
 #[test]
-fn bytes_of_a_change_do_not_depend_on_the_size_of_the_cluster() {
+fn entry_size_is_independent_of_cluster_size() {
     let sizes = std::env::var_os("AGENTS").and_then(|it| it.into_string().ok());
     let sizes = sizes.unwrap_or_else(|| "100,900".to_owned());
     let sizes = sizes.split(',').map(|it| it.parse().expect("AGENTS=N,N"));
@@ -246,11 +249,11 @@ fn bytes_of_a_change_do_not_depend_on_the_size_of_the_cluster() {
     let digits = |agents: u64| agents.to_string().len();
     let measured: Vec<_> = sizes.map(|it| (digits(it), measure(it))).collect();
     println!("registration, launch, update, acknowledgement, hour of pings: {measured:?}");
-    let (fewest, first) = measured[0];
+    let (baseline_digits, baseline) = measured[0];
     for (digits, other) in &measured {
-        let room = 3 * digits.abs_diff(fewest);
-        for (a, b) in first.iter().zip(other) {
-            assert!(a.abs_diff(*b) <= room, "{first:?} and {other:?}");
+        let tolerance = 3 * digits.abs_diff(baseline_digits);
+        for (a, b) in baseline.iter().zip(other) {
+            assert!(a.abs_diff(*b) <= tolerance, "{baseline:?} and {other:?}");
         }
         assert_eq!(other[4], 0, "somebody's life is in the log");
     }

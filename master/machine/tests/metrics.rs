@@ -4,62 +4,69 @@ mod support;
 
 use std::sync::Arc;
 
-use support::{World, command};
+use support::{MasterHarness, command};
 use tepui_master_machine::counters::Counter;
-use tepui_master_machine::output::{Output, ViewChange};
-use tepui_master_machine::framework_metrics::{OfferFate, Tally};
+use tepui_master_machine::framework_metrics::{FrameworkMetrics, OfferOutcome};
+use tepui_master_machine::output::{MasterOutput, ViewChange};
 use tepui_model::wire::{TaskState, offer::operation, scheduler::call, scheduler::event};
 
-fn step(world: &mut World, text: &str) -> Output {
-    let input = command::input(world, text).expect("a command");
-    world.step(input)
+fn step(harness: &mut MasterHarness, line: &str) -> MasterOutput {
+    let input = command::parse_input(harness, line).expect("a command");
+    harness.step(input)
 }
 
 /// Steps through a subscription: the framework's counts.
-fn subscribe(world: &mut World, text: &str) -> Arc<Tally> {
-    let output = step(world, text);
-    let mut tallies = output.view.iter().filter_map(|it| match it {
-        ViewChange::Framework { tally, .. } => tally.clone(),
+fn subscribe(harness: &mut MasterHarness, line: &str) -> Arc<FrameworkMetrics> {
+    let output = step(harness, line);
+    let mut all_metrics = output.view_changes.iter().filter_map(|it| match it {
+        ViewChange::Framework { metrics, .. } => metrics.clone(),
         _ => None,
     });
-    tallies.next_back().expect("the framework's counts")
+    all_metrics.next_back().expect("the framework's counts")
 }
 
 /// A framework with one task for each name.
-fn launched(tasks: &[&str]) -> (World, Arc<Tally>) {
-    let mut world = World::new();
-    let _ = world.birth();
-    let _ = step(&mut world, "agent a1");
-    let tally = subscribe(&mut world, "subscribe c1 failover=60 caps=PARTITION_AWARE");
-    world.advance(std::time::Duration::from_millis(2));
+fn launch_tasks(tasks: &[&str]) -> (MasterHarness, Arc<FrameworkMetrics>) {
+    let mut harness = MasterHarness::new();
+    let _ = harness.start_term();
+    let _ = step(&mut harness, "agent a1");
+    let metrics = subscribe(
+        &mut harness,
+        "subscribe c1 failover=60 caps=PARTITION_AWARE",
+    );
+    harness.advance(std::time::Duration::from_millis(2));
     let launches = tasks
         .iter()
         .map(|it| format!(" | launch {it} cpus:0.1;mem:32 agent=m1-S0"));
     let accept = format!("accept c1 @m1-S0{}", launches.collect::<String>());
-    let _ = step(&mut world, &accept);
-    (world, tally)
+    let _ = step(&mut harness, &accept);
+    (harness, metrics)
 }
 
 #[test]
-fn a_task_counts_once_by_how_it_ended() {
-    let (mut world, tally) = launched(&["t1", "t2", "t3", "t4"]);
-    let mut check = |commands: &[&str], ended: [u64; 3]| {
-        for text in commands {
-            let _ = step(&mut world, text);
-            let counters = world.machine().counters();
+fn terminal_task_is_counted_once_by_state() {
+    let (mut harness, metrics) = launch_tasks(&["t1", "t2", "t3", "t4"]);
+    let mut check = |commands: &[&str], expected: [u64; 3]| {
+        for line in commands {
+            let _ = step(&mut harness, line);
+            let counters = harness.machine().counters();
             let counted = [
                 Counter::TasksFinished,
                 Counter::TasksFailed,
                 Counter::TasksKilled,
             ]
             .map(|it| counters.get(it));
-            assert_eq!(counted, ended, "{text}");
+            assert_eq!(counted, expected, "{line}");
             let states = [
                 TaskState::TaskFinished,
                 TaskState::TaskFailed,
                 TaskState::TaskKilled,
             ];
-            assert_eq!(states.map(|it| tally.ended.get(it)), ended, "{text}");
+            assert_eq!(
+                states.map(|it| metrics.terminal_tasks.get(it)),
+                expected,
+                "{line}"
+            );
         }
     };
     // It was over before its agent had said that it runs.
@@ -85,61 +92,66 @@ fn a_task_counts_once_by_how_it_ended() {
     check(&["update a1 m1-0000/t3 TASK_KILLED uuid=6"], [1, 1, 1]);
     check(&["update a1 m1-0000/t4 TASK_RUNNING uuid=7"], [1, 1, 1]);
     // Told once each: by state and source, although none gave a reason.
-    let told: u64 = world.machine().counters().terminal().map(|it| it.3).sum();
-    assert_eq!(told, 3);
+    let terminal_count: u64 = harness
+        .machine()
+        .counters()
+        .terminal_tasks()
+        .map(|it| it.3)
+        .sum();
+    assert_eq!(terminal_count, 3);
 }
 
 #[test]
-fn a_frameworks_counts_outlive_its_connection() {
-    let (mut world, first) = launched(&["t1", "t2"]);
+fn framework_metrics_survive_resubscription() {
+    let (mut harness, first) = launch_tasks(&["t1", "t2"]);
     assert_eq!(first.calls.get(call::Type::Accept), 1);
     assert_eq!(first.calls.get(call::Type::Subscribe), 1);
     assert_eq!(first.operations.get(operation::Type::Launch), 2);
-    assert_eq!(first.offers.get(OfferFate::Accepted), 1);
-    assert_eq!(first.offers.get(OfferFate::Sent), 1);
+    assert_eq!(first.offers.get(OfferOutcome::Accepted), 1);
+    assert_eq!(first.offers.get(OfferOutcome::Sent), 1);
     assert_eq!(first.events.get(event::Type::Offers), 1);
-    let _ = step(&mut world, "disconnect c1");
-    let again = subscribe(
-        &mut world,
+    let _ = step(&mut harness, "disconnect c1");
+    let after_resubscribe = subscribe(
+        &mut harness,
         "subscribe c2 failover=60 id=m1-0000 caps=PARTITION_AWARE",
     );
-    assert!(Arc::ptr_eq(&first, &again));
-    assert_eq!(again.calls.get(call::Type::Subscribe), 2);
+    assert!(Arc::ptr_eq(&first, &after_resubscribe));
+    assert_eq!(after_resubscribe.calls.get(call::Type::Subscribe), 2);
     // The older stream is refused.
-    let _ = step(&mut world, "kill c1 t1");
-    assert_eq!(again.calls.get(call::Type::Kill), 0);
+    let _ = step(&mut harness, "kill c1 t1");
+    assert_eq!(after_resubscribe.calls.get(call::Type::Kill), 0);
 }
 
 #[test]
-fn updates_that_waited_here_count_when_they_are_told() {
-    let (mut world, _) = launched(&["t1"]);
-    for (text, told) in [
+fn buffered_updates_are_counted_when_forwarded() {
+    let (mut harness, _) = launch_tasks(&["t1"]);
+    for (line, expected) in [
         ("update a1 m1-0000/t1 TASK_STARTING uuid=1", 1),
         ("update a1 m1-0000/t1 TASK_RUNNING uuid=2 after=1", 1),
         ("acknowledge c1 t1 agent=m1-S0 uuid=1", 2),
     ] {
-        let _ = step(&mut world, text);
-        let counters = world.machine().counters();
-        for which in [Counter::MessagesStatusUpdate, Counter::ValidStatusUpdates] {
-            assert_eq!(counters.get(which), told, "{text}");
+        let _ = step(&mut harness, line);
+        let counters = harness.machine().counters();
+        for counter in [Counter::MessagesStatusUpdate, Counter::ValidStatusUpdates] {
+            assert_eq!(counters.get(counter), expected, "{line}");
         }
     }
 }
 
 /// Its row would grow with each.
 #[test]
-fn an_agent_that_changes_its_mind_for_ever_is_heard_again_at_the_end() {
-    let (mut world, _) = launched(&["t1"]);
+fn state_changes_are_limited_but_terminal_update_is_logged() {
+    let (mut harness, _) = launch_tasks(&["t1"]);
     let mut uuid = 0;
     let mut is_logged = |state: &str| {
         uuid += 1;
         let output = step(
-            &mut world,
+            &mut harness,
             &format!("update a1 m1-0000/t1 {state} uuid={uuid}"),
         );
         // To the framework, or back to the agent, which would send it again.
-        assert_eq!(output.send.len(), 1, "{state}, {uuid}");
-        !output.log.is_empty()
+        assert_eq!(output.messages.len(), 1, "{state}, {uuid}");
+        !output.operations.is_empty()
     };
     let states = ["TASK_STARTING", "TASK_RUNNING"].into_iter().cycle();
     for (number, state) in states.take(100).enumerate() {
@@ -148,6 +160,6 @@ fn an_agent_that_changes_its_mind_for_ever_is_heard_again_at_the_end() {
     }
     assert!(is_logged("TASK_FINISHED"));
     assert!(!is_logged("TASK_FAILED") && !is_logged("TASK_RUNNING"));
-    let row = world.machine().state().task_named("m1-0000", "t1");
-    assert_eq!(row.map(|it| it.statuses().count()), Some(33));
+    let record = harness.machine().state().task_by_str("m1-0000", "t1");
+    assert_eq!(record.map(|it| it.statuses().count()), Some(33));
 }

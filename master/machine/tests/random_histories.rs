@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use support::command::{self, Words};
-use support::{World, trace};
+use support::command::{self, CommandArgs};
+use support::{MasterHarness, trace};
 use tepui_allocator::random::SplitMix64;
 use tepui_master_machine::input::ConnectionId;
-use tepui_master_machine::output::{Destination, Message, Output};
+use tepui_master_machine::output::{Destination, MasterOutput, MessageBody};
 use tepui_model::event::Event;
 use tepui_model::link::master_message::Kind as ToAgent;
 use tepui_model::log;
@@ -20,22 +20,22 @@ use tepui_model::resources::{Resources, Scalar};
 
 const HISTORIES: u64 = 60;
 const STEPS: usize = 200;
-const CALM_STEPS: usize = 60;
+const SETTLING_STEPS: usize = 60;
 
 #[test]
-fn random_histories_keep_every_promise() {
+fn random_histories_preserve_invariants() {
     let mut launched = 0;
     for seed in 0..HISTORIES {
-        let mut random = Random(SplitMix64::new(seed));
-        let mut history = History::new(seed);
+        let mut random = TestRng(SplitMix64::new(seed));
+        let mut history = RandomHistory::new(seed);
         let mut commands = Vec::new();
         for step in 0..STEPS {
-            let command = match FIRST.get(step) {
+            let command = match SETUP_COMMANDS.get(step) {
                 Some(command) => (*command).to_owned(),
-                None => history.next(&mut random),
+                None => history.next_command(&mut random),
             };
             commands.push(command.clone());
-            let step = catch_unwind(AssertUnwindSafe(|| history.perform(&command)));
+            let step = catch_unwind(AssertUnwindSafe(|| history.execute(&command)));
             if step.is_err() {
                 panic!(
                     "seed {seed}, the last of these commands:\n> {}",
@@ -43,34 +43,34 @@ fn random_histories_keep_every_promise() {
                 );
             }
         }
-        for command in LAST {
+        for command in FINAL_COMMANDS {
             commands.push((*command).to_owned());
-            history.perform(command);
+            history.execute(command);
         }
-        let mut calm = 0;
-        while calm < CALM_STEPS {
-            let command = history.next(&mut random);
-            if is_calm(&command) {
-                calm += 1;
+        let mut settling_steps = 0;
+        while settling_steps < SETTLING_STEPS {
+            let command = history.next_command(&mut random);
+            if cannot_block_offers(&command) {
+                settling_steps += 1;
                 commands.push(command.clone());
-                history.perform(&command);
+                history.execute(&command);
             }
         }
         // What a framework frees that is behind with its updates waits for more.
         commands.push("tick 20ms".to_owned());
-        history.perform("tick 20ms");
-        let idle = history.idle();
+        history.execute("tick 20ms");
+        let unoffered = history.unoffered_resources();
         assert!(
-            idle.is_empty(),
-            "seed {seed}: nobody is offered {idle:?} after\n> {}",
+            unoffered.is_empty(),
+            "seed {seed}: nobody is offered {unoffered:?} after\n> {}",
             commands.join("\n> ")
         );
-        let mut again = History::new(seed);
+        let mut replay = RandomHistory::new(seed);
         for command in &commands {
-            again.perform(command);
+            replay.execute(command);
         }
         assert!(
-            history.trace == again.trace,
+            history.trace == replay.trace,
             "seed {seed}: outputs differ when repeated"
         );
         launched += history.launched;
@@ -83,7 +83,7 @@ fn random_histories_keep_every_promise() {
 }
 
 /// So that something can happen at all.
-const FIRST: &[&str] = &[
+const SETUP_COMMANDS: &[&str] = &[
     "pongs a0",
     "pongs a1",
     "pongs a2",
@@ -95,7 +95,7 @@ const FIRST: &[&str] = &[
 ];
 
 /// Somebody who takes whatever there is.
-const LAST: &[&str] = &[
+const FINAL_COMMANDS: &[&str] = &[
     "whitelist",
     "operator quota a",
     "subscribe c9 failover=1000",
@@ -103,7 +103,7 @@ const LAST: &[&str] = &[
 ];
 
 /// Nothing that keeps offers away from whoever came last.
-fn is_calm(command: &str) -> bool {
+fn cannot_block_offers(command: &str) -> bool {
     match command.split(' ').next().unwrap_or_default() {
         "accept" => command.contains(" refuse=0 "),
         "update" | "acknowledge" | "done" | "agent" | "detach" | "kill" | "subscribe"
@@ -113,8 +113,8 @@ fn is_calm(command: &str) -> bool {
     }
 }
 
-struct History {
-    world: World,
+struct RandomHistory {
+    harness: MasterHarness,
     trace: String,
     launched: usize,
     // Framework and stream of each scheduler's connection, as last subscribed.
@@ -124,16 +124,16 @@ struct History {
     tasks: u64,
 }
 
-impl History {
-    fn new(seed: u64) -> History {
-        let mut world = World::new();
+impl RandomHistory {
+    fn new(seed: u64) -> RandomHistory {
+        let mut harness = MasterHarness::new();
         // Frameworks have few tasks here.
-        world.config.removal_budget = 1;
-        world.seed = seed;
-        let output = world.birth();
-        let trace = trace::output(&world, &output);
-        History {
-            world,
+        harness.config.task_removals_per_step = 1;
+        harness.seed = seed;
+        let output = harness.start_term();
+        let trace = trace::format_output(&harness, &output);
+        RandomHistory {
+            harness,
             trace,
             launched: 0,
             schedulers: BTreeMap::new(),
@@ -142,49 +142,56 @@ impl History {
         }
     }
 
-    fn perform(&mut self, text: &str) {
-        let words = Words::parse(text);
-        let outputs = match words.plain(0) {
+    fn execute(&mut self, line: &str) {
+        let words = CommandArgs::parse(line);
+        let outputs = match words.arg(0) {
             "birth" => {
                 self.schedulers.clear();
                 self.agents.clear();
-                vec![self.world.birth()]
+                vec![self.harness.start_term()]
             }
-            "rebirth" => self.world.rebirth(),
+            "rebirth" => self.harness.recover_from_panic(),
             "pongs" => {
-                let connection = self.world.connection(words.plain(1));
-                self.world.pongs.insert(connection);
+                let connection = self.harness.connection(words.arg(1));
+                self.harness.responsive_agents.insert(connection);
                 Vec::new()
             }
             "tick" => {
-                let outputs = self.world.advance(command::duration(words.plain(1)));
+                let outputs = self.harness.advance(command::parse_duration(words.arg(1)));
                 outputs.into_iter().map(|(_, output)| output).collect()
             }
             _ => {
-                let input = command::input(&mut self.world, text).expect("a command");
-                vec![self.world.step(input)]
+                let input = command::parse_input(&mut self.harness, line).expect("a command");
+                vec![self.harness.step(input)]
             }
         };
         for output in &outputs {
-            if words.plain(0) == "accept" {
-                self.check_answered(text, output);
+            if words.arg(0) == "accept" {
+                self.assert_tasks_launched_or_rejected(line, output);
             }
-            self.learn(output);
-            let _ = write!(self.trace, "{}", trace::output(&self.world, output));
+            self.track_connections(output);
+            let _ = write!(
+                self.trace,
+                "{}",
+                trace::format_output(&self.harness, output)
+            );
         }
     }
 
     /// Every task of an accepted call was launched or its framework was told otherwise.
-    fn check_answered(&mut self, text: &str, output: &Output) {
-        let accepted = output.send.iter().any(|outgoing| match &outgoing.message {
-            Message::Answer { status, .. } => status.http_code() == 202,
-            _ => false,
-        });
+    fn assert_tasks_launched_or_rejected(&mut self, line: &str, output: &MasterOutput) {
+        let accepted = output
+            .messages
+            .iter()
+            .any(|outgoing| match &outgoing.message {
+                MessageBody::Response { status, .. } => status.http_code() == 202,
+                _ => false,
+            });
         if !accepted {
             return;
         }
         let mut launched = BTreeSet::new();
-        for operation in &output.log {
+        for operation in &output.operations {
             if let Some(Kind::LaunchTask(launch)) = &operation.kind
                 && let Some(task) = &launch.task
             {
@@ -192,20 +199,20 @@ impl History {
                 self.launched += 1;
             }
         }
-        let mut told = BTreeSet::new();
-        for outgoing in &output.send {
-            if let Message::Event { event, .. } = &outgoing.message
+        let mut updated = BTreeSet::new();
+        for outgoing in &output.messages {
+            if let MessageBody::Event { event, .. } = &outgoing.message
                 && let Event::Update(status) = &**event
             {
-                told.insert(status.task_id.value.clone());
+                updated.insert(status.task_id.value.clone());
             }
         }
-        for operation in text.split(" | ").skip(1) {
-            let words = Words::parse(operation);
-            if matches!(words.plain(0), "launch" | "group") {
-                for id in words.plain(1).split(',') {
+        for operation in line.split(" | ").skip(1) {
+            let words = CommandArgs::parse(operation);
+            if matches!(words.arg(0), "launch" | "group") {
+                for id in words.arg(1).split(',') {
                     assert!(
-                        launched.contains(id) || told.contains(id),
+                        launched.contains(id) || updated.contains(id),
                         "task {id} was neither launched nor answered"
                     );
                 }
@@ -214,21 +221,21 @@ impl History {
     }
 
     /// What attached agents have and nobody uses or is offered.
-    fn idle(&self) -> Vec<String> {
-        let mut idle = Vec::new();
-        for (_, agent_id) in &self.world.survivors.agents {
-            let Some(row) = self.world.replica.agent(agent_id) else {
+    fn unoffered_resources(&self) -> Vec<String> {
+        let mut unoffered = Vec::new();
+        for (_, agent_id) in &self.harness.volatile.agents {
+            let Some(record) = self.harness.replica.agent(agent_id) else {
                 continue;
             };
             let admitted =
-                row.state() == log::AgentState::Admitted && row.disconnected_at_ns.is_none();
-            if !admitted || row.deactivated || row.drain.is_some() {
+                record.state() == log::AgentState::Admitted && record.disconnected_at_ns.is_none();
+            if !admitted || record.deactivated || record.drain.is_some() {
                 continue;
             }
-            let mut free = Resources::from_wire(&row.total())
+            let mut free = Resources::from_wire(&record.total())
                 .expect("valid")
                 .unreserved();
-            for (_, _, task) in self.world.replica.tasks_of_agent(agent_id) {
+            for (_, _, task) in self.harness.replica.tasks_of_agent(agent_id) {
                 if !task.unreachable && !tepui_state::is_terminal(task.state) {
                     free.saturating_sub(
                         &Resources::from_wire(&task.resources())
@@ -237,7 +244,7 @@ impl History {
                     );
                 }
             }
-            for (_, _, executor) in self.world.replica.executors_of_agent(agent_id) {
+            for (_, _, executor) in self.harness.replica.executors_of_agent(agent_id) {
                 free.saturating_sub(
                     &Resources::from_wire(&executor.resources)
                         .expect("valid")
@@ -245,36 +252,39 @@ impl History {
                 );
             }
             for offer in self
-                .world
+                .harness
                 .offers
                 .values()
                 .filter(|offer| offer.agent_id == *agent_id)
             {
                 free.saturating_sub(&offer.resources);
             }
-            let some = |amount: Option<Scalar>, least: Scalar| amount.is_some_and(|it| it >= least);
-            if some(free.cpus(), Scalar::from_millis(10))
-                || some(free.mem(), Scalar::from_units(32))
+            let is_at_least =
+                |amount: Option<Scalar>, minimum: Scalar| amount.is_some_and(|it| it >= minimum);
+            if is_at_least(free.cpus(), Scalar::from_millis(10))
+                || is_at_least(free.mem(), Scalar::from_units(32))
             {
-                idle.push(format!("{agent_id}: {free}"));
+                unoffered.push(format!("{agent_id}: {free}"));
             }
         }
-        idle
+        unoffered
     }
 
-    fn learn(&mut self, output: &Output) {
-        for outgoing in &output.send {
+    fn track_connections(&mut self, output: &MasterOutput) {
+        for outgoing in &output.messages {
             match (&outgoing.to, &outgoing.message) {
-                (Destination::Scheduler(connection), Message::Event { event, .. }) => {
+                (Destination::Scheduler(connection), MessageBody::Event { event, .. }) => {
                     if let Event::Subscribed { framework_id, .. } = &**event {
                         self.schedulers
-                            .insert(self.name(*connection), framework_id.to_string());
+                            .insert(self.connection_name(*connection), framework_id.to_string());
                     }
                 }
-                (Destination::Agent(connection), Message::ToAgent(message)) => {
+                (Destination::Agent(connection), MessageBody::ToAgent(message)) => {
                     if let Some(ToAgent::Registered(registered)) = &message.kind {
-                        self.agents
-                            .insert(self.name(*connection), registered.agent_id.clone());
+                        self.agents.insert(
+                            self.connection_name(*connection),
+                            registered.agent_id.clone(),
+                        );
                     }
                 }
                 _ => {}
@@ -282,13 +292,13 @@ impl History {
         }
     }
 
-    fn name(&self, connection: ConnectionId) -> String {
-        self.world.connection_name(connection)
+    fn connection_name(&self, connection: ConnectionId) -> String {
+        self.harness.connection_name(connection)
     }
 
     // ------------------------------------------------------------ the next command
 
-    fn next(&mut self, random: &mut Random) -> String {
+    fn next_command(&mut self, random: &mut TestRng) -> String {
         match random.below(100) {
             0 if random.below(2) == 0 => "birth".to_owned(),
             0 => "rebirth".to_owned(),
@@ -296,7 +306,7 @@ impl History {
             7 => format!("disconnect c{}", random.below(6)),
             8 => format!(
                 "{} c{}",
-                random.of(&["disconnect", "behind", "caught-up"]),
+                random.choose(&["disconnect", "behind", "caught-up"]),
                 random.below(6)
             ),
             9..=16 => self.register(random),
@@ -305,7 +315,7 @@ impl History {
             19 if random.below(3) == 0 => "tick 700s".to_owned(),
             19..=34 => format!(
                 "tick {}",
-                random.of(&[
+                random.choose(&[
                     "1ms", "2ms", "2ms", "2ms", "5ms", "100ms", "1s", "5s", "20s"
                 ])
             ),
@@ -313,10 +323,10 @@ impl History {
             55..=59 => {
                 let rest = format!(
                     " {} refuse={}",
-                    self.offers(random),
-                    random.of(&["0", "5", "-1", "1e9"])
+                    self.offer_ids(random),
+                    random.choose(&["0", "5", "-1", "1e9"])
                 );
-                self.scheduler(random, "decline", &rest)
+                self.scheduler_command(random, "decline", &rest)
             }
             60..=75 => self.update(random),
             76..=81 => self.acknowledge(random),
@@ -325,7 +335,7 @@ impl History {
             89 => format!(
                 "oversubscribe a{}{}",
                 random.below(6),
-                random.of(&[
+                random.choose(&[
                     "",
                     " cpus:0.5",
                     " cpus:2",
@@ -333,24 +343,24 @@ impl History {
                     " cpus:1 plain=mem:1"
                 ])
             ),
-            90 => format!("whitelist{}", random.of(&["", "", " hosts=h0,h1"])),
+            90 => format!("whitelist{}", random.choose(&["", "", " hosts=h0,h1"])),
             91..=96 => self.operator(random),
-            _ => self.garbage(random),
+            _ => self.invalid_input(random),
         }
     }
 
-    fn subscribe(&self, random: &mut Random) -> String {
+    fn subscribe(&self, random: &mut TestRng) -> String {
         let known: Vec<&String> = self.schedulers.values().collect();
         let id = match random.below(4) {
             0 if !known.is_empty() => {
                 format!(" id={}", known[random.below(known.len() as u64) as usize])
             }
             1 => random
-                .of(&[" id=m1-0000", " id=m1-0001", " id=nobody-0001", " id=a/b"])
+                .choose(&[" id=m1-0000", " id=m1-0001", " id=nobody-0001", " id=a/b"])
                 .to_owned(),
             _ => String::new(),
         };
-        let shape = random.of(&[
+        let shape = random.choose(&[
             "",
             " roles=a,b",
             " roles=a principal=p caps=RESERVATION_REFINEMENT",
@@ -358,19 +368,19 @@ impl History {
             " caps=REVOCABLE_RESOURCES",
             " roles=a,a",
         ]);
-        let failover = random.of(&["", " failover=50", " failover=1000", " failover=1000"]);
+        let failover = random.choose(&["", " failover=50", " failover=1000", " failover=1000"]);
         format!(
             "subscribe c{}{id}{shape}{failover}{}",
             random.below(6),
-            random.of(&["", "", " suppressed=a", " auth=p"])
+            random.choose(&["", "", " suppressed=a", " auth=p"])
         )
     }
 
-    fn register(&self, random: &mut Random) -> String {
+    fn register(&self, random: &mut TestRng) -> String {
         let link = random.below(6);
         let host = random.below(4);
         let known: Vec<String> = self
-            .world
+            .harness
             .replica
             .agents()
             .map(|(id, _)| id.to_string())
@@ -386,8 +396,8 @@ impl History {
             );
             // The machine it was on, mostly.
             if random.below(8) > 0
-                && let Some(row) = self.world.replica.agent(&id.as_str().into())
-                && let Some((_, port)) = row.address.rsplit_once(':')
+                && let Some(record) = self.harness.replica.agent(&id.as_str().into())
+                && let Some((_, port)) = record.address.rsplit_once(':')
             {
                 let host = port.parse::<u64>().unwrap_or(5050).saturating_sub(5050);
                 text = text.replacen(
@@ -403,11 +413,11 @@ impl History {
                 );
                 let start = text.find("addr=").unwrap_or(0);
                 let end = text[start..].find(' ').map_or(text.len(), |it| start + it);
-                text.replace_range(start..end, &format!("addr={}", row.address));
+                text.replace_range(start..end, &format!("addr={}", record.address));
             }
-            for (framework, task, row) in self.world.replica.tasks() {
-                if row.agent_id.as_str() == id && random.below(3) > 0 {
-                    let state = random.of(&[
+            for (framework, task, record) in self.harness.replica.tasks() {
+                if record.agent_id.as_str() == id && random.below(3) > 0 {
+                    let state = random.choose(&[
                         "TASK_RUNNING",
                         "TASK_RUNNING",
                         "TASK_FINISHED",
@@ -426,7 +436,7 @@ impl History {
         if random.below(3) > 0 {
             text.push_str(" caps=MULTI_ROLE,HIERARCHICAL_ROLE,RESERVATION_REFINEMENT,RESOURCE_PROVIDER,AGENT_OPERATION_FEEDBACK,RESIZE_VOLUME,TEPUI_CUSTOM_EXECUTOR,TEPUI_TASK_GROUP");
         }
-        text.push_str(random.of(&[
+        text.push_str(random.choose(&[
             " res=cpus:4;mem:512;disk:1000",
             " res=cpus:4;mem:512;disk:1000",
             " res=cpus:6;mem:512;disk:1000",
@@ -436,7 +446,7 @@ impl History {
     }
 
     /// A call of a scheduler that is subscribed, or of nobody.
-    fn scheduler(&self, random: &mut Random, kind: &str, rest: &str) -> String {
+    fn scheduler_command(&self, random: &mut TestRng, kind: &str, rest: &str) -> String {
         let all: Vec<_> = self.schedulers.iter().collect();
         if all.is_empty() {
             return format!("{kind} c0{rest}");
@@ -445,22 +455,22 @@ impl History {
         format!("{kind} {connection}{rest} fw={framework}")
     }
 
-    fn offers(&self, random: &mut Random) -> String {
+    fn offer_ids(&self, random: &mut TestRng) -> String {
         let agents: Vec<_> = self.agents.values().collect();
         match random.below(10) {
             0 => random
-                .of(&["-", "m1-O0", "nonsense", "m1-O1,m1-O1"])
+                .choose(&["-", "m1-O0", "nonsense", "m1-O1,m1-O1"])
                 .to_owned(),
             _ if agents.is_empty() => "none".to_owned(),
             _ => format!("@{}", agents[random.below(agents.len() as u64) as usize]),
         }
     }
 
-    fn accept(&mut self, random: &mut Random) -> String {
-        let outstanding: Vec<_> = self.world.offers.values().collect();
+    fn accept(&mut self, random: &mut TestRng) -> String {
+        let outstanding: Vec<_> = self.harness.offers.values().collect();
         // Mostly one's own offer; now and then whatever.
         let (offers, agent, framework) = if outstanding.is_empty() || random.below(8) == 0 {
-            let offers = self.offers(random);
+            let offers = self.offer_ids(random);
             let agent = offers.trim_start_matches('@').to_owned();
             (offers, agent, "m1-0000".to_owned())
         } else {
@@ -476,7 +486,10 @@ impl History {
             .iter()
             .find(|(_, id)| **id == framework)
             .map_or_else(|| "c0".to_owned(), |(connection, _)| connection.clone());
-        let mut rest = format!(" {offers} refuse={}", random.of(&["0", "0", "5", "100"]));
+        let mut rest = format!(
+            " {offers} refuse={}",
+            random.choose(&["0", "0", "5", "100"])
+        );
         let _ = write!(rest, " fw={framework}");
         for _ in 0..random.below(4) {
             self.tasks += 1;
@@ -487,7 +500,7 @@ impl History {
             let operation = match random.below(15) {
                 0..=5 => format!(
                     "launch t{task} {} agent={agent}",
-                    random.of(&["cpus:1;mem:32", "cpus:0.1;mem:1", "cpus:9;mem:1", "none"])
+                    random.choose(&["cpus:1;mem:32", "cpus:0.1;mem:1", "cpus:9;mem:1", "none"])
                 ),
                 6 => format!(
                     "launch t{task},u{task} cpus:0.5;mem:32 agent={agent} executor=e{}",
@@ -501,17 +514,17 @@ impl History {
                 11 => format!(
                     "create volume=v{} role=a principal=p size=50{}",
                     random.below(3),
-                    random.of(&["", " shared=1"])
+                    random.choose(&["", " shared=1"])
                 ),
                 12 => format!(
                     "destroy volume=v{} role=a principal=p size=50 opid=o{task}{}",
                     random.below(3),
-                    random.of(&["", " shared=1"])
+                    random.choose(&["", " shared=1"])
                 ),
                 _ => format!(
                     "launch t{task},s{task} mem:1 volume=v{} size=50 role=a principal=p agent={agent}{}",
                     random.below(3),
-                    random.of(&["", " shared=1"])
+                    random.choose(&["", " shared=1"])
                 ),
             };
             let _ = write!(rest, " | {operation}");
@@ -519,9 +532,9 @@ impl History {
         format!("accept {connection}{rest}")
     }
 
-    fn update(&self, random: &mut Random) -> String {
-        let tasks: Vec<_> = self.world.replica.tasks().collect();
-        let state = random.of(&[
+    fn update(&self, random: &mut TestRng) -> String {
+        let tasks: Vec<_> = self.harness.replica.tasks().collect();
+        let state = random.choose(&[
             "TASK_STARTING",
             "TASK_RUNNING",
             "TASK_RUNNING",
@@ -529,7 +542,7 @@ impl History {
             "TASK_FAILED",
             "TASK_GONE",
         ]);
-        let latest = random.of(&["", "", "", " latest=TASK_KILLED"]);
+        let latest = random.choose(&["", "", "", " latest=TASK_KILLED"]);
         let uuid = 1 + random.below(199);
         if tasks.is_empty() || random.below(10) == 0 {
             return format!(
@@ -538,53 +551,53 @@ impl History {
                 random.below(9)
             );
         }
-        let (framework, task, row) = tasks[random.below(tasks.len() as u64) as usize];
+        let (framework, task, record) = tasks[random.below(tasks.len() as u64) as usize];
         let link = self
             .agents
             .iter()
-            .find(|(_, id)| **id == row.agent_id.as_str())
+            .find(|(_, id)| **id == record.agent_id.as_str())
             .map_or("a0", |(link, _)| link);
-        let in_flight = row.forwarded_uuid.first();
+        let in_flight = record.forwarded_uuid.first();
         let after = in_flight.filter(|_| random.below(3) == 0);
         let after = after.map_or(String::new(), |it| format!(" after={it}"));
         format!("update {link} {framework}/{task} {state}{latest} uuid={uuid}{after}")
     }
 
-    fn acknowledge(&self, random: &mut Random) -> String {
+    fn acknowledge(&self, random: &mut TestRng) -> String {
         let tasks: Vec<_> = self
-            .world
+            .harness
             .replica
             .tasks()
-            .filter(|(_, _, row)| !row.forwarded_uuid.is_empty())
+            .filter(|(_, _, record)| !record.forwarded_uuid.is_empty())
             .collect();
         if tasks.is_empty() {
-            return self.scheduler(random, "acknowledge", " t1 agent=m1-S0 uuid=1");
+            return self.scheduler_command(random, "acknowledge", " t1 agent=m1-S0 uuid=1");
         }
-        let (framework, task, row) = tasks[random.below(tasks.len() as u64) as usize];
+        let (framework, task, record) = tasks[random.below(tasks.len() as u64) as usize];
         let connection = self
             .schedulers
             .iter()
             .find(|(_, id)| id.as_str() == framework.as_str())
             .map_or("c0", |(connection, _)| connection);
-        let uuid = row.forwarded_uuid[0];
+        let uuid = record.forwarded_uuid[0];
         format!(
             "acknowledge {connection} {task} agent={} uuid={uuid} fw={framework}",
-            row.agent_id
+            record.agent_id
         )
     }
 
-    fn call(&self, random: &mut Random) -> String {
+    fn call(&self, random: &mut TestRng) -> String {
         let task = random.below(self.tasks + 1);
         let (kind, rest) = match random.below(10) {
             0 => ("kill", format!(" t{task}")),
             1 => ("kill", format!(" t{task} grace=5")),
             2 => ("reconcile", String::new()),
             3 => ("reconcile", format!(" t{task} t{task}@m1-S0 x@nobody")),
-            4 => ("suppress", random.of(&["", " roles=a"]).to_owned()),
-            5 => ("revive", random.of(&["", " roles=zzz"]).to_owned()),
+            4 => ("suppress", random.choose(&["", " roles=a"]).to_owned()),
+            5 => ("revive", random.choose(&["", " roles=zzz"]).to_owned()),
             6 => (
                 "reconcile-operations",
-                random.of(&["", " o1@m1-S0"]).to_owned(),
+                random.choose(&["", " o1@m1-S0"]).to_owned(),
             ),
             7 => ("shutdown", " e0 agent=m1-S0".to_owned()),
             8 => ("teardown", String::new()),
@@ -593,12 +606,12 @@ impl History {
                 format!(" o{task} agent=m1-S0 uuid=1"),
             ),
         };
-        self.scheduler(random, kind, &rest)
+        self.scheduler_command(random, kind, &rest)
     }
 
-    fn operator(&self, random: &mut Random) -> String {
+    fn operator(&self, random: &mut TestRng) -> String {
         let agents: Vec<_> = self
-            .world
+            .harness
             .replica
             .agents()
             .map(|(id, _)| id.to_string())
@@ -611,11 +624,14 @@ impl History {
             0 if random.below(4) == 0 => format!("operator gone {agent}"),
             1 => format!("operator deactivate {agent}"),
             0 | 2..=4 => format!("operator reactivate {agent}"),
-            5 => format!("operator drain {agent}{}", random.of(&["", " mark_gone=1"])),
+            5 => format!(
+                "operator drain {agent}{}",
+                random.choose(&["", " mark_gone=1"])
+            ),
             6 => "operator weights weight=a:3000000".to_owned(),
             7 => format!(
                 "operator quota a{}",
-                random.of(&["", " guarantees=cpus:1 limits=cpus:2"])
+                random.choose(&["", " guarantees=cpus:1 limits=cpus:2"])
             ),
             8 => format!("operator reserve {agent} cpus:1 role=a principal=p"),
             9 => format!("operator unreserve {agent} cpus:1 role=a principal=p"),
@@ -626,7 +642,7 @@ impl History {
         }
     }
 
-    fn garbage(&self, random: &mut Random) -> String {
+    fn invalid_input(&self, random: &mut TestRng) -> String {
         let link = random.below(8);
         match random.below(8) {
             0 => format!("agent a{link} garbage=x"),
@@ -638,20 +654,20 @@ impl History {
             6 => format!("opupdate a{link} o1 OPERATION_FINISHED uuid=1"),
             _ => format!(
                 "revive c{link} stream={}",
-                random.of(&["none", "other", "none", "other", "inside"])
+                random.choose(&["none", "other", "none", "other", "inside"])
             ),
         }
     }
 }
 
-struct Random(SplitMix64);
+struct TestRng(SplitMix64);
 
-impl Random {
+impl TestRng {
     fn below(&mut self, limit: u64) -> u64 {
         self.0.below(limit)
     }
 
-    fn of<'a>(&mut self, all: &[&'a str]) -> &'a str {
-        all[self.below(all.len() as u64) as usize]
+    fn choose<'a>(&mut self, choices: &[&'a str]) -> &'a str {
+        choices[self.below(choices.len() as u64) as usize]
     }
 }

@@ -6,46 +6,46 @@ mod support;
 use std::fmt::Write as _;
 use std::{env, fs, path::Path};
 
-use support::command::{self, Words};
-use support::{World, trace};
+use support::command::{self, CommandArgs};
+use support::{MasterHarness, trace};
 
 #[test]
 fn scenarios() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scenarios");
-    let mut files: Vec<_> = fs::read_dir(&folder)
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scenarios");
+    let mut files: Vec<_> = fs::read_dir(&directory)
         .expect("the folder of scenarios")
         .map(|entry| entry.expect("an entry").path())
         .filter(|path| path.extension().is_some_and(|it| it == "txt"))
         .collect();
     files.sort();
-    assert!(!files.is_empty(), "no scenarios in {}", folder.display());
+    assert!(!files.is_empty(), "no scenarios in {}", directory.display());
     let update = env::var_os("UPDATE").is_some();
-    let mut different = Vec::new();
+    let mut mismatches = Vec::new();
     for path in files {
-        let before = fs::read_to_string(&path).expect("a scenario");
-        let after = run(
+        let expected = fs::read_to_string(&path).expect("a scenario");
+        let actual = run_scenario(
             &path.file_name().expect("a name").to_string_lossy(),
-            &before,
+            &expected,
         );
-        if before == after {
+        if expected == actual {
             continue;
         }
         if update {
-            fs::write(&path, after).expect("a scenario can be written");
+            fs::write(&path, actual).expect("a scenario can be written");
         } else {
-            different.push(format!(
+            mismatches.push(format!(
                 "{}:\n{}",
                 path.display(),
-                first_difference(&before, &after)
+                first_difference(&expected, &actual)
             ));
         }
     }
-    assert!(different.is_empty(), "{}", different.join("\n"));
+    assert!(mismatches.is_empty(), "{}", mismatches.join("\n"));
 }
 
 /// Repeats the commands of a file, and puts what came of each below it.
-fn run(name: &str, text: &str) -> String {
-    let mut world = World::new();
+fn run_scenario(name: &str, text: &str) -> String {
+    let mut harness = MasterHarness::new();
     let mut out = String::new();
     for (number, line) in text.lines().enumerate() {
         if line.starts_with('#') || line.is_empty() {
@@ -57,7 +57,7 @@ fn run(name: &str, text: &str) -> String {
         };
         let _ = writeln!(out, "{line}");
         let trace = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-            perform(&mut world, command)
+            execute(&mut harness, command)
         }))
         .unwrap_or_else(|_| panic!("{name}:{}: {command}", number + 1));
         out.push_str(&trace);
@@ -65,41 +65,41 @@ fn run(name: &str, text: &str) -> String {
     out
 }
 
-fn perform(world: &mut World, text: &str) -> String {
-    let words = Words::parse(text);
-    match words.plain(0) {
+fn execute(harness: &mut MasterHarness, text: &str) -> String {
+    let words = CommandArgs::parse(text);
+    match words.arg(0) {
         "birth" => {
-            command::configure(world, &words);
-            let output = world.birth();
-            trace::output(world, &output)
+            command::configure(harness, &words);
+            let output = harness.start_term();
+            trace::format_output(harness, &output)
         }
         // As after a panic: a new machine with the connections and offers of the old one.
         "rebirth" => {
-            let outputs = world.rebirth();
+            let outputs = harness.recover_from_panic();
             outputs
                 .iter()
-                .map(|output| trace::output(world, output))
+                .map(|output| trace::format_output(harness, output))
                 .collect()
         }
         // From now on these agents answer pings.
         "pongs" => {
             for index in 1.. {
-                let Some(name) = words.maybe(index) else {
+                let Some(name) = words.optional_arg(index) else {
                     break;
                 };
-                let connection = world.connection(name);
-                world.pongs.insert(connection);
+                let connection = harness.connection(name);
+                harness.responsive_agents.insert(connection);
             }
             String::new()
         }
         // `quiet`: without heartbeats, pings and entries for the sake of their stamp.
         "tick" => {
-            let quiet = words.maybe(2) == Some("quiet");
-            let start = world.now;
+            let quiet = words.optional_arg(2) == Some("quiet");
+            let start = harness.now;
             let mut out = String::new();
-            for (at, output) in world.advance(command::duration(words.plain(1))) {
-                let after = at.saturating_since(start);
-                let trace = trace::output(world, &output);
+            for (at, output) in harness.advance(command::parse_duration(words.arg(1))) {
+                let elapsed = at.saturating_since(start);
+                let trace = trace::format_output(harness, &output);
                 let lines: Vec<&str> = trace
                     .lines()
                     .filter(|line| {
@@ -110,30 +110,30 @@ fn perform(world: &mut World, text: &str) -> String {
                     })
                     .collect();
                 if !lines.is_empty() {
-                    let _ = writeln!(out, "+{after:?}\n{}", lines.join("\n"));
+                    let _ = writeln!(out, "+{elapsed:?}\n{}", lines.join("\n"));
                 }
             }
             out
         }
         _ => {
-            let input =
-                command::input(world, text).unwrap_or_else(|| panic!("no command '{text}'"));
-            let output = world.step(input);
-            trace::output(world, &output)
+            let input = command::parse_input(harness, text)
+                .unwrap_or_else(|| panic!("no command '{text}'"));
+            let output = harness.step(input);
+            trace::format_output(harness, &output)
         }
     }
 }
 
-fn first_difference(before: &str, after: &str) -> String {
-    let mut lines = before.lines().zip(after.lines()).enumerate();
-    match lines.find(|(_, (before, after))| before != after) {
-        Some((number, (before, after))) => {
-            format!("  line {}\n  - {before}\n  + {after}", number + 1)
+fn first_difference(expected: &str, actual: &str) -> String {
+    let mut lines = expected.lines().zip(actual.lines()).enumerate();
+    match lines.find(|(_, (expected, actual))| expected != actual) {
+        Some((number, (expected, actual))) => {
+            format!("  line {}\n  - {expected}\n  + {actual}", number + 1)
         }
         None => format!(
             "  {} lines, and now {}",
-            before.lines().count(),
-            after.lines().count()
+            expected.lines().count(),
+            actual.lines().count()
         ),
     }
 }

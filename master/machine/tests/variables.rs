@@ -7,12 +7,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tepui_master_machine::input::{
-    Condition, ConnectionId, Input, RequestId, StateInput, StateRequest, Write, WriteMark,
+    ConnectionId, IdempotencyKey, MasterInput, RequestId, StateInput, StateRequest, VariableWrite,
+    VersionCondition,
 };
 use tepui_master_machine::output::{
-    Destination, Message, Needs, Output, StateAnswer, StateEvent, StateRefusal, Status,
+    Destination, MasterOutput, MessageBody, ResponseStatus, SendCondition, StateEvent,
+    StateRejection, StateResponse,
 };
-use tepui_master_machine::{Config, Machine, config::StateQuota};
+use tepui_master_machine::{Machine, MachineConfig, config::StateQuota};
 use tepui_model::id::Principal;
 use tepui_model::time::{Instant, WallTime};
 use tepui_state::{ClusterState, MAX_RECENT_WRITES, variable_bytes};
@@ -20,7 +22,7 @@ use tepui_state::{ClusterState, MAX_RECENT_WRITES, variable_bytes};
 const QUOTA: u64 = 1600;
 
 /// A machine over a replica, as the shell runs it.
-struct World {
+struct TestMaster {
     machine: Machine,
     replica: ClusterState,
     now: Instant,
@@ -31,8 +33,8 @@ struct World {
 /// One has more than the others.
 fn quota() -> StateQuota {
     StateQuota {
-        others: QUOTA,
-        named: [
+        default_bytes: QUOTA,
+        by_principal: [
             (OWNERS[0].to_owned(), QUOTA + 400),
             ("large".to_owned(), 1 << 30),
         ]
@@ -40,36 +42,36 @@ fn quota() -> StateQuota {
     }
 }
 
-fn config() -> Config {
-    Config {
+fn config() -> MachineConfig {
+    MachineConfig {
         cluster_id: "c".to_owned(),
         state_quota: quota(),
-        ..Config::default()
+        ..MachineConfig::default()
     }
 }
 
-fn born(replica: &ClusterState, now: Instant, term: u64) -> (Machine, Output) {
+fn recover_machine(replica: &ClusterState, now: Instant, term: u64) -> (Machine, MasterOutput) {
     let (wall, id) = (WallTime(1.0), format!("m{term}"));
-    Machine::birth(replica.clone(), term, now, wall, 7, &id, config())
+    Machine::recover(replica.clone(), term, now, wall, 7, &id, config())
 }
 
-impl World {
-    fn new() -> World {
+impl TestMaster {
+    fn new() -> TestMaster {
         let replica = ClusterState::new();
-        let (machine, output) = born(&replica, Instant(1), 1);
-        let mut world = World {
+        let (machine, output) = recover_machine(&replica, Instant(1), 1);
+        let mut master = TestMaster {
             machine,
             replica,
             now: Instant(1),
             term: 1,
             requests: 0,
         };
-        world.replicate(&output);
-        world
+        master.replicate(&output);
+        master
     }
 
-    fn replicate(&mut self, output: &Output) {
-        for operation in &output.log {
+    fn replicate(&mut self, output: &MasterOutput) {
+        for operation in &output.operations {
             self.replica.apply(operation).expect("known");
         }
         self.machine.check_invariants();
@@ -80,44 +82,50 @@ impl World {
     fn change_leader(&mut self) {
         self.term += 1;
         self.now = Instant(self.now.0 / 2 + 5);
-        let (machine, output) = born(&self.replica, self.now, self.term);
+        let (machine, output) = recover_machine(&self.replica, self.now, self.term);
         self.machine = machine;
         self.replicate(&output);
     }
 
-    fn step(&mut self, input: Input) -> Output {
+    fn step(&mut self, input: MasterInput) -> MasterOutput {
         let output = self.machine.step(self.now, WallTime(1.0), input);
         self.replicate(&output);
         output
     }
 
     /// The answer, and everything that was sent.
-    fn ask(&mut self, owner: &str, request: StateRequest) -> (StateAnswer, Output) {
+    fn request(&mut self, owner: &str, request: StateRequest) -> (StateResponse, MasterOutput) {
         self.requests += 1;
         let reply = RequestId(self.requests);
-        let output = self.step(Input::State(StateInput {
+        let output = self.step(MasterInput::State(StateInput {
             reply,
             principal: (!owner.is_empty()).then(|| Principal::from(owner)),
             request,
         }));
-        let mut answers = output.send.iter().filter_map(|it| match &it.message {
-            Message::State(answer) if it.to == Destination::Reply(reply) => {
+        let mut responses = output.messages.iter().filter_map(|it| match &it.message {
+            MessageBody::State(response) if it.to == Destination::Reply(reply) => {
                 // What is not in the log can be out of date.
-                let durable = matches!(**answer, StateAnswer::Written { .. });
-                assert!(it.needs == Needs::Leadership || durable, "{answer:?}");
-                Some(StateAnswer::clone(answer))
+                let durable = matches!(**response, StateResponse::Written { .. });
+                assert!(
+                    it.condition == SendCondition::LeadershipConfirmed || durable,
+                    "{response:?}"
+                );
+                Some(StateResponse::clone(response))
             }
             _ => None,
         });
-        let answer = answers.next().expect("every request is answered");
-        assert!(answers.next().is_none(), "answered twice");
-        drop(answers);
-        (answer, output)
+        let response = responses.next().expect("every request is answered");
+        assert!(responses.next().is_none(), "answered twice");
+        drop(responses);
+        (response, output)
     }
 
     fn get(&mut self, owner: &str, name: &str) -> Option<(u64, Bytes)> {
-        match self.ask(owner, StateRequest::Get { name: name.into() }).0 {
-            StateAnswer::Variable { variable, .. } => {
+        match self
+            .request(owner, StateRequest::Get { name: name.into() })
+            .0
+        {
+            StateResponse::Variable { variable, .. } => {
                 variable.map(|it| (it.version, it.value.clone()))
             }
             other => panic!("{other:?}"),
@@ -126,7 +134,7 @@ impl World {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-struct Variable {
+struct ModelVariable {
     version: u64,
     value: Bytes,
     lease: u64,
@@ -134,22 +142,22 @@ struct Variable {
 
 /// What the service promises, in the simplest form.
 #[derive(Clone, Debug, Default)]
-struct Account {
+struct ModelAccount {
     revision: u64,
-    variables: BTreeMap<String, Variable>,
+    variables: BTreeMap<String, ModelVariable>,
     /// Time to live and deadline.
     leases: BTreeMap<u64, (Duration, Instant)>,
     written: BTreeMap<Bytes, u64>,
 }
 
-impl Account {
+impl ModelAccount {
     fn bytes(&self) -> u64 {
         let variables = self.variables.iter();
         let variables = variables.map(|(name, it)| variable_bytes(name, &it.value));
         variables.sum::<u64>() + 128 * self.leases.len() as u64
     }
 
-    fn end(&mut self, lease: u64) {
+    fn end_lease(&mut self, lease: u64) {
         self.leases.remove(&lease);
         self.variables.retain(|_, it| it.lease != lease);
         self.revision += 1;
@@ -157,30 +165,30 @@ impl Account {
 }
 
 /// A watch and what its reader knows.
-struct Watch {
+struct ModelWatch {
     owner: &'static str,
     prefix: &'static str,
-    known: BTreeMap<String, Variable>,
+    known: BTreeMap<String, ModelVariable>,
     revision: u64,
 }
 
-struct Random(u64);
+struct TestRng(u64);
 
-impl Random {
-    fn below(&mut self, bound: u64) -> u64 {
+impl TestRng {
+    fn below(&mut self, limit: u64) -> u64 {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
         self.0 ^= self.0 << 17;
-        self.0 % bound
+        self.0 % limit
     }
 }
 
 const OWNERS: [&str; 2] = ["", "p"];
 const NAMES: [&str; 4] = ["a", "a/1", "a/2", "b"];
 
-fn see(watches: &mut BTreeMap<u64, Watch>, output: &Output) {
-    for outgoing in &output.send {
-        let (Destination::Watch(connection), Message::StateEvent(event)) =
+fn apply_watch_events(watches: &mut BTreeMap<u64, ModelWatch>, output: &MasterOutput) {
+    for outgoing in &output.messages {
+        let (Destination::Watch(connection), MessageBody::StateEvent(event)) =
             (outgoing.to, &outgoing.message)
         else {
             continue;
@@ -191,8 +199,8 @@ fn see(watches: &mut BTreeMap<u64, Watch>, output: &Output) {
                 variables,
                 revision,
             } => {
-                assert_eq!(outgoing.needs, Needs::Leadership);
-                watch.known = variables.iter().map(entry).collect();
+                assert_eq!(outgoing.condition, SendCondition::LeadershipConfirmed);
+                watch.known = variables.iter().map(to_model_entry).collect();
                 *revision
             }
             StateEvent::Change {
@@ -201,13 +209,13 @@ fn see(watches: &mut BTreeMap<u64, Watch>, output: &Output) {
                 revision,
             } => {
                 for it in set {
-                    let (name, variable) = entry(it);
+                    let (name, variable) = to_model_entry(it);
                     watch.known.insert(name, variable);
                     assert_eq!(it.version, *revision);
                 }
                 for name in expunged {
-                    let was = watch.known.remove(&**name);
-                    assert!(was.is_some(), "{name} was not there");
+                    let removed = watch.known.remove(&**name);
+                    assert!(removed.is_some(), "{name} was not there");
                 }
                 assert!(*revision > watch.revision, "one change in two events");
                 *revision
@@ -217,8 +225,8 @@ fn see(watches: &mut BTreeMap<u64, Watch>, output: &Output) {
     }
 }
 
-fn entry(it: &Arc<tepui_model::log::Variable>) -> (String, Variable) {
-    let variable = Variable {
+fn to_model_entry(it: &Arc<tepui_model::log::Variable>) -> (String, ModelVariable) {
+    let variable = ModelVariable {
         version: it.version,
         value: it.value.clone(),
         lease: it.lease_id,
@@ -227,14 +235,14 @@ fn entry(it: &Arc<tepui_model::log::Variable>) -> (String, Variable) {
 }
 
 /// One history: every answer is that of the model, every watch sees what there is.
-fn history(seed: u64) -> [usize; 6] {
-    let mut random = Random(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
-    let mut world = World::new();
-    let mut model: BTreeMap<&str, Account> = BTreeMap::new();
-    let mut watches: BTreeMap<u64, Watch> = BTreeMap::new();
+fn run_history(seed: u64) -> [usize; 6] {
+    let mut random = TestRng(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
+    let mut master = TestMaster::new();
+    let mut model: BTreeMap<&str, ModelAccount> = BTreeMap::new();
+    let mut watches: BTreeMap<u64, ModelWatch> = BTreeMap::new();
     let mut sent: Vec<(&str, StateRequest)> = Vec::new();
     // Writes done, conflicts, refusals, expired leases, repeated writes, changes of leader.
-    let mut seen = [0; 6];
+    let mut coverage = [0; 6];
     for step in 0..300_u64 {
         let owner = OWNERS[random.below(2) as usize];
         let account = model.entry(owner).or_default();
@@ -243,9 +251,9 @@ fn history(seed: u64) -> [usize; 6] {
             0 => 1 + random.below(3),
             count => leases[random.below(count) as usize],
         };
-        let mark = WriteMark {
+        let idempotency_key = IdempotencyKey {
             id: Bytes::copy_from_slice(&step.to_be_bytes()),
-            ..WriteMark::default()
+            ..IdempotencyKey::default()
         };
         let request = match random.below(20) {
             0..=9 => {
@@ -260,14 +268,14 @@ fn history(seed: u64) -> [usize; 6] {
                         _ => account.variables.get(name).map_or(0, |it| it.version),
                     };
                     let name = name.into();
-                    conditions.push(Condition { name, version });
+                    conditions.push(VersionCondition { name, version });
                 }
                 let mut writes = Vec::new();
                 for name in names().take(count) {
                     let name = name.into();
                     writes.push(match random.below(3) {
-                        0 => Write::Expunge { name },
-                        _ => Write::Set {
+                        0 => VariableWrite::Expunge { name },
+                        _ => VariableWrite::Set {
                             name,
                             value: vec![step as u8; random.below(300) as usize].into(),
                             lease_id: any_lease * random.below(2),
@@ -277,91 +285,99 @@ fn history(seed: u64) -> [usize; 6] {
                 StateRequest::Commit {
                     conditions,
                     writes,
-                    mark,
+                    idempotency_key,
                 }
             }
             10 => StateRequest::GrantLease {
                 ttl: Duration::from_secs(1 + random.below(20)),
-                mark,
+                idempotency_key,
             },
             11 => StateRequest::RenewLease {
                 lease_id: any_lease,
             },
             12 => StateRequest::RevokeLease {
                 lease_id: any_lease,
-                mark,
+                idempotency_key,
             },
             13 | 14 if !sent.is_empty() => {
                 // An answer was lost.
-                let (of, mut again) = sent[random.below(sent.len() as u64) as usize].clone();
-                if let Some(mark) = mark_of(&mut again) {
-                    mark.repeated = true;
+                let (retry_owner, mut retry) =
+                    sent[random.below(sent.len() as u64) as usize].clone();
+                if let Some(idempotency_key) = mark_of(&mut retry) {
+                    idempotency_key.is_retry = true;
                 }
-                let account = model.entry(of).or_default();
-                let known = mark_of(&mut again).and_then(|it| account.written.get(&it.id));
+                let account = model.entry(retry_owner).or_default();
+                let known = mark_of(&mut retry).and_then(|it| account.written.get(&it.id));
                 if let Some(known) = known.copied() {
-                    let (answer, output) = world.ask(of, again);
+                    let (response, output) = master.request(retry_owner, retry);
                     assert!(
-                        matches!(answer, StateAnswer::Written { revision } if revision == known)
+                        matches!(response, StateResponse::Written { revision } if revision == known)
                     );
-                    assert!(output.log.is_empty(), "done twice");
-                    seen[4] += 1;
+                    assert!(output.operations.is_empty(), "done twice");
+                    coverage[4] += 1;
                     continue;
                 }
-                sent.push((of, again.clone()));
-                perform(&mut world, account, of, again, &mut watches, &mut seen);
-                check(&mut world, &model, &watches);
+                sent.push((retry_owner, retry.clone()));
+                execute_and_compare(
+                    &mut master,
+                    account,
+                    retry_owner,
+                    retry,
+                    &mut watches,
+                    &mut coverage,
+                );
+                assert_matches_model(&mut master, &model, &watches);
                 continue;
             }
             15 | 16 => {
                 // Time goes on, and leases run out.
-                world.now = world.now + Duration::from_secs(random.below(6));
-                let output = world.step(Input::Tick);
+                master.now = master.now + Duration::from_secs(random.below(6));
+                let output = master.step(MasterInput::Tick);
                 for account in model.values_mut() {
                     let mut due: Vec<_> = account
                         .leases
                         .iter()
-                        .filter(|(_, (_, at))| *at <= world.now)
+                        .filter(|(_, (_, at))| *at <= master.now)
                         .map(|(id, (_, at))| (*at, *id))
                         .collect();
                     due.sort();
                     for (_, lease) in due {
-                        account.end(lease);
-                        seen[3] += 1;
+                        account.end_lease(lease);
+                        coverage[3] += 1;
                     }
                 }
-                see(&mut watches, &output);
-                check(&mut world, &model, &watches);
+                apply_watch_events(&mut watches, &output);
+                assert_matches_model(&mut master, &model, &watches);
                 continue;
             }
             17 if random.below(4) == 0 => {
-                world.change_leader();
+                master.change_leader();
                 watches.clear();
                 for account in model.values_mut() {
                     for (ttl, at) in account.leases.values_mut() {
-                        *at = world.now + *ttl;
+                        *at = master.now + *ttl;
                     }
                 }
-                seen[5] += 1;
-                check(&mut world, &model, &watches);
+                coverage[5] += 1;
+                assert_matches_model(&mut master, &model, &watches);
                 continue;
             }
             18 => {
                 let prefix = ["", "a", "a/", "c"][random.below(4) as usize];
-                let watch = Watch {
+                let watch = ModelWatch {
                     owner,
                     prefix,
                     known: BTreeMap::new(),
                     revision: 0,
                 };
                 watches.insert(step, watch);
-                let output = world.step(Input::StateWatch {
+                let output = master.step(MasterInput::StateWatch {
                     connection: ConnectionId(step),
                     principal: (!owner.is_empty()).then(|| Principal::from(owner)),
                     prefix: prefix.into(),
                 });
-                see(&mut watches, &output);
-                check(&mut world, &model, &watches);
+                apply_watch_events(&mut watches, &output);
+                assert_matches_model(&mut master, &model, &watches);
                 continue;
             }
             19 if watches.len() > 3 => {
@@ -369,145 +385,178 @@ fn history(seed: u64) -> [usize; 6] {
                     continue;
                 };
                 let connection = ConnectionId(connection);
-                let _ = world.step(Input::StateWatchClosed { connection });
+                let _ = master.step(MasterInput::StateWatchClosed { connection });
                 continue;
             }
             _ => continue,
         };
         sent.push((owner, request.clone()));
-        perform(&mut world, account, owner, request, &mut watches, &mut seen);
-        check(&mut world, &model, &watches);
+        execute_and_compare(
+            &mut master,
+            account,
+            owner,
+            request,
+            &mut watches,
+            &mut coverage,
+        );
+        assert_matches_model(&mut master, &model, &watches);
     }
-    seen
+    coverage
 }
 
-fn mark_of(request: &mut StateRequest) -> Option<&mut WriteMark> {
+fn mark_of(request: &mut StateRequest) -> Option<&mut IdempotencyKey> {
     match request {
-        StateRequest::Commit { mark, .. }
-        | StateRequest::GrantLease { mark, .. }
-        | StateRequest::RevokeLease { mark, .. } => Some(mark),
+        StateRequest::Commit {
+            idempotency_key, ..
+        }
+        | StateRequest::GrantLease {
+            idempotency_key, ..
+        }
+        | StateRequest::RevokeLease {
+            idempotency_key, ..
+        } => Some(idempotency_key),
         _ => None,
     }
 }
 
 /// Asks the machine and the model, and compares the answers.
-fn perform(
-    world: &mut World,
-    account: &mut Account,
+fn execute_and_compare(
+    master: &mut TestMaster,
+    account: &mut ModelAccount,
     owner: &str,
     request: StateRequest,
-    watches: &mut BTreeMap<u64, Watch>,
-    seen: &mut [usize; 6],
+    watches: &mut BTreeMap<u64, ModelWatch>,
+    coverage: &mut [usize; 6],
 ) {
-    let (answer, output) = world.ask(owner, request.clone());
-    see(watches, &output);
+    let (response, output) = master.request(owner, request.clone());
+    apply_watch_events(watches, &output);
     let next = account.revision + 1;
     let id = mark_of(&mut request.clone()).map(|it| it.id.clone());
-    let mut wrote = |account: &mut Account| {
+    let mut expect_written = |account: &mut ModelAccount| {
         assert!(
-            matches!(answer, StateAnswer::Written { revision } if revision == next),
-            "{answer:?}, expected revision {next}"
+            matches!(response, StateResponse::Written { revision } if revision == next),
+            "{response:?}, expected revision {next}"
         );
         account.revision = next;
         account.written.insert(id.clone().unwrap_or_default(), next);
-        seen[0] += 1;
+        coverage[0] += 1;
     };
     match request {
         StateRequest::Commit {
             conditions, writes, ..
         } => {
-            let there = |name: &str| account.variables.get(name).cloned();
+            let current = |name: &str| account.variables.get(name).cloned();
             let unmet: BTreeMap<_, _> = conditions
                 .iter()
-                .filter(|it| there(&it.name).map_or(0, |it| it.version) != it.version)
-                .map(|it| (it.name.to_string(), there(&it.name)))
+                .filter(|it| current(&it.name).map_or(0, |it| it.version) != it.version)
+                .map(|it| (it.name.to_string(), current(&it.name)))
                 .collect();
             if !unmet.is_empty() {
-                let StateAnswer::Conflict { found, revision } = answer else {
-                    panic!("{answer:?}");
+                let StateResponse::Conflict { actual, revision } = response else {
+                    panic!("{response:?}");
                 };
                 assert_eq!(revision, account.revision);
-                let found = found.into_iter();
-                let found = found.map(|(name, it)| (name.to_string(), it.map(|it| entry(&it).1)));
-                assert_eq!(found.collect::<BTreeMap<_, _>>(), unmet);
-                seen[1] += 1;
+                let actual = actual.into_iter();
+                let actual =
+                    actual.map(|(name, it)| (name.to_string(), it.map(|it| to_model_entry(&it).1)));
+                assert_eq!(actual.collect::<BTreeMap<_, _>>(), unmet);
+                coverage[1] += 1;
                 return;
             }
-            let mut would = account.clone();
+            let mut projected = account.clone();
             for write in writes {
                 match write {
-                    Write::Set { lease_id, .. }
+                    VariableWrite::Set { lease_id, .. }
                         if lease_id != 0 && !account.leases.contains_key(&lease_id) =>
                     {
-                        assert!(refused(&answer, StateRefusal::NotFound), "{answer:?}");
-                        seen[2] += 1;
+                        assert!(
+                            is_rejected(&response, StateRejection::NotFound),
+                            "{response:?}"
+                        );
+                        coverage[2] += 1;
                         return;
                     }
-                    Write::Set {
+                    VariableWrite::Set {
                         name,
                         value,
                         lease_id,
                     } => {
-                        let variable = Variable {
+                        let variable = ModelVariable {
                             version: next,
                             value,
                             lease: lease_id,
                         };
-                        would.variables.insert(name.to_string(), variable);
+                        projected.variables.insert(name.to_string(), variable);
                     }
-                    Write::Expunge { name } => {
-                        would.variables.remove(&*name);
+                    VariableWrite::Expunge { name } => {
+                        projected.variables.remove(&*name);
                     }
                 }
             }
-            if would.bytes() > quota().of(owner) && would.bytes() > account.bytes() {
-                assert!(refused(&answer, StateRefusal::Exhausted), "{answer:?}");
-                seen[2] += 1;
+            if projected.bytes() > quota().limit_for(owner) && projected.bytes() > account.bytes() {
+                assert!(
+                    is_rejected(&response, StateRejection::QuotaExceeded),
+                    "{response:?}"
+                );
+                coverage[2] += 1;
             } else {
-                *account = would;
-                wrote(account);
+                *account = projected;
+                expect_written(account);
             }
         }
         StateRequest::RenewLease { lease_id } if !account.leases.contains_key(&lease_id) => {
-            assert!(refused(&answer, StateRefusal::NotFound), "{answer:?}");
-            seen[2] += 1;
+            assert!(
+                is_rejected(&response, StateRejection::NotFound),
+                "{response:?}"
+            );
+            coverage[2] += 1;
         }
         StateRequest::GrantLease { ttl, .. } => {
-            if account.bytes() + 128 > quota().of(owner) {
-                assert!(refused(&answer, StateRefusal::Exhausted), "{answer:?}");
-                seen[2] += 1;
+            if account.bytes() + 128 > quota().limit_for(owner) {
+                assert!(
+                    is_rejected(&response, StateRejection::QuotaExceeded),
+                    "{response:?}"
+                );
+                coverage[2] += 1;
             } else {
-                account.leases.insert(next, (ttl, world.now + ttl));
-                wrote(account);
+                account.leases.insert(next, (ttl, master.now + ttl));
+                expect_written(account);
             }
         }
         StateRequest::RenewLease { lease_id } => {
             let Some((ttl, at)) = account.leases.get_mut(&lease_id) else {
                 panic!("asked before");
             };
-            *at = world.now + *ttl;
-            assert!(matches!(&answer, StateAnswer::Renewed { ttl: it, .. } if it == ttl));
+            *at = master.now + *ttl;
+            assert!(matches!(&response, StateResponse::Renewed { ttl: it, .. } if it == ttl));
         }
         StateRequest::RevokeLease { lease_id, .. } => {
             if account.leases.contains_key(&lease_id) {
-                account.end(lease_id);
+                account.end_lease(lease_id);
                 account.revision -= 1;
-                wrote(account);
+                expect_written(account);
             } else {
-                assert!(matches!(answer, StateAnswer::Renewed { .. }), "{answer:?}");
+                assert!(
+                    matches!(response, StateResponse::Renewed { .. }),
+                    "{response:?}"
+                );
             }
         }
         StateRequest::Get { .. } | StateRequest::List { .. } => {}
     }
 }
 
-fn refused(answer: &StateAnswer, expected: StateRefusal) -> bool {
-    matches!(answer, StateAnswer::Refused { why, .. } if *why == expected)
+fn is_rejected(response: &StateResponse, expected: StateRejection) -> bool {
+    matches!(response, StateResponse::Rejected { kind: reason, .. } if *reason == expected)
 }
 
-fn check(world: &mut World, model: &BTreeMap<&str, Account>, watches: &BTreeMap<u64, Watch>) {
+fn assert_matches_model(
+    master: &mut TestMaster,
+    model: &BTreeMap<&str, ModelAccount>,
+    watches: &BTreeMap<u64, ModelWatch>,
+) {
     for (owner, account) in model {
-        let (answer, _) = world.ask(
+        let (response, _) = master.request(
             owner,
             StateRequest::List {
                 prefix: "".into(),
@@ -515,148 +564,157 @@ fn check(world: &mut World, model: &BTreeMap<&str, Account>, watches: &BTreeMap<
                 limit: 100,
             },
         );
-        let StateAnswer::Variables {
+        let StateResponse::Variables {
             variables,
-            more,
+            has_more,
             revision,
-        } = answer
+        } = response
         else {
-            panic!("{answer:?}");
+            panic!("{response:?}");
         };
-        let listed: BTreeMap<_, _> = variables.iter().map(entry).collect();
+        let listed: BTreeMap<_, _> = variables.iter().map(to_model_entry).collect();
         assert_eq!(listed, account.variables, "{owner}");
         assert_eq!(revision, account.revision, "{owner}");
-        assert!(!more);
+        assert!(!has_more);
     }
     for watch in watches.values() {
-        let there = model.get(watch.owner).map(|it| it.variables.clone());
-        let mut there = there.unwrap_or_default();
-        there.retain(|name, _| name.starts_with(watch.prefix));
-        assert_eq!(watch.known, there, "prefix {:?}", watch.prefix);
+        let expected = model.get(watch.owner).map(|it| it.variables.clone());
+        let mut expected = expected.unwrap_or_default();
+        expected.retain(|name, _| name.starts_with(watch.prefix));
+        assert_eq!(watch.known, expected, "prefix {:?}", watch.prefix);
     }
 }
 
 #[test]
-fn answers_and_watches_are_those_of_the_model() {
-    let mut seen = [0; 6];
+fn responses_and_watches_match_the_model() {
+    let mut coverage = [0; 6];
     for seed in 1..=20 {
-        for (sum, more) in seen.iter_mut().zip(history(seed)) {
+        for (sum, more) in coverage.iter_mut().zip(run_history(seed)) {
             *sum += more;
         }
     }
     // Or the test would not test what it is for.
-    assert!(seen.iter().all(|it| *it > 10), "{seen:?}");
+    assert!(coverage.iter().all(|it| *it > 10), "{coverage:?}");
 }
 
 /// On the condition that the variable has this version.
-fn set(name: &str, version: Option<u64>, mark: WriteMark) -> StateRequest {
-    let condition = |version| Condition {
+fn set_request(name: &str, version: Option<u64>, idempotency_key: IdempotencyKey) -> StateRequest {
+    let condition = |version| VersionCondition {
         name: name.into(),
         version,
     };
     StateRequest::Commit {
         conditions: version.map(condition).into_iter().collect(),
-        writes: vec![Write::Set {
+        writes: vec![VariableWrite::Set {
             name: name.into(),
             value: Bytes::from_static(b"x"),
             lease_id: 0,
         }],
-        mark,
+        idempotency_key,
     }
 }
 
-fn mark(id: &[u8]) -> WriteMark {
-    WriteMark {
+fn mark(id: &[u8]) -> IdempotencyKey {
+    IdempotencyKey {
         id: Bytes::copy_from_slice(id),
-        ..WriteMark::default()
+        ..IdempotencyKey::default()
     }
 }
 
 #[test]
-fn a_lost_answer_is_found_again_though_somebody_wrote_since() {
-    let mut world = World::new();
-    let first = set("a", Some(0), mark(b"one"));
+fn retried_write_is_idempotent_after_later_writes() {
+    let mut master = TestMaster::new();
+    let first = set_request("a", Some(0), mark(b"one"));
     assert!(matches!(
-        world.ask("p", first.clone()).0,
-        StateAnswer::Written { revision: 1 }
+        master.request("p", first.clone()).0,
+        StateResponse::Written { revision: 1 }
     ));
-    let other = set("a", Some(1), mark(b"two"));
+    let other = set_request("a", Some(1), mark(b"two"));
     assert!(matches!(
-        world.ask("p", other).0,
-        StateAnswer::Written { revision: 2 }
+        master.request("p", other).0,
+        StateResponse::Written { revision: 2 }
     ));
-    world.change_leader();
+    master.change_leader();
     assert!(matches!(
-        world.ask("p", first).0,
-        StateAnswer::Written { revision: 1 }
+        master.request("p", first).0,
+        StateResponse::Written { revision: 1 }
     ));
-    assert_eq!(world.get("p", "a").map(|it| it.0), Some(2));
+    assert_eq!(master.get("p", "a").map(|it| it.0), Some(2));
     // Another principal has neither the variable nor the write.
-    assert_eq!(world.get("", "a"), None);
+    assert_eq!(master.get("", "a"), None);
 }
 
 #[test]
-fn a_write_that_nobody_remembers_is_not_done_again() {
-    let mut world = World::new();
-    let _ = world.ask("", set("a", None, mark(b"lost")));
+fn retry_of_a_forgotten_write_is_rejected() {
+    let mut master = TestMaster::new();
+    let _ = master.request("", set_request("a", None, mark(b"lost")));
     for number in 0..MAX_RECENT_WRITES as u64 {
-        let _ = world.ask("", set("b", None, mark(&number.to_be_bytes())));
+        let _ = master.request("", set_request("b", None, mark(&number.to_be_bytes())));
     }
-    let repeated = |seen_revision| WriteMark {
-        repeated: true,
+    let repeated = |seen_revision| IdempotencyKey {
+        is_retry: true,
         seen_revision,
         ..mark(b"lost")
     };
-    let (answer, output) = world.ask("", set("a", None, repeated(0)));
-    assert!(refused(&answer, StateRefusal::Unknown), "{answer:?}");
-    assert!(output.log.is_empty());
+    let (response, output) = master.request("", set_request("a", None, repeated(0)));
+    assert!(
+        is_rejected(&response, StateRejection::OutcomeUnknown),
+        "{response:?}"
+    );
+    assert!(output.operations.is_empty());
     // One that was sent after everything which is forgotten cannot have been done.
-    let (answer, _) = world.ask("", set("a", None, repeated(1)));
-    assert!(matches!(answer, StateAnswer::Written { .. }), "{answer:?}");
+    let (response, _) = master.request("", set_request("a", None, repeated(1)));
+    assert!(
+        matches!(response, StateResponse::Written { .. }),
+        "{response:?}"
+    );
 }
 
 #[test]
-fn a_new_leader_gives_leases_their_whole_time() {
-    let mut world = World::new();
+fn new_leader_restarts_lease_ttls() {
+    let mut master = TestMaster::new();
     let grant = StateRequest::GrantLease {
         ttl: Duration::from_secs(10),
-        mark: WriteMark::default(),
+        idempotency_key: IdempotencyKey::default(),
     };
-    let _ = world.ask("", grant);
-    let hung = StateRequest::Commit {
+    let _ = master.request("", grant);
+    let leased_write = StateRequest::Commit {
         conditions: Vec::new(),
-        writes: vec![Write::Set {
+        writes: vec![VariableWrite::Set {
             name: "leader".into(),
             value: Bytes::from_static(b"me"),
             lease_id: 1,
         }],
-        mark: WriteMark::default(),
+        idempotency_key: IdempotencyKey::default(),
     };
-    let _ = world.ask("", hung);
-    world.now = world.now + Duration::from_secs(9);
-    let _ = world.step(Input::Tick);
-    world.change_leader();
-    world.now = world.now + Duration::from_secs(9);
-    let _ = world.step(Input::Tick);
-    assert!(world.get("", "leader").is_some());
-    let deadline = world.machine.next_deadline().expect("of the lease");
-    assert!(deadline <= world.now + Duration::from_secs(1));
-    world.now = world.now + Duration::from_secs(1);
-    let output = world.step(Input::Tick);
-    assert!(!output.log.is_empty(), "the end of a lease is decided");
-    assert_eq!(world.get("", "leader"), None);
+    let _ = master.request("", leased_write);
+    master.now = master.now + Duration::from_secs(9);
+    let _ = master.step(MasterInput::Tick);
+    master.change_leader();
+    master.now = master.now + Duration::from_secs(9);
+    let _ = master.step(MasterInput::Tick);
+    assert!(master.get("", "leader").is_some());
+    let deadline = master.machine.next_deadline().expect("of the lease");
+    assert!(deadline <= master.now + Duration::from_secs(1));
+    master.now = master.now + Duration::from_secs(1);
+    let output = master.step(MasterInput::Tick);
+    assert!(
+        !output.operations.is_empty(),
+        "the end of a lease is decided"
+    );
+    assert_eq!(master.get("", "leader"), None);
 }
 
 #[test]
-fn a_lease_has_few_enough_variables_to_end_in_one_step() {
-    let mut world = World::new();
+fn variables_per_lease_are_limited() {
+    let mut master = TestMaster::new();
     let grant = StateRequest::GrantLease {
         ttl: Duration::from_secs(10),
-        mark: WriteMark::default(),
+        idempotency_key: IdempotencyKey::default(),
     };
-    let _ = world.ask("large", grant);
-    let hung = |numbers: std::ops::Range<u32>| {
-        let write = |it: u32| Write::Set {
+    let _ = master.request("large", grant);
+    let leased_write = |numbers: std::ops::Range<u32>| {
+        let write = |it: u32| VariableWrite::Set {
             name: it.to_string().into(),
             value: Bytes::new(),
             lease_id: 1,
@@ -664,7 +722,7 @@ fn a_lease_has_few_enough_variables_to_end_in_one_step() {
         StateRequest::Commit {
             conditions: Vec::new(),
             writes: numbers.map(write).collect(),
-            mark: WriteMark::default(),
+            idempotency_key: IdempotencyKey::default(),
         }
     };
     for (numbers, is_done) in [
@@ -673,37 +731,43 @@ fn a_lease_has_few_enough_variables_to_end_in_one_step() {
         (5..8, true),
         (9_999..10_001, false),
     ] {
-        let (answer, _) = world.ask("large", hung(numbers));
+        let (response, _) = master.request("large", leased_write(numbers));
         match is_done {
-            true => assert!(matches!(answer, StateAnswer::Written { .. }), "{answer:?}"),
-            false => assert!(refused(&answer, StateRefusal::Exhausted), "{answer:?}"),
+            true => assert!(
+                matches!(response, StateResponse::Written { .. }),
+                "{response:?}"
+            ),
+            false => assert!(
+                is_rejected(&response, StateRejection::QuotaExceeded),
+                "{response:?}"
+            ),
         }
     }
 }
 
 #[test]
-fn watches_are_bounded() {
-    let mut world = World::new();
-    let mut refused = BTreeSet::new();
+fn watches_per_principal_are_limited() {
+    let mut master = TestMaster::new();
+    let mut rejected = BTreeSet::new();
     for connection in 0..300 {
-        let output = world.step(Input::StateWatch {
+        let output = master.step(MasterInput::StateWatch {
             connection: ConnectionId(connection),
             principal: None,
             prefix: "".into(),
         });
-        let closed = |it: &Message| matches!(it, Message::Close { status, .. } if *status == Status::TooManyRequests);
-        if output.send.iter().any(|it| closed(&it.message)) {
-            refused.insert(connection);
+        let closed = |it: &MessageBody| matches!(it, MessageBody::Close { status, .. } if *status == ResponseStatus::TooManyRequests);
+        if output.messages.iter().any(|it| closed(&it.message)) {
+            rejected.insert(connection);
         }
     }
-    assert_eq!(refused, (256..300).collect());
+    assert_eq!(rejected, (256..300).collect());
 }
 
 #[test]
-fn lists_come_in_pages() {
-    let mut world = World::new();
+fn list_is_paginated() {
+    let mut master = TestMaster::new();
     for name in ["a", "b/1", "b/2", "b/3", "c"] {
-        let _ = world.ask("", set(name, None, WriteMark::default()));
+        let _ = master.request("", set_request(name, None, IdempotencyKey::default()));
     }
     let mut page = |after: Option<&str>| {
         let list = StateRequest::List {
@@ -711,12 +775,14 @@ fn lists_come_in_pages() {
             after: after.map(Arc::from),
             limit: 2,
         };
-        match world.ask("", list).0 {
-            StateAnswer::Variables {
-                variables, more, ..
+        match master.request("", list).0 {
+            StateResponse::Variables {
+                variables,
+                has_more,
+                ..
             } => {
                 let names = variables.iter().map(|it| it.name.clone());
-                (names.collect::<Vec<_>>(), more)
+                (names.collect::<Vec<_>>(), has_more)
             }
             other => panic!("{other:?}"),
         }

@@ -1,37 +1,37 @@
 //! What somebody should look at beyond what the tables have: masters that are away or behind, and agents that
 //! lose their links again and again, which only history knows.
 
-use super::context::App;
+use super::context::AppContext;
 use crate::{
-    listing::overview::{Concern, Level},
-    shell::peers::{Peers, note},
+    listing::overview::{Alert, AlertLevel},
+    shell::peers::{PeerContext, member_metadata},
 };
 use std::{collections::BTreeMap, sync::PoisonError};
 use tepui_server::system;
 
 /// How far back lost links are of interest, in seconds.
-const RECENT: f64 = 600.0;
+const FLAPPING_WINDOW_SECS: f64 = 600.0;
 /// Links lost within that time that are no accident.
-const SEVERAL: usize = 3;
+const FLAPPING_THRESHOLD: usize = 3;
 /// Entries of the log by which a master may be behind for a moment: some seconds of a busy cluster.
-const BEHIND: u64 = 5000;
+const LAG_THRESHOLD_ENTRIES: u64 = 5000;
 
 /// All of it, as this master knows it.
-pub(super) fn concerns(app: &App) -> Vec<Concern> {
-    let mut concerns = masters(&app.peers);
+pub(super) fn collect_alerts(app: &AppContext) -> Vec<Alert> {
+    let mut alerts = follower_alerts(&app.peers);
     if app.leadership.borrow().leader.is_none() {
-        let text = "no master leads: nothing can be changed until most of them are there again";
-        concerns.push(about_masters(Level::Error, text.to_owned()));
+        let message = "no master leads: nothing can be changed until most of them are there again";
+        alerts.push(master_alert(AlertLevel::Error, message.to_owned()));
     }
-    concerns.extend(restless(app));
-    concerns
+    alerts.extend(flapping_agent_alerts(app));
+    alerts
 }
 
-fn about_masters(level: Level, text: String) -> Concern {
-    Concern {
+fn master_alert(level: AlertLevel, message: String) -> Alert {
+    Alert {
         level,
-        about: "masters",
-        text,
+        list: "masters",
+        message,
         filter: String::new(),
         count: 1,
         since: None,
@@ -39,56 +39,61 @@ fn about_masters(level: Level, text: String) -> Concern {
 }
 
 /// Masters that would not be of help now. Known to the leader alone.
-fn masters(peers: &Peers) -> Vec<Concern> {
-    let Some(membership) = peers.membership.get() else {
+fn follower_alerts(peers: &PeerContext) -> Vec<Alert> {
+    let Some(membership) = peers.local_member.get() else {
         return Vec::new();
     };
-    if membership.handle.leading_term().is_none() {
+    if membership.handle.leader_term().is_none() {
         return Vec::new();
     }
-    let linked = peers
-        .linked
+    let connected = peers
+        .inbound_links
         .lock()
         .unwrap_or_else(PoisonError::into_inner)
         .clone();
-    let behind = peers.behind.borrow().clone();
+    let lag = peers.replication_lag.borrow().clone();
     let members = peers.members.borrow();
-    let others = members.ids().into_iter();
-    let others = others.filter(|id| *id != membership.identity.node_id);
-    let concerns = others.filter_map(|id| {
-        let who = note(&members, id).unwrap_or_default().client_address;
-        let behind = behind.get(&id).copied().unwrap_or(0);
-        let text = match (linked.contains_key(&id), behind) {
-            (false, _) => format!("master {who} is away"),
-            (true, BEHIND..) => format!("master {who} is {behind} entries behind"),
+    let followers = members.ids().into_iter();
+    let followers = followers.filter(|id| *id != membership.identity.node_id);
+    let alerts = followers.filter_map(|id| {
+        let address = member_metadata(&members, id)
+            .unwrap_or_default()
+            .client_address;
+        let lag = lag.get(&id).copied().unwrap_or(0);
+        let message = match (connected.contains_key(&id), lag) {
+            (false, _) => format!("master {address} is away"),
+            (true, LAG_THRESHOLD_ENTRIES..) => format!("master {address} is {lag} entries behind"),
             _ => return None,
         };
-        Some(about_masters(Level::Error, text))
+        Some(master_alert(AlertLevel::Error, message))
     });
-    concerns.collect()
+    alerts.collect()
 }
 
 /// Agents that lost their link several times a short while ago.
-fn restless(app: &App) -> Vec<Concern> {
-    let mut lost: BTreeMap<String, (String, usize, f64)> = BTreeMap::new();
+fn flapping_agent_alerts(app: &AppContext) -> Vec<Alert> {
+    let mut disconnects: BTreeMap<String, (String, usize, f64)> = BTreeMap::new();
     // The newest first.
-    for event in app.history.recent(system::now() - RECENT) {
+    for event in app
+        .history
+        .recent_since(system::now() - FLAPPING_WINDOW_SECS)
+    {
         if &*event.event == "agent_disconnected" {
-            let agent = lost.entry(event.agent.to_string());
+            let agent = disconnects.entry(event.agent.to_string());
             let agent = agent.or_insert_with(|| (event.host.to_string(), 0, event.at));
             (agent.1, agent.2) = (agent.1 + 1, event.at);
         }
     }
-    let restless = lost
+    let flapping = disconnects
         .into_iter()
-        .filter(|(_, (_, count, _))| *count >= SEVERAL);
-    let concerns = restless.map(|(id, (host, count, since))| Concern {
-        level: Level::Warning,
-        about: "events",
-        text: format!("{host} lost its connection {count} times within ten minutes"),
+        .filter(|(_, (_, count, _))| *count >= FLAPPING_THRESHOLD);
+    let alerts = flapping.map(|(id, (host, count, since))| Alert {
+        level: AlertLevel::Warning,
+        list: "events",
+        message: format!("{host} lost its connection {count} times within ten minutes"),
         filter: format!("agent={id} event=agent_disconnected"),
         count,
         since: Some(since),
     });
-    concerns.collect()
+    alerts.collect()
 }

@@ -5,18 +5,18 @@ use tepui_master_machine::{
     model::{call::Call, operation::OfferOperation, role::Role, wire::MachineId},
 };
 
-fn list<T: AsRef<str>>(names: impl Iterator<Item = T>) -> String {
+fn join_names<T: AsRef<str>>(names: impl Iterator<Item = T>) -> String {
     let names: Vec<String> = names.map(|it| it.as_ref().to_owned()).collect();
     names.join(", ")
 }
 
-fn machines(machines: &[MachineId]) -> String {
+fn join_machine_names(machines: &[MachineId]) -> String {
     let names = machines.iter();
-    list(names.map(|it| it.hostname.as_ref().or(it.ip.as_ref()).map_or("", |it| it)))
+    join_names(names.map(|it| it.hostname.as_ref().or(it.ip.as_ref()).map_or("", |it| it)))
 }
 
 /// An operator's write.
-pub(crate) fn operator(request: &OperatorRequest) -> String {
+pub(crate) fn describe_operator_request(request: &OperatorRequest) -> String {
     match request {
         OperatorRequest::RaiseClusterVersion { version } => format!("UPGRADE to {version}"),
         OperatorRequest::Teardown { framework_id } => {
@@ -29,13 +29,13 @@ pub(crate) fn operator(request: &OperatorRequest) -> String {
         OperatorRequest::UpdateWeights { weights } => {
             format!(
                 "UPDATE_WEIGHTS of {}",
-                list(weights.iter().map(|(it, _)| it))
+                join_names(weights.iter().map(|(it, _)| it))
             )
         }
         OperatorRequest::UpdateQuota { configs, .. } => {
             format!(
                 "UPDATE_QUOTA of {}",
-                list(configs.iter().map(|it| &it.role))
+                join_names(configs.iter().map(|it| &it.role))
             )
         }
         OperatorRequest::AgentOperation {
@@ -57,22 +57,25 @@ pub(crate) fn operator(request: &OperatorRequest) -> String {
         } => format!("KILL of task {task_id} of framework {framework_id}"),
         OperatorRequest::UpdateMaintenanceSchedule { schedule } => {
             let windows = schedule.windows.iter();
-            let all: Vec<_> = windows.flat_map(|it| it.machine_ids.clone()).collect();
-            format!("UPDATE_MAINTENANCE_SCHEDULE with {}", machines(&all))
+            let machine_ids: Vec<_> = windows.flat_map(|it| it.machine_ids.clone()).collect();
+            format!(
+                "UPDATE_MAINTENANCE_SCHEDULE with {}",
+                join_machine_names(&machine_ids)
+            )
         }
         OperatorRequest::StartMaintenance { machines: it } => {
-            format!("START_MAINTENANCE of {}", machines(it))
+            format!("START_MAINTENANCE of {}", join_machine_names(it))
         }
         OperatorRequest::StopMaintenance { machines: it } => {
-            format!("STOP_MAINTENANCE of {}", machines(it))
+            format!("STOP_MAINTENANCE of {}", join_machine_names(it))
         }
     }
 }
 
 /// A framework's call, when it changes what the framework is: of what it does with its offers and
 /// tasks only refusals are noted. A subscription is noted with its outcome.
-pub(crate) fn framework(call: &SchedulerCall) -> Option<String> {
-    let act = match &call.call {
+pub(crate) fn describe_scheduler_call(call: &SchedulerCall) -> Option<String> {
+    let action = match &call.call {
         Call::Teardown => "TEARDOWN",
         Call::UpdateFramework(_) => "UPDATE_FRAMEWORK",
         Call::Subscribe(_)
@@ -92,7 +95,7 @@ pub(crate) fn framework(call: &SchedulerCall) -> Option<String> {
         | Call::Request { .. } => return None,
     };
     Some(format!(
-        "{act} of framework {} by itself",
+        "{action} of framework {} by itself",
         call.framework_id
     ))
 }

@@ -7,32 +7,32 @@
 //! with `tepui-wait`, and one that has found the leader dead with `tepui-not`.
 
 use crate::{
-    listing::{Browser, series::Series},
-    config::Settings,
     api::{
         audit_names,
-        forward::Forward,
+        forward::LeaderForwarder,
         metrics,
-        stale::{Past, Stale},
-        state_service::Accounts,
-        role_rate_limit::Turns,
+        role_rate_limit::RoleRateLimiter,
+        stale::{StaleReadCache, StaleSnapshot},
+        state_service::PrincipalQueues,
     },
-    render::state::Identity,
-    history::History,
+    config::MasterSettings,
+    history::EventHistory,
+    listing::{TablesCache, series::ClusterTimeSeries},
+    render::state::MasterIdentity,
     shell::{
-        dispatcher::{Answer, Destinations},
-        input_queue::{Class, Intake, Producer},
-        leadership::Leadership,
-        machine_thread::{ReplicaEvent, Shared},
-        peers::Peers,
-        relay::Relay,
+        dispatcher::{Dispatcher, MachineResponse},
+        input_queue::{ConnectionClass, InputQueue, InputSender},
+        leadership::LeadershipStatus,
+        machine_thread::{MachineThreadShared, ReplicaEvent},
+        peers::PeerContext,
+        relay::AgentRelay,
         replica::ReplicaHandle,
-        sessions::{Session, Sessions},
+        sessions::{SchedulerSession, SchedulerSessions},
         view_thread::ViewHandle,
     },
     view::{
         View,
-        authorization::{Seen, Sight},
+        authorization::{Approver, AuthorizedView},
     },
 };
 use axum::response::Response;
@@ -43,75 +43,74 @@ use std::{
     time::Duration,
 };
 use tepui_master_machine::{
-    input::{Input, OperatorInput, OperatorRequest, RequestId, SchedulerCall, StreamRef},
+    input::{MasterInput, OperatorInput, OperatorRequest, RequestId, SchedulerCall, StreamRef},
     model::{FrameworkId, Principal, Role, call::Call, operator::Explanation, wire},
-    output::Status,
+    output::ResponseStatus,
 };
 use tepui_server::{
-    access::{Client, Doorkeeper, permit},
+    access::{Authenticator, ClientIdentity, authorize},
     accounts,
-    audit::Act,
+    api_error::ApiError,
+    audit::PendingAuditRecord,
     auth::{
         Realm,
-        acls::{Action, Forbidden, Rules},
+        acls::{Action, Authorizer, Forbidden},
     },
-    body::Refusal,
-    api_error::Failure,
-    files::Files,
-    web_ui::Cookies,
-    listener::Stop,
-    respond, routing,
-    common_endpoints::Service,
-    version,
+    body::HttpRejection,
+    common_endpoints::CommonEndpoints,
+    files::AttachedFiles,
+    listener::ShutdownSignal,
+    respond, routing, version,
+    web_ui::SessionCookies,
 };
 use tokio::sync::watch;
 
 /// Seconds for which a client would wait for a leader.
-pub(crate) const WAIT: &str = "tepui-wait";
+pub(crate) const WAIT_HEADER: &str = "tepui-wait";
 /// `host:port` of a leader that the client could not reach.
-pub(crate) const NOT: &str = "tepui-not";
+pub(crate) const DEAD_LEADER_HEADER: &str = "tepui-not";
 /// Every master, in the answer to a subscription: `host:port`, separated by commas.
-pub(crate) const MASTERS: &str = "tepui-masters";
+pub(crate) const MASTERS_HEADER: &str = "tepui-masters";
 /// Nobody waits longer, so that a partitioned master does not collect clients.
-const LONGEST_WAIT: Duration = Duration::from_secs(30);
+const MAX_LEADER_WAIT: Duration = Duration::from_secs(30);
 /// Asks for what this master has when it does not lead; also in the answer.
-pub(crate) const STALE: &str = "tepui-stale";
+pub(crate) const STALE_HEADER: &str = "tepui-stale";
 
 /// Parts of the master that its handlers share.
 #[derive(Debug)]
-pub(crate) struct App {
-    pub(crate) settings: Settings,
-    pub(crate) intake: Arc<Intake<ReplicaEvent>>,
-    pub(crate) destinations: Arc<Destinations>,
+pub(crate) struct AppContext {
+    pub(crate) settings: MasterSettings,
+    pub(crate) input_queue: Arc<InputQueue<ReplicaEvent>>,
+    pub(crate) dispatcher: Arc<Dispatcher>,
     pub(crate) view: ViewHandle,
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<MachineThreadShared>,
     /// Who leads.
-    pub(crate) leadership: watch::Receiver<Leadership>,
+    pub(crate) leadership: watch::Receiver<LeadershipStatus>,
     /// The log, and the state as far as it is committed here.
     pub(crate) replica: OnceLock<ReplicaHandle>,
     /// The other masters.
-    pub(crate) peers: Arc<Peers>,
+    pub(crate) peers: Arc<PeerContext>,
     /// What stale reads are answered from.
-    pub(crate) stale: Stale<View>,
+    pub(crate) stale_views: StaleReadCache<View>,
     /// What lists are answered from.
-    pub(crate) browser: Arc<Browser>,
+    pub(crate) tables_cache: Arc<TablesCache>,
     /// What was measured for a day.
-    pub(crate) series: Arc<Series>,
+    pub(crate) series: Arc<ClusterTimeSeries>,
     /// The way to agents for their readers.
-    pub(crate) relay: Arc<Relay>,
+    pub(crate) agent_relay: Arc<AgentRelay>,
     /// What happened.
-    pub(crate) history: Arc<History>,
-    pub(crate) sessions: Arc<Sessions>,
+    pub(crate) history: Arc<EventHistory>,
+    pub(crate) sessions: Arc<SchedulerSessions>,
     /// Of browsers that have logged in.
-    pub(crate) cookies: Cookies,
+    pub(crate) cookies: SessionCookies,
     /// The way to the leader for requests that are passed on.
-    pub(crate) forward: Forward,
+    pub(crate) forwarder: LeaderForwarder,
     /// Of those who ask for variables.
-    pub(crate) variables: Accounts,
+    pub(crate) state_service_accounts: PrincipalQueues,
     /// Of frameworks with very many roles.
-    pub(crate) turns: Turns,
-    pub(crate) files: Files,
-    pub(crate) stop: Stop,
+    pub(crate) role_rate_limiter: RoleRateLimiter,
+    pub(crate) files: AttachedFiles,
+    pub(crate) stop: ShutdownSignal,
     /// Seconds since the epoch.
     pub(crate) start_time: f64,
     /// Subscriptions of operators that are open.
@@ -119,32 +118,32 @@ pub(crate) struct App {
 }
 
 /// What [`lost`] says.
-const LOST: &str = "this master stopped leading before the answer was known";
+const LEADERSHIP_LOST_MESSAGE: &str = "this master stopped leading before the answer was known";
 
 /// The leadership ended while the request waited: whether it took effect is not known.
-pub(crate) fn lost() -> Failure {
-    Failure::new(StatusCode::SERVICE_UNAVAILABLE, LOST)
+pub(crate) fn leadership_lost() -> ApiError {
+    ApiError::new(StatusCode::SERVICE_UNAVAILABLE, LEADERSHIP_LOST_MESSAGE)
 }
 
-fn is_lost(failure: &Failure) -> bool {
-    failure.status == StatusCode::SERVICE_UNAVAILABLE && failure.message == LOST
+fn is_leadership_lost(error: &ApiError) -> bool {
+    error.status == StatusCode::SERVICE_UNAVAILABLE && error.message == LEADERSHIP_LOST_MESSAGE
 }
 
-impl Answer {
+impl MachineResponse {
     fn status_code(&self) -> StatusCode {
         StatusCode::from_u16(self.status.http_code()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
     }
 
-    fn failure(self) -> Failure {
-        Failure::new(self.status_code(), self.message)
+    fn into_api_error(self) -> ApiError {
+        ApiError::new(self.status_code(), self.message)
     }
 }
 
-impl From<Answer> for Result<StatusCode, Failure> {
-    fn from(answer: Answer) -> Self {
-        match answer.status {
-            Status::Ok | Status::Accepted => Ok(answer.status_code()),
-            _ => Err(answer.failure()),
+impl From<MachineResponse> for Result<StatusCode, ApiError> {
+    fn from(reply: MachineResponse) -> Self {
+        match reply.status {
+            ResponseStatus::Ok | ResponseStatus::Accepted => Ok(reply.status_code()),
+            _ => Err(reply.into_api_error()),
         }
     }
 }
@@ -158,87 +157,91 @@ fn realm_name(realm: Realm) -> &'static str {
     }
 }
 
-impl App {
+impl AppContext {
     /// Who asks, for the doors that are not HTTP; the error is a text.
     pub(crate) fn authenticate(
         &self,
         realm: Realm,
         headers: &HeaderMap,
     ) -> Result<Option<Principal>, &'static str> {
-        accounts::admit(&self.settings.authority.now(), realm, headers)
-            .map_err(|refused| refused.reason)
+        accounts::authenticate(&self.settings.authenticator.current(), realm, headers)
+            .map_err(|error| error.reason)
     }
 
-    pub(crate) fn is_held_off(&self, principal: Option<&Principal>) -> bool {
-        self.shared.is_held_off(principal.map(Principal::as_str))
+    pub(crate) fn is_quarantined(&self, principal: Option<&Principal>) -> bool {
+        self.shared
+            .is_principal_blocked(principal.map(Principal::as_str))
     }
 
     /// `host:port` of the master that leads, if any is known.
     pub(crate) fn leader(&self) -> Option<String> {
-        let known = self.leadership.borrow();
+        let leadership = self.leadership.borrow();
         // Between its election and its machine's birth it serves nobody.
-        let unborn = known.here && !self.shared.is_leading();
-        known.leader.clone().filter(|_| !unborn)
+        let is_recovering = leadership.is_leader && !self.shared.is_leading();
+        leadership.leader.clone().filter(|_| !is_recovering)
     }
 
     /// Where to send a request that only a leader can answer; nothing when this is it. Waits
     /// for a leader when the client asks for that.
-    pub(crate) async fn elsewhere(&self, parts: &Parts) -> Result<(), Refusal> {
-        match self.place(&parts.headers).await {
-            Place::Here => Ok(()),
-            Place::There(leader) => {
+    pub(crate) async fn redirect_if_follower(&self, parts: &Parts) -> Result<(), HttpRejection> {
+        match self.locate_leader(&parts.headers).await {
+            LeaderLocation::Local => Ok(()),
+            LeaderLocation::Remote(leader) => {
                 let path = parts.uri.path_and_query().map_or("/", |it| it.as_str());
                 Err(Box::new(respond::redirect(&format!("//{leader}{path}"))))
             }
-            Place::Nowhere => Err(Box::new(no_leader())),
+            LeaderLocation::Unknown => Err(Box::new(no_leader_response())),
         }
     }
 
     /// Who answers a request that only a leader can answer.
-    pub(crate) async fn place(&self, headers: &HeaderMap) -> Place {
-        let place = self.place_now(headers);
+    pub(crate) async fn locate_leader(&self, headers: &HeaderMap) -> LeaderLocation {
+        let location = self.current_leader_location(headers);
         let wait = headers
-            .get(WAIT)
+            .get(WAIT_HEADER)
             .and_then(|it| it.to_str().ok()?.parse().ok())
             .and_then(|it| Duration::try_from_secs_f64(it).ok());
-        let (Place::Nowhere, Some(wait)) = (&place, wait) else {
-            return place;
+        let (LeaderLocation::Unknown, Some(wait)) = (&location, wait) else {
+            return location;
         };
-        let (mut leadership, mut born) = (self.leadership.clone(), self.shared.born());
-        let found = async {
+        let (mut leadership, mut term_started) =
+            (self.leadership.clone(), self.shared.subscribe_fence());
+        let leader_found = async {
             loop {
-                let place = self.place_now(headers);
-                if !matches!(place, Place::Nowhere) {
-                    return place;
+                let location = self.current_leader_location(headers);
+                if !matches!(location, LeaderLocation::Unknown) {
+                    return location;
                 }
-                let alive = tokio::select! {
+                let is_running = tokio::select! {
                     changed = leadership.changed() => changed.is_ok(),
-                    changed = born.changed() => changed.is_ok(),
+                    changed = term_started.changed() => changed.is_ok(),
                     () = self.stop.stopped() => false,
                 };
-                if !alive {
-                    return Place::Nowhere;
+                if !is_running {
+                    return LeaderLocation::Unknown;
                 }
             }
         };
-        let found = tokio::time::timeout(wait.min(LONGEST_WAIT), found).await;
-        found.unwrap_or(Place::Nowhere)
+        let leader_found = tokio::time::timeout(wait.min(MAX_LEADER_WAIT), leader_found).await;
+        leader_found.unwrap_or(LeaderLocation::Unknown)
     }
 
-    fn place_now(&self, headers: &HeaderMap) -> Place {
+    fn current_leader_location(&self, headers: &HeaderMap) -> LeaderLocation {
         if self.shared.is_leading() {
-            return Place::Here;
+            return LeaderLocation::Local;
         }
         let leadership = self.leadership.borrow();
-        let dead = headers.get(NOT).map(|it| it.as_bytes());
-        match leadership.elsewhere() {
-            Some(leader) if dead != Some(leader.as_bytes()) => Place::There(leader.to_owned()),
-            _ => Place::Nowhere,
+        let dead_leader = headers.get(DEAD_LEADER_HEADER).map(|it| it.as_bytes());
+        match leadership.remote_leader() {
+            Some(leader) if dead_leader != Some(leader.as_bytes()) => {
+                LeaderLocation::Remote(leader.to_owned())
+            }
+            _ => LeaderLocation::Unknown,
         }
     }
 
     /// Every master that is known, as a header tells clients.
-    pub(crate) fn masters(&self) -> Option<HeaderValue> {
+    pub(crate) fn masters_header(&self) -> Option<HeaderValue> {
         let masters = self.leadership.borrow().masters.join(",");
         HeaderValue::from_str(&masters).ok()
     }
@@ -246,37 +249,42 @@ impl App {
     /// What a read at this master sees, whoever leads, when the client asks for that with
     /// `stale=true` in the query or a header `tepui-stale: true`: committed a moment ago, and
     /// without what is volatile (offers, connections).
-    pub(crate) async fn stale(
+    pub(crate) async fn stale_view(
         &self,
         uri: &Uri,
         headers: &HeaderMap,
-    ) -> Option<(Arc<Past<View>>, Arc<View>)> {
-        let wanted = headers.get(STALE).is_some_and(|it| it == "true")
-            || routing::parameter(uri.query(), "stale").is_some_and(|it| it == "true");
-        if !wanted || self.shared.is_leading() {
+    ) -> Option<(Arc<StaleSnapshot<View>>, Arc<View>)> {
+        let is_requested = headers.get(STALE_HEADER).is_some_and(|it| it == "true")
+            || routing::query_param(uri.query(), "stale").is_some_and(|it| it == "true");
+        if !is_requested || self.shared.is_leading() {
             return None;
         }
         let replica = self.replica.get()?.clone();
-        let past = self.stale.newest();
-        let view = past.view(move || View::stale(*replica.committed())).await;
-        Some((past, view))
+        let cached = self.stale_views.current_snapshot();
+        let view = cached
+            .view(move || View::for_follower(*replica.committed_state()))
+            .await;
+        Some((cached, view))
     }
 
     /// What a client may see of the cluster.
-    pub(crate) async fn see(&self, client: &Client) -> Result<Seen, Failure> {
+    pub(crate) async fn authorized_view(
+        &self,
+        client: &ClientIdentity,
+    ) -> Result<AuthorizedView, ApiError> {
         let view = self.snapshot().await?;
-        Ok(Seen::new(view, self.sight(client)))
+        Ok(AuthorizedView::new(view, self.approver(client)))
     }
 
     /// What a client may see.
-    pub(crate) fn sight(&self, client: &Client) -> Sight {
-        Sight::new(self.rules(), client.principal.clone())
+    pub(crate) fn approver(&self, client: &ClientIdentity) -> Approver {
+        Approver::new(self.rules(), client.principal.clone())
     }
 
     /// A snapshot of everything, for what this master needs itself.
-    pub(crate) async fn snapshot(&self) -> Result<Arc<View>, Failure> {
+    pub(crate) async fn snapshot(&self) -> Result<Arc<View>, ApiError> {
         self.view.snapshot().await.ok_or_else(|| {
-            Failure::new(
+            ApiError::new(
                 StatusCode::SERVICE_UNAVAILABLE,
                 "no master leads at the moment",
             )
@@ -284,118 +292,127 @@ impl App {
     }
 
     /// Hands a scheduler's call to the machine and waits for its answer.
-    pub(crate) async fn call(
+    pub(crate) async fn submit_call(
         &self,
-        client: &Client,
+        client: &ClientIdentity,
         call: SchedulerCall,
-    ) -> Result<StatusCode, Failure> {
+    ) -> Result<StatusCode, ApiError> {
         let stream_id = match &call.stream {
             StreamRef::Header(stream_id) => stream_id.as_deref(),
             StreamRef::Connection(_) => None,
         };
-        let session = self.sessions.of(stream_id);
-        self.turns.wait(client, session.load_of(&call.call)).await?;
-        self.call_as(client, &session, call).await
+        let session = self.sessions.get_or_fallback(stream_id);
+        self.role_rate_limiter
+            .acquire(client, session.call_cost(&call.call))
+            .await?;
+        self.submit_call_in_session(client, &session, call).await
     }
 
     /// The same on a subscription that is known, when its turn has come. What the framework does with itself is noted.
-    pub(crate) async fn call_as(
+    pub(crate) async fn submit_call_in_session(
         &self,
-        client: &Client,
-        session: &Session,
+        client: &ClientIdentity,
+        session: &SchedulerSession,
         call: SchedulerCall,
-    ) -> Result<StatusCode, Failure> {
-        let act = audit_names::framework(&call).map(|it| Act::new(client, it));
-        let answer = self.call_machine(session, call).await;
-        if let Some(act) = act {
-            let outcome = answer.as_ref().map(drop);
-            act.end(outcome.map_err(|it| it.message.as_str()));
+    ) -> Result<StatusCode, ApiError> {
+        let audit_record = audit_names::describe_scheduler_call(&call)
+            .map(|it| PendingAuditRecord::new(client, it));
+        let result = self.send_scheduler_call(session, call).await;
+        if let Some(audit_record) = audit_record {
+            let outcome = result.as_ref().map(drop);
+            audit_record.finish(outcome.map_err(|it| it.message.as_str()));
         }
-        answer
+        result
     }
 
-    async fn call_machine(
+    async fn send_scheduler_call(
         &self,
-        session: &Session,
+        session: &SchedulerSession,
         call: SchedulerCall,
-    ) -> Result<StatusCode, Failure> {
-        if matches!(call.call, Call::Acknowledge { .. }) && session.admits(&call) {
+    ) -> Result<StatusCode, ApiError> {
+        if matches!(call.call, Call::Acknowledge { .. }) && session.is_own_call(&call) {
             // The answer is known, and nothing hangs on it: frameworks send one of these for each state of a task.
-            session.producer.send(Input::SchedulerCall(call)).await;
+            session
+                .input_sender
+                .send(MasterInput::SchedulerCall(call))
+                .await;
             return Ok(StatusCode::ACCEPTED);
         }
-        let comes_again = matches!(
+        let is_retried = matches!(
             call.call,
             Call::Acknowledge { .. }
                 | Call::AcknowledgeOperationStatus { .. }
                 | Call::Reconcile { .. }
         );
-        let answer = self.ask(&session.producer, |reply| {
-            Input::SchedulerCall(SchedulerCall {
+        let response = self.send_and_wait(&session.input_sender, |reply| {
+            MasterInput::SchedulerCall(SchedulerCall {
                 reply: Some(reply),
                 ..call
             })
         });
-        match answer.await {
+        match response.await {
             // An update that is not acknowledged comes again from the agent, and a framework asks
             // again when it subscribes: taking it is true, and clients of Mesos, which answers so
             // before it does anything, take anything else for the end.
-            Err(failure) if comes_again && is_lost(&failure) => Ok(StatusCode::ACCEPTED),
-            answer => answer,
+            Err(error) if is_retried && is_leadership_lost(&error) => Ok(StatusCode::ACCEPTED),
+            response => response,
         }
     }
 
     /// Hands a request to the machine and waits for its answer.
-    async fn ask(
+    async fn send_and_wait(
         &self,
-        producer: &Producer<ReplicaEvent>,
-        input: impl FnOnce(RequestId) -> Input,
-    ) -> Result<StatusCode, Failure> {
-        let (request, answer) = self.destinations.request();
+        producer: &InputSender<ReplicaEvent>,
+        input: impl FnOnce(RequestId) -> MasterInput,
+    ) -> Result<StatusCode, ApiError> {
+        let (request, reply) = self.dispatcher.register_request();
         // A client that goes away takes its interest in the answer along.
-        let _forget = Forget(&self.destinations, request);
+        let _guard = PendingRequestGuard(&self.dispatcher, request);
         producer.send(input(request)).await;
-        match answer.await {
-            Ok(answer) => answer.into(),
-            Err(_) => Err(lost()),
+        match reply.await {
+            Ok(reply) => reply.into(),
+            Err(_) => Err(leadership_lost()),
         }
     }
 
     /// An operator's write.
-    pub(crate) async fn operate(
+    pub(crate) async fn submit_operator_request(
         &self,
-        client: &Client,
+        client: &ClientIdentity,
         request: OperatorRequest,
-    ) -> Result<StatusCode, Failure> {
-        let act = Act::new(client, audit_names::operator(&request));
-        let answer = self.operate_as(client.principal.clone(), false, request);
-        let answer = answer.await;
-        let outcome = answer.as_ref().map(drop);
-        act.end(outcome.map_err(|failure| failure.message.as_str()));
-        answer
+    ) -> Result<StatusCode, ApiError> {
+        let audit_record =
+            PendingAuditRecord::new(client, audit_names::describe_operator_request(&request));
+        let result = self.send_operator_request(client.principal.clone(), false, request);
+        let result = result.await;
+        let outcome = result.as_ref().map(drop);
+        audit_record.finish(outcome.map_err(|error| error.message.as_str()));
+        result
     }
 
     /// A write that this master makes itself.
-    pub(crate) async fn operate_itself(
+    pub(crate) async fn submit_internal_request(
         &self,
         request: OperatorRequest,
-    ) -> Result<StatusCode, Failure> {
-        self.operate_as(None, true, request).await
+    ) -> Result<StatusCode, ApiError> {
+        self.send_operator_request(None, true, request).await
     }
 
-    async fn operate_as(
+    async fn send_operator_request(
         &self,
         principal: Option<Principal>,
-        is_own: bool,
+        is_internal: bool,
         request: OperatorRequest,
-    ) -> Result<StatusCode, Failure> {
-        let connection = self.destinations.connection();
-        let producer = self.intake.connect(connection, Class::Client);
-        self.ask(&producer, |reply| {
-            Input::Operator(OperatorInput {
+    ) -> Result<StatusCode, ApiError> {
+        let connection = self.dispatcher.new_connection_id();
+        let producer = self
+            .input_queue
+            .connect(connection, ConnectionClass::Client);
+        self.send_and_wait(&producer, |reply| {
+            MasterInput::Operator(OperatorInput {
                 reply,
                 principal,
-                is_own,
+                is_internal,
                 request,
             })
         })
@@ -405,38 +422,38 @@ impl App {
     /// Why a framework or a role is offered what it is.
     pub(crate) async fn explain(
         &self,
-        client: &Client,
+        client: &ClientIdentity,
         framework_id: Option<FrameworkId>,
         role: Option<Role>,
-    ) -> Result<Explanation, Failure> {
+    ) -> Result<Explanation, ApiError> {
         let producer = self
-            .intake
-            .connect(self.destinations.connection(), Class::Client);
-        let (request, answer) = self.destinations.explain_request();
-        let _forget = Forget(&self.destinations, request);
-        let input = Input::Operator(OperatorInput {
+            .input_queue
+            .connect(self.dispatcher.new_connection_id(), ConnectionClass::Client);
+        let (request, reply_receiver) = self.dispatcher.register_explain_request();
+        let _guard = PendingRequestGuard(&self.dispatcher, request);
+        let input = MasterInput::Operator(OperatorInput {
             reply: request,
             principal: client.principal.clone(),
-            is_own: false,
+            is_internal: false,
             request: OperatorRequest::Explain { framework_id, role },
         });
         producer.send(input).await;
-        match answer.await.map_err(|_| lost())? {
+        match reply_receiver.await.map_err(|_| leadership_lost())? {
             Ok(explanation) => Ok(*explanation),
-            Err(refusal) => Err(refusal.failure()),
+            Err(rejection) => Err(rejection.into_api_error()),
         }
     }
 
     /// Who this master is.
-    pub(crate) fn identity(&self) -> Identity {
-        let log_dir = &self.settings.start.common.log_dir;
-        Identity {
+    pub(crate) fn identity(&self) -> MasterIdentity {
+        let log_dir = &self.settings.startup.common.log_dir;
+        MasterIdentity {
             info: self.master_info(),
             start_time: self.start_time,
             elected_time: self.shared.status().elected_time,
             cluster: self.settings.flags.cluster.clone(),
             log_dir: log_dir.as_ref().map(|it| it.display().to_string()),
-            flags: self.settings.start.shown.clone(),
+            flags: self.settings.startup.display_values.clone(),
             version: version::fields()
                 .into_iter()
                 .map(|(name, value)| (name.to_owned(), value))
@@ -446,22 +463,22 @@ impl App {
 
     /// As SUBSCRIBED has it.
     pub(crate) fn master_info(&self) -> wire::MasterInfo {
-        let of_term = self.shared.status().master_info;
-        match of_term.id.is_empty() {
+        let term_info = self.shared.status().master_info;
+        match term_info.id.is_empty() {
             true => self.settings.machine.master_info.clone(),
-            false => of_term,
+            false => term_info,
         }
     }
 }
 
-impl Doorkeeper for App {
+impl Authenticator for AppContext {
     /// # Errors
     /// 401 with a challenge; 503 for somebody who is held off.
-    fn admit(&self, realm: Realm, headers: &HeaderMap) -> Result<Option<Principal>, Refusal> {
+    fn admit(&self, realm: Realm, headers: &HeaderMap) -> Result<Option<Principal>, HttpRejection> {
         let principal = self
             .authenticate(realm, headers)
             .map_err(|reason| Box::new(respond::unauthorized(reason, realm_name(realm))))?;
-        match self.is_held_off(principal.as_ref()) {
+        match self.is_quarantined(principal.as_ref()) {
             true => Err(Box::new(respond::text(
                 StatusCode::SERVICE_UNAVAILABLE,
                 "a request of this principal caused a failure a moment ago: it has to wait",
@@ -470,50 +487,50 @@ impl Doorkeeper for App {
         }
     }
 
-    fn rules(&self) -> Arc<Rules> {
-        self.settings.rules.now()
+    fn rules(&self) -> Arc<Authorizer> {
+        self.settings.authorizer.current()
     }
 }
 
-impl Service for App {
+impl CommonEndpoints for AppContext {
     fn flags(&self) -> &BTreeMap<String, String> {
-        &self.settings.start.shown
+        &self.settings.startup.display_values
     }
 
-    fn files(&self) -> &Files {
+    fn files(&self) -> &AttachedFiles {
         &self.files
     }
 
     /// A master shows nothing but its log.
-    async fn permit_file(&self, client: &Client, _: &str) -> Result<(), Forbidden> {
-        permit(self, client, Action::AccessMesosLogs, None)
+    async fn authorize_file(&self, client: &ClientIdentity, _: &str) -> Result<(), Forbidden> {
+        authorize(self, client, Action::AccessMesosLogs, None)
     }
 
-    async fn metrics(&self) -> Result<BTreeMap<String, f64>, Failure> {
+    async fn metrics(&self) -> Result<BTreeMap<String, f64>, ApiError> {
         Ok(metrics::collect(self).await)
     }
 }
 
 /// Who answers.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum LeaderLocation {
     /// This master.
-    Here,
+    Local,
     /// The master at `host:port`.
-    There(String),
+    Remote(String),
     /// Nobody at the moment.
-    Nowhere,
+    Unknown,
 }
 
 /// Marks an answer that may be of the past.
 pub(crate) fn mark_stale(mut response: Response) -> Response {
-    let yes = HeaderValue::from_static("true");
-    response.headers_mut().insert(STALE, yes);
+    let value = HeaderValue::from_static("true");
+    response.headers_mut().insert(STALE_HEADER, value);
     response
 }
 
 /// 503 while nobody leads.
-pub(crate) fn no_leader() -> Response {
+pub(crate) fn no_leader_response() -> Response {
     respond::text(
         StatusCode::SERVICE_UNAVAILABLE,
         "no master leads at the moment\n",
@@ -521,10 +538,10 @@ pub(crate) fn no_leader() -> Response {
 }
 
 /// Forgets a request when its handler ends.
-pub(crate) struct Forget<'a>(pub(crate) &'a Destinations, pub(crate) RequestId);
+pub(crate) struct PendingRequestGuard<'a>(pub(crate) &'a Dispatcher, pub(crate) RequestId);
 
-impl Drop for Forget<'_> {
+impl Drop for PendingRequestGuard<'_> {
     fn drop(&mut self) {
-        self.0.forget_request(self.1);
+        self.0.cancel_request(self.1);
     }
 }

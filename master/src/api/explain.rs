@@ -3,7 +3,7 @@
 //! The answer is one message ([`Explanation`]), whose JSON the first of them gives; errors
 //! name the field as the door's clients know it.
 
-use crate::api::context::App;
+use crate::api::context::AppContext;
 use axum::response::Response;
 use http::StatusCode;
 use std::sync::Arc;
@@ -12,75 +12,75 @@ use tepui_master_machine::model::{
     operator::{Explain, Explanation},
 };
 use tepui_server::{
-    access::Client,
-    body::Refusal,
-    api_error::Failure,
+    access::ClientIdentity,
+    api_error::ApiError,
+    body::HttpRejection,
     proto::json,
-    respond::{self, Shape},
-    routing::{self, Request},
+    respond::{self, ResponseOptions},
+    routing::{self, RoutedRequest},
 };
 
 /// What a door's clients call the fields.
 #[derive(Debug)]
-struct Fields {
+struct ExplainFieldNames {
     framework: &'static str,
     role: &'static str,
 }
 
-const QUERY: Fields = Fields {
+const QUERY_FIELD_NAMES: ExplainFieldNames = ExplainFieldNames {
     framework: "framework",
     role: "role",
 };
 
-const CALL: Fields = Fields {
+const CALL_FIELD_NAMES: ExplainFieldNames = ExplainFieldNames {
     framework: "explain.framework_id",
     role: "explain.role",
 };
 
 /// What is asked, checked as far as that needs no state.
 #[derive(Debug)]
-struct Question {
+struct ExplainQuery {
     framework_id: Option<FrameworkId>,
     role: Option<Role>,
 }
 
-impl Question {
+impl ExplainQuery {
     fn new(
         framework_id: Option<&str>,
         role: Option<&str>,
-        fields: &Fields,
-    ) -> Result<Question, Failure> {
+        field_names: &ExplainFieldNames,
+    ) -> Result<ExplainQuery, ApiError> {
         if framework_id.is_none() && role.is_none() {
-            return Err(Failure::bad_request(format!(
+            return Err(ApiError::bad_request(format!(
                 "expected '{}', '{}', or both",
-                fields.framework, fields.role
+                field_names.framework, field_names.role
             )));
         }
-        if let Some(it) = framework_id {
-            id::validate(fields.framework, it)
-                .map_err(|error| Failure::bad_request(error.to_string()))?;
+        if let Some(raw_id) = framework_id {
+            id::validate(field_names.framework, raw_id)
+                .map_err(|error| ApiError::bad_request(error.to_string()))?;
         }
         let role = role.map(Role::new).transpose();
-        Ok(Question {
+        Ok(ExplainQuery {
             framework_id: framework_id.map(FrameworkId::from),
             role: role
-                .map_err(|error| Failure::bad_request(format!("{}: {error}", fields.role)))?,
+                .map_err(|error| ApiError::bad_request(format!("{}: {error}", field_names.role)))?,
         })
     }
 
-    async fn ask(
+    async fn execute(
         self,
-        app: &App,
-        client: &Client,
-        fields: &Fields,
-    ) -> Result<Explanation, Failure> {
-        let answer = app.explain(client, self.framework_id, self.role).await;
-        answer.map_err(|failure| match failure.status {
-            StatusCode::NOT_FOUND => Failure {
-                message: format!("{}: {}", fields.framework, failure.message),
-                ..failure
+        app: &AppContext,
+        client: &ClientIdentity,
+        field_names: &ExplainFieldNames,
+    ) -> Result<Explanation, ApiError> {
+        let result = app.explain(client, self.framework_id, self.role).await;
+        result.map_err(|error| match error.status {
+            StatusCode::NOT_FOUND => ApiError {
+                message: format!("{}: {}", field_names.framework, error.message),
+                ..error
             },
-            _ => failure,
+            _ => error,
         })
     }
 }
@@ -89,27 +89,36 @@ impl Question {
 ///
 /// # Errors
 /// 400 naming the field; 404 for a framework that is not active.
-pub(crate) async fn call(
-    app: &App,
-    client: &Client,
+pub(crate) async fn handle_call(
+    app: &AppContext,
+    client: &ClientIdentity,
     call: &Explain,
-) -> Result<Explanation, Failure> {
+) -> Result<Explanation, ApiError> {
     let framework_id = call.framework_id.as_ref().map(|it| it.value.as_str());
-    let question = Question::new(framework_id, call.role.as_deref(), &CALL)?;
-    question.ask(app, client, &CALL).await
+    let explain_query = ExplainQuery::new(framework_id, call.role.as_deref(), &CALL_FIELD_NAMES)?;
+    explain_query.execute(app, client, &CALL_FIELD_NAMES).await
 }
 
 /// `/allocator/explain?framework=ID&role=NAME`: at least one of the two.
-pub(crate) async fn http(app: Arc<App>, request: Request) -> Result<Response, Refusal> {
+pub(crate) async fn handle_http(
+    app: Arc<AppContext>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
     let parts = &request.parts;
-    app.elsewhere(parts).await?;
+    app.redirect_if_follower(parts).await?;
     respond::check_method(&parts.method, "GET")?;
     let query = parts.uri.query();
-    let parameter = |name: &str| routing::parameter(query, name).filter(|it| !it.is_empty());
-    let (framework_id, role) = (parameter(QUERY.framework), parameter(QUERY.role));
-    let question = Question::new(framework_id.as_deref(), role.as_deref(), &QUERY)?;
-    let answer = question.ask(&app, &request.client, &QUERY).await?;
-    Ok(Shape::of(parts).json(json::encode(&answer)))
+    let parameter = |name: &str| routing::query_param(query, name).filter(|it| !it.is_empty());
+    let (framework_id, role) = (
+        parameter(QUERY_FIELD_NAMES.framework),
+        parameter(QUERY_FIELD_NAMES.role),
+    );
+    let explain_query =
+        ExplainQuery::new(framework_id.as_deref(), role.as_deref(), &QUERY_FIELD_NAMES)?;
+    let explanation = explain_query
+        .execute(&app, &request.client, &QUERY_FIELD_NAMES)
+        .await?;
+    Ok(ResponseOptions::from_request(parts).json(json::encode(&explanation)))
 }
 
 #[cfg(test)]
@@ -117,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn errors_name_the_field_as_the_door_has_it() {
+    fn errors_use_field_names_of_the_endpoint() {
         let cases = [
             (
                 None,
@@ -129,14 +138,14 @@ mod tests {
             (Some("f"), Some("a//b"), "explain.role: "),
             (None, Some(""), "explain.role: "),
         ];
-        for (framework_id, role, names) in cases {
-            let failure = Question::new(framework_id, role, &CALL).unwrap_err();
-            assert_eq!(failure.status, StatusCode::BAD_REQUEST);
-            assert!(failure.message.contains(names), "{}", failure.message);
+        for (framework_id, role, expected) in cases {
+            let error = ExplainQuery::new(framework_id, role, &CALL_FIELD_NAMES).unwrap_err();
+            assert_eq!(error.status, StatusCode::BAD_REQUEST);
+            assert!(error.message.contains(expected), "{}", error.message);
         }
-        let failure = Question::new(None, Some("a b"), &QUERY).unwrap_err();
-        assert!(failure.message.starts_with("role: "), "{}", failure.message);
-        assert!(Question::new(Some("f"), Some("a/b"), &CALL).is_ok());
-        assert!(Question::new(None, Some("*"), &QUERY).is_ok());
+        let error = ExplainQuery::new(None, Some("a b"), &QUERY_FIELD_NAMES).unwrap_err();
+        assert!(error.message.starts_with("role: "), "{}", error.message);
+        assert!(ExplainQuery::new(Some("f"), Some("a/b"), &CALL_FIELD_NAMES).is_ok());
+        assert!(ExplainQuery::new(None, Some("*"), &QUERY_FIELD_NAMES).is_ok());
     }
 }

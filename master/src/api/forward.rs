@@ -14,8 +14,8 @@
 //! and writes are refused.
 
 use crate::{
-    api::context::{App, Place, STALE, no_leader},
-    shell::peers::channel::{Connection, Purpose, REQUESTS},
+    api::context::{AppContext, LeaderLocation, STALE_HEADER, no_leader_response},
+    shell::peers::channel::{ConnectionPurpose, MAX_FORWARDED_REQUESTS, PeerConnection},
 };
 use axum::{Router, body::Body, extract::ConnectInfo, response::Response};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header, request::Parts};
@@ -30,19 +30,19 @@ use std::{
     time::Duration,
 };
 use tepui_server::{
-    accounts::{CERTIFIED, certify, identify},
-    web_ui::is_page,
+    accounts::{VERIFIED_PRINCIPAL, identify, set_verified_principal},
     respond,
-    routing::{Entered, Request, parameter},
+    routing::{AdmittedRequest, RoutedRequest, query_param},
+    web_ui::is_ui_request,
 };
 use tokio::sync::mpsc;
 use tonic::transport::Channel;
 use tower::ServiceExt;
 
 /// Where the client was, for the log of the leader: `address:port`.
-const CLIENT: HeaderName = HeaderName::from_static("tepui-client");
+const CLIENT_ADDRESS_HEADER: HeaderName = HeaderName::from_static("tepui-client");
 /// What a request says of its connection, and not of itself.
-const OF_CONNECTION: [HeaderName; 9] = [
+const HOP_BY_HOP_HEADERS: [HeaderName; 9] = [
     header::CONNECTION,
     header::EXPECT,
     header::HOST,
@@ -55,14 +55,14 @@ const OF_CONNECTION: [HeaderName; 9] = [
 ];
 
 /// What programs ask for, which follow redirects, and go on with the leader themselves.
-const REDIRECTED: [&str; 4] = [
+const REDIRECTED_PATHS: [&str; 4] = [
     "tepui/v1/backup",
     "tepui/v1/kill",
     "tepui/v1/masters",
     "tepui/v1/panic",
 ];
 /// What every master answers for itself, whoever asks.
-const OWN: [&str; 6] = [
+const LOCAL_PATHS: [&str; 6] = [
     "",
     "health",
     "redirect",
@@ -73,95 +73,111 @@ const OWN: [&str; 6] = [
 
 /// Came from another master. Nothing that comes over the clients' port has it.
 #[derive(Debug, Clone)]
-struct PassedOn;
+struct ForwardedMarker;
 
 /// The connection to the leader.
 #[derive(Debug, Default)]
-pub(crate) struct Forward(Mutex<Option<(String, Channel)>>);
+pub(crate) struct LeaderForwarder(Mutex<Option<(String, Channel)>>);
 
-impl Forward {
+impl LeaderForwarder {
     /// # Errors
     /// The leader is not known, or cannot be reached.
-    async fn way(&self, app: &App) -> anyhow::Result<Channel> {
-        let way = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
+    async fn leader_channel(&self, app: &AppContext) -> anyhow::Result<Channel> {
+        let cached = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let leader = app.peers.leader_raft_address();
         let leader = leader.ok_or_else(|| anyhow::anyhow!("nobody leads"))?;
-        if let Some((to, channel)) = &*way()
-            && *to == leader
+        if let Some((address, channel)) = &*cached()
+            && *address == leader
         {
             return Ok(channel.clone());
         }
-        let connected = app.peers.security.connect_for(Purpose::Clients, &leader);
-        let channel = connected.await?;
-        *way() = Some((leader, channel.clone()));
+        let connecting = app
+            .peers
+            .security
+            .connect_for(ConnectionPurpose::Forwarding, &leader);
+        let channel = connecting.await?;
+        *cached() = Some((leader, channel.clone()));
         Ok(channel)
     }
 }
 
 /// Whether a request is one for the leader, wherever it comes.
-fn is_for_leader(path: &str, parts: &Parts) -> bool {
-    let is_call =
-        path.starts_with("tepui/v1/") && !REDIRECTED.iter().any(|it| path.starts_with(it));
-    let asks_here = parts.headers.contains_key(STALE)
-        || parameter(parts.uri.query(), "stale").is_some_and(|it| it == "true");
-    (is_call || is_page(&parts.headers)) && !OWN.contains(&path) && !asks_here
+fn should_forward(path: &str, parts: &Parts) -> bool {
+    let is_forwarded_path =
+        path.starts_with("tepui/v1/") && !REDIRECTED_PATHS.iter().any(|it| path.starts_with(it));
+    let wants_stale_read = parts.headers.contains_key(STALE_HEADER)
+        || query_param(parts.uri.query(), "stale").is_some_and(|it| it == "true");
+    (is_forwarded_path || is_ui_request(&parts.headers))
+        && !LOCAL_PATHS.contains(&path)
+        && !wants_stale_read
 }
 
 /// Answers a request that has been let in, or has the leader do that.
-pub(crate) async fn answer(app: Arc<App>, entered: Entered<'_, App>) -> Response {
-    let parts = &entered.request.parts;
-    let came = parts.extensions.get::<PassedOn>().is_some();
-    if !is_for_leader(entered.path(), parts) {
-        entered.answer(app).await
+pub(crate) async fn handle_or_forward(
+    app: Arc<AppContext>,
+    admitted: AdmittedRequest<'_, AppContext>,
+) -> Response {
+    let parts = &admitted.request.parts;
+    let is_forwarded = parts.extensions.get::<ForwardedMarker>().is_some();
+    if !should_forward(admitted.path(), parts) {
+        admitted.run_handler(app).await
     } else if matches!(parts.method, Method::GET | Method::HEAD) {
-        read(app, entered, came).await
+        forward_read(app, admitted, is_forwarded).await
     } else {
-        write(app, entered, came).await
+        forward_write(app, admitted, is_forwarded).await
     }
 }
 
 /// A read may be tried again.
-async fn read(app: Arc<App>, entered: Entered<'_, App>, came: bool) -> Response {
+async fn forward_read(
+    app: Arc<AppContext>,
+    admitted: AdmittedRequest<'_, AppContext>,
+    is_forwarded: bool,
+) -> Response {
     loop {
-        let leader = match app.place(&entered.request.parts.headers).await {
-            Place::Here => return entered.answer(app).await,
-            Place::There(leader) if !came => leader,
-            _ => return answer_from_past(app, entered).await,
+        let leader = match app.locate_leader(&admitted.request.parts.headers).await {
+            LeaderLocation::Local => return admitted.run_handler(app).await,
+            LeaderLocation::Remote(leader) if !is_forwarded => leader,
+            _ => return respond_from_stale_state(app, admitted).await,
         };
-        let answer = tokio::select! {
-            answer = pass(&app, entered.without_body().request) => answer,
+        let result = tokio::select! {
+            result = send_to_leader(&app, admitted.clone_without_body().request) => result,
             // It may hang: the next one knows.
-            () = deposed(&app, &leader) => continue,
+            () = wait_for_leader_change(&app, &leader) => continue,
         };
-        match answer {
+        match result {
             Ok(response) => return response,
             Err(error) => {
                 tracing::debug!(error = format!("{error:#}"), "the leader does not answer");
-                return answer_from_past(app, entered).await;
+                return respond_from_stale_state(app, admitted).await;
             }
         }
     }
 }
 
-async fn write(app: Arc<App>, entered: Entered<'_, App>, came: bool) -> Response {
-    let leader = match app.place(&entered.request.parts.headers).await {
-        Place::Here => return entered.answer(app).await,
-        Place::There(leader) if !came => leader,
-        _ => return no_leader(),
+async fn forward_write(
+    app: Arc<AppContext>,
+    admitted: AdmittedRequest<'_, AppContext>,
+    is_forwarded: bool,
+) -> Response {
+    let leader = match app.locate_leader(&admitted.request.parts.headers).await {
+        LeaderLocation::Local => return admitted.run_handler(app).await,
+        LeaderLocation::Remote(leader) if !is_forwarded => leader,
+        _ => return no_leader_response(),
     };
-    let problem = tokio::select! {
-        answer = pass(&app, entered.request) => match answer {
+    let cause = tokio::select! {
+        result = send_to_leader(&app, admitted.request) => match result {
             Ok(response) => return response,
             Err(error) => format!("{error:#}"),
         },
-        () = deposed(&app, &leader) => "another master leads, or none".to_owned(),
+        () = wait_for_leader_change(&app, &leader) => "another master leads, or none".to_owned(),
     };
-    let reason = format!("the leader did not answer, and may have done it or not: {problem}\n");
+    let reason = format!("the leader did not answer, and may have done it or not: {cause}\n");
     respond::text(StatusCode::SERVICE_UNAVAILABLE, reason)
 }
 
 /// Waits until `leader` does not lead any more.
-async fn deposed(app: &App, leader: &str) {
+async fn wait_for_leader_change(app: &AppContext, leader: &str) {
     let mut leadership = app.leadership.clone();
     let changed = leadership.wait_for(|it| it.leader.as_deref() != Some(leader));
     if changed.await.is_err() {
@@ -170,21 +186,24 @@ async fn deposed(app: &App, leader: &str) {
     }
 }
 
-async fn answer_from_past(app: Arc<App>, mut entered: Entered<'_, App>) -> Response {
-    let headers = &mut entered.request.parts.headers;
-    headers.insert(STALE, HeaderValue::from_static("true"));
-    let response = entered.answer(app).await;
+async fn respond_from_stale_state(
+    app: Arc<AppContext>,
+    mut admitted: AdmittedRequest<'_, AppContext>,
+) -> Response {
+    let headers = &mut admitted.request.parts.headers;
+    headers.insert(STALE_HEADER, HeaderValue::from_static("true"));
+    let response = admitted.run_handler(app).await;
     match response.status() {
         // It needs a leader, and the one that is known is no help.
-        StatusCode::TEMPORARY_REDIRECT => no_leader(),
+        StatusCode::TEMPORARY_REDIRECT => no_leader_response(),
         _ => response,
     }
 }
 
 /// Has the leader answer.
-async fn pass(app: &App, request: Request) -> anyhow::Result<Response> {
-    let way = app.forward.way(app).await?;
-    let Request {
+async fn send_to_leader(app: &AppContext, request: RoutedRequest) -> anyhow::Result<Response> {
+    let channel = app.forwarder.leader_channel(app).await?;
+    let RoutedRequest {
         parts,
         body,
         client,
@@ -192,41 +211,46 @@ async fn pass(app: &App, request: Request) -> anyhow::Result<Response> {
     } = request;
     let mut headers = parts.headers;
     // Also where it was not asked for: the answer may say what he could change.
-    let authority = app.settings.authority.now();
-    let known = client.principal.clone();
-    let known = known.or_else(|| identify(&authority, &headers));
-    OF_CONNECTION.iter().for_each(|it| drop(headers.remove(it)));
-    headers.remove(CERTIFIED);
+    let authenticator = app.settings.authenticator.current();
+    let forwarded_principal = client.principal.clone();
+    let forwarded_principal = forwarded_principal.or_else(|| identify(&authenticator, &headers));
+    HOP_BY_HOP_HEADERS
+        .iter()
+        .for_each(|it| drop(headers.remove(it)));
+    headers.remove(VERIFIED_PRINCIPAL);
     if !app.peers.security.is_open() {
         headers.remove(header::AUTHORIZATION);
         headers.remove(header::COOKIE);
-        if let Some(principal) = &known {
-            certify(&mut headers, principal);
+        if let Some(principal) = &forwarded_principal {
+            set_verified_principal(&mut headers, principal);
         }
         if let Some(address) = client.address {
-            headers.insert(CLIENT, HeaderValue::try_from(address.to_string())?);
+            headers.insert(
+                CLIENT_ADDRESS_HEADER,
+                HeaderValue::try_from(address.to_string())?,
+            );
         }
     }
     let path = parts.uri.path_and_query().map_or("/", |it| it.as_str());
-    let mut passed = http::Request::new(tonic::body::Body::new(body));
-    *passed.method_mut() = parts.method;
-    *passed.uri_mut() = path.parse()?;
-    *passed.headers_mut() = headers;
-    let response = way.oneshot(passed).await;
+    let mut forwarded = http::Request::new(tonic::body::Body::new(body));
+    *forwarded.method_mut() = parts.method;
+    *forwarded.uri_mut() = path.parse()?;
+    *forwarded.headers_mut() = headers;
+    let response = channel.oneshot(forwarded).await;
     let response = response.map_err(|error| anyhow::anyhow!(tepui_errors::chain(&error)))?;
     Ok(response.map(Body::new))
 }
 
 /// Answers what other masters pass on, until told to stop.
-pub(crate) async fn serve(
-    app: Arc<App>,
+pub(crate) async fn serve_forwarded(
+    app: Arc<AppContext>,
     router: Router,
-    mut connections: mpsc::Receiver<Connection>,
+    mut connections: mpsc::Receiver<PeerConnection>,
 ) {
     let mut http = auto::Builder::new(TokioExecutor::new()).http2_only();
     http.http2()
         .timer(TokioTimer::new())
-        .max_concurrent_streams(REQUESTS)
+        .max_concurrent_streams(MAX_FORWARDED_REQUESTS)
         .keep_alive_interval(Some(Duration::from_secs(20)));
     loop {
         let connection = tokio::select! {
@@ -235,17 +259,17 @@ pub(crate) async fn serve(
         };
         let (app, router, http) = (app.clone(), router.clone(), http.clone());
         tokio::spawn(async move {
-            let trusts = !app.peers.security.is_open();
+            let is_trusted = !app.peers.security.is_open();
             let service =
                 tower::service_fn(move |request: http::Request<hyper::body::Incoming>| {
-                    let request = receive(request.map(Body::new), trusts);
+                    let request = prepare_forwarded_request(request.map(Body::new), is_trusted);
                     let router = router.clone();
                     async move { router.oneshot(request).await }
                 });
             let service = TowerToHyperService::new(service);
-            let served = http.serve_connection(TokioIo::new(connection), service);
+            let result = http.serve_connection(TokioIo::new(connection), service);
             tokio::select! {
-                served = served => if let Err(error) = served {
+                result = result => if let Err(error) = result {
                     tracing::debug!(error, "a connection of a master's clients ended");
                 },
                 () = app.stop.stopped() => {}
@@ -255,17 +279,20 @@ pub(crate) async fn serve(
 }
 
 /// A request as it came to the other master, whose word counts if it is `trusted`.
-fn receive(mut request: http::Request<Body>, trusted: bool) -> http::Request<Body> {
+fn prepare_forwarded_request(
+    mut request: http::Request<Body>,
+    is_trusted: bool,
+) -> http::Request<Body> {
     let headers: &mut HeaderMap = request.headers_mut();
-    let client = headers.remove(CLIENT).filter(|_| trusted);
-    if !trusted {
-        headers.remove(CERTIFIED);
+    let client = headers.remove(CLIENT_ADDRESS_HEADER).filter(|_| is_trusted);
+    if !is_trusted {
+        headers.remove(VERIFIED_PRINCIPAL);
     }
     let client = client.and_then(|it| it.to_str().ok()?.parse::<SocketAddr>().ok());
     if let Some(client) = client {
         request.extensions_mut().insert(ConnectInfo(client));
     }
-    request.extensions_mut().insert(PassedOn);
+    request.extensions_mut().insert(ForwardedMarker);
     request
 }
 
@@ -274,15 +301,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pages_and_their_calls_are_for_the_leader() {
-        let parts = |uri: &str, page: bool| {
+    fn forwards_ui_requests_and_tepui_endpoints() {
+        let parts = |uri: &str, is_ui: bool| {
             let mut request = http::Request::get(uri);
-            if page {
+            if is_ui {
                 request = request.header("tepui-ui", "1");
             }
             request.body(()).unwrap().into_parts().0
         };
-        for (path, page, expected) in [
+        for (path, is_ui, expected) in [
             ("tepui/v1/list", false, true),
             ("tepui/v1/list", true, true),
             ("state", false, false),
@@ -292,24 +319,27 @@ mod tests {
             ("tepui/v1/whoami", true, false),
             ("ui", true, false),
         ] {
-            let found = is_for_leader(path, &parts("/", page));
-            assert_eq!(found, expected, "{path} {page}");
+            let actual = should_forward(path, &parts("/", is_ui));
+            assert_eq!(actual, expected, "{path} {is_ui}");
         }
         let stale = parts("/tepui/v1/list/tasks?stale=true", true);
-        assert!(!is_for_leader("tepui/v1/list", &stale));
+        assert!(!should_forward("tepui/v1/list", &stale));
     }
 
     #[test]
-    fn strangers_vouch_for_nobody() {
-        for trusted in [true, false] {
+    fn identity_headers_are_ignored_from_untrusted_peers() {
+        for is_trusted in [true, false] {
             let mut request = http::Request::new(Body::empty());
-            certify(request.headers_mut(), &"ops".into());
+            set_verified_principal(request.headers_mut(), &"ops".into());
             let address = HeaderValue::from_static("10.0.0.1:5");
-            request.headers_mut().insert(CLIENT, address);
-            let request = receive(request, trusted);
-            assert_eq!(request.headers().contains_key(CERTIFIED), trusted);
+            request.headers_mut().insert(CLIENT_ADDRESS_HEADER, address);
+            let request = prepare_forwarded_request(request, is_trusted);
+            assert_eq!(
+                request.headers().contains_key(VERIFIED_PRINCIPAL),
+                is_trusted
+            );
             let client = request.extensions().get::<ConnectInfo<SocketAddr>>();
-            assert_eq!(client.is_some(), trusted);
+            assert_eq!(client.is_some(), is_trusted);
         }
     }
 }

@@ -2,159 +2,191 @@
 
 use crate::{
     api::{
-        context::{App, mark_stale, no_leader},
-        stale::Past,
+        context::{AppContext, mark_stale, no_leader_response},
+        stale::StaleSnapshot,
     },
     render::{agents, frameworks, maintenance, roles, state, tasks},
-    view::{View, authorization::Seen},
+    view::{View, authorization::AuthorizedView},
 };
 use axum::response::Response;
 use http::request::Parts;
 use std::sync::Arc;
 use tepui_server::{
-    access::Client,
-    body::Refusal,
+    access::ClientIdentity,
+    body::HttpRejection,
+    common_endpoints::run_blocking,
     proto::json,
-    respond::{self, Shape},
-    routing::{self, Request},
-    common_endpoints::disk,
+    respond::{self, ResponseOptions},
+    routing::{self, RoutedRequest},
 };
 
 /// What a read is answered from.
-enum Source {
+enum ReadSource {
     /// This master leads.
-    Present,
+    Leader,
     /// It does not, and the client takes what it has all the same.
-    Past(Arc<Past<View>>, Seen),
+    Stale(Arc<StaleSnapshot<View>>, AuthorizedView),
 }
 
-impl Source {
+impl ReadSource {
     /// # Errors
     /// Who asks has to ask the leader.
-    async fn find(app: &App, parts: &Parts, client: &Client) -> Result<Source, Refusal> {
-        if let Some((past, view)) = app.stale(&parts.uri, &parts.headers).await {
-            return Ok(Source::Past(past, Seen::new(view, app.sight(client))));
+    async fn select(
+        app: &AppContext,
+        parts: &Parts,
+        client: &ClientIdentity,
+    ) -> Result<ReadSource, HttpRejection> {
+        if let Some((snapshot, stale_view)) = app.stale_view(&parts.uri, &parts.headers).await {
+            return Ok(ReadSource::Stale(
+                snapshot,
+                AuthorizedView::new(stale_view, app.approver(client)),
+            ));
         }
-        app.elsewhere(parts).await?;
-        Ok(Source::Present)
+        app.redirect_if_follower(parts).await?;
+        Ok(ReadSource::Leader)
     }
 
     /// Answers with the JSON that `write` makes: that of a large cluster takes a while to write, and
     /// to compress.
-    async fn show(
+    async fn respond(
         self,
-        app: &App,
+        app: &AppContext,
         parts: &Parts,
-        client: &Client,
-        write: impl FnOnce(&Seen) -> String + Send + 'static,
-    ) -> Result<Response, Refusal> {
-        let Source::Past(past, seen) = self else {
-            return show_present(app, parts, client, write).await;
+        client: &ClientIdentity,
+        render: impl FnOnce(&AuthorizedView) -> String + Send + 'static,
+    ) -> Result<Response, HttpRejection> {
+        let ReadSource::Stale(snapshot, view) = self else {
+            return respond_as_leader(app, parts, client, render).await;
         };
         let (path, query) = (parts.uri.path(), parts.uri.query().unwrap_or_default());
-        let shape = Shape::of(parts);
+        let options = ResponseOptions::from_request(parts);
         // Shared by those alone who see the same.
-        let request = format!("{path}?{query} {shape:?} {:?}", seen.sight.of());
-        let answer = past.answer(request, move || shape.json(write(&seen)));
-        Ok(mark_stale(answer.await))
+        let cache_key = format!(
+            "{path}?{query} {options:?} {:?}",
+            view.approver.restricted_principal()
+        );
+        let response = snapshot.response(cache_key, move || options.json(render(&view)));
+        Ok(mark_stale(response.await))
     }
 }
 
 /// Answers with the JSON that `write` makes of what the leader sees, as far as the client may.
-pub(crate) async fn show_present(
-    app: &App,
+pub(crate) async fn respond_as_leader(
+    app: &AppContext,
     parts: &Parts,
-    client: &Client,
-    write: impl FnOnce(&Seen) -> String + Send + 'static,
-) -> Result<Response, Refusal> {
-    let shape = Shape::of(parts);
-    let seen = app.see(client).await?;
-    Ok(disk(move || shape.json(write(&seen))).await)
+    client: &ClientIdentity,
+    render: impl FnOnce(&AuthorizedView) -> String + Send + 'static,
+) -> Result<Response, HttpRejection> {
+    let options = ResponseOptions::from_request(parts);
+    let view = app.authorized_view(client).await?;
+    Ok(run_blocking(move || options.json(render(&view))).await)
 }
 
-async fn show(
-    app: &App,
+async fn serve_json(
+    app: &AppContext,
     parts: &Parts,
-    client: &Client,
-    write: impl FnOnce(&Seen) -> String + Send + 'static,
-) -> Result<Response, Refusal> {
-    let source = Source::find(app, parts, client).await?;
-    source.show(app, parts, client, write).await
+    client: &ClientIdentity,
+    render: impl FnOnce(&AuthorizedView) -> String + Send + 'static,
+) -> Result<Response, HttpRejection> {
+    let source = ReadSource::select(app, parts, client).await?;
+    source.respond(app, parts, client, render).await
 }
 
 /// `/agents` and `/slaves`: both names are in use.
-pub(crate) async fn agents(app: Arc<App>, request: Request) -> Result<Response, Refusal> {
-    let only = routing::parameter(request.parts.uri.query(), "slave_id");
-    let write = move |seen: &Seen| agents::slaves(seen, only.as_deref());
-    show(&app, &request.parts, &request.client, write).await
+pub(crate) async fn agents(
+    app: Arc<AppContext>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
+    let agent_id = routing::query_param(request.parts.uri.query(), "slave_id");
+    let render = move |view: &AuthorizedView| agents::render_slaves(view, agent_id.as_deref());
+    serve_json(&app, &request.parts, &request.client, render).await
 }
 
 /// `/frameworks`.
-pub(crate) async fn frameworks(app: Arc<App>, request: Request) -> Result<Response, Refusal> {
-    let only = routing::parameter(request.parts.uri.query(), "framework_id");
-    let write = move |seen: &Seen| frameworks::frameworks(seen, only.as_deref());
-    show(&app, &request.parts, &request.client, write).await
+pub(crate) async fn frameworks(
+    app: Arc<AppContext>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
+    let framework_id = routing::query_param(request.parts.uri.query(), "framework_id");
+    let render =
+        move |view: &AuthorizedView| frameworks::render_frameworks(view, framework_id.as_deref());
+    serve_json(&app, &request.parts, &request.client, render).await
 }
 
 /// `/maintenance/status`.
 pub(crate) async fn maintenance_status(
-    app: Arc<App>,
-    request: Request,
-) -> Result<Response, Refusal> {
-    let source = Source::find(&app, &request.parts, &request.client).await?;
+    app: Arc<AppContext>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
+    let source = ReadSource::select(&app, &request.parts, &request.client).await?;
     respond::check_method(&request.parts.method, "GET")?;
-    let write = |seen: &Seen| json::encode(&maintenance::status(seen));
+    let render = |view: &AuthorizedView| json::encode(&maintenance::get_status(view));
     source
-        .show(&app, &request.parts, &request.client, write)
+        .respond(&app, &request.parts, &request.client, render)
         .await
 }
 
 /// `/redirect`: to the leader.
-pub(crate) async fn redirect(app: Arc<App>, request: Request) -> Result<Response, Refusal> {
+pub(crate) async fn redirect(
+    app: Arc<AppContext>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
     Ok(match app.leader() {
-        _ if !request.rest.is_empty() => respond::not_found(),
+        _ if !request.subpath.is_empty() => respond::not_found(),
         Some(leader) => respond::redirect(&format!("//{leader}")),
-        None => no_leader(),
+        None => no_leader_response(),
     })
 }
 
 /// `/roles`.
-pub(crate) async fn roles(app: Arc<App>, request: Request) -> Result<Response, Refusal> {
-    show(&app, &request.parts, &request.client, roles::roles).await
+pub(crate) async fn roles(
+    app: Arc<AppContext>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
+    serve_json(&app, &request.parts, &request.client, roles::render_roles).await
 }
 
 /// `/state`.
-pub(crate) async fn state(app: Arc<App>, request: Request) -> Result<Response, Refusal> {
-    let source = Source::find(&app, &request.parts, &request.client).await?;
+pub(crate) async fn state(
+    app: Arc<AppContext>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
+    let source = ReadSource::select(&app, &request.parts, &request.client).await?;
     let identity = app.identity();
-    let write = move |seen: &Seen| state::state(seen, &identity);
+    let render = move |view: &AuthorizedView| state::render_state(view, &identity);
     source
-        .show(&app, &request.parts, &request.client, write)
+        .respond(&app, &request.parts, &request.client, render)
         .await
 }
 
 /// `/state-summary`.
-pub(crate) async fn state_summary(app: Arc<App>, request: Request) -> Result<Response, Refusal> {
-    let source = Source::find(&app, &request.parts, &request.client).await?;
+pub(crate) async fn state_summary(
+    app: Arc<AppContext>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
+    let source = ReadSource::select(&app, &request.parts, &request.client).await?;
     let identity = app.identity();
-    let write = move |seen: &Seen| state::summary(seen, &identity);
+    let render = move |view: &AuthorizedView| state::render_state_summary(view, &identity);
     source
-        .show(&app, &request.parts, &request.client, write)
+        .respond(&app, &request.parts, &request.client, render)
         .await
 }
 
 /// `/tasks`.
-pub(crate) async fn tasks(app: Arc<App>, request: Request) -> Result<Response, Refusal> {
-    let parameter = |name| routing::parameter(request.parts.uri.query(), name);
+pub(crate) async fn tasks(
+    app: Arc<AppContext>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
+    let parameter = |name| routing::query_param(request.parts.uri.query(), name);
     // Mesos takes what it cannot read for what was not said.
     let number = |name| -> Option<usize> { parameter(name)?.parse().ok() };
-    let query = tasks::Query {
+    let query = tasks::TasksQuery {
         offset: number("offset").unwrap_or(0),
         limit: number("limit"),
         ascending: parameter("order").as_deref() == Some("asc"),
         framework_id: parameter("framework_id"),
         task_id: parameter("task_id"),
     };
-    let write = move |seen: &Seen| tasks::tasks(seen, &query);
-    show(&app, &request.parts, &request.client, write).await
+    let render = move |view: &AuthorizedView| tasks::render_tasks(view, &query);
+    serve_json(&app, &request.parts, &request.client, render).await
 }

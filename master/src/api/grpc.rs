@@ -2,12 +2,12 @@
 
 use crate::{
     api::{
-        context::{App, Place},
+        context::{AppContext, LeaderLocation},
         operator, operator_stream,
-        scheduler_grpc::Schedulers,
-        state_service::States,
+        scheduler_grpc::SchedulerService,
+        state_service::StateService,
     },
-    shell::agent_links::AgentLinks,
+    shell::agent_links::AgentLinkService,
 };
 use axum::Router;
 use futures_util::{Stream, StreamExt};
@@ -15,9 +15,9 @@ use http::StatusCode;
 use std::{pin::Pin, sync::Arc};
 use tepui_master_machine::{model::wire, output};
 use tepui_server::{
-    access::Client,
+    access::ClientIdentity,
+    api_error::ApiError,
     auth::Realm,
-    api_error::Failure,
     proto::{
         FILE_DESCRIPTOR_SET,
         tepui::{
@@ -32,11 +32,11 @@ use tonic::{
 };
 
 /// The largest message taken, as for bodies.
-pub(crate) const MAX_MESSAGE: usize = tepui_server::body::MAX_BODY;
+pub(crate) const MAX_MESSAGE_BYTES: usize = tepui_server::body::MAX_BODY;
 /// The same for services that ask nobody who he is.
-const ANYBODYS: usize = 4 << 10;
+const MAX_UNAUTHENTICATED_MESSAGE_BYTES: usize = 4 << 10;
 /// The leader's address in the metadata of a refusal.
-const LEADER: &str = "tepui-leader";
+const LEADER_METADATA_KEY: &str = "tepui-leader";
 
 pub(crate) type EventStream<E> = Pin<Box<dyn Stream<Item = Result<E, Status>> + Send>>;
 
@@ -44,76 +44,86 @@ pub(crate) type EventStream<E> = Pin<Box<dyn Stream<Item = Result<E, Status>> + 
 ///
 /// # Errors
 /// When the descriptors that were built in are damaged.
-pub(crate) fn router(app: &Arc<App>) -> anyhow::Result<Router> {
+pub(crate) fn router(app: &Arc<AppContext>) -> anyhow::Result<Router> {
     let reflection = tonic_reflection::server::Builder::configure()
         .register_encoded_file_descriptor_set(FILE_DESCRIPTOR_SET)
         .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
         .build_v1()?;
-    let reflection = reflection.max_decoding_message_size(ANYBODYS);
+    let reflection = reflection.max_decoding_message_size(MAX_UNAUTHENTICATED_MESSAGE_BYTES);
     let (_, health) = tonic_health::server::health_reporter();
-    let health = health.max_decoding_message_size(ANYBODYS);
-    let operators = OperatorServer::new(Operators(app.clone()))
-        .max_decoding_message_size(MAX_MESSAGE)
+    let health = health.max_decoding_message_size(MAX_UNAUTHENTICATED_MESSAGE_BYTES);
+    let operator_service = OperatorServer::new(OperatorService(app.clone()))
+        .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(usize::MAX);
-    let states = StateServer::new(States::new(app.clone())).max_decoding_message_size(MAX_MESSAGE);
+    let state_service = StateServer::new(StateService::new(app.clone()))
+        .max_decoding_message_size(MAX_MESSAGE_BYTES);
     let mut routes = Routes::builder();
     routes
-        .add_service(admitted(
+        .add_service(with_authentication(
             app,
             Realm::Frameworks,
-            Schedulers::new(app.clone()),
+            SchedulerService::new(app.clone()),
         ))
-        .add_service(admitted(app, Realm::ReadWrite, operators))
-        .add_service(admitted(app, Realm::Frameworks, states))
+        .add_service(with_authentication(app, Realm::ReadWrite, operator_service))
+        .add_service(with_authentication(app, Realm::Frameworks, state_service))
         // Its streams ask by themselves, before their first message.
-        .add_service(AgentLinks::new(app.clone()))
+        .add_service(AgentLinkService::new(app.clone()))
         .add_service(health)
         .add_service(reflection);
     Ok(routes.routes().prepare().into_axum_router())
 }
 
 /// A service that asks who somebody is before it reads a message: strangers fill no memory.
-fn admitted<S>(
-    app: &Arc<App>,
+fn with_authentication<S>(
+    app: &Arc<AppContext>,
     realm: Realm,
     service: S,
 ) -> InterceptedService<S, impl Interceptor + Clone + use<S>> {
     let app = app.clone();
     InterceptedService::new(service, move |request: Request<()>| {
-        admit(&app, realm, &request).map(|_| request)
+        authenticate(&app, realm, &request).map(|_| request)
     })
 }
 
 /// Who asks.
-pub(crate) fn admit<T>(app: &App, realm: Realm, request: &Request<T>) -> Result<Client, Status> {
+pub(crate) fn authenticate<T>(
+    app: &AppContext,
+    realm: Realm,
+    request: &Request<T>,
+) -> Result<ClientIdentity, Status> {
     let headers = request.metadata().clone().into_headers();
     let principal = app
         .authenticate(realm, &headers)
         .map_err(Status::unauthenticated)?;
-    match app.is_held_off(principal.as_ref()) {
+    match app.is_quarantined(principal.as_ref()) {
         true => Err(Status::unavailable(
             "a request of this principal caused a failure a moment ago: it has to wait",
         )),
-        false => Ok(Client::new(principal, request.extensions())),
+        false => Ok(ClientIdentity::new(principal, request.extensions())),
     }
 }
 
 /// UNAVAILABLE, with the leader's address if it is known, from one that does not lead.
-pub(crate) async fn not_leading<T>(app: &App, request: &Request<T>) -> Result<(), Status> {
+pub(crate) async fn require_leader<T>(
+    app: &AppContext,
+    request: &Request<T>,
+) -> Result<(), Status> {
     let headers = request.metadata().clone().into_headers();
-    let leader = match app.place(&headers).await {
-        Place::Here => return Ok(()),
-        Place::There(leader) => leader,
-        Place::Nowhere => return Err(Status::unavailable("no master leads at the moment")),
+    let leader = match app.locate_leader(&headers).await {
+        LeaderLocation::Local => return Ok(()),
+        LeaderLocation::Remote(leader) => leader,
+        LeaderLocation::Unknown => {
+            return Err(Status::unavailable("no master leads at the moment"));
+        }
     };
     let mut status = Status::unavailable(format!("this master does not lead, {leader} does"));
     if let Ok(leader) = leader.parse() {
-        status.metadata_mut().insert(LEADER, leader);
+        status.metadata_mut().insert(LEADER_METADATA_KEY, leader);
     }
     Err(status)
 }
 
-fn code(status: StatusCode) -> Code {
+fn grpc_code(status: StatusCode) -> Code {
     match status.as_u16() {
         400 | 405 | 406 | 413 | 415 => Code::InvalidArgument,
         401 => Code::Unauthenticated,
@@ -128,8 +138,8 @@ fn code(status: StatusCode) -> Code {
 }
 
 /// A refusal for those who do not come by gRPC.
-pub(crate) fn failure(refusal: &Status) -> Failure {
-    let status = match refusal.code() {
+pub(crate) fn to_api_error(grpc_status: &Status) -> ApiError {
+    let status = match grpc_status.code() {
         Code::InvalidArgument => StatusCode::BAD_REQUEST,
         Code::NotFound => StatusCode::NOT_FOUND,
         Code::Aborted => StatusCode::CONFLICT,
@@ -137,48 +147,48 @@ pub(crate) fn failure(refusal: &Status) -> Failure {
         Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
         _ => StatusCode::INTERNAL_SERVER_ERROR,
     };
-    Failure::new(status, format!("{}\n", refusal.message()))
+    ApiError::new(status, format!("{}\n", grpc_status.message()))
 }
 
 /// A refusal with the code of its status.
-pub(crate) fn refuse(failure: Failure) -> Status {
-    Status::new(code(failure.status), failure.message)
+pub(crate) fn to_grpc_status(error: ApiError) -> Status {
+    Status::new(grpc_code(error.status), error.message)
 }
 
 /// Why a stream was closed; nothing for an orderly end.
-pub(crate) fn closed(status: output::Status, reason: &str) -> Option<Status> {
-    let http =
+pub(crate) fn stream_close_status(status: output::ResponseStatus, reason: &str) -> Option<Status> {
+    let http_status =
         StatusCode::from_u16(status.http_code()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-    (!http.is_success()).then(|| Status::new(code(http), reason))
+    (!http_status.is_success()).then(|| Status::new(grpc_code(http_status), reason))
 }
 
 /// The operators' service.
 #[derive(Debug)]
-struct Operators(Arc<App>);
+struct OperatorService(Arc<AppContext>);
 
 #[tonic::async_trait]
-impl Operator for Operators {
+impl Operator for OperatorService {
     type WatchStream = EventStream<wire::master::Event>;
 
     async fn call(
         &self,
         request: Request<wire::master::Call>,
     ) -> Result<Response<wire::master::Response>, Status> {
-        let client = admit(&self.0, Realm::ReadWrite, &request)?;
-        not_leading(&self.0, &request).await?;
+        let client = authenticate(&self.0, Realm::ReadWrite, &request)?;
+        require_leader(&self.0, &request).await?;
         let call = request.into_inner();
-        let kind = operator::check(&call).map_err(refuse)?;
+        let kind = operator::validate_call(&call).map_err(to_grpc_status)?;
         if kind == wire::master::call::Type::Subscribe {
             return Err(Status::invalid_argument(
                 "SUBSCRIBE needs a stream: use Watch",
             ));
         }
-        match operator::call(&self.0, &client, kind, call)
+        match operator::handle_call(&self.0, &client, kind, call)
             .await
-            .map_err(refuse)?
+            .map_err(to_grpc_status)?
         {
-            operator::Reply::Message(message) => Ok(Response::new(*message)),
-            operator::Reply::Status(_) => Ok(Response::new(Default::default())),
+            operator::OperatorReply::Message(message) => Ok(Response::new(*message)),
+            operator::OperatorReply::Status(_) => Ok(Response::new(Default::default())),
         }
     }
 
@@ -186,15 +196,15 @@ impl Operator for Operators {
         &self,
         request: Request<wire::master::Call>,
     ) -> Result<Response<Self::WatchStream>, Status> {
-        let client = admit(&self.0, Realm::ReadWrite, &request)?;
-        not_leading(&self.0, &request).await?;
-        let kind = operator::check(request.get_ref()).map_err(refuse)?;
+        let client = authenticate(&self.0, Realm::ReadWrite, &request)?;
+        require_leader(&self.0, &request).await?;
+        let kind = operator::validate_call(request.get_ref()).map_err(to_grpc_status)?;
         if kind != wire::master::call::Type::Subscribe {
             return Err(Status::invalid_argument(
                 "expecting SUBSCRIBE: use Call for the others",
             ));
         }
-        let events = operator_stream::events(&self.0, client, None);
+        let events = operator_stream::subscribe(&self.0, client, None);
         // The first is the whole state, which nobody else has.
         let events = events
             .map(|it| Ok(Arc::try_unwrap(it).map_or_else(|it| it.event.clone(), |it| it.event)));

@@ -4,123 +4,131 @@
 //! gets the rows that changed. Between two of them lies fifty times what one took, and a second at least.
 
 use crate::{
-    listing::{
-        Effort,
-        fit::{Wanted, fit},
-        heatmap::map,
-        overview::{Cluster, overview},
-        page::{Asked, List, Page, Row, page},
-        pause,
-        query::Unclear,
-        search::search,
-        tables::Tables,
-    },
     api::{
-        context::{App, mark_stale},
         alerts,
+        context::{AppContext, mark_stale},
     },
-    render::json::Writer,
-    history::{Event, Place},
-    view::{View, authorization::Sight},
+    history::{HistoryEvent, LogPosition},
+    listing::{
+        CpuTimer,
+        fit::{FitQuery, render_fit},
+        heatmap::render_heatmap,
+        overview::{ClusterSummary, render_overview},
+        page::{ListKind, ListPage, PageQuery, RenderedRow, build_page},
+        query::InvalidQuery,
+        search::render_search,
+        tables::ListingTables,
+        throttle_delay,
+    },
+    render::json::JsonWriter,
+    view::{View, authorization::Approver},
 };
 use axum::{body::Body, response::Response};
 use futures_util::Stream;
 use http::{HeaderValue, header, request::Parts};
 use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
 use tepui_server::{
-    access::{Client, Doorkeeper},
+    access::{Authenticator, ClientIdentity},
     accounts,
+    api_error::ApiError,
     auth::{Principal, Realm},
-    body::Refusal,
-    api_error::Failure,
-    respond::{self, Shape},
-    routing::{Request, parameter},
-    common_endpoints::disk,
+    body::HttpRejection,
+    common_endpoints::run_blocking,
+    respond::{self, ResponseOptions},
+    routing::{RoutedRequest, query_param},
     system, version,
 };
 
 /// Between two looks at what has changed, at least.
-const SHORTEST: Duration = Duration::from_secs(1);
+const MIN_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Events that an answer is made of, at most; who wants older ones says until when.
-const LOOKED_AT: usize = 50_000;
+const MAX_HISTORY_EVENTS: usize = 50_000;
 /// A stream is never silent for longer: who reads knows by that whether it is alive.
-const BEAT: Duration = Duration::from_secs(2);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
 
-impl From<Unclear> for Failure {
-    fn from(unclear: Unclear) -> Failure {
-        Failure::bad_request(format!("{unclear}\n"))
+impl From<InvalidQuery> for ApiError {
+    fn from(error: InvalidQuery) -> ApiError {
+        ApiError::bad_request(format!("{error}\n"))
     }
 }
 
 /// The tables that one who asks is answered from, and whether they may be of the past.
-pub(super) async fn tables(app: &App) -> Result<(Arc<Tables>, bool), Failure> {
-    let (view, is_past) = match app.snapshot().await {
+pub(super) async fn current_tables(
+    app: &AppContext,
+) -> Result<(Arc<ListingTables>, bool), ApiError> {
+    let (view, is_stale) = match app.snapshot().await {
         Ok(view) => (view, false),
-        Err(nobody) => match app.replica.get().cloned() {
+        Err(no_leader_error) => match app.replica.get().cloned() {
             Some(replica) => {
-                let past = app.stale.newest();
-                let view = past.view(move || View::stale(*replica.committed()));
+                let cached = app.stale_views.current_snapshot();
+                let view = cached.view(move || View::for_follower(*replica.committed_state()));
                 (view.await, true)
             }
-            None => return Err(nobody),
+            None => return Err(no_leader_error),
         },
     };
-    Ok((app.browser.tables(view).await, is_past))
+    Ok((app.tables_cache.get_or_build(view).await, is_stale))
 }
 
-pub(super) fn mark(response: Response, is_past: bool) -> Response {
-    match is_past {
+pub(super) fn mark_if_stale(response: Response, is_stale: bool) -> Response {
+    match is_stale {
         true => mark_stale(response),
         false => response,
     }
 }
 
 /// How long to wait after an answer that took so long.
-fn every(took: Duration) -> Duration {
-    pause(took).max(SHORTEST)
+fn poll_interval(cpu_time: Duration) -> Duration {
+    throttle_delay(cpu_time).max(MIN_POLL_INTERVAL)
 }
 
 /// Who reads.
 #[derive(Debug, Clone)]
-struct Reader {
-    client: Client,
+struct ListingClient {
+    identity: ClientIdentity,
     /// Who he is when he changes something, which may need an account where reading needs none; nothing when he
     /// is not admitted then.
-    writer: Option<Option<Principal>>,
+    write_principal: Option<Option<Principal>>,
 }
 
-impl Reader {
-    fn new(app: &App, parts: &Parts, client: Client) -> Reader {
-        let authority = app.settings.authority.now();
-        let writer = accounts::admit(&authority, Realm::ReadWrite, &parts.headers);
-        Reader {
-            client,
-            writer: writer.ok(),
+impl ListingClient {
+    fn new(app: &AppContext, parts: &Parts, identity: ClientIdentity) -> ListingClient {
+        let authenticator = app.settings.authenticator.current();
+        let write_principal =
+            accounts::authenticate(&authenticator, Realm::ReadWrite, &parts.headers);
+        ListingClient {
+            identity,
+            write_principal: write_principal.ok(),
         }
     }
 
     /// What he may see and do, by the rules of now.
-    fn sight(&self, app: &App) -> Sight {
-        let sight = app.sight(&self.client);
-        sight.writing_as(app.rules(), self.writer.clone())
+    fn approver(&self, app: &AppContext) -> Approver {
+        let approver = app.approver(&self.identity);
+        approver.with_write_principal(app.rules(), self.write_principal.clone())
     }
 }
 
-fn is_live(parts: &Parts) -> bool {
+fn wants_event_stream(parts: &Parts) -> bool {
     let accept = parts.headers.get(header::ACCEPT);
     accept.is_some_and(|it| it.as_bytes().starts_with(b"text/event-stream"))
 }
 
 /// What both parts of an answer about rows have.
-fn numbers(it: &mut Writer, tables: &Tables, page: &Page, every: Duration) {
-    it.integer_field("matched", page.matched as u64);
-    it.integer_field("total", page.total as u64);
-    it.double_field("at", tables.at);
-    it.double_field("every", every.as_secs_f64());
+fn write_page_metadata(
+    writer: &mut JsonWriter,
+    tables: &ListingTables,
+    page: &ListPage,
+    interval: Duration,
+) {
+    writer.integer_field("matched", page.matched as u64);
+    writer.integer_field("total", page.total as u64);
+    writer.double_field("at", tables.timestamp);
+    writer.double_field("every", interval.as_secs_f64());
 }
 
-fn whole(tables: &Tables, page: &Page, every: Duration) -> String {
-    let mut writer = Writer::new();
+fn render_page(tables: &ListingTables, page: &ListPage, interval: Duration) -> String {
+    let mut writer = JsonWriter::new();
     writer.object(|it| {
         it.array_field("rows", |it| {
             page.rows.iter().for_each(|row| it.raw(&row.json))
@@ -128,28 +136,41 @@ fn whole(tables: &Tables, page: &Page, every: Duration) -> String {
         if let Some(next) = &page.next {
             it.string_field("next", next);
         }
-        numbers(it, tables, page, every);
+        write_page_metadata(it, tables, page, interval);
     });
     writer.finish()
 }
 
 /// What is new in `page`; `None` when nothing is.
-fn news(tables: &Tables, old: &Page, page: &Page, every: Duration) -> Option<String> {
-    let known: BTreeMap<&str, &str> = old.rows.iter().map(|it| (&*it.key, &*it.json)).collect();
-    let is_new = |row: &&Row| known.get(&*row.key).is_none_or(|it| *it != row.json);
-    let rows: Vec<&Row> = page.rows.iter().filter(is_new).collect();
-    let keys = |page: &'_ Page| {
+fn render_page_delta(
+    tables: &ListingTables,
+    previous: &ListPage,
+    page: &ListPage,
+    interval: Duration,
+) -> Option<String> {
+    let previous_rows: BTreeMap<&str, &str> = previous
+        .rows
+        .iter()
+        .map(|it| (&*it.key, &*it.json))
+        .collect();
+    let is_changed = |row: &&RenderedRow| {
+        previous_rows
+            .get(&*row.key)
+            .is_none_or(|it| *it != row.json)
+    };
+    let rows: Vec<&RenderedRow> = page.rows.iter().filter(is_changed).collect();
+    let keys = |page: &'_ ListPage| {
         page.rows
             .iter()
             .map(|it| it.key.clone())
             .collect::<Vec<_>>()
     };
-    let order = Some(keys(page)).filter(|it| *it != keys(old));
-    let same = (old.matched, old.total) == (page.matched, page.total);
-    if rows.is_empty() && order.is_none() && same {
+    let order = Some(keys(page)).filter(|it| *it != keys(previous));
+    let same_counts = (previous.matched, previous.total) == (page.matched, page.total);
+    if rows.is_empty() && order.is_none() && same_counts {
         return None;
     }
-    let mut writer = Writer::new();
+    let mut writer = JsonWriter::new();
     writer.object(|it| {
         it.array_field("rows", |it| rows.iter().for_each(|row| it.raw(&row.json)));
         if let Some(order) = &order {
@@ -158,301 +179,359 @@ fn news(tables: &Tables, old: &Page, page: &Page, every: Duration) -> Option<Str
                 it.string_field("next", next);
             }
         }
-        numbers(it, tables, page, every);
+        write_page_metadata(it, tables, page, interval);
     });
     Some(writer.finish())
 }
 
 /// `/tepui/v1/list/KIND`.
-pub(crate) async fn list(app: Arc<App>, request: Request) -> Result<Response, Refusal> {
-    let Request {
+pub(crate) async fn handle_list(
+    app: Arc<AppContext>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
+    let RoutedRequest {
         parts,
-        rest,
+        subpath,
         client,
         ..
     } = request;
     respond::check_method(&parts.method, "GET")?;
-    let list = List::named(&rest).ok_or_else(|| {
-        let names = List::ALL.map(|(name, _)| name).join(", ");
-        Failure::new(
+    let list = ListKind::from_name(&subpath).ok_or_else(|| {
+        let names = ListKind::ALL.map(|(name, _)| name).join(", ");
+        ApiError::new(
             http::StatusCode::NOT_FOUND,
-            format!("there is no list {rest:?}; expected one of {names}\n"),
+            format!("there is no list {subpath:?}; expected one of {names}\n"),
         )
     })?;
-    let asked = Asked::read(parts.uri.query()).map_err(Failure::from)?;
-    let look = move |tables: &Tables, sight: &Sight| list.page(tables, sight, &asked);
-    pages(app, &parts, client, Source::Cluster, look).await
+    let page_query = PageQuery::parse(parts.uri.query()).map_err(ApiError::from)?;
+    let build = move |tables: &ListingTables, approver: &Approver| {
+        list.build_page(tables, approver, &page_query)
+    };
+    respond_with_page(app, &parts, client, RowSource::Cluster, build).await
 }
 
 /// `/tepui/v1/history?from=&to=`.
-pub(crate) async fn history(app: Arc<App>, request: Request) -> Result<Response, Refusal> {
-    let Request { parts, client, .. } = request;
+pub(crate) async fn handle_history(
+    app: Arc<AppContext>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
+    let RoutedRequest { parts, client, .. } = request;
     respond::check_method(&parts.method, "GET")?;
     let query = parts.uri.query();
-    let time = |name, otherwise| match parameter(query, name).filter(|it| !it.is_empty()) {
-        None => Ok(otherwise),
+    let parse_time = |name, default| match query_param(query, name).filter(|it| !it.is_empty()) {
+        None => Ok(default),
         Some(text) => text.parse::<f64>().map_err(|_| {
             let text = format!("{name} is {text:?}: expected seconds since the epoch\n");
-            Failure::bad_request(text)
+            ApiError::bad_request(text)
         }),
     };
-    let source = Source::History {
-        from: time("from", 0.0)?,
-        to: time("to", f64::INFINITY)?,
-        made: None,
+    let source = RowSource::History {
+        from: parse_time("from", 0.0)?,
+        to: parse_time("to", f64::INFINITY)?,
+        cached: None,
     };
-    let asked = Asked::read(query).map_err(Failure::from)?;
-    let look = move |tables: &Tables, sight: &Sight| page::<Arc<Event>>(tables, sight, &asked);
-    pages(app, &parts, client, source, look).await
+    let page_query = PageQuery::parse(query).map_err(ApiError::from)?;
+    let build = move |tables: &ListingTables, approver: &Approver| {
+        build_page::<Arc<HistoryEvent>>(tables, approver, &page_query)
+    };
+    respond_with_page(app, &parts, client, source, build).await
 }
 
 /// Where the rows of an answer are from.
-enum Source {
+enum RowSource {
     /// The cluster as it is.
     Cluster,
     /// What happened between two times; as it was made last, which holds until something else happens.
     History {
         from: f64,
         to: f64,
-        made: Option<(Place, Arc<Tables>)>,
+        cached: Option<(LogPosition, Arc<ListingTables>)>,
     },
 }
 
-impl Source {
+impl RowSource {
     /// The newest tables, and whether they may be of the past.
-    async fn tables(&mut self, app: &Arc<App>) -> Result<(Arc<Tables>, bool), Failure> {
-        let Source::History { from, to, made } = self else {
-            return tables(app).await;
+    async fn load_tables(
+        &mut self,
+        app: &Arc<AppContext>,
+    ) -> Result<(Arc<ListingTables>, bool), ApiError> {
+        let RowSource::History { from, to, cached } = self else {
+            return current_tables(app).await;
         };
-        let newest = *app.history.newest().borrow();
-        if let Some((place, tables)) = made
-            && *place == newest
+        let newest = *app.history.watch_latest_position().borrow();
+        if let Some((position, tables)) = cached
+            && *position == newest
         {
             return Ok((tables.clone(), false));
         }
         let (history, from, to) = (app.history.clone(), *from, *to);
         let read = move || {
-            let effort = Effort::begin();
-            let events = history.between(from, to, LOOKED_AT);
-            let mut tables = Tables::of_events(events);
-            tables.took = effort.took();
+            let timer = CpuTimer::start();
+            let events = history.query_range(from, to, MAX_HISTORY_EVENTS);
+            let mut tables = ListingTables::from_events(events);
+            tables.build_time = timer.elapsed();
             Arc::new(tables)
         };
-        let tables = disk(read).await;
-        *made = Some((newest, tables.clone()));
+        let tables = run_blocking(read).await;
+        *cached = Some((newest, tables.clone()));
         Ok((tables, false))
     }
 }
 
 /// Answers with the page that `look` makes, or with a stream of its changes.
-async fn pages(
-    app: Arc<App>,
+async fn respond_with_page(
+    app: Arc<AppContext>,
     parts: &Parts,
-    client: Client,
-    mut source: Source,
-    look: impl Fn(&Tables, &Sight) -> Result<Page, Unclear> + Send + 'static,
-) -> Result<Response, Refusal> {
-    let (first, is_past) = source.tables(&app).await?;
-    let reader = Reader::new(&app, parts, client);
-    let sight = reader.sight(&app);
+    client: ClientIdentity,
+    mut source: RowSource,
+    build: impl Fn(&ListingTables, &Approver) -> Result<ListPage, InvalidQuery> + Send + 'static,
+) -> Result<Response, HttpRejection> {
+    let (initial_tables, is_stale) = source.load_tables(&app).await?;
+    let reader = ListingClient::new(&app, parts, client);
+    let approver = reader.approver(&app);
     // Also of a live answer: what is unclear is a status, and no event.
-    let (look, page, took) = disk({
-        let first = first.clone();
+    let (build, page, cpu_time) = run_blocking({
+        let initial_tables = initial_tables.clone();
         move || {
-            let effort = Effort::begin();
-            let page = look(&first, &sight);
-            (look, page, effort.took())
+            let timer = CpuTimer::start();
+            let page = build(&initial_tables, &approver);
+            (build, page, timer.elapsed())
         }
     })
     .await;
-    let page = page.map_err(Failure::from)?;
-    if !is_live(parts) {
-        let shape = Shape::of(parts);
-        let answer = shape.json(whole(&first, &page, every(first.took + took)));
-        return Ok(mark(answer, is_past));
+    let page = page.map_err(ApiError::from)?;
+    if !wants_event_stream(parts) {
+        let options = ResponseOptions::from_request(parts);
+        let response = options.json(render_page(
+            &initial_tables,
+            &page,
+            poll_interval(initial_tables.build_time + cpu_time),
+        ));
+        return Ok(mark_if_stale(response, is_stale));
     }
-    let begun = Begun {
-        event: event("page", &whole(&first, &page, every(first.took))),
-        wait: every(first.took).max(pause(took)),
+    let initial = InitialEvent {
+        event: format_sse_event(
+            "page",
+            &render_page(
+                &initial_tables,
+                &page,
+                poll_interval(initial_tables.build_time),
+            ),
+        ),
+        delay: poll_interval(initial_tables.build_time).max(throttle_delay(cpu_time)),
     };
-    let mut sent = page;
-    let tell = move |tables: &Tables, sight: &Sight, every: Duration| {
+    let mut last_sent = page;
+    let renderer = move |tables: &ListingTables, approver: &Approver, interval: Duration| {
         // It was understood before; a field does not go away.
-        let page = look(tables, sight).unwrap_or_default();
-        let news = news(tables, &sent, &page, every);
-        sent = page;
-        news.map(|it| ("change", it))
+        let page = build(tables, approver).unwrap_or_default();
+        let delta = render_page_delta(tables, &last_sent, &page, interval);
+        last_sent = page;
+        delta.map(|it| ("change", it))
     };
-    Ok(mark(live(app, reader, source, Some(begun), tell), is_past))
+    Ok(mark_if_stale(
+        event_stream_response(app, reader, source, Some(initial), renderer),
+        is_stale,
+    ))
 }
 
 /// `/tepui/v1/overview`.
-pub(crate) async fn cluster(app: Arc<App>, request: Request) -> Result<Response, Refusal> {
-    let Request { parts, client, .. } = request;
+pub(crate) async fn handle_overview(
+    app: Arc<AppContext>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
+    let RoutedRequest { parts, client, .. } = request;
     respond::check_method(&parts.method, "GET")?;
-    if !is_live(&parts) {
-        let (tables, is_past) = tables(&app).await?;
-        let (shape, sight) = (Shape::of(&parts), app.sight(&client));
-        let cluster = about(&app);
-        let every = every(tables.took).as_secs_f64();
-        let write = move || shape.json(overview(&tables, &sight, cluster, every));
-        return Ok(mark(disk(write).await, is_past));
+    if !wants_event_stream(&parts) {
+        let (tables, is_stale) = current_tables(&app).await?;
+        let (options, approver) = (ResponseOptions::from_request(&parts), app.approver(&client));
+        let cluster = cluster_summary(&app);
+        let interval = poll_interval(tables.build_time).as_secs_f64();
+        let render = move || options.json(render_overview(&tables, &approver, cluster, interval));
+        return Ok(mark_if_stale(run_blocking(render).await, is_stale));
     }
-    let own = app.clone();
-    let tell = move |tables: &Tables, sight: &Sight, every: Duration| {
-        let answer = overview(tables, sight, about(&own), every.as_secs_f64());
-        Some(("page", answer))
+    let stream_app = app.clone();
+    let renderer = move |tables: &ListingTables, approver: &Approver, interval: Duration| {
+        let json = render_overview(
+            tables,
+            approver,
+            cluster_summary(&stream_app),
+            interval.as_secs_f64(),
+        );
+        Some(("page", json))
     };
-    let reader = Reader::new(&app, &parts, client);
-    Ok(live(app, reader, Source::Cluster, None, tell))
+    let reader = ListingClient::new(&app, &parts, client);
+    Ok(event_stream_response(
+        app,
+        reader,
+        RowSource::Cluster,
+        None,
+        renderer,
+    ))
 }
 
-fn about(app: &App) -> Cluster {
-    Cluster {
+fn cluster_summary(app: &AppContext) -> ClusterSummary {
+    ClusterSummary {
         name: app.settings.flags.cluster.clone(),
         leader: app.leader(),
-        version: version::OWN.to_owned(),
-        concerns: alerts::concerns(app),
+        version: version::TEPUI.to_owned(),
+        alerts: alerts::collect_alerts(app),
     }
 }
 
 /// `/tepui/v1/search?q=TEXT`.
-pub(crate) async fn find(app: Arc<App>, request: Request) -> Result<Response, Refusal> {
-    let Request { parts, client, .. } = request;
+pub(crate) async fn handle_search(
+    app: Arc<AppContext>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
+    let RoutedRequest { parts, client, .. } = request;
     respond::check_method(&parts.method, "GET")?;
-    let text = parameter(parts.uri.query(), "q").unwrap_or_default();
-    let (tables, is_past) = tables(&app).await?;
-    let (shape, sight) = (Shape::of(&parts), app.sight(&client));
-    let write = move || shape.json(search(&tables, &sight, &text));
-    Ok(mark(disk(write).await, is_past))
+    let query = query_param(parts.uri.query(), "q").unwrap_or_default();
+    let (tables, is_stale) = current_tables(&app).await?;
+    let (options, approver) = (ResponseOptions::from_request(&parts), app.approver(&client));
+    let render = move || options.json(render_search(&tables, &approver, &query));
+    Ok(mark_if_stale(run_blocking(render).await, is_stale))
 }
 
 /// `/tepui/v1/fit?cpus=&mem=`.
-pub(crate) async fn room(app: Arc<App>, request: Request) -> Result<Response, Refusal> {
+pub(crate) async fn handle_fit(
+    app: Arc<AppContext>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
     let parts = request.parts;
     respond::check_method(&parts.method, "GET")?;
-    let wanted = Wanted::read(parts.uri.query()).map_err(Failure::from)?;
-    let (tables, is_past) = tables(&app).await?;
-    let answer = disk(move || fit(&tables, &wanted)).await;
-    let answer = Shape::of(&parts).json(answer.map_err(Failure::from)?);
-    Ok(mark(answer, is_past))
+    let fit_query = FitQuery::parse(parts.uri.query()).map_err(ApiError::from)?;
+    let (tables, is_stale) = current_tables(&app).await?;
+    let result = run_blocking(move || render_fit(&tables, &fit_query)).await;
+    let result = ResponseOptions::from_request(&parts).json(result.map_err(ApiError::from)?);
+    Ok(mark_if_stale(result, is_stale))
 }
 
 /// `/tepui/v1/map?of=cpus&where=`.
-pub(crate) async fn fullness(app: Arc<App>, request: Request) -> Result<Response, Refusal> {
+pub(crate) async fn handle_heatmap(
+    app: Arc<AppContext>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
     let parts = request.parts;
     respond::check_method(&parts.method, "GET")?;
-    let (tables, is_past) = tables(&app).await?;
-    let bytes = disk(move || map(&tables, parts.uri.query())).await;
-    let mut response = Response::new(Body::from(bytes.map_err(Failure::from)?));
-    let kind = HeaderValue::from_static("application/octet-stream");
-    response.headers_mut().insert(header::CONTENT_TYPE, kind);
-    Ok(mark(response, is_past))
+    let (tables, is_stale) = current_tables(&app).await?;
+    let bytes = run_blocking(move || render_heatmap(&tables, parts.uri.query())).await;
+    let mut response = Response::new(Body::from(bytes.map_err(ApiError::from)?));
+    let content_type = HeaderValue::from_static("application/octet-stream");
+    response
+        .headers_mut()
+        .insert(header::CONTENT_TYPE, content_type);
+    Ok(mark_if_stale(response, is_stale))
 }
 
 /// Writes what is new in the tables, as an event with its data.
-trait Tell:
-    FnMut(&Tables, &Sight, Duration) -> Option<(&'static str, String)> + Send + 'static
+trait EventRenderer:
+    FnMut(&ListingTables, &Approver, Duration) -> Option<(&'static str, String)> + Send + 'static
 {
 }
-impl<F> Tell for F where
-    F: FnMut(&Tables, &Sight, Duration) -> Option<(&'static str, String)> + Send + 'static
+impl<F> EventRenderer for F where
+    F: FnMut(&ListingTables, &Approver, Duration) -> Option<(&'static str, String)>
+        + Send
+        + 'static
 {
 }
 
 /// An event of `text/event-stream`. JSON has no line breaks.
-fn event(name: &str, data: &str) -> String {
+fn format_sse_event(name: &str, data: &str) -> String {
     format!("event: {name}\ndata: {data}\n\n")
 }
 
 /// The first event of a stream, made already, and how long to wait behind it.
-struct Begun {
+struct InitialEvent {
     event: String,
-    wait: Duration,
+    delay: Duration,
 }
 
 /// A stream of events until another master leads than at its beginning, or nobody reads.
-fn live(
-    app: Arc<App>,
-    reader: Reader,
-    source: Source,
-    begun: Option<Begun>,
-    tell: impl Tell,
+fn event_stream_response(
+    app: Arc<AppContext>,
+    reader: ListingClient,
+    source: RowSource,
+    initial: Option<InitialEvent>,
+    renderer: impl EventRenderer,
 ) -> Response {
-    let events = events(app, reader, source, begun, tell);
+    let events = event_stream(app, reader, source, initial, renderer);
     let mut response = Response::new(Body::from_stream(events));
     let headers = response.headers_mut();
-    let kind = HeaderValue::from_static("text/event-stream");
-    headers.insert(header::CONTENT_TYPE, kind);
+    let content_type = HeaderValue::from_static("text/event-stream");
+    headers.insert(header::CONTENT_TYPE, content_type);
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     // Proxies would otherwise wait for more.
     headers.insert("x-accel-buffering", HeaderValue::from_static("no"));
     response
 }
 
-struct Telling<T> {
-    app: Arc<App>,
-    reader: Reader,
-    source: Source,
+struct EventStreamState<T> {
+    app: Arc<AppContext>,
+    reader: ListingClient,
+    source: RowSource,
     /// To be sent before anything else.
-    first: Option<String>,
+    initial_event: Option<String>,
     /// Nothing while a look takes place, which may end in a panic.
-    tell: Option<T>,
-    next: tokio::time::Instant,
+    renderer: Option<T>,
+    next_poll: tokio::time::Instant,
     /// Who led when it began.
     leader: Option<String>,
 }
 
-fn events<T: Tell>(
-    app: Arc<App>,
-    reader: Reader,
-    source: Source,
-    begun: Option<Begun>,
-    tell: T,
+fn event_stream<T: EventRenderer>(
+    app: Arc<AppContext>,
+    reader: ListingClient,
+    source: RowSource,
+    initial: Option<InitialEvent>,
+    renderer: T,
 ) -> impl Stream<Item = Result<String, Infallible>> + Send + use<T> {
-    let wait = begun.as_ref().map_or(Duration::ZERO, |it| it.wait);
-    let telling = Telling {
+    let delay = initial.as_ref().map_or(Duration::ZERO, |it| it.delay);
+    let state = EventStreamState {
         leader: app.leader(),
         app,
         reader,
         source,
-        first: begun.map(|it| it.event),
-        tell: Some(tell),
-        next: tokio::time::Instant::now() + wait,
+        initial_event: initial.map(|it| it.event),
+        renderer: Some(renderer),
+        next_poll: tokio::time::Instant::now() + delay,
     };
-    futures_util::stream::unfold(telling, |mut it| async move {
-        if let Some(first) = it.first.take() {
+    futures_util::stream::unfold(state, |mut it| async move {
+        if let Some(first) = it.initial_event.take() {
             return Some((Ok(first), it));
         }
-        let beat = tokio::time::Instant::now() + BEAT;
+        let heartbeat_at = tokio::time::Instant::now() + HEARTBEAT_INTERVAL;
         loop {
             tokio::select! {
-                () = tokio::time::sleep_until(it.next.min(beat)) => {}
+                () = tokio::time::sleep_until(it.next_poll.min(heartbeat_at)) => {}
                 () = it.app.stop.stopped() => return None,
             }
             // Another master has newer ones: the reader comes again, and is led there.
             if it.app.leader() != it.leader {
                 return None;
             }
-            if it.next > beat {
+            if it.next_poll > heartbeat_at {
                 let data = format!("{{\"at\":{:?}}}", system::now());
-                return Some((Ok(event("beat", &data)), it));
+                return Some((Ok(format_sse_event("beat", &data)), it));
             }
-            let (tables, _) = it.source.tables(&it.app).await.ok()?;
+            let (tables, _) = it.source.load_tables(&it.app).await.ok()?;
             // Anew each time: the rules may have changed.
-            let sight = it.reader.sight(&it.app);
-            let mut tell = it.tell.take()?;
-            let look = move || {
-                let effort = Effort::begin();
-                let every = every(tables.took);
-                let told = tell(&tables, &sight, every);
-                (tell, told, every.max(pause(effort.took())))
+            let approver = it.reader.approver(&it.app);
+            let mut renderer = it.renderer.take()?;
+            let poll = move || {
+                let timer = CpuTimer::start();
+                let interval = poll_interval(tables.build_time);
+                let rendered = renderer(&tables, &approver, interval);
+                (
+                    renderer,
+                    rendered,
+                    interval.max(throttle_delay(timer.elapsed())),
+                )
             };
-            let (tell, told, wait) = disk(look).await;
-            it.tell = Some(tell);
-            it.next = tokio::time::Instant::now() + wait;
-            if let Some((name, data)) = told {
-                return Some((Ok(event(name, &data)), it));
+            let (renderer, rendered, delay) = run_blocking(poll).await;
+            it.renderer = Some(renderer);
+            it.next_poll = tokio::time::Instant::now() + delay;
+            if let Some((name, data)) = rendered {
+                return Some((Ok(format_sse_event(name, &data)), it));
             }
         }
     })

@@ -1,9 +1,11 @@
 //! What operators do with the masters: see them, add and remove, hand leadership over, back up.
 
 use crate::{
-    config::supported_version,
-    api::context::App,
-    shell::peers::{Peers, snapshot_transfer, membership, links::MAX_FRAME, note},
+    api::context::AppContext,
+    config::supported_cluster_version,
+    shell::peers::{
+        PeerContext, links::MAX_FRAME_BYTES, member_metadata, membership, snapshot_transfer,
+    },
 };
 use axum::{body::Body, response::Response};
 use bytes::{Bytes, BytesMut};
@@ -18,146 +20,175 @@ use std::{
     time::{Duration, Instant},
 };
 use tepui_master_machine::input::OperatorRequest;
-use tepui_replication::{MemberChange, NodeId, Role, Status};
+use tepui_replication::{MemberChange, NodeId, RaftRole, ReplicaStatus};
 use tepui_server::{
-    access::Client,
+    access::ClientIdentity,
+    api_error::ApiError,
     audit::record,
-    body::{self, Refusal},
-    api_error::Failure,
+    body::{self, HttpRejection},
     proto::tepui::raft::v1::{Invitation, Member, peer_client::PeerClient},
-    respond::{self, Shape},
-    routing::Request,
+    respond::{self, ResponseOptions},
+    routing::RoutedRequest,
 };
 
 /// How a backup begins; rows follow as `RowsFrame` messages of `tepui.raft.v1`, each with its
 /// length before it.
-pub(crate) const BACKUP: &[u8; 8] = b"TEPUIBK2";
+pub(crate) const BACKUP_MAGIC: &[u8; 8] = b"TEPUIBK2";
 /// How long handing over may take: longer than consensus tries.
-const HANDOVER: Duration = Duration::from_secs(5);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a voter may take to say who it is.
-const GREETING: Duration = Duration::from_secs(5);
+const GREETING_TIMEOUT: Duration = Duration::from_secs(5);
 
-fn conflict(message: impl Into<String>) -> Failure {
-    Failure::new(StatusCode::CONFLICT, message)
+fn conflict(message: impl Into<String>) -> ApiError {
+    ApiError::new(StatusCode::CONFLICT, message)
 }
 
-fn unavailable(message: impl Into<String>) -> Failure {
-    Failure::new(StatusCode::SERVICE_UNAVAILABLE, message)
+fn unavailable(message: impl Into<String>) -> ApiError {
+    ApiError::new(StatusCode::SERVICE_UNAVAILABLE, message)
 }
 
 /// `/tepui/v1/masters`: who they are.
-pub(crate) async fn list(app: Arc<App>, request: Request) -> Result<Response, Refusal> {
+pub(crate) async fn handle_list(
+    app: Arc<AppContext>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
     let parts = &request.parts;
-    if !request.rest.is_empty() {
+    if !request.subpath.is_empty() {
         return Ok(respond::not_found());
     }
     respond::check_method(&parts.method, "GET")?;
     // Without a leader each says what it knows: that is when it is asked.
     if app.leadership.borrow().leader.is_some() {
-        app.elsewhere(parts).await?;
+        app.redirect_if_follower(parts).await?;
     }
-    let masters = masters(&app.peers).await?;
-    Ok(Shape::of(parts).json(masters.to_string()))
+    let masters = describe_members(&app.peers).await?;
+    Ok(ResponseOptions::from_request(parts).json(masters.to_string()))
 }
 
 /// What an operator wants changed.
-struct Order {
-    client: Client,
+struct MembershipRequest {
+    client: ClientIdentity,
     body: Value,
-    shape: Shape,
+    options: ResponseOptions,
 }
 
-impl Order {
-    async fn read(app: &App, request: Request) -> Result<Order, Refusal> {
-        let Request {
+impl MembershipRequest {
+    async fn read(
+        app: &AppContext,
+        request: RoutedRequest,
+    ) -> Result<MembershipRequest, HttpRejection> {
+        let RoutedRequest {
             parts,
             body,
-            rest,
+            subpath,
             client,
         } = request;
-        if !rest.is_empty() {
+        if !subpath.is_empty() {
             return Err(Box::new(respond::not_found()));
         }
-        app.elsewhere(&parts).await?;
+        app.redirect_if_follower(&parts).await?;
         respond::check_method(&parts.method, "POST")?;
         let body = body::read(&parts.headers, body).await?;
         let body = match body.is_empty() {
             true => json!({}),
             false => serde_json::from_slice(&body)
-                .map_err(|error| Failure::bad_request(error.to_string()))?,
+                .map_err(|error| ApiError::bad_request(error.to_string()))?,
         };
-        Ok(Order {
+        Ok(MembershipRequest {
             client,
             body,
-            shape: Shape::of(&parts),
+            options: ResponseOptions::from_request(&parts),
         })
     }
 }
 
-impl Order {
+impl MembershipRequest {
     /// Writes the order and what came of it into the audit log.
-    fn note(&self, act: &str, answer: Result<Value, Failure>) -> Result<Value, Failure> {
-        let outcome = answer.as_ref().map(drop);
-        let outcome = outcome.map_err(|failure| failure.message.as_str());
-        record(&self.client, format_args!("{act}: {}", self.body), outcome);
-        answer
+    fn audit(&self, action: &str, result: Result<Value, ApiError>) -> Result<Value, ApiError> {
+        let outcome = result.as_ref().map(drop);
+        let outcome = outcome.map_err(|error| error.message.as_str());
+        record(
+            &self.client,
+            format_args!("{action}: {}", self.body),
+            outcome,
+        );
+        result
     }
 }
 
 /// `/tepui/v1/masters/add`.
-pub(crate) async fn add(app: Arc<App>, request: Request) -> Result<Response, Refusal> {
-    let order = Order::read(&app, request).await?;
-    let added = order.note("ADD of a master", invite(&app, &order.body).await)?;
-    Ok(order.shape.json(added.to_string()))
+pub(crate) async fn handle_add(
+    app: Arc<AppContext>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
+    let membership_request = MembershipRequest::read(&app, request).await?;
+    let added = membership_request.audit(
+        "ADD of a master",
+        add_member(&app, &membership_request.body).await,
+    )?;
+    Ok(membership_request.options.json(added.to_string()))
 }
 
 /// `/tepui/v1/masters/remove`.
-pub(crate) async fn remove(app: Arc<App>, request: Request) -> Result<Response, Refusal> {
-    let order = Order::read(&app, request).await?;
-    let removed = order.note("REMOVE of a master", dismiss(&app.peers, &order.body).await)?;
-    Ok(order.shape.json(removed.to_string()))
+pub(crate) async fn handle_remove(
+    app: Arc<AppContext>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
+    let membership_request = MembershipRequest::read(&app, request).await?;
+    let removed = membership_request.audit(
+        "REMOVE of a master",
+        remove_member(&app.peers, &membership_request.body).await,
+    )?;
+    Ok(membership_request.options.json(removed.to_string()))
 }
 
 /// `/tepui/v1/masters/transfer`.
-pub(crate) async fn transfer(app: Arc<App>, request: Request) -> Result<Response, Refusal> {
-    let order = Order::read(&app, request).await?;
-    let handed = hand_over(&app.peers, &order.body).await;
-    let leader = order.note("TRANSFER of the leadership", handed)?;
-    Ok(order.shape.json(leader.to_string()))
+pub(crate) async fn handle_transfer(
+    app: Arc<AppContext>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
+    let membership_request = MembershipRequest::read(&app, request).await?;
+    let result = transfer_leadership(&app.peers, &membership_request.body).await;
+    let leader = membership_request.audit("TRANSFER of the leadership", result)?;
+    Ok(membership_request.options.json(leader.to_string()))
 }
 
 /// `/tepui/v1/masters/upgrade`.
-pub(crate) async fn upgrade(app: Arc<App>, request: Request) -> Result<Response, Refusal> {
-    let order = Order::read(&app, request).await?;
-    let version = raise_version(&app, &order.client, &order.body).await?;
-    Ok(order.shape.json(version.to_string()))
+pub(crate) async fn handle_upgrade(
+    app: Arc<AppContext>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
+    let membership_request = MembershipRequest::read(&app, request).await?;
+    let version =
+        raise_cluster_version(&app, &membership_request.client, &membership_request.body).await?;
+    Ok(membership_request.options.json(version.to_string()))
 }
 
-async fn status(peers: &Peers) -> Result<Status, Failure> {
-    let membership = peers.membership.get();
+async fn replica_status(peers: &PeerContext) -> Result<ReplicaStatus, ApiError> {
+    let membership = peers.local_member.get();
     let membership = membership.ok_or_else(|| {
         unavailable("this master has no store yet: it waits for the others, or to be admitted")
     })?;
-    let status = membership::status(&membership.handle).await;
+    let status = membership::replica_status(&membership.handle).await;
     status.ok_or_else(|| unavailable("the replicated log has stopped"))
 }
 
 /// Everything about the masters, as this one knows it.
-async fn masters(peers: &Peers) -> Result<Value, Failure> {
-    let status = status(peers).await?;
-    let Some(membership) = peers.membership.get() else {
+async fn describe_members(peers: &PeerContext) -> Result<Value, ApiError> {
+    let status = replica_status(peers).await?;
+    let Some(membership) = peers.local_member.get() else {
         return Err(unavailable("this master has no store yet"));
     };
-    let own = membership.identity.node_id;
+    let own_id = membership.identity.node_id;
     let leader = *peers.leader.borrow();
-    let linked = peers
-        .linked
+    let connected_peers = peers
+        .inbound_links
         .lock()
         .unwrap_or_else(PoisonError::into_inner)
         .clone();
     let members = &status.members;
     let masters = members.ids().into_iter().map(|id| {
-        let member = note(members, id).unwrap_or_default();
+        let member = member_metadata(members, id).unwrap_or_default();
         let role = match (leader == Some(id), members.is_voter(id)) {
             (true, _) => "leader",
             (false, true) => "voter",
@@ -168,14 +199,14 @@ async fn masters(peers: &Peers) -> Result<Value, Failure> {
             "id": id,
             "role": role,
             "votes": members.is_voter(id),
-            "connected": id == own || linked.contains_key(&id),
+            "connected": id == own_id || connected_peers.contains_key(&id),
             "address": member.client_address,
             "raft_address": member.raft_address,
             "store_id": member.store_id,
             "version": member.version,
             // Known to the leader alone.
             "entries_behind": peer.map(|it| status.last_index.saturating_sub(it.matched)),
-            "fetches_rows": peer.map(|it| it.needs_rows),
+            "fetches_rows": peer.map(|it| it.needs_snapshot),
         })
     });
     Ok(json!({
@@ -183,58 +214,64 @@ async fn masters(peers: &Peers) -> Result<Value, Failure> {
         "incarnation": membership.identity.incarnation,
         "term": status.term,
         "leader": leader,
-        "answered_by": own,
+        "answered_by": own_id,
         "applied": status.applied,
-        "cut": status.cut_index,
+        "cut": status.compacted_index,
         "masters": masters.collect::<Vec<_>>(),
     }))
 }
 
 /// The member that a request names: by id, or by either of its addresses.
-fn named(status: &Status, value: &Value, field: &str) -> Result<Option<NodeId>, Failure> {
-    let wanted = match &value[field] {
+fn resolve_member(
+    status: &ReplicaStatus,
+    value: &Value,
+    field: &str,
+) -> Result<Option<NodeId>, ApiError> {
+    let selector = match &value[field] {
         Value::Null => return Ok(None),
         Value::Number(it) => it.to_string(),
         Value::String(it) => it.clone(),
         _ => {
-            return Err(Failure::bad_request(format!(
+            return Err(ApiError::bad_request(format!(
                 "{field}: expected an id or an address"
             )));
         }
     };
-    let fits = |id: &NodeId| {
-        let member = note(&status.members, *id).unwrap_or_default();
-        id.to_string() == wanted || member.raft_address == wanted || member.client_address == wanted
+    let is_match = |id: &NodeId| {
+        let member = member_metadata(&status.members, *id).unwrap_or_default();
+        id.to_string() == selector
+            || member.raft_address == selector
+            || member.client_address == selector
     };
-    let found: Vec<NodeId> = status.members.ids().into_iter().filter(fits).collect();
-    match found.as_slice() {
+    let matching: Vec<NodeId> = status.members.ids().into_iter().filter(is_match).collect();
+    match matching.as_slice() {
         [id] => Ok(Some(*id)),
-        [] => Err(Failure::new(
+        [] => Err(ApiError::new(
             StatusCode::NOT_FOUND,
-            format!("{wanted:?} is none of the masters; `tepui master list` shows them"),
+            format!("{selector:?} is none of the masters; `tepui master list` shows them"),
         )),
-        several => Err(Failure::bad_request(format!(
-            "{field}: {wanted:?} is the address of masters {several:?}; name one by its id"
+        several => Err(ApiError::bad_request(format!(
+            "{field}: {selector:?} is the address of masters {several:?}; name one by its id"
         ))),
     }
 }
 
 /// Invites the master at an address, which has no store, or says what it is already.
-async fn invite(app: &App, body: &Value) -> Result<Value, Failure> {
+async fn add_member(app: &AppContext, body: &Value) -> Result<Value, ApiError> {
     let peers = &app.peers;
     let address = body["address"]
         .as_str()
         .filter(|it| it.contains(':'))
         .ok_or_else(|| {
-            Failure::bad_request("address: expected HOST:RAFT_PORT of the new master")
+            ApiError::bad_request("address: expected HOST:RAFT_PORT of the new master")
         })?;
-    let known = |status: &Status| {
+    let find_by_address = |status: &ReplicaStatus| {
         let ids = status.members.ids().into_iter();
-        let members = ids.filter_map(|id| Some((id, note(&status.members, id)?)));
-        let mut found = members.filter(|(_, it)| it.raft_address == address);
-        found.next()
+        let members = ids.filter_map(|id| Some((id, member_metadata(&status.members, id)?)));
+        let mut matching = members.filter(|(_, it)| it.raft_address == address);
+        matching.next()
     };
-    let told = |id: NodeId, status: &Status| {
+    let member_json = |id: NodeId, status: &ReplicaStatus| {
         json!({ "id": id, "role": match status.members.is_voter(id) {
             true => "voter",
             false => "learner",
@@ -245,19 +282,19 @@ async fn invite(app: &App, body: &Value) -> Result<Value, Failure> {
         .connect(address)
         .await
         .map_err(|error| conflict(format!("{error:#}")))?;
-    let mut client = PeerClient::new(channel).max_decoding_message_size(MAX_FRAME);
+    let mut client = PeerClient::new(channel).max_decoding_message_size(MAX_FRAME_BYTES);
     let greeting = client
         .greet(peers.greeting())
         .await
         .map_err(|status| conflict(format!("master {address}: {}", status.message())))?
         .into_inner();
-    let there = greeting.member.unwrap_or_default();
-    let now = status(peers).await?;
-    if let Some((id, member)) = known(&now)
-        && member.store_id == there.store_id
+    let remote_member = greeting.member.unwrap_or_default();
+    let current_status = replica_status(peers).await?;
+    if let Some((id, member)) = find_by_address(&current_status)
+        && member.store_id == remote_member.store_id
         && !greeting.cluster_id.is_empty()
     {
-        return Ok(told(id, &now));
+        return Ok(member_json(id, &current_status));
     }
     if !greeting.cluster_id.is_empty() {
         return Err(conflict(format!(
@@ -267,120 +304,137 @@ async fn invite(app: &App, body: &Value) -> Result<Value, Failure> {
         )));
     }
     let invitation = Invitation {
-        raft_address: peers.own().raft_address,
+        raft_address: peers.local_info().raft_address,
     };
     client
         .invite(invitation)
         .await
         .map_err(|status| conflict(format!("master {address}: {}", status.message())))?;
-    let now = status(peers).await?;
-    let ids = now.members.ids().into_iter();
+    let current_status = replica_status(peers).await?;
+    let ids = current_status.members.ids().into_iter();
     let mut admitted = ids.filter(|id| {
-        note(&now.members, *id).is_some_and(|it: Member| it.store_id == there.store_id)
+        member_metadata(&current_status.members, *id)
+            .is_some_and(|it: Member| it.store_id == remote_member.store_id)
     });
     let id = admitted.next();
-    id.map(|id| told(id, &now))
+    id.map(|id| member_json(id, &current_status))
         .ok_or_else(|| unavailable("it was invited, but is not among the masters yet"))
 }
 
-async fn dismiss(peers: &Peers, body: &Value) -> Result<Value, Failure> {
-    let status = status(peers).await?;
-    let id = named(&status, body, "master")?
-        .ok_or_else(|| Failure::bad_request("master: expected an id or an address"))?;
-    let own = peers.membership.get().map(|it| it.identity.node_id);
-    if Some(id) == own {
+async fn remove_member(peers: &PeerContext, body: &Value) -> Result<Value, ApiError> {
+    let status = replica_status(peers).await?;
+    let id = resolve_member(&status, body, "master")?
+        .ok_or_else(|| ApiError::bad_request("master: expected an id or an address"))?;
+    let own_id = peers.local_member.get().map(|it| it.identity.node_id);
+    if Some(id) == own_id {
         return Err(conflict(
             "it leads: hand leadership over first (`tepui master transfer`)",
         ));
     }
     let members = &status.members;
     if members.voters.contains(&id) && body["force"] != true {
-        let linked = peers.linked.lock().unwrap_or_else(PoisonError::into_inner);
-        let rest: Vec<NodeId> = members
+        let connected_peers = peers
+            .inbound_links
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let remaining_voters: Vec<NodeId> = members
             .voters
             .iter()
             .copied()
             .filter(|it| *it != id)
             .collect();
-        let there = rest
+        let connected_count = remaining_voters
             .iter()
-            .filter(|it| Some(**it) == own || linked.contains_key(it))
+            .filter(|it| Some(**it) == own_id || connected_peers.contains_key(it))
             .count();
-        let needed = rest.len() / 2 + 1;
-        if there < needed {
+        let quorum = remaining_voters.len() / 2 + 1;
+        if connected_count < quorum {
             return Err(conflict(format!(
-                "without it {there} of {} voters answer, and {needed} are needed: nothing could \
+                "without it {connected_count} of {} voters answer, and {quorum} are needed: nothing could \
                  be decided any more; bring others back first (or say --force)",
-                rest.len()
+                remaining_voters.len()
             )));
         }
     }
-    let changed = membership::change(peers, vec![MemberChange::Remove(id)], BTreeMap::new()).await;
-    changed.map_err(unavailable)?;
+    let result =
+        membership::change_membership(peers, vec![MemberChange::Remove(id)], BTreeMap::new()).await;
+    result.map_err(unavailable)?;
     Ok(json!({ "removed": id }))
 }
 
 /// Raises the cluster's version, once every voter answers and knows it: from then on the log may
 /// hold what a master of an older release would have to stop at.
-async fn raise_version(app: &App, client: &Client, body: &Value) -> Result<Value, Failure> {
+async fn raise_cluster_version(
+    app: &AppContext,
+    client: &ClientIdentity,
+    body: &Value,
+) -> Result<Value, ApiError> {
     let version = match &body["version"] {
-        Value::Null => supported_version(),
+        Value::Null => supported_cluster_version(),
         it => it
             .as_u64()
-            .ok_or_else(|| Failure::bad_request("version: expected a number"))?,
+            .ok_or_else(|| ApiError::bad_request("version: expected a number"))?,
     };
     let peers = &app.peers;
-    let status = status(peers).await?;
-    let own = peers.membership.get().map(|it| it.identity.node_id);
-    for id in status.members.voters.iter().filter(|id| Some(**id) != own) {
-        let address = note(&status.members, *id).unwrap_or_default().raft_address;
-        let silent = |why: String| conflict(format!("master {id} at {address}: {why}"));
-        let connected = tokio::time::timeout(GREETING, peers.security.connect(&address)).await;
+    let status = replica_status(peers).await?;
+    let own_id = peers.local_member.get().map(|it| it.identity.node_id);
+    for id in status
+        .members
+        .voters
+        .iter()
+        .filter(|id| Some(**id) != own_id)
+    {
+        let address = member_metadata(&status.members, *id)
+            .unwrap_or_default()
+            .raft_address;
+        let peer_error = |reason: String| conflict(format!("master {id} at {address}: {reason}"));
+        let connected =
+            tokio::time::timeout(GREETING_TIMEOUT, peers.security.connect(&address)).await;
         let channel = connected
-            .map_err(|_| silent("does not answer".to_owned()))?
-            .map_err(|error| silent(format!("{error:#}")))?;
-        let mut client = PeerClient::new(channel).max_decoding_message_size(MAX_FRAME);
-        let greeted = tokio::time::timeout(GREETING, client.greet(peers.greeting())).await;
-        let there = greeted
-            .map_err(|_| silent("does not answer".to_owned()))?
-            .map_err(|status| silent(status.message().to_owned()))?
+            .map_err(|_| peer_error("does not answer".to_owned()))?
+            .map_err(|error| peer_error(format!("{error:#}")))?;
+        let mut client = PeerClient::new(channel).max_decoding_message_size(MAX_FRAME_BYTES);
+        let greeting = tokio::time::timeout(GREETING_TIMEOUT, client.greet(peers.greeting())).await;
+        let remote_member = greeting
+            .map_err(|_| peer_error("does not answer".to_owned()))?
+            .map_err(|status| peer_error(status.message().to_owned()))?
             .into_inner()
             .member
             .unwrap_or_default();
-        let newest = there.cluster_version.max(1);
-        if newest < version {
+        let max_version = remote_member.cluster_version.max(1);
+        if max_version < version {
             return Err(conflict(format!(
-                "master {id} at {address} is of release {} and knows versions up to {newest}: \
+                "master {id} at {address} is of release {} and knows versions up to {max_version}: \
                  install the newer release there first",
-                there.version
+                remote_member.version
             )));
         }
     }
     let request = OperatorRequest::RaiseClusterVersion { version };
-    app.operate(client, request).await?;
+    app.submit_operator_request(client, request).await?;
     Ok(json!({ "cluster_version": version }))
 }
 
 /// Hands leadership to the voter named, or to the one that is the closest.
-async fn hand_over(peers: &Peers, body: &Value) -> Result<Value, Failure> {
-    let status = status(peers).await?;
-    let Some(membership) = peers.membership.get() else {
+async fn transfer_leadership(peers: &PeerContext, body: &Value) -> Result<Value, ApiError> {
+    let status = replica_status(peers).await?;
+    let Some(membership) = peers.local_member.get() else {
         return Err(unavailable("this master has no store yet"));
     };
-    let own = membership.identity.node_id;
-    let linked = peers
-        .linked
+    let own_id = membership.identity.node_id;
+    let connected_peers = peers
+        .inbound_links
         .lock()
         .unwrap_or_else(PoisonError::into_inner)
         .clone();
-    let to = match named(&status, body, "to")? {
-        Some(id) if id == own => return Ok(json!({ "leader": own })),
+    let target = match resolve_member(&status, body, "to")? {
+        Some(id) if id == own_id => return Ok(json!({ "leader": own_id })),
         Some(id) if !status.members.voters.contains(&id) => {
             return Err(conflict(format!(
                 "master {id} has no vote yet and cannot lead"
             )));
         }
-        Some(id) if !linked.contains_key(&id) => {
+        Some(id) if !connected_peers.contains_key(&id) => {
             return Err(conflict(format!(
                 "master {id} does not answer and cannot lead"
             )));
@@ -388,33 +442,35 @@ async fn hand_over(peers: &Peers, body: &Value) -> Result<Value, Failure> {
         Some(id) => id,
         None => {
             let voters = status.peers.iter().filter(|it| {
-                it.id != own
+                it.id != own_id
                     && status.members.voters.contains(&it.id)
-                    && linked.contains_key(&it.id)
+                    && connected_peers.contains_key(&it.id)
             });
-            let closest = voters.max_by_key(|it| it.matched);
-            closest
+            let most_current = voters.max_by_key(|it| it.matched);
+            most_current
                 .ok_or_else(|| conflict("there is no other voter that answers"))?
                 .id
         }
     };
-    let began = Instant::now();
-    let mut asked = membership.handle.step_down(Some(to));
-    while asked.is_err() && began.elapsed() < HANDOVER {
+    let started_at = Instant::now();
+    let mut step_down_result = membership.handle.step_down(Some(target));
+    while step_down_result.is_err() && started_at.elapsed() < TRANSFER_TIMEOUT {
         tokio::time::sleep(Duration::from_millis(5)).await;
-        asked = membership.handle.step_down(Some(to));
+        step_down_result = membership.handle.step_down(Some(target));
     }
     let mut leader = peers.leader.subscribe();
-    let handed = leader.wait_for(|it| it.is_some_and(|it| it != own));
-    let handed = tokio::time::timeout(HANDOVER, handed).await;
-    let handed = handed.ok().and_then(|it| it.ok().and_then(|it| *it));
-    match handed {
+    let new_leader = leader.wait_for(|it| it.is_some_and(|it| it != own_id));
+    let new_leader = tokio::time::timeout(TRANSFER_TIMEOUT, new_leader).await;
+    let new_leader = new_leader.ok().and_then(|it| it.ok().and_then(|it| *it));
+    match new_leader {
         Some(leader) => Ok(json!({ "leader": leader })),
         None => {
-            let role = membership::status(&membership.handle).await.map(|it| it.role);
+            let role = membership::replica_status(&membership.handle)
+                .await
+                .map(|it| it.role);
             Err(unavailable(match role {
-                Some(Role::Leader { .. }) => {
-                    format!("master {to} did not catch up in time; this one goes on leading")
+                Some(RaftRole::Leader { .. }) => {
+                    format!("master {target} did not catch up in time; this one goes on leading")
                 }
                 _ => "leadership was given up, and nobody has it yet".to_owned(),
             }))
@@ -423,15 +479,24 @@ async fn hand_over(peers: &Peers, body: &Value) -> Result<Value, Failure> {
 }
 
 /// `/tepui/v1/backup`: all rows as of now, streamed while they are read.
-pub(crate) async fn backup(app: Arc<App>, request: Request) -> Result<Response, Refusal> {
-    app.elsewhere(&request.parts).await?;
+pub(crate) async fn handle_backup(
+    app: Arc<AppContext>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
+    app.redirect_if_follower(&request.parts).await?;
     respond::check_method(&request.parts.method, "GET")?;
-    let Some(membership) = app.peers.membership.get() else {
+    let Some(membership) = app.peers.local_member.get() else {
         return Err(unavailable("this master has no store yet").into());
     };
     record(&request.client, "BACKUP", Ok(()));
-    let parts = snapshot_transfer::parts(&membership.handle, 0).map_err(unavailable)?;
-    let frames = snapshot_transfer::frames(parts, None::<snapshot_transfer::Report<fn(bool)>>, false).map(|frame| {
+    let parts =
+        snapshot_transfer::read_snapshot_chunks(&membership.handle, 0).map_err(unavailable)?;
+    let frames = snapshot_transfer::encode_frames(
+        parts,
+        None::<snapshot_transfer::TransferOutcomeGuard<fn(bool)>>,
+        false,
+    )
+    .map(|frame| {
         // An error cuts the answer off, and what was read lacks its end.
         let frame = frame.map_err(|status| std::io::Error::other(status.message().to_owned()))?;
         let mut bytes = BytesMut::with_capacity(frame.encoded_len() + 10);
@@ -440,24 +505,24 @@ pub(crate) async fn backup(app: Arc<App>, request: Request) -> Result<Response, 
             .map_err(std::io::Error::other)?;
         Ok::<Bytes, std::io::Error>(bytes.freeze())
     });
-    let begin = stream::once(async { Ok(Bytes::from_static(BACKUP)) });
+    let magic = stream::once(async { Ok(Bytes::from_static(BACKUP_MAGIC)) });
     // The last part is the sum of all others.
-    let parts = begin
+    let parts = magic
         .chain(frames)
         .map(Some)
         .chain(stream::once(async { None }));
-    let whole = parts.scan(Context::new(&SHA256), |sum, part| {
+    let with_checksum = parts.scan(Context::new(&SHA256), |digest, part| {
         let part = match part {
             Some(Ok(bytes)) => {
-                sum.update(&bytes);
+                digest.update(&bytes);
                 Ok(bytes)
             }
             Some(Err(error)) => Err(error),
-            None => Ok(Bytes::copy_from_slice(sum.clone().finish().as_ref())),
+            None => Ok(Bytes::copy_from_slice(digest.clone().finish().as_ref())),
         };
         std::future::ready(Some(part))
     });
-    let mut response = Response::new(Body::from_stream(whole));
+    let mut response = Response::new(Body::from_stream(with_checksum));
     response.headers_mut().insert(
         header::CONTENT_TYPE,
         http::HeaderValue::from_static("application/octet-stream"),

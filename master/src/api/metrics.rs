@@ -4,12 +4,12 @@
 //! name of Mesos counts and does not exist here is zero, so that dashboards find it.
 
 use crate::{
-    api::context::App,
-    render::frameworks::roles as roles_of,
-    shell::machine_thread::{Status, Timers, wall_now},
+    api::context::AppContext,
+    render::frameworks::subscribed_roles as roles_of,
+    shell::machine_thread::{MachineStatus, MachineTimers, wall_now},
     view::{
         View,
-        totals::{self, RoleUse},
+        totals::{self, RoleTotals},
     },
 };
 use prost::Message as _;
@@ -18,7 +18,8 @@ use std::{
     sync::atomic::Ordering,
 };
 use tepui_master_machine::{
-    counters::{Counter, Counters},
+    counters::{Counter, MasterCounters},
+    framework_metrics::{FrameworkMetrics, OfferOutcome},
     model::{
         Quantities, Role,
         id::FrameworkId,
@@ -30,37 +31,36 @@ use tepui_master_machine::{
             task_status,
         },
     },
-    framework_metrics::{OfferFate, Tally},
 };
-use tepui_server::{metrics::escape, common_endpoints::disk, system};
-use tepui_state::Task;
+use tepui_server::{common_endpoints::run_blocking, metrics::escape, system};
+use tepui_state::TaskRecord;
 
 /// What the shell itself knows.
 #[derive(Debug, Clone, Default)]
-struct Gauges {
+struct ShellGauges {
     /// Seconds since the process began to serve.
-    uptime: f64,
+    uptime_secs: f64,
     /// Whether this master leads.
-    leading: bool,
+    is_leader: bool,
     /// Whether it has its state, and knows who leads.
-    recovered: bool,
+    is_recovered: bool,
     /// How many there are.
-    masters: usize,
+    master_count: usize,
     /// Open subscriptions of operators.
-    subscribers: usize,
+    operator_subscribers: usize,
     /// Inputs that wait for the machine.
-    waiting: usize,
+    queued_inputs: usize,
     /// `--publish_per_framework_metrics`.
-    by_framework: bool,
+    publish_per_framework: bool,
     /// Names of resources that count in no share.
-    excluded: BTreeSet<String>,
+    fair_sharing_excluded: BTreeSet<String>,
 }
 
 /// Resources of which totals are shown.
-const KINDS: [&str; 4] = ["cpus", "gpus", "mem", "disk"];
+const RESOURCE_NAMES: [&str; 4] = ["cpus", "gpus", "mem", "disk"];
 
 /// States that a task is in while it has not ended, with the names of their metrics.
-const ALIVE: [(TaskState, &str); 5] = [
+const ACTIVE_TASK_STATES: [(TaskState, &str); 5] = [
     (TaskState::TaskStaging, "staging"),
     (TaskState::TaskStarting, "starting"),
     (TaskState::TaskRunning, "running"),
@@ -69,7 +69,7 @@ const ALIVE: [(TaskState, &str); 5] = [
 ];
 
 /// What operations on offers do.
-const OPERATIONS: [&str; 8] = [
+const OPERATION_TYPES: [&str; 8] = [
     "reserve",
     "unreserve",
     "create",
@@ -81,14 +81,14 @@ const OPERATIONS: [&str; 8] = [
 ];
 
 /// States of operations that are not over, which are counted from their rows.
-const OPERATIONS_ALIVE: [(OperationState, &str); 3] = [
+const ACTIVE_OPERATION_STATES: [(OperationState, &str); 3] = [
     (OperationState::OperationPending, "pending"),
     (OperationState::OperationRecovering, "recovering"),
     (OperationState::OperationUnreachable, "unreachable"),
 ];
 
 /// States of operations that are over, which the machine counts.
-const OPERATIONS_OVER: [(OperationState, &str); 5] = [
+const TERMINAL_OPERATION_STATES: [(OperationState, &str); 5] = [
     (OperationState::OperationFinished, "finished"),
     (OperationState::OperationFailed, "failed"),
     (OperationState::OperationError, "error"),
@@ -97,7 +97,7 @@ const OPERATIONS_OVER: [(OperationState, &str); 5] = [
 ];
 
 /// States in which tasks end.
-const ENDED: [TaskState; 8] = [
+const TERMINAL_TASK_STATES: [TaskState; 8] = [
     TaskState::TaskDropped,
     TaskState::TaskError,
     TaskState::TaskFailed,
@@ -109,11 +109,11 @@ const ENDED: [TaskState; 8] = [
 ];
 
 /// What became of the offers of a framework.
-const OFFERS: [(OfferFate, &str); 4] = [
-    (OfferFate::Accepted, "accepted"),
-    (OfferFate::Declined, "declined"),
-    (OfferFate::Rescinded, "rescinded"),
-    (OfferFate::Sent, "sent"),
+const OFFER_OUTCOMES: [(OfferOutcome, &str); 4] = [
+    (OfferOutcome::Accepted, "accepted"),
+    (OfferOutcome::Declined, "declined"),
+    (OfferOutcome::Rescinded, "rescinded"),
+    (OfferOutcome::Sent, "sent"),
 ];
 
 /// Agents are never shut down for being away, nothing waits in actors or for a registrar, readers
@@ -135,43 +135,43 @@ const ALWAYS_ZERO: [&str; 13] = [
 ];
 
 /// Every metric, by name.
-pub(crate) async fn collect(app: &App) -> BTreeMap<String, f64> {
+pub(crate) async fn collect(app: &AppContext) -> BTreeMap<String, f64> {
     // A master that does not lead has nothing to count: its gauges are zero.
     let view = app.snapshot().await.ok();
     // One look: a second one could wait for whoever waits for the first.
-    let (recovered, masters) = {
+    let (is_recovered, master_count) = {
         let it = app.leadership.borrow();
         (it.leader.is_some(), it.masters.len())
     };
-    let gauges = Gauges {
-        uptime: (wall_now().as_secs() - app.start_time).max(0.0),
-        leading: app.shared.is_leading(),
-        recovered,
-        masters,
-        subscribers: app.subscribers.load(Ordering::Relaxed),
-        waiting: app.intake.waiting(),
-        by_framework: app.settings.flags.publish_per_framework_metrics,
-        excluded: app.settings.machine.allocator.fair_sharing_excluded.clone(),
+    let gauges = ShellGauges {
+        uptime_secs: (wall_now().as_secs() - app.start_time).max(0.0),
+        is_leader: app.shared.is_leading(),
+        is_recovered,
+        master_count,
+        operator_subscribers: app.subscribers.load(Ordering::Relaxed),
+        queued_inputs: app.input_queue.queued_inputs(),
+        publish_per_framework: app.settings.flags.publish_per_framework_metrics,
+        fair_sharing_excluded: app.settings.machine.allocator.fair_sharing_excluded.clone(),
     };
     let status = app.shared.status();
     // A thousand frameworks have a hundred thousand of them.
-    let mut metrics = disk(move || snapshot(view.as_deref(), &status, &gauges)).await;
-    let Timers {
+    let mut metrics = run_blocking(move || build_snapshot(view.as_deref(), &status, &gauges)).await;
+    let MachineTimers {
         commits,
         allocations,
-        waits,
+        allocation_delays,
     } = app.shared.timers();
-    commits.put("registrar/state_store", &mut metrics);
-    allocations.put("allocator/mesos/allocation_run", &mut metrics);
-    waits.put("allocator/mesos/allocation_run_latency", &mut metrics);
+    commits.export("registrar/state_store", &mut metrics);
+    allocations.export("allocator/mesos/allocation_run", &mut metrics);
+    allocation_delays.export("allocator/mesos/allocation_run_latency", &mut metrics);
     if let Some(replica) = app.replica.get() {
         let version = replica.cluster_version();
         metrics.insert("tepui/cluster_version".into(), version as f64);
-        let written = replica.written();
+        let written = replica.log_write_stats();
         metrics.insert("tepui/log/writes".into(), written.writes as f64);
         metrics.insert("tepui/log/entries".into(), written.entries as f64);
         metrics.insert("tepui/log/bytes".into(), written.bytes as f64);
-        for (cause, count) in replica.elections() {
+        for (cause, count) in replica.election_counts() {
             metrics.insert(format!("tepui/raft/elections/{cause}"), count as f64);
         }
     }
@@ -186,51 +186,55 @@ pub(crate) async fn collect(app: &App) -> BTreeMap<String, f64> {
     metrics
 }
 
-fn snapshot(view: Option<&View>, status: &Status, gauges: &Gauges) -> BTreeMap<String, f64> {
-    let mut metrics = Metrics(BTreeMap::new());
-    metrics.set("master/uptime_secs", gauges.uptime);
-    metrics.count("master/elected", usize::from(gauges.leading));
+fn build_snapshot(
+    view: Option<&View>,
+    status: &MachineStatus,
+    gauges: &ShellGauges,
+) -> BTreeMap<String, f64> {
+    let mut metrics = MetricMap(BTreeMap::new());
+    metrics.set("master/uptime_secs", gauges.uptime_secs);
+    metrics.set_count("master/elected", usize::from(gauges.is_leader));
     // Who upgrades one master after the other waits for this.
-    metrics.count("registrar/log/recovered", usize::from(gauges.recovered));
-    metrics.count("registrar/log/ensemble_size", gauges.masters);
-    metrics.count(
+    metrics.set_count("registrar/log/recovered", usize::from(gauges.is_recovered));
+    metrics.set_count("registrar/log/ensemble_size", gauges.master_count);
+    metrics.set_count(
         "master/operator_event_stream_subscribers",
-        gauges.subscribers,
+        gauges.operator_subscribers,
     );
-    metrics.count("master/event_queue_dispatches", gauges.waiting);
+    metrics.set_count("master/event_queue_dispatches", gauges.queued_inputs);
     metrics.set("master/panics_survived", status.panics as f64);
-    metrics.set("master/contradictions", status.contradictions as f64);
+    metrics.set("master/contradictions", status.invariant_violations as f64);
     for name in ALWAYS_ZERO {
         metrics.set(name, 0.0);
     }
-    let none = Counters::default();
-    let counted = status.counters.as_ref().unwrap_or(&none);
-    counters(&mut metrics, counted);
-    let empty = View::birth(tepui_state::ClusterState::new());
-    let view = view.unwrap_or(&empty);
-    agents(&mut metrics, view);
-    frameworks(&mut metrics, view, gauges.by_framework);
-    tasks(&mut metrics, view);
-    operations(&mut metrics, view, counted);
-    let by_role = totals::by_role(view);
-    quotas(&mut metrics, view, &by_role);
-    shares(&mut metrics, view, &by_role, &gauges.excluded);
-    for (role, count) in status.filters.iter() {
+    let zero_counters = MasterCounters::default();
+    let counters = status.counters.as_ref().unwrap_or(&zero_counters);
+    add_counters(&mut metrics, counters);
+    let empty_view = View::new(tepui_state::ClusterState::new());
+    let view = view.unwrap_or(&empty_view);
+    add_agent_metrics(&mut metrics, view);
+    add_framework_metrics(&mut metrics, view, gauges.publish_per_framework);
+    add_task_metrics(&mut metrics, view);
+    add_operation_metrics(&mut metrics, view, counters);
+    let by_role = totals::role_totals(view);
+    add_quota_metrics(&mut metrics, view, &by_role);
+    add_dominant_shares(&mut metrics, view, &by_role, &gauges.fair_sharing_excluded);
+    for (role, count) in status.filter_counts.iter() {
         let name = format!("allocator/mesos/offer_filters/roles/{role}/active");
         metrics.set(name, *count as f64);
     }
-    system::metrics(&mut metrics.0);
+    system::export_metrics(&mut metrics.0);
     metrics.0
 }
 
-struct Metrics(BTreeMap<String, f64>);
+struct MetricMap(BTreeMap<String, f64>);
 
-impl Metrics {
+impl MetricMap {
     fn set(&mut self, name: impl Into<String>, value: f64) {
         self.0.insert(name.into(), value);
     }
 
-    fn count(&mut self, name: impl Into<String>, count: usize) {
+    fn set_count(&mut self, name: impl Into<String>, count: usize) {
         self.set(name, count as f64);
     }
 
@@ -239,7 +243,7 @@ impl Metrics {
     }
 }
 
-fn counters(metrics: &mut Metrics, counters: &Counters) {
+fn add_counters(metrics: &mut MetricMap, counters: &MasterCounters) {
     for (name, value) in counters.iter() {
         // Counted by the machine, but no part of `master/`.
         if !name.starts_with("allocator/") {
@@ -248,7 +252,7 @@ fn counters(metrics: &mut Metrics, counters: &Counters) {
     }
     let runs = counters.get(Counter::AllocationRuns) as f64;
     metrics.set("allocator/mesos/allocation_runs", runs);
-    for (state, source, reason, count) in counters.terminal() {
+    for (state, source, reason, count) in counters.terminal_tasks() {
         let state = TaskState::try_from(state);
         let source = task_status::Source::try_from(source);
         let reason = reason.and_then(|it| task_status::Reason::try_from(it).ok());
@@ -270,20 +274,20 @@ fn counters(metrics: &mut Metrics, counters: &Counters) {
 }
 
 /// Agents by connection, and the sums of their resources.
-fn agents(metrics: &mut Metrics, view: &View) {
+fn add_agent_metrics(metrics: &mut MetricMap, view: &View) {
     let (mut connected, mut active, mut registered) = (0, 0, 0);
     // Of all resources, and of the revocable ones.
     let mut total = [Quantities::new(), Quantities::new()];
     let mut used = [Quantities::new(), Quantities::new()];
     let mut offered = Quantities::new();
-    for (id, row, link) in view.registered_agents() {
+    for (id, record, link) in view.registered_agents() {
         registered += 1;
         connected += usize::from(link.connected);
         active += usize::from(link.active);
-        let resources = view.total(id, row);
+        let resources = view.total_resources(id, record);
         total[0].add(&resources.non_revocable().quantities());
         total[1].add(&resources.revocable().quantities());
-        let sum = totals::of_agent(view, id);
+        let sum = totals::agent_totals(view, id);
         used[0].add(&sum.used.non_revocable().quantities());
         used[1].add(&sum.used.revocable().quantities());
         offered.add(&sum.offered.quantities());
@@ -294,14 +298,14 @@ fn agents(metrics: &mut Metrics, view: &View) {
         .agents()
         .filter(|(_, it)| it.state == unreachable)
         .count();
-    metrics.count("master/slaves_connected", connected);
-    metrics.count("master/slaves_disconnected", registered - connected);
-    metrics.count("master/slaves_active", active);
-    metrics.count("master/slaves_inactive", registered - active);
-    metrics.count("master/slaves_unreachable", unreachable);
-    metrics.count("master/outstanding_offers", view.offers().len());
+    metrics.set_count("master/slaves_connected", connected);
+    metrics.set_count("master/slaves_disconnected", registered - connected);
+    metrics.set_count("master/slaves_active", active);
+    metrics.set_count("master/slaves_inactive", registered - active);
+    metrics.set_count("master/slaves_unreachable", unreachable);
+    metrics.set_count("master/outstanding_offers", view.offers().len());
     for (index, infix) in ["", "_revocable"].into_iter().enumerate() {
-        for kind in KINDS {
+        for kind in RESOURCE_NAMES {
             let total = total[index].get(kind).as_f64();
             let used = used[index].get(kind).as_f64();
             let share = if total > 0.0 { used / total } else { 0.0 };
@@ -314,104 +318,118 @@ fn agents(metrics: &mut Metrics, view: &View) {
         let name = format!("allocator/mesos/resources/{kind}");
         let sum = |all: &[Quantities; 2]| all[0].get(kind).as_f64() + all[1].get(kind).as_f64();
         metrics.set(format!("{name}/total"), sum(&total));
-        let taken = sum(&used) + offered.get(kind).as_f64();
-        metrics.set(format!("{name}/offered_or_allocated"), taken);
+        let offered_or_allocated = sum(&used) + offered.get(kind).as_f64();
+        metrics.set(format!("{name}/offered_or_allocated"), offered_or_allocated);
     }
 }
 
 /// Frameworks by connection, and what each of them has.
-fn frameworks(metrics: &mut Metrics, view: &View, each: bool) {
-    let (mut connected, mut active, mut known) = (0, 0, 0);
-    for (id, row) in view.state().frameworks() {
-        let link = view.framework_link(id);
-        known += 1;
+fn add_framework_metrics(metrics: &mut MetricMap, view: &View, publish_per_framework: bool) {
+    let (mut connected, mut active, mut total) = (0, 0, 0);
+    for (id, record) in view.state().frameworks() {
+        let link = view.framework_connection(id);
+        total += 1;
         connected += usize::from(link.connected);
         active += usize::from(link.active);
-        if each {
-            framework(metrics, view, id, row);
+        if publish_per_framework {
+            add_per_framework_metrics(metrics, view, id, record);
         }
     }
-    metrics.count("master/frameworks_connected", connected);
-    metrics.count("master/frameworks_disconnected", known - connected);
-    metrics.count("master/frameworks_active", active);
-    metrics.count("master/frameworks_inactive", known - active);
+    metrics.set_count("master/frameworks_connected", connected);
+    metrics.set_count("master/frameworks_disconnected", total - connected);
+    metrics.set_count("master/frameworks_active", active);
+    metrics.set_count("master/frameworks_inactive", total - active);
 }
 
-fn framework(metrics: &mut Metrics, view: &View, id: &FrameworkId, row: &log::Framework) {
-    let name = crate::render::frameworks::info(row).name;
+fn add_per_framework_metrics(
+    metrics: &mut MetricMap,
+    view: &View,
+    id: &FrameworkId,
+    record: &log::Framework,
+) {
+    let name = crate::render::frameworks::decode_info(record).name;
     let prefix = format!("master/frameworks/{}/{id}", escape(&name));
-    let link = view.framework_link(id);
-    metrics.count(format!("{prefix}/subscribed"), usize::from(link.connected));
-    let tally = link.tally.unwrap_or_default();
-    tallied(metrics, &prefix, &tally);
+    let link = view.framework_connection(id);
+    metrics.set_count(format!("{prefix}/subscribed"), usize::from(link.connected));
+    let counters = link.metrics.unwrap_or_default();
+    add_framework_counters(metrics, &prefix, &counters);
     // No task is in it, and Mesos shows it.
     metrics.set(format!("{prefix}/tasks/active/task_unknown"), 0.0);
-    for (_, name) in ALIVE {
+    for (_, name) in ACTIVE_TASK_STATES {
         metrics.set(format!("{prefix}/tasks/active/task_{name}"), 0.0);
     }
     for (_, task) in view.state().tasks_of_framework(id) {
-        if let Some(name) = alive(task) {
+        if let Some(name) = active_state_name(task) {
             metrics.add(format!("{prefix}/tasks/active/task_{name}"), 1.0);
         }
     }
-    let suppressed: BTreeSet<&str> = row.suppressed_roles.iter().map(String::as_str).collect();
-    for role in roles_of(row) {
+    let suppressed: BTreeSet<&str> = record.suppressed_roles.iter().map(String::as_str).collect();
+    for role in roles_of(record) {
         let is_suppressed = usize::from(suppressed.contains(role.as_str()));
-        metrics.count(format!("{prefix}/roles/{role}/suppressed"), is_suppressed);
+        metrics.set_count(format!("{prefix}/roles/{role}/suppressed"), is_suppressed);
     }
 }
 
 /// What the machine counts of a framework.
-fn tallied(metrics: &mut Metrics, prefix: &str, tally: &Tally) {
+fn add_framework_counters(metrics: &mut MetricMap, prefix: &str, counters: &FrameworkMetrics) {
     let mut set = |name: String, count: u64| metrics.set(format!("{prefix}/{name}"), count as f64);
-    set("calls".to_owned(), tally.calls.sum());
-    set("events".to_owned(), tally.events.sum());
-    set("operations".to_owned(), tally.operations.sum());
+    set("calls".to_owned(), counters.calls.sum());
+    set("events".to_owned(), counters.events.sum());
+    set("operations".to_owned(), counters.operations.sum());
     // The numbers of these enums are small; 0 is UNKNOWN, which nothing is.
     for number in 1..64 {
-        if let Ok(it) = call::Type::try_from(number) {
-            let name = it.as_str_name().to_ascii_lowercase();
-            set(format!("calls/{name}"), tally.calls.get(it));
+        if let Ok(kind) = call::Type::try_from(number) {
+            let name = kind.as_str_name().to_ascii_lowercase();
+            set(format!("calls/{name}"), counters.calls.get(kind));
         }
-        if let Ok(it) = event::Type::try_from(number) {
-            let name = it.as_str_name().to_ascii_lowercase();
-            set(format!("events/{name}"), tally.events.get(it));
+        if let Ok(kind) = event::Type::try_from(number) {
+            let name = kind.as_str_name().to_ascii_lowercase();
+            set(format!("events/{name}"), counters.events.get(kind));
         }
-        if let Ok(it) = operation::Type::try_from(number) {
-            let name = it.as_str_name().to_ascii_lowercase();
-            set(format!("operations/{name}"), tally.operations.get(it));
+        if let Ok(kind) = operation::Type::try_from(number) {
+            let name = kind.as_str_name().to_ascii_lowercase();
+            set(format!("operations/{name}"), counters.operations.get(kind));
         }
     }
-    for (fate, name) in OFFERS {
-        set(format!("offers/{name}"), tally.offers.get(fate));
+    for (outcome, name) in OFFER_OUTCOMES {
+        set(format!("offers/{name}"), counters.offers.get(outcome));
     }
-    for state in ENDED {
+    for state in TERMINAL_TASK_STATES {
         let name = state.as_str_name().to_ascii_lowercase();
-        set(format!("tasks/terminal/{name}"), tally.ended.get(state));
+        set(
+            format!("tasks/terminal/{name}"),
+            counters.terminal_tasks.get(state),
+        );
     }
 }
 
 /// The state in which a task counts, when it has not ended. One that cannot be reached has ended
 /// for frameworks that know of no such state.
-fn alive(task: &Task) -> Option<&'static str> {
-    let found = ALIVE.iter().find(|(alive, _)| *alive as i32 == task.state);
-    found.map(|(_, name)| *name)
+fn active_state_name(task: &TaskRecord) -> Option<&'static str> {
+    let entry = ACTIVE_TASK_STATES
+        .iter()
+        .find(|(alive, _)| *alive as i32 == task.state);
+    entry.map(|(_, name)| *name)
 }
 
-fn tasks(metrics: &mut Metrics, view: &View) {
-    for (_, name) in ALIVE {
+fn add_task_metrics(metrics: &mut MetricMap, view: &View) {
+    for (_, name) in ACTIVE_TASK_STATES {
         metrics.set(format!("master/tasks_{name}"), 0.0);
     }
     for (_, _, task) in view.state().tasks() {
-        if let Some(name) = alive(task) {
+        if let Some(name) = active_state_name(task) {
             metrics.add(format!("master/tasks_{name}"), 1.0);
         }
     }
 }
 
-fn operations(metrics: &mut Metrics, view: &View, counters: &Counters) {
-    let states = || OPERATIONS_ALIVE.into_iter().chain(OPERATIONS_OVER);
-    let prefixes = OPERATIONS
+fn add_operation_metrics(metrics: &mut MetricMap, view: &View, counters: &MasterCounters) {
+    let states = || {
+        ACTIVE_OPERATION_STATES
+            .into_iter()
+            .chain(TERMINAL_OPERATION_STATES)
+    };
+    let prefixes = OPERATION_TYPES
         .iter()
         .map(|it| format!("master/operations/{it}"));
     for prefix in prefixes.chain(["master/operations".to_owned()]) {
@@ -433,13 +451,13 @@ fn operations(metrics: &mut Metrics, view: &View, counters: &Counters) {
             }
         }
     };
-    for row in view.state().operations() {
-        if OPERATIONS_ALIVE
+    for record in view.state().operations() {
+        if ACTIVE_OPERATION_STATES
             .iter()
-            .any(|(it, _)| *it as i32 == row.state)
+            .any(|(it, _)| *it as i32 == record.state)
         {
-            let info = wire::offer::Operation::decode(row.info_payload.clone());
-            add(info.unwrap_or_default().r#type(), row.state, 1);
+            let info = wire::offer::Operation::decode(record.info_payload.clone());
+            add(info.unwrap_or_default().r#type(), record.state, 1);
         }
     }
     for (kind, state, count) in counters.operations() {
@@ -447,13 +465,13 @@ fn operations(metrics: &mut Metrics, view: &View, counters: &Counters) {
     }
 }
 
-fn quotas(metrics: &mut Metrics, view: &View, roles: &BTreeMap<Role, RoleUse>) {
+fn add_quota_metrics(metrics: &mut MetricMap, view: &View, roles: &BTreeMap<Role, RoleTotals>) {
     let prefix = |role: &str| format!("allocator/mesos/quota/roles/{role}/resources");
-    let mut all = Quantities::new();
-    for (role, figures) in roles {
-        let consumed = figures.consumed();
+    let mut cluster_consumed = Quantities::new();
+    for (role, usage) in roles {
+        let consumed = usage.consumed();
         if role.parent().is_none() {
-            all.add(&consumed);
+            cluster_consumed.add(&consumed);
         }
         for (name, amount) in consumed.iter() {
             let name = format!("{}/{name}/consumed", prefix(role.as_str()));
@@ -461,7 +479,7 @@ fn quotas(metrics: &mut Metrics, view: &View, roles: &BTreeMap<Role, RoleUse>) {
         }
     }
     // The role around all roles has no name.
-    for (name, amount) in all.iter() {
+    for (name, amount) in cluster_consumed.iter() {
         metrics.set(format!("{}/{name}/consumed", prefix("")), amount.as_f64());
     }
     for (role, quota) in view.state().quotas() {
@@ -472,8 +490,8 @@ fn quotas(metrics: &mut Metrics, view: &View, roles: &BTreeMap<Role, RoleUse>) {
         for (name, amount) in &quota.limits {
             metrics.set(format!("{prefix}/{name}/limit"), amount.value);
         }
-        let figures = roles.get(&Role::from(role));
-        for (name, amount) in figures.map(|it| it.in_use()).unwrap_or_default().iter() {
+        let usage = roles.get(&Role::from(role));
+        for (name, amount) in usage.map(|it| it.in_use()).unwrap_or_default().iter() {
             let name = format!("{prefix}/{name}/offered_or_allocated");
             metrics.set(name, amount.as_f64());
         }
@@ -482,29 +500,32 @@ fn quotas(metrics: &mut Metrics, view: &View, roles: &BTreeMap<Role, RoleUse>) {
 
 /// How much of the cluster the frameworks of a role have, by which the next offers are shared: the
 /// largest part of any resource, divided by the role's weight.
-fn shares(
-    metrics: &mut Metrics,
+fn add_dominant_shares(
+    metrics: &mut MetricMap,
     view: &View,
-    roles: &BTreeMap<Role, RoleUse>,
+    roles: &BTreeMap<Role, RoleTotals>,
     excluded: &BTreeSet<String>,
 ) {
     let mut cluster = Quantities::new();
-    for (id, row, _) in view.registered_agents() {
-        cluster.add(&view.total(id, row).quantities());
+    for (id, record, _) in view.registered_agents() {
+        cluster.add(&view.total_resources(id, record).quantities());
     }
-    let subscribed = view.state().frameworks().flat_map(|(_, row)| roles_of(row));
+    let subscribed = view
+        .state()
+        .frameworks()
+        .flat_map(|(_, record)| roles_of(record));
     for role in subscribed.collect::<BTreeSet<Role>>() {
-        let own = roles.get(&role).map(|it| &it.own);
-        let parts = cluster
+        let allocated = roles.get(&role).map(|it| &it.direct_usage);
+        let fractions = cluster
             .iter()
             .filter(|(name, _)| !excluded.contains(&***name));
-        let parts = parts.map(|(name, all)| {
-            let own = own.map_or(0.0, |it| it.get(name).as_f64());
-            own / all.as_f64()
+        let fractions = fractions.map(|(name, total)| {
+            let allocated = allocated.map_or(0.0, |it| it.get(name).as_f64());
+            allocated / total.as_f64()
         });
         let weight = view.state().weight(role.as_str());
         let weight = weight.map_or(1.0, |micro| micro as f64 / 1e6);
-        let share = parts.filter(|it| it.is_finite()).fold(0.0, f64::max) / weight;
+        let share = fractions.filter(|it| it.is_finite()).fold(0.0, f64::max) / weight;
         let name = format!("allocator/mesos/roles/{role}/shares/dominant");
         metrics.set(name, share);
     }
@@ -517,8 +538,8 @@ mod tests {
     use tepui_state::ClusterState;
 
     #[test]
-    fn a_master_without_anything_has_the_names_that_never_change() {
-        let metrics = snapshot(None, &Status::default(), &Gauges::default());
+    fn empty_master_exports_all_static_metric_names() {
+        let metrics = build_snapshot(None, &MachineStatus::default(), &ShellGauges::default());
         for name in [
             "master/cpus_total",
             "master/disk_revocable_percent",
@@ -584,22 +605,22 @@ mod tests {
         };
         let mut state = ClusterState::new();
         state.apply_entry(&entry).unwrap();
-        let mut view = View::birth(state);
+        let mut view = View::new(state);
         view.apply_change(&ViewChange::Framework {
             framework_id: "F".into(),
             connected: true,
             active: false,
             transport: None,
-            tally: None,
+            metrics: None,
         });
-        let shown = |by_framework| {
-            let gauges = Gauges {
-                by_framework,
-                ..Gauges::default()
+        let snapshot_with = |publish_per_framework| {
+            let gauges = ShellGauges {
+                publish_per_framework,
+                ..ShellGauges::default()
             };
-            snapshot(Some(&view), &Status::default(), &gauges)
+            build_snapshot(Some(&view), &MachineStatus::default(), &gauges)
         };
-        let metrics = shown(true);
+        let metrics = snapshot_with(true);
         assert_eq!(metrics["master/tasks_running"], 2.0);
         assert_eq!(metrics["master/tasks_staging"], 1.0);
         assert_eq!(metrics["master/frameworks_connected"], 1.0);
@@ -609,8 +630,12 @@ mod tests {
         assert_eq!(metrics[&format!("{prefix}/tasks/active/task_running")], 2.0);
         assert_eq!(metrics[&format!("{prefix}/roles/*/suppressed")], 1.0);
         assert_eq!(metrics[&format!("{prefix}/calls/accept")], 0.0);
-        let hidden = shown(false);
-        assert_eq!(hidden["master/frameworks_connected"], 1.0);
-        assert!(!hidden.keys().any(|it| it.starts_with("master/frameworks/")));
+        let without_per_framework = snapshot_with(false);
+        assert_eq!(without_per_framework["master/frameworks_connected"], 1.0);
+        assert!(
+            !without_per_framework
+                .keys()
+                .any(|it| it.starts_with("master/frameworks/"))
+        );
     }
 }

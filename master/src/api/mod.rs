@@ -1,49 +1,49 @@
 //! The one port: gRPC to its services, everything else by its route, as Mesos has them.
 
-mod audit_names;
 mod agent_proxy;
-pub(crate) mod context;
 mod alerts;
-mod listing;
+mod audit_names;
+pub(crate) mod context;
 mod explain;
 pub(crate) mod forward;
+mod get_handlers;
 pub(crate) mod grpc;
-mod web_ui;
-pub(crate) mod usage;
+mod listing;
 pub(crate) mod members;
 mod metrics;
 mod operator;
 mod operator_stream;
-mod get_handlers;
+mod post_handlers;
+pub(crate) mod role_rate_limit;
 mod scheduler_grpc;
 mod scheduler_http;
 pub(crate) mod stale;
 mod state_http;
 mod state_service;
 mod state_snapshot;
-pub(crate) mod role_rate_limit;
-mod post_handlers;
+pub(crate) mod usage;
+mod web_ui;
 
-use context::App;
 use axum::{Router, extract::Request, response::Response};
+use context::AppContext;
 use http::header;
 use std::sync::Arc;
 use tepui_server::{
     access::{
-        Access::{self, Open, To},
-        Needs::{self, Each, Nothing, Whole},
+        RequiredPermission::{self, Global, Nothing, PerObject},
+        RouteAccess::{self, Public, Restricted},
     },
     auth::{
         Realm::{Frameworks, ReadOnly, ReadWrite},
         acls::Action::*,
     },
-    routing::{Route, Routes},
-    common_endpoints::{self, SEEN},
+    common_endpoints::{self, STATE_VIEW_ACTIONS},
+    routing::{Route, RouteTable},
 };
 use tower::ServiceExt;
 
 /// What frameworks do with offers.
-const OFFERS: Needs = Each(&[
+const SCHEDULER_ACTIONS: RequiredPermission = PerObject(&[
     RegisterFrameworks,
     RunTasks,
     ReserveResources,
@@ -53,128 +53,225 @@ const OFFERS: Needs = Each(&[
     ResizeVolumes,
 ]);
 /// What agents show through their masters.
-const AFAR: Needs = Each(&[
+const AGENT_PROXY_ACTIONS: RequiredPermission = PerObject(&[
     AccessSandboxes,
     AccessMesosLogs,
     ViewContainers,
     ViewFlags,
     GetEndpoints,
 ]);
-const SCHEDULE: Needs = Each(&[GetMaintenanceSchedules, UpdateMaintenanceSchedules]);
-const MANAGE: Access = To(ReadWrite, Whole(ManageMasters));
+const MAINTENANCE_SCHEDULE_ACTIONS: RequiredPermission =
+    PerObject(&[GetMaintenanceSchedules, UpdateMaintenanceSchedules]);
+const MANAGE_MASTERS_ACCESS: RouteAccess = Restricted(ReadWrite, Global(ManageMasters));
 
 /// The port, as Mesos has it and with what is our own.
-fn routes() -> Routes<App> {
+fn routes() -> RouteTable<AppContext> {
     let mut routes = common_endpoints::routes();
     routes.extend(tepui_server::web_ui::routes());
     routes.extend([
-        Route::read("agents", To(ReadOnly, Each(&[ViewRoles])), get_handlers::agents),
-        Route::read("allocator/explain", To(ReadOnly, SEEN), explain::http),
+        Route::read(
+            "agents",
+            Restricted(ReadOnly, PerObject(&[ViewRoles])),
+            get_handlers::agents,
+        ),
+        Route::read(
+            "allocator/explain",
+            Restricted(ReadOnly, STATE_VIEW_ACTIONS),
+            explain::handle_http,
+        ),
         // Its calls say what they need: `operator`.
-        Route::call("api/v1", To(ReadWrite, Each(&[])), operator::http),
+        Route::call(
+            "api/v1",
+            Restricted(ReadWrite, PerObject(&[])),
+            operator::handle_http,
+        ),
         Route::call(
             "api/v1/scheduler",
-            To(Frameworks, OFFERS),
-            scheduler_http::call,
+            Restricted(Frameworks, SCHEDULER_ACTIONS),
+            scheduler_http::handle_call,
         ),
         Route::call(
             "create-volumes",
-            To(ReadWrite, Each(&[CreateVolumes])),
+            Restricted(ReadWrite, PerObject(&[CreateVolumes])),
             post_handlers::create_volumes,
         ),
         Route::call(
             "destroy-volumes",
-            To(ReadWrite, Each(&[DestroyVolumes])),
+            Restricted(ReadWrite, PerObject(&[DestroyVolumes])),
             post_handlers::destroy_volumes,
         ),
-        Route::read("frameworks", To(ReadOnly, SEEN), get_handlers::frameworks),
+        Route::read(
+            "frameworks",
+            Restricted(ReadOnly, STATE_VIEW_ACTIONS),
+            get_handlers::frameworks,
+        ),
         Route::call(
             "machine/down",
-            To(ReadWrite, Each(&[StartMaintenances])),
+            Restricted(ReadWrite, PerObject(&[StartMaintenances])),
             post_handlers::machine_down,
         ),
         Route::call(
             "machine/up",
-            To(ReadWrite, Each(&[StopMaintenances])),
+            Restricted(ReadWrite, PerObject(&[StopMaintenances])),
             post_handlers::machine_up,
         ),
         Route::call(
             "maintenance/schedule",
-            To(ReadWrite, SCHEDULE),
+            Restricted(ReadWrite, MAINTENANCE_SCHEDULE_ACTIONS),
             post_handlers::maintenance_schedule,
         ),
         Route::read(
             "maintenance/status",
-            To(ReadOnly, Each(&[GetMaintenanceStatuses])),
+            Restricted(ReadOnly, PerObject(&[GetMaintenanceStatuses])),
             get_handlers::maintenance_status,
         ),
         Route::call(
             "quota",
-            To(ReadWrite, Each(&[GetQuotas, UpdateQuotas])),
+            Restricted(ReadWrite, PerObject(&[GetQuotas, UpdateQuotas])),
             post_handlers::quota,
         ),
-        Route::call("redirect", Open, get_handlers::redirect),
+        Route::call("redirect", Public, get_handlers::redirect),
         Route::call(
             "reserve",
-            To(ReadWrite, Each(&[ReserveResources])),
+            Restricted(ReadWrite, PerObject(&[ReserveResources])),
             post_handlers::reserve,
         ),
-        Route::read("roles", To(ReadOnly, Each(&[ViewRoles])), get_handlers::roles),
-        Route::read("slaves", To(ReadOnly, Each(&[ViewRoles])), get_handlers::agents),
-        Route::read("state", To(ReadOnly, SEEN), get_handlers::state),
-        Route::read("state-summary", To(ReadOnly, SEEN), get_handlers::state_summary),
-        Route::read("tasks", To(ReadOnly, SEEN), get_handlers::tasks),
+        Route::read(
+            "roles",
+            Restricted(ReadOnly, PerObject(&[ViewRoles])),
+            get_handlers::roles,
+        ),
+        Route::read(
+            "slaves",
+            Restricted(ReadOnly, PerObject(&[ViewRoles])),
+            get_handlers::agents,
+        ),
+        Route::read(
+            "state",
+            Restricted(ReadOnly, STATE_VIEW_ACTIONS),
+            get_handlers::state,
+        ),
+        Route::read(
+            "state-summary",
+            Restricted(ReadOnly, STATE_VIEW_ACTIONS),
+            get_handlers::state_summary,
+        ),
+        Route::read(
+            "tasks",
+            Restricted(ReadOnly, STATE_VIEW_ACTIONS),
+            get_handlers::tasks,
+        ),
         Route::call(
             "teardown",
-            To(ReadWrite, Each(&[TeardownFrameworks])),
+            Restricted(ReadWrite, PerObject(&[TeardownFrameworks])),
             post_handlers::teardown,
         ),
-        Route::call("tepui/v1/agents", To(ReadOnly, AFAR), agent_proxy::read),
+        Route::call(
+            "tepui/v1/agents",
+            Restricted(ReadOnly, AGENT_PROXY_ACTIONS),
+            agent_proxy::handle_proxy,
+        ),
         Route::call(
             "tepui/v1/backup",
-            To(ReadWrite, Whole(BackupState)),
-            members::backup,
+            Restricted(ReadWrite, Global(BackupState)),
+            members::handle_backup,
         ),
         Route::call(
             "tepui/v1/kill",
-            To(ReadWrite, Each(&[TeardownFrameworks])),
-            post_handlers::kill,
+            Restricted(ReadWrite, PerObject(&[TeardownFrameworks])),
+            post_handlers::kill_task,
         ),
-        Route::call("tepui/v1/fit", To(ReadOnly, Nothing), listing::room),
-        Route::call("tepui/v1/history", To(ReadOnly, SEEN), listing::history),
-        Route::call("tepui/v1/list", To(ReadOnly, SEEN), listing::list),
-        Route::call("tepui/v1/map", To(ReadOnly, Nothing), listing::fullness),
-        Route::call("tepui/v1/masters", To(ReadOnly, Nothing), members::list),
-        Route::call("tepui/v1/masters/add", MANAGE, members::add),
-        Route::call("tepui/v1/masters/remove", MANAGE, members::remove),
-        Route::call("tepui/v1/masters/transfer", MANAGE, members::transfer),
-        Route::call("tepui/v1/masters/upgrade", MANAGE, members::upgrade),
-        Route::call("tepui/v1/overview", To(ReadOnly, SEEN), listing::cluster),
-        Route::call("tepui/v1/panic", MANAGE, post_handlers::panic),
-        Route::call("tepui/v1/search", To(ReadOnly, SEEN), listing::find),
+        Route::call(
+            "tepui/v1/fit",
+            Restricted(ReadOnly, Nothing),
+            listing::handle_fit,
+        ),
+        Route::call(
+            "tepui/v1/history",
+            Restricted(ReadOnly, STATE_VIEW_ACTIONS),
+            listing::handle_history,
+        ),
+        Route::call(
+            "tepui/v1/list",
+            Restricted(ReadOnly, STATE_VIEW_ACTIONS),
+            listing::handle_list,
+        ),
+        Route::call(
+            "tepui/v1/map",
+            Restricted(ReadOnly, Nothing),
+            listing::handle_heatmap,
+        ),
+        Route::call(
+            "tepui/v1/masters",
+            Restricted(ReadOnly, Nothing),
+            members::handle_list,
+        ),
+        Route::call(
+            "tepui/v1/masters/add",
+            MANAGE_MASTERS_ACCESS,
+            members::handle_add,
+        ),
+        Route::call(
+            "tepui/v1/masters/remove",
+            MANAGE_MASTERS_ACCESS,
+            members::handle_remove,
+        ),
+        Route::call(
+            "tepui/v1/masters/transfer",
+            MANAGE_MASTERS_ACCESS,
+            members::handle_transfer,
+        ),
+        Route::call(
+            "tepui/v1/masters/upgrade",
+            MANAGE_MASTERS_ACCESS,
+            members::handle_upgrade,
+        ),
+        Route::call(
+            "tepui/v1/overview",
+            Restricted(ReadOnly, STATE_VIEW_ACTIONS),
+            listing::handle_overview,
+        ),
+        Route::call(
+            "tepui/v1/panic",
+            MANAGE_MASTERS_ACCESS,
+            post_handlers::inject_panic,
+        ),
+        Route::call(
+            "tepui/v1/search",
+            Restricted(ReadOnly, STATE_VIEW_ACTIONS),
+            listing::handle_search,
+        ),
         Route::call(
             "tepui/v1/state",
-            To(Frameworks, Whole(UseVariables)),
-            state_http::call,
+            Restricted(Frameworks, Global(UseVariables)),
+            state_http::handle_call,
         ),
-        Route::call("tepui/v1/series", To(ReadOnly, Nothing), usage::series),
-        Route::call("tepui/v1/usage", To(ReadOnly, SEEN), usage::usage),
+        Route::call(
+            "tepui/v1/series",
+            Restricted(ReadOnly, Nothing),
+            usage::handle_series,
+        ),
+        Route::call(
+            "tepui/v1/usage",
+            Restricted(ReadOnly, STATE_VIEW_ACTIONS),
+            usage::handle_usage,
+        ),
         Route::call(
             "unreserve",
-            To(ReadWrite, Each(&[UnreserveResources])),
+            Restricted(ReadWrite, PerObject(&[UnreserveResources])),
             post_handlers::unreserve,
         ),
         Route::call(
             "weights",
-            To(ReadWrite, Each(&[ViewRoles, UpdateWeights])),
+            Restricted(ReadWrite, PerObject(&[ViewRoles, UpdateWeights])),
             post_handlers::weights,
         ),
     ]);
-    Routes::new(&["master"], routes)
+    RouteTable::new(&["master"], routes)
 }
 
 /// The router of the port.
-pub(crate) fn router(app: Arc<App>, grpc: Router) -> Router {
+pub(crate) fn router(app: Arc<AppContext>, grpc: Router) -> Router {
     let routes = Arc::new(routes());
     Router::new().fallback(move |request: Request| {
         let (app, grpc, routes) = (app.clone(), grpc.clone(), routes.clone());
@@ -190,19 +287,23 @@ pub(crate) fn router(app: Arc<App>, grpc: Router) -> Router {
                     .await
                     .unwrap_or_else(|never| match never {});
             }
-            let then = |request| answer(app.clone(), &routes, request);
-            tepui_server::web_ui::answer(&*app, request, then).await
+            let next = |request| handle_http_request(app.clone(), &routes, request);
+            tepui_server::web_ui::handle_with_session(&*app, request, next).await
         }
     })
 }
 
-async fn answer(app: Arc<App>, routes: &Routes<App>, request: Request) -> Response {
-    let entered = routes.enter(&app, request).and_then(|entered| {
-        web_ui::check_write(&app, entered.path(), &entered.request.parts)?;
-        Ok(entered)
+async fn handle_http_request(
+    app: Arc<AppContext>,
+    routes: &RouteTable<AppContext>,
+    request: Request,
+) -> Response {
+    let admitted = routes.admit(&app, request).and_then(|admitted| {
+        web_ui::check_request_allowed(&app, admitted.path(), &admitted.request.parts)?;
+        Ok(admitted)
     });
-    match entered {
-        Ok(entered) => forward::answer(app, entered).await,
-        Err(refusal) => *refusal,
+    match admitted {
+        Ok(admitted) => forward::handle_or_forward(app, admitted).await,
+        Err(rejection) => *rejection,
     }
 }

@@ -1,7 +1,7 @@
 //! `/api/v1`: the operators' calls, by HTTP and by gRPC.
 
 use crate::{
-    api::{context::App, explain, web_ui, operator_stream},
+    api::{context::AppContext, explain, operator_stream, web_ui},
     render::{agents, frameworks, maintenance, operations, roles, state, tasks, v1},
 };
 use axum::response::Response;
@@ -18,21 +18,21 @@ use tepui_master_machine::{
     },
 };
 use tepui_server::{
-    access::{Client, permit, refuse},
+    access::{ClientIdentity, authorize, deny},
+    api_error::ApiError,
     auth::acls::Action,
     body,
-    api_error::Failure,
+    common_endpoints::{self, run_blocking},
     logging,
     proto::media::ContentType,
-    respond::{self, Shape},
-    routing::Request,
-    common_endpoints::{self, disk},
+    respond::{self, ResponseOptions},
+    routing::RoutedRequest,
     version,
 };
 
 /// What a call gives.
 #[derive(Debug)]
-pub(crate) enum Reply {
+pub(crate) enum OperatorReply {
     /// 200 with a message.
     Message(Box<wire::master::Response>),
     /// A status alone.
@@ -40,33 +40,38 @@ pub(crate) enum Reply {
 }
 
 /// Answers one call over HTTP. The order of the checks is that of Mesos.
-pub(crate) async fn http(app: Arc<App>, request: Request) -> Result<Response, body::Refusal> {
-    let Request {
+pub(crate) async fn handle_http(
+    app: Arc<AppContext>,
+    request: RoutedRequest,
+) -> Result<Response, body::HttpRejection> {
+    let RoutedRequest {
         parts,
         body,
         client,
         ..
     } = request;
-    app.elsewhere(&parts).await?;
-    let decoded = body::call::<Call>(&parts.method, &parts.headers, body).await?;
-    let refuse = |failure: Failure| Box::new(failure.response());
-    let kind = check(&decoded.message).map_err(refuse)?;
-    web_ui::check_call(&app, &parts.headers, kind).map_err(refuse)?;
+    app.redirect_if_follower(&parts).await?;
+    let decoded = body::read_call::<Call>(&parts.method, &parts.headers, body).await?;
+    let reject = |error: ApiError| Box::new(error.into_response());
+    let kind = validate_call(&decoded.message).map_err(reject)?;
+    web_ui::check_call_allowed(&app, &parts.headers, kind).map_err(reject)?;
     let accept = body::negotiate(&parts.headers)?;
     if kind == Type::Subscribe {
-        return operator_stream::http(&app, client, accept).map_err(refuse);
+        return operator_stream::subscribe_http(&app, client, accept).map_err(reject);
     }
-    match call(&app, &client, kind, decoded.message).await {
-        Ok(Reply::Message(message)) => {
-            let shape = Shape::of(&parts);
-            Ok(disk(move || match accept {
-                ContentType::Json => shape.body(accept.as_str(), v1::response(&message).into()),
-                _ => shape.message(accept, message.as_ref()),
+    match handle_call(&app, &client, kind, decoded.message).await {
+        Ok(OperatorReply::Message(message)) => {
+            let options = ResponseOptions::from_request(&parts);
+            Ok(run_blocking(move || match accept {
+                ContentType::Json => {
+                    options.body(accept.as_str(), v1::render_response(&message).into())
+                }
+                _ => options.message(accept, message.as_ref()),
             })
             .await)
         }
-        Ok(Reply::Status(status)) => Ok(respond::empty(status)),
-        Err(failure) => Err(refuse(failure)),
+        Ok(OperatorReply::Status(status)) => Ok(respond::empty(status)),
+        Err(error) => Err(reject(error)),
     }
 }
 
@@ -74,8 +79,8 @@ pub(crate) async fn http(app: Arc<App>, request: Request) -> Result<Response, bo
 ///
 /// # Errors
 /// 400 naming the field; 501 for UNKNOWN.
-pub(crate) fn check(call: &Call) -> Result<Type, Failure> {
-    let missing = |field: &str| Failure::bad_request(format!("Expecting '{field}' to be present"));
+pub(crate) fn validate_call(call: &Call) -> Result<Type, ApiError> {
+    let missing = |field: &str| ApiError::bad_request(format!("Expecting '{field}' to be present"));
     let kind = match call.r#type {
         None => return Err(missing("type")),
         Some(number) => Type::try_from(number).map_err(|_| missing("type"))?,
@@ -84,7 +89,7 @@ pub(crate) fn check(call: &Call) -> Result<Type, Failure> {
     let (field, present) = match kind {
         Type::Unknown => {
             let reason = "a call of type UNKNOWN cannot be served";
-            return Err(Failure::new(StatusCode::NOT_IMPLEMENTED, reason));
+            return Err(ApiError::new(StatusCode::NOT_IMPLEMENTED, reason));
         }
         Type::GetMetrics => ("get_metrics", call.get_metrics.is_some()),
         Type::SetLoggingLevel => ("set_logging_level", call.set_logging_level.is_some()),
@@ -121,7 +126,7 @@ pub(crate) fn check(call: &Call) -> Result<Type, Failure> {
 }
 
 /// Whether a call of this type changes nothing.
-pub(crate) fn reads(kind: Type) -> bool {
+pub(crate) fn is_read_only(kind: Type) -> bool {
     matches!(
         kind,
         Type::ListFiles | Type::ReadFile | Type::Subscribe | Type::Explain
@@ -132,40 +137,40 @@ pub(crate) fn reads(kind: Type) -> bool {
 ///
 /// # Errors
 /// With the status of Mesos.
-pub(crate) async fn call(
-    app: &Arc<App>,
-    client: &Client,
+pub(crate) async fn handle_call(
+    app: &Arc<AppContext>,
+    client: &ClientIdentity,
     kind: Type,
     call: Call,
-) -> Result<Reply, Failure> {
-    if let Some(action) = needed(kind) {
-        permit(&**app, client, action, None)
-            .map_err(|forbidden| refuse(client, kind.as_str_name(), &forbidden))?;
+) -> Result<OperatorReply, ApiError> {
+    if let Some(action) = required_action(kind) {
+        authorize(&**app, client, action, None)
+            .map_err(|forbidden| deny(client, kind.as_str_name(), &forbidden))?;
     }
-    if let Some(request) = write(app, client, kind, &call).await? {
-        let status = app.operate(client, request).await;
+    if let Some(request) = to_write_request(app, client, kind, &call).await? {
+        let status = app.submit_operator_request(client, request).await;
         // To Mesos an agent that is not there is a bad request, except when it is to be gone.
-        let status = status.map_err(|failure| match failure.status {
+        let status = status.map_err(|error| match error.status {
             StatusCode::NOT_FOUND if kind != Type::MarkAgentGone => {
-                Failure::bad_request(failure.message)
+                ApiError::bad_request(error.message)
             }
-            _ => failure,
+            _ => error,
         });
-        return status.map(Reply::Status);
+        return status.map(OperatorReply::Status);
     }
-    if let (Type::SetLoggingLevel, Some(it)) = (kind, &call.set_logging_level) {
-        common_endpoints::set_logging_level(client, it.level, &it.duration)?;
-        return Ok(Reply::Status(StatusCode::OK));
+    if let (Type::SetLoggingLevel, Some(args)) = (kind, &call.set_logging_level) {
+        common_endpoints::set_logging_level(client, args.level, &args.duration)?;
+        return Ok(OperatorReply::Status(StatusCode::OK));
     }
-    read(app, client, kind, call)
+    handle_read(app, client, kind, call)
         .await
-        .map(|answer| Reply::Message(Box::new(answer)))
+        .map(|result| OperatorReply::Message(Box::new(result)))
 }
 
 /// What a call needs as a whole. Of writes and of what shows objects one by one the machine and the
 /// view know more, and ask for it there.
 #[expect(deprecated, reason = "clients of Mesos still use the older calls")]
-fn needed(kind: Type) -> Option<Action> {
+fn required_action(kind: Type) -> Option<Action> {
     match kind {
         Type::GetFlags => Some(Action::ViewFlags),
         Type::SetLoggingLevel => Some(Action::SetLogLevel),
@@ -216,66 +221,73 @@ fn needed(kind: Type) -> Option<Action> {
 
 /// The write that a call means; nothing for reads.
 #[expect(deprecated, reason = "clients of Mesos still use the older calls")]
-async fn write(
-    app: &App,
-    client: &Client,
+async fn to_write_request(
+    app: &AppContext,
+    client: &ClientIdentity,
     kind: Type,
     call: &Call,
-) -> Result<Option<OperatorRequest>, Failure> {
+) -> Result<Option<OperatorRequest>, ApiError> {
     let agent = |id: &wire::AgentId| AgentId::from_wire(id);
     Ok(match kind {
-        Type::Teardown => call.teardown.as_ref().map(|it| OperatorRequest::Teardown {
-            framework_id: FrameworkId::from_wire(&it.framework_id),
-        }),
-        Type::MarkAgentGone => call.mark_agent_gone.as_ref().map(|it| {
-            let agent_id = agent(&it.agent_id);
+        Type::Teardown => call
+            .teardown
+            .as_ref()
+            .map(|args| OperatorRequest::Teardown {
+                framework_id: FrameworkId::from_wire(&args.framework_id),
+            }),
+        Type::MarkAgentGone => call.mark_agent_gone.as_ref().map(|args| {
+            let agent_id = agent(&args.agent_id);
             OperatorRequest::MarkAgentGone { agent_id }
         }),
-        Type::DeactivateAgent => call.deactivate_agent.as_ref().map(|it| {
-            let agent_id = agent(&it.agent_id);
+        Type::DeactivateAgent => call.deactivate_agent.as_ref().map(|args| {
+            let agent_id = agent(&args.agent_id);
             OperatorRequest::DeactivateAgent { agent_id }
         }),
-        Type::ReactivateAgent => call.reactivate_agent.as_ref().map(|it| {
-            let agent_id = agent(&it.agent_id);
+        Type::ReactivateAgent => call.reactivate_agent.as_ref().map(|args| {
+            let agent_id = agent(&args.agent_id);
             OperatorRequest::ReactivateAgent { agent_id }
         }),
         Type::DrainAgent => match &call.drain_agent {
-            Some(it) => Some(OperatorRequest::DrainAgent {
-                agent_id: agent(&it.agent_id),
-                max_grace_period_ns: it.max_grace_period.as_ref().map(grace).transpose()?,
-                mark_gone: it.mark_gone(),
+            Some(args) => Some(OperatorRequest::DrainAgent {
+                agent_id: agent(&args.agent_id),
+                max_grace_period_ns: args
+                    .max_grace_period
+                    .as_ref()
+                    .map(grace_period_ns)
+                    .transpose()?,
+                mark_gone: args.mark_gone(),
             }),
             None => None,
         },
         Type::UpdateWeights => match &call.update_weights {
-            Some(it) => Some(weights(&it.weight_infos)?),
+            Some(args) => Some(update_weights_request(&args.weight_infos)?),
             None => None,
         },
         Type::UpdateQuota => call
             .update_quota
             .as_ref()
-            .map(|it| OperatorRequest::UpdateQuota {
-                force: it.force(),
-                configs: it.quota_configs.clone(),
+            .map(|args| OperatorRequest::UpdateQuota {
+                force: args.force(),
+                configs: args.quota_configs.clone(),
             }),
         Type::SetQuota => match &call.set_quota {
-            Some(it) => Some(set_quota(app, client, &it.quota_request).await?),
+            Some(args) => Some(set_quota_request(app, client, &args.quota_request).await?),
             None => None,
         },
         Type::RemoveQuota => match &call.remove_quota {
-            Some(it) => Some(remove_quota(app, client, &it.role).await?),
+            Some(args) => Some(remove_quota_request(app, client, &args.role).await?),
             None => None,
         },
-        Type::UpdateMaintenanceSchedule => call.update_maintenance_schedule.as_ref().map(|it| {
-            let schedule = it.schedule.clone();
+        Type::UpdateMaintenanceSchedule => call.update_maintenance_schedule.as_ref().map(|args| {
+            let schedule = args.schedule.clone();
             OperatorRequest::UpdateMaintenanceSchedule { schedule }
         }),
-        Type::StartMaintenance => call.start_maintenance.as_ref().map(|it| {
-            let machines = it.machines.clone();
+        Type::StartMaintenance => call.start_maintenance.as_ref().map(|args| {
+            let machines = args.machines.clone();
             OperatorRequest::StartMaintenance { machines }
         }),
-        Type::StopMaintenance => call.stop_maintenance.as_ref().map(|it| {
-            let machines = it.machines.clone();
+        Type::StopMaintenance => call.stop_maintenance.as_ref().map(|args| {
+            let machines = args.machines.clone();
             OperatorRequest::StopMaintenance { machines }
         }),
         Type::ReserveResources
@@ -283,28 +295,30 @@ async fn write(
         | Type::CreateVolumes
         | Type::DestroyVolumes
         | Type::GrowVolume
-        | Type::ShrinkVolume => resources(kind, call)?,
+        | Type::ShrinkVolume => agent_operation_request(kind, call)?,
         _ => None,
     })
 }
 
-fn grace(duration: &prost_types::Duration) -> Result<u64, Failure> {
+fn grace_period_ns(duration: &prost_types::Duration) -> Result<u64, ApiError> {
     let seconds = u64::try_from(duration.seconds).ok();
     let nanos = u64::try_from(duration.nanos).ok();
     seconds
         .and_then(|it| it.checked_mul(1_000_000_000)?.checked_add(nanos?))
         .ok_or_else(|| {
-            Failure::bad_request("'drain_agent.max_grace_period' is negative or too long")
+            ApiError::bad_request("'drain_agent.max_grace_period' is negative or too long")
         })
 }
 
 /// UPDATE_WEIGHTS with the weights in millionths.
-pub(crate) fn weights(infos: &[wire::WeightInfo]) -> Result<OperatorRequest, Failure> {
+pub(crate) fn update_weights_request(
+    infos: &[wire::WeightInfo],
+) -> Result<OperatorRequest, ApiError> {
     let weights = infos.iter().map(|info| {
         let role = info.role().to_owned();
-        match crate::flag_values::micro(info.weight) {
+        match crate::flag_values::weight_to_millionths(info.weight) {
             Some(micro) => Ok((role, micro)),
-            None => Err(Failure::bad_request(format!(
+            None => Err(ApiError::bad_request(format!(
                 "the weight of role '{role}' is '{}': expected 0.000001 to 1000000000",
                 info.weight
             ))),
@@ -316,28 +330,28 @@ pub(crate) fn weights(infos: &[wire::WeightInfo]) -> Result<OperatorRequest, Fai
 }
 
 /// The older way to set quota: guarantees, which are limits too; only for a role without.
-pub(crate) async fn set_quota(
-    app: &App,
-    client: &Client,
+pub(crate) async fn set_quota_request(
+    app: &AppContext,
+    client: &ClientIdentity,
     request: &wire::quota::QuotaRequest,
-) -> Result<OperatorRequest, Failure> {
+) -> Result<OperatorRequest, ApiError> {
     let role = request.role.clone().filter(|it| !it.is_empty());
-    let role = role.ok_or_else(|| Failure::bad_request("Expecting 'role' to be present"))?;
+    let role = role.ok_or_else(|| ApiError::bad_request("Expecting 'role' to be present"))?;
     if may_set_quota(app, client, &role) && app.snapshot().await?.state().quota(&role).is_some() {
-        return Err(Failure::bad_request(format!(
+        return Err(ApiError::bad_request(format!(
             "there is quota for role '{role}' already: remove it first"
         )));
     }
     let mut amounts = std::collections::BTreeMap::new();
     for resource in &request.guarantee {
         let Some(scalar) = resource.scalar else {
-            return Err(Failure::bad_request(format!(
+            return Err(ApiError::bad_request(format!(
                 "guarantee: '{}' is no scalar",
                 resource.name
             )));
         };
         if amounts.insert(resource.name.clone(), scalar).is_some() {
-            return Err(Failure::bad_request(format!(
+            return Err(ApiError::bad_request(format!(
                 "guarantee: '{}' is named twice",
                 resource.name
             )));
@@ -354,18 +368,18 @@ pub(crate) async fn set_quota(
 }
 
 /// Whoever may not is refused by the machine, and hears nothing of what there is.
-fn may_set_quota(app: &App, client: &Client, role: &str) -> bool {
-    permit(app, client, Action::UpdateQuotas, Some(role)).is_ok()
+fn may_set_quota(app: &AppContext, client: &ClientIdentity, role: &str) -> bool {
+    authorize(app, client, Action::UpdateQuotas, Some(role)).is_ok()
 }
 
 /// Quota back to nothing; only for a role that has some.
-pub(crate) async fn remove_quota(
-    app: &App,
-    client: &Client,
+pub(crate) async fn remove_quota_request(
+    app: &AppContext,
+    client: &ClientIdentity,
     role: &str,
-) -> Result<OperatorRequest, Failure> {
+) -> Result<OperatorRequest, ApiError> {
     if may_set_quota(app, client, role) && app.snapshot().await?.state().quota(role).is_none() {
-        return Err(Failure::bad_request(format!(
+        return Err(ApiError::bad_request(format!(
             "there is no quota for role '{role}'"
         )));
     }
@@ -379,70 +393,70 @@ pub(crate) async fn remove_quota(
 }
 
 /// RESERVE_RESOURCES and its kin as an operation on an agent.
-fn resources(kind: Type, call: &Call) -> Result<Option<OperatorRequest>, Failure> {
+fn agent_operation_request(kind: Type, call: &Call) -> Result<Option<OperatorRequest>, ApiError> {
     use wire::offer::{Operation, operation};
     let mut operation = Operation::default();
     let mut set = |kind: operation::Type| operation.r#type = Some(kind as i32);
-    let missing = |field: &str| Failure::bad_request(format!("Expecting '{field}' to be present"));
+    let missing = |field: &str| ApiError::bad_request(format!("Expecting '{field}' to be present"));
     let agent_id = match kind {
         Type::ReserveResources => {
             set(operation::Type::Reserve);
-            call.reserve_resources.as_ref().map(|it| {
+            call.reserve_resources.as_ref().map(|args| {
                 operation.reserve = Some(operation::Reserve {
-                    source: it.source.clone(),
-                    resources: it.resources.clone(),
+                    source: args.source.clone(),
+                    resources: args.resources.clone(),
                 });
-                it.agent_id.clone()
+                args.agent_id.clone()
             })
         }
         Type::UnreserveResources => {
             set(operation::Type::Unreserve);
-            call.unreserve_resources.as_ref().map(|it| {
-                let resources = it.resources.clone();
+            call.unreserve_resources.as_ref().map(|args| {
+                let resources = args.resources.clone();
                 operation.unreserve = Some(operation::Unreserve { resources });
-                it.agent_id.clone()
+                args.agent_id.clone()
             })
         }
         Type::CreateVolumes => {
             set(operation::Type::Create);
-            call.create_volumes.as_ref().map(|it| {
-                let volumes = it.volumes.clone();
+            call.create_volumes.as_ref().map(|args| {
+                let volumes = args.volumes.clone();
                 operation.create = Some(operation::Create { volumes });
-                it.agent_id.clone()
+                args.agent_id.clone()
             })
         }
         Type::DestroyVolumes => {
             set(operation::Type::Destroy);
-            call.destroy_volumes.as_ref().map(|it| {
-                let volumes = it.volumes.clone();
+            call.destroy_volumes.as_ref().map(|args| {
+                let volumes = args.volumes.clone();
                 operation.destroy = Some(operation::Destroy { volumes });
-                it.agent_id.clone()
+                args.agent_id.clone()
             })
         }
         Type::GrowVolume => {
             set(operation::Type::GrowVolume);
-            let it = call
+            let args = call
                 .grow_volume
                 .as_ref()
                 .ok_or_else(|| missing("grow_volume"))?;
             operation.grow_volume = Some(operation::GrowVolume {
-                volume: it.volume.clone(),
-                addition: it.addition.clone(),
+                volume: args.volume.clone(),
+                addition: args.addition.clone(),
             });
-            let agent = it.agent_id.clone();
+            let agent = args.agent_id.clone();
             Some(agent.ok_or_else(|| missing("grow_volume.agent_id"))?)
         }
         _ => {
             set(operation::Type::ShrinkVolume);
-            let it = call
+            let args = call
                 .shrink_volume
                 .as_ref()
                 .ok_or_else(|| missing("shrink_volume"))?;
             operation.shrink_volume = Some(operation::ShrinkVolume {
-                volume: it.volume.clone(),
-                subtract: it.subtract,
+                volume: args.volume.clone(),
+                subtract: args.subtract,
             });
-            let agent = it.agent_id.clone();
+            let agent = args.agent_id.clone();
             Some(agent.ok_or_else(|| missing("shrink_volume.agent_id"))?)
         }
     };
@@ -452,96 +466,98 @@ fn resources(kind: Type, call: &Call) -> Result<Option<OperatorRequest>, Failure
     }))
 }
 
-async fn read(
-    app: &Arc<App>,
-    client: &Client,
+async fn handle_read(
+    app: &Arc<AppContext>,
+    client: &ClientIdentity,
     kind: Type,
     call: Call,
-) -> Result<wire::master::Response, Failure> {
-    let mut answer = wire::master::Response {
+) -> Result<wire::master::Response, ApiError> {
+    let mut result = wire::master::Response {
         r#type: response::Type::from_str_name(kind.as_str_name()).map(|it| it as i32),
         ..Default::default()
     };
     match kind {
-        Type::GetHealth => answer.get_health = Some(response::GetHealth { healthy: true }),
+        Type::GetHealth => result.get_health = Some(response::GetHealth { healthy: true }),
         Type::GetFlags => {
             let flags = common_endpoints::get_flags(&**app);
-            answer.get_flags = Some(response::GetFlags { flags });
+            result.get_flags = Some(response::GetFlags { flags });
         }
         Type::GetVersion => {
             let version_info = version::info();
-            answer.get_version = Some(response::GetVersion { version_info });
+            result.get_version = Some(response::GetVersion { version_info });
         }
         Type::GetMetrics => {
             let metrics = common_endpoints::get_metrics(&**app, client).await?;
-            answer.get_metrics = Some(response::GetMetrics { metrics });
+            result.get_metrics = Some(response::GetMetrics { metrics });
         }
         Type::GetLoggingLevel => {
-            answer.get_logging_level = Some(response::GetLoggingLevel {
+            result.get_logging_level = Some(response::GetLoggingLevel {
                 level: logging::level(),
             });
         }
         Type::ListFiles => {
             let path = call.list_files.map(|it| it.path).unwrap_or_default();
             let file_infos = common_endpoints::list_files(&**app, client, path).await?;
-            answer.list_files = Some(response::ListFiles { file_infos });
+            result.list_files = Some(response::ListFiles { file_infos });
         }
         Type::ReadFile => {
-            let it = call.read_file.unwrap_or_default();
-            let part = common_endpoints::read_file(&**app, client, it.path, it.offset, it.length).await?;
-            answer.read_file = Some(response::ReadFile {
+            let value = call.read_file.unwrap_or_default();
+            let part =
+                common_endpoints::read_file(&**app, client, value.path, value.offset, value.length)
+                    .await?;
+            result.read_file = Some(response::ReadFile {
                 size: part.size,
                 data: part.data,
             });
         }
         Type::Explain => {
-            let asked = call.explain.unwrap_or_default();
-            answer.explain = Some(explain::call(app, client, &asked).await?);
+            let request = call.explain.unwrap_or_default();
+            result.explain = Some(explain::handle_call(app, client, &request).await?);
         }
         Type::GetMaster => {
-            answer.get_master = Some(response::GetMaster {
+            result.get_master = Some(response::GetMaster {
                 master_info: Some(app.master_info()),
                 start_time: Some(app.start_time),
                 elected_time: Some(app.shared.status().elected_time),
             });
         }
-        _ => from_view(app, client, kind, &mut answer).await?,
+        _ => read_from_view(app, client, kind, &mut result).await?,
     }
-    Ok(answer)
+    Ok(result)
 }
 
 /// Reads of the cluster's state.
-async fn from_view(
-    app: &App,
-    client: &Client,
+async fn read_from_view(
+    app: &AppContext,
+    client: &ClientIdentity,
     kind: Type,
-    answer: &mut wire::master::Response,
-) -> Result<(), Failure> {
-    let seen = app.see(client).await?;
+    result: &mut wire::master::Response,
+) -> Result<(), ApiError> {
+    let seen = app.authorized_view(client).await?;
     match kind {
-        Type::GetState => answer.get_state = Some(state::get_state(&seen)),
-        Type::GetAgents => answer.get_agents = Some(agents::get_agents(&seen)),
-        Type::GetFrameworks => answer.get_frameworks = Some(frameworks::get_frameworks(&seen)),
-        Type::GetExecutors => answer.get_executors = Some(frameworks::get_executors(&seen)),
-        Type::GetOperations => answer.get_operations = Some(operations::get_operations(&seen)),
-        Type::GetTasks => answer.get_tasks = Some(tasks::get_tasks(&seen)),
-        Type::GetRoles => answer.get_roles = Some(roles::get_roles(&seen)),
-        Type::GetWeights => answer.get_weights = roles::get_weights(&seen),
+        Type::GetState => result.get_state = Some(state::get_state(&seen)),
+        Type::GetAgents => result.get_agents = Some(agents::get_agents(&seen)),
+        Type::GetFrameworks => result.get_frameworks = Some(frameworks::get_frameworks(&seen)),
+        Type::GetExecutors => result.get_executors = Some(frameworks::get_executors(&seen)),
+        Type::GetOperations => result.get_operations = Some(operations::get_operations(&seen)),
+        Type::GetTasks => result.get_tasks = Some(tasks::get_tasks(&seen)),
+        Type::GetRoles => result.get_roles = Some(roles::get_roles(&seen)),
+        Type::GetWeights => result.get_weights = roles::get_weights(&seen),
         Type::GetQuota => {
             let status = roles::quota_status(&seen);
-            answer.get_quota = Some(response::GetQuota { status });
+            result.get_quota = Some(response::GetQuota { status });
         }
         Type::GetMaintenanceStatus => {
-            let status = maintenance::status(&seen);
-            answer.get_maintenance_status = Some(response::GetMaintenanceStatus { status });
+            let status = maintenance::get_status(&seen);
+            result.get_maintenance_status = Some(response::GetMaintenanceStatus { status });
         }
         Type::GetMaintenanceSchedule => {
-            let schedule = maintenance::schedule(&seen);
-            answer.get_maintenance_schedule = Some(response::GetMaintenanceSchedule { schedule });
+            let schedule = maintenance::get_schedule(&seen);
+            result.get_maintenance_schedule = Some(response::GetMaintenanceSchedule { schedule });
         }
         other => {
             let reason = format!("a call of type {} cannot be served", other.as_str_name());
-            return Err(Failure::new(StatusCode::NOT_IMPLEMENTED, reason));
+            return Err(ApiError::new(StatusCode::NOT_IMPLEMENTED, reason));
         }
     }
     Ok(())

@@ -1,13 +1,13 @@
 //! SUBSCRIBE of operators: the state, a heartbeat, and every change from then on.
 
 use crate::{
-    api::context::App,
+    api::context::AppContext,
     render::state,
     shell::{
-        operator_events::{Encoded, Item, of},
+        operator_events::{EncodedEvent, SubscriptionItem, empty_event},
         view_thread::ViewMessage,
     },
-    view::authorization::Seen,
+    view::authorization::AuthorizedView,
 };
 use axum::{body::Body, response::Response};
 use futures_util::{Stream, StreamExt};
@@ -18,97 +18,100 @@ use std::{
     time::Duration,
 };
 use tepui_master_machine::model::wire::master::event;
-use tepui_server::{access::Client, api_error::Failure, proto::media::ContentType, common_endpoints::disk};
+use tepui_server::{
+    access::ClientIdentity, api_error::ApiError, common_endpoints::run_blocking,
+    proto::media::ContentType,
+};
 use tokio::{
     sync::mpsc,
     time::{Instant, Interval, MissedTickBehavior, interval_at},
 };
 
 /// Between two heartbeats.
-const HEARTBEAT: Duration = Duration::from_secs(15);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);
 /// Events that may wait for a slow reader before it is dropped.
-const QUEUE: usize = 4096;
+const MAX_QUEUED_EVENTS: usize = 4096;
 
 /// Counts an open subscription.
-struct Counted(Arc<App>);
+struct SubscriberCountGuard(Arc<AppContext>);
 
-impl Counted {
-    fn new(app: &Arc<App>) -> Counted {
+impl SubscriberCountGuard {
+    fn new(app: &Arc<AppContext>) -> SubscriberCountGuard {
         app.subscribers.fetch_add(1, Ordering::Relaxed);
-        Counted(app.clone())
+        SubscriberCountGuard(app.clone())
     }
 }
 
-impl Drop for Counted {
+impl Drop for SubscriberCountGuard {
     fn drop(&mut self) {
         self.0.subscribers.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
-struct Watching {
-    items: mpsc::Receiver<Item>,
+struct OperatorStreamState {
+    items: mpsc::Receiver<SubscriptionItem>,
     heartbeats: Interval,
     /// The heartbeat right behind the state.
-    greet: bool,
-    app: Arc<App>,
-    client: Client,
-    _counted: Counted,
+    initial_heartbeat_due: bool,
+    app: Arc<AppContext>,
+    client: ClientIdentity,
+    _count_guard: SubscriberCountGuard,
 }
 
 /// The events of one subscription, as far as the client may see them. The state, which may be large, is encoded
 /// aside for those who say as `accept` how they want it.
-pub(crate) fn events(
-    app: &Arc<App>,
-    client: Client,
+pub(crate) fn subscribe(
+    app: &Arc<AppContext>,
+    client: ClientIdentity,
     accept: Option<ContentType>,
-) -> impl Stream<Item = Arc<Encoded>> + Send + use<> {
-    let (sink, items) = mpsc::channel(QUEUE);
+) -> impl Stream<Item = Arc<EncodedEvent>> + Send + use<> {
+    let (sink, items) = mpsc::channel(MAX_QUEUED_EVENTS);
     app.view.send(ViewMessage::Subscribe(sink));
-    let mut heartbeats = interval_at(Instant::now() + HEARTBEAT, HEARTBEAT);
+    let mut heartbeats = interval_at(Instant::now() + HEARTBEAT_INTERVAL, HEARTBEAT_INTERVAL);
     heartbeats.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let watching = Watching {
+    let initial_state = OperatorStreamState {
         items,
         heartbeats,
-        greet: false,
+        initial_heartbeat_due: false,
         app: app.clone(),
         client,
-        _counted: Counted::new(app),
+        _count_guard: SubscriberCountGuard::new(app),
     };
-    futures_util::stream::unfold(watching, move |mut it| async move {
-        let heartbeat = || Arc::new(Encoded::new(of(event::Type::Heartbeat)));
-        if std::mem::take(&mut it.greet) {
-            return Some((heartbeat(), it));
+    futures_util::stream::unfold(initial_state, move |mut subscriber| async move {
+        let heartbeat = || Arc::new(EncodedEvent::new(empty_event(event::Type::Heartbeat)));
+        if std::mem::take(&mut subscriber.initial_heartbeat_due) {
+            return Some((heartbeat(), subscriber));
         }
         loop {
             let item = tokio::select! {
-                item = it.items.recv() => item?,
-                _ = it.heartbeats.tick() => return Some((heartbeat(), it)),
+                item = subscriber.items.recv() => item?,
+                _ = subscriber.heartbeats.tick() => return Some((heartbeat(), subscriber)),
             };
             // Anew each time: the rules may have changed.
-            let sight = it.app.sight(&it.client);
+            let approver = subscriber.app.approver(&subscriber.client);
             match item {
-                Item::Event(event) => {
-                    if let Some(event) = event.seen(&sight) {
-                        return Some((event, it));
+                SubscriptionItem::Event(event) => {
+                    if let Some(event) = event.filter_for(&approver) {
+                        return Some((event, subscriber));
                     }
                 }
-                Item::Begin(view) => {
-                    it.greet = true;
-                    let seen = Seen::new(view, sight);
-                    let subscribed = disk(move || {
-                        let mut event = of(event::Type::Subscribed);
+                SubscriptionItem::Snapshot(view) => {
+                    subscriber.initial_heartbeat_due = true;
+                    let authorized_view = AuthorizedView::new(view, approver);
+                    let subscribed = run_blocking(move || {
+                        let mut event = empty_event(event::Type::Subscribed);
                         event.subscribed = Some(event::Subscribed {
-                            get_state: Some(state::get_state(&seen)),
-                            heartbeat_interval_seconds: Some(HEARTBEAT.as_secs_f64()),
+                            get_state: Some(state::get_state(&authorized_view)),
+                            heartbeat_interval_seconds: Some(HEARTBEAT_INTERVAL.as_secs_f64()),
                         });
-                        let event = Encoded::new(event);
+                        let event = EncodedEvent::new(event);
                         if let Some(accept) = accept {
-                            event.record(accept);
+                            event.to_recordio(accept);
                         }
                         Arc::new(event)
                     })
                     .await;
-                    return Some((subscribed, it));
+                    return Some((subscribed, subscriber));
                 }
             }
         }
@@ -116,13 +119,13 @@ pub(crate) fn events(
 }
 
 /// The answer of a subscription over HTTP.
-pub(crate) fn http(
-    app: &Arc<App>,
-    client: Client,
+pub(crate) fn subscribe_http(
+    app: &Arc<AppContext>,
+    client: ClientIdentity,
     accept: ContentType,
-) -> Result<Response, Failure> {
-    let events = events(app, client, Some(accept));
-    let records = events.map(move |event| Ok::<_, Infallible>(event.record(accept)));
+) -> Result<Response, ApiError> {
+    let events = subscribe(app, client, Some(accept));
+    let records = events.map(move |event| Ok::<_, Infallible>(event.to_recordio(accept)));
     let mut response = Response::new(Body::from_stream(records));
     let content_type = HeaderValue::from_static(accept.as_str());
     response

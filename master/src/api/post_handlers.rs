@@ -1,17 +1,17 @@
 //! The endpoints that change something: forms and JSON, as the older interface has them.
 
 use crate::{
-    api::{context::App, operator, get_handlers::show_present},
+    api::{context::AppContext, get_handlers::respond_as_leader, operator},
     render::{maintenance, roles},
-    shell::input_queue::Class,
-    view::authorization::Seen,
+    shell::input_queue::ConnectionClass,
+    view::authorization::AuthorizedView,
 };
 use axum::response::Response;
 use http::{Method, StatusCode, request::Parts};
 use serde_json::Value;
 use std::{collections::BTreeMap, sync::Arc};
 use tepui_master_machine::{
-    input::{Input, OperatorRequest},
+    input::{MasterInput, OperatorRequest},
     model::{
         AgentId, FrameworkId, TaskId,
         wire::{
@@ -21,174 +21,197 @@ use tepui_master_machine::{
     },
 };
 use tepui_server::{
-    body::{self, Refusal},
-    api_error::Failure,
+    api_error::ApiError,
+    body::{self, HttpRejection},
     proto::json,
     respond,
-    routing::{self, Request},
+    routing::{self, RoutedRequest},
 };
 
 /// Answers a POST with what became of the change that `read` finds in its body.
-async fn post(
-    app: &App,
-    request: Request,
-    read: impl FnOnce(&[u8]) -> Result<OperatorRequest, Failure>,
-) -> Result<Response, Refusal> {
-    let Request {
+async fn handle_post(
+    app: &AppContext,
+    request: RoutedRequest,
+    parse: impl FnOnce(&[u8]) -> Result<OperatorRequest, ApiError>,
+) -> Result<Response, HttpRejection> {
+    let RoutedRequest {
         parts,
         body,
         client,
         ..
     } = request;
-    app.elsewhere(&parts).await?;
+    app.redirect_if_follower(&parts).await?;
     respond::check_method(&parts.method, "POST")?;
-    let change = read(&body::read(&parts.headers, body).await?)?;
-    Ok(respond::empty(app.operate(&client, change).await?))
+    let write_request = parse(&body::read(&parts.headers, body).await?)?;
+    Ok(respond::empty(
+        app.submit_operator_request(&client, write_request).await?,
+    ))
 }
 
-fn is_read(parts: &Parts) -> bool {
+fn is_get_or_head(parts: &Parts) -> bool {
     parts.method == Method::GET || parts.method == Method::HEAD
 }
 
 /// `/machine/down`: a JSON array of machines.
-pub(crate) async fn machine_down(app: Arc<App>, request: Request) -> Result<Response, Refusal> {
-    let read = |body: &[u8]| {
-        let machines = array("machines", body)?;
+pub(crate) async fn machine_down(
+    app: Arc<AppContext>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
+    let parse = |body: &[u8]| {
+        let machines = decode_json_array("machines", body)?;
         Ok(OperatorRequest::StartMaintenance { machines })
     };
-    post(&app, request, read).await
+    handle_post(&app, request, parse).await
 }
 
 /// `/machine/up`: a JSON array of machines.
-pub(crate) async fn machine_up(app: Arc<App>, request: Request) -> Result<Response, Refusal> {
-    let read = |body: &[u8]| {
-        let machines = array("machines", body)?;
+pub(crate) async fn machine_up(
+    app: Arc<AppContext>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
+    let parse = |body: &[u8]| {
+        let machines = decode_json_array("machines", body)?;
         Ok(OperatorRequest::StopMaintenance { machines })
     };
-    post(&app, request, read).await
+    handle_post(&app, request, parse).await
 }
 
 /// `/maintenance/schedule`.
 pub(crate) async fn maintenance_schedule(
-    app: Arc<App>,
-    request: Request,
-) -> Result<Response, Refusal> {
-    app.elsewhere(&request.parts).await?;
-    if is_read(&request.parts) {
-        let write = |seen: &Seen| json::encode(&maintenance::schedule(seen));
-        return show_present(&app, &request.parts, &request.client, write).await;
+    app: Arc<AppContext>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
+    app.redirect_if_follower(&request.parts).await?;
+    if is_get_or_head(&request.parts) {
+        let render = |view: &AuthorizedView| json::encode(&maintenance::get_schedule(view));
+        return respond_as_leader(&app, &request.parts, &request.client, render).await;
     }
-    let Request {
+    let RoutedRequest {
         parts,
         body,
         client,
         ..
     } = request;
     respond::check_method(&parts.method, "GET, POST")?;
-    let schedule = decode(&body::read(&parts.headers, body).await?)?;
-    let change = OperatorRequest::UpdateMaintenanceSchedule { schedule };
-    Ok(respond::empty(app.operate(&client, change).await?))
+    let schedule = decode_json(&body::read(&parts.headers, body).await?)?;
+    let write_request = OperatorRequest::UpdateMaintenanceSchedule { schedule };
+    Ok(respond::empty(
+        app.submit_operator_request(&client, write_request).await?,
+    ))
 }
 
 /// `/weights`.
-pub(crate) async fn weights(app: Arc<App>, request: Request) -> Result<Response, Refusal> {
-    app.elsewhere(&request.parts).await?;
-    if is_read(&request.parts) {
-        return show_present(&app, &request.parts, &request.client, roles::weights).await;
+pub(crate) async fn weights(
+    app: Arc<AppContext>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
+    app.redirect_if_follower(&request.parts).await?;
+    if is_get_or_head(&request.parts) {
+        return respond_as_leader(&app, &request.parts, &request.client, roles::render_weights)
+            .await;
     }
-    let Request {
+    let RoutedRequest {
         parts,
         body,
         client,
         ..
     } = request;
     respond::check_method(&parts.method, "GET, PUT")?;
-    let weights = array("weights", &body::read(&parts.headers, body).await?)?;
-    let change = operator::weights(&weights)?;
-    Ok(respond::empty(app.operate(&client, change).await?))
+    let weights = decode_json_array("weights", &body::read(&parts.headers, body).await?)?;
+    let write_request = operator::update_weights_request(&weights)?;
+    Ok(respond::empty(
+        app.submit_operator_request(&client, write_request).await?,
+    ))
 }
 
 /// `/quota`, and `/quota/ROLE` to remove one.
-pub(crate) async fn quota(app: Arc<App>, request: Request) -> Result<Response, Refusal> {
-    app.elsewhere(&request.parts).await?;
-    if is_read(&request.parts) {
-        return show_present(&app, &request.parts, &request.client, roles::quota).await;
+pub(crate) async fn quota(
+    app: Arc<AppContext>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
+    app.redirect_if_follower(&request.parts).await?;
+    if is_get_or_head(&request.parts) {
+        return respond_as_leader(&app, &request.parts, &request.client, roles::render_quota).await;
     }
-    let Request {
+    let RoutedRequest {
         parts,
         body,
-        rest,
+        subpath,
         client,
     } = request;
     respond::check_method(&parts.method, "GET, POST, DELETE")?;
     let body = body::read(&parts.headers, body).await?;
     if parts.method == Method::DELETE {
         // The role is the rest of the path, which may have slashes of its own.
-        let change = operator::remove_quota(&app, &client, &percent_decoded(&rest)).await;
-        let change = change.map_err(|failure| {
+        let write_request =
+            operator::remove_quota_request(&app, &client, &percent_decode(&subpath)).await;
+        let write_request = write_request.map_err(|error| {
             let path = parts.uri.path();
-            Failure::new(
-                failure.status,
-                format!("DELETE {path}: {}", failure.message),
-            )
+            ApiError::new(error.status, format!("DELETE {path}: {}", error.message))
         })?;
-        return Ok(respond::empty(app.operate(&client, change).await?));
+        return Ok(respond::empty(
+            app.submit_operator_request(&client, write_request).await?,
+        ));
     }
-    let change = operator::set_quota(&app, &client, &decode::<QuotaRequest>(&body)?).await?;
-    let status = app.operate(&client, change).await;
+    let write_request =
+        operator::set_quota_request(&app, &client, &decode_json::<QuotaRequest>(&body)?).await?;
+    let status = app.submit_operator_request(&client, write_request).await;
     // Here Mesos calls a guarantee beyond the cluster's capacity a conflict.
     let status = status.map_err(
-        |failure| match failure.message.starts_with("guarantees of all") {
-            true => Failure::new(
+        |error| match error.message.starts_with("guarantees of all") {
+            true => ApiError::new(
                 StatusCode::CONFLICT,
-                format!("{}; 'force' skips this check", failure.message),
+                format!("{}; 'force' skips this check", error.message),
             ),
-            false => failure,
+            false => error,
         },
     );
     Ok(respond::empty(status?))
 }
 
-fn percent_decoded(text: &str) -> String {
-    routing::pairs(&text.replace('+', "%2B"))
+fn percent_decode(text: &str) -> String {
+    routing::parse_urlencoded(&text.replace('+', "%2B"))
         .next()
         .map(|(key, _)| key)
         .unwrap_or_default()
 }
 
-fn decode<M: prost::Message + prost::Name + Default>(body: &[u8]) -> Result<M, Failure> {
-    json::decode(body).map_err(|error| Failure::bad_request(error.to_string()))
+fn decode_json<M: prost::Message + prost::Name + Default>(body: &[u8]) -> Result<M, ApiError> {
+    json::decode(body).map_err(|error| ApiError::bad_request(error.to_string()))
 }
 
 /// A JSON array of messages.
-fn array<M: prost::Message + prost::Name + Default>(
+fn decode_json_array<M: prost::Message + prost::Name + Default>(
     name: &str,
     text: &[u8],
-) -> Result<Vec<M>, Failure> {
-    let bad = |problem: String| Failure::bad_request(format!("{name}: {problem}"));
-    if body::check_json(text).is_err() {
-        return Err(bad("too many objects and values".to_owned()));
+) -> Result<Vec<M>, ApiError> {
+    let invalid = |problem: String| ApiError::bad_request(format!("{name}: {problem}"));
+    if body::check_json_size(text).is_err() {
+        return Err(invalid("too many objects and values".to_owned()));
     }
-    let value: Value = serde_json::from_slice(text).map_err(|error| bad(error.to_string()))?;
+    let value: Value = serde_json::from_slice(text).map_err(|error| invalid(error.to_string()))?;
     let Value::Array(items) = value else {
-        return Err(bad("expected a JSON array".to_owned()));
+        return Err(invalid("expected a JSON array".to_owned()));
     };
     let items = items.iter().enumerate();
     items
         .map(|(index, item)| {
-            json::from_value(item).map_err(|error| bad(format!("[{index}]: {error}")))
+            json::from_value(item).map_err(|error| invalid(format!("[{index}]: {error}")))
         })
         .collect()
 }
 
 /// `/tepui/v1/kill`: `{"framework_id": "...", "task_id": "..."}`.
-pub(crate) async fn kill(app: Arc<App>, request: Request) -> Result<Response, Refusal> {
-    let read = |body: &[u8]| {
+pub(crate) async fn kill_task(
+    app: Arc<AppContext>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
+    let parse = |body: &[u8]| {
         let value: Value = serde_json::from_slice(body)
-            .map_err(|error| Failure::bad_request(error.to_string()))?;
+            .map_err(|error| ApiError::bad_request(error.to_string()))?;
         let field = |name: &str| match value.get(name).and_then(Value::as_str) {
             Some(text) if !text.is_empty() => Ok(text.to_owned()),
-            _ => Err(Failure::bad_request(format!(
+            _ => Err(ApiError::bad_request(format!(
                 "Expecting '{name}' to be a string"
             ))),
         };
@@ -197,142 +220,165 @@ pub(crate) async fn kill(app: Arc<App>, request: Request) -> Result<Response, Re
             task_id: TaskId::from(field("task_id")?),
         })
     };
-    post(&app, request, read).await
+    handle_post(&app, request, parse).await
 }
 
 /// Of any form.
-const FIELDS: &[&str] = &["frameworkId", "slaveId", "resources", "source", "volumes"];
+const FORM_FIELDS: &[&str] = &["frameworkId", "slaveId", "resources", "source", "volumes"];
 
 /// The fields of a form, which are ids and JSON arrays.
-struct Form(BTreeMap<String, String>);
+struct FormFields(BTreeMap<String, String>);
 
-impl Form {
-    fn read(body: &[u8]) -> Form {
+impl FormFields {
+    fn parse(body: &[u8]) -> FormFields {
         let text = String::from_utf8_lossy(body);
-        let pairs = routing::pairs(&text).filter(|(name, _)| FIELDS.contains(&&**name));
-        Form(pairs.collect())
+        let pairs =
+            routing::parse_urlencoded(&text).filter(|(name, _)| FORM_FIELDS.contains(&&**name));
+        FormFields(pairs.collect())
     }
 
-    fn field(&self, name: &str) -> Result<&str, Failure> {
-        let found = self.0.get(name).filter(|it| !it.is_empty());
-        found.map(String::as_str).ok_or_else(|| {
-            Failure::bad_request(format!(
+    fn required(&self, name: &str) -> Result<&str, ApiError> {
+        let value = self.0.get(name).filter(|it| !it.is_empty());
+        value.map(String::as_str).ok_or_else(|| {
+            ApiError::bad_request(format!(
                 "Missing '{name}' in the body: expecting {name}=value"
             ))
         })
     }
 
-    fn list<M: prost::Message + prost::Name + Default>(
+    fn json_array<M: prost::Message + prost::Name + Default>(
         &self,
         name: &str,
-    ) -> Result<Vec<M>, Failure> {
-        array(name, self.field(name)?.as_bytes())
+    ) -> Result<Vec<M>, ApiError> {
+        decode_json_array(name, self.required(name)?.as_bytes())
     }
 }
 
 /// `/teardown`.
-pub(crate) async fn teardown(app: Arc<App>, request: Request) -> Result<Response, Refusal> {
-    let read = |body: &[u8]| {
-        let framework_id = FrameworkId::from(Form::read(body).field("frameworkId")?);
+pub(crate) async fn teardown(
+    app: Arc<AppContext>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
+    let parse = |body: &[u8]| {
+        let framework_id = FrameworkId::from(FormFields::parse(body).required("frameworkId")?);
         Ok(OperatorRequest::Teardown { framework_id })
     };
-    post(&app, request, read).await
+    handle_post(&app, request, parse).await
 }
 
 /// An operation on the resources of an agent, which `read` finds in the form beside `slaveId`.
-async fn operate(
-    app: &App,
-    request: Request,
-    read: impl FnOnce(&Form) -> Result<Operation, Failure>,
-) -> Result<Response, Refusal> {
-    let read = |body: &[u8]| {
-        let form = Form::read(body);
+async fn handle_agent_operation(
+    app: &AppContext,
+    request: RoutedRequest,
+    parse: impl FnOnce(&FormFields) -> Result<Operation, ApiError>,
+) -> Result<Response, HttpRejection> {
+    let parse = |body: &[u8]| {
+        let form = FormFields::parse(body);
         Ok(OperatorRequest::AgentOperation {
-            agent_id: AgentId::from(form.field("slaveId")?),
-            operation: Box::new(read(&form)?),
+            agent_id: AgentId::from(form.required("slaveId")?),
+            operation: Box::new(parse(&form)?),
         })
     };
-    post(app, request, read).await
+    handle_post(app, request, parse).await
 }
 
 /// `/reserve`.
-pub(crate) async fn reserve(app: Arc<App>, request: Request) -> Result<Response, Refusal> {
-    let read = |form: &Form| {
+pub(crate) async fn reserve(
+    app: Arc<AppContext>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
+    let parse = |form: &FormFields| {
         let source = match form.0.contains_key("source") {
-            true => form.list("source")?,
+            true => form.json_array("source")?,
             false => Vec::new(),
         };
-        let resources = form.list("resources")?;
+        let resources = form.json_array("resources")?;
         Ok(Operation {
             r#type: Some(operation::Type::Reserve as i32),
             reserve: Some(operation::Reserve { source, resources }),
             ..Operation::default()
         })
     };
-    operate(&app, request, read).await
+    handle_agent_operation(&app, request, parse).await
 }
 
 /// `/unreserve`.
-pub(crate) async fn unreserve(app: Arc<App>, request: Request) -> Result<Response, Refusal> {
-    let read = |form: &Form| {
-        let resources = form.list("resources")?;
+pub(crate) async fn unreserve(
+    app: Arc<AppContext>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
+    let parse = |form: &FormFields| {
+        let resources = form.json_array("resources")?;
         Ok(Operation {
             r#type: Some(operation::Type::Unreserve as i32),
             unreserve: Some(operation::Unreserve { resources }),
             ..Operation::default()
         })
     };
-    operate(&app, request, read).await
+    handle_agent_operation(&app, request, parse).await
 }
 
 /// `/create-volumes`.
-pub(crate) async fn create_volumes(app: Arc<App>, request: Request) -> Result<Response, Refusal> {
-    let read = |form: &Form| {
-        let volumes = form.list("volumes")?;
+pub(crate) async fn create_volumes(
+    app: Arc<AppContext>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
+    let parse = |form: &FormFields| {
+        let volumes = form.json_array("volumes")?;
         Ok(Operation {
             r#type: Some(operation::Type::Create as i32),
             create: Some(operation::Create { volumes }),
             ..Operation::default()
         })
     };
-    operate(&app, request, read).await
+    handle_agent_operation(&app, request, parse).await
 }
 
 /// `/destroy-volumes`.
-pub(crate) async fn destroy_volumes(app: Arc<App>, request: Request) -> Result<Response, Refusal> {
-    let read = |form: &Form| {
-        let volumes = form.list("volumes")?;
+pub(crate) async fn destroy_volumes(
+    app: Arc<AppContext>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
+    let parse = |form: &FormFields| {
+        let volumes = form.json_array("volumes")?;
         Ok(Operation {
             r#type: Some(operation::Type::Destroy as i32),
             destroy: Some(operation::Destroy { volumes }),
             ..Operation::default()
         })
     };
-    operate(&app, request, read).await
+    handle_agent_operation(&app, request, parse).await
 }
 
 /// `/tepui/v1/panic`, for tests of the recovery: 202, and the machine panics over an input of the
 /// subscription that `Mesos-Stream-Id` names, or of a client of its own.
-pub(crate) async fn panic(app: Arc<App>, request: Request) -> Result<Response, Refusal> {
-    let Request { parts, body, .. } = request;
-    app.elsewhere(&parts).await?;
+pub(crate) async fn inject_panic(
+    app: Arc<AppContext>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
+    let RoutedRequest { parts, body, .. } = request;
+    app.redirect_if_follower(&parts).await?;
     respond::check_method(&parts.method, "POST")?;
     body::read(&parts.headers, body).await?;
     if !app.settings.flags.inject_panics {
         let reason = "panics are not injected here\n";
-        return Err(Failure::new(StatusCode::NOT_FOUND, reason).into());
+        return Err(ApiError::new(StatusCode::NOT_FOUND, reason).into());
     }
     let stream_id = parts.headers.get("mesos-stream-id");
     let producer = match stream_id.and_then(|it| it.to_str().ok()) {
-        Some(stream_id) => app.sessions.of(Some(stream_id)).producer.clone(),
+        Some(stream_id) => app
+            .sessions
+            .get_or_fallback(Some(stream_id))
+            .input_sender
+            .clone(),
         None => {
-            let client = app.destinations.connection();
-            Arc::new(app.intake.connect(client, Class::Client))
+            let client = app.dispatcher.new_connection_id();
+            Arc::new(app.input_queue.connect(client, ConnectionClass::Client))
         }
     };
     let source = producer.source();
     producer
-        .send(Input::InjectPanic {
+        .send(MasterInput::InjectPanic {
             connection: Some(source),
         })
         .await;

@@ -11,91 +11,101 @@ use std::{
     time::{Duration, Instant},
 };
 use tepui_server::{
-    access::{Client, Origin},
-    api_error::Failure,
+    access::{AccountingKey, ClientIdentity},
+    api_error::ApiError,
 };
 
 /// Roles of a framework that cost nothing here.
-const FREE: usize = 128;
+const FREE_ROLES: usize = 128;
 /// For each further one: 2,000 take a second.
-const EACH: Duration = Duration::from_micros(500);
+const DELAY_PER_ROLE: Duration = Duration::from_micros(500);
 /// Nobody waits longer: clients try again after some 15 s without an answer.
-const LONGEST: Duration = Duration::from_secs(10);
+const MAX_DELAY: Duration = Duration::from_secs(10);
 
 /// When somebody may come again with very many roles.
 #[derive(Debug, Default)]
-pub(crate) struct Turns {
-    next: Mutex<HashMap<Origin, Instant>>,
+pub(crate) struct RoleRateLimiter {
+    next_admission: Mutex<HashMap<AccountingKey, Instant>>,
 }
 
-impl Turns {
+impl RoleRateLimiter {
     /// Waits until a client may have a framework written down that has so many roles, or is as long as if it had.
     ///
     /// # Errors
     /// 503: too many others from there wait.
-    pub(crate) async fn wait(&self, client: &Client, roles: usize) -> Result<(), Failure> {
-        let many = roles.saturating_sub(FREE);
-        if many == 0 {
+    pub(crate) async fn acquire(
+        &self,
+        client: &ClientIdentity,
+        roles: usize,
+    ) -> Result<(), ApiError> {
+        let excess_roles = roles.saturating_sub(FREE_ROLES);
+        if excess_roles == 0 {
             return Ok(());
         }
-        let origin = client.origin();
-        let turn = self.turn(origin.clone(), many, Instant::now());
-        let turn = turn.ok_or_else(|| {
+        let source = client.accounting_key();
+        let admit_at = self.reserve(source.clone(), excess_roles, Instant::now());
+        let admit_at = admit_at.ok_or_else(|| {
             let reason = format!(
-                "frameworks of more than {FREE} roles, or 64 KB, change too quickly from this account or address: \
+                "frameworks of more than {FREE_ROLES} roles, or 64 KB, change too quickly from this account or address: \
                  2000 roles a second are taken, or 1 MB"
             );
-            Failure::new(StatusCode::SERVICE_UNAVAILABLE, reason)
+            ApiError::new(StatusCode::SERVICE_UNAVAILABLE, reason)
         })?;
-        let mut place = Place {
-            turns: self,
-            origin,
-            many,
-            came: false,
+        let mut reservation = RoleReservation {
+            limiter: self,
+            source,
+            excess_roles,
+            is_admitted: false,
         };
-        tokio::time::sleep_until(turn.into()).await;
-        place.came = true;
+        tokio::time::sleep_until(admit_at.into()).await;
+        reservation.is_admitted = true;
         Ok(())
     }
 
     /// When it may go on; nothing when that is too far away.
-    fn turn(&self, origin: Origin, many: usize, now: Instant) -> Option<Instant> {
-        let mut all = self.next.lock().unwrap_or_else(PoisonError::into_inner);
-        all.retain(|_, next| *next > now);
-        let next = all.entry(origin).or_insert(now);
-        let turn = *next;
-        if turn > now + LONGEST {
+    fn reserve(&self, source: AccountingKey, excess_roles: usize, now: Instant) -> Option<Instant> {
+        let mut by_source = self
+            .next_admission
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        by_source.retain(|_, next| *next > now);
+        let next = by_source.entry(source).or_insert(now);
+        let admit_at = *next;
+        if admit_at > now + MAX_DELAY {
             return None;
         }
-        *next += cost(many);
-        Some(turn)
+        *next += delay_for(excess_roles);
+        Some(admit_at)
     }
 
     /// Who waited has gone, and others come earlier.
-    fn give_back(&self, origin: &Origin, many: usize) {
-        let mut all = self.next.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(next) = all.get_mut(origin) {
-            *next = next.checked_sub(cost(many)).unwrap_or(*next);
+    fn refund(&self, source: &AccountingKey, excess_roles: usize) {
+        let mut by_source = self
+            .next_admission
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        if let Some(next) = by_source.get_mut(source) {
+            *next = next.checked_sub(delay_for(excess_roles)).unwrap_or(*next);
         }
     }
 }
 
-fn cost(many: usize) -> Duration {
-    EACH * u32::try_from(many).unwrap_or(u32::MAX)
+fn delay_for(excess_roles: usize) -> Duration {
+    DELAY_PER_ROLE * u32::try_from(excess_roles).unwrap_or(u32::MAX)
 }
 
 /// Of one who waits.
-struct Place<'a> {
-    turns: &'a Turns,
-    origin: Origin,
-    many: usize,
-    came: bool,
+struct RoleReservation<'a> {
+    limiter: &'a RoleRateLimiter,
+    source: AccountingKey,
+    excess_roles: usize,
+    is_admitted: bool,
 }
 
-impl Drop for Place<'_> {
+impl Drop for RoleReservation<'_> {
     fn drop(&mut self) {
-        if !self.came {
-            self.turns.give_back(&self.origin, self.many);
+        if !self.is_admitted {
+            self.limiter.refund(&self.source, self.excess_roles);
         }
     }
 }
@@ -104,35 +114,55 @@ impl Drop for Place<'_> {
 mod tests {
     use super::*;
 
-    fn from(address: &str) -> Origin {
+    fn source_key(address: &str) -> AccountingKey {
         let address = address.parse().expect("an address");
-        Client {
+        ClientIdentity {
             principal: None,
             address: Some(address),
         }
-        .origin()
+        .accounting_key()
     }
 
     #[test]
-    fn the_first_comes_at_once_and_others_wait_for_their_like() {
-        let turns = Turns::default();
+    fn first_request_is_immediate_and_later_ones_from_the_same_source_wait() {
+        let limiter = RoleRateLimiter::default();
         let now = Instant::now();
         let seconds = |it: u64| Some(now + Duration::from_secs(it));
-        assert_eq!(turns.turn(from("192.0.2.1:1"), 2000, now), seconds(0));
-        assert_eq!(turns.turn(from("192.0.2.1:2"), 2000, now), seconds(1));
-        assert_eq!(turns.turn(from("192.0.2.2:1"), 2000, now), seconds(0));
+        assert_eq!(
+            limiter.reserve(source_key("192.0.2.1:1"), 2000, now),
+            seconds(0)
+        );
+        assert_eq!(
+            limiter.reserve(source_key("192.0.2.1:2"), 2000, now),
+            seconds(1)
+        );
+        assert_eq!(
+            limiter.reserve(source_key("192.0.2.2:1"), 2000, now),
+            seconds(0)
+        );
         let later = now + Duration::from_secs(9);
-        assert_eq!(turns.turn(from("192.0.2.1:3"), 2000, later), seconds(9));
+        assert_eq!(
+            limiter.reserve(source_key("192.0.2.1:3"), 2000, later),
+            seconds(9)
+        );
     }
 
     #[test]
-    fn nobody_waits_for_ever() {
-        let turns = Turns::default();
+    fn requests_beyond_the_maximum_delay_are_rejected() {
+        let limiter = RoleRateLimiter::default();
         let now = Instant::now();
-        let waits = (0..100).filter(|_| turns.turn(from("192.0.2.1:1"), 2000, now).is_some());
-        assert_eq!(waits.count(), 11);
+        let admitted = (0..100).filter(|_| {
+            limiter
+                .reserve(source_key("192.0.2.1:1"), 2000, now)
+                .is_some()
+        });
+        assert_eq!(admitted.count(), 11);
         // Those that go leave their place to others.
-        turns.give_back(&from("192.0.2.1:1"), 2000);
-        assert!(turns.turn(from("192.0.2.1:1"), 2000, now).is_some());
+        limiter.refund(&source_key("192.0.2.1:1"), 2000);
+        assert!(
+            limiter
+                .reserve(source_key("192.0.2.1:1"), 2000, now)
+                .is_some()
+        );
     }
 }

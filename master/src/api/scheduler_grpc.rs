@@ -7,11 +7,14 @@
 use crate::{
     api::{
         audit_names,
-        context::{App, MASTERS},
-        grpc::{EventStream, MAX_MESSAGE, admit, closed, not_leading, refuse},
-        scheduler_http::{self, Subscription},
+        context::{AppContext, MASTERS_HEADER},
+        grpc::{
+            EventStream, MAX_MESSAGE_BYTES, authenticate, require_leader, stream_close_status,
+            to_grpc_status,
+        },
+        scheduler_http::{self, SchedulerSubscription},
     },
-    shell::agent_links::Reader,
+    shell::agent_links::AbortOnDrop,
 };
 use bytes::{Buf, Bytes};
 use futures_util::StreamExt;
@@ -24,12 +27,12 @@ use std::{
     task::{Context, Poll},
 };
 use tepui_master_machine::{
-    input::{Input, SchedulerCall, Slice, StreamRef, Transport},
+    input::{AcceptBatch, MasterInput, SchedulerCall, SchedulerTransport, StreamRef},
     model::{FrameworkId, Principal, call::Call, wire},
-    output::Message,
+    output::MessageBody,
 };
 use tepui_server::{
-    access::Client, audit::record, auth::Realm, body, proto,
+    access::ClientIdentity, audit::record, auth::Realm, body, proto,
     proto::tepui::scheduler::v1::CallResponse,
 };
 use tokio::sync::oneshot;
@@ -40,7 +43,7 @@ use tonic::{
 };
 
 /// Name of a subscription in metadata.
-const STREAM_ID: &str = "mesos-stream-id";
+const STREAM_ID_METADATA: &str = "mesos-stream-id";
 
 /// The bytes of a call: what is in a long one is read elsewhere.
 #[derive(Debug)]
@@ -48,14 +51,16 @@ pub(crate) struct RawCall(Bytes);
 
 impl RawCall {
     /// Reads it as the HTTP door does, as far as no state is needed.
-    async fn read(self) -> Result<(Option<FrameworkId>, Call), Status> {
-        let read = |raw: Bytes| {
+    async fn parse(self) -> Result<(Option<FrameworkId>, Call), Status> {
+        let decode = |raw: Bytes| {
             let message = proto::wire::decode(raw.clone())
                 .map_err(|error| Status::invalid_argument(error.to_string()))?;
-            scheduler_http::read(message, Some(raw)).map_err(refuse)
+            scheduler_http::validate_call(message, Some(raw)).map_err(to_grpc_status)
         };
-        let broken = || Status::invalid_argument("the call cannot be decoded");
-        body::decoding(self.0, read).await.ok_or_else(broken)?
+        let decode_error = || Status::invalid_argument("the call cannot be decoded");
+        body::run_decoder(self.0, decode)
+            .await
+            .ok_or_else(decode_error)?
     }
 }
 
@@ -99,112 +104,128 @@ impl<M: prost::Message + 'static> Decoder for CallCodec<M> {
 
 /// The schedulers' service.
 #[derive(Debug, Clone)]
-pub(crate) struct Schedulers(Arc<App>);
+pub(crate) struct SchedulerService(Arc<AppContext>);
 
-impl Schedulers {
-    pub(crate) fn new(app: Arc<App>) -> Schedulers {
-        Schedulers(app)
+impl SchedulerService {
+    pub(crate) fn new(app: Arc<AppContext>) -> SchedulerService {
+        SchedulerService(app)
     }
 
-    async fn connect(
+    async fn handle_connect(
         self,
         request: Request<Streaming<RawCall>>,
-    ) -> Result<Response<Events>, Status> {
-        let Schedulers(app) = self;
-        let client = admit(&app, Realm::Frameworks, &request)?;
+    ) -> Result<Response<SchedulerEventStream>, Status> {
+        let SchedulerService(app) = self;
+        let client = authenticate(&app, Realm::Frameworks, &request)?;
         let principal = client.principal.clone();
-        not_leading(&app, &request).await?;
+        require_leader(&app, &request).await?;
         let mut calls = request.into_inner();
-        let expected = || Status::invalid_argument("expecting SUBSCRIBE as the first call");
-        let first = calls.next().await.ok_or_else(expected)??;
-        let (_, Call::Subscribe(subscribe)) = first.read().await? else {
-            return Err(expected());
+        let missing_subscribe =
+            || Status::invalid_argument("expecting SUBSCRIBE as the first call");
+        let first = calls.next().await.ok_or_else(missing_subscribe)??;
+        let (_, Call::Subscribe(subscribe)) = first.parse().await? else {
+            return Err(missing_subscribe());
         };
         subscribe
             .check_principal(principal.as_ref())
             .map_err(|invalid| Status::invalid_argument(invalid.message))?;
         let (subscription, messages) =
-            scheduler_http::open(&app, subscribe, &client, Transport::Grpc)
+            scheduler_http::open_subscription(&app, subscribe, &client, SchedulerTransport::Grpc)
                 .await
-                .map_err(refuse)?;
+                .map_err(to_grpc_status)?;
         let stream_id = subscription.stream_id.clone();
         let session = subscription.session.clone();
         // What a later call is refused for at the door goes to the stream, which it ends.
-        let (refused, refusal) = oneshot::channel::<Status>();
-        let of_calls = client.clone();
-        let door = app.clone();
+        let (rejection_sender, rejection) = oneshot::channel::<Status>();
+        let reader_client = client.clone();
+        let reader_app = app.clone();
         let reader = tokio::spawn(async move {
-            match serve_calls(&door, calls, &subscription, &of_calls).await {
+            match forward_calls(&reader_app, calls, &subscription, &reader_client).await {
                 // The receiver is gone when the stream has ended already.
-                Some(status) => drop(refused.send(status)),
+                Some(status) => drop(rejection_sender.send(status)),
                 // The client will say no more, but still listens.
                 None => std::future::pending().await,
             }
             drop(subscription);
         });
         let events = futures_util::stream::unfold(
-            Some((messages, refusal, Reader(reader), Some((client, session)))),
+            Some((
+                messages,
+                rejection,
+                AbortOnDrop(reader),
+                Some((client, session)),
+            )),
             |state| async move {
-                let (mut messages, mut refusal, reader, new) = state?;
+                let (mut messages, mut rejection, reader, unaudited) = state?;
                 let message = tokio::select! {
                     biased;
                     message = messages.recv() => message,
-                    status = &mut refusal => {
-                        let gone = || Status::cancelled("the stream of calls ended");
-                        return Some((Err(status.unwrap_or_else(|_| gone())), None));
+                    status = &mut rejection => {
+                        let call_stream_ended = || Status::cancelled("the stream of calls ended");
+                        return Some((Err(status.unwrap_or_else(|_| call_stream_ended())), None));
                     }
                 };
-                if let (Some((client, session)), Some(first)) = (new, &message) {
-                    scheduler_http::note(&client, &session, first);
+                if let (Some((client, session)), Some(first)) = (unaudited, &message) {
+                    scheduler_http::record_subscribe_outcome(&client, &session, first);
                 }
                 match message {
-                    Some(Message::Event { event, format }) => {
-                        let next = (messages, refusal, reader, None);
+                    Some(MessageBody::Event { event, format }) => {
+                        let next = (messages, rejection, reader, None);
                         Some((Ok(event.to_wire(format)), Some(next)))
                     }
-                    Some(Message::Close { status, reason }) => {
-                        closed(status, &reason).map(|status| (Err(status), None))
+                    Some(MessageBody::Close { status, reason }) => {
+                        stream_close_status(status, &reason).map(|status| (Err(status), None))
                     }
                     // Closed by the shell: a call was refused, the reader is too slow, or the
                     // leadership ended.
                     _ => {
-                        let again = || Status::unavailable("subscribe again");
-                        let status = refusal.try_recv().unwrap_or_else(|_| again());
+                        let resubscribe = || Status::unavailable("subscribe again");
+                        let status = rejection.try_recv().unwrap_or_else(|_| resubscribe());
                         Some((Err(status), None))
                     }
                 }
             },
         );
-        let mut response: Response<Events> = Response::new(Box::pin(events));
+        let mut response: Response<SchedulerEventStream> = Response::new(Box::pin(events));
         if let Ok(stream_id) = stream_id.parse() {
-            response.metadata_mut().insert(STREAM_ID, stream_id);
+            response
+                .metadata_mut()
+                .insert(STREAM_ID_METADATA, stream_id);
         }
-        if let Some(masters) = app.masters().and_then(|it| it.to_str().ok()?.parse().ok()) {
-            response.metadata_mut().insert(MASTERS, masters);
+        if let Some(masters) = app
+            .masters_header()
+            .and_then(|it| it.to_str().ok()?.parse().ok())
+        {
+            response.metadata_mut().insert(MASTERS_HEADER, masters);
         }
         Ok(response)
     }
 
-    async fn call(self, request: Request<RawCall>) -> Result<Response<CallResponse>, Status> {
-        let Schedulers(app) = self;
-        let client = admit(&app, Realm::Frameworks, &request)?;
-        not_leading(&app, &request).await?;
-        let stream_id = request.metadata().get(STREAM_ID);
+    async fn handle_call(
+        self,
+        request: Request<RawCall>,
+    ) -> Result<Response<CallResponse>, Status> {
+        let SchedulerService(app) = self;
+        let client = authenticate(&app, Realm::Frameworks, &request)?;
+        require_leader(&app, &request).await?;
+        let stream_id = request.metadata().get(STREAM_ID_METADATA);
         let stream_id = stream_id.and_then(|it| it.to_str().ok()).map(Arc::from);
         let stream = StreamRef::Header(stream_id);
-        let call = read(request.into_inner(), stream, client.principal.clone()).await?;
-        app.call(&client, call).await.map_err(refuse)?;
+        let call = parse_call(request.into_inner(), stream, client.principal.clone()).await?;
+        app.submit_call(&client, call)
+            .await
+            .map_err(to_grpc_status)?;
         Ok(Response::new(CallResponse {}))
     }
 }
 
 /// Reads a call that is not the first of a stream, as far as no state is needed.
-async fn read(
+async fn parse_call(
     call: RawCall,
     stream: StreamRef,
     principal: Option<Principal>,
 ) -> Result<SchedulerCall, Status> {
-    let (framework_id, call) = call.read().await?;
+    let (framework_id, call) = call.parse().await?;
     match &call {
         Call::Subscribe(_) => {
             return Err(Status::invalid_argument(
@@ -224,48 +245,53 @@ async fn read(
         stream,
         principal,
         call,
-        slice: Slice::default(),
+        batch: AcceptBatch::default(),
     })
 }
 
 /// Hands the calls of a subscription to the machine; what the first bad one is refused for.
-async fn serve_calls(
-    app: &App,
+async fn forward_calls(
+    app: &AppContext,
     mut calls: Streaming<RawCall>,
-    subscription: &Subscription,
-    client: &Client,
+    subscription: &SchedulerSubscription,
+    client: &ClientIdentity,
 ) -> Option<Status> {
     while let Some(call) = calls.next().await {
         let stream = StreamRef::Connection(subscription.connection);
         let call = match call {
-            Ok(call) => read(call, stream, client.principal.clone()).await,
+            Ok(call) => parse_call(call, stream, client.principal.clone()).await,
             Err(status) => Err(status),
         };
         if let Ok(SchedulerCall { call, .. }) = &call {
-            let load = subscription.session.load_of(call);
-            if let Err(failure) = app.turns.wait(client, load).await {
-                return Some(refuse(failure));
+            let load = subscription.session.call_cost(call);
+            if let Err(error) = app.role_rate_limiter.acquire(client, load).await {
+                return Some(to_grpc_status(error));
             }
         }
         match call {
             // What becomes of it is for the audit log.
             Ok(call) if matches!(call.call, Call::UpdateFramework(_)) => {
-                let answer = app.call_as(client, &subscription.session, call).await;
-                if let Err(failure) = answer {
-                    return Some(refuse(failure));
+                let result = app
+                    .submit_call_in_session(client, &subscription.session, call)
+                    .await;
+                if let Err(error) = result {
+                    return Some(to_grpc_status(error));
                 }
             }
             Ok(call) => {
                 // A refusal ends the stream, and so does a TEARDOWN.
-                if let Some(what) = audit_names::framework(&call) {
-                    let is_foreign = subscription.session.is_of_another(&call);
-                    let outcome = match is_foreign {
+                if let Some(description) = audit_names::describe_scheduler_call(&call) {
+                    let is_other_framework = subscription.session.is_for_other_framework(&call);
+                    let outcome = match is_other_framework {
                         true => Err("another framework subscribed"),
                         false => Ok(()),
                     };
-                    record(client, what, outcome);
+                    record(client, description, outcome);
                 }
-                subscription.producer.send(Input::SchedulerCall(call)).await;
+                subscription
+                    .producer
+                    .send(MasterInput::SchedulerCall(call))
+                    .await;
             }
             Err(status) => return Some(status),
         }
@@ -273,38 +299,38 @@ async fn serve_calls(
     None
 }
 
-type Events = EventStream<wire::scheduler::Event>;
-type Answer<T> = Pin<Box<dyn Future<Output = Result<Response<T>, Status>> + Send>>;
+type SchedulerEventStream = EventStream<wire::scheduler::Event>;
+type ResponseFuture<T> = Pin<Box<dyn Future<Output = Result<Response<T>, Status>> + Send>>;
 
-impl StreamingService<RawCall> for Schedulers {
+impl StreamingService<RawCall> for SchedulerService {
     type Response = wire::scheduler::Event;
-    type ResponseStream = Events;
-    type Future = Answer<Events>;
+    type ResponseStream = SchedulerEventStream;
+    type Future = ResponseFuture<SchedulerEventStream>;
 
     fn call(&mut self, request: Request<Streaming<RawCall>>) -> Self::Future {
-        Box::pin(self.clone().connect(request))
+        Box::pin(self.clone().handle_connect(request))
     }
 }
 
-impl UnaryService<RawCall> for Schedulers {
+impl UnaryService<RawCall> for SchedulerService {
     type Response = CallResponse;
-    type Future = Answer<CallResponse>;
+    type Future = ResponseFuture<CallResponse>;
 
     fn call(&mut self, request: Request<RawCall>) -> Self::Future {
-        Box::pin(Schedulers::call(self.clone(), request))
+        Box::pin(SchedulerService::handle_call(self.clone(), request))
     }
 }
 
-impl NamedService for Schedulers {
+impl NamedService for SchedulerService {
     const NAME: &'static str = "tepui.scheduler.v1.Scheduler";
 }
 
 /// A handler of one method; a message as large as an HTTP body is taken.
-fn grpc<M: prost::Message + 'static>() -> Grpc<CallCodec<M>> {
-    Grpc::new(CallCodec(PhantomData)).apply_max_message_size_config(Some(MAX_MESSAGE), None)
+fn method_handler<M: prost::Message + 'static>() -> Grpc<CallCodec<M>> {
+    Grpc::new(CallCodec(PhantomData)).apply_max_message_size_config(Some(MAX_MESSAGE_BYTES), None)
 }
 
-impl tower::Service<http::Request<tonic::body::Body>> for Schedulers {
+impl tower::Service<http::Request<tonic::body::Body>> for SchedulerService {
     type Response = http::Response<tonic::body::Body>;
     type Error = Infallible;
     type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Infallible>> + Send>>;
@@ -317,8 +343,12 @@ impl tower::Service<http::Request<tonic::body::Body>> for Schedulers {
         let service = self.clone();
         Box::pin(async move {
             Ok(match request.uri().path() {
-                "/tepui.scheduler.v1.Scheduler/Connect" => grpc().streaming(service, request).await,
-                "/tepui.scheduler.v1.Scheduler/Call" => grpc().unary(service, request).await,
+                "/tepui.scheduler.v1.Scheduler/Connect" => {
+                    method_handler().streaming(service, request).await
+                }
+                "/tepui.scheduler.v1.Scheduler/Call" => {
+                    method_handler().unary(service, request).await
+                }
                 _ => Status::unimplemented("there is no such method").into_http(),
             })
         })

@@ -1,12 +1,12 @@
 //! `/api/v1/scheduler`: calls of frameworks over HTTP, and their streams of events.
 
 use crate::{
-    api::context::{App, MASTERS, lost},
+    api::context::{AppContext, MASTERS_HEADER, leadership_lost},
     shell::{
-        dispatcher::{Destinations, Messages},
-        input_queue::{Class, Producer},
+        dispatcher::{Dispatcher, StreamReceiver},
+        input_queue::{ConnectionClass, InputSender},
         machine_thread::ReplicaEvent,
-        sessions::{self, Session, Sessions},
+        sessions::{self, SchedulerSession, SchedulerSessions},
     },
 };
 use axum::{body::Body, response::Response};
@@ -15,56 +15,63 @@ use http::{HeaderValue, header};
 use prost::Message as _;
 use std::sync::Arc;
 use tepui_master_machine::{
-    input::{ConnectionId, Input, SchedulerCall, Slice, StreamRef, SubscribeInput, Transport},
+    input::{
+        AcceptBatch, ConnectionId, MasterInput, SchedulerCall, SchedulerTransport, StreamRef,
+        SubscribeInput,
+    },
     model::{
         call::{Call, Subscribe},
         event::Event,
         wire,
     },
-    output::Message,
+    output::MessageBody,
 };
 use tepui_server::{
-    access::Client,
+    access::ClientIdentity,
+    api_error::ApiError,
     audit::record,
-    body::{self, Decoded},
-    api_error::Failure,
+    body::{self, DecodedCall},
     proto::{json, media::ContentType, recordio},
     respond,
-    routing::Request,
+    routing::RoutedRequest,
 };
 
 /// The header that names a subscription.
-pub(crate) const STREAM_ID: &str = "Mesos-Stream-Id";
+pub(crate) const STREAM_ID_HEADER: &str = "Mesos-Stream-Id";
 
 /// Answers one call. The order of the checks is that of Mesos.
-pub(crate) async fn call(app: Arc<App>, request: Request) -> Result<Response, body::Refusal> {
-    let Request {
+pub(crate) async fn handle_call(
+    app: Arc<AppContext>,
+    request: RoutedRequest,
+) -> Result<Response, body::HttpRejection> {
+    let RoutedRequest {
         parts,
         body,
         client,
         ..
     } = request;
-    app.elsewhere(&parts).await?;
+    app.redirect_if_follower(&parts).await?;
     let principal = client.principal.clone();
-    let refuse = |failure: Failure| Box::new(failure.response());
-    let read = move |decoded: Decoded<_>| read(decoded.message, decoded.raw).map_err(refuse);
-    let call = body::call_as(&parts.method, &parts.headers, body, read).await?;
+    let reject = |error: ApiError| Box::new(error.into_response());
+    let validate =
+        move |decoded: DecodedCall<_>| validate_call(decoded.message, decoded.raw).map_err(reject);
+    let call = body::read_call_with(&parts.method, &parts.headers, body, validate).await?;
     let (framework_id, call) = call;
-    let stream_id = parts.headers.get(STREAM_ID);
+    let stream_id = parts.headers.get(STREAM_ID_HEADER);
     let stream_id = stream_id.map(|it| String::from_utf8_lossy(it.as_bytes()).into_owned());
     match call {
         Call::Subscribe(subscribe) => {
             subscribe
                 .check_principal(principal.as_ref())
-                .map_err(|invalid| refuse(Failure::bad_request(invalid.message)))?;
+                .map_err(|invalid| reject(ApiError::bad_request(invalid.message)))?;
             let accept = body::negotiate(&parts.headers)?;
             if stream_id.is_some() {
                 let reason = "Subscribe calls should not include the 'Mesos-Stream-Id' header";
-                return Err(refuse(Failure::bad_request(reason)));
+                return Err(reject(ApiError::bad_request(reason)));
             }
-            subscribed(&app, subscribe, &client, accept)
+            handle_subscribe(&app, subscribe, &client, accept)
                 .await
-                .map_err(refuse)
+                .map_err(reject)
         }
         call => {
             if matches!(call, Call::ReconcileOperations { .. }) {
@@ -73,11 +80,11 @@ pub(crate) async fn call(app: Arc<App>, request: Request) -> Result<Response, bo
             if let Call::UpdateFramework(update) = &call {
                 update
                     .check_principal(principal.as_ref())
-                    .map_err(|invalid| refuse(Failure::bad_request(invalid.message)))?;
+                    .map_err(|invalid| reject(ApiError::bad_request(invalid.message)))?;
             }
             let Some(framework_id) = framework_id else {
                 let reason = "Expecting 'framework_id' to be present";
-                return Err(refuse(Failure::bad_request(reason)));
+                return Err(reject(ApiError::bad_request(reason)));
             };
             let stream = StreamRef::Header(stream_id.map(Arc::from));
             let call = SchedulerCall {
@@ -86,38 +93,38 @@ pub(crate) async fn call(app: Arc<App>, request: Request) -> Result<Response, bo
                 stream,
                 principal,
                 call,
-                slice: Slice::default(),
+                batch: AcceptBatch::default(),
             };
-            let status = app.call(&client, call).await;
-            status.map(respond::empty).map_err(refuse)
+            let status = app.submit_call(&client, call).await;
+            status.map(respond::empty).map_err(reject)
         }
     }
 }
 
 /// Reads a call as far as no state is needed.
-pub(crate) fn read(
+pub(crate) fn validate_call(
     call: wire::scheduler::Call,
     raw: Option<Bytes>,
-) -> Result<(Option<tepui_master_machine::model::FrameworkId>, Call), Failure> {
-    Call::from_wire(call, raw).map_err(|invalid| Failure::bad_request(invalid.message))
+) -> Result<(Option<tepui_master_machine::model::FrameworkId>, Call), ApiError> {
+    Call::from_wire(call, raw).map_err(|invalid| ApiError::bad_request(invalid.message))
 }
 
 /// One open subscription; its end tells the machine.
 #[derive(Debug)]
-pub(crate) struct Subscription {
+pub(crate) struct SchedulerSubscription {
     pub(crate) connection: ConnectionId,
     pub(crate) stream_id: Arc<str>,
-    pub(crate) producer: Arc<Producer<ReplicaEvent>>,
-    pub(crate) session: Arc<Session>,
-    destinations: Arc<Destinations>,
-    sessions: Arc<Sessions>,
+    pub(crate) producer: Arc<InputSender<ReplicaEvent>>,
+    pub(crate) session: Arc<SchedulerSession>,
+    destinations: Arc<Dispatcher>,
+    sessions: Arc<SchedulerSessions>,
 }
 
-impl Drop for Subscription {
+impl Drop for SchedulerSubscription {
     fn drop(&mut self) {
         self.sessions.close(&self.stream_id);
-        self.destinations.forget_stream(self.connection);
-        self.producer.send_last(Input::SchedulerDisconnected {
+        self.destinations.remove_stream(self.connection);
+        self.producer.send_last(MasterInput::SchedulerDisconnected {
             connection: self.connection,
         });
     }
@@ -127,28 +134,35 @@ impl Drop for Subscription {
 ///
 /// # Errors
 /// 503: its roles are too many just now.
-pub(crate) async fn open(
-    app: &App,
+pub(crate) async fn open_subscription(
+    app: &AppContext,
     subscribe: Box<Subscribe>,
-    client: &Client,
-    transport: Transport,
-) -> Result<(Subscription, Messages), Failure> {
-    app.turns.wait(client, sessions::load(&subscribe)).await?;
-    let bytes = sessions::bytes(&subscribe);
-    let (connection, messages) = app.destinations.stream();
+    client: &ClientIdentity,
+    transport: SchedulerTransport,
+) -> Result<(SchedulerSubscription, StreamReceiver), ApiError> {
+    app.role_rate_limiter
+        .acquire(client, sessions::subscribe_cost(&subscribe))
+        .await?;
+    let framework_bytes = sessions::framework_size(&subscribe);
+    let (connection, messages) = app.dispatcher.open_stream();
     let stream_id: Arc<str> = uuid::Uuid::new_v4().to_string().into();
-    let producer = Arc::new(app.intake.connect(connection, Class::Client));
+    let producer = Arc::new(app.input_queue.connect(connection, ConnectionClass::Client));
     let principal = client.principal.clone();
     let sessions = app.sessions.clone();
-    let subscription = Subscription {
+    let subscription = SchedulerSubscription {
         connection,
         stream_id: stream_id.clone(),
-        session: sessions.open(stream_id.clone(), producer.clone(), principal, bytes),
+        session: sessions.open(
+            stream_id.clone(),
+            producer.clone(),
+            principal,
+            framework_bytes,
+        ),
         producer,
-        destinations: app.destinations.clone(),
+        destinations: app.dispatcher.clone(),
         sessions,
     };
-    let input = Input::Subscribe(SubscribeInput {
+    let input = MasterInput::Subscribe(SubscribeInput {
         connection,
         stream_id,
         transport,
@@ -160,36 +174,40 @@ pub(crate) async fn open(
 }
 
 /// Notes whose a subscription is, and writes into the audit log what became of it: its first message says both.
-pub(crate) fn note(client: &Client, session: &Session, first: &Message) {
-    let Message::Event { event, .. } = first else {
+pub(crate) fn record_subscribe_outcome(
+    client: &ClientIdentity,
+    session: &SchedulerSession,
+    first: &MessageBody,
+) {
+    let MessageBody::Event { event, .. } = first else {
         return;
     };
     match event.as_ref() {
         Event::Subscribed { framework_id, .. } => {
-            session.belongs_to(framework_id);
-            let what = format_args!("SUBSCRIBE of framework {framework_id}");
-            record(client, what, Ok(()));
+            session.set_framework_id(framework_id);
+            let description = format_args!("SUBSCRIBE of framework {framework_id}");
+            record(client, description, Ok(()));
         }
-        Event::Error(why) => record(client, "SUBSCRIBE", Err(why)),
+        Event::Error(reason) => record(client, "SUBSCRIBE", Err(reason)),
         _ => {}
     }
 }
 
-async fn subscribed(
-    app: &App,
+async fn handle_subscribe(
+    app: &AppContext,
     subscribe: Box<Subscribe>,
-    client: &Client,
+    client: &ClientIdentity,
     accept: ContentType,
-) -> Result<Response, Failure> {
+) -> Result<Response, ApiError> {
     let transport = match accept {
-        ContentType::Json => Transport::V1Json,
-        _ => Transport::V1Protobuf,
+        ContentType::Json => SchedulerTransport::V1Json,
+        _ => SchedulerTransport::V1Protobuf,
     };
-    let (subscription, mut messages) = open(app, subscribe, client, transport).await?;
+    let (subscription, mut messages) = open_subscription(app, subscribe, client, transport).await?;
     // The answer leaves with the first event: until then the subscription may be lost with
     // the leadership, and a client has to be told so.
-    let first = messages.recv().await.ok_or_else(lost)?;
-    note(client, &subscription.session, &first);
+    let first = messages.recv().await.ok_or_else(leadership_lost)?;
+    record_subscribe_outcome(client, &subscription.session, &first);
     let stream_id = subscription.stream_id.clone();
     let stream = futures_util::stream::unfold(
         (Some(first), messages, subscription),
@@ -199,7 +217,7 @@ async fn subscribed(
                 None => messages.recv().await,
             };
             match message {
-                Some(Message::Event { event, format }) => {
+                Some(MessageBody::Event { event, format }) => {
                     let event = event.to_wire(format);
                     let payload = match accept {
                         ContentType::Json => Bytes::from(json::encode(&event)),
@@ -219,10 +237,10 @@ async fn subscribed(
         HeaderValue::from_static(accept.as_str()),
     );
     if let Ok(stream_id) = HeaderValue::from_str(&stream_id) {
-        headers.insert(STREAM_ID, stream_id);
+        headers.insert(STREAM_ID_HEADER, stream_id);
     }
-    if let Some(masters) = app.masters() {
-        headers.insert(MASTERS, masters);
+    if let Some(masters) = app.masters_header() {
+        headers.insert(MASTERS_HEADER, masters);
     }
     Ok(response)
 }

@@ -11,11 +11,11 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
     time::{Duration, Instant},
 };
-use tepui_server::common_endpoints::disk;
+use tepui_server::common_endpoints::run_blocking;
 use tokio::sync::OnceCell;
 
 /// Reads within this time share one view.
-const FRESH: Duration = Duration::from_secs(1);
+const SNAPSHOT_TTL: Duration = Duration::from_secs(1);
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
@@ -23,85 +23,85 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 /// What stale reads are answered from; `V` is what they see.
 #[derive(Debug)]
-pub(crate) struct Stale<V> {
-    newest: Mutex<Arc<Past<V>>>,
+pub(crate) struct StaleReadCache<V> {
+    current: Mutex<Arc<StaleSnapshot<V>>>,
 }
 
-impl<V> Default for Stale<V> {
+impl<V> Default for StaleReadCache<V> {
     fn default() -> Self {
-        Stale {
-            newest: Mutex::default(),
+        StaleReadCache {
+            current: Mutex::default(),
         }
     }
 }
 
-impl<V> Stale<V> {
+impl<V> StaleReadCache<V> {
     /// The newest view, which may still be in the making; one to be made when it is too old.
-    pub(crate) fn newest(&self) -> Arc<Past<V>> {
-        let mut newest = lock(&self.newest);
-        let made = newest.view.get().map(|(made, _)| *made);
-        if made.is_some_and(|it| it.elapsed() >= FRESH) {
-            *newest = Arc::default();
+    pub(crate) fn current_snapshot(&self) -> Arc<StaleSnapshot<V>> {
+        let mut current = lock(&self.current);
+        let created_at = current.view.get().map(|(created_at, _)| *created_at);
+        if created_at.is_some_and(|it| it.elapsed() >= SNAPSHOT_TTL) {
+            *current = Arc::default();
         }
-        newest.clone()
+        current.clone()
     }
 }
 
 /// A view of the past and the answers that are written from it.
 #[derive(Debug)]
-pub(crate) struct Past<V> {
+pub(crate) struct StaleSnapshot<V> {
     view: OnceCell<(Instant, Arc<V>)>,
     /// By request; as long as somebody waits for them, since they may be large.
-    answers: Mutex<BTreeMap<String, Weak<Answer>>>,
+    responses: Mutex<BTreeMap<String, Weak<SharedResponse>>>,
 }
 
-impl<V> Default for Past<V> {
+impl<V> Default for StaleSnapshot<V> {
     fn default() -> Self {
-        Past {
+        StaleSnapshot {
             view: OnceCell::new(),
-            answers: Mutex::default(),
+            responses: Mutex::default(),
         }
     }
 }
 
 /// An answer with its body in one piece, which all who get it share.
-type Answer = OnceCell<(response::Parts, Bytes)>;
+type SharedResponse = OnceCell<(response::Parts, Bytes)>;
 
-impl<V: Send + Sync + 'static> Past<V> {
+impl<V: Send + Sync + 'static> StaleSnapshot<V> {
     /// What is seen; made on a thread that may take its time, by the first who asks.
-    pub(crate) async fn view(&self, make: impl FnOnce() -> V + Send + 'static) -> Arc<V> {
-        let made = self.view.get_or_init(|| async {
-            let view = disk(move || Arc::new(make())).await;
+    pub(crate) async fn view(&self, build: impl FnOnce() -> V + Send + 'static) -> Arc<V> {
+        let entry = self.view.get_or_init(|| async {
+            let view = run_blocking(move || Arc::new(build())).await;
             (Instant::now(), view)
         });
-        made.await.1.clone()
+        entry.await.1.clone()
     }
 
     /// The answer to `request`, which names everything that shapes it; written in the same way.
-    pub(crate) async fn answer(
+    pub(crate) async fn response(
         &self,
-        request: String,
-        write: impl FnOnce() -> Response + Send + 'static,
+        cache_key: String,
+        render: impl FnOnce() -> Response + Send + 'static,
     ) -> Response {
-        let answer = {
-            let mut answers = lock(&self.answers);
-            answers.retain(|_, it| it.strong_count() > 0);
-            match answers.get(&request).and_then(Weak::upgrade) {
-                Some(answer) => answer,
+        let shared = {
+            let mut responses = lock(&self.responses);
+            responses.retain(|_, it| it.strong_count() > 0);
+            match responses.get(&cache_key).and_then(Weak::upgrade) {
+                Some(shared) => shared,
                 None => {
-                    let answer = Arc::new(Answer::new());
-                    answers.insert(request, Arc::downgrade(&answer));
-                    answer
+                    let shared = Arc::new(SharedResponse::new());
+                    responses.insert(cache_key, Arc::downgrade(&shared));
+                    shared
                 }
             }
         };
-        let written = answer.get_or_init(|| async {
-            let (parts, body) = disk(write).await.into_parts();
+        let rendered = shared.get_or_init(|| async {
+            let (parts, body) = run_blocking(render).await.into_parts();
             // In memory already: there is nothing to wait for, and nothing that could fail.
             let body = axum::body::to_bytes(body, usize::MAX).await;
             (parts, body.unwrap_or_default())
         });
-        let (parts, body) = written.await.clone();
+        let (parts, body) = rendered.await.clone();
         Response::from_parts(parts, Body::from(body))
     }
 }
@@ -117,77 +117,81 @@ mod tests {
 
     /// Work that counts itself and takes until the gate is opened.
     #[derive(Clone)]
-    struct Work {
-        done: Arc<AtomicUsize>,
+    struct BlockedWork {
+        run_count: Arc<AtomicUsize>,
         gate: Arc<Mutex<Receiver<()>>>,
     }
 
-    impl Work {
-        fn new() -> (Work, Sender<()>) {
-            let (open, gate) = channel();
+    impl BlockedWork {
+        fn new() -> (BlockedWork, Sender<()>) {
+            let (release, gate) = channel();
             let gate = Arc::new(Mutex::new(gate));
-            let done = Arc::default();
-            (Work { done, gate }, open)
+            let run_count = Arc::default();
+            (BlockedWork { run_count, gate }, release)
         }
 
         fn run(&self) {
-            self.done.fetch_add(1, Ordering::Relaxed);
+            self.run_count.fetch_add(1, Ordering::Relaxed);
             lock(&self.gate).recv().unwrap();
         }
     }
 
     /// All of them have asked before the first gets an answer.
-    async fn crowd<F: Future>(asking: impl Fn() -> F, open: Sender<()>) -> Vec<F::Output> {
-        let mut crowd: Vec<_> = (0..20).map(|_| Box::pin(asking())).collect();
-        for one in &mut crowd {
-            assert!(one.as_mut().now_or_never().is_none());
+    async fn run_concurrently<F: Future>(
+        start_request: impl Fn() -> F,
+        release: Sender<()>,
+    ) -> Vec<F::Output> {
+        let mut requests: Vec<_> = (0..20).map(|_| Box::pin(start_request())).collect();
+        for request in &mut requests {
+            assert!(request.as_mut().now_or_never().is_none());
         }
         // For one, and for those that should not be.
-        (0..20).for_each(|_| open.send(()).unwrap());
-        join_all(crowd).await
+        (0..20).for_each(|_| release.send(()).unwrap());
+        join_all(requests).await
     }
 
     #[tokio::test]
-    async fn a_crowd_costs_one_view() {
-        let stale = Stale::<()>::default();
-        let (work, open) = Work::new();
-        let ask = || async {
+    async fn concurrent_readers_share_one_view() {
+        let stale = StaleReadCache::<()>::default();
+        let (work, release) = BlockedWork::new();
+        let read = || async {
             let work = work.clone();
-            stale.newest().view(move || work.run()).await
+            stale.current_snapshot().view(move || work.run()).await
         };
-        crowd(ask, open).await;
-        assert_eq!(work.done.load(Ordering::Relaxed), 1);
+        run_concurrently(read, release).await;
+        assert_eq!(work.run_count.load(Ordering::Relaxed), 1);
     }
 
     #[tokio::test]
-    async fn a_crowd_costs_one_answer() {
-        let past = Past::<()>::default();
-        let (work, open) = Work::new();
-        let ask = || async {
+    async fn concurrent_identical_requests_share_one_response() {
+        let snapshot = StaleSnapshot::<()>::default();
+        let (work, release) = BlockedWork::new();
+        let read = || async {
             let work = work.clone();
             let write = move || {
                 work.run();
                 Response::new(Body::from("the state"))
             };
-            let response = past.answer("state".to_owned(), write).await;
+            let response = snapshot.response("state".to_owned(), write).await;
             axum::body::to_bytes(response.into_body(), 100).await
         };
-        let answers = crowd(ask, open).await;
-        assert!(answers.into_iter().all(|it| it.unwrap() == "the state"));
-        assert_eq!(work.done.load(Ordering::Relaxed), 1);
+        let responses = run_concurrently(read, release).await;
+        assert!(responses.into_iter().all(|it| it.unwrap() == "the state"));
+        assert_eq!(work.run_count.load(Ordering::Relaxed), 1);
         // Nobody waits: it takes no memory any more.
         assert!(
-            lock(&past.answers)
+            lock(&snapshot.responses)
                 .values()
                 .all(|it| it.strong_count() == 0)
         );
     }
 
     #[tokio::test]
-    async fn other_requests_get_other_answers() {
-        let past = Past::<()>::default();
+    async fn different_requests_get_different_responses() {
+        let snapshot = StaleSnapshot::<()>::default();
         for (request, text) in [("state", "one"), ("state?gzip", "other")] {
-            let response = past.answer(request.to_owned(), move || Response::new(text.into()));
+            let response =
+                snapshot.response(request.to_owned(), move || Response::new(text.into()));
             let body = axum::body::to_bytes(response.await.into_body(), 100).await;
             assert_eq!(body.unwrap(), text);
         }

@@ -1,47 +1,53 @@
 //! `POST /tepui/v1/state/CALL`: what `tepui.state.v1.State` answers at once, for programs without
 //! gRPC. Requests and answers are its messages, as JSON or protobuf.
 
-use crate::api::{context::App, grpc, state_service::States};
+use crate::api::{context::AppContext, grpc, state_service::StateService};
 use axum::response::Response;
 use http::StatusCode;
 use std::sync::Arc;
 use tepui_server::{
-    body::{self, Refusal},
-    api_error::Failure,
-    respond::Shape,
-    routing::Request,
+    api_error::ApiError,
+    body::{self, HttpRejection},
+    respond::ResponseOptions,
+    routing::RoutedRequest,
 };
 use tonic::Status;
 
 /// Reads the request of a call, asks, and writes the answer in the type that the client takes.
-async fn answer<Q, A, F>(request: Request, ask: impl FnOnce(Q) -> F) -> Result<Response, Refusal>
+async fn serve_unary<Q, A, F>(
+    request: RoutedRequest,
+    handler: impl FnOnce(Q) -> F,
+) -> Result<Response, HttpRejection>
 where
     Q: prost::Message + prost::Name + Default + 'static,
     A: prost::Message + prost::Name,
     F: Future<Output = Result<A, Status>>,
 {
-    let Request { parts, body, .. } = request;
+    let RoutedRequest { parts, body, .. } = request;
     let accept = body::negotiate(&parts.headers)?;
-    let call = body::call::<Q>(&parts.method, &parts.headers, body).await?;
-    let answer = ask(call.message).await;
-    let answer = answer.map_err(|refusal| grpc::failure(&refusal))?;
-    Ok(Shape::of(&parts).message(accept, &answer))
+    let call = body::read_call::<Q>(&parts.method, &parts.headers, body).await?;
+    let response = handler(call.message).await;
+    let response = response.map_err(|status| grpc::to_api_error(&status))?;
+    Ok(ResponseOptions::from_request(&parts).message(accept, &response))
 }
 
 /// One of the calls.
-pub(crate) async fn call(app: Arc<App>, request: Request) -> Result<Response, Refusal> {
-    let states = States::new(app);
-    let who = request.client.principal.clone();
-    match &*request.rest {
-        "get" => answer(request, |it| states.variable(who, it)).await,
-        "list" => answer(request, |it| states.page(who, it)).await,
-        "set" => answer(request, |it| states.write(who, it)).await,
-        "expunge" => answer(request, |it| states.remove(who, it)).await,
-        "commit" => answer(request, |it| states.step(who, it)).await,
+pub(crate) async fn handle_call(
+    app: Arc<AppContext>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
+    let service = StateService::new(app);
+    let principal = request.client.principal.clone();
+    match &*request.subpath {
+        "get" => serve_unary(request, |it| service.handle_get(principal, it)).await,
+        "list" => serve_unary(request, |it| service.handle_list(principal, it)).await,
+        "set" => serve_unary(request, |it| service.handle_set(principal, it)).await,
+        "expunge" => serve_unary(request, |it| service.handle_expunge(principal, it)).await,
+        "commit" => serve_unary(request, |it| service.handle_commit(principal, it)).await,
         other => {
             let reason =
                 format!("there is no call {other:?}; expected get, list, set, expunge or commit\n");
-            Err(Failure::new(StatusCode::NOT_FOUND, reason).into())
+            Err(ApiError::new(StatusCode::NOT_FOUND, reason).into())
         }
     }
 }

@@ -5,13 +5,13 @@
 
 use crate::{
     api::{
-        context::{App, Forget, MASTERS},
-        grpc::{EventStream, admit, closed, not_leading, refuse},
+        context::{AppContext, MASTERS_HEADER, PendingRequestGuard},
+        grpc::{EventStream, authenticate, require_leader, stream_close_status, to_grpc_status},
         state_snapshot,
     },
     shell::{
-        dispatcher::{WatchEvents, WatchItem},
-        input_queue::{Class, Producer},
+        dispatcher::{WatchItem, WatchReceiver},
+        input_queue::{ConnectionClass, InputSender},
         machine_thread::ReplicaEvent,
     },
 };
@@ -22,194 +22,199 @@ use std::{
     time::Duration,
 };
 use tepui_master_machine::{
-    input::{Condition, ConnectionId, Input, StateInput, StateRequest, Write, WriteMark},
+    input::{
+        ConnectionId, IdempotencyKey, MasterInput, StateInput, StateRequest, VariableWrite,
+        VersionCondition,
+    },
     model::{Principal, log},
-    output::{StateAnswer, StateEvent, StateRefusal},
-    variables::MAX_PAGE,
+    output::{StateEvent, StateRejection, StateResponse},
+    variables::MAX_PAGE_SIZE,
 };
 use tepui_server::{
-    access::{self, permit},
+    access::{self, authorize},
     auth::{Realm, acls::Action},
     proto::tepui::state::v1::{self as wire, state_server::State},
 };
-use tepui_state::{ROW_OVERHEAD, variable_bytes};
+use tepui_state::{RECORD_OVERHEAD, variable_bytes};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tonic::{Request, Response, Status};
 
 /// Longest name of a variable, bytes.
-const MAX_NAME: usize = 512;
+const MAX_NAME_BYTES: usize = 512;
 /// Largest value of a variable, bytes.
-const MAX_VALUE: usize = 1 << 20;
+const MAX_VALUE_BYTES: usize = 1 << 20;
 /// Names, values and the overhead of a row for each condition and write of a commit, bytes: one
 /// entry of the log holds it, which goes to the other masters as a whole.
-const MAX_COMMIT: u64 = 4 << 20;
+const MAX_COMMIT_BYTES: u64 = 4 << 20;
 /// Longest id of a write, bytes.
-const MAX_WRITE_ID: usize = 64;
+const MAX_WRITE_ID_BYTES: usize = 64;
 /// Bounds of a lease's time to live, seconds: renewals are requests of their own, and a holder
 /// that is gone must not block others for ever.
-const TTL: std::ops::RangeInclusive<f64> = 1.0..=86_400.0;
+const LEASE_TTL_SECONDS: std::ops::RangeInclusive<f64> = 1.0..=86_400.0;
 
 /// What each principal has of its own, so that a busy one delays itself alone. There are as many as
 /// credentials.
 #[derive(Debug, Default)]
-pub(crate) struct Accounts(Mutex<BTreeMap<Option<String>, Arc<Account>>>);
+pub(crate) struct PrincipalQueues(Mutex<BTreeMap<Option<String>, Arc<PrincipalQueue>>>);
 
 #[derive(Debug)]
-struct Account {
-    producer: Producer<ReplicaEvent>,
+struct PrincipalQueue {
+    producer: InputSender<ReplicaEvent>,
     /// For snapshots that are being read.
-    snapshots: Arc<Semaphore>,
+    snapshot_permits: Arc<Semaphore>,
 }
 
 /// The service.
 #[derive(Debug)]
-pub(crate) struct States {
-    app: Arc<App>,
+pub(crate) struct StateService {
+    app: Arc<AppContext>,
 }
 
-impl States {
-    pub(crate) fn new(app: Arc<App>) -> States {
-        States { app }
+impl StateService {
+    pub(crate) fn new(app: Arc<AppContext>) -> StateService {
+        StateService { app }
     }
 
     /// An answer, with all masters for the next failover.
-    fn tell<T>(&self, message: T) -> Response<T> {
+    fn response_with_masters<T>(&self, message: T) -> Response<T> {
         let mut response = Response::new(message);
         if let Some(masters) = self
             .app
-            .masters()
+            .masters_header()
             .and_then(|it| it.to_str().ok()?.parse().ok())
         {
-            response.metadata_mut().insert(MASTERS, masters);
+            response.metadata_mut().insert(MASTERS_HEADER, masters);
         }
         response
     }
 
-    async fn admit<T>(&self, request: &Request<T>) -> Result<Option<Principal>, Status> {
-        let client = admit(&self.app, Realm::Frameworks, request)?;
-        not_leading(&self.app, request).await?;
-        permit(&*self.app, &client, Action::UseVariables, None)
-            .map_err(|forbidden| refuse(access::refuse(&client, "STATE", &forbidden)))?;
+    async fn check_access<T>(&self, request: &Request<T>) -> Result<Option<Principal>, Status> {
+        let client = authenticate(&self.app, Realm::Frameworks, request)?;
+        require_leader(&self.app, request).await?;
+        authorize(&*self.app, &client, Action::UseVariables, None)
+            .map_err(|forbidden| to_grpc_status(access::deny(&client, "STATE", &forbidden)))?;
         Ok(client.principal)
     }
 
-    fn account(&self, principal: Option<&Principal>) -> Arc<Account> {
+    fn queue_for(&self, principal: Option<&Principal>) -> Arc<PrincipalQueue> {
         let name = principal.map(|it| it.as_str().to_owned());
         // Whole entries only are in the map.
-        let accounts = &self.app.variables.0;
-        let mut accounts = accounts.lock().unwrap_or_else(PoisonError::into_inner);
-        let account = accounts.entry(name).or_insert_with(|| {
-            let connection = self.app.destinations.connection();
-            Arc::new(Account {
-                producer: self.app.intake.connect(connection, Class::Client),
-                snapshots: Arc::new(Semaphore::new(state_snapshot::UNREAD)),
+        let queues = &self.app.state_service_accounts.0;
+        let mut queues = queues.lock().unwrap_or_else(PoisonError::into_inner);
+        let queue = queues.entry(name).or_insert_with(|| {
+            let connection = self.app.dispatcher.new_connection_id();
+            Arc::new(PrincipalQueue {
+                producer: self
+                    .app
+                    .input_queue
+                    .connect(connection, ConnectionClass::Client),
+                snapshot_permits: Arc::new(Semaphore::new(
+                    state_snapshot::MAX_CONCURRENT_SNAPSHOTS,
+                )),
             })
         });
-        account.clone()
+        queue.clone()
     }
 
     /// Hands a request to the machine and waits for its answer.
-    async fn ask(
+    async fn submit(
         &self,
         principal: Option<Principal>,
         request: StateRequest,
-    ) -> Result<StateAnswer, Status> {
-        let (reply, answer) = self.app.destinations.state_request();
+    ) -> Result<StateResponse, Status> {
+        let (reply, response) = self.app.dispatcher.register_state_request();
         // A client that goes away takes its interest in the answer along.
-        let _forget = Forget(&self.app.destinations, reply);
-        let account = self.account(principal.as_ref());
+        let _forget = PendingRequestGuard(&self.app.dispatcher, reply);
+        let queue = self.queue_for(principal.as_ref());
         let input = StateInput {
             reply,
             principal,
             request,
         };
-        account.producer.send(Input::State(input)).await;
-        let answer = answer.await.map_err(|_| {
+        queue.producer.send(MasterInput::State(input)).await;
+        let response = response.await.map_err(|_| {
             Status::unavailable("this master stopped leading before the answer was known")
         })?;
-        match answer {
-            StateAnswer::Refused { why, message } => Err(match why {
-                StateRefusal::NotFound => Status::not_found(message),
-                StateRefusal::Exhausted => Status::resource_exhausted(message),
-                StateRefusal::Unknown => Status::aborted(message),
+        match response {
+            StateResponse::Rejected { kind, message } => Err(match kind {
+                StateRejection::NotFound => Status::not_found(message),
+                StateRejection::QuotaExceeded => Status::resource_exhausted(message),
+                StateRejection::OutcomeUnknown => Status::aborted(message),
             }),
-            answer => Ok(answer),
+            response => Ok(response),
         }
     }
 
     /// `Get`, of somebody who has been let in, as are the next.
-    pub(crate) async fn variable(
+    pub(crate) async fn handle_get(
         &self,
         principal: Option<Principal>,
         request: wire::GetRequest,
     ) -> Result<wire::GetResponse, Status> {
-        let name = name("name", &request.name)?;
-        match self.ask(principal, StateRequest::Get { name }).await? {
-            StateAnswer::Variable {
-                variable: found,
-                revision,
-            } => Ok(wire::GetResponse {
-                variable: found.as_deref().map(variable),
+        let name = validate_name("name", &request.name)?;
+        match self.submit(principal, StateRequest::Get { name }).await? {
+            StateResponse::Variable { variable, revision } => Ok(wire::GetResponse {
+                variable: variable.as_deref().map(to_wire_variable),
                 revision,
             }),
-            answer => Err(confused(&answer)),
+            response => Err(unexpected_response(&response)),
         }
     }
 
     /// `List`.
-    pub(crate) async fn page(
+    pub(crate) async fn handle_list(
         &self,
         principal: Option<Principal>,
         request: wire::ListRequest,
     ) -> Result<wire::ListResponse, Status> {
         let after = match request.after.as_str() {
             "" => None,
-            after => Some(name("after", after)?),
+            after => Some(validate_name("after", after)?),
         };
         let limit = match usize::try_from(request.limit) {
-            Ok(limit @ 1..=MAX_PAGE) => limit,
-            _ => MAX_PAGE,
+            Ok(limit @ 1..=MAX_PAGE_SIZE) => limit,
+            _ => MAX_PAGE_SIZE,
         };
         let list = StateRequest::List {
-            prefix: prefix(&request.prefix)?,
+            prefix: validate_prefix(&request.prefix)?,
             after,
             limit,
         };
-        match self.ask(principal, list).await? {
-            StateAnswer::Variables {
+        match self.submit(principal, list).await? {
+            StateResponse::Variables {
                 variables,
-                more,
+                has_more,
                 revision,
             } => Ok(wire::ListResponse {
-                variables: variables.iter().map(|it| variable(it)).collect(),
-                more,
+                variables: variables.iter().map(|it| to_wire_variable(it)).collect(),
+                more: has_more,
                 revision,
             }),
-            answer => Err(confused(&answer)),
+            response => Err(unexpected_response(&response)),
         }
     }
 
     /// `Set`.
-    pub(crate) async fn write(
+    pub(crate) async fn handle_set(
         &self,
         principal: Option<Principal>,
         request: wire::SetRequest,
     ) -> Result<wire::WriteResponse, Status> {
-        let name = name("name", &request.name)?;
+        let name = validate_name("name", &request.name)?;
         let set = StateRequest::Commit {
-            conditions: condition(&name, request.expected_version),
-            writes: vec![Write::Set {
+            conditions: version_conditions(&name, request.expected_version),
+            writes: vec![VariableWrite::Set {
                 name,
-                value: value("value", &request.value)?,
+                value: validate_value("value", &request.value)?,
                 lease_id: request.lease_id,
             }],
-            mark: mark(request.mark)?,
+            idempotency_key: parse_idempotency_key(request.mark)?,
         };
-        written(self.ask(principal, set).await?)
+        to_write_response(self.submit(principal, set).await?)
     }
 
     /// `Expunge`.
-    pub(crate) async fn remove(
+    pub(crate) async fn handle_expunge(
         &self,
         principal: Option<Principal>,
         request: wire::ExpungeRequest,
@@ -219,34 +224,34 @@ impl States {
                 "expected_version: 0 stands for no variable; expected that of the variable",
             ));
         }
-        let name = name("name", &request.name)?;
+        let name = validate_name("name", &request.name)?;
         let expunge = StateRequest::Commit {
-            conditions: condition(&name, request.expected_version),
-            writes: vec![Write::Expunge { name }],
-            mark: mark(request.mark)?,
+            conditions: version_conditions(&name, request.expected_version),
+            writes: vec![VariableWrite::Expunge { name }],
+            idempotency_key: parse_idempotency_key(request.mark)?,
         };
-        written(self.ask(principal, expunge).await?)
+        to_write_response(self.submit(principal, expunge).await?)
     }
 
     /// `Commit`.
-    pub(crate) async fn step(
+    pub(crate) async fn handle_commit(
         &self,
         principal: Option<Principal>,
         request: wire::CommitRequest,
     ) -> Result<wire::CommitResponse, Status> {
         use wire::commit_response::Outcome;
-        let commit = commit(request)?;
-        let (outcome, revision) = match self.ask(principal, commit).await? {
-            StateAnswer::Written { revision } => (Outcome::Version(revision), revision),
-            StateAnswer::Conflict { found, revision } => {
-                let found = found.iter().map(|(name, current)| wire::Found {
+        let commit = parse_commit(request)?;
+        let (outcome, revision) = match self.submit(principal, commit).await? {
+            StateResponse::Written { revision } => (Outcome::Version(revision), revision),
+            StateResponse::Conflict { actual, revision } => {
+                let actual = actual.iter().map(|(name, current)| wire::Found {
                     name: name.to_string(),
-                    current: current.as_deref().map(variable),
+                    current: current.as_deref().map(to_wire_variable),
                 });
-                let found = found.collect();
-                (Outcome::Unmet(wire::Unmet { found }), revision)
+                let actual = actual.collect();
+                (Outcome::Unmet(wire::Unmet { found: actual }), revision)
             }
-            answer => return Err(confused(&answer)),
+            response => return Err(unexpected_response(&response)),
         };
         Ok(wire::CommitResponse {
             outcome: Some(outcome),
@@ -255,96 +260,96 @@ impl States {
     }
 }
 
-fn name(field: &str, name: &str) -> Result<Arc<str>, Status> {
+fn validate_name(field: &str, name: &str) -> Result<Arc<str>, Status> {
     let problem = match name {
         "" => "it is empty".to_owned(),
-        _ if name.len() > MAX_NAME => format!("it has {} bytes", name.len()),
+        _ if name.len() > MAX_NAME_BYTES => format!("it has {} bytes", name.len()),
         _ if name.chars().any(char::is_control) => "it has control characters".to_owned(),
         _ => return Ok(name.into()),
     };
     Err(Status::invalid_argument(format!(
-        "{field}: {problem}; expected 1 to {MAX_NAME} bytes of text without control characters"
+        "{field}: {problem}; expected 1 to {MAX_NAME_BYTES} bytes of text without control characters"
     )))
 }
 
 /// A prefix of names; empty for all.
-fn prefix(text: &str) -> Result<Arc<str>, Status> {
+fn validate_prefix(text: &str) -> Result<Arc<str>, Status> {
     match text {
         "" => Ok("".into()),
-        _ => name("prefix", text),
+        _ => validate_name("prefix", text),
     }
 }
 
 /// A value. Rows live long: a slice would keep the buffer of a whole frame.
-fn value(field: &str, value: &Bytes) -> Result<Bytes, Status> {
+fn validate_value(field: &str, value: &Bytes) -> Result<Bytes, Status> {
     match value.len() {
-        0..=MAX_VALUE => Ok(Bytes::copy_from_slice(value)),
+        0..=MAX_VALUE_BYTES => Ok(Bytes::copy_from_slice(value)),
         length => Err(Status::invalid_argument(format!(
-            "{field}: it has {length} bytes; expected at most {MAX_VALUE}"
+            "{field}: it has {length} bytes; expected at most {MAX_VALUE_BYTES}"
         ))),
     }
 }
 
 /// What a write of one variable expects of it.
-fn condition(name: &Arc<str>, version: Option<u64>) -> Vec<Condition> {
+fn version_conditions(name: &Arc<str>, version: Option<u64>) -> Vec<VersionCondition> {
     let name = name.clone();
     version
-        .map(|version| Condition { name, version })
+        .map(|version| VersionCondition { name, version })
         .into_iter()
         .collect()
 }
 
-fn commit(request: wire::CommitRequest) -> Result<StateRequest, Status> {
+fn parse_commit(request: wire::CommitRequest) -> Result<StateRequest, Status> {
     let mut conditions = Vec::with_capacity(request.conditions.len());
-    for (index, it) in request.conditions.iter().enumerate() {
-        conditions.push(Condition {
-            name: name(&format!("conditions[{index}].name"), &it.name)?,
-            version: it.version,
+    for (index, item) in request.conditions.iter().enumerate() {
+        conditions.push(VersionCondition {
+            name: validate_name(&format!("conditions[{index}].name"), &item.name)?,
+            version: item.version,
         });
     }
     let mut writes = Vec::with_capacity(request.set.len() + request.expunge.len());
-    for (index, it) in request.set.iter().enumerate() {
-        writes.push(Write::Set {
-            name: name(&format!("set[{index}].name"), &it.name)?,
-            value: value(&format!("set[{index}].value"), &it.value)?,
-            lease_id: it.lease_id,
+    for (index, item) in request.set.iter().enumerate() {
+        writes.push(VariableWrite::Set {
+            name: validate_name(&format!("set[{index}].name"), &item.name)?,
+            value: validate_value(&format!("set[{index}].value"), &item.value)?,
+            lease_id: item.lease_id,
         });
     }
-    for (index, it) in request.expunge.iter().enumerate() {
-        let name = name(&format!("expunge[{index}]"), it)?;
-        writes.push(Write::Expunge { name });
+    for (index, item) in request.expunge.iter().enumerate() {
+        let name = validate_name(&format!("expunge[{index}]"), item)?;
+        writes.push(VariableWrite::Expunge { name });
     }
     let mut names = BTreeSet::new();
-    if let Some(twice) = writes.iter().find(|it| !names.insert(it.name().clone())) {
+    if let Some(duplicate) = writes.iter().find(|it| !names.insert(it.name().clone())) {
         return Err(Status::invalid_argument(format!(
             "set, expunge: {} is written twice; expected each name once",
-            twice.name()
+            duplicate.name()
         )));
     }
-    let read = conditions.iter().map(|it| variable_bytes(&it.name, &[]));
-    let written = writes.iter().map(|it| match it {
-        Write::Set { name, value, .. } => variable_bytes(name, value),
-        Write::Expunge { name } => variable_bytes(name, &[]),
+    let condition_sizes = conditions.iter().map(|it| variable_bytes(&it.name, &[]));
+    let write_sizes = writes.iter().map(|item| match item {
+        VariableWrite::Set { name, value, .. } => variable_bytes(name, value),
+        VariableWrite::Expunge { name } => variable_bytes(name, &[]),
     });
-    let bytes: u64 = read.chain(written).sum();
-    if bytes > MAX_COMMIT {
+    let bytes: u64 = condition_sizes.chain(write_sizes).sum();
+    if bytes > MAX_COMMIT_BYTES {
         return Err(Status::invalid_argument(format!(
-            "commit: it has {bytes} bytes, {ROW_OVERHEAD} for each condition and write included; \
-             expected at most {MAX_COMMIT}"
+            "commit: it has {bytes} bytes, {RECORD_OVERHEAD} for each condition and write included; \
+             expected at most {MAX_COMMIT_BYTES}"
         )));
     }
     Ok(StateRequest::Commit {
         conditions,
         writes,
-        mark: mark(request.mark)?,
+        idempotency_key: parse_idempotency_key(request.mark)?,
     })
 }
 
-fn mark(mark: Option<wire::WriteMark>) -> Result<WriteMark, Status> {
+fn parse_idempotency_key(mark: Option<wire::WriteMark>) -> Result<IdempotencyKey, Status> {
     let mark = mark.unwrap_or_default();
-    if mark.id.len() > MAX_WRITE_ID {
+    if mark.id.len() > MAX_WRITE_ID_BYTES {
         return Err(Status::invalid_argument(format!(
-            "mark.id: it has {} bytes; expected at most {MAX_WRITE_ID}",
+            "mark.id: it has {} bytes; expected at most {MAX_WRITE_ID_BYTES}",
             mark.id.len()
         )));
     }
@@ -353,15 +358,15 @@ fn mark(mark: Option<wire::WriteMark>) -> Result<WriteMark, Status> {
             "mark.id: expected the one with which the write was sent before",
         ));
     }
-    Ok(WriteMark {
+    Ok(IdempotencyKey {
         // As for values.
         id: Bytes::copy_from_slice(&mark.id),
-        repeated: mark.repeated,
+        is_retry: mark.repeated,
         seen_revision: mark.seen_revision,
     })
 }
 
-fn lease(lease_id: u64) -> Result<u64, Status> {
+fn validate_lease_id(lease_id: u64) -> Result<u64, Status> {
     match lease_id {
         0 => Err(Status::invalid_argument(
             "lease_id: expected that of GrantLease",
@@ -370,31 +375,31 @@ fn lease(lease_id: u64) -> Result<u64, Status> {
     }
 }
 
-pub(super) fn variable(row: &log::Variable) -> wire::Variable {
+pub(super) fn to_wire_variable(record: &log::Variable) -> wire::Variable {
     wire::Variable {
-        name: row.name.clone(),
-        value: row.value.clone(),
-        version: row.version,
-        lease_id: row.lease_id,
+        name: record.name.clone(),
+        value: record.value.clone(),
+        version: record.version,
+        lease_id: record.lease_id,
     }
 }
 
 /// The machine answered something else than what this request can get.
-fn confused(answer: &StateAnswer) -> Status {
-    Status::internal(format!("unexpected answer {answer:?}"))
+fn unexpected_response(response: &StateResponse) -> Status {
+    Status::internal(format!("unexpected answer {response:?}"))
 }
 
-fn written(answer: StateAnswer) -> Result<wire::WriteResponse, Status> {
+fn to_write_response(response: StateResponse) -> Result<wire::WriteResponse, Status> {
     use wire::write_response::Outcome;
-    let (outcome, revision) = match answer {
-        StateAnswer::Written { revision } => (Outcome::Version(revision), revision),
-        StateAnswer::Conflict { found, revision } => {
-            let current = found
+    let (outcome, revision) = match response {
+        StateResponse::Written { revision } => (Outcome::Version(revision), revision),
+        StateResponse::Conflict { actual, revision } => {
+            let current = actual
                 .first()
-                .and_then(|(_, it)| it.as_deref().map(variable));
+                .and_then(|(_, it)| it.as_deref().map(to_wire_variable));
             (Outcome::Conflict(wire::Conflict { current }), revision)
         }
-        answer => return Err(confused(&answer)),
+        response => return Err(unexpected_response(&response)),
     };
     Ok(wire::WriteResponse {
         outcome: Some(outcome),
@@ -403,78 +408,81 @@ fn written(answer: StateAnswer) -> Result<wire::WriteResponse, Status> {
 }
 
 #[tonic::async_trait]
-impl State for States {
+impl State for StateService {
     type WatchStream = EventStream<wire::WatchEvent>;
 
     async fn get(
         &self,
         request: Request<wire::GetRequest>,
     ) -> Result<Response<wire::GetResponse>, Status> {
-        let principal = self.admit(&request).await?;
-        let answer = self.variable(principal, request.into_inner()).await?;
-        Ok(self.tell(answer))
+        let principal = self.check_access(&request).await?;
+        let response = self.handle_get(principal, request.into_inner()).await?;
+        Ok(self.response_with_masters(response))
     }
 
     async fn list(
         &self,
         request: Request<wire::ListRequest>,
     ) -> Result<Response<wire::ListResponse>, Status> {
-        let principal = self.admit(&request).await?;
-        let answer = self.page(principal, request.into_inner()).await?;
-        Ok(self.tell(answer))
+        let principal = self.check_access(&request).await?;
+        let response = self.handle_list(principal, request.into_inner()).await?;
+        Ok(self.response_with_masters(response))
     }
 
     async fn set(
         &self,
         request: Request<wire::SetRequest>,
     ) -> Result<Response<wire::WriteResponse>, Status> {
-        let principal = self.admit(&request).await?;
-        let answer = self.write(principal, request.into_inner()).await?;
-        Ok(self.tell(answer))
+        let principal = self.check_access(&request).await?;
+        let response = self.handle_set(principal, request.into_inner()).await?;
+        Ok(self.response_with_masters(response))
     }
 
     async fn expunge(
         &self,
         request: Request<wire::ExpungeRequest>,
     ) -> Result<Response<wire::WriteResponse>, Status> {
-        let principal = self.admit(&request).await?;
-        let answer = self.remove(principal, request.into_inner()).await?;
-        Ok(self.tell(answer))
+        let principal = self.check_access(&request).await?;
+        let response = self.handle_expunge(principal, request.into_inner()).await?;
+        Ok(self.response_with_masters(response))
     }
 
     async fn commit(
         &self,
         request: Request<wire::CommitRequest>,
     ) -> Result<Response<wire::CommitResponse>, Status> {
-        let principal = self.admit(&request).await?;
-        let answer = self.step(principal, request.into_inner()).await?;
-        Ok(self.tell(answer))
+        let principal = self.check_access(&request).await?;
+        let response = self.handle_commit(principal, request.into_inner()).await?;
+        Ok(self.response_with_masters(response))
     }
 
     async fn watch(
         &self,
         request: Request<wire::WatchRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
-        let principal = self.admit(&request).await?;
-        let prefix = prefix(&request.get_ref().prefix)?;
-        let snapshots = self.account(principal.as_ref()).snapshots.clone();
-        let turn = snapshots.acquire_owned().await;
-        let turn = turn.map_err(|_| Status::unavailable("this master ends"))?;
-        let (connection, events) = self.app.destinations.watch();
-        let mut watch = Watch {
+        let principal = self.check_access(&request).await?;
+        let prefix = validate_prefix(&request.get_ref().prefix)?;
+        let snapshot_permits = self.queue_for(principal.as_ref()).snapshot_permits.clone();
+        let permit = snapshot_permits.acquire_owned().await;
+        let permit = permit.map_err(|_| Status::unavailable("this master ends"))?;
+        let (connection, events) = self.app.dispatcher.open_watch();
+        let mut watch = WatchSession {
             app: self.app.clone(),
             connection,
-            producer: self.app.intake.connect(connection, Class::Client),
+            producer: self
+                .app
+                .input_queue
+                .connect(connection, ConnectionClass::Client),
             events,
             snapshot: None,
         };
-        let input = Input::StateWatch {
+        let input = MasterInput::StateWatch {
             connection,
             principal,
             prefix,
         };
         watch.producer.send(input).await;
-        watch.begin(turn).await?;
+        watch.await_snapshot(permit).await?;
         let events = futures_util::stream::unfold(Some(watch), |watch| async move {
             let mut watch = watch?;
             match watch.next().await {
@@ -482,33 +490,35 @@ impl State for States {
                 Err(status) => Some((Err(status), None)),
             }
         });
-        Ok(self.tell(Box::pin(events)))
+        Ok(self.response_with_masters(Box::pin(events)))
     }
 
     async fn grant_lease(
         &self,
         request: Request<wire::GrantLeaseRequest>,
     ) -> Result<Response<wire::GrantLeaseResponse>, Status> {
-        let principal = self.admit(&request).await?;
+        let principal = self.check_access(&request).await?;
         let request = request.into_inner();
-        if !TTL.contains(&request.ttl_seconds) {
+        if !LEASE_TTL_SECONDS.contains(&request.ttl_seconds) {
             return Err(Status::invalid_argument(format!(
                 "ttl_seconds: it is {}; expected {} to {}",
                 request.ttl_seconds,
-                TTL.start(),
-                TTL.end()
+                LEASE_TTL_SECONDS.start(),
+                LEASE_TTL_SECONDS.end()
             )));
         }
         let grant = StateRequest::GrantLease {
             ttl: Duration::from_secs_f64(request.ttl_seconds),
-            mark: mark(request.mark)?,
+            idempotency_key: parse_idempotency_key(request.mark)?,
         };
-        match self.ask(principal, grant).await? {
-            StateAnswer::Written { revision } => Ok(self.tell(wire::GrantLeaseResponse {
-                lease_id: revision,
-                revision,
-            })),
-            answer => Err(confused(&answer)),
+        match self.submit(principal, grant).await? {
+            StateResponse::Written { revision } => {
+                Ok(self.response_with_masters(wire::GrantLeaseResponse {
+                    lease_id: revision,
+                    revision,
+                }))
+            }
+            response => Err(unexpected_response(&response)),
         }
     }
 
@@ -516,15 +526,17 @@ impl State for States {
         &self,
         request: Request<wire::RenewLeaseRequest>,
     ) -> Result<Response<wire::RenewLeaseResponse>, Status> {
-        let principal = self.admit(&request).await?;
-        let lease_id = lease(request.get_ref().lease_id)?;
+        let principal = self.check_access(&request).await?;
+        let lease_id = validate_lease_id(request.get_ref().lease_id)?;
         let renew = StateRequest::RenewLease { lease_id };
-        match self.ask(principal, renew).await? {
-            StateAnswer::Renewed { ttl, revision } => Ok(self.tell(wire::RenewLeaseResponse {
-                ttl_seconds: ttl.as_secs_f64(),
-                revision,
-            })),
-            answer => Err(confused(&answer)),
+        match self.submit(principal, renew).await? {
+            StateResponse::Renewed { ttl, revision } => {
+                Ok(self.response_with_masters(wire::RenewLeaseResponse {
+                    ttl_seconds: ttl.as_secs_f64(),
+                    revision,
+                }))
+            }
+            response => Err(unexpected_response(&response)),
         }
     }
 
@@ -532,35 +544,35 @@ impl State for States {
         &self,
         request: Request<wire::RevokeLeaseRequest>,
     ) -> Result<Response<wire::RevokeLeaseResponse>, Status> {
-        let principal = self.admit(&request).await?;
+        let principal = self.check_access(&request).await?;
         let request = request.into_inner();
         let revoke = StateRequest::RevokeLease {
-            lease_id: lease(request.lease_id)?,
-            mark: mark(request.mark)?,
+            lease_id: validate_lease_id(request.lease_id)?,
+            idempotency_key: parse_idempotency_key(request.mark)?,
         };
-        match self.ask(principal, revoke).await? {
-            StateAnswer::Written { revision } | StateAnswer::Renewed { revision, .. } => {
-                Ok(self.tell(wire::RevokeLeaseResponse { revision }))
+        match self.submit(principal, revoke).await? {
+            StateResponse::Written { revision } | StateResponse::Renewed { revision, .. } => {
+                Ok(self.response_with_masters(wire::RevokeLeaseResponse { revision }))
             }
-            answer => Err(confused(&answer)),
+            response => Err(unexpected_response(&response)),
         }
     }
 }
 
 /// An open watch; its end tells the machine.
-struct Watch {
-    app: Arc<App>,
+struct WatchSession {
+    app: Arc<AppContext>,
     connection: ConnectionId,
-    producer: Producer<ReplicaEvent>,
-    events: WatchEvents,
+    producer: InputSender<ReplicaEvent>,
+    events: WatchReceiver,
     /// Until its last part was sent.
     snapshot: Option<mpsc::Receiver<wire::SnapshotPart>>,
 }
 
-impl Watch {
+impl WatchSession {
     /// Waits for the snapshot, which comes first.
-    async fn begin(&mut self, turn: OwnedSemaphorePermit) -> Result<(), Status> {
-        let first = self.event().await?;
+    async fn await_snapshot(&mut self, permit: OwnedSemaphorePermit) -> Result<(), Status> {
+        let first = self.recv_event().await?;
         let StateEvent::Snapshot {
             variables,
             revision,
@@ -568,14 +580,14 @@ impl Watch {
         else {
             return Err(Status::internal("a watch began without its snapshot"));
         };
-        self.snapshot = Some(state_snapshot::read(variables, revision, turn));
+        self.snapshot = Some(state_snapshot::stream_parts(variables, revision, permit));
         Ok(())
     }
 
     async fn next(&mut self) -> Result<wire::WatchEvent, Status> {
         use wire::watch_event::Kind;
         let kind = if let Some(parts) = &mut self.snapshot {
-            let part = parts.recv().await.ok_or_else(too_slow)?;
+            let part = parts.recv().await.ok_or_else(slow_reader_error)?;
             if part.last {
                 self.snapshot = None;
             }
@@ -584,11 +596,11 @@ impl Watch {
             set,
             expunged,
             revision,
-        } = self.event().await?
+        } = self.recv_event().await?
         {
             Kind::Change(wire::Change {
                 revision,
-                set: set.iter().map(|it| variable(it)).collect(),
+                set: set.iter().map(|it| to_wire_variable(it)).collect(),
                 expunged: expunged.iter().map(|it| it.to_string()).collect(),
             })
         } else {
@@ -597,14 +609,14 @@ impl Watch {
         Ok(wire::WatchEvent { kind: Some(kind) })
     }
 
-    async fn event(&mut self) -> Result<StateEvent, Status> {
+    async fn recv_event(&mut self) -> Result<StateEvent, Status> {
         match self.events.recv().await {
             Ok(WatchItem::Event(event)) => Ok(event),
             Ok(WatchItem::Close(status, reason)) => {
                 let ended = || Status::unavailable("the watch ended: watch again");
-                Err(closed(status, &reason).unwrap_or_else(ended))
+                Err(stream_close_status(status, &reason).unwrap_or_else(ended))
             }
-            Err(true) => Err(too_slow()),
+            Err(true) => Err(slow_reader_error()),
             Err(false) => Err(Status::unavailable(
                 "this master does not lead any more: watch again",
             )),
@@ -612,16 +624,16 @@ impl Watch {
     }
 }
 
-fn too_slow() -> Status {
+fn slow_reader_error() -> Status {
     Status::resource_exhausted("events were read too slowly: watch again")
 }
 
-impl Drop for Watch {
+impl Drop for WatchSession {
     fn drop(&mut self) {
         let connection = self.connection;
-        self.app.destinations.forget_watch(connection);
+        self.app.dispatcher.remove_watch(connection);
         self.producer
-            .send_last(Input::StateWatchClosed { connection });
+            .send_last(MasterInput::StateWatchClosed { connection });
     }
 }
 
@@ -630,12 +642,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_refused_with_the_field() {
-        for bad in ["", "a\nb", &"x".repeat(MAX_NAME + 1)] {
-            let status = name("name", bad).unwrap_err();
+    fn invalid_name_error_names_the_field() {
+        for bad in ["", "a\nb", &"x".repeat(MAX_NAME_BYTES + 1)] {
+            let status = validate_name("name", bad).unwrap_err();
             assert!(status.message().starts_with("name: "), "{status}");
         }
-        assert!(name("name", "jobs/über/1").is_ok());
-        assert!(prefix("").is_ok());
+        assert!(validate_name("name", "jobs/über/1").is_ok());
+        assert!(validate_prefix("").is_ok());
     }
 }

@@ -9,69 +9,69 @@ use tepui_server::proto::tepui::state::v1::SnapshotPart;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
 /// Names and values of one part, about.
-const PART: usize = 1 << 20;
+const TARGET_PART_BYTES: usize = 1 << 20;
 /// A part is taken within this time.
-const PATIENCE: Duration = Duration::from_secs(20);
+const PART_SEND_TIMEOUT: Duration = Duration::from_secs(20);
 /// Snapshots of an account that are not read yet; others wait.
-pub(super) const UNREAD: usize = 8;
+pub(super) const MAX_CONCURRENT_SNAPSHOTS: usize = 8;
 
 /// The messages of a snapshot, at least one, each made when it is asked for.
-struct Parts {
-    rows: Peekable<vec::IntoIter<Arc<log::Variable>>>,
+struct SnapshotParts {
+    records: Peekable<vec::IntoIter<Arc<log::Variable>>>,
     revision: u64,
-    is_over: bool,
+    is_done: bool,
 }
 
-impl Iterator for Parts {
+impl Iterator for SnapshotParts {
     type Item = SnapshotPart;
 
     fn next(&mut self) -> Option<SnapshotPart> {
-        if self.is_over {
+        if self.is_done {
             return None;
         }
         let (mut variables, mut bytes) = (Vec::new(), 0);
-        let size = |row: &log::Variable| row.name.len() + row.value.len();
-        while let Some(row) = self
-            .rows
-            .next_if(|it| variables.is_empty() || bytes + size(it) <= PART)
+        let size = |record: &log::Variable| record.name.len() + record.value.len();
+        while let Some(record) = self
+            .records
+            .next_if(|it| variables.is_empty() || bytes + size(it) <= TARGET_PART_BYTES)
         {
-            bytes += size(&row);
-            variables.push(super::state_service::variable(&row));
+            bytes += size(&record);
+            variables.push(super::state_service::to_wire_variable(&record));
         }
-        self.is_over = self.rows.peek().is_none();
+        self.is_done = self.records.peek().is_none();
         Some(SnapshotPart {
             variables,
             revision: self.revision,
-            last: self.is_over,
+            last: self.is_done,
         })
     }
 }
 
 /// Hands the parts to a reader. The last one says so; without it the reader was too slow.
-pub(super) fn read(
-    rows: Vec<Arc<log::Variable>>,
+pub(super) fn stream_parts(
+    records: Vec<Arc<log::Variable>>,
     revision: u64,
-    turn: OwnedSemaphorePermit,
+    permit: OwnedSemaphorePermit,
 ) -> mpsc::Receiver<SnapshotPart> {
-    read_within(PATIENCE, rows, revision, turn)
+    stream_parts_with_timeout(PART_SEND_TIMEOUT, records, revision, permit)
 }
 
-fn read_within(
-    patience: Duration,
-    rows: Vec<Arc<log::Variable>>,
+fn stream_parts_with_timeout(
+    send_timeout: Duration,
+    records: Vec<Arc<log::Variable>>,
     revision: u64,
-    turn: OwnedSemaphorePermit,
+    permit: OwnedSemaphorePermit,
 ) -> mpsc::Receiver<SnapshotPart> {
     let (sender, receiver) = mpsc::channel(1);
-    let parts = Parts {
-        rows: rows.into_iter().peekable(),
+    let parts = SnapshotParts {
+        records: records.into_iter().peekable(),
         revision,
-        is_over: false,
+        is_done: false,
     };
     tokio::spawn(async move {
-        let _turn = turn;
+        let _permit = permit;
         for part in parts {
-            if sender.send_timeout(part, patience).await.is_err() {
+            if sender.send_timeout(part, send_timeout).await.is_err() {
                 return;
             }
         }
@@ -84,7 +84,7 @@ mod tests {
     use super::*;
     use tokio::sync::Semaphore;
 
-    fn row(name: &str, size: usize) -> Arc<log::Variable> {
+    fn variable_of_size(name: &str, size: usize) -> Arc<log::Variable> {
         Arc::new(log::Variable {
             name: name.to_owned(),
             value: vec![7; size].into(),
@@ -93,30 +93,33 @@ mod tests {
         })
     }
 
-    async fn begin(
-        patience: Duration,
-        rows: Vec<Arc<log::Variable>>,
-        turns: &Arc<Semaphore>,
+    async fn start_stream(
+        send_timeout: Duration,
+        records: Vec<Arc<log::Variable>>,
+        permits: &Arc<Semaphore>,
     ) -> mpsc::Receiver<SnapshotPart> {
-        let turn = turns.clone().acquire_owned().await;
-        read_within(patience, rows, 5, turn.expect("nobody closes it"))
+        let permit = permits.clone().acquire_owned().await;
+        stream_parts_with_timeout(send_timeout, records, 5, permit.expect("nobody closes it"))
     }
 
     #[tokio::test]
-    async fn a_snapshot_is_cut_where_it_is_too_large() {
-        let turns = Arc::new(Semaphore::new(1));
+    async fn large_snapshot_is_split_into_parts() {
+        let permits = Arc::new(Semaphore::new(1));
         let large = [
-            row("a", PART),
-            row("b", PART / 2),
-            row("c", 9),
-            row("d", PART),
+            variable_of_size("a", TARGET_PART_BYTES),
+            variable_of_size("b", TARGET_PART_BYTES / 2),
+            variable_of_size("c", 9),
+            variable_of_size("d", TARGET_PART_BYTES),
         ];
-        for (rows, expected) in [
+        for (records, expected) in [
             (vec![], &[(0, true)][..]),
-            (vec![row("a", 9), row("b", 9)], &[(2, true)]),
+            (
+                vec![variable_of_size("a", 9), variable_of_size("b", 9)],
+                &[(2, true)],
+            ),
             (large.to_vec(), &[(1, false), (2, false), (1, true)]),
         ] {
-            let mut parts = begin(PATIENCE, rows, &turns).await;
+            let mut parts = start_stream(PART_SEND_TIMEOUT, records, &permits).await;
             let mut sizes = Vec::new();
             while let Some(part) = parts.recv().await {
                 sizes.push((part.variables.len(), part.last));
@@ -126,14 +129,18 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_takes_nothing_keeps_nothing() {
-        let turns = Arc::new(Semaphore::new(1));
-        let rows = vec![row("a", PART), row("b", PART), row("c", PART)];
-        let kept = Arc::downgrade(&rows[2]);
-        let mut slow = begin(Duration::from_millis(10), rows, &turns).await;
+    async fn stalled_client_releases_its_records_and_permit() {
+        let permits = Arc::new(Semaphore::new(1));
+        let records = vec![
+            variable_of_size("a", TARGET_PART_BYTES),
+            variable_of_size("b", TARGET_PART_BYTES),
+            variable_of_size("c", TARGET_PART_BYTES),
+        ];
+        let last_record = Arc::downgrade(&records[2]);
+        let mut slow = start_stream(Duration::from_millis(10), records, &permits).await;
         // The next one waits until this one was left.
-        let mut next = begin(PATIENCE, vec![], &turns).await;
-        assert!(kept.upgrade().is_none());
+        let mut next = start_stream(PART_SEND_TIMEOUT, vec![], &permits).await;
+        assert!(last_record.upgrade().is_none());
         assert!(slow.recv().await.is_some_and(|it| !it.last));
         assert!(slow.recv().await.is_none());
         assert!(next.recv().await.is_some_and(|it| it.last));

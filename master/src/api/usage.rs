@@ -1,75 +1,82 @@
 //! What was measured: `/tepui/v1/usage` now, `/tepui/v1/series` for a day.
 
-use super::listing::{mark, tables};
+use super::listing::{current_tables, mark_if_stale};
 use crate::{
+    api::context::AppContext,
     listing::{
-        series::{self, Series},
-        tables::{Listed, Tables},
+        series::{self, ClusterTimeSeries},
+        tables::{ListRow, ListingTables},
     },
-    api::context::App,
-    render::json::Writer,
-    shell::agent_reports::Figures,
-    view::authorization::Sight,
+    render::json::JsonWriter,
+    shell::agent_reports::MeasuredUsage,
+    view::authorization::Approver,
 };
 use axum::response::Response;
 use http::StatusCode;
 use std::{sync::Arc, time::Duration};
 use tepui_server::{
-    body::Refusal,
-    api_error::Failure,
-    respond::{self, Shape},
-    routing::{Request, parameter},
-    common_endpoints::disk,
+    api_error::ApiError,
+    body::HttpRejection,
+    common_endpoints::run_blocking,
+    respond::{self, ResponseOptions},
+    routing::{RoutedRequest, query_param},
     system,
 };
 
 /// Between two tries while there is nothing to count yet.
-const BEGINNING: Duration = Duration::from_secs(1);
+const STARTUP_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// `/tepui/v1/usage?agent=ID`.
-pub(crate) async fn usage(app: Arc<App>, request: Request) -> Result<Response, Refusal> {
-    let Request { parts, client, .. } = request;
+pub(crate) async fn handle_usage(
+    app: Arc<AppContext>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
+    let RoutedRequest { parts, client, .. } = request;
     respond::check_method(&parts.method, "GET")?;
-    let id = parameter(parts.uri.query(), "agent").filter(|it| !it.is_empty());
-    let id = id.ok_or_else(|| Failure::bad_request("expecting 'agent=ID' in the query\n"))?;
-    let (tables, is_past) = tables(&app).await?;
-    let sight = app.sight(&client);
-    let answer = disk(move || write(&tables, &sight, &id)).await;
-    let answer = answer.map_err(|text| Failure::new(StatusCode::NOT_FOUND, text))?;
-    Ok(mark(Shape::of(&parts).json(answer), is_past))
+    let id = query_param(parts.uri.query(), "agent").filter(|it| !it.is_empty());
+    let id = id.ok_or_else(|| ApiError::bad_request("expecting 'agent=ID' in the query\n"))?;
+    let (tables, is_stale) = current_tables(&app).await?;
+    let approver = app.approver(&client);
+    let result = run_blocking(move || render_usage(&tables, &approver, &id)).await;
+    let result = result.map_err(|message| ApiError::new(StatusCode::NOT_FOUND, message))?;
+    Ok(mark_if_stale(
+        ResponseOptions::from_request(&parts).json(result),
+        is_stale,
+    ))
 }
 
-fn figures(it: &mut Writer, figures: Figures) {
-    let all = [
-        ("cpus", figures.cpus),
-        ("mem", figures.mem),
-        ("disk", figures.disk),
+fn write_usage_fields(writer: &mut JsonWriter, usage: MeasuredUsage) {
+    let fields = [
+        ("cpus", usage.cpus),
+        ("mem", usage.mem),
+        ("disk", usage.disk),
     ];
-    for (name, figure) in all {
-        if let Some(figure) = figure {
-            it.double_field(name, figure);
+    for (name, value) in fields {
+        if let Some(value) = value {
+            writer.double_field(name, value);
         }
     }
 }
 
-fn write(tables: &Tables, sight: &Sight, id: &str) -> Result<String, String> {
+fn render_usage(tables: &ListingTables, approver: &Approver, id: &str) -> Result<String, String> {
     let agent = tables.agent(id);
     let agent = agent.ok_or_else(|| format!("agent: there is no agent {id:?}\n"))?;
     let usage = agent.usage.as_ref();
     let usage = usage.ok_or_else(|| format!("agent {id} has not said yet what is used there\n"))?;
     let tasks = tables.tasks();
-    let tasks = tasks.filter(|it| it.row.agent_id.as_str() == id && it.is_seen(tables, sight));
-    let mut writer = Writer::new();
+    let tasks =
+        tasks.filter(|it| it.record.agent_id.as_str() == id && it.is_visible(tables, approver));
+    let mut writer = JsonWriter::new();
     writer.object(|it| {
-        it.double_field("at", usage.at);
-        figures(it, usage.machine);
+        it.double_field("at", usage.measured_at);
+        write_usage_fields(it, usage.host);
         it.array_field("tasks", |it| {
             for task in tasks {
-                if let Some(used) = usage.of(task.row.container_id()) {
+                if let Some(used) = usage.container_usage(task.record.container_id()) {
                     it.object(|it| {
-                        it.string_field("framework", task.row.framework_id.as_str());
-                        it.string_field("id", task.row.task_id.as_str());
-                        figures(it, used);
+                        it.string_field("framework", task.record.framework_id.as_str());
+                        it.string_field("id", task.record.task_id.as_str());
+                        write_usage_fields(it, used);
                     });
                 }
             }
@@ -79,53 +86,56 @@ fn write(tables: &Tables, sight: &Sight, id: &str) -> Result<String, String> {
 }
 
 /// `/tepui/v1/series?from=&step=`.
-pub(crate) async fn series(app: Arc<App>, request: Request) -> Result<Response, Refusal> {
+pub(crate) async fn handle_series(
+    app: Arc<AppContext>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
     let parts = request.parts;
     respond::check_method(&parts.method, "GET")?;
     let query = parts.uri.query();
-    let text = |name| parameter(query, name).unwrap_or_default();
-    let number = |name: &str, text: String, otherwise: f64| match text.as_str() {
-        "" => Ok(otherwise),
+    let text = |name| query_param(query, name).unwrap_or_default();
+    let number = |name: &str, text: String, default: f64| match text.as_str() {
+        "" => Ok(default),
         text => text
             .parse::<f64>()
-            .map_err(|_| Failure::bad_request(format!("{name} is {text:?}: expected seconds\n"))),
+            .map_err(|_| ApiError::bad_request(format!("{name} is {text:?}: expected seconds\n"))),
     };
     let from = number("from", text("from"), 0.0)?;
     let step = number("step", text("step"), 60.0)?;
-    let answer = app.series.write(from, step as u64, &text("columns"));
-    Ok(Shape::of(&parts).json(answer.map_err(Failure::from)?))
+    let result = app.series.render(from, step as u64, &text("columns"));
+    Ok(ResponseOptions::from_request(&parts).json(result.map_err(ApiError::from)?))
 }
 
 /// Takes the figures of every minute, leader or not, until this master stops.
-pub(crate) async fn keep_series(app: Arc<App>) {
-    let mut has_begun = false;
+pub(crate) async fn run_series_sampler(app: Arc<AppContext>) {
+    let mut has_sampled = false;
     loop {
-        has_begun |= take(&app, &app.series).await;
-        let wait = match has_begun {
+        has_sampled |= record_sample(&app, &app.series).await;
+        let delay = match has_sampled {
             true => Duration::from_secs_f64(60.0 - system::now() % 60.0),
-            false => BEGINNING,
+            false => STARTUP_RETRY_INTERVAL,
         };
         tokio::select! {
-            () = tokio::time::sleep(wait) => {}
+            () = tokio::time::sleep(delay) => {}
             () = app.stop.stopped() => return,
         }
     }
 }
 
 /// False when there is no cluster yet.
-async fn take(app: &Arc<App>, series: &Series) -> bool {
-    let Ok((tables, is_past)) = tables(app).await else {
+async fn record_sample(app: &Arc<AppContext>, series: &ClusterTimeSeries) -> bool {
+    let Ok((tables, is_stale)) = current_tables(app).await else {
         return false;
     };
     let history = app.history.clone();
-    let count = move || {
+    let collect = move || {
         let now = system::now();
-        let lately = history.recent(now - 60.0);
-        let failed = lately.iter().filter(|it| it.is_failure());
+        let recent_events = history.recent_since(now - 60.0);
+        let failed = recent_events.iter().filter(|it| it.is_task_failure());
         let failed = failed.map(|it| u64::from(it.count.unwrap_or(1))).sum();
-        (now, series::figures(&tables, !is_past, failed))
+        (now, series::collect_sample(&tables, !is_stale, failed))
     };
-    let (now, figures) = disk(count).await;
-    series.take(now, figures);
+    let (now, sample) = run_blocking(collect).await;
+    series.record(now, sample);
     true
 }

@@ -1,6 +1,6 @@
 //! The web interface of a master: its pages, and what who looks at them may do.
 
-use crate::api::{context::App, operator};
+use crate::api::{context::AppContext, operator};
 use http::{HeaderMap, request::Parts};
 use include_dir::{Dir, include_dir};
 use serde_json::{Map, Value};
@@ -8,67 +8,73 @@ use std::sync::{Arc, LazyLock};
 use tepui_master_machine::model::wire::master::call::Type;
 use tepui_server::{
     accounts,
+    api_error::ApiError,
     auth::{
-        Authority, Realm,
-        acls::{Action, Side},
+        BasicAuthenticator, Realm,
+        acls::{Action, EnforcedBy},
     },
-    api_error::Failure,
-    web_ui::{About, Cookies, Interface, Pages, changes, check_change},
+    web_ui::{
+        EmbeddedAssets, SessionCookies, WebUiInfo, WebUiService, check_writable, is_mutating,
+    },
 };
 
-static BUILT: Dir = include_dir!("$CARGO_MANIFEST_DIR/../web/dist/cluster");
-static PAGES: LazyLock<Pages> = LazyLock::new(|| {
+static DIST_DIR: Dir = include_dir!("$CARGO_MANIFEST_DIR/../web/dist/cluster");
+static ASSETS: LazyLock<EmbeddedAssets> = LazyLock::new(|| {
     let page = include_str!("../../../web/dist/cluster/index.html");
-    Pages::new(&BUILT, page)
+    EmbeddedAssets::new(&DIST_DIR, page)
 });
 
-impl Interface for App {
-    fn pages(&self) -> &'static Pages {
-        &PAGES
+impl WebUiService for AppContext {
+    fn assets(&self) -> &'static EmbeddedAssets {
+        &ASSETS
     }
 
-    fn about(&self) -> About<'_> {
+    fn ui_info(&self) -> WebUiInfo<'_> {
         let settings = &self.settings;
-        let authority = settings.authority.now();
-        let asks = |realm| authority.requires(realm);
-        let is_closed = asks(Realm::ReadWrite) && asks(Realm::Frameworks);
-        let membership = self.peers.membership.get();
-        About {
+        let authenticator = settings.authenticator.current();
+        let requires_auth = |realm| authenticator.requires(realm);
+        let is_protected = requires_auth(Realm::ReadWrite) && requires_auth(Realm::Frameworks);
+        let membership = self.peers.local_member.get();
+        WebUiInfo {
             cluster: settings.flags.cluster.as_deref(),
-            id: membership.map(|it| it.identity.cluster_id.as_str()),
+            session_scope: membership.map(|it| it.identity.cluster_id.as_str()),
             is_readonly: settings.flags.webui_readonly,
-            is_open: !(settings.listen.ip().is_loopback() || is_closed),
+            is_unauthenticated: !(settings.listen.ip().is_loopback() || is_protected),
             is_tls: settings.tls.is_some(),
         }
     }
 
-    fn authority(&self) -> Arc<Authority> {
-        self.settings.authority.now()
+    fn authority(&self) -> Arc<BasicAuthenticator> {
+        self.settings.authenticator.current()
     }
 
-    fn cookies(&self) -> &Cookies {
+    fn cookies(&self) -> &SessionCookies {
         &self.cookies
     }
 
     /// Every action of the access rules.
-    fn permitted(&self, headers: &HeaderMap) -> Map<String, Value> {
-        let authority = self.settings.authority.now();
-        let rules = self.settings.rules.now();
-        let permits = |action: Action| {
-            let realm = realm(action);
-            let admitted = accounts::admit(&authority, realm, headers);
-            let is_open = realm == Realm::ReadOnly || !self.settings.flags.webui_readonly;
-            is_open && admitted.is_ok_and(|it| rules.permits_for_some(it.as_ref(), action))
+    fn permitted_actions(&self, headers: &HeaderMap) -> Map<String, Value> {
+        let authenticator = self.settings.authenticator.current();
+        let authorizer = self.settings.authorizer.current();
+        let is_permitted = |action: Action| {
+            let realm = realm_for_action(action);
+            let authenticated = accounts::authenticate(&authenticator, realm, headers);
+            let is_enabled = realm == Realm::ReadOnly || !self.settings.flags.webui_readonly;
+            is_enabled
+                && authenticated
+                    .is_ok_and(|it| authorizer.is_authorized_for_any(it.as_ref(), action))
         };
-        let actions = Action::ALL.iter().filter(|it| it.row().side != Side::Agent);
+        let actions = Action::ALL
+            .iter()
+            .filter(|it| it.row().enforced_by != EnforcedBy::Agent);
         actions
-            .map(|it| (it.row().key.to_owned(), permits(*it).into()))
+            .map(|it| (it.row().key.to_owned(), is_permitted(*it).into()))
             .collect()
     }
 }
 
 /// The realm that an action is asked for in.
-fn realm(action: Action) -> Realm {
+fn realm_for_action(action: Action) -> Realm {
     match action {
         Action::RegisterFrameworks | Action::RunTasks | Action::UseVariables => Realm::Frameworks,
         Action::AccessMesosLogs | Action::AccessSandboxes => Realm::ReadOnly,
@@ -86,11 +92,15 @@ fn realm(action: Action) -> Realm {
 ///
 /// # Errors
 /// 403 when `--webui_readonly` forbids that.
-pub(crate) fn check_write(app: &App, path: &str, parts: &Parts) -> Result<(), Failure> {
+pub(crate) fn check_request_allowed(
+    app: &AppContext,
+    path: &str,
+    parts: &Parts,
+) -> Result<(), ApiError> {
     // Its calls are all POST: `check_call` knows more.
-    let is_free = matches!(path, "api/v1" | "tepui/v1/session");
-    match changes(&parts.method) && !is_free {
-        true => check_change(app, &parts.headers),
+    let is_exempt = matches!(path, "api/v1" | "tepui/v1/session");
+    match is_mutating(&parts.method) && !is_exempt {
+        true => check_writable(app, &parts.headers),
         false => Ok(()),
     }
 }
@@ -99,9 +109,13 @@ pub(crate) fn check_write(app: &App, path: &str, parts: &Parts) -> Result<(), Fa
 ///
 /// # Errors
 /// As above.
-pub(crate) fn check_call(app: &App, headers: &HeaderMap, kind: Type) -> Result<(), Failure> {
-    match operator::reads(kind) {
+pub(crate) fn check_call_allowed(
+    app: &AppContext,
+    headers: &HeaderMap,
+    kind: Type,
+) -> Result<(), ApiError> {
+    match operator::is_read_only(kind) {
         true => Ok(()),
-        false => check_change(app, headers),
+        false => check_writable(app, headers),
     }
 }

@@ -1,76 +1,76 @@
 //! The same failure, again and again, becomes few events: the first is told at once, those that follow
 //! within a minute are one event with a count.
 
-use super::event::Event;
+use super::event::HistoryEvent;
 use std::collections::BTreeMap;
 
 /// How long repetitions are counted, in seconds.
-pub(super) const WHILE: f64 = 60.0;
+pub(super) const WINDOW_SECS: f64 = 60.0;
 /// Different failures that are remembered; all are forgotten when there are more.
-const REMEMBERED: usize = 1000;
+const MAX_TRACKED_FAILURES: usize = 1000;
 
 /// What tells one failure from another: its kind, the framework, and the task's name.
-type Same = (Box<str>, Box<str>, Box<str>);
+type FailureKey = (Box<str>, Box<str>, Box<str>);
 
 #[derive(Debug)]
-struct Repeated {
+struct FailureWindow {
     /// When it was last told.
-    told: f64,
-    count: u32,
-    newest: Option<Event>,
+    last_emitted_at: f64,
+    suppressed: u32,
+    latest_suppressed: Option<HistoryEvent>,
 }
 
 /// Failures of the last minute.
 #[derive(Debug, Default)]
-pub(super) struct Repeats(BTreeMap<Same, Repeated>);
+pub(super) struct FailureCoalescer(BTreeMap<FailureKey, FailureWindow>);
 
-impl Repeats {
+impl FailureCoalescer {
     /// What is to be written down because of `event`: itself, or nothing as yet.
-    pub(super) fn take(&mut self, event: Event, out: &mut Vec<Event>) {
-        if !event.is_failure() {
+    pub(super) fn push(&mut self, event: HistoryEvent, out: &mut Vec<HistoryEvent>) {
+        if !event.is_task_failure() {
             out.push(event);
             return;
         }
-        let same = (
+        let key = (
             event.event.clone(),
             event.framework.clone(),
             event.name.clone(),
         );
-        if let Some(known) = self.0.get_mut(&same) {
-            known.count += 1;
-            known.newest = Some(event);
+        if let Some(window) = self.0.get_mut(&key) {
+            window.suppressed += 1;
+            window.latest_suppressed = Some(event);
             return;
         }
-        if self.0.len() >= REMEMBERED {
-            self.finish(f64::INFINITY, out);
+        if self.0.len() >= MAX_TRACKED_FAILURES {
+            self.flush_expired(f64::INFINITY, out);
         }
-        let first = Repeated {
-            told: event.at,
-            count: 0,
-            newest: None,
+        let window = FailureWindow {
+            last_emitted_at: event.at,
+            suppressed: 0,
+            latest_suppressed: None,
         };
-        self.0.insert(same, first);
+        self.0.insert(key, window);
         out.push(event);
     }
 
     /// Tells what has repeated itself, where a minute has passed.
-    pub(super) fn finish(&mut self, now: f64, out: &mut Vec<Event>) {
-        self.0.retain(|(_, _, name), it| {
-            if it.told + WHILE > now {
+    pub(super) fn flush_expired(&mut self, now: f64, out: &mut Vec<HistoryEvent>) {
+        self.0.retain(|(_, _, name), window| {
+            if window.last_emitted_at + WINDOW_SECS > now {
                 return true;
             }
-            let Some(mut event) = it.newest.take() else {
+            let Some(mut event) = window.latest_suppressed.take() else {
                 return false;
             };
-            if it.count > 1 {
+            if window.suppressed > 1 {
                 let text = format!(
                     "{name} did so {} more times within a minute; the last: {}",
-                    it.count, event.text
+                    window.suppressed, event.text
                 );
                 event.text = text.into();
-                event.count = Some(it.count);
+                event.count = Some(window.suppressed);
             }
-            (it.told, it.count) = (event.at, 0);
+            (window.last_emitted_at, window.suppressed) = (event.at, 0);
             out.push(event);
             now.is_finite()
         });
@@ -85,51 +85,51 @@ impl Repeats {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::Level;
+    use crate::history::EventLevel;
 
-    fn failure(name: &str, at: f64) -> Event {
-        Event {
+    fn failure(name: &str, at: f64) -> HistoryEvent {
+        HistoryEvent {
             at,
             event: "task_failed".into(),
-            level: Level::Error,
+            level: EventLevel::Error,
             task: format!("{name}.1").into(),
             name: name.into(),
             text: format!("{name} failed").into(),
-            ..Event::default()
+            ..HistoryEvent::default()
         }
     }
 
-    fn counts(events: &[Event]) -> Vec<(&str, Option<u32>)> {
+    fn counts(events: &[HistoryEvent]) -> Vec<(&str, Option<u32>)> {
         events.iter().map(|it| (&*it.name, it.count)).collect()
     }
 
     #[test]
-    fn the_first_is_told_and_the_others_are_counted() {
-        let (mut repeats, mut out) = (Repeats::default(), Vec::new());
+    fn first_failure_is_emitted_and_repeats_are_coalesced() {
+        let (mut coalescer, mut out) = (FailureCoalescer::default(), Vec::new());
         for at in 0..50 {
-            repeats.take(failure("web", f64::from(at)), &mut out);
+            coalescer.push(failure("web", f64::from(at)), &mut out);
         }
-        repeats.take(failure("db", 50.0), &mut out);
+        coalescer.push(failure("db", 50.0), &mut out);
         assert_eq!(counts(&out), [("web", None), ("db", None)]);
         out.clear();
-        repeats.finish(59.0, &mut out);
+        coalescer.flush_expired(59.0, &mut out);
         assert_eq!(out, []);
-        repeats.finish(61.0, &mut out);
+        coalescer.flush_expired(61.0, &mut out);
         assert_eq!(counts(&out), [("web", Some(49))]);
         assert!(out[0].text.contains("49 more times"), "{}", out[0].text);
         out.clear();
         // Nothing more of either.
-        repeats.finish(1000.0, &mut out);
-        assert!(out.is_empty() && repeats.is_empty());
+        coalescer.flush_expired(1000.0, &mut out);
+        assert!(out.is_empty() && coalescer.is_empty());
     }
 
     #[test]
-    fn many_different_failures_are_all_told() {
-        let (mut repeats, mut out) = (Repeats::default(), Vec::new());
-        for number in 0..3 * REMEMBERED {
-            repeats.take(failure(&number.to_string(), 1.0), &mut out);
+    fn distinct_failures_are_all_emitted_with_bounded_memory() {
+        let (mut coalescer, mut out) = (FailureCoalescer::default(), Vec::new());
+        for number in 0..3 * MAX_TRACKED_FAILURES {
+            coalescer.push(failure(&number.to_string(), 1.0), &mut out);
         }
-        assert_eq!(out.len(), 3 * REMEMBERED);
-        assert!(repeats.0.len() <= REMEMBERED);
+        assert_eq!(out.len(), 3 * MAX_TRACKED_FAILURES);
+        assert!(coalescer.0.len() <= MAX_TRACKED_FAILURES);
     }
 }

@@ -4,7 +4,7 @@
 //! Worth telling is what went wrong and what somebody did. Launches and ends that went well are thousands a
 //! second; they are passed over at the price of a look at their kind.
 
-use super::event::Place;
+use super::event::LogPosition;
 use std::sync::Arc;
 use tepui_master_machine::model::{
     id::{AgentId, FrameworkId},
@@ -12,285 +12,339 @@ use tepui_master_machine::model::{
     wire::{DrainState, TaskState, task_status::Reason},
 };
 use tepui_server::system;
-use tepui_state::{Agent, ClusterState, LEAVING, Task, is_leaving, is_terminal};
+use tepui_state::{
+    AgentRecord, ClusterState, REMOVAL_IN_PROGRESS, TaskRecord, is_being_removed, is_terminal,
+};
 
 /// Entries that wait to be written down. One has some hundred happenings at most; what comes when there
 /// is no room is counted, and missed.
-const ENTRIES: usize = 256;
+const QUEUE_CAPACITY: usize = 256;
 /// Numbers of happenings that are in no entry begin here.
-const BESIDE: u32 = 1 << 30;
+const OUT_OF_BAND_SEQUENCE_BASE: u32 = 1 << 30;
 
 /// What has happened.
 #[derive(Debug, Clone)]
-pub(super) enum What {
-    Formed,
-    Leads(String),
-    Version(u64),
+pub(super) enum RawEventKind {
+    ClusterFormed,
+    LeaderChanged(String),
+    ClusterVersionRaised(u64),
     MasterAdded(String),
     MasterRemoved(String),
     /// The state came as it was, from other masters or from a time without history.
-    Restored,
-    Registered,
-    AgentBack,
+    HistoryMissing,
+    AgentRegistered,
+    AgentReconnected,
     AgentDisconnected,
     /// With so many tasks, as in the two below.
-    Unreachable(usize),
-    Gone(usize),
+    AgentUnreachable(usize),
+    AgentGone(usize),
     AgentRemoved(usize),
-    Deactivated,
-    Draining,
-    Drained,
-    Reactivated,
+    AgentDeactivated,
+    AgentDraining,
+    AgentDrained,
+    AgentReactivated,
     /// A reservation or a volume was made or given up: `mesos.v1.Offer.Operation`.
-    Operation(bytes::Bytes),
-    Subscribed,
-    FrameworkBack,
+    ResourceOperation(bytes::Bytes),
+    FrameworkSubscribed,
+    FrameworkReconnected,
     FrameworkDisconnected,
     /// With so many tasks that ran; so the two below.
-    TornDown(usize),
+    FrameworkTornDown(usize),
     /// By itself.
-    FrameworkEnded(usize),
+    FrameworkUnregistered(usize),
     FrameworkRemoved(usize),
-    Ended(Box<log::TaskStatus>),
-    Killed,
-    Weight(log::Weight),
-    Quota(Box<tepui_master_machine::model::wire::quota::QuotaConfig>),
+    TaskFailed(Box<log::TaskStatus>),
+    TaskKillRequested,
+    WeightChanged(log::Weight),
+    QuotaChanged(Box<tepui_master_machine::model::wire::quota::QuotaConfig>),
     /// What there was, and what there is.
-    Maintenance(Option<Arc<log::SetMaintenance>>, Box<log::SetMaintenance>),
+    MaintenanceChanged(Option<Arc<log::SetMaintenance>>, Box<log::SetMaintenance>),
 }
 
 /// Something that has happened, and what it is about.
 #[derive(Debug, Clone)]
-pub(super) struct Happening {
-    pub(super) place: Place,
+pub(super) struct RawEvent {
+    pub(super) position: LogPosition,
     /// Seconds since the epoch.
-    pub(super) at: f64,
-    pub(super) what: What,
+    pub(super) timestamp: f64,
+    pub(super) kind: RawEventKind,
     /// Who asked for it; empty for somebody without an account.
-    pub(super) author: Option<String>,
-    pub(super) agent: Option<Arc<Agent>>,
+    pub(super) principal: Option<String>,
+    pub(super) agent: Option<Arc<AgentRecord>>,
     pub(super) framework: Option<Arc<log::Framework>>,
-    pub(super) task: Option<Arc<Task>>,
+    pub(super) task: Option<Arc<TaskRecord>>,
 }
 
 /// Everything of one entry.
 #[derive(Debug, Default)]
-pub(super) struct Batch {
-    pub(super) happenings: Vec<Happening>,
+pub(super) struct RawEventBatch {
+    pub(super) events: Vec<RawEvent>,
     /// How many found no room before these.
-    pub(super) missed: usize,
+    pub(super) dropped: usize,
 }
 
 /// The end of the queue at the raft thread.
 #[derive(Debug)]
-pub(crate) struct Witness {
-    queue: flume::Sender<Batch>,
-    missed: usize,
-    newest: Place,
+pub(crate) struct EventCollector {
+    queue: flume::Sender<RawEventBatch>,
+    dropped: usize,
+    last_position: LogPosition,
 }
 
-impl Witness {
+impl EventCollector {
     /// Of a master that has applied the log up to `applied`.
-    pub(super) fn new(applied: u64) -> (Witness, flume::Receiver<Batch>) {
-        let (queue, batches) = flume::bounded(ENTRIES);
-        let witness = Witness {
+    pub(super) fn new(applied: u64) -> (EventCollector, flume::Receiver<RawEventBatch>) {
+        let (queue, batches) = flume::bounded(QUEUE_CAPACITY);
+        let collector = EventCollector {
             queue,
-            missed: 0,
-            newest: Place(applied, BESIDE),
+            dropped: 0,
+            last_position: LogPosition(applied, OUT_OF_BAND_SEQUENCE_BASE),
         };
-        (witness, batches)
+        (collector, batches)
     }
 
     /// Begins an entry, whose operations are to be shown before they are applied.
-    pub(crate) fn entry(&mut self, index: u64, entry: &mut log::Entry) -> Notes {
-        self.newest = Place(index, BESIDE);
-        Notes {
+    pub(crate) fn begin_entry(&mut self, index: u64, entry: &mut log::Entry) -> EntryEvents {
+        self.last_position = LogPosition(index, OUT_OF_BAND_SEQUENCE_BASE);
+        EntryEvents {
             index,
-            at: match entry.wall_time {
+            timestamp: match entry.wall_time {
                 // Of an older release.
                 0.0 => system::now(),
                 at => at,
             },
             authors: std::mem::take(&mut entry.authors),
-            lost: 0,
-            happenings: Vec::new(),
+            tasks_lost_with_agent: 0,
+            events: Vec::new(),
         }
     }
 
     /// Hands over what was seen of an entry. Waits for nobody.
-    pub(crate) fn tell(&mut self, notes: Notes) {
-        if notes.happenings.is_empty() {
+    pub(crate) fn submit(&mut self, entry_events: EntryEvents) {
+        if entry_events.events.is_empty() {
             return;
         }
-        let batch = Batch {
-            happenings: notes.happenings,
-            missed: self.missed,
+        let batch = RawEventBatch {
+            events: entry_events.events,
+            dropped: self.dropped,
         };
-        self.missed = match self.queue.try_send(batch) {
+        self.dropped = match self.queue.try_send(batch) {
             Ok(()) => 0,
             // The writer is gone only when everything ends.
-            Err(error) => self.missed + error.into_inner().happenings.len(),
+            Err(error) => self.dropped + error.into_inner().events.len(),
         };
     }
 
     /// A master is a member now, or none any more: its address.
-    pub(crate) fn member(&mut self, address: String, is_added: bool) {
-        self.beside(match is_added {
-            true => What::MasterAdded(address),
-            false => What::MasterRemoved(address),
+    pub(crate) fn record_membership_change(&mut self, address: String, is_added: bool) {
+        self.record_out_of_band(match is_added {
+            true => RawEventKind::MasterAdded(address),
+            false => RawEventKind::MasterRemoved(address),
         });
     }
 
     /// The rows of another master are in the place of ours.
-    pub(crate) fn restored(&mut self) {
-        self.beside(What::Restored);
+    pub(crate) fn record_missing_history(&mut self) {
+        self.record_out_of_band(RawEventKind::HistoryMissing);
     }
 
     /// Something that no entry says, behind the newest one.
-    fn beside(&mut self, what: What) {
-        self.newest.1 += 1;
-        self.tell(Notes {
-            happenings: vec![Happening {
-                place: self.newest,
-                at: system::now(),
-                what,
-                author: None,
+    fn record_out_of_band(&mut self, event_kind: RawEventKind) {
+        self.last_position.1 += 1;
+        self.submit(EntryEvents {
+            events: vec![RawEvent {
+                position: self.last_position,
+                timestamp: system::now(),
+                kind: event_kind,
+                principal: None,
                 agent: None,
                 framework: None,
                 task: None,
             }],
-            ..Notes::default()
+            ..EntryEvents::default()
         });
     }
 }
 
 /// What was seen of one entry so far.
 #[derive(Debug, Default)]
-pub(crate) struct Notes {
+pub(crate) struct EntryEvents {
     index: u64,
-    at: f64,
+    timestamp: f64,
     authors: Vec<log::Author>,
     /// Tasks that have just ended because their agent is no more: it is told with the agent.
-    lost: usize,
-    happenings: Vec<Happening>,
+    tasks_lost_with_agent: usize,
+    events: Vec<RawEvent>,
 }
 
-impl Notes {
+impl EntryEvents {
     /// Looks at an operation; `state` does not have it yet.
-    pub(crate) fn see(&mut self, state: &ClusterState, number: usize, kind: &Kind) {
+    pub(crate) fn observe(&mut self, state: &ClusterState, operation_index: usize, kind: &Kind) {
         match kind {
-            Kind::UpdateTask(it) => self.task(state, number, it),
+            Kind::UpdateTask(it) => self.observe_task_update(state, operation_index, it),
             Kind::KillTask(it) => {
                 // What a framework does with its own tasks is its business.
-                if self.author(number).is_some()
-                    && let Some(row) = state.task_named(&it.framework_id, &it.task_id)
+                if self.principal_of(operation_index).is_some()
+                    && let Some(record) = state.task_by_str(&it.framework_id, &it.task_id)
                 {
-                    let row = row.clone();
-                    self.about_task(state, number, What::Killed, row);
+                    let record = record.clone();
+                    self.push_task_event(
+                        state,
+                        operation_index,
+                        RawEventKind::TaskKillRequested,
+                        record,
+                    );
                 }
             }
             Kind::AddCommand(it) => {
                 let command = it.command.as_ref().and_then(|it| it.kind.as_ref());
                 if let Some(command::Kind::ApplyOperation(operation)) = command {
-                    let what = What::Operation(operation.info_payload.clone());
-                    let happening = self.about_agent(state, number, what, &it.agent_id);
-                    happening.framework = framework(state, &operation.framework_id);
+                    let event_kind =
+                        RawEventKind::ResourceOperation(operation.info_payload.clone());
+                    let event =
+                        self.push_agent_event(state, operation_index, event_kind, &it.agent_id);
+                    event.framework = find_framework(state, &operation.framework_id);
                 }
             }
             Kind::PutAgent(it) => {
-                let Some(row) = &it.agent else { return };
-                let what = match state.agent(&AgentId::from(row.agent_id.as_str())) {
-                    None => What::Registered,
-                    Some(known) if is_away(known) => What::AgentBack,
+                let Some(record) = &it.agent else { return };
+                let event_kind = match state.agent(&AgentId::from(record.agent_id.as_str())) {
+                    None => RawEventKind::AgentRegistered,
+                    Some(existing) if is_disconnected_or_unreachable(existing) => {
+                        RawEventKind::AgentReconnected
+                    }
                     Some(_) => return,
                 };
-                self.push(number, what).agent = Some(Arc::new(row.into()));
+                self.push(operation_index, event_kind).agent = Some(Arc::new(record.into()));
             }
             Kind::AgentConnected(it) => {
-                let known = state.agent(&AgentId::from(it.agent_id.as_str()));
-                if known.is_some_and(|it| is_away(it)) {
-                    self.about_agent(state, number, What::AgentBack, &it.agent_id);
+                let existing = state.agent(&AgentId::from(it.agent_id.as_str()));
+                if existing.is_some_and(|it| is_disconnected_or_unreachable(it)) {
+                    self.push_agent_event(
+                        state,
+                        operation_index,
+                        RawEventKind::AgentReconnected,
+                        &it.agent_id,
+                    );
                 }
             }
             Kind::AgentDisconnected(it) => {
-                self.about_agent(state, number, What::AgentDisconnected, &it.agent_id);
+                self.push_agent_event(
+                    state,
+                    operation_index,
+                    RawEventKind::AgentDisconnected,
+                    &it.agent_id,
+                );
             }
             Kind::MarkUnreachable(it) => {
                 let tasks = state.task_count_of_agent(&AgentId::from(it.agent_id.as_str()));
-                self.about_agent(state, number, What::Unreachable(tasks), &it.agent_id);
+                self.push_agent_event(
+                    state,
+                    operation_index,
+                    RawEventKind::AgentUnreachable(tasks),
+                    &it.agent_id,
+                );
             }
             Kind::MarkGone(it) => {
-                let tasks = std::mem::take(&mut self.lost);
-                self.about_agent(state, number, What::Gone(tasks), &it.agent_id);
+                let tasks = std::mem::take(&mut self.tasks_lost_with_agent);
+                self.push_agent_event(
+                    state,
+                    operation_index,
+                    RawEventKind::AgentGone(tasks),
+                    &it.agent_id,
+                );
             }
             Kind::RemoveAgent(it) => {
-                let tasks = std::mem::take(&mut self.lost);
-                let known = state.agent(&AgentId::from(it.agent_id.as_str()));
+                let tasks = std::mem::take(&mut self.tasks_lost_with_agent);
+                let existing = state.agent(&AgentId::from(it.agent_id.as_str()));
                 // One that was gone for long is only forgotten.
-                if known.is_some_and(|it| it.state() == log::AgentState::Admitted) {
-                    self.about_agent(state, number, What::AgentRemoved(tasks), &it.agent_id);
+                if existing.is_some_and(|it| it.state() == log::AgentState::Admitted) {
+                    self.push_agent_event(
+                        state,
+                        operation_index,
+                        RawEventKind::AgentRemoved(tasks),
+                        &it.agent_id,
+                    );
                 }
             }
             Kind::SetAgentActivation(it) => {
                 let draining = DrainState::Draining as i32;
-                let what = match &it.drain {
-                    Some(drain) if drain.state == draining => What::Draining,
-                    Some(_) => What::Drained,
-                    None if it.deactivated => What::Deactivated,
-                    None => What::Reactivated,
+                let event_kind = match &it.drain {
+                    Some(drain) if drain.state == draining => RawEventKind::AgentDraining,
+                    Some(_) => RawEventKind::AgentDrained,
+                    None if it.deactivated => RawEventKind::AgentDeactivated,
+                    None => RawEventKind::AgentReactivated,
                 };
-                self.about_agent(state, number, what, &it.agent_id);
+                self.push_agent_event(state, operation_index, event_kind, &it.agent_id);
             }
             Kind::PutFramework(it) => {
-                if let Some(row) = &it.framework
-                    && framework(state, &row.framework_id).is_none()
+                if let Some(record) = &it.framework
+                    && find_framework(state, &record.framework_id).is_none()
                 {
-                    let row = Arc::new(row.clone());
-                    self.push(number, What::Subscribed).framework = Some(row);
+                    let record = Arc::new(record.clone());
+                    self.push(operation_index, RawEventKind::FrameworkSubscribed)
+                        .framework = Some(record);
                 }
             }
             Kind::FrameworkConnected(it) => {
-                let known = framework(state, &it.framework_id);
-                if known.is_some_and(|it| it.disconnected_at_ns.is_some()) {
-                    self.about_framework(state, number, What::FrameworkBack, &it.framework_id);
+                let existing = find_framework(state, &it.framework_id);
+                if existing.is_some_and(|it| it.disconnected_at_ns.is_some()) {
+                    self.push_framework_event(
+                        state,
+                        operation_index,
+                        RawEventKind::FrameworkReconnected,
+                        &it.framework_id,
+                    );
                 }
             }
-            Kind::FrameworkDisconnected(it) if it.cluster_time_ns == LEAVING => {
-                self.removal(state, number, &it.framework_id);
+            Kind::FrameworkDisconnected(it) if it.cluster_time_ns == REMOVAL_IN_PROGRESS => {
+                self.observe_framework_removal(state, operation_index, &it.framework_id);
             }
             Kind::FrameworkDisconnected(it) => {
-                let what = What::FrameworkDisconnected;
-                self.about_framework(state, number, what, &it.framework_id);
+                let event_kind = RawEventKind::FrameworkDisconnected;
+                self.push_framework_event(state, operation_index, event_kind, &it.framework_id);
             }
             Kind::RemoveFramework(it) => {
-                let row = state.framework(&FrameworkId::from(it.framework_id.as_str()));
+                let record = state.framework(&FrameworkId::from(it.framework_id.as_str()));
                 // One that went step by step was told of with the first of them.
-                if !row.is_some_and(|it| is_leaving(it)) {
-                    self.removal(state, number, &it.framework_id);
+                if !record.is_some_and(|it| is_being_removed(it)) {
+                    self.observe_framework_removal(state, operation_index, &it.framework_id);
                 }
             }
             Kind::SetWeights(it) => {
                 for weight in &it.weights {
-                    self.push(number, What::Weight(weight.clone()));
+                    self.push(operation_index, RawEventKind::WeightChanged(weight.clone()));
                 }
             }
             Kind::SetQuotas(it) => {
                 for quota in &it.quotas {
-                    self.push(number, What::Quota(Box::new(quota.clone())));
+                    self.push(
+                        operation_index,
+                        RawEventKind::QuotaChanged(Box::new(quota.clone())),
+                    );
                 }
             }
             Kind::SetMaintenance(it) => {
                 let before = state.maintenance().cloned();
-                self.push(number, What::Maintenance(before, Box::new(it.clone())));
+                self.push(
+                    operation_index,
+                    RawEventKind::MaintenanceChanged(before, Box::new(it.clone())),
+                );
             }
             Kind::FormCluster(_) => {
-                self.push(number, What::Formed);
+                self.push(operation_index, RawEventKind::ClusterFormed);
             }
             Kind::BeginTerm(it) => {
-                self.push(number, What::Leads(it.address.clone()));
+                self.push(
+                    operation_index,
+                    RawEventKind::LeaderChanged(it.address.clone()),
+                );
             }
             Kind::SetClusterVersion(it) => {
-                self.push(number, What::Version(it.version));
+                self.push(
+                    operation_index,
+                    RawEventKind::ClusterVersionRaised(it.version),
+                );
             }
             Kind::LaunchTask(_)
             | Kind::AcknowledgeTask(_)
@@ -310,9 +364,14 @@ impl Notes {
         }
     }
 
-    fn task(&mut self, state: &ClusterState, number: usize, update: &log::UpdateTask) {
+    fn observe_task_update(
+        &mut self,
+        state: &ClusterState,
+        operation_index: usize,
+        update: &log::UpdateTask,
+    ) {
         let Some(status) = &update.status else { return };
-        let is_bad = matches!(
+        let is_failure = matches!(
             TaskState::try_from(status.state),
             Ok(TaskState::TaskFailed
                 | TaskState::TaskError
@@ -321,97 +380,118 @@ impl Notes {
                 | TaskState::TaskGone
                 | TaskState::TaskGoneByOperator)
         );
-        if !is_bad {
+        if !is_failure {
             return;
         }
-        let with_agent = [Reason::AgentRemoved, Reason::AgentRemovedByOperator];
-        if with_agent
+        let agent_removal_reasons = [Reason::AgentRemoved, Reason::AgentRemovedByOperator];
+        if agent_removal_reasons
             .iter()
             .any(|it| status.reason == Some(*it as i32))
         {
-            self.lost += 1;
+            self.tasks_lost_with_agent += 1;
             return;
         }
-        let Some(row) = state.task_named(&update.framework_id, &update.task_id) else {
+        let Some(record) = state.task_by_str(&update.framework_id, &update.task_id) else {
             return;
         };
         // It is told once, however often it is said.
-        let was_told = row.last_status().is_some_and(|it| is_terminal(it.state));
-        if !was_told || row.unreachable {
-            let (what, row) = (What::Ended(Box::new(status.clone())), row.clone());
-            self.about_task(state, number, what, row);
+        let was_terminal = record.last_status().is_some_and(|it| is_terminal(it.state));
+        if !was_terminal || record.unreachable {
+            let (event_kind, record) = (
+                RawEventKind::TaskFailed(Box::new(status.clone())),
+                record.clone(),
+            );
+            self.push_task_event(state, operation_index, event_kind, record);
         }
     }
 
-    fn removal(&mut self, state: &ClusterState, number: usize, framework_id: &str) {
+    fn observe_framework_removal(
+        &mut self,
+        state: &ClusterState,
+        operation_index: usize,
+        framework_id: &str,
+    ) {
         let id = FrameworkId::from(framework_id);
         let tasks = state.tasks_of_framework(&id);
         let tasks = tasks.filter(|(_, it)| !is_terminal(it.state)).count();
-        let row = state.framework(&id);
-        let is_there = row.is_some_and(|it| it.disconnected_at_ns.is_none());
-        let what = match (self.author(number), is_there) {
-            (Some(_), _) => What::TornDown(tasks),
+        let record = state.framework(&id);
+        let is_connected = record.is_some_and(|it| it.disconnected_at_ns.is_none());
+        let event_kind = match (self.principal_of(operation_index), is_connected) {
+            (Some(_), _) => RawEventKind::FrameworkTornDown(tasks),
             // Nobody removes one that is connected but itself.
-            (None, true) => What::FrameworkEnded(tasks),
-            (None, false) => What::FrameworkRemoved(tasks),
+            (None, true) => RawEventKind::FrameworkUnregistered(tasks),
+            (None, false) => RawEventKind::FrameworkRemoved(tasks),
         };
-        self.about_framework(state, number, what, framework_id);
+        self.push_framework_event(state, operation_index, event_kind, framework_id);
     }
 
     /// Who asked for an operation.
-    fn author(&self, number: usize) -> Option<&str> {
-        let number = u32::try_from(number).ok()?;
+    fn principal_of(&self, operation_index: usize) -> Option<&str> {
+        let operation_index = u32::try_from(operation_index).ok()?;
         let author = self
             .authors
             .iter()
-            .find(|it| (it.from..it.to).contains(&number));
+            .find(|it| (it.from..it.to).contains(&operation_index));
         author.map(|it| it.principal.as_str())
     }
 
-    fn push(&mut self, number: usize, what: What) -> &mut Happening {
+    fn push(&mut self, operation_index: usize, event_kind: RawEventKind) -> &mut RawEvent {
         // One operation may tell several things.
-        let place = Place(self.index, self.happenings.len() as u32);
-        let author = self.author(number).map(str::to_owned);
-        self.happenings.push(Happening {
-            place,
-            at: self.at,
-            what,
-            author,
+        let position = LogPosition(self.index, self.events.len() as u32);
+        let principal = self.principal_of(operation_index).map(str::to_owned);
+        self.events.push(RawEvent {
+            position,
+            timestamp: self.timestamp,
+            kind: event_kind,
+            principal,
             agent: None,
             framework: None,
             task: None,
         });
-        let last = self.happenings.len() - 1;
-        &mut self.happenings[last]
+        let last = self.events.len() - 1;
+        &mut self.events[last]
     }
 
-    fn about_agent(
+    fn push_agent_event(
         &mut self,
         state: &ClusterState,
-        number: usize,
-        what: What,
+        operation_index: usize,
+        event_kind: RawEventKind,
         id: &str,
-    ) -> &mut Happening {
-        let happening = self.push(number, what);
-        happening.agent = state.agent(&AgentId::from(id)).cloned();
-        happening
+    ) -> &mut RawEvent {
+        let event = self.push(operation_index, event_kind);
+        event.agent = state.agent(&AgentId::from(id)).cloned();
+        event
     }
 
-    fn about_framework(&mut self, state: &ClusterState, number: usize, what: What, id: &str) {
-        self.push(number, what).framework = framework(state, id);
+    fn push_framework_event(
+        &mut self,
+        state: &ClusterState,
+        operation_index: usize,
+        event_kind: RawEventKind,
+        id: &str,
+    ) {
+        self.push(operation_index, event_kind).framework = find_framework(state, id);
     }
 
-    fn about_task(&mut self, state: &ClusterState, number: usize, what: What, row: Arc<Task>) {
-        let happening = self.about_agent(state, number, what, row.agent_id.as_str());
-        happening.framework = framework(state, row.framework_id.as_str());
-        happening.task = Some(row);
+    fn push_task_event(
+        &mut self,
+        state: &ClusterState,
+        operation_index: usize,
+        event_kind: RawEventKind,
+        record: Arc<TaskRecord>,
+    ) {
+        let event =
+            self.push_agent_event(state, operation_index, event_kind, record.agent_id.as_str());
+        event.framework = find_framework(state, record.framework_id.as_str());
+        event.task = Some(record);
     }
 }
 
-fn framework(state: &ClusterState, id: &str) -> Option<Arc<log::Framework>> {
+fn find_framework(state: &ClusterState, id: &str) -> Option<Arc<log::Framework>> {
     state.framework(&FrameworkId::from(id)).cloned()
 }
 
-fn is_away(row: &Agent) -> bool {
-    row.state() == log::AgentState::Unreachable || row.disconnected_at_ns.is_some()
+fn is_disconnected_or_unreachable(record: &AgentRecord) -> bool {
+    record.state() == log::AgentState::Unreachable || record.disconnected_at_ns.is_some()
 }

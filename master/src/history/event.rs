@@ -8,9 +8,9 @@ use std::fmt;
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
-pub(crate) struct Place(pub(crate) u64, pub(crate) u32);
+pub(crate) struct LogPosition(pub(crate) u64, pub(crate) u32);
 
-impl fmt::Display for Place {
+impl fmt::Display for LogPosition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}.{}", self.0, self.1)
     }
@@ -19,19 +19,19 @@ impl fmt::Display for Place {
 /// How bad it is.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Level {
+pub(crate) enum EventLevel {
     Error,
     Warning,
     #[default]
     Info,
 }
 
-impl Level {
-    pub(crate) fn name(self) -> &'static str {
+impl EventLevel {
+    pub(crate) fn as_str(self) -> &'static str {
         match self {
-            Level::Error => "error",
-            Level::Warning => "warning",
-            Level::Info => "info",
+            EventLevel::Error => "error",
+            EventLevel::Warning => "warning",
+            EventLevel::Info => "info",
         }
     }
 }
@@ -39,8 +39,8 @@ impl Level {
 /// One event; a line of JSON on the disk. Texts are empty where there is nothing to say.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Event {
-    pub(crate) place: Place,
+pub(crate) struct HistoryEvent {
+    pub(crate) place: LogPosition,
     /// The same as a text: its name for readers.
     #[serde(skip)]
     pub(crate) key: Box<str>,
@@ -48,7 +48,7 @@ pub(crate) struct Event {
     pub(crate) at: f64,
     /// Its kind: `task_failed`.
     pub(crate) event: Box<str>,
-    pub(crate) level: Level,
+    pub(crate) level: EventLevel,
     pub(crate) text: Box<str>,
     /// Ids.
     #[serde(skip_serializing_if = "str::is_empty")]
@@ -81,17 +81,17 @@ pub(crate) struct Event {
     pub(crate) task_user: Option<Box<str>>,
 }
 
-impl Event {
+impl HistoryEvent {
     /// Whether it tells of a task that did not end well.
-    pub(crate) fn is_failure(&self) -> bool {
-        !self.task.is_empty() && self.level == Level::Error
+    pub(crate) fn is_task_failure(&self) -> bool {
+        !self.task.is_empty() && self.level == EventLevel::Error
     }
 
     /// The same event at a place.
-    pub(crate) fn placed(self, place: Place) -> Event {
-        Event {
-            key: place.to_string().into(),
-            place,
+    pub(crate) fn with_position(self, position: LogPosition) -> HistoryEvent {
+        HistoryEvent {
+            key: position.to_string().into(),
+            place: position,
             ..self
         }
     }

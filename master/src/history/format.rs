@@ -11,28 +11,28 @@ use std::{
 };
 
 /// The version that this binary writes, and the newest that it reads.
-const VERSION: u32 = 1;
-const FILE_NAME: &str = "format";
+const FORMAT_VERSION: u32 = 1;
+const MARKER_FILE_NAME: &str = "format";
 
 /// Checks that this binary may use the history in `directory`, which need not exist. Returns the
 /// version in its marker, if it has one. Writes nothing.
 ///
 /// # Errors
 /// The marker names a newer version, is not a version number, or cannot be read.
-pub(super) fn check(directory: &Path) -> io::Result<Option<u32>> {
-    let path = directory.join(FILE_NAME);
+pub(super) fn check_version(directory: &Path) -> io::Result<Option<u32>> {
+    let path = directory.join(MARKER_FILE_NAME);
     let marker = match fs::read(&path) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         marker => marker?,
     };
     let marker = String::from_utf8_lossy(&marker);
     let problem = match marker.trim().parse() {
-        Ok(version @ 1..=VERSION) => return Ok(Some(version)),
+        Ok(version @ 1..=FORMAT_VERSION) => return Ok(Some(version)),
         Ok(version @ 1..) => format!("the event history has format version {version}"),
         _ => format!("'{:.40}' is not a format version", marker.trim()),
     };
     let message = format!(
-        "{}: {problem}, and this binary supports up to version {VERSION}: run the release that \
+        "{}: {problem}, and this binary supports up to version {FORMAT_VERSION}: run the release that \
          wrote it, or move {} away and restart the master to begin an empty history",
         path.display(),
         directory.display()
@@ -44,14 +44,14 @@ pub(super) fn check(directory: &Path) -> io::Result<Option<u32>> {
 ///
 /// # Errors
 /// As for [`check`], or the marker cannot be written.
-pub(super) fn mark(directory: &Path) -> io::Result<()> {
-    if check(directory)? == Some(VERSION) {
+pub(super) fn write_version_marker(directory: &Path) -> io::Result<()> {
+    if check_version(directory)? == Some(FORMAT_VERSION) {
         return Ok(());
     }
     // Synced before the rename: an empty marker after a power failure would disable the history.
-    let temporary = directory.join(format!("{FILE_NAME}.tmp"));
+    let temporary = directory.join(format!("{MARKER_FILE_NAME}.tmp"));
     let mut file = File::create(&temporary)?;
-    writeln!(file, "{VERSION}")?;
+    writeln!(file, "{FORMAT_VERSION}")?;
     file.sync_all()?;
-    fs::rename(temporary, directory.join(FILE_NAME))
+    fs::rename(temporary, directory.join(MARKER_FILE_NAME))
 }

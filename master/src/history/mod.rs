@@ -8,19 +8,20 @@
 //! Entries that are applied again after a restart are known by their place in the log. A master that joined
 //! later, or was so far behind that it took another's rows, has what came since, and says so.
 
+mod coalesce;
+mod collector;
+mod describe;
 mod event;
 mod format;
-mod coalesce;
 mod segments;
-mod describe;
-mod collector;
 
-pub(crate) use event::{Event, Level, Place};
-pub(crate) use segments::Limits;
-pub(crate) use collector::Witness;
+pub(crate) use collector::EventCollector;
+pub(crate) use event::{EventLevel, HistoryEvent, LogPosition};
+pub(crate) use segments::RetentionLimits;
 
-use coalesce::Repeats;
-use segments::{Segment, Segments, read_back};
+use coalesce::FailureCoalescer;
+use collector::RawEventBatch;
+use segments::{HistorySegment, SegmentStore, scan_backward};
 use std::{
     collections::VecDeque,
     fs, io,
@@ -30,42 +31,41 @@ use std::{
     thread::JoinHandle,
     time::{Duration, SystemTime},
 };
-use tepui_beneath::private_folder;
-use tepui_server::{log_throttle::Repeats as Complaints, system};
+use tepui_beneath::ensure_private_dir;
+use tepui_server::{log_throttle::LogThrottle, system};
 use tokio::sync::watch;
-use collector::Batch;
 
 /// Newest events that are kept in memory, some 5 MB: most pages end within them.
-const RECENT: usize = 10_000;
+const MAX_RECENT_EVENTS: usize = 10_000;
 /// Seconds by which the clocks of two masters may differ without an event being missed in its place.
-const CLOCKS: f64 = 600.0;
+const MAX_CLOCK_SKEW_SECS: f64 = 600.0;
 /// Events that are written at once at most.
-const TOGETHER: usize = 1000;
+const WRITE_BATCH_EVENTS: usize = 1000;
 /// Between two looks at what is to be removed when nothing happens.
-const IDLE: Duration = Duration::from_secs(600);
+const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(600);
 /// Between two looks at what repeats itself.
-const BUSY: Duration = Duration::from_secs(1);
+const COALESCE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What readers look at.
 #[derive(Debug, Default)]
-struct Kept {
+struct HistoryState {
     /// Oldest first.
-    recent: VecDeque<Arc<Event>>,
+    recent: VecDeque<Arc<HistoryEvent>>,
     /// Everything, these as well.
-    segments: Vec<Segment>,
+    segments: Vec<HistorySegment>,
 }
 
 /// The events that this master has.
 #[derive(Debug, Default)]
-pub(crate) struct History {
-    kept: Mutex<Kept>,
-    newest: watch::Sender<Place>,
+pub(crate) struct EventHistory {
+    state: Mutex<HistoryState>,
+    latest_position: watch::Sender<LogPosition>,
 }
 
-impl History {
-    fn lock(&self) -> MutexGuard<'_, Kept> {
+impl EventHistory {
+    fn lock(&self) -> MutexGuard<'_, HistoryState> {
         // Changed by single steps.
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Opens the history of a cluster, named by its id and incarnation, in a work folder. Returns who is to be
@@ -75,86 +75,93 @@ impl History {
     /// # Errors
     /// The disk cannot be used, or there are no more threads. Also if the history has an unsupported
     /// format version; then nothing is written or removed.
-    pub(crate) fn begin(
+    pub(crate) fn open(
         self: &Arc<Self>,
         work_dir: &Path,
         cluster: &str,
-        limits: Limits,
+        limits: RetentionLimits,
         applied: u64,
-        is_known: bool,
-    ) -> io::Result<(Witness, JoinHandle<()>)> {
-        let folder = work_dir.join("history");
-        private_folder(&folder)?;
-        let directory = folder.join(cluster);
-        private_folder(&directory)?;
+        is_existing_cluster: bool,
+    ) -> io::Result<(EventCollector, JoinHandle<()>)> {
+        let history_root = work_dir.join("history");
+        ensure_private_dir(&history_root)?;
+        let directory = history_root.join(cluster);
+        ensure_private_dir(&directory)?;
         // First: the steps below delete files, including segments that they cannot parse.
-        format::mark(&directory)?;
-        forget_others(&folder, cluster, limits.age)?;
-        let segments = Segments::open(directory, limits)?;
-        let (mut witness, batches) = Witness::new(applied);
-        if is_known && segments.all().is_empty() {
-            witness.restored();
+        format::write_version_marker(&directory)?;
+        remove_expired_other_clusters(&history_root, cluster, limits.max_age)?;
+        let segments = SegmentStore::open(directory, limits)?;
+        let (mut collector, batches) = EventCollector::new(applied);
+        if is_existing_cluster && segments.segments().is_empty() {
+            collector.record_missing_history();
         }
         let history = self.clone();
         let thread = std::thread::Builder::new().name("history".into());
-        let thread = thread.spawn(move || Writer::new(history, segments).run(&batches))?;
-        Ok((witness, thread))
+        let thread = thread.spawn(move || HistoryWriter::new(history, segments).run(&batches))?;
+        Ok((collector, thread))
     }
 
     /// Changes with every event.
-    pub(crate) fn newest(&self) -> watch::Receiver<Place> {
-        self.newest.subscribe()
+    pub(crate) fn watch_latest_position(&self) -> watch::Receiver<LogPosition> {
+        self.latest_position.subscribe()
     }
 
     /// Events since a time a few minutes ago, the newest first, as far as they are in memory.
-    pub(crate) fn recent(&self, since: f64) -> Vec<Arc<Event>> {
-        let kept = self.lock();
-        let recent = kept.recent.iter().rev().take_while(|it| it.at >= since);
+    pub(crate) fn recent_since(&self, since: f64) -> Vec<Arc<HistoryEvent>> {
+        let state = self.lock();
+        let recent = state.recent.iter().rev().take_while(|it| it.at >= since);
         recent.cloned().collect()
     }
 
     /// The newest events of a time, from the last one back, `most` of them at most. Reads the disk where those
     /// in memory are not enough.
-    pub(crate) fn between(&self, from: f64, to: f64, most: usize) -> Vec<Arc<Event>> {
+    pub(crate) fn query_range(&self, from: f64, to: f64, limit: usize) -> Vec<Arc<HistoryEvent>> {
         let (recent, segments) = {
-            let kept = self.lock();
-            let recent: Vec<_> = kept.recent.iter().cloned().collect();
-            (recent, kept.segments.clone())
+            let state = self.lock();
+            let recent: Vec<_> = state.recent.iter().cloned().collect();
+            (recent, state.segments.clone())
         };
         let oldest = recent.first().cloned();
-        let mut found: Vec<_> = recent.into_iter().rev().collect();
-        found.retain(|it| (from..=to).contains(&it.at));
-        found.truncate(most);
+        let mut events: Vec<_> = recent.into_iter().rev().collect();
+        events.retain(|it| (from..=to).contains(&it.at));
+        events.truncate(limit);
         // By the clocks of leaders: one may be a little behind the one before.
-        let is_enough = |at: f64| at < from - CLOCKS;
-        if found.len() == most || oldest.as_ref().is_some_and(|it| is_enough(it.at)) {
-            return found;
+        let is_before_range = |at: f64| at < from - MAX_CLOCK_SKEW_SECS;
+        if events.len() == limit || oldest.as_ref().is_some_and(|it| is_before_range(it.at)) {
+            return events;
         }
         // Whether all were seen is all the same here.
-        let _ = read_back(&segments, oldest.map(|it| it.place), to, |it| {
-            let is_over = is_enough(it.at);
-            if it.at >= from {
-                found.push(Arc::new(it));
+        let _ = scan_backward(&segments, oldest.map(|it| it.place), to, |event| {
+            let is_past_range = is_before_range(event.at);
+            if event.at >= from {
+                events.push(Arc::new(event));
             }
-            match is_over || found.len() == most {
+            match is_past_range || events.len() == limit {
                 true => ControlFlow::Break(()),
                 false => ControlFlow::Continue(()),
             }
         });
-        found
+        events
     }
 }
 
 /// Removes what was kept of other clusters, when that is old. Until then somebody may want to look.
 /// A history in an unsupported format is never removed.
-fn forget_others(folder: &Path, cluster: &str, age: Duration) -> io::Result<()> {
-    for entry in fs::read_dir(folder)? {
+fn remove_expired_other_clusters(
+    history_root: &Path,
+    cluster: &str,
+    age: Duration,
+) -> io::Result<()> {
+    for entry in fs::read_dir(history_root)? {
         let entry = entry?;
-        let changed = entry.metadata()?.modified()?;
-        let is_old = SystemTime::now()
-            .duration_since(changed)
+        let modified = entry.metadata()?.modified()?;
+        let is_expired = SystemTime::now()
+            .duration_since(modified)
             .is_ok_and(|it| it > age);
-        if entry.file_name() != cluster && is_old && format::check(&entry.path()).is_ok() {
+        if entry.file_name() != cluster
+            && is_expired
+            && format::check_version(&entry.path()).is_ok()
+        {
             let path: PathBuf = entry.path();
             tracing::info!(path = %path.display(), "the history of another cluster is removed");
             fs::remove_dir_all(path)?;
@@ -164,113 +171,123 @@ fn forget_others(folder: &Path, cluster: &str, age: Duration) -> io::Result<()> 
 }
 
 /// What the thread has.
-struct Writer {
-    history: Arc<History>,
-    segments: Segments,
-    repeats: Repeats,
+struct HistoryWriter {
+    history: Arc<EventHistory>,
+    segments: SegmentStore,
+    coalescer: FailureCoalescer,
     /// Up to here it was all written by an earlier life.
-    known: Place,
-    last: Place,
-    complaints: Complaints,
+    recovered_position: LogPosition,
+    last_position: LogPosition,
+    log_throttle: LogThrottle,
 }
 
-impl Writer {
-    fn new(history: Arc<History>, segments: Segments) -> Writer {
+impl HistoryWriter {
+    fn new(history: Arc<EventHistory>, segments: SegmentStore) -> HistoryWriter {
         let mut recent = VecDeque::new();
         // Whether all were read is all the same.
-        let _ = read_back(segments.all(), None, f64::INFINITY, |it| {
+        let _ = scan_backward(segments.segments(), None, f64::INFINITY, |it| {
             recent.push_front(Arc::new(it));
-            match recent.len() < RECENT {
+            match recent.len() < MAX_RECENT_EVENTS {
                 true => ControlFlow::Continue(()),
                 false => ControlFlow::Break(()),
             }
         });
-        let known = recent.back().map_or(Place::default(), |it| it.place);
-        *history.lock() = Kept {
+        let recovered_position = recent.back().map_or(LogPosition::default(), |it| it.place);
+        *history.lock() = HistoryState {
             recent,
-            segments: segments.all().to_vec(),
+            segments: segments.segments().to_vec(),
         };
-        history.newest.send_replace(known);
-        Writer {
+        history.latest_position.send_replace(recovered_position);
+        HistoryWriter {
             history,
             segments,
-            repeats: Repeats::default(),
-            known,
-            last: known,
-            complaints: Complaints::default(),
+            coalescer: FailureCoalescer::default(),
+            recovered_position,
+            last_position: recovered_position,
+            log_throttle: LogThrottle::default(),
         }
     }
 
     /// Until nobody witnesses anything any more.
-    fn run(&mut self, batches: &flume::Receiver<Batch>) {
+    fn run(&mut self, batches: &flume::Receiver<RawEventBatch>) {
         loop {
-            let patience = if self.repeats.is_empty() { IDLE } else { BUSY };
+            let poll_interval = if self.coalescer.is_empty() {
+                IDLE_POLL_INTERVAL
+            } else {
+                COALESCE_POLL_INTERVAL
+            };
             let mut events = Vec::new();
-            let next = batches.recv_timeout(patience);
-            let is_over = matches!(next, Err(flume::RecvTimeoutError::Disconnected));
+            let next = batches.recv_timeout(poll_interval);
+            let is_disconnected = matches!(next, Err(flume::RecvTimeoutError::Disconnected));
             let mut next = next.ok();
             while let Some(batch) = next.take() {
-                self.take(batch, &mut events);
-                if events.len() < TOGETHER {
+                self.process_batch(batch, &mut events);
+                if events.len() < WRITE_BATCH_EVENTS {
                     next = batches.try_recv().ok();
                 }
             }
-            let now = if is_over {
+            let now = if is_disconnected {
                 f64::INFINITY
             } else {
                 system::now()
             };
-            self.repeats.finish(now, &mut events);
-            self.write(events);
-            if is_over {
+            self.coalescer.flush_expired(now, &mut events);
+            self.write_events(events);
+            if is_disconnected {
                 return;
             }
         }
     }
 
-    fn take(&mut self, batch: Batch, events: &mut Vec<Event>) {
-        let Batch { happenings, missed } = batch;
-        if let Some(first) = happenings.first().filter(|_| missed > 0) {
-            events.push(Event {
-                place: first.place,
-                at: first.at,
+    fn process_batch(&mut self, batch: RawEventBatch, events: &mut Vec<HistoryEvent>) {
+        let RawEventBatch {
+            events: raw_events,
+            dropped,
+        } = batch;
+        if let Some(first) = raw_events.first().filter(|_| dropped > 0) {
+            events.push(HistoryEvent {
+                place: first.position,
+                at: first.timestamp,
                 event: "history_missing".into(),
-                level: Level::Warning,
-                text: format!("{missed} events came too fast to be written down here").into(),
-                ..Event::default()
+                level: EventLevel::Warning,
+                text: format!("{dropped} events came too fast to be written down here").into(),
+                ..HistoryEvent::default()
             });
         }
-        for happening in happenings {
+        for raw_event in raw_events {
             // Otherwise it was applied before a restart, and again behind it.
-            if happening.place > self.known {
-                self.repeats.take(describe::tell(happening), events);
+            if raw_event.position > self.recovered_position {
+                self.coalescer
+                    .push(describe::to_history_event(raw_event), events);
             }
         }
     }
 
-    fn write(&mut self, events: Vec<Event>) {
+    fn write_events(&mut self, events: Vec<HistoryEvent>) {
         let events = events.into_iter().map(|event| {
             // What was counted for a while comes behind what has happened since.
-            let next = Place(self.last.0, self.last.1 + 1);
-            self.last = event.place.max(next);
-            event.placed(self.last)
+            let next = LogPosition(self.last_position.0, self.last_position.1 + 1);
+            self.last_position = event.place.max(next);
+            event.with_position(self.last_position)
         });
         let events: Vec<_> = events.collect();
         if let Err(error) = self.segments.append(&events)
-            && let Some(times) = self.complaints.count("append")
+            && let Some(times) = self.log_throttle.record("append")
         {
             tracing::warn!(%error, times, "events are not kept: they cannot be written to --work_dir");
         }
-        self.segments.expire(system::now());
-        let mut kept = self.history.lock();
-        kept.segments = self.segments.all().to_vec();
-        let is_news = !events.is_empty();
-        kept.recent.extend(events.into_iter().map(Arc::new));
-        let surplus = kept.recent.len().saturating_sub(RECENT);
-        kept.recent.drain(..surplus);
-        drop(kept);
-        if is_news {
-            self.history.newest.send_replace(self.last);
+        self.segments.apply_retention(system::now());
+        let mut state = self.history.lock();
+        state.segments = self.segments.segments().to_vec();
+        let has_new_events = !events.is_empty();
+        state.recent.extend(events.into_iter().map(Arc::new));
+        let excess = state.recent.len().saturating_sub(MAX_RECENT_EVENTS);
+        state.recent.drain(..excess);
+        drop(state);
+        if has_new_events {
+            self.history
+                .latest_position
+                .send_replace(self.last_position);
         }
     }
 }

@@ -4,7 +4,7 @@
 //! Nothing waits for the disk here, and nothing is synced: after a power cut the last seconds may be
 //! missing. Lines that cannot be read are passed over.
 
-use super::event::{Event, Place};
+use super::event::{HistoryEvent, LogPosition};
 use std::{
     fs::{self, File, OpenOptions},
     io::{self, Read as _, Write as _},
@@ -12,116 +12,117 @@ use std::{
     path::{Path, PathBuf},
     time::Duration,
 };
-use tepui_beneath::private_folder;
+use tepui_beneath::ensure_private_dir;
 
 /// What files are called, behind their number.
-const ENDING: &str = ".jsonl";
+const SEGMENT_SUFFIX: &str = ".jsonl";
 /// Files that there are at most, nearly: what is removed is one of them.
-const FILES: u64 = 64;
+const TARGET_SEGMENT_COUNT: u64 = 64;
 /// A file is read as a whole, so it is no larger than this.
-const LARGEST: u64 = 4 << 20;
+const MAX_SEGMENT_BYTES: u64 = 4 << 20;
 /// Bytes of a line at most that are looked for at the beginning of a file.
-const LINE: u64 = 64 << 10;
+const MAX_FIRST_LINE_BYTES: u64 = 64 << 10;
 
 /// How much is kept.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Limits {
-    pub(crate) age: Duration,
-    pub(crate) bytes: u64,
+pub(crate) struct RetentionLimits {
+    pub(crate) max_age: Duration,
+    pub(crate) max_bytes: u64,
 }
 
-impl Limits {
+impl RetentionLimits {
     /// Bytes at which the next file begins.
-    fn of_file(self) -> u64 {
-        (self.bytes / FILES).clamp(1, LARGEST)
+    fn segment_bytes(self) -> u64 {
+        (self.max_bytes / TARGET_SEGMENT_COUNT).clamp(1, MAX_SEGMENT_BYTES)
     }
 }
 
 /// One file.
 #[derive(Debug, Clone)]
-pub(super) struct Segment {
+pub(super) struct HistorySegment {
     number: u64,
     path: PathBuf,
     /// Of its first event.
-    first: Place,
-    began: f64,
+    first_position: LogPosition,
+    first_timestamp: f64,
     bytes: u64,
 }
 
 /// The files of one cluster.
 #[derive(Debug)]
-pub(super) struct Segments {
-    folder: PathBuf,
-    limits: Limits,
+pub(super) struct SegmentStore {
+    directory: PathBuf,
+    limits: RetentionLimits,
     /// Oldest first; the last one grows.
-    all: Vec<Segment>,
-    file: Option<File>,
+    segments: Vec<HistorySegment>,
+    active_file: Option<File>,
 }
 
-impl Segments {
+impl SegmentStore {
     /// Opens what is there.
     ///
     /// # Errors
     /// The folder cannot be made or read.
-    pub(super) fn open(folder: PathBuf, limits: Limits) -> io::Result<Segments> {
-        private_folder(&folder)?;
-        let mut all = Vec::new();
-        for entry in fs::read_dir(&folder)? {
+    pub(super) fn open(directory: PathBuf, limits: RetentionLimits) -> io::Result<SegmentStore> {
+        ensure_private_dir(&directory)?;
+        let mut segments = Vec::new();
+        for entry in fs::read_dir(&directory)? {
             let path = entry?.path();
             let name = path.file_name().and_then(|it| it.to_str());
-            let number = name.and_then(|it| it.strip_suffix(ENDING));
+            let number = name.and_then(|it| it.strip_suffix(SEGMENT_SUFFIX));
             let Some(number) = number.and_then(|it| it.parse().ok()) else {
                 continue;
             };
             let bytes = path.metadata()?.len();
             // One without any event that can be read is of no use.
-            match first_event(&path) {
-                Some(first) => all.push(Segment {
+            match read_first_event(&path) {
+                Some(first) => segments.push(HistorySegment {
                     number,
                     path,
-                    first: first.place,
-                    began: first.at,
+                    first_position: first.place,
+                    first_timestamp: first.at,
                     bytes,
                 }),
                 None => fs::remove_file(&path)?,
             }
         }
-        all.sort_by_key(|it| it.number);
-        Ok(Segments {
-            folder,
+        segments.sort_by_key(|it| it.number);
+        Ok(SegmentStore {
+            directory,
             limits,
-            all,
-            file: None,
+            segments,
+            active_file: None,
         })
     }
 
     /// What there is to read; the files may be removed meanwhile.
-    pub(super) fn all(&self) -> &[Segment] {
-        &self.all
+    pub(super) fn segments(&self) -> &[HistorySegment] {
+        &self.segments
     }
 
     /// Writes events behind those that are there.
     ///
     /// # Errors
     /// The disk does not take them. They are lost, unlike those that come next.
-    pub(super) fn append(&mut self, events: &[Event]) -> io::Result<()> {
+    pub(super) fn append(&mut self, events: &[HistoryEvent]) -> io::Result<()> {
         let Some(first) = events.first() else {
             return Ok(());
         };
-        let is_over = self.all.last().is_none_or(|it| {
-            let eighth = self.limits.age.as_secs_f64() / 8.0;
-            it.bytes >= self.limits.of_file() || it.began + eighth < first.at
+        let needs_new_segment = self.segments.last().is_none_or(|segment| {
+            let max_span = self.limits.max_age.as_secs_f64() / 8.0;
+            segment.bytes >= self.limits.segment_bytes()
+                || segment.first_timestamp + max_span < first.at
         });
-        if is_over {
-            self.begin(first)?;
+        if needs_new_segment {
+            self.start_segment(first)?;
         }
         let mut lines = Vec::new();
         for event in events {
             serde_json::to_writer(&mut lines, event)?;
             lines.push(b'\n');
         }
-        let last = self.all.last_mut().ok_or(io::ErrorKind::NotFound)?;
-        let file = match &mut self.file {
+        let last = self.segments.last_mut().ok_or(io::ErrorKind::NotFound)?;
+        let file = match &mut self.active_file {
             Some(file) => file,
             none => {
                 let mut file = OpenOptions::new().append(true).open(&last.path)?;
@@ -130,78 +131,82 @@ impl Segments {
                 none.insert(file)
             }
         };
-        let written = file.write_all(&lines);
-        if written.is_err() {
-            self.file = None;
+        let result = file.write_all(&lines);
+        if result.is_err() {
+            self.active_file = None;
         }
         last.bytes += lines.len() as u64;
-        written
+        result
     }
 
-    fn begin(&mut self, first: &Event) -> io::Result<()> {
-        let number = self.all.last().map_or(1, |it| it.number + 1);
-        let path = self.folder.join(format!("{number:08}{ENDING}"));
-        self.file = Some(
+    fn start_segment(&mut self, first: &HistoryEvent) -> io::Result<()> {
+        let number = self.segments.last().map_or(1, |it| it.number + 1);
+        let path = self.directory.join(format!("{number:08}{SEGMENT_SUFFIX}"));
+        self.active_file = Some(
             OpenOptions::new()
                 .append(true)
                 .create_new(true)
                 .open(&path)?,
         );
-        self.all.push(Segment {
+        self.segments.push(HistorySegment {
             number,
             path,
-            first: first.place,
-            began: first.at,
+            first_position: first.place,
+            first_timestamp: first.at,
             bytes: 0,
         });
         Ok(())
     }
 
     /// Removes what is too much or too old at `now`.
-    pub(super) fn expire(&mut self, now: f64) {
-        let oldest = now - self.limits.age.as_secs_f64();
-        let sum = |all: &[Segment]| all.iter().map(|it| it.bytes).sum::<u64>();
-        while let [first, second, ..] = self.all.as_slice()
-            && (second.began < oldest || sum(&self.all) > self.limits.bytes)
+    pub(super) fn apply_retention(&mut self, now: f64) {
+        let cutoff = now - self.limits.max_age.as_secs_f64();
+        let total_bytes =
+            |segments: &[HistorySegment]| segments.iter().map(|it| it.bytes).sum::<u64>();
+        while let [first, second, ..] = self.segments.as_slice()
+            && (second.first_timestamp < cutoff
+                || total_bytes(&self.segments) > self.limits.max_bytes)
         {
             // What cannot be removed now is found again at the next start.
             let _ = fs::remove_file(&first.path);
-            self.all.remove(0);
+            self.segments.remove(0);
         }
     }
 }
 
-fn first_event(path: &Path) -> Option<Event> {
+fn read_first_event(path: &Path) -> Option<HistoryEvent> {
     let mut text = Vec::new();
     let file = File::open(path).ok()?;
-    file.take(LINE).read_to_end(&mut text).ok()?;
-    text.split(|it| *it == b'\n').find_map(read)
+    file.take(MAX_FIRST_LINE_BYTES)
+        .read_to_end(&mut text)
+        .ok()?;
+    text.split(|it| *it == b'\n').find_map(parse_line)
 }
 
-fn read(line: &[u8]) -> Option<Event> {
-    let event: Event = serde_json::from_slice(line).ok()?;
-    let place = event.place;
-    Some(event.placed(place))
+fn parse_line(line: &[u8]) -> Option<HistoryEvent> {
+    let event: HistoryEvent = serde_json::from_slice(line).ok()?;
+    let position = event.place;
+    Some(event.with_position(position))
 }
 
 /// Shows events from the newest back to `see`, those before `before` and not after `to`, until it has enough.
-pub(super) fn read_back(
-    segments: &[Segment],
-    before: Option<Place>,
+pub(super) fn scan_backward(
+    segments: &[HistorySegment],
+    before: Option<LogPosition>,
     to: f64,
-    mut see: impl FnMut(Event) -> ControlFlow<()>,
+    mut visit: impl FnMut(HistoryEvent) -> ControlFlow<()>,
 ) -> ControlFlow<()> {
     for segment in segments.iter().rev() {
-        if before.is_some_and(|it| segment.first >= it) || segment.began > to {
+        if before.is_some_and(|it| segment.first_position >= it) || segment.first_timestamp > to {
             continue;
         }
         // Removed meanwhile, or damaged: the others are there.
         let Ok(text) = fs::read(&segment.path) else {
             continue;
         };
-        for event in text.rsplit(|it| *it == b'\n').filter_map(read) {
+        for event in text.rsplit(|it| *it == b'\n').filter_map(parse_line) {
             if before.is_none_or(|it| event.place < it) && event.at <= to {
-                see(event)?;
+                visit(event)?;
             }
         }
     }
@@ -212,67 +217,73 @@ pub(super) fn read_back(
 mod tests {
     use super::*;
 
-    const LIMITS: Limits = Limits {
-        age: Duration::from_secs(800),
-        bytes: 64 * 400,
+    const LIMITS: RetentionLimits = RetentionLimits {
+        max_age: Duration::from_secs(800),
+        max_bytes: 64 * 400,
     };
 
-    fn event(number: u64) -> Event {
-        Event {
-            place: Place(number, 0),
+    fn event(number: u64) -> HistoryEvent {
+        HistoryEvent {
+            place: LogPosition(number, 0),
             at: number as f64,
             event: "agent_back".into(),
-            ..Event::default()
+            ..HistoryEvent::default()
         }
     }
 
-    fn numbers(segments: &Segments, before: Option<Place>, to: f64) -> Vec<u64> {
-        let mut found = Vec::new();
-        let all = read_back(segments.all(), before, to, |it| {
-            found.push(it.place.0);
+    fn scanned_indexes(segments: &SegmentStore, before: Option<LogPosition>, to: f64) -> Vec<u64> {
+        let mut indexes = Vec::new();
+        let scan = scan_backward(segments.segments(), before, to, |it| {
+            indexes.push(it.place.0);
             ControlFlow::Continue(())
         });
-        assert!(all.is_continue());
-        found
+        assert!(scan.is_continue());
+        indexes
     }
 
     #[test]
-    fn events_are_read_from_the_newest_back_whatever_was_cut_off() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("history");
-        let mut segments = Segments::open(path.clone(), LIMITS).unwrap();
+    fn backward_scan_skips_a_truncated_line() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("history");
+        let mut segments = SegmentStore::open(path.clone(), LIMITS).unwrap();
         for number in 1..=20 {
             segments.append(&[event(number)]).unwrap();
         }
-        assert!(segments.all().len() > 1);
-        let last = segments.all().last().unwrap().path.clone();
+        assert!(segments.segments().len() > 1);
+        let last = segments.segments().last().unwrap().path.clone();
         let length = last.metadata().unwrap().len();
         let file = OpenOptions::new().write(true).open(&last).unwrap();
         file.set_len(length - 5).unwrap();
-        let mut segments = Segments::open(path, LIMITS).unwrap();
+        let mut segments = SegmentStore::open(path, LIMITS).unwrap();
         segments.append(&[event(21), event(22)]).unwrap();
-        let all: Vec<u64> = (1..=22).rev().filter(|it| *it != 20).collect();
-        assert_eq!(numbers(&segments, None, f64::MAX), all);
-        assert_eq!(numbers(&segments, Some(Place(4, 0)), f64::MAX), [3, 2, 1]);
-        assert_eq!(numbers(&segments, None, 2.0), [2, 1]);
+        let expected: Vec<u64> = (1..=22).rev().filter(|it| *it != 20).collect();
+        assert_eq!(scanned_indexes(&segments, None, f64::MAX), expected);
+        assert_eq!(
+            scanned_indexes(&segments, Some(LogPosition(4, 0)), f64::MAX),
+            [3, 2, 1]
+        );
+        assert_eq!(scanned_indexes(&segments, None, 2.0), [2, 1]);
     }
 
     #[test]
-    fn the_oldest_go_when_there_is_too_much_or_they_are_too_old() {
-        let folder = tempfile::tempdir().unwrap();
-        let mut segments = Segments::open(folder.path().join("history"), LIMITS).unwrap();
+    fn retention_removes_oldest_segments_by_size_and_age() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut segments = SegmentStore::open(directory.path().join("history"), LIMITS).unwrap();
         for number in 1..=2000 {
             segments.append(&[event(number)]).unwrap();
-            segments.expire(0.0);
+            segments.apply_retention(0.0);
         }
-        let held = |path: &Path| -> u64 {
+        let directory_size = |path: &Path| -> u64 {
             let files = fs::read_dir(path).unwrap();
             files.map(|it| it.unwrap().metadata().unwrap().len()).sum()
         };
-        let bytes = held(&folder.path().join("history"));
-        assert!(bytes <= LIMITS.bytes && bytes > LIMITS.bytes / 2, "{bytes}");
-        segments.expire(2700.0);
-        let oldest = numbers(&segments, None, f64::MAX).last().copied();
+        let bytes = directory_size(&directory.path().join("history"));
+        assert!(
+            bytes <= LIMITS.max_bytes && bytes > LIMITS.max_bytes / 2,
+            "{bytes}"
+        );
+        segments.apply_retention(2700.0);
+        let oldest = scanned_indexes(&segments, None, f64::MAX).last().copied();
         // Everything younger than 800 seconds is there, and up to a file more.
         assert!(
             oldest.is_some_and(|it| (1800..=1900).contains(&it)),

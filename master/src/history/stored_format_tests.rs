@@ -6,18 +6,18 @@ use tepui_format_test::{Coverage, Sample, samples};
 
 const SAMPLES: &str = include_str!("../../tests/golden/stored_format.jsonl");
 const CLUSTER: &str = "cluster.1";
-const KEEP_ALL: Limits = Limits {
-    age: Duration::MAX,
-    bytes: u64::MAX,
+const KEEP_ALL: RetentionLimits = RetentionLimits {
+    max_age: Duration::MAX,
+    max_bytes: u64::MAX,
 };
 /// Every segment but the newest, and every other cluster's history, is due for removal.
-const KEEP_NOTHING: Limits = Limits {
-    age: Duration::ZERO,
-    bytes: 1,
+const KEEP_NOTHING: RetentionLimits = RetentionLimits {
+    max_age: Duration::ZERO,
+    max_bytes: 1,
 };
 
 /// Stores the samples as the unmarked history of `cluster`, and returns its directory.
-fn store(work_dir: &Path, cluster: &str, samples: &[Sample]) -> PathBuf {
+fn store_samples(work_dir: &Path, cluster: &str, samples: &[Sample]) -> PathBuf {
     let directory = work_dir.join("history").join(cluster);
     fs::create_dir_all(&directory).unwrap();
     for sample in samples {
@@ -30,17 +30,17 @@ fn store(work_dir: &Path, cluster: &str, samples: &[Sample]) -> PathBuf {
 }
 
 /// Starts and stops the history, and returns its events, oldest first.
-fn open(work_dir: &Path, limits: Limits) -> io::Result<Vec<Arc<Event>>> {
-    let history = Arc::<History>::default();
-    let (witness, thread) = history.begin(work_dir, CLUSTER, limits, 0, false)?;
-    drop(witness);
+fn load_events(work_dir: &Path, limits: RetentionLimits) -> io::Result<Vec<Arc<HistoryEvent>>> {
+    let history = Arc::<EventHistory>::default();
+    let (collector, thread) = history.open(work_dir, CLUSTER, limits, 0, false)?;
+    drop(collector);
     thread.join().unwrap();
-    let mut events = history.between(0.0, f64::INFINITY, usize::MAX);
+    let mut events = history.query_range(0.0, f64::INFINITY, usize::MAX);
     events.reverse();
     Ok(events)
 }
 
-fn files(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+fn read_files(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let paths = fs::read_dir(directory).unwrap();
     let paths = paths.map(|entry| entry.unwrap().path());
     let read = |path: PathBuf| (path.clone(), fs::read(path).unwrap());
@@ -51,7 +51,7 @@ fn files(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 fn samples_cover_every_field_and_variant() {
     let coverage = Coverage::default();
     for sample in samples(SAMPLES) {
-        coverage.read::<Event>(&sample.value);
+        coverage.read::<HistoryEvent>(&sample.value);
     }
     coverage.assert_complete();
 }
@@ -59,53 +59,55 @@ fn samples_cover_every_field_and_variant() {
 #[test]
 fn unmarked_history_is_read_and_marked_as_version_1() {
     let (work_dir, samples) = (tempfile::tempdir().unwrap(), samples(SAMPLES));
-    let directory = store(work_dir.path(), CLUSTER, &samples);
-    let mut expected_files = files(&directory);
+    let directory = store_samples(work_dir.path(), CLUSTER, &samples);
+    let mut expected_files = read_files(&directory);
     expected_files.insert(directory.join("format"), b"1\n".to_vec());
     for _start in 0..2 {
-        let events = open(work_dir.path(), KEEP_ALL).unwrap();
+        let events = load_events(work_dir.path(), KEEP_ALL).unwrap();
         assert_eq!(events.len(), samples.len());
         for (sample, event) in samples.iter().zip(events) {
             sample.assert_serialized(&event);
         }
-        assert_eq!(files(&directory), expected_files);
+        assert_eq!(read_files(&directory), expected_files);
     }
 }
 
 #[test]
-fn unsupported_history_is_refused_and_left_unchanged() {
+fn unsupported_history_is_rejected_and_left_unchanged() {
     let cases = [
         ("2\n", "has format version 2"),
         ("two", "'two' is not a format version"),
     ];
     for (marker, problem) in cases {
         let work_dir = tempfile::tempdir().unwrap();
-        let own = store(work_dir.path(), CLUSTER, &samples(SAMPLES));
-        let other = store(work_dir.path(), "other.1", &samples(SAMPLES));
+        let own = store_samples(work_dir.path(), CLUSTER, &samples(SAMPLES));
+        let other = store_samples(work_dir.path(), "other.1", &samples(SAMPLES));
         fs::write(own.join("format"), marker).unwrap();
         // In a supported format, a segment without a readable event is deleted.
         fs::write(own.join("00000009.jsonl"), "newer content").unwrap();
-        let before = (files(&own), files(&other));
-        let error = open(work_dir.path(), KEEP_NOTHING).unwrap_err().to_string();
+        let before = (read_files(&own), read_files(&other));
+        let error = load_events(work_dir.path(), KEEP_NOTHING)
+            .unwrap_err()
+            .to_string();
         for part in [problem, "supports up to version 1", "run the release"] {
             assert!(error.contains(part), "{error}");
         }
-        assert_eq!((files(&own), files(&other)), before);
+        assert_eq!((read_files(&own), read_files(&other)), before);
     }
 }
 
 #[test]
 fn expired_history_of_another_cluster_is_kept_if_its_format_is_newer() {
     let work_dir = tempfile::tempdir().unwrap();
-    let supported = store(work_dir.path(), "supported.1", &samples(SAMPLES));
-    let newer = store(work_dir.path(), "newer.1", &samples(SAMPLES));
+    let supported = store_samples(work_dir.path(), "supported.1", &samples(SAMPLES));
+    let newer = store_samples(work_dir.path(), "newer.1", &samples(SAMPLES));
     fs::write(newer.join("format"), "2\n").unwrap();
     for directory in [&supported, &newer] {
         let directory = fs::File::open(directory).unwrap();
         directory.set_modified(SystemTime::UNIX_EPOCH).unwrap();
     }
-    let before = files(&newer);
-    open(work_dir.path(), KEEP_NOTHING).unwrap();
+    let before = read_files(&newer);
+    load_events(work_dir.path(), KEEP_NOTHING).unwrap();
     assert!(!supported.exists());
-    assert_eq!(files(&newer), before);
+    assert_eq!(read_files(&newer), before);
 }

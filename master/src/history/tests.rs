@@ -11,44 +11,52 @@ use tepui_master_machine::{
 };
 use tepui_state::{ClusterState, EncodedEntry};
 
-const LIMITS: Limits = Limits {
-    age: Duration::from_secs(3600),
-    bytes: 1 << 20,
+const LIMITS: RetentionLimits = RetentionLimits {
+    max_age: Duration::from_secs(3600),
+    max_bytes: 1 << 20,
 };
 
 /// A master's log as far as it is committed, and what it is applied to.
-struct Master {
-    folder: tempfile::TempDir,
+struct TestMaster {
+    work_dir: tempfile::TempDir,
     state: CommittedState,
     entries: Vec<log::Entry>,
 }
 
-impl Master {
-    fn new() -> Master {
-        Master {
-            folder: tempfile::tempdir().unwrap(),
+impl TestMaster {
+    fn new() -> TestMaster {
+        TestMaster {
+            work_dir: tempfile::tempdir().unwrap(),
             state: CommittedState::new(ClusterState::new()),
             entries: Vec::new(),
         }
     }
 
     /// Lives through entries from number `from` on; all events that there are afterwards, the oldest first.
-    fn live(&mut self, from: usize) -> Vec<Event> {
-        let history = Arc::<History>::default();
-        let begun = history.begin(self.folder.path(), "c.1", LIMITS, from as u64, from > 0);
-        let (mut witness, thread) = begun.unwrap();
+    fn replay_from(&mut self, from: usize) -> Vec<HistoryEvent> {
+        let history = Arc::<EventHistory>::default();
+        let opened = history.open(self.work_dir.path(), "c.1", LIMITS, from as u64, from > 0);
+        let (mut collector, thread) = opened.unwrap();
         for (index, entry) in self.entries.iter().enumerate().skip(from) {
             let (bytes, index) = (entry.encode_to_vec(), index as u64 + 1);
-            let mut entry = EncodedEntry::read(&bytes).unwrap();
-            let mut notes = witness.entry(index, &mut entry.head);
-            let see = |state: &ClusterState, number, kind: &Kind| notes.see(state, number, kind);
-            self.state.apply_seen((1, index), &entry, see).unwrap();
-            witness.tell(notes);
+            let mut entry = EncodedEntry::parse(&bytes).unwrap();
+            let mut entry_events = collector.begin_entry(index, &mut entry.header);
+            let observe = |state: &ClusterState, number, kind: &Kind| {
+                entry_events.observe(state, number, kind)
+            };
+            self.state
+                .apply_with_observer((1, index), &entry, observe)
+                .unwrap();
+            collector.submit(entry_events);
         }
-        drop(witness);
+        drop(collector);
         thread.join().unwrap();
-        let events = history.between(0.0, f64::INFINITY, usize::MAX);
-        events.iter().rev().map(|it| Event::clone(it)).collect()
+        let events = history.query_range(0.0, f64::INFINITY, usize::MAX);
+        events
+            .iter()
+            .rev()
+            .map(|it| HistoryEvent::clone(it))
+            .collect()
     }
 
     fn commit(&mut self, kinds: impl IntoIterator<Item = Kind>, author: Option<&str>) {
@@ -71,7 +79,7 @@ impl Master {
     }
 }
 
-fn agent() -> Kind {
+fn put_agent() -> Kind {
     let info = wire::AgentInfo {
         hostname: "a7".into(),
         ..Default::default()
@@ -86,7 +94,7 @@ fn agent() -> Kind {
     }))
 }
 
-fn framework() -> Kind {
+fn put_framework() -> Kind {
     let info = wire::FrameworkInfo {
         user: "alice".into(),
         name: "shop".into(),
@@ -101,7 +109,7 @@ fn framework() -> Kind {
     }))
 }
 
-fn launch(id: &str) -> Kind {
+fn launch_task(id: &str) -> Kind {
     Kind::LaunchTask(Box::new(log::LaunchTask {
         task: Some(log::Task {
             framework_id: "F".into(),
@@ -114,7 +122,7 @@ fn launch(id: &str) -> Kind {
     }))
 }
 
-fn ended(id: &str, state: TaskState, reason: Option<wire::task_status::Reason>) -> Kind {
+fn update_task(id: &str, state: TaskState, reason: Option<wire::task_status::Reason>) -> Kind {
     Kind::UpdateTask(Box::new(log::UpdateTask {
         framework_id: "F".into(),
         task_id: id.into(),
@@ -128,35 +136,35 @@ fn ended(id: &str, state: TaskState, reason: Option<wire::task_status::Reason>) 
     }))
 }
 
-fn kinds(events: &[Event]) -> Vec<&str> {
+fn event_types(events: &[HistoryEvent]) -> Vec<&str> {
     events.iter().map(|it| &*it.event).collect()
 }
 
 #[test]
-fn what_went_wrong_and_who_did_something_is_told() {
-    let mut master = Master::new();
-    master.commit([agent(), framework()], None);
+fn failures_and_operator_actions_are_recorded() {
+    let mut master = TestMaster::new();
+    master.commit([put_agent(), put_framework()], None);
     let tasks = ["web.1", "web.2", "web.3"];
-    master.commit(tasks.map(launch), None);
-    master.commit([ended("web.1", TaskState::TaskFinished, None)], None);
-    let failed = || ended("web.2", TaskState::TaskFailed, None);
+    master.commit(tasks.map(launch_task), None);
+    master.commit([update_task("web.1", TaskState::TaskFinished, None)], None);
+    let failed = || update_task("web.2", TaskState::TaskFailed, None);
     // Sent again until it is acknowledged.
     master.commit([failed(), failed()], None);
     let gone = log::MarkGone {
         agent_id: "S".into(),
         wall_time: 1.0,
     };
-    let with_it = Some(wire::task_status::Reason::AgentRemovedByOperator);
-    let lost = ended("web.3", TaskState::TaskGoneByOperator, with_it);
+    let agent_removed = Some(wire::task_status::Reason::AgentRemovedByOperator);
+    let lost = update_task("web.3", TaskState::TaskGoneByOperator, agent_removed);
     master.commit([lost, Kind::MarkGone(gone)], Some("ops"));
     let removed = log::RemoveFramework {
         framework_id: "F".into(),
         wall_time: 1.0,
     };
     master.commit([Kind::RemoveFramework(removed)], Some(""));
-    let events = master.live(0);
+    let events = master.replay_from(0);
     assert_eq!(
-        kinds(&events),
+        event_types(&events),
         [
             "agent_registered",
             "framework_subscribed",
@@ -174,14 +182,14 @@ fn what_went_wrong_and_who_did_something_is_told() {
 }
 
 #[test]
-fn who_ended_a_framework_is_told() {
+fn framework_removal_event_reflects_its_cause() {
     let removed = || {
         Kind::RemoveFramework(log::RemoveFramework {
             framework_id: "F".into(),
             wall_time: 1.0,
         })
     };
-    let away = Kind::FrameworkDisconnected(log::FrameworkDisconnected {
+    let disconnected = Kind::FrameworkDisconnected(log::FrameworkDisconnected {
         framework_id: "F".into(),
         cluster_time_ns: 1,
         wall_time: 1.0,
@@ -189,41 +197,44 @@ fn who_ended_a_framework_is_told() {
     for (kinds, author, expected) in [
         (vec![removed()], Some("ops"), "framework_torn_down"),
         (vec![removed()], None, "framework_ended"),
-        (vec![away, removed()], None, "framework_removed"),
+        (vec![disconnected, removed()], None, "framework_removed"),
     ] {
-        let mut master = Master::new();
-        master.commit([framework()], None);
+        let mut master = TestMaster::new();
+        master.commit([put_framework()], None);
         master.commit(kinds, author);
-        let events = master.live(0);
+        let events = master.replay_from(0);
         assert_eq!(events.last().map(|it| &*it.event), Some(expected));
     }
 }
 
 #[test]
-fn what_is_applied_again_after_a_restart_is_told_once() {
-    let mut master = Master::new();
+fn entries_reapplied_after_restart_are_recorded_once() {
+    let mut master = TestMaster::new();
     let unreachable = log::MarkUnreachable {
         agent_id: "S".into(),
         wall_time: 1.0,
     };
-    master.commit([agent()], None);
+    master.commit([put_agent()], None);
     master.commit([Kind::MarkUnreachable(unreachable)], None);
-    let before = master.live(0);
-    assert_eq!(kinds(&before), ["agent_registered", "agent_unreachable"]);
+    let before = master.replay_from(0);
+    assert_eq!(
+        event_types(&before),
+        ["agent_registered", "agent_unreachable"]
+    );
     // The rows on the disk were those of the first entry.
     let mut first = CommittedState::new(ClusterState::new());
     let bytes = master.entries[0].encode_to_vec();
-    let entry = EncodedEntry::read(&bytes).unwrap();
+    let entry = EncodedEntry::parse(&bytes).unwrap();
     first.apply((1, 1), &entry).unwrap();
     master.state = first;
-    master.commit([agent()], None);
-    let after = master.live(1);
+    master.commit([put_agent()], None);
+    let after = master.replay_from(1);
     assert_eq!(after[..2], before);
-    assert_eq!(kinds(&after[2..]), ["agent_back"]);
-    let places: Vec<_> = after.iter().map(|it| it.place).collect();
-    assert!(places.is_sorted());
+    assert_eq!(event_types(&after[2..]), ["agent_back"]);
+    let positions: Vec<_> = after.iter().map(|it| it.place).collect();
+    assert!(positions.is_sorted());
 
     // A master that comes later.
-    master.folder = tempfile::tempdir().unwrap();
-    assert_eq!(kinds(&master.live(3)), ["history_missing"]);
+    master.work_dir = tempfile::tempdir().unwrap();
+    assert_eq!(event_types(&master.replay_from(3)), ["history_missing"]);
 }

@@ -1,40 +1,43 @@
 //! The list of what happened: its fields, and who may see an event.
 
 use super::{
-    tables::{Listed, Tables},
+    tables::{ListRow, ListingTables},
     value::{
-        Field,
-        Kind::{Number, Text, Time},
-        Value,
+        FieldType::{Number, Text, Time},
+        FieldValue, ListField,
     },
 };
-use crate::{history::Event, view::authorization::Sight};
+use crate::{history::HistoryEvent, view::authorization::Approver};
 use std::sync::Arc;
 use tepui_master_machine::auth::acls::Action;
 
-impl Listed for Arc<Event> {
-    const FIELDS: &'static [Field<Arc<Event>>] = &[
-        Field::new("at", Time, |_, it| Value::time(it.at)),
-        Field::searched("event", |_, it| Value::text(&it.event)),
-        Field::new("level", Text, |_, it| Value::Text(it.level.name().into())),
-        Field::searched("text", |_, it| Value::text(&it.text)),
-        Field::searched("framework", |_, it| Value::text(&it.framework)),
-        Field::searched("framework_name", |_, it| Value::text(&it.framework_name)),
-        Field::searched("task", |_, it| Value::text(&it.task)),
-        Field::searched("name", |_, it| Value::text(&it.name)),
-        Field::searched("agent", |_, it| Value::text(&it.agent)),
-        Field::searched("host", |_, it| Value::text(&it.host)),
-        Field::searched("role", |_, it| Value::text(&it.role)),
-        Field::searched("principal", |_, it| Value::text(&it.principal)),
-        Field::new("count", Number, |_, it| {
-            it.count
-                .map_or(Value::Nothing, |it| Value::Number(it.into()))
+impl ListRow for Arc<HistoryEvent> {
+    const FIELDS: &'static [ListField<Arc<HistoryEvent>>] = &[
+        ListField::new("at", Time, |_, it| FieldValue::time(it.at)),
+        ListField::searchable("event", |_, it| FieldValue::text(&it.event)),
+        ListField::new("level", Text, |_, it| {
+            FieldValue::Text(it.level.as_str().into())
         }),
-        Field::new("place", Text, |_, it| Value::text(&it.key)),
+        ListField::searchable("text", |_, it| FieldValue::text(&it.text)),
+        ListField::searchable("framework", |_, it| FieldValue::text(&it.framework)),
+        ListField::searchable("framework_name", |_, it| {
+            FieldValue::text(&it.framework_name)
+        }),
+        ListField::searchable("task", |_, it| FieldValue::text(&it.task)),
+        ListField::searchable("name", |_, it| FieldValue::text(&it.name)),
+        ListField::searchable("agent", |_, it| FieldValue::text(&it.agent)),
+        ListField::searchable("host", |_, it| FieldValue::text(&it.host)),
+        ListField::searchable("role", |_, it| FieldValue::text(&it.role)),
+        ListField::searchable("principal", |_, it| FieldValue::text(&it.principal)),
+        ListField::new("count", Number, |_, it| {
+            it.count
+                .map_or(FieldValue::Null, |it| FieldValue::Number(it.into()))
+        }),
+        ListField::new("place", Text, |_, it| FieldValue::text(&it.key)),
     ];
-    const ORDER: &'static str = "-at,-place";
+    const DEFAULT_SORT: &'static str = "-at,-place";
 
-    fn all(tables: &Tables) -> impl Iterator<Item = &Arc<Event>> {
+    fn all(tables: &ListingTables) -> impl Iterator<Item = &Arc<HistoryEvent>> {
         tables.events.iter()
     }
 
@@ -43,18 +46,21 @@ impl Listed for Arc<Event> {
     }
 
     /// As what it is about: the rules ask for users, whom the event has.
-    fn is_seen(&self, _: &Tables, sight: &Sight) -> bool {
-        if sight.of().is_none() {
+    fn is_visible(&self, _: &ListingTables, approver: &Approver) -> bool {
+        if approver.restricted_principal().is_none() {
             return true;
         }
         if let Some(user) = &self.framework_user {
-            let runs_as = self.task_user.as_ref().unwrap_or(user);
-            return sight.framework(user) && (self.task.is_empty() || sight.task(runs_as));
+            let task_user = self.task_user.as_ref().unwrap_or(user);
+            return approver.can_view_framework(user)
+                && (self.task.is_empty() || approver.can_view_task(task_user));
         }
         match &*self.event {
-            "quota_changed" => sight.role(&self.role) && sight.quota(&self.role),
-            "maintenance_changed" => sight.permits(Action::GetMaintenanceSchedules),
-            _ => self.role.is_empty() || sight.role(&self.role),
+            "quota_changed" => {
+                approver.can_view_role(&self.role) && approver.can_view_quota(&self.role)
+            }
+            "maintenance_changed" => approver.is_allowed(Action::GetMaintenanceSchedules),
+            _ => self.role.is_empty() || approver.can_view_role(&self.role),
         }
     }
 }

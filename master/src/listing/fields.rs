@@ -2,16 +2,15 @@
 //! everywhere; docs/web-api.md lists them, which a test checks.
 
 use super::{
-    amounts::Amounts,
+    amounts::ColumnAmounts,
     rows::{AgentRow, FrameworkRow, RoleRow, TaskRow},
-    tables::{Listed, Tables},
+    tables::{ListRow, ListingTables},
     value::{
-        Field,
-        Kind::{Megabytes, Number, Pairs, Text, Texts, Time},
-        Value,
+        FieldType::{Megabytes, Number, Text, TextList, TextMap, Time},
+        FieldValue, ListField,
     },
 };
-use crate::{render::tasks, view::authorization::Sight};
+use crate::{render::tasks, view::authorization::Approver};
 use std::{borrow::Cow, sync::Arc};
 use tepui_master_machine::{
     auth::acls::Action,
@@ -27,31 +26,31 @@ const MEM: usize = 1;
 const DISK: usize = 2;
 const GPUS: usize = 3;
 
-fn amount(amounts: &Amounts, which: usize) -> Value<'static> {
-    Value::Number(amounts.0[which].as_f64())
+fn amount(amounts: &ColumnAmounts, index: usize) -> FieldValue<'static> {
+    FieldValue::Number(amounts.0[index].as_f64())
 }
 
 /// An amount that most rows have nothing of.
-fn rare(amounts: &Amounts, which: usize) -> Value<'static> {
-    match amounts.0[which] {
-        Scalar::ZERO => Value::Nothing,
-        some => Value::Number(some.as_f64()),
+fn nonzero_amount(amounts: &ColumnAmounts, index: usize) -> FieldValue<'static> {
+    match amounts.0[index] {
+        Scalar::ZERO => FieldValue::Null,
+        some => FieldValue::Number(some.as_f64()),
     }
 }
 
 /// What was measured, if it was.
-fn measured(figure: Option<f64>) -> Value<'static> {
-    figure.map_or(Value::Nothing, Value::Number)
+fn optional_number(number: Option<f64>) -> FieldValue<'static> {
+    number.map_or(FieldValue::Null, FieldValue::Number)
 }
 
 /// A constant's name without what all of its kind begin with, in small letters.
-fn plain(name: &'static str, prefix: &str) -> Value<'static> {
+fn short_enum_name(name: &'static str, prefix: &str) -> FieldValue<'static> {
     let short = name.strip_prefix(prefix).unwrap_or(name);
-    Value::Text(short.to_ascii_lowercase().into())
+    FieldValue::Text(short.to_ascii_lowercase().into())
 }
 
 /// `running` for TASK_RUNNING.
-pub(crate) fn state_of(task: &TaskRow) -> &'static str {
+pub(crate) fn task_state_name(task: &TaskRow) -> &'static str {
     match TaskState::try_from(task.state) {
         Ok(TaskState::TaskStaging) => "staging",
         Ok(TaskState::TaskStarting) => "starting",
@@ -71,239 +70,255 @@ pub(crate) fn state_of(task: &TaskRow) -> &'static str {
 }
 
 /// What is known of somebody, or nothing.
-fn known<'a>(text: Option<&'a str>) -> Value<'a> {
-    text.map_or(Value::Nothing, Value::text)
+fn optional_text<'a>(text: Option<&'a str>) -> FieldValue<'a> {
+    text.map_or(FieldValue::Null, FieldValue::text)
 }
 
 /// Ports as they are written: `31000`, `31002-31005`.
-fn ports(resources: &[wire::Resource]) -> Value<'static> {
+fn ports(resources: &[wire::Resource]) -> FieldValue<'static> {
     let ranges = resources.iter().filter(|it| it.name == "ports");
     let ranges = ranges.filter_map(|it| it.ranges.as_ref());
-    let texts = ranges
+    let formatted = ranges
         .flat_map(|it| &it.range)
         .map(|it| match it.begin == it.end {
             true => Cow::Owned(it.begin.to_string()),
             false => Cow::Owned(format!("{}-{}", it.begin, it.end)),
         });
-    match texts.collect::<Vec<_>>() {
-        none if none.is_empty() => Value::Nothing,
-        some => Value::Texts(some),
+    match formatted.collect::<Vec<_>>() {
+        empty if empty.is_empty() => FieldValue::Null,
+        port_ranges => FieldValue::TextList(port_ranges),
     }
 }
 
 /// Whose a framework is, for rules about its end.
-fn owner(row: &log::Framework) -> Option<&str> {
-    Some(row.principal.as_str()).filter(|it| !it.is_empty())
+fn framework_principal(framework: &log::Framework) -> Option<&str> {
+    Some(framework.principal.as_str()).filter(|it| !it.is_empty())
 }
 
-impl Listed for TaskRow {
-    const FIELDS: &'static [Field<TaskRow>] = &[
-        Field::searched("id", |_, it| Value::text(it.row.task_id.as_str())),
-        Field::searched("name", |_, it| Value::text(it.row.name())),
-        Field::searched("state", |_, it| Value::text(state_of(it))),
-        Field::new("since", Time, |_, it| Value::time(it.since)),
-        Field::searched("framework", |_, it| {
-            Value::text(it.row.framework_id.as_str())
+impl ListRow for TaskRow {
+    const FIELDS: &'static [ListField<TaskRow>] = &[
+        ListField::searchable("id", |_, it| FieldValue::text(it.record.task_id.as_str())),
+        ListField::searchable("name", |_, it| FieldValue::text(it.record.name())),
+        ListField::searchable("state", |_, it| FieldValue::text(task_state_name(it))),
+        ListField::new("since", Time, |_, it| FieldValue::time(it.since)),
+        ListField::searchable("framework", |_, it| {
+            FieldValue::text(it.record.framework_id.as_str())
         }),
-        Field::searched("framework_name", |tables, it| {
-            known(tables.framework_of(it).map(|it| &*it.name))
+        ListField::searchable("framework_name", |tables, it| {
+            optional_text(tables.framework_of(it).map(|it| &*it.name))
         }),
-        Field::searched("agent", |_, it| Value::text(it.row.agent_id.as_str())),
-        Field::searched("host", |tables, it| known(tables.host_of(it))),
-        Field::new("cpus", Number, |_, it| amount(&it.given, CPUS)),
-        Field::new("mem", Megabytes, |_, it| amount(&it.given, MEM)),
-        Field::new("disk", Megabytes, |_, it| rare(&it.given, DISK)),
-        Field::new("gpus", Number, |_, it| rare(&it.given, GPUS)),
-        Field::new("cpus_measured", Number, |tables, it| {
-            measured(tables.usage_of(it).and_then(|it| it.cpus))
+        ListField::searchable("agent", |_, it| {
+            FieldValue::text(it.record.agent_id.as_str())
         }),
-        Field::new("mem_measured", Megabytes, |tables, it| {
-            measured(tables.usage_of(it).and_then(|it| it.mem))
+        ListField::searchable("host", |tables, it| optional_text(tables.host_of(it))),
+        ListField::new("cpus", Number, |_, it| amount(&it.allocated, CPUS)),
+        ListField::new("mem", Megabytes, |_, it| amount(&it.allocated, MEM)),
+        ListField::new("disk", Megabytes, |_, it| {
+            nonzero_amount(&it.allocated, DISK)
         }),
-        Field::new("ports", Texts, |_, it| ports(&it.row.resources())),
-        Field::searched("message", |_, it| {
-            it.status()
-                .map_or(Value::Nothing, |it| Value::text(it.message()))
+        ListField::new("gpus", Number, |_, it| nonzero_amount(&it.allocated, GPUS)),
+        ListField::new("cpus_measured", Number, |tables, it| {
+            optional_number(tables.usage_of(it).and_then(|it| it.cpus))
         }),
-        Field::new("reason", Text, |_, it| {
-            let reason = it.status().and_then(|it| it.reason);
+        ListField::new("mem_measured", Megabytes, |tables, it| {
+            optional_number(tables.usage_of(it).and_then(|it| it.mem))
+        }),
+        ListField::new("ports", TextList, |_, it| ports(&it.record.resources())),
+        ListField::searchable("message", |_, it| {
+            it.last_status()
+                .map_or(FieldValue::Null, |it| FieldValue::text(it.message()))
+        }),
+        ListField::new("reason", Text, |_, it| {
+            let reason = it.last_status().and_then(|it| it.reason);
             match reason.map(wire::task_status::Reason::try_from) {
-                Some(Ok(reason)) => plain(reason.as_str_name(), "REASON_"),
-                _ => Value::Nothing,
+                Some(Ok(reason)) => short_enum_name(reason.as_str_name(), "REASON_"),
+                _ => FieldValue::Null,
             }
         }),
-        Field::new("healthy", Text, |_, it| {
-            let healthy = it.status().and_then(|it| it.healthy);
-            healthy.map_or(Value::Nothing, Value::Flag)
+        ListField::new("healthy", Text, |_, it| {
+            let healthy = it.last_status().and_then(|it| it.healthy);
+            healthy.map_or(FieldValue::Null, FieldValue::Bool)
         }),
-        Field::searched("role", |_, it| Value::text(it.row.role())),
-        Field::new("user", Text, |tables, it| Value::text(tables.user_of(it))),
-        Field::new("launched", Time, |_, it| Value::time(it.row.wall_launched)),
-        Field::new("executor", Text, |_, it| Value::text(it.row.executor_id())),
-        Field::new("container", Text, |_, it| {
-            Value::text(it.row.container_id())
+        ListField::searchable("role", |_, it| FieldValue::text(it.record.role())),
+        ListField::new("user", Text, |tables, it| {
+            FieldValue::text(tables.user_of(it))
         }),
-        Field::new("over", Text, |_, it| Value::Flag(it.row.completed)),
-        Field::new("labels", Pairs, |_, it| {
-            let labels = tasks::label_texts(it.row.info_payload()).into_iter();
+        ListField::new("launched", Time, |_, it| {
+            FieldValue::time(it.record.wall_launched)
+        }),
+        ListField::new("executor", Text, |_, it| {
+            FieldValue::text(it.record.executor_id())
+        }),
+        ListField::new("container", Text, |_, it| {
+            FieldValue::text(it.record.container_id())
+        }),
+        ListField::new("over", Text, |_, it| FieldValue::Bool(it.record.completed)),
+        ListField::new("labels", TextMap, |_, it| {
+            let labels = tasks::label_pairs(it.record.info_payload()).into_iter();
             let labels = labels.map(|(name, value)| (name.into(), value.into()));
             match labels.collect::<Vec<_>>() {
-                none if none.is_empty() => Value::Nothing,
-                some => Value::Pairs(some),
+                none if none.is_empty() => FieldValue::Null,
+                some => FieldValue::TextMap(some),
             }
         }),
     ];
-    const ORDER: &'static str = "-since";
+    const DEFAULT_SORT: &'static str = "-since";
 
-    fn all(tables: &Tables) -> impl Iterator<Item = &TaskRow> {
+    fn all(tables: &ListingTables) -> impl Iterator<Item = &TaskRow> {
         tables.tasks()
     }
 
     fn key(&self) -> [&str; 3] {
         [
-            self.row.framework_id.as_str(),
-            self.row.task_id.as_str(),
-            self.row.container_id(),
+            self.record.framework_id.as_str(),
+            self.record.task_id.as_str(),
+            self.record.container_id(),
         ]
     }
 
     /// Containers are looked up where nothing else tells two apart.
-    fn order_of_keys(&self, other: &TaskRow) -> std::cmp::Ordering {
-        let (one, other) = (&self.row, &other.row);
-        let ids = (&one.framework_id, &one.task_id).cmp(&(&other.framework_id, &other.task_id));
-        ids.then_with(|| one.container_id().cmp(other.container_id()))
+    fn compare_keys(&self, other: &TaskRow) -> std::cmp::Ordering {
+        let (left, other) = (&self.record, &other.record);
+        let ids = (&left.framework_id, &left.task_id).cmp(&(&other.framework_id, &other.task_id));
+        ids.then_with(|| left.container_id().cmp(other.container_id()))
     }
 
-    fn is_seen(&self, tables: &Tables, sight: &Sight) -> bool {
-        sight.of().is_none() || {
+    fn is_visible(&self, tables: &ListingTables, approver: &Approver) -> bool {
+        approver.restricted_principal().is_none() || {
             let framework = tables.framework_of(self);
-            framework.is_some_and(|it| sight.framework(&it.user))
-                && sight.task(tables.user_of(self))
+            framework.is_some_and(|it| approver.can_view_framework(&it.user))
+                && approver.can_view_task(tables.user_of(self))
         }
     }
 
-    fn acts<'a>(&'a self, tables: &'a Tables) -> (&'static [Action], Option<&'a str>) {
+    fn acl_actions<'a>(
+        &'a self,
+        tables: &'a ListingTables,
+    ) -> (&'static [Action], Option<&'a str>) {
         let framework = tables.framework_of(self);
-        let owner = framework.and_then(|it| owner(&it.row));
-        (&[Action::TeardownFrameworks], owner)
+        let principal = framework.and_then(|it| framework_principal(&it.record));
+        (&[Action::TeardownFrameworks], principal)
     }
 }
 
-impl Listed for AgentRow {
-    const FIELDS: &'static [Field<AgentRow>] = &[
-        Field::searched("id", |_, it| Value::text(&it.facts.row.agent_id)),
-        Field::searched("host", |_, it| Value::text(&it.facts.host)),
-        Field::searched("state", |_, it| Value::text(it.state())),
-        Field::new("since", Time, |_, it| {
-            let row = &it.facts.row;
+impl ListRow for AgentRow {
+    const FIELDS: &'static [ListField<AgentRow>] = &[
+        ListField::searchable("id", |_, it| FieldValue::text(&it.info.record.agent_id)),
+        ListField::searchable("host", |_, it| FieldValue::text(&it.info.host)),
+        ListField::searchable("state", |_, it| FieldValue::text(it.state())),
+        ListField::new("since", Time, |_, it| {
+            let row = &it.info.record;
             let began = row.drain.as_ref().and_then(|it| it.wall_began);
             let since = row.wall_gone.or(row.wall_unreachable).or(began);
-            Value::time(
+            FieldValue::time(
                 since
                     .or(row.wall_reregistered)
                     .unwrap_or(row.wall_registered),
             )
         }),
-        Field::new("tasks", Number, |_, it| Value::count(it.tasks)),
-        Field::new("cpus_total", Number, |_, it| amount(&it.total, CPUS)),
-        Field::new("cpus_used", Number, |_, it| amount(&it.used, CPUS)),
-        Field::new("cpus_reserved", Number, |_, it| amount(&it.reserved, CPUS)),
-        Field::new("cpus_offered", Number, |_, it| amount(&it.offered, CPUS)),
-        Field::new("mem_total", Megabytes, |_, it| amount(&it.total, MEM)),
-        Field::new("mem_used", Megabytes, |_, it| amount(&it.used, MEM)),
-        Field::new("mem_reserved", Megabytes, |_, it| amount(&it.reserved, MEM)),
-        Field::new("mem_offered", Megabytes, |_, it| amount(&it.offered, MEM)),
-        Field::new("disk_total", Megabytes, |_, it| amount(&it.total, DISK)),
-        Field::new("disk_used", Megabytes, |_, it| amount(&it.used, DISK)),
-        Field::new("disk_reserved", Megabytes, |_, it| {
+        ListField::new("tasks", Number, |_, it| FieldValue::count(it.tasks)),
+        ListField::new("cpus_total", Number, |_, it| amount(&it.total, CPUS)),
+        ListField::new("cpus_used", Number, |_, it| amount(&it.used, CPUS)),
+        ListField::new("cpus_reserved", Number, |_, it| amount(&it.reserved, CPUS)),
+        ListField::new("cpus_offered", Number, |_, it| amount(&it.offered, CPUS)),
+        ListField::new("mem_total", Megabytes, |_, it| amount(&it.total, MEM)),
+        ListField::new("mem_used", Megabytes, |_, it| amount(&it.used, MEM)),
+        ListField::new("mem_reserved", Megabytes, |_, it| amount(&it.reserved, MEM)),
+        ListField::new("mem_offered", Megabytes, |_, it| amount(&it.offered, MEM)),
+        ListField::new("disk_total", Megabytes, |_, it| amount(&it.total, DISK)),
+        ListField::new("disk_used", Megabytes, |_, it| amount(&it.used, DISK)),
+        ListField::new("disk_reserved", Megabytes, |_, it| {
             amount(&it.reserved, DISK)
         }),
-        Field::new("disk_offered", Megabytes, |_, it| amount(&it.offered, DISK)),
-        Field::new("gpus_total", Number, |_, it| rare(&it.total, GPUS)),
-        Field::new("gpus_used", Number, |_, it| rare(&it.used, GPUS)),
-        Field::new("cpus_measured", Number, |_, it| {
-            measured(it.usage.as_ref().and_then(|it| it.machine.cpus))
+        ListField::new("disk_offered", Megabytes, |_, it| amount(&it.offered, DISK)),
+        ListField::new("gpus_total", Number, |_, it| {
+            nonzero_amount(&it.total, GPUS)
         }),
-        Field::new("mem_measured", Megabytes, |_, it| {
-            measured(it.usage.as_ref().and_then(|it| it.machine.mem))
+        ListField::new("gpus_used", Number, |_, it| nonzero_amount(&it.used, GPUS)),
+        ListField::new("cpus_measured", Number, |_, it| {
+            optional_number(it.usage.as_ref().and_then(|it| it.host.cpus))
         }),
-        Field::new("disk_measured", Megabytes, |_, it| {
-            measured(it.usage.as_ref().and_then(|it| it.machine.disk))
+        ListField::new("mem_measured", Megabytes, |_, it| {
+            optional_number(it.usage.as_ref().and_then(|it| it.host.mem))
         }),
-        Field::new("attributes", Pairs, |_, it| {
-            let pairs = it.facts.attributes.iter();
+        ListField::new("disk_measured", Megabytes, |_, it| {
+            optional_number(it.usage.as_ref().and_then(|it| it.host.disk))
+        }),
+        ListField::new("attributes", TextMap, |_, it| {
+            let pairs = it.info.attributes.iter();
             let pairs = pairs.map(|(name, value)| (Cow::from(&**name), Cow::from(&**value)));
             match pairs.collect::<Vec<_>>() {
-                none if none.is_empty() => Value::Nothing,
-                some => Value::Pairs(some),
+                none if none.is_empty() => FieldValue::Null,
+                some => FieldValue::TextMap(some),
             }
         }),
-        Field::new("region", Text, |_, it| {
-            let domain = it.facts.domain.as_ref();
-            domain.map_or(Value::Nothing, |(region, _)| Value::text(region))
+        ListField::new("region", Text, |_, it| {
+            let domain = it.info.domain.as_ref();
+            domain.map_or(FieldValue::Null, |(region, _)| FieldValue::text(region))
         }),
-        Field::new("zone", Text, |_, it| {
-            let domain = it.facts.domain.as_ref();
-            domain.map_or(Value::Nothing, |(_, zone)| Value::text(zone))
+        ListField::new("zone", Text, |_, it| {
+            let domain = it.info.domain.as_ref();
+            domain.map_or(FieldValue::Null, |(_, zone)| FieldValue::text(zone))
         }),
-        Field::searched("address", |_, it| Value::text(&it.facts.row.address)),
-        Field::new("version", Text, |_, it| {
-            Value::text(it.release.as_deref().unwrap_or_default())
+        ListField::searchable("address", |_, it| FieldValue::text(&it.info.record.address)),
+        ListField::new("version", Text, |_, it| {
+            FieldValue::text(it.version.as_deref().unwrap_or_default())
         }),
-        Field::new("registered", Time, |_, it| {
-            Value::time(it.facts.row.wall_registered)
+        ListField::new("registered", Time, |_, it| {
+            FieldValue::time(it.info.record.wall_registered)
         }),
     ];
-    const ORDER: &'static str = "host,id";
+    const DEFAULT_SORT: &'static str = "host,id";
 
-    fn all(tables: &Tables) -> impl Iterator<Item = &AgentRow> {
+    fn all(tables: &ListingTables) -> impl Iterator<Item = &AgentRow> {
         tables.agents().iter()
     }
 
     fn key(&self) -> [&str; 3] {
-        [&self.facts.row.agent_id, "", ""]
+        [&self.info.record.agent_id, "", ""]
     }
 
     /// As at `/slaves`.
-    fn is_seen(&self, _: &Tables, _: &Sight) -> bool {
+    fn is_visible(&self, _: &ListingTables, _: &Approver) -> bool {
         true
     }
 }
 
 /// Tasks of a framework in some states.
-fn tasks_in(it: &FrameworkRow, states: &[TaskState]) -> Value<'static> {
+fn count_tasks_in_states(framework: &FrameworkRow, states: &[TaskState]) -> FieldValue<'static> {
     let counts = states
         .iter()
-        .filter_map(|state| it.tasks.get(&(*state as i32)));
-    Value::count(counts.sum())
+        .filter_map(|state| framework.tasks.get(&(*state as i32)));
+    FieldValue::count(counts.sum())
 }
 
-impl Listed for FrameworkRow {
-    const FIELDS: &'static [Field<FrameworkRow>] = &[
-        Field::searched("id", |_, it| Value::text(&it.facts.row.framework_id)),
-        Field::searched("name", |_, it| Value::text(&it.facts.name)),
-        Field::searched("state", |_, it| Value::text(it.state())),
-        Field::new("since", Time, |_, it| {
-            let row = &it.facts.row;
+impl ListRow for FrameworkRow {
+    const FIELDS: &'static [ListField<FrameworkRow>] = &[
+        ListField::searchable("id", |_, it| FieldValue::text(&it.info.record.framework_id)),
+        ListField::searchable("name", |_, it| FieldValue::text(&it.info.name)),
+        ListField::searchable("state", |_, it| FieldValue::text(it.state())),
+        ListField::new("since", Time, |_, it| {
+            let row = &it.info.record;
             let gone = row.wall_unregistered.or(row.wall_disconnected);
-            Value::time(
+            FieldValue::time(
                 gone.or(row.wall_reregistered)
                     .unwrap_or(row.wall_registered),
             )
         }),
-        Field::new("ends_at", Time, |_, it| {
-            it.ends_at().map_or(Value::Nothing, Value::time)
+        ListField::new("ends_at", Time, |_, it| {
+            it.failover_deadline()
+                .map_or(FieldValue::Null, FieldValue::time)
         }),
-        Field::new("running", Number, |_, it| {
-            tasks_in(it, &[TaskState::TaskRunning])
+        ListField::new("running", Number, |_, it| {
+            count_tasks_in_states(it, &[TaskState::TaskRunning])
         }),
-        Field::new("starting", Number, |_, it| {
-            tasks_in(it, &[TaskState::TaskStaging, TaskState::TaskStarting])
+        ListField::new("starting", Number, |_, it| {
+            count_tasks_in_states(it, &[TaskState::TaskStaging, TaskState::TaskStarting])
         }),
-        Field::new("finished", Number, |_, it| {
-            tasks_in(it, &[TaskState::TaskFinished])
+        ListField::new("finished", Number, |_, it| {
+            count_tasks_in_states(it, &[TaskState::TaskFinished])
         }),
-        Field::new("failed", Number, |_, it| {
+        ListField::new("failed", Number, |_, it| {
             let failed = [
                 TaskState::TaskFailed,
                 TaskState::TaskError,
@@ -312,127 +327,144 @@ impl Listed for FrameworkRow {
                 TaskState::TaskGone,
                 TaskState::TaskGoneByOperator,
             ];
-            tasks_in(it, &failed)
+            count_tasks_in_states(it, &failed)
         }),
-        Field::new("killed", Number, |_, it| {
-            tasks_in(it, &[TaskState::TaskKilled])
+        ListField::new("killed", Number, |_, it| {
+            count_tasks_in_states(it, &[TaskState::TaskKilled])
         }),
-        Field::new("unreachable", Number, |_, it| {
-            tasks_in(it, &[TaskState::TaskUnreachable])
+        ListField::new("unreachable", Number, |_, it| {
+            count_tasks_in_states(it, &[TaskState::TaskUnreachable])
         }),
-        Field::new("offers", Number, |_, it| Value::count(it.offers)),
-        Field::new("cpus_used", Number, |_, it| amount(&it.used, CPUS)),
-        Field::new("cpus_offered", Number, |_, it| amount(&it.offered, CPUS)),
-        Field::new("mem_used", Megabytes, |_, it| amount(&it.used, MEM)),
-        Field::new("mem_offered", Megabytes, |_, it| amount(&it.offered, MEM)),
-        Field::new("disk_used", Megabytes, |_, it| amount(&it.used, DISK)),
-        Field::new("disk_offered", Megabytes, |_, it| amount(&it.offered, DISK)),
-        Field::new("gpus_used", Number, |_, it| rare(&it.used, GPUS)),
-        Field::new("cpus_measured", Number, |_, it| {
-            measured(it.measured.cpus.map(|it| (it * 100.0).round() / 100.0))
+        ListField::new("offers", Number, |_, it| FieldValue::count(it.offers)),
+        ListField::new("cpus_used", Number, |_, it| amount(&it.used, CPUS)),
+        ListField::new("cpus_offered", Number, |_, it| amount(&it.offered, CPUS)),
+        ListField::new("mem_used", Megabytes, |_, it| amount(&it.used, MEM)),
+        ListField::new("mem_offered", Megabytes, |_, it| amount(&it.offered, MEM)),
+        ListField::new("disk_used", Megabytes, |_, it| amount(&it.used, DISK)),
+        ListField::new("disk_offered", Megabytes, |_, it| amount(&it.offered, DISK)),
+        ListField::new("gpus_used", Number, |_, it| nonzero_amount(&it.used, GPUS)),
+        ListField::new("cpus_measured", Number, |_, it| {
+            optional_number(it.measured.cpus.map(|it| (it * 100.0).round() / 100.0))
         }),
-        Field::new("mem_measured", Megabytes, |_, it| {
-            measured(it.measured.mem.map(|it| (it * 10.0).round() / 10.0))
+        ListField::new("mem_measured", Megabytes, |_, it| {
+            optional_number(it.measured.mem.map(|it| (it * 10.0).round() / 10.0))
         }),
-        Field::new("roles", Texts, |_, it| {
-            let roles = it.facts.roles.iter();
-            Value::Texts(roles.map(|it| it.as_str().into()).collect())
+        ListField::new("roles", TextList, |_, it| {
+            let roles = it.info.roles.iter();
+            FieldValue::TextList(roles.map(|it| it.as_str().into()).collect())
         }),
-        Field::new("user", Text, |_, it| Value::text(&it.facts.user)),
-        Field::searched("principal", |_, it| Value::text(&it.facts.row.principal)),
-        Field::searched("host", |_, it| Value::text(&it.facts.host)),
-        Field::new("url", Text, |_, it| Value::text(&it.facts.url)),
-        Field::new("registered", Time, |_, it| {
-            Value::time(it.facts.row.wall_registered)
+        ListField::new("user", Text, |_, it| FieldValue::text(&it.info.user)),
+        ListField::searchable("principal", |_, it| {
+            FieldValue::text(&it.info.record.principal)
+        }),
+        ListField::searchable("host", |_, it| FieldValue::text(&it.info.host)),
+        ListField::new("url", Text, |_, it| FieldValue::text(&it.info.url)),
+        ListField::new("registered", Time, |_, it| {
+            FieldValue::time(it.info.record.wall_registered)
         }),
     ];
-    const ORDER: &'static str = "state,name,id";
+    const DEFAULT_SORT: &'static str = "state,name,id";
 
-    fn all(tables: &Tables) -> impl Iterator<Item = &FrameworkRow> {
+    fn all(tables: &ListingTables) -> impl Iterator<Item = &FrameworkRow> {
         tables.frameworks().iter()
     }
 
     fn key(&self) -> [&str; 3] {
-        [&self.facts.row.framework_id, "", ""]
+        [&self.info.record.framework_id, "", ""]
     }
 
-    fn is_seen(&self, _: &Tables, sight: &Sight) -> bool {
-        sight.of().is_none() || sight.framework(&self.facts.user)
+    fn is_visible(&self, _: &ListingTables, approver: &Approver) -> bool {
+        approver.restricted_principal().is_none() || approver.can_view_framework(&self.info.user)
     }
 
-    fn acts<'a>(&'a self, _: &'a Tables) -> (&'static [Action], Option<&'a str>) {
-        (&[Action::TeardownFrameworks], owner(&self.facts.row))
+    fn acl_actions<'a>(&'a self, _: &'a ListingTables) -> (&'static [Action], Option<&'a str>) {
+        (
+            &[Action::TeardownFrameworks],
+            framework_principal(&self.info.record),
+        )
     }
 }
 
 /// What a quota says of one resource.
-fn bound(
+fn quota_amount(
     amounts: Option<&std::collections::BTreeMap<String, wire::value::Scalar>>,
     name: &str,
-) -> Value<'static> {
+) -> FieldValue<'static> {
     let amount = amounts.and_then(|it| it.get(name));
-    amount.map_or(Value::Nothing, |it| Value::Number(it.value))
+    amount.map_or(FieldValue::Null, |it| FieldValue::Number(it.value))
 }
 
-fn guarantee(it: &RoleRow, name: &str) -> Value<'static> {
-    bound(it.quota.as_ref().map(|it| &it.guarantees), name)
+fn quota_guarantee(role: &RoleRow, name: &str) -> FieldValue<'static> {
+    quota_amount(role.quota.as_ref().map(|it| &it.guarantees), name)
 }
 
-fn limit(it: &RoleRow, name: &str) -> Value<'static> {
-    bound(it.quota.as_ref().map(|it| &it.limits), name)
+fn quota_limit(role: &RoleRow, name: &str) -> FieldValue<'static> {
+    quota_amount(role.quota.as_ref().map(|it| &it.limits), name)
 }
 
-impl Listed for RoleRow {
-    const FIELDS: &'static [Field<RoleRow>] = &[
-        Field::searched("name", |_, it| Value::text(&it.name)),
-        Field::new("weight", Number, |_, it| {
-            Value::Number(it.weight.map_or(1.0, |micro| micro as f64 / 1e6))
+impl ListRow for RoleRow {
+    const FIELDS: &'static [ListField<RoleRow>] = &[
+        ListField::searchable("name", |_, it| FieldValue::text(&it.name)),
+        ListField::new("weight", Number, |_, it| {
+            FieldValue::Number(it.weight.map_or(1.0, |micro| micro as f64 / 1e6))
         }),
-        Field::new("frameworks", Number, |_, it| Value::count(it.frameworks)),
-        Field::new("waiting", Number, |_, it| Value::count(it.waiting)),
-        Field::new("tasks", Number, |_, it| Value::count(it.holding.tasks)),
-        Field::new("cpus_used", Number, |_, it| amount(&it.holding.used, CPUS)),
-        Field::new("cpus_offered", Number, |_, it| {
-            amount(&it.holding.offered, CPUS)
+        ListField::new("frameworks", Number, |_, it| {
+            FieldValue::count(it.frameworks)
         }),
-        Field::new("cpus_reserved", Number, |_, it| {
-            amount(&it.holding.reserved, CPUS)
+        ListField::new("waiting", Number, |_, it| FieldValue::count(it.waiting)),
+        ListField::new("tasks", Number, |_, it| FieldValue::count(it.totals.tasks)),
+        ListField::new("cpus_used", Number, |_, it| amount(&it.totals.used, CPUS)),
+        ListField::new("cpus_offered", Number, |_, it| {
+            amount(&it.totals.offered, CPUS)
         }),
-        Field::new("cpus_consumed", Number, |_, it| {
-            amount(&it.holding.consumed(), CPUS)
+        ListField::new("cpus_reserved", Number, |_, it| {
+            amount(&it.totals.reserved, CPUS)
         }),
-        Field::new("cpus_guarantee", Number, |_, it| guarantee(it, "cpus")),
-        Field::new("cpus_limit", Number, |_, it| limit(it, "cpus")),
-        Field::new("mem_used", Megabytes, |_, it| amount(&it.holding.used, MEM)),
-        Field::new("mem_offered", Megabytes, |_, it| {
-            amount(&it.holding.offered, MEM)
+        ListField::new("cpus_consumed", Number, |_, it| {
+            amount(&it.totals.quota_consumed(), CPUS)
         }),
-        Field::new("mem_reserved", Megabytes, |_, it| {
-            amount(&it.holding.reserved, MEM)
+        ListField::new("cpus_guarantee", Number, |_, it| {
+            quota_guarantee(it, "cpus")
         }),
-        Field::new("mem_consumed", Megabytes, |_, it| {
-            amount(&it.holding.consumed(), MEM)
+        ListField::new("cpus_limit", Number, |_, it| quota_limit(it, "cpus")),
+        ListField::new("mem_used", Megabytes, |_, it| amount(&it.totals.used, MEM)),
+        ListField::new("mem_offered", Megabytes, |_, it| {
+            amount(&it.totals.offered, MEM)
         }),
-        Field::new("mem_guarantee", Megabytes, |_, it| guarantee(it, "mem")),
-        Field::new("mem_limit", Megabytes, |_, it| limit(it, "mem")),
-        Field::new("disk_used", Megabytes, |_, it| {
-            amount(&it.holding.used, DISK)
+        ListField::new("mem_reserved", Megabytes, |_, it| {
+            amount(&it.totals.reserved, MEM)
         }),
-        Field::new("disk_reserved", Megabytes, |_, it| {
-            amount(&it.holding.reserved, DISK)
+        ListField::new("mem_consumed", Megabytes, |_, it| {
+            amount(&it.totals.quota_consumed(), MEM)
         }),
-        Field::new("disk_consumed", Megabytes, |_, it| {
-            amount(&it.holding.consumed(), DISK)
+        ListField::new("mem_guarantee", Megabytes, |_, it| {
+            quota_guarantee(it, "mem")
         }),
-        Field::new("disk_guarantee", Megabytes, |_, it| guarantee(it, "disk")),
-        Field::new("disk_limit", Megabytes, |_, it| limit(it, "disk")),
-        Field::new("gpus_used", Number, |_, it| rare(&it.holding.used, GPUS)),
-        Field::new("gpus_guarantee", Number, |_, it| guarantee(it, "gpus")),
-        Field::new("gpus_limit", Number, |_, it| limit(it, "gpus")),
+        ListField::new("mem_limit", Megabytes, |_, it| quota_limit(it, "mem")),
+        ListField::new("disk_used", Megabytes, |_, it| {
+            amount(&it.totals.used, DISK)
+        }),
+        ListField::new("disk_reserved", Megabytes, |_, it| {
+            amount(&it.totals.reserved, DISK)
+        }),
+        ListField::new("disk_consumed", Megabytes, |_, it| {
+            amount(&it.totals.quota_consumed(), DISK)
+        }),
+        ListField::new("disk_guarantee", Megabytes, |_, it| {
+            quota_guarantee(it, "disk")
+        }),
+        ListField::new("disk_limit", Megabytes, |_, it| quota_limit(it, "disk")),
+        ListField::new("gpus_used", Number, |_, it| {
+            nonzero_amount(&it.totals.used, GPUS)
+        }),
+        ListField::new("gpus_guarantee", Number, |_, it| {
+            quota_guarantee(it, "gpus")
+        }),
+        ListField::new("gpus_limit", Number, |_, it| quota_limit(it, "gpus")),
     ];
-    const ORDER: &'static str = "name";
+    const DEFAULT_SORT: &'static str = "name";
 
-    fn all(tables: &Tables) -> impl Iterator<Item = &RoleRow> {
+    fn all(tables: &ListingTables) -> impl Iterator<Item = &RoleRow> {
         tables.roles().iter()
     }
 
@@ -440,11 +472,11 @@ impl Listed for RoleRow {
         [&self.name, "", ""]
     }
 
-    fn is_seen(&self, _: &Tables, sight: &Sight) -> bool {
-        sight.role(&self.name)
+    fn is_visible(&self, _: &ListingTables, approver: &Approver) -> bool {
+        approver.can_view_role(&self.name)
     }
 
-    fn acts<'a>(&'a self, _: &'a Tables) -> (&'static [Action], Option<&'a str>) {
+    fn acl_actions<'a>(&'a self, _: &'a ListingTables) -> (&'static [Action], Option<&'a str>) {
         (
             &[Action::UpdateQuotas, Action::UpdateWeights],
             Some(&self.name),
@@ -453,34 +485,36 @@ impl Listed for RoleRow {
 }
 
 /// What of an offer there is, revocable resources included.
-fn offered(offer: &Offer, name: &str) -> Value<'static> {
+fn offered_amount(offer: &Offer, name: &str) -> FieldValue<'static> {
     let amounts = offer.resources.iter().filter(|it| &*it.name == name);
     let sum: Scalar = amounts.filter_map(|it| it.amount()).sum();
-    Value::Number(sum.as_f64())
+    FieldValue::Number(sum.as_f64())
 }
 
-impl Listed for Arc<Offer> {
-    const FIELDS: &'static [Field<Arc<Offer>>] = &[
-        Field::searched("id", |_, it| Value::text(it.id.as_str())),
-        Field::searched("framework", |_, it| Value::text(it.framework_id.as_str())),
-        Field::searched("framework_name", |tables, it| {
-            known(
+impl ListRow for Arc<Offer> {
+    const FIELDS: &'static [ListField<Arc<Offer>>] = &[
+        ListField::searchable("id", |_, it| FieldValue::text(it.id.as_str())),
+        ListField::searchable("framework", |_, it| {
+            FieldValue::text(it.framework_id.as_str())
+        }),
+        ListField::searchable("framework_name", |tables, it| {
+            optional_text(
                 tables
                     .framework(it.framework_id.as_str())
                     .map(|it| &*it.name),
             )
         }),
-        Field::searched("agent", |_, it| Value::text(it.agent_id.as_str())),
-        Field::searched("host", |_, it| Value::text(&it.hostname)),
-        Field::searched("role", |_, it| Value::text(it.role.as_str())),
-        Field::new("cpus", Number, |_, it| offered(it, "cpus")),
-        Field::new("mem", Megabytes, |_, it| offered(it, "mem")),
-        Field::new("disk", Megabytes, |_, it| offered(it, "disk")),
-        Field::new("gpus", Number, |_, it| offered(it, "gpus")),
+        ListField::searchable("agent", |_, it| FieldValue::text(it.agent_id.as_str())),
+        ListField::searchable("host", |_, it| FieldValue::text(&it.hostname)),
+        ListField::searchable("role", |_, it| FieldValue::text(it.role.as_str())),
+        ListField::new("cpus", Number, |_, it| offered_amount(it, "cpus")),
+        ListField::new("mem", Megabytes, |_, it| offered_amount(it, "mem")),
+        ListField::new("disk", Megabytes, |_, it| offered_amount(it, "disk")),
+        ListField::new("gpus", Number, |_, it| offered_amount(it, "gpus")),
     ];
-    const ORDER: &'static str = "framework_name,host,id";
+    const DEFAULT_SORT: &'static str = "framework_name,host,id";
 
-    fn all(tables: &Tables) -> impl Iterator<Item = &Arc<Offer>> {
+    fn all(tables: &ListingTables) -> impl Iterator<Item = &Arc<Offer>> {
         tables.offers()
     }
 
@@ -488,39 +522,40 @@ impl Listed for Arc<Offer> {
         [self.id.as_str(), "", ""]
     }
 
-    fn is_seen(&self, tables: &Tables, sight: &Sight) -> bool {
+    fn is_visible(&self, tables: &ListingTables, approver: &Approver) -> bool {
         let framework = || tables.framework(self.framework_id.as_str());
-        sight.of().is_none() || framework().is_some_and(|it| sight.framework(&it.user))
+        approver.restricted_principal().is_none()
+            || framework().is_some_and(|it| approver.can_view_framework(&it.user))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::Event;
+    use crate::history::HistoryEvent;
 
-    fn check<R: Listed>(title: &str) {
-        let text = include_str!("../../../docs/web-api.md");
-        let at = text.find(&format!("\n### {title}\n")).expect(title);
-        let section = text[at + 1..].split("\n#").next().unwrap();
+    fn assert_fields_documented<R: ListRow>(title: &str) {
+        let doc = include_str!("../../../docs/web-api.md");
+        let start = doc.find(&format!("\n### {title}\n")).expect(title);
+        let section = doc[start + 1..].split("\n#").next().unwrap();
         let lines = section.lines().filter_map(|it| it.strip_prefix("| `"));
-        let said: Vec<_> = lines.flat_map(|it| it.split('|').next()).collect();
-        let said = said
+        let documented: Vec<_> = lines.flat_map(|it| it.split('|').next()).collect();
+        let documented = documented
             .iter()
             .flat_map(|it| it.split(','))
             .map(|it| it.trim().replace('`', ""));
-        let said: Vec<_> = said.collect();
-        let are: Vec<_> = R::FIELDS.iter().map(|it| it.name).collect();
-        assert_eq!(said, are, "{title}");
+        let documented: Vec<_> = documented.collect();
+        let actual: Vec<_> = R::FIELDS.iter().map(|it| it.name).collect();
+        assert_eq!(documented, actual, "{title}");
     }
 
     #[test]
     fn fields_are_documented() {
-        check::<TaskRow>("tasks");
-        check::<AgentRow>("agents");
-        check::<FrameworkRow>("frameworks");
-        check::<RoleRow>("roles");
-        check::<Arc<Offer>>("offers");
-        check::<Arc<Event>>("events");
+        assert_fields_documented::<TaskRow>("tasks");
+        assert_fields_documented::<AgentRow>("agents");
+        assert_fields_documented::<FrameworkRow>("frameworks");
+        assert_fields_documented::<RoleRow>("roles");
+        assert_fields_documented::<Arc<Offer>>("offers");
+        assert_fields_documented::<Arc<HistoryEvent>>("events");
     }
 }

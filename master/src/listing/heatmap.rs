@@ -1,58 +1,64 @@
 //! How full each agent is, in one byte: what a map of 40,000 agents is drawn from.
 
 use super::{
-    amounts::KINDS,
-    top_k::First,
-    query::{Filter, Sort, Unclear},
+    amounts::RESOURCE_NAMES,
+    query::{InvalidQuery, RowFilter, SortOrder},
     rows::AgentRow,
-    tables::{Listed, Tables},
+    tables::{ListRow, ListingTables},
+    top_k::TopK,
 };
-use tepui_server::routing::parameter;
+use tepui_server::routing::query_param;
 
 /// Bytes up to this one are shares of what an agent has that are used, in steps of half a percent.
-const FULL: f64 = 200.0;
+const FULL_UTILIZATION: f64 = 200.0;
 /// Others are states of agents that are offered to nobody.
 const GONE: u8 = 253;
-const CLOSED: u8 = 254;
+const UNSCHEDULABLE: u8 = 254;
 const UNREACHABLE: u8 = 255;
 
 /// A byte for each agent that `where` takes, in the order of their list: `offset` finds each there.
 ///
 /// # Errors
 /// `of` is no resource, or `where` cannot be understood.
-pub(crate) fn map(tables: &Tables, query: Option<&str>) -> Result<Vec<u8>, Unclear> {
-    let of = parameter(query, "of").unwrap_or_else(|| KINDS[0].to_owned());
-    let kind = KINDS.iter().position(|it| **it == of);
-    let kind = kind.ok_or_else(|| {
-        let names = KINDS.join(", ");
-        Unclear(format!("of is {of:?}: expected one of {names}"))
+pub(crate) fn render_heatmap(
+    tables: &ListingTables,
+    query: Option<&str>,
+) -> Result<Vec<u8>, InvalidQuery> {
+    let of = query_param(query, "of").unwrap_or_else(|| RESOURCE_NAMES[0].to_owned());
+    let resource_index = RESOURCE_NAMES.iter().position(|it| **it == of);
+    let resource_index = resource_index.ok_or_else(|| {
+        let names = RESOURCE_NAMES.join(", ");
+        InvalidQuery(format!("of is {of:?}: expected one of {names}"))
     })?;
-    let wanted = parameter(query, "where").unwrap_or_default();
-    let filter = Filter::<AgentRow>::read(&wanted, tables.at)?;
-    let sort = Sort::<AgentRow>::read(AgentRow::ORDER)?;
-    let mut all = First::new(tables, &sort, usize::MAX);
+    let filter_string = query_param(query, "where").unwrap_or_default();
+    let filter = RowFilter::<AgentRow>::parse(&filter_string, tables.timestamp)?;
+    let sort = SortOrder::<AgentRow>::parse(AgentRow::DEFAULT_SORT)?;
+    let mut top_k = TopK::new(tables, &sort, usize::MAX);
     let agents = tables.agents().iter();
     agents
-        .filter(|it| filter.takes(tables, it))
-        .for_each(|it| all.add(it));
-    let agents = all.finish().into_iter();
-    Ok(agents.map(|it| byte(it, kind)).collect())
+        .filter(|it| filter.matches(tables, it))
+        .for_each(|it| top_k.push(it));
+    let agents = top_k.into_sorted().into_iter();
+    Ok(agents.map(|it| encode_agent(it, resource_index)).collect())
 }
 
-fn byte(agent: &AgentRow, kind: usize) -> u8 {
+fn encode_agent(agent: &AgentRow, resource_index: usize) -> u8 {
     match agent.state() {
         "gone" => GONE,
         "unreachable" => UNREACHABLE,
-        _ if !agent.is_open() => CLOSED,
-        _ => share(agent.used.0[kind].as_f64(), agent.total.0[kind].as_f64()),
+        _ if !agent.is_schedulable() => UNSCHEDULABLE,
+        _ => encode_utilization(
+            agent.used.0[resource_index].as_f64(),
+            agent.total.0[resource_index].as_f64(),
+        ),
     }
 }
 
 /// What is used of a total.
-fn share(used: f64, total: f64) -> u8 {
-    let part = if total > 0.0 { used / total } else { 0.0 };
+fn encode_utilization(used: f64, total: f64) -> u8 {
+    let fraction = if total > 0.0 { used / total } else { 0.0 };
     // Between 0 and 200, whatever was used beyond the total.
-    (part.clamp(0.0, 1.0) * FULL).round() as u8
+    (fraction.clamp(0.0, 1.0) * FULL_UTILIZATION).round() as u8
 }
 
 #[cfg(test)]
@@ -60,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn shares_are_half_percents() {
+    fn utilization_is_encoded_in_half_percents() {
         for (used, total, expected) in [
             (0.0, 8.0, 0),
             (2.0, 8.0, 50),
@@ -68,7 +74,11 @@ mod tests {
             (9.0, 8.0, 200),
             (1.0, 0.0, 0),
         ] {
-            assert_eq!(share(used, total), expected, "{used} of {total}");
+            assert_eq!(
+                encode_utilization(used, total),
+                expected,
+                "{used} of {total}"
+            );
         }
     }
 }

@@ -4,12 +4,12 @@
 //! adds and takes away what that holds.
 
 use super::{
-    amounts::Holding,
-    interner::Numbered,
-    rows::{AgentFacts, FrameworkFacts, TaskRow},
+    amounts::AllocationTotals,
+    interner::Interner,
+    rows::{ParsedAgentInfo, ParsedFrameworkInfo, TaskRow},
 };
 use crate::{
-    shell::agent_reports::{AgentUsage, ByAgent, Figures, Newest},
+    shell::agent_reports::{AgentReport, AgentUsage, MeasuredUsage, ReportsByAgent},
     view::View,
 };
 use imbl::{OrdMap, ordmap::DiffItem};
@@ -19,169 +19,189 @@ use tepui_master_machine::model::{
     id::{AgentId, FrameworkId, TaskId},
     log,
 };
-use tepui_state::{Agent, Change, ClusterState, Task};
+use tepui_state::{AgentRecord, ClusterState, RecordDiff, TaskRecord};
 
 /// An agent, or one that is gone and that tasks still name.
 #[derive(Debug, Clone, Default)]
-pub(super) struct KeptAgent {
-    pub(super) facts: Option<Arc<AgentFacts>>,
-    pub(super) holding: Holding,
+pub(super) struct IndexedAgent {
+    pub(super) info: Option<Arc<ParsedAgentInfo>>,
+    pub(super) totals: AllocationTotals,
     /// Its release of Tepui, while it is connected.
-    pub(super) release: Option<Arc<str>>,
+    pub(super) version: Option<Arc<str>>,
     /// What was measured there last.
     pub(super) usage: Option<Arc<AgentUsage>>,
     /// What of that was of whose tasks.
-    pub(super) shares: Arc<[(FrameworkId, Figures)]>,
+    pub(super) usage_by_framework: Arc<[(FrameworkId, MeasuredUsage)]>,
 }
 
 #[derive(Debug, Clone, Default)]
-pub(super) struct KeptFramework {
-    pub(super) facts: Option<Arc<FrameworkFacts>>,
-    pub(super) holding: Holding,
+pub(super) struct IndexedFramework {
+    pub(super) info: Option<Arc<ParsedFrameworkInfo>>,
+    pub(super) totals: AllocationTotals,
     /// Tasks by state, remembered past ones among them.
     pub(super) tasks: BTreeMap<i32, usize>,
 }
 
 /// Where a task stands among those of its framework: the past ones last.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Place {
-    Live(TaskId),
+pub(super) enum IndexedTaskKey {
+    Active(TaskId),
     /// In the ring of those that are remembered.
-    Past(u64),
+    Completed(u64),
 }
 
 /// See the module's documentation. Copies share what is the same.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Kept {
-    pub(super) agents: Numbered<AgentId, KeptAgent>,
-    pub(super) frameworks: Numbered<FrameworkId, KeptFramework>,
+pub(super) struct ListingIndex {
+    pub(super) agents: Interner<AgentId, IndexedAgent>,
+    pub(super) frameworks: Interner<FrameworkId, IndexedFramework>,
     /// Roles that something is used, offered or reserved in, each without those below it.
-    pub(super) roles: OrdMap<Role, Holding>,
+    pub(super) roles: OrdMap<Role, AllocationTotals>,
     /// By the number of their framework.
-    pub(super) tasks: OrdMap<(u32, Place), TaskRow>,
+    pub(super) tasks: OrdMap<(u32, IndexedTaskKey), TaskRow>,
 }
 
-impl Kept {
+impl ListingIndex {
     /// Goes on from one view to another, and from what agents had told then to what they have now.
-    pub(super) fn follow(&mut self, before: (&View, &ByAgent), now: (&View, &ByAgent)) {
-        let (old, new) = (before.0.state(), now.0.state());
-        let mut unheard = Vec::new();
+    pub(super) fn apply_diff(
+        &mut self,
+        before: (&View, &ReportsByAgent),
+        current: (&View, &ReportsByAgent),
+    ) {
+        let (old, new) = (before.0.state(), current.0.state());
+        let mut new_agents = Vec::new();
         for it in new.changed_agents(old) {
             if it.before.is_none() {
-                unheard.push(it.key);
+                new_agents.push(it.key);
             }
-            self.put_agent(&it);
+            self.update_agent(&it);
         }
         for it in new.changed_frameworks(old) {
-            self.put_framework(&it);
+            self.update_framework(&it);
         }
         for (framework, it) in new.changed_tasks(old) {
-            self.put_task(framework, Place::Live(it.key.clone()), it.after);
+            self.update_task(framework, IndexedTaskKey::Active(it.key.clone()), it.after);
         }
         for (framework, it) in new.changed_completed_tasks(old) {
-            self.put_task(framework, Place::Past(*it.key), it.after);
+            self.update_task(framework, IndexedTaskKey::Completed(*it.key), it.after);
         }
         for (_, it) in new.changed_executors(old) {
-            for (row, comes) in [(it.before, false), (it.after, true)] {
-                if let Some(it) = row {
-                    let names = (it.agent_id.as_str(), it.framework_id.as_str());
-                    self.hold(names, None, &Holding::of_executor(it), comes);
+            for (executor, is_added) in [(it.before, false), (it.after, true)] {
+                if let Some(it) = executor {
+                    let ids = (it.agent_id.as_str(), it.framework_id.as_str());
+                    self.update_allocation(
+                        ids,
+                        None,
+                        &AllocationTotals::from_executor(it),
+                        is_added,
+                    );
                 }
             }
         }
-        for (before, after) in now.0.changed_offers(before.0) {
-            for (offer, comes) in [(before, false), (after, true)] {
+        for (before, after) in current.0.changed_offers(before.0) {
+            for (offer, is_added) in [(before, false), (after, true)] {
                 if let Some(it) = offer {
-                    let names = (it.agent_id.as_str(), it.framework_id.as_str());
+                    let ids = (it.agent_id.as_str(), it.framework_id.as_str());
                     let role = Some(it.role.as_str());
-                    self.hold(names, role, &Holding::of_offer(it), comes);
+                    self.update_allocation(ids, role, &AllocationTotals::from_offer(it), is_added);
                 }
             }
         }
-        let told = before.1.diff(now.1).map(|it| match it {
+        let updated_agents = before.1.diff(current.1).map(|it| match it {
             DiffItem::Add(id, _) | DiffItem::Remove(id, _) => id,
             DiffItem::Update { new, .. } => new.0,
         });
-        for id in told.chain(unheard) {
-            self.hear(id, now.1.get(id), new);
+        for id in updated_agents.chain(new_agents) {
+            self.update_agent_usage(id, current.1.get(id), new);
         }
     }
 
-    fn put_agent(&mut self, change: &Change<'_, AgentId, Agent>) {
+    fn update_agent(&mut self, change: &RecordDiff<'_, AgentId, AgentRecord>) {
         // Named by its row, too.
-        let number = match (change.before, change.after) {
+        let slot = match (change.before, change.after) {
             (None, _) => Some(self.agents.acquire(change.key.as_str())),
-            _ => self.agents.find(change.key.as_str()),
+            _ => self.agents.slot_of(change.key.as_str()),
         };
-        let Some((number, agent)) =
-            number.and_then(|number| Some((number, self.agents.get_mut(number)?)))
+        let Some((slot, agent)) = slot.and_then(|slot| Some((slot, self.agents.get_mut(slot)?)))
         else {
             return;
         };
-        let old = agent.facts.take();
+        let old = agent.info.take();
         let new = change.after;
-        let new = new.map(|row| Arc::new(AgentFacts::new(row, old.as_deref())));
-        agent.facts.clone_from(&new);
+        let new = new.map(|record| Arc::new(ParsedAgentInfo::new(record, old.as_deref())));
+        agent.info.clone_from(&new);
         if new.is_none() {
-            self.agents.release(number);
+            self.agents.release(slot);
         }
-        let reserved = |it: &Option<Arc<AgentFacts>>| it.as_ref().map(|it| it.reserved.clone());
+        let reserved =
+            |it: &Option<Arc<ParsedAgentInfo>>| it.as_ref().map(|it| it.reserved.clone());
         let (old, new) = (reserved(&old), reserved(&new));
         if let (Some(old), Some(new)) = (&old, &new)
             && Arc::ptr_eq(old, new)
         {
             return;
         }
-        for (reserved, comes) in [(old, false), (new, true)] {
+        for (reserved, is_added) in [(old, false), (new, true)] {
             for (role, amounts) in reserved.iter().flat_map(|it| it.iter()) {
-                self.count_in_role(role, &Holding::of_reservation(*amounts), comes);
+                self.update_role_totals(
+                    role,
+                    &AllocationTotals::from_reservation(*amounts),
+                    is_added,
+                );
             }
         }
     }
 
-    fn put_framework(&mut self, change: &Change<'_, FrameworkId, log::Framework>) {
-        let number = match (change.before, change.after) {
+    fn update_framework(&mut self, change: &RecordDiff<'_, FrameworkId, log::Framework>) {
+        let slot = match (change.before, change.after) {
             (None, _) => Some(self.frameworks.acquire(change.key.as_str())),
-            _ => self.frameworks.find(change.key.as_str()),
+            _ => self.frameworks.slot_of(change.key.as_str()),
         };
-        let Some(number) = number else {
+        let Some(slot) = slot else {
             return;
         };
-        if let Some(framework) = self.frameworks.get_mut(number) {
-            let facts = change.after.map(|row| Arc::new(FrameworkFacts::new(row)));
-            framework.facts = facts;
+        if let Some(framework) = self.frameworks.get_mut(slot) {
+            let info = change
+                .after
+                .map(|record| Arc::new(ParsedFrameworkInfo::new(record)));
+            framework.info = info;
         }
         if change.after.is_none() {
-            self.frameworks.release(number);
+            self.frameworks.release(slot);
         }
     }
 
     /// The task at this place is this one now, or none.
-    fn put_task(&mut self, framework: &FrameworkId, place: Place, now: Option<&Arc<Task>>) {
-        let old = match now {
+    fn update_task(
+        &mut self,
+        framework: &FrameworkId,
+        key: IndexedTaskKey,
+        record: Option<&Arc<TaskRecord>>,
+    ) {
+        let old = match record {
             Some(row) => {
                 let agent = self.agents.acquire(row.agent_id.as_str());
                 let framework = self.frameworks.acquire(framework.as_str());
                 let row = TaskRow::new(row, agent, framework);
-                self.count_task(&row, true);
-                self.tasks.insert((framework, place), row)
+                self.update_task_totals(&row, true);
+                self.tasks.insert((framework, key), row)
             }
             None => {
-                let framework = self.frameworks.find(framework.as_str());
-                framework.and_then(|it| self.tasks.remove(&(it, place)))
+                let framework = self.frameworks.slot_of(framework.as_str());
+                framework.and_then(|it| self.tasks.remove(&(it, key)))
             }
         };
         if let Some(old) = old {
-            self.count_task(&old, false);
-            self.agents.release(old.agent);
-            self.frameworks.release(old.framework);
+            self.update_task_totals(&old, false);
+            self.agents.release(old.agent_slot);
+            self.frameworks.release(old.framework_slot);
         }
     }
 
-    fn count_task(&mut self, task: &TaskRow, comes: bool) {
-        if let Some(framework) = self.frameworks.get_mut(task.framework) {
+    fn update_task_totals(&mut self, task: &TaskRow, is_added: bool) {
+        if let Some(framework) = self.frameworks.get_mut(task.framework_slot) {
             let count = framework.tasks.entry(task.state).or_default();
-            match comes {
+            match is_added {
                 true => *count += 1,
                 false => *count = count.saturating_sub(1),
             }
@@ -189,85 +209,98 @@ impl Kept {
                 framework.tasks.remove(&task.state);
             }
         }
-        let holding = Holding::of_task(&task.row);
-        if holding.things > 0 {
-            let role = Some(task.row.role());
-            self.count((task.agent, task.framework), role, &holding, comes);
+        let delta = AllocationTotals::from_task(&task.record);
+        if delta.items > 0 {
+            let role = Some(task.record.role());
+            self.update_totals(
+                (task.agent_slot, task.framework_slot),
+                role,
+                &delta,
+                is_added,
+            );
         }
     }
 
     /// Something is held on an agent by a framework, or no longer; it names both as long as it is there.
-    fn hold(
+    fn update_allocation(
         &mut self,
         (agent, framework): (&str, &str),
         role: Option<&str>,
-        holding: &Holding,
-        comes: bool,
+        delta: &AllocationTotals,
+        is_added: bool,
     ) {
-        if comes {
+        if is_added {
             let (agent, framework) = (
                 self.agents.acquire(agent),
                 self.frameworks.acquire(framework),
             );
-            self.count((agent, framework), role, holding, true);
-        } else if let (Some(agent), Some(framework)) =
-            (self.agents.find(agent), self.frameworks.find(framework))
-        {
-            self.count((agent, framework), role, holding, false);
+            self.update_totals((agent, framework), role, delta, true);
+        } else if let (Some(agent), Some(framework)) = (
+            self.agents.slot_of(agent),
+            self.frameworks.slot_of(framework),
+        ) {
+            self.update_totals((agent, framework), role, delta, false);
             self.agents.release(agent);
             self.frameworks.release(framework);
         }
     }
 
-    fn count(
+    fn update_totals(
         &mut self,
         (agent, framework): (u32, u32),
         role: Option<&str>,
-        holding: &Holding,
-        comes: bool,
+        delta: &AllocationTotals,
+        is_added: bool,
     ) {
-        if let Some(it) = self.agents.get_mut(agent) {
-            it.holding.count(holding, comes);
+        if let Some(entry) = self.agents.get_mut(agent) {
+            entry.totals.update(delta, is_added);
         }
-        if let Some(it) = self.frameworks.get_mut(framework) {
-            it.holding.count(holding, comes);
+        if let Some(entry) = self.frameworks.get_mut(framework) {
+            entry.totals.update(delta, is_added);
         }
         if let Some(role) = role {
-            self.count_in_role(role, holding, comes);
+            self.update_role_totals(role, delta, is_added);
         }
     }
 
-    fn count_in_role(&mut self, role: &str, holding: &Holding, comes: bool) {
-        if comes && !self.roles.contains_key(role) {
-            self.roles.insert(role.into(), Holding::default());
+    fn update_role_totals(&mut self, role: &str, delta: &AllocationTotals, is_added: bool) {
+        if is_added && !self.roles.contains_key(role) {
+            self.roles.insert(role.into(), AllocationTotals::default());
         }
-        let Some(it) = self.roles.get_mut(role) else {
+        let Some(totals) = self.roles.get_mut(role) else {
             return;
         };
-        it.count(holding, comes);
-        if it.things == 0 {
+        totals.update(delta, is_added);
+        if totals.items == 0 {
             self.roles.remove(role);
         }
     }
 
     /// Takes over what an agent has told, if it is still connected.
-    fn hear(&mut self, id: &AgentId, newest: Option<&Newest>, state: &ClusterState) {
-        let number = self.agents.find(id.as_str());
-        let Some(agent) = number.and_then(|it| self.agents.get_mut(it)) else {
+    fn update_agent_usage(
+        &mut self,
+        id: &AgentId,
+        report: Option<&AgentReport>,
+        state: &ClusterState,
+    ) {
+        let slot = self.agents.slot_of(id.as_str());
+        let Some(agent) = slot.and_then(|it| self.agents.get_mut(it)) else {
             return;
         };
-        let usage = newest.and_then(|it| it.usage.as_ref());
-        let mut shares: BTreeMap<&FrameworkId, Figures> = BTreeMap::new();
+        let usage = report.and_then(|it| it.usage.as_ref());
+        let mut usage_by_framework: BTreeMap<&FrameworkId, MeasuredUsage> = BTreeMap::new();
         if let Some(usage) = usage {
             for (framework, _, task) in state.tasks_of_agent(id) {
-                if let Some(used) = usage.of(task.container_id()) {
-                    shares.entry(framework).or_default().add(used);
+                if let Some(used) = usage.container_usage(task.container_id()) {
+                    usage_by_framework.entry(framework).or_default().add(used);
                 }
             }
         }
-        let shares = shares.into_iter();
-        agent.shares = shares.map(|(id, sum)| (id.clone(), sum)).collect();
+        let usage_by_framework = usage_by_framework.into_iter();
+        agent.usage_by_framework = usage_by_framework
+            .map(|(id, sum)| (id.clone(), sum))
+            .collect();
         agent.usage = usage.cloned();
-        agent.release = newest.and_then(|it| it.release.clone());
+        agent.version = report.and_then(|it| it.release.clone());
     }
 }

@@ -5,100 +5,100 @@ use imbl::{OrdMap, Vector};
 use std::borrow::Borrow;
 
 #[derive(Debug, Clone)]
-struct Entry<K, V> {
+struct InternerEntry<K, V> {
     id: K,
     /// Who names it; without any, its number is free.
-    uses: usize,
+    ref_count: usize,
     value: V,
 }
 
 /// Values by id and by number. Copies share what is the same.
 #[derive(Debug, Clone)]
-pub(super) struct Numbered<K: Ord, V> {
-    numbers: OrdMap<K, u32>,
-    entries: Vector<Option<Entry<K, V>>>,
-    free: Vector<u32>,
+pub(super) struct Interner<K: Ord, V> {
+    slots: OrdMap<K, u32>,
+    entries: Vector<Option<InternerEntry<K, V>>>,
+    free_slots: Vector<u32>,
 }
 
-impl<K: Ord, V> Default for Numbered<K, V> {
-    fn default() -> Numbered<K, V> {
-        Numbered {
-            numbers: OrdMap::new(),
+impl<K: Ord, V> Default for Interner<K, V> {
+    fn default() -> Interner<K, V> {
+        Interner {
+            slots: OrdMap::new(),
             entries: Vector::new(),
-            free: Vector::new(),
+            free_slots: Vector::new(),
         }
     }
 }
 
-impl<K, V> Numbered<K, V>
+impl<K, V> Interner<K, V>
 where
     K: Ord + Clone + Borrow<str> + for<'a> From<&'a str>,
     V: Clone + Default,
 {
     /// The number of an id, which is named once more; one that nobody named has an empty value.
     pub(super) fn acquire(&mut self, id: &str) -> u32 {
-        if let Some(number) = self.numbers.get(id).copied() {
-            if let Some(Some(entry)) = self.entries.get_mut(number as usize) {
-                entry.uses += 1;
+        if let Some(slot) = self.slots.get(id).copied() {
+            if let Some(Some(entry)) = self.entries.get_mut(slot as usize) {
+                entry.ref_count += 1;
             }
-            return number;
+            return slot;
         }
         let id = K::from(id);
-        let entry = Some(Entry {
+        let entry = Some(InternerEntry {
             id: id.clone(),
-            uses: 1,
+            ref_count: 1,
             value: V::default(),
         });
-        let number = match self.free.pop_back() {
-            Some(number) => {
-                self.entries.set(number as usize, entry);
-                number
+        let slot = match self.free_slots.pop_back() {
+            Some(slot) => {
+                self.entries.set(slot as usize, entry);
+                slot
             }
             None => {
                 self.entries.push_back(entry);
                 self.entries.len() as u32 - 1
             }
         };
-        self.numbers.insert(id, number);
-        number
+        self.slots.insert(id, slot);
+        slot
     }
 
     /// It is named once less.
-    pub(super) fn release(&mut self, number: u32) {
-        let Some(slot) = self.entries.get_mut(number as usize) else {
+    pub(super) fn release(&mut self, slot: u32) {
+        let Some(cell) = self.entries.get_mut(slot as usize) else {
             return;
         };
-        let Some(entry) = slot else {
+        let Some(entry) = cell else {
             return;
         };
-        entry.uses -= 1;
-        if entry.uses == 0 {
+        entry.ref_count -= 1;
+        if entry.ref_count == 0 {
             let id = entry.id.clone();
-            *slot = None;
-            self.numbers.remove(&id);
-            self.free.push_back(number);
+            *cell = None;
+            self.slots.remove(&id);
+            self.free_slots.push_back(slot);
         }
     }
 
-    pub(super) fn get(&self, number: u32) -> Option<&V> {
-        let entry = self.entries.get(number as usize)?.as_ref();
+    pub(super) fn get(&self, slot: u32) -> Option<&V> {
+        let entry = self.entries.get(slot as usize)?.as_ref();
         entry.map(|it| &it.value)
     }
 
-    pub(super) fn get_mut(&mut self, number: u32) -> Option<&mut V> {
-        let entry = self.entries.get_mut(number as usize)?.as_mut();
+    pub(super) fn get_mut(&mut self, slot: u32) -> Option<&mut V> {
+        let entry = self.entries.get_mut(slot as usize)?.as_mut();
         entry.map(|it| &mut it.value)
     }
 
     /// The number of an id that is named by somebody.
-    pub(super) fn find(&self, id: &str) -> Option<u32> {
-        self.numbers.get(id).copied()
+    pub(super) fn slot_of(&self, id: &str) -> Option<u32> {
+        self.slots.get(id).copied()
     }
 
     /// All, by id.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
-        let all = self.numbers.iter();
-        all.filter_map(|(id, number)| Some((id, self.get(*number)?)))
+        let slots = self.slots.iter();
+        slots.filter_map(|(id, slot)| Some((id, self.get(*slot)?)))
     }
 }
 
@@ -108,22 +108,25 @@ mod tests {
     use tepui_master_machine::model::AgentId;
 
     #[test]
-    fn a_number_is_free_when_nobody_names_it() {
-        let mut all = Numbered::<AgentId, u8>::default();
-        let one = all.acquire("a");
-        assert_eq!(all.acquire("a"), one);
-        let other = all.acquire("b");
-        *all.get_mut(one).unwrap() = 7;
-        let before = all.clone();
-        all.release(one);
-        assert_eq!((all.get(one), all.find("a")), (Some(&7), Some(one)));
-        all.release(one);
-        assert_eq!((all.get(one), all.find("a")), (None, None));
+    fn slot_is_reused_after_last_release() {
+        let mut interner = Interner::<AgentId, u8>::default();
+        let slot_a = interner.acquire("a");
+        assert_eq!(interner.acquire("a"), slot_a);
+        let slot_b = interner.acquire("b");
+        *interner.get_mut(slot_a).unwrap() = 7;
+        let before = interner.clone();
+        interner.release(slot_a);
+        assert_eq!(
+            (interner.get(slot_a), interner.slot_of("a")),
+            (Some(&7), Some(slot_a))
+        );
+        interner.release(slot_a);
+        assert_eq!((interner.get(slot_a), interner.slot_of("a")), (None, None));
         // Taken over, and empty.
-        assert_eq!(all.acquire("c"), one);
-        let found: Vec<_> = all.iter().map(|(id, it)| (id.as_str(), *it)).collect();
-        assert_eq!(found, [("b", 0), ("c", 0)]);
-        assert_ne!(one, other);
-        assert_eq!(before.get(one), Some(&7));
+        assert_eq!(interner.acquire("c"), slot_a);
+        let entries: Vec<_> = interner.iter().map(|(id, it)| (id.as_str(), *it)).collect();
+        assert_eq!(entries, [("b", 0), ("c", 0)]);
+        assert_ne!(slot_a, slot_b);
+        assert_eq!(before.get(slot_a), Some(&7));
     }
 }

@@ -11,10 +11,9 @@
 pub(crate) mod amounts;
 pub(crate) mod events;
 pub(crate) mod fields;
-mod top_k;
 pub(crate) mod fit;
-mod index;
 pub(crate) mod heatmap;
+mod index;
 mod interner;
 pub(crate) mod overview;
 pub(crate) mod page;
@@ -23,123 +22,131 @@ pub(crate) mod rows;
 pub(crate) mod search;
 pub(crate) mod series;
 pub(crate) mod tables;
+mod top_k;
 pub(crate) mod value;
 
-use crate::{shell::agent_reports::Usages, view::View};
+use crate::{shell::agent_reports::AgentReports, view::View};
 use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
-use tables::Tables;
-use tepui_server::common_endpoints::disk;
+use tables::ListingTables;
+use tepui_server::common_endpoints::run_blocking;
 use tokio::sync::OnceCell;
 
 /// A reader takes this part of a processor at most.
-const SHARE: u32 = 50;
+const PAUSE_FACTOR: u32 = 50;
 /// What is made within this time is made anew for everybody: who has just changed something sees it.
-const CHEAP: Duration = Duration::from_millis(5);
+const CHEAP_REBUILD_TIME: Duration = Duration::from_millis(5);
 /// Tables that nobody has looked at for so long are forgotten.
-const FORGET: Duration = Duration::from_secs(60);
+const CACHE_TTL: Duration = Duration::from_secs(60);
 
 /// What the work of this thread takes of a processor; that others use it meanwhile does not count.
-pub(crate) struct Effort {
+pub(crate) struct CpuTimer {
     /// Nanoseconds that the thread had run.
-    ran: Option<u64>,
-    began: Instant,
+    start_cpu_nanos: Option<u64>,
+    started_at: Instant,
 }
 
-impl Effort {
-    pub(crate) fn begin() -> Effort {
-        Effort {
-            ran: ran(),
-            began: Instant::now(),
+impl CpuTimer {
+    pub(crate) fn start() -> CpuTimer {
+        CpuTimer {
+            start_cpu_nanos: thread_cpu_nanos(),
+            started_at: Instant::now(),
         }
     }
 
-    pub(crate) fn took(&self) -> Duration {
-        match (self.ran, ran()) {
+    pub(crate) fn elapsed(&self) -> Duration {
+        match (self.start_cpu_nanos, thread_cpu_nanos()) {
             (Some(before), Some(now)) => Duration::from_nanos(now.saturating_sub(before)),
             // A kernel that does not count.
-            _ => self.began.elapsed(),
+            _ => self.started_at.elapsed(),
         }
     }
 }
 
-fn ran() -> Option<u64> {
-    let text = std::fs::read_to_string("/proc/thread-self/schedstat").ok()?;
-    text.split(' ').next()?.parse().ok()
+fn thread_cpu_nanos() -> Option<u64> {
+    let schedstat = std::fs::read_to_string("/proc/thread-self/schedstat").ok()?;
+    schedstat.split(' ').next()?.parse().ok()
 }
 
 /// How long to wait after work that took `took`.
-pub(crate) fn pause(took: Duration) -> Duration {
-    took.saturating_mul(SHARE)
+pub(crate) fn throttle_delay(cpu_time: Duration) -> Duration {
+    cpu_time.saturating_mul(PAUSE_FACTOR)
 }
 
 /// Tables that are there, or are being made by the first who has asked for them.
 #[derive(Debug, Default)]
-struct Made {
-    cell: OnceCell<(Instant, Arc<Tables>)>,
+struct CachedTables {
+    cell: OnceCell<(Instant, Arc<ListingTables>)>,
     /// What did not change is taken from these.
-    before: Option<Arc<Tables>>,
+    previous: Option<Arc<ListingTables>>,
     /// Of the usages in them.
-    version: u64,
+    usage_version: u64,
 }
 
-impl Made {
+impl CachedTables {
     /// Whether one who asks now can have them, whose view is `view`.
-    fn serves(&self, view: &Arc<View>, version: u64) -> bool {
-        let Some((at, tables)) = self.cell.get() else {
+    fn is_reusable(&self, view: &Arc<View>, usage_version: u64) -> bool {
+        let Some((built_at, tables)) = self.cell.get() else {
             // Somebody has begun a moment ago; the view may be newer by as much.
             return true;
         };
-        let is_dear = tables.took > CHEAP && at.elapsed() < pause(tables.took);
-        is_dear || Arc::ptr_eq(&tables.view, view) && self.version == version
+        let is_throttled = tables.build_time > CHEAP_REBUILD_TIME
+            && built_at.elapsed() < throttle_delay(tables.build_time);
+        is_throttled || Arc::ptr_eq(&tables.view, view) && self.usage_version == usage_version
     }
 }
 
 /// The newest tables.
 #[derive(Debug, Default)]
-pub(crate) struct Browser {
-    newest: Mutex<Option<Arc<Made>>>,
+pub(crate) struct TablesCache {
+    latest: Mutex<Option<Arc<CachedTables>>>,
     /// What agents have told.
-    pub(crate) usages: Arc<Usages>,
+    pub(crate) usages: Arc<AgentReports>,
 }
 
-impl Browser {
-    fn lock(&self) -> MutexGuard<'_, Option<Arc<Made>>> {
+impl TablesCache {
+    fn lock(&self) -> MutexGuard<'_, Option<Arc<CachedTables>>> {
         // Replaced as a whole.
-        self.newest.lock().unwrap_or_else(PoisonError::into_inner)
+        self.latest.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Tables of `view`, or a moment older where making them takes long.
-    pub(crate) async fn tables(self: &Arc<Self>, view: Arc<View>) -> Arc<Tables> {
-        let version = self.usages.version();
-        let (made, is_new) = {
-            let mut newest = self.lock();
-            match newest.as_ref().filter(|it| it.serves(&view, version)) {
-                Some(made) => (made.clone(), false),
+    pub(crate) async fn get_or_build(self: &Arc<Self>, view: Arc<View>) -> Arc<ListingTables> {
+        let usage_version = self.usages.version();
+        let (entry, is_new) = {
+            let mut latest = self.lock();
+            match latest
+                .as_ref()
+                .filter(|it| it.is_reusable(&view, usage_version))
+            {
+                Some(entry) => (entry.clone(), false),
                 None => {
-                    let before = newest.as_ref().and_then(|it| it.cell.get());
-                    let made = Arc::new(Made {
+                    let previous = latest.as_ref().and_then(|it| it.cell.get());
+                    let entry = Arc::new(CachedTables {
                         cell: OnceCell::new(),
-                        before: before.map(|(_, tables)| tables.clone()),
-                        version,
+                        previous: previous.map(|(_, tables)| tables.clone()),
+                        usage_version,
                     });
-                    *newest = Some(made.clone());
-                    (made, true)
+                    *latest = Some(entry.clone());
+                    (entry, true)
                 }
             }
         };
         if is_new {
-            tokio::spawn(forget(Arc::downgrade(self), Arc::downgrade(&made)));
+            tokio::spawn(evict_after_ttl(
+                Arc::downgrade(self),
+                Arc::downgrade(&entry),
+            ));
         }
-        let cell = made.cell.get_or_init(|| async {
-            let (before, usages) = (made.before.clone(), self.usages.clone());
-            let make = move || {
-                let tables = Tables::new(view, usages.all(), before.as_deref());
+        let cell = entry.cell.get_or_init(|| async {
+            let (previous, usages) = (entry.previous.clone(), self.usages.clone());
+            let build = move || {
+                let tables = ListingTables::new(view, usages.snapshot(), previous.as_deref());
                 Arc::new(tables)
             };
-            let tables = disk(make).await;
+            let tables = run_blocking(build).await;
             (Instant::now(), tables)
         });
         cell.await.1.clone()
@@ -147,12 +154,15 @@ impl Browser {
 }
 
 /// Drops tables after a while, unless there are newer ones.
-async fn forget(browser: std::sync::Weak<Browser>, made: std::sync::Weak<Made>) {
-    tokio::time::sleep(FORGET).await;
-    if let (Some(browser), Some(made)) = (browser.upgrade(), made.upgrade()) {
-        let mut newest = browser.lock();
-        if newest.as_ref().is_some_and(|it| Arc::ptr_eq(it, &made)) {
-            *newest = None;
+async fn evict_after_ttl(
+    cache: std::sync::Weak<TablesCache>,
+    entry: std::sync::Weak<CachedTables>,
+) {
+    tokio::time::sleep(CACHE_TTL).await;
+    if let (Some(cache), Some(entry)) = (cache.upgrade(), entry.upgrade()) {
+        let mut latest = cache.lock();
+        if latest.as_ref().is_some_and(|it| Arc::ptr_eq(it, &entry)) {
+            *latest = None;
         }
     }
 }

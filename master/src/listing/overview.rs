@@ -1,47 +1,47 @@
 //! The cluster in one answer: sums, and what somebody should look at.
 
 use super::{
-    amounts::KINDS,
-    fields::state_of,
+    amounts::RESOURCE_NAMES,
+    fields::task_state_name,
     rows::{AgentRow, RoleRow, TaskRow},
-    tables::{Listed, Tables},
+    tables::{ListRow, ListingTables},
 };
-use crate::{render::json::Writer, view::authorization::Sight};
+use crate::{render::json::JsonWriter, view::authorization::Approver};
 use std::collections::{BTreeMap, BTreeSet};
 use tepui_master_machine::model::wire::TaskState;
 
 /// How far back failures are of interest, in seconds.
-const RECENT: f64 = 600.0;
+const FAILURE_WINDOW_SECS: f64 = 600.0;
 /// Who may stay away for longer than this is meant to, in seconds: a year.
-const FOR_GOOD: f64 = 365.0 * 86_400.0;
+const UNLIMITED_FAILOVER_SECS: f64 = 365.0 * 86_400.0;
 /// Failures within that time that are no accident.
-const SEVERAL: usize = 3;
+const FAILURE_THRESHOLD: usize = 3;
 /// Things to look at that are named.
-const MOST: usize = 20;
+const MAX_ALERTS: usize = 20;
 
 /// How bad something is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Level {
+pub(crate) enum AlertLevel {
     Error,
     Warning,
 }
 
-impl Level {
+impl AlertLevel {
     fn name(self) -> &'static str {
         match self {
-            Level::Error => "error",
-            Level::Warning => "warning",
+            AlertLevel::Error => "error",
+            AlertLevel::Warning => "warning",
         }
     }
 }
 
 /// Something that somebody should look at.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Concern {
-    pub(crate) level: Level,
+pub(crate) struct Alert {
+    pub(crate) level: AlertLevel,
     /// The list that has it.
-    pub(crate) about: &'static str,
-    pub(crate) text: String,
+    pub(crate) list: &'static str,
+    pub(crate) message: String,
     /// Its rows there.
     pub(crate) filter: String,
     pub(crate) count: usize,
@@ -50,35 +50,35 @@ pub(crate) struct Concern {
 
 /// Of a master, beside what its tables have.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Cluster {
+pub(crate) struct ClusterSummary {
     pub(crate) name: Option<String>,
     pub(crate) leader: Option<String>,
     pub(crate) version: String,
     /// What the masters themselves have to say.
-    pub(crate) concerns: Vec<Concern>,
+    pub(crate) alerts: Vec<Alert>,
 }
 
 /// `one agent is`, `2 agents are`.
-fn counted(count: usize, one: &str, several: &str) -> String {
+fn pluralize(count: usize, singular: &str, plural: &str) -> String {
     match count {
-        1 => one.to_owned(),
-        _ => format!("{count} {several}"),
+        1 => singular.to_owned(),
+        _ => format!("{count} {plural}"),
     }
 }
 
 /// Agents that are named one by one.
-const NAMED: usize = 3;
+const MAX_NAMED_AGENTS: usize = 3;
 
 /// `web-7, with 12 tasks, is`, `web-7 and web-9 are`, `40 agents are`.
-fn named(agents: &[&AgentRow]) -> String {
-    let hosts: Vec<&str> = agents.iter().map(|it| &*it.facts.host).collect();
+fn describe_agents(agents: &[&AgentRow]) -> String {
+    let hosts: Vec<&str> = agents.iter().map(|it| &*it.info.host).collect();
     match (agents, hosts.split_last()) {
-        ([one], _) if one.tasks > 0 => {
-            let tasks = counted(one.tasks, "one task", "tasks");
-            format!("{}, with {tasks}, is", one.facts.host)
+        ([agent], _) if agent.tasks > 0 => {
+            let tasks = pluralize(agent.tasks, "one task", "tasks");
+            format!("{}, with {tasks}, is", agent.info.host)
         }
-        ([one], _) => format!("{} is", one.facts.host),
-        (some, Some((last, others))) if some.len() <= NAMED => {
+        ([agent], _) => format!("{} is", agent.info.host),
+        (few, Some((last, others))) if few.len() <= MAX_NAMED_AGENTS => {
             format!("{} and {last} are", others.join(", "))
         }
         (many, _) => format!("{} agents are", many.len()),
@@ -86,7 +86,7 @@ fn named(agents: &[&AgentRow]) -> String {
 }
 
 /// Seconds as `5 min`, `3 h`, `7 days`.
-fn lasting(seconds: f64) -> String {
+fn format_duration(seconds: f64) -> String {
     let minutes = (seconds.max(0.0) / 60.0).ceil();
     match minutes {
         0.0..120.0 => format!("{minutes} min"),
@@ -96,29 +96,31 @@ fn lasting(seconds: f64) -> String {
 }
 
 /// As `where` needs a value that may have spaces.
-fn quoted(text: &str) -> String {
-    format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
+fn quote_filter_value(value: &str) -> String {
+    format!("\"{}\"", value.replace('\\', "\\\\").replace('"', "\\\""))
 }
 
-fn agents(tables: &Tables, concerns: &mut Vec<Concern>) {
+fn add_agent_alerts(tables: &ListingTables, alerts: &mut Vec<Alert>) {
     for (state, level) in [
-        ("unreachable", Level::Error),
-        ("disconnected", Level::Warning),
-        ("recovering", Level::Warning),
+        ("unreachable", AlertLevel::Error),
+        ("disconnected", AlertLevel::Warning),
+        ("recovering", AlertLevel::Warning),
     ] {
         let agents = tables.agents().iter().filter(|it| it.state() == state);
         let agents: Vec<_> = agents.collect();
         if agents.is_empty() {
             continue;
         }
-        let text = named(&agents);
-        let times = agents.iter().filter_map(|it| it.facts.row.wall_unreachable);
-        concerns.push(Concern {
+        let subject = describe_agents(&agents);
+        let times = agents
+            .iter()
+            .filter_map(|it| it.info.record.wall_unreachable);
+        alerts.push(Alert {
             level,
-            about: "agents",
-            text: match state {
-                "recovering" => format!("{text} not back since the leader changed"),
-                state => format!("{text} {state}"),
+            list: "agents",
+            message: match state {
+                "recovering" => format!("{subject} not back since the leader changed"),
+                state => format!("{subject} {state}"),
             },
             filter: format!("state={state}"),
             count: agents.len(),
@@ -128,41 +130,41 @@ fn agents(tables: &Tables, concerns: &mut Vec<Concern>) {
 }
 
 /// Tasks that failed a short while ago, whom the reader may see.
-fn failures<'a>(
-    tables: &'a Tables,
-    sight: &'a Sight,
+fn recent_failures<'a>(
+    tables: &'a ListingTables,
+    approver: &'a Approver,
 ) -> impl Iterator<Item = &'a TaskRow> + use<'a> {
     let failed = [
         TaskState::TaskFailed as i32,
         TaskState::TaskError as i32,
         TaskState::TaskLost as i32,
     ];
-    let recent = tables
-        .tasks()
-        .filter(move |it| it.since > tables.at - RECENT && failed.contains(&it.state));
-    recent.filter(|it| it.is_seen(tables, sight))
+    let recent = tables.tasks().filter(move |it| {
+        it.since > tables.timestamp - FAILURE_WINDOW_SECS && failed.contains(&it.state)
+    });
+    recent.filter(|it| it.is_visible(tables, approver))
 }
 
-fn tasks(tables: &Tables, sight: &Sight, concerns: &mut Vec<Concern>) {
-    let mut names: BTreeMap<(&str, &str), Vec<f64>> = BTreeMap::new();
-    let mut agents: BTreeMap<&str, (BTreeSet<&str>, usize)> = BTreeMap::new();
-    for task in failures(tables, sight) {
-        let row = &task.row;
+fn add_task_alerts(tables: &ListingTables, approver: &Approver, alerts: &mut Vec<Alert>) {
+    let mut failures_by_name: BTreeMap<(&str, &str), Vec<f64>> = BTreeMap::new();
+    let mut failures_by_agent: BTreeMap<&str, (BTreeSet<&str>, usize)> = BTreeMap::new();
+    for task in recent_failures(tables, approver) {
+        let row = &task.record;
         let name = (row.framework_id.as_str(), row.name());
-        names.entry(name).or_default().push(task.since);
-        let agent = agents.entry(row.agent_id.as_str()).or_default();
+        failures_by_name.entry(name).or_default().push(task.since);
+        let agent = failures_by_agent.entry(row.agent_id.as_str()).or_default();
         agent.0.insert(row.framework_id.as_str());
         agent.1 += 1;
     }
-    for (agent, (frameworks, count)) in agents {
-        if frameworks.len() < 2 || count < SEVERAL {
+    for (agent, (frameworks, count)) in failures_by_agent {
+        if frameworks.len() < 2 || count < FAILURE_THRESHOLD {
             continue;
         }
-        let host = tables.agent(agent).map_or(agent, |it| &it.facts.host);
-        concerns.push(Concern {
-            level: Level::Error,
-            about: "tasks",
-            text: format!(
+        let host = tables.agent(agent).map_or(agent, |it| &it.info.host);
+        alerts.push(Alert {
+            level: AlertLevel::Error,
+            list: "tasks",
+            message: format!(
                 "{count} tasks of {} frameworks failed on {host} within ten minutes",
                 frameworks.len()
             ),
@@ -171,17 +173,17 @@ fn tasks(tables: &Tables, sight: &Sight, concerns: &mut Vec<Concern>) {
             since: None,
         });
     }
-    for ((framework, name), times) in names {
-        if times.len() < SEVERAL {
+    for ((framework, name), times) in failures_by_name {
+        if times.len() < FAILURE_THRESHOLD {
             continue;
         }
-        concerns.push(Concern {
-            level: Level::Error,
-            about: "tasks",
-            text: format!("{name} failed {} times within ten minutes", times.len()),
+        alerts.push(Alert {
+            level: AlertLevel::Error,
+            list: "tasks",
+            message: format!("{name} failed {} times within ten minutes", times.len()),
             filter: format!(
                 "name={} framework={framework} state=failed,error,lost",
-                quoted(name)
+                quote_filter_value(name)
             ),
             count: times.len(),
             since: times.into_iter().min_by(f64::total_cmp),
@@ -189,46 +191,51 @@ fn tasks(tables: &Tables, sight: &Sight, concerns: &mut Vec<Concern>) {
     }
 }
 
-fn frameworks(tables: &Tables, sight: &Sight, concerns: &mut Vec<Concern>) {
-    for it in tables
+fn add_framework_alerts(tables: &ListingTables, approver: &Approver, alerts: &mut Vec<Alert>) {
+    for framework in tables
         .frameworks()
         .iter()
-        .filter(|it| it.is_seen(tables, sight))
+        .filter(|it| it.is_visible(tables, approver))
     {
-        let Some(left) = it.ends_at().map(|end| end - tables.at) else {
+        let Some(remaining) = framework
+            .failover_deadline()
+            .map(|end| end - tables.timestamp)
+        else {
             continue;
         };
-        if left > FOR_GOOD {
+        if remaining > UNLIMITED_FAILOVER_SECS {
             continue;
         }
-        let left = lasting(left);
-        let name = &it.facts.name;
-        concerns.push(Concern {
-            level: Level::Warning,
-            about: "frameworks",
-            text: format!("{name} is disconnected; its tasks end in {left} if it stays away"),
-            filter: format!("id={}", it.facts.row.framework_id),
+        let remaining = format_duration(remaining);
+        let name = &framework.info.name;
+        alerts.push(Alert {
+            level: AlertLevel::Warning,
+            list: "frameworks",
+            message: format!(
+                "{name} is disconnected; its tasks end in {remaining} if it stays away"
+            ),
+            filter: format!("id={}", framework.info.record.framework_id),
             count: 1,
-            since: it.facts.row.wall_disconnected,
+            since: framework.info.record.wall_disconnected,
         });
     }
 }
 
 /// Quotas that leave no room to somebody who wants more.
-fn quotas(tables: &Tables, sight: &Sight, concerns: &mut Vec<Concern>) {
+fn add_quota_alerts(tables: &ListingTables, approver: &Approver, alerts: &mut Vec<Alert>) {
     let waiting = tables.roles().iter().filter(|it| it.waiting > 0);
-    for role in waiting.filter(|it| it.is_seen(tables, sight)) {
-        let full = full(role);
-        if let Some(first) = full.first() {
-            concerns.push(Concern {
-                level: Level::Warning,
-                about: "roles",
-                text: format!(
-                    "role {} has all the {first} that its quota allows, and {} for more",
+    for role in waiting.filter(|it| it.is_visible(tables, approver)) {
+        let exhausted = exhausted_resources(role);
+        if let Some(resource) = exhausted.first() {
+            alerts.push(Alert {
+                level: AlertLevel::Warning,
+                list: "roles",
+                message: format!(
+                    "role {} has all the {resource} that its quota allows, and {} for more",
                     role.name,
-                    counted(role.waiting, "a framework waits", "frameworks wait"),
+                    pluralize(role.waiting, "a framework waits", "frameworks wait"),
                 ),
-                filter: format!("name={}", quoted(&role.name)),
+                filter: format!("name={}", quote_filter_value(&role.name)),
                 count: role.waiting,
                 since: None,
             });
@@ -237,18 +244,18 @@ fn quotas(tables: &Tables, sight: &Sight, concerns: &mut Vec<Concern>) {
 }
 
 /// Resources of which a role has what it may have.
-fn full(role: &RoleRow) -> Vec<&'static str> {
+fn exhausted_resources(role: &RoleRow) -> Vec<&'static str> {
     let limits = role.quota.as_ref().map(|it| &it.limits);
-    let consumed = role.holding.consumed();
-    let kinds = KINDS.into_iter().zip(consumed.0);
-    let full = kinds.filter(|(name, consumed)| {
+    let consumed = role.totals.quota_consumed();
+    let resources = RESOURCE_NAMES.into_iter().zip(consumed.0);
+    let exhausted = resources.filter(|(name, consumed)| {
         let limit = limits.and_then(|it| it.get(*name));
         limit.is_some_and(|limit| consumed.as_f64() >= limit.value)
     });
-    full.map(|(name, _)| name).collect()
+    exhausted.map(|(name, _)| name).collect()
 }
 
-fn count<'a>(states: impl Iterator<Item = &'a str>) -> BTreeMap<&'a str, u64> {
+fn count_occurrences<'a>(states: impl Iterator<Item = &'a str>) -> BTreeMap<&'a str, u64> {
     let mut counts = BTreeMap::new();
     for state in states {
         *counts.entry(state).or_default() += 1;
@@ -257,27 +264,33 @@ fn count<'a>(states: impl Iterator<Item = &'a str>) -> BTreeMap<&'a str, u64> {
 }
 
 /// The answer, as far as somebody may see; `every` is when it is worth asking again, in seconds.
-pub(crate) fn overview(tables: &Tables, sight: &Sight, cluster: Cluster, every: f64) -> String {
-    let mut concerns = cluster.concerns;
-    agents(tables, &mut concerns);
-    tasks(tables, sight, &mut concerns);
-    frameworks(tables, sight, &mut concerns);
-    quotas(tables, sight, &mut concerns);
-    concerns.sort_by_key(|it| (it.level, std::cmp::Reverse(it.count)));
-    let seen = tables
+pub(crate) fn render_overview(
+    tables: &ListingTables,
+    approver: &Approver,
+    cluster: ClusterSummary,
+    poll_interval_secs: f64,
+) -> String {
+    let mut alerts = cluster.alerts;
+    add_agent_alerts(tables, &mut alerts);
+    add_task_alerts(tables, approver, &mut alerts);
+    add_framework_alerts(tables, approver, &mut alerts);
+    add_quota_alerts(tables, approver, &mut alerts);
+    alerts.sort_by_key(|it| (it.level, std::cmp::Reverse(it.count)));
+    let visible = tables
         .frameworks()
         .iter()
-        .filter(|it| it.is_seen(tables, sight));
-    let frameworks = count(seen.map(|it| it.state()));
-    let seen = tables.tasks().filter(|it| !it.row.completed);
-    let tasks = count(
-        seen.filter(|it| it.is_seen(tables, sight))
-            .map(|it| state_of(it)),
+        .filter(|it| it.is_visible(tables, approver));
+    let frameworks = count_occurrences(visible.map(|it| it.state()));
+    let visible = tables.tasks().filter(|it| !it.record.completed);
+    let tasks = count_occurrences(
+        visible
+            .filter(|it| it.is_visible(tables, approver))
+            .map(|it| task_state_name(it)),
     );
-    let releases = tables.agents().iter();
-    let releases = count(releases.filter_map(|it| it.release.as_deref()));
-    let sums = tables.sums();
-    let mut writer = Writer::new();
+    let versions = tables.agents().iter();
+    let versions = count_occurrences(versions.filter_map(|it| it.version.as_deref()));
+    let totals = tables.resource_totals();
+    let mut writer = JsonWriter::new();
     writer.object(|it| {
         if let Some(name) = &cluster.name {
             it.string_field("cluster", name);
@@ -286,13 +299,16 @@ pub(crate) fn overview(tables: &Tables, sight: &Sight, cluster: Cluster, every: 
         if let Some(leader) = &cluster.leader {
             it.string_field("leader", leader);
         }
-        it.double_field("at", tables.at);
-        it.double_field("every", every);
+        it.double_field("at", tables.timestamp);
+        it.double_field("every", poll_interval_secs);
         for (name, counts) in [
-            ("agents", count(tables.agents().iter().map(|it| it.state()))),
+            (
+                "agents",
+                count_occurrences(tables.agents().iter().map(|it| it.state())),
+            ),
             ("frameworks", frameworks),
             ("tasks", tasks),
-            ("versions", releases),
+            ("versions", versions),
         ] {
             it.object_field(name, |it| {
                 counts
@@ -301,27 +317,27 @@ pub(crate) fn overview(tables: &Tables, sight: &Sight, cluster: Cluster, every: 
             });
         }
         it.object_field("resources", |it| {
-            for (at, kind) in KINDS.into_iter().enumerate() {
-                it.object_field(kind, |it| {
+            for (index, resource) in RESOURCE_NAMES.into_iter().enumerate() {
+                it.object_field(resource, |it| {
                     let names = ["total", "used", "reserved", "offered"];
-                    for (name, sum) in names.iter().zip(sums.given) {
-                        it.double_field(name, sum.0[at].as_f64());
+                    for (name, sum) in names.iter().zip(totals.amounts) {
+                        it.double_field(name, sum.0[index].as_f64());
                     }
-                    if let Some(measured) = sums.measured[at] {
+                    if let Some(measured) = totals.measured[index] {
                         it.double_field("measured", measured);
                     }
                 });
             }
         });
         it.array_field("attention", |it| {
-            for concern in concerns.iter().take(MOST) {
+            for alert in alerts.iter().take(MAX_ALERTS) {
                 it.object(|it| {
-                    it.string_field("level", concern.level.name());
-                    it.string_field("about", concern.about);
-                    it.string_field("text", &concern.text);
-                    it.string_field("where", &concern.filter);
-                    it.integer_field("count", concern.count as u64);
-                    if let Some(since) = concern.since {
+                    it.string_field("level", alert.level.name());
+                    it.string_field("about", alert.list);
+                    it.string_field("text", &alert.message);
+                    it.string_field("where", &alert.filter);
+                    it.integer_field("count", alert.count as u64);
+                    if let Some(since) = alert.since {
                         it.double_field("since", since);
                     }
                 });

@@ -1,27 +1,27 @@
 //! Picks the rows of a page and writes them.
 
 use super::{
-    top_k::First,
-    query::{Filter, Sort, Unclear, fields},
+    query::{InvalidQuery, RowFilter, SortOrder, parse_fields},
     rows::{AgentRow, FrameworkRow, RoleRow, TaskRow},
-    tables::{Listed, Tables},
-    value::{Field, Value},
+    tables::{ListRow, ListingTables},
+    top_k::TopK,
+    value::{FieldValue, ListField},
 };
-use crate::{render::json::Writer, view::authorization::Sight};
+use crate::{render::json::JsonWriter, view::authorization::Approver};
 use std::{collections::BTreeMap, sync::Arc};
 use tepui_master_machine::model::offer::Offer;
-use tepui_server::routing::parameter;
+use tepui_server::routing::query_param;
 
 /// Rows of a page when nothing is said.
-const LIMIT: usize = 100;
+const DEFAULT_LIMIT: usize = 100;
 /// Rows of a page at most.
-const MOST: usize = 1000;
+const MAX_LIMIT: usize = 1000;
 /// Rows before a page at most: they are put in order, too.
-const FARTHEST: usize = 100_000;
+const MAX_OFFSET: usize = 100_000;
 
 /// What there are lists of.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum List {
+pub(crate) enum ListKind {
     Agents,
     Tasks,
     Frameworks,
@@ -29,18 +29,18 @@ pub(crate) enum List {
     Offers,
 }
 
-impl List {
-    pub(crate) const ALL: [(&'static str, List); 5] = [
-        ("agents", List::Agents),
-        ("tasks", List::Tasks),
-        ("frameworks", List::Frameworks),
-        ("roles", List::Roles),
-        ("offers", List::Offers),
+impl ListKind {
+    pub(crate) const ALL: [(&'static str, ListKind); 5] = [
+        ("agents", ListKind::Agents),
+        ("tasks", ListKind::Tasks),
+        ("frameworks", ListKind::Frameworks),
+        ("roles", ListKind::Roles),
+        ("offers", ListKind::Offers),
     ];
 
     /// The list of a name.
-    pub(crate) fn named(name: &str) -> Option<List> {
-        let found = List::ALL.iter().find(|(it, _)| *it == name);
+    pub(crate) fn from_name(name: &str) -> Option<ListKind> {
+        let found = ListKind::ALL.iter().find(|(it, _)| *it == name);
         found.map(|(_, list)| *list)
     }
 
@@ -48,25 +48,25 @@ impl List {
     ///
     /// # Errors
     /// What is asked for cannot be understood.
-    pub(crate) fn page(
+    pub(crate) fn build_page(
         self,
-        tables: &Tables,
-        sight: &Sight,
-        asked: &Asked,
-    ) -> Result<Page, Unclear> {
+        tables: &ListingTables,
+        approver: &Approver,
+        query: &PageQuery,
+    ) -> Result<ListPage, InvalidQuery> {
         match self {
-            List::Agents => page::<AgentRow>(tables, sight, asked),
-            List::Tasks => page::<TaskRow>(tables, sight, asked),
-            List::Frameworks => page::<FrameworkRow>(tables, sight, asked),
-            List::Roles => page::<RoleRow>(tables, sight, asked),
-            List::Offers => page::<Arc<Offer>>(tables, sight, asked),
+            ListKind::Agents => build_page::<AgentRow>(tables, approver, query),
+            ListKind::Tasks => build_page::<TaskRow>(tables, approver, query),
+            ListKind::Frameworks => build_page::<FrameworkRow>(tables, approver, query),
+            ListKind::Roles => build_page::<RoleRow>(tables, approver, query),
+            ListKind::Offers => build_page::<Arc<Offer>>(tables, approver, query),
         }
     }
 }
 
 /// The parameters of a page, as docs/web-api.md has them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Asked {
+pub(crate) struct PageQuery {
     pub(crate) filter: String,
     sort: String,
     columns: String,
@@ -76,35 +76,35 @@ pub(crate) struct Asked {
     limit: usize,
 }
 
-impl Asked {
+impl PageQuery {
     /// # Errors
     /// A number that is none.
-    pub(crate) fn read(query: Option<&str>) -> Result<Asked, Unclear> {
-        let text = |name| parameter(query, name).unwrap_or_default();
-        let number = |name, default| match text(name) {
-            none if none.is_empty() => Ok(default),
-            some => some
-                .parse::<usize>()
-                .map_err(|_| Unclear(format!("{name} is {some:?}: expected a number, 0 or more"))),
+    pub(crate) fn parse(query: Option<&str>) -> Result<PageQuery, InvalidQuery> {
+        let param = |name| query_param(query, name).unwrap_or_default();
+        let number = |name, default| match param(name) {
+            empty if empty.is_empty() => Ok(default),
+            value => value.parse::<usize>().map_err(|_| {
+                InvalidQuery(format!("{name} is {value:?}: expected a number, 0 or more"))
+            }),
         };
-        let limit = number("limit", LIMIT)?;
-        if limit > MOST {
-            return Err(Unclear(format!(
-                "limit is {limit}: expected at most {MOST}; 'after' has the next page"
+        let limit = number("limit", DEFAULT_LIMIT)?;
+        if limit > MAX_LIMIT {
+            return Err(InvalidQuery(format!(
+                "limit is {limit}: expected at most {MAX_LIMIT}; 'after' has the next page"
             )));
         }
         let offset = number("offset", 0)?;
-        if offset > FARTHEST {
-            return Err(Unclear(format!(
-                "offset is {offset}: expected at most {FARTHEST}; 'after' leads further"
+        if offset > MAX_OFFSET {
+            return Err(InvalidQuery(format!(
+                "offset is {offset}: expected at most {MAX_OFFSET}; 'after' leads further"
             )));
         }
-        Ok(Asked {
-            filter: text("where"),
-            sort: text("sort"),
-            columns: text("columns"),
-            group: text("group"),
-            after: parameter(query, "after").filter(|it| !it.is_empty()),
+        Ok(PageQuery {
+            filter: param("where"),
+            sort: param("sort"),
+            columns: param("columns"),
+            group: param("group"),
+            after: query_param(query, "after").filter(|it| !it.is_empty()),
             offset,
             limit,
         })
@@ -113,20 +113,20 @@ impl Asked {
 
 /// One row of an answer.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Row {
+pub(crate) struct RenderedRow {
     pub(crate) key: String,
     pub(crate) json: String,
 }
 
 /// Bytes of a page, beyond which its rows have only their short fields: labels can make a row of any length.
-const MAX_BYTES: usize = 4 << 20;
+const MAX_PAGE_BYTES: usize = 4 << 20;
 /// Bytes of such a field: all ids are, and names.
-const SHORT: usize = 1024;
+const MAX_SHORT_FIELD_BYTES: usize = 1024;
 
 /// A part of a list.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Page {
-    pub(crate) rows: Vec<Row>,
+pub(crate) struct ListPage {
+    pub(crate) rows: Vec<RenderedRow>,
     /// Rows that the filter takes.
     pub(crate) matched: usize,
     /// Rows that the reader may see.
@@ -136,100 +136,112 @@ pub(crate) struct Page {
 }
 
 /// A row's key in one piece.
-pub(crate) fn key<R: Listed>(row: &R) -> String {
+pub(crate) fn row_key<R: ListRow>(row: &R) -> String {
     let parts = row.key().into_iter().filter(|it| !it.is_empty());
     parts.collect::<Vec<_>>().join("/")
 }
 
 /// The column of what cannot be done to a row. It is no field: it depends on who asks.
-const FORBIDDEN: &str = "forbidden";
+const FORBIDDEN_COLUMN: &str = "forbidden";
 
 /// A row as JSON, with these fields of it.
-pub(crate) fn write<'a, R: Listed>(
-    tables: &Tables,
+pub(crate) fn render_row<'a, R: ListRow>(
+    tables: &ListingTables,
     row: &R,
-    fields: impl IntoIterator<Item = &'a Field<R>>,
-) -> Row {
-    write_with(tables, row, fields, &[], &mut 0)
+    fields: impl IntoIterator<Item = &'a ListField<R>>,
+) -> RenderedRow {
+    render_page_row(tables, row, fields, &[], &mut 0)
 }
 
 /// The same with what is forbidden. `before` counts the bytes of a page: once there are many, a row has its short
 /// fields alone.
-fn write_with<'a, R: Listed>(
-    tables: &Tables,
+fn render_page_row<'a, R: ListRow>(
+    tables: &ListingTables,
     row: &R,
-    fields: impl IntoIterator<Item = &'a Field<R>>,
+    fields: impl IntoIterator<Item = &'a ListField<R>>,
     forbidden: &[&str],
-    before: &mut usize,
-) -> Row {
-    let has_room = *before < MAX_BYTES;
-    let key = key(row);
-    let mut writer = Writer::new();
+    page_bytes: &mut usize,
+) -> RenderedRow {
+    let is_within_budget = *page_bytes < MAX_PAGE_BYTES;
+    let key = row_key(row);
+    let mut writer = JsonWriter::new();
     writer.object(|it| {
         it.string_field("key", &key);
         for field in fields {
             let value = (field.get)(tables, row);
-            if value != Value::Nothing && (has_room || is_short(&value)) {
-                value.write(it.key(field.name));
+            if value != FieldValue::Null && (is_within_budget || is_short(&value)) {
+                value.write_json(it.key(field.name));
             }
         }
         if !forbidden.is_empty() {
-            it.array_field(FORBIDDEN, |it| {
-                forbidden.iter().for_each(|act| it.string(act))
+            it.array_field(FORBIDDEN_COLUMN, |it| {
+                forbidden.iter().for_each(|action| it.string(action))
             });
         }
     });
     let json = writer.finish();
-    *before += json.len();
-    Row { key, json }
+    *page_bytes += json.len();
+    RenderedRow { key, json }
 }
 
-fn is_short(value: &Value<'_>) -> bool {
-    let mut writer = Writer::new();
-    value.write(&mut writer);
-    writer.finish().len() <= SHORT
+fn is_short(value: &FieldValue<'_>) -> bool {
+    let mut writer = JsonWriter::new();
+    value.write_json(&mut writer);
+    writer.finish().len() <= MAX_SHORT_FIELD_BYTES
 }
 
 /// What a reader may not do to a row, by the names that access rules have for it.
-fn forbidden<R: Listed>(tables: &Tables, sight: &Sight, row: &R) -> Vec<&'static str> {
-    let (acts, object) = row.acts(tables);
-    let forbidden = acts.iter().filter(|act| sight.forbids(**act, object));
-    forbidden.map(|act| act.row().key).collect()
+fn forbidden_actions<R: ListRow>(
+    tables: &ListingTables,
+    approver: &Approver,
+    row: &R,
+) -> Vec<&'static str> {
+    let (actions, object) = row.acl_actions(tables);
+    let forbidden = actions
+        .iter()
+        .filter(|action| approver.is_write_denied(**action, object));
+    forbidden.map(|action| action.row().key).collect()
 }
 
 /// What `columns` says: fields, and whether [`FORBIDDEN`] is one of them.
-fn columns<R: Listed>(text: &str) -> Result<(Vec<&'static Field<R>>, bool), Unclear> {
-    if text.is_empty() {
+fn parse_columns<R: ListRow>(
+    param: &str,
+) -> Result<(Vec<&'static ListField<R>>, bool), InvalidQuery> {
+    if param.is_empty() {
         return Ok((R::FIELDS.iter().collect(), true));
     }
-    let is_forbidden = |name: &&str| name.trim() == FORBIDDEN;
-    let own: Vec<&str> = text.split(',').filter(|it| !is_forbidden(it)).collect();
-    let asks = text.split(',').any(|it| is_forbidden(&it));
-    Ok((fields::<R>("columns", &own.join(","))?, asks))
+    let is_forbidden = |name: &&str| name.trim() == FORBIDDEN_COLUMN;
+    let field_names: Vec<&str> = param.split(',').filter(|it| !is_forbidden(it)).collect();
+    let includes_forbidden = param.split(',').any(|it| is_forbidden(&it));
+    Ok((
+        parse_fields::<R>("columns", &field_names.join(","))?,
+        includes_forbidden,
+    ))
 }
 
 /// Where a page ended: what its last row was sorted by, and its key.
-struct Cursor {
-    values: Vec<Value<'static>>,
+struct PageCursor {
+    values: Vec<FieldValue<'static>>,
     key: [String; 3],
 }
 
-impl Cursor {
-    fn read(text: &str) -> Result<Cursor, Unclear> {
-        let unclear = || Unclear("after is not what 'next' of a page before said".into());
+impl PageCursor {
+    fn decode(encoded: &str) -> Result<PageCursor, InvalidQuery> {
+        let invalid_cursor =
+            || InvalidQuery("after is not what 'next' of a page before said".into());
         let parts: (Vec<serde_json::Value>, [String; 3]) =
-            serde_json::from_str(text).map_err(|_| unclear())?;
+            serde_json::from_str(encoded).map_err(|_| invalid_cursor())?;
         let (values, key) = parts;
-        let values = values.iter().map(Value::read).collect();
-        Ok(Cursor { values, key })
+        let values = values.iter().map(FieldValue::from_json).collect();
+        Ok(PageCursor { values, key })
     }
 
-    fn write<R: Listed>(tables: &Tables, sort: &Sort<R>, row: &R) -> String {
-        let mut writer = Writer::new();
+    fn encode<R: ListRow>(tables: &ListingTables, sort: &SortOrder<R>, row: &R) -> String {
+        let mut writer = JsonWriter::new();
         writer.array(|it| {
             it.array(|it| {
                 for value in sort.values(tables, row) {
-                    value.write(it);
+                    value.write_json(it);
                 }
             });
             it.array(|it| row.key().iter().for_each(|part| it.string(part)));
@@ -237,8 +249,8 @@ impl Cursor {
         writer.finish()
     }
 
-    fn is_before<R: Listed>(&self, tables: &Tables, sort: &Sort<R>, row: &R) -> bool {
-        let order = sort.against(tables, row, &self.values);
+    fn precedes<R: ListRow>(&self, tables: &ListingTables, sort: &SortOrder<R>, row: &R) -> bool {
+        let order = sort.compare_to_values(tables, row, &self.values);
         let key = || row.key().cmp(&self.key.each_ref().map(String::as_str));
         order.then_with(key).is_gt()
     }
@@ -248,57 +260,57 @@ impl Cursor {
 ///
 /// # Errors
 /// What is asked for cannot be understood.
-pub(crate) fn page<R: Listed>(
-    tables: &Tables,
-    sight: &Sight,
-    asked: &Asked,
-) -> Result<Page, Unclear> {
-    let filter = Filter::<R>::read(&asked.filter, tables.at)?;
-    let (columns, asks_forbidden) = columns::<R>(&asked.columns)?;
+pub(crate) fn build_page<R: ListRow>(
+    tables: &ListingTables,
+    approver: &Approver,
+    query: &PageQuery,
+) -> Result<ListPage, InvalidQuery> {
+    let filter = RowFilter::<R>::parse(&query.filter, tables.timestamp)?;
+    let (columns, includes_forbidden) = parse_columns::<R>(&query.columns)?;
     let mut total = 0;
-    let seen = R::all(tables).filter(|it| it.is_seen(tables, sight));
-    let counted = seen.inspect(|_| total += 1);
-    let taken = counted.filter(|it| filter.takes(tables, it));
-    if !asked.group.is_empty() {
-        let group = fields::<R>("group", &asked.group)?;
-        let page = groups(tables, taken, &group, &columns, asked)?;
-        return Ok(Page { total, ..page });
+    let visible = R::all(tables).filter(|it| it.is_visible(tables, approver));
+    let counted = visible.inspect(|_| total += 1);
+    let matching = counted.filter(|it| filter.matches(tables, it));
+    if !query.group.is_empty() {
+        let group = parse_fields::<R>("group", &query.group)?;
+        let page = build_grouped_page(tables, matching, &group, &columns, query)?;
+        return Ok(ListPage { total, ..page });
     }
-    let sort = match asked.sort.as_str() {
-        "" => Sort::<R>::read(R::ORDER)?,
-        some => Sort::read(some)?,
+    let sort = match query.sort.as_str() {
+        "" => SortOrder::<R>::parse(R::DEFAULT_SORT)?,
+        order => SortOrder::parse(order)?,
     };
-    let after = asked.after.as_deref().map(Cursor::read).transpose()?;
+    let after = query.after.as_deref().map(PageCursor::decode).transpose()?;
     // One more tells whether the list goes on.
-    let end = asked.offset.saturating_add(asked.limit);
-    let mut first = First::new(tables, &sort, end.saturating_add(1));
+    let end = query.offset.saturating_add(query.limit);
+    let mut top_k = TopK::new(tables, &sort, end.saturating_add(1));
     let mut matched = 0;
-    for row in taken {
+    for row in matching {
         matched += 1;
         if after
             .as_ref()
-            .is_none_or(|it| it.is_before(tables, &sort, row))
+            .is_none_or(|it| it.precedes(tables, &sort, row))
         {
-            first.add(row);
+            top_k.push(row);
         }
     }
-    let mut rows = first.finish();
-    let goes_on = rows.len() > end;
+    let mut rows = top_k.into_sorted();
+    let has_more = rows.len() > end;
     rows.truncate(end);
-    let rows = rows.get(asked.offset..).unwrap_or_default();
-    let next = rows.last().filter(|_| goes_on);
-    let mut bytes = 0;
-    Ok(Page {
-        next: next.map(|it| Cursor::write(tables, &sort, *it)),
+    let rows = rows.get(query.offset..).unwrap_or_default();
+    let next = rows.last().filter(|_| has_more);
+    let mut page_bytes = 0;
+    Ok(ListPage {
+        next: next.map(|it| PageCursor::encode(tables, &sort, *it)),
         rows: rows
             .iter()
             .map(|row| {
-                let forbidden = match asks_forbidden {
-                    true => forbidden(tables, sight, *row),
+                let forbidden = match includes_forbidden {
+                    true => forbidden_actions(tables, approver, *row),
                     false => Vec::new(),
                 };
                 let columns = columns.iter().copied();
-                write_with(tables, *row, columns, &forbidden, &mut bytes)
+                render_page_row(tables, *row, columns, &forbidden, &mut page_bytes)
             })
             .collect(),
         matched,
@@ -307,32 +319,32 @@ pub(crate) fn page<R: Listed>(
 }
 
 /// Rows that have the same in some fields.
-struct Group<'a, R> {
+struct RowGroup<'a, R> {
     count: usize,
     since: f64,
     newest: &'a R,
 }
 
-fn groups<'a, R: Listed>(
-    tables: &'a Tables,
+fn build_grouped_page<'a, R: ListRow>(
+    tables: &'a ListingTables,
     rows: impl Iterator<Item = &'a R>,
-    by: &[&'static Field<R>],
-    columns: &[&'static Field<R>],
-    asked: &Asked,
-) -> Result<Page, Unclear> {
+    group_by: &[&'static ListField<R>],
+    columns: &[&'static ListField<R>],
+    query: &PageQuery,
+) -> Result<ListPage, InvalidQuery> {
     let since = R::FIELDS.iter().find(|it| it.name == "since");
-    let mut groups: BTreeMap<Vec<String>, Group<'_, R>> = BTreeMap::new();
+    let mut groups: BTreeMap<Vec<String>, RowGroup<'_, R>> = BTreeMap::new();
     for row in rows {
-        let texts = by.iter().map(|it| {
-            let mut writer = Writer::new();
-            (it.get)(tables, row).write(&mut writer);
+        let values = group_by.iter().map(|it| {
+            let mut writer = JsonWriter::new();
+            (it.get)(tables, row).write_json(&mut writer);
             writer.finish()
         });
         let time = match since.map(|it| (it.get)(tables, row)) {
-            Some(Value::Number(time)) => time,
+            Some(FieldValue::Number(time)) => time,
             _ => 0.0,
         };
-        let group = groups.entry(texts.collect()).or_insert(Group {
+        let group = groups.entry(values.collect()).or_insert(RowGroup {
             count: 0,
             since: time,
             newest: row,
@@ -344,43 +356,47 @@ fn groups<'a, R: Listed>(
     }
     let matched = groups.len();
     let mut groups: Vec<_> = groups.into_iter().collect();
-    match asked.sort.as_str() {
+    match query.sort.as_str() {
         "" | "-count" => groups.sort_by_key(|(_, it)| std::cmp::Reverse(it.count)),
         "count" => groups.sort_by_key(|(_, it)| it.count),
-        "since" => groups.sort_by(|(_, one), (_, other)| one.since.total_cmp(&other.since)),
-        "-since" => groups.sort_by(|(_, one), (_, other)| other.since.total_cmp(&one.since)),
+        "since" => groups.sort_by(|(_, left), (_, other)| left.since.total_cmp(&other.since)),
+        "-since" => groups.sort_by(|(_, left), (_, other)| other.since.total_cmp(&left.since)),
         other => {
-            return Err(Unclear(format!(
+            return Err(InvalidQuery(format!(
                 "sort is {other:?}: expected count, -count, since or -since beside 'group'"
             )));
         }
     }
-    let mut bytes = 0;
-    let shown = groups.iter().skip(asked.offset).take(asked.limit);
-    let rows = shown.map(|(texts, group)| {
-        let mut writer = Writer::new();
+    let mut page_bytes = 0;
+    let selected = groups.iter().skip(query.offset).take(query.limit);
+    let rows = selected.map(|(values, group)| {
+        let mut writer = JsonWriter::new();
         writer.object(|it| {
-            it.string_field("key", &texts.join("/"));
-            for (field, text) in by.iter().zip(texts).filter(|(_, text)| *text != "null") {
-                it.key(field.name).raw(text);
+            it.string_field("key", &values.join("/"));
+            for (field, value) in group_by
+                .iter()
+                .zip(values)
+                .filter(|(_, value)| *value != "null")
+            {
+                it.key(field.name).raw(value);
             }
             it.integer_field("count", group.count as u64);
             if group.since > 0.0 {
                 it.double_field("since", group.since);
             }
             let columns = columns.iter().copied();
-            let newest = write_with(tables, group.newest, columns, &[], &mut bytes);
+            let newest = render_page_row(tables, group.newest, columns, &[], &mut page_bytes);
             it.key("newest").raw(&newest.json);
         });
-        Row {
-            key: texts.join("/"),
+        RenderedRow {
+            key: values.join("/"),
             json: writer.finish(),
         }
     });
-    Ok(Page {
+    Ok(ListPage {
         rows: rows.collect(),
         matched,
-        ..Page::default()
+        ..ListPage::default()
     })
 }
 
@@ -392,7 +408,7 @@ mod tests {
     use tepui_state::ClusterState;
 
     /// Tasks of a framework: their names, states and megabytes.
-    fn cluster(tasks: &[(&str, wire::TaskState, f64)]) -> Tables {
+    fn tables_with_tasks(tasks: &[(&str, wire::TaskState, f64)]) -> ListingTables {
         let mut state = ClusterState::new();
         let mut apply = |kind| {
             let operation = log::Operation { kind: Some(kind) };
@@ -407,13 +423,13 @@ mod tests {
                 framework: Some(framework),
             },
         )));
-        for (at, (name, state, mem)) in tasks.iter().enumerate() {
+        for (index, (name, state, mem)) in tasks.iter().enumerate() {
             let task = log::Task {
                 framework_id: "F".into(),
-                task_id: format!("{name}.{at}"),
+                task_id: format!("{name}.{index}"),
                 name: (*name).into(),
                 state: *state as i32,
-                wall_launched: at as f64 + 1.0,
+                wall_launched: index as f64 + 1.0,
                 resources: vec![wire::Resource {
                     name: "mem".into(),
                     scalar: Some(wire::value::Scalar { value: *mem }),
@@ -428,17 +444,17 @@ mod tests {
                 },
             )));
         }
-        Tables::new(Arc::new(View::birth(state)), Default::default(), None)
+        ListingTables::new(Arc::new(View::new(state)), Default::default(), None)
     }
 
-    fn ask(tables: &Tables, query: &str) -> Result<Page, Unclear> {
-        let asked = Asked::read(Some(query))?;
-        List::Tasks.page(tables, &Sight::default(), &asked)
+    fn query_tasks(tables: &ListingTables, query: &str) -> Result<ListPage, InvalidQuery> {
+        let page_query = PageQuery::parse(Some(query))?;
+        ListKind::Tasks.build_page(tables, &Approver::default(), &page_query)
     }
 
-    fn ids(page: &Page) -> Vec<String> {
+    fn ids(page: &ListPage) -> Vec<String> {
         let rows = page.rows.iter();
-        let id = |row: &Row| {
+        let id = |row: &RenderedRow| {
             let json: serde_json::Value = serde_json::from_str(&row.json).unwrap();
             json["id"].as_str().unwrap().to_owned()
         };
@@ -446,32 +462,32 @@ mod tests {
     }
 
     #[test]
-    fn pages_follow_one_another_without_gaps() {
+    fn cursor_pagination_returns_every_row_once() {
         use wire::TaskState::{TaskKilling, TaskRunning};
         let tasks: Vec<_> = (0..25)
-            .map(|at| match at % 3 {
+            .map(|index| match index % 3 {
                 0 => ("web", TaskKilling, 1.0),
-                _ => ("db", TaskRunning, f64::from(at % 5)),
+                _ => ("db", TaskRunning, f64::from(index % 5)),
             })
             .collect();
-        let tables = cluster(&tasks);
+        let tables = tables_with_tasks(&tasks);
         for sort in ["", "mem", "-mem,state", "state", "name,-since"] {
-            let all = ids(&ask(&tables, &format!("sort={sort}")).unwrap());
+            let all = ids(&query_tasks(&tables, &format!("sort={sort}")).unwrap());
             assert_eq!(all.len(), 25);
-            let (mut found, mut after) = (Vec::new(), String::new());
+            let (mut paged, mut after) = (Vec::new(), String::new());
             loop {
                 let escaped = after.replace('"', "%22").replace('+', "%2B");
                 let query = format!("sort={sort}&limit=4&after={escaped}");
-                let page = ask(&tables, &query).unwrap();
+                let page = query_tasks(&tables, &query).unwrap();
                 assert_eq!(page.matched, 25);
-                found.extend(ids(&page));
+                paged.extend(ids(&page));
                 match page.next {
                     Some(next) => after = next,
                     None => break,
                 }
             }
-            assert_eq!(found, all, "{sort}");
-            let skipped = ask(&tables, &format!("sort={sort}&offset=7&limit=3")).unwrap();
+            assert_eq!(paged, all, "{sort}");
+            let skipped = query_tasks(&tables, &format!("sort={sort}&offset=7&limit=3")).unwrap();
             assert_eq!(ids(&skipped), all[7..10], "{sort}");
         }
     }
@@ -479,7 +495,7 @@ mod tests {
     #[test]
     fn rows_are_filtered_and_counted() {
         use wire::TaskState::{TaskRunning, TaskStaging};
-        let tables = cluster(&[
+        let tables = tables_with_tasks(&[
             ("web", TaskRunning, 2048.0),
             ("web", TaskStaging, 100.0),
             ("db", TaskRunning, 4096.0),
@@ -493,17 +509,18 @@ mod tests {
             ("over=false", 3),
             ("nothing", 0),
         ] {
-            let page = ask(&tables, &format!("where={}", filter.replace(' ', "+"))).unwrap();
+            let page =
+                query_tasks(&tables, &format!("where={}", filter.replace(' ', "+"))).unwrap();
             assert_eq!((page.matched, page.total), (expected, 3), "{filter}");
         }
-        let page = ask(&tables, "group=name").unwrap();
+        let page = query_tasks(&tables, "group=name").unwrap();
         assert_eq!((page.matched, page.total), (2, 3));
         assert!(page.rows[0].json.contains(r#""name":"web","count":2"#));
     }
 
     #[test]
-    fn what_is_unclear_names_the_parameter() {
-        let tables = cluster(&[]);
+    fn query_errors_name_the_parameter() {
+        let tables = tables_with_tasks(&[]);
         for (query, expected) in [
             ("limit=many", "limit is \"many\""),
             ("limit=1001", "at most 1000"),
@@ -515,8 +532,8 @@ mod tests {
             ("group=name&sort=mem", "beside 'group'"),
             ("after=x", "after is not"),
         ] {
-            let problem = ask(&tables, query).unwrap_err().0;
-            assert!(problem.contains(expected), "{problem}");
+            let error = query_tasks(&tables, query).unwrap_err().0;
+            assert!(error.contains(expected), "{error}");
         }
     }
 }

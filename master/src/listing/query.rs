@@ -7,109 +7,113 @@
 //! All conditions must be true. Without an operator a word is looked for in every text of a row.
 
 use super::{
-    tables::{Listed, Tables},
-    value::{Field, Kind, Value},
+    tables::{ListRow, ListingTables},
+    value::{FieldType, FieldValue, ListField},
 };
 use std::{cmp::Ordering, collections::BTreeSet, str::Chars};
 
 /// Why a question cannot be answered: names the parameter, and what would do.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub(crate) struct Unclear(pub(crate) String);
+pub(crate) struct InvalidQuery(pub(crate) String);
 
 /// Longest `where` that is read, in bytes.
-const MAX_WHERE: usize = 4096;
+const MAX_WHERE_BYTES: usize = 4096;
 /// Most conditions, and fields to show and to group by.
-const MAX_PARTS: usize = 32;
+const MAX_TERMS: usize = 32;
 /// Most fields to sort by: rows that are alike in the first ones are compared by all.
-const MAX_ORDER: usize = 4;
+const MAX_SORT_FIELDS: usize = 4;
 
 /// How a field and a value of the reader's compare.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Operator {
-    Is,
-    IsNot,
+enum FilterOperator {
+    Equal,
+    NotEqual,
     Contains,
-    Lacks,
+    NotContains,
     Less,
-    AtMost,
-    More,
-    AtLeast,
+    LessOrEqual,
+    Greater,
+    GreaterOrEqual,
 }
 
 /// Longer ones first, so that none is taken for its beginning.
-const OPERATORS: [(&str, Operator); 8] = [
-    ("!=", Operator::IsNot),
-    ("!~", Operator::Lacks),
-    ("<=", Operator::AtMost),
-    (">=", Operator::AtLeast),
-    ("=", Operator::Is),
-    ("~", Operator::Contains),
-    ("<", Operator::Less),
-    (">", Operator::More),
+const OPERATORS: [(&str, FilterOperator); 8] = [
+    ("!=", FilterOperator::NotEqual),
+    ("!~", FilterOperator::NotContains),
+    ("<=", FilterOperator::LessOrEqual),
+    (">=", FilterOperator::GreaterOrEqual),
+    ("=", FilterOperator::Equal),
+    ("~", FilterOperator::Contains),
+    ("<", FilterOperator::Less),
+    (">", FilterOperator::Greater),
 ];
 
 /// A condition as it was written.
 #[derive(Debug, Default, PartialEq)]
-struct Word {
-    field: Option<(String, Operator)>,
+struct FilterTerm {
+    field: Option<(String, FilterOperator)>,
     value: String,
 }
 
 /// Splits at spaces and operators outside of quotes.
-fn words(text: &str) -> Result<Vec<Word>, Unclear> {
-    if text.len() > MAX_WHERE {
+fn tokenize(text: &str) -> Result<Vec<FilterTerm>, InvalidQuery> {
+    if text.len() > MAX_WHERE_BYTES {
         let length = text.len();
-        return Err(Unclear(format!(
-            "where has {length} bytes: expected at most {MAX_WHERE}"
+        return Err(InvalidQuery(format!(
+            "where has {length} bytes: expected at most {MAX_WHERE_BYTES}"
         )));
     }
-    let (mut words, mut word) = (Vec::new(), Word::default());
-    let (mut quoted, mut begun) = (false, false);
+    let (mut terms, mut term) = (Vec::new(), FilterTerm::default());
+    let (mut in_quotes, mut in_term) = (false, false);
     let mut rest = text.chars();
     loop {
-        let here = rest.as_str();
-        let operator = OPERATORS.iter().find(|(it, _)| here.starts_with(it));
+        let remaining = rest.as_str();
+        let operator = OPERATORS
+            .iter()
+            .find(|(character, _)| remaining.starts_with(character));
         match (rest.next(), operator) {
-            (None, _) if quoted => {
-                return Err(Unclear(
+            (None, _) if in_quotes => {
+                return Err(InvalidQuery(
                     "where ends within quotes: expected another \"".into(),
                 ));
             }
             (None, _) => break,
             (Some('"'), _) => {
-                quoted = !quoted;
-                begun = true;
+                in_quotes = !in_quotes;
+                in_term = true;
             }
-            (Some('\\'), _) if quoted => word.value.extend(rest.next()),
-            (Some(it), _) if it.is_whitespace() && !quoted => {
-                if std::mem::take(&mut begun) {
-                    words.push(std::mem::take(&mut word));
+            (Some('\\'), _) if in_quotes => term.value.extend(rest.next()),
+            (Some(character), _) if character.is_whitespace() && !in_quotes => {
+                if std::mem::take(&mut in_term) {
+                    terms.push(std::mem::take(&mut term));
                 }
             }
-            (Some(_), Some((sign, operator))) if !quoted && word.field.is_none() && begun => {
-                word.field = Some((std::mem::take(&mut word.value), *operator));
-                skip(&mut rest, sign.len() - 1);
+            (Some(_), Some((symbol, operator)))
+                if !in_quotes && term.field.is_none() && in_term =>
+            {
+                term.field = Some((std::mem::take(&mut term.value), *operator));
+                skip_chars(&mut rest, symbol.len() - 1);
             }
-            (Some(it), _) => {
-                word.value.push(it);
-                begun = true;
+            (Some(character), _) => {
+                term.value.push(character);
+                in_term = true;
             }
         }
     }
-    if begun {
-        words.push(word);
+    if in_term {
+        terms.push(term);
     }
-    match words.len() > MAX_PARTS {
-        true => Err(Unclear(format!(
-            "where has {} conditions: expected at most {MAX_PARTS}",
-            words.len()
+    match terms.len() > MAX_TERMS {
+        true => Err(InvalidQuery(format!(
+            "where has {} conditions: expected at most {MAX_TERMS}",
+            terms.len()
         ))),
-        false => Ok(words),
+        false => Ok(terms),
     }
 }
 
-fn skip(rest: &mut Chars<'_>, count: usize) {
+fn skip_chars(rest: &mut Chars<'_>, count: usize) {
     for _ in 0..count {
         rest.next();
     }
@@ -117,42 +121,47 @@ fn skip(rest: &mut Chars<'_>, count: usize) {
 
 /// What a value must be.
 #[derive(Debug, Clone, PartialEq)]
-enum Test {
+enum ValuePredicate {
     /// One of these, or none of them.
-    Is(Vec<String>, bool),
+    OneOf(Vec<String>, bool),
     /// A part of it, or not.
-    Has(String, bool),
-    Compares(Operator, f64),
+    Substring(String, bool),
+    Compare(FilterOperator, f64),
 }
 
-impl Test {
-    fn holds(&self, value: &Value<'_>) -> bool {
+impl ValuePredicate {
+    fn matches(&self, value: &FieldValue<'_>) -> bool {
         match self {
-            Test::Is(wanted, expected) => {
-                let is = |text: &str| wanted.iter().any(|it| it.eq_ignore_ascii_case(text));
+            ValuePredicate::OneOf(candidates, expected) => {
+                let is_candidate =
+                    |text: &str| candidates.iter().any(|it| it.eq_ignore_ascii_case(text));
                 let found = match value {
-                    Value::Nothing => wanted.iter().any(String::is_empty),
-                    Value::Text(text) => is(text),
-                    Value::Flag(flag) => is(if *flag { "true" } else { "false" }),
-                    Value::Texts(texts) => texts.iter().any(|it| is(it)),
-                    Value::Pairs(pairs) => pairs.iter().any(|(name, _)| is(name)),
-                    Value::Number(_) => false,
+                    FieldValue::Null => candidates.iter().any(String::is_empty),
+                    FieldValue::Text(text) => is_candidate(text),
+                    FieldValue::Bool(flag) => is_candidate(if *flag { "true" } else { "false" }),
+                    FieldValue::TextList(strings) => strings.iter().any(|it| is_candidate(it)),
+                    FieldValue::TextMap(pairs) => pairs.iter().any(|(name, _)| is_candidate(name)),
+                    FieldValue::Number(_) => false,
                 };
                 found == *expected
             }
-            Test::Has(part, expected) => has(value, part) == *expected,
-            Test::Compares(operator, bound) => {
-                let Value::Number(number) = value else {
+            ValuePredicate::Substring(needle, expected) => {
+                value_contains(value, needle) == *expected
+            }
+            ValuePredicate::Compare(operator, operand) => {
+                let FieldValue::Number(number) = value else {
                     // What has none is not equal to any.
-                    return *operator == Operator::IsNot;
+                    return *operator == FilterOperator::NotEqual;
                 };
                 match operator {
-                    Operator::Less => number < bound,
-                    Operator::AtMost => number <= bound,
-                    Operator::More => number > bound,
-                    Operator::AtLeast => number >= bound,
-                    Operator::IsNot => number != bound,
-                    Operator::Is | Operator::Contains | Operator::Lacks => number == bound,
+                    FilterOperator::Less => number < operand,
+                    FilterOperator::LessOrEqual => number <= operand,
+                    FilterOperator::Greater => number > operand,
+                    FilterOperator::GreaterOrEqual => number >= operand,
+                    FilterOperator::NotEqual => number != operand,
+                    FilterOperator::Equal
+                    | FilterOperator::Contains
+                    | FilterOperator::NotContains => number == operand,
                 }
             }
         }
@@ -160,176 +169,183 @@ impl Test {
 }
 
 /// Whether some text of a value contains `part`, whatever the case of its letters.
-fn has(value: &Value<'_>, part: &str) -> bool {
+fn value_contains(value: &FieldValue<'_>, needle: &str) -> bool {
     match value {
-        Value::Text(text) => contains(text, part),
-        Value::Texts(texts) => texts.iter().any(|it| contains(it, part)),
-        Value::Pairs(pairs) => {
+        FieldValue::Text(text) => contains_ignore_case(text, needle),
+        FieldValue::TextList(strings) => strings.iter().any(|it| contains_ignore_case(it, needle)),
+        FieldValue::TextMap(pairs) => {
             let mut pairs = pairs.iter();
-            pairs.any(|(name, value)| contains(name, part) || contains(value, part))
+            pairs.any(|(name, value)| {
+                contains_ignore_case(name, needle) || contains_ignore_case(value, needle)
+            })
         }
-        Value::Nothing | Value::Number(_) | Value::Flag(_) => false,
+        FieldValue::Null | FieldValue::Number(_) | FieldValue::Bool(_) => false,
     }
 }
 
 /// Bytes of a text that are looked through, and of what is looked for in it: there are many rows.
-const SEARCHED: usize = 4 << 10;
-const LONGEST: usize = 255;
+const MAX_HAYSTACK_BYTES: usize = 4 << 10;
+const MAX_NEEDLE_BYTES: usize = 255;
 /// Bytes that are compared at most, one place after the other, before it pays to look in another way.
-const COMPARED: usize = 4 << 10;
+const MAX_NAIVE_COMPARISONS: usize = 4 << 10;
 
 /// Whether `text` contains `part`, whatever the case of its letters. Of very long texts only the beginning counts.
-pub(super) fn contains(text: &str, part: &str) -> bool {
-    let text = &text[..text.floor_char_boundary(SEARCHED)];
-    if part.is_empty() || part.len() > LONGEST {
-        return part.is_empty();
+pub(super) fn contains_ignore_case(haystack: &str, needle: &str) -> bool {
+    let haystack = &haystack[..haystack.floor_char_boundary(MAX_HAYSTACK_BYTES)];
+    if needle.is_empty() || needle.len() > MAX_NEEDLE_BYTES {
+        return needle.is_empty();
     }
-    if text.len() * part.len() > COMPARED {
+    if haystack.len() * needle.len() > MAX_NAIVE_COMPARISONS {
         // In time that grows with the text alone, whatever both repeat.
-        return text
+        return haystack
             .to_ascii_lowercase()
-            .contains(&part.to_ascii_lowercase());
+            .contains(&needle.to_ascii_lowercase());
     }
-    let (text, part) = (text.as_bytes(), part.as_bytes());
-    let mut places = text.windows(part.len());
-    places.any(|it| it.eq_ignore_ascii_case(part))
+    let (haystack, needle) = (haystack.as_bytes(), needle.as_bytes());
+    let mut windows = haystack.windows(needle.len());
+    windows.any(|it| it.eq_ignore_ascii_case(needle))
 }
 
 /// A field of a row, or an entry of it: `labels.team`.
-struct Place<R: 'static> {
-    field: &'static Field<R>,
-    entry: Option<String>,
+struct FieldPath<R: 'static> {
+    field: &'static ListField<R>,
+    key: Option<String>,
 }
 
-impl<R: Listed> Place<R> {
-    fn find(parameter: &str, name: &str) -> Result<Place<R>, Unclear> {
+impl<R: ListRow> FieldPath<R> {
+    fn resolve(parameter: &str, name: &str) -> Result<FieldPath<R>, InvalidQuery> {
         let found = R::FIELDS.iter().find_map(|field| {
             let rest = name.strip_prefix(field.name)?;
-            let entry = match field.kind {
-                Kind::Pairs => rest.strip_prefix('.').map(str::to_owned),
+            let key = match field.kind {
+                FieldType::TextMap => rest.strip_prefix('.').map(str::to_owned),
                 _ => None,
             };
-            (rest.is_empty() || entry.is_some()).then_some(Place { field, entry })
+            (rest.is_empty() || key.is_some()).then_some(FieldPath { field, key })
         });
         found.ok_or_else(|| {
             let names = R::FIELDS.iter().map(|it| it.name);
             let names = names.collect::<Vec<_>>().join(", ");
-            Unclear(format!(
+            InvalidQuery(format!(
                 "{parameter}: there is no field {name:?}; expected one of {names}"
             ))
         })
     }
 
     /// What its values are.
-    fn kind(&self) -> Kind {
-        match self.entry {
-            Some(_) => Kind::Text,
+    fn kind(&self) -> FieldType {
+        match self.key {
+            Some(_) => FieldType::Text,
             None => self.field.kind,
         }
     }
 
-    fn get<'a>(&self, tables: &'a Tables, row: &'a R) -> Value<'a> {
+    fn get<'a>(&self, tables: &'a ListingTables, row: &'a R) -> FieldValue<'a> {
         let value = (self.field.get)(tables, row);
-        match &self.entry {
-            Some(name) => value.entry(name),
+        match &self.key {
+            Some(name) => value.map_entry(name),
             None => value,
         }
     }
 }
 
 /// What `where` says.
-pub(crate) struct Filter<R: 'static> {
-    conditions: Vec<(Option<Place<R>>, Test)>,
+pub(crate) struct RowFilter<R: 'static> {
+    conditions: Vec<(Option<FieldPath<R>>, ValuePredicate)>,
 }
 
-impl<R: Listed> Filter<R> {
+impl<R: ListRow> RowFilter<R> {
     /// `now` is in seconds since the epoch: times are compared by their age.
     ///
     /// # Errors
     /// A field that does not exist, a value that is none, quotes that do not end.
-    pub(crate) fn read(text: &str, now: f64) -> Result<Filter<R>, Unclear> {
-        let words = words(text)?.into_iter();
-        let conditions = words.map(|word| {
-            let Some((name, operator)) = word.field else {
-                return Ok((None, Test::Has(word.value, true)));
+    pub(crate) fn parse(text: &str, now: f64) -> Result<RowFilter<R>, InvalidQuery> {
+        let terms = tokenize(text)?.into_iter();
+        let conditions = terms.map(|term| {
+            let Some((name, operator)) = term.field else {
+                return Ok((None, ValuePredicate::Substring(term.value, true)));
             };
-            let place = Place::find("where", &name)?;
-            let test = test(&name, place.kind(), operator, &word.value, now)?;
-            Ok((Some(place), test))
+            let path = FieldPath::resolve("where", &name)?;
+            let predicate = parse_predicate(&name, path.kind(), operator, &term.value, now)?;
+            Ok((Some(path), predicate))
         });
         let conditions = conditions.collect::<Result<_, _>>()?;
-        Ok(Filter { conditions })
+        Ok(RowFilter { conditions })
     }
 
     /// Whether all conditions are true of a row.
-    pub(crate) fn takes(&self, tables: &Tables, row: &R) -> bool {
-        self.conditions.iter().all(|(place, test)| match place {
-            Some(place) => test.holds(&place.get(tables, row)),
+    pub(crate) fn matches(&self, tables: &ListingTables, row: &R) -> bool {
+        self.conditions.iter().all(|(path, predicate)| match path {
+            Some(path) => predicate.matches(&path.get(tables, row)),
             None => {
-                let mut searched = R::FIELDS.iter().filter(|it| it.searched);
-                searched.any(|field| test.holds(&(field.get)(tables, row)))
+                let mut searchable = R::FIELDS.iter().filter(|it| it.is_searchable);
+                searchable.any(|field| predicate.matches(&(field.get)(tables, row)))
             }
         })
     }
 }
 
-fn test(
+fn parse_predicate(
     name: &str,
-    kind: Kind,
-    operator: Operator,
+    kind: FieldType,
+    operator: FilterOperator,
     value: &str,
     now: f64,
-) -> Result<Test, Unclear> {
-    let wrong = |expected: &str| {
-        Unclear(format!(
+) -> Result<ValuePredicate, InvalidQuery> {
+    let invalid_value = |expected: &str| {
+        InvalidQuery(format!(
             "where: {name} is compared with {value:?}: expected {expected}"
         ))
     };
     let number = match kind {
-        Kind::Text | Kind::Texts | Kind::Pairs => {
+        FieldType::Text | FieldType::TextList | FieldType::TextMap => {
             // As Mesos writes states.
-            let plain = |it: &str| match it.get(..5) {
+            let strip_task_prefix = |it: &str| match it.get(..5) {
                 Some(prefix) if name == "state" && prefix.eq_ignore_ascii_case("task_") => {
                     it[5..].to_owned()
                 }
                 _ => it.to_owned(),
             };
-            let all = || value.split(',').map(plain).collect();
+            let candidates = || value.split(',').map(strip_task_prefix).collect();
             return match operator {
-                Operator::Is => Ok(Test::Is(all(), true)),
-                Operator::IsNot => Ok(Test::Is(all(), false)),
-                Operator::Contains => Ok(Test::Has(value.to_owned(), true)),
-                Operator::Lacks => Ok(Test::Has(value.to_owned(), false)),
-                _ => Err(Unclear(format!(
+                FilterOperator::Equal => Ok(ValuePredicate::OneOf(candidates(), true)),
+                FilterOperator::NotEqual => Ok(ValuePredicate::OneOf(candidates(), false)),
+                FilterOperator::Contains => Ok(ValuePredicate::Substring(value.to_owned(), true)),
+                FilterOperator::NotContains => {
+                    Ok(ValuePredicate::Substring(value.to_owned(), false))
+                }
+                _ => Err(InvalidQuery(format!(
                     "where: {name} is a text: expected '=', '!=', '~' or '!~' behind it"
                 ))),
             };
         }
-        Kind::Number => value.parse().map_err(|_| wrong("a number"))?,
-        Kind::Megabytes => megabytes(value).ok_or_else(|| wrong("megabytes, or such as 4G"))?,
-        Kind::Time => {
-            let age = seconds(value).ok_or_else(|| wrong("an age such as 10m, 2h or 3d"))?;
+        FieldType::Number => value.parse().map_err(|_| invalid_value("a number"))?,
+        FieldType::Megabytes => {
+            parse_megabytes(value).ok_or_else(|| invalid_value("megabytes, or such as 4G"))?
+        }
+        FieldType::Time => {
+            let age = parse_age_secs(value)
+                .ok_or_else(|| invalid_value("an age such as 10m, 2h or 3d"))?;
             // What is younger came later.
             let operator = match operator {
-                Operator::Less => Operator::More,
-                Operator::AtMost => Operator::AtLeast,
-                Operator::More => Operator::Less,
-                Operator::AtLeast => Operator::AtMost,
+                FilterOperator::Less => FilterOperator::Greater,
+                FilterOperator::LessOrEqual => FilterOperator::GreaterOrEqual,
+                FilterOperator::Greater => FilterOperator::Less,
+                FilterOperator::GreaterOrEqual => FilterOperator::LessOrEqual,
                 other => other,
             };
-            return Ok(Test::Compares(operator, now - age));
+            return Ok(ValuePredicate::Compare(operator, now - age));
         }
     };
     match operator {
-        Operator::Contains | Operator::Lacks => Err(Unclear(format!(
+        FilterOperator::Contains | FilterOperator::NotContains => Err(InvalidQuery(format!(
             "where: {name} is a number: expected '=', '!=', '<', '<=', '>' or '>=' behind it"
         ))),
-        operator => Ok(Test::Compares(operator, number)),
+        operator => Ok(ValuePredicate::Compare(operator, number)),
     }
 }
 
 /// A number with one of `units` behind it, in what they say.
-fn scaled(text: &str, units: &[(&str, f64)]) -> Option<f64> {
+fn parse_with_unit(text: &str, units: &[(&str, f64)]) -> Option<f64> {
     let end = text.find(|it: char| it.is_ascii_alphabetic());
     let (number, unit) = text.split_at(end.unwrap_or(text.len()));
     let (_, factor) = units.iter().find(|(it, _)| unit.eq_ignore_ascii_case(it))?;
@@ -338,7 +354,7 @@ fn scaled(text: &str, units: &[(&str, f64)]) -> Option<f64> {
 }
 
 /// Megabytes: `512`, `4G`, `4GB`, `4GiB`.
-pub(crate) fn megabytes(text: &str) -> Option<f64> {
+pub(crate) fn parse_megabytes(text: &str) -> Option<f64> {
     let unit = text
         .trim_end_matches(['b', 'B'])
         .trim_end_matches(['i', 'I']);
@@ -349,11 +365,11 @@ pub(crate) fn megabytes(text: &str) -> Option<f64> {
         ("G", 1024.0),
         ("T", 1024.0 * 1024.0),
     ];
-    scaled(unit, &units)
+    parse_with_unit(unit, &units)
 }
 
 /// An age in seconds: `90`, `30s`, `10m`, `2h`, `3d`, `1w`.
-pub(crate) fn seconds(text: &str) -> Option<f64> {
+pub(crate) fn parse_age_secs(text: &str) -> Option<f64> {
     let units = [
         ("", 1.0),
         ("s", 1.0),
@@ -362,90 +378,106 @@ pub(crate) fn seconds(text: &str) -> Option<f64> {
         ("d", 86_400.0),
         ("w", 604_800.0),
     ];
-    scaled(text, &units)
+    parse_with_unit(text, &units)
 }
 
 /// What `sort` says: fields with their direction.
-pub(crate) struct Sort<R: 'static> {
-    by: Vec<(Place<R>, bool)>,
+pub(crate) struct SortOrder<R: 'static> {
+    keys: Vec<(FieldPath<R>, bool)>,
 }
 
-impl<R: Listed> Sort<R> {
+impl<R: ListRow> SortOrder<R> {
     /// # Errors
     /// A field that does not exist.
-    pub(crate) fn read(text: &str) -> Result<Sort<R>, Unclear> {
+    pub(crate) fn parse(text: &str) -> Result<SortOrder<R>, InvalidQuery> {
         let mut seen = BTreeSet::new();
-        let names = names("sort", text)?.into_iter();
+        let names = split_names("sort", text)?.into_iter();
         let names = names.map(|name| match name.strip_prefix('-') {
             Some(name) => (name, true),
             None => (name, false),
         });
         // Once compared, a field tells nothing more.
         let names: Vec<_> = names.filter(|(name, _)| seen.insert(*name)).collect();
-        if names.len() > MAX_ORDER {
+        if names.len() > MAX_SORT_FIELDS {
             let count = names.len();
-            return Err(Unclear(format!(
-                "sort names {count} fields: expected at most {MAX_ORDER}"
+            return Err(InvalidQuery(format!(
+                "sort names {count} fields: expected at most {MAX_SORT_FIELDS}"
             )));
         }
         let names = names.into_iter();
-        let by = names.map(|(name, falling)| Ok((Place::find("sort", name)?, falling)));
-        let by = by.collect::<Result<_, _>>()?;
-        Ok(Sort { by })
+        let keys = names
+            .map(|(name, is_descending)| Ok((FieldPath::resolve("sort", name)?, is_descending)));
+        let keys = keys.collect::<Result<_, _>>()?;
+        Ok(SortOrder { keys })
     }
 
     /// What a row is sorted by.
-    pub(crate) fn values<'a>(&self, tables: &'a Tables, row: &'a R) -> Vec<Value<'a>> {
-        let all = self.by.iter();
-        all.map(|(place, _)| place.get(tables, row).flat())
+    pub(crate) fn values<'a>(&self, tables: &'a ListingTables, row: &'a R) -> Vec<FieldValue<'a>> {
+        let keys = self.keys.iter();
+        keys.map(|(path, _)| path.get(tables, row).into_sort_value())
             .collect()
     }
 
     /// Where a row stands to one with these values; equal rows are told apart by their keys.
-    pub(crate) fn against(&self, tables: &Tables, row: &R, values: &[Value<'_>]) -> Ordering {
-        let pairs = self.by.iter().zip(values);
-        let mut orders = pairs.map(|((place, falling), value)| {
-            let own = place.get(tables, row).flat();
-            own.order(value, *falling)
+    pub(crate) fn compare_to_values(
+        &self,
+        tables: &ListingTables,
+        row: &R,
+        values: &[FieldValue<'_>],
+    ) -> Ordering {
+        let pairs = self.keys.iter().zip(values);
+        let mut orders = pairs.map(|((path, is_descending), value)| {
+            let row_value = path.get(tables, row).into_sort_value();
+            row_value.compare(value, *is_descending)
         });
         orders.find(|it| it.is_ne()).unwrap_or(Ordering::Equal)
     }
 
     /// What a row is sorted by first: it decides nearly always.
-    pub(crate) fn first<'a>(&self, tables: &'a Tables, row: &'a R) -> Value<'a> {
-        let first = self.by.first();
-        first.map_or(Value::Nothing, |(place, _)| place.get(tables, row).flat())
+    pub(crate) fn primary_value<'a>(
+        &self,
+        tables: &'a ListingTables,
+        row: &'a R,
+    ) -> FieldValue<'a> {
+        let first = self.keys.first();
+        first.map_or(FieldValue::Null, |(path, _)| {
+            path.get(tables, row).into_sort_value()
+        })
     }
 
     /// The order of two rows, each with its [first](Sort::first) value.
-    pub(crate) fn order(
+    pub(crate) fn compare(
         &self,
-        tables: &Tables,
-        one: (&Value<'_>, &R),
-        other: (&Value<'_>, &R),
+        tables: &ListingTables,
+        left: (&FieldValue<'_>, &R),
+        right: (&FieldValue<'_>, &R),
     ) -> Ordering {
-        let falling = self.by.first().is_some_and(|(_, falling)| *falling);
-        let first = one.0.order(other.0, falling);
+        let is_descending = self
+            .keys
+            .first()
+            .is_some_and(|(_, is_descending)| *is_descending);
+        let first = left.0.compare(right.0, is_descending);
         if first.is_ne() {
             return first;
         }
-        let (one, other) = (one.1, other.1);
-        let mut orders = self.by.iter().skip(1).map(|(place, falling)| {
-            let (one, other) = (place.get(tables, one), place.get(tables, other));
-            one.flat().order(&other.flat(), *falling)
+        let (left, right) = (left.1, right.1);
+        let mut orders = self.keys.iter().skip(1).map(|(path, is_descending)| {
+            let (left, right) = (path.get(tables, left), path.get(tables, right));
+            left.into_sort_value()
+                .compare(&right.into_sort_value(), *is_descending)
         });
         let order = orders.find(|it| it.is_ne());
-        order.unwrap_or_else(|| one.order_of_keys(other))
+        order.unwrap_or_else(|| left.compare_keys(right))
     }
 }
 
 /// Names in a parameter, separated by commas.
-fn names<'a>(parameter: &str, text: &'a str) -> Result<Vec<&'a str>, Unclear> {
+fn split_names<'a>(parameter: &str, text: &'a str) -> Result<Vec<&'a str>, InvalidQuery> {
     let names: Vec<_> = text.split(',').map(str::trim).collect();
-    if names.len() > MAX_PARTS {
+    if names.len() > MAX_TERMS {
         let count = names.len();
-        return Err(Unclear(format!(
-            "{parameter} names {count} fields: expected at most {MAX_PARTS}"
+        return Err(InvalidQuery(format!(
+            "{parameter} names {count} fields: expected at most {MAX_TERMS}"
         )));
     }
     Ok(names.into_iter().filter(|it| !it.is_empty()).collect())
@@ -455,14 +487,14 @@ fn names<'a>(parameter: &str, text: &'a str) -> Result<Vec<&'a str>, Unclear> {
 ///
 /// # Errors
 /// One that does not exist.
-pub(crate) fn fields<R: Listed>(
+pub(crate) fn parse_fields<R: ListRow>(
     parameter: &str,
     text: &str,
-) -> Result<Vec<&'static Field<R>>, Unclear> {
-    let mut known = BTreeSet::new();
-    let names = names(parameter, text)?.into_iter();
-    let names = names.filter(|it| known.insert(*it));
-    let fields = names.map(|name| Ok(Place::find(parameter, name)?.field));
+) -> Result<Vec<&'static ListField<R>>, InvalidQuery> {
+    let mut seen = BTreeSet::new();
+    let names = split_names(parameter, text)?.into_iter();
+    let names = names.filter(|it| seen.insert(*it));
+    let fields = names.map(|name| Ok(FieldPath::resolve(parameter, name)?.field));
     fields.collect()
 }
 
@@ -470,19 +502,19 @@ pub(crate) fn fields<R: Listed>(
 mod tests {
     use super::*;
 
-    fn plain(text: &str) -> Vec<(String, String)> {
-        let words = words(text).unwrap().into_iter();
-        let field = |it: Option<(String, Operator)>| {
+    fn term_strings(text: &str) -> Vec<(String, String)> {
+        let terms = tokenize(text).unwrap().into_iter();
+        let field = |it: Option<(String, FilterOperator)>| {
             it.map_or(String::new(), |(name, operator)| {
-                let sign = OPERATORS.iter().find(|(_, it)| *it == operator);
-                format!("{name}{}", sign.unwrap().0)
+                let symbol = OPERATORS.iter().find(|(_, it)| *it == operator);
+                format!("{name}{}", symbol.unwrap().0)
             })
         };
-        words.map(|it| (field(it.field), it.value)).collect()
+        terms.map(|it| (field(it.field), it.value)).collect()
     }
 
     #[test]
-    fn conditions_are_read_as_they_are_written() {
+    fn tokenizes_conditions() {
         for (text, expected) in [
             ("", vec![]),
             ("  web  ", vec![("", "web")]),
@@ -501,11 +533,11 @@ mod tests {
         ] {
             let expected = expected.into_iter();
             let expected: Vec<_> = expected.map(|(a, b)| (a.into(), b.into())).collect();
-            assert_eq!(plain(text), expected, "{text}");
+            assert_eq!(term_strings(text), expected, "{text}");
         }
-        assert!(words("a=\"b").unwrap_err().0.contains("quotes"));
+        assert!(tokenize("a=\"b").unwrap_err().0.contains("quotes"));
         assert!(
-            words(&"a ".repeat(33))
+            tokenize(&"a ".repeat(33))
                 .unwrap_err()
                 .0
                 .contains("at most 32")
@@ -513,47 +545,82 @@ mod tests {
     }
 
     #[test]
-    fn sizes_and_ages_have_units() {
-        assert_eq!(megabytes("512"), Some(512.0));
-        assert_eq!(megabytes("4G"), Some(4096.0));
-        assert_eq!(megabytes("1.5GiB"), Some(1536.0));
-        assert_eq!(megabytes("4X"), None);
-        assert_eq!(seconds("10m"), Some(600.0));
-        assert_eq!(seconds("2h"), Some(7200.0));
-        assert_eq!(seconds("soon"), None);
+    fn parses_size_and_age_units() {
+        assert_eq!(parse_megabytes("512"), Some(512.0));
+        assert_eq!(parse_megabytes("4G"), Some(4096.0));
+        assert_eq!(parse_megabytes("1.5GiB"), Some(1536.0));
+        assert_eq!(parse_megabytes("4X"), None);
+        assert_eq!(parse_age_secs("10m"), Some(600.0));
+        assert_eq!(parse_age_secs("2h"), Some(7200.0));
+        assert_eq!(parse_age_secs("soon"), None);
     }
 
     #[test]
-    fn values_are_compared_as_what_they_are() {
-        let holds = |kind, operator, text, value: Value<'_>| {
-            test("x", kind, operator, text, 1000.0)
+    fn predicates_compare_by_field_type() {
+        let is_match = |kind, operator, text, value: FieldValue<'_>| {
+            parse_predicate("x", kind, operator, text, 1000.0)
                 .unwrap()
-                .holds(&value)
+                .matches(&value)
         };
-        use Operator::{Is, IsNot, Less, More};
-        assert!(holds(Kind::Text, Is, "a,B", Value::text("b")));
-        assert!(!holds(Kind::Text, IsNot, "a,B", Value::text("b")));
-        assert!(holds(Kind::Text, Is, "", Value::Nothing));
-        assert!(holds(Kind::Megabytes, More, "1G", Value::Number(2000.0)));
-        assert!(!holds(Kind::Megabytes, More, "1G", Value::Nothing));
+        use FilterOperator::{Equal, Greater, Less, NotEqual};
+        assert!(is_match(
+            FieldType::Text,
+            Equal,
+            "a,B",
+            FieldValue::text("b")
+        ));
+        assert!(!is_match(
+            FieldType::Text,
+            NotEqual,
+            "a,B",
+            FieldValue::text("b")
+        ));
+        assert!(is_match(FieldType::Text, Equal, "", FieldValue::Null));
+        assert!(is_match(
+            FieldType::Megabytes,
+            Greater,
+            "1G",
+            FieldValue::Number(2000.0)
+        ));
+        assert!(!is_match(
+            FieldType::Megabytes,
+            Greater,
+            "1G",
+            FieldValue::Null
+        ));
         // Less than a minute old.
-        assert!(holds(Kind::Time, Less, "1m", Value::Number(950.0)));
-        assert!(!holds(Kind::Time, Less, "1m", Value::Number(900.0)));
-        let texts = Value::Texts(vec!["a".into(), "b".into()]);
-        assert!(holds(Kind::Texts, Is, "b", texts));
-        let test = |kind, operator, text| test("x", kind, operator, text, 0.0);
+        assert!(is_match(
+            FieldType::Time,
+            Less,
+            "1m",
+            FieldValue::Number(950.0)
+        ));
+        assert!(!is_match(
+            FieldType::Time,
+            Less,
+            "1m",
+            FieldValue::Number(900.0)
+        ));
+        let strings = FieldValue::TextList(vec!["a".into(), "b".into()]);
+        assert!(is_match(FieldType::TextList, Equal, "b", strings));
+        let parse = |kind, operator, text| parse_predicate("x", kind, operator, text, 0.0);
         assert!(
-            test(Kind::Text, Less, "a")
+            parse(FieldType::Text, Less, "a")
                 .unwrap_err()
                 .0
                 .contains("x is a text")
         );
         assert!(
-            test(Kind::Number, Is, "a")
+            parse(FieldType::Number, Equal, "a")
                 .unwrap_err()
                 .0
                 .contains("a number")
         );
-        assert!(test(Kind::Time, Is, "a").unwrap_err().0.contains("10m"));
+        assert!(
+            parse(FieldType::Time, Equal, "a")
+                .unwrap_err()
+                .0
+                .contains("10m")
+        );
     }
 }

@@ -1,45 +1,45 @@
 //! Finds whatever a text names: agents, tasks, frameworks and roles.
 
 use super::{
-    fields::state_of,
-    page::key,
-    query::contains,
+    fields::task_state_name,
+    page::row_key,
+    query::contains_ignore_case,
     rows::{AgentRow, FrameworkRow, RoleRow, TaskRow},
-    tables::{Listed, Tables},
+    tables::{ListRow, ListingTables},
 };
-use crate::{render::json::Writer, view::authorization::Sight};
+use crate::{render::json::JsonWriter, view::authorization::Approver};
 
 /// Things that are named at most.
-const MOST: usize = 20;
+const MAX_RESULTS: usize = 20;
 
 /// How well a name fits; the better the smaller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Fit {
-    Same,
-    Begins,
-    Ends,
-    Contains,
+enum MatchQuality {
+    Exact,
+    Prefix,
+    Suffix,
+    Substring,
 }
 
-fn fit(name: &str, text: &str) -> Option<Fit> {
-    let (bytes, wanted) = (name.as_bytes(), text.as_bytes());
-    let begins = || Some(bytes.get(..wanted.len())?.eq_ignore_ascii_case(wanted));
-    let rest = bytes.len().checked_sub(wanted.len());
-    let ends = || Some(bytes.get(rest?..)?.eq_ignore_ascii_case(wanted));
-    match contains(name, text) {
+fn match_quality(name: &str, query: &str) -> Option<MatchQuality> {
+    let (bytes, needle) = (name.as_bytes(), query.as_bytes());
+    let is_prefix = || Some(bytes.get(..needle.len())?.eq_ignore_ascii_case(needle));
+    let rest = bytes.len().checked_sub(needle.len());
+    let is_suffix = || Some(bytes.get(rest?..)?.eq_ignore_ascii_case(needle));
+    match contains_ignore_case(name, query) {
         false => None,
-        true if rest == Some(0) => Some(Fit::Same),
-        true if begins() == Some(true) => Some(Fit::Begins),
+        true if rest == Some(0) => Some(MatchQuality::Exact),
+        true if is_prefix() == Some(true) => Some(MatchQuality::Prefix),
         // As ids of agents are told apart.
-        true if ends() == Some(true) => Some(Fit::Ends),
-        true => Some(Fit::Contains),
+        true if is_suffix() == Some(true) => Some(MatchQuality::Suffix),
+        true => Some(MatchQuality::Substring),
     }
 }
 
 /// Something that was found.
-struct Found<'a> {
-    fit: Fit,
-    about: &'static str,
+struct SearchHit<'a> {
+    quality: MatchQuality,
+    list: &'static str,
     key: String,
     id: &'a str,
     name: &'a str,
@@ -47,93 +47,95 @@ struct Found<'a> {
 }
 
 /// The best of one list.
-fn look<'a, R: Listed>(
-    tables: &'a Tables,
-    sight: &Sight,
-    about: &'static str,
-    text: &str,
+fn search_list<'a, R: ListRow>(
+    tables: &'a ListingTables,
+    approver: &Approver,
+    list: &'static str,
+    query: &str,
     names: fn(&R) -> [&str; 2],
-    detail: fn(&Tables, &R) -> String,
-) -> Vec<Found<'a>> {
-    let all = R::all(tables).filter_map(|row| {
-        let fits = names(row).map(|it| fit(it, text));
-        Some((fits.into_iter().flatten().min()?, row))
+    detail: fn(&ListingTables, &R) -> String,
+) -> Vec<SearchHit<'a>> {
+    let candidates = R::all(tables).filter_map(|row| {
+        let qualities = names(row).map(|it| match_quality(it, query));
+        Some((qualities.into_iter().flatten().min()?, row))
     });
-    let mut all: Vec<_> = all.filter(|(_, row)| row.is_seen(tables, sight)).collect();
-    let order = |(one, _): &(Fit, &R), (other, _): &(Fit, &R)| one.cmp(other);
-    if all.len() > MOST {
-        all.select_nth_unstable_by(MOST, order);
-        all.truncate(MOST);
+    let mut candidates: Vec<_> = candidates
+        .filter(|(_, row)| row.is_visible(tables, approver))
+        .collect();
+    let order = |(left, _): &(MatchQuality, &R), (right, _): &(MatchQuality, &R)| left.cmp(right);
+    if candidates.len() > MAX_RESULTS {
+        candidates.select_nth_unstable_by(MAX_RESULTS, order);
+        candidates.truncate(MAX_RESULTS);
     }
-    let found = all.into_iter().map(|(fit, row)| {
+    let hits = candidates.into_iter().map(|(quality, row)| {
         let [id, name] = names(row);
-        Found {
-            fit,
-            about,
-            key: key(row),
+        SearchHit {
+            quality,
+            list,
+            key: row_key(row),
             id,
             name,
             detail: detail(tables, row),
         }
     });
-    found.collect()
+    hits.collect()
 }
 
 /// What `text` names, as JSON.
-pub(crate) fn search(tables: &Tables, sight: &Sight, text: &str) -> String {
-    let text = text.trim();
-    let mut found = Vec::new();
-    if !text.is_empty() {
-        found.extend(look::<AgentRow>(
+pub(crate) fn render_search(tables: &ListingTables, approver: &Approver, query: &str) -> String {
+    let query = query.trim();
+    let mut hits = Vec::new();
+    if !query.is_empty() {
+        hits.extend(search_list::<AgentRow>(
             tables,
-            sight,
+            approver,
             "agents",
-            text,
-            |it| [&it.facts.row.agent_id, &it.facts.host],
+            query,
+            |it| [&it.info.record.agent_id, &it.info.host],
             |_, it| format!("{}, {} tasks", it.state(), it.tasks),
         ));
-        found.extend(look::<FrameworkRow>(
+        hits.extend(search_list::<FrameworkRow>(
             tables,
-            sight,
+            approver,
             "frameworks",
-            text,
-            |it| [&it.facts.row.framework_id, &it.facts.name],
+            query,
+            |it| [&it.info.record.framework_id, &it.info.name],
             |_, it| it.state().to_owned(),
         ));
-        found.extend(look::<TaskRow>(
+        hits.extend(search_list::<TaskRow>(
             tables,
-            sight,
+            approver,
             "tasks",
-            text,
-            |it| [it.row.task_id.as_str(), it.row.name()],
+            query,
+            |it| [it.record.task_id.as_str(), it.record.name()],
             |tables, it| {
                 let host = tables.host_of(it).unwrap_or("an agent that is gone");
-                format!("{} on {host}", state_of(it))
+                format!("{} on {host}", task_state_name(it))
             },
         ));
-        found.extend(look::<RoleRow>(
+        hits.extend(search_list::<RoleRow>(
             tables,
-            sight,
+            approver,
             "roles",
-            text,
+            query,
             |it| [&it.name, ""],
             |_, it| format!("{} frameworks", it.frameworks),
         ));
     }
     // Of equal ones there are the fewest agents, then frameworks: the order from above.
-    found.sort_by_key(|it| it.fit);
-    let mut writer = Writer::new();
+    hits.sort_by_key(|it| it.quality);
+    let mut writer = JsonWriter::new();
     writer.object(|it| {
         it.array_field("found", |it| {
-            for found in found.iter().take(MOST) {
+            for hits in hits.iter().take(MAX_RESULTS) {
                 it.object(|it| {
-                    it.string_field("about", found.about);
-                    it.string_field("key", &found.key);
-                    it.string_field("id", found.id);
-                    if !found.name.is_empty() {
-                        it.string_field("name", found.name);
+                    it.string_field("about", hits.list);
+                    it.string_field("key", &hits.key);
+                    it.string_field("id", hits.id);
+                    if !hits.name.is_empty() {
+                        it.string_field("name", hits.name);
                     }
-                    it.string_field("detail", &found.detail);
+                    it.string_field("detail", &hits.detail);
                 });
             }
         });
@@ -146,16 +148,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn better_names_come_first() {
+    fn classifies_match_quality() {
         for (name, expected) in [
-            ("Web", Some(Fit::Same)),
-            ("web.1", Some(Fit::Begins)),
-            ("my-web", Some(Fit::Ends)),
-            ("a-web-b", Some(Fit::Contains)),
+            ("Web", Some(MatchQuality::Exact)),
+            ("web.1", Some(MatchQuality::Prefix)),
+            ("my-web", Some(MatchQuality::Suffix)),
+            ("a-web-b", Some(MatchQuality::Substring)),
             ("db", None),
             ("", None),
         ] {
-            assert_eq!(fit(name, "web"), expected, "{name}");
+            assert_eq!(match_quality(name, "web"), expected, "{name}");
         }
     }
 }

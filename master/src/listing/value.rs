@@ -1,12 +1,12 @@
 //! What a row has in a field, and how two of them compare.
 
-use super::tables::Tables;
-use crate::render::json::Writer;
+use super::tables::ListingTables;
+use crate::render::json::JsonWriter;
 use std::{borrow::Cow, cmp::Ordering};
 
 /// What a field holds, for who writes `where`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum FieldType {
     /// A name or a sentence; `true` and `false` are two.
     Text,
     /// A count, or an amount of what is no memory.
@@ -16,105 +16,107 @@ pub(crate) enum Kind {
     /// Seconds since the epoch, compared by age.
     Time,
     /// Several texts, of which one is meant.
-    Texts,
+    TextList,
     /// Texts with names, each a field of its own: `labels.team`.
-    Pairs,
+    TextMap,
 }
 
 /// What one row has there.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Value<'a> {
-    Nothing,
+pub(crate) enum FieldValue<'a> {
+    Null,
     Text(Cow<'a, str>),
     Number(f64),
-    Flag(bool),
-    Texts(Vec<Cow<'a, str>>),
-    Pairs(Vec<(Cow<'a, str>, Cow<'a, str>)>),
+    Bool(bool),
+    TextList(Vec<Cow<'a, str>>),
+    TextMap(Vec<(Cow<'a, str>, Cow<'a, str>)>),
 }
 
-impl<'a> Value<'a> {
+impl<'a> FieldValue<'a> {
     /// A text, or nothing for an empty one.
-    pub(crate) fn text(text: &'a str) -> Value<'a> {
+    pub(crate) fn text(text: &'a str) -> FieldValue<'a> {
         match text {
-            "" => Value::Nothing,
-            text => Value::Text(text.into()),
+            "" => FieldValue::Null,
+            text => FieldValue::Text(text.into()),
         }
     }
 
     /// Nothing for zero: a time that never was.
-    pub(crate) fn time(seconds: f64) -> Value<'static> {
+    pub(crate) fn time(seconds: f64) -> FieldValue<'static> {
         match seconds > 0.0 {
-            true => Value::Number(seconds),
-            false => Value::Nothing,
+            true => FieldValue::Number(seconds),
+            false => FieldValue::Null,
         }
     }
 
-    pub(crate) fn count(count: usize) -> Value<'static> {
-        Value::Number(count as f64)
+    pub(crate) fn count(count: usize) -> FieldValue<'static> {
+        FieldValue::Number(count as f64)
     }
 
     /// The entry of a name, of [`Value::Pairs`].
-    pub(crate) fn entry(self, name: &str) -> Value<'a> {
-        let Value::Pairs(pairs) = self else {
-            return Value::Nothing;
+    pub(crate) fn map_entry(self, name: &str) -> FieldValue<'a> {
+        let FieldValue::TextMap(pairs) = self else {
+            return FieldValue::Null;
         };
         let found = pairs.into_iter().find(|(it, _)| it == name);
-        found.map_or(Value::Nothing, |(_, value)| Value::Text(value))
+        found.map_or(FieldValue::Null, |(_, value)| FieldValue::Text(value))
     }
 
     /// As JSON; nothing is never written.
-    pub(crate) fn write(&self, it: &mut Writer) {
+    pub(crate) fn write_json(&self, writer: &mut JsonWriter) {
         match self {
-            Value::Nothing => it.raw("null"),
-            Value::Text(text) => it.string(text),
-            Value::Number(number) => it.double(*number),
-            Value::Flag(flag) => it.raw(if *flag { "true" } else { "false" }),
-            Value::Texts(texts) => it.array(|it| texts.iter().for_each(|text| it.string(text))),
-            Value::Pairs(pairs) => it.object(|it| {
+            FieldValue::Null => writer.raw("null"),
+            FieldValue::Text(text) => writer.string(text),
+            FieldValue::Number(number) => writer.double(*number),
+            FieldValue::Bool(flag) => writer.raw(if *flag { "true" } else { "false" }),
+            FieldValue::TextList(strings) => {
+                writer.array(|it| strings.iter().for_each(|text| it.string(text)))
+            }
+            FieldValue::TextMap(pairs) => writer.object(|writer| {
                 for (name, value) in pairs {
-                    it.string_field(name, value);
+                    writer.string_field(name, value);
                 }
             }),
         }
     }
 
     /// From the JSON of [`Value::write`]; for what can be sorted by.
-    pub(crate) fn read(json: &serde_json::Value) -> Value<'static> {
+    pub(crate) fn from_json(json: &serde_json::Value) -> FieldValue<'static> {
         match json {
-            serde_json::Value::String(text) => Value::Text(text.clone().into()),
+            serde_json::Value::String(text) => FieldValue::Text(text.clone().into()),
             serde_json::Value::Number(number) => {
-                number.as_f64().map_or(Value::Nothing, Value::Number)
+                number.as_f64().map_or(FieldValue::Null, FieldValue::Number)
             }
-            serde_json::Value::Bool(flag) => Value::Flag(*flag),
-            _ => Value::Nothing,
+            serde_json::Value::Bool(flag) => FieldValue::Bool(*flag),
+            _ => FieldValue::Null,
         }
     }
 
     /// What it is sorted by: lists are, as what they show.
-    pub(crate) fn flat(self) -> Value<'a> {
+    pub(crate) fn into_sort_value(self) -> FieldValue<'a> {
         match self {
-            Value::Texts(texts) => Value::Text(texts.join(",").into()),
-            Value::Pairs(pairs) => {
+            FieldValue::TextList(strings) => FieldValue::Text(strings.join(",").into()),
+            FieldValue::TextMap(pairs) => {
                 let pairs = pairs.iter().map(|(name, value)| format!("{name}={value}"));
-                Value::Text(pairs.collect::<Vec<_>>().join(",").into())
+                FieldValue::Text(pairs.collect::<Vec<_>>().join(",").into())
             }
-            plain => plain,
+            scalar => scalar,
         }
     }
 
     /// The order of two that are [flat](Value::flat), rising or falling. Rows without come last both ways.
-    pub(crate) fn order(&self, other: &Value<'_>, falling: bool) -> Ordering {
+    pub(crate) fn compare(&self, other: &FieldValue<'_>, is_descending: bool) -> Ordering {
         let order = match (self, other) {
-            (Value::Nothing, Value::Nothing) => return Ordering::Equal,
-            (Value::Nothing, _) => return Ordering::Greater,
-            (_, Value::Nothing) => return Ordering::Less,
-            (Value::Number(one), Value::Number(other)) => one.total_cmp(other),
-            (Value::Text(one), Value::Text(other)) => natural(one, other),
-            (Value::Flag(one), Value::Flag(other)) => one.cmp(other),
+            (FieldValue::Null, FieldValue::Null) => return Ordering::Equal,
+            (FieldValue::Null, _) => return Ordering::Greater,
+            (_, FieldValue::Null) => return Ordering::Less,
+            (FieldValue::Number(left), FieldValue::Number(other)) => left.total_cmp(other),
+            (FieldValue::Text(left), FieldValue::Text(other)) => natural_cmp(left, other),
+            (FieldValue::Bool(left), FieldValue::Bool(other)) => left.cmp(other),
             // Of a cursor that somebody has made up.
             _ => Ordering::Equal,
         };
-        match falling {
+        match is_descending {
             true => order.reverse(),
             false => order,
         }
@@ -122,12 +124,12 @@ impl<'a> Value<'a> {
 }
 
 /// Texts as people count: `web.9` before `web.10`. Equal only when they are the same.
-pub(crate) fn natural(one: &str, other: &str) -> Ordering {
-    let (mut left, mut right) = (one.as_bytes(), other.as_bytes());
+pub(crate) fn natural_cmp(first: &str, second: &str) -> Ordering {
+    let (mut left, mut right) = (first.as_bytes(), second.as_bytes());
     while let (Some(a), Some(b)) = (left.first(), right.first()) {
         if a.is_ascii_digit() && b.is_ascii_digit() {
-            let (a, rest_of_a) = digits(left);
-            let (b, rest_of_b) = digits(right);
+            let (a, rest_of_a) = split_number(left);
+            let (b, rest_of_b) = split_number(right);
             let order = a.len().cmp(&b.len()).then_with(|| a.cmp(b));
             if order.is_ne() {
                 return order;
@@ -140,44 +142,48 @@ pub(crate) fn natural(one: &str, other: &str) -> Ordering {
         }
     }
     // Leading zeros are all that is left of a difference, or one of them goes on.
-    (left.len().cmp(&right.len())).then_with(|| one.cmp(other))
+    (left.len().cmp(&right.len())).then_with(|| first.cmp(second))
 }
 
 /// The number at the beginning without its leading zeros, and what follows.
-fn digits(text: &[u8]) -> (&[u8], &[u8]) {
-    let end = text.iter().position(|it| !it.is_ascii_digit());
-    let (number, rest) = text.split_at(end.unwrap_or(text.len()));
-    let begin = number.iter().position(|it| *it != b'0');
-    (&number[begin.unwrap_or(number.len())..], rest)
+fn split_number(bytes: &[u8]) -> (&[u8], &[u8]) {
+    let end = bytes.iter().position(|it| !it.is_ascii_digit());
+    let (number, rest) = bytes.split_at(end.unwrap_or(bytes.len()));
+    let start = number.iter().position(|it| *it != b'0');
+    (&number[start.unwrap_or(number.len())..], rest)
 }
 
 /// How a field's value is found.
-type Get<R> = for<'a> fn(&'a Tables, &'a R) -> Value<'a>;
+type FieldGetter<R> = for<'a> fn(&'a ListingTables, &'a R) -> FieldValue<'a>;
 
 /// One thing that rows have.
-pub(crate) struct Field<R: 'static> {
+pub(crate) struct ListField<R: 'static> {
     pub(crate) name: &'static str,
-    pub(crate) kind: Kind,
+    pub(crate) kind: FieldType,
     /// Whether words without a field are looked for in it.
-    pub(crate) searched: bool,
-    pub(crate) get: Get<R>,
+    pub(crate) is_searchable: bool,
+    pub(crate) get: FieldGetter<R>,
 }
 
-impl<R> Field<R> {
-    pub(crate) const fn new(name: &'static str, kind: Kind, get: Get<R>) -> Field<R> {
-        Field {
+impl<R> ListField<R> {
+    pub(crate) const fn new(
+        name: &'static str,
+        kind: FieldType,
+        get: FieldGetter<R>,
+    ) -> ListField<R> {
+        ListField {
             name,
             kind,
-            searched: false,
+            is_searchable: false,
             get,
         }
     }
 
     /// A text that people look for.
-    pub(crate) const fn searched(name: &'static str, get: Get<R>) -> Field<R> {
-        Field {
-            searched: true,
-            ..Field::new(name, Kind::Text, get)
+    pub(crate) const fn searchable(name: &'static str, get: FieldGetter<R>) -> ListField<R> {
+        ListField {
+            is_searchable: true,
+            ..ListField::new(name, FieldType::Text, get)
         }
     }
 }
@@ -187,9 +193,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_in_names_count() {
+    fn natural_order_compares_numbers_by_value() {
         let mut names = ["b", "a10", "a9", "a", "a09", "a10b", "a10.2", "a10.10"];
-        names.sort_by(|one, other| natural(one, other));
+        names.sort_by(|left, right| natural_cmp(left, right));
         assert_eq!(
             names,
             ["a", "a09", "a9", "a10", "a10.2", "a10.10", "a10b", "b"]
@@ -198,12 +204,16 @@ mod tests {
 
     #[test]
     fn rows_without_a_value_come_last() {
-        let (one, two, none) = (Value::Number(1.0), Value::Number(2.0), Value::Nothing);
-        assert_eq!(one.order(&two, false), Ordering::Less);
-        assert_eq!(one.order(&two, true), Ordering::Greater);
-        for falling in [false, true] {
-            assert_eq!(one.order(&none, falling), Ordering::Less);
-            assert_eq!(none.order(&two, falling), Ordering::Greater);
+        let (one, two, none) = (
+            FieldValue::Number(1.0),
+            FieldValue::Number(2.0),
+            FieldValue::Null,
+        );
+        assert_eq!(one.compare(&two, false), Ordering::Less);
+        assert_eq!(one.compare(&two, true), Ordering::Greater);
+        for is_descending in [false, true] {
+            assert_eq!(one.compare(&none, is_descending), Ordering::Less);
+            assert_eq!(none.compare(&two, is_descending), Ordering::Greater);
         }
     }
 }

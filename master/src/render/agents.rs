@@ -1,39 +1,45 @@
 //! Agents: `/slaves`, and their part of `/state` and `/state-summary`.
 
-use super::{json::Writer, resources};
+use super::{json::JsonWriter, resources};
 use crate::view::{
-    AgentLink, View,
-    authorization::{Seen, Sight},
+    AgentConnection, View,
+    authorization::{Approver, AuthorizedView},
     totals,
 };
 use prost::Message;
 use tepui_master_machine::model::{Resources, id::AgentId, log, resources::ResourceFormat, wire};
 use tepui_server::proto::json;
-use tepui_state::Agent;
+use tepui_state::AgentRecord;
 
 /// How much is said of an agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Detail {
+pub(crate) enum AgentDetail {
     /// As in `/state`.
-    Plain,
+    Basic,
     /// As in `/slaves`: with the `*_full` keys.
     Full,
 }
 
 /// `/slaves`, of one agent when `only` names it.
-pub(crate) fn slaves(seen: &Seen, only: Option<&str>) -> String {
-    let view = seen.whole();
-    let wanted = |id: &AgentId| only.is_none_or(|only| id.as_str() == only);
-    let mut writer = Writer::new();
-    writer.object(|it| {
-        it.array_field("slaves", |it| {
-            for (id, row, link) in view.registered_agents().filter(|(id, ..)| wanted(id)) {
-                it.object(|it| agent(it, seen, id, row, link, Detail::Full));
+pub(crate) fn render_slaves(visible: &AuthorizedView, agent_id_filter: Option<&str>) -> String {
+    let view = visible.unfiltered();
+    let matches_filter =
+        |id: &AgentId| agent_id_filter.is_none_or(|agent_id_filter| id.as_str() == agent_id_filter);
+    let mut writer = JsonWriter::new();
+    writer.object(|out| {
+        out.array_field("slaves", |out| {
+            for (id, record, link) in view
+                .registered_agents()
+                .filter(|(id, ..)| matches_filter(id))
+            {
+                out.object(|it| {
+                    write_agent_fields(it, visible, id, record, link, AgentDetail::Full)
+                });
             }
         });
-        it.array_field("recovered_slaves", |it| {
-            for (_, row) in view.recovered_agents().filter(|(id, _)| wanted(id)) {
-                recovered(it, row);
+        out.array_field("recovered_slaves", |out| {
+            for (_, record) in view.recovered_agents().filter(|(id, _)| matches_filter(id)) {
+                write_recovered_agent(out, record);
             }
         });
     });
@@ -41,97 +47,99 @@ pub(crate) fn slaves(seen: &Seen, only: Option<&str>) -> String {
 }
 
 /// What the agent said of itself; empty when the row is of a version that said nothing.
-pub(crate) fn info(row: &Agent) -> wire::AgentInfo {
-    wire::AgentInfo::decode(row.info_payload.clone()).unwrap_or_default()
+pub(crate) fn decode_info(record: &AgentRecord) -> wire::AgentInfo {
+    wire::AgentInfo::decode(record.info_payload.clone()).unwrap_or_default()
 }
 
 /// The fields of one registered agent.
-pub(crate) fn agent(
-    it: &mut Writer,
-    seen: &Seen,
+pub(crate) fn write_agent_fields(
+    writer: &mut JsonWriter,
+    visible: &AuthorizedView,
     id: &AgentId,
-    row: &Agent,
-    link: AgentLink,
-    detail: Detail,
+    record: &AgentRecord,
+    link: AgentConnection,
+    detail: AgentDetail,
 ) {
-    let (view, info) = (seen.whole(), info(row));
-    let total = view.total(id, row);
-    let sums = totals::of_agent(view, id);
-    identity(it, row, &info);
-    it.string_field("pid", &format!("slave(1)@{}", row.address));
-    it.double_field("registered_time", row.wall_registered);
-    if let Some(time) = row.wall_reregistered {
-        it.double_field("reregistered_time", time);
+    let (view, info) = (visible.unfiltered(), decode_info(record));
+    let total = view.total_resources(id, record);
+    let usage = totals::agent_totals(view, id);
+    write_identity_fields(writer, record, &info);
+    writer.string_field("pid", &format!("slave(1)@{}", record.address));
+    writer.double_field("registered_time", record.wall_registered);
+    if let Some(time) = record.wall_reregistered {
+        writer.double_field("reregistered_time", time);
     }
-    resources::summary(it.key("resources"), &total);
-    resources::summary(it.key("used_resources"), &sums.used);
-    resources::summary(it.key("offered_resources"), &sums.offered);
+    resources::write_summary(writer.key("resources"), &total);
+    resources::write_summary(writer.key("used_resources"), &usage.used);
+    resources::write_summary(writer.key("offered_resources"), &usage.offered);
     let mut reserved = total.reserved();
-    reserved.retain(|role, _| seen.sight.role(role.as_str()));
-    resources::reserved_summaries(it.key("reserved_resources"), &reserved);
-    resources::summary(it.key("unreserved_resources"), &total.unreserved());
-    it.bool_field("active", link.active);
-    it.bool_field("deactivated", row.deactivated);
-    it.string_field("version", &row.version);
-    it.array_field("capabilities", |it| {
-        for capability in &*row.capabilities {
-            it.string(capability);
+    reserved.retain(|role, _| visible.approver.can_view_role(role.as_str()));
+    resources::write_reserved_summaries(writer.key("reserved_resources"), &reserved);
+    resources::write_summary(writer.key("unreserved_resources"), &total.unreserved());
+    writer.bool_field("active", link.active);
+    writer.bool_field("deactivated", record.deactivated);
+    writer.string_field("version", &record.version);
+    writer.array_field("capabilities", |writer| {
+        for capability in &*record.capabilities {
+            writer.string(capability);
         }
     });
-    if let Some(drain) = &row.drain {
-        it.key("drain_info").raw(&json::encode(&drain_info(drain)));
-        if let Some(began) = drain.wall_began {
-            it.double_field("estimated_drain_start_time_seconds", began);
+    if let Some(drain) = &record.drain {
+        writer
+            .key("drain_info")
+            .raw(&json::encode(&drain_info(drain)));
+        if let Some(started_at) = drain.wall_began {
+            writer.double_field("estimated_drain_start_time_seconds", started_at);
         }
     }
-    if detail == Detail::Full {
-        it.object_field("reserved_resources_full", |it| {
+    if detail == AgentDetail::Full {
+        writer.object_field("reserved_resources_full", |writer| {
             for (role, reserved) in &reserved {
-                resources::full(it.key(role.as_str()), &seen.sight, reserved);
+                resources::write_full(writer.key(role.as_str()), &visible.approver, reserved);
             }
         });
-        let mut full = |name: &str, resources: &Resources| {
-            resources::full(it.key(name), &seen.sight, resources);
+        let mut write_full = |name: &str, resources: &Resources| {
+            resources::write_full(writer.key(name), &visible.approver, resources);
         };
-        full("unreserved_resources_full", &total.unreserved());
-        full("used_resources_full", &sums.used);
-        full("offered_resources_full", &sums.offered);
+        write_full("unreserved_resources_full", &total.unreserved());
+        write_full("used_resources_full", &usage.used);
+        write_full("offered_resources_full", &usage.offered);
     }
 }
 
-fn identity(it: &mut Writer, row: &Agent, info: &wire::AgentInfo) {
-    it.string_field("id", &row.agent_id);
-    it.string_field("hostname", &info.hostname);
-    it.integer_field("port", info.port().try_into().unwrap_or_default());
-    it.object_field("attributes", |it| attributes(it, &info.attributes));
+fn write_identity_fields(writer: &mut JsonWriter, record: &AgentRecord, info: &wire::AgentInfo) {
+    writer.string_field("id", &record.agent_id);
+    writer.string_field("hostname", &info.hostname);
+    writer.integer_field("port", info.port().try_into().unwrap_or_default());
+    writer.object_field("attributes", |it| write_attributes(it, &info.attributes));
     if let Some(domain) = &info.domain {
-        it.key("domain").raw(&json::encode(domain));
+        writer.key("domain").raw(&json::encode(domain));
     }
 }
 
 /// An agent that was admitted in an earlier term and has not come back.
-pub(crate) fn recovered(it: &mut Writer, row: &Agent) {
-    it.object(|it| identity(it, row, &info(row)));
+pub(crate) fn write_recovered_agent(writer: &mut JsonWriter, record: &AgentRecord) {
+    writer.object(|it| write_identity_fields(it, record, &decode_info(record)));
 }
 
 /// Name to number or text; the first of several with one name wins.
-fn attributes(it: &mut Writer, attributes: &[wire::Attribute]) {
-    let mut seen: Vec<&str> = Vec::new();
+fn write_attributes(writer: &mut JsonWriter, attributes: &[wire::Attribute]) {
+    let mut written_names: Vec<&str> = Vec::new();
     for attribute in attributes {
-        if seen.contains(&attribute.name.as_str()) {
+        if written_names.contains(&attribute.name.as_str()) {
             continue;
         }
-        seen.push(&attribute.name);
+        written_names.push(&attribute.name);
         if let Some(scalar) = &attribute.scalar {
-            it.double_field(&attribute.name, scalar.value);
-        } else if let Some(text) = attribute_text(attribute) {
-            it.string_field(&attribute.name, &text);
+            writer.double_field(&attribute.name, scalar.value);
+        } else if let Some(text) = format_non_scalar_attribute(attribute) {
+            writer.string_field(&attribute.name, &text);
         }
     }
 }
 
 /// An attribute that is no number.
-fn attribute_text(attribute: &wire::Attribute) -> Option<String> {
+fn format_non_scalar_attribute(attribute: &wire::Attribute) -> Option<String> {
     let Some(ranges) = &attribute.ranges else {
         return attribute.text.as_ref().map(|it| it.value.clone());
     };
@@ -141,13 +149,15 @@ fn attribute_text(attribute: &wire::Attribute) -> Option<String> {
 }
 
 /// All attributes as texts.
-pub(crate) fn attribute_texts(attributes: &[wire::Attribute]) -> Vec<(Box<str>, Box<str>)> {
-    let texts = attributes.iter().map(|it| {
-        let number = it.scalar.as_ref().map(|it| it.value.to_string());
-        let text = number.or_else(|| attribute_text(it)).unwrap_or_default();
-        (it.name.as_str().into(), text.into())
+pub(crate) fn attributes_as_strings(attributes: &[wire::Attribute]) -> Vec<(Box<str>, Box<str>)> {
+    let pairs = attributes.iter().map(|attribute| {
+        let number = attribute.scalar.as_ref().map(|it| it.value.to_string());
+        let text = number
+            .or_else(|| format_non_scalar_attribute(attribute))
+            .unwrap_or_default();
+        (attribute.name.as_str().into(), text.into())
     });
-    texts.collect()
+    pairs.collect()
 }
 
 /// The drain state of an agent as a message.
@@ -166,22 +176,22 @@ pub(crate) fn drain_info(drain: &log::DrainInfo) -> wire::DrainInfo {
 }
 
 /// The same for the v1 API.
-pub(crate) fn get_agents(seen: &Seen) -> wire::master::response::GetAgents {
-    let view = seen.whole();
+pub(crate) fn get_agents(visible: &AuthorizedView) -> wire::master::response::GetAgents {
+    let view = visible.unfiltered();
     wire::master::response::GetAgents {
         agents: view
             .registered_agents()
-            .map(|(id, row, link)| {
-                let mut agent = registered_v1(view, id, row, link);
-                limit(&mut agent, &seen.sight);
+            .map(|(id, record, link)| {
+                let mut agent = agent_v1(view, id, record, link);
+                filter_resources(&mut agent, &visible.approver);
                 agent
             })
             .collect(),
         recovered_agents: view
             .recovered_agents()
-            .map(|(_, row)| {
-                let mut info = info_v1(row);
-                seen.sight.limit(&mut info.resources);
+            .map(|(_, record)| {
+                let mut info = info_v1(record);
+                visible.approver.filter_resources(&mut info.resources);
                 info
             })
             .collect(),
@@ -189,45 +199,48 @@ pub(crate) fn get_agents(seen: &Seen) -> wire::master::response::GetAgents {
 }
 
 /// Leaves out what is reserved to roles that may not be seen.
-pub(crate) fn limit(agent: &mut wire::master::response::get_agents::Agent, sight: &Sight) {
-    sight.limit(&mut agent.agent_info.resources);
-    sight.limit(&mut agent.total_resources);
-    sight.limit(&mut agent.allocated_resources);
-    sight.limit(&mut agent.offered_resources);
+pub(crate) fn filter_resources(
+    agent: &mut wire::master::response::get_agents::Agent,
+    approver: &Approver,
+) {
+    approver.filter_resources(&mut agent.agent_info.resources);
+    approver.filter_resources(&mut agent.total_resources);
+    approver.filter_resources(&mut agent.allocated_resources);
+    approver.filter_resources(&mut agent.offered_resources);
 }
 
 /// AgentInfo with the id that the master gave.
-pub(crate) fn info_v1(row: &Agent) -> wire::AgentInfo {
+pub(crate) fn info_v1(record: &AgentRecord) -> wire::AgentInfo {
     wire::AgentInfo {
         id: Some(wire::AgentId {
-            value: row.agent_id.clone(),
+            value: record.agent_id.clone(),
         }),
-        ..info(row)
+        ..decode_info(record)
     }
 }
 
 /// One agent for the v1 API.
-pub(crate) fn registered_v1(
+pub(crate) fn agent_v1(
     view: &View,
     id: &AgentId,
-    row: &Agent,
-    link: AgentLink,
+    record: &AgentRecord,
+    link: AgentConnection,
 ) -> wire::master::response::get_agents::Agent {
-    let sums = totals::of_agent(view, id);
-    let full = |resources: &Resources| resources.to_wire_for(ResourceFormat::Endpoint);
-    let drain = row.drain.as_ref();
+    let usage = totals::agent_totals(view, id);
+    let to_wire = |resources: &Resources| resources.to_wire_for(ResourceFormat::Endpoint);
+    let drain = record.drain.as_ref();
     wire::master::response::get_agents::Agent {
-        agent_info: info_v1(row),
+        agent_info: info_v1(record),
         active: link.active,
-        deactivated: Some(row.deactivated),
-        version: row.version.clone(),
-        pid: Some(format!("slave(1)@{}", row.address)),
-        registered_time: Some(super::state::time(row.wall_registered)),
-        reregistered_time: row.wall_reregistered.map(super::state::time),
-        total_resources: full(&view.total(id, row)),
-        allocated_resources: full(&sums.used),
-        offered_resources: full(&sums.offered),
-        capabilities: row
+        deactivated: Some(record.deactivated),
+        version: record.version.clone(),
+        pid: Some(format!("slave(1)@{}", record.address)),
+        registered_time: Some(super::state::to_time_info(record.wall_registered)),
+        reregistered_time: record.wall_reregistered.map(super::state::to_time_info),
+        total_resources: to_wire(&view.total_resources(id, record)),
+        allocated_resources: to_wire(&usage.used),
+        offered_resources: to_wire(&usage.offered),
+        capabilities: record
             .capabilities
             .iter()
             .filter_map(|name| {
@@ -238,7 +251,9 @@ pub(crate) fn registered_v1(
             })
             .collect(),
         drain_info: drain.map(drain_info),
-        estimated_drain_start_time: drain.and_then(|it| it.wall_began).map(super::state::time),
+        estimated_drain_start_time: drain
+            .and_then(|it| it.wall_began)
+            .map(super::state::to_time_info),
         ..Default::default()
     }
 }

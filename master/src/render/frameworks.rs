@@ -1,7 +1,7 @@
 //! Frameworks: `/frameworks`, and their part of `/state` and `/state-summary`.
 
-use super::{json::Writer, resources, state, tasks};
-use crate::view::{FrameworkLink, View, authorization::Seen, totals};
+use super::{json::JsonWriter, resources, state, tasks};
+use crate::view::{FrameworkConnection, View, authorization::AuthorizedView, totals};
 use prost::Message;
 use tepui_master_machine::model::{
     Resources, Role,
@@ -14,33 +14,45 @@ use tepui_master_machine::model::{
 use tepui_server::proto::json;
 
 /// `/frameworks`, of one framework when `only` names it.
-pub(crate) fn frameworks(seen: &Seen, only: Option<&str>) -> String {
-    let mut writer = Writer::new();
-    writer.object(|it| {
-        lists(it, seen, only);
-        it.array_field("unregistered_frameworks", |_| {});
+pub(crate) fn render_frameworks(
+    visible: &AuthorizedView,
+    framework_id_filter: Option<&str>,
+) -> String {
+    let mut writer = JsonWriter::new();
+    writer.object(|out| {
+        write_framework_lists(out, visible, framework_id_filter);
+        out.array_field("unregistered_frameworks", |_| {});
     });
     writer.finish()
 }
 
 /// The fields `frameworks` and `completed_frameworks`.
-pub(crate) fn lists(it: &mut Writer, seen: &Seen, only: Option<&str>) {
-    let wanted = |id: &FrameworkId| only.is_none_or(|only| id.as_str() == only);
-    it.array_field("frameworks", |it| {
-        for (id, row) in seen.frameworks().filter(|(id, _)| wanted(id)) {
-            framework(it, seen, id, row);
+pub(crate) fn write_framework_lists(
+    writer: &mut JsonWriter,
+    visible: &AuthorizedView,
+    framework_id_filter: Option<&str>,
+) {
+    let matches_filter = |id: &FrameworkId| {
+        framework_id_filter.is_none_or(|framework_id_filter| id.as_str() == framework_id_filter)
+    };
+    writer.array_field("frameworks", |writer| {
+        for (id, record) in visible.frameworks().filter(|(id, _)| matches_filter(id)) {
+            write_framework(writer, visible, id, record);
         }
     });
-    it.array_field("completed_frameworks", |it| {
-        for (id, row) in seen.completed_frameworks().filter(|(id, _)| wanted(id)) {
-            framework(it, seen, id, row);
+    writer.array_field("completed_frameworks", |writer| {
+        for (id, record) in visible
+            .completed_frameworks()
+            .filter(|(id, _)| matches_filter(id))
+        {
+            write_framework(writer, visible, id, record);
         }
     });
 }
 
 /// What the framework said of itself.
-pub(crate) fn info(row: &log::Framework) -> wire::FrameworkInfo {
-    wire::FrameworkInfo::decode(row.info_payload.clone()).unwrap_or_default()
+pub(crate) fn decode_info(record: &log::Framework) -> wire::FrameworkInfo {
+    wire::FrameworkInfo::decode(record.info_payload.clone()).unwrap_or_default()
 }
 
 fn is_multi_role(info: &wire::FrameworkInfo) -> bool {
@@ -50,8 +62,8 @@ fn is_multi_role(info: &wire::FrameworkInfo) -> bool {
 }
 
 /// The roles that it subscribes to.
-pub(crate) fn roles(row: &log::Framework) -> Vec<Role> {
-    let info = info(row);
+pub(crate) fn subscribed_roles(record: &log::Framework) -> Vec<Role> {
+    let info = decode_info(record);
     if is_multi_role(&info) {
         info.roles
             .iter()
@@ -63,58 +75,70 @@ pub(crate) fn roles(row: &log::Framework) -> Vec<Role> {
 }
 
 /// What `/state` and `/state-summary` have in common.
-pub(crate) fn outline(
-    it: &mut Writer,
-    row: &log::Framework,
+pub(crate) fn write_summary_fields(
+    writer: &mut JsonWriter,
+    record: &log::Framework,
     info: &wire::FrameworkInfo,
-    link: FrameworkLink,
+    link: FrameworkConnection,
     recovered: bool,
-    sums: &totals::Use,
+    usage: &totals::ResourceTotals,
 ) {
-    it.string_field("id", &row.framework_id);
-    it.string_field("name", &info.name);
-    resources::summary(it.key("used_resources"), &sums.used);
-    resources::summary(it.key("offered_resources"), &sums.offered);
-    it.array_field("capabilities", |it| {
+    writer.string_field("id", &record.framework_id);
+    writer.string_field("name", &info.name);
+    resources::write_summary(writer.key("used_resources"), &usage.used);
+    resources::write_summary(writer.key("offered_resources"), &usage.offered);
+    writer.array_field("capabilities", |writer| {
         for capability in &info.capabilities {
-            it.string(capability.r#type().as_str_name());
+            writer.string(capability.r#type().as_str_name());
         }
     });
-    it.string_field("hostname", info.hostname());
-    it.string_field("webui_url", info.webui_url());
-    it.bool_field("active", link.active);
-    it.bool_field("connected", link.connected);
-    it.bool_field("recovered", recovered);
+    writer.string_field("hostname", info.hostname());
+    writer.string_field("webui_url", info.webui_url());
+    writer.bool_field("active", link.active);
+    writer.bool_field("connected", link.connected);
+    writer.bool_field("recovered", recovered);
 }
 
 /// Whether a framework of the live list waits for its scheduler since an earlier term.
-pub(crate) fn is_recovered(view: &View, id: &FrameworkId, row: &log::Framework) -> bool {
-    !row.completed && view.is_recovered(id)
+pub(crate) fn is_recovered(view: &View, id: &FrameworkId, record: &log::Framework) -> bool {
+    !record.completed && view.is_recovered(id)
 }
 
-fn framework(writer: &mut Writer, seen: &Seen, id: &FrameworkId, row: &log::Framework) {
-    let (view, info) = (seen.whole(), info(row));
-    let sums = totals::of_framework(view, id);
+fn write_framework(
+    writer: &mut JsonWriter,
+    visible: &AuthorizedView,
+    id: &FrameworkId,
+    record: &log::Framework,
+) {
+    let (view, info) = (visible.unfiltered(), decode_info(record));
+    let usage = totals::framework_totals(view, id);
     writer.object(|it| {
-        let recovered = is_recovered(view, id, row);
-        outline(it, row, &info, view.framework_link(id), recovered, &sums);
+        let recovered = is_recovered(view, id, record);
+        write_summary_fields(
+            it,
+            record,
+            &info,
+            view.framework_connection(id),
+            recovered,
+            &usage,
+        );
         it.string_field("user", &info.user);
         it.double_field("failover_timeout", info.failover_timeout());
         it.bool_field("checkpoint", info.checkpoint());
-        it.double_field("registered_time", row.wall_registered);
-        it.double_field("unregistered_time", row.wall_unregistered.unwrap_or(0.0));
-        if let Some(time) = row
+        it.double_field("registered_time", record.wall_registered);
+        it.double_field("unregistered_time", record.wall_unregistered.unwrap_or(0.0));
+        if let Some(time) = record
             .wall_reregistered
-            .filter(|it| *it != row.wall_registered)
+            .filter(|it| *it != record.wall_registered)
         {
             it.double_field("reregistered_time", time);
         }
         if let Some(principal) = info.principal.as_deref().filter(|it| !it.is_empty()) {
             it.string_field("principal", principal);
         }
-        let mut both = sums.used.clone();
-        both.add(&sums.offered);
-        resources::summary(it.key("resources"), &both);
+        let mut used_and_offered = usage.used.clone();
+        used_and_offered.add(&usage.offered);
+        resources::write_summary(it.key("resources"), &used_and_offered);
         if is_multi_role(&info) {
             it.array_field("roles", |it| {
                 info.roles.iter().for_each(|role| it.string(role))
@@ -123,18 +147,18 @@ fn framework(writer: &mut Writer, seen: &Seen, id: &FrameworkId, row: &log::Fram
             it.string_field("role", info.role());
         }
         it.array_field("tasks", |it| {
-            for row in seen.tasks(id, row).filter(|it| !it.unreachable) {
-                tasks::task(it, row);
+            for record in visible.tasks(id, record).filter(|it| !it.unreachable) {
+                tasks::write_task(it, record);
             }
         });
         it.array_field("unreachable_tasks", |it| {
-            for row in seen.tasks(id, row).filter(|it| it.unreachable) {
-                tasks::task(it, row);
+            for record in visible.tasks(id, record).filter(|it| it.unreachable) {
+                tasks::write_task(it, record);
             }
         });
         it.array_field("completed_tasks", |it| {
-            for row in seen.completed_tasks(id, row) {
-                tasks::task(it, row);
+            for record in visible.completed_tasks(id, record) {
+                tasks::write_task(it, record);
             }
         });
         it.array_field("offers", |it| {
@@ -146,41 +170,44 @@ fn framework(writer: &mut Writer, seen: &Seen, id: &FrameworkId, row: &log::Fram
                         it.string_field("role", offer.role.as_str());
                     });
                     it.string_field("slave_id", offer.agent_id.as_str());
-                    resources::summary(it.key("resources"), &offer.resources);
+                    resources::write_summary(it.key("resources"), &offer.resources);
                 });
             }
         });
         it.array_field("executors", |it| {
-            for row in seen.executors(id, row) {
-                executor(it, row);
+            for record in visible.executors(id, record) {
+                write_executor(it, record);
             }
         });
         if let Some(labels) = &info.labels {
-            tasks::labels(it, &labels.encode_to_vec());
+            tasks::write_labels(it, &labels.encode_to_vec());
         }
-        let constraints = &row.offer_constraints_payload;
+        let constraints = &record.offer_constraints_payload;
         it.key("offer_constraints")
-            .wire("mesos.v1.scheduler.OfferConstraints", constraints);
+            .protobuf("mesos.v1.scheduler.OfferConstraints", constraints);
     });
 }
 
 /// Without the values of its secrets.
-fn executor_info(row: &log::Executor) -> wire::ExecutorInfo {
-    let info = wire::ExecutorInfo::decode(row.executor_info_payload.clone());
+fn redacted_executor_info(record: &log::Executor) -> wire::ExecutorInfo {
+    let info = wire::ExecutorInfo::decode(record.executor_info_payload.clone());
     let mut info = info.unwrap_or_default();
-    secrets::hide_in_executor(&mut info);
+    secrets::redact_executor(&mut info);
     info
 }
 
-fn executor(writer: &mut Writer, row: &log::Executor) {
-    let info = executor_info(row);
+fn write_executor(writer: &mut JsonWriter, record: &log::Executor) {
+    let info = redacted_executor_info(record);
     writer.object(|it| {
-        it.string_field("executor_id", &row.executor_id);
+        it.string_field("executor_id", &record.executor_id);
         it.string_field("name", info.name());
-        it.string_field("framework_id", &row.framework_id);
-        command(it, info.command.as_ref());
-        resources::summary(it.key("resources"), &totals::resources(&row.resources));
-        let role = row
+        it.string_field("framework_id", &record.framework_id);
+        write_command(it, info.command.as_ref());
+        resources::write_summary(
+            it.key("resources"),
+            &totals::decode_resources(&record.resources),
+        );
+        let role = record
             .resources
             .first()
             .and_then(|it| it.allocation_info.as_ref());
@@ -188,35 +215,38 @@ fn executor(writer: &mut Writer, row: &log::Executor) {
             it.string_field("role", role.role());
         }
         if let Some(labels) = &info.labels {
-            tasks::labels(it, &labels.encode_to_vec());
+            tasks::write_labels(it, &labels.encode_to_vec());
         }
         if info.r#type.is_some() {
             it.string_field("type", info.r#type().as_str_name());
         }
-        it.string_field("slave_id", &row.agent_id);
+        it.string_field("slave_id", &record.agent_id);
     });
 }
 
-fn command(it: &mut Writer, command: Option<&wire::CommandInfo>) {
-    it.object_field("command", |it| {
+fn write_command(writer: &mut JsonWriter, command: Option<&wire::CommandInfo>) {
+    writer.object_field("command", |writer| {
         let Some(command) = command else { return };
         if let Some(shell) = command.shell {
-            it.bool_field("shell", shell);
+            writer.bool_field("shell", shell);
         }
         if let Some(value) = &command.value {
-            it.string_field("value", value);
+            writer.string_field("value", value);
         }
-        it.array_field("argv", |it| {
-            command.arguments.iter().for_each(|word| it.string(word));
+        writer.array_field("argv", |writer| {
+            command
+                .arguments
+                .iter()
+                .for_each(|argument| writer.string(argument));
         });
         if let Some(environment) = &command.environment {
-            it.key("environment").raw(&json::encode(environment));
+            writer.key("environment").raw(&json::encode(environment));
         }
-        it.array_field("uris", |it| {
+        writer.array_field("uris", |writer| {
             for uri in &command.uris {
-                it.object(|it| {
-                    it.string_field("value", &uri.value);
-                    it.bool_field("executable", uri.executable());
+                writer.object(|writer| {
+                    writer.string_field("value", &uri.value);
+                    writer.bool_field("executable", uri.executable());
                 });
             }
         });
@@ -224,49 +254,51 @@ fn command(it: &mut Writer, command: Option<&wire::CommandInfo>) {
 }
 
 /// GET_FRAMEWORKS.
-pub(crate) fn get_frameworks(seen: &Seen) -> wire::master::response::GetFrameworks {
-    let view = seen.whole();
+pub(crate) fn get_frameworks(visible: &AuthorizedView) -> wire::master::response::GetFrameworks {
+    let view = visible.unfiltered();
     wire::master::response::GetFrameworks {
-        frameworks: seen
+        frameworks: visible
             .frameworks()
-            .map(|(id, row)| framework_v1(view, id, row))
+            .map(|(id, record)| framework_v1(view, id, record))
             .collect(),
-        completed_frameworks: seen
+        completed_frameworks: visible
             .completed_frameworks()
-            .map(|(id, row)| framework_v1(view, id, row))
+            .map(|(id, record)| framework_v1(view, id, record))
             .collect(),
         ..Default::default()
     }
 }
 
 /// FrameworkInfo with the id that the master gave.
-pub(crate) fn info_v1(row: &log::Framework) -> wire::FrameworkInfo {
+pub(crate) fn info_v1(record: &log::Framework) -> wire::FrameworkInfo {
     wire::FrameworkInfo {
         id: Some(wire::FrameworkId {
-            value: row.framework_id.clone(),
+            value: record.framework_id.clone(),
         }),
-        ..info(row)
+        ..decode_info(record)
     }
 }
 
 /// One framework as events tell of it: what it is, without what it has.
-pub(crate) fn framework_event(
+pub(crate) fn framework_for_event(
     view: &View,
     id: &FrameworkId,
-    row: &log::Framework,
+    record: &log::Framework,
 ) -> wire::master::response::get_frameworks::Framework {
-    let link = view.framework_link(id);
+    let link = view.framework_connection(id);
     wire::master::response::get_frameworks::Framework {
-        framework_info: info_v1(row),
+        framework_info: info_v1(record),
         active: link.active,
         connected: link.connected,
-        recovered: is_recovered(view, id, row),
-        registered_time: Some(state::time(row.wall_registered)),
-        reregistered_time: Some(state::time(
-            row.wall_reregistered.unwrap_or(row.wall_registered),
+        recovered: is_recovered(view, id, record),
+        registered_time: Some(state::to_time_info(record.wall_registered)),
+        reregistered_time: Some(state::to_time_info(
+            record.wall_reregistered.unwrap_or(record.wall_registered),
         )),
         // Zero stands for a framework that has not gone.
-        unregistered_time: Some(state::time(row.wall_unregistered.unwrap_or_default())),
+        unregistered_time: Some(state::to_time_info(
+            record.wall_unregistered.unwrap_or_default(),
+        )),
         ..Default::default()
     }
 }
@@ -275,34 +307,34 @@ pub(crate) fn framework_event(
 pub(crate) fn framework_v1(
     view: &View,
     id: &FrameworkId,
-    row: &log::Framework,
+    record: &log::Framework,
 ) -> wire::master::response::get_frameworks::Framework {
-    let sums = totals::of_framework(view, id);
-    let full = |resources: &Resources| resources.to_wire_for(ResourceFormat::Endpoint);
+    let usage = totals::framework_totals(view, id);
+    let to_wire = |resources: &Resources| resources.to_wire_for(ResourceFormat::Endpoint);
     wire::master::response::get_frameworks::Framework {
-        unregistered_time: row.wall_unregistered.map(state::time),
+        unregistered_time: record.wall_unregistered.map(state::to_time_info),
         offers: view
             .offers_of_framework(id)
-            .map(|it| it.to_wire(resources::FORMAT))
+            .map(|it| it.to_wire(resources::OPERATOR_OFFER_FORMAT))
             .collect(),
-        allocated_resources: full(&sums.used),
-        offered_resources: full(&sums.offered),
+        allocated_resources: to_wire(&usage.used),
+        offered_resources: to_wire(&usage.offered),
         offer_constraints: Some(
-            wire::scheduler::OfferConstraints::decode(row.offer_constraints_payload.clone())
+            wire::scheduler::OfferConstraints::decode(record.offer_constraints_payload.clone())
                 .unwrap_or_default(),
         ),
-        ..framework_event(view, id, row)
+        ..framework_for_event(view, id, record)
     }
 }
 
 /// GET_EXECUTORS.
-pub(crate) fn get_executors(seen: &Seen) -> wire::master::response::GetExecutors {
-    let all = seen.frameworks();
-    let executors = all.flat_map(|(id, row)| seen.executors(id, row));
-    let executors = executors.map(|row| wire::master::response::get_executors::Executor {
-        executor_info: executor_info(row),
+pub(crate) fn get_executors(visible: &AuthorizedView) -> wire::master::response::GetExecutors {
+    let frameworks = visible.frameworks();
+    let executors = frameworks.flat_map(|(id, record)| visible.executors(id, record));
+    let executors = executors.map(|record| wire::master::response::get_executors::Executor {
+        executor_info: redacted_executor_info(record),
         agent_id: wire::AgentId {
-            value: row.agent_id.clone(),
+            value: record.agent_id.clone(),
         },
     });
     wire::master::response::GetExecutors {

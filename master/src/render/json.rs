@@ -39,13 +39,13 @@ fn write_double(value: f64, out: &mut String) {
 
 /// Where JSON is written to. Commas are set by the writer.
 #[derive(Debug, Default)]
-pub(crate) struct Writer {
+pub(crate) struct JsonWriter {
     out: String,
     /// Whether the next value in the innermost object or array needs a comma before it.
-    comma: bool,
+    needs_comma: bool,
 }
 
-impl Writer {
+impl JsonWriter {
     pub(crate) fn new() -> Self {
         Self::default()
     }
@@ -56,7 +56,7 @@ impl Writer {
     }
 
     fn before_value(&mut self) {
-        if std::mem::replace(&mut self.comma, true) {
+        if std::mem::replace(&mut self.needs_comma, true) {
             self.out.push(',');
         }
     }
@@ -64,10 +64,10 @@ impl Writer {
     fn nested(&mut self, open: char, close: char, content: impl FnOnce(&mut Self)) {
         self.before_value();
         self.out.push(open);
-        self.comma = false;
+        self.needs_comma = false;
         content(self);
         self.out.push(close);
-        self.comma = true;
+        self.needs_comma = true;
     }
 
     /// An object as a value.
@@ -99,9 +99,9 @@ impl Writer {
     }
 
     /// The message `name` that `wire` holds, as a value; nothing for bytes that are none.
-    pub(crate) fn wire(&mut self, name: &str, wire: &[u8]) {
+    pub(crate) fn protobuf(&mut self, type_name: &str, encoded: &[u8]) {
         let mut text = String::new();
-        match json::encode_wire(name, wire, &mut text) {
+        match json::encode_wire(type_name, encoded, &mut text) {
             Ok(()) => self.raw(&text),
             Err(_) => self.raw("{}"),
         }
@@ -112,7 +112,7 @@ impl Writer {
         self.before_value();
         write_string(name, &mut self.out);
         self.out.push(':');
-        self.comma = false;
+        self.needs_comma = false;
         self
     }
 
@@ -152,17 +152,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commas_are_where_they_belong() {
-        let mut writer = Writer::new();
-        writer.object(|it| {
-            it.string_field("a", "x\"y");
-            it.array_field("b", |it| {
-                it.double(1.0);
-                it.object(|_| {});
-                it.array(|it| it.string(""));
+    fn commas_separate_values_at_every_nesting_level() {
+        let mut writer = JsonWriter::new();
+        writer.object(|out| {
+            out.string_field("a", "x\"y");
+            out.array_field("b", |out| {
+                out.double(1.0);
+                out.object(|_| {});
+                out.array(|it| it.string(""));
             });
-            it.object_field("c", |it| it.bool_field("d", true));
-            it.integer_field("e", 5);
+            out.object_field("c", |it| it.bool_field("d", true));
+            out.integer_field("e", 5);
         });
         assert_eq!(
             writer.finish(),

@@ -1,6 +1,6 @@
 //! Maintenance: `/maintenance/schedule`, `/maintenance/status` and their v1 calls.
 
-use crate::view::{InverseAnswer, View, authorization::Seen};
+use crate::view::{InverseOfferResponse, View, authorization::AuthorizedView};
 use std::collections::BTreeMap;
 use tepui_master_machine::{
     auth::acls::Action,
@@ -8,10 +8,14 @@ use tepui_master_machine::{
 };
 
 /// The schedule; empty when there is none, or for who may not see it.
-pub(crate) fn schedule(seen: &Seen) -> wire::maintenance::Schedule {
+pub(crate) fn get_schedule(visible: &AuthorizedView) -> wire::maintenance::Schedule {
     let mut windows = Vec::new();
-    let permitted = seen.sight.permits(Action::GetMaintenanceSchedules);
-    let maintenance = seen.whole().state().maintenance().filter(|_| permitted);
+    let permitted = visible.approver.is_allowed(Action::GetMaintenanceSchedules);
+    let maintenance = visible
+        .unfiltered()
+        .state()
+        .maintenance()
+        .filter(|_| permitted);
     if let Some(maintenance) = maintenance {
         for schedule in &maintenance.schedules {
             windows.extend(schedule.windows.iter().cloned());
@@ -22,27 +26,27 @@ pub(crate) fn schedule(seen: &Seen) -> wire::maintenance::Schedule {
 
 /// Machines that drain, with what frameworks answered, and those that are down; none for who may not
 /// see them.
-pub(crate) fn status(seen: &Seen) -> wire::maintenance::ClusterStatus {
+pub(crate) fn get_status(visible: &AuthorizedView) -> wire::maintenance::ClusterStatus {
     let mut status = wire::maintenance::ClusterStatus::default();
     let (view, permitted) = (
-        seen.whole(),
-        seen.sight.permits(Action::GetMaintenanceStatuses),
+        visible.unfiltered(),
+        visible.approver.is_allowed(Action::GetMaintenanceStatuses),
     );
     let Some(maintenance) = view.state().maintenance().filter(|_| permitted) else {
         return status;
     };
-    let hosts = Hosts::of(view);
+    let hosts = AgentsByHost::from_view(view);
     for machine in &maintenance.machines {
-        let text = |it: &String| (!it.is_empty()).then(|| it.clone());
+        let non_empty = |it: &String| (!it.is_empty()).then(|| it.clone());
         let id = wire::MachineId {
-            hostname: text(&machine.hostname),
-            ip: text(&machine.ip),
+            hostname: non_empty(&machine.hostname),
+            ip: non_empty(&machine.ip),
         };
         match wire::machine_info::Mode::try_from(machine.mode) {
             Ok(wire::machine_info::Mode::Draining) => {
                 let statuses = hosts
-                    .agents(machine)
-                    .flat_map(|agent_id| answers(view, agent_id))
+                    .agents_on(machine)
+                    .flat_map(|agent_id| inverse_offer_statuses(view, agent_id))
                     .collect();
                 let draining = wire::maintenance::cluster_status::DrainingMachine { id, statuses };
                 status.draining_machines.push(draining);
@@ -55,20 +59,22 @@ pub(crate) fn status(seen: &Seen) -> wire::maintenance::ClusterStatus {
 }
 
 /// Registered agents by what names a machine, each with the other part of its id.
-struct Hosts<'a> {
+struct AgentsByHost<'a> {
     by_hostname: BTreeMap<String, Vec<(&'a str, &'a AgentId)>>,
     by_ip: BTreeMap<&'a str, Vec<&'a AgentId>>,
 }
 
-impl Hosts<'_> {
-    fn of(view: &View) -> Hosts<'_> {
-        let mut hosts = Hosts {
+impl AgentsByHost<'_> {
+    fn from_view(view: &View) -> AgentsByHost<'_> {
+        let mut hosts = AgentsByHost {
             by_hostname: BTreeMap::new(),
             by_ip: BTreeMap::new(),
         };
-        for (id, row, _) in view.registered_agents() {
-            let hostname = super::agents::info(row).hostname.to_ascii_lowercase();
-            let ip = row.address.rsplit_once(':').map_or("", |(ip, _)| ip);
+        for (id, record, _) in view.registered_agents() {
+            let hostname = super::agents::decode_info(record)
+                .hostname
+                .to_ascii_lowercase();
+            let ip = record.address.rsplit_once(':').map_or("", |(ip, _)| ip);
             hosts
                 .by_hostname
                 .entry(hostname)
@@ -80,27 +86,30 @@ impl Hosts<'_> {
     }
 
     /// Agents on a machine: both parts of its id that are given have to be theirs.
-    fn agents(&self, machine: &log::Machine) -> impl Iterator<Item = &AgentId> {
+    fn agents_on(&self, machine: &log::Machine) -> impl Iterator<Item = &AgentId> {
         let ip = machine.ip.as_str();
-        let named = self.by_hostname.get(&machine.hostname.to_ascii_lowercase());
-        let named = named.into_iter().flatten();
-        let named = named.filter(move |(it, _)| ip.is_empty() || *it == ip);
-        let unnamed = self.by_ip.get(ip).filter(|_| machine.hostname.is_empty());
-        named
+        let hostname_matches = self.by_hostname.get(&machine.hostname.to_ascii_lowercase());
+        let hostname_matches = hostname_matches.into_iter().flatten();
+        let hostname_matches = hostname_matches.filter(move |(it, _)| ip.is_empty() || *it == ip);
+        let ip_matches = self.by_ip.get(ip).filter(|_| machine.hostname.is_empty());
+        hostname_matches
             .map(|(_, id)| *id)
-            .chain(unnamed.into_iter().flatten().copied())
+            .chain(ip_matches.into_iter().flatten().copied())
     }
 }
 
-fn answers(view: &View, agent_id: &AgentId) -> Vec<wire::allocator::InverseOfferStatus> {
+fn inverse_offer_statuses(
+    view: &View,
+    agent_id: &AgentId,
+) -> Vec<wire::allocator::InverseOfferStatus> {
     use wire::allocator::inverse_offer_status::Status;
-    view.inverse_answers(agent_id)
+    view.inverse_offer_responses(agent_id)
         .map(
-            |(framework_id, answer)| wire::allocator::InverseOfferStatus {
-                status: match answer {
-                    InverseAnswer::Unknown => Status::Unknown,
-                    InverseAnswer::Accepted => Status::Accept,
-                    InverseAnswer::Declined => Status::Decline,
+            |(framework_id, response)| wire::allocator::InverseOfferStatus {
+                status: match response {
+                    InverseOfferResponse::Unknown => Status::Unknown,
+                    InverseOfferResponse::Accepted => Status::Accept,
+                    InverseOfferResponse::Declined => Status::Decline,
                 } as i32,
                 framework_id: framework_id.to_wire(),
                 timestamp: wire::TimeInfo::default(),

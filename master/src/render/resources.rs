@@ -1,7 +1,7 @@
 //! Resources in the forms of the v0 endpoints.
 
-use super::json::Writer;
-use crate::view::authorization::Sight;
+use super::json::JsonWriter;
+use crate::view::authorization::Approver;
 use std::collections::BTreeMap;
 use tepui_master_machine::model::{
     Quantities, Resources, Role,
@@ -12,22 +12,22 @@ use tepui_master_machine::model::{
 use tepui_server::proto::json;
 
 /// Offers as operators see them.
-pub(crate) const FORMAT: FrameworkFormat = FrameworkFormat {
+pub(crate) const OPERATOR_OFFER_FORMAT: FrameworkFormat = FrameworkFormat {
     multi_role: true,
     refinement: true,
 };
 
 /// Sums by name: amounts as numbers, ranges and sets as text.
-pub(crate) fn summary(writer: &mut Writer, resources: &Resources) {
-    let Summary(sums) = resources.summary();
-    writer.object(|it| {
-        for (name, value) in &sums {
+pub(crate) fn write_summary(writer: &mut JsonWriter, resources: &Resources) {
+    let Summary(totals) = resources.summary();
+    writer.object(|writer| {
+        for (name, value) in &totals {
             match value {
-                Value::Scalar(amount) => it.double_field(name, amount.as_f64()),
-                Value::Ranges(ranges) => it.string_field(name, &ranges.to_string()),
+                Value::Scalar(amount) => writer.double_field(name, amount.as_f64()),
+                Value::Ranges(ranges) => writer.string_field(name, &ranges.to_string()),
                 Value::Set(items) => {
                     let items: Vec<&str> = items.iter().collect();
-                    it.string_field(name, &format!("{{{}}}", items.join(", ")));
+                    writer.string_field(name, &format!("{{{}}}", items.join(", ")));
                 }
             }
         }
@@ -35,31 +35,34 @@ pub(crate) fn summary(writer: &mut Writer, resources: &Resources) {
 }
 
 /// [`summary`] of each role's reservations.
-pub(crate) fn reserved_summaries(writer: &mut Writer, reserved: &BTreeMap<Role, Resources>) {
-    writer.object(|it| {
+pub(crate) fn write_reserved_summaries(
+    writer: &mut JsonWriter,
+    reserved: &BTreeMap<Role, Resources>,
+) {
+    writer.object(|writer| {
         for (role, resources) in reserved {
-            it.key(role.as_str());
-            summary(it, resources);
+            writer.key(role.as_str());
+            write_summary(writer, resources);
         }
     });
 }
 
 /// Amounts by name, only those that there are.
-pub(crate) fn quantities(writer: &mut Writer, quantities: &Quantities) {
-    writer.object(|it| {
+pub(crate) fn write_quantities(writer: &mut JsonWriter, quantities: &Quantities) {
+    writer.object(|writer| {
         for (name, amount) in quantities.iter() {
-            it.double_field(name, amount.as_f64());
+            writer.double_field(name, amount.as_f64());
         }
     });
 }
 
 /// Every resource that is seen as protobuf JSON, in the form that endpoints have.
-pub(crate) fn full(writer: &mut Writer, sight: &Sight, resources: &Resources) {
+pub(crate) fn write_full(writer: &mut JsonWriter, approver: &Approver, resources: &Resources) {
     let mut resources = resources.to_wire_for(ResourceFormat::Endpoint);
-    sight.limit(&mut resources);
-    writer.array(|it| {
+    approver.filter_resources(&mut resources);
+    writer.array(|writer| {
         for resource in resources {
-            it.raw(&json::encode::<wire::Resource>(&resource));
+            writer.raw(&json::encode::<wire::Resource>(&resource));
         }
     });
 }

@@ -1,17 +1,17 @@
 //! Roles: `/roles`, `/weights`, `/quota` and their v1 calls.
 
-use super::{json::Writer, resources};
-use crate::view::{authorization::Seen, totals};
+use super::{json::JsonWriter, resources};
+use crate::view::{authorization::AuthorizedView, totals};
 use std::collections::BTreeMap;
 use tepui_master_machine::model::{FrameworkId, Quantities, Role, Scalar, wire};
 use tepui_server::proto::json;
 
 /// Millionths to the number that operators write.
-fn weight(micro: Option<u64>) -> f64 {
-    micro.map_or(1.0, |micro| micro as f64 / 1e6)
+fn weight_from_millionths(millionths: Option<u64>) -> f64 {
+    millionths.map_or(1.0, |millionths| millionths as f64 / 1e6)
 }
 
-fn amounts(amounts: &BTreeMap<String, wire::value::Scalar>) -> Quantities {
+fn to_quantities(amounts: &BTreeMap<String, wire::value::Scalar>) -> Quantities {
     let mut quantities = Quantities::new();
     for (name, amount) in amounts {
         // What is in the log was checked before it went in.
@@ -24,42 +24,52 @@ fn amounts(amounts: &BTreeMap<String, wire::value::Scalar>) -> Quantities {
 }
 
 /// What is known of the roles that are seen, with the frameworks that are.
-fn by_role(seen: &Seen) -> impl Iterator<Item = (Role, totals::RoleUse)> {
-    let state = seen.whole().state();
-    let roles = totals::by_role(seen.whole()).into_iter();
-    let roles = roles.filter(|(role, _)| seen.sight.role(role.as_str()));
-    roles.map(|(role, mut figures)| {
-        let shown = |id: &FrameworkId| state.framework(id).is_none_or(|row| seen.shows(row));
-        figures.frameworks.retain(shown);
-        (role, figures)
+fn visible_roles(visible: &AuthorizedView) -> impl Iterator<Item = (Role, totals::RoleTotals)> {
+    let state = visible.unfiltered().state();
+    let roles = totals::role_totals(visible.unfiltered()).into_iter();
+    let roles = roles.filter(|(role, _)| visible.approver.can_view_role(role.as_str()));
+    roles.map(|(role, mut usage)| {
+        let is_visible = |id: &FrameworkId| {
+            state
+                .framework(id)
+                .is_none_or(|row| visible.is_framework_visible(row))
+        };
+        usage.frameworks.retain(is_visible);
+        (role, usage)
     })
 }
 
 /// `/roles`.
-pub(crate) fn roles(seen: &Seen) -> String {
-    let state = seen.whole().state();
-    let mut writer = Writer::new();
+pub(crate) fn render_roles(visible: &AuthorizedView) -> String {
+    let state = visible.unfiltered().state();
+    let mut writer = JsonWriter::new();
     writer.object(|it| {
         it.array_field("roles", |it| {
-            for (role, figures) in by_role(seen) {
+            for (role, usage) in visible_roles(visible) {
                 let quota = state.quota(role.as_str());
                 it.object(|it| {
                     it.string_field("name", role.as_str());
-                    it.double_field("weight", weight(state.weight(role.as_str())));
+                    it.double_field(
+                        "weight",
+                        weight_from_millionths(state.weight(role.as_str())),
+                    );
                     it.object_field("quota", |it| {
                         it.string_field("role", role.as_str());
-                        let guarantee = quota.map(|it| amounts(&it.guarantees));
-                        let limit = quota.map(|it| amounts(&it.limits));
-                        resources::quantities(it.key("guarantee"), &guarantee.unwrap_or_default());
-                        resources::quantities(it.key("limit"), &limit.unwrap_or_default());
-                        resources::quantities(it.key("consumed"), &figures.consumed());
+                        let guarantee = quota.map(|it| to_quantities(&it.guarantees));
+                        let limit = quota.map(|it| to_quantities(&it.limits));
+                        resources::write_quantities(
+                            it.key("guarantee"),
+                            &guarantee.unwrap_or_default(),
+                        );
+                        resources::write_quantities(it.key("limit"), &limit.unwrap_or_default());
+                        resources::write_quantities(it.key("consumed"), &usage.consumed());
                     });
-                    resources::quantities(it.key("resources"), &figures.in_use());
-                    resources::quantities(it.key("allocated"), &figures.allocated);
-                    resources::quantities(it.key("offered"), &figures.offered);
-                    resources::quantities(it.key("reserved"), &figures.reserved);
+                    resources::write_quantities(it.key("resources"), &usage.in_use());
+                    resources::write_quantities(it.key("allocated"), &usage.allocated);
+                    resources::write_quantities(it.key("offered"), &usage.offered);
+                    resources::write_quantities(it.key("reserved"), &usage.reserved);
                     it.array_field("frameworks", |it| {
-                        for framework in &figures.frameworks {
+                        for framework in &usage.frameworks {
                             it.string(framework.as_str());
                         }
                     });
@@ -70,19 +80,19 @@ pub(crate) fn roles(seen: &Seen) -> String {
     writer.finish()
 }
 
-fn shown_weights(seen: &Seen) -> impl Iterator<Item = (&str, u64)> {
-    let all = seen.whole().state().weights();
-    all.filter(|(role, _)| seen.sight.role(role))
+fn visible_weights(visible: &AuthorizedView) -> impl Iterator<Item = (&str, u64)> {
+    let all = visible.unfiltered().state().weights();
+    all.filter(|(role, _)| visible.approver.can_view_role(role))
 }
 
 /// `/weights`.
-pub(crate) fn weights(seen: &Seen) -> String {
-    let mut writer = Writer::new();
-    writer.array(|it| {
-        for (role, micro) in shown_weights(seen) {
-            it.object(|it| {
-                it.string_field("role", role);
-                it.double_field("weight", weight(Some(micro)));
+pub(crate) fn render_weights(visible: &AuthorizedView) -> String {
+    let mut writer = JsonWriter::new();
+    writer.array(|out| {
+        for (role, millionths) in visible_weights(visible) {
+            out.object(|out| {
+                out.string_field("role", role);
+                out.double_field("weight", weight_from_millionths(Some(millionths)));
             });
         }
     });
@@ -90,32 +100,34 @@ pub(crate) fn weights(seen: &Seen) -> String {
 }
 
 /// GET_WEIGHTS; `None` when none are set, as Mesos leaves the message out then.
-pub(crate) fn get_weights(seen: &Seen) -> Option<wire::master::response::GetWeights> {
-    let weight_infos: Vec<wire::WeightInfo> = shown_weights(seen)
-        .map(|(role, micro)| wire::WeightInfo {
+pub(crate) fn get_weights(visible: &AuthorizedView) -> Option<wire::master::response::GetWeights> {
+    let weight_infos: Vec<wire::WeightInfo> = visible_weights(visible)
+        .map(|(role, millionths)| wire::WeightInfo {
             role: Some(role.to_owned()),
-            weight: weight(Some(micro)),
+            weight: weight_from_millionths(Some(millionths)),
         })
         .collect();
     (!weight_infos.is_empty()).then_some(wire::master::response::GetWeights { weight_infos })
 }
 
 /// GET_ROLES. Resources are those of cpus, mem, disk and gpus, as Mesos has them here.
-pub(crate) fn get_roles(seen: &Seen) -> wire::master::response::GetRoles {
-    let state = seen.whole().state();
-    let roles = by_role(seen).map(|(role, figures)| {
-        let sums = figures.in_use();
-        let shown = ["cpus", "disk", "gpus", "mem"];
-        let resources = shown.iter().filter(|name| !sums.get(name).is_zero());
+pub(crate) fn get_roles(visible: &AuthorizedView) -> wire::master::response::GetRoles {
+    let state = visible.unfiltered().state();
+    let roles = visible_roles(visible).map(|(role, usage)| {
+        let in_use = usage.in_use();
+        let resource_names = ["cpus", "disk", "gpus", "mem"];
+        let resources = resource_names
+            .iter()
+            .filter(|name| !in_use.get(name).is_zero());
         wire::Role {
             name: role.as_str().to_owned(),
-            weight: weight(state.weight(role.as_str())),
-            frameworks: figures.frameworks.iter().map(|it| it.to_wire()).collect(),
+            weight: weight_from_millionths(state.weight(role.as_str())),
+            frameworks: usage.frameworks.iter().map(|it| it.to_wire()).collect(),
             resources: resources
                 .map(|name| wire::Resource {
                     name: (*name).to_owned(),
                     r#type: wire::value::Type::Scalar as i32,
-                    scalar: Some(sums.get(name).to_wire()),
+                    scalar: Some(in_use.get(name).to_wire()),
                     ..Default::default()
                 })
                 .collect(),
@@ -128,10 +140,10 @@ pub(crate) fn get_roles(seen: &Seen) -> wire::master::response::GetRoles {
 
 /// The quotas as a message, in the old form (`infos`) and the new one (`configs`).
 #[expect(deprecated, reason = "clients of Mesos still read the old form")]
-pub(crate) fn quota_status(seen: &Seen) -> wire::quota::QuotaStatus {
+pub(crate) fn quota_status(visible: &AuthorizedView) -> wire::quota::QuotaStatus {
     let mut status = wire::quota::QuotaStatus::default();
-    let quotas = seen.whole().state().quotas();
-    for (role, config) in quotas.filter(|(role, _)| seen.sight.quota(role)) {
+    let quotas = visible.unfiltered().state().quotas();
+    for (role, config) in quotas.filter(|(role, _)| visible.approver.can_view_quota(role)) {
         let guarantee = config
             .guarantees
             .iter()
@@ -152,6 +164,6 @@ pub(crate) fn quota_status(seen: &Seen) -> wire::quota::QuotaStatus {
 }
 
 /// `/quota`.
-pub(crate) fn quota(seen: &Seen) -> String {
-    json::encode(&quota_status(seen))
+pub(crate) fn render_quota(visible: &AuthorizedView) -> String {
+    json::encode(&quota_status(visible))
 }

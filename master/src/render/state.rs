@@ -1,7 +1,7 @@
 //! `/state` and `/state-summary`, and GET_STATE: everything at once.
 
-use super::{agents, frameworks, json::Writer, tasks};
-use crate::view::{authorization::Seen, totals};
+use super::{agents, frameworks, json::JsonWriter, tasks};
+use crate::view::{authorization::AuthorizedView, totals};
 use std::collections::{BTreeMap, BTreeSet};
 use tepui_master_machine::{
     auth::acls::Action,
@@ -13,11 +13,11 @@ use tepui_master_machine::{
     },
 };
 use tepui_server::proto::json;
-use tepui_state::Task;
+use tepui_state::TaskRecord;
 
 /// Who this master is; the same in every answer until the next term.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Identity {
+pub(crate) struct MasterIdentity {
     /// As in SUBSCRIBED; `id` is the master id of the term.
     pub(crate) info: wire::MasterInfo,
     /// Seconds since the epoch at which the process started.
@@ -35,14 +35,14 @@ pub(crate) struct Identity {
 }
 
 /// Seconds as the message of the v1 API.
-pub(crate) fn time(seconds: f64) -> wire::TimeInfo {
+pub(crate) fn to_time_info(seconds: f64) -> wire::TimeInfo {
     WallTime(seconds).to_wire()
 }
 
 /// `/state`.
-pub(crate) fn state(seen: &Seen, identity: &Identity) -> String {
-    let (view, info) = (seen.whole(), &identity.info);
-    let mut writer = Writer::new();
+pub(crate) fn render_state(visible: &AuthorizedView, identity: &MasterIdentity) -> String {
+    let (view, info) = (visible.unfiltered(), &identity.info);
+    let mut writer = JsonWriter::new();
     writer.object(|it| {
         for (name, value) in &identity.version {
             it.key(name).raw(value);
@@ -88,12 +88,12 @@ pub(crate) fn state(seen: &Seen, identity: &Identity) -> String {
                 it.key("domain").raw(&json::encode(domain));
             }
         });
-        if seen.sight.permits(Action::ViewFlags) {
+        if visible.approver.is_allowed(Action::ViewFlags) {
             if let Some(cluster) = &identity.cluster {
                 it.string_field("cluster", cluster);
             }
-            if let Some(folder) = &identity.log_dir {
-                it.string_field("log_dir", folder);
+            if let Some(log_dir) = &identity.log_dir {
+                it.string_field("log_dir", log_dir);
             }
             it.object_field("flags", |it| {
                 for (name, value) in &identity.flags {
@@ -102,16 +102,25 @@ pub(crate) fn state(seen: &Seen, identity: &Identity) -> String {
             });
         }
         it.array_field("slaves", |it| {
-            for (id, row, link) in view.registered_agents() {
-                it.object(|it| agents::agent(it, seen, id, row, link, agents::Detail::Plain));
+            for (id, record, link) in view.registered_agents() {
+                it.object(|it| {
+                    agents::write_agent_fields(
+                        it,
+                        visible,
+                        id,
+                        record,
+                        link,
+                        agents::AgentDetail::Basic,
+                    )
+                });
             }
         });
         it.array_field("recovered_slaves", |it| {
-            for (_, row) in view.recovered_agents() {
-                agents::recovered(it, row);
+            for (_, record) in view.recovered_agents() {
+                agents::write_recovered_agent(it, record);
             }
         });
-        frameworks::lists(it, seen, None);
+        frameworks::write_framework_lists(it, visible, None);
         it.array_field("orphan_tasks", |_| {});
         it.array_field("unregistered_frameworks", |_| {});
     });
@@ -119,7 +128,7 @@ pub(crate) fn state(seen: &Seen, identity: &Identity) -> String {
 }
 
 /// The states that summaries count.
-const COUNTED: [TaskState; 10] = [
+const SUMMARY_TASK_STATES: [TaskState; 10] = [
     TaskState::TaskStaging,
     TaskState::TaskStarting,
     TaskState::TaskRunning,
@@ -134,78 +143,91 @@ const COUNTED: [TaskState; 10] = [
 
 /// Tasks by state, and who they belong to.
 #[derive(Debug, Default)]
-struct Counts {
+struct TaskStateCounts {
     states: BTreeMap<i32, u64>,
     frameworks: BTreeSet<FrameworkId>,
     agents: BTreeSet<AgentId>,
 }
 
-impl Counts {
-    fn add(&mut self, row: &Task) {
-        *self.states.entry(row.state).or_default() += 1;
-        self.frameworks.insert(row.framework_id.clone());
-        self.agents.insert(row.agent_id.clone());
+impl TaskStateCounts {
+    fn add(&mut self, record: &TaskRecord) {
+        *self.states.entry(record.state).or_default() += 1;
+        self.frameworks.insert(record.framework_id.clone());
+        self.agents.insert(record.agent_id.clone());
     }
 
-    fn write(&self, it: &mut Writer) {
-        for state in COUNTED {
+    fn write(&self, writer: &mut JsonWriter) {
+        for state in SUMMARY_TASK_STATES {
             let count = self.states.get(&(state as i32)).copied().unwrap_or(0);
-            it.integer_field(state.as_str_name(), count);
+            writer.integer_field(state.as_str_name(), count);
         }
     }
 }
 
 /// `/state-summary`: agents and frameworks with counts instead of tasks.
-pub(crate) fn summary(seen: &Seen, identity: &Identity) -> String {
-    let view = seen.whole();
-    let mut by_agent: BTreeMap<&str, Counts> = BTreeMap::new();
-    let mut by_framework: BTreeMap<&str, Counts> = BTreeMap::new();
-    for (id, row) in seen.frameworks() {
-        for row in seen.tasks(id, row).chain(seen.completed_tasks(id, row)) {
-            by_agent.entry(row.agent_id.as_str()).or_default().add(row);
-            by_framework
-                .entry(row.framework_id.as_str())
+pub(crate) fn render_state_summary(visible: &AuthorizedView, identity: &MasterIdentity) -> String {
+    let view = visible.unfiltered();
+    let mut by_agent: BTreeMap<&str, TaskStateCounts> = BTreeMap::new();
+    let mut by_framework: BTreeMap<&str, TaskStateCounts> = BTreeMap::new();
+    for (id, record) in visible.frameworks() {
+        for record in visible
+            .tasks(id, record)
+            .chain(visible.completed_tasks(id, record))
+        {
+            by_agent
+                .entry(record.agent_id.as_str())
                 .or_default()
-                .add(row);
+                .add(record);
+            by_framework
+                .entry(record.framework_id.as_str())
+                .or_default()
+                .add(record);
         }
     }
-    let none = Counts::default();
-    let mut writer = Writer::new();
-    writer.object(|it| {
-        it.string_field("hostname", identity.info.hostname());
+    let zero_counts = TaskStateCounts::default();
+    let mut writer = JsonWriter::new();
+    writer.object(|out| {
+        out.string_field("hostname", identity.info.hostname());
         if let Some(cluster) = &identity.cluster {
-            it.string_field("cluster", cluster);
+            out.string_field("cluster", cluster);
         }
-        it.array_field("slaves", |it| {
-            for (id, row, link) in view.registered_agents() {
-                let counts = by_agent.get(id.as_str()).unwrap_or(&none);
-                it.object(|it| {
-                    agents::agent(it, seen, id, row, link, agents::Detail::Plain);
-                    counts.write(it);
-                    it.array_field("framework_ids", |it| {
+        out.array_field("slaves", |out| {
+            for (id, record, link) in view.registered_agents() {
+                let counts = by_agent.get(id.as_str()).unwrap_or(&zero_counts);
+                out.object(|out| {
+                    agents::write_agent_fields(
+                        out,
+                        visible,
+                        id,
+                        record,
+                        link,
+                        agents::AgentDetail::Basic,
+                    );
+                    counts.write(out);
+                    out.array_field("framework_ids", |out| {
                         counts
                             .frameworks
                             .iter()
-                            .for_each(|id| it.string(id.as_str()));
+                            .for_each(|id| out.string(id.as_str()));
                     });
                 });
             }
         });
-        it.array_field("frameworks", |it| {
-            for (id, row) in seen.frameworks() {
-                let counts = by_framework.get(id.as_str()).unwrap_or(&none);
-                it.object(|it| {
-                    frameworks::outline(
-                        it,
-                        row,
-                        &frameworks::info(row),
-                        view.framework_link(id),
-                        frameworks::is_recovered(view, id, row),
-                        &totals::of_framework(view, id),
+        out.array_field("frameworks", |out| {
+            for (id, record) in visible.frameworks() {
+                let counts = by_framework.get(id.as_str()).unwrap_or(&zero_counts);
+                out.object(|out| {
+                    frameworks::write_summary_fields(
+                        out,
+                        record,
+                        &frameworks::decode_info(record),
+                        view.framework_connection(id),
+                        frameworks::is_recovered(view, id, record),
+                        &totals::framework_totals(view, id),
                     );
-                    counts.write(it);
-                    it.array_field("slave_ids", |it| {
-                        counts.agents.iter().for_each(|id| it.string(id.as_str()));
+                    counts.write(out);
+                    out.array_field("slave_ids", |out| {
+                        counts.agents.iter().for_each(|id| out.string(id.as_str()));
                     });
                 });
             }
@@ -215,11 +237,11 @@ pub(crate) fn summary(seen: &Seen, identity: &Identity) -> String {
 }
 
 /// GET_STATE, also the first event of an operator's subscription.
-pub(crate) fn get_state(seen: &Seen) -> wire::master::response::GetState {
+pub(crate) fn get_state(visible: &AuthorizedView) -> wire::master::response::GetState {
     wire::master::response::GetState {
-        get_tasks: Some(tasks::get_tasks(seen)),
-        get_executors: Some(frameworks::get_executors(seen)),
-        get_frameworks: Some(frameworks::get_frameworks(seen)),
-        get_agents: Some(agents::get_agents(seen)),
+        get_tasks: Some(tasks::get_tasks(visible)),
+        get_executors: Some(frameworks::get_executors(visible)),
+        get_frameworks: Some(frameworks::get_frameworks(visible)),
+        get_agents: Some(agents::get_agents(visible)),
     }
 }

@@ -1,38 +1,38 @@
 //! JSON of the v1 answers. Mesos writes some of them by hand, and there empty lists are
 //! shown; everywhere else they are left out.
 
-use super::json::Writer;
+use super::json::JsonWriter;
 use tepui_master_machine::model::wire::master::{Event, Response, event, response};
 use tepui_server::proto::json;
 
 /// The JSON of an answer.
-pub(crate) fn response(answer: &Response) -> String {
-    let mut writer = Writer::new();
-    let name = answer.r#type().as_str_name();
-    let mut one = |field: &str, content: &dyn Fn(&mut Writer)| {
+pub(crate) fn render_response(message: &Response) -> String {
+    let mut writer = JsonWriter::new();
+    let name = message.r#type().as_str_name();
+    let mut render_with = |field: &str, content: &dyn Fn(&mut JsonWriter)| {
         writer.object(|it| {
             it.string_field("type", name);
             content(it.key(field));
         });
         std::mem::take(&mut writer).finish()
     };
-    if let Some(it) = &answer.get_state {
-        one("get_state", &|writer| state(writer, it))
-    } else if let Some(it) = &answer.get_tasks {
-        one("get_tasks", &|writer| tasks(writer, it))
-    } else if let Some(it) = &answer.get_executors {
-        one("get_executors", &|writer| executors(writer, it))
-    } else if let Some(it) = &answer.get_frameworks {
-        one("get_frameworks", &|writer| frameworks(writer, it))
-    } else if let Some(it) = &answer.get_agents {
-        one("get_agents", &|writer| agents(writer, it))
+    if let Some(it) = &message.get_state {
+        render_with("get_state", &|writer| write_state(writer, it))
+    } else if let Some(it) = &message.get_tasks {
+        render_with("get_tasks", &|writer| write_tasks(writer, it))
+    } else if let Some(it) = &message.get_executors {
+        render_with("get_executors", &|writer| write_executors(writer, it))
+    } else if let Some(it) = &message.get_frameworks {
+        render_with("get_frameworks", &|writer| write_frameworks(writer, it))
+    } else if let Some(it) = &message.get_agents {
+        render_with("get_agents", &|writer| write_agents(writer, it))
     } else {
-        json::encode(answer)
+        json::encode(message)
     }
 }
 
 /// The JSON of an event.
-pub(crate) fn event(event: &Event) -> String {
+pub(crate) fn render_event(event: &Event) -> String {
     let Some(event::Subscribed {
         get_state: Some(get_state),
         heartbeat_interval_seconds,
@@ -40,67 +40,75 @@ pub(crate) fn event(event: &Event) -> String {
     else {
         return json::encode(event);
     };
-    let mut writer = Writer::new();
-    writer.object(|it| {
-        it.string_field("type", event.r#type().as_str_name());
-        it.object_field("subscribed", |it| {
-            state(it.key("get_state"), get_state);
+    let mut writer = JsonWriter::new();
+    writer.object(|out| {
+        out.string_field("type", event.r#type().as_str_name());
+        out.object_field("subscribed", |out| {
+            write_state(out.key("get_state"), get_state);
             if let Some(seconds) = heartbeat_interval_seconds {
-                it.double_field("heartbeat_interval_seconds", *seconds);
+                out.double_field("heartbeat_interval_seconds", *seconds);
             }
         });
     });
     writer.finish()
 }
 
-fn list<M: prost::Message + prost::Name>(it: &mut Writer, name: &str, messages: &[M]) {
-    it.array_field(name, |it| {
+fn write_list<M: prost::Message + prost::Name>(
+    writer: &mut JsonWriter,
+    name: &str,
+    messages: &[M],
+) {
+    writer.array_field(name, |writer| {
         for message in messages {
-            it.raw(&json::encode(message));
+            writer.raw(&json::encode(message));
         }
     });
 }
 
-fn state(writer: &mut Writer, state: &response::GetState) {
-    writer.object(|it| {
-        if let Some(found) = &state.get_tasks {
-            tasks(it.key("get_tasks"), found);
+fn write_state(writer: &mut JsonWriter, state: &response::GetState) {
+    writer.object(|writer| {
+        if let Some(message) = &state.get_tasks {
+            write_tasks(writer.key("get_tasks"), message);
         }
-        if let Some(found) = &state.get_executors {
-            executors(it.key("get_executors"), found);
+        if let Some(message) = &state.get_executors {
+            write_executors(writer.key("get_executors"), message);
         }
-        if let Some(found) = &state.get_frameworks {
-            frameworks(it.key("get_frameworks"), found);
+        if let Some(message) = &state.get_frameworks {
+            write_frameworks(writer.key("get_frameworks"), message);
         }
-        if let Some(found) = &state.get_agents {
-            agents(it.key("get_agents"), found);
+        if let Some(message) = &state.get_agents {
+            write_agents(writer.key("get_agents"), message);
         }
     });
 }
 
-fn tasks(writer: &mut Writer, found: &response::GetTasks) {
-    writer.object(|it| {
-        list(it, "tasks", &found.tasks);
-        list(it, "unreachable_tasks", &found.unreachable_tasks);
-        list(it, "completed_tasks", &found.completed_tasks);
+fn write_tasks(writer: &mut JsonWriter, message: &response::GetTasks) {
+    writer.object(|writer| {
+        write_list(writer, "tasks", &message.tasks);
+        write_list(writer, "unreachable_tasks", &message.unreachable_tasks);
+        write_list(writer, "completed_tasks", &message.completed_tasks);
     });
 }
 
-fn executors(writer: &mut Writer, found: &response::GetExecutors) {
-    writer.object(|it| list(it, "executors", &found.executors));
+fn write_executors(writer: &mut JsonWriter, message: &response::GetExecutors) {
+    writer.object(|writer| write_list(writer, "executors", &message.executors));
 }
 
-fn frameworks(writer: &mut Writer, found: &response::GetFrameworks) {
-    writer.object(|it| {
-        list(it, "frameworks", &found.frameworks);
-        list(it, "completed_frameworks", &found.completed_frameworks);
+fn write_frameworks(writer: &mut JsonWriter, message: &response::GetFrameworks) {
+    writer.object(|writer| {
+        write_list(writer, "frameworks", &message.frameworks);
+        write_list(
+            writer,
+            "completed_frameworks",
+            &message.completed_frameworks,
+        );
     });
 }
 
-fn agents(writer: &mut Writer, found: &response::GetAgents) {
-    writer.object(|it| {
-        list(it, "agents", &found.agents);
-        list(it, "recovered_agents", &found.recovered_agents);
+fn write_agents(writer: &mut JsonWriter, message: &response::GetAgents) {
+    writer.object(|writer| {
+        write_list(writer, "agents", &message.agents);
+        write_list(writer, "recovered_agents", &message.recovered_agents);
     });
 }
 
@@ -109,19 +117,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn empty_lists_are_shown_where_mesos_shows_them() {
-        let mut answer = Response::default();
-        answer.set_type(response::Type::GetAgents);
-        answer.get_agents = Some(response::GetAgents::default());
+    fn empty_lists_are_written_only_where_mesos_writes_them() {
+        let mut message = Response::default();
+        message.set_type(response::Type::GetAgents);
+        message.get_agents = Some(response::GetAgents::default());
         assert_eq!(
-            self::response(&answer),
+            self::render_response(&message),
             r#"{"type":"GET_AGENTS","get_agents":{"agents":[],"recovered_agents":[]}}"#
         );
-        let mut answer = Response::default();
-        answer.set_type(response::Type::GetRoles);
-        answer.get_roles = Some(response::GetRoles::default());
+        let mut message = Response::default();
+        message.set_type(response::Type::GetRoles);
+        message.get_roles = Some(response::GetRoles::default());
         assert_eq!(
-            self::response(&answer),
+            self::render_response(&message),
             r#"{"type":"GET_ROLES","get_roles":{}}"#
         );
     }

@@ -12,17 +12,17 @@
 
 use crate::{
     api::{
-        context::App,
-        grpc::{MAX_MESSAGE, admit},
+        context::AppContext,
+        grpc::{MAX_MESSAGE_BYTES, authenticate},
     },
     shell::{
-        agent_frames::Joins,
-        dispatcher::{Destinations, Messages},
-        input_queue::{Class, Producer},
-        leadership::Leadership,
+        agent_frames::MessageReassembler,
+        agent_reports::AgentReports,
+        dispatcher::{Dispatcher, StreamReceiver},
+        input_queue::{ConnectionClass, InputSender},
+        leadership::LeadershipStatus,
         machine_thread::ReplicaEvent,
-        relay::{Answer, Relay},
-        agent_reports::Usages,
+        relay::{AgentRelay, RelayedResponse},
     },
 };
 use axum::body::Body;
@@ -37,18 +37,18 @@ use std::{
     time::Duration,
 };
 use tepui_master_machine::{
-    input::{ConnectionId, Input},
+    input::{ConnectionId, MasterInput},
     model::{AgentId, Principal, link, link::master_message::Kind},
-    output::Message,
+    output::MessageBody,
 };
 use tepui_server::{
     auth::Realm,
     grpc_framing, links,
+    log_throttle::LogThrottle,
     proto::{
         codec::SmallBuffers,
         tepui::agent::v1::{AnswerPart, Answered, Leader, MasterMessage, Usage, agent_message},
     },
-    log_throttle::Repeats,
 };
 use tokio::{
     sync::{Notify, OwnedSemaphorePermit, Semaphore, watch},
@@ -62,184 +62,198 @@ use tonic::{
 /// Invitations that wait for their answers. With a round trip of 10 ms that is room for
 /// 100,000 agents a second, more than a machine steps through; with fewer the machine would
 /// wait for the network.
-const INVITATIONS: usize = 1024;
+const MAX_PENDING_INVITATIONS: usize = 1024;
 
 /// The same while frameworks come back.
-const FIRST_INVITATIONS: usize = 64;
+const INITIAL_PENDING_INVITATIONS: usize = 64;
 
 /// For so long after the birth of a machine.
-const FRAMEWORKS_FIRST: Duration = Duration::from_millis(250);
+const FRAMEWORK_HEAD_START: Duration = Duration::from_millis(250);
 
 /// A follower waits so long before it names another leader.
-const NEWS: Duration = Duration::from_millis(500);
+const LEADER_ANNOUNCE_DELAY: Duration = Duration::from_millis(500);
 
 /// Links that are told at once; a hundredth of all if that is more.
-const TOLD_AT_ONCE: usize = 64;
+const MIN_ANNOUNCE_BATCH: usize = 64;
 
 /// Until the next ones are told: half a second for all of them, at most.
-const BETWEEN_TELLING: Duration = Duration::from_millis(5);
+const ANNOUNCE_BATCH_INTERVAL: Duration = Duration::from_millis(5);
 
 /// An invited agent that has not answered for so long gives its place to the next one. It may
 /// still come.
-const PATIENCE: Duration = Duration::from_secs(5);
+const INVITATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The service. It is written out instead of generated, for the sake of its [`frames`].
 #[derive(Debug, Clone)]
-pub(crate) struct AgentLinks {
-    app: Arc<App>,
-    turns: Arc<Turns>,
+pub(crate) struct AgentLinkService {
+    app: Arc<AppContext>,
+    pacer: Arc<LinkPacer>,
 }
 
-impl AgentLinks {
-    pub(crate) fn new(app: Arc<App>) -> AgentLinks {
-        let turns = Arc::new(Turns {
-            places: Arc::new(Semaphore::new(0)),
-            news: Notify::new(),
-            waiting: AtomicUsize::new(0),
-            joins: Joins::default(),
-            refusals: Repeats::default(),
+impl AgentLinkService {
+    pub(crate) fn new(app: Arc<AppContext>) -> AgentLinkService {
+        let pacer = Arc::new(LinkPacer {
+            invitation_permits: Arc::new(Semaphore::new(0)),
+            leader_changed: Notify::new(),
+            idle_links: AtomicUsize::new(0),
+            reassembler: MessageReassembler::default(),
+            rejection_log: LogThrottle::default(),
         });
-        tokio::spawn(open_places(turns.clone(), app.shared.born()));
-        tokio::spawn(tell_news(turns.clone(), app.leadership.clone()));
-        AgentLinks { app, turns }
+        tokio::spawn(manage_invitation_permits(
+            pacer.clone(),
+            app.shared.subscribe_fence(),
+        ));
+        tokio::spawn(announce_leader_changes(
+            pacer.clone(),
+            app.leadership.clone(),
+        ));
+        AgentLinkService { app, pacer }
     }
 }
 
 /// What idle links wait for: first come, first served.
 #[derive(Debug)]
-struct Turns {
+struct LinkPacer {
     /// Places for invitations that wait for their answers; none while this master follows, but for
     /// one that comes back late from the leadership before, which its finder throws away.
-    places: Arc<Semaphore>,
+    invitation_permits: Arc<Semaphore>,
     /// Told once for each link.
-    news: Notify,
+    leader_changed: Notify,
     /// Links that wait.
-    waiting: AtomicUsize,
+    idle_links: AtomicUsize,
     /// Messages that come in pieces.
-    joins: Joins,
+    reassembler: MessageReassembler,
     /// Why agents were refused.
-    refusals: Repeats,
+    rejection_log: LogThrottle,
 }
 
-impl Turns {
+impl LinkPacer {
     /// An agent that is refused comes again, and others are refused for the same reason.
-    fn refused(&self, reason: &str) {
-        if let Some(times) = self.refusals.count(reason) {
+    fn log_rejection(&self, reason: &str) {
+        if let Some(times) = self.rejection_log.record(reason) {
             tracing::warn!(reason, times, "agents are refused");
         }
     }
 
     /// Waits until the link is to look who leads.
-    async fn news(&self) {
-        struct Waits<'a>(&'a AtomicUsize);
-        impl Drop for Waits<'_> {
+    async fn wait_for_announcement(&self) {
+        struct IdleLinkGuard<'a>(&'a AtomicUsize);
+        impl Drop for IdleLinkGuard<'_> {
             fn drop(&mut self) {
                 self.0.fetch_sub(1, Ordering::Relaxed);
             }
         }
-        self.waiting.fetch_add(1, Ordering::Relaxed);
-        let _waits = Waits(&self.waiting);
-        self.news.notified().await;
+        self.idle_links.fetch_add(1, Ordering::Relaxed);
+        let _idle_guard = IdleLinkGuard(&self.idle_links);
+        self.leader_changed.notified().await;
     }
 }
 
 /// Few places at each birth, and the others when frameworks had their time.
-async fn open_places(turns: Arc<Turns>, mut born: watch::Receiver<Option<link::Fence>>) {
+async fn manage_invitation_permits(
+    pacer: Arc<LinkPacer>,
+    mut term_fence: watch::Receiver<Option<link::Fence>>,
+) {
     loop {
-        let fence = match born.wait_for(Option::is_some).await {
+        let fence = match term_fence.wait_for(Option::is_some).await {
             Ok(fence) => fence.clone(),
             Err(_) => return,
         };
-        turns.places.add_permits(FIRST_INVITATIONS);
-        let lasts = timeout(FRAMEWORKS_FIRST, born.wait_for(|it| *it != fence))
+        pacer
+            .invitation_permits
+            .add_permits(INITIAL_PENDING_INVITATIONS);
+        let is_same_term = timeout(FRAMEWORK_HEAD_START, term_fence.wait_for(|it| *it != fence))
             .await
             .is_err();
-        if lasts {
-            let others = INVITATIONS - FIRST_INVITATIONS;
-            turns.places.add_permits(others);
+        if is_same_term {
+            let additional = MAX_PENDING_INVITATIONS - INITIAL_PENDING_INVITATIONS;
+            pacer.invitation_permits.add_permits(additional);
         }
-        let over = born.wait_for(|it| *it != fence).await.is_err();
-        turns.places.forget_permits(usize::MAX);
-        if over {
+        let is_shutting_down = term_fence.wait_for(|it| *it != fence).await.is_err();
+        pacer.invitation_permits.forget_permits(usize::MAX);
+        if is_shutting_down {
             return;
         }
     }
 }
 
 /// Lets every idle link look who leads, a while after that has changed.
-async fn tell_news(turns: Arc<Turns>, mut leadership: watch::Receiver<Leadership>) {
+async fn announce_leader_changes(
+    pacer: Arc<LinkPacer>,
+    mut leadership: watch::Receiver<LeadershipStatus>,
+) {
     while leadership.changed().await.is_ok() {
-        sleep(NEWS).await;
+        sleep(LEADER_ANNOUNCE_DELAY).await;
         // What else has changed meanwhile is told with it. That nobody is known to lead helps no
         // agent, and a leader's own links are invited.
-        if leadership.borrow_and_update().elsewhere().is_none() {
+        if leadership.borrow_and_update().remote_leader().is_none() {
             continue;
         }
-        let mut left = turns.waiting.load(Ordering::Relaxed);
-        let at_once = (left / 100).max(TOLD_AT_ONCE);
-        while left > 0 {
-            for _ in 0..left.min(at_once) {
-                turns.news.notify_one();
+        let mut remaining = pacer.idle_links.load(Ordering::Relaxed);
+        let batch_size = (remaining / 100).max(MIN_ANNOUNCE_BATCH);
+        while remaining > 0 {
+            for _ in 0..remaining.min(batch_size) {
+                pacer.leader_changed.notify_one();
             }
-            left = left.saturating_sub(at_once);
-            sleep(BETWEEN_TELLING).await;
+            remaining = remaining.saturating_sub(batch_size);
+            sleep(ANNOUNCE_BATCH_INTERVAL).await;
         }
     }
 }
 
 /// Metadata with which an agent says which release of Tepui it is.
-const RELEASE: &str = "tepui-release";
+const RELEASE_METADATA: &str = "tepui-release";
 /// Nobody calls a release by more bytes.
-const LONGEST_RELEASE: usize = 64;
+const MAX_RELEASE_BYTES: usize = 64;
 
 /// What a link is to the machine of one leadership; its end tells the machine.
 #[derive(Debug)]
-struct Session {
+struct AgentSession {
     connection: ConnectionId,
-    producer: Producer<ReplicaEvent>,
-    destinations: Arc<Destinations>,
-    relay: Arc<Relay>,
-    usages: Arc<Usages>,
+    producer: InputSender<ReplicaEvent>,
+    destinations: Arc<Dispatcher>,
+    relay: Arc<AgentRelay>,
+    usages: Arc<AgentReports>,
     release: Option<Arc<str>>,
     /// Once it is registered.
-    agent: OnceLock<AgentId>,
+    agent_id: OnceLock<AgentId>,
 }
 
-impl Session {
+impl AgentSession {
     /// From now on readers can be led to the agent.
-    fn registered(&self, id: &str) {
-        let id = self.agent.get_or_init(|| id.into());
-        self.relay.linked(id, self.connection);
+    fn on_registered(&self, id: &str) {
+        let id = self.agent_id.get_or_init(|| id.into());
+        self.relay.on_agent_connected(id, self.connection);
         self.usages
-            .linked(id, self.connection, self.release.clone());
+            .on_agent_connected(id, self.connection, self.release.clone());
     }
 
     /// What the agent has measured is for readers, and goes no further.
-    fn measured(&self, usage: Usage) {
-        if let Some(id) = self.agent.get() {
-            self.usages.put(id, self.connection, usage);
+    fn record_usage(&self, usage: Usage) {
+        if let Some(id) = self.agent_id.get() {
+            self.usages.record_usage(id, self.connection, usage);
         }
     }
 }
 
-impl Drop for Session {
+impl Drop for AgentSession {
     fn drop(&mut self) {
-        if let Some(id) = self.agent.get() {
-            self.relay.left(id, self.connection);
-            self.usages.left(id, self.connection);
+        if let Some(id) = self.agent_id.get() {
+            self.relay.on_agent_disconnected(id, self.connection);
+            self.usages.on_agent_disconnected(id, self.connection);
         }
-        self.destinations.forget_stream(self.connection);
-        self.producer.send_last(Input::AgentDisconnected {
+        self.destinations.remove_stream(self.connection);
+        self.producer.send_last(MasterInput::AgentDisconnected {
             connection: self.connection,
         });
     }
 }
 
-impl NamedService for AgentLinks {
+impl NamedService for AgentLinkService {
     const NAME: &'static str = "tepui.agent.v1.AgentLink";
 }
 
-impl tower::Service<http::Request<tonic::body::Body>> for AgentLinks {
+impl tower::Service<http::Request<tonic::body::Body>> for AgentLinkService {
     type Response = http::Response<Body>;
     type Error = Infallible;
     type Future = BoxFuture<'static, Result<Self::Response, Infallible>>;
@@ -250,13 +264,13 @@ impl tower::Service<http::Request<tonic::body::Body>> for AgentLinks {
 
     fn call(&mut self, request: http::Request<tonic::body::Body>) -> Self::Future {
         let attached = match request.uri().path() {
-            links::PATH => self.attach(Request::from_http(request)),
+            links::ATTACH_PATH => self.handle_attach(Request::from_http(request)),
             "/tepui.agent.v1.AgentLink/Answer" => {
                 let links = self.clone();
                 return Box::pin(async move {
                     let codec = SmallBuffers::default();
-                    let mut grpc = Grpc::new(codec).max_decoding_message_size(MAX_MESSAGE);
-                    let answer = tower::service_fn(|it| links.answer(it));
+                    let mut grpc = Grpc::new(codec).max_decoding_message_size(MAX_MESSAGE_BYTES);
+                    let answer = tower::service_fn(|it| links.handle_answer(it));
                     Ok(grpc.client_streaming(answer, request).await.map(Body::new))
                 });
             }
@@ -267,51 +281,57 @@ impl tower::Service<http::Request<tonic::body::Body>> for AgentLinks {
     }
 }
 
-impl AgentLinks {
-    fn attach(&self, request: Request<tonic::body::Body>) -> Result<http::Response<Body>, Status> {
+impl AgentLinkService {
+    fn handle_attach(
+        &self,
+        request: Request<tonic::body::Body>,
+    ) -> Result<http::Response<Body>, Status> {
         let app = &self.app;
-        let client = admit(app, Realm::Agents, &request);
-        let client = client.inspect_err(|it| self.turns.refused(it.message()))?;
+        let client = authenticate(app, Realm::Agents, &request);
+        let client = client.inspect_err(|it| self.pacer.log_rejection(it.message()))?;
         let principal = client.principal;
-        let release = request.metadata().get(RELEASE);
+        let release = request.metadata().get(RELEASE_METADATA);
         let release = release.and_then(|it| it.to_str().ok());
-        let release = release.filter(|it| it.len() <= LONGEST_RELEASE);
+        let release = release.filter(|it| it.len() <= MAX_RELEASE_BYTES);
         let release = release.map(Arc::from);
-        let ends = Arc::<Ends>::default();
-        let alive = Alive(ends.clone());
-        let frames = grpc_framing::Reader::new(Body::new(request.into_inner()), MAX_MESSAGE);
-        let turns = self.turns.clone();
-        let reader = tokio::spawn(async move { read(frames, principal, &turns, &alive).await });
-        let outgoing = Outgoing {
+        let shared = Arc::<SharedLinkState>::default();
+        let reader_guard = ReaderClosedGuard(shared.clone());
+        let frames =
+            grpc_framing::MessageReader::new(Body::new(request.into_inner()), MAX_MESSAGE_BYTES);
+        let pacer = self.pacer.clone();
+        let reader = tokio::spawn(async move {
+            read_agent_messages(frames, principal, &pacer, &reader_guard).await
+        });
+        let writer = LinkWriter {
             app: app.clone(),
-            turns: self.turns.clone(),
+            pacer: self.pacer.clone(),
             release,
             had_session: false,
             leadership: app.leadership.clone(),
-            born: app.shared.born(),
-            ends,
-            current: None,
-            place: None,
-            told: None,
-            is_over: false,
-            _reader: Reader(reader),
+            term_fence: app.shared.subscribe_fence(),
+            shared,
+            active_stream: None,
+            invitation: None,
+            announced_leader: None,
+            is_closed: false,
+            _reader: AbortOnDrop(reader),
         };
         // Boxed, for it is handed on with each batch.
-        let batches = futures_util::stream::unfold(Box::new(outgoing), |mut outgoing| async move {
-            Some((outgoing.batch().await?, outgoing))
+        let batches = futures_util::stream::unfold(Box::new(writer), |mut writer| async move {
+            Some((writer.next_batch().await?, writer))
         });
-        Ok(grpc_framing::answer(batches))
+        Ok(grpc_framing::streaming_response(batches))
     }
 
-    async fn answer(
+    async fn handle_answer(
         &self,
         request: Request<Streaming<AnswerPart>>,
     ) -> Result<Response<Answered>, Status> {
-        admit(&self.app, Realm::Agents, &request)?;
-        let (answer, read) = Answer::begin(request.into_inner()).await?;
-        self.app.relay.hand_over(answer)?;
+        authenticate(&self.app, Realm::Agents, &request)?;
+        let (response, consumed) = RelayedResponse::read_head(request.into_inner()).await?;
+        self.app.agent_relay.deliver_response(response)?;
         // Until then the agent goes on sending.
-        match read.await {
+        match consumed.await {
             Ok(()) => Ok(Response::new(Answered {})),
             Err(_) => Err(Status::cancelled("nobody reads it any more")),
         }
@@ -320,66 +340,66 @@ impl AgentLinks {
 
 /// What the two halves of a link share.
 #[derive(Debug, Default)]
-struct Ends {
-    session: Mutex<Option<Arc<Session>>>,
+struct SharedLinkState {
+    session: Mutex<Option<Arc<AgentSession>>>,
     /// Told once, when the reading half has ended.
-    gone: Notify,
+    reader_closed: Notify,
     /// What of the agent's could not be read, if that is why it has.
-    problem: OnceLock<String>,
+    read_error: OnceLock<String>,
 }
 
-impl Ends {
+impl SharedLinkState {
     /// The session is replaced as a whole, so a panic elsewhere leaves it intact.
-    fn session(&self) -> Option<Arc<Session>> {
+    fn session(&self) -> Option<Arc<AgentSession>> {
         let session = self.session.lock();
         session.unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    fn set_session(&self, session: Option<Arc<Session>>) {
-        let mut place = self.session.lock().unwrap_or_else(PoisonError::into_inner);
-        let old = std::mem::replace(&mut *place, session);
+    fn set_session(&self, session: Option<Arc<AgentSession>>) {
+        let mut slot = self.session.lock().unwrap_or_else(PoisonError::into_inner);
+        let old = std::mem::replace(&mut *slot, session);
         // Its end tells the machine: not with the lock.
-        drop(place);
+        drop(slot);
         drop(old);
     }
 }
 
 /// Held by the reading half.
-struct Alive(Arc<Ends>);
+struct ReaderClosedGuard(Arc<SharedLinkState>);
 
-impl Drop for Alive {
+impl Drop for ReaderClosedGuard {
     fn drop(&mut self) {
-        self.0.gone.notify_one();
+        self.0.reader_closed.notify_one();
     }
 }
 
 /// Hands the agent's frames to the machine, while there is one. Ends with the agent's half of
 /// the stream, or with one that cannot be read: the agent is told, or it would send it again.
-async fn read(
-    mut frames: grpc_framing::Reader,
+async fn read_agent_messages(
+    mut frames: grpc_framing::MessageReader,
     principal: Option<Principal>,
-    turns: &Turns,
-    Alive(ends): &Alive,
+    pacer: &LinkPacer,
+    ReaderClosedGuard(shared): &ReaderClosedGuard,
 ) {
     loop {
-        let mut message = match turns.joins.next(&mut frames).await {
+        let mut message = match pacer.reassembler.next_message(&mut frames).await {
             Ok(Some(message)) => message,
             Ok(None) => return,
-            Err(problem) => {
-                let _ = ends.problem.set(problem);
+            Err(error) => {
+                let _ = shared.read_error.set(error);
                 return;
             }
         };
         if let Some(agent_message::Kind::Usage(usage)) = &mut message.kind {
-            if let Some(session) = ends.session() {
-                session.measured(std::mem::take(usage));
+            if let Some(session) = shared.session() {
+                session.record_usage(std::mem::take(usage));
             }
             continue;
         }
         // Without a session it belongs to a leadership that is over, or comes before its time: an agent says who
         // it is when it is invited, and a follower keeps nothing of what agents say.
-        if let Some(session) = ends.session() {
-            let input = || Input::AgentMessage {
+        if let Some(session) = shared.session() {
+            let input = || MasterInput::AgentMessage {
                 connection: session.connection,
                 principal: principal.clone(),
                 message,
@@ -390,67 +410,71 @@ async fn read(
 }
 
 /// The writing half of a link.
-struct Outgoing {
-    app: Arc<App>,
-    turns: Arc<Turns>,
+struct LinkWriter {
+    app: Arc<AppContext>,
+    pacer: Arc<LinkPacer>,
     /// Of the agent.
     release: Option<Arc<str>>,
     /// The agent may still think that it has one: it is told at once that this master does not
     /// lead.
     had_session: bool,
-    leadership: watch::Receiver<Leadership>,
-    born: watch::Receiver<Option<link::Fence>>,
+    leadership: watch::Receiver<LeadershipStatus>,
+    term_fence: watch::Receiver<Option<link::Fence>>,
     /// For the reading half.
-    ends: Arc<Ends>,
+    shared: Arc<SharedLinkState>,
     /// Messages of the machine and the term that it leads.
-    current: Option<(Messages, u64)>,
+    active_stream: Option<(StreamReceiver, u64)>,
     /// Held from the invitation to its answer, and not beyond the moment named.
-    place: Option<(OwnedSemaphorePermit, Instant)>,
+    invitation: Option<(OwnedSemaphorePermit, Instant)>,
     /// What an idle link was told last.
-    told: Option<Leader>,
+    announced_leader: Option<Leader>,
     /// The last word was said.
-    is_over: bool,
-    _reader: Reader,
+    is_closed: bool,
+    _reader: AbortOnDrop,
 }
 
 /// What happened to a link that has a session.
-enum Event {
-    Message(Option<Message>),
+enum LinkEvent {
+    Message(Option<MessageBody>),
     /// The invitation was not answered in time.
-    Late,
-    Gone,
+    InvitationTimedOut,
+    ReaderClosed,
 }
 
-impl Outgoing {
+impl LinkWriter {
     /// The next messages for the agent, as many as wait; `None` at the end of the link.
-    async fn batch(&mut self) -> Option<Vec<u8>> {
+    async fn next_batch(&mut self) -> Option<Vec<u8>> {
         let mut batch = Vec::new();
-        while !self.is_over && (batch.is_empty() || batch.len() < links::BATCH && self.has_more()) {
-            let message = match self.current.is_some() {
-                true => self.converse().await,
-                false => self.idle().await,
+        while !self.is_closed
+            && (batch.is_empty() || batch.len() < links::BATCH_BYTES && self.has_queued_message())
+        {
+            let message = match self.active_stream.is_some() {
+                true => self.next_session_message().await,
+                false => self.next_idle_message().await,
             };
             match message {
-                Some(Some(message)) => grpc_framing::put(&*message, &mut batch),
+                Some(Some(message)) => grpc_framing::append_message(&*message, &mut batch),
                 Some(None) => {}
-                None => self.is_over = true,
+                None => self.is_closed = true,
             }
         }
         (!batch.is_empty()).then_some(batch)
     }
 
     /// Whether the machine has said more already.
-    fn has_more(&self) -> bool {
-        self.current.as_ref().is_some_and(|(it, _)| it.has_more())
+    fn has_queued_message(&self) -> bool {
+        self.active_stream
+            .as_ref()
+            .is_some_and(|(it, _)| it.has_more())
     }
 
     /// With a session: what the machine says. The outer `None` ends the link, the inner one
     /// stands for nothing to send.
-    async fn converse(&mut self) -> Option<Option<Box<MasterMessage>>> {
-        let (messages, term) = self.current.as_mut()?;
-        let late = self.place.as_ref().map(|(_, at)| *at);
-        let patience = async {
-            match late {
+    async fn next_session_message(&mut self) -> Option<Option<Box<MasterMessage>>> {
+        let (messages, term) = self.active_stream.as_mut()?;
+        let deadline = self.invitation.as_ref().map(|(_, at)| *at);
+        let invitation_timeout = async {
+            match deadline {
                 // Apart, and made only then: each agent has this future for as long as it is silent.
                 Some(at) => Box::pin(sleep_until(at)).await,
                 None => std::future::pending().await,
@@ -458,42 +482,42 @@ impl Outgoing {
         };
         let event = tokio::select! {
             biased;
-            message = messages.recv() => Event::Message(message),
-            () = self.ends.gone.notified() => Event::Gone,
-            () = patience => Event::Late,
+            message = messages.recv() => LinkEvent::Message(message),
+            () = self.shared.reader_closed.notified() => LinkEvent::ReaderClosed,
+            () = invitation_timeout => LinkEvent::InvitationTimedOut,
         };
         match event {
-            Event::Message(Some(Message::ToAgent(message))) => {
+            LinkEvent::Message(Some(MessageBody::ToAgent(message))) => {
                 if let Some(Kind::Refused(it)) = &message.kind {
-                    self.turns.refused(&it.message);
+                    self.pacer.log_rejection(&it.message);
                 }
                 if let (Some(Kind::Registered(it)), Some(session)) =
-                    (&message.kind, self.ends.session())
+                    (&message.kind, self.shared.session())
                 {
-                    session.registered(&it.agent_id);
+                    session.on_registered(&it.agent_id);
                 }
                 if matches!(message.kind, Some(Kind::Registered(_) | Kind::Refused(_))) {
-                    self.place = None;
+                    self.invitation = None;
                 }
                 Some(Some(message))
             }
-            Event::Gone => self.refuse_unread().map(Some),
+            LinkEvent::ReaderClosed => self.close_with_read_error().map(Some),
             // The machine has done with this link, the agent may open another one.
-            Event::Message(Some(_)) => None,
-            Event::Message(None) => {
-                let over = self.born.borrow().as_ref().map(|it| it.term) != Some(*term);
-                self.current = None;
-                match self.place.take() {
+            LinkEvent::Message(Some(_)) => None,
+            LinkEvent::Message(None) => {
+                let term_ended = self.term_fence.borrow().as_ref().map(|it| it.term) != Some(*term);
+                self.active_stream = None;
+                match self.invitation.take() {
                     // No place of the leadership that comes next.
-                    Some((place, _)) if over => place.forget(),
+                    Some((permit, _)) if term_ended => permit.forget(),
                     _ => {}
                 }
-                self.ends.set_session(None);
+                self.shared.set_session(None);
                 // Closed by the shell: the leadership is over, or the reader is too slow.
-                over.then_some(None)
+                term_ended.then_some(None)
             }
-            Event::Late => {
-                self.place = None;
+            LinkEvent::InvitationTimedOut => {
+                self.invitation = None;
                 Some(None)
             }
         }
@@ -501,10 +525,10 @@ impl Outgoing {
 
     /// The last word on a link whose reading half has ended: why, if the agent can do something
     /// about it.
-    fn refuse_unread(&mut self) -> Option<Box<MasterMessage>> {
-        self.is_over = true;
-        let message = self.ends.problem.get()?.clone();
-        self.turns.refused(&message);
+    fn close_with_read_error(&mut self) -> Option<Box<MasterMessage>> {
+        self.is_closed = true;
+        let message = self.shared.read_error.get()?.clone();
+        self.pacer.log_rejection(&message);
         Some(Box::new(MasterMessage {
             fence: None,
             kind: Some(Kind::Refused(link::Refused {
@@ -515,45 +539,46 @@ impl Outgoing {
     }
 
     /// Without a session: tells who leads, or begins a session when this master does.
-    async fn idle(&mut self) -> Option<Option<Box<MasterMessage>>> {
+    async fn next_idle_message(&mut self) -> Option<Option<Box<MasterMessage>>> {
         // The first word comes at once: an agent does not wait for one as it does with masters
         // of older releases.
-        if self.told.is_none() || self.had_session {
-            let leader = self.leader();
-            return Some(Some(self.tell(leader)));
+        if self.announced_leader.is_none() || self.had_session {
+            let leader = self.leader_info();
+            return Some(Some(self.announce_leader(leader)));
         }
         tokio::select! {
-            place = self.turns.places.clone().acquire_owned() => {
-                let (place, fence) = (place.ok()?, self.born.borrow().clone());
+            permit = self.pacer.invitation_permits.clone().acquire_owned() => {
+                let (permit, fence) = (permit.ok()?, self.term_fence.borrow().clone());
                 if let Some(fence) = fence {
-                    return Some(self.invite(fence, place));
+                    return Some(self.invite(fence, permit));
                 }
                 // Of the leadership before. Another may lead by now.
-                place.forget();
+                permit.forget();
             }
-            () = self.turns.news() => {}
-            () = self.ends.gone.notified() => return self.refuse_unread().map(Some),
+            () = self.pacer.wait_for_announcement() => {}
+            () = self.shared.reader_closed.notified() => return self.close_with_read_error().map(Some),
         }
-        let leader = self.leader();
+        let leader = self.leader_info();
         // That nobody is known to lead helps no agent.
-        let is_news = self.told.as_ref() != Some(&leader) && !leader.address.is_empty();
-        Some(is_news.then(|| self.tell(leader)))
+        let has_changed =
+            self.announced_leader.as_ref() != Some(&leader) && !leader.address.is_empty();
+        Some(has_changed.then(|| self.announce_leader(leader)))
     }
 
     /// Who leads, if it is another master.
-    fn leader(&self) -> Leader {
+    fn leader_info(&self) -> Leader {
         let leadership = self.leadership.borrow();
         Leader {
-            address: leadership.elsewhere().unwrap_or_default().to_owned(),
+            address: leadership.remote_leader().unwrap_or_default().to_owned(),
             here: false,
             masters: leadership.masters.clone(),
             own: self.app.settings.client_address(),
         }
     }
 
-    fn tell(&mut self, leader: Leader) -> Box<MasterMessage> {
+    fn announce_leader(&mut self, leader: Leader) -> Box<MasterMessage> {
         self.had_session = false;
-        self.told = Some(leader.clone());
+        self.announced_leader = Some(leader.clone());
         Box::new(MasterMessage {
             fence: None,
             kind: Some(Kind::Leader(leader)),
@@ -564,33 +589,36 @@ impl Outgoing {
     fn invite(
         &mut self,
         fence: link::Fence,
-        place: OwnedSemaphorePermit,
+        permit: OwnedSemaphorePermit,
     ) -> Option<Box<MasterMessage>> {
-        let (connection, messages) = self.app.destinations.stream();
-        let session = Session {
+        let (connection, messages) = self.app.dispatcher.open_stream();
+        let session = AgentSession {
             connection,
-            producer: self.app.intake.connect(connection, Class::Agent),
-            destinations: self.app.destinations.clone(),
-            relay: self.app.relay.clone(),
-            usages: self.app.browser.usages.clone(),
+            producer: self
+                .app
+                .input_queue
+                .connect(connection, ConnectionClass::Agent),
+            destinations: self.app.dispatcher.clone(),
+            relay: self.app.agent_relay.clone(),
+            usages: self.app.tables_cache.usages.clone(),
             release: self.release.clone(),
-            agent: OnceLock::new(),
+            agent_id: OnceLock::new(),
         };
         // The end of a leadership closes the streams that there are: this one may have come
         // too late for it.
-        if self.born.borrow().as_ref() != Some(&fence) {
+        if self.term_fence.borrow().as_ref() != Some(&fence) {
             return None;
         }
         self.had_session = true;
-        self.current = Some((messages, fence.term));
-        self.place = Some((place, Instant::now() + PATIENCE));
-        self.ends.set_session(Some(Arc::new(session)));
-        let own = self.app.settings.client_address();
+        self.active_stream = Some((messages, fence.term));
+        self.invitation = Some((permit, Instant::now() + INVITATION_TIMEOUT));
+        self.shared.set_session(Some(Arc::new(session)));
+        let own_address = self.app.settings.client_address();
         let leader = Leader {
-            address: own.clone(),
+            address: own_address.clone(),
             here: true,
             masters: self.leadership.borrow().masters.clone(),
-            own,
+            own: own_address,
         };
         Some(Box::new(MasterMessage {
             fence: Some(fence),
@@ -600,9 +628,9 @@ impl Outgoing {
 }
 
 /// Ends the reading half with the writing half.
-pub(crate) struct Reader(pub(crate) tokio::task::JoinHandle<()>);
+pub(crate) struct AbortOnDrop(pub(crate) tokio::task::JoinHandle<()>);
 
-impl Drop for Reader {
+impl Drop for AbortOnDrop {
     fn drop(&mut self) {
         self.0.abort();
     }

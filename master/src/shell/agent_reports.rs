@@ -10,25 +10,25 @@ use tepui_master_machine::{input::ConnectionId, model::AgentId};
 use tepui_server::proto::tepui::agent::v1::{Measured, Usage};
 
 /// Containers of an agent that are remembered: more than run on any.
-const CONTAINERS: usize = 10_000;
+const MAX_CONTAINERS: usize = 10_000;
 /// Bytes of a megabyte.
-const MEGABYTE: f64 = 1_048_576.0;
+const BYTES_PER_MEGABYTE: f64 = 1_048_576.0;
 
 /// Processors, and megabytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
-pub(crate) struct Figures {
+pub(crate) struct MeasuredUsage {
     pub(crate) cpus: Option<f64>,
     pub(crate) mem: Option<f64>,
     pub(crate) disk: Option<f64>,
 }
 
-impl Figures {
-    fn new(measured: Option<Measured>) -> Figures {
+impl MeasuredUsage {
+    fn new(measured: Option<Measured>) -> MeasuredUsage {
         let measured = measured.unwrap_or_default();
         // Tenths, and hundredths of a processor: a list with less news is sent less often.
-        let megabytes = |bytes: u64| (bytes as f64 / MEGABYTE * 10.0).round() / 10.0;
+        let megabytes = |bytes: u64| (bytes as f64 / BYTES_PER_MEGABYTE * 10.0).round() / 10.0;
         let cpus = measured.cpus.filter(|it| it.is_finite() && *it >= 0.0);
-        Figures {
+        MeasuredUsage {
             cpus: cpus.map(|it| (f64::from(it) * 100.0).round() / 100.0),
             mem: measured.mem.map(megabytes),
             disk: measured.disk.map(megabytes),
@@ -36,7 +36,7 @@ impl Figures {
     }
 
     /// Adds those of something else; what was measured nowhere stays unknown.
-    pub(crate) fn add(&mut self, other: Figures) {
+    pub(crate) fn add(&mut self, other: MeasuredUsage) {
         let sum = |one: Option<f64>, other: Option<f64>| match (one, other) {
             (Some(one), Some(other)) => Some(one + other),
             (one, other) => one.or(other),
@@ -51,38 +51,39 @@ impl Figures {
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct AgentUsage {
     /// Seconds since the epoch, by the agent's clock.
-    pub(crate) at: f64,
+    pub(crate) measured_at: f64,
     /// Of the whole machine.
-    pub(crate) machine: Figures,
+    pub(crate) host: MeasuredUsage,
     /// By container, in the order of their ids.
-    containers: Vec<(Box<str>, Figures)>,
+    containers: Vec<(Box<str>, MeasuredUsage)>,
 }
 
 impl AgentUsage {
     fn new(usage: Usage) -> AgentUsage {
-        let containers = usage.containers.into_iter().take(CONTAINERS);
-        let containers = containers.map(|it| (it.container_id.into(), Figures::new(it.measured)));
-        let mut containers: Vec<(Box<str>, Figures)> = containers.collect();
+        let containers = usage.containers.into_iter().take(MAX_CONTAINERS);
+        let containers =
+            containers.map(|it| (it.container_id.into(), MeasuredUsage::new(it.measured)));
+        let mut containers: Vec<(Box<str>, MeasuredUsage)> = containers.collect();
         containers.sort_by(|(one, _), (other, _)| one.cmp(other));
         AgentUsage {
-            at: usage.at,
-            machine: Figures::new(usage.machine),
+            measured_at: usage.at,
+            host: MeasuredUsage::new(usage.machine),
             containers,
         }
     }
 
     /// Of a container, if it was running then.
-    pub(crate) fn of(&self, container: &str) -> Option<Figures> {
-        let found = self
+    pub(crate) fn container_usage(&self, container: &str) -> Option<MeasuredUsage> {
+        let position = self
             .containers
             .binary_search_by(|(it, _)| (**it).cmp(container));
-        found.ok().map(|at| self.containers[at].1)
+        position.ok().map(|index| self.containers[index].1)
     }
 }
 
 /// What an agent has told, and on which link.
 #[derive(Debug, Clone)]
-pub(crate) struct Newest {
+pub(crate) struct AgentReport {
     link: ConnectionId,
     /// Of Tepui, if it said so.
     pub(crate) release: Option<Arc<str>>,
@@ -90,43 +91,48 @@ pub(crate) struct Newest {
     pub(crate) usage: Option<Arc<AgentUsage>>,
 }
 
-impl PartialEq for Newest {
+impl PartialEq for AgentReport {
     /// Whether readers are told the same; of a usage, whether it is the very same one.
-    fn eq(&self, other: &Newest) -> bool {
-        let usage = |it: &Newest| it.usage.as_ref().map(Arc::as_ptr);
+    fn eq(&self, other: &AgentReport) -> bool {
+        let usage = |it: &AgentReport| it.usage.as_ref().map(Arc::as_ptr);
         usage(self) == usage(other) && self.release == other.release
     }
 }
 
 /// Copies share what is the same.
-pub(crate) type ByAgent = OrdMap<AgentId, Newest>;
+pub(crate) type ReportsByAgent = OrdMap<AgentId, AgentReport>;
 
 /// The newest of all agents that are connected.
 #[derive(Debug, Default)]
-pub(crate) struct Usages {
-    agents: Mutex<ByAgent>,
+pub(crate) struct AgentReports {
+    agents: Mutex<ReportsByAgent>,
     /// Rises with each that comes or goes.
     version: AtomicU64,
 }
 
-impl Usages {
-    fn lock(&self) -> MutexGuard<'_, ByAgent> {
+impl AgentReports {
+    fn lock(&self) -> MutexGuard<'_, ReportsByAgent> {
         // Whole entries only are in the map.
         self.agents.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// An agent of this release has registered on a link.
-    pub(crate) fn linked(&self, agent: &AgentId, link: ConnectionId, release: Option<Arc<str>>) {
+    pub(crate) fn on_agent_connected(
+        &self,
+        agent: &AgentId,
+        link: ConnectionId,
+        release: Option<Arc<str>>,
+    ) {
         let mut agents = self.lock();
         if agents.get(agent).is_some_and(|it| it.link == link) {
             return;
         }
-        let newest = Newest {
+        let report = AgentReport {
             link,
             release,
             usage: None,
         };
-        let old = agents.insert(agent.clone(), newest);
+        let old = agents.insert(agent.clone(), report);
         // Not with the lock: it may be large.
         drop(agents);
         drop(old);
@@ -134,21 +140,21 @@ impl Usages {
     }
 
     /// It has said there what it measured.
-    pub(crate) fn put(&self, agent: &AgentId, link: ConnectionId, usage: Usage) {
+    pub(crate) fn record_usage(&self, agent: &AgentId, link: ConnectionId, usage: Usage) {
         let usage = Arc::new(AgentUsage::new(usage));
         let mut agents = self.lock();
-        let known = agents.get_mut(agent).filter(|it| it.link == link);
-        let Some(newest) = known else {
+        let current = agents.get_mut(agent).filter(|it| it.link == link);
+        let Some(report) = current else {
             return;
         };
-        let old = newest.usage.replace(usage);
+        let old = report.usage.replace(usage);
         drop(agents);
         drop(old);
         self.version.fetch_add(1, Ordering::Release);
     }
 
     /// The link has ended; the agent may have another one by now.
-    pub(crate) fn left(&self, agent: &AgentId, link: ConnectionId) {
+    pub(crate) fn on_agent_disconnected(&self, agent: &AgentId, link: ConnectionId) {
         let mut agents = self.lock();
         if agents.get(agent).is_some_and(|it| it.link == link) {
             agents.remove(agent);
@@ -162,7 +168,7 @@ impl Usages {
     }
 
     /// Of all agents that are connected.
-    pub(crate) fn all(&self) -> ByAgent {
+    pub(crate) fn snapshot(&self) -> ReportsByAgent {
         self.lock().clone()
     }
 }
@@ -189,31 +195,31 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_link_counts() {
-        let (usages, agent) = (Usages::default(), AgentId::from("S"));
-        let of = |id: &AgentId| {
-            let newest = usages.all().get(id).cloned();
-            newest.map(|it| (it.release, it.usage))
+    fn only_the_latest_link_updates_the_report() {
+        let (reports, agent) = (AgentReports::default(), AgentId::from("S"));
+        let report_of = |id: &AgentId| {
+            let report = reports.snapshot().get(id).cloned();
+            report.map(|it| (it.release, it.usage))
         };
         let [first, second] = [ConnectionId(1), ConnectionId(2)];
-        usages.linked(&agent, first, Some("0.1.0".into()));
-        assert_eq!(of(&agent), Some((Some("0.1.0".into()), None)));
+        reports.on_agent_connected(&agent, first, Some("0.1.0".into()));
+        assert_eq!(report_of(&agent), Some((Some("0.1.0".into()), None)));
         let measured = [("b", 0.123_456), ("a", f32::NAN)];
-        usages.put(&agent, first, usage(&measured));
+        reports.record_usage(&agent, first, usage(&measured));
         // It registers again, for a resource that is new.
-        usages.linked(&agent, first, Some("0.1.0".into()));
-        let found = of(&agent).unwrap().1.unwrap();
-        assert_eq!(found.of("b").unwrap().cpus, Some(0.12));
-        assert_eq!(found.of("a").unwrap().cpus, None);
-        assert_eq!(found.of("a").unwrap().mem, Some(3.0));
-        assert_eq!(found.of("c"), None);
-        usages.linked(&agent, second, Some("0.2.0".into()));
-        let version = usages.version();
-        usages.put(&agent, first, usage(&measured));
-        usages.left(&agent, first);
-        assert_eq!(of(&agent), Some((Some("0.2.0".into()), None)));
-        assert_eq!(usages.version(), version);
-        usages.left(&agent, second);
-        assert!(of(&agent).is_none() && usages.version() > version);
+        reports.on_agent_connected(&agent, first, Some("0.1.0".into()));
+        let agent_usage = report_of(&agent).unwrap().1.unwrap();
+        assert_eq!(agent_usage.container_usage("b").unwrap().cpus, Some(0.12));
+        assert_eq!(agent_usage.container_usage("a").unwrap().cpus, None);
+        assert_eq!(agent_usage.container_usage("a").unwrap().mem, Some(3.0));
+        assert_eq!(agent_usage.container_usage("c"), None);
+        reports.on_agent_connected(&agent, second, Some("0.2.0".into()));
+        let version = reports.version();
+        reports.record_usage(&agent, first, usage(&measured));
+        reports.on_agent_disconnected(&agent, first);
+        assert_eq!(report_of(&agent), Some((Some("0.2.0".into()), None)));
+        assert_eq!(reports.version(), version);
+        reports.on_agent_disconnected(&agent, second);
+        assert!(report_of(&agent).is_none() && reports.version() > version);
     }
 }

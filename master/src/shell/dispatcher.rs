@@ -3,7 +3,7 @@
 //! The machine's thread delivers, so nothing here may wait: a stream whose reader is slow
 //! is closed, and nobody else notices.
 
-use crate::shell::mailbox::{Receiver, Refused, Sender, mailbox};
+use crate::shell::mailbox::{MailboxReceiver, MailboxSendError, MailboxSender, mailbox};
 use std::{
     collections::HashMap,
     fmt,
@@ -15,7 +15,7 @@ use std::{
 use tepui_master_machine::{
     input::{ConnectionId, RequestId},
     model::operator::Explanation,
-    output::{Destination, Message, Outgoing, StateAnswer, StateEvent, Status},
+    output::{Destination, MessageBody, OutboxMessage, ResponseStatus, StateEvent, StateResponse},
 };
 use tokio::sync::{mpsc, oneshot};
 
@@ -23,61 +23,63 @@ use tokio::sync::{mpsc, oneshot};
 /// updates. A framework that answers a thousand offers one by one before it reads on is
 /// behind by ten thousand updates, and must not be taken for one that has stopped. It gets no
 /// offers meanwhile, or it would fall behind ever further.
-pub(crate) const STREAM_QUEUE: usize = 32_768;
+pub(crate) const STREAM_QUEUE_CAPACITY: usize = 32_768;
 
 /// The answer of a request.
 #[derive(Debug, Clone)]
-pub(crate) struct Answer {
-    pub(crate) status: Status,
+pub(crate) struct MachineResponse {
+    pub(crate) status: ResponseStatus,
     /// Empty when there is nothing to say.
     pub(crate) message: String,
 }
 
 /// The answer to EXPLAIN, or the refusal.
-pub(crate) type Explained = Result<Box<Explanation>, Answer>;
+pub(crate) type ExplainResult = Result<Box<Explanation>, MachineResponse>;
 
 /// Messages waiting for a scheduler at which it counts as behind: more than the answers to a
 /// large ACCEPT, and little memory.
-const BEHIND: usize = 1024;
+const LAG_HIGH_WATERMARK: usize = 1024;
 
 /// Messages waiting at which it has caught up.
-const CAUGHT_UP: usize = BEHIND / 4;
+const LAG_LOW_WATERMARK: usize = LAG_HIGH_WATERMARK / 4;
 
 /// The writing end of a stream.
 #[derive(Debug)]
-struct Stream {
-    sender: Sender<Message>,
+struct StreamSender {
+    sender: MailboxSender<MessageBody>,
     /// Whether the machine was told that the reader is behind. Written with the registry
     /// locked.
-    behind: Arc<AtomicBool>,
+    is_lagging: Arc<AtomicBool>,
 }
 
 /// The reading end of a stream.
 #[derive(Debug)]
-pub(crate) struct Messages {
-    receiver: Receiver<Message>,
+pub(crate) struct StreamReceiver {
+    receiver: MailboxReceiver<MessageBody>,
     connection: ConnectionId,
-    behind: Arc<AtomicBool>,
-    destinations: Arc<Destinations>,
+    is_lagging: Arc<AtomicBool>,
+    dispatcher: Arc<Dispatcher>,
 }
 
-impl Messages {
+impl StreamReceiver {
     /// Whether a message waits.
     pub(crate) fn has_more(&self) -> bool {
         self.receiver.len() > 0
     }
 
     /// The next message, in order; `None` when the stream was closed.
-    pub(crate) async fn recv(&mut self) -> Option<Message> {
+    pub(crate) async fn recv(&mut self) -> Option<MessageBody> {
         loop {
             let message = self.receiver.recv().await;
-            if self.behind.load(Ordering::Acquire) && self.receiver.len() <= CAUGHT_UP {
-                let _registry = self.destinations.lock();
-                self.behind.store(false, Ordering::Release);
-                (self.destinations.pace)(self.connection, Pace::CaughtUp);
+            if self.is_lagging.load(Ordering::Acquire) && self.receiver.len() <= LAG_LOW_WATERMARK {
+                let _registry = self.dispatcher.lock();
+                self.is_lagging.store(false, Ordering::Release);
+                (self.dispatcher.on_progress)(self.connection, ReaderProgress::CaughtUp);
             }
             match message {
-                Some(Message::Turn) => (self.destinations.pace)(self.connection, Pace::Turn),
+                Some(MessageBody::CatchUpMarker) => {
+                    (self.dispatcher.on_progress)(self.connection, ReaderProgress::ReachedMarker)
+                }
                 message => return message,
             }
         }
@@ -86,37 +88,40 @@ impl Messages {
 
 /// Events that may wait for a slow watch of the state service, and what they may hold back in
 /// bytes, one event excepted; beyond it the watch ends and its client begins anew.
-pub(crate) const WATCH_QUEUE: usize = 4096;
-const WATCH_BYTES: usize = 8 << 20;
+pub(crate) const WATCH_QUEUE_CAPACITY: usize = 4096;
+const MAX_WATCH_BACKLOG_BYTES: usize = 8 << 20;
 
 /// What both ends of a watch know.
 #[derive(Debug, Default)]
-struct Backlog {
+struct WatchBacklog {
     bytes: AtomicUsize,
     /// The reader was too slow.
-    slow: AtomicBool,
+    overflowed: AtomicBool,
 }
 
 #[derive(Debug)]
-struct Watch {
+struct WatchSender {
     sender: mpsc::Sender<WatchItem>,
-    backlog: Arc<Backlog>,
+    backlog: Arc<WatchBacklog>,
 }
 
-impl Watch {
+impl WatchSender {
     /// False when there is no room.
     fn send(&self, event: StateEvent) -> bool {
-        let (weight, waiting) = (event.weight(), self.backlog.bytes.load(Ordering::Acquire));
-        if waiting > 0 && waiting + weight > WATCH_BYTES {
-            self.backlog.slow.store(true, Ordering::Release);
+        let (event_bytes, backlog_bytes) = (
+            event.queued_bytes(),
+            self.backlog.bytes.load(Ordering::Acquire),
+        );
+        if backlog_bytes > 0 && backlog_bytes + event_bytes > MAX_WATCH_BACKLOG_BYTES {
+            self.backlog.overflowed.store(true, Ordering::Release);
             return false;
         }
-        self.backlog.bytes.fetch_add(weight, Ordering::AcqRel);
+        self.backlog.bytes.fetch_add(event_bytes, Ordering::AcqRel);
         match self.sender.try_send(WatchItem::Event(event)) {
             Ok(()) => true,
             Err(error) => {
                 let full = matches!(error, mpsc::error::TrySendError::Full(_));
-                self.backlog.slow.store(full, Ordering::Release);
+                self.backlog.overflowed.store(full, Ordering::Release);
                 false
             }
         }
@@ -128,17 +133,17 @@ impl Watch {
 pub(crate) enum WatchItem {
     Event(StateEvent),
     /// The last one: why.
-    Close(Status, Arc<str>),
+    Close(ResponseStatus, Arc<str>),
 }
 
 /// The reading end of a watch.
 #[derive(Debug)]
-pub(crate) struct WatchEvents {
+pub(crate) struct WatchReceiver {
     receiver: mpsc::Receiver<WatchItem>,
-    backlog: Arc<Backlog>,
+    backlog: Arc<WatchBacklog>,
 }
 
-impl WatchEvents {
+impl WatchReceiver {
     /// The next one, in order; at the end whether the reader was too slow.
     pub(crate) async fn recv(&mut self) -> Result<WatchItem, bool> {
         match self.receiver.recv().await {
@@ -146,102 +151,104 @@ impl WatchEvents {
                 if let WatchItem::Event(event) = &item {
                     self.backlog
                         .bytes
-                        .fetch_sub(event.weight(), Ordering::AcqRel);
+                        .fetch_sub(event.queued_bytes(), Ordering::AcqRel);
                 }
                 Ok(item)
             }
-            None => Err(self.backlog.slow.load(Ordering::Acquire)),
+            None => Err(self.backlog.overflowed.load(Ordering::Acquire)),
         }
     }
 }
 
 /// Who waits for an answer.
 #[derive(Debug)]
-enum Waiting {
-    Plain(oneshot::Sender<Answer>),
-    State(oneshot::Sender<StateAnswer>),
-    Explanation(oneshot::Sender<Explained>),
+enum PendingRequest {
+    Plain(oneshot::Sender<MachineResponse>),
+    State(oneshot::Sender<StateResponse>),
+    Explanation(oneshot::Sender<ExplainResult>),
 }
 
 #[derive(Debug, Default)]
-struct Inner {
-    streams: HashMap<ConnectionId, Stream>,
-    watches: HashMap<ConnectionId, Watch>,
-    requests: HashMap<RequestId, Waiting>,
+struct DispatcherState {
+    streams: HashMap<ConnectionId, StreamSender>,
+    watches: HashMap<ConnectionId, WatchSender>,
+    requests: HashMap<RequestId, PendingRequest>,
 }
 
 /// How the reader of a scheduler's stream does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Pace {
-    Behind,
+pub(crate) enum ReaderProgress {
+    Lagging,
     CaughtUp,
     /// It came to a [`Message::Turn`].
-    Turn,
+    ReachedMarker,
 }
 
 /// Told of it.
-type Told = Box<dyn Fn(ConnectionId, Pace) + Send + Sync>;
+type ProgressCallback = Box<dyn Fn(ConnectionId, ReaderProgress) + Send + Sync>;
 
 /// The registry of receivers.
-pub(crate) struct Destinations {
-    inner: Mutex<Inner>,
-    next: AtomicU64,
+pub(crate) struct Dispatcher {
+    inner: Mutex<DispatcherState>,
+    next_id: AtomicU64,
     /// Called with the registry locked, so that what it says of one stream is in order.
-    pace: Told,
+    on_progress: ProgressCallback,
 }
 
-impl fmt::Debug for Destinations {
+impl fmt::Debug for Dispatcher {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Destinations").finish_non_exhaustive()
     }
 }
 
-impl Destinations {
+impl Dispatcher {
     /// An empty registry; `pace` is called when the reader of a scheduler's stream falls
     /// behind and when it has caught up, and must neither wait nor use the registry.
-    pub(crate) fn new(pace: impl Fn(ConnectionId, Pace) + Send + Sync + 'static) -> Arc<Self> {
+    pub(crate) fn new(
+        on_progress: impl Fn(ConnectionId, ReaderProgress) + Send + Sync + 'static,
+    ) -> Arc<Self> {
         Arc::new(Self {
             inner: Mutex::default(),
-            next: AtomicU64::default(),
-            pace: Box::new(pace),
+            next_id: AtomicU64::default(),
+            on_progress: Box::new(on_progress),
         })
     }
 
     /// Whole entries only are in the maps, so a panic elsewhere leaves them intact.
-    fn lock(&self) -> MutexGuard<'_, Inner> {
+    fn lock(&self) -> MutexGuard<'_, DispatcherState> {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn fresh(&self) -> u64 {
-        self.next.fetch_add(1, Ordering::Relaxed)
+    fn allocate_id(&self) -> u64 {
+        self.next_id.fetch_add(1, Ordering::Relaxed)
     }
 
     /// An id for a connection that sends inputs and receives nothing.
-    pub(crate) fn connection(&self) -> ConnectionId {
-        ConnectionId(self.fresh())
+    pub(crate) fn new_connection_id(&self) -> ConnectionId {
+        ConnectionId(self.allocate_id())
     }
 
     /// Opens a stream: its id and what will arrive on it.
-    pub(crate) fn stream(self: &Arc<Self>) -> (ConnectionId, Messages) {
-        let id = self.connection();
-        let (sender, receiver) = mailbox(STREAM_QUEUE);
-        let behind = Arc::new(AtomicBool::new(false));
-        let stream = Stream {
+    pub(crate) fn open_stream(self: &Arc<Self>) -> (ConnectionId, StreamReceiver) {
+        let id = self.new_connection_id();
+        let (sender, receiver) = mailbox(STREAM_QUEUE_CAPACITY);
+        let is_lagging = Arc::new(AtomicBool::new(false));
+        let stream = StreamSender {
             sender,
-            behind: behind.clone(),
+            is_lagging: is_lagging.clone(),
         };
         self.lock().streams.insert(id, stream);
-        let messages = Messages {
+        let messages = StreamReceiver {
             receiver,
             connection: id,
-            behind,
-            destinations: self.clone(),
+            is_lagging,
+            dispatcher: self.clone(),
         };
         (id, messages)
     }
 
     /// The stream's reader is gone.
-    pub(crate) fn forget_stream(&self, id: ConnectionId) {
+    pub(crate) fn remove_stream(&self, id: ConnectionId) {
         self.lock().streams.remove(&id);
     }
 
@@ -253,45 +260,49 @@ impl Destinations {
 
     /// Registers a request: its id and where its answer will arrive. A request that is
     /// dropped unanswered (the leadership ended) reads as an error at the receiver.
-    pub(crate) fn request(&self) -> (RequestId, oneshot::Receiver<Answer>) {
-        let id = RequestId(self.fresh());
+    pub(crate) fn register_request(&self) -> (RequestId, oneshot::Receiver<MachineResponse>) {
+        let id = RequestId(self.allocate_id());
         let (sender, receiver) = oneshot::channel();
-        self.lock().requests.insert(id, Waiting::Plain(sender));
+        self.lock()
+            .requests
+            .insert(id, PendingRequest::Plain(sender));
         (id, receiver)
     }
 
     /// As [`Destinations::request`], for the state service.
-    pub(crate) fn state_request(&self) -> (RequestId, oneshot::Receiver<StateAnswer>) {
-        let id = RequestId(self.fresh());
+    pub(crate) fn register_state_request(&self) -> (RequestId, oneshot::Receiver<StateResponse>) {
+        let id = RequestId(self.allocate_id());
         let (sender, receiver) = oneshot::channel();
-        self.lock().requests.insert(id, Waiting::State(sender));
+        self.lock()
+            .requests
+            .insert(id, PendingRequest::State(sender));
         (id, receiver)
     }
 
     /// As [`Destinations::request`], for EXPLAIN.
-    pub(crate) fn explain_request(&self) -> (RequestId, oneshot::Receiver<Explained>) {
-        let id = RequestId(self.fresh());
+    pub(crate) fn register_explain_request(&self) -> (RequestId, oneshot::Receiver<ExplainResult>) {
+        let id = RequestId(self.allocate_id());
         let (sender, receiver) = oneshot::channel();
-        let waiting = Waiting::Explanation(sender);
-        self.lock().requests.insert(id, waiting);
+        let pending = PendingRequest::Explanation(sender);
+        self.lock().requests.insert(id, pending);
         (id, receiver)
     }
 
     /// Opens a watch of the state service: its id and what will arrive on it.
-    pub(crate) fn watch(&self) -> (ConnectionId, WatchEvents) {
-        let id = self.connection();
-        let (sender, receiver) = mpsc::channel(WATCH_QUEUE);
-        let backlog = Arc::<Backlog>::default();
-        let watch = Watch {
+    pub(crate) fn open_watch(&self) -> (ConnectionId, WatchReceiver) {
+        let id = self.new_connection_id();
+        let (sender, receiver) = mpsc::channel(WATCH_QUEUE_CAPACITY);
+        let backlog = Arc::<WatchBacklog>::default();
+        let watch = WatchSender {
             sender,
             backlog: backlog.clone(),
         };
         self.lock().watches.insert(id, watch);
-        (id, WatchEvents { receiver, backlog })
+        (id, WatchReceiver { receiver, backlog })
     }
 
     /// The watch's reader is gone.
-    pub(crate) fn forget_watch(&self, id: ConnectionId) {
+    pub(crate) fn remove_watch(&self, id: ConnectionId) {
         self.lock().watches.remove(&id);
     }
 
@@ -301,51 +312,57 @@ impl Destinations {
     }
 
     /// Nobody waits for this answer any more; a receiver that is left gets an error.
-    pub(crate) fn forget_request(&self, id: RequestId) {
+    pub(crate) fn cancel_request(&self, id: RequestId) {
         self.lock().requests.remove(&id);
     }
 
     /// Delivers messages in order; returns the streams that were closed because their
     /// reader is too slow.
-    pub(crate) fn deliver(&self, messages: Vec<Outgoing>) -> Vec<Destination> {
-        let mut slow = Vec::new();
+    pub(crate) fn deliver(&self, messages: Vec<OutboxMessage>) -> Vec<Destination> {
+        let mut slow_readers = Vec::new();
         if messages.is_empty() {
-            return slow;
+            return slow_readers;
         }
         let mut inner = self.lock();
-        for Outgoing { to, message, .. } in messages {
+        for OutboxMessage { to, message, .. } in messages {
             match to {
                 Destination::Reply(id) => {
                     // The client may have gone; the effect stays.
                     match (inner.requests.remove(&id), message) {
-                        (Some(Waiting::Plain(sender)), Message::Answer { status, message }) => {
-                            let _ = sender.send(Answer { status, message });
+                        (
+                            Some(PendingRequest::Plain(sender)),
+                            MessageBody::Response { status, message },
+                        ) => {
+                            let _ = sender.send(MachineResponse { status, message });
                         }
-                        (Some(Waiting::Explanation(sender)), Message::Explanation(it)) => {
+                        (
+                            Some(PendingRequest::Explanation(sender)),
+                            MessageBody::Explanation(it),
+                        ) => {
                             let _ = sender.send(Ok(it));
                         }
                         (
-                            Some(Waiting::Explanation(sender)),
-                            Message::Answer { status, message },
+                            Some(PendingRequest::Explanation(sender)),
+                            MessageBody::Response { status, message },
                         ) => {
-                            let _ = sender.send(Err(Answer { status, message }));
+                            let _ = sender.send(Err(MachineResponse { status, message }));
                         }
-                        (Some(Waiting::State(sender)), Message::State(answer)) => {
-                            let _ = sender.send(*answer);
+                        (Some(PendingRequest::State(sender)), MessageBody::State(response)) => {
+                            let _ = sender.send(*response);
                         }
                         _ => {}
                     }
                 }
                 Destination::Watch(id) => match message {
-                    Message::StateEvent(event) => {
+                    MessageBody::StateEvent(event) => {
                         let watch = inner.watches.get(&id);
-                        let kept = watch.is_none_or(|it| it.send(event));
-                        if !kept {
+                        let queued = watch.is_none_or(|it| it.send(event));
+                        if !queued {
                             inner.watches.remove(&id);
-                            slow.push(to);
+                            slow_readers.push(to);
                         }
                     }
-                    Message::Close { status, reason } => {
+                    MessageBody::Close { status, reason } => {
                         if let Some(watch) = inner.watches.remove(&id) {
                             // Without room its reader finds the end, if not the reason.
                             let _ = watch.sender.try_send(WatchItem::Close(status, reason));
@@ -354,19 +371,19 @@ impl Destinations {
                     _ => {}
                 },
                 Destination::Scheduler(id) | Destination::Agent(id) => {
-                    let closes = matches!(message, Message::Close { .. });
+                    let closes = matches!(message, MessageBody::Close { .. });
                     let Some(stream) = inner.streams.get(&id) else {
                         continue;
                     };
                     if matches!(to, Destination::Scheduler(_))
-                        && stream.sender.len() >= BEHIND
-                        && !stream.behind.swap(true, Ordering::AcqRel)
+                        && stream.sender.len() >= LAG_HIGH_WATERMARK
+                        && !stream.is_lagging.swap(true, Ordering::AcqRel)
                     {
-                        (self.pace)(id, Pace::Behind);
+                        (self.on_progress)(id, ReaderProgress::Lagging);
                     }
-                    if let Err(refused) = stream.sender.try_send(message) {
-                        if refused == Refused::Full {
-                            slow.push(to);
+                    if let Err(error) = stream.sender.try_send(message) {
+                        if error == MailboxSendError::Full {
+                            slow_readers.push(to);
                         }
                         inner.streams.remove(&id);
                     } else if closes {
@@ -375,7 +392,7 @@ impl Destinations {
                 }
             }
         }
-        slow
+        slow_readers
     }
 
     /// Closes one stream at once.
@@ -397,109 +414,121 @@ impl Destinations {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tepui_master_machine::output::Needs;
+    use tepui_master_machine::output::SendCondition;
 
-    fn event(to: ConnectionId) -> Outgoing {
-        Outgoing {
+    fn event(to: ConnectionId) -> OutboxMessage {
+        OutboxMessage {
             to: Destination::Agent(to),
-            message: Message::ToAgent(Box::default()),
-            needs: Needs::Committed,
+            message: MessageBody::ToAgent(Box::default()),
+            condition: SendCondition::Committed,
         }
     }
 
     #[tokio::test]
-    async fn a_slow_reader_is_closed_and_others_are_not() {
-        let destinations = Destinations::new(|_, _| {});
-        let (slow, mut slow_stream) = destinations.stream();
-        let (quick, mut quick_stream) = destinations.stream();
-        for _ in 0..STREAM_QUEUE {
-            assert!(destinations.deliver(vec![event(slow)]).is_empty());
+    async fn slow_reader_is_disconnected_without_affecting_others() {
+        let dispatcher = Dispatcher::new(|_, _| {});
+        let (slow, mut slow_stream) = dispatcher.open_stream();
+        let (quick, mut quick_stream) = dispatcher.open_stream();
+        for _ in 0..STREAM_QUEUE_CAPACITY {
+            assert!(dispatcher.deliver(vec![event(slow)]).is_empty());
         }
         assert_eq!(
-            destinations.deliver(vec![event(slow), event(quick)]),
+            dispatcher.deliver(vec![event(slow), event(quick)]),
             [Destination::Agent(slow)]
         );
         assert!(quick_stream.receiver.recv().await.is_some());
-        assert!(!destinations.is_open(slow));
+        assert!(!dispatcher.is_open(slow));
         // What was queued can still be read, then the stream ends.
-        for _ in 0..STREAM_QUEUE {
+        for _ in 0..STREAM_QUEUE_CAPACITY {
             assert!(slow_stream.receiver.recv().await.is_some());
         }
         assert!(slow_stream.receiver.recv().await.is_none());
     }
 
     #[tokio::test]
-    async fn a_scheduler_that_falls_behind_is_told_of_once_and_so_is_its_catching_up() {
-        let told = Arc::new(Mutex::new(Vec::new()));
-        let pace = told.clone();
-        let destinations = Destinations::new(move |id, behind| {
-            pace.lock().unwrap().push((id, behind));
+    async fn scheduler_lag_and_catch_up_are_each_reported_once() {
+        let reports = Arc::new(Mutex::new(Vec::new()));
+        let recorder = reports.clone();
+        let dispatcher = Dispatcher::new(move |id, progress| {
+            recorder.lock().unwrap().push((id, progress));
         });
-        let (scheduler, mut messages) = destinations.stream();
-        let (agent, _agent_messages) = destinations.stream();
-        for _ in 0..2 * BEHIND {
+        let (scheduler, mut messages) = dispatcher.open_stream();
+        let (agent, _agent_messages) = dispatcher.open_stream();
+        for _ in 0..2 * LAG_HIGH_WATERMARK {
             let mut message = event(scheduler);
             message.to = Destination::Scheduler(scheduler);
-            destinations.deliver(vec![message, event(agent)]);
+            dispatcher.deliver(vec![message, event(agent)]);
         }
-        assert_eq!(*told.lock().unwrap(), [(scheduler, Pace::Behind)]);
-        while messages.receiver.len() > CAUGHT_UP + 1 {
+        assert_eq!(
+            *reports.lock().unwrap(),
+            [(scheduler, ReaderProgress::Lagging)]
+        );
+        while messages.receiver.len() > LAG_LOW_WATERMARK + 1 {
             messages.recv().await.unwrap();
         }
-        assert_eq!(told.lock().unwrap().len(), 1);
+        assert_eq!(reports.lock().unwrap().len(), 1);
         messages.recv().await.unwrap();
         assert_eq!(
-            *told.lock().unwrap(),
-            [(scheduler, Pace::Behind), (scheduler, Pace::CaughtUp)]
+            *reports.lock().unwrap(),
+            [
+                (scheduler, ReaderProgress::Lagging),
+                (scheduler, ReaderProgress::CaughtUp)
+            ]
         );
     }
 
     #[tokio::test]
-    async fn a_turn_is_told_when_everything_before_it_was_read() {
-        let told = Arc::new(Mutex::new(Vec::new()));
-        let turns = told.clone();
-        let destinations = Destinations::new(move |id, its| {
-            turns.lock().unwrap().push((id, its));
+    async fn catch_up_marker_is_reported_after_earlier_messages_are_read() {
+        let reports = Arc::new(Mutex::new(Vec::new()));
+        let recorder = reports.clone();
+        let dispatcher = Dispatcher::new(move |id, progress| {
+            recorder.lock().unwrap().push((id, progress));
         });
-        let (scheduler, mut messages) = destinations.stream();
-        let to_scheduler = |message| Outgoing {
+        let (scheduler, mut messages) = dispatcher.open_stream();
+        let to_scheduler = |message| OutboxMessage {
             to: Destination::Scheduler(scheduler),
             message,
-            needs: Needs::Committed,
+            condition: SendCondition::Committed,
         };
         let sent = [
             event(scheduler).message,
-            Message::Turn,
+            MessageBody::CatchUpMarker,
             event(scheduler).message,
         ];
-        destinations.deliver(sent.map(to_scheduler).into());
+        dispatcher.deliver(sent.map(to_scheduler).into());
         messages.recv().await.unwrap();
-        assert!(told.lock().unwrap().is_empty());
-        assert!(matches!(messages.recv().await, Some(Message::ToAgent(_))));
-        assert_eq!(*told.lock().unwrap(), [(scheduler, Pace::Turn)]);
+        assert!(reports.lock().unwrap().is_empty());
+        assert!(matches!(
+            messages.recv().await,
+            Some(MessageBody::ToAgent(_))
+        ));
+        assert_eq!(
+            *reports.lock().unwrap(),
+            [(scheduler, ReaderProgress::ReachedMarker)]
+        );
     }
 
     #[tokio::test]
-    async fn a_request_is_answered_once() {
-        let destinations = Destinations::new(|_, _| {});
-        let (id, answer) = destinations.request();
-        let outgoing = Outgoing {
+    async fn request_gets_only_one_response() {
+        let dispatcher = Dispatcher::new(|_, _| {});
+        let (id, response) = dispatcher.register_request();
+        let outgoing = OutboxMessage {
             to: Destination::Reply(id),
-            message: Message::Answer {
-                status: Status::Accepted,
+            message: MessageBody::Response {
+                status: ResponseStatus::Accepted,
                 message: String::new(),
             },
-            needs: Needs::Committed,
+            condition: SendCondition::Committed,
         };
-        destinations.deliver(vec![outgoing.clone(), outgoing]);
-        assert_eq!(answer.await.unwrap().status, Status::Accepted);
+        dispatcher.deliver(vec![outgoing.clone(), outgoing]);
+        assert_eq!(response.await.unwrap().status, ResponseStatus::Accepted);
     }
 
     #[tokio::test]
-    async fn the_end_of_a_leadership_fails_what_waits() {
-        let destinations = Destinations::new(|_, _| {});
-        let (_, answer) = destinations.request();
-        destinations.close_all();
-        assert!(answer.await.is_err());
+    async fn close_all_fails_pending_requests() {
+        let dispatcher = Dispatcher::new(|_, _| {});
+        let (_, response) = dispatcher.register_request();
+        dispatcher.close_all();
+        assert!(response.await.is_err());
     }
 }

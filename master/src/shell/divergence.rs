@@ -9,7 +9,7 @@
 //! The marker is not needed for safety: without it, replaying the log detects the mismatch again. It
 //! lasts for one start only, so that a restart with another release gets to replay the log.
 
-use crate::shell::peers::Peers;
+use crate::shell::peers::PeerContext;
 use std::{
     os::unix::process::CommandExt,
     path::Path,
@@ -20,22 +20,22 @@ use std::{
     },
     time::Duration,
 };
-use tepui_replication::Fatal;
+use tepui_replication::FatalReplicaError;
 use tepui_state::ApplyError;
 
 /// File in the store's directory.
-const MARKER: &str = "DIVERGED";
+const MARKER_FILE: &str = "DIVERGED";
 
 /// Metrics of the recovery.
 #[derive(Debug, Default)]
-pub(crate) struct Metrics {
+pub(crate) struct DivergenceMetrics {
     /// The state has diverged, and this master waits for a snapshot.
     pub(crate) is_diverged: AtomicBool,
     /// Diverged states that were replaced. The marker carries the count across the restart.
     pub(crate) replacements: AtomicU64,
 }
 
-impl Metrics {
+impl DivergenceMetrics {
     /// Returns the delay before fetching a snapshot: a second for each earlier replacement, up to a
     /// minute. A bug that diverges again at once must not keep the leader sending snapshots.
     pub(crate) fn backoff(&self) -> Duration {
@@ -53,11 +53,11 @@ impl Metrics {
 /// Handler of the replica's fatal errors: stops the master on divergence, and passes any other error
 /// to `fallback`.
 pub(crate) fn on_fatal(
-    peers: Arc<Peers>,
-    fallback: Arc<dyn Fn(&Fatal) + Send + Sync>,
-) -> impl Fn(&Fatal) + Send + Sync {
+    peers: Arc<PeerContext>,
+    fallback: Arc<dyn Fn(&FatalReplicaError) + Send + Sync>,
+) -> impl Fn(&FatalReplicaError) + Send + Sync {
     move |fatal| {
-        let Fatal::Apply { index, source } = fatal else {
+        let FatalReplicaError::Apply { index, source } = fatal else {
             return fallback(fatal);
         };
         let Some(ApplyError::Diverged { .. }) = source.downcast_ref() else {
@@ -65,16 +65,19 @@ pub(crate) fn on_fatal(
         };
         let cause = format!("log entry {index}: {source}");
         if peers.members.borrow().ids().len() < 2 {
-            return peers.give_up(format!("{cause}. {MANUAL_RECOVERY}"));
+            return peers.stop_with_error(format!("{cause}. {MANUAL_RECOVERY}"));
         }
         let replacements = peers.divergence.replacements.load(Ordering::Relaxed);
-        match std::fs::write(peers.store.join(MARKER), format!("{index} {replacements}")) {
-            Ok(()) => peers.give_up(format!(
+        match std::fs::write(
+            peers.store_dir.join(MARKER_FILE),
+            format!("{index} {replacements}"),
+        ) {
+            Ok(()) => peers.stop_with_error(format!(
                 "{cause}; after a restart this master replaces its state with a snapshot"
             )),
-            Err(error) => peers.give_up(format!(
-                "{cause}; cannot write {MARKER} in {}: {error}",
-                peers.store.display()
+            Err(error) => peers.stop_with_error(format!(
+                "{cause}; cannot write {MARKER_FILE} in {}: {error}",
+                peers.store_dir.display()
             )),
         }
     }
@@ -85,8 +88,8 @@ pub(crate) const MANUAL_RECOVERY: &str = "If no other master has a valid state, 
      or stop all masters and keep the state of one with `tepui master recover`";
 
 /// Removes the marker, and returns the index of the entry whose hash did not match.
-pub(crate) fn take_marker(peers: &Peers) -> Option<u64> {
-    let path = peers.store.join(MARKER);
+pub(crate) fn take_marker(peers: &PeerContext) -> Option<u64> {
+    let path = peers.store_dir.join(MARKER_FILE);
     let marker = std::fs::read_to_string(&path).ok()?;
     // If it stays, the next start fetches a snapshot that it does not need.
     let _ = std::fs::remove_file(path);
@@ -99,7 +102,7 @@ pub(crate) fn take_marker(peers: &Peers) -> Option<u64> {
 /// Replaces this process with a new master if it stopped because of divergence. Returns otherwise, or
 /// when that fails.
 pub(crate) fn restart_if_marked(store: &Path) {
-    if !store.join(MARKER).exists() {
+    if !store.join(MARKER_FILE).exists() {
         return;
     }
     // The path keeps the process name. It is gone if the file was replaced by an upgrade.

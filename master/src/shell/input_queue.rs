@@ -10,20 +10,20 @@ use std::{
     time::Instant,
 };
 use tepui_master_machine::{
-    input::{ConnectionId, Input},
-    fair_queue::{Rota, Turn},
+    fair_queue::{FairQueue, QueueTurn},
+    input::{ConnectionId, MasterInput},
 };
 use tokio::sync::Semaphore;
 
-pub(crate) use tepui_master_machine::fair_queue::Class;
+pub(crate) use tepui_master_machine::fair_queue::ConnectionClass;
 
 /// Inputs of one connection that may wait. A client that pipelines more waits at its
 /// socket; agents send bursts of status updates, one ACCEPT's worth each.
-const QUEUE: usize = 64;
+const CONNECTION_QUEUE_CAPACITY: usize = 64;
 
 /// Told to the machine's thread by the rest of the shell, before any input.
 #[derive(Debug)]
-pub(crate) enum Control<C> {
+pub(crate) enum ControlMessage<C> {
     /// Of the replica: elections and commits.
     Replica(C),
     /// End the thread.
@@ -32,118 +32,124 @@ pub(crate) enum Control<C> {
 
 /// What the consumer waits for: waking it is a call to the kernel, and it mostly does not wait.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Waits {
+enum WaitingFor {
     Nothing,
-    Control,
+    ControlMessage,
     Anything,
 }
 
 #[derive(Debug)]
-struct Inner<C> {
-    waits: Waits,
-    control: VecDeque<Control<C>>,
+struct InputQueueState<C> {
+    waiting_for: WaitingFor,
+    control: VecDeque<ControlMessage<C>>,
     /// Each queue has a place for so many more; closed with the queue.
-    rota: Rota<Arc<Semaphore>>,
+    connections: FairQueue<Arc<Semaphore>>,
 }
 
 /// The intake; see the module's documentation.
 #[derive(Debug)]
-pub(crate) struct Intake<C> {
-    inner: Mutex<Inner<C>>,
-    wake: Condvar,
+pub(crate) struct InputQueue<C> {
+    inner: Mutex<InputQueueState<C>>,
+    wakeup: Condvar,
 }
 
 /// What the consumer got.
 #[derive(Debug)]
-pub(crate) enum Taken<C> {
-    Control(Control<C>),
+pub(crate) enum Dequeued<C> {
+    ControlMessage(ControlMessage<C>),
     /// Inputs of one connection's turn, in order.
     Inputs {
         /// Who is to blame for them.
         source: ConnectionId,
-        inputs: Vec<Input>,
+        inputs: Vec<MasterInput>,
     },
     /// Nothing until the deadline.
     Timeout,
 }
 
-impl<C> Intake<C> {
+impl<C> InputQueue<C> {
     pub(crate) fn new() -> Arc<Self> {
         Arc::new(Self {
-            inner: Mutex::new(Inner {
-                waits: Waits::Nothing,
+            inner: Mutex::new(InputQueueState {
+                waiting_for: WaitingFor::Nothing,
                 control: VecDeque::new(),
-                rota: Rota::default(),
+                connections: FairQueue::default(),
             }),
-            wake: Condvar::new(),
+            wakeup: Condvar::new(),
         })
     }
 
     /// The queues hold whole inputs only, so a panic elsewhere leaves them intact.
-    fn lock(&self) -> MutexGuard<'_, Inner<C>> {
+    fn lock(&self) -> MutexGuard<'_, InputQueueState<C>> {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Tells the consumer something that goes before every input.
-    pub(crate) fn control(&self, control: Control<C>) {
+    pub(crate) fn send_control(&self, control: ControlMessage<C>) {
         let mut inner = self.lock();
         inner.control.push_back(control);
-        if std::mem::replace(&mut inner.waits, Waits::Nothing) != Waits::Nothing {
+        if std::mem::replace(&mut inner.waiting_for, WaitingFor::Nothing) != WaitingFor::Nothing {
             drop(inner);
-            self.wake.notify_one();
+            self.wakeup.notify_one();
         }
     }
 
     /// A producer for one connection.
-    pub(crate) fn connect(self: &Arc<Self>, source: ConnectionId, class: Class) -> Producer<C> {
-        let room = Arc::new(Semaphore::new(QUEUE));
-        self.lock().rota.connect(source, class, room.clone());
-        Producer {
-            intake: self.clone(),
+    pub(crate) fn connect(
+        self: &Arc<Self>,
+        source: ConnectionId,
+        class: ConnectionClass,
+    ) -> InputSender<C> {
+        let permits = Arc::new(Semaphore::new(CONNECTION_QUEUE_CAPACITY));
+        self.lock()
+            .connections
+            .connect(source, class, permits.clone());
+        InputSender {
+            queue: self.clone(),
             source,
-            room,
+            permits,
         }
     }
 
-    fn push(&self, source: ConnectionId, input: Input) {
+    fn push(&self, source: ConnectionId, input: MasterInput) {
         let mut inner = self.lock();
-        let wakes = inner.waits == Waits::Anything;
-        inner.rota.push(source, input);
-        if wakes {
-            inner.waits = Waits::Nothing;
+        let should_wake = inner.waiting_for == WaitingFor::Anything;
+        inner.connections.push(source, input);
+        if should_wake {
+            inner.waiting_for = WaitingFor::Nothing;
             drop(inner);
-            self.wake.notify_one();
+            self.wakeup.notify_one();
         }
     }
 
     /// Queues what the shell itself has to say about a connection that is still open,
     /// without waiting.
-    pub(crate) fn interject(&self, source: ConnectionId, input: Input) {
+    pub(crate) fn push_internal(&self, source: ConnectionId, input: MasterInput) {
         self.push(source, input);
     }
 
     /// Takes out what a connection still wanted: it is to blame for a panic.
-    pub(crate) fn discard(&self, source: ConnectionId) -> Vec<Input> {
-        let discarded = self.lock().rota.discard(source);
+    pub(crate) fn discard(&self, source: ConnectionId) -> Vec<MasterInput> {
+        let discarded = self.lock().connections.discard(source);
         discarded.map_or_else(Vec::new, |it| {
-            it.room.add_permits(it.taken);
+            it.permits.add_permits(it.freed_slots);
             it.inputs
         })
     }
 
     /// The next thing to do, waiting until `deadline` at most (for ever when `None`).
-    pub(crate) fn take(&self, deadline: Option<Instant>) -> Taken<C> {
+    pub(crate) fn take(&self, deadline: Option<Instant>) -> Dequeued<C> {
         let mut inner = self.lock();
         loop {
             if let Some(control) = inner.control.pop_front() {
-                return Taken::Control(control);
+                return Dequeued::ControlMessage(control);
             }
-            if let Some(turn) = inner.rota.turn() {
-                return Taken::of(turn);
+            if let Some(turn) = inner.connections.next_turn() {
+                return Dequeued::from_turn(turn);
             }
-            match self.wait(inner, Waits::Anything, deadline) {
+            match self.wait(inner, WaitingFor::Anything, deadline) {
                 Some(woken) => inner = woken,
-                None => return Taken::Timeout,
+                None => return Dequeued::Timeout,
             }
         }
     }
@@ -151,61 +157,61 @@ impl<C> Intake<C> {
     /// Waits until woken, by chance too; `None` when the deadline has come.
     fn wait<'a>(
         &'a self,
-        mut inner: MutexGuard<'a, Inner<C>>,
-        waits: Waits,
+        mut inner: MutexGuard<'a, InputQueueState<C>>,
+        waiting_for: WaitingFor,
         deadline: Option<Instant>,
-    ) -> Option<MutexGuard<'a, Inner<C>>> {
-        inner.waits = waits;
-        let mut woken = match deadline {
+    ) -> Option<MutexGuard<'a, InputQueueState<C>>> {
+        inner.waiting_for = waiting_for;
+        let mut guard = match deadline {
             None => self
-                .wake
+                .wakeup
                 .wait(inner)
                 .unwrap_or_else(PoisonError::into_inner),
             Some(deadline) => {
-                let left = deadline.saturating_duration_since(Instant::now());
-                if left.is_zero() {
-                    inner.waits = Waits::Nothing;
+                let remaining = deadline.saturating_duration_since(Instant::now());
+                if remaining.is_zero() {
+                    inner.waiting_for = WaitingFor::Nothing;
                     return None;
                 }
-                let woken = self.wake.wait_timeout(inner, left);
-                woken.unwrap_or_else(PoisonError::into_inner).0
+                let guard = self.wakeup.wait_timeout(inner, remaining);
+                guard.unwrap_or_else(PoisonError::into_inner).0
             }
         };
-        woken.waits = Waits::Nothing;
-        Some(woken)
+        guard.waiting_for = WaitingFor::Nothing;
+        Some(guard)
     }
 
     /// As [`Intake::take`] without waiting.
-    pub(crate) fn try_take(&self) -> Option<Taken<C>> {
+    pub(crate) fn try_take(&self) -> Option<Dequeued<C>> {
         let mut inner = self.lock();
         if let Some(control) = inner.control.pop_front() {
-            return Some(Taken::Control(control));
+            return Some(Dequeued::ControlMessage(control));
         }
-        inner.rota.turn().map(Taken::of)
+        inner.connections.next_turn().map(Dequeued::from_turn)
     }
 
     /// Inputs that wait.
-    pub(crate) fn waiting(&self) -> usize {
-        self.lock().rota.len()
+    pub(crate) fn queued_inputs(&self) -> usize {
+        self.lock().connections.len()
     }
 
     /// Only what the replica has to say, until `deadline`: used while no step may run.
-    pub(crate) fn take_control(&self, deadline: Option<Instant>) -> Option<Control<C>> {
+    pub(crate) fn take_control(&self, deadline: Option<Instant>) -> Option<ControlMessage<C>> {
         let mut inner = self.lock();
         loop {
             if let Some(control) = inner.control.pop_front() {
                 return Some(control);
             }
-            inner = self.wait(inner, Waits::Control, deadline)?;
+            inner = self.wait(inner, WaitingFor::ControlMessage, deadline)?;
         }
     }
 }
 
-impl<C> Taken<C> {
+impl<C> Dequeued<C> {
     /// Its places are free again.
-    fn of(turn: Turn<Arc<Semaphore>>) -> Taken<C> {
-        turn.room.add_permits(turn.taken);
-        Taken::Inputs {
+    fn from_turn(turn: QueueTurn<Arc<Semaphore>>) -> Dequeued<C> {
+        turn.permits.add_permits(turn.freed_slots);
+        Dequeued::Inputs {
             source: turn.source,
             inputs: turn.inputs,
         }
@@ -214,44 +220,44 @@ impl<C> Taken<C> {
 
 /// The producing end of one connection's queue.
 #[derive(Debug)]
-pub(crate) struct Producer<C> {
-    intake: Arc<Intake<C>>,
+pub(crate) struct InputSender<C> {
+    queue: Arc<InputQueue<C>>,
     source: ConnectionId,
-    room: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
 }
 
-impl<C> Producer<C> {
+impl<C> InputSender<C> {
     /// The connection.
     pub(crate) fn source(&self) -> ConnectionId {
         self.source
     }
 
     /// Queues an input; waits while the queue is full.
-    pub(crate) async fn send(&self, input: Input) {
+    pub(crate) async fn send(&self, input: MasterInput) {
         self.send_with(|| input).await;
     }
 
     /// As [`Producer::send`] for an input that is made when there is room: whoever waits holds
     /// less.
-    pub(crate) async fn send_with(&self, input: impl FnOnce() -> Input) {
+    pub(crate) async fn send_with(&self, input: impl FnOnce() -> MasterInput) {
         // The semaphore is never closed.
-        if let Ok(permit) = self.room.acquire().await {
+        if let Ok(permit) = self.permits.acquire().await {
             permit.forget();
-            self.intake.push(self.source, input());
+            self.queue.push(self.source, input());
         }
     }
 
     /// Queues the last input of a connection, without waiting: there is one of them.
-    pub(crate) fn send_last(&self, input: Input) {
+    pub(crate) fn send_last(&self, input: MasterInput) {
         // The permit that its removal gives back is one too many, which does no harm to
         // a queue that gets nothing more.
-        self.intake.push(self.source, input);
+        self.queue.push(self.source, input);
     }
 }
 
-impl<C> Drop for Producer<C> {
+impl<C> Drop for InputSender<C> {
     fn drop(&mut self) {
-        self.intake.lock().rota.close(self.source);
+        self.queue.lock().connections.close(self.source);
     }
 }
 
@@ -262,49 +268,50 @@ mod tests {
     use tepui_master_machine::fair_queue::QUANTUM;
 
     /// Connection and number of inputs of a turn.
-    fn turn(taken: Taken<u32>) -> (u64, usize) {
-        match taken {
-            Taken::Inputs { source, inputs } => (source.0, inputs.len()),
+    fn source_and_count(dequeued: Dequeued<u32>) -> (u64, usize) {
+        match dequeued {
+            Dequeued::Inputs { source, inputs } => (source.0, inputs.len()),
             other => panic!("{other:?}"),
         }
     }
 
     #[tokio::test]
-    async fn the_replica_comes_before_every_input() {
-        let intake = Intake::<u32>::new();
-        let client = intake.connect(ConnectionId(1), Class::Client);
-        client.send(Input::Tick).await;
-        intake.control(Control::Replica(7));
+    async fn control_messages_take_priority_over_inputs() {
+        let queue = InputQueue::<u32>::new();
+        let client = queue.connect(ConnectionId(1), ConnectionClass::Client);
+        client.send(MasterInput::Tick).await;
+        queue.send_control(ControlMessage::Replica(7));
         assert!(matches!(
-            intake.take(None),
-            Taken::Control(Control::Replica(7))
+            queue.take(None),
+            Dequeued::ControlMessage(ControlMessage::Replica(7))
         ));
-        assert_eq!(turn(intake.take(None)), (1, 1));
+        assert_eq!(source_and_count(queue.take(None)), (1, 1));
         let soon = Instant::now() + Duration::from_millis(1);
-        assert!(matches!(intake.take(Some(soon)), Taken::Timeout));
+        assert!(matches!(queue.take(Some(soon)), Dequeued::Timeout));
     }
 
     #[tokio::test]
-    async fn a_full_queue_makes_its_own_producer_wait() {
-        let intake = Intake::<u32>::new();
-        let producer = intake.connect(ConnectionId(1), Class::Client);
-        for _ in 0..QUEUE {
-            producer.send(Input::Tick).await;
+    async fn full_queue_blocks_its_sender() {
+        let queue = InputQueue::<u32>::new();
+        let sender = queue.connect(ConnectionId(1), ConnectionClass::Client);
+        for _ in 0..CONNECTION_QUEUE_CAPACITY {
+            sender.send(MasterInput::Tick).await;
         }
-        let mut more = std::pin::pin!(producer.send(Input::Tick));
-        let polled = std::future::poll_fn(|context| Poll::Ready(more.as_mut().poll(context)));
+        let mut blocked_send = std::pin::pin!(sender.send(MasterInput::Tick));
+        let polled =
+            std::future::poll_fn(|context| Poll::Ready(blocked_send.as_mut().poll(context)));
         assert!(polled.await.is_pending());
-        assert_eq!(turn(intake.take(None)), (1, QUANTUM));
-        more.await;
+        assert_eq!(source_and_count(queue.take(None)), (1, QUANTUM));
+        blocked_send.await;
     }
 
     #[tokio::test]
-    async fn what_was_queued_before_the_end_is_still_served() {
-        let intake = Intake::<u32>::new();
-        let producer = intake.connect(ConnectionId(1), Class::Client);
-        producer.send_last(Input::Tick);
-        drop(producer);
-        assert_eq!(turn(intake.take(None)), (1, 1));
-        assert!(intake.try_take().is_none());
+    async fn queued_inputs_are_served_after_sender_is_dropped() {
+        let queue = InputQueue::<u32>::new();
+        let sender = queue.connect(ConnectionId(1), ConnectionClass::Client);
+        sender.send_last(MasterInput::Tick);
+        drop(sender);
+        assert_eq!(source_and_count(queue.take(None)), (1, 1));
+        assert!(queue.try_take().is_none());
     }
 }

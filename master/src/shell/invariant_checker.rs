@@ -4,7 +4,7 @@
 //! Tests check all tables after every step. Here it is one agent after the other, with what it runs
 //! and was offered of: never more than a thousandth of the thread's time.
 
-use crate::shell::machine_thread::panic_text;
+use crate::shell::machine_thread::panic_message;
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
     time::{Duration, Instant},
@@ -12,42 +12,45 @@ use std::{
 use tepui_master_machine::{Machine, model::AgentId};
 
 /// The shortest time between two looks.
-const PAUSE: Duration = Duration::from_millis(100);
+const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// So many times as long as a look took it is waited for the next one.
-const REST: u32 = 1_000;
+const IDLE_TO_CHECK_RATIO: u32 = 1_000;
 /// After a contradiction: who reads the log has understood.
-const LONG_PAUSE: Duration = Duration::from_secs(60);
+const INTERVAL_AFTER_VIOLATION: Duration = Duration::from_secs(60);
 
 /// Whose turn is next, and when.
 #[derive(Debug)]
-pub(crate) struct Audit {
-    last: Option<AgentId>,
-    next: Instant,
+pub(crate) struct InvariantChecker {
+    last_agent: Option<AgentId>,
+    next_check_at: Instant,
 }
 
-impl Audit {
-    pub(crate) fn new(now: Instant) -> Audit {
-        Audit {
-            last: None,
-            next: now,
+impl InvariantChecker {
+    pub(crate) fn new(now: Instant) -> InvariantChecker {
+        InvariantChecker {
+            last_agent: None,
+            next_check_at: now,
         }
     }
 
     /// Checks the next agent, if it is time. False when something is wrong, which is logged.
-    pub(crate) fn look(&mut self, machine: &Machine) -> bool {
-        let began = Instant::now();
-        if began < self.next {
+    pub(crate) fn check_next_agent(&mut self, machine: &Machine) -> bool {
+        let started_at = Instant::now();
+        if started_at < self.next_check_at {
             return true;
         }
-        let Some(agent) = machine.agent_after(self.last.as_ref()).cloned() else {
+        let Some(agent) = machine
+            .next_agent_to_check(self.last_agent.as_ref())
+            .cloned()
+        else {
             return true;
         };
-        let checked = catch_unwind(AssertUnwindSafe(|| machine.check_agent(&agent)));
-        let rest = began.elapsed().saturating_mul(REST);
-        self.next = began + rest.max(PAUSE);
-        if let Err(panic) = &checked {
-            self.next = began + rest.max(LONG_PAUSE);
-            let text = panic_text(panic.as_ref());
+        let result = catch_unwind(AssertUnwindSafe(|| machine.check_agent_invariants(&agent)));
+        let idle_time = started_at.elapsed().saturating_mul(IDLE_TO_CHECK_RATIO);
+        self.next_check_at = started_at + idle_time.max(MIN_CHECK_INTERVAL);
+        if let Err(panic) = &result {
+            self.next_check_at = started_at + idle_time.max(INTERVAL_AFTER_VIOLATION);
+            let text = panic_message(panic.as_ref());
             tracing::error!(
                 %agent,
                 text,
@@ -55,8 +58,8 @@ impl Audit {
                  (tepui master transfer) builds them anew"
             );
         }
-        self.last = Some(agent);
-        checked.is_ok()
+        self.last_agent = Some(agent);
+        result.is_ok()
     }
 }
 
@@ -64,7 +67,7 @@ impl Audit {
 mod tests {
     use super::*;
     use tepui_master_machine::{
-        Config,
+        MachineConfig,
         model::{
             Resources,
             log::{self, operation::Kind},
@@ -74,19 +77,21 @@ mod tests {
     use tepui_state::ClusterState;
 
     /// Two agents with 2 cpus each; tasks on `b` use 3.
-    fn contradictory() -> Machine {
+    fn machine_with_overcommitted_agent() -> Machine {
         let cpus = |count| {
             let parsed = Resources::parse(&format!("cpus:{count}"), "*");
             parsed.expect("valid").to_wire()
         };
         let agent = |id: &str| {
-            let mut row = log::Agent {
+            let mut record = log::Agent {
                 agent_id: id.to_owned(),
                 total: cpus(2),
                 ..log::Agent::default()
             };
-            row.set_state(log::AgentState::Admitted);
-            Kind::PutAgent(Box::new(log::PutAgent { agent: Some(row) }))
+            record.set_state(log::AgentState::Admitted);
+            Kind::PutAgent(Box::new(log::PutAgent {
+                agent: Some(record),
+            }))
         };
         let framework = log::Framework {
             framework_id: "f".to_owned(),
@@ -115,19 +120,19 @@ mod tests {
             state.apply(&operation).expect("a known operation");
         }
         let (now, wall) = (time::Instant(1), time::WallTime(1.0));
-        Machine::birth(state, 1, now, wall, 7, "master", Config::default()).0
+        Machine::recover(state, 1, now, wall, 7, "master", MachineConfig::default()).0
     }
 
     #[test]
-    fn a_contradiction_is_found_and_survived() {
-        let machine = contradictory();
-        let mut audit = Audit::new(Instant::now());
-        assert!(audit.look(&machine));
-        assert_eq!(audit.last.as_ref().map(AgentId::as_str), Some("a"));
-        audit.next = Instant::now();
-        assert!(!audit.look(&machine));
-        assert_eq!(audit.last.as_ref().map(AgentId::as_str), Some("b"));
-        assert!(audit.look(&machine), "it rests");
-        assert_eq!(audit.last.as_ref().map(AgentId::as_str), Some("b"));
+    fn invariant_violation_is_detected_without_crashing() {
+        let machine = machine_with_overcommitted_agent();
+        let mut checker = InvariantChecker::new(Instant::now());
+        assert!(checker.check_next_agent(&machine));
+        assert_eq!(checker.last_agent.as_ref().map(AgentId::as_str), Some("a"));
+        checker.next_check_at = Instant::now();
+        assert!(!checker.check_next_agent(&machine));
+        assert_eq!(checker.last_agent.as_ref().map(AgentId::as_str), Some("b"));
+        assert!(checker.check_next_agent(&machine), "it rests");
+        assert_eq!(checker.last_agent.as_ref().map(AgentId::as_str), Some("b"));
     }
 }

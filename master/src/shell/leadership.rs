@@ -8,45 +8,45 @@ use tokio::sync::watch;
 
 /// Who leads, as this master knows it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Leadership {
+pub(crate) struct LeadershipStatus {
     /// The newest Raft term seen.
     pub(crate) term: u64,
     /// This master leads (its machine may not be born yet).
-    pub(crate) here: bool,
+    pub(crate) is_leader: bool,
     /// Client address (host:port of the 5050 port) of the leader, when known; also when `here`.
     pub(crate) leader: Option<String>,
     /// Client addresses of every member, this one included, in order of member id.
     pub(crate) masters: Vec<String>,
 }
 
-impl Leadership {
+impl LeadershipStatus {
     /// The leader, when it is another master.
-    pub(crate) fn elsewhere(&self) -> Option<&str> {
-        self.leader.as_deref().filter(|_| !self.here)
+    pub(crate) fn remote_leader(&self) -> Option<&str> {
+        self.leader.as_deref().filter(|_| !self.is_leader)
     }
 }
 
 /// Where it is written.
 #[derive(Debug, Clone)]
-pub(crate) struct Board(Arc<watch::Sender<Leadership>>);
+pub(crate) struct LeadershipPublisher(Arc<watch::Sender<LeadershipStatus>>);
 
-impl Board {
+impl LeadershipPublisher {
     /// Nobody leads yet.
-    pub(crate) fn new() -> Board {
-        Board(Arc::new(watch::Sender::new(Leadership::default())))
+    pub(crate) fn new() -> LeadershipPublisher {
+        LeadershipPublisher(Arc::new(watch::Sender::new(LeadershipStatus::default())))
     }
 
     /// For a reader.
-    pub(crate) fn subscribe(&self) -> watch::Receiver<Leadership> {
+    pub(crate) fn subscribe(&self) -> watch::Receiver<LeadershipStatus> {
         self.0.subscribe()
     }
 
     /// Changes it; readers wake only when something did change.
-    pub(crate) fn update(&self, change: impl FnOnce(&mut Leadership)) {
-        self.0.send_if_modified(|now| {
-            let before = now.clone();
-            change(now);
-            *now != before
+    pub(crate) fn update(&self, change: impl FnOnce(&mut LeadershipStatus)) {
+        self.0.send_if_modified(|current| {
+            let before = current.clone();
+            change(current);
+            *current != before
         });
     }
 }
@@ -56,13 +56,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn readers_wake_only_for_changes() {
-        let board = Board::new();
-        let mut reader = board.subscribe();
-        board.update(|it| it.term = 0);
-        assert!(!reader.has_changed().unwrap());
-        board.update(|it| it.here = true);
-        assert!(reader.has_changed().unwrap());
-        assert!(reader.borrow_and_update().here);
+    fn subscribers_are_notified_only_of_changes() {
+        let publisher = LeadershipPublisher::new();
+        let mut subscriber = publisher.subscribe();
+        publisher.update(|it| it.term = 0);
+        assert!(!subscriber.has_changed().unwrap());
+        publisher.update(|it| it.is_leader = true);
+        assert!(subscriber.has_changed().unwrap());
+        assert!(subscriber.borrow_and_update().is_leader);
     }
 }

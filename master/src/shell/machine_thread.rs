@@ -6,9 +6,9 @@
 //! thread waits.
 
 use crate::shell::{
-    invariant_checker::Audit,
-    dispatcher::Destinations,
-    input_queue::{Control, Intake, Taken},
+    dispatcher::Dispatcher,
+    input_queue::{ControlMessage, Dequeued, InputQueue},
+    invariant_checker::InvariantChecker,
     replica::ReplicaHandle,
     view_thread::{ViewHandle, ViewMessage},
 };
@@ -23,22 +23,25 @@ use std::{
     },
     time::{Duration, Instant as SystemInstant},
 };
-use tepui_beneath::private_folder;
+use tepui_beneath::ensure_private_dir;
 use tepui_master_machine::{
-    config::Config,
-    counters::{Counter, Counters},
-    input::{ConnectionId, Input},
+    config::MachineConfig,
+    counters::{Counter, MasterCounters},
+    group_commit::{
+        EntryProposal, FlushActions, LeaderTerm, LeaderTermLimits, TermStart, ViewUpdate,
+    },
+    input::{ConnectionId, MasterInput},
     model::{
         Role, link,
         time::{Instant, WallTime},
         wire,
     },
-    outbox::Round,
-    output::{Denied, Destination, Outgoing},
-    group_commit::{Birth, Flush, Limits, Proposal, Reign, Show},
+    outbox::ReadIndexRound,
+    output::{AuditDenial, Destination, OutboxMessage},
 };
 use tepui_server::{
-    access::Client, audit, auth::acls::Rules, metrics::Timer, reload::Live, system,
+    access::ClientIdentity, audit, auth::acls::Authorizer, metrics::Timer, reload::Reloadable,
+    system,
 };
 use tepui_state::ClusterState;
 use tokio::sync::watch;
@@ -53,73 +56,73 @@ pub(crate) enum ReplicaEvent {
     /// The entry with this sequence number of this term is committed.
     Committed { term: u64, sequence: u64 },
     /// A confirmation of leadership came back.
-    Confirmed { term: u64, round: Round },
+    LeadershipConfirmed { term: u64, round: ReadIndexRound },
     /// The committed state that was asked for.
-    State { term: u64, state: Box<ClusterState> },
+    CommittedState { term: u64, state: Box<ClusterState> },
 }
 
 /// Declined offers are counted no more often: every framework is looked at.
-const COUNT_FILTERS: Duration = Duration::from_secs(1);
+const FILTER_COUNT_INTERVAL: Duration = Duration::from_secs(1);
 /// Ticks that may panic one after the other.
-const FAILED_TICKS: u32 = 3;
+const MAX_CONSECUTIVE_TICK_PANICS: u32 = 3;
 /// Inputs that caused a panic and are kept: one that comes again and again must not fill
 /// the disk.
-const DUMPS: usize = 100;
+const MAX_PANIC_DUMPS: usize = 100;
 /// How long the principal of a connection that caused a panic is refused.
-const HOLD_OFF: Duration = Duration::from_secs(30);
+const PANIC_BLOCK_DURATION: Duration = Duration::from_secs(30);
 
 /// What others may know of the thread.
 #[derive(Debug, Default)]
-pub(crate) struct Shared {
-    leading: AtomicBool,
+pub(crate) struct MachineThreadShared {
+    is_leading: AtomicBool,
     /// Signs what the machine that serves says to agents; nothing without one.
-    born: watch::Sender<Option<link::Fence>>,
-    status: Mutex<Status>,
-    held_off: Mutex<Vec<(Option<String>, SystemInstant)>>,
-    timers: Mutex<Timers>,
+    fence: watch::Sender<Option<link::Fence>>,
+    status: Mutex<MachineStatus>,
+    blocked_principals: Mutex<Vec<(Option<String>, SystemInstant)>>,
+    timers: Mutex<MachineTimers>,
 }
 
 /// How long things take.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Timers {
+pub(crate) struct MachineTimers {
     /// From the proposal of an entry until it is committed.
     pub(crate) commits: Timer,
     /// Steps that ran a cycle of allocation.
     pub(crate) allocations: Timer,
     /// How long after they were due they began.
-    pub(crate) waits: Timer,
+    pub(crate) allocation_delays: Timer,
 }
 
 /// The parts of [`Shared`] that change together.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Status {
+pub(crate) struct MachineStatus {
     /// As SUBSCRIBED shows it, with the id of the term.
     pub(crate) master_info: wire::MasterInfo,
     /// Seconds since the epoch at which the term began.
     pub(crate) elected_time: f64,
     /// Of the machine, sampled after a drain.
-    pub(crate) counters: Option<Counters>,
+    pub(crate) counters: Option<MasterCounters>,
     /// Declined offers that are remembered, by role.
-    pub(crate) filters: Arc<BTreeMap<Role, u64>>,
+    pub(crate) filter_counts: Arc<BTreeMap<Role, u64>>,
     /// Panics that were survived.
     pub(crate) panics: u64,
     /// Looks at the machine's tables that found a contradiction.
-    pub(crate) contradictions: u64,
+    pub(crate) invariant_violations: u64,
 }
 
-impl Shared {
+impl MachineThreadShared {
     /// Changes when a machine begins to serve and when it ends: its fence.
-    pub(crate) fn born(&self) -> watch::Receiver<Option<link::Fence>> {
-        self.born.subscribe()
+    pub(crate) fn subscribe_fence(&self) -> watch::Receiver<Option<link::Fence>> {
+        self.fence.subscribe()
     }
 
     /// Whether this master leads and serves.
     pub(crate) fn is_leading(&self) -> bool {
-        self.leading.load(Ordering::Acquire)
+        self.is_leading.load(Ordering::Acquire)
     }
 
     /// A copy of the status.
-    pub(crate) fn status(&self) -> Status {
+    pub(crate) fn status(&self) -> MachineStatus {
         self.status
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
@@ -127,43 +130,48 @@ impl Shared {
     }
 
     /// A copy of the timers.
-    pub(crate) fn timers(&self) -> Timers {
+    pub(crate) fn timers(&self) -> MachineTimers {
         self.lock_timers().clone()
     }
 
     /// Locked for one sample or one copy.
-    fn lock_timers(&self) -> MutexGuard<'_, Timers> {
+    fn lock_timers(&self) -> MutexGuard<'_, MachineTimers> {
         self.timers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn with_status(&self, change: impl FnOnce(&mut Status)) {
+    fn with_status(&self, change: impl FnOnce(&mut MachineStatus)) {
         change(&mut self.status.lock().unwrap_or_else(PoisonError::into_inner));
     }
 
     /// Whether this principal is refused because it caused a panic a short while ago.
     /// Without principals nobody can be told apart, and nobody is refused.
-    pub(crate) fn is_held_off(&self, principal: Option<&str>) -> bool {
+    pub(crate) fn is_principal_blocked(&self, principal: Option<&str>) -> bool {
         let Some(principal) = principal else {
             return false;
         };
-        let mut held = self.held_off.lock().unwrap_or_else(PoisonError::into_inner);
-        held.retain(|(_, until)| *until > SystemInstant::now());
-        held.iter().any(|(it, _)| it.as_deref() == Some(principal))
+        let mut blocked = self
+            .blocked_principals
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        blocked.retain(|(_, until)| *until > SystemInstant::now());
+        blocked
+            .iter()
+            .any(|(it, _)| it.as_deref() == Some(principal))
     }
 }
 
 /// Everything that the thread needs to begin.
-pub(crate) struct Parts {
-    pub(crate) config: Config,
+pub(crate) struct MachineThreadDeps {
+    pub(crate) config: MachineConfig,
     /// Who may do what, for the machines that are born later.
-    pub(crate) rules: Live<Rules>,
-    pub(crate) intake: Arc<Intake<ReplicaEvent>>,
-    pub(crate) destinations: Arc<Destinations>,
+    pub(crate) authorizer: Reloadable<Authorizer>,
+    pub(crate) input_queue: Arc<InputQueue<ReplicaEvent>>,
+    pub(crate) dispatcher: Arc<Dispatcher>,
     pub(crate) view: ViewHandle,
     pub(crate) replica: ReplicaHandle,
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<MachineThreadShared>,
     /// Where inputs that caused a panic are written.
-    pub(crate) panic_folder: PathBuf,
+    pub(crate) panic_dump_dir: PathBuf,
 }
 
 /// Seconds since the epoch.
@@ -173,37 +181,37 @@ pub(crate) fn wall_now() -> WallTime {
 
 /// The clock of the machine: nanoseconds since the thread began.
 #[derive(Debug, Clone, Copy)]
-struct Clock {
-    began: SystemInstant,
+struct MonotonicClock {
+    started_at: SystemInstant,
 }
 
-impl Clock {
+impl MonotonicClock {
     fn now(self) -> Instant {
-        Instant(u64::try_from(self.began.elapsed().as_nanos()).unwrap_or(u64::MAX))
+        Instant(u64::try_from(self.started_at.elapsed().as_nanos()).unwrap_or(u64::MAX))
     }
 
-    fn system(self, at: Instant) -> SystemInstant {
-        self.began + Duration::from_nanos(at.0)
+    fn to_system_instant(self, at: Instant) -> SystemInstant {
+        self.started_at + Duration::from_nanos(at.0)
     }
 }
 
 /// The thread's main function; returns when told to stop.
-pub(crate) fn run(parts: Parts) {
-    let clock = Clock {
-        began: SystemInstant::now(),
+pub(crate) fn run(deps: MachineThreadDeps) {
+    let clock = MonotonicClock {
+        started_at: SystemInstant::now(),
     };
     let mut thread = MachineThread {
-        parts,
+        deps,
         clock,
-        failed_ticks: 0,
-        filters_at: (clock.now(), false),
-        audit: Audit::new(clock.began),
+        consecutive_tick_panics: 0,
+        filter_count_schedule: (clock.now(), false),
+        invariant_checker: InvariantChecker::new(clock.started_at),
     };
-    let mut reign: Option<Reign> = None;
+    let mut leader_term: Option<LeaderTerm> = None;
     loop {
-        let stopped = match reign {
-            None => thread.follow(&mut reign),
-            Some(_) => thread.lead(&mut reign),
+        let stopped = match leader_term {
+            None => thread.run_follower_iteration(&mut leader_term),
+            Some(_) => thread.run_leader_iteration(&mut leader_term),
         };
         if stopped {
             return;
@@ -211,39 +219,39 @@ pub(crate) fn run(parts: Parts) {
     }
 }
 
-impl Parts {
+impl MachineThreadDeps {
     /// What a machine is born with now.
-    fn config(&self) -> Config {
-        Config {
-            rules: self.rules.now(),
+    fn current_config(&self) -> MachineConfig {
+        MachineConfig {
+            authorizer: self.authorizer.current(),
             ..self.config.clone()
         }
     }
 }
 
 struct MachineThread {
-    parts: Parts,
-    clock: Clock,
+    deps: MachineThreadDeps,
+    clock: MonotonicClock,
     /// Ticks that panicked, one after the other.
-    failed_ticks: u32,
+    consecutive_tick_panics: u32,
     /// When declined offers may be counted again, and whether that is due then.
-    filters_at: (Instant, bool),
-    audit: Audit,
+    filter_count_schedule: (Instant, bool),
+    invariant_checker: InvariantChecker,
 }
 
 impl MachineThread {
     /// Without a machine: waits for an election and drops what clients send, whose
     /// connections were closed when the leadership ended. True to stop.
-    fn follow(&mut self, slot: &mut Option<Reign>) -> bool {
-        match self.parts.intake.take(None) {
-            Taken::Control(Control::Stop) => return true,
-            Taken::Control(Control::Replica(ReplicaEvent::Elected { term })) => {
+    fn run_follower_iteration(&mut self, slot: &mut Option<LeaderTerm>) -> bool {
+        match self.deps.input_queue.take(None) {
+            Dequeued::ControlMessage(ControlMessage::Stop) => return true,
+            Dequeued::ControlMessage(ControlMessage::Replica(ReplicaEvent::Elected { term })) => {
                 *slot = Some(self.begin_term(term));
             }
-            Taken::Control(Control::Replica(_)) | Taken::Timeout => {}
-            Taken::Inputs { source, inputs } => {
+            Dequeued::ControlMessage(ControlMessage::Replica(_)) | Dequeued::Timeout => {}
+            Dequeued::Inputs { source, inputs } => {
                 for input in inputs {
-                    self.refuse(source, &input);
+                    self.reject_input(source, &input);
                 }
             }
         }
@@ -251,73 +259,82 @@ impl MachineThread {
     }
 
     /// With a machine: one wait, one entry. True to stop.
-    fn lead(&mut self, slot: &mut Option<Reign>) -> bool {
-        let Some(reign) = slot else {
+    fn run_leader_iteration(&mut self, slot: &mut Option<LeaderTerm>) -> bool {
+        let Some(leader_term) = slot else {
             return false;
         };
-        let paused = reign.is_paused();
+        let paused = leader_term.is_paused();
         // They are counted with the next entry.
-        let counts = self.filters_at.1 && !reign.has_time(self.clock.now());
-        let counts_at = counts.then_some(self.filters_at.0);
-        let deadline = [reign.next_deadline(), counts_at];
+        let should_count_filters =
+            self.filter_count_schedule.1 && !leader_term.can_delay_flush(self.clock.now());
+        let count_filters_at = should_count_filters.then_some(self.filter_count_schedule.0);
+        let deadline = [leader_term.next_deadline(), count_filters_at];
         let deadline = deadline.into_iter().flatten().min();
-        let deadline = deadline.map(|at| self.clock.system(at));
+        let deadline = deadline.map(|at| self.clock.to_system_instant(at));
         let mut next = match paused {
-            true => self.parts.intake.take_control(None).map(Taken::Control),
-            false => Some(self.parts.intake.take(deadline)),
+            true => self
+                .deps
+                .input_queue
+                .take_control(None)
+                .map(Dequeued::ControlMessage),
+            false => Some(self.deps.input_queue.take(deadline)),
         };
-        while let Some(taken) = next.take() {
-            match taken {
-                Taken::Control(Control::Stop) => return true,
-                Taken::Control(Control::Replica(event)) => {
-                    if self.replica_event(slot, event) {
+        while let Some(dequeued) = next.take() {
+            match dequeued {
+                Dequeued::ControlMessage(ControlMessage::Stop) => return true,
+                Dequeued::ControlMessage(ControlMessage::Replica(event)) => {
+                    if self.handle_replica_event(slot, event) {
                         return false;
                     }
                 }
-                Taken::Timeout => {}
-                Taken::Inputs { source, inputs } => {
-                    if let Some(reign) = slot {
-                        self.step_all(reign, source, inputs);
+                Dequeued::Timeout => {}
+                Dequeued::Inputs { source, inputs } => {
+                    if let Some(leader_term) = slot {
+                        self.step_all(leader_term, source, inputs);
                     }
                 }
             }
-            let more = slot
+            let has_capacity = slot
                 .as_ref()
-                .is_some_and(|it| !it.is_over() && !it.is_full());
-            if more && !paused {
-                next = self.parts.intake.try_take();
+                .is_some_and(|it| !it.has_panicked() && !it.is_full());
+            if has_capacity && !paused {
+                next = self.deps.input_queue.try_take();
             }
         }
-        if let Some(reign) = slot {
-            if reign.is_tick_due(self.clock.now()) {
-                self.tick(reign);
+        if let Some(leader_term) = slot {
+            if leader_term.is_tick_due(self.clock.now()) {
+                self.tick(leader_term);
             }
-            let answers = reign.answers();
-            self.deliver(reign, answers);
-            if reign.has_time(self.clock.now()) {
+            let replies = leader_term.take_immediate_replies();
+            self.deliver(leader_term, replies);
+            if leader_term.can_delay_flush(self.clock.now()) {
                 return false;
             }
-            let flush = reign.flush(self.clock.now());
-            self.carry_out(reign, flush);
-            self.sample(reign);
+            let flush = leader_term.flush(self.clock.now());
+            self.execute_flush_actions(leader_term, flush);
+            self.update_status(leader_term);
         }
         false
     }
 
-    fn tick(&mut self, reign: &mut Reign) {
-        let sound = self.step_all(reign, ConnectionId(u64::MAX), vec![Input::Tick]);
-        self.failed_ticks = if sound { 0 } else { self.failed_ticks + 1 };
-        if self.failed_ticks >= FAILED_TICKS {
+    fn tick(&mut self, leader_term: &mut LeaderTerm) {
+        let succeeded = self.step_all(leader_term, ConnectionId(u64::MAX), vec![MasterInput::Tick]);
+        self.consecutive_tick_panics = if succeeded {
+            0
+        } else {
+            self.consecutive_tick_panics + 1
+        };
+        if self.consecutive_tick_panics >= MAX_CONSECUTIVE_TICK_PANICS {
             // Nobody is to blame, and a machine born again fails again.
-            let failed = self.failed_ticks;
+            let failed = self.consecutive_tick_panics;
             tracing::error!(failed, "the machine's clockwork panics: the process ends");
             std::process::abort();
         }
     }
 
     /// True when the leadership ended.
-    fn replica_event(&mut self, slot: &mut Option<Reign>, event: ReplicaEvent) -> bool {
-        let current = |term| slot.as_ref().is_some_and(|it| it.term() == term);
+    fn handle_replica_event(&mut self, slot: &mut Option<LeaderTerm>, event: ReplicaEvent) -> bool {
+        let is_current_term = |term| slot.as_ref().is_some_and(|it| it.term() == term);
         match event {
             ReplicaEvent::Elected { term } => {
                 // A leadership that follows on another without a word in between.
@@ -327,163 +344,182 @@ impl MachineThread {
             }
             ReplicaEvent::Deposed { term } => {
                 // One that comes late says nothing about the next leadership.
-                let ended = current(term);
+                let ended = is_current_term(term);
                 if ended {
                     self.end_term(slot);
                 }
                 return ended;
             }
             ReplicaEvent::Committed { term, .. }
-            | ReplicaEvent::Confirmed { term, .. }
-            | ReplicaEvent::State { term, .. }
-                if !current(term) => {}
+            | ReplicaEvent::LeadershipConfirmed { term, .. }
+            | ReplicaEvent::CommittedState { term, .. }
+                if !is_current_term(term) => {}
             ReplicaEvent::Committed { sequence, .. } => {
-                if let Some(reign) = slot {
-                    let flush = reign.committed(sequence);
-                    self.carry_out(reign, flush);
+                if let Some(leader_term) = slot {
+                    let flush = leader_term.on_committed(sequence);
+                    self.execute_flush_actions(leader_term, flush);
                 }
             }
-            ReplicaEvent::Confirmed { round, .. } => {
-                if let Some(reign) = slot {
-                    let flush = reign.confirmed(round);
-                    self.carry_out(reign, flush);
+            ReplicaEvent::LeadershipConfirmed { round, .. } => {
+                if let Some(leader_term) = slot {
+                    let flush = leader_term.on_leadership_confirmed(round);
+                    self.execute_flush_actions(leader_term, flush);
                 }
             }
-            ReplicaEvent::State { state, .. } => {
-                if let Some(reign) = slot {
+            ReplicaEvent::CommittedState { state, .. } => {
+                if let Some(leader_term) = slot {
                     // Watches are begun again by their clients.
-                    self.parts.destinations.close_watches();
-                    let config = self.parts.config();
-                    reign.succeed(*state, self.clock.now(), wall_now(), config);
-                    let flush = reign.flush(self.clock.now());
-                    self.carry_out(reign, flush);
+                    self.deps.dispatcher.close_watches();
+                    let config = self.deps.current_config();
+                    leader_term.recover_from_panic(*state, self.clock.now(), wall_now(), config);
+                    let flush = leader_term.flush(self.clock.now());
+                    self.execute_flush_actions(leader_term, flush);
                 }
             }
         }
         false
     }
 
-    fn begin_term(&mut self, term: u64) -> Reign {
+    fn begin_term(&mut self, term: u64) -> LeaderTerm {
         tracing::info!(term, "this master leads");
         let (now, wall) = (self.clock.now(), wall_now());
-        let birth = Birth {
+        let term_start = TermStart {
             term,
             // Copied here: the raft thread has peers to answer.
-            state: *self.parts.replica.committed(),
+            state: *self.deps.replica.committed_state(),
             master_id: uuid::Uuid::new_v4().to_string(),
             seed: rand::random(),
         };
-        let config = self.parts.config();
-        let mut reign = Reign::begin(birth, now, wall, config, Limits::default());
-        self.parts.shared.with_status(|status| {
-            status.master_info = reign.machine().config().master_info.clone();
+        let config = self.deps.current_config();
+        let mut leader_term =
+            LeaderTerm::begin(term_start, now, wall, config, LeaderTermLimits::default());
+        self.deps.shared.with_status(|status| {
+            status.master_info = leader_term.machine().config().master_info.clone();
             status.elected_time = wall.0;
         });
-        let flush = reign.flush(now);
-        self.carry_out(&mut reign, flush);
-        self.filters_at = (now, true);
-        self.parts.shared.leading.store(true, Ordering::Release);
-        let cluster = reign.machine().state().cluster();
+        let flush = leader_term.flush(now);
+        self.execute_flush_actions(&mut leader_term, flush);
+        self.filter_count_schedule = (now, true);
+        self.deps.shared.is_leading.store(true, Ordering::Release);
+        let cluster = leader_term.machine().state().cluster();
         let fence = link::Fence {
             cluster_id: cluster.cluster_id.clone(),
             incarnation: cluster.incarnation,
             term,
         };
-        self.parts.shared.born.send_replace(Some(fence));
-        reign
+        self.deps.shared.fence.send_replace(Some(fence));
+        leader_term
     }
 
-    fn end_term(&mut self, slot: &mut Option<Reign>) {
-        if let Some(reign) = slot.take() {
-            tracing::warn!(term = reign.term(), "this master does not lead any more");
+    fn end_term(&mut self, slot: &mut Option<LeaderTerm>) {
+        if let Some(leader_term) = slot.take() {
+            tracing::warn!(
+                term = leader_term.term(),
+                "this master does not lead any more"
+            );
         }
-        self.filters_at.1 = false;
-        self.parts.shared.leading.store(false, Ordering::Release);
+        self.filter_count_schedule.1 = false;
+        self.deps.shared.is_leading.store(false, Ordering::Release);
         // Before the streams close: who finds its own closed sees why.
-        self.parts.shared.born.send_replace(None);
-        self.parts.view.send(ViewMessage::Lost);
-        self.parts.destinations.close_all();
+        self.deps.shared.fence.send_replace(None);
+        self.deps.view.send(ViewMessage::LeadershipLost);
+        self.deps.dispatcher.close_all();
     }
 
     /// Steps through inputs of one connection. False when one of them panicked: the machine is over
     /// then.
-    fn step_all(&self, reign: &mut Reign, source: ConnectionId, inputs: Vec<Input>) -> bool {
+    fn step_all(
+        &self,
+        leader_term: &mut LeaderTerm,
+        source: ConnectionId,
+        inputs: Vec<MasterInput>,
+    ) -> bool {
         let mut inputs = inputs.into_iter();
         while let Some(input) = inputs.next() {
             let (now, wall) = (self.clock.now(), wall_now());
             // Kept for the case of a panic; inputs share their payloads.
-            let kept = input.clone();
-            let runs = reign.machine().counters().get(Counter::AllocationRuns);
-            let result = catch_unwind(AssertUnwindSafe(|| reign.step(now, wall, input)));
+            let input_copy = input.clone();
+            let allocation_runs = leader_term
+                .machine()
+                .counters()
+                .get(Counter::AllocationRuns);
+            let result = catch_unwind(AssertUnwindSafe(|| leader_term.step(now, wall, input)));
             if let Err(panic) = result {
-                self.survive(reign, source, &kept, panic.as_ref());
+                self.handle_step_panic(leader_term, source, &input_copy, panic.as_ref());
                 // Those behind it in the same turn are of the connection to blame.
                 for input in inputs {
-                    self.refuse(source, &input);
+                    self.reject_input(source, &input);
                 }
                 return false;
             }
-            if reign.machine().counters().get(Counter::AllocationRuns) != runs {
-                let took = self.clock.now().saturating_since(now);
-                let mut timers = self.parts.shared.lock_timers();
-                timers.allocations.record(took);
-                timers.waits.record(reign.machine().allocation_waited());
+            if leader_term
+                .machine()
+                .counters()
+                .get(Counter::AllocationRuns)
+                != allocation_runs
+            {
+                let elapsed = self.clock.now().saturating_since(now);
+                let mut timers = self.deps.shared.lock_timers();
+                timers.allocations.record(elapsed);
+                timers
+                    .allocation_delays
+                    .record(leader_term.machine().last_allocation_delay());
             }
         }
         true
     }
 
     /// After a panic: ends what hangs on its connection, and holds its principal off.
-    fn survive(
+    fn handle_step_panic(
         &self,
-        reign: &mut Reign,
+        leader_term: &mut LeaderTerm,
         source: ConnectionId,
-        input: &Input,
+        input: &MasterInput,
         panic: &(dyn Any + Send),
     ) {
-        let text = panic_text(panic);
+        let text = panic_message(panic);
         tracing::error!(?source, text, "a step panicked; its connection is closed");
-        self.dump(source, input, &text);
-        for input in self.parts.intake.discard(source) {
-            self.refuse(source, &input);
+        self.dump_panic_input(source, input, &text);
+        for input in self.deps.input_queue.discard(source) {
+            self.reject_input(source, &input);
         }
-        self.refuse(source, input);
-        if let Some(principal) = reign.survive(source, input) {
-            let until = SystemInstant::now() + HOLD_OFF;
-            let held = &self.parts.shared.held_off;
-            let mut held = held.lock().unwrap_or_else(PoisonError::into_inner);
-            held.push((Some(principal), until));
+        self.reject_input(source, input);
+        if let Some(principal) = leader_term.handle_panic(source, input) {
+            let until = SystemInstant::now() + PANIC_BLOCK_DURATION;
+            let blocked = &self.deps.shared.blocked_principals;
+            let mut blocked = blocked.lock().unwrap_or_else(PoisonError::into_inner);
+            blocked.push((Some(principal), until));
         }
-        self.parts.shared.with_status(|status| status.panics += 1);
+        self.deps.shared.with_status(|status| status.panics += 1);
     }
 
     /// Ends what hangs on an input that will not be stepped.
-    fn refuse(&self, source: ConnectionId, input: &Input) {
-        let destinations = &self.parts.destinations;
-        destinations.close(source);
+    fn reject_input(&self, source: ConnectionId, input: &MasterInput) {
+        let dispatcher = &self.deps.dispatcher;
+        dispatcher.close(source);
         match input {
-            Input::SchedulerCall(call) => {
+            MasterInput::SchedulerCall(call) => {
                 if let Some(reply) = call.reply {
-                    destinations.forget_request(reply);
+                    dispatcher.cancel_request(reply);
                 }
             }
-            Input::Operator(it) => destinations.forget_request(it.reply),
-            Input::State(it) => destinations.forget_request(it.reply),
-            Input::StateWatch { connection, .. } => destinations.close(*connection),
+            MasterInput::Operator(it) => dispatcher.cancel_request(it.reply),
+            MasterInput::State(it) => dispatcher.cancel_request(it.reply),
+            MasterInput::StateWatch { connection, .. } => dispatcher.close(*connection),
             _ => {}
         }
     }
 
-    fn dump(&self, source: ConnectionId, input: &Input, text: &str) {
-        let folder = &self.parts.panic_folder;
-        if std::fs::read_dir(folder).is_ok_and(|it| it.count() >= DUMPS) {
+    fn dump_panic_input(&self, source: ConnectionId, input: &MasterInput, text: &str) {
+        let dir = &self.deps.panic_dump_dir;
+        if std::fs::read_dir(dir).is_ok_and(|it| it.count() >= MAX_PANIC_DUMPS) {
             tracing::error!("the panics folder is full: the input is not written");
             return;
         }
         let name = format!("{:.6}-{}.txt", wall_now().0, source.0);
         let content = format!("{text}\n\n{input:#?}\n");
         let written =
-            private_folder(folder).and_then(|()| std::fs::write(folder.join(&name), content));
+            ensure_private_dir(dir).and_then(|()| std::fs::write(dir.join(&name), content));
         match written {
             Ok(()) => tracing::error!(file = name, "the input was written to the panics folder"),
             Err(error) => tracing::error!(%error, "the input could not be written"),
@@ -491,86 +527,91 @@ impl MachineThread {
     }
 
     /// Does what a leadership wants done, in its order.
-    fn carry_out(&self, reign: &mut Reign, flush: Flush) {
-        for show in flush.show {
-            if let Show::Entry { proposed, .. } = &show {
-                let took = self.clock.now().saturating_since(*proposed);
-                self.parts.shared.lock_timers().commits.record(took);
+    fn execute_flush_actions(&self, leader_term: &mut LeaderTerm, flush: FlushActions) {
+        for update in flush.view_updates {
+            if let ViewUpdate::Entry { proposed_at, .. } = &update {
+                let elapsed = self.clock.now().saturating_since(*proposed_at);
+                self.deps.shared.lock_timers().commits.record(elapsed);
             }
-            self.parts.view.send(ViewMessage::Show(show));
+            self.deps.view.send(ViewMessage::Update(update));
         }
-        for Denied {
+        for AuditDenial {
             principal,
-            what,
-            why,
+            action,
+            reason,
         } in flush.denied
         {
             // Where its framework came from is noted with its subscription.
-            let client = Client {
+            let client = ClientIdentity {
                 principal,
                 address: None,
             };
-            audit::record(&client, what, Err(&why));
+            audit::record(&client, action, Err(&reason));
         }
-        let term = reign.term();
-        if let Some(Proposal { sequence, entry }) = flush.propose {
-            self.parts.replica.propose(term, sequence, entry);
+        let term = leader_term.term();
+        if let Some(EntryProposal { sequence, entry }) = flush.proposal {
+            self.deps.replica.propose(term, sequence, entry);
         }
-        self.deliver(reign, flush.leave);
-        if let Some(round) = flush.confirm {
-            self.parts.replica.confirm(term, round);
+        self.deliver(leader_term, flush.to_send);
+        if let Some(round) = flush.confirm_leadership {
+            self.deps.replica.confirm_leadership(term, round);
         }
-        if let Some((sequence, state)) = flush.share {
-            self.parts.replica.share(term, sequence, state);
+        if let Some((sequence, state)) = flush.shared_state {
+            self.deps.replica.share_records(term, sequence, state);
         }
-        if flush.ask_state {
-            self.parts.replica.ask_state(term);
+        if flush.needs_committed_state {
+            self.deps.replica.request_committed_state(term);
         }
     }
 
-    fn deliver(&self, reign: &mut Reign, messages: Vec<Outgoing>) {
-        for slow in self.parts.destinations.deliver(messages) {
+    fn deliver(&self, leader_term: &mut LeaderTerm, messages: Vec<OutboxMessage>) {
+        for slow in self.deps.dispatcher.deliver(messages) {
             // Its connection may hang in a write for a while: the machine is told now.
             let (connection, input) = match slow {
-                Destination::Scheduler(connection) => {
-                    (connection, Input::SchedulerDisconnected { connection })
-                }
+                Destination::Scheduler(connection) => (
+                    connection,
+                    MasterInput::SchedulerDisconnected { connection },
+                ),
                 Destination::Agent(connection) => {
-                    (connection, Input::AgentDisconnected { connection })
+                    (connection, MasterInput::AgentDisconnected { connection })
                 }
                 Destination::Watch(connection) => {
-                    (connection, Input::StateWatchClosed { connection })
+                    (connection, MasterInput::StateWatchClosed { connection })
                 }
                 Destination::Reply(_) => continue,
             };
             tracing::warn!(?slow, "a reader is too slow and is disconnected");
-            reign.forget(connection);
-            self.parts.intake.interject(connection, input);
+            leader_term.forget_connection(connection);
+            self.deps.input_queue.push_internal(connection, input);
         }
     }
 
-    fn sample(&mut self, reign: &Reign) {
-        let counters = reign.machine().counters().clone();
+    fn update_status(&mut self, leader_term: &LeaderTerm) {
+        let counters = leader_term.machine().counters().clone();
         let now = self.clock.now();
-        let is_time = self.filters_at.0 <= now;
-        let filters = is_time.then(|| Arc::new(reign.machine().filters()));
-        self.filters_at = match is_time {
-            true => (now + COUNT_FILTERS, false),
-            false => (self.filters_at.0, true),
+        let is_count_due = self.filter_count_schedule.0 <= now;
+        let filter_counts =
+            is_count_due.then(|| Arc::new(leader_term.machine().filter_counts_by_role()));
+        self.filter_count_schedule = match is_count_due {
+            true => (now + FILTER_COUNT_INTERVAL, false),
+            false => (self.filter_count_schedule.0, true),
         };
         // After a panic nothing is expected of them.
-        let is_sound = reign.is_over() || self.audit.look(reign.machine());
-        self.parts.shared.with_status(|status| {
-            status.contradictions += u64::from(!is_sound);
+        let invariants_hold = leader_term.has_panicked()
+            || self
+                .invariant_checker
+                .check_next_agent(leader_term.machine());
+        self.deps.shared.with_status(|status| {
+            status.invariant_violations += u64::from(!invariants_hold);
             status.counters = Some(counters);
-            if let Some(filters) = filters {
-                status.filters = filters;
+            if let Some(filter_counts) = filter_counts {
+                status.filter_counts = filter_counts;
             }
         });
     }
 }
 
-pub(crate) fn panic_text(panic: &(dyn Any + Send)) -> String {
+pub(crate) fn panic_message(panic: &(dyn Any + Send)) -> String {
     panic
         .downcast_ref::<&str>()
         .map(|it| (*it).to_owned())

@@ -13,7 +13,7 @@ use std::{
 
 /// Why a message was not taken.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Refused {
+pub(crate) enum MailboxSendError {
     /// As many wait as may.
     Full,
     /// Nobody reads any more.
@@ -21,59 +21,59 @@ pub(crate) enum Refused {
 }
 
 #[derive(Debug)]
-struct Inner<T> {
+struct MailboxState<T> {
     messages: VecDeque<T>,
-    reader: Option<Waker>,
+    receiver_waker: Option<Waker>,
     /// One of the ends is gone.
     closed: bool,
 }
 
 #[derive(Debug)]
-struct Shared<T> {
-    inner: Mutex<Inner<T>>,
+struct Mailbox<T> {
+    inner: Mutex<MailboxState<T>>,
     capacity: usize,
 }
 
-impl<T> Shared<T> {
+impl<T> Mailbox<T> {
     /// Whole messages only are in the queue, so a panic elsewhere leaves it intact.
-    fn lock(&self) -> MutexGuard<'_, Inner<T>> {
+    fn lock(&self) -> MutexGuard<'_, MailboxState<T>> {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// A mailbox for `capacity` messages: the ends to write and to read.
-pub(crate) fn mailbox<T>(capacity: usize) -> (Sender<T>, Receiver<T>) {
-    let inner = Mutex::new(Inner {
+pub(crate) fn mailbox<T>(capacity: usize) -> (MailboxSender<T>, MailboxReceiver<T>) {
+    let inner = Mutex::new(MailboxState {
         messages: VecDeque::new(),
-        reader: None,
+        receiver_waker: None,
         closed: false,
     });
-    let shared = Arc::new(Shared { inner, capacity });
-    (Sender(shared.clone()), Receiver(shared))
+    let shared = Arc::new(Mailbox { inner, capacity });
+    (MailboxSender(shared.clone()), MailboxReceiver(shared))
 }
 
 /// The writing end. Messages that wait when it is dropped can still be read.
 #[derive(Debug)]
-pub(crate) struct Sender<T>(Arc<Shared<T>>);
+pub(crate) struct MailboxSender<T>(Arc<Mailbox<T>>);
 
-impl<T> Sender<T> {
+impl<T> MailboxSender<T> {
     /// Queues a message without waiting.
     ///
     /// # Errors
     /// There is no room, or nobody reads.
-    pub(crate) fn try_send(&self, message: T) -> Result<(), Refused> {
+    pub(crate) fn try_send(&self, message: T) -> Result<(), MailboxSendError> {
         let mut inner = self.0.lock();
         if inner.closed {
-            return Err(Refused::Closed);
+            return Err(MailboxSendError::Closed);
         }
         if inner.messages.len() >= self.0.capacity {
-            return Err(Refused::Full);
+            return Err(MailboxSendError::Full);
         }
         inner.messages.push_back(message);
-        let reader = inner.reader.take();
+        let waker = inner.receiver_waker.take();
         drop(inner);
-        if let Some(reader) = reader {
-            reader.wake();
+        if let Some(waker) = waker {
+            waker.wake();
         }
         Ok(())
     }
@@ -84,23 +84,23 @@ impl<T> Sender<T> {
     }
 }
 
-impl<T> Drop for Sender<T> {
+impl<T> Drop for MailboxSender<T> {
     fn drop(&mut self) {
         let mut inner = self.0.lock();
         inner.closed = true;
-        let reader = inner.reader.take();
+        let waker = inner.receiver_waker.take();
         drop(inner);
-        if let Some(reader) = reader {
-            reader.wake();
+        if let Some(waker) = waker {
+            waker.wake();
         }
     }
 }
 
 /// The reading end.
 #[derive(Debug)]
-pub(crate) struct Receiver<T>(Arc<Shared<T>>);
+pub(crate) struct MailboxReceiver<T>(Arc<Mailbox<T>>);
 
-impl<T> Receiver<T> {
+impl<T> MailboxReceiver<T> {
     /// The next message, in order; `None` when there will be no more. Nothing is lost when the
     /// future is dropped.
     pub(crate) async fn recv(&mut self) -> Option<T> {
@@ -115,7 +115,7 @@ impl<T> Receiver<T> {
             if inner.closed {
                 return Poll::Ready(None);
             }
-            inner.reader = Some(context.waker().clone());
+            inner.receiver_waker = Some(context.waker().clone());
             Poll::Pending
         })
         .await
@@ -127,7 +127,7 @@ impl<T> Receiver<T> {
     }
 }
 
-impl<T> Drop for Receiver<T> {
+impl<T> Drop for MailboxReceiver<T> {
     fn drop(&mut self) {
         let mut inner = self.0.lock();
         inner.closed = true;
@@ -142,19 +142,19 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn messages_arrive_in_order_also_after_the_end_of_the_writer() {
+    async fn messages_arrive_in_order_even_after_sender_is_dropped() {
         let (sender, mut receiver) = mailbox(2);
-        let reading = tokio::spawn(async move {
+        let receive_task = tokio::spawn(async move {
             let first = receiver.recv().await;
             (first, receiver)
         });
         tokio::task::yield_now().await;
         sender.try_send(1).unwrap();
-        let (first, mut receiver) = reading.await.unwrap();
+        let (first, mut receiver) = receive_task.await.unwrap();
         assert_eq!(first, Some(1));
         sender.try_send(2).unwrap();
         sender.try_send(3).unwrap();
-        assert_eq!(sender.try_send(4), Err(Refused::Full));
+        assert_eq!(sender.try_send(4), Err(MailboxSendError::Full));
         drop(sender);
         assert_eq!(receiver.recv().await, Some(2));
         assert_eq!(receiver.recv().await, Some(3));
@@ -162,19 +162,19 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_reader_that_waits_learns_of_the_end() {
+    async fn dropping_either_half_closes_the_mailbox() {
         let (sender, mut receiver) = mailbox::<u32>(1);
-        let reading = tokio::spawn(async move { receiver.recv().await });
+        let receive_task = tokio::spawn(async move { receiver.recv().await });
         tokio::task::yield_now().await;
         drop(sender);
-        assert_eq!(reading.await.unwrap(), None);
+        assert_eq!(receive_task.await.unwrap(), None);
         let (sender, receiver) = mailbox(1);
         drop(receiver);
-        assert_eq!(sender.try_send(1), Err(Refused::Closed));
+        assert_eq!(sender.try_send(1), Err(MailboxSendError::Closed));
     }
 
     #[tokio::test]
-    async fn an_empty_one_keeps_no_room() {
+    async fn empty_mailbox_frees_its_buffer() {
         let (sender, mut receiver) = mailbox(100);
         for number in 0..100 {
             sender.try_send(number).unwrap();

@@ -2,10 +2,11 @@
 
 mod agent_frames;
 pub(crate) mod agent_links;
-mod invariant_checker;
+pub(crate) mod agent_reports;
 pub(crate) mod dispatcher;
 pub(crate) mod divergence;
 pub(crate) mod input_queue;
+mod invariant_checker;
 pub(crate) mod leadership;
 pub(crate) mod machine_thread;
 pub(crate) mod mailbox;
@@ -14,7 +15,6 @@ pub(crate) mod peers;
 pub(crate) mod relay;
 pub(crate) mod replica;
 pub(crate) mod sessions;
-pub(crate) mod agent_reports;
 mod view_queue;
 pub(crate) mod view_thread;
 pub(crate) mod zookeeper;

@@ -5,7 +5,7 @@ use crate::{
     render::{agents, frameworks, tasks, v1},
     view::{
         View,
-        authorization::{Sight, user_of_framework, user_of_task},
+        authorization::{Approver, user_of_framework, user_of_task},
     },
 };
 use bytes::Bytes;
@@ -26,15 +26,15 @@ use tepui_master_machine::{
     output::ViewChange,
 };
 use tepui_server::proto::{media::ContentType, recordio};
-use tepui_state::Task;
+use tepui_state::TaskRecord;
 use tokio::sync::mpsc;
 
 /// Whose an event is: who may not see that does not hear of it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-enum Subject {
+enum EventScope {
     /// The cluster's.
     #[default]
-    Everybody,
+    Cluster,
     /// A framework's, whose tasks run as this user.
     Framework(String),
     /// A task's, of such a framework.
@@ -44,76 +44,80 @@ enum Subject {
     },
 }
 
-impl Subject {
-    fn framework(row: Option<&Arc<log::Framework>>) -> Subject {
-        Subject::Framework(row.map(|it| user_of_framework(it)).unwrap_or_default())
+impl EventScope {
+    fn for_framework(record: Option<&Arc<log::Framework>>) -> EventScope {
+        EventScope::Framework(record.map(|it| user_of_framework(it)).unwrap_or_default())
     }
 
-    fn task(view: &View, row: &Task) -> Subject {
-        let framework = view.state().framework(&row.framework_id);
-        Subject::Task {
+    fn for_task(view: &View, record: &TaskRecord) -> EventScope {
+        let framework = view.state().framework(&record.framework_id);
+        EventScope::Task {
             framework: framework
                 .map(|it| user_of_framework(it))
                 .unwrap_or_default(),
-            task: user_of_task(row.info_payload()),
+            task: user_of_task(record.info_payload()),
         }
     }
 }
 
 /// An event with its encodings.
 #[derive(Debug)]
-pub(crate) struct Encoded {
+pub(crate) struct EncodedEvent {
     pub(crate) event: Event,
-    subject: Subject,
+    scope: EventScope,
     json: OnceLock<Bytes>,
     protobuf: OnceLock<Bytes>,
 }
 
-impl Encoded {
+impl EncodedEvent {
     /// For everybody.
-    pub(crate) fn new(event: Event) -> Encoded {
-        Encoded::about(Subject::Everybody, event)
+    pub(crate) fn new(event: Event) -> EncodedEvent {
+        EncodedEvent::with_scope(EventScope::Cluster, event)
     }
 
-    fn about(subject: Subject, event: Event) -> Encoded {
-        Encoded {
+    fn with_scope(scope: EventScope, event: Event) -> EncodedEvent {
+        EncodedEvent {
             event,
-            subject,
+            scope,
             json: OnceLock::new(),
             protobuf: OnceLock::new(),
         }
     }
 
     /// What somebody may see of it.
-    pub(crate) fn seen(self: Arc<Encoded>, sight: &Sight) -> Option<Arc<Encoded>> {
-        let permitted = match &self.subject {
-            Subject::Everybody => true,
-            Subject::Framework(user) => sight.framework(user),
-            Subject::Task { framework, task } => {
-                sight.framework(framework) && sight.task(task.as_ref().unwrap_or(framework))
+    pub(crate) fn filter_for(
+        self: Arc<EncodedEvent>,
+        approver: &Approver,
+    ) -> Option<Arc<EncodedEvent>> {
+        let permitted = match &self.scope {
+            EventScope::Cluster => true,
+            EventScope::Framework(user) => approver.can_view_framework(user),
+            EventScope::Task { framework, task } => {
+                approver.can_view_framework(framework)
+                    && approver.can_view_task(task.as_ref().unwrap_or(framework))
             }
         };
         if !permitted {
             return None;
         }
         match &self.event.agent_added {
-            Some(added) if sight.of().is_some() => {
+            Some(added) if approver.restricted_principal().is_some() => {
                 let mut added = added.clone();
-                agents::limit(&mut added.agent, sight);
-                let mut event = of(event::Type::AgentAdded);
+                agents::filter_resources(&mut added.agent, approver);
+                let mut event = empty_event(event::Type::AgentAdded);
                 event.agent_added = Some(added);
-                Some(Arc::new(Encoded::new(event)))
+                Some(Arc::new(EncodedEvent::new(event)))
             }
             _ => Some(self),
         }
     }
 
     /// As one record.
-    pub(crate) fn record(&self, content_type: ContentType) -> Bytes {
+    pub(crate) fn to_recordio(&self, content_type: ContentType) -> Bytes {
         match content_type {
             ContentType::Json => self
                 .json
-                .get_or_init(|| recordio::encode(v1::event(&self.event).as_bytes()))
+                .get_or_init(|| recordio::encode(v1::render_event(&self.event).as_bytes()))
                 .clone(),
             _ => self
                 .protobuf
@@ -125,129 +129,139 @@ impl Encoded {
 
 /// What a subscriber gets.
 #[derive(Debug)]
-pub(crate) enum Item {
+pub(crate) enum SubscriptionItem {
     /// The state at the beginning.
-    Begin(Arc<View>),
+    Snapshot(Arc<View>),
     /// What happened later.
-    Event(Arc<Encoded>),
+    Event(Arc<EncodedEvent>),
 }
 
 /// The end of a subscriber's queue at the view thread.
-pub(crate) type Sink = mpsc::Sender<Item>;
+pub(crate) type SubscriberSender = mpsc::Sender<SubscriptionItem>;
 
 /// Every subscriber, and what they have been told of.
 #[derive(Debug)]
-pub(crate) struct Feed {
-    sinks: Vec<Sink>,
+pub(crate) struct OperatorEventFeed {
+    subscribers: Vec<SubscriberSender>,
     /// Subscribers at a time; the oldest goes when there is one more.
-    maximum: usize,
-    agents: BTreeSet<AgentId>,
-    frameworks: BTreeSet<FrameworkId>,
+    max_subscribers: usize,
+    known_agents: BTreeSet<AgentId>,
+    known_frameworks: BTreeSet<FrameworkId>,
 }
 
-impl Feed {
-    pub(crate) fn new(maximum: usize) -> Feed {
-        Feed {
-            sinks: Vec::new(),
-            maximum,
-            agents: BTreeSet::new(),
-            frameworks: BTreeSet::new(),
+impl OperatorEventFeed {
+    pub(crate) fn new(max_subscribers: usize) -> OperatorEventFeed {
+        OperatorEventFeed {
+            subscribers: Vec::new(),
+            max_subscribers,
+            known_agents: BTreeSet::new(),
+            known_frameworks: BTreeSet::new(),
         }
     }
 
     /// Adds a subscriber, who begins with `view`.
-    pub(crate) fn subscribe(&mut self, sink: Sink, view: &Arc<View>) {
-        self.sinks.retain(|it| !it.is_closed());
-        if self.sinks.is_empty() {
+    pub(crate) fn subscribe(&mut self, subscriber: SubscriberSender, view: &Arc<View>) {
+        self.subscribers.retain(|it| !it.is_closed());
+        if self.subscribers.is_empty() {
             // Nobody was told anything: what is known begins with this view.
-            self.agents = view
+            self.known_agents = view
                 .registered_agents()
                 .map(|(id, ..)| id.clone())
                 .collect();
-            self.frameworks = view
+            self.known_frameworks = view
                 .state()
                 .frameworks()
                 .map(|(id, _)| id.clone())
                 .collect();
         }
-        if sink.try_send(Item::Begin(view.clone())).is_ok() {
-            self.sinks.push(sink);
+        if subscriber
+            .try_send(SubscriptionItem::Snapshot(view.clone()))
+            .is_ok()
+        {
+            self.subscribers.push(subscriber);
         }
-        if self.sinks.len() > self.maximum {
-            self.sinks.remove(0);
+        if self.subscribers.len() > self.max_subscribers {
+            self.subscribers.remove(0);
         }
     }
 
     /// Nobody subscribes.
     pub(crate) fn is_empty(&self) -> bool {
-        self.sinks.is_empty()
+        self.subscribers.is_empty()
     }
 
     /// Everybody has to subscribe again.
     pub(crate) fn clear(&mut self) {
-        self.sinks.clear();
+        self.subscribers.clear();
     }
 
     /// Tells everybody what an entry and the changes with it brought; `view` has them.
-    pub(crate) fn update(
+    pub(crate) fn publish(
         &mut self,
         view: &View,
         operations: &[log::Operation],
         changes: &[ViewChange],
     ) {
-        if self.sinks.is_empty() {
+        if self.subscribers.is_empty() {
             return;
         }
-        for event in self.events(view, operations, changes) {
+        for event in self.derive_events(view, operations, changes) {
             let encoded = Arc::new(event);
             // One who does not read fast enough is dropped: its stream ends.
-            self.sinks
-                .retain(|sink| sink.try_send(Item::Event(encoded.clone())).is_ok());
+            self.subscribers.retain(|subscriber| {
+                subscriber
+                    .try_send(SubscriptionItem::Event(encoded.clone()))
+                    .is_ok()
+            });
         }
     }
 
     /// What operations and changes mean to operators, in order.
-    fn events(
+    fn derive_events(
         &mut self,
         view: &View,
         operations: &[log::Operation],
         changes: &[ViewChange],
-    ) -> Vec<Encoded> {
+    ) -> Vec<EncodedEvent> {
         let mut events = Vec::new();
         // A new row and a new connection are one piece of news.
-        let mut told = BTreeSet::new();
+        let mut reported_frameworks = BTreeSet::new();
         for kind in operations.iter().filter_map(|it| it.kind.as_ref()) {
-            self.operation(view, kind, &mut told, &mut events);
+            self.collect_operation_events(view, kind, &mut reported_frameworks, &mut events);
         }
         for change in changes {
-            self.change(view, change, &mut told, &mut events);
+            self.collect_change_events(view, change, &mut reported_frameworks, &mut events);
         }
         events
     }
 
-    fn operation(
+    fn collect_operation_events(
         &mut self,
         view: &View,
         kind: &Kind,
-        told: &mut BTreeSet<FrameworkId>,
-        events: &mut Vec<Encoded>,
+        reported_frameworks: &mut BTreeSet<FrameworkId>,
+        events: &mut Vec<EncodedEvent>,
     ) {
         match kind {
             Kind::LaunchTask(launch) => {
-                if let Some(row) = &launch.task.as_ref().map(Task::from) {
-                    let task = tasks::task_v1(row);
-                    let mut event = of(event::Type::TaskAdded);
+                if let Some(record) = &launch.task.as_ref().map(TaskRecord::from) {
+                    let task = tasks::task_v1(record);
+                    let mut event = empty_event(event::Type::TaskAdded);
                     event.task_added = Some(event::TaskAdded { task });
-                    events.push(Encoded::about(Subject::task(view, row), event));
+                    events.push(EncodedEvent::with_scope(
+                        EventScope::for_task(view, record),
+                        event,
+                    ));
                 }
             }
-            Kind::UpdateTask(update) => events.extend(task_updated(view, update)),
+            Kind::UpdateTask(update) => events.extend(event_for_task_update(view, update)),
             Kind::PutFramework(put) => {
-                if let Some(row) = &put.framework {
-                    let id = FrameworkId::from(row.framework_id.as_str());
+                if let Some(record) = &put.framework {
+                    let id = FrameworkId::from(record.framework_id.as_str());
                     // A new one is told of when it is connected, as the log says first.
-                    if self.frameworks.contains(&id) && told.insert(id.clone()) {
-                        events.extend(framework(view, &id, false));
+                    if self.known_frameworks.contains(&id) && reported_frameworks.insert(id.clone())
+                    {
+                        events.extend(framework_added_or_updated(view, &id, false));
                     }
                 }
             }
@@ -257,38 +271,46 @@ impl Feed {
                 let reason = Some(wire::task_status::Reason::FrameworkRemoved as i32);
                 for task in view.state().completed_tasks(&id) {
                     // Others have ended before, by operations of their own.
-                    let with_it = |it: &tepui_state::Status<'_>| {
+                    let ended_by_removal = |it: &tepui_state::TaskStatusView<'_>| {
                         it.reason == reason && it.timestamp == removed.wall_time
                     };
-                    if let Some(status) = task.last_status().filter(with_it) {
-                        events.push(updated(view, task, &status.decode(), status.state));
+                    if let Some(status) = task.last_status().filter(ended_by_removal) {
+                        events.push(task_updated_event(
+                            view,
+                            task,
+                            &status.decode(),
+                            status.state,
+                        ));
                     }
                 }
-                self.frameworks.remove(&id);
+                self.known_frameworks.remove(&id);
                 let completed = view.state().completed_frameworks();
-                let row = view.state().framework(&id).or_else(|| {
+                let record = view.state().framework(&id).or_else(|| {
                     completed
                         .into_iter()
                         .find(|(it, _)| **it == id)
-                        .map(|(_, row)| row)
+                        .map(|(_, record)| record)
                 });
-                if let Some(row) = row {
-                    let framework_info = frameworks::info_v1(row);
-                    let mut event = of(event::Type::FrameworkRemoved);
+                if let Some(record) = record {
+                    let framework_info = frameworks::info_v1(record);
+                    let mut event = empty_event(event::Type::FrameworkRemoved);
                     event.framework_removed = Some(event::FrameworkRemoved { framework_info });
-                    events.push(Encoded::about(Subject::framework(Some(row)), event));
+                    events.push(EncodedEvent::with_scope(
+                        EventScope::for_framework(Some(record)),
+                        event,
+                    ));
                 }
             }
             _ => {}
         }
     }
 
-    fn change(
+    fn collect_change_events(
         &mut self,
         view: &View,
         change: &ViewChange,
-        told: &mut BTreeSet<FrameworkId>,
-        events: &mut Vec<Encoded>,
+        reported_frameworks: &mut BTreeSet<FrameworkId>,
+        events: &mut Vec<EncodedEvent>,
     ) {
         match change {
             ViewChange::Framework {
@@ -296,9 +318,9 @@ impl Feed {
                 connected: true,
                 ..
             } => {
-                let is_new = self.frameworks.insert(framework_id.clone());
-                if told.insert(framework_id.clone()) {
-                    events.extend(framework(view, framework_id, is_new));
+                let is_new = self.known_frameworks.insert(framework_id.clone());
+                if reported_frameworks.insert(framework_id.clone()) {
+                    events.extend(framework_added_or_updated(view, framework_id, is_new));
                 }
             }
             ViewChange::Agent {
@@ -306,23 +328,25 @@ impl Feed {
                 connected: true,
                 ..
             } => {
-                if !self.agents.contains(agent_id)
-                    && let (Some(row), Some(link)) =
-                        (view.state().agent(agent_id), view.agent_link(agent_id))
+                if !self.known_agents.contains(agent_id)
+                    && let (Some(record), Some(link)) = (
+                        view.state().agent(agent_id),
+                        view.agent_connection(agent_id),
+                    )
                 {
-                    self.agents.insert(agent_id.clone());
-                    let agent = agents::registered_v1(view, agent_id, row, link);
-                    let mut event = of(event::Type::AgentAdded);
+                    self.known_agents.insert(agent_id.clone());
+                    let agent = agents::agent_v1(view, agent_id, record, link);
+                    let mut event = empty_event(event::Type::AgentAdded);
                     event.agent_added = Some(event::AgentAdded { agent });
-                    events.push(Encoded::new(event));
+                    events.push(EncodedEvent::new(event));
                 }
             }
             ViewChange::AgentRemoved(agent_id) => {
-                self.agents.remove(agent_id);
+                self.known_agents.remove(agent_id);
                 let agent_id = agent_id.to_wire();
-                let mut event = of(event::Type::AgentRemoved);
+                let mut event = empty_event(event::Type::AgentRemoved);
                 event.agent_removed = Some(event::AgentRemoved { agent_id });
-                events.push(Encoded::new(event));
+                events.push(EncodedEvent::new(event));
             }
             _ => {}
         }
@@ -330,50 +354,58 @@ impl Feed {
 }
 
 /// An event of a type, without content.
-pub(crate) fn of(kind: event::Type) -> Event {
+pub(crate) fn empty_event(kind: event::Type) -> Event {
     Event {
         r#type: Some(kind as i32),
         ..Default::default()
     }
 }
 
-fn framework(view: &View, id: &FrameworkId, is_new: bool) -> Option<Encoded> {
-    let row = view.state().framework(id).filter(|it| !it.completed)?;
-    let framework = frameworks::framework_event(view, id, row);
+fn framework_added_or_updated(view: &View, id: &FrameworkId, is_new: bool) -> Option<EncodedEvent> {
+    let record = view.state().framework(id).filter(|it| !it.completed)?;
+    let framework = frameworks::framework_for_event(view, id, record);
     let mut event;
     if is_new {
-        event = of(event::Type::FrameworkAdded);
+        event = empty_event(event::Type::FrameworkAdded);
         event.framework_added = Some(event::FrameworkAdded { framework });
     } else {
-        event = of(event::Type::FrameworkUpdated);
+        event = empty_event(event::Type::FrameworkUpdated);
         event.framework_updated = Some(event::FrameworkUpdated { framework });
     }
-    Some(Encoded::about(Subject::framework(Some(row)), event))
+    Some(EncodedEvent::with_scope(
+        EventScope::for_framework(Some(record)),
+        event,
+    ))
 }
 
-fn task_updated(view: &View, update: &log::UpdateTask) -> Option<Encoded> {
+fn event_for_task_update(view: &View, update: &log::UpdateTask) -> Option<EncodedEvent> {
     let status = update.status.as_ref()?;
     let framework_id = FrameworkId::from(update.framework_id.as_str());
     let task_id = TaskId::from(update.task_id.as_str());
     let state = view.state();
-    let row = state.task(&framework_id, &task_id).or_else(|| {
+    let record = state.task(&framework_id, &task_id).or_else(|| {
         let mut completed = state.completed_tasks(&framework_id);
-        completed.find(|row| row.task_id.as_str() == update.task_id)
+        completed.find(|record| record.task_id.as_str() == update.task_id)
     })?;
     let latest = update.latest_state.unwrap_or(status.state);
-    Some(updated(view, row, status, latest))
+    Some(task_updated_event(view, record, status, latest))
 }
 
-fn updated(view: &View, row: &Task, status: &log::TaskStatus, state: i32) -> Encoded {
-    let mut event = of(event::Type::TaskUpdated);
+fn task_updated_event(
+    view: &View,
+    record: &TaskRecord,
+    status: &log::TaskStatus,
+    state: i32,
+) -> EncodedEvent {
+    let mut event = empty_event(event::Type::TaskUpdated);
     event.task_updated = Some(event::TaskUpdated {
         framework_id: wire::FrameworkId {
-            value: row.framework_id.as_str().to_owned(),
+            value: record.framework_id.as_str().to_owned(),
         },
-        status: tasks::status_v1(row, status),
+        status: tasks::status_v1(record, status),
         state,
     });
-    Encoded::about(Subject::task(view, row), event)
+    EncodedEvent::with_scope(EventScope::for_task(view, record), event)
 }
 
 #[cfg(test)]
@@ -383,7 +415,7 @@ mod tests {
 
     /// Applies operations and changes as the view thread does; the types of the events.
     fn apply(
-        feed: &mut Feed,
+        feed: &mut OperatorEventFeed,
         view: &mut View,
         kinds: Vec<Kind>,
         changes: &[ViewChange],
@@ -398,11 +430,11 @@ mod tests {
         view.apply_entry(&prost::Message::encode_to_vec(&entry))
             .unwrap();
         changes.iter().for_each(|it| view.apply_change(it));
-        let events = feed.events(view, &entry.operations, changes);
+        let events = feed.derive_events(view, &entry.operations, changes);
         events.iter().map(|it| it.event.r#type()).collect()
     }
 
-    fn put() -> Kind {
+    fn put_framework() -> Kind {
         let info = wire::FrameworkInfo {
             user: "u".into(),
             name: "n".into(),
@@ -417,17 +449,17 @@ mod tests {
         }))
     }
 
-    fn connection(connected: bool) -> ViewChange {
+    fn framework_connection(connected: bool) -> ViewChange {
         ViewChange::Framework {
             framework_id: "F".into(),
             connected,
             active: connected,
             transport: None,
-            tally: None,
+            metrics: None,
         }
     }
 
-    fn launch(id: &str) -> Kind {
+    fn launch_task(id: &str) -> Kind {
         Kind::LaunchTask(Box::new(log::LaunchTask {
             task: Some(log::Task {
                 framework_id: "F".into(),
@@ -440,7 +472,7 @@ mod tests {
         }))
     }
 
-    fn status(id: &str, state: wire::TaskState) -> Kind {
+    fn update_task(id: &str, state: wire::TaskState) -> Kind {
         Kind::UpdateTask(Box::new(log::UpdateTask {
             framework_id: "F".into(),
             task_id: id.into(),
@@ -453,19 +485,25 @@ mod tests {
     }
 
     #[test]
-    fn a_framework_comes_works_fails_over_and_goes() {
+    fn framework_lifecycle_emits_expected_events() {
         use event::Type::{FrameworkAdded, FrameworkRemoved, FrameworkUpdated};
         use event::Type::{TaskAdded, TaskUpdated};
-        let (mut feed, mut view) = (Feed::new(1), View::birth(ClusterState::new()));
+        let (mut feed, mut view) = (OperatorEventFeed::new(1), View::new(ClusterState::new()));
         let mut apply = |kinds, changes: &[_]| apply(&mut feed, &mut view, kinds, changes);
-        assert_eq!(apply(vec![put()], &[connection(true)]), [FrameworkAdded]);
-        let launches = vec![launch("a"), launch("b")];
+        assert_eq!(
+            apply(vec![put_framework()], &[framework_connection(true)]),
+            [FrameworkAdded]
+        );
+        let launches = vec![launch_task("a"), launch_task("b")];
         assert_eq!(apply(launches, &[]), [TaskAdded, TaskAdded]);
-        let ended = status("a", wire::TaskState::TaskFinished);
+        let ended = update_task("a", wire::TaskState::TaskFinished);
         assert_eq!(apply(vec![ended], &[]), [TaskUpdated]);
-        assert_eq!(apply(vec![], &[connection(false)]), []);
-        assert_eq!(apply(vec![put()], &[connection(true)]), [FrameworkUpdated]);
-        assert_eq!(apply(vec![put()], &[]), [FrameworkUpdated]);
+        assert_eq!(apply(vec![], &[framework_connection(false)]), []);
+        assert_eq!(
+            apply(vec![put_framework()], &[framework_connection(true)]),
+            [FrameworkUpdated]
+        );
+        assert_eq!(apply(vec![put_framework()], &[]), [FrameworkUpdated]);
         // The task that ran is told of, the one that had ended is not.
         let remove = Kind::RemoveFramework(log::RemoveFramework {
             framework_id: "F".into(),
@@ -479,37 +517,43 @@ mod tests {
     }
 
     #[test]
-    fn who_does_not_read_is_dropped_and_the_oldest_makes_room() {
-        let mut view = View::birth(ClusterState::new());
-        let mut feed = Feed::new(2);
+    fn slow_subscriber_is_dropped_and_oldest_is_evicted_at_limit() {
+        let mut view = View::new(ClusterState::new());
+        let mut feed = OperatorEventFeed::new(2);
         let snapshot = Arc::new(view.clone());
         let (slow, slow_items) = mpsc::channel(1);
         let (quick, mut quick_items) = mpsc::channel(8);
         feed.subscribe(slow, &snapshot);
         feed.subscribe(quick, &snapshot);
-        let Kind::PutFramework(it) = put() else {
+        let Kind::PutFramework(operation) = put_framework() else {
             return;
         };
         let entry = log::Entry {
             operations: vec![log::Operation {
-                kind: Some(Kind::PutFramework(it)),
+                kind: Some(Kind::PutFramework(operation)),
             }],
             ..Default::default()
         };
         view.apply_entry(&prost::Message::encode_to_vec(&entry))
             .unwrap();
-        feed.update(&view, &entry.operations, &[connection(true)]);
+        feed.publish(&view, &entry.operations, &[framework_connection(true)]);
         assert!(slow_items.is_closed());
-        assert!(matches!(quick_items.try_recv(), Ok(Item::Begin(_))));
-        assert!(matches!(quick_items.try_recv(), Ok(Item::Event(_))));
-        let more: Vec<_> = (0..2)
+        assert!(matches!(
+            quick_items.try_recv(),
+            Ok(SubscriptionItem::Snapshot(_))
+        ));
+        assert!(matches!(
+            quick_items.try_recv(),
+            Ok(SubscriptionItem::Event(_))
+        ));
+        let newer_subscribers: Vec<_> = (0..2)
             .map(|_| {
-                let (sink, items) = mpsc::channel(8);
-                feed.subscribe(sink, &snapshot);
+                let (subscriber, items) = mpsc::channel(8);
+                feed.subscribe(subscriber, &snapshot);
                 items
             })
             .collect();
         assert!(quick_items.is_closed());
-        assert!(more.iter().all(|it| !it.is_closed()));
+        assert!(newer_subscribers.iter().all(|it| !it.is_closed()));
     }
 }

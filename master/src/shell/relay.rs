@@ -1,7 +1,7 @@
 //! Readers of what agents have: their requests go out over the agent's link, the answers come back over
 //! connections of their own, as fast as they are read.
 
-use crate::shell::dispatcher::Destinations;
+use crate::shell::dispatcher::Dispatcher;
 use axum::body::Body;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
@@ -15,10 +15,10 @@ use std::{
 use tepui_master_machine::{
     input::ConnectionId,
     model::AgentId,
-    output::{Destination, Message, Needs, Outgoing},
+    output::{Destination, MessageBody, OutboxMessage, SendCondition},
 };
 use tepui_server::{
-    api_error::Failure,
+    api_error::ApiError,
     proto::tepui::agent::v1::{
         AnswerHead, AnswerPart, Fetch, MasterMessage, answer_part::Kind, master_message,
     },
@@ -30,11 +30,11 @@ use tokio::{
 use tonic::{Status, Streaming};
 
 /// Answers on their way at the same time.
-const AT_ONCE: usize = 256;
+const MAX_CONCURRENT_REQUESTS: usize = 256;
 /// The head of an answer arrives within this time: readers may ask to wait for news for half of it.
-const PATIENCE: Duration = Duration::from_secs(60);
+const RESPONSE_HEAD_TIMEOUT: Duration = Duration::from_secs(60);
 /// The first part of an answer follows its connection at once.
-const FIRST_PART: Duration = Duration::from_secs(10);
+const FIRST_PART_TIMEOUT: Duration = Duration::from_secs(10);
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     // Whole entries only are in the maps.
@@ -43,31 +43,31 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 /// Requests under way.
 #[derive(Debug)]
-pub(crate) struct Relay {
+pub(crate) struct AgentRelay {
     links: Mutex<HashMap<AgentId, ConnectionId>>,
     /// By token.
-    waiting: Mutex<HashMap<String, oneshot::Sender<Answer>>>,
-    places: Arc<Semaphore>,
+    pending: Mutex<HashMap<String, oneshot::Sender<RelayedResponse>>>,
+    permits: Arc<Semaphore>,
 }
 
-impl Default for Relay {
-    fn default() -> Relay {
-        Relay {
+impl Default for AgentRelay {
+    fn default() -> AgentRelay {
+        AgentRelay {
             links: Mutex::default(),
-            waiting: Mutex::default(),
-            places: Arc::new(Semaphore::new(AT_ONCE)),
+            pending: Mutex::default(),
+            permits: Arc::new(Semaphore::new(MAX_CONCURRENT_REQUESTS)),
         }
     }
 }
 
-impl Relay {
+impl AgentRelay {
     /// An agent has registered on this link.
-    pub(crate) fn linked(&self, agent: &AgentId, connection: ConnectionId) {
+    pub(crate) fn on_agent_connected(&self, agent: &AgentId, connection: ConnectionId) {
         lock(&self.links).insert(agent.clone(), connection);
     }
 
     /// The link has ended; the agent may have another one by now.
-    pub(crate) fn left(&self, agent: &AgentId, connection: ConnectionId) {
+    pub(crate) fn on_agent_disconnected(&self, agent: &AgentId, connection: ConnectionId) {
         let mut links = lock(&self.links);
         if links.get(agent) == Some(&connection) {
             links.remove(agent);
@@ -78,44 +78,46 @@ impl Relay {
     ///
     /// # Errors
     /// 404 for one that is not connected; 503 when too many are asked, 504 when it does not answer.
-    pub(crate) async fn ask(
+    pub(crate) async fn request(
         &self,
-        destinations: &Destinations,
+        dispatcher: &Dispatcher,
         agent: &AgentId,
         fetch: Fetch,
-    ) -> Result<Answer, Failure> {
-        let fail = |status, text: String| Failure::new(status, text);
-        let place = self.places.clone().try_acquire_owned().map_err(|_| {
-            let text = format!("{AT_ONCE} readers of agents are served already: try again\n");
-            fail(StatusCode::SERVICE_UNAVAILABLE, text)
+    ) -> Result<RelayedResponse, ApiError> {
+        let api_error = |status, error_message: String| ApiError::new(status, error_message);
+        let permit = self.permits.clone().try_acquire_owned().map_err(|_| {
+            let error_message = format!(
+                "{MAX_CONCURRENT_REQUESTS} readers of agents are served already: try again\n"
+            );
+            api_error(StatusCode::SERVICE_UNAVAILABLE, error_message)
         })?;
         let link = lock(&self.links).get(agent).copied();
         let connection = link.ok_or_else(|| {
-            let text = format!("agent {agent} is not connected to this master\n");
-            fail(StatusCode::NOT_FOUND, text)
+            let error_message = format!("agent {agent} is not connected to this master\n");
+            api_error(StatusCode::NOT_FOUND, error_message)
         })?;
-        let (sender, answer) = oneshot::channel();
+        let (sender, response) = oneshot::channel();
         let token = uuid::Uuid::new_v4().to_string();
-        lock(&self.waiting).insert(token.clone(), sender);
-        let _forget = Forget(self, token.clone());
+        lock(&self.pending).insert(token.clone(), sender);
+        let _guard = PendingRequestGuard(self, token.clone());
         let message = MasterMessage {
             fence: None,
             kind: Some(master_message::Kind::Fetch(Fetch { token, ..fetch })),
         };
         // Nothing is decided by it: it waits for no commit.
-        destinations.deliver(vec![Outgoing {
+        dispatcher.deliver(vec![OutboxMessage {
             to: Destination::Agent(connection),
-            message: Message::ToAgent(Box::new(message)),
-            needs: Needs::Committed,
+            message: MessageBody::ToAgent(Box::new(message)),
+            condition: SendCondition::Committed,
         }]);
-        match timeout(PATIENCE, answer).await {
-            Ok(Ok(answer)) => Ok(Answer {
-                _place: Some(place),
-                ..answer
+        match timeout(RESPONSE_HEAD_TIMEOUT, response).await {
+            Ok(Ok(response)) => Ok(RelayedResponse {
+                _permit: Some(permit),
+                ..response
             }),
             _ => {
-                let text = format!("agent {agent} does not answer\n");
-                Err(fail(StatusCode::GATEWAY_TIMEOUT, text))
+                let error_message = format!("agent {agent} does not answer\n");
+                Err(api_error(StatusCode::GATEWAY_TIMEOUT, error_message))
             }
         }
     }
@@ -124,54 +126,54 @@ impl Relay {
     ///
     /// # Errors
     /// Nobody waits for it.
-    pub(crate) fn hand_over(&self, answer: Answer) -> Result<(), Status> {
-        let waiting = lock(&self.waiting).remove(&answer.head.token);
-        let handed = waiting.and_then(|it| it.send(answer).ok());
-        handed.ok_or_else(|| Status::not_found("nobody waits for this answer"))
+    pub(crate) fn deliver_response(&self, response: RelayedResponse) -> Result<(), Status> {
+        let sender = lock(&self.pending).remove(&response.head.token);
+        let delivered = sender.and_then(|it| it.send(response).ok());
+        delivered.ok_or_else(|| Status::not_found("nobody waits for this answer"))
     }
 }
 
 /// Nobody waits any more.
-struct Forget<'a>(&'a Relay, String);
+struct PendingRequestGuard<'a>(&'a AgentRelay, String);
 
-impl Drop for Forget<'_> {
+impl Drop for PendingRequestGuard<'_> {
     fn drop(&mut self) {
-        lock(&self.0.waiting).remove(&self.1);
+        lock(&self.0.pending).remove(&self.1);
     }
 }
 
 /// An answer that has begun.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct RelayedResponse {
     pub(crate) head: AnswerHead,
     parts: Streaming<AnswerPart>,
     /// Told at the end; dropped when it is read no further.
-    read: oneshot::Sender<()>,
+    done: oneshot::Sender<()>,
     /// Among those that are under way.
-    _place: Option<OwnedSemaphorePermit>,
+    _permit: Option<OwnedSemaphorePermit>,
 }
 
-impl Answer {
+impl RelayedResponse {
     /// Reads the head; what is returned beside it says when the whole was read.
     ///
     /// # Errors
     /// Something else came first, or nothing.
-    pub(crate) async fn begin(
+    pub(crate) async fn read_head(
         mut parts: Streaming<AnswerPart>,
-    ) -> Result<(Answer, oneshot::Receiver<()>), Status> {
-        let first = timeout(FIRST_PART, parts.next()).await;
+    ) -> Result<(RelayedResponse, oneshot::Receiver<()>), Status> {
+        let first = timeout(FIRST_PART_TIMEOUT, parts.next()).await;
         let head = match first.ok().flatten().transpose()?.and_then(|it| it.kind) {
             Some(Kind::Head(head)) => head,
             _ => return Err(Status::invalid_argument("expected the head of an answer")),
         };
-        let (read, end) = oneshot::channel();
-        let answer = Answer {
+        let (done, done_receiver) = oneshot::channel();
+        let response = RelayedResponse {
             head,
             parts,
-            read,
-            _place: None,
+            done,
+            _permit: None,
         };
-        Ok((answer, end))
+        Ok((response, done_receiver))
     }
 
     /// What follows the head.
@@ -180,10 +182,10 @@ impl Answer {
     }
 
     fn into_parts(self) -> impl Stream<Item = io::Result<Bytes>> {
-        futures_util::stream::unfold(Some(self), |answer| async {
-            let mut answer = answer?;
+        futures_util::stream::unfold(Some(self), |response| async {
+            let mut response = response?;
             loop {
-                let data = match answer.parts.next().await {
+                let data = match response.parts.next().await {
                     Some(Ok(part)) => part.kind,
                     // A body that breaks off must not look as if it had ended.
                     Some(Err(status)) => {
@@ -191,12 +193,12 @@ impl Answer {
                     }
                     None => {
                         // The agent may have gone at the same time.
-                        let _ = answer.read.send(());
+                        let _ = response.done.send(());
                         return None;
                     }
                 };
                 if let Some(Kind::Data(data)) = data {
-                    return Some((Ok(data), Some(answer)));
+                    return Some((Ok(data), Some(response)));
                 }
             }
         })

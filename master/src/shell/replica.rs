@@ -4,13 +4,16 @@
 //! is born from a clone of it; its dirty rows are written behind the log.
 
 use crate::{
-    config::Settings,
-    history::{History, Witness},
+    config::MasterSettings,
+    history::{EventCollector, EventHistory},
     shell::{
         divergence,
-        input_queue::{Control, Intake},
+        input_queue::{ControlMessage, InputQueue},
         machine_thread::ReplicaEvent,
-        peers::{Membership, Peers, snapshot_transfer, note, queue::Item, service},
+        peers::{
+            LocalMember, PeerContext, member_metadata, queue::PeerMessage, service,
+            snapshot_transfer,
+        },
     },
 };
 use anyhow::{Result, ensure};
@@ -20,25 +23,28 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     thread::JoinHandle,
 };
-use tepui_master_machine::{committed_state::CommittedState, model::log::operation::Kind, outbox::Round};
+use tepui_master_machine::{
+    committed_state::CommittedState, model::log::operation::Kind, outbox::ReadIndexRound,
+};
 use tepui_replication::{
-    BoxError, Committed, Handle, Identity, Listener, Members, NodeId, Options, Origin, Outgoing,
-    Prepared, Replica, RowChanges, Store,
+    BoxError, CommittedEntry, DirtyRecords, NodeId, OutgoingMessage, PreparedState, RaftHandle,
+    RaftMembership, RaftStore, Replica, ReplicaListener, ReplicaOptions, SnapshotOrigin,
+    StoreIdentity,
 };
 use tepui_server::proto::tepui::raft::v1::Member;
 use tepui_state::{ClusterState, EncodedEntry};
 
 /// Bytes of disk without which a master does not begin: what opening a store writes, and a little.
-const LEAST_ROOM: u64 = 2 << 20;
+const MIN_FREE_DISK_BYTES: u64 = 2 << 20;
 
 /// The committed state, shared by the raft thread, which moves it, and the machine's thread,
 /// which clones it at a birth. Locked for one entry or one clone at a time.
 #[derive(Debug, Clone)]
-struct SharedState(Arc<Mutex<CommittedState>>);
+struct SharedCommittedState(Arc<Mutex<CommittedState>>);
 
-impl SharedState {
-    fn new(state: ClusterState) -> SharedState {
-        SharedState(Arc::new(Mutex::new(CommittedState::new(state))))
+impl SharedCommittedState {
+    fn new(state: ClusterState) -> SharedCommittedState {
+        SharedCommittedState(Arc::new(Mutex::new(CommittedState::new(state))))
     }
 
     fn lock(&self) -> MutexGuard<'_, CommittedState> {
@@ -46,13 +52,13 @@ impl SharedState {
     }
 
     /// A copy for a machine or a view, which write no rows.
-    fn copy(&self) -> Box<ClusterState> {
+    fn clone_state(&self) -> Box<ClusterState> {
         Box::new(self.lock().state.clone())
     }
 }
 
 /// A large state takes its time, which the raft thread and the machine's have not.
-fn drop_elsewhere<T: Send + 'static>(old: Option<T>) {
+fn drop_in_background<T: Send + 'static>(old: Option<T>) {
     if let Some(old) = old {
         let thread = std::thread::Builder::new().name("drop".into());
         // Without a thread it is dropped here and now.
@@ -63,21 +69,21 @@ fn drop_elsewhere<T: Send + 'static>(old: Option<T>) {
 /// The machine's end of the replica.
 #[derive(Debug, Clone)]
 pub(crate) struct ReplicaHandle {
-    handle: Handle,
-    committed: SharedState,
-    intake: Arc<Intake<ReplicaEvent>>,
+    handle: RaftHandle,
+    committed: SharedCommittedState,
+    input_queue: Arc<InputQueue<ReplicaEvent>>,
 }
 
 impl ReplicaHandle {
     /// What this master has written to its log since it started.
-    pub(crate) fn written(&self) -> tepui_replication::Written {
-        self.handle.written()
+    pub(crate) fn log_write_stats(&self) -> tepui_replication::LogWriteStats {
+        self.handle.log_write_stats()
     }
 
     /// Elections that began here, and leaderships that ended here, by cause.
-    pub(crate) fn elections(&self) -> impl Iterator<Item = (&'static str, u64)> {
-        let counted = self.handle.elections().into_iter();
-        counted.map(|(cause, count)| (cause.name(), count))
+    pub(crate) fn election_counts(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        let counts = self.handle.leader_election_counts().into_iter();
+        counts.map(|(cause, count)| (cause.name(), count))
     }
 
     /// Returns the committed cluster version.
@@ -86,8 +92,8 @@ impl ReplicaHandle {
     }
 
     /// The state as this master has it, leader or not.
-    pub(crate) fn committed(&self) -> Box<ClusterState> {
-        self.committed.copy()
+    pub(crate) fn committed_state(&self) -> Box<ClusterState> {
+        self.committed.clone_state()
     }
     /// Appends an entry; its fate arrives as [`ReplicaEvent`].
     pub(crate) fn propose(&self, term: u64, sequence: u64, entry: Bytes) {
@@ -102,72 +108,79 @@ impl ReplicaHandle {
                 // nothing of it has left.
                 tracing::error!(%error, "a proposal was refused, this leadership ends");
                 let deposed = ReplicaEvent::Deposed { term };
-                self.intake.control(Control::Replica(deposed));
-                self.handle.give_up(term);
+                self.input_queue
+                    .send_control(ControlMessage::Replica(deposed));
+                self.handle.end_leader_term(term);
             }
         }
     }
 
     /// Confirms that this master still leads.
-    pub(crate) fn confirm(&self, term: u64, round: Round) {
-        self.handle.confirm(term, round.0);
+    pub(crate) fn confirm_leadership(&self, term: u64, round: ReadIndexRound) {
+        self.handle.confirm_leadership(term, round.0);
     }
 
     /// Asks for the committed state, with every entry up to now that is committed.
-    pub(crate) fn ask_state(&self, term: u64) {
-        let state = self.committed.copy();
-        let event = ReplicaEvent::State { term, state };
-        self.intake.control(Control::Replica(event));
+    pub(crate) fn request_committed_state(&self, term: u64) {
+        let state = self.committed.clone_state();
+        let event = ReplicaEvent::CommittedState { term, state };
+        self.input_queue
+            .send_control(ControlMessage::Replica(event));
     }
 
     /// The state of the machine after the newest entry that was proposed: the committed state is
     /// to hold the same rows once it has come to that entry.
-    pub(crate) fn share(&self, term: u64, sequence: u64, state: Box<ClusterState>) {
-        let old = self.committed.lock().share((term, sequence), state);
-        drop_elsewhere(old);
+    pub(crate) fn share_records(&self, term: u64, sequence: u64, state: Box<ClusterState>) {
+        let old = self.committed.lock().share_records((term, sequence), state);
+        drop_in_background(old);
     }
 }
 
 /// What the raft thread calls.
-struct Receiver {
-    committed: SharedState,
-    intake: Arc<Intake<ReplicaEvent>>,
-    leading: u64,
+struct MasterReplicaListener {
+    committed: SharedCommittedState,
+    input_queue: Arc<InputQueue<ReplicaEvent>>,
+    leader_term: u64,
     /// This master. A lone one leads before the replica's start has returned.
-    own: NodeId,
+    node_id: NodeId,
     /// Of the store. It is ahead of the state's after `tepui master recover`.
     incarnation: u64,
-    peers: Arc<Peers>,
+    peers: Arc<PeerContext>,
     /// Of what happens; none where that cannot be kept.
-    witness: Option<Witness>,
+    event_collector: Option<EventCollector>,
 }
 
-impl Listener for Receiver {
-    fn on_committed(&mut self, entry: Committed) -> Result<(), BoxError> {
-        let mut encoded = EncodedEntry::read(&entry.data)?;
+impl ReplicaListener for MasterReplicaListener {
+    fn on_committed(&mut self, entry: CommittedEntry) -> Result<(), BoxError> {
+        let mut encoded = EncodedEntry::parse(&entry.data)?;
         // `tepui master recover` declares this master's state to be the valid one. The hashes that
         // leaders of the previous incarnation wrote no longer bind it.
-        if encoded.head.state_hash.is_some()
+        if encoded.header.state_hash.is_some()
             && self.committed.lock().state.cluster().incarnation.max(1) < self.incarnation
         {
-            encoded.head.state_hash = None;
+            encoded.header.state_hash = None;
         }
-        let at = (entry.term, entry.sequence);
-        let old = match &mut self.witness {
-            Some(witness) => {
-                let mut notes = witness.entry(entry.index, &mut encoded.head);
-                let see =
-                    |state: &ClusterState, number, kind: &Kind| notes.see(state, number, kind);
-                let old = self.committed.lock().apply_seen(at, &encoded, see)?;
-                witness.tell(notes);
+        let position = (entry.term, entry.sequence);
+        let old = match &mut self.event_collector {
+            Some(event_collector) => {
+                let mut entry_events =
+                    event_collector.begin_entry(entry.index, &mut encoded.header);
+                let observe = |state: &ClusterState, number, kind: &Kind| {
+                    entry_events.observe(state, number, kind)
+                };
+                let old = self
+                    .committed
+                    .lock()
+                    .apply_with_observer(position, &encoded, observe)?;
+                event_collector.submit(entry_events);
                 old
             }
-            None => self.committed.lock().apply(at, &encoded)?,
+            None => self.committed.lock().apply(position, &encoded)?,
         };
-        drop_elsewhere(old);
-        if entry.term == self.leading {
-            self.intake
-                .control(Control::Replica(ReplicaEvent::Committed {
+        drop_in_background(old);
+        if entry.term == self.leader_term {
+            self.input_queue
+                .send_control(ControlMessage::Replica(ReplicaEvent::Committed {
                     term: entry.term,
                     sequence: entry.sequence,
                 }));
@@ -175,13 +188,13 @@ impl Listener for Receiver {
         Ok(())
     }
 
-    fn take_dirty_rows(&mut self) -> RowChanges {
+    fn take_dirty_records(&mut self) -> DirtyRecords {
         let dirty = self.committed.lock().state.take_dirty();
         Box::new(move || dirty.encode())
     }
 
     fn on_leader(&mut self, term: u64) {
-        let state = self.committed.copy();
+        let state = self.committed.clone_state();
         if state.is_formed() && state.cluster_version() < tepui_state::VERSION {
             tracing::warn!(
                 cluster_version = state.cluster_version(),
@@ -190,70 +203,80 @@ impl Listener for Receiver {
                  all masters run this release"
             );
         }
-        self.leading = term;
-        self.peers.leader.send_replace(Some(self.own));
-        self.peers.show();
-        self.peers.board.update(|it| {
+        self.leader_term = term;
+        self.peers.leader.send_replace(Some(self.node_id));
+        self.peers.publish_leadership();
+        self.peers.leadership.update(|it| {
             it.term = term;
-            it.here = true;
+            it.is_leader = true;
         });
-        self.intake
-            .control(Control::Replica(ReplicaEvent::Elected { term }));
+        self.input_queue
+            .send_control(ControlMessage::Replica(ReplicaEvent::Elected { term }));
     }
 
     fn on_follower(&mut self, leader: Option<NodeId>) {
-        let term = std::mem::take(&mut self.leading);
-        self.peers.board.update(|it| it.here = false);
+        let term = std::mem::take(&mut self.leader_term);
+        self.peers.leadership.update(|it| it.is_leader = false);
         self.peers.leader.send_replace(leader);
-        self.peers.show();
+        self.peers.publish_leadership();
         if term != 0 {
-            let old = self.committed.lock().forget_shared();
-            drop_elsewhere(old);
+            let old = self.committed.lock().discard_leader_snapshot();
+            drop_in_background(old);
             let deposed = ReplicaEvent::Deposed { term };
-            self.intake.control(Control::Replica(deposed));
+            self.input_queue
+                .send_control(ControlMessage::Replica(deposed));
         }
     }
 
-    fn on_term(&mut self, term: u64) {
-        self.peers.board.update(|it| it.term = term);
+    fn on_term_changed(&mut self, term: u64) {
+        self.peers.leadership.update(|it| it.term = term);
     }
 
-    fn on_restored(&mut self, _origin: &Origin, prepared: Prepared) -> Result<(), BoxError> {
+    fn on_snapshot_installed(
+        &mut self,
+        _origin: &SnapshotOrigin,
+        prepared: PreparedState,
+    ) -> Result<(), BoxError> {
         let prepared = prepared.and_then(|it| it.downcast::<ClusterState>().ok());
         let state = prepared.ok_or("the state of the rows was not prepared")?;
         // What a machine of before may still share is older than these rows.
         let old = std::mem::replace(&mut *self.committed.lock(), CommittedState::new(*state));
-        drop_elsewhere(Some(old));
-        if let Some(witness) = &mut self.witness {
-            witness.restored();
+        drop_in_background(Some(old));
+        if let Some(event_collector) = &mut self.event_collector {
+            event_collector.record_missing_history();
         }
         Ok(())
     }
 
-    fn on_send(&mut self, message: Outgoing) {
+    fn on_send(&mut self, message: OutgoingMessage) {
         let peers = &self.peers;
-        let (to, is_ticket) = (message.to, message.ticket.is_some());
-        let item = Item {
+        let (to, is_snapshot_notice) = (message.to, message.snapshot_meta.is_some());
+        let item = PeerMessage {
             bytes: message.bytes,
-            is_ticket,
+            is_snapshot_notice,
         };
-        let taken = peers.queue(to).push(item);
-        if is_ticket {
+        let queued = peers.queue(to).push(item);
+        if is_snapshot_notice {
             // One that was not taken is reported by who looks after tickets: until then the peer
             // gets nothing, so that must not be lost in a full queue.
-            service::ticket_sent(peers, to);
+            service::record_snapshot_notice_sent(peers, to);
         }
-        if !taken && let Some(it) = peers.membership.get() {
+        if !queued && let Some(local_member) = peers.local_member.get() {
             // Repeated with the end of the link.
-            let _ = it.handle.report_unreachable(to);
+            let _ = local_member.handle.report_unreachable(to);
         }
     }
 
-    fn on_members(&mut self, members: &Members) {
+    fn on_membership_changed(&mut self, members: &RaftMembership) {
         let names: Vec<String> = members
             .ids()
             .into_iter()
-            .filter_map(|id| Some(format!("{id}={}", note(members, id)?.raft_address)))
+            .filter_map(|id| {
+                Some(format!(
+                    "{id}={}",
+                    member_metadata(members, id)?.raft_address
+                ))
+            })
             .collect();
         tracing::info!(
             voters = ?members.voters,
@@ -262,74 +285,86 @@ impl Listener for Receiver {
             "members"
         );
         let before = self.peers.members.send_replace(members.clone());
-        if let Some(witness) = &mut self.witness {
-            tell_members(witness, &before, members);
+        if let Some(event_collector) = &mut self.event_collector {
+            record_membership_events(event_collector, &before, members);
         }
-        self.peers.show();
+        self.peers.publish_leadership();
     }
 
-    fn on_confirmed(&mut self, round: u64) {
-        self.intake
-            .control(Control::Replica(ReplicaEvent::Confirmed {
-                term: self.leading,
-                round: Round(round),
+    fn on_leadership_confirmed(&mut self, round: u64) {
+        self.input_queue
+            .send_control(ControlMessage::Replica(ReplicaEvent::LeadershipConfirmed {
+                term: self.leader_term,
+                round: ReadIndexRound(round),
             }));
     }
 }
 
 /// Who is a member now, and who is none any more.
-fn tell_members(witness: &mut Witness, before: &Members, now: &Members) {
-    let (old, new) = (before.ids(), now.ids());
-    let address = |members, id| note(members, id).unwrap_or_default().client_address;
+fn record_membership_events(
+    event_collector: &mut EventCollector,
+    before: &RaftMembership,
+    after: &RaftMembership,
+) {
+    let (old, new) = (before.ids(), after.ids());
+    let address = |members, id| {
+        member_metadata(members, id)
+            .unwrap_or_default()
+            .client_address
+    };
     for id in new.iter().filter(|it| !old.contains(it)) {
-        witness.member(address(now, *id), true);
+        event_collector.record_membership_change(address(after, *id), true);
     }
     for id in old.iter().filter(|it| !new.contains(it)) {
-        witness.member(address(before, *id), false);
+        event_collector.record_membership_change(address(before, *id), false);
     }
 }
 
 /// `--peers` and `--join` mean nothing once there is state. Whoever names nobody that is in it is
 /// likely to expect another cluster.
-fn warn_of_other_members(settings: &Settings, identity: &Identity, members: &Members) {
-    let known: Vec<String> = members
+fn warn_about_unknown_peers(
+    settings: &MasterSettings,
+    identity: &StoreIdentity,
+    members: &RaftMembership,
+) {
+    let member_addresses: Vec<String> = members
         .ids()
         .into_iter()
-        .filter_map(|id| Some(note(members, id)?.raft_address))
+        .filter_map(|id| Some(member_metadata(members, id)?.raft_address))
         .collect();
-    let (flag, named) = match &settings.join {
+    let (flag, configured) = match &settings.join {
         Some(address) => ("--join", vec![address.clone()]),
         None => ("--peers", settings.peers.clone()),
     };
-    let strangers: Vec<String> = named
+    let unknown_peers: Vec<String> = configured
         .into_iter()
-        .filter(|it| it.contains(':') && !known.contains(it))
+        .filter(|it| it.contains(':') && !member_addresses.contains(it))
         .collect();
-    if !strangers.is_empty() {
+    if !unknown_peers.is_empty() {
         tracing::warn!(
             cluster_id = identity.cluster_id,
-            members = known.join(","),
+            members = member_addresses.join(","),
             "{flag} is not used, since --work_dir holds the state of a cluster already, of which {} \
              is no member; `tepui master list` shows who is, `tepui master add` adds others",
-            strangers.join(", ")
+            unknown_peers.join(", ")
         );
     }
 }
 
 /// Refuses to begin on a full disk, where the library that writes to it ends the process without
 /// a word.
-pub(crate) fn check_room(work_dir: &Path) -> Result<()> {
+pub(crate) fn check_free_disk_space(work_dir: &Path) -> Result<()> {
     // A file system that does not say is one that does not fill up.
-    let Ok(found) = rustix::fs::statvfs(work_dir) else {
+    let Ok(stats) = rustix::fs::statvfs(work_dir) else {
         return Ok(());
     };
-    let left = found.f_bavail.saturating_mul(found.f_frsize);
+    let free_bytes = stats.f_bavail.saturating_mul(stats.f_frsize);
     ensure!(
-        left >= LEAST_ROOM,
+        free_bytes >= MIN_FREE_DISK_BYTES,
         "the disk of --work_dir={} has {} KiB left, and a master needs {} at least: make room",
         work_dir.display(),
-        left >> 10,
-        LEAST_ROOM >> 10
+        free_bytes >> 10,
+        MIN_FREE_DISK_BYTES >> 10
     );
     Ok(())
 }
@@ -340,22 +375,23 @@ pub(crate) fn check_room(work_dir: &Path) -> Result<()> {
 /// # Errors
 /// The store is in use, damaged, or another cluster's.
 pub(crate) fn start(
-    settings: &Settings,
-    intake: Arc<Intake<ReplicaEvent>>,
-    peers: Arc<Peers>,
-    history: &Arc<History>,
+    settings: &MasterSettings,
+    input_queue: Arc<InputQueue<ReplicaEvent>>,
+    peers: Arc<PeerContext>,
+    history: &Arc<EventHistory>,
 ) -> Result<(Replica, ReplicaHandle, Option<JoinHandle<()>>)> {
     // What is stored wins; a store without it is made nowhere but in `peers::form`.
-    let identity = Identity::first(uuid::Uuid::new_v4(), uuid::Uuid::new_v4());
-    let mut options = Options::new(&peers.store, identity);
+    let identity = StoreIdentity::for_first_member(uuid::Uuid::new_v4(), uuid::Uuid::new_v4());
+    let mut options = ReplicaOptions::new(&peers.store_dir, identity);
     options.seed = rand::random();
     (options.tick, options.election_ticks) = settings.election_ticks();
-    options.keep_log_bytes = settings.flags.raft_log_keep;
+    options.log_retention_bytes = settings.flags.raft_log_keep;
     options.heartbeat_ticks = options.election_ticks / 5;
     options.on_fatal = Arc::new(divergence::on_fatal(peers.clone(), options.on_fatal));
-    check_room(&settings.work_dir)?;
-    let store = Store::open(&options)?;
-    let state = snapshot_transfer::load(store.rows()).map_err(|it| it.of_store(&peers.store))?;
+    check_free_disk_space(&settings.work_dir)?;
+    let store = RaftStore::open(&options)?;
+    let state = snapshot_transfer::load_state(store.records())
+        .map_err(|it| it.into_store_error(&peers.store_dir))?;
     let identity = store.identity().clone();
     tracing::info!(
         cluster_id = identity.cluster_id,
@@ -365,49 +401,56 @@ pub(crate) fn start(
         "the store is open"
     );
     if let Some(members) = store.members()? {
-        warn_of_other_members(settings, &identity, &members);
+        warn_about_unknown_peers(settings, &identity, &members);
         peers.members.send_replace(members);
     }
-    let own = Member {
+    let local_info = Member {
         store_id: identity.store_id.clone(),
-        ..peers.own()
+        ..peers.local_info()
     };
-    *peers.member.lock().unwrap_or_else(PoisonError::into_inner) = own;
+    *peers
+        .self_info
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner) = local_info;
     let cluster = format!("{}.{}", identity.cluster_id, identity.incarnation);
-    let (keep, applied, is_known) = (settings.history(), store.applied(), state.is_formed());
-    let (witness, writer) =
-        match history.begin(&settings.work_dir, &cluster, keep, applied, is_known) {
-            Ok((witness, writer)) => (Some(witness), Some(writer)),
+    let (retention, applied, is_formed) = (
+        settings.history_limits(),
+        store.applied(),
+        state.is_formed(),
+    );
+    let (event_collector, writer) =
+        match history.open(&settings.work_dir, &cluster, retention, applied, is_formed) {
+            Ok((event_collector, writer)) => (Some(event_collector), Some(writer)),
             Err(error) => {
                 // The cluster goes on without it.
                 tracing::error!(%error, "cannot open the event history: no events are recorded");
                 (None, None)
             }
         };
-    let committed = SharedState::new(state);
-    let receiver = Receiver {
+    let committed = SharedCommittedState::new(state);
+    let listener = MasterReplicaListener {
         committed: committed.clone(),
-        intake: intake.clone(),
-        leading: 0,
-        own: identity.node_id,
+        input_queue: input_queue.clone(),
+        leader_term: 0,
+        node_id: identity.node_id,
         incarnation: identity.incarnation,
         peers: peers.clone(),
-        witness,
+        event_collector,
     };
     let runtime = peers.runtime.handle();
-    let replica = Replica::start(store, &options, Box::new(receiver), runtime)?;
+    let replica = Replica::start(store, &options, Box::new(listener), runtime)?;
     let handle = replica.handle();
-    let membership = Membership {
+    let local_member = LocalMember {
         identity,
         handle: handle.clone(),
     };
     // Set once: a master is opened once.
-    let _ = peers.membership.set(membership);
-    peers.show();
+    let _ = peers.local_member.set(local_member);
+    peers.publish_leadership();
     let handle = ReplicaHandle {
         handle,
         committed,
-        intake,
+        input_queue,
     };
     Ok((replica, handle, writer))
 }

@@ -4,7 +4,7 @@
 //! is itself what is closed when one of its calls makes the machine panic. Calls that name
 //! no open subscription share one queue: the machine will refuse them.
 
-use crate::shell::{input_queue::Producer, machine_thread::ReplicaEvent};
+use crate::shell::{input_queue::InputSender, machine_thread::ReplicaEvent};
 use std::{
     collections::HashMap,
     sync::{
@@ -22,60 +22,61 @@ use tepui_master_machine::{
 
 /// A subscription, as those who make its calls know it.
 #[derive(Debug)]
-pub(crate) struct Session {
-    pub(crate) producer: Arc<Producer<ReplicaEvent>>,
+pub(crate) struct SchedulerSession {
+    pub(crate) input_sender: Arc<InputSender<ReplicaEvent>>,
     /// Who subscribed, if anybody authenticated.
     principal: Option<Principal>,
     /// Whose it is, once its framework has been told.
     framework_id: OnceLock<FrameworkId>,
     /// Bytes of its framework's description.
-    bytes: AtomicUsize,
+    framework_bytes: AtomicUsize,
 }
 
 /// Bytes of a description that cost as much as one more role.
-const ROLE: usize = 500;
+const BYTES_PER_ROLE: usize = 500;
 
 /// Bytes by which a framework is described.
-pub(crate) fn bytes(subscribe: &Subscribe) -> usize {
+pub(crate) fn framework_size(subscribe: &Subscribe) -> usize {
     subscribe.framework_info.payload.len() + subscribe.offer_constraints_payload.len()
 }
 
 /// What it costs to write a framework down, in roles.
-pub(crate) fn load(subscribe: &Subscribe) -> usize {
+pub(crate) fn subscribe_cost(subscribe: &Subscribe) -> usize {
     let roles = subscribe.framework_info.roles.len();
-    roles.max(bytes(subscribe) / ROLE)
+    roles.max(framework_size(subscribe) / BYTES_PER_ROLE)
 }
 
-impl Session {
+impl SchedulerSession {
     /// Whether the call is one of its framework, by who subscribed it: while the subscription is open, the
     /// machine would admit it.
-    pub(crate) fn admits(&self, call: &SchedulerCall) -> bool {
+    pub(crate) fn is_own_call(&self, call: &SchedulerCall) -> bool {
         self.framework_id.get() == Some(&call.framework_id) && self.principal == call.principal
     }
 
     /// Whether the call names another framework than the one that is known to have subscribed.
-    pub(crate) fn is_of_another(&self, call: &SchedulerCall) -> bool {
-        let own = self.framework_id.get();
-        own.is_some_and(|it| *it != call.framework_id)
+    pub(crate) fn is_for_other_framework(&self, call: &SchedulerCall) -> bool {
+        let subscribed_id = self.framework_id.get();
+        subscribed_id.is_some_and(|it| *it != call.framework_id)
     }
 
     /// What a call costs that has the framework written down anew, in roles; nothing for others.
-    pub(crate) fn load_of(&self, call: &Call) -> usize {
+    pub(crate) fn call_cost(&self, call: &Call) -> usize {
         match call {
-            Call::UpdateFramework(it) => {
-                self.bytes.store(bytes(it), Ordering::Relaxed);
-                load(it)
+            Call::UpdateFramework(update) => {
+                self.framework_bytes
+                    .store(framework_size(update), Ordering::Relaxed);
+                subscribe_cost(update)
             }
             // Its row is written anew, however many roles it names: that matters where it is long.
             Call::Suppress { .. } | Call::Revive { .. } => {
-                self.bytes.load(Ordering::Relaxed) / ROLE
+                self.framework_bytes.load(Ordering::Relaxed) / BYTES_PER_ROLE
             }
             _ => 0,
         }
     }
 
     /// The framework has been told that it is subscribed.
-    pub(crate) fn belongs_to(&self, framework_id: &FrameworkId) {
+    pub(crate) fn set_framework_id(&self, framework_id: &FrameworkId) {
         // It is told once.
         let _ = self.framework_id.set(framework_id.clone());
     }
@@ -83,35 +84,39 @@ impl Session {
 
 /// Subscriptions by `Mesos-Stream-Id`.
 #[derive(Debug)]
-pub(crate) struct Sessions {
-    open: Mutex<HashMap<Arc<str>, Arc<Session>>>,
-    strangers: Arc<Session>,
+pub(crate) struct SchedulerSessions {
+    by_stream_id: Mutex<HashMap<Arc<str>, Arc<SchedulerSession>>>,
+    fallback: Arc<SchedulerSession>,
 }
 
-impl Sessions {
+impl SchedulerSessions {
     /// Nobody is subscribed. `strangers` is the queue of those who never were.
-    pub(crate) fn new(strangers: Producer<ReplicaEvent>) -> Sessions {
-        Sessions {
-            open: Mutex::default(),
-            strangers: session(Arc::new(strangers), None),
+    pub(crate) fn new(fallback_sender: InputSender<ReplicaEvent>) -> SchedulerSessions {
+        SchedulerSessions {
+            by_stream_id: Mutex::default(),
+            fallback: new_session(Arc::new(fallback_sender), None),
         }
     }
 
     /// Whole entries only are in the map, so a panic elsewhere leaves it intact.
-    fn lock(&self) -> MutexGuard<'_, HashMap<Arc<str>, Arc<Session>>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, HashMap<Arc<str>, Arc<SchedulerSession>>> {
+        self.by_stream_id
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// A subscription begins, of a framework that is not known yet. Its description has this [length](bytes).
     pub(crate) fn open(
         &self,
         stream_id: Arc<str>,
-        producer: Arc<Producer<ReplicaEvent>>,
+        input_sender: Arc<InputSender<ReplicaEvent>>,
         principal: Option<Principal>,
-        length: usize,
-    ) -> Arc<Session> {
-        let session = session(producer, principal);
-        session.bytes.store(length, Ordering::Relaxed);
+        framework_bytes: usize,
+    ) -> Arc<SchedulerSession> {
+        let session = new_session(input_sender, principal);
+        session
+            .framework_bytes
+            .store(framework_bytes, Ordering::Relaxed);
         self.lock().insert(stream_id, session.clone());
         session
     }
@@ -122,27 +127,30 @@ impl Sessions {
     }
 
     /// The subscription that a call names, or what stands for none.
-    pub(crate) fn of(&self, stream_id: Option<&str>) -> Arc<Session> {
-        let known = stream_id.and_then(|it| self.lock().get(it).cloned());
-        known.unwrap_or_else(|| self.strangers.clone())
+    pub(crate) fn get_or_fallback(&self, stream_id: Option<&str>) -> Arc<SchedulerSession> {
+        let session = stream_id.and_then(|it| self.lock().get(it).cloned());
+        session.unwrap_or_else(|| self.fallback.clone())
     }
 }
 
-fn session(producer: Arc<Producer<ReplicaEvent>>, principal: Option<Principal>) -> Arc<Session> {
-    Arc::new(Session {
-        producer,
+fn new_session(
+    input_sender: Arc<InputSender<ReplicaEvent>>,
+    principal: Option<Principal>,
+) -> Arc<SchedulerSession> {
+    Arc::new(SchedulerSession {
+        input_sender,
         principal,
         framework_id: OnceLock::new(),
-        bytes: AtomicUsize::new(0),
+        framework_bytes: AtomicUsize::new(0),
     })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::shell::input_queue::{Class, Intake};
+    use crate::shell::input_queue::{ConnectionClass, InputQueue};
     use tepui_master_machine::{
-        input::{ConnectionId, Slice, StreamRef},
+        input::{AcceptBatch, ConnectionId, StreamRef},
         model::{call::Call, id::Uuid},
     };
 
@@ -157,17 +165,17 @@ mod tests {
                 task_id: "t".into(),
                 uuid: Uuid::default(),
             },
-            slice: Slice::default(),
+            batch: AcceptBatch::default(),
         }
     }
 
     #[test]
-    fn calls_wait_with_their_subscription() {
-        let intake = Intake::new();
-        let connect = |id| intake.connect(ConnectionId(id), Class::Client);
-        let sessions = Sessions::new(connect(0));
+    fn calls_are_queued_by_subscription() {
+        let input_queue = InputQueue::new();
+        let connect = |id| input_queue.connect(ConnectionId(id), ConnectionClass::Client);
+        let sessions = SchedulerSessions::new(connect(0));
         sessions.open("one".into(), Arc::new(connect(1)), None, 1);
-        let source = |stream_id| sessions.of(stream_id).producer.source();
+        let source = |stream_id| sessions.get_or_fallback(stream_id).input_sender.source();
         assert_eq!(source(Some("one")), ConnectionId(1));
         assert_eq!(source(Some("two")), ConnectionId(0));
         assert_eq!(source(None), ConnectionId(0));
@@ -176,19 +184,22 @@ mod tests {
     }
 
     #[test]
-    fn a_subscription_admits_calls_of_its_framework_alone() {
-        let intake = Intake::new();
-        let connect = |id| intake.connect(ConnectionId(id), Class::Client);
-        let sessions = Sessions::new(connect(0));
+    fn session_accepts_only_calls_of_its_framework_and_principal() {
+        let input_queue = InputQueue::new();
+        let connect = |id| input_queue.connect(ConnectionId(id), ConnectionClass::Client);
+        let sessions = SchedulerSessions::new(connect(0));
         let alice = Some(Principal::from("alice"));
         let session = sessions.open("one".into(), Arc::new(connect(1)), alice, 1);
-        let of = acknowledgement;
-        assert!(!session.admits(&of("f", Some("alice"))), "nobody was told");
-        session.belongs_to(&"f".into());
-        assert!(session.admits(&of("f", Some("alice"))));
-        assert!(!session.admits(&of("g", Some("alice"))));
-        assert!(!session.admits(&of("f", Some("bob"))));
-        assert!(!session.admits(&of("f", None)));
-        assert!(!sessions.of(None).admits(&of("f", None)));
+        let ack = acknowledgement;
+        assert!(
+            !session.is_own_call(&ack("f", Some("alice"))),
+            "nobody was told"
+        );
+        session.set_framework_id(&"f".into());
+        assert!(session.is_own_call(&ack("f", Some("alice"))));
+        assert!(!session.is_own_call(&ack("g", Some("alice"))));
+        assert!(!session.is_own_call(&ack("f", Some("bob"))));
+        assert!(!session.is_own_call(&ack("f", None)));
+        assert!(!sessions.get_or_fallback(None).is_own_call(&ack("f", None)));
     }
 }

@@ -6,89 +6,90 @@
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
 /// So many messages are taken up in any case: what they hold is not to grow for ever.
-const MANY: usize = 256;
+const WAKEUP_THRESHOLD: usize = 256;
 
 #[derive(Debug)]
-struct Inner<T> {
+struct ViewQueueState<T> {
     messages: Vec<T>,
     /// Somebody waits for one of them, or they are many.
-    is_due: bool,
+    should_wake: bool,
     /// The reader waits for each message.
-    is_watched: bool,
-    sleeps: bool,
+    wake_on_any: bool,
+    is_receiver_asleep: bool,
     /// The reader is gone.
     is_closed: bool,
 }
 
 #[derive(Debug)]
-struct Shared<T> {
-    inner: Mutex<Inner<T>>,
-    wake: Condvar,
+struct ViewQueue<T> {
+    inner: Mutex<ViewQueueState<T>>,
+    wakeup: Condvar,
 }
 
-impl<T> Shared<T> {
+impl<T> ViewQueue<T> {
     /// Whole messages only are in the queue, so a panic elsewhere leaves it intact.
-    fn lock(&self) -> MutexGuard<'_, Inner<T>> {
+    fn lock(&self) -> MutexGuard<'_, ViewQueueState<T>> {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Both ends of an empty queue.
-pub(crate) fn queue<T>() -> (Writer<T>, Reader<T>) {
-    let inner = Mutex::new(Inner {
+pub(crate) fn queue<T>() -> (ViewQueueSender<T>, ViewQueueReceiver<T>) {
+    let inner = Mutex::new(ViewQueueState {
         messages: Vec::new(),
-        is_due: false,
-        is_watched: true,
-        sleeps: false,
+        should_wake: false,
+        wake_on_any: true,
+        is_receiver_asleep: false,
         is_closed: false,
     });
-    let wake = Condvar::new();
-    let shared = Arc::new(Shared { inner, wake });
-    (Writer(shared.clone()), Reader(shared))
+    let wakeup = Condvar::new();
+    let shared = Arc::new(ViewQueue { inner, wakeup });
+    (ViewQueueSender(shared.clone()), ViewQueueReceiver(shared))
 }
 
 /// The end of those who write.
 #[derive(Debug)]
-pub(crate) struct Writer<T>(Arc<Shared<T>>);
+pub(crate) struct ViewQueueSender<T>(Arc<ViewQueue<T>>);
 
-impl<T> Writer<T> {
+impl<T> ViewQueueSender<T> {
     /// Queues a message that somebody waits for, or one that can lie. Without a reader it is dropped.
-    pub(crate) fn push(&self, message: T, is_awaited: bool) {
+    pub(crate) fn push(&self, message: T, is_urgent: bool) {
         let mut inner = self.0.lock();
         if inner.is_closed {
             drop(inner);
             return drop(message);
         }
         inner.messages.push(message);
-        inner.is_due |= is_awaited || inner.is_watched || inner.messages.len() >= MANY;
-        if inner.is_due && std::mem::take(&mut inner.sleeps) {
+        inner.should_wake |=
+            is_urgent || inner.wake_on_any || inner.messages.len() >= WAKEUP_THRESHOLD;
+        if inner.should_wake && std::mem::take(&mut inner.is_receiver_asleep) {
             drop(inner);
-            self.0.wake.notify_one();
+            self.0.wakeup.notify_one();
         }
     }
 }
 
 /// The end of the thread.
 #[derive(Debug)]
-pub(crate) struct Reader<T>(Arc<Shared<T>>);
+pub(crate) struct ViewQueueReceiver<T>(Arc<ViewQueue<T>>);
 
-impl<T> Reader<T> {
+impl<T> ViewQueueReceiver<T> {
     /// Waits until somebody waits for a message, or `is_watched` and there is any; all that have come, in order.
-    pub(crate) fn take(&self, is_watched: bool) -> Vec<T> {
+    pub(crate) fn take(&self, wake_on_any: bool) -> Vec<T> {
         let mut inner = self.0.lock();
-        inner.is_watched = is_watched;
-        inner.is_due |= is_watched && !inner.messages.is_empty();
-        while !inner.is_due {
-            inner.sleeps = true;
-            let woken = self.0.wake.wait(inner);
+        inner.wake_on_any = wake_on_any;
+        inner.should_wake |= wake_on_any && !inner.messages.is_empty();
+        while !inner.should_wake {
+            inner.is_receiver_asleep = true;
+            let woken = self.0.wakeup.wait(inner);
             inner = woken.unwrap_or_else(PoisonError::into_inner);
         }
-        inner.is_due = false;
+        inner.should_wake = false;
         std::mem::take(&mut inner.messages)
     }
 }
 
-impl<T> Drop for Reader<T> {
+impl<T> Drop for ViewQueueReceiver<T> {
     fn drop(&mut self) {
         let mut inner = self.0.lock();
         inner.is_closed = true;
@@ -103,40 +104,40 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_nobody_waits_for_comes_with_what_somebody_does() {
-        let (writer, reader) = queue();
+    fn deferred_messages_are_delivered_with_the_next_urgent_one() {
+        let (sender, receiver) = queue();
         // Until the reader has said otherwise it waits for anything.
-        writer.push(0, false);
-        assert_eq!(reader.take(false), [0]);
-        let reading = std::thread::spawn(move || (reader.take(false), reader));
-        writer.push(1, false);
-        writer.push(2, false);
-        writer.push(3, true);
-        let (taken, reader) = reading.join().unwrap();
-        assert_eq!(taken, [1, 2, 3]);
-        writer.push(4, false);
-        assert_eq!(reader.take(true), [4]);
+        sender.push(0, false);
+        assert_eq!(receiver.take(false), [0]);
+        let receive_thread = std::thread::spawn(move || (receiver.take(false), receiver));
+        sender.push(1, false);
+        sender.push(2, false);
+        sender.push(3, true);
+        let (received, receiver) = receive_thread.join().unwrap();
+        assert_eq!(received, [1, 2, 3]);
+        sender.push(4, false);
+        assert_eq!(receiver.take(true), [4]);
     }
 
     #[test]
-    fn many_are_taken_up_whoever_waits() {
-        let (writer, reader) = queue();
-        writer.push(0, true);
-        reader.take(false);
-        let reading = std::thread::spawn(move || reader.take(false).len());
-        for number in 0..MANY {
-            writer.push(number, false);
+    fn receiver_wakes_at_threshold_without_urgent_messages() {
+        let (sender, receiver) = queue();
+        sender.push(0, true);
+        receiver.take(false);
+        let receive_thread = std::thread::spawn(move || receiver.take(false).len());
+        for number in 0..WAKEUP_THRESHOLD {
+            sender.push(number, false);
         }
-        assert_eq!(reading.join().unwrap(), MANY);
+        assert_eq!(receive_thread.join().unwrap(), WAKEUP_THRESHOLD);
     }
 
     #[test]
-    fn nothing_is_kept_without_a_reader() {
-        let (writer, reader) = queue();
+    fn messages_are_dropped_without_a_receiver() {
+        let (sender, receiver) = queue();
         let message = Arc::new(());
-        writer.push(message.clone(), true);
-        drop(reader);
-        writer.push(message.clone(), true);
+        sender.push(message.clone(), true);
+        drop(receiver);
+        sender.push(message.clone(), true);
         assert_eq!(Arc::strong_count(&message), 1);
     }
 }

@@ -6,14 +6,14 @@
 
 use crate::{
     shell::{
-        operator_events::{Feed, Sink},
-        view_queue::{Reader, Writer, queue},
+        operator_events::{OperatorEventFeed, SubscriberSender},
+        view_queue::{ViewQueueReceiver, ViewQueueSender, queue},
     },
     view::View,
 };
 use bytes::Bytes;
 use std::{sync::Arc, thread::JoinHandle};
-use tepui_master_machine::{output::ViewChange, group_commit::Show};
+use tepui_master_machine::{group_commit::ViewUpdate, output::ViewChange};
 use tepui_state::{ClusterState, decode_entry};
 use tokio::sync::oneshot;
 
@@ -21,23 +21,23 @@ use tokio::sync::oneshot;
 #[derive(Debug)]
 pub(crate) enum ViewMessage {
     /// What a leadership shows.
-    Show(Show),
+    Update(ViewUpdate),
     /// A read.
     Snapshot(oneshot::Sender<Arc<View>>),
     /// An operator subscribes: a snapshot, and every later event.
-    Subscribe(Sink),
+    Subscribe(SubscriberSender),
     /// The leadership ended.
-    Lost,
+    LeadershipLost,
     /// End the thread.
     Stop,
 }
 
 impl ViewMessage {
     /// Whether somebody waits for it who does not read already.
-    fn is_awaited(&self) -> bool {
+    fn is_urgent(&self) -> bool {
         !matches!(
             self,
-            ViewMessage::Show(Show::Entry { .. } | Show::Changes(_))
+            ViewMessage::Update(ViewUpdate::Entry { .. } | ViewUpdate::Changes(_))
         )
     }
 }
@@ -45,13 +45,13 @@ impl ViewMessage {
 /// The handle of the thread. Unbounded: the producers are the machine's thread, which is
 /// held back by the log, and requests, which are bounded by the connections.
 #[derive(Debug, Clone)]
-pub(crate) struct ViewHandle(Arc<Messages>);
+pub(crate) struct ViewHandle(Arc<ViewSender>);
 
 /// Its end is that of the thread.
 #[derive(Debug)]
-struct Messages(Writer<ViewMessage>);
+struct ViewSender(ViewQueueSender<ViewMessage>);
 
-impl Drop for Messages {
+impl Drop for ViewSender {
     fn drop(&mut self) {
         self.0.push(ViewMessage::Stop, true);
     }
@@ -62,17 +62,17 @@ impl ViewHandle {
     ///
     /// # Errors
     /// When the system has no thread to give.
-    pub(crate) fn start(subscribers: usize) -> std::io::Result<(ViewHandle, JoinHandle<()>)> {
-        let (writer, reader) = queue();
+    pub(crate) fn start(max_subscribers: usize) -> std::io::Result<(ViewHandle, JoinHandle<()>)> {
+        let (sender, receiver) = queue();
         let thread = std::thread::Builder::new()
             .name("view".into())
-            .spawn(move || run(&reader, subscribers))?;
-        Ok((ViewHandle(Arc::new(Messages(writer))), thread))
+            .spawn(move || run(&receiver, max_subscribers))?;
+        Ok((ViewHandle(Arc::new(ViewSender(sender))), thread))
     }
 
     pub(crate) fn send(&self, message: ViewMessage) {
-        let is_awaited = message.is_awaited();
-        self.0.0.push(message, is_awaited);
+        let is_urgent = message.is_urgent();
+        self.0.0.push(message, is_urgent);
     }
 
     /// A snapshot that has everything which was committed before this call; `None` when
@@ -86,72 +86,77 @@ impl ViewHandle {
 
 /// Bytes of entries that a view may be behind, at most: more than a second has, so that it need not apply them. The
 /// log's tail holds the same bytes.
-const BEHIND: usize = 32 << 20;
+const MAX_UNAPPLIED_BYTES: usize = 32 << 20;
 
 /// The view, and committed entries that nobody has looked at yet. A busy leader shares all of its rows with
 /// readers every second, and what is still waiting then need not be applied at all.
 #[derive(Default)]
-struct Latest {
+struct LazyView {
     view: Option<View>,
     /// Of a machine that was born again. It takes over who is connected with the next change, and
     /// readers do not see it without.
-    reborn: Option<View>,
-    entries: Vec<Bytes>,
-    bytes: usize,
+    recovered_view: Option<View>,
+    unapplied_entries: Vec<Bytes>,
+    unapplied_bytes: usize,
     /// The view as readers have it.
-    cached: Option<Arc<View>>,
+    cached_snapshot: Option<Arc<View>>,
 }
 
-impl Latest {
+impl LazyView {
     /// Everything begins with this state.
-    fn begin(&mut self, state: ClusterState) {
-        *self = Latest {
-            view: Some(View::birth(state)),
-            ..Latest::default()
+    fn reset(&mut self, state: ClusterState) {
+        *self = LazyView {
+            view: Some(View::new(state)),
+            ..LazyView::default()
         };
     }
 
-    fn show(&mut self, entry: Option<Bytes>, changes: &[ViewChange], feed: &mut Feed) {
-        self.cached = None;
-        if let Some(reborn) = self.reborn.take() {
-            self.forget_entries();
-            self.view = Some(reborn);
+    fn apply_update(
+        &mut self,
+        entry: Option<Bytes>,
+        changes: &[ViewChange],
+        feed: &mut OperatorEventFeed,
+    ) {
+        self.cached_snapshot = None;
+        if let Some(recovered_view) = self.recovered_view.take() {
+            self.clear_unapplied_entries();
+            self.view = Some(recovered_view);
         }
         // Who subscribes is told of each entry, with the rows as they are behind it.
-        let has_readers = !feed.is_empty();
-        self.bytes += entry.as_ref().map_or(0, Bytes::len);
-        self.entries.extend(entry.clone());
-        if has_readers || self.bytes > BEHIND {
-            self.catch_up();
+        let has_subscribers = !feed.is_empty();
+        self.unapplied_bytes += entry.as_ref().map_or(0, Bytes::len);
+        self.unapplied_entries.extend(entry.clone());
+        if has_subscribers || self.unapplied_bytes > MAX_UNAPPLIED_BYTES {
+            self.apply_pending_entries();
         }
         let Some(view) = &mut self.view else { return };
         for change in changes {
             view.apply_change(change);
         }
-        if has_readers {
+        if has_subscribers {
             // One that cannot be read was told of when it was applied.
             let entry = entry.and_then(|it| decode_entry(&it).ok());
-            feed.update(view, &entry.unwrap_or_default().operations, changes);
+            feed.publish(view, &entry.unwrap_or_default().operations, changes);
         }
     }
 
     /// The rows as they are now, in the place of what is held.
-    fn share(&mut self, state: ClusterState) {
-        self.forget_entries();
+    fn adopt_state(&mut self, state: ClusterState) {
+        self.clear_unapplied_entries();
         // An older snapshot would keep the rows that were held until now.
-        self.cached = None;
+        self.cached_snapshot = None;
         if let Some(view) = &mut self.view {
-            view.share(state);
+            view.adopt_state(state);
         }
     }
 
-    fn forget_entries(&mut self) {
-        self.entries.clear();
-        self.bytes = 0;
+    fn clear_unapplied_entries(&mut self) {
+        self.unapplied_entries.clear();
+        self.unapplied_bytes = 0;
     }
 
-    fn catch_up(&mut self) {
-        for entry in std::mem::take(&mut self.entries) {
+    fn apply_pending_entries(&mut self) {
+        for entry in std::mem::take(&mut self.unapplied_entries) {
             if let Some(view) = &mut self.view
                 && let Err(error) = view.apply_entry(&entry)
             {
@@ -159,57 +164,65 @@ impl Latest {
                 tracing::error!(%error, "the view cannot apply a committed entry");
             }
         }
-        self.bytes = 0;
+        self.unapplied_bytes = 0;
     }
 
     /// A copy for readers; nothing while nobody leads.
     fn snapshot(&mut self) -> Option<&Arc<View>> {
-        self.catch_up();
+        self.apply_pending_entries();
         let view = self.view.as_ref()?;
-        Some(self.cached.get_or_insert_with(|| Arc::new(view.clone())))
+        Some(
+            self.cached_snapshot
+                .get_or_insert_with(|| Arc::new(view.clone())),
+        )
     }
 }
 
-fn run(messages: &Reader<ViewMessage>, subscribers: usize) {
-    let mut latest = Latest::default();
-    let mut feed = Feed::new(subscribers);
+fn run(messages: &ViewQueueReceiver<ViewMessage>, max_subscribers: usize) {
+    let mut lazy_view = LazyView::default();
+    let mut feed = OperatorEventFeed::new(max_subscribers);
     loop {
-        let mut reads = Vec::new();
+        let mut pending_reads = Vec::new();
         for message in messages.take(!feed.is_empty()) {
             match message {
-                ViewMessage::Show(Show::Birth { state, again: true }) => {
-                    latest.reborn = Some(View::birth(*state));
+                ViewMessage::Update(ViewUpdate::Reset {
+                    state,
+                    after_panic: true,
+                }) => {
+                    lazy_view.recovered_view = Some(View::new(*state));
                 }
-                ViewMessage::Show(Show::Birth { state, .. }) => {
-                    latest.begin(*state);
+                ViewMessage::Update(ViewUpdate::Reset { state, .. }) => {
+                    lazy_view.reset(*state);
                     // Another term: they subscribe again.
                     feed.clear();
                 }
-                ViewMessage::Show(Show::Entry { entry, changes, .. }) => {
-                    latest.show(Some(entry), &changes, &mut feed);
+                ViewMessage::Update(ViewUpdate::Entry { entry, changes, .. }) => {
+                    lazy_view.apply_update(Some(entry), &changes, &mut feed);
                 }
-                ViewMessage::Show(Show::Changes(changes)) => {
-                    latest.show(None, &changes, &mut feed);
+                ViewMessage::Update(ViewUpdate::Changes(changes)) => {
+                    lazy_view.apply_update(None, &changes, &mut feed);
                 }
-                ViewMessage::Show(Show::Rows(state)) => latest.share(*state),
-                ViewMessage::Snapshot(reply) => reads.push(reply),
+                ViewMessage::Update(ViewUpdate::SharedState(state)) => {
+                    lazy_view.adopt_state(*state)
+                }
+                ViewMessage::Snapshot(reply) => pending_reads.push(reply),
                 ViewMessage::Subscribe(sink) => {
-                    if let Some(snapshot) = latest.snapshot() {
+                    if let Some(snapshot) = lazy_view.snapshot() {
                         feed.subscribe(sink, snapshot);
                     }
                 }
-                ViewMessage::Lost => {
-                    latest = Latest::default();
+                ViewMessage::LeadershipLost => {
+                    lazy_view = LazyView::default();
                     feed.clear();
                 }
                 ViewMessage::Stop => return,
             }
         }
-        if reads.is_empty() {
+        if pending_reads.is_empty() {
             continue;
         }
-        if let Some(snapshot) = latest.snapshot() {
-            for reply in reads {
+        if let Some(snapshot) = lazy_view.snapshot() {
+            for reply in pending_reads {
                 // The reader may have gone.
                 let _ = reply.send(snapshot.clone());
             }

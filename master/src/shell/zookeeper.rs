@@ -1,39 +1,43 @@
 //! `--zk`: masters are published where old clients look for them, and a path is one cluster's.
 
-use crate::{config::ZooKeeper, api::context::App};
+use crate::{api::context::AppContext, config::ZooKeeperSettings};
 use anyhow::{Result, anyhow};
 use std::{net::IpAddr, sync::Arc, time::Duration};
 use tepui_server::{
     proto::{json, tepui::raft::v1::Member},
-    zookeeper::{self, Claim, Claimed, Master},
+    zookeeper::{self, MasterAnnouncement, PathClaim, PathClaimedError},
 };
 use tokio::{sync::watch, time::timeout};
 
 /// How long founders that were named wait for ZooKeeper: they need it for nothing.
-const FOUNDERS_PATIENCE: Duration = Duration::from_secs(3);
+const CLAIM_TIMEOUT_WITH_PEERS: Duration = Duration::from_secs(3);
 /// How long a master alone waits at a time. Others started like it would be clusters of their
 /// own, so it founds none before it has asked.
-const LONE_PATIENCE: Duration = Duration::from_secs(20);
+const CLAIM_TIMEOUT_STANDALONE: Duration = Duration::from_secs(20);
 
 /// Claims the path for the cluster that `own` is about to found with `founders`, as `--peers` has
 /// them.
 ///
 /// # Errors
 /// [`Claimed`] when it is another cluster's; anything else may be better next time.
-pub(crate) async fn claim(settings: &ZooKeeper, own: &Member, founders: &[String]) -> Result<()> {
-    let claim = Claim {
-        cluster_id: own.store_id.clone(),
-        raft_address: from_outside(own),
-        is_explicit: !founders.is_empty(),
+pub(crate) async fn claim_zookeeper_path(
+    settings: &ZooKeeperSettings,
+    local_info: &Member,
+    initial_peers: &[String],
+) -> Result<()> {
+    let claim = PathClaim {
+        cluster_id: local_info.store_id.clone(),
+        raft_address: external_raft_address(local_info),
+        is_explicit: !initial_peers.is_empty(),
     };
-    let patience = match claim.is_explicit {
-        true => FOUNDERS_PATIENCE,
-        false => LONE_PATIENCE,
+    let claim_timeout = match claim.is_explicit {
+        true => CLAIM_TIMEOUT_WITH_PEERS,
+        false => CLAIM_TIMEOUT_STANDALONE,
     };
-    let asked = zookeeper::claim(settings.url.clone(), settings.session_timeout, &claim);
-    match timeout(patience, asked).await {
+    let request = zookeeper::claim_path(settings.url.clone(), settings.session_timeout, &claim);
+    match timeout(claim_timeout, request).await {
         Ok(Ok(())) => Ok(()),
-        Ok(Err(claimed)) => Err(advise(claimed, &claim).into()),
+        Ok(Err(error)) => Err(add_remedy(error, &claim).into()),
         Err(_) if claim.is_explicit => {
             tracing::warn!("ZooKeeper does not answer: the cluster is founded without asking it");
             Ok(())
@@ -42,7 +46,7 @@ pub(crate) async fn claim(settings: &ZooKeeper, own: &Member, founders: &[String
             "a master that is started alone founds no cluster before ZooKeeper has said that there \
              is none ({}); with --peers={} it does",
             settings.url,
-            own.raft_address
+            local_info.raft_address
         )),
     }
 }
@@ -51,30 +55,32 @@ pub(crate) async fn claim(settings: &ZooKeeper, own: &Member, founders: &[String
 ///
 /// # Errors
 /// The path is another cluster's.
-pub(crate) async fn ask(
-    settings: &ZooKeeper,
+pub(crate) async fn check_zookeeper_path(
+    settings: &ZooKeeperSettings,
     store_id: &str,
     raft_address: &str,
-    founders: &[String],
-) -> Result<(), Claimed> {
-    let claim = Claim {
+    initial_peers: &[String],
+) -> Result<(), PathClaimedError> {
+    let claim = PathClaim {
         cluster_id: store_id.to_owned(),
         raft_address: raft_address.to_owned(),
-        is_explicit: !founders.is_empty(),
+        is_explicit: !initial_peers.is_empty(),
     };
-    let asked = zookeeper::ask(settings.url.clone(), settings.session_timeout, &claim);
-    let answer = timeout(FOUNDERS_PATIENCE, asked).await.unwrap_or(Ok(()));
-    answer.map_err(|claimed| advise(claimed, &claim))
+    let request = zookeeper::check_claim(settings.url.clone(), settings.session_timeout, &claim);
+    let result = timeout(CLAIM_TIMEOUT_WITH_PEERS, request)
+        .await
+        .unwrap_or(Ok(()));
+    result.map_err(|error| add_remedy(error, &claim))
 }
 
 /// Says what to do about a path that is another cluster's.
-fn advise(mut claimed: Claimed, claim: &Claim) -> Claimed {
+fn add_remedy(mut claimed: PathClaimedError, claim: &PathClaim) -> PathClaimedError {
     let (own, other) = (&claim.raft_address, &claimed.raft_address);
-    let mut text = format!(
+    let mut message = format!(
         "--zk: {}. This master does not lead, or clients would be sent to either of two clusters. ",
         claimed.problem
     );
-    text.push_str(&match claim.is_explicit {
+    message.push_str(&match claim.is_explicit {
         _ if own == other => "That was this one, with the state that --work_dir had: start it with \
                               that"
             .to_owned(),
@@ -84,105 +90,109 @@ fn advise(mut claimed: Claimed, claim: &Claim) -> Claimed {
              --peers={other},{own}) and the same --cluster_key_file, or this one with --join={other}"
         ),
     });
-    text.push_str("; for another cluster give --zk a path of its own");
+    message.push_str("; for another cluster give --zk a path of its own");
     if !claimed.is_live && !claim.is_explicit {
-        text.push_str(&format!(
+        message.push_str(&format!(
             "; if that cluster is gone for good, --peers={own} founds one in its place"
         ));
     }
-    claimed.problem = text;
+    claimed.problem = message;
     claimed
 }
 
 /// Where other masters will look for this one. The port between masters is on loopback as long as
 /// there is one alone, whatever address it has for others.
-fn from_outside(own: &Member) -> String {
+fn external_raft_address(local_info: &Member) -> String {
     let host = |address: &str| address.rsplit_once(':').map(|(host, _)| host.to_owned());
     let is_loopback = |host: &str| {
         let ip = host.trim_matches(['[', ']']).parse::<IpAddr>();
         ip.is_ok_and(|it| it.is_loopback())
     };
-    let port = own.raft_address.rsplit(':').next().unwrap_or_default();
-    match host(&own.raft_address).is_some_and(|it| is_loopback(&it)) {
-        true => host(&own.client_address).map(|it| format!("{it}:{port}")),
+    let port = local_info
+        .raft_address
+        .rsplit(':')
+        .next()
+        .unwrap_or_default();
+    match host(&local_info.raft_address).is_some_and(|it| is_loopback(&it)) {
+        true => host(&local_info.client_address).map(|it| format!("{it}:{port}")),
         false => None,
     }
-    .unwrap_or_else(|| own.raft_address.clone())
+    .unwrap_or_else(|| local_info.raft_address.clone())
 }
 
 /// Publishes this master while it is one of a cluster; returns when it is stopped, after it was
 /// taken back. That ZooKeeper is away disturbs nobody else.
-pub(crate) async fn run(app: Arc<App>, settings: ZooKeeper) {
-    let (wanted, master) = watch::channel(None);
-    let (refused, mut problem) = watch::channel(None);
-    let publishing = tokio::spawn(zookeeper::publish(
+pub(crate) async fn run(app: Arc<AppContext>, settings: ZooKeeperSettings) {
+    let (announcement_sender, announcement) = watch::channel(None);
+    let (conflict_sender, mut problem) = watch::channel(None);
+    let publisher_task = tokio::spawn(zookeeper::publish(
         settings.url,
         settings.session_timeout,
-        master,
-        refused,
+        announcement,
+        conflict_sender,
     ));
-    let mut born = app.shared.born();
+    let mut fence = app.shared.subscribe_fence();
     let mut leadership = app.leadership.clone();
     loop {
-        let leads = born.borrow_and_update().as_ref().map(|it| it.term);
+        let leader_term = fence.borrow_and_update().as_ref().map(|it| it.term);
         leadership.borrow_and_update();
-        wanted.send_if_modified(|it| {
-            let now = describe(&app, leads);
-            let changed = *it != now;
-            *it = now;
+        announcement_sender.send_if_modified(|it| {
+            let latest = build_announcement(&app, leader_term);
+            let changed = *it != latest;
+            *it = latest;
             changed
         });
-        let alive = tokio::select! {
-            changed = born.changed() => changed.is_ok(),
+        let keep_running = tokio::select! {
+            changed = fence.changed() => changed.is_ok(),
             changed = leadership.changed() => changed.is_ok(),
             changed = problem.changed() => {
                 let problem = problem.borrow_and_update().clone();
                 if let Some(problem) = problem.filter(|_| changed.is_ok()) {
-                    give_way(&app, &problem);
+                    handle_path_conflict(&app, &problem);
                 }
                 changed.is_ok()
             }
             () = app.stop.stopped() => false,
         };
-        if !alive {
+        if !keep_running {
             break;
         }
     }
-    drop(wanted);
+    drop(announcement_sender);
     // A panic was logged; there is nothing left to take back then.
-    let _ = publishing.await;
+    let _ = publisher_task.await;
 }
 
 /// What this master says of itself; nothing before it is one of a cluster.
-fn describe(app: &App, leads: Option<u64>) -> Option<Master> {
-    let identity = &app.peers.membership.get()?.identity;
+fn build_announcement(app: &AppContext, leader_term: Option<u64>) -> Option<MasterAnnouncement> {
+    let identity = &app.peers.local_member.get()?.identity;
     let mut info = app.master_info();
     if info.id.is_empty() {
         // It has never led. Clients want one.
         info.id.clone_from(&identity.store_id);
     }
-    Some(Master {
+    Some(MasterAnnouncement {
         cluster_id: identity.cluster_id.clone(),
         incarnation: identity.incarnation,
         store_id: identity.store_id.clone(),
-        raft_address: from_outside(&app.peers.own()),
-        leads,
+        raft_address: external_raft_address(&app.peers.local_info()),
+        leader_term,
         info: json::encode(&info).into(),
     })
 }
 
 /// A master that is a cluster of its own ends where another cluster is published. Several that
 /// were made one on purpose serve on, unpublished.
-fn give_way(app: &App, problem: &str) {
+fn handle_path_conflict(app: &AppContext, problem: &str) {
     if app.peers.members.borrow().ids().len() > 1 {
         return;
     }
-    app.peers.give_up(format!(
+    app.peers.stop_with_error(format!(
         "--zk: {problem}, and this master is a cluster of its own: it does not lead, or clients \
          would be sent to either. To make it one of the other cluster's, move {} away and start it \
          with --join=HOST:RAFT_PORT of a master there; to keep its cluster, give --zk a path of its \
          own",
-        app.peers.store.display()
+        app.peers.store_dir.display()
     ));
 }
 
@@ -191,26 +201,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_master_is_not_told_to_join_itself() {
-        let said = |other: &str| {
-            let claimed = Claimed {
+    fn remedy_does_not_suggest_joining_itself() {
+        let remedy_for = |other: &str| {
+            let claimed = PathClaimedError {
                 problem: "/mesos belongs to another".to_owned(),
                 raft_address: other.to_owned(),
                 is_live: false,
             };
-            let claim = Claim {
+            let claim = PathClaim {
                 cluster_id: "new".to_owned(),
                 raft_address: "a:5052".to_owned(),
                 is_explicit: false,
             };
-            advise(claimed, &claim).problem
+            add_remedy(claimed, &claim).problem
         };
-        assert!(said("b:5052").contains("--peers=b:5052,a:5052"));
-        let own = said("a:5052");
+        assert!(remedy_for("b:5052").contains("--peers=b:5052,a:5052"));
+        let remedy = remedy_for("a:5052");
         assert!(
-            own.contains("--work_dir") && !own.contains("--join"),
-            "{own}"
+            remedy.contains("--work_dir") && !remedy.contains("--join"),
+            "{remedy}"
         );
-        assert!(own.contains("--peers=a:5052 founds one"), "{own}");
+        assert!(remedy.contains("--peers=a:5052 founds one"), "{remedy}");
     }
 }

@@ -11,6 +11,7 @@ pub(crate) mod totals;
 use imbl::{OrdMap, OrdSet, ordmap::DiffItem};
 use std::{collections::BTreeMap, sync::Arc};
 use tepui_master_machine::{
+    framework_metrics::FrameworkMetrics,
     model::{
         Resources,
         id::{AgentId, FrameworkId, OfferId},
@@ -19,29 +20,28 @@ use tepui_master_machine::{
         wire,
     },
     output::ViewChange,
-    framework_metrics::Tally,
 };
-use tepui_state::{Agent, ClusterState};
+use tepui_state::{AgentRecord, ClusterState};
 
 /// Connection of a framework in this term.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct FrameworkLink {
+pub(crate) struct FrameworkConnection {
     pub(crate) connected: bool,
     pub(crate) active: bool,
     /// What is counted of it.
-    pub(crate) tally: Option<Arc<Tally>>,
+    pub(crate) metrics: Option<Arc<FrameworkMetrics>>,
 }
 
 /// Connection of an agent in this term.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct AgentLink {
+pub(crate) struct AgentConnection {
     pub(crate) connected: bool,
     pub(crate) active: bool,
 }
 
 /// An answer to an inverse offer, for `/maintenance/status`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum InverseAnswer {
+pub(crate) enum InverseOfferResponse {
     Unknown,
     Accepted,
     Declined,
@@ -51,8 +51,8 @@ pub(crate) enum InverseAnswer {
 #[derive(Debug, Clone)]
 pub(crate) struct View {
     state: ClusterState,
-    agents: OrdMap<AgentId, AgentLink>,
-    frameworks: OrdMap<FrameworkId, FrameworkLink>,
+    agents: OrdMap<AgentId, AgentConnection>,
+    frameworks: OrdMap<FrameworkId, FrameworkConnection>,
     offers: OrdMap<OfferId, Arc<Offer>>,
     // Pairs and not sets in maps: there is an offer for nearly every agent of an idle cluster.
     offers_by_agent: OrdSet<(AgentId, OfferId)>,
@@ -60,14 +60,14 @@ pub(crate) struct View {
     /// What agents oversubscribe, beyond the totals of their rows.
     oversubscribed: OrdMap<AgentId, Arc<Resources>>,
     inverse_offers: BTreeMap<OfferId, Arc<wire::InverseOffer>>,
-    inverse_answers: BTreeMap<(AgentId, FrameworkId), InverseAnswer>,
+    inverse_offer_responses: BTreeMap<(AgentId, FrameworkId), InverseOfferResponse>,
 }
 
 impl View {
     /// The view at the birth of a machine: nobody is connected, nothing is offered.
-    pub(crate) fn birth(mut state: ClusterState) -> View {
+    pub(crate) fn new(mut state: ClusterState) -> View {
         // Committed is the one that is compared with other masters'.
-        state.stop_books();
+        state.stop_tracking();
         View {
             state,
             agents: OrdMap::new(),
@@ -77,35 +77,35 @@ impl View {
             offers_by_framework: OrdSet::new(),
             oversubscribed: OrdMap::new(),
             inverse_offers: BTreeMap::new(),
-            inverse_answers: BTreeMap::new(),
+            inverse_offer_responses: BTreeMap::new(),
         }
     }
 
     /// The view of a master that does not lead: who is connected, as far as the log tells.
-    pub(crate) fn stale(state: ClusterState) -> View {
-        let mut view = View::birth(state);
+    pub(crate) fn for_follower(state: ClusterState) -> View {
+        let mut view = View::new(state);
         let agents = view.admitted_agents();
-        let connected = agents.filter(|(_, row)| row.disconnected_at_ns.is_none());
+        let connected = agents.filter(|(_, record)| record.disconnected_at_ns.is_none());
         view.agents = connected
-            .map(|(id, row)| {
-                let active = !row.deactivated && row.drain.is_none();
-                let link = AgentLink {
+            .map(|(id, record)| {
+                let active = !record.deactivated && record.drain.is_none();
+                let connection = AgentConnection {
                     connected: true,
                     active,
                 };
-                (id.clone(), link)
+                (id.clone(), connection)
             })
             .collect();
         let frameworks = view.state.frameworks();
         view.frameworks = frameworks
-            .map(|(id, row)| {
-                let connected = row.disconnected_at_ns.is_none();
-                let link = FrameworkLink {
+            .map(|(id, record)| {
+                let connected = record.disconnected_at_ns.is_none();
+                let connection = FrameworkConnection {
                     connected,
                     active: connected,
-                    tally: None,
+                    metrics: None,
                 };
-                (id.clone(), link)
+                (id.clone(), connection)
             })
             .collect();
         view
@@ -121,13 +121,13 @@ impl View {
     /// # Errors
     /// When the rows cannot take it: the replica must stop.
     pub(crate) fn apply_entry(&mut self, entry: &[u8]) -> Result<(), tepui_state::ApplyError> {
-        let entry = tepui_state::EncodedEntry::read(entry)?;
+        let entry = tepui_state::EncodedEntry::parse(entry)?;
         self.state.apply_encoded(&entry, |_, _, _| {})
     }
 
     /// Holds the rows of `state`, which are the same, in place of its own.
-    pub(crate) fn share(&mut self, mut state: ClusterState) {
-        state.stop_books();
+    pub(crate) fn adopt_state(&mut self, mut state: ClusterState) {
+        state.stop_tracking();
         self.state = state;
     }
 
@@ -153,19 +153,19 @@ impl View {
                 framework_id,
                 connected,
                 active,
-                tally,
+                metrics,
                 ..
             } => {
-                let link = FrameworkLink {
+                let connection = FrameworkConnection {
                     connected: *connected,
                     active: *active,
-                    tally: tally.clone(),
+                    metrics: metrics.clone(),
                 };
-                self.frameworks.insert(framework_id.clone(), link);
+                self.frameworks.insert(framework_id.clone(), connection);
             }
             ViewChange::FrameworkRemoved(id) => {
                 self.frameworks.remove(id);
-                self.inverse_answers
+                self.inverse_offer_responses
                     .retain(|(_, framework), _| framework != id);
             }
             ViewChange::Agent {
@@ -173,16 +173,17 @@ impl View {
                 connected,
                 active,
             } => {
-                let link = AgentLink {
+                let connection = AgentConnection {
                     connected: *connected,
                     active: *active,
                 };
-                self.agents.insert(agent_id.clone(), link);
+                self.agents.insert(agent_id.clone(), connection);
             }
             ViewChange::AgentRemoved(id) => {
                 self.agents.remove(id);
                 self.oversubscribed.remove(id);
-                self.inverse_answers.retain(|(agent, _), _| agent != id);
+                self.inverse_offer_responses
+                    .retain(|(agent, _), _| agent != id);
             }
             ViewChange::Oversubscribed {
                 agent_id,
@@ -203,9 +204,9 @@ impl View {
                         AgentId::from_wire(agent),
                         FrameworkId::from_wire(&offer.framework_id),
                     );
-                    self.inverse_answers
+                    self.inverse_offer_responses
                         .entry(key)
-                        .or_insert(InverseAnswer::Unknown);
+                        .or_insert(InverseOfferResponse::Unknown);
                 }
             }
             ViewChange::InverseOfferRemoved(id) => {
@@ -216,32 +217,32 @@ impl View {
                 framework_id,
                 accepted,
             } => {
-                let answer = match accepted {
-                    true => InverseAnswer::Accepted,
-                    false => InverseAnswer::Declined,
+                let response = match accepted {
+                    true => InverseOfferResponse::Accepted,
+                    false => InverseOfferResponse::Declined,
                 };
-                self.inverse_answers
-                    .insert((agent_id.clone(), framework_id.clone()), answer);
+                self.inverse_offer_responses
+                    .insert((agent_id.clone(), framework_id.clone()), response);
             }
         }
     }
 
     /// Connection of an agent; `None` when it was not connected in this term.
-    pub(crate) fn agent_link(&self, id: &AgentId) -> Option<AgentLink> {
+    pub(crate) fn agent_connection(&self, id: &AgentId) -> Option<AgentConnection> {
         self.agents.get(id).copied()
     }
 
     /// All that may be offered of an agent: the total of its row, and what it oversubscribes.
-    pub(crate) fn total(&self, id: &AgentId, row: &Agent) -> Resources {
-        let mut total = row.resources();
-        if let Some(more) = self.oversubscribed.get(id) {
-            total.add(more);
+    pub(crate) fn total_resources(&self, id: &AgentId, record: &AgentRecord) -> Resources {
+        let mut total = record.resources();
+        if let Some(oversubscribed) = self.oversubscribed.get(id) {
+            total.add(oversubscribed);
         }
         total
     }
 
     /// Connection of a framework.
-    pub(crate) fn framework_link(&self, id: &FrameworkId) -> FrameworkLink {
+    pub(crate) fn framework_connection(&self, id: &FrameworkId) -> FrameworkConnection {
         self.frameworks.get(id).cloned().unwrap_or_default()
     }
 
@@ -255,7 +256,7 @@ impl View {
         &self,
         id: &AgentId,
     ) -> impl Iterator<Item = &Arc<Offer>> + use<'_> {
-        self.named(&self.offers_by_agent, id)
+        self.offers_in_index(&self.offers_by_agent, id)
     }
 
     /// Outstanding offers of a framework.
@@ -263,10 +264,10 @@ impl View {
         &self,
         id: &FrameworkId,
     ) -> impl Iterator<Item = &Arc<Offer>> + use<'_> {
-        self.named(&self.offers_by_framework, id)
+        self.offers_in_index(&self.offers_by_framework, id)
     }
 
-    fn named<'a, K: Ord + Clone>(
+    fn offers_in_index<'a, K: Ord + Clone>(
         &'a self,
         index: &'a OrdSet<(K, OfferId)>,
         key: &K,
@@ -296,33 +297,33 @@ impl View {
     }
 
     /// What frameworks answered about an agent.
-    pub(crate) fn inverse_answers<'a>(
+    pub(crate) fn inverse_offer_responses<'a>(
         &'a self,
         id: &'a AgentId,
-    ) -> impl Iterator<Item = (&'a FrameworkId, InverseAnswer)> {
-        self.inverse_answers
+    ) -> impl Iterator<Item = (&'a FrameworkId, InverseOfferResponse)> {
+        self.inverse_offer_responses
             .range((id.clone(), FrameworkId::from(""))..)
             .take_while(move |((agent, _), _)| agent == id)
-            .map(|((_, framework), answer)| (framework, *answer))
+            .map(|((_, framework), response)| (framework, *response))
     }
 
     /// Admitted agents that were connected in this term.
     pub(crate) fn registered_agents(
         &self,
-    ) -> impl Iterator<Item = (&AgentId, &Arc<Agent>, AgentLink)> {
+    ) -> impl Iterator<Item = (&AgentId, &Arc<AgentRecord>, AgentConnection)> {
         self.admitted_agents()
-            .filter_map(|(id, row)| Some((id, row, self.agent_link(id)?)))
+            .filter_map(|(id, record)| Some((id, record, self.agent_connection(id)?)))
     }
 
     /// Admitted agents that have not come back in this term.
-    pub(crate) fn recovered_agents(&self) -> impl Iterator<Item = (&AgentId, &Arc<Agent>)> {
+    pub(crate) fn recovered_agents(&self) -> impl Iterator<Item = (&AgentId, &Arc<AgentRecord>)> {
         self.admitted_agents()
             .filter(|(id, _)| !self.agents.contains_key(*id))
     }
 
-    fn admitted_agents(&self) -> impl Iterator<Item = (&AgentId, &Arc<Agent>)> {
+    fn admitted_agents(&self) -> impl Iterator<Item = (&AgentId, &Arc<AgentRecord>)> {
         self.state
             .agents()
-            .filter(|(_, row)| row.state == log::AgentState::Admitted as i32)
+            .filter(|(_, record)| record.state == log::AgentState::Admitted as i32)
     }
 }

@@ -8,11 +8,11 @@ use tepui_master_machine::model::{
     resources::Value,
     wire,
 };
-use tepui_state::Task;
+use tepui_state::TaskRecord;
 
 /// Used and offered resources.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Use {
+pub(crate) struct ResourceTotals {
     /// By tasks and executors.
     pub(crate) used: Resources,
     /// In outstanding offers.
@@ -20,113 +20,113 @@ pub(crate) struct Use {
 }
 
 /// Resources of rows that the log holds are valid: they were checked before they went in.
-pub(crate) fn resources(wire: &[wire::Resource]) -> Resources {
+pub(crate) fn decode_resources(wire: &[wire::Resource]) -> Resources {
     Resources::from_wire(wire).unwrap_or_default()
 }
 
 /// Reads the resources of tasks, once for those that follow each other and have the same.
 #[derive(Debug, Default)]
-pub(crate) struct Alike<'a> {
+pub(crate) struct TaskResourcesCache<'a> {
     last: Option<(&'a [u8], Resources)>,
 }
 
-impl<'a> Alike<'a> {
-    pub(crate) fn resources_of(&mut self, task: &'a Task) -> &Resources {
-        let key = task.resources_key();
+impl<'a> TaskResourcesCache<'a> {
+    pub(crate) fn resources_of(&mut self, task: &'a TaskRecord) -> &Resources {
+        let key = task.resources_cache_key();
         self.last.take_if(|(last, _)| *last != key);
-        let read = || (key, task.given());
-        &self.last.get_or_insert_with(read).1
+        let decode = || (key, task.allocated_resources());
+        &self.last.get_or_insert_with(decode).1
     }
 }
 
 /// Amounts by name, as `/roles` shows them: of ranges and sets how many members they have.
-fn amounts(resources: &Resources) -> Quantities {
-    let mut all = resources.quantities();
+fn quantities_by_name(resources: &Resources) -> Quantities {
+    let mut quantities = resources.quantities();
     for resource in resources.iter() {
-        let members = match &resource.value {
+        let count = match &resource.value {
             Value::Scalar(_) => continue,
             Value::Ranges(ranges) => ranges.count(),
             Value::Set(set) => set.len() as u64,
         };
-        let members = i64::try_from(members).unwrap_or(i64::MAX);
-        all.add_amount(&resource.name, Scalar::from_units(members));
+        let count = i64::try_from(count).unwrap_or(i64::MAX);
+        quantities.add_amount(&resource.name, Scalar::from_units(count));
     }
-    all
+    quantities
 }
 
 /// Whether a task holds resources on its agent.
-pub(crate) fn holds_resources(task: &Task) -> bool {
+pub(crate) fn holds_resources(task: &TaskRecord) -> bool {
     !task.unreachable && !tepui_state::is_terminal(task.state)
 }
 
 /// What tasks and executors on an agent use, and what is offered of it.
-pub(crate) fn of_agent(view: &View, id: &AgentId) -> Use {
-    let (mut sum, mut alike) = (Use::default(), Alike::default());
+pub(crate) fn agent_totals(view: &View, id: &AgentId) -> ResourceTotals {
+    let (mut totals, mut cache) = (ResourceTotals::default(), TaskResourcesCache::default());
     for (_, _, task) in view.state().tasks_of_agent(id) {
         if holds_resources(task) {
-            sum.used.add(alike.resources_of(task));
+            totals.used.add(cache.resources_of(task));
         }
     }
     for (_, _, executor) in view.state().executors_of_agent(id) {
-        sum.used.add(&resources(&executor.resources));
+        totals.used.add(&decode_resources(&executor.resources));
     }
     for offer in view.offers_of_agent(id) {
-        sum.offered += offer.allocated();
+        totals.offered += offer.allocated();
     }
-    sum
+    totals
 }
 
 /// What a framework uses and is offered.
-pub(crate) fn of_framework(view: &View, id: &FrameworkId) -> Use {
-    let (mut sum, mut alike) = (Use::default(), Alike::default());
+pub(crate) fn framework_totals(view: &View, id: &FrameworkId) -> ResourceTotals {
+    let (mut totals, mut cache) = (ResourceTotals::default(), TaskResourcesCache::default());
     for (_, task) in view.state().tasks_of_framework(id) {
         if holds_resources(task) {
-            sum.used.add(alike.resources_of(task));
+            totals.used.add(cache.resources_of(task));
         }
     }
     for executor in view.state().executors_of_framework(id) {
-        sum.used.add(&resources(&executor.resources));
+        totals.used.add(&decode_resources(&executor.resources));
     }
     for offer in view.offers_of_framework(id) {
-        sum.offered += offer.allocated();
+        totals.offered += offer.allocated();
     }
-    sum
+    totals
 }
 
 /// Amounts of one role and its subtree.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct RoleUse {
+pub(crate) struct RoleTotals {
     pub(crate) allocated: Quantities,
     pub(crate) offered: Quantities,
     pub(crate) reserved: Quantities,
     /// Reservations of the role that nothing uses, which count as consumed quota.
     pub(crate) reserved_unallocated: Quantities,
     /// What frameworks use and are offered in the role itself, without its subtree.
-    pub(crate) own: Quantities,
+    pub(crate) direct_usage: Quantities,
     /// Frameworks that subscribe to the role or use it.
     pub(crate) frameworks: Vec<FrameworkId>,
 }
 
-impl RoleUse {
+impl RoleTotals {
     /// Allocated and offered together.
     pub(crate) fn in_use(&self) -> Quantities {
-        let mut sum = self.allocated.clone();
-        sum.add(&self.offered);
-        sum
+        let mut totals = self.allocated.clone();
+        totals.add(&self.offered);
+        totals
     }
 
     /// What counts against the quota: allocations, and reservations that are not used.
     pub(crate) fn consumed(&self) -> Quantities {
-        let mut sum = self.allocated.clone();
-        sum.add(&self.reserved_unallocated);
-        sum
+        let mut totals = self.allocated.clone();
+        totals.add(&self.reserved_unallocated);
+        totals
     }
 }
 
 /// Every known role: subscribed, used, reserved, weighted or with quota, and the
 /// ancestors of these.
-pub(crate) fn by_role(view: &View) -> BTreeMap<Role, RoleUse> {
-    let mut roles: BTreeMap<Role, RoleUse> = BTreeMap::new();
+pub(crate) fn role_totals(view: &View) -> BTreeMap<Role, RoleTotals> {
+    let mut roles: BTreeMap<Role, RoleTotals> = BTreeMap::new();
     let state = view.state();
     for (role, _) in state.weights() {
         roles.entry(Role::from(role)).or_default();
@@ -134,54 +134,55 @@ pub(crate) fn by_role(view: &View) -> BTreeMap<Role, RoleUse> {
     for (role, _) in state.quotas() {
         roles.entry(Role::from(role)).or_default();
     }
-    for (id, row) in state.frameworks() {
-        for role in super::super::render::frameworks::roles(row) {
+    for (id, record) in state.frameworks() {
+        for role in super::super::render::frameworks::subscribed_roles(record) {
             let frameworks = &mut roles.entry(role).or_default().frameworks;
             if !frameworks.contains(id) {
                 frameworks.push(id.clone());
             }
         }
-        let sum = of_framework(view, id);
-        for (role, used) in sum.used.allocations() {
+        let totals = framework_totals(view, id);
+        for (role, used) in totals.used.allocations() {
             let entry = roles.entry(role).or_default();
-            entry.allocated.add(&amounts(&used));
+            entry.allocated.add(&quantities_by_name(&used));
             if !entry.frameworks.contains(id) {
                 entry.frameworks.push(id.clone());
             }
         }
-        for (role, offered) in sum.offered.allocations() {
+        for (role, offered) in totals.offered.allocations() {
             roles
                 .entry(role)
                 .or_default()
                 .offered
-                .add(&amounts(&offered));
+                .add(&quantities_by_name(&offered));
         }
     }
-    for (id, row, _) in view.registered_agents() {
-        let sum = of_agent(view, id);
-        for (role, reserved) in row.resources().reserved() {
+    for (id, record, _) in view.registered_agents() {
+        let totals = agent_totals(view, id);
+        for (role, reserved) in record.resources().reserved() {
             let entry = roles.entry(role.clone()).or_default();
-            entry.reserved.add(&amounts(&reserved));
-            let mut unallocated = amounts(&reserved);
-            let used = sum.used.unallocate().reserved_to(&role);
-            unallocated.saturating_sub(&amounts(&used));
+            entry.reserved.add(&quantities_by_name(&reserved));
+            let mut unallocated = quantities_by_name(&reserved);
+            let used = totals.used.unallocate().reserved_to(&role);
+            unallocated.saturating_sub(&quantities_by_name(&used));
             entry.reserved_unallocated.add(&unallocated);
         }
     }
-    for figures in roles.values_mut() {
-        figures.own = figures.in_use();
+    for role_usage in roles.values_mut() {
+        role_usage.direct_usage = role_usage.in_use();
     }
     // A role's figures include its subtree, and ancestors exist when a descendant does.
-    let own: Vec<(Role, RoleUse)> = roles.iter().map(|(r, u)| (r.clone(), u.clone())).collect();
-    for (role, figures) in own {
+    let direct_totals: Vec<(Role, RoleTotals)> =
+        roles.iter().map(|(r, u)| (r.clone(), u.clone())).collect();
+    for (role, role_usage) in direct_totals {
         for ancestor in role.ancestors() {
             let entry = roles.entry(ancestor).or_default();
-            entry.allocated.add(&figures.allocated);
-            entry.offered.add(&figures.offered);
-            entry.reserved.add(&figures.reserved);
+            entry.allocated.add(&role_usage.allocated);
+            entry.offered.add(&role_usage.offered);
+            entry.reserved.add(&role_usage.reserved);
             entry
                 .reserved_unallocated
-                .add(&figures.reserved_unallocated);
+                .add(&role_usage.reserved_unallocated);
         }
     }
     roles
@@ -192,14 +193,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn members_of_ranges_and_sets_are_counted() {
+    fn ranges_and_sets_are_counted_by_size() {
         let text = "cpus:0.5;ports:[31000-31001,31005-31005];zones:{a,b}";
         let resources = Resources::parse(text, "*").unwrap();
-        let amounts = amounts(&resources);
-        let shown: Vec<_> = amounts
+        let amounts = quantities_by_name(&resources);
+        let actual: Vec<_> = amounts
             .iter()
             .map(|(name, amount)| (name.as_ref(), amount.as_f64()))
             .collect();
-        assert_eq!(shown, [("cpus", 0.5), ("ports", 3.0), ("zones", 2.0)]);
+        assert_eq!(actual, [("cpus", 0.5), ("ports", 3.0), ("zones", 2.0)]);
     }
 }

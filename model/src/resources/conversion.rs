@@ -24,8 +24,8 @@ impl Resources {
         }
         let missing = conversion.consumed.difference(self);
         Err(Error::NotContained {
-            missing: truncate::begin(missing, truncate::MAX_LIST),
-            available: truncate::begin(self, truncate::MAX_LIST),
+            missing: truncate::truncate_display(missing, truncate::MAX_LIST),
+            available: truncate::truncate_display(self, truncate::MAX_LIST),
         })
     }
 

@@ -142,7 +142,7 @@ impl DiskInfo {
 }
 
 /// As [`DiskInfo::is_same`], for what may be absent and is mostly shared.
-pub(crate) fn same(left: &Option<Arc<DiskInfo>>, right: &Option<Arc<DiskInfo>>) -> bool {
+pub(crate) fn is_same_disk(left: &Option<Arc<DiskInfo>>, right: &Option<Arc<DiskInfo>>) -> bool {
     match (left, right) {
         (None, None) => true,
         (Some(left), Some(right)) => Arc::ptr_eq(left, right) || left.is_same(right),

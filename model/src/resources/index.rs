@@ -3,70 +3,70 @@
 //! Lists of resources are short as a rule, and are gone through. An agent with thousands of
 //! reservations has long ones: there entries are found by a hash of what tells kinds apart.
 
-use super::{Entry, Resource, Resources};
+use super::{Resource, ResourceEntry, Resources};
 use std::collections::BTreeSet;
 
 /// Lists longer than this are worth an index, when many entries are looked for.
-pub(super) const LONG: usize = 64;
+pub(super) const INDEX_THRESHOLD: usize = 64;
 
 /// Places of entries by a hash of their kind. Different kinds may have the same hash.
 #[derive(Debug, Default)]
-pub(super) struct Finder(BTreeSet<(u64, u32)>);
+pub(super) struct ResourceIndex(BTreeSet<(u64, u32)>);
 
 /// FNV-1a.
-fn fold(hash: u64, text: &str) -> u64 {
-    let fold = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-    text.bytes().chain([0]).fold(hash, fold)
+fn fnv1a(hash: u64, input: &str) -> u64 {
+    let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+    input.bytes().chain([0]).fold(hash, step)
 }
 
 /// Over what tells kinds apart most: name, volume, roles, principals and labels of the
 /// reservations. Labels are the same in any order.
-fn hash(resource: &Resource) -> u64 {
-    const START: u64 = 0xcbf2_9ce4_8422_2325;
-    let mut hash = fold(START, &resource.name);
-    hash = fold(hash, resource.persistence_id().map_or("", |it| it.as_str()));
+fn hash_kind(resource: &Resource) -> u64 {
+    const FNV_OFFSET_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
+    let mut hash = fnv1a(FNV_OFFSET_BASIS, &resource.name);
+    hash = fnv1a(hash, resource.persistence_id().map_or("", |it| it.as_str()));
     for it in &resource.reservations {
-        hash = fold(hash, it.role.as_str());
-        hash = fold(hash, it.principal.as_ref().map_or("", |it| it.as_str()));
+        hash = fnv1a(hash, it.role.as_str());
+        hash = fnv1a(hash, it.principal.as_ref().map_or("", |it| it.as_str()));
         for (key, value) in it.labels.iter().flat_map(|it| it.iter()) {
-            hash = hash.wrapping_add(fold(fold(START, key), value.unwrap_or("")));
+            hash = hash.wrapping_add(fnv1a(fnv1a(FNV_OFFSET_BASIS, key), value.unwrap_or("")));
         }
     }
     hash
 }
 
-impl Finder {
-    pub(super) fn of(entries: &[Entry]) -> Finder {
-        let places = entries.iter().enumerate();
-        Finder(
-            places
-                .map(|(at, it)| (hash(&it.resource), at as u32))
+impl ResourceIndex {
+    pub(super) fn build(entries: &[ResourceEntry]) -> ResourceIndex {
+        let indexed = entries.iter().enumerate();
+        ResourceIndex(
+            indexed
+                .map(|(position, it)| (hash_kind(&it.resource), position as u32))
                 .collect(),
         )
     }
 
-    pub(super) fn insert(&mut self, resource: &Resource, at: usize) {
-        self.0.insert((hash(resource), at as u32));
+    pub(super) fn insert(&mut self, resource: &Resource, position: usize) {
+        self.0.insert((hash_kind(resource), position as u32));
     }
 
     /// Places of entries that may be of this kind, rising.
-    pub(super) fn places(&self, resource: &Resource) -> impl Iterator<Item = usize> + '_ {
-        let hash = hash(resource);
-        let found = self.0.range((hash, 0)..=(hash, u32::MAX));
-        found.map(|(_, at)| *at as usize)
+    pub(super) fn candidates(&self, resource: &Resource) -> impl Iterator<Item = usize> + '_ {
+        let hash = hash_kind(resource);
+        let matches = self.0.range((hash, 0)..=(hash, u32::MAX));
+        matches.map(|(_, position)| *position as usize)
     }
 }
 
 /// A list that is put together entry by entry.
 #[derive(Debug, Default)]
-pub(super) struct Builder {
+pub(super) struct ResourcesBuilder {
     list: Resources,
-    finder: Option<Finder>,
+    index: Option<ResourceIndex>,
 }
 
-impl Builder {
-    pub(super) fn from(list: Resources) -> Builder {
-        Builder { list, finder: None }
+impl ResourcesBuilder {
+    pub(super) fn from(list: Resources) -> ResourcesBuilder {
+        ResourcesBuilder { list, index: None }
     }
 
     pub(super) fn push(&mut self, resource: Resource, copies: u32) {
@@ -74,22 +74,22 @@ impl Builder {
             return;
         }
         let entries = &mut self.list.entries;
-        if self.finder.is_none() && entries.len() > LONG {
-            self.finder = Some(Finder::of(entries));
+        if self.index.is_none() && entries.len() > INDEX_THRESHOLD {
+            self.index = Some(ResourceIndex::build(entries));
         }
-        let found = match &self.finder {
-            None => entries.iter().position(|it| it.absorbs(&resource)),
-            Some(finder) => finder
-                .places(&resource)
-                .find(|at| entries[*at].absorbs(&resource)),
+        let existing = match &self.index {
+            None => entries.iter().position(|it| it.can_absorb(&resource)),
+            Some(index) => index
+                .candidates(&resource)
+                .find(|position| entries[*position].can_absorb(&resource)),
         };
-        match found {
-            Some(at) => entries[at].take_in(&resource, copies),
+        match existing {
+            Some(position) => entries[position].absorb(&resource, copies),
             None => {
-                if let Some(finder) = &mut self.finder {
-                    finder.insert(&resource, entries.len());
+                if let Some(index) = &mut self.index {
+                    index.insert(&resource, entries.len());
                 }
-                entries.push(Entry { resource, copies });
+                entries.push(ResourceEntry { resource, copies });
             }
         }
     }
@@ -101,20 +101,23 @@ impl Builder {
 
 impl Resources {
     /// [`Resources::saturating_sub`] of a long list from a long one.
-    pub(super) fn subtract_long(&mut self, other: &Resources) {
-        let finder = Finder::of(&self.entries);
+    pub(super) fn subtract_indexed(&mut self, other: &Resources) {
+        let index = ResourceIndex::build(&self.entries);
         for part in &other.entries {
             let divisible = part.resource.is_divisible();
-            let at = finder.places(&part.resource).find(|at| {
-                let it = &self.entries[*at];
-                it.copies > 0
+            let position = index.candidates(&part.resource).find(|position| {
+                let candidate = &self.entries[*position];
+                candidate.copies > 0
                     && match divisible {
-                        true => it.resource.can_merge(&part.resource) && !it.resource.is_empty(),
-                        false => it.resource.is_same_thing(&part.resource),
+                        true => {
+                            candidate.resource.can_merge(&part.resource)
+                                && !candidate.resource.is_empty()
+                        }
+                        false => candidate.resource.is_identical(&part.resource),
                     }
             });
-            let Some(at) = at else { continue };
-            let entry = &mut self.entries[at];
+            let Some(position) = position else { continue };
+            let entry = &mut self.entries[position];
             match divisible {
                 true => entry.resource.value.subtract(&part.resource.value),
                 false => entry.copies = entry.copies.saturating_sub(part.copies),
@@ -125,22 +128,25 @@ impl Resources {
     }
 
     /// [`Resources::contains`] of a long list in a long one.
-    pub(super) fn contains_long(&self, other: &Resources) -> bool {
-        let (here, there) = (Finder::of(&self.entries), Finder::of(&other.entries));
+    pub(super) fn contains_indexed(&self, other: &Resources) -> bool {
+        let (self_index, other_index) = (
+            ResourceIndex::build(&self.entries),
+            ResourceIndex::build(&other.entries),
+        );
         other.entries.iter().all(|it| {
             let part = &it.resource;
             if part.is_divisible() {
-                return here.places(part).any(|at| {
-                    let it = &self.entries[at].resource;
+                return self_index.candidates(part).any(|position| {
+                    let it = &self.entries[position].resource;
                     it.can_merge(part) && it.value.contains(&part.value)
                 });
             }
-            let copies = |finder: &Finder, entries: &[Entry]| -> u64 {
-                let equal = finder.places(part).map(|at| &entries[at]);
-                let equal = equal.filter(|it| it.resource.is_same_thing(part));
+            let count_copies = |index: &ResourceIndex, entries: &[ResourceEntry]| -> u64 {
+                let equal = index.candidates(part).map(|position| &entries[position]);
+                let equal = equal.filter(|it| it.resource.is_identical(part));
                 equal.map(|it| u64::from(it.copies)).sum()
             };
-            copies(&here, &self.entries) >= copies(&there, &other.entries)
+            count_copies(&self_index, &self.entries) >= count_copies(&other_index, &other.entries)
         })
     }
 }
@@ -151,13 +157,15 @@ mod tests {
 
     /// As many lists as numbers, each with the same name reserved for another role.
     fn reserved(from: u32, to: u32, cpus: u32) -> Resources {
-        let one = |at: u32| {
-            let plain = Resources::parse(&format!("cpus:{cpus};ports:[{at}-{}]", at + 1), "*");
-            let reservation = Reservation::fixed(Role::from(format!("r{at}")));
-            plain.expect("resources").push_reservation(&reservation)
+        let reserve_one = |n: u32| {
+            let unreserved = Resources::parse(&format!("cpus:{cpus};ports:[{n}-{}]", n + 1), "*");
+            let reservation = Reservation::new_static(Role::from(format!("r{n}")));
+            unreserved
+                .expect("resources")
+                .push_reservation(&reservation)
         };
         let mut sum = Resources::new();
-        for it in (from..to).map(one) {
+        for it in (from..to).map(reserve_one) {
             for entry in it.iter() {
                 sum.push(entry.clone());
             }
@@ -166,19 +174,19 @@ mod tests {
     }
 
     #[test]
-    fn long_lists_give_what_short_ones_give() {
+    fn indexed_operations_match_linear_scan() {
         let (all, part) = (reserved(0, 400, 3), reserved(100, 300, 1));
         assert!(all.contains(&part) && !part.contains(&all));
         let rest = all.difference(&part);
         // The same, entry by entry.
-        let mut slow = all.clone();
+        let mut expected = all.clone();
         for it in part.iter() {
-            slow.saturating_sub(&Resources::from(it.clone()));
+            expected.saturating_sub(&Resources::from(it.clone()));
         }
-        assert_eq!(rest, slow);
-        let mut again = rest.clone();
-        again.add(&part);
-        assert!(again.is_equivalent(&all));
+        assert_eq!(rest, expected);
+        let mut restored = rest.clone();
+        restored.add(&part);
+        assert!(restored.is_equivalent(&all));
         assert!(!rest.contains(&part));
         let collected: Resources = all.iter().chain(all.iter()).cloned().collect();
         assert_eq!(collected, all.union(&all));
@@ -186,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn ten_thousand_reservations_are_no_matter() {
+    fn ten_thousand_reservations_are_not_quadratic() {
         // Quadratic work would take minutes here.
         let all: Resources = reserved(0, 5_000, 1).iter().cloned().collect();
         let mut rest = all.clone();

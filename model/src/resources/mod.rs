@@ -16,36 +16,36 @@ mod conversion;
 mod disk;
 mod error;
 mod index;
+mod parse;
 mod quantities;
+mod queries;
 mod ranges;
 mod reservation;
 mod resource;
 mod scalar;
-mod parse;
 mod value;
-mod queries;
 mod wire_form;
 
 pub use conversion::Conversion;
 pub use disk::{DiskInfo, DiskKind, DiskSource, Persistence};
 pub use error::Error;
+pub(crate) use parse::parse_value;
 pub use quantities::Quantities;
+pub use queries::Summary;
 pub use ranges::{MAX_RANGES, Range, Ranges};
 pub use reservation::{Reservation, ReservationKind};
 pub use resource::Resource;
 pub use scalar::Scalar;
-pub(crate) use parse::parse_value;
 pub use value::{MAX_ITEMS, Set, Value};
-pub use queries::Summary;
 pub(crate) use wire_form::allocation_info;
-pub use wire_form::{MAX_PIECES, MAX_RESOURCES, ResourceFormat};
+pub use wire_form::{MAX_RANGES_AND_ITEMS, MAX_RESOURCES, ResourceFormat};
 
-use index::{Builder, LONG};
+use index::{INDEX_THRESHOLD, ResourcesBuilder};
 use std::{fmt, ops};
 
 /// One entry and how often a shared one is held; one otherwise.
 #[derive(Clone, PartialEq, Eq, Debug)]
-struct Entry {
+struct ResourceEntry {
     resource: Resource,
     copies: u32,
 }
@@ -55,7 +55,7 @@ struct Entry {
 /// `==` compares the lists as they stand; [`Resources::is_equivalent`] disregards the order.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Resources {
-    entries: Vec<Entry>,
+    entries: Vec<ResourceEntry>,
 }
 
 impl Resources {
@@ -87,17 +87,17 @@ impl Resources {
     }
 
     /// The entry at a place in the list.
-    pub fn get(&self, at: usize) -> Option<&Resource> {
-        self.entries.get(at).map(|it| &it.resource)
+    pub fn get(&self, index: usize) -> Option<&Resource> {
+        self.entries.get(index).map(|it| &it.resource)
     }
 
     /// The entries at these places, which rise; places behind the end are left out. Any part of a
     /// normalised list is one.
     #[must_use]
-    pub fn select(&self, places: impl IntoIterator<Item = u32>) -> Resources {
-        let entries = places
+    pub fn select(&self, indices: impl IntoIterator<Item = u32>) -> Resources {
+        let entries = indices
             .into_iter()
-            .filter_map(|at| self.entries.get(at as usize).cloned());
+            .filter_map(|index| self.entries.get(index as usize).cloned());
         Resources {
             entries: entries.collect(),
         }
@@ -112,9 +112,9 @@ impl Resources {
         if resource.is_empty() || copies == 0 {
             return;
         }
-        match self.merge_slot(&resource) {
-            Some(it) => it.take_in(&resource, copies),
-            None => self.entries.push(Entry { resource, copies }),
+        match self.find_mergeable_mut(&resource) {
+            Some(it) => it.absorb(&resource, copies),
+            None => self.entries.push(ResourceEntry { resource, copies }),
         }
     }
 
@@ -122,23 +122,23 @@ impl Resources {
         if resource.is_empty() || copies == 0 {
             return;
         }
-        match self.merge_slot(resource) {
-            Some(it) => it.take_in(resource, copies),
-            None => self.entries.push(Entry {
+        match self.find_mergeable_mut(resource) {
+            Some(it) => it.absorb(resource, copies),
+            None => self.entries.push(ResourceEntry {
                 resource: resource.clone(),
                 copies,
             }),
         }
     }
 
-    fn merge_slot(&mut self, resource: &Resource) -> Option<&mut Entry> {
-        self.entries.iter_mut().find(|it| it.absorbs(resource))
+    fn find_mergeable_mut(&mut self, resource: &Resource) -> Option<&mut ResourceEntry> {
+        self.entries.iter_mut().find(|it| it.can_absorb(resource))
     }
 
     /// Adds all of `other`.
     pub fn add(&mut self, other: &Resources) {
-        if self.entries.len() > LONG && other.entries.len() > LONG {
-            let mut builder = Builder::from(std::mem::take(self));
+        if self.entries.len() > INDEX_THRESHOLD && other.entries.len() > INDEX_THRESHOLD {
+            let mut builder = ResourcesBuilder::from(std::mem::take(self));
             for it in &other.entries {
                 builder.push(it.resource.clone(), it.copies);
             }
@@ -152,19 +152,19 @@ impl Resources {
 
     /// Whether all of `other` is in this.
     pub fn contains(&self, other: &Resources) -> bool {
-        if self.entries.len() > LONG && other.entries.len() > LONG {
-            return self.contains_long(other);
+        if self.entries.len() > INDEX_THRESHOLD && other.entries.len() > INDEX_THRESHOLD {
+            return self.contains_indexed(other);
         }
         other.entries.iter().enumerate().all(|(index, it)| {
             if it.resource.is_divisible() {
                 // Both sides are normalised: at most one entry of each kind.
-                self.contains_part(&it.resource)
+                self.contains_divisible(&it.resource)
             } else {
                 // Equal things may stand several times; each needs a counterpart. An earlier
                 // equal one has already been counted together with this one.
-                let equal = |other: &&Entry| other.resource.is_same_thing(&it.resource);
+                let equal = |other: &&ResourceEntry| other.resource.is_identical(&it.resource);
                 other.entries[..index].iter().any(|it| equal(&it))
-                    || copies(&self.entries, equal) >= copies(&other.entries, equal)
+                    || count_copies(&self.entries, equal) >= count_copies(&other.entries, equal)
             }
         })
     }
@@ -173,15 +173,15 @@ impl Resources {
     pub fn contains_resource(&self, resource: &Resource) -> bool {
         resource.is_empty()
             || if resource.is_divisible() {
-                self.contains_part(resource)
+                self.contains_divisible(resource)
             } else {
-                self.iter().any(|it| it.is_same_thing(resource))
+                self.iter().any(|it| it.is_identical(resource))
             }
     }
 
-    fn contains_part(&self, part: &Resource) -> bool {
+    fn contains_divisible(&self, resource: &Resource) -> bool {
         self.iter()
-            .any(|it| it.can_merge(part) && it.value.contains(&part.value))
+            .any(|it| it.can_merge(resource) && it.value.contains(&resource.value))
     }
 
     /// Whether the two hold the same, in whatever order.
@@ -202,32 +202,32 @@ impl Resources {
     /// Takes away what is there of `other`, and leaves the rest of `other` aside. Things that are
     /// only given away whole go when they are equal.
     pub fn saturating_sub(&mut self, other: &Resources) {
-        if self.entries.len() > LONG && other.entries.len() > LONG {
-            return self.subtract_long(other);
+        if self.entries.len() > INDEX_THRESHOLD && other.entries.len() > INDEX_THRESHOLD {
+            return self.subtract_indexed(other);
         }
         for it in &other.entries {
-            self.remove_part(&it.resource, it.copies);
+            self.subtract_resource(&it.resource, it.copies);
         }
     }
 
-    fn remove_part(&mut self, part: &Resource, copies: u32) {
-        let divisible = part.is_divisible();
-        let at = self.entries.iter().position(|it| {
+    fn subtract_resource(&mut self, resource: &Resource, copies: u32) {
+        let divisible = resource.is_divisible();
+        let index = self.entries.iter().position(|it| {
             if divisible {
-                it.resource.can_merge(part)
+                it.resource.can_merge(resource)
             } else {
-                it.resource.is_same_thing(part)
+                it.resource.is_identical(resource)
             }
         });
-        let Some(at) = at else { return };
-        let entry = &mut self.entries[at];
+        let Some(index) = index else { return };
+        let entry = &mut self.entries[index];
         if divisible {
-            entry.resource.value.subtract(&part.value);
+            entry.resource.value.subtract(&resource.value);
         } else {
             entry.copies = entry.copies.saturating_sub(copies);
         }
         if entry.copies == 0 || entry.resource.is_empty() {
-            self.entries.remove(at);
+            self.entries.remove(index);
         }
     }
 
@@ -242,19 +242,19 @@ impl Resources {
     /// What is left of this without `other`; see [`Resources::saturating_sub`].
     #[must_use]
     pub fn difference(&self, other: &Resources) -> Resources {
-        let mut rest = self.clone();
-        rest.saturating_sub(other);
-        rest
+        let mut remainder = self.clone();
+        remainder.saturating_sub(other);
+        remainder
     }
 
     /// The entries that satisfy the condition, copies kept.
     #[must_use]
-    pub fn filter(&self, keep: impl Fn(&Resource) -> bool) -> Resources {
+    pub fn filter(&self, predicate: impl Fn(&Resource) -> bool) -> Resources {
         Resources {
             entries: self
                 .entries
                 .iter()
-                .filter(|it| keep(&it.resource))
+                .filter(|it| predicate(&it.resource))
                 .cloned()
                 .collect(),
         }
@@ -262,17 +262,17 @@ impl Resources {
 
     /// Every entry changed; the result is normalised anew.
     #[must_use]
-    pub fn map(&self, change: impl Fn(Resource) -> Resource) -> Resources {
-        let mut all = Builder::default();
+    pub fn map(&self, transform: impl Fn(Resource) -> Resource) -> Resources {
+        let mut builder = ResourcesBuilder::default();
         for it in &self.entries {
-            all.push(change(it.resource.clone()), it.copies);
+            builder.push(transform(it.resource.clone()), it.copies);
         }
-        all.finish()
+        builder.finish()
     }
 }
 
 /// How many equal things there are, copies included.
-fn copies(entries: &[Entry], equal: impl Fn(&&Entry) -> bool) -> u64 {
+fn count_copies(entries: &[ResourceEntry], equal: impl Fn(&&ResourceEntry) -> bool) -> u64 {
     entries
         .iter()
         .filter(equal)
@@ -280,17 +280,17 @@ fn copies(entries: &[Entry], equal: impl Fn(&&Entry) -> bool) -> u64 {
         .sum()
 }
 
-impl Entry {
+impl ResourceEntry {
     /// Whether the resource becomes a part or a further copy of this entry.
-    fn absorbs(&self, resource: &Resource) -> bool {
+    fn can_absorb(&self, resource: &Resource) -> bool {
         if resource.shared {
-            self.resource.is_same_thing(resource)
+            self.resource.is_identical(resource)
         } else {
             self.resource.can_merge(resource)
         }
     }
 
-    fn take_in(&mut self, resource: &Resource, copies: u32) {
+    fn absorb(&mut self, resource: &Resource, copies: u32) {
         if resource.shared {
             self.copies = self.copies.saturating_add(copies);
         } else {
@@ -306,17 +306,17 @@ impl From<Resource> for Resources {
 }
 
 impl FromIterator<Resource> for Resources {
-    fn from_iter<I: IntoIterator<Item = Resource>>(all: I) -> Resources {
+    fn from_iter<I: IntoIterator<Item = Resource>>(resources: I) -> Resources {
         let mut sum = Resources::new();
-        sum.extend(all);
+        sum.extend(resources);
         sum
     }
 }
 
 impl Extend<Resource> for Resources {
-    fn extend<I: IntoIterator<Item = Resource>>(&mut self, all: I) {
-        let mut builder = Builder::from(std::mem::take(self));
-        for it in all {
+    fn extend<I: IntoIterator<Item = Resource>>(&mut self, resources: I) {
+        let mut builder = ResourcesBuilder::from(std::mem::take(self));
+        for it in resources {
             builder.push(it, 1);
         }
         *self = builder.finish();
@@ -324,9 +324,9 @@ impl Extend<Resource> for Resources {
 }
 
 impl<'a> std::iter::Sum<&'a Resources> for Resources {
-    fn sum<I: Iterator<Item = &'a Resources>>(all: I) -> Resources {
+    fn sum<I: Iterator<Item = &'a Resources>>(lists: I) -> Resources {
         let mut sum = Resources::new();
-        for it in all {
+        for it in lists {
             sum.add(it);
         }
         sum
@@ -386,8 +386,8 @@ impl fmt::Display for Resources {
             return f.write_str("{}");
         }
         for (index, it) in self.iter().enumerate() {
-            let semicolon = if index == 0 { "" } else { "; " };
-            write!(f, "{semicolon}{it}")?;
+            let separator = if index == 0 { "" } else { "; " };
+            write!(f, "{separator}{it}")?;
         }
         Ok(())
     }

@@ -14,15 +14,15 @@ impl Resources {
         if text.trim_start().starts_with('[') {
             return parse_json(text, default_role);
         }
-        let mut all = Resources::new();
+        let mut resources = Resources::new();
         for part in text.split(';') {
             let part = part.trim();
             // Empty parts are skipped, the one behind a final semicolon included.
             if !part.is_empty() {
-                all.push(parse_one(part, default_role)?);
+                resources.push(parse_resource(part, default_role)?);
             }
         }
-        Ok(all)
+        Ok(resources)
     }
 }
 
@@ -34,26 +34,29 @@ fn parse_json(text: &str, default_role: &str) -> Result<Resources, Error> {
     Resources::from_wire_with_role(&list.resources, default_role)
 }
 
-fn parse_one(part: &str, default_role: &str) -> Result<Resource, Error> {
-    let bad = |fault| Error::Text {
+fn parse_resource(part: &str, default_role: &str) -> Result<Resource, Error> {
+    let syntax_error = |fault| Error::Text {
         text: part.to_owned(),
         fault,
     };
-    let (head, value) = part.split_once(':').ok_or_else(|| bad("no ':'"))?;
-    let head = head.trim();
-    let (name, role) = match head.split_once('(') {
-        None => (head, default_role),
+    let (name_and_role, value) = part.split_once(':').ok_or_else(|| syntax_error("no ':'"))?;
+    let name_and_role = name_and_role.trim();
+    let (name, role) = match name_and_role.split_once('(') {
+        None => (name_and_role, default_role),
         Some((name, rest)) => {
             let role = rest.strip_suffix(')');
-            (name.trim(), role.ok_or_else(|| bad("no ')'"))?.trim())
+            (
+                name.trim(),
+                role.ok_or_else(|| syntax_error("no ')'"))?.trim(),
+            )
         }
     };
     if name.is_empty() {
-        return Err(bad("no name before the value"));
+        return Err(syntax_error("no name before the value"));
     }
     let value = parse_value(name, value).map_err(|it| match it {
-        ValueError::Text(fault) => bad(fault),
-        ValueError::Value(error) => error,
+        ValueParseError::Syntax(fault) => syntax_error(fault),
+        ValueParseError::Invalid(error) => error,
     })?;
     let resource = Resource::new(name, value);
     if role == "*" {
@@ -63,48 +66,54 @@ fn parse_one(part: &str, default_role: &str) -> Result<Resource, Error> {
         name: name.to_owned(),
         source,
     })?;
-    Ok(resource.with_reservation(Reservation::fixed(role)))
+    Ok(resource.with_reservation(Reservation::new_static(role)))
 }
 
 /// Why a value in text form is refused.
-pub(crate) enum ValueError {
+pub(crate) enum ValueParseError {
     /// It has not the form of a value.
-    Text(&'static str),
+    Syntax(&'static str),
     /// It has, but it is no good.
-    Value(Error),
+    Invalid(Error),
 }
 
-impl From<Error> for ValueError {
-    fn from(error: Error) -> ValueError {
-        ValueError::Value(error)
+impl From<Error> for ValueParseError {
+    fn from(error: Error) -> ValueParseError {
+        ValueParseError::Invalid(error)
     }
 }
 
 /// Reads an amount, ranges in brackets or a set in braces.
-pub(crate) fn parse_value(name: &str, text: &str) -> Result<Value, ValueError> {
+pub(crate) fn parse_value(name: &str, text: &str) -> Result<Value, ValueParseError> {
     let text = text.trim();
     if let Some(rest) = text.strip_prefix('[') {
-        let inner = rest.strip_suffix(']').ok_or(ValueError::Text("no ']'"))?;
-        let mut all = Vec::new();
-        for part in list(inner) {
-            let ends = part.split_once('-').and_then(|(begin, end)| {
+        let inner = rest
+            .strip_suffix(']')
+            .ok_or(ValueParseError::Syntax("no ']'"))?;
+        let mut intervals = Vec::new();
+        for part in split_list(inner) {
+            let bounds = part.split_once('-').and_then(|(begin, end)| {
                 Some((begin.trim().parse().ok()?, end.trim().parse().ok()?))
             });
-            all.push(ends.ok_or(ValueError::Text("a range is not of the form first-last"))?);
+            intervals.push(bounds.ok_or(ValueParseError::Syntax(
+                "a range is not of the form first-last",
+            ))?);
         }
-        return Ok(Ranges::new(name, all)?.into());
+        return Ok(Ranges::new(name, intervals)?.into());
     }
     if let Some(rest) = text.strip_prefix('{') {
-        let inner = rest.strip_suffix('}').ok_or(ValueError::Text("no '}'"))?;
-        return Ok(Set::new(name, list(inner))?.into());
+        let inner = rest
+            .strip_suffix('}')
+            .ok_or(ValueParseError::Syntax("no '}'"))?;
+        return Ok(Set::new(name, split_list(inner))?.into());
     }
     let amount = text.parse().map_err(|_| {
-        ValueError::Text("the value is neither a number, nor ranges in [], nor a set in {}")
+        ValueParseError::Syntax("the value is neither a number, nor ranges in [], nor a set in {}")
     })?;
     Ok(Scalar::from_f64(name, amount)?.into())
 }
 
-fn list(text: &str) -> impl Iterator<Item = &str> {
+fn split_list(text: &str) -> impl Iterator<Item = &str> {
     text.split(',').map(str::trim).filter(|it| !it.is_empty())
 }
 
@@ -113,23 +122,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_all_kinds() {
+    fn parses_all_value_types() {
         let text = " cpus:4 ; mem(role):10.5;ports:[ 5-9 , 1-2,3-4];set:{ b,a };";
-        let all = Resources::parse(text, "*").unwrap();
-        let print = "cpus:4; mem(role):10.5; ports:[1-9]; set:{a, b}";
-        assert_eq!(all.to_string(), print);
-        assert_eq!(Resources::parse(print, "*").unwrap(), all);
+        let resources = Resources::parse(text, "*").unwrap();
+        let formatted = "cpus:4; mem(role):10.5; ports:[1-9]; set:{a, b}";
+        assert_eq!(resources.to_string(), formatted);
+        assert_eq!(Resources::parse(formatted, "*").unwrap(), resources);
         assert_eq!(Resources::parse("", "*").unwrap(), Resources::new());
     }
 
     #[test]
-    fn reads_a_json_array() {
+    fn parses_json_array() {
         let text = r#" [{"name":"cpus","type":"SCALAR","scalar":{"value":4}},
             {"name":"disk","type":"SCALAR","scalar":{"value":1},"role":"b"},
             {"name":"ports","type":"RANGES","ranges":{"range":[{"begin":1,"end":2}]}}]"#;
-        let all = Resources::parse(text, "a").unwrap();
+        let resources = Resources::parse(text, "a").unwrap();
         assert_eq!(
-            all,
+            resources,
             Resources::parse("cpus(a):4;disk(b):1;ports(a):[1-2]", "*").unwrap()
         );
         for bad in [
@@ -143,20 +152,20 @@ mod tests {
     }
 
     #[test]
-    fn the_default_role_is_for_what_names_none() {
-        let all = Resources::parse("cpus:4;mem(*):10;disk(b):1", "a").unwrap();
-        assert_eq!(all.to_string(), "cpus(a):4; mem:10; disk(b):1");
+    fn default_role_applies_when_no_role_is_given() {
+        let resources = Resources::parse("cpus:4;mem(*):10;disk(b):1", "a").unwrap();
+        assert_eq!(resources.to_string(), "cpus(a):4; mem:10; disk(b):1");
     }
 
     #[test]
-    fn equal_kinds_are_added_up_and_nothing_is_dropped() {
-        let all = Resources::parse("cpus:1;cpus(a):1;cpus:2;mem:0", "*").unwrap();
-        assert_eq!(all.to_string(), "cpus:3; cpus(a):1");
+    fn same_kinds_are_summed_and_empty_resources_removed() {
+        let resources = Resources::parse("cpus:1;cpus(a):1;cpus:2;mem:0", "*").unwrap();
+        assert_eq!(resources.to_string(), "cpus:3; cpus(a):1");
     }
 
     #[test]
-    fn refusals_say_what_and_where() {
-        for (bad, word) in [
+    fn parse_errors_name_the_cause() {
+        for (bad, expected) in [
             ("cpus", "no ':'"),
             (":4", "no name"),
             ("cpus(a:4", "no ')'"),
@@ -172,8 +181,8 @@ mod tests {
             ("set:{a", "no '}'"),
             ("set:{a,a}", "twice"),
         ] {
-            let text = Resources::parse(bad, "*").unwrap_err().to_string();
-            assert!(text.contains(word), "{bad}: {text}");
+            let message = Resources::parse(bad, "*").unwrap_err().to_string();
+            assert!(message.contains(expected), "{bad}: {message}");
         }
     }
 }

@@ -21,15 +21,15 @@ impl Quantities {
     pub fn from_pairs<'a>(
         pairs: impl IntoIterator<Item = (&'a str, f64)>,
     ) -> Result<Quantities, Error> {
-        let mut all = Quantities::new();
+        let mut quantities = Quantities::new();
         for (name, amount) in pairs {
             if name.is_empty() {
                 return Err(Error::EmptyName);
             }
             let amount = Scalar::from_f64(name, amount)?;
-            *all.0.entry(intern(name)).or_default() += amount;
+            *quantities.0.entry(intern(name)).or_default() += amount;
         }
-        Ok(all)
+        Ok(quantities)
     }
 
     /// The amount; zero when absent.
@@ -94,17 +94,17 @@ impl fmt::Display for Quantities {
     /// `cpus:4; mem:1024`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (index, (name, amount)) in self.0.iter().enumerate() {
-            let semicolon = if index == 0 { "" } else { "; " };
-            write!(f, "{semicolon}{name}:{amount}")?;
+            let separator = if index == 0 { "" } else { "; " };
+            write!(f, "{separator}{name}:{amount}")?;
         }
         Ok(())
     }
 }
 
 impl FromIterator<(Arc<str>, Scalar)> for Quantities {
-    fn from_iter<I: IntoIterator<Item = (Arc<str>, Scalar)>>(all: I) -> Quantities {
+    fn from_iter<I: IntoIterator<Item = (Arc<str>, Scalar)>>(pairs: I) -> Quantities {
         let mut sum = Quantities::new();
-        for (name, amount) in all {
+        for (name, amount) in pairs {
             sum.add_amount(&name, amount);
         }
         sum

@@ -1,7 +1,8 @@
 //! Parts and sums of resources.
 
 use super::{
-    DiskKind, Entry, Error, Quantities, Ranges, Reservation, Resource, Resources, Scalar, Value,
+    DiskKind, Error, Quantities, Ranges, Reservation, Resource, ResourceEntry, Resources, Scalar,
+    Value,
 };
 use crate::Role;
 use std::collections::BTreeMap;
@@ -40,13 +41,13 @@ impl Resources {
 
     /// The numbers of all ranges of the name, whoever they are reserved to.
     pub fn ranges(&self, name: &str) -> Ranges {
-        let mut all = Ranges::default();
+        let mut merged = Ranges::default();
         for it in self.iter().filter(|it| &*it.name == name) {
             if let Some(numbers) = it.value.as_ranges() {
-                all.insert_all(numbers);
+                merged.insert_all(numbers);
             }
         }
-        all
+        merged
     }
 
     /// The port numbers.
@@ -138,39 +139,39 @@ impl Resources {
     /// The same, allocated to the role.
     #[must_use]
     pub fn allocate(&self, role: &Role) -> Resources {
-        self.allocate_to(Some(role))
+        self.set_allocation_role(Some(role))
     }
 
     /// The same, allocated to nobody.
     #[must_use]
     pub fn unallocate(&self) -> Resources {
-        self.allocate_to(None)
+        self.set_allocation_role(None)
     }
 
     /// Intervals and words of all of them. A list of more than [`MAX_PIECES`](super::MAX_PIECES) cannot
     /// be read back.
-    pub fn pieces(&self) -> usize {
-        let pieces = self.iter().map(|it| match &it.value {
+    pub fn range_and_item_count(&self) -> usize {
+        let counts = self.iter().map(|it| match &it.value {
             Value::Scalar(_) => 0,
             Value::Ranges(it) => it.iter().len(),
             Value::Set(it) => it.len(),
         });
-        pieces.sum()
+        counts.sum()
     }
 
-    fn allocate_to(&self, role: Option<&Role>) -> Resources {
-        let change = |mut it: Resource| {
+    fn set_allocation_role(&self, role: Option<&Role>) -> Resources {
+        let set_role = |mut it: Resource| {
             it.allocation_role = role.cloned();
             it
         };
         let mut roles = self.iter().map(|it| &it.allocation_role);
         let first = roles.next();
         if !roles.all(|it| Some(it) == first) {
-            return self.map(change);
+            return self.map(set_role);
         }
         // What differed before differs still: nothing can be merged.
-        let entries = self.entries.iter().map(|it| Entry {
-            resource: change(it.resource.clone()),
+        let entries = self.entries.iter().map(|it| ResourceEntry {
+            resource: set_role(it.resource.clone()),
             copies: it.copies,
         });
         Resources {
@@ -202,13 +203,13 @@ impl Resources {
 
     /// The amounts by name; a shared volume counts once.
     pub fn quantities(&self) -> Quantities {
-        let mut all = Quantities::new();
+        let mut quantities = Quantities::new();
         for it in self.iter() {
             if let Some(amount) = it.amount() {
-                all.add_amount(&it.name, amount);
+                quantities.add_amount(&it.name, amount);
             }
         }
-        all
+        quantities
     }
 
     /// Amounts cut down so that no name has more than `limits` says; a name that is absent there
@@ -216,36 +217,36 @@ impl Resources {
     /// cannot be divided and does not fit is dropped whole. Ranges and sets stay.
     #[must_use]
     pub fn shrink(&self, limits: &Quantities, absent_is_unlimited: bool) -> Resources {
-        let mut left = limits.clone();
-        let mut kept = Resources::new();
-        for it in &self.entries {
-            let Some(amount) = it.resource.amount() else {
-                kept.entries.push(it.clone());
+        let mut remaining = limits.clone();
+        let mut result = Resources::new();
+        for original in &self.entries {
+            let Some(amount) = original.resource.amount() else {
+                result.entries.push(original.clone());
                 continue;
             };
-            let limit = match left.0.get(&it.resource.name) {
+            let limit = match remaining.0.get(&original.resource.name) {
                 Some(limit) => *limit,
                 None if absent_is_unlimited => Scalar::MAX,
                 None => Scalar::ZERO,
             };
-            let taken = if amount <= limit {
+            let granted = if amount <= limit {
                 amount
-            } else if it.resource.is_divisible() {
+            } else if original.resource.is_divisible() {
                 limit
             } else {
                 Scalar::ZERO
             };
-            if taken.is_zero() {
+            if granted.is_zero() {
                 continue;
             }
-            if let Some(limit) = left.0.get_mut(&it.resource.name) {
-                *limit = limit.saturating_sub(taken);
+            if let Some(limit) = remaining.0.get_mut(&original.resource.name) {
+                *limit = limit.saturating_sub(granted);
             }
-            let mut entry = it.clone();
-            entry.resource.value = Value::Scalar(taken);
-            kept.entries.push(entry);
+            let mut entry = original.clone();
+            entry.resource.value = Value::Scalar(granted);
+            result.entries.push(entry);
         }
-        kept
+        result
     }
 
     /// [`Resources::shrink`] to the amounts named: a name that is absent has nothing.

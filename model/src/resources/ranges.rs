@@ -45,7 +45,7 @@ impl Ranges {
     /// An interval ends before it begins, or there are more than [`MAX_RANGES`]. `name` is the
     /// resource's name for the text.
     pub fn new(name: &str, ranges: impl IntoIterator<Item = (u64, u64)>) -> Result<Ranges, Error> {
-        let mut all = Vec::new();
+        let mut intervals = Vec::new();
         for (begin, end) in ranges {
             if begin > end {
                 return Err(Error::BackwardRange {
@@ -54,14 +54,14 @@ impl Ranges {
                     end,
                 });
             }
-            if all.len() == MAX_RANGES {
+            if intervals.len() == MAX_RANGES {
                 return Err(Error::TooManyRanges {
                     name: name.to_owned(),
                 });
             }
-            all.push(Range { begin, end });
+            intervals.push(Range { begin, end });
         }
-        Ok(Ranges(normal(all)))
+        Ok(Ranges(normalize(intervals)))
     }
 
     /// From the message of the wire.
@@ -107,23 +107,23 @@ impl Ranges {
 
     /// Whether `number` is one of them.
     pub fn contains_number(&self, number: u64) -> bool {
-        let at = self.0.partition_point(|it| it.end < number);
-        self.0.get(at).is_some_and(|it| it.begin <= number)
+        let index = self.0.partition_point(|it| it.end < number);
+        self.0.get(index).is_some_and(|it| it.begin <= number)
     }
 
     /// Whether every number of `other` is one of these.
     pub fn contains(&self, other: &Ranges) -> bool {
-        let mut mine = self.0.iter();
-        let mut current = mine.next();
-        'other: for theirs in &other.0 {
-            while let Some(it) = current {
-                if it.end >= theirs.begin {
-                    if it.begin <= theirs.begin && theirs.end <= it.end {
+        let mut own_ranges = self.0.iter();
+        let mut current = own_ranges.next();
+        'other: for required in &other.0 {
+            while let Some(range) = current {
+                if range.end >= required.begin {
+                    if range.begin <= required.begin && required.end <= range.end {
                         continue 'other;
                     }
                     return false;
                 }
-                current = mine.next();
+                current = own_ranges.next();
             }
             return false;
         }
@@ -151,9 +151,9 @@ impl Ranges {
         if other.0.is_empty() {
             return;
         }
-        let mut all = std::mem::take(&mut self.0);
-        all.extend_from_slice(&other.0);
-        self.0 = normal(all);
+        let mut intervals = std::mem::take(&mut self.0);
+        intervals.extend_from_slice(&other.0);
+        self.0 = normalize(intervals);
     }
 
     /// Removes the numbers of `other`, those that are not there included.
@@ -161,69 +161,69 @@ impl Ranges {
         if !self.intersects(other) {
             return;
         }
-        let mut rest = Vec::with_capacity(self.0.len() + other.0.len());
-        let mut cuts = other.0.iter().copied().peekable();
+        let mut remaining = Vec::with_capacity(self.0.len() + other.0.len());
+        let mut removals = other.0.iter().copied().peekable();
         for range in &self.0 {
             let mut begin = range.begin;
-            let mut open = true;
-            while let Some(cut) = cuts.peek().copied() {
-                if cut.end < begin {
-                    cuts.next();
+            let mut has_tail = true;
+            while let Some(removal) = removals.peek().copied() {
+                if removal.end < begin {
+                    removals.next();
                     continue;
                 }
-                if cut.begin > range.end {
+                if removal.begin > range.end {
                     break;
                 }
-                if cut.begin > begin {
-                    let end = cut.begin - 1;
-                    rest.push(Range { begin, end });
+                if removal.begin > begin {
+                    let end = removal.begin - 1;
+                    remaining.push(Range { begin, end });
                 }
-                if cut.end >= range.end {
+                if removal.end >= range.end {
                     // It may reach into the next interval too, so it stays.
-                    open = false;
+                    has_tail = false;
                     break;
                 }
-                begin = cut.end + 1;
-                cuts.next();
+                begin = removal.end + 1;
+                removals.next();
             }
-            if open {
+            if has_tail {
                 let end = range.end;
-                rest.push(Range { begin, end });
+                remaining.push(Range { begin, end });
             }
         }
-        self.0 = rest;
+        self.0 = remaining;
     }
 
     /// The first `count` numbers, or all when there are fewer.
     pub fn take(&self, count: u64) -> Ranges {
-        let (mut left, mut taken) = (count, Vec::new());
+        let (mut remaining, mut taken) = (count, Vec::new());
         for it in &self.0 {
-            if left == 0 {
+            if remaining == 0 {
                 break;
             }
             let begin = it.begin;
-            let end = cmp::min(it.end, begin.saturating_add(left - 1));
+            let end = cmp::min(it.end, begin.saturating_add(remaining - 1));
             taken.push(Range { begin, end });
-            left = left.saturating_sub(it.len());
+            remaining = remaining.saturating_sub(it.len());
         }
         Ranges(taken)
     }
 }
 
 /// Sorts and merges what overlaps or touches.
-fn normal(mut all: Vec<Range>) -> Vec<Range> {
-    if !all.is_sorted_by(|a, b| a.end < b.begin) {
-        all.sort_unstable();
+fn normalize(mut intervals: Vec<Range>) -> Vec<Range> {
+    if !intervals.is_sorted_by(|a, b| a.end < b.begin) {
+        intervals.sort_unstable();
     }
-    all.dedup_by(|next, kept| {
+    intervals.dedup_by(|next, previous| {
         // `kept.end + 1 >= next.begin` without the overflow at the top.
-        let touches = kept.end == u64::MAX || next.begin <= kept.end + 1;
+        let touches = previous.end == u64::MAX || next.begin <= previous.end + 1;
         if touches {
-            kept.end = cmp::max(kept.end, next.end);
+            previous.end = cmp::max(previous.end, next.end);
         }
         touches
     });
-    all
+    intervals
 }
 
 impl fmt::Display for Ranges {
@@ -231,8 +231,8 @@ impl fmt::Display for Ranges {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("[")?;
         for (index, it) in self.0.iter().enumerate() {
-            let comma = if index == 0 { "" } else { ", " };
-            write!(f, "{comma}{it:?}")?;
+            let separator = if index == 0 { "" } else { ", " };
+            write!(f, "{separator}{it:?}")?;
         }
         f.write_str("]")
     }
@@ -249,23 +249,23 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn ranges(all: &[(u64, u64)]) -> Ranges {
-        Ranges::new("ports", all.iter().copied()).unwrap()
+    fn ranges(intervals: &[(u64, u64)]) -> Ranges {
+        Ranges::new("ports", intervals.iter().copied()).unwrap()
     }
 
     #[test]
-    fn both_ends_of_the_number_line_are_safe() {
-        let mut all = ranges(&[(0, u64::MAX)]);
-        assert_eq!(all.count(), u64::MAX);
-        all.remove_all(&ranges(&[(0, 0), (u64::MAX, u64::MAX)]));
-        assert_eq!(all, ranges(&[(1, u64::MAX - 1)]));
-        all.insert_all(&ranges(&[(u64::MAX, u64::MAX)]));
-        all.insert_all(&ranges(&[(u64::MAX - 5, u64::MAX)]));
-        assert_eq!(all, ranges(&[(1, u64::MAX)]));
+    fn operations_at_u64_bounds_do_not_overflow() {
+        let mut intervals = ranges(&[(0, u64::MAX)]);
+        assert_eq!(intervals.count(), u64::MAX);
+        intervals.remove_all(&ranges(&[(0, 0), (u64::MAX, u64::MAX)]));
+        assert_eq!(intervals, ranges(&[(1, u64::MAX - 1)]));
+        intervals.insert_all(&ranges(&[(u64::MAX, u64::MAX)]));
+        intervals.insert_all(&ranges(&[(u64::MAX - 5, u64::MAX)]));
+        assert_eq!(intervals, ranges(&[(1, u64::MAX)]));
     }
 
     #[test]
-    fn too_many_and_backward_intervals_are_refused() {
+    fn too_many_or_reversed_ranges_are_rejected() {
         assert!(Ranges::new("ports", [(2, 1)]).is_err());
         let many = (0..=MAX_RANGES as u64).map(|it| (it * 2, it * 2));
         assert!(Ranges::new("ports", many).is_err());
@@ -278,36 +278,36 @@ mod tests {
             ranges: Some(ranges.clone()),
             ..Default::default()
         };
-        let read = |list: &[wire::Resource]| crate::Resources::from_wire(list).map(drop);
-        assert_eq!(read(&[ports(&half), ports(&half)]), Ok(()));
+        let parse = |list: &[wire::Resource]| crate::Resources::from_wire(list).map(drop);
+        assert_eq!(parse(&[ports(&half), ports(&half)]), Ok(()));
         half.range.push(wire::value::Range { begin: 1, end: 1 });
-        assert!(read(&[ports(&half), ports(&half)]).is_err());
+        assert!(parse(&[ports(&half), ports(&half)]).is_err());
     }
 
-    const LINE: u64 = 64;
+    const UNIVERSE_SIZE: u64 = 64;
 
     /// A set of numbers below 64 as bits: the obvious model.
     fn bits(ranges: &Ranges) -> u64 {
         ranges.numbers().fold(0, |bits, it| bits | 1 << it)
     }
 
-    fn some_ranges() -> impl Strategy<Value = Ranges> {
-        proptest::collection::vec((0..LINE, 0..8u64), 0..8).prop_map(|all| {
-            let all = all
+    fn arb_ranges() -> impl Strategy<Value = Ranges> {
+        proptest::collection::vec((0..UNIVERSE_SIZE, 0..8u64), 0..8).prop_map(|intervals| {
+            let intervals = intervals
                 .into_iter()
-                .map(|(begin, len)| (begin, (begin + len).min(LINE - 1)));
-            Ranges::new("ports", all).unwrap()
+                .map(|(begin, len)| (begin, (begin + len).min(UNIVERSE_SIZE - 1)));
+            Ranges::new("ports", intervals).unwrap()
         })
     }
 
-    fn normalised(ranges: &Ranges) -> bool {
+    fn is_normalized(ranges: &Ranges) -> bool {
         ranges.0.iter().all(|it| it.begin <= it.end)
             && ranges.0.windows(2).all(|it| it[0].end + 1 < it[1].begin)
     }
 
     proptest! {
         #[test]
-        fn ranges_are_sets_of_numbers(a in some_ranges(), b in some_ranges(), n in 0..LINE) {
+        fn ranges_match_bitset_model(a in arb_ranges(), b in arb_ranges(), n in 0..UNIVERSE_SIZE) {
             let (bits_a, bits_b) = (bits(&a), bits(&b));
             let mut sum = a.clone();
             sum.insert_all(&b);
@@ -315,7 +315,7 @@ mod tests {
             let mut rest = a.clone();
             rest.remove_all(&b);
             prop_assert_eq!(bits(&rest), bits_a & !bits_b);
-            prop_assert!(normalised(&sum) && normalised(&rest));
+            prop_assert!(is_normalized(&sum) && is_normalized(&rest));
             prop_assert_eq!(a.contains(&b), bits_a & bits_b == bits_b);
             prop_assert_eq!(a.intersects(&b), bits_a & bits_b != 0);
             prop_assert_eq!(a.contains_number(n), bits_a & (1 << n) != 0);

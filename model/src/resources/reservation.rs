@@ -27,7 +27,7 @@ pub struct Reservation {
 
 impl Reservation {
     /// A reservation by configuration.
-    pub fn fixed(role: Role) -> Reservation {
+    pub fn new_static(role: Role) -> Reservation {
         Reservation {
             kind: ReservationKind::Static,
             role,
@@ -60,13 +60,13 @@ impl Reservation {
         ReservationInfo {
             r#type: Some(kind.into()),
             role: Some(self.role.as_str().to_owned()),
-            ..self.to_wire_old()
+            ..self.to_wire_legacy()
         }
     }
 
     /// The message of the wire, as the field `reservation` of the older format: the role stands
     /// in the resource.
-    pub(crate) fn to_wire_old(&self) -> ReservationInfo {
+    pub(crate) fn to_wire_legacy(&self) -> ReservationInfo {
         ReservationInfo {
             r#type: None,
             role: None,

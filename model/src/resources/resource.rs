@@ -2,7 +2,7 @@
 
 use super::{
     DiskInfo, Reservation,
-    disk::same,
+    disk::is_same_disk,
     ranges::Ranges,
     scalar::Scalar,
     value::{Set, Value},
@@ -14,18 +14,18 @@ use std::{
 };
 
 /// The names that every agent has, so that they are shared and compared by address.
-static NAMES: LazyLock<[Arc<str>; 5]> =
+static WELL_KNOWN_NAMES: LazyLock<[Arc<str>; 5]> =
     LazyLock::new(|| ["cpus", "mem", "disk", "gpus", "ports"].map(Arc::from));
 
 /// The shared text of a resource's name.
 pub(crate) fn intern(name: &str) -> Arc<str> {
-    match NAMES.iter().find(|it| &***it == name) {
+    match WELL_KNOWN_NAMES.iter().find(|it| &***it == name) {
         Some(it) => it.clone(),
         None => name.into(),
     }
 }
 
-fn same_text(left: &Arc<str>, right: &Arc<str>) -> bool {
+fn is_same_name(left: &Arc<str>, right: &Arc<str>) -> bool {
     Arc::ptr_eq(left, right) || left == right
 }
 
@@ -76,8 +76,8 @@ impl Resource {
     }
 
     /// A plain set of words.
-    pub fn set(name: &str, words: Set) -> Resource {
-        Resource::new(name, words)
+    pub fn set(name: &str, items: Set) -> Resource {
+        Resource::new(name, items)
     }
 
     /// The same, reserved further.
@@ -169,14 +169,14 @@ impl Resource {
 
     /// Whether the two are alike in everything but the value: parts of one pool.
     pub fn is_same_kind(&self, other: &Resource) -> bool {
-        same_text(&self.name, &other.name)
-            && self.value.same_kind(&other.value)
+        is_same_name(&self.name, &other.name)
+            && self.value.is_same_type(&other.value)
             && self.shared == other.shared
             && self.revocable == other.revocable
             && self.allocation_role == other.allocation_role
             && self.provider_id == other.provider_id
             && self.reservations == other.reservations
-            && same(&self.disk, &other.disk)
+            && is_same_disk(&self.disk, &other.disk)
     }
 
     /// Whether the two can be one entry: alike, and divisible. Persistent volumes, shared
@@ -186,7 +186,7 @@ impl Resource {
     }
 
     /// Whether the two name the same indivisible thing.
-    pub(crate) fn is_same_thing(&self, other: &Resource) -> bool {
+    pub(crate) fn is_identical(&self, other: &Resource) -> bool {
         self.is_same_kind(other) && self.value == other.value
     }
 }
@@ -207,17 +207,17 @@ impl fmt::Display for Resource {
             stack => {
                 f.write_str("(reservations: [")?;
                 for (index, it) in stack.iter().enumerate() {
-                    let comma = if index == 0 { "" } else { ", " };
+                    let separator = if index == 0 { "" } else { ", " };
                     let kind = if it.is_dynamic() { "DYNAMIC" } else { "STATIC" };
-                    write!(f, "{comma}({kind},{}", it.role)?;
+                    write!(f, "{separator}({kind},{}", it.role)?;
                     if let Some(principal) = &it.principal {
                         write!(f, ",{principal}")?;
                     }
                     if let Some(labels) = &it.labels {
                         f.write_str(",{")?;
                         for (index, (key, value)) in labels.iter().enumerate() {
-                            let comma = if index == 0 { "" } else { ", " };
-                            write!(f, "{comma}{key}")?;
+                            let separator = if index == 0 { "" } else { ", " };
+                            write!(f, "{separator}{key}")?;
                             if let Some(value) = value {
                                 write!(f, ": {value}")?;
                             }

@@ -131,8 +131,8 @@ impl ops::AddAssign for Scalar {
 }
 
 impl std::iter::Sum for Scalar {
-    fn sum<I: Iterator<Item = Scalar>>(all: I) -> Scalar {
-        all.fold(Scalar::ZERO, Scalar::saturating_add)
+    fn sum<I: Iterator<Item = Scalar>>(values: I) -> Scalar {
+        values.fold(Scalar::ZERO, Scalar::saturating_add)
     }
 }
 
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn absurd_inputs_are_refused_with_the_name() {
+    fn invalid_values_are_rejected_with_the_resource_name() {
         for bad in [
             f64::NAN,
             f64::INFINITY,
@@ -179,15 +179,15 @@ mod tests {
             -1.0,
             -0.0001,
         ] {
-            let text = Scalar::from_f64("cpus", bad).unwrap_err().to_string();
-            assert!(text.contains("cpus"), "{text}");
+            let message = Scalar::from_f64("cpus", bad).unwrap_err().to_string();
+            assert!(message.contains("cpus"), "{message}");
         }
     }
 
     #[test]
     fn prints_the_shortest_form() {
-        for (millis, text) in [(4000, "4"), (500, "0.5"), (25, "0.025"), (-1025, "-1.025")] {
-            assert_eq!(Scalar::from_millis(millis).to_string(), text);
+        for (millis, expected) in [(4000, "4"), (500, "0.5"), (25, "0.025"), (-1025, "-1.025")] {
+            assert_eq!(Scalar::from_millis(millis).to_string(), expected);
         }
     }
 

@@ -18,21 +18,21 @@ impl Set {
     /// A word occurs twice, or there are more than [`MAX_ITEMS`]. `name` is the resource's name
     /// for the text.
     pub fn new<'a>(name: &str, items: impl IntoIterator<Item = &'a str>) -> Result<Set, Error> {
-        let mut all: Vec<Arc<str>> = Vec::new();
+        let mut sorted: Vec<Arc<str>> = Vec::new();
         for item in items {
-            if all.len() == MAX_ITEMS {
+            if sorted.len() == MAX_ITEMS {
                 return Err(Error::TooManyItems {
                     name: name.to_owned(),
                 });
             }
-            all.push(item.into());
+            sorted.push(item.into());
         }
-        all.sort_unstable();
-        match all.windows(2).find(|it| it[0] == it[1]) {
-            None => Ok(Set(all)),
-            Some(twice) => Err(Error::DuplicateItem {
+        sorted.sort_unstable();
+        match sorted.windows(2).find(|it| it[0] == it[1]) {
+            None => Ok(Set(sorted)),
+            Some(duplicates) => Err(Error::DuplicateItem {
                 name: name.to_owned(),
-                item: twice[0].as_ref().to_owned(),
+                item: duplicates[0].as_ref().to_owned(),
             }),
         }
     }
@@ -54,8 +54,8 @@ impl Set {
 
     /// Whether every word of `other` is one of these.
     pub fn contains(&self, other: &Set) -> bool {
-        let mut mine = self.0.iter();
-        other.0.iter().all(|it| mine.any(|mine| mine == it))
+        let mut own = self.0.iter();
+        other.0.iter().all(|it| own.any(|own| own == it))
     }
 
     /// Whether some word is in both.
@@ -66,8 +66,8 @@ impl Set {
     /// Adds the words of `other`.
     pub fn insert_all(&mut self, other: &Set) {
         for item in &other.0 {
-            if let Err(at) = self.0.binary_search(item) {
-                self.0.insert(at, item.clone());
+            if let Err(index) = self.0.binary_search(item) {
+                self.0.insert(index, item.clone());
             }
         }
     }
@@ -83,8 +83,8 @@ impl fmt::Display for Set {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("{")?;
         for (index, it) in self.0.iter().enumerate() {
-            let comma = if index == 0 { "" } else { ", " };
-            write!(f, "{comma}{it}")?;
+            let separator = if index == 0 { "" } else { ", " };
+            write!(f, "{separator}{it}")?;
         }
         f.write_str("}")
     }
@@ -114,9 +114,9 @@ impl Value {
     /// Whether all of `other` is in this. Values of different kinds contain nothing of each other.
     pub fn contains(&self, other: &Value) -> bool {
         match (self, other) {
-            (Value::Scalar(mine), Value::Scalar(other)) => mine >= other,
-            (Value::Ranges(mine), Value::Ranges(other)) => mine.contains(other),
-            (Value::Set(mine), Value::Set(other)) => mine.contains(other),
+            (Value::Scalar(own), Value::Scalar(other)) => own >= other,
+            (Value::Ranges(own), Value::Ranges(other)) => own.contains(other),
+            (Value::Set(own), Value::Set(other)) => own.contains(other),
             _ => false,
         }
     }
@@ -124,9 +124,9 @@ impl Value {
     /// Adds `other`; nothing happens when the kinds differ.
     pub fn add(&mut self, other: &Value) {
         match (self, other) {
-            (Value::Scalar(mine), Value::Scalar(other)) => *mine = mine.saturating_add(*other),
-            (Value::Ranges(mine), Value::Ranges(other)) => mine.insert_all(other),
-            (Value::Set(mine), Value::Set(other)) => mine.insert_all(other),
+            (Value::Scalar(own), Value::Scalar(other)) => *own = own.saturating_add(*other),
+            (Value::Ranges(own), Value::Ranges(other)) => own.insert_all(other),
+            (Value::Set(own), Value::Set(other)) => own.insert_all(other),
             _ => {}
         }
     }
@@ -134,9 +134,9 @@ impl Value {
     /// Removes what is there of `other`; nothing happens when the kinds differ.
     pub fn subtract(&mut self, other: &Value) {
         match (self, other) {
-            (Value::Scalar(mine), Value::Scalar(other)) => *mine = mine.saturating_sub(*other),
-            (Value::Ranges(mine), Value::Ranges(other)) => mine.remove_all(other),
-            (Value::Set(mine), Value::Set(other)) => mine.remove_all(other),
+            (Value::Scalar(own), Value::Scalar(other)) => *own = own.saturating_sub(*other),
+            (Value::Ranges(own), Value::Ranges(other)) => own.remove_all(other),
+            (Value::Set(own), Value::Set(other)) => own.remove_all(other),
             _ => {}
         }
     }
@@ -167,7 +167,7 @@ impl Value {
     }
 
     /// Whether the two are of one kind.
-    pub(crate) fn same_kind(&self, other: &Value) -> bool {
+    pub(crate) fn is_same_type(&self, other: &Value) -> bool {
         core::mem::discriminant(self) == core::mem::discriminant(other)
     }
 }
@@ -195,19 +195,19 @@ impl fmt::Display for Value {
 }
 
 impl From<Scalar> for Value {
-    fn from(it: Scalar) -> Value {
-        Value::Scalar(it)
+    fn from(scalar: Scalar) -> Value {
+        Value::Scalar(scalar)
     }
 }
 
 impl From<Ranges> for Value {
-    fn from(it: Ranges) -> Value {
-        Value::Ranges(it)
+    fn from(ranges: Ranges) -> Value {
+        Value::Ranges(ranges)
     }
 }
 
 impl From<Set> for Value {
-    fn from(it: Set) -> Value {
-        Value::Set(it)
+    fn from(set: Set) -> Value {
+        Value::Set(set)
     }
 }

@@ -5,8 +5,8 @@
 //! get and send.
 
 use super::{
-    DiskInfo, Entry, Error, Ranges, Reservation, ReservationKind, Resource, Resources, Scalar, Set,
-    Value, index::Builder, resource::intern,
+    DiskInfo, Error, Ranges, Reservation, ReservationKind, Resource, ResourceEntry, Resources,
+    Scalar, Set, Value, index::ResourcesBuilder, resource::intern,
 };
 use crate::{Principal, Role, label::Labels, role, wire};
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use wire::resource::{ReservationInfo, reservation_info};
 
 /// Most intervals and words of one list, all its resources together: as many as one of them may
 /// have.
-pub const MAX_PIECES: usize = super::MAX_RANGES;
+pub const MAX_RANGES_AND_ITEMS: usize = super::MAX_RANGES;
 /// Most resources taken from one list of an input.
 pub const MAX_RESOURCES: usize = 10_000;
 
@@ -54,23 +54,25 @@ impl Resources {
         if resources.len() > MAX_RESOURCES {
             return Err(Error::TooMany { max: MAX_RESOURCES });
         }
-        let pieces = resources.iter().map(|it| {
-            let ranges = it.ranges.as_ref().map_or(0, |it| it.range.len());
-            ranges + it.set.as_ref().map_or(0, |it| it.item.len())
+        let counts = resources.iter().map(|message| {
+            let ranges = message.ranges.as_ref().map_or(0, |it| it.range.len());
+            ranges + message.set.as_ref().map_or(0, |it| it.item.len())
         });
-        if pieces.sum::<usize>() > MAX_PIECES {
-            return Err(Error::TooManyPieces { max: MAX_PIECES });
+        if counts.sum::<usize>() > MAX_RANGES_AND_ITEMS {
+            return Err(Error::TooManyPieces {
+                max: MAX_RANGES_AND_ITEMS,
+            });
         }
-        let mut all = Builder::default();
-        for it in resources {
-            let mut resource = Resource::from_wire(it)?;
+        let mut builder = ResourcesBuilder::default();
+        for message in resources {
+            let mut resource = Resource::from_wire(message)?;
             if resource.is_unreserved() && default_role != "*" {
-                let role = valid_role(&resource.name, default_role)?;
-                resource.reservations.push(Reservation::fixed(role));
+                let role = parse_role(&resource.name, default_role)?;
+                resource.reservations.push(Reservation::new_static(role));
             }
-            all.push(resource, 1);
+            builder.push(resource, 1);
         }
-        Ok(all.finish())
+        Ok(builder.finish())
     }
 
     /// The messages with the stack of reservations. A shared resource comes once, however often
@@ -83,7 +85,7 @@ impl Resources {
     pub fn to_wire_for(&self, format: ResourceFormat) -> Vec<wire::Resource> {
         let resources = self.entries.iter();
         resources
-            .map(|Entry { resource, .. }| resource.to_wire_for(format))
+            .map(|ResourceEntry { resource, .. }| resource.to_wire_for(format))
             .collect()
     }
 }
@@ -105,38 +107,38 @@ impl Resource {
         let allocation = resource.allocation_info.as_ref();
         let result = Resource {
             name: intern(&resource.name),
-            value: read_value(resource)?,
-            reservations: read_reservations(resource)?,
+            value: parse_wire_value(resource)?,
+            reservations: parse_reservations(resource)?,
             disk,
             shared: resource.shared.is_some(),
             revocable: resource.revocable.is_some(),
             provider_id: provider.map(|it| Arc::from(it.value.as_str())),
             allocation_role: match allocation.and_then(|it| it.role.as_deref()) {
-                Some(role) => Some(valid_role(&resource.name, role)?),
+                Some(role) => Some(parse_role(&resource.name, role)?),
                 None => None,
             },
         };
-        result.check()?;
+        result.validate()?;
         Ok(result)
     }
 
     /// What Mesos demands of the combination of the fields.
-    fn check(&self) -> Result<(), Error> {
+    fn validate(&self) -> Result<(), Error> {
         let name = || self.name.as_ref().to_owned();
         if let Some(disk) = &self.disk {
-            let bad = |field, fault| Error::Disk {
+            let disk_error = |field, fault| Error::Disk {
                 name: name(),
                 field,
                 fault,
             };
             if &*self.name != "disk" {
-                return Err(bad(
+                return Err(disk_error(
                     "disk",
                     "is set, which only resources named \"disk\" have",
                 ));
             }
             if disk.persistence.is_none() && disk.volume.is_some() {
-                return Err(bad(
+                return Err(disk_error(
                     "disk.volume",
                     "is set without disk.persistence; only persistent volumes have one",
                 ));
@@ -161,7 +163,7 @@ impl Resource {
 
     /// The message in a format.
     pub fn to_wire_for(&self, format: ResourceFormat) -> wire::Resource {
-        let (old, new) = match format {
+        let (legacy_fields, reservation_stack) = match format {
             ResourceFormat::PostRefinement => (false, true),
             ResourceFormat::PreRefinement => (!self.is_refined(), self.is_refined()),
             ResourceFormat::Endpoint => (!self.is_refined(), true),
@@ -189,10 +191,12 @@ impl Resource {
             scalar,
             ranges,
             set,
-            role: old.then(role),
+            role: legacy_fields.then(role),
             allocation_info: self.allocation_role.as_ref().map(allocation_info),
-            reservation: dynamic.filter(|_| old).map(|it| Box::new(it.to_wire_old())),
-            reservations: match new {
+            reservation: dynamic
+                .filter(|_| legacy_fields)
+                .map(|it| Box::new(it.to_wire_legacy())),
+            reservations: match reservation_stack {
                 true => self.reservations.iter().map(Reservation::to_wire).collect(),
                 false => Vec::new(),
             },
@@ -210,12 +214,12 @@ pub(crate) fn allocation_info(role: &Role) -> wire::resource::AllocationInfo {
     }
 }
 
-fn read_value(resource: &wire::Resource) -> Result<Value, Error> {
+fn parse_wire_value(resource: &wire::Resource) -> Result<Value, Error> {
     use wire::value::Type;
     let name = resource.name.as_str();
     let kind = Type::try_from(resource.r#type);
     let fields = (&resource.scalar, &resource.ranges, &resource.set);
-    let (value, kind) = match (kind, fields) {
+    let (is_supported_type, kind) = match (kind, fields) {
         (Ok(Type::Scalar), (Some(it), None, None)) => {
             return Ok(Scalar::from_f64(name, it.value)?.into());
         }
@@ -232,7 +236,7 @@ fn read_value(resource: &wire::Resource) -> Result<Value, Error> {
         (Err(_), _) => (false, "unknown"),
     };
     let name = name.to_owned();
-    Err(match value {
+    Err(match is_supported_type {
         true => Error::ValueField { name, kind },
         false => Error::Kind {
             name,
@@ -241,84 +245,90 @@ fn read_value(resource: &wire::Resource) -> Result<Value, Error> {
     })
 }
 
-fn valid_role(name: &str, text: &str) -> Result<Role, Error> {
-    Role::new(text).map_err(|source| Error::Role {
+fn parse_role(name: &str, role: &str) -> Result<Role, Error> {
+    Role::new(role).map_err(|source| Error::Role {
         name: name.to_owned(),
         source,
     })
 }
 
 #[allow(deprecated)] // `role`: the older format.
-fn read_reservations(resource: &wire::Resource) -> Result<Vec<Reservation>, Error> {
-    let bad = |field, fault: &str| Error::Reservation {
+fn parse_reservations(resource: &wire::Resource) -> Result<Vec<Reservation>, Error> {
+    let reservation_error = |field, fault: &str| Error::Reservation {
         name: resource.name.clone(),
         field,
         fault: fault.to_owned(),
     };
     let Some(innermost) = resource.reservations.last() else {
-        return read_old_reservation(resource);
+        return parse_legacy_reservation(resource);
     };
     if resource.reservations.len() > MAX_RESERVATIONS {
-        return Err(bad("reservations", "has more than 64 elements"));
+        return Err(reservation_error(
+            "reservations",
+            "has more than 64 elements",
+        ));
     }
     let refined = resource.reservations.len() > 1;
     // The older fields may come along when they say the same (the format of the endpoints).
     if let Some(role) = &resource.role
         && (refined || innermost.role.as_ref() != Some(role))
     {
-        return Err(bad(
+        return Err(reservation_error(
             "role",
             "contradicts reservations; expected it unset, or equal to the role of the only reservation",
         ));
     }
-    if let Some(old) = &resource.reservation
+    if let Some(legacy) = &resource.reservation
         && (refined
             || innermost.r#type() != reservation_info::Type::Dynamic
-            || old.principal != innermost.principal
-            || old.labels != innermost.labels)
+            || legacy.principal != innermost.principal
+            || legacy.labels != innermost.labels)
     {
-        return Err(bad(
+        return Err(reservation_error(
             "reservation",
             "contradicts reservations; expected it unset, or equal to the only dynamic reservation",
         ));
     }
     let mut stack: Vec<Reservation> = Vec::with_capacity(resource.reservations.len());
-    for it in &resource.reservations {
-        let kind = match it.r#type() {
+    for info in &resource.reservations {
+        let kind = match info.r#type() {
             reservation_info::Type::Static => ReservationKind::Static,
             reservation_info::Type::Dynamic => ReservationKind::Dynamic,
             reservation_info::Type::Unknown => {
-                return Err(bad("reservations.type", "is not STATIC or DYNAMIC"));
+                return Err(reservation_error(
+                    "reservations.type",
+                    "is not STATIC or DYNAMIC",
+                ));
             }
         };
-        let role = match it.role.as_deref() {
-            None => return Err(bad("reservations.role", "is missing")),
+        let role = match info.role.as_deref() {
+            None => return Err(reservation_error("reservations.role", "is missing")),
             Some("*") => {
-                return Err(bad(
+                return Err(reservation_error(
                     "reservations.role",
                     "is *, which nothing is reserved to",
                 ));
             }
-            Some(role) => valid_role(&resource.name, role)?,
+            Some(role) => parse_role(&resource.name, role)?,
         };
         if let Some(outer) = stack.last() {
             if kind == ReservationKind::Static {
                 let fault = "is STATIC inside another reservation; a refinement is DYNAMIC";
-                return Err(bad("reservations.type", fault));
+                return Err(reservation_error("reservations.type", fault));
             }
             if !role.is_strict_subrole_of(&outer.role) {
                 let fault = format!("{role} does not lie below {}, which it refines", outer.role);
-                return Err(bad("reservations.role", &fault));
+                return Err(reservation_error("reservations.role", &fault));
             }
         }
-        stack.push(reservation(kind, role, it));
+        stack.push(reservation_from_wire(kind, role, info));
     }
     Ok(stack)
 }
 
 #[allow(deprecated)] // `role`: the older format.
-fn read_old_reservation(resource: &wire::Resource) -> Result<Vec<Reservation>, Error> {
-    let bad = |field, fault: &str| Error::Reservation {
+fn parse_legacy_reservation(resource: &wire::Resource) -> Result<Vec<Reservation>, Error> {
+    let reservation_error = |field, fault: &str| Error::Reservation {
         name: resource.name.clone(),
         field,
         fault: fault.to_owned(),
@@ -329,31 +339,31 @@ fn read_old_reservation(resource: &wire::Resource) -> Result<Vec<Reservation>, E
         source,
     })?;
     let Some(info) = &resource.reservation else {
-        let fixed = (role != "*").then(|| Reservation::fixed(role.into()));
-        return Ok(fixed.into_iter().collect());
+        let static_reservation = (role != "*").then(|| Reservation::new_static(role.into()));
+        return Ok(static_reservation.into_iter().collect());
     };
     if info.r#type.is_some() {
         let fault = "is set; it belongs into an element of reservations";
-        return Err(bad("reservation.type", fault));
+        return Err(reservation_error("reservation.type", fault));
     }
     if info.role.is_some() {
         let fault = "is set; it belongs into an element of reservations, or into role";
-        return Err(bad("reservation.role", fault));
+        return Err(reservation_error("reservation.role", fault));
     }
     if role == "*" {
-        return Err(bad(
+        return Err(reservation_error(
             "role",
             "is * with reservation set; nothing is reserved to *",
         ));
     }
-    Ok(vec![reservation(
+    Ok(vec![reservation_from_wire(
         ReservationKind::Dynamic,
         role.into(),
         info,
     )])
 }
 
-fn reservation(kind: ReservationKind, role: Role, info: &ReservationInfo) -> Reservation {
+fn reservation_from_wire(kind: ReservationKind, role: Role, info: &ReservationInfo) -> Reservation {
     Reservation {
         kind,
         role,

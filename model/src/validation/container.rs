@@ -1,6 +1,6 @@
 //! Checks of commands and containers.
 
-use super::Fault;
+use super::Violation;
 use crate::wire;
 use wire::{
     container_info, environment, secret,
@@ -8,55 +8,55 @@ use wire::{
 };
 
 /// Variables of a command: they are put together anew at each look of a check.
-const MAX_VARIABLES: usize = 10_000;
+const MAX_ENV_VARIABLES: usize = 10_000;
 /// Volumes, port mappings of a network, or options of Docker: an agent compares each with the others.
-const MAX_ITEMS: usize = 1000;
+const MAX_LIST_ITEMS: usize = 1000;
 
 /// A command's environment: VALUE has a value and no secret, SECRET a secret and no value.
-pub(super) fn command(command: &wire::CommandInfo) -> Fault {
+pub(super) fn validate_command(command: &wire::CommandInfo) -> Violation {
     let variables = &command.environment.as_ref()?.variables;
-    too_many("environment variables", variables.len(), MAX_VARIABLES)
-        .or_else(|| variables.iter().find_map(variable))
+    validate_count("environment variables", variables.len(), MAX_ENV_VARIABLES)
+        .or_else(|| variables.iter().find_map(validate_variable))
 }
 
-fn too_many(what: &str, count: usize, most: usize) -> Fault {
-    (count > most).then(|| format!("it has {count} {what}; expected at most {most}"))
+fn validate_count(item_name: &str, count: usize, max_items: usize) -> Violation {
+    (count > max_items).then(|| format!("it has {count} {item_name}; expected at most {max_items}"))
 }
 
-fn variable(variable: &wire::environment::Variable) -> Fault {
-    let bad = |text: &str| Some(format!("environment variable {:?} {text}", variable.name));
+fn validate_variable(variable: &wire::environment::Variable) -> Violation {
+    let reject = |reason: &str| Some(format!("environment variable {:?} {reason}", variable.name));
     match variable.r#type() {
         environment::variable::Type::Value if variable.secret.is_some() => {
-            bad("of type VALUE must not have a secret")
+            reject("of type VALUE must not have a secret")
         }
         environment::variable::Type::Value if variable.value.is_none() => {
-            bad("of type VALUE must have a value")
+            reject("of type VALUE must have a value")
         }
         environment::variable::Type::Value => None,
         environment::variable::Type::Secret if variable.value.is_some() => {
-            bad("of type SECRET must not have a value")
+            reject("of type SECRET must not have a value")
         }
         environment::variable::Type::Secret => {
             let Some(secret) = &variable.secret else {
-                return bad("of type SECRET must have a secret");
+                return reject("of type SECRET must have a secret");
             };
-            if let Some(fault) = valid_secret(secret) {
-                return bad(&format!("has an invalid secret: {fault}"));
+            if let Some(violation) = validate_secret(secret) {
+                return reject(&format!("has an invalid secret: {violation}"));
             }
             let data = secret.value.as_ref().map(|it| &it.data);
             if data.is_some_and(|it| it.contains(&0)) {
-                return bad("has a secret with a NUL byte, which no environment can hold");
+                return reject("has a secret with a NUL byte, which no environment can hold");
             }
             None
         }
         environment::variable::Type::Unknown => {
-            bad("has an unknown type; expected VALUE or SECRET")
+            reject("has an unknown type; expected VALUE or SECRET")
         }
     }
 }
 
-fn valid_secret(secret: &wire::Secret) -> Fault {
-    let text = match (secret.r#type(), &secret.reference, &secret.value) {
+fn validate_secret(secret: &wire::Secret) -> Violation {
+    let message = match (secret.r#type(), &secret.reference, &secret.value) {
         (secret::Type::Reference, Some(_), None) | (secret::Type::Value, None, Some(_)) => {
             return None;
         }
@@ -64,14 +64,15 @@ fn valid_secret(secret: &wire::Secret) -> Fault {
         (secret::Type::Value, ..) => "VALUE needs 'value' and no 'reference'",
         (secret::Type::Unknown, ..) => "the type is missing; expected REFERENCE or VALUE",
     };
-    Some(text.to_owned())
+    Some(message.to_owned())
 }
 
 /// A container: its volumes, and what the Docker containerizer demands.
-pub(super) fn container(container: &wire::ContainerInfo) -> Fault {
-    let fault = lengths(container).or_else(|| container.volumes.iter().find_map(volume));
-    if fault.is_some() {
-        return fault;
+pub(super) fn validate_container_info(container: &wire::ContainerInfo) -> Violation {
+    let violation = validate_list_lengths(container)
+        .or_else(|| container.volumes.iter().find_map(validate_volume));
+    if violation.is_some() {
+        return violation;
     }
     if container.r#type() != container_info::Type::Docker {
         return None;
@@ -79,11 +80,12 @@ pub(super) fn container(container: &wire::ContainerInfo) -> Fault {
     let Some(docker) = &container.docker else {
         return Some("a container of type DOCKER must have 'docker'".to_owned());
     };
-    let named = docker.parameters.iter().any(|it| it.key == "name");
-    named.then(|| "the docker parameter 'name' is not allowed; the agent names containers".into())
+    let has_name_parameter = docker.parameters.iter().any(|it| it.key == "name");
+    has_name_parameter
+        .then(|| "the docker parameter 'name' is not allowed; the agent names containers".into())
 }
 
-fn lengths(container: &wire::ContainerInfo) -> Fault {
+fn validate_list_lengths(container: &wire::ContainerInfo) -> Violation {
     let networks = container.network_infos.iter();
     let mappings = networks.map(|it| it.port_mappings.len()).sum();
     let docker = container.docker.as_ref();
@@ -100,18 +102,18 @@ fn lengths(container: &wire::ContainerInfo) -> Fault {
         ),
     ];
     let mut lists = lists.into_iter();
-    lists.find_map(|(what, count)| too_many(what, count, MAX_ITEMS))
+    lists.find_map(|(item_name, count)| validate_count(item_name, count, MAX_LIST_ITEMS))
 }
 
-fn volume(volume: &wire::Volume) -> Fault {
-    let bad = |text: String| Some(format!("volume {:?} {text}", volume.container_path));
-    let set = [
+fn validate_volume(volume: &wire::Volume) -> Violation {
+    let reject = |reason: String| Some(format!("volume {:?} {reason}", volume.container_path));
+    let sources_set = [
         volume.host_path.is_some(),
         volume.image.is_some(),
         volume.source.is_some(),
     ];
-    if set.iter().filter(|it| **it).count() != 1 {
-        return bad("must have exactly one of 'host_path', 'image' and 'source'".into());
+    if sources_set.iter().filter(|it| **it).count() != 1 {
+        return reject("must have exactly one of 'host_path', 'image' and 'source'".into());
     }
     if let Some(image) = &volume.image {
         let (present, name) = match image.r#type() {
@@ -120,7 +122,7 @@ fn volume(volume: &wire::Volume) -> Fault {
         };
         return match present {
             true => None,
-            false => bad(format!("must have 'image.{name}'")),
+            false => reject(format!("must have 'image.{name}'")),
         };
     }
     let source = volume.source.as_ref()?;
@@ -130,18 +132,18 @@ fn volume(volume: &wire::Volume) -> Fault {
         SourceType::SandboxPath => (source.sandbox_path.is_some(), "sandbox_path"),
         SourceType::Secret => (source.secret.is_some(), "secret"),
         SourceType::CsiVolume => (source.csi_volume.is_some(), "csi_volume"),
-        SourceType::Unknown => return bad("has no known 'source.type'".into()),
+        SourceType::Unknown => return reject("has no known 'source.type'".into()),
     };
     if !present {
-        return bad(format!("must have 'source.{name}'"));
+        return reject(format!("must have 'source.{name}'"));
     }
-    if let Some(fault) = source.secret.as_ref().and_then(valid_secret) {
-        return bad(format!("has an invalid secret: {fault}"));
+    if let Some(violation) = source.secret.as_ref().and_then(validate_secret) {
+        return reject(format!("has an invalid secret: {violation}"));
     }
     let sandbox = source.sandbox_path.as_ref()?;
     let unknown = sandbox.r#type() == source::sandbox_path::Type::Unknown;
     match unknown {
-        true => bad("has no known 'source.sandbox_path.type'".into()),
+        true => reject("has no known 'source.sandbox_path.type'".into()),
         false => None,
     }
 }
@@ -155,12 +157,12 @@ pub(super) fn share_cgroups(container: Option<&wire::ContainerInfo>) -> Option<b
 mod tests {
     use super::*;
 
-    fn variable_of(
+    fn check_variable(
         r#type: environment::variable::Type,
         value: Option<&str>,
         secret: Option<wire::Secret>,
-    ) -> Fault {
-        variable(&environment::Variable {
+    ) -> Violation {
+        validate_variable(&environment::Variable {
             name: "V".into(),
             r#type: Some(r#type.into()),
             value: value.map(str::to_owned),
@@ -169,31 +171,31 @@ mod tests {
     }
 
     #[test]
-    fn variables_have_what_their_type_says() {
+    fn variable_fields_must_match_its_type() {
         use environment::variable::Type::{Secret, Unknown, Value};
         let secret = |data: &'static [u8]| wire::Secret {
             r#type: Some(secret::Type::Value.into()),
             reference: None,
             value: Some(secret::Value { data: data.into() }),
         };
-        assert_eq!(variable_of(Value, Some("v"), None), None);
-        assert_eq!(variable_of(Value, Some(""), None), None);
-        assert_eq!(variable_of(Secret, None, Some(secret(b"s"))), None);
+        assert_eq!(check_variable(Value, Some("v"), None), None);
+        assert_eq!(check_variable(Value, Some(""), None), None);
+        assert_eq!(check_variable(Secret, None, Some(secret(b"s"))), None);
         for bad in [
-            variable_of(Value, None, None),
-            variable_of(Value, Some("v"), Some(secret(b"s"))),
-            variable_of(Secret, None, None),
-            variable_of(Secret, Some("v"), Some(secret(b"s"))),
-            variable_of(Secret, None, Some(secret(b"a\0b"))),
-            variable_of(Secret, None, Some(wire::Secret::default())),
-            variable_of(Unknown, Some("v"), None),
+            check_variable(Value, None, None),
+            check_variable(Value, Some("v"), Some(secret(b"s"))),
+            check_variable(Secret, None, None),
+            check_variable(Secret, Some("v"), Some(secret(b"s"))),
+            check_variable(Secret, None, Some(secret(b"a\0b"))),
+            check_variable(Secret, None, Some(wire::Secret::default())),
+            check_variable(Unknown, Some("v"), None),
         ] {
             assert!(bad.unwrap().contains("\"V\""));
         }
     }
 
     #[test]
-    fn lists_that_an_agent_goes_through_are_bounded() {
+    fn command_and_container_lists_are_limited() {
         let variables = |count| wire::CommandInfo {
             environment: Some(wire::Environment {
                 variables: vec![
@@ -206,12 +208,15 @@ mod tests {
             }),
             ..Default::default()
         };
-        assert_eq!(command(&variables(10_000)), None);
-        let fault = command(&variables(10_001)).unwrap();
-        assert!(fault.contains("10001 environment variables"), "{fault}");
+        assert_eq!(validate_command(&variables(10_000)), None);
+        let violation = validate_command(&variables(10_001)).unwrap();
+        assert!(
+            violation.contains("10001 environment variables"),
+            "{violation}"
+        );
 
-        type Fill = fn(&mut wire::ContainerInfo, usize);
-        let lists: [(&str, Fill); 4] = [
+        type FillListFn = fn(&mut wire::ContainerInfo, usize);
+        let lists: [(&str, FillListFn); 4] = [
             ("volumes", |it, count| {
                 let volume = wire::Volume {
                     host_path: Some("a".into()),
@@ -240,22 +245,22 @@ mod tests {
             }),
         ];
         for (name, fill) in lists {
-            let of = |count| {
+            let validate_with_count = |count| {
                 let mut it = wire::ContainerInfo {
                     docker: Some(Default::default()),
                     ..Default::default()
                 };
                 fill(&mut it, count);
-                container(&it)
+                validate_container_info(&it)
             };
-            assert_eq!(of(1000), None, "{name}");
-            let fault = of(1001).unwrap();
-            assert!(fault.contains(&format!("1001 {name};")), "{fault}");
+            assert_eq!(validate_with_count(1000), None, "{name}");
+            let violation = validate_with_count(1001).unwrap();
+            assert!(violation.contains(&format!("1001 {name};")), "{violation}");
         }
     }
 
     #[test]
-    fn volumes_have_one_source() {
+    fn volume_requires_exactly_one_source() {
         let host_path = |path: &str| wire::Volume {
             host_path: Some(path.into()),
             ..Default::default()
@@ -264,20 +269,20 @@ mod tests {
             source: Some(source),
             ..Default::default()
         };
-        assert_eq!(volume(&host_path("/a")), None);
-        assert!(volume(&wire::Volume::default()).is_some());
+        assert_eq!(validate_volume(&host_path("/a")), None);
+        assert!(validate_volume(&wire::Volume::default()).is_some());
         let both = wire::Volume {
             image: Some(wire::Image::default()),
             ..host_path("/a")
         };
-        assert!(volume(&both).is_some());
-        assert!(volume(&source(wire::volume::Source::default())).is_some());
+        assert!(validate_volume(&both).is_some());
+        assert!(validate_volume(&source(wire::volume::Source::default())).is_some());
         let typed = wire::volume::Source {
             r#type: Some(SourceType::DockerVolume.into()),
             ..Default::default()
         };
         assert!(
-            volume(&source(typed.clone()))
+            validate_volume(&source(typed.clone()))
                 .unwrap()
                 .contains("docker_volume")
         );
@@ -285,17 +290,17 @@ mod tests {
             docker_volume: Some(source::DockerVolume::default()),
             ..typed
         };
-        assert_eq!(volume(&source(complete)), None);
+        assert_eq!(validate_volume(&source(complete)), None);
     }
 
     #[test]
-    fn docker_containers_have_docker_info_and_no_name() {
+    fn docker_container_requires_docker_info_and_rejects_name_parameter() {
         let docker = |docker| wire::ContainerInfo {
             r#type: container_info::Type::Docker.into(),
             docker,
             ..Default::default()
         };
-        assert!(container(&docker(None)).is_some());
+        assert!(validate_container_info(&docker(None)).is_some());
         let info = container_info::DockerInfo {
             parameters: vec![wire::Parameter {
                 key: "label".into(),
@@ -303,9 +308,9 @@ mod tests {
             }],
             ..Default::default()
         };
-        assert_eq!(container(&docker(Some(info.clone()))), None);
+        assert_eq!(validate_container_info(&docker(Some(info.clone()))), None);
         let mut named = info;
         named.parameters[0].key = "name".into();
-        assert!(container(&docker(Some(named))).is_some());
+        assert!(validate_container_info(&docker(Some(named))).is_some());
     }
 }

@@ -1,8 +1,8 @@
 //! Checks of task groups (behaviour 4.4).
 
 use super::{
-    Fault, Rejection, TaskContext, container, resource,
-    task::{self, MIN_CPUS, MIN_MEM},
+    Rejection, TaskContext, Violation, container, resource,
+    task::{self, MIN_EXECUTOR_CPUS, MIN_EXECUTOR_MEM},
 };
 use crate::{
     executor::{ExecutorInfo, ExecutorKind},
@@ -13,7 +13,7 @@ use crate::{
 use std::{collections::BTreeSet, sync::Arc};
 
 /// Tasks of a group. What each uses is compared with what all before it use, in one go.
-const MAX_TASKS: usize = 1000;
+const MAX_GROUP_TASKS: usize = 1000;
 
 /// A task group and its executor: every task by itself, the executor, and how they fit. All tasks
 /// fail together. Whether ids are in use and the pool holds it all is the master's to say.
@@ -25,53 +25,57 @@ pub fn group(
     tasks: &[Arc<TaskInfo>],
     context: &TaskContext<'_>,
 ) -> Result<(), Rejection> {
-    let fault = || {
+    let find_violation = || {
         if tasks.is_empty() {
             return Some("the task group has no tasks".to_owned());
         }
-        if tasks.len() > MAX_TASKS {
+        if tasks.len() > MAX_GROUP_TASKS {
             let count = tasks.len();
             return Some(format!(
-                "the task group has {count} tasks; expected at most {MAX_TASKS}"
+                "the task group has {count} tasks; expected at most {MAX_GROUP_TASKS}"
             ));
         }
         tasks
             .iter()
-            .find_map(|it| in_group(it, executor, context))
-            .or_else(|| ids_differ(tasks))
-            .or_else(|| cgroups_are_uniform(tasks))
-            .or_else(|| group_executor(executor, context))
-            .or_else(|| ports_differ(executor, tasks))
+            .find_map(|it| validate_group_task(it, executor, context))
+            .or_else(|| validate_unique_task_ids(tasks))
+            .or_else(|| validate_uniform_share_cgroups(tasks))
+            .or_else(|| validate_group_executor(executor, context))
+            .or_else(|| validate_disjoint_resources(executor, tasks))
     };
-    fault().map_or(Ok(()), |it| Err(Rejection::group(it)))
+    find_violation().map_or(Ok(()), |it| Err(Rejection::group(it)))
 }
 
-fn in_group(info: &TaskInfo, executor: &ExecutorInfo, context: &TaskContext<'_>) -> Fault {
-    let fault = task::task_id(info)
+fn validate_group_task(
+    info: &TaskInfo,
+    executor: &ExecutorInfo,
+    context: &TaskContext<'_>,
+) -> Violation {
+    let violation = task::task_id(info)
         .err()
         .map(|it| it.message)
-        .or_else(|| task::faults(info, context, false))
-        .or_else(|| same_executor(info, executor))
-        .or_else(|| not_docker(info))
-        .or_else(|| reachable_health_check(info))
-        .or_else(|| limits_need_own_cgroups(info));
-    fault.map(|it| format!("task {:?} of the group is invalid: {it}", info.task_id))
+        .or_else(|| task::validate_task_fields(info, context, false))
+        .or_else(|| validate_same_executor(info, executor))
+        .or_else(|| validate_not_docker(info))
+        .or_else(|| validate_health_check_reachable(info))
+        .or_else(|| validate_limits_have_own_cgroups(info));
+    violation.map(|it| format!("task {:?} of the group is invalid: {it}", info.task_id))
 }
 
-fn same_executor(info: &TaskInfo, executor: &ExecutorInfo) -> Fault {
-    let own = info.executor.as_ref()?;
-    (own.wire != executor.wire)
+fn validate_same_executor(info: &TaskInfo, executor: &ExecutorInfo) -> Violation {
+    let task_executor = info.executor.as_ref()?;
+    (task_executor.wire != executor.wire)
         .then(|| "its 'executor' differs from the group's; expected it equal or unset".to_owned())
 }
 
-fn not_docker(info: &TaskInfo) -> Fault {
+fn validate_not_docker(info: &TaskInfo) -> Violation {
     let kind = info.wire.container.as_ref()?.r#type();
     (kind == wire::container_info::Type::Docker)
         .then(|| "a container of type DOCKER cannot be in a group".to_owned())
 }
 
 /// An HTTP or TCP health check goes to the executor's network, so the task cannot have its own.
-fn reachable_health_check(info: &TaskInfo) -> Fault {
+fn validate_health_check_reachable(info: &TaskInfo) -> Violation {
     use wire::health_check::Type;
     let own_network = !info.wire.container.as_ref()?.network_infos.is_empty();
     let kind = info.wire.health_check.as_ref()?.r#type();
@@ -81,23 +85,23 @@ fn reachable_health_check(info: &TaskInfo) -> Fault {
     })
 }
 
-fn limits_need_own_cgroups(info: &TaskInfo) -> Fault {
-    let own = container::share_cgroups(info.wire.container.as_ref()) == Some(false);
-    (!info.wire.limits.is_empty() && !own).then(|| {
+fn validate_limits_have_own_cgroups(info: &TaskInfo) -> Violation {
+    let has_own_cgroups = container::share_cgroups(info.wire.container.as_ref()) == Some(false);
+    (!info.wire.limits.is_empty() && !has_own_cgroups).then(|| {
         "'limits' needs 'container.linux_info.share_cgroups' to be false in a group".to_owned()
     })
 }
 
-fn ids_differ(tasks: &[Arc<TaskInfo>]) -> Fault {
+fn validate_unique_task_ids(tasks: &[Arc<TaskInfo>]) -> Violation {
     let mut seen = BTreeSet::new();
-    let twice = tasks.iter().find(|it| !seen.insert(&it.task_id))?;
+    let duplicate = tasks.iter().find(|it| !seen.insert(&it.task_id))?;
     Some(format!(
         "the task id {:?} is in the group twice",
-        twice.task_id
+        duplicate.task_id
     ))
 }
 
-fn cgroups_are_uniform(tasks: &[Arc<TaskInfo>]) -> Fault {
+fn validate_uniform_share_cgroups(tasks: &[Arc<TaskInfo>]) -> Violation {
     let shared =
         |it: &Arc<TaskInfo>| container::share_cgroups(it.wire.container.as_ref()).unwrap_or(true);
     let first = shared(tasks.first()?);
@@ -106,23 +110,23 @@ fn cgroups_are_uniform(tasks: &[Arc<TaskInfo>]) -> Fault {
     })
 }
 
-fn group_executor(executor: &ExecutorInfo, context: &TaskContext<'_>) -> Fault {
+fn validate_group_executor(executor: &ExecutorInfo, context: &TaskContext<'_>) -> Violation {
     if executor.kind == ExecutorKind::Unset {
         return Some("expecting 'executor.type' to be DEFAULT or CUSTOM".to_owned());
     }
-    if let Some(fault) = task::executor(executor, context) {
-        return Some(fault);
+    if let Some(violation) = task::validate_executor(executor, context) {
+        return Some(violation);
     }
-    let docker = executor.wire.container.as_ref().map(|it| it.r#type());
-    if docker == Some(wire::container_info::Type::Docker) {
+    let container_type = executor.wire.container.as_ref().map(|it| it.r#type());
+    if container_type == Some(wire::container_info::Type::Docker) {
         return Some("the executor of a group cannot have a container of type DOCKER".to_owned());
     }
     let resources = &executor.resources;
-    for (name, least) in [("cpus", MIN_CPUS), ("mem", MIN_MEM)] {
+    for (name, minimum) in [("cpus", MIN_EXECUTOR_CPUS), ("mem", MIN_EXECUTOR_MEM)] {
         let amount = resources.scalar(name).unwrap_or_default();
-        if amount < least {
+        if amount < minimum {
             return Some(format!(
-                "the executor has '{name}' {amount}; expected at least {least}"
+                "the executor has '{name}' {amount}; expected at least {minimum}"
             ));
         }
     }
@@ -132,10 +136,10 @@ fn group_executor(executor: &ExecutorInfo, context: &TaskContext<'_>) -> Fault {
         .then(|| "the executor has no 'disk'; expected some".to_owned())
 }
 
-fn ports_differ(executor: &ExecutorInfo, tasks: &[Arc<TaskInfo>]) -> Fault {
+fn validate_disjoint_resources(executor: &ExecutorInfo, tasks: &[Arc<TaskInfo>]) -> Violation {
     let mut used = executor.resources.clone();
     for it in tasks {
-        if let Some(name) = resource::overlap(&it.resources, &used) {
+        if let Some(name) = resource::find_overlap(&it.resources, &used) {
             let id: &id::TaskId = &it.task_id;
             return Some(format!(
                 "task {id:?} uses some of the '{name}' of its executor or of another task"
@@ -173,7 +177,7 @@ mod tests {
         }
     }
 
-    fn text(executor: wire::ExecutorInfo, tasks: Vec<wire::TaskInfo>) -> String {
+    fn rejection_message(executor: wire::ExecutorInfo, tasks: Vec<wire::TaskInfo>) -> String {
         let (framework_id, agent_id) = (FrameworkId::from("f"), AgentId::from("a"));
         let context = TaskContext {
             framework_id: &framework_id,
@@ -194,7 +198,7 @@ mod tests {
         }
     }
 
-    fn pair() -> Vec<wire::TaskInfo> {
+    fn two_tasks() -> Vec<wire::TaskInfo> {
         vec![
             task("t1", "cpus:1;mem:1;ports:[1-1]"),
             task("t2", "cpus:1;mem:1;ports:[2-2]"),
@@ -202,15 +206,15 @@ mod tests {
     }
 
     #[test]
-    fn good_groups_pass() {
-        assert_eq!(text(executor(), pair()), "");
-        let mut with_executor = pair();
+    fn valid_groups_are_accepted() {
+        assert_eq!(rejection_message(executor(), two_tasks()), "");
+        let mut with_executor = two_tasks();
         with_executor[0].executor = Some(executor());
-        assert_eq!(text(executor(), with_executor), "");
+        assert_eq!(rejection_message(executor(), with_executor), "");
     }
 
     #[test]
-    fn a_group_of_many_is_refused_before_they_are_compared() {
+    fn oversized_group_is_rejected_before_comparing_tasks() {
         let tasks = (1..=40_000).map(|it| {
             let port = it * 2;
             task(
@@ -219,14 +223,14 @@ mod tests {
             )
         });
         let tasks: Vec<_> = tasks.collect();
-        let text = text(executor(), tasks);
-        assert!(text.contains("40000 tasks"), "{text}");
+        let message = rejection_message(executor(), tasks);
+        assert!(message.contains("40000 tasks"), "{message}");
     }
 
     #[test]
-    fn one_bad_task_fails_the_group() {
-        type Spoil = fn(&mut wire::TaskInfo);
-        let cases: [(&str, Spoil); 7] = [
+    fn one_invalid_task_fails_the_group() {
+        type BreakExecutorFn = fn(&mut wire::TaskInfo);
+        let cases: [(&str, BreakExecutorFn); 7] = [
             ("agent_id", |it| it.agent_id.value = "b".into()),
             ("twice", |it| it.task_id.value = "t1".into()),
             ("'ports'", |it| {
@@ -252,19 +256,19 @@ mod tests {
                 it.limits = [("cpus".to_owned(), wire::value::Scalar { value: 2.0 })].into();
             }),
         ];
-        for (word, spoil) in cases {
-            let mut tasks = pair();
-            spoil(&mut tasks[1]);
-            let text = text(executor(), tasks);
-            assert!(text.contains(word), "{word}: {text}");
+        for (expected, invalidate) in cases {
+            let mut tasks = two_tasks();
+            invalidate(&mut tasks[1]);
+            let message = rejection_message(executor(), tasks);
+            assert!(message.contains(expected), "{expected}: {message}");
         }
-        assert!(text(executor(), Vec::new()).contains("no tasks"));
+        assert!(rejection_message(executor(), Vec::new()).contains("no tasks"));
     }
 
     #[test]
-    fn the_executor_is_checked() {
-        type Spoil = fn(&mut wire::ExecutorInfo);
-        let cases: [(&str, Spoil); 6] = [
+    fn invalid_group_executor_is_rejected() {
+        type BreakExecutorFn = fn(&mut wire::ExecutorInfo);
+        let cases: [(&str, BreakExecutorFn); 6] = [
             ("executor.type", |it| it.r#type = None),
             ("framework_id", |it| it.framework_id = None),
             ("command", |it| it.command = Some(Default::default())),
@@ -278,11 +282,11 @@ mod tests {
                 it.resources = task("t", "cpus:1;mem:32").resources
             }),
         ];
-        for (word, spoil) in cases {
+        for (expected, invalidate) in cases {
             let mut executor = executor();
-            spoil(&mut executor);
-            let text = text(executor, pair());
-            assert!(text.contains(word), "{word}: {text}");
+            invalidate(&mut executor);
+            let message = rejection_message(executor, two_tasks());
+            assert!(message.contains(expected), "{expected}: {message}");
         }
     }
 }

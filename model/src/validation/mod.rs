@@ -82,9 +82,9 @@ pub struct TaskContext<'a> {
 }
 
 /// The text of what is wrong; none when nothing is.
-type Fault = Option<String>;
+type Violation = Option<String>;
 
 /// The first fault that a list of checks finds.
-fn first<T: ?Sized>(checks: &[fn(&T) -> Fault], it: &T) -> Fault {
-    checks.iter().find_map(|check| check(it))
+fn first_violation<T: ?Sized>(checks: &[fn(&T) -> Violation], value: &T) -> Violation {
+    checks.iter().find_map(|check| check(value))
 }

@@ -1,6 +1,6 @@
 //! Checks of the operations that change resources (behaviour 4.2).
 
-use super::{Fault, Rejection, resource};
+use super::{Rejection, Violation, resource};
 use crate::{
     Principal, Resource, Resources, Role,
     agent::{AgentCapabilities, Capability},
@@ -40,7 +40,7 @@ pub fn operation_id(
     if operation.id.is_none() {
         return Ok(());
     }
-    let text = match operation.kind {
+    let missing_capability = match operation.kind {
         OperationKind::Launch { .. } => {
             return Err(Rejection::task("'id' is set on a LAUNCH operation"));
         }
@@ -56,7 +56,7 @@ pub fn operation_id(
         _ => return Ok(()),
     };
     Err(Rejection::task(format!(
-        "'id' is set, but the agent lacks {text}"
+        "'id' is set, but the agent lacks {missing_capability}"
     )))
 }
 
@@ -72,67 +72,80 @@ fn has_provider(operation: &OfferOperation) -> bool {
 /// # Errors
 /// The first fault.
 pub fn operation(operation: &OfferOperation, context: &OperationContext<'_>) -> Result<(), String> {
-    let fault = operation.fault().or_else(|| match &operation.kind {
+    let violation = operation.parse_error().or_else(|| match &operation.kind {
         OperationKind::Launch { .. }
         | OperationKind::LaunchGroup { .. }
         | OperationKind::Invalid { .. } => None,
-        OperationKind::Reserve { source, resources } => reserve(source, resources, context),
-        OperationKind::Unreserve { resources } => unreserve(resources),
-        OperationKind::Create { volumes } => create(volumes, context),
-        OperationKind::Destroy { volumes } => destroy(volumes, context),
-        OperationKind::GrowVolume { volume, addition } => grow(volume, addition, context),
-        OperationKind::ShrinkVolume { volume, .. } => {
-            resizable(volume, context).or_else(|| shrink(operation, volume))
+        OperationKind::Reserve { source, resources } => {
+            validate_reserve(source, resources, context)
         }
+        OperationKind::Unreserve { resources } => validate_unreserve(resources),
+        OperationKind::Create { volumes } => validate_create(volumes, context),
+        OperationKind::Destroy { volumes } => validate_destroy(volumes, context),
+        OperationKind::GrowVolume { volume, addition } => {
+            validate_grow_volume(volume, addition, context)
+        }
+        OperationKind::ShrinkVolume { volume, .. } => validate_resizable(volume, context)
+            .or_else(|| validate_shrink_volume(operation, volume)),
         OperationKind::CreateDisk {
             source,
             target_type,
             target_profile,
-        } => create_disk(source, *target_type, target_profile.is_some(), context),
-        OperationKind::DestroyDisk { source } => destroy_disk(source, context),
+        } => validate_create_disk(source, *target_type, target_profile.is_some(), context),
+        OperationKind::DestroyDisk { source } => validate_destroy_disk(source, context),
     });
-    fault.map_or(Ok(()), Err)
+    violation.map_or(Ok(()), Err)
 }
 
-fn none_of(resources: &Resources, what: &str) -> Fault {
-    resources.is_empty().then(|| format!("there are no {what}"))
+fn validate_non_empty(resources: &Resources, description: &str) -> Violation {
+    resources
+        .is_empty()
+        .then(|| format!("there are no {description}"))
 }
 
-fn one_provider(resources: &Resources) -> Fault {
+fn validate_single_provider(resources: &Resources) -> Violation {
     let providers: BTreeSet<_> = resources.iter().map(|it| &it.provider_id).collect();
     (providers.len() > 1).then(|| "resources are of several resource providers".to_owned())
 }
 
-fn reserve(source: &Resources, resources: &Resources, context: &OperationContext<'_>) -> Fault {
+fn validate_reserve(
+    source: &Resources,
+    resources: &Resources,
+    context: &OperationContext<'_>,
+) -> Violation {
     if context.roles.is_some() && !source.is_empty() {
         return Some("'reserve.source' is set, which only operators can do".to_owned());
     }
-    none_of(resources, "resources to reserve")
-        .or_else(|| resources.iter().find_map(|it| reservation(it, context)))
-        .or_else(|| one_provider(resources))
-        .or_else(|| changed_source(source, resources))
+    validate_non_empty(resources, "resources to reserve")
+        .or_else(|| {
+            resources
+                .iter()
+                .find_map(|it| validate_reservation(it, context))
+        })
+        .or_else(|| validate_single_provider(resources))
+        .or_else(|| validate_reserve_source(source, resources))
 }
 
 /// A source becomes the result by another stack of dynamic reservations, one for all of it, and in no other way.
 /// Nothing is asked about what a source has beyond that: whoever may reserve could make or take anything.
-fn changed_source(source: &Resources, resources: &Resources) -> Fault {
+fn validate_reserve_source(source: &Resources, resources: &Resources) -> Violation {
     let (Some(old), Some(new)) = (source.get(0), resources.get(0)) else {
         return None;
     };
-    let differs = |one: &Resource, other: &Resource| one.reservations != other.reservations;
+    let differs = |left: &Resource, right: &Resource| left.reservations != right.reservations;
     if source.iter().any(|it| differs(it, old)) || resources.iter().any(|it| differs(it, new)) {
-        let text = "'reserve.source' or 'reserve.resources' has different reservations: each needs an operation";
-        return Some(text.to_owned());
+        let message = "'reserve.source' or 'reserve.resources' has different reservations: each needs an operation";
+        return Some(message.to_owned());
     }
-    let fixed = |it: &Resource| it.reservations.iter().position(Reservation::is_dynamic);
+    let first_dynamic = |it: &Resource| it.reservations.iter().position(Reservation::is_dynamic);
     let (before, after) = (&old.reservations, &new.reservations);
-    let (kept, given) = (
-        fixed(old).unwrap_or(before.len()),
-        fixed(new).unwrap_or(after.len()),
+    let (old_static_len, new_static_len) = (
+        first_dynamic(old).unwrap_or(before.len()),
+        first_dynamic(new).unwrap_or(after.len()),
     );
-    if before[..kept] != after[..given] {
-        let text = "'reserve.resources' differs from 'reserve.source' in a static reservation";
-        return Some(format!("{text}, which only the agent's flags change"));
+    if before[..old_static_len] != after[..new_static_len] {
+        let message = "'reserve.resources' differs from 'reserve.source' in a static reservation";
+        return Some(format!("{message}, which only the agent's flags change"));
     }
     let is_same = source
         .to_unreserved()
@@ -142,8 +155,8 @@ fn changed_source(source: &Resources, resources: &Resources) -> Fault {
     })
 }
 
-fn reservation(resource: &Resource, context: &OperationContext<'_>) -> Fault {
-    let Some(top) = resource.reservations.last().filter(|it| it.is_dynamic()) else {
+fn validate_reservation(resource: &Resource, context: &OperationContext<'_>) -> Violation {
+    let Some(innermost) = resource.reservations.last().filter(|it| it.is_dynamic()) else {
         return Some(format!("{resource} is not dynamically reserved"));
     };
     if resource.revocable {
@@ -155,13 +168,13 @@ fn reservation(resource: &Resource, context: &OperationContext<'_>) -> Fault {
         ));
     }
     if let Some(expected) = context.principal
-        && top.principal.as_ref() != Some(expected)
+        && innermost.principal.as_ref() != Some(expected)
     {
         return Some(format!(
             "{resource}: expecting the reservation's 'principal' to be {expected:?}"
         ));
     }
-    let role = &top.role;
+    let role = &innermost.role;
     if let Some(allocated) = context.allocation_role
         && allocated != role
     {
@@ -169,14 +182,14 @@ fn reservation(resource: &Resource, context: &OperationContext<'_>) -> Fault {
             "{resource} is to be reserved for {role:?}, but the offers are for {allocated:?}"
         ));
     }
-    let foreign = context.roles.is_some_and(|it| !it.contains(role));
-    foreign.then(|| {
+    let is_foreign_role = context.roles.is_some_and(|it| !it.contains(role));
+    is_foreign_role.then(|| {
         format!("{resource} is to be reserved for {role:?}, which is not a role of the framework")
     })
 }
 
-fn unreserve(resources: &Resources) -> Fault {
-    none_of(resources, "resources to unreserve")
+fn validate_unreserve(resources: &Resources) -> Violation {
+    validate_non_empty(resources, "resources to unreserve")
         .or_else(|| {
             resources.iter().find_map(|it| {
                 if !it.is_dynamically_reserved() {
@@ -186,25 +199,29 @@ fn unreserve(resources: &Resources) -> Fault {
                     .then(|| format!("{it} is a persistent volume; it must be destroyed before"))
             })
         })
-        .or_else(|| one_provider(resources))
+        .or_else(|| validate_single_provider(resources))
 }
 
-fn create(volumes: &Resources, context: &OperationContext<'_>) -> Fault {
+fn validate_create(volumes: &Resources, context: &OperationContext<'_>) -> Violation {
     // One that is shared would be paid for once, and given back as often as it is named.
-    let twice = || {
+    let find_duplicate = || {
         let mut counted = volumes.iter_counted();
-        let (it, copies) = counted.find(|(_, copies)| *copies > 1)?;
-        Some(format!("{it} is named {copies} times"))
+        let (volume, copies) = counted.find(|(_, copies)| *copies > 1)?;
+        Some(format!("{volume} is named {copies} times"))
     };
-    none_of(volumes, "volumes to create")
-        .or_else(twice)
-        .or_else(|| resource::volumes_are_complete(volumes))
-        .or_else(|| resource::persistence_ids_differ(volumes))
-        .or_else(|| volumes.iter().find_map(|it| new_volume(it, context)))
-        .or_else(|| one_provider(volumes))
+    validate_non_empty(volumes, "volumes to create")
+        .or_else(find_duplicate)
+        .or_else(|| resource::validate_persistent_volumes(volumes))
+        .or_else(|| resource::validate_unique_persistence_ids(volumes))
+        .or_else(|| {
+            volumes
+                .iter()
+                .find_map(|it| validate_new_volume(it, context))
+        })
+        .or_else(|| validate_single_provider(volumes))
 }
 
-fn new_volume(volume: &Resource, context: &OperationContext<'_>) -> Fault {
+fn validate_new_volume(volume: &Resource, context: &OperationContext<'_>) -> Violation {
     use crate::wire::volume::Mode;
     let disk = volume.disk.as_ref();
     let Some((persistence, disk)) = disk.and_then(|it| Some((it.persistence.as_ref()?, it))) else {
@@ -242,42 +259,45 @@ fn new_volume(volume: &Resource, context: &OperationContext<'_>) -> Fault {
     })
 }
 
-fn destroy(volumes: &Resources, context: &OperationContext<'_>) -> Fault {
-    none_of(volumes, "volumes to destroy")
-        .or_else(|| resource::volumes_are_complete(volumes))
+fn validate_destroy(volumes: &Resources, context: &OperationContext<'_>) -> Violation {
+    validate_non_empty(volumes, "volumes to destroy")
+        .or_else(|| resource::validate_persistent_volumes(volumes))
         .or_else(|| {
             volumes.iter().find_map(|it| {
                 if !it.is_persistent_volume() {
                     return Some(format!("{it} is not a persistent volume"));
                 }
-                let mut bare = it.clone();
-                bare.allocation_role = None;
-                (!context.agent_total.contains_resource(&bare))
+                let mut unallocated = it.clone();
+                unallocated.allocation_role = None;
+                (!context.agent_total.contains_resource(&unallocated))
                     .then(|| format!("the agent has no volume {it}"))
-                    .or_else(|| creator(it, context))
+                    .or_else(|| validate_volume_principal(it, context))
             })
         })
-        .or_else(|| one_provider(volumes))
+        .or_else(|| validate_single_provider(volumes))
 }
 
 /// The volume as the agent has it.
-fn kept<'a>(volume: &Resource, context: &OperationContext<'a>) -> Option<&'a Resource> {
+fn find_agent_volume<'a>(
+    volume: &Resource,
+    context: &OperationContext<'a>,
+) -> Option<&'a Resource> {
     let id = volume.persistence_id()?;
     let mut total = context.agent_total.iter();
     total.find(|it| it.persistence_id() == Some(id) && it.reservations == volume.reservations)
 }
 
 /// Whoever may do something with the volumes of some principals says whose they are: that has to be true.
-fn creator(volume: &Resource, context: &OperationContext<'_>) -> Fault {
-    let of = |it: &Resource| it.disk.as_ref()?.persistence.as_ref()?.principal.clone();
-    let creator = of(kept(volume, context)?);
-    (of(volume) != creator).then(|| match creator {
+fn validate_volume_principal(volume: &Resource, context: &OperationContext<'_>) -> Violation {
+    let principal_of = |it: &Resource| it.disk.as_ref()?.persistence.as_ref()?.principal.clone();
+    let creator = principal_of(find_agent_volume(volume, context)?);
+    (principal_of(volume) != creator).then(|| match creator {
         Some(it) => format!("{volume}: expecting 'disk.persistence.principal' to be {it:?}"),
         None => format!("{volume}: expecting 'disk.persistence.principal' to be unset"),
     })
 }
 
-fn resizable(volume: &Resource, context: &OperationContext<'_>) -> Fault {
+fn validate_resizable(volume: &Resource, context: &OperationContext<'_>) -> Violation {
     if !context.agent_capabilities.is(Capability::ResizeVolume) {
         return Some("the agent lacks RESIZE_VOLUME".to_owned());
     }
@@ -295,26 +315,31 @@ fn resizable(volume: &Resource, context: &OperationContext<'_>) -> Fault {
     if volume.is_whole_disk() {
         return Some(format!("{volume} is a whole disk; its size cannot change"));
     }
-    let place = |it: &Resource| it.disk.as_ref()?.volume.clone();
-    let is_moved = kept(volume, context).is_some_and(|it| place(it) != place(volume));
+    let mount_of = |it: &Resource| it.disk.as_ref()?.volume.clone();
+    let is_moved =
+        find_agent_volume(volume, context).is_some_and(|it| mount_of(it) != mount_of(volume));
     is_moved
         .then(|| format!("{volume}: expecting 'disk.volume' as it was offered"))
-        .or_else(|| creator(volume, context))
+        .or_else(|| validate_volume_principal(volume, context))
 }
 
-fn grow(volume: &Resource, addition: &Resource, context: &OperationContext<'_>) -> Fault {
-    resizable(volume, context).or_else(|| {
+fn validate_grow_volume(
+    volume: &Resource,
+    addition: &Resource,
+    context: &OperationContext<'_>,
+) -> Violation {
+    validate_resizable(volume, context).or_else(|| {
         if addition.amount().is_none_or(|it| it.is_zero()) {
             return Some(format!("{addition}: expecting an amount above 0"));
         }
-        let mut bare = volume.clone();
-        bare.strip_volume();
-        (!bare.is_same_kind(addition))
+        let mut plain_disk = volume.clone();
+        plain_disk.strip_volume();
+        (!plain_disk.is_same_kind(addition))
             .then(|| format!("{addition} is not of the disk and reservation of {volume}"))
     })
 }
 
-fn shrink(operation: &OfferOperation, volume: &Resource) -> Fault {
+fn validate_shrink_volume(operation: &OfferOperation, volume: &Resource) -> Violation {
     let OperationKind::ShrinkVolume { subtract, .. } = &operation.kind else {
         return None;
     };
@@ -325,7 +350,7 @@ fn shrink(operation: &OfferOperation, volume: &Resource) -> Fault {
     (*subtract >= size).then(|| format!("'subtract' is {subtract}; expected less than {size}"))
 }
 
-fn of_provider(source: &Resource, context: &OperationContext<'_>) -> Fault {
+fn validate_provider_resource(source: &Resource, context: &OperationContext<'_>) -> Violation {
     if !context.agent_capabilities.is(Capability::ResourceProvider) {
         return Some("the agent lacks RESOURCE_PROVIDER".to_owned());
     }
@@ -335,13 +360,13 @@ fn of_provider(source: &Resource, context: &OperationContext<'_>) -> Fault {
         .then(|| format!("{source} is not of a resource provider"))
 }
 
-fn create_disk(
+fn validate_create_disk(
     source: &Resource,
     target: source::Type,
-    target_profile: bool,
+    has_target_profile: bool,
     context: &OperationContext<'_>,
-) -> Fault {
-    of_provider(source, context).or_else(|| {
+) -> Violation {
+    validate_provider_resource(source, context).or_else(|| {
         if !source.is_disk(DiskKind::Raw) {
             return Some(format!("{source}: expecting a source of type RAW"));
         }
@@ -349,14 +374,14 @@ fn create_disk(
             return Some("expecting 'target_type' to be MOUNT or BLOCK".to_owned());
         }
         let disk = source.disk.as_ref().and_then(|it| it.source.as_ref());
-        let own = disk.is_some_and(|it| it.profile().is_some());
-        (own == target_profile)
+        let has_profile = disk.is_some_and(|it| it.profile().is_some());
+        (has_profile == has_target_profile)
             .then(|| format!("{source}: expecting exactly one of its profile and 'target_profile'"))
     })
 }
 
-fn destroy_disk(source: &Resource, context: &OperationContext<'_>) -> Fault {
-    of_provider(source, context).or_else(|| {
+fn validate_destroy_disk(source: &Resource, context: &OperationContext<'_>) -> Violation {
+    validate_provider_resource(source, context).or_else(|| {
         if source.is_persistent_volume() {
             return Some(format!(
                 "{source} is a persistent volume; it must be destroyed before"
@@ -398,115 +423,130 @@ mod tests {
 
     /// What is said of the operation of a framework with role `a` and principal `p`, on an agent
     /// with the volume `old`.
-    fn text(kind: OperationKind) -> String {
-        text_with(kind, AgentCapabilities::all(), true)
+    fn error_message(kind: OperationKind) -> String {
+        error_message_with(kind, AgentCapabilities::all(), true)
     }
 
-    fn text_with(kind: OperationKind, agent: AgentCapabilities, scheduler: bool) -> String {
+    fn error_message_with(
+        kind: OperationKind,
+        agent_capabilities: AgentCapabilities,
+        is_framework: bool,
+    ) -> String {
         let (principal, role) = (Principal::from("p"), Role::from("a"));
         let roles = BTreeSet::from([role.clone()]);
         let total: Resources = [reserved(100), volume("old", 10)].into_iter().collect();
         let context = OperationContext {
             principal: Some(&principal),
-            roles: scheduler.then_some(&roles),
-            allocation_role: scheduler.then_some(&role),
+            roles: is_framework.then_some(&roles),
+            allocation_role: is_framework.then_some(&role),
             shared_resources: false,
-            agent_capabilities: agent,
+            agent_capabilities,
             agent_total: &total,
         };
-        let it = OfferOperation { id: None, kind };
-        operation(&it, &context).err().unwrap_or_default()
+        let offer_operation = OfferOperation { id: None, kind };
+        operation(&offer_operation, &context)
+            .err()
+            .unwrap_or_default()
     }
 
-    fn with(mut resource: Resource, change: impl FnOnce(&mut Resource)) -> Resource {
+    fn modified(mut resource: Resource, change: impl FnOnce(&mut Resource)) -> Resource {
         change(&mut resource);
         resource
     }
 
     #[test]
-    fn reservations_are_the_frameworks_own() {
+    fn reservation_must_match_framework_role_and_principal() {
         let reserve = |it: Resource| {
-            text(OperationKind::Reserve {
+            error_message(OperationKind::Reserve {
                 source: Resources::new(),
                 resources: it.into(),
             })
         };
         assert_eq!(reserve(reserved(1)), "");
-        let by = |role: &str, principal: Option<&str>| {
+        let reserved_by = |role: &str, principal: Option<&str>| {
             let reservation = Reservation::dynamic(role.into(), principal.map(Principal::from));
             Resource::scalar("disk", Scalar::from_units(1)).with_reservation(reservation)
         };
-        let fixed = Reservation::fixed("a".into());
-        for (bad, word) in [
-            (by("b", Some("p")), "\"b\""),
-            (by("a", Some("q")), "principal"),
-            (by("a", None), "principal"),
-            (with(reserved(1), |it| it.revocable = true), "revocable"),
+        let static_reservation = Reservation::new_static("a".into());
+        for (bad, expected) in [
+            (reserved_by("b", Some("p")), "\"b\""),
+            (reserved_by("a", Some("q")), "principal"),
+            (reserved_by("a", None), "principal"),
+            (modified(reserved(1), |it| it.revocable = true), "revocable"),
             (volume("v", 1), "persistent volume"),
             (
                 Resource::scalar("cpus", Scalar::from_units(1)),
                 "dynamically",
             ),
             (
-                Resource::scalar("cpus", Scalar::from_units(1)).with_reservation(fixed),
+                Resource::scalar("cpus", Scalar::from_units(1))
+                    .with_reservation(static_reservation),
                 "dynamically",
             ),
         ] {
-            let text = reserve(bad);
-            assert!(text.contains(word), "{word}: {text}");
+            let message = reserve(bad);
+            assert!(message.contains(expected), "{expected}: {message}");
         }
         let with_source = || OperationKind::Reserve {
             source: Resource::scalar("disk", Scalar::from_units(1)).into(),
             resources: reserved(1).into(),
         };
-        assert!(text(with_source()).contains("source"));
+        assert!(error_message(with_source()).contains("source"));
         let all = AgentCapabilities::all();
-        assert_eq!(text_with(with_source(), all, false), "");
+        assert_eq!(error_message_with(with_source(), all, false), "");
     }
 
     #[test]
-    fn a_source_changes_in_its_reservations_alone() {
+    fn reserve_source_may_differ_only_in_dynamic_reservations() {
         let change = |source: &[Resource], resources: &[Resource]| {
-            let of = |it: &[Resource]| it.iter().cloned().collect();
+            let to_resources = |it: &[Resource]| it.iter().cloned().collect();
             let kind = OperationKind::Reserve {
-                source: of(source),
-                resources: of(resources),
+                source: to_resources(source),
+                resources: to_resources(resources),
             };
-            text_with(kind, AgentCapabilities::all(), false)
+            error_message_with(kind, AgentCapabilities::all(), false)
         };
         let plain = |amount| Resource::scalar("disk", Scalar::from_units(amount));
         let cpus = Resource::scalar("cpus", Scalar::from_units(1));
-        let by = |it: Resource, role: &str| {
+        let reserve_for = |it: Resource, role: &str| {
             it.with_reservation(Reservation::dynamic(role.into(), Some("p".into())))
         };
-        let fixed = |it: Resource| it.with_reservation(Reservation::fixed("b".into()));
-        assert_eq!(change(&[by(plain(1), "b")], &[reserved(1)]), "");
+        let reserve_static =
+            |it: Resource| it.with_reservation(Reservation::new_static("b".into()));
+        assert_eq!(change(&[reserve_for(plain(1), "b")], &[reserved(1)]), "");
         assert_eq!(
-            change(&[fixed(plain(1))], &[by(fixed(plain(1)), "b/c")]),
+            change(
+                &[reserve_static(plain(1))],
+                &[reserve_for(reserve_static(plain(1)), "b/c")]
+            ),
             ""
         );
-        let mine = by(cpus.clone(), "a");
-        for (source, resources, word) in [
+        let reserved_cpus = reserve_for(cpus.clone(), "a");
+        for (source, resources, expected) in [
             (&[plain(1)][..], &[reserved(1000)][..], "alone"),
-            (&[plain(1)], &[reserved(1), mine.clone()], "alone"),
+            (&[plain(1)], &[reserved(1), reserved_cpus.clone()], "alone"),
             (
-                &[plain(1), by(cpus, "b")],
-                &[reserved(1), mine],
+                &[plain(1), reserve_for(cpus, "b")],
+                &[reserved(1), reserved_cpus],
                 "different",
             ),
             (&[volume("old", 10)], &[reserved(10)], "alone"),
-            (&[fixed(plain(1))], &[reserved(1)], "static"),
-            (&[plain(1)], &[by(fixed(plain(1)), "b/c")], "static"),
+            (&[reserve_static(plain(1))], &[reserved(1)], "static"),
+            (
+                &[plain(1)],
+                &[reserve_for(reserve_static(plain(1)), "b/c")],
+                "static",
+            ),
         ] {
-            let text = change(source, resources);
-            assert!(text.contains(word), "{word}: {text}");
+            let message = change(source, resources);
+            assert!(message.contains(expected), "{expected}: {message}");
         }
     }
 
     #[test]
-    fn volumes_stay_whose_and_where_they_are() {
-        let all = AgentCapabilities::all();
-        let by = |principal: Option<&str>| {
+    fn volume_principal_and_mount_must_match_the_agent() {
+        let capabilities = AgentCapabilities::all();
+        let created_by = |principal: Option<&str>| {
             let mut volume = volume("old", 10);
             let mut disk = (**volume.disk.as_ref().unwrap()).clone();
             disk.persistence.as_mut().unwrap().principal = principal.map(Principal::from);
@@ -519,15 +559,19 @@ mod tests {
         moved.disk = Some(disk.into());
         let destroy = |it: Resource| {
             let volumes = it.into();
-            text_with(OperationKind::Destroy { volumes }, all, true)
+            error_message_with(OperationKind::Destroy { volumes }, capabilities, true)
         };
         let shrink = |volume: Resource| {
             let subtract = Scalar::from_units(1);
-            text_with(OperationKind::ShrinkVolume { volume, subtract }, all, true)
+            error_message_with(
+                OperationKind::ShrinkVolume { volume, subtract },
+                capabilities,
+                true,
+            )
         };
         assert_eq!(destroy(volume("old", 10)), "");
         assert_eq!(shrink(volume("old", 10)), "");
-        for it in [by(Some("mallory")), by(None)] {
+        for it in [created_by(Some("mallory")), created_by(None)] {
             assert!(destroy(it.clone()).contains("principal"));
             assert!(shrink(it).contains("principal"));
         }
@@ -535,16 +579,16 @@ mod tests {
     }
 
     #[test]
-    fn a_shared_volume_is_made_once() {
-        let shared = with(volume("new", 1), |it| it.shared = true);
+    fn create_rejects_duplicate_shared_volume() {
+        let shared = modified(volume("new", 1), |it| it.shared = true);
         let volumes: Resources = [shared.clone(), shared].into_iter().collect();
-        let text = text(OperationKind::Create { volumes });
-        assert!(text.contains("2 times"), "{text}");
+        let message = error_message(OperationKind::Create { volumes });
+        assert!(message.contains("2 times"), "{message}");
     }
 
     #[test]
-    fn volumes_are_complete_and_new() {
-        let create = |it: Resource| text(OperationKind::Create { volumes: it.into() });
+    fn create_and_destroy_validate_volumes() {
+        let create = |it: Resource| error_message(OperationKind::Create { volumes: it.into() });
         let disk = |it: &mut Resource, change: fn(&mut DiskInfo)| {
             let mut disk = (**it.disk.as_ref().unwrap()).clone();
             change(&mut disk);
@@ -555,32 +599,32 @@ mod tests {
         disk(&mut read_only, |it| {
             it.volume.as_mut().unwrap().mode = wire::volume::Mode::Ro.into();
         });
-        let mut nowhere = volume("new", 1);
-        disk(&mut nowhere, |it| it.volume = None);
+        let mut no_mount = volume("new", 1);
+        disk(&mut no_mount, |it| it.volume = None);
         let mut anonymous = volume("new", 1);
         disk(&mut anonymous, |it| {
             it.persistence.as_mut().unwrap().principal = None
         });
-        for (bad, word) in [
+        for (bad, expected) in [
             (volume("old", 1), "already"),
             (volume("a/b", 1), "persistence.id"),
             (reserved(1), "not a persistent volume"),
             (
-                with(volume("new", 1), |it| it.reservations.clear()),
+                modified(volume("new", 1), |it| it.reservations.clear()),
                 "reserved",
             ),
             (
-                with(volume("new", 1), |it| it.shared = true),
+                modified(volume("new", 1), |it| it.shared = true),
                 "SHARED_RESOURCES",
             ),
             (read_only, "RW"),
-            (nowhere, "disk.volume"),
+            (no_mount, "disk.volume"),
             (anonymous, "principal"),
         ] {
-            let text = create(bad);
-            assert!(text.contains(word), "{word}: {text}");
+            let message = create(bad);
+            assert!(message.contains(expected), "{expected}: {message}");
         }
-        let destroy = |it: Resource| text(OperationKind::Destroy { volumes: it.into() });
+        let destroy = |it: Resource| error_message(OperationKind::Destroy { volumes: it.into() });
         let allocated = volume("old", 10).with_allocation("a".into());
         assert_eq!(destroy(allocated), "");
         assert!(destroy(volume("new", 10)).contains("no volume"));
@@ -589,19 +633,19 @@ mod tests {
     }
 
     #[test]
-    fn only_plain_volumes_change_their_size() {
+    fn only_plain_volumes_can_be_resized() {
         let grow = |volume: Resource, addition: Resource| {
-            text(OperationKind::GrowVolume { volume, addition })
+            error_message(OperationKind::GrowVolume { volume, addition })
         };
         assert_eq!(grow(volume("v", 1), reserved(1)), "");
-        let unreserved = with(reserved(1), |it| it.reservations.clear());
+        let unreserved = modified(reserved(1), |it| it.reservations.clear());
         assert!(grow(volume("v", 1), unreserved).contains("is not of"));
         assert!(grow(volume("v", 1), reserved(0)).contains("above 0"));
         assert!(grow(reserved(1), reserved(1)).contains("not a persistent"));
-        let provided = with(volume("v", 1), |it| it.provider_id = Some("r".into()));
+        let provided = modified(volume("v", 1), |it| it.provider_id = Some("r".into()));
         assert!(grow(provided, reserved(1)).contains("provider"));
         let shrink = |amount| {
-            text(OperationKind::ShrinkVolume {
+            error_message(OperationKind::ShrinkVolume {
                 volume: volume("v", 5),
                 subtract: Scalar::from_units(amount),
             })
@@ -614,27 +658,27 @@ mod tests {
             volume: volume("v", 5),
             subtract: Scalar::from_units(1),
         };
-        assert!(text_with(kind, agent, true).contains("RESIZE_VOLUME"));
+        assert!(error_message_with(kind, agent, true).contains("RESIZE_VOLUME"));
     }
 
     #[test]
-    fn ids_need_an_agent_that_reports() {
+    fn operation_id_requires_agent_feedback_capabilities() {
         let with_id = |kind| OfferOperation {
             id: Some("o".into()),
             kind,
         };
         let launch = with_id(OperationKind::Launch { tasks: Vec::new() });
-        let all = AgentCapabilities::all();
-        assert!(operation_id(&launch, all).is_err());
+        let capabilities = AgentCapabilities::all();
+        assert!(operation_id(&launch, capabilities).is_err());
         let unreserve = with_id(OperationKind::Unreserve {
             resources: reserved(1).into(),
         });
-        assert!(operation_id(&unreserve, all).is_ok());
+        assert!(operation_id(&unreserve, capabilities).is_ok());
         for lacking in [
             Capability::ResourceProvider,
             Capability::AgentOperationFeedback,
         ] {
-            assert!(operation_id(&unreserve, all.without(lacking)).is_err());
+            assert!(operation_id(&unreserve, capabilities.without(lacking)).is_err());
         }
     }
 }

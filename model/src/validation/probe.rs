@@ -1,44 +1,46 @@
 //! Checks of a task's probes, which are not of Mesos.
 
-use super::{Fault, check};
+use super::{Violation, check};
 use crate::probes::{Probe, probe};
 use std::collections::BTreeSet;
 
 /// Probes of one task: every status of it tells of all of them.
 const MAX_PROBES: usize = 64;
 /// Bytes of a probe's name.
-const MAX_NAME: usize = 255;
+const MAX_NAME_BYTES: usize = 255;
 /// Bytes of an answer's body that are reported.
-const MAX_BODY: u32 = 4096;
+const MAX_BODY_BYTES: u32 = 4096;
 
 /// All probes of a task.
-pub(super) fn probes(probes: &[Probe]) -> Fault {
+pub(super) fn validate_probes(probes: &[Probe]) -> Violation {
     if probes.len() > MAX_PROBES {
         let count = probes.len();
         return Some(format!("{count} probes; expected at most {MAX_PROBES}"));
     }
     let mut names = BTreeSet::new();
-    probes.iter().enumerate().find_map(|(at, probe)| {
+    probes.iter().enumerate().find_map(|(index, probe)| {
         let name = &probe.name;
-        let fault = match name.len() {
+        let violation = match name.len() {
             0 => Some("'name' is empty".to_owned()),
-            1..=MAX_NAME if !names.insert(name) => Some(format!("'name' {name:?} is not unique")),
-            1..=MAX_NAME => one(probe),
-            _ => Some(format!("'name' is longer than {MAX_NAME} bytes")),
+            1..=MAX_NAME_BYTES if !names.insert(name) => {
+                Some(format!("'name' {name:?} is not unique"))
+            }
+            1..=MAX_NAME_BYTES => validate_probe(probe),
+            _ => Some(format!("'name' is longer than {MAX_NAME_BYTES} bytes")),
         };
-        fault.map(|it| format!("probes[{at}]: {it}"))
+        violation.map(|it| format!("probes[{index}]: {it}"))
     })
 }
 
-fn one(probe: &Probe) -> Fault {
-    let fault = match (&probe.command, &probe.http, &probe.tcp) {
-        (Some(it), None, None) => command(it),
-        (None, Some(it), None) => http(it),
-        (None, None, Some(it)) => check::port(it.port),
+fn validate_probe(probe: &Probe) -> Violation {
+    let violation = match (&probe.command, &probe.http, &probe.tcp) {
+        (Some(it), None, None) => validate_command(it),
+        (None, Some(it), None) => validate_http(it),
+        (None, None, Some(it)) => check::validate_port(it.port),
         _ => Some("expecting exactly one of 'command', 'http' and 'tcp' to be set".to_owned()),
     };
-    fault.or_else(|| {
-        check::seconds(&[
+    violation.or_else(|| {
+        check::validate_durations(&[
             ("delay_seconds", probe.delay_seconds),
             ("grace_period_seconds", probe.grace_period_seconds),
             ("interval_seconds", probe.interval_seconds),
@@ -47,28 +49,28 @@ fn one(probe: &Probe) -> Fault {
     })
 }
 
-fn command(command: &probe::Command) -> Fault {
+fn validate_command(command: &probe::Command) -> Violation {
     if command.value.is_empty() {
         return Some("'command.value' is empty".to_owned());
     }
-    let unheard = command.shell() && !command.arguments.is_empty();
-    unheard.then(|| "'command.arguments' need 'command.shell' to be false".to_owned())
+    let arguments_ignored = command.shell() && !command.arguments.is_empty();
+    arguments_ignored.then(|| "'command.arguments' need 'command.shell' to be false".to_owned())
 }
 
-fn http(http: &probe::Http) -> Fault {
-    let odd = |it: &&u32| !(100..=999).contains(*it);
-    check::port(http.port)
-        .or_else(|| check::path(http.path.as_deref()))
+fn validate_http(http: &probe::Http) -> Violation {
+    let is_out_of_range = |it: &&u32| !(100..=999).contains(*it);
+    check::validate_port(http.port)
+        .or_else(|| check::validate_path(http.path.as_deref()))
         .or_else(|| {
-            let status = http.success_statuses.iter().find(odd)?;
+            let status = http.success_statuses.iter().find(is_out_of_range)?;
             Some(format!(
                 "'success_statuses' has {status}; expected 100 to 999"
             ))
         })
         .or_else(|| {
-            let body = http.body_bytes();
-            (body > MAX_BODY)
-                .then(|| format!("'body_bytes' is {body}; expected at most {MAX_BODY}"))
+            let body_bytes = http.body_bytes();
+            (body_bytes > MAX_BODY_BYTES)
+                .then(|| format!("'body_bytes' is {body_bytes}; expected at most {MAX_BODY_BYTES}"))
         })
 }
 
@@ -76,7 +78,7 @@ fn http(http: &probe::Http) -> Fault {
 mod tests {
     use super::*;
 
-    fn http(port: u32) -> Probe {
+    fn http_probe(port: u32) -> Probe {
         Probe {
             name: format!("http {port}"),
             http: Some(probe::Http {
@@ -88,9 +90,9 @@ mod tests {
     }
 
     #[test]
-    fn a_probe_says_what_it_looks_at() {
-        type Spoil = fn(&mut Probe);
-        let faults: [(&str, Spoil); 8] = [
+    fn invalid_probes_are_rejected_with_index_and_field() {
+        type BreakProbeFn = fn(&mut Probe);
+        let cases: [(&str, BreakProbeFn); 8] = [
             ("'name' is empty", |it| it.name.clear()),
             ("not unique", |it| it.name = "http 80".into()),
             ("longer than", |it| it.name = "x".repeat(256)),
@@ -99,7 +101,7 @@ mod tests {
             ("'port' is 0", |it| {
                 *it = Probe {
                     name: "0".into(),
-                    ..http(0)
+                    ..http_probe(0)
                 }
             }),
             ("'interval_seconds'", |it| it.interval_seconds = Some(-1.0)),
@@ -107,16 +109,16 @@ mod tests {
                 it.http.as_mut().expect("http").body_bytes = Some(4097);
             }),
         ];
-        assert_eq!(probes(&[http(80), http(81)]), None);
-        for (named, spoil) in faults {
-            let mut bad = http(81);
-            spoil(&mut bad);
-            let text = probes(&[http(80), bad]).expect(named);
+        assert_eq!(validate_probes(&[http_probe(80), http_probe(81)]), None);
+        for (expected, invalidate) in cases {
+            let mut bad = http_probe(81);
+            invalidate(&mut bad);
+            let message = validate_probes(&[http_probe(80), bad]).expect(expected);
             assert!(
-                text.starts_with("probes[1]: ") && text.contains(named),
-                "{text}"
+                message.starts_with("probes[1]: ") && message.contains(expected),
+                "{message}"
             );
         }
-        assert!(probes(&(1..=65).map(http).collect::<Vec<_>>()).is_some());
+        assert!(validate_probes(&(1..=65).map(http_probe).collect::<Vec<_>>()).is_some());
     }
 }

@@ -1,32 +1,32 @@
 //! Checks of the resources of a task or executor.
 
-use super::Fault;
+use super::Violation;
 use crate::{Resource, Resources, id, resources::Value};
 use std::collections::BTreeSet;
 
 /// Everything that Mesos demands of resources that are to be used, beyond their form.
-pub(super) fn usable(resources: &Resources) -> Fault {
-    const CHECKS: [fn(&Resources) -> Fault; 5] = [
-        gpus_are_whole,
-        volumes_are_complete,
-        persistence_ids_differ,
-        one_allocation_role,
-        not_both_revocable,
+pub(super) fn validate_resources(resources: &Resources) -> Violation {
+    const CHECKS: [fn(&Resources) -> Violation; 5] = [
+        validate_whole_gpus,
+        validate_persistent_volumes,
+        validate_unique_persistence_ids,
+        validate_single_allocation_role,
+        validate_no_mixed_revocability,
     ];
-    super::first(&CHECKS, resources)
+    super::first_violation(&CHECKS, resources)
 }
 
-fn gpus_are_whole(resources: &Resources) -> Fault {
+fn validate_whole_gpus(resources: &Resources) -> Violation {
     let gpus = resources.gpus()?;
     (!gpus.is_integral()).then(|| format!("'gpus' is {gpus}; expected a whole number"))
 }
 
 /// Persistent volumes are reserved, not revocable, and say where a container sees them.
-pub(super) fn volumes_are_complete(resources: &Resources) -> Fault {
-    resources.iter().find_map(volume_is_complete)
+pub(super) fn validate_persistent_volumes(resources: &Resources) -> Violation {
+    resources.iter().find_map(validate_persistent_volume)
 }
 
-fn volume_is_complete(resource: &Resource) -> Fault {
+fn validate_persistent_volume(resource: &Resource) -> Violation {
     let disk = resource.disk.as_ref()?;
     let Some(persistence) = &disk.persistence else {
         let empty = disk.source.is_none();
@@ -51,7 +51,7 @@ fn volume_is_complete(resource: &Resource) -> Fault {
 }
 
 /// No persistence id comes twice in a role.
-pub(super) fn persistence_ids_differ(resources: &Resources) -> Fault {
+pub(super) fn validate_unique_persistence_ids(resources: &Resources) -> Violation {
     let mut seen = BTreeSet::new();
     resources.iter().find_map(|it| {
         let id = it.persistence_id()?;
@@ -60,7 +60,7 @@ pub(super) fn persistence_ids_differ(resources: &Resources) -> Fault {
     })
 }
 
-fn one_allocation_role(resources: &Resources) -> Fault {
+fn validate_single_allocation_role(resources: &Resources) -> Violation {
     let roles: BTreeSet<_> = resources
         .iter()
         .map(|it| it.allocation_role.as_ref().map_or("none", |it| it.as_str()))
@@ -72,16 +72,16 @@ fn one_allocation_role(resources: &Resources) -> Fault {
     })
 }
 
-fn not_both_revocable(resources: &Resources) -> Fault {
+fn validate_no_mixed_revocability(resources: &Resources) -> Violation {
     resources.iter().filter(|it| it.revocable).find_map(|it| {
         let name = &it.name;
-        let both = resources.iter().any(|it| !it.revocable && it.name == *name);
-        both.then(|| format!("'{name}' is used both revocable and not; expected one of them"))
+        let is_mixed = resources.iter().any(|it| !it.revocable && it.name == *name);
+        is_mixed.then(|| format!("'{name}' is used both revocable and not; expected one of them"))
     })
 }
 
 /// Whether two things use the same port or word, by name.
-pub(super) fn overlap(left: &Resources, right: &Resources) -> Option<String> {
+pub(super) fn find_overlap(left: &Resources, right: &Resources) -> Option<String> {
     left.iter().find_map(|a| {
         let overlaps =
             right
@@ -111,61 +111,64 @@ mod tests {
             source: None,
         };
         Resource::scalar("disk", Scalar::from_units(1))
-            .with_reservation(Reservation::fixed(role.into()))
+            .with_reservation(Reservation::new_static(role.into()))
             .with_disk(disk)
     }
 
-    fn all(resources: impl IntoIterator<Item = Resource>) -> Resources {
+    fn collect_resources(resources: impl IntoIterator<Item = Resource>) -> Resources {
         resources.into_iter().collect()
     }
 
     #[test]
-    fn resources_that_are_used() {
+    fn validates_task_and_executor_resources() {
         let good = [
             Resources::parse("cpus:1;gpus:2;ports:[1-2]", "*").unwrap(),
-            all([volume("a"), volume("b")]),
+            collect_resources([volume("a"), volume("b")]),
         ];
         for good in good {
-            assert_eq!(usable(&good), None, "{good}");
+            assert_eq!(validate_resources(&good), None, "{good}");
         }
         let cpus = || Resource::scalar("cpus", Scalar::from_units(1));
         let mut revocable = cpus();
         revocable.revocable = true;
         let mut unreserved = volume("a");
         unreserved.reservations.clear();
-        let mut nowhere = volume("a");
+        let mut no_mount = volume("a");
         let disk = DiskInfo {
             volume: None,
-            ..(**nowhere.disk.as_ref().unwrap()).clone()
+            ..(**no_mount.disk.as_ref().unwrap()).clone()
         };
-        nowhere.disk = Some(disk.into());
+        no_mount.disk = Some(disk.into());
         let bad = [
             (Resources::parse("gpus:1.5", "*").unwrap(), "whole"),
-            (all([volume("a"), volume("a")]), "twice"),
-            (all([cpus(), revocable]), "revocable"),
-            (all([unreserved]), "reserved"),
-            (all([nowhere]), "disk.volume"),
+            (collect_resources([volume("a"), volume("a")]), "twice"),
+            (collect_resources([cpus(), revocable]), "revocable"),
+            (collect_resources([unreserved]), "reserved"),
+            (collect_resources([no_mount]), "disk.volume"),
             (
-                all([cpus().with_allocation("a".into()), cpus()]),
+                collect_resources([cpus().with_allocation("a".into()), cpus()]),
                 "several roles",
             ),
-            (all([cpus().with_disk(DiskInfo::default())]), "empty"),
+            (
+                collect_resources([cpus().with_disk(DiskInfo::default())]),
+                "empty",
+            ),
         ];
-        for (bad, word) in bad {
-            let text = usable(&bad).unwrap();
-            assert!(text.contains(word), "{text}");
+        for (bad, expected) in bad {
+            let message = validate_resources(&bad).unwrap();
+            assert!(message.contains(expected), "{message}");
         }
     }
 
     #[test]
     fn overlaps_are_found_by_name() {
-        let of = |it| Resources::parse(it, "*").unwrap();
-        let found = overlap(&of("ports:[1-5]"), &of("ports(a):[5-6]"));
-        assert_eq!(found.as_deref(), Some("ports"));
+        let parse = |it| Resources::parse(it, "*").unwrap();
+        let overlapping = find_overlap(&parse("ports:[1-5]"), &parse("ports(a):[5-6]"));
+        assert_eq!(overlapping.as_deref(), Some("ports"));
         assert_eq!(
-            overlap(&of("ports:[1-5];cpus:1"), &of("other:[5-6];cpus:1")),
+            find_overlap(&parse("ports:[1-5];cpus:1"), &parse("other:[5-6];cpus:1")),
             None
         );
-        assert!(overlap(&of("s:{a,b}"), &of("s:{b}")).is_some());
+        assert!(find_overlap(&parse("s:{a,b}"), &parse("s:{b}")).is_some());
     }
 }

@@ -1,13 +1,13 @@
 //! Checks of tasks (behaviour 4.3).
 
-use super::{Fault, Rejection, TaskContext, check, container, probe, resource};
+use super::{Rejection, TaskContext, Violation, check, container, probe, resource};
 use crate::{
     agent, executor::ExecutorInfo, executor::ExecutorKind, id, resources::Scalar, task::Limit,
     task::TaskInfo,
 };
 
 /// Bytes of a task's description. It is in one entry of the masters' log, behind which their heartbeats wait.
-const MAX_BYTES: usize = 2 << 20;
+const MAX_TASK_BYTES: usize = 2 << 20;
 
 /// Item 1: the task's id.
 ///
@@ -22,7 +22,7 @@ pub fn task_id(task: &TaskInfo) -> Result<(), Rejection> {
 /// # Errors
 /// The first fault.
 pub fn task(task: &TaskInfo, context: &TaskContext<'_>) -> Result<(), Rejection> {
-    refuse(faults(task, context, true))
+    into_result(validate_task_fields(task, context, true))
 }
 
 /// Items 12 to 14 and 16: command or executor, and how the two share the resources. The executor
@@ -31,101 +31,115 @@ pub fn task(task: &TaskInfo, context: &TaskContext<'_>) -> Result<(), Rejection>
 /// # Errors
 /// The first fault.
 pub fn launch(task: &TaskInfo, context: &TaskContext<'_>) -> Result<(), Rejection> {
-    const CHECKS: [fn(&TaskInfo, &TaskContext<'_>) -> Fault; 4] = [
-        either_command_or_executor,
-        executor_is_valid,
-        executor_uses_other_ports,
-        cgroups_are_shared,
+    const CHECKS: [fn(&TaskInfo, &TaskContext<'_>) -> Violation; 4] = [
+        validate_command_or_executor,
+        validate_task_executor,
+        validate_no_executor_overlap,
+        validate_share_cgroups,
     ];
-    refuse(CHECKS.iter().find_map(|it| it(task, context)))
+    into_result(CHECKS.iter().find_map(|it| it(task, context)))
 }
 
-fn refuse(fault: Fault) -> Result<(), Rejection> {
-    fault.map_or(Ok(()), |it| Err(Rejection::task(it)))
+fn into_result(violation: Violation) -> Result<(), Rejection> {
+    violation.map_or(Ok(()), |it| Err(Rejection::task(it)))
 }
 
 /// Items 3 to 11. Task groups pass them too, but their health checks need a type.
-pub(super) fn faults(task: &TaskInfo, context: &TaskContext<'_>, infer: bool) -> Fault {
-    const BEFORE: [fn(&TaskInfo, &TaskContext<'_>) -> Fault; 5] = [
-        size,
-        agent,
-        kill_policy,
-        max_completion_time,
-        check_is_valid,
+pub(super) fn validate_task_fields(
+    task: &TaskInfo,
+    context: &TaskContext<'_>,
+    infer_health_check_type: bool,
+) -> Violation {
+    const EARLY_CHECKS: [fn(&TaskInfo, &TaskContext<'_>) -> Violation; 5] = [
+        validate_size,
+        validate_agent_id,
+        validate_kill_policy,
+        validate_max_completion_time,
+        validate_task_check,
     ];
-    const AFTER: [fn(&TaskInfo, &TaskContext<'_>) -> Fault; 4] =
-        [resources, command, container_is_valid, limits];
-    BEFORE
+    const LATE_CHECKS: [fn(&TaskInfo, &TaskContext<'_>) -> Violation; 4] = [
+        validate_task_resources,
+        validate_task_command,
+        validate_task_container,
+        validate_limits,
+    ];
+    EARLY_CHECKS
         .iter()
         .find_map(|it| it(task, context))
-        .or_else(|| health_check(task, infer))
-        .or_else(|| probes(task))
-        .or_else(|| AFTER.iter().find_map(|it| it(task, context)))
+        .or_else(|| validate_task_health_check(task, infer_health_check_type))
+        .or_else(|| validate_task_probes(task))
+        .or_else(|| LATE_CHECKS.iter().find_map(|it| it(task, context)))
 }
 
-fn size(task: &TaskInfo, _: &TaskContext<'_>) -> Fault {
+fn validate_size(task: &TaskInfo, _: &TaskContext<'_>) -> Violation {
     let bytes = task.payload.len();
-    (bytes > MAX_BYTES).then(|| format!("the task has {bytes} bytes; expected at most {MAX_BYTES}"))
+    (bytes > MAX_TASK_BYTES)
+        .then(|| format!("the task has {bytes} bytes; expected at most {MAX_TASK_BYTES}"))
 }
 
-fn agent(task: &TaskInfo, context: &TaskContext<'_>) -> Fault {
-    let (given, expected) = (&task.agent_id, context.agent_id);
-    (given != expected)
-        .then(|| format!("'agent_id' is {given:?}; expected the agent of the offers, {expected:?}"))
+fn validate_agent_id(task: &TaskInfo, context: &TaskContext<'_>) -> Violation {
+    let (actual, expected) = (&task.agent_id, context.agent_id);
+    (actual != expected).then(|| {
+        format!("'agent_id' is {actual:?}; expected the agent of the offers, {expected:?}")
+    })
 }
 
-fn kill_policy(task: &TaskInfo, _: &TaskContext<'_>) -> Fault {
+fn validate_kill_policy(task: &TaskInfo, _: &TaskContext<'_>) -> Violation {
     let grace = task.wire.kill_policy.as_ref()?.grace_period.as_ref()?;
-    negative("kill_policy.grace_period", grace.nanoseconds)
+    validate_non_negative("kill_policy.grace_period", grace.nanoseconds)
 }
 
-fn max_completion_time(task: &TaskInfo, _: &TaskContext<'_>) -> Fault {
+fn validate_max_completion_time(task: &TaskInfo, _: &TaskContext<'_>) -> Violation {
     let time = task.wire.max_completion_time.as_ref()?;
-    negative("max_completion_time", time.nanoseconds)
+    validate_non_negative("max_completion_time", time.nanoseconds)
 }
 
-fn negative(field: &str, nanoseconds: i64) -> Fault {
+fn validate_non_negative(field: &str, nanoseconds: i64) -> Violation {
     (nanoseconds < 0).then(|| format!("'{field}' is {nanoseconds} ns; expected at least 0"))
 }
 
-fn check_is_valid(task: &TaskInfo, _: &TaskContext<'_>) -> Fault {
-    let fault = check::check(task.wire.check.as_ref()?)?;
-    Some(format!("the task uses an invalid check: {fault}"))
+fn validate_task_check(task: &TaskInfo, _: &TaskContext<'_>) -> Violation {
+    let violation = check::validate_check(task.wire.check.as_ref()?)?;
+    Some(format!("the task uses an invalid check: {violation}"))
 }
 
-fn health_check(task: &TaskInfo, infer: bool) -> Fault {
-    let inferred = task.inferred_health_check().filter(|_| infer);
-    let fault = check::health_check(task.wire.health_check.as_ref()?, inferred)?;
-    Some(format!("the task uses an invalid health check: {fault}"))
+fn validate_task_health_check(task: &TaskInfo, infer_health_check_type: bool) -> Violation {
+    let inferred = task
+        .inferred_health_check()
+        .filter(|_| infer_health_check_type);
+    let violation = check::validate_health_check(task.wire.health_check.as_ref()?, inferred)?;
+    Some(format!(
+        "the task uses an invalid health check: {violation}"
+    ))
 }
 
-fn probes(task: &TaskInfo) -> Fault {
-    let fault = probe::probes(&task.wire.probes)?;
-    Some(format!("the task uses an invalid probe: {fault}"))
+fn validate_task_probes(task: &TaskInfo) -> Violation {
+    let violation = probe::validate_probes(&task.wire.probes)?;
+    Some(format!("the task uses an invalid probe: {violation}"))
 }
 
-fn resources(task: &TaskInfo, _: &TaskContext<'_>) -> Fault {
-    if let Some(fault) = &task.fault {
-        return Some(format!("the task uses invalid resources: {fault}"));
+fn validate_task_resources(task: &TaskInfo, _: &TaskContext<'_>) -> Violation {
+    if let Some(violation) = &task.fault {
+        return Some(format!("the task uses invalid resources: {violation}"));
     }
     if task.wire.resources.is_empty() {
         return Some("the task uses no resources".to_owned());
     }
-    let fault = resource::usable(&task.resources)?;
-    Some(format!("the task uses invalid resources: {fault}"))
+    let violation = resource::validate_resources(&task.resources)?;
+    Some(format!("the task uses invalid resources: {violation}"))
 }
 
-fn command(task: &TaskInfo, _: &TaskContext<'_>) -> Fault {
-    let fault = container::command(task.wire.command.as_ref()?)?;
-    Some(format!("the task's command is invalid: {fault}"))
+fn validate_task_command(task: &TaskInfo, _: &TaskContext<'_>) -> Violation {
+    let violation = container::validate_command(task.wire.command.as_ref()?)?;
+    Some(format!("the task's command is invalid: {violation}"))
 }
 
-fn container_is_valid(task: &TaskInfo, _: &TaskContext<'_>) -> Fault {
-    let fault = container::container(task.wire.container.as_ref()?)?;
-    Some(format!("the task's container is invalid: {fault}"))
+fn validate_task_container(task: &TaskInfo, _: &TaskContext<'_>) -> Violation {
+    let violation = container::validate_container_info(task.wire.container.as_ref()?)?;
+    Some(format!("the task's container is invalid: {violation}"))
 }
 
-fn limits(task: &TaskInfo, context: &TaskContext<'_>) -> Fault {
+fn validate_limits(task: &TaskInfo, context: &TaskContext<'_>) -> Violation {
     if task.wire.limits.is_empty() {
         return None;
     }
@@ -139,7 +153,7 @@ fn limits(task: &TaskInfo, context: &TaskContext<'_>) -> Fault {
                 "'limits' has {name:?}; expected \"cpus\" and \"mem\" only"
             ));
         }
-        let limit = match crate::task::limit(name, value.value) {
+        let limit = match crate::task::parse_limit(name, value.value) {
             Ok(it) => it,
             Err(error) => return Some(format!("'limits': {error}")),
         };
@@ -157,18 +171,18 @@ fn limits(task: &TaskInfo, context: &TaskContext<'_>) -> Fault {
     })
 }
 
-fn either_command_or_executor(task: &TaskInfo, _: &TaskContext<'_>) -> Fault {
+fn validate_command_or_executor(task: &TaskInfo, _: &TaskContext<'_>) -> Violation {
     (task.has_command == task.executor.is_some())
         .then(|| "expecting exactly one of 'command' and 'executor' to be set".to_owned())
 }
 
-fn executor_is_valid(task: &TaskInfo, context: &TaskContext<'_>) -> Fault {
+fn validate_task_executor(task: &TaskInfo, context: &TaskContext<'_>) -> Violation {
     let executor = task.executor.as_ref()?;
     if executor.kind == ExecutorKind::Default {
         return Some("'executor.type' is DEFAULT, which only LAUNCH_GROUP can use".to_owned());
     }
-    if let Some(fault) = self::executor(executor, context) {
-        return Some(fault);
+    if let Some(violation) = self::validate_executor(executor, context) {
+        return Some(violation);
     }
     let shared = container::share_cgroups(executor.wire.container.as_ref());
     (shared == Some(true)).then(|| {
@@ -178,18 +192,18 @@ fn executor_is_valid(task: &TaskInfo, context: &TaskContext<'_>) -> Fault {
 }
 
 /// What holds for every executor, in a group or not (item 13).
-pub(super) fn executor(executor: &ExecutorInfo, context: &TaskContext<'_>) -> Fault {
-    const CHECKS: [fn(&ExecutorInfo) -> Fault; 6] = [
-        executor_id,
-        executor_type,
-        executor_grace,
-        executor_resources,
-        executor_command,
-        executor_container,
+pub(super) fn validate_executor(executor: &ExecutorInfo, context: &TaskContext<'_>) -> Violation {
+    const CHECKS: [fn(&ExecutorInfo) -> Violation; 6] = [
+        validate_executor_id,
+        validate_executor_type,
+        validate_executor_grace_period,
+        validate_executor_resources,
+        validate_executor_command,
+        validate_executor_container,
     ];
     let expected = context.framework_id;
     match &executor.framework_id {
-        Some(it) if it == expected => super::first(&CHECKS, executor),
+        Some(it) if it == expected => super::first_violation(&CHECKS, executor),
         Some(it) => Some(format!(
             "'executor.framework_id' is {it:?}; expected the framework's own, {expected:?}"
         )),
@@ -197,21 +211,21 @@ pub(super) fn executor(executor: &ExecutorInfo, context: &TaskContext<'_>) -> Fa
     }
 }
 
-fn executor_id(executor: &ExecutorInfo) -> Fault {
+fn validate_executor_id(executor: &ExecutorInfo) -> Violation {
     let error = id::validate("executor.executor_id", executor.executor_id.as_str()).err()?;
     Some(error.to_string())
 }
 
-fn executor_type(executor: &ExecutorInfo) -> Fault {
+fn validate_executor_type(executor: &ExecutorInfo) -> Violation {
     match executor.kind {
         ExecutorKind::Unset | ExecutorKind::Custom => (!executor.has_command)
             .then(|| "expecting 'executor.command' to be set for a CUSTOM executor".to_owned()),
-        ExecutorKind::Default => default_executor(executor),
+        ExecutorKind::Default => validate_default_executor(executor),
     }
 }
 
 /// The built-in executor: no command, and no container but MESOS without an image.
-fn default_executor(executor: &ExecutorInfo) -> Fault {
+fn validate_default_executor(executor: &ExecutorInfo) -> Violation {
     if executor.has_command {
         return Some("expecting 'executor.command' to be unset for a DEFAULT executor".to_owned());
     }
@@ -219,47 +233,47 @@ fn default_executor(executor: &ExecutorInfo) -> Fault {
     if container.r#type() != crate::wire::container_info::Type::Mesos {
         return Some("a DEFAULT executor's container must be of type MESOS".to_owned());
     }
-    let image = container.mesos.as_ref()?.image.is_some();
-    image.then(|| "a DEFAULT executor's container must not have an image".to_owned())
+    let has_image = container.mesos.as_ref()?.image.is_some();
+    has_image.then(|| "a DEFAULT executor's container must not have an image".to_owned())
 }
 
-fn executor_grace(executor: &ExecutorInfo) -> Fault {
+fn validate_executor_grace_period(executor: &ExecutorInfo) -> Violation {
     let grace = executor.wire.shutdown_grace_period.as_ref()?;
-    negative("executor.shutdown_grace_period", grace.nanoseconds)
+    validate_non_negative("executor.shutdown_grace_period", grace.nanoseconds)
 }
 
-fn executor_resources(executor: &ExecutorInfo) -> Fault {
-    if let Some(fault) = &executor.fault {
-        return Some(format!("the executor uses invalid resources: {fault}"));
+fn validate_executor_resources(executor: &ExecutorInfo) -> Violation {
+    if let Some(violation) = &executor.fault {
+        return Some(format!("the executor uses invalid resources: {violation}"));
     }
     if let Some(it) = executor.resources.iter().find(|it| it.shared) {
         return Some(format!(
             "the executor uses the shared resource {it}; only tasks can"
         ));
     }
-    let fault = resource::usable(&executor.resources)?;
-    Some(format!("the executor uses invalid resources: {fault}"))
+    let violation = resource::validate_resources(&executor.resources)?;
+    Some(format!("the executor uses invalid resources: {violation}"))
 }
 
-fn executor_command(executor: &ExecutorInfo) -> Fault {
-    let fault = container::command(executor.wire.command.as_ref()?)?;
-    Some(format!("the executor's command is invalid: {fault}"))
+fn validate_executor_command(executor: &ExecutorInfo) -> Violation {
+    let violation = container::validate_command(executor.wire.command.as_ref()?)?;
+    Some(format!("the executor's command is invalid: {violation}"))
 }
 
-fn executor_container(executor: &ExecutorInfo) -> Fault {
-    let fault = container::container(executor.wire.container.as_ref()?)?;
-    Some(format!("the executor's container is invalid: {fault}"))
+fn validate_executor_container(executor: &ExecutorInfo) -> Violation {
+    let violation = container::validate_container_info(executor.wire.container.as_ref()?)?;
+    Some(format!("the executor's container is invalid: {violation}"))
 }
 
-fn executor_uses_other_ports(task: &TaskInfo, _: &TaskContext<'_>) -> Fault {
+fn validate_no_executor_overlap(task: &TaskInfo, _: &TaskContext<'_>) -> Violation {
     let executor = task.executor.as_ref()?;
-    let name = resource::overlap(&task.resources, &executor.resources)?;
+    let name = resource::find_overlap(&task.resources, &executor.resources)?;
     Some(format!(
         "the task and its executor use some of the same '{name}'"
     ))
 }
 
-fn cgroups_are_shared(task: &TaskInfo, _: &TaskContext<'_>) -> Fault {
+fn validate_share_cgroups(task: &TaskInfo, _: &TaskContext<'_>) -> Violation {
     let shared = container::share_cgroups(task.wire.container.as_ref());
     (shared == Some(false)).then(|| {
         "'container.linux_info.share_cgroups' is false, which only tasks of a group can say"
@@ -268,9 +282,9 @@ fn cgroups_are_shared(task: &TaskInfo, _: &TaskContext<'_>) -> Fault {
 }
 
 /// Least cpus of an executor; a LAUNCH with less is allowed.
-pub(super) const MIN_CPUS: Scalar = Scalar::from_millis(10);
+pub(super) const MIN_EXECUTOR_CPUS: Scalar = Scalar::from_millis(10);
 /// Least memory of an executor, in MB; a LAUNCH with less is allowed.
-pub(super) const MIN_MEM: Scalar = Scalar::from_units(32);
+pub(super) const MIN_EXECUTOR_MEM: Scalar = Scalar::from_units(32);
 
 #[cfg(test)]
 mod tests {
@@ -278,7 +292,7 @@ mod tests {
     use crate::{AgentId, FrameworkId, Resources, agent::AgentCapabilities, wire};
 
     /// The first text of the three steps, as the master takes them.
-    fn text(info: wire::TaskInfo) -> String {
+    fn rejection_message(info: wire::TaskInfo) -> String {
         let (framework_id, agent_id) = (FrameworkId::from("f"), AgentId::from("a"));
         let context = TaskContext {
             framework_id: &framework_id,
@@ -298,7 +312,7 @@ mod tests {
         }
     }
 
-    fn good() -> wire::TaskInfo {
+    fn valid_task() -> wire::TaskInfo {
         wire::TaskInfo {
             name: "t".into(),
             task_id: crate::TaskId::from("t").to_wire(),
@@ -324,22 +338,22 @@ mod tests {
         wire::TaskInfo {
             command: None,
             executor: Some(executor),
-            ..good()
+            ..valid_task()
         }
     }
 
     #[test]
-    fn good_tasks_pass() {
-        assert_eq!(text(good()), "");
-        assert_eq!(text(with_executor(executor())), "");
+    fn valid_tasks_are_accepted() {
+        assert_eq!(rejection_message(valid_task()), "");
+        assert_eq!(rejection_message(with_executor(executor())), "");
     }
 
     /// Faults in the order in which they are found: each task has its own fault and all later
     /// ones, so a wrong order shows.
     #[test]
-    fn faults_are_found_in_mesos_order() {
-        type Spoil = fn(&mut wire::TaskInfo);
-        let steps: [(&str, Spoil); 12] = [
+    fn checks_run_in_mesos_order() {
+        type BreakExecutorFn = fn(&mut wire::TaskInfo);
+        let steps: [(&str, BreakExecutorFn); 12] = [
             ("task_id", |it| it.task_id.value = "a/b".into()),
             ("agent_id", |it| it.agent_id.value = "other".into()),
             ("kill_policy", |it| {
@@ -397,22 +411,26 @@ mod tests {
         ];
 
         for first in 0..steps.len() {
-            let mut info = good();
+            let mut info = valid_task();
             // The last fault and the container's exclude each other, so later ones go first.
-            for (_, spoil) in steps[first..].iter().rev() {
-                spoil(&mut info);
+            for (_, invalidate) in steps[first..].iter().rev() {
+                invalidate(&mut info);
             }
-            let text = text(info);
-            assert!(text.contains(steps[first].0), "{}: {text}", steps[first].0);
+            let message = rejection_message(info);
+            assert!(
+                message.contains(steps[first].0),
+                "{}: {message}",
+                steps[first].0
+            );
         }
     }
 
     #[test]
-    fn limits_are_not_below_requests() {
+    fn limits_must_not_be_below_requests() {
         let limited = |name: &str, value: f64| {
-            let mut info = good();
+            let mut info = valid_task();
             info.limits = [(name.to_owned(), wire::value::Scalar { value })].into();
-            text(info)
+            rejection_message(info)
         };
         assert_eq!(limited("cpus", 0.5), "");
         assert_eq!(limited("mem", f64::INFINITY), "");
@@ -428,9 +446,9 @@ mod tests {
     }
 
     #[test]
-    fn executors_are_checked() {
-        type Spoil = fn(&mut wire::ExecutorInfo);
-        let cases: [(&str, Spoil); 7] = [
+    fn invalid_executors_are_rejected() {
+        type BreakExecutorFn = fn(&mut wire::ExecutorInfo);
+        let cases: [(&str, BreakExecutorFn); 7] = [
             ("framework_id", |it| it.framework_id = None),
             ("framework_id", |it| {
                 it.framework_id = Some(FrameworkId::from("g").to_wire());
@@ -447,11 +465,11 @@ mod tests {
                 it.resources = Resources::parse("ports:[2-3]", "*").unwrap().to_wire();
             }),
         ];
-        for (word, spoil) in cases {
+        for (expected, invalidate) in cases {
             let mut executor = executor();
-            spoil(&mut executor);
-            let text = text(with_executor(executor));
-            assert!(text.contains(word), "{word}: {text}");
+            invalidate(&mut executor);
+            let message = rejection_message(with_executor(executor));
+            assert!(message.contains(expected), "{expected}: {message}");
         }
     }
 }

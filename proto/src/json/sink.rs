@@ -7,29 +7,29 @@ use std::fmt::Write;
 
 /// A value that is neither object nor array.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Scalar<'a> {
+pub(super) enum JsonScalar<'a> {
     Double(f64),
     Signed(i64),
     Unsigned(u64),
     Bool(bool),
-    Text(&'a str),
+    String(&'a str),
     Bytes(&'a [u8]),
 }
 
-impl<'a> From<&'a Explicit> for Scalar<'a> {
+impl<'a> From<&'a Explicit> for JsonScalar<'a> {
     fn from(default: &'a Explicit) -> Self {
         match default {
             Explicit::Double(value) => Self::Double(*value),
             Explicit::Signed(value) => Self::Signed(*value),
             Explicit::Unsigned(value) => Self::Unsigned(*value),
             Explicit::Bool(value) => Self::Bool(*value),
-            Explicit::Text(value) | Explicit::Name(value) => Self::Text(value),
+            Explicit::Text(value) | Explicit::Name(value) => Self::String(value),
         }
     }
 }
 
 /// Takes JSON piece by piece. Calls have to nest as JSON does.
-pub(super) trait Sink {
+pub(super) trait JsonSink {
     fn open_object(&mut self);
     fn close_object(&mut self);
     fn open_array(&mut self);
@@ -38,25 +38,25 @@ pub(super) trait Sink {
     fn field(&mut self, field: &Field);
     /// Key of the value that comes next, in a map.
     fn key(&mut self, key: &str);
-    fn scalar(&mut self, scalar: Scalar<'_>);
+    fn scalar(&mut self, scalar: JsonScalar<'_>);
 }
 
 /// Appends to a text.
-pub(super) struct Text<'a>(pub(super) &'a mut String);
+pub(super) struct TextSink<'a>(pub(super) &'a mut String);
 
-impl Text<'_> {
+impl TextSink<'_> {
     /// A comma unless this is the first in its container. The last byte tells: inside of
     /// strings these never are the last one, as every string ends with a quote.
-    fn separate(&mut self) {
+    fn write_separator(&mut self) {
         if !matches!(self.0.as_bytes().last(), None | Some(b'{' | b'[' | b':')) {
             self.0.push(',');
         }
     }
 }
 
-impl Sink for Text<'_> {
+impl JsonSink for TextSink<'_> {
     fn open_object(&mut self) {
-        self.separate();
+        self.write_separator();
         self.0.push('{');
     }
 
@@ -65,7 +65,7 @@ impl Sink for Text<'_> {
     }
 
     fn open_array(&mut self) {
-        self.separate();
+        self.write_separator();
         self.0.push('[');
     }
 
@@ -74,30 +74,30 @@ impl Sink for Text<'_> {
     }
 
     fn field(&mut self, field: &Field) {
-        self.separate();
-        self.0.push_str(&field.key);
+        self.write_separator();
+        self.0.push_str(&field.json_key);
     }
 
     fn key(&mut self, key: &str) {
-        self.separate();
-        quote(key, self.0);
+        self.write_separator();
+        write_string(key, self.0);
         self.0.push(':');
     }
 
-    fn scalar(&mut self, scalar: Scalar<'_>) {
-        self.separate();
+    fn scalar(&mut self, scalar: JsonScalar<'_>) {
+        self.write_separator();
         match scalar {
-            Scalar::Double(value) => double(value, self.0),
-            Scalar::Signed(value) => {
+            JsonScalar::Double(value) => write_double(value, self.0),
+            JsonScalar::Signed(value) => {
                 if value < 0 {
                     self.0.push('-');
                 }
-                integer(value.unsigned_abs(), self.0);
+                write_integer(value.unsigned_abs(), self.0);
             }
-            Scalar::Unsigned(value) => integer(value, self.0),
-            Scalar::Bool(value) => self.0.push_str(if value { "true" } else { "false" }),
-            Scalar::Text(value) => quote(value, self.0),
-            Scalar::Bytes(value) => {
+            JsonScalar::Unsigned(value) => write_integer(value, self.0),
+            JsonScalar::Bool(value) => self.0.push_str(if value { "true" } else { "false" }),
+            JsonScalar::String(value) => write_string(value, self.0),
+            JsonScalar::Bytes(value) => {
                 self.0.push('"');
                 STANDARD.encode_string(value, self.0);
                 self.0.push('"');
@@ -107,7 +107,7 @@ impl Sink for Text<'_> {
 }
 
 /// What JSON has no number for.
-fn beyond_numbers(value: f64) -> Option<&'static str> {
+fn non_finite_name(value: f64) -> Option<&'static str> {
     if value.is_finite() {
         None
     } else if value.is_nan() {
@@ -120,12 +120,12 @@ fn beyond_numbers(value: f64) -> Option<&'static str> {
 }
 
 /// The shortest digits that read back as the same double, always with a point.
-fn double(value: f64, text: &mut String) {
+fn write_double(value: f64, text: &mut String) {
     /// Up to here every integer is exact and written without an exponent.
-    const EXACT: f64 = 1e15;
-    if let Some(name) = beyond_numbers(value) {
-        quote(name, text);
-    } else if value.trunc() == value && value.abs() < EXACT {
+    const MAX_PLAIN_INTEGER: f64 = 1e15;
+    if let Some(name) = non_finite_name(value) {
+        write_string(name, text);
+    } else if value.trunc() == value && value.abs() < MAX_PLAIN_INTEGER {
         if value.is_sign_negative() {
             text.push('-');
         }
@@ -134,7 +134,7 @@ fn double(value: f64, text: &mut String) {
             clippy::cast_sign_loss,
             reason = "a whole number below 10^15"
         )]
-        integer(value.abs() as u64, text);
+        write_integer(value.abs() as u64, text);
         text.push_str(".0");
     } else {
         let start = text.len();
@@ -147,7 +147,7 @@ fn double(value: f64, text: &mut String) {
     }
 }
 
-fn integer(mut value: u64, text: &mut String) {
+fn write_integer(mut value: u64, text: &mut String) {
     // Twenty digits hold every u64.
     let mut digits = [0; 20];
     let mut start = digits.len();
@@ -163,17 +163,17 @@ fn integer(mut value: u64, text: &mut String) {
 }
 
 /// A string with its quotes and escapes.
-fn quote(value: &str, text: &mut String) {
+fn write_string(value: &str, text: &mut String) {
     const HEX: &[u8; 16] = b"0123456789abcdef";
     text.push('"');
-    let mut clean = 0;
-    for (at, byte) in value.bytes().enumerate() {
+    let mut unescaped_start = 0;
+    for (index, byte) in value.bytes().enumerate() {
         if byte >= 0x20 && byte != b'"' && byte != b'\\' {
             continue;
         }
         // `byte` is ASCII, so both ends are borders of characters.
-        text.push_str(&value[clean..at]);
-        clean = at + 1;
+        text.push_str(&value[unescaped_start..index]);
+        unescaped_start = index + 1;
         match byte {
             b'"' => text.push_str("\\\""),
             b'\\' => text.push_str("\\\\"),
@@ -189,16 +189,16 @@ fn quote(value: &str, text: &mut String) {
             }
         }
     }
-    text.push_str(&value[clean..]);
+    text.push_str(&value[unescaped_start..]);
     text.push('"');
 }
 
 /// Builds a [`Value`].
 #[derive(Default)]
-pub(super) struct Tree {
+pub(super) struct TreeSink {
     /// Containers that are open, each with the key that waits for its value.
-    open: Vec<(Container, String)>,
-    done: Value,
+    open_containers: Vec<(Container, String)>,
+    root: Value,
 }
 
 enum Container {
@@ -206,14 +206,14 @@ enum Container {
     Array(Vec<Value>),
 }
 
-impl Tree {
+impl TreeSink {
     pub(super) fn finish(self) -> Value {
-        self.done
+        self.root
     }
 
-    fn put(&mut self, value: Value) {
-        match self.open.last_mut() {
-            None => self.done = value,
+    fn push_value(&mut self, value: Value) {
+        match self.open_containers.last_mut() {
+            None => self.root = value,
             Some((Container::Object(map), key)) => {
                 map.insert(std::mem::take(key), value);
             }
@@ -221,32 +221,32 @@ impl Tree {
         }
     }
 
-    fn close(&mut self) {
-        match self.open.pop() {
-            Some((Container::Object(map), _)) => self.put(Value::Object(map)),
-            Some((Container::Array(elements), _)) => self.put(Value::Array(elements)),
+    fn close_container(&mut self) {
+        match self.open_containers.pop() {
+            Some((Container::Object(map), _)) => self.push_value(Value::Object(map)),
+            Some((Container::Array(elements), _)) => self.push_value(Value::Array(elements)),
             None => {}
         }
     }
 }
 
-impl Sink for Tree {
+impl JsonSink for TreeSink {
     fn open_object(&mut self) {
         let object = Container::Object(Map::new());
-        self.open.push((object, String::new()));
+        self.open_containers.push((object, String::new()));
     }
 
     fn close_object(&mut self) {
-        self.close();
+        self.close_container();
     }
 
     fn open_array(&mut self) {
         let array = Container::Array(Vec::new());
-        self.open.push((array, String::new()));
+        self.open_containers.push((array, String::new()));
     }
 
     fn close_array(&mut self) {
-        self.close();
+        self.close_container();
     }
 
     fn field(&mut self, field: &Field) {
@@ -254,22 +254,22 @@ impl Sink for Tree {
     }
 
     fn key(&mut self, name: &str) {
-        if let Some((_, key)) = self.open.last_mut() {
+        if let Some((_, key)) = self.open_containers.last_mut() {
             name.clone_into(key);
         }
     }
 
-    fn scalar(&mut self, scalar: Scalar<'_>) {
-        self.put(match scalar {
-            Scalar::Double(value) => match Number::from_f64(value) {
+    fn scalar(&mut self, scalar: JsonScalar<'_>) {
+        self.push_value(match scalar {
+            JsonScalar::Double(value) => match Number::from_f64(value) {
                 Some(number) => Value::Number(number),
-                None => beyond_numbers(value).into(),
+                None => non_finite_name(value).into(),
             },
-            Scalar::Signed(value) => value.into(),
-            Scalar::Unsigned(value) => value.into(),
-            Scalar::Bool(value) => value.into(),
-            Scalar::Text(value) => value.into(),
-            Scalar::Bytes(value) => STANDARD.encode(value).into(),
+            JsonScalar::Signed(value) => value.into(),
+            JsonScalar::Unsigned(value) => value.into(),
+            JsonScalar::Bool(value) => value.into(),
+            JsonScalar::String(value) => value.into(),
+            JsonScalar::Bytes(value) => STANDARD.encode(value).into(),
         });
     }
 }
@@ -278,14 +278,14 @@ impl Sink for Tree {
 mod tests {
     use super::*;
 
-    fn text(scalar: Scalar<'_>) -> String {
+    fn to_json(scalar: JsonScalar<'_>) -> String {
         let mut text = String::new();
-        Text(&mut text).scalar(scalar);
+        TextSink(&mut text).scalar(scalar);
         text
     }
 
     #[test]
-    fn doubles_always_have_a_point() {
+    fn doubles_have_a_decimal_point() {
         for (value, expected) in [
             (0.0, "0.0"),
             (-0.0, "-0.0"),
@@ -304,31 +304,37 @@ mod tests {
             (f64::NEG_INFINITY, "\"-Infinity\""),
             (f64::NAN, "\"NaN\""),
         ] {
-            let written = text(Scalar::Double(value));
+            let written = to_json(JsonScalar::Double(value));
             assert_eq!(written, expected);
             if value.is_finite() {
-                let back: f64 = serde_json::from_str(&written).unwrap();
-                assert_eq!(back.to_bits(), value.to_bits());
+                let parsed: f64 = serde_json::from_str(&written).unwrap();
+                assert_eq!(parsed.to_bits(), value.to_bits());
             }
         }
     }
 
     #[test]
-    fn integers_reach_their_bounds() {
-        assert_eq!(text(Scalar::Signed(i64::MIN)), i64::MIN.to_string());
-        assert_eq!(text(Scalar::Signed(-1)), "-1");
-        assert_eq!(text(Scalar::Unsigned(0)), "0");
-        assert_eq!(text(Scalar::Unsigned(u64::MAX)), u64::MAX.to_string());
+    fn extreme_integers_are_written_exactly() {
+        assert_eq!(to_json(JsonScalar::Signed(i64::MIN)), i64::MIN.to_string());
+        assert_eq!(to_json(JsonScalar::Signed(-1)), "-1");
+        assert_eq!(to_json(JsonScalar::Unsigned(0)), "0");
+        assert_eq!(
+            to_json(JsonScalar::Unsigned(u64::MAX)),
+            u64::MAX.to_string()
+        );
     }
 
     #[test]
-    fn strings_read_back() {
+    fn strings_round_trip() {
         let all: String = (0..0x300)
             .filter_map(char::from_u32)
             .chain(['\u{1f600}'])
             .collect();
-        let written = text(Scalar::Text(&all));
+        let written = to_json(JsonScalar::String(&all));
         assert_eq!(serde_json::from_str::<String>(&written).unwrap(), all);
-        assert_eq!(text(Scalar::Text("a\"\\\u{1}")), r#""a\"\\\u0001""#);
+        assert_eq!(
+            to_json(JsonScalar::String("a\"\\\u{1}")),
+            r#""a\"\\\u0001""#
+        );
     }
 }

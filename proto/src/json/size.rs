@@ -1,11 +1,11 @@
 //! How much memory a JSON text takes once it is read into values, found out while it comes.
 
 /// Bytes of an object that has anything: room for eleven keys with their values.
-const OBJECT: usize = 640;
+const OBJECT_BYTES: usize = 640;
 /// Bytes of a list: room for four values.
-const LIST: usize = 128;
+const ARRAY_BYTES: usize = 128;
 /// Bytes of one value more, with its key and room for the next ones.
-const VALUE: usize = 128;
+const VALUE_BYTES: usize = 128;
 
 /// What has come of a text so far.
 #[derive(Debug, Default)]
@@ -13,14 +13,14 @@ pub struct Size {
     bytes: usize,
     /// Whether it begins as JSON does: an object or a list.
     is_json: Option<bool>,
-    in_text: bool,
+    in_string: bool,
     is_escaped: bool,
 }
 
 impl Size {
     /// Of what is known to be something else.
     #[must_use]
-    pub fn of_no_json() -> Size {
+    pub fn for_non_json() -> Size {
         Size {
             is_json: Some(false),
             ..Size::default()
@@ -29,23 +29,23 @@ impl Size {
 
     /// Takes the next part of the text; about how many bytes all of it takes by now. What is no object and no
     /// list takes none.
-    pub fn add(&mut self, part: &[u8]) -> usize {
+    pub fn add(&mut self, chunk: &[u8]) -> usize {
         if self.is_json.is_none() {
-            let first = part.iter().find(|it| !it.is_ascii_whitespace());
+            let first = chunk.iter().find(|it| !it.is_ascii_whitespace());
             self.is_json = first.map(|it| matches!(it, b'{' | b'['));
         }
         if self.is_json != Some(true) {
             return 0;
         }
-        for byte in part {
+        for byte in chunk {
             match byte {
                 _ if self.is_escaped => self.is_escaped = false,
-                b'\\' => self.is_escaped = self.in_text,
-                b'"' => self.in_text = !self.in_text,
-                _ if self.in_text => {}
-                b'{' => self.bytes += OBJECT,
-                b'[' => self.bytes += LIST,
-                b',' => self.bytes += VALUE,
+                b'\\' => self.is_escaped = self.in_string,
+                b'"' => self.in_string = !self.in_string,
+                _ if self.in_string => {}
+                b'{' => self.bytes += OBJECT_BYTES,
+                b'[' => self.bytes += ARRAY_BYTES,
+                b',' => self.bytes += VALUE_BYTES,
                 _ => {}
             }
         }
@@ -58,15 +58,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_in_texts_does_not_count_however_they_are_cut() {
+    fn string_content_is_ignored_at_any_chunk_boundary() {
         let text = br#" {"a\"{": ["{[,", 1], "b\\": 2}"#;
-        let expected = OBJECT + LIST + 2 * VALUE;
-        for at in 0..text.len() {
+        let expected = OBJECT_BYTES + ARRAY_BYTES + 2 * VALUE_BYTES;
+        for split in 0..text.len() {
             let mut size = Size::default();
-            size.add(&text[..at]);
-            assert_eq!(size.add(&text[at..]), expected, "{at}");
+            size.add(&text[..split]);
+            assert_eq!(size.add(&text[split..]), expected, "{split}");
         }
         assert_eq!(Size::default().add(b"text {{{{,,,"), 0);
-        assert_eq!(Size::of_no_json().add(b"\x0a{{{{,,,"), 0);
+        assert_eq!(Size::for_non_json().add(b"\x0a{{{{,,,"), 0);
     }
 }

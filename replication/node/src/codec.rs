@@ -11,13 +11,13 @@ use prost::Message as _;
 use raft::eraftpb;
 
 use crate::{
-    disk::Origin,
-    membership::{MemberChange, Members},
+    disk::SnapshotOrigin,
+    membership::{MemberChange, RaftMembership},
 };
 
 /// An entry of the log.
 #[derive(Clone, PartialEq, prost::Message)]
-pub(crate) struct Entry {
+pub(crate) struct EntryProto {
     /// 0 normal, 2 change of members (1 was its older form and is never written).
     #[prost(uint32, tag = "1")]
     kind: u32,
@@ -33,18 +33,18 @@ pub(crate) struct Entry {
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-struct Ticket {
+struct SnapshotMetaProto {
     #[prost(uint64, tag = "1")]
     index: u64,
     #[prost(uint64, tag = "2")]
     term: u64,
     #[prost(message, optional, tag = "3")]
-    members: Option<MembersRecord>,
+    members: Option<MembershipProto>,
 }
 
 /// A message between nodes.
 #[derive(Clone, PartialEq, prost::Message)]
-struct Message {
+struct MessageProto {
     #[prost(uint32, tag = "1")]
     kind: u32,
     #[prost(uint64, tag = "2")]
@@ -58,13 +58,13 @@ struct Message {
     #[prost(uint64, tag = "6")]
     index: u64,
     #[prost(message, repeated, tag = "7")]
-    entries: Vec<Entry>,
+    entries: Vec<EntryProto>,
     #[prost(uint64, tag = "8")]
     commit: u64,
     #[prost(uint64, tag = "9")]
     commit_term: u64,
     #[prost(message, optional, tag = "10")]
-    ticket: Option<Ticket>,
+    ticket: Option<SnapshotMetaProto>,
     #[prost(uint64, tag = "11")]
     request_snapshot: u64,
     #[prost(bool, tag = "12")]
@@ -78,7 +78,7 @@ struct Message {
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-struct MembersRecord {
+struct MembershipProto {
     #[prost(uint64, repeated, tag = "1")]
     voters: Vec<u64>,
     #[prost(uint64, repeated, tag = "2")]
@@ -97,25 +97,25 @@ struct MembersRecord {
 
 /// What travels with a change of members, beside what consensus reads.
 #[derive(Clone, PartialEq, prost::Message)]
-struct NotesRecord {
+struct MemberMetadataProto {
     #[prost(btree_map = "uint64, bytes", tag = "1")]
     notes: BTreeMap<u64, Vec<u8>>,
 }
 
 /// Where rows that came from another master stand.
 #[derive(Clone, PartialEq, prost::Message)]
-struct OriginRecord {
+struct SnapshotOriginProto {
     #[prost(uint64, tag = "1")]
     index: u64,
     #[prost(uint64, tag = "2")]
     term: u64,
     #[prost(message, optional, tag = "3")]
-    members: Option<MembersRecord>,
+    members: Option<MembershipProto>,
 }
 
 /// The one record beside the entries.
 #[derive(Clone, PartialEq, prost::Message)]
-struct StateRecord {
+struct PersistentStateProto {
     #[prost(uint64, tag = "1")]
     term: u64,
     #[prost(uint64, tag = "2")]
@@ -123,7 +123,7 @@ struct StateRecord {
     #[prost(uint64, tag = "3")]
     commit: u64,
     #[prost(message, optional, tag = "4")]
-    members: Option<MembersRecord>,
+    members: Option<MembershipProto>,
     #[prost(uint64, tag = "5")]
     members_index: u64,
     #[prost(uint64, tag = "6")]
@@ -134,18 +134,18 @@ struct StateRecord {
 
 /// Numbers equal those that consensus itself parses when it is handed a proposal.
 #[derive(Clone, PartialEq, prost::Message)]
-struct ChangeRecord {
+struct ConfChangeProto {
     #[prost(int32, tag = "1")]
     transition: i32,
     #[prost(message, repeated, tag = "2")]
-    changes: Vec<SingleRecord>,
+    changes: Vec<ConfChangeSingleProto>,
     /// A [`NotesRecord`]; consensus hands it through.
     #[prost(bytes = "bytes", tag = "3")]
     context: Bytes,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-struct SingleRecord {
+struct ConfChangeSingleProto {
     #[prost(int32, tag = "1")]
     kind: i32,
     #[prost(uint64, tag = "2")]
@@ -157,60 +157,63 @@ struct SingleRecord {
 pub(crate) enum DecodeError {
     #[error("not a message of this protocol")]
     Protobuf(#[from] prost::DecodeError),
-    #[error("unknown {what} {number}")]
-    Unknown { what: &'static str, number: u32 },
+    #[error("unknown {enum_name} {number}")]
+    UnknownEnumValue {
+        enum_name: &'static str,
+        number: u32,
+    },
 }
 
 /// What the disk must keep beside entries.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct State {
+pub(crate) struct PersistentState {
     pub(crate) term: u64,
     pub(crate) vote: u64,
     pub(crate) commit: u64,
-    pub(crate) members: Members,
+    pub(crate) members: RaftMembership,
     /// Entry that made the members what they are; 0 for the founders.
     pub(crate) members_index: u64,
     /// Last entry that is not in the log any more, and its term.
-    pub(crate) cut_index: u64,
-    pub(crate) cut_term: u64,
+    pub(crate) compacted_index: u64,
+    pub(crate) compacted_term: u64,
 }
 
-impl State {
+impl PersistentState {
     pub(crate) fn encode(&self) -> Bytes {
-        let record = StateRecord {
+        let proto = PersistentStateProto {
             term: self.term,
             vote: self.vote,
             commit: self.commit,
-            members: Some(members_record(&self.members)),
+            members: Some(membership_to_proto(&self.members)),
             members_index: self.members_index,
-            cut_index: self.cut_index,
-            cut_term: self.cut_term,
+            cut_index: self.compacted_index,
+            cut_term: self.compacted_term,
         };
-        record.encode_to_vec().into()
+        proto.encode_to_vec().into()
     }
 
-    pub(crate) fn decode(bytes: &[u8]) -> Result<State, DecodeError> {
-        let record = StateRecord::decode(bytes)?;
-        Ok(State {
-            term: record.term,
-            vote: record.vote,
-            commit: record.commit,
-            members: record.members.map(members).unwrap_or_default(),
-            members_index: record.members_index,
-            cut_index: record.cut_index,
-            cut_term: record.cut_term,
+    pub(crate) fn decode(bytes: &[u8]) -> Result<PersistentState, DecodeError> {
+        let proto = PersistentStateProto::decode(bytes)?;
+        Ok(PersistentState {
+            term: proto.term,
+            vote: proto.vote,
+            commit: proto.commit,
+            members: proto.members.map(membership_from_proto).unwrap_or_default(),
+            members_index: proto.members_index,
+            compacted_index: proto.cut_index,
+            compacted_term: proto.cut_term,
         })
     }
 }
 
 /// Who decided an entry: in which term, and as which of the term's proposals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Decision {
+pub(crate) struct ProposalContext {
     pub(crate) term: u64,
     pub(crate) sequence: u64,
 }
 
-impl Decision {
+impl ProposalContext {
     pub(crate) fn encode(self) -> Bytes {
         let mut bytes = [0; 16];
         bytes[..8].copy_from_slice(&self.term.to_be_bytes());
@@ -218,10 +221,10 @@ impl Decision {
         Bytes::copy_from_slice(&bytes)
     }
 
-    pub(crate) fn decode(bytes: &[u8]) -> Option<Decision> {
+    pub(crate) fn decode(bytes: &[u8]) -> Option<ProposalContext> {
         let (term, rest) = bytes.split_first_chunk::<8>()?;
         let sequence: [u8; 8] = rest.try_into().ok()?;
-        Some(Decision {
+        Some(ProposalContext {
             term: u64::from_be_bytes(*term),
             sequence: u64::from_be_bytes(sequence),
         })
@@ -229,16 +232,16 @@ impl Decision {
 }
 
 pub(crate) fn encode_entry(entry: &eraftpb::Entry) -> Bytes {
-    entry_record(entry).encode_to_vec().into()
+    entry_to_proto(entry).encode_to_vec().into()
 }
 
 /// The data is a slice of `bytes`, not a copy.
 pub(crate) fn decode_entry(bytes: Bytes) -> Result<eraftpb::Entry, DecodeError> {
-    entry(Entry::decode(bytes)?)
+    entry_from_proto(EntryProto::decode(bytes)?)
 }
 
-fn entry_record(entry: &eraftpb::Entry) -> Entry {
-    Entry {
+fn entry_to_proto(entry: &eraftpb::Entry) -> EntryProto {
+    EntryProto {
         kind: entry.entry_type as u32,
         term: entry.term,
         index: entry.index,
@@ -247,83 +250,90 @@ fn entry_record(entry: &eraftpb::Entry) -> Entry {
     }
 }
 
-fn entry(record: Entry) -> Result<eraftpb::Entry, DecodeError> {
-    let entry_type = match record.kind {
+fn entry_from_proto(proto: EntryProto) -> Result<eraftpb::Entry, DecodeError> {
+    let entry_type = match proto.kind {
         0 => eraftpb::EntryType::EntryNormal,
         2 => eraftpb::EntryType::EntryConfChangeV2,
         number => {
-            let what = "kind of entry";
-            return Err(DecodeError::Unknown { what, number });
+            let enum_name = "kind of entry";
+            return Err(DecodeError::UnknownEnumValue { enum_name, number });
         }
     };
     Ok(eraftpb::Entry {
         entry_type,
-        term: record.term,
-        index: record.index,
-        data: record.data,
-        context: record.context,
+        term: proto.term,
+        index: proto.index,
+        data: proto.data,
+        context: proto.context,
         ..eraftpb::Entry::default()
     })
 }
 
 pub(crate) fn encode_message(message: &eraftpb::Message) -> Bytes {
-    let ticket = message.snapshot.as_ref().map(|it| {
+    let snapshot_meta = message.snapshot.as_ref().map(|it| {
         let metadata = it.get_metadata();
-        Ticket {
+        SnapshotMetaProto {
             index: metadata.index,
             term: metadata.term,
-            members: Some(members_record(&ticket_members(it))),
+            members: Some(membership_to_proto(&snapshot_membership(it))),
         }
     });
-    let record = Message {
+    let proto = MessageProto {
         kind: message.msg_type as u32,
         to: message.to,
         from: message.from,
         term: message.term,
         log_term: message.log_term,
         index: message.index,
-        entries: message.entries.iter().map(entry_record).collect(),
+        entries: message.entries.iter().map(entry_to_proto).collect(),
         commit: message.commit,
         commit_term: message.commit_term,
-        ticket,
+        ticket: snapshot_meta,
         request_snapshot: message.request_snapshot,
         reject: message.reject,
         reject_hint: message.reject_hint,
         context: message.context.clone(),
         priority: message.priority,
     };
-    record.encode_to_vec().into()
+    proto.encode_to_vec().into()
 }
 
 /// Data of entries are slices of `bytes`, not copies.
 pub(crate) fn decode_message(bytes: Bytes) -> Result<eraftpb::Message, DecodeError> {
-    let record = Message::decode(bytes)?;
-    let entries: Result<Vec<_>, _> = record.entries.into_iter().map(entry).collect();
+    let proto = MessageProto::decode(bytes)?;
+    let entries: Result<Vec<_>, _> = proto.entries.into_iter().map(entry_from_proto).collect();
     let mut message = eraftpb::Message {
-        msg_type: message_kind(record.kind)?,
-        to: record.to,
-        from: record.from,
-        term: record.term,
-        log_term: record.log_term,
-        index: record.index,
+        msg_type: message_type_from_number(proto.kind)?,
+        to: proto.to,
+        from: proto.from,
+        term: proto.term,
+        log_term: proto.log_term,
+        index: proto.index,
         entries: entries?.into(),
-        commit: record.commit,
-        commit_term: record.commit_term,
-        request_snapshot: record.request_snapshot,
-        reject: record.reject,
-        reject_hint: record.reject_hint,
-        context: record.context,
-        priority: record.priority,
+        commit: proto.commit,
+        commit_term: proto.commit_term,
+        request_snapshot: proto.request_snapshot,
+        reject: proto.reject,
+        reject_hint: proto.reject_hint,
+        context: proto.context,
+        priority: proto.priority,
         ..eraftpb::Message::default()
     };
-    if let Some(ticket) = record.ticket {
-        let members = ticket.members.map(members).unwrap_or_default();
-        message.set_snapshot(snapshot(ticket.index, ticket.term, &members));
+    if let Some(snapshot_meta) = proto.ticket {
+        let members = snapshot_meta
+            .members
+            .map(membership_from_proto)
+            .unwrap_or_default();
+        message.set_snapshot(build_snapshot(
+            snapshot_meta.index,
+            snapshot_meta.term,
+            &members,
+        ));
     }
     Ok(message)
 }
 
-fn message_kind(number: u32) -> Result<eraftpb::MessageType, DecodeError> {
+fn message_type_from_number(number: u32) -> Result<eraftpb::MessageType, DecodeError> {
     // The numbers are those of the crate, kept here so that its next release cannot move them.
     use eraftpb::MessageType::*;
     Ok(match number {
@@ -343,86 +353,89 @@ fn message_kind(number: u32) -> Result<eraftpb::MessageType, DecodeError> {
         18 => MsgRequestPreVoteResponse,
         // 0, 1, 10, 11 and 12 never leave a node.
         number => {
-            let what = "kind of message";
-            return Err(DecodeError::Unknown { what, number });
+            let enum_name = "kind of message";
+            return Err(DecodeError::UnknownEnumValue { enum_name, number });
         }
     })
 }
 
-pub(crate) fn snapshot(index: u64, term: u64, members: &Members) -> eraftpb::Snapshot {
+pub(crate) fn build_snapshot(index: u64, term: u64, members: &RaftMembership) -> eraftpb::Snapshot {
     let mut snapshot = eraftpb::Snapshot::default();
     let metadata = snapshot.mut_metadata();
     metadata.index = index;
     metadata.term = term;
     metadata.set_conf_state(to_conf_state(members));
     // Consensus knows ids alone.
-    snapshot.data = members_record(members).encode_to_vec().into();
+    snapshot.data = membership_to_proto(members).encode_to_vec().into();
     snapshot
 }
 
 /// The members that a ticket names.
-pub(crate) fn ticket_members(snapshot: &eraftpb::Snapshot) -> Members {
-    match MembersRecord::decode(snapshot.data.clone()) {
-        Ok(record) if !snapshot.data.is_empty() => members(record),
+pub(crate) fn snapshot_membership(snapshot: &eraftpb::Snapshot) -> RaftMembership {
+    match MembershipProto::decode(snapshot.data.clone()) {
+        Ok(proto) if !snapshot.data.is_empty() => membership_from_proto(proto),
         _ => from_conf_state(snapshot.get_metadata().get_conf_state()),
     }
 }
 
-pub(crate) fn encode_origin(origin: &Origin) -> Bytes {
-    let record = OriginRecord {
+pub(crate) fn encode_origin(origin: &SnapshotOrigin) -> Bytes {
+    let proto = SnapshotOriginProto {
         index: origin.index,
         term: origin.term,
-        members: Some(members_record(&origin.members)),
+        members: Some(membership_to_proto(&origin.members)),
     };
-    record.encode_to_vec().into()
+    proto.encode_to_vec().into()
 }
 
-pub(crate) fn decode_origin(bytes: &[u8]) -> Result<Origin, DecodeError> {
-    let record = OriginRecord::decode(bytes)?;
-    Ok(Origin {
-        index: record.index,
-        term: record.term,
-        members: record.members.map(members).unwrap_or_default(),
+pub(crate) fn decode_origin(bytes: &[u8]) -> Result<SnapshotOrigin, DecodeError> {
+    let proto = SnapshotOriginProto::decode(bytes)?;
+    Ok(SnapshotOrigin {
+        index: proto.index,
+        term: proto.term,
+        members: proto.members.map(membership_from_proto).unwrap_or_default(),
     })
 }
 
-fn members_record(members: &Members) -> MembersRecord {
-    MembersRecord {
+fn membership_to_proto(members: &RaftMembership) -> MembershipProto {
+    MembershipProto {
         voters: members.voters.iter().copied().collect(),
         learners: members.learners.iter().copied().collect(),
         voters_outgoing: members.voters_outgoing.iter().copied().collect(),
         learners_next: members.learners_next.iter().copied().collect(),
         auto_leave: members.auto_leave,
-        notes: to_notes(&members.notes),
-        last_id: members.last_id,
+        notes: metadata_to_proto(&members.metadata),
+        last_id: members.max_assigned_id,
     }
 }
 
-fn to_notes(notes: &BTreeMap<u64, Bytes>) -> BTreeMap<u64, Vec<u8>> {
-    notes.iter().map(|(id, it)| (*id, it.to_vec())).collect()
+fn metadata_to_proto(metadata: &BTreeMap<u64, Bytes>) -> BTreeMap<u64, Vec<u8>> {
+    metadata.iter().map(|(id, it)| (*id, it.to_vec())).collect()
 }
 
-fn from_notes(notes: BTreeMap<u64, Vec<u8>>) -> BTreeMap<u64, Bytes> {
-    notes.into_iter().map(|(id, it)| (id, it.into())).collect()
+fn metadata_from_proto(metadata: BTreeMap<u64, Vec<u8>>) -> BTreeMap<u64, Bytes> {
+    metadata
+        .into_iter()
+        .map(|(id, it)| (id, it.into()))
+        .collect()
 }
 
-fn members(record: MembersRecord) -> Members {
-    let mut members = Members {
-        voters: record.voters.into_iter().collect(),
-        learners: record.learners.into_iter().collect(),
-        voters_outgoing: record.voters_outgoing.into_iter().collect(),
-        learners_next: record.learners_next.into_iter().collect(),
-        auto_leave: record.auto_leave,
-        notes: from_notes(record.notes),
-        last_id: record.last_id,
+fn membership_from_proto(proto: MembershipProto) -> RaftMembership {
+    let mut members = RaftMembership {
+        voters: proto.voters.into_iter().collect(),
+        learners: proto.learners.into_iter().collect(),
+        voters_outgoing: proto.voters_outgoing.into_iter().collect(),
+        learners_next: proto.learners_next.into_iter().collect(),
+        auto_leave: proto.auto_leave,
+        metadata: metadata_from_proto(proto.notes),
+        max_assigned_id: proto.last_id,
     };
     // Records of before it was kept.
     let largest = members.ids().last().copied().unwrap_or_default();
-    members.last_id = members.last_id.max(largest);
+    members.max_assigned_id = members.max_assigned_id.max(largest);
     members
 }
 
-pub(crate) fn to_conf_state(members: &Members) -> eraftpb::ConfState {
+pub(crate) fn to_conf_state(members: &RaftMembership) -> eraftpb::ConfState {
     eraftpb::ConfState {
         voters: members.voters.iter().copied().collect(),
         learners: members.learners.iter().copied().collect(),
@@ -433,79 +446,86 @@ pub(crate) fn to_conf_state(members: &Members) -> eraftpb::ConfState {
     }
 }
 
-pub(crate) fn from_conf_state(state: &eraftpb::ConfState) -> Members {
-    Members {
+pub(crate) fn from_conf_state(state: &eraftpb::ConfState) -> RaftMembership {
+    RaftMembership {
         voters: state.voters.iter().copied().collect(),
         learners: state.learners.iter().copied().collect(),
         voters_outgoing: state.voters_outgoing.iter().copied().collect(),
         learners_next: state.learners_next.iter().copied().collect(),
         auto_leave: state.auto_leave,
-        ..Members::default()
+        ..RaftMembership::default()
     }
 }
 
 /// The data of a proposal that changes the members.
-pub(crate) fn encode_change(changes: &[MemberChange], notes: &BTreeMap<u64, Bytes>) -> Bytes {
-    let single = |change: &MemberChange| {
+pub(crate) fn encode_conf_change(
+    changes: &[MemberChange],
+    metadata: &BTreeMap<u64, Bytes>,
+) -> Bytes {
+    let change_to_proto = |change: &MemberChange| {
         let (kind, node_id) = match *change {
             MemberChange::AddVoter(id) => (0, id),
             MemberChange::Remove(id) => (1, id),
             MemberChange::AddLearner(id) => (2, id),
         };
-        SingleRecord { kind, node_id }
+        ConfChangeSingleProto { kind, node_id }
     };
-    let record = ChangeRecord {
+    let proto = ConfChangeProto {
         // Joint when more than one changes, left without being asked.
         transition: 0,
-        changes: changes.iter().map(single).collect(),
-        context: match notes.is_empty() {
+        changes: changes.iter().map(change_to_proto).collect(),
+        context: match metadata.is_empty() {
             true => Bytes::new(),
             false => {
-                let notes = to_notes(notes);
-                NotesRecord { notes }.encode_to_vec().into()
+                let metadata = metadata_to_proto(metadata);
+                MemberMetadataProto { notes: metadata }
+                    .encode_to_vec()
+                    .into()
             }
         },
     };
-    record.encode_to_vec().into()
+    proto.encode_to_vec().into()
 }
 
 /// The change and its notes. No bytes at all are the change that leaves a joint configuration.
-pub(crate) fn decode_change(
+pub(crate) fn decode_conf_change(
     bytes: &[u8],
 ) -> Result<(eraftpb::ConfChangeV2, BTreeMap<u64, Bytes>), DecodeError> {
-    let record = ChangeRecord::decode(bytes)?;
-    let transition = match record.transition {
+    let proto = ConfChangeProto::decode(bytes)?;
+    let transition = match proto.transition {
         0 => eraftpb::ConfChangeTransition::Auto,
         1 => eraftpb::ConfChangeTransition::Implicit,
         2 => eraftpb::ConfChangeTransition::Explicit,
         number => {
-            let (what, number) = ("transition of members", number.cast_unsigned());
-            return Err(DecodeError::Unknown { what, number });
+            let (enum_name, number) = ("transition of members", number.cast_unsigned());
+            return Err(DecodeError::UnknownEnumValue { enum_name, number });
         }
     };
-    let changes: Result<Vec<_>, _> = record.changes.iter().map(single).collect();
-    let notes = from_notes(NotesRecord::decode(record.context)?.notes);
+    let changes: Result<Vec<_>, _> = proto.changes.iter().map(single_change_from_proto).collect();
+    let metadata = metadata_from_proto(MemberMetadataProto::decode(proto.context)?.notes);
     let change = eraftpb::ConfChangeV2 {
         transition,
         changes: changes?.into(),
         ..eraftpb::ConfChangeV2::default()
     };
-    Ok((change, notes))
+    Ok((change, metadata))
 }
 
-fn single(record: &SingleRecord) -> Result<eraftpb::ConfChangeSingle, DecodeError> {
-    let change_type = match record.kind {
+fn single_change_from_proto(
+    proto: &ConfChangeSingleProto,
+) -> Result<eraftpb::ConfChangeSingle, DecodeError> {
+    let change_type = match proto.kind {
         0 => eraftpb::ConfChangeType::AddNode,
         1 => eraftpb::ConfChangeType::RemoveNode,
         2 => eraftpb::ConfChangeType::AddLearnerNode,
         number => {
-            let (what, number) = ("change of a member", number.cast_unsigned());
-            return Err(DecodeError::Unknown { what, number });
+            let (enum_name, number) = ("change of a member", number.cast_unsigned());
+            return Err(DecodeError::UnknownEnumValue { enum_name, number });
         }
     };
     Ok(eraftpb::ConfChangeSingle {
         change_type,
-        node_id: record.node_id,
+        node_id: proto.node_id,
         ..eraftpb::ConfChangeSingle::default()
     })
 }
@@ -515,18 +535,18 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn text(bytes: &[u8]) -> Bytes {
+    fn to_bytes(bytes: &[u8]) -> Bytes {
         Bytes::copy_from_slice(bytes)
     }
 
     proptest! {
         #[test]
-        fn messages_survive(kind in 2_u32..19, numbers in any::<[u64; 10]>(), reject: bool,
-                            context: Vec<u8>, datas in prop::collection::vec(any::<(u64, Vec<u8>)>(), 0..4),
-                            with_ticket: bool, voters: Vec<u64>) {
+        fn messages_round_trip(kind in 2_u32..19, numbers in any::<[u64; 10]>(), reject: bool,
+                            context: Vec<u8>, payloads in prop::collection::vec(any::<(u64, Vec<u8>)>(), 0..4),
+                            with_snapshot: bool, voters: Vec<u64>) {
             prop_assume!(!(10..13).contains(&kind));
             let mut message = eraftpb::Message {
-                msg_type: message_kind(kind).expect("known"),
+                msg_type: message_type_from_number(kind).expect("known"),
                 ..eraftpb::Message::default()
             };
             [message.to, message.from, message.term, message.log_term, message.index,
@@ -534,8 +554,8 @@ mod tests {
              message.reject_hint, _] = numbers;
             message.priority = numbers[9].cast_signed();
             message.reject = reject;
-            message.context = text(&context);
-            let entries: Vec<_> = datas.iter().map(|(number, data)| {
+            message.context = to_bytes(&context);
+            let entries: Vec<_> = payloads.iter().map(|(number, data)| {
                 eraftpb::Entry {
                     entry_type: match number % 2 {
                         0 => eraftpb::EntryType::EntryConfChangeV2,
@@ -543,86 +563,89 @@ mod tests {
                     },
                     term: *number,
                     index: number.wrapping_mul(3),
-                    data: text(data),
-                    context: Decision { term: *number, sequence: 7 }.encode(),
+                    data: to_bytes(data),
+                    context: ProposalContext { term: *number, sequence: 7 }.encode(),
                     ..eraftpb::Entry::default()
                 }
             }).collect();
             message.entries = entries.into();
-            if with_ticket {
-                let mut members = Members::voters(voters);
-                members.notes.insert(3, text(&context));
-                message.set_snapshot(snapshot(numbers[0], numbers[1], &members));
+            if with_snapshot {
+                let mut members = RaftMembership::from_voters(voters);
+                members.metadata.insert(3, to_bytes(&context));
+                message.set_snapshot(build_snapshot(numbers[0], numbers[1], &members));
             }
             prop_assert_eq!(decode_message(encode_message(&message)).expect("own bytes"), message);
         }
 
         #[test]
-        fn no_bytes_panic(bytes: Vec<u8>) {
+        fn decoding_arbitrary_bytes_does_not_panic(bytes: Vec<u8>) {
             let bytes = Bytes::from(bytes);
             let _ = decode_message(bytes.clone());
             let _ = decode_entry(bytes.clone());
-            let _ = decode_change(&bytes);
-            let _ = State::decode(&bytes);
+            let _ = decode_conf_change(&bytes);
+            let _ = PersistentState::decode(&bytes);
         }
     }
 
     #[test]
-    fn local_messages_are_refused() {
+    fn local_message_types_are_rejected() {
         for number in [0, 1, 10, 11, 12, 19, 900] {
-            assert!(message_kind(number).is_err(), "{number}");
+            assert!(message_type_from_number(number).is_err(), "{number}");
         }
     }
 
     #[test]
-    fn changes_survive() {
+    fn conf_changes_round_trip() {
         let changes = [
             MemberChange::AddVoter(1),
             MemberChange::Remove(2),
             MemberChange::AddLearner(3),
         ];
-        let notes = BTreeMap::from([(3, text(b"where it is"))]);
-        let bytes = encode_change(&changes, &notes);
-        let (change, found) = decode_change(&bytes).expect("own bytes");
+        let metadata = BTreeMap::from([(3, to_bytes(b"where it is"))]);
+        let bytes = encode_conf_change(&changes, &metadata);
+        let (change, decoded_metadata) = decode_conf_change(&bytes).expect("own bytes");
         let ids: Vec<_> = change.changes.iter().map(|it| it.node_id).collect();
         assert_eq!(ids, [1, 2, 3]);
-        assert_eq!(found, notes);
+        assert_eq!(decoded_metadata, metadata);
         // Consensus reads the same bytes with a decoder of its own, and must find the same.
-        let bytes = encode_change(&changes, &BTreeMap::new());
-        assert_eq!(decode_change(&bytes).expect("own bytes").0, change);
-        let (leave, _) = decode_change(&[]).expect("leave joint");
+        let bytes = encode_conf_change(&changes, &BTreeMap::new());
+        assert_eq!(decode_conf_change(&bytes).expect("own bytes").0, change);
+        let (leave, _) = decode_conf_change(&[]).expect("leave joint");
         assert!(leave.changes.is_empty());
     }
 
     #[test]
-    fn an_origin_survives_and_old_members_have_a_last_id() {
-        let mut members = Members::voters([2, 9]);
-        members.notes.insert(9, text(b"note"));
-        let origin = Origin {
+    fn origin_round_trips_and_legacy_membership_gets_max_assigned_id() {
+        let mut members = RaftMembership::from_voters([2, 9]);
+        members.metadata.insert(9, to_bytes(b"note"));
+        let origin = SnapshotOrigin {
             index: 7,
             term: 3,
             members,
         };
         let bytes = encode_origin(&origin);
         assert_eq!(decode_origin(&bytes).expect("own bytes"), origin);
-        let old = MembersRecord {
+        let legacy = MembershipProto {
             voters: vec![1, 4],
-            ..MembersRecord::default()
+            ..MembershipProto::default()
         };
-        assert_eq!(super::members(old).last_id, 4);
+        assert_eq!(super::membership_from_proto(legacy).max_assigned_id, 4);
     }
 
     #[test]
-    fn state_survives() {
-        let state = State {
+    fn persistent_state_round_trips() {
+        let state = PersistentState {
             term: 1,
             vote: 2,
             commit: 3,
-            members: Members::voters([1, 2, 3]),
+            members: RaftMembership::from_voters([1, 2, 3]),
             members_index: 4,
-            cut_index: 5,
-            cut_term: 6,
+            compacted_index: 5,
+            compacted_term: 6,
         };
-        assert_eq!(State::decode(&state.encode()).expect("own bytes"), state);
+        assert_eq!(
+            PersistentState::decode(&state.encode()).expect("own bytes"),
+            state
+        );
     }
 }

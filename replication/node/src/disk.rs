@@ -2,22 +2,22 @@
 
 use bytes::Bytes;
 
-use crate::{NodeId, codec, codec::State, membership::Members};
+use crate::{NodeId, codec, codec::PersistentState, membership::RaftMembership};
 
 /// Reads the log back. A node keeps the newest entries in memory and asks for older ones
 /// alone: after a start, and for peers that lag behind.
-pub trait Disk {
+pub trait LogReader {
     /// Encoded entries from `low` up to but not including `high`: at least the first one, then
     /// about `max_bytes` in all. Every one asked for has been in a batch that is written.
     ///
     /// # Errors
     /// The disk failed or an entry is missing. The node cannot go on without and panics, which
     /// must end the process.
-    fn entries(&self, low: u64, high: u64, max_bytes: u64) -> Result<Vec<Bytes>, DiskError>;
+    fn entries(&self, low: u64, high: u64, max_bytes: u64) -> Result<Vec<Bytes>, LogReadError>;
 }
 
-impl<D: Disk> Disk for &D {
-    fn entries(&self, low: u64, high: u64, max_bytes: u64) -> Result<Vec<Bytes>, DiskError> {
+impl<D: LogReader> LogReader for &D {
+    fn entries(&self, low: u64, high: u64, max_bytes: u64) -> Result<Vec<Bytes>, LogReadError> {
         (**self).entries(low, high, max_bytes)
     }
 }
@@ -25,32 +25,32 @@ impl<D: Disk> Disk for &D {
 /// Why the log could not be read.
 #[derive(Debug, thiserror::Error)]
 #[error("log cannot be read: {0}")]
-pub struct DiskError(pub String);
+pub struct LogReadError(pub String);
 
 /// What a disk holds when a node starts.
 #[derive(Clone, Debug, Default)]
-pub struct Stored {
+pub struct StoredLog {
     /// [`Batch::state`] of the newest batch; `None` on an empty disk.
     pub state: Option<Bytes>,
     /// Index of the last entry; 0 when there is none.
     pub last_index: u64,
     /// Where the rows came from, when another master sent them and until later ones are stored:
     /// they may be ahead of the log, which then begins anew behind them.
-    pub origin: Option<Origin>,
+    pub snapshot_origin: Option<SnapshotOrigin>,
 }
 
 /// What rows that come from another master stand for.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Origin {
+pub struct SnapshotOrigin {
     /// Last entry whose effects they hold.
     pub index: u64,
     /// Its term.
     pub term: u64,
     /// The members as of that entry.
-    pub members: Members,
+    pub members: RaftMembership,
 }
 
-impl Origin {
+impl SnapshotOrigin {
     /// For a record beside the rows, and for the wire.
     pub fn encode(&self) -> Bytes {
         codec::encode_origin(self)
@@ -60,17 +60,17 @@ impl Origin {
     ///
     /// # Errors
     /// The bytes are something else.
-    pub fn decode(bytes: &[u8]) -> Result<Origin, DiskError> {
-        codec::decode_origin(bytes).map_err(|it| DiskError(it.to_string()))
+    pub fn decode(bytes: &[u8]) -> Result<SnapshotOrigin, LogReadError> {
+        codec::decode_origin(bytes).map_err(|it| LogReadError(it.to_string()))
     }
 }
 
 /// [`Stored::state`] of a member that has heard nothing yet: so that its members are on the disk
 /// before it votes, and do not come from flags at its next start.
-pub fn first_state(members: &Members) -> Bytes {
-    let state = State {
+pub fn encode_initial_state(members: &RaftMembership) -> Bytes {
+    let state = PersistentState {
         members: members.clone(),
-        ..State::default()
+        ..PersistentState::default()
     };
     state.encode()
 }
@@ -79,8 +79,9 @@ pub fn first_state(members: &Members) -> Bytes {
 ///
 /// # Errors
 /// The record is damaged.
-pub fn members_of_state(record: &[u8]) -> Result<Members, DiskError> {
-    let state = State::decode(record).map_err(|it| DiskError(it.to_string()))?;
+pub fn decode_membership(encoded_state: &[u8]) -> Result<RaftMembership, LogReadError> {
+    let state =
+        PersistentState::decode(encoded_state).map_err(|it| LogReadError(it.to_string()))?;
     Ok(state.members)
 }
 
@@ -89,9 +90,10 @@ pub fn members_of_state(record: &[u8]) -> Result<Members, DiskError> {
 ///
 /// # Errors
 /// The record is damaged.
-pub fn cut_of_state(record: &[u8]) -> Result<u64, DiskError> {
-    let state = State::decode(record).map_err(|it| DiskError(it.to_string()))?;
-    Ok(state.cut_index)
+pub fn decode_compacted_index(encoded_state: &[u8]) -> Result<u64, LogReadError> {
+    let state =
+        PersistentState::decode(encoded_state).map_err(|it| LogReadError(it.to_string()))?;
+    Ok(state.compacted_index)
 }
 
 /// A record beside the entries in which this node alone votes, for a cluster that has lost its
@@ -100,15 +102,16 @@ pub fn cut_of_state(record: &[u8]) -> Result<u64, DiskError> {
 ///
 /// # Errors
 /// The record is damaged.
-pub fn seize_state(
-    record: &[u8],
+pub fn force_single_voter_state(
+    encoded_state: &[u8],
     id: NodeId,
-    note: Bytes,
+    metadata: Bytes,
     last_index: u64,
-) -> Result<Bytes, DiskError> {
-    let mut state = State::decode(record).map_err(|it| DiskError(it.to_string()))?;
-    let mut members = Members::voters([id]);
-    members.inherit(&state.members, [(id, note)].into());
+) -> Result<Bytes, LogReadError> {
+    let mut state =
+        PersistentState::decode(encoded_state).map_err(|it| LogReadError(it.to_string()))?;
+    let mut members = RaftMembership::from_voters([id]);
+    members.inherit_metadata(&state.members, [(id, metadata)].into());
     state.members = members;
     state.members_index = last_index;
     Ok(state.encode())
@@ -116,7 +119,7 @@ pub fn seize_state(
 
 /// Written as one, in the order of the batches: all of it or nothing survives a crash.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Batch {
+pub struct LogBatch {
     /// Entries with a smaller or equal index are deleted.
     pub delete_to: Option<u64>,
     /// Entries with this or a larger index are deleted, before `entries` are put.
@@ -129,7 +132,7 @@ pub struct Batch {
     pub must_sync: bool,
 }
 
-impl Batch {
+impl LogBatch {
     /// Whether there is nothing to write.
     pub fn is_empty(&self) -> bool {
         self.delete_to.is_none()

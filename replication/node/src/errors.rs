@@ -4,13 +4,13 @@ use crate::NodeId;
 
 /// Why a node cannot start.
 #[derive(Debug, thiserror::Error)]
-pub enum NewError {
+pub enum NodeStartError {
     /// The settings contradict each other.
     #[error("settings of the replicated log are not valid: {0}")]
-    Config(String),
+    InvalidConfig(String),
     /// The record beside the entries is damaged.
     #[error("stored state of the replicated log cannot be read: {0}")]
-    State(String),
+    CorruptState(String),
     /// The log lacks entries which its owner has seen committed.
     #[error(
         "the log ends at entry {last_index}, but effects of entry {applied} are stored: \
@@ -24,12 +24,12 @@ pub enum NewError {
     },
     /// Entries whose effects the owner lacks are not in the log any more.
     #[error(
-        "the log begins after entry {cut_index}, but effects are stored up to entry {applied} \
+        "the log begins after entry {compacted_index}, but effects are stored up to entry {applied} \
          only: the stored rows are too old for this log"
     )]
-    RowsTooOld {
+    SnapshotTooOld {
         /// Last entry that is not in the log any more.
-        cut_index: u64,
+        compacted_index: u64,
         /// Last entry whose effects are stored.
         applied: u64,
     },
@@ -43,7 +43,7 @@ pub enum StepError {
     Malformed(String),
     /// It is addressed to another node.
     #[error("message is for node {to}, this is node {id}")]
-    NotForMe {
+    WrongRecipient {
         /// The node it names.
         to: NodeId,
         /// This node.
@@ -51,13 +51,13 @@ pub enum StepError {
     },
     /// Only the leader's own machine proposes.
     #[error("node {from} forwarded a proposal; proposals are made by the leader alone")]
-    Forwarded {
+    ForwardedProposal {
         /// The sender.
         from: NodeId,
     },
     /// A ticket without its rows.
     #[error("node {from} sent a ticket without the rows that it promises")]
-    RowsMissing {
+    SnapshotDataMissing {
         /// The sender.
         from: NodeId,
     },
@@ -65,7 +65,7 @@ pub enum StepError {
     #[error(
         "the leader has entry {committed} from this node, whose log ends at {last_index}: its disk is one of before"
     )]
-    Forgotten {
+    LogRolledBack {
         /// An entry that it has had.
         committed: u64,
         /// The last one that it has.
@@ -73,7 +73,7 @@ pub enum StepError {
     },
     /// The sender is no member (any more).
     #[error("message comes from node {from}, which is no member")]
-    Stranger {
+    UnknownPeer {
         /// The sender.
         from: NodeId,
     },

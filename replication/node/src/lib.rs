@@ -23,23 +23,29 @@ mod codec;
 mod disk;
 mod driver;
 mod errors;
+mod leader_election;
 mod log;
 mod log_compaction;
 mod membership;
 mod node;
 mod proposal_guard;
-mod leader_election;
 
 pub use disk::{
-    Batch, Disk, DiskError, Origin, Stored, cut_of_state, first_state, members_of_state,
-    seize_state,
+    LogBatch, LogReadError, LogReader, SnapshotOrigin, StoredLog, decode_compacted_index,
+    decode_membership, encode_initial_state, force_single_voter_state,
 };
-pub use driver::{Driver, Effect, Flush, Input, News, Output, Pace, Proposed};
-pub use errors::{NewError, ProposeError, StepError};
-pub use membership::{MemberChange, Members};
-pub use node::{Committed, Config, Node, Outgoing, Peer, Persist, Read, Ready, Role, Ticket};
-pub use proposal_guard::{Office, Refused};
-pub use leader_election::Cause;
+pub use driver::{
+    DriverConfig, DriverEffect, DriverInput, DriverOutput, FlushRequest, ProposedMemberChange,
+    RaftDriver, RaftEvent,
+};
+pub use errors::{NodeStartError, ProposeError, StepError};
+pub use leader_election::LeaderElectionCause;
+pub use membership::{MemberChange, RaftMembership};
+pub use node::{
+    CommittedEntry, LogWrite, NodeConfig, OutgoingMessage, PeerProgress, RaftNode, RaftRole,
+    ReadState, Ready, SnapshotMeta,
+};
+pub use proposal_guard::{ProposalGuard, ProposalRejection};
 
 /// Names a member of the group; never 0.
 pub type NodeId = u64;

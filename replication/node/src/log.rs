@@ -8,134 +8,139 @@ use raft::{
 };
 
 use crate::{
-    codec::{self, State},
-    disk::{Disk, DiskError},
+    codec::{self, PersistentState},
+    disk::{LogReadError, LogReader},
 };
 
 #[derive(Debug)]
-pub(crate) struct Log<D> {
+pub(crate) struct LogStorage<D> {
     disk: D,
-    pub(crate) state: State,
+    pub(crate) state: PersistentState,
     // Without gaps up to the last entry; those before lie on the disk alone.
-    tail: VecDeque<Entry>,
-    tail_bytes: u64,
+    cache: VecDeque<Entry>,
+    cache_bytes: u64,
     last_index: u64,
     // Index and term of the newest entry handed out as committed.
-    pub(crate) handed: (u64, u64),
+    pub(crate) last_delivered: (u64, u64),
 }
 
 // What an entry costs in memory and, about, on the wire.
-fn size(entry: &Entry) -> u64 {
+fn entry_size(entry: &Entry) -> u64 {
     (entry.data.len() + entry.context.len() + 32) as u64
 }
 
-impl<D: Disk> Log<D> {
-    pub(crate) fn new(disk: D, state: State, last_index: u64) -> Log<D> {
-        let last_index = last_index.max(state.cut_index);
-        Log {
+impl<D: LogReader> LogStorage<D> {
+    pub(crate) fn new(disk: D, state: PersistentState, last_index: u64) -> LogStorage<D> {
+        let last_index = last_index.max(state.compacted_index);
+        LogStorage {
             disk,
             state,
-            tail: VecDeque::new(),
-            tail_bytes: 0,
+            cache: VecDeque::new(),
+            cache_bytes: 0,
             last_index,
-            handed: (0, 0),
+            last_delivered: (0, 0),
         }
     }
 
-    fn tail_first(&self) -> u64 {
-        self.last_index + 1 - self.tail.len() as u64
+    fn first_cached_index(&self) -> u64 {
+        self.last_index + 1 - self.cache.len() as u64
     }
 
     /// Appends entries; those with the same or a larger index are replaced. Returns the first
     /// index that was dropped without a replacement.
     pub(crate) fn append(&mut self, entries: &[Entry]) -> Option<u64> {
         let first = entries.first()?.index;
-        let dropped_to = self.last_index;
+        let old_last_index = self.last_index;
         assert!(
-            self.state.cut_index < first && first <= dropped_to + 1,
-            "entry {first} appended to a log of {}..={dropped_to}",
-            self.state.cut_index + 1,
+            self.state.compacted_index < first && first <= old_last_index + 1,
+            "entry {first} appended to a log of {}..={old_last_index}",
+            self.state.compacted_index + 1,
         );
         while self.last_index >= first {
-            if let Some(entry) = self.tail.pop_back() {
-                self.tail_bytes -= size(&entry);
+            if let Some(entry) = self.cache.pop_back() {
+                self.cache_bytes -= entry_size(&entry);
             }
             self.last_index -= 1;
         }
         for entry in entries {
-            self.tail_bytes += size(entry);
-            self.tail.push_back(entry.clone());
+            self.cache_bytes += entry_size(entry);
+            self.cache.push_back(entry.clone());
             self.last_index += 1;
         }
-        (self.last_index < dropped_to).then_some(self.last_index + 1)
+        (self.last_index < old_last_index).then_some(self.last_index + 1)
     }
 
     /// Forgets entries in memory, oldest first, down to `max_bytes`; those after `keep_from` stay.
-    pub(crate) fn trim(&mut self, keep_from: u64, max_bytes: u64) {
-        while self.tail_bytes > max_bytes
-            && let Some(entry) = self.tail.front()
+    pub(crate) fn trim_cache(&mut self, keep_from: u64, max_bytes: u64) {
+        while self.cache_bytes > max_bytes
+            && let Some(entry) = self.cache.front()
             && entry.index < keep_from
         {
-            self.tail_bytes -= size(entry);
-            self.tail.pop_front();
+            self.cache_bytes -= entry_size(entry);
+            self.cache.pop_front();
         }
     }
 
     /// Forgets everything up to and including `index`.
-    pub(crate) fn cut(&mut self, index: u64, term: u64) {
-        self.state.cut_index = index;
-        self.state.cut_term = term;
-        while let Some(entry) = self.tail.front()
+    pub(crate) fn compact(&mut self, index: u64, term: u64) {
+        self.state.compacted_index = index;
+        self.state.compacted_term = term;
+        while let Some(entry) = self.cache.front()
             && entry.index <= index
         {
-            self.tail_bytes -= size(entry);
-            self.tail.pop_front();
+            self.cache_bytes -= entry_size(entry);
+            self.cache.pop_front();
         }
     }
 
     /// Forgets the whole log: it begins anew behind a ticket.
-    pub(crate) fn restart(&mut self, index: u64, term: u64) {
-        self.tail.clear();
-        self.tail_bytes = 0;
-        self.state.cut_index = index;
-        self.state.cut_term = term;
+    pub(crate) fn reset_to_snapshot(&mut self, index: u64, term: u64) {
+        self.cache.clear();
+        self.cache_bytes = 0;
+        self.state.compacted_index = index;
+        self.state.compacted_term = term;
         self.last_index = index;
-        self.handed = (index, term);
+        self.last_delivered = (index, term);
     }
 
-    fn read(&self, low: u64, high: u64, max_bytes: u64) -> Result<Vec<Entry>, DiskError> {
+    fn read_from_disk(
+        &self,
+        low: u64,
+        high: u64,
+        max_bytes: u64,
+    ) -> Result<Vec<Entry>, LogReadError> {
         let mut entries = Vec::new();
         for bytes in self.disk.entries(low, high, max_bytes)? {
-            let entry = codec::decode_entry(bytes).map_err(|it| DiskError(it.to_string()))?;
+            let entry = codec::decode_entry(bytes).map_err(|it| LogReadError(it.to_string()))?;
             let expected = low + entries.len() as u64;
             if entry.index != expected {
-                let found = entry.index;
-                let text = format!("entry {expected} is missing; found {found} in its place");
-                return Err(DiskError(text));
+                let actual = entry.index;
+                let message = format!("entry {expected} is missing; found {actual} in its place");
+                return Err(LogReadError(message));
             }
             entries.push(entry);
         }
         match entries.is_empty() {
-            true => Err(DiskError(format!("entry {low} is missing"))),
+            true => Err(LogReadError(format!("entry {low} is missing"))),
             false => Ok(entries),
         }
     }
 }
 
-fn failed(error: DiskError) -> raft::Error {
+fn to_raft_error(error: LogReadError) -> raft::Error {
     raft::Error::Store(StorageError::Other(Box::new(error)))
 }
 
-impl<D: Disk> Storage for Log<D> {
+impl<D: LogReader> Storage for LogStorage<D> {
     fn initial_state(&self) -> raft::Result<RaftState> {
-        let hard = HardState {
+        let hard_state = HardState {
             term: self.state.term,
             vote: self.state.vote,
             commit: self.state.commit,
             ..HardState::default()
         };
-        let members: ConfState = codec::to_conf_state(&self.state.members);
-        Ok(RaftState::new(hard, members))
+        let conf_state: ConfState = codec::to_conf_state(&self.state.members);
+        Ok(RaftState::new(hard_state, conf_state))
     }
 
     fn entries(
@@ -145,27 +150,29 @@ impl<D: Disk> Storage for Log<D> {
         max_size: impl Into<Option<u64>>,
         _context: GetEntriesContext,
     ) -> raft::Result<Vec<Entry>> {
-        if low <= self.state.cut_index {
+        if low <= self.state.compacted_index {
             return Err(raft::Error::Store(StorageError::Compacted));
         }
         assert!(high <= self.last_index + 1, "{high} is behind the log");
-        let max = max_size.into().unwrap_or(u64::MAX);
-        let first = self.tail_first();
+        let max_bytes = max_size.into().unwrap_or(u64::MAX);
+        let first_cached = self.first_cached_index();
         let mut entries = Vec::new();
-        if low < first {
-            entries = self.read(low, high.min(first), max).map_err(failed)?;
+        if low < first_cached {
+            entries = self
+                .read_from_disk(low, high.min(first_cached), max_bytes)
+                .map_err(to_raft_error)?;
         }
-        let mut bytes: u64 = entries.iter().map(size).sum();
+        let mut bytes: u64 = entries.iter().map(entry_size).sum();
         // The disk stopped early, at its limit.
-        let from = low + entries.len() as u64;
-        if from < first {
+        let next_index = low + entries.len() as u64;
+        if next_index < first_cached {
             return Ok(entries);
         }
-        for index in from..high {
+        for index in next_index..high {
             // Below `high`, which is inside the log.
-            let entry = &self.tail[(index - first) as usize];
-            bytes += size(entry);
-            if bytes > max && !entries.is_empty() {
+            let entry = &self.cache[(index - first_cached) as usize];
+            bytes += entry_size(entry);
+            if bytes > max_bytes && !entries.is_empty() {
                 break;
             }
             entries.push(entry.clone());
@@ -174,25 +181,27 @@ impl<D: Disk> Storage for Log<D> {
     }
 
     fn term(&self, index: u64) -> raft::Result<u64> {
-        if index == self.state.cut_index {
-            return Ok(self.state.cut_term);
+        if index == self.state.compacted_index {
+            return Ok(self.state.compacted_term);
         }
-        if index < self.state.cut_index {
+        if index < self.state.compacted_index {
             return Err(raft::Error::Store(StorageError::Compacted));
         }
         if index > self.last_index {
             return Err(raft::Error::Store(StorageError::Unavailable));
         }
-        let first = self.tail_first();
-        if index >= first {
-            return Ok(self.tail[(index - first) as usize].term);
+        let first_cached = self.first_cached_index();
+        if index >= first_cached {
+            return Ok(self.cache[(index - first_cached) as usize].term);
         }
-        let entries = self.read(index, index + 1, 0).map_err(failed)?;
+        let entries = self
+            .read_from_disk(index, index + 1, 0)
+            .map_err(to_raft_error)?;
         Ok(entries[0].term)
     }
 
     fn first_index(&self) -> raft::Result<u64> {
-        Ok(self.state.cut_index + 1)
+        Ok(self.state.compacted_index + 1)
     }
 
     fn last_index(&self) -> raft::Result<u64> {
@@ -201,12 +210,12 @@ impl<D: Disk> Storage for Log<D> {
 
     /// A ticket alone: rows travel beside consensus.
     fn snapshot(&self, request_index: u64, _to: u64) -> raft::Result<Snapshot> {
-        let (index, term) = self.handed;
+        let (index, term) = self.last_delivered;
         if index < request_index || index == 0 {
             let error = StorageError::SnapshotTemporarilyUnavailable;
             return Err(raft::Error::Store(error));
         }
-        Ok(codec::snapshot(index, term, &self.state.members))
+        Ok(codec::build_snapshot(index, term, &self.state.members))
     }
 }
 
@@ -215,20 +224,20 @@ mod tests {
     use super::*;
     use bytes::Bytes;
 
-    struct Entries(Vec<Entry>);
+    struct FakeDisk(Vec<Entry>);
 
-    impl Disk for Entries {
-        fn entries(&self, low: u64, high: u64, max: u64) -> Result<Vec<Bytes>, DiskError> {
+    impl LogReader for FakeDisk {
+        fn entries(&self, low: u64, high: u64, max_bytes: u64) -> Result<Vec<Bytes>, LogReadError> {
             let mut bytes = 0;
-            let mut found = Vec::new();
+            let mut encoded = Vec::new();
             for entry in self.0.iter().filter(|it| (low..high).contains(&it.index)) {
-                bytes += size(entry);
-                if bytes > max && !found.is_empty() {
+                bytes += entry_size(entry);
+                if bytes > max_bytes && !encoded.is_empty() {
                     break;
                 }
-                found.push(codec::encode_entry(entry));
+                encoded.push(codec::encode_entry(entry));
             }
-            Ok(found)
+            Ok(encoded)
         }
     }
 
@@ -241,7 +250,7 @@ mod tests {
         }
     }
 
-    fn indices(log: &Log<Entries>, low: u64, high: u64, max: u64) -> Vec<u64> {
+    fn indices(log: &LogStorage<FakeDisk>, low: u64, high: u64, max: u64) -> Vec<u64> {
         let entries = log.entries(low, high, max, GetEntriesContext::empty(false));
         entries
             .expect("entries")
@@ -251,9 +260,9 @@ mod tests {
     }
 
     #[test]
-    fn disk_and_memory_are_one_log() {
-        let disk = Entries((1..=4).map(|it| entry(it, 1)).collect());
-        let mut log = Log::new(disk, State::default(), 4);
+    fn reads_span_disk_and_cache() {
+        let disk = FakeDisk((1..=4).map(|it| entry(it, 1)).collect());
+        let mut log = LogStorage::new(disk, PersistentState::default(), 4);
         assert_eq!(log.append(&[entry(5, 2), entry(6, 2)]), None);
         assert_eq!(indices(&log, 1, 7, u64::MAX), [1, 2, 3, 4, 5, 6]);
         // At least one; then as many as fit in; also when the disk stops short of the memory.
@@ -270,7 +279,7 @@ mod tests {
         assert_eq!(log.last_index().expect("last"), 4);
         assert_eq!(log.term(4).expect("in memory"), 3);
 
-        log.cut(2, 1);
+        log.compact(2, 1);
         assert_eq!(log.first_index().expect("first"), 3);
         assert_eq!(log.term(2).expect("of the cut"), 1);
         assert!(log.term(1).is_err());
@@ -281,9 +290,9 @@ mod tests {
     }
 
     #[test]
-    fn a_hole_is_noticed() {
-        let disk = Entries(vec![entry(1, 1), entry(3, 1)]);
-        let log = Log::new(disk, State::default(), 3);
+    fn gap_in_log_is_an_error() {
+        let disk = FakeDisk(vec![entry(1, 1), entry(3, 1)]);
+        let log = LogStorage::new(disk, PersistentState::default(), 3);
         assert!(
             log.entries(1, 4, None, GetEntriesContext::empty(false))
                 .is_err()
@@ -292,15 +301,15 @@ mod tests {
     }
 
     #[test]
-    fn memory_is_bounded() {
-        let disk = Entries((1..=10).map(|it| entry(it, 1)).collect());
-        let mut log = Log::new(disk, State::default(), 0);
+    fn trim_cache_respects_size_limit() {
+        let disk = FakeDisk((1..=10).map(|it| entry(it, 1)).collect());
+        let mut log = LogStorage::new(disk, PersistentState::default(), 0);
         let entries: Vec<_> = (1..=10).map(|it| entry(it, 1)).collect();
         log.append(&entries);
-        log.trim(6, 0);
-        assert_eq!(log.tail_first(), 6);
-        log.trim(100, 250);
-        assert_eq!(log.tail_first(), 9);
+        log.trim_cache(6, 0);
+        assert_eq!(log.first_cached_index(), 6);
+        log.trim_cache(100, 250);
+        assert_eq!(log.first_cached_index(), 9);
         assert_eq!(indices(&log, 1, 11, u64::MAX).len(), 10);
     }
 }

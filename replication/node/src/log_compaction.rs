@@ -4,63 +4,68 @@ use std::collections::VecDeque;
 
 /// Remembers where the log stood, to cut it by bytes.
 #[derive(Debug)]
-pub(crate) struct Marks {
+pub(crate) struct LogCompactionTracker {
     // Index of an entry, and bytes of all entries up to it, both rising.
-    marks: VecDeque<(u64, u64)>,
-    total: u64,
-    keep: u64,
+    offsets: VecDeque<(u64, u64)>,
+    total_bytes: u64,
+    retention_bytes: u64,
 }
 
 /// So many marks for what is kept: more would only cost memory.
-const FINENESS: u64 = 256;
+const OFFSETS_PER_RETENTION_WINDOW: u64 = 256;
 
-impl Marks {
+impl LogCompactionTracker {
     /// About `keep` bytes of entries are to stay. Those up to `last` lie in the log from before;
     /// their bytes are unknown and count as none.
-    pub(crate) fn new(last: u64, keep: u64) -> Marks {
-        Marks {
-            marks: VecDeque::from([(last, 0)]),
-            total: 0,
-            keep,
+    pub(crate) fn new(last_index: u64, retention_bytes: u64) -> LogCompactionTracker {
+        LogCompactionTracker {
+            offsets: VecDeque::from([(last_index, 0)]),
+            total_bytes: 0,
+            retention_bytes,
         }
     }
 
     /// The log begins anew behind the entry `last`.
-    pub(crate) fn restart(&mut self, last: u64) {
-        *self = Marks::new(last, self.keep);
+    pub(crate) fn reset(&mut self, last_index: u64) {
+        *self = LogCompactionTracker::new(last_index, self.retention_bytes);
     }
 
     /// Bytes of all entries so far.
-    pub(crate) fn total(&self) -> u64 {
-        self.total
+    pub(crate) fn total_bytes(&self) -> u64 {
+        self.total_bytes
     }
 
     /// The log has grown by `bytes`, up to the entry `last`.
-    pub(crate) fn grow(&mut self, last: u64, bytes: u64) {
-        self.total += bytes;
+    pub(crate) fn record_append(&mut self, last_index: u64, bytes: u64) {
+        self.total_bytes += bytes;
         // Entries replaced by another leader's are shorter than what was marked.
-        while self.marks.back().is_some_and(|(index, _)| *index >= last) {
-            self.marks.pop_back();
+        while self
+            .offsets
+            .back()
+            .is_some_and(|(index, _)| *index >= last_index)
+        {
+            self.offsets.pop_back();
         }
-        let step = self.keep / FINENESS;
-        let fine = self.marks.len() >= 2 && self.total - self.marks[self.marks.len() - 2].1 < step;
-        if fine {
-            self.marks.pop_back();
+        let min_spacing = self.retention_bytes / OFFSETS_PER_RETENTION_WINDOW;
+        let is_too_close = self.offsets.len() >= 2
+            && self.total_bytes - self.offsets[self.offsets.len() - 2].1 < min_spacing;
+        if is_too_close {
+            self.offsets.pop_back();
         }
-        self.marks.push_back((last, self.total));
+        self.offsets.push_back((last_index, self.total_bytes));
     }
 
     /// The last entry that may be cut, when those after `flushed` must stay as well.
-    pub(crate) fn cut(&mut self, flushed: u64) -> Option<u64> {
-        let mut cut = None;
-        while let Some(&(index, bytes)) = self.marks.front()
-            && index <= flushed
-            && self.total - bytes >= self.keep
+    pub(crate) fn take_compaction_index(&mut self, flushed_index: u64) -> Option<u64> {
+        let mut compaction_index = None;
+        while let Some(&(index, bytes)) = self.offsets.front()
+            && index <= flushed_index
+            && self.total_bytes - bytes >= self.retention_bytes
         {
-            cut = Some(index);
-            self.marks.pop_front();
+            compaction_index = Some(index);
+            self.offsets.pop_front();
         }
-        cut
+        compaction_index
     }
 }
 
@@ -69,27 +74,34 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_not_flushed_or_is_young_stays() {
-        let mut marks = Marks::new(10, 2000);
+    fn compaction_keeps_unflushed_and_recent_entries() {
+        let mut tracker = LogCompactionTracker::new(10, 2000);
         for index in 11..=20 {
-            marks.grow(index, 1000);
+            tracker.record_append(index, 1000);
         }
-        assert_eq!(marks.total(), 10_000);
-        assert_eq!(marks.cut(9), None);
-        assert_eq!(marks.cut(14), Some(14));
-        assert_eq!(marks.cut(20), Some(18));
-        assert_eq!(marks.cut(20), None);
-        marks.restart(30);
-        assert_eq!((marks.total(), marks.cut(29)), (0, None));
+        assert_eq!(tracker.total_bytes(), 10_000);
+        assert_eq!(tracker.take_compaction_index(9), None);
+        assert_eq!(tracker.take_compaction_index(14), Some(14));
+        assert_eq!(tracker.take_compaction_index(20), Some(18));
+        assert_eq!(tracker.take_compaction_index(20), None);
+        tracker.reset(30);
+        assert_eq!(
+            (tracker.total_bytes(), tracker.take_compaction_index(29)),
+            (0, None)
+        );
     }
 
     #[test]
-    fn small_entries_share_a_mark() {
-        let mut marks = Marks::new(0, 16 << 20);
+    fn small_entries_share_an_offset() {
+        let mut tracker = LogCompactionTracker::new(0, 16 << 20);
         for index in 1..=20_000 {
-            marks.grow(index, 1000);
+            tracker.record_append(index, 1000);
         }
-        assert!(marks.marks.len() < 700, "{}", marks.marks.len());
-        assert!(marks.cut(20_000).is_some_and(|it| it > 3000));
+        assert!(tracker.offsets.len() < 700, "{}", tracker.offsets.len());
+        assert!(
+            tracker
+                .take_compaction_index(20_000)
+                .is_some_and(|it| it > 3000)
+        );
     }
 }

@@ -8,7 +8,7 @@ use crate::NodeId;
 
 /// The members of the group; joint while a change of several is under way.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Members {
+pub struct RaftMembership {
     /// Those whose majority decides.
     pub voters: BTreeSet<NodeId>,
     /// Those who receive everything and decide nothing.
@@ -21,20 +21,20 @@ pub struct Members {
     pub auto_leave: bool,
     /// What is known of each member, its addresses say: bytes of the owner, who hands them in
     /// with the change that adds a member.
-    pub notes: BTreeMap<NodeId, Bytes>,
+    pub metadata: BTreeMap<NodeId, Bytes>,
     /// The largest id that any member ever had. Ids are never given twice, or what a member
     /// said before its removal could be taken for its successor's.
-    pub last_id: NodeId,
+    pub max_assigned_id: NodeId,
 }
 
-impl Members {
+impl RaftMembership {
     /// A group of voters, as a cluster is founded.
-    pub fn voters(voters: impl IntoIterator<Item = NodeId>) -> Members {
+    pub fn from_voters(voters: impl IntoIterator<Item = NodeId>) -> RaftMembership {
         let voters: BTreeSet<NodeId> = voters.into_iter().collect();
-        Members {
-            last_id: voters.last().copied().unwrap_or_default(),
+        RaftMembership {
+            max_assigned_id: voters.last().copied().unwrap_or_default(),
             voters,
-            ..Members::default()
+            ..RaftMembership::default()
         }
     }
 
@@ -53,12 +53,18 @@ impl Members {
     }
 
     /// Takes over what consensus does not know: notes, without those of members that are gone.
-    pub(crate) fn inherit(&mut self, before: &Members, notes: BTreeMap<NodeId, Bytes>) {
-        self.notes = before.notes.clone();
-        self.notes.extend(notes);
+    pub(crate) fn inherit_metadata(
+        &mut self,
+        previous: &RaftMembership,
+        metadata: BTreeMap<NodeId, Bytes>,
+    ) {
+        self.metadata = previous.metadata.clone();
+        self.metadata.extend(metadata);
         let ids = self.ids();
-        self.notes.retain(|id, _| ids.contains(id));
-        self.last_id = before.last_id.max(ids.last().copied().unwrap_or_default());
+        self.metadata.retain(|id, _| ids.contains(id));
+        self.max_assigned_id = previous
+            .max_assigned_id
+            .max(ids.last().copied().unwrap_or_default());
     }
 
     /// Whether this node alone decides.

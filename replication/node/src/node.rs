@@ -13,17 +13,17 @@ use raft::{
 
 use crate::{
     NodeId,
-    codec::{self, Decision, State},
-    disk::{Batch, Disk, Origin, Stored},
-    errors::{NewError, ProposeError, StepError},
-    log::Log,
-    membership::{MemberChange, Members},
-    leader_election::{Cause, Unrest},
+    codec::{self, PersistentState, ProposalContext},
+    disk::{LogBatch, LogReader, SnapshotOrigin, StoredLog},
+    errors::{NodeStartError, ProposeError, StepError},
+    leader_election::{LeaderElectionCause, LeaderElectionTracker},
+    log::LogStorage,
+    membership::{MemberChange, RaftMembership},
 };
 
 /// What a node is started with.
 #[derive(Clone, Debug)]
-pub struct Config {
+pub struct NodeConfig {
     /// This node; not 0.
     pub id: NodeId,
     /// Election time-outs are drawn from this, the node, the term and the leader.
@@ -35,7 +35,7 @@ pub struct Config {
     /// Ticks without a majority before a leader gives up. Longer than an election time-out: a
     /// follower that only stands still for a while is back before anybody else could lead, and
     /// those who can do without this leader do not wait for it to give up.
-    pub quorum_ticks: usize,
+    pub quorum_timeout_ticks: usize,
     /// Entries sent in one message, in bytes; one entry may be larger.
     pub max_message_bytes: u64,
     /// Messages with entries on their way to one peer.
@@ -43,37 +43,37 @@ pub struct Config {
     /// Newest entries kept in memory, in bytes; what is not durable or not committed stays anyway.
     pub cache_bytes: u64,
     /// The members of a new group, the same on every founder. What is stored wins.
-    pub founders: Members,
+    pub initial_members: RaftMembership,
     /// The last entry whose effects the owner has; the ones after are handed out.
     pub applied: u64,
     /// Take a ticket only with the rows it promises ([`Node::step_with_rows`]): so a node never
     /// acknowledges a log whose beginning it does not have.
-    pub rows_first: bool,
+    pub require_snapshot_data: bool,
 }
 
-impl Config {
+impl NodeConfig {
     /// The settings of a group with ticks of 10 ms: elections after 150 to 300 ms, and 3 s of
     /// patience with a majority.
-    pub fn new(id: NodeId, seed: u64, founders: Members) -> Config {
-        Config {
+    pub fn new(id: NodeId, seed: u64, initial_members: RaftMembership) -> NodeConfig {
+        NodeConfig {
             id,
             seed,
             election_ticks: 15,
             heartbeat_ticks: 3,
-            quorum_ticks: 300,
+            quorum_timeout_ticks: 300,
             max_message_bytes: 1 << 20,
             max_inflight_messages: 256,
             cache_bytes: 32 << 20,
-            founders,
+            initial_members,
             applied: 0,
-            rows_first: false,
+            require_snapshot_data: false,
         }
     }
 }
 
 /// What this node is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Role {
+pub enum RaftRole {
     /// Follows a leader, or none that it knows of.
     Follower {
         /// The newest term seen.
@@ -96,7 +96,7 @@ pub enum Role {
 
 /// A message for a peer.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Outgoing {
+pub struct OutgoingMessage {
     /// The receiver.
     pub to: NodeId,
     /// For [`Node::step`] there.
@@ -104,21 +104,21 @@ pub struct Outgoing {
     /// The receiver lags behind the log and must be sent rows at least as new as this. The
     /// transport says how it went by [`Node::report_rows`], also when the message is lost; until
     /// then the receiver gets nothing else.
-    pub ticket: Option<Ticket>,
+    pub snapshot_meta: Option<SnapshotMeta>,
 }
 
 /// Something to write.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Persist {
+pub struct LogWrite {
     /// For [`Node::on_persisted`]; rises.
     pub number: u64,
     /// What to write.
-    pub batch: Batch,
+    pub batch: LogBatch,
 }
 
 /// A committed entry whose effects are to be applied.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Committed {
+pub struct CommittedEntry {
     /// Its place in the log. There are gaps: the log also holds entries of consensus itself.
     pub index: u64,
     /// The term in which it was decided and proposed.
@@ -131,7 +131,7 @@ pub struct Committed {
 
 /// The answer to [`Node::read_index`].
 #[derive(Clone, Debug, PartialEq)]
-pub struct Read {
+pub struct ReadState {
     /// As given.
     pub context: Bytes,
     /// When entries up to this one are applied, reads are as new as the question.
@@ -142,7 +142,7 @@ pub struct Read {
 /// begins anew behind this entry; rows must come from another master, at least as new as this,
 /// before anything later is applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Ticket {
+pub struct SnapshotMeta {
     /// Last entry whose effects the rows must hold.
     pub index: u64,
     /// Its term.
@@ -153,31 +153,31 @@ pub struct Ticket {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Ready {
     /// The role, when it changed to anything but leader: before what follows.
-    pub deposed: Option<Role>,
+    pub non_leader_role: Option<RaftRole>,
     /// To be sent at once. Losing them does no harm.
-    pub messages: Vec<Outgoing>,
+    pub messages: Vec<OutgoingMessage>,
     /// To be written, after everything earlier; then [`Node::on_persisted`].
-    pub persist: Option<Persist>,
+    pub log_write: Option<LogWrite>,
     /// Rows to fetch from another master.
-    pub restore: Option<Ticket>,
+    pub install_snapshot: Option<SnapshotMeta>,
     /// To be applied.
-    pub committed: Vec<Committed>,
+    pub committed: Vec<CommittedEntry>,
     /// With this, everything up to the entry has been handed out: for [`Node::advance_applied`].
     pub committed_to: Option<u64>,
     /// The members, when they changed.
-    pub members: Option<Members>,
+    pub members: Option<RaftMembership>,
     /// Answers to [`Node::read_index`].
-    pub reads: Vec<Read>,
+    pub reads: Vec<ReadState>,
     /// The term, when this node became the leader that may propose: after everything above.
-    pub elected: Option<u64>,
+    pub elected_term: Option<u64>,
     /// What began an election here, or ended this node's leadership: once for each time without a
     /// leader. For people; nothing needs to be done.
-    pub unrest: Option<Cause>,
+    pub election_cause: Option<LeaderElectionCause>,
 }
 
 /// How far the leader has brought a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Peer {
+pub struct PeerProgress {
     /// The peer, or the leader itself.
     pub id: NodeId,
     /// It has everything up to this entry on its disk.
@@ -185,50 +185,50 @@ pub struct Peer {
     /// It was heard of within the last election time-out or so.
     pub is_active: bool,
     /// It waits for rows.
-    pub needs_rows: bool,
+    pub needs_snapshot: bool,
 }
 
 // Of one Ready, until its write is confirmed.
-struct Outstanding {
+struct PendingReady {
     // The write's number; several Readies may wait for one.
-    write: u64,
+    write_number: u64,
     // The number that consensus knows.
-    ready: u64,
+    ready_number: u64,
     // What must not leave before.
-    messages: Vec<Outgoing>,
+    messages: Vec<OutgoingMessage>,
 }
 
 /// One member of the group; see the crate's documentation.
-pub struct Node<D: Disk> {
-    raw: RawNode<Log<D>>,
-    config: Config,
-    role: Role,
-    outstanding: VecDeque<Outstanding>,
+pub struct RaftNode<D: LogReader> {
+    raw: RawNode<LogStorage<D>>,
+    config: NodeConfig,
+    role: RaftRole,
+    pending_readies: VecDeque<PendingReady>,
     // The last write given out.
-    writes: u64,
+    last_write_number: u64,
     // Entries up to this one are durable.
-    durable: u64,
+    durable_index: u64,
     // Members or cut changed since the record was written.
     state_changed: bool,
     clear_log: bool,
-    cut_to: Option<u64>,
+    pending_compaction: Option<u64>,
     // Messages that became free with a confirmed write.
-    released: Vec<Outgoing>,
+    released_messages: Vec<OutgoingMessage>,
     // Last entry that the owner has applied.
     applied: u64,
     // Ticks until a campaign, after the leader's connection broke.
-    hasten: Option<usize>,
+    early_election_ticks: Option<usize>,
     // Ticks that a time of standing still is worth, until what came meanwhile has been read.
-    owed: usize,
+    deferred_ticks: usize,
     // As a leader: ticks since a majority was looked for, and since there was one.
-    unasked: usize,
-    alone: usize,
+    ticks_since_quorum_check: usize,
+    ticks_without_quorum: usize,
     // Messages that came from a leader.
-    heard: u64,
-    unrest: Unrest,
+    leader_message_count: u64,
+    election_tracker: LeaderElectionTracker,
 }
 
-impl<D: Disk> fmt::Debug for Node<D> {
+impl<D: LogReader> fmt::Debug for RaftNode<D> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Node")
             .field("id", &self.config.id)
@@ -238,53 +238,62 @@ impl<D: Disk> fmt::Debug for Node<D> {
     }
 }
 
-impl<D: Disk> Node<D> {
+impl<D: LogReader> RaftNode<D> {
     /// Starts over what `disk` holds.
     ///
     /// # Errors
     /// The settings, the stored record, or log and applied index do not go together.
-    pub fn new(config: Config, disk: D, stored: Stored) -> Result<Node<D>, NewError> {
-        let fresh = stored.state.is_none();
+    pub fn new(
+        config: NodeConfig,
+        disk: D,
+        stored: StoredLog,
+    ) -> Result<RaftNode<D>, NodeStartError> {
+        let is_new = stored.state.is_none();
         let mut state = match &stored.state {
-            None => State {
-                members: config.founders.clone(),
-                ..State::default()
+            None => PersistentState {
+                members: config.initial_members.clone(),
+                ..PersistentState::default()
             },
-            Some(bytes) => State::decode(bytes).map_err(|it| NewError::State(it.to_string()))?,
+            Some(bytes) => PersistentState::decode(bytes)
+                .map_err(|it| NodeStartError::CorruptState(it.to_string()))?,
         };
         if state.members.voters.is_empty() {
-            let text = "no voters: name the founding masters".to_owned();
-            return Err(NewError::Config(text));
+            let reason = "no voters: name the founding masters".to_owned();
+            return Err(NodeStartError::InvalidConfig(reason));
         }
         if config.id == 0 {
-            return Err(NewError::Config("a node's id must not be 0".to_owned()));
+            return Err(NodeStartError::InvalidConfig(
+                "a node's id must not be 0".to_owned(),
+            ));
         }
         let applied = config.applied;
-        let mut last_index = stored.last_index.max(state.cut_index);
+        let mut last_index = stored.last_index.max(state.compacted_index);
         // Rows that were fetched before the log behind them was durable: the log that is here ends
         // before them, or holds another leader's entry in their place.
         let mut members_changed = false;
-        let mut origin = stored.origin.filter(|it| it.index >= state.cut_index);
-        if let Some(rows) = &origin
-            && rows.index <= last_index
+        let mut origin = stored
+            .snapshot_origin
+            .filter(|it| it.index >= state.compacted_index);
+        if let Some(snapshot) = &origin
+            && snapshot.index <= last_index
         {
-            let found = Log::new(&disk, state.clone(), last_index);
-            let term = raft::Storage::term(&found, rows.index)
-                .map_err(|it| NewError::State(it.to_string()))?;
+            let stored_log = LogStorage::new(&disk, state.clone(), last_index);
+            let term = raft::Storage::term(&stored_log, snapshot.index)
+                .map_err(|it| NodeStartError::CorruptState(it.to_string()))?;
             // The log goes on behind them. Changes of members up to there have been applied by whom
             // the rows come from, and are not handed out again.
-            if term == rows.term && rows.index > state.members_index {
-                state.members = rows.members.clone();
-                state.members_index = rows.index;
+            if term == snapshot.term && snapshot.index > state.members_index {
+                state.members = snapshot.members.clone();
+                state.members_index = snapshot.index;
                 members_changed = true;
             }
-            origin = origin.filter(|rows| term != rows.term);
+            origin = origin.filter(|snapshot| term != snapshot.term);
         }
-        let anew = origin.is_some();
+        let reset_log = origin.is_some();
         if let Some(origin) = origin {
             last_index = origin.index;
-            state.cut_index = origin.index;
-            state.cut_term = origin.term;
+            state.compacted_index = origin.index;
+            state.compacted_term = origin.term;
             state.members = origin.members;
             state.members_index = origin.index;
             if state.term < origin.term {
@@ -293,20 +302,20 @@ impl<D: Disk> Node<D> {
             }
         }
         if applied > last_index {
-            return Err(NewError::LogTooShort {
+            return Err(NodeStartError::LogTooShort {
                 last_index,
                 applied,
             });
         }
-        if applied < state.cut_index {
-            return Err(NewError::RowsTooOld {
-                cut_index: state.cut_index,
+        if applied < state.compacted_index {
+            return Err(NodeStartError::SnapshotTooOld {
+                compacted_index: state.compacted_index,
                 applied,
             });
         }
         // The record is not rewritten for a commit alone; what was applied was committed.
         state.commit = state.commit.max(applied).min(last_index);
-        let settings = raft::Config {
+        let raft_config = raft::Config {
             id: config.id,
             election_tick: config.election_ticks,
             min_election_tick: config.election_ticks,
@@ -327,43 +336,43 @@ impl<D: Disk> Node<D> {
             ..raft::Config::default()
         };
         let logger = slog::Logger::root(slog::Discard, slog::o!());
-        let mut log = Log::new(disk, state, last_index);
+        let mut log = LogStorage::new(disk, state, last_index);
         if applied > 0 {
-            let term =
-                raft::Storage::term(&log, applied).map_err(|it| NewError::State(it.to_string()))?;
-            log.handed = (applied, term);
+            let term = raft::Storage::term(&log, applied)
+                .map_err(|it| NodeStartError::CorruptState(it.to_string()))?;
+            log.last_delivered = (applied, term);
         }
-        let raw =
-            RawNode::new(&settings, log, &logger).map_err(|it| NewError::Config(it.to_string()))?;
-        let mut node = Node {
-            role: Role::Follower {
+        let raw = RawNode::new(&raft_config, log, &logger)
+            .map_err(|it| NodeStartError::InvalidConfig(it.to_string()))?;
+        let mut node = RaftNode {
+            role: RaftRole::Follower {
                 term: raw.raft.term,
                 leader: None,
             },
             raw,
             applied,
             config,
-            outstanding: VecDeque::new(),
-            writes: 0,
-            durable: last_index,
-            state_changed: fresh || anew || members_changed,
-            clear_log: anew,
-            cut_to: None,
-            released: Vec::new(),
-            hasten: None,
-            owed: 0,
-            unasked: 0,
-            alone: 0,
-            heard: 0,
-            unrest: Unrest::new(),
+            pending_readies: VecDeque::new(),
+            last_write_number: 0,
+            durable_index: last_index,
+            state_changed: is_new || reset_log || members_changed,
+            clear_log: reset_log,
+            pending_compaction: None,
+            released_messages: Vec::new(),
+            early_election_ticks: None,
+            deferred_ticks: 0,
+            ticks_since_quorum_check: 0,
+            ticks_without_quorum: 0,
+            leader_message_count: 0,
+            election_tracker: LeaderElectionTracker::new(),
         };
-        node.settle();
+        node.reset_election_timeout();
         Ok(node)
     }
 
     // Replaces the election time-out that the crate drew from the thread's randomness; after
     // everything that may have drawn one, and without looking first, or chance would leak.
-    fn settle(&mut self) {
+    fn reset_election_timeout(&mut self) {
         let raft = &mut self.raw.raft;
         let mut hash = self.config.seed ^ 0x9e37_79b9_7f4a_7c15;
         for part in [self.config.id, raft.term, raft.leader_id] {
@@ -373,9 +382,9 @@ impl<D: Disk> Node<D> {
             hash ^= hash >> 32;
         }
         let span = self.config.election_ticks as u64;
-        let draw = usize::try_from(hash % span).unwrap_or(0);
-        raft.set_randomized_election_timeout(self.config.election_ticks + draw);
-        self.unrest.look(&self.raw.raft);
+        let jitter = usize::try_from(hash % span).unwrap_or(0);
+        raft.set_randomized_election_timeout(self.config.election_ticks + jitter);
+        self.election_tracker.observe(&self.raw.raft);
     }
 
     fn is_sole_voter(&self) -> bool {
@@ -387,30 +396,30 @@ impl<D: Disk> Node<D> {
     // entries of its earlier leadership to be on their way to the disk then.
     // Nor does it expect a node to campaign that has a ticket and not yet the log behind it: what
     // lies between its applied index and the ticket is nowhere to be read.
-    fn must_wait(&self) -> bool {
-        let sole = self.raw.raft.state != StateRole::Leader
-            && !self.outstanding.is_empty()
+    fn is_election_blocked(&self) -> bool {
+        let sole_voter_has_pending_writes = self.raw.raft.state != StateRole::Leader
+            && !self.pending_readies.is_empty()
             && self.is_sole_voter();
-        sole || self.is_restoring()
+        sole_voter_has_pending_writes || self.is_installing_snapshot()
     }
 
-    fn is_restoring(&self) -> bool {
-        self.raw.raft.raft_log.applied < self.raw.store().state.cut_index
+    fn is_installing_snapshot(&self) -> bool {
+        self.raw.raft.raft_log.applied < self.raw.store().state.compacted_index
     }
 
     /// So many ticks have passed since the last call. More than a few at once mean that this process
     /// stood still: the leader was not silent then, nobody listened. Such a time counts as one pause
     /// between two heartbeats, and only at the next call, when what came meanwhile has been read; a
     /// leader sends its heartbeat at once.
-    pub fn pass(&mut self, ticks: usize) {
-        let at_most = self.config.heartbeat_ticks;
-        let mut count = std::mem::take(&mut self.owed);
-        if ticks <= at_most {
+    pub fn advance_ticks(&mut self, ticks: usize) {
+        let max_ticks = self.config.heartbeat_ticks;
+        let mut count = std::mem::take(&mut self.deferred_ticks);
+        if ticks <= max_ticks {
             count += ticks;
         } else if self.raw.raft.state == StateRole::Leader {
-            count += at_most;
+            count += max_ticks;
         } else {
-            self.owed = at_most;
+            self.deferred_ticks = max_ticks;
         }
         for _ in 0..count {
             self.tick();
@@ -419,39 +428,40 @@ impl<D: Disk> Node<D> {
 
     /// One tick of time has passed.
     pub fn tick(&mut self) {
-        if self.must_wait() {
+        if self.is_election_blocked() {
             return;
         }
-        let leads = self.raw.raft.state == StateRole::Leader;
+        let is_leader = self.raw.raft.state == StateRole::Leader;
         // Consensus would end a leadership after one election time-out without a majority.
-        self.raw.raft.set_check_quorum(!leads);
+        self.raw.raft.set_check_quorum(!is_leader);
         self.raw.tick();
         self.raw.raft.set_check_quorum(true);
-        match leads {
-            true => self.look_for_majority(),
-            false => (self.unasked, self.alone) = (0, 0),
+        match is_leader {
+            true => self.check_quorum(),
+            false => (self.ticks_since_quorum_check, self.ticks_without_quorum) = (0, 0),
         }
-        self.settle();
-        match self.hasten {
-            Some(0) => self.campaign(),
-            Some(ticks) => self.hasten = Some(ticks - 1),
+        self.reset_election_timeout();
+        match self.early_election_ticks {
+            Some(0) => self.start_leader_election(),
+            Some(ticks) => self.early_election_ticks = Some(ticks - 1),
             None => {}
         }
     }
 
     // With one of three masters dead, every pause of another one is a time without a majority.
-    fn look_for_majority(&mut self) {
-        self.unasked += 1;
-        if self.unasked < self.config.election_ticks {
+    fn check_quorum(&mut self) {
+        self.ticks_since_quorum_check += 1;
+        if self.ticks_since_quorum_check < self.config.election_ticks {
             return;
         }
-        self.alone += std::mem::take(&mut self.unasked);
+        self.ticks_without_quorum += std::mem::take(&mut self.ticks_since_quorum_check);
         let raft = &mut self.raw.raft;
         // Forgets who was active: each is to be heard of anew.
         if raft.mut_prs().quorum_recently_active(self.config.id) {
-            self.alone = 0;
-        } else if self.alone >= self.config.quorum_ticks {
-            self.unrest.expect(Cause::NoMajority);
+            self.ticks_without_quorum = 0;
+        } else if self.ticks_without_quorum >= self.config.quorum_timeout_ticks {
+            self.election_tracker
+                .expect_cause(LeaderElectionCause::QuorumLost);
             let term = raft.term;
             raft.become_follower(term, 0);
         }
@@ -459,50 +469,52 @@ impl<D: Disk> Node<D> {
 
     /// Asks for votes at once: a sole voter at its start, or one whose leader's connection broke.
     /// Nothing happens on a leader or on a node without a vote.
-    pub fn campaign(&mut self) {
-        self.hasten = None;
-        if self.must_wait() {
+    pub fn start_leader_election(&mut self) {
+        self.early_election_ticks = None;
+        if self.is_election_blocked() {
             return;
         }
         // Refused by nodes that may not campaign, which is no mistake.
         let _ = self.raw.campaign();
-        self.settle();
+        self.reset_election_timeout();
     }
 
     /// The connection on which `peer` sends has broken. If it leads, this node forgets it, which
     /// lets it vote for others at once, and asks for votes itself in a few ticks, others in
     /// others. A leader that lives nevertheless stays: unless a majority has lost it too,
     /// nobody is elected, and its next heartbeat makes it known again.
-    pub fn leader_lost(&mut self, peer: NodeId) {
+    pub fn on_peer_disconnected(&mut self, peer: NodeId) {
         let raft = &mut self.raw.raft;
         if raft.state != StateRole::Follower || raft.leader_id != peer {
             return;
         }
         let term = raft.term;
         raft.become_follower(term, 0);
-        self.unrest.expect(Cause::LinkLost);
-        self.settle();
+        self.election_tracker
+            .expect_cause(LeaderElectionCause::LeaderDisconnected);
+        self.reset_election_timeout();
         // Two ticks between any two, so that the first is elected before the second asks.
         let voters = self.raw.store().state.members.voters.clone();
         let voters = voters.into_iter().filter(|it| *it != peer);
-        let place = voters.take_while(|it| *it != self.config.id).count();
-        self.hasten = Some(2 * place);
+        let rank = voters.take_while(|it| *it != self.config.id).count();
+        self.early_election_ticks = Some(2 * rank);
     }
 
     /// Gives up leadership, if this node leads. What was proposed may still be committed.
     pub fn step_down(&mut self) {
         if self.raw.raft.state == StateRole::Leader {
-            self.unrest.expect(Cause::GivenUp);
+            self.election_tracker
+                .expect_cause(LeaderElectionCause::SteppedDown);
             let term = self.raw.raft.term;
             self.raw.raft.become_follower(term, 0);
-            self.settle();
+            self.reset_election_timeout();
         }
     }
 
     /// Asks another voter to lead. Proposals are refused until it does or the attempt times out.
     pub fn transfer_leadership(&mut self, to: NodeId) {
         self.raw.transfer_leader(to);
-        self.settle();
+        self.reset_election_timeout();
     }
 
     /// A message of a peer has arrived.
@@ -514,19 +526,19 @@ impl<D: Disk> Node<D> {
             codec::decode_message(bytes).map_err(|it| StepError::Malformed(it.to_string()))?;
         let (id, to) = (self.config.id, message.to);
         if to != id {
-            return Err(StepError::NotForMe { to, id });
+            return Err(StepError::WrongRecipient { to, id });
         }
         if message.msg_type == MessageType::MsgPropose {
             let from = message.from;
-            return Err(StepError::Forwarded { from });
+            return Err(StepError::ForwardedProposal { from });
         }
-        if message.msg_type == MessageType::MsgTimeoutNow && self.is_restoring() {
+        if message.msg_type == MessageType::MsgTimeoutNow && self.is_installing_snapshot() {
             // Leadership is offered to a node that cannot take it; the attempt times out.
             return Ok(());
         }
-        if message.msg_type == MessageType::MsgSnapshot && self.config.rows_first {
+        if message.msg_type == MessageType::MsgSnapshot && self.config.require_snapshot_data {
             let from = message.from;
-            return Err(StepError::RowsMissing { from });
+            return Err(StepError::SnapshotDataMissing { from });
         }
         self.step_message(message)
     }
@@ -539,18 +551,22 @@ impl<D: Disk> Node<D> {
     ///
     /// # Errors
     /// It was dropped; see [`StepError`].
-    pub fn step_with_rows(&mut self, bytes: Bytes, origin: &Origin) -> Result<(), StepError> {
+    pub fn step_with_snapshot(
+        &mut self,
+        bytes: Bytes,
+        origin: &SnapshotOrigin,
+    ) -> Result<(), StepError> {
         let mut message =
             codec::decode_message(bytes).map_err(|it| StepError::Malformed(it.to_string()))?;
         let (id, to) = (self.config.id, message.to);
         if to != id {
-            return Err(StepError::NotForMe { to, id });
+            return Err(StepError::WrongRecipient { to, id });
         }
         if message.msg_type != MessageType::MsgSnapshot {
-            let text = "rows came with a message that is no ticket".to_owned();
-            return Err(StepError::Malformed(text));
+            let reason = "rows came with a message that is no ticket".to_owned();
+            return Err(StepError::Malformed(reason));
         }
-        let snapshot = codec::snapshot(origin.index, origin.term, &origin.members);
+        let snapshot = codec::build_snapshot(origin.index, origin.term, &origin.members);
         message.set_snapshot(snapshot);
         self.step_message(message)
     }
@@ -563,23 +579,24 @@ impl<D: Disk> Node<D> {
             && message.term >= self.raw.raft.term
             && committed > last_index
         {
-            return Err(StepError::Forgotten {
+            return Err(StepError::LogRolledBack {
                 committed,
                 last_index,
             });
         }
         if message.msg_type == MessageType::MsgTimeoutNow {
-            self.unrest.expect(Cause::HandedOver);
+            self.election_tracker
+                .expect_cause(LeaderElectionCause::LeadershipTransfer);
         }
-        let outcome = self.raw.step(message);
-        self.settle();
+        let result = self.raw.step(message);
+        self.reset_election_timeout();
         let leader = self.raw.raft.leader_id;
         if leader != 0 {
-            self.hasten = None;
-            self.heard += u64::from(leader == from);
+            self.early_election_ticks = None;
+            self.leader_message_count += u64::from(leader == from);
         }
-        match outcome {
-            Err(raft::Error::StepPeerNotFound) => Err(StepError::Stranger { from }),
+        match result {
+            Err(raft::Error::StepPeerNotFound) => Err(StepError::UnknownPeer { from }),
             // Consensus drops what it cannot use; senders repeat what matters.
             _ => Ok(()),
         }
@@ -591,13 +608,13 @@ impl<D: Disk> Node<D> {
     /// # Errors
     /// The leadership that decided it is over.
     pub fn propose(&mut self, term: u64, sequence: u64, data: Bytes) -> Result<u64, ProposeError> {
-        let leads = self.raw.raft.state == StateRole::Leader && self.raw.raft.term == term;
-        if !leads || self.role != (Role::Leader { term }) {
+        let is_leader = self.raw.raft.state == StateRole::Leader && self.raw.raft.term == term;
+        if !is_leader || self.role != (RaftRole::Leader { term }) {
             return Err(ProposeError::NotLeader { term });
         }
         self.propose_entry(eraftpb::Entry {
             data,
-            context: Decision { term, sequence }.encode(),
+            context: ProposalContext { term, sequence }.encode(),
             ..eraftpb::Entry::default()
         })
     }
@@ -607,8 +624,8 @@ impl<D: Disk> Node<D> {
     /// # Errors
     /// This node does not lead, or leadership is being handed over. A change proposed before the
     /// last one is done has no effect.
-    pub fn propose_members(&mut self, changes: &[MemberChange]) -> Result<u64, ProposeError> {
-        self.propose_noted_members(changes, &BTreeMap::new())
+    pub fn propose_member_change(&mut self, changes: &[MemberChange]) -> Result<u64, ProposeError> {
+        self.propose_member_change_with_metadata(changes, &BTreeMap::new())
     }
 
     /// The same, with [`Members::notes`] of some members, who may be members already: adding one
@@ -616,12 +633,12 @@ impl<D: Disk> Node<D> {
     ///
     /// # Errors
     /// As [`Node::propose_members`].
-    pub fn propose_noted_members(
+    pub fn propose_member_change_with_metadata(
         &mut self,
         changes: &[MemberChange],
-        notes: &BTreeMap<NodeId, Bytes>,
+        metadata: &BTreeMap<NodeId, Bytes>,
     ) -> Result<u64, ProposeError> {
-        let Role::Leader { term } = self.role else {
+        let RaftRole::Leader { term } = self.role else {
             let term = self.raw.raft.term;
             return Err(ProposeError::NotLeader { term });
         };
@@ -630,7 +647,7 @@ impl<D: Disk> Node<D> {
         }
         self.propose_entry(eraftpb::Entry {
             entry_type: EntryType::EntryConfChangeV2,
-            data: codec::encode_change(changes, notes),
+            data: codec::encode_conf_change(changes, metadata),
             ..eraftpb::Entry::default()
         })
     }
@@ -642,9 +659,9 @@ impl<D: Disk> Node<D> {
             entries: vec![entry].into(),
             ..eraftpb::Message::default()
         };
-        let outcome = self.raw.raft.step(message);
-        self.settle();
-        match outcome {
+        let result = self.raw.raft.step(message);
+        self.reset_election_timeout();
+        match result {
             Ok(()) => Ok(self.raw.raft.raft_log.last_index()),
             Err(_) => Err(ProposeError::Dropped),
         }
@@ -656,82 +673,82 @@ impl<D: Disk> Node<D> {
         // A follower's question would travel to the leader, and come back as if it led.
         if self.raw.raft.state == StateRole::Leader {
             self.raw.read_index(context.to_vec());
-            self.settle();
+            self.reset_election_timeout();
         }
     }
 
     /// The owner has applied everything up to the entry.
     pub fn advance_applied(&mut self, index: u64) {
         self.applied = self.applied.max(index);
-        self.tell_applied();
+        self.sync_applied_index();
     }
 
     // Behind a ticket, rows are there before the log that begins behind them is durable; only
     // then consensus may hear of it.
-    fn tell_applied(&mut self) {
+    fn sync_applied_index(&mut self) {
         let log = &self.raw.raft.raft_log;
         let to = self.applied.min(log.persisted).min(log.committed);
         if to > log.applied {
             self.raw.advance_apply_to(to);
-            self.settle();
+            self.reset_election_timeout();
         }
     }
 
     /// Entries up to and including the one named are not needed any more: their effects are
     /// durable. Beyond what is applied nothing is cut.
-    pub fn compact(&mut self, index: u64) {
-        let index = index.min(self.applied).min(self.durable);
+    pub fn compact_log(&mut self, index: u64) {
+        let index = index.min(self.applied).min(self.durable_index);
         let log = self.raw.mut_store();
-        if index <= log.state.cut_index {
+        if index <= log.state.compacted_index {
             return;
         }
         let term = raft::Storage::term(log, index).expect("an entry inside the log");
-        log.cut(index, term);
-        self.cut_to = Some(index);
+        log.compact(index, term);
+        self.pending_compaction = Some(index);
         self.state_changed = true;
     }
 
     /// A peer could not be reached: what was sent last may be lost.
     pub fn report_unreachable(&mut self, peer: NodeId) {
         self.raw.report_unreachable(peer);
-        self.settle();
+        self.reset_election_timeout();
     }
 
     /// A peer has got, or failed to get, the rows that a ticket promised.
-    pub fn report_rows(&mut self, peer: NodeId, arrived: bool) {
-        let status = match arrived {
+    pub fn report_snapshot(&mut self, peer: NodeId, delivered: bool) {
+        let status = match delivered {
             true => SnapshotStatus::Finish,
             false => SnapshotStatus::Failure,
         };
         self.raw.report_snapshot(peer, status);
-        self.settle();
+        self.reset_election_timeout();
     }
 
     /// Everything up to the write has been written and, where asked for, is durable. What it
     /// releases is in the next [`Ready`].
     pub fn on_persisted(&mut self, number: u64) {
         let mut ready = None;
-        while let Some(first) = self.outstanding.front()
-            && first.write <= number
-            && let Some(first) = self.outstanding.pop_front()
+        while let Some(first) = self.pending_readies.front()
+            && first.write_number <= number
+            && let Some(first) = self.pending_readies.pop_front()
         {
-            ready = Some(first.ready);
-            self.released.extend(first.messages);
+            ready = Some(first.ready_number);
+            self.released_messages.extend(first.messages);
         }
         if let Some(ready) = ready {
             self.raw.on_persist_ready(ready);
-            self.durable = self.raw.raft.raft_log.persisted;
-            self.settle();
-            self.tell_applied();
+            self.durable_index = self.raw.raft.raft_log.persisted;
+            self.reset_election_timeout();
+            self.sync_applied_index();
         }
     }
 
     /// Whether there is something to be done: [`Node::ready`] says what.
     pub fn has_ready(&self) -> bool {
         self.raw.has_ready()
-            || !self.released.is_empty()
+            || !self.released_messages.is_empty()
             || self.state_changed
-            || self.unrest.has_news()
+            || self.election_tracker.has_pending_cause()
             || self.current_role() != self.role
     }
 
@@ -741,39 +758,39 @@ impl<D: Disk> Node<D> {
             return None;
         }
         let mut ready = Ready {
-            messages: std::mem::take(&mut self.released),
+            messages: std::mem::take(&mut self.released_messages),
             ..Ready::default()
         };
         let mut raw = self.raw.ready();
         let outgoing = |messages: Vec<eraftpb::Message>| {
-            messages.into_iter().map(|it| Outgoing {
+            messages.into_iter().map(|it| OutgoingMessage {
                 to: it.to,
                 bytes: codec::encode_message(&it),
-                ticket: it.snapshot.as_ref().map(|snapshot| Ticket {
+                snapshot_meta: it.snapshot.as_ref().map(|snapshot| SnapshotMeta {
                     index: snapshot.get_metadata().index,
                     term: snapshot.get_metadata().term,
                 }),
             })
         };
         let mut messages = raw.take_messages();
-        messages.retain_mut(|it| self.set_place(it));
+        messages.retain_mut(|it| self.fix_prev_log_position(it));
         ready.messages.extend(outgoing(messages));
         // On a follower everything waits for the disk, but these promise nothing that a crash could
         // break: a leader must not lose its office because the disks of others are slow.
-        let (now, later): (Vec<_>, Vec<_>) = raw
+        let (immediate, after_persist): (Vec<_>, Vec<_>) = raw
             .take_persisted_messages()
             .into_iter()
-            .partition(|it| promises_nothing(it.get_msg_type()));
-        ready.messages.extend(outgoing(now));
-        let mut after: Vec<_> = outgoing(later).collect();
+            .partition(|it| can_send_before_persist(it.get_msg_type()));
+        ready.messages.extend(outgoing(immediate));
+        let mut held_messages: Vec<_> = outgoing(after_persist).collect();
         ready
             .reads
-            .extend(raw.take_read_states().into_iter().map(|it| Read {
+            .extend(raw.take_read_states().into_iter().map(|it| ReadState {
                 context: it.request_ctx.into(),
                 index: it.index,
             }));
 
-        let mut batch = Batch::default();
+        let mut batch = LogBatch::default();
         if std::mem::take(&mut self.clear_log) {
             batch.delete_from = Some(0);
             batch.must_sync = true;
@@ -782,102 +799,107 @@ impl<D: Disk> Node<D> {
         if !snapshot.is_empty() {
             let metadata = snapshot.get_metadata();
             let (index, term) = (metadata.index, metadata.term);
-            let members = codec::ticket_members(snapshot);
+            let members = codec::snapshot_membership(snapshot);
             let log = self.raw.mut_store();
-            log.restart(index, term);
+            log.reset_to_snapshot(index, term);
             log.state.members = members.clone();
             log.state.members_index = index;
             // All of the old log goes; the new one's entries come in the same batch or later.
             batch.delete_from = Some(0);
-            self.cut_to = None;
+            self.pending_compaction = None;
             self.state_changed = true;
             batch.must_sync = true;
             ready.members = Some(members);
-            ready.restore = Some(Ticket { index, term });
+            ready.install_snapshot = Some(SnapshotMeta { index, term });
             ready.committed_to = Some(index);
         }
         let entries = raw.take_entries();
         if !entries.is_empty() {
-            let dropped = self.raw.mut_store().append(&entries);
-            batch.delete_from = batch.delete_from.or(dropped);
+            let truncate_from = self.raw.mut_store().append(&entries);
+            batch.delete_from = batch.delete_from.or(truncate_from);
             batch.entries = entries
                 .iter()
                 .map(|it| (it.index, codec::encode_entry(it)))
                 .collect();
             batch.must_sync = true;
         }
-        if let Some(hard) = raw.hs() {
+        if let Some(hard_state) = raw.hs() {
             let state = &mut self.raw.mut_store().state;
-            if (state.term, state.vote) != (hard.term, hard.vote) {
+            if (state.term, state.vote) != (hard_state.term, hard_state.vote) {
                 self.state_changed = true;
                 batch.must_sync = true;
             }
-            state.term = hard.term;
-            state.vote = hard.vote;
-            state.commit = hard.commit;
+            state.term = hard_state.term;
+            state.vote = hard_state.vote;
+            state.commit = hard_state.commit;
         }
         let committed = raw.take_committed_entries();
-        let number = raw.number();
+        let ready_number = raw.number();
         self.raw.advance_append_async(raw);
 
         for entry in committed {
-            self.hand_out(entry, &mut ready, &mut batch);
+            self.deliver_committed_entry(entry, &mut ready, &mut batch);
         }
-        if let Some(index) = self.cut_to.take() {
+        if let Some(index) = self.pending_compaction.take() {
             batch.delete_to = Some(index);
         }
         if std::mem::take(&mut self.state_changed) || !batch.is_empty() {
             batch.state = Some(self.raw.store().state.encode());
         }
-        self.write(number, batch, &mut after, &mut ready);
-        ready.messages.append(&mut after);
+        self.queue_write(ready_number, batch, &mut held_messages, &mut ready);
+        ready.messages.append(&mut held_messages);
 
-        let keep_from = self.durable.min(self.raw.store().handed.0) + 1;
+        let keep_from = self.durable_index.min(self.raw.store().last_delivered.0) + 1;
         let cache_bytes = self.config.cache_bytes;
-        self.raw.mut_store().trim(keep_from, cache_bytes);
+        self.raw.mut_store().trim_cache(keep_from, cache_bytes);
 
         let role = self.current_role();
         if role != self.role {
             self.role = role;
             match role {
-                Role::Leader { term } => ready.elected = Some(term),
-                _ => ready.deposed = Some(role),
+                RaftRole::Leader { term } => ready.elected_term = Some(term),
+                _ => ready.non_leader_role = Some(role),
             }
         }
-        self.settle();
-        ready.unrest = self.unrest.take_news();
+        self.reset_election_timeout();
+        ready.election_cause = self.election_tracker.take_pending_cause();
         Some(ready)
     }
 
     // Consensus adds entries to a message for the same peer that was not given out yet, and when that
     // one has none it does not look where it stands in the log: a peer would take them for others, or
     // panic. False when it cannot be known any more where they stand.
-    fn set_place(&self, message: &mut eraftpb::Message) -> bool {
+    fn fix_prev_log_position(&self, message: &mut eraftpb::Message) -> bool {
         if let Some(first) = message.entries.first()
             && first.index != message.index + 1
         {
-            let before = first.index - 1;
-            let Ok(term) = self.raw.raft.raft_log.term(before) else {
+            let prev_index = first.index - 1;
+            let Ok(term) = self.raw.raft.raft_log.term(prev_index) else {
                 return false;
             };
-            message.index = before;
+            message.index = prev_index;
             message.log_term = term;
         }
         true
     }
 
-    fn hand_out(&mut self, entry: eraftpb::Entry, ready: &mut Ready, batch: &mut Batch) {
-        self.raw.mut_store().handed = (entry.index, entry.term);
+    fn deliver_committed_entry(
+        &mut self,
+        entry: eraftpb::Entry,
+        ready: &mut Ready,
+        batch: &mut LogBatch,
+    ) {
+        self.raw.mut_store().last_delivered = (entry.index, entry.term);
         ready.committed_to = Some(entry.index);
         match entry.entry_type {
             EntryType::EntryNormal => {
                 // Empty ones are consensus' own; others without a decision are nobody's.
-                let decision = Decision::decode(&entry.context);
-                if let Some(decision) = decision.filter(|it| it.term == entry.term) {
-                    ready.committed.push(Committed {
+                let proposal = ProposalContext::decode(&entry.context);
+                if let Some(proposal) = proposal.filter(|it| it.term == entry.term) {
+                    ready.committed.push(CommittedEntry {
                         index: entry.index,
                         term: entry.term,
-                        sequence: decision.sequence,
+                        sequence: proposal.sequence,
                         data: entry.data,
                     });
                 }
@@ -888,7 +910,7 @@ impl<D: Disk> Node<D> {
                     return;
                 }
                 // What cannot be decoded or applied is so on every node, and changes nothing.
-                let Ok((change, notes)) = codec::decode_change(&entry.data) else {
+                let Ok((change, metadata)) = codec::decode_conf_change(&entry.data) else {
                     return;
                 };
                 let Ok(conf_state) = self.raw.apply_conf_change(&change) else {
@@ -896,7 +918,7 @@ impl<D: Disk> Node<D> {
                 };
                 let mut members = codec::from_conf_state(&conf_state);
                 let state = &mut self.raw.mut_store().state;
-                members.inherit(&state.members, notes);
+                members.inherit_metadata(&state.members, metadata);
                 state.members = members.clone();
                 state.members_index = entry.index;
                 self.state_changed = true;
@@ -907,36 +929,44 @@ impl<D: Disk> Node<D> {
     }
 
     // Gives the batch out as a write, or lets the Ready wait for the last one when it has none.
-    fn write(&mut self, number: u64, batch: Batch, after: &mut Vec<Outgoing>, ready: &mut Ready) {
-        let write = match (batch.is_empty(), self.outstanding.back()) {
+    fn queue_write(
+        &mut self,
+        number: u64,
+        batch: LogBatch,
+        held_messages: &mut Vec<OutgoingMessage>,
+        ready: &mut Ready,
+    ) {
+        let write_number = match (batch.is_empty(), self.pending_readies.back()) {
             (true, None) => {
                 self.raw.on_persist_ready(number);
                 return;
             }
-            (true, Some(last)) => last.write,
+            (true, Some(last)) => last.write_number,
             (false, _) => {
-                self.writes += 1;
-                let number = self.writes;
-                ready.persist = Some(Persist { number, batch });
+                self.last_write_number += 1;
+                let number = self.last_write_number;
+                ready.log_write = Some(LogWrite { number, batch });
                 number
             }
         };
-        self.outstanding.push_back(Outstanding {
-            write,
-            ready: number,
-            messages: std::mem::take(after),
+        self.pending_readies.push_back(PendingReady {
+            write_number,
+            ready_number: number,
+            messages: std::mem::take(held_messages),
         });
     }
 
-    fn current_role(&self) -> Role {
+    fn current_role(&self) -> RaftRole {
         let raft = &self.raw.raft;
         let term = raft.term;
         match raft.state {
-            StateRole::Leader if self.raw.store().handed.1 == term => Role::Leader { term },
-            StateRole::Leader | StateRole::Candidate | StateRole::PreCandidate => {
-                Role::Candidate { term }
+            StateRole::Leader if self.raw.store().last_delivered.1 == term => {
+                RaftRole::Leader { term }
             }
-            StateRole::Follower => Role::Follower {
+            StateRole::Leader | StateRole::Candidate | StateRole::PreCandidate => {
+                RaftRole::Candidate { term }
+            }
+            StateRole::Follower => RaftRole::Follower {
                 term,
                 leader: (raft.leader_id != 0).then_some(raft.leader_id),
             },
@@ -944,42 +974,42 @@ impl<D: Disk> Node<D> {
     }
 
     /// What this node was when [`Node::ready`] was called last.
-    pub fn role(&self) -> Role {
+    pub fn role(&self) -> RaftRole {
         self.role
     }
 
     /// Leadership is being handed over; proposals are refused meanwhile.
-    pub fn is_transferring(&self) -> bool {
+    pub fn is_transferring_leadership(&self) -> bool {
         self.raw.raft.lead_transferee.is_some()
     }
 
     /// A change of members that consensus has not finished.
     pub fn is_changing_members(&self) -> bool {
         let raft = &self.raw.raft;
-        raft.pending_conf_index > self.raw.store().handed.0
+        raft.pending_conf_index > self.raw.store().last_delivered.0
             || !self.raw.store().state.members.voters_outgoing.is_empty()
     }
 
     /// Everybody's progress, in order of id, as the leader knows it; nothing on others.
-    pub fn peers(&self) -> Vec<Peer> {
+    pub fn peers(&self) -> Vec<PeerProgress> {
         let raft = &self.raw.raft;
         if raft.state != StateRole::Leader {
             return Vec::new();
         }
-        let peer = |(id, progress): (&NodeId, &raft::Progress)| Peer {
+        let peer = |(id, progress): (&NodeId, &raft::Progress)| PeerProgress {
             id: *id,
             matched: progress.matched,
             is_active: progress.recent_active || *id == self.config.id,
-            needs_rows: progress.state == raft::ProgressState::Snapshot,
+            needs_snapshot: progress.state == raft::ProgressState::Snapshot,
         };
-        let mut peers: Vec<Peer> = raft.prs().iter().map(peer).collect();
+        let mut peers: Vec<PeerProgress> = raft.prs().iter().map(peer).collect();
         peers.sort_by_key(|it| it.id);
         peers
     }
 
     /// Messages that came from whoever led then, since the start.
-    pub fn heard_leader(&self) -> u64 {
-        self.heard
+    pub fn leader_message_count(&self) -> u64 {
+        self.leader_message_count
     }
 
     /// The newest term seen.
@@ -993,13 +1023,13 @@ impl<D: Disk> Node<D> {
     }
 
     /// The newest entry handed out as committed: what rows stand for once it is applied.
-    pub fn committed(&self) -> Ticket {
-        let (index, term) = self.raw.store().handed;
-        Ticket { index, term }
+    pub fn last_committed(&self) -> SnapshotMeta {
+        let (index, term) = self.raw.store().last_delivered;
+        SnapshotMeta { index, term }
     }
 
     /// The members, as of what was handed out.
-    pub fn members(&self) -> &Members {
+    pub fn members(&self) -> &RaftMembership {
         &self.raw.store().state.members
     }
 
@@ -1009,8 +1039,8 @@ impl<D: Disk> Node<D> {
     }
 
     /// Last entry that is not in the log any more.
-    pub fn cut_index(&self) -> u64 {
-        self.raw.store().state.cut_index
+    pub fn compacted_index(&self) -> u64 {
+        self.raw.store().state.compacted_index
     }
 
     /// Last entry that the owner has applied.
@@ -1021,9 +1051,9 @@ impl<D: Disk> Node<D> {
 
 /// Whether an answer says only what was heard, and nothing of what is on the disk or will be: that a
 /// leader is known, and that somebody would be voted for if he stood.
-fn promises_nothing(answer: MessageType) -> bool {
+fn can_send_before_persist(message_type: MessageType) -> bool {
     matches!(
-        answer,
+        message_type,
         MessageType::MsgHeartbeatResponse | MessageType::MsgRequestPreVoteResponse
     )
 }

@@ -10,18 +10,19 @@ use std::{
 
 use bytes::Bytes;
 use tepui_replication_node::{
-    Batch, Cause, Config, Disk, DiskError, MemberChange, Members, Node, NodeId, Origin, Outgoing,
-    Persist, ProposeError, Role, StepError, Stored,
+    LeaderElectionCause, LogBatch, LogReadError, LogReader, LogWrite, MemberChange, NodeConfig,
+    NodeId, OutgoingMessage, ProposeError, RaftMembership, RaftNode, RaftRole, SnapshotOrigin,
+    StepError, StoredLog,
 };
 
 #[derive(Clone, Default)]
-struct Image {
+struct DiskImage {
     entries: BTreeMap<u64, Bytes>,
     state: Option<Bytes>,
 }
 
-impl Image {
-    fn write(&mut self, batch: &Batch) {
+impl DiskImage {
+    fn write(&mut self, batch: &LogBatch) {
         if let Some(to) = batch.delete_to {
             self.entries = self.entries.split_off(&(to + 1));
         }
@@ -46,72 +47,72 @@ impl Image {
 }
 
 #[derive(Clone, Default)]
-struct SimDisk(Rc<RefCell<Image>>);
+struct SimDisk(Rc<RefCell<DiskImage>>);
 
-impl Disk for SimDisk {
-    fn entries(&self, low: u64, high: u64, max_bytes: u64) -> Result<Vec<Bytes>, DiskError> {
+impl LogReader for SimDisk {
+    fn entries(&self, low: u64, high: u64, max_bytes: u64) -> Result<Vec<Bytes>, LogReadError> {
         let image = self.0.borrow();
         let mut bytes = 0;
-        let mut found = Vec::new();
+        let mut entries = Vec::new();
         for (_, entry) in image.entries.range(low..high) {
             bytes += entry.len() as u64;
-            if bytes > max_bytes && !found.is_empty() {
+            if bytes > max_bytes && !entries.is_empty() {
                 break;
             }
-            found.push(entry.clone());
+            entries.push(entry.clone());
         }
-        Ok(found)
+        Ok(entries)
     }
 }
 
 /// What an application keeps: the rows of this simulation.
 #[derive(Clone, Default, Debug, PartialEq)]
-struct Rows {
+struct AppState {
     applied: u64,
     term: u64,
-    members: Members,
-    restored: bool,
+    members: RaftMembership,
+    from_snapshot: bool,
     commands: Vec<(u64, Bytes)>,
 }
 
-struct Host {
+struct SimHost {
     disk: SimDisk,
     // Written, not yet confirmed; `None` for what was down when a write came.
-    writes: Vec<(u64, Persist)>,
-    rows: Rows,
+    writes: Vec<(u64, LogWrite)>,
+    state: AppState,
     // As of the last flush.
-    stored_rows: Rows,
-    node: Option<Node<SimDisk>>,
-    last_due: u64,
+    flushed_state: AppState,
+    node: Option<RaftNode<SimDisk>>,
+    last_write_due: u64,
 }
 
 #[derive(Clone, Copy)]
-struct Faults {
+struct FaultConfig {
     loss_percent: u64,
     max_delay: u64,
-    max_write: u64,
+    max_write_delay: u64,
 }
 
-const CALM: Faults = Faults {
+const NO_FAULTS: FaultConfig = FaultConfig {
     loss_percent: 0,
     max_delay: 1,
-    max_write: 3,
+    max_write_delay: 3,
 };
-const ROUGH: Faults = Faults {
+const HEAVY_FAULTS: FaultConfig = FaultConfig {
     loss_percent: 10,
     max_delay: 6,
-    max_write: 5,
+    max_write_delay: 5,
 };
 
-struct World {
+struct SimCluster {
     seed: u64,
     random: u64,
     now: u64,
-    founders: Members,
-    hosts: BTreeMap<NodeId, Host>,
-    network: BTreeMap<(u64, u64), (NodeId, Outgoing)>,
+    initial_members: RaftMembership,
+    hosts: BTreeMap<NodeId, SimHost>,
+    network: BTreeMap<(u64, u64), (NodeId, OutgoingMessage)>,
     sent: u64,
-    faults: Faults,
+    faults: FaultConfig,
     // Sequence numbers of proposals, which differ everywhere.
     proposed: u64,
     // Reported as committed by a leader: what a client may rely on.
@@ -120,61 +121,61 @@ struct World {
     reads: Vec<(NodeId, Bytes, u64)>,
     member_changes: u32,
     digest: u64,
-    cut_behind: Option<u64>,
+    log_retention: Option<u64>,
     // Nodes that stand still, with the ticks that they have missed.
-    still: BTreeMap<NodeId, usize>,
-    unrest: Vec<(NodeId, Cause)>,
+    paused: BTreeMap<NodeId, usize>,
+    election_causes: Vec<(NodeId, LeaderElectionCause)>,
 }
 
-impl World {
-    fn new(seed: u64, voters: u64) -> World {
-        let mut world = World {
+impl SimCluster {
+    fn new(seed: u64, voters: u64) -> SimCluster {
+        let mut cluster = SimCluster {
             seed,
             random: seed,
             now: 0,
-            founders: Members::voters(1..=voters),
+            initial_members: RaftMembership::from_voters(1..=voters),
             hosts: BTreeMap::new(),
             network: BTreeMap::new(),
             sent: 0,
-            faults: CALM,
+            faults: NO_FAULTS,
             proposed: 0,
             acknowledged: BTreeMap::new(),
             leaders: BTreeMap::new(),
             reads: Vec::new(),
             member_changes: 0,
             digest: 0,
-            cut_behind: None,
-            still: BTreeMap::new(),
-            unrest: Vec::new(),
+            log_retention: None,
+            paused: BTreeMap::new(),
+            election_causes: Vec::new(),
         };
         for id in 1..=voters {
-            world.add(id);
+            cluster.add_host(id);
         }
-        world
+        cluster
     }
 
-    fn add(&mut self, id: NodeId) {
-        let host = Host {
+    fn add_host(&mut self, id: NodeId) {
+        let host = SimHost {
             disk: SimDisk::default(),
             writes: Vec::new(),
-            rows: Rows::default(),
-            stored_rows: Rows::default(),
+            state: AppState::default(),
+            flushed_state: AppState::default(),
             node: None,
-            last_due: 0,
+            last_write_due: 0,
         };
         self.hosts.insert(id, host);
         self.start(id);
     }
 
-    fn draw(&mut self, below: u64) -> u64 {
+    fn random_below(&mut self, limit: u64) -> u64 {
         // xorshift*; anything but the crate's own randomness.
         self.random ^= self.random >> 12;
         self.random ^= self.random << 25;
         self.random ^= self.random >> 27;
-        (self.random.wrapping_mul(0x2545_f491_4f6c_dd1d) >> 33) % below
+        (self.random.wrapping_mul(0x2545_f491_4f6c_dd1d) >> 33) % limit
     }
 
-    fn note(&mut self, number: u64, bytes: &[u8]) {
+    fn add_to_digest(&mut self, number: u64, bytes: &[u8]) {
         let mut hash = self.digest ^ number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
         for byte in bytes {
             hash = (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
@@ -183,46 +184,46 @@ impl World {
     }
 
     fn start(&mut self, id: NodeId) {
-        let founders = self.founders.clone();
+        let initial_members = self.initial_members.clone();
         let host = self.hosts.get_mut(&id).expect("host");
-        host.rows = host.stored_rows.clone();
-        let config = Config {
-            applied: host.rows.applied,
+        host.state = host.flushed_state.clone();
+        let config = NodeConfig {
+            applied: host.state.applied,
             // Small, so that disks are read.
             cache_bytes: 2000,
             max_message_bytes: 500,
-            ..Config::new(id, self.seed, founders)
+            ..NodeConfig::new(id, self.seed, initial_members)
         };
         let image = host.disk.0.borrow();
-        let stored = Stored {
+        let stored = StoredLog {
             state: image.state.clone(),
             last_index: image.entries.last_key_value().map_or(0, |it| *it.0),
-            origin: host.rows.restored.then(|| Origin {
-                index: host.rows.applied,
-                term: host.rows.term,
-                members: host.rows.members.clone(),
+            snapshot_origin: host.state.from_snapshot.then(|| SnapshotOrigin {
+                index: host.state.applied,
+                term: host.state.term,
+                members: host.state.members.clone(),
             }),
         };
         drop(image);
-        host.node = Some(Node::new(config, host.disk.clone(), stored).expect("start"));
+        host.node = Some(RaftNode::new(config, host.disk.clone(), stored).expect("start"));
     }
 
     /// Unconfirmed writes: of those, some may have reached the disk, in order, the rest not.
     fn crash(&mut self, id: NodeId) {
-        let survive = self.draw(4) as usize;
+        let surviving_writes = self.random_below(4) as usize;
         let host = self.hosts.get_mut(&id).expect("host");
         host.node = None;
-        for (_, persist) in host.writes.drain(..).take(survive) {
-            host.disk.0.borrow_mut().write(&persist.batch);
+        for (_, log_write) in host.writes.drain(..).take(surviving_writes) {
+            host.disk.0.borrow_mut().write(&log_write.batch);
         }
-        host.last_due = 0;
+        host.last_write_due = 0;
     }
 
     fn tick(&mut self) {
         self.now += 1;
         let ids: Vec<_> = self.hosts.keys().copied().collect();
         for id in ids {
-            if let Some(missed) = self.still.get_mut(&id) {
+            if let Some(missed) = self.paused.get_mut(&id) {
                 *missed += 1;
                 continue;
             }
@@ -230,53 +231,53 @@ impl World {
             let host = self.hosts.get_mut(&id).expect("host");
             let Some(node) = &mut host.node else { continue };
             while host.writes.first().is_some_and(|(due, _)| *due <= now) {
-                let (_, persist) = host.writes.remove(0);
-                host.disk.0.borrow_mut().write(&persist.batch);
-                node.on_persisted(persist.number);
+                let (_, log_write) = host.writes.remove(0);
+                host.disk.0.borrow_mut().write(&log_write.batch);
+                node.on_persisted(log_write.number);
             }
             node.tick();
-            self.drain(id);
+            self.process_ready(id);
         }
         while let Some(first) = self.network.first_entry()
             && first.key().0 <= self.now
         {
             let (from, message) = first.remove();
-            let (to, ticket) = (message.to, message.ticket);
-            if self.still.contains_key(&to) {
+            let (to, snapshot_meta) = (message.to, message.snapshot_meta);
+            if self.paused.contains_key(&to) {
                 self.sent += 1;
                 let later = (self.now + 1, self.sent);
                 self.network.insert(later, (from, message));
                 continue;
             }
-            let mut arrived = false;
+            let mut delivered = false;
             let host = self.hosts.get_mut(&to);
             if let Some(node) = host.and_then(|it| it.node.as_mut()) {
                 match node.step(message.bytes) {
-                    Ok(()) | Err(StepError::Stranger { .. }) => {}
+                    Ok(()) | Err(StepError::UnknownPeer { .. }) => {}
                     Err(error) => panic!("{from} to {to}: {error}"),
                 }
                 // Now and then several are taken in at once.
-                if self.draw(3) > 0 {
-                    self.drain(to);
+                if self.random_below(3) > 0 {
+                    self.process_ready(to);
                 }
-                arrived = true;
+                delivered = true;
             }
-            if ticket.is_some() {
-                self.report(from, to, arrived);
+            if snapshot_meta.is_some() {
+                self.report_snapshot(from, to, delivered);
             }
         }
     }
 
     /// These stand still for so many ticks. Their timers ring before they read what has come.
-    fn stand_still(&mut self, ids: &[NodeId], ticks: usize) {
-        self.still = ids.iter().map(|id| (*id, 0)).collect();
+    fn pause_nodes(&mut self, ids: &[NodeId], ticks: usize) {
+        self.paused = ids.iter().map(|id| (*id, 0)).collect();
         for _ in 0..ticks {
             self.tick();
         }
-        for (id, missed) in std::mem::take(&mut self.still) {
+        for (id, missed) in std::mem::take(&mut self.paused) {
             let host = self.hosts.get_mut(&id).expect("host");
-            host.node.as_mut().expect("up").pass(missed);
-            self.drain(id);
+            host.node.as_mut().expect("up").advance_ticks(missed);
+            self.process_ready(id);
         }
         for _ in 0..100 {
             self.tick();
@@ -284,57 +285,61 @@ impl World {
     }
 
     /// Two of three voters: the leader and its last follower.
-    fn with_one_dead(seed: u64) -> (World, NodeId, NodeId) {
-        let mut world = World::new(seed, 3);
-        let (leader, _) = world.await_leader();
+    fn with_one_node_down(seed: u64) -> (SimCluster, NodeId, NodeId) {
+        let mut cluster = SimCluster::new(seed, 3);
+        let (leader, _) = cluster.await_leader();
         let dead = leader % 3 + 1;
-        world.crash(dead);
-        (world, leader, dead % 3 + 1)
+        cluster.crash(dead);
+        (cluster, leader, dead % 3 + 1)
     }
 
-    fn report(&mut self, from: NodeId, to: NodeId, arrived: bool) {
+    fn report_snapshot(&mut self, from: NodeId, to: NodeId, delivered: bool) {
         let host = self.hosts.get_mut(&from);
         if let Some(node) = host.and_then(|it| it.node.as_mut()) {
-            node.report_rows(to, arrived);
+            node.report_snapshot(to, delivered);
         }
     }
 
-    fn drain(&mut self, id: NodeId) {
+    fn process_ready(&mut self, id: NodeId) {
         loop {
             let host = self.hosts.get_mut(&id).expect("host");
             let Some(node) = &mut host.node else { return };
             let Some(ready) = node.ready() else { break };
-            let leads = matches!(node.role(), Role::Leader { .. });
-            self.unrest.extend(ready.unrest.map(|it| (id, it)));
-            if let Some(term) = ready.elected {
+            let is_leader = matches!(node.role(), RaftRole::Leader { .. });
+            self.election_causes
+                .extend(ready.election_cause.map(|it| (id, it)));
+            if let Some(term) = ready.elected_term {
                 let other = self.leaders.insert(term, id);
                 assert!(other.is_none(), "term {term} has two leaders");
             }
             for message in ready.messages {
                 self.send(id, message);
             }
-            if let Some(persist) = ready.persist {
-                let delay = 1 + self.draw(self.faults.max_write);
+            if let Some(log_write) = ready.log_write {
+                let delay = 1 + self.random_below(self.faults.max_write_delay);
                 let host = self.hosts.get_mut(&id).expect("host");
                 // In order, however long each takes.
-                host.last_due = host.last_due.max(self.now + delay);
-                host.writes.push((host.last_due, persist));
+                host.last_write_due = host.last_write_due.max(self.now + delay);
+                host.writes.push((host.last_write_due, log_write));
             }
-            if let Some(ticket) = ready.restore {
+            if let Some(snapshot_meta) = ready.install_snapshot {
                 let newest = self
                     .hosts
                     .values()
-                    .map(|it| it.rows.clone())
+                    .map(|it| it.state.clone())
                     .max_by_key(|it| it.applied)
                     .expect("hosts");
-                assert!(newest.applied >= ticket.index, "rows older than the ticket");
+                assert!(
+                    newest.applied >= snapshot_meta.index,
+                    "rows older than the ticket"
+                );
                 let host = self.hosts.get_mut(&id).expect("host");
-                host.rows = Rows {
-                    restored: true,
+                host.state = AppState {
+                    from_snapshot: true,
                     ..newest
                 };
                 // New rows are durable before the log that begins behind them.
-                host.stored_rows = host.rows.clone();
+                host.flushed_state = host.state.clone();
             }
             self.member_changes += u32::from(ready.members.is_some());
             for read in ready.reads {
@@ -342,52 +347,52 @@ impl World {
             }
             let host = self.hosts.get_mut(&id).expect("host");
             for committed in ready.committed {
-                if leads {
+                if is_leader {
                     let before = self
                         .acknowledged
                         .insert(committed.index, committed.data.clone());
                     assert!(before.is_none_or(|it| it == committed.data));
                 }
                 // Rows fetched from another master may be ahead of the log.
-                if committed.index > host.rows.applied {
-                    host.rows.commands.push((committed.index, committed.data));
+                if committed.index > host.state.applied {
+                    host.state.commands.push((committed.index, committed.data));
                 }
             }
             if let Some(index) = ready.committed_to {
                 let node = host.node.as_mut().expect("up");
-                if index > host.rows.applied {
-                    host.rows.applied = index;
-                    host.rows.term = node.committed().term;
-                    host.rows.members = node.members().clone();
-                    host.rows.restored = false;
+                if index > host.state.applied {
+                    host.state.applied = index;
+                    host.state.term = node.last_committed().term;
+                    host.state.members = node.members().clone();
+                    host.state.from_snapshot = false;
                 }
                 node.advance_applied(index);
             }
-            if let Some(distance) = self.cut_behind {
+            if let Some(retention) = self.log_retention {
                 self.flush(id);
                 let host = self.hosts.get_mut(&id).expect("host");
-                let to = host.rows.applied.saturating_sub(distance);
-                host.node.as_mut().expect("up").compact(to);
+                let to = host.state.applied.saturating_sub(retention);
+                host.node.as_mut().expect("up").compact_log(to);
             }
         }
     }
 
     fn flush(&mut self, id: NodeId) {
         let host = self.hosts.get_mut(&id).expect("host");
-        host.stored_rows = host.rows.clone();
+        host.flushed_state = host.state.clone();
     }
 
-    fn send(&mut self, from: NodeId, message: Outgoing) {
-        self.note(from, &message.bytes);
-        if self.draw(100) < self.faults.loss_percent {
-            if message.ticket.is_some() {
-                self.report(from, message.to, false);
+    fn send(&mut self, from: NodeId, message: OutgoingMessage) {
+        self.add_to_digest(from, &message.bytes);
+        if self.random_below(100) < self.faults.loss_percent {
+            if message.snapshot_meta.is_some() {
+                self.report_snapshot(from, message.to, false);
             }
             return;
         }
-        let copies = 1 + u64::from(self.draw(100) < self.faults.loss_percent);
+        let copies = 1 + u64::from(self.random_below(100) < self.faults.loss_percent);
         for _ in 0..copies {
-            let due = self.now + 1 + self.draw(self.faults.max_delay);
+            let due = self.now + 1 + self.random_below(self.faults.max_delay);
             self.sent += 1;
             let key = (due, self.sent);
             self.network.insert(key, (from, message.clone()));
@@ -395,29 +400,29 @@ impl World {
     }
 
     fn leader(&self) -> Option<(NodeId, u64)> {
-        let leads = |(id, host): (&NodeId, &Host)| match host.node.as_ref()?.role() {
-            Role::Leader { term } => Some((*id, term)),
+        let as_leader = |(id, host): (&NodeId, &SimHost)| match host.node.as_ref()?.role() {
+            RaftRole::Leader { term } => Some((*id, term)),
             _ => None,
         };
         self.hosts
             .iter()
-            .filter_map(leads)
+            .filter_map(as_leader)
             .max_by_key(|(_, term)| *term)
     }
 
     fn await_leader(&mut self) -> (NodeId, u64) {
-        self.run_until("a leader", |world| world.leader().is_some());
+        self.run_until("a leader", |cluster| cluster.leader().is_some());
         self.leader().expect("just seen")
     }
 
-    fn run_until(&mut self, what: &str, mut done: impl FnMut(&World) -> bool) {
+    fn run_until(&mut self, description: &str, mut done: impl FnMut(&SimCluster) -> bool) {
         for _ in 0..20_000 {
             if done(self) {
                 return;
             }
             self.tick();
         }
-        panic!("seed {}: no {what} after 20000 ticks", self.seed);
+        panic!("seed {}: no {description} after 20000 ticks", self.seed);
     }
 
     fn propose(&mut self) -> Option<Bytes> {
@@ -427,469 +432,516 @@ impl World {
         let host = self.hosts.get_mut(&id).expect("host");
         let node = host.node.as_mut().expect("up");
         node.propose(term, self.proposed, data.clone()).ok()?;
-        self.drain(id);
+        self.process_ready(id);
         Some(data)
     }
 
     /// Ends all faults, starts everybody and waits until all have applied the same.
-    fn settle(&mut self) {
-        self.faults = CALM;
+    fn converge_and_verify(&mut self) {
+        self.faults = NO_FAULTS;
         let down = self.hosts.iter().filter(|it| it.1.node.is_none());
         let down: Vec<_> = down.map(|it| *it.0).collect();
         for id in down {
             self.start(id);
         }
-        self.run_until("settled group", |world| world.leader().is_some());
+        self.run_until("settled group", |cluster| cluster.leader().is_some());
         self.propose();
         let members: BTreeSet<_> = {
             let (leader, _) = self.leader().expect("leader");
             let node = self.hosts[&leader].node.as_ref().expect("up");
             node.members().voters.clone()
         };
-        self.run_until("agreement", |world| {
+        self.run_until("agreement", |cluster| {
             let applied: BTreeSet<_> = members
                 .iter()
-                .map(|id| world.hosts[id].rows.applied)
+                .map(|id| cluster.hosts[id].state.applied)
                 .collect();
-            let (leader, _) = world.leader().unwrap_or_default();
-            let last = world.hosts.get(&leader).and_then(|it| it.node.as_ref());
-            applied.len() == 1 && last.map(Node::last_index) == applied.first().copied()
+            let (leader, _) = cluster.leader().unwrap_or_default();
+            let last = cluster.hosts.get(&leader).and_then(|it| it.node.as_ref());
+            applied.len() == 1 && last.map(RaftNode::last_index) == applied.first().copied()
         });
         let first = *members.first().expect("voters");
         for id in &members {
-            let (left, right) = (&self.hosts[id].rows, &self.hosts[&first].rows);
+            let (left, right) = (&self.hosts[id].state, &self.hosts[&first].state);
             assert_eq!(left.commands, right.commands);
         }
-        let kept: BTreeMap<_, _> = self.hosts[&first].rows.commands.iter().cloned().collect();
+        let applied_commands: BTreeMap<_, _> =
+            self.hosts[&first].state.commands.iter().cloned().collect();
         for (index, data) in &self.acknowledged {
-            assert_eq!(kept.get(index), Some(data), "seed {}: lost", self.seed);
+            assert_eq!(
+                applied_commands.get(index),
+                Some(data),
+                "seed {}: lost",
+                self.seed
+            );
         }
-        let mut datas: Vec<_> = kept.values().collect();
-        datas.sort();
-        datas.dedup();
-        assert_eq!(datas.len(), kept.len(), "an entry was applied twice");
+        let mut payloads: Vec<_> = applied_commands.values().collect();
+        payloads.sort();
+        payloads.dedup();
+        assert_eq!(
+            payloads.len(),
+            applied_commands.len(),
+            "an entry was applied twice"
+        );
     }
 }
 
 /// Proposals under every fault; returns the digest of all bytes sent.
-fn rough_life(seed: u64, voters: u64) -> u64 {
-    let mut world = World::new(seed, voters);
-    world.cut_behind = seed.is_multiple_of(2).then_some(5);
-    world.await_leader();
-    world.faults = ROUGH;
+fn run_with_faults(seed: u64, voters: u64) -> u64 {
+    let mut cluster = SimCluster::new(seed, voters);
+    cluster.log_retention = seed.is_multiple_of(2).then_some(5);
+    cluster.await_leader();
+    cluster.faults = HEAVY_FAULTS;
     for _ in 0..1500 {
-        match world.draw(100) {
+        match cluster.random_below(100) {
             0..40 => {
-                world.propose();
+                cluster.propose();
             }
             40 => {
-                let id = 1 + world.draw(voters);
-                if world.hosts[&id].node.is_some() {
-                    world.crash(id);
+                let id = 1 + cluster.random_below(voters);
+                if cluster.hosts[&id].node.is_some() {
+                    cluster.crash(id);
                 }
             }
             45..49 => {
-                let id = 1 + world.draw(voters);
-                if world.hosts[&id].node.is_none() {
-                    world.start(id);
+                let id = 1 + cluster.random_below(voters);
+                if cluster.hosts[&id].node.is_none() {
+                    cluster.start(id);
                 }
             }
             41..43 => {
-                let id = 1 + world.draw(voters);
-                world.flush(id);
+                let id = 1 + cluster.random_below(voters);
+                cluster.flush(id);
             }
             43 => {
-                if let Some((id, _)) = world.leader() {
-                    let host = world.hosts.get_mut(&id).expect("host");
+                if let Some((id, _)) = cluster.leader() {
+                    let host = cluster.hosts.get_mut(&id).expect("host");
                     host.node.as_mut().expect("up").step_down();
                 }
             }
             44 => {
-                let to = 1 + world.draw(voters);
-                if let Some((id, _)) = world.leader() {
-                    let host = world.hosts.get_mut(&id).expect("host");
+                let to = 1 + cluster.random_below(voters);
+                if let Some((id, _)) = cluster.leader() {
+                    let host = cluster.hosts.get_mut(&id).expect("host");
                     host.node.as_mut().expect("up").transfer_leadership(to);
                 }
             }
             _ => {}
         }
-        world.tick();
+        cluster.tick();
     }
-    world.settle();
-    let acknowledged = world.acknowledged.len();
+    cluster.converge_and_verify();
+    let acknowledged = cluster.acknowledged.len();
     assert!(acknowledged > 20, "seed {seed}: only {acknowledged}");
-    world.digest
+    cluster.digest
 }
 
 #[test]
-fn nothing_acknowledged_is_lost() {
+fn acknowledged_entries_survive_faults() {
     for seed in 1..=24 {
-        rough_life(seed, 3);
+        run_with_faults(seed, 3);
     }
     for seed in 25..=28 {
-        rough_life(seed, 5);
+        run_with_faults(seed, 5);
     }
 }
 
 #[test]
-fn a_sole_voter_survives_crashes() {
+fn sole_voter_survives_crashes() {
     for seed in 1..=16 {
-        rough_life(seed, 1);
+        run_with_faults(seed, 1);
     }
 }
 
 #[test]
-fn one_seed_is_one_history() {
-    let digests: BTreeSet<_> = (1..=4).map(|seed| rough_life(seed, 3)).collect();
-    let again: BTreeSet<_> = (1..=4).map(|seed| rough_life(seed, 3)).collect();
+fn same_seed_gives_same_history() {
+    let digests: BTreeSet<_> = (1..=4).map(|seed| run_with_faults(seed, 3)).collect();
+    let again: BTreeSet<_> = (1..=4).map(|seed| run_with_faults(seed, 3)).collect();
     assert_eq!(digests.len(), 4);
     assert_eq!(digests, again);
 }
 
 #[test]
-fn the_leader_dies() {
-    let mut world = World::new(7, 3);
-    let (first, term) = world.await_leader();
+fn leader_election_follows_leader_crash() {
+    let mut cluster = SimCluster::new(7, 3);
+    let (first, term) = cluster.await_leader();
     for _ in 0..50 {
-        world.propose();
-        world.tick();
+        cluster.propose();
+        cluster.tick();
     }
-    world.crash(first);
-    world.run_until("another leader", |world| {
-        world.leader().is_some_and(|it| it.0 != first)
+    cluster.crash(first);
+    cluster.run_until("another leader", |cluster| {
+        cluster.leader().is_some_and(|it| it.0 != first)
     });
-    let (_, later) = world.leader().expect("leader");
+    let (_, later) = cluster.leader().expect("leader");
     assert!(later > term);
-    world.propose().expect("a leader accepts");
-    world.settle();
-    assert!(world.acknowledged.len() >= 50);
+    cluster.propose().expect("a leader accepts");
+    cluster.converge_and_verify();
+    assert!(cluster.acknowledged.len() >= 50);
 }
 
 #[test]
-fn a_leader_outlives_pauses_of_its_last_follower_and_its_own() {
+fn leader_survives_pauses_with_one_node_down() {
     for seed in 1..=8 {
-        let (mut world, leader, follower) = World::with_one_dead(seed);
-        let before = world.leader();
-        let began = world.unrest.len();
+        let (mut cluster, leader, follower) = SimCluster::with_one_node_down(seed);
+        let before = cluster.leader();
+        let cause_count = cluster.election_causes.len();
         for ticks in [20, 50, 200] {
-            world.stand_still(&[follower], ticks);
-            assert_eq!(world.leader(), before, "the follower stood still");
-            assert_eq!(world.unrest.len(), began, "{:?}", world.unrest);
-            world.stand_still(&[leader], ticks);
-            assert_eq!(world.leader(), before, "the leader stood still");
-            world.unrest.truncate(began);
+            cluster.pause_nodes(&[follower], ticks);
+            assert_eq!(cluster.leader(), before, "the follower stood still");
+            assert_eq!(
+                cluster.election_causes.len(),
+                cause_count,
+                "{:?}",
+                cluster.election_causes
+            );
+            cluster.pause_nodes(&[leader], ticks);
+            assert_eq!(cluster.leader(), before, "the leader stood still");
+            cluster.election_causes.truncate(cause_count);
         }
-        world.propose().expect("it leads");
-        world.settle();
+        cluster.propose().expect("it leads");
+        cluster.converge_and_verify();
     }
 }
 
 #[test]
-fn time_in_which_all_stand_still_is_no_silence() {
+fn pausing_all_nodes_triggers_no_leader_election() {
     for seed in 1..=8 {
-        let mut world = World::new(seed, 3);
-        world.await_leader();
-        let before = world.leader();
-        let began = world.unrest.len();
+        let mut cluster = SimCluster::new(seed, 3);
+        cluster.await_leader();
+        let before = cluster.leader();
+        let cause_count = cluster.election_causes.len();
         for ticks in [4, 10, 20, 30, 200, 1000] {
-            world.stand_still(&[1, 2, 3], ticks);
-            assert_eq!(world.leader(), before, "{ticks} ticks");
-            assert_eq!(world.unrest.len(), began, "{:?}", world.unrest);
+            cluster.pause_nodes(&[1, 2, 3], ticks);
+            assert_eq!(cluster.leader(), before, "{ticks} ticks");
+            assert_eq!(
+                cluster.election_causes.len(),
+                cause_count,
+                "{:?}",
+                cluster.election_causes
+            );
         }
     }
 }
 
 #[test]
-fn a_leader_without_a_majority_gives_up_in_the_end() {
-    let (mut world, leader, follower) = World::with_one_dead(5);
-    world.crash(follower);
-    let until = world.now + 290;
-    while world.now < until {
-        world.tick();
-        assert_eq!(world.leader().map(|it| it.0), Some(leader));
+fn leader_steps_down_after_quorum_timeout() {
+    let (mut cluster, leader, follower) = SimCluster::with_one_node_down(5);
+    cluster.crash(follower);
+    let until = cluster.now + 290;
+    while cluster.now < until {
+        cluster.tick();
+        assert_eq!(cluster.leader().map(|it| it.0), Some(leader));
     }
-    world.run_until("it gives up", |world| world.leader().is_none());
-    assert!(world.now < until + 40);
-    assert_eq!(world.unrest.last(), Some(&(leader, Cause::NoMajority)));
+    cluster.run_until("it gives up", |cluster| cluster.leader().is_none());
+    assert!(cluster.now < until + 40);
+    assert_eq!(
+        cluster.election_causes.last(),
+        Some(&(leader, LeaderElectionCause::QuorumLost))
+    );
 }
 
 #[test]
-fn every_election_has_one_cause() {
-    let mut world = World::new(3, 3);
-    let (first, _) = world.await_leader();
-    let starts = world.unrest.iter().filter(|it| it.1 == Cause::Start);
-    assert_eq!(starts.count(), world.unrest.len());
-    let since = |world: &mut World, act: &dyn Fn(&mut World)| {
-        world.unrest.clear();
-        let before = world.leader();
-        act(world);
-        world.run_until("another term", |world| {
-            world.leader().is_some() && world.leader() != before
+fn every_leader_election_reports_one_cause() {
+    let mut cluster = SimCluster::new(3, 3);
+    let (first, _) = cluster.await_leader();
+    let starts = cluster
+        .election_causes
+        .iter()
+        .filter(|it| it.1 == LeaderElectionCause::Startup);
+    assert_eq!(starts.count(), cluster.election_causes.len());
+    let causes_after = |cluster: &mut SimCluster, action: &dyn Fn(&mut SimCluster)| {
+        cluster.election_causes.clear();
+        let before = cluster.leader();
+        action(cluster);
+        cluster.run_until("another term", |cluster| {
+            cluster.leader().is_some() && cluster.leader() != before
         });
-        world.unrest.clone()
+        cluster.election_causes.clone()
     };
-    fn node(world: &mut World, id: NodeId) -> &mut Node<SimDisk> {
-        let host = world.hosts.get_mut(&id).expect("host");
+    fn node(cluster: &mut SimCluster, id: NodeId) -> &mut RaftNode<SimDisk> {
+        let host = cluster.hosts.get_mut(&id).expect("host");
         host.node.as_mut().expect("up")
     }
     let next = first % 3 + 1;
-    let told = since(&mut world, &|world| {
-        node(world, first).transfer_leadership(next);
+    let causes = causes_after(&mut cluster, &|cluster| {
+        node(cluster, first).transfer_leadership(next);
     });
     assert_eq!(
-        told,
-        [(next, Cause::HandedOver), (first, Cause::HandedOver)]
+        causes,
+        [
+            (next, LeaderElectionCause::LeadershipTransfer),
+            (first, LeaderElectionCause::LeadershipTransfer)
+        ]
     );
-    let told = since(&mut world, &|world| node(world, next).step_down());
-    assert_eq!(told[0], (next, Cause::GivenUp));
-    let (third, _) = world.leader().expect("it was awaited");
-    let told = since(&mut world, &|world| {
-        world.crash(third);
+    let causes = causes_after(&mut cluster, &|cluster| node(cluster, next).step_down());
+    assert_eq!(causes[0], (next, LeaderElectionCause::SteppedDown));
+    let (third, _) = cluster.leader().expect("it was awaited");
+    let causes = causes_after(&mut cluster, &|cluster| {
+        cluster.crash(third);
         for id in (1..=3).filter(|id| *id != third) {
-            node(world, id).leader_lost(third);
+            node(cluster, id).on_peer_disconnected(third);
         }
     });
-    assert_eq!(told[0].1, Cause::LinkLost);
-    world.start(third);
+    assert_eq!(causes[0].1, LeaderElectionCause::LeaderDisconnected);
+    cluster.start(third);
     for _ in 0..50 {
-        world.tick();
+        cluster.tick();
     }
-    let (fourth, _) = world.leader().expect("it stays");
-    let told = since(&mut world, &|world| world.crash(fourth));
-    assert!(told.iter().all(|it| it.1 == Cause::Silence), "{told:?}");
+    let (fourth, _) = cluster.leader().expect("it stays");
+    let causes = causes_after(&mut cluster, &|cluster| cluster.crash(fourth));
+    assert!(
+        causes
+            .iter()
+            .all(|it| it.1 == LeaderElectionCause::ElectionTimeout),
+        "{causes:?}"
+    );
 }
 
 #[test]
-fn slow_disks_of_followers_cost_the_leader_nothing_but_time() {
-    let mut world = World::new(11, 3);
-    let (leader, term) = world.await_leader();
+fn slow_follower_disks_do_not_depose_leader() {
+    let mut cluster = SimCluster::new(11, 3);
+    let (leader, term) = cluster.await_leader();
     // Many election time-outs long.
-    let until = world.now + 500;
-    world.propose().expect("a leader accepts");
-    while world.now < until {
-        world.tick();
-        for (_, host) in world.hosts.iter_mut().filter(|it| *it.0 != leader) {
+    let until = cluster.now + 500;
+    cluster.propose().expect("a leader accepts");
+    while cluster.now < until {
+        cluster.tick();
+        for (_, host) in cluster.hosts.iter_mut().filter(|it| *it.0 != leader) {
             for (due, _) in &mut host.writes {
                 *due = (*due).max(until + 1);
             }
-            host.last_due = host.last_due.max(until + 1);
+            host.last_write_due = host.last_write_due.max(until + 1);
         }
     }
-    assert_eq!(world.leader(), Some((leader, term)));
-    world.settle();
-    assert_eq!(world.leader(), Some((leader, term)));
-    assert_eq!(world.acknowledged.len(), 2);
+    assert_eq!(cluster.leader(), Some((leader, term)));
+    cluster.converge_and_verify();
+    assert_eq!(cluster.leader(), Some((leader, term)));
+    assert_eq!(cluster.acknowledged.len(), 2);
 }
 
 #[test]
-fn a_late_node_gets_a_ticket() {
-    let mut world = World::new(3, 3);
-    world.cut_behind = Some(2);
-    let (leader, _) = world.await_leader();
-    let late = (1..=3).find(|id| *id != leader).expect("follower");
-    world.crash(late);
+fn lagging_node_gets_snapshot_after_log_compaction() {
+    let mut cluster = SimCluster::new(3, 3);
+    cluster.log_retention = Some(2);
+    let (leader, _) = cluster.await_leader();
+    let lagging = (1..=3).find(|id| *id != leader).expect("follower");
+    cluster.crash(lagging);
     for _ in 0..40 {
-        world.propose();
-        world.tick();
+        cluster.propose();
+        cluster.tick();
     }
-    let cut = world.hosts[&leader].node.as_ref().expect("up").cut_index();
-    assert!(cut > 30, "{cut}");
-    world.start(late);
-    world.settle();
-    assert!(world.hosts[&late].node.as_ref().expect("up").cut_index() >= cut);
+    let compacted = cluster.hosts[&leader]
+        .node
+        .as_ref()
+        .expect("up")
+        .compacted_index();
+    assert!(compacted > 30, "{compacted}");
+    cluster.start(lagging);
+    cluster.converge_and_verify();
+    assert!(
+        cluster.hosts[&lagging]
+            .node
+            .as_ref()
+            .expect("up")
+            .compacted_index()
+            >= compacted
+    );
 }
 
 #[test]
-fn a_node_without_the_log_behind_its_ticket_does_not_campaign() {
-    let mut world = World::new(3, 3);
-    world.cut_behind = Some(2);
-    let (leader, _) = world.await_leader();
-    let late = (1..=3).find(|id| *id != leader).expect("follower");
-    world.crash(late);
+fn node_does_not_campaign_while_installing_snapshot() {
+    let mut cluster = SimCluster::new(3, 3);
+    cluster.log_retention = Some(2);
+    let (leader, _) = cluster.await_leader();
+    let lagging = (1..=3).find(|id| *id != leader).expect("follower");
+    cluster.crash(lagging);
     for _ in 0..40 {
-        world.propose();
-        world.tick();
+        cluster.propose();
+        cluster.tick();
     }
     // Its disk is so slow that elections pass before the new log is durable.
-    world.faults.max_write = 200;
-    world.start(late);
-    world.run_until("rows", |world| world.hosts[&late].rows.restored);
-    assert!(!world.hosts[&late].writes.is_empty());
-    let host = world.hosts.get_mut(&leader).expect("host");
-    host.node.as_mut().expect("up").transfer_leadership(late);
-    world.drain(leader);
-    let host = world.hosts.get_mut(&late).expect("host");
-    host.node.as_mut().expect("up").campaign();
-    world.drain(late);
+    cluster.faults.max_write_delay = 200;
+    cluster.start(lagging);
+    cluster.run_until("rows", |cluster| {
+        cluster.hosts[&lagging].state.from_snapshot
+    });
+    assert!(!cluster.hosts[&lagging].writes.is_empty());
+    let host = cluster.hosts.get_mut(&leader).expect("host");
+    host.node.as_mut().expect("up").transfer_leadership(lagging);
+    cluster.process_ready(leader);
+    let host = cluster.hosts.get_mut(&lagging).expect("host");
+    host.node.as_mut().expect("up").start_leader_election();
+    cluster.process_ready(lagging);
     for _ in 0..100 {
-        world.tick();
+        cluster.tick();
     }
-    world.settle();
+    cluster.converge_and_verify();
 }
 
 #[test]
-fn members_change() {
-    let mut world = World::new(11, 3);
-    let (leader, _) = world.await_leader();
+fn membership_change_replaces_voter_and_survives_restart() {
+    let mut cluster = SimCluster::new(11, 3);
+    let (leader, _) = cluster.await_leader();
     for _ in 0..10 {
-        world.propose();
-        world.tick();
+        cluster.propose();
+        cluster.tick();
     }
     // Knows the founders, is none of them.
-    world.add(4);
+    cluster.add_host(4);
     let dead = (1..=3).find(|id| *id != leader).expect("follower");
-    world.crash(dead);
+    cluster.crash(dead);
     let change = [MemberChange::AddVoter(4), MemberChange::Remove(dead)];
-    let host = world.hosts.get_mut(&leader).expect("host");
+    let host = cluster.hosts.get_mut(&leader).expect("host");
     let node = host.node.as_mut().expect("up");
-    node.propose_members(&change).expect("leads");
-    world.drain(leader);
+    node.propose_member_change(&change).expect("leads");
+    cluster.process_ready(leader);
     let expected: BTreeSet<_> = (1..=4).filter(|it| *it != dead).collect();
-    world.run_until("new members", |world| {
+    cluster.run_until("new members", |cluster| {
         expected.iter().all(|id| {
-            let node = world.hosts[id].node.as_ref().expect("up");
+            let node = cluster.hosts[id].node.as_ref().expect("up");
             let members = node.members();
             members.voters == expected && members.voters_outgoing.is_empty()
         })
     });
-    world.hosts.remove(&dead);
+    cluster.hosts.remove(&dead);
     // Members survive a restart of everybody; rows are older, but changes are not done again.
-    let wait = world.now + 10;
-    world.run_until("writes", |world| world.now > wait);
+    let wait = cluster.now + 10;
+    cluster.run_until("writes", |cluster| cluster.now > wait);
     for id in expected.clone() {
-        world.crash(id);
-        assert_eq!(world.hosts[&id].stored_rows.applied, 0);
+        cluster.crash(id);
+        assert_eq!(cluster.hosts[&id].flushed_state.applied, 0);
     }
-    let before = world.member_changes;
-    world.settle();
-    assert_eq!(world.member_changes, before);
-    let (leader, _) = world.leader().expect("leader");
-    let members = world.hosts[&leader].node.as_ref().expect("up").members();
+    let before = cluster.member_changes;
+    cluster.converge_and_verify();
+    assert_eq!(cluster.member_changes, before);
+    let (leader, _) = cluster.leader().expect("leader");
+    let members = cluster.hosts[&leader].node.as_ref().expect("up").members();
     assert_eq!(members.voters, expected);
 }
 
 #[test]
-fn reads_are_confirmed_by_a_quorum() {
-    let mut world = World::new(5, 3);
-    let (leader, _) = world.await_leader();
-    world.propose();
-    let ask = |world: &mut World, id, context: &'static [u8]| {
-        let host = world.hosts.get_mut(&id).expect("host");
+fn read_index_requires_quorum() {
+    let mut cluster = SimCluster::new(5, 3);
+    let (leader, _) = cluster.await_leader();
+    cluster.propose();
+    let request_read = |cluster: &mut SimCluster, id, context: &'static [u8]| {
+        let host = cluster.hosts.get_mut(&id).expect("host");
         let node = host.node.as_mut().expect("up");
         node.read_index(Bytes::from_static(context));
-        world.drain(id);
+        cluster.process_ready(id);
     };
     // Followers are not confirmed to lead.
     for id in (1..=3).filter(|it| *it != leader) {
-        ask(&mut world, id, b"follower");
+        request_read(&mut cluster, id, b"follower");
     }
-    ask(&mut world, leader, b"first");
-    world.run_until("answer", |world| !world.reads.is_empty());
-    let (_, context, index) = world.reads.pop().expect("read");
+    request_read(&mut cluster, leader, b"first");
+    cluster.run_until("answer", |cluster| !cluster.reads.is_empty());
+    let (_, context, index) = cluster.reads.pop().expect("read");
     assert_eq!((context, index > 0), (Bytes::from_static(b"first"), true));
     // Alone, a leader learns nothing and gives up.
     for id in 1..=3 {
         if id != leader {
-            world.crash(id);
+            cluster.crash(id);
         }
     }
-    assert!(world.reads.is_empty());
-    ask(&mut world, leader, b"second");
-    world.run_until("resignation", |world| world.leader().is_none());
-    assert!(world.reads.is_empty());
+    assert!(cluster.reads.is_empty());
+    request_read(&mut cluster, leader, b"second");
+    cluster.run_until("resignation", |cluster| cluster.leader().is_none());
+    assert!(cluster.reads.is_empty());
 }
 
 #[test]
-fn only_the_announced_leader_of_the_term_proposes() {
-    let mut world = World::new(9, 3);
-    let (leader, term) = world.await_leader();
+fn only_leader_of_current_term_can_propose() {
+    let mut cluster = SimCluster::new(9, 3);
+    let (leader, term) = cluster.await_leader();
     let data = Bytes::from_static(b"x");
     for id in 1..=3 {
-        let host = world.hosts.get_mut(&id).expect("host");
+        let host = cluster.hosts.get_mut(&id).expect("host");
         let node = host.node.as_mut().expect("up");
         let last = node.last_index();
         if id != leader {
-            let refused = node.propose(term, 1, data.clone());
-            assert_eq!(refused, Err(ProposeError::NotLeader { term }));
+            let result = node.propose(term, 1, data.clone());
+            assert_eq!(result, Err(ProposeError::NotLeader { term }));
         }
         let term = term + 1;
-        let refused = node.propose(term, 1, data.clone());
-        assert_eq!(refused, Err(ProposeError::NotLeader { term }));
+        let result = node.propose(term, 1, data.clone());
+        assert_eq!(result, Err(ProposeError::NotLeader { term }));
         assert_eq!(node.last_index(), last);
     }
-    world.tick();
-    assert_eq!(world.acknowledged.len(), 0);
+    cluster.tick();
+    assert_eq!(cluster.acknowledged.len(), 0);
 }
 
 #[test]
-fn a_sole_voter_leads_at_once() {
-    let mut world = World::new(1, 1);
-    let host = world.hosts.get_mut(&1).expect("host");
-    host.node.as_mut().expect("up").campaign();
-    world.drain(1);
+fn sole_voter_becomes_leader_immediately() {
+    let mut cluster = SimCluster::new(1, 1);
+    let host = cluster.hosts.get_mut(&1).expect("host");
+    host.node.as_mut().expect("up").start_leader_election();
+    cluster.process_ready(1);
     // Two writes of at most three ticks each: its vote, and its empty entry.
     for _ in 0..6 {
-        world.tick();
+        cluster.tick();
     }
-    assert_eq!(world.leader(), Some((1, 1)));
+    assert_eq!(cluster.leader(), Some((1, 1)));
 }
 
 #[test]
-fn a_sole_voter_waits_for_its_disk_before_it_leads_again() {
-    let mut world = World::new(2, 1);
-    let (_, term) = world.await_leader();
-    let data = world.propose().expect("leads");
-    let host = world.hosts.get_mut(&1).expect("host");
+fn sole_voter_waits_for_pending_writes_before_reelection() {
+    let mut cluster = SimCluster::new(2, 1);
+    let (_, term) = cluster.await_leader();
+    let data = cluster.propose().expect("leads");
+    let host = cluster.hosts.get_mut(&1).expect("host");
     assert!(!host.writes.is_empty());
     let node = host.node.as_mut().expect("up");
     node.step_down();
-    node.campaign();
-    world.drain(1);
-    assert_eq!(world.leader(), None);
-    world.run_until("a later term", |world| {
-        world.leader().is_some_and(|it| it.1 > term)
+    node.start_leader_election();
+    cluster.process_ready(1);
+    assert_eq!(cluster.leader(), None);
+    cluster.run_until("a later term", |cluster| {
+        cluster.leader().is_some_and(|it| it.1 > term)
     });
     // What was on its way is committed all the same.
-    let datas: Vec<_> = world.hosts[&1]
-        .rows
+    let payloads: Vec<_> = cluster.hosts[&1]
+        .state
         .commands
         .iter()
         .map(|it| &it.1)
         .collect();
-    assert_eq!(datas, [&data]);
+    assert_eq!(payloads, [&data]);
 }
 
 #[test]
-fn stores_that_do_not_fit_are_refused() {
+fn inconsistent_storage_is_rejected() {
     let start = |applied, stored| {
-        let config = Config {
+        let config = NodeConfig {
             applied,
-            ..Config::new(1, 1, Members::voters([1]))
+            ..NodeConfig::new(1, 1, RaftMembership::from_voters([1]))
         };
-        Node::new(config, SimDisk::default(), stored).map(|_| ())
+        RaftNode::new(config, SimDisk::default(), stored).map(|_| ())
     };
     let error = |applied, stored| start(applied, stored).expect_err("refused").to_string();
-    assert!(error(5, Stored::default()).contains("has lost its end"));
-    let garbage = Stored {
+    assert!(error(5, StoredLog::default()).contains("has lost its end"));
+    let garbage = StoredLog {
         state: Some(Bytes::from_static(&[0xff])),
-        ..Stored::default()
+        ..StoredLog::default()
     };
     assert!(error(0, garbage).contains("cannot be read"));
 
-    let mut world = World::new(1, 1);
-    world.cut_behind = Some(0);
-    world.await_leader();
+    let mut cluster = SimCluster::new(1, 1);
+    cluster.log_retention = Some(0);
+    cluster.await_leader();
     for _ in 0..20 {
-        world.propose();
-        world.tick();
+        cluster.propose();
+        cluster.tick();
     }
-    world.crash(1);
-    let host = &world.hosts[&1];
+    cluster.crash(1);
+    let host = &cluster.hosts[&1];
     let image = host.disk.0.borrow();
-    let stored = Stored {
+    let stored = StoredLog {
         state: image.state.clone(),
         last_index: image.entries.last_key_value().map_or(0, |it| *it.0),
-        origin: None,
+        snapshot_origin: None,
     };
     assert!(error(0, stored).contains("too old"));
 }

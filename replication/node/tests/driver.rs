@@ -7,8 +7,8 @@ use std::{
 
 use bytes::Bytes;
 use tepui_replication_node::{
-    Config, Disk, DiskError, Driver, Effect, Input, MemberChange, Members, News, Node, NodeId,
-    Office, Pace, Stored,
+    DriverConfig, DriverEffect, DriverInput, LogReadError, LogReader, MemberChange, NodeConfig,
+    NodeId, ProposalGuard, RaftDriver, RaftEvent, RaftMembership, RaftNode, StoredLog,
 };
 
 const TICK: Duration = Duration::from_millis(10);
@@ -16,137 +16,148 @@ const TICK: Duration = Duration::from_millis(10);
 /// Everything is in the node's memory.
 struct NoDisk;
 
-impl Disk for NoDisk {
-    fn entries(&self, low: u64, _high: u64, _max_bytes: u64) -> Result<Vec<Bytes>, DiskError> {
-        Err(DiskError(format!("entry {low} is asked for")))
+impl LogReader for NoDisk {
+    fn entries(&self, low: u64, _high: u64, _max_bytes: u64) -> Result<Vec<Bytes>, LogReadError> {
+        Err(LogReadError(format!("entry {low} is asked for")))
     }
 }
 
-struct Host {
-    driver: Driver<NoDisk>,
-    office: Office,
-    inputs: Vec<Input>,
+struct TestHost {
+    driver: RaftDriver<NoDisk>,
+    guard: ProposalGuard,
+    inputs: Vec<DriverInput>,
     // Its disk writes nothing, and nothing reaches it.
-    hangs: bool,
-    away: bool,
+    is_disk_stalled: bool,
+    is_partitioned: bool,
     // Writes that the disk has not done.
-    given: u64,
+    last_issued_write: u64,
     applied: Vec<Bytes>,
     flushes: Vec<u64>,
     confirmed: Vec<u64>,
-    disk_hangs: Option<NodeId>,
+    transfer_target: Option<NodeId>,
 }
 
-struct Group {
+struct TestCluster {
     now: Duration,
-    hosts: BTreeMap<NodeId, Host>,
+    hosts: BTreeMap<NodeId, TestHost>,
 }
 
-impl Group {
-    fn new(size: u64) -> Group {
+impl TestCluster {
+    fn new(size: u64) -> TestCluster {
         let host = |id| {
-            let config = Config::new(id, 7, Members::voters(1..=size));
-            let node = Node::new(config, NoDisk, Stored::default()).expect("a new node");
-            let pace = Pace {
+            let config = NodeConfig::new(id, 7, RaftMembership::from_voters(1..=size));
+            let node = RaftNode::new(config, NoDisk, StoredLog::default()).expect("a new node");
+            let driver_config = DriverConfig {
                 tick: TICK,
                 flush_interval: Duration::from_secs(1),
                 flush_bytes: 10_000,
-                keep_log_bytes: 0,
+                log_retention_bytes: 0,
             };
-            let host = Host {
-                driver: Driver::new(node, pace, Duration::ZERO),
-                office: Office::default(),
+            let host = TestHost {
+                driver: RaftDriver::new(node, driver_config, Duration::ZERO),
+                guard: ProposalGuard::default(),
                 inputs: Vec::new(),
-                hangs: false,
-                away: false,
-                given: 0,
+                is_disk_stalled: false,
+                is_partitioned: false,
+                last_issued_write: 0,
                 applied: Vec::new(),
                 flushes: Vec::new(),
                 confirmed: Vec::new(),
-                disk_hangs: None,
+                transfer_target: None,
             };
             (id, host)
         };
         let hosts = (1..=size).map(host).collect();
         let now = Duration::ZERO;
-        Group { now, hosts }
+        TestCluster { now, hosts }
     }
 
-    fn host(&mut self, id: NodeId) -> &mut Host {
+    fn host(&mut self, id: NodeId) -> &mut TestHost {
         self.hosts.get_mut(&id).expect("a host")
     }
 
     /// Steps everybody until nobody has anything to do.
-    fn settle(&mut self) {
+    fn run_until_idle(&mut self) {
         let mut due: VecDeque<NodeId> = self.hosts.keys().copied().collect();
         while let Some(id) = due.pop_front() {
             let now = self.now;
             let host = self.host(id);
             let mut inputs = std::mem::take(&mut host.inputs);
-            inputs.extend(host.office.wishes());
-            if !host.hangs {
-                inputs.push(Input::Written(host.given));
+            inputs.extend(host.guard.take_inputs());
+            if !host.is_disk_stalled {
+                inputs.push(DriverInput::LogWritten(host.last_issued_write));
             }
             let output = host.driver.step(now, inputs);
-            host.office.landed(output.landed);
-            if output.more {
+            host.guard.release_bytes(output.resolved_bytes);
+            if output.has_more {
                 due.push_back(id);
             }
             for effect in output.effects {
-                due.extend(self.carry_out(id, effect));
+                due.extend(self.execute_effect(id, effect));
             }
         }
     }
 
     /// Who has something to do then.
-    fn carry_out(&mut self, id: NodeId, effect: Effect) -> Option<NodeId> {
+    fn execute_effect(&mut self, id: NodeId, effect: DriverEffect) -> Option<NodeId> {
         let host = self.host(id);
         match effect {
-            Effect::Send(message) => {
-                let away = host.away;
+            DriverEffect::Send(message) => {
+                let is_partitioned = host.is_partitioned;
                 let to = self.host(message.to);
-                if !away && !to.away {
-                    to.inputs.push(Input::Message(message.bytes));
+                if !is_partitioned && !to.is_partitioned {
+                    to.inputs.push(DriverInput::Message(message.bytes));
                     return Some(message.to);
                 }
             }
-            Effect::Write(persist) => {
-                host.given = persist.number;
-                return (!host.hangs).then_some(id);
+            DriverEffect::WriteLog(log_write) => {
+                host.last_issued_write = log_write.number;
+                return (!host.is_disk_stalled).then_some(id);
             }
-            Effect::Apply(entry) => host.applied.push(entry.data),
-            Effect::Flush(flush) => host.flushes.push(flush.origin.index),
-            Effect::Lead(term) => host.office.begin(term),
-            Effect::Follow(_) => host.office.begin(0),
-            Effect::Confirmed(round) => host.confirmed.push(round),
-            Effect::Tell(News::DiskHangs(next)) => host.disk_hangs = Some(next),
-            Effect::Tell(_) | Effect::Term(_) | Effect::Members(_) => {}
-            Effect::Restore(_) | Effect::Refuse => panic!("nobody lags behind"),
+            DriverEffect::Apply(entry) => host.applied.push(entry.data),
+            DriverEffect::FlushState(flush) => host.flushes.push(flush.origin.index),
+            DriverEffect::BecameLeader(term) => host.guard.begin_term(term),
+            DriverEffect::BecameFollower(_) => host.guard.begin_term(0),
+            DriverEffect::LeadershipConfirmed(round) => host.confirmed.push(round),
+            DriverEffect::Report(RaftEvent::DiskStalled(target)) => {
+                host.transfer_target = Some(target)
+            }
+            DriverEffect::Report(_)
+            | DriverEffect::TermChanged(_)
+            | DriverEffect::MembershipChanged(_) => {}
+            DriverEffect::InstallSnapshot(_) | DriverEffect::DiscardSnapshot => {
+                panic!("nobody lags behind")
+            }
         }
         None
     }
 
-    fn pass(&mut self, time: Duration) {
+    fn advance_time(&mut self, time: Duration) {
         let end = self.now + time;
         while self.now < end {
-            self.settle();
+            self.run_until_idle();
             self.now += TICK;
         }
-        self.settle();
+        self.run_until_idle();
     }
 
     fn leader(&self) -> Option<NodeId> {
-        let leads = |(id, host): (&NodeId, &Host)| host.office.term().map(|term| (term, *id));
-        self.hosts.iter().filter_map(leads).max().map(|it| it.1)
+        let term_and_id =
+            |(id, host): (&NodeId, &TestHost)| host.guard.term().map(|term| (term, *id));
+        self.hosts
+            .iter()
+            .filter_map(term_and_id)
+            .max()
+            .map(|it| it.1)
     }
 
     fn propose(&mut self, id: NodeId, entry: &'static str) {
         let host = self.host(id);
-        let term = host.office.term().expect("it leads");
-        let next = host.office.next(term, entry.len(), usize::MAX);
+        let term = host.guard.term().expect("it leads");
+        let next = host.guard.next_sequence(term, entry.len(), usize::MAX);
         let sequence = next.expect("there is room");
-        host.office.proposed(entry.len());
-        host.inputs.push(Input::Propose {
+        host.guard.record_proposal(entry.len());
+        host.inputs.push(DriverInput::Propose {
             term,
             sequence,
             entry: entry.into(),
@@ -155,129 +166,143 @@ impl Group {
 }
 
 #[test]
-fn nothing_is_applied_before_it_is_written_and_all_of_it_is_flushed() {
-    let mut group = Group::new(1);
-    group.settle();
-    assert_eq!(group.leader(), Some(1), "one that is alone leads at once");
-    group.host(1).hangs = true;
-    group.propose(1, "entry");
-    group.pass(Duration::from_secs(5));
-    assert_eq!(group.host(1).applied, Vec::<Bytes>::new());
-    assert_eq!(group.host(1).office.bytes_in_flight(), 5);
-    assert_eq!(group.leader(), Some(1), "nobody else has a better disk");
+fn apply_waits_for_log_write_and_log_compaction_waits_for_flush() {
+    let mut cluster = TestCluster::new(1);
+    cluster.run_until_idle();
+    assert_eq!(cluster.leader(), Some(1), "one that is alone leads at once");
+    cluster.host(1).is_disk_stalled = true;
+    cluster.propose(1, "entry");
+    cluster.advance_time(Duration::from_secs(5));
+    assert_eq!(cluster.host(1).applied, Vec::<Bytes>::new());
+    assert_eq!(cluster.host(1).guard.bytes_in_flight(), 5);
+    assert_eq!(cluster.leader(), Some(1), "nobody else has a better disk");
 
-    group.host(1).hangs = false;
-    group.settle();
-    let host = group.host(1);
+    cluster.host(1).is_disk_stalled = false;
+    cluster.run_until_idle();
+    let host = cluster.host(1);
     assert_eq!(host.applied, ["entry"]);
-    assert_eq!(host.office.bytes_in_flight(), 0);
+    assert_eq!(host.guard.bytes_in_flight(), 0);
     // Until the rows of the first flush are durable there is no other, and the log stays.
-    group.pass(Duration::from_secs(3));
-    let host = group.host(1);
+    cluster.advance_time(Duration::from_secs(3));
+    let host = cluster.host(1);
     assert_eq!(
-        (&host.flushes[..], host.driver.node().cut_index()),
+        (&host.flushes[..], host.driver.node().compacted_index()),
         (&[1][..], 0)
     );
-    host.inputs.push(Input::Flushed(1));
-    group.settle();
-    let host = group.host(1);
+    host.inputs.push(DriverInput::StateFlushed(1));
+    cluster.run_until_idle();
+    let host = cluster.host(1);
     assert_eq!(
-        (&host.flushes[..], host.driver.node().cut_index()),
+        (&host.flushes[..], host.driver.node().compacted_index()),
         (&[1, 2][..], 1)
     );
 }
 
 #[test]
-fn what_is_proposed_during_a_hand_over_waits_for_its_end() {
-    let mut group = Group::new(3);
-    group.pass(Duration::from_secs(1));
-    let leader = group.leader().expect("a leader");
-    let next = leader % 3 + 1;
+fn proposals_are_deferred_during_leadership_transfer() {
+    let mut cluster = TestCluster::new(3);
+    cluster.advance_time(Duration::from_secs(1));
+    let leader = cluster.leader().expect("a leader");
+    let target = leader % 3 + 1;
     // To one that does not answer: the attempt fails.
-    group.host(next).away = true;
-    group.host(leader).inputs.push(Input::HandOver(next));
-    group.propose(leader, "held");
-    group.settle();
-    group.propose(leader, "behind it");
-    group.settle();
-    assert_eq!(group.host(leader).applied, Vec::<Bytes>::new());
-    group.pass(Duration::from_secs(1));
-    assert_eq!(group.leader(), Some(leader));
-    assert_eq!(group.host(leader).applied, ["held", "behind it"]);
+    cluster.host(target).is_partitioned = true;
+    cluster
+        .host(leader)
+        .inputs
+        .push(DriverInput::TransferLeadership(target));
+    cluster.propose(leader, "held");
+    cluster.run_until_idle();
+    cluster.propose(leader, "behind it");
+    cluster.run_until_idle();
+    assert_eq!(cluster.host(leader).applied, Vec::<Bytes>::new());
+    cluster.advance_time(Duration::from_secs(1));
+    assert_eq!(cluster.leader(), Some(leader));
+    assert_eq!(cluster.host(leader).applied, ["held", "behind it"]);
 
     // To one that does: what waited is nobody's.
-    group.host(next).away = false;
-    group.pass(Duration::from_secs(1));
-    group.host(leader).inputs.push(Input::HandOver(next));
-    group.propose(leader, "lost");
-    group.pass(Duration::from_secs(1));
-    assert_eq!(group.leader(), Some(next));
-    assert_eq!(group.host(leader).office.bytes_in_flight(), 0);
-    for host in group.hosts.values() {
+    cluster.host(target).is_partitioned = false;
+    cluster.advance_time(Duration::from_secs(1));
+    cluster
+        .host(leader)
+        .inputs
+        .push(DriverInput::TransferLeadership(target));
+    cluster.propose(leader, "lost");
+    cluster.advance_time(Duration::from_secs(1));
+    assert_eq!(cluster.leader(), Some(target));
+    assert_eq!(cluster.host(leader).guard.bytes_in_flight(), 0);
+    for host in cluster.hosts.values() {
         assert_eq!(host.applied, ["held", "behind it"]);
     }
 }
 
 #[test]
-fn a_leader_whose_disk_hangs_hands_over_to_one_whose_disk_works() {
-    let mut group = Group::new(3);
-    group.pass(Duration::from_secs(1));
-    let leader = group.leader().expect("a leader");
-    let (works, hangs) = (leader % 3 + 1, (leader + 1) % 3 + 1);
-    group.host(hangs).hangs = true;
-    group.propose(leader, "one");
-    group.pass(Duration::from_secs(4));
+fn leader_with_stalled_disk_transfers_to_healthy_peer() {
+    let mut cluster = TestCluster::new(3);
+    cluster.advance_time(Duration::from_secs(1));
+    let leader = cluster.leader().expect("a leader");
+    let (healthy, stalled) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    cluster.host(stalled).is_disk_stalled = true;
+    cluster.propose(leader, "one");
+    cluster.advance_time(Duration::from_secs(4));
     assert_eq!(
-        group.leader(),
+        cluster.leader(),
         Some(leader),
         "a follower's disk is no reason"
     );
-    assert_eq!(group.host(leader).applied, ["one"]);
+    assert_eq!(cluster.host(leader).applied, ["one"]);
 
-    group.host(leader).hangs = true;
-    group.propose(leader, "two");
-    group.pass(Duration::from_secs(1));
-    assert_eq!(group.host(leader).disk_hangs, None, "it may come back");
-    group.pass(Duration::from_secs(2));
-    assert_eq!(group.host(leader).disk_hangs, Some(works));
+    cluster.host(leader).is_disk_stalled = true;
+    cluster.propose(leader, "two");
+    cluster.advance_time(Duration::from_secs(1));
+    assert_eq!(
+        cluster.host(leader).transfer_target,
+        None,
+        "it may come back"
+    );
+    cluster.advance_time(Duration::from_secs(2));
+    assert_eq!(cluster.host(leader).transfer_target, Some(healthy));
 }
 
 #[test]
-fn one_question_stands_for_all_before_it() {
-    let mut group = Group::new(3);
-    group.pass(Duration::from_secs(1));
-    let leader = group.leader().expect("a leader");
-    let term = group.host(leader).office.term().expect("its term");
+fn leadership_confirmations_are_coalesced() {
+    let mut cluster = TestCluster::new(3);
+    cluster.advance_time(Duration::from_secs(1));
+    let leader = cluster.leader().expect("a leader");
+    let term = cluster.host(leader).guard.term().expect("its term");
     let others: Vec<NodeId> = (1..=3).filter(|it| *it != leader).collect();
-    others.iter().for_each(|it| group.host(*it).away = true);
+    others
+        .iter()
+        .for_each(|it| cluster.host(*it).is_partitioned = true);
     for round in 1..=3 {
-        group.host(leader).office.confirm(term, round);
-        group.settle();
+        cluster.host(leader).guard.request_confirmation(term, round);
+        cluster.run_until_idle();
     }
-    assert_eq!(group.host(leader).confirmed, Vec::<u64>::new());
-    others.iter().for_each(|it| group.host(*it).away = false);
-    group.pass(Duration::from_secs(1));
-    assert_eq!(group.host(leader).confirmed, [1, 3]);
+    assert_eq!(cluster.host(leader).confirmed, Vec::<u64>::new());
+    others
+        .iter()
+        .for_each(|it| cluster.host(*it).is_partitioned = false);
+    cluster.advance_time(Duration::from_secs(1));
+    assert_eq!(cluster.host(leader).confirmed, [1, 3]);
 }
 
 #[test]
-fn who_was_removed_does_not_come_back_by_a_late_order() {
-    let mut group = Group::new(3);
-    group.pass(Duration::from_secs(3));
-    let leader = group.leader().expect("somebody leads");
+fn removed_member_cannot_be_added_again() {
+    let mut cluster = TestCluster::new(3);
+    cluster.advance_time(Duration::from_secs(3));
+    let leader = cluster.leader().expect("somebody leads");
     let other = leader % 3 + 1;
-    let change = |group: &mut Group, change| {
-        let driver = &mut group.host(leader).driver;
+    let change = |cluster: &mut TestCluster, change| {
+        let driver = &mut cluster.host(leader).driver;
         driver.change_members(&[change], &Default::default())
     };
-    change(&mut group, MemberChange::Remove(other)).expect("it leads");
-    group.pass(Duration::from_secs(1));
-    for late in [
+    change(&mut cluster, MemberChange::Remove(other)).expect("it leads");
+    cluster.advance_time(Duration::from_secs(1));
+    for stale_change in [
         MemberChange::AddVoter(other),
         MemberChange::AddLearner(other),
     ] {
-        let refusal = change(&mut group, late).unwrap_err();
-        assert!(refusal.contains("was removed"), "{refusal}");
+        let error = change(&mut cluster, stale_change).unwrap_err();
+        assert!(error.contains("was removed"), "{error}");
     }
-    change(&mut group, MemberChange::AddLearner(4)).expect("it is new");
+    change(&mut cluster, MemberChange::AddLearner(4)).expect("it is new");
 }

@@ -12,69 +12,69 @@ use std::{
 
 use bytes::Bytes;
 use tepui_replication::{
-    BoxError, Committed, Handle, Identity, Listener, NodeId, OpenError, Options, Position, Replica,
-    RowChanges, Store,
+    BoxError, CommittedEntry, DirtyRecords, NodeId, ProposalId, RaftHandle, RaftStore, Replica,
+    ReplicaListener, ReplicaOptions, StoreIdentity, StoreOpenError,
 };
 use tokio::runtime::{self, Runtime};
 
 /// Long enough for any disk; nothing waits that long unless it is broken.
-const PATIENCE: Duration = Duration::from_secs(60);
+const EVENT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Data of an entry that removes the row of the one before.
 pub const REMOVE: &[u8] = b"remove the row before";
 
 #[derive(Debug, PartialEq)]
-pub enum Event {
-    Committed(Committed),
+pub enum ListenerEvent {
+    Committed(CommittedEntry),
     Leader(u64),
     Follower(Option<NodeId>),
     Confirmed(u64),
     Fatal(String),
 }
 
-struct Owner {
-    rows: BTreeMap<Bytes, Bytes>,
+struct TestListener {
+    records: BTreeMap<Bytes, Bytes>,
     dirty: BTreeSet<Bytes>,
-    events: Sender<Event>,
+    events: Sender<ListenerEvent>,
 }
 
-impl Listener for Owner {
-    fn on_committed(&mut self, entry: Committed) -> Result<(), BoxError> {
+impl ReplicaListener for TestListener {
+    fn on_committed(&mut self, entry: CommittedEntry) -> Result<(), BoxError> {
         if entry.data.as_ref() == b"poison" {
             return Err("unknown operation".into());
         }
         let key = Bytes::copy_from_slice(&entry.index.to_be_bytes());
-        self.rows.insert(key.clone(), entry.data.clone());
+        self.records.insert(key.clone(), entry.data.clone());
         self.dirty.insert(key);
         if entry.data.as_ref() == REMOVE {
             let key = Bytes::copy_from_slice(&(entry.index - 1).to_be_bytes());
-            self.rows.remove(&key);
+            self.records.remove(&key);
             self.dirty.insert(key);
         }
-        let _ = self.events.send(Event::Committed(entry));
+        let _ = self.events.send(ListenerEvent::Committed(entry));
         Ok(())
     }
 
-    fn take_dirty_rows(&mut self) -> RowChanges {
+    fn take_dirty_records(&mut self) -> DirtyRecords {
         let dirty = std::mem::take(&mut self.dirty);
-        let row = |key: Bytes| {
-            let row = self.rows.get(&key).cloned();
-            (key, row)
+        let record = |key: Bytes| {
+            let record = self.records.get(&key).cloned();
+            (key, record)
         };
-        let rows: Vec<_> = dirty.into_iter().map(row).collect();
-        Box::new(move || rows)
+        let records: Vec<_> = dirty.into_iter().map(record).collect();
+        Box::new(move || records)
     }
 
     fn on_leader(&mut self, term: u64) {
-        let _ = self.events.send(Event::Leader(term));
+        let _ = self.events.send(ListenerEvent::Leader(term));
     }
 
     fn on_follower(&mut self, leader: Option<NodeId>) {
-        let _ = self.events.send(Event::Follower(leader));
+        let _ = self.events.send(ListenerEvent::Follower(leader));
     }
 
-    fn on_confirmed(&mut self, round: u64) {
-        let _ = self.events.send(Event::Confirmed(round));
+    fn on_leadership_confirmed(&mut self, round: u64) {
+        let _ = self.events.send(ListenerEvent::Confirmed(round));
     }
 }
 
@@ -85,25 +85,25 @@ pub fn runtime() -> Runtime {
     runtime.build().expect("a runtime")
 }
 
-pub fn identity() -> Identity {
-    Identity::first("store", "cluster")
+pub fn identity() -> StoreIdentity {
+    StoreIdentity::for_first_member("store", "cluster")
 }
 
 /// Rows are written only when a test ends well, unless it says otherwise.
-pub fn options(dir: &Path) -> Options {
-    Options {
+pub fn options(dir: &Path) -> ReplicaOptions {
+    ReplicaOptions {
         flush_interval: Duration::from_secs(3600),
-        ..Options::new(dir, identity())
+        ..ReplicaOptions::new(dir, identity())
     }
 }
 
-pub struct Running {
+pub struct TestReplica {
     pub replica: Replica,
-    pub handle: Handle,
+    pub handle: RaftHandle,
     pub term: u64,
-    events: Receiver<Event>,
+    events: Receiver<ListenerEvent>,
     /// Data by index: rows found at the start, and everything committed since.
-    pub seen: BTreeMap<u64, Bytes>,
+    pub entries: BTreeMap<u64, Bytes>,
     /// Committed in this life.
     pub replayed: usize,
     /// Applied index of the rows found.
@@ -112,55 +112,57 @@ pub struct Running {
     _runtime: Runtime,
 }
 
-impl Running {
+impl TestReplica {
     /// Starts and waits until it leads. What would end the process is an event.
-    pub fn start(options: &Options) -> Result<Running, OpenError> {
+    pub fn start(options: &ReplicaOptions) -> Result<TestReplica, StoreOpenError> {
         let (sender, events) = channel();
-        let to_fatal = sender.clone();
-        let options = Options {
+        let fatal_sender = sender.clone();
+        let options = ReplicaOptions {
             on_fatal: Arc::new(move |fatal| {
-                let _ = to_fatal.send(Event::Fatal(fatal.to_string()));
+                let _ = fatal_sender.send(ListenerEvent::Fatal(fatal.to_string()));
             }),
             ..options.clone()
         };
-        Running::start_with(&options, sender, events)
+        TestReplica::start_with(&options, sender, events)
     }
 
     /// The same, with a process that really ends.
-    pub fn start_mortal(options: &Options) -> Result<Running, OpenError> {
+    pub fn start_with_abort_on_fatal(
+        options: &ReplicaOptions,
+    ) -> Result<TestReplica, StoreOpenError> {
         let (sender, events) = channel();
-        Running::start_with(options, sender, events)
+        TestReplica::start_with(options, sender, events)
     }
 
     fn start_with(
-        options: &Options,
-        sender: Sender<Event>,
-        events: Receiver<Event>,
-    ) -> Result<Running, OpenError> {
-        let store = Store::open(options)?;
-        let mut rows = BTreeMap::new();
-        let mut seen = BTreeMap::new();
-        for row in store.rows() {
-            let (key, row) = row.expect("readable row");
+        options: &ReplicaOptions,
+        sender: Sender<ListenerEvent>,
+        events: Receiver<ListenerEvent>,
+    ) -> Result<TestReplica, StoreOpenError> {
+        let store = RaftStore::open(options)?;
+        let mut records = BTreeMap::new();
+        let mut entries = BTreeMap::new();
+        for value in store.records() {
+            let (key, value) = value.expect("readable row");
             let index = u64::from_be_bytes(key.as_ref().try_into().expect("index"));
-            seen.insert(index, row.clone());
-            rows.insert(key, row);
+            entries.insert(index, value.clone());
+            records.insert(key, value);
         }
         let applied = store.applied();
-        let owner = Owner {
-            rows,
+        let listener = TestListener {
+            records,
             dirty: BTreeSet::new(),
             events: sender,
         };
         let runtime = runtime();
-        let replica = Replica::start(store, options, Box::new(owner), runtime.handle())?;
-        let mut running = Running {
+        let replica = Replica::start(store, options, Box::new(listener), runtime.handle())?;
+        let mut running = TestReplica {
             handle: replica.handle(),
             replica,
             _runtime: runtime,
             term: 0,
             events,
-            seen,
+            entries,
             replayed: 0,
             applied,
         };
@@ -168,12 +170,12 @@ impl Running {
         Ok(running)
     }
 
-    pub fn event(&mut self) -> Event {
-        let event = self.events.recv_timeout(PATIENCE).expect("an event");
-        if let Event::Committed(entry) = &event {
-            let last = self.seen.last_key_value().map_or(0, |it| *it.0);
+    pub fn next_event(&mut self) -> ListenerEvent {
+        let event = self.events.recv_timeout(EVENT_TIMEOUT).expect("an event");
+        if let ListenerEvent::Committed(entry) = &event {
+            let last = self.entries.last_key_value().map_or(0, |it| *it.0);
             assert!(entry.index > last.max(self.applied), "out of order");
-            self.seen.insert(entry.index, entry.data.clone());
+            self.entries.insert(entry.index, entry.data.clone());
             self.replayed += 1;
         }
         event
@@ -181,7 +183,7 @@ impl Running {
 
     pub fn await_leadership(&mut self) {
         loop {
-            if let Event::Leader(term) = self.event() {
+            if let ListenerEvent::Leader(term) = self.next_event() {
                 assert!(term > self.term, "terms rise");
                 self.term = term;
                 return;
@@ -189,16 +191,16 @@ impl Running {
         }
     }
 
-    pub fn propose(&self, data: &[u8]) -> Position {
+    pub fn propose(&self, data: &[u8]) -> ProposalId {
         let data = Bytes::copy_from_slice(data);
         self.handle.propose(self.term, data).expect("leads")
     }
 
     /// Waits until the proposal has been committed.
-    pub fn await_commit(&mut self, position: Position) {
+    pub fn await_commit(&mut self, proposal: ProposalId) {
         loop {
-            if let Event::Committed(it) = self.event()
-                && (it.term, it.sequence) == (position.term, position.sequence)
+            if let ListenerEvent::Committed(entry) = self.next_event()
+                && (entry.term, entry.sequence) == (proposal.term, proposal.sequence)
             {
                 return;
             }
@@ -206,12 +208,12 @@ impl Running {
     }
 
     pub fn commit(&mut self, data: &[u8]) {
-        let position = self.propose(data);
-        self.await_commit(position);
+        let proposal = self.propose(data);
+        self.await_commit(proposal);
     }
 
     /// The datas in the order of the log.
-    pub fn datas(&self) -> Vec<&[u8]> {
-        self.seen.values().map(AsRef::as_ref).collect()
+    pub fn payloads(&self) -> Vec<&[u8]> {
+        self.entries.values().map(AsRef::as_ref).collect()
     }
 }

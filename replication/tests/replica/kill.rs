@@ -10,19 +10,19 @@ use std::{
 };
 
 use bytes::Bytes;
-use tepui_replication::{Options, ProposeError};
+use tepui_replication::{ProposeError, ReplicaOptions};
 
-use crate::harness::{Event, Running, options};
+use crate::harness::{ListenerEvent, TestReplica, options};
 
-const DIR: &str = "TEPUI_TEST_KILL_DIR";
-const ROUND: &str = "TEPUI_TEST_KILL_ROUND";
-const OWN_END: &str = "TEPUI_TEST_KILL_OWN_END";
+const DIR_ENV: &str = "TEPUI_TEST_KILL_DIR";
+const ROUND_ENV: &str = "TEPUI_TEST_KILL_ROUND";
+const ABORT_ON_FATAL_ENV: &str = "TEPUI_TEST_KILL_OWN_END";
 
-fn child_options(dir: &Path) -> Options {
-    Options {
+fn child_options(dir: &Path) -> ReplicaOptions {
+    ReplicaOptions {
         // Rows are written and the log is cut all the time, so that kills meet that too.
         flush_interval: Duration::from_millis(5),
-        keep_log_bytes: 0,
+        log_retention_bytes: 0,
         ..options(dir)
     }
 }
@@ -32,14 +32,14 @@ fn child_options(dir: &Path) -> Options {
 #[test]
 #[ignore = "a process that the other tests start"]
 fn child() {
-    let (Ok(dir), Ok(round)) = (std::env::var(DIR), std::env::var(ROUND)) else {
+    let (Ok(dir), Ok(round)) = (std::env::var(DIR_ENV), std::env::var(ROUND_ENV)) else {
         return;
     };
     let options = child_options(Path::new(&dir));
     // With the callback that a master has, which aborts.
-    let start = match std::env::var_os(OWN_END) {
-        Some(_) => Running::start_mortal,
-        None => Running::start,
+    let start = match std::env::var_os(ABORT_ON_FATAL_ENV) {
+        Some(_) => TestReplica::start_with_abort_on_fatal,
+        None => TestReplica::start,
     };
     let mut running = start(&options).expect("start");
     let mut out = std::io::stdout().lock();
@@ -51,8 +51,8 @@ fn child() {
             Err(error) => panic!("{error}"),
         }
         // Wait for one, so that there is always something acknowledged and something not.
-        if let Event::Committed(it) = running.event() {
-            let text = std::str::from_utf8(&it.data).expect("text");
+        if let ListenerEvent::Committed(entry) = running.next_event() {
+            let text = std::str::from_utf8(&entry.data).expect("text");
             let name = text.rsplit_once(':').expect("padded").0;
             writeln!(out, "acknowledged {name}").expect("parent");
             out.flush().expect("parent");
@@ -67,13 +67,13 @@ fn acknowledged_entries_survive_kill() {
     for round in 0..5 {
         let mut child = Command::new(std::env::current_exe().expect("this test"))
             .args(["--exact", "kill::child", "--ignored", "--nocapture"])
-            .env(DIR, dir.path())
-            .env(ROUND, round.to_string())
+            .env(DIR_ENV, dir.path())
+            .env(ROUND_ENV, round.to_string())
             .stdout(Stdio::piped())
             .spawn()
             .expect("child");
         let out = BufReader::new(child.stdout.take().expect("piped"));
-        let mut heard = 0;
+        let mut ack_count = 0;
         for line in out.lines() {
             // The last line may be cut off.
             let Ok(line) = line else { break };
@@ -81,33 +81,40 @@ fn acknowledged_entries_survive_kill() {
                 continue;
             };
             acknowledged.insert(name.to_owned());
-            heard += 1;
-            if heard == 50 + 37 * round {
+            ack_count += 1;
+            if ack_count == 50 + 37 * round {
                 child.kill().expect("kill");
             }
         }
         let status = child.wait().expect("child");
-        assert!(!status.success() && heard >= 50, "{status} after {heard}");
+        assert!(
+            !status.success() && ack_count >= 50,
+            "{status} after {ack_count}"
+        );
     }
-    check(dir.path(), &acknowledged);
+    assert_acknowledged_entries_present(dir.path(), &acknowledged);
 }
 
 /// Everything acknowledged is found again, once.
-fn check(dir: &Path, acknowledged: &BTreeSet<String>) {
-    let running = Running::start(&child_options(dir)).expect("start");
-    let found: BTreeSet<_> = running
-        .seen
+fn assert_acknowledged_entries_present(dir: &Path, acknowledged: &BTreeSet<String>) {
+    let running = TestReplica::start(&child_options(dir)).expect("start");
+    let recovered: BTreeSet<_> = running
+        .entries
         .values()
         .map(|it| std::str::from_utf8(it).expect("text"))
         .map(|it| it.rsplit_once(':').expect("padded").0.to_owned())
         .collect();
-    let lost: Vec<_> = acknowledged.difference(&found).collect();
+    let lost: Vec<_> = acknowledged.difference(&recovered).collect();
     assert!(lost.is_empty(), "of {}: {lost:?}", acknowledged.len());
-    assert_eq!(found.len(), running.seen.len(), "an entry is there twice");
+    assert_eq!(
+        recovered.len(),
+        running.entries.len(),
+        "an entry is there twice"
+    );
 }
 
 #[test]
-fn a_disk_that_fails_ends_the_process() {
+fn disk_write_failure_aborts_the_process() {
     let dir = tempfile::tempdir().expect("folder");
     // No file may grow beyond a few hundred kilobytes: soon a write to the log fails.
     let limited = r#"ulimit -f 512; trap "" XFSZ; exec "$0" "$@""#;
@@ -115,9 +122,9 @@ fn a_disk_that_fails_ends_the_process() {
         .args(["-c", limited])
         .arg(std::env::current_exe().expect("this test"))
         .args(["--exact", "kill::child", "--ignored", "--nocapture"])
-        .env(DIR, dir.path())
-        .env(ROUND, "0")
-        .env(OWN_END, "yes")
+        .env(DIR_ENV, dir.path())
+        .env(ROUND_ENV, "0")
+        .env(ABORT_ON_FATAL_ENV, "yes")
         .output()
         .expect("child");
     assert_eq!(output.status.signal(), Some(SIGABRT), "{output:?}");
@@ -128,7 +135,7 @@ fn a_disk_that_fails_ends_the_process() {
         .map(|(_, name)| name.to_owned())
         .collect();
     assert!(acknowledged.len() > 50, "{}", acknowledged.len());
-    check(dir.path(), &acknowledged);
+    assert_acknowledged_entries_present(dir.path(), &acknowledged);
 }
 
 /// What `abort` sends.

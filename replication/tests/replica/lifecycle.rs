@@ -3,21 +3,21 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use tepui_replication::{Options, ProposeError, Store};
+use tepui_replication::{ProposeError, RaftStore, ReplicaOptions};
 
-use crate::harness::{Event, REMOVE, Running, options};
+use crate::harness::{ListenerEvent, REMOVE, TestReplica, options};
 
 #[test]
-fn what_is_committed_is_there_after_a_crash() {
+fn committed_entries_survive_crash() {
     let dir = tempfile::tempdir().expect("folder");
     let options = options(dir.path());
     let mut all = Vec::new();
-    for life in 0..3 {
-        let mut running = Running::start(&options).expect("start");
+    for run in 0..3 {
+        let mut running = TestReplica::start(&options).expect("start");
         assert_eq!(running.replayed, all.len());
-        assert_eq!(running.datas(), all);
+        assert_eq!(running.payloads(), all);
         for n in 0..50 {
-            let data = format!("{life}:{n}").into_bytes();
+            let data = format!("{run}:{n}").into_bytes();
             running.commit(&data);
             all.push(data);
         }
@@ -26,38 +26,38 @@ fn what_is_committed_is_there_after_a_crash() {
 }
 
 #[test]
-fn a_stop_writes_the_rows() {
+fn stop_flushes_records() {
     let dir = tempfile::tempdir().expect("folder");
     let options = options(dir.path());
-    let mut running = Running::start(&options).expect("start");
+    let mut running = TestReplica::start(&options).expect("start");
     let data = |n: u8| match n % 10 {
         9 => REMOVE.to_vec(),
         _ => vec![n],
     };
-    let positions: Vec<_> = (0..100).map(|n| running.propose(&data(n))).collect();
-    let sequences: Vec<_> = positions.iter().map(|it| it.sequence).collect();
+    let proposals: Vec<_> = (0..100).map(|n| running.propose(&data(n))).collect();
+    let sequences: Vec<_> = proposals.iter().map(|it| it.sequence).collect();
     assert_eq!(sequences, (1..=100).collect::<Vec<_>>());
-    running.await_commit(positions[99]);
-    let last = *running.seen.last_key_value().expect("entries").0;
+    running.await_commit(proposals[99]);
+    let last = *running.entries.last_key_value().expect("entries").0;
     running.replica.stop();
 
-    let running = Running::start(&options).expect("start");
+    let running = TestReplica::start(&options).expect("start");
     assert_eq!(running.applied, last);
     assert_eq!(running.replayed, 0);
     // One of ten removed another one.
     let expected: Vec<_> = (0..100).filter(|n| n % 10 != 8).map(data).collect();
-    assert_eq!(running.datas(), expected);
+    assert_eq!(running.payloads(), expected);
 }
 
 #[test]
-fn rows_are_written_behind_and_the_log_is_cut() {
+fn flush_by_size_enables_log_compaction() {
     let dir = tempfile::tempdir().expect("folder");
-    let options = Options {
+    let options = ReplicaOptions {
         flush_bytes: 100_000,
-        keep_log_bytes: 0,
+        log_retention_bytes: 0,
         ..options(dir.path())
     };
-    let mut running = Running::start(&options).expect("start");
+    let mut running = TestReplica::start(&options).expect("start");
     let data = vec![7; 10_000];
     for _ in 0..300 {
         running.commit(&data);
@@ -65,41 +65,41 @@ fn rows_are_written_behind_and_the_log_is_cut() {
     drop(running);
 
     // Only rows of the newest entries can be missing: the flush under way, and what came since.
-    let mut running = Running::start(&options).expect("start");
+    let mut running = TestReplica::start(&options).expect("start");
     assert!(running.applied > 200, "{}", running.applied);
     assert!(running.replayed < 100, "{}", running.replayed);
-    let newest = *running.seen.last_key_value().expect("entries").0;
+    let newest = *running.entries.last_key_value().expect("entries").0;
     assert!(newest >= 301, "{newest}");
     // The next life does so too.
     for _ in 0..300 {
         running.commit(&data);
     }
     drop(running);
-    let running = Running::start(&options).expect("start");
+    let running = TestReplica::start(&options).expect("start");
     assert!(running.applied > newest + 200, "{}", running.applied);
     drop(running);
 
     // Without its rows, the log is of no use any more.
     std::fs::remove_dir_all(dir.path().join("rows")).expect("remove");
-    let error = Store::open(&options).expect_err("rows are gone");
+    let error = RaftStore::open(&options).expect_err("rows are gone");
     assert!(error.to_string().contains("rows is missing"), "{error}");
 }
 
 #[test]
-fn rows_are_written_after_a_while() {
+fn records_are_flushed_after_interval() {
     let dir = tempfile::tempdir().expect("folder");
-    let options = Options {
+    let options = ReplicaOptions {
         flush_interval: Duration::from_millis(1),
         ..options(dir.path())
     };
-    let mut running = Running::start(&options).expect("start");
+    let mut running = TestReplica::start(&options).expect("start");
     running.commit(b"early");
     // Commits go on until a start finds rows: each life is long enough for a flush or it is not.
-    for life in 0.. {
-        assert!(life < 1000, "rows are never written");
+    for run in 0.. {
+        assert!(run < 1000, "rows are never written");
         running.commit(b"more");
         drop(running);
-        running = Running::start(&options).expect("start");
+        running = TestReplica::start(&options).expect("start");
         if running.applied > 0 {
             break;
         }
@@ -107,95 +107,99 @@ fn rows_are_written_after_a_while() {
 }
 
 #[test]
-fn leadership_ends_and_begins_anew() {
+fn step_down_is_followed_by_leader_election() {
     let dir = tempfile::tempdir().expect("folder");
-    let mut running = Running::start(&options(dir.path())).expect("start");
+    let mut running = TestReplica::start(&options(dir.path())).expect("start");
     running.commit(b"first");
-    let before = running.term;
-    assert_eq!(running.handle.leading_term(), Some(before));
+    let old_term = running.term;
+    assert_eq!(running.handle.leader_term(), Some(old_term));
     running.handle.step_down(None).expect("taken");
-    while running.event() != Event::Follower(None) {}
-    let refused = running.handle.propose(before, Bytes::from_static(b"late"));
-    assert_eq!(refused, Err(ProposeError::NotLeader { term: before }));
+    while running.next_event() != ListenerEvent::Follower(None) {}
+    let rejected = running
+        .handle
+        .propose(old_term, Bytes::from_static(b"late"));
+    assert_eq!(rejected, Err(ProposeError::NotLeader { term: old_term }));
     running.await_leadership();
-    assert!(running.term > before);
-    let refused = running.handle.propose(before, Bytes::from_static(b"late"));
-    assert_eq!(refused, Err(ProposeError::NotLeader { term: before }));
+    assert!(running.term > old_term);
+    let rejected = running
+        .handle
+        .propose(old_term, Bytes::from_static(b"late"));
+    assert_eq!(rejected, Err(ProposeError::NotLeader { term: old_term }));
     // Sequences begin anew.
-    let position = running.propose(b"second");
-    assert_eq!((position.term, position.sequence), (running.term, 1));
-    running.await_commit(position);
-    assert_eq!(running.datas(), [b"first".as_slice(), b"second"]);
+    let proposal = running.propose(b"second");
+    assert_eq!((proposal.term, proposal.sequence), (running.term, 1));
+    running.await_commit(proposal);
+    assert_eq!(running.payloads(), [b"first".as_slice(), b"second"]);
 }
 
 #[test]
-fn a_leadership_that_is_given_up_takes_no_more_proposals() {
+fn ended_leader_term_rejects_proposals() {
     let dir = tempfile::tempdir().expect("folder");
-    let running = Running::start(&options(dir.path())).expect("start");
+    let running = TestReplica::start(&options(dir.path())).expect("start");
     let (handle, term) = (running.handle.clone(), running.term);
     // Of another term: nothing happens.
-    handle.give_up(term + 1);
+    handle.end_leader_term(term + 1);
     let entry = bytes::Bytes::from_static(b"entry");
     assert!(handle.propose(term, entry.clone()).is_ok());
-    handle.give_up(term);
-    let refused = handle.propose(term, entry);
-    assert_eq!(refused, Err(ProposeError::NotLeader { term }));
+    handle.end_leader_term(term);
+    let rejected = handle.propose(term, entry);
+    assert_eq!(rejected, Err(ProposeError::NotLeader { term }));
 }
 
 #[test]
 fn leadership_is_confirmed() {
     let dir = tempfile::tempdir().expect("folder");
-    let mut running = Running::start(&options(dir.path())).expect("start");
+    let mut running = TestReplica::start(&options(dir.path())).expect("start");
     running.propose(b"before");
-    running.handle.confirm(running.term, 42);
-    while running.event() != Event::Confirmed(42) {}
+    running.handle.confirm_leadership(running.term, 42);
+    while running.next_event() != ListenerEvent::Confirmed(42) {}
 }
 
 #[test]
-fn too_much_in_flight_is_refused() {
+fn in_flight_limit_rejects_proposals() {
     let dir = tempfile::tempdir().expect("folder");
-    let options = Options {
+    let options = ReplicaOptions {
         max_bytes_in_flight: 1000,
         ..options(dir.path())
     };
-    let mut running = Running::start(&options).expect("start");
+    let mut running = TestReplica::start(&options).expect("start");
     // More than the limit, but alone.
     let large = running.propose(&[1; 5000]);
-    let mut refused = 0;
-    let mut taken = Vec::new();
+    let mut rejected = 0;
+    let mut accepted = Vec::new();
     for n in 0..2000_u16 {
         let data = Bytes::from(vec![2; 400]);
         match running.handle.propose(running.term, data) {
-            Ok(position) => taken.push((n, position)),
-            Err(ProposeError::Full) => refused += 1,
+            Ok(proposal) => accepted.push((n, proposal)),
+            Err(ProposeError::Full) => rejected += 1,
             Err(other) => panic!("{other}"),
         }
         assert!(running.handle.bytes_in_flight() <= 5000);
     }
-    assert!(refused > 0);
+    assert!(rejected > 0);
     running.await_commit(large);
-    if let Some((_, last)) = taken.last() {
+    if let Some((_, last)) = accepted.last() {
         running.await_commit(*last);
     }
     // Everything has landed: there is room again, and nothing refused was committed.
     running.commit(&[3; 900]);
     assert_eq!(running.handle.bytes_in_flight(), 0);
-    assert_eq!(running.seen.len(), taken.len() + 2);
+    assert_eq!(running.entries.len(), accepted.len() + 2);
 }
 
 #[test]
-fn an_entry_that_cannot_be_applied_is_fatal() {
+fn apply_error_is_fatal() {
     let dir = tempfile::tempdir().expect("folder");
-    let mut running = Running::start(&options(dir.path())).expect("start");
+    let mut running = TestReplica::start(&options(dir.path())).expect("start");
     running.commit(b"fine");
     running.propose(b"poison");
-    let Event::Fatal(text) = running.event() else {
+    let ListenerEvent::Fatal(message) = running.next_event() else {
         panic!("expected the end");
     };
-    assert!(text.contains("cannot be applied"), "{text}");
+    assert!(message.contains("cannot be applied"), "{message}");
     // The log goes on to hold it: the next start ends the same way, before it leads.
     let handle = running.handle.clone();
     drop(running);
-    let refused = handle.propose(1, Bytes::from_static(b"x"));
-    assert_eq!(refused, Err(ProposeError::NotLeader { term: 1 }));
+    let rejected = handle.propose(1, Bytes::from_static(b"x"));
+    assert_eq!(rejected, Err(ProposeError::NotLeader { term: 1 }));
 }

@@ -11,8 +11,8 @@ use tepui_model::hash;
 /// same leader at the same moment.
 #[derive(Debug)]
 pub struct Backoff {
-    bound: Duration,
-    draw: u64,
+    limit: Duration,
+    random_state: u64,
 }
 
 impl Backoff {
@@ -24,23 +24,25 @@ impl Backoff {
     /// One whose waits follow from `seed`.
     pub fn new(seed: u64) -> Self {
         Self {
-            bound: Self::MIN,
-            draw: seed,
+            limit: Self::MIN,
+            random_state: seed,
         }
     }
 
     /// The wait before the next attempt.
     #[allow(clippy::should_implement_trait)] // endless, and no iterator
     pub fn next(&mut self) -> Duration {
-        self.draw = hash::bytes(self.draw, &[]);
-        let wait = self.bound.mul_f64(self.draw as f64 / u64::MAX as f64);
-        self.bound = (self.bound * 2).min(Self::MAX);
-        wait
+        self.random_state = hash::bytes(self.random_state, &[]);
+        let delay = self
+            .limit
+            .mul_f64(self.random_state as f64 / u64::MAX as f64);
+        self.limit = (self.limit * 2).min(Self::MAX);
+        delay
     }
 
     /// An attempt succeeded.
     pub fn reset(&mut self) {
-        self.bound = Self::MIN;
+        self.limit = Self::MIN;
     }
 }
 
@@ -49,15 +51,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bounds_double_up_to_the_last_and_start_again() {
+    fn limit_doubles_up_to_max_and_resets() {
         let mut backoff = Backoff::new(7);
-        let mut waits = Vec::new();
-        for bound in [100, 200, 400, 800, 1600, 3200, 6400, 10_000, 10_000] {
-            let wait = backoff.next();
-            assert!(wait <= Duration::from_millis(bound), "{wait:?} of {bound}");
-            waits.push(wait);
+        let mut delays = Vec::new();
+        for limit in [100, 200, 400, 800, 1600, 3200, 6400, 10_000, 10_000] {
+            let delay = backoff.next();
+            assert!(
+                delay <= Duration::from_millis(limit),
+                "{delay:?} of {limit}"
+            );
+            delays.push(delay);
         }
-        assert!(waits.iter().max() > Some(&Duration::from_secs(1)));
+        assert!(delays.iter().max() > Some(&Duration::from_secs(1)));
         backoff.reset();
         assert!(backoff.next() <= Backoff::MIN);
     }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use tepui_proto::mesos::v1;
 use v1::scheduler::{Call, call};
 
-fn call(kind: call::Type) -> Call {
+fn empty_call(kind: call::Type) -> Call {
     Call {
         r#type: Some(kind as i32),
         ..Call::default()
@@ -23,7 +23,7 @@ pub fn subscribe(framework: v1::FrameworkInfo, suppressed_roles: Vec<String>) ->
             suppressed_roles,
             offer_constraints: None,
         }),
-        ..call(call::Type::Subscribe)
+        ..empty_call(call::Type::Subscribe)
     }
 }
 
@@ -40,7 +40,7 @@ pub fn accept(
             operations,
             filters,
         }),
-        ..call(call::Type::Accept)
+        ..empty_call(call::Type::Accept)
     }
 }
 
@@ -57,7 +57,7 @@ pub fn launch(tasks: Vec<v1::TaskInfo>) -> v1::offer::Operation {
 pub fn decline(offer_ids: Vec<v1::OfferId>, filters: Option<v1::Filters>) -> Call {
     Call {
         decline: Some(call::Decline { offer_ids, filters }),
-        ..call(call::Type::Decline)
+        ..empty_call(call::Type::Decline)
     }
 }
 
@@ -65,7 +65,7 @@ pub fn decline(offer_ids: Vec<v1::OfferId>, filters: Option<v1::Filters>) -> Cal
 pub fn revive(roles: Vec<String>) -> Call {
     Call {
         revive: Some(call::Revive { roles }),
-        ..call(call::Type::Revive)
+        ..empty_call(call::Type::Revive)
     }
 }
 
@@ -73,7 +73,7 @@ pub fn revive(roles: Vec<String>) -> Call {
 pub fn suppress(roles: Vec<String>) -> Call {
     Call {
         suppress: Some(call::Suppress { roles }),
-        ..call(call::Type::Suppress)
+        ..empty_call(call::Type::Suppress)
     }
 }
 
@@ -89,7 +89,7 @@ pub fn kill(
             agent_id,
             kill_policy,
         }),
-        ..call(call::Type::Kill)
+        ..empty_call(call::Type::Kill)
     }
 }
 
@@ -101,7 +101,7 @@ pub fn acknowledge(agent_id: v1::AgentId, task_id: v1::TaskId, uuid: Bytes) -> C
             task_id,
             uuid,
         }),
-        ..call(call::Type::Acknowledge)
+        ..empty_call(call::Type::Acknowledge)
     }
 }
 
@@ -118,7 +118,7 @@ pub fn acknowledgement(status: &v1::TaskStatus) -> Option<Call> {
 pub fn reconcile(tasks: Vec<call::reconcile::Task>) -> Call {
     Call {
         reconcile: Some(call::Reconcile { tasks }),
-        ..call(call::Type::Reconcile)
+        ..empty_call(call::Type::Reconcile)
     }
 }
 
@@ -130,7 +130,7 @@ pub fn message(agent_id: v1::AgentId, executor_id: v1::ExecutorId, data: Bytes) 
             executor_id,
             data,
         }),
-        ..call(call::Type::Message)
+        ..empty_call(call::Type::Message)
     }
 }
 
@@ -141,13 +141,13 @@ pub fn shutdown(agent_id: v1::AgentId, executor_id: v1::ExecutorId) -> Call {
             executor_id,
             agent_id,
         }),
-        ..call(call::Type::Shutdown)
+        ..empty_call(call::Type::Shutdown)
     }
 }
 
 /// Ends the framework and all its tasks.
 pub fn teardown() -> Call {
-    call(call::Type::Teardown)
+    empty_call(call::Type::Teardown)
 }
 
 /// Changes what the framework subscribed with.
@@ -158,6 +158,6 @@ pub fn update_framework(framework: v1::FrameworkInfo, suppressed_roles: Vec<Stri
             suppressed_roles,
             offer_constraints: None,
         }),
-        ..call(call::Type::UpdateFramework)
+        ..empty_call(call::Type::UpdateFramework)
     }
 }

@@ -35,7 +35,7 @@ pub enum Error {
 
 impl Error {
     /// An answer without anything that this release knows.
-    pub fn of_newer_release() -> Error {
+    pub fn unknown_response() -> Error {
         Error::Unknown("the answer has no outcome: the master is of a newer release".into())
     }
 }

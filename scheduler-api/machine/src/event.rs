@@ -60,7 +60,7 @@ pub enum Event {
 
 /// What a message of the stream says.
 #[derive(Debug)]
-pub enum Incoming {
+pub enum IncomingEvent {
     /// Something for the framework.
     Event(Event),
     /// The subscription was taken.
@@ -73,7 +73,7 @@ pub enum Incoming {
     Unknown,
 }
 
-impl From<v1::scheduler::Event> for Incoming {
+impl From<v1::scheduler::Event> for IncomingEvent {
     fn from(wire: v1::scheduler::Event) -> Self {
         use event::Type;
         let kind = wire.r#type.and_then(|number| Type::try_from(number).ok());

@@ -23,10 +23,11 @@ mod session;
 pub mod state;
 
 pub use error::{Error, Result};
-pub use event::{Event, Incoming};
+pub use event::{Event, IncomingEvent};
 pub use session::{
-    Acknowledge, CALLS, Calls, Delivery, EVENTS, Input, Link, NotOpened, Open, Outgoing, Output,
-    Receipt, Session, Settings,
+    Acknowledge, CallMode, EventDelivery, EventReceipt, MAX_PENDING_CALLS, MAX_PENDING_EVENTS,
+    OutgoingCall, Session, SessionConfig, SessionInput, SessionOutput, SubscribeError,
+    SubscribeRequest, SubscriptionAction,
 };
 pub use tepui_model::time::Instant;
 pub use tepui_proto::mesos::v1;

@@ -9,8 +9,8 @@ use crate::{
     backoff::Backoff,
     call,
     error::{Error, Result},
-    event::{Event, Incoming},
-    leader::{self, Masters},
+    event::{Event, IncomingEvent},
+    leader::{self, MasterSelector},
 };
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -23,16 +23,16 @@ use tepui_proto::mesos::v1::{
 };
 
 /// A subscription that ends sooner was none.
-const QUICK: Duration = Duration::from_secs(1);
+const MIN_STABLE_SUBSCRIPTION: Duration = Duration::from_secs(1);
 /// Until the first event says otherwise: Mesos' interval.
-const HEARTBEAT: Duration = Duration::from_secs(15);
+const DEFAULT_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);
 /// Events that the framework was given and has not taken, and as many again that wait here.
 /// Behind them the stream is not read, and a framework that never reads is disconnected by the
 /// master.
-pub const EVENTS: usize = 64;
+pub const MAX_PENDING_EVENTS: usize = 64;
 /// Calls that wait here before those who make them wait themselves, and as many may be on their way
 /// on a stream.
-pub const CALLS: usize = 256;
+pub const MAX_PENDING_CALLS: usize = 256;
 
 /// Who answers status updates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -46,7 +46,7 @@ pub enum Acknowledge {
 
 /// How calls travel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Calls {
+pub enum CallMode {
     /// Each on its own and with an answer. The v1 HTTP API promises their order only to a client
     /// that waits for each answer.
     Answered,
@@ -56,7 +56,7 @@ pub enum Calls {
 
 /// How a session is made.
 #[derive(Debug, Clone)]
-pub struct Settings {
+pub struct SessionConfig {
     /// `host:port` of some or all masters.
     pub masters: Vec<String>,
     /// Who the framework is.
@@ -64,7 +64,7 @@ pub struct Settings {
     /// Roles that start without offers.
     pub suppressed_roles: Vec<String>,
     /// How calls travel.
-    pub calls: Calls,
+    pub calls: CallMode,
     /// Who acknowledges.
     pub acknowledge: Acknowledge,
     /// Whether to ask for the state of all tasks after every reconnection.
@@ -75,17 +75,17 @@ pub struct Settings {
 
 /// What a session is told. `T` names whoever made a call.
 #[derive(Debug)]
-pub enum Input<T> {
+pub enum SessionInput<T> {
     /// Time has passed.
     Tick,
     /// The framework makes a call; the framework's id is filled in.
     Call(Box<Call>, T),
     /// The framework has taken an event.
-    Taken(Receipt),
+    Taken(EventReceipt),
     /// The master took the subscription; `host:port` of every master that it knows of.
     Opened(Vec<String>),
     /// It did not.
-    NotOpened(NotOpened),
+    NotOpened(SubscribeError),
     /// The next message of the subscription.
     Event(Box<scheduler::Event>),
     /// The subscription's stream is over: in order, or for this reason.
@@ -96,7 +96,7 @@ pub enum Input<T> {
 
 /// Why no subscription was opened.
 #[derive(Debug)]
-pub enum NotOpened {
+pub enum SubscribeError {
     /// This master does not lead; the one named may.
     NotLeader(Option<String>),
     /// It cannot be reached, or breaks: try again later.
@@ -108,13 +108,13 @@ pub enum NotOpened {
 /// What is to be done, all of it at once and in any order.
 #[derive(Debug)]
 #[must_use]
-pub struct Output<T> {
+pub struct SessionOutput<T> {
     /// What becomes of the subscription.
-    pub link: Option<Link>,
+    pub link: Option<SubscriptionAction>,
     /// Calls for the subscription that is open, in this order.
-    pub send: Vec<Outgoing>,
+    pub send: Vec<OutgoingCall>,
     /// For the framework, in this order.
-    pub deliver: Vec<Delivery>,
+    pub deliver: Vec<EventDelivery>,
     /// For those who made calls.
     pub answer: Vec<(T, Result<()>)>,
     /// The session has ended, as the framework wanted or for a reason that it must hear.
@@ -123,16 +123,16 @@ pub struct Output<T> {
 
 /// What becomes of a subscription.
 #[derive(Debug)]
-pub enum Link {
+pub enum SubscriptionAction {
     /// The one that is there ends, if any, and this one is opened.
-    Open(Box<Open>),
+    Open(Box<SubscribeRequest>),
     /// It ends.
     Close,
 }
 
 /// A subscription to be opened.
 #[derive(Debug)]
-pub struct Open {
+pub struct SubscribeRequest {
     /// `host:port` of the master to ask.
     pub master: String,
     /// A leader that is none any more: not worth being sent to.
@@ -143,7 +143,7 @@ pub struct Open {
 
 /// A call on its way to the master.
 #[derive(Debug)]
-pub struct Outgoing {
+pub struct OutgoingCall {
     /// To be given back with the answer.
     pub number: u64,
     /// With the framework's id.
@@ -152,11 +152,11 @@ pub struct Outgoing {
 
 /// An event for the framework.
 #[derive(Debug)]
-pub struct Delivery {
+pub struct EventDelivery {
     /// What happened.
     pub event: Event,
     /// To be given back when the framework has taken the event.
-    pub receipt: Receipt,
+    pub receipt: EventReceipt,
 }
 
 /// Shows that the framework took an event. There is no other way to an acknowledgement of the
@@ -164,69 +164,69 @@ pub struct Delivery {
 /// to whoever subscribes next.
 #[derive(Debug)]
 #[must_use]
-pub struct Receipt {
+pub struct EventReceipt {
     acknowledgement: Option<Box<Call>>,
 }
 
 #[derive(Debug)]
-struct OnItsWay<T> {
-    number: u64,
-    since: Instant,
+struct InFlightCall<T> {
+    call_id: u64,
+    sent_at: Instant,
     caller: Option<T>,
     /// The call, when it changes what the next subscription says.
-    changes: Option<Box<Call>>,
+    subscription_change: Option<Box<Call>>,
 }
 
 #[derive(Debug)]
-enum Phase {
+enum SessionPhase {
     /// The next master is asked then.
-    Waits {
+    BackingOff {
         until: Instant,
     },
     /// A master was asked.
-    Opens {
-        asked: Instant,
+    Opening {
+        requested_at: Instant,
     },
     /// A master took the subscription.
     Open {
-        asked: Instant,
-        heard: Instant,
-        heartbeat: Duration,
+        requested_at: Instant,
+        last_event_at: Instant,
+        heartbeat_interval: Duration,
         subscribed: bool,
     },
     /// The stream ended with a TEARDOWN on its way: its answer says whether that is the end.
-    Ends {
-        asked: Instant,
+    AwaitingTeardown {
+        requested_at: Instant,
         until: Instant,
     },
-    Over,
+    Finished,
 }
 
 /// See the module's documentation.
 #[derive(Debug)]
 pub struct Session<T> {
-    settings: Settings,
+    config: SessionConfig,
     /// As the master should have it: what SUBSCRIBE says.
     subscribe: scheduler::call::Subscribe,
-    masters: Masters,
+    masters: MasterSelector,
     backoff: Backoff,
-    phase: Phase,
+    phase: SessionPhase,
     subscribed_before: bool,
     /// TEARDOWN was written to a stream.
-    left: bool,
+    teardown_sent: bool,
     /// Calls that wait for a subscription or for their turn.
     calls: VecDeque<(Box<Call>, Option<T>)>,
-    on_their_way: VecDeque<OnItsWay<T>>,
-    numbers: u64,
+    in_flight: VecDeque<InFlightCall<T>>,
+    last_call_id: u64,
     /// Events that the framework has no room for yet.
     events: VecDeque<Event>,
     /// Events that it was given and has not taken.
-    untaken: usize,
+    unconsumed_events: usize,
 }
 
-impl<T> Default for Output<T> {
-    fn default() -> Output<T> {
-        Output {
+impl<T> Default for SessionOutput<T> {
+    fn default() -> SessionOutput<T> {
+        SessionOutput {
             link: None,
             send: Vec::new(),
             deliver: Vec::new(),
@@ -242,42 +242,42 @@ impl<T> Session<T> {
     ///
     /// # Errors
     /// [`Error::InvalidMaster`] when the list of masters is empty or malformed.
-    pub fn new(settings: Settings, seed: u64) -> Result<Session<T>> {
+    pub fn new(config: SessionConfig, seed: u64) -> Result<Session<T>> {
         Ok(Session {
             subscribe: scheduler::call::Subscribe {
-                framework_info: settings.framework.clone(),
-                suppressed_roles: settings.suppressed_roles.clone(),
+                framework_info: config.framework.clone(),
+                suppressed_roles: config.suppressed_roles.clone(),
                 offer_constraints: None,
             },
-            masters: Masters::new(&settings.masters)?,
-            settings,
+            masters: MasterSelector::new(&config.masters)?,
+            config,
             backoff: Backoff::new(seed),
-            phase: Phase::Waits {
+            phase: SessionPhase::BackingOff {
                 until: Instant::ZERO,
             },
             subscribed_before: false,
-            left: false,
+            teardown_sent: false,
             calls: VecDeque::new(),
-            on_their_way: VecDeque::new(),
-            numbers: 0,
+            in_flight: VecDeque::new(),
+            last_call_id: 0,
             events: VecDeque::new(),
-            untaken: 0,
+            unconsumed_events: 0,
         })
     }
 
     /// Whether the next message of the subscription is wanted. Otherwise it stays in the socket.
-    pub fn reads(&self) -> bool {
-        self.events.len() < EVENTS && self.calls.len() < 2 * CALLS
+    pub fn wants_events(&self) -> bool {
+        self.events.len() < MAX_PENDING_EVENTS && self.calls.len() < 2 * MAX_PENDING_CALLS
     }
 
     /// Whether there is room for another call.
-    pub fn takes_calls(&self) -> bool {
-        self.calls.len() < CALLS
+    pub fn accepts_calls(&self) -> bool {
+        self.calls.len() < MAX_PENDING_CALLS
     }
 
     /// Whether the framework is subscribed.
     pub fn is_subscribed(&self) -> bool {
-        let Phase::Open { subscribed, .. } = self.phase else {
+        let SessionPhase::Open { subscribed, .. } = self.phase else {
             return false;
         };
         subscribed
@@ -286,37 +286,45 @@ impl<T> Session<T> {
     /// When [`Input::Tick`] is due.
     pub fn next_deadline(&self) -> Option<Instant> {
         match self.phase {
-            Phase::Waits { until } | Phase::Ends { until, .. } => Some(until),
-            Phase::Opens { asked } => Some(asked + self.settings.patience),
-            Phase::Open { .. } => self.silent_at().into_iter().chain(self.lost_at()).min(),
-            Phase::Over => None,
+            SessionPhase::BackingOff { until } | SessionPhase::AwaitingTeardown { until, .. } => {
+                Some(until)
+            }
+            SessionPhase::Opening { requested_at } => Some(requested_at + self.config.patience),
+            SessionPhase::Open { .. } => self
+                .heartbeat_deadline()
+                .into_iter()
+                .chain(self.call_deadline())
+                .min(),
+            SessionPhase::Finished => None,
         }
     }
 
     /// Takes one input.
-    pub fn step(&mut self, now: Instant, input: Input<T>) -> Output<T> {
-        let mut out = Output::default();
+    pub fn step(&mut self, now: Instant, input: SessionInput<T>) -> SessionOutput<T> {
+        let mut out = SessionOutput::default();
         match input {
-            Input::Tick => self.tick(now, &mut out),
-            Input::Call(call, caller) => self.calls.push_back((call, Some(caller))),
-            Input::Taken(receipt) => self.taken(receipt),
-            Input::Opened(masters) => self.opened(now, &masters),
-            Input::NotOpened(why) => self.not_opened(now, why, &mut out),
-            Input::Event(event) => self.event(now, *event, &mut out),
-            Input::Ended(how) => self.ended(now, how, &mut out),
-            Input::Answered(number, result) => self.answered(now, number, result, &mut out),
+            SessionInput::Tick => self.handle_tick(now, &mut out),
+            SessionInput::Call(call, caller) => self.calls.push_back((call, Some(caller))),
+            SessionInput::Taken(receipt) => self.handle_event_consumed(receipt),
+            SessionInput::Opened(masters) => self.handle_opened(now, &masters),
+            SessionInput::NotOpened(error) => self.handle_open_failed(now, error, &mut out),
+            SessionInput::Event(event) => self.handle_event(now, *event, &mut out),
+            SessionInput::Ended(result) => self.handle_stream_ended(now, result, &mut out),
+            SessionInput::Answered(call_id, result) => {
+                self.handle_call_completed(now, call_id, result, &mut out)
+            }
         }
-        if matches!(self.phase, Phase::Over) {
-            self.close(&mut out);
+        if matches!(self.phase, SessionPhase::Finished) {
+            self.fail_all_calls(&mut out);
             return out;
         }
-        self.send(now, &mut out);
-        self.deliver(&mut out);
-        if !self.reads()
-            && let Phase::Open { heard, .. } = &mut self.phase
+        self.send_calls(now, &mut out);
+        self.deliver_events(&mut out);
+        if !self.wants_events()
+            && let SessionPhase::Open { last_event_at, .. } = &mut self.phase
         {
             // Whoever does not listen cannot say that it is quiet.
-            *heard = now;
+            *last_event_at = now;
         }
         out
     }
@@ -324,48 +332,57 @@ impl<T> Session<T> {
     // ------------------------------------------------------------ the subscription
 
     /// Three missed heartbeats and a little: a master that is only slow keeps us.
-    fn silent_at(&self) -> Option<Instant> {
+    fn heartbeat_deadline(&self) -> Option<Instant> {
         match self.phase {
-            Phase::Open {
-                heard, heartbeat, ..
-            } if self.reads() => Some(heard + heartbeat * 3 + Duration::from_secs(1)),
+            SessionPhase::Open {
+                last_event_at,
+                heartbeat_interval,
+                ..
+            } if self.wants_events() => {
+                Some(last_event_at + heartbeat_interval * 3 + Duration::from_secs(1))
+            }
             _ => None,
         }
     }
 
     /// When the oldest call that needs an answer has had its time.
-    fn lost_at(&self) -> Option<Instant> {
-        let answered = self.settings.calls == Calls::Answered;
-        let oldest = self.on_their_way.front().filter(|_| answered)?;
-        Some(oldest.since + self.settings.patience)
+    fn call_deadline(&self) -> Option<Instant> {
+        let expects_response = self.config.calls == CallMode::Answered;
+        let oldest = self.in_flight.front().filter(|_| expects_response)?;
+        Some(oldest.sent_at + self.config.patience)
     }
 
-    fn tick(&mut self, now: Instant, out: &mut Output<T>) {
-        let late = |deadline: Option<Instant>| deadline.is_some_and(|it| now >= it);
+    fn handle_tick(&mut self, now: Instant, out: &mut SessionOutput<T>) {
+        let has_passed = |deadline: Option<Instant>| deadline.is_some_and(|it| now >= it);
         match self.phase {
-            Phase::Waits { until } if now >= until => self.open(now, out),
-            Phase::Opens { asked } if now >= asked + self.settings.patience => {
-                self.elsewhere(now, true, false, out);
+            SessionPhase::BackingOff { until } if now >= until => self.open_subscription(now, out),
+            SessionPhase::Opening { requested_at }
+                if now >= requested_at + self.config.patience =>
+            {
+                self.try_next_master(now, true, false, out);
             }
-            Phase::Open { .. } if late(self.silent_at()) => {
-                self.broken(now, "the master has been silent for too long", out);
+            SessionPhase::Open { .. } if has_passed(self.heartbeat_deadline()) => {
+                self.handle_disconnect(now, "the master has been silent for too long", out);
             }
-            Phase::Open { .. } if late(self.lost_at()) => {
-                self.broken(now, "the master did not answer a call", out);
+            SessionPhase::Open { .. } if has_passed(self.call_deadline()) => {
+                self.handle_disconnect(now, "the master did not answer a call", out);
             }
-            Phase::Ends { asked, until } if now >= until => {
-                self.resubscribe(now, asked, "the master did not answer a call", out);
+            SessionPhase::AwaitingTeardown {
+                requested_at,
+                until,
+            } if now >= until => {
+                self.resubscribe(now, requested_at, "the master did not answer a call", out);
             }
             _ => {}
         }
     }
 
-    fn open(&mut self, now: Instant, out: &mut Output<T>) {
-        self.abandon(out);
-        self.phase = Phase::Opens { asked: now };
-        out.link = Some(Link::Open(Box::new(Open {
+    fn open_subscription(&mut self, now: Instant, out: &mut SessionOutput<T>) {
+        self.fail_in_flight_calls(out);
+        self.phase = SessionPhase::Opening { requested_at: now };
+        out.link = Some(SubscriptionAction::Open(Box::new(SubscribeRequest {
             master: self.masters.current().to_owned(),
-            dead: self.masters.dead().map(str::to_owned),
+            dead: self.masters.dead_leader().map(str::to_owned),
             subscribe: Call {
                 framework_id: self.subscribe.framework_info.id.clone(),
                 r#type: Some(Type::Subscribe as i32),
@@ -376,175 +393,210 @@ impl<T> Session<T> {
     }
 
     /// Asks the next master, at once or after a pause.
-    fn elsewhere(&mut self, now: Instant, dead: bool, at_once: bool, out: &mut Output<T>) {
-        self.masters.next(dead);
-        if at_once {
-            return self.open(now, out);
+    fn try_next_master(
+        &mut self,
+        now: Instant,
+        is_dead: bool,
+        immediately: bool,
+        out: &mut SessionOutput<T>,
+    ) {
+        self.masters.advance(is_dead);
+        if immediately {
+            return self.open_subscription(now, out);
         }
-        self.phase = Phase::Waits {
+        self.phase = SessionPhase::BackingOff {
             until: now + self.backoff.next(),
         };
-        out.link = Some(Link::Close);
+        out.link = Some(SubscriptionAction::Close);
     }
 
-    fn opened(&mut self, now: Instant, masters: &[String]) {
-        let Phase::Opens { asked } = self.phase else {
+    fn handle_opened(&mut self, now: Instant, masters: &[String]) {
+        let SessionPhase::Opening { requested_at } = self.phase else {
             return;
         };
-        self.masters.learn(masters);
-        self.phase = Phase::Open {
-            asked,
-            heard: now,
-            heartbeat: HEARTBEAT,
+        self.masters.update_masters(masters);
+        self.phase = SessionPhase::Open {
+            requested_at,
+            last_event_at: now,
+            heartbeat_interval: DEFAULT_HEARTBEAT_INTERVAL,
             subscribed: false,
         };
     }
 
-    fn not_opened(&mut self, now: Instant, why: NotOpened, out: &mut Output<T>) {
-        let Phase::Opens { asked } = self.phase else {
+    fn handle_open_failed(
+        &mut self,
+        now: Instant,
+        failure: SubscribeError,
+        out: &mut SessionOutput<T>,
+    ) {
+        let SessionPhase::Opening { requested_at } = self.phase else {
             return;
         };
-        let dead = match why {
-            NotOpened::Refused(error) => return self.over(Err(error), out),
-            NotOpened::NotLeader(Some(leader)) if self.masters.follow(&leader) => {
-                return self.open(now, out);
+        let is_dead = match failure {
+            SubscribeError::Refused(error) => return self.finish(Err(error), out),
+            SubscribeError::NotLeader(Some(leader)) if self.masters.follow_redirect(&leader) => {
+                return self.open_subscription(now, out);
             }
-            NotOpened::NotLeader(_) => false,
-            NotOpened::Unavailable(_) => true,
+            SubscribeError::NotLeader(_) => false,
+            SubscribeError::Unavailable(_) => true,
         };
         // One that took its time has waited for a leader with us.
-        self.elsewhere(now, dead, now - asked >= leader::WAIT, out);
+        self.try_next_master(now, is_dead, now - requested_at >= leader::LEADER_WAIT, out);
     }
 
-    fn ended(&mut self, now: Instant, how: Result<()>, out: &mut Output<T>) {
-        match how {
-            Ok(()) if self.left => self.over(Ok(()), out),
-            Ok(()) => self.broken(now, "the master closed the stream", out),
-            Err(Error::Disconnected(cause)) => self.broken(now, &cause, out),
-            Err(error) => self.over(Err(error), out),
+    fn handle_stream_ended(
+        &mut self,
+        now: Instant,
+        result: Result<()>,
+        out: &mut SessionOutput<T>,
+    ) {
+        match result {
+            Ok(()) if self.teardown_sent => self.finish(Ok(()), out),
+            Ok(()) => self.handle_disconnect(now, "the master closed the stream", out),
+            Err(Error::Disconnected(cause)) => self.handle_disconnect(now, &cause, out),
+            Err(error) => self.finish(Err(error), out),
         }
     }
 
     /// The subscription is over, and another one is needed.
-    fn broken(&mut self, now: Instant, cause: &str, out: &mut Output<T>) {
-        let Phase::Open { asked, .. } = self.phase else {
+    fn handle_disconnect(&mut self, now: Instant, cause: &str, out: &mut SessionOutput<T>) {
+        let SessionPhase::Open { requested_at, .. } = self.phase else {
             return;
         };
         // A master that removes a framework ends its stream, and answers.
-        let mut calls = self.on_their_way.iter();
-        let teardown = calls.find(|it| it.changes.as_ref().is_some_and(|it| is_teardown(it)));
-        if let Some(until) = teardown.map(|it| it.since + self.settings.patience)
+        let mut calls = self.in_flight.iter();
+        let teardown = calls.find(|it| {
+            it.subscription_change
+                .as_ref()
+                .is_some_and(|it| is_teardown(it))
+        });
+        if let Some(until) = teardown.map(|it| it.sent_at + self.config.patience)
             && now < until
         {
-            self.phase = Phase::Ends { asked, until };
+            self.phase = SessionPhase::AwaitingTeardown {
+                requested_at,
+                until,
+            };
             return;
         }
-        self.resubscribe(now, asked, cause, out);
+        self.resubscribe(now, requested_at, cause, out);
     }
 
-    fn resubscribe(&mut self, now: Instant, asked: Instant, cause: &str, out: &mut Output<T>) {
-        self.abandon(out);
+    fn resubscribe(
+        &mut self,
+        now: Instant,
+        requested_at: Instant,
+        cause: &str,
+        out: &mut SessionOutput<T>,
+    ) {
+        self.fail_in_flight_calls(out);
         self.events.clear();
-        if !self.left {
+        if !self.teardown_sent {
             let cause = cause.to_owned();
             self.events.push_back(Event::Disconnected { cause });
         }
         // The others wait for the next leader with us. Subscriptions that end again and again
         // are not worth a hurry.
-        self.elsewhere(now, true, now - asked >= QUICK, out);
+        self.try_next_master(
+            now,
+            true,
+            now - requested_at >= MIN_STABLE_SUBSCRIPTION,
+            out,
+        );
     }
 
     /// What is on its way takes effect before the next subscription or never.
-    fn abandon(&mut self, out: &mut Output<T>) {
-        for it in self.on_their_way.drain(..) {
-            let lost = Error::Disconnected("the subscription ended before the answer".into());
-            out.answer.extend(it.caller.map(|to| (to, Err(lost))));
+    fn fail_in_flight_calls(&mut self, out: &mut SessionOutput<T>) {
+        for call in self.in_flight.drain(..) {
+            let error = Error::Disconnected("the subscription ended before the answer".into());
+            out.answer
+                .extend(call.caller.map(|caller| (caller, Err(error))));
         }
     }
 
-    fn over(&mut self, how: Result<()>, out: &mut Output<T>) {
-        self.phase = Phase::Over;
-        out.link = Some(Link::Close);
-        out.over = Some(how);
+    fn finish(&mut self, result: Result<()>, out: &mut SessionOutput<T>) {
+        self.phase = SessionPhase::Finished;
+        out.link = Some(SubscriptionAction::Close);
+        out.over = Some(result);
     }
 
     /// Nothing that waits will be done.
-    fn close(&mut self, out: &mut Output<T>) {
+    fn fail_all_calls(&mut self, out: &mut SessionOutput<T>) {
         let calls = self.calls.drain(..).filter_map(|(_, caller)| caller);
-        let sent = self.on_their_way.drain(..).filter_map(|it| it.caller);
+        let sent = self.in_flight.drain(..).filter_map(|it| it.caller);
         let callers = sent.chain(calls);
         out.answer
-            .extend(callers.map(|to| (to, Err(Error::Closed))));
+            .extend(callers.map(|caller| (caller, Err(Error::Closed))));
     }
 
     // ------------------------------------------------------------ events
 
-    fn event(&mut self, now: Instant, event: scheduler::Event, out: &mut Output<T>) {
-        let Phase::Open {
-            heard,
-            heartbeat,
+    fn handle_event(&mut self, now: Instant, event: scheduler::Event, out: &mut SessionOutput<T>) {
+        let SessionPhase::Open {
+            last_event_at,
+            heartbeat_interval,
             subscribed,
             ..
         } = &mut self.phase
         else {
             return;
         };
-        *heard = now;
-        match Incoming::from(event) {
-            Incoming::Heartbeat | Incoming::Unknown => {}
-            Incoming::Event(event) => self.events.push_back(event),
+        *last_event_at = now;
+        match IncomingEvent::from(event) {
+            IncomingEvent::Heartbeat | IncomingEvent::Unknown => {}
+            IncomingEvent::Event(event) => self.events.push_back(event),
             // The framework that is gone is ours.
-            Incoming::Error(_) if self.left => self.over(Ok(()), out),
-            Incoming::Error(message) => self.over(Err(Error::Refused(message)), out),
-            Incoming::Subscribed(it) => {
+            IncomingEvent::Error(_) if self.teardown_sent => self.finish(Ok(()), out),
+            IncomingEvent::Error(message) => self.finish(Err(Error::Refused(message)), out),
+            IncomingEvent::Subscribed(body) => {
                 *subscribed = true;
-                if let Some(seconds) = it.heartbeat_interval_seconds {
-                    *heartbeat = Duration::try_from_secs_f64(seconds)
-                        .unwrap_or(*heartbeat)
+                if let Some(seconds) = body.heartbeat_interval_seconds {
+                    *heartbeat_interval = Duration::try_from_secs_f64(seconds)
+                        .unwrap_or(*heartbeat_interval)
                         .max(Duration::from_millis(100));
                 }
-                self.subscribed(it);
+                self.handle_subscribed(body);
             }
         }
     }
 
-    fn subscribed(&mut self, it: scheduler::event::Subscribed) {
+    fn handle_subscribed(&mut self, subscribed: scheduler::event::Subscribed) {
         self.backoff.reset();
-        self.subscribe.framework_info.id = Some(it.framework_id.clone());
+        self.subscribe.framework_info.id = Some(subscribed.framework_id.clone());
         let again = std::mem::replace(&mut self.subscribed_before, true);
-        if self.left {
+        if self.teardown_sent {
             // It was lost on its way.
-            self.left = false;
+            self.teardown_sent = false;
             self.calls.push_front((Box::new(call::teardown()), None));
-        } else if again && self.settings.reconcile {
+        } else if again && self.config.reconcile {
             let call = call::reconcile(Vec::new());
             self.calls.push_front((Box::new(call), None));
         }
         self.events.push_back(Event::Subscribed {
-            framework_id: it.framework_id,
-            master: it.master_info,
+            framework_id: subscribed.framework_id,
+            master: subscribed.master_info,
             again,
         });
     }
 
-    fn deliver(&mut self, out: &mut Output<T>) {
-        while self.untaken < EVENTS
+    fn deliver_events(&mut self, out: &mut SessionOutput<T>) {
+        while self.unconsumed_events < MAX_PENDING_EVENTS
             && let Some(event) = self.events.pop_front()
         {
             let acknowledgement = match &event {
-                Event::Update(it) if self.settings.acknowledge == Acknowledge::Automatic => {
+                Event::Update(it) if self.config.acknowledge == Acknowledge::Automatic => {
                     call::acknowledgement(it).map(Box::new)
                 }
                 _ => None,
             };
-            self.untaken += 1;
-            let receipt = Receipt { acknowledgement };
-            out.deliver.push(Delivery { event, receipt });
+            self.unconsumed_events += 1;
+            let receipt = EventReceipt { acknowledgement };
+            out.deliver.push(EventDelivery { event, receipt });
         }
     }
 
-    fn taken(&mut self, receipt: Receipt) {
-        self.untaken = self.untaken.saturating_sub(1);
+    fn handle_event_consumed(&mut self, receipt: EventReceipt) {
+        self.unconsumed_events = self.unconsumed_events.saturating_sub(1);
         // Without a subscription it is not worth a call: the update comes again.
         if let Some(call) = receipt.acknowledgement.filter(|_| self.is_subscribed()) {
             self.calls.push_back((call, None));
@@ -553,62 +605,74 @@ impl<T> Session<T> {
 
     // ------------------------------------------------------------ calls
 
-    fn send(&mut self, now: Instant, out: &mut Output<T>) {
-        let most = match self.settings.calls {
-            Calls::Answered => 1,
-            Calls::Streamed => CALLS,
+    fn send_calls(&mut self, now: Instant, out: &mut SessionOutput<T>) {
+        let max_in_flight = match self.config.calls {
+            CallMode::Answered => 1,
+            CallMode::Streamed => MAX_PENDING_CALLS,
         };
         while self.is_subscribed()
-            && self.on_their_way.len() < most
+            && self.in_flight.len() < max_in_flight
             && let Some((mut call, caller)) = self.calls.pop_front()
         {
             call.framework_id
                 .clone_from(&self.subscribe.framework_info.id);
-            self.numbers += 1;
-            self.on_their_way.push_back(OnItsWay {
-                number: self.numbers,
-                since: now,
+            self.last_call_id += 1;
+            self.in_flight.push_back(InFlightCall {
+                call_id: self.last_call_id,
+                sent_at: now,
                 caller,
-                changes: changes(&call).then(|| call.clone()),
+                subscription_change: changes_subscription(&call).then(|| call.clone()),
             });
-            let number = self.numbers;
-            out.send.push(Outgoing { number, call });
+            let call_id = self.last_call_id;
+            out.send.push(OutgoingCall {
+                number: call_id,
+                call,
+            });
         }
     }
 
-    fn answered(&mut self, now: Instant, number: u64, result: Result<()>, out: &mut Output<T>) {
-        let mut calls = self.on_their_way.iter();
-        let Some(index) = calls.position(|it| it.number == number) else {
+    fn handle_call_completed(
+        &mut self,
+        now: Instant,
+        call_id: u64,
+        result: Result<()>,
+        out: &mut SessionOutput<T>,
+    ) {
+        let mut calls = self.in_flight.iter();
+        let Some(index) = calls.position(|it| it.call_id == call_id) else {
             return;
         };
-        let Some(it) = self.on_their_way.remove(index) else {
+        let Some(in_flight_call) = self.in_flight.remove(index) else {
             return;
         };
-        let lost = match &result {
+        let disconnect_cause = match &result {
             Err(Error::Disconnected(cause)) => Some(cause.clone()),
             _ => None,
         };
-        let change = it.changes.filter(|_| result.is_ok());
-        out.answer.extend(it.caller.map(|to| (to, result)));
+        let change = in_flight_call
+            .subscription_change
+            .filter(|_| result.is_ok());
+        out.answer
+            .extend(in_flight_call.caller.map(|caller| (caller, result)));
         if let Some(call) = change {
-            self.changed(*call, out);
-        } else if let Phase::Ends { asked, .. } = self.phase {
-            self.resubscribe(now, asked, "the master closed the stream", out);
-        } else if let Some(cause) = lost {
+            self.apply_subscription_change(*call, out);
+        } else if let SessionPhase::AwaitingTeardown { requested_at, .. } = self.phase {
+            self.resubscribe(now, requested_at, "the master closed the stream", out);
+        } else if let Some(cause) = disconnect_cause {
             // It may still reach the master, behind calls that are made now: unless those have a
             // subscription of their own.
-            self.broken(now, &cause, out);
+            self.handle_disconnect(now, &cause, out);
         }
     }
 
     /// The master took a call that changes what the framework is to it.
-    fn changed(&mut self, call: Call, out: &mut Output<T>) {
+    fn apply_subscription_change(&mut self, call: Call, out: &mut SessionOutput<T>) {
         let subscribe = &mut self.subscribe;
         if is_teardown(&call) {
-            match self.settings.calls {
-                Calls::Answered => self.over(Ok(()), out),
+            match self.config.calls {
+                CallMode::Answered => self.finish(Ok(()), out),
                 // The end of the stream says that it has arrived.
-                Calls::Streamed => self.left = true,
+                CallMode::Streamed => self.teardown_sent = true,
             }
         } else if let Some(it) = call.update_framework {
             let id = subscribe.framework_info.id.take();
@@ -619,17 +683,17 @@ impl<T> Session<T> {
         } else {
             let info = FrameworkInfo::from_wire(subscribe.framework_info.clone(), None);
             // None stand for all of them.
-            let or_all = |named: Vec<String>| -> BTreeSet<String> {
-                match named.is_empty() {
+            let roles_or_all = |roles: Vec<String>| -> BTreeSet<String> {
+                match roles.is_empty() {
                     true => info.roles.iter().map(|it| it.as_str().to_owned()).collect(),
-                    false => named.into_iter().collect(),
+                    false => roles.into_iter().collect(),
                 }
             };
             let mut suppressed: BTreeSet<String> = subscribe.suppressed_roles.drain(..).collect();
             if let Some(it) = call.suppress {
-                suppressed.extend(or_all(it.roles));
+                suppressed.extend(roles_or_all(it.roles));
             } else if let Some(it) = call.revive {
-                let revived = or_all(it.roles);
+                let revived = roles_or_all(it.roles);
                 suppressed.retain(|it| !revived.contains(it));
             }
             subscribe.suppressed_roles = suppressed.into_iter().collect();
@@ -638,7 +702,7 @@ impl<T> Session<T> {
 }
 
 /// Whether the next subscription depends on a call.
-fn changes(call: &Call) -> bool {
+fn changes_subscription(call: &Call) -> bool {
     matches!(
         call.r#type(),
         Type::Teardown | Type::UpdateFramework | Type::Suppress | Type::Revive

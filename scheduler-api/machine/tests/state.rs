@@ -3,65 +3,68 @@
 use std::time::Duration;
 use tepui_scheduler_machine::{
     Error, Instant,
-    state::{Act, Client, Happened, Input, Lost, Output, Request, Try, after},
+    state::{
+        AttemptFailure, ElectionAction, ElectionEvent, RequestAction, RequestAttempt, RequestInput,
+        RequestRouter, RoutedRequest, next_election_action,
+    },
 };
 
-struct Stage {
-    client: Client,
+struct RouterHarness {
+    router: RequestRouter,
     now: Instant,
 }
 
-impl Stage {
-    fn new() -> Stage {
+impl RouterHarness {
+    fn new() -> RouterHarness {
         let masters = ["a:1", "b:2"].map(str::to_owned);
-        Stage {
-            client: Client::new(&masters, 7).unwrap(),
+        RouterHarness {
+            router: RequestRouter::new(&masters, 7).unwrap(),
             now: Instant::ZERO,
         }
     }
 
     /// What is sent after that, when any pause is over.
-    fn send(&mut self, request: &mut Request, input: Input) -> Try {
-        let mut output = self.client.step(self.now, request, input);
+    fn send(&mut self, request: &mut RoutedRequest, input: RequestInput) -> RequestAttempt {
+        let mut output = self.router.step(self.now, request, input);
         loop {
             match output {
-                Output::Send(send) => return send,
-                Output::Wait(due) => {
+                RequestAction::Send(attempt) => return attempt,
+                RequestAction::Wait(due) => {
                     self.now = due;
-                    output = self.client.step(self.now, request, Input::Due);
+                    output = self.router.step(self.now, request, RequestInput::Due);
                 }
-                Output::Over(error) => panic!("{error}"),
+                RequestAction::Over(error) => panic!("{error}"),
             }
         }
     }
 
-    fn until(&self) -> Instant {
+    fn deadline(&self) -> Instant {
         self.now + Duration::from_secs(30)
     }
 }
 
-fn lost(way: u64, asked: bool) -> Input {
-    let problem = "no answer".to_owned();
-    let lost = Lost {
-        problem,
-        asked,
+fn attempt_failed(generation: u64, was_sent: bool) -> RequestInput {
+    let cause = "no answer".to_owned();
+    let failure = AttemptFailure {
+        problem: cause,
+        asked: was_sent,
         dead: true,
     };
-    Input::Lost(way, lost)
+    RequestInput::Lost(generation, failure)
 }
 
 #[test]
-fn a_write_keeps_its_mark_and_says_when_it_may_have_been_done() {
-    let mut stage = Stage::new();
-    stage.client.saw(5);
-    let mut write = stage.client.write(stage.until());
-    let first = stage.send(&mut write, Input::Due);
+fn retried_write_keeps_its_mark_and_sets_repeated() {
+    let mut harness = RouterHarness::new();
+    harness.router.observe_revision(5);
+    let mut write = harness.router.new_write(harness.deadline());
+    let first = harness.send(&mut write, RequestInput::Due);
     let mark = first.mark.unwrap();
     assert_eq!((mark.repeated, mark.seen_revision), (false, 5));
-    stage.client.saw(9);
+    harness.router.observe_revision(9);
 
-    let elsewhere = Input::NotLeader(first.way, "b:2".to_owned());
-    let second = stage.send(&mut write, elsewhere);
+    let redirect = RequestInput::NotLeader(first.way, "b:2".to_owned());
+    let second = harness.send(&mut write, redirect);
     assert_eq!(second.master, "b:2");
     assert_eq!(
         second.mark.as_ref(),
@@ -69,78 +72,97 @@ fn a_write_keeps_its_mark_and_says_when_it_may_have_been_done() {
         "it was not done at the first"
     );
 
-    let third = stage.send(&mut write, lost(second.way, false));
+    let third = harness.send(&mut write, attempt_failed(second.way, false));
     assert_eq!(third.mark.as_ref(), Some(&mark), "nobody was asked");
-    let fourth = stage.send(&mut write, lost(third.way, true)).mark.unwrap();
+    let fourth = harness
+        .send(&mut write, attempt_failed(third.way, true))
+        .mark
+        .unwrap();
     assert!(fourth.repeated);
     assert_eq!((&fourth.id, fourth.seen_revision), (&mark.id, 5));
 
-    let mut other = stage.client.write(stage.until());
-    let other = stage.send(&mut other, Input::Due).mark.unwrap();
+    let mut other = harness.router.new_write(harness.deadline());
+    let other = harness.send(&mut other, RequestInput::Due).mark.unwrap();
     assert_ne!(other.id, mark.id);
 }
 
 #[test]
-fn of_several_requests_that_fail_together_one_moves_on() {
-    let mut stage = Stage::new();
-    let mut first = stage.client.read(stage.until());
-    let mut second = stage.client.read(stage.until());
-    let way = stage.send(&mut first, Input::Due).way;
-    assert_eq!(stage.send(&mut second, Input::Due).way, way);
-    assert_eq!(stage.send(&mut first, lost(way, true)).master, "b:2");
-    assert_eq!(stage.send(&mut second, lost(way, true)).master, "b:2");
+fn concurrent_failures_switch_master_once() {
+    let mut harness = RouterHarness::new();
+    let mut first = harness.router.new_read(harness.deadline());
+    let mut second = harness.router.new_read(harness.deadline());
+    let generation = harness.send(&mut first, RequestInput::Due).way;
+    assert_eq!(harness.send(&mut second, RequestInput::Due).way, generation);
+    assert_eq!(
+        harness
+            .send(&mut first, attempt_failed(generation, true))
+            .master,
+        "b:2"
+    );
+    assert_eq!(
+        harness
+            .send(&mut second, attempt_failed(generation, true))
+            .master,
+        "b:2"
+    );
 }
 
 #[test]
-fn a_request_ends_with_its_patience_and_the_last_problem() {
-    let mut stage = Stage::new();
-    let mut request = stage.client.read(stage.until());
-    let mut input = Input::Due;
+fn request_fails_at_deadline_with_last_error() {
+    let mut harness = RouterHarness::new();
+    let mut request = harness.router.new_read(harness.deadline());
+    let mut input = RequestInput::Due;
     let error = loop {
-        match stage.client.step(stage.now, &mut request, input) {
-            Output::Send(send) => {
-                stage.now = send.until;
-                input = lost(send.way, true);
+        match harness.router.step(harness.now, &mut request, input) {
+            RequestAction::Send(attempt) => {
+                harness.now = attempt.until;
+                input = attempt_failed(attempt.way, true);
             }
-            Output::Wait(due) => {
-                stage.now = due;
-                input = Input::Due;
+            RequestAction::Wait(due) => {
+                harness.now = due;
+                input = RequestInput::Due;
             }
-            Output::Over(error) => break error,
+            RequestAction::Over(error) => break error,
         }
     };
-    assert!(matches!(error, Error::Disconnected(problem) if problem == "no answer"));
-    assert!(stage.now <= Instant::ZERO + Duration::from_secs(30));
+    assert!(matches!(error, Error::Disconnected(cause) if cause == "no answer"));
+    assert!(harness.now <= Instant::ZERO + Duration::from_secs(30));
 }
 
 #[test]
-fn a_candidate_leads_while_it_holds_what_it_proposed_with() {
-    let proposed = |version, is_held| Happened::Proposed {
+fn candidate_leads_only_while_its_lease_is_held() {
+    let proposed = |version, is_held| ElectionEvent::Proposed {
         lease: 'l',
         is_held,
         version,
     };
     assert!(matches!(
-        after(Happened::Granted(Ok('l'))),
-        Act::Propose('l')
+        next_election_action(ElectionEvent::Granted(Ok('l'))),
+        ElectionAction::Propose('l')
     ));
     assert!(matches!(
-        after(proposed(Ok(Some(3)), true)),
-        Act::Lead('l', 3)
+        next_election_action(proposed(Ok(Some(3)), true)),
+        ElectionAction::Lead('l', 3)
     ));
-    assert!(matches!(after(proposed(Ok(Some(3)), false)), Act::Watch));
     assert!(matches!(
-        after(proposed(Ok(None), true)),
-        Act::Withdraw('l')
+        next_election_action(proposed(Ok(Some(3)), false)),
+        ElectionAction::Watch
+    ));
+    assert!(matches!(
+        next_election_action(proposed(Ok(None), true)),
+        ElectionAction::Withdraw('l')
     ));
     let unknown = Err(Error::Unknown(String::new()));
-    assert!(matches!(after(proposed(unknown, true)), Act::Watch));
-    let refused = Error::Rejected {
+    assert!(matches!(
+        next_election_action(proposed(unknown, true)),
+        ElectionAction::Watch
+    ));
+    let rejected = Error::Rejected {
         status: 403,
         message: String::new(),
     };
     assert!(matches!(
-        after::<char>(Happened::Granted(Err(refused))),
-        Act::Fail(_)
+        next_election_action::<char>(ElectionEvent::Granted(Err(rejected))),
+        ElectionAction::Fail(_)
     ));
 }

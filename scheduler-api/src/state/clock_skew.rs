@@ -10,28 +10,28 @@ use std::{
 use tonic::metadata::MetadataMap;
 
 /// Answers take a while, and clocks differ a little.
-const FAR: Duration = Duration::from_secs(60);
+const MAX_CLOCK_SKEW: Duration = Duration::from_secs(60);
 
 /// Says once that they are far apart, and once that they are not any more.
 #[derive(Debug, Default)]
-pub(super) struct Clocks {
-    are_apart: AtomicBool,
+pub(super) struct ClockSkewMonitor {
+    is_skewed: AtomicBool,
 }
 
-impl Clocks {
+impl ClockSkewMonitor {
     /// An answer of the leading master says what time it is there.
-    pub fn compare(&self, answer: &MetadataMap) {
-        let date = answer.get("date").and_then(|it| it.to_str().ok());
-        let Some(there) = date.and_then(|it| httpdate::parse_http_date(it).ok()) else {
+    pub fn check(&self, metadata: &MetadataMap) {
+        let date = metadata.get("date").and_then(|it| it.to_str().ok());
+        let Some(master_time) = date.and_then(|it| httpdate::parse_http_date(it).ok()) else {
             return;
         };
-        let (is_ahead, distance) = distance(SystemTime::now(), there);
-        let are_apart = distance > FAR;
-        if self.are_apart.swap(are_apart, Ordering::Relaxed) == are_apart {
+        let (is_ahead, skew) = clock_offset(SystemTime::now(), master_time);
+        let is_skewed = skew > MAX_CLOCK_SKEW;
+        if self.is_skewed.swap(is_skewed, Ordering::Relaxed) == is_skewed {
             return;
         }
-        let seconds = distance.as_secs();
-        match (are_apart, is_ahead) {
+        let seconds = skew.as_secs();
+        match (is_skewed, is_ahead) {
             (true, true) => tracing::error!(
                 seconds,
                 "the clock of this machine is far ahead of the leading master's: one of them is wrong"
@@ -46,8 +46,8 @@ impl Clocks {
 }
 
 /// Whether it is later here, and by how much the clocks differ.
-fn distance(here: SystemTime, there: SystemTime) -> (bool, Duration) {
-    match here.duration_since(there) {
+fn clock_offset(local_time: SystemTime, master_time: SystemTime) -> (bool, Duration) {
+    match local_time.duration_since(master_time) {
         Ok(ahead) => (true, ahead),
         Err(behind) => (false, behind.duration()),
     }
@@ -58,22 +58,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clocks_that_are_far_apart_are_noticed_once() {
-        let answer = |seconds: i64| {
+    fn skew_is_detected_and_cleared() {
+        let response = |seconds: i64| {
             let now = SystemTime::now();
-            let by = Duration::from_secs(seconds.unsigned_abs());
-            let there = if seconds < 0 { now - by } else { now + by };
-            let mut answer = MetadataMap::new();
-            let date = httpdate::fmt_http_date(there);
-            answer.insert("date", date.parse().expect("a date"));
-            answer
+            let offset = Duration::from_secs(seconds.unsigned_abs());
+            let master_time = if seconds < 0 {
+                now - offset
+            } else {
+                now + offset
+            };
+            let mut response = MetadataMap::new();
+            let date = httpdate::fmt_http_date(master_time);
+            response.insert("date", date.parse().expect("a date"));
+            response
         };
-        let clocks = Clocks::default();
-        for (seconds, are_apart) in [(0, false), (-3600, true), (3600, true), (20, false)] {
-            clocks.compare(&answer(seconds));
-            assert_eq!(clocks.are_apart.load(Ordering::Relaxed), are_apart);
+        let monitor = ClockSkewMonitor::default();
+        for (seconds, is_skewed) in [(0, false), (-3600, true), (3600, true), (20, false)] {
+            monitor.check(&response(seconds));
+            assert_eq!(monitor.is_skewed.load(Ordering::Relaxed), is_skewed);
         }
-        clocks.compare(&MetadataMap::new());
-        assert!(!clocks.are_apart.load(Ordering::Relaxed));
+        monitor.check(&MetadataMap::new());
+        assert!(!monitor.is_skewed.load(Ordering::Relaxed));
     }
 }

@@ -86,16 +86,16 @@ impl State {
     /// As for [`State::set`].
     pub async fn commit(&self, commit: Commit) -> Result<Committed> {
         use wire::commit_response::Outcome;
-        let answer = self.call(commit.0).await?;
-        self.saw(answer.revision);
-        match answer.outcome {
+        let response = self.call(commit.0).await?;
+        self.observe_revision(response.revision);
+        match response.outcome {
             Some(Outcome::Version(version)) => Ok(Committed::Done(version)),
             Some(Outcome::Unmet(unmet)) => {
                 let found = unmet.found.into_iter();
                 let found = found.map(|it| (it.name, it.current.map(Variable::from)));
                 Ok(Committed::Unmet(found.collect()))
             }
-            None => Err(Error::of_newer_release()),
+            None => Err(Error::unknown_response()),
         }
     }
 }

@@ -4,7 +4,7 @@ use super::{Expect, Lease, State, Written};
 use crate::Result;
 use bytes::Bytes;
 use std::time::Duration;
-use tepui_scheduler_machine::state::{Act, Happened, after};
+use tepui_scheduler_machine::state::{ElectionAction, ElectionEvent, next_election_action};
 
 /// Leadership that was won by [`elect`]. Dropped without [`Elected::resign`] (or with the
 /// process), it ends when the lease runs out.
@@ -54,26 +54,26 @@ pub async fn elect(
     ttl: Duration,
 ) -> Result<Elected> {
     let value = value.into();
-    let mut act = Act::Watch;
+    let mut action = ElectionAction::Watch;
     loop {
-        act = after(match act {
-            Act::Watch => Happened::Absent(absent(state, name).await),
-            Act::Grant => Happened::Granted(state.lease(ttl).await),
-            Act::Propose(lease) => {
+        action = next_election_action(match action {
+            ElectionAction::Watch => ElectionEvent::Absent(wait_until_absent(state, name).await),
+            ElectionAction::Grant => ElectionEvent::Granted(state.lease(ttl).await),
+            ElectionAction::Propose(lease) => {
                 let set = state.set_leased(name, value.clone(), Expect::Absent, &lease);
                 let version = set.await.map(|it| match it {
                     Written::Done(version) => Some(version),
                     Written::Conflict(_) => None,
                 });
-                Happened::Proposed {
+                ElectionEvent::Proposed {
                     is_held: lease.is_held(),
                     lease,
                     version,
                 }
             }
-            Act::Withdraw(lease) => Happened::Withdrawn(lease.revoke().await),
-            Act::Lead(lease, version) => return Ok(Elected { lease, version }),
-            Act::Fail(error) => return Err(error),
+            ElectionAction::Withdraw(lease) => ElectionEvent::Withdrawn(lease.revoke().await),
+            ElectionAction::Lead(lease, version) => return Ok(Elected { lease, version }),
+            ElectionAction::Fail(error) => return Err(error),
         });
     }
 }
@@ -86,7 +86,7 @@ pub async fn elect(
 ///
 /// # Errors
 /// As for [`State::set`].
-pub async fn succeed(
+pub async fn take_over(
     state: &State,
     name: &str,
     value: impl Into<Bytes>,
@@ -105,14 +105,14 @@ pub async fn succeed(
 }
 
 /// Waits until there is no such variable.
-async fn absent(state: &State, name: &str) -> Result<()> {
+async fn wait_until_absent(state: &State, name: &str) -> Result<()> {
     let mut watch = state.watch(name);
-    let mut there = false;
+    let mut exists = false;
     while {
         let change = watch.next().await?;
         // Others may begin with the same letters.
-        there |= change.set.iter().any(|it| it.name == name);
-        there && !change.expunged.iter().any(|it| it == name)
+        exists |= change.set.iter().any(|it| it.name == name);
+        exists && !change.expunged.iter().any(|it| it == name)
     } {}
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use super::{State, wire};
 use crate::Result;
-use tepui_scheduler_machine::state::Lease as Known;
+use tepui_scheduler_machine::state::Lease as LeaseStatus;
 use tokio::{sync::watch, task::AbortHandle};
 
 /// A lease, renewed in the background as long as this value is kept.
@@ -13,7 +13,7 @@ use tokio::{sync::watch, task::AbortHandle};
 /// same pace. A dropped lease is not renewed any more; [`Lease::revoke`] ends it at once.
 #[derive(Debug)]
 pub struct Lease {
-    known: watch::Receiver<Known>,
+    status: watch::Receiver<LeaseStatus>,
     state: State,
     renewal: AbortHandle,
 }
@@ -25,11 +25,11 @@ impl Drop for Lease {
 }
 
 impl Lease {
-    pub(super) fn keep(state: State, lease: Known) -> Lease {
-        let (sender, known) = watch::channel(lease);
-        let renewal = tokio::spawn(renew(state.clone(), sender)).abort_handle();
+    pub(super) fn start_renewing(state: State, lease: LeaseStatus) -> Lease {
+        let (sender, status) = watch::channel(lease);
+        let renewal = tokio::spawn(renew_until_lost(state.clone(), sender)).abort_handle();
         Lease {
-            known,
+            status,
             state,
             renewal,
         }
@@ -37,26 +37,26 @@ impl Lease {
 
     /// Its number.
     pub fn id(&self) -> u64 {
-        self.known.borrow().id()
+        self.status.borrow().id()
     }
 
     /// Whether it is certainly held.
     pub fn is_held(&self) -> bool {
-        self.known.borrow().is_held(self.state.now())
+        self.status.borrow().is_held(self.state.now())
     }
 
     /// Waits until it is not certainly held any more.
     pub async fn lost(&self) {
-        let mut known = self.known.clone();
+        let mut status = self.status.clone();
         loop {
-            let lease = *known.borrow_and_update();
+            let lease = *status.borrow_and_update();
             if !lease.is_held(self.state.now()) {
                 return;
             }
             tokio::select! {
                 () = self.state.0.clock.sleep_until(Some(lease.held_until())) => {}
                 // Without a task that renews it, it ends in time.
-                Ok(()) = known.changed() => {}
+                Ok(()) = status.changed() => {}
             }
         }
     }
@@ -71,28 +71,28 @@ impl Lease {
             lease_id: self.id(),
             mark: None,
         };
-        let answer = self.state.call(request).await?;
-        self.state.saw(answer.revision);
+        let response = self.state.call(request).await?;
+        self.state.observe_revision(response.revision);
         Ok(())
     }
 }
 
 /// Renews the lease when it is due, until it is lost.
-async fn renew(state: State, known: watch::Sender<Known>) {
+async fn renew_until_lost(state: State, status: watch::Sender<LeaseStatus>) {
     loop {
-        let lease = *known.borrow();
+        let lease = *status.borrow();
         let Some(due) = lease.renew_at() else {
             return;
         };
         state.0.clock.sleep_until(Some(due)).await;
-        let asked = state.now();
+        let requested_at = state.now();
         let lease_id = lease.id();
         let request = wire::RenewLeaseRequest { lease_id };
-        let answer = state.call_until(request, lease.held_until()).await;
-        if let Err(error) = &answer {
+        let response = state.call_until(request, lease.held_until()).await;
+        if let Err(error) = &response {
             tracing::warn!(lease = lease_id, %error, "the lease was not renewed");
         }
-        let result = answer.map(|_| ());
-        known.send_modify(|it| it.renewed(state.now(), asked, &result));
+        let result = response.map(|_| ());
+        status.send_modify(|it| it.handle_renewal(state.now(), requested_at, &result));
     }
 }

@@ -46,13 +46,15 @@ mod lease;
 mod watch;
 
 pub use commit::{Commit, Committed};
-pub use election::{Elected, elect, succeed};
+pub use election::{Elected, elect, take_over};
 pub use lease::Lease;
 pub use watch::{Change, Watch};
 
 use crate::{
     clock::Clock,
-    transport::{self, Credentials, LEADER, MASTERS, NOT, WAIT},
+    transport::{
+        self, Credentials, DEAD_LEADER_HEADER, LEADER_HEADER, MASTERS_HEADER, WAIT_HEADER,
+    },
 };
 use bytes::Bytes;
 use std::{
@@ -65,7 +67,7 @@ use tepui_proto::tepui::state::v1::{
 };
 use tepui_scheduler_machine::{
     self as machine, Error, Instant, Result, leader,
-    state::{Client, Input, Lost, Output, Try},
+    state::{AttemptFailure, RequestAction, RequestAttempt, RequestInput, RequestRouter},
 };
 use tepui_tls::Client as Tls;
 use tokio::time::{timeout, timeout_at};
@@ -76,9 +78,9 @@ use tonic::{
 };
 
 /// Over this a connection attempt is given up.
-const CONNECT: Duration = Duration::from_secs(3);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// A page of a list is about 1 MiB, but one variable may be as large in addition.
-const MAX_MESSAGE: usize = 16 << 20;
+const MAX_MESSAGE_BYTES: usize = 16 << 20;
 
 /// A variable.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -96,12 +98,12 @@ pub struct Variable {
 }
 
 impl From<wire::Variable> for Variable {
-    fn from(it: wire::Variable) -> Variable {
+    fn from(variable: wire::Variable) -> Variable {
         Variable {
-            name: it.name,
-            value: it.value,
-            version: it.version,
-            lease: (it.lease_id != 0).then_some(it.lease_id),
+            name: variable.name,
+            value: variable.value,
+            version: variable.version,
+            lease: (variable.lease_id != 0).then_some(variable.lease_id),
         }
     }
 }
@@ -119,7 +121,7 @@ pub enum Expect {
 
 impl Expect {
     /// What a read has shown.
-    pub fn what_was(variable: &Option<Variable>) -> Expect {
+    pub fn from_read(variable: &Option<Variable>) -> Expect {
         match variable {
             Some(variable) => Expect::Version(variable.version),
             None => Expect::Absent,
@@ -188,33 +190,33 @@ impl Options {
 
     /// Chooses how long a request is tried.
     #[must_use]
-    pub fn patience(mut self, patience: Duration) -> Self {
-        self.patience = patience;
+    pub fn timeout(mut self, timeout: Duration) -> Self {
+        self.patience = timeout;
         self
     }
 }
 
 /// The state service of a cluster. Cheap to clone; the clones share one connection.
 #[derive(Debug, Clone)]
-pub struct State(Arc<Inner>);
+pub struct State(Arc<StateInner>);
 
 #[derive(Debug)]
-struct Inner {
+struct StateInner {
     authorization: Option<AsciiMetadataValue>,
     tls: Option<Tls>,
-    patience: Duration,
+    request_timeout: Duration,
     clock: Clock,
-    clocks: clock_skew::Clocks,
+    clock_skew_monitor: clock_skew::ClockSkewMonitor,
     /// Never held while something is waited for.
-    client: std::sync::Mutex<Client>,
+    router: std::sync::Mutex<RequestRouter>,
     /// The connection that is used now, and what came of opening it: those who wait for it open
     /// no other one.
     connection: tokio::sync::Mutex<Option<(u64, Result<Channel, String>)>>,
 }
 
 /// A request of the service.
-trait Call: Clone + Send + 'static {
-    type Answer: Send;
+trait StateRpc: Clone + Send + 'static {
+    type Reply: Send;
 
     /// Where the mark of a write goes.
     fn mark(&mut self) -> Option<&mut Option<wire::WriteMark>> {
@@ -224,13 +226,13 @@ trait Call: Clone + Send + 'static {
     fn send(
         client: StateClient<Channel>,
         request: Request<Self>,
-    ) -> impl Future<Output = Result<Response<Self::Answer>, Status>> + Send;
+    ) -> impl Future<Output = Result<Response<Self::Reply>, Status>> + Send;
 }
 
 macro_rules! calls {
-    ($($request:ident => $method:ident -> $answer:ty $(, $mark:ident)?;)*) => { $(
-        impl Call for wire::$request {
-            type Answer = $answer;
+    ($($request:ident => $method:ident -> $reply:ty $(, $mark:ident)?;)*) => { $(
+        impl StateRpc for wire::$request {
+            type Reply = $reply;
 
             $(fn mark(&mut self) -> Option<&mut Option<wire::WriteMark>> {
                 Some(&mut self.$mark)
@@ -239,7 +241,7 @@ macro_rules! calls {
             async fn send(
                 mut client: StateClient<Channel>,
                 request: Request<Self>,
-            ) -> Result<Response<Self::Answer>, Status> {
+            ) -> Result<Response<Self::Reply>, Status> {
                 client.$method(request).await
             }
         }
@@ -274,15 +276,17 @@ impl State {
     /// As there.
     pub fn with(options: Options) -> Result<State> {
         // Base64 behind a word: always valid.
-        let authorization = options.credentials.map(|it| it.header().parse());
+        let authorization = options
+            .credentials
+            .map(|it| it.authorization_header().parse());
         let authorization = authorization.and_then(Result::ok);
-        Ok(State(Arc::new(Inner {
+        Ok(State(Arc::new(StateInner {
             authorization,
             tls: options.tls,
-            patience: options.patience,
+            request_timeout: options.patience,
             clock: Clock::start(),
-            clocks: clock_skew::Clocks::default(),
-            client: std::sync::Mutex::new(Client::new(&options.masters, rand::random())?),
+            clock_skew_monitor: clock_skew::ClockSkewMonitor::default(),
+            router: std::sync::Mutex::new(RequestRouter::new(&options.masters, rand::random())?),
             connection: tokio::sync::Mutex::default(),
         })))
     }
@@ -294,9 +298,9 @@ impl State {
     /// that no leader answered in time. So it is with all methods.
     pub async fn get(&self, name: impl Into<String>) -> Result<Option<Variable>> {
         let name = name.into();
-        let answer = self.call(wire::GetRequest { name }).await?;
-        self.saw(answer.revision);
-        Ok(answer.variable.map(Variable::from))
+        let response = self.call(wire::GetRequest { name }).await?;
+        self.observe_revision(response.revision);
+        Ok(response.variable.map(Variable::from))
     }
 
     /// The variables whose names begin with `prefix` (all when empty), by name. They come in
@@ -312,7 +316,7 @@ impl State {
         let mut variables: Vec<Variable> = Vec::new();
         loop {
             let page = self.call(request.clone()).await?;
-            self.saw(page.revision);
+            self.observe_revision(page.revision);
             variables.extend(page.variables.into_iter().map(Variable::from));
             match variables.last() {
                 Some(last) if page.more => request.after.clone_from(&last.name),
@@ -364,7 +368,7 @@ impl State {
             lease_id,
             mark: None,
         };
-        self.written(self.call(request).await?)
+        self.handle_write_response(self.call(request).await?)
     }
 
     /// Removes a variable, if what is there is what is expected. [`Expect::Any`] also succeeds
@@ -378,7 +382,7 @@ impl State {
             expected_version: expect.to_wire(),
             mark: None,
         };
-        self.written(self.call(request).await?)
+        self.handle_write_response(self.call(request).await?)
     }
 
     /// A lease that is renewed in the background for as long as it is kept.
@@ -386,15 +390,15 @@ impl State {
     /// # Errors
     /// As for [`State::set`]; `ttl` must be between a second and a day.
     pub async fn lease(&self, ttl: Duration) -> Result<Lease> {
-        let asked = self.now();
+        let requested_at = self.now();
         let request = wire::GrantLeaseRequest {
             ttl_seconds: ttl.as_secs_f64(),
             mark: None,
         };
-        let answer = self.call(request).await?;
-        self.saw(answer.revision);
-        let lease = machine::state::Lease::granted(answer.lease_id, ttl, asked);
-        Ok(Lease::keep(self.clone(), lease))
+        let response = self.call(request).await?;
+        self.observe_revision(response.revision);
+        let lease = machine::state::Lease::granted(response.lease_id, ttl, requested_at);
+        Ok(Lease::start_renewing(self.clone(), lease))
     }
 
     /// Everything whose name begins with `prefix` (all when empty), and every change from then
@@ -403,144 +407,153 @@ impl State {
         Watch::start(self.clone(), prefix.into())
     }
 
-    fn written(&self, answer: wire::WriteResponse) -> Result<Written> {
-        self.saw(answer.revision);
-        match answer.outcome {
+    fn handle_write_response(&self, response: wire::WriteResponse) -> Result<Written> {
+        self.observe_revision(response.revision);
+        match response.outcome {
             Some(Outcome::Version(version)) => Ok(Written::Done(version)),
             Some(Outcome::Conflict(conflict)) => {
                 Ok(Written::Conflict(conflict.current.map(Variable::from)))
             }
-            None => Err(Error::of_newer_release()),
+            None => Err(Error::unknown_response()),
         }
     }
 
-    fn client(&self) -> MutexGuard<'_, Client> {
-        let client = self.0.client.lock();
-        client.unwrap_or_else(PoisonError::into_inner)
+    fn router(&self) -> MutexGuard<'_, RequestRouter> {
+        let router = self.0.router.lock();
+        router.unwrap_or_else(PoisonError::into_inner)
     }
 
     fn now(&self) -> Instant {
         self.0.clock.now()
     }
 
-    fn saw(&self, revision: u64) {
-        self.client().saw(revision);
+    fn observe_revision(&self, revision: u64) {
+        self.router().observe_revision(revision);
     }
 
     /// Asks until a leader answers.
-    async fn call<C: Call>(&self, call: C) -> Result<C::Answer> {
-        let until = self.now() + self.0.patience;
-        self.call_until(call, until).await
+    async fn call<C: StateRpc>(&self, call: C) -> Result<C::Reply> {
+        let deadline = self.now() + self.0.request_timeout;
+        self.call_until(call, deadline).await
     }
 
-    async fn call_until<C: Call>(&self, mut call: C, until: Instant) -> Result<C::Answer> {
+    async fn call_until<C: StateRpc>(&self, mut call: C, deadline: Instant) -> Result<C::Reply> {
         let mut request = match call.mark() {
-            Some(_) => self.client().write(until),
-            None => self.client().read(until),
+            Some(_) => self.router().new_write(deadline),
+            None => self.router().new_read(deadline),
         };
-        let mut input = Input::Due;
+        let mut input = RequestInput::Due;
         loop {
-            let output = self.client().step(self.now(), &mut request, input);
+            let output = self.router().step(self.now(), &mut request, input);
             input = match output {
-                Output::Send(send) => match self.attempt(call.clone(), send).await {
-                    Ok(answer) => return Ok(answer),
-                    Err(input) => input,
-                },
-                Output::Wait(due) => {
-                    self.0.clock.sleep_until(Some(due)).await;
-                    Input::Due
+                RequestAction::Send(attempt) => {
+                    match self.send_attempt(call.clone(), attempt).await {
+                        Ok(response) => return Ok(response),
+                        Err(input) => input,
+                    }
                 }
-                Output::Over(error) => return Err(error),
+                RequestAction::Wait(due) => {
+                    self.0.clock.sleep_until(Some(due)).await;
+                    RequestInput::Due
+                }
+                RequestAction::Over(error) => return Err(error),
             };
         }
     }
 
-    async fn attempt<C: Call>(&self, mut call: C, send: Try) -> Result<C::Answer, Input> {
-        let (way, until) = (send.way, self.0.clock.at(send.until));
-        let lost = |problem: String, asked, dead| {
-            let lost = Lost {
-                problem,
-                asked,
+    async fn send_attempt<C: StateRpc>(
+        &self,
+        mut call: C,
+        attempt: RequestAttempt,
+    ) -> Result<C::Reply, RequestInput> {
+        let (generation, deadline) = (attempt.way, self.0.clock.to_tokio_instant(attempt.until));
+        let failed = |cause: String, was_sent, dead| {
+            let failed = AttemptFailure {
+                problem: cause,
+                asked: was_sent,
                 dead,
             };
-            Input::Lost(way, lost)
+            RequestInput::Lost(generation, failed)
         };
-        let channel = match timeout_at(until, self.channel(way, &send.master)).await {
+        let channel = match timeout_at(deadline, self.channel(generation, &attempt.master)).await {
             Ok(Some(Ok(channel))) => channel,
-            Ok(Some(Err(problem))) => return Err(lost(problem, false, true)),
-            Ok(None) => return Err(Input::Due),
-            Err(_) => return Err(lost("no connection was open in time".into(), false, true)),
+            Ok(Some(Err(cause))) => return Err(failed(cause, false, true)),
+            Ok(None) => return Err(RequestInput::Due),
+            Err(_) => return Err(failed("no connection was open in time".into(), false, true)),
         };
         if let Some(mark) = call.mark() {
-            *mark = send.mark;
+            *mark = attempt.mark;
         }
         let mut request = Request::new(call);
         let metadata = request.metadata_mut();
-        metadata.insert(WAIT, leader::WAIT.as_secs().into());
-        if let Some(dead) = send.dead.and_then(|it| it.parse().ok()) {
-            metadata.insert(NOT, dead);
+        metadata.insert(WAIT_HEADER, leader::LEADER_WAIT.as_secs().into());
+        if let Some(dead) = attempt.dead.and_then(|it| it.parse().ok()) {
+            metadata.insert(DEAD_LEADER_HEADER, dead);
         }
         if let Some(value) = &self.0.authorization {
             metadata.insert("authorization", value.clone());
         }
-        let client = StateClient::new(channel).max_decoding_message_size(MAX_MESSAGE);
-        let status = match timeout_at(until, C::send(client, request)).await {
+        let client = StateClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
+        let status = match timeout_at(deadline, C::send(client, request)).await {
             Ok(Ok(response)) => {
-                self.0.clocks.compare(response.metadata());
-                let masters = response.metadata().get(MASTERS);
+                self.0.clock_skew_monitor.check(response.metadata());
+                let masters = response.metadata().get(MASTERS_HEADER);
                 if let Some(masters) = masters.and_then(|it| it.to_str().ok()) {
-                    self.client().learn(way, &transport::list(masters));
+                    self.router()
+                        .update_masters(generation, &transport::parse_master_list(masters));
                 }
                 return Ok(response.into_inner());
             }
             Ok(Err(status)) => status,
-            Err(_) => return Err(lost("the master did not answer".into(), true, true)),
+            Err(_) => return Err(failed("the master did not answer".into(), true, true)),
         };
-        if let Some(leader) = status.metadata().get(LEADER) {
+        if let Some(leader) = status.metadata().get(LEADER_HEADER) {
             let leader = leader.to_str().unwrap_or_default().to_owned();
-            return Err(Input::NotLeader(way, leader));
+            return Err(RequestInput::NotLeader(generation, leader));
         }
         let message = status.message().to_owned();
-        Err(match rejection(status.code()) {
-            Some(_) if status.code() == Code::Aborted => Input::Refused(Error::Unknown(message)),
-            Some(status) => Input::Refused(Error::Rejected { status, message }),
+        Err(match permanent_error_status(status.code()) {
+            Some(_) if status.code() == Code::Aborted => {
+                RequestInput::Refused(Error::Unknown(message))
+            }
+            Some(status) => RequestInput::Refused(Error::Rejected { status, message }),
             None => {
                 // A master that refuses says so at once; one that breaks is better not asked.
                 let dead = status.code() != Code::Unavailable
                     || std::error::Error::source(&status).is_some();
-                lost(message, true, dead)
+                failed(message, true, dead)
             }
         })
     }
 
     /// The connection to this master, opened if need be; nothing when another one is asked by now.
-    async fn channel(&self, way: u64, master: &str) -> Option<Result<Channel, String>> {
+    async fn channel(&self, generation: u64, master: &str) -> Option<Result<Channel, String>> {
         let mut connection = self.0.connection.lock().await;
-        if let Some((_, opened)) = connection.as_ref().filter(|it| it.0 == way) {
+        if let Some((_, opened)) = connection.as_ref().filter(|it| it.0 == generation) {
             return Some(opened.clone());
         }
-        if !self.client().is_current(way) {
+        if !self.router().is_current(generation) {
             return None;
         }
         let opened = match Endpoint::from_shared(format!("http://{master}")) {
             Ok(endpoint) => {
-                let endpoint = transport::grpc::tuned(endpoint);
+                let endpoint = transport::grpc::configure_endpoint(endpoint);
                 let opening = tepui_tls::grpc::connect(endpoint, self.0.tls.as_ref());
-                match timeout(CONNECT, opening).await {
+                match timeout(CONNECT_TIMEOUT, opening).await {
                     Ok(opened) => opened.map_err(|error| tepui_errors::chain(&error)),
                     Err(_) => Err("it does not take connections".to_owned()),
                 }
             }
             Err(error) => Err(error.to_string()),
         };
-        let opened = opened.map_err(|problem| format!("{master}: {problem}"));
-        *connection = Some((way, opened.clone()));
+        let opened = opened.map_err(|cause| format!("{master}: {cause}"));
+        *connection = Some((generation, opened.clone()));
         Some(opened)
     }
 }
 
 /// The HTTP status of a refusal that another try would get again.
-fn rejection(code: Code) -> Option<u16> {
+fn permanent_error_status(code: Code) -> Option<u16> {
     Some(match code {
         Code::InvalidArgument => 400,
         Code::Unauthenticated => 401,

@@ -7,10 +7,10 @@ use tokio::{sync::mpsc, task::AbortHandle};
 
 /// Changes that may wait for the framework. Behind it the socket's flow control is the queue;
 /// a master that cannot get rid of some MiB ends the watch, which then begins anew.
-const WAITING: usize = 64;
+const MAX_BUFFERED_CHANGES: usize = 64;
 
 /// At most so long is the pause after a watch that ended before it had begun.
-const PAUSE: std::time::Duration = std::time::Duration::from_secs(2);
+const MAX_RETRY_DELAY: std::time::Duration = std::time::Duration::from_secs(2);
 
 /// What leads from the variables of one revision to those of a later one.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,14 +42,14 @@ impl Drop for Watch {
 
 impl Watch {
     pub(super) fn start(state: State, prefix: String) -> Watch {
-        let (sender, changes) = mpsc::channel(WAITING);
-        let follower = Follower {
+        let (sender, changes) = mpsc::channel(MAX_BUFFERED_CHANGES);
+        let watch_task = WatchTask {
             state,
             prefix,
-            known: BTreeMap::new(),
+            known_versions: BTreeMap::new(),
             changes: sender,
         };
-        let task = tokio::spawn(follower.run()).abort_handle();
+        let task = tokio::spawn(watch_task.run()).abort_handle();
         Watch { changes, task }
     }
 
@@ -63,18 +63,18 @@ impl Watch {
     }
 }
 
-struct Follower {
+struct WatchTask {
     state: State,
     prefix: String,
     /// Versions of what was shown, by name.
-    known: BTreeMap<String, u64>,
+    known_versions: BTreeMap<String, u64>,
     changes: mpsc::Sender<Result<Change>>,
 }
 
 /// Nobody listens any more.
-struct Gone;
+struct ReceiverDropped;
 
-impl Follower {
+impl WatchTask {
     async fn run(mut self) {
         loop {
             let request = wire::WatchRequest {
@@ -84,12 +84,12 @@ impl Follower {
             let until = self.state.now() + std::time::Duration::from_secs(3600);
             match self.state.call_until(request, until).await {
                 Ok(events) => {
-                    let Ok(complete) = self.follow(events).await else {
+                    let Ok(complete) = self.read_stream(events).await else {
                         return;
                     };
                     if !complete {
                         // Too many watches, perhaps: not again at once.
-                        tokio::time::sleep(PAUSE.mul_f64(rand::random())).await;
+                        tokio::time::sleep(MAX_RETRY_DELAY.mul_f64(rand::random())).await;
                     }
                 }
                 Err(Error::Disconnected(cause)) => {
@@ -105,13 +105,13 @@ impl Follower {
     }
 
     /// Whether the snapshot was complete when the stream ended.
-    async fn follow(
+    async fn read_stream(
         &mut self,
         mut events: tonic::Streaming<wire::WatchEvent>,
-    ) -> Result<bool, Gone> {
+    ) -> Result<bool, ReceiverDropped> {
         use wire::watch_event::Kind;
         let mut complete = false;
-        let mut listed = Vec::new();
+        let mut snapshot = Vec::new();
         loop {
             let event = match events.message().await {
                 Ok(Some(event)) => event,
@@ -123,21 +123,22 @@ impl Follower {
             };
             match event.kind {
                 Some(Kind::Snapshot(part)) => {
-                    listed.extend(part.variables);
+                    snapshot.extend(part.variables);
                     if part.last {
-                        self.began(part.revision, std::mem::take(&mut listed))
+                        self.handle_snapshot(part.revision, std::mem::take(&mut snapshot))
                             .await?;
                         complete = true;
                     }
                 }
                 Some(Kind::Change(change)) => {
                     for variable in &change.set {
-                        self.known.insert(variable.name.clone(), variable.version);
+                        self.known_versions
+                            .insert(variable.name.clone(), variable.version);
                     }
                     for name in &change.expunged {
-                        self.known.remove(name);
+                        self.known_versions.remove(name);
                     }
-                    self.tell(Change {
+                    self.send_change(Change {
                         revision: change.revision,
                         began: false,
                         set: change.set.into_iter().map(Variable::from).collect(),
@@ -151,23 +152,32 @@ impl Follower {
     }
 
     /// Shows how the snapshot differs from what was shown before.
-    async fn began(&mut self, revision: u64, listed: Vec<wire::Variable>) -> Result<(), Gone> {
-        let now = listed.iter().map(|it| (it.name.clone(), it.version));
-        let before = std::mem::replace(&mut self.known, now.collect());
-        let is_new = |it: &wire::Variable| before.get(&it.name) != Some(&it.version);
-        let set = listed.into_iter().filter(is_new).map(Variable::from);
-        let gone = before.keys().filter(|it| !self.known.contains_key(*it));
-        self.tell(Change {
+    async fn handle_snapshot(
+        &mut self,
+        revision: u64,
+        snapshot: Vec<wire::Variable>,
+    ) -> Result<(), ReceiverDropped> {
+        let versions = snapshot.iter().map(|it| (it.name.clone(), it.version));
+        let previous_versions = std::mem::replace(&mut self.known_versions, versions.collect());
+        let is_new = |it: &wire::Variable| previous_versions.get(&it.name) != Some(&it.version);
+        let set = snapshot.into_iter().filter(is_new).map(Variable::from);
+        let deleted = previous_versions
+            .keys()
+            .filter(|it| !self.known_versions.contains_key(*it));
+        self.send_change(Change {
             revision,
             began: true,
             set: set.collect(),
-            expunged: gone.cloned().collect(),
+            expunged: deleted.cloned().collect(),
         })
         .await
     }
 
-    async fn tell(&self, change: Change) -> Result<(), Gone> {
-        self.state.saw(change.revision);
-        self.changes.send(Ok(change)).await.map_err(|_| Gone)
+    async fn send_change(&self, change: Change) -> Result<(), ReceiverDropped> {
+        self.state.observe_revision(change.revision);
+        self.changes
+            .send(Ok(change))
+            .await
+            .map_err(|_| ReceiverDropped)
     }
 }

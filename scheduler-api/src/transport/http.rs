@@ -1,26 +1,33 @@
 //! The v1 HTTP API: a streaming POST for the subscription, one POST for each call.
 
-use super::{Access, Ends, MASTERS, NOT, Subscription, WAIT};
+use super::{
+    ConnectionSecurity, DEAD_LEADER_HEADER, MASTERS_HEADER, Subscription, TransportChannels,
+    WAIT_HEADER,
+};
 use futures_util::StreamExt;
 use prost::Message;
 use reqwest::{Client, Response, StatusCode, header};
 use std::time::Duration;
 use tepui_proto::{mesos::v1::scheduler, recordio};
-use tepui_scheduler_machine::{Error, NotOpened, Open, Outgoing, Result, leader};
+use tepui_scheduler_machine::{
+    Error, OutgoingCall, Result, SubscribeError, SubscribeRequest, leader,
+};
 use tokio::sync::mpsc;
 
 const PROTOBUF: &str = "application/x-protobuf";
-const STREAM_ID: &str = "mesos-stream-id";
+const STREAM_ID_HEADER: &str = "mesos-stream-id";
 /// How long a master's machine may take to accept a connection; another master may lead.
-const CONNECT: Duration = Duration::from_secs(3);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The largest event taken. Offers of 40,000 agents are about 40 MB.
-const MAX_RECORD: usize = 256 << 20;
+const MAX_RECORD_BYTES: usize = 256 << 20;
 
 /// A client for one master, and the scheme of its address.
-fn client(access: Access) -> Result<(Client, &'static str), Box<dyn std::error::Error>> {
+fn build_client(
+    security: ConnectionSecurity,
+) -> Result<(Client, &'static str), Box<dyn std::error::Error>> {
     tepui_tls::install_crypto();
     let mut headers = header::HeaderMap::new();
-    if let Some(mut value) = access
+    if let Some(mut value) = security
         .authorization
         .and_then(|it| header::HeaderValue::try_from(it).ok())
     {
@@ -29,14 +36,14 @@ fn client(access: Access) -> Result<(Client, &'static str), Box<dyn std::error::
     }
     let builder = Client::builder()
         .default_headers(headers)
-        .connect_timeout(CONNECT)
+        .connect_timeout(CONNECT_TIMEOUT)
         .tcp_nodelay(true)
         // Passwords are for masters, and those are near.
         .no_proxy()
         // A redirect names the leader: the session follows it, because it must
         // remember where it is subscribed.
         .redirect(reqwest::redirect::Policy::none());
-    Ok(match &access.tls {
+    Ok(match &security.tls {
         // A bare machine has no certificates that could be read.
         None => (builder.tls_certs_only([]).build()?, "http"),
         Some(tls) => {
@@ -49,7 +56,7 @@ fn client(access: Access) -> Result<(Client, &'static str), Box<dyn std::error::
     })
 }
 
-fn post(
+fn build_post(
     (client, scheme): &(Client, &str),
     master: &str,
     call: &scheduler::Call,
@@ -62,89 +69,96 @@ fn post(
 }
 
 /// The `host:port` of a Location such as `//10.0.0.1:5050/api/v1/scheduler`.
-fn location(response: &Response) -> Option<String> {
+fn redirect_target(response: &Response) -> Option<String> {
     let value = response.headers().get(header::LOCATION)?.to_str().ok()?;
     let (_, rest) = value.split_once("//")?;
     let authority = rest.split('/').next()?;
     (!authority.is_empty()).then(|| authority.to_owned())
 }
 
-pub(crate) async fn open(open: Open, access: Access) -> Result<Subscription, NotOpened> {
-    let Open {
+pub(crate) async fn open(
+    subscribe_request: SubscribeRequest,
+    security: ConnectionSecurity,
+) -> Result<Subscription, SubscribeError> {
+    let SubscribeRequest {
         master,
-        dead,
+        dead: dead_leader,
         subscribe,
-    } = open;
+    } = subscribe_request;
     let unavailable =
-        |cause: &dyn std::error::Error| NotOpened::Unavailable(tepui_errors::chain(cause));
-    let client = client(access).map_err(|error| unavailable(&*error))?;
-    let mut request = post(&client, &master, &subscribe).header(WAIT, leader::WAIT.as_secs());
-    if let Some(dead) = dead {
-        request = request.header(NOT, dead);
+        |cause: &dyn std::error::Error| SubscribeError::Unavailable(tepui_errors::chain(cause));
+    let client = build_client(security).map_err(|error| unavailable(&*error))?;
+    let mut request =
+        build_post(&client, &master, &subscribe).header(WAIT_HEADER, leader::LEADER_WAIT.as_secs());
+    if let Some(dead_leader) = dead_leader {
+        request = request.header(DEAD_LEADER_HEADER, dead_leader);
     }
     let response = request.send().await.map_err(|error| unavailable(&error))?;
     match response.status() {
         StatusCode::OK => {}
         status if status.is_redirection() => {
-            return Err(NotOpened::NotLeader(location(&response)));
+            return Err(SubscribeError::NotLeader(redirect_target(&response)));
         }
         // It answers, and may know of a leader soon.
-        StatusCode::SERVICE_UNAVAILABLE => return Err(NotOpened::NotLeader(None)),
+        StatusCode::SERVICE_UNAVAILABLE => return Err(SubscribeError::NotLeader(None)),
         status if status.is_server_error() => {
-            return Err(NotOpened::Unavailable(format!(
+            return Err(SubscribeError::Unavailable(format!(
                 "{master} answered {status}"
             )));
         }
         status => {
             let message = response.text().await.unwrap_or_default();
-            return Err(NotOpened::Refused(Error::Rejected {
+            return Err(SubscribeError::Refused(Error::Rejected {
                 status: status.as_u16(),
                 message,
             }));
         }
     }
-    let stream_id = response.headers().get(STREAM_ID).cloned();
-    let masters = response.headers().get(MASTERS);
-    let (subscription, ends) = Subscription::new(masters.and_then(|it| it.to_str().ok()));
-    let Ends {
+    let stream_id = response.headers().get(STREAM_ID_HEADER).cloned();
+    let masters = response.headers().get(MASTERS_HEADER);
+    let (subscription, channels) = Subscription::new(masters.and_then(|it| it.to_str().ok()));
+    let TransportChannels {
         events,
         calls,
-        answers,
-    } = ends;
-    tokio::spawn(read(response, events));
-    let posts = Posts {
+        responses,
+    } = channels;
+    tokio::spawn(read_events(response, events));
+    let call_sender = CallSender {
         client,
         master,
         stream_id,
     };
-    tokio::spawn(posts.write(calls, answers));
+    tokio::spawn(call_sender.write_calls(calls, responses));
     Ok(subscription)
 }
 
 /// Turns the body of the subscription into events until it ends or nobody listens.
-async fn read(response: Response, events: mpsc::Sender<Result<scheduler::Event, Result<()>>>) {
-    let how = tokio::select! {
-        how = pass_on(response, &events) => how,
+async fn read_events(
+    response: Response,
+    events: mpsc::Sender<Result<scheduler::Event, Result<()>>>,
+) {
+    let result = tokio::select! {
+        result = forward_events(response, &events) => result,
         () = events.closed() => return,
     };
-    let _ = events.send(Err(how)).await;
+    let _ = events.send(Err(result)).await;
 }
 
-async fn pass_on(
+async fn forward_events(
     response: Response,
     events: &mpsc::Sender<Result<scheduler::Event, Result<()>>>,
 ) -> Result<()> {
     let mut body = response.bytes_stream();
-    let mut decoder = recordio::Decoder::new(MAX_RECORD);
-    let lost = |cause: String| Error::Disconnected(cause);
+    let mut decoder = recordio::Decoder::new(MAX_RECORD_BYTES);
+    let disconnected = |cause: String| Error::Disconnected(cause);
     while let Some(chunk) = body.next().await {
-        decoder.push(&chunk.map_err(|error| lost(error.to_string()))?);
+        decoder.push(&chunk.map_err(|error| disconnected(error.to_string()))?);
         while let Some(record) = decoder
             .next_record()
-            .map_err(|error| lost(error.to_string()))?
+            .map_err(|error| disconnected(error.to_string()))?
         {
             let event = scheduler::Event::decode(record)
-                .map_err(|error| lost(format!("an event could not be decoded: {error}")))?;
+                .map_err(|error| disconnected(format!("an event could not be decoded: {error}")))?;
             if events.send(Ok(event)).await.is_err() {
                 return Ok(());
             }
@@ -154,39 +168,43 @@ async fn pass_on(
 }
 
 /// Where the calls of one subscription go.
-struct Posts {
+struct CallSender {
     client: (Client, &'static str),
     master: String,
     stream_id: Option<header::HeaderValue>,
 }
 
-impl Posts {
+impl CallSender {
     /// Posts the calls until nobody waits for answers any more.
-    async fn write(
+    async fn write_calls(
         self,
-        mut calls: mpsc::Receiver<Outgoing>,
-        answers: mpsc::Sender<(u64, Result<()>)>,
+        mut calls: mpsc::Receiver<OutgoingCall>,
+        responses: mpsc::Sender<(u64, Result<()>)>,
     ) {
-        while let Some(Outgoing { number, call }) = calls.recv().await {
+        while let Some(OutgoingCall {
+            number: call_id,
+            call,
+        }) = calls.recv().await
+        {
             let result = tokio::select! {
-                result = self.post(&call) => result,
-                () = answers.closed() => return,
+                result = self.post_call(&call) => result,
+                () = responses.closed() => return,
             };
-            let _ = answers.send((number, result)).await;
+            let _ = responses.send((call_id, result)).await;
         }
     }
 
-    async fn post(&self, call: &scheduler::Call) -> Result<()> {
-        let mut request = post(&self.client, &self.master, call);
+    async fn post_call(&self, call: &scheduler::Call) -> Result<()> {
+        let mut request = build_post(&self.client, &self.master, call);
         if let Some(id) = &self.stream_id {
-            request = request.header(STREAM_ID, id);
+            request = request.header(STREAM_ID_HEADER, id);
         }
-        let lost = |cause: String| Err(Error::Disconnected(cause));
+        let disconnected = |cause: String| Err(Error::Disconnected(cause));
         match request.send().await {
-            Err(error) => lost(error.to_string()),
+            Err(error) => disconnected(error.to_string()),
             Ok(response) if response.status().is_success() => Ok(()),
             Ok(response) if response.status().is_redirection() => {
-                lost(format!("{} does not lead any more", self.master))
+                disconnected(format!("{} does not lead any more", self.master))
             }
             Ok(response) => {
                 let status = response.status().as_u16();

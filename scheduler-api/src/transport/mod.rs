@@ -8,7 +8,9 @@ pub(crate) mod http;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use tepui_proto::mesos::v1::scheduler;
-use tepui_scheduler_machine::{CALLS, Calls, NotOpened, Open, Outgoing, Result};
+use tepui_scheduler_machine::{
+    CallMode, MAX_PENDING_CALLS, OutgoingCall, Result, SubscribeError, SubscribeRequest,
+};
 use tepui_tls::Client as Tls;
 use tokio::sync::mpsc;
 
@@ -23,10 +25,10 @@ pub enum Transport {
 }
 
 impl Transport {
-    pub(crate) fn calls(self) -> Calls {
+    pub(crate) fn call_mode(self) -> CallMode {
         match self {
-            Transport::Grpc => Calls::Streamed,
-            Transport::Http => Calls::Answered,
+            Transport::Grpc => CallMode::Streamed,
+            Transport::Http => CallMode::Answered,
         }
     }
 }
@@ -36,54 +38,54 @@ pub(crate) struct Subscription {
     /// Messages of the master; the last item says how the stream ended.
     pub(crate) events: mpsc::Receiver<Result<scheduler::Event, Result<()>>>,
     /// Calls are sent in this order.
-    pub(crate) calls: mpsc::Sender<Outgoing>,
+    pub(crate) calls: mpsc::Sender<OutgoingCall>,
     /// What became of them, by number.
-    pub(crate) answers: mpsc::Receiver<(u64, Result<()>)>,
+    pub(crate) responses: mpsc::Receiver<(u64, Result<()>)>,
     /// `host:port` of every master that the leader knows of; may be empty.
     pub(crate) masters: Vec<String>,
 }
 
 /// The subscription's ends that the transport keeps.
-struct Ends {
+struct TransportChannels {
     events: mpsc::Sender<Result<scheduler::Event, Result<()>>>,
-    calls: mpsc::Receiver<Outgoing>,
-    answers: mpsc::Sender<(u64, Result<()>)>,
+    calls: mpsc::Receiver<OutgoingCall>,
+    responses: mpsc::Sender<(u64, Result<()>)>,
 }
 
 impl Subscription {
-    fn new(masters: Option<&str>) -> (Subscription, Ends) {
-        let (event_sender, events) = mpsc::channel(EVENTS_IN_FLIGHT);
+    fn new(masters: Option<&str>) -> (Subscription, TransportChannels) {
+        let (event_sender, events) = mpsc::channel(MAX_BUFFERED_EVENTS);
         // As many as the machine lets be on their way.
-        let (calls, call_receiver) = mpsc::channel(CALLS);
-        let (answer_sender, answers) = mpsc::channel(CALLS);
+        let (calls, call_receiver) = mpsc::channel(MAX_PENDING_CALLS);
+        let (response_sender, responses) = mpsc::channel(MAX_PENDING_CALLS);
         let subscription = Subscription {
             events,
             calls,
-            answers,
-            masters: masters.map_or_else(Vec::new, list),
+            responses,
+            masters: masters.map_or_else(Vec::new, parse_master_list),
         };
-        let ends = Ends {
+        let channels = TransportChannels {
             events: event_sender,
             calls: call_receiver,
-            answers: answer_sender,
+            responses: response_sender,
         };
-        (subscription, ends)
+        (subscription, channels)
     }
 }
 
 /// Events that may wait between the network and the session. One offers event of a
 /// large cluster is hundreds of kilobytes, so this is small on purpose: the socket's
 /// flow control is the real queue.
-const EVENTS_IN_FLIGHT: usize = 16;
+const MAX_BUFFERED_EVENTS: usize = 16;
 
 /// Seconds for which a master that does not lead is asked to wait for a leader.
-pub(crate) const WAIT: &str = "tepui-wait";
+pub(crate) const WAIT_HEADER: &str = "tepui-wait";
 /// A leader that cannot be reached, to which it need not send us.
-pub(crate) const NOT: &str = "tepui-not";
+pub(crate) const DEAD_LEADER_HEADER: &str = "tepui-not";
 /// Every master, in the answer to a subscription.
-pub(crate) const MASTERS: &str = "tepui-masters";
+pub(crate) const MASTERS_HEADER: &str = "tepui-masters";
 /// Metadata in which a follower names the leader.
-pub(crate) const LEADER: &str = "tepui-leader";
+pub(crate) const LEADER_HEADER: &str = "tepui-leader";
 
 /// Who a framework is to the masters, and what proves it.
 #[derive(Clone)]
@@ -96,9 +98,9 @@ pub struct Credentials {
 
 impl std::fmt::Debug for Credentials {
     /// Without the secret, which must not get into logs.
-    fn fmt(&self, to: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let principal = &self.principal;
-        to.debug_struct("Credentials")
+        f.debug_struct("Credentials")
             .field("principal", principal)
             .finish_non_exhaustive()
     }
@@ -106,20 +108,20 @@ impl std::fmt::Debug for Credentials {
 
 impl Credentials {
     /// The value of an `authorization` header.
-    pub(crate) fn header(&self) -> String {
+    pub(crate) fn authorization_header(&self) -> String {
         let pair = format!("{}:{}", self.principal, self.secret);
         format!("Basic {}", BASE64_STANDARD.encode(pair))
     }
 }
 
-pub(crate) fn list(masters: &str) -> Vec<String> {
+pub(crate) fn parse_master_list(masters: &str) -> Vec<String> {
     let parts = masters.split(',').filter(|it| !it.is_empty());
     parts.map(str::to_owned).collect()
 }
 
 /// How masters let us in.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Access {
+pub(crate) struct ConnectionSecurity {
     /// The header of that name.
     pub(crate) authorization: Option<String>,
     /// In clear text without.
@@ -130,11 +132,11 @@ pub(crate) struct Access {
 /// dead one, and names it.
 pub(crate) async fn open(
     transport: Transport,
-    open: Open,
-    access: Access,
-) -> Result<Subscription, NotOpened> {
+    request: SubscribeRequest,
+    security: ConnectionSecurity,
+) -> Result<Subscription, SubscribeError> {
     match transport {
-        Transport::Grpc => grpc::open(open, access).await,
-        Transport::Http => http::open(open, access).await,
+        Transport::Grpc => grpc::open(request, security).await,
+        Transport::Http => http::open(request, security).await,
     }
 }

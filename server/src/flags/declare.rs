@@ -1,6 +1,6 @@
 //! How a binary declares its flags: a struct with a field each, which is their table as well.
 
-use super::{Error, Form, Problem, Value};
+use super::{FlagError, FlagValue, FlagValueError, ValueKind};
 use std::collections::BTreeMap;
 
 /// Declares flags: a struct with a typed field each, and the table by which it is filled.
@@ -45,17 +45,17 @@ macro_rules! flags {
 
         impl $Flags {
             /// The same as a table.
-            $public const DECLARED: $crate::flags::Declared<$Flags> = $crate::flags::Declared {
-                rows: &[$($crate::flags::Flag {
+            $public const DECLARED: $crate::flags::DeclaredFlags<$Flags> = $crate::flags::DeclaredFlags {
+                specs: &[$($crate::flags::FlagSpec {
                     name: stringify!($name),
                     alias: $crate::flags::optional(&[$(stringify!($alias))?]),
-                    form: <$type as $crate::flags::Value>::FORM,
-                    shown: <$type as $crate::flags::Value>::shown,
+                    kind: <$type as $crate::flags::FlagValue>::KIND,
+                    display: <$type as $crate::flags::FlagValue>::display,
                     default: $crate::flags::optional(&[$($default)?]),
                     help: concat!($($help),+).trim_ascii_start(),
                 }),*],
-                read: |texts| $Flags {$(
-                    $name: texts.take(
+                build: |texts| $Flags {$(
+                    $name: texts.parse_or_fallback(
                         stringify!($name),
                         $crate::flags!(@parse $($($low $($high)?)?)?),
                         $crate::flags!(@otherwise $($default)?),
@@ -64,12 +64,12 @@ macro_rules! flags {
             };
         }
     };
-    (@parse) => { $crate::flags::Value::parse };
+    (@parse) => { $crate::flags::FlagValue::parse };
     (@parse $low:literal $($high:literal)?) => {
-        |text| $crate::flags::within(text, $low, $crate::flags::optional(&[$($high)?]))
+        |text| $crate::flags::parse_in_range(text, $low, $crate::flags::optional(&[$($high)?]))
     };
     (@otherwise) => { Default::default };
-    (@otherwise $default:literal) => { || $crate::flags::default($default) };
+    (@otherwise $default:literal) => { || $crate::flags::parse_default($default) };
 }
 
 /// A flag with its name: `named!(flags.port)` is `("port", &flags.port)`.
@@ -82,24 +82,24 @@ macro_rules! named {
 
 /// The flags of a struct that [`flags!`](crate::flags!) declares.
 #[derive(Debug, Clone, Copy)]
-pub struct Declared<F> {
+pub struct DeclaredFlags<F> {
     /// In the order of the fields.
-    pub rows: &'static [Flag],
+    pub specs: &'static [FlagSpec],
     /// Fills the struct.
-    pub read: fn(&mut Texts) -> F,
+    pub build: fn(&mut RawValues) -> F,
 }
 
 /// What is known of a flag without its type.
 #[derive(Debug, Clone, Copy)]
-pub struct Flag {
+pub struct FlagSpec {
     /// As on the command line, without dashes.
     pub name: &'static str,
     /// Name in older versions of Mesos, still taken.
     pub alias: Option<&'static str>,
     /// What may be given for the value.
-    pub form: Form,
+    pub kind: ValueKind,
     /// Its text as others may see it.
-    pub shown: fn(&str) -> String,
+    pub display: fn(&str) -> String,
     /// Value when nothing is given.
     pub default: Option<&'static str>,
     /// For `--help`.
@@ -120,8 +120,8 @@ pub const fn optional(items: &[&'static str]) -> Option<&'static str> {
 /// # Panics
 /// When it is none of its type: at every start, so that no test can miss it.
 #[doc(hidden)]
-pub fn default<T: Value>(text: &str) -> T {
-    T::parse(text).unwrap_or_else(|problem| panic!("a flag's default: {problem}"))
+pub fn parse_default<T: FlagValue>(text: &str) -> T {
+    T::parse(text).unwrap_or_else(|error| panic!("a flag's default: {error}"))
 }
 
 /// Reads a value that has bounds.
@@ -129,15 +129,15 @@ pub fn default<T: Value>(text: &str) -> T {
 /// # Errors
 /// It is none, or out of them.
 #[doc(hidden)]
-pub fn within<T: Value + PartialOrd>(
+pub fn parse_in_range<T: FlagValue + PartialOrd>(
     text: &str,
     low: &str,
     high: Option<&str>,
-) -> Result<T, Problem> {
+) -> Result<T, FlagValueError> {
     let value = T::parse(text)?;
-    let fits = value >= default(low) && high.is_none_or(|it| value <= default(it));
+    let in_range = value >= parse_default(low) && high.is_none_or(|it| value <= parse_default(it));
     match high {
-        _ if fits => Ok(value),
+        _ if in_range => Ok(value),
         Some(high) => Err(format!("expected {low} to {high}").into()),
         None => Err(format!("expected at least {low}").into()),
     }
@@ -145,28 +145,28 @@ pub fn within<T: Value + PartialOrd>(
 
 /// The texts that were given, by flag, on their way to their types.
 #[derive(Debug, Default)]
-pub struct Texts {
+pub struct RawValues {
     /// Each with the place where it was given.
-    pub(super) given: BTreeMap<&'static str, (String, String)>,
+    pub(super) values: BTreeMap<&'static str, (String, String)>,
     /// What cannot be used.
-    pub(super) problems: Vec<Error>,
+    pub(super) errors: Vec<FlagError>,
 }
 
-impl Texts {
+impl RawValues {
     /// The value of a flag. One that is none is written down, and replaced.
-    pub fn take<T: Value>(
+    pub fn parse_or_fallback<T: FlagValue>(
         &mut self,
         name: &str,
-        parse: fn(&str) -> Result<T, Problem>,
-        otherwise: fn() -> T,
+        parse: fn(&str) -> Result<T, FlagValueError>,
+        fallback: fn() -> T,
     ) -> T {
-        let Some((origin, text)) = self.given.get(name) else {
-            return otherwise();
+        let Some((origin, text)) = self.values.get(name) else {
+            return fallback();
         };
-        parse(text).unwrap_or_else(|problem| {
-            let problem = tepui_errors::chain(&*problem);
-            self.problems.push(Error::value(origin, problem));
-            T::stand_in().unwrap_or_else(otherwise)
+        parse(text).unwrap_or_else(|error| {
+            let error = tepui_errors::chain(&*error);
+            self.errors.push(FlagError::invalid_value(origin, error));
+            T::error_fallback().unwrap_or_else(fallback)
         })
     }
 }

@@ -7,31 +7,31 @@
 //! Mesos takes them. A value `file://path` is replaced by the file's content, except of flags that
 //! are paths. Nothing outside this module reads the environment.
 
-pub mod unsupported;
 mod declare;
 mod sources;
+pub mod unsupported;
 pub mod value;
 
-pub use unsupported::Absent;
-pub use declare::{Declared, Flag, Texts};
+pub use declare::{DeclaredFlags, FlagSpec, RawValues};
 #[doc(hidden)]
-pub use declare::{default, optional, within};
-pub use sources::Installation;
-pub use value::{Form, Problem, Value};
+pub use declare::{optional, parse_default, parse_in_range};
+pub use sources::MesosInstallation;
+pub use unsupported::UnsupportedFlag;
+pub use value::{FlagValue, FlagValueError, ValueKind};
 
-use crate::logging::Format;
+use crate::logging::LogFormat;
 use clap::{Arg, ArgAction, Command, builder::StyledStr};
-use sources::Given;
+use sources::RawSetting;
 use std::{
     collections::BTreeMap,
     fmt::Write as _,
     path::{Path, PathBuf},
 };
-use tepui_tls::Asked;
+use tepui_tls::ClientAuth;
 
 crate::flags! {
     /// Flags that every binary with a table has.
-    pub struct Common {
+    pub struct CommonFlags {
         /// Say everything that is wrong with flags, environment and files, and end: with 0 when
         /// this would start.
         pub check: bool,
@@ -45,7 +45,7 @@ crate::flags! {
         /// Seconds for which lines may wait on their way to the files of --log_dir.
         pub logbufsecs: u64 = "0",
         /// How lines of the log are written: text, or json with an object each.
-        pub log_format: Format = "text",
+        pub log_format: LogFormat = "text",
         /// TRACE, DEBUG, INFO, WARNING or ERROR.
         pub logging_level: String = "INFO",
         /// Folder in which a Mesos installation has its files (/etc): they are read as its packages
@@ -61,7 +61,7 @@ crate::flags! {
         pub tls_cert_file: Option<PathBuf>,
         /// Ask clients for a certificate that --tls_ca_file has signed: none, optional or required.
         /// Who shows one and no password is the principal that its common name says.
-        pub tls_client_certs: Asked = "none",
+        pub tls_client_certs: ClientAuth = "none",
         /// The key of --tls_cert_file, as PEM.
         pub tls_key_file: Option<PathBuf>,
         /// Serve clients that speak no TLS as well, on the same port.
@@ -71,93 +71,97 @@ crate::flags! {
 
 /// What a binary takes the place of, and whose settings it understands.
 #[derive(Debug, Clone, Copy)]
-pub struct Original {
+pub struct UpstreamProgram {
     /// As people call it.
     pub name: &'static str,
     /// How names of its variables begin, in lower case.
-    pub prefix: &'static str,
+    pub env_prefix: &'static str,
     /// What turns a switch off, in front of its name; `no-` always does.
-    pub off: &'static str,
+    pub negation_prefix: &'static str,
     /// Whether a variable without a value turns a switch on.
-    pub is_bare_on: bool,
+    pub empty_env_enables: bool,
     /// Variables of other names, in lower case, and the flags that they stand for.
-    pub variables: &'static [(&'static str, &'static str)],
+    pub env_aliases: &'static [(&'static str, &'static str)],
 }
 
-impl Original {
+impl UpstreamProgram {
     /// Mesos' masters and agents.
-    pub const MESOS: Original = Original {
+    pub const MESOS: UpstreamProgram = UpstreamProgram {
         name: "Mesos",
-        prefix: "mesos_",
-        off: "no-",
-        is_bare_on: false,
-        variables: &[],
+        env_prefix: "mesos_",
+        negation_prefix: "no-",
+        empty_env_enables: false,
+        env_aliases: &[],
     };
 
     /// The name of a switch that is turned off.
-    fn off<'a>(&self, name: &'a str) -> Option<&'a str> {
-        let off = name.strip_prefix("no-");
-        off.or_else(|| name.strip_prefix(self.off))
+    fn strip_negation<'a>(&self, name: &'a str) -> Option<&'a str> {
+        let stripped = name.strip_prefix("no-");
+        stripped.or_else(|| name.strip_prefix(self.negation_prefix))
     }
 }
 
 /// Settings of Mesos that are in the environment alone (`LIBPROCESS_SSL_...`).
-const ENVIRONMENT: &[Absent] = &[
-    Absent::refused(
+const UNSUPPORTED_SSL_SETTINGS: &[UnsupportedFlag] = &[
+    UnsupportedFlag::rejected(
         "libprocess_ssl_ca_dir",
         "put the authorities into one file, LIBPROCESS_SSL_CA_FILE or --tls_ca_file",
     ),
-    Absent::harmless("libprocess_ssl_ciphers", SUITES),
-    Absent::harmless("libprocess_ssl_ecdh_curves", SUITES),
-    Absent::harmless("libprocess_ssl_enable_ssl_v3", SUITES),
-    Absent::harmless("libprocess_ssl_enable_tls_v1_0", SUITES),
-    Absent::harmless("libprocess_ssl_enable_tls_v1_1", SUITES),
-    Absent::harmless("libprocess_ssl_enable_tls_v1_2", SUITES),
-    Absent::harmless("libprocess_ssl_enable_tls_v1_3", SUITES),
-    Absent::harmless("libprocess_ssl_hostname_validation_scheme", CHECKED),
-    Absent::harmless("libprocess_ssl_verify_cert", CHECKED),
-    Absent::harmless("libprocess_ssl_verify_depth", CHECKED),
-    Absent::harmless("libprocess_ssl_verify_ipadd", CHECKED),
-    Absent::harmless("libprocess_ssl_verify_server_cert", CHECKED),
+    UnsupportedFlag::ignored("libprocess_ssl_ciphers", TLS_VERSIONS_REASON),
+    UnsupportedFlag::ignored("libprocess_ssl_ecdh_curves", TLS_VERSIONS_REASON),
+    UnsupportedFlag::ignored("libprocess_ssl_enable_ssl_v3", TLS_VERSIONS_REASON),
+    UnsupportedFlag::ignored("libprocess_ssl_enable_tls_v1_0", TLS_VERSIONS_REASON),
+    UnsupportedFlag::ignored("libprocess_ssl_enable_tls_v1_1", TLS_VERSIONS_REASON),
+    UnsupportedFlag::ignored("libprocess_ssl_enable_tls_v1_2", TLS_VERSIONS_REASON),
+    UnsupportedFlag::ignored("libprocess_ssl_enable_tls_v1_3", TLS_VERSIONS_REASON),
+    UnsupportedFlag::ignored(
+        "libprocess_ssl_hostname_validation_scheme",
+        VERIFICATION_REASON,
+    ),
+    UnsupportedFlag::ignored("libprocess_ssl_verify_cert", VERIFICATION_REASON),
+    UnsupportedFlag::ignored("libprocess_ssl_verify_depth", VERIFICATION_REASON),
+    UnsupportedFlag::ignored("libprocess_ssl_verify_ipadd", VERIFICATION_REASON),
+    UnsupportedFlag::ignored("libprocess_ssl_verify_server_cert", VERIFICATION_REASON),
 ];
-const SUITES: &str = "TLS 1.2 and 1.3 are spoken, with what is safe today";
-const CHECKED: &str = "certificates of servers are always checked, with their names and addresses";
+const TLS_VERSIONS_REASON: &str = "TLS 1.2 and 1.3 are spoken, with what is safe today";
+const VERIFICATION_REASON: &str =
+    "certificates of servers are always checked, with their names and addresses";
 
 /// Everything that a binary knows about its flags.
 #[derive(Debug, Clone, Copy)]
-pub struct Table<F> {
+pub struct FlagTable<F> {
     /// Name of the binary.
     pub binary: &'static str,
     /// One sentence for `--help`.
     pub about: &'static str,
     /// The flags, beside those that all binaries have.
-    pub flags: Declared<F>,
+    pub flags: DeclaredFlags<F>,
     /// What it takes the place of.
-    pub original: Original,
+    pub upstream: UpstreamProgram,
     /// Flags of that which do not exist here.
-    pub absent: &'static [Absent],
+    pub unsupported: &'static [UnsupportedFlag],
     /// The files that Mesos' packages leave for it.
-    pub installation: Installation,
+    pub installation: MesosInstallation,
 }
 
 /// Why flags cannot be used. `origin` is what the setting is called where it was given: `--port`,
 /// `MESOS_PORT`, or a file's path.
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
+pub enum FlagError {
     /// Not an error: the text that `--help` or `--version` prints.
     #[error("{0}")]
     Print(StyledStr),
     /// A flag that does not exist; names the nearest one.
-    #[error("there is no flag {origin}{}", nearest.as_ref().map(|it| format!("; did you mean --{it}?")).unwrap_or_default())]
+    #[error("there is no flag {origin}{}", suggestion.as_ref().map(|it| format!("; did you mean --{it}?")).unwrap_or_default())]
     Unknown {
         /// As given.
         origin: String,
         /// The most similar one that exists.
-        nearest: Option<&'static str>,
+        suggestion: Option<&'static str>,
     },
     /// A flag of Mesos that does not exist here, and without which things would change.
     #[error("{origin} is not taken: {advice}; --leave_out={name} does without it")]
-    Refused {
+    Unsupported {
         /// As given.
         origin: String,
         /// The flag.
@@ -167,84 +171,84 @@ pub enum Error {
     },
     /// The same flag twice.
     #[error("--{0} is given twice")]
-    Twice(&'static str),
+    Duplicate(&'static str),
     /// A value that is missing or does not fit.
-    #[error("{origin}: {problem}")]
-    Value {
+    #[error("{origin}: {reason}")]
+    InvalidValue {
         /// As given.
         origin: String,
         /// What is wrong and what would be right.
-        problem: String,
+        reason: String,
     },
     /// A word that is no flag.
     #[error("{0:?} is not a flag: flags look like --name=value")]
     NotAFlag(String),
 }
 
-impl Error {
-    fn value(origin: &str, problem: impl Into<String>) -> Error {
-        Error::Value {
+impl FlagError {
+    fn invalid_value(origin: &str, reason: impl Into<String>) -> FlagError {
+        FlagError::InvalidValue {
             origin: origin.to_owned(),
-            problem: problem.into(),
+            reason: reason.into(),
         }
     }
 }
 
 /// How a binary was started, beside its own flags.
 #[derive(Debug, Clone)]
-pub struct Start {
+pub struct StartupInfo {
     /// The flags that every binary has.
-    pub common: Common,
+    pub common: CommonFlags,
     /// Every flag that has a value, as `/flags` shows it: without secrets.
-    pub shown: BTreeMap<String, String>,
+    pub display_values: BTreeMap<String, String>,
     /// Flags of the original that were given and that nothing here reads, each with the reason.
-    pub left_out: Vec<String>,
+    pub ignored: Vec<String>,
     /// What that is called.
-    pub original: &'static str,
+    pub upstream_name: &'static str,
 }
 
 /// What was read, and what was wrong with it.
 #[derive(Debug)]
-pub struct Parsed<F> {
+pub struct ParsedFlags<F> {
     /// The binary's own flags; what cannot be used is replaced.
     pub flags: F,
     /// The rest of what was given.
-    pub start: Start,
+    pub startup: StartupInfo,
     /// Everything that cannot be used.
-    pub problems: Vec<Error>,
+    pub errors: Vec<FlagError>,
 }
 
 /// A name that means something.
 #[derive(Debug, Clone, Copy)]
-enum Known {
-    Flag(&'static Flag),
-    Absent(&'static Absent),
+enum KnownFlag {
+    Supported(&'static FlagSpec),
+    Unsupported(&'static UnsupportedFlag),
 }
 
-impl Known {
+impl KnownFlag {
     fn name(self) -> &'static str {
         match self {
-            Known::Flag(flag) => flag.name,
-            Known::Absent(absent) => absent.name,
+            KnownFlag::Supported(flag) => flag.name,
+            KnownFlag::Unsupported(unsupported) => unsupported.name,
         }
     }
 
     /// Whether it may stand without a value.
     fn is_switch(self) -> bool {
         match self {
-            Known::Flag(flag) => flag.form == Form::Switch,
-            Known::Absent(_) => true,
+            KnownFlag::Supported(flag) => flag.kind == ValueKind::Boolean,
+            KnownFlag::Unsupported(_) => true,
         }
     }
 }
 
 /// Variables of the units: they count where nothing else says the same.
-const ELSE: &str = "TEPUI_ELSE_";
+const FALLBACK_ENV_PREFIX: &str = "TEPUI_ELSE_";
 
 /// The value that counts of all that were given for one name.
-type Chosen = BTreeMap<&'static str, (Known, String, String)>;
+type ResolvedFlags = BTreeMap<&'static str, (KnownFlag, String, String)>;
 
-impl<F> Table<F> {
+impl<F> FlagTable<F> {
     /// Reads the flags, and goes on with what is right. `arguments` without the program's name;
     /// `environment` as pairs; `folder` holds a file per flag and may be missing.
     ///
@@ -254,160 +258,173 @@ impl<F> Table<F> {
         &self,
         arguments: impl IntoIterator<Item = A>,
         environment: impl IntoIterator<Item = (String, String)>,
-        folder: Option<&Path>,
-    ) -> Result<Parsed<F>, Error> {
-        let mut problems = Vec::new();
-        let mut upper = Chosen::new();
-        if let Some(folder) = folder {
-            let given = sources::folder(folder, &mut problems);
-            self.choose(given, true, &mut upper, &mut problems);
+        dir: Option<&Path>,
+    ) -> Result<ParsedFlags<F>, FlagError> {
+        let mut errors = Vec::new();
+        let mut overrides = ResolvedFlags::new();
+        if let Some(dir) = dir {
+            let raw = sources::from_directory(dir, &mut errors);
+            self.merge(raw, true, &mut overrides, &mut errors);
         }
-        let (mut usual, mut others) = (Vec::new(), Vec::new());
+        let (mut fallbacks, mut others) = (Vec::new(), Vec::new());
         for (name, value) in environment {
-            match name.strip_prefix(ELSE) {
-                Some(flag) => usual.push((format!("TEPUI_{flag}"), value)),
+            match name.strip_prefix(FALLBACK_ENV_PREFIX) {
+                Some(flag) => fallbacks.push((format!("TEPUI_{flag}"), value)),
                 None => others.push((name, value)),
             }
         }
-        let variables = sources::environment(others, &self.original);
-        self.choose(variables, false, &mut upper, &mut problems);
-        self.read_arguments(arguments, &mut upper, &mut problems)?;
-        let mut chosen = Chosen::new();
-        let usual = sources::environment(usual, &self.original);
-        self.choose(usual, false, &mut chosen, &mut problems);
-        if let Some((_, _, etc)) = upper.get("mesos_config") {
-            let given = sources::installation(
+        let variables = sources::from_environment(others, &self.upstream);
+        self.merge(variables, false, &mut overrides, &mut errors);
+        self.parse_arguments(arguments, &mut overrides, &mut errors)?;
+        let mut resolved = ResolvedFlags::new();
+        let fallbacks = sources::from_environment(fallbacks, &self.upstream);
+        self.merge(fallbacks, false, &mut resolved, &mut errors);
+        if let Some((_, _, etc)) = overrides.get("mesos_config") {
+            let raw = sources::from_installation(
                 Path::new(etc),
                 &self.installation,
-                &self.original,
-                &mut problems,
+                &self.upstream,
+                &mut errors,
             );
-            self.choose(given, true, &mut chosen, &mut problems);
+            self.merge(raw, true, &mut resolved, &mut errors);
         }
-        chosen.append(&mut upper);
-        let mut texts = Texts::default();
-        for (name, (known, origin, value)) in &chosen {
-            if let Known::Flag(flag) = known {
-                match flag.text(value) {
-                    Ok(text) => drop(texts.given.insert(name, (origin.clone(), text))),
-                    Err(problem) => problems.push(Error::value(origin, problem)),
+        resolved.append(&mut overrides);
+        let mut raw_values = RawValues::default();
+        for (name, (known, origin, value)) in &resolved {
+            if let KnownFlag::Supported(flag) = known {
+                match flag.resolve_value(value) {
+                    Ok(text) => drop(raw_values.values.insert(name, (origin.clone(), text))),
+                    Err(reason) => errors.push(FlagError::invalid_value(origin, reason)),
                 }
             }
         }
-        let flags = (self.flags.read)(&mut texts);
-        let common = (Common::DECLARED.read)(&mut texts);
-        problems.append(&mut texts.problems);
-        let without = self.without(&common.leave_out, &mut problems);
-        let mut left_out = Vec::new();
-        for (name, (known, origin, value)) in chosen {
-            if let Known::Absent(absent) = known {
-                match absent.objection(&value) {
-                    Some(advice) if !without.contains(&name) => problems.push(Error::Refused {
-                        origin,
-                        name,
-                        advice,
-                    }),
-                    _ => left_out.push(format!("{origin}: {}", absent.reason)),
+        let flags = (self.flags.build)(&mut raw_values);
+        let common = (CommonFlags::DECLARED.build)(&mut raw_values);
+        errors.append(&mut raw_values.errors);
+        let leave_out = self.parse_leave_out(&common.leave_out, &mut errors);
+        let mut ignored = Vec::new();
+        for (name, (known, origin, value)) in resolved {
+            if let KnownFlag::Unsupported(unsupported) = known {
+                match unsupported.rejection_reason(&value) {
+                    Some(advice) if !leave_out.contains(&name) => {
+                        errors.push(FlagError::Unsupported {
+                            origin,
+                            name,
+                            advice,
+                        })
+                    }
+                    _ => ignored.push(format!("{origin}: {}", unsupported.reason)),
                 }
             }
         }
-        let shown = self.flags().filter_map(|flag| {
-            let given = texts.given.get(flag.name).map(|(_, text)| &**text);
-            let text = given.or(flag.default)?;
-            Some((flag.name.to_owned(), (flag.shown)(text)))
+        let display_values = self.all_flags().filter_map(|flag| {
+            let raw = raw_values.values.get(flag.name).map(|(_, text)| &**text);
+            let text = raw.or(flag.default)?;
+            Some((flag.name.to_owned(), (flag.display)(text)))
         });
-        let start = Start {
+        let startup = StartupInfo {
             common,
-            shown: shown.collect(),
-            left_out,
-            original: self.original.name,
+            display_values: display_values.collect(),
+            ignored,
+            upstream_name: self.upstream.name,
         };
-        Ok(Parsed {
+        Ok(ParsedFlags {
             flags,
-            start,
-            problems,
+            startup,
+            errors,
         })
     }
 
-    fn flags(&self) -> impl Iterator<Item = &'static Flag> {
-        self.flags.rows.iter().chain(Common::DECLARED.rows)
+    fn all_flags(&self) -> impl Iterator<Item = &'static FlagSpec> {
+        self.flags.specs.iter().chain(CommonFlags::DECLARED.specs)
     }
 
-    fn find(&self, name: &str) -> Option<Known> {
+    fn find(&self, name: &str) -> Option<KnownFlag> {
         let name = name.to_ascii_lowercase();
-        let is = |it: &str, alias: Option<&str>| it == name || alias == Some(name.as_str());
-        let flag = self.flags().find(|it| is(it.name, it.alias));
-        let mut all = self.absent.iter().chain(ENVIRONMENT);
-        let absent = all.find(|it| is(it.name, it.alias));
-        flag.map(Known::Flag).or(absent.map(Known::Absent))
+        let has_name = |it: &str, alias: Option<&str>| it == name || alias == Some(name.as_str());
+        let flag = self.all_flags().find(|it| has_name(it.name, it.alias));
+        let mut all_unsupported = self.unsupported.iter().chain(UNSUPPORTED_SSL_SETTINGS);
+        let unsupported = all_unsupported.find(|it| has_name(it.name, it.alias));
+        flag.map(KnownFlag::Supported)
+            .or(unsupported.map(KnownFlag::Unsupported))
     }
 
     /// Names of `--leave_out`; one that is no flag of Mesos is a mistake.
-    fn without(&self, names: &[String], problems: &mut Vec<Error>) -> Vec<&'static str> {
-        let mut without = Vec::new();
+    fn parse_leave_out(&self, names: &[String], errors: &mut Vec<FlagError>) -> Vec<&'static str> {
+        let mut leave_out = Vec::new();
         for name in names {
             match self.find(name) {
-                Some(Known::Absent(absent)) => without.push(absent.name),
-                Some(Known::Flag(_)) => problems.push(Error::value(
+                Some(KnownFlag::Unsupported(unsupported)) => leave_out.push(unsupported.name),
+                Some(KnownFlag::Supported(_)) => errors.push(FlagError::invalid_value(
                     "--leave_out",
                     format!("--{name} is taken here: take it away where it is given"),
                 )),
-                None => problems.push(self.unknown(format!("--{name}"), name)),
+                None => errors.push(self.unknown_flag_error(format!("--{name}"), name)),
             }
         }
-        without
+        leave_out
     }
 
     /// What a name and a value stand for.
-    fn resolve(&self, given: Given) -> Result<Option<(Known, String)>, Error> {
-        let Given {
+    fn resolve(&self, setting: RawSetting) -> Result<Option<(KnownFlag, String)>, FlagError> {
+        let RawSetting {
             origin,
             name,
             value,
-        } = given;
-        let wrong = |problem: &str| Err(Error::value(&origin, problem));
+        } = setting;
+        let invalid = |reason: &str| Err(FlagError::invalid_value(&origin, reason));
         if let Some(known) = self.find(&name) {
-            let is_bare = |it: &String| it.is_empty() && self.original.is_bare_on;
-            return match value.filter(|it| !(known.is_switch() && is_bare(it))) {
+            let is_empty_switch = |it: &String| it.is_empty() && self.upstream.empty_env_enables;
+            return match value.filter(|it| !(known.is_switch() && is_empty_switch(it))) {
                 Some(value) => Ok(Some((known, value))),
                 None if known.is_switch() => Ok(Some((known, "true".to_owned()))),
-                None => wrong("needs a value, as in --name=value"),
+                None => invalid("needs a value, as in --name=value"),
             };
         }
-        let value = value.filter(|it| !(it.is_empty() && self.original.is_bare_on));
-        match self.original.off(&name).and_then(|it| self.find(it)) {
+        let value = value.filter(|it| !(it.is_empty() && self.upstream.empty_env_enables));
+        match self
+            .upstream
+            .strip_negation(&name)
+            .and_then(|it| self.find(it))
+        {
             Some(known) if known.is_switch() && value.is_none() => {
                 Ok(Some((known, "false".to_owned())))
             }
-            Some(_) => wrong(&format!(
+            Some(_) => invalid(&format!(
                 "{} is only for switches, without a value",
-                self.original.off
+                self.upstream.negation_prefix
             )),
             None => Ok(None),
         }
     }
 
     /// Later ones win. Without `all` those that mean nothing are somebody else's.
-    fn choose(&self, given: Vec<Given>, all: bool, chosen: &mut Chosen, problems: &mut Vec<Error>) {
-        for given in given {
-            let (origin, name) = (given.origin.clone(), given.name.clone());
-            match self.resolve(given) {
+    fn merge(
+        &self,
+        raw: Vec<RawSetting>,
+        reject_unknown: bool,
+        resolved: &mut ResolvedFlags,
+        errors: &mut Vec<FlagError>,
+    ) {
+        for raw in raw {
+            let (origin, name) = (raw.origin.clone(), raw.name.clone());
+            match self.resolve(raw) {
                 Ok(Some((known, value))) => {
-                    chosen.insert(known.name(), (known, origin, value));
+                    resolved.insert(known.name(), (known, origin, value));
                 }
-                Ok(None) if all => problems.push(self.unknown(origin, &name)),
+                Ok(None) if reject_unknown => errors.push(self.unknown_flag_error(origin, &name)),
                 Ok(None) => {}
-                Err(error) => problems.push(error),
+                Err(error) => errors.push(error),
             }
         }
     }
 
-    fn read_arguments<A: Into<String>>(
+    fn parse_arguments<A: Into<String>>(
         &self,
         arguments: impl IntoIterator<Item = A>,
-        chosen: &mut Chosen,
-        problems: &mut Vec<Error>,
-    ) -> Result<(), Error> {
+        resolved: &mut ResolvedFlags,
+        errors: &mut Vec<FlagError>,
+    ) -> Result<(), FlagError> {
         let mut seen: Vec<&'static str> = Vec::new();
         let mut arguments = arguments.into_iter().map(Into::into).peekable();
         while let Some(argument) = arguments.next() {
@@ -418,7 +435,7 @@ impl<F> Table<F> {
                 match argument.as_str() {
                     "-h" => return Err(self.help()),
                     "-V" => return Err(self.version()),
-                    _ => problems.push(Error::NotAFlag(argument)),
+                    _ => errors.push(FlagError::NotAFlag(argument)),
                 }
                 continue;
             };
@@ -433,48 +450,51 @@ impl<F> Table<F> {
             }
             let takes_next = value.is_none()
                 && match self.find(name) {
-                    Some(Known::Flag(flag)) => flag.form != Form::Switch,
+                    Some(KnownFlag::Supported(flag)) => flag.kind != ValueKind::Boolean,
                     // Of its kind nothing is known: a word behind it can only be its value.
-                    Some(Known::Absent(_)) => true,
+                    Some(KnownFlag::Unsupported(_)) => true,
                     None => false,
                 };
             let value = match takes_next {
                 true => arguments.next_if(|next| !next.starts_with("--")),
                 false => value,
             };
-            let given = Given {
+            let setting = RawSetting {
                 origin: format!("--{name}"),
                 name: name.to_ascii_lowercase(),
                 value,
             };
-            match self.resolve(given) {
+            match self.resolve(setting) {
                 Ok(Some((known, _))) if seen.contains(&known.name()) => {
-                    problems.push(Error::Twice(known.name()));
+                    errors.push(FlagError::Duplicate(known.name()));
                 }
                 Ok(Some((known, value))) => {
                     seen.push(known.name());
-                    chosen.insert(known.name(), (known, format!("--{name}"), value));
+                    resolved.insert(known.name(), (known, format!("--{name}"), value));
                 }
-                Ok(None) => problems.push(self.unknown(format!("--{name}"), name)),
-                Err(error) => problems.push(error),
+                Ok(None) => errors.push(self.unknown_flag_error(format!("--{name}"), name)),
+                Err(error) => errors.push(error),
             }
         }
         Ok(())
     }
 
-    fn unknown(&self, origin: String, name: &str) -> Error {
-        let plain = self.original.off(name).unwrap_or(name);
+    fn unknown_flag_error(&self, origin: String, name: &str) -> FlagError {
+        let base_name = self.upstream.strip_negation(name).unwrap_or(name);
         let nearest = self
-            .flags()
-            .map(|flag| (strsim::levenshtein(plain, flag.name), flag.name))
+            .all_flags()
+            .map(|flag| (strsim::levenshtein(base_name, flag.name), flag.name))
             .min()
-            .filter(|(distance, _)| *distance <= plain.len().max(4) / 2)
+            .filter(|(distance, _)| *distance <= base_name.len().max(4) / 2)
             .map(|(_, name)| name);
-        Error::Unknown { origin, nearest }
+        FlagError::Unknown {
+            origin,
+            suggestion: nearest,
+        }
     }
 
-    fn command(&self) -> Command {
-        let prefix = self.original.prefix.to_ascii_uppercase();
+    fn clap_command(&self) -> Command {
+        let prefix = self.upstream.env_prefix.to_ascii_uppercase();
         let mut command = Command::new(self.binary)
             .about(self.about)
             .version(env!("CARGO_PKG_VERSION"))
@@ -484,12 +504,12 @@ impl<F> Table<F> {
                 "Every flag may also be given as TEPUI_<NAME> or {prefix}<NAME> in the environment; \
                  a value file://PATH is read from that file.",
             ));
-        let mut flags: Vec<&Flag> = self.flags().collect();
+        let mut flags: Vec<&FlagSpec> = self.all_flags().collect();
         flags.sort_by_key(|it| it.name);
         for flag in flags {
             let mut argument = Arg::new(flag.name).long(flag.name).help(flag.help);
-            argument = match flag.form {
-                Form::Switch => argument.action(ArgAction::SetTrue),
+            argument = match flag.kind {
+                ValueKind::Boolean => argument.action(ArgAction::SetTrue),
                 _ => argument.value_name("VALUE"),
             };
             if let Some(default) = flag.default {
@@ -500,12 +520,12 @@ impl<F> Table<F> {
         command
     }
 
-    fn help(&self) -> Error {
-        Error::Print(self.command().render_help())
+    fn help(&self) -> FlagError {
+        FlagError::Print(self.clap_command().render_help())
     }
 
-    fn version(&self) -> Error {
-        Error::Print(self.command().render_version().into())
+    fn version(&self) -> FlagError {
+        FlagError::Print(self.clap_command().render_version().into())
     }
 
     /// What becomes of each flag of the original, as rows of Markdown. `theirs` has them a line each:
@@ -513,10 +533,14 @@ impl<F> Table<F> {
     ///
     /// # Errors
     /// A flag of which nothing is said, or one that the original does not have.
-    pub fn of_original(&self, theirs: &str, process: &str) -> Result<String, String> {
-        let mut text = String::from("| flag | here | |\n|---|---|---|\n");
+    pub fn compatibility_table(
+        &self,
+        upstream_flags: &str,
+        process: &str,
+    ) -> Result<String, String> {
+        let mut table = String::from("| flag | here | |\n|---|---|---|\n");
         let mut seen = Vec::new();
-        for line in theirs.lines() {
+        for line in upstream_flags.lines() {
             let mut columns = line.split('\t');
             if columns.next() != Some(process) {
                 continue;
@@ -528,41 +552,48 @@ impl<F> Table<F> {
                 continue;
             }
             let known = self.find(name).ok_or(format!("--{name} is not decided"))?;
-            if !alias.is_empty() && self.find(alias).map(Known::name) != Some(name) {
+            if !alias.is_empty() && self.find(alias).map(KnownFlag::name) != Some(name) {
                 return Err(format!("--{alias} is an older name of --{name}"));
             }
             seen.push(name);
-            let (here, why) = match known {
-                Known::Flag(flag) => ("taken".to_owned(), flag.help),
-                Known::Absent(it) => match it.without {
-                    unsupported::Without::Harmless => ("left out".to_owned(), it.reason),
-                    unsupported::Without::Refused => ("**refused**".to_owned(), it.reason),
-                    unsupported::Without::Only(values) => {
+            let (support, description) = match known {
+                KnownFlag::Supported(flag) => ("taken".to_owned(), flag.help),
+                KnownFlag::Unsupported(unsupported) => match unsupported.policy {
+                    unsupported::UnsupportedPolicy::Ignore => {
+                        ("left out".to_owned(), unsupported.reason)
+                    }
+                    unsupported::UnsupportedPolicy::Reject => {
+                        ("**refused**".to_owned(), unsupported.reason)
+                    }
+                    unsupported::UnsupportedPolicy::AllowOnly(values) => {
                         let values = format!("`{}`", values.join("`, `"));
-                        (format!("{values}; others **refused**"), it.reason)
+                        (format!("{values}; others **refused**"), unsupported.reason)
                     }
                 },
             };
-            let why = why.replace('|', "\\|");
+            let description = description.replace('|', "\\|");
             // Writing to a text cannot fail.
-            let _ = writeln!(text, "| `{name}` | {here} | {why} |");
+            let _ = writeln!(table, "| `{name}` | {support} | {description} |");
         }
-        match self.absent.iter().find(|it| !seen.contains(&it.name)) {
-            Some(it) => Err(format!("{} has no --{}", self.original.name, it.name)),
-            None => Ok(text),
+        match self.unsupported.iter().find(|it| !seen.contains(&it.name)) {
+            Some(unsupported) => Err(format!(
+                "{} has no --{}",
+                self.upstream.name, unsupported.name
+            )),
+            None => Ok(table),
         }
     }
 }
 
-impl Flag {
+impl FlagSpec {
     /// The text that was meant: what a file holds that is named in its place.
-    fn text(&self, given: &str) -> Result<String, String> {
-        let path = match (given.strip_prefix("file://"), self.form) {
-            (Some(path), Form::Path) => return Ok(path.to_owned()),
+    fn resolve_value(&self, raw: &str) -> Result<String, String> {
+        let path = match (raw.strip_prefix("file://"), self.kind) {
+            (Some(path), ValueKind::Path) => return Ok(path.to_owned()),
             (Some(path), _) => path,
             // As Mesos takes JSON.
-            (None, Form::Json) if given.starts_with('/') => given,
-            (None, _) => return Ok(given.to_owned()),
+            (None, ValueKind::Json) if raw.starts_with('/') => raw,
+            (None, _) => return Ok(raw.to_owned()),
         };
         let text = std::fs::read_to_string(path);
         let text = text.map_err(|error| format!("{path} cannot be read: {error}"))?;

@@ -31,59 +31,63 @@ crate::flags! {
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Json(String);
 
-impl Value for Json {
-    const FORM: Form = Form::Json;
+impl FlagValue for Json {
+    const KIND: ValueKind = ValueKind::Json;
 
-    fn parse(text: &str) -> Result<Json, Problem> {
+    fn parse(text: &str) -> Result<Json, FlagValueError> {
         Ok(Json(text.to_owned()))
     }
 }
 
-const TABLE: Table<Flags> = Table {
+const TABLE: FlagTable<Flags> = FlagTable {
     binary: "test",
     about: "A test.",
     flags: Flags::DECLARED,
-    original: Original::MESOS,
-    absent: &[
-        Absent::refused("acls", "nobody checks them"),
-        Absent::harmless("registry", "there is one"),
-        Absent::only("isolation", &["cgroups/cpu", "cgroups/mem"], "no more"),
-        Absent::only("authenticate_frameworks", &["false"], "not spoken").alias("authenticate"),
+    upstream: UpstreamProgram::MESOS,
+    unsupported: &[
+        UnsupportedFlag::rejected("acls", "nobody checks them"),
+        UnsupportedFlag::ignored("registry", "there is one"),
+        UnsupportedFlag::allow_only("isolation", &["cgroups/cpu", "cgroups/mem"], "no more"),
+        UnsupportedFlag::allow_only("authenticate_frameworks", &["false"], "not spoken")
+            .alias("authenticate"),
     ],
-    installation: Installation {
+    installation: MesosInstallation {
         names: &["mesos-master"],
         variables: &[("ZK", "zk"), ("IP", "ip"), ("CLUSTER", "cluster")],
-        zookeeper: "zk",
-        lists: &["attributes"],
+        zookeeper_flag: "zk",
+        list_flags: &["attributes"],
     },
 };
 
-fn all_of(parsed: Parsed<Flags>) -> Result<(Flags, Start), String> {
-    let problems: Vec<_> = parsed.problems.iter().map(ToString::to_string).collect();
-    match problems.is_empty() {
-        true => Ok((parsed.flags, parsed.start)),
-        false => Err(problems.join("\n")),
+fn into_result(parsed: ParsedFlags<Flags>) -> Result<(Flags, StartupInfo), String> {
+    let errors: Vec<_> = parsed.errors.iter().map(ToString::to_string).collect();
+    match errors.is_empty() {
+        true => Ok((parsed.flags, parsed.startup)),
+        false => Err(errors.join("\n")),
     }
 }
 
-fn start(arguments: &[&str], environment: &[(&str, &str)]) -> Result<(Flags, Start), String> {
+fn parse_all(
+    arguments: &[&str],
+    environment: &[(&str, &str)],
+) -> Result<(Flags, StartupInfo), String> {
     let environment = environment
         .iter()
         .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-    all_of(
+    into_result(
         TABLE
             .parse(arguments.iter().copied(), environment, None)
             .unwrap(),
     )
 }
 
-fn read(arguments: &[&str], environment: &[(&str, &str)]) -> Result<Flags, String> {
-    start(arguments, environment).map(|(flags, _)| flags)
+fn parse_flags(arguments: &[&str], environment: &[(&str, &str)]) -> Result<Flags, String> {
+    parse_all(arguments, environment).map(|(flags, _)| flags)
 }
 
 #[test]
-fn forms_of_flags() {
-    let flags = read(
+fn command_line_syntax() {
+    let flags = parse_flags(
         &["--port=1", "--no-root_submissions", "--cluster", "x y"],
         &[],
     )
@@ -92,12 +96,12 @@ fn forms_of_flags() {
     assert!(!flags.root_submissions);
     assert_eq!(flags.cluster.as_deref(), Some("x y"));
     assert_eq!(flags.agent_ping_timeout, Duration::from_secs(15));
-    let aliased = read(&["--slave_ping_timeout=1mins"], &[]).unwrap();
+    let aliased = parse_flags(&["--slave_ping_timeout=1mins"], &[]).unwrap();
     assert_eq!(aliased.agent_ping_timeout, Duration::from_secs(60));
 }
 
 #[test]
-fn precedence() {
+fn sources_apply_in_order_of_precedence() {
     let both = [
         ("MESOS_PORT", "1"),
         ("TEPUI_PORT", "2"),
@@ -105,17 +109,17 @@ fn precedence() {
         ("MESOS_VERSION", "1.11.0"),
         ("LIBPROCESS_IP", "10.0.0.1"),
     ];
-    let flags = read(&[], &both).unwrap();
+    let flags = parse_flags(&[], &both).unwrap();
     assert_eq!(flags.ip.as_deref(), Some("10.0.0.1"));
-    let flag = read(&["--ip=10.0.0.2"], &both).unwrap();
+    let flag = parse_flags(&["--ip=10.0.0.2"], &both).unwrap();
     assert_eq!(flag.ip.as_deref(), Some("10.0.0.2"));
-    assert_eq!(read(&[], &both[..1]).unwrap().port, 1);
-    assert_eq!(read(&[], &both).unwrap().port, 2);
-    assert_eq!(read(&["--port=3"], &both).unwrap().port, 3);
+    assert_eq!(parse_flags(&[], &both[..1]).unwrap().port, 1);
+    assert_eq!(parse_flags(&[], &both).unwrap().port, 2);
+    assert_eq!(parse_flags(&["--port=3"], &both).unwrap().port, 3);
 }
 
 #[test]
-fn errors_say_what_would_be_right() {
+fn errors_name_the_expected_input() {
     for (arguments, text) in [
         (
             &["--prot=1"][..],
@@ -142,22 +146,22 @@ fn errors_say_what_would_be_right() {
             "there is no flag --prot; did you mean --port?\n--port: \"x\" is not a whole number",
         ),
     ] {
-        assert_eq!(read(arguments, &[]).map(drop), Err(text.to_owned()));
+        assert_eq!(parse_flags(arguments, &[]).map(drop), Err(text.to_owned()));
     }
 }
 
 /// A setting of Mesos means the same wherever it is given.
 #[test]
-fn flags_of_mesos_that_are_not_there() {
+fn unsupported_mesos_flags_are_ignored_or_rejected() {
     for name in ["ACLS", "acls", "Acls"] {
         let variable = format!("MESOS_{name}");
-        let error = read(&[], &[(&variable, "{}")]).unwrap_err();
+        let error = parse_flags(&[], &[(&variable, "{}")]).unwrap_err();
         assert!(
             error.starts_with(&format!("{variable} is not taken")),
             "{error}"
         );
     }
-    for (given, refused) in [
+    for (variable_pair, is_rejected) in [
         (("MESOS_ISOLATION", "cgroups/cpu,cgroups/mem"), false),
         (("MESOS_ISOLATION", "cgroups/cpu,network/cni"), true),
         (("TEPUI_ISOLATION", "linux/seccomp"), true),
@@ -168,29 +172,34 @@ fn flags_of_mesos_that_are_not_there() {
         (("MESOS_ACLS", ""), false),
         (("LIBPROCESS_SSL_CA_DIR", "/etc/ssl"), false),
     ] {
-        assert_eq!(read(&[], &[given]).is_err(), refused, "{given:?}");
+        assert_eq!(
+            parse_flags(&[], &[variable_pair]).is_err(),
+            is_rejected,
+            "{variable_pair:?}"
+        );
     }
     let tls = ("LIBPROCESS_SSL_ENABLED", "1");
-    assert!(read(&[], &[tls, ("LIBPROCESS_SSL_CA_DIR", "/etc/ssl")]).is_err());
+    assert!(parse_flags(&[], &[tls, ("LIBPROCESS_SSL_CA_DIR", "/etc/ssl")]).is_err());
     // The value that counts is the one that is judged.
-    let (_, counts) = start(&["--isolation=cgroups/cpu"], &[("MESOS_ISOLATION", "x")]).unwrap();
-    assert_eq!(counts.left_out, ["--isolation: no more"]);
+    let (_, effective) =
+        parse_all(&["--isolation=cgroups/cpu"], &[("MESOS_ISOLATION", "x")]).unwrap();
+    assert_eq!(effective.ignored, ["--isolation: no more"]);
     let both = [("MESOS_ACLS", "{}"), ("MESOS_REGISTRY", "x")];
-    let (_, both) = start(&["--leave_out=acls"], &both).unwrap();
+    let (_, both) = parse_all(&["--leave_out=acls"], &both).unwrap();
     assert_eq!(
-        both.left_out,
+        both.ignored,
         [
             "MESOS_ACLS: nobody checks them",
             "MESOS_REGISTRY: there is one"
         ]
     );
-    let error = read(&["--leave_out=port,x"], &[]).unwrap_err();
+    let error = parse_flags(&["--leave_out=port,x"], &[]).unwrap_err();
     assert!(error.contains("--port is taken here"), "{error}");
 }
 
 #[test]
-fn tls_as_mesos_is_told_of_it() {
-    let common = |variables: &[(&str, &str)]| start(&[], variables).unwrap().1.common;
+fn libprocess_ssl_variables_configure_tls() {
+    let common = |variables: &[(&str, &str)]| parse_all(&[], variables).unwrap().1.common;
     let files = [
         ("LIBPROCESS_SSL_CERT_FILE", "/cert"),
         ("SSL_KEY_FILE", "/key"),
@@ -199,21 +208,21 @@ fn tls_as_mesos_is_told_of_it() {
     ];
     // They are other programs' as long as nobody speaks of TLS.
     assert_eq!(common(&files).tls_cert_file, None);
-    let told = common(&[&files[..], &[("SSL_ENABLED", "true")]].concat());
-    assert_eq!(told.tls, Some(true));
-    assert_eq!(told.tls_cert_file, Some("/cert".into()));
-    assert_eq!(told.tls_key_file, Some("/key".into()));
-    assert_eq!(told.tls_client_certs, Asked::Required);
-    assert!(told.tls_support_downgrade);
+    let with_tls = common(&[&files[..], &[("SSL_ENABLED", "true")]].concat());
+    assert_eq!(with_tls.tls, Some(true));
+    assert_eq!(with_tls.tls_cert_file, Some("/cert".into()));
+    assert_eq!(with_tls.tls_key_file, Some("/key".into()));
+    assert_eq!(with_tls.tls_client_certs, ClientAuth::Required);
+    assert!(with_tls.tls_support_downgrade);
 }
 
 #[test]
-fn values_from_files() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("value");
+fn values_are_read_from_files() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("value");
     std::fs::write(&file, "from a file\r\n").unwrap();
     let path = file.display();
-    let flags = read(
+    let flags = parse_flags(
         &[
             &format!("--cluster=file://{path}"),
             &format!("--credentials=file://{path}"),
@@ -227,18 +236,18 @@ fn values_from_files() {
     assert_eq!(flags.credentials.as_ref(), Some(&file));
 
     std::fs::remove_file(file).unwrap();
-    std::fs::write(folder.path().join("port"), "77\n").unwrap();
-    std::fs::write(folder.path().join("?no-root_submissions"), "").unwrap();
-    std::fs::write(folder.path().join(".port.swp"), "1").unwrap();
-    let parsed = TABLE.parse(Vec::<String>::new(), [], Some(folder.path()));
-    let (flags, _) = all_of(parsed.unwrap()).unwrap();
+    std::fs::write(dir.path().join("port"), "77\n").unwrap();
+    std::fs::write(dir.path().join("?no-root_submissions"), "").unwrap();
+    std::fs::write(dir.path().join(".port.swp"), "1").unwrap();
+    let parsed = TABLE.parse(Vec::<String>::new(), [], Some(dir.path()));
+    let (flags, _) = into_result(parsed.unwrap()).unwrap();
     assert_eq!(flags.port, 77);
     assert!(!flags.root_submissions);
 }
 
 /// The files of an installation, as its packages leave them.
 #[test]
-fn files_of_mesos() {
+fn reads_mesos_installation_files() {
     let etc = tempfile::tempdir().unwrap();
     let write = |name: &str, text: &str| {
         let path = etc.path().join(name);
@@ -260,7 +269,7 @@ fn files_of_mesos() {
     write("mesos-master/attributes/zone", "z2");
     write("mesos-master/attributes/none", "");
     let config = format!("--mesos_config={}", etc.path().display());
-    let (flags, start) = start(&[&config], &[]).unwrap();
+    let (flags, startup) = parse_all(&[&config], &[]).unwrap();
     assert_eq!(flags.zk.as_deref(), Some("zk://a:1/mesos"));
     assert_eq!(flags.cluster.as_deref(), Some("my cluster"));
     assert_eq!(flags.attributes.as_deref(), Some("rack:r1;zone:z2"));
@@ -268,25 +277,25 @@ fn files_of_mesos() {
     assert_eq!(flags.ip, None);
     assert_eq!(flags.port, 99);
     assert!(!flags.root_submissions);
-    assert_eq!(start.left_out.len(), 1);
-    let flags = read(&[&config, "--port=1"], &[("MESOS_CLUSTER", "new")]).unwrap();
+    assert_eq!(startup.ignored.len(), 1);
+    let flags = parse_flags(&[&config, "--port=1"], &[("MESOS_CLUSTER", "new")]).unwrap();
     assert_eq!((flags.port, flags.cluster.as_deref()), (1, Some("new")));
 
     // Without the file that reads it, too.
     write("default/mesos-master", "");
-    let flags = read(&[&config], &[]).unwrap();
+    let flags = parse_flags(&[&config], &[]).unwrap();
     assert_eq!(flags.zk.as_deref(), Some("zk://a:1/mesos"));
     write("mesos/zk", "\n");
-    assert_eq!(read(&[&config], &[]).unwrap().zk, None);
+    assert_eq!(parse_flags(&[&config], &[]).unwrap().zk, None);
 
     // Each problem with the file that it is in.
     write("mesos-master/acls", "{}");
     write("mesos-master/prot", "1");
     write("default/mesos", "SSL_ENABLED=1\nSSL_CA_DIR=/etc/ssl\n");
-    let error = read(&[&config], &[]).unwrap_err();
+    let error = parse_flags(&[&config], &[]).unwrap_err();
     assert!(error.contains("SSL_CA_DIR is not taken"), "{error}");
     write("default/mesos", "nonsense here\n");
-    let error = read(&[&config], &[]).unwrap_err();
+    let error = parse_flags(&[&config], &[]).unwrap_err();
     for part in [
         "mesos-master/acls is not taken",
         "mesos-master/prot; did",
@@ -297,35 +306,35 @@ fn files_of_mesos() {
 }
 
 #[test]
-fn flags_are_shown_as_they_count_and_without_passwords() {
-    let (_, start) = start(
+fn effective_values_are_displayed_with_secrets_redacted() {
+    let (_, startup) = parse_all(
         &["--zk=zk://me:secret@a:1/mesos", "--no-root_submissions"],
         &[],
     )
     .unwrap();
-    let shown = |name: &str| start.shown.get(name).map(String::as_str);
-    assert_eq!(shown("zk"), Some("zk://me:***@a:1/mesos"));
-    assert_eq!(shown("root_submissions"), Some("false"));
-    assert_eq!(shown("agent_ping_timeout"), Some("15secs"));
-    assert_eq!(shown("cluster"), None);
-    let shown = |text: &str| value::Secret::shown(text);
-    assert_eq!(shown(r#"{"auths": {"hub": {"auth": "x"}}}"#), "***");
+    let display = |name: &str| startup.display_values.get(name).map(String::as_str);
+    assert_eq!(display("zk"), Some("zk://me:***@a:1/mesos"));
+    assert_eq!(display("root_submissions"), Some("false"));
+    assert_eq!(display("agent_ping_timeout"), Some("15secs"));
+    assert_eq!(display("cluster"), None);
+    let display = |text: &str| value::SecretJson::display(text);
+    assert_eq!(display(r#"{"auths": {"hub": {"auth": "x"}}}"#), "***");
     assert_eq!(
-        shown("/root/.docker/config.json"),
+        display("/root/.docker/config.json"),
         "/root/.docker/config.json"
     );
 }
 
 /// Marathon has other ways to turn a switch on and off, and variables of other names.
 #[test]
-fn originals_have_their_own_ways() {
-    let table = Table {
-        original: Original {
+fn marathon_flag_conventions_are_supported() {
+    let table = FlagTable {
+        upstream: UpstreamProgram {
             name: "Marathon",
-            prefix: "marathon_",
-            off: "disable_",
-            is_bare_on: true,
-            variables: &[("mesosphere_cluster", "cluster")],
+            env_prefix: "marathon_",
+            negation_prefix: "disable_",
+            empty_env_enables: true,
+            env_aliases: &[("mesosphere_cluster", "cluster")],
         },
         ..TABLE
     };
@@ -333,7 +342,7 @@ fn originals_have_their_own_ways() {
         let environment = environment.iter();
         let environment = environment.map(|(name, value)| ((*name).into(), (*value).into()));
         let parsed = table.parse(arguments.iter().copied(), environment, None);
-        all_of(parsed.unwrap()).map(|(flags, _)| flags)
+        into_result(parsed.unwrap()).map(|(flags, _)| flags)
     };
     for off in [
         read(&["--disable_root_submissions"], &[]),

@@ -2,21 +2,21 @@
 
 use crate::{
     proto::{json, mesos::v1},
-    zookeeper::Url,
+    zookeeper::ZkUrl,
 };
 use prost::{Message, Name};
 use std::{error::Error, net::IpAddr, path::PathBuf, time::Duration};
 
 /// Why a text is no value, and what would be right.
-pub type Problem = Box<dyn Error + Send + Sync>;
+pub type FlagValueError = Box<dyn Error + Send + Sync>;
 
 /// What may be given for a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Form {
+pub enum ValueKind {
     /// Its text, or `file://` and the path of a file with it.
-    Text,
+    String,
     /// `true` or `false`; nothing means true.
-    Switch,
+    Boolean,
     /// A file's path: never replaced by the file's content.
     Path,
     /// JSON, or the absolute path of a file with it.
@@ -24,79 +24,79 @@ pub enum Form {
 }
 
 /// A type that flags have.
-pub trait Value: Sized {
+pub trait FlagValue: Sized {
     /// What may be given.
-    const FORM: Form = Form::Text;
+    const KIND: ValueKind = ValueKind::String;
 
     /// Reads the text.
     ///
     /// # Errors
     /// It is none of these.
-    fn parse(text: &str) -> Result<Self, Problem>;
+    fn parse(text: &str) -> Result<Self, FlagValueError>;
 
     /// A text that was given, as `/flags` and `/state` show it to others: without secrets.
-    fn shown(text: &str) -> String {
+    fn display(text: &str) -> String {
         match text.starts_with("zk://") {
-            true => Url::parse(text).map_or("zk://***".to_owned(), |it| it.to_string()),
+            true => ZkUrl::parse(text).map_or("zk://***".to_owned(), |it| it.to_string()),
             false => text.to_owned(),
         }
     }
 
     /// What the search for more mistakes goes on with when this was one; the flag's default without.
-    fn stand_in() -> Option<Self> {
+    fn error_fallback() -> Option<Self> {
         None
     }
 }
 
-impl<T: Value> Value for Option<T> {
-    const FORM: Form = T::FORM;
+impl<T: FlagValue> FlagValue for Option<T> {
+    const KIND: ValueKind = T::KIND;
 
-    fn parse(text: &str) -> Result<Self, Problem> {
+    fn parse(text: &str) -> Result<Self, FlagValueError> {
         T::parse(text).map(Some)
     }
 
-    fn shown(text: &str) -> String {
-        T::shown(text)
+    fn display(text: &str) -> String {
+        T::display(text)
     }
 
-    fn stand_in() -> Option<Self> {
-        T::stand_in().map(Some)
+    fn error_fallback() -> Option<Self> {
+        T::error_fallback().map(Some)
     }
 }
 
 /// Parts of a text between commas.
-pub fn list(text: &str) -> impl Iterator<Item = &str> {
+pub fn split_list(text: &str) -> impl Iterator<Item = &str> {
     text.split(',').map(str::trim).filter(|it| !it.is_empty())
 }
 
-impl Value for Vec<String> {
-    fn parse(text: &str) -> Result<Self, Problem> {
-        Ok(list(text).map(str::to_owned).collect())
+impl FlagValue for Vec<String> {
+    fn parse(text: &str) -> Result<Self, FlagValueError> {
+        Ok(split_list(text).map(str::to_owned).collect())
     }
 }
 
-impl Value for String {
-    fn parse(text: &str) -> Result<Self, Problem> {
+impl FlagValue for String {
+    fn parse(text: &str) -> Result<Self, FlagValueError> {
         Ok(text.to_owned())
     }
 }
 
 /// JSON with secrets in it, or the path of a file with that.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Secret(pub String);
+pub struct SecretJson(pub String);
 
-impl std::fmt::Debug for Secret {
+impl std::fmt::Debug for SecretJson {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&Secret::shown(&self.0))
+        f.write_str(&SecretJson::display(&self.0))
     }
 }
 
-impl Value for Secret {
-    fn parse(text: &str) -> Result<Self, Problem> {
-        Ok(Secret(text.to_owned()))
+impl FlagValue for SecretJson {
+    fn parse(text: &str) -> Result<Self, FlagValueError> {
+        Ok(SecretJson(text.to_owned()))
     }
 
-    fn shown(text: &str) -> String {
+    fn display(text: &str) -> String {
         match text.trim_start().starts_with(['{', '[']) {
             true => "***".to_owned(),
             false => text.to_owned(),
@@ -104,18 +104,18 @@ impl Value for Secret {
     }
 }
 
-impl Value for PathBuf {
-    const FORM: Form = Form::Path;
+impl FlagValue for PathBuf {
+    const KIND: ValueKind = ValueKind::Path;
 
-    fn parse(text: &str) -> Result<Self, Problem> {
+    fn parse(text: &str) -> Result<Self, FlagValueError> {
         Ok(text.into())
     }
 }
 
-impl Value for bool {
-    const FORM: Form = Form::Switch;
+impl FlagValue for bool {
+    const KIND: ValueKind = ValueKind::Boolean;
 
-    fn parse(text: &str) -> Result<Self, Problem> {
+    fn parse(text: &str) -> Result<Self, FlagValueError> {
         match text {
             "true" | "1" => Ok(true),
             "false" | "0" => Ok(false),
@@ -124,79 +124,82 @@ impl Value for bool {
     }
 }
 
-impl Value for u64 {
-    fn parse(text: &str) -> Result<Self, Problem> {
+impl FlagValue for u64 {
+    fn parse(text: &str) -> Result<Self, FlagValueError> {
         let number = text.parse();
         number.map_err(|_| format!("{text:?} is not a whole number").into())
     }
 }
 
-impl Value for f64 {
-    fn parse(text: &str) -> Result<Self, Problem> {
+impl FlagValue for f64 {
+    fn parse(text: &str) -> Result<Self, FlagValueError> {
         let number = text.parse();
         number.map_err(|_| format!("{text:?} is not a number").into())
     }
 }
 
 /// A port.
-impl Value for u16 {
-    fn parse(text: &str) -> Result<Self, Problem> {
+impl FlagValue for u16 {
+    fn parse(text: &str) -> Result<Self, FlagValueError> {
         let port = u64::parse(text)?;
         u16::try_from(port).map_err(|_| format!("{port} is no port").into())
     }
 
     /// Any: the default may be taken, and was not asked for.
-    fn stand_in() -> Option<Self> {
+    fn error_fallback() -> Option<Self> {
         Some(0)
     }
 }
 
-impl Value for IpAddr {
-    fn parse(text: &str) -> Result<Self, Problem> {
+impl FlagValue for IpAddr {
+    fn parse(text: &str) -> Result<Self, FlagValueError> {
         let address = text.parse();
         address.map_err(|_| format!("{text:?} is no IP address").into())
     }
 }
 
-impl Value for Duration {
-    fn parse(text: &str) -> Result<Self, Problem> {
+impl FlagValue for Duration {
+    fn parse(text: &str) -> Result<Self, FlagValueError> {
         Ok(parse_duration(text)?)
     }
 }
 
 /// A number of bytes, such as `2GB`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Size(pub u64);
+pub struct ByteSize(pub u64);
 
-impl Value for Size {
-    fn parse(text: &str) -> Result<Self, Problem> {
-        Ok(Size(parse_size(text)?))
+impl FlagValue for ByteSize {
+    fn parse(text: &str) -> Result<Self, FlagValueError> {
+        Ok(ByteSize(parse_size(text)?))
     }
 }
 
-impl Value for Url {
-    fn parse(text: &str) -> Result<Self, Problem> {
-        Ok(Url::parse(text)?)
+impl FlagValue for ZkUrl {
+    fn parse(text: &str) -> Result<Self, FlagValueError> {
+        Ok(ZkUrl::parse(text)?)
     }
 }
 
-impl Value for v1::DomainInfo {
-    const FORM: Form = Form::Json;
+impl FlagValue for v1::DomainInfo {
+    const KIND: ValueKind = ValueKind::Json;
 
-    fn parse(text: &str) -> Result<Self, Problem> {
-        message("DomainInfo", text)
+    fn parse(text: &str) -> Result<Self, FlagValueError> {
+        parse_json_message("DomainInfo", text)
     }
 }
 
-impl Value for v1::DeviceWhitelist {
-    const FORM: Form = Form::Json;
+impl FlagValue for v1::DeviceWhitelist {
+    const KIND: ValueKind = ValueKind::Json;
 
-    fn parse(text: &str) -> Result<Self, Problem> {
-        message("DeviceWhitelist", text)
+    fn parse(text: &str) -> Result<Self, FlagValueError> {
+        parse_json_message("DeviceWhitelist", text)
     }
 }
 
-fn message<M: Message + Name + Default>(name: &str, text: &str) -> Result<M, Problem> {
+fn parse_json_message<M: Message + Name + Default>(
+    name: &str,
+    text: &str,
+) -> Result<M, FlagValueError> {
     json::decode(text.as_bytes()).map_err(|error| {
         let error = tepui_errors::chain(&error);
         format!("expected {name} as JSON: {error}").into()
@@ -204,7 +207,7 @@ fn message<M: Message + Name + Default>(name: &str, text: &str) -> Result<M, Pro
 }
 
 /// Units of a duration, largest first; the names are those that Mesos prints.
-const DURATIONS: [(&str, u64); 8] = [
+const DURATION_UNITS: [(&str, u64); 8] = [
     ("weeks", 604_800_000_000_000),
     ("days", 86_400_000_000_000),
     ("hrs", 3_600_000_000_000),
@@ -216,7 +219,7 @@ const DURATIONS: [(&str, u64); 8] = [
 ];
 
 /// Units of a size, powers of 1024.
-const SIZES: [(&str, u64); 5] = [
+const SIZE_UNITS: [(&str, u64); 5] = [
     ("TB", 1 << 40),
     ("GB", 1 << 30),
     ("MB", 1 << 20),
@@ -229,27 +232,27 @@ const SIZES: [(&str, u64); 5] = [
 /// # Errors
 /// A sentence that says what a duration looks like.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    let wrong = || {
+    let invalid = || {
         format!(
             "{text:?} is not a duration such as 15secs (ns, us, ms, secs, mins, hrs, days, weeks)"
         )
     };
     let split = text
         .find(|c: char| !c.is_ascii_digit() && c != '.')
-        .ok_or_else(wrong)?;
+        .ok_or_else(invalid)?;
     let (number, unit) = text.split_at(split);
-    let number: f64 = number.parse().map_err(|_| wrong())?;
-    let (_, nanoseconds) = DURATIONS
+    let number: f64 = number.parse().map_err(|_| invalid())?;
+    let (_, nanoseconds) = DURATION_UNITS
         .iter()
         .find(|(name, _)| *name == unit)
-        .ok_or_else(wrong)?;
-    Duration::try_from_secs_f64(number * *nanoseconds as f64 / 1e9).map_err(|_| wrong())
+        .ok_or_else(invalid)?;
+    Duration::try_from_secs_f64(number * *nanoseconds as f64 / 1e9).map_err(|_| invalid())
 }
 
 /// Prints a duration with the largest unit that divides it evenly: `60 s` is `1mins`.
-pub fn print_duration(duration: Duration) -> String {
+pub fn format_duration(duration: Duration) -> String {
     let nanoseconds = duration.as_nanos();
-    let (name, unit) = DURATIONS
+    let (name, unit) = DURATION_UNITS
         .iter()
         .find(|(_, unit)| {
             nanoseconds >= u128::from(*unit) && nanoseconds.is_multiple_of(u128::from(*unit))
@@ -260,15 +263,17 @@ pub fn print_duration(duration: Duration) -> String {
 }
 
 fn parse_size(text: &str) -> Result<u64, String> {
-    let wrong = || format!("{text:?} is not a size such as 2GB (B, KB, MB, GB, TB)");
-    let split = text.find(|c: char| !c.is_ascii_digit()).ok_or_else(wrong)?;
+    let invalid = || format!("{text:?} is not a size such as 2GB (B, KB, MB, GB, TB)");
+    let split = text
+        .find(|c: char| !c.is_ascii_digit())
+        .ok_or_else(invalid)?;
     let (number, unit) = text.split_at(split);
-    let number: u64 = number.parse().map_err(|_| wrong())?;
-    let (_, bytes) = SIZES
+    let number: u64 = number.parse().map_err(|_| invalid())?;
+    let (_, bytes) = SIZE_UNITS
         .iter()
         .find(|(name, _)| *name == unit)
-        .ok_or_else(wrong)?;
-    number.checked_mul(*bytes).ok_or_else(wrong)
+        .ok_or_else(invalid)?;
+    number.checked_mul(*bytes).ok_or_else(invalid)
 }
 
 #[cfg(test)]
@@ -276,8 +281,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_read_and_print_as_in_mesos() {
-        for (text, printed) in [
+    fn durations_parse_and_format_as_in_mesos() {
+        for (text, formatted) in [
             ("15secs", "15secs"),
             ("60secs", "1mins"),
             ("1.5mins", "90secs"),
@@ -285,10 +290,10 @@ mod tests {
             ("0ns", "0ns"),
             ("250ms", "250ms"),
         ] {
-            assert_eq!(print_duration(parse_duration(text).unwrap()), printed);
+            assert_eq!(format_duration(parse_duration(text).unwrap()), formatted);
         }
-        for wrong in ["", "15", "secs", "-1secs", "15 secs", "1e9weeks"] {
-            assert!(parse_duration(wrong).is_err(), "{wrong}");
+        for invalid in ["", "15", "secs", "-1secs", "15 secs", "1e9weeks"] {
+            assert!(parse_duration(invalid).is_err(), "{invalid}");
         }
     }
 

@@ -1,7 +1,7 @@
 //! Both ends of a link, over a real port where HTTP has a part.
 
 use super::*;
-use crate::listener::{Listener, Stop};
+use crate::listener::{Listener, ShutdownSignal};
 use axum::{Router, routing::post};
 use tepui_proto::tepui::agent::v1::{
     ExecutorMessage, Refused, SchedulerMessage, agent_message, master_message,
@@ -13,18 +13,18 @@ use tokio::{
 };
 
 /// Longest message that the master of these tests takes.
-const MOST: usize = 4 << 20;
+const MAX_MESSAGE_LEN: usize = 4 << 20;
 
 /// Sends back what executors say, to who has the right word; says why when it cannot read on.
 async fn echo(request: Request<Body>) -> Response {
     if !request.headers().contains_key("word") {
-        let head = [("grpc-status", "16"), ("grpc-message", "who?")];
-        return axum::response::IntoResponse::into_response(head);
+        let headers = [("grpc-status", "16"), ("grpc-message", "who?")];
+        return axum::response::IntoResponse::into_response(headers);
     }
-    let reader = grpc_framing::Reader::new(request.into_body(), MOST);
-    grpc_framing::answer(stream::unfold(Some(reader), async |reader| {
+    let reader = grpc_framing::MessageReader::new(request.into_body(), MAX_MESSAGE_LEN);
+    grpc_framing::streaming_response(stream::unfold(Some(reader), async |reader| {
         let mut reader = reader?;
-        let read = reader.next_with_content(codec::decode::<AgentMessage>);
+        let read = reader.next_non_empty(codec::decode::<AgentMessage>);
         let (kind, reader) = match read.await.transpose()? {
             Ok(message) => match message.ok()?.kind? {
                 agent_message::Kind::ExecutorMessage(it) => (to_executor(it.data), Some(reader)),
@@ -38,12 +38,12 @@ async fn echo(request: Request<Body>) -> Response {
         };
         let (fence, kind) = (None, Some(kind));
         let mut batch = Vec::new();
-        grpc_framing::put(&MasterMessage { fence, kind }, &mut batch);
+        grpc_framing::append_message(&MasterMessage { fence, kind }, &mut batch);
         Some((batch, reader))
     }))
 }
 
-fn of_executor(data: Bytes) -> AgentMessage {
+fn from_executor(data: Bytes) -> AgentMessage {
     let message = ExecutorMessage {
         data,
         ..Default::default()
@@ -62,73 +62,81 @@ fn to_executor(data: Bytes) -> master_message::Kind {
 async fn serve(router: Router) -> String {
     let listener = Listener::bind(([127, 0, 0, 1], 0).into()).await.unwrap();
     let address = listener.address().to_string();
-    tokio::spawn(listener.serve(router, Stop::new()));
+    tokio::spawn(listener.serve(router, ShutdownSignal::new()));
     address
 }
 
-async fn linked() -> (
+async fn open_link() -> (
     mpsc::Sender<AgentMessage>,
     BoxStream<'static, Result<MasterMessage, String>>,
 ) {
-    let master = serve(Router::new().route(PATH, post(echo))).await;
+    let master = serve(Router::new().route(ATTACH_PATH, post(echo))).await;
     let headers = HeaderMap::from_iter([("word".parse().unwrap(), HeaderValue::from(1))]);
-    let link = Link::open(&master, None, headers).await.unwrap();
-    let (say, mut said) = mpsc::channel(4);
-    let said = stream::poll_fn(move |it| said.poll_recv(it));
-    (say, link.converse(said, 2 * MOST))
+    let link = UpgradedLink::open(&master, None, headers).await.unwrap();
+    let (sender, mut outgoing) = mpsc::channel(4);
+    let outgoing = stream::poll_fn(move |it| outgoing.poll_recv(it));
+    (
+        sender,
+        link.exchange_messages(outgoing, 2 * MAX_MESSAGE_LEN),
+    )
 }
 
 #[tokio::test]
-async fn messages_of_any_length_go_both_ways_in_their_order() {
-    let (say, heard) = linked().await;
-    let lengths = [1, READ - 9, READ, 1, 3 << 20, 2]
+async fn messages_of_any_size_round_trip_in_order() {
+    let (sender, incoming) = open_link().await;
+    let lengths = [1, READ_BUFFER_SIZE - 9, READ_BUFFER_SIZE, 1, 3 << 20, 2]
         .into_iter()
         .cycle()
         .take(60);
-    let all: Vec<Bytes> = (0..)
+    let payloads: Vec<Bytes> = (0..)
         .zip(lengths)
-        .map(|(at, it)| vec![at; it].into())
+        .map(|(index, it)| vec![index; it].into())
         .collect();
-    let said = all.clone();
+    let outgoing = payloads.clone();
     // More than sockets hold, so that each end has to wait for the other. Its end ends the link.
     tokio::spawn(async move {
-        for data in said {
-            say.send(of_executor(data)).await.unwrap();
-            say.send(AgentMessage::default()).await.unwrap();
+        for data in outgoing {
+            sender.send(from_executor(data)).await.unwrap();
+            sender.send(AgentMessage::default()).await.unwrap();
         }
     });
-    let heard: Vec<_> = heard.map(|it| it.unwrap().kind.unwrap()).collect().await;
-    assert!(heard.into_iter().eq(all.into_iter().map(to_executor)));
+    let incoming: Vec<_> = incoming.map(|it| it.unwrap().kind.unwrap()).collect().await;
+    assert!(
+        incoming
+            .into_iter()
+            .eq(payloads.into_iter().map(to_executor))
+    );
 }
 
 #[tokio::test]
-async fn a_last_word_reaches_who_is_still_sending() {
-    let (say, mut heard) = linked().await;
-    say.send(of_executor(vec![0; 8 * MOST].into()))
+async fn final_message_reaches_a_peer_that_is_still_sending() {
+    let (sender, mut incoming) = open_link().await;
+    sender
+        .send(from_executor(vec![0; 8 * MAX_MESSAGE_LEN].into()))
         .await
         .unwrap();
-    let last = heard.next().await.unwrap().unwrap().kind;
+    let last = incoming.next().await.unwrap().unwrap().kind;
     let Some(master_message::Kind::Refused(refused)) = last else {
         panic!("{last:?}");
     };
     assert!(refused.message.contains("expected at most"), "{refused:?}");
-    assert_eq!(heard.next().await, None);
+    assert_eq!(incoming.next().await, None);
 }
 
 #[tokio::test]
-async fn a_refusal_comes_with_its_status() {
-    let master = serve(Router::new().route(PATH, post(echo))).await;
-    match Link::open(&master, None, HeaderMap::new()).await {
-        Err(Declined::Refused(head)) => assert_eq!(head["grpc-message"], "who?"),
+async fn rejection_carries_grpc_status() {
+    let master = serve(Router::new().route(ATTACH_PATH, post(echo))).await;
+    match UpgradedLink::open(&master, None, HeaderMap::new()).await {
+        Err(LinkOpenError::Rejected(headers)) => assert_eq!(headers["grpc-message"], "who?"),
         other => panic!("{other:?}"),
     }
 }
 
 #[tokio::test]
-async fn who_knows_of_no_upgrade_is_told_from_who_is_not_there() {
+async fn unsupported_upgrade_is_distinguished_from_unreachable() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let master = listener.local_addr().unwrap().to_string();
-    let answers: [&[u8]; 5] = [
+    let responses: [&[u8]; 5] = [
         // An older master, which begins a link of an agent that says nothing.
         b"HTTP/1.1 200 OK\r\nContent-Type: application/grpc\r\nTransfer-Encoding: chunked\r\n\r\n",
         // Proxies.
@@ -138,50 +146,61 @@ async fn who_knows_of_no_upgrade_is_told_from_who_is_not_there() {
         &[0, 0, 0, 4, 0, 0, 0, 0, 0],
         b"",
     ];
-    for answer in answers {
-        let other = async {
+    for response in responses {
+        let peer = async {
             let (mut socket, _) = listener.accept().await.unwrap();
             socket.read_u8().await.unwrap();
-            socket.write_all(answer).await.unwrap();
-            (!answer.is_empty()).then_some(socket)
+            socket.write_all(response).await.unwrap();
+            (!response.is_empty()).then_some(socket)
         };
-        let (opened, _open) = tokio::join!(Link::open(&master, None, HeaderMap::new()), other);
-        assert!(matches!(opened, Err(Declined::Unknown(_))), "{opened:?}");
+        let (opened, _open) =
+            tokio::join!(UpgradedLink::open(&master, None, HeaderMap::new()), peer);
+        assert!(
+            matches!(opened, Err(LinkOpenError::UpgradeUnsupported(_))),
+            "{opened:?}"
+        );
     }
     // No port has this number.
-    let opened = Link::open("127.0.0.1:0", None, HeaderMap::new()).await;
+    let opened = UpgradedLink::open("127.0.0.1:0", None, HeaderMap::new()).await;
     assert!(
-        matches!(opened, Err(Declined::Unreachable(_))),
+        matches!(opened, Err(LinkOpenError::Unreachable(_))),
         "{opened:?}"
     );
 }
 
 #[tokio::test]
-async fn who_has_nothing_to_say_says_so_and_who_hears_nothing_hangs_up() {
-    let (ours, mut theirs) = duplex(64);
-    let socket = Socket::new(ours, Duration::from_millis(1));
-    let mut beats = [1; 2 * EMPTY.len()];
+async fn idle_link_sends_heartbeats_and_times_out() {
+    let (local, mut remote) = duplex(64);
+    let socket = LinkSocket::new(local, Duration::from_millis(1));
+    let mut heartbeats = [1; 2 * HEARTBEAT.len()];
     tokio::select! {
-        ended = socket.say(stream::pending()) => panic!("{ended:?}"),
-        read = theirs.read_exact(&mut beats) => read.unwrap(),
+        ended = socket.write_chunks(stream::pending()) => panic!("{ended:?}"),
+        read = remote.read_exact(&mut heartbeats) => read.unwrap(),
     };
-    assert_eq!(beats, [0; _]);
-    let silence = pin!(socket.pieces()).next().await.unwrap().unwrap_err();
-    assert_eq!(silence.kind(), io::ErrorKind::TimedOut);
+    assert_eq!(heartbeats, [0; _]);
+    let error = pin!(socket.read_chunks())
+        .next()
+        .await
+        .unwrap()
+        .unwrap_err();
+    assert_eq!(error.kind(), io::ErrorKind::TimedOut);
 }
 
 #[tokio::test]
-async fn short_messages_leave_together_and_long_ones_alone() {
-    let said = [1, 1, BATCH, BATCH, 1].map(|it| of_executor(vec![0; it].into()));
-    let batches: Vec<Bytes> = batches(stream::iter(said)).collect().await;
-    let lengths: Vec<usize> = batches.iter().map(|it| it.len() / BATCH).collect();
+async fn small_messages_are_batched() {
+    let outgoing = [1, 1, BATCH_BYTES, BATCH_BYTES, 1].map(|it| from_executor(vec![0; it].into()));
+    let batches: Vec<Bytes> = encode_batches(stream::iter(outgoing)).collect().await;
+    let lengths: Vec<usize> = batches.iter().map(|it| it.len() / BATCH_BYTES).collect();
     assert_eq!(lengths, [1, 1, 0]);
 }
 
 #[tokio::test]
-async fn an_agent_hears_why_its_link_broke() {
-    let (ours, _theirs) = duplex(64);
-    let link = Link(Socket::new(ours, Duration::from_millis(1)));
-    let heard: Vec<_> = link.converse(stream::pending(), MOST).collect().await;
-    assert_eq!(heard, [Err("no word for 2ms".to_owned())]);
+async fn agent_receives_the_reason_for_a_link_failure() {
+    let (local, _remote) = duplex(64);
+    let link = UpgradedLink(LinkSocket::new(local, Duration::from_millis(1)));
+    let incoming: Vec<_> = link
+        .exchange_messages(stream::pending(), MAX_MESSAGE_LEN)
+        .collect()
+        .await;
+    assert_eq!(incoming, [Err("no word for 2ms".to_owned())]);
 }

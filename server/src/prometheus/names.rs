@@ -6,48 +6,53 @@
 
 /// What a number is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum MetricType {
     /// It goes up and down.
     Gauge,
     /// It only grows, and begins again with the process or the leadership.
     Counter,
 }
-use Kind::{Counter, Gauge};
+use MetricType::{Counter, Gauge};
 
 /// How a family of metrics is shown.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Shown {
+pub(super) struct MetricSpec {
     pub(super) name: &'static str,
     /// Labels that the pattern does not give.
     pub(super) labels: &'static str,
-    pub(super) kind: Kind,
+    pub(super) kind: MetricType,
     /// From Mesos' unit to that of the name.
     pub(super) factor: f64,
     pub(super) help: &'static str,
 }
 
 /// A pattern, and how what fits is shown: nothing where others say the same, or where it is always zero.
-pub(super) type Row = (&'static str, Option<Shown>);
+pub(super) type MetricMapping = (&'static str, Option<MetricSpec>);
 
 const MEGABYTES: f64 = 1_048_576.0;
 const MILLISECONDS: f64 = 0.001;
 
-const fn shown(kind: Kind, name: &'static str, help: &'static str) -> Option<Shown> {
+const fn metric(kind: MetricType, name: &'static str, help: &'static str) -> Option<MetricSpec> {
     scaled(kind, name, 1.0, help)
 }
 
-const fn scaled(kind: Kind, name: &'static str, factor: f64, help: &'static str) -> Option<Shown> {
-    labelled(kind, name, "", factor, help)
+const fn scaled(
+    kind: MetricType,
+    name: &'static str,
+    factor: f64,
+    help: &'static str,
+) -> Option<MetricSpec> {
+    labeled(kind, name, "", factor, help)
 }
 
-const fn labelled(
-    kind: Kind,
+const fn labeled(
+    kind: MetricType,
     name: &'static str,
     labels: &'static str,
     factor: f64,
     help: &'static str,
-) -> Option<Shown> {
-    Some(Shown {
+) -> Option<MetricSpec> {
+    Some(MetricSpec {
         name,
         labels,
         kind,
@@ -56,16 +61,16 @@ const fn labelled(
     })
 }
 
-const HAD: &str = "What there is of it, and what tasks have been given.";
-const QUOTA: &str =
+const RESOURCE_HELP: &str = "What there is of it, and what tasks have been given.";
+const QUOTA_HELP: &str =
     "Of a role with those below it: consumed, guaranteed, its limit, and what is offered or used.";
 
 /// Those with most names first: each name is compared with one row after the other.
-pub(super) const ROWS: &[Row] = &[
+pub(super) const MAPPINGS: &[MetricMapping] = &[
     // Frameworks.
     (
         "master/frameworks/{framework}/{framework_id}/calls/{call}",
-        shown(
+        metric(
             Counter,
             "tepui_framework_calls_total",
             "Calls of a framework.",
@@ -73,7 +78,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     (
         "master/frameworks/{framework}/{framework_id}/events/{event}",
-        shown(
+        metric(
             Counter,
             "tepui_framework_events_total",
             "Events that a framework was sent.",
@@ -81,7 +86,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     (
         "master/frameworks/{framework}/{framework_id}/operations/{operation}",
-        shown(
+        metric(
             Counter,
             "tepui_framework_operations_total",
             "Operations that a framework asked for, launches among them.",
@@ -89,7 +94,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     (
         "master/frameworks/{framework}/{framework_id}/offers/{fate}",
-        shown(
+        metric(
             Counter,
             "tepui_framework_offers_total",
             "Offers of a framework: sent, and what became of them.",
@@ -97,7 +102,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     (
         "master/frameworks/{framework}/{framework_id}/tasks/active/task_{state}",
-        shown(
+        metric(
             Gauge,
             "tepui_framework_tasks",
             "Tasks of a framework that have not ended.",
@@ -105,7 +110,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     (
         "master/frameworks/{framework}/{framework_id}/tasks/terminal/task_{state}",
-        shown(
+        metric(
             Counter,
             "tepui_framework_tasks_ended_total",
             "Tasks of a framework that have ended.",
@@ -113,7 +118,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     (
         "master/frameworks/{framework}/{framework_id}/roles/{role}/suppressed",
-        shown(
+        metric(
             Gauge,
             "tepui_framework_suppressed",
             "1 while a framework wants no offers for a role.",
@@ -121,7 +126,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     (
         "master/frameworks/{framework}/{framework_id}/subscribed",
-        shown(
+        metric(
             Gauge,
             "tepui_framework_subscribed",
             "1 while a framework is connected.",
@@ -135,7 +140,7 @@ pub(super) const ROWS: &[Row] = &[
     // Roles.
     (
         "allocator/mesos/quota/roles/{role}/resources/{resource:cpus|gpus}/{figure}",
-        shown(Gauge, "tepui_role_{resource}_{figure}", QUOTA),
+        metric(Gauge, "tepui_role_{resource}_{figure}", QUOTA_HELP),
     ),
     (
         "allocator/mesos/quota/roles/{role}/resources/{resource:mem=memory|disk}/{figure}",
@@ -143,16 +148,16 @@ pub(super) const ROWS: &[Row] = &[
             Gauge,
             "tepui_role_{resource}_{figure}_bytes",
             MEGABYTES,
-            QUOTA,
+            QUOTA_HELP,
         ),
     ),
     (
         "allocator/mesos/quota/roles/{role}/resources/{resource}/{figure}",
-        shown(Gauge, "tepui_role_resource_{figure}", QUOTA),
+        metric(Gauge, "tepui_role_resource_{figure}", QUOTA_HELP),
     ),
     (
         "allocator/mesos/offer_filters/roles/{role}/active",
-        shown(
+        metric(
             Gauge,
             "tepui_role_offer_filters",
             "Declined offers that are not made again yet.",
@@ -160,7 +165,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     (
         "allocator/mesos/roles/{role}/shares/dominant",
-        shown(
+        metric(
             Gauge,
             "tepui_role_dominant_share_ratio",
             "The largest part of any resource that a role has, divided by its weight.",
@@ -169,7 +174,7 @@ pub(super) const ROWS: &[Row] = &[
     // Allocations.
     (
         "allocator/mesos/allocation_runs",
-        shown(Counter, "tepui_allocator_runs_total", "Allocations."),
+        metric(Counter, "tepui_allocator_runs_total", "Allocations."),
     ),
     (
         "allocator/mesos/allocation_run_ms/{percentile:min|p50|p90|p95|p99|p999|p9999|max}",
@@ -214,42 +219,42 @@ pub(super) const ROWS: &[Row] = &[
     // Resources of a master's agents, and of an agent.
     (
         "{side:master|slave=agent}/{resource:cpus|gpus}_{figure:total=capacity|used}",
-        labelled(
+        labeled(
             Gauge,
             "tepui_{side}_{resource}_{figure}",
             "revocable=\"false\"",
             1.0,
-            HAD,
+            RESOURCE_HELP,
         ),
     ),
     (
         "{side:master|slave=agent}/{resource:cpus|gpus}_revocable_{figure:total=capacity|used}",
-        labelled(
+        labeled(
             Gauge,
             "tepui_{side}_{resource}_{figure}",
             "revocable=\"true\"",
             1.0,
-            HAD,
+            RESOURCE_HELP,
         ),
     ),
     (
         "{side:master|slave=agent}/{resource:mem=memory|disk}_{figure:total=capacity|used}",
-        labelled(
+        labeled(
             Gauge,
             "tepui_{side}_{resource}_{figure}_bytes",
             "revocable=\"false\"",
             MEGABYTES,
-            HAD,
+            RESOURCE_HELP,
         ),
     ),
     (
         "{side:master|slave=agent}/{resource:mem=memory|disk}_revocable_{figure:total=capacity|used}",
-        labelled(
+        labeled(
             Gauge,
             "tepui_{side}_{resource}_{figure}_bytes",
             "revocable=\"true\"",
             MEGABYTES,
-            HAD,
+            RESOURCE_HELP,
         ),
     ),
     (
@@ -263,11 +268,11 @@ pub(super) const ROWS: &[Row] = &[
     // Tasks.
     (
         "{side:master|slave=agent}/tasks_{state:staging|starting|running|killing|unreachable}",
-        shown(Gauge, "tepui_{side}_tasks", "Tasks that have not ended."),
+        metric(Gauge, "tepui_{side}_tasks", "Tasks that have not ended."),
     ),
     (
         "master/tasks_{what:launched|preempted}",
-        shown(
+        metric(
             Counter,
             "tepui_master_tasks_{what}_total",
             "Tasks that were launched, or ended for others of a higher priority.",
@@ -275,7 +280,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     (
         "{side:master|slave=agent}/tasks_{state}",
-        shown(
+        metric(
             Counter,
             "tepui_{side}_tasks_ended_total",
             "Tasks that have ended.",
@@ -283,7 +288,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     (
         "master/task_{state}/source_{source:master|slave=agent|executor}/reason_{reason}",
-        shown(
+        metric(
             Counter,
             "tepui_master_tasks_ended_by_reason_total",
             "Tasks that have ended with a reason.",
@@ -292,7 +297,7 @@ pub(super) const ROWS: &[Row] = &[
     // Agents and frameworks of a master.
     (
         "master/slaves_{state}",
-        shown(
+        metric(
             Gauge,
             "tepui_master_agents_{state}",
             "Agents. Each is connected or disconnected, and active or inactive; unreachable ones are counted apart.",
@@ -300,7 +305,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     (
         "master/frameworks_{state}",
-        shown(
+        metric(
             Gauge,
             "tepui_master_frameworks_{state}",
             "Frameworks. Each is connected or disconnected, and active or inactive.",
@@ -308,7 +313,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     (
         "master/slave_removals/reason_{reason}",
-        shown(
+        metric(
             Counter,
             "tepui_master_agent_removals_total",
             "Agents that were removed.",
@@ -317,7 +322,7 @@ pub(super) const ROWS: &[Row] = &[
     ("master/slave_removals", None),
     (
         "master/slave_unreachable_{step}",
-        shown(
+        metric(
             Counter,
             "tepui_master_agent_unreachable_total",
             "Agents that were about to be unreachable, came back in time, or became it.",
@@ -326,7 +331,7 @@ pub(super) const ROWS: &[Row] = &[
     ("master/slave_shutdowns_{step}", None),
     (
         "master/slave_{what:registrations|reregistrations}",
-        shown(
+        metric(
             Counter,
             "tepui_master_agent_{what}_total",
             "Agents that registered, for the first time or again.",
@@ -336,11 +341,11 @@ pub(super) const ROWS: &[Row] = &[
     // What a master does.
     (
         "master/offers_made",
-        shown(Counter, "tepui_master_offers_made_total", "Offers."),
+        metric(Counter, "tepui_master_offers_made_total", "Offers."),
     ),
     (
         "master/offers_rescinded",
-        shown(
+        metric(
             Counter,
             "tepui_master_offers_rescinded_total",
             "Offers that were taken back.",
@@ -348,7 +353,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     (
         "master/offers_rescinded_hoarded",
-        shown(
+        metric(
             Counter,
             "tepui_master_offers_rescinded_hoarded_total",
             "Offers that were taken back because others waited for them.",
@@ -356,7 +361,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     (
         "master/outstanding_offers",
-        shown(
+        metric(
             Gauge,
             "tepui_master_offers",
             "Offers that frameworks have not answered.",
@@ -364,7 +369,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     (
         "master/operations/{operation}/{state:pending|recovering|unreachable}",
-        shown(
+        metric(
             Gauge,
             "tepui_master_operations",
             "Operations on resources that are not over.",
@@ -373,7 +378,7 @@ pub(super) const ROWS: &[Row] = &[
     ("master/operations/{operation}/total", None),
     (
         "master/operations/{operation}/{state}",
-        shown(
+        metric(
             Counter,
             "tepui_master_operations_ended_total",
             "Operations on resources that are over.",
@@ -386,7 +391,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     (
         "master/messages_{message}",
-        shown(
+        metric(
             Counter,
             "tepui_master_messages_total",
             "Messages of frameworks and agents.",
@@ -394,7 +399,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     (
         "master/valid_{message}",
-        labelled(
+        labeled(
             Counter,
             "tepui_master_messages_checked_total",
             "valid=\"true\"",
@@ -404,7 +409,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     (
         "master/invalid_{message}",
-        labelled(
+        labeled(
             Counter,
             "tepui_master_messages_checked_total",
             "valid=\"false\"",
@@ -414,11 +419,11 @@ pub(super) const ROWS: &[Row] = &[
     ),
     (
         "master/elected",
-        shown(Gauge, "tepui_master_leader", "1 on the master that leads."),
+        metric(Gauge, "tepui_master_leader", "1 on the master that leads."),
     ),
     (
         "{side:master|slave=agent}/uptime_secs",
-        shown(
+        metric(
             Gauge,
             "tepui_{side}_uptime_seconds",
             "Time since the process has begun to serve.",
@@ -426,7 +431,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     (
         "master/operator_event_stream_subscribers",
-        shown(
+        metric(
             Gauge,
             "tepui_master_event_subscribers",
             "Operators that are subscribed to events.",
@@ -434,7 +439,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     (
         "master/event_queue_dispatches",
-        shown(
+        metric(
             Gauge,
             "tepui_master_inputs_waiting",
             "Calls and messages that wait for the master's decision.",
@@ -442,7 +447,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     (
         "master/panics_survived",
-        shown(
+        metric(
             Counter,
             "tepui_master_panics_survived_total",
             "Requests that made the master fail and begin anew from its log: each is a mistake in it.",
@@ -450,7 +455,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     (
         "master/contradictions",
-        shown(
+        metric(
             Counter,
             "tepui_master_contradictions_total",
             "Times that the master's tables did not agree: each is a mistake in it.",
@@ -471,7 +476,7 @@ pub(super) const ROWS: &[Row] = &[
     // The masters' log.
     (
         "tepui/log/writes",
-        shown(
+        metric(
             Counter,
             "tepui_log_writes_total",
             "Writes of the log to the disk, each waited for.",
@@ -479,15 +484,15 @@ pub(super) const ROWS: &[Row] = &[
     ),
     (
         "tepui/log/entries",
-        shown(Counter, "tepui_log_entries_total", "Entries in them."),
+        metric(Counter, "tepui_log_entries_total", "Entries in them."),
     ),
     (
         "tepui/log/bytes",
-        shown(Counter, "tepui_log_written_bytes_total", "Bytes in them."),
+        metric(Counter, "tepui_log_written_bytes_total", "Bytes in them."),
     ),
     (
         "tepui/raft/term",
-        shown(
+        metric(
             Gauge,
             "tepui_log_term",
             "The election that the masters' leader came from: it grows with each.",
@@ -495,7 +500,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     (
         "tepui/raft/elections/{cause}",
-        shown(
+        metric(
             Counter,
             "tepui_log_elections_total",
             "Elections that began at this master, and leaderships of it that ended.",
@@ -503,7 +508,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     (
         "tepui/cluster_version",
-        shown(
+        metric(
             Gauge,
             "tepui_master_cluster_version",
             "Version of the replicated state; `tepui master upgrade` raises it.",
@@ -511,7 +516,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     (
         "tepui/raft/diverged",
-        shown(
+        metric(
             Gauge,
             "tepui_master_state_diverged",
             "1 while this master's state differs from the leader's and it waits for a snapshot.",
@@ -519,7 +524,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     (
         "tepui/raft/state_replacements",
-        shown(
+        metric(
             Counter,
             "tepui_master_state_replacements_total",
             "Diverged states that this master replaced with a snapshot.",
@@ -528,7 +533,7 @@ pub(super) const ROWS: &[Row] = &[
     // What an agent does.
     (
         "slave/registered",
-        shown(
+        metric(
             Gauge,
             "tepui_agent_registered",
             "1 while the agent is registered with a master.",
@@ -536,7 +541,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     (
         "tepui/registrations_failed",
-        shown(
+        metric(
             Counter,
             "tepui_agent_registrations_failed_total",
             "Registrations that came to nothing.",
@@ -544,7 +549,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     (
         "slave/recovery_time_secs",
-        shown(
+        metric(
             Gauge,
             "tepui_agent_recovery_seconds",
             "How long the agent took to find its tasks when it started.",
@@ -552,7 +557,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     (
         "slave/frameworks_active",
-        shown(
+        metric(
             Gauge,
             "tepui_agent_frameworks",
             "Frameworks that have tasks here.",
@@ -561,7 +566,7 @@ pub(super) const ROWS: &[Row] = &[
     ("slave/executors_{state:terminating|preempted}", None),
     (
         "slave/executors_terminated",
-        shown(
+        metric(
             Counter,
             "tepui_agent_containers_ended_total",
             "Containers that have ended.",
@@ -569,11 +574,11 @@ pub(super) const ROWS: &[Row] = &[
     ),
     (
         "slave/executors_{state:registering=starting|running}",
-        shown(Gauge, "tepui_agent_containers", "Containers."),
+        metric(Gauge, "tepui_agent_containers", "Containers."),
     ),
     (
         "slave/container_launch_errors",
-        shown(
+        metric(
             Counter,
             "tepui_agent_container_launch_errors_total",
             "Containers that could not be started.",
@@ -581,7 +586,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     (
         "slave/valid_status_updates",
-        shown(
+        metric(
             Counter,
             "tepui_agent_status_updates_total",
             "Status updates of tasks.",
@@ -589,7 +594,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     (
         "slave/executor_directory_max_allowed_age_secs",
-        shown(
+        metric(
             Gauge,
             "tepui_agent_sandbox_age_allowed_seconds",
             "Age at which sandboxes of ended tasks are removed: shorter when the disk is full.",
@@ -597,7 +602,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     (
         "gc/path_removals_pending",
-        shown(
+        metric(
             Gauge,
             "tepui_agent_sandboxes_waiting",
             "Sandboxes that are going to be removed.",
@@ -605,7 +610,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     (
         "gc/path_removals_{outcome}",
-        shown(
+        metric(
             Counter,
             "tepui_agent_sandbox_removals_total",
             "Sandboxes that were removed, or could not be.",
@@ -622,11 +627,11 @@ pub(super) const ROWS: &[Row] = &[
     // The machine.
     (
         "system/cpus_total",
-        shown(Gauge, "tepui_machine_cpus", "Processors of the machine."),
+        metric(Gauge, "tepui_machine_cpus", "Processors of the machine."),
     ),
     (
         "system/load_{over:1min|5min|15min}",
-        shown(
+        metric(
             Gauge,
             "tepui_machine_load",
             "Processes that want a processor, on average.",
@@ -634,7 +639,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     (
         "system/mem_total_bytes",
-        shown(
+        metric(
             Gauge,
             "tepui_machine_memory_bytes",
             "Memory of the machine.",
@@ -642,7 +647,7 @@ pub(super) const ROWS: &[Row] = &[
     ),
     (
         "system/mem_free_bytes",
-        shown(
+        metric(
             Gauge,
             "tepui_machine_memory_free_bytes",
             "What of it is free.",

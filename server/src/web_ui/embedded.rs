@@ -6,10 +6,10 @@
 //! behind any proxy, whatever that puts in front of its paths.
 
 use crate::{
-    body::Refusal,
-    respond::{self, Shape},
-    routing::Request,
-    common_endpoints::disk,
+    body::HttpRejection,
+    common_endpoints::run_blocking,
+    respond::{self, ResponseOptions},
+    routing::RoutedRequest,
 };
 use axum::response::Response;
 use bytes::Bytes;
@@ -20,63 +20,65 @@ use ring::digest::{SHA256, digest};
 use std::{collections::BTreeMap, io::Write as _, sync::OnceLock};
 
 /// Written into the page when it is built.
-const BASE: &str = r#"<base href="./">"#;
+const BASE_TAG: &str = r#"<base href="./">"#;
 /// Files that never change under their names.
-const ASSETS: &str = "assets/";
+const ASSETS_DIR: &str = "assets/";
 /// What browsers may keep those for: a year.
-const FOR_EVER: &str = "public, max-age=31536000, immutable";
+const CACHE_IMMUTABLE: &str = "public, max-age=31536000, immutable";
 
 /// A file as it is sent.
 #[derive(Debug)]
-struct File {
-    kind: HeaderValue,
-    plain: Bytes,
+struct StaticFile {
+    content_type: HeaderValue,
+    content: Bytes,
     /// The same compressed, once somebody has asked for it.
     gzip: OnceLock<Bytes>,
-    tag: String,
+    etag: String,
 }
 
-impl File {
-    fn new(name: &str, content: Bytes) -> File {
-        let kind = mime_guess::from_path(name).first_or_octet_stream();
-        let kind = match kind.type_() == mime_guess::mime::TEXT {
-            true => format!("{kind}; charset=utf-8"),
-            false => kind.to_string(),
+impl StaticFile {
+    fn new(name: &str, content: Bytes) -> StaticFile {
+        let content_type = mime_guess::from_path(name).first_or_octet_stream();
+        let content_type = match content_type.type_() == mime_guess::mime::TEXT {
+            true => format!("{content_type}; charset=utf-8"),
+            false => content_type.to_string(),
         };
         let hash = digest(&SHA256, &content);
-        let tag = hash.as_ref()[..8].iter().map(|it| format!("{it:02x}"));
-        File {
-            kind: HeaderValue::try_from(kind)
+        let etag = hash.as_ref()[..8].iter().map(|it| format!("{it:02x}"));
+        StaticFile {
+            content_type: HeaderValue::try_from(content_type)
                 .unwrap_or(HeaderValue::from_static("application/octet-stream")),
-            plain: content,
+            content,
             gzip: OnceLock::new(),
             // Weak: it stands for both forms.
-            tag: format!("W/\"{}\"", tag.collect::<String>()),
+            etag: format!("W/\"{}\"", etag.collect::<String>()),
         }
     }
 
     /// The compressed form, if it is the shorter one.
-    fn packed(&self) -> Option<Bytes> {
-        let pack = || {
-            let mut packed = GzEncoder::new(Vec::new(), Compression::best());
-            let packed = packed.write_all(&self.plain).and_then(|()| packed.finish());
+    fn compressed(&self) -> Option<Bytes> {
+        let compress = || {
+            let mut compressed = GzEncoder::new(Vec::new(), Compression::best());
+            let compressed = compressed
+                .write_all(&self.content)
+                .and_then(|()| compressed.finish());
             // Nothing fails that writes into memory.
-            packed.map_or_else(|_| self.plain.clone(), Bytes::from)
+            compressed.map_or_else(|_| self.content.clone(), Bytes::from)
         };
-        let packed = self.gzip.get_or_init(pack);
-        (packed.len() < self.plain.len()).then(|| packed.clone())
+        let compressed = self.gzip.get_or_init(compress);
+        (compressed.len() < self.content.len()).then(|| compressed.clone())
     }
 
-    fn answer(&self, parts: &Parts, keep: &'static str) -> Response {
-        let known = parts.headers.get(header::IF_NONE_MATCH);
-        let is_known = known.is_some_and(|it| it.as_bytes() == self.tag.as_bytes());
-        let shape = Shape::of(parts);
-        let packed = (shape.takes_gzip()).then(|| self.packed()).flatten();
-        let mut response = match (is_known, packed) {
+    fn to_response(&self, parts: &Parts, cache_control: &'static str) -> Response {
+        let if_none_match = parts.headers.get(header::IF_NONE_MATCH);
+        let is_cached = if_none_match.is_some_and(|it| it.as_bytes() == self.etag.as_bytes());
+        let shape = ResponseOptions::from_request(parts);
+        let compressed = (shape.accepts_gzip()).then(|| self.compressed()).flatten();
+        let mut response = match (is_cached, compressed) {
             (true, _) => respond::empty(StatusCode::NOT_MODIFIED),
-            (false, None) => shape.ready(self.kind.clone(), self.plain.clone()),
-            (false, Some(packed)) => {
-                let mut response = shape.ready(self.kind.clone(), packed);
+            (false, None) => shape.raw_body(self.content_type.clone(), self.content.clone()),
+            (false, Some(compressed)) => {
+                let mut response = shape.raw_body(self.content_type.clone(), compressed);
                 let gzip = HeaderValue::from_static("gzip");
                 let headers = response.headers_mut();
                 headers.insert(header::CONTENT_ENCODING, gzip);
@@ -85,9 +87,12 @@ impl File {
         };
         let headers = response.headers_mut();
         headers.insert(header::VARY, HeaderValue::from_static("accept-encoding"));
-        headers.insert(header::CACHE_CONTROL, HeaderValue::from_static(keep));
-        if let Ok(tag) = HeaderValue::from_str(&self.tag) {
-            headers.insert(header::ETAG, tag);
+        headers.insert(
+            header::CACHE_CONTROL,
+            HeaderValue::from_static(cache_control),
+        );
+        if let Ok(etag) = HeaderValue::from_str(&self.etag) {
+            headers.insert(header::ETAG, etag);
         }
         response
     }
@@ -95,62 +100,65 @@ impl File {
 
 /// The pages of one service.
 #[derive(Debug)]
-pub struct Pages {
+pub struct EmbeddedAssets {
     /// By their paths below `web/dist/APP`.
-    files: BTreeMap<&'static str, File>,
+    files: BTreeMap<&'static str, StaticFile>,
     /// What every place gets.
-    page: &'static str,
+    index_html: &'static str,
 }
 
-impl Pages {
+impl EmbeddedAssets {
     /// `built` is `include_dir!` of `web/dist/APP`, and `page` is `include_str!` of its `index.html`. That one is named
     /// beside the folder so that nothing is built without it, and that the folder is read again when it changes: then
     /// all others have new names.
-    pub fn new(built: &'static Dir<'static>, page: &'static str) -> Pages {
+    pub fn new(dist: &'static Dir<'static>, index_html: &'static str) -> EmbeddedAssets {
         let mut files = BTreeMap::new();
-        let mut folders = vec![built];
-        while let Some(folder) = folders.pop() {
-            folders.extend(folder.dirs());
-            for file in folder.files() {
+        let mut dirs = vec![dist];
+        while let Some(dir) = dirs.pop() {
+            dirs.extend(dir.dirs());
+            for file in dir.files() {
                 if let Some(path) = file.path().to_str() {
                     let content = Bytes::from_static(file.contents());
-                    files.insert(path, File::new(path, content));
+                    files.insert(path, StaticFile::new(path, content));
                 }
             }
         }
-        Pages { files, page }
+        EmbeddedAssets { files, index_html }
     }
 
     /// `/ui/...`.
-    pub(super) async fn show(&'static self, request: Request) -> Result<Response, Refusal> {
-        let Request { parts, rest, .. } = request;
+    pub(super) async fn handle(
+        &'static self,
+        request: RoutedRequest,
+    ) -> Result<Response, HttpRejection> {
+        let RoutedRequest { parts, subpath, .. } = request;
         respond::check_method(&parts.method, "GET")?;
-        let Some(base) = base(parts.uri.path()) else {
+        let Some(base) = base_href(parts.uri.path()) else {
             return Ok(respond::redirect("ui/"));
         };
         // Compressed once, and then at hand.
-        Ok(disk(move || self.answer(&rest, &base, &parts)).await)
+        Ok(run_blocking(move || self.serve_path(&subpath, &base, &parts)).await)
     }
 
-    fn answer(&self, path: &str, base: &str, parts: &Parts) -> Response {
+    fn serve_path(&self, path: &str, base: &str, parts: &Parts) -> Response {
         match self.files.get(path) {
-            Some(file) if path.starts_with(ASSETS) => file.answer(parts, FOR_EVER),
-            Some(file) if path != "index.html" => file.answer(parts, "no-cache"),
+            Some(file) if path.starts_with(ASSETS_DIR) => file.to_response(parts, CACHE_IMMUTABLE),
+            Some(file) if path != "index.html" => file.to_response(parts, "no-cache"),
             // Of a page that is older than this binary: it is no place.
-            None if path.starts_with(ASSETS) => respond::not_found(),
+            None if path.starts_with(ASSETS_DIR) => respond::not_found(),
             _ => {
                 let base = format!(r#"<base href="{base}">"#);
-                let page = self.page.replacen(BASE, &base, 1);
-                File::new("index.html", page.into()).answer(parts, "no-cache")
+                let index_html = self.index_html.replacen(BASE_TAG, &base, 1);
+                StaticFile::new("index.html", index_html.into()).to_response(parts, "no-cache")
             }
         }
     }
 }
 
 /// The way from a path back to `/ui/`; nothing for `/ui` itself.
-fn base(path: &str) -> Option<String> {
-    let (_, below) = path.split_once("/ui/")?;
-    Some(match below.matches('/').count() {
+fn base_href(path: &str) -> Option<String> {
+    let (_, subpath) = path.split_once("/ui/")?;
+    Some(match subpath.matches('/').count() {
         0 => "./".to_owned(),
         depth => "../".repeat(depth),
     })
@@ -161,7 +169,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pages_find_back_from_every_depth() {
+    fn base_href_leads_to_ui_root_from_any_depth() {
         for (path, expected) in [
             ("/ui", None),
             ("/ui/", Some("./")),
@@ -169,28 +177,28 @@ mod tests {
             ("/ui/agents/", Some("../")),
             ("/master/ui/tasks/F/ui/x", Some("../../../")),
         ] {
-            assert_eq!(base(path).as_deref(), expected, "{path}");
+            assert_eq!(base_href(path).as_deref(), expected, "{path}");
         }
     }
 
     #[test]
-    fn files_are_sent_once() {
-        let file = File::new("a.js", Bytes::from("x".repeat(1000)));
-        let answer = |name: &str, value: &str| {
+    fn serves_gzip_and_honors_etag() {
+        let file = StaticFile::new("a.js", Bytes::from("x".repeat(1000)));
+        let get = |name: &str, value: &str| {
             let request = http::Request::get("/").header(name, value);
             let parts = request.body(()).unwrap().into_parts().0;
-            file.answer(&parts, FOR_EVER)
+            file.to_response(&parts, CACHE_IMMUTABLE)
         };
-        let first = answer("accept-encoding", "gzip");
+        let first = get("accept-encoding", "gzip");
         let headers = first.headers();
         assert_eq!(headers[header::CONTENT_ENCODING], "gzip");
         assert_eq!(
             headers[header::CONTENT_TYPE],
             "text/javascript; charset=utf-8"
         );
-        let tag = headers[header::ETAG].to_str().unwrap();
-        assert_eq!(answer("if-none-match", tag).status(), 304);
-        let other = answer("if-none-match", "\"other\"");
+        let etag = headers[header::ETAG].to_str().unwrap();
+        assert_eq!(get("if-none-match", etag).status(), 304);
+        let other = get("if-none-match", "\"other\"");
         assert_eq!(other.status(), 200);
         assert_eq!(other.headers()[header::CONTENT_LENGTH], "1000");
     }

@@ -6,87 +6,87 @@
 mod cookies;
 mod embedded;
 
-pub use cookies::{Cookies, is_page};
-pub use embedded::Pages;
+pub use cookies::{SessionCookies, is_ui_request};
+pub use embedded::EmbeddedAssets;
 
 use crate::{
-    access::{Access::Open, Client, Doorkeeper},
-    accounts::{certify, identify},
+    access::{Authenticator, ClientIdentity, RouteAccess::Public},
+    accounts::{identify, set_verified_principal},
+    api_error::ApiError,
     audit::record,
-    body::Refusal,
-    api_error::Failure,
-    respond::{self, Shape},
-    routing::{Request, Route},
+    body::HttpRejection,
+    respond::{self, ResponseOptions},
+    routing::{Route, RoutedRequest},
     system,
 };
 use axum::{extract, response::Response};
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use serde_json::{Map, Value, json};
 use std::sync::Arc;
-use tepui_auth::{Authority, Realm};
+use tepui_auth::{BasicAuthenticator, Realm};
 
 /// What a service tells of itself to its pages.
 #[derive(Debug, Clone, Copy)]
-pub struct About<'a> {
+pub struct WebUiInfo<'a> {
     /// How people call the cluster, if they do (`--cluster`).
     pub cluster: Option<&'a str>,
     /// What cookies are good for; nothing while that is not known. Services with the same id and the same accounts take
     /// each other's cookies, and any other service on the same host needs another id.
-    pub id: Option<&'a str>,
+    pub session_scope: Option<&'a str>,
     /// Its pages change nothing.
     pub is_readonly: bool,
     /// Whoever reaches it can run commands, without an account.
-    pub is_open: bool,
+    pub is_unauthenticated: bool,
     /// It speaks TLS itself.
     pub is_tls: bool,
 }
 
 /// A service that has pages.
-pub trait Interface: Doorkeeper + Send + Sync + 'static {
+pub trait WebUiService: Authenticator + Send + Sync + 'static {
     /// They themselves.
-    fn pages(&self) -> &'static Pages;
+    fn assets(&self) -> &'static EmbeddedAssets;
 
     /// What they show on every page.
-    fn about(&self) -> About<'_>;
+    fn ui_info(&self) -> WebUiInfo<'_>;
 
     /// Who has an account, and where one is asked for.
-    fn authority(&self) -> Arc<Authority>;
+    fn authority(&self) -> Arc<BasicAuthenticator>;
 
     /// What signs the cookies that stand for accounts.
-    fn cookies(&self) -> &Cookies;
+    fn cookies(&self) -> &SessionCookies;
 
     /// Whether there may be something that who sends these headers may do it to, by the names that pages have for
     /// actions. What is not there is left to be refused.
-    fn permitted(&self, headers: &HeaderMap) -> Map<String, Value>;
+    fn permitted_actions(&self, headers: &HeaderMap) -> Map<String, Value>;
 }
 
 /// Where pages are, and what they ask for who looks at them.
-pub fn routes<A: Interface>() -> Vec<Route<A>> {
+pub fn routes<A: WebUiService>() -> Vec<Route<A>> {
     vec![
-        Route::call("", Open, front),
-        Route::call("tepui/v1/session", Open, session),
-        Route::call("tepui/v1/whoami", Open, whoami),
-        Route::call("ui", Open, |app: Arc<A>, request| {
-            let pages = app.pages();
-            async move { pages.show(request).await }
+        Route::call("", Public, handle_root),
+        Route::call("tepui/v1/session", Public, handle_session),
+        Route::call("tepui/v1/whoami", Public, handle_whoami),
+        Route::call("ui", Public, |app: Arc<A>, request| {
+            let assets = app.assets();
+            async move { assets.handle(request).await }
         }),
     ]
 }
 
 /// Has `then` answer a request, in which a cookie's account is written down as that of a certificate is. A page asks for
 /// a password itself, so browsers get no challenge.
-pub async fn answer<A: Interface, F>(
+pub async fn handle_with_session<A: WebUiService, F>(
     app: &A,
     mut request: extract::Request,
-    then: impl FnOnce(extract::Request) -> F + Send,
+    next: impl FnOnce(extract::Request) -> F + Send,
 ) -> Response
 where
     F: Future<Output = Response> + Send,
 {
     let is_browser = cookies::is_browser(request.headers());
-    let mut response = match recognize(app, &mut request).await {
-        Ok(()) => then(request).await,
-        Err(refusal) => *refusal,
+    let mut response = match authenticate_cookie(app, &mut request).await {
+        Ok(()) => next(request).await,
+        Err(rejection) => *rejection,
     };
     if is_browser {
         response.headers_mut().remove(header::WWW_AUTHENTICATE);
@@ -98,32 +98,35 @@ where
 ///
 /// # Errors
 /// 403 for a write that a page of others may have sent.
-async fn recognize(app: &impl Interface, request: &mut extract::Request) -> Result<(), Refusal> {
+async fn authenticate_cookie(
+    app: &impl WebUiService,
+    request: &mut extract::Request,
+) -> Result<(), HttpRejection> {
     let headers = request.headers();
     if headers.contains_key(header::AUTHORIZATION) || !headers.contains_key(header::COOKIE) {
         return Ok(());
     }
-    let Some(id) = app.about().id else {
+    let Some(scope) = app.ui_info().session_scope else {
         return Ok(());
     };
     let (authority, now) = (app.authority(), system::now() as u64);
-    let taken = app
+    let verified = app
         .cookies()
-        .recognize(id, authority.credentials(), headers, now);
-    let Some(principal) = taken.await else {
+        .verify(scope, authority.credentials(), headers, now);
+    let Some(principal) = verified.await else {
         return Ok(());
     };
-    if changes(request.method()) && !is_page(request.headers()) {
+    if is_mutating(request.method()) && !is_ui_request(request.headers()) {
         let reason = "a cookie is not enough to change something: the header 'Tepui-UI: 1' has to come with \
                       it, or a password in its place\n";
-        return Err(Failure::new(StatusCode::FORBIDDEN, reason).into());
+        return Err(ApiError::new(StatusCode::FORBIDDEN, reason).into());
     }
-    certify(request.headers_mut(), &principal);
+    set_verified_principal(request.headers_mut(), &principal);
     Ok(())
 }
 
 /// Whether a request with this method may change something.
-pub fn changes(method: &Method) -> bool {
+pub fn is_mutating(method: &Method) -> bool {
     !matches!(*method, Method::GET | Method::HEAD | Method::OPTIONS)
 }
 
@@ -131,91 +134,103 @@ pub fn changes(method: &Method) -> bool {
 ///
 /// # Errors
 /// 403.
-pub fn check_change(app: &impl Interface, headers: &HeaderMap) -> Result<(), Failure> {
-    if !app.about().is_readonly || !is_page(headers) {
+pub fn check_writable(app: &impl WebUiService, headers: &HeaderMap) -> Result<(), ApiError> {
+    if !app.ui_info().is_readonly || !is_ui_request(headers) {
         return Ok(());
     }
     let reason =
         "the web interface only shows things here (--webui_readonly); `tepui` changes them\n";
-    Err(Failure::new(StatusCode::FORBIDDEN, reason))
+    Err(ApiError::new(StatusCode::FORBIDDEN, reason))
 }
 
 /// Who sends requests with these headers, and what he may do.
-fn who(app: &impl Interface, headers: &HeaderMap) -> Value {
-    let (authority, about) = (app.authority(), app.about());
-    let known = identify(&authority, headers);
+fn session_info(app: &impl WebUiService, headers: &HeaderMap) -> Value {
+    let (authority, info) = (app.authority(), app.ui_info());
+    let principal = identify(&authority, headers);
     json!({
-        "login": authority.requires(Realm::ReadOnly) && known.is_none(),
-        "principal": known.map(|it| it.to_string()),
+        "login": authority.requires(Realm::ReadOnly) && principal.is_none(),
+        "principal": principal.map(|it| it.to_string()),
         "accounts": !authority.credentials().is_empty(),
-        "readonly": about.is_readonly,
-        "open": about.is_open,
-        "cluster": about.cluster,
-        "permitted": app.permitted(headers),
+        "readonly": info.is_readonly,
+        "open": info.is_unauthenticated,
+        "cluster": info.cluster,
+        "permitted": app.permitted_actions(headers),
     })
 }
 
 /// What programs find at `/`.
-const FRONT: &str =
+const ROOT_PAGE: &str =
     "<!DOCTYPE html>\n<title>Tepui</title>\n<a href=\"ui/\">All about this cluster</a>\n";
 
 /// `/`: for people, the pages; programs look whether somebody answers.
-async fn front<A: Interface>(_: Arc<A>, request: Request) -> Result<Response, Refusal> {
+async fn handle_root<A: WebUiService>(
+    _: Arc<A>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
     let accept = request.parts.headers.get(header::ACCEPT);
     let accept = accept.and_then(|it| it.to_str().ok()).unwrap_or_default();
     let is_browser = request.parts.method == Method::GET && accept.contains("text/html");
     Ok(match is_browser {
         true => respond::redirect("ui/"),
-        false => Shape::of(&request.parts).body("text/html", FRONT.into()),
+        false => ResponseOptions::from_request(&request.parts).body("text/html", ROOT_PAGE.into()),
     })
 }
 
 /// `/tepui/v1/whoami`.
-async fn whoami<A: Interface>(app: Arc<A>, request: Request) -> Result<Response, Refusal> {
+async fn handle_whoami<A: WebUiService>(
+    app: Arc<A>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
     let parts = request.parts;
     respond::check_method(&parts.method, "GET")?;
-    let answer = who(&*app, &parts.headers).to_string();
-    Ok(private(Shape::of(&parts).json(answer)))
+    let body = session_info(&*app, &parts.headers).to_string();
+    Ok(no_store(ResponseOptions::from_request(&parts).json(body)))
 }
 
 /// `/tepui/v1/session`: POST changes a password for a cookie, DELETE has the browser forget it.
-async fn session<A: Interface>(app: Arc<A>, request: Request) -> Result<Response, Refusal> {
+async fn handle_session<A: WebUiService>(
+    app: Arc<A>,
+    request: RoutedRequest,
+) -> Result<Response, HttpRejection> {
     let mut parts = request.parts;
     respond::check_method(&parts.method, "POST, DELETE")?;
-    let about = app.about();
-    let id = about.id.ok_or_else(|| {
+    let info = app.ui_info();
+    let scope = info.session_scope.ok_or_else(|| {
         let reason = "this belongs to no cluster yet\n";
-        Failure::new(StatusCode::SERVICE_UNAVAILABLE, reason)
+        ApiError::new(StatusCode::SERVICE_UNAVAILABLE, reason)
     })?;
     if parts.method == Method::DELETE {
-        let cookie = cookies::ended(id, &parts.headers, about.is_tls);
-        return Ok(private(with(
+        let cookie = cookies::logout_cookie(scope, &parts.headers, info.is_tls);
+        return Ok(no_store(with_cookie(
             respond::empty(StatusCode::NO_CONTENT),
             cookie,
         )));
     }
     let authority = app.authority();
     let password = parts.headers.get(header::AUTHORIZATION);
-    let principal = authority.identify(password.and_then(|it| it.to_str().ok()));
+    let principal = authority.authenticate(password.and_then(|it| it.to_str().ok()));
     let principal = principal
-        .map_err(|refused| Box::new(respond::text(StatusCode::UNAUTHORIZED, refused.reason)))?;
+        .map_err(|error| Box::new(respond::text(StatusCode::UNAUTHORIZED, error.reason)))?;
     let (accounts, now) = (authority.credentials(), system::now() as u64);
-    let given = app.cookies().begin(id, accounts, &principal, now);
-    let value = given.await.ok_or_else(|| {
+    let issued = app.cookies().issue(scope, accounts, &principal, now);
+    let value = issued.await.ok_or_else(|| {
         // Between the two looks.
-        Failure::new(StatusCode::UNAUTHORIZED, "the account is no more\n")
+        ApiError::new(StatusCode::UNAUTHORIZED, "the account is no more\n")
     })?;
-    let client = Client::new(Some(principal.clone()), &parts.extensions);
+    let client = ClientIdentity::new(Some(principal.clone()), &parts.extensions);
     record(&client, "SESSION", Ok(()));
     parts.headers.remove(header::AUTHORIZATION);
-    certify(&mut parts.headers, &principal);
-    let answer = who(&*app, &parts.headers).to_string();
-    let cookie = cookies::begun(id, &value, &parts.headers, about.is_tls);
-    Ok(private(with(Shape::of(&parts).json(answer), cookie)))
+    set_verified_principal(&mut parts.headers, &principal);
+    let body = session_info(&*app, &parts.headers).to_string();
+    let cookie = cookies::login_cookie(scope, &value, &parts.headers, info.is_tls);
+    Ok(no_store(with_cookie(
+        ResponseOptions::from_request(&parts).json(body),
+        cookie,
+    )))
 }
 
 /// An answer that has the browser keep a cookie.
-fn with(mut response: Response, cookie: Option<HeaderValue>) -> Response {
+fn with_cookie(mut response: Response, cookie: Option<HeaderValue>) -> Response {
     if let Some(cookie) = cookie {
         response.headers_mut().insert(header::SET_COOKIE, cookie);
     }
@@ -223,7 +238,7 @@ fn with(mut response: Response, cookie: Option<HeaderValue>) -> Response {
 }
 
 /// An answer that is for this client alone.
-fn private(mut response: Response) -> Response {
+fn no_store(mut response: Response) -> Response {
     let headers = response.headers_mut();
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     response

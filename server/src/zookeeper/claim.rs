@@ -1,20 +1,20 @@
 //! One cluster for one path: whoever founds a cluster asks first.
 
 use super::{
-    reconnect::Keeper,
-    znode_plan::{self, Fence, Node},
-    publish::{Place, belongs_to},
-    session::{Code, Error, Session, Step},
-    url::Url,
+    publish::{ElectionPath, ownership_message},
+    reconnect::SessionConnector,
+    session::{Error, MultiOp, ZkErrorCode, ZkSession},
+    url::ZkUrl,
+    znode_plan::{self, ClusterFence, MasterZnode},
 };
 use std::time::Duration;
 
 /// After a transaction that others disturbed, and after a refusal.
-const AGAIN: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// A cluster that is to be founded.
 #[derive(Debug, Clone)]
-pub struct Claim {
+pub struct PathClaim {
     /// Its id. The same claim may be made again.
     pub cluster_id: String,
     /// `host:port` at which other masters reach its founder.
@@ -27,7 +27,7 @@ pub struct Claim {
 /// The path is another cluster's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{problem}")]
-pub struct Claimed {
+pub struct PathClaimedError {
     /// Whose it is.
     pub problem: String,
     /// `host:port` at which its masters can be reached.
@@ -36,17 +36,22 @@ pub struct Claimed {
     pub is_live: bool,
 }
 
-impl Claim {
+impl PathClaim {
     /// What stands in its way.
-    fn refused(&self, path: &str, fence: Option<&Fence>, nodes: &[Node]) -> Result<(), Claimed> {
+    fn check_conflict(
+        &self,
+        path: &str,
+        fence: Option<&ClusterFence>,
+        nodes: &[MasterZnode],
+    ) -> Result<(), PathClaimedError> {
         let Some(fence) = fence.filter(|it| it.cluster_id != self.cluster_id) else {
             return Ok(());
         };
         let is_live = fence.is_live(nodes);
         match self.is_explicit && !is_live {
             true => Ok(()),
-            false => Err(Claimed {
-                problem: belongs_to(path, fence),
+            false => Err(PathClaimedError {
+                problem: ownership_message(path, fence),
                 raft_address: fence.raft_address.clone(),
                 is_live,
             }),
@@ -59,83 +64,95 @@ impl Claim {
 ///
 /// # Errors
 /// It is another cluster's.
-pub async fn claim(url: Url, session_timeout: Duration, claim: &Claim) -> Result<(), Claimed> {
-    insist(url, session_timeout, claim, true).await
+pub async fn claim_path(
+    url: ZkUrl,
+    session_timeout: Duration,
+    claim: &PathClaim,
+) -> Result<(), PathClaimedError> {
+    retry_until_decided(url, session_timeout, claim, true).await
 }
 
 /// Whether [`claim`] would be refused now; changes nothing.
 ///
 /// # Errors
 /// It would.
-pub async fn ask(url: Url, session_timeout: Duration, claim: &Claim) -> Result<(), Claimed> {
-    insist(url, session_timeout, claim, false).await
+pub async fn check_claim(
+    url: ZkUrl,
+    session_timeout: Duration,
+    claim: &PathClaim,
+) -> Result<(), PathClaimedError> {
+    retry_until_decided(url, session_timeout, claim, false).await
 }
 
 /// Asks until there is an answer.
-async fn insist(
-    url: Url,
+async fn retry_until_decided(
+    url: ZkUrl,
     session_timeout: Duration,
-    claim: &Claim,
+    claim: &PathClaim,
     write: bool,
-) -> Result<(), Claimed> {
-    let place = Place::of(&url);
-    let mut keeper = Keeper::new(url, session_timeout);
+) -> Result<(), PathClaimedError> {
+    let election_path = ElectionPath::from_url(&url);
+    let mut connector = SessionConnector::new(url, session_timeout);
     loop {
-        let session = keeper.connect().await;
-        let answer = match write {
-            true => put(&place, &session, claim).await,
-            false => look(&place, &session, claim).await,
+        let session = connector.connect().await;
+        let result = match write {
+            true => try_claim(&election_path, &session, claim).await,
+            false => try_check(&election_path, &session, claim).await,
         };
-        match answer {
-            Ok(answer) => {
+        match result {
+            Ok(result) => {
                 session.close().await;
-                return answer;
+                return result;
             }
             Err(error) => {
                 tracing::warn!(%error, "ZooKeeper: asking again whose the path is");
-                tokio::time::sleep(AGAIN).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
         }
     }
 }
 
-async fn look(
-    place: &Place,
-    session: &Session,
-    claim: &Claim,
-) -> Result<Result<(), Claimed>, Error> {
-    if !place.is_there(session).await? {
+async fn try_check(
+    election_path: &ElectionPath,
+    session: &ZkSession,
+    claim: &PathClaim,
+) -> Result<Result<(), PathClaimedError>, Error> {
+    if !election_path.has_fence(session).await? {
         return Ok(Ok(()));
     }
-    let found = place.look(session).await?;
-    Ok(claim.refused(&place.path, found.fence.as_ref(), &found.nodes))
+    let snapshot = election_path.read_snapshot(session).await?;
+    Ok(claim.check_conflict(
+        &election_path.path,
+        snapshot.fence.as_ref(),
+        &snapshot.nodes,
+    ))
 }
 
-async fn put(
-    place: &Place,
-    session: &Session,
-    claim: &Claim,
-) -> Result<Result<(), Claimed>, Error> {
+async fn try_claim(
+    election_path: &ElectionPath,
+    session: &ZkSession,
+    claim: &PathClaim,
+) -> Result<Result<(), PathClaimedError>, Error> {
     loop {
-        let found = place.look(session).await?;
-        let fence = found.fence.as_ref();
-        let refused = claim.refused(&place.path, fence, &found.nodes);
-        if refused.is_err() || fence.is_some_and(|it| it.cluster_id == claim.cluster_id) {
-            return Ok(refused);
+        let snapshot = election_path.read_snapshot(session).await?;
+        let fence = snapshot.fence.as_ref();
+        let conflict = claim.check_conflict(&election_path.path, fence, &snapshot.nodes);
+        if conflict.is_err() || fence.is_some_and(|it| it.cluster_id == claim.cluster_id) {
+            return Ok(conflict);
         }
-        let fence = Fence {
+        let fence = ClusterFence {
             cluster_id: claim.cluster_id.clone(),
             raft_address: claim.raft_address.clone(),
-            ..Fence::default()
+            ..ClusterFence::default()
         };
-        let step = Step::SetData {
-            path: znode_plan::fence(&place.path),
+        let op = MultiOp::SetData {
+            path: znode_plan::fence_path(&election_path.path),
             data: fence.encode(),
-            version: found.version,
+            version: snapshot.fence_version,
         };
-        match session.multi(&[step]).await {
+        match session.multi(&[op]).await {
             // Looked at once more: it may have been another's.
-            Ok(_) | Err(Error::Refused(Code::BadVersion)) => {}
+            Ok(_) | Err(Error::Rejected(ZkErrorCode::BadVersion)) => {}
             Err(error) => return Err(error),
         }
     }

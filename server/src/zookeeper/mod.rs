@@ -13,39 +13,39 @@
 mod claim;
 mod detect;
 mod jute;
-mod reconnect;
-mod znode_plan;
 mod publish;
+mod reconnect;
 mod session;
 mod url;
+mod znode_plan;
 
-pub use claim::{Claim, Claimed, ask, claim};
-pub use detect::Detector;
-pub use znode_plan::Master;
+pub use claim::{PathClaim, PathClaimedError, check_claim, claim_path};
+pub use detect::LeaderDetector;
 pub use publish::publish;
-pub use session::{Code, Error};
-pub use url::{InvalidUrl, Url};
+pub use session::{Error, ZkErrorCode};
+pub use url::{InvalidZkUrl, ZkUrl};
+pub use znode_plan::MasterAnnouncement;
 
 /// Reads bytes as if a server had answered with them, for the fuzz target. The first one says in which
 /// order.
 #[doc(hidden)]
-pub fn answer(data: &[u8]) {
-    let Some((first, rest)) = data.split_first() else {
+pub fn fuzz_response(data: &[u8]) {
+    let Some((selector, rest)) = data.split_first() else {
         return;
     };
-    let mut reader = jute::Reader(bytes::Bytes::copy_from_slice(rest));
-    for at in 0..8 {
-        let is_read = match (first >> at) & 3 {
-            0 => reader.texts().is_ok(),
+    let mut reader = jute::JuteReader(bytes::Bytes::copy_from_slice(rest));
+    for index in 0..8 {
+        let succeeded = match (selector >> index) & 3 {
+            0 => reader.strings().is_ok(),
             1 => reader.bytes().is_ok(),
             2 => reader.stat().is_ok(),
             _ => reader.bool().is_ok() && reader.long().is_ok(),
         };
-        if !is_read {
+        if !succeeded {
             return;
         }
     }
 }
 
 /// How Mesos names what a master publishes: JSON of MasterInfo, and a sequence number.
-const LABEL: &str = "json.info_";
+const ZNODE_PREFIX: &str = "json.info_";

@@ -1,10 +1,10 @@
 //! Keeps a master published, through lost connections and sessions.
 
 use super::{
-    reconnect::Keeper,
-    znode_plan::{self, Fence, Found, Master, Node, plan},
-    session::{Access, Code, Error, Session},
-    url::Url,
+    reconnect::SessionConnector,
+    session::{Error, ZkErrorCode, ZkSession, ZnodeAcl},
+    url::ZkUrl,
+    znode_plan::{self, ClusterFence, MasterAnnouncement, MasterZnode, PathSnapshot, plan_changes},
 };
 use std::time::Duration;
 use tokio::{
@@ -13,38 +13,38 @@ use tokio::{
 };
 
 /// Between two looks when there is no news.
-const LOOK: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// After a transaction that others disturbed, and after a refusal.
-const AGAIN: Duration = Duration::from_millis(20);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// Sessions that have to pass without masters of Mesos until the path is taken over: when
 /// ZooKeeper was away they all end at once, and are back half a minute later.
-const ABSENCE: u32 = 6;
+const TAKEOVER_SESSION_TIMEOUTS: u32 = 6;
 
 /// Publishes what `master` says, as long as it says something. Returns when `master` is closed,
 /// and takes the node away then. What is wrong with the path for as long as another cluster's
 /// masters are published there goes to `refused`.
 pub async fn publish(
-    url: Url,
+    url: ZkUrl,
     session_timeout: Duration,
-    mut master: watch::Receiver<Option<Master>>,
-    refused: watch::Sender<Option<String>>,
+    mut master: watch::Receiver<Option<MasterAnnouncement>>,
+    conflict: watch::Sender<Option<String>>,
 ) {
-    let mut publisher = Publisher {
-        place: Place::of(&url),
-        absence: session_timeout * ABSENCE,
-        beside: None,
-        refused,
-        told: None,
-        published: None,
+    let mut publisher = MasterPublisher {
+        election_path: ElectionPath::from_url(&url),
+        takeover_delay: session_timeout * TAKEOVER_SESSION_TIMEOUTS,
+        takeover_at: None,
+        conflict,
+        last_warning: None,
+        published_as_leader: None,
     };
-    let mut keeper = Keeper::new(url, session_timeout);
+    let mut connector = SessionConnector::new(url, session_timeout);
     loop {
         let mut session = tokio::select! {
-            session = keeper.connect() => session,
-            () = closed(&mut master) => return,
+            session = connector.connect() => session,
+            () = wait_until_closed(&mut master) => return,
         };
-        let ended = publisher.serve(&mut session, &mut master).await;
-        match ended {
+        let result = publisher.run(&mut session, &mut master).await;
+        match result {
             Ok(()) => {
                 session.close().await;
                 return;
@@ -53,8 +53,8 @@ pub async fn publish(
                 tracing::warn!(%error, "ZooKeeper: this master is published again when it can be");
                 // Refusals that stay must not make a busy loop.
                 sleep(match error {
-                    Error::Refused(_) | Error::Credentials => LOOK,
-                    _ => AGAIN,
+                    Error::Rejected(_) | Error::AuthFailed => POLL_INTERVAL,
+                    _ => RETRY_DELAY,
                 })
                 .await;
             }
@@ -62,87 +62,94 @@ pub async fn publish(
     }
 }
 
-async fn closed(master: &mut watch::Receiver<Option<Master>>) {
+async fn wait_until_closed(master: &mut watch::Receiver<Option<MasterAnnouncement>>) {
     while master.changed().await.is_ok() {}
 }
 
 /// Where masters are published, and for whom.
-pub(super) struct Place {
+pub(super) struct ElectionPath {
     pub(super) path: String,
-    access: Access,
+    acl: ZnodeAcl,
 }
 
-impl Place {
-    pub(super) fn of(url: &Url) -> Place {
-        Place {
-            access: match url.credentials {
-                Some(_) => Access::Creator,
-                None => Access::Open,
+impl ElectionPath {
+    pub(super) fn from_url(url: &ZkUrl) -> ElectionPath {
+        ElectionPath {
+            acl: match url.credentials {
+                Some(_) => ZnodeAcl::CreatorWrites,
+                None => ZnodeAcl::Open,
             },
             path: url.path.clone(),
         }
     }
 
     /// Whether a cluster of ours has ever been here.
-    pub(super) async fn is_there(&self, session: &Session) -> Result<bool, Error> {
-        let fence = session.exists(&znode_plan::fence(&self.path), false).await?;
+    pub(super) async fn has_fence(&self, session: &ZkSession) -> Result<bool, Error> {
+        let fence = session
+            .exists(&znode_plan::fence_path(&self.path), false)
+            .await?;
         Ok(fence.is_some())
     }
 
     /// All that is there. Makes the path and the fence when they are not.
-    pub(super) async fn look(&self, session: &Session) -> Result<Found<'_>, Error> {
-        let fence_path = znode_plan::fence(&self.path);
+    pub(super) async fn read_snapshot(
+        &self,
+        session: &ZkSession,
+    ) -> Result<PathSnapshot<'_>, Error> {
+        let fence_path = znode_plan::fence_path(&self.path);
         loop {
             // Before the fence, which then knows every node of ours that is seen here.
-            let children = session.children(&self.path).await?;
-            let fence = session.data(&fence_path).await?;
+            let children = session.get_children(&self.path).await?;
+            let fence = session.get_data(&fence_path).await?;
             let (Some(children), Some((data, stat))) = (children, fence) else {
-                self.make(session).await?;
+                self.create_path_and_fence(session).await?;
                 continue;
             };
             let mut nodes = Vec::new();
             for child in children {
                 let path = format!("{}/{child}", self.path);
-                if let Some(number) = znode_plan::number(&child)
-                    && let Some((data, stat)) = session.data(&path).await?
+                if let Some(sequence) = znode_plan::parse_sequence(&child)
+                    && let Some((data, stat)) = session.get_data(&path).await?
                 {
-                    nodes.push(Node {
+                    nodes.push(MasterZnode {
                         path,
-                        number,
-                        owner: stat.owner,
+                        sequence,
+                        ephemeral_owner: stat.ephemeral_owner,
                         data,
                     });
                 }
             }
-            return Ok(Found {
+            return Ok(PathSnapshot {
                 path: &self.path,
                 session: session.key.id,
-                fence: Fence::decode(&data),
-                version: stat.version,
+                fence: ClusterFence::decode(&data),
+                fence_version: stat.version,
                 nodes,
-                access: self.access,
+                acl: self.acl,
             });
         }
     }
 
-    async fn make(&self, session: &Session) -> Result<(), Error> {
+    async fn create_path_and_fence(&self, session: &ZkSession) -> Result<(), Error> {
         let mut path = String::new();
-        for part in self.path.split('/').filter(|it| !it.is_empty()) {
-            path = format!("{path}/{part}");
-            self.make_node(session, &path, b"").await?;
+        for segment in self.path.split('/').filter(|it| !it.is_empty()) {
+            path = format!("{path}/{segment}");
+            self.ensure_node(session, &path, b"").await?;
         }
-        self.make_node(session, &znode_plan::skipped(&self.path), b"")
+        self.ensure_node(session, &znode_plan::log_replicas_path(&self.path), b"")
             .await?;
-        self.make_node(session, &znode_plan::fence(&self.path), b"{}")
+        self.ensure_node(session, &znode_plan::fence_path(&self.path), b"{}")
             .await
     }
 
     /// Makes a node that stays, unless it is there.
-    async fn make_node(&self, session: &Session, path: &str, data: &[u8]) -> Result<(), Error> {
-        match session.create(path, data, self.access).await {
-            Ok(()) | Err(Error::Refused(Code::NodeExists)) => Ok(()),
+    async fn ensure_node(&self, session: &ZkSession, path: &str, data: &[u8]) -> Result<(), Error> {
+        match session.create(path, data, self.acl).await {
+            Ok(()) | Err(Error::Rejected(ZkErrorCode::NodeExists)) => Ok(()),
             // Some folders above may be another's, who has made them already.
-            Err(Error::Refused(Code::NoAuth)) if session.exists(path, false).await?.is_some() => {
+            Err(Error::Rejected(ZkErrorCode::NoAuth))
+                if session.exists(path, false).await?.is_some() =>
+            {
                 Ok(())
             }
             Err(error) => Err(error),
@@ -150,30 +157,30 @@ impl Place {
     }
 }
 
-struct Publisher {
-    place: Place,
-    absence: Duration,
+struct MasterPublisher {
+    election_path: ElectionPath,
+    takeover_delay: Duration,
     /// Until when Mesos' masters are waited for, once they were seen.
-    beside: Option<Instant>,
-    refused: watch::Sender<Option<String>>,
+    takeover_at: Option<Instant>,
+    conflict: watch::Sender<Option<String>>,
     /// What was last complained about.
-    told: Option<String>,
+    last_warning: Option<String>,
     /// Whether this master is published and whether it leads, as last logged.
-    published: Option<bool>,
+    published_as_leader: Option<bool>,
 }
 
-impl Publisher {
+impl MasterPublisher {
     /// Until `master` is closed.
-    async fn serve(
+    async fn run(
         &mut self,
-        session: &mut Session,
-        master: &mut watch::Receiver<Option<Master>>,
+        session: &mut ZkSession,
+        master: &mut watch::Receiver<Option<MasterAnnouncement>>,
     ) -> Result<(), Error> {
         loop {
-            let wanted = master.borrow_and_update().clone();
-            let wait = match wanted {
-                Some(wanted) => self.stand(session, &wanted).await?,
-                None => LOOK,
+            let announcement = master.borrow_and_update().clone();
+            let wait = match announcement {
+                Some(announcement) => self.reconcile(session, &announcement).await?,
+                None => POLL_INTERVAL,
             };
             tokio::select! {
                 changed = master.changed() => {
@@ -182,7 +189,7 @@ impl Publisher {
                         return Ok(());
                     }
                 }
-                event = session.event() => event?,
+                event = session.wait_for_event() => event?,
                 () = sleep(wait) => {}
             }
         }
@@ -190,76 +197,84 @@ impl Publisher {
 
     /// Sees to it that the master has its node, and the leader the first; how long to wait until
     /// the next look.
-    async fn stand(&mut self, session: &Session, master: &Master) -> Result<Duration, Error> {
-        let found = self.place.look(session).await?;
+    async fn reconcile(
+        &mut self,
+        session: &ZkSession,
+        master: &MasterAnnouncement,
+    ) -> Result<Duration, Error> {
+        let snapshot = self.election_path.read_snapshot(session).await?;
         let now = Instant::now();
-        let may_join = self.beside.is_none_or(|until| until <= now);
-        let plan = plan(&found, master, may_join);
-        if let Some(other) = plan.other {
-            let problem = belongs_to(&self.place.path, &other);
-            self.refused.send_if_modified(|it| {
-                let changed = it.as_ref() != Some(&problem);
-                *it = Some(problem.clone());
+        let may_join = self.takeover_at.is_none_or(|until| until <= now);
+        let plan = plan_changes(&snapshot, master, may_join);
+        if let Some(other) = plan.other_cluster {
+            let message = ownership_message(&self.election_path.path, &other);
+            self.conflict.send_if_modified(|it| {
+                let changed = it.as_ref() != Some(&message);
+                *it = Some(message.clone());
                 changed
             });
-            self.tell(Some(format!("{problem}; this master is not published")));
-            return Ok(LOOK);
+            self.warn_if_changed(Some(format!("{message}; this master is not published")));
+            return Ok(POLL_INTERVAL);
         }
-        self.refused.send_if_modified(|it| it.take().is_some());
-        let strangers = plan.strangers.join(", ");
-        match (plan.strangers.is_empty(), plan.published) {
+        self.conflict.send_if_modified(|it| it.take().is_some());
+        let foreign_nodes = plan.foreign_nodes.join(", ");
+        match (plan.foreign_nodes.is_empty(), plan.published) {
             (false, false) => {
-                self.beside = Some(now + self.absence);
-                self.tell(Some(format!(
+                self.takeover_at = Some(now + self.takeover_delay);
+                self.warn_if_changed(Some(format!(
                     "masters that are not Tepui's are published, as those of Mesos are \
-                     ({strangers}): this cluster leads its own agents and publishes nothing beside \
+                     ({foreign_nodes}): this cluster leads its own agents and publishes nothing beside \
                      them; it takes the path over when they have been gone for {} s",
-                    self.absence.as_secs()
+                    self.takeover_delay.as_secs()
                 )));
             }
-            (false, true) => self.tell(Some(format!(
-                "masters that are not Tepui's came to this cluster's path ({strangers}): stop \
+            (false, true) => self.warn_if_changed(Some(format!(
+                "masters that are not Tepui's came to this cluster's path ({foreign_nodes}): stop \
                  them, or clients may be sent to them after a change of leader"
             ))),
-            (true, _) => self.tell(None),
+            (true, _) => self.warn_if_changed(None),
         }
-        if !plan.published && self.published.take().is_some() {
+        if !plan.published && self.published_as_leader.take().is_some() {
             tracing::info!("ZooKeeper: this master is not published any more");
         }
-        if plan.steps.is_empty() {
-            return Ok(match self.beside {
-                Some(until) if until > now => (until - now).min(LOOK),
-                _ => LOOK,
+        if plan.ops.is_empty() {
+            return Ok(match self.takeover_at {
+                Some(until) if until > now => (until - now).min(POLL_INTERVAL),
+                _ => POLL_INTERVAL,
             });
         }
-        match session.multi(&plan.steps).await {
+        match session.multi(&plan.ops).await {
             Ok(_) => {
-                if self.published.replace(master.leads.is_some()) != Some(master.leads.is_some()) {
-                    let (path, leads) = (&self.place.path, master.leads.is_some());
+                if self
+                    .published_as_leader
+                    .replace(master.leader_term.is_some())
+                    != Some(master.leader_term.is_some())
+                {
+                    let (path, leads) = (&self.election_path.path, master.leader_term.is_some());
                     tracing::info!(path, leads, "ZooKeeper: this master is published");
                 }
-                self.beside = None;
+                self.takeover_at = None;
                 Ok(Duration::ZERO)
             }
             // Another one changed it meanwhile, or a node ended with its session.
-            Err(Error::Refused(Code::BadVersion | Code::NoNode)) => Ok(AGAIN),
+            Err(Error::Rejected(ZkErrorCode::BadVersion | ZkErrorCode::NoNode)) => Ok(RETRY_DELAY),
             Err(error) => Err(error),
         }
     }
 
-    fn tell(&mut self, problem: Option<String>) {
-        if let Some(problem) = &problem
-            && self.told.as_ref() != Some(problem)
+    fn warn_if_changed(&mut self, message: Option<String>) {
+        if let Some(message) = &message
+            && self.last_warning.as_ref() != Some(message)
         {
-            tracing::warn!(path = self.place.path, "ZooKeeper: {problem}");
+            tracing::warn!(path = self.election_path.path, "ZooKeeper: {message}");
         }
-        self.told = problem;
+        self.last_warning = message;
     }
 }
 
 /// Whose a path is, for a text.
-pub(super) fn belongs_to(path: &str, other: &Fence) -> String {
-    let Fence {
+pub(super) fn ownership_message(path: &str, other: &ClusterFence) -> String {
+    let ClusterFence {
         cluster_id,
         raft_address,
         ..

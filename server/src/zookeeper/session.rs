@@ -1,6 +1,6 @@
 //! One connection to one server: requests in order, pings, events of watches.
 
-use super::jute::{Malformed, Reader, Stat, Writer};
+use super::jute::{JuteReader, JuteWriter, MalformedResponse, ZnodeStat};
 use bytes::{Bytes, BytesMut};
 use std::{collections::VecDeque, io, time::Duration};
 use tokio::{
@@ -15,9 +15,9 @@ use tokio::{
 };
 
 /// Requests that wait for the socket; a caller with more waits itself.
-const QUEUE: usize = 64;
+const REQUEST_QUEUE_LEN: usize = 64;
 /// The largest answer taken: ten times what a node may hold.
-const MAX_FRAME: usize = 10 << 20;
+const MAX_FRAME_SIZE: usize = 10 << 20;
 
 const CREATE: i32 = 1;
 const DELETE: i32 = 2;
@@ -36,7 +36,7 @@ const XID_AUTH: i32 = -4;
 
 /// What a server refuses with; those that are told apart here.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Code {
+pub enum ZkErrorCode {
     /// There is no such node.
     NoNode,
     /// There is one already.
@@ -49,14 +49,14 @@ pub enum Code {
     Other(i32),
 }
 
-impl Code {
-    fn of(code: i32) -> Code {
+impl ZkErrorCode {
+    fn from_i32(code: i32) -> ZkErrorCode {
         match code {
-            -101 => Code::NoNode,
-            -102 => Code::NoAuth,
-            -103 => Code::BadVersion,
-            -110 => Code::NodeExists,
-            code => Code::Other(code),
+            -101 => ZkErrorCode::NoNode,
+            -102 => ZkErrorCode::NoAuth,
+            -103 => ZkErrorCode::BadVersion,
+            -110 => ZkErrorCode::NodeExists,
+            code => ZkErrorCode::Other(code),
         }
     }
 }
@@ -69,19 +69,19 @@ pub enum Error {
     Connection(#[source] io::Error),
     /// It did not answer in time.
     #[error("ZooKeeper did not answer in time")]
-    Silent,
+    Timeout,
     /// It does not speak the protocol.
     #[error(transparent)]
-    Malformed(#[from] Malformed),
+    Malformed(#[from] MalformedResponse),
     /// The session is over: what hung on it is gone.
     #[error("the ZooKeeper session has expired")]
     Expired,
     /// It refuses the credentials.
     #[error("ZooKeeper refuses the credentials")]
-    Credentials,
+    AuthFailed,
     /// It refuses a request.
     #[error("ZooKeeper refuses: {0:?}")]
-    Refused(Code),
+    Rejected(ZkErrorCode),
 }
 
 /// A session's name and key, to go on with it on another connection.
@@ -93,44 +93,44 @@ pub(super) struct SessionKey {
 
 /// Who may do what with a node.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Access {
+pub(super) enum ZnodeAcl {
     /// Everybody everything.
     Open,
     /// The one who made it everything, others read.
-    Creator,
+    CreatorWrites,
 }
 
-impl Access {
-    fn write(self, writer: Writer) -> Writer {
+impl ZnodeAcl {
+    fn encode(self, writer: JuteWriter) -> JuteWriter {
         match self {
-            Access::Open => writer.int(1).int(31).text("world").text("anyone"),
-            Access::Creator => writer
+            ZnodeAcl::Open => writer.int(1).int(31).string("world").string("anyone"),
+            ZnodeAcl::CreatorWrites => writer
                 .int(2)
                 .int(31)
-                .text("auth")
-                .text("")
+                .string("auth")
+                .string("")
                 .int(1)
-                .text("world")
-                .text("anyone"),
+                .string("world")
+                .string("anyone"),
         }
     }
 }
 
 /// How long a node lives, and whether it gets a number behind its name.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Mode {
+pub(super) enum CreateMode {
     Persistent = 0,
     EphemeralSequential = 3,
 }
 
 /// A step of a transaction.
 #[derive(Debug)]
-pub(super) enum Step {
+pub(super) enum MultiOp {
     Create {
         path: String,
         data: Bytes,
-        access: Access,
-        mode: Mode,
+        acl: ZnodeAcl,
+        mode: CreateMode,
     },
     Delete {
         path: String,
@@ -142,81 +142,84 @@ pub(super) enum Step {
     },
 }
 
-impl Step {
-    fn kind(&self) -> i32 {
+impl MultiOp {
+    fn opcode(&self) -> i32 {
         match self {
-            Step::Create { .. } => CREATE,
-            Step::Delete { .. } => DELETE,
-            Step::SetData { .. } => SET_DATA,
+            MultiOp::Create { .. } => CREATE,
+            MultiOp::Delete { .. } => DELETE,
+            MultiOp::SetData { .. } => SET_DATA,
         }
     }
 
-    fn write(&self, writer: Writer) -> Writer {
+    fn encode(&self, writer: JuteWriter) -> JuteWriter {
         match self {
-            Step::Create {
+            MultiOp::Create {
                 path,
                 data,
-                access,
+                acl,
                 mode,
-            } => access
-                .write(writer.text(path).bytes(data))
+            } => acl
+                .encode(writer.string(path).bytes(data))
                 .int(*mode as i32),
             // Whatever its version.
-            Step::Delete { path } => writer.text(path).int(-1),
-            Step::SetData {
+            MultiOp::Delete { path } => writer.string(path).int(-1),
+            MultiOp::SetData {
                 path,
                 data,
                 version,
-            } => writer.text(path).bytes(data).int(*version),
+            } => writer.string(path).bytes(data).int(*version),
         }
     }
 }
 
-type Answer = Result<Bytes, Error>;
+type ZkResult = Result<Bytes, Error>;
 
-struct Request {
-    kind: i32,
+struct ZkRequest {
+    opcode: i32,
     body: Bytes,
-    answer: oneshot::Sender<Answer>,
+    reply: oneshot::Sender<ZkResult>,
 }
 
 /// An open connection. Dropping it leaves the session to its time-out.
-pub(super) struct Session {
+pub(super) struct ZkSession {
     pub(super) key: SessionKey,
-    requests: mpsc::Sender<Request>,
+    requests: mpsc::Sender<ZkRequest>,
     /// Counts what watches said; closes when the connection ends.
     events: watch::Receiver<u64>,
     task: AbortHandle,
-    patience: Duration,
+    request_timeout: Duration,
 }
 
-impl Drop for Session {
+impl Drop for ZkSession {
     fn drop(&mut self) {
         self.task.abort();
     }
 }
 
-fn connection(error: io::Error) -> Error {
+fn connection_error(error: io::Error) -> Error {
     Error::Connection(error)
 }
 
-async fn frame(socket: &mut (impl AsyncReadExt + Unpin)) -> Result<Bytes, Error> {
-    let length = socket.read_i32().await.map_err(connection)?;
-    let length = usize::try_from(length).map_err(|_| Malformed)?;
-    if length > MAX_FRAME {
-        return Err(Malformed.into());
+async fn read_frame(socket: &mut (impl AsyncReadExt + Unpin)) -> Result<Bytes, Error> {
+    let length = socket.read_i32().await.map_err(connection_error)?;
+    let length = usize::try_from(length).map_err(|_| MalformedResponse)?;
+    if length > MAX_FRAME_SIZE {
+        return Err(MalformedResponse.into());
     }
     let mut bytes = BytesMut::zeroed(length);
-    socket.read_exact(&mut bytes).await.map_err(connection)?;
+    socket
+        .read_exact(&mut bytes)
+        .await
+        .map_err(connection_error)?;
     Ok(bytes.freeze())
 }
 
-async fn write(socket: &mut (impl AsyncWriteExt + Unpin), body: &[u8]) -> Result<(), Error> {
-    let bytes = Writer::default().bytes(body).done();
-    socket.write_all(&bytes).await.map_err(connection)
+async fn write_frame(socket: &mut (impl AsyncWriteExt + Unpin), body: &[u8]) -> Result<(), Error> {
+    let bytes = JuteWriter::default().bytes(body).finish();
+    socket.write_all(&bytes).await.map_err(connection_error)
 }
 
-impl Session {
+impl ZkSession {
     /// Begins a session on one server, or goes on with the one of `key` when its id is not 0.
     ///
     /// # Errors
@@ -227,15 +230,15 @@ impl Session {
         session_timeout: Duration,
         key: &SessionKey,
         credentials: Option<&str>,
-    ) -> Result<Session, Error> {
+    ) -> Result<ZkSession, Error> {
         // Half of what a session has to find another server.
-        let patience = session_timeout / 2;
+        let connect_timeout = session_timeout / 2;
         let opened = async {
-            let mut socket = TcpStream::connect(server).await.map_err(connection)?;
+            let mut socket = TcpStream::connect(server).await.map_err(connection_error)?;
             // A latency of some ms is all that is lost without it.
             let _ = socket.set_nodelay(true);
             let milliseconds = i32::try_from(session_timeout.as_millis()).unwrap_or(i32::MAX);
-            let hello = Writer::default()
+            let connect_request = JuteWriter::default()
                 .int(0)
                 .long(0)
                 .int(milliseconds)
@@ -245,175 +248,184 @@ impl Session {
                     _ => &key.password,
                 })
                 .bool(false)
-                .done();
-            write(&mut socket, &hello).await?;
-            let mut answer = Reader(frame(&mut socket).await?);
-            answer.int()?;
-            let granted = answer.int()?;
+                .finish();
+            write_frame(&mut socket, &connect_request).await?;
+            let mut response = JuteReader(read_frame(&mut socket).await?);
+            response.int()?;
+            let negotiated_timeout = response.int()?;
             let key = SessionKey {
-                id: answer.long()?,
-                password: answer.bytes()?,
+                id: response.long()?,
+                password: response.bytes()?,
             };
-            match u64::try_from(granted) {
-                Ok(granted @ 1..) => Ok((socket, Duration::from_millis(granted), key)),
+            match u64::try_from(negotiated_timeout) {
+                Ok(negotiated_timeout @ 1..) => {
+                    Ok((socket, Duration::from_millis(negotiated_timeout), key))
+                }
                 _ => Err(Error::Expired),
             }
         };
-        let opened = timeout(patience, opened).await.map_err(|_| Error::Silent)?;
-        let (socket, granted, key) = opened?;
+        let opened = timeout(connect_timeout, opened)
+            .await
+            .map_err(|_| Error::Timeout)?;
+        let (socket, negotiated_timeout, key) = opened?;
         let (reader, writer) = socket.into_split();
-        let (requests, queue) = mpsc::channel(QUEUE);
-        let (news, events) = watch::channel(0);
+        let (requests, queue) = mpsc::channel(REQUEST_QUEUE_LEN);
+        let (event_sender, events) = watch::channel(0);
         let (frames, incoming) = mpsc::channel(1);
-        let reading = tokio::spawn(read(reader, frames));
-        let driver = Driver {
+        let read_task = tokio::spawn(read_frames(reader, frames));
+        let driver = ConnectionDriver {
             writer,
             queue,
             incoming,
-            news,
-            waiting: VecDeque::new(),
-            next: 1,
-            granted,
+            events: event_sender,
+            in_flight: VecDeque::new(),
+            next_xid: 1,
+            session_timeout: negotiated_timeout,
         };
         let task = tokio::spawn(async move {
             let error = driver.run().await;
-            reading.abort();
+            read_task.abort();
             tracing::debug!(%error, "a connection to ZooKeeper ended");
         });
-        let session = Session {
+        let session = ZkSession {
             key,
             requests,
             events,
             task: task.abort_handle(),
-            patience: granted,
+            request_timeout: negotiated_timeout,
         };
         if let Some(credentials) = credentials {
-            let body = Writer::default()
+            let body = JuteWriter::default()
                 .int(0)
-                .text("digest")
-                .text(credentials)
-                .done();
-            session.ask(AUTH, body).await.map_err(|error| match error {
-                Error::Refused(_) => Error::Credentials,
-                error => error,
-            })?;
+                .string("digest")
+                .string(credentials)
+                .finish();
+            session
+                .request(AUTH, body)
+                .await
+                .map_err(|error| match error {
+                    Error::Rejected(_) => Error::AuthFailed,
+                    error => error,
+                })?;
         }
         Ok(session)
     }
 
-    async fn ask(&self, kind: i32, body: Bytes) -> Answer {
-        let (answer, receiver) = oneshot::channel();
-        let request = Request { kind, body, answer };
-        let asked = async {
+    async fn request(&self, opcode: i32, body: Bytes) -> ZkResult {
+        let (reply, receiver) = oneshot::channel();
+        let request = ZkRequest {
+            opcode,
+            body,
+            reply,
+        };
+        let round_trip = async {
             self.requests.send(request).await.ok()?;
             receiver.await.ok()
         };
-        match timeout(self.patience, asked).await {
-            Ok(Some(answer)) => answer,
-            Ok(None) => Err(connection(io::ErrorKind::ConnectionReset.into())),
-            Err(_) => Err(Error::Silent),
+        match timeout(self.request_timeout, round_trip).await {
+            Ok(Some(reply)) => reply,
+            Ok(None) => Err(connection_error(io::ErrorKind::ConnectionReset.into())),
+            Err(_) => Err(Error::Timeout),
         }
     }
 
     /// Waits until a watch said something since the last call; an error when the connection
     /// ended.
-    pub(super) async fn event(&mut self) -> Result<(), Error> {
+    pub(super) async fn wait_for_event(&mut self) -> Result<(), Error> {
         let changed = self.events.changed().await;
-        changed.map_err(|_| connection(io::ErrorKind::ConnectionReset.into()))
+        changed.map_err(|_| connection_error(io::ErrorKind::ConnectionReset.into()))
     }
 
     /// Ends the session: what hangs on it goes at once.
     pub(super) async fn close(self) {
         // It ends by itself otherwise.
-        let _ = self.ask(CLOSE, Bytes::new()).await;
+        let _ = self.request(CLOSE, Bytes::new()).await;
     }
 
     /// Makes a node that stays.
-    pub(super) async fn create(
-        &self,
-        path: &str,
-        data: &[u8],
-        access: Access,
-    ) -> Result<(), Error> {
-        let writer = Writer::default().text(path).bytes(data);
-        let body = access.write(writer).int(Mode::Persistent as i32).done();
-        self.ask(CREATE, body).await.map(drop)
+    pub(super) async fn create(&self, path: &str, data: &[u8], acl: ZnodeAcl) -> Result<(), Error> {
+        let writer = JuteWriter::default().string(path).bytes(data);
+        let body = acl
+            .encode(writer)
+            .int(CreateMode::Persistent as i32)
+            .finish();
+        self.request(CREATE, body).await.map(drop)
     }
 
     /// What a node is; nothing when there is none.
-    pub(super) async fn exists(&self, path: &str, watch: bool) -> Result<Option<Stat>, Error> {
-        let body = Writer::default().text(path).bool(watch).done();
-        match self.ask(EXISTS, body).await {
-            Ok(answer) => Ok(Some(Reader(answer).stat()?)),
-            Err(Error::Refused(Code::NoNode)) => Ok(None),
+    pub(super) async fn exists(&self, path: &str, watch: bool) -> Result<Option<ZnodeStat>, Error> {
+        let body = JuteWriter::default().string(path).bool(watch).finish();
+        match self.request(EXISTS, body).await {
+            Ok(response) => Ok(Some(JuteReader(response).stat()?)),
+            Err(Error::Rejected(ZkErrorCode::NoNode)) => Ok(None),
             Err(error) => Err(error),
         }
     }
 
     /// A node's data; nothing when there is none.
-    pub(super) async fn data(&self, path: &str) -> Result<Option<(Bytes, Stat)>, Error> {
-        let body = Writer::default().text(path).bool(false).done();
-        match self.ask(GET_DATA, body).await {
-            Ok(answer) => {
-                let mut answer = Reader(answer);
-                Ok(Some((answer.bytes()?, answer.stat()?)))
+    pub(super) async fn get_data(&self, path: &str) -> Result<Option<(Bytes, ZnodeStat)>, Error> {
+        let body = JuteWriter::default().string(path).bool(false).finish();
+        match self.request(GET_DATA, body).await {
+            Ok(response) => {
+                let mut response = JuteReader(response);
+                Ok(Some((response.bytes()?, response.stat()?)))
             }
-            Err(Error::Refused(Code::NoNode)) => Ok(None),
+            Err(Error::Rejected(ZkErrorCode::NoNode)) => Ok(None),
             Err(error) => Err(error),
         }
     }
 
     /// Names of a node's children, and an event when they change; nothing when there is no such
     /// node.
-    pub(super) async fn children(&self, path: &str) -> Result<Option<Vec<String>>, Error> {
-        let body = Writer::default().text(path).bool(true).done();
-        match self.ask(GET_CHILDREN, body).await {
-            Ok(answer) => Ok(Some(Reader(answer).texts()?)),
-            Err(Error::Refused(Code::NoNode)) => Ok(None),
+    pub(super) async fn get_children(&self, path: &str) -> Result<Option<Vec<String>>, Error> {
+        let body = JuteWriter::default().string(path).bool(true).finish();
+        match self.request(GET_CHILDREN, body).await {
+            Ok(response) => Ok(Some(JuteReader(response).strings()?)),
+            Err(Error::Rejected(ZkErrorCode::NoNode)) => Ok(None),
             Err(error) => Err(error),
         }
     }
 
     /// All steps or none; the paths of the nodes made.
-    pub(super) async fn multi(&self, steps: &[Step]) -> Result<Vec<String>, Error> {
-        let mut writer = Writer::default();
-        for step in steps {
-            writer = step.write(writer.int(step.kind()).bool(false).int(-1));
+    pub(super) async fn multi(&self, ops: &[MultiOp]) -> Result<Vec<String>, Error> {
+        let mut writer = JuteWriter::default();
+        for op in ops {
+            writer = op.encode(writer.int(op.opcode()).bool(false).int(-1));
         }
-        let body = writer.int(-1).bool(true).int(-1).done();
-        let mut answer = Reader(self.ask(MULTI, body).await?);
-        let mut made = Vec::new();
-        let mut failed = None;
+        let body = writer.int(-1).bool(true).int(-1).finish();
+        let mut response = JuteReader(self.request(MULTI, body).await?);
+        let mut created = Vec::new();
+        let mut failure = None;
         loop {
-            let (kind, done, _) = (answer.int()?, answer.bool()?, answer.int()?);
+            let (opcode, done, _) = (response.int()?, response.bool()?, response.int()?);
             if done {
                 break;
             }
-            match kind {
-                CREATE => made.push(answer.text()?),
-                SET_DATA => drop(answer.stat()?),
+            match opcode {
+                CREATE => created.push(response.string()?),
+                SET_DATA => drop(response.stat()?),
                 DELETE => {}
                 -1 => {
                     // Of those that failed with another, too (-2).
-                    let code = answer.int()?;
+                    let code = response.int()?;
                     if code != 0 && code != -2 {
-                        failed.get_or_insert(Code::of(code));
+                        failure.get_or_insert(ZkErrorCode::from_i32(code));
                     }
                 }
-                _ => return Err(Malformed.into()),
+                _ => return Err(MalformedResponse.into()),
             }
         }
-        match failed {
-            Some(code) => Err(Error::Refused(code)),
-            None => Ok(made),
+        match failure {
+            Some(code) => Err(Error::Rejected(code)),
+            None => Ok(created),
         }
     }
 }
 
 /// Reading a frame must not be cut off half-way: it has a task of its own.
-async fn read(mut reader: OwnedReadHalf, frames: mpsc::Sender<Result<Bytes, Error>>) {
+async fn read_frames(mut reader: OwnedReadHalf, frames: mpsc::Sender<Result<Bytes, Error>>) {
     loop {
-        let frame = frame(&mut reader).await;
+        let frame = read_frame(&mut reader).await;
         let failed = frame.is_err();
         if frames.send(frame).await.is_err() || failed {
             return;
@@ -421,44 +433,44 @@ async fn read(mut reader: OwnedReadHalf, frames: mpsc::Sender<Result<Bytes, Erro
     }
 }
 
-struct Driver {
+struct ConnectionDriver {
     writer: OwnedWriteHalf,
-    queue: mpsc::Receiver<Request>,
+    queue: mpsc::Receiver<ZkRequest>,
     incoming: mpsc::Receiver<Result<Bytes, Error>>,
-    news: watch::Sender<u64>,
+    events: watch::Sender<u64>,
     /// Asked and not answered, oldest first.
-    waiting: VecDeque<(i32, oneshot::Sender<Answer>)>,
-    next: i32,
-    granted: Duration,
+    in_flight: VecDeque<(i32, oneshot::Sender<ZkResult>)>,
+    next_xid: i32,
+    session_timeout: Duration,
 }
 
-impl Driver {
+impl ConnectionDriver {
     async fn run(mut self) -> Error {
         // As the Java client: a ping in each third, silence of two thirds is the end.
-        let third = self.granted / 3;
-        let mut heard = Instant::now();
-        let mut ping_at = heard + third;
+        let ping_interval = self.session_timeout / 3;
+        let mut last_received = Instant::now();
+        let mut ping_at = last_received + ping_interval;
         loop {
             let result = tokio::select! {
                 frame = self.incoming.recv() => {
-                    heard = Instant::now();
+                    last_received = Instant::now();
                     match frame {
-                        Some(Ok(frame)) => self.answer(frame),
+                        Some(Ok(frame)) => self.handle_frame(frame),
                         Some(Err(error)) => Err(error),
-                        None => Err(connection(io::ErrorKind::ConnectionReset.into())),
+                        None => Err(connection_error(io::ErrorKind::ConnectionReset.into())),
                     }
                 }
                 request = self.queue.recv() => match request {
                     Some(request) => self.send(request).await,
-                    None => return connection(io::ErrorKind::ConnectionAborted.into()),
+                    None => return connection_error(io::ErrorKind::ConnectionAborted.into()),
                 },
                 () = tokio::time::sleep_until(ping_at) => {
-                    ping_at = Instant::now() + third;
-                    match heard.elapsed() > third * 2 {
-                        true => Err(Error::Silent),
+                    ping_at = Instant::now() + ping_interval;
+                    match last_received.elapsed() > ping_interval * 2 {
+                        true => Err(Error::Timeout),
                         false => {
-                            let ping = Writer::default().int(XID_PING).int(PING).done();
-                            write(&mut self.writer, &ping).await
+                            let ping = JuteWriter::default().int(XID_PING).int(PING).finish();
+                            write_frame(&mut self.writer, &ping).await
                         }
                     }
                 }
@@ -469,44 +481,44 @@ impl Driver {
         }
     }
 
-    async fn send(&mut self, request: Request) -> Result<(), Error> {
-        let xid = match request.kind {
+    async fn send(&mut self, request: ZkRequest) -> Result<(), Error> {
+        let xid = match request.opcode {
             AUTH => XID_AUTH,
             _ => {
-                let xid = self.next;
-                self.next = self.next.checked_add(1).unwrap_or(1);
+                let xid = self.next_xid;
+                self.next_xid = self.next_xid.checked_add(1).unwrap_or(1);
                 xid
             }
         };
-        self.waiting.push_back((xid, request.answer));
-        let bytes = Writer::default()
+        self.in_flight.push_back((xid, request.reply));
+        let bytes = JuteWriter::default()
             .int(xid)
-            .int(request.kind)
+            .int(request.opcode)
             .raw(&request.body)
-            .done();
-        write(&mut self.writer, &bytes).await
+            .finish();
+        write_frame(&mut self.writer, &bytes).await
     }
 
-    fn answer(&mut self, frame: Bytes) -> Result<(), Error> {
-        let mut reader = Reader(frame);
+    fn handle_frame(&mut self, frame: Bytes) -> Result<(), Error> {
+        let mut reader = JuteReader(frame);
         let (xid, _, code) = (reader.int()?, reader.long()?, reader.int()?);
         match xid {
             XID_PING => return Ok(()),
             XID_EVENT => {
-                self.news.send_modify(|it| *it += 1);
+                self.events.send_modify(|it| *it += 1);
                 return Ok(());
             }
             _ => {}
         }
-        let (expected, answer) = self.waiting.pop_front().ok_or(Malformed)?;
+        let (expected, reply) = self.in_flight.pop_front().ok_or(MalformedResponse)?;
         if expected != xid {
-            return Err(Malformed.into());
+            return Err(MalformedResponse.into());
         }
         // The caller may have gone.
-        let _ = answer.send(match code {
+        let _ = reply.send(match code {
             0 => Ok(reader.0),
             -112 => Err(Error::Expired),
-            code => Err(Error::Refused(Code::of(code))),
+            code => Err(Error::Rejected(ZkErrorCode::from_i32(code))),
         });
         Ok(())
     }

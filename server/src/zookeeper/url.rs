@@ -3,11 +3,11 @@
 use std::fmt;
 
 /// The port of servers that are named without one.
-const PORT: u16 = 2181;
+const DEFAULT_PORT: u16 = 2181;
 
 /// Where masters are published.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Url {
+pub struct ZkUrl {
     /// `host:port` each.
     pub(super) servers: Vec<String>,
     /// `user:password`.
@@ -16,13 +16,13 @@ pub struct Url {
     pub(super) path: String,
 }
 
-impl fmt::Debug for Url {
+impl fmt::Debug for ZkUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
     }
 }
 
-impl fmt::Display for Url {
+impl fmt::Display for ZkUrl {
     /// Without the password.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let user = self.credentials.as_ref().and_then(|it| it.split_once(':'));
@@ -34,53 +34,53 @@ impl fmt::Display for Url {
 /// What is wrong with a text that should be one.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{problem}; expected zk://[user:password@]host:port[,host:port...]/path")]
-pub struct InvalidUrl {
+pub struct InvalidZkUrl {
     problem: String,
 }
 
-impl Url {
+impl ZkUrl {
     /// Reads it.
     ///
     /// # Errors
     /// What is wrong, without the password.
-    pub fn parse(text: &str) -> Result<Url, InvalidUrl> {
-        let wrong = |problem: String| InvalidUrl { problem };
+    pub fn parse(text: &str) -> Result<ZkUrl, InvalidZkUrl> {
+        let invalid = |problem: String| InvalidZkUrl { problem };
         let rest = text
             .trim()
             .strip_prefix("zk://")
-            .ok_or_else(|| wrong("it does not begin with zk://".to_owned()))?;
+            .ok_or_else(|| invalid("it does not begin with zk://".to_owned()))?;
         // A password may have slashes and at signs; hosts have neither.
         let (credentials, rest) = match rest.rsplit_once('@') {
             Some((credentials, rest)) => (Some(credentials), rest),
             None => (None, rest),
         };
         if credentials.is_some_and(|it| !it.contains(':')) {
-            return Err(wrong("the user has no password".to_owned()));
+            return Err(invalid("the user has no password".to_owned()));
         }
         let (hosts, path) = rest
             .split_once('/')
-            .ok_or_else(|| wrong("it has no path".to_owned()))?;
+            .ok_or_else(|| invalid("it has no path".to_owned()))?;
         let path = path.trim_end_matches('/');
         if path.is_empty() {
-            return Err(wrong("the path is /, which is for all".to_owned()));
+            return Err(invalid("the path is /, which is for all".to_owned()));
         }
-        let part = |it: &str| !it.is_empty() && it != "." && it != "..";
-        if !path.split('/').all(part) || path.chars().any(char::is_control) {
-            return Err(wrong(format!("the path /{path} has a part that is none")));
+        let is_valid_segment = |it: &str| !it.is_empty() && it != "." && it != "..";
+        if !path.split('/').all(is_valid_segment) || path.chars().any(char::is_control) {
+            return Err(invalid(format!("the path /{path} has a part that is none")));
         }
         let servers = hosts.split(',').map(|host| {
             let (name, port) = match host.rsplit_once(':') {
                 // An IPv6 address without a port.
-                Some((_, port)) if port.ends_with(']') => (host, Some(PORT)),
+                Some((_, port)) if port.ends_with(']') => (host, Some(DEFAULT_PORT)),
                 Some((name, port)) => (name, port.parse::<u16>().ok()),
-                None => (host, Some(PORT)),
+                None => (host, Some(DEFAULT_PORT)),
             };
             match port {
                 Some(port) if !name.is_empty() && port > 0 => Ok(format!("{name}:{port}")),
-                _ => Err(wrong(format!("{host:?} is not host:port"))),
+                _ => Err(invalid(format!("{host:?} is not host:port"))),
             }
         });
-        Ok(Url {
+        Ok(ZkUrl {
             servers: servers.collect::<Result<_, _>>()?,
             credentials: credentials.map(str::to_owned),
             path: format!("/{path}"),
@@ -98,18 +98,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_forms() {
-        let url = Url::parse("zk://a:1,b,[::1]:3,[::2]/mesos/one/").unwrap();
+    fn parses_valid_urls() {
+        let url = ZkUrl::parse("zk://a:1,b,[::1]:3,[::2]/mesos/one/").unwrap();
         assert_eq!(url.servers, ["a:1", "b:2181", "[::1]:3", "[::2]:2181"]);
         assert_eq!((url.path.as_str(), url.credentials), ("/mesos/one", None));
-        let url = Url::parse("zk://me:p@ss/word@h:1/mesos").unwrap();
+        let url = ZkUrl::parse("zk://me:p@ss/word@h:1/mesos").unwrap();
         assert_eq!(url.credentials.as_deref(), Some("me:p@ss/word"));
         assert_eq!(url.to_string(), "zk://me:***@h:1/mesos");
         assert_eq!(format!("{url:?}"), "zk://me:***@h:1/mesos");
     }
 
     #[test]
-    fn others_are_refused() {
+    fn rejects_invalid_urls() {
         for bad in [
             "",
             "a:1/mesos",
@@ -123,10 +123,10 @@ mod tests {
             "zk://a:1/x//y",
             "zk://a:1/../y",
         ] {
-            let error = Url::parse(bad).map(|it| it.to_string());
+            let error = ZkUrl::parse(bad).map(|it| it.to_string());
             assert!(error.is_err(), "{bad:?}: {error:?}");
         }
-        let error = Url::parse("zk://me:secret@a:0/x").unwrap_err();
+        let error = ZkUrl::parse("zk://me:secret@a:0/x").unwrap_err();
         assert!(!error.to_string().contains("secret"), "{error}");
     }
 }

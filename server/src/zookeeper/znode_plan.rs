@@ -6,25 +6,25 @@
 //! than the leader's. Nothing here does I/O: [`plan`] turns what was read into one transaction.
 
 use super::{
-    LABEL,
-    session::{Access, Mode, Step},
+    ZNODE_PREFIX,
+    session::{CreateMode, MultiOp, ZnodeAcl},
 };
 use bytes::Bytes;
 use serde_json::{Value, json};
 
 /// Mesos' masters keep this beside their nodes, so every old client skips it; some would take
 /// anything else for a master.
-const SKIPPED: &str = "log_replicas";
+const LOG_REPLICAS_NODE: &str = "log_replicas";
 /// Name of the fence in there: without a number at its end it is no replica of Mesos.
-const FENCE: &str = "tepui_fence";
+const FENCE_NODE: &str = "tepui_fence";
 /// How older clients of Mesos name masters.
-const OLD_LABEL: &str = "info_";
+const LEGACY_ZNODE_PREFIX: &str = "info_";
 /// Masters that the fence remembers: several times as many as a cluster has.
-const REMEMBERED: usize = 32;
+const MAX_FENCE_MASTERS: usize = 32;
 
 /// What a master says of itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Master {
+pub struct MasterAnnouncement {
     /// Its cluster.
     pub cluster_id: String,
     /// Rises when the cluster is restored from a backup.
@@ -34,14 +34,14 @@ pub struct Master {
     /// `host:port` at which other masters reach it.
     pub raft_address: String,
     /// The term in which it leads; none while another one does.
-    pub leads: Option<u64>,
+    pub leader_term: Option<u64>,
     /// MasterInfo as JSON.
     pub info: Bytes,
 }
 
 /// Whose the path is, and which nodes under it: what stays when all masters are away.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Fence {
+pub(super) struct ClusterFence {
     pub(super) cluster_id: String,
     pub(super) incarnation: u64,
     /// Of the leader that wrote it last.
@@ -52,7 +52,7 @@ pub(super) struct Fence {
     pub(super) masters: Vec<(String, i64)>,
 }
 
-impl Fence {
+impl ClusterFence {
     pub(super) fn encode(&self) -> Bytes {
         let masters = self.masters.iter();
         let masters = masters.map(|(store_id, session)| json!([store_id, session]));
@@ -67,10 +67,10 @@ impl Fence {
     }
 
     /// Nothing for a node that nobody has written yet.
-    pub(super) fn decode(bytes: &[u8]) -> Option<Fence> {
+    pub(super) fn decode(bytes: &[u8]) -> Option<ClusterFence> {
         let value: Value = serde_json::from_slice(bytes).ok()?;
         let masters = value["masters"].as_array().into_iter().flatten();
-        Some(Fence {
+        Some(ClusterFence {
             cluster_id: value["cluster_id"].as_str()?.to_owned(),
             incarnation: value["incarnation"].as_u64()?,
             term: value["term"].as_u64()?,
@@ -81,13 +81,13 @@ impl Fence {
         })
     }
 
-    fn knows(&self, session: i64) -> bool {
+    fn has_session(&self, session: i64) -> bool {
         self.masters.iter().any(|(_, it)| *it == session)
     }
 
     /// Whether a master of its cluster is published now.
-    pub(super) fn is_live(&self, nodes: &[Node]) -> bool {
-        nodes.iter().any(|it| self.knows(it.owner))
+    pub(super) fn is_live(&self, nodes: &[MasterZnode]) -> bool {
+        nodes.iter().any(|it| self.has_session(it.ephemeral_owner))
     }
 
     fn session_of(&self, store_id: &str) -> Option<i64> {
@@ -95,118 +95,134 @@ impl Fence {
         master.map(|(_, session)| *session)
     }
 
-    fn remember(&mut self, store_id: &str, session: i64) {
+    fn record_master(&mut self, store_id: &str, session: i64) {
         if self.session_of(store_id) == Some(session) {
             return;
         }
         self.masters.retain(|(it, _)| it != store_id);
         self.masters.push((store_id.to_owned(), session));
-        let surplus = self.masters.len().saturating_sub(REMEMBERED);
-        self.masters.drain(..surplus);
+        let excess = self.masters.len().saturating_sub(MAX_FENCE_MASTERS);
+        self.masters.drain(..excess);
     }
 }
 
 /// Path of the folder that clients skip.
-pub(super) fn skipped(path: &str) -> String {
-    format!("{path}/{SKIPPED}")
+pub(super) fn log_replicas_path(path: &str) -> String {
+    format!("{path}/{LOG_REPLICAS_NODE}")
 }
 
 /// Path of the fence.
-pub(super) fn fence(path: &str) -> String {
-    format!("{path}/{SKIPPED}/{FENCE}")
+pub(super) fn fence_path(path: &str) -> String {
+    format!("{path}/{LOG_REPLICAS_NODE}/{FENCE_NODE}")
 }
 
 /// A master as it is published.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Node {
+pub(super) struct MasterZnode {
     /// Whole path.
     pub(super) path: String,
-    pub(super) number: i64,
+    pub(super) sequence: i64,
     /// The session with which it ends.
-    pub(super) owner: i64,
+    pub(super) ephemeral_owner: i64,
     pub(super) data: Bytes,
 }
 
 /// The number of a child that stands for a master.
-pub(super) fn number(child: &str) -> Option<i64> {
+pub(super) fn parse_sequence(child: &str) -> Option<i64> {
     let rest = child
-        .strip_prefix(LABEL)
-        .or_else(|| child.strip_prefix(OLD_LABEL));
+        .strip_prefix(ZNODE_PREFIX)
+        .or_else(|| child.strip_prefix(LEGACY_ZNODE_PREFIX));
     rest?.parse().ok()
 }
 
 /// What was read.
 #[derive(Debug)]
-pub(super) struct Found<'a> {
+pub(super) struct PathSnapshot<'a> {
     pub(super) path: &'a str,
     /// The own session.
     pub(super) session: i64,
     /// Nothing when nobody has written it yet.
-    pub(super) fence: Option<Fence>,
+    pub(super) fence: Option<ClusterFence>,
     /// Of the fence's node.
-    pub(super) version: i32,
-    pub(super) nodes: Vec<Node>,
-    pub(super) access: Access,
+    pub(super) fence_version: i32,
+    pub(super) nodes: Vec<MasterZnode>,
+    pub(super) acl: ZnodeAcl,
 }
 
 /// What follows from it.
 #[derive(Debug, Default)]
-pub(super) struct Plan {
+pub(super) struct ZnodePlan {
     /// One transaction; nothing when all is as it should be.
-    pub(super) steps: Vec<Step>,
+    pub(super) ops: Vec<MultiOp>,
     /// The path belongs to another cluster, whose masters are published.
-    pub(super) other: Option<Fence>,
+    pub(super) other_cluster: Option<ClusterFence>,
     /// Nodes of masters that are not ours.
-    pub(super) strangers: Vec<String>,
+    pub(super) foreign_nodes: Vec<String>,
     /// Whether this master is published, or will be by the steps.
     pub(super) published: bool,
 }
 
 /// What `master` has to do, so that it is published and, when it leads, has the lowest number.
 /// `may_join` is false while others have the path: a master that is not published yet stays away.
-pub(super) fn plan(found: &Found<'_>, master: &Master, may_join: bool) -> Plan {
-    let mut plan = Plan::default();
-    let mut fence = found.fence.clone().unwrap_or_default();
+pub(super) fn plan_changes(
+    snapshot: &PathSnapshot<'_>,
+    master: &MasterAnnouncement,
+    may_join: bool,
+) -> ZnodePlan {
+    let mut plan = ZnodePlan::default();
+    let mut fence = snapshot.fence.clone().unwrap_or_default();
     if !fence.cluster_id.is_empty() && fence.cluster_id != master.cluster_id {
-        if fence.is_live(&found.nodes) {
-            plan.other = Some(fence);
+        if fence.is_live(&snapshot.nodes) {
+            plan.other_cluster = Some(fence);
             return plan;
         }
         // Its masters are gone: the leader takes the path over, the others come after it.
-        fence = Fence::default();
+        fence = ClusterFence::default();
     }
-    let is_own = |it: &&Node| it.owner == found.session;
-    let is_ours = |it: &&Node| it.owner == found.session || fence.knows(it.owner);
-    let strangers: Vec<&Node> = found.nodes.iter().filter(|it| !is_ours(it)).collect();
-    plan.strangers = strangers.iter().map(|it| it.path.clone()).collect();
-    let rank = (master.incarnation, master.leads.unwrap_or_default());
-    let newest = (fence.incarnation, fence.term);
-    let leads = master.leads.is_some() && rank >= newest;
-    let own = found.nodes.iter().filter(is_own).min_by_key(|it| it.number);
-    if master.incarnation < fence.incarnation || (fence.cluster_id.is_empty() && !leads) {
+    let is_own = |it: &&MasterZnode| it.ephemeral_owner == snapshot.session;
+    let is_same_cluster = |it: &&MasterZnode| {
+        it.ephemeral_owner == snapshot.session || fence.has_session(it.ephemeral_owner)
+    };
+    let foreign_nodes: Vec<&MasterZnode> = snapshot
+        .nodes
+        .iter()
+        .filter(|it| !is_same_cluster(it))
+        .collect();
+    plan.foreign_nodes = foreign_nodes.iter().map(|it| it.path.clone()).collect();
+    let epoch = (master.incarnation, master.leader_term.unwrap_or_default());
+    let fence_epoch = (fence.incarnation, fence.term);
+    let is_leader = master.leader_term.is_some() && epoch >= fence_epoch;
+    let own_node = snapshot
+        .nodes
+        .iter()
+        .filter(is_own)
+        .min_by_key(|it| it.sequence);
+    if master.incarnation < fence.incarnation || (fence.cluster_id.is_empty() && !is_leader) {
         // Restored without this one, or the leader has not been here yet.
         return plan;
     }
-    if own.is_none() && (!may_join || !strangers.is_empty()) {
+    if own_node.is_none() && (!may_join || !foreign_nodes.is_empty()) {
         return plan;
     }
     plan.published = true;
     // The answer to a transaction may be lost: what it made is found here, and once is enough. And
     // the session of an earlier life may not have ended yet.
-    let before = fence.session_of(&master.store_id);
-    let once_own = |it: &&Node| it.owner == found.session || Some(it.owner) == before;
-    let surplus = found.nodes.iter().filter(once_own);
-    let surplus = surplus.filter(|it| Some(it.number) != own.map(|it| it.number));
-    let mut steps: Vec<Step> = surplus.map(delete).collect();
-    match own {
-        None => steps.push(Step::Create {
-            path: format!("{}/{LABEL}", found.path),
+    let previous_session = fence.session_of(&master.store_id);
+    let is_this_master = |it: &&MasterZnode| {
+        it.ephemeral_owner == snapshot.session || Some(it.ephemeral_owner) == previous_session
+    };
+    let duplicates = snapshot.nodes.iter().filter(is_this_master);
+    let duplicates = duplicates.filter(|it| Some(it.sequence) != own_node.map(|it| it.sequence));
+    let mut ops: Vec<MultiOp> = duplicates.map(delete_op).collect();
+    match own_node {
+        None => ops.push(MultiOp::Create {
+            path: format!("{}/{ZNODE_PREFIX}", snapshot.path),
             data: master.info.clone(),
-            access: found.access,
-            mode: Mode::EphemeralSequential,
+            acl: snapshot.acl,
+            mode: CreateMode::EphemeralSequential,
         }),
-        Some(own) if own.data != master.info => steps.push(Step::SetData {
-            path: own.path.clone(),
+        Some(own_node) if own_node.data != master.info => ops.push(MultiOp::SetData {
+            path: own_node.path.clone(),
             data: master.info.clone(),
             version: -1,
         }),
@@ -214,34 +230,34 @@ pub(super) fn plan(found: &Found<'_>, master: &Master, may_join: bool) -> Plan {
     }
     // Clients that took a stranger for the leader would be worse off than with one of ours, which
     // sends them on.
-    let first = own.map_or(i64::MAX, |it| it.number);
-    if leads && strangers.iter().all(|it| it.number > first) {
-        let lower = found.nodes.iter().filter(is_ours);
-        let lower = lower.filter(|it| !once_own(it) && it.number < first);
-        steps.extend(lower.map(delete));
+    let own_sequence = own_node.map_or(i64::MAX, |it| it.sequence);
+    if is_leader && foreign_nodes.iter().all(|it| it.sequence > own_sequence) {
+        let lower = snapshot.nodes.iter().filter(is_same_cluster);
+        let lower = lower.filter(|it| !is_this_master(it) && it.sequence < own_sequence);
+        ops.extend(lower.map(delete_op));
     }
     fence.cluster_id.clone_from(&master.cluster_id);
-    fence.remember(&master.store_id, found.session);
-    if leads {
-        (fence.incarnation, fence.term) = rank;
+    fence.record_master(&master.store_id, snapshot.session);
+    if is_leader {
+        (fence.incarnation, fence.term) = epoch;
         fence.raft_address.clone_from(&master.raft_address);
     }
-    if !steps.is_empty() || Some(&fence) != found.fence.as_ref() {
+    if !ops.is_empty() || Some(&fence) != snapshot.fence.as_ref() {
         // First, on the condition that it is as it was read: whoever was replaced meanwhile, or
         // knows less than another one, changes nothing.
-        let guard = Step::SetData {
-            path: self::fence(found.path),
+        let guard = MultiOp::SetData {
+            path: self::fence_path(snapshot.path),
             data: fence.encode(),
-            version: found.version,
+            version: snapshot.fence_version,
         };
-        steps.insert(0, guard);
+        ops.insert(0, guard);
     }
-    plan.steps = steps;
+    plan.ops = ops;
     plan
 }
 
-fn delete(node: &Node) -> Step {
-    Step::Delete {
+fn delete_op(node: &MasterZnode) -> MultiOp {
+    MultiOp::Delete {
         path: node.path.clone(),
     }
 }
@@ -252,196 +268,196 @@ mod tests {
 
     /// ZooKeeper in memory: nodes with rising numbers, and the fence.
     #[derive(Default)]
-    struct World {
-        fence: Option<Fence>,
-        version: i32,
-        nodes: Vec<Node>,
-        next: i64,
+    struct FakeZooKeeper {
+        fence: Option<ClusterFence>,
+        fence_version: i32,
+        nodes: Vec<MasterZnode>,
+        last_sequence: i64,
     }
 
-    fn master(name: &str, leads: Option<u64>) -> Master {
-        Master {
+    fn master(name: &str, leader_term: Option<u64>) -> MasterAnnouncement {
+        MasterAnnouncement {
             cluster_id: "one".into(),
             incarnation: 1,
             store_id: name.into(),
             raft_address: format!("{name}:5052"),
-            leads,
-            info: format!("{name} {leads:?}").into(),
+            leader_term,
+            info: format!("{name} {leader_term:?}").into(),
         }
     }
 
-    impl World {
-        fn plan(&self, session: i64, master: &Master) -> Plan {
-            let found = Found {
+    impl FakeZooKeeper {
+        fn plan(&self, session: i64, master: &MasterAnnouncement) -> ZnodePlan {
+            let snapshot = PathSnapshot {
                 path: "/mesos",
                 session,
                 fence: self.fence.clone(),
-                version: self.version,
+                fence_version: self.fence_version,
                 nodes: self.nodes.clone(),
-                access: Access::Open,
+                acl: ZnodeAcl::Open,
             };
-            plan(&found, master, true)
+            plan_changes(&snapshot, master, true)
         }
 
-        fn obey(&mut self, session: i64, steps: Vec<Step>) {
-            for step in steps {
-                match step {
-                    Step::SetData {
+        fn apply(&mut self, session: i64, ops: Vec<MultiOp>) {
+            for op in ops {
+                match op {
+                    MultiOp::SetData {
                         path,
                         data,
                         version,
-                    } if path == fence("/mesos") => {
-                        assert_eq!(version, self.version);
-                        self.version += 1;
-                        self.fence = Fence::decode(&data);
+                    } if path == fence_path("/mesos") => {
+                        assert_eq!(version, self.fence_version);
+                        self.fence_version += 1;
+                        self.fence = ClusterFence::decode(&data);
                     }
-                    Step::SetData { path, data, .. } => {
+                    MultiOp::SetData { path, data, .. } => {
                         let node = self.nodes.iter_mut().find(|it| it.path == path);
                         node.unwrap().data = data;
                     }
-                    Step::Create { path, data, .. } => {
-                        self.next += 1;
-                        let number = self.next;
-                        self.nodes.push(Node {
-                            path: format!("{path}{number:010}"),
-                            number,
-                            owner: session,
+                    MultiOp::Create { path, data, .. } => {
+                        self.last_sequence += 1;
+                        let sequence = self.last_sequence;
+                        self.nodes.push(MasterZnode {
+                            path: format!("{path}{sequence:010}"),
+                            sequence,
+                            ephemeral_owner: session,
                             data,
                         });
                     }
-                    Step::Delete { path } => self.nodes.retain(|it| it.path != path),
+                    MultiOp::Delete { path } => self.nodes.retain(|it| it.path != path),
                 }
             }
         }
 
         /// One look of a master; whether it changed anything.
-        fn look(&mut self, session: i64, master: &Master) -> bool {
-            let steps = self.plan(session, master).steps;
-            let changed = !steps.is_empty();
-            self.obey(session, steps);
+        fn reconcile(&mut self, session: i64, master: &MasterAnnouncement) -> bool {
+            let ops = self.plan(session, master).ops;
+            let changed = !ops.is_empty();
+            self.apply(session, ops);
             changed
         }
 
-        fn names(&self) -> Vec<String> {
-            let mut nodes: Vec<&Node> = self.nodes.iter().collect();
-            nodes.sort_by_key(|it| it.number);
-            let name = |it: &&Node| String::from_utf8_lossy(&it.data).into_owned();
+        fn published_masters(&self) -> Vec<String> {
+            let mut nodes: Vec<&MasterZnode> = self.nodes.iter().collect();
+            nodes.sort_by_key(|it| it.sequence);
+            let name = |it: &&MasterZnode| String::from_utf8_lossy(&it.data).into_owned();
             nodes.iter().map(name).collect()
         }
 
-        fn stranger(&mut self) {
-            self.next += 1;
-            self.nodes.push(Node {
-                path: format!("/mesos/json.info_{:010}", self.next),
-                number: self.next,
-                owner: 77,
+        fn add_foreign_master(&mut self) {
+            self.last_sequence += 1;
+            self.nodes.push(MasterZnode {
+                path: format!("/mesos/json.info_{:010}", self.last_sequence),
+                sequence: self.last_sequence,
+                ephemeral_owner: 77,
                 data: "mesos".into(),
             });
         }
     }
 
     #[test]
-    fn the_leader_is_first_whoever_comes_when() {
-        let mut world = World::default();
+    fn leader_has_lowest_sequence_in_any_join_order() {
+        let mut zk = FakeZooKeeper::default();
         // Followers wait for the first leader.
-        assert!(!world.look(2, &master("b", None)));
-        assert!(world.look(1, &master("a", Some(3))));
-        assert!(world.look(2, &master("b", None)));
-        assert!(world.look(3, &master("c", None)));
-        assert_eq!(world.names(), ["a Some(3)", "b None", "c None"]);
-        assert!(!world.look(1, &master("a", Some(3))));
-        assert!(!world.look(3, &master("c", None)));
+        assert!(!zk.reconcile(2, &master("b", None)));
+        assert!(zk.reconcile(1, &master("a", Some(3))));
+        assert!(zk.reconcile(2, &master("b", None)));
+        assert!(zk.reconcile(3, &master("c", None)));
+        assert_eq!(zk.published_masters(), ["a Some(3)", "b None", "c None"]);
+        assert!(!zk.reconcile(1, &master("a", Some(3))));
+        assert!(!zk.reconcile(3, &master("c", None)));
 
         // The last of them leads: it is first at once, the others come back behind it.
-        assert!(world.look(3, &master("c", Some(4))));
-        assert_eq!(world.names(), ["c Some(4)"]);
+        assert!(zk.reconcile(3, &master("c", Some(4))));
+        assert_eq!(zk.published_masters(), ["c Some(4)"]);
         // One that has not heard of it, and thinks that it still leads, comes behind, too.
-        assert!(world.look(1, &master("a", Some(3))));
-        assert!(world.look(2, &master("b", None)));
-        assert_eq!(world.names(), ["c Some(4)", "a Some(3)", "b None"]);
+        assert!(zk.reconcile(1, &master("a", Some(3))));
+        assert!(zk.reconcile(2, &master("b", None)));
+        assert_eq!(zk.published_masters(), ["c Some(4)", "a Some(3)", "b None"]);
 
         // The leader loses its session, and comes back with another one.
-        world.nodes.retain(|it| it.owner != 3);
-        assert!(world.look(9, &master("c", Some(4))));
-        assert_eq!(world.names(), ["c Some(4)"]);
+        zk.nodes.retain(|it| it.ephemeral_owner != 3);
+        assert!(zk.reconcile(9, &master("c", Some(4))));
+        assert_eq!(zk.published_masters(), ["c Some(4)"]);
         // A follower comes back before the session of its earlier life has ended.
-        assert!(world.look(1, &master("a", None)));
-        assert!(world.look(11, &master("a", None)));
-        assert_eq!(world.names(), ["c Some(4)", "a None"]);
-        assert!(!world.look(11, &master("a", None)));
-        assert_eq!(world.fence.as_ref().unwrap().masters.len(), 3);
+        assert!(zk.reconcile(1, &master("a", None)));
+        assert!(zk.reconcile(11, &master("a", None)));
+        assert_eq!(zk.published_masters(), ["c Some(4)", "a None"]);
+        assert!(!zk.reconcile(11, &master("a", None)));
+        assert_eq!(zk.fence.as_ref().unwrap().masters.len(), 3);
     }
 
     #[test]
-    fn masters_of_mesos_are_left_alone() {
-        let mut world = World::default();
-        world.stranger();
-        let plan = world.plan(1, &master("a", Some(1)));
-        assert!(plan.steps.is_empty() && !plan.published);
-        assert_eq!(plan.strangers, ["/mesos/json.info_0000000001"]);
+    fn mesos_znodes_are_never_deleted() {
+        let mut zk = FakeZooKeeper::default();
+        zk.add_foreign_master();
+        let plan = zk.plan(1, &master("a", Some(1)));
+        assert!(plan.ops.is_empty() && !plan.published);
+        assert_eq!(plan.foreign_nodes, ["/mesos/json.info_0000000001"]);
         // One that comes later has a higher number, and drives nobody away.
-        world.nodes.clear();
-        world.look(1, &master("a", Some(1)));
-        world.look(2, &master("b", None));
-        world.stranger();
-        assert!(!world.look(1, &master("a", Some(1))));
-        world.look(2, &master("b", Some(2)));
-        assert_eq!(world.names(), ["b Some(2)", "mesos"]);
+        zk.nodes.clear();
+        zk.reconcile(1, &master("a", Some(1)));
+        zk.reconcile(2, &master("b", None));
+        zk.add_foreign_master();
+        assert!(!zk.reconcile(1, &master("a", Some(1))));
+        zk.reconcile(2, &master("b", Some(2)));
+        assert_eq!(zk.published_masters(), ["b Some(2)", "mesos"]);
         // Behind a stranger one of ours stays first: it sends clients on.
-        let mut world = World::default();
-        world.look(1, &master("a", Some(1)));
-        world.stranger();
-        world.next += 1;
-        let number = world.next;
-        world.nodes.push(Node {
-            path: format!("/mesos/json.info_{number:010}"),
-            number,
-            owner: 2,
+        let mut zk = FakeZooKeeper::default();
+        zk.reconcile(1, &master("a", Some(1)));
+        zk.add_foreign_master();
+        zk.last_sequence += 1;
+        let sequence = zk.last_sequence;
+        zk.nodes.push(MasterZnode {
+            path: format!("/mesos/json.info_{sequence:010}"),
+            sequence,
+            ephemeral_owner: 2,
             data: "b None".into(),
         });
-        let fence = world.fence.as_mut().unwrap();
-        fence.remember("b", 2);
-        world.look(2, &master("b", Some(2)));
-        assert_eq!(world.names(), ["a Some(1)", "mesos", "b Some(2)"]);
+        let fence = zk.fence.as_mut().unwrap();
+        fence.record_master("b", 2);
+        zk.reconcile(2, &master("b", Some(2)));
+        assert_eq!(zk.published_masters(), ["a Some(1)", "mesos", "b Some(2)"]);
     }
 
     #[test]
-    fn a_path_belongs_to_one_cluster() {
-        let mut world = World::default();
-        world.look(1, &master("a", Some(5)));
-        let other = Master {
+    fn path_belongs_to_one_cluster() {
+        let mut zk = FakeZooKeeper::default();
+        zk.reconcile(1, &master("a", Some(5)));
+        let other = MasterAnnouncement {
             cluster_id: "two".into(),
             ..master("x", Some(9))
         };
-        let plan = world.plan(8, &other);
-        assert!(plan.steps.is_empty());
-        assert_eq!(plan.other.unwrap().raft_address, "a:5052");
+        let plan = zk.plan(8, &other);
+        assert!(plan.ops.is_empty());
+        assert_eq!(plan.other_cluster.unwrap().raft_address, "a:5052");
         // Gone: a leader takes over, whatever its term.
-        world.nodes.clear();
-        let newcomer = Master {
-            leads: Some(1),
+        zk.nodes.clear();
+        let newcomer = MasterAnnouncement {
+            leader_term: Some(1),
             ..other
         };
-        assert!(world.look(8, &newcomer));
-        let fence = world.fence.unwrap();
+        assert!(zk.reconcile(8, &newcomer));
+        let fence = zk.fence.unwrap();
         assert_eq!((fence.cluster_id.as_str(), fence.term), ("two", 1));
         assert_eq!(fence.masters, [("x".to_owned(), 8)]);
     }
 
     #[test]
-    fn masters_of_before_a_restore_are_not_listed() {
-        let mut world = World::default();
-        let restored = Master {
+    fn masters_from_before_a_restore_are_not_published() {
+        let mut zk = FakeZooKeeper::default();
+        let restored = MasterAnnouncement {
             incarnation: 7,
             ..master("a", Some(1))
         };
-        assert!(world.look(1, &restored));
-        assert!(!world.look(2, &master("b", Some(99))));
+        assert!(zk.reconcile(1, &restored));
+        assert!(!zk.reconcile(2, &master("b", Some(99))));
     }
 
     #[test]
-    fn fences_are_read_as_they_are_written() {
-        let mut fence = Fence {
+    fn fence_round_trips() {
+        let mut fence = ClusterFence {
             cluster_id: "c".to_owned(),
             incarnation: 2,
             term: 7,
@@ -449,12 +465,12 @@ mod tests {
             masters: Vec::new(),
         };
         for session in 0..100 {
-            fence.remember(&format!("store {}", session % 40), i64::MIN + session);
+            fence.record_master(&format!("store {}", session % 40), i64::MIN + session);
         }
-        assert_eq!(fence.masters.len(), REMEMBERED);
-        assert_eq!(Fence::decode(&fence.encode()), Some(fence));
+        assert_eq!(fence.masters.len(), MAX_FENCE_MASTERS);
+        assert_eq!(ClusterFence::decode(&fence.encode()), Some(fence));
         for other in ["", "{}", "[1]", "{\"term\":1}"] {
-            assert_eq!(Fence::decode(other.as_bytes()), None);
+            assert_eq!(ClusterFence::decode(other.as_bytes()), None);
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Executors of frameworks on a simulated agent.
 
-use crate::core::Core;
+use crate::core::SimContext;
 use bytes::Bytes;
 use prost::Message as _;
 use std::collections::BTreeMap;
@@ -10,37 +10,37 @@ use tepui_agent_machine::model::{link, link::master_message, wire};
 /// is a command task, and what stands for the containerizer keeps the executor beside it, of one
 /// task each. So the masters' half is under test before agents have theirs.
 #[derive(Debug, Default)]
-pub(super) struct Executors {
+pub(super) struct ExecutorShim {
     // By framework and executor: the number of the launch, the container, and what it is.
-    known: BTreeMap<(String, String), Known>,
+    executors: BTreeMap<(String, String), TrackedExecutor>,
     /// Highest number of a command that the agent has confirmed.
-    done: u64,
+    last_confirmed: u64,
     agent_id: String,
 }
 
 #[derive(Debug)]
-struct Known {
+struct TrackedExecutor {
     sequence: u64,
     container: String,
     info: Bytes,
     resources: Vec<wire::Resource>,
     // Leaders were told of its end since they last took the agent in.
-    told: bool,
+    exit_reported: bool,
 }
 
-impl Executors {
+impl ExecutorShim {
     /// A frame of a master: the machine is to see command tasks.
-    pub(super) fn hear(&mut self, message: &mut link::MasterMessage) {
+    pub(super) fn rewrite_incoming(&mut self, message: &mut link::MasterMessage) {
         use tepui_agent_machine::model::log::command::Kind;
         match &mut message.kind {
             Some(master_message::Kind::Registered(it)) => {
                 if self.agent_id != it.agent_id {
                     self.agent_id = it.agent_id.clone();
-                    self.known.clear();
-                    self.done = 0;
+                    self.executors.clear();
+                    self.last_confirmed = 0;
                 }
-                for known in self.known.values_mut() {
-                    known.told = false;
+                for tracked in self.executors.values_mut() {
+                    tracked.exit_reported = false;
                 }
             }
             Some(master_message::Kind::Command(command)) => {
@@ -51,14 +51,14 @@ impl Executors {
                     let info = std::mem::take(&mut run.executor_info_payload);
                     let executor = wire::ExecutorInfo::decode(info.clone()).unwrap_or_default();
                     let key = (run.framework_id.clone(), executor.executor_id.value);
-                    let known = Known {
+                    let tracked = TrackedExecutor {
                         sequence,
                         container: run.container_id.clone(),
                         info,
                         resources: std::mem::take(&mut run.executor_resources),
-                        told: false,
+                        exit_reported: false,
                     };
-                    self.known.entry(key).or_insert(known);
+                    self.executors.entry(key).or_insert(tracked);
                 }
             }
             _ => {}
@@ -66,18 +66,23 @@ impl Executors {
     }
 
     /// A frame of the agent: executors that live belong into a registration.
-    pub(super) fn say(&mut self, core: &Core, agent: usize, message: &mut link::AgentMessage) {
+    pub(super) fn rewrite_outgoing(
+        &mut self,
+        core: &SimContext,
+        agent: usize,
+        message: &mut link::AgentMessage,
+    ) {
         match &mut message.kind {
             Some(link::agent_message::Kind::CommandsDone(it)) => {
-                self.done = self.done.max(it.up_to);
+                self.last_confirmed = self.last_confirmed.max(it.up_to);
             }
             Some(link::agent_message::Kind::Register(register)) => {
-                let living = core.checkers.lives.executors_on(agent);
-                let known = self
-                    .known
+                let running = core.checkers.launches.executors_on(agent);
+                let tracked = self
+                    .executors
                     .iter()
-                    .filter(|(key, _)| living.contains_key(&key.1));
-                register.executors = known
+                    .filter(|(key, _)| running.contains_key(&key.1));
+                register.executors = tracked
                     .map(|(key, it)| link::AgentExecutor {
                         framework_id: key.0.clone(),
                         executor_info_payload: it.info.clone(),
@@ -91,23 +96,23 @@ impl Executors {
     }
 
     /// Those that will never live again, as framework and executor, each once.
-    pub(super) fn ended(
+    pub(super) fn take_exited(
         &mut self,
-        living: &BTreeMap<String, String>,
+        running: &BTreeMap<String, String>,
         expected: &[String],
     ) -> Vec<(String, String)> {
-        let done = self.done;
-        let over = self.known.iter_mut().filter(|(key, it)| {
-            !it.told
-                && it.sequence <= done
-                && !living.contains_key(&key.1)
+        let last_confirmed = self.last_confirmed;
+        let unreported = self.executors.iter_mut().filter(|(key, it)| {
+            !it.exit_reported
+                && it.sequence <= last_confirmed
+                && !running.contains_key(&key.1)
                 && !expected.contains(&it.container)
         });
-        let mut ended = Vec::new();
-        for (key, it) in over {
-            it.told = true;
-            ended.push(key.clone());
+        let mut exited = Vec::new();
+        for (key, it) in unreported {
+            it.exit_reported = true;
+            exited.push(key.clone());
         }
-        ended
+        exited
     }
 }

@@ -1,204 +1,215 @@
 //! An agent's links to the masters: opened, followed to the leader, given up.
 
-use super::{Agent, CONNECT, Event, FIRST_BACKOFF, KEEP_ALIVE, LAST_BACKOFF, UNINVITED};
+use super::{
+    AgentEvent, CONNECT_TIMEOUT, INITIAL_BACKOFF, KEEP_ALIVE_INTERVAL, LEADER_ANNOUNCEMENT_TIMEOUT,
+    MAX_BACKOFF, SimAgent,
+};
 use crate::{
-    core::Core,
-    network::{Conn, End, Frame, Hello},
+    core::SimContext,
+    network::{ConnEnd, ConnId, OpenRequest, SimFrame},
     trace::note,
 };
 use prost::Message as _;
 use tepui_agent_machine::{
-    input::{Input, LinkId},
+    input::{AgentInput, LinkId},
     model::{link, link::master_message},
 };
 
-impl Agent {
-    pub(super) fn try_master(&mut self, core: &mut Core, master: usize, number: u64) {
+impl SimAgent {
+    pub(super) fn connect_to_master(&mut self, core: &mut SimContext, master: usize, attempt: u64) {
         let host = self.host();
         let Some(process) = &mut self.process else {
             return;
         };
-        let way = &mut process.ways[master];
-        if way.conn.is_some() || way.tries != number || process.stopped {
+        let master_link = &mut process.master_links[master];
+        if master_link.conn.is_some() || master_link.attempt != attempt || process.stopped {
             return;
         }
-        let conn = core.open(host, master, Hello::AgentLink);
-        way.conn = Some(conn);
-        way.told_to_wait = false;
-        way.open = false;
-        way.said = false;
-        process.masters.insert(conn, master);
-        self.later(core, CONNECT, Event::Impatient(conn));
+        let conn = core.open(host, master, OpenRequest::AgentLink);
+        master_link.conn = Some(conn);
+        master_link.has_mandatory_delay = false;
+        master_link.open = false;
+        master_link.has_received = false;
+        process.master_by_conn.insert(conn, master);
+        self.schedule(core, CONNECT_TIMEOUT, AgentEvent::ConnectTimeout(conn));
     }
 
     /// The way to a master is closed, and tried again after a while.
-    fn again(&mut self, core: &mut Core, conn: Conn, delay: Option<u64>) {
+    fn schedule_reconnect(&mut self, core: &mut SimContext, conn: ConnId, delay: Option<u64>) {
         let Some(process) = &mut self.process else {
             return;
         };
-        let Some(master) = process.masters.remove(&conn) else {
+        let Some(master) = process.master_by_conn.remove(&conn) else {
             return;
         };
-        let way = &mut process.ways[master];
-        let was_open = std::mem::take(&mut way.open);
-        let session = way.session.take();
-        way.conn = None;
-        way.tries += 1;
-        let tries = way.tries;
-        let bound = match (was_open, delay) {
+        let master_link = &mut process.master_links[master];
+        let was_open = std::mem::take(&mut master_link.open);
+        let session = master_link.session.take();
+        master_link.conn = None;
+        master_link.attempt += 1;
+        let attempt = master_link.attempt;
+        let max_wait = match (was_open, delay) {
             (true, delay) => {
-                way.backoff = FIRST_BACKOFF;
-                delay.unwrap_or(FIRST_BACKOFF).max(FIRST_BACKOFF)
+                master_link.backoff = INITIAL_BACKOFF;
+                delay.unwrap_or(INITIAL_BACKOFF).max(INITIAL_BACKOFF)
             }
             (false, _) => {
-                way.backoff = (way.backoff * 2).min(LAST_BACKOFF);
-                way.backoff
+                master_link.backoff = (master_link.backoff * 2).min(MAX_BACKOFF);
+                master_link.backoff
             }
         };
-        way.told_to_wait = was_open && bound > FIRST_BACKOFF;
-        let wait = core.random.between(bound / 2, bound);
-        self.later(core, wait, Event::Try(master, tries));
+        master_link.has_mandatory_delay = was_open && max_wait > INITIAL_BACKOFF;
+        let wait = core.random.between(max_wait / 2, max_wait);
+        self.schedule(core, wait, AgentEvent::Connect(master, attempt));
         if let Some((link, _)) = session {
-            self.session_ended(core, link);
+            self.end_session(core, link);
         }
         if was_open {
-            self.wake_others(core, master);
+            self.reconnect_others_soon(core, master);
         }
     }
 
-    fn session_ended(&mut self, core: &mut Core, link: LinkId) {
+    fn end_session(&mut self, core: &mut SimContext, link: LinkId) {
         if let Some(process) = &mut self.process {
             process.links.remove(&link);
-            self.input(core, Input::LinkDown { link });
+            self.enqueue_input(core, AgentInput::LinkDown { link });
         }
     }
 
     /// The machine hears of a link once its master leads.
-    fn session_begins(&mut self, core: &mut Core, master: usize, conn: Conn, term: u64) {
+    fn begin_session(&mut self, core: &mut SimContext, master: usize, conn: ConnId, term: u64) {
         let Some(process) = &mut self.process else {
             return;
         };
-        process.made += 1;
-        let link = LinkId(process.made);
+        process.links_created += 1;
+        let link = LinkId(process.links_created);
         process.links.insert(link, conn);
-        let older = process.ways[master].session.replace((link, term));
-        if let Some((older, _)) = older {
-            self.session_ended(core, older);
+        let previous = process.master_links[master].session.replace((link, term));
+        if let Some((previous, _)) = previous {
+            self.end_session(core, previous);
         }
-        self.input(core, Input::LinkUp { link, term });
+        self.enqueue_input(core, AgentInput::LinkUp { link, term });
     }
 
     /// As a master of an older release, it leads, or it would have refused the link.
-    pub(super) fn uninvited(&mut self, core: &mut Core, conn: Conn) {
+    pub(super) fn handle_announcement_timeout(&mut self, core: &mut SimContext, conn: ConnId) {
         let Some(process) = &self.process else { return };
-        if let Some(master) = process.masters.get(&conn).copied()
-            && process.ways[master].open
-            && !process.ways[master].said
+        if let Some(master) = process.master_by_conn.get(&conn).copied()
+            && process.master_links[master].open
+            && !process.master_links[master].has_received
         {
-            self.session_begins(core, master, conn, 0);
+            self.begin_session(core, master, conn, 0);
         }
     }
 
     /// Another master may lead now.
-    fn wake_others(&mut self, core: &mut Core, own: usize) {
-        for master in (0..core.shape.masters).filter(|it| *it != own) {
-            self.wake_way(core, master);
+    fn reconnect_others_soon(&mut self, core: &mut SimContext, except: usize) {
+        for master in (0..core.shape.masters).filter(|it| *it != except) {
+            self.reconnect_soon(core, master);
         }
     }
 
-    fn wake_way(&mut self, core: &mut Core, master: usize) {
-        let Some(way) = self.process.as_mut().map(|it| &mut it.ways[master]) else {
+    fn reconnect_soon(&mut self, core: &mut SimContext, master: usize) {
+        let Some(master_link) = self.process.as_mut().map(|it| &mut it.master_links[master]) else {
             return;
         };
-        if way.conn.is_none() && !way.told_to_wait {
-            way.tries += 1;
-            let tries = way.tries;
-            self.later(core, FIRST_BACKOFF / 4, Event::Try(master, tries));
+        if master_link.conn.is_none() && !master_link.has_mandatory_delay {
+            master_link.attempt += 1;
+            let attempt = master_link.attempt;
+            self.schedule(
+                core,
+                INITIAL_BACKOFF / 4,
+                AgentEvent::Connect(master, attempt),
+            );
         }
     }
 
-    pub(super) fn close(&mut self, core: &mut Core, conn: Conn, after: u64) {
-        core.send(conn, End::Server, Frame::Closed);
-        self.again(core, conn, Some(after));
+    pub(super) fn close(&mut self, core: &mut SimContext, conn: ConnId, after: u64) {
+        core.send(conn, ConnEnd::Server, SimFrame::Closed);
+        self.schedule_reconnect(core, conn, Some(after));
     }
 
     /// A quiet link is asked whether it still is one, and closed when nothing comes back.
-    pub(super) fn keep_alive(&mut self, core: &mut Core, conn: Conn) {
+    pub(super) fn handle_keep_alive(&mut self, core: &mut SimContext, conn: ConnId) {
         let Some(process) = &self.process else { return };
-        let Some(master) = process.masters.get(&conn).copied() else {
+        let Some(master) = process.master_by_conn.get(&conn).copied() else {
             return;
         };
-        if core.now - process.ways[master].heard_at >= 2 * KEEP_ALIVE {
+        if core.now - process.master_links[master].last_received_at >= 2 * KEEP_ALIVE_INTERVAL {
             self.close(core, conn, 0);
             return;
         }
-        core.send(conn, End::Server, Frame::Ping);
-        self.later(core, KEEP_ALIVE, Event::KeepAlive(conn));
+        core.send(conn, ConnEnd::Server, SimFrame::Ping);
+        self.schedule(core, KEEP_ALIVE_INTERVAL, AgentEvent::KeepAlive(conn));
     }
 
-    pub(super) fn impatient(&mut self, core: &mut Core, conn: Conn) {
-        let waits = self.process.as_ref().is_some_and(|process| {
+    pub(super) fn handle_connect_timeout(&mut self, core: &mut SimContext, conn: ConnId) {
+        let is_connecting = self.process.as_ref().is_some_and(|process| {
             process
-                .masters
+                .master_by_conn
                 .get(&conn)
-                .is_some_and(|master| !process.ways[*master].open)
+                .is_some_and(|master| !process.master_links[*master].open)
         });
-        if waits {
-            core.send(conn, End::Server, Frame::Closed);
-            self.again(core, conn, None);
+        if is_connecting {
+            core.send(conn, ConnEnd::Server, SimFrame::Closed);
+            self.schedule_reconnect(core, conn, None);
         }
     }
 
-    pub(super) fn follow(&mut self, core: &mut Core, address: &str) {
+    pub(super) fn follow_leader(&mut self, core: &mut SimContext, address: &str) {
         if let Some(master) = crate::world::master_at(address) {
-            self.wake_way(core, master);
+            self.reconnect_soon(core, master);
         }
     }
 
     /// A frame of a master.
-    pub fn frame(&mut self, core: &mut Core, conn: Conn, frame: Frame) {
-        core.net.read(conn, End::Client);
+    pub fn handle_frame(&mut self, core: &mut SimContext, conn: ConnId, frame: SimFrame) {
+        core.net.mark_read(conn, ConnEnd::Client);
         let Some(process) = &mut self.process else {
             return;
         };
-        let Some(master) = process.masters.get(&conn).copied() else {
+        let Some(master) = process.master_by_conn.get(&conn).copied() else {
             return;
         };
-        process.ways[master].heard_at = core.now;
+        process.master_links[master].last_received_at = core.now;
         match frame {
-            Frame::Accepted(_) => {
-                self.later(core, KEEP_ALIVE, Event::KeepAlive(conn));
+            SimFrame::Accepted(_) => {
+                self.schedule(core, KEEP_ALIVE_INTERVAL, AgentEvent::KeepAlive(conn));
                 let Some(process) = &mut self.process else {
                     return;
                 };
-                process.ways[master].open = true;
-                process.ways[master].backoff = FIRST_BACKOFF;
-                self.later(core, UNINVITED, Event::Uninvited(conn));
+                process.master_links[master].open = true;
+                process.master_links[master].backoff = INITIAL_BACKOFF;
+                self.schedule(
+                    core,
+                    LEADER_ANNOUNCEMENT_TIMEOUT,
+                    AgentEvent::AnnouncementTimeout(conn),
+                );
             }
-            Frame::ToAgent(bytes) => match link::MasterMessage::decode(bytes) {
-                Ok(message) => self.heard(core, master, conn, message),
-                Err(error) => core.violate("wire", format!("frame of a master: {error}")),
+            SimFrame::ToAgent(bytes) => match link::MasterMessage::decode(bytes) {
+                Ok(message) => self.handle_master_message(core, master, conn, message),
+                Err(error) => core.report_violation("wire", format!("frame of a master: {error}")),
             },
-            Frame::Closed => self.again(core, conn, None),
-            Frame::Open(_)
-            | Frame::Ping
-            | Frame::Pong
-            | Frame::Refused(_)
-            | Frame::FromAgent(_)
-            | Frame::Call(_)
-            | Frame::Event(_)
-            | Frame::Kept(_)
-            | Frame::Watched(_)
-            | Frame::Answer(..) => {}
+            SimFrame::Closed => self.schedule_reconnect(core, conn, None),
+            SimFrame::Open(_)
+            | SimFrame::Ping
+            | SimFrame::Pong
+            | SimFrame::NotLeader(_)
+            | SimFrame::FromAgent(_)
+            | SimFrame::Call(_)
+            | SimFrame::Event(_)
+            | SimFrame::StateResponse(_)
+            | SimFrame::WatchEvent(_)
+            | SimFrame::Response(..) => {}
         }
     }
 
     /// Tells leaders of executors that have ended.
-    pub(super) fn tell_executors(&mut self, core: &mut Core) {
+    pub(super) fn report_exited_executors(&mut self, core: &mut SimContext) {
         let Some(process) = &self.process else { return };
-        let living = core.checkers.lives.executors_on(self.number);
-        let expected = process.gate.machine().expected_containers();
-        for (framework_id, executor_id) in self.executors.ended(&living, &expected) {
+        let running = core.checkers.launches.executors_on(self.number);
+        let expected = process.barrier.machine().expected_containers();
+        for (framework_id, executor_id) in self.executors.take_exited(&running, &expected) {
             for conn in process.links.values() {
                 let exited = link::ExecutorExited {
                     framework_id: framework_id.clone(),
@@ -208,45 +219,51 @@ impl Agent {
                 };
                 let kind = Some(link::agent_message::Kind::ExecutorExited(exited));
                 let message = link::AgentMessage { kind };
-                let frame = Frame::FromAgent(message.encode_to_vec().into());
-                core.send(*conn, End::Server, frame);
+                let frame = SimFrame::FromAgent(message.encode_to_vec().into());
+                core.send(*conn, ConnEnd::Server, frame);
             }
         }
     }
 
-    fn heard(&mut self, core: &mut Core, master: usize, conn: Conn, message: link::MasterMessage) {
+    fn handle_master_message(
+        &mut self,
+        core: &mut SimContext,
+        master: usize,
+        conn: ConnId,
+        message: link::MasterMessage,
+    ) {
         let Some(process) = &mut self.process else {
             return;
         };
-        let way = &mut process.ways[master];
-        way.said = true;
+        let master_link = &mut process.master_links[master];
+        master_link.has_received = true;
         if let Some(master_message::Kind::Leader(leader)) = &message.kind {
             let term = message.fence.as_ref().map_or(0, |it| it.term);
-            match way.session {
+            match master_link.session {
                 // What it had of this link is void.
                 session if !leader.here => {
                     let ended = session.map(|it| it.0);
-                    way.session = None;
+                    master_link.session = None;
                     if let Some(link) = ended {
-                        self.session_ended(core, link);
+                        self.end_session(core, link);
                     }
-                    self.follow(core, &leader.address);
+                    self.follow_leader(core, &leader.address);
                 }
                 Some((_, current)) if current == term => {}
-                _ => self.session_begins(core, master, conn, term),
+                _ => self.begin_session(core, master, conn, term),
             }
         }
-        if core.trace.is_read() {
+        if core.trace.keeps_lines() {
             let text = format!("{:?}", message.kind);
             let text: String = text.chars().take(160).collect();
             note!(core, self.host(), "hears of master {master}: {text}");
         }
         let mut message = message;
-        self.executors.hear(&mut message);
+        self.executors.rewrite_incoming(&mut message);
         let process = self.process.as_ref();
-        if let Some((link, _)) = process.and_then(|it| it.ways[master].session) {
+        if let Some((link, _)) = process.and_then(|it| it.master_links[master].session) {
             let message = Box::new(message);
-            self.input(core, Input::Master { link, message });
+            self.enqueue_input(core, AgentInput::Master { link, message });
         }
     }
 }

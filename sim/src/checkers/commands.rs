@@ -17,7 +17,7 @@ impl CommandSequences {
     ///
     /// # Errors
     /// The record confirms a command whose predecessor was not executed.
-    pub fn recorded(&mut self, agent: usize, record: &link::Record) -> Result<(), String> {
+    pub fn check_record(&mut self, agent: usize, record: &link::Record) -> Result<(), String> {
         let Some(link::record::Kind::CommandsDone(done)) = &record.kind else {
             return Ok(());
         };
@@ -32,7 +32,7 @@ impl CommandSequences {
     }
 
     /// Forgets an agent whose work directory was deleted.
-    pub fn wiped(&mut self, agent: usize) {
+    pub fn on_agent_wiped(&mut self, agent: usize) {
         self.last_executed.remove(&agent);
     }
 }
@@ -47,7 +47,7 @@ mod tests {
             let kind = Some(link::record::Kind::CommandsDone(link::CommandsDone {
                 up_to,
             }));
-            checker.recorded(7, &link::Record { kind })
+            checker.check_record(7, &link::Record { kind })
         })
     }
 

@@ -6,32 +6,32 @@ use std::collections::{BTreeMap, BTreeSet};
 use tepui_model::wire;
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Seen {
-    heard: u64,
+struct FrameworkActivity {
+    last_event_at: u64,
     offers: u64,
     offered_at: u64,
 }
 
 /// See the module's documentation.
 #[derive(Debug, Default)]
-pub struct Frameworks {
-    seen: BTreeMap<usize, Seen>,
+pub struct FrameworkChecker {
+    activity: BTreeMap<usize, FrameworkActivity>,
     // Seconds that each may be away.
-    failover: BTreeMap<usize, u64>,
+    failover_timeouts: BTreeMap<usize, u64>,
     // Ids that somebody asked to be removed.
-    torn: BTreeSet<String>,
+    teardown_requested: BTreeSet<String>,
     ids: BTreeMap<String, usize>,
     drift: u64,
     // Nothing goes wrong in this run, so that refusals last as long as they say.
-    undisturbed: bool,
+    fault_free: bool,
     // What a framework refused of an agent, and from when that holds.
-    refused: BTreeMap<(usize, String), (u64, Amounts)>,
+    decline_filters: BTreeMap<(usize, String), (u64, OfferAmounts)>,
 }
 
 /// Thousandths of cpus, memory and disk, and ports.
-type Amounts = ([i64; 3], BTreeSet<u64>);
+type OfferAmounts = ([i64; 3], BTreeSet<u64>);
 
-fn amounts(offer: &wire::Offer) -> Amounts {
+fn offer_amounts(offer: &wire::Offer) -> OfferAmounts {
     let scalars = ["cpus", "mem", "disk"].map(|name| {
         let named = offer.resources.iter().filter(|it| it.name == name);
         let values = named.filter_map(|it| it.scalar);
@@ -43,44 +43,49 @@ fn amounts(offer: &wire::Offer) -> Amounts {
 }
 
 /// An offer may have been on its way when the refusal was answered.
-const ON_ITS_WAY: u64 = 2 * SECOND;
+const IN_FLIGHT_GRACE: u64 = 2 * SECOND;
 
-impl Frameworks {
-    pub(super) fn new(shape: &crate::plan::Shape) -> Frameworks {
-        let failover = shape.frameworks.iter().map(|it| it.failover).enumerate();
-        Frameworks {
-            failover: failover.collect(),
+impl FrameworkChecker {
+    pub(super) fn new(shape: &crate::plan::ClusterSpec) -> FrameworkChecker {
+        let failover = shape
+            .frameworks
+            .iter()
+            .map(|it| it.failover_timeout_secs)
+            .enumerate();
+        FrameworkChecker {
+            failover_timeouts: failover.collect(),
             drift: shape.drift.unsigned_abs(),
-            ..Frameworks::default()
+            ..FrameworkChecker::default()
         }
     }
 
     /// A master says something to it.
-    pub fn heard(&mut self, now: u64, number: usize) {
-        self.seen.entry(number).or_default().heard = now;
+    pub fn on_event(&mut self, now: u64, framework: usize) {
+        self.activity.entry(framework).or_default().last_event_at = now;
     }
 
     /// It is subscribed under this id.
-    pub fn subscribed(&mut self, now: u64, number: usize, id: &str) {
-        self.heard(now, number);
-        self.ids.insert(id.to_owned(), number);
+    pub fn on_subscribed(&mut self, now: u64, framework: usize, id: &str) {
+        self.on_event(now, framework);
+        self.ids.insert(id.to_owned(), framework);
     }
 
     /// Somebody asks for its removal.
-    pub fn torn(&mut self, id: &str) {
-        self.torn.insert(id.to_owned());
+    pub fn on_teardown_requested(&mut self, id: &str) {
+        self.teardown_requested.insert(id.to_owned());
     }
 
     /// It is told that it was removed.
-    pub fn removed(&mut self, now: u64, number: usize, id: &str) -> Result<(), String> {
-        let seen = self.seen.get(&number).copied().unwrap_or_default();
-        let away = now.saturating_sub(seen.heard);
-        let failover = self.failover.get(&number).copied().unwrap_or(0) * SECOND;
-        let least = failover - (failover as u128 * self.drift as u128 / SECOND as u128) as u64;
-        if !self.torn.contains(id) && away + SECOND < least {
+    pub fn check_removed(&mut self, now: u64, framework: usize, id: &str) -> Result<(), String> {
+        let activity = self.activity.get(&framework).copied().unwrap_or_default();
+        let disconnected_for = now.saturating_sub(activity.last_event_at);
+        let failover = self.failover_timeouts.get(&framework).copied().unwrap_or(0) * SECOND;
+        let min_timeout =
+            failover - (failover as u128 * self.drift as u128 / SECOND as u128) as u64;
+        if !self.teardown_requested.contains(id) && disconnected_for + SECOND < min_timeout {
             return Err(format!(
                 "framework {id} was away for {:.1} s and may be for {} s, and is removed",
-                away as f64 / SECOND as f64,
+                disconnected_for as f64 / SECOND as f64,
                 failover / SECOND
             ));
         }
@@ -88,29 +93,36 @@ impl Frameworks {
     }
 
     /// Nothing goes wrong in this run.
-    pub fn undisturbed(&mut self) {
-        self.undisturbed = true;
+    pub fn set_fault_free(&mut self) {
+        self.fault_free = true;
     }
 
     /// It was told that its refusal of an offer, for an hour, was taken.
-    pub fn refused(&mut self, now: u64, number: usize, offer: &wire::Offer) {
-        let key = (number, offer.agent_id.value.clone());
-        self.refused.insert(key, (now + ON_ITS_WAY, amounts(offer)));
+    pub fn on_declined(&mut self, now: u64, framework: usize, offer: &wire::Offer) {
+        let key = (framework, offer.agent_id.value.clone());
+        self.decline_filters
+            .insert(key, (now + IN_FLIGHT_GRACE, offer_amounts(offer)));
     }
 
     /// Whether an offer is one that it refused.
-    pub fn may_offer(&self, now: u64, number: usize, offer: &wire::Offer) -> Result<(), String> {
-        let key = (number, offer.agent_id.value.clone());
-        let Some((from, refused)) = self.refused.get(&key).filter(|_| self.undisturbed) else {
+    pub fn check_not_filtered(
+        &self,
+        now: u64,
+        framework: usize,
+        offer: &wire::Offer,
+    ) -> Result<(), String> {
+        let key = (framework, offer.agent_id.value.clone());
+        let Some((from, declined)) = self.decline_filters.get(&key).filter(|_| self.fault_free)
+        else {
             return Ok(());
         };
-        let offered = amounts(offer);
+        let offered = offer_amounts(offer);
         // One unit more of anything is another offer.
-        let mut pairs = offered.0.iter().zip(refused.0);
-        let less = pairs.all(|(now, before)| *now <= before);
-        match less && offered.1.is_subset(&refused.1) && now >= *from {
+        let mut pairs = offered.0.iter().zip(declined.0);
+        let is_covered = pairs.all(|(now, before)| *now <= before);
+        match is_covered && offered.1.is_subset(&declined.1) && now >= *from {
             true => Err(format!(
-                "framework {number} is offered {offered:?} of agent {} and refused {refused:?} for \
+                "framework {framework} is offered {offered:?} of agent {} and refused {declined:?} for \
                  an hour",
                 key.1
             )),
@@ -119,14 +131,14 @@ impl Frameworks {
     }
 
     /// It gets offers.
-    pub fn offered(&mut self, now: u64, number: usize, count: usize) {
-        let seen = self.seen.entry(number).or_default();
-        seen.offers += count as u64;
-        seen.offered_at = now;
+    pub fn on_offers(&mut self, now: u64, framework: usize, count: usize) {
+        let activity = self.activity.entry(framework).or_default();
+        activity.offers += count as u64;
+        activity.offered_at = now;
     }
 
     /// Offers that it got so far.
-    pub fn offers(&self, number: usize) -> u64 {
-        self.seen.get(&number).map_or(0, |it| it.offers)
+    pub fn offer_count(&self, framework: usize) -> u64 {
+        self.activity.get(&framework).map_or(0, |it| it.offers)
     }
 }

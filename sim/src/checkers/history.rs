@@ -5,40 +5,40 @@ use std::collections::BTreeMap;
 
 /// What is known of one entry.
 #[derive(Clone, Copy, Debug, PartialEq)]
-struct Known {
-    decided: (u64, u64),
-    data: u64,
-    state: u64,
+struct AppliedEntry {
+    decision: (u64, u64),
+    data_hash: u64,
+    state_hash: u64,
 }
 
 /// See the module's documentation.
 #[derive(Debug, Default)]
-pub struct History {
-    entries: BTreeMap<u64, Known>,
+pub struct HistoryChecker {
+    entries: BTreeMap<u64, AppliedEntry>,
     // Which entry a term's decision became.
-    places: BTreeMap<(u64, u64), u64>,
+    index_by_decision: BTreeMap<(u64, u64), u64>,
     // The last entry that each master applied in this life.
-    applied: BTreeMap<usize, u64>,
+    last_applied: BTreeMap<usize, u64>,
     leaders: BTreeMap<u64, (usize, u64)>,
     // Hash that a leader expects before the entry after its decision.
-    expected: BTreeMap<(u64, u64), u64>,
+    expected_state_hashes: BTreeMap<(u64, u64), u64>,
     // First applied anywhere, by term: since when the term counts.
-    begun: BTreeMap<u64, u64>,
+    term_started_at: BTreeMap<u64, u64>,
 }
 
-impl History {
+impl HistoryChecker {
     /// A master starts from rows as of an entry.
-    pub fn start(&mut self, master: usize, applied: u64) {
-        self.applied.insert(master, applied);
+    pub fn on_master_started(&mut self, master: usize, applied: u64) {
+        self.last_applied.insert(master, applied);
     }
 
     /// A master's disk is gone.
-    pub fn forget(&mut self, master: usize) {
-        self.applied.remove(&master);
+    pub fn forget_master(&mut self, master: usize) {
+        self.last_applied.remove(&master);
     }
 
     /// A master was elected.
-    pub fn elected(&mut self, now: u64, master: usize, term: u64) -> Result<(), String> {
+    pub fn check_elected(&mut self, now: u64, master: usize, term: u64) -> Result<(), String> {
         match self.leaders.insert(term, (master, now)) {
             Some((other, _)) if other != master => Err(format!(
                 "masters {other} and {master} both lead term {term}"
@@ -48,20 +48,20 @@ impl History {
     }
 
     /// A leader says what the state is right after its decision.
-    pub fn decided(&mut self, decided: (u64, u64), state: u64) {
-        self.expected.insert(decided, state);
+    pub fn expect_state_hash(&mut self, decision: (u64, u64), state_hash: u64) {
+        self.expected_state_hashes.insert(decision, state_hash);
     }
 
     /// A master applied an entry.
-    pub fn applied(
+    pub fn check_applied(
         &mut self,
         master: usize,
         index: u64,
-        decided: (u64, u64),
-        data: u64,
-        state: u64,
+        decision: (u64, u64),
+        data_hash: u64,
+        state_hash: u64,
     ) -> Result<(), String> {
-        let last = self.applied.insert(master, index).unwrap_or(0);
+        let last = self.last_applied.insert(master, index).unwrap_or(0);
         if index <= last {
             return Err(format!(
                 "master {master} applies entry {index} after entry {last}"
@@ -73,35 +73,37 @@ impl History {
                 "master {master} applies entry {index} and never applied entry {missed}"
             ));
         }
-        if let Some(expected) = self.expected.get(&decided)
-            && *expected != state
+        if let Some(expected) = self.expected_state_hashes.get(&decision)
+            && *expected != state_hash
         {
             return Err(format!(
                 "master {master} has another state after entry {index} than its leader had"
             ));
         }
-        let known = Known {
-            decided,
-            data,
-            state,
+        let entry = AppliedEntry {
+            decision,
+            data_hash,
+            state_hash,
         };
-        if let Some(other) = self.places.insert(decided, index)
+        if let Some(other) = self.index_by_decision.insert(decision, index)
             && other != index
         {
             return Err(format!(
-                "decision {decided:?} is entry {other} and entry {index}"
+                "decision {decision:?} is entry {other} and entry {index}"
             ));
         }
         match self.entries.get(&index) {
             None => {
-                self.entries.insert(index, known);
+                self.entries.insert(index, entry);
                 Ok(())
             }
-            Some(before) if before.data != data || before.decided != decided => Err(format!(
-                "master {master} applies entry {index} of decision {decided:?}, others of {:?}",
-                before.decided
-            )),
-            Some(before) if before.state != state => Err(format!(
+            Some(before) if before.data_hash != data_hash || before.decision != decision => {
+                Err(format!(
+                    "master {master} applies entry {index} of decision {decision:?}, others of {:?}",
+                    before.decision
+                ))
+            }
+            Some(before) if before.state_hash != state_hash => Err(format!(
                 "master {master} has another state after entry {index} than others"
             )),
             Some(_) => Ok(()),
@@ -109,23 +111,27 @@ impl History {
     }
 
     /// The place of a decision in the log, once anybody has applied it.
-    pub fn place(&self, decided: (u64, u64)) -> Option<u64> {
-        self.places.get(&decided).copied()
+    pub fn index_of(&self, decision: (u64, u64)) -> Option<u64> {
+        self.index_by_decision.get(&decision).copied()
     }
 
     /// Whether this entry was applied before, by anybody.
-    pub fn is_known(&self, index: u64) -> bool {
+    pub fn is_applied(&self, index: u64) -> bool {
         self.entries.contains_key(&index)
     }
 
     /// A term's first entry was applied.
-    pub fn begun(&mut self, now: u64, term: u64) {
-        self.begun.entry(term).or_insert(now);
+    pub fn on_term_started(&mut self, now: u64, term: u64) {
+        self.term_started_at.entry(term).or_insert(now);
     }
 
     /// The newest term of which something was applied before this time.
-    pub fn newest_term(&self, before: u64) -> u64 {
-        let newest = self.begun.iter().rev().find(|(_, at)| **at < before);
+    pub fn latest_term_before(&self, before: u64) -> u64 {
+        let newest = self
+            .term_started_at
+            .iter()
+            .rev()
+            .find(|(_, at)| **at < before);
         newest.map_or(0, |(term, _)| *term)
     }
 
@@ -140,7 +146,7 @@ impl History {
     }
 
     /// Terms that had a leader.
-    pub fn terms(&self) -> usize {
+    pub fn term_count(&self) -> usize {
         self.leaders.len()
     }
 }

@@ -6,16 +6,16 @@
 use super::Checkers;
 use std::collections::BTreeMap;
 use tepui_chronos_machine::{
-    runs::{Attempt, Cause, Due, End, Reason, Run, RunId},
-    state::View,
+    runs::{Attempt, DueTimes, Run, RunCause, RunId, RunOutcome, SkipReason},
+    state::ChronosView,
 };
 use tepui_driver_machine::Timestamp;
 
 /// Jobs with a schedule, and how often they are due, in milliseconds.
-pub const CLOCKED: [(&str, i64); 2] = [("tick", 6_000), ("each", 4_000)];
+pub const SCHEDULED_JOBS: [(&str, i64); 2] = [("tick", 6_000), ("each", 4_000)];
 /// Jobs that run after others, with their parents, and whether the first of these is enough. All of them run after `tick` in
 /// the end.
-pub const FOLLOWERS: [(&str, &[&str], bool); 4] = [
+pub const DEPENDENT_JOBS: [(&str, &[&str], bool); 4] = [
     ("b", &["tick"], false),
     ("c", &["tick"], false),
     ("d", &["b", "c"], false),
@@ -24,28 +24,33 @@ pub const FOLLOWERS: [(&str, &[&str], bool); 4] = [
 
 /// See the module's documentation.
 #[derive(Debug, Default)]
-pub struct Jobs {
+pub struct JobChecker {
     // What readers saw last of each framework.
-    shown: BTreeMap<usize, View>,
+    published_views: BTreeMap<usize, ChronosView>,
 }
 
-impl Jobs {
+impl JobChecker {
     /// Readers see this.
-    pub fn shown(&mut self, framework: usize, view: &View) {
-        self.shown.insert(framework, view.clone());
+    pub fn on_view_published(&mut self, framework: usize, view: &ChronosView) {
+        self.published_views.insert(framework, view.clone());
     }
 
     /// Another leader knows this.
-    pub fn born(&self, framework: usize, view: &View) -> Result<(), String> {
+    pub fn check_recovered(&self, framework: usize, view: &ChronosView) -> Result<(), String> {
         check_due_times(view)?;
-        let Some(before) = self.shown.get(&framework) else {
+        let Some(before) = self.published_views.get(&framework) else {
             return Ok(());
         };
-        for (id, old) in before.state.runs.iter().filter(|(id, _)| is_lasting(id)) {
+        for (id, old) in before
+            .state
+            .runs
+            .iter()
+            .filter(|(id, _)| is_permanent_job(id))
+        {
             let Some(new) = view.state.runs.get(id) else {
                 return Err(format!("a new leader does not know the run {id}"));
             };
-            if old.is_over() && new.end() != old.end() || new.stamp < old.stamp {
+            if old.is_finished() && new.outcome() != old.outcome() || new.stamp < old.stamp {
                 return Err(format!(
                     "readers saw {old:?}, and a new leader knows {new:?}"
                 ));
@@ -55,9 +60,9 @@ impl Jobs {
     }
 }
 
-fn is_lasting(run: &RunId) -> bool {
-    let clocked = CLOCKED.iter().map(|it| it.0);
-    let mut names = clocked.chain(FOLLOWERS.iter().map(|it| it.0));
+fn is_permanent_job(run: &RunId) -> bool {
+    let scheduled = SCHEDULED_JOBS.iter().map(|it| it.0);
+    let mut names = scheduled.chain(DEPENDENT_JOBS.iter().map(|it| it.0));
     names.any(|it| *it == *run.job)
 }
 
@@ -65,17 +70,17 @@ fn is_lasting(run: &RunId) -> bool {
 ///
 /// # Errors
 /// It is not so.
-pub fn check_due_times(view: &View) -> Result<(), String> {
-    for (name, period) in CLOCKED {
+pub fn check_due_times(view: &ChronosView) -> Result<(), String> {
+    for (name, period) in SCHEDULED_JOBS {
         let job = name.into();
         let Some(schedule) = view.state.jobs.get(&job).and_then(|it| it.schedule()) else {
             continue;
         };
         let due = view.state.runs_of(&job).filter_map(|it| match it.cause {
-            Cause::Schedule(due) => Some(due),
+            RunCause::Schedule(due) => Some(due),
             _ => None,
         });
-        let mut due: Vec<Due> = due.collect();
+        let mut due: Vec<DueTimes> = due.collect();
         due.sort_by_key(|it| it.first);
         let mut next: Option<Timestamp> = None;
         for it in due {
@@ -87,9 +92,9 @@ pub fn check_due_times(view: &View) -> Result<(), String> {
             }
             next = Some(Timestamp(it.last.0 + period));
         }
-        if next.is_some() && next != schedule.due() {
+        if next.is_some() && next != schedule.next_due() {
             let text = format!("{name} is due at {next:?}, and its schedule goes on at");
-            return Err(format!("{text} {:?}", schedule.due()));
+            return Err(format!("{text} {:?}", schedule.next_due()));
         }
     }
     Ok(())
@@ -100,28 +105,34 @@ pub fn check_due_times(view: &View) -> Result<(), String> {
 ///
 /// # Errors
 /// It is not so.
-pub fn check_flows(view: &View) -> Result<(), String> {
+pub fn check_workflows(view: &ChronosView) -> Result<(), String> {
     let mut flows: BTreeMap<&RunId, BTreeMap<&str, Vec<&Run>>> = BTreeMap::new();
     for run in view.state.runs.values() {
-        if is_lasting(&run.id) && *run.flow.job == *CLOCKED[0].0 {
+        if is_permanent_job(&run.id) && *run.flow.job == *SCHEDULED_JOBS[0].0 {
             let flow = flows.entry(&run.flow).or_default();
             flow.entry(&run.id.job).or_default().push(run);
         }
     }
-    let is_good = |it: &&Run| matches!(it.end(), Some(End::Succeeded | End::Excused));
+    let is_success = |it: &&Run| {
+        matches!(
+            it.outcome(),
+            Some(RunOutcome::Succeeded | RunOutcome::Excused)
+        )
+    };
     for (flow, jobs) in flows {
         let runs = |job: &str| jobs.get(job).into_iter().flatten().copied();
-        for (job, parents, is_any) in FOLLOWERS {
-            let first = runs(job).filter(|it| !matches!(it.cause, Cause::Repeat(_)));
-            let mut good = parents.iter().map(|it| runs(it).any(|it| is_good(&it)));
+        for (job, parents, is_any) in DEPENDENT_JOBS {
+            let first_runs = runs(job).filter(|it| !matches!(it.cause, RunCause::Repeat(_)));
+            let mut parent_results = parents.iter().map(|it| runs(it).any(|it| is_success(&it)));
             let is_due = if is_any {
-                good.any(|it| it)
+                parent_results.any(|it| it)
             } else {
-                good.all(|it| it)
+                parent_results.all(|it| it)
             };
-            let is_merged = |it: &Run| it.end() == Some(End::Skipped(Reason::Merged));
+            let is_merged =
+                |it: &Run| it.outcome() == Some(RunOutcome::Skipped(SkipReason::Merged));
             let may_run = !is_any && parents.iter().any(|it| runs(it).any(is_merged));
-            let count = first.count();
+            let count = first_runs.count();
             if count != usize::from(is_due) && !(may_run && count <= 1) {
                 return Err(format!(
                     "{job} has {count} runs in {flow}, its parents {parents:?} have succeeded: {is_due}"
@@ -136,25 +147,29 @@ pub fn check_flows(view: &View) -> Result<(), String> {
 ///
 /// # Errors
 /// It is not so.
-pub fn check_ends(now: u64, view: &View, checkers: &Checkers) -> Result<(), String> {
-    let did_its_work = |it: &Attempt| {
-        let life = checkers.lives.get(&it.task_id);
-        life.is_some_and(|it| matches!(it.ended, Some((true, _))))
+pub fn check_outcomes(now: u64, view: &ChronosView, checkers: &Checkers) -> Result<(), String> {
+    let task_succeeded = |it: &Attempt| {
+        let execution = checkers.launches.get(&it.task_id);
+        execution.is_some_and(|it| matches!(it.ended, Some((true, _))))
     };
     let was_lost = |it: &Attempt| {
-        let asked = checkers.tasks.get(&it.task_id);
-        asked.is_none_or(|it| checkers.tasks.may_lose(now, it.plan.agent, it.at))
+        let request = checkers.tasks.get(&it.task_id);
+        request.is_none_or(|it| {
+            checkers
+                .tasks
+                .may_be_lost(now, it.plan.agent, it.requested_at)
+        })
     };
     for run in view.state.runs.values() {
-        let Some(attempt) = run.attempt() else {
+        let Some(attempt) = run.last_attempt() else {
             continue;
         };
-        let has_succeeded = run.end() == Some(End::Succeeded);
-        if has_succeeded && !did_its_work(attempt) {
+        let has_succeeded = run.outcome() == Some(RunOutcome::Succeeded);
+        if has_succeeded && !task_succeeded(attempt) {
             return Err(format!("{} has succeeded, and no task of it has", run.id));
         }
         // Who is told to end has been ended, whatever it had done.
-        if !has_succeeded && run.stop.is_none() && did_its_work(attempt) && !was_lost(attempt) {
+        if !has_succeeded && run.stop.is_none() && task_succeeded(attempt) && !was_lost(attempt) {
             return Err(format!(
                 "a task has done its work, and nobody knows: {run:?}"
             ));

@@ -1,6 +1,6 @@
 //! Every task has one life at most, and lives on resources that nobody else has at that time.
 
-use super::tasks::Tasks;
+use super::tasks::TaskTracker;
 use crate::{
     agent::{CPUS, MEM},
     workload::{EXECUTOR_CPUS, EXECUTOR_MEM},
@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// How a task lived.
 #[derive(Clone, Debug)]
-pub struct Life {
+pub struct TaskExecution {
     /// On which agent.
     pub agent: usize,
     /// In which container.
@@ -20,11 +20,11 @@ pub struct Life {
 
 /// See the module's documentation.
 #[derive(Debug, Default)]
-pub struct Lives {
+pub struct LaunchOnceChecker {
     // The container that each task was launched in.
-    launched: BTreeMap<String, (usize, String)>,
-    lives: BTreeMap<String, Life>,
-    living: BTreeMap<usize, BTreeSet<String>>,
+    launch_containers: BTreeMap<String, (usize, String)>,
+    executions: BTreeMap<String, TaskExecution>,
+    running: BTreeMap<usize, BTreeSet<String>>,
     // Executors that live on each agent, with their frameworks.
     executors: BTreeMap<usize, BTreeMap<String, String>>,
     // The agent id under which each container was launched.
@@ -33,15 +33,15 @@ pub struct Lives {
     killing: BTreeSet<String>,
 }
 
-impl Lives {
+impl LaunchOnceChecker {
     /// Records the id that the agent had when it launched the container.
-    pub fn launched_under(&mut self, container: &str, agent_id: &str) {
+    pub fn set_container_agent_id(&mut self, container: &str, agent_id: &str) {
         self.agent_ids
             .insert(container.to_owned(), agent_id.to_owned());
     }
 
     /// Records that the agent is killing the container.
-    pub fn kill_ordered(&mut self, container: &str) {
+    pub fn on_kill_requested(&mut self, container: &str) {
         self.killing.insert(container.to_owned());
     }
 
@@ -52,7 +52,7 @@ impl Lives {
     }
 
     /// An agent launches a container for a task.
-    pub fn launched(
+    pub fn check_launched(
         &mut self,
         agent: usize,
         framework_id: &str,
@@ -61,67 +61,69 @@ impl Lives {
     ) -> Result<(), String> {
         let _ = framework_id;
         let launched = (agent, container.to_owned());
-        match self.launched.get(task) {
+        match self.launch_containers.get(task) {
             Some(before) if *before != launched => Err(format!(
                 "task {task} is launched as {container} on agent {agent}, and was as {} on agent {}",
                 before.1, before.0
             )),
             _ => {
-                self.launched.insert(task.to_owned(), launched);
+                self.launch_containers.insert(task.to_owned(), launched);
                 Ok(())
             }
         }
     }
 
     /// Its container has come up.
-    pub fn began(
+    pub fn check_started(
         &mut self,
         _now: u64,
         agent: usize,
         task: &str,
         container: &str,
-        tasks: &Tasks,
+        tasks: &TaskTracker,
     ) -> Result<(), String> {
-        let Some(asked) = tasks.get(task) else {
+        let Some(request) = tasks.get(task) else {
             return Err(format!("task {task} runs and nobody asked for it"));
         };
-        if asked.plan.agent != agent {
+        if request.plan.agent != agent {
             return Err(format!(
                 "task {task} runs on agent {agent}, and was for agent {}",
-                asked.plan.agent
+                request.plan.agent
             ));
         }
-        if let Some(life) = self.lives.get(task) {
+        if let Some(execution) = self.executions.get(task) {
             return Err(format!(
                 "task {task} runs again as {container}; it ran as {} on agent {}",
-                life.container, life.agent
+                execution.container, execution.agent
             ));
         }
-        let life = Life {
+        let execution = TaskExecution {
             agent,
             container: container.to_owned(),
             ended: None,
         };
-        self.lives.insert(task.to_owned(), life);
-        self.living
+        self.executions.insert(task.to_owned(), execution);
+        self.running
             .entry(agent)
             .or_default()
             .insert(task.to_owned());
-        let living = &self.living[&agent];
+        let running = &self.running[&agent];
         let executors = self.executors.get(&agent).into_iter().flatten();
-        let executors = executors.filter(|(_, of)| !tasks.is_removed(of)).count() as i64;
+        let executors = executors
+            .filter(|(_, framework_id)| !tasks.is_framework_removed(framework_id))
+            .count() as i64;
         let (mut cpus, mut mem) = (executors * EXECUTOR_CPUS, executors * EXECUTOR_MEM);
         let mut ports = BTreeSet::new();
-        for other in living {
-            let life = self.lives.get(other);
-            if life.is_some_and(|it| self.is_superseded(&it.container, container)) {
+        for other in running {
+            let execution = self.executions.get(other);
+            if execution.is_some_and(|it| self.is_superseded(&it.container, container)) {
                 continue;
             }
             // As in Mesos, what a removed framework held is free at once, and its tasks die as
             // soon as their agent hears of it.
             let Some(it) = tasks
                 .get(other)
-                .filter(|it| !tasks.is_removed(&it.framework_id))
+                .filter(|it| !tasks.is_framework_removed(&it.framework_id))
             else {
                 continue;
             };
@@ -131,29 +133,29 @@ impl Lives {
                 && !ports.insert(port)
             {
                 return Err(format!(
-                    "port {port} of agent {agent} is used twice by {living:?}"
+                    "port {port} of agent {agent} is used twice by {running:?}"
                 ));
             }
         }
         if cpus > CPUS * 1000 || mem > MEM {
             return Err(format!(
                 "agent {agent} has {CPUS} cpus and {MEM} MB, and {cpus} millicpus and {mem} MB \
-                 are used by {living:?}"
+                 are used by {running:?}"
             ));
         }
         Ok(())
     }
 
     /// An executor is started for a task.
-    pub fn executor_began(&mut self, agent: usize, framework_id: &str, executor: &str) {
-        let living = self.executors.entry(agent).or_default();
-        living.insert(executor.to_owned(), framework_id.to_owned());
+    pub fn on_executor_started(&mut self, agent: usize, framework_id: &str, executor: &str) {
+        let running = self.executors.entry(agent).or_default();
+        running.insert(executor.to_owned(), framework_id.to_owned());
     }
 
     /// ... and has ended.
-    pub fn executor_ended(&mut self, agent: usize, executor: &str) {
-        if let Some(living) = self.executors.get_mut(&agent) {
-            living.remove(executor);
+    pub fn on_executor_exited(&mut self, agent: usize, executor: &str) {
+        if let Some(running) = self.executors.get_mut(&agent) {
+            running.remove(executor);
         }
     }
 
@@ -163,43 +165,43 @@ impl Lives {
     }
 
     /// Executors that live.
-    pub fn executors(&self) -> usize {
+    pub fn executor_count(&self) -> usize {
         self.executors.values().map(BTreeMap::len).sum()
     }
 
     /// A container that ran has ended.
-    pub fn ended(&mut self, agent: usize, task: &str, success: bool, killed: bool) {
-        if let Some(life) = self.lives.get_mut(task) {
-            life.ended = life.ended.or(Some((success, killed)));
+    pub fn on_task_ended(&mut self, agent: usize, task: &str, success: bool, killed: bool) {
+        if let Some(execution) = self.executions.get_mut(task) {
+            execution.ended = execution.ended.or(Some((success, killed)));
         }
-        if let Some(living) = self.living.get_mut(&agent) {
-            living.remove(task);
+        if let Some(running) = self.running.get_mut(&agent) {
+            running.remove(task);
         }
     }
 
     /// Nobody has noticed that a task ran: it is started again.
     pub fn forget(&mut self, task: &str) {
-        self.lives.remove(task);
+        self.executions.remove(task);
     }
 
     /// How a task lived, if it ever did.
-    pub fn get(&self, task: &str) -> Option<&Life> {
-        self.lives.get(task)
+    pub fn get(&self, task: &str) -> Option<&TaskExecution> {
+        self.executions.get(task)
     }
 
     /// Tasks that live on an agent.
-    pub fn on(&self, agent: usize) -> impl Iterator<Item = &String> {
-        self.living.get(&agent).into_iter().flatten()
+    pub fn running_on(&self, agent: usize) -> impl Iterator<Item = &String> {
+        self.running.get(&agent).into_iter().flatten()
     }
 
     /// Tasks that ever lived.
     pub fn len(&self) -> usize {
-        self.lives.len()
+        self.executions.len()
     }
 
     /// Whether no task ever lived.
     pub fn is_empty(&self) -> bool {
-        self.lives.is_empty()
+        self.executions.is_empty()
     }
 }
 
@@ -209,14 +211,14 @@ mod tests {
 
     #[test]
     fn only_a_dying_container_of_another_agent_id_is_superseded() {
-        let mut lives = Lives::default();
+        let mut checker = LaunchOnceChecker::default();
         for (container, agent_id) in [("old", "S0"), ("sibling", "S1"), ("new", "S1")] {
-            lives.launched_under(container, agent_id);
+            checker.set_container_agent_id(container, agent_id);
         }
-        assert!(!lives.is_superseded("old", "new"));
-        lives.kill_ordered("old");
-        lives.kill_ordered("sibling");
-        assert!(lives.is_superseded("old", "new"));
-        assert!(!lives.is_superseded("sibling", "new"));
+        assert!(!checker.is_superseded("old", "new"));
+        checker.on_kill_requested("old");
+        checker.on_kill_requested("sibling");
+        assert!(checker.is_superseded("old", "new"));
+        assert!(!checker.is_superseded("sibling", "new"));
     }
 }

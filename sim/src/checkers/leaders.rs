@@ -5,24 +5,24 @@ use std::collections::BTreeMap;
 
 /// See the module's documentation.
 #[derive(Debug)]
-pub struct Leaders {
+pub struct LeaseElectionChecker {
     // Until when each believes that it leads.
-    reigns: BTreeMap<usize, u64>,
-    token: u64,
+    leads_until: BTreeMap<usize, u64>,
+    highest_token: u64,
     // Nanoseconds a second by which clocks of the service may be wrong, and how far they leap.
     drift: u64,
-    leaps: u64,
+    max_clock_jump: u64,
 }
 
-impl Leaders {
+impl LeaseElectionChecker {
     /// Clocks of the service run wrong by up to `drift` nanoseconds a second, and may leap by
     /// `leaps` in all.
-    pub fn new(drift: u64, leaps: u64) -> Leaders {
-        Leaders {
-            reigns: BTreeMap::new(),
-            token: 0,
+    pub fn new(drift: u64, max_clock_jump: u64) -> LeaseElectionChecker {
+        LeaseElectionChecker {
+            leads_until: BTreeMap::new(),
+            highest_token: 0,
             drift,
-            leaps,
+            max_clock_jump,
         }
     }
 
@@ -30,31 +30,37 @@ impl Leaders {
     ///
     /// # Errors
     /// Another one leads, or led with a higher token.
-    pub fn leads(&mut self, now: u64, who: usize, token: u64, until: u64) -> Result<(), String> {
+    pub fn check_leader(
+        &mut self,
+        now: u64,
+        client: usize,
+        token: u64,
+        until: u64,
+    ) -> Result<(), String> {
         // No lease is longer than ten seconds.
-        let wrong = self.leaps + 10 * self.drift;
-        if until > now + wrong {
-            let mut others = self.reigns.iter().filter(|it| *it.0 != who);
-            if let Some((other, held)) = others.find(|it| *it.1 > now + wrong) {
-                let left = (held - now) / MILLI;
+        let clock_error = self.max_clock_jump + 10 * self.drift;
+        if until > now + clock_error {
+            let mut others = self.leads_until.iter().filter(|it| *it.0 != client);
+            if let Some((other, expires_at)) = others.find(|it| *it.1 > now + clock_error) {
+                let remaining_ms = (expires_at - now) / MILLI;
                 return Err(format!(
-                    "keeper {who} leads, and keeper {other} does for {left} ms more"
+                    "keeper {client} leads, and keeper {other} does for {remaining_ms} ms more"
                 ));
             }
-            if token < self.token {
-                let newest = self.token;
+            if token < self.highest_token {
+                let newest = self.highest_token;
                 return Err(format!(
-                    "keeper {who} leads with token {token} after one with {newest}"
+                    "keeper {client} leads with token {token} after one with {newest}"
                 ));
             }
-            self.token = token;
+            self.highest_token = token;
         }
-        self.reigns.insert(who, until);
+        self.leads_until.insert(client, until);
         Ok(())
     }
 
     /// It makes way.
-    pub fn resigned(&mut self, who: usize) {
-        self.reigns.remove(&who);
+    pub fn on_resigned(&mut self, client: usize) {
+        self.leads_until.remove(&client);
     }
 }

@@ -11,22 +11,22 @@ pub mod fences;
 pub mod frameworks;
 pub mod history;
 pub mod jobs;
-pub mod leaders;
 pub mod launch_once;
+pub mod leaders;
 pub mod offers;
 pub mod operator_requests;
 pub mod outbox;
 pub mod registers;
 pub mod services;
+pub mod single_task;
 pub mod tasks;
 pub mod updates;
 pub mod volumes;
-pub mod single_task;
 
-use crate::plan::Shape;
+use crate::plan::ClusterSpec;
 use tepui_master_machine::{
     Machine,
-    output::{Outgoing, Output},
+    output::{MasterOutput, OutboxMessage},
 };
 use tepui_model::{link, wire};
 
@@ -34,145 +34,152 @@ use tepui_model::{link, wire};
 #[derive(Debug)]
 pub struct Checkers {
     /// One history on all masters.
-    pub history: history::History,
+    pub history: history::HistoryChecker,
     /// What is committed is durable on a quorum.
-    pub durability: durability::Durability,
+    pub durability: durability::DurabilityChecker,
     /// Nothing leaves before it may.
-    pub outbox: outbox::Order,
+    pub outbox: outbox::OutboxChecker,
     /// What was asked for.
-    pub tasks: tasks::Tasks,
+    pub tasks: tasks::TaskTracker,
     /// One life for each task, on resources that are there.
-    pub lives: launch_once::Lives,
+    pub launches: launch_once::LaunchOnceChecker,
     /// Each update once, in order, none invented.
-    pub updates: updates::Updates,
+    pub updates: updates::StatusUpdateChecker,
     /// Data is made and destroyed by order alone.
-    pub volumes: volumes::Volumes,
+    pub volumes: volumes::VolumeChecker,
     /// Agents obey no leader of before.
-    pub fences: fences::Fences,
+    pub fences: fences::FencingChecker,
     /// Agents skip no command.
     pub commands: commands::CommandSequences,
     /// Nothing is offered twice, no quota is passed.
-    pub offers: offers::Offers,
+    pub offers: offers::OfferChecker,
     /// No framework is forgotten too soon.
-    pub frameworks: frameworks::Frameworks,
+    pub frameworks: frameworks::FrameworkChecker,
     /// What the operator was promised.
-    pub orders: operator_requests::Orders,
+    pub operator_requests: operator_requests::OperatorRequestChecker,
     /// What clients of the state service saw.
-    pub registers: registers::Registers,
+    pub registers: registers::LinearizabilityChecker,
     /// Who was elected by it.
-    pub leaders: leaders::Leaders,
+    pub leaders: leaders::LeaseElectionChecker,
     /// One task for each instance of a service and each run of a job.
-    pub works: single_task::Works,
+    pub single_task: single_task::SingleTaskChecker,
     /// What clients of services were promised.
-    pub services: services::Services,
+    pub services: services::ServiceChecker,
     /// What was seen of runs stays.
-    pub jobs: jobs::Jobs,
+    pub jobs: jobs::JobChecker,
 }
 
 impl Checkers {
     /// Nothing has happened.
-    pub fn new(shape: &Shape) -> Checkers {
+    pub fn new(shape: &ClusterSpec) -> Checkers {
         let drift = 2 * shape.drift.unsigned_abs().max(1_000_000);
-        let leaps = shape.leaps * crate::clock::SECOND;
+        let leaps = shape.clock_jumps * crate::clock::SECOND;
         Checkers {
-            history: history::History::default(),
-            durability: durability::Durability::default(),
-            outbox: outbox::Order::default(),
-            tasks: tasks::Tasks::new(shape),
-            lives: launch_once::Lives::default(),
-            updates: updates::Updates::default(),
-            volumes: volumes::Volumes::default(),
-            fences: fences::Fences::default(),
+            history: history::HistoryChecker::default(),
+            durability: durability::DurabilityChecker::default(),
+            outbox: outbox::OutboxChecker::default(),
+            tasks: tasks::TaskTracker::new(shape),
+            launches: launch_once::LaunchOnceChecker::default(),
+            updates: updates::StatusUpdateChecker::default(),
+            volumes: volumes::VolumeChecker::default(),
+            fences: fences::FencingChecker::default(),
             commands: commands::CommandSequences::default(),
-            offers: offers::Offers::default(),
-            frameworks: frameworks::Frameworks::new(shape),
-            orders: operator_requests::Orders::default(),
-            registers: registers::Registers::new(drift, leaps),
-            leaders: leaders::Leaders::new(drift, leaps),
-            works: single_task::Works::default(),
-            services: services::Services::default(),
-            jobs: jobs::Jobs::default(),
+            offers: offers::OfferChecker::default(),
+            frameworks: frameworks::FrameworkChecker::new(shape),
+            operator_requests: operator_requests::OperatorRequestChecker::default(),
+            registers: registers::LinearizabilityChecker::new(drift, leaps),
+            leaders: leaders::LeaseElectionChecker::new(drift, leaps),
+            single_task: single_task::SingleTaskChecker::default(),
+            services: services::ServiceChecker::default(),
+            jobs: jobs::JobChecker::default(),
         }
     }
 
     /// A machine was born.
-    pub fn birth(&mut self, now: u64, master: usize, term: u64, machine: &Machine) {
-        self.outbox.birth(now, master, term);
-        self.offers.birth(master);
+    pub fn on_term_started(&mut self, now: u64, master: usize, term: u64, machine: &Machine) {
+        self.outbox.on_term_started(now, master, term);
+        self.offers.reset_master(master);
         let _ = machine;
     }
 
     /// A machine was thrown away.
-    pub fn death(&mut self, master: usize) {
-        self.outbox.death(master);
-        self.offers.birth(master);
+    pub fn on_term_ended(&mut self, master: usize) {
+        self.outbox.on_term_ended(master);
+        self.offers.reset_master(master);
     }
 
     /// All masters and their disks are gone, and a backup takes their place: what was decided
     /// since is forgotten, and may be promised anew. What agents and frameworks know stays.
-    pub fn restored(&mut self) {
-        self.history = history::History::default();
-        self.durability = durability::Durability::default();
-        self.outbox = outbox::Order::default();
-        self.orders.forgotten();
-        self.tasks.forgotten();
-        self.updates.forgotten();
+    pub fn on_backup_restored(&mut self) {
+        self.history = history::HistoryChecker::default();
+        self.durability = durability::DurabilityChecker::default();
+        self.outbox = outbox::OutboxChecker::default();
+        self.operator_requests.on_backup_restored();
+        self.tasks.on_backup_restored();
+        self.updates.on_backup_restored();
     }
 
     /// A machine has made a step.
-    pub fn decided(
+    pub fn check_step(
         &mut self,
         now: u64,
         master: usize,
         machine: &Machine,
-        output: &Output,
+        output: &MasterOutput,
     ) -> Vec<(&'static str, String)> {
         let _ = now;
-        let mut wrong = Vec::new();
-        if let Err(text) = self.offers.decided(master, machine.state(), output) {
-            wrong.push(("resources", text));
+        let mut violations = Vec::new();
+        if let Err(text) = self.offers.check_step(master, machine.state(), output) {
+            violations.push(("resources", text));
         }
-        wrong
+        violations
     }
 
     /// A message leaves a master.
-    pub fn left(&mut self, now: u64, master: usize, outgoing: &Outgoing) -> Result<(), String> {
+    pub fn check_sent(
+        &mut self,
+        now: u64,
+        master: usize,
+        outgoing: &OutboxMessage,
+    ) -> Result<(), String> {
         self.outbox
-            .left(now, master, outgoing, &self.durability, &self.history)
+            .check_sent(now, master, outgoing, &self.durability, &self.history)
     }
 
     /// A task's container has come up.
-    pub fn began(
+    pub fn check_task_started(
         &mut self,
         now: u64,
         agent: usize,
         task: &str,
         container: &str,
     ) -> Result<(), String> {
-        self.lives.began(now, agent, task, container, &self.tasks)?;
-        self.works.began(now, task, &self.tasks, &self.lives)
+        self.launches
+            .check_started(now, agent, task, container, &self.tasks)?;
+        self.single_task
+            .check_started(now, task, &self.tasks, &self.launches)
     }
 
     /// A task's container that ran has ended.
-    pub fn ended(&mut self, agent: usize, task: &str, success: bool, killed: bool) {
-        self.lives.ended(agent, task, success, killed);
-        self.volumes.left(task);
+    pub fn on_task_ended(&mut self, agent: usize, task: &str, success: bool, killed: bool) {
+        self.launches.on_task_ended(agent, task, success, killed);
+        self.volumes.on_task_ended(task);
     }
 
     /// A record of an agent is durable.
-    pub fn recorded(&mut self, agent: usize, record: &link::Record) {
-        self.fences.recorded(agent, record);
-        self.updates.recorded(agent, record);
+    pub fn on_agent_record(&mut self, agent: usize, record: &link::Record) {
+        self.fences.on_agent_record(agent, record);
+        self.updates.on_agent_record(agent, record);
     }
 
     /// A framework is told about a task.
-    pub fn told(
+    pub fn check_status_update(
         &mut self,
         now: u64,
         framework: usize,
         status: &wire::TaskStatus,
     ) -> Result<(), String> {
         self.updates
-            .told(now, framework, status, &self.tasks, &self.lives)
+            .check_received(now, framework, status, &self.tasks, &self.launches)
     }
 }

@@ -8,31 +8,31 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
-use tepui_master_machine::output::{Message, Output, ViewChange};
+use tepui_master_machine::output::{MasterOutput, MessageBody, ViewChange};
 use tepui_model::{
     AgentId, FrameworkId, OfferId, event::Event, log::operation::Kind, offer::Offer, wire,
 };
 use tepui_state::ClusterState;
 
 #[derive(Debug, Clone)]
-struct Outstanding {
+struct OutstandingOffer {
     agent: AgentId,
     framework: String,
     role: String,
-    amounts: Amounts,
+    amounts: ResourceTotals,
     offer: Arc<Offer>,
 }
 
 /// Thousandths by name, and ports.
 #[derive(Debug, Clone, Default, PartialEq)]
-struct Amounts {
+struct ResourceTotals {
     scalars: BTreeMap<String, i64>,
     unreserved: BTreeMap<String, i64>,
     ports: BTreeSet<u64>,
-    twice: Option<u64>,
+    duplicate_port: Option<u64>,
 }
 
-impl Amounts {
+impl ResourceTotals {
     fn add(&mut self, resources: &[wire::Resource]) {
         for it in resources.iter().filter(|it| it.shared.is_none()) {
             if let Some(scalar) = &it.scalar {
@@ -45,14 +45,14 @@ impl Amounts {
             for range in it.ranges.iter().flat_map(|it| &it.range) {
                 for port in range.begin..=range.end {
                     if !self.ports.insert(port) {
-                        self.twice = Some(port);
+                        self.duplicate_port = Some(port);
                     }
                 }
             }
         }
     }
 
-    fn merge(&mut self, other: &Amounts) {
+    fn merge(&mut self, other: &ResourceTotals) {
         for (name, millis) in &other.scalars {
             *self.scalars.entry(name.clone()).or_default() += millis;
         }
@@ -61,63 +61,63 @@ impl Amounts {
         }
         for port in &other.ports {
             if !self.ports.insert(*port) {
-                self.twice = Some(*port);
+                self.duplicate_port = Some(*port);
             }
         }
-        self.twice = self.twice.or(other.twice);
+        self.duplicate_port = self.duplicate_port.or(other.duplicate_port);
     }
 }
 
 /// See the module's documentation.
 #[derive(Debug, Default)]
-pub struct Offers {
-    outstanding: BTreeMap<usize, BTreeMap<OfferId, Outstanding>>,
+pub struct OfferChecker {
+    outstanding: BTreeMap<usize, BTreeMap<OfferId, OutstandingOffer>>,
     // Ever: those that outlive a panic are added again.
-    known: BTreeSet<OfferId>,
+    seen_ids: BTreeSet<OfferId>,
     // Named by their own frameworks in an answer.
-    answered: BTreeSet<String>,
+    answered_ids: BTreeSet<String>,
     // Of those, the ones in answers that a master took.
-    taken: BTreeSet<String>,
-    made: u64,
+    acknowledged_ids: BTreeSet<String>,
+    offer_count: u64,
     /// Inverse offers made so far.
-    pub inverse: u64,
+    pub inverse_offer_count: u64,
 }
 
 /// A task in this state holds its resources.
-fn holds(task: &tepui_state::Task) -> bool {
+fn holds_resources(task: &tepui_state::TaskRecord) -> bool {
     let state = wire::TaskState::try_from(task.state);
-    !task.completed && !task.unreachable && !state.is_ok_and(super::updates::ends)
+    !task.completed && !task.unreachable && !state.is_ok_and(super::updates::is_terminal)
 }
 
-impl Offers {
+impl OfferChecker {
     /// A machine is born, or thrown away: nothing is offered.
-    pub fn birth(&mut self, master: usize) {
+    pub fn reset_master(&mut self, master: usize) {
         self.outstanding.remove(&master);
     }
 
     /// Offers made so far.
     pub fn len(&self) -> u64 {
-        self.made
+        self.offer_count
     }
 
     /// Whether none was made.
     pub fn is_empty(&self) -> bool {
-        self.made == 0
+        self.offer_count == 0
     }
 
     /// A framework answers offers that it was made.
-    pub fn answered(&mut self, ids: &[wire::OfferId]) {
+    pub fn on_answer_sent(&mut self, ids: &[wire::OfferId]) {
         let ids = ids.iter().map(|it| it.value.clone());
-        self.answered.extend(ids);
+        self.answered_ids.extend(ids);
     }
 
     /// ... and is told that the answer was taken.
-    pub fn taken(&mut self, ids: Vec<String>) {
-        self.taken.extend(ids);
+    pub fn on_answer_acknowledged(&mut self, ids: Vec<String>) {
+        self.acknowledged_ids.extend(ids);
     }
 
     /// An offer that was made to somebody else, by whichever master leads.
-    pub fn of_another(&self, framework: &str) -> Option<wire::OfferId> {
+    pub fn find_foreign_offer(&self, framework: &str) -> Option<wire::OfferId> {
         let mut all = self.outstanding.values().flatten();
         let (id, _) = all.find(|(_, it)| it.framework != framework)?;
         Some(wire::OfferId {
@@ -125,50 +125,59 @@ impl Offers {
         })
     }
 
-    fn out(&self, master: usize) -> impl Iterator<Item = (&OfferId, &Outstanding)> {
+    fn outstanding_offers(
+        &self,
+        master: usize,
+    ) -> impl Iterator<Item = (&OfferId, &OutstandingOffer)> {
         self.outstanding.get(&master).into_iter().flatten()
     }
 
     /// Offers that are out, as frameworks and agents.
     pub fn outstanding(&self, master: usize) -> impl Iterator<Item = (&str, &AgentId)> {
-        self.out(master)
+        self.outstanding_offers(master)
             .map(|(_, it)| it)
             .map(|it| (it.framework.as_str(), &it.agent))
     }
 
     /// Whether something of an agent is offered to a role.
     pub fn is_offered_to(&self, master: usize, agent: &AgentId, role: &str) -> bool {
-        let mut all = self.out(master);
+        let mut all = self.outstanding_offers(master);
         all.any(|(_, it)| it.agent == *agent && it.role == role)
     }
 
     /// Thousandths of a resource of an agent that nobody uses, has reserved or is offered; ports
     /// one by one.
-    pub fn idle(&self, master: usize, state: &ClusterState, agent: &AgentId, name: &str) -> i64 {
-        let Some(row) = state.agent(agent) else {
+    pub fn idle_amount(
+        &self,
+        master: usize,
+        state: &ClusterState,
+        agent: &AgentId,
+        name: &str,
+    ) -> i64 {
+        let Some(record) = state.agent(agent) else {
             return 0;
         };
-        let mut total = Amounts::default();
-        total.add(&row.total());
+        let mut total = ResourceTotals::default();
+        total.add(&record.total());
         let used = self.used(master, state, agent);
-        let of = |it: &Amounts| match name {
+        let amount_of = |it: &ResourceTotals| match name {
             "ports" => it.ports.len() as i64,
             _ => it.unreserved.get(name).copied().unwrap_or(0),
         };
-        of(&total) - of(&used)
+        amount_of(&total) - amount_of(&used)
     }
 
-    fn used(&self, master: usize, state: &ClusterState, agent: &AgentId) -> Amounts {
-        let mut used = Amounts::default();
+    fn used(&self, master: usize, state: &ClusterState, agent: &AgentId) -> ResourceTotals {
+        let mut used = ResourceTotals::default();
         for (_, _, task) in state.tasks_of_agent(agent) {
-            if holds(task) {
+            if holds_resources(task) {
                 used.add(&task.resources());
             }
         }
         for (_, _, executor) in state.executors_of_agent(agent) {
             used.add(&executor.resources);
         }
-        let offers = self.out(master);
+        let offers = self.outstanding_offers(master);
         for (_, offer) in offers.filter(|(_, it)| it.agent == *agent) {
             used.merge(&offer.amounts);
         }
@@ -176,15 +185,15 @@ impl Offers {
     }
 
     /// A leader's machine has made a step.
-    pub fn decided(
+    pub fn check_step(
         &mut self,
         master: usize,
         state: &ClusterState,
-        output: &Output,
+        output: &MasterOutput,
     ) -> Result<(), String> {
         let mut touched = BTreeSet::new();
-        let events = output.send.iter().filter_map(|it| match &it.message {
-            Message::Event { event, .. } => Some(&**event),
+        let events = output.messages.iter().filter_map(|it| match &it.message {
+            MessageBody::Event { event, .. } => Some(&**event),
             _ => None,
         });
         let (mut rescinded, mut subscribed) = (BTreeSet::new(), BTreeSet::new());
@@ -195,13 +204,13 @@ impl Offers {
                 _ => {}
             }
         }
-        for change in &output.view {
+        for change in &output.view_changes {
             match change {
                 ViewChange::OfferAdded(offer) => {
-                    self.made += 1;
-                    let mut amounts = Amounts::default();
+                    self.offer_count += 1;
+                    let mut amounts = ResourceTotals::default();
                     amounts.add(&offer.allocated().to_wire());
-                    let it = Outstanding {
+                    let it = OutstandingOffer {
                         agent: offer.agent_id.clone(),
                         framework: offer.framework_id.as_str().to_owned(),
                         role: offer.role.as_str().to_owned(),
@@ -214,13 +223,13 @@ impl Offers {
                     if all.insert(offer.id.clone(), it).is_some() {
                         return Err(format!("offer {} is made twice", offer.id));
                     }
-                    if self.taken.contains(offer.id.as_str()) {
+                    if self.acknowledged_ids.contains(offer.id.as_str()) {
                         return Err(format!("offer {} was answered and is made again", offer.id));
                     }
                     self.check_quota(master, state, &role, &added)?;
-                    check_offered(state, offer)?;
-                    if self.known.insert(offer.id.clone()) {
-                        check_wanted(state, offer)?;
+                    check_offerable(state, offer)?;
+                    if self.seen_ids.insert(offer.id.clone()) {
+                        check_not_suppressed(state, offer)?;
                     }
                 }
                 ViewChange::OfferRemoved(id) => {
@@ -228,10 +237,10 @@ impl Offers {
                     let Some(it) = all.remove(id) else {
                         return Err(format!("offer {id} is removed and was not there"));
                     };
-                    let told = self.answered.contains(id.as_str())
+                    let is_known_to_framework = self.answered_ids.contains(id.as_str())
                         || rescinded.contains(id)
                         || subscribed.contains(&it.offer.framework_id);
-                    if !told && listens(state, &it.offer.framework_id) {
+                    if !is_known_to_framework && is_connected(state, &it.offer.framework_id) {
                         return Err(format!(
                             "offer {id} goes away, and framework {} neither answered it nor is told",
                             it.framework
@@ -240,23 +249,23 @@ impl Offers {
                 }
                 ViewChange::InverseOfferAdded(it) => {
                     let agent = it.agent_id.clone().unwrap_or_default();
-                    self.check_inverse(master, state, &agent, &it.framework_id.value)?;
-                    self.inverse += 1;
+                    self.check_inverse_offer(master, state, &agent, &it.framework_id.value)?;
+                    self.inverse_offer_count += 1;
                 }
                 _ => {}
             }
         }
-        self.check_told(master, output, &subscribed)?;
-        for operation in &output.log {
+        self.check_resubscribed(master, output, &subscribed)?;
+        for operation in &output.operations {
             match &operation.kind {
                 Some(Kind::PutFramework(it)) => self.check_roles(master, it)?,
                 Some(Kind::SetQuotas(it)) => self.check_rescinded(master, output, it)?,
                 _ => {}
             }
         }
-        if output.log.iter().any(concerns_agents) {
-            for it in self.out(master).map(|(_, it)| it) {
-                check_offered(state, &it.offer)?;
+        if output.operations.iter().any(affects_agents) {
+            for it in self.outstanding_offers(master).map(|(_, it)| it) {
+                check_offerable(state, &it.offer)?;
             }
         }
         for agent in touched {
@@ -266,17 +275,17 @@ impl Offers {
     }
 
     /// A scheduler that has just subscribed knows of no offers that were made to another one.
-    fn check_told(
+    fn check_resubscribed(
         &self,
         master: usize,
-        output: &Output,
+        output: &MasterOutput,
         subscribed: &BTreeSet<&FrameworkId>,
     ) -> Result<(), String> {
         if subscribed.is_empty() {
             return Ok(());
         }
-        let mut all = self.out(master);
-        let unknown = |(id, it): &(&OfferId, &Outstanding)| {
+        let mut all = self.outstanding_offers(master);
+        let unknown = |(id, it): &(&OfferId, &OutstandingOffer)| {
             subscribed.contains(&it.offer.framework_id) && !is_added(output, id)
         };
         match all.find(unknown) {
@@ -292,14 +301,14 @@ impl Offers {
     fn check_rescinded(
         &self,
         master: usize,
-        output: &Output,
+        output: &MasterOutput,
         set: &tepui_model::log::SetQuotas,
     ) -> Result<(), String> {
         let limited = |role: &str| {
             let mut quotas = set.quotas.iter();
             quotas.any(|it| it.role == role && !it.limits.is_empty())
         };
-        let mut all = self.out(master);
+        let mut all = self.outstanding_offers(master);
         match all.find(|(id, it)| limited(&it.role) && !is_added(output, id)) {
             None => Ok(()),
             Some((id, it)) => Err(format!(
@@ -315,10 +324,10 @@ impl Offers {
         master: usize,
         put: &tepui_model::log::PutFramework,
     ) -> Result<(), String> {
-        let row = put.framework.clone().unwrap_or_default();
-        let info = wire::FrameworkInfo::decode(row.info_payload).unwrap_or_default();
-        let all = self.out(master);
-        let mut own = all.filter(|(_, it)| it.framework == row.framework_id);
+        let record = put.framework.clone().unwrap_or_default();
+        let info = wire::FrameworkInfo::decode(record.info_payload).unwrap_or_default();
+        let all = self.outstanding_offers(master);
+        let mut own = all.filter(|(_, it)| it.framework == record.framework_id);
         match own.find(|(_, it)| !info.roles.contains(&it.role)) {
             None => Ok(()),
             Some((id, it)) => Err(format!(
@@ -330,7 +339,7 @@ impl Offers {
 
     /// Inverse offers are of agents that are to be maintained, deactivated or drained, to those who
     /// have something there.
-    fn check_inverse(
+    fn check_inverse_offer(
         &self,
         master: usize,
         state: &ClusterState,
@@ -338,18 +347,20 @@ impl Offers {
         framework: &str,
     ) -> Result<(), String> {
         let id = AgentId::from(agent.value.as_str());
-        let scheduled = state.agent(&id).is_some_and(|row| {
-            maintenance(state, row) == Some(false) || row.deactivated || row.drain.is_some()
+        let scheduled = state.agent(&id).is_some_and(|record| {
+            maintenance_status(state, record) == Some(false)
+                || record.deactivated
+                || record.drain.is_some()
         });
         let uses = state
             .tasks_of_agent(&id)
-            .any(|(of, _, _)| of.as_str() == framework)
+            .any(|(owner, _, _)| owner.as_str() == framework)
             || state
                 .executors_of_agent(&id)
-                .any(|(of, _, _)| of.as_str() == framework)
+                .any(|(owner, _, _)| owner.as_str() == framework)
             || self
                 .outstanding(master)
-                .any(|(of, on)| of == framework && *on == id);
+                .any(|(owner, agent_id)| owner == framework && *agent_id == id);
         match scheduled && uses {
             true => Ok(()),
             false => Err(format!(
@@ -365,23 +376,23 @@ impl Offers {
         state: &ClusterState,
         agent: &AgentId,
     ) -> Result<(), String> {
-        let Some(row) = state.agent(agent) else {
+        let Some(record) = state.agent(agent) else {
             return Err(format!("agent {agent} is offered and not known"));
         };
-        let mut total = Amounts::default();
-        total.add(&row.total());
+        let mut total = ResourceTotals::default();
+        total.add(&record.total());
         let used = self.used(master, state, agent);
-        let over = used
+        let exceeded = used
             .scalars
             .iter()
             .find(|(name, millis)| **millis > total.scalars.get(*name).copied().unwrap_or(0));
-        if let Some((name, millis)) = over {
+        if let Some((name, millis)) = exceeded {
             return Err(format!(
                 "agent {agent} has {:?} thousandths of {name}, and {millis} are used or offered",
                 total.scalars.get(name)
             ));
         }
-        if let Some(port) = used.twice {
+        if let Some(port) = used.duplicate_port {
             return Err(format!(
                 "port {port} of agent {agent} is used or offered twice"
             ));
@@ -394,22 +405,22 @@ impl Offers {
         master: usize,
         state: &ClusterState,
         role: &str,
-        added: &Amounts,
+        added: &ResourceTotals,
     ) -> Result<(), String> {
         // Quotas are of top-level roles. What is below them counts, but is not bound, as in Mesos.
         let top = role;
         let Some(quota) = state.quota(top) else {
             return Ok(());
         };
-        let of_top = |it: &str| is_within(it, top);
-        let mut used = used_by_tasks(state, &of_top);
-        let mut add = |amounts: &Amounts| {
+        let is_in_role_tree = |it: &str| is_role_within(it, top);
+        let mut used = used_by_tasks(state, &is_in_role_tree);
+        let mut add = |amounts: &ResourceTotals| {
             for (name, millis) in &amounts.unreserved {
                 *used.entry(name.clone()).or_default() += millis;
             }
         };
-        let offers = self.out(master);
-        for (_, offer) in offers.filter(|(_, it)| of_top(&it.role)) {
+        let offers = self.outstanding_offers(master);
+        for (_, offer) in offers.filter(|(_, it)| is_in_role_tree(&it.role)) {
             add(&offer.amounts);
         }
         for (name, limit) in &quota.limits {
@@ -418,8 +429,8 @@ impl Offers {
             // Only a new offer can pass it: what is there may be older than the limit.
             if used > limit && added.unreserved.get(name).copied().unwrap_or(0) > 0 {
                 let offers: Vec<_> = self
-                    .out(master)
-                    .filter(|(_, it)| of_top(&it.role))
+                    .outstanding_offers(master)
+                    .filter(|(_, it)| is_in_role_tree(&it.role))
                     .map(|(id, it)| (id, &it.role, &it.amounts.unreserved))
                     .collect();
                 return Err(format!(
@@ -433,10 +444,13 @@ impl Offers {
 }
 
 /// Thousandths that are not reserved and that tasks of some roles hold.
-fn used_by_tasks(state: &ClusterState, of: &impl Fn(&str) -> bool) -> BTreeMap<String, i64> {
-    let mut amounts = Amounts::default();
+fn used_by_tasks(
+    state: &ClusterState,
+    includes_role: &impl Fn(&str) -> bool,
+) -> BTreeMap<String, i64> {
+    let mut amounts = ResourceTotals::default();
     for (_, _, task) in state.tasks() {
-        if holds(task) && of(task.role()) {
+        if holds_resources(task) && includes_role(task.role()) {
             amounts.add(&task.resources());
         }
     }
@@ -444,19 +458,19 @@ fn used_by_tasks(state: &ClusterState, of: &impl Fn(&str) -> bool) -> BTreeMap<S
 }
 
 /// Whether a role is another one or below it.
-fn is_within(role: &str, other: &str) -> bool {
+fn is_role_within(role: &str, other: &str) -> bool {
     let below = role.strip_prefix(other);
     below.is_some_and(|it| it.is_empty() || it.starts_with('/'))
 }
 
 /// Whether a step made an offer.
-fn is_added(output: &Output, id: &OfferId) -> bool {
-    let mut changes = output.view.iter();
+fn is_added(output: &MasterOutput, id: &OfferId) -> bool {
+    let mut changes = output.view_changes.iter();
     changes.any(|it| matches!(it, ViewChange::OfferAdded(offer) if offer.id == *id))
 }
 
 /// Whether an operation may change what is to be offered of an agent.
-fn concerns_agents(operation: &tepui_model::log::Operation) -> bool {
+fn affects_agents(operation: &tepui_model::log::Operation) -> bool {
     matches!(
         operation.kind,
         Some(
@@ -472,15 +486,15 @@ fn concerns_agents(operation: &tepui_model::log::Operation) -> bool {
 }
 
 /// Whether somebody hears what a framework is told.
-fn listens(state: &ClusterState, framework: &FrameworkId) -> bool {
-    let row = state.framework(framework);
-    row.is_some_and(|it| it.disconnected_at_ns.is_none() && !it.completed)
+fn is_connected(state: &ClusterState, framework: &FrameworkId) -> bool {
+    let record = state.framework(framework);
+    record.is_some_and(|it| it.disconnected_at_ns.is_none() && !it.completed)
 }
 
 /// Nobody is offered what it said it does not want.
-fn check_wanted(state: &ClusterState, offer: &Offer) -> Result<(), String> {
-    let row = state.framework(&offer.framework_id);
-    let suppressed = row.is_some_and(|it| {
+fn check_not_suppressed(state: &ClusterState, offer: &Offer) -> Result<(), String> {
+    let record = state.framework(&offer.framework_id);
+    let suppressed = record.is_some_and(|it| {
         it.suppressed_roles
             .iter()
             .any(|it| *it == offer.role.as_str())
@@ -495,44 +509,44 @@ fn check_wanted(state: &ClusterState, offer: &Offer) -> Result<(), String> {
 }
 
 /// Whether the machine of an agent is down, if it is to be maintained at all.
-fn maintenance(state: &ClusterState, row: &tepui_state::Agent) -> Option<bool> {
-    let info = wire::AgentInfo::decode(row.info_payload.clone()).unwrap_or_default();
+fn maintenance_status(state: &ClusterState, record: &tepui_state::AgentRecord) -> Option<bool> {
+    let info = wire::AgentInfo::decode(record.info_payload.clone()).unwrap_or_default();
     let machines = &state.maintenance()?.machines;
     let machine = machines.iter().find(|it| it.hostname == info.hostname)?;
     Some(machine.mode == wire::machine_info::Mode::Down as i32)
 }
 
 /// Only what is there and not to be left alone is offered, with what is planned for it.
-fn check_offered(state: &ClusterState, offer: &Offer) -> Result<(), String> {
-    let Some(row) = state.agent(&offer.agent_id) else {
+fn check_offerable(state: &ClusterState, offer: &Offer) -> Result<(), String> {
+    let Some(record) = state.agent(&offer.agent_id) else {
         return Err(format!("agent {} is offered and not known", offer.agent_id));
     };
-    let planned = maintenance(state, row);
+    let maintenance = maintenance_status(state, record);
     let resources = offer.allocated().to_wire();
     let owners = resources.iter().filter_map(|it| it.reservations.last());
     let mut owners = owners.filter_map(|it| it.role.as_deref());
     let role = offer.role.as_str();
     // What is reserved is for a role and those below it.
-    if let Some(owner) = owners.find(|it| !is_within(role, it)) {
+    if let Some(owner) = owners.find(|it| !is_role_within(role, it)) {
         return Err(format!(
             "role {role} is offered what is reserved for {owner} on agent {}",
             offer.agent_id
         ));
     }
-    let wrong = if row.state() != tepui_model::log::AgentState::Admitted {
+    let reason = if record.state() != tepui_model::log::AgentState::Admitted {
         "not admitted"
-    } else if row.disconnected_at_ns.is_some() {
+    } else if record.disconnected_at_ns.is_some() {
         "away"
-    } else if row.drain.is_some() {
+    } else if record.drain.is_some() {
         "draining"
-    } else if row.deactivated {
+    } else if record.deactivated {
         "deactivated"
-    } else if planned == Some(true) {
+    } else if maintenance == Some(true) {
         "down"
-    } else if planned.is_some() != offer.unavailability.is_some() {
+    } else if maintenance.is_some() != offer.unavailability.is_some() {
         "not planned to be away as the offer says"
     } else {
         return Ok(());
     };
-    Err(format!("agent {} is offered and {wrong}", offer.agent_id))
+    Err(format!("agent {} is offered and {reason}", offer.agent_id))
 }

@@ -10,148 +10,178 @@ use tepui_state::ClusterState;
 
 /// What became of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum OperatorRequestOutcome {
     /// No answer, and none will come: it may have taken effect or not.
     Unknown,
     /// It was taken.
-    Taken,
+    Accepted,
     /// It was not.
-    Refused,
+    Rejected,
 }
 
 #[derive(Debug)]
-struct Order {
+struct TrackedRequest {
     request: OperatorRequest,
-    outcome: Option<Outcome>,
+    outcome: Option<OperatorRequestOutcome>,
     // Nobody may obey it.
-    wrong: bool,
+    is_invalid: bool,
 }
 
 /// Whole cpus: limit and guarantee.
-type Cpus = [Option<u64>; 2];
+type CpuQuota = [Option<u64>; 2];
 
-fn cpus(config: &QuotaConfig) -> Cpus {
+fn cpu_quota(config: &QuotaConfig) -> CpuQuota {
     [&config.limits, &config.guarantees].map(|it| it.get("cpus").map(|it| it.value as u64))
 }
 
 /// See the module's documentation.
 #[derive(Debug, Default)]
-pub struct Orders {
-    orders: Vec<Order>,
+pub struct OperatorRequestChecker {
+    requests: Vec<TrackedRequest>,
     // What was promised last, and whether something uncertain came after.
-    quotas: BTreeMap<String, (Cpus, bool)>,
+    quotas: BTreeMap<String, (CpuQuota, bool)>,
     weights: BTreeMap<String, (u64, bool)>,
     // Agents, by id, and whether they are not to be offered.
-    withdrawn: BTreeMap<String, (bool, bool)>,
+    deactivated: BTreeMap<String, (bool, bool)>,
     // Machines that are scheduled, and whether they are down; none once something is uncertain.
-    machines: Machines,
+    maintenance: ExpectedMaintenance,
 }
 
 #[derive(Debug)]
-struct Machines(Option<BTreeMap<String, bool>>);
+struct ExpectedMaintenance(Option<BTreeMap<String, bool>>);
 
-impl Default for Machines {
-    fn default() -> Machines {
-        Machines(Some(BTreeMap::new()))
+impl Default for ExpectedMaintenance {
+    fn default() -> ExpectedMaintenance {
+        ExpectedMaintenance(Some(BTreeMap::new()))
     }
 }
 
-impl Orders {
+impl OperatorRequestChecker {
     /// The operator wants something; its number.
-    pub fn ask(&mut self, request: OperatorRequest) -> usize {
-        self.orders.push(Order {
+    pub fn on_request_sent(&mut self, request: OperatorRequest) -> usize {
+        self.requests.push(TrackedRequest {
             request,
             outcome: None,
-            wrong: false,
+            is_invalid: false,
         });
-        self.orders.len() - 1
+        self.requests.len() - 1
     }
 
     /// It is a mistake.
-    pub fn is_wrong(&mut self, number: usize) {
-        if let Some(order) = self.orders.get_mut(number) {
-            order.wrong = true;
+    pub fn mark_invalid(&mut self, index: usize) {
+        if let Some(tracked) = self.requests.get_mut(index) {
+            tracked.is_invalid = true;
         }
     }
 
     /// What was wanted under a number.
-    pub fn request(&self, number: usize) -> Option<OperatorRequest> {
-        self.orders.get(number).map(|it| it.request.clone())
+    pub fn request(&self, index: usize) -> Option<OperatorRequest> {
+        self.requests.get(index).map(|it| it.request.clone())
     }
 
     /// An order has come to its end.
     ///
     /// # Errors
     /// It was a mistake, and somebody took it.
-    pub fn ended(&mut self, number: usize, outcome: Outcome) -> Result<(), String> {
-        let Some(order) = self.orders.get_mut(number) else {
+    pub fn check_outcome(
+        &mut self,
+        index: usize,
+        outcome: OperatorRequestOutcome,
+    ) -> Result<(), String> {
+        let Some(tracked) = self.requests.get_mut(index) else {
             return Ok(());
         };
-        if order.outcome.is_some() {
+        if tracked.outcome.is_some() {
             return Ok(());
         }
-        order.outcome = Some(outcome);
-        if outcome == Outcome::Refused {
+        tracked.outcome = Some(outcome);
+        if outcome == OperatorRequestOutcome::Rejected {
             return Ok(());
         }
-        if order.wrong {
+        if tracked.is_invalid {
             return match outcome {
-                Outcome::Taken => Err(format!("a mistake is taken: {:?}", order.request)),
-                Outcome::Unknown | Outcome::Refused => Ok(()),
+                OperatorRequestOutcome::Accepted => {
+                    Err(format!("a mistake is taken: {:?}", tracked.request))
+                }
+                OperatorRequestOutcome::Unknown | OperatorRequestOutcome::Rejected => Ok(()),
             };
         }
-        let sure = outcome == Outcome::Taken;
-        match &order.request {
+        let is_certain = outcome == OperatorRequestOutcome::Accepted;
+        match &tracked.request {
             OperatorRequest::UpdateQuota { configs, .. } => {
                 for it in configs {
-                    let known = self.quotas.entry(it.role.clone());
-                    let known = known.or_insert((Cpus::default(), true));
+                    let expected = self.quotas.entry(it.role.clone());
+                    let expected = expected.or_insert((CpuQuota::default(), true));
                     // One that got no answer may take effect at any later time.
-                    *known = (if sure { cpus(it) } else { known.0 }, known.1 && sure);
+                    *expected = (
+                        if is_certain {
+                            cpu_quota(it)
+                        } else {
+                            expected.0
+                        },
+                        expected.1 && is_certain,
+                    );
                 }
             }
             OperatorRequest::UpdateWeights { weights } => {
                 for (role, micro) in weights {
-                    let known = self
+                    let expected = self
                         .weights
                         .entry(role.clone())
                         .or_insert((1_000_000, true));
-                    *known = (if sure { *micro } else { known.0 }, known.1 && sure);
+                    *expected = (
+                        if is_certain { *micro } else { expected.0 },
+                        expected.1 && is_certain,
+                    );
                 }
             }
             OperatorRequest::DeactivateAgent { agent_id }
             | OperatorRequest::DrainAgent { agent_id, .. }
             | OperatorRequest::ReactivateAgent { agent_id } => {
-                let back = matches!(order.request, OperatorRequest::ReactivateAgent { .. });
-                let known = self.withdrawn.entry(agent_id.as_str().to_owned());
-                let known = known.or_insert((false, true));
-                *known = (if sure { !back } else { known.0 }, known.1 && sure);
+                let is_reactivation =
+                    matches!(tracked.request, OperatorRequest::ReactivateAgent { .. });
+                let expected = self.deactivated.entry(agent_id.as_str().to_owned());
+                let expected = expected.or_insert((false, true));
+                *expected = (
+                    if is_certain {
+                        !is_reactivation
+                    } else {
+                        expected.0
+                    },
+                    expected.1 && is_certain,
+                );
             }
-            OperatorRequest::UpdateMaintenanceSchedule { schedule } => match &mut self.machines.0 {
-                Some(machines) if sure => {
-                    let ids = schedule.windows.iter().flat_map(|it| &it.machine_ids);
-                    let names = ids.filter_map(|it| it.hostname.clone());
-                    let mode = |name: String| {
-                        let is_down = machines.get(&name).copied().unwrap_or(false);
-                        (name, is_down)
-                    };
-                    *machines = names.map(mode).collect();
+            OperatorRequest::UpdateMaintenanceSchedule { schedule } => {
+                match &mut self.maintenance.0 {
+                    Some(machines) if is_certain => {
+                        let ids = schedule.windows.iter().flat_map(|it| &it.machine_ids);
+                        let names = ids.filter_map(|it| it.hostname.clone());
+                        let mode = |name: String| {
+                            let is_down = machines.get(&name).copied().unwrap_or(false);
+                            (name, is_down)
+                        };
+                        *machines = names.map(mode).collect();
+                    }
+                    _ => self.maintenance.0 = None,
                 }
-                _ => self.machines.0 = None,
-            },
-            OperatorRequest::StartMaintenance { machines: which }
-            | OperatorRequest::StopMaintenance { machines: which } => {
-                let down = matches!(order.request, OperatorRequest::StartMaintenance { .. });
-                match &mut self.machines.0 {
-                    Some(machines) if sure => {
-                        for name in which.iter().filter_map(|it| it.hostname.clone()) {
+            }
+            OperatorRequest::StartMaintenance {
+                machines: machine_ids,
+            }
+            | OperatorRequest::StopMaintenance {
+                machines: machine_ids,
+            } => {
+                let down = matches!(tracked.request, OperatorRequest::StartMaintenance { .. });
+                match &mut self.maintenance.0 {
+                    Some(machines) if is_certain => {
+                        for name in machine_ids.iter().filter_map(|it| it.hostname.clone()) {
                             match down {
                                 true => machines.insert(name, true),
                                 false => machines.remove(&name),
                             };
                         }
                     }
-                    _ => self.machines.0 = None,
+                    _ => self.maintenance.0 = None,
                 }
             }
             _ => {}
@@ -160,63 +190,71 @@ impl Orders {
     }
 
     /// What was promised may be forgotten.
-    pub fn forgotten(&mut self) {
-        for known in self.quotas.values_mut() {
-            known.1 = false;
+    pub fn on_backup_restored(&mut self) {
+        for expected in self.quotas.values_mut() {
+            expected.1 = false;
         }
-        for known in self.weights.values_mut() {
-            known.1 = false;
+        for expected in self.weights.values_mut() {
+            expected.1 = false;
         }
-        for known in self.withdrawn.values_mut() {
-            known.1 = false;
+        for expected in self.deactivated.values_mut() {
+            expected.1 = false;
         }
-        self.machines.0 = None;
+        self.maintenance.0 = None;
     }
 
     /// Orders that have not come to their end.
-    pub fn open(&self) -> usize {
-        self.orders.iter().filter(|it| it.outcome.is_none()).count()
+    pub fn pending_count(&self) -> usize {
+        self.requests
+            .iter()
+            .filter(|it| it.outcome.is_none())
+            .count()
     }
 
     /// Whether a committed state has what was promised, and nothing else.
-    pub fn kept(&self, state: &ClusterState) -> Result<(), String> {
-        for (role, (promised, _)) in self.quotas.iter().filter(|(_, it)| it.1) {
-            let found = state.quota(role).map(|it| cpus(it)).unwrap_or_default();
-            if found != *promised {
+    pub fn check_persisted(&self, state: &ClusterState) -> Result<(), String> {
+        for (role, (expected, _)) in self.quotas.iter().filter(|(_, it)| it.1) {
+            let actual = state
+                .quota(role)
+                .map(|it| cpu_quota(it))
+                .unwrap_or_default();
+            if actual != *expected {
                 return Err(format!(
-                    "quota of {role} is {found:?} cpus, promised was {promised:?}"
+                    "quota of {role} is {actual:?} cpus, promised was {expected:?}"
                 ));
             }
         }
         for (role, (micro, _)) in self.weights.iter().filter(|(_, it)| it.1) {
-            let found = state.weight(role).unwrap_or(1_000_000);
-            if found != *micro {
-                return Err(format!("weight of {role} is {found}, promised was {micro}"));
-            }
-        }
-        for (id, (withdrawn, _)) in self.withdrawn.iter().filter(|(_, it)| it.1) {
-            let row = state.agent(&id.as_str().into());
-            let Some(row) = row.filter(|it| it.state() == AgentState::Admitted) else {
-                continue;
-            };
-            if (row.deactivated || row.drain.is_some()) != *withdrawn {
+            let actual = state.weight(role).unwrap_or(1_000_000);
+            if actual != *micro {
                 return Err(format!(
-                    "agent {id} is deactivated: {}, drains: {}; promised was {withdrawn}",
-                    row.deactivated,
-                    row.drain.is_some()
+                    "weight of {role} is {actual}, promised was {micro}"
                 ));
             }
         }
-        if let Some(promised) = &self.machines.0 {
-            let rows = state.maintenance();
-            let rows = rows.iter().flat_map(|it| &it.machines);
+        for (id, (deactivated, _)) in self.deactivated.iter().filter(|(_, it)| it.1) {
+            let record = state.agent(&id.as_str().into());
+            let Some(record) = record.filter(|it| it.state() == AgentState::Admitted) else {
+                continue;
+            };
+            if (record.deactivated || record.drain.is_some()) != *deactivated {
+                return Err(format!(
+                    "agent {id} is deactivated: {}, drains: {}; promised was {deactivated}",
+                    record.deactivated,
+                    record.drain.is_some()
+                ));
+            }
+        }
+        if let Some(expected) = &self.maintenance.0 {
+            let records = state.maintenance();
+            let records = records.iter().flat_map(|it| &it.machines);
             let is_down = |mode: i32| mode == Mode::Down as i32;
-            let found: BTreeMap<String, bool> = rows
+            let actual: BTreeMap<String, bool> = records
                 .map(|it| (it.hostname.clone(), is_down(it.mode)))
                 .collect();
-            if found != *promised {
+            if actual != *expected {
                 return Err(format!(
-                    "machines that are scheduled or down are {found:?}, promised was {promised:?}"
+                    "machines that are scheduled or down are {actual:?}, promised was {expected:?}"
                 ));
             }
         }

@@ -1,89 +1,96 @@
 //! Nothing leaves a master before what it rests on is durable on a quorum, nothing that rests on
 //! absence once another leader has begun, and nothing overtakes what goes the same way.
 
-use super::{durability::Durability, history::History};
+use super::{durability::DurabilityChecker, history::HistoryChecker};
 use std::collections::{BTreeMap, VecDeque};
-use tepui_master_machine::output::{Destination, Needs, Outgoing};
+use tepui_master_machine::output::{Destination, OutboxMessage, SendCondition};
 
 #[derive(Debug)]
-struct Waiting {
+struct PendingMessage {
     sequence: u64,
-    needs: Needs,
-    at: u64,
+    condition: SendCondition,
+    queued_at: u64,
     // The debug text would be exact and slow; kinds are enough to see one overtake another.
-    kind: std::mem::Discriminant<tepui_master_machine::output::Message>,
+    kind: std::mem::Discriminant<tepui_master_machine::output::MessageBody>,
 }
 
 #[derive(Debug)]
-struct Term {
+struct TermQueues {
     term: u64,
-    waiting: BTreeMap<Destination, VecDeque<Waiting>>,
+    pending: BTreeMap<Destination, VecDeque<PendingMessage>>,
 }
 
 /// See the module's documentation.
 #[derive(Debug, Default)]
-pub struct Order {
-    terms: BTreeMap<usize, Term>,
+pub struct OutboxChecker {
+    terms: BTreeMap<usize, TermQueues>,
 }
 
-impl Order {
+impl OutboxChecker {
     /// A machine was born.
-    pub fn birth(&mut self, _now: u64, master: usize, term: u64) {
-        let waiting = BTreeMap::new();
-        self.terms.insert(master, Term { term, waiting });
+    pub fn on_term_started(&mut self, _now: u64, master: usize, term: u64) {
+        let pending = BTreeMap::new();
+        self.terms.insert(master, TermQueues { term, pending });
     }
 
     /// Its term is over for this master.
-    pub fn death(&mut self, master: usize) {
+    pub fn on_term_ended(&mut self, master: usize) {
         self.terms.remove(&master);
     }
 
     /// A drain wants to send; its operations, if any, are this decision of its term.
-    pub fn pushed(&mut self, now: u64, master: usize, term: u64, sequence: u64, send: &[Outgoing]) {
-        let Some(it) = self.terms.get_mut(&master).filter(|it| it.term == term) else {
+    pub fn on_messages_queued(
+        &mut self,
+        now: u64,
+        master: usize,
+        term: u64,
+        sequence: u64,
+        messages: &[OutboxMessage],
+    ) {
+        let Some(queues) = self.terms.get_mut(&master).filter(|it| it.term == term) else {
             return;
         };
-        for outgoing in send {
-            let queue = it.waiting.entry(outgoing.to).or_default();
-            queue.push_back(Waiting {
+        for outgoing in messages {
+            let queue = queues.pending.entry(outgoing.to).or_default();
+            queue.push_back(PendingMessage {
                 sequence,
-                needs: outgoing.needs,
-                at: now,
+                condition: outgoing.condition,
+                queued_at: now,
                 kind: std::mem::discriminant(&outgoing.message),
             });
         }
     }
 
     /// A message leaves.
-    pub fn left(
+    pub fn check_sent(
         &mut self,
         now: u64,
         master: usize,
-        outgoing: &Outgoing,
-        durability: &Durability,
-        history: &History,
+        outgoing: &OutboxMessage,
+        durability: &DurabilityChecker,
+        history: &HistoryChecker,
     ) -> Result<(), String> {
-        let Some(it) = self.terms.get_mut(&master) else {
+        let Some(queues) = self.terms.get_mut(&master) else {
             return Err(format!(
                 "master {master} sends and does not lead: {outgoing:?}"
             ));
         };
-        if outgoing.needs == Needs::Nothing {
+        if outgoing.condition == SendCondition::Immediate {
             return match outgoing.to {
                 Destination::Reply(_) => Ok(()),
                 _ => Err(format!("only answers need nothing: {outgoing:?}")),
             };
         }
-        let queue = it.waiting.entry(outgoing.to).or_default();
+        let queue = queues.pending.entry(outgoing.to).or_default();
         let Some(first) = queue.pop_front() else {
             return Err(format!("a message leaves that nobody pushed: {outgoing:?}"));
         };
-        let term = it.term;
+        let term = queues.term;
         if queue.is_empty() {
-            it.waiting.remove(&outgoing.to);
+            queues.pending.remove(&outgoing.to);
         }
         let kind = std::mem::discriminant(&outgoing.message);
-        if first.kind != kind || first.needs != outgoing.needs {
+        if first.kind != kind || first.condition != outgoing.condition {
             return Err(format!(
                 "a message to {:?} overtakes another one: {outgoing:?}",
                 outgoing.to
@@ -96,12 +103,14 @@ impl Order {
                 first.sequence
             ));
         }
-        if first.needs == Needs::Leadership && history.newest_term(first.at) > term {
+        if first.condition == SendCondition::LeadershipConfirmed
+            && history.latest_term_before(first.queued_at) > term
+        {
             return Err(format!(
                 "an answer that rests on absence leaves the leader of term {term}, decided {} ns \
                  ago, when term {} had begun: {outgoing:?}",
-                now - first.at,
-                history.newest_term(first.at)
+                now - first.queued_at,
+                history.latest_term_before(first.queued_at)
             ));
         }
         Ok(())

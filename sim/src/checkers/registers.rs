@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 /// What a client asks for. Values are unique among the writes of a history.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Ask {
+pub enum RegisterRequest {
     /// A variable.
     Get {
         /// Its name.
@@ -22,7 +22,7 @@ pub enum Ask {
         /// Versions that must be there, by name; 0 for none.
         conditions: Vec<(String, u64)>,
         /// What becomes of each, by name.
-        writes: Vec<(String, Made)>,
+        writes: Vec<(String, WriteEffect)>,
     },
     /// A new lease.
     Grant {
@@ -43,7 +43,7 @@ pub enum Ask {
 
 /// What a client is told. Revisions are those of the account.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Said {
+pub enum RegisterResponse {
     /// To a GET: version and value, when there is one.
     Found {
         /// Of the variable.
@@ -69,30 +69,30 @@ pub enum Said {
         revision: u64,
     },
     /// It took no effect and never will.
-    Refused,
+    Rejected,
 }
 
 #[derive(Clone, Debug)]
-struct Call {
-    ask: Ask,
-    from: u64,
+struct RegisterCall {
+    request: RegisterRequest,
+    started_at: u64,
     // `u64::MAX` without an answer.
-    to: u64,
-    said: Option<Said>,
+    completed_at: u64,
+    response: Option<RegisterResponse>,
 }
 
 /// A history of calls on one account.
 #[derive(Clone, Debug, Default)]
-pub struct Registers {
-    calls: Vec<Call>,
+pub struct LinearizabilityChecker {
+    calls: Vec<RegisterCall>,
     // Nanoseconds a second by which clocks of the service may be wrong, and how far they leap.
     drift: u64,
-    leaps: u64,
+    max_clock_jump: u64,
 }
 
 /// What a write makes of a variable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Made {
+pub enum WriteEffect {
     /// It is there.
     Value {
         /// No other write has it.
@@ -101,38 +101,39 @@ pub enum Made {
         lease: u64,
     },
     /// It is gone.
-    Nothing,
+    Deleted,
 }
 
-type Facts<'a> = BTreeMap<&'a str, BTreeMap<u64, Made>>;
+type WritesByName<'a> = BTreeMap<&'a str, BTreeMap<u64, WriteEffect>>;
 
-impl Ask {
-    fn writes(&self) -> &[(String, Made)] {
+impl RegisterRequest {
+    fn writes(&self) -> &[(String, WriteEffect)] {
         match self {
-            Ask::Commit { writes, .. } => writes,
+            RegisterRequest::Commit { writes, .. } => writes,
             _ => &[],
         }
     }
 
     fn conditions(&self) -> &[(String, u64)] {
         match self {
-            Ask::Commit { conditions, .. } => conditions,
+            RegisterRequest::Commit { conditions, .. } => conditions,
             _ => &[],
         }
     }
 }
 
 /// A variable's name, with its version and value where there is one.
-type Sighting<'a> = (&'a str, Option<(u64, u64)>);
+type Observation<'a> = (&'a str, Option<(u64, u64)>);
 
-impl Call {
+impl RegisterCall {
     /// What it saw, and as of which revision: names with version and value.
-    fn found(&self) -> (Vec<Sighting<'_>>, u64) {
-        match (&self.ask, &self.said) {
-            (Ask::Get { name }, Some(Said::Found { variable, revision })) => {
-                (vec![(name, *variable)], *revision)
-            }
-            (_, Some(Said::Conflict { found, revision })) => {
+    fn observations(&self) -> (Vec<Observation<'_>>, u64) {
+        match (&self.request, &self.response) {
+            (
+                RegisterRequest::Get { name },
+                Some(RegisterResponse::Found { variable, revision }),
+            ) => (vec![(name, *variable)], *revision),
+            (_, Some(RegisterResponse::Conflict { found, revision })) => {
                 let found = found.iter().map(|(name, it)| (name.as_str(), *it));
                 (found.collect(), *revision)
             }
@@ -141,88 +142,95 @@ impl Call {
     }
 }
 
-impl Registers {
+impl LinearizabilityChecker {
     /// Clocks of the service run wrong by up to `drift` nanoseconds a second, and may leap by
     /// `leaps` in all.
-    pub fn new(drift: u64, leaps: u64) -> Registers {
-        Registers {
+    pub fn new(drift: u64, max_clock_jump: u64) -> LinearizabilityChecker {
+        LinearizabilityChecker {
             calls: Vec::new(),
             drift,
-            leaps,
+            max_clock_jump,
         }
     }
 
     /// A client begins a call; its number.
-    pub fn ask(&mut self, now: u64, ask: Ask) -> usize {
-        self.calls.push(Call {
-            ask,
-            from: now,
-            to: u64::MAX,
-            said: None,
+    pub fn begin_call(&mut self, now: u64, request: RegisterRequest) -> usize {
+        self.calls.push(RegisterCall {
+            request,
+            started_at: now,
+            completed_at: u64::MAX,
+            response: None,
         });
         self.calls.len() - 1
     }
 
     /// What was asked for under a number.
-    pub fn asked(&self, number: usize) -> Option<&Ask> {
-        self.calls.get(number).map(|it| &it.ask)
+    pub fn request(&self, index: usize) -> Option<&RegisterRequest> {
+        self.calls.get(index).map(|it| &it.request)
     }
 
     /// ... and has its answer.
-    pub fn said(&mut self, now: u64, number: usize, said: Said) {
-        if let Some(call) = self.calls.get_mut(number).filter(|it| it.said.is_none()) {
-            call.to = now;
-            call.said = Some(said);
+    pub fn complete_call(&mut self, now: u64, index: usize, response: RegisterResponse) {
+        if let Some(call) = self.calls.get_mut(index).filter(|it| it.response.is_none()) {
+            call.completed_at = now;
+            call.response = Some(response);
         }
     }
 
     /// Calls that were answered.
-    pub fn answered(&self) -> usize {
-        self.calls.iter().filter(|it| it.said.is_some()).count()
+    pub fn completed_count(&self) -> usize {
+        self.calls.iter().filter(|it| it.response.is_some()).count()
     }
 
     /// Whether the answers are those of registers.
     ///
     /// # Errors
     /// What is not.
-    pub fn judge(&self) -> Result<(), String> {
-        let revisions = self.revisions()?;
-        let facts = self.facts(&revisions)?;
+    pub fn check(&self) -> Result<(), String> {
+        let revisions = self.infer_revisions()?;
+        let writes_by_name = self.index_writes(&revisions)?;
         for call in &self.calls {
-            self.legal(call, &facts)?;
+            self.check_observations(call, &writes_by_name)?;
         }
-        for (number, call) in self.calls.iter().enumerate() {
-            self.expected(call, revisions[number], &facts)?;
+        for (index, call) in self.calls.iter().enumerate() {
+            self.check_conditions(call, revisions[index], &writes_by_name)?;
         }
-        self.real_time(&revisions)
+        self.check_real_time_order(&revisions)
     }
 
     /// The revision of each write that is known to have taken effect.
-    fn revisions(&self) -> Result<Vec<Option<u64>>, String> {
+    fn infer_revisions(&self) -> Result<Vec<Option<u64>>, String> {
         let mut revisions = vec![None; self.calls.len()];
         let mut writers = BTreeMap::new();
-        for (number, call) in self.calls.iter().enumerate() {
-            for (name, made) in call.ask.writes() {
-                if let Made::Value { value, .. } = made {
-                    writers.insert(*value, (number, name.as_str()));
+        for (index, call) in self.calls.iter().enumerate() {
+            for (name, effect) in call.request.writes() {
+                if let WriteEffect::Value { value, .. } = effect {
+                    writers.insert(*value, (index, name.as_str()));
                 }
             }
-            if let Some(Said::Written { revision }) = call.said {
-                revisions[number] = Some(revision);
+            if let Some(RegisterResponse::Written { revision }) = call.response {
+                revisions[index] = Some(revision);
             }
         }
         for reader in &self.calls {
-            for (name, variable) in reader.found().0 {
+            for (name, variable) in reader.observations().0 {
                 let Some((version, value)) = variable else {
                     continue;
                 };
-                let Some((number, written)) = writers.get(&value).copied() else {
+                let Some((index, written)) = writers.get(&value).copied() else {
                     return Err(format!("{reader:?}: nobody wrote {value} to {name}"));
                 };
-                let writer = &self.calls[number];
-                let taken = matches!(writer.said, None | Some(Said::Written { .. }));
-                let known = revisions[number].get_or_insert(version);
-                if !taken || *known != version || writer.from > reader.to || written != name {
+                let writer = &self.calls[index];
+                let may_have_applied = matches!(
+                    writer.response,
+                    None | Some(RegisterResponse::Written { .. })
+                );
+                let known = revisions[index].get_or_insert(version);
+                if !may_have_applied
+                    || *known != version
+                    || writer.started_at > reader.completed_at
+                    || written != name
+                {
                     return Err(format!("{reader:?}: that was written by {writer:?}"));
                 }
             }
@@ -230,9 +238,9 @@ impl Registers {
         Ok(revisions)
     }
 
-    fn facts(&self, revisions: &[Option<u64>]) -> Result<Facts<'_>, String> {
-        let mut facts = Facts::new();
-        let mut seen: BTreeMap<u64, &Call> = BTreeMap::new();
+    fn index_writes(&self, revisions: &[Option<u64>]) -> Result<WritesByName<'_>, String> {
+        let mut writes_by_name = WritesByName::new();
+        let mut seen: BTreeMap<u64, &RegisterCall> = BTreeMap::new();
         for (call, revision) in self.calls.iter().zip(revisions) {
             let Some(revision) = *revision else { continue };
             if let Some(other) = seen.insert(revision, call) {
@@ -240,23 +248,30 @@ impl Registers {
                     "revision {revision} was given to {other:?} and to {call:?}"
                 ));
             }
-            for (name, made) in call.ask.writes() {
-                facts.entry(name).or_default().insert(revision, *made);
+            for (name, effect) in call.request.writes() {
+                writes_by_name
+                    .entry(name)
+                    .or_default()
+                    .insert(revision, *effect);
             }
         }
-        Ok(facts)
+        Ok(writes_by_name)
     }
 
     /// What a call saw is what the writes before it had made.
-    fn legal(&self, call: &Call, facts: &Facts) -> Result<(), String> {
-        let (found, revision) = call.found();
+    fn check_observations(
+        &self,
+        call: &RegisterCall,
+        writes_by_name: &WritesByName,
+    ) -> Result<(), String> {
+        let (found, revision) = call.observations();
         let expected = |name: &str, version| {
-            let conditions = call.ask.conditions();
+            let conditions = call.request.conditions();
             conditions.iter().any(|it| it.0 == name && it.1 == version)
         };
         for (name, variable) in found {
             let version = variable.map(|it| it.0);
-            self.was_there(call, name, version, revision, facts)?;
+            self.check_version_at(call, name, version, revision, writes_by_name)?;
             if expected(name, version.unwrap_or(0)) {
                 return Err(format!("{call:?}: {name} was as expected"));
             }
@@ -265,38 +280,49 @@ impl Registers {
     }
 
     /// A write that took effect on conditions found them fulfilled.
-    fn expected(&self, call: &Call, revision: Option<u64>, facts: &Facts) -> Result<(), String> {
+    fn check_conditions(
+        &self,
+        call: &RegisterCall,
+        revision: Option<u64>,
+        writes_by_name: &WritesByName,
+    ) -> Result<(), String> {
         let Some(revision) = revision else {
             return Ok(());
         };
-        for (name, version) in call.ask.conditions() {
+        for (name, version) in call.request.conditions() {
             let version = (*version != 0).then_some(*version);
-            self.was_there(call, name, version, revision.saturating_sub(1), facts)?;
+            self.check_version_at(
+                call,
+                name,
+                version,
+                revision.saturating_sub(1),
+                writes_by_name,
+            )?;
         }
         Ok(())
     }
 
     /// Whether this version of a variable (none) can be the one as of a revision.
-    fn was_there(
+    fn check_version_at(
         &self,
-        call: &Call,
+        call: &RegisterCall,
         name: &str,
         version: Option<u64>,
         revision: u64,
-        facts: &Facts,
+        writes_by_name: &WritesByName,
     ) -> Result<(), String> {
-        let of_name = facts.get(name);
-        let newest = of_name.and_then(|it| it.range(..=revision).next_back());
-        let right = match (version, newest) {
-            (None, None | Some((_, Made::Nothing))) => true,
-            (None, Some((newest, Made::Value { lease, .. }))) => {
-                self.may_be_gone(call, name, *newest, *lease)
+        let writes = writes_by_name.get(name);
+        let newest = writes.and_then(|it| it.range(..=revision).next_back());
+        let is_valid = match (version, newest) {
+            (None, None | Some((_, WriteEffect::Deleted))) => true,
+            (None, Some((newest, WriteEffect::Value { lease, .. }))) => {
+                self.may_be_deleted(call, name, *newest, *lease)
             }
             // Who expects what nobody ever saw, and is told that it was there, saw it first.
-            (Some(version), Some((newest, Made::Value { .. }))) => *newest == version,
-            (Some(_), None | Some((_, Made::Nothing))) => false,
+            (Some(version), Some((newest, WriteEffect::Value { .. }))) => *newest == version,
+            (Some(_), None | Some((_, WriteEffect::Deleted))) => false,
         };
-        match right {
+        match is_valid {
             true => Ok(()),
             false => Err(format!(
                 "{call:?}: {name} was version {version:?} as of revision {revision}, and the \
@@ -307,88 +333,92 @@ impl Registers {
 
     /// A value that nobody is known to have expunged is gone with its lease, or by a write
     /// without an answer.
-    fn may_be_gone(&self, call: &Call, name: &str, version: u64, lease: u64) -> bool {
-        let before = |it: &&Call| it.from < call.to;
+    fn may_be_deleted(&self, call: &RegisterCall, name: &str, version: u64, lease: u64) -> bool {
+        let before = |it: &&RegisterCall| it.started_at < call.completed_at;
         let unanswered = self.calls.iter().filter(before).any(|it| {
-            let possible = |(of, expected): &(String, u64)| of != name || *expected == version;
-            it.said.is_none()
-                && it.ask.writes().iter().any(|(of, made)| {
+            let possible = |(key, expected): &(String, u64)| key != name || *expected == version;
+            it.response.is_none()
+                && it.request.writes().iter().any(|(key, effect)| {
                     // A value may have taken the place, and gone with its lease.
-                    of == name && !matches!(made, Made::Value { lease: 0, .. })
+                    key == name && !matches!(effect, WriteEffect::Value { lease: 0, .. })
                 })
-                && it.ask.conditions().iter().all(possible)
+                && it.request.conditions().iter().all(possible)
         });
-        unanswered || lease != 0 && self.may_have_ended(call, lease)
+        unanswered || lease != 0 && self.lease_may_have_ended(call, lease)
     }
 
-    fn may_have_ended(&self, call: &Call, lease: u64) -> bool {
+    fn lease_may_have_ended(&self, call: &RegisterCall, lease: u64) -> bool {
         let mut ttl = 0;
         let mut renewed = 0;
         for it in &self.calls {
-            let is_granted = it.said == Some(Said::Written { revision: lease });
-            match it.ask {
-                Ask::Revoke { lease: of }
-                    if of == lease && it.from < call.to && it.said != Some(Said::Refused) =>
+            let is_granted = it.response == Some(RegisterResponse::Written { revision: lease });
+            match it.request {
+                RegisterRequest::Revoke { lease: of }
+                    if of == lease
+                        && it.started_at < call.completed_at
+                        && it.response != Some(RegisterResponse::Rejected) =>
                 {
                     return true;
                 }
-                Ask::Grant { ttl: of } if is_granted => {
+                RegisterRequest::Grant { ttl: of } if is_granted => {
                     ttl = of;
-                    renewed = renewed.max(it.from);
+                    renewed = renewed.max(it.started_at);
                 }
-                Ask::Renew { lease: of }
+                RegisterRequest::Renew { lease: of }
                     if of == lease
-                        && it.to <= call.from
-                        && matches!(it.said, Some(Said::Renewed { .. })) =>
+                        && it.completed_at <= call.started_at
+                        && matches!(it.response, Some(RegisterResponse::Renewed { .. })) =>
                 {
-                    renewed = renewed.max(it.from);
+                    renewed = renewed.max(it.started_at);
                 }
                 _ => {}
             }
         }
-        let wrong = u128::from(ttl) * u128::from(self.drift) / 1_000_000_000;
-        let least = ttl.saturating_sub(wrong as u64).saturating_sub(self.leaps);
-        call.to >= renewed.saturating_add(least)
+        let clock_error = u128::from(ttl) * u128::from(self.drift) / 1_000_000_000;
+        let min_ttl = ttl
+            .saturating_sub(clock_error as u64)
+            .saturating_sub(self.max_clock_jump);
+        call.completed_at >= renewed.saturating_add(min_ttl)
     }
 
     /// Who begins after another one has its answer comes behind it.
-    fn real_time(&self, revisions: &[Option<u64>]) -> Result<(), String> {
-        let place = |number: usize| match (&self.calls[number].said, revisions[number]) {
+    fn check_real_time_order(&self, revisions: &[Option<u64>]) -> Result<(), String> {
+        let position = |index: usize| match (&self.calls[index].response, revisions[index]) {
             (_, Some(revision)) => Some((revision, true)),
             (
                 Some(
-                    Said::Found { revision, .. }
-                    | Said::Conflict { revision, .. }
-                    | Said::Renewed { revision },
+                    RegisterResponse::Found { revision, .. }
+                    | RegisterResponse::Conflict { revision, .. }
+                    | RegisterResponse::Renewed { revision },
                 ),
                 None,
             ) => Some((*revision, false)),
             _ => None,
         };
-        let mut moments: Vec<(u64, bool, usize)> = Vec::new();
-        for (number, call) in self.calls.iter().enumerate() {
-            if place(number).is_some() {
-                moments.push((call.from, false, number));
-                if call.to != u64::MAX {
-                    moments.push((call.to, true, number));
+        let mut timeline: Vec<(u64, bool, usize)> = Vec::new();
+        for (index, call) in self.calls.iter().enumerate() {
+            if position(index).is_some() {
+                timeline.push((call.started_at, false, index));
+                if call.completed_at != u64::MAX {
+                    timeline.push((call.completed_at, true, index));
                 }
             }
         }
         // What begins at the moment of an answer may still be beside it.
-        moments.sort_unstable();
-        let mut floor: Option<(u64, usize)> = None;
-        for (_, is_answer, number) in moments {
-            let Some((at, writes)) = place(number) else {
+        timeline.sort_unstable();
+        let mut latest_completed: Option<(u64, usize)> = None;
+        for (_, is_completion, index) in timeline {
+            let Some((at, is_write)) = position(index) else {
                 continue;
             };
-            if is_answer {
-                floor = floor.max(Some((at, number)));
-            } else if let Some((least, before)) = floor
-                && (at < least || writes && at == least)
+            if is_completion {
+                latest_completed = latest_completed.max(Some((at, index)));
+            } else if let Some((min_revision, before)) = latest_completed
+                && (at < min_revision || is_write && at == min_revision)
             {
                 return Err(format!(
                     "{:?} is as of revision {at}, and began after {:?} had its answer",
-                    self.calls[number], self.calls[before]
+                    self.calls[index], self.calls[before]
                 ));
             }
         }
@@ -400,84 +430,84 @@ impl Registers {
 mod tests {
     use super::*;
 
-    fn set(value: u64, expected: Option<u64>) -> Ask {
+    fn set(value: u64, expected: Option<u64>) -> RegisterRequest {
         let condition = expected.map(|it| ("x".to_owned(), it));
-        Ask::Commit {
+        RegisterRequest::Commit {
             conditions: condition.into_iter().collect(),
-            writes: vec![("x".to_owned(), Made::Value { value, lease: 0 })],
+            writes: vec![("x".to_owned(), WriteEffect::Value { value, lease: 0 })],
         }
     }
 
-    fn get() -> Ask {
-        Ask::Get {
+    fn get() -> RegisterRequest {
+        RegisterRequest::Get {
             name: "x".to_owned(),
         }
     }
 
-    fn found(variable: Option<(u64, u64)>, revision: u64) -> Said {
-        Said::Found { variable, revision }
+    fn found(variable: Option<(u64, u64)>, revision: u64) -> RegisterResponse {
+        RegisterResponse::Found { variable, revision }
     }
 
     /// A call with its beginning, and its end and answer if it has one.
-    type Called = (u64, Ask, Option<(u64, Said)>);
+    type TestCall = (u64, RegisterRequest, Option<(u64, RegisterResponse)>);
 
-    fn history(calls: Vec<Called>) -> Registers {
-        let mut registers = Registers::new(0, 0);
-        for (from, ask, end) in calls {
-            let number = registers.ask(from, ask);
-            if let Some((to, said)) = end {
-                registers.said(to, number, said);
+    fn history(calls: Vec<TestCall>) -> LinearizabilityChecker {
+        let mut registers = LinearizabilityChecker::new(0, 0);
+        for (from, request, end) in calls {
+            let index = registers.begin_call(from, request);
+            if let Some((to, response)) = end {
+                registers.complete_call(to, index, response);
             }
         }
         registers
     }
 
-    fn written(revision: u64) -> Said {
-        Said::Written { revision }
+    fn written(revision: u64) -> RegisterResponse {
+        RegisterResponse::Written { revision }
     }
 
     #[test]
-    fn writes_are_seen_by_who_comes_later() {
+    fn completed_writes_are_visible_to_later_reads() {
         let good = history(vec![
             (1, set(10, None), Some((2, written(1)))),
             (3, get(), Some((4, found(Some((1, 10)), 1)))),
             (3, set(11, Some(1)), Some((6, written(2)))),
             (7, get(), Some((8, found(Some((2, 11)), 2)))),
         ]);
-        assert_eq!(good.judge(), Ok(()));
+        assert_eq!(good.check(), Ok(()));
         let stale = history(vec![
             (1, set(10, None), Some((2, written(1)))),
             (3, set(11, None), Some((4, written(2)))),
             (5, get(), Some((6, found(Some((1, 10)), 1)))),
         ]);
-        assert!(stale.judge().is_err(), "a read of the past");
+        assert!(stale.check().is_err(), "a read of the past");
         let lost = history(vec![
             (1, set(10, None), Some((2, written(1)))),
             (5, get(), Some((6, found(None, 1)))),
         ]);
-        assert!(lost.judge().is_err(), "a lost write");
+        assert!(lost.check().is_err(), "a lost write");
     }
 
     #[test]
-    fn a_write_without_an_answer_may_take_effect_later() {
+    fn unacknowledged_write_may_take_effect_later() {
         let later = history(vec![
             (1, set(10, None), None),
             (2, get(), Some((3, found(None, 0)))),
             (4, get(), Some((5, found(Some((1, 10)), 1)))),
         ]);
-        assert_eq!(later.judge(), Ok(()));
+        assert_eq!(later.check(), Ok(()));
         let twice = history(vec![
             (1, set(10, None), None),
             (4, get(), Some((5, found(Some((1, 10)), 1)))),
             (6, get(), Some((7, found(Some((2, 10)), 2)))),
         ]);
-        assert!(twice.judge().is_err(), "it took effect twice");
+        assert!(twice.check().is_err(), "it took effect twice");
         let back = history(vec![
             (1, set(10, None), None),
             (4, get(), Some((5, found(Some((1, 10)), 1)))),
             (6, get(), Some((7, found(None, 1)))),
         ]);
-        assert!(back.judge().is_err(), "it was seen and is gone");
+        assert!(back.check().is_err(), "it was seen and is gone");
     }
 
     #[test]
@@ -487,7 +517,7 @@ mod tests {
             (3, set(11, Some(1)), Some((9, written(2)))),
             (3, set(12, Some(1)), Some((9, written(3)))),
         ]);
-        assert!(both.judge().is_err(), "two took the place of version 1");
+        assert!(both.check().is_err(), "two took the place of version 1");
         let refused = history(vec![
             (1, set(10, None), Some((2, written(1)))),
             (
@@ -495,86 +525,90 @@ mod tests {
                 set(11, Some(1)),
                 Some((
                     9,
-                    Said::Conflict {
+                    RegisterResponse::Conflict {
                         found: vec![("x".to_owned(), Some((1, 10)))],
                         revision: 1,
                     },
                 )),
             ),
         ]);
-        assert!(refused.judge().is_err(), "it was as expected");
+        assert!(refused.check().is_err(), "it was as expected");
         let same = history(vec![
             (1, set(10, None), Some((9, written(1)))),
             (1, set(11, None), Some((9, written(1)))),
         ]);
-        assert!(same.judge().is_err(), "one revision twice");
+        assert!(same.check().is_err(), "one revision twice");
     }
 
     #[test]
-    fn a_commit_is_seen_whole() {
-        let both = Ask::Commit {
+    fn commit_is_atomic() {
+        let both = RegisterRequest::Commit {
             conditions: vec![("y".to_owned(), 0)],
             writes: vec![
                 (
                     "x".to_owned(),
-                    Made::Value {
+                    WriteEffect::Value {
                         value: 10,
                         lease: 0,
                     },
                 ),
                 (
                     "y".to_owned(),
-                    Made::Value {
+                    WriteEffect::Value {
                         value: 11,
                         lease: 0,
                     },
                 ),
             ],
         };
-        let of = |name: &str| Ask::Get {
+        let get_variable = |name: &str| RegisterRequest::Get {
             name: name.to_owned(),
         };
         let seen = |y: Option<(u64, u64)>| {
             history(vec![
                 // Without an answer: who sees the one knows that the other is there.
                 (1, both.clone(), None),
-                (2, of("x"), Some((3, found(Some((1, 10)), 1)))),
-                (4, of("y"), Some((5, found(y, 1)))),
+                (2, get_variable("x"), Some((3, found(Some((1, 10)), 1)))),
+                (4, get_variable("y"), Some((5, found(y, 1)))),
             ])
         };
-        assert_eq!(seen(Some((1, 11))).judge(), Ok(()));
-        assert!(seen(None).judge().is_err(), "half of it");
+        assert_eq!(seen(Some((1, 11))).check(), Ok(()));
+        assert!(seen(None).check().is_err(), "half of it");
         let late = history(vec![
-            (1, of("x"), Some((2, found(None, 0)))),
+            (1, get_variable("x"), Some((2, found(None, 0)))),
             (3, both.clone(), Some((4, written(1)))),
             (5, both, Some((6, written(2)))),
         ]);
-        assert!(late.judge().is_err(), "y was there");
+        assert!(late.check().is_err(), "y was there");
     }
 
     #[test]
-    fn leases_live_as_long_as_they_say() {
+    fn lease_lasts_for_its_ttl_after_renewal() {
         let leased = |at: u64| {
-            let value = Made::Value {
+            let value = WriteEffect::Value {
                 value: 10,
                 lease: 1,
             };
-            let held = Ask::Commit {
+            let held = RegisterRequest::Commit {
                 conditions: Vec::new(),
                 writes: vec![("x".to_owned(), value)],
             };
             history(vec![
-                (1, Ask::Grant { ttl: 100 }, Some((2, written(1)))),
+                (
+                    1,
+                    RegisterRequest::Grant { ttl: 100 },
+                    Some((2, written(1))),
+                ),
                 (3, held, Some((4, written(2)))),
                 (
                     50,
-                    Ask::Renew { lease: 1 },
-                    Some((60, Said::Renewed { revision: 2 })),
+                    RegisterRequest::Renew { lease: 1 },
+                    Some((60, RegisterResponse::Renewed { revision: 2 })),
                 ),
                 (at, get(), Some((at + 1, found(None, 3)))),
             ])
         };
-        assert!(leased(120).judge().is_err(), "it had been renewed");
-        assert_eq!(leased(150).judge(), Ok(()));
+        assert!(leased(120).check().is_err(), "it had been renewed");
+        assert_eq!(leased(150).check(), Ok(()));
     }
 }

@@ -1,28 +1,32 @@
 //! No leader of the services forgets what a client was promised.
 
 use std::collections::BTreeMap;
-use tepui_marathon_machine::{Version, state::View};
+use tepui_marathon_machine::{Version, state::SchedulerView};
 
 /// See the module's documentation.
 #[derive(Debug, Default)]
-pub struct Services {
+pub struct ServiceChecker {
     // The newest version that a client of each framework was told of.
-    promised: BTreeMap<usize, Version>,
+    acknowledged_versions: BTreeMap<usize, Version>,
 }
 
-impl Services {
+impl ServiceChecker {
     /// A client is told that this version is on its way.
-    pub fn promised(&mut self, framework: usize, version: Version) {
-        let newest = self.promised.entry(framework).or_default();
+    pub fn on_version_acknowledged(&mut self, framework: usize, version: Version) {
+        let newest = self.acknowledged_versions.entry(framework).or_default();
         *newest = version.max(*newest);
     }
 
     /// Another leader knows this.
-    pub fn born(&self, framework: usize, view: &View) -> Result<(), String> {
-        let promised = self.promised.get(&framework).copied().unwrap_or_default();
-        match view.state.version < promised {
+    pub fn check_recovered(&self, framework: usize, view: &SchedulerView) -> Result<(), String> {
+        let acknowledged = self
+            .acknowledged_versions
+            .get(&framework)
+            .copied()
+            .unwrap_or_default();
+        match view.state.version < acknowledged {
             true => Err(format!(
-                "a new leader knows of version {}, and clients of {promised}",
+                "a new leader knows of version {}, and clients of {acknowledged}",
                 view.state.version
             )),
             false => Ok(()),

@@ -1,7 +1,7 @@
 //! Every status update is acknowledged once and in order, none is invented, none contradicts what
 //! happened or what was said before.
 
-use super::{launch_once::Lives, tasks::Tasks};
+use super::{launch_once::LaunchOnceChecker, tasks::TaskTracker};
 use crate::trace::bytes_hash;
 use bytes::Bytes;
 use prost::Message as _;
@@ -12,50 +12,50 @@ use tepui_model::{
 };
 
 #[derive(Debug)]
-struct Sent {
+struct CheckpointedUpdate {
     task: String,
     state: TaskState,
     // Its place in the stream of the task on this agent.
-    place: usize,
+    position: usize,
     hash: u64,
 }
 
 #[derive(Debug, Default)]
-struct Stream {
-    has_begun: bool,
+struct UpdateStream {
+    is_past_starting: bool,
     appended: usize,
     popped: usize,
     order: Vec<Bytes>,
 }
 
 #[derive(Debug, Default)]
-struct Heard {
+struct ReceivedStates {
     // A terminal state that the agent itself reported.
-    ended: Option<TaskState>,
-    newest: Option<TaskState>,
+    terminal_state: Option<TaskState>,
+    latest_state: Option<TaskState>,
 }
 
 /// See the module's documentation.
 #[derive(Debug, Default)]
-pub struct Updates {
-    sent: BTreeMap<Bytes, Sent>,
-    streams: BTreeMap<(usize, String), Stream>,
+pub struct StatusUpdateChecker {
+    checkpointed: BTreeMap<Bytes, CheckpointedUpdate>,
+    streams: BTreeMap<(usize, String), UpdateStream>,
     // Frameworks have read them.
-    read: BTreeSet<Bytes>,
+    received_uuids: BTreeSet<Bytes>,
     // Acknowledged by the framework.
     acknowledged: BTreeSet<Bytes>,
-    heard: BTreeMap<String, Heard>,
+    received_states: BTreeMap<String, ReceivedStates>,
     // A pop that nobody acknowledged, told at the next look.
-    wrong: Option<String>,
-    told: u64,
-    states: BTreeMap<&'static str, u64>,
+    deferred_violation: Option<String>,
+    received_count: u64,
+    state_counts: BTreeMap<&'static str, u64>,
 }
 
 /// Frameworks that make no sense ask about tasks with names that begin like this.
-pub const NO_TASK: &str = "no task";
+pub const UNKNOWN_TASK_PREFIX: &str = "no task";
 
 /// Whether a task in this state will never run again.
-pub fn ends(state: TaskState) -> bool {
+pub fn is_terminal(state: TaskState) -> bool {
     matches!(
         state,
         TaskState::TaskFinished
@@ -70,7 +70,7 @@ pub fn ends(state: TaskState) -> bool {
 }
 
 /// What a framework that does not know of partitions sees.
-fn plain(state: TaskState) -> TaskState {
+fn without_partition_awareness(state: TaskState) -> TaskState {
     match state {
         TaskState::TaskDropped
         | TaskState::TaskUnreachable
@@ -81,13 +81,13 @@ fn plain(state: TaskState) -> TaskState {
     }
 }
 
-impl Updates {
+impl StatusUpdateChecker {
     /// A record is on an agent's disk.
-    pub fn recorded(&mut self, agent: usize, record: &link::Record) {
+    pub fn on_agent_record(&mut self, agent: usize, record: &link::Record) {
         match &record.kind {
             Some(Kind::Task(it)) => {
                 let key = (agent, it.task_id.clone());
-                self.streams.insert(key, Stream::default());
+                self.streams.insert(key, UpdateStream::default());
             }
             Some(Kind::AppendUpdate(it)) => {
                 let status =
@@ -96,15 +96,15 @@ impl Updates {
                 let uuid = status.uuid.clone().unwrap_or_default();
                 stream.order.push(uuid.clone());
                 // That it starts is said while nobody knows whether it will.
-                stream.has_begun |= status.state() != TaskState::TaskStarting;
-                let sent = Sent {
+                stream.is_past_starting |= status.state() != TaskState::TaskStarting;
+                let update = CheckpointedUpdate {
                     task: it.task_id.clone(),
                     state: status.state(),
-                    place: stream.appended,
+                    position: stream.appended,
                     hash: bytes_hash(&it.status_payload),
                 };
                 stream.appended += 1;
-                self.sent.insert(uuid, sent);
+                self.checkpointed.insert(uuid, update);
             }
             Some(Kind::PopUpdate(it)) => {
                 let stream = self.streams.entry((agent, it.task_id.clone())).or_default();
@@ -113,7 +113,7 @@ impl Updates {
                 if !self.acknowledged.contains(&uuid) {
                     let task = &it.task_id;
                     let framework = &it.framework_id;
-                    self.wrong.get_or_insert(format!(
+                    self.deferred_violation.get_or_insert(format!(
                         "agent {agent} drops an update of task {task} that framework {framework} \
                          did not acknowledge"
                     ));
@@ -124,13 +124,13 @@ impl Updates {
     }
 
     /// What was noticed between two looks; `removed` says which frameworks never answer.
-    pub fn look(&mut self, tasks: &Tasks) -> Result<(), String> {
-        match self.wrong.take() {
+    pub fn check_deferred(&mut self, tasks: &TaskTracker) -> Result<(), String> {
+        match self.deferred_violation.take() {
             Some(text) => {
-                let gone = tasks.iter().any(|it| {
-                    tasks.is_removed(&it.framework_id) && text.contains(&it.framework_id)
+                let is_removed = tasks.iter().any(|it| {
+                    tasks.is_framework_removed(&it.framework_id) && text.contains(&it.framework_id)
                 });
-                match gone {
+                match is_removed {
                     true => Ok(()),
                     false => Err(text),
                 }
@@ -140,109 +140,112 @@ impl Updates {
     }
 
     /// Masters may tell of tasks what they knew when a backup was made.
-    pub fn forgotten(&mut self) {
-        for it in self.heard.values_mut() {
-            it.ended = None;
+    pub fn on_backup_restored(&mut self) {
+        for it in self.received_states.values_mut() {
+            it.terminal_state = None;
         }
     }
 
     /// Whether an agent has on its disk that a task has come to run, or to its end.
-    pub fn has_begun(&self, agent: usize, task: &str) -> bool {
+    pub fn is_past_starting(&self, agent: usize, task: &str) -> bool {
         let stream = self.streams.get(&(agent, task.to_owned()));
-        stream.is_some_and(|it| it.has_begun)
+        stream.is_some_and(|it| it.is_past_starting)
     }
 
     /// A framework sends an acknowledgement.
     ///
     /// # Errors
     /// It never read what it acknowledges.
-    pub fn acknowledge(&mut self, uuid: &Bytes) -> Result<(), String> {
+    pub fn check_acknowledgement(&mut self, uuid: &Bytes) -> Result<(), String> {
         self.acknowledged.insert(uuid.clone());
-        match self.read.contains(uuid) {
+        match self.received_uuids.contains(uuid) {
             true => Ok(()),
             false => Err("a framework acknowledges an update that it never read".to_owned()),
         }
     }
 
     /// A framework is told about a task.
-    pub fn told(
+    pub fn check_received(
         &mut self,
         now: u64,
         framework: usize,
         status: &wire::TaskStatus,
-        tasks: &Tasks,
-        lives: &Lives,
+        tasks: &TaskTracker,
+        launches: &LaunchOnceChecker,
     ) -> Result<(), String> {
-        self.told += 1;
-        self.read.extend(status.uuid.clone());
+        self.received_count += 1;
+        self.received_uuids.extend(status.uuid.clone());
         let task = &status.task_id.value;
         let Ok(state) = TaskState::try_from(status.state) else {
             return Err(format!("task {task} is in state {}", status.state));
         };
-        if task.starts_with(NO_TASK) && (ends(state) || state == TaskState::TaskUnknown) {
+        if task.starts_with(UNKNOWN_TASK_PREFIX)
+            && (is_terminal(state) || state == TaskState::TaskUnknown)
+        {
             // Somebody asked about what never was, and is told so.
             return Ok(());
         }
-        let Some(asked) = tasks.get(task) else {
+        let Some(request) = tasks.get(task) else {
             return Err(format!(
                 "framework {framework} hears of task {task}, which nobody asked for"
             ));
         };
-        if asked.plan.framework != framework {
+        if request.plan.framework != framework {
             return Err(format!(
                 "framework {framework} hears of another one's task {task}"
             ));
         }
-        if asked.twice && state == TaskState::TaskError {
+        if request.is_duplicated && state == TaskState::TaskError {
             // Of the second one.
             return Ok(());
         }
         if let Some(uuid) = status.uuid.clone().filter(|it| !it.is_empty()) {
-            self.agent_said(task, state, &uuid)?;
+            self.check_agent_update(task, state, &uuid)?;
         }
-        if tasks.is_removed(&asked.framework_id) && (ends(state) || state == TaskState::TaskUnknown)
+        if tasks.is_framework_removed(&request.framework_id)
+            && (is_terminal(state) || state == TaskState::TaskUnknown)
         {
             // It was another framework's for the masters, which is no more.
             return Ok(());
         }
-        let life = lives.get(task);
+        let execution = launches.get(task);
         let reason = status.reason.and_then(|it| Reason::try_from(it).ok());
-        let wrong = |why: &str| {
+        let violation = |detail: &str| {
             Err(format!(
-                "task {task} is said to be {} ({reason:?}), {why}; it lived: {life:?}",
+                "task {task} is said to be {} ({reason:?}), {detail}; it lived: {execution:?}",
                 state.as_str_name()
             ))
         };
         match state {
             // That it starts is said while it does.
-            TaskState::TaskRunning if life.is_none() => {
-                return wrong("and never ran");
+            TaskState::TaskRunning if execution.is_none() => {
+                return violation("and never ran");
             }
             TaskState::TaskFinished
-                if life
+                if execution
                     .and_then(|it| it.ended)
                     .is_none_or(|(success, _)| !success) =>
             {
-                return wrong("and did not succeed");
+                return violation("and did not succeed");
             }
             TaskState::TaskFailed => {
-                let ended = life.map(|it| it.ended);
+                let ended = execution.map(|it| it.ended);
                 if matches!(ended, Some(None)) {
-                    return wrong("and runs");
+                    return violation("and runs");
                 }
             }
-            TaskState::TaskKilled | TaskState::TaskKilling if !tasks.may_kill(asked) => {
-                return wrong("and nobody asked for that");
+            TaskState::TaskKilled | TaskState::TaskKilling if !tasks.may_be_killed(request) => {
+                return violation("and nobody asked for that");
             }
             TaskState::TaskLost
             | TaskState::TaskGone
             | TaskState::TaskDropped
             | TaskState::TaskUnreachable
             | TaskState::TaskGoneByOperator
-                if life.is_some_and(|it| it.ended.is_none())
-                    && !tasks.may_lose(now, asked.plan.agent, asked.at) =>
+                if execution.is_some_and(|it| it.ended.is_none())
+                    && !tasks.may_be_lost(now, request.plan.agent, request.requested_at) =>
             {
-                return wrong("runs, and its agent was there all the time");
+                return violation("runs, and its agent was there all the time");
             }
             _ => {}
         }
@@ -250,61 +253,72 @@ impl Updates {
             state,
             TaskState::TaskUnknown | TaskState::TaskGone | TaskState::TaskLost
         ) && reason == Some(Reason::Reconciliation)
-            && asked.logged
-            && !self.sent.iter().any(|(uuid, it)| {
+            && request.launch_committed
+            && !self.checkpointed.iter().any(|(uuid, it)| {
                 // That is its end, or the framework knows another one and has said so.
-                let is_this = it.state == state || plain(it.state) == state;
-                let is_over = is_this || self.acknowledged.contains(uuid);
-                it.task == *task && ends(it.state) && is_over
+                let is_same_state =
+                    it.state == state || without_partition_awareness(it.state) == state;
+                let is_over = is_same_state || self.acknowledged.contains(uuid);
+                it.task == *task && is_terminal(it.state) && is_over
             })
-            && self.heard.get(task).is_none_or(|it| it.ended.is_none())
-            && !tasks.may_lose(now, asked.plan.agent, asked.at);
+            && self
+                .received_states
+                .get(task)
+                .is_none_or(|it| it.terminal_state.is_none())
+            && !tasks.may_be_lost(now, request.plan.agent, request.requested_at);
         if forgotten {
-            return wrong("and its launch is in the log, and its end was never told");
+            return violation("and its launch is in the log, and its end was never told");
         }
-        *self.states.entry(state.as_str_name()).or_default() += 1;
-        let heard = self.heard.entry(task.clone()).or_default();
-        if let Some(ended) = heard.ended
-            && !ends(state)
+        *self.state_counts.entry(state.as_str_name()).or_default() += 1;
+        let received = self.received_states.entry(task.clone()).or_default();
+        if let Some(ended) = received.terminal_state
+            && !is_terminal(state)
             && !matches!(state, TaskState::TaskUnknown | TaskState::TaskUnreachable)
         {
-            return wrong(&format!("and was {} before", ended.as_str_name()));
+            return violation(&format!("and was {} before", ended.as_str_name()));
         }
         let from_agent = status.uuid.as_ref().is_some_and(|it| !it.is_empty());
-        if ends(state) && from_agent {
-            heard.ended = Some(state);
+        if is_terminal(state) && from_agent {
+            received.terminal_state = Some(state);
         }
-        heard.newest = Some(state);
+        received.latest_state = Some(state);
         Ok(())
     }
 
-    fn agent_said(&mut self, task: &str, state: TaskState, uuid: &Bytes) -> Result<(), String> {
-        let Some(sent) = self.sent.get(uuid) else {
+    fn check_agent_update(
+        &mut self,
+        task: &str,
+        state: TaskState,
+        uuid: &Bytes,
+    ) -> Result<(), String> {
+        let Some(update) = self.checkpointed.get(uuid) else {
             return Err(format!(
                 "an update of task {task} ({}) is on no agent's disk",
                 state.as_str_name()
             ));
         };
-        if sent.task != task || (sent.state != state && plain(sent.state) != state) {
+        if update.task != task
+            || (update.state != state && without_partition_awareness(update.state) != state)
+        {
             return Err(format!(
                 "an update of task {task} came as {} and was sent as {} of task {}",
                 state.as_str_name(),
-                sent.state.as_str_name(),
-                sent.task
+                update.state.as_str_name(),
+                update.task
             ));
         }
-        let _ = sent.hash;
+        let _ = update.hash;
         // The stream stops until an update is acknowledged.
         let skipped = self
             .streams
             .iter()
-            .filter(|((_, of), _)| of == task)
-            .flat_map(|(_, stream)| stream.order.iter().take(sent.place))
+            .filter(|((_, task_id), _)| task_id == task)
+            .flat_map(|(_, stream)| stream.order.iter().take(update.position))
             .any(|before| !self.acknowledged.contains(before));
         if skipped {
             return Err(format!(
                 "update {} of task {task} ({}) comes before one that is not acknowledged",
-                sent.place,
+                update.position,
                 state.as_str_name()
             ));
         }
@@ -312,22 +326,25 @@ impl Updates {
     }
 
     /// What a framework last heard of a task.
-    pub fn newest(&self, task: &str) -> Option<TaskState> {
-        self.heard.get(task)?.newest
+    pub fn latest_state(&self, task: &str) -> Option<TaskState> {
+        self.received_states.get(task)?.latest_state
     }
 
     /// How often frameworks were told of a state.
     pub fn count(&self, state: TaskState) -> u64 {
-        self.states.get(state.as_str_name()).copied().unwrap_or(0)
+        self.state_counts
+            .get(state.as_str_name())
+            .copied()
+            .unwrap_or(0)
     }
 
     /// Updates that frameworks were told.
     pub fn len(&self) -> u64 {
-        self.told
+        self.received_count
     }
 
     /// Whether nobody was told anything.
     pub fn is_empty(&self) -> bool {
-        self.told == 0
+        self.received_count == 0
     }
 }

@@ -2,100 +2,116 @@
 
 mod users;
 
-pub(super) use users::STAYS;
+pub(super) use users::ENDLESS_COMMAND;
 
-use super::leader::{Scene, Trade, Work};
+use super::leader::{ConvergenceContext, SimulatedScheduler, TrackedTask};
 use crate::{
-    checkers::jobs::{CLOCKED, check_due_times, check_ends, check_flows},
-    core::Core,
-    random::Random,
-    workload::Style,
+    checkers::jobs::{SCHEDULED_JOBS, check_due_times, check_outcomes, check_workflows},
+    core::SimContext,
+    random::SimRng,
+    workload::FrameworkSpec,
 };
 use std::time::Duration;
 use tepui_chronos_machine::{
-    Jobs, Settings,
-    command::{Ask, Reply},
-    runs::{Cause, Run},
-    state::View,
+    ChronosScheduler, ChronosSettings,
+    command::{ChronosCommand, ChronosReply},
+    runs::{Run, RunCause},
+    state::ChronosView,
 };
 use tepui_driver_machine::Timestamp;
 
 /// A run begins within this time when nothing is in its way.
-const PROMPT: Duration = Duration::from_secs(2);
+const MAX_START_DELAY: Duration = Duration::from_secs(2);
 
-impl Trade for Jobs {
+impl SimulatedScheduler for ChronosScheduler {
     const CHECKER: &'static str = "jobs";
 
-    fn settings(style: &Style, principal: String) -> Settings {
+    fn settings(style: &FrameworkSpec, principal: String) -> ChronosSettings {
         let seconds = Duration::from_secs;
-        Settings {
+        ChronosSettings {
             role: style.role.clone(),
             principal: Some(principal),
-            failover_timeout: seconds(style.failover),
-            failure_retry: seconds(1),
+            failover_timeout: seconds(style.failover_timeout_secs),
+            failure_retry_delay: seconds(1),
             // Checkers look at all of them.
-            kept_runs: 100_000,
+            retained_runs: 100_000,
             decline_duration: seconds(10),
             revive_interval: seconds(2),
             reconcile_interval: seconds(15),
             unreachable_timeout: seconds(10),
-            kill_retry: seconds(5),
-            ..Settings::default()
+            kill_retry_interval: seconds(5),
+            ..ChronosSettings::default()
         }
     }
 
-    fn wish(random: &mut Random, _: &Style, view: &View) -> Option<Ask> {
-        users::ask(random, view)
+    fn draw_command(
+        random: &mut SimRng,
+        _: &FrameworkSpec,
+        view: &ChronosView,
+    ) -> Option<ChronosCommand> {
+        users::next_command(random, view)
     }
 
-    fn answered(_: &mut Core, _: usize, _: &Reply) {}
+    fn on_reply(_: &mut SimContext, _: usize, _: &ChronosReply) {}
 
-    fn shown(core: &mut Core, framework: usize, view: &View) {
-        core.checkers.jobs.shown(framework, view);
+    fn observe_view(core: &mut SimContext, framework: usize, view: &ChronosView) {
+        core.checkers.jobs.on_view_published(framework, view);
     }
 
-    fn born(core: &Core, framework: usize, view: &View) -> Result<(), String> {
-        core.checkers.jobs.born(framework, view)
+    fn validate_recovery(
+        core: &SimContext,
+        framework: usize,
+        view: &ChronosView,
+    ) -> Result<(), String> {
+        core.checkers.jobs.check_recovered(framework, view)
     }
 
-    fn moved(_: Option<&Ask>, _: &View, _: &View) -> Result<(), String> {
+    fn check_transition(
+        _: Option<&ChronosCommand>,
+        _: &ChronosView,
+        _: &ChronosView,
+    ) -> Result<(), String> {
         Ok(())
     }
 
-    fn check(&self) {
+    fn assert_invariants(&self) {
         self.check_invariants();
     }
 
-    fn works(view: &View) -> Vec<Work> {
+    fn tracked_tasks(view: &ChronosView) -> Vec<TrackedTask> {
         let with_task = view.state.runs.values().filter(|it| it.has_task());
         let works = with_task.filter_map(|it| {
-            let attempt = it.attempt()?;
-            Some(Work {
+            let attempt = it.last_attempt()?;
+            Some(TrackedTask {
                 name: it.id.to_string(),
                 task_id: attempt.task_id.clone(),
                 agent_id: attempt.agent_id.clone(),
                 hostname: attempt.hostname.clone(),
-                is_lost: attempt.is_lost(),
+                is_unreachable: attempt.is_lost(),
             })
         });
         works.collect()
     }
 
-    fn work(view: &View, task_id: &str) -> Option<String> {
+    fn task_owner(view: &ChronosView, task_id: &str) -> Option<String> {
         // ct:1797000000123:0:backup:--full
         let job = task_id.split(':').nth(3)?.into();
         let mut runs = view.state.runs_of(&job).rev();
-        let is_of = |it: &Run| it.attempts.iter().any(|it| it.task_id == task_id);
-        runs.find(|it| is_of(it)).map(|it| it.id.to_string())
+        let has_attempt = |it: &Run| it.attempts.iter().any(|it| it.task_id == task_id);
+        runs.find(|it| has_attempt(it)).map(|it| it.id.to_string())
     }
 
-    fn unsettled(scene: &Scene<'_>, view: &View, next: &View) -> Option<String> {
+    fn unconverged(
+        scene: &ConvergenceContext<'_>,
+        view: &ChronosView,
+        next: &ChronosView,
+    ) -> Option<String> {
         let (now, state) = (scene.now.wall, &view.state);
-        if let Some(run) = state.runs.values().find(|it| !it.is_over()) {
+        if let Some(run) = state.runs.values().find(|it| !it.is_finished()) {
             return Some(format!("a run is not over: {run:?}"));
         }
         let enabled = state.jobs.values().filter(|it| !it.disabled);
-        let mut due = enabled.filter_map(|it| Some((&it.name, it.schedule()?.due()?)));
+        let mut due = enabled.filter_map(|it| Some((&it.name, it.schedule()?.next_due()?)));
         if let Some((name, due)) = due.find(|it| it.1 <= now) {
             return Some(format!("{name} was due at {due}, and it is {now}"));
         }
@@ -106,28 +122,32 @@ impl Trade for Jobs {
             return Some("the next leader would know something else".to_owned());
         }
         let verdict = check_due_times(view)
-            .and_then(|()| check_flows(view))
-            .and_then(|()| check_ends(scene.core.now, view, &scene.core.checkers));
-        verdict.err().or_else(|| late(view, now))
+            .and_then(|()| check_workflows(view))
+            .and_then(|()| check_outcomes(scene.core.now, view, &scene.core.checkers));
+        verdict.err().or_else(|| find_late_run(view, now))
     }
 }
 
 /// The last run of each schedule began when it was due, but for one that a wrong clock began.
-fn late(view: &View, now: Timestamp) -> Option<String> {
-    CLOCKED.iter().find_map(|(name, _)| {
+fn find_late_run(view: &ChronosView, now: Timestamp) -> Option<String> {
+    SCHEDULED_JOBS.iter().find_map(|(name, _)| {
         let job = (*name).into();
         view.state.jobs.get(&job).filter(|it| !it.disabled)?;
-        let begun = |it: &Run| -> Option<(Timestamp, Timestamp)> {
-            let Cause::Schedule(due) = it.cause else {
+        let due_and_launch_time = |it: &Run| -> Option<(Timestamp, Timestamp)> {
+            let RunCause::Schedule(due) = it.cause else {
                 return None;
             };
             Some((due.last, it.attempts.first()?.launched_at))
         };
-        let last = view.state.runs_of(&job).rev().find_map(|it| begun(it));
-        let Some((due, began)) = last else {
+        let last = view
+            .state
+            .runs_of(&job)
+            .rev()
+            .find_map(|it| due_and_launch_time(it));
+        let Some((due, launched_at)) = last else {
             return Some(format!("{name} never ran"));
         };
-        let is_late = began.since(due) > PROMPT && began <= now;
-        is_late.then(|| format!("{name} was due at {due}, and began at {began}"))
+        let is_late = launched_at.since(due) > MAX_START_DELAY && launched_at <= now;
+        is_late.then(|| format!("{name} was due at {due}, and began at {launched_at}"))
     })
 }

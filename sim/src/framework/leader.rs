@@ -8,29 +8,29 @@
 mod masters;
 mod scheduler;
 
-pub(super) use scheduler::{Happening, Scene, Trade, Work};
+pub(super) use scheduler::{ClusterInput, ConvergenceContext, SimulatedScheduler, TrackedTask};
 
-use super::{Event as FrameworkEvent, Framework, RESTART, state_client::Caller};
+use super::{FrameworkEvent, RESTART_DELAY, SimFramework, state_client::StateServiceClient};
 use crate::{
+    clock::{MILLI, SECOND, SimClock},
+    core::SimContext,
+    network::{ConnId, SimFrame},
     offer_strategies,
-    clock::{Clock, MILLI, SECOND},
-    core::Core,
-    network::{Conn, Frame},
     trace::note,
-    workload::Kind,
+    workload::WorkloadKind,
 };
-use scheduler::{Decided, Mind};
+use scheduler::{DynScheduler, StepOutput};
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     fmt,
     sync::Arc,
 };
-use tepui_chronos_machine::Jobs;
-use tepui_driver_machine::{Input, Moment, Row, Timestamp, Write};
-use tepui_marathon_machine::Services;
+use tepui_chronos_machine::ChronosScheduler;
+use tepui_driver_machine::{Now, RecordWrite, SchedulerInput, StoredRecord, Timestamp};
+use tepui_marathon_machine::MarathonScheduler;
 use tepui_master_machine::{
-    input::{Condition, StateRequest, Write as StateWrite, WriteMark},
-    output::StateAnswer,
+    input::{IdempotencyKey, StateRequest, VariableWrite as StateWrite, VersionCondition},
+    output::StateResponse,
 };
 use tepui_model::{
     log::AgentState,
@@ -39,260 +39,281 @@ use tepui_model::{
 use tepui_state::ClusterState;
 
 /// What the last one has written leads.
-const LEADER: &str = "leader";
+const LEADER_KEY: &str = "leader";
 /// What the machine keeps.
-const ROWS: &str = "rows/";
+const RECORD_PREFIX: &str = "rows/";
 /// Calls that a session takes before others wait.
-const CALLS: usize = 256;
+const MAX_OPEN_CALLS: usize = 256;
 /// Steps in which it dies, in a thousand of those that store something.
-const DEATHS: u64 = 30;
+const CRASHES_PER_MILLE: u64 = 30;
 /// Rows of one answer.
-const PAGE: usize = 200;
+const PAGE_SIZE: usize = 200;
 
 /// What a scheduler of ours waits for.
 #[derive(Debug)]
-pub enum Event {
+pub enum LeaderEvent {
     /// Its call to the state service is to be sent again.
-    Again,
+    RetryStateRequest,
     /// What it waits for on this connection has had its time.
-    Impatient(Conn),
+    StateRequestTimeout(ConnId),
     /// Its machine is due, at the time for which this was set.
     Wake(u64),
     /// Its session is over, and another one begins.
-    Subscribe,
+    Resubscribe,
     /// Somebody wants something.
-    Ask,
+    UserCommand,
 }
 
 /// A process of it.
-pub(super) struct Reign {
-    caller: Caller,
-    office: Office,
-    clock: Clock,
+pub(super) struct LeaderProcess {
+    state_client: StateServiceClient,
+    phase: LeaderPhase,
+    clock: SimClock,
     /// What is to be said to the masters.
-    calls: VecDeque<Call>,
+    pending_calls: VecDeque<Call>,
     /// Agents by their ids, as offers name them.
     agents: BTreeMap<String, usize>,
     wakes_at: u64,
 }
 
 /// How far it has come.
-enum Office {
-    Taking,
-    Reading { token: u64, rows: Vec<Row> },
-    Leading { token: u64, mind: Box<dyn Mind> },
+enum LeaderPhase {
+    Acquiring,
+    Loading {
+        token: u64,
+        records: Vec<StoredRecord>,
+    },
+    Leading {
+        token: u64,
+        scheduler: Box<dyn DynScheduler>,
+    },
 }
 
-impl fmt::Debug for Reign {
-    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
-        to.write_str("Reign")
+impl fmt::Debug for LeaderProcess {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("Reign")
     }
 }
 
-impl Reign {
-    fn now(&self, core: &Core) -> Moment {
+impl LeaderProcess {
+    fn now(&self, core: &SimContext) -> Now {
         let wall = self.clock.wall(core.now).0 * 1000.0;
-        Moment {
-            at: self.clock.now(core.now),
+        Now {
+            monotonic: self.clock.now(core.now),
             wall: Timestamp(wall as i64),
         }
     }
 
-    fn mind(&self) -> Option<&dyn Mind> {
-        match &self.office {
-            Office::Leading { mind, .. } => Some(&**mind),
+    fn scheduler(&self) -> Option<&dyn DynScheduler> {
+        match &self.phase {
+            LeaderPhase::Leading { scheduler, .. } => Some(&**scheduler),
             _ => None,
         }
     }
 
     /// Whether so much waits that events had better wait, too.
     pub fn is_full(&self) -> bool {
-        self.calls.len() >= CALLS || self.mind().is_some_and(Mind::is_full)
+        self.pending_calls.len() >= MAX_OPEN_CALLS
+            || self.scheduler().is_some_and(DynScheduler::is_full)
     }
 }
 
-impl Framework {
+impl SimFramework {
     /// Who it is to the state service; all that is kept under this name is its own.
-    fn account(&self) -> &'static str {
+    fn state_principal(&self) -> &'static str {
         match self.style.kind {
-            Kind::Jobs => "jobs",
+            WorkloadKind::Jobs => "jobs",
             _ => "services",
         }
     }
 
     /// A process begins: it takes office, and reads what there is.
-    pub(super) fn stand(&mut self, core: &mut Core) {
+    pub(super) fn start_leader(&mut self, core: &mut SimContext) {
         let first = self.random.index(core.shape.masters);
-        let Some(caller) = Caller::new(core, first, self.random.next(), self.account()) else {
-            return core.violate("schedulers", "no client can be made".to_owned());
+        let Some(state_client) =
+            StateServiceClient::new(core, first, self.random.next(), self.state_principal())
+        else {
+            return core.report_violation("schedulers", "no client can be made".to_owned());
         };
-        self.reign = Some(Box::new(Reign {
-            caller,
-            office: Office::Taking,
-            clock: Clock::new(core.now, core.now, 0),
-            calls: VecDeque::new(),
+        self.leader = Some(Box::new(LeaderProcess {
+            state_client,
+            phase: LeaderPhase::Acquiring,
+            clock: SimClock::new(core.now, core.now, 0),
+            pending_calls: VecDeque::new(),
             agents: BTreeMap::new(),
             wakes_at: u64::MAX,
         }));
         let writes = vec![StateWrite::Set {
-            name: LEADER.into(),
-            value: self.life.to_string().into(),
+            name: LEADER_KEY.into(),
+            value: self.epoch.to_string().into(),
             lease_id: 0,
         }];
-        self.ask_state(core, commit(None, writes));
-        self.ask_later(core);
+        self.send_state_request(core, fenced_commit(None, writes));
+        self.schedule_user_command(core);
     }
 
     /// Something happens inside of it.
-    pub(super) fn work(&mut self, core: &mut Core, event: Event) {
-        let me = self.me();
-        let Some(reign) = &mut self.reign else {
+    pub(super) fn handle_leader_event(&mut self, core: &mut SimContext, event: LeaderEvent) {
+        let me = self.framework_handle();
+        let Some(leader) = &mut self.leader else {
             return;
         };
-        let answer = match event {
-            Event::Again => reign.caller.again(core, me),
-            Event::Impatient(conn) => reign.caller.impatient(core, me, conn),
-            Event::Wake(due) => {
-                if reign.wakes_at == due {
-                    reign.wakes_at = u64::MAX;
-                    self.serve(core, Input::Tick);
+        let response = match event {
+            LeaderEvent::RetryStateRequest => leader.state_client.retry(core, me),
+            LeaderEvent::StateRequestTimeout(conn) => {
+                leader.state_client.handle_timeout(core, me, conn)
+            }
+            LeaderEvent::Wake(due) => {
+                if leader.wakes_at == due {
+                    leader.wakes_at = u64::MAX;
+                    self.step_scheduler(core, SchedulerInput::Tick);
                 }
                 None
             }
-            Event::Subscribe => {
+            LeaderEvent::Resubscribe => {
                 self.open_session(core);
                 None
             }
-            Event::Ask => {
-                self.ask_something(core);
-                self.ask_later(core);
+            LeaderEvent::UserCommand => {
+                self.submit_user_command(core);
+                self.schedule_user_command(core);
                 None
             }
         };
-        if let Some(answer) = answer {
-            self.state_answered(core, answer);
+        if let Some(response) = response {
+            self.handle_state_response(core, response);
         }
     }
 
     // ------------------------------------------------------------ the state service
 
-    fn ask_state(&mut self, core: &mut Core, what: StateRequest) {
-        let me = self.me();
-        let reign = self.reign.as_mut();
-        if let Some(answer) = reign.and_then(|it| it.caller.ask(core, me, what)) {
-            self.state_answered(core, answer);
+    fn send_state_request(&mut self, core: &mut SimContext, request: StateRequest) {
+        let me = self.framework_handle();
+        let leader = self.leader.as_mut();
+        if let Some(response) = leader.and_then(|it| it.state_client.call(core, me, request)) {
+            self.handle_state_response(core, response);
         }
     }
 
     /// Takes a frame that is for it and not for its session, or gives it back.
-    pub(super) fn state_frame(
+    pub(super) fn handle_state_frame(
         &mut self,
-        core: &mut Core,
-        conn: Conn,
-        frame: Frame,
-    ) -> Option<Frame> {
-        let me = self.me();
-        let reign = self.reign.as_mut();
-        let Some(reign) = reign.filter(|it| it.caller.waits_for(conn)) else {
+        core: &mut SimContext,
+        conn: ConnId,
+        frame: SimFrame,
+    ) -> Option<SimFrame> {
+        let me = self.framework_handle();
+        let leader = self.leader.as_mut();
+        let Some(leader) = leader.filter(|it| it.state_client.is_waiting_on(conn)) else {
             return Some(frame);
         };
-        if let Some(answer) = reign.caller.frame(core, me, conn, frame) {
-            self.state_answered(core, answer);
+        if let Some(response) = leader.state_client.handle_frame(core, me, conn, frame) {
+            self.handle_state_response(core, response);
         }
         None
     }
 
-    fn state_answered(&mut self, core: &mut Core, answer: super::state_client::Answer) {
-        let Some(reign) = &mut self.reign else {
+    fn handle_state_response(
+        &mut self,
+        core: &mut SimContext,
+        response: super::state_client::StateCallResult,
+    ) {
+        let Some(leader) = &mut self.leader else {
             return;
         };
-        let now = reign.now(core);
-        match (&mut reign.office, answer) {
-            (Office::Taking, Ok(StateAnswer::Written { revision: token })) => {
-                let rows = Vec::new();
-                reign.office = Office::Reading { token, rows };
-                self.ask_state(core, list(None));
+        let now = leader.now(core);
+        match (&mut leader.phase, response) {
+            (LeaderPhase::Acquiring, Ok(StateResponse::Written { revision: token })) => {
+                let records = Vec::new();
+                leader.phase = LeaderPhase::Loading { token, records };
+                self.send_state_request(core, list_request(None));
             }
             (
-                Office::Reading { rows, .. },
-                Ok(StateAnswer::Variables {
-                    variables, more, ..
+                LeaderPhase::Loading { records, .. },
+                Ok(StateResponse::Variables {
+                    variables,
+                    has_more,
+                    ..
                 }),
             ) => {
-                rows.extend(variables.iter().map(|it| Row {
-                    name: it.name[ROWS.len()..].to_owned(),
+                records.extend(variables.iter().map(|it| StoredRecord {
+                    name: it.name[RECORD_PREFIX.len()..].to_owned(),
                     value: it.value.clone(),
                 }));
-                match variables.last().filter(|_| more) {
-                    Some(last) => self.ask_state(core, list(Some(last.name.as_str().into()))),
-                    None => self.lead(core),
+                match variables.last().filter(|_| has_more) {
+                    Some(last) => {
+                        self.send_state_request(core, list_request(Some(last.name.as_str().into())))
+                    }
+                    None => self.begin_leading(core),
                 }
             }
-            (Office::Leading { mind, .. }, Ok(StateAnswer::Written { .. })) => {
-                let decided = mind.stored(core, now);
-                self.perform(core, decided);
+            (LeaderPhase::Leading { scheduler, .. }, Ok(StateResponse::Written { .. })) => {
+                let output = scheduler.handle_committed(core, now);
+                self.apply_step_output(core, output);
             }
             // Somebody else leads, or may lead: nothing that was not stored was said.
-            (_, answer) => {
-                note!(core, self.host(), "leads no more: {answer:?}");
+            (_, response) => {
+                note!(core, self.host(), "leads no more: {response:?}");
                 self.crash(core);
-                self.start_after(core, RESTART);
+                self.start_after(core, RESTART_DELAY);
             }
         }
     }
 
     /// A new leadership, from what is stored.
-    fn lead(&mut self, core: &mut Core) {
+    fn begin_leading(&mut self, core: &mut SimContext) {
         let seed = self.random.next();
-        let Some(reign) = &mut self.reign else {
+        let Some(leader) = &mut self.leader else {
             return;
         };
-        let now = reign.now(core);
-        let Office::Reading { token, rows } = &mut reign.office else {
+        let now = leader.now(core);
+        let LeaderPhase::Loading { token, records } = &mut leader.phase else {
             return;
         };
-        let (token, rows) = (*token, std::mem::take(rows));
-        note!(core, self.host(), "leads, with {} rows", rows.len());
+        let (token, records) = (*token, std::mem::take(records));
+        note!(core, self.host(), "leads, with {} rows", records.len());
         let (number, principal) = (self.number, self.principal());
-        let born = match self.style.kind {
-            Kind::Jobs => {
-                let settings = Jobs::settings(&self.style, principal);
-                scheduler::born::<Jobs>(core, number, settings, rows, now, seed)
+        let recovered = match self.style.kind {
+            WorkloadKind::Jobs => {
+                let settings = ChronosScheduler::settings(&self.style, principal);
+                scheduler::recover::<ChronosScheduler>(core, number, settings, records, now, seed)
             }
             _ => {
-                let settings = Services::settings(&self.style, principal);
-                scheduler::born::<Services>(core, number, settings, rows, now, seed)
+                let settings = MarathonScheduler::settings(&self.style, principal);
+                scheduler::recover::<MarathonScheduler>(core, number, settings, records, now, seed)
             }
         };
-        let (mind, decided) = match born {
-            Ok(born) => born,
-            Err(bad) => return core.violate("schedulers", bad.to_string()),
+        let (scheduler, output) = match recovered {
+            Ok(recovered) => recovered,
+            Err(error) => return core.report_violation("schedulers", error.to_string()),
         };
-        let works = mind.works();
-        if let Some(reign) = &mut self.reign {
-            reign.office = Office::Leading { token, mind };
+        let tasks = scheduler.tracked_tasks();
+        if let Some(leader) = &mut self.leader {
+            leader.phase = LeaderPhase::Leading { token, scheduler };
         }
-        self.recall(core, works);
+        self.register_recovered_tasks(core, tasks);
         self.open_session(core);
-        self.perform(core, decided);
+        self.apply_step_output(core, output);
     }
 
     /// Tasks of which the masters may never have heard: who decided them died before it said so.
-    fn recall(&mut self, core: &mut Core, works: Vec<Work>) {
-        for work in works {
-            if core.checkers.tasks.get(&work.task_id).is_none() {
-                core.checkers.works.begin(&work.task_id, work.name);
+    fn register_recovered_tasks(&mut self, core: &mut SimContext, tasks: Vec<TrackedTask>) {
+        for tracked in tasks {
+            if core.checkers.tasks.get(&tracked.task_id).is_none() {
+                core.checkers
+                    .single_task
+                    .on_launch(&tracked.task_id, tracked.name);
                 let task = TaskInfo {
                     task_id: wire::TaskId {
-                        value: work.task_id,
+                        value: tracked.task_id,
                     },
                     agent_id: wire::AgentId {
-                        value: work.agent_id,
+                        value: tracked.agent_id,
                     },
                     ..TaskInfo::default()
                 };
-                let agent = offer_strategies::agent_named(&work.hostname);
-                self.expect(core, &task, agent);
+                let agent = offer_strategies::parse_agent_index(&tracked.hostname);
+                self.plan_task(core, &task, agent);
             }
         }
     }
@@ -300,162 +321,176 @@ impl Framework {
     // ------------------------------------------------------------ the machine
 
     /// Hands the machine what happened.
-    pub(super) fn serve(&mut self, core: &mut Core, happening: Happening) {
-        let Some(reign) = &mut self.reign else {
+    pub(super) fn step_scheduler(&mut self, core: &mut SimContext, input: ClusterInput) {
+        let Some(leader) = &mut self.leader else {
             return;
         };
-        let now = reign.now(core);
-        if let Input::Offers(offers) = &happening {
+        let now = leader.now(core);
+        if let SchedulerInput::Offers(offers) = &input {
             let agents = offers.iter();
-            let agents = agents.map(|it| (it.agent_id.value.clone(), offer_strategies::agent_of(it)));
-            reign.agents.extend(agents);
+            let agents = agents.map(|it| {
+                (
+                    it.agent_id.value.clone(),
+                    offer_strategies::agent_index_of(it),
+                )
+            });
+            leader.agents.extend(agents);
         }
-        let Office::Leading { mind, .. } = &mut reign.office else {
+        let LeaderPhase::Leading { scheduler, .. } = &mut leader.phase else {
             return;
         };
-        let decided = mind.hear(core, now, happening);
-        self.perform(core, decided);
+        let output = scheduler.handle_input(core, now, input);
+        self.apply_step_output(core, output);
     }
 
-    fn perform(&mut self, core: &mut Core, decided: Decided) {
-        let Some(reign) = &mut self.reign else {
+    fn apply_step_output(&mut self, core: &mut SimContext, output: StepOutput) {
+        let Some(leader) = &mut self.leader else {
             return;
         };
-        reign.calls.extend(decided.calls);
-        let token = match &reign.office {
-            Office::Leading { token, .. } => *token,
+        leader.pending_calls.extend(output.calls);
+        let token = match &leader.phase {
+            LeaderPhase::Leading { token, .. } => *token,
             _ => return,
         };
-        if let Some(writes) = decided.store {
+        if let Some(writes) = output.writes {
             // It may die in any step: before it has stored anything, or before it says so.
-            let dies = !core.healed && self.random.chance(DEATHS);
-            let stores = !dies || self.random.chance(500);
-            if stores {
-                self.ask_state(core, store(token, writes));
+            let crashes = !core.healed && self.random.chance(CRASHES_PER_MILLE);
+            let persists = !crashes || self.random.chance(500);
+            if persists {
+                self.send_state_request(core, persist_request(token, writes));
             }
-            if dies {
+            if crashes {
                 self.crash(core);
-                return self.start_after(core, RESTART);
+                return self.start_after(core, RESTART_DELAY);
             }
         }
-        self.say(core);
-        self.wake_later(core);
+        self.send_pending_calls(core);
+        self.schedule_wakeup(core);
     }
 
-    fn wake_later(&mut self, core: &mut Core) {
-        let me = self.me();
-        let Some(reign) = &mut self.reign else {
+    fn schedule_wakeup(&mut self, core: &mut SimContext) {
+        let me = self.framework_handle();
+        let Some(leader) = &mut self.leader else {
             return;
         };
-        let deadline = reign.mind().and_then(Mind::next_deadline);
+        let deadline = leader.scheduler().and_then(DynScheduler::next_deadline);
         let Some(deadline) = deadline else { return };
-        let due = reign.clock.true_time(core.now, deadline);
+        let due = leader.clock.true_time(core.now, deadline);
         let due = due.max(core.now + MILLI / 100);
-        if due < reign.wakes_at {
-            reign.wakes_at = due;
-            let event = FrameworkEvent::Reign(Event::Wake(due));
-            me.later(core, due - core.now, event);
+        if due < leader.wakes_at {
+            leader.wakes_at = due;
+            let event = FrameworkEvent::Leader(LeaderEvent::Wake(due));
+            me.schedule(core, due - core.now, event);
         }
     }
 
     /// The clocks of its machine.
-    pub(crate) fn clock(&mut self) -> Option<&mut Clock> {
-        self.reign.as_mut().map(|it| &mut it.clock)
+    pub(crate) fn clock(&mut self) -> Option<&mut SimClock> {
+        self.leader.as_mut().map(|it| &mut it.clock)
     }
 
     // ------------------------------------------------------------ people
 
-    fn ask_later(&mut self, core: &mut Core) {
+    fn schedule_user_command(&mut self, core: &mut SimContext) {
         let wait = self.random.between(SECOND / 20, 2 * SECOND);
-        self.later(core, wait, FrameworkEvent::Reign(Event::Ask));
+        self.schedule(core, wait, FrameworkEvent::Leader(LeaderEvent::UserCommand));
     }
 
-    fn ask_something(&mut self, core: &mut Core) {
-        let Some(reign) = self.reign.as_mut().filter(|_| !core.quiet) else {
+    fn submit_user_command(&mut self, core: &mut SimContext) {
+        let Some(leader) = self.leader.as_mut().filter(|_| !core.workload_stopped) else {
             return;
         };
-        let now = reign.now(core);
-        let Office::Leading { mind, .. } = &mut reign.office else {
+        let now = leader.now(core);
+        let LeaderPhase::Leading { scheduler, .. } = &mut leader.phase else {
             return;
         };
-        if let Some(decided) = mind.wish(core, now, &mut self.random, &self.style) {
-            self.perform(core, decided);
+        if let Some(output) =
+            scheduler.step_random_command(core, now, &mut self.random, &self.style)
+        {
+            self.apply_step_output(core, output);
         }
     }
 
     // ------------------------------------------------------------ the end
 
     /// What it still waits for, when nothing keeps it from what it has to do.
-    pub fn unsettled_reign(&self, core: &Core, state: &ClusterState) -> Option<String> {
-        let reign = self.reign.as_ref()?;
-        let Some(mind) = reign.mind() else {
+    pub fn unconverged_scheduler(&self, core: &SimContext, state: &ClusterState) -> Option<String> {
+        let leader = self.leader.as_ref()?;
+        let Some(scheduler) = leader.scheduler() else {
             return Some(format!("nobody leads framework {}", self.number));
         };
-        let is_usable = |it: &tepui_state::Agent| {
+        let is_usable = |it: &tepui_state::AgentRecord| {
             let is_attached = it.state() == AgentState::Admitted && it.disconnected_at_ns.is_none();
             is_attached && !it.deactivated && it.drain.is_none()
         };
-        let scene = Scene {
+        let context = ConvergenceContext {
             core,
             state,
-            agents: state.agents().filter(|(_, it)| is_usable(it)).count(),
-            now: reign.now(core),
+            usable_agents: state.agents().filter(|(_, it)| is_usable(it)).count(),
+            now: leader.now(core),
         };
-        if scene.agents == 0 {
+        if context.usable_agents == 0 {
             return None;
         }
-        let rows = state.variables(self.account(), ROWS, None);
-        let rows = rows.map(|it| Row {
-            name: it.name[ROWS.len()..].to_owned(),
+        let records = state.variables(self.state_principal(), RECORD_PREFIX, None);
+        let records = records.map(|it| StoredRecord {
+            name: it.name[RECORD_PREFIX.len()..].to_owned(),
             value: it.value.clone(),
         });
-        self.unsettled_works(core, &mind.works())
-            .or_else(|| mind.unsettled(&scene, &self.style, rows.collect()))
+        self.unconverged_tasks(core, &scheduler.tracked_tasks())
+            .or_else(|| scheduler.unconverged(&context, &self.style, records.collect()))
     }
 
     /// What runs of it is what has to.
-    fn unsettled_works(&self, core: &Core, works: &[Work]) -> Option<String> {
-        let known = works.iter().filter(|it| !it.is_lost);
-        let known: BTreeSet<&String> = known.map(|it| &it.task_id).collect();
+    fn unconverged_tasks(&self, core: &SimContext, tasks: &[TrackedTask]) -> Option<String> {
+        let expected = tasks.iter().filter(|it| !it.is_unreachable);
+        let expected: BTreeSet<&String> = expected.map(|it| &it.task_id).collect();
         let checkers = &core.checkers;
-        let mine = checkers.tasks.iter().map(|it| &it.plan);
-        let mine = mine.filter(|it| it.framework == self.number);
-        let lives = |it: &&String| checkers.lives.get(it).is_some_and(|it| it.ended.is_none());
-        let living: BTreeSet<&String> = mine.map(|it| &it.id).filter(lives).collect();
-        (living != known).then(|| format!("{living:?} run, and {known:?} are to"))
+        let own_tasks = checkers.tasks.iter().map(|it| &it.plan);
+        let own_tasks = own_tasks.filter(|it| it.framework == self.number);
+        let is_running = |it: &&String| {
+            checkers
+                .launches
+                .get(it)
+                .is_some_and(|it| it.ended.is_none())
+        };
+        let running: BTreeSet<&String> = own_tasks.map(|it| &it.id).filter(is_running).collect();
+        (running != expected).then(|| format!("{running:?} run, and {expected:?} are to"))
     }
 }
 
-fn list(after: Option<Arc<str>>) -> StateRequest {
+fn list_request(after: Option<Arc<str>>) -> StateRequest {
     StateRequest::List {
-        prefix: ROWS.into(),
+        prefix: RECORD_PREFIX.into(),
         after,
-        limit: PAGE,
+        limit: PAGE_SIZE,
     }
 }
 
 /// Writes, if this leadership is still the last one.
-fn commit(token: Option<u64>, writes: Vec<StateWrite>) -> StateRequest {
-    let condition = |version| Condition {
-        name: LEADER.into(),
+fn fenced_commit(token: Option<u64>, writes: Vec<StateWrite>) -> StateRequest {
+    let condition = |version| VersionCondition {
+        name: LEADER_KEY.into(),
         version,
     };
     StateRequest::Commit {
         conditions: token.map(condition).into_iter().collect(),
         writes,
-        mark: WriteMark::default(),
+        idempotency_key: IdempotencyKey::default(),
     }
 }
 
-fn store(token: u64, writes: Vec<Write>) -> StateRequest {
-    let name = |it: &str| format!("{ROWS}{it}").into();
+fn persist_request(token: u64, writes: Vec<RecordWrite>) -> StateRequest {
+    let name = |it: &str| format!("{RECORD_PREFIX}{it}").into();
     let writes = writes.into_iter().map(|it| match it {
-        Write::Put(row) => StateWrite::Set {
-            name: name(&row.name),
-            value: row.value,
+        RecordWrite::Put(record) => StateWrite::Set {
+            name: name(&record.name),
+            value: record.value,
             lease_id: 0,
         },
-        Write::Remove(row) => StateWrite::Expunge { name: name(&row) },
+        RecordWrite::Remove(record) => StateWrite::Expunge {
+            name: name(&record),
+        },
     });
-    commit(Some(token), writes.collect())
+    fenced_commit(Some(token), writes.collect())
 }

@@ -2,10 +2,10 @@
 //!
 //! What stands here is what `scheduler-api/src/session.rs` and its transports do.
 
-use super::{About, Event, Heard, Me};
+use super::{CallContext, ClientEvent, FrameworkEvent, FrameworkHandle};
 use crate::{
-    core::Core,
-    network::{Conn, End, Frame, Hello, address, addresses, master_at},
+    core::SimContext,
+    network::{ConnEnd, ConnId, OpenRequest, SimFrame, address, addresses, master_at},
     trace::note,
 };
 use bytes::Bytes;
@@ -13,13 +13,13 @@ use prost::Message as _;
 use std::collections::VecDeque;
 use tepui_model::wire;
 use tepui_scheduler_machine::{
-    Calls, Delivery, Error, Input, Instant, Link, NotOpened, Outgoing, Output, Receipt, Session,
-    Settings,
+    CallMode, Error, EventDelivery, EventReceipt, Instant, OutgoingCall, Session, SessionConfig,
+    SessionInput, SessionOutput, SubscribeError, SubscriptionAction,
 };
 
 #[derive(Debug)]
-struct Stream {
-    conn: Conn,
+struct SubscriptionStream {
+    conn: ConnId,
     master: usize,
     /// Since the master took it.
     id: Option<String>,
@@ -27,33 +27,33 @@ struct Stream {
 
 /// See the module's documentation.
 #[derive(Debug)]
-pub(super) struct Ours {
-    session: Session<About>,
-    inside: bool,
-    stream: Option<Stream>,
-    calling: Option<(Conn, u64)>,
+pub(super) struct NativeClient {
+    session: Session<CallContext>,
+    streams_calls: bool,
+    stream: Option<SubscriptionStream>,
+    call_in_flight: Option<(ConnId, u64)>,
     open_calls: usize,
     /// What the session has no room for stays in the socket.
-    unread: VecDeque<Frame>,
-    events: VecDeque<Delivery>,
-    heard: VecDeque<Heard>,
-    alarm: u64,
+    unread_frames: VecDeque<SimFrame>,
+    events: VecDeque<EventDelivery>,
+    pending_notifications: VecDeque<ClientEvent>,
+    timer_due: u64,
 }
 
-impl Ours {
+impl NativeClient {
     /// A session.
-    pub(super) fn new(settings: Settings, seed: u64) -> Option<Ours> {
-        let inside = settings.calls == Calls::Streamed;
-        Some(Ours {
-            session: Session::new(settings, seed).ok()?,
-            inside,
+    pub(super) fn new(config: SessionConfig, seed: u64) -> Option<NativeClient> {
+        let streams_calls = config.calls == CallMode::Streamed;
+        Some(NativeClient {
+            session: Session::new(config, seed).ok()?,
+            streams_calls,
             stream: None,
-            calling: None,
+            call_in_flight: None,
             open_calls: 0,
-            unread: VecDeque::new(),
+            unread_frames: VecDeque::new(),
             events: VecDeque::new(),
-            heard: VecDeque::new(),
-            alarm: u64::MAX,
+            pending_notifications: VecDeque::new(),
+            timer_due: u64::MAX,
         })
     }
 
@@ -66,62 +66,81 @@ impl Ours {
     }
 
     /// What comes next for the framework; no events for one that does not read.
-    pub(super) fn hear(&mut self, slow: bool) -> Option<Heard> {
-        self.heard.pop_front().or_else(|| {
-            let event = (!slow).then(|| self.events.pop_front())?;
-            event.map(|it| Heard::Event(Box::new(it.event), Some(it.receipt)))
+    pub(super) fn next_notification(&mut self, is_slow_reader: bool) -> Option<ClientEvent> {
+        self.pending_notifications.pop_front().or_else(|| {
+            let event = (!is_slow_reader).then(|| self.events.pop_front())?;
+            event.map(|it| ClientEvent::FrameworkEvent(Box::new(it.event), Some(it.receipt)))
         })
     }
 
-    pub(super) fn taken(&mut self, core: &mut Core, me: Me, receipt: Receipt) {
-        self.step(core, me, Input::Taken(receipt));
+    pub(super) fn confirm_event(
+        &mut self,
+        core: &mut SimContext,
+        me: FrameworkHandle,
+        receipt: EventReceipt,
+    ) {
+        self.step(core, me, SessionInput::Taken(receipt));
     }
 
     pub(super) fn call(
         &mut self,
-        core: &mut Core,
-        me: Me,
+        core: &mut SimContext,
+        me: FrameworkHandle,
         call: wire::scheduler::Call,
-        about: About,
+        context: CallContext,
     ) {
         self.open_calls += 1;
-        self.step(core, me, Input::Call(Box::new(call), about));
+        self.step(core, me, SessionInput::Call(Box::new(call), context));
     }
 
     /// The alarm that was set for `due` rings.
-    pub(super) fn alarm(&mut self, core: &mut Core, me: Me, due: u64) {
+    pub(super) fn handle_timer(&mut self, core: &mut SimContext, me: FrameworkHandle, due: u64) {
         // The first one begins the session.
-        if self.alarm == due {
-            self.alarm = u64::MAX;
-            self.step(core, me, Input::Tick);
+        if self.timer_due == due {
+            self.timer_due = u64::MAX;
+            self.step(core, me, SessionInput::Tick);
         }
     }
 
-    pub(super) fn step(&mut self, core: &mut Core, me: Me, input: Input<About>) {
+    pub(super) fn step(
+        &mut self,
+        core: &mut SimContext,
+        me: FrameworkHandle,
+        input: SessionInput<CallContext>,
+    ) {
         let mut inputs = VecDeque::from([input]);
-        while let Some(input) = inputs.pop_front().or_else(|| self.read_on(core, me)) {
+        while let Some(input) = inputs.pop_front().or_else(|| self.resume_reading(core, me)) {
             let output = self.session.step(Instant(core.now), input);
-            inputs.extend(self.perform(core, me, output));
+            inputs.extend(self.apply_output(core, me, output));
         }
         let deadline = self.session.next_deadline();
-        if let Some(Instant(due)) = deadline.filter(|it| it.0 < self.alarm) {
-            self.alarm = due.max(core.now);
-            me.later(core, self.alarm - core.now, Event::Alarm(self.alarm));
+        if let Some(Instant(due)) = deadline.filter(|it| it.0 < self.timer_due) {
+            self.timer_due = due.max(core.now);
+            me.schedule(
+                core,
+                self.timer_due - core.now,
+                FrameworkEvent::SessionTimer(self.timer_due),
+            );
         }
     }
 
     /// Does what the machine says. Calls on a stream are answered when they are written.
-    fn perform(&mut self, core: &mut Core, me: Me, output: Output<About>) -> Vec<Input<About>> {
+    fn apply_output(
+        &mut self,
+        core: &mut SimContext,
+        me: FrameworkHandle,
+        output: SessionOutput<CallContext>,
+    ) -> Vec<SessionInput<CallContext>> {
         if let Some(link) = output.link {
-            self.hang_up(core);
-            if let Link::Open(open) = link {
+            self.close_connections(core);
+            if let SubscriptionAction::Open(open) = link {
                 let master = master_at(&open.master);
-                let hello = Hello::Subscribe {
+                let hello = OpenRequest::Subscribe {
                     call: open.subscribe.encode_to_vec().into(),
-                    inside: self.inside,
+                    streams_calls: self.streams_calls,
                 };
                 let conn = core.open(me.host(), master, hello);
-                self.stream = Some(Stream {
+                self.stream = Some(SubscriptionStream {
                     conn,
                     master,
                     id: None,
@@ -132,7 +151,7 @@ impl Ours {
         for outgoing in output.send {
             written.extend(self.send(core, me, outgoing));
         }
-        for (about, result) in output.answer {
+        for (context, result) in output.answer {
             self.open_calls -= 1;
             let status = match result {
                 Ok(()) => Some(202),
@@ -140,74 +159,95 @@ impl Ours {
                 Err(_) => None,
             };
             // What was only written says nothing of what the master makes of it.
-            if !self.inside || matches!(about, About::Change(_)) {
-                self.heard.push_back(Heard::Answered(about, status));
+            if !self.streams_calls || matches!(context, CallContext::DemandChange(_)) {
+                self.pending_notifications
+                    .push_back(ClientEvent::Response(context, status));
             }
         }
         self.events.extend(output.deliver);
-        if let Some(how) = output.over {
-            let text = how.err().map(|it| it.to_string());
-            self.heard.push_back(Heard::Over(text.unwrap_or_default()));
+        if let Some(result) = output.over {
+            let message = result.err().map(|it| it.to_string());
+            self.pending_notifications
+                .push_back(ClientEvent::SessionEnded(message.unwrap_or_default()));
         }
         written
     }
 
-    fn send(&mut self, core: &mut Core, me: Me, outgoing: Outgoing) -> Option<Input<About>> {
-        let Outgoing { number, call } = outgoing;
+    fn send(
+        &mut self,
+        core: &mut SimContext,
+        me: FrameworkHandle,
+        outgoing: OutgoingCall,
+    ) -> Option<SessionInput<CallContext>> {
+        let OutgoingCall { number, call } = outgoing;
         if let Some(it) = &call.acknowledge {
-            let verdict = core.checkers.updates.acknowledge(&it.uuid);
-            core.judge("updates", verdict);
+            let verdict = core.checkers.updates.check_acknowledgement(&it.uuid);
+            core.report_if_err("updates", verdict);
         }
         let stream = self.stream.as_ref()?;
         let call: Bytes = call.encode_to_vec().into();
-        if self.inside {
-            core.send(stream.conn, End::Server, Frame::Call(call));
-            return Some(Input::Answered(number, Ok(())));
+        if self.streams_calls {
+            core.send(stream.conn, ConnEnd::Server, SimFrame::Call(call));
+            return Some(SessionInput::Answered(number, Ok(())));
         }
         let stream_id = stream.id.clone()?;
-        let conn = core.open(me.host(), stream.master, Hello::Call { call, stream_id });
-        self.calling = Some((conn, number));
+        let conn = core.open(
+            me.host(),
+            stream.master,
+            OpenRequest::Call { call, stream_id },
+        );
+        self.call_in_flight = Some((conn, number));
         None
     }
 
-    fn hang_up(&mut self, core: &mut Core) {
-        let calling = self.calling.take().map(|it| it.0);
+    fn close_connections(&mut self, core: &mut SimContext) {
+        let call_conn = self.call_in_flight.take().map(|it| it.0);
         let stream = self.stream.take().map(|it| it.conn);
-        for conn in calling.into_iter().chain(stream) {
-            core.send(conn, End::Server, Frame::Closed);
+        for conn in call_conn.into_iter().chain(stream) {
+            core.send(conn, ConnEnd::Server, SimFrame::Closed);
         }
-        self.unread.clear();
+        self.unread_frames.clear();
     }
 
     /// A frame of a master.
-    pub(super) fn frame(&mut self, core: &mut Core, me: Me, conn: Conn, frame: Frame) {
-        if let Some((_, number)) = self.calling.filter(|it| it.0 == conn) {
-            core.net.read(conn, End::Client);
+    pub(super) fn handle_frame(
+        &mut self,
+        core: &mut SimContext,
+        me: FrameworkHandle,
+        conn: ConnId,
+        frame: SimFrame,
+    ) {
+        if let Some((_, number)) = self.call_in_flight.filter(|it| it.0 == conn) {
+            core.net.mark_read(conn, ConnEnd::Client);
             let result = match frame {
-                Frame::Answer(..300, _) => Ok(()),
-                Frame::Answer(status, message) => {
+                SimFrame::Response(..300, _) => Ok(()),
+                SimFrame::Response(status, message) => {
                     note!(core, me.host(), "is answered {status}: {message}");
                     Err(Error::Rejected { status, message })
                 }
                 _ => Err(Error::Disconnected("no answer".to_owned())),
             };
-            self.calling = None;
-            self.step(core, me, Input::Answered(number, result));
+            self.call_in_flight = None;
+            self.step(core, me, SessionInput::Answered(number, result));
         } else if self.stream.as_ref().is_some_and(|it| it.conn == conn) {
-            if !self.session.reads() {
-                self.unread.push_back(frame);
-            } else if let Some(input) = self.read(core, me, frame) {
+            if !self.session.wants_events() {
+                self.unread_frames.push_back(frame);
+            } else if let Some(input) = self.read_frame(core, me, frame) {
                 self.step(core, me, input);
             }
         }
     }
 
     /// What is left in the socket, once there is room for it.
-    fn read_on(&mut self, core: &mut Core, me: Me) -> Option<Input<About>> {
-        while self.session.reads()
-            && let Some(frame) = self.unread.pop_front()
+    fn resume_reading(
+        &mut self,
+        core: &mut SimContext,
+        me: FrameworkHandle,
+    ) -> Option<SessionInput<CallContext>> {
+        while self.session.wants_events()
+            && let Some(frame) = self.unread_frames.pop_front()
         {
-            if let Some(input) = self.read(core, me, frame) {
+            if let Some(input) = self.read_frame(core, me, frame) {
                 return Some(input);
             }
         }
@@ -215,28 +255,33 @@ impl Ours {
     }
 
     /// What a frame of the subscription says.
-    fn read(&mut self, core: &mut Core, me: Me, frame: Frame) -> Option<Input<About>> {
+    fn read_frame(
+        &mut self,
+        core: &mut SimContext,
+        me: FrameworkHandle,
+        frame: SimFrame,
+    ) -> Option<SessionInput<CallContext>> {
         let stream = self.stream.as_mut()?;
-        core.net.read(stream.conn, End::Client);
+        core.net.mark_read(stream.conn, ConnEnd::Client);
         match frame {
-            Frame::Accepted(id) => {
+            SimFrame::Accepted(id) => {
                 stream.id = Some(id);
-                Some(Input::Opened(addresses(core.shape.masters, 0)))
+                Some(SessionInput::Opened(addresses(core.shape.masters, 0)))
             }
-            Frame::Event(bytes) => {
-                super::read(core, me, bytes).map(|it| Input::Event(Box::new(it)))
+            SimFrame::Event(bytes) => {
+                super::decode_event(core, me, bytes).map(|it| SessionInput::Event(Box::new(it)))
             }
-            Frame::Refused(leader) => {
+            SimFrame::NotLeader(leader) => {
                 self.stream = None;
-                let leader = NotOpened::NotLeader(leader.map(address));
-                Some(Input::NotOpened(leader))
+                let leader = SubscribeError::NotLeader(leader.map(address));
+                Some(SessionInput::NotOpened(leader))
             }
-            Frame::Closed => {
+            SimFrame::Closed => {
                 let cause = "the connection is closed".to_owned();
                 let opened = self.stream.take().is_some_and(|it| it.id.is_some());
                 Some(match opened {
-                    true => Input::Ended(Err(Error::Disconnected(cause))),
-                    false => Input::NotOpened(NotOpened::Unavailable(cause)),
+                    true => SessionInput::Ended(Err(Error::Disconnected(cause))),
+                    false => SessionInput::NotOpened(SubscribeError::Unavailable(cause)),
                 })
             }
             _ => None,

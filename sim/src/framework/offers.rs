@@ -1,22 +1,26 @@
 //! What a scheduler does with offers, and with inverse ones.
 
-use super::{About, Event, Framework};
+use super::{CallContext, FrameworkEvent, SimFramework};
 use crate::{
-    offer_strategies,
     clock::SECOND,
-    core::{Core, Event as WorldEvent},
+    core::{SimContext, SimEvent as WorldEvent},
+    offer_strategies,
     trace::note,
-    workload::{Kind, RACKS},
+    workload::{RACKS, WorkloadKind},
 };
-use tepui_driver_machine::Input;
+use tepui_driver_machine::SchedulerInput;
 use tepui_model::wire::{
     self,
     scheduler::{self, call},
 };
 
-impl Framework {
+impl SimFramework {
     /// Agrees to leave an agent, or does not.
-    pub(super) fn answer_inverse(&mut self, core: &mut Core, offers: Vec<wire::InverseOffer>) {
+    pub(super) fn respond_to_inverse_offers(
+        &mut self,
+        core: &mut SimContext,
+        offers: Vec<wire::InverseOffer>,
+    ) {
         for offer in offers {
             let inverse_offer_ids = vec![offer.id];
             let filters = Some(wire::Filters {
@@ -40,92 +44,105 @@ impl Framework {
                     ..scheduler::Call::default()
                 },
             };
-            self.call(core, call, About::Nothing);
+            self.send_call(core, call, CallContext::Untracked);
         }
     }
 
-    pub(super) fn offered(&mut self, core: &mut Core, offers: Vec<wire::Offer>) {
+    pub(super) fn handle_offers(&mut self, core: &mut SimContext, offers: Vec<wire::Offer>) {
         if let Some(process) = &self.process {
             let roles = offers.iter().map(offer_strategies::role_of);
-            let mut roles = roles.filter(|it| process.muted || !process.roles.contains(it));
+            let mut roles = roles
+                .filter(|it| process.suppressed_since_subscribe || !process.roles.contains(it));
             if let Some(role) = roles.next() {
                 let text = format!(
                     "framework {} is offered something as {role}; it subscribed as {:?} and \
                      suppressed all: {}",
-                    self.number, process.roles, process.muted
+                    self.number, process.roles, process.suppressed_since_subscribe
                 );
-                core.violate("frameworks", text);
+                core.report_violation("frameworks", text);
             }
         }
         if let Some(rack) = self.style.rack {
-            let mut agents = offers.iter().map(offer_strategies::agent_of);
+            let mut agents = offers.iter().map(offer_strategies::agent_index_of);
             if let Some(agent) = agents.find(|it| it % RACKS != rack) {
                 let text = format!(
                     "framework {} is offered agent {agent}, which is not in rack {rack}",
                     self.number
                 );
-                core.violate("frameworks", text);
+                core.report_violation("frameworks", text);
             }
         }
         core.checkers
             .frameworks
-            .offered(core.now, self.number, offers.len());
+            .on_offers(core.now, self.number, offers.len());
         match self.style.kind {
-            Kind::Silent => {}
-            Kind::Services { .. } | Kind::Jobs => self.serve(core, Input::Offers(offers)),
-            Kind::Rough => {
+            WorkloadKind::Silent => {}
+            WorkloadKind::Services { .. } | WorkloadKind::Jobs => {
+                self.step_scheduler(core, SchedulerInput::Offers(offers))
+            }
+            WorkloadKind::Rough => {
                 let Some(process) = &mut self.process else {
                     return;
                 };
-                if process.kept.is_empty() {
+                if process.held_offers.is_empty() {
                     let wait = self.random.below(2 * SECOND);
-                    core.after(
+                    core.schedule_after(
                         wait,
-                        WorldEvent::Framework(self.number, self.life, Event::AnswerAll),
+                        WorldEvent::Framework(
+                            self.number,
+                            self.epoch,
+                            FrameworkEvent::RespondToHeldOffers,
+                        ),
                     );
                 }
-                process.kept.extend(offers);
+                process.held_offers.extend(offers);
             }
-            Kind::Hoarder => {
+            WorkloadKind::Hoarder => {
                 let wait = self.random.between(3 * SECOND, 15 * SECOND);
-                self.later(core, wait, Event::Answer(offers));
+                self.schedule(core, wait, FrameworkEvent::RespondToOffers(offers));
             }
-            _ => self.answer_offers(core, offers),
+            _ => self.respond_to_offers(core, offers),
         }
     }
 
     /// Several offers in one call, of several agents now and then.
-    pub(super) fn answer_roughly(&mut self, core: &mut Core) {
+    pub(super) fn respond_to_held_offers(&mut self, core: &mut SimContext) {
         let Some(process) = &mut self.process else {
             return;
         };
-        let mut kept = std::mem::take(&mut process.kept);
-        kept.sort_by_key(offer_strategies::place_of);
-        let together = self.random.chance(100);
+        let mut held = std::mem::take(&mut process.held_offers);
+        held.sort_by_key(offer_strategies::agent_and_role);
+        let mix_agents = self.random.chance(100);
         let same = |left: &wire::Offer, right: &wire::Offer| {
-            offer_strategies::place_of(left) == offer_strategies::place_of(right)
+            offer_strategies::agent_and_role(left) == offer_strategies::agent_and_role(right)
         };
-        let groups = kept.chunk_by(|left, right| together || same(left, right));
+        let groups = held.chunk_by(|left, right| mix_agents || same(left, right));
         for offers in groups {
             let (style, random) = (&self.style, &mut self.random);
-            let answer =
-                offer_strategies::answer_roughly(core, style, self.number, &mut self.store, random, offers);
-            let about = About::Answer {
-                tasks: answer.tasks,
+            let response = offer_strategies::respond_erratically(
+                core,
+                style,
+                self.number,
+                &mut self.store,
+                random,
+                offers,
+            );
+            let context = CallContext::OfferResponse {
+                tasks: response.tasks,
                 offers: offers.iter().map(|it| it.id.value.clone()).collect(),
             };
-            self.call(core, answer.call, about);
+            self.send_call(core, response.call, context);
         }
     }
 
-    pub(super) fn answer_offers(&mut self, core: &mut Core, offers: Vec<wire::Offer>) {
+    pub(super) fn respond_to_offers(&mut self, core: &mut SimContext, offers: Vec<wire::Offer>) {
         for offer in offers {
-            let verdict = core
-                .checkers
-                .frameworks
-                .may_offer(core.now, self.number, &offer);
-            core.judge("frameworks", verdict);
-            let answer = offer_strategies::answer(
+            let verdict =
+                core.checkers
+                    .frameworks
+                    .check_not_filtered(core.now, self.number, &offer);
+            core.report_if_err("frameworks", verdict);
+            let response = offer_strategies::respond_to_offer(
                 core,
                 &self.style,
                 self.number,
@@ -134,7 +151,7 @@ impl Framework {
                 &mut self.random,
                 &offer,
             );
-            let tasks = answer.tasks.clone();
+            let tasks = response.tasks.clone();
             if !tasks.is_empty() {
                 note!(
                     core,
@@ -143,14 +160,14 @@ impl Framework {
                     offer.agent_id.value
                 );
             }
-            let about = match self.style.kind {
-                Kind::Picky => About::Refuse(Box::new(offer)),
-                _ => About::Answer {
+            let context = match self.style.kind {
+                WorkloadKind::Picky => CallContext::LongDecline(Box::new(offer)),
+                _ => CallContext::OfferResponse {
                     tasks,
                     offers: vec![offer.id.value],
                 },
             };
-            self.call(core, answer.call, about);
+            self.send_call(core, response.call, context);
         }
     }
 }

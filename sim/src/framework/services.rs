@@ -2,120 +2,147 @@
 
 mod users;
 
-use super::leader::{Scene, Trade, Work};
+use super::leader::{ConvergenceContext, SimulatedScheduler, TrackedTask};
 use crate::{
-    core::Core,
-    random::Random,
-    workload::{Kind, Style},
+    core::SimContext,
+    random::SimRng,
+    workload::{FrameworkSpec, WorkloadKind},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
 use tepui_marathon_machine::{
-    Ask, Instance, InstanceId, Reply, Services, Settings, command::Change, scheduler::upgrade_invariants,
-    state::View,
+    CommandReply, Instance, InstanceId, MarathonCommand, MarathonScheduler, Settings,
+    command::RequestedChange, scheduler::upgrade_invariants, state::SchedulerView,
 };
 use tepui_model::wire;
 use tepui_state::ClusterState;
 
-impl Trade for Services {
+impl SimulatedScheduler for MarathonScheduler {
     const CHECKER: &'static str = "services";
 
-    fn settings(style: &Style, principal: String) -> Settings {
+    fn settings(spec: &FrameworkSpec, principal: String) -> Settings {
         let seconds = Duration::from_secs;
         Settings {
-            role: style.role.clone(),
+            role: spec.role.clone(),
             principal: Some(principal),
-            failover_timeout: seconds(style.failover),
+            failover_timeout: seconds(spec.failover_timeout_secs),
             max_instances_per_offer: Some(20),
             max_versions: 5,
             decline_duration: seconds(10),
             revive_interval: seconds(2),
             launch_timeouts: (seconds(20), seconds(20)),
-            kill_retry: seconds(5),
+            kill_retry_timeout: seconds(5),
             reconcile_interval: seconds(15),
             expunge_interval: seconds(5),
             ..Settings::default()
         }
     }
 
-    fn wish(random: &mut Random, style: &Style, view: &View) -> Option<Ask> {
-        users::ask(random, style.kind == Kind::Services { data: true }, view)
+    fn draw_command(
+        random: &mut SimRng,
+        spec: &FrameworkSpec,
+        view: &SchedulerView,
+    ) -> Option<MarathonCommand> {
+        users::draw_command(
+            random,
+            spec.kind == WorkloadKind::Services { has_volumes: true },
+            view,
+        )
     }
 
-    fn answered(core: &mut Core, framework: usize, reply: &Reply) {
-        if let Reply::Deploys { version, .. } = reply {
-            core.checkers.services.promised(framework, *version);
+    fn on_reply(core: &mut SimContext, framework: usize, reply: &CommandReply) {
+        if let CommandReply::DeploymentStarted { version, .. } = reply {
+            core.checkers
+                .services
+                .on_version_acknowledged(framework, *version);
         }
     }
 
-    fn shown(_: &mut Core, _: usize, _: &View) {}
+    fn observe_view(_: &mut SimContext, _: usize, _: &SchedulerView) {}
 
-    fn born(core: &Core, framework: usize, view: &View) -> Result<(), String> {
-        core.checkers.services.born(framework, view)
+    fn validate_recovery(
+        core: &SimContext,
+        framework: usize,
+        view: &SchedulerView,
+    ) -> Result<(), String> {
+        core.checkers.services.check_recovered(framework, view)
     }
 
-    fn moved(ask: Option<&Ask>, from: &View, to: &View) -> Result<(), String> {
+    fn check_transition(
+        command: Option<&MarathonCommand>,
+        from: &SchedulerView,
+        to: &SchedulerView,
+    ) -> Result<(), String> {
         // Who ends instances by their names may end as many as he likes.
-        let is_by_name = |it: &Ask| matches!(it.change, Change::Kill { .. } | Change::Cancel(_));
-        match ask.is_some_and(is_by_name) {
+        let is_exempt = |it: &MarathonCommand| {
+            matches!(
+                it.change,
+                RequestedChange::Kill { .. } | RequestedChange::CancelDeployment(_)
+            )
+        };
+        match command.is_some_and(is_exempt) {
             true => Ok(()),
             false => upgrade_invariants::check(from, to),
         }
     }
 
-    fn check(&self) {
+    fn assert_invariants(&self) {
         self.check_invariants();
     }
 
-    fn works(view: &View) -> Vec<Work> {
+    fn tracked_tasks(view: &SchedulerView) -> Vec<TrackedTask> {
         let with_task = instances(view).filter(|it| it.condition.has_task());
-        let works = with_task.filter_map(|it| {
-            let place = it.place.as_ref()?;
-            Some(Work {
+        let tasks = with_task.filter_map(|it| {
+            let location = it.location.as_ref()?;
+            Some(TrackedTask {
                 name: it.id.to_string(),
                 task_id: it.task_id(),
-                agent_id: place.agent_id.clone(),
-                hostname: place.agent.hostname.to_string(),
-                is_lost: it.condition.is_lost(),
+                agent_id: location.agent_id.clone(),
+                hostname: location.agent.hostname.to_string(),
+                is_unreachable: it.condition.is_unreachable(),
             })
         });
-        works.collect()
+        tasks.collect()
     }
 
-    fn work(_: &View, task_id: &str) -> Option<String> {
-        InstanceId::of_task(task_id).map(|(instance, _)| instance.to_string())
+    fn task_owner(_: &SchedulerView, task_id: &str) -> Option<String> {
+        InstanceId::from_task_id(task_id).map(|(instance, _)| instance.to_string())
     }
 
-    fn unsettled(scene: &Scene<'_>, view: &View, next: &View) -> Option<String> {
+    fn unconverged(
+        context: &ConvergenceContext<'_>,
+        view: &SchedulerView,
+        next: &SchedulerView,
+    ) -> Option<String> {
         if let Some(it) = view.state.deployments.values().next() {
             return Some(format!("deployment {} is not over: {:?}", it.id, it.steps));
         }
         if let Some((id, it)) = view.queue.iter().next() {
             return Some(format!("{} instances of {id} wait for an offer", it.count));
         }
-        unsettled_apps(view, scene.agents)
-            .or_else(|| unsettled_reservations(view, scene.state))
-            .or_else(|| unsettled_rows(view, next))
+        unconverged_apps(view, context.usable_agents)
+            .or_else(|| leaked_reservations(view, context.state))
+            .or_else(|| unconverged_records(view, next))
     }
 }
 
-fn instances(view: &View) -> impl Iterator<Item = &Instance> {
+fn instances(view: &SchedulerView) -> impl Iterator<Item = &Instance> {
     let all = view.state.instances.values().flat_map(|it| it.values());
     all.map(|it| &**it)
 }
 
 /// The next leader would know the same.
-fn unsettled_rows(view: &View, next: &View) -> Option<String> {
-    let known = |view: &View| -> BTreeMap<String, _> {
+fn unconverged_records(view: &SchedulerView, next: &SchedulerView) -> Option<String> {
+    let known = |view: &SchedulerView| -> BTreeMap<String, _> {
         let all = instances(view).map(|it| (it.task_id(), (it.goal, it.is_up())));
         all.collect()
     };
-    let (one, other) = (known(view), known(next));
-    if one != other {
+    let (current, recovered) = (known(view), known(next));
+    if current != recovered {
         return Some(format!(
-            "a leader knows {one:?}, and the next one {other:?}"
+            "a leader knows {current:?}, and the next one {recovered:?}"
         ));
     }
     let is_same = view.state.apps == next.state.apps
@@ -126,36 +153,36 @@ fn unsettled_rows(view: &View, next: &View) -> Option<String> {
 }
 
 /// As many work as are wanted.
-fn unsettled_apps(view: &View, agents: usize) -> Option<String> {
+fn unconverged_apps(view: &SchedulerView, agents: usize) -> Option<String> {
     view.state.apps.iter().find_map(|(id, app)| {
         let instances = view.state.instances.get(id);
         let instances = || instances.into_iter().flat_map(|it| it.values());
-        if instances().any(|it| it.condition.is_lost()) {
+        if instances().any(|it| it.condition.is_unreachable()) {
             return Some(format!(
                 "instances of {id} are lost, and all agents are there"
             ));
         }
         let up = instances().filter(|it| it.is_up()).count();
-        let wanted = app.instances as usize;
-        let is_level = match app.daemon && wanted > 0 {
+        let target = app.instances as usize;
+        let is_at_target = match app.daemon && target > 0 {
             true => up >= agents,
-            false => up == wanted,
+            false => up == target,
         };
-        (!is_level).then(|| format!("{up} instances of {id} work, not {wanted}"))
+        (!is_at_target).then(|| format!("{up} instances of {id} work, not {target}"))
     })
 }
 
 /// Agents keep something for those instances alone that there are.
-fn unsettled_reservations(view: &View, state: &ClusterState) -> Option<String> {
+fn leaked_reservations(view: &SchedulerView, state: &ClusterState) -> Option<String> {
     let known: BTreeSet<String> = instances(view).map(|it| it.id.to_string()).collect();
     let all: Vec<_> = state.agents().flat_map(|(_, it)| it.total()).collect();
-    let mut reserved = all.iter().filter_map(instance);
-    let left = reserved.find(|it| !known.contains(*it))?;
-    Some(format!("something is still reserved for {left}"))
+    let mut reserved = all.iter().filter_map(reservation_owner);
+    let leaked = reserved.find(|it| !known.contains(*it))?;
+    Some(format!("something is still reserved for {leaked}"))
 }
 
 /// For which instance something is reserved.
-fn instance(resource: &wire::Resource) -> Option<&str> {
+fn reservation_owner(resource: &wire::Resource) -> Option<&str> {
     let labels = resource.reservations.last()?.labels.as_ref()?;
     let mut labels = labels.labels.iter();
     labels.find(|it| it.key == "instance_id")?.value.as_deref()

@@ -1,168 +1,219 @@
 //! One call to the state service after the other: where it goes, and when it is sent again, says the machine
 //! that our library has, too.
 
-use super::{Event, Me, leader};
+use super::{FrameworkEvent, FrameworkHandle, leader};
 use crate::{
-    core::Core,
-    network::{Conn, End, Frame, Hello, address, addresses, master_at},
+    core::SimContext,
+    network::{ConnEnd, ConnId, OpenRequest, SimFrame, address, addresses, master_at},
 };
 use std::time::Duration;
 use tepui_master_machine::{
-    input::{StateRequest, WriteMark},
-    output::StateAnswer,
+    input::{IdempotencyKey, StateRequest},
+    output::StateResponse,
 };
 use tepui_scheduler_machine::{
     Error, Instant,
-    state::{Client, Input, Lost, Output, Request},
+    state::{AttemptFailure, RequestAction, RequestInput, RequestRouter, RoutedRequest},
 };
 
 /// The masters have this long to answer.
-const PATIENCE: Duration = Duration::from_secs(30);
+const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What came of a call.
-pub(super) type Answer = Result<StateAnswer, Error>;
+pub(super) type StateCallResult = Result<StateResponse, Error>;
 
-pub(super) struct Caller {
-    client: Client,
+pub(super) struct StateServiceClient {
+    router: RequestRouter,
     /// Who it authenticates as.
     account: &'static str,
-    calling: Option<Calling>,
+    in_flight: Option<InFlightStateCall>,
 }
 
-struct Calling {
-    request: Request,
-    what: StateRequest,
+struct InFlightStateCall {
+    request: RoutedRequest,
+    body: StateRequest,
     // The connection, and the way to the master that it is.
-    conn: Option<(Conn, u64)>,
+    conn: Option<(ConnId, u64)>,
 }
 
-impl Caller {
+impl StateServiceClient {
     /// Asks `first` first.
-    pub fn new(core: &Core, first: usize, seed: u64, account: &'static str) -> Option<Caller> {
-        let client = Client::new(&addresses(core.shape.masters, first), seed);
-        Some(Caller {
-            client: client.ok()?,
+    pub fn new(
+        core: &SimContext,
+        first: usize,
+        seed: u64,
+        account: &'static str,
+    ) -> Option<StateServiceClient> {
+        let client = RequestRouter::new(&addresses(core.shape.masters, first), seed);
+        Some(StateServiceClient {
+            router: client.ok()?,
             account,
-            calling: None,
+            in_flight: None,
         })
     }
 
     /// Makes a call. The one before has its answer.
-    pub fn ask(&mut self, core: &mut Core, me: Me, what: StateRequest) -> Option<Answer> {
-        let until = Instant(core.now) + PATIENCE;
-        let request = match what {
-            StateRequest::Commit { .. } => self.client.write(until),
-            _ => self.client.read(until),
+    pub fn call(
+        &mut self,
+        core: &mut SimContext,
+        handle: FrameworkHandle,
+        body: StateRequest,
+    ) -> Option<StateCallResult> {
+        let deadline = Instant(core.now) + CALL_TIMEOUT;
+        let request = match body {
+            StateRequest::Commit { .. } => self.router.new_write(deadline),
+            _ => self.router.new_read(deadline),
         };
-        self.calling = Some(Calling {
+        self.in_flight = Some(InFlightStateCall {
             request,
-            what,
+            body,
             conn: None,
         });
-        self.step(core, me, Input::Due)
+        self.step(core, handle, RequestInput::Due)
     }
 
     /// Its pause is over.
-    pub fn again(&mut self, core: &mut Core, me: Me) -> Option<Answer> {
-        self.step(core, me, Input::Due)
+    pub fn retry(
+        &mut self,
+        core: &mut SimContext,
+        handle: FrameworkHandle,
+    ) -> Option<StateCallResult> {
+        self.step(core, handle, RequestInput::Due)
     }
 
-    fn step(&mut self, core: &mut Core, me: Me, input: Input) -> Option<Answer> {
-        let calling = self.calling.as_mut().filter(|it| it.conn.is_none())?;
+    fn step(
+        &mut self,
+        core: &mut SimContext,
+        handle: FrameworkHandle,
+        input: RequestInput,
+    ) -> Option<StateCallResult> {
+        let in_flight = self.in_flight.as_mut().filter(|it| it.conn.is_none())?;
         let now = Instant(core.now);
-        match self.client.step(now, &mut calling.request, input) {
-            Output::Send(send) => {
-                let mark = send.mark.map(|it| WriteMark {
+        match self.router.step(now, &mut in_flight.request, input) {
+            RequestAction::Send(send) => {
+                let key = send.mark.map(|it| IdempotencyKey {
                     id: it.id,
-                    repeated: it.repeated,
+                    is_retry: it.repeated,
                     seen_revision: it.seen_revision,
                 });
-                let hello = Hello::State {
-                    account: self.account,
-                    request: Box::new(marked(&calling.what, mark)),
+                let hello = OpenRequest::State {
+                    principal: self.account,
+                    request: Box::new(with_idempotency_key(&in_flight.body, key)),
                 };
-                let conn = core.open(me.host(), master_at(&send.master), hello);
-                calling.conn = Some((conn, send.way));
-                let event = leader::Event::Impatient(conn);
-                let patience = (send.until - now).as_nanos() as u64;
-                me.later(core, patience, Event::Reign(event));
+                let conn = core.open(handle.host(), master_at(&send.master), hello);
+                in_flight.conn = Some((conn, send.way));
+                let event = leader::LeaderEvent::StateRequestTimeout(conn);
+                let timeout = (send.until - now).as_nanos() as u64;
+                handle.schedule(core, timeout, FrameworkEvent::Leader(event));
                 None
             }
-            Output::Wait(due) => {
-                let event = Event::Reign(leader::Event::Again);
-                me.later(core, due.0 - core.now, event);
+            RequestAction::Wait(due) => {
+                let event = FrameworkEvent::Leader(leader::LeaderEvent::RetryStateRequest);
+                handle.schedule(core, due.0 - core.now, event);
                 None
             }
             // It may have taken effect.
-            Output::Over(error) => {
-                self.calling = None;
+            RequestAction::Over(error) => {
+                self.in_flight = None;
                 Some(Err(error))
             }
         }
     }
 
     /// The way to the master that the call waits for on this connection.
-    fn way(&self, conn: Conn) -> Option<u64> {
-        let (waits, way) = self.calling.as_ref()?.conn?;
-        (waits == conn).then_some(way)
+    fn route_of(&self, conn: ConnId) -> Option<u64> {
+        let (current, route) = self.in_flight.as_ref()?.conn?;
+        (current == conn).then_some(route)
     }
 
     /// Whether the call waits for something on this connection.
-    pub fn waits_for(&self, conn: Conn) -> bool {
-        self.way(conn).is_some()
+    pub fn is_waiting_on(&self, conn: ConnId) -> bool {
+        self.route_of(conn).is_some()
     }
 
     /// A master had its time.
-    pub fn impatient(&mut self, core: &mut Core, me: Me, conn: Conn) -> Option<Answer> {
-        let way = self.way(conn)?;
-        core.send(conn, End::Server, Frame::Closed);
-        self.lost(core, me, way, "the master did not answer")
+    pub fn handle_timeout(
+        &mut self,
+        core: &mut SimContext,
+        handle: FrameworkHandle,
+        conn: ConnId,
+    ) -> Option<StateCallResult> {
+        let route = self.route_of(conn)?;
+        core.send(conn, ConnEnd::Server, SimFrame::Closed);
+        self.handle_failure(core, handle, route, "the master did not answer")
     }
 
-    fn lost(&mut self, core: &mut Core, me: Me, way: u64, problem: &str) -> Option<Answer> {
-        let lost = Lost {
-            problem: problem.to_owned(),
+    fn handle_failure(
+        &mut self,
+        core: &mut SimContext,
+        handle: FrameworkHandle,
+        route: u64,
+        cause: &str,
+    ) -> Option<StateCallResult> {
+        let failure = AttemptFailure {
+            problem: cause.to_owned(),
             asked: true,
             dead: true,
         };
-        self.elsewhere(core, me, Input::Lost(way, lost))
+        self.reroute(core, handle, RequestInput::Lost(route, failure))
     }
 
-    fn elsewhere(&mut self, core: &mut Core, me: Me, input: Input) -> Option<Answer> {
-        self.calling.as_mut()?.conn = None;
-        self.step(core, me, input)
+    fn reroute(
+        &mut self,
+        core: &mut SimContext,
+        handle: FrameworkHandle,
+        input: RequestInput,
+    ) -> Option<StateCallResult> {
+        self.in_flight.as_mut()?.conn = None;
+        self.step(core, handle, input)
     }
 
     /// A frame of a master on the connection that is waited for.
-    pub fn frame(&mut self, core: &mut Core, me: Me, conn: Conn, frame: Frame) -> Option<Answer> {
-        core.net.read(conn, End::Client);
-        let way = self.way(conn)?;
+    pub fn handle_frame(
+        &mut self,
+        core: &mut SimContext,
+        handle: FrameworkHandle,
+        conn: ConnId,
+        frame: SimFrame,
+    ) -> Option<StateCallResult> {
+        core.net.mark_read(conn, ConnEnd::Client);
+        let route = self.route_of(conn)?;
         match frame {
-            Frame::Kept(answer) => {
-                if let StateAnswer::Written { revision }
-                | StateAnswer::Conflict { revision, .. }
-                | StateAnswer::Variables { revision, .. } = &*answer
+            SimFrame::StateResponse(response) => {
+                if let StateResponse::Written { revision }
+                | StateResponse::Conflict { revision, .. }
+                | StateResponse::Variables { revision, .. } = &*response
                 {
-                    self.client.saw(*revision);
+                    self.router.observe_revision(*revision);
                 }
-                self.calling = None;
-                Some(Ok(*answer))
+                self.in_flight = None;
+                Some(Ok(*response))
             }
-            Frame::Refused(Some(leader)) => {
-                self.elsewhere(core, me, Input::NotLeader(way, address(leader)))
+            SimFrame::NotLeader(Some(leader)) => self.reroute(
+                core,
+                handle,
+                RequestInput::NotLeader(route, address(leader)),
+            ),
+            SimFrame::NotLeader(None) => {
+                self.handle_failure(core, handle, route, "no master leads")
             }
-            Frame::Refused(None) => self.lost(core, me, way, "no master leads"),
-            Frame::Closed => self.lost(core, me, way, "the connection is closed"),
+            SimFrame::Closed => {
+                self.handle_failure(core, handle, route, "the connection is closed")
+            }
             _ => None,
         }
     }
 }
 
 /// A request as it leaves.
-fn marked(what: &StateRequest, mark: Option<WriteMark>) -> StateRequest {
-    let mut what = what.clone();
-    if let StateRequest::Commit { mark: place, .. } = &mut what {
-        *place = mark.unwrap_or_default();
+fn with_idempotency_key(body: &StateRequest, key: Option<IdempotencyKey>) -> StateRequest {
+    let mut body = body.clone();
+    if let StateRequest::Commit {
+        idempotency_key: slot,
+        ..
+    } = &mut body
+    {
+        *slot = key.unwrap_or_default();
     }
-    what
+    body
 }

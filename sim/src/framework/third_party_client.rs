@@ -2,66 +2,66 @@
 //! clients of Mesos do over HTTP, one call after the other, each on a connection of its own; or on
 //! the stream of its subscription without an answer.
 
-use super::{About, Event, Heard, Me, PATIENCE};
+use super::{CallContext, ClientEvent, FrameworkEvent, FrameworkHandle, REQUEST_TIMEOUT};
 use crate::{
     clock::{MILLI, SECOND},
-    core::Core,
-    network::{Conn, End, Frame, Hello},
-    random::Random,
+    core::SimContext,
+    network::{ConnEnd, ConnId, OpenRequest, SimFrame},
+    random::SimRng,
     trace::note,
 };
 use bytes::Bytes;
 use prost::Message as _;
 use std::collections::VecDeque;
 use tepui_model::wire::scheduler;
-use tepui_scheduler_machine::{self as machine, Incoming};
+use tepui_scheduler_machine::{self as machine, IncomingEvent};
 
 /// First and longest wait between two tries to subscribe.
-const FIRST_BACKOFF: u64 = 50 * MILLI;
-const LAST_BACKOFF: u64 = SECOND;
+const INITIAL_BACKOFF: u64 = 50 * MILLI;
+const MAX_BACKOFF: u64 = SECOND;
 
 #[derive(Debug)]
-struct Stream {
-    conn: Conn,
+struct SubscriptionStream {
+    conn: ConnId,
     master: usize,
     id: Option<String>,
     subscribed: bool,
-    heard_at: u64,
+    last_event_at: u64,
 }
 
 #[derive(Debug)]
-struct Calling {
-    conn: Conn,
-    about: About,
+struct InFlightCall {
+    conn: ConnId,
+    context: CallContext,
 }
 
 /// See the module's documentation.
 #[derive(Debug)]
-pub(super) struct Foreign {
-    inside: bool,
-    stream: Option<Stream>,
-    calls: VecDeque<(Bytes, About)>,
-    calling: Option<Calling>,
+pub(super) struct ThirdPartyClient {
+    streamed: bool,
+    stream: Option<SubscriptionStream>,
+    queued_calls: VecDeque<(Bytes, CallContext)>,
+    in_flight: Option<InFlightCall>,
     target: usize,
     backoff: u64,
-    tries: u64,
-    unread: VecDeque<(Conn, Frame)>,
-    heard: VecDeque<Heard>,
+    attempt: u64,
+    unread: VecDeque<(ConnId, SimFrame)>,
+    events: VecDeque<ClientEvent>,
 }
 
-impl Foreign {
+impl ThirdPartyClient {
     /// One that begins with a master; its calls ride on the stream if `inside`.
-    pub(super) fn new(target: usize, inside: bool) -> Foreign {
-        Foreign {
-            inside,
+    pub(super) fn new(target: usize, streamed: bool) -> ThirdPartyClient {
+        ThirdPartyClient {
+            streamed,
             stream: None,
-            calls: VecDeque::new(),
-            calling: None,
+            queued_calls: VecDeque::new(),
+            in_flight: None,
             target,
-            backoff: FIRST_BACKOFF,
-            tries: 0,
+            backoff: INITIAL_BACKOFF,
+            attempt: 0,
             unread: VecDeque::new(),
-            heard: VecDeque::new(),
+            events: VecDeque::new(),
         }
     }
 
@@ -69,44 +69,49 @@ impl Foreign {
         self.stream.as_ref().is_some_and(|it| it.subscribed)
     }
 
-    pub(super) fn open_calls(&self) -> usize {
-        self.calls.len() + usize::from(self.calling.is_some())
+    pub(super) fn pending_calls(&self) -> usize {
+        self.queued_calls.len() + usize::from(self.in_flight.is_some())
     }
 
-    pub(super) fn hear(&mut self) -> Option<Heard> {
-        self.heard.pop_front()
+    pub(super) fn next_event(&mut self) -> Option<ClientEvent> {
+        self.events.pop_front()
     }
 
     // ------------------------------------------------------------ the subscription
 
     /// Whether the try of this number is still due.
-    pub(super) fn is_due(&self, number: u64) -> bool {
-        self.stream.is_none() && self.tries == number
+    pub(super) fn is_attempt_due(&self, attempt: u64) -> bool {
+        self.stream.is_none() && self.attempt == attempt
     }
 
-    pub(super) fn subscribe(&mut self, core: &mut Core, me: Me, call: &scheduler::Call) {
-        let hello = Hello::Subscribe {
+    pub(super) fn subscribe(
+        &mut self,
+        core: &mut SimContext,
+        handle: FrameworkHandle,
+        call: &scheduler::Call,
+    ) {
+        let hello = OpenRequest::Subscribe {
             call: call.encode_to_vec().into(),
-            inside: self.inside,
+            streams_calls: self.streamed,
         };
         let master = self.target;
-        let conn = core.open(me.host(), master, hello);
-        self.stream = Some(Stream {
+        let conn = core.open(handle.host(), master, hello);
+        self.stream = Some(SubscriptionStream {
             conn,
             master,
             id: None,
             subscribed: false,
-            heard_at: core.now,
+            last_event_at: core.now,
         });
-        me.later(core, PATIENCE, Event::Impatient(conn));
+        handle.schedule(core, REQUEST_TIMEOUT, FrameworkEvent::RequestTimeout(conn));
     }
 
     /// The subscription is over; the next try is at `leader` or at whoever comes next.
-    fn unsubscribed(
+    fn handle_disconnect(
         &mut self,
-        core: &mut Core,
-        me: Me,
-        random: &mut Random,
+        core: &mut SimContext,
+        handle: FrameworkHandle,
+        random: &mut SimRng,
         leader: Option<usize>,
     ) {
         let Some(stream) = self.stream.take() else {
@@ -115,12 +120,13 @@ impl Foreign {
         self.unread.clear();
         // What was decided for this subscription says nothing of the next one, and would change
         // what that one says.
-        self.calls.clear();
+        self.queued_calls.clear();
         let cause = String::new();
         let event = machine::Event::Disconnected { cause };
-        self.heard.push_back(Heard::Event(Box::new(event), None));
-        self.tries += 1;
-        let number = self.tries;
+        self.events
+            .push_back(ClientEvent::FrameworkEvent(Box::new(event), None));
+        self.attempt += 1;
+        let attempt = self.attempt;
         let wait = match leader {
             Some(leader) => {
                 self.target = leader;
@@ -129,106 +135,130 @@ impl Foreign {
             None => {
                 self.target = (stream.master + 1) % core.shape.masters;
                 if stream.subscribed {
-                    self.backoff = FIRST_BACKOFF;
+                    self.backoff = INITIAL_BACKOFF;
                 }
-                self.backoff = (self.backoff * 2).min(LAST_BACKOFF);
+                self.backoff = (self.backoff * 2).min(MAX_BACKOFF);
                 self.backoff
             }
         };
         let wait = random.between(wait / 2, wait);
-        me.later(core, wait, Event::Subscribe(number));
+        handle.schedule(core, wait, FrameworkEvent::Subscribe(attempt));
     }
 
-    fn hang_up(&mut self, core: &mut Core, me: Me, random: &mut Random) {
+    fn disconnect(&mut self, core: &mut SimContext, handle: FrameworkHandle, random: &mut SimRng) {
         if let Some(conn) = self.stream.as_ref().map(|it| it.conn) {
-            core.send(conn, End::Server, Frame::Closed);
-            self.unsubscribed(core, me, random, None);
+            core.send(conn, ConnEnd::Server, SimFrame::Closed);
+            self.handle_disconnect(core, handle, random, None);
         }
     }
 
-    pub(super) fn impatient(&mut self, core: &mut Core, me: Me, random: &mut Random, conn: Conn) {
+    pub(super) fn handle_timeout(
+        &mut self,
+        core: &mut SimContext,
+        handle: FrameworkHandle,
+        random: &mut SimRng,
+        conn: ConnId,
+    ) {
         let mut stream = self.stream.iter();
         if stream.any(|it| it.conn == conn && !it.subscribed) {
-            self.hang_up(core, me, random);
-        } else if self.calling.as_ref().is_some_and(|it| it.conn == conn) {
-            core.send(conn, End::Server, Frame::Closed);
-            self.calling = None;
-            self.next_call(core, me);
+            self.disconnect(core, handle, random);
+        } else if self.in_flight.as_ref().is_some_and(|it| it.conn == conn) {
+            core.send(conn, ConnEnd::Server, SimFrame::Closed);
+            self.in_flight = None;
+            self.send_next_call(core, handle);
         }
     }
 
     /// Ends the subscription when the master has said nothing for so long.
-    pub(super) fn listen_for(&mut self, core: &mut Core, me: Me, random: &mut Random, time: u64) {
+    pub(super) fn check_heartbeat(
+        &mut self,
+        core: &mut SimContext,
+        handle: FrameworkHandle,
+        random: &mut SimRng,
+        timeout: u64,
+    ) {
         let mut stream = self.stream.iter();
-        if stream.any(|it| it.subscribed && core.now - it.heard_at > time) {
-            self.hang_up(core, me, random);
+        if stream.any(|it| it.subscribed && core.now - it.last_event_at > timeout) {
+            self.disconnect(core, handle, random);
         }
     }
 
     // ------------------------------------------------------------ calls
 
     /// Sends a call, now or when those before it are answered.
-    pub(super) fn call(&mut self, core: &mut Core, me: Me, call: &scheduler::Call, about: About) {
+    pub(super) fn send_call(
+        &mut self,
+        core: &mut SimContext,
+        handle: FrameworkHandle,
+        call: &scheduler::Call,
+        context: CallContext,
+    ) {
         let bytes = Bytes::from(call.encode_to_vec());
-        if self.inside {
+        if self.streamed {
             if let Some(stream) = self.stream.as_ref().filter(|it| it.subscribed) {
-                core.send(stream.conn, End::Server, Frame::Call(bytes));
+                core.send(stream.conn, ConnEnd::Server, SimFrame::Call(bytes));
             }
             return;
         }
-        self.calls.push_back((bytes, about));
-        self.next_call(core, me);
+        self.queued_calls.push_back((bytes, context));
+        self.send_next_call(core, handle);
     }
 
-    fn next_call(&mut self, core: &mut Core, me: Me) {
-        if self.calling.is_some() {
+    fn send_next_call(&mut self, core: &mut SimContext, handle: FrameworkHandle) {
+        if self.in_flight.is_some() {
             return;
         }
         let Some(stream) = self.stream.as_ref().filter(|it| it.subscribed) else {
-            self.calls.clear();
+            self.queued_calls.clear();
             return;
         };
         let Some(stream_id) = stream.id.clone() else {
             return;
         };
         let master = stream.master;
-        let Some((call, about)) = self.calls.pop_front() else {
+        let Some((call, context)) = self.queued_calls.pop_front() else {
             return;
         };
-        let conn = core.open(me.host(), master, Hello::Call { call, stream_id });
-        self.calling = Some(Calling { conn, about });
-        me.later(core, PATIENCE, Event::Impatient(conn));
+        let conn = core.open(handle.host(), master, OpenRequest::Call { call, stream_id });
+        self.in_flight = Some(InFlightCall { conn, context });
+        handle.schedule(core, REQUEST_TIMEOUT, FrameworkEvent::RequestTimeout(conn));
     }
 
-    fn answered(&mut self, core: &mut Core, me: Me, status: Option<u16>) {
-        if let Some(calling) = self.calling.take() {
-            self.heard.push_back(Heard::Answered(calling.about, status));
-            self.next_call(core, me);
+    fn complete_call(
+        &mut self,
+        core: &mut SimContext,
+        handle: FrameworkHandle,
+        status: Option<u16>,
+    ) {
+        if let Some(in_flight) = self.in_flight.take() {
+            self.events
+                .push_back(ClientEvent::Response(in_flight.context, status));
+            self.send_next_call(core, handle);
         }
     }
 
     // ------------------------------------------------------------ frames
 
     /// A frame of a master; one of the subscription waits for a reader that is `slow`.
-    pub(super) fn frame(
+    pub(super) fn handle_frame(
         &mut self,
-        core: &mut Core,
-        me: Me,
-        random: &mut Random,
-        (conn, frame): (Conn, Frame),
+        core: &mut SimContext,
+        handle: FrameworkHandle,
+        random: &mut SimRng,
+        (conn, frame): (ConnId, SimFrame),
         slow: bool,
     ) {
-        if self.calling.as_ref().is_some_and(|it| it.conn == conn) {
-            core.net.read(conn, End::Client);
+        if self.in_flight.as_ref().is_some_and(|it| it.conn == conn) {
+            core.net.mark_read(conn, ConnEnd::Client);
             match frame {
-                Frame::Answer(status, text) => {
+                SimFrame::Response(status, text) => {
                     if status >= 400 {
-                        note!(core, me.host(), "is answered {status}: {text}");
+                        note!(core, handle.host(), "is answered {status}: {text}");
                     }
-                    self.answered(core, me, Some(status));
+                    self.complete_call(core, handle, Some(status));
                 }
-                Frame::Refused(_) => self.answered(core, me, Some(503)),
-                Frame::Closed => self.answered(core, me, None),
+                SimFrame::NotLeader(_) => self.complete_call(core, handle, Some(503)),
+                SimFrame::Closed => self.complete_call(core, handle, None),
                 _ => {}
             }
             return;
@@ -240,26 +270,26 @@ impl Foreign {
             self.unread.push_back((conn, frame));
             return;
         }
-        core.net.read(conn, End::Client);
+        core.net.mark_read(conn, ConnEnd::Client);
         match frame {
-            Frame::Accepted(id) => stream.id = Some(id),
-            Frame::Refused(leader) => self.unsubscribed(core, me, random, leader),
-            Frame::Closed => self.unsubscribed(core, me, random, None),
-            Frame::Event(bytes) => {
-                stream.heard_at = core.now;
-                if let Some(event) = super::read(core, me, bytes) {
-                    self.event(event);
+            SimFrame::Accepted(id) => stream.id = Some(id),
+            SimFrame::NotLeader(leader) => self.handle_disconnect(core, handle, random, leader),
+            SimFrame::Closed => self.handle_disconnect(core, handle, random, None),
+            SimFrame::Event(bytes) => {
+                stream.last_event_at = core.now;
+                if let Some(event) = super::decode_event(core, handle, bytes) {
+                    self.handle_event(event);
                 }
             }
             _ => {}
         }
     }
 
-    fn event(&mut self, event: scheduler::Event) {
-        self.heard.push_back(match Incoming::from(event) {
-            Incoming::Event(event) => Heard::Event(Box::new(event), None),
-            Incoming::Subscribed(it) => {
-                self.backoff = FIRST_BACKOFF;
+    fn handle_event(&mut self, event: scheduler::Event) {
+        self.events.push_back(match IncomingEvent::from(event) {
+            IncomingEvent::Event(event) => ClientEvent::FrameworkEvent(Box::new(event), None),
+            IncomingEvent::Subscribed(it) => {
+                self.backoff = INITIAL_BACKOFF;
                 if let Some(stream) = &mut self.stream {
                     stream.subscribed = true;
                 }
@@ -268,15 +298,15 @@ impl Foreign {
                     master: it.master_info,
                     again: false,
                 };
-                Heard::Event(Box::new(event), None)
+                ClientEvent::FrameworkEvent(Box::new(event), None)
             }
-            Incoming::Error(text) => Heard::Error(text),
-            Incoming::Heartbeat | Incoming::Unknown => return,
+            IncomingEvent::Error(text) => ClientEvent::Error(text),
+            IncomingEvent::Heartbeat | IncomingEvent::Unknown => return,
         });
     }
 
     /// What it did not read while it was slow.
-    pub(super) fn unread(&mut self) -> VecDeque<(Conn, Frame)> {
+    pub(super) fn take_unread(&mut self) -> VecDeque<(ConnId, SimFrame)> {
         std::mem::take(&mut self.unread)
     }
 }

@@ -1,15 +1,15 @@
 //! What a scheduler makes of updates of its tasks and operations.
 
-use super::{About, Event, Framework, Known};
-use crate::{core::Core, trace::note};
+use super::{CallContext, FrameworkEvent, SimFramework, TaskEntry};
+use crate::{core::SimContext, trace::note};
 use tepui_model::wire::{
     self, TaskState,
     scheduler::{self, call},
     task_status::Reason,
 };
 
-impl Framework {
-    pub(super) fn updated(&mut self, core: &mut Core, status: wire::TaskStatus) {
+impl SimFramework {
+    pub(super) fn handle_status_update(&mut self, core: &mut SimContext, status: wire::TaskStatus) {
         let task = status.task_id.value.clone();
         let state = status.state();
         let reason = status.reason.and_then(|it| Reason::try_from(it).ok());
@@ -19,15 +19,18 @@ impl Framework {
             "hears that {task} is {} {reason:?}",
             state.as_str_name()
         );
-        let verdict = core.checkers.told(core.now, self.number, &status);
-        core.judge("updates", verdict);
-        let asked = core.checkers.tasks.get(&task);
-        if asked.is_some_and(|it| it.twice) && state == TaskState::TaskError {
+        let verdict = core
+            .checkers
+            .check_status_update(core.now, self.number, &status);
+        core.report_if_err("updates", verdict);
+        let launch = core.checkers.tasks.get(&task);
+        if launch.is_some_and(|it| it.is_duplicated) && state == TaskState::TaskError {
             // The second of that name. The first is not touched by it.
             return;
         }
         // One that nobody knows was never launched, or ended long ago.
-        let over = crate::checkers::updates::ends(state) || state == TaskState::TaskUnknown;
+        let is_terminal =
+            crate::checkers::updates::is_terminal(state) || state == TaskState::TaskUnknown;
         if let Some(known) = self.store.tasks.get_mut(&task) {
             known.state = Some(state);
             // A KILL without an agent id gets TASK_UNKNOWN while the agent is unreachable.
@@ -35,28 +38,28 @@ impl Framework {
                 state,
                 TaskState::TaskUnreachable | TaskState::TaskLost | TaskState::TaskUnknown
             ) {
-                known.kill_taken = false;
-                core.checkers.tasks.kill_void(&task);
+                known.kill_acknowledged = false;
+                core.checkers.tasks.invalidate_kill(&task);
             }
-        } else if !over {
+        } else if !is_terminal {
             // It was lost and is found.
-            let agent = status.agent_id.clone().unwrap_or_default().value;
+            let agent_id = status.agent_id.clone().unwrap_or_default().value;
             self.store.tasks.insert(
                 task.clone(),
-                Known {
-                    agent,
+                TaskEntry {
+                    agent_id,
                     state: Some(state),
-                    kill: false,
-                    kill_taken: false,
+                    kill_requested: false,
+                    kill_acknowledged: false,
                 },
             );
         }
         let uuid = status.uuid.filter(|it| !it.is_empty());
-        if over {
+        if is_terminal {
             self.store.tasks.remove(&task);
         }
         let Some(uuid) = uuid else { return };
-        if self.ours && self.style.slow_ack == 0 {
+        if self.uses_native_client && self.style.max_ack_delay == 0 {
             // Its session does.
             return;
         }
@@ -65,24 +68,35 @@ impl Framework {
             task_id: wire::TaskId { value: task },
             uuid,
         };
-        match self.random.below(self.style.slow_ack + 1) {
+        match self.random.below(self.style.max_ack_delay + 1) {
             0 => self.acknowledge(core, acknowledge),
-            wait => self.later(core, wait, Event::Acknowledge(Box::new(acknowledge))),
+            wait => self.schedule(
+                core,
+                wait,
+                FrameworkEvent::Acknowledge(Box::new(acknowledge)),
+            ),
         }
     }
 
-    pub(super) fn acknowledge(&mut self, core: &mut Core, acknowledge: call::Acknowledge) {
-        let verdict = core.checkers.updates.acknowledge(&acknowledge.uuid);
-        core.judge("updates", verdict);
+    pub(super) fn acknowledge(&mut self, core: &mut SimContext, acknowledge: call::Acknowledge) {
+        let verdict = core
+            .checkers
+            .updates
+            .check_acknowledgement(&acknowledge.uuid);
+        core.report_if_err("updates", verdict);
         let call = scheduler::Call {
             r#type: Some(call::Type::Acknowledge as i32),
             acknowledge: Some(acknowledge),
             ..scheduler::Call::default()
         };
-        self.call(core, call, About::Nothing);
+        self.send_call(core, call, CallContext::Untracked);
     }
 
-    pub(super) fn operation_updated(&mut self, core: &mut Core, status: wire::OperationStatus) {
+    pub(super) fn handle_operation_update(
+        &mut self,
+        core: &mut SimContext,
+        status: wire::OperationStatus,
+    ) {
         let state = status.state();
         let id = status
             .operation_id
@@ -105,19 +119,19 @@ impl Framework {
             uuid: uuid.value,
             operation_id,
         };
-        match self.random.below(self.style.slow_ack + 1) {
+        match self.random.below(self.style.max_ack_delay + 1) {
             0 => self.acknowledge_operation(core, acknowledge),
-            wait => self.later(
+            wait => self.schedule(
                 core,
                 wait,
-                Event::AcknowledgeOperation(Box::new(acknowledge)),
+                FrameworkEvent::AcknowledgeOperation(Box::new(acknowledge)),
             ),
         }
     }
 
     pub(super) fn acknowledge_operation(
         &mut self,
-        core: &mut Core,
+        core: &mut SimContext,
         acknowledge: call::AcknowledgeOperationStatus,
     ) {
         let call = scheduler::Call {
@@ -125,6 +139,6 @@ impl Framework {
             acknowledge_operation_status: Some(acknowledge),
             ..scheduler::Call::default()
         };
-        self.call(core, call, About::Nothing);
+        self.send_call(core, call, CallContext::Untracked);
     }
 }

@@ -4,272 +4,308 @@
 //! the leader, a stream whose reader is slow is closed, and everything is closed when the
 //! leadership ends.
 
-use super::{Body, Process};
+use super::{MasterHost, MasterProcess};
 use crate::{
-    core::Core,
-    state_workload::ACCOUNT,
-    network::{Conn, End, Frame, Hello},
+    core::SimContext,
+    network::{ConnEnd, ConnId, OpenRequest, SimFrame},
+    state_workload::PRINCIPAL,
     trace::note,
 };
 use bytes::Bytes;
 use prost::Message as _;
 use std::collections::{BTreeMap, BTreeSet};
 use tepui_master_machine::{
+    fair_queue::ConnectionClass,
     input::{
-        ConnectionId, Input, OperatorInput, RequestId, SchedulerCall, Slice, StateInput, StreamRef,
-        SubscribeInput, Transport,
+        AcceptBatch, ConnectionId, MasterInput, OperatorInput, RequestId, SchedulerCall,
+        SchedulerTransport, StateInput, StreamRef, SubscribeInput,
     },
     model::{call::Call, id::Principal, link, wire},
-    output::{Destination, Message, Outgoing},
-    fair_queue::Class,
+    output::{Destination, MessageBody, OutboxMessage},
 };
-use tepui_replication_node::Role;
+use tepui_replication_node::RaftRole;
 
 /// A scheduler's subscription.
 #[derive(Debug)]
-struct Stream {
+struct SchedulerStream {
     /// `Mesos-Stream-Id`, until the first event says that the subscription was taken.
-    accepted: Option<String>,
+    unsent_stream_id: Option<String>,
     /// The machine was told that its reader is behind.
-    behind: bool,
+    is_behind: bool,
     /// The machine waits until everything was read.
-    turn: bool,
+    awaits_catch_up: bool,
 }
 
 /// Open connections.
 #[derive(Debug, Default)]
-pub(super) struct Door {
-    streams: BTreeMap<ConnectionId, Stream>,
-    requests: BTreeMap<RequestId, Conn>,
+pub(super) struct ClientConnections {
+    streams: BTreeMap<ConnectionId, SchedulerStream>,
+    requests: BTreeMap<RequestId, ConnId>,
     watches: BTreeSet<ConnectionId>,
 }
 
-impl Door {
+impl ClientConnections {
     /// The open subscription with this `Mesos-Stream-Id`.
-    fn stream(&self, stream_id: &str) -> Option<ConnectionId> {
-        let id = stream_id.strip_prefix(STREAM)?.parse().ok()?;
+    fn find_stream(&self, stream_id: &str) -> Option<ConnectionId> {
+        let id = stream_id.strip_prefix(STREAM_ID_PREFIX)?.parse().ok()?;
         let id = ConnectionId(id);
         self.streams.contains_key(&id).then_some(id)
     }
 }
 
 /// What stands before the number of a connection in its `Mesos-Stream-Id`.
-const STREAM: &str = "stream-";
+const STREAM_ID_PREFIX: &str = "stream-";
 
 /// A reader is behind when this part of what may wait for it waits.
-const BEHIND: usize = 8;
+const BACKPRESSURE_DIVISOR: usize = 8;
 
 /// Who operates the cluster authenticates as this.
-pub(crate) const OPERATOR: &str = "operator";
+pub(crate) const OPERATOR_PRINCIPAL: &str = "operator";
 
-impl Process {
-    pub(super) fn leader_hint(&self, core: &Core) -> Option<usize> {
+impl MasterProcess {
+    pub(super) fn leader_hint(&self, core: &SimContext) -> Option<usize> {
         match self.raft.node().role() {
-            Role::Follower { leader, .. } => core.nodes.get(&leader?).copied(),
-            Role::Candidate { .. } | Role::Leader { .. } => None,
+            RaftRole::Follower { leader, .. } => core.nodes.get(&leader?).copied(),
+            RaftRole::Candidate { .. } | RaftRole::Leader { .. } => None,
         }
     }
 
-    pub(super) fn frame(&mut self, body: &mut Body, core: &mut Core, conn: Conn, frame: Frame) {
-        core.net.read(conn, End::Server);
+    pub(super) fn handle_frame(
+        &mut self,
+        master: &mut MasterHost,
+        core: &mut SimContext,
+        conn: ConnId,
+        frame: SimFrame,
+    ) {
+        core.net.mark_read(conn, ConnEnd::Server);
         let connection = ConnectionId(conn.0);
         match frame {
-            Frame::Open(Hello::AgentLink) => self.link_opened(body, core, conn),
-            Frame::Open(hello) => {
-                if self.thread.reign.is_none() {
+            SimFrame::Open(OpenRequest::AgentLink) => self.handle_link_opened(master, core, conn),
+            SimFrame::Open(request_head) => {
+                if self.thread.leader_term.is_none() {
                     let leader = self.leader_hint(core);
-                    core.send(conn, End::Client, Frame::Refused(leader));
-                    core.send(conn, End::Client, Frame::Closed);
+                    core.send(conn, ConnEnd::Client, SimFrame::NotLeader(leader));
+                    core.send(conn, ConnEnd::Client, SimFrame::Closed);
                     return;
                 }
-                self.open(body, core, conn, hello);
+                self.handle_open(master, core, conn, request_head);
             }
-            Frame::FromAgent(bytes) => {
-                if self.is_open(core, conn) {
-                    self.agent_frame(body, core, conn, bytes);
+            SimFrame::FromAgent(bytes) => {
+                if self.ensure_open(core, conn) {
+                    self.handle_agent_frame(master, core, conn, bytes);
                 }
             }
-            Frame::Call(bytes) => {
-                if !self.is_open(core, conn) {
+            SimFrame::Call(bytes) => {
+                if !self.ensure_open(core, conn) {
                     return;
                 }
                 let stream = StreamRef::Connection(connection);
                 if let Some(input) = scheduler_call(core, bytes, stream, None) {
-                    self.input(body, core, connection, input);
+                    self.enqueue_input(master, core, connection, input);
                 }
             }
-            Frame::Closed => {
+            SimFrame::Closed => {
                 if self.links.is_open(conn) {
-                    self.link_closed(body, core, conn);
-                } else if self.door.streams.remove(&connection).is_some() {
-                    let input = Input::SchedulerDisconnected { connection };
-                    self.last_input(body, core, connection, input);
-                } else if self.door.watches.remove(&connection) {
-                    let input = Input::StateWatchClosed { connection };
-                    self.last_input(body, core, connection, input);
+                    self.handle_link_closed(master, core, conn);
+                } else if self.connections.streams.remove(&connection).is_some() {
+                    let input = MasterInput::SchedulerDisconnected { connection };
+                    self.enqueue_final_input(master, core, connection, input);
+                } else if self.connections.watches.remove(&connection) {
+                    let input = MasterInput::StateWatchClosed { connection };
+                    self.enqueue_final_input(master, core, connection, input);
                 }
                 // A request whose client is gone takes effect all the same.
             }
-            Frame::Ping => {
-                if self.is_open(core, conn) {
-                    core.send(conn, End::Client, Frame::Pong);
+            SimFrame::Ping => {
+                if self.ensure_open(core, conn) {
+                    core.send(conn, ConnEnd::Client, SimFrame::Pong);
                 }
             }
-            Frame::Accepted(_)
-            | Frame::Pong
-            | Frame::Refused(_)
-            | Frame::ToAgent(_)
-            | Frame::Event(_)
-            | Frame::Kept(_)
-            | Frame::Watched(_)
-            | Frame::Answer(..) => {}
+            SimFrame::Accepted(_)
+            | SimFrame::Pong
+            | SimFrame::NotLeader(_)
+            | SimFrame::ToAgent(_)
+            | SimFrame::Event(_)
+            | SimFrame::StateResponse(_)
+            | SimFrame::WatchEvent(_)
+            | SimFrame::Response(..) => {}
         }
     }
 
     /// What comes on a connection that this process does not know is answered with its end.
-    fn is_open(&self, core: &mut Core, conn: Conn) -> bool {
+    fn ensure_open(&self, core: &mut SimContext, conn: ConnId) -> bool {
         let id = ConnectionId(conn.0);
         let known = self.links.is_open(conn)
-            || self.door.streams.contains_key(&id)
-            || self.door.watches.contains(&id);
+            || self.connections.streams.contains_key(&id)
+            || self.connections.watches.contains(&id);
         if !known {
-            core.send(conn, End::Client, Frame::Closed);
+            core.send(conn, ConnEnd::Client, SimFrame::Closed);
         }
         known
     }
 
-    fn open(&mut self, body: &mut Body, core: &mut Core, conn: Conn, hello: Hello) {
+    fn handle_open(
+        &mut self,
+        master: &mut MasterHost,
+        core: &mut SimContext,
+        conn: ConnId,
+        request_head: OpenRequest,
+    ) {
         let connection = ConnectionId(conn.0);
-        match hello {
-            Hello::AgentLink => {}
-            Hello::Subscribe { call, inside } => {
-                let Some((_, Call::Subscribe(subscribe))) = read(core, call) else {
-                    core.violate("wire", "a subscription that cannot be read".to_owned());
+        match request_head {
+            OpenRequest::AgentLink => {}
+            OpenRequest::Subscribe {
+                call,
+                streams_calls,
+            } => {
+                let Some((_, Call::Subscribe(subscribe))) = decode_call(core, call) else {
+                    core.report_violation("wire", "a subscription that cannot be read".to_owned());
                     return;
                 };
-                let stream_id = format!("{STREAM}{}", conn.0);
-                let accepted = Some(stream_id.clone());
-                let stream = Stream {
-                    accepted,
-                    behind: false,
-                    turn: false,
+                let stream_id = format!("{STREAM_ID_PREFIX}{}", conn.0);
+                let unsent_stream_id = Some(stream_id.clone());
+                let stream = SchedulerStream {
+                    unsent_stream_id,
+                    is_behind: false,
+                    awaits_catch_up: false,
                 };
-                self.door.streams.insert(connection, stream);
-                self.thread.rota.connect(connection, Class::Client, ());
-                let input = Input::Subscribe(SubscribeInput {
+                self.connections.streams.insert(connection, stream);
+                self.thread
+                    .queue
+                    .connect(connection, ConnectionClass::Client, ());
+                let input = MasterInput::Subscribe(SubscribeInput {
                     connection,
                     stream_id: stream_id.into(),
-                    transport: match inside {
-                        true => Transport::Grpc,
-                        false => Transport::V1Protobuf,
+                    transport: match streams_calls {
+                        true => SchedulerTransport::Grpc,
+                        false => SchedulerTransport::V1Protobuf,
                     },
                     principal: subscribe.framework_info.principal.clone(),
                     subscribe,
                 });
-                self.input(body, core, connection, input);
+                self.enqueue_input(master, core, connection, input);
             }
-            Hello::Call { call, stream_id } => {
+            OpenRequest::Call { call, stream_id } => {
                 let request = RequestId(conn.0);
-                self.door.requests.insert(request, conn);
+                self.connections.requests.insert(request, conn);
                 let stream = StreamRef::Header(Some(stream_id.as_str().into()));
                 if let Some(input) = scheduler_call(core, call, stream, Some(request)) {
-                    match self.door.stream(&stream_id) {
+                    match self.connections.find_stream(&stream_id) {
                         // Behind what the subscription itself has said.
-                        Some(stream) => self.input(body, core, stream, input),
-                        None => self.request(body, core, connection, input),
+                        Some(stream) => self.enqueue_input(master, core, stream, input),
+                        None => self.enqueue_request(master, core, connection, input),
                     }
                 }
             }
-            Hello::State { account, request } => {
+            OpenRequest::State { principal, request } => {
                 let reply = RequestId(conn.0);
-                self.door.requests.insert(reply, conn);
-                let input = Input::State(StateInput {
+                self.connections.requests.insert(reply, conn);
+                let input = MasterInput::State(StateInput {
                     reply,
-                    principal: Some(Principal::from(account)),
+                    principal: Some(Principal::from(principal)),
                     request: *request,
                 });
-                self.request(body, core, connection, input);
+                self.enqueue_request(master, core, connection, input);
             }
-            Hello::Watch => {
-                self.door.watches.insert(connection);
-                self.thread.rota.connect(connection, Class::Client, ());
-                let input = Input::StateWatch {
+            OpenRequest::Watch => {
+                self.connections.watches.insert(connection);
+                self.thread
+                    .queue
+                    .connect(connection, ConnectionClass::Client, ());
+                let input = MasterInput::StateWatch {
                     connection,
-                    principal: Some(Principal::from(ACCOUNT)),
+                    principal: Some(Principal::from(PRINCIPAL)),
                     prefix: "".into(),
                 };
-                self.input(body, core, connection, input);
+                self.enqueue_input(master, core, connection, input);
             }
-            Hello::Operate(number) => {
+            OpenRequest::OperatorRequest(number) => {
                 let reply = RequestId(conn.0);
-                if let Some(request) = core.checkers.orders.request(number) {
-                    self.door.requests.insert(reply, conn);
-                    let input = Input::Operator(OperatorInput {
+                if let Some(request) = core.checkers.operator_requests.request(number) {
+                    self.connections.requests.insert(reply, conn);
+                    let input = MasterInput::Operator(OperatorInput {
                         reply,
-                        principal: Some(Principal::from(OPERATOR)),
-                        is_own: false,
+                        principal: Some(Principal::from(OPERATOR_PRINCIPAL)),
+                        is_internal: false,
                         request,
                     });
-                    self.request(body, core, connection, input);
+                    self.enqueue_request(master, core, connection, input);
                 }
             }
         }
     }
 
-    pub(super) fn deliver(&mut self, body: &mut Body, core: &mut Core, messages: Vec<Outgoing>) {
-        for Outgoing { to, message, .. } in messages {
+    pub(super) fn deliver(
+        &mut self,
+        master: &mut MasterHost,
+        core: &mut SimContext,
+        messages: Vec<OutboxMessage>,
+    ) {
+        for OutboxMessage { to, message, .. } in messages {
             match to {
                 Destination::Reply(request) => {
-                    let Some(conn) = self.door.requests.remove(&request) else {
+                    let Some(conn) = self.connections.requests.remove(&request) else {
                         continue;
                     };
                     let frame = match message {
-                        Message::Answer { status, message } => {
-                            Frame::Answer(status.http_code(), message)
+                        MessageBody::Response { status, message } => {
+                            SimFrame::Response(status.http_code(), message)
                         }
-                        Message::State(answer) => Frame::Kept(answer),
-                        Message::Explanation(_) => Frame::Answer(200, String::new()),
+                        MessageBody::State(response) => SimFrame::StateResponse(response),
+                        MessageBody::Explanation(_) => SimFrame::Response(200, String::new()),
                         _ => continue,
                     };
-                    core.send(conn, End::Client, frame);
-                    core.send(conn, End::Client, Frame::Closed);
+                    core.send(conn, ConnEnd::Client, frame);
+                    core.send(conn, ConnEnd::Client, SimFrame::Closed);
                 }
                 Destination::Watch(id) => {
-                    let conn = Conn(id.0);
+                    let conn = ConnId(id.0);
                     match message {
-                        Message::StateEvent(event) if self.door.watches.contains(&id) => {
-                            core.send(conn, End::Client, Frame::Watched(Box::new(event)));
+                        MessageBody::StateEvent(event)
+                            if self.connections.watches.contains(&id) =>
+                        {
+                            core.send(conn, ConnEnd::Client, SimFrame::WatchEvent(Box::new(event)));
                         }
-                        Message::StateEvent(_) => {}
+                        MessageBody::StateEvent(_) => {}
                         _ => {
-                            self.door.watches.remove(&id);
-                            self.thread.rota.close(id);
-                            core.send(conn, End::Client, Frame::Closed);
+                            self.connections.watches.remove(&id);
+                            self.thread.queue.close(id);
+                            core.send(conn, ConnEnd::Client, SimFrame::Closed);
                         }
                     }
                 }
-                Destination::Scheduler(id) => self.tell_scheduler(body, core, id, message),
-                Destination::Agent(id) => self.tell_agent(body, core, id, message),
+                Destination::Scheduler(id) => self.send_to_scheduler(master, core, id, message),
+                Destination::Agent(id) => self.send_to_agent(master, core, id, message),
             }
         }
     }
 
-    fn tell_agent(&mut self, body: &mut Body, core: &mut Core, id: ConnectionId, message: Message) {
+    fn send_to_agent(
+        &mut self,
+        master: &mut MasterHost,
+        core: &mut SimContext,
+        id: ConnectionId,
+        message: MessageBody,
+    ) {
         let Some(conn) = self.links.conn_of(id) else {
             return;
         };
-        let Message::ToAgent(message) = message else {
-            self.end_link(body, core, conn);
+        let MessageBody::ToAgent(message) = message else {
+            self.close_link(master, core, conn);
             return;
         };
-        if core.net.unread(conn, End::Client) >= core.shape.limits.stream_queue {
-            note!(core, body.host(), "the agent on {conn:?} reads too slowly");
-            let input = Input::AgentDisconnected { connection: id };
-            self.cut_off(body, core, id, input);
-            self.end_link(body, core, conn);
+        if core.net.unread(conn, ConnEnd::Client) >= core.shape.limits.stream_queue {
+            note!(
+                core,
+                master.host_id(),
+                "the agent on {conn:?} reads too slowly"
+            );
+            let input = MasterInput::AgentDisconnected { connection: id };
+            self.disconnect_slow_reader(master, core, id, input);
+            self.close_link(master, core, conn);
             return;
         }
-        let answers = matches!(
+        let is_registration_reply = matches!(
             message.kind,
             Some(
                 link::master_message::Kind::Registered(_) | link::master_message::Kind::Refused(_)
@@ -277,173 +313,191 @@ impl Process {
         );
         core.send(
             conn,
-            End::Client,
-            Frame::ToAgent(message.encode_to_vec().into()),
+            ConnEnd::Client,
+            SimFrame::ToAgent(message.encode_to_vec().into()),
         );
-        if answers {
-            self.answered(body, core, conn);
+        if is_registration_reply {
+            self.release_invitation_slot(master, core, conn);
         }
     }
 
-    fn tell_scheduler(
+    fn send_to_scheduler(
         &mut self,
-        body: &mut Body,
-        core: &mut Core,
+        master: &mut MasterHost,
+        core: &mut SimContext,
         id: ConnectionId,
-        message: Message,
+        message: MessageBody,
     ) {
-        let Some(stream) = self.door.streams.get_mut(&id) else {
+        let Some(stream) = self.connections.streams.get_mut(&id) else {
             return;
         };
-        let conn = Conn(id.0);
-        if let Some(stream_id) = stream.accepted.take() {
-            core.send(conn, End::Client, Frame::Accepted(stream_id));
+        let conn = ConnId(id.0);
+        if let Some(stream_id) = stream.unsent_stream_id.take() {
+            core.send(conn, ConnEnd::Client, SimFrame::Accepted(stream_id));
         }
-        if matches!(message, Message::Turn) {
-            stream.turn = true;
+        if matches!(message, MessageBody::CatchUpMarker) {
+            stream.awaits_catch_up = true;
             return;
         }
-        let Message::Event { event, format } = message else {
-            self.door.streams.remove(&id);
-            self.thread.rota.close(id);
-            core.send(conn, End::Client, Frame::Closed);
+        let MessageBody::Event { event, format } = message else {
+            self.connections.streams.remove(&id);
+            self.thread.queue.close(id);
+            core.send(conn, ConnEnd::Client, SimFrame::Closed);
             return;
         };
-        let unread = core.net.unread(conn, End::Client);
+        let unread = core.net.unread(conn, ConnEnd::Client);
         if unread >= core.shape.limits.stream_queue {
-            note!(core, body.host(), "{id:?} reads too slowly and is closed");
-            self.door.streams.remove(&id);
-            core.send(conn, End::Client, Frame::Closed);
-            let input = Input::SchedulerDisconnected { connection: id };
-            self.cut_off(body, core, id, input);
+            note!(
+                core,
+                master.host_id(),
+                "{id:?} reads too slowly and is closed"
+            );
+            self.connections.streams.remove(&id);
+            core.send(conn, ConnEnd::Client, SimFrame::Closed);
+            let input = MasterInput::SchedulerDisconnected { connection: id };
+            self.disconnect_slow_reader(master, core, id, input);
             return;
         }
-        let behind = !stream.behind && unread >= core.shape.limits.stream_queue / BEHIND;
-        stream.behind |= behind;
-        let frame = Frame::Event(event.to_wire(format).encode_to_vec().into());
-        core.send(conn, End::Client, frame);
+        let behind =
+            !stream.is_behind && unread >= core.shape.limits.stream_queue / BACKPRESSURE_DIVISOR;
+        stream.is_behind |= behind;
+        let frame = SimFrame::Event(event.to_wire(format).encode_to_vec().into());
+        core.send(conn, ConnEnd::Client, frame);
         if behind {
-            note!(core, body.host(), "{id:?} is behind with reading");
-            let input = Input::SchedulerPace {
+            note!(core, master.host_id(), "{id:?} is behind with reading");
+            let input = MasterInput::SchedulerBackpressure {
                 connection: id,
-                behind: true,
+                is_behind: true,
             };
-            self.input(body, core, id, input);
+            self.enqueue_input(master, core, id, input);
         }
     }
 
     /// Tells the machine of readers that have caught up.
-    pub(super) fn pace(&mut self, body: &mut Body, core: &mut Core) {
-        let enough = core.shape.limits.stream_queue / BEHIND / 4;
+    pub(super) fn notify_caught_up_readers(
+        &mut self,
+        master: &mut MasterHost,
+        core: &mut SimContext,
+    ) {
+        let low_watermark = core.shape.limits.stream_queue / BACKPRESSURE_DIVISOR / 4;
         let mut caught_up = Vec::new();
-        let mut turns = Vec::new();
-        for (id, stream) in &mut self.door.streams {
-            let unread = core.net.unread(Conn(id.0), End::Client);
-            if stream.behind && unread <= enough {
-                stream.behind = false;
+        let mut drained = Vec::new();
+        for (id, stream) in &mut self.connections.streams {
+            let unread = core.net.unread(ConnId(id.0), ConnEnd::Client);
+            if stream.is_behind && unread <= low_watermark {
+                stream.is_behind = false;
                 caught_up.push(*id);
             }
-            if stream.turn && unread == 0 {
-                stream.turn = false;
-                turns.push(*id);
+            if stream.awaits_catch_up && unread == 0 {
+                stream.awaits_catch_up = false;
+                drained.push(*id);
             }
         }
-        for connection in turns {
-            let input = Input::SchedulerTurn { connection };
-            self.input(body, core, connection, input);
+        for connection in drained {
+            let input = MasterInput::SchedulerCaughtUp { connection };
+            self.enqueue_input(master, core, connection, input);
         }
         for connection in caught_up {
-            let input = Input::SchedulerPace {
+            let input = MasterInput::SchedulerBackpressure {
                 connection,
-                behind: false,
+                is_behind: false,
             };
-            self.input(body, core, connection, input);
+            self.enqueue_input(master, core, connection, input);
         }
     }
 
     /// The leadership ended: every stream closes, and every request fails.
-    pub(super) fn close_all(&mut self, core: &mut Core) {
-        for (id, _) in std::mem::take(&mut self.door.streams) {
-            core.send(Conn(id.0), End::Client, Frame::Closed);
+    pub(super) fn close_all(&mut self, core: &mut SimContext) {
+        for (id, _) in std::mem::take(&mut self.connections.streams) {
+            core.send(ConnId(id.0), ConnEnd::Client, SimFrame::Closed);
         }
-        for (_, conn) in std::mem::take(&mut self.door.requests) {
-            core.send(conn, End::Client, Frame::Closed);
+        for (_, conn) in std::mem::take(&mut self.connections.requests) {
+            core.send(conn, ConnEnd::Client, SimFrame::Closed);
         }
         self.close_watches(core);
     }
 
     /// Who watches variables begins again.
-    pub(super) fn close_watches(&mut self, core: &mut Core) {
-        for id in std::mem::take(&mut self.door.watches) {
-            core.send(Conn(id.0), End::Client, Frame::Closed);
+    pub(super) fn close_watches(&mut self, core: &mut SimContext) {
+        for id in std::mem::take(&mut self.connections.watches) {
+            core.send(ConnId(id.0), ConnEnd::Client, SimFrame::Closed);
         }
     }
 
     /// A reader is too slow: the machine is told now, whatever its connection does.
-    fn cut_off(&mut self, body: &mut Body, core: &mut Core, id: ConnectionId, input: Input) {
-        if let Some(reign) = &mut self.thread.reign {
-            reign.forget(id);
+    fn disconnect_slow_reader(
+        &mut self,
+        master: &mut MasterHost,
+        core: &mut SimContext,
+        id: ConnectionId,
+        input: MasterInput,
+    ) {
+        if let Some(leader_term) = &mut self.thread.leader_term {
+            leader_term.forget_connection(id);
         }
-        self.last_input(body, core, id, input);
+        self.enqueue_final_input(master, core, id, input);
     }
 
     /// Ends what hangs on an input that will not be stepped, and its connection.
-    pub(super) fn refuse(
+    pub(super) fn reject_input(
         &mut self,
-        body: &mut Body,
-        core: &mut Core,
+        master: &mut MasterHost,
+        core: &mut SimContext,
         source: ConnectionId,
-        input: &Input,
+        input: &MasterInput,
     ) {
         if let Some(conn) = self.links.conn_of(source) {
-            return self.end_link(body, core, conn);
+            return self.close_link(master, core, conn);
         }
-        self.thread.rota.close(source);
-        let is_open =
-            self.door.streams.remove(&source).is_some() | self.door.watches.remove(&source);
+        self.thread.queue.close(source);
+        let is_open = self.connections.streams.remove(&source).is_some()
+            | self.connections.watches.remove(&source);
         if is_open {
-            core.send(Conn(source.0), End::Client, Frame::Closed);
+            core.send(ConnId(source.0), ConnEnd::Client, SimFrame::Closed);
         }
         let request = match input {
-            Input::SchedulerCall(it) => it.reply,
-            Input::Operator(it) => Some(it.reply),
-            Input::State(it) => Some(it.reply),
+            MasterInput::SchedulerCall(it) => it.reply,
+            MasterInput::Operator(it) => Some(it.reply),
+            MasterInput::State(it) => Some(it.reply),
             _ => None,
         };
-        if let Some(conn) = request.and_then(|it| self.door.requests.remove(&it)) {
-            core.send(conn, End::Client, Frame::Closed);
+        if let Some(conn) = request.and_then(|it| self.connections.requests.remove(&it)) {
+            core.send(conn, ConnEnd::Client, SimFrame::Closed);
         }
     }
 }
 
 /// Reads a call as the listeners do.
-fn read(core: &mut Core, bytes: Bytes) -> Option<(Option<tepui_model::FrameworkId>, Call)> {
+fn decode_call(
+    core: &mut SimContext,
+    bytes: Bytes,
+) -> Option<(Option<tepui_model::FrameworkId>, Call)> {
     let decoded = wire::scheduler::Call::decode(bytes.clone());
-    let read = decoded
+    let parsed = decoded
         .map_err(|it| it.to_string())
         .and_then(|it| Call::from_wire(it, Some(bytes)).map_err(|it| it.to_string()));
-    match read {
+    match parsed {
         Ok(it) => Some(it),
-        Err(text) => {
-            core.violate("wire", format!("a call: {text}"));
+        Err(error) => {
+            core.report_violation("wire", format!("a call: {error}"));
             None
         }
     }
 }
 
 fn scheduler_call(
-    core: &mut Core,
+    core: &mut SimContext,
     bytes: Bytes,
     stream: StreamRef,
     reply: Option<RequestId>,
-) -> Option<Input> {
-    let (framework_id, call) = read(core, bytes)?;
-    Some(Input::SchedulerCall(SchedulerCall {
+) -> Option<MasterInput> {
+    let (framework_id, call) = decode_call(core, bytes)?;
+    Some(MasterInput::SchedulerCall(SchedulerCall {
         reply,
         framework_id: framework_id?,
         stream,
         principal: None,
         call,
-        slice: Slice::default(),
+        batch: AcceptBatch::default(),
     }))
 }

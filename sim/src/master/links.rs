@@ -3,221 +3,258 @@
 //!
 //! What stands here is what `master/src/shell/agent_links.rs` does.
 
-use super::{Body, Event, Process};
+use super::{MasterEvent, MasterHost, MasterProcess};
 use crate::{
     clock::SECOND,
-    core::Core,
-    network::{Conn, End, Frame, Host},
+    core::SimContext,
+    network::{ConnEnd, ConnId, SimFrame, SimHost},
     world::address_of,
 };
 use bytes::Bytes;
 use prost::Message as _;
 use std::collections::{BTreeMap, VecDeque};
 use tepui_master_machine::{
-    input::{ConnectionId, Input},
+    fair_queue::ConnectionClass,
+    input::{ConnectionId, MasterInput},
     model::link::{self, agent_message, master_message},
-    fair_queue::Class,
 };
 
 /// An invited agent that has not answered for so long gives its place to the next one.
-const PATIENCE: u64 = 5 * SECOND;
+const INVITATION_TIMEOUT: u64 = 5 * SECOND;
 
 /// Sessions have numbers beyond those of connections.
-const SESSIONS: u64 = 1 << 48;
+const SESSION_ID_BASE: u64 = 1 << 48;
 
 #[derive(Debug, Default)]
-struct Link {
+struct AgentLinkState {
     session: Option<ConnectionId>,
     /// Holds one of the places for invitations.
-    place: bool,
+    holds_slot: bool,
     /// What an idle link was told last.
-    told: Option<Option<usize>>,
+    announced_leader: Option<Option<usize>>,
     /// Registered without having been invited, and waits with everything behind it.
-    waiting: VecDeque<link::AgentMessage>,
+    buffered: VecDeque<link::AgentMessage>,
 }
 
 /// Links of agents.
 #[derive(Debug, Default)]
-pub(super) struct Links {
-    links: BTreeMap<Conn, Link>,
-    sessions: BTreeMap<ConnectionId, Conn>,
-    made: u64,
-    places: usize,
+pub(super) struct AgentLinkTable {
+    links: BTreeMap<ConnId, AgentLinkState>,
+    sessions: BTreeMap<ConnectionId, ConnId>,
+    sessions_created: u64,
+    slots_in_use: usize,
     /// A machine serves: its fence.
-    born: Option<link::Fence>,
+    fence: Option<link::Fence>,
 }
 
-impl Links {
-    pub(super) fn is_open(&self, conn: Conn) -> bool {
+impl AgentLinkTable {
+    pub(super) fn is_open(&self, conn: ConnId) -> bool {
         self.links.contains_key(&conn)
     }
 
     /// The connection of a session.
-    pub(super) fn conn_of(&self, session: ConnectionId) -> Option<Conn> {
+    pub(super) fn conn_of(&self, session: ConnectionId) -> Option<ConnId> {
         self.sessions.get(&session).copied()
     }
 
-    fn end_session(&mut self, conn: Conn) -> Option<ConnectionId> {
+    fn end_session(&mut self, conn: ConnId) -> Option<ConnectionId> {
         let link = self.links.get_mut(&conn)?;
-        if std::mem::take(&mut link.place) {
-            self.places -= 1;
+        if std::mem::take(&mut link.holds_slot) {
+            self.slots_in_use -= 1;
         }
-        link.told = None;
+        link.announced_leader = None;
         let session = link.session.take()?;
         self.sessions.remove(&session);
         Some(session)
     }
 }
 
-impl Process {
+impl MasterProcess {
     /// An agent opens a link.
-    pub(super) fn link_opened(&mut self, body: &mut Body, core: &mut Core, conn: Conn) {
-        self.links.links.insert(conn, Link::default());
-        core.send(conn, End::Client, Frame::Accepted(String::new()));
-        self.tend_links(body, core);
+    pub(super) fn handle_link_opened(
+        &mut self,
+        master: &mut MasterHost,
+        core: &mut SimContext,
+        conn: ConnId,
+    ) {
+        self.links.links.insert(conn, AgentLinkState::default());
+        core.send(conn, ConnEnd::Client, SimFrame::Accepted(String::new()));
+        self.update_idle_links(master, core);
     }
 
     /// Its half has ended.
-    pub(super) fn link_closed(&mut self, body: &mut Body, core: &mut Core, conn: Conn) {
+    pub(super) fn handle_link_closed(
+        &mut self,
+        master: &mut MasterHost,
+        core: &mut SimContext,
+        conn: ConnId,
+    ) {
         let session = self.links.end_session(conn);
         self.links.links.remove(&conn);
         if let Some(connection) = session {
-            let input = Input::AgentDisconnected { connection };
-            self.last_input(body, core, connection, input);
+            let input = MasterInput::AgentDisconnected { connection };
+            self.enqueue_final_input(master, core, connection, input);
         }
-        self.tend_links(body, core);
+        self.update_idle_links(master, core);
     }
 
     /// The machine has done with a session: the link ends with it.
-    pub(super) fn end_link(&mut self, body: &mut Body, core: &mut Core, conn: Conn) {
+    pub(super) fn close_link(
+        &mut self,
+        master: &mut MasterHost,
+        core: &mut SimContext,
+        conn: ConnId,
+    ) {
         if let Some(session) = self.links.end_session(conn) {
-            self.thread.rota.close(session);
+            self.thread.queue.close(session);
         }
         self.links.links.remove(&conn);
-        core.send(conn, End::Client, Frame::Closed);
-        self.tend_links(body, core);
+        core.send(conn, ConnEnd::Client, SimFrame::Closed);
+        self.update_idle_links(master, core);
     }
 
     /// A machine serves from now on.
-    pub(super) fn born(&mut self, body: &mut Body, core: &mut Core) {
-        if let Some(reign) = &self.thread.reign {
-            let cluster = reign.machine().state().cluster();
-            self.links.born = Some(link::Fence {
+    pub(super) fn activate_links(&mut self, master: &mut MasterHost, core: &mut SimContext) {
+        if let Some(leader_term) = &self.thread.leader_term {
+            let cluster = leader_term.machine().state().cluster();
+            self.links.fence = Some(link::Fence {
                 cluster_id: cluster.cluster_id.clone(),
                 incarnation: cluster.incarnation,
-                term: reign.term(),
+                term: leader_term.term(),
             });
         }
-        self.tend_links(body, core);
+        self.update_idle_links(master, core);
     }
 
     /// It does not any more: links are idle again.
-    pub(super) fn unborn(&mut self, body: &mut Body, core: &mut Core) {
-        self.links.born = None;
-        let conns: Vec<Conn> = self.links.links.keys().copied().collect();
+    pub(super) fn deactivate_links(&mut self, master: &mut MasterHost, core: &mut SimContext) {
+        self.links.fence = None;
+        let conns: Vec<ConnId> = self.links.links.keys().copied().collect();
         for conn in conns {
             self.links.end_session(conn);
         }
-        self.tend_links(body, core);
+        self.update_idle_links(master, core);
     }
 
     /// An answer to an invitation leaves: its place is free.
-    pub(super) fn answered(&mut self, body: &mut Body, core: &mut Core, conn: Conn) {
+    pub(super) fn release_invitation_slot(
+        &mut self,
+        master: &mut MasterHost,
+        core: &mut SimContext,
+        conn: ConnId,
+    ) {
         if let Some(link) = self.links.links.get_mut(&conn)
-            && std::mem::take(&mut link.place)
+            && std::mem::take(&mut link.holds_slot)
         {
-            self.links.places -= 1;
-            self.tend_links(body, core);
+            self.links.slots_in_use -= 1;
+            self.update_idle_links(master, core);
         }
     }
 
     /// An invitation has had its time.
-    pub(super) fn invitation_late(&mut self, body: &mut Body, core: &mut Core, session: u64) {
+    pub(super) fn handle_invitation_timeout(
+        &mut self,
+        master: &mut MasterHost,
+        core: &mut SimContext,
+        session: u64,
+    ) {
         if let Some(conn) = self.links.conn_of(ConnectionId(session)) {
-            self.answered(body, core, conn);
+            self.release_invitation_slot(master, core, conn);
         }
     }
 
     /// Invites who waits for it, or tells who leads.
-    pub(super) fn tend_links(&mut self, body: &mut Body, core: &mut Core) {
+    pub(super) fn update_idle_links(&mut self, master: &mut MasterHost, core: &mut SimContext) {
         let leader = self.leader_hint(core);
-        let conns: Vec<Conn> = self
+        let conns: Vec<ConnId> = self
             .links
             .links
             .iter()
             .filter(|(_, it)| it.session.is_none())
-            .filter(|(_, it)| self.links.born.is_some() || it.told != Some(leader))
+            .filter(|(_, it)| self.links.fence.is_some() || it.announced_leader != Some(leader))
             .map(|(conn, _)| *conn)
             .collect();
         for conn in conns {
-            match self.links.born.clone() {
+            match self.links.fence.clone() {
                 Some(fence) => {
-                    if self.links.places >= core.shape.limits.invitations {
+                    if self.links.slots_in_use >= core.shape.limits.max_invitations {
                         return;
                     }
-                    self.invite(body, core, conn, fence);
+                    self.invite(master, core, conn, fence);
                 }
                 None => {
                     if let Some(link) = self.links.links.get_mut(&conn) {
-                        link.told = Some(leader);
+                        link.announced_leader = Some(leader);
                     }
-                    let said = link::Leader {
+                    let announcement = link::Leader {
                         address: leader.map(address_of).unwrap_or_default(),
                         here: false,
                         masters: (0..core.shape.masters).map(address_of).collect(),
-                        own: address_of(body.number),
+                        own: address_of(master.number),
                     };
-                    send(core, conn, None, said);
+                    send_leader_announcement(core, conn, None, announcement);
                 }
             }
         }
     }
 
-    fn invite(&mut self, body: &mut Body, core: &mut Core, conn: Conn, fence: link::Fence) {
-        self.links.made += 1;
-        let session = ConnectionId(SESSIONS + self.links.made);
+    fn invite(
+        &mut self,
+        master: &mut MasterHost,
+        core: &mut SimContext,
+        conn: ConnId,
+        fence: link::Fence,
+    ) {
+        self.links.sessions_created += 1;
+        let session = ConnectionId(SESSION_ID_BASE + self.links.sessions_created);
         let Some(link) = self.links.links.get_mut(&conn) else {
             return;
         };
         link.session = Some(session);
-        link.place = true;
-        let waiting = std::mem::take(&mut link.waiting);
-        self.links.places += 1;
+        link.holds_slot = true;
+        let buffered = std::mem::take(&mut link.buffered);
+        self.links.slots_in_use += 1;
         self.links.sessions.insert(session, conn);
-        self.thread.rota.connect(session, Class::Agent, ());
-        let own = address_of(body.number);
-        let said = link::Leader {
+        self.thread
+            .queue
+            .connect(session, ConnectionClass::Agent, ());
+        let own = address_of(master.number);
+        let announcement = link::Leader {
             address: own.clone(),
             here: true,
             masters: (0..core.shape.masters).map(address_of).collect(),
             own,
         };
-        send(core, conn, Some(fence), said);
-        body.later(core, PATIENCE, Event::InvitationLate(session.0));
-        for message in waiting {
-            self.agent_said(body, core, conn, message);
+        send_leader_announcement(core, conn, Some(fence), announcement);
+        master.schedule(
+            core,
+            INVITATION_TIMEOUT,
+            MasterEvent::InvitationTimeout(session.0),
+        );
+        for message in buffered {
+            self.handle_agent_message(master, core, conn, message);
         }
     }
 
     /// A frame of an agent.
-    pub(super) fn agent_frame(
+    pub(super) fn handle_agent_frame(
         &mut self,
-        body: &mut Body,
-        core: &mut Core,
-        conn: Conn,
+        master: &mut MasterHost,
+        core: &mut SimContext,
+        conn: ConnId,
         bytes: Bytes,
     ) {
         match link::AgentMessage::decode(bytes) {
-            Ok(message) => self.agent_said(body, core, conn, message),
-            Err(error) => core.violate("wire", format!("frame of an agent: {error}")),
+            Ok(message) => self.handle_agent_message(master, core, conn, message),
+            Err(error) => core.report_violation("wire", format!("frame of an agent: {error}")),
         }
     }
 
-    fn agent_said(
+    fn handle_agent_message(
         &mut self,
-        body: &mut Body,
-        core: &mut Core,
-        conn: Conn,
+        master: &mut MasterHost,
+        core: &mut SimContext,
+        conn: ConnId,
         message: link::AgentMessage,
     ) {
         let Some(link) = self.links.links.get_mut(&conn) else {
@@ -228,13 +265,13 @@ impl Process {
                 &message.kind,
                 Some(agent_message::Kind::Register(it)) if it.term == 0
             );
-            if uninvited || !link.waiting.is_empty() {
-                link.waiting.push_back(message);
+            if uninvited || !link.buffered.is_empty() {
+                link.buffered.push_back(message);
             }
             return;
         };
         // Only what answers the master shows that both ways are open.
-        let answers = matches!(
+        let is_reply = matches!(
             &message.kind,
             Some(
                 agent_message::Kind::Pong(_)
@@ -242,25 +279,30 @@ impl Process {
                     | agent_message::Kind::Register(_)
             )
         );
-        if let Some(Host::Agent(agent)) = core.net.client(conn)
-            && answers
+        if let Some(SimHost::Agent(agent)) = core.net.client(conn)
+            && is_reply
         {
-            core.checkers.tasks.contact(core.now, agent);
+            core.checkers.tasks.on_agent_contact(core.now, agent);
         }
-        let input = Input::AgentMessage {
+        let input = MasterInput::AgentMessage {
             connection,
             principal: None,
             message: Box::new(message),
         };
-        self.input(body, core, connection, input);
+        self.enqueue_input(master, core, connection, input);
     }
 }
 
-fn send(core: &mut Core, conn: Conn, fence: Option<link::Fence>, said: link::Leader) {
+fn send_leader_announcement(
+    core: &mut SimContext,
+    conn: ConnId,
+    fence: Option<link::Fence>,
+    announcement: link::Leader,
+) {
     let message = link::MasterMessage {
         fence,
-        kind: Some(master_message::Kind::Leader(said)),
+        kind: Some(master_message::Kind::Leader(announcement)),
     };
-    let frame = Frame::ToAgent(message.encode_to_vec().into());
-    core.send(conn, End::Client, frame);
+    let frame = SimFrame::ToAgent(message.encode_to_vec().into());
+    core.send(conn, ConnEnd::Client, frame);
 }

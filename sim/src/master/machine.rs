@@ -3,30 +3,30 @@
 //! What is done when is decided by [`Reign`] and [`Rota`], as in production. Here are the thread's
 //! clock, what it waits for, panics, and checkers that see everything.
 
-use super::{Body, Event, Fatal, Process};
+use super::{FatalError, MasterEvent, MasterHost, MasterProcess};
 use crate::{
-    core::{Core, Event as WorldEvent},
+    core::{SimContext, SimEvent as WorldEvent},
     trace::{bytes_hash, note},
 };
 use std::{
     collections::VecDeque,
     panic::{AssertUnwindSafe, catch_unwind},
 };
-use tepui_allocator::Options as AllocatorOptions;
+use tepui_allocator::AllocatorOptions;
 use tepui_master_machine::{
-    Config,
-    input::{ConnectionId, Input},
+    MachineConfig,
+    fair_queue::{ConnectionClass, FairQueue, QueueTurn},
+    group_commit::{EntryProposal, FlushActions, LeaderTerm, LeaderTermLimits, TermStart},
+    input::{ConnectionId, MasterInput},
     model::{log, wire},
-    outbox::Round,
-    output::Outgoing,
-    group_commit::{Birth, Flush, Limits, Proposal, Reign},
-    fair_queue::{Class, Rota, Turn},
+    outbox::ReadIndexRound,
+    output::OutboxMessage,
 };
 use tepui_state::ClusterState;
 
 /// What the raft thread tells this one.
 #[derive(Debug)]
-pub(super) enum Control {
+pub(super) enum ControlMessage {
     Elected { term: u64, state: Box<ClusterState> },
     Deposed,
     Committed { term: u64, sequence: u64 },
@@ -36,396 +36,449 @@ pub(super) enum Control {
 
 /// What the thread owns.
 #[derive(Debug, Default)]
-pub struct Thread {
-    control: VecDeque<Control>,
-    pub(super) rota: Rota,
+pub struct MachineThread {
+    control: VecDeque<ControlMessage>,
+    pub(super) queue: FairQueue,
     /// `None` while this master does not lead.
-    pub reign: Option<Reign>,
+    pub leader_term: Option<LeaderTerm>,
     /// The next step panics.
-    pub(crate) panics: bool,
+    pub(crate) panics_on_next_step: bool,
     // A run is on its way.
-    woken: bool,
+    is_run_scheduled: bool,
     generation: u64,
 }
 
 /// Entries between two that carry the hash of the state, as one in a thousand does in production.
-const HASH_EVERY: u32 = 16;
+const HASH_INTERVAL: u32 = 16;
 
-fn config(core: &Core, body: &Body) -> Config {
-    let number = body.number;
+fn config(core: &SimContext, master: &MasterHost) -> MachineConfig {
+    let number = master.number;
     let timing = core.shape.timing;
     let span = core::time::Duration::from_nanos;
-    Config {
+    MachineConfig {
         cluster_id: "simulated".to_owned(),
-        incarnation: body.incarnation,
+        incarnation: master.incarnation,
         master_info: wire::MasterInfo {
             hostname: Some(format!("master{number}")),
             port: 5050,
             ..wire::MasterInfo::default()
         },
-        heartbeat_interval: span(timing.heartbeat),
-        agent_ping_timeout: span(timing.ping),
-        max_agent_ping_timeouts: timing.pings,
-        agent_reregister_timeout: span(timing.reregister),
+        heartbeat_interval: span(timing.heartbeat_interval),
+        agent_ping_timeout: span(timing.ping_timeout),
+        max_agent_ping_timeouts: timing.max_ping_timeouts,
+        agent_reregister_timeout: span(timing.reregister_timeout),
         offer_timeout: timing.offer_timeout.map(span),
         allocator: AllocatorOptions {
-            allocation_interval: span(timing.allocation),
+            allocation_interval: span(timing.allocation_interval),
             ..AllocatorOptions::default()
         },
-        allocation_budget: core.shape.limits.allocation,
+        allocation_budget: core.shape.limits.allocation_budget,
         // Frameworks have few tasks here.
-        removal_budget: 2,
-        ..Config::default()
+        task_removals_per_step: 2,
+        ..MachineConfig::default()
     }
 }
 
-impl Process {
+impl MasterProcess {
     /// The raft thread says something; the machine's thread hears it in its own time.
-    pub(super) fn control(&mut self, body: &mut Body, core: &mut Core, control: Control) {
+    pub(super) fn send_control(
+        &mut self,
+        master: &mut MasterHost,
+        core: &mut SimContext,
+        control: ControlMessage,
+    ) {
         self.thread.control.push_back(control);
-        self.awake(body, core);
+        self.schedule_run(master, core);
     }
 
     /// An open connection says something.
-    pub(super) fn input(
+    pub(super) fn enqueue_input(
         &mut self,
-        body: &mut Body,
-        core: &mut Core,
+        master: &mut MasterHost,
+        core: &mut SimContext,
         source: ConnectionId,
-        input: Input,
+        input: MasterInput,
     ) {
-        self.thread.rota.push(source, input);
-        self.awake(body, core);
+        self.thread.queue.push(source, input);
+        self.schedule_run(master, core);
     }
 
     /// A connection says something, and has ended with it.
-    pub(super) fn last_input(
+    pub(super) fn enqueue_final_input(
         &mut self,
-        body: &mut Body,
-        core: &mut Core,
+        master: &mut MasterHost,
+        core: &mut SimContext,
         source: ConnectionId,
-        input: Input,
+        input: MasterInput,
     ) {
-        self.input(body, core, source, input);
-        self.thread.rota.close(source);
+        self.enqueue_input(master, core, source, input);
+        self.thread.queue.close(source);
     }
 
     /// A connection that asks one thing.
-    pub(super) fn request(
+    pub(super) fn enqueue_request(
         &mut self,
-        body: &mut Body,
-        core: &mut Core,
+        master: &mut MasterHost,
+        core: &mut SimContext,
         source: ConnectionId,
-        input: Input,
+        input: MasterInput,
     ) {
-        self.thread.rota.connect(source, Class::Client, ());
-        self.last_input(body, core, source, input);
+        self.thread
+            .queue
+            .connect(source, ConnectionClass::Client, ());
+        self.enqueue_final_input(master, core, source, input);
     }
 
-    fn awake(&mut self, body: &mut Body, core: &mut Core) {
-        if !self.thread.woken {
-            self.thread.woken = true;
+    fn schedule_run(&mut self, master: &mut MasterHost, core: &mut SimContext) {
+        if !self.thread.is_run_scheduled {
+            self.thread.is_run_scheduled = true;
             // Another thread: what comes meanwhile is in the same drain.
             let delay = core.random.between(5_000, 200_000);
-            body.later(core, delay, Event::Run);
+            master.schedule(core, delay, MasterEvent::RunMachine);
         }
     }
 
-    pub(super) fn wake(
+    pub(super) fn handle_deadline(
         &mut self,
         generation: u64,
-        body: &mut Body,
-        core: &mut Core,
-    ) -> Result<(), Fatal> {
-        match generation == self.thread.generation && !self.thread.woken {
-            true => self.run(body, core),
+        master: &mut MasterHost,
+        core: &mut SimContext,
+    ) -> Result<(), FatalError> {
+        match generation == self.thread.generation && !self.thread.is_run_scheduled {
+            true => self.run_machine(master, core),
             false => Ok(()),
         }
     }
 
     /// One wait, one entry.
-    pub(super) fn run(&mut self, body: &mut Body, core: &mut Core) -> Result<(), Fatal> {
-        self.thread.woken = false;
-        match self.thread.reign {
-            None => self.follow(body, core)?,
-            Some(_) => self.lead(body, core)?,
+    pub(super) fn run_machine(
+        &mut self,
+        master: &mut MasterHost,
+        core: &mut SimContext,
+    ) -> Result<(), FatalError> {
+        self.thread.is_run_scheduled = false;
+        match self.thread.leader_term {
+            None => self.run_as_follower(master, core)?,
+            Some(_) => self.run_as_leader(master, core)?,
         }
-        let reign = self.thread.reign.as_ref();
-        let is_paused = reign.is_some_and(Reign::is_paused);
-        let deadline = reign.and_then(Reign::next_deadline);
-        if !self.thread.control.is_empty() || (!is_paused && !self.thread.rota.is_empty()) {
-            self.awake(body, core);
+        let leader_term = self.thread.leader_term.as_ref();
+        let is_paused = leader_term.is_some_and(LeaderTerm::is_paused);
+        let deadline = leader_term.and_then(LeaderTerm::next_deadline);
+        if !self.thread.control.is_empty() || (!is_paused && !self.thread.queue.is_empty()) {
+            self.schedule_run(master, core);
         }
         if let Some(at) = deadline {
             self.thread.generation += 1;
             // Not at once: a thread that wakes for a time wakes a little later.
-            let due = body.rings(core, at).max(core.now + 1_000);
-            let event = Event::Wake(self.thread.generation);
-            core.at(due, WorldEvent::Master(body.number, body.life, event));
+            let due = master.timer_fire_time(core, at).max(core.now + 1_000);
+            let event = MasterEvent::Wake(self.thread.generation);
+            core.schedule_at(due, WorldEvent::Master(master.number, master.epoch, event));
         }
         Ok(())
     }
 
     /// Without a machine: waits for an election, and drops what clients say.
-    fn follow(&mut self, body: &mut Body, core: &mut Core) -> Result<(), Fatal> {
+    fn run_as_follower(
+        &mut self,
+        master: &mut MasterHost,
+        core: &mut SimContext,
+    ) -> Result<(), FatalError> {
         // Their connections were closed when the leadership ended. Here an ACCEPT of more than two
         // tasks is a long one.
-        self.thread.rota = Rota::default().slicing(2);
+        self.thread.queue = FairQueue::default().with_batch_budget(2);
         while let Some(control) = self.thread.control.pop_front() {
-            if let Control::Elected { term, state } = control {
-                return self.begin_term(body, core, term, *state);
+            if let ControlMessage::Elected { term, state } = control {
+                return self.begin_term(master, core, term, *state);
             }
         }
         Ok(())
     }
 
     /// With a machine: everything that waits, up to a limit, as one entry.
-    fn lead(&mut self, body: &mut Body, core: &mut Core) -> Result<(), Fatal> {
-        let is_paused = self.thread.reign.as_ref().is_some_and(Reign::is_paused);
+    fn run_as_leader(
+        &mut self,
+        master: &mut MasterHost,
+        core: &mut SimContext,
+    ) -> Result<(), FatalError> {
+        let is_paused = self
+            .thread
+            .leader_term
+            .as_ref()
+            .is_some_and(LeaderTerm::is_paused);
         loop {
             if let Some(control) = self.thread.control.pop_front() {
-                if self.obey(body, core, control)? {
+                if self.handle_control(master, core, control)? {
                     return Ok(());
                 }
                 continue;
             }
-            let reign = self.thread.reign.as_ref();
-            if is_paused || reign.is_none_or(|it| it.is_over() || it.is_full()) {
+            let leader_term = self.thread.leader_term.as_ref();
+            if is_paused || leader_term.is_none_or(|it| it.has_panicked() || it.is_full()) {
                 break;
             }
-            let Some(Turn { source, inputs, .. }) = self.thread.rota.turn() else {
+            let Some(QueueTurn { source, inputs, .. }) = self.thread.queue.next_turn() else {
                 break;
             };
-            if std::mem::take(&mut self.thread.panics) {
-                self.panic(body, core, source, &inputs);
+            if std::mem::take(&mut self.thread.panics_on_next_step) {
+                self.inject_panic(master, core, source, &inputs);
                 break;
             }
             for input in inputs {
-                self.step(body, core, input);
+                self.step(master, core, input);
             }
         }
-        let now = body.clock.now(core.now);
-        let reign = self.thread.reign.as_ref();
-        if reign.is_some_and(|it| it.is_tick_due(now)) {
-            self.step(body, core, Input::Tick);
+        let now = master.clock.now(core.now);
+        let leader_term = self.thread.leader_term.as_ref();
+        if leader_term.is_some_and(|it| it.is_tick_due(now)) {
+            self.step(master, core, MasterInput::Tick);
         }
-        let Some(reign) = &mut self.thread.reign else {
+        let Some(leader_term) = &mut self.thread.leader_term else {
             return Ok(());
         };
-        let (answers, has_time) = (reign.answers(), reign.has_time(now));
-        self.leave(body, core, answers);
-        match has_time {
+        let (replies, can_delay) = (
+            leader_term.take_immediate_replies(),
+            leader_term.can_delay_flush(now),
+        );
+        self.send_messages(master, core, replies);
+        match can_delay {
             true => Ok(()),
-            false => self.end_drain(body, core),
+            false => self.flush_batch(master, core),
         }
     }
 
     /// True when the leadership ended, and what was not flushed with it.
-    fn obey(&mut self, body: &mut Body, core: &mut Core, control: Control) -> Result<bool, Fatal> {
-        let term_of_machine = self.thread.reign.as_ref().map(Reign::term);
+    fn handle_control(
+        &mut self,
+        master: &mut MasterHost,
+        core: &mut SimContext,
+        control: ControlMessage,
+    ) -> Result<bool, FatalError> {
+        let term_of_machine = self.thread.leader_term.as_ref().map(LeaderTerm::term);
         let flush = match control {
-            Control::Elected { term, state } => {
-                self.end_term(body, core);
-                self.begin_term(body, core, term, *state)?;
+            ControlMessage::Elected { term, state } => {
+                self.end_term(master, core);
+                self.begin_term(master, core, term, *state)?;
                 return Ok(true);
             }
-            Control::Deposed => {
-                self.end_term(body, core);
+            ControlMessage::Deposed => {
+                self.end_term(master, core);
                 return Ok(true);
             }
-            Control::Committed { term, .. }
-            | Control::Confirmed { term, .. }
-            | Control::State { term, .. }
+            ControlMessage::Committed { term, .. }
+            | ControlMessage::Confirmed { term, .. }
+            | ControlMessage::State { term, .. }
                 if term_of_machine != Some(term) =>
             {
                 return Ok(false);
             }
-            Control::Committed { sequence, .. } => {
-                let reign = self.thread.reign.as_mut();
-                reign.map(|it| it.committed(sequence))
+            ControlMessage::Committed { sequence, .. } => {
+                let leader_term = self.thread.leader_term.as_mut();
+                leader_term.map(|it| it.on_committed(sequence))
             }
-            Control::Confirmed { round, .. } => {
-                let reign = self.thread.reign.as_mut();
-                reign.map(|it| it.confirmed(Round(round)))
+            ControlMessage::Confirmed { round, .. } => {
+                let leader_term = self.thread.leader_term.as_mut();
+                leader_term.map(|it| it.on_leadership_confirmed(ReadIndexRound(round)))
             }
-            Control::State { state, .. } => {
-                self.succeed(body, core, *state)?;
+            ControlMessage::State { state, .. } => {
+                self.recover_from_panic(master, core, *state)?;
                 None
             }
         };
         if let Some(flush) = flush {
-            self.carry_out(body, core, flush)?;
+            self.execute_flush(master, core, flush)?;
         }
         Ok(false)
     }
 
     fn begin_term(
         &mut self,
-        body: &mut Body,
-        core: &mut Core,
+        master: &mut MasterHost,
+        core: &mut SimContext,
         term: u64,
         state: ClusterState,
-    ) -> Result<(), Fatal> {
-        let (now, wall) = (body.clock.now(core.now), body.clock.wall(core.now));
+    ) -> Result<(), FatalError> {
+        let (now, wall) = (master.clock.now(core.now), master.clock.wall(core.now));
         let (seed, master_id) = (core.random.next(), core.random.next());
-        let birth = Birth {
+        let start = TermStart {
             term,
             state,
             master_id: format!("m{master_id:016x}"),
             seed,
         };
-        let limits = Limits {
-            steps: core.shape.limits.drain_steps,
-            in_flight_bytes: core.shape.limits.in_flight,
-            hash_entries: HASH_EVERY,
-            ..Limits::default()
+        let limits = LeaderTermLimits {
+            max_entry_steps: core.shape.limits.max_entry_steps,
+            max_in_flight_bytes: core.shape.limits.max_in_flight_bytes,
+            max_unhashed_entries: HASH_INTERVAL,
+            ..LeaderTermLimits::default()
         };
-        let reign = Reign::begin(birth, now, wall, config(core, body), limits);
-        note!(core, body.host(), "leads term {term}");
-        reign.machine().check_invariants();
+        let leader_term = LeaderTerm::begin(start, now, wall, config(core, master), limits);
+        note!(core, master.host_id(), "leads term {term}");
+        leader_term.machine().check_invariants();
         core.checkers
-            .birth(core.now, body.number, term, reign.machine());
-        self.thread.reign = Some(reign);
-        self.observe(body, core, 0);
-        self.end_drain(body, core)?;
-        self.born(body, core);
-        self.awake(body, core);
+            .on_term_started(core.now, master.number, term, leader_term.machine());
+        self.thread.leader_term = Some(leader_term);
+        self.check_outputs(master, core, 0);
+        self.flush_batch(master, core)?;
+        self.activate_links(master, core);
+        self.schedule_run(master, core);
         Ok(())
     }
 
-    fn end_term(&mut self, body: &mut Body, core: &mut Core) {
-        if self.thread.reign.take().is_some() {
-            note!(core, body.host(), "throws its machine away");
+    fn end_term(&mut self, master: &mut MasterHost, core: &mut SimContext) {
+        if self.thread.leader_term.take().is_some() {
+            note!(core, master.host_id(), "throws its machine away");
         }
-        core.checkers.death(body.number);
-        self.unborn(body, core);
+        core.checkers.on_term_ended(master.number);
+        self.deactivate_links(master, core);
         self.close_all(core);
     }
 
-    fn step(&mut self, body: &mut Body, core: &mut Core, input: Input) {
-        let Some(reign) = &mut self.thread.reign else {
+    fn step(&mut self, master: &mut MasterHost, core: &mut SimContext, input: MasterInput) {
+        let Some(leader_term) = &mut self.thread.leader_term else {
             return;
         };
-        let (now, wall) = (body.clock.now(core.now), body.clock.wall(core.now));
-        let seen = reign.undecided().len();
-        reign.step(now, wall, input);
-        if core.is_sample() {
-            reign.machine().check_invariants();
+        let (now, wall) = (master.clock.now(core.now), master.clock.wall(core.now));
+        let seen = leader_term.pending_outputs().len();
+        leader_term.step(now, wall, input);
+        if core.should_check_invariants() {
+            leader_term.machine().check_invariants();
         }
-        self.observe(body, core, seen);
+        self.check_outputs(master, core, seen);
     }
 
     /// A step panics. Its connection is closed, and what else waited on it is not stepped.
-    fn panic(&mut self, body: &mut Body, core: &mut Core, source: ConnectionId, inputs: &[Input]) {
-        let Some(reign) = &mut self.thread.reign else {
+    fn inject_panic(
+        &mut self,
+        master: &mut MasterHost,
+        core: &mut SimContext,
+        source: ConnectionId,
+        inputs: &[MasterInput],
+    ) {
+        let Some(leader_term) = &mut self.thread.leader_term else {
             return;
         };
-        note!(core, body.host(), "panics in a step of {source:?}");
-        let (now, wall) = (body.clock.now(core.now), body.clock.wall(core.now));
-        let injected = Input::InjectPanic {
+        note!(core, master.host_id(), "panics in a step of {source:?}");
+        let (now, wall) = (master.clock.now(core.now), master.clock.wall(core.now));
+        let injected = MasterInput::InjectPanic {
             connection: Some(source),
         };
-        let stepped = catch_unwind(AssertUnwindSafe(|| reign.step(now, wall, injected)));
+        let stepped = catch_unwind(AssertUnwindSafe(|| leader_term.step(now, wall, injected)));
         if stepped.is_ok() {
-            core.violate("panic", "an injected panic is none".to_owned());
+            core.report_violation("panic", "an injected panic is none".to_owned());
         }
         if let Some(input) = inputs.first() {
-            reign.survive(source, input);
+            leader_term.handle_panic(source, input);
         }
-        let waited = self.thread.rota.discard(source);
-        let waited = waited.into_iter().flat_map(|it| it.inputs);
-        for input in inputs.iter().cloned().chain(waited) {
-            self.refuse(body, core, source, &input);
+        let queued = self.thread.queue.discard(source);
+        let queued = queued.into_iter().flat_map(|it| it.inputs);
+        for input in inputs.iter().cloned().chain(queued) {
+            self.reject_input(master, core, source, &input);
         }
     }
 
     /// Another machine takes the place of one that panicked.
-    fn succeed(
+    fn recover_from_panic(
         &mut self,
-        body: &mut Body,
-        core: &mut Core,
+        master: &mut MasterHost,
+        core: &mut SimContext,
         state: ClusterState,
-    ) -> Result<(), Fatal> {
+    ) -> Result<(), FatalError> {
         // Watches are begun again by their clients.
         self.close_watches(core);
-        if let Some(reign) = &mut self.thread.reign {
-            let (now, wall) = (body.clock.now(core.now), body.clock.wall(core.now));
-            reign.succeed(state, now, wall, config(core, body));
-            reign.machine().check_invariants();
-            note!(core, body.host(), "is born again");
+        if let Some(leader_term) = &mut self.thread.leader_term {
+            let (now, wall) = (master.clock.now(core.now), master.clock.wall(core.now));
+            leader_term.recover_from_panic(state, now, wall, config(core, master));
+            leader_term.machine().check_invariants();
+            note!(core, master.host_id(), "is born again");
         }
-        core.checkers.offers.birth(body.number);
-        self.observe(body, core, 0);
-        self.end_drain(body, core)
+        core.checkers.offers.reset_master(master.number);
+        self.check_outputs(master, core, 0);
+        self.flush_batch(master, core)
     }
 
     /// The checkers see what steps decided since `seen`, and the state after it.
-    fn observe(&mut self, body: &Body, core: &mut Core, seen: usize) {
-        let Some(reign) = &self.thread.reign else {
+    fn check_outputs(&mut self, master: &MasterHost, core: &mut SimContext, seen: usize) {
+        let Some(leader_term) = &self.thread.leader_term else {
             return;
         };
-        for output in &reign.undecided()[seen..] {
-            let wrong = core
-                .checkers
-                .decided(core.now, body.number, reign.machine(), output);
-            for (checker, text) in wrong {
-                core.violate(checker, text);
+        for output in &leader_term.pending_outputs()[seen..] {
+            let violations =
+                core.checkers
+                    .check_step(core.now, master.number, leader_term.machine(), output);
+            for (checker, text) in violations {
+                core.report_violation(checker, text);
             }
         }
     }
 
     /// Makes an entry of what was decided.
-    fn end_drain(&mut self, body: &mut Body, core: &mut Core) -> Result<(), Fatal> {
-        let Some(reign) = &mut self.thread.reign else {
+    fn flush_batch(
+        &mut self,
+        master: &mut MasterHost,
+        core: &mut SimContext,
+    ) -> Result<(), FatalError> {
+        let Some(leader_term) = &mut self.thread.leader_term else {
             return Ok(());
         };
-        let undecided = reign.undecided();
-        if core.trace.is_read() {
-            let operations = undecided.iter().flat_map(|it| &it.log);
+        let pending = leader_term.pending_outputs();
+        if core.trace.keeps_lines() {
+            let operations = pending.iter().flat_map(|it| &it.operations);
             let text: Vec<String> = operations.map(describe).collect();
             if !text.is_empty() {
-                note!(core, body.host(), "decides {}", text.join("; "));
+                note!(core, master.host_id(), "decides {}", text.join("; "));
             }
         }
-        let sent: Vec<Outgoing> = undecided.iter().flat_map(|it| it.send.clone()).collect();
-        let flush = reign.flush(body.clock.now(core.now));
-        let (term, sequence) = (reign.term(), reign.sequence());
-        if let Some(hash) = reign.hash() {
-            core.checkers.history.decided((term, sequence), hash);
+        let sent: Vec<OutboxMessage> = pending.iter().flat_map(|it| it.messages.clone()).collect();
+        let flush = leader_term.flush(master.clock.now(core.now));
+        let (term, sequence) = (leader_term.term(), leader_term.sequence());
+        if let Some(hash) = leader_term.next_entry_hash() {
+            core.checkers
+                .history
+                .expect_state_hash((term, sequence), hash);
         }
         core.checkers
             .outbox
-            .pushed(core.now, body.number, term, sequence, &sent);
-        self.carry_out(body, core, flush)
+            .on_messages_queued(core.now, master.number, term, sequence, &sent);
+        self.execute_flush(master, core, flush)
     }
 
-    fn leave(&mut self, body: &mut Body, core: &mut Core, messages: Vec<Outgoing>) {
+    fn send_messages(
+        &mut self,
+        master: &mut MasterHost,
+        core: &mut SimContext,
+        messages: Vec<OutboxMessage>,
+    ) {
         for outgoing in &messages {
-            let verdict = core.checkers.left(core.now, body.number, outgoing);
-            core.judge("outbox", verdict);
+            let verdict = core.checkers.check_sent(core.now, master.number, outgoing);
+            core.report_if_err("outbox", verdict);
         }
-        self.deliver(body, core, messages);
+        self.deliver(master, core, messages);
     }
 
     /// Does what a leadership wants done, in its order.
-    fn carry_out(&mut self, body: &mut Body, core: &mut Core, flush: Flush) -> Result<(), Fatal> {
-        let Some(term) = self.thread.reign.as_ref().map(Reign::term) else {
+    fn execute_flush(
+        &mut self,
+        master: &mut MasterHost,
+        core: &mut SimContext,
+        flush: FlushActions,
+    ) -> Result<(), FatalError> {
+        let Some(term) = self.thread.leader_term.as_ref().map(LeaderTerm::term) else {
             return Ok(());
         };
-        if let Some(Proposal { sequence, entry }) = flush.propose {
-            core.trace.word(bytes_hash(&entry));
-            self.propose(body, core, term, sequence, entry)?;
+        if let Some(EntryProposal { sequence, entry }) = flush.proposal {
+            core.trace.hash_word(bytes_hash(&entry));
+            self.propose(master, core, term, sequence, entry)?;
         }
-        self.leave(body, core, flush.leave);
-        if let Some(round) = flush.confirm {
-            self.confirm(body, core, term, round.0)?;
+        self.send_messages(master, core, flush.to_send);
+        if let Some(round) = flush.confirm_leadership {
+            self.confirm_leadership(master, core, term, round.0)?;
         }
-        if let Some((sequence, state)) = flush.share {
-            self.committed.share((term, sequence), state);
+        if let Some((sequence, state)) = flush.shared_state {
+            self.committed.share_records((term, sequence), state);
         }
-        if flush.ask_state {
+        if flush.needs_committed_state {
             let state = Box::new(self.committed.state.clone());
-            self.control(body, core, Control::State { term, state });
+            self.send_control(master, core, ControlMessage::State { term, state });
         }
         Ok(())
     }
@@ -438,7 +491,7 @@ fn describe(operation: &log::Operation) -> String {
     };
     let text = format!("{kind:?}");
     let name = text.split(['(', ' ']).next().unwrap_or_default();
-    let mut about = Vec::new();
+    let mut details = Vec::new();
     for field in [
         "framework_id: \"",
         "agent_id: \"",
@@ -448,8 +501,8 @@ fn describe(operation: &log::Operation) -> String {
         "sequence: ",
     ] {
         if let Some(rest) = text.split(field).nth(1) {
-            about.extend(rest.split(['"', ',', ' ']).next());
+            details.extend(rest.split(['"', ',', ' ']).next());
         }
     }
-    format!("{name} {}", about.join(" "))
+    format!("{name} {}", details.join(" "))
 }

@@ -12,184 +12,188 @@ mod raft;
 mod snapshots;
 
 use crate::{
-    clock::{Clock, MILLI, SECOND},
-    core::{Core, Event as WorldEvent},
-    disk::{LONGEST, RowStore, SharedLog},
-    network::{Conn, Frame, Host},
+    clock::{MILLI, SECOND, SimClock},
+    core::{SimContext, SimEvent as WorldEvent},
+    disk::{MAX_WRITE_LATENCY, RecordStore, SharedLog},
+    network::{ConnId, SimFrame, SimHost},
     trace::note,
 };
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use tepui_master_machine::committed_state::CommittedState;
 use tepui_model::time::Instant;
-use tepui_replication_node::{Batch, Input, MemberChange, Members, NodeId, Origin, Role, Ticket};
+use tepui_replication_node::{
+    DriverInput, LogBatch, MemberChange, NodeId, RaftMembership, RaftRole, SnapshotMeta,
+    SnapshotOrigin,
+};
 
-pub(crate) use raft::Raft;
-pub use snapshots::Copied;
+pub(crate) use raft::RaftThread;
+pub use snapshots::SnapshotTransfer;
 
 /// Length of a tick of the replicated log.
 pub const TICK: u64 = 10 * MILLI;
 /// Ticks without a leader before an election, at least; at most twice as many.
 pub const ELECTION_TICKS: u64 = 15;
 /// The longest election time-out.
-pub const ELECTION: u64 = 2 * ELECTION_TICKS * TICK;
+pub const MAX_ELECTION_TIMEOUT: u64 = 2 * ELECTION_TICKS * TICK;
 
 /// What happens inside a master.
 #[derive(Debug)]
-pub enum Event {
+pub enum MasterEvent {
     /// It starts.
     Start,
     /// The raft thread's clock.
     Tick,
     /// The raft thread was busy, and looks at what has come meanwhile.
-    Turn,
+    RunRaft,
     /// The machine's thread has something to do.
-    Run,
+    RunMachine,
     /// The machine's deadline, of this generation.
     Wake(u64),
     /// The log has written what it was given.
     LogWritten,
     /// The rows have been written.
-    RowsWritten,
+    StoreWorkDone,
     /// A peer asks for rows.
-    RowsAsked {
+    SnapshotRequested {
         /// Which master.
-        by: usize,
+        requester: usize,
         /// In which life.
-        life: u64,
+        epoch: u64,
         /// At least this new.
-        ticket: Ticket,
+        meta: SnapshotMeta,
     },
     /// Rows have come; `None` when they did not.
-    RowsCome(Option<Box<Copied>>),
+    SnapshotReceived(Option<Box<SnapshotTransfer>>),
     /// The link to a peer broke.
-    LinkLost(NodeId),
+    PeerDisconnected(NodeId),
     /// An invitation of an agent has had its time.
-    InvitationLate(u64),
+    InvitationTimeout(u64),
     /// What became of the rows that a peer was promised.
-    RowsReport {
+    SnapshotStatus {
         /// The peer.
         peer: NodeId,
         /// Whether it got them.
-        arrived: bool,
+        delivered: bool,
     },
     /// Is the peer that was promised rows still there?
-    Doubt(NodeId),
+    CheckSnapshotPeer(NodeId),
 }
 
-impl Event {
+impl MasterEvent {
     /// For the trace.
     pub fn kind(&self) -> u64 {
         match self {
-            Event::Start => 1,
-            Event::Tick => 2,
-            Event::Run => 3,
-            Event::Wake(generation) => 4 ^ generation << 4,
-            Event::LogWritten => 5,
-            Event::RowsWritten => 6,
-            Event::RowsAsked { .. } => 7,
-            Event::RowsCome(_) => 8,
-            Event::RowsReport { .. } => 9,
-            Event::LinkLost(peer) => 11 ^ peer << 4,
-            Event::InvitationLate(session) => 10 ^ session << 4,
-            Event::Doubt(peer) => 12 ^ peer << 4,
-            Event::Turn => 13,
+            MasterEvent::Start => 1,
+            MasterEvent::Tick => 2,
+            MasterEvent::RunMachine => 3,
+            MasterEvent::Wake(generation) => 4 ^ generation << 4,
+            MasterEvent::LogWritten => 5,
+            MasterEvent::StoreWorkDone => 6,
+            MasterEvent::SnapshotRequested { .. } => 7,
+            MasterEvent::SnapshotReceived(_) => 8,
+            MasterEvent::SnapshotStatus { .. } => 9,
+            MasterEvent::PeerDisconnected(peer) => 11 ^ peer << 4,
+            MasterEvent::InvitationTimeout(session) => 10 ^ session << 4,
+            MasterEvent::CheckSnapshotPeer(peer) => 12 ^ peer << 4,
+            MasterEvent::RunRaft => 13,
         }
     }
 }
 
 /// What a master keeps while its process is down, and what its processes share.
 #[derive(Debug)]
-pub struct Body {
+pub struct MasterHost {
     /// Its number among the masters.
     pub number: usize,
     /// Its node's id; another one after its disk was lost.
     pub id: NodeId,
     /// Of its processes; rises.
-    pub life: u64,
+    pub epoch: u64,
     /// Its clock.
-    pub clock: Clock,
+    pub clock: SimClock,
     /// The log's store.
     pub log: SharedLog,
     /// The rows' store.
-    pub rows: RowStore,
+    pub store: RecordStore,
     /// Times as slow as other disks.
-    pub slow: u64,
+    pub disk_slowdown: u64,
     /// By how much its timers ring late, at most.
-    pub late: u64,
+    pub max_timer_delay: u64,
     /// When the write that was begun last is done.
     pub busy_until: u64,
     /// The next sync fails; how long the master is down then.
     pub fail_sync: Option<u64>,
     /// Nothing can be written.
-    pub full: bool,
+    pub is_disk_full: bool,
     /// The newest version of the log that its release knows.
-    pub supported: u64,
+    pub supported_version: u64,
     /// Of the cluster that it is a member of; rises when a backup is restored.
     pub incarnation: u64,
     // The members of a cluster that is founded with it, or that it joins.
-    founders: Members,
+    initial_members: RaftMembership,
 }
 
-impl Body {
-    fn host(&self) -> Host {
-        Host::Master(self.number)
+impl MasterHost {
+    fn host_id(&self) -> SimHost {
+        SimHost::Master(self.number)
     }
 
-    fn later(&self, core: &mut Core, delay: u64, event: Event) {
-        core.after(delay, WorldEvent::Master(self.number, self.life, event));
+    fn schedule(&self, core: &mut SimContext, delay: u64, event: MasterEvent) {
+        core.schedule_after(delay, WorldEvent::Master(self.number, self.epoch, event));
     }
 
     /// When a timer rings that is set to a time of the local clock.
-    fn rings(&self, core: &mut Core, at: Instant) -> u64 {
+    fn timer_fire_time(&self, core: &mut SimContext, at: Instant) -> u64 {
         let due = self.clock.true_time(core.now, at);
-        match self.late {
+        match self.max_timer_delay {
             0 => due,
-            late => due.saturating_add(core.random.below(late)),
+            max_delay => due.saturating_add(core.random.below(max_delay)),
         }
     }
 
     /// How long a sync takes now.
-    fn sync(&self, core: &mut Core) -> u64 {
-        let (low, high) = core.shape.sync;
+    fn sync_latency(&self, core: &mut SimContext) -> u64 {
+        let (low, high) = core.shape.sync_latency;
         let sync = core.random.between(low, high);
-        sync.saturating_mul(self.slow).min(LONGEST)
+        sync.saturating_mul(self.disk_slowdown)
+            .min(MAX_WRITE_LATENCY)
     }
 }
 
 /// A running process.
 #[derive(Debug)]
-pub struct Process {
+pub struct MasterProcess {
     /// The raft thread.
-    pub(crate) raft: Raft,
+    pub(crate) raft: RaftThread,
     /// The state moved by committed entries alone.
     pub committed: CommittedState,
     /// The machine's thread.
-    pub(crate) thread: machine::Thread,
-    door: connections::Door,
-    links: links::Links,
+    pub(crate) thread: machine::MachineThread,
+    connections: connections::ClientConnections,
+    links: links::AgentLinkTable,
     /// Peers that were promised rows, and nothing was heard of it since.
-    promises: BTreeMap<NodeId, snapshots::Promise>,
+    outgoing_snapshots: BTreeMap<NodeId, snapshots::AnnouncedSnapshot>,
     /// A ticket whose rows are on their way.
-    fetch: Option<snapshots::Fetch>,
+    incoming_snapshot: Option<snapshots::SnapshotFetch>,
 }
 
 /// A master.
 #[derive(Debug)]
-pub struct Master {
+pub struct SimMaster {
     /// What outlives its process.
-    pub body: Body,
+    pub host: MasterHost,
     /// What runs.
-    pub process: Option<Process>,
+    pub process: Option<MasterProcess>,
 }
 
 /// Why a process cannot go on.
 #[derive(Debug)]
-pub(crate) struct Fatal(pub(crate) String);
+pub(crate) struct FatalError(pub(crate) String);
 
-impl Master {
+impl SimMaster {
     /// A master that was never started.
-    pub fn new(core: &mut Core, number: usize, founders: Members) -> Master {
+    pub fn new(core: &mut SimContext, number: usize, initial_members: RaftMembership) -> SimMaster {
         let id = number as u64 + 1;
         core.nodes.insert(id, number);
         let drift = core.shape.drift;
@@ -197,22 +201,22 @@ impl Master {
         let drift = core.random.below(span + 1) as i64 - drift;
         // Processes were booted at different times.
         let local = core.random.below(1000 * SECOND);
-        Master {
-            body: Body {
+        SimMaster {
+            host: MasterHost {
                 number,
                 id,
-                life: 0,
-                clock: Clock::new(core.now, local, drift),
+                epoch: 0,
+                clock: SimClock::new(core.now, local, drift),
                 log: SharedLog::default(),
-                rows: RowStore::default(),
-                slow: 1,
-                late: 0,
+                store: RecordStore::default(),
+                disk_slowdown: 1,
+                max_timer_delay: 0,
                 busy_until: 0,
                 fail_sync: None,
-                full: false,
-                supported: core.shape.initial_version,
+                is_disk_full: false,
+                supported_version: core.shape.initial_version,
                 incarnation: 1,
-                founders,
+                initial_members,
             },
             process: None,
         }
@@ -224,49 +228,54 @@ impl Master {
     }
 
     /// Whether this master has a machine.
-    pub fn leads(&self) -> bool {
+    pub fn is_leader(&self) -> bool {
         let process = self.process.as_ref();
-        process.is_some_and(|it| it.thread.reign.is_some())
+        process.is_some_and(|it| it.thread.leader_term.is_some())
     }
 
     /// Whether its node leads, and in which term.
     pub fn leading_term(&self) -> Option<u64> {
         match self.process.as_ref()?.raft.node().role() {
-            Role::Leader { term } => Some(term),
-            Role::Follower { .. } | Role::Candidate { .. } => None,
+            RaftRole::Leader { term } => Some(term),
+            RaftRole::Follower { .. } | RaftRole::Candidate { .. } => None,
         }
     }
 
     /// Starts the process in a while.
-    pub fn start_after(&mut self, core: &mut Core, delay: u64) {
-        self.body.later(core, delay, Event::Start);
+    pub fn start_after(&mut self, core: &mut SimContext, delay: u64) {
+        self.host.schedule(core, delay, MasterEvent::Start);
     }
 
     /// The process dies; without `power` its peers hear nothing of it.
-    pub fn crash(&mut self, core: &mut Core, power: bool) {
-        let host = self.body.host();
+    pub fn crash(&mut self, core: &mut SimContext, power_loss: bool) {
+        let host = self.host.host_id();
         if self.process.take().is_none() {
             return;
         }
-        self.body.life += 1;
-        core.set_life(self.body.number, self.body.life);
-        let mut log = self.body.log.0.borrow_mut();
-        let keep = core.random.index(log.unsynced() + 1);
+        self.host.epoch += 1;
+        core.set_master_epoch(self.host.number, self.host.epoch);
+        let mut log = self.host.log.0.borrow_mut();
+        let keep = core.random.index(log.unsynced_count() + 1);
         log.crash(keep);
         drop(log);
-        note!(core, host, "crashes{}", if power { " (power)" } else { "" });
+        note!(
+            core,
+            host,
+            "crashes{}",
+            if power_loss { " (power)" } else { "" }
+        );
         core.resume(host);
         // Whoever starts it again wakes its machine.
-        self.body.clock.sleep(core.now, false);
-        match power {
-            true => core.set_dark(host, true),
+        self.host.clock.set_suspended(core.now, false);
+        match power_loss {
+            true => core.set_powered_off(host, true),
             false => {
-                core.hang_up(host);
-                for other in (0..core.shape.masters).filter(|it| *it != self.body.number) {
-                    if !core.net.is_cut(host, Host::Master(other)) {
-                        let (delay, life) = (core.net.delay(), core.life(other));
-                        let event = Event::LinkLost(self.body.id);
-                        core.after(delay, WorldEvent::Master(other, life, event));
+                core.close_connections(host);
+                for other in (0..core.shape.masters).filter(|it| *it != self.host.number) {
+                    if !core.net.is_partitioned(host, SimHost::Master(other)) {
+                        let (delay, epoch) = (core.net.delay(), core.master_epoch(other));
+                        let event = MasterEvent::PeerDisconnected(self.host.id);
+                        core.schedule_after(delay, WorldEvent::Master(other, epoch, event));
                     }
                 }
             }
@@ -275,158 +284,176 @@ impl Master {
 
     /// A new disk gets the rows of a backup: it is the only member of the cluster's next
     /// incarnation.
-    pub fn restore(&mut self, core: &mut Core, id: NodeId, backup: &RowStore, incarnation: u64) {
-        let members = Members::voters([id]);
+    pub fn restore(
+        &mut self,
+        core: &mut SimContext,
+        id: NodeId,
+        backup: &RecordStore,
+        incarnation: u64,
+    ) {
+        let members = RaftMembership::from_voters([id]);
         self.lose_disk(core, id, members.clone());
-        self.body.incarnation = incarnation;
-        let stamp = backup.stamp.clone().map(|it| Origin {
+        self.host.incarnation = incarnation;
+        let origin = backup.applied_origin.clone().map(|it| SnapshotOrigin {
             members: members.clone(),
             ..it
         });
-        self.body.rows = RowStore {
-            stamp,
-            copied: true,
+        self.host.store = RecordStore {
+            applied_origin: origin,
+            from_snapshot: true,
             ..backup.clone()
         };
-        let batch = Batch {
-            state: Some(tepui_replication_node::first_state(&members)),
+        let batch = LogBatch {
+            state: Some(tepui_replication_node::encode_initial_state(&members)),
             must_sync: true,
-            ..Batch::default()
+            ..LogBatch::default()
         };
-        self.body.log.0.borrow_mut().write(vec![batch], true);
+        self.host.log.0.borrow_mut().write(vec![batch], true);
     }
 
     /// The disk is gone; what comes up is another node that nobody knows.
-    pub fn lose_disk(&mut self, core: &mut Core, id: NodeId, members: Members) {
+    pub fn lose_disk(&mut self, core: &mut SimContext, id: NodeId, members: RaftMembership) {
         debug_assert!(self.process.is_none(), "the process is down");
         note!(
             core,
-            self.body.host(),
+            self.host.host_id(),
             "has lost its disk and is node {id} from now on"
         );
-        self.body.log = SharedLog::default();
-        self.body.rows = RowStore::default();
-        self.body.id = id;
-        self.body.founders = members;
-        core.nodes.insert(id, self.body.number);
-        core.checkers.history.forget(self.body.number);
+        self.host.log = SharedLog::default();
+        self.host.store = RecordStore::default();
+        self.host.id = id;
+        self.host.initial_members = members;
+        core.nodes.insert(id, self.host.number);
+        core.checkers.history.forget_master(self.host.number);
     }
 
-    fn start(&mut self, core: &mut Core) {
+    fn start(&mut self, core: &mut SimContext) {
         if self.process.is_some() {
             return;
         }
-        let host = self.body.host();
-        core.set_dark(host, false);
-        if self.body.full {
+        let host = self.host.host_id();
+        core.set_powered_off(host, false);
+        if self.host.is_disk_full {
             // It says so and ends; its supervisor tries again.
             self.start_after(core, SECOND);
             return;
         }
-        match Process::start(&mut self.body, core) {
+        match MasterProcess::start(&mut self.host, core) {
             Ok(process) => {
-                note!(core, host, "starts as node {}", self.body.id);
+                note!(core, host, "starts as node {}", self.host.id);
                 let process = self.process.insert(process);
-                let outcome = process.turn(&mut self.body, core);
-                self.outcome(core, outcome);
+                let result = process.run_raft(&mut self.host, core);
+                self.exit_on_error(core, result);
                 if self.process.is_some() {
-                    self.body.later(core, TICK, Event::Tick);
+                    self.host.schedule(core, TICK, MasterEvent::Tick);
                 }
             }
             // No fault of ours leaves a store that cannot be opened.
-            Err(text) => core.violate("start", format!("{host} cannot start: {text}")),
+            Err(text) => core.report_violation("start", format!("{host} cannot start: {text}")),
         }
     }
 
-    fn outcome(&mut self, core: &mut Core, outcome: Result<(), Fatal>) {
-        if let Err(Fatal(text)) = outcome {
-            let host = self.body.host();
+    fn exit_on_error(&mut self, core: &mut SimContext, result: Result<(), FatalError>) {
+        if let Err(FatalError(text)) = result {
+            let host = self.host.host_id();
             note!(core, host, "ends: {text}");
-            let lasts = self.body.fail_sync.take();
+            let downtime = self.host.fail_sync.take();
             self.crash(core, false);
-            self.start_after(core, lasts.unwrap_or(SECOND));
+            self.start_after(core, downtime.unwrap_or(SECOND));
         }
     }
 
     /// Something happens inside, in the life in which it was begun.
-    pub fn handle(&mut self, core: &mut Core, event: Event) {
-        if matches!(event, Event::Start) {
+    pub fn handle(&mut self, core: &mut SimContext, event: MasterEvent) {
+        if matches!(event, MasterEvent::Start) {
             self.start(core);
             return;
         }
         let Some(process) = &mut self.process else {
             return;
         };
-        let body = &mut self.body;
-        let outcome = match event {
-            Event::Start => Ok(()),
-            Event::Tick => process.tick(body, core),
-            Event::Turn => process.turn(body, core),
-            Event::Run => process.run(body, core),
-            Event::Wake(generation) => process.wake(generation, body, core),
-            Event::LogWritten => process.log_written(body, core),
-            Event::RowsWritten => process.rows_written(body, core),
-            Event::RowsAsked { by, life, ticket } => {
-                process.rows_asked(body, core, by, life, ticket);
+        let master = &mut self.host;
+        let result = match event {
+            MasterEvent::Start => Ok(()),
+            MasterEvent::Tick => process.tick(master, core),
+            MasterEvent::RunRaft => process.run_raft(master, core),
+            MasterEvent::RunMachine => process.run_machine(master, core),
+            MasterEvent::Wake(generation) => process.handle_deadline(generation, master, core),
+            MasterEvent::LogWritten => process.handle_log_written(master, core),
+            MasterEvent::StoreWorkDone => process.handle_store_work_done(master, core),
+            MasterEvent::SnapshotRequested {
+                requester,
+                epoch,
+                meta,
+            } => {
+                process.handle_snapshot_request(master, core, requester, epoch, meta);
                 Ok(())
             }
-            Event::RowsCome(rows) => process.rows_come(body, core, rows),
-            Event::InvitationLate(session) => {
-                process.invitation_late(body, core, session);
+            MasterEvent::SnapshotReceived(snapshot) => {
+                process.handle_snapshot_received(master, core, snapshot)
+            }
+            MasterEvent::InvitationTimeout(session) => {
+                process.handle_invitation_timeout(master, core, session);
                 Ok(())
             }
-            Event::LinkLost(peer) => process.tell(body, core, Input::LinkLost(peer)),
-            Event::RowsReport { peer, arrived } => {
-                process.promises.remove(&peer);
-                process.tell(body, core, Input::RowsSent { peer, arrived })
+            MasterEvent::PeerDisconnected(peer) => {
+                process.send_driver_input(master, core, DriverInput::PeerDisconnected(peer))
             }
-            Event::Doubt(peer) => process.doubt(body, core, peer),
+            MasterEvent::SnapshotStatus { peer, delivered } => {
+                process.outgoing_snapshots.remove(&peer);
+                process.send_driver_input(
+                    master,
+                    core,
+                    DriverInput::SnapshotSent { peer, delivered },
+                )
+            }
+            MasterEvent::CheckSnapshotPeer(peer) => process.check_snapshot_peer(master, core, peer),
         };
-        self.outcome(core, outcome);
+        self.exit_on_error(core, result);
     }
 
     /// A message of another master.
-    pub fn raft_message(
+    pub fn handle_raft_message(
         &mut self,
-        core: &mut Core,
+        core: &mut SimContext,
         from: NodeId,
         message: Bytes,
-        ticket: Option<Ticket>,
+        meta: Option<SnapshotMeta>,
     ) {
         if let Some(process) = &mut self.process {
-            let outcome = process.raft_message(&mut self.body, core, from, message, ticket);
-            self.outcome(core, outcome);
+            let result = process.handle_raft_message(&mut self.host, core, from, message, meta);
+            self.exit_on_error(core, result);
         }
     }
 
     /// A frame of a client; without a process the host says that nobody listens.
-    pub fn frame(&mut self, core: &mut Core, conn: Conn, frame: Frame) {
+    pub fn handle_frame(&mut self, core: &mut SimContext, conn: ConnId, frame: SimFrame) {
         match &mut self.process {
-            Some(process) => process.frame(&mut self.body, core, conn, frame),
-            None if matches!(frame, Frame::Closed) => {}
-            None => core.send(conn, crate::network::End::Client, Frame::Closed),
+            Some(process) => process.handle_frame(&mut self.host, core, conn, frame),
+            None if matches!(frame, SimFrame::Closed) => {}
+            None => core.send(conn, crate::network::ConnEnd::Client, SimFrame::Closed),
         }
     }
 
     /// The operator asks the leader to change the members.
-    pub fn change_members(&mut self, core: &mut Core, changes: &[MemberChange]) -> bool {
+    pub fn change_members(&mut self, core: &mut SimContext, changes: &[MemberChange]) -> bool {
         let Some(process) = &mut self.process else {
             return false;
         };
         let driver = &mut process.raft.driver;
         let proposed = driver.change_members(changes, &BTreeMap::new()).is_ok();
-        let outcome = process.turn(&mut self.body, core);
-        self.outcome(core, outcome);
+        let result = process.run_raft(&mut self.host, core);
+        self.exit_on_error(core, result);
         proposed
     }
 
     /// The operator asks the leader to hand over, or to give up.
-    pub fn step_down(&mut self, core: &mut Core, to: Option<NodeId>) {
+    pub fn step_down(&mut self, core: &mut SimContext, to: Option<NodeId>) {
         let Some(process) = &mut self.process else {
             return;
         };
-        let input = to.map_or(Input::StepDown, Input::HandOver);
-        let outcome = process.tell(&mut self.body, core, input);
-        self.outcome(core, outcome);
+        let input = to.map_or(DriverInput::StepDown, DriverInput::TransferLeadership);
+        let result = process.send_driver_input(&mut self.host, core, input);
+        self.exit_on_error(core, result);
     }
 }

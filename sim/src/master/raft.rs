@@ -3,12 +3,15 @@
 //! In which order things are done is decided there, as in production; here are simulated threads and
 //! a simulated disk.
 
-use super::{Body, Event, Fatal, Process, TICK, machine::Control, snapshots::RowsWork};
+use super::{
+    FatalError, MasterEvent, MasterHost, MasterProcess, TICK, machine::ControlMessage,
+    snapshots::StoreWork,
+};
 use crate::{
     clock::{MILLI, SECOND},
-    core::{Core, Event as WorldEvent},
-    disk::{LONGEST, RowStore, SharedLog},
-    network::Host,
+    core::{SimContext, SimEvent as WorldEvent},
+    disk::{MAX_WRITE_LATENCY, RecordStore, SharedLog},
+    network::SimHost,
     trace::{bytes_hash, note},
 };
 use bytes::Bytes;
@@ -17,357 +20,411 @@ use std::collections::{BTreeMap, VecDeque};
 use tepui_master_machine::committed_state::CommittedState;
 use tepui_model::{log::operation::Kind, time::Instant};
 use tepui_replication_node::{
-    Committed, Config, Driver, Effect, Input, News, Node, NodeId, Office, Outgoing, Pace, Persist,
-    StepError, Ticket,
+    CommittedEntry, DriverConfig, DriverEffect, DriverInput, LogWrite, NodeConfig, NodeId,
+    OutgoingMessage, ProposalGuard, RaftDriver, RaftEvent, RaftNode, SnapshotMeta, StepError,
 };
 use tepui_state::{ClusterState, EncodedEntry, decode_entry};
 
 /// Batches of one sync, at most.
-const MAX_GROUP: usize = 256;
+const MAX_BATCHES_PER_SYNC: usize = 256;
 
 /// Bytes proposed and not yet committed, at most.
-const MAX_IN_FLIGHT: usize = 64 << 20;
+const MAX_IN_FLIGHT_BYTES: usize = 64 << 20;
 
 /// Of a thousand steps that have something done, after how many the thread is busy for a while.
-const BUSY: u64 = 5;
+const STALLS_PER_MILLE: u64 = 5;
 
 /// What the raft thread owns, and what it shares with the machine's.
 #[derive(Debug)]
-pub(crate) struct Raft {
-    pub(crate) driver: Driver<SharedLog>,
-    pub(crate) office: Office,
+pub(crate) struct RaftThread {
+    pub(crate) driver: RaftDriver<SharedLog>,
+    pub(crate) proposal_guard: ProposalGuard,
     // What has come since the last step.
-    inputs: Vec<Input>,
+    inputs: Vec<DriverInput>,
     // The thread is at work until then, and hears nothing.
     busy_until: u64,
     // Batches that wait for the log's thread, and how many of them it is writing.
-    log_queue: VecDeque<Persist>,
-    writing: usize,
+    log_queue: VecDeque<LogWrite>,
+    batches_in_flight: usize,
     // What waits for the rows' thread; it is at work with the first.
-    pub(super) rows_queue: VecDeque<RowsWork>,
+    pub(super) store_queue: VecDeque<StoreWork>,
     // When the state store completes its current write. A snapshot for a peer waits behind it.
-    pub(crate) rows_busy_until: u64,
+    pub(crate) store_busy_until: u64,
     // Rows that have come, and who promised them, until the node says whether they are needed.
-    pub(super) fetched: Option<(NodeId, RowStore)>,
+    pub(super) fetched_snapshot: Option<(NodeId, RecordStore)>,
 }
 
-impl Raft {
-    pub(crate) fn node(&self) -> &Node<SharedLog> {
+impl RaftThread {
+    pub(crate) fn node(&self) -> &RaftNode<SharedLog> {
         self.driver.node()
     }
 }
 
 /// The driver's time.
-fn since(at: Instant) -> Duration {
+fn driver_time(at: Instant) -> Duration {
     Duration::from_nanos(at.0)
 }
 
-impl Process {
-    pub(super) fn start(body: &mut Body, core: &mut Core) -> Result<Process, String> {
-        let rows = body.rows.rows.iter();
-        let committed =
-            ClusterState::load_supporting(body.supported, rows).map_err(|it| it.to_string())?;
+impl MasterProcess {
+    pub(super) fn start(
+        master: &mut MasterHost,
+        core: &mut SimContext,
+    ) -> Result<MasterProcess, String> {
+        let records = master.store.records.iter();
+        let committed = ClusterState::load_supporting(master.supported_version, records)
+            .map_err(|it| it.to_string())?;
         let limits = core.shape.limits;
-        let config = Config {
-            applied: body.rows.applied,
-            max_message_bytes: limits.message,
+        let config = NodeConfig {
+            applied: master.store.applied,
+            max_message_bytes: limits.max_message_bytes,
             // Small, so that disks are read.
-            cache_bytes: limits.message * 4,
-            rows_first: true,
-            ..Config::new(body.id, core.shape.seed, body.founders.clone())
+            cache_bytes: limits.max_message_bytes * 4,
+            require_snapshot_data: true,
+            ..NodeConfig::new(master.id, core.shape.seed, master.initial_members.clone())
         };
-        let stored = body.log.stored(body.rows.origin());
-        let node = Node::new(config, body.log.clone(), stored).map_err(|it| it.to_string())?;
-        core.checkers.history.start(body.number, body.rows.applied);
+        let stored = master.log.stored_log(master.store.origin());
+        let node =
+            RaftNode::new(config, master.log.clone(), stored).map_err(|it| it.to_string())?;
+        core.checkers
+            .history
+            .on_master_started(master.number, master.store.applied);
         core.checkers
             .durability
-            .disk(body.id, &body.log, node.members());
-        let pace = Pace {
+            .register_disk(master.id, &master.log, node.members());
+        let driver_config = DriverConfig {
             tick: Duration::from_nanos(TICK),
-            flush_interval: Duration::from_nanos(limits.flush),
-            flush_bytes: 4 * limits.in_flight as u64,
-            keep_log_bytes: limits.keep_log,
+            flush_interval: Duration::from_nanos(limits.flush_interval),
+            flush_bytes: 4 * limits.max_in_flight_bytes as u64,
+            log_retention_bytes: limits.log_retention_bytes,
         };
-        let now = body.clock.now(core.now);
-        Ok(Process {
-            raft: Raft {
-                driver: Driver::new(node, pace, since(now)),
-                office: Office::default(),
+        let now = master.clock.now(core.now);
+        Ok(MasterProcess {
+            raft: RaftThread {
+                driver: RaftDriver::new(node, driver_config, driver_time(now)),
+                proposal_guard: ProposalGuard::default(),
                 inputs: Vec::new(),
                 busy_until: 0,
                 log_queue: VecDeque::new(),
-                writing: 0,
-                rows_queue: VecDeque::new(),
-                rows_busy_until: 0,
-                fetched: None,
+                batches_in_flight: 0,
+                store_queue: VecDeque::new(),
+                store_busy_until: 0,
+                fetched_snapshot: None,
             },
             committed: CommittedState::new(committed),
-            thread: super::machine::Thread::default(),
-            door: super::connections::Door::default(),
-            links: super::links::Links::default(),
-            promises: BTreeMap::new(),
-            fetch: None,
+            thread: super::machine::MachineThread::default(),
+            connections: super::connections::ClientConnections::default(),
+            links: super::links::AgentLinkTable::default(),
+            outgoing_snapshots: BTreeMap::new(),
+            incoming_snapshot: None,
         })
     }
 
     /// The raft thread wakes for its next tick at the latest.
-    pub(super) fn tick(&mut self, body: &mut Body, core: &mut Core) -> Result<(), Fatal> {
-        self.turn(body, core)?;
-        self.pace(body, core);
+    pub(super) fn tick(
+        &mut self,
+        master: &mut MasterHost,
+        core: &mut SimContext,
+    ) -> Result<(), FatalError> {
+        self.run_raft(master, core)?;
+        self.notify_caught_up_readers(master, core);
         let next = Instant(self.raft.driver.next_tick().as_nanos() as u64);
-        let due = body.rings(core, next).max(self.raft.busy_until);
-        core.at(due, WorldEvent::Master(body.number, body.life, Event::Tick));
+        let due = master.timer_fire_time(core, next).max(self.raft.busy_until);
+        core.schedule_at(
+            due,
+            WorldEvent::Master(master.number, master.epoch, MasterEvent::Tick),
+        );
         Ok(())
     }
 
     /// Something has come for the raft thread.
-    pub(super) fn tell(
+    pub(super) fn send_driver_input(
         &mut self,
-        body: &mut Body,
-        core: &mut Core,
-        input: Input,
-    ) -> Result<(), Fatal> {
+        master: &mut MasterHost,
+        core: &mut SimContext,
+        input: DriverInput,
+    ) -> Result<(), FatalError> {
         self.raft.inputs.push(input);
-        self.turn(body, core)
+        self.run_raft(master, core)
     }
 
     /// Steps of the driver, and what it wants done, until it wants nothing.
-    pub(super) fn turn(&mut self, body: &mut Body, core: &mut Core) -> Result<(), Fatal> {
+    pub(super) fn run_raft(
+        &mut self,
+        master: &mut MasterHost,
+        core: &mut SimContext,
+    ) -> Result<(), FatalError> {
         if core.now < self.raft.busy_until {
             return Ok(());
         }
         let role = self.raft.node().role();
         loop {
             let mut inputs = std::mem::take(&mut self.raft.inputs);
-            inputs.extend(self.raft.office.wishes());
-            let now = since(body.clock.now(core.now));
+            inputs.extend(self.raft.proposal_guard.take_inputs());
+            let now = driver_time(master.clock.now(core.now));
             let output = self.raft.driver.step(now, inputs);
-            self.raft.office.landed(output.landed);
-            let did = !output.effects.is_empty();
+            self.raft
+                .proposal_guard
+                .release_bytes(output.resolved_bytes);
+            let has_effects = !output.effects.is_empty();
             for effect in output.effects {
-                self.perform(effect, body, core)?;
+                self.execute_effect(effect, master, core)?;
             }
             // Now and then that takes its time, and what comes meanwhile waits.
-            if did && core.random.chance(BUSY) {
+            if has_effects && core.random.chance(STALLS_PER_MILLE) {
                 let delay = core.random.between(MILLI / 10, 3 * TICK);
                 self.raft.busy_until = core.now + delay;
-                body.later(core, delay, Event::Turn);
+                master.schedule(core, delay, MasterEvent::RunRaft);
                 break;
             }
-            if !output.more {
+            if !output.has_more {
                 break;
             }
         }
         if self.raft.node().role() != role {
-            self.tend_links(body, core);
+            self.update_idle_links(master, core);
         }
         Ok(())
     }
 
-    fn perform(&mut self, effect: Effect, body: &mut Body, core: &mut Core) -> Result<(), Fatal> {
-        match effect {
-            Effect::Send(message) => self.send_raft(body, core, message),
-            Effect::Write(persist) => {
-                self.raft.log_queue.push_back(persist);
-                self.write_log(body, core);
-            }
-            Effect::Restore(begins) => self.restore(body, core, begins)?,
-            Effect::Refuse => {
-                if let Some((from, _)) = self.raft.fetched.take() {
-                    note!(core, body.host(), "does not need the rows");
-                    self.report_rows(body, core, from, true);
-                }
-            }
-            Effect::Apply(entry) => self.apply(body, core, entry)?,
-            Effect::Flush(flush) => self.flush(body, core, flush),
-            Effect::Lead(term) => self.elected(body, core, term),
-            Effect::Follow(_) => {
-                let led = self.raft.office.term().is_some();
-                self.raft.office.begin(0);
-                if led {
-                    note!(core, body.host(), "leads no more");
-                    self.committed.forget_shared();
-                    self.control(body, core, Control::Deposed);
-                }
-            }
-            Effect::Confirmed(round) => {
-                if let Some(term) = self.raft.office.term() {
-                    self.control(body, core, Control::Confirmed { term, round });
-                }
-            }
-            Effect::Term(_) => {}
-            Effect::Members(members) => {
-                note!(core, body.host(), "members are {members:?}");
-                core.checkers.durability.members(&members);
-            }
-            Effect::Tell(news) => tell_people(body, core, news),
-        }
-        Ok(())
-    }
-
-    fn elected(&mut self, body: &mut Body, core: &mut Core, term: u64) {
-        self.raft.office.begin(term);
-        note!(core, body.host(), "is elected in term {term}");
-        let verdict = core.checkers.history.elected(core.now, body.number, term);
-        core.judge("history", verdict);
-        let state = Box::new(self.committed.state.clone());
-        self.control(body, core, Control::Elected { term, state });
-    }
-
-    pub(super) fn raft_message(
+    fn execute_effect(
         &mut self,
-        body: &mut Body,
-        core: &mut Core,
+        effect: DriverEffect,
+        master: &mut MasterHost,
+        core: &mut SimContext,
+    ) -> Result<(), FatalError> {
+        match effect {
+            DriverEffect::Send(message) => self.send_raft(master, core, message),
+            DriverEffect::WriteLog(write) => {
+                self.raft.log_queue.push_back(write);
+                self.write_log(master, core);
+            }
+            DriverEffect::InstallSnapshot(meta) => self.install_snapshot(master, core, meta)?,
+            DriverEffect::DiscardSnapshot => {
+                if let Some((from, _)) = self.raft.fetched_snapshot.take() {
+                    note!(core, master.host_id(), "does not need the rows");
+                    self.report_snapshot_status(master, core, from, true);
+                }
+            }
+            DriverEffect::Apply(entry) => self.apply(master, core, entry)?,
+            DriverEffect::FlushState(flush) => self.flush_state(master, core, flush),
+            DriverEffect::BecameLeader(term) => self.handle_elected(master, core, term),
+            DriverEffect::BecameFollower(_) => {
+                let was_leader = self.raft.proposal_guard.term().is_some();
+                self.raft.proposal_guard.begin_term(0);
+                if was_leader {
+                    note!(core, master.host_id(), "leads no more");
+                    self.committed.discard_leader_snapshot();
+                    self.send_control(master, core, ControlMessage::Deposed);
+                }
+            }
+            DriverEffect::LeadershipConfirmed(round) => {
+                if let Some(term) = self.raft.proposal_guard.term() {
+                    self.send_control(master, core, ControlMessage::Confirmed { term, round });
+                }
+            }
+            DriverEffect::TermChanged(_) => {}
+            DriverEffect::MembershipChanged(members) => {
+                note!(core, master.host_id(), "members are {members:?}");
+                core.checkers.durability.on_membership_changed(&members);
+            }
+            DriverEffect::Report(event) => trace_raft_event(master, core, event),
+        }
+        Ok(())
+    }
+
+    fn handle_elected(&mut self, master: &mut MasterHost, core: &mut SimContext, term: u64) {
+        self.raft.proposal_guard.begin_term(term);
+        note!(core, master.host_id(), "is elected in term {term}");
+        let verdict = core
+            .checkers
+            .history
+            .check_elected(core.now, master.number, term);
+        core.report_if_err("history", verdict);
+        let state = Box::new(self.committed.state.clone());
+        self.send_control(master, core, ControlMessage::Elected { term, state });
+    }
+
+    pub(super) fn handle_raft_message(
+        &mut self,
+        master: &mut MasterHost,
+        core: &mut SimContext,
         from: NodeId,
         message: Bytes,
-        ticket: Option<Ticket>,
-    ) -> Result<(), Fatal> {
-        let Some(ticket) = ticket else {
-            return self.tell(body, core, Input::Message(message));
+        meta: Option<SnapshotMeta>,
+    ) -> Result<(), FatalError> {
+        let Some(meta) = meta else {
+            return self.send_driver_input(master, core, DriverInput::Message(message));
         };
-        match self.fetch.is_some() || self.raft.fetched.is_some() {
+        match self.incoming_snapshot.is_some() || self.raft.fetched_snapshot.is_some() {
             // One at a time: the sender promises them again.
-            true => self.report_rows(body, core, from, false),
-            false => self.fetch(body, core, from, message, ticket),
+            true => self.report_snapshot_status(master, core, from, false),
+            false => self.start_snapshot_fetch(master, core, from, message, meta),
         }
         Ok(())
     }
 
     /// Applies what is committed.
-    fn apply(&mut self, body: &mut Body, core: &mut Core, entry: Committed) -> Result<(), Fatal> {
+    fn apply(
+        &mut self,
+        master: &mut MasterHost,
+        core: &mut SimContext,
+        entry: CommittedEntry,
+    ) -> Result<(), FatalError> {
         let decoded = match decode_entry(&entry.data) {
             Ok(it) => it,
             Err(error) => {
-                core.violate("apply", format!("entry {}: {error}", entry.index));
-                return Err(Fatal(error.to_string()));
+                core.report_violation("apply", format!("entry {}: {error}", entry.index));
+                return Err(FatalError(error.to_string()));
             }
         };
-        let decided = (entry.term, entry.sequence);
-        let encoded = EncodedEntry::read(&entry.data);
-        if let Err(error) = encoded.and_then(|it| self.committed.apply(decided, &it)) {
-            core.violate("apply", format!("entry {}: {error}", entry.index));
-            return Err(Fatal(error.to_string()));
+        let entry_id = (entry.term, entry.sequence);
+        let encoded = EncodedEntry::parse(&entry.data);
+        if let Err(error) = encoded.and_then(|it| self.committed.apply(entry_id, &it)) {
+            core.report_violation("apply", format!("entry {}: {error}", entry.index));
+            return Err(FatalError(error.to_string()));
         }
-        if core.is_sample() {
+        if core.should_check_invariants() {
             self.committed.state.check_invariants();
         }
         let hash = self.committed.state.hash();
-        if !core.checkers.history.is_known(entry.index) {
-            core.checkers.history.begun(core.now, entry.term);
+        if !core.checkers.history.is_applied(entry.index) {
+            core.checkers.history.on_term_started(core.now, entry.term);
             for operation in &decoded.operations {
                 if let Some(Kind::LaunchTask(it)) = &operation.kind
                     && let Some(task) = &it.task
                 {
-                    let verdict = core.checkers.tasks.logged(&task.task_id);
-                    core.judge("history", verdict);
+                    let verdict = core.checkers.tasks.check_launch_committed(&task.task_id);
+                    core.report_if_err("history", verdict);
                 }
                 if let Some(Kind::RemoveFramework(it)) = &operation.kind {
                     let (now, id) = (core.now, &it.framework_id);
-                    core.checkers.tasks.framework_removed(now, id);
+                    core.checkers.tasks.on_framework_removed(now, id);
                 }
             }
-            let verdict = core
-                .checkers
-                .durability
-                .committed(body.id, entry.index, decided);
-            core.judge("durability", verdict);
+            let verdict =
+                core.checkers
+                    .durability
+                    .check_committed(master.id, entry.index, entry_id);
+            core.report_if_err("durability", verdict);
         }
-        let verdict = core.checkers.history.applied(
-            body.number,
+        let verdict = core.checkers.history.check_applied(
+            master.number,
             entry.index,
-            decided,
+            entry_id,
             bytes_hash(&entry.data),
             hash,
         );
-        core.judge("history", verdict);
-        if self.raft.office.term() == Some(entry.term) {
-            let control = Control::Committed {
+        core.report_if_err("history", verdict);
+        if self.raft.proposal_guard.term() == Some(entry.term) {
+            let control = ControlMessage::Committed {
                 term: entry.term,
                 sequence: entry.sequence,
             };
-            self.control(body, core, control);
+            self.send_control(master, core, control);
         }
         Ok(())
     }
 
-    fn send_raft(&mut self, body: &mut Body, core: &mut Core, message: Outgoing) {
-        let (to, ticket) = (message.to, message.ticket);
-        let verdict = core.checkers.durability.leaves(body.id, &message.bytes);
-        core.judge("durability", verdict);
-        let sent = core.send_raft(body.id, message);
-        if ticket.is_some() {
-            note!(core, body.host(), "promises rows to node {to}");
+    fn send_raft(
+        &mut self,
+        master: &mut MasterHost,
+        core: &mut SimContext,
+        message: OutgoingMessage,
+    ) {
+        let (to, meta) = (message.to, message.snapshot_meta);
+        let verdict = core
+            .checkers
+            .durability
+            .check_vote_persisted(master.id, &message.bytes);
+        core.report_if_err("durability", verdict);
+        let sent = core.send_raft(master.id, message);
+        if meta.is_some() {
+            note!(core, master.host_id(), "promises rows to node {to}");
             match sent {
-                true => self.promised(body, core, to),
+                true => self.track_announced_snapshot(master, core, to),
                 false => {
-                    let event = Event::RowsReport {
+                    let event = MasterEvent::SnapshotStatus {
                         peer: to,
-                        arrived: false,
+                        delivered: false,
                     };
-                    body.later(core, SECOND, event);
+                    master.schedule(core, SECOND, event);
                 }
             }
         }
     }
 
     /// Tells the sender of a ticket what became of its rows.
-    pub(super) fn report_rows(&self, body: &Body, core: &mut Core, to: NodeId, arrived: bool) {
+    pub(super) fn report_snapshot_status(
+        &self,
+        master: &MasterHost,
+        core: &mut SimContext,
+        to: NodeId,
+        delivered: bool,
+    ) {
         let Some(host) = core.nodes.get(&to).copied() else {
             return;
         };
-        let cut = core.net.is_cut(body.host(), Host::Master(host));
-        let delay = core.net.delay() + if cut { 2 * SECOND } else { 0 };
-        let event = Event::RowsReport {
-            peer: body.id,
-            arrived: arrived && !cut,
+        let is_partitioned = core
+            .net
+            .is_partitioned(master.host_id(), SimHost::Master(host));
+        let delay = core.net.delay() + if is_partitioned { 2 * SECOND } else { 0 };
+        let event = MasterEvent::SnapshotStatus {
+            peer: master.id,
+            delivered: delivered && !is_partitioned,
         };
-        let life = core.life(host);
-        core.after(delay, WorldEvent::Master(host, life, event));
+        let epoch = core.master_epoch(host);
+        core.schedule_after(delay, WorldEvent::Master(host, epoch, event));
     }
 
     // ------------------------------------------------------------ the log's thread
 
     /// Begins to write what waits, unless a write is under way or must wait for rows.
-    pub(super) fn write_log(&mut self, body: &mut Body, core: &mut Core) {
-        if self.raft.writing > 0 || self.raft.log_queue.is_empty() {
+    pub(super) fn write_log(&mut self, master: &mut MasterHost, core: &mut SimContext) {
+        if self.raft.batches_in_flight > 0 || self.raft.log_queue.is_empty() {
             return;
         }
-        self.raft.writing = self.raft.log_queue.len().min(MAX_GROUP);
-        let group = self.raft.log_queue.iter().take(self.raft.writing);
+        self.raft.batches_in_flight = self.raft.log_queue.len().min(MAX_BATCHES_PER_SYNC);
+        let group = self.raft.log_queue.iter().take(self.raft.batches_in_flight);
         let synced = group.clone().any(|it| it.batch.must_sync);
-        for persist in group {
-            for (index, bytes) in &persist.batch.entries {
-                core.trace.word(*index);
-                core.trace.bytes(bytes);
+        for write in group {
+            for (index, bytes) in &write.batch.entries {
+                core.trace.hash_word(*index);
+                core.trace.hash_bytes(bytes);
             }
         }
         let delay = match synced {
-            true => body.sync(core),
-            false => (core.random.between(10_000, 60_000) * body.slow).min(LONGEST),
+            true => master.sync_latency(core),
+            false => {
+                (core.random.between(10_000, 60_000) * master.disk_slowdown).min(MAX_WRITE_LATENCY)
+            }
         };
-        body.busy_until = core.now + delay;
-        body.later(core, delay, Event::LogWritten);
+        master.busy_until = core.now + delay;
+        master.schedule(core, delay, MasterEvent::LogWritten);
     }
 
-    pub(super) fn log_written(&mut self, body: &mut Body, core: &mut Core) -> Result<(), Fatal> {
-        if body.full {
-            return Err(Fatal("no space left on the log's disk".to_owned()));
+    pub(super) fn handle_log_written(
+        &mut self,
+        master: &mut MasterHost,
+        core: &mut SimContext,
+    ) -> Result<(), FatalError> {
+        if master.is_disk_full {
+            return Err(FatalError("no space left on the log's disk".to_owned()));
         }
-        let count = std::mem::take(&mut self.raft.writing);
-        let group: Vec<Persist> = self.raft.log_queue.drain(..count).collect();
+        let count = std::mem::take(&mut self.raft.batches_in_flight);
+        let group: Vec<LogWrite> = self.raft.log_queue.drain(..count).collect();
         let Some(number) = group.last().map(|it| it.number) else {
             return Ok(());
         };
         let synced = group.iter().any(|it| it.batch.must_sync);
         let batches = group.into_iter().map(|it| it.batch).collect();
-        if synced && body.fail_sync.is_some() {
+        if synced && master.fail_sync.is_some() {
             // Nobody knows what is on the disk now.
-            body.log.0.borrow_mut().write(batches, false);
-            return Err(Fatal("a sync of the log failed".to_owned()));
+            master.log.0.borrow_mut().write(batches, false);
+            return Err(FatalError("a sync of the log failed".to_owned()));
         }
-        body.log.0.borrow_mut().write(batches, synced);
-        self.tell(body, core, Input::Written(number))?;
-        self.write_log(body, core);
+        master.log.0.borrow_mut().write(batches, synced);
+        self.send_driver_input(master, core, DriverInput::LogWritten(number))?;
+        self.write_log(master, core);
         Ok(())
     }
 
@@ -376,73 +433,79 @@ impl Process {
     /// Proposes an entry of the term, or ends the leadership that decided it.
     pub(super) fn propose(
         &mut self,
-        body: &mut Body,
-        core: &mut Core,
+        master: &mut MasterHost,
+        core: &mut SimContext,
         term: u64,
         sequence: u64,
         entry: Bytes,
-    ) -> Result<(), Fatal> {
+    ) -> Result<(), FatalError> {
         let bytes = entry.len();
-        match self.raft.office.next(term, bytes, MAX_IN_FLIGHT) {
+        match self
+            .raft
+            .proposal_guard
+            .next_sequence(term, bytes, MAX_IN_FLIGHT_BYTES)
+        {
             Ok(next) => {
                 assert_eq!(
                     next, sequence,
                     "the log and the machine's thread count proposals alike"
                 );
-                self.raft.office.proposed(bytes);
-                let input = Input::Propose {
+                self.raft.proposal_guard.record_proposal(bytes);
+                let input = DriverInput::Propose {
                     term,
                     sequence,
                     entry,
                 };
-                self.tell(body, core, input)
+                self.send_driver_input(master, core, input)
             }
             Err(_) => {
-                self.control(body, core, Control::Deposed);
-                self.raft.office.give_up(term);
-                self.turn(body, core)
+                self.send_control(master, core, ControlMessage::Deposed);
+                self.raft.proposal_guard.request_step_down(term);
+                self.run_raft(master, core)
             }
         }
     }
 
     /// Asks whether this master still leads.
-    pub(super) fn confirm(
+    pub(super) fn confirm_leadership(
         &mut self,
-        body: &mut Body,
-        core: &mut Core,
+        master: &mut MasterHost,
+        core: &mut SimContext,
         term: u64,
         round: u64,
-    ) -> Result<(), Fatal> {
-        self.raft.office.confirm(term, round);
-        self.turn(body, core)
+    ) -> Result<(), FatalError> {
+        self.raft.proposal_guard.request_confirmation(term, round);
+        self.run_raft(master, core)
     }
 }
 
-fn tell_people(body: &Body, core: &mut Core, news: News) {
-    match news {
-        News::Unrest(cause) => note!(
+fn trace_raft_event(master: &MasterHost, core: &mut SimContext, event: RaftEvent) {
+    match event {
+        RaftEvent::LeaderElection(cause) => note!(
             core,
-            body.host(),
+            master.host_id(),
             "begins an election or is in one: {}",
             cause.name()
         ),
-        News::DiskHangs(next) => {
+        RaftEvent::DiskStalled(next) => {
             note!(
                 core,
-                body.host(),
+                master.host_id(),
                 "hands over to node {next}: its disk hangs"
             );
         }
-        News::Refused { term, error } => {
+        RaftEvent::ProposalRejected { term, error } => {
             note!(
                 core,
-                body.host(),
+                master.host_id(),
                 "a proposal of term {term} was refused: {error}"
             );
         }
         // A node that is no member any more may go on sending for a while, and others may take this
         // one for the node that this host was before its disk was lost.
-        News::Dropped(StepError::Stranger { .. } | StepError::NotForMe { .. }) => {}
-        News::Dropped(error) => core.violate("raft", error.to_string()),
+        RaftEvent::MessageDropped(
+            StepError::UnknownPeer { .. } | StepError::WrongRecipient { .. },
+        ) => {}
+        RaftEvent::MessageDropped(error) => core.report_violation("raft", error.to_string()),
     }
 }

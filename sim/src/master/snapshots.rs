@@ -4,109 +4,118 @@
 //! before meanwhile; then the node hears of the ticket, and if it says so they take the place of
 //! the rows that were there, before the log that begins behind them is written.
 
-use super::{Body, Event, Fatal, Process};
+use super::{FatalError, MasterEvent, MasterHost, MasterProcess};
 use crate::{
     clock::SECOND,
-    core::{Core, Event as WorldEvent},
-    disk::RowStore,
-    network::Host,
+    core::{SimContext, SimEvent as WorldEvent},
+    disk::RecordStore,
+    network::SimHost,
     trace::note,
 };
 use bytes::Bytes;
 use tepui_master_machine::committed_state::CommittedState;
-use tepui_replication_node::{Flush, Input, NodeId, Ticket};
+use tepui_replication_node::{DriverInput, FlushRequest, NodeId, SnapshotMeta};
 use tepui_state::ClusterState;
 
 /// What the rows' thread is asked for, in order.
 #[derive(Debug)]
-pub(super) enum RowsWork {
+pub(super) enum StoreWork {
     /// To write what changed.
     Flush {
-        flush: Flush,
+        flush: FlushRequest,
         /// Rows that changed, encoded.
         changes: Vec<(Bytes, Option<Bytes>)>,
     },
     /// To send everything, as of now, to a master in this life of it.
-    Send { to: usize, life: u64 },
+    SendSnapshot { to: usize, epoch: u64 },
 }
 
 /// Rows on their way to a peer.
 #[derive(Debug)]
-pub struct Copied {
+pub struct SnapshotTransfer {
     from: usize,
-    life: u64,
-    rows: RowStore,
+    epoch: u64,
+    store: RecordStore,
 }
 
 /// A ticket whose rows are fetched.
 #[derive(Debug)]
-pub(super) struct Fetch {
-    ticket: Ticket,
+pub(super) struct SnapshotFetch {
+    meta: SnapshotMeta,
     message: Bytes,
     from: NodeId,
-    tries: usize,
+    attempts: usize,
     /// Who was asked last, in which life and until when its answer is waited for.
-    asked: Option<(usize, u64, u64)>,
+    last_request: Option<(usize, u64, u64)>,
 }
 
 /// A peer that was promised rows, as its sender knows it.
 #[derive(Debug)]
-pub(super) struct Promise {
-    life: u64,
+pub(super) struct AnnouncedSnapshot {
+    epoch: u64,
     /// It has asked for them: what was sent breaks off when it ends.
-    asked: bool,
+    is_requested: bool,
 }
 
 /// A ticket that nobody has asked rows for by then was lost.
-const TICKET_PATIENCE: u64 = 2 * SECOND;
+const SNAPSHOT_REQUEST_TIMEOUT: u64 = 2 * SECOND;
 
 /// Tries until the sender of a ticket is told that nothing came of it.
-const TRIES: usize = 8;
+const MAX_FETCH_ATTEMPTS: usize = 8;
 
-impl Process {
+impl MasterProcess {
     /// Everything that is committed, as a backup has it.
-    pub(crate) fn back_up(&self) -> RowStore {
-        let origin = self.raft.driver.origin();
-        RowStore {
-            rows: self.committed.state.rows().collect(),
+    pub(crate) fn back_up(&self) -> RecordStore {
+        let origin = self.raft.driver.applied_origin();
+        RecordStore {
+            records: self.committed.state.records().collect(),
             applied: origin.index,
-            stamp: Some(origin),
-            copied: true,
+            applied_origin: Some(origin),
+            from_snapshot: true,
         }
     }
 
     /// Gives the rows' thread what has changed.
-    pub(super) fn flush(&mut self, body: &Body, core: &mut Core, flush: Flush) {
+    pub(super) fn flush_state(
+        &mut self,
+        master: &MasterHost,
+        core: &mut SimContext,
+        flush: FlushRequest,
+    ) {
         let changes = self.committed.state.take_dirty().encode();
-        self.give_rows_work(body, core, RowsWork::Flush { flush, changes });
+        self.enqueue_store_work(master, core, StoreWork::Flush { flush, changes });
     }
 
-    fn give_rows_work(&mut self, body: &Body, core: &mut Core, work: RowsWork) {
-        self.raft.rows_queue.push_back(work);
-        if self.raft.rows_queue.len() == 1 {
-            self.begin_rows_work(body, core);
+    fn enqueue_store_work(&mut self, master: &MasterHost, core: &mut SimContext, work: StoreWork) {
+        self.raft.store_queue.push_back(work);
+        if self.raft.store_queue.len() == 1 {
+            self.start_store_work(master, core);
         }
     }
 
-    fn begin_rows_work(&mut self, body: &Body, core: &mut Core) {
-        let delay = match self.raft.rows_queue.front() {
-            Some(RowsWork::Flush { .. }) => body.sync(core) * 2,
-            Some(RowsWork::Send { .. }) => 0,
+    fn start_store_work(&mut self, master: &MasterHost, core: &mut SimContext) {
+        let delay = match self.raft.store_queue.front() {
+            Some(StoreWork::Flush { .. }) => master.sync_latency(core) * 2,
+            Some(StoreWork::SendSnapshot { .. }) => 0,
             None => return,
         };
-        self.raft.rows_busy_until = core.now + delay;
-        body.later(core, delay, Event::RowsWritten);
+        self.raft.store_busy_until = core.now + delay;
+        master.schedule(core, delay, MasterEvent::StoreWorkDone);
     }
 
     /// The rows' thread has done the first of what it was given.
-    pub(super) fn rows_written(&mut self, body: &mut Body, core: &mut Core) -> Result<(), Fatal> {
-        let Some(work) = self.raft.rows_queue.pop_front() else {
+    pub(super) fn handle_store_work_done(
+        &mut self,
+        master: &mut MasterHost,
+        core: &mut SimContext,
+    ) -> Result<(), FatalError> {
+        let Some(work) = self.raft.store_queue.pop_front() else {
             return Ok(());
         };
-        let flushed = do_rows_work(body, core, work)?;
-        self.begin_rows_work(body, core);
+        let flushed = execute_store_work(master, core, work)?;
+        self.start_store_work(master, core);
         match flushed {
-            Some(index) => self.tell(body, core, Input::Flushed(index)),
+            Some(index) => self.send_driver_input(master, core, DriverInput::StateFlushed(index)),
             None => Ok(()),
         }
     }
@@ -114,220 +123,268 @@ impl Process {
     // ------------------------------------------------------------ copies
 
     /// A ticket was sent.
-    pub(super) fn promised(&mut self, body: &Body, core: &mut Core, to: NodeId) {
+    pub(super) fn track_announced_snapshot(
+        &mut self,
+        master: &MasterHost,
+        core: &mut SimContext,
+        to: NodeId,
+    ) {
         let host = core.nodes.get(&to).copied();
-        let life = host.map_or(0, |it| core.life(it));
-        let asked = false;
-        self.promises.insert(to, Promise { life, asked });
-        body.later(core, TICKET_PATIENCE, Event::Doubt(to));
+        let epoch = host.map_or(0, |it| core.master_epoch(it));
+        let requested = false;
+        self.outgoing_snapshots.insert(
+            to,
+            AnnouncedSnapshot {
+                epoch,
+                is_requested: requested,
+            },
+        );
+        master.schedule(
+            core,
+            SNAPSHOT_REQUEST_TIMEOUT,
+            MasterEvent::CheckSnapshotPeer(to),
+        );
     }
 
     /// Looks whether a peer may still get what it was promised, and tells the node when not.
-    pub(super) fn doubt(
+    pub(super) fn check_snapshot_peer(
         &mut self,
-        body: &mut Body,
-        core: &mut Core,
+        master: &mut MasterHost,
+        core: &mut SimContext,
         peer: NodeId,
-    ) -> Result<(), Fatal> {
-        let Some(promise) = self.promises.get(&peer) else {
+    ) -> Result<(), FatalError> {
+        let Some(announced) = self.outgoing_snapshots.get(&peer) else {
             return Ok(());
         };
         let host = core.nodes.get(&peer).copied();
-        let lives = host.is_some_and(|it| core.life(it) == promise.life);
-        if promise.asked && lives {
-            body.later(core, TICKET_PATIENCE, Event::Doubt(peer));
+        let is_alive = host.is_some_and(|it| core.master_epoch(it) == announced.epoch);
+        if announced.is_requested && is_alive {
+            master.schedule(
+                core,
+                SNAPSHOT_REQUEST_TIMEOUT,
+                MasterEvent::CheckSnapshotPeer(peer),
+            );
             return Ok(());
         }
-        self.promises.remove(&peer);
-        let arrived = false;
-        self.tell(body, core, Input::RowsSent { peer, arrived })
+        self.outgoing_snapshots.remove(&peer);
+        let delivered = false;
+        self.send_driver_input(master, core, DriverInput::SnapshotSent { peer, delivered })
     }
 
     /// A ticket has come: its rows first.
-    pub(super) fn fetch(
+    pub(super) fn start_snapshot_fetch(
         &mut self,
-        body: &mut Body,
-        core: &mut Core,
+        master: &mut MasterHost,
+        core: &mut SimContext,
         from: NodeId,
         message: Bytes,
-        ticket: Ticket,
+        meta: SnapshotMeta,
     ) {
         note!(
             core,
-            body.host(),
+            master.host_id(),
             "is to have rows as of entry {} and has {}",
-            ticket.index,
+            meta.index,
             self.raft.node().applied()
         );
-        self.fetch = Some(Fetch {
-            ticket,
+        self.incoming_snapshot = Some(SnapshotFetch {
+            meta,
             message,
             from,
-            tries: 0,
-            asked: None,
+            attempts: 0,
+            last_request: None,
         });
-        self.ask_for_rows(body, core);
+        self.request_snapshot(master, core);
     }
 
-    fn ask_for_rows(&mut self, body: &mut Body, core: &mut Core) {
-        let Some(fetch) = &mut self.fetch else {
+    fn request_snapshot(&mut self, master: &mut MasterHost, core: &mut SimContext) {
+        let Some(fetch) = &mut self.incoming_snapshot else {
             return;
         };
-        fetch.tries += 1;
-        let (from, ticket) = (fetch.from, fetch.ticket);
+        fetch.attempts += 1;
+        let (from, meta) = (fetch.from, fetch.meta);
         let source = core.nodes.get(&from).copied();
         // Another member at its address says so at once.
-        let is_there = |it: &usize| {
+        let is_current_node = |it: &usize| {
             let ids = core.nodes.iter().filter(|(_, host)| *host == it);
             ids.map(|(id, _)| *id).max() == Some(from)
         };
-        let source = source.filter(is_there);
-        let source = source.filter(|it| *it != body.number && fetch.tries <= TRIES);
+        let source = source.filter(is_current_node);
+        let source =
+            source.filter(|it| *it != master.number && fetch.attempts <= MAX_FETCH_ATTEMPTS);
         let Some(source) = source else {
-            self.fetch = None;
-            self.report_rows(body, core, from, false);
+            self.incoming_snapshot = None;
+            self.report_snapshot_status(master, core, from, false);
             return;
         };
-        let host = Host::Master(source);
-        if core.net.is_cut(body.host(), host) || core.is_dark(host) {
-            body.later(core, SECOND / 4, Event::RowsCome(None));
+        let host = SimHost::Master(source);
+        if core.net.is_partitioned(master.host_id(), host) || core.is_powered_off(host) {
+            master.schedule(core, SECOND / 4, MasterEvent::SnapshotReceived(None));
             return;
         }
-        let event = Event::RowsAsked {
-            by: body.number,
-            life: body.life,
-            ticket,
+        let event = MasterEvent::SnapshotRequested {
+            requester: master.number,
+            epoch: master.epoch,
+            meta,
         };
-        let (delay, life) = (core.net.delay(), core.life(source));
-        core.after(delay, WorldEvent::Master(source, life, event));
-        fetch.asked = Some((source, life, core.now + 2 * SECOND));
-        body.later(core, SECOND / 4, Event::RowsCome(None));
+        let (delay, epoch) = (core.net.delay(), core.master_epoch(source));
+        core.schedule_after(delay, WorldEvent::Master(source, epoch, event));
+        fetch.last_request = Some((source, epoch, core.now + 2 * SECOND));
+        master.schedule(core, SECOND / 4, MasterEvent::SnapshotReceived(None));
     }
 
     /// Whether rows may still come: the connection breaks with the process at its other end, unless
     /// that went with its machine.
-    fn may_come(&self, core: &Core) -> bool {
-        let asked = self.fetch.as_ref().and_then(|it| it.asked);
-        asked.is_some_and(|(source, life, until)| {
-            let lives = core.life(source) == life || core.is_dark(Host::Master(source));
-            lives && core.now < until
+    fn may_snapshot_arrive(&self, core: &SimContext) -> bool {
+        let requested = self
+            .incoming_snapshot
+            .as_ref()
+            .and_then(|it| it.last_request);
+        requested.is_some_and(|(source, epoch, until)| {
+            let is_alive =
+                core.master_epoch(source) == epoch || core.is_powered_off(SimHost::Master(source));
+            is_alive && core.now < until
         })
     }
 
     /// A peer asks for rows: they are sent as they lie in the store, once they are new enough.
-    pub(super) fn rows_asked(
+    pub(super) fn handle_snapshot_request(
         &mut self,
-        body: &mut Body,
-        core: &mut Core,
-        by: usize,
-        life: u64,
-        ticket: Ticket,
+        master: &mut MasterHost,
+        core: &mut SimContext,
+        requester: usize,
+        epoch: u64,
+        meta: SnapshotMeta,
     ) {
-        let node = core.nodes.iter().find(|(_, it)| **it == by);
-        if let Some(promise) = node.and_then(|(id, _)| self.promises.get_mut(id)) {
-            promise.asked = true;
+        let node = core.nodes.iter().find(|(_, it)| **it == requester);
+        if let Some(announced) = node.and_then(|(id, _)| self.outgoing_snapshots.get_mut(id)) {
+            announced.is_requested = true;
         }
         // Who asked too early tries again.
-        if let Ok(flush) = self.raft.driver.flush_for_peer(ticket.index) {
-            self.flush(body, core, flush);
-            self.give_rows_work(body, core, RowsWork::Send { to: by, life });
+        if let Ok(flush) = self.raft.driver.flush_for_snapshot(meta.index) {
+            self.flush_state(master, core, flush);
+            self.enqueue_store_work(
+                master,
+                core,
+                StoreWork::SendSnapshot {
+                    to: requester,
+                    epoch,
+                },
+            );
         }
     }
 
-    pub(super) fn rows_come(
+    pub(super) fn handle_snapshot_received(
         &mut self,
-        body: &mut Body,
-        core: &mut Core,
-        rows: Option<Box<Copied>>,
-    ) -> Result<(), Fatal> {
-        if rows.is_none() && self.may_come(core) {
-            body.later(core, SECOND / 4, Event::RowsCome(None));
+        master: &mut MasterHost,
+        core: &mut SimContext,
+        snapshot: Option<Box<SnapshotTransfer>>,
+    ) -> Result<(), FatalError> {
+        if snapshot.is_none() && self.may_snapshot_arrive(core) {
+            master.schedule(core, SECOND / 4, MasterEvent::SnapshotReceived(None));
             return Ok(());
         }
-        let Some(fetch) = &self.fetch else {
+        let Some(fetch) = &self.incoming_snapshot else {
             return Ok(());
         };
-        let whole = rows.filter(|it| {
-            let from = Host::Master(it.from);
-            core.life(it.from) == it.life
-                && !core.net.is_cut(from, body.host())
-                && it.rows.applied >= fetch.ticket.index
+        let valid = snapshot.filter(|it| {
+            let from = SimHost::Master(it.from);
+            core.master_epoch(it.from) == it.epoch
+                && !core.net.is_partitioned(from, master.host_id())
+                && it.store.applied >= fetch.meta.index
         });
-        let (Some(copied), false) = (whole, body.full) else {
-            self.ask_for_rows(body, core);
+        let (Some(transfer), false) = (valid, master.is_disk_full) else {
+            self.request_snapshot(master, core);
             return Ok(());
         };
-        let Some(fetch) = self.fetch.take() else {
+        let Some(fetch) = self.incoming_snapshot.take() else {
             return Ok(());
         };
-        let Some(origin) = copied.rows.stamp.clone() else {
+        let Some(origin) = transfer.store.applied_origin.clone() else {
             return Ok(());
         };
-        self.raft.fetched = Some((fetch.from, copied.rows));
-        let ticket = fetch.message;
-        self.tell(body, core, Input::Rows { ticket, origin })
+        self.raft.fetched_snapshot = Some((fetch.from, transfer.store));
+        let meta = fetch.message;
+        self.send_driver_input(
+            master,
+            core,
+            DriverInput::Snapshot {
+                message: meta,
+                origin,
+            },
+        )
     }
 
     /// The rows that were fetched take the place of those that are there.
-    pub(super) fn restore(
+    pub(super) fn install_snapshot(
         &mut self,
-        body: &mut Body,
-        core: &mut Core,
-        begins: Ticket,
-    ) -> Result<(), Fatal> {
+        master: &mut MasterHost,
+        core: &mut SimContext,
+        meta: SnapshotMeta,
+    ) -> Result<(), FatalError> {
         // The rows' thread does what it was given before; the raft thread waits for it.
-        for work in std::mem::take(&mut self.raft.rows_queue) {
-            do_rows_work(body, core, work)?;
+        for work in std::mem::take(&mut self.raft.store_queue) {
+            execute_store_work(master, core, work)?;
         }
-        let fetched = self.raft.fetched.take();
-        let Some((from, rows)) = fetched.filter(|(_, it)| it.applied == begins.index) else {
-            core.violate("raft", "a log begins anew without its rows".to_owned());
+        let fetched = self.raft.fetched_snapshot.take();
+        let Some((from, snapshot)) = fetched.filter(|(_, it)| it.applied == meta.index) else {
+            core.report_violation("raft", "a log begins anew without its rows".to_owned());
             return Ok(());
         };
         note!(
             core,
-            body.host(),
+            master.host_id(),
             "takes over rows as of entry {}",
-            rows.applied
+            snapshot.applied
         );
-        body.rows = rows;
-        core.checkers.durability.rows(body.id, body.rows.applied);
-        match ClusterState::load_supporting(body.supported, body.rows.rows.iter()) {
+        master.store = snapshot;
+        core.checkers
+            .durability
+            .on_records_flushed(master.id, master.store.applied);
+        match ClusterState::load_supporting(master.supported_version, master.store.records.iter()) {
             Ok(state) => self.committed = CommittedState::new(state),
-            Err(error) => core.violate("rows", format!("rows of a peer: {error}")),
+            Err(error) => core.report_violation("rows", format!("rows of a peer: {error}")),
         }
-        core.checkers.history.start(body.number, body.rows.applied);
-        self.report_rows(body, core, from, true);
+        core.checkers
+            .history
+            .on_master_started(master.number, master.store.applied);
+        self.report_snapshot_status(master, core, from, true);
         Ok(())
     }
 }
 
 /// What the rows' thread does; the entry as of which rows are durable now.
-fn do_rows_work(body: &mut Body, core: &mut Core, work: RowsWork) -> Result<Option<u64>, Fatal> {
-    let (to, life) = match work {
-        RowsWork::Flush { flush, changes } => {
-            if body.full {
-                return Err(Fatal("no space left on the rows' disk".to_owned()));
+fn execute_store_work(
+    master: &mut MasterHost,
+    core: &mut SimContext,
+    work: StoreWork,
+) -> Result<Option<u64>, FatalError> {
+    let (to, epoch) = match work {
+        StoreWork::Flush { flush, changes } => {
+            if master.is_disk_full {
+                return Err(FatalError("no space left on the rows' disk".to_owned()));
             }
-            body.rows.write(changes, flush);
-            core.checkers.durability.rows(body.id, body.rows.applied);
-            return Ok(Some(body.rows.applied));
+            master.store.write(changes, flush);
+            core.checkers
+                .durability
+                .on_records_flushed(master.id, master.store.applied);
+            return Ok(Some(master.store.applied));
         }
-        RowsWork::Send { to, life } => (to, life),
+        StoreWork::SendSnapshot { to, epoch } => (to, epoch),
     };
-    let rows = RowStore {
-        copied: true,
-        ..body.rows.clone()
+    let snapshot = RecordStore {
+        from_snapshot: true,
+        ..master.store.clone()
     };
     // A hundred megabytes a second, and time enough for something to go wrong.
-    let bytes: usize = rows.rows.values().map(Bytes::len).sum();
+    let bytes: usize = snapshot.records.values().map(Bytes::len).sum();
     let delay = core.net.delay() * 4 + bytes as u64 * 10 + core.random.below(SECOND / 5);
-    let copied = Copied {
-        from: body.number,
-        life: body.life,
-        rows,
+    let transfer = SnapshotTransfer {
+        from: master.number,
+        epoch: master.epoch,
+        store: snapshot,
     };
-    let event = Event::RowsCome(Some(Box::new(copied)));
-    core.after(delay, WorldEvent::Master(to, life, event));
+    let event = MasterEvent::SnapshotReceived(Some(Box::new(transfer)));
+    core.schedule_after(delay, WorldEvent::Master(to, epoch, event));
     Ok(None)
 }

@@ -1,12 +1,15 @@
 //! Agents that crash, are slow, are cut off, and come back.
 
-use super::{Scenario, at_least, crash_leader, fault, greedy, plan, shape, works, works_late};
+use super::{
+    Scenario, check_at_least, check_tasks_ran, check_tasks_ran_since, cluster_spec, crash_leader,
+    fault, greedy, plan,
+};
 use crate::{
     clock::{MILLI, SECOND},
-    network::Host,
-    plan::{Fault, Limits, Shape},
-    random::Random,
-    workload::{Kind, Style},
+    network::SimHost,
+    plan::{ClusterSpec, Fault, ShellLimits},
+    random::SimRng,
+    workload::{FrameworkSpec, WorkloadKind},
 };
 use std::collections::BTreeSet;
 use tepui_model::wire::TaskState;
@@ -15,42 +18,54 @@ pub(super) const AGENT_CRASHES: Scenario = Scenario {
     name: "agent_crashes",
     invariant: "crashes of an agent leave no container behind and double none",
     plan: |seed| {
-        let mut random = Random::new(seed, "agent crashes");
-        let shape = Shape {
-            limits: Limits::NARROW,
-            ..shape(seed, vec![Style::batch(), Style::service(6)])
+        let mut random = SimRng::new(seed, "agent crashes");
+        let shape = ClusterSpec {
+            limits: ShellLimits::TIGHT,
+            ..cluster_spec(
+                seed,
+                vec![FrameworkSpec::batch(), FrameworkSpec::service(6)],
+            )
         };
         let mut parts = Vec::new();
         let mut at = 2 * SECOND;
         while at < 39 * SECOND {
             let agent = random.index(shape.agents);
             let lasts = random.between(10 * MILLI, 2 * SECOND);
-            parts.push(fault(at, Fault::CrashAgent { agent, lasts }));
+            parts.push(fault(
+                at,
+                Fault::CrashAgent {
+                    agent,
+                    duration: lasts,
+                },
+            ));
             at += random.between(50 * MILLI, SECOND);
         }
         plan(shape, parts)
     },
-    check: |world| works(world, 0, 40),
+    check: |world| check_tasks_ran(world, 0, 40),
 };
 
 pub(super) const SLOW_AGENT: Scenario = Scenario {
     name: "slow_agent",
     invariant: "tasks are not called lost while their agent is only slow",
     plan: |seed| {
-        let mut random = Random::new(seed, "slow agent");
-        let shape = shape(seed, vec![Style::batch(), Style::service(6)]);
+        let mut random = SimRng::new(seed, "slow agent");
+        let shape = cluster_spec(
+            seed,
+            vec![FrameworkSpec::batch(), FrameworkSpec::service(6)],
+        );
         let mut parts = Vec::new();
         let mut at = 3 * SECOND;
         while at < 38 * SECOND {
             // Well below the ten seconds of unanswered pings.
             let lasts = random.between(SECOND, 6 * SECOND);
-            let host = Host::Agent(random.index(shape.agents));
+            let host = SimHost::Agent(random.index(shape.agents));
             parts.push(fault(
                 at,
                 Fault::Pause {
                     host,
-                    lead: false,
-                    lasts,
+                    target_leader: false,
+                    duration: lasts,
                 },
             ));
             at += 7 * SECOND;
@@ -66,7 +81,7 @@ pub(super) const SLOW_AGENT: Scenario = Scenario {
         ];
         let lost: u64 = lost.into_iter().map(|it| updates.count(it)).sum();
         match lost {
-            0 => works(world, 0, 40),
+            0 => check_tasks_ran(world, 0, 40),
             lost => Err(format!("{lost} tasks were called lost")),
         }
     },
@@ -77,30 +92,30 @@ pub(super) const RETURNING_AGENTS: Scenario = Scenario {
     name: "returning_agents",
     invariant: "an agent that was unreachable comes back with all that it has",
     plan: |seed| {
-        let mut random = Random::new(seed, "returning agents");
-        let shape = Shape {
+        let mut random = SimRng::new(seed, "returning agents");
+        let shape = ClusterSpec {
             agents: 3,
-            length: 60 * SECOND,
-            ..shape(
+            duration: 60 * SECOND,
+            ..cluster_spec(
                 seed,
                 vec![
                     greedy("a"),
-                    Style::of(Kind::Executors),
-                    Style::of(Kind::Executors),
+                    FrameworkSpec::with_kind(WorkloadKind::Executors),
+                    FrameworkSpec::with_kind(WorkloadKind::Executors),
                 ],
             )
         };
-        let masters: BTreeSet<Host> = (0..shape.masters).map(Host::Master).collect();
+        let masters: BTreeSet<SimHost> = (0..shape.masters).map(SimHost::Master).collect();
         let mut parts = Vec::new();
         for agent in 0..shape.agents {
             let mut at = random.between(4 * SECOND, 8 * SECOND);
             while at < 55 * SECOND {
                 let lasts = random.between(11 * SECOND, 15 * SECOND);
-                let cut = Fault::Cut {
+                let cut = Fault::Partition {
                     from: masters.clone(),
-                    to: [Host::Agent(agent)].into(),
-                    both_ways: random.chance(700),
-                    lasts,
+                    to: [SimHost::Agent(agent)].into(),
+                    symmetric: random.chance(700),
+                    duration: lasts,
                 };
                 parts.push(fault(at, cut));
                 at += lasts + random.between(2 * SECOND, 6 * SECOND);
@@ -109,11 +124,15 @@ pub(super) const RETURNING_AGENTS: Scenario = Scenario {
         plan(shape, parts)
     },
     check: |world| {
-        let lived = |id: &str| world.core.checkers.lives.get(id).is_some();
+        let lived = |id: &str| world.core.checkers.launches.get(id).is_some();
         let tasks = world.core.checkers.tasks.iter().map(|it| &it.plan);
         let executors = tasks.filter(|it| it.executor.is_some() && lived(&it.id));
         let executors = executors.count() as u64;
-        works(world, 0, 20).and(at_least(executors, 10, "tasks under executors ran"))
+        check_tasks_ran(world, 0, 20).and(check_at_least(
+            executors,
+            10,
+            "tasks under executors ran",
+        ))
     },
 };
 
@@ -123,23 +142,26 @@ pub(super) const OLD_REGISTRATIONS: Scenario = Scenario {
     name: "old_registrations",
     invariant: "a registration that waited on a link for long says nothing of today",
     plan: |seed| {
-        let mut random = Random::new(seed, "old registrations");
-        let mut shape = shape(seed, vec![Style::batch(), Style::service(6)]);
-        shape.length = 60 * SECOND;
-        shape.quality.delay_min = 10 * MILLI;
-        shape.quality.delay_max = 200 * MILLI;
-        let agents: BTreeSet<Host> = (0..shape.agents).map(Host::Agent).collect();
+        let mut random = SimRng::new(seed, "old registrations");
+        let mut shape = cluster_spec(
+            seed,
+            vec![FrameworkSpec::batch(), FrameworkSpec::service(6)],
+        );
+        shape.duration = 60 * SECOND;
+        shape.network.delay_min = 10 * MILLI;
+        shape.network.delay_max = 200 * MILLI;
+        let agents: BTreeSet<SimHost> = (0..shape.agents).map(SimHost::Agent).collect();
         let mut parts = Vec::new();
         for round in 0..14 {
             let at = (4 + 4 * round) * SECOND;
             for master in 0..shape.masters {
-                let host = Host::Master(master);
-                parts.push(fault(at, Fault::Break { host }));
-                let cut = Fault::Cut {
+                let host = SimHost::Master(master);
+                parts.push(fault(at, Fault::ResetConnections { host }));
+                let cut = Fault::Partition {
                     from: [host].into(),
                     to: agents.clone(),
-                    both_ways: false,
-                    lasts: random.between(1500 * MILLI, 3 * SECOND),
+                    symmetric: false,
+                    duration: random.between(1500 * MILLI, 3 * SECOND),
                 };
                 // About when they have come back.
                 let back = random.between(250 * MILLI, 600 * MILLI);
@@ -149,18 +171,18 @@ pub(super) const OLD_REGISTRATIONS: Scenario = Scenario {
         }
         plan(shape, parts)
     },
-    check: |world| works(world, 0, 10),
+    check: |world| check_tasks_ran(world, 0, 10),
 };
 
 pub(super) const FORGOTTEN_AGENTS: Scenario = Scenario {
     name: "forgotten_agents",
     invariant: "agents that are there are never forgotten, however long the cluster lives",
     plan: |seed| {
-        let mut shape = shape(seed, vec![Style::service(1)]);
+        let mut shape = cluster_spec(seed, vec![FrameworkSpec::service(1)]);
         shape.agents = 2;
         // Agents are collected every quarter of an hour.
-        shape.length = 920 * SECOND;
+        shape.duration = 920 * SECOND;
         plan(shape, Vec::new())
     },
-    check: |world| works_late(world, 0, 0, 20),
+    check: |world| check_tasks_ran_since(world, 0, 0, 20),
 };

@@ -1,13 +1,16 @@
 //! What frameworks do to the others and to themselves.
 
-use super::{Scenario, crash_leader, fault, leaders, plan, shape, works, works_late};
+use super::{
+    Scenario, check_max_terms, check_tasks_ran, check_tasks_ran_since, cluster_spec, crash_leader,
+    fault, plan,
+};
 use crate::{
     clock::SECOND,
     invalid_requests,
-    network::Host,
-    plan::{Act, Fault, Limits, Part, Shape},
-    random::Random,
-    workload::{Kind, Style},
+    network::SimHost,
+    plan::{ClusterSpec, Fault, OperatorAction, PlanStep, ShellLimits},
+    random::SimRng,
+    workload::{FrameworkSpec, WorkloadKind},
     world::World,
 };
 use std::collections::BTreeSet;
@@ -16,45 +19,54 @@ pub(super) const UNEXPECTED_MESSAGES: Scenario = Scenario {
     name: "unexpected_messages",
     invariant: "no message of an agent or framework stops the leader, whatever it says",
     plan: |seed| {
-        let shape = shape(
+        let shape = cluster_spec(
             seed,
             vec![
-                Style::of(Kind::Hostile),
-                Style {
-                    inside: true,
-                    ..Style::of(Kind::Hostile)
+                FrameworkSpec::with_kind(WorkloadKind::Hostile),
+                FrameworkSpec {
+                    streams_calls: true,
+                    ..FrameworkSpec::with_kind(WorkloadKind::Hostile)
                 },
-                Style::batch(),
+                FrameworkSpec::batch(),
             ],
         );
         let parts = (2..38).map(|second| {
             let agent = second as usize % shape.agents;
-            fault(second * SECOND, Fault::Nonsense { agent })
+            fault(second * SECOND, Fault::InvalidAgentMessage { agent })
         });
         let parts = parts.collect();
         plan(shape, parts)
     },
-    check: |world| leaders(world, 1).and(works(world, 2, 40)),
+    check: |world| check_max_terms(world, 1).and(check_tasks_ran(world, 2, 40)),
 };
 
 pub(super) const CRASHED_FRAMEWORK: Scenario = Scenario {
     name: "crashed_framework",
     invariant: "a framework that crashes takes nobody down",
     plan: |seed| {
-        let hasty = Style {
-            failover: 0,
-            ..Style::service(4)
+        let hasty = FrameworkSpec {
+            failover_timeout_secs: 0,
+            ..FrameworkSpec::service(4)
         };
-        let shape = shape(seed, vec![Style::batch(), hasty, Style::service(4)]);
+        let shape = cluster_spec(
+            seed,
+            vec![FrameworkSpec::batch(), hasty, FrameworkSpec::service(4)],
+        );
         let parts = (1..10).map(|it| {
             let framework = 1 + it as usize % 2;
             let lasts = 2 * SECOND;
-            fault(it * 4 * SECOND, Fault::CrashFramework { framework, lasts })
+            fault(
+                it * 4 * SECOND,
+                Fault::CrashFramework {
+                    framework,
+                    duration: lasts,
+                },
+            )
         });
         let parts = parts.collect();
         plan(shape, parts)
     },
-    check: |world| works(world, 0, 60),
+    check: |world| check_tasks_ran(world, 0, 60),
 };
 
 pub(super) const RESUBSCRIPTIONS: Scenario = Scenario {
@@ -62,33 +74,33 @@ pub(super) const RESUBSCRIPTIONS: Scenario = Scenario {
     invariant: "a subscription says what its framework said last, and no call of before takes \
                 effect behind it",
     plan: |seed| {
-        let mut random = Random::new(seed, "resubscriptions");
-        let rough = |role: &str, inside| Style {
-            inside,
+        let mut random = SimRng::new(seed, "resubscriptions");
+        let rough = |role: &str, inside| FrameworkSpec {
+            streams_calls: inside,
             role: role.to_owned(),
-            ..Style::of(Kind::Rough)
+            ..FrameworkSpec::with_kind(WorkloadKind::Rough)
         };
-        let shape = shape(
+        let shape = cluster_spec(
             seed,
             vec![
                 rough("a", false),
                 rough("b", false),
                 rough("c", true),
-                Style::batch(),
+                FrameworkSpec::batch(),
             ],
         );
         let mut parts = Vec::new();
         let mut at = 2 * SECOND;
         while at < 38 * SECOND {
-            let host = Host::Framework(random.index(3));
+            let host = SimHost::Framework(random.index(3));
             let part = match random.chance(500) {
-                true => Fault::Break { host },
+                true => Fault::ResetConnections { host },
                 // Its calls come late.
-                false => Fault::Cut {
+                false => Fault::Partition {
                     from: BTreeSet::from([host]),
-                    to: (0..shape.masters).map(Host::Master).collect(),
-                    both_ways: false,
-                    lasts: random.between(SECOND / 2, 8 * SECOND),
+                    to: (0..shape.masters).map(SimHost::Master).collect(),
+                    symmetric: false,
+                    duration: random.between(SECOND / 2, 8 * SECOND),
                 },
             };
             parts.push(fault(at, part));
@@ -96,49 +108,58 @@ pub(super) const RESUBSCRIPTIONS: Scenario = Scenario {
         }
         plan(shape, parts)
     },
-    check: |world| works(world, 3, 40),
+    check: |world| check_tasks_ran(world, 3, 40),
 };
 
 pub(super) const SLOW_READER: Scenario = Scenario {
     name: "slow_reader",
     invariant: "a framework that does not read stalls neither the master nor the others",
     plan: |seed| {
-        let shape = Shape {
-            limits: Limits {
+        let shape = ClusterSpec {
+            limits: ShellLimits {
                 stream_queue: 100,
-                ..Limits::WIDE
+                ..ShellLimits::PRODUCTION
             },
-            ..shape(seed, vec![Style::batch(), Style::batch()])
+            ..cluster_spec(seed, vec![FrameworkSpec::batch(), FrameworkSpec::batch()])
         };
         let lasts = 30 * SECOND;
         let slow = Fault::SlowReader {
             framework: 0,
-            lasts,
+            duration: lasts,
         };
         plan(shape, vec![fault(3 * SECOND, slow)])
     },
-    check: |world| works(world, 1, 60),
+    check: |world| check_tasks_ran(world, 1, 60),
 };
 
 pub(super) const REFUSED_OFFERS: Scenario = Scenario {
     name: "refused_offers",
     invariant: "what a framework refuses is not offered to it again before its time",
     plan: |seed| {
-        let frameworks = vec![Style::batch(), Style::of(Kind::Picky)];
-        plan(shape(seed, frameworks), Vec::new())
+        let frameworks = vec![
+            FrameworkSpec::batch(),
+            FrameworkSpec::with_kind(WorkloadKind::Picky),
+        ];
+        plan(cluster_spec(seed, frameworks), Vec::new())
     },
-    check: |world| works(world, 0, 40),
+    check: |world| check_tasks_ran(world, 0, 40),
 };
 
 pub(super) const NEVER_DECLINES: Scenario = Scenario {
     name: "never_declines",
     invariant: "a framework that never declines does not starve the rest",
     plan: |seed| {
-        let mut shape = shape(seed, vec![Style::of(Kind::Silent), Style::batch()]);
+        let mut shape = cluster_spec(
+            seed,
+            vec![
+                FrameworkSpec::with_kind(WorkloadKind::Silent),
+                FrameworkSpec::batch(),
+            ],
+        );
         shape.timing.offer_timeout = Some(4 * SECOND);
         plan(shape, Vec::new())
     },
-    check: |world| works(world, 1, 20),
+    check: |world| check_tasks_ran(world, 1, 20),
 };
 
 /// One who never answers has everything, with the time that it takes, when another one comes.
@@ -146,42 +167,48 @@ pub(super) const HOARDERS: Scenario = Scenario {
     name: "hoarders",
     invariant: "offers that lie are taken back when somebody waits for them, without a time-out",
     plan: |seed| {
-        let mut shape = shape(seed, vec![Style::of(Kind::Silent), Style::batch()]);
+        let mut shape = cluster_spec(
+            seed,
+            vec![
+                FrameworkSpec::with_kind(WorkloadKind::Silent),
+                FrameworkSpec::batch(),
+            ],
+        );
         shape.timing.offer_timeout = None;
         let away = Fault::CrashFramework {
             framework: 1,
-            lasts: 15 * SECOND,
+            duration: 15 * SECOND,
         };
         plan(shape, vec![fault(2 * SECOND, away)])
     },
-    check: |world| works_late(world, 1, 20 * SECOND, 20),
+    check: |world| check_tasks_ran_since(world, 1, 20 * SECOND, 20),
 };
 
 pub(super) const ROUGH_MANNERS: Scenario = Scenario {
     name: "rough_manners",
     invariant: "what nobody was offered is not launched, and who wants offers again gets some",
     plan: |seed| {
-        let mut random = Random::new(seed, "rough manners");
-        let rough = |role: &str| Style {
+        let mut random = SimRng::new(seed, "rough manners");
+        let rough = |role: &str| FrameworkSpec {
             role: role.to_owned(),
-            ..Style::of(Kind::Rough)
+            ..FrameworkSpec::with_kind(WorkloadKind::Rough)
         };
-        let shape = shape(seed, vec![rough("a"), rough("b"), Style::batch()]);
+        let shape = cluster_spec(seed, vec![rough("a"), rough("b"), FrameworkSpec::batch()]);
         let mut parts = Vec::new();
         let mut at = 4 * SECOND;
         while at < 38 * SECOND {
             // The other one keeps its subscription, and what it said on it.
             let framework = 0;
-            parts.push(fault(at, Fault::TakeOver { framework }));
+            parts.push(fault(at, Fault::SchedulerFailover { framework }));
             at += random.between(4 * SECOND, 8 * SECOND);
         }
         plan(shape, parts)
     },
     check: |world| {
-        let undisturbed = works_late(world, 1, 25 * SECOND, 5);
-        works(world, 0, 15)
+        let undisturbed = check_tasks_ran_since(world, 1, 25 * SECOND, 5);
+        check_tasks_ran(world, 0, 15)
             .and(undisturbed)
-            .and(works(world, 2, 15))
+            .and(check_tasks_ran(world, 2, 15))
     },
 };
 
@@ -190,26 +217,26 @@ pub(super) const RACKS: Scenario = Scenario {
     name: "racks",
     invariant: "a framework is offered the agents that it chose, and gets its work done there",
     plan: |seed| {
-        let in_rack = |rack| Style {
+        let in_rack = |rack| FrameworkSpec {
             rack: Some(rack),
-            ..Style::batch()
+            ..FrameworkSpec::batch()
         };
-        let frameworks = vec![in_rack(0), in_rack(1), Style::batch()];
-        let shape = shape(seed, frameworks);
+        let frameworks = vec![in_rack(0), in_rack(1), FrameworkSpec::batch()];
+        let shape = cluster_spec(seed, frameworks);
         let explain = |second: usize| {
             let framework = (second % 4 < 3).then_some(second % 4);
             let role = second.is_multiple_of(2).then(|| "batch".to_owned());
-            let act = Act::Explain { framework, role };
-            (second as u64 * SECOND, Part::Act(act))
+            let act = OperatorAction::Explain { framework, role };
+            (second as u64 * SECOND, PlanStep::Action(act))
         };
         let mut parts: Vec<_> = (3..38).map(explain).collect();
         parts.push(crash_leader(15 * SECOND, false, SECOND));
         plan(shape, parts)
     },
     check: |world| {
-        works(world, 0, 20)
-            .and(works(world, 1, 20))
-            .and(works(world, 2, 20))
+        check_tasks_ran(world, 0, 20)
+            .and(check_tasks_ran(world, 1, 20))
+            .and(check_tasks_ran(world, 2, 20))
     },
 };
 
@@ -218,18 +245,28 @@ pub(super) const MISTAKES: Scenario = Scenario {
     name: "mistakes",
     invariant: "what is wrong is refused, and costs nobody else anything",
     plan: |seed| {
-        let careless = |inside| Style {
-            inside,
-            ..Style::of(Kind::Careless)
+        let careless = |inside| FrameworkSpec {
+            streams_calls: inside,
+            ..FrameworkSpec::with_kind(WorkloadKind::Careless)
         };
-        let shape = shape(seed, vec![careless(false), careless(true), Style::batch()]);
-        let orders = 1..=invalid_requests::ORDERS.len();
-        let orders = orders.map(|it| (it as u64 * SECOND, Part::Act(Act::Mistake(it))));
+        let shape = cluster_spec(
+            seed,
+            vec![careless(false), careless(true), FrameworkSpec::batch()],
+        );
+        let orders = 1..=invalid_requests::INVALID_OPERATOR_REQUESTS.len();
+        let orders = orders.map(|it| {
+            (
+                it as u64 * SECOND,
+                PlanStep::Action(OperatorAction::InvalidRequest(it)),
+            )
+        });
         plan(shape, orders.collect())
     },
     check: |world| {
-        let all = works(world, 0, 20).and(works(world, 1, 20));
-        leaders(world, 1).and(all).and(works(world, 2, 40))
+        let all = check_tasks_ran(world, 0, 20).and(check_tasks_ran(world, 1, 20));
+        check_max_terms(world, 1)
+            .and(all)
+            .and(check_tasks_ran(world, 2, 40))
     },
 };
 
@@ -237,15 +274,18 @@ pub(super) const FAILOVER_TIMEOUT: Scenario = Scenario {
     name: "failover_timeout",
     invariant: "a framework is removed after its failover_timeout and not before, across leaders",
     plan: |seed| {
-        let patient = |failover| Style {
-            failover,
-            ..Style::service(4)
+        let patient = |failover| FrameworkSpec {
+            failover_timeout_secs: failover,
+            ..FrameworkSpec::service(4)
         };
-        let shape = Shape {
-            length: 60 * SECOND,
-            ..shape(seed, vec![patient(25), patient(25), Style::batch()])
+        let shape = ClusterSpec {
+            duration: 60 * SECOND,
+            ..cluster_spec(seed, vec![patient(25), patient(25), FrameworkSpec::batch()])
         };
-        let away = |framework, lasts| Fault::CrashFramework { framework, lasts };
+        let away = |framework, lasts| Fault::CrashFramework {
+            framework,
+            duration: lasts,
+        };
         let crash = |at| crash_leader(at, false, SECOND);
         let parts = vec![
             fault(5 * SECOND, away(0, 18 * SECOND)),
@@ -255,15 +295,19 @@ pub(super) const FAILOVER_TIMEOUT: Scenario = Scenario {
         ];
         plan(shape, parts)
     },
-    check: failed_over,
+    check: check_failover_timeouts,
 };
 
-fn failed_over(world: &World) -> Result<(), String> {
+fn check_failover_timeouts(world: &World) -> Result<(), String> {
     let removed = |number: usize| {
-        let asked = world.core.checkers.tasks.iter();
-        asked
-            .filter(|it| it.plan.framework == number)
-            .any(|it| world.core.checkers.tasks.is_removed(&it.framework_id))
+        let launched = world.core.checkers.tasks.iter();
+        launched.filter(|it| it.plan.framework == number).any(|it| {
+            world
+                .core
+                .checkers
+                .tasks
+                .is_framework_removed(&it.framework_id)
+        })
     };
     match (removed(0), removed(1)) {
         (false, true) => Ok(()),

@@ -1,14 +1,17 @@
 //! Who leads, and what a master does when its machine, disk or neighbours fail.
 
-use super::{Scenario, at_least, crash_leader, fault, leaders, pause, plan, shape, works};
+use super::{
+    Scenario, check_at_least, check_max_terms, check_tasks_ran, cluster_spec, crash_leader, fault,
+    pause, plan,
+};
 use crate::{
-    checkers::tasks::Asked,
+    checkers::tasks::TaskRequest,
     clock::{MILLI, SECOND},
-    disk::HANGS,
-    network::{Host, Quality},
-    plan::{Act, Fault, Limits, Part, Shape},
-    random::Random,
-    workload::{Kind, Style},
+    disk::HUNG_DISK_FACTOR,
+    network::{NetworkQuality, SimHost},
+    plan::{ClusterSpec, Fault, OperatorAction, PlanStep, ShellLimits},
+    random::SimRng,
+    workload::{FrameworkSpec, WorkloadKind},
     world::World,
 };
 use std::collections::BTreeSet;
@@ -17,10 +20,10 @@ pub(super) const STUCK_ELECTION: Scenario = Scenario {
     name: "stuck_election",
     invariant: "after any partition somebody leads within two election time-outs",
     plan: |seed| {
-        let mut random = Random::new(seed, "stuck election");
-        let shape = Shape {
+        let mut random = SimRng::new(seed, "stuck election");
+        let shape = ClusterSpec {
             masters: 5,
-            ..shape(seed, vec![Style::batch()])
+            ..cluster_spec(seed, vec![FrameworkSpec::batch()])
         };
         let mut parts = Vec::new();
         let mut at = 3 * SECOND;
@@ -28,25 +31,25 @@ pub(super) const STUCK_ELECTION: Scenario = Scenario {
             let (mut from, mut to) = (BTreeSet::new(), BTreeSet::new());
             for master in 0..shape.masters {
                 match random.chance(500) {
-                    true => from.insert(Host::Master(master)),
-                    false => to.insert(Host::Master(master)),
+                    true => from.insert(SimHost::Master(master)),
+                    false => to.insert(SimHost::Master(master)),
                 };
             }
             let lasts = random.between(SECOND / 5, 4 * SECOND);
             parts.push(fault(
                 at,
-                Fault::Cut {
+                Fault::Partition {
                     from,
                     to,
-                    both_ways: random.chance(400),
-                    lasts,
+                    symmetric: random.chance(400),
+                    duration: lasts,
                 },
             ));
             at += random.between(SECOND / 5, 2 * SECOND);
         }
         plan(shape, parts)
     },
-    check: |world| works(world, 0, 10),
+    check: |world| check_tasks_ran(world, 0, 10),
 };
 
 /// First everything stands still together, as on one machine that has too much to do. Then one of
@@ -55,23 +58,26 @@ pub(super) const BUSY_MACHINES: Scenario = Scenario {
     name: "busy_machines",
     invariant: "a leader that lives stays, however late its machine and its last follower are",
     plan: |seed| {
-        let mut random = Random::new(seed, "busy machines");
-        let shape = Shape {
-            length: 60 * SECOND,
-            ..shape(seed, vec![Style::batch(), Style::service(4)])
+        let mut random = SimRng::new(seed, "busy machines");
+        let shape = ClusterSpec {
+            duration: 60 * SECOND,
+            ..cluster_spec(
+                seed,
+                vec![FrameworkSpec::batch(), FrameworkSpec::service(4)],
+            )
         };
-        let masters = (0..shape.masters).map(Host::Master);
-        let agents = (0..shape.agents).map(Host::Agent);
-        let all: BTreeSet<Host> = masters.chain(agents).collect();
+        let masters = (0..shape.masters).map(SimHost::Master);
+        let agents = (0..shape.agents).map(SimHost::Agent);
+        let all: BTreeSet<SimHost> = masters.chain(agents).collect();
         let mut parts = Vec::new();
-        let late = |at, by, random: &mut Random| {
+        let late = |at, by, random: &mut SimRng| {
             let (master, lead) = (random.index(3), random.chance(500));
             let lasts = SECOND;
             let late = Fault::LateTimers {
                 master,
-                lead,
+                target_leader: lead,
                 by,
-                lasts,
+                duration: lasts,
             };
             fault(at, late)
         };
@@ -79,8 +85,8 @@ pub(super) const BUSY_MACHINES: Scenario = Scenario {
         while at < 20 * SECOND {
             let freeze = Fault::Freeze {
                 hosts: all.clone(),
-                asleep: random.chance(500),
-                lasts: random.between(SECOND / 10, 2 * SECOND),
+                suspended: random.chance(500),
+                duration: random.between(SECOND / 10, 2 * SECOND),
             };
             parts.push(fault(at, freeze));
             // Late by less than the others wait for the next heartbeat.
@@ -91,24 +97,24 @@ pub(super) const BUSY_MACHINES: Scenario = Scenario {
             at,
             Fault::CrashMaster {
                 master: 0,
-                lead: false,
-                power: random.chance(500),
-                lasts: 60 * SECOND,
+                target_leader: false,
+                power_loss: random.chance(500),
+                duration: 60 * SECOND,
             },
         ));
         at += 4 * SECOND;
         while at < 56 * SECOND {
-            let host = Host::Master(1 + random.index(2));
+            let host = SimHost::Master(1 + random.index(2));
             let by = random.between(SECOND / 10, SECOND);
             parts.push(pause(at, host, random.between(SECOND / 5, 2 * SECOND)));
             parts.push(late(at + 5 * SECOND / 2, by, &mut random));
-            parts.push(fault(at + 7 * SECOND / 2, Fault::Leap { host, by }));
+            parts.push(fault(at + 7 * SECOND / 2, Fault::ClockJump { host, by }));
             at += 4 * SECOND;
         }
         plan(shape, parts)
     },
     // The second one after a death.
-    check: |world| leaders(world, 2).and(works(world, 0, 40)),
+    check: |world| check_max_terms(world, 2).and(check_tasks_ran(world, 0, 40)),
 };
 
 /// The disks of the leader and of one other master hang at the same time.
@@ -116,10 +122,10 @@ pub(super) const HANGING_DISKS: Scenario = Scenario {
     name: "hanging_disks",
     invariant: "a leader whose disk hangs makes room for one whose disk works",
     plan: |seed| {
-        let mut random = Random::new(seed, "hanging disks");
-        let shape = Shape {
+        let mut random = SimRng::new(seed, "hanging disks");
+        let shape = ClusterSpec {
             masters: 5,
-            ..shape(seed, vec![Style::batch(), Style::batch()])
+            ..cluster_spec(seed, vec![FrameworkSpec::batch(), FrameworkSpec::batch()])
         };
         let mut parts = Vec::new();
         for round in 0..4 {
@@ -127,9 +133,9 @@ pub(super) const HANGING_DISKS: Scenario = Scenario {
             for lead in [true, false] {
                 let hangs = Fault::SlowDisk {
                     master: random.index(shape.masters),
-                    lead,
-                    factor: HANGS,
-                    lasts: 7 * SECOND,
+                    target_leader: lead,
+                    factor: HUNG_DISK_FACTOR,
+                    duration: 7 * SECOND,
                 };
                 parts.push(fault(at, hangs));
             }
@@ -138,10 +144,10 @@ pub(super) const HANGING_DISKS: Scenario = Scenario {
     },
     check: |world| {
         // One after each hang.
-        let terms = world.core.checkers.history.terms() as u64;
-        leaders(world, 5)
-            .and(at_least(terms, 5, "terms"))
-            .and(works(world, 0, 40))
+        let terms = world.core.checkers.history.term_count() as u64;
+        check_max_terms(world, 5)
+            .and(check_at_least(terms, 5, "terms"))
+            .and(check_tasks_ran(world, 0, 40))
     },
 };
 
@@ -151,25 +157,25 @@ pub(super) const HAND_OVERS: Scenario = Scenario {
     name: "hand_overs",
     invariant: "what waits for the end of a hand-over is neither lost nor done twice",
     plan: |seed| {
-        let shape = Shape {
-            keepers: 2,
-            quality: Quality {
+        let shape = ClusterSpec {
+            state_clients: 2,
+            network: NetworkQuality {
                 delay_max: 20 * MILLI,
-                ..Quality::CALM
+                ..NetworkQuality::RELIABLE
             },
-            ..shape(seed, vec![Style::batch(), Style::batch()])
+            ..cluster_spec(seed, vec![FrameworkSpec::batch(), FrameworkSpec::batch()])
         };
         let mut parts = Vec::new();
         for round in 3..38 {
             let (at, to) = (round * SECOND, (round % 3) as usize);
             if round % 2 == 0 {
-                parts.push(pause(at - 10 * MILLI, Host::Master(to), SECOND / 2));
+                parts.push(pause(at - 10 * MILLI, SimHost::Master(to), SECOND / 2));
             }
-            parts.push(fault(at, Fault::Transfer { to }));
+            parts.push(fault(at, Fault::TransferLeadership { to }));
         }
         plan(shape, parts)
     },
-    check: |world| works(world, 0, 20),
+    check: |world| check_tasks_ran(world, 0, 20),
 };
 
 /// Masters crash while their rows are on their way to slow disks, and nothing of the log is kept.
@@ -177,46 +183,46 @@ pub(super) const SLOW_ROWS: Scenario = Scenario {
     name: "slow_rows",
     invariant: "the log is cut behind nothing but durable rows",
     plan: |seed| {
-        let shape = Shape {
-            limits: Limits {
-                keep_log: 0,
-                flush: SECOND / 4,
-                ..Limits::WIDE
+        let shape = ClusterSpec {
+            limits: ShellLimits {
+                log_retention_bytes: 0,
+                flush_interval: SECOND / 4,
+                ..ShellLimits::PRODUCTION
             },
-            ..shape(seed, vec![Style::batch(), Style::batch()])
+            ..cluster_spec(seed, vec![FrameworkSpec::batch(), FrameworkSpec::batch()])
         };
         let mut parts = Vec::new();
         for master in 0..shape.masters {
             let slow = Fault::SlowDisk {
                 master,
-                lead: false,
+                target_leader: false,
                 factor: 100,
-                lasts: 40 * SECOND,
+                duration: 40 * SECOND,
             };
             parts.push(fault(3 * SECOND, slow));
         }
         for round in 2..19 {
             let crash = Fault::CrashMaster {
                 master: round % shape.masters,
-                lead: false,
-                power: false,
-                lasts: SECOND / 10,
+                target_leader: false,
+                power_loss: false,
+                duration: SECOND / 10,
             };
             parts.push(fault(2 * round as u64 * SECOND, crash));
         }
         plan(shape, parts)
     },
-    check: |world| works(world, 0, 20),
+    check: |world| check_tasks_ran(world, 0, 20),
 };
 
 pub(super) const REGISTERS: Scenario = Scenario {
     name: "registers",
     invariant: "variables are linearizable, and leases live as long as they say",
     plan: |seed| {
-        let mut random = Random::new(seed, "registers");
-        let shape = Shape {
-            keepers: 5,
-            ..shape(seed, vec![Style::batch()])
+        let mut random = SimRng::new(seed, "registers");
+        let shape = ClusterSpec {
+            state_clients: 5,
+            ..cluster_spec(seed, vec![FrameworkSpec::batch()])
         };
         let mut parts = Vec::new();
         let mut at = 3 * SECOND;
@@ -225,12 +231,19 @@ pub(super) const REGISTERS: Scenario = Scenario {
             let part = match random.below(5) {
                 // It stands still, and then believes for a moment that it leads.
                 4 => {
-                    let (host, lead) = (Host::Master(0), true);
-                    parts.push(fault(at + MILLI, Fault::Pause { host, lead, lasts }));
-                    let cut = Fault::CutLeader {
+                    let (host, lead) = (SimHost::Master(0), true);
+                    parts.push(fault(
+                        at + MILLI,
+                        Fault::Pause {
+                            host,
+                            target_leader: lead,
+                            duration: lasts,
+                        },
+                    ));
+                    let cut = Fault::PartitionLeader {
                         clients: false,
                         one_way: false,
-                        lasts: lasts + SECOND,
+                        duration: lasts + SECOND,
                     };
                     fault(at, cut)
                 }
@@ -239,17 +252,17 @@ pub(super) const REGISTERS: Scenario = Scenario {
                 2 => fault(
                     at,
                     Fault::Pause {
-                        host: Host::Master(0),
-                        lead: true,
-                        lasts,
+                        host: SimHost::Master(0),
+                        target_leader: true,
+                        duration: lasts,
                     },
                 ),
                 _ => fault(
                     at,
-                    Fault::CutLeader {
+                    Fault::PartitionLeader {
                         clients: false,
                         one_way: random.chance(500),
-                        lasts,
+                        duration: lasts,
                     },
                 ),
             };
@@ -259,8 +272,8 @@ pub(super) const REGISTERS: Scenario = Scenario {
         plan(shape, parts)
     },
     check: |world| {
-        let answered = world.core.checkers.registers.answered();
-        at_least(answered as u64, 200, "calls to the state service answered")
+        let answered = world.core.checkers.registers.completed_count();
+        check_at_least(answered as u64, 200, "calls to the state service answered")
     },
 };
 
@@ -268,27 +281,35 @@ pub(super) const RESTORED_BACKUP: Scenario = Scenario {
     name: "restored_backup",
     invariant: "what runs is adopted by a cluster that is restored from a backup",
     plan: |seed| {
-        let shape = shape(seed, vec![Style::batch(), Style::service(8)]);
+        let shape = cluster_spec(
+            seed,
+            vec![FrameworkSpec::batch(), FrameworkSpec::service(8)],
+        );
         plan(
             shape,
             vec![
                 fault(12 * SECOND, Fault::Backup),
                 // Some agents come back later than their frameworks ask for their tasks.
-                pause(20 * SECOND, Host::Agent(0), 4 * SECOND),
-                pause(20 * SECOND, Host::Agent(2), 5 * SECOND),
-                fault(20 * SECOND, Fault::Restore { lasts: SECOND / 2 }),
+                pause(20 * SECOND, SimHost::Agent(0), 4 * SECOND),
+                pause(20 * SECOND, SimHost::Agent(2), 5 * SECOND),
+                fault(
+                    20 * SECOND,
+                    Fault::Restore {
+                        duration: SECOND / 2,
+                    },
+                ),
                 crash_leader(32 * SECOND, true, SECOND),
             ],
         )
     },
     check: |world| {
-        let stays = |it: &&Asked| it.at < 19 * SECOND && it.plan.runs_for.is_none();
+        let stays = |it: &&TaskRequest| it.requested_at < 19 * SECOND && it.plan.runs_for.is_none();
         let tasks = || world.core.checkers.tasks.iter().filter(stays);
         let killed = |id: &str| {
-            let life = world.core.checkers.lives.get(id);
+            let life = world.core.checkers.launches.get(id);
             life.is_some_and(|it| it.ended.is_some_and(|(_, killed)| killed))
         };
-        if let Some(task) = tasks().find(|it| killed(&it.plan.id) && !it.kill) {
+        if let Some(task) = tasks().find(|it| killed(&it.plan.id) && !it.kill_requested) {
             return Err(format!(
                 "{} was killed and nobody asked for that",
                 task.plan.id
@@ -299,9 +320,8 @@ pub(super) const RESTORED_BACKUP: Scenario = Scenario {
             .map(|it| it.committed.state.cluster().incarnation)
             .min();
         match incarnation {
-            Some(2) => {
-                at_least(tasks().count() as u64, 8, "tasks were to stay").and(works(world, 0, 40))
-            }
+            Some(2) => check_at_least(tasks().count() as u64, 8, "tasks were to stay")
+                .and(check_tasks_ran(world, 0, 40)),
             other => Err(format!("the cluster is in incarnation {other:?}")),
         }
     },
@@ -313,53 +333,66 @@ pub(super) const OLD_LEADER: Scenario = Scenario {
     name: "old_leader",
     invariant: "an agent that starts again obeys no leader older than it has seen",
     plan: |seed| {
-        let mut random = Random::new(seed, "old leader");
-        let shape = Shape {
-            limits: Limits {
-                records: 4,
-                ..Limits::WIDE
+        let mut random = SimRng::new(seed, "old leader");
+        let shape = ClusterSpec {
+            limits: ShellLimits {
+                compaction_records: 4,
+                ..ShellLimits::PRODUCTION
             },
-            ..shape(seed, vec![Style::batch(), Style::service(6)])
+            ..cluster_spec(
+                seed,
+                vec![FrameworkSpec::batch(), FrameworkSpec::service(6)],
+            )
         };
         let mut parts = Vec::new();
         for round in 0..5 {
             let at = (3 + 7 * round) * SECOND;
             let lasts = 5 * SECOND;
-            let cut = Fault::CutLeader {
+            let cut = Fault::PartitionLeader {
                 clients: false,
                 one_way: false,
-                lasts,
+                duration: lasts,
             };
             parts.push(fault(at, cut));
             parts.push(fault(
                 at + MILLI,
                 Fault::Pause {
-                    host: Host::Master(0),
-                    lead: true,
-                    lasts: 3 * SECOND,
+                    host: SimHost::Master(0),
+                    target_leader: true,
+                    duration: 3 * SECOND,
                 },
             ));
             for agent in 0..shape.agents {
                 let at = at + random.between(2 * SECOND, 5 * SECOND / 2);
                 let lasts = 10 * MILLI;
-                parts.push(fault(at, Fault::CrashAgent { agent, lasts }));
+                parts.push(fault(
+                    at,
+                    Fault::CrashAgent {
+                        agent,
+                        duration: lasts,
+                    },
+                ));
             }
         }
         plan(shape, parts)
     },
-    check: |world| works(world, 0, 10),
+    check: |world| check_tasks_ran(world, 0, 10),
 };
 
 pub(super) const PANICS: Scenario = Scenario {
     name: "panics",
     invariant: "a panic of the machine costs one connection, and nothing that was decided",
     plan: |seed| {
-        let mut random = Random::new(seed, "panics");
-        let shape = Shape {
-            keepers: 2,
-            ..shape(
+        let mut random = SimRng::new(seed, "panics");
+        let shape = ClusterSpec {
+            state_clients: 2,
+            ..cluster_spec(
                 seed,
-                vec![Style::batch(), Style::service(8), Style::of(Kind::Reserver)],
+                vec![
+                    FrameworkSpec::batch(),
+                    FrameworkSpec::service(8),
+                    FrameworkSpec::with_kind(WorkloadKind::Reserver),
+                ],
             )
         };
         let mut parts = Vec::new();
@@ -370,20 +403,23 @@ pub(super) const PANICS: Scenario = Scenario {
         }
         plan(shape, parts)
     },
-    check: |world| leaders(world, 1).and(works(world, 0, 60)),
+    check: |world| check_max_terms(world, 1).and(check_tasks_ran(world, 0, 60)),
 };
 
 pub(super) const MASS_RETURN: Scenario = Scenario {
     name: "mass_return",
     invariant: "all agents come back to a new leader, at the pace that it bears",
     plan: |seed| {
-        let shape = Shape {
+        let shape = ClusterSpec {
             agents: 60,
-            limits: Limits {
-                invitations: 4,
-                ..Limits::WIDE
+            limits: ShellLimits {
+                max_invitations: 4,
+                ..ShellLimits::PRODUCTION
             },
-            ..shape(seed, vec![Style::batch(), Style::service(20)])
+            ..cluster_spec(
+                seed,
+                vec![FrameworkSpec::batch(), FrameworkSpec::service(20)],
+            )
         };
         plan(
             shape,
@@ -391,43 +427,52 @@ pub(super) const MASS_RETURN: Scenario = Scenario {
                 crash_leader(8 * SECOND, false, 2 * SECOND),
                 crash_leader(16 * SECOND, true, 2 * SECOND),
                 fault(24 * SECOND, Fault::StepDown),
-                fault(30 * SECOND, Fault::Transfer { to: 1 }),
+                fault(30 * SECOND, Fault::TransferLeadership { to: 1 }),
             ],
         )
     },
-    check: |world| works(world, 0, 20),
+    check: |world| check_tasks_ran(world, 0, 20),
 };
 
 pub(super) const MEMBERS_REPLACED: Scenario = Scenario {
     name: "members_replaced",
     invariant: "members are replaced one by one until none of the first is left, under load",
     plan: |seed| {
-        let shape = Shape {
-            length: 50 * SECOND,
-            limits: Limits {
-                keep_log: 0,
-                ..Limits::WIDE
+        let shape = ClusterSpec {
+            duration: 50 * SECOND,
+            limits: ShellLimits {
+                log_retention_bytes: 0,
+                ..ShellLimits::PRODUCTION
             },
-            ..shape(seed, vec![Style::batch(), Style::service(4)])
+            ..cluster_spec(
+                seed,
+                vec![FrameworkSpec::batch(), FrameworkSpec::service(4)],
+            )
         };
         let lose = |at: u64, master| {
             let lasts = SECOND;
-            fault(at * SECOND, Fault::LoseDisk { master, lasts })
+            fault(
+                at * SECOND,
+                Fault::LoseDisk {
+                    master,
+                    duration: lasts,
+                },
+            )
         };
         plan(shape, vec![lose(8, 0), lose(20, 1), lose(32, 2)])
     },
-    check: nobody_of_the_first,
+    check: check_all_members_replaced,
 };
 
-fn nobody_of_the_first(world: &World) -> Result<(), String> {
-    let first: BTreeSet<u64> = (1..=world.masters.len() as u64).collect();
-    let left = world
+fn check_all_members_replaced(world: &World) -> Result<(), String> {
+    let original: BTreeSet<u64> = (1..=world.masters.len() as u64).collect();
+    let remaining = world
         .masters
         .iter()
-        .filter(|it| first.contains(&it.body.id));
-    match left.count() {
-        0 => works(world, 0, 60),
-        left => Err(format!("{left} of the first members are left")),
+        .filter(|it| original.contains(&it.host.id));
+    match remaining.count() {
+        0 => check_tasks_ran(world, 0, 60),
+        remaining => Err(format!("{remaining} of the first members are left")),
     }
 }
 
@@ -435,36 +480,54 @@ pub(super) const FULL_DISKS: Scenario = Scenario {
     name: "full_disks",
     invariant: "a full disk stops a master or an agent, and loses nothing",
     plan: |seed| {
-        let shape = shape(seed, vec![Style::batch(), Style::service(4)]);
+        let shape = cluster_spec(
+            seed,
+            vec![FrameworkSpec::batch(), FrameworkSpec::service(4)],
+        );
         let full = |at: u64, host, lasts: u64| {
             let lasts = lasts * SECOND;
-            fault(at * SECOND, Fault::FullDisk { host, lasts })
+            fault(
+                at * SECOND,
+                Fault::FullDisk {
+                    host,
+                    duration: lasts,
+                },
+            )
         };
         let parts = vec![
-            full(5, Host::Master(0), 6),
-            full(14, Host::Agent(0), 5),
-            full(18, Host::Agent(1), 20),
-            full(24, Host::Master(1), 4),
-            full(32, Host::Master(2), 4),
+            full(5, SimHost::Master(0), 6),
+            full(14, SimHost::Agent(0), 5),
+            full(18, SimHost::Agent(1), 20),
+            full(24, SimHost::Master(1), 4),
+            full(32, SimHost::Master(2), 4),
         ];
         plan(shape, parts)
     },
-    check: |world| works(world, 0, 20),
+    check: |world| check_tasks_ran(world, 0, 20),
 };
 
 pub(super) const UPGRADE: Scenario = Scenario {
     name: "upgrade",
     invariant: "masters are upgraded one by one, the cluster's version rises once all can",
     plan: |seed| {
-        let shape = Shape {
+        let shape = ClusterSpec {
             initial_version: 1,
-            ..shape(seed, vec![Style::batch(), Style::service(4)])
+            ..cluster_spec(
+                seed,
+                vec![FrameworkSpec::batch(), FrameworkSpec::service(4)],
+            )
         };
         let newer = |at: u64, master| {
             let lasts = SECOND;
-            fault(at * SECOND, Fault::Upgrade { master, lasts })
+            fault(
+                at * SECOND,
+                Fault::Upgrade {
+                    master,
+                    duration: lasts,
+                },
+            )
         };
-        let raise = |at: u64| (at * SECOND, Part::Act(Act::RaiseVersion));
+        let raise = |at: u64| (at * SECOND, PlanStep::Action(OperatorAction::RaiseVersion));
         let parts = vec![
             newer(6, 0),
             raise(9),

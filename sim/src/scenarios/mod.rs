@@ -12,10 +12,10 @@ mod tasks;
 
 use crate::{
     clock::SECOND,
-    network::Host,
-    plan::{Fault, Part, Plan, Shape},
-    workload::Style,
-    world::{Looking, Outcome, World, run_checked},
+    network::SimHost,
+    plan::{ClusterSpec, Fault, PlanStep, SimPlan},
+    workload::FrameworkSpec,
+    world::{RunOptions, RunOutcome, World, run_checked},
 };
 
 /// A scenario.
@@ -25,13 +25,13 @@ pub struct Scenario {
     pub name: &'static str,
     /// What must hold.
     pub invariant: &'static str,
-    plan: fn(u64) -> Plan,
+    plan: fn(u64) -> SimPlan,
     check: fn(&World) -> Result<(), String>,
 }
 
 /// Runs a scenario under a seed.
-pub fn run(scenario: &Scenario, seed: u64, looking: Looking) -> Outcome {
-    run_checked((scenario.plan)(seed), looking, scenario.check)
+pub fn run(scenario: &Scenario, seed: u64, options: RunOptions) -> RunOutcome {
+    run_checked((scenario.plan)(seed), options, scenario.check)
 }
 
 /// All of them.
@@ -90,36 +90,43 @@ pub const ALL: &[Scenario] = &[
 
 // ------------------------------------------------------------ what must hold at the end
 
-fn at_least(found: u64, least: u64, what: &str) -> Result<(), String> {
-    match found >= least {
+fn check_at_least(actual: u64, min: u64, description: &str) -> Result<(), String> {
+    match actual >= min {
         true => Ok(()),
-        false => Err(format!("only {found} {what}, at least {least} were to be")),
+        false => Err(format!(
+            "only {actual} {description}, at least {min} were to be"
+        )),
     }
 }
 
 /// A framework got its work done meanwhile.
-fn works(world: &World, framework: usize, least: u64) -> Result<(), String> {
-    works_late(world, framework, 0, least)
+fn check_tasks_ran(world: &World, framework: usize, min: u64) -> Result<(), String> {
+    check_tasks_ran_since(world, framework, 0, min)
 }
 
 /// The same of what it asked for after a time.
-fn works_late(world: &World, framework: usize, since: u64, least: u64) -> Result<(), String> {
-    let ran = ran_since(world, framework, since);
-    at_least(ran, least, &format!("tasks of framework {framework} ran"))
+fn check_tasks_ran_since(
+    world: &World,
+    framework: usize,
+    since: u64,
+    min: u64,
+) -> Result<(), String> {
+    let ran = count_tasks_ran_since(world, framework, since);
+    check_at_least(ran, min, &format!("tasks of framework {framework} ran"))
 }
 
 /// Tasks of a framework that were asked for after a time and ran.
-fn ran_since(world: &World, framework: usize, since: u64) -> u64 {
+fn count_tasks_ran_since(world: &World, framework: usize, since: u64) -> u64 {
     let checkers = &world.core.checkers;
-    let asked = checkers.tasks.iter();
-    let asked = asked.filter(|it| it.plan.framework == framework && it.at >= since);
-    let ran = asked.filter(|it| checkers.lives.get(&it.plan.id).is_some());
+    let launched = checkers.tasks.iter();
+    let launched = launched.filter(|it| it.plan.framework == framework && it.requested_at >= since);
+    let ran = launched.filter(|it| checkers.launches.get(&it.plan.id).is_some());
     ran.count() as u64
 }
 
-fn leaders(world: &World, most: usize) -> Result<(), String> {
-    let terms = world.core.checkers.history.terms();
-    match terms <= most {
+fn check_max_terms(world: &World, max: usize) -> Result<(), String> {
+    let terms = world.core.checkers.history.term_count();
+    match terms <= max {
         true => Ok(()),
         false => Err(format!(
             "{terms} terms, and nothing was wrong with a leader"
@@ -130,45 +137,52 @@ fn leaders(world: &World, most: usize) -> Result<(), String> {
 // ------------------------------------------------------------ how to get there
 
 /// Whoever leads then dies, with what its disk had not synced when the `power` fails.
-fn crash_leader(at: u64, power: bool, lasts: u64) -> (u64, Part) {
+fn crash_leader(at: u64, power_loss: bool, duration: u64) -> (u64, PlanStep) {
     fault(
         at,
         Fault::CrashMaster {
             master: 0,
-            lead: true,
-            power,
-            lasts,
+            target_leader: true,
+            power_loss,
+            duration,
         },
     )
 }
 
-fn fault(at: u64, fault: Fault) -> (u64, Part) {
-    (at, Part::Fault(fault))
+fn fault(at: u64, fault: Fault) -> (u64, PlanStep) {
+    (at, PlanStep::Fault(fault))
 }
 
-fn shape(seed: u64, frameworks: Vec<Style>) -> Shape {
-    Shape {
+fn cluster_spec(seed: u64, frameworks: Vec<FrameworkSpec>) -> ClusterSpec {
+    ClusterSpec {
         frameworks,
-        length: 40 * SECOND,
-        ..Shape::calm(seed)
+        duration: 40 * SECOND,
+        ..ClusterSpec::healthy(seed)
     }
 }
 
-fn plan(shape: Shape, mut parts: Vec<(u64, Part)>) -> Plan {
-    parts.sort_by_key(|(at, _)| *at);
-    Plan { shape, parts }
+fn plan(cluster: ClusterSpec, mut steps: Vec<(u64, PlanStep)>) -> SimPlan {
+    steps.sort_by_key(|(at, _)| *at);
+    SimPlan { cluster, steps }
 }
 
 /// Batches of one role that hold all they can.
-fn greedy(role: &str) -> Style {
-    Style {
+fn greedy(role: &str) -> FrameworkSpec {
+    FrameworkSpec {
         role: role.to_owned(),
-        most: 16,
-        ..Style::batch()
+        max_tasks: 16,
+        ..FrameworkSpec::batch()
     }
 }
 
-fn pause(at: u64, host: Host, lasts: u64) -> (u64, Part) {
-    let lead = false;
-    fault(at, Fault::Pause { host, lead, lasts })
+fn pause(at: u64, host: SimHost, duration: u64) -> (u64, PlanStep) {
+    let target_leader = false;
+    fault(
+        at,
+        Fault::Pause {
+            host,
+            target_leader,
+            duration,
+        },
+    )
 }

@@ -1,30 +1,31 @@
 //! Who holds what: reservations, volumes, quotas, weights.
 
 use super::{
-    Scenario, at_least, crash_leader, fault, greedy, plan, ran_since, shape, works, works_late,
+    Scenario, check_at_least, check_tasks_ran, check_tasks_ran_since, cluster_spec,
+    count_tasks_ran_since, crash_leader, fault, greedy, plan,
 };
 use crate::{
     clock::SECOND,
-    network::Host,
-    plan::{Act, Fault, Limits, Part, Shape},
-    random::Random,
-    workload::{Kind, Style},
+    network::SimHost,
+    plan::{ClusterSpec, Fault, OperatorAction, PlanStep, ShellLimits},
+    random::SimRng,
+    workload::{FrameworkSpec, WorkloadKind},
 };
 
 pub(super) const PERSISTENT_DATA: Scenario = Scenario {
     name: "persistent_data",
     invariant: "persistent data is destroyed by DESTROY alone",
     plan: |seed| {
-        let mut random = Random::new(seed, "persistent data");
-        let shape = shape(
+        let mut random = SimRng::new(seed, "persistent data");
+        let shape = cluster_spec(
             seed,
             vec![
                 greedy("other"),
-                Style::of(Kind::Reserver),
+                FrameworkSpec::with_kind(WorkloadKind::Reserver),
                 // What it reserves is not for the role above.
-                Style {
+                FrameworkSpec {
                     role: "other/x".to_owned(),
-                    ..Style::of(Kind::Reserver)
+                    ..FrameworkSpec::with_kind(WorkloadKind::Reserver)
                 },
             ],
         );
@@ -36,17 +37,23 @@ pub(super) const PERSISTENT_DATA: Scenario = Scenario {
             parts.push(fault(
                 at,
                 match random.below(4) {
-                    0 => Fault::CrashAgent { agent, lasts },
-                    1 => Fault::RebootAgent { agent, lasts },
+                    0 => Fault::CrashAgent {
+                        agent,
+                        duration: lasts,
+                    },
+                    1 => Fault::RebootAgent {
+                        agent,
+                        duration: lasts,
+                    },
                     2 => Fault::CrashFramework {
                         framework: 1,
-                        lasts,
+                        duration: lasts,
                     },
                     _ => Fault::CrashMaster {
                         master: 0,
-                        lead: true,
-                        power: true,
-                        lasts,
+                        target_leader: true,
+                        power_loss: true,
+                        duration: lasts,
                     },
                 },
             ));
@@ -54,7 +61,7 @@ pub(super) const PERSISTENT_DATA: Scenario = Scenario {
         }
         plan(shape, parts)
     },
-    check: |world| works(world, 1, 5),
+    check: |world| check_tasks_ran(world, 1, 5),
 };
 
 /// Agents die while the ends of operations wait to be acknowledged, and what they have on their
@@ -63,21 +70,21 @@ pub(super) const SLOW_OPERATIONS: Scenario = Scenario {
     name: "slow_operations",
     invariant: "an agent tells of the end of an operation until its framework has heard it",
     plan: |seed| {
-        let mut random = Random::new(seed, "slow operations");
-        let reserver = |role: &str| Style {
+        let mut random = SimRng::new(seed, "slow operations");
+        let reserver = |role: &str| FrameworkSpec {
             role: role.to_owned(),
-            slow_ack: 6 * SECOND,
-            ..Style::of(Kind::Reserver)
+            max_ack_delay: 6 * SECOND,
+            ..FrameworkSpec::with_kind(WorkloadKind::Reserver)
         };
-        let shape = Shape {
-            limits: Limits {
-                records: 2,
-                ..Limits::WIDE
+        let shape = ClusterSpec {
+            limits: ShellLimits {
+                compaction_records: 2,
+                ..ShellLimits::PRODUCTION
             },
-            ..shape(
+            ..cluster_spec(
                 seed,
                 vec![
-                    Style::batch(),
+                    FrameworkSpec::batch(),
                     reserver("a"),
                     reserver("b"),
                     reserver("c"),
@@ -89,34 +96,40 @@ pub(super) const SLOW_OPERATIONS: Scenario = Scenario {
         let mut at = 2 * SECOND;
         while at < 39 * SECOND {
             let agent = random.index(shape.agents);
-            let host = Host::Agent(agent);
+            let host = SimHost::Agent(agent);
             let lasts = random.between(SECOND / 10, SECOND);
             parts.push(match random.below(3) {
-                0 => fault(at, Fault::Break { host }),
+                0 => fault(at, Fault::ResetConnections { host }),
                 1 => crash_leader(at, false, lasts),
-                _ => fault(at, Fault::CrashAgent { agent, lasts }),
+                _ => fault(
+                    at,
+                    Fault::CrashAgent {
+                        agent,
+                        duration: lasts,
+                    },
+                ),
             });
             at += random.between(SECOND / 2, 2 * SECOND);
         }
         plan(shape, parts)
     },
-    check: |world| works(world, 0, 20),
+    check: |world| check_tasks_ran(world, 0, 20),
 };
 
 pub(super) const OVERCOMMIT: Scenario = Scenario {
     name: "overcommit",
     invariant: "neither failovers nor executors nor shared volumes make resources twice",
     plan: |seed| {
-        let mut random = Random::new(seed, "overcommit");
-        let shape = Shape {
+        let mut random = SimRng::new(seed, "overcommit");
+        let shape = ClusterSpec {
             agents: 2,
-            ..shape(
+            ..cluster_spec(
                 seed,
                 vec![
                     greedy("a"),
                     greedy("b"),
-                    Style::of(Kind::Reserver),
-                    Style::of(Kind::Executors),
+                    FrameworkSpec::with_kind(WorkloadKind::Reserver),
+                    FrameworkSpec::with_kind(WorkloadKind::Executors),
                 ],
             )
         };
@@ -129,17 +142,17 @@ pub(super) const OVERCOMMIT: Scenario = Scenario {
                 match random.below(3) {
                     0 => Fault::CrashMaster {
                         master: 0,
-                        lead: true,
-                        power: random.chance(500),
-                        lasts,
+                        target_leader: true,
+                        power_loss: random.chance(500),
+                        duration: lasts,
                     },
-                    1 => Fault::CutLeader {
+                    1 => Fault::PartitionLeader {
                         clients: false,
                         one_way: random.chance(300),
-                        lasts,
+                        duration: lasts,
                     },
-                    _ => Fault::Break {
-                        host: Host::Agent(random.index(2)),
+                    _ => Fault::ResetConnections {
+                        host: SimHost::Agent(random.index(2)),
                     },
                 },
             ));
@@ -149,7 +162,7 @@ pub(super) const OVERCOMMIT: Scenario = Scenario {
     },
     check: |world| {
         let plans = || world.core.checkers.tasks.iter().map(|it| &it.plan);
-        let lived = |id: &str| world.core.checkers.lives.get(id).is_some();
+        let lived = |id: &str| world.core.checkers.launches.get(id).is_some();
         let of = |id: &str| {
             plans()
                 .filter(|it| it.volume.as_deref() == Some(id))
@@ -157,13 +170,13 @@ pub(super) const OVERCOMMIT: Scenario = Scenario {
         };
         let executors = plans().filter(|it| it.executor.is_some() && lived(&it.id));
         let shared = plans().filter_map(|it| it.volume.as_deref());
-        works(world, 0, 20)
-            .and(at_least(
+        check_tasks_ran(world, 0, 20)
+            .and(check_at_least(
                 executors.count() as u64,
                 10,
                 "tasks under executors ran",
             ))
-            .and(at_least(
+            .and(check_at_least(
                 shared.map(of).max().unwrap_or(0) as u64,
                 2,
                 "tasks on a volume",
@@ -175,15 +188,15 @@ pub(super) const QUOTA: Scenario = Scenario {
     name: "quota",
     invariant: "no role passes its quota, and none starves below it",
     plan: |seed| {
-        let shape = shape(seed, vec![greedy("a"), greedy("b")]);
+        let shape = cluster_spec(seed, vec![greedy("a"), greedy("b")]);
         let act = |at: u64, limit| {
-            let quota = Act::Quota {
+            let quota = OperatorAction::Quota {
                 role: "a".to_owned(),
                 limit,
                 guarantee: None,
                 force: true,
             };
-            (at * SECOND, Part::Act(quota))
+            (at * SECOND, PlanStep::Action(quota))
         };
         let parts = vec![
             act(2, Some(4)),
@@ -194,7 +207,7 @@ pub(super) const QUOTA: Scenario = Scenario {
         ];
         plan(shape, parts)
     },
-    check: |world| works(world, 0, 10).and(works(world, 1, 10)),
+    check: |world| check_tasks_ran(world, 0, 10).and(check_tasks_ran(world, 1, 10)),
 };
 
 /// One role takes all that it can get for as long as it likes, before another one comes that was
@@ -203,29 +216,32 @@ pub(super) const GUARANTEES: Scenario = Scenario {
     name: "guarantees",
     invariant: "what a role is guaranteed is there when it comes",
     plan: |seed| {
-        let endless = Style {
+        let endless = FrameworkSpec {
             role: "b".to_owned(),
-            ..Style::service(200)
+            ..FrameworkSpec::service(200)
         };
-        let late = Style {
+        let late = FrameworkSpec {
             role: "a/x".to_owned(),
-            ..Style::batch()
+            ..FrameworkSpec::batch()
         };
         // It ends before much of what the first one has becomes free by itself.
-        let shape = Shape {
-            length: 21 * SECOND,
-            ..shape(seed, vec![endless, late])
+        let shape = ClusterSpec {
+            duration: 21 * SECOND,
+            ..cluster_spec(seed, vec![endless, late])
         };
-        let quota = |role: &str, guarantee| Act::Quota {
+        let quota = |role: &str, guarantee| OperatorAction::Quota {
             role: role.to_owned(),
             limit: None,
             guarantee: Some(guarantee),
             force: true,
         };
-        let away = |framework, lasts| Fault::CrashFramework { framework, lasts };
+        let away = |framework, lasts| Fault::CrashFramework {
+            framework,
+            duration: lasts,
+        };
         let parts = vec![
-            (SECOND / 2, Part::Act(quota("a", 16))),
-            (SECOND / 2, Part::Act(quota("a/x", 8))),
+            (SECOND / 2, PlanStep::Action(quota("a", 16))),
+            (SECOND / 2, PlanStep::Action(quota("a/x", 8))),
             fault(SECOND / 2, away(0, 4 * SECOND)),
             fault(2 * SECOND, away(1, 18 * SECOND)),
             crash_leader(12 * SECOND, false, SECOND),
@@ -233,7 +249,7 @@ pub(super) const GUARANTEES: Scenario = Scenario {
         plan(shape, parts)
     },
     // Of 50 seeds the first runs the fewest: 5, the others 8 to 22. Without the guarantee half run 3 or less.
-    check: |world| works_late(world, 1, 20 * SECOND, 5),
+    check: |world| check_tasks_ran_since(world, 1, 20 * SECOND, 5),
 };
 
 /// Two roles want more than there is; the leader that was told of their weights dies.
@@ -241,23 +257,29 @@ pub(super) const WEIGHTS: Scenario = Scenario {
     name: "weights",
     invariant: "roles get what their weights say, whoever leads",
     plan: |seed| {
-        let insatiable = |role| Style {
-            most: 200,
+        let insatiable = |role| FrameworkSpec {
+            max_tasks: 200,
             ..greedy(role)
         };
-        let shape = Shape {
+        let shape = ClusterSpec {
             agents: 2,
-            length: 90 * SECOND,
-            ..shape(seed, vec![insatiable("a"), insatiable("b")])
+            duration: 90 * SECOND,
+            ..cluster_spec(seed, vec![insatiable("a"), insatiable("b")])
         };
         let role = "b".to_owned();
         let micro = 3_000_000;
-        let weight = (3 * SECOND, Part::Act(Act::Weight { role, micro }));
+        let weight = (
+            3 * SECOND,
+            PlanStep::Action(OperatorAction::Weight {
+                role,
+                millionths: micro,
+            }),
+        );
         let crash = crash_leader(15 * SECOND, false, SECOND);
         plan(shape, vec![weight, crash])
     },
     check: |world| {
-        let late = |framework| ran_since(world, framework, 30 * SECOND);
+        let late = |framework| count_tasks_ran_since(world, framework, 30 * SECOND);
         let (light, heavy) = (late(0), late(1));
         match light > 10 && heavy * 10 >= light * 15 {
             true => Ok(()),

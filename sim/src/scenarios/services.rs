@@ -1,13 +1,13 @@
 //! What happens to services while everything around their scheduler fails.
 
-use super::{Scenario, at_least, fault, plan, shape};
+use super::{Scenario, check_at_least, cluster_spec, fault, plan};
 use crate::{
     clock::SECOND,
-    generate::Size,
-    network::Host,
-    plan::{Fault, Part, Plan},
-    random::Random,
-    workload::Style,
+    generate::PlanProfile,
+    network::SimHost,
+    plan::{Fault, PlanStep, SimPlan},
+    random::SimRng,
+    workload::FrameworkSpec,
     world::World,
 };
 use std::collections::BTreeSet;
@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 pub(super) const SERVICES: Scenario = Scenario {
     name: "services",
     invariant: "services become what is wanted of them, whatever fails meanwhile",
-    plan: |seed| Plan::draw(seed, Size::Services),
+    plan: |seed| SimPlan::draw(seed, PlanProfile::Services),
     check: |_| Ok(()),
 };
 
@@ -25,31 +25,34 @@ pub(super) const LEADERS_OF_SERVICES: Scenario = Scenario {
     name: "leaders_of_services",
     invariant: "the death of a leader of services changes nothing but time",
     plan: |seed| {
-        let parts = deaths(&mut Random::new(seed, "leaders of services"));
+        let parts = scheduler_failovers(&mut SimRng::new(seed, "leaders of services"));
         plan(
-            shape(seed, vec![Style::services(true), Style::batch()]),
+            cluster_spec(
+                seed,
+                vec![FrameworkSpec::services(true), FrameworkSpec::batch()],
+            ),
             parts,
         )
     },
-    check: ran,
+    check: check_services_launched,
 };
 
 /// The first framework's leader dies again and again, or is deposed.
-pub(super) fn deaths(random: &mut Random) -> Vec<(u64, Part)> {
-    let mut parts = Vec::new();
+pub(super) fn scheduler_failovers(random: &mut SimRng) -> Vec<(u64, PlanStep)> {
+    let mut steps = Vec::new();
     let mut at = 4 * SECOND;
     while at < 38 * SECOND {
-        let part = match random.chance(500) {
-            true => Fault::TakeOver { framework: 0 },
+        let step = match random.chance(500) {
+            true => Fault::SchedulerFailover { framework: 0 },
             false => Fault::CrashFramework {
                 framework: 0,
-                lasts: random.below(SECOND),
+                duration: random.below(SECOND),
             },
         };
-        parts.push(fault(at, part));
+        steps.push(fault(at, step));
         at += random.between(SECOND / 20, 4 * SECOND);
     }
-    parts
+    steps
 }
 
 /// One agent after the other is away for long enough to be given up, and comes back with what it had; the last
@@ -58,36 +61,39 @@ pub(super) const AGENTS_OF_SERVICES: Scenario = Scenario {
     name: "agents_of_services",
     invariant: "what runs on agents that come back is what is wanted there, or ends",
     plan: |seed| {
-        let shape = shape(seed, vec![Style::services(false), Style::batch()]);
-        let masters: BTreeSet<Host> = (0..shape.masters).map(Host::Master).collect();
+        let shape = cluster_spec(
+            seed,
+            vec![FrameworkSpec::services(false), FrameworkSpec::batch()],
+        );
+        let masters: BTreeSet<SimHost> = (0..shape.masters).map(SimHost::Master).collect();
         let away = |number: usize| {
-            let cut = Fault::Cut {
-                from: BTreeSet::from([Host::Agent(number)]),
+            let cut = Fault::Partition {
+                from: BTreeSet::from([SimHost::Agent(number)]),
                 to: masters.clone(),
-                both_ways: true,
-                lasts: 22 * SECOND,
+                symmetric: true,
+                duration: 22 * SECOND,
             };
             fault((6 + 5 * number as u64) * SECOND, cut)
         };
-        let ahead = |number| Fault::WallClock {
-            host: Host::Master(number),
+        let ahead = |number| Fault::SetWallClock {
+            host: SimHost::Master(number),
             error: 1_000_000,
         };
         let last = shape.agents - 1;
         let wiped = Fault::WipeAgent {
             agent: last,
-            lasts: SECOND,
+            duration: SECOND,
         };
         let clocks = (0..shape.masters).map(|it| fault(SECOND, ahead(it)));
         let parts = (0..last).map(away).chain(clocks);
         let parts = parts.chain([fault(25 * SECOND, wiped)]).collect();
         plan(shape, parts)
     },
-    check: ran,
+    check: check_services_launched,
 };
 
-fn ran(world: &World) -> Result<(), String> {
-    let asked = world.core.checkers.tasks.iter();
-    let tasks = asked.filter(|it| it.plan.framework == 0).count();
-    at_least(tasks as u64, 20, "tasks of services were launched")
+fn check_services_launched(world: &World) -> Result<(), String> {
+    let launched = world.core.checkers.tasks.iter();
+    let tasks = launched.filter(|it| it.plan.framework == 0).count();
+    check_at_least(tasks as u64, 20, "tasks of services were launched")
 }

@@ -1,12 +1,12 @@
 //! Tasks to their end: kills, last words, and what is kept of them.
 
-use super::{Scenario, at_least, crash_leader, fault, plan, shape, works};
+use super::{Scenario, check_at_least, check_tasks_ran, cluster_spec, crash_leader, fault, plan};
 use crate::{
     clock::{MILLI, SECOND},
-    network::Host,
-    plan::{Act, Fault, Limits, Part, Shape},
-    random::Random,
-    workload::Style,
+    network::SimHost,
+    plan::{ClusterSpec, Fault, OperatorAction, PlanStep, ShellLimits},
+    random::SimRng,
+    workload::FrameworkSpec,
     world::World,
 };
 use tepui_model::wire::TaskState;
@@ -15,21 +15,27 @@ pub(super) const LOST_KILL: Scenario = Scenario {
     name: "lost_kill",
     invariant: "a KILL that was taken ends its task, though leaders and links die",
     plan: |seed| {
-        let mut random = Random::new(seed, "lost kill");
-        let shape = shape(seed, vec![Style::service(8), Style::service(6)]);
+        let mut random = SimRng::new(seed, "lost kill");
+        let shape = cluster_spec(
+            seed,
+            vec![FrameworkSpec::service(8), FrameworkSpec::service(6)],
+        );
         let mut parts = Vec::new();
         let mut at = 4 * SECOND;
         while at < 38 * SECOND {
-            parts.push((at, Part::Act(Act::Kill { framework: 0 })));
-            let host = Host::Agent(random.index(shape.agents));
-            parts.push(fault(at + random.below(20 * MILLI), Fault::Break { host }));
+            parts.push((at, PlanStep::Action(OperatorAction::Kill { framework: 0 })));
+            let host = SimHost::Agent(random.index(shape.agents));
+            parts.push(fault(
+                at + random.below(20 * MILLI),
+                Fault::ResetConnections { host },
+            ));
             if random.chance(300) {
                 let lasts = random.between(SECOND / 2, 2 * SECOND);
                 let crash = Fault::CrashMaster {
                     master: 0,
-                    lead: true,
-                    power: random.chance(500),
-                    lasts,
+                    target_leader: true,
+                    power_loss: random.chance(500),
+                    duration: lasts,
                 };
                 parts.push(fault(at + random.below(20 * MILLI), crash));
             }
@@ -39,7 +45,7 @@ pub(super) const LOST_KILL: Scenario = Scenario {
     },
     check: |world| {
         let killed = world.core.checkers.updates.count(TaskState::TaskKilled);
-        at_least(killed, 5, "tasks killed")
+        check_at_least(killed, 5, "tasks killed")
     },
 };
 
@@ -47,17 +53,17 @@ pub(super) const DEAD_TASKS: Scenario = Scenario {
     name: "dead_tasks",
     invariant: "a new leader carries no more of dead tasks than the rings hold",
     plan: |seed| {
-        let busy = Style {
-            most: 40,
-            ..Style::batch()
+        let busy = FrameworkSpec {
+            max_tasks: 40,
+            ..FrameworkSpec::batch()
         };
-        let shape = Shape {
-            length: 60 * SECOND,
-            limits: Limits {
-                records: 100,
-                ..Limits::WIDE
+        let shape = ClusterSpec {
+            duration: 60 * SECOND,
+            limits: ShellLimits {
+                compaction_records: 100,
+                ..ShellLimits::PRODUCTION
             },
-            ..shape(seed, vec![busy])
+            ..cluster_spec(seed, vec![busy])
         };
         let crash = |at| {
             let lasts = SECOND;
@@ -65,9 +71,9 @@ pub(super) const DEAD_TASKS: Scenario = Scenario {
                 at,
                 Fault::CrashMaster {
                     master: 0,
-                    lead: true,
-                    power: false,
-                    lasts,
+                    target_leader: true,
+                    power_loss: false,
+                    duration: lasts,
                 },
             )
         };
@@ -76,26 +82,26 @@ pub(super) const DEAD_TASKS: Scenario = Scenario {
             vec![crash(20 * SECOND), crash(40 * SECOND), crash(58 * SECOND)],
         )
     },
-    check: no_dead_tasks,
+    check: check_no_terminal_tasks,
 };
 
-fn no_dead_tasks(world: &World) -> Result<(), String> {
+fn check_no_terminal_tasks(world: &World) -> Result<(), String> {
     let leader = world
         .leader()
         .and_then(|it| world.masters[it].process.as_ref());
     let Some(process) = leader else {
         return Err("nobody leads".to_owned());
     };
-    let ended = process
+    let terminal = process
         .committed
         .state
         .tasks()
-        .filter(|(_, _, row)| !row.unreachable && tepui_state::is_terminal(row.state))
+        .filter(|(_, _, record)| !record.unreachable && tepui_state::is_terminal(record.state))
         .count();
-    match ended {
-        0 => works(world, 0, 200),
-        ended => Err(format!(
-            "{ended} tasks that ended and were acknowledged are kept"
+    match terminal {
+        0 => check_tasks_ran(world, 0, 200),
+        terminal => Err(format!(
+            "{terminal} tasks that ended and were acknowledged are kept"
         )),
     }
 }
@@ -104,20 +110,26 @@ pub(super) const LOST_ENDS: Scenario = Scenario {
     name: "lost_ends",
     invariant: "a framework hears of the end of every task, though only a lost agent knew",
     plan: |seed| {
-        let mut random = Random::new(seed, "lost ends");
-        let slow = |role: &str, partition_aware| Style {
+        let mut random = SimRng::new(seed, "lost ends");
+        let slow = |role: &str, partition_aware| FrameworkSpec {
             role: role.to_owned(),
-            slow_ack: 6 * SECOND,
+            max_ack_delay: 6 * SECOND,
             partition_aware,
-            ..Style::batch()
+            ..FrameworkSpec::batch()
         };
-        let shape = shape(seed, vec![slow("a", true), slow("b", false)]);
+        let shape = cluster_spec(seed, vec![slow("a", true), slow("b", false)]);
         let mut parts = Vec::new();
         let mut at = 5 * SECOND;
         while at < 39 * SECOND {
             let agent = random.index(shape.agents);
             let lasts = random.between(SECOND / 10, 2 * SECOND);
-            parts.push(fault(at, Fault::WipeAgent { agent, lasts }));
+            parts.push(fault(
+                at,
+                Fault::WipeAgent {
+                    agent,
+                    duration: lasts,
+                },
+            ));
             if random.chance(300) {
                 parts.push(crash_leader(at + random.below(SECOND), false, SECOND));
             }
@@ -125,5 +137,5 @@ pub(super) const LOST_ENDS: Scenario = Scenario {
         }
         plan(shape, parts)
     },
-    check: |world| works(world, 0, 20),
+    check: |world| check_tasks_ran(world, 0, 20),
 };

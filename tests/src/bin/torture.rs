@@ -8,7 +8,7 @@ use tepui_tests::torture::{self, faults::Fault, net};
 /// Kills, pauses, cuts off and fills up a cluster under load, and checks what its clients saw.
 /// Needs root, for network namespaces of its own.
 #[derive(Debug, Parser)]
-struct Arguments {
+struct TortureArgs {
     /// Seconds of faults
     #[arg(long, default_value_t = 300)]
     seconds: u64,
@@ -54,51 +54,51 @@ struct Arguments {
 
 #[tokio::main]
 async fn main() -> Result<ExitCode> {
-    let arguments = Arguments::parse();
+    let args = TortureArgs::parse();
     let mut faults = Vec::new();
-    for name in &arguments.faults {
+    for name in &args.faults {
         let all: Vec<&str> = Fault::ALL.iter().map(|it| it.name()).collect();
-        let known = || format!("no fault is called {name:?}; there are {}", all.join(", "));
-        faults.push(Fault::parse(name).with_context(known)?);
+        let unknown_fault = || format!("no fault is called {name:?}; there are {}", all.join(", "));
+        faults.push(Fault::parse(name).with_context(unknown_fault)?);
     }
     if faults.is_empty() {
         faults.extend(Fault::ALL);
     }
-    let foreign = foreign(&arguments.foreign)?;
-    if arguments.docker > 0 {
+    let third_party = third_party_interpreters(&args.foreign)?;
+    if args.docker > 0 {
         prepare_docker()?;
     }
-    if let Some(status) = net::enter()? {
+    if let Some(status) = net::reexec_in_namespaces()? {
         return match status.code() {
             Some(code) => Ok(ExitCode::from(u8::try_from(code)?)),
             None => bail!("ended by a signal: {status}"),
         };
     }
-    let seed = arguments.seed.unwrap_or_else(|| {
+    let seed = args.seed.unwrap_or_else(|| {
         let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
         now.map_or(0, |it| u64::from(it.subsec_nanos()))
     });
     println!("==> seed {seed}");
-    let temporary = tempfile::Builder::new()
+    let temp_dir = tempfile::Builder::new()
         .prefix("tepui-torture-")
         .tempdir()?;
-    let folder = match &arguments.keep {
-        Some(folder) => std::path::absolute(folder)?,
-        None => temporary.path().to_owned(),
+    let dir = match &args.keep {
+        Some(dir) => std::path::absolute(dir)?,
+        None => temp_dir.path().to_owned(),
     };
-    let report = torture::run(torture::Options {
-        seconds: arguments.seconds,
-        masters: arguments.masters.into(),
-        agents: arguments.agents.into(),
-        frameworks: arguments.frameworks,
-        tasks: arguments.tasks,
-        hurried: arguments.hurried,
-        docker: arguments.docker,
-        foreign,
-        registers: arguments.registers,
+    let report = torture::run(torture::TortureOptions {
+        seconds: args.seconds,
+        masters: args.masters.into(),
+        agents: args.agents.into(),
+        frameworks: args.frameworks,
+        tasks: args.tasks,
+        short_tasks: args.hurried,
+        docker_percent: args.docker,
+        third_party,
+        state_clients: args.registers,
         faults,
         seed,
-        folder: folder.clone(),
+        dir: dir.clone(),
     })
     .await;
     // The mounts below the folder end with this process; it can be removed when they are gone.
@@ -106,7 +106,7 @@ async fn main() -> Result<ExitCode> {
         Ok(report) => report,
         Err(error) => {
             println!("==> {error:#}");
-            println!("    state and logs: {}", temporary.keep().display());
+            println!("    state and logs: {}", temp_dir.keep().display());
             return Ok(ExitCode::FAILURE);
         }
     };
@@ -116,7 +116,7 @@ async fn main() -> Result<ExitCode> {
     for (state, count) in &report.tasks {
         println!("    {state:18} {count:6} tasks");
     }
-    println!("    {:6} calls to the state service", report.calls);
+    println!("    {:6} calls to the state service", report.state_calls);
     if report.violations.is_empty() {
         println!("==> nothing was lost, doubled or forgotten");
         return Ok(ExitCode::SUCCESS);
@@ -124,22 +124,22 @@ async fn main() -> Result<ExitCode> {
     for violation in &report.violations {
         println!("!!! {violation}");
     }
-    println!("    state and logs: {}", temporary.keep().display());
+    println!("    state and logs: {}", temp_dir.keep().display());
     Ok(ExitCode::FAILURE)
 }
 
 /// What runs the frameworks that are not ours.
-fn foreign(names: &[String]) -> Result<Vec<(&'static str, String)>> {
-    let mut all = Vec::new();
+fn third_party_interpreters(names: &[String]) -> Result<Vec<(&'static str, String)>> {
+    let mut interpreters = Vec::new();
     for name in names {
         match name.as_str() {
-            "http" => all.push(("http", "python3".to_owned())),
-            "pymesos" => all.push(("pymesos", tepui_tests::cluster::pymesos()?)),
+            "http" => interpreters.push(("http", "python3".to_owned())),
+            "pymesos" => interpreters.push(("pymesos", tepui_tests::cluster::pymesos_python()?)),
             "none" => {}
             _ => bail!("no framework is called {name:?}; there are http and pymesos"),
         }
     }
-    Ok(all)
+    Ok(interpreters)
 }
 
 /// The engine runs and has the image, before the network of the run hides the world.

@@ -1,10 +1,10 @@
 //! What is done to a cluster, one at a time.
 
-use super::nodes::Nodes;
+use super::nodes::TortureCluster;
 use anyhow::{Context, Result};
 use rustix::process::Signal;
 use std::{fs::File, io::Write, time::Duration};
-use tepui_sim::random::Random;
+use tepui_sim::random::SimRng;
 
 /// A kind of fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -16,11 +16,11 @@ pub enum Fault {
     /// The leader stands still for a while, and goes on as if nothing had been.
     PauseLeader,
     /// The leader is cut off from the other masters, not from agents and frameworks.
-    PartLeader,
+    PartitionLeader,
     /// The leader is cut off from everybody.
     IsolateLeader,
     /// The leader reaches the others and does not hear them.
-    DeafLeader,
+    DropLeaderInbound,
     /// A follower is cut off from everybody.
     IsolateFollower,
     /// All masters but the leader are killed: nobody has a quorum for a while.
@@ -48,9 +48,9 @@ impl Fault {
         Fault::KillLeader,
         Fault::KillFollower,
         Fault::PauseLeader,
-        Fault::PartLeader,
+        Fault::PartitionLeader,
         Fault::IsolateLeader,
-        Fault::DeafLeader,
+        Fault::DropLeaderInbound,
         Fault::IsolateFollower,
         Fault::LoseQuorum,
         Fault::KillMasters,
@@ -68,9 +68,9 @@ impl Fault {
             Fault::KillLeader => "kill-leader",
             Fault::KillFollower => "kill-follower",
             Fault::PauseLeader => "pause-leader",
-            Fault::PartLeader => "part-leader",
+            Fault::PartitionLeader => "part-leader",
             Fault::IsolateLeader => "isolate-leader",
-            Fault::DeafLeader => "deaf-leader",
+            Fault::DropLeaderInbound => "deaf-leader",
             Fault::IsolateFollower => "isolate-follower",
             Fault::LoseQuorum => "lose-quorum",
             Fault::KillMasters => "kill-masters",
@@ -90,24 +90,28 @@ impl Fault {
 }
 
 /// How long a master that was told to end may take.
-const END: Duration = Duration::from_secs(20);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long the next one waits for the cluster during a rolling restart.
-const SETTLE: Duration = Duration::from_secs(60);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Injects a fault, lets it last, and heals it; returns the victim's name.
 ///
 /// # Errors
 /// What could not be done.
-pub async fn inject(fault: Fault, nodes: &mut Nodes, random: &mut Random) -> Result<String> {
-    let leader = nodes.leader(SETTLE).await?;
+pub async fn inject(
+    fault: Fault,
+    nodes: &mut TortureCluster,
+    random: &mut SimRng,
+) -> Result<String> {
+    let leader = nodes.wait_for_leader(SETTLE_TIMEOUT).await?;
     let masters = nodes.masters.len() as u64;
     let follower = match masters {
         1 => leader,
         _ => (leader + 1 + random.below(masters - 1) as usize) % nodes.masters.len(),
     };
     let agent = random.below(nodes.agents.len() as u64) as usize;
-    let last = Duration::from_millis(1000 + random.below(3000));
-    let pause = || tokio::time::sleep(last);
+    let duration = Duration::from_millis(1000 + random.below(3000));
+    let pause = || tokio::time::sleep(duration);
     match fault {
         Fault::KillLeader | Fault::KillFollower => {
             let victim = if fault == Fault::KillLeader {
@@ -128,19 +132,19 @@ pub async fn inject(fault: Fault, nodes: &mut Nodes, random: &mut Random) -> Res
             node.signal(Signal::CONT)?;
             Ok(node.name.clone())
         }
-        Fault::PartLeader | Fault::DeafLeader => {
-            let place = nodes.masters[leader].place;
+        Fault::PartitionLeader | Fault::DropLeaderInbound => {
+            let netns = nodes.masters[leader].netns;
             for (index, other) in nodes.masters.iter().enumerate() {
                 if index == leader {
                     continue;
                 }
                 match fault {
-                    Fault::PartLeader => place.cut_off_from(other.place.address())?,
-                    _ => place.deafen_to(other.place.address())?,
+                    Fault::PartitionLeader => netns.partition_from(other.netns.address())?,
+                    _ => netns.drop_inbound_from(other.netns.address())?,
                 }
             }
             pause().await;
-            place.heal()?;
+            netns.heal()?;
             Ok(nodes.masters[leader].name.clone())
         }
         Fault::IsolateLeader | Fault::IsolateFollower | Fault::IsolateAgent => {
@@ -149,9 +153,9 @@ pub async fn inject(fault: Fault, nodes: &mut Nodes, random: &mut Random) -> Res
                 Fault::IsolateFollower => &nodes.masters[follower],
                 _ => &nodes.agents[agent],
             };
-            node.place.cut_off()?;
+            node.netns.isolate()?;
             pause().await;
-            node.place.heal()?;
+            node.netns.heal()?;
             Ok(node.name.clone())
         }
         Fault::LoseQuorum | Fault::KillMasters => {
@@ -170,10 +174,10 @@ pub async fn inject(fault: Fault, nodes: &mut Nodes, random: &mut Random) -> Res
         Fault::RollMasters => {
             for index in 0..nodes.masters.len() {
                 nodes.masters[index].signal(Signal::TERM)?;
-                nodes.masters[index].ended(END).await?;
+                nodes.masters[index].wait_for_exit(SHUTDOWN_TIMEOUT).await?;
                 nodes.masters[index].start()?;
-                nodes.leader(SETTLE).await?;
-                nodes.attached(SETTLE).await?;
+                nodes.wait_for_leader(SETTLE_TIMEOUT).await?;
+                nodes.wait_for_agents(SETTLE_TIMEOUT).await?;
             }
             Ok("all".to_owned())
         }
@@ -181,19 +185,23 @@ pub async fn inject(fault: Fault, nodes: &mut Nodes, random: &mut Random) -> Res
         Fault::ReplaceMembers if masters < 3 => Ok("none".to_owned()),
         Fault::ReplaceMembers => {
             for index in 0..nodes.masters.len() {
-                let old = nodes.voter_but(index, None, SETTLE).await?;
+                let old_id = nodes
+                    .wait_for_voter_other_than(index, None, SETTLE_TIMEOUT)
+                    .await?;
                 nodes.masters[index].kill()?;
                 nodes.wipe(index)?;
                 nodes.masters[index].start()?;
-                nodes.voter_but(index, Some(old), SETTLE).await?;
-                nodes.attached(SETTLE).await?;
+                nodes
+                    .wait_for_voter_other_than(index, Some(old_id), SETTLE_TIMEOUT)
+                    .await?;
+                nodes.wait_for_agents(SETTLE_TIMEOUT).await?;
             }
             Ok("all".to_owned())
         }
         Fault::FillDisk => {
             let node = &mut nodes.masters[leader];
             let filler = node.work_dir.join("filler");
-            fill(&filler).context("filling the disk")?;
+            fill_disk(&filler).context("filling the disk")?;
             pause().await;
             std::fs::remove_file(&filler)?;
             // It may have ended, saying why, or not have needed room meanwhile.
@@ -218,7 +226,7 @@ pub async fn inject(fault: Fault, nodes: &mut Nodes, random: &mut Random) -> Res
 }
 
 /// Writes until there is no room left.
-fn fill(path: &std::path::Path) -> Result<()> {
+fn fill_disk(path: &std::path::Path) -> Result<()> {
     let mut file = File::create(path)?;
     let mut size = 1 << 20;
     while size > 0 {

@@ -12,7 +12,7 @@ use v1::task_status::Reason;
 
 /// How a task has to end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Expect {
+pub enum ExpectedOutcome {
     /// By itself, with this exit status.
     Exit(u8),
     /// It is killed.
@@ -21,14 +21,14 @@ pub enum Expect {
 
 /// What is known of one task.
 #[derive(Debug)]
-struct Story {
-    expect: Expect,
+struct TaskHistory {
+    expected: ExpectedOutcome,
     /// States in the order in which they were told, without repetitions of one update.
-    states: Vec<Told>,
+    updates: Vec<ObservedUpdate>,
 }
 
 #[derive(Debug, Clone, PartialEq)]
-struct Told {
+struct ObservedUpdate {
     state: v1::TaskState,
     /// None for the answers of a reconciliation.
     uuid: Option<Vec<u8>>,
@@ -37,61 +37,61 @@ struct Told {
 }
 
 #[derive(Debug, Default)]
-struct Inner {
-    tasks: BTreeMap<String, Story>,
+struct WorkloadHistoryState {
+    tasks: BTreeMap<String, TaskHistory>,
     unexpected: Vec<String>,
     /// When offers came.
-    offers: Vec<Instant>,
+    offer_times: Vec<Instant>,
 }
 
 /// Written by all frameworks of a run.
 #[derive(Debug, Default)]
-pub struct History {
-    inner: Mutex<Inner>,
+pub struct WorkloadHistory {
+    inner: Mutex<WorkloadHistoryState>,
     offered: tokio::sync::Notify,
 }
 
-impl History {
+impl WorkloadHistory {
     /// Empty.
-    pub fn new() -> History {
-        History::default()
+    pub fn new() -> WorkloadHistory {
+        WorkloadHistory::default()
     }
 
-    fn lock(&self) -> MutexGuard<'_, Inner> {
+    fn lock(&self) -> MutexGuard<'_, WorkloadHistoryState> {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// A task is about to be launched.
-    pub fn launching(&self, task: &str, expect: Expect) {
-        let story = Story {
-            expect,
-            states: Vec::new(),
+    pub fn record_launch(&self, task: &str, expected: ExpectedOutcome) {
+        let task_history = TaskHistory {
+            expected,
+            updates: Vec::new(),
         };
-        let before = self.lock().tasks.insert(task.to_owned(), story);
+        let before = self.lock().tasks.insert(task.to_owned(), task_history);
         assert!(before.is_none(), "{task} is not a new name");
     }
 
     /// Something that never may be told was.
-    pub fn unexpected(&self, text: String) {
+    pub fn record_unexpected(&self, text: String) {
         self.lock().unexpected.push(text);
     }
 
     /// An offer came.
-    pub fn offers(&self) {
-        self.lock().offers.push(Instant::now());
+    pub fn record_offer(&self) {
+        self.lock().offer_times.push(Instant::now());
         self.offered.notify_waiters();
     }
 
     /// An update came.
-    pub fn update(&self, status: &v1::TaskStatus) {
+    pub fn record_update(&self, status: &v1::TaskStatus) {
         let mut inner = self.lock();
-        let told = Told {
+        let observed = ObservedUpdate {
             state: status.state(),
             uuid: status.uuid.as_ref().map(|it| it.to_vec()),
             reason: status.reason.map(|_| status.reason()),
             message: status.message.clone().unwrap_or_default(),
         };
-        let Some(story) = inner.tasks.get_mut(&status.task_id.value) else {
+        let Some(task_history) = inner.tasks.get_mut(&status.task_id.value) else {
             let text = format!(
                 "an update of {}, which nobody launched",
                 status.task_id.value
@@ -99,12 +99,15 @@ impl History {
             inner.unexpected.push(text);
             return;
         };
-        let again = match told.uuid {
-            Some(_) => story.states.iter().any(|it| it.uuid == told.uuid),
-            None => story.states.last() == Some(&told),
+        let is_duplicate = match observed.uuid {
+            Some(_) => task_history
+                .updates
+                .iter()
+                .any(|it| it.uuid == observed.uuid),
+            None => task_history.updates.last() == Some(&observed),
         };
-        if !again {
-            story.states.push(told);
+        if !is_duplicate {
+            task_history.updates.push(observed);
         }
     }
 
@@ -112,50 +115,56 @@ impl History {
     ///
     /// # Errors
     /// None came.
-    pub async fn offered_after(&self, moment: Instant, patience: Duration) -> Result<Duration> {
+    pub async fn wait_for_offer_after(
+        &self,
+        since: Instant,
+        timeout: Duration,
+    ) -> Result<Duration> {
         loop {
             let offered = self.offered.notified();
-            if let Some(silence) = self.lock().silence(moment) {
-                return Ok(silence);
+            if let Some(gap) = self.lock().longest_offer_gap(since) {
+                return Ok(gap);
             }
-            if tokio::time::timeout(patience, offered).await.is_err() {
+            if tokio::time::timeout(timeout, offered).await.is_err() {
                 bail!(
                     "no framework was offered anything for {} s",
-                    patience.as_secs()
+                    timeout.as_secs()
                 );
             }
         }
     }
 
     /// Tasks that have ended.
-    pub fn ended(&self) -> usize {
+    pub fn terminal_count(&self) -> usize {
         let inner = self.lock();
-        let ended = |it: &&Story| it.states.iter().any(|it| is_terminal(it.state));
+        let ended = |it: &&TaskHistory| it.updates.iter().any(|it| is_terminal(it.state));
         inner.tasks.values().filter(ended).count()
     }
 
     /// Tasks by their last state.
-    pub fn ends(&self) -> BTreeMap<String, u64> {
-        let mut ends = BTreeMap::new();
-        for story in self.lock().tasks.values() {
-            let end = story.states.last();
-            let name = end.map_or("nothing", |it| it.state.as_str_name());
-            *ends.entry(name.to_owned()).or_default() += 1;
+    pub fn final_states(&self) -> BTreeMap<String, u64> {
+        let mut counts = BTreeMap::new();
+        for task_history in self.lock().tasks.values() {
+            let last_update = task_history.updates.last();
+            let name = last_update.map_or("nothing", |it| it.state.as_str_name());
+            *counts.entry(name.to_owned()).or_default() += 1;
         }
-        ends
+        counts
     }
 
     /// What must not have happened, given how often each task lived.
-    pub fn check(&self, lives: &BTreeMap<String, u64>) -> Vec<String> {
+    pub fn check(&self, executions: &BTreeMap<String, u64>) -> Vec<String> {
         let inner = self.lock();
         let mut violations = inner.unexpected.clone();
-        for (task, story) in &inner.tasks {
-            let lives = lives.get(task).copied().unwrap_or_default();
-            if let Some(wrong) = story.wrong(lives) {
-                violations.push(format!("{task}: {wrong}; {story:?}, {lives} lives"));
+        for (task, task_history) in &inner.tasks {
+            let executions = executions.get(task).copied().unwrap_or_default();
+            if let Some(violation) = task_history.find_violation(executions) {
+                violations.push(format!(
+                    "{task}: {violation}; {task_history:?}, {executions} lives"
+                ));
             }
         }
-        for task in lives.keys() {
+        for task in executions.keys() {
             if !inner.tasks.contains_key(task) {
                 violations.push(format!("{task} ran, and nobody launched it"));
             }
@@ -164,13 +173,13 @@ impl History {
     }
 }
 
-impl Inner {
+impl WorkloadHistoryState {
     /// The longest time without an offer between `moment` and the last one.
-    fn silence(&self, moment: Instant) -> Option<Duration> {
-        let after = self.offers.partition_point(|it| *it <= moment);
-        let mut before = moment;
+    fn longest_offer_gap(&self, since: Instant) -> Option<Duration> {
+        let after = self.offer_times.partition_point(|it| *it <= since);
+        let mut before = since;
         let mut longest = None;
-        for offer in &self.offers[after..] {
+        for offer in &self.offer_times[after..] {
             longest = longest.max(Some(*offer - before));
             before = *offer;
         }
@@ -178,32 +187,37 @@ impl Inner {
     }
 }
 
-impl Story {
-    fn wrong(&self, lives: u64) -> Option<String> {
+impl TaskHistory {
+    fn find_violation(&self, executions: u64) -> Option<String> {
         use v1::TaskState::*;
-        if lives > 1 {
+        if executions > 1 {
             return Some("it lived more than once".to_owned());
         }
-        let Some(first) = self.states.iter().position(|it| is_terminal(it.state)) else {
+        let Some(first) = self.updates.iter().position(|it| is_terminal(it.state)) else {
             // Who asks without naming an agent is told no more than that.
-            if lives == 0 && self.states.last().is_some_and(|it| it.state == TaskUnknown) {
+            if executions == 0
+                && self
+                    .updates
+                    .last()
+                    .is_some_and(|it| it.state == TaskUnknown)
+            {
                 return None;
             }
             return Some("it never came to an end".to_owned());
         };
-        let end = &self.states[first];
+        let end = &self.updates[first];
         // A launch that was lost with its master, or came too late for its offer, is told as
         // such when it is made or asked for; it must not have run. Everything else is from the
         // agent, which knows.
         let never_ran = |state| matches!(state, TaskLost | TaskDropped | TaskGone);
-        let agrees = |it: &Told| {
+        let is_consistent = |it: &ObservedUpdate| {
             // UNKNOWN is what a KILL is answered that names no agent, also one that came when
             // the task had just ended.
-            let nothing = never_ran(it.state) || it.state == TaskUnknown;
-            let too_late = it.state == TaskUnknown && self.expect == Expect::Killed;
-            it.state == end.state || nothing && never_ran(end.state) || too_late
+            let is_absent = never_ran(it.state) || it.state == TaskUnknown;
+            let too_late = it.state == TaskUnknown && self.expected == ExpectedOutcome::Killed;
+            it.state == end.state || is_absent && never_ran(end.state) || too_late
         };
-        if let Some(other) = self.states[first..].iter().find(|it| !agrees(it)) {
+        if let Some(other) = self.updates[first..].iter().find(|it| !is_consistent(it)) {
             return Some(format!(
                 "{} was followed by {}",
                 end.state.as_str_name(),
@@ -211,22 +225,24 @@ impl Story {
             ));
         }
         // Reconciliation has words of its own.
-        let says = |text: String| {
-            let mut updates = self.states.iter().filter(|it| it.uuid.is_some());
+        let has_message = |text: String| {
+            let mut updates = self.updates.iter().filter(|it| it.uuid.is_some());
             updates.any(|it| it.message.contains(&text))
         };
-        match (end.state, self.expect) {
-            (TaskFinished, Expect::Exit(0)) if lives == 1 => None,
-            (TaskFailed, Expect::Exit(code))
-                if code != 0 && lives == 1 && says(format!("exited with status {code}")) =>
+        match (end.state, self.expected) {
+            (TaskFinished, ExpectedOutcome::Exit(0)) if executions == 1 => None,
+            (TaskFailed, ExpectedOutcome::Exit(code))
+                if code != 0
+                    && executions == 1
+                    && has_message(format!("exited with status {code}")) =>
             {
                 None
             }
             // Before its first command it leaves no trace of a life.
-            (TaskKilled, Expect::Killed) => None,
-            (state, _) if never_ran(state) && lives == 0 => None,
-            (state, expect) => Some(format!(
-                "{} where {expect:?} was expected",
+            (TaskKilled, ExpectedOutcome::Killed) => None,
+            (state, _) if never_ran(state) && executions == 0 => None,
+            (state, expected) => Some(format!(
+                "{} where {expected:?} was expected",
                 state.as_str_name()
             )),
         }
@@ -237,15 +253,15 @@ impl Story {
 ///
 /// # Errors
 /// The folder cannot be read.
-pub fn lives(folder: &Path) -> Result<BTreeMap<String, u64>> {
-    let mut lives = BTreeMap::new();
-    for entry in std::fs::read_dir(folder)? {
+pub fn count_executions(dir: &Path) -> Result<BTreeMap<String, u64>> {
+    let mut executions = BTreeMap::new();
+    for entry in std::fs::read_dir(dir)? {
         let entry = entry?;
         let text = std::fs::read_to_string(entry.path())?;
         let name = entry.file_name().to_string_lossy().into_owned();
-        lives.insert(name, text.lines().count() as u64);
+        executions.insert(name, text.lines().count() as u64);
     }
-    Ok(lives)
+    Ok(executions)
 }
 
 #[cfg(test)]
@@ -262,42 +278,73 @@ mod tests {
         }
     }
 
-    fn judged(expect: Expect, states: &[(v1::TaskState, Option<u8>)], lives: u64) -> usize {
-        let history = History::new();
-        history.launching("t", expect);
+    fn violation_count(
+        expected: ExpectedOutcome,
+        states: &[(v1::TaskState, Option<u8>)],
+        executions: u64,
+    ) -> usize {
+        let history = WorkloadHistory::new();
+        history.record_launch("t", expected);
         for (state, uuid) in states {
-            history.update(&status("t", *state, *uuid));
+            history.record_update(&status("t", *state, *uuid));
         }
         history
-            .check(&BTreeMap::from([("t".to_owned(), lives)]))
+            .check(&BTreeMap::from([("t".to_owned(), executions)]))
             .len()
     }
 
     #[test]
-    fn what_must_not_happen_is_found() {
+    fn checker_detects_violations() {
         use v1::TaskState::*;
         let running = (TaskRunning, Some(1));
         let ended = (TaskFinished, Some(2));
-        assert_eq!(judged(Expect::Exit(0), &[running, ended, ended], 1), 0);
-        assert_eq!(judged(Expect::Exit(3), &[(TaskFailed, Some(2))], 1), 0);
-        assert_eq!(judged(Expect::Exit(0), &[(TaskLost, None)], 0), 0);
-        assert_eq!(judged(Expect::Exit(0), &[(TaskUnknown, None)], 0), 0);
-        assert_eq!(judged(Expect::Exit(0), &[(TaskUnknown, None)], 1), 1);
+        assert_eq!(
+            violation_count(ExpectedOutcome::Exit(0), &[running, ended, ended], 1),
+            0
+        );
+        assert_eq!(
+            violation_count(ExpectedOutcome::Exit(3), &[(TaskFailed, Some(2))], 1),
+            0
+        );
+        assert_eq!(
+            violation_count(ExpectedOutcome::Exit(0), &[(TaskLost, None)], 0),
+            0
+        );
+        assert_eq!(
+            violation_count(ExpectedOutcome::Exit(0), &[(TaskUnknown, None)], 0),
+            0
+        );
+        assert_eq!(
+            violation_count(ExpectedOutcome::Exit(0), &[(TaskUnknown, None)], 1),
+            1
+        );
         // Twice, never, not at all, as something else, after its end, lost while it ran.
-        assert_eq!(judged(Expect::Exit(0), &[running, ended], 2), 1);
-        assert_eq!(judged(Expect::Exit(0), &[running], 1), 1);
-        assert_eq!(judged(Expect::Exit(0), &[ended], 0), 1);
-        assert_eq!(judged(Expect::Exit(4), &[(TaskFailed, Some(2))], 1), 1);
-        assert_eq!(judged(Expect::Exit(0), &[ended, running], 1), 1);
-        assert_eq!(judged(Expect::Exit(0), &[(TaskLost, None)], 1), 1);
+        assert_eq!(
+            violation_count(ExpectedOutcome::Exit(0), &[running, ended], 2),
+            1
+        );
+        assert_eq!(violation_count(ExpectedOutcome::Exit(0), &[running], 1), 1);
+        assert_eq!(violation_count(ExpectedOutcome::Exit(0), &[ended], 0), 1);
+        assert_eq!(
+            violation_count(ExpectedOutcome::Exit(4), &[(TaskFailed, Some(2))], 1),
+            1
+        );
+        assert_eq!(
+            violation_count(ExpectedOutcome::Exit(0), &[ended, running], 1),
+            1
+        );
+        assert_eq!(
+            violation_count(ExpectedOutcome::Exit(0), &[(TaskLost, None)], 1),
+            1
+        );
     }
 
     #[test]
-    fn a_task_that_nobody_launched_is_found() {
-        let history = History::new();
-        history.update(&status("x", v1::TaskState::TaskRunning, Some(1)));
+    fn checker_detects_task_that_was_never_launched() {
+        let history = WorkloadHistory::new();
+        history.record_update(&status("x", v1::TaskState::TaskRunning, Some(1)));
         assert_eq!(history.check(&BTreeMap::new()).len(), 1);
-        let lives = BTreeMap::from([("y".to_owned(), 1)]);
-        assert_eq!(History::new().check(&lives).len(), 1);
+        let executions = BTreeMap::from([("y".to_owned(), 1)]);
+        assert_eq!(WorkloadHistory::new().check(&executions).len(), 1);
     }
 }

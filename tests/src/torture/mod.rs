@@ -6,11 +6,11 @@
 //! [`net`]. The binary `torture` is its command line.
 
 pub mod faults;
-pub mod third_party_clients;
 pub mod history;
 pub mod net;
 pub mod nodes;
 pub mod registers;
+pub mod third_party_clients;
 pub mod workload;
 
 use anyhow::{Context, Result, bail};
@@ -20,11 +20,11 @@ use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
-use tepui_sim::random::Random;
+use tepui_sim::random::SimRng;
 
 /// What a run is made of.
 #[derive(Debug, Clone)]
-pub struct Options {
+pub struct TortureOptions {
     /// Seconds of faults, more when each kind takes longer; a settled start and an end without faults come in addition.
     pub seconds: u64,
     /// Masters, one to five.
@@ -36,100 +36,105 @@ pub struct Options {
     /// Tasks that each framework keeps going.
     pub tasks: usize,
     /// Tasks that one more framework keeps going, which end at once; 0 for no such framework.
-    pub hurried: usize,
+    pub short_tasks: usize,
     /// So many tasks of a hundred run in Docker.
-    pub docker: u64,
+    pub docker_percent: u64,
     /// Interpreters of frameworks that are not ours: what carries each, and what runs it.
-    pub foreign: Vec<(&'static str, String)>,
+    pub third_party: Vec<(&'static str, String)>,
     /// Clients of the state service.
-    pub registers: u64,
+    pub state_clients: u64,
     /// Kinds of faults to draw from; see [`faults::Fault`].
     pub faults: Vec<faults::Fault>,
     /// Draws faults, their victims and their lengths.
     pub seed: u64,
     /// Where logs and state go.
-    pub folder: PathBuf,
+    pub dir: PathBuf,
 }
 
 /// What came of it.
 #[derive(Debug)]
-pub struct Report {
+pub struct TortureReport {
     /// Faults injected, by name, each with the longest time without any offer, in seconds.
     pub faults: BTreeMap<&'static str, (u32, f64)>,
     /// Tasks by how they ended.
     pub tasks: BTreeMap<String, u64>,
     /// Calls to the state service that were answered.
-    pub calls: usize,
+    pub state_calls: usize,
     /// What must not have happened.
     pub violations: Vec<String>,
 }
 
 /// How long the cluster may take to form, and to come to rest after the last fault.
-const PATIENCE: Duration = Duration::from_secs(90);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Runs it; progress goes to standard output.
 ///
 /// # Errors
 /// What kept the run from being one; what the checker found is in the report.
-pub async fn run(options: Options) -> Result<Report> {
-    std::fs::create_dir_all(options.folder.join("lives"))?;
-    let mut cluster = nodes::Nodes::start(&options).await?;
-    let leader = cluster.leader(PATIENCE).await.context("a first leader")?;
-    cluster.attached(PATIENCE).await?;
+pub async fn run(options: TortureOptions) -> Result<TortureReport> {
+    std::fs::create_dir_all(options.dir.join("lives"))?;
+    let mut cluster = nodes::TortureCluster::start(&options).await?;
+    let leader = cluster
+        .wait_for_leader(SETTLE_TIMEOUT)
+        .await
+        .context("a first leader")?;
+    cluster.wait_for_agents(SETTLE_TIMEOUT).await?;
     println!(
         "==> {} masters, {} agents; master {leader} leads",
         options.masters, options.agents
     );
 
-    let history = Arc::new(history::History::new());
+    let history = Arc::new(history::WorkloadHistory::new());
     let mut frameworks = Vec::new();
     let (stop, stopped) = tokio::sync::watch::channel(false);
-    for index in 0..options.frameworks + usize::from(options.hurried > 0) {
-        let hurries = index == options.frameworks;
-        let (tasks, docker) = match hurries {
-            true => (options.hurried, 0),
-            false => (options.tasks, options.docker),
+    for index in 0..options.frameworks + usize::from(options.short_tasks > 0) {
+        let short_tasks_only = index == options.frameworks;
+        let (tasks, docker_percent) = match short_tasks_only {
+            true => (options.short_tasks, 0),
+            false => (options.tasks, options.docker_percent),
         };
-        let settings = workload::Settings {
+        let settings = workload::WorkloadConfig {
             index,
             masters: cluster.master_addresses(),
             tasks,
-            lives: options.folder.join("lives"),
-            docker,
-            hurries,
+            executions_dir: options.dir.join("lives"),
+            docker_percent,
+            short_tasks_only,
             seed: options.seed ^ (index as u64) << 32,
         };
         let framework = workload::run(settings, history.clone(), stopped.clone());
         frameworks.push(tokio::spawn(framework));
     }
-    for (kind, python) in &options.foreign {
-        let settings = third_party_clients::Settings {
+    for (kind, python) in &options.third_party {
+        let settings = third_party_clients::ThirdPartyConfig {
             kind,
             python: python.clone(),
             masters: cluster.master_addresses(),
             tasks: options.tasks,
-            lives: options.folder.join("lives"),
+            executions_dir: options.dir.join("lives"),
             seed: options.seed,
         };
         let framework = third_party_clients::run(settings, history.clone(), stopped.clone());
         frameworks.push(tokio::spawn(framework));
     }
-    let calls = Arc::new(registers::Calls::default());
+    let calls = Arc::new(registers::StateCallHistory::default());
     let mut clients = Vec::new();
-    for client in 0..options.registers {
+    for client in 0..options.state_clients {
         let masters = cluster.master_addresses();
         let (calls, stopped) = (calls.clone(), stopped.clone());
         let client = registers::run(client, masters, options.seed, calls, stopped);
         clients.push(tokio::spawn(client));
     }
-    history.offered_after(Instant::now(), PATIENCE).await?;
+    history
+        .wait_for_offer_after(Instant::now(), SETTLE_TIMEOUT)
+        .await?;
 
-    let result = torment(&options, &mut cluster, &history).await;
+    let result = inject_faults(&options, &mut cluster, &history).await;
     println!("==> no more faults: everything has to come to its end");
     stop.send_replace(true);
     let mut violations = Vec::new();
     for (index, framework) in frameworks.into_iter().enumerate() {
-        match tokio::time::timeout(PATIENCE, framework).await {
+        match tokio::time::timeout(SETTLE_TIMEOUT, framework).await {
             Ok(ended) => ended??,
             Err(_) => violations.push(format!("framework {index} waits for tasks in vain")),
         }
@@ -139,30 +144,30 @@ pub async fn run(options: Options) -> Result<Report> {
     }
     violations.extend(calls.check());
     let faults = result?;
-    if let Err(error) = cluster.at_rest(PATIENCE).await {
+    if let Err(error) = cluster.wait_until_idle(SETTLE_TIMEOUT).await {
         violations.push(format!("{error:#}"));
     }
-    let lives = history::lives(&options.folder.join("lives"))?;
-    violations.extend(history.check(&lives));
-    violations.extend(cluster.panics());
-    Ok(Report {
+    let executions = history::count_executions(&options.dir.join("lives"))?;
+    violations.extend(history.check(&executions));
+    violations.extend(cluster.logged_panics());
+    Ok(TortureReport {
         faults,
-        tasks: history.ends(),
-        calls: calls.answered(),
+        tasks: history.final_states(),
+        state_calls: calls.completed_count(),
         violations,
     })
 }
 
 /// Injects one fault after the other until the time is over.
-async fn torment(
-    options: &Options,
-    cluster: &mut nodes::Nodes,
-    history: &history::History,
+async fn inject_faults(
+    options: &TortureOptions,
+    cluster: &mut nodes::TortureCluster,
+    history: &history::WorkloadHistory,
 ) -> Result<BTreeMap<&'static str, (u32, f64)>> {
     if options.faults.is_empty() {
         bail!("no faults to draw from");
     }
-    let mut random = Random::new(options.seed, "faults");
+    let mut random = SimRng::new(options.seed, "faults");
     let mut counts: BTreeMap<&'static str, (u32, f64)> = BTreeMap::new();
     let end = Instant::now() + Duration::from_secs(options.seconds);
     let mut round = 0;
@@ -173,19 +178,23 @@ async fn torment(
             None => options.faults[random.below(options.faults.len() as u64) as usize],
         };
         round += 1;
-        let began = Instant::now();
+        let started = Instant::now();
         let victim = faults::inject(fault, cluster, &mut random)
             .await
             .with_context(|| fault.name())?;
-        let leader = cluster.leader(PATIENCE).await?;
-        cluster.attached(PATIENCE).await?;
-        history.offered_after(Instant::now(), PATIENCE).await?;
-        let gap = history.offered_after(began, PATIENCE).await?;
+        let leader = cluster.wait_for_leader(SETTLE_TIMEOUT).await?;
+        cluster.wait_for_agents(SETTLE_TIMEOUT).await?;
+        history
+            .wait_for_offer_after(Instant::now(), SETTLE_TIMEOUT)
+            .await?;
+        let gap = history
+            .wait_for_offer_after(started, SETTLE_TIMEOUT)
+            .await?;
         println!(
             "    {:18} {victim:4} {:5.2} s without offers at most, master {leader} leads, {} tasks ended",
             fault.name(),
             gap.as_secs_f64(),
-            history.ended(),
+            history.terminal_count(),
         );
         let count = counts.entry(fault.name()).or_default();
         count.0 += 1;

@@ -10,15 +10,15 @@ use std::{
 };
 
 /// Set for the process that runs inside.
-const INSIDE: &str = "TEPUI_TORTURE_INSIDE";
+const INSIDE_NAMESPACE_ENV: &str = "TEPUI_TORTURE_INSIDE";
 
 /// Runs this very command line again in namespaces of its own, unless that was done already;
 /// `None` when inside.
 ///
 /// # Errors
 /// `unshare` is missing, or namespaces may not be made: it takes root.
-pub fn enter() -> Result<Option<ExitStatus>> {
-    if std::env::var_os(INSIDE).is_some() {
+pub fn reexec_in_namespaces() -> Result<Option<ExitStatus>> {
+    if std::env::var_os(INSIDE_NAMESPACE_ENV).is_some() {
         return Ok(None);
     }
     let exe = std::env::current_exe()?;
@@ -26,7 +26,7 @@ pub fn enter() -> Result<Option<ExitStatus>> {
         .args(["--net", "--mount", "--propagation=private", "--"])
         .arg(exe)
         .args(std::env::args_os().skip(1))
-        .env(INSIDE, "1")
+        .env(INSIDE_NAMESPACE_ENV, "1")
         .status()
         .context("unshare cannot be run")?;
     Ok(Some(status))
@@ -36,7 +36,7 @@ pub fn enter() -> Result<Option<ExitStatus>> {
 ///
 /// # Errors
 /// With what it wrote, when it does not succeed.
-pub fn command(line: &str) -> Result<()> {
+pub fn run_command(line: &str) -> Result<()> {
     let mut words = line.split_whitespace();
     let program = words.next().context("an empty command")?;
     let output = Command::new(program)
@@ -53,49 +53,49 @@ pub fn command(line: &str) -> Result<()> {
 ///
 /// # Errors
 /// A command failed.
-pub fn start() -> Result<()> {
+pub fn create_bridge() -> Result<()> {
     std::fs::create_dir_all("/run/netns")?;
-    command("mount -t tmpfs tmpfs /run/netns")?;
-    command("ip link set lo up")?;
-    command("ip link add hub type bridge")?;
-    command("ip addr add 10.77.0.1/24 dev hub")?;
-    command("ip link set hub up")
+    run_command("mount -t tmpfs tmpfs /run/netns")?;
+    run_command("ip link set lo up")?;
+    run_command("ip link add hub type bridge")?;
+    run_command("ip addr add 10.77.0.1/24 dev hub")?;
+    run_command("ip link set hub up")
 }
 
 /// A node's end of the network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Place {
+pub struct NetworkNamespace {
     /// The last byte of its address.
-    number: u8,
+    last_octet: u8,
 }
 
-impl Place {
+impl NetworkNamespace {
     /// Makes a namespace and links it to the bridge.
     ///
     /// # Errors
     /// A command failed.
-    pub fn new(number: u8) -> Result<Place> {
-        let place = Place { number };
-        let name = place.name();
-        command(&format!("ip netns add {name}"))?;
-        command(&format!(
+    pub fn new(last_octet: u8) -> Result<NetworkNamespace> {
+        let netns = NetworkNamespace { last_octet };
+        let name = netns.name();
+        run_command(&format!("ip netns add {name}"))?;
+        run_command(&format!(
             "ip link add {name} type veth peer name eth0 netns {name}"
         ))?;
-        command(&format!("ip link set {name} master hub up"))?;
-        let address = place.address();
-        command(&format!("ip -n {name} addr add {address}/24 dev eth0"))?;
-        command(&format!("ip -n {name} link set eth0 up"))?;
-        command(&format!("ip -n {name} link set lo up"))?;
-        Ok(place)
+        run_command(&format!("ip link set {name} master hub up"))?;
+        let address = netns.address();
+        run_command(&format!("ip -n {name} addr add {address}/24 dev eth0"))?;
+        run_command(&format!("ip -n {name} link set eth0 up"))?;
+        run_command(&format!("ip -n {name} link set lo up"))?;
+        Ok(netns)
     }
 
     fn name(self) -> String {
-        format!("n{}", self.number)
+        format!("n{}", self.last_octet)
     }
 
     /// Its address.
     pub fn address(self) -> Ipv4Addr {
-        Ipv4Addr::new(10, 77, 0, self.number)
+        Ipv4Addr::new(10, 77, 0, self.last_octet)
     }
 
     /// A command that will run there. Mounts stay as they are.
@@ -108,9 +108,9 @@ impl Place {
         command
     }
 
-    fn filter(self, rule: &str) -> Result<()> {
+    fn iptables(self, rule: &str) -> Result<()> {
         let name = self.name();
-        command(&format!(
+        run_command(&format!(
             "nsenter --net=/run/netns/{name} -- iptables -w {rule}"
         ))
     }
@@ -119,26 +119,26 @@ impl Place {
     ///
     /// # Errors
     /// `iptables` failed.
-    pub fn deafen_to(self, other: Ipv4Addr) -> Result<()> {
-        self.filter(&format!("-A INPUT -s {other} -j DROP"))
+    pub fn drop_inbound_from(self, other: Ipv4Addr) -> Result<()> {
+        self.iptables(&format!("-A INPUT -s {other} -j DROP"))
     }
 
     /// Neither hears `other` nor reaches it.
     ///
     /// # Errors
     /// `iptables` failed.
-    pub fn cut_off_from(self, other: Ipv4Addr) -> Result<()> {
-        self.deafen_to(other)?;
-        self.filter(&format!("-A OUTPUT -d {other} -j DROP"))
+    pub fn partition_from(self, other: Ipv4Addr) -> Result<()> {
+        self.drop_inbound_from(other)?;
+        self.iptables(&format!("-A OUTPUT -d {other} -j DROP"))
     }
 
     /// Reaches nobody, and nobody reaches it.
     ///
     /// # Errors
     /// `iptables` failed.
-    pub fn cut_off(self) -> Result<()> {
-        self.filter("-A INPUT -i eth0 -j DROP")?;
-        self.filter("-A OUTPUT -o eth0 -j DROP")
+    pub fn isolate(self) -> Result<()> {
+        self.iptables("-A INPUT -i eth0 -j DROP")?;
+        self.iptables("-A OUTPUT -o eth0 -j DROP")
     }
 
     /// All links are whole again.
@@ -146,6 +146,6 @@ impl Place {
     /// # Errors
     /// `iptables` failed.
     pub fn heal(self) -> Result<()> {
-        self.filter("-F")
+        self.iptables("-F")
     }
 }

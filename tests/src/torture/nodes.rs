@@ -1,6 +1,6 @@
 //! The processes of a run: masters and agents in their places.
 
-use super::{Options, net, net::Place};
+use super::{TortureOptions, net, net::NetworkNamespace};
 use crate::{cluster::binary, http};
 use anyhow::{Context, Result, bail};
 use rustix::process::{Pid, Signal, kill_process};
@@ -13,21 +13,21 @@ use std::{
     time::{Duration, Instant},
 };
 
-const PORT: u16 = 5050;
+const MASTER_PORT: u16 = 5050;
 const RAFT_PORT: u16 = 5052;
 const AGENT_PORT: u16 = 5051;
 /// Room of a master's state: little, so that it can be filled up.
 const DISK_MB: u64 = 512;
 /// How long a master that is asked something may take.
-const ANSWER: Duration = Duration::from_millis(500);
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 /// Between two questions.
-const PAUSE: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// One process that can be started again.
 #[derive(Debug)]
-pub struct Node {
+pub struct TortureNode {
     /// Where it is.
-    pub place: Place,
+    pub netns: NetworkNamespace,
     /// How it is called in reports.
     pub name: String,
     program: PathBuf,
@@ -38,7 +38,7 @@ pub struct Node {
     pub work_dir: PathBuf,
 }
 
-impl Node {
+impl TortureNode {
     /// Starts it, if it does not run.
     ///
     /// # Errors
@@ -49,7 +49,7 @@ impl Node {
         }
         let log = File::options().create(true).append(true).open(&self.log)?;
         let child = self
-            .place
+            .netns
             .command(&self.program)
             .args(&self.flags)
             .stdin(Stdio::null())
@@ -89,13 +89,13 @@ impl Node {
     ///
     /// # Errors
     /// It does not end.
-    pub async fn ended(&mut self, patience: Duration) -> Result<()> {
+    pub async fn wait_for_exit(&mut self, timeout: Duration) -> Result<()> {
         let started = Instant::now();
         while self.is_running()? {
-            if started.elapsed() > patience {
+            if started.elapsed() > timeout {
                 bail!("{} does not end", self.name);
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
@@ -118,7 +118,7 @@ impl Node {
     }
 }
 
-impl Drop for Node {
+impl Drop for TortureNode {
     fn drop(&mut self) {
         let _ = self.kill();
     }
@@ -126,44 +126,44 @@ impl Drop for Node {
 
 /// All of them.
 #[derive(Debug)]
-pub struct Nodes {
+pub struct TortureCluster {
     /// The masters.
-    pub masters: Vec<Node>,
+    pub masters: Vec<TortureNode>,
     /// The agents.
-    pub agents: Vec<Node>,
-    folder: PathBuf,
+    pub agents: Vec<TortureNode>,
+    dir: PathBuf,
 }
 
-impl Nodes {
+impl TortureCluster {
     /// Starts everything, without waiting for anything.
     ///
     /// # Errors
     /// A namespace or a process cannot be made.
-    pub async fn start(options: &Options) -> Result<Nodes> {
-        net::start()?;
-        let mut places = Vec::new();
+    pub async fn start(options: &TortureOptions) -> Result<TortureCluster> {
+        net::create_bridge()?;
+        let mut namespaces = Vec::new();
         for index in 0..options.masters {
-            places.push(Place::new(11 + u8::try_from(index)?)?);
+            namespaces.push(NetworkNamespace::new(11 + u8::try_from(index)?)?);
         }
         let list = |port: u16| {
-            let all: Vec<String> = places
+            let all: Vec<String> = namespaces
                 .iter()
                 .map(|it| format!("{}:{port}", it.address()))
                 .collect();
             all.join(",")
         };
-        let (peers, api) = (list(RAFT_PORT), list(PORT));
+        let (peers, api) = (list(RAFT_PORT), list(MASTER_PORT));
         let mut masters = Vec::new();
-        for (index, place) in places.iter().enumerate() {
-            let work_dir = options.folder.join(format!("master-{index}"));
+        for (index, netns) in namespaces.iter().enumerate() {
+            let work_dir = options.dir.join(format!("master-{index}"));
             std::fs::create_dir_all(&work_dir)?;
-            net::command(&format!(
+            net::run_command(&format!(
                 "mount -t tmpfs -o size={DISK_MB}m tmpfs {}",
                 work_dir.display()
             ))?;
             let mut flags = vec![
-                format!("--ip={}", place.address()),
-                format!("--port={PORT}"),
+                format!("--ip={}", netns.address()),
+                format!("--port={MASTER_PORT}"),
                 format!("--raft_port={RAFT_PORT}"),
                 format!("--work_dir={}", work_dir.display()),
             ];
@@ -171,44 +171,44 @@ impl Nodes {
                 flags.push(format!("--peers={peers}"));
                 flags.push("--insecure_peers".to_owned());
             }
-            masters.push(Node {
-                place: *place,
+            masters.push(TortureNode {
+                netns: *netns,
                 name: format!("m{index}"),
                 program: binary("tepui-master"),
                 flags,
-                log: options.folder.join(format!("master-{index}.log")),
+                log: options.dir.join(format!("master-{index}.log")),
                 child: None,
                 work_dir,
             });
         }
         let mut agents = Vec::new();
         for index in 0..options.agents {
-            let place = Place::new(31 + u8::try_from(index)?)?;
-            let work_dir = options.folder.join(format!("agent-{index}"));
-            agents.push(Node {
-                place,
+            let netns = NetworkNamespace::new(31 + u8::try_from(index)?)?;
+            let work_dir = options.dir.join(format!("agent-{index}"));
+            agents.push(TortureNode {
+                netns,
                 name: format!("a{index}"),
                 program: binary("tepui-agent"),
                 flags: vec![
-                    format!("--ip={}", place.address()),
+                    format!("--ip={}", netns.address()),
                     format!("--port={AGENT_PORT}"),
                     format!("--master={api}"),
                     format!("--work_dir={}", work_dir.display()),
-                    match options.docker {
+                    match options.docker_percent {
                         0 => "--containerizers=process".to_owned(),
                         _ => "--containerizers=docker,process".to_owned(),
                     },
                     "--resources=cpus:8;mem:4096;disk:4096;ports:[31000-32000]".to_owned(),
                 ],
-                log: options.folder.join(format!("agent-{index}.log")),
+                log: options.dir.join(format!("agent-{index}.log")),
                 child: None,
                 work_dir,
             });
         }
-        let mut nodes = Nodes {
+        let mut nodes = TortureCluster {
             masters,
             agents,
-            folder: options.folder.clone(),
+            dir: options.dir.clone(),
         };
         for node in nodes.masters.iter_mut().chain(&mut nodes.agents) {
             node.start()?;
@@ -219,16 +219,16 @@ impl Nodes {
     /// `host:port` of the masters' APIs.
     pub fn master_addresses(&self) -> Vec<String> {
         let all = self.masters.iter();
-        all.map(|it| format!("{}:{PORT}", it.place.address()))
+        all.map(|it| format!("{}:{MASTER_PORT}", it.netns.address()))
             .collect()
     }
 
     async fn get(&self, master: usize, path: &str) -> Result<Value> {
-        let address = SocketAddr::from((self.masters[master].place.address(), PORT));
+        let address = SocketAddr::from((self.masters[master].netns.address(), MASTER_PORT));
         let path = path.to_owned();
         // Of one that stands still the thread is left behind until its own patience ends.
-        let answer = tokio::task::spawn_blocking(move || http::get(address, &path));
-        tokio::time::timeout(ANSWER, answer).await??
+        let response = tokio::task::spawn_blocking(move || http::get(address, &path));
+        tokio::time::timeout(REQUEST_TIMEOUT, response).await??
     }
 
     /// The master that says that it leads; none when nobody or more than one does.
@@ -268,13 +268,13 @@ impl Nodes {
     ///
     /// # Errors
     /// It does not come.
-    pub async fn voter_but(
+    pub async fn wait_for_voter_other_than(
         &self,
         master: usize,
-        old: Option<u64>,
-        patience: Duration,
+        old_id: Option<u64>,
+        timeout: Duration,
     ) -> Result<u64> {
-        let place = format!("{}:{RAFT_PORT}", self.masters[master].place.address());
+        let raft_address = format!("{}:{RAFT_PORT}", self.masters[master].netns.address());
         let started = Instant::now();
         loop {
             if let Some(leader) = self.current_leader().await
@@ -282,17 +282,17 @@ impl Nodes {
             {
                 let mut members = list["masters"].as_array().into_iter().flatten();
                 let voter = members.find_map(|it| {
-                    let votes = it["raft_address"] == *place && it["votes"] == true;
-                    votes.then_some(it["id"].as_u64()).flatten()
+                    let is_voter = it["raft_address"] == *raft_address && it["votes"] == true;
+                    is_voter.then_some(it["id"].as_u64()).flatten()
                 });
-                if let Some(id) = voter.filter(|it| Some(*it) != old) {
+                if let Some(id) = voter.filter(|it| Some(*it) != old_id) {
                     return Ok(id);
                 }
             }
-            if started.elapsed() > patience {
-                bail!("no new member at {place} has a vote");
+            if started.elapsed() > timeout {
+                bail!("no new member at {raft_address} has a vote");
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -300,16 +300,16 @@ impl Nodes {
     ///
     /// # Errors
     /// None comes.
-    pub async fn leader(&self, patience: Duration) -> Result<usize> {
+    pub async fn wait_for_leader(&self, timeout: Duration) -> Result<usize> {
         let started = Instant::now();
         loop {
             if let Some(leader) = self.current_leader().await {
                 return Ok(leader);
             }
-            if started.elapsed() > patience {
-                bail!("no master leads after {} s", patience.as_secs());
+            if started.elapsed() > timeout {
+                bail!("no master leads after {} s", timeout.as_secs());
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -317,19 +317,19 @@ impl Nodes {
     ///
     /// # Errors
     /// Some do not come.
-    pub async fn attached(&self, patience: Duration) -> Result<()> {
-        let wanted = self.agents.len() as f64;
-        let what = format!("{wanted} agents attached");
-        self.metrics(patience, &what, |it| {
-            it["master/slaves_active"].as_f64() == Some(wanted)
+    pub async fn wait_for_agents(&self, timeout: Duration) -> Result<()> {
+        let agent_count = self.agents.len() as f64;
+        let description = format!("{agent_count} agents attached");
+        self.wait_for_metrics(timeout, &description, |it| {
+            it["master/slaves_active"].as_f64() == Some(agent_count)
         })
         .await
     }
 
-    async fn metrics(
+    async fn wait_for_metrics(
         &self,
-        patience: Duration,
-        what: &str,
+        timeout: Duration,
+        description: &str,
         condition: impl Fn(&Value) -> bool,
     ) -> Result<()> {
         let started = Instant::now();
@@ -343,18 +343,18 @@ impl Nodes {
                 }
                 last = metrics;
             }
-            if started.elapsed() > patience {
+            if started.elapsed() > timeout {
                 let tasks: Vec<String> = ["slaves_active", "tasks_running", "tasks_staging"]
                     .iter()
                     .map(|it| format!("{it} {}", last[format!("master/{it}")]))
                     .collect();
                 bail!(
-                    "not within {} s: {what} ({})",
-                    patience.as_secs(),
+                    "not within {} s: {description} ({})",
+                    timeout.as_secs(),
                     tasks.join(", ")
                 );
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -362,62 +362,62 @@ impl Nodes {
     ///
     /// # Errors
     /// Something is.
-    pub async fn at_rest(&self, patience: Duration) -> Result<()> {
-        self.metrics(patience, "nothing is used", |it| {
+    pub async fn wait_until_idle(&self, timeout: Duration) -> Result<()> {
+        self.wait_for_metrics(timeout, "nothing is used", |it| {
             it["master/cpus_used"].as_f64() == Some(0.0)
                 && it["master/tasks_running"].as_f64() == Some(0.0)
                 && it["master/tasks_staging"].as_f64() == Some(0.0)
         })
         .await?;
-        let marker = self.folder.join("lives");
+        let marker = self.dir.join("lives");
         let started = Instant::now();
         loop {
-            let left = processes_with(&marker)?;
-            if left.is_empty() {
+            let leftover = processes_with_argument(&marker)?;
+            if leftover.is_empty() {
                 return Ok(());
             }
-            if started.elapsed() > patience {
-                bail!("processes of tasks are left: {left:?}");
+            if started.elapsed() > timeout {
+                bail!("processes of tasks are left: {leftover:?}");
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Panics and aborts that the processes wrote about, which no fault excuses.
-    pub fn panics(&self) -> Vec<String> {
-        let mut found = Vec::new();
+    pub fn logged_panics(&self) -> Vec<String> {
+        let mut panics = Vec::new();
         for node in self.masters.iter().chain(&self.agents) {
             for line in node.log_text().lines() {
                 if line.contains("panicked at") {
-                    found.push(format!("{}: {line}", node.name));
+                    panics.push(format!("{}: {line}", node.name));
                 }
             }
         }
-        found
+        panics
     }
 }
 
-impl Drop for Nodes {
+impl Drop for TortureCluster {
     fn drop(&mut self) {
         for node in self.agents.iter_mut().chain(&mut self.masters) {
             let _ = node.kill();
         }
-        crate::cleanup::remove(&self.folder);
+        crate::cleanup::remove_leftovers(&self.dir);
     }
 }
 
 /// Processes whose command line names the path.
-fn processes_with(path: &Path) -> Result<Vec<i32>> {
-    let wanted = path.display().to_string();
-    let mut found = Vec::new();
+fn processes_with_argument(path: &Path) -> Result<Vec<i32>> {
+    let needle = path.display().to_string();
+    let mut pids = Vec::new();
     for process in procfs::process::all_processes()?.flatten() {
         if process.pid() as u32 == std::process::id() {
             continue;
         }
-        let line = process.cmdline().unwrap_or_default();
-        if line.iter().any(|it| it.contains(&wanted)) {
-            found.push(process.pid());
+        let args = process.cmdline().unwrap_or_default();
+        if args.iter().any(|it| it.contains(&needle)) {
+            pids.push(process.pid());
         }
     }
-    Ok(found)
+    Ok(pids)
 }

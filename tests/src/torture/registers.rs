@@ -11,72 +11,75 @@ use tepui_scheduler_api::{
     state::{Expect, Options, State, Variable, Written},
 };
 use tepui_sim::{
-    checkers::registers::{Ask, Made, Registers, Said},
-    random::Random,
+    checkers::registers::{LinearizabilityChecker, RegisterRequest, RegisterResponse, WriteEffect},
+    random::SimRng,
 };
 use tokio::sync::watch;
 
 /// Variables.
-const NAMES: u64 = 4;
+const VARIABLE_COUNT: u64 = 4;
 /// How long a call is tried until it counts as one without an answer.
-const PATIENCE: Duration = Duration::from_secs(4);
+const CALL_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// What all clients asked for and were told, a history for each variable: linearizability is a
 /// property of each. The library does not say as of which revision it answers; a version says
 /// as much of one variable that is never expunged.
 #[derive(Debug)]
-pub struct Calls {
-    began: Instant,
-    histories: Mutex<BTreeMap<String, Registers>>,
+pub struct StateCallHistory {
+    started: Instant,
+    histories: Mutex<BTreeMap<String, LinearizabilityChecker>>,
 }
 
-impl Default for Calls {
+impl Default for StateCallHistory {
     fn default() -> Self {
-        Calls {
-            began: Instant::now(),
+        StateCallHistory {
+            started: Instant::now(),
             histories: Mutex::default(),
         }
     }
 }
 
-impl Calls {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Registers>> {
+impl StateCallHistory {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, LinearizabilityChecker>> {
         self.histories
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
     }
 
     fn now(&self) -> u64 {
-        self.began.elapsed().as_nanos() as u64
+        self.started.elapsed().as_nanos() as u64
     }
 
-    fn ask(&self, name: &str, ask: Ask) -> usize {
+    fn record_request(&self, name: &str, request: RegisterRequest) -> usize {
         let mut histories = self.lock();
         let history = histories.entry(name.to_owned());
         // Under the lock: the time is before the call is sent, and after those that it follows.
-        history.or_default().ask(self.now(), ask)
+        history.or_default().begin_call(self.now(), request)
     }
 
-    fn said(&self, name: &str, number: usize, said: Said) {
+    fn record_response(&self, name: &str, call_id: usize, response: RegisterResponse) {
         let now = self.now();
         if let Some(history) = self.lock().get_mut(name) {
-            history.said(now, number, said);
+            history.complete_call(now, call_id, response);
         }
     }
 
     /// Calls that were answered.
-    pub fn answered(&self) -> usize {
-        self.lock().values().map(Registers::answered).sum()
+    pub fn completed_count(&self) -> usize {
+        self.lock()
+            .values()
+            .map(LinearizabilityChecker::completed_count)
+            .sum()
     }
 
     /// What is wrong with them.
     pub fn check(&self) -> Vec<String> {
         let histories = self.lock();
-        let judged = histories.iter().filter_map(|(name, history)| {
-            let wrong = history.judge().err()?;
-            Some(format!("variable {name} is no register: {wrong}"))
+        let violations = histories.iter().filter_map(|(name, history)| {
+            let violation = history.check().err()?;
+            Some(format!("variable {name} is no register: {violation}"))
         });
-        judged.collect()
+        violations.collect()
     }
 }
 
@@ -88,24 +91,28 @@ pub async fn run(
     client: u64,
     masters: Vec<String>,
     seed: u64,
-    calls: Arc<Calls>,
+    calls: Arc<StateCallHistory>,
     stopped: watch::Receiver<bool>,
 ) -> anyhow::Result<()> {
-    let state = State::with(Options::new(masters).patience(PATIENCE))?;
-    let mut random = Random::new(seed ^ client << 40, "registers");
-    let mut known: BTreeMap<String, Option<u64>> = BTreeMap::new();
-    let mut made = 0;
+    let state = State::with(Options::new(masters).timeout(CALL_TIMEOUT))?;
+    let mut random = SimRng::new(seed ^ client << 40, "registers");
+    let mut known_versions: BTreeMap<String, Option<u64>> = BTreeMap::new();
+    let mut write_count = 0;
     while !*stopped.borrow() {
-        let name = format!("torture/x{}", random.below(NAMES));
-        let version = known.get(&name).copied().flatten();
+        let name = format!("torture/x{}", random.below(VARIABLE_COUNT));
+        let version = known_versions.get(&name).copied().flatten();
         let outcome = match random.below(5) {
             0 | 1 => {
-                let number = calls.ask(&name, Ask::Get { name: name.clone() });
-                (number, said(state.get(name.as_str()).await, found))
+                let call_id =
+                    calls.record_request(&name, RegisterRequest::Get { name: name.clone() });
+                (
+                    call_id,
+                    to_checker_response(state.get(name.as_str()).await, read_response),
+                )
             }
             kind => {
-                made += 1;
-                let value = (client + 1) << 32 | made;
+                write_count += 1;
+                let value = (client + 1) << 32 | write_count;
                 let expected = (kind != 2).then(|| version.unwrap_or(0));
                 let expect = match expected {
                     None => Expect::Any,
@@ -113,26 +120,29 @@ pub async fn run(
                     Some(version) => Expect::Version(version),
                 };
                 let condition = expected.map(|it| (name.clone(), it));
-                let ask = Ask::Commit {
+                let request = RegisterRequest::Commit {
                     conditions: condition.into_iter().collect(),
-                    writes: vec![(name.clone(), Made::Value { value, lease: 0 })],
+                    writes: vec![(name.clone(), WriteEffect::Value { value, lease: 0 })],
                 };
-                let number = calls.ask(&name, ask);
+                let call_id = calls.record_request(&name, request);
                 let bytes = value.to_be_bytes().to_vec();
-                let answer = state.set(name.as_str(), bytes, expect).await;
-                (number, said(answer, |it| written(&name, it)))
+                let response = state.set(name.as_str(), bytes, expect).await;
+                (
+                    call_id,
+                    to_checker_response(response, |it| write_response(&name, it)),
+                )
             }
         };
-        let (number, answer) = outcome;
-        if let Some(answer) = answer {
-            let version = match &answer {
-                Said::Found { variable, .. } => variable.map(|it| it.0),
-                Said::Conflict { found, .. } => found[0].1.map(|it| it.0),
-                Said::Written { revision } => Some(*revision),
+        let (call_id, response) = outcome;
+        if let Some(response) = response {
+            let version = match &response {
+                RegisterResponse::Found { variable, .. } => variable.map(|it| it.0),
+                RegisterResponse::Conflict { found, .. } => found[0].1.map(|it| it.0),
+                RegisterResponse::Written { revision } => Some(*revision),
                 _ => None,
             };
-            known.insert(name.clone(), version);
-            calls.said(&name, number, answer);
+            known_versions.insert(name.clone(), version);
+            calls.record_response(&name, call_id, response);
         }
         let pause = Duration::from_millis(5 + random.below(40));
         tokio::time::sleep(pause).await;
@@ -141,34 +151,37 @@ pub async fn run(
 }
 
 /// What an answer is to the checker; `None` when it may have taken effect or not.
-fn said<T>(answer: Result<T>, of: impl FnOnce(T) -> Said) -> Option<Said> {
-    match answer {
-        Ok(it) => Some(of(it)),
-        Err(Error::Rejected { .. }) => Some(Said::Refused),
+fn to_checker_response<T>(
+    response: Result<T>,
+    convert: impl FnOnce(T) -> RegisterResponse,
+) -> Option<RegisterResponse> {
+    match response {
+        Ok(it) => Some(convert(it)),
+        Err(Error::Rejected { .. }) => Some(RegisterResponse::Rejected),
         Err(_) => None,
     }
 }
 
-fn pair(variable: Option<Variable>) -> Option<(u64, u64)> {
+fn version_and_value(variable: Option<Variable>) -> Option<(u64, u64)> {
     let variable = variable?;
     let value = <[u8; 8]>::try_from(variable.value.as_ref());
     Some((variable.version, value.map_or(0, u64::from_be_bytes)))
 }
 
-fn found(variable: Option<Variable>) -> Said {
-    let variable = pair(variable);
+fn read_response(variable: Option<Variable>) -> RegisterResponse {
+    let variable = version_and_value(variable);
     let revision = variable.map_or(0, |it| it.0);
-    Said::Found { variable, revision }
+    RegisterResponse::Found { variable, revision }
 }
 
-fn written(name: &str, written: Written) -> Said {
+fn write_response(name: &str, written: Written) -> RegisterResponse {
     match written {
-        Written::Done(revision) => Said::Written { revision },
+        Written::Done(revision) => RegisterResponse::Written { revision },
         Written::Conflict(current) => {
-            let variable = pair(current);
+            let variable = version_and_value(current);
             let revision = variable.map_or(0, |it| it.0);
             let found = vec![(name.to_owned(), variable)];
-            Said::Conflict { found, revision }
+            RegisterResponse::Conflict { found, revision }
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Frameworks of a run that our library does not carry: pymesos as it is, and plain HTTP. Each
 //! is a Python process that says what it asks for and hears; the same checker judges it.
 
-use super::history::{Expect, History};
+use super::history::{ExpectedOutcome, WorkloadHistory};
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
 use std::{path::Path, process::Stdio, sync::Arc};
@@ -14,7 +14,7 @@ use tokio::{
 
 /// One framework.
 #[derive(Debug)]
-pub struct Settings {
+pub struct ThirdPartyConfig {
     /// `pymesos` or `http`.
     pub kind: &'static str,
     /// The interpreter that has what it needs.
@@ -24,7 +24,7 @@ pub struct Settings {
     /// Tasks at a time.
     pub tasks: usize,
     /// Where a task leaves a line for each of its lives.
-    pub lives: std::path::PathBuf,
+    pub executions_dir: std::path::PathBuf,
     /// Draws kinds of tasks.
     pub seed: u64,
 }
@@ -34,72 +34,72 @@ pub struct Settings {
 /// # Errors
 /// It ends before that.
 pub async fn run(
-    settings: Settings,
-    history: Arc<History>,
+    config: ThirdPartyConfig,
+    history: Arc<WorkloadHistory>,
     mut stopped: watch::Receiver<bool>,
 ) -> Result<()> {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("python/torture_framework.py");
-    let mut child = Command::new(&settings.python)
+    let mut child = Command::new(&config.python)
         .arg(script)
-        .args([settings.kind, settings.kind])
-        .arg(settings.masters.join(","))
-        .arg(&settings.lives)
-        .arg(settings.tasks.to_string())
-        .arg(settings.seed.to_string())
+        .args([config.kind, config.kind])
+        .arg(config.masters.join(","))
+        .arg(&config.executions_dir)
+        .arg(config.tasks.to_string())
+        .arg(config.seed.to_string())
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .kill_on_drop(true)
         .spawn()
-        .with_context(|| format!("starting {}", settings.python))?;
-    let mut input = child.stdin.take().context("its input")?;
-    let output = child.stdout.take().context("its output")?;
-    let mut lines = BufReader::new(output).lines();
-    let mut told = false;
+        .with_context(|| format!("starting {}", config.python))?;
+    let mut stdin = child.stdin.take().context("its input")?;
+    let stdout = child.stdout.take().context("its output")?;
+    let mut lines = BufReader::new(stdout).lines();
+    let mut stop_sent = false;
     loop {
         tokio::select! {
             line = lines.next_line() => match line? {
                 Some(line) => {
-                    if heard(settings.kind, &line, &history)? {
+                    if record_line(config.kind, &line, &history)? {
                         break;
                     }
                 }
-                None => bail!("the framework by {} ended by itself", settings.kind),
+                None => bail!("the framework by {} ended by itself", config.kind),
             },
-            _ = stopped.changed(), if !told => {
-                told = true;
-                input.write_all(b"stop\n").await?;
-                input.flush().await?;
+            _ = stopped.changed(), if !stop_sent => {
+                stop_sent = true;
+                stdin.write_all(b"stop\n").await?;
+                stdin.flush().await?;
             }
         }
     }
     let status = child.wait().await?;
     match status.success() {
         true => Ok(()),
-        false => bail!("the framework by {} ended with {status}", settings.kind),
+        false => bail!("the framework by {} ended with {status}", config.kind),
     }
 }
 
 /// Takes a line down; true when it is the last one.
-fn heard(kind: &str, line: &str, history: &History) -> Result<bool> {
-    let said: Value = serde_json::from_str(line).with_context(|| format!("{kind}: {line}"))?;
-    if let Some(task) = said["launch"].as_str() {
-        let expect = match said["expect"].as_str() {
-            Some("killed") => Expect::Killed,
-            Some(text) => Expect::Exit(text.trim_start_matches("exit ").parse()?),
+fn record_line(kind: &str, line: &str, history: &WorkloadHistory) -> Result<bool> {
+    let message: Value = serde_json::from_str(line).with_context(|| format!("{kind}: {line}"))?;
+    if let Some(task) = message["launch"].as_str() {
+        let expect = match message["expect"].as_str() {
+            Some("killed") => ExpectedOutcome::Killed,
+            Some(text) => ExpectedOutcome::Exit(text.trim_start_matches("exit ").parse()?),
             None => bail!("{kind}: {line}"),
         };
-        history.launching(task, expect);
-    } else if said["offers"].is_u64() {
-        history.offers();
-    } else if let Some(task) = said["task"].as_str() {
-        history.update(&status(task, &said["update"])?);
-    } else if said["error"].is_string() {
-        history.unexpected(format!("{kind} was told an error: {}", said["error"]));
+        history.record_launch(task, expect);
+    } else if message["offers"].is_u64() {
+        history.record_offer();
+    } else if let Some(task) = message["task"].as_str() {
+        history.record_update(&parse_status(task, &message["update"])?);
+    } else if message["error"].is_string() {
+        history.record_unexpected(format!("{kind} was told an error: {}", message["error"]));
     }
-    Ok(said["ended"].as_bool() == Some(true))
+    Ok(message["ended"].as_bool() == Some(true))
 }
 
-fn status(task: &str, update: &Value) -> Result<v1::TaskStatus> {
+fn parse_status(task: &str, update: &Value) -> Result<v1::TaskStatus> {
     let text = |field: &str| update[field].as_str().map(str::to_owned);
     let state = text("state").and_then(|it| v1::TaskState::from_str_name(&it));
     let reason = text("reason").and_then(|it| v1::task_status::Reason::from_str_name(&it));

@@ -1,6 +1,6 @@
 //! Charts with two axes, as SVG text.
 
-use crate::harness::{format, result::Unit};
+use crate::harness::{format, result::MetricUnit};
 use std::fmt::Write;
 
 const WIDTH: f64 = 860.0;
@@ -41,8 +41,8 @@ pub(super) struct Chart {
     pub(super) title: String,
     pub(super) subtitle: String,
     /// Name, scale and unit of the axis.
-    pub(super) x: (String, Scale, Unit),
-    pub(super) y: (String, Scale, Unit),
+    pub(super) x: (String, Scale, MetricUnit),
+    pub(super) y: (String, Scale, MetricUnit),
     /// At least one, with at least one point.
     pub(super) series: Vec<Series>,
 }

@@ -5,19 +5,19 @@ mod ratios;
 
 use super::{
     compare, format,
-    result::{Metric, Results, Unit, write_whole},
-    statistics::{growth, sorted},
+    result::{MetricSamples, MetricUnit, RunResults, write_atomically},
+    statistics::{fit_power_law, sorted},
 };
 use anyhow::{Result, bail};
 use chart::{Chart, Scale, Series, Style};
 use std::path::PathBuf;
 
 /// More lines cannot be told apart.
-const MOST_SERIES: usize = 10;
+const MAX_SERIES: usize = 10;
 
 /// Options of `tepui-bench plot`.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Options {
+pub(crate) struct PlotOptions {
     /// Results of `tepui-bench run --out`
     #[arg(required = true, value_name = "FILE.json")]
     files: Vec<PathBuf>,
@@ -26,15 +26,15 @@ pub(crate) struct Options {
     out: PathBuf,
     /// What to draw; `auto` draws growth for several sizes, else two results side by side, else
     /// distributions
-    #[arg(long, value_enum, default_value_t = Kind::Auto)]
-    kind: Kind,
+    #[arg(long, value_enum, default_value_t = PlotKind::Auto)]
+    kind: PlotKind,
     /// Only metrics whose name contains this
     #[arg(long, default_value = "")]
     metric: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-enum Kind {
+enum PlotKind {
     Auto,
     Growth,
     Distribution,
@@ -45,9 +45,10 @@ enum Kind {
 ///
 /// # Errors
 /// A file is no result, or holds nothing of the kind.
-pub(crate) fn run(options: &Options) -> Result<()> {
-    let read = |path: &PathBuf| Ok((path.display().to_string(), Results::read(path)?));
-    let mut all: Vec<(String, Results)> = options.files.iter().map(read).collect::<Result<_>>()?;
+pub(crate) fn run(options: &PlotOptions) -> Result<()> {
+    let read = |path: &PathBuf| Ok((path.display().to_string(), RunResults::read(path)?));
+    let mut all: Vec<(String, RunResults)> =
+        options.files.iter().map(read).collect::<Result<_>>()?;
     for (_, results) in &mut all {
         for point in &mut results.points {
             point.metrics.retain(|it| it.name.contains(&options.metric));
@@ -55,40 +56,42 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     }
     let has_sizes = all.iter().any(|(_, it)| it.points.len() > 1);
     let kind = match options.kind {
-        Kind::Auto if has_sizes => Kind::Growth,
-        Kind::Auto if all.len() == 2 => Kind::Compare,
-        Kind::Auto => Kind::Distribution,
+        PlotKind::Auto if has_sizes => PlotKind::Growth,
+        PlotKind::Auto if all.len() == 2 => PlotKind::Compare,
+        PlotKind::Auto => PlotKind::Distribution,
         it => it,
     };
     let svg = match kind {
-        Kind::Compare => match &all[..] {
-            [(a_name, a), (b_name, b)] => comparison(&compare::files(a, b, a_name, b_name)?),
+        PlotKind::Compare => match &all[..] {
+            [(a_name, a), (b_name, b)] => {
+                comparison(&compare::compare_results(a, b, a_name, b_name)?)
+            }
             _ => bail!("--kind compare takes two results, not {}", all.len()),
         },
-        Kind::Growth => growth_curves(&all),
+        PlotKind::Growth => growth_curves(&all),
         _ => distributions(&all),
     };
     if svg.is_empty() {
         bail!("nothing to draw: no metric with samples left");
     }
-    write_whole(&options.out, &svg)
+    write_atomically(&options.out, &svg)
 }
 
 /// The names of a metric in a plot of one result, or of several.
-fn label(all: &[(String, Results)], file: &str, metric: &Metric) -> String {
+fn label(all: &[(String, RunResults)], file: &str, metric: &MetricSamples) -> String {
     match all.len() {
         1 => metric.name.clone(),
         _ => format!("{file}: {}", metric.name),
     }
 }
 
-fn heading(all: &[(String, Results)]) -> String {
+fn heading(all: &[(String, RunResults)]) -> String {
     let mut names: Vec<&str> = all.iter().map(|(_, it)| it.workload.as_str()).collect();
     names.dedup();
     names.join(", ")
 }
 
-fn machine(all: &[(String, Results)]) -> String {
+fn environment_summary(all: &[(String, RunResults)]) -> String {
     let Some((_, it)) = all.first() else {
         return String::new();
     };
@@ -101,13 +104,18 @@ fn machine(all: &[(String, Results)]) -> String {
 
 /// Medians over the sizes on logarithmic axes, with the fitted power law of each; empty when
 /// there is nothing. One chart for times, others below it for what is not time.
-pub(crate) fn growth_curves(all: &[(String, Results)]) -> String {
+pub(crate) fn growth_curves(all: &[(String, RunResults)]) -> String {
     let mut charts = Vec::new();
-    for unit in [Unit::Seconds, Unit::PerSecond, Unit::Bytes, Unit::Count] {
+    for unit in [
+        MetricUnit::Seconds,
+        MetricUnit::PerSecond,
+        MetricUnit::Bytes,
+        MetricUnit::Count,
+    ] {
         let mut series: Vec<Series> = Vec::new();
         for (file, results) in all {
             for (name, points) in curves(results, unit) {
-                let fit = growth(&points);
+                let fit = fit_power_law(&points);
                 let exponent = fit.map_or(String::new(), |it| match it.error.is_finite() {
                     true => format!(", size^{:.2} ± {:.2}", it.exponent, it.error),
                     false => format!(", size^{:.2}", it.exponent),
@@ -128,16 +136,16 @@ pub(crate) fn growth_curves(all: &[(String, Results)]) -> String {
                 });
             }
         }
-        series.truncate(MOST_SERIES);
+        series.truncate(MAX_SERIES);
         let size = all.first().and_then(|(_, it)| it.size_parameter.clone());
         if !series.is_empty() {
             charts.push(Chart {
                 title: format!("{}: growth", heading(all)),
-                subtitle: machine(all),
+                subtitle: environment_summary(all),
                 x: (
                     size.unwrap_or_else(|| "size".into()),
                     Scale::Logarithmic,
-                    Unit::Count,
+                    MetricUnit::Count,
                 ),
                 y: ("median".into(), Scale::Logarithmic, unit),
                 series,
@@ -148,7 +156,7 @@ pub(crate) fn growth_curves(all: &[(String, Results)]) -> String {
 }
 
 /// The medians of each metric of the unit, by rising size.
-fn curves(results: &Results, unit: Unit) -> Vec<(String, Vec<(f64, f64)>)> {
+fn curves(results: &RunResults, unit: MetricUnit) -> Vec<(String, Vec<(f64, f64)>)> {
     let mut all: Vec<(String, Vec<(f64, f64)>)> = Vec::new();
     for point in &results.points {
         let Some(size) = point.size else { continue };
@@ -167,9 +175,14 @@ fn curves(results: &Results, unit: Unit) -> Vec<(String, Vec<(f64, f64)>)> {
 
 /// Which part of the samples is at most how large, at the largest size; empty when there is
 /// nothing with several samples.
-pub(crate) fn distributions(all: &[(String, Results)]) -> String {
+pub(crate) fn distributions(all: &[(String, RunResults)]) -> String {
     let mut charts = Vec::new();
-    for unit in [Unit::Seconds, Unit::PerSecond, Unit::Bytes, Unit::Count] {
+    for unit in [
+        MetricUnit::Seconds,
+        MetricUnit::PerSecond,
+        MetricUnit::Bytes,
+        MetricUnit::Count,
+    ] {
         let mut series = Vec::new();
         for (file, results) in all {
             let metrics = results.points.last().into_iter().flat_map(|it| &it.metrics);
@@ -193,7 +206,7 @@ pub(crate) fn distributions(all: &[(String, Results)]) -> String {
                 });
             }
         }
-        series.truncate(MOST_SERIES);
+        series.truncate(MAX_SERIES);
         if !series.is_empty() {
             let size = all.first().and_then(|(_, it)| it.points.last()?.size);
             let size = size.map_or(String::new(), |it| {
@@ -201,9 +214,13 @@ pub(crate) fn distributions(all: &[(String, Results)]) -> String {
             });
             charts.push(Chart {
                 title: format!("{}: distribution{size}", heading(all)),
-                subtitle: machine(all),
+                subtitle: environment_summary(all),
                 x: ("sample".into(), Scale::Logarithmic, unit),
-                y: ("part of the samples".into(), Scale::Linear, Unit::Count),
+                y: (
+                    "part of the samples".into(),
+                    Scale::Linear,
+                    MetricUnit::Count,
+                ),
                 series,
             });
         }
@@ -212,36 +229,36 @@ pub(crate) fn distributions(all: &[(String, Results)]) -> String {
 }
 
 /// The ratios of two sides with what is known of them.
-pub(crate) fn comparison(report: &compare::Report) -> String {
+pub(crate) fn comparison(report: &compare::ComparisonReport) -> String {
     ratios::render(report)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::harness::result::Point;
+    use crate::harness::result::SizeResult;
 
-    fn results(sizes: &[u64]) -> Results {
-        let point = |size: &u64| Point {
+    fn results(sizes: &[u64]) -> RunResults {
+        let point = |size: &u64| SizeResult {
             size: Some(*size),
-            metrics: vec![Metric {
+            metrics: vec![MetricSamples {
                 name: "cycle <&> \"all\"".into(),
-                unit: Unit::Seconds,
+                unit: MetricUnit::Seconds,
                 is_denominator: false,
                 samples: (1..20).map(|it| (size * it) as f64 * 1e-6).collect(),
                 counts: Default::default(),
             }],
-            ..Point::default()
+            ..SizeResult::default()
         };
-        Results {
+        RunResults {
             workload: "w".into(),
             points: sizes.iter().map(point).collect(),
-            ..Results::default()
+            ..RunResults::default()
         }
     }
 
     /// Tags are closed in order, and no number is lost.
-    fn check(svg: &str) {
+    fn assert_well_formed(svg: &str) {
         assert!(
             svg.starts_with("<svg") && svg.ends_with("</svg>\n"),
             "{svg}"
@@ -260,15 +277,15 @@ mod tests {
     }
 
     #[test]
-    fn all_kinds_are_whole_documents() {
+    fn every_plot_kind_is_well_formed_svg() {
         let all = [("a".to_owned(), results(&[10, 100, 1000]))];
         let curves = growth_curves(&all);
-        check(&curves);
+        assert_well_formed(&curves);
         assert!(curves.contains("size^1.00") && curves.contains("&lt;&amp;&gt;"));
-        check(&distributions(&all));
-        let report = compare::files(&all[0].1, &results(&[10, 100]), "a", "b").unwrap();
-        check(&comparison(&report));
+        assert_well_formed(&distributions(&all));
+        let report = compare::compare_results(&all[0].1, &results(&[10, 100]), "a", "b").unwrap();
+        assert_well_formed(&comparison(&report));
         assert_eq!(growth_curves(&[("a".into(), results(&[10]))]), "");
-        assert_eq!(distributions(&[("a".into(), Results::default())]), "");
+        assert_eq!(distributions(&[("a".into(), RunResults::default())]), "");
     }
 }

@@ -1,7 +1,9 @@
 //! Two sides: a row a metric with the ratio, and the interval where it is.
 
 use super::chart::{begin, line, text};
-use crate::harness::compare::{Comparison, Finding, Report, words};
+use crate::harness::compare::{
+    ComparisonOutcome, ComparisonReport, MetricComparison, describe_outcome,
+};
 use std::fmt::Write;
 
 const WIDTH: f64 = 860.0;
@@ -11,9 +13,9 @@ const ROW: f64 = 26.0;
 const TOP: f64 = 78.0;
 
 /// As SVG text.
-pub(super) fn render(report: &Report) -> String {
-    let drawn = |it: &&Comparison| it.ratio.is_finite() && it.ratio > 0.0;
-    let rows: Vec<&Comparison> = report.comparisons.iter().filter(drawn).collect();
+pub(super) fn render(report: &ComparisonReport) -> String {
+    let drawn = |it: &&MetricComparison| it.ratio.is_finite() && it.ratio > 0.0;
+    let rows: Vec<&MetricComparison> = report.comparisons.iter().filter(drawn).collect();
     // Symmetric around one, on a logarithmic axis.
     let ends = rows.iter().flat_map(|it| [it.low, it.high, it.ratio]);
     let ends = ends.filter(|it| it.is_finite() && *it > 0.0);
@@ -51,9 +53,9 @@ pub(super) fn render(report: &Report) -> String {
     for (at, it) in rows.iter().enumerate() {
         let middle = TOP + ROW * (at as f64 + 0.5);
         let colour = match it.finding {
-            Finding::Better => "#009e73",
-            Finding::Worse => "#d55e00",
-            Finding::NoneSeen | Finding::TooFew => "#777777",
+            ComparisonOutcome::Better => "#009e73",
+            ComparisonOutcome::Worse => "#d55e00",
+            ComparisonOutcome::NoneSeen | ComparisonOutcome::TooFew => "#777777",
         };
         let size = it.size.map_or(String::new(), |it| format!(" at {it}"));
         let name = format!("{}{size}", it.metric);
@@ -86,7 +88,7 @@ pub(super) fn render(report: &Report) -> String {
             middle + 4.0,
             "start",
             &fill,
-            &words(it),
+            &describe_outcome(it),
         );
     }
     out += "</svg>\n";

@@ -1,11 +1,11 @@
 //! `tepui job calendar`: days on which several jobs do not run.
 
-use super::client::{self, Way};
+use super::client::{self, ChronosClient};
 use crate::{
     Context,
-    confirm::{self, Deed},
+    confirm::{self, Impact},
     ids,
-    output::{self, Column},
+    output::{self, TableColumn},
 };
 use anyhow::Result;
 use clap::Subcommand;
@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use tepui_operator_api::text;
 
 #[derive(Debug, Subcommand)]
-pub(super) enum Command {
+pub(super) enum CalendarCommand {
     /// List calendars with their days, and the jobs that keep them
     #[command(visible_alias = "ls")]
     List,
@@ -33,58 +33,72 @@ pub(super) enum Command {
     },
 }
 
-const COLUMNS: &[Column] = &[
+const COLUMNS: &[TableColumn] = &[
     ("CALENDAR", |it| text(it, "name").to_owned()),
-    ("JOBS", |it| words(&it["jobs"])),
-    ("DAYS WITHOUT RUNS", |it| words(&it["days"])),
+    ("JOBS", |it| join_strings(&it["jobs"])),
+    ("DAYS WITHOUT RUNS", |it| join_strings(&it["days"])),
 ];
 
-fn words(list: &Value) -> String {
-    let words = list.as_array().into_iter().flatten();
-    words
+fn join_strings(list: &Value) -> String {
+    let strings = list.as_array().into_iter().flatten();
+    strings
         .filter_map(Value::as_str)
         .collect::<Vec<_>>()
         .join(", ")
 }
 
-fn path(name: &str) -> String {
-    format!("/calendars/{}", client::escaped(name))
+fn calendar_path(name: &str) -> String {
+    format!("/calendars/{}", client::percent_encode(name))
 }
 
 /// Runs one of them.
-pub(super) async fn run(context: &Context, way: &Way, command: Command) -> Result<()> {
+pub(super) async fn run(
+    context: &Context,
+    client: &ChronosClient,
+    command: CalendarCommand,
+) -> Result<()> {
     match command {
-        Command::List => list(context, way).await,
-        Command::Set { name, days } => {
+        CalendarCommand::List => list(context, client).await,
+        CalendarCommand::Set { name, days } => {
             let question = format!("Give the calendar {name} these days?");
-            confirm::ask(context, Deed::Usual, &question)?;
-            way.ask("PUT", &path(&name), &[], &json!(days)).await?;
-            let said = format!("{name}: no job that keeps it runs on {}", days.join(", "));
-            output::tell_answer(context, &json!({ "name": name, "days": days }), &said)
+            confirm::prompt(context, Impact::Normal, &question)?;
+            client
+                .request("PUT", &calendar_path(&name), &[], &json!(days))
+                .await?;
+            let message = format!("{name}: no job that keeps it runs on {}", days.join(", "));
+            output::print_result(context, &json!({ "name": name, "days": days }), &message)
         }
-        Command::Delete { name } => {
-            let calendars = way.calendars().await?;
+        CalendarCommand::Delete { name } => {
+            let calendars = client.calendars().await?;
             let names = calendars.keys().map(String::as_str);
-            let name = ids::choose("calendar", "tepui job calendar list", &name, names)?;
-            confirm::ask(context, Deed::Final, &format!("Delete {name}?"))?;
-            way.ask("DELETE", &path(&name), &[], &Value::Null).await?;
-            super::done(context, &name, "is deleted")
+            let name = ids::resolve_partial("calendar", "tepui job calendar list", &name, names)?;
+            confirm::prompt(context, Impact::Irreversible, &format!("Delete {name}?"))?;
+            client
+                .request("DELETE", &calendar_path(&name), &[], &Value::Null)
+                .await?;
+            super::print_result(context, &name, "is deleted")
         }
     }
 }
 
-async fn list(context: &Context, way: &Way) -> Result<()> {
-    let jobs = way.jobs().await?;
-    let rows = way.calendars().await?.into_iter().map(|(name, days)| {
-        let keeps = |it: &&Value| {
-            let kept = it["calendars"].as_array().into_iter().flatten();
-            kept.filter_map(Value::as_str).any(|it| it == name)
+async fn list(context: &Context, client: &ChronosClient) -> Result<()> {
+    let jobs = client.jobs().await?;
+    let rows = client.calendars().await?.into_iter().map(|(name, days)| {
+        let uses_calendar = |it: &&Value| {
+            let calendars = it["calendars"].as_array().into_iter().flatten();
+            calendars.filter_map(Value::as_str).any(|it| it == name)
         };
-        let jobs = jobs.iter().filter(keeps).map(|it| text(it, "name"));
+        let jobs = jobs.iter().filter(uses_calendar).map(|it| text(it, "name"));
         let jobs: Vec<&str> = jobs.collect();
         json!({ "name": name, "days": days, "jobs": jobs })
     });
     let rows: Vec<Value> = rows.collect();
-    let none = "there are no calendars; `tepui job calendar set holidays 12-25 12-26` makes one";
-    Ok(output::print_or(context, &rows, COLUMNS, none)?)
+    let empty_message =
+        "there are no calendars; `tepui job calendar set holidays 12-25 12-26` makes one";
+    Ok(output::print_table_or(
+        context,
+        &rows,
+        COLUMNS,
+        empty_message,
+    )?)
 }

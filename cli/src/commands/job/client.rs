@@ -2,99 +2,104 @@
 
 use crate::{
     Context, ids,
-    scheduler_client::{Profile, Scheduler},
+    scheduler_client::{SchedulerClient, SchedulerProfile},
 };
 use anyhow::Result;
 use serde_json::{Map, Value};
 use std::{fmt::Write as _, time::Duration};
 use tepui_operator_api::{list, text};
 
-const JOBS: Profile = Profile {
-    what: "jobs",
+const CHRONOS: SchedulerProfile = SchedulerProfile {
+    workload: "jobs",
     binary: "tepui-chronos",
-    option: "--jobs",
-    near: "127.0.0.1:4400",
-    name: "chronos",
-    conflict: None,
+    address_flag: "--jobs",
+    default_address: "127.0.0.1:4400",
+    framework_name: "chronos",
+    conflict_hint: None,
 };
 /// Of Chronos' API.
-const PREFIX: &str = "/v1/scheduler";
+const API_PREFIX: &str = "/v1/scheduler";
 /// Between two looks whether a run has ended.
-const LOOK: Duration = Duration::from_millis(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 /// Who answers for jobs.
-pub(super) struct Way(Scheduler);
+pub(super) struct ChronosClient(SchedulerClient);
 
 /// The path of a job.
-pub(super) fn job(name: &str) -> String {
-    format!("/job/{}", escaped(name))
+pub(super) fn job_path(name: &str) -> String {
+    format!("/job/{}", percent_encode(name))
 }
 
 /// A name in a path. Those of Chronos 2 may have blanks and `#`.
-pub(super) fn escaped(name: &str) -> String {
-    let mut escaped = String::new();
+pub(super) fn percent_encode(name: &str) -> String {
+    let mut encoded = String::new();
     for byte in name.bytes() {
         match byte {
             b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'_' | b'.' | b'-' => {
-                escaped.push(char::from(byte));
+                encoded.push(char::from(byte));
             }
             // Nothing fails that writes into a text.
-            _ => drop(write!(escaped, "%{byte:02X}")),
+            _ => drop(write!(encoded, "%{byte:02X}")),
         }
     }
-    escaped
+    encoded
 }
 
 /// What tells runs of a job apart: `1797000000123` of `backup@1797000000123`.
-pub(super) fn stamp(run: &str) -> &str {
+pub(super) fn run_timestamp(run: &str) -> &str {
     run.rsplit_once('@').map_or(run, |(_, stamp)| stamp)
 }
 
 /// Whether a run waits, or is under way.
-pub(super) fn is_open(run: &Value) -> bool {
+pub(super) fn is_active(run: &Value) -> bool {
     matches!(text(run, "status"), "waiting" | "running" | "reporting")
 }
 
-impl Way {
+impl ChronosClient {
     /// At `named`, or where the framework says that people find it.
-    pub(super) async fn find(context: &Context, named: Option<&str>) -> Result<Way> {
-        Ok(Way(Scheduler::find(context, &JOBS, named).await?))
+    pub(super) async fn discover(
+        context: &Context,
+        address: Option<&str>,
+    ) -> Result<ChronosClient> {
+        Ok(ChronosClient(
+            SchedulerClient::connect(context, &CHRONOS, address).await?,
+        ))
     }
 
     /// Asks Chronos' API.
-    pub(super) async fn ask(
+    pub(super) async fn request(
         &self,
         method: &str,
         path: &str,
         query: &[(&str, &str)],
         body: &Value,
     ) -> Result<Value> {
-        let path = format!("{PREFIX}{path}");
-        self.0.ask(method, &path, query, body).await
+        let path = format!("{API_PREFIX}{path}");
+        self.0.request(method, &path, query, body).await
     }
 
     /// The same where the answer is a text.
-    pub(super) async fn read(&self, path: &str) -> Result<String> {
-        self.0.read(&format!("{PREFIX}{path}")).await
+    pub(super) async fn get_text(&self, path: &str) -> Result<String> {
+        self.0.get_text(&format!("{API_PREFIX}{path}")).await
     }
 
     /// All jobs, as pages see them.
     pub(super) async fn jobs(&self) -> Result<Vec<Value>> {
-        let jobs = self.0.ask("GET", "/tepui/v1/jobs", &[], &Value::Null);
+        let jobs = self.0.request("GET", "/tepui/v1/jobs", &[], &Value::Null);
         Ok(list(jobs.await?, "jobs")?)
     }
 
     /// The days of each calendar, by its name.
     pub(super) async fn calendars(&self) -> Result<Map<String, Value>> {
-        let calendars = self.ask("GET", "/calendars", &[], &Value::Null).await?;
+        let calendars = self.request("GET", "/calendars", &[], &Value::Null).await?;
         Ok(calendars.as_object().cloned().unwrap_or_default())
     }
 
     /// When a job is due next, by the clock of its zone.
-    pub(super) async fn coming(&self, name: &str, count: usize) -> Result<Vec<String>> {
-        let path = format!("/tepui/v1/coming/{}", escaped(name));
+    pub(super) async fn next_run_times(&self, name: &str, count: usize) -> Result<Vec<String>> {
+        let path = format!("/tepui/v1/coming/{}", percent_encode(name));
         let query = [("count", &*count.to_string())];
-        let runs = self.0.ask("GET", &path, &query, &Value::Null).await?;
+        let runs = self.0.request("GET", &path, &query, &Value::Null).await?;
         let runs = list(runs, "runs")?;
         let runs = runs.iter().filter_map(Value::as_str);
         Ok(runs.map(str::to_owned).collect())
@@ -103,57 +108,60 @@ impl Way {
     /// When a job would be due that is not made, and what is wrong with it.
     pub(super) async fn preview(&self, job: &Value) -> Result<Value> {
         let (path, count) = ("/tepui/v1/preview", [("count", "5")]);
-        self.0.ask("POST", path, &count, job).await
+        self.0.request("POST", path, &count, job).await
     }
 
     /// The names of all jobs.
-    pub(super) async fn names(&self) -> Result<Vec<String>> {
+    pub(super) async fn job_names(&self) -> Result<Vec<String>> {
         let jobs = self.jobs().await?;
         Ok(jobs.iter().map(|it| text(it, "name").to_owned()).collect())
     }
 
     /// The name that is meant.
-    pub(super) async fn name(&self, named: &str) -> Result<String> {
-        let names = self.names().await?;
+    pub(super) async fn resolve_name(&self, partial_name: &str) -> Result<String> {
+        let names = self.job_names().await?;
         let names = names.iter().map(String::as_str);
-        ids::choose("job", "tepui job list", named, names)
+        ids::resolve_partial("job", "tepui job list", partial_name, names)
     }
 
     /// The runs of a job that are remembered, the latest first.
     pub(super) async fn runs(&self, name: &str) -> Result<Vec<Value>> {
-        let path = format!("{}/runs", job(name));
-        let mut runs = self.ask("GET", &path, &[], &Value::Null).await?;
+        let path = format!("{}/runs", job_path(name));
+        let mut runs = self.request("GET", &path, &[], &Value::Null).await?;
         Ok(runs.as_array_mut().map(std::mem::take).unwrap_or_default())
     }
 
     /// Makes a job, or changes one that is there; what that has done stays.
-    pub(super) async fn put(&self, job: &Value, is_there: bool) -> Result<()> {
-        let (method, path) = match is_there {
+    pub(super) async fn create_or_update(&self, job: &Value, exists: bool) -> Result<()> {
+        let (method, path) = match exists {
             true => (
                 "PUT",
-                format!("/tepui/v1/job/{}", escaped(text(job, "name"))),
+                format!("/tepui/v1/job/{}", percent_encode(text(job, "name"))),
             ),
             false => ("POST", "/tepui/v1/job".to_owned()),
         };
-        self.0.ask(method, &path, &[], job).await.map(drop)
+        self.0.request(method, &path, &[], job).await.map(drop)
     }
 
     /// Has a job not run by itself any more, or again.
-    pub(super) async fn disable(&self, name: &str, is_disabled: bool) -> Result<()> {
+    pub(super) async fn set_disabled(&self, name: &str, is_disabled: bool) -> Result<()> {
         let method = if is_disabled { "PUT" } else { "DELETE" };
-        let path = format!("/tepui/v1/disabled/{}", escaped(name));
-        self.0.ask(method, &path, &[], &Value::Null).await.map(drop)
+        let path = format!("/tepui/v1/disabled/{}", percent_encode(name));
+        self.0
+            .request(method, &path, &[], &Value::Null)
+            .await
+            .map(drop)
     }
 
     /// Waits until a run has ended. One that is not remembered has.
-    pub(super) async fn wait(&self, name: &str, id: &str) -> Result<Value> {
+    pub(super) async fn wait_for_run(&self, name: &str, id: &str) -> Result<Value> {
         loop {
             let runs = self.runs(name).await?;
             let run = runs.into_iter().find(|it| text(it, "id") == id);
-            if !run.as_ref().is_some_and(is_open) {
+            if !run.as_ref().is_some_and(is_active) {
                 return Ok(run.unwrap_or_default());
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }
@@ -163,9 +171,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_escaped_and_runs_found_by_their_times() {
-        assert_eq!(job("a.b-c_1"), "/job/a.b-c_1");
-        assert_eq!(job("a b#1/é"), "/job/a%20b%231%2F%C3%A9");
-        assert_eq!((stamp("a@b@17"), stamp("17")), ("17", "17"));
+    fn encodes_job_names_and_extracts_run_timestamps() {
+        assert_eq!(job_path("a.b-c_1"), "/job/a.b-c_1");
+        assert_eq!(job_path("a b#1/é"), "/job/a%20b%231%2F%C3%A9");
+        assert_eq!((run_timestamp("a@b@17"), run_timestamp("17")), ("17", "17"));
     }
 }

@@ -1,12 +1,12 @@
 //! `tepui job create`: jobs out of a file, or one in a few words.
 
-use super::{display, client::Way};
+use super::{client::ChronosClient, display};
 use crate::{
     Context,
-    confirm::{self, Deed},
+    confirm::{self, Impact},
+    exit_code::FailureKind,
+    output::{self, try_println},
     spec_file,
-    output::{self, tell},
-    exit_code::Kind,
 };
 use anyhow::{Result, ensure};
 use serde_json::{Map, Value, json};
@@ -20,7 +20,7 @@ Examples:
   tepui job create report --schedule '30 7 * * MON-FRI' --zone Europe/Rome --mail me@example.org -- ./report.sh
   tepui job create cleanup --after report -- 'rm -f /tmp/report-*'
   tepui job create -f jobs.yaml --dry-run")]
-pub(super) struct Options {
+pub(super) struct JobCreateOptions {
     /// Name of the job, unless a file says it
     #[arg(required_unless_present = "file", conflicts_with = "file")]
     name: Option<String>,
@@ -66,86 +66,90 @@ pub(super) struct Options {
 }
 
 /// Makes them, or changes those that are there.
-pub(super) async fn run(context: &Context, way: &Way, options: &Options) -> Result<()> {
+pub(super) async fn run(
+    context: &Context,
+    client: &ChronosClient,
+    options: &JobCreateOptions,
+) -> Result<()> {
     let jobs = match &options.file {
-        Some(file) => listed(spec_file::read(file)?)?,
-        None => vec![described(options, zone())?],
+        Some(file) => parse_job_list(spec_file::read(file)?)?,
+        None => vec![job_from_options(options, system_time_zone())?],
     };
     if options.dry_run {
-        return display::preview(context, way, &jobs).await;
+        return display::print_preview(context, client, &jobs).await;
     }
-    let known = way.names().await?;
-    let is_known = |job: &Value| known.iter().any(|it| it == text(job, "name"));
-    let there: Vec<&str> = jobs.iter().filter(|it| is_known(it)).map(name).collect();
+    let existing_names = client.job_names().await?;
+    let exists = |job: &Value| existing_names.iter().any(|it| it == text(job, "name"));
+    let existing: Vec<&str> = jobs.iter().filter(|it| exists(it)).map(job_name).collect();
     ensure!(
-        options.update || there.is_empty(),
+        options.update || existing.is_empty(),
         "there is {} already; --update changes what is there",
-        there.join(", ")
+        existing.join(", ")
     );
-    let names: Vec<&str> = jobs.iter().map(name).collect();
+    let names: Vec<&str> = jobs.iter().map(job_name).collect();
     let question = format!("Make or change {}?", names.join(", "));
-    confirm::ask(context, Deed::Usual, &question)?;
+    confirm::prompt(context, Impact::Normal, &question)?;
     for job in &jobs {
-        let (name, is_known) = (name(job), is_known(job));
+        let (name, exists) = (job_name(job), exists(job));
         if context.json {
-            way.put(job, is_known).await?;
+            client.create_or_update(job, exists).await?;
             continue;
         }
-        let preview = way.preview(job).await?;
-        way.put(job, is_known).await?;
-        let what = if is_known { "is changed" } else { "is made" };
-        tell!("{name}: {what}{}", next(way, job).await?);
-        for remark in display::remarks(&preview) {
-            tell!("{remark}");
+        let preview = client.preview(job).await?;
+        client.create_or_update(job, exists).await?;
+        let outcome = if exists { "is changed" } else { "is made" };
+        try_println!("{name}: {outcome}{}", describe_next_run(client, job).await?);
+        for diagnostic in display::format_diagnostics(&preview) {
+            try_println!("{diagnostic}");
         }
     }
     if context.json {
-        output::line(format_args!("{:#}", json!({ "jobs": names })))?;
+        output::print_line(format_args!("{:#}", json!({ "jobs": names })))?;
     }
     Ok(())
 }
 
-fn name(job: &Value) -> &str {
+fn job_name(job: &Value) -> &str {
     text(job, "name")
 }
 
 /// When a job runs next that was made, behind what is said of it.
-async fn next(way: &Way, job: &Value) -> Result<String> {
-    let after = display::after(job);
-    if !after.is_empty() {
-        return Ok(format!(", and runs {after}"));
+async fn describe_next_run(client: &ChronosClient, job: &Value) -> Result<String> {
+    let dependencies = display::format_dependencies(job);
+    if !dependencies.is_empty() {
+        return Ok(format!(", and runs {dependencies}"));
     }
     if job["schedule"].is_null() {
         return Ok(", and runs now".to_owned());
     }
-    let coming = way.coming(name(job), 1).await?;
-    let next = coming.first().map(|it| display::moment(it));
+    let next_runs = client.next_run_times(job_name(job), 1).await?;
+    let next = next_runs.first().map(|it| display::format_time(it));
     Ok(next.map_or_else(String::new, |it| format!(", and runs next {it}")))
 }
 
 /// The jobs of a file.
-fn listed(body: Value) -> Result<Vec<Value>> {
+fn parse_job_list(body: Value) -> Result<Vec<Value>> {
     let jobs = match body {
         Value::Array(jobs) => jobs,
-        one => vec![one],
+        job => vec![job],
     };
-    let is_job = |it: &Value| !name(it).is_empty();
+    let is_job = |it: &Value| !job_name(it).is_empty();
     ensure!(
         !jobs.is_empty() && jobs.iter().all(is_job),
-        Kind::Usage
+        FailureKind::Usage
             .error("expected a job with a name, such as \"name\": \"backup\", or a list of them")
     );
     Ok(jobs)
 }
 
 /// The zone of this machine, where it has one with a name.
-fn zone() -> Option<String> {
+fn system_time_zone() -> Option<String> {
     let zone = jiff::tz::TimeZone::system();
     zone.iana_name().map(str::to_owned)
 }
 
 /// The job that the options describe. `here` is the zone that is meant when none is named.
-fn described(options: &Options, here: Option<String>) -> Result<Value> {
+fn job_from_options(options: &JobCreateOptions, default_zone: Option<String>) -> Result<Value> {
     let mut job = Map::new();
     let mut put = |key: &str, value: Value| job.insert(key.to_owned(), value);
     put("name", options.name.as_deref().into());
@@ -162,14 +166,14 @@ fn described(options: &Options, here: Option<String>) -> Result<Value> {
         put("schedule", schedule.as_str().into());
         // The start of a repetition names its own.
         let is_cron = !schedule.starts_with('R');
-        let zone = options.zone.clone().or(here.filter(|_| is_cron));
+        let zone = options.zone.clone().or(default_zone.filter(|_| is_cron));
         zone.map(|it| put("scheduleTimeZone", it.into()));
     }
     if !options.except.is_empty() {
         put("excludedCalendars", options.except.as_slice().into());
     }
     if !options.environment.is_empty() {
-        let variables = super::environment(&options.environment)?;
+        let variables = super::parse_environment(&options.environment)?;
         put("environmentVariables", variables.into());
     }
     if !options.after.is_empty() {
@@ -189,7 +193,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_has_one_job_or_several() {
+    fn file_contains_one_job_or_a_list() {
         for (body, expected) in [
             (json!({ "name": "a" }), Some(1)),
             (json!([{ "name": "a" }, { "name": "b" }]), Some(2)),
@@ -197,38 +201,38 @@ mod tests {
             (json!([{ "name": "a" }, { "command": "b" }]), None),
             (json!("a"), None),
         ] {
-            let found = listed(body.clone()).ok().map(|it| it.len());
-            assert_eq!(found, expected, "{body}");
+            let count = parse_job_list(body.clone()).ok().map(|it| it.len());
+            assert_eq!(count, expected, "{body}");
         }
     }
 
     #[test]
-    fn a_job_is_described_in_a_few_words() {
-        let words = |it: &[&str]| it.iter().map(|it| (*it).to_owned()).collect::<Vec<_>>();
+    fn builds_job_from_command_line_options() {
+        let strings = |it: &[&str]| it.iter().map(|it| (*it).to_owned()).collect::<Vec<_>>();
         let name = Some("a".to_owned());
-        let schedule = |it: &str| Options {
+        let schedule = |it: &str| JobCreateOptions {
             name: name.clone(),
-            command: words(&["echo a; echo b"]),
+            command: strings(&["echo a; echo b"]),
             schedule: Some(it.to_owned()),
-            ..Options::default()
+            ..JobCreateOptions::default()
         };
-        let after = Options {
+        let with_parents = JobCreateOptions {
             name: name.clone(),
-            command: words(&["echo", "a b"]),
-            after: words(&["x", "y"]),
-            mail: words(&["m@a", "n@a"]),
+            command: strings(&["echo", "a b"]),
+            after: strings(&["x", "y"]),
+            mail: strings(&["m@a", "n@a"]),
             image: Some("busybox".to_owned()),
-            environment: words(&["A=b"]),
-            ..Options::default()
+            environment: strings(&["A=b"]),
+            ..JobCreateOptions::default()
         };
         let line = "echo a; echo b";
-        let closed = Options {
-            except: words(&["holidays"]),
+        let with_calendar = JobCreateOptions {
+            except: strings(&["holidays"]),
             ..schedule("R//P1D")
         };
         for (options, expected) in [
             (
-                closed,
+                with_calendar,
                 json!({ "name": "a", "command": line, "schedule": "R//P1D", "excludedCalendars": ["holidays"] }),
             ),
             (
@@ -240,12 +244,12 @@ mod tests {
                 json!({ "name": "a", "command": line, "schedule": "R//P1D" }),
             ),
             (
-                after,
+                with_parents,
                 json!({ "name": "a", "shell": false, "command": "echo", "arguments": ["a b"], "parents": ["x", "y"],
                     "owner": "m@a, n@a", "environmentVariables": [{ "name": "A", "value": "b" }], "container": { "type": "DOCKER", "image": "busybox" } }),
             ),
         ] {
-            let job = described(&options, Some("CET".to_owned()));
+            let job = job_from_options(&options, Some("CET".to_owned()));
             assert_eq!(job.expect("a job"), expected);
         }
     }

@@ -1,7 +1,7 @@
 //! The first job of `tepui local --demo`: it says what time it is, again and again.
 
-use super::{display, client::Way};
-use crate::{Context, commands::logs, output::tell};
+use super::{client::ChronosClient, display};
+use crate::{Context, commands::logs, output::try_println};
 use anyhow::{Result, bail};
 use serde_json::{Value, json};
 use std::{
@@ -10,48 +10,48 @@ use std::{
 };
 use tepui_operator_api::text;
 
-const NAME: &str = "clock";
+const JOB_NAME: &str = "clock";
 /// Between two runs.
-const SECONDS: u32 = 30;
+const INTERVAL_SECONDS: u32 = 30;
 /// From the request to the end of the first run.
-const PATIENCE: Duration = Duration::from_secs(60);
+const FIRST_RUN_TIMEOUT: Duration = Duration::from_secs(60);
 /// Between two looks.
-const LOOK: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Has it run, and shows what the first run wrote.
-pub(crate) async fn run(context: &Context, jobs: SocketAddr) -> Result<()> {
-    tell!("==> running a job: every {SECONDS} seconds it says what time it is");
+pub(crate) async fn run(context: &Context, scheduler_address: SocketAddr) -> Result<()> {
+    try_println!("==> running a job: every {INTERVAL_SECONDS} seconds it says what time it is");
     let started = Instant::now();
-    let way = Way::find(context, Some(&jobs.to_string())).await?;
+    let client = ChronosClient::discover(context, Some(&scheduler_address.to_string())).await?;
     let job = json!({
-        "name": NAME,
+        "name": JOB_NAME,
         "description": "Says what time it is",
         "command": "date '+    it is %H:%M:%S'",
-        "schedule": format!("R//PT{SECONDS}S"),
+        "schedule": format!("R//PT{INTERVAL_SECONDS}S"),
         "cpus": 0.1,
         "mem": 32,
         "disk": 1,
     });
     // A folder that was kept has it from the last time.
-    let is_there = way.names().await?.iter().any(|it| it == NAME);
-    way.put(&job, is_there).await?;
+    let exists = client.job_names().await?.iter().any(|it| it == JOB_NAME);
+    client.create_or_update(&job, exists).await?;
     loop {
-        let runs = way.runs(NAME).await?;
+        let runs = client.runs(JOB_NAME).await?;
         if runs.iter().any(|it| it["status"] == "succeeded") {
             break;
         }
-        if started.elapsed() > PATIENCE {
-            let why = display::why(runs.first().unwrap_or(&Value::Null));
-            bail!("the job does not run: {why}");
+        if started.elapsed() > FIRST_RUN_TIMEOUT {
+            let reason = display::run_details(runs.first().unwrap_or(&Value::Null));
+            bail!("the job does not run: {reason}");
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     let seconds = started.elapsed().as_secs_f64();
-    let attempt = super::attempt(&way, NAME, None).await?;
+    let attempt = super::last_attempt(&client, JOB_NAME, None).await?;
     let task = text(&attempt, "taskId").to_owned();
-    logs::run(context, logs::Options::of(task, false, None)).await?;
-    tell!(
-        "==> it ran after {seconds:.1} s; `tepui job history {NAME}` lists this run and the next ones"
+    logs::run(context, logs::LogsOptions::for_task(task, false, None)).await?;
+    try_println!(
+        "==> it ran after {seconds:.1} s; `tepui job history {JOB_NAME}` lists this run and the next ones"
     );
     Ok(())
 }

@@ -1,56 +1,57 @@
 //! Jobs and runs as people see them.
 
-use super::client::{self, Way};
+use super::client::{self, ChronosClient};
 use crate::{
-    Context, time_format,
-    output::{self, Column},
-    exit_code::Kind,
-    scheduler_client::meaning,
+    Context,
+    exit_code::FailureKind,
+    output::{self, TableColumn},
+    scheduler_client::describe_decline_reason,
+    time_format,
 };
 use anyhow::{Result, ensure};
 use jiff::civil::DateTime;
 use serde_json::Value;
 use tepui_operator_api::text;
 
-const JOBS: &[Column] = &[
+const JOB_COLUMNS: &[TableColumn] = &[
     ("JOB", |it| text(it, "name").to_owned()),
     ("STATE", |it| text(it, "state").to_owned()),
     ("LAST RUN", |it| match text(it, "last") {
         "" => String::new(),
-        last => format!("{last} {} ago", output::age(it["ended"].as_f64())),
+        last => format!("{last} {} ago", output::format_age(it["ended"].as_f64())),
     }),
-    ("NEXT RUN", next),
-    ("RUNS", trigger),
+    ("NEXT RUN", format_next_run),
+    ("RUNS", format_trigger),
 ];
 
-const RUNS: &[Column] = &[
-    ("RUN", |it| client::stamp(text(it, "id")).to_owned()),
+const RUN_COLUMNS: &[TableColumn] = &[
+    ("RUN", |it| client::run_timestamp(text(it, "id")).to_owned()),
     ("STATE", |it| text(it, "status").to_owned()),
-    ("BEGAN", |it| age(text(first(it), "launchedAt"))),
-    ("TOOK", took),
+    ("BEGAN", |it| age(text(first_attempt(it), "launchedAt"))),
+    ("TOOK", run_duration),
     ("EXIT", |it| match it["exitStatus"].as_i64() {
         Some(status) => status.to_string(),
         None => String::new(),
     }),
-    ("HOST", |it| text(last(it), "hostname").to_owned()),
-    ("WHY", why),
+    ("HOST", |it| text(last_attempt(it), "hostname").to_owned()),
+    ("WHY", run_details),
 ];
 
 /// So many runs are shown with their job.
-const SHOWN: usize = 5;
+const MAX_RECENT_RUNS: usize = 5;
 
-fn number(value: &Value, key: &str) -> u64 {
+fn u64_field(value: &Value, key: &str) -> u64 {
     value[key].as_u64().unwrap_or_default()
 }
 
 /// How long ago a time was.
 fn age(at: &str) -> String {
-    output::age(time_format::read(at, 0.0).ok())
+    output::format_age(time_format::parse_time(at, 0.0).ok())
 }
 
 /// What a job does.
 fn state(job: &Value) -> String {
-    match (number(job, "running"), number(job, "queued")) {
+    match (u64_field(job, "running"), u64_field(job, "queued")) {
         (1, _) => "running".to_owned(),
         (0, 0) if job["disabled"] == true => "disabled".to_owned(),
         (0, 0) => "idle".to_owned(),
@@ -60,17 +61,17 @@ fn state(job: &Value) -> String {
 }
 
 /// In how long a job is due.
-fn next(job: &Value) -> String {
-    let left = job["next"].as_f64().map(|it| it - time_format::now());
-    match left {
+fn format_next_run(job: &Value) -> String {
+    let remaining = job["next"].as_f64().map(|it| it - time_format::now());
+    match remaining {
         None => String::new(),
-        Some(left) if left <= 0.0 => "now".to_owned(),
-        Some(left) => format!("in {}", output::length(left)),
+        Some(remaining) if remaining <= 0.0 => "now".to_owned(),
+        Some(remaining) => format!("in {}", output::format_duration(remaining)),
     }
 }
 
 /// The jobs after which a job runs, if it does.
-pub(super) fn after(job: &Value) -> String {
+pub(super) fn format_dependencies(job: &Value) -> String {
     let parents = job["parents"].as_array().into_iter().flatten();
     let parents: Vec<&str> = parents.filter_map(Value::as_str).collect();
     // A row says it in one way, a definition in the other.
@@ -83,29 +84,29 @@ pub(super) fn after(job: &Value) -> String {
 }
 
 /// A time as the scheduler says it, for people: `Wed 2026-12-23 07:30 +01:00`.
-pub(super) fn moment(at: &str) -> String {
-    let (clock, rest) = at
+pub(super) fn format_time(at: &str) -> String {
+    let (local_time, rest) = at
         .split_at_checked("2026-12-23T07:30:00".len())
         .unwrap_or((at, ""));
-    let Ok(time) = clock.parse::<DateTime>() else {
+    let Ok(time) = local_time.parse::<DateTime>() else {
         return at.to_owned();
     };
-    let form = match time.second() {
+    let format = match time.second() {
         0 => "%a %Y-%m-%d %H:%M",
         _ => "%a %Y-%m-%d %H:%M:%S",
     };
     let offset = rest.trim_start_matches(|it: char| it == '.' || it.is_ascii_digit());
     let offset = if offset == "Z" { "UTC" } else { offset };
-    format!("{} {offset}", time.strftime(form))
+    format!("{} {offset}", time.strftime(format))
 }
 
-fn moments<'a>(all: impl Iterator<Item = &'a str>) -> String {
-    let all: Vec<String> = all.map(moment).collect();
-    all.join(", ")
+fn format_times<'a>(times: impl Iterator<Item = &'a str>) -> String {
+    let times: Vec<String> = times.map(format_time).collect();
+    times.join(", ")
 }
 
 /// What a job executes, with its arguments.
-fn command(job: &Value) -> String {
+fn command_line(job: &Value) -> String {
     let arguments = job["arguments"].as_array().into_iter().flatten();
     let arguments = arguments.filter_map(Value::as_str);
     let parts = std::iter::once(text(job, "command")).chain(arguments);
@@ -113,54 +114,54 @@ fn command(job: &Value) -> String {
 }
 
 /// What starts a job.
-fn trigger(job: &Value) -> String {
-    let after = after(job);
+fn format_trigger(job: &Value) -> String {
+    let dependencies = format_dependencies(job);
     let schedule = match text(job, "schedule") {
-        none if none.starts_with("R0/") => "by hand alone",
+        empty_message if empty_message.starts_with("R0/") => "by hand alone",
         schedule => schedule,
     };
-    let parts = [schedule, text(job, "zone"), &after];
+    let parts = [schedule, text(job, "zone"), &dependencies];
     let parts: Vec<&str> = parts.into_iter().filter(|it| !it.is_empty()).collect();
     parts.join(" ")
 }
 
-fn first(run: &Value) -> &Value {
+fn first_attempt(run: &Value) -> &Value {
     &run["attempts"][0]
 }
 
-fn last(run: &Value) -> &Value {
+fn last_attempt(run: &Value) -> &Value {
     let attempts = run["attempts"].as_array();
     attempts.and_then(|it| it.last()).unwrap_or(&Value::Null)
 }
 
 /// From the first launch to the end, or until now.
-fn took(run: &Value) -> String {
-    let read = |it: &str| time_format::read(it, 0.0).ok();
-    let Some(began) = read(text(first(run), "launchedAt")) else {
+fn run_duration(run: &Value) -> String {
+    let parse = |it: &str| time_format::parse_time(it, 0.0).ok();
+    let Some(started) = parse(text(first_attempt(run), "launchedAt")) else {
         return String::new();
     };
-    let ended = read(text(&run["state"]["over"], "at"));
-    output::length(ended.unwrap_or_else(time_format::now) - began)
+    let ended = parse(text(&run["state"]["over"], "at"));
+    output::format_duration(ended.unwrap_or_else(time_format::now) - started)
 }
 
 /// Why a run is there, or why it waits, or what was said at its end.
-pub(super) fn why(run: &Value) -> String {
-    let waits = &run["waitsFor"];
-    let reason = match text(waits, "kind") {
-        "attempt" => format!("tries again at {}", text(waits, "until")),
-        "run" => format!("waits for the end of {}", text(waits, "run")),
-        "role" => text(waits, "reason").to_owned(),
-        "offers" => match text(waits, "reason") {
+pub(super) fn run_details(run: &Value) -> String {
+    let waits_for = &run["waitsFor"];
+    let reason = match text(waits_for, "kind") {
+        "attempt" => format!("tries again at {}", text(waits_for, "until")),
+        "run" => format!("waits for the end of {}", text(waits_for, "run")),
+        "role" => text(waits_for, "reason").to_owned(),
+        "offers" => match text(waits_for, "reason") {
             "" => "waits for an offer".to_owned(),
             reason => format!(
                 "{} offers were of no use: {}",
-                number(waits, "offers"),
-                meaning(reason)
+                u64_field(waits_for, "offers"),
+                describe_decline_reason(reason)
             ),
         },
         _ => match &run["state"]["over"]["end"]["skipped"] {
-            Value::String(reason) => skipped(reason, run),
-            _ => ended(last(run)),
+            Value::String(reason) => skip_reason(reason, run),
+            _ => attempt_summary(last_attempt(run)),
         },
     };
     let cause = &run["cause"];
@@ -179,7 +180,7 @@ pub(super) fn why(run: &Value) -> String {
 }
 
 /// What was said of a task at last, and what it wrote at last.
-fn ended(attempt: &Value) -> String {
+fn attempt_summary(attempt: &Value) -> String {
     let message = text(&attempt["last"], "message");
     match text(attempt, "lastLines").lines().last() {
         Some(line) => format!("{message}: {line}"),
@@ -187,9 +188,9 @@ fn ended(attempt: &Value) -> String {
     }
 }
 
-fn skipped(reason: &str, run: &Value) -> String {
+fn skip_reason(reason: &str, run: &Value) -> String {
     let due = &run["cause"]["schedule"];
-    let times = match number(due, "count") {
+    let times = match u64_field(due, "count") {
         0 | 1 => String::new(),
         count => format!("{count} due times: "),
     };
@@ -206,27 +207,34 @@ fn skipped(reason: &str, run: &Value) -> String {
     format!("{times}{reason}")
 }
 
-pub(super) async fn list(context: &Context, way: &Way) -> Result<()> {
-    let mut jobs = way.jobs().await?;
+pub(super) async fn list(context: &Context, client: &ChronosClient) -> Result<()> {
+    let mut jobs = client.jobs().await?;
     for job in &mut jobs {
         job["state"] = state(job).into();
     }
-    let none = "there are no jobs; `tepui job create -f FILE` makes one";
-    Ok(output::print_or(context, &jobs, JOBS, none)?)
+    let empty_message = "there are no jobs; `tepui job create -f FILE` makes one";
+    Ok(output::print_table_or(
+        context,
+        &jobs,
+        JOB_COLUMNS,
+        empty_message,
+    )?)
 }
 
-pub(super) async fn show(context: &Context, way: &Way, name: &str) -> Result<()> {
-    let mut job = way.ask("GET", &client::job(name), &[], &Value::Null).await?;
-    let jobs = way.jobs().await?;
+pub(super) async fn show(context: &Context, client: &ChronosClient, name: &str) -> Result<()> {
+    let mut job = client
+        .request("GET", &client::job_path(name), &[], &Value::Null)
+        .await?;
+    let jobs = client.jobs().await?;
     let row = jobs.into_iter().find(|it| text(it, "name") == name);
     let row = row.unwrap_or_default();
-    let coming = way.coming(name, 3).await?;
-    let runs = way.runs(name).await?;
+    let next_runs = client.next_run_times(name, 3).await?;
+    let runs = client.runs(name).await?;
     job["state"] = state(&row).into();
     if context.json {
-        job["coming"] = coming.into();
+        job["coming"] = next_runs.into();
         job["runs"] = runs.into();
-        return Ok(output::line(format_args!("{job:#}"))?);
+        return Ok(output::print_line(format_args!("{job:#}"))?);
     }
     let amounts = [
         ("cpus", " cpus"),
@@ -238,72 +246,93 @@ pub(super) async fn show(context: &Context, way: &Way, name: &str) -> Result<()>
         let amount = job[*key].as_f64().filter(|it| *it > 0.0)?;
         Some(format!("{amount}{unit}"))
     });
-    let counted = |count: &str, when: &str| match text(&job, when) {
-        "" => number(&job, count).to_string(),
-        at => format!("{}, the last one {} ago", number(&job, count), age(at)),
+    let format_count = |count: &str, time_key: &str| match text(&job, time_key) {
+        "" => u64_field(&job, count).to_string(),
+        at => format!("{}, the last one {} ago", u64_field(&job, count), age(at)),
     };
-    output::print_facts(&[
+    output::print_fields(&[
         ("job", name.to_owned()),
         ("state", text(&job, "state").to_owned()),
         ("about", text(&job, "description").to_owned()),
         ("owner", text(&job, "owner").to_owned()),
-        ("runs", trigger(&row)),
-        ("next runs", moments(coming.iter().map(String::as_str))),
-        ("command", command(&job)),
+        ("runs", format_trigger(&row)),
+        (
+            "next runs",
+            format_times(next_runs.iter().map(String::as_str)),
+        ),
+        ("command", command_line(&job)),
         ("image", text(&job["container"], "image").to_owned()),
         ("each has", amounts.collect::<Vec<_>>().join(", ")),
-        ("succeeded", counted("successCount", "lastSuccess")),
-        ("failed", counted("errorCount", "lastError")),
+        ("succeeded", format_count("successCount", "lastSuccess")),
+        ("failed", format_count("errorCount", "lastError")),
     ])?;
     if !runs.is_empty() {
-        output::line(format_args!(""))?;
-        output::print(context, &runs[..runs.len().min(SHOWN)], RUNS)?;
+        output::print_line(format_args!(""))?;
+        output::print_table(
+            context,
+            &runs[..runs.len().min(MAX_RECENT_RUNS)],
+            RUN_COLUMNS,
+        )?;
     }
     Ok(())
 }
 
 /// The runs of a job.
-pub(super) fn history(context: &Context, name: &str, runs: &[Value]) -> Result<()> {
-    let none = format!("{name} has not run yet; `tepui job run {name}` starts it");
-    Ok(output::print_or(context, runs, RUNS, &none)?)
+pub(super) fn print_history(context: &Context, name: &str, runs: &[Value]) -> Result<()> {
+    let empty_message = format!("{name} has not run yet; `tepui job run {name}` starts it");
+    Ok(output::print_table_or(
+        context,
+        runs,
+        RUN_COLUMNS,
+        &empty_message,
+    )?)
 }
 
 /// When jobs would run that are not made, and what is wrong with them.
-pub(super) async fn preview(context: &Context, way: &Way, jobs: &[Value]) -> Result<()> {
-    let (mut told, mut is_good) = (Vec::new(), true);
+pub(super) async fn print_preview(
+    context: &Context,
+    client: &ChronosClient,
+    jobs: &[Value],
+) -> Result<()> {
+    let (mut previews, mut all_valid) = (Vec::new(), true);
     for job in jobs {
-        let mut answer = way.preview(job).await?;
-        is_good &= answer["faults"].is_null();
+        let mut preview = client.preview(job).await?;
+        all_valid &= preview["faults"].is_null();
         for key in ["name", "parents", "parentRule"] {
-            answer[key] = job[key].clone();
+            preview[key] = job[key].clone();
         }
-        told.push(answer);
+        previews.push(preview);
     }
     match context.json {
-        true => output::line(format_args!("{:#}", Value::Array(told)))?,
-        false => output::lines(&told.iter().flat_map(previewed).collect::<Vec<_>>())?,
+        true => output::print_line(format_args!("{:#}", Value::Array(previews)))?,
+        false => {
+            output::print_lines(&previews.iter().flat_map(format_preview).collect::<Vec<_>>())?
+        }
     }
-    ensure!(is_good, Kind::Usage.error("not all of it would be taken"));
+    ensure!(
+        all_valid,
+        FailureKind::Usage.error("not all of it would be taken")
+    );
     Ok(())
 }
 
-fn previewed(job: &Value) -> Vec<String> {
+fn format_preview(job: &Value) -> Vec<String> {
     let name = text(job, "name");
     let runs = job["runs"].as_array().into_iter().flatten();
-    let runs = moments(runs.filter_map(Value::as_str));
-    let after = after(job);
-    let mut lines = vec![match (job["faults"].is_null(), &*runs, &*after) {
+    let runs = format_times(runs.filter_map(Value::as_str));
+    let dependencies = format_dependencies(job);
+    let mut lines = vec![match (job["faults"].is_null(), &*runs, &*dependencies) {
         (false, ..) => format!("{name}: is refused"),
         (true, "", "") => format!("{name}: runs only by hand"),
-        (true, "", after) => format!("{name}: runs {after}"),
+        (true, "", dependencies) => format!("{name}: runs {dependencies}"),
         (true, runs, _) => format!("{name}: runs {runs}"),
     }];
-    lines.extend(remarks(job));
+    lines.extend(format_diagnostics(job));
     lines
 }
 
 /// A line for each mistake in a job, and for each part that is left out or taken for something else, as its preview says.
-pub(super) fn remarks(preview: &Value) -> Vec<String> {
+pub(super) fn format_diagnostics(preview: &Value) -> Vec<String> {
     let mut lines = Vec::new();
     for key in ["faults", "notices"] {
         for field in preview[key].as_array().into_iter().flatten() {
@@ -322,8 +351,8 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn a_job_says_what_it_does_and_what_starts_it() {
-        for (job, state_, runs) in [
+    fn formats_job_state_and_trigger() {
+        for (job, expected_state, expected_trigger) in [
             (
                 json!({ "schedule": "R//P1D", "zone": "CET" }),
                 "idle",
@@ -342,14 +371,14 @@ mod tests {
             ),
         ] {
             assert_eq!(
-                (state(&job).as_str(), trigger(&job).as_str()),
-                (state_, runs)
+                (state(&job).as_str(), format_trigger(&job).as_str()),
+                (expected_state, expected_trigger)
             );
         }
     }
 
     #[test]
-    fn times_are_those_of_their_zone() {
+    fn formatted_times_keep_their_utc_offset() {
         for (at, expected) in [
             (
                 "2026-12-23T07:30:00.000+01:00",
@@ -358,12 +387,12 @@ mod tests {
             ("2026-12-23T06:13:20.500Z", "Wed 2026-12-23 06:13:20 UTC"),
             ("soon", "soon"),
         ] {
-            assert_eq!(moment(at), expected);
+            assert_eq!(format_time(at), expected);
         }
     }
 
     #[test]
-    fn a_run_says_why_it_is_there_and_why_it_waits() {
+    fn run_details_show_cause_and_wait_reason() {
         for (run, expected) in [
             (
                 json!({ "cause": "manual", "waitsFor": { "kind": "offers", "reason": "InsufficientCpus", "offers": 3 } }),
@@ -389,7 +418,7 @@ mod tests {
                 "by a clock that was far ahead; its time has not come yet",
             ),
         ] {
-            assert_eq!(why(&run), expected);
+            assert_eq!(run_details(&run), expected);
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Who runs after whom, as a tree for people.
 
-use super::client::Way;
+use super::client::ChronosClient;
 use crate::{Context, output};
 use anyhow::Result;
 use serde_json::{Value, json};
@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use tepui_operator_api::text;
 
 /// All jobs, and their children below them.
-pub(super) async fn show(context: &Context, way: &Way) -> Result<()> {
-    let jobs = way.jobs().await?;
+pub(super) async fn show(context: &Context, client: &ChronosClient) -> Result<()> {
+    let jobs = client.jobs().await?;
     if context.json {
         let links = jobs.iter().flat_map(|it| {
             let child = text(it, "name");
@@ -18,12 +18,12 @@ pub(super) async fn show(context: &Context, way: &Way) -> Result<()> {
         let names = jobs.iter().map(|it| text(it, "name"));
         let names: Vec<&str> = names.collect();
         let graph = json!({ "jobs": names, "links": links.collect::<Vec<_>>() });
-        return Ok(output::line(format_args!("{graph:#}"))?);
+        return Ok(output::print_line(format_args!("{graph:#}"))?);
     }
-    if jobs.is_empty() && output::tell_empty("there are no jobs") {
+    if jobs.is_empty() && output::report_empty("there are no jobs") {
         return Ok(());
     }
-    Ok(output::lines(&tree(&jobs))?)
+    Ok(output::print_lines(&render_tree(&jobs))?)
 }
 
 fn parents(job: &Value) -> impl Iterator<Item = &str> {
@@ -32,44 +32,44 @@ fn parents(job: &Value) -> impl Iterator<Item = &str> {
 }
 
 /// A line for each job below each of its parents. What is below it is shown once.
-fn tree(jobs: &[Value]) -> Vec<String> {
+fn render_tree(jobs: &[Value]) -> Vec<String> {
     let names: BTreeSet<&str> = jobs.iter().map(|it| text(it, "name")).collect();
     let mut children: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     let mut lines = Vec::new();
     let mut roots = Vec::new();
     for job in jobs {
         let name = text(job, "name");
-        let mut there = parents(job).filter(|it| names.contains(it)).peekable();
-        if there.peek().is_none() {
+        let mut known_parents = parents(job).filter(|it| names.contains(it)).peekable();
+        if known_parents.peek().is_none() {
             roots.push(name);
         }
-        there.for_each(|it| children.entry(it).or_default().push(name));
+        known_parents.for_each(|it| children.entry(it).or_default().push(name));
     }
     let mut seen = BTreeSet::new();
     // What is still to be shown, the next one last: what stands before its name, and before those below it.
-    let mut left: Vec<(&str, String, String)> = Vec::new();
-    left.extend(
+    let mut stack: Vec<(&str, String, String)> = Vec::new();
+    stack.extend(
         roots
             .iter()
             .rev()
             .map(|it| (*it, String::new(), String::new())),
     );
-    while let Some((name, before, below)) = left.pop() {
-        let theirs = children.get(name).map_or(&[][..], Vec::as_slice);
+    while let Some((name, prefix, child_prefix)) = stack.pop() {
+        let job_children = children.get(name).map_or(&[][..], Vec::as_slice);
         let is_new = seen.insert(name);
-        let more = match !is_new && !theirs.is_empty() {
+        let suffix = match !is_new && !job_children.is_empty() {
             true => " (see above)",
             false => "",
         };
-        lines.push(format!("{before}{name}{more}"));
-        let shown = if is_new { theirs } else { &[] };
-        for (index, child) in shown.iter().enumerate().rev() {
-            let (corner, line) = match index + 1 == shown.len() {
+        lines.push(format!("{prefix}{name}{suffix}"));
+        let expanded = if is_new { job_children } else { &[] };
+        for (index, child) in expanded.iter().enumerate().rev() {
+            let (branch, indent) = match index + 1 == expanded.len() {
                 true => ("└─ ", "   "),
                 false => ("├─ ", "│  "),
             };
-            let child_below = format!("{below}{line}");
-            left.push((*child, format!("{below}{corner}"), child_below));
+            let grandchild_prefix = format!("{child_prefix}{indent}");
+            stack.push((*child, format!("{child_prefix}{branch}"), grandchild_prefix));
         }
     }
     lines
@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn children_are_below_each_parent() {
+    fn tree_lists_children_under_each_parent() {
         let job = |name: &str, parents: &[&str]| json!({ "name": name, "parents": parents });
         let jobs = [
             job("a", &[]),
@@ -99,6 +99,6 @@ mod tests {
             "   └─ d (see above)",
             "z",
         ];
-        assert_eq!(tree(&jobs), expected);
+        assert_eq!(render_tree(&jobs), expected);
     }
 }

@@ -3,56 +3,56 @@
 //! Jobs are run by `tepui-chronos`, which has Chronos' API; these commands speak that.
 
 mod calendar;
+mod client;
 mod create;
 pub(crate) mod demo;
-mod graph;
 mod display;
-mod client;
+mod graph;
 
 use crate::{
     Context,
-    confirm::{self, Deed},
     commands::logs,
-    ids, output,
-    exit_code::Kind,
+    confirm::{self, Impact},
     env_vars,
+    exit_code::FailureKind,
+    ids, output,
 };
 use anyhow::{Result, ensure};
 use clap::{Subcommand, ValueEnum};
+use client::ChronosClient;
 use serde_json::{Value, json};
 use std::process::ExitCode;
 use tepui_operator_api::text;
-use client::Way;
 
 /// Options of `tepui job`.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Options {
+pub(crate) struct JobOptions {
     /// Where jobs are asked for, if not where the masters know of `tepui-chronos`
     #[arg(long, global = true, env = "TEPUI_JOBS", value_name = "HOST:PORT")]
     jobs: Option<String>,
     #[command(subcommand)]
-    command: Command,
+    command: JobCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Command {
+enum JobCommand {
     /// List jobs, with their last and next runs
     #[command(visible_alias = "ls")]
     List,
     /// Print all about a job, and its last runs
     #[command(visible_alias = "inspect")]
-    Show(One),
+    Show(JobArg),
     /// Make a job, or all that a file describes
     #[command(visible_alias = "apply")]
-    Create(Box<create::Options>),
+    Create(Box<create::JobCreateOptions>),
     /// Run a job now, whatever its schedule says
     #[command(visible_alias = "start")]
-    Run(Run),
+    Run(JobRunOptions),
     /// List the runs of a job that are remembered
     #[command(visible_alias = "runs")]
     History {
         #[command(flatten)]
-        one: One,
+        one: JobArg,
         /// At most so many
         #[arg(short = 'n', long, value_name = "RUNS")]
         lines: Option<usize>,
@@ -60,7 +60,7 @@ enum Command {
     /// Print what a run of a job wrote
     Logs {
         #[command(flatten)]
-        one: One,
+        one: JobArg,
         /// This run, as `job history` lists them, and not the last one
         #[arg(long, value_name = "RUN")]
         run: Option<String>,
@@ -79,22 +79,22 @@ enum Command {
     },
     /// Days on which several jobs do not run, such as holidays
     #[command(subcommand, visible_alias = "calendars")]
-    Calendar(calendar::Command),
+    Calendar(calendar::CalendarCommand),
     /// Have a job not run any more, until it is enabled
-    Disable(One),
+    Disable(JobArg),
     /// Have a job run again that was disabled
-    Enable(One),
+    Enable(JobArg),
     /// End the runs of a job that are under way, or wait
     #[command(visible_alias = "stop")]
-    Kill(One),
+    Kill(JobArg),
     /// Delete a job, and end its tasks
     #[command(visible_aliases = ["rm", "remove"])]
     Delete {
         #[command(flatten)]
-        one: One,
+        one: JobArg,
         /// What becomes of those that run after it
-        #[arg(long, value_enum, default_value_t = Children::Refuse)]
-        children: Children,
+        #[arg(long, value_enum, default_value_t = ChildPolicy::Refuse)]
+        children: ChildPolicy,
     },
     /// As Nomad has it
     #[command(hide = true)]
@@ -106,7 +106,7 @@ enum Command {
 
 /// What becomes of jobs that run after one that goes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum Children {
+enum ChildPolicy {
     /// Nothing: the job is not deleted while there are some
     Refuse,
     /// They take over its schedule, or its parents
@@ -116,15 +116,15 @@ enum Children {
 }
 
 #[derive(Debug, clap::Args)]
-struct One {
+struct JobArg {
     /// Its name, or a beginning or end of it that no other has
     job: String,
 }
 
 #[derive(Debug, clap::Args)]
-struct Run {
+struct JobRunOptions {
     #[command(flatten)]
-    one: One,
+    one: JobArg,
     /// In the place of its own arguments
     #[arg(last = true)]
     arguments: Vec<String>,
@@ -140,164 +140,180 @@ struct Run {
 }
 
 /// Runs one of them.
-pub(crate) async fn run(context: &Context, options: Options) -> Result<ExitCode> {
-    let way = Way::find(context, options.jobs.as_deref()).await?;
+pub(crate) async fn run(context: &Context, options: JobOptions) -> Result<ExitCode> {
+    let client = ChronosClient::discover(context, options.jobs.as_deref()).await?;
     match options.command {
-        Command::List | Command::Status { job: None } => display::list(context, &way).await?,
-        Command::Show(One { job }) | Command::Status { job: Some(job) } => {
-            let name = way.name(&job).await?;
-            display::show(context, &way, &name).await?;
+        JobCommand::List | JobCommand::Status { job: None } => {
+            display::list(context, &client).await?
         }
-        Command::Create(it) => create::run(context, &way, &it).await?,
-        Command::Run(it) => return start(context, &way, &it).await,
-        Command::History { one, lines } => {
-            let name = way.name(&one.job).await?;
-            let mut runs = way.runs(&name).await?;
+        JobCommand::Show(JobArg { job }) | JobCommand::Status { job: Some(job) } => {
+            let name = client.resolve_name(&job).await?;
+            display::show(context, &client, &name).await?;
+        }
+        JobCommand::Create(args) => create::run(context, &client, &args).await?,
+        JobCommand::Run(args) => return start_run(context, &client, &args).await,
+        JobCommand::History { one: target, lines } => {
+            let name = client.resolve_name(&target.job).await?;
+            let mut runs = client.runs(&name).await?;
             runs.truncate(lines.unwrap_or(usize::MAX));
-            display::history(context, &name, &runs)?;
+            display::print_history(context, &name, &runs)?;
         }
-        Command::Logs {
-            one,
+        JobCommand::Logs {
+            one: target,
             run,
             follow,
             lines,
         } => {
-            let name = way.name(&one.job).await?;
-            let attempt = attempt(&way, &name, run.as_deref()).await?;
+            let name = client.resolve_name(&target.job).await?;
+            let attempt = last_attempt(&client, &name, run.as_deref()).await?;
             let task = text(&attempt, "taskId").to_owned();
-            let printed = logs::run(context, logs::Options::of(task, follow, lines)).await;
-            let kept = text(&attempt, "lastLines");
-            return match printed {
+            let result = logs::run(context, logs::LogsOptions::for_task(task, follow, lines)).await;
+            let last_lines = text(&attempt, "lastLines");
+            return match result {
                 // Its agent may be gone, or its sandbox.
-                Err(error) if !kept.is_empty() && !context.json => {
-                    output::line(format_args!("{kept}"))?;
-                    let text = format!("these are only its last lines: {error:#}");
-                    Err(Kind::OutputLost.error(text))
+                Err(error) if !last_lines.is_empty() && !context.json => {
+                    output::print_line(format_args!("{last_lines}"))?;
+                    let message = format!("these are only its last lines: {error:#}");
+                    Err(FailureKind::OutputLost.error(message))
                 }
-                printed => printed,
+                result => result,
             };
         }
-        Command::Graph { dot: true } => {
-            let graph = way.read("/graph/dot").await?;
-            output::line(format_args!("{}", graph.trim_end()))?;
+        JobCommand::Graph { dot: true } => {
+            let graph = client.get_text("/graph/dot").await?;
+            output::print_line(format_args!("{}", graph.trim_end()))?;
         }
-        Command::Graph { dot: false } => graph::show(context, &way).await?,
-        Command::Calendar(it) => calendar::run(context, &way, it).await?,
-        Command::Disable(it) => switch(context, &way, &it.job, true).await?,
-        Command::Enable(it) => switch(context, &way, &it.job, false).await?,
-        Command::Kill(it) => kill(context, &way, &it.job).await?,
-        Command::Delete { one, children } => {
-            let name = way.name(&one.job).await?;
-            if children == Children::Refuse {
-                refuse_heirs(&way, &name).await?;
+        JobCommand::Graph { dot: false } => graph::show(context, &client).await?,
+        JobCommand::Calendar(args) => calendar::run(context, &client, args).await?,
+        JobCommand::Disable(args) => set_disabled(context, &client, &args.job, true).await?,
+        JobCommand::Enable(args) => set_disabled(context, &client, &args.job, false).await?,
+        JobCommand::Kill(args) => kill_runs(context, &client, &args.job).await?,
+        JobCommand::Delete {
+            one: target,
+            children,
+        } => {
+            let name = client.resolve_name(&target.job).await?;
+            if children == ChildPolicy::Refuse {
+                ensure_no_children(&client, &name).await?;
             }
-            confirm::ask(context, Deed::Final, &format!("Delete {name}?"))?;
+            confirm::prompt(context, Impact::Irreversible, &format!("Delete {name}?"))?;
             let children = match children {
-                Children::Refuse => "refuse",
-                Children::Inherit => "inherit",
-                Children::Detach => "detach",
+                ChildPolicy::Refuse => "refuse",
+                ChildPolicy::Inherit => "inherit",
+                ChildPolicy::Detach => "detach",
             };
             let query = [("children", children)];
-            way.ask("DELETE", &client::job(&name), &query, &Value::Null)
+            client
+                .request("DELETE", &client::job_path(&name), &query, &Value::Null)
                 .await?;
-            done(context, &name, "is deleted")?;
+            print_result(context, &name, "is deleted")?;
         }
     }
     Ok(ExitCode::SUCCESS)
 }
 
 /// Says what was done to a job.
-fn done(context: &Context, name: &str, what: &str) -> Result<()> {
-    let answer = json!({ "name": name });
-    output::tell_answer(context, &answer, &format!("{name}: {what}"))
+fn print_result(context: &Context, name: &str, outcome: &str) -> Result<()> {
+    let result = json!({ "name": name });
+    output::print_result(context, &result, &format!("{name}: {outcome}"))
 }
 
 /// Ends what a job has under way, and what waits to be.
-async fn kill(context: &Context, way: &Way, named: &str) -> Result<()> {
-    let name = way.name(named).await?;
-    confirm::ask(context, Deed::Usual, &format!("End the runs of {name}?"))?;
-    let runs = way.runs(&name).await?;
-    let open = runs.iter().filter(|it| client::is_open(it));
-    let mut ended = Vec::new();
-    for run in open.map(|it| text(it, "id")) {
-        let path = format!("{}/runs/{}", client::job(&name), client::stamp(run));
-        way.ask("DELETE", &path, &[], &Value::Null).await?;
-        ended.push(run);
+async fn kill_runs(context: &Context, client: &ChronosClient, job_name: &str) -> Result<()> {
+    let name = client.resolve_name(job_name).await?;
+    confirm::prompt(context, Impact::Normal, &format!("End the runs of {name}?"))?;
+    let runs = client.runs(&name).await?;
+    let active = runs.iter().filter(|it| client::is_active(it));
+    let mut killed = Vec::new();
+    for run in active.map(|it| text(it, "id")) {
+        let path = format!(
+            "{}/runs/{}",
+            client::job_path(&name),
+            client::run_timestamp(run)
+        );
+        client.request("DELETE", &path, &[], &Value::Null).await?;
+        killed.push(run);
     }
-    let said = match ended.len() {
+    let message = match killed.len() {
         0 => format!("{name}: nothing of it runs or waits"),
         1 => format!("{name}: its run is told to end"),
         count => format!("{name}: {count} runs are told to end"),
     };
-    let answer = json!({ "name": name, "runs": ended });
-    output::tell_answer(context, &answer, &said)
+    let result = json!({ "name": name, "runs": killed });
+    output::print_result(context, &result, &message)
 }
 
 /// Says what can be done when other jobs run after one that is to go.
-async fn refuse_heirs(way: &Way, name: &str) -> Result<()> {
-    let jobs = way.jobs().await?;
-    let is_heir = |it: &&Value| {
+async fn ensure_no_children(client: &ChronosClient, name: &str) -> Result<()> {
+    let jobs = client.jobs().await?;
+    let is_child = |it: &&Value| {
         let parents = it["parents"].as_array();
         parents.is_some_and(|it| it.iter().any(|it| it == name))
     };
-    let heirs: Vec<&str> = jobs
+    let children: Vec<&str> = jobs
         .iter()
-        .filter(is_heir)
+        .filter(is_child)
         .map(|it| text(it, "name"))
         .collect();
     ensure!(
-        heirs.is_empty(),
+        children.is_empty(),
         "nothing was done: {} runs after it. --children=inherit has that take its place, --children=detach has it \
          wait for its other parents alone",
-        heirs.join(" and ")
+        children.join(" and ")
     );
     Ok(())
 }
 
 /// What a run has of its own: other arguments, and variables beside those of its job.
-fn given(options: &Run) -> Result<Value> {
-    let mut given = json!({ "environmentVariables": environment(&options.environment)? });
+fn run_overrides(options: &JobRunOptions) -> Result<Value> {
+    let mut overrides = json!({ "environmentVariables": parse_environment(&options.environment)? });
     if !options.arguments.is_empty() {
-        given["arguments"] = options.arguments.as_slice().into();
+        overrides["arguments"] = options.arguments.as_slice().into();
     }
-    Ok(given)
+    Ok(overrides)
 }
 
 /// Variables as a job has them.
-fn environment(said: &[String]) -> Result<Vec<Value>> {
-    let variables = said.iter().map(|it| env_vars::read(it));
+fn parse_environment(env_args: &[String]) -> Result<Vec<Value>> {
+    let variables = env_args.iter().map(|it| env_vars::parse_env_var(it));
     let variables =
         variables.map(|it| it.map(|(name, value)| json!({ "name": name, "value": value })));
     variables.collect()
 }
 
 /// Starts a job, and waits for its end where that is wanted.
-async fn start(context: &Context, way: &Way, options: &Run) -> Result<ExitCode> {
-    let name = way.name(&options.one.job).await?;
-    confirm::ask(context, Deed::Usual, &format!("Run {name} now?"))?;
-    let runs = format!("{}/runs", client::job(&name));
+async fn start_run(
+    context: &Context,
+    client: &ChronosClient,
+    options: &JobRunOptions,
+) -> Result<ExitCode> {
+    let name = client.resolve_name(&options.one.job).await?;
+    confirm::prompt(context, Impact::Normal, &format!("Run {name} now?"))?;
+    let runs = format!("{}/runs", client::job_path(&name));
     let id = match &options.again {
         None => {
-            let answer = way.ask("POST", &runs, &[], &given(options)?).await?;
-            text(&answer, "run").to_owned()
+            let response = client
+                .request("POST", &runs, &[], &run_overrides(options)?)
+                .await?;
+            text(&response, "run").to_owned()
         }
         Some(run) => {
-            let path = format!("{runs}/{}", client::stamp(run));
-            way.ask("PUT", &path, &[], &Value::Null).await?;
+            let path = format!("{runs}/{}", client::run_timestamp(run));
+            client.request("PUT", &path, &[], &Value::Null).await?;
             // The newest that repeats one.
-            let runs = way.runs(&name).await?;
-            let again = runs.iter().find(|it| !it["cause"]["repeat"].is_null());
-            again.map_or("", |it| text(it, "id")).to_owned()
+            let runs = client.runs(&name).await?;
+            let retry = runs.iter().find(|it| !it["cause"]["repeat"].is_null());
+            retry.map_or("", |it| text(it, "id")).to_owned()
         }
     };
     if !options.wait {
-        let said = format!("{id}: `tepui job logs -f {name}` follows it");
-        output::tell_answer(context, &json!({ "name": name, "run": id }), &said)?;
+        let message = format!("{id}: `tepui job logs -f {name}` follows it");
+        output::print_result(context, &json!({ "name": name, "run": id }), &message)?;
         return Ok(ExitCode::SUCCESS);
     }
-    let run = way.wait(&name, &id).await?;
+    let run = client.wait_for_run(&name, &id).await?;
     let status = text(&run, "status");
-    output::tell_answer(context, &run, &format!("{id}: {status}"))?;
+    output::print_result(context, &run, &format!("{id}: {status}"))?;
     Ok(match status {
         "succeeded" => ExitCode::SUCCESS,
         _ => ExitCode::FAILURE,
@@ -305,43 +321,53 @@ async fn start(context: &Context, way: &Way, options: &Run) -> Result<ExitCode> 
 }
 
 /// Lets a job run by itself, or not any more.
-async fn switch(context: &Context, way: &Way, named: &str, is_disabled: bool) -> Result<()> {
-    let name = way.name(named).await?;
+async fn set_disabled(
+    context: &Context,
+    client: &ChronosClient,
+    job_name: &str,
+    is_disabled: bool,
+) -> Result<()> {
+    let name = client.resolve_name(job_name).await?;
     let question = match is_disabled {
         true => format!("Disable {name}?"),
         false => format!("Enable {name}?"),
     };
-    confirm::ask(context, Deed::Usual, &question)?;
-    way.disable(&name, is_disabled).await?;
-    let what = if is_disabled {
+    confirm::prompt(context, Impact::Normal, &question)?;
+    client.set_disabled(&name, is_disabled).await?;
+    let outcome = if is_disabled {
         "is disabled"
     } else {
         "is enabled"
     };
-    done(context, &name, what)
+    print_result(context, &name, outcome)
 }
 
 /// The last attempt of a run; of the last run that had one when none is named.
-async fn attempt(way: &Way, name: &str, run: Option<&str>) -> Result<Value> {
-    let runs = way.runs(name).await?;
-    let list = format!("tepui job history {name}");
-    let wanted = match run {
+async fn last_attempt(client: &ChronosClient, name: &str, run: Option<&str>) -> Result<Value> {
+    let runs = client.runs(name).await?;
+    let list_command = format!("tepui job history {name}");
+    let run_stamp = match run {
         Some(run) => {
-            let stamps = runs.iter().map(|it| client::stamp(text(it, "id")));
-            Some(ids::choose("run", &list, client::stamp(run), stamps)?)
+            let stamps = runs.iter().map(|it| client::run_timestamp(text(it, "id")));
+            Some(ids::resolve_partial(
+                "run",
+                &list_command,
+                client::run_timestamp(run),
+                stamps,
+            )?)
         }
         None => None,
     };
-    let is_meant = |it: &&Value| {
-        let stamp = client::stamp(text(it, "id"));
-        wanted.as_ref().is_none_or(|run| run == stamp)
+    let is_selected = |it: &&Value| {
+        let stamp = client::run_timestamp(text(it, "id"));
+        run_stamp.as_ref().is_none_or(|run| run == stamp)
     };
     let mut attempts = runs
         .iter()
-        .filter(is_meant)
+        .filter(is_selected)
         .filter_map(|it| it["attempts"].as_array()?.last());
     attempts.next().cloned().ok_or_else(|| {
-        let text = format!("it has no task yet that is remembered; `{list}` says why");
-        Kind::NotFound.error(text)
+        let message = format!("it has no task yet that is remembered; `{list_command}` says why");
+        FailureKind::NotFound.error(message)
     })
 }

@@ -1,6 +1,6 @@
 //! How a task ended, as a shell would say it.
 
-use crate::exit_code::Kind;
+use crate::exit_code::FailureKind;
 use tepui_scheduler_api::v1;
 
 /// The exit status of a shell that ran the same command. Mesos tells it only in words.
@@ -19,14 +19,14 @@ pub(super) fn exit_code(status: &v1::TaskStatus) -> u8 {
         return code;
     }
     eprintln!("tepui: {}: {message}", state.as_str_name());
-    match signal(message) {
+    match parse_signal(message) {
         Some(signal) => 128 + signal,
-        None => Kind::CannotRun.status(),
+        None => FailureKind::CannotRun.exit_status(),
     }
 }
 
 /// The number of the signal that the message names.
-fn signal(message: &str) -> Option<u8> {
+fn parse_signal(message: &str) -> Option<u8> {
     let name = message.split_once("terminated with signal ")?.1;
     let known = [
         ("Hangup", 1),
@@ -48,12 +48,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn signals_are_read_from_the_message() {
-        assert_eq!(signal("Command terminated with signal Killed"), Some(9));
+    fn parses_signal_from_status_message() {
         assert_eq!(
-            signal("Command terminated with signal Terminated"),
+            parse_signal("Command terminated with signal Killed"),
+            Some(9)
+        );
+        assert_eq!(
+            parse_signal("Command terminated with signal Terminated"),
             Some(15)
         );
-        assert_eq!(signal("Command exited with status 1"), None);
+        assert_eq!(parse_signal("Command exited with status 1"), None);
     }
 }

@@ -8,20 +8,22 @@
 //! With `--detach` it leaves once they run. The master knows such frameworks by a label, and looks after
 //! their tasks itself.
 
-mod stream_output;
 mod exit_status;
 mod spec;
+mod stream_output;
 
 use crate::{
-    Context, credentials, output,
-    exit_code::Kind,
-    sandbox::{self, Place, Source},
-    pending_reason,
+    Context, credentials,
+    exit_code::FailureKind,
+    output, pending_reason,
+    sandbox::{self, AgentLocation, TaskLogReader},
 };
 use anyhow::{Context as _, Result};
-use stream_output::{Copied, Output};
 use serde_json::json;
+pub(crate) use spec::RunOptions;
+use spec::TaskSpec;
 use std::{collections::BTreeMap, pin::pin, process::ExitCode, time::Duration};
+use stream_output::{CopiedOutput, OutputStreamer};
 use tepui_model::label::{DETACHED, READER};
 use tepui_operator_api::Api;
 use tepui_scheduler_api::{Driver, Event, Events, Session, call, task, v1};
@@ -29,21 +31,19 @@ use tokio::{
     sync::{mpsc, watch},
     time::Instant,
 };
-pub(crate) use spec::Options;
-use spec::Wanted;
 
 /// How long a task waits for room before it is said why.
-const UNEXPLAINED: Duration = Duration::from_secs(1);
+const EXPLAIN_DELAY: Duration = Duration::from_secs(1);
 /// How long Ctrl-C waits for a master that is away, to have tasks killed.
-const UNREACHED: Duration = Duration::from_secs(5);
+const INTERRUPT_RECONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the master may take to end the framework.
-const FAREWELL: Duration = Duration::from_secs(5);
+const TEARDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 /// What masters that do not know the label give such tasks, in seconds: a hundred years.
-const FOR_EVER: f64 = 100.0 * 365.0 * 86_400.0;
+const DETACHED_FAILOVER_TIMEOUT_SECS: f64 = 100.0 * 365.0 * 86_400.0;
 
 /// How far a run has come, for those who want to leave it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-struct Stage {
+struct RunProgress {
     /// There is a task to be killed.
     launched: bool,
     /// A master listens.
@@ -51,125 +51,128 @@ struct Stage {
 }
 
 /// Runs the tasks and returns their exit status.
-pub(crate) async fn run(context: &Context, options: Options) -> Result<ExitCode> {
-    let wanted = Wanted::read(&options)?;
+pub(crate) async fn run(context: &Context, options: RunOptions) -> Result<ExitCode> {
+    let spec = TaskSpec::from_options(&options)?;
     let (interrupts, interrupted) = watch::channel(0_u32);
     tokio::spawn(async move {
         while tokio::signal::ctrl_c().await.is_ok() {
             interrupts.send_modify(|it| *it += 1);
         }
     });
-    let (stage, seen) = watch::channel(Stage::default());
+    let (progress, progress_receiver) = watch::channel(RunProgress::default());
     // Whatever the run waits for - a master, an offer, a reader of ours - it can be left.
     tokio::select! {
-        result = whole(context, &options, wanted, stage, interrupted.clone()) => result,
-        reason = leave(interrupted, seen, UNREACHED) => Err(Kind::Interrupted.error(reason)),
+        result = run_tasks(context, &options, spec, progress, interrupted.clone()) => result,
+        reason = wait_for_abort(interrupted, progress_receiver, INTERRUPT_RECONNECT_TIMEOUT) => Err(FailureKind::Interrupted.error(reason)),
     }
 }
 
 /// Ends when Ctrl-C asks for more than the kill of a task.
-async fn leave(
+async fn wait_for_abort(
     interrupted: watch::Receiver<u32>,
-    mut stage: watch::Receiver<Stage>,
-    unreached: Duration,
+    mut progress: watch::Receiver<RunProgress>,
+    reconnect_timeout: Duration,
 ) -> &'static str {
-    let unheard = async {
+    let first_interrupt = async {
         // Its sender lives as long as the program.
         let _ = interrupted.clone().wait_for(|it| *it > 0).await;
         loop {
-            if !stage.borrow().launched {
+            if !progress.borrow().launched {
                 return "interrupted";
             }
-            let _ = stage.wait_for(|it| !it.connected || !it.launched).await;
-            let back = stage.wait_for(|it| it.connected || !it.launched);
-            if tokio::time::timeout(unreached, back).await.is_err() {
+            let _ = progress.wait_for(|it| !it.connected || !it.launched).await;
+            let reconnected = progress.wait_for(|it| it.connected || !it.launched);
+            if tokio::time::timeout(reconnect_timeout, reconnected)
+                .await
+                .is_err()
+            {
                 return "interrupted; no master answers, the next one to lead ends the task";
             }
         }
     };
-    let twice = async {
+    let second_interrupt = async {
         let _ = interrupted.clone().wait_for(|it| *it > 1).await;
         "interrupted"
     };
     tokio::select! {
-        reason = unheard => reason,
-        reason = twice => reason,
+        reason = first_interrupt => reason,
+        reason = second_interrupt => reason,
     }
 }
 
-async fn whole(
+async fn run_tasks(
     context: &Context,
-    options: &Options,
-    wanted: Wanted,
-    stage: watch::Sender<Stage>,
+    options: &RunOptions,
+    spec: TaskSpec,
+    progress: watch::Sender<RunProgress>,
     interrupted: watch::Receiver<u32>,
 ) -> Result<ExitCode> {
     let api = context.api()?;
     // Fails at once, with advice, when there is no master to talk to.
     api.master("/version", &[]).await?;
 
-    let ids = options.ids();
+    let ids = options.task_ids();
     let name = options.name.as_deref().unwrap_or(&ids[0]);
-    let session = Session::start(context.session(framework(options, name)))?;
+    let session = Session::start(context.scheduler_options(framework_info(options, name)))?;
     // Each stream of a task may fail when it is read, and when it is written.
-    let (failed, failures) = mpsc::channel(4 * ids.len());
-    let mut running = Running {
+    let (error_sender, error_receiver) = mpsc::channel(4 * ids.len());
+    let mut runner = TaskRunner {
         api,
-        tasks: ids.into_iter().map(One::new).collect(),
+        tasks: ids.into_iter().map(RunTask::new).collect(),
         options,
-        wanted,
+        spec,
         driver: session.driver,
         events: session.events,
         json: context.json,
         framework_id: String::new(),
-        given_out: BTreeMap::new(),
-        failed,
-        failures,
-        over: watch::channel(false).0,
-        stage,
+        agent_port_ranges: BTreeMap::new(),
+        error_sender,
+        error_receiver,
+        tasks_done: watch::channel(false).0,
+        progress,
         interrupted,
     };
-    let result = running.drive().await;
+    let result = runner.drive().await;
     if options.detach && result.is_ok() {
-        if running.tasks.iter().all(|it| it.ended.is_some()) {
+        if runner.tasks.iter().all(|it| it.terminal_status.is_some()) {
             // Nothing is left to be looked after.
-            let _ = tokio::time::timeout(FAREWELL, running.driver.teardown()).await;
+            let _ = tokio::time::timeout(TEARDOWN_TIMEOUT, runner.driver.teardown()).await;
         }
-        return running.detach();
+        return runner.detach();
     }
-    running.over.send_replace(true);
+    runner.tasks_done.send_replace(true);
     let copied = match result.is_ok() {
-        true => running.finish_output().await,
+        true => runner.finish_output().await,
         false => Ok(Vec::new()),
     };
     // The framework was made for these tasks only; a failure to say goodbye changes nothing
     // for the person who waits, the master removes it when the connection closes.
-    if running.stage.borrow().connected {
-        let _ = tokio::time::timeout(FAREWELL, running.driver.teardown()).await;
+    if runner.progress.borrow().connected {
+        let _ = tokio::time::timeout(TEARDOWN_TIMEOUT, runner.driver.teardown()).await;
     }
     result?;
     let mut code = 0;
-    for (task, copied) in running.tasks.iter().zip(copied?) {
-        let status = task.ended.as_ref().context("a task has no end")?;
+    for (task, copied) in runner.tasks.iter().zip(copied?) {
+        let status = task.terminal_status.as_ref().context("a task has no end")?;
         if context.json {
-            let mut answer = tepui_proto::json::to_value(status);
+            let mut report = tepui_proto::json::to_value(status);
             for (stream, data) in [("stdout", copied.stdout), ("stderr", copied.stderr)] {
-                output::put_bytes(&mut answer, stream, &data);
+                output::insert_bytes(&mut report, stream, &data);
             }
-            answer["output_lost"] = json!(copied.lost);
-            output::line(format_args!("{answer}"))?;
+            report["output_lost"] = json!(copied.lost);
+            output::print_line(format_args!("{report}"))?;
         }
-        let own = match exit_status::exit_code(status) {
-            0 if copied.lost > 0 => Kind::OutputLost.status(),
+        let task_code = match exit_status::exit_code(status) {
+            0 if copied.lost > 0 => FailureKind::OutputLost.exit_status(),
             code => code,
         };
         // The first that says something.
-        code = if code == 0 { own } else { code };
+        code = if code == 0 { task_code } else { code };
     }
     Ok(ExitCode::from(code))
 }
 
-fn framework(options: &Options, name: &str) -> v1::FrameworkInfo {
+fn framework_info(options: &RunOptions, name: &str) -> v1::FrameworkInfo {
     let mut framework = task::framework(options.user.clone(), format!("tepui run {name}"));
     framework.roles = vec![options.role.clone()];
     framework.capabilities = vec![v1::framework_info::Capability {
@@ -180,7 +183,7 @@ fn framework(options: &Options, name: &str) -> v1::FrameworkInfo {
         framework.capabilities.push(v1::framework_info::Capability {
             r#type: Some(v1::framework_info::capability::Type::PartitionAware as i32),
         });
-        framework.failover_timeout = Some(FOR_EVER);
+        framework.failover_timeout = Some(DETACHED_FAILOVER_TIMEOUT_SECS);
         framework.labels = Some(v1::Labels {
             labels: vec![v1::Label {
                 key: DETACHED.to_owned(),
@@ -192,54 +195,54 @@ fn framework(options: &Options, name: &str) -> v1::FrameworkInfo {
 }
 
 /// One of the tasks.
-struct One {
+struct RunTask {
     id: String,
     /// Where it was launched.
     agent: Option<v1::AgentId>,
     /// Where its ports can be reached, `host:port` of each.
     ports: Vec<String>,
-    output: Option<Output>,
+    output: Option<OutputStreamer>,
     /// Whether it has run.
-    has_run: bool,
-    ended: Option<v1::TaskStatus>,
+    reached_running: bool,
+    terminal_status: Option<v1::TaskStatus>,
 }
 
-impl One {
-    fn new(id: String) -> One {
-        One {
+impl RunTask {
+    fn new(id: String) -> RunTask {
+        RunTask {
             id,
             agent: None,
             ports: Vec::new(),
             output: None,
-            has_run: false,
-            ended: None,
+            reached_running: false,
+            terminal_status: None,
         }
     }
 }
 
 /// Tasks that are being run.
-struct Running<'a> {
+struct TaskRunner<'a> {
     api: Api,
-    tasks: Vec<One>,
-    options: &'a Options,
-    wanted: Wanted,
+    tasks: Vec<RunTask>,
+    options: &'a RunOptions,
+    spec: TaskSpec,
     driver: Driver,
     events: Events,
     json: bool,
     framework_id: String,
     /// The ports that agents give to tasks: what somebody else has of them is not ours to take.
-    given_out: BTreeMap<String, Vec<(u64, u64)>>,
-    failed: mpsc::Sender<anyhow::Error>,
+    agent_port_ranges: BTreeMap<String, Vec<(u64, u64)>>,
+    error_sender: mpsc::Sender<anyhow::Error>,
     /// What cannot be copied, for good: nobody reads our output any more, for one.
-    failures: mpsc::Receiver<anyhow::Error>,
+    error_receiver: mpsc::Receiver<anyhow::Error>,
     /// That the tasks have ended.
-    over: watch::Sender<bool>,
-    stage: watch::Sender<Stage>,
+    tasks_done: watch::Sender<bool>,
+    progress: watch::Sender<RunProgress>,
     interrupted: watch::Receiver<u32>,
 }
 
-impl Running<'_> {
-    fn waits(&self) -> bool {
+impl TaskRunner<'_> {
+    fn has_pending_tasks(&self) -> bool {
         self.tasks.iter().any(|it| it.agent.is_none())
     }
 
@@ -247,44 +250,44 @@ impl Running<'_> {
     fn is_done(&self) -> bool {
         let detach = self.options.detach;
         let mut tasks = self.tasks.iter();
-        tasks.all(|it| it.ended.is_some() || (detach && it.has_run))
+        tasks.all(|it| it.terminal_status.is_some() || (detach && it.reached_running))
     }
 
     /// From subscription to the tasks' last statuses, or until all run.
     async fn drive(&mut self) -> Result<()> {
         let mut interrupted = self.interrupted.clone();
         let started = Instant::now();
-        let patience = match self.options.patience {
+        let deadline = match self.options.patience {
             0 => None,
             seconds => started.checked_add(Duration::from_secs(seconds)),
         };
-        let mut explain = pin!(tokio::time::sleep(UNEXPLAINED));
+        let mut explain_timer = pin!(tokio::time::sleep(EXPLAIN_DELAY));
         let mut explained = false;
         while !self.is_done() {
-            let waits = self.waits();
+            let has_pending = self.has_pending_tasks();
             tokio::select! {
                 event = self.events.next() => {
                     let event = event.context("the session with the master ended")?;
-                    self.take(event.map_err(refused)?).await?;
+                    self.handle_event(event.map_err(session_error)?).await?;
                 }
-                Some(error) = self.failures.recv() => return Err(error),
-                () = &mut explain, if waits && !explained => {
+                Some(error) = self.error_receiver.recv() => return Err(error),
+                () = &mut explain_timer, if has_pending && !explained => {
                     explained = true;
-                    self.explain();
+                    self.explain_pending();
                 }
-                () = until(patience), if waits => {
-                    let Options { cpus, mem, patience, .. } = self.options;
-                    return Err(Kind::TimedOut.error(format!(
-                        "no agent offered {cpus} cpus and {mem} MB within {patience} s; `tepui agents` shows what there is"
+                () = sleep_until_deadline(deadline), if has_pending => {
+                    let RunOptions { cpus, mem, patience: deadline, .. } = self.options;
+                    return Err(FailureKind::TimedOut.error(format!(
+                        "no agent offered {cpus} cpus and {mem} MB within {deadline} s; `tepui agents` shows what there is"
                     )));
                 }
-                Ok(()) = interrupted.changed() => self.kill(),
+                Ok(()) = interrupted.changed() => self.kill_tasks(),
             }
         }
         Ok(())
     }
 
-    async fn take(&mut self, event: Event) -> Result<()> {
+    async fn handle_event(&mut self, event: Event) -> Result<()> {
         match event {
             Event::Subscribed {
                 framework_id,
@@ -292,9 +295,9 @@ impl Running<'_> {
                 ..
             } => {
                 self.framework_id = framework_id.value;
-                self.stage.send_modify(|it| it.connected = true);
+                self.progress.send_modify(|it| it.connected = true);
                 if again {
-                    self.ask_for_tasks();
+                    self.reconcile_tasks();
                 }
             }
             Event::Offers(offers) => {
@@ -312,13 +315,13 @@ impl Running<'_> {
                 let Some(task) = self.tasks.iter_mut().find(|it| it.id == *id) else {
                     return Ok(());
                 };
-                task.has_run |= status.state() == v1::TaskState::TaskRunning;
-                if task::is_terminal(status.state()) && task.ended.is_none() {
-                    task.ended = Some(*status);
+                task.reached_running |= status.state() == v1::TaskState::TaskRunning;
+                if task::is_terminal(status.state()) && task.terminal_status.is_none() {
+                    task.terminal_status = Some(*status);
                 }
             }
             Event::Disconnected { cause } => {
-                self.stage.send_modify(|it| it.connected = false);
+                self.progress.send_modify(|it| it.connected = false);
                 eprintln!("tepui: reconnecting to the master: {cause}");
             }
             _ => {}
@@ -329,22 +332,27 @@ impl Running<'_> {
     /// Whether a task can run there.
     async fn fits(&mut self, offer: &v1::Offer) -> bool {
         let agent = &offer.agent_id.value;
-        if self.wanted.needs_given_out(offer) && !self.given_out.contains_key(agent) {
+        if self.spec.needs_agent_port_ranges(offer) && !self.agent_port_ranges.contains_key(agent) {
             // Without an answer the engine says whether a port is free.
-            let ports = spec::given_out(&self.api, agent).await.unwrap_or_default();
-            self.given_out.insert(agent.clone(), ports);
+            let ports = spec::fetch_agent_port_ranges(&self.api, agent)
+                .await
+                .unwrap_or_default();
+            self.agent_port_ranges.insert(agent.clone(), ports);
         }
-        let given_out = self.given_out.get(agent).map_or(&[][..], Vec::as_slice);
-        self.wanted.fits(offer, given_out)
+        let port_ranges = self
+            .agent_port_ranges
+            .get(agent)
+            .map_or(&[][..], Vec::as_slice);
+        self.spec.fits(offer, port_ranges)
     }
 
     /// Has every task killed that still runs.
-    fn kill(&self) {
-        let left = self
+    fn kill_tasks(&self) {
+        let active = self
             .tasks
             .iter()
-            .filter(|it| it.agent.is_some() && it.ended.is_none());
-        let ids: Vec<String> = left.map(|it| it.id.clone()).collect();
+            .filter(|it| it.agent.is_some() && it.terminal_status.is_none());
+        let ids: Vec<String> = active.map(|it| it.id.clone()).collect();
         let names = ids.join(", ");
         eprintln!("tepui: killing {names} (once more to leave without waiting)");
         for value in ids {
@@ -361,9 +369,9 @@ impl Running<'_> {
     }
 
     /// A launch that was on its way when a master died may never have arrived.
-    fn ask_for_tasks(&self) {
-        let left = self.tasks.iter().filter(|it| it.ended.is_none());
-        let tasks = left.filter_map(|it| {
+    fn reconcile_tasks(&self) {
+        let active = self.tasks.iter().filter(|it| it.terminal_status.is_none());
+        let tasks = active.filter_map(|it| {
             let task_id = v1::TaskId {
                 value: it.id.clone(),
             };
@@ -380,35 +388,38 @@ impl Running<'_> {
     }
 
     /// Says on standard error why there is no offer yet.
-    fn explain(&self) {
+    fn explain_pending(&self) {
         let (api, framework) = (self.api.clone(), self.framework_id.clone());
-        let (need, role) = (self.wanted.need(self.options), self.options.role.clone());
-        let mut over = self.over.subscribe();
+        let (requirements, role) = (
+            self.spec.requirements(self.options),
+            self.options.role.clone(),
+        );
+        let mut tasks_done = self.tasks_done.subscribe();
         tokio::spawn(async move {
-            let why = pending_reason::why(&api, &framework, &role, need);
+            let reasons = pending_reason::explain_pending(&api, &framework, &role, requirements);
             let lines = tokio::select! {
                 // Without an answer there is nothing to add.
-                lines = why => lines.unwrap_or_default(),
-                _ = over.changed() => return,
+                lines = reasons => lines.unwrap_or_default(),
+                _ = tasks_done.changed() => return,
             };
             for (index, line) in lines.iter().enumerate() {
-                let begin = if index == 0 {
+                let prefix = if index == 0 {
                     "tepui: waiting for an offer:"
                 } else {
                     "  "
                 };
-                eprintln!("{begin} {}", line.trim_start());
+                eprintln!("{prefix} {}", line.trim_start());
             }
         });
     }
 
-    async fn launch(&mut self, at: usize, offer: &v1::Offer) -> Result<()> {
-        let id = self.tasks[at].id.clone();
+    async fn launch(&mut self, index: usize, offer: &v1::Offer) -> Result<()> {
+        let id = self.tasks[index].id.clone();
         let address = offer.url.as_ref().map(|url| &url.address);
-        let address = address.and_then(address_of);
+        let address = address.and_then(format_address);
         let address = address.context("the offer does not say where its agent is")?;
-        let (mut task, ports) = self.wanted.task(self.options, &id, offer);
-        let reader = sandbox::reader_name();
+        let (mut task, ports) = self.spec.build_task(self.options, &id, offer);
+        let reader = sandbox::new_reader_id();
         if !self.options.detach {
             task.labels = Some(v1::Labels {
                 labels: vec![v1::Label {
@@ -420,53 +431,61 @@ impl Running<'_> {
         let host = address
             .rsplit_once(':')
             .map_or(address.as_str(), |(host, _)| host);
-        let ports = ports.iter().map(|(inside, outside)| {
-            let place = format!("{host}:{outside}");
-            eprintln!("tepui: port {inside} of {id} is {place}");
-            place
+        let ports = ports.iter().map(|(task_port, host_port)| {
+            let location = format!("{host}:{host_port}");
+            eprintln!("tepui: port {task_port} of {id} is {location}");
+            location
         });
         let ports = ports.collect();
-        let place = Place {
+        let location = AgentLocation {
             agent: offer.agent_id.value.clone(),
             address,
         };
-        let over = self.over.subscribe();
-        let source = Source::new(&self.api, place, &self.framework_id, &id, &reader, over);
-        self.stage.send_modify(|it| it.launched = true);
+        let tasks_done = self.tasks_done.subscribe();
+        let source = TaskLogReader::new(
+            &self.api,
+            location,
+            &self.framework_id,
+            &id,
+            &reader,
+            tasks_done,
+        );
+        self.progress.send_modify(|it| it.launched = true);
         // What is left of the offer is for the others.
-        let refuse = (self.tasks.len() > 1).then_some(v1::Filters {
+        let filters = (self.tasks.len() > 1).then_some(v1::Filters {
             refuse_seconds: Some(0.0),
         });
-        self.driver.launch(offer, vec![task], refuse).await?;
+        self.driver.launch(offer, vec![task], filters).await?;
         let prefix = (self.tasks.len() > 1).then(|| format!("{id} | "));
         let detach = self.options.detach;
-        let output = (!detach).then(|| Output::start(&source, self.json, prefix, &self.failed));
-        let task = &mut self.tasks[at];
+        let output = (!detach)
+            .then(|| OutputStreamer::start(&source, self.json, prefix, &self.error_sender));
+        let task = &mut self.tasks[index];
         (task.ports, task.output) = (ports, output);
         task.agent = Some(offer.agent_id.clone());
         Ok(())
     }
 
     /// Waits until all that the tasks wrote is copied, in their order.
-    async fn finish_output(&mut self) -> Result<Vec<Copied>> {
+    async fn finish_output(&mut self) -> Result<Vec<CopiedOutput>> {
         // What was heard so far was about the tasks.
         self.interrupted.borrow_and_update();
-        let mut all = Vec::new();
+        let mut outputs = Vec::new();
         for task in &mut self.tasks {
             let Some(output) = task.output.take() else {
-                all.push(Copied::default());
+                outputs.push(CopiedOutput::default());
                 continue;
             };
             tokio::select! {
-                copied = output.finish() => all.push(copied?),
+                copied = output.finish() => outputs.push(copied?),
                 Ok(()) = self.interrupted.changed() => {
-                    return Err(Kind::Interrupted.error("interrupted; the end of the output is missing"));
+                    return Err(FailureKind::Interrupted.error("interrupted; the end of the output is missing"));
                 }
             }
         }
-        match self.failures.try_recv() {
+        match self.error_receiver.try_recv() {
             Ok(error) => Err(error),
-            Err(_) => Ok(all),
+            Err(_) => Ok(outputs),
         }
     }
 
@@ -476,17 +495,17 @@ impl Running<'_> {
         for task in &self.tasks {
             match self.json {
                 true => {
-                    let answer = json!({
+                    let result = json!({
                         "id": task.id,
                         "framework": self.framework_id,
                         "agent": task.agent.as_ref().map(|it| &it.value),
                         "ports": task.ports,
                     });
-                    output::line(format_args!("{answer}"))?;
+                    output::print_line(format_args!("{result}"))?;
                 }
-                false => output::line(format_args!("{}", task.id))?,
+                false => output::print_line(format_args!("{}", task.id))?,
             }
-            if let Some(status) = task.ended.as_ref().filter(|_| code == 0) {
+            if let Some(status) = task.terminal_status.as_ref().filter(|_| code == 0) {
                 code = exit_status::exit_code(status);
             }
         }
@@ -494,20 +513,21 @@ impl Running<'_> {
     }
 }
 
-async fn until(at: Option<Instant>) {
-    match at {
-        Some(at) => tokio::time::sleep_until(at).await,
+async fn sleep_until_deadline(deadline: Option<Instant>) {
+    match deadline {
+        Some(deadline) => tokio::time::sleep_until(deadline).await,
         None => std::future::pending().await,
     }
 }
 
 /// What the master refuses for good.
-fn refused(error: tepui_scheduler_api::Error) -> anyhow::Error {
-    credentials::advise(error.into()).context(Kind::CannotRun.with("the task was not run"))
+fn session_error(error: tepui_scheduler_api::Error) -> anyhow::Error {
+    credentials::add_credentials_hint(error.into())
+        .context(FailureKind::CannotRun.with_message("the task was not run"))
 }
 
 /// `host:port`; IPv6 addresses in brackets.
-fn address_of(address: &v1::Address) -> Option<String> {
+fn format_address(address: &v1::Address) -> Option<String> {
     let host = address.ip.as_ref().or(address.hostname.as_ref())?;
     Some(match host.contains(':') {
         true => format!("[{host}]:{}", address.port),
@@ -520,8 +540,8 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn one_interrupt_leaves_unless_there_is_a_task_to_kill() {
-        for (launched, connected, interrupts, leaves) in [
+    async fn first_interrupt_aborts_unless_a_task_can_be_killed() {
+        for (launched, connected, interrupts, aborts) in [
             (false, false, 1, true),
             (false, true, 1, true),
             (true, true, 1, false),
@@ -531,14 +551,18 @@ mod tests {
             (true, false, 0, false),
         ] {
             let (_interrupts, interrupted) = watch::channel(interrupts);
-            let stage = Stage {
+            let progress = RunProgress {
                 launched,
                 connected,
             };
-            let (_stage, seen) = watch::channel(stage);
-            let moment = Duration::from_millis(1);
-            let left = tokio::time::timeout(moment * 20, leave(interrupted, seen, moment)).await;
-            assert_eq!(left.is_ok(), leaves, "{stage:?}, {interrupts}");
+            let (_progress_sender, progress_receiver) = watch::channel(progress);
+            let tick = Duration::from_millis(1);
+            let result = tokio::time::timeout(
+                tick * 20,
+                wait_for_abort(interrupted, progress_receiver, tick),
+            )
+            .await;
+            assert_eq!(result.is_ok(), aborts, "{progress:?}, {interrupts}");
         }
     }
 }

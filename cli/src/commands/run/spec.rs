@@ -1,6 +1,6 @@
 //! What is to run, and what it needs of an agent.
 
-use crate::{exit_code::Kind, sizes, pending_reason::Need};
+use crate::{exit_code::FailureKind, pending_reason::TaskRequirements, sizes};
 use anyhow::{Result, ensure};
 use serde_json::Value;
 use tepui_operator_api::{Api, list};
@@ -17,7 +17,7 @@ did not succeed. Otherwise:
   124  no agent had room within --patience
   125  the task could not be run
   130  Ctrl-C before the task had ended")]
-pub(crate) struct Options {
+pub(crate) struct RunOptions {
     /// Docker image; without one the command runs as a process
     #[arg(required_unless_present = "command")]
     pub(super) image: Option<String>,
@@ -31,21 +31,21 @@ pub(crate) struct Options {
     #[arg(long, default_value_t = 1, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=1000))]
     pub(super) instances: u16,
     /// Cores to reserve
-    #[arg(long, default_value_t = 0.1, value_parser = amount)]
+    #[arg(long, default_value_t = 0.1, value_parser = parse_positive_number)]
     pub(super) cpus: f64,
     /// Memory in megabytes, or such as 2G
-    #[arg(short, long, visible_alias = "memory", default_value_t = 64.0, value_parser = memory)]
+    #[arg(short, long, visible_alias = "memory", default_value_t = 64.0, value_parser = parse_memory)]
     pub(super) mem: f64,
     /// Publish a port of the container: 8080:80, or 80 for any free port of the agent; with /udp
     /// for UDP. A process is told its ports as PORT0, PORT1 ...; 0 is any free one; may be repeated
-    #[arg(short = 'p', long = "publish", value_name = "[PORT:]PORT", value_parser = port)]
-    pub(super) ports: Vec<Port>,
+    #[arg(short = 'p', long = "publish", value_name = "[PORT:]PORT", value_parser = parse_port)]
+    pub(super) ports: Vec<PortSpec>,
     /// Show a folder of the agent's machine, or a volume of its Docker engine, to the task:
     /// /data:/data, /data:/data:ro, name:/data; may be repeated
-    #[arg(short = 'v', long = "volume", value_name = "FOLDER:PATH[:ro]", value_parser = volume)]
-    pub(super) volumes: Vec<Volume>,
+    #[arg(short = 'v', long = "volume", value_name = "FOLDER:PATH[:ro]", value_parser = parse_volume)]
+    pub(super) volumes: Vec<VolumeSpec>,
     /// Only on an agent with this attribute; may be repeated
-    #[arg(long = "attribute", value_name = "NAME=VALUE", value_parser = pair)]
+    #[arg(long = "attribute", value_name = "NAME=VALUE", value_parser = parse_attribute)]
     pub(super) attributes: Vec<(String, String)>,
     /// Task id (default: made up)
     #[arg(long)]
@@ -75,67 +75,67 @@ pub(crate) struct Options {
 
 /// A port of a task.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Port {
+pub(super) struct PortSpec {
     /// Of the agent; any free one when not said.
-    outside: Option<u64>,
+    host_port: Option<u64>,
     /// Of the container.
-    inside: u32,
+    container_port: u32,
     protocol: Option<String>,
 }
 
 /// What of the machine a task sees.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Volume {
+pub(super) struct VolumeSpec {
     source: String,
     path: String,
     is_read_only: bool,
 }
 
-fn amount(text: &str) -> Result<f64, String> {
-    match text.parse::<f64>() {
+fn parse_positive_number(input: &str) -> Result<f64, String> {
+    match input.parse::<f64>() {
         Ok(amount) if amount > 0.0 && amount.is_finite() => Ok(amount),
         _ => Err("expected a number above 0".to_owned()),
     }
 }
 
-fn memory(text: &str) -> Result<f64, String> {
-    match sizes::megabytes(text)? {
+fn parse_memory(input: &str) -> Result<f64, String> {
+    match sizes::parse_megabytes(input)? {
         amount if amount > 0.0 && amount.is_finite() => Ok(amount),
         _ => Err("expected more than 0".to_owned()),
     }
 }
 
-fn pair(text: &str) -> Result<(String, String), String> {
-    let pair = text
+fn parse_attribute(input: &str) -> Result<(String, String), String> {
+    let pair = input
         .split_once(['=', ':'])
         .filter(|(name, _)| !name.is_empty());
     let (name, value) = pair.ok_or("expected NAME=VALUE")?;
     Ok((name.to_owned(), value.to_owned()))
 }
 
-fn port(text: &str) -> Result<Port, String> {
+fn parse_port(input: &str) -> Result<PortSpec, String> {
     let expected = "expected PORT or HOST_PORT:PORT, and /udp for UDP";
-    let (ports, protocol) = match text.split_once('/') {
+    let (ports, protocol) = match input.split_once('/') {
         Some((ports, protocol @ ("tcp" | "udp"))) => (ports, Some(protocol.to_owned())),
         Some(_) => return Err(expected.to_owned()),
-        None => (text, None),
+        None => (input, None),
     };
-    let number = |text: &str| text.parse::<u16>().map_err(|_| expected.to_owned());
-    let (outside, inside) = match ports.split_once(':') {
-        Some((outside, inside)) => (Some(number(outside)?), number(inside)?),
+    let number = |input: &str| input.parse::<u16>().map_err(|_| expected.to_owned());
+    let (host_port, container_port) = match ports.split_once(':') {
+        Some((host_port, container_port)) => (Some(number(host_port)?), number(container_port)?),
         None => (None, number(ports)?),
     };
-    Ok(Port {
-        outside: outside.filter(|it| *it > 0).map(u64::from),
-        inside: inside.into(),
+    Ok(PortSpec {
+        host_port: host_port.filter(|it| *it > 0).map(u64::from),
+        container_port: container_port.into(),
         protocol,
     })
 }
 
-fn volume(text: &str) -> Result<Volume, String> {
+fn parse_volume(input: &str) -> Result<VolumeSpec, String> {
     let expected =
         || "expected FOLDER:PATH, and :ro behind it for one that is only read".to_owned();
-    let mut parts = text.split(':');
+    let mut parts = input.split(':');
     let (source, path) = (parts.next(), parts.next());
     let is_read_only = match (parts.next(), parts.next()) {
         (None | Some("rw"), None) => false,
@@ -151,16 +151,16 @@ fn volume(text: &str) -> Result<Volume, String> {
         true => std::path::absolute(source).map_err(|it| format!("{source}: {it}"))?,
         false => source.into(),
     };
-    Ok(Volume {
+    Ok(VolumeSpec {
         source: source.display().to_string(),
         path: path.to_owned(),
         is_read_only,
     })
 }
 
-impl Options {
+impl RunOptions {
     /// Of the tasks, one for each instance.
-    pub(super) fn ids(&self) -> Vec<String> {
+    pub(super) fn task_ids(&self) -> Vec<String> {
         let name = self
             .name
             .clone()
@@ -174,49 +174,50 @@ impl Options {
 
 /// What the options say, understood.
 #[derive(Debug)]
-pub(super) struct Wanted {
+pub(super) struct TaskSpec {
     command: v1::CommandInfo,
     container: Option<v1::ContainerInfo>,
     cpus: f64,
     mem: f64,
-    ports: Vec<Port>,
+    ports: Vec<PortSpec>,
     attributes: Vec<(String, String)>,
 }
 
-impl Wanted {
+impl TaskSpec {
     /// # Errors
     /// Options that do not go together.
-    pub(super) fn read(options: &Options) -> Result<Wanted> {
+    pub(super) fn from_options(options: &RunOptions) -> Result<TaskSpec> {
         ensure!(
             !(options.interactive || options.tty),
-            Kind::Usage.error(
+            FailureKind::Usage.error(
                 "-i, -t: tasks with a terminal come with a later release; without them `tepui run` shows what \
                  the task writes"
             )
         );
         let is_process = options.image.is_none();
-        let mapped = options.ports.iter().any(|it| it.outside.is_some());
+        let has_port_mapping = options.ports.iter().any(|it| it.host_port.is_some());
         ensure!(
-            !(is_process && mapped),
-            Kind::Usage.error(
+            !(is_process && has_port_mapping),
+            FailureKind::Usage.error(
                 "--publish: a process has no ports of its own to map: expected --publish PORT"
             )
         );
-        let named = options.volumes.iter().any(|it| !it.source.starts_with('/'));
+        let has_named_volume = options.volumes.iter().any(|it| !it.source.starts_with('/'));
         ensure!(
-            !(is_process && named),
-            Kind::Usage.error("--volume: volumes with names are Docker's: expected /FOLDER:PATH")
+            !(is_process && has_named_volume),
+            FailureKind::Usage
+                .error("--volume: volumes with names are Docker's: expected /FOLDER:PATH")
         );
         let mut ports = options.ports.clone();
         if is_process {
             // It listens where it is reached.
             for port in &mut ports {
-                port.outside = Some(port.inside.into()).filter(|it| *it > 0);
+                port.host_port = Some(port.container_port.into()).filter(|it| *it > 0);
             }
         }
-        Ok(Wanted {
-            command: command(options)?,
-            container: container(options),
+        Ok(TaskSpec {
+            command: build_command(options)?,
+            container: build_container(options),
             cpus: options.cpus,
             mem: options.mem,
             ports,
@@ -225,8 +226,8 @@ impl Wanted {
     }
 
     /// For saying why it waits.
-    pub(super) fn need(&self, options: &Options) -> Need {
-        Need {
+    pub(super) fn requirements(&self, options: &RunOptions) -> TaskRequirements {
+        TaskRequirements {
             cpus: options.cpus,
             mem: options.mem,
             attributes: self.attributes.clone(),
@@ -234,50 +235,50 @@ impl Wanted {
     }
 
     /// Whether a port is asked for that an offer has not: then it matters whether the agent gives it out.
-    pub(super) fn needs_given_out(&self, offer: &v1::Offer) -> bool {
-        let mut ports = self.ports.iter().filter_map(|it| it.outside);
+    pub(super) fn needs_agent_port_ranges(&self, offer: &v1::Offer) -> bool {
+        let mut ports = self.ports.iter().filter_map(|it| it.host_port);
         ports.any(|it| task::take_port(&offer.resources, Some(it), &[]).is_none())
     }
 
     /// Whether one task has room in an offer. A port that the agent gives to tasks must be in it; any other
     /// is the machine's, and free as far as anybody knows.
-    pub(super) fn fits(&self, offer: &v1::Offer, given_out: &[(u64, u64)]) -> bool {
-        let has = |name, wanted| task::amount(&offer.resources, name) >= wanted;
+    pub(super) fn fits(&self, offer: &v1::Offer, agent_port_ranges: &[(u64, u64)]) -> bool {
+        let has = |name, required| task::amount(&offer.resources, name) >= required;
         has("cpus", self.cpus)
             && has("mem", self.mem)
             && self.attributes.iter().all(|(name, value)| {
-                let mut own = offer.attributes.iter().filter(|it| it.name == *name);
-                own.any(|it| is(it, value))
+                let mut named = offer.attributes.iter().filter(|it| it.name == *name);
+                named.any(|it| attribute_matches(it, value))
             })
             && self
                 .take_ports(offer)
                 .into_iter()
                 .zip(&self.ports)
                 .all(|(taken, port)| {
-                    let is_given = |it: u64| {
-                        given_out
+                    let is_managed = |it: u64| {
+                        agent_port_ranges
                             .iter()
                             .any(|(first, last)| (*first..=*last).contains(&it))
                     };
-                    taken.is_some() || port.outside.is_some_and(|it| !is_given(it))
+                    taken.is_some() || port.host_port.is_some_and(|it| !is_managed(it))
                 })
     }
 
     /// What an offer has of the ports.
     fn take_ports(&self, offer: &v1::Offer) -> Vec<Option<(u64, v1::Resource)>> {
-        let mut taken: Vec<u64> = self.ports.iter().filter_map(|it| it.outside).collect();
+        let mut taken: Vec<u64> = self.ports.iter().filter_map(|it| it.host_port).collect();
         let ports = self.ports.iter().map(|port| {
-            let one = task::take_port(&offer.resources, port.outside, &taken)?;
-            taken.push(one.0);
-            Some(one)
+            let port_resource = task::take_port(&offer.resources, port.host_port, &taken)?;
+            taken.push(port_resource.0);
+            Some(port_resource)
         });
         ports.collect()
     }
 
     /// A task for an offer that fits, and its ports: inside, and outside.
-    pub(super) fn task(
+    pub(super) fn build_task(
         &self,
-        options: &Options,
+        options: &RunOptions,
         id: &str,
         offer: &v1::Offer,
     ) -> (v1::TaskInfo, Vec<(u32, u64)>) {
@@ -286,48 +287,54 @@ impl Wanted {
         if let Some(name) = &options.name {
             task.name.clone_from(name);
         }
-        let mut places = Vec::new();
+        let mut port_pairs = Vec::new();
         let mut variables = Vec::new();
         let taken = self.take_ports(offer).into_iter();
         for (index, (port, taken)) in self.ports.iter().zip(taken).enumerate() {
-            let is_ours = taken.is_some();
-            let (outside, resource) = match taken {
-                Some((outside, resource)) => (outside, Some(resource)),
-                None => (port.outside.unwrap_or_default(), None),
+            let is_offered = taken.is_some();
+            let (host_port, resource) = match taken {
+                Some((host_port, resource)) => (host_port, Some(resource)),
+                None => (port.host_port.unwrap_or_default(), None),
             };
             task.resources.extend(resource);
             let docker = task.container.as_mut().and_then(|it| it.docker.as_mut());
-            let inside = match docker {
+            let container_port = match docker {
                 None => {
-                    variables.push(variable(format!("PORT{index}"), outside.to_string()));
-                    u32::try_from(outside).unwrap_or_default()
+                    variables.push(env_variable(format!("PORT{index}"), host_port.to_string()));
+                    u32::try_from(host_port).unwrap_or_default()
                 }
                 Some(docker) => {
-                    publish(docker, port, outside, is_ours);
-                    port.inside
+                    publish_port(docker, port, host_port, is_offered);
+                    port.container_port
                 }
             };
-            places.push((inside, outside));
+            port_pairs.push((container_port, host_port));
         }
         if !variables.is_empty() {
-            let all = task.command.get_or_insert_default();
-            all.environment
+            let command = task.command.get_or_insert_default();
+            command
+                .environment
                 .get_or_insert_default()
                 .variables
                 .extend(variables);
         }
-        (task, places)
+        (task, port_pairs)
     }
 }
 
 /// Leads a port of the agent to one of the container.
-fn publish(docker: &mut v1::container_info::DockerInfo, port: &Port, outside: u64, is_ours: bool) {
-    if is_ours {
+fn publish_port(
+    docker: &mut v1::container_info::DockerInfo,
+    port: &PortSpec,
+    host_port: u64,
+    is_offered: bool,
+) {
+    if is_offered {
         docker
             .port_mappings
             .push(v1::container_info::docker_info::PortMapping {
-                host_port: u32::try_from(outside).unwrap_or_default(),
-                container_port: port.inside,
+                host_port: u32::try_from(host_port).unwrap_or_default(),
+                container_port: port.container_port,
                 protocol: port.protocol.clone(),
             });
         return;
@@ -335,11 +342,11 @@ fn publish(docker: &mut v1::container_info::DockerInfo, port: &Port, outside: u6
     let protocol = port.protocol.as_deref().unwrap_or("tcp");
     docker.parameters.push(v1::Parameter {
         key: "publish".to_owned(),
-        value: format!("{outside}:{}/{protocol}", port.inside),
+        value: format!("{host_port}:{}/{protocol}", port.container_port),
     });
 }
 
-fn variable(name: String, value: String) -> v1::environment::Variable {
+fn env_variable(name: String, value: String) -> v1::environment::Variable {
     v1::environment::Variable {
         name,
         value: Some(value),
@@ -347,26 +354,26 @@ fn variable(name: String, value: String) -> v1::environment::Variable {
     }
 }
 
-fn command(options: &Options) -> Result<v1::CommandInfo> {
+fn build_command(options: &RunOptions) -> Result<v1::CommandInfo> {
     let mut command = match (&options.image, options.command.as_slice()) {
         // The image's own command.
         (Some(_), []) => v1::CommandInfo {
             shell: Some(false),
             ..Default::default()
         },
-        (Some(_), words) => v1::CommandInfo {
+        (Some(_), args) => v1::CommandInfo {
             shell: Some(false),
-            value: words.first().cloned(),
+            value: args.first().cloned(),
             // For Docker the value is the first word; arguments follow it.
-            arguments: words[1..].to_vec(),
+            arguments: args[1..].to_vec(),
             ..Default::default()
         },
-        (None, words) => task::argv(words),
+        (None, args) => task::argv(args),
     };
     let mut variables = Vec::new();
-    for said in &options.environment {
-        let (name, value) = crate::env_vars::read(said)?;
-        variables.push(variable(name, value));
+    for env_arg in &options.environment {
+        let (name, value) = crate::env_vars::parse_env_var(env_arg)?;
+        variables.push(env_variable(name, value));
     }
     if !variables.is_empty() {
         command.environment = Some(v1::Environment { variables });
@@ -374,7 +381,7 @@ fn command(options: &Options) -> Result<v1::CommandInfo> {
     Ok(command)
 }
 
-fn container(options: &Options) -> Option<v1::ContainerInfo> {
+fn build_container(options: &RunOptions) -> Option<v1::ContainerInfo> {
     let mut container = match &options.image {
         Some(image) => task::docker(image),
         None if options.volumes.is_empty() => return None,
@@ -419,7 +426,7 @@ fn container(options: &Options) -> Option<v1::ContainerInfo> {
 }
 
 /// Whether an attribute has a value, or holds it.
-fn is(attribute: &v1::Attribute, value: &str) -> bool {
+fn attribute_matches(attribute: &v1::Attribute, value: &str) -> bool {
     let number = value.parse::<f64>().ok();
     let range =
         |it: &v1::value::Range| number.is_some_and(|n| n >= it.begin as f64 && n <= it.end as f64);
@@ -439,19 +446,19 @@ fn is(attribute: &v1::Attribute, value: &str) -> bool {
 }
 
 /// The ports that an agent gives to tasks, whoever has them.
-pub(super) async fn given_out(api: &Api, agent: &str) -> Result<Vec<(u64, u64)>> {
+pub(super) async fn fetch_agent_port_ranges(api: &Api, agent: &str) -> Result<Vec<(u64, u64)>> {
     let agents = api.master("/slaves", &[("slave_id", agent)]).await?;
     let ports = list(agents, "slaves")?
         .into_iter()
         .next()
         .unwrap_or_default();
-    Ok(ranges(&ports["resources"]["ports"]))
+    Ok(parse_ranges(&ports["resources"]["ports"]))
 }
 
 /// Reads `[31000-31999, 8080-8080]`.
-fn ranges(text: &Value) -> Vec<(u64, u64)> {
-    let text = text.as_str().unwrap_or_default();
-    let ranges = text
+fn parse_ranges(input: &Value) -> Vec<(u64, u64)> {
+    let input = input.as_str().unwrap_or_default();
+    let ranges = input
         .trim_matches(['[', ']'])
         .split(',')
         .filter_map(|range| {
@@ -467,15 +474,15 @@ mod tests {
     use clap::Parser as _;
 
     #[derive(clap::Parser)]
-    struct Line {
+    struct TestCli {
         #[command(flatten)]
-        options: Options,
+        options: RunOptions,
     }
 
-    fn wanted(line: &str) -> Result<(Options, Wanted)> {
-        let line = Line::try_parse_from(std::iter::once("run").chain(line.split(' ')))?;
-        let wanted = Wanted::read(&line.options)?;
-        Ok((line.options, wanted))
+    fn parse_spec(line: &str) -> Result<(RunOptions, TaskSpec)> {
+        let line = TestCli::try_parse_from(std::iter::once("run").chain(line.split(' ')))?;
+        let spec = TaskSpec::from_options(&line.options)?;
+        Ok((line.options, spec))
     }
 
     fn offer() -> v1::Offer {
@@ -496,21 +503,21 @@ mod tests {
     }
 
     #[test]
-    fn ports_are_the_agents_own_or_of_the_offer() -> Result<()> {
-        let (options, wanted) = wanted("-p 8080:80 -p 81 -p 31000:53/udp web")?;
-        assert!(wanted.needs_given_out(&offer()));
-        assert!(wanted.fits(&offer(), &[(31000, 31009)]));
+    fn publishes_offered_and_unmanaged_ports() -> Result<()> {
+        let (options, spec) = parse_spec("-p 8080:80 -p 81 -p 31000:53/udp web")?;
+        assert!(spec.needs_agent_port_ranges(&offer()));
+        assert!(spec.fits(&offer(), &[(31000, 31009)]));
         // Somebody else has it.
-        assert!(!wanted.fits(&offer(), &[(8000, 8999)]));
-        let (task, places) = wanted.task(&options, "a", &offer());
-        assert_eq!(places, [(80, 8080), (81, 31001), (53, 31000)]);
-        let held: Vec<_> = task
+        assert!(!spec.fits(&offer(), &[(8000, 8999)]));
+        let (task, port_pairs) = spec.build_task(&options, "a", &offer());
+        assert_eq!(port_pairs, [(80, 8080), (81, 31001), (53, 31000)]);
+        let port_resources: Vec<_> = task
             .resources
             .iter()
             .filter(|it| it.name == "ports")
             .collect();
         assert_eq!(
-            held,
+            port_resources,
             [&task::ports(31001, 31001), &task::ports(31000, 31000)]
         );
         let docker = task.container.unwrap().docker.unwrap();
@@ -521,24 +528,24 @@ mod tests {
     }
 
     #[test]
-    fn processes_are_told_their_ports() -> Result<()> {
-        let (options, wanted) = wanted("-p 0 -p 31000 -- serve")?;
-        let (task, places) = wanted.task(&options, "a", &offer());
-        assert_eq!(places, [(31001, 31001), (31000, 31000)]);
+    fn processes_get_port_variables() -> Result<()> {
+        let (options, spec) = parse_spec("-p 0 -p 31000 -- serve")?;
+        let (task, port_pairs) = spec.build_task(&options, "a", &offer());
+        assert_eq!(port_pairs, [(31001, 31001), (31000, 31000)]);
         let environment = task.command.unwrap().environment.unwrap();
-        let told = environment
+        let variables = environment
             .variables
             .iter()
             .map(|it| (it.name.as_str(), it.value()));
         assert_eq!(
-            told.collect::<Vec<_>>(),
+            variables.collect::<Vec<_>>(),
             [("PORT0", "31001"), ("PORT1", "31000")]
         );
         Ok(())
     }
 
     #[test]
-    fn attributes_choose_agents() -> Result<()> {
+    fn offer_must_match_attributes_and_resources() -> Result<()> {
         for (line, expected) in [
             ("--attribute rack=b web", true),
             ("--attribute rack=c web", false),
@@ -546,15 +553,15 @@ mod tests {
             ("--cpus 3 web", false),
             ("-m 2G web", false),
         ] {
-            assert_eq!(wanted(line)?.1.fits(&offer(), &[]), expected, "{line}");
+            assert_eq!(parse_spec(line)?.1.fits(&offer(), &[]), expected, "{line}");
         }
         Ok(())
     }
 
     #[test]
-    fn volumes_are_folders_or_docker_s() -> Result<()> {
-        let (_, wanted_) = wanted("-v /data:/in:ro -v cache:/out web")?;
-        let volumes = wanted_.container.unwrap().volumes;
+    fn volumes_are_host_paths_or_docker_volumes() -> Result<()> {
+        let (_, spec) = parse_spec("-v /data:/in:ro -v cache:/out web")?;
+        let volumes = spec.container.unwrap().volumes;
         assert_eq!(volumes[0].host_path.as_deref(), Some("/data"));
         assert_eq!(volumes[0].mode, v1::volume::Mode::Ro as i32);
         let source = volumes[1].source.clone().unwrap();
@@ -566,15 +573,15 @@ mod tests {
             "-p 1:2 -- true",
             "-p x web",
         ] {
-            assert!(wanted(line).is_err(), "{line}");
+            assert!(parse_spec(line).is_err(), "{line}");
         }
         Ok(())
     }
 
     #[test]
-    fn ranges_are_read_as_they_are_written() {
-        let text = Value::from("[31000-31999, 8080-8080]");
-        assert_eq!(ranges(&text), [(31000, 31999), (8080, 8080)]);
-        assert_eq!(ranges(&Value::Null), []);
+    fn parses_port_ranges() {
+        let input = Value::from("[31000-31999, 8080-8080]");
+        assert_eq!(parse_ranges(&input), [(31000, 31999), (8080, 8080)]);
+        assert_eq!(parse_ranges(&Value::Null), []);
     }
 }

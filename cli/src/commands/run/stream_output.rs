@@ -1,12 +1,12 @@
 //! The output of a task, copied while it runs.
 
-use crate::sandbox::{self, From, Lines, Source, Stream, To};
+use crate::sandbox::{self, LinePrefixer, LogDestination, LogStream, StartPosition, TaskLogReader};
 use anyhow::Result;
 use tokio::{sync::mpsc, task::JoinHandle};
 
 /// What was copied of a task's output.
 #[derive(Debug, Default)]
-pub(super) struct Copied {
+pub(super) struct CopiedOutput {
     /// Only where it is not written at once.
     pub(super) stdout: Vec<u8>,
     pub(super) stderr: Vec<u8>,
@@ -15,65 +15,67 @@ pub(super) struct Copied {
 }
 
 /// The copying of both streams.
-pub(super) struct Output {
-    copy: JoinHandle<[(To, u64); 2]>,
-    _held: sandbox::Held,
+pub(super) struct OutputStreamer {
+    copy: JoinHandle<[(LogDestination, u64); 2]>,
+    _reader_guard: sandbox::AttachGuard,
 }
 
-const STREAMS: [Stream; 2] = [Stream::Stdout, Stream::Stderr];
+const STREAMS: [LogStream; 2] = [LogStream::Stdout, LogStream::Stderr];
 
-impl Output {
+impl OutputStreamer {
     /// `prefix` comes before each line where several tasks write; `failed` is told what cannot be copied.
     pub(super) fn start(
-        source: &Source,
+        source: &TaskLogReader,
         json: bool,
         prefix: Option<String>,
-        failed: &mpsc::Sender<anyhow::Error>,
-    ) -> Output {
-        let to = STREAMS.map(|stream| match &prefix {
-            _ if json => To::Memory(Vec::new()),
-            Some(prefix) => To::Lines(stream, Lines::new(prefix.clone())),
-            None => To::Own(stream),
+        error_sender: &mpsc::Sender<anyhow::Error>,
+    ) -> OutputStreamer {
+        let destinations = STREAMS.map(|stream| match &prefix {
+            _ if json => LogDestination::Memory(Vec::new()),
+            Some(prefix) => LogDestination::Prefixed(stream, LinePrefixer::new(prefix.clone())),
+            None => LogDestination::Stdio(stream),
         });
-        let in_order = !json && sandbox::go_to_one_place();
-        let (own, failed) = (source.clone(), failed.clone());
-        Output {
-            _held: source.hold(&STREAMS),
-            copy: tokio::spawn(async move { copy(&own, to, in_order, &failed).await }),
+        let interleave = !json && sandbox::stdout_and_stderr_are_same_file();
+        let (source_clone, error_sender) = (source.clone(), error_sender.clone());
+        OutputStreamer {
+            _reader_guard: source.attach(&STREAMS),
+            copy: tokio::spawn(async move {
+                copy_streams(&source_clone, destinations, interleave, &error_sender).await
+            }),
         }
     }
 
     /// Waits until everything is copied.
-    pub(super) async fn finish(self) -> Result<Copied> {
-        let [(stdout, lost), (stderr, more)] = self.copy.await?;
-        let memory = |to| match to {
-            To::Memory(data) => data,
-            To::Own(_) | To::Lines(..) => Vec::new(),
+    pub(super) async fn finish(self) -> Result<CopiedOutput> {
+        let [(stdout, stdout_lost), (stderr, stderr_lost)] = self.copy.await?;
+        let into_buffer = |destination| match destination {
+            LogDestination::Memory(data) => data,
+            LogDestination::Stdio(_) | LogDestination::Prefixed(..) => Vec::new(),
         };
-        Ok(Copied {
-            stdout: memory(stdout),
-            stderr: memory(stderr),
-            lost: lost + more,
+        Ok(CopiedOutput {
+            stdout: into_buffer(stdout),
+            stderr: into_buffer(stderr),
+            lost: stdout_lost + stderr_lost,
         })
     }
 }
 
 /// Copies both to their ends. The answer is where they went, and how many bytes were lost.
-async fn copy(
-    source: &Source,
-    mut to: [To; 2],
-    in_order: bool,
-    failed: &mpsc::Sender<anyhow::Error>,
-) -> [(To, u64); 2] {
-    let copied = match in_order {
-        true => match source.copy_both(true, &mut to).await {
+async fn copy_streams(
+    source: &TaskLogReader,
+    mut to: [LogDestination; 2],
+    interleave: bool,
+    error_sender: &mpsc::Sender<anyhow::Error>,
+) -> [(LogDestination, u64); 2] {
+    let copied = match interleave {
+        true => match source.copy_interleaved(true, &mut to).await {
             Ok(lost) => lost.map(Ok),
             Err(error) => [Err(error), Ok(0)],
         },
         false => {
             let [stdout, stderr] = &mut to;
-            let stdout = source.copy(Stream::Stdout, From::Start, true, stdout);
-            let stderr = source.copy(Stream::Stderr, From::Start, true, stderr);
+            let stdout = source.copy(LogStream::Stdout, StartPosition::Start, true, stdout);
+            let stderr = source.copy(LogStream::Stderr, StartPosition::Start, true, stderr);
             tokio::join!(stdout, stderr).into()
         }
     };
@@ -81,12 +83,12 @@ async fn copy(
     for ((to, copied), stream) in to.iter_mut().zip(copied).zip(STREAMS) {
         match copied {
             Ok(lost) => losses[stream as usize] = lost,
-            Err(error) => drop(failed.send(error).await),
+            Err(error) => drop(error_sender.send(error).await),
         }
         if let Err(error) = to.finish().await {
-            let _ = failed.send(error).await;
+            let _ = error_sender.send(error).await;
         }
-        sandbox::tell_lost(stream, losses[stream as usize]);
+        sandbox::report_lost(stream, losses[stream as usize]);
     }
     let [stdout, stderr] = to;
     [(stdout, losses[0]), (stderr, losses[1])]

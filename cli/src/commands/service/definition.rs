@@ -1,13 +1,13 @@
 //! Definitions of services.
 
-use crate::exit_code::Kind;
+use crate::exit_code::FailureKind;
 use anyhow::Result;
 use serde_json::Value;
 use tepui_operator_api::text;
 
 /// What is sent for a file.
 #[derive(Debug, PartialEq)]
-pub(super) struct Request {
+pub(super) struct DeployRequest {
     pub(super) method: &'static str,
     pub(super) path: String,
     /// It is about one service.
@@ -15,7 +15,7 @@ pub(super) struct Request {
 }
 
 /// Whether a body is a service, several, or a group, and where it goes.
-pub(super) fn request(body: &Value, update: bool) -> Result<Request> {
+pub(super) fn create_request(body: &Value, update: bool) -> Result<DeployRequest> {
     let id = text(body, "id").trim_matches('/');
     let is_group = body.get("apps").is_some() || body.get("groups").is_some();
     let is_app = !is_group && body.is_object();
@@ -24,13 +24,15 @@ pub(super) fn request(body: &Value, update: bool) -> Result<Request> {
         (Value::Object(_), true) if update => ("PUT", format!("/v2/groups/{id}")),
         (Value::Object(_), true) => ("POST", "/v2/groups".to_owned()),
         (Value::Object(_), false) if id.is_empty() => {
-            return Err(Kind::Usage.error("the service has no id, such as \"id\": \"/shop/web\""));
+            return Err(
+                FailureKind::Usage.error("the service has no id, such as \"id\": \"/shop/web\"")
+            );
         }
         (Value::Object(_), false) if update => ("PUT", format!("/v2/apps/{id}")),
         (Value::Object(_), false) => ("POST", "/v2/apps".to_owned()),
-        _ => return Err(Kind::Usage.error("expected an object with the id of a service")),
+        _ => return Err(FailureKind::Usage.error("expected an object with the id of a service")),
     };
-    Ok(Request {
+    Ok(DeployRequest {
         method,
         path,
         is_app,
@@ -38,9 +40,9 @@ pub(super) fn request(body: &Value, update: bool) -> Result<Request> {
 }
 
 /// What a service was told to be, without what became of it.
-pub(super) fn plain(app: &Value) -> Value {
+pub(super) fn without_status_fields(app: &Value) -> Value {
     let mut app = app.clone();
-    for told in [
+    for field in [
         "deployments",
         "lastTaskFailure",
         "readinessCheckResults",
@@ -53,7 +55,7 @@ pub(super) fn plain(app: &Value) -> Value {
         "versionInfo",
     ] {
         if let Some(fields) = app.as_object_mut() {
-            fields.remove(told);
+            fields.remove(field);
         }
     }
     app
@@ -65,7 +67,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn what_a_file_describes_says_where_it_goes() {
+    fn definition_kind_selects_method_and_path() {
         for (body, update, expected) in [
             (json!({"id": "/web"}), false, Some(("POST", "/v2/apps"))),
             (json!({"id": "/web"}), true, Some(("PUT", "/v2/apps/web"))),
@@ -83,9 +85,9 @@ mod tests {
             (json!({"cmd": "x"}), false, None),
             (json!("web"), false, None),
         ] {
-            let found = request(&body, update).ok();
-            let found = found.as_ref().map(|it| (it.method, it.path.as_str()));
-            assert_eq!(found, expected, "{body}");
+            let actual = create_request(&body, update).ok();
+            let actual = actual.as_ref().map(|it| (it.method, it.path.as_str()));
+            assert_eq!(actual, expected, "{body}");
         }
     }
 }

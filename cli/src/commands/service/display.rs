@@ -1,49 +1,54 @@
 //! Services as people see them.
 
-use super::client::Way;
+use super::client::MarathonClient;
 use crate::{
-    Context, time_format,
-    output::{self, Column},
-    scheduler_client::meaning,
+    Context,
+    output::{self, TableColumn},
+    scheduler_client::describe_decline_reason,
+    time_format,
 };
 use anyhow::Result;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use tepui_operator_api::{list as items, text};
 
-const SERVICES: &[Column] = &[
+const SERVICE_COLUMNS: &[TableColumn] = &[
     ("SERVICE", |it| text(it, "id").to_owned()),
     ("STATE", |it| text(it, "state").to_owned()),
     ("RUNNING", |it| {
-        format!("{}/{}", number(it, "tasksRunning"), number(it, "instances"))
+        format!(
+            "{}/{}",
+            u64_field(it, "tasksRunning"),
+            u64_field(it, "instances")
+        )
     }),
-    ("HEALTH", health),
-    ("CHANGED", |it| age(text(it, "version"))),
-    ("RUNS", |it| runs(it)),
+    ("HEALTH", health_summary),
+    ("CHANGED", |it| format_age(text(it, "version"))),
+    ("RUNS", |it| image_or_command(it)),
 ];
 
-const TASKS: &[Column] = &[
+const TASK_COLUMNS: &[TableColumn] = &[
     ("TASK", |it| text(it, "id").to_owned()),
-    ("STATE", |it| output::state(it)),
+    ("STATE", |it| output::task_state(it)),
     ("HOST", |it| text(it, "host").to_owned()),
     ("PORTS", |it| {
         let ports = it["ports"].as_array().into_iter().flatten();
         ports.map(Value::to_string).collect::<Vec<_>>().join(",")
     }),
-    ("SINCE", |it| age(text(it, "startedAt"))),
+    ("SINCE", |it| format_age(text(it, "startedAt"))),
 ];
 
-fn number(value: &Value, key: &str) -> u64 {
+fn u64_field(value: &Value, key: &str) -> u64 {
     value[key].as_u64().unwrap_or_default()
 }
 
 /// How long ago a time was.
-fn age(at: &str) -> String {
-    output::age(time_format::read(at, 0.0).ok())
+fn format_age(timestamp: &str) -> String {
+    output::format_age(time_format::parse_time(timestamp, 0.0).ok())
 }
 
 /// The image, or the beginning of the command.
-fn runs(app: &Value) -> String {
+fn image_or_command(app: &Value) -> String {
     let image = text(&app["container"]["docker"], "image");
     let args = app["args"].as_array().into_iter().flatten();
     let args: Vec<&str> = args.filter_map(Value::as_str).collect();
@@ -54,66 +59,77 @@ fn runs(app: &Value) -> String {
     }
 }
 
-fn health(app: &Value) -> String {
+fn health_summary(app: &Value) -> String {
     let has_checks = app["healthChecks"]
         .as_array()
         .is_some_and(|it| !it.is_empty());
     if !has_checks {
         return String::new();
     }
-    match number(app, "tasksUnhealthy") {
-        0 => format!("{} healthy", number(app, "tasksHealthy")),
+    match u64_field(app, "tasksUnhealthy") {
+        0 => format!("{} healthy", u64_field(app, "tasksHealthy")),
         unhealthy => format!("{unhealthy} unhealthy"),
     }
 }
 
 /// The word for how a service does, as people who know Marathon expect it.
-fn state(app: &Value, waiting: Option<&Value>) -> &'static str {
-    let exists = number(app, "tasksRunning") + number(app, "tasksStaged") > 0;
-    let is_changing = app["deployments"]
+fn service_state(app: &Value, queue_entry: Option<&Value>) -> &'static str {
+    let has_tasks = u64_field(app, "tasksRunning") + u64_field(app, "tasksStaged") > 0;
+    let is_deploying = app["deployments"]
         .as_array()
         .is_some_and(|it| !it.is_empty());
-    match waiting {
-        Some(item) if number(&item["delay"], "timeLeftSeconds") > 0 => "delayed",
-        Some(item) if number(item, "count") > 0 => "waiting",
-        _ if is_changing => "deploying",
-        _ if number(app, "instances") == 0 && !exists => "suspended",
+    match queue_entry {
+        Some(entry) if u64_field(&entry["delay"], "timeLeftSeconds") > 0 => "delayed",
+        Some(entry) if u64_field(entry, "count") > 0 => "waiting",
+        _ if is_deploying => "deploying",
+        _ if u64_field(app, "instances") == 0 && !has_tasks => "suspended",
         _ => "running",
     }
 }
 
 /// What waits, by service.
-async fn queue(way: &Way) -> Result<BTreeMap<String, Value>> {
-    let queue = way.ask("GET", "/v2/queue", &[], &Value::Null).await?;
+async fn fetch_launch_queue(client: &MarathonClient) -> Result<BTreeMap<String, Value>> {
+    let queue = client
+        .request("GET", "/v2/queue", &[], &Value::Null)
+        .await?;
     let queue = items(queue, "queue")?.into_iter();
     Ok(queue
         .map(|it| (text(&it["app"], "id").to_owned(), it))
         .collect())
 }
 
-pub(super) async fn list(context: &Context, way: &Way, group: Option<&str>) -> Result<()> {
-    let apps = way.ask("GET", "/v2/apps", &[], &Value::Null).await?;
+pub(super) async fn list(
+    context: &Context,
+    client: &MarathonClient,
+    group: Option<&str>,
+) -> Result<()> {
+    let apps = client.request("GET", "/v2/apps", &[], &Value::Null).await?;
     let mut apps = items(apps, "apps")?;
     if let Some(group) = group {
-        let within = format!("/{}/", group.trim_matches('/'));
-        apps.retain(|it| text(it, "id").starts_with(&within));
+        let group_prefix = format!("/{}/", group.trim_matches('/'));
+        apps.retain(|it| text(it, "id").starts_with(&group_prefix));
     }
-    apps.sort_by(|one, other| text(one, "id").cmp(text(other, "id")));
-    let queue = queue(way).await?;
+    apps.sort_by(|a, b| text(a, "id").cmp(text(b, "id")));
+    let queue = fetch_launch_queue(client).await?;
     for app in &mut apps {
-        app["state"] = state(app, queue.get(text(app, "id"))).into();
+        app["state"] = service_state(app, queue.get(text(app, "id"))).into();
     }
-    let none = "there are no services; `tepui service create -f FILE` runs one";
-    Ok(output::print_or(context, &apps, SERVICES, none)?)
+    let empty_message = "there are no services; `tepui service create -f FILE` runs one";
+    Ok(output::print_table_or(
+        context,
+        &apps,
+        SERVICE_COLUMNS,
+        empty_message,
+    )?)
 }
 
-pub(super) async fn show(context: &Context, way: &Way, mut app: Value) -> Result<()> {
+pub(super) async fn show(context: &Context, client: &MarathonClient, mut app: Value) -> Result<()> {
     let id = text(&app, "id").to_owned();
-    let queue = queue(way).await?;
-    app["state"] = state(&app, queue.get(&id)).into();
-    app["versions"] = way.versions(&id).await?.into();
+    let queue = fetch_launch_queue(client).await?;
+    app["state"] = service_state(&app, queue.get(&id)).into();
+    app["versions"] = client.fetch_versions(&id).await?.into();
     if context.json {
-        return Ok(output::line(format_args!("{app:#}"))?);
+        return Ok(output::print_line(format_args!("{app:#}"))?);
     }
     let labels = app["labels"].as_object().into_iter().flatten();
     let labels = labels.map(|(name, value)| format!("{name}={}", value.as_str().unwrap_or("")));
@@ -130,27 +146,27 @@ pub(super) async fn show(context: &Context, way: &Way, mut app: Value) -> Result
     let failure = &app["lastTaskFailure"];
     let failure = match text(failure, "message") {
         "" => String::new(),
-        said => format!(
-            "{said}, {} ago, on {}",
-            age(text(failure, "timestamp")),
+        message => format!(
+            "{message}, {} ago, on {}",
+            format_age(text(failure, "timestamp")),
             text(failure, "host")
         ),
     };
     let versions = app["versions"].as_array().into_iter().flatten();
     let versions = versions.filter_map(Value::as_str).take(5);
-    output::print_facts(&[
+    output::print_fields(&[
         ("service", id),
         ("state", text(&app, "state").to_owned()),
         (
             "instances",
             format!(
                 "{} of {} run",
-                number(&app, "tasksRunning"),
-                number(&app, "instances")
+                u64_field(&app, "tasksRunning"),
+                u64_field(&app, "instances")
             ),
         ),
-        ("health", health(&app)),
-        ("runs", runs(&app)),
+        ("health", health_summary(&app)),
+        ("runs", image_or_command(&app)),
         ("each has", amounts.collect::<Vec<_>>().join(", ")),
         ("labels", labels.collect::<Vec<_>>().join(" ")),
         ("last failure", failure),
@@ -158,77 +174,84 @@ pub(super) async fn show(context: &Context, way: &Way, mut app: Value) -> Result
     ])?;
     let tasks = items(app, "tasks")?;
     if !tasks.is_empty() {
-        output::line(format_args!(""))?;
-        output::print(context, &tasks, TASKS)?;
+        output::print_line(format_args!(""))?;
+        output::print_table(context, &tasks, TASK_COLUMNS)?;
     }
     Ok(())
 }
 
 /// The steps of a deployment that was not begun.
-pub(super) fn plan(context: &Context, plan: &Value) -> Result<()> {
+pub(super) fn print_plan(context: &Context, plan: &Value) -> Result<()> {
     if context.json {
-        return Ok(output::line(format_args!("{plan:#}"))?);
+        return Ok(output::print_line(format_args!("{plan:#}"))?);
     }
     let steps = plan["steps"].as_array().into_iter().flatten();
     let mut lines = Vec::new();
     for (number, step) in steps.enumerate() {
         for action in step["actions"].as_array().into_iter().flatten() {
-            let what = match text(action, "action") {
+            let verb = match text(action, "action") {
                 "StartApplication" => "make",
                 "ScaleApplication" => "run as many instances as wanted of",
                 "RestartApplication" => "replace all instances of",
                 "StopApplication" => "end",
                 other => other,
             };
-            lines.push(format!("{}. {what} {}", number + 1, text(action, "app")));
+            lines.push(format!("{}. {verb} {}", number + 1, text(action, "app")));
         }
     }
     if lines.is_empty() {
         lines.push("nothing would change".to_owned());
     }
-    Ok(output::lines(&lines)?)
+    Ok(output::print_lines(&lines)?)
 }
 
 /// Why a service has not the instances that it should have.
-pub(super) async fn explain(context: &Context, way: &Way, app: &Value) -> Result<()> {
+pub(super) async fn explain(context: &Context, client: &MarathonClient, app: &Value) -> Result<()> {
     let id = text(app, "id");
-    let item = queue(way).await?.remove(id);
+    let queue_entry = fetch_launch_queue(client).await?.remove(id);
     if context.json {
-        let answer = json!({ "id": id, "waiting": item, "last_failure": app["lastTaskFailure"] });
-        return Ok(output::line(format_args!("{answer:#}"))?);
+        let result =
+            json!({ "id": id, "waiting": queue_entry, "last_failure": app["lastTaskFailure"] });
+        return Ok(output::print_line(format_args!("{result:#}"))?);
     }
-    Ok(output::lines(&reasons(app, item.as_ref()))?)
+    Ok(output::print_lines(&format_explanation(
+        app,
+        queue_entry.as_ref(),
+    ))?)
 }
 
-fn reasons(app: &Value, item: Option<&Value>) -> Vec<String> {
+fn format_explanation(app: &Value, queue_entry: Option<&Value>) -> Vec<String> {
     let id = text(app, "id");
-    let (running, wanted) = (number(app, "tasksRunning"), number(app, "instances"));
-    let mut lines = vec![format!("{id}: {running} of {wanted} instances run")];
-    if let Some(item) = item {
-        lines.push(format!("{} wait to be launched", number(item, "count")));
-        match number(&item["delay"], "timeLeftSeconds") {
+    let (running, desired) = (u64_field(app, "tasksRunning"), u64_field(app, "instances"));
+    let mut lines = vec![format!("{id}: {running} of {desired} instances run")];
+    if let Some(queue_entry) = queue_entry {
+        lines.push(format!(
+            "{} wait to be launched",
+            u64_field(queue_entry, "count")
+        ));
+        match u64_field(&queue_entry["delay"], "timeLeftSeconds") {
             0 => {}
-            left => lines.push(format!(
-                "  for {left} s more, since instances ended too soon; `tepui service show {id}` says how"
+            seconds_left => lines.push(format!(
+                "  for {seconds_left} s more, since instances ended too soon; `tepui service show {id}` says how"
             )),
         }
-        if let Some(obstacle) = item["obstacle"].as_str() {
+        if let Some(obstacle) = queue_entry["obstacle"].as_str() {
             lines.push(format!("  {obstacle}"));
         }
-        let offers = &item["processedOffersSummary"];
+        let offers = &queue_entry["processedOffersSummary"];
         let declined = offers["rejectSummaryLaunchAttempt"].as_array();
         let declined = declined.into_iter().flatten();
-        for step in declined.filter(|it| number(it, "declined") > 0) {
-            let (count, of) = (
-                number(step, "declined"),
-                number(offers, "processedOffersCount"),
+        for step in declined.filter(|it| u64_field(it, "declined") > 0) {
+            let (count, total) = (
+                u64_field(step, "declined"),
+                u64_field(offers, "processedOffersCount"),
             );
             lines.push(format!(
-                "  {count} of {of} offers: {}",
-                meaning(text(step, "reason"))
+                "  {count} of {total} offers: {}",
+                describe_decline_reason(text(step, "reason"))
             ));
         }
-        if number(offers, "processedOffersCount") == 0 {
+        if u64_field(offers, "processedOffersCount") == 0 {
             lines.push("  no agent has offered anything yet; `tepui explain` says why".to_owned());
         }
     }
@@ -239,9 +262,9 @@ fn reasons(app: &Value, item: Option<&Value>) -> Vec<String> {
             text(deployment, "id")
         ));
     }
-    if let Some(said) = app["lastTaskFailure"]["message"].as_str() {
-        let when = age(text(&app["lastTaskFailure"], "timestamp"));
-        lines.push(format!("the last failure, {when} ago: {said}"));
+    if let Some(message) = app["lastTaskFailure"]["message"].as_str() {
+        let failure_age = format_age(text(&app["lastTaskFailure"], "timestamp"));
+        lines.push(format!("the last failure, {failure_age} ago: {message}"));
     }
     lines
 }
@@ -251,7 +274,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn states_have_marathons_words() {
+    fn service_states_match_marathon() {
         let app = |instances, running, deployments: Value| json!({"instances": instances, "tasksRunning": running, "deployments": deployments});
         let delayed = json!({"count": 1, "delay": {"timeLeftSeconds": 3, "overdue": false}});
         let waiting = json!({"count": 1, "delay": {"timeLeftSeconds": 0, "overdue": false}});
@@ -263,18 +286,18 @@ mod tests {
             (app(2, 1, json!([{"id": "x"}])), Some(&waiting), "waiting"),
             (app(2, 1, json!([])), Some(&delayed), "delayed"),
         ] {
-            assert_eq!(state(&app, item), expected, "{app}");
+            assert_eq!(service_state(&app, item), expected, "{app}");
         }
     }
 
     #[test]
-    fn an_explanation_counts_offers() {
+    fn explanation_counts_declined_offers() {
         let app = json!({"id": "/web", "instances": 2, "tasksRunning": 0});
         let item = json!({"count": 2, "delay": {"timeLeftSeconds": 0, "overdue": true},
             "processedOffersSummary": {"processedOffersCount": 4, "rejectSummaryLaunchAttempt": [
                 {"reason": "InsufficientCpus", "declined": 3, "processed": 4},
                 {"reason": "InsufficientMemory", "declined": 0, "processed": 1}]}});
-        let lines = reasons(&app, Some(&item));
+        let lines = format_explanation(&app, Some(&item));
         let expected = [
             "/web: 0 of 2 instances run",
             "2 wait to be launched",

@@ -1,7 +1,7 @@
 //! The first service of `tepui local --demo`: each instance answers with a page that says which one it is.
 
-use super::client::Way;
-use crate::{Context, output::tell, exit_code::Kind};
+use super::client::MarathonClient;
+use crate::{Context, exit_code::FailureKind, output::try_println};
 use anyhow::{Context as _, Result, bail};
 use axum::{Router, response::Html, routing::get};
 use serde_json::json;
@@ -13,20 +13,23 @@ use std::{
 use tepui_operator_api::{list, text};
 use tokio::net::TcpListener;
 
-const ID: &str = "/hello";
+const SERVICE_ID: &str = "/hello";
 const INSTANCES: u32 = 2;
 /// From the request to the last healthy instance.
-const PATIENCE: Duration = Duration::from_secs(60);
+const HEALTHY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Between two looks.
-const LOOK: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// What an instance runs: answers on this machine until somebody ends it.
 pub(crate) async fn serve() -> Result<ExitCode> {
-    let told = |name: &str| std::env::var(name).unwrap_or_default();
-    let port = told("PORT0").parse::<u16>().context(
-        Kind::Usage.with("PORT0 is no port; services are told theirs: `tepui service create`"),
-    )?;
-    let (task, version) = (told("MESOS_TASK_ID"), told("MARATHON_APP_VERSION"));
+    let env_var = |name: &str| std::env::var(name).unwrap_or_default();
+    let port =
+        env_var("PORT0")
+            .parse::<u16>()
+            .context(FailureKind::Usage.with_message(
+                "PORT0 is no port; services are told theirs: `tepui service create`",
+            ))?;
+    let (task, version) = (env_var("MESOS_TASK_ID"), env_var("MARATHON_APP_VERSION"));
     let page = format!(
         "<!DOCTYPE html>\n<html lang=\"en\"><title>Hello</title>\n\
          <h1>Hello</h1>\n<p>This is {task}, at port {port}, as it was defined at {version}.</p></html>\n"
@@ -38,13 +41,13 @@ pub(crate) async fn serve() -> Result<ExitCode> {
 }
 
 /// Has it run, and says where it answers.
-pub(crate) async fn run(context: &Context, services: SocketAddr) -> Result<()> {
-    tell!("==> running a service: {INSTANCES} instances of a page");
+pub(crate) async fn run(context: &Context, scheduler_address: SocketAddr) -> Result<()> {
+    try_println!("==> running a service: {INSTANCES} instances of a page");
     let started = Instant::now();
-    let way = Way::find(context, Some(&services.to_string())).await?;
+    let client = MarathonClient::connect(context, Some(&scheduler_address.to_string())).await?;
     let program = std::env::current_exe()?;
     let app = json!({
-        "id": ID,
+        "id": SERVICE_ID,
         "args": [program, "hello"],
         "instances": INSTANCES,
         "cpus": 0.1,
@@ -56,26 +59,28 @@ pub(crate) async fn run(context: &Context, services: SocketAddr) -> Result<()> {
             "delaySeconds": 0,
         }],
     });
-    way.ask("POST", "/v2/apps", &[], &app).await?;
+    client.request("POST", "/v2/apps", &[], &app).await?;
     let app = loop {
-        let app = way.app(ID).await?;
+        let app = client.fetch_app(SERVICE_ID).await?;
         if app["tasksHealthy"] == INSTANCES {
             break app;
         }
-        if started.elapsed() > PATIENCE {
-            let said = app["lastTaskFailure"]["message"].as_str();
+        if started.elapsed() > HEALTHY_TIMEOUT {
+            let failure = app["lastTaskFailure"]["message"].as_str();
             bail!(
                 "the service does not answer: {}",
-                said.unwrap_or("it waits")
+                failure.unwrap_or("it waits")
             );
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     };
     for task in list(app, "tasks")? {
         let port = &task["ports"][0];
-        tell!("    http://127.0.0.1:{port}  {}", text(&task, "id"));
+        try_println!("    http://127.0.0.1:{port}  {}", text(&task, "id"));
     }
     let seconds = started.elapsed().as_secs_f64();
-    tell!("==> it answers after {seconds:.1} s; `tepui service scale hello 3` adds an instance");
+    try_println!(
+        "==> it answers after {seconds:.1} s; `tepui service scale hello 3` adds an instance"
+    );
     Ok(())
 }

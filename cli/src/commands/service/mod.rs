@@ -3,38 +3,38 @@
 //! Services are kept running by `tepui-marathon`, which has Marathon's API; these commands speak that, and
 //! work with Marathon itself, too.
 
-mod definition;
-pub(crate) mod hello;
-mod display;
 mod client;
+mod definition;
+mod display;
+pub(crate) mod hello;
 
 use crate::{
     Context,
-    confirm::{self, Deed},
     commands::logs,
+    confirm::{self, Impact},
+    exit_code::FailureKind,
+    output::{self, try_println},
     spec_file,
-    output::{self, tell},
-    exit_code::Kind,
 };
 use anyhow::{Result, ensure};
 use clap::Subcommand;
+use client::MarathonClient;
 use serde_json::{Value, json};
 use std::{path::PathBuf, process::ExitCode};
 use tepui_operator_api::{list, text};
-use client::Way;
 
 /// Options of `tepui service`.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Options {
+pub(crate) struct ServiceOptions {
     /// Where services are asked for, if not where the masters know of `tepui-marathon`
     #[arg(long, global = true, env = "TEPUI_SERVICES", value_name = "HOST:PORT")]
     services: Option<String>,
     #[command(subcommand)]
-    command: Command,
+    command: ServiceCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Command {
+enum ServiceCommand {
     /// List services
     #[command(visible_alias = "ls")]
     List {
@@ -43,39 +43,39 @@ enum Command {
     },
     /// Print all about a service, and its instances
     #[command(visible_aliases = ["inspect", "status"])]
-    Show(One),
+    Show(ServiceArg),
     /// Run what a file describes: a service, or a group of them
     #[command(visible_aliases = ["apply", "run"])]
-    Create(Create),
+    Create(ServiceCreateOptions),
     /// Have more or fewer instances; 0 suspends a service
     Scale {
         #[command(flatten)]
-        one: One,
+        one: ServiceArg,
         /// So many
         instances: u32,
         #[command(flatten)]
-        change: Change,
+        change: DeploymentOptions,
     },
     /// Replace all instances, a few at a time
     Restart {
         #[command(flatten)]
-        one: One,
+        one: ServiceArg,
         #[command(flatten)]
-        change: Change,
+        change: DeploymentOptions,
     },
     /// Go back to what a service was before its last change
     Rollback {
         #[command(flatten)]
-        one: One,
+        one: ServiceArg,
         /// Go back to this version; `service show` lists them
         version: Option<String>,
         #[command(flatten)]
-        change: Change,
+        change: DeploymentOptions,
     },
     /// Print what an instance wrote
     Logs {
         #[command(flatten)]
-        one: One,
+        one: ServiceArg,
         /// Go on until it has ended
         #[arg(short, long)]
         follow: bool,
@@ -84,25 +84,25 @@ enum Command {
         lines: Option<usize>,
     },
     /// Say why a service does not run as it should
-    Explain(One),
+    Explain(ServiceArg),
     /// End a service and all its instances
     #[command(visible_aliases = ["rm", "remove", "destroy"])]
     Delete {
         #[command(flatten)]
-        one: One,
+        one: ServiceArg,
         #[command(flatten)]
-        change: Change,
+        change: DeploymentOptions,
     },
 }
 
 #[derive(Debug, clap::Args)]
-struct One {
+struct ServiceArg {
     /// Its path, such as /shop/web, or the end of it if no other has that
     service: String,
 }
 
 #[derive(Debug, clap::Args)]
-struct Create {
+struct ServiceCreateOptions {
     /// JSON or YAML, as Marathon takes it; - for standard input
     #[arg(short, long, value_name = "FILE")]
     file: PathBuf,
@@ -113,12 +113,12 @@ struct Create {
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
-    change: Change,
+    change: DeploymentOptions,
 }
 
 /// How a change is made.
 #[derive(Debug, clap::Args)]
-struct Change {
+struct DeploymentOptions {
     /// Cancel deployments that are in its way
     #[arg(long)]
     force: bool,
@@ -128,59 +128,85 @@ struct Change {
 }
 
 /// Runs one of them.
-pub(crate) async fn run(context: &Context, options: Options) -> Result<ExitCode> {
-    let way = Way::find(context, options.services.as_deref()).await?;
+pub(crate) async fn run(context: &Context, options: ServiceOptions) -> Result<ExitCode> {
+    let client = MarathonClient::connect(context, options.services.as_deref()).await?;
     match options.command {
-        Command::List { group } => display::list(context, &way, group.as_deref()).await?,
-        Command::Show(it) => {
-            let app = way.app(&it.service).await?;
-            display::show(context, &way, app).await?;
+        ServiceCommand::List { group } => display::list(context, &client, group.as_deref()).await?,
+        ServiceCommand::Show(args) => {
+            let app = client.fetch_app(&args.service).await?;
+            display::show(context, &client, app).await?;
         }
-        Command::Create(it) => create(context, &way, it).await?,
-        Command::Scale {
-            one,
+        ServiceCommand::Create(args) => create(context, &client, args).await?,
+        ServiceCommand::Scale {
+            one: target,
             instances,
             change,
         } => {
-            let id = way.id(&one.service).await?;
+            let id = client.resolve_id(&target.service).await?;
             let question = format!("Have {instances} instances of {id}?");
-            confirm::ask(context, Deed::Usual, &question)?;
-            let said = format!("{id} gets {instances} instances");
+            confirm::prompt(context, Impact::Normal, &question)?;
+            let message = format!("{id} gets {instances} instances");
             let body = json!({ "instances": instances });
-            done(context, &way, &change, ("PUT", &app(&id)), &body, &said).await?;
+            deploy(
+                context,
+                &client,
+                &change,
+                ("PUT", &app_path(&id)),
+                &body,
+                &message,
+            )
+            .await?;
         }
-        Command::Restart { one, change } => {
-            let id = way.id(&one.service).await?;
-            confirm::ask(context, Deed::Usual, &format!("Restart {id}?"))?;
-            let path = format!("{}/restart", app(&id));
-            let said = format!("{id} restarts");
-            done(context, &way, &change, ("POST", &path), &Value::Null, &said).await?;
+        ServiceCommand::Restart {
+            one: target,
+            change,
+        } => {
+            let id = client.resolve_id(&target.service).await?;
+            confirm::prompt(context, Impact::Normal, &format!("Restart {id}?"))?;
+            let path = format!("{}/restart", app_path(&id));
+            let message = format!("{id} restarts");
+            deploy(
+                context,
+                &client,
+                &change,
+                ("POST", &path),
+                &Value::Null,
+                &message,
+            )
+            .await?;
         }
-        Command::Rollback {
-            one,
+        ServiceCommand::Rollback {
+            one: target,
             version,
             change,
-        } => rollback(context, &way, &one.service, version, &change).await?,
-        Command::Logs { one, follow, lines } => {
-            let task = instance(&way, &one.service).await?;
-            return logs::run(context, logs::Options::of(task, follow, lines)).await;
+        } => rollback(context, &client, &target.service, version, &change).await?,
+        ServiceCommand::Logs {
+            one: target,
+            follow,
+            lines,
+        } => {
+            let task = newest_task_id(&client, &target.service).await?;
+            return logs::run(context, logs::LogsOptions::for_task(task, follow, lines)).await;
         }
-        Command::Explain(it) => {
-            let app = way.app(&it.service).await?;
-            display::explain(context, &way, &app).await?;
+        ServiceCommand::Explain(args) => {
+            let app = client.fetch_app(&args.service).await?;
+            display::explain(context, &client, &app).await?;
         }
-        Command::Delete { one, change } => {
-            let id = way.id(&one.service).await?;
+        ServiceCommand::Delete {
+            one: target,
+            change,
+        } => {
+            let id = client.resolve_id(&target.service).await?;
             let question = format!("End {id} and all its instances?");
-            confirm::ask(context, Deed::Final, &question)?;
-            let said = format!("{id} ends");
-            done(
+            confirm::prompt(context, Impact::Irreversible, &question)?;
+            let message = format!("{id} ends");
+            deploy(
                 context,
-                &way,
+                &client,
                 &change,
-                ("DELETE", &app(&id)),
+                ("DELETE", &app_path(&id)),
                 &Value::Null,
-                &said,
+                &message,
             )
             .await?;
         }
@@ -188,58 +214,62 @@ pub(crate) async fn run(context: &Context, options: Options) -> Result<ExitCode>
     Ok(ExitCode::SUCCESS)
 }
 
-fn app(id: &str) -> String {
+fn app_path(id: &str) -> String {
     format!("/v2/apps{id}")
 }
 
 /// Asks for a change, and says what came of it.
-async fn done(
+async fn deploy(
     context: &Context,
-    way: &Way,
-    change: &Change,
+    client: &MarathonClient,
+    change: &DeploymentOptions,
     (method, path): (&str, &str),
     body: &Value,
-    said: &str,
+    message: &str,
 ) -> Result<()> {
     // Deleting cancels what is in its way unless told otherwise.
     let force = [("force", "true")];
     let query = if change.force { &force[..] } else { &[] };
-    let answer = way.ask(method, path, query, body).await?;
-    finish(context, way, change, &answer, said).await
+    let response = client.request(method, path, query, body).await?;
+    await_deployment(context, client, change, &response, message).await
 }
 
 /// Waits for the deployment that an answer names, if that is wanted.
-async fn finish(
+async fn await_deployment(
     context: &Context,
-    way: &Way,
-    change: &Change,
-    answer: &Value,
-    said: &str,
+    client: &MarathonClient,
+    change: &DeploymentOptions,
+    response: &Value,
+    message: &str,
 ) -> Result<()> {
-    let id = match text(answer, "deploymentId") {
-        "" => text(&answer["deployments"][0], "id"),
+    let id = match text(response, "deploymentId") {
+        "" => text(&response["deployments"][0], "id"),
         id => id,
     };
     if change.wait && !id.is_empty() {
         if !context.json {
-            tell!("{said}");
+            try_println!("{message}");
         }
-        way.wait(id).await?;
-        return output::tell_answer(context, answer, "done");
+        client.wait_for_deployment(id).await?;
+        return output::print_result(context, response, "done");
     }
-    output::tell_answer(context, answer, said)
+    output::print_result(context, response, message)
 }
 
-async fn create(context: &Context, way: &Way, options: Create) -> Result<()> {
+async fn create(
+    context: &Context,
+    client: &MarathonClient,
+    options: ServiceCreateOptions,
+) -> Result<()> {
     let body = spec_file::read(&options.file)?;
-    let request = definition::request(&body, options.update)?;
+    let request = definition::create_request(&body, options.update)?;
     let mut query = Vec::new();
     if options.dry_run {
         // Others would do it all the same.
-        let is_tried = request.path.starts_with("/v2/groups") && request.method == "PUT";
+        let supports_dry_run = request.path.starts_with("/v2/groups") && request.method == "PUT";
         ensure!(
-            is_tried,
-            Kind::Usage.error("--dry_run works for groups, with --update")
+            supports_dry_run,
+            FailureKind::Usage.error("--dry_run works for groups, with --update")
         );
         query.push(("dryRun", "true"));
     }
@@ -250,61 +280,69 @@ async fn create(context: &Context, way: &Way, options: Create) -> Result<()> {
         // What the file does not say is as it would be in a new one.
         query.push(("partialUpdate", "false"));
     }
-    let answer = way
-        .ask(request.method, &request.path, &query, &body)
+    let response = client
+        .request(request.method, &request.path, &query, &body)
         .await?;
     if options.dry_run {
-        return display::plan(context, &answer);
+        return display::print_plan(context, &response);
     }
-    let what = match text(&body, "id") {
+    let subject = match text(&body, "id") {
         "" => "everything",
         id => id,
     };
-    let said = format!("{what} is being deployed; `tepui service list` shows how far it is");
-    finish(context, way, &options.change, &answer, &said).await
+    let message = format!("{subject} is being deployed; `tepui service list` shows how far it is");
+    await_deployment(context, client, &options.change, &response, &message).await
 }
 
 /// Goes back to a version; to the last one with something else in it when none is named.
 async fn rollback(
     context: &Context,
-    way: &Way,
+    client: &MarathonClient,
     service: &str,
     version: Option<String>,
-    change: &Change,
+    change: &DeploymentOptions,
 ) -> Result<()> {
-    let now = way.app(service).await?;
-    let id = text(&now, "id").to_owned();
+    let current = client.fetch_app(service).await?;
+    let id = text(&current, "id").to_owned();
     let version = match version {
         Some(version) => version,
-        None => before(way, &id, &now).await?,
+        None => previous_version(client, &id, &current).await?,
     };
-    confirm::ask(
+    confirm::prompt(
         context,
-        Deed::Usual,
+        Impact::Normal,
         &format!("Take {id} back to {version}?"),
     )?;
-    let said = format!("{id} goes back to what it was at {version}");
+    let message = format!("{id} goes back to what it was at {version}");
     let body = json!({ "version": version });
-    done(context, way, change, ("PUT", &app(&id)), &body, &said).await
+    deploy(
+        context,
+        client,
+        change,
+        ("PUT", &app_path(&id)),
+        &body,
+        &message,
+    )
+    .await
 }
 
 /// The newest version that says something else than the present one.
-async fn before(way: &Way, id: &str, now: &Value) -> Result<String> {
-    let versions = way.versions(id).await?;
-    let present = definition::plain(now);
+async fn previous_version(client: &MarathonClient, id: &str, current: &Value) -> Result<String> {
+    let versions = client.fetch_versions(id).await?;
+    let current_definition = definition::without_status_fields(current);
     for version in versions {
-        let path = format!("{}/versions/{version}", app(id));
-        let then = way.ask("GET", &path, &[], &Value::Null).await?;
-        if definition::plain(&then) != present {
+        let path = format!("{}/versions/{version}", app_path(id));
+        let candidate = client.request("GET", &path, &[], &Value::Null).await?;
+        if definition::without_status_fields(&candidate) != current_definition {
             return Ok(version);
         }
     }
-    Err(Kind::NotFound.error(format!("{id} was never anything else")))
+    Err(FailureKind::NotFound.error(format!("{id} was never anything else")))
 }
 
 /// The task of the newest instance that runs, or of the last one that did.
-async fn instance(way: &Way, service: &str) -> Result<String> {
-    let app = way.app(service).await?;
+async fn newest_task_id(client: &MarathonClient, service: &str) -> Result<String> {
+    let app = client.fetch_app(service).await?;
     let id = text(&app, "id").to_owned();
     let mut tasks = list(app, "tasks")?;
     tasks.sort_by_key(|it| {
@@ -317,7 +355,7 @@ async fn instance(way: &Way, service: &str) -> Result<String> {
     let task = tasks.pop();
     ensure!(
         task.is_some(),
-        Kind::NotFound.error(format!(
+        FailureKind::NotFound.error(format!(
             "{id} has no instance; `tepui service explain {id}` says why"
         ))
     );

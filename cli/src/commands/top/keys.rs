@@ -4,12 +4,12 @@ use std::io::Read as _;
 use tokio::sync::mpsc;
 
 /// Keys that wait while the screen is drawn.
-const TYPED_AHEAD: usize = 64;
+const KEY_BUFFER_SIZE: usize = 64;
 
 /// A key that means something here.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Key {
-    Letter(char),
+pub(super) enum KeyPress {
+    Char(char),
     Enter,
     Escape,
     Backspace,
@@ -25,63 +25,64 @@ pub(super) enum Key {
 
 /// What is typed, read by a thread: a terminal cannot be waited for together with others. Ends when the
 /// terminal does.
-pub(super) fn typed() -> mpsc::Receiver<Key> {
-    let (sender, typed) = mpsc::channel(TYPED_AHEAD);
+pub(super) fn spawn_reader() -> mpsc::Receiver<KeyPress> {
+    let (sender, receiver) = mpsc::channel(KEY_BUFFER_SIZE);
     std::thread::spawn(move || {
         let mut bytes = [0; 256];
         while let Ok(count @ 1..) = std::io::stdin().lock().read(&mut bytes) {
-            for key in keys(&bytes[..count]) {
+            for key in parse_keys(&bytes[..count]) {
                 if sender.blocking_send(key).is_err() {
                     return;
                 }
             }
         }
     });
-    typed
+    receiver
 }
 
 /// Sequences that terminals send for keys without letters.
-const SEQUENCES: [(&str, Key); 14] = [
-    ("\x1b[A", Key::Up),
-    ("\x1bOA", Key::Up),
-    ("\x1b[B", Key::Down),
-    ("\x1bOB", Key::Down),
-    ("\x1b[5~", Key::PageUp),
-    ("\x1b[6~", Key::PageDown),
-    ("\x1b[H", Key::Home),
-    ("\x1bOH", Key::Home),
-    ("\x1b[1~", Key::Home),
-    ("\x1b[7~", Key::Home),
-    ("\x1b[F", Key::End),
-    ("\x1bOF", Key::End),
-    ("\x1b[4~", Key::End),
-    ("\x1b[8~", Key::End),
+const ESCAPE_SEQUENCES: [(&str, KeyPress); 14] = [
+    ("\x1b[A", KeyPress::Up),
+    ("\x1bOA", KeyPress::Up),
+    ("\x1b[B", KeyPress::Down),
+    ("\x1bOB", KeyPress::Down),
+    ("\x1b[5~", KeyPress::PageUp),
+    ("\x1b[6~", KeyPress::PageDown),
+    ("\x1b[H", KeyPress::Home),
+    ("\x1bOH", KeyPress::Home),
+    ("\x1b[1~", KeyPress::Home),
+    ("\x1b[7~", KeyPress::Home),
+    ("\x1b[F", KeyPress::End),
+    ("\x1bOF", KeyPress::End),
+    ("\x1b[4~", KeyPress::End),
+    ("\x1b[8~", KeyPress::End),
 ];
 
 /// The keys of what a terminal sends at once. An escape that nothing follows was typed.
-fn keys(bytes: &[u8]) -> Vec<Key> {
+fn parse_keys(bytes: &[u8]) -> Vec<KeyPress> {
     let text = String::from_utf8_lossy(bytes);
     let mut rest = text.as_ref();
     let mut keys = Vec::new();
-    while let Some(letter) = rest.chars().next() {
-        if let Some((sequence, key)) = SEQUENCES.iter().find(|(it, _)| rest.starts_with(it)) {
+    while let Some(ch) = rest.chars().next() {
+        if let Some((sequence, key)) = ESCAPE_SEQUENCES.iter().find(|(it, _)| rest.starts_with(it))
+        {
             keys.push(*key);
             rest = &rest[sequence.len()..];
             continue;
         }
-        rest = &rest[letter.len_utf8()..];
-        match letter {
+        rest = &rest[ch.len_utf8()..];
+        match ch {
             '\x1b' if rest.starts_with(['[', 'O']) => {
                 // Some other key's: up to its last letter.
                 let end = rest[1..].find(|it: char| it.is_ascii_alphabetic() || it == '~');
                 rest = end.map_or("", |at| &rest[at + 2..]);
             }
-            '\x1b' => keys.push(Key::Escape),
-            '\r' | '\n' => keys.push(Key::Enter),
-            '\x08' | '\x7f' => keys.push(Key::Backspace),
-            '\x03' => keys.push(Key::Interrupt),
-            letter if letter.is_control() => {}
-            letter => keys.push(Key::Letter(letter)),
+            '\x1b' => keys.push(KeyPress::Escape),
+            '\r' | '\n' => keys.push(KeyPress::Enter),
+            '\x08' | '\x7f' => keys.push(KeyPress::Backspace),
+            '\x03' => keys.push(KeyPress::Interrupt),
+            ch if ch.is_control() => {}
+            ch => keys.push(KeyPress::Char(ch)),
         }
     }
     keys
@@ -92,17 +93,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_are_keys() {
-        use Key::{Backspace, Down, Enter, Escape, Interrupt, Letter, PageUp};
+    fn parses_characters_and_escape_sequences() {
+        use KeyPress::{Backspace, Char, Down, Enter, Escape, Interrupt, PageUp};
         for (bytes, expected) in [
-            ("jé", &[Letter('j'), Letter('é')][..]),
-            ("\x1b[B\x1b[5~q", &[Down, PageUp, Letter('q')]),
+            ("jé", &[Char('j'), Char('é')][..]),
+            ("\x1b[B\x1b[5~q", &[Down, PageUp, Char('q')]),
             ("\x1b", &[Escape]),
             // F5, and an arrow with Ctrl.
-            ("\x1b[15~\x1b[1;5Cx", &[Letter('x')]),
+            ("\x1b[15~\x1b[1;5Cx", &[Char('x')]),
             ("\r\x7f\x03\t", &[Enter, Backspace, Interrupt]),
         ] {
-            assert_eq!(keys(bytes.as_bytes()), expected, "{bytes:?}");
+            assert_eq!(parse_keys(bytes.as_bytes()), expected, "{bytes:?}");
         }
     }
 }

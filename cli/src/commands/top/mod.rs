@@ -10,10 +10,10 @@ mod state;
 use crate::{
     Context,
     commands::explain,
-    lists::live::{Live, Rows},
+    exit_code::FailureKind,
+    lists::live::{ListSubscription, LivePage},
     output,
-    exit_code::Kind,
-    sandbox::{From, Source, Stream, To},
+    sandbox::{LogDestination, LogStream, StartPosition, TaskLogReader},
 };
 use anyhow::{Context as _, Result};
 use crossterm::{
@@ -21,7 +21,7 @@ use crossterm::{
     terminal::{self, EnterAlternateScreen, LeaveAlternateScreen},
 };
 use serde_json::json;
-use state::{Act, State, View};
+use state::{TopAction, TopState, TopView};
 use std::{
     io::{self, IsTerminal, Write},
     process::ExitCode,
@@ -31,18 +31,18 @@ use tepui_operator_api::Api;
 use tepui_proto::json as wire;
 
 /// Between two looks at what a task writes.
-const LOGS_EVERY: Duration = Duration::from_secs(1);
+const LOG_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long an agent may take to show it.
-const PATIENCE: Duration = Duration::from_secs(2);
+const LOG_READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// Lines of output that are shown at most.
-const LINES: usize = 500;
+const MAX_LOG_LINES: usize = 500;
 
 /// Options of `tepui top`.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Options {
+pub(crate) struct TopOptions {
     /// What to begin with
-    #[arg(value_enum, default_value_t = View::Tasks)]
-    view: View,
+    #[arg(value_enum, default_value_t = TopView::Tasks)]
+    view: TopView,
     /// Only rows that meet all conditions, as with `tepui task list`
     #[arg(long = "where", value_name = "CONDITIONS")]
     filter: Option<String>,
@@ -52,9 +52,9 @@ pub(crate) struct Options {
 }
 
 /// The terminal as it was, however this ends.
-struct Restore;
+struct TerminalGuard;
 
-impl Drop for Restore {
+impl Drop for TerminalGuard {
     fn drop(&mut self) {
         // Nobody is left to be told.
         let _ = terminal::disable_raw_mode();
@@ -63,114 +63,119 @@ impl Drop for Restore {
 }
 
 /// Shows the cluster until somebody has seen enough.
-pub(crate) async fn run(context: &Context, options: Options) -> Result<ExitCode> {
+pub(crate) async fn run(context: &Context, options: TopOptions) -> Result<ExitCode> {
     let api = context.api()?;
-    let mut overview = Live::new(api.clone(), "overview", &[]);
+    let mut overview = ListSubscription::new(api.clone(), "overview", &[]);
     if context.json {
         loop {
             let event = overview.next().await?;
             if event.name == "page" {
-                output::line(format_args!("{}", event.data))?;
+                output::print_line(format_args!("{}", event.data))?;
             }
         }
     }
     if !io::stdout().is_terminal() || !io::stdin().is_terminal() {
-        let text =
+        let message =
             "top needs a terminal; `tepui status` says it once, `top --json` with every change";
-        return Err(Kind::Usage.error(text));
+        return Err(FailureKind::Usage.error(message));
     }
     // The first answer may be an error, which belongs to the usual screen.
     let first = overview.next().await?;
-    let mut state = State::new(
+    let mut state = TopState::new(
         options.view,
         options.filter.unwrap_or_default(),
         options.write,
     );
     state.overview = first.data;
     terminal::enable_raw_mode()?;
-    let _restore = Restore;
+    let _terminal_guard = TerminalGuard;
     crossterm::execute!(io::stdout(), EnterAlternateScreen, Hide)?;
-    let mut typed = keys::typed();
-    let mut rows = Rows::default();
-    let mut overview = overview.in_background();
-    let mut live = Live::of(api.clone(), &state.question()).in_background();
-    let mut source: Option<Source> = None;
-    let mut tick = tokio::time::interval(LOGS_EVERY);
+    let mut key_presses = keys::spawn_reader();
+    let mut rows = LivePage::default();
+    let mut overview = overview.spawn();
+    let mut list_events = ListSubscription::for_list(api.clone(), &state.list_query()).spawn();
+    let mut log_reader: Option<TaskLogReader> = None;
+    let mut tick = tokio::time::interval(LOG_POLL_INTERVAL);
     loop {
         draw(&state)?;
-        let act = tokio::select! {
-            key = typed.recv() => state.press(key.context("the terminal is gone")?),
-            Some(event) = live.recv() => {
+        let action = tokio::select! {
+            key = key_presses.recv() => state.handle_key(key.context("the terminal is gone")?),
+            Some(event) = list_events.recv() => {
                 match event {
                     Ok(event) => {
-                        rows.take(event);
-                        state.set_rows(rows.all(), rows.matched);
+                        rows.apply(event);
+                        state.set_rows(rows.to_vec(), rows.matched);
                     }
                     // A filter that the master does not understand, for one.
-                    Err(error) => state.refuse(format!("{error:#}")),
+                    Err(error) => state.show_error(format!("{error:#}")),
                 }
-                Act::Nothing
+                TopAction::None
             }
             event = overview.recv() => {
                 let event = event.context("nobody tells how the cluster is")??;
                 if event.name == "page" {
                     state.overview = event.data;
                 }
-                Act::Nothing
+                TopAction::None
             }
-            _ = tick.tick(), if source.is_some() => Act::Read,
+            _ = tick.tick(), if log_reader.is_some() => TopAction::RefreshLogs,
         };
-        match act {
-            Act::Nothing => {}
-            Act::Leave => return Ok(ExitCode::SUCCESS),
-            Act::List => {
-                rows = Rows::default();
-                live = Live::of(api.clone(), &state.question()).in_background();
+        match action {
+            TopAction::None => {}
+            TopAction::Quit => return Ok(ExitCode::SUCCESS),
+            TopAction::ReloadList => {
+                rows = LivePage::default();
+                list_events = ListSubscription::for_list(api.clone(), &state.list_query()).spawn();
             }
-            Act::Close => source = None,
-            Act::Logs(task) => match Source::of_task(&api, &task).await {
-                Ok(it) => source = Some(it),
-                Err(error) => state.say(format!("{error:#}")),
+            TopAction::ClosePager => log_reader = None,
+            TopAction::OpenLogs(task) => match TaskLogReader::for_task(&api, &task).await {
+                Ok(reader) => log_reader = Some(reader),
+                Err(error) => state.set_status(format!("{error:#}")),
             },
-            Act::Read => {
-                if let Some(source) = &source {
-                    let read = tokio::time::timeout(PATIENCE, newest(source)).await;
-                    let lines = match read {
+            TopAction::RefreshLogs => {
+                if let Some(log_reader) = &log_reader {
+                    let result =
+                        tokio::time::timeout(LOG_READ_TIMEOUT, read_log_tail(log_reader)).await;
+                    let lines = match result {
                         Ok(Ok(lines)) => lines,
                         Ok(Err(error)) => vec![format!("{error:#}")],
                         Err(_) => vec!["its agent does not answer".to_owned()],
                     };
-                    state.fill(lines);
+                    state.set_pager_lines(lines);
                 }
             }
-            Act::Explain(framework) => match why(&api, &framework).await {
-                Ok(lines) => state.fill(lines),
-                Err(error) => state.say(format!("{error:#}")),
+            TopAction::Explain(framework) => match explain_offers(&api, &framework).await {
+                Ok(lines) => state.set_pager_lines(lines),
+                Err(error) => state.set_status(format!("{error:#}")),
             },
-            Act::Do(call) => match change(&api, &call).await {
-                Ok(()) => state.say("done".to_owned()),
-                Err(error) => state.say(format!("{error:#}")),
+            TopAction::Execute(operation) => match execute_operation(&api, &operation).await {
+                Ok(()) => state.set_status("done".to_owned()),
+                Err(error) => state.set_status(format!("{error:#}")),
             },
         }
     }
 }
 
-fn draw(state: &State) -> Result<()> {
+fn draw(state: &TopState) -> Result<()> {
     let (width, height) = terminal::size().unwrap_or((80, 24));
-    let frame = screen::frame(state, width.into(), height.into());
-    let mut to = io::stdout().lock();
-    to.write_all(frame.as_bytes())?;
-    Ok(to.flush()?)
+    let frame = screen::render_frame(state, width.into(), height.into());
+    let mut stdout = io::stdout().lock();
+    stdout.write_all(frame.as_bytes())?;
+    Ok(stdout.flush()?)
 }
 
 /// The end of both streams of a task.
-async fn newest(source: &Source) -> Result<Vec<String>> {
+async fn read_log_tail(reader: &TaskLogReader) -> Result<Vec<String>> {
     let mut lines = Vec::new();
-    for stream in [Stream::Stderr, Stream::Stdout] {
-        source.go_back(stream, LINES).await?;
-        let mut to = To::Memory(Vec::new());
-        source.copy(stream, From::Start, false, &mut to).await?;
-        let To::Memory(data) = to else { continue };
+    for stream in [LogStream::Stderr, LogStream::Stdout] {
+        reader.seek_to_last_lines(stream, MAX_LOG_LINES).await?;
+        let mut sink = LogDestination::Memory(Vec::new());
+        reader
+            .copy(stream, StartPosition::Start, false, &mut sink)
+            .await?;
+        let LogDestination::Memory(data) = sink else {
+            continue;
+        };
         if data.is_empty() {
             continue;
         }
@@ -182,31 +187,31 @@ async fn newest(source: &Source) -> Result<Vec<String>> {
 }
 
 /// Why a framework gets what it gets.
-async fn why(api: &Api, framework: &str) -> Result<Vec<String>> {
-    let answer = api
+async fn explain_offers(api: &Api, framework: &str) -> Result<Vec<String>> {
+    let explanation = api
         .master("/allocator/explain", &[("framework", framework)])
         .await?;
-    let answer = wire::from_value(&answer)?;
-    let names = explain::Names::of(api, &answer).await;
-    explain::lines(&answer, &names)
+    let explanation = wire::from_value(&explanation)?;
+    let names = explain::DisplayNames::fetch(api, &explanation).await;
+    explain::format_explanation(&explanation, &names)
 }
 
 /// Something that a key has changed, after a question.
 #[derive(Debug, Clone, PartialEq)]
-enum Call {
+enum ClusterOperation {
     Kill { framework: String, task: String },
     Drain { agent: String },
 }
 
-async fn change(api: &Api, call: &Call) -> Result<()> {
-    match call {
-        Call::Kill { framework, task } => {
+async fn execute_operation(api: &Api, operation: &ClusterOperation) -> Result<()> {
+    match operation {
+        ClusterOperation::Kill { framework, task } => {
             let body = json!({ "framework_id": framework, "task_id": task });
             api.post("/tepui/v1/kill", &body).await?;
         }
-        Call::Drain { agent } => {
-            let order = json!({ "agent_id": { "value": agent } });
-            api.call("DRAIN_AGENT", order).await?;
+        ClusterOperation::Drain { agent } => {
+            let request = json!({ "agent_id": { "value": agent } });
+            api.call("DRAIN_AGENT", request).await?;
         }
     }
     Ok(())

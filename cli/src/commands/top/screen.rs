@@ -1,125 +1,125 @@
 //! Draws `tepui top`.
 
-use super::state::{State, Text};
+use super::state::{Pager, TopState};
 use crate::{
     commands::status,
-    output::{self, Look, harmless},
+    output::{self, TableStyle, sanitize},
 };
 use std::fmt::Write as _;
 
 const BOLD: &str = "\x1b[1m";
 const REVERSED: &str = "\x1b[7m";
-const PLAIN: &str = "\x1b[0m";
+const RESET: &str = "\x1b[0m";
 /// Letters of a bar.
-const BAR: usize = 24;
+const BAR_WIDTH: usize = 24;
 /// Things that need attention and are named.
-const NAMED: usize = 3;
+const MAX_ALERTS: usize = 3;
 
 /// The bytes that fill a terminal of this size.
-pub(super) fn frame(state: &State, width: usize, height: usize) -> String {
-    let mut lines = head(state);
-    let room = height.saturating_sub(lines.len() + 2);
-    match &state.text {
-        Some(text) => lines.extend(read(text, room)),
-        None => lines.extend(table(state, width, room)),
+pub(super) fn render_frame(state: &TopState, width: usize, height: usize) -> String {
+    let mut lines = render_header(state);
+    let body_height = height.saturating_sub(lines.len() + 2);
+    match &state.pager {
+        Some(pager) => lines.extend(render_pager(pager, body_height)),
+        None => lines.extend(render_table(state, width, body_height)),
     }
     lines.truncate(height.saturating_sub(1));
     lines.resize(height.saturating_sub(1), String::new());
-    lines.push(foot(state));
+    lines.push(render_footer(state));
     let mut frame = String::from("\x1b[H");
-    for (at, line) in lines.iter().enumerate() {
-        let end = if at + 1 < lines.len() { "\r\n" } else { "" };
+    for (index, line) in lines.iter().enumerate() {
+        let end = if index + 1 < lines.len() { "\r\n" } else { "" };
         // Writing into a string cannot fail.
-        let _ = write!(frame, "{}{PLAIN}\x1b[K{end}", clipped(line, width));
+        let _ = write!(frame, "{}{RESET}\x1b[K{end}", clip_to_width(line, width));
     }
     frame
 }
 
 /// How the cluster is.
-fn head(state: &State) -> Vec<String> {
-    let facts = status::facts(&state.overview);
-    let fact = |name: &str| {
-        facts
+fn render_header(state: &TopState) -> Vec<String> {
+    let fields = status::summary_fields(&state.overview);
+    let field = |name: &str| {
+        fields
             .iter()
             .find(|(it, _)| *it == name)
             .map_or("", |(_, it)| it)
     };
     let bar = |name: &str, kind: &str| {
-        let amount = |what: &str| {
-            state.overview["resources"][kind][what]
+        let amount = |key: &str| {
+            state.overview["resources"][kind][key]
                 .as_f64()
                 .unwrap_or(0.0)
         };
         let share = amount("used") / amount("total").max(f64::MIN_POSITIVE);
-        let full = (share.clamp(0.0, 1.0) * BAR as f64).round() as usize;
+        let filled = (share.clamp(0.0, 1.0) * BAR_WIDTH as f64).round() as usize;
         format!(
             "{name:<7} [{}{}] {}",
-            "|".repeat(full),
-            " ".repeat(BAR - full),
-            fact(name)
+            "|".repeat(filled),
+            " ".repeat(BAR_WIDTH - filled),
+            field(name)
         )
     };
-    let cluster = [fact("cluster"), fact("leader")].map(str::to_owned);
+    let cluster = [field("cluster"), field("leader")].map(str::to_owned);
     let cluster: Vec<_> = cluster.into_iter().filter(|it| !it.is_empty()).collect();
     let mut lines = vec![
         format!(
-            "{BOLD}{}{PLAIN}  agents: {}",
+            "{BOLD}{}{RESET}  agents: {}",
             cluster.join(" at "),
-            fact("agents")
+            field("agents")
         ),
         format!(
             "tasks: {}  frameworks: {}",
-            fact("tasks"),
-            fact("frameworks")
+            field("tasks"),
+            field("frameworks")
         ),
         bar("cpus", "cpus"),
         bar("memory", "mem"),
     ];
-    let attention = status::attention(&state.overview);
+    let alerts = status::alerts(&state.overview);
     lines.extend(
-        attention
+        alerts
             .iter()
-            .take(NAMED)
-            .map(|it| format!("! {}", harmless(&it.1))),
+            .take(MAX_ALERTS)
+            .map(|it| format!("! {}", sanitize(&it.1))),
     );
     lines.push(String::new());
     lines
 }
 
 /// The list, as much of it as there is room for, with the chosen row in it.
-fn table(state: &State, width: usize, room: usize) -> Vec<String> {
-    let list = state.view.list();
-    let rows = room.saturating_sub(1);
-    let begin = (state.selected + 1).saturating_sub(rows);
-    let shown: Vec<_> = state.rows.iter().skip(begin).take(rows).collect();
+fn render_table(state: &TopState, width: usize, height: usize) -> Vec<String> {
+    let list = state.view.list_spec();
+    let rows = height.saturating_sub(1);
+    let first_visible = (state.selected + 1).saturating_sub(rows);
+    let visible: Vec<_> = state.rows.iter().skip(first_visible).take(rows).collect();
     let headings = list
         .columns
         .iter()
         .enumerate()
         .map(|(at, it)| match state.sort {
-            Some((by, falls)) if by == at => {
-                format!("{}{}", it.heading, if falls { "-" } else { "+" })
+            Some((sort_column, descending)) if sort_column == at => {
+                format!("{}{}", it.heading, if descending { "-" } else { "+" })
             }
             _ => it.heading.to_owned(),
         });
     let headings: Vec<String> = headings.collect();
     let cells = || {
-        let cells = shown
+        let cells = visible
             .iter()
             .map(|row| list.columns.iter().map(|it| (it.show)(row)).collect());
         cells.collect::<Vec<Vec<String>>>()
     };
-    let look = |coloured| Look {
+    let style = |colored| TableStyle {
         width: Some(width),
-        coloured,
-        wraps: false,
+        colored,
+        wrap: false,
     };
-    let is_coloured = std::env::var_os("NO_COLOR").is_none();
-    let mut lines = output::table(&look(is_coloured), headings.clone(), cells());
-    let at = state.selected - begin + 1;
-    if !shown.is_empty() {
+    let use_color = std::env::var_os("NO_COLOR").is_none();
+    let mut lines = output::render_table(&style(use_color), headings.clone(), cells());
+    let at = state.selected - first_visible + 1;
+    if !visible.is_empty() {
         // Colours would end the mark.
-        let plain = output::table(&look(false), headings, cells());
+        let plain = output::render_table(&style(false), headings, cells());
         if let (Some(line), Some(plain)) = (lines.get_mut(at), plain.get(at)) {
             *line = format!("{REVERSED}{plain:<width$}");
         }
@@ -127,61 +127,65 @@ fn table(state: &State, width: usize, room: usize) -> Vec<String> {
     lines
 }
 
-fn read(text: &Text, room: usize) -> Vec<String> {
-    let room = room.saturating_sub(1);
-    let all = &text.lines;
-    let begin = match text.follows {
-        true => all.len().saturating_sub(room + text.below),
-        false => text.below,
+fn render_pager(pager: &Pager, height: usize) -> Vec<String> {
+    let height = height.saturating_sub(1);
+    let all = &pager.lines;
+    let first_visible = match pager.follow_tail {
+        true => all.len().saturating_sub(height + pager.scroll_offset),
+        false => pager.scroll_offset,
     };
-    let title = format!("{BOLD}{}{PLAIN}", text.title);
-    let lines = all.iter().skip(begin).take(room).map(|it| harmless(it));
+    let title = format!("{BOLD}{}{RESET}", pager.title);
+    let lines = all
+        .iter()
+        .skip(first_visible)
+        .take(height)
+        .map(|it| sanitize(it));
     std::iter::once(title).chain(lines).collect()
 }
 
-fn foot(state: &State) -> String {
-    match &state.typing {
-        Some(typed) => format!("/{typed}_"),
-        None if !state.said.is_empty() => harmless(&state.said),
+fn render_footer(state: &TopState) -> String {
+    match &state.filter_input {
+        Some(input) => format!("/{input}_"),
+        None if !state.status_message.is_empty() => sanitize(&state.status_message),
         None => {
-            let (list, shown) = (state.view.list().one, state.rows.len());
-            let of = match state.matched > shown {
-                true => format!("{shown} of {}", state.matched),
-                false => shown.to_string(),
+            let (list, row_count) = (state.view.list_spec().singular, state.rows.len());
+            let count = match state.matched > row_count {
+                true => format!("{row_count} of {}", state.matched),
+                false => row_count.to_string(),
             };
             let filter = match state.filter.as_str() {
                 "" => String::new(),
-                some => format!("  where {some}"),
+                conditions => format!("  where {conditions}"),
             };
-            format!("{of} {list}s{filter}   / filter   Enter more   l logs   ? keys   q out")
+            format!("{count} {list}s{filter}   / filter   Enter more   l logs   ? keys   q out")
         }
     }
 }
 
 /// As much of a line as the terminal is wide; what steers it takes no room.
-fn clipped(line: &str, width: usize) -> String {
+fn clip_to_width(line: &str, width: usize) -> String {
     let mut clipped = String::new();
-    let (mut seen, mut steers) = (0, false);
-    for letter in line.chars() {
-        match letter {
-            '\x1b' => steers = true,
-            _ if steers => steers = !letter.is_ascii_alphabetic(),
-            _ if seen == width => continue,
-            _ => seen += 1,
+    let (mut visible_width, mut in_escape) = (0, false);
+    for ch in line.chars() {
+        match ch {
+            '\x1b' => in_escape = true,
+            _ if in_escape => in_escape = !ch.is_ascii_alphabetic(),
+            _ if visible_width == width => continue,
+            _ => visible_width += 1,
         }
-        clipped.push(letter);
+        clipped.push(ch);
     }
     clipped
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{super::state::View, *};
+    use super::{super::state::TopView, *};
     use serde_json::json;
 
     #[test]
-    fn a_frame_has_the_terminals_size() {
-        let mut state = State::new(View::Tasks, String::new(), false);
+    fn frame_matches_terminal_size() {
+        let mut state = TopState::new(TopView::Tasks, String::new(), false);
         state.overview = json!({
             "cluster": "blue", "agents": { "active": 2 }, "tasks": { "running": 60 },
             "resources": { "cpus": { "total": 4.0, "used": 2.0 } },
@@ -191,7 +195,7 @@ mod tests {
         let row = |at| json!({ "key": at, "id": format!("web.{at}"), "state": "running", "message": message });
         state.set_rows((0..60).map(row).collect(), 60);
         state.selected = 59;
-        let frame = frame(&state, 70, 20);
+        let frame = render_frame(&state, 70, 20);
         let lines: Vec<&str> = frame.split("\r\n").collect();
         assert_eq!(lines.len(), 20);
         for expected in [
@@ -205,18 +209,18 @@ mod tests {
             assert!(frame.contains(expected), "{expected}: {frame}");
         }
         for line in lines {
-            let mut steers = false;
-            let seen = line.chars().filter(|it| {
-                let was = steers;
-                steers = *it == '\x1b' || (steers && !it.is_ascii_alphabetic());
-                !was && !steers
+            let mut in_escape = false;
+            let visible = line.chars().filter(|it| {
+                let was_in_escape = in_escape;
+                in_escape = *it == '\x1b' || (in_escape && !it.is_ascii_alphabetic());
+                !was_in_escape && !in_escape
             });
-            assert!(seen.count() <= 70, "{line:?}");
+            assert!(visible.count() <= 70, "{line:?}");
         }
     }
 
     #[test]
-    fn what_steers_takes_no_room() {
-        assert_eq!(clipped("\x1b[1mabc\x1b[0m", 2), "\x1b[1mab\x1b[0m");
+    fn escape_sequences_have_no_width() {
+        assert_eq!(clip_to_width("\x1b[1mabc\x1b[0m", 2), "\x1b[1mab\x1b[0m");
     }
 }

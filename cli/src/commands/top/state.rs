@@ -1,16 +1,16 @@
 //! What `tepui top` shows, and what keys do to it.
 
-use super::{Call, keys::Key};
+use super::{ClusterOperation, keys::KeyPress};
 use crate::lists::{
-    columns::{AGENTS, FRAMEWORKS, List, ROLES, TASKS, is_over, plain},
-    pages::Question,
+    columns::{AGENTS, FRAMEWORKS, ListSpec, ROLES, TASKS, format_field, is_terminated},
+    pages::ListQuery,
 };
 use serde_json::Value;
 use tepui_operator_api::text;
 
 /// A list that fills the screen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub(super) enum View {
+pub(super) enum TopView {
     /// Tasks
     #[value(aliases = ["pods", "pod"])]
     Tasks,
@@ -23,69 +23,69 @@ pub(super) enum View {
     Roles,
 }
 
-impl View {
-    pub(super) fn list(self) -> &'static List {
+impl TopView {
+    pub(super) fn list_spec(self) -> &'static ListSpec {
         match self {
-            View::Tasks => &TASKS,
-            View::Agents => &AGENTS,
-            View::Frameworks => &FRAMEWORKS,
-            View::Roles => &ROLES,
+            TopView::Tasks => &TASKS,
+            TopView::Agents => &AGENTS,
+            TopView::Frameworks => &FRAMEWORKS,
+            TopView::Roles => &ROLES,
         }
     }
 }
 
 /// What a key asks of the program.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) enum Act {
-    Nothing,
-    Leave,
+pub(super) enum TopAction {
+    None,
+    Quit,
     /// Another list, filter or order.
-    List,
+    ReloadList,
     /// Show what this task writes.
-    Logs(Value),
+    OpenLogs(Value),
     /// Look at it again.
-    Read,
+    RefreshLogs,
     /// Show why this framework gets what it gets.
     Explain(String),
     /// A text was closed.
-    Close,
-    Do(Call),
+    ClosePager,
+    Execute(ClusterOperation),
 }
 
 /// A text over the list.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(super) struct Text {
+pub(super) struct Pager {
     pub(super) title: String,
     pub(super) lines: Vec<String>,
     /// Lines that are scrolled away at the end.
-    pub(super) below: usize,
+    pub(super) scroll_offset: usize,
     /// Whether its end is what matters.
-    pub(super) follows: bool,
+    pub(super) follow_tail: bool,
 }
 
 /// Everything that is seen.
 #[derive(Debug)]
-pub(super) struct State {
-    pub(super) view: View,
+pub(super) struct TopState {
+    pub(super) view: TopView,
     pub(super) filter: String,
     /// The filter while it is typed.
-    pub(super) typing: Option<String>,
+    pub(super) filter_input: Option<String>,
     /// The column that rows are sorted by, and whether they fall; as the master has them when not chosen.
     pub(super) sort: Option<(usize, bool)>,
     pub(super) rows: Vec<Value>,
     pub(super) matched: usize,
     pub(super) selected: usize,
     pub(super) overview: Value,
-    pub(super) text: Option<Text>,
+    pub(super) pager: Option<Pager>,
     /// A sentence for the last line.
-    pub(super) said: String,
-    question: Option<Call>,
-    writes: bool,
+    pub(super) status_message: String,
+    pending_operation: Option<ClusterOperation>,
+    allow_writes: bool,
     /// `g` was typed, and waits for where to go.
-    goes: bool,
+    awaiting_view_key: bool,
 }
 
-const HELP: &[&str] = &[
+const HELP_LINES: &[&str] = &[
     "g t, g a, g f, g r   tasks, agents, frameworks, roles",
     "/                    filter, such as: state=failed since<10m name~web",
     "up, down, j, k       choose a row; also Page Up, Page Down, Home, End",
@@ -97,248 +97,252 @@ const HELP: &[&str] = &[
     "Esc, q               back, and out",
 ];
 
-impl State {
-    pub(super) fn new(view: View, filter: String, writes: bool) -> State {
-        State {
+impl TopState {
+    pub(super) fn new(view: TopView, filter: String, allow_writes: bool) -> TopState {
+        TopState {
             view,
             filter,
-            typing: None,
+            filter_input: None,
             sort: None,
             rows: Vec::new(),
             matched: 0,
             selected: 0,
             overview: Value::Null,
-            text: None,
-            said: String::new(),
-            question: None,
-            writes,
-            goes: false,
+            pager: None,
+            status_message: String::new(),
+            pending_operation: None,
+            allow_writes,
+            awaiting_view_key: false,
         }
     }
 
     /// What the master is asked for.
-    pub(super) fn question(&self) -> Question {
-        let list = self.view.list();
-        let speaks = self.filter.contains("state");
-        let filter = match speaks {
+    pub(super) fn list_query(&self) -> ListQuery {
+        let list = self.view.list_spec();
+        let filters_on_state = self.filter.contains("state");
+        let filter = match filters_on_state {
             true => self.filter.clone(),
-            false => format!("{} {}", list.present, self.filter)
+            false => format!("{} {}", list.live_filter, self.filter)
                 .trim()
                 .to_owned(),
         };
-        let sort = self.sort.map(|(at, falls)| {
-            let sign = if falls { "-" } else { "" };
-            format!("{sign}{}", list.columns[at].fields[0])
+        let sort = self.sort.map(|(index, descending)| {
+            let sign = if descending { "-" } else { "" };
+            format!("{sign}{}", list.columns[index].fields[0])
         });
-        Question {
+        ListQuery {
             path: list.path,
             filter,
             sort: sort.unwrap_or_default(),
-            ..Question::default()
+            ..ListQuery::default()
         }
     }
 
     /// Takes a new page; the row that was chosen stays chosen.
     pub(super) fn set_rows(&mut self, rows: Vec<Value>, matched: usize) {
-        let key = self.row().map(|it| text(it, "key").to_owned());
-        let at = rows
+        let key = self.selected_row().map(|it| text(it, "key").to_owned());
+        let index = rows
             .iter()
             .position(|it| Some(text(it, "key")) == key.as_deref());
-        self.selected = at.unwrap_or(self.selected.min(rows.len().saturating_sub(1)));
+        self.selected = index.unwrap_or(self.selected.min(rows.len().saturating_sub(1)));
         (self.rows, self.matched) = (rows, matched);
     }
 
-    pub(super) fn refuse(&mut self, why: String) {
+    pub(super) fn show_error(&mut self, error: String) {
         self.set_rows(Vec::new(), 0);
-        self.say(why);
+        self.set_status(error);
     }
 
-    pub(super) fn say(&mut self, what: String) {
-        self.said = what;
+    pub(super) fn set_status(&mut self, message: String) {
+        self.status_message = message;
     }
 
     /// Puts lines into the text that is open.
-    pub(super) fn fill(&mut self, lines: Vec<String>) {
-        if let Some(text) = &mut self.text {
-            text.lines = lines;
+    pub(super) fn set_pager_lines(&mut self, lines: Vec<String>) {
+        if let Some(pager) = &mut self.pager {
+            pager.lines = lines;
         }
     }
 
-    fn row(&self) -> Option<&Value> {
+    fn selected_row(&self) -> Option<&Value> {
         self.rows.get(self.selected)
     }
 
-    fn open(&mut self, title: impl Into<String>, lines: Vec<String>, follows: bool) {
-        self.text = Some(Text {
+    fn open_pager(&mut self, title: impl Into<String>, lines: Vec<String>, follow_tail: bool) {
+        self.pager = Some(Pager {
             title: title.into(),
             lines,
-            below: 0,
-            follows,
+            scroll_offset: 0,
+            follow_tail,
         });
     }
 
     /// Does what a key stands for.
-    pub(super) fn press(&mut self, key: Key) -> Act {
-        if key == Key::Interrupt {
-            return Act::Leave;
+    pub(super) fn handle_key(&mut self, key: KeyPress) -> TopAction {
+        if key == KeyPress::Interrupt {
+            return TopAction::Quit;
         }
-        self.said.clear();
-        if let Some(call) = self.question.take() {
+        self.status_message.clear();
+        if let Some(operation) = self.pending_operation.take() {
             return match key {
-                Key::Letter('y' | 'Y') => Act::Do(call),
-                _ => Act::Nothing,
+                KeyPress::Char('y' | 'Y') => TopAction::Execute(operation),
+                _ => TopAction::None,
             };
         }
-        if self.typing.is_some() {
-            return self.type_filter(key);
+        if self.filter_input.is_some() {
+            return self.handle_filter_key(key);
         }
-        if self.text.is_some() {
-            return self.scroll(key);
+        if self.pager.is_some() {
+            return self.handle_pager_key(key);
         }
-        if std::mem::take(&mut self.goes) {
+        if std::mem::take(&mut self.awaiting_view_key) {
             let view = match key {
-                Key::Letter('t') => View::Tasks,
-                Key::Letter('a') => View::Agents,
-                Key::Letter('f') => View::Frameworks,
-                Key::Letter('r') => View::Roles,
-                _ => return Act::Nothing,
+                KeyPress::Char('t') => TopView::Tasks,
+                KeyPress::Char('a') => TopView::Agents,
+                KeyPress::Char('f') => TopView::Frameworks,
+                KeyPress::Char('r') => TopView::Roles,
+                _ => return TopAction::None,
             };
             // A filter is about the fields of one list.
             (self.view, self.sort, self.selected) = (view, None, 0);
             self.filter.clear();
-            return Act::List;
+            return TopAction::ReloadList;
         }
         let last = self.rows.len().saturating_sub(1);
-        let to = |at: usize| at.min(last);
+        let clamp = |index: usize| index.min(last);
         match key {
-            Key::Letter('q') | Key::Escape => return Act::Leave,
-            Key::Letter('g') => self.goes = true,
-            Key::Letter('/') => self.typing = Some(self.filter.clone()),
-            Key::Letter('?' | 'h') => {
-                let lines = HELP.iter().map(|it| (*it).to_owned()).collect();
-                self.open("keys", lines, false);
+            KeyPress::Char('q') | KeyPress::Escape => return TopAction::Quit,
+            KeyPress::Char('g') => self.awaiting_view_key = true,
+            KeyPress::Char('/') => self.filter_input = Some(self.filter.clone()),
+            KeyPress::Char('?' | 'h') => {
+                let lines = HELP_LINES.iter().map(|it| (*it).to_owned()).collect();
+                self.open_pager("keys", lines, false);
             }
-            Key::Down | Key::Letter('j') => self.selected = to(self.selected + 1),
-            Key::Up | Key::Letter('k') => self.selected = self.selected.saturating_sub(1),
-            Key::PageDown => self.selected = to(self.selected + 20),
-            Key::PageUp => self.selected = self.selected.saturating_sub(20),
-            Key::Home => self.selected = 0,
-            Key::End => self.selected = last,
-            Key::Letter('<') => return self.sort_by(-1),
-            Key::Letter('>') => return self.sort_by(1),
-            Key::Letter('i') => {
-                let (at, falls) = self.sort.unwrap_or((0, true));
-                self.sort = Some((at, !falls));
-                return Act::List;
+            KeyPress::Down | KeyPress::Char('j') => self.selected = clamp(self.selected + 1),
+            KeyPress::Up | KeyPress::Char('k') => self.selected = self.selected.saturating_sub(1),
+            KeyPress::PageDown => self.selected = clamp(self.selected + 20),
+            KeyPress::PageUp => self.selected = self.selected.saturating_sub(20),
+            KeyPress::Home => self.selected = 0,
+            KeyPress::End => self.selected = last,
+            KeyPress::Char('<') => return self.move_sort_column(-1),
+            KeyPress::Char('>') => return self.move_sort_column(1),
+            KeyPress::Char('i') => {
+                let (index, descending) = self.sort.unwrap_or((0, true));
+                self.sort = Some((index, !descending));
+                return TopAction::ReloadList;
             }
-            _ => return self.about_row(key),
+            _ => return self.handle_row_key(key),
         }
-        Act::Nothing
+        TopAction::None
     }
 
     /// Keys that are about the row that is chosen.
-    fn about_row(&mut self, key: Key) -> Act {
-        let Some(row) = self.row().cloned() else {
-            return Act::Nothing;
+    fn handle_row_key(&mut self, key: KeyPress) -> TopAction {
+        let Some(row) = self.selected_row().cloned() else {
+            return TopAction::None;
         };
-        let id = text(&row, self.view.list().id).to_owned();
+        let id = text(&row, self.view.list_spec().id_field).to_owned();
         match (key, self.view) {
-            (Key::Enter, _) => {
+            (KeyPress::Enter, _) => {
                 let fields = row.as_object().into_iter().flatten();
                 let fields = fields.filter(|(name, _)| *name != "key");
-                let lines = fields.map(|(name, _)| format!("{name:<16} {}", plain(&row, name)));
+                let lines =
+                    fields.map(|(name, _)| format!("{name:<16} {}", format_field(&row, name)));
                 let lines = lines.collect();
-                self.open(id, lines, false);
+                self.open_pager(id, lines, false);
             }
-            (Key::Letter('l'), View::Tasks) => {
-                self.open(format!("what {id} writes"), Vec::new(), true);
-                return Act::Logs(row);
+            (KeyPress::Char('l'), TopView::Tasks) => {
+                self.open_pager(format!("what {id} writes"), Vec::new(), true);
+                return TopAction::OpenLogs(row);
             }
-            (Key::Letter('e'), View::Tasks | View::Frameworks) => {
+            (KeyPress::Char('e'), TopView::Tasks | TopView::Frameworks) => {
                 let framework = match self.view {
-                    View::Tasks => text(&row, "framework").to_owned(),
+                    TopView::Tasks => text(&row, "framework").to_owned(),
                     _ => id,
                 };
-                self.open(format!("offers of {framework}"), Vec::new(), false);
-                return Act::Explain(framework);
+                self.open_pager(format!("offers of {framework}"), Vec::new(), false);
+                return TopAction::Explain(framework);
             }
-            (Key::Letter('x'), _) if !self.writes => {
-                self.say("nothing is changed from here without --write".to_owned());
+            (KeyPress::Char('x'), _) if !self.allow_writes => {
+                self.set_status("nothing is changed from here without --write".to_owned());
             }
-            (Key::Letter('x'), View::Tasks) if !is_over(&row) => {
-                self.say(format!(
+            (KeyPress::Char('x'), TopView::Tasks) if !is_terminated(&row) => {
+                self.set_status(format!(
                     "kill {id} of {}? y, or any other key",
                     text(&row, "framework_name")
                 ));
                 let framework = text(&row, "framework").to_owned();
-                self.question = Some(Call::Kill {
+                self.pending_operation = Some(ClusterOperation::Kill {
                     framework,
                     task: id,
                 });
             }
-            (Key::Letter('x'), View::Agents) => {
-                let (host, tasks) = (text(&row, "host"), plain(&row, "tasks"));
-                self.say(format!(
+            (KeyPress::Char('x'), TopView::Agents) => {
+                let (host, tasks) = (text(&row, "host"), format_field(&row, "tasks"));
+                self.set_status(format!(
                     "drain {host}, and end its {tasks} tasks? y, or any other key"
                 ));
-                self.question = Some(Call::Drain { agent: id });
+                self.pending_operation = Some(ClusterOperation::Drain { agent: id });
             }
             _ => {}
         }
-        Act::Nothing
+        TopAction::None
     }
 
-    fn sort_by(&mut self, step: isize) -> Act {
-        let columns = self.view.list().columns.len();
-        let at = match self.sort {
-            Some((at, _)) => at.saturating_add_signed(step).min(columns - 1),
+    fn move_sort_column(&mut self, step: isize) -> TopAction {
+        let columns = self.view.list_spec().columns.len();
+        let index = match self.sort {
+            Some((index, _)) => index.saturating_add_signed(step).min(columns - 1),
             None => 0,
         };
-        self.sort = Some((at, self.sort.is_some_and(|(_, falls)| falls)));
-        Act::List
+        self.sort = Some((index, self.sort.is_some_and(|(_, descending)| descending)));
+        TopAction::ReloadList
     }
 
-    fn type_filter(&mut self, key: Key) -> Act {
-        let Some(typed) = &mut self.typing else {
-            return Act::Nothing;
+    fn handle_filter_key(&mut self, key: KeyPress) -> TopAction {
+        let Some(input) = &mut self.filter_input else {
+            return TopAction::None;
         };
         match key {
-            Key::Letter(letter) => typed.push(letter),
-            Key::Backspace => drop(typed.pop()),
-            Key::Escape => self.typing = None,
-            Key::Enter => {
-                self.filter = self.typing.take().unwrap_or_default();
+            KeyPress::Char(ch) => input.push(ch),
+            KeyPress::Backspace => drop(input.pop()),
+            KeyPress::Escape => self.filter_input = None,
+            KeyPress::Enter => {
+                self.filter = self.filter_input.take().unwrap_or_default();
                 self.selected = 0;
-                return Act::List;
+                return TopAction::ReloadList;
             }
             _ => {}
         }
-        Act::Nothing
+        TopAction::None
     }
 
-    fn scroll(&mut self, key: Key) -> Act {
-        let Some(text) = &mut self.text else {
-            return Act::Nothing;
+    fn handle_pager_key(&mut self, key: KeyPress) -> TopAction {
+        let Some(pager) = &mut self.pager else {
+            return TopAction::None;
         };
-        let most = text.lines.len().saturating_sub(1);
+        let max_offset = pager.lines.len().saturating_sub(1);
         // What follows its end is scrolled from there, the rest from its beginning.
-        let (up, down) = match text.follows {
+        let (up, down) = match pager.follow_tail {
             true => (1, -1),
             false => (-1, 1),
         };
         let step = match key {
-            Key::Escape | Key::Letter('q') | Key::Enter | Key::Letter('l') => {
-                self.text = None;
-                return Act::Close;
+            KeyPress::Escape | KeyPress::Char('q') | KeyPress::Enter | KeyPress::Char('l') => {
+                self.pager = None;
+                return TopAction::ClosePager;
             }
-            Key::Up | Key::Letter('k') => up,
-            Key::Down | Key::Letter('j') => down,
-            Key::PageUp => 20 * up,
-            Key::PageDown => 20 * down,
+            KeyPress::Up | KeyPress::Char('k') => up,
+            KeyPress::Down | KeyPress::Char('j') => down,
+            KeyPress::PageUp => 20 * up,
+            KeyPress::PageDown => 20 * down,
             _ => 0,
         };
-        text.below = text.below.saturating_add_signed(step).min(most);
-        Act::Nothing
+        pager.scroll_offset = pager
+            .scroll_offset
+            .saturating_add_signed(step)
+            .min(max_offset);
+        TopAction::None
     }
 }
 
@@ -347,65 +351,68 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    fn press(state: &mut State, keys: &str) -> Act {
-        let mut last = Act::Nothing;
+    fn press_keys(state: &mut TopState, keys: &str) -> TopAction {
+        let mut last = TopAction::None;
         for key in keys.chars() {
-            last = state.press(match key {
-                '\n' => Key::Enter,
-                '\x1b' => Key::Escape,
-                other => Key::Letter(other),
+            last = state.handle_key(match key {
+                '\n' => KeyPress::Enter,
+                '\x1b' => KeyPress::Escape,
+                other => KeyPress::Char(other),
             });
         }
         last
     }
 
-    fn with_tasks(writes: bool) -> State {
-        let mut state = State::new(View::Tasks, String::new(), writes);
+    fn state_with_tasks(allow_writes: bool) -> TopState {
+        let mut state = TopState::new(TopView::Tasks, String::new(), allow_writes);
         let row = |id: &str| json!({ "key": id, "id": id, "state": "running", "framework": "F" });
         state.set_rows(vec![row("a"), row("b"), row("c")], 3);
         state
     }
 
     #[test]
-    fn keys_are_those_of_the_web_interface() {
-        let mut state = with_tasks(false);
-        assert_eq!(press(&mut state, "ga"), Act::List);
+    fn key_bindings_match_web_ui() {
+        let mut state = state_with_tasks(false);
+        assert_eq!(press_keys(&mut state, "ga"), TopAction::ReloadList);
         assert_eq!(
-            (state.view, state.question().path),
-            (View::Agents, "list/agents")
+            (state.view, state.list_query().path),
+            (TopView::Agents, "list/agents")
         );
-        assert_eq!(press(&mut state, "gt/name~web\n"), Act::List);
-        assert!(state.question().filter.ends_with("name~web"));
-        assert_eq!(press(&mut state, "/state=failed\x1b"), Act::Nothing);
-        assert!(state.question().filter.ends_with("name~web"));
-        assert_eq!(press(&mut state, ">>i"), Act::List);
-        assert_eq!(state.question().sort, "-state");
-        assert_eq!(press(&mut state, "?q"), Act::Close);
-        assert_eq!(press(&mut state, "q"), Act::Leave);
+        assert_eq!(
+            press_keys(&mut state, "gt/name~web\n"),
+            TopAction::ReloadList
+        );
+        assert!(state.list_query().filter.ends_with("name~web"));
+        assert_eq!(press_keys(&mut state, "/state=failed\x1b"), TopAction::None);
+        assert!(state.list_query().filter.ends_with("name~web"));
+        assert_eq!(press_keys(&mut state, ">>i"), TopAction::ReloadList);
+        assert_eq!(state.list_query().sort, "-state");
+        assert_eq!(press_keys(&mut state, "?q"), TopAction::ClosePager);
+        assert_eq!(press_keys(&mut state, "q"), TopAction::Quit);
     }
 
     #[test]
-    fn nothing_is_killed_without_a_question() {
-        let mut state = with_tasks(false);
-        assert_eq!(press(&mut state, "xy"), Act::Nothing);
-        let mut state = with_tasks(true);
-        assert_eq!(press(&mut state, "xn"), Act::Nothing);
-        assert_eq!(press(&mut state, "y"), Act::Nothing);
+    fn kill_requires_write_flag_and_confirmation() {
+        let mut state = state_with_tasks(false);
+        assert_eq!(press_keys(&mut state, "xy"), TopAction::None);
+        let mut state = state_with_tasks(true);
+        assert_eq!(press_keys(&mut state, "xn"), TopAction::None);
+        assert_eq!(press_keys(&mut state, "y"), TopAction::None);
         let (framework, task) = ("F".into(), "b".into());
         assert_eq!(
-            press(&mut state, "jxy"),
-            Act::Do(Call::Kill { framework, task })
+            press_keys(&mut state, "jxy"),
+            TopAction::Execute(ClusterOperation::Kill { framework, task })
         );
     }
 
     #[test]
-    fn the_chosen_row_stays_chosen() {
-        let mut state = with_tasks(false);
-        press(&mut state, "jj");
+    fn selection_follows_row_across_updates() {
+        let mut state = state_with_tasks(false);
+        press_keys(&mut state, "jj");
         let rows = vec![state.rows[2].clone(), state.rows[0].clone()];
         state.set_rows(rows, 2);
         assert_eq!(state.selected, 0);
         state.set_rows(Vec::new(), 0);
-        assert_eq!(press(&mut state, "jlex\n"), Act::Nothing);
+        assert_eq!(press_keys(&mut state, "jlex\n"), TopAction::None);
     }
 }

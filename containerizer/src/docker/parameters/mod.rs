@@ -9,61 +9,61 @@ mod ports;
 pub mod table;
 mod values;
 
-use super::{create_request::Creation, mapping::OWNER_LABEL};
-use crate::sandbox_paths::{Place, View};
+use super::{create_request::CreateRequest, mapping::OWNER_LABEL};
+use crate::sandbox_paths::{ResolvedPath, SandboxView};
 use bollard::models::{
     DeviceRequest, HealthConfig, HostConfigCgroupnsModeEnum, ResourcesBlkioWeightDevice,
     RestartPolicy, RestartPolicyNameEnum, ThrottleDevice,
 };
-pub(in crate::docker) use networks::connect;
+pub(in crate::docker) use networks::finish_endpoints;
 use std::{cell::Cell, str::FromStr};
-use table::Effect;
+use table::ParameterSupport;
 use tepui_model::wire;
 
 /// Bytes of all files that the parameters of a container name. What is in them is held in memory, several times.
-const MAX_TEXTS: usize = 4 << 20;
+const MAX_TOTAL_FILE_BYTES: usize = 4 << 20;
 
 /// What parameters may name on the agent's machine.
-pub struct Files<'a> {
+pub struct ParameterFiles<'a> {
     /// The sandbox, for relative paths.
-    view: &'a View,
-    read: &'a dyn Fn(&Place) -> Result<String, String>,
+    resolver: &'a SandboxView,
+    read: &'a dyn Fn(&ResolvedPath) -> Result<String, String>,
     /// Bytes that were read.
-    taken: Cell<usize>,
+    bytes_read: Cell<usize>,
 }
 
-impl<'a> Files<'a> {
+impl<'a> ParameterFiles<'a> {
     /// `read` reads a file of the machine, or one that is below the sandbox or a volume.
-    pub fn new(view: &'a View, read: &'a dyn Fn(&Place) -> Result<String, String>) -> Files<'a> {
-        Files {
-            view,
+    pub fn new(resolver: &'a SandboxView, read: &'a dyn Fn(&ResolvedPath) -> Result<String, String>) -> ParameterFiles<'a> {
+        ParameterFiles {
+            resolver,
             read,
-            taken: Cell::new(0),
+            bytes_read: Cell::new(0),
         }
     }
 
-    fn text(&self, path: &str) -> Result<String, String> {
-        let place = match path.starts_with('/') {
-            true => Place::of(path.into()),
+    fn read_file(&self, path: &str) -> Result<String, String> {
+        let location = match path.starts_with('/') {
+            true => ResolvedPath::from_root(path.into()),
             false => {
-                let place = self.view.resolve(path);
-                place.map_err(|_| "a file inside the sandbox")?
+                let location = self.resolver.resolve(path);
+                location.map_err(|_| "a file inside the sandbox")?
             }
         };
-        let text = (self.read)(&place)?;
-        self.taken.set(self.taken.get() + text.len());
-        match self.taken.get() > MAX_TEXTS {
+        let content = (self.read)(&location)?;
+        self.bytes_read.set(self.bytes_read.get() + content.len());
+        match self.bytes_read.get() > MAX_TOTAL_FILE_BYTES {
             true => Err(format!(
-                "one of files with at most {MAX_TEXTS} bytes in all"
+                "one of files with at most {MAX_TOTAL_FILE_BYTES} bytes in all"
             )),
-            false => Ok(text),
+            false => Ok(content),
         }
     }
 }
 
 /// What becomes of the image before the container is made.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Pull {
+pub enum PullPolicy {
     /// It is pulled when the engine does not have it.
     #[default]
     Missing,
@@ -75,11 +75,11 @@ pub enum Pull {
 
 /// Whether a parameter `rm` asks for the container's removal at its end. The engine is not told:
 /// the exit status and the last output would go with the container.
-pub fn removes_at_end(container: Option<&wire::ContainerInfo>) -> bool {
+pub fn removes_on_exit(container: Option<&wire::ContainerInfo>) -> bool {
     let parameters = container.and_then(|it| it.docker.as_ref());
-    let mut all = parameters.into_iter().flat_map(|it| &it.parameters).rev();
-    all.find(|it| it.key == "rm")
-        .is_some_and(|it| values::flag(&it.value) == Some(true))
+    let mut reversed = parameters.into_iter().flat_map(|it| &it.parameters).rev();
+    reversed.find(|it| it.key == "rm")
+        .is_some_and(|it| values::parse_bool(&it.value) == Some(true))
 }
 
 /// Applies one option.
@@ -87,10 +87,10 @@ pub fn removes_at_end(container: Option<&wire::ContainerInfo>) -> bool {
 /// # Errors
 /// Names the parameter and what would be right.
 pub fn apply(
-    creation: &mut Creation,
+    request: &mut CreateRequest,
     key: &str,
     value: &str,
-    files: &Files<'_>,
+    files: &ParameterFiles<'_>,
 ) -> Result<(), String> {
     let Some(parameter) = table::find(key) else {
         return Err(format!(
@@ -98,29 +98,29 @@ pub fn apply(
              dashes"
         ));
     };
-    let named = |right: String| format!("docker parameter {key}={value:?}: must be {right}");
+    let invalid_value = |expected: String| format!("docker parameter {key}={value:?}: must be {expected}");
     let name = parameter.names[0];
-    match parameter.effect {
-        Effect::Works => set(creation, name, value, files).map_err(named),
-        Effect::Refused(reason) => Err(format!("docker parameter {key} is not allowed: {reason}")),
-        Effect::Idle([], _) => Ok(()),
-        Effect::Idle(values, reason) => {
-            let switch = values::flag(value).filter(|_| values[0].parse::<bool>().is_ok());
-            let text = switch.map_or(value.to_owned(), |it| it.to_string());
-            match values.contains(&text.as_str()) {
+    match parameter.support {
+        ParameterSupport::Supported => apply_option(request, name, value, files).map_err(invalid_value),
+        ParameterSupport::Rejected(reason) => Err(format!("docker parameter {key} is not allowed: {reason}")),
+        ParameterSupport::Ignored([], _) => Ok(()),
+        ParameterSupport::Ignored(values, reason) => {
+            let boolean = values::parse_bool(value).filter(|_| values[0].parse::<bool>().is_ok());
+            let normalized = boolean.map_or(value.to_owned(), |it| it.to_string());
+            match values.contains(&normalized.as_str()) {
                 true => Ok(()),
-                false => Err(named(format!("{}: {reason}", values.join(" or ")))),
+                false => Err(invalid_value(format!("{}: {reason}", values.join(" or ")))),
             }
         }
     }
 }
 
-fn set(creation: &mut Creation, name: &str, value: &str, files: &Files<'_>) -> Result<(), String> {
+fn apply_option(request: &mut CreateRequest, name: &str, value: &str, files: &ParameterFiles<'_>) -> Result<(), String> {
     let number = || value.parse::<i64>().map_err(|_| "a whole number");
-    let flag = || values::flag(value).ok_or("true or false");
-    let size = || values::size(value).ok_or("a size such as 64m");
+    let flag = || values::parse_bool(value).ok_or("true or false");
+    let size = || values::parse_size(value).ok_or("a size such as 64m");
     let pair = || value.split_once('=').unwrap_or((value, ""));
-    let duration = || values::duration(value).ok_or("a time such as 1m30s");
+    let duration = || values::parse_duration(value).ok_or("a time such as 1m30s");
     // `/dev/sda:<rest>`
     let device = || {
         let parts = value.split_once(':');
@@ -128,7 +128,7 @@ fn set(creation: &mut Creation, name: &str, value: &str, files: &Files<'_>) -> R
             .filter(|it| it.0.starts_with('/'))
             .ok_or("/dev/...:number")
     };
-    let text = || Some(value.to_owned());
+    let owned_value = || Some(value.to_owned());
     match name {
         // Read by `Streams::of`.
         "attach" => {
@@ -146,28 +146,28 @@ fn set(creation: &mut Creation, name: &str, value: &str, files: &Files<'_>) -> R
                 return Err("NAME=value".into());
             }
             match value.contains('=') {
-                true => creation.environment.set(name.into(), content.into()),
+                true => request.environment.set(name.into(), content.into()),
                 // A name alone stands for what the task has of it, which is there; if that is
                 // nothing, the image's is taken away.
-                false => creation.environment.name(name.into()),
+                false => request.environment.declare(name.into()),
             }
         }
         "env-file" => {
-            for (name, content) in values::lines(&files.text(value)?)? {
+            for (name, content) in values::parse_env_file(&files.read_file(value)?)? {
                 // Variables of files yield to all others.
                 if let Some(content) = content {
-                    creation.environment.set_missing(name, content);
+                    request.environment.set_if_absent(name, content);
                 }
             }
         }
         "label" => {
             let (name, content) = value.split_once('=').unwrap_or((value, ""));
-            set_label(creation, name, content, true)?;
+            set_label(request, name, content, true)?;
         }
         "label-file" => {
-            for (name, content) in values::lines(&files.text(value)?)? {
+            for (name, content) in values::parse_env_file(&files.read_file(value)?)? {
                 set_label(
-                    creation,
+                    request,
                     &name,
                     content.as_deref().unwrap_or_default(),
                     false,
@@ -175,74 +175,74 @@ fn set(creation: &mut Creation, name: &str, value: &str, files: &Files<'_>) -> R
             }
         }
         "expose" => {
-            ports::expose(&mut creation.body, value).ok_or("port[-port][/protocol]")?;
-            few_ports(creation)?;
+            ports::expose(&mut request.body, value).ok_or("port[-port][/protocol]")?;
+            check_port_limits(request)?;
         }
         "publish" => {
-            ports::publish(&mut creation.body, value)
+            ports::publish(&mut request.body, value)
                 .ok_or("[address:][host port:]container port[/protocol], with equal ranges")?;
-            few_ports(creation)?;
+            check_port_limits(request)?;
         }
-        "network" => networks::network(creation, value)?,
+        "network" => networks::apply_network(request, value)?,
         "ip" | "ip6" | "link-local-ip" | "mac-address" | "network-alias" => {
-            networks::endpoint(creation, name, value)?;
+            networks::apply_endpoint_option(request, name, value)?;
         }
-        "mount" => mounts::mount(creation, value, files)?,
-        "volume" => mounts::volume(creation, value, files)?,
-        "tmpfs" => mounts::tmpfs(creation, value)?,
-        "security-opt" => security(creation, value, files)?,
-        "platform" => creation.platform = text(),
+        "mount" => mounts::apply_mount(request, value, files)?,
+        "volume" => mounts::apply_volume(request, value, files)?,
+        "tmpfs" => mounts::apply_tmpfs(request, value)?,
+        "security-opt" => apply_security_opt(request, value, files)?,
+        "platform" => request.platform = owned_value(),
         "pull" => {
-            creation.pull = match value {
-                "always" => Pull::Always,
-                "missing" => Pull::Missing,
-                "never" => Pull::Never,
+            request.pull = match value {
+                "always" => PullPolicy::Always,
+                "missing" => PullPolicy::Missing,
+                "never" => PullPolicy::Never,
                 _ => return Err("always, missing or never".into()),
             };
         }
         "kernel-memory" => {
-            creation.kernel_memory = Some(size()?);
-            creation.needs("kernel-memory", ..42);
+            request.kernel_memory = Some(size()?);
+            request.require_api_version("kernel-memory", ..42);
         }
-        "log-driver" => creation.log_driver = text(),
+        "log-driver" => request.log_driver = owned_value(),
         "log-opt" => {
             let (name, content) = pair();
-            creation
+            request
                 .log_options
                 .insert(name.to_owned(), content.to_owned());
         }
         "annotation" => {
             let (name, content) = pair();
-            creation.needs("annotation", 43..);
-            let all = creation.host().annotations.get_or_insert_default();
-            all.insert(name.to_owned(), content.to_owned());
+            request.require_api_version("annotation", 43..);
+            let entries = request.host_config().annotations.get_or_insert_default();
+            entries.insert(name.to_owned(), content.to_owned());
         }
         "health-cmd" if value.is_empty() => {}
         "health-cmd" => {
-            health(creation).test = Some(vec!["CMD-SHELL".to_owned(), value.to_owned()]);
+            health_config(request).test = Some(vec!["CMD-SHELL".to_owned(), value.to_owned()]);
         }
         "no-healthcheck" => {
             if flag()? {
-                health(creation).test = Some(vec!["NONE".to_owned()]);
+                health_config(request).test = Some(vec!["NONE".to_owned()]);
             }
         }
-        "health-interval" => health(creation).interval = Some(duration()?),
-        "health-timeout" => health(creation).timeout = Some(duration()?),
-        "health-start-period" => health(creation).start_period = Some(duration()?),
+        "health-interval" => health_config(request).interval = Some(duration()?),
+        "health-timeout" => health_config(request).timeout = Some(duration()?),
+        "health-start-period" => health_config(request).start_period = Some(duration()?),
         "health-start-interval" => {
-            health(creation).start_interval = Some(duration()?);
-            creation.needs("health-start-interval", 44..);
+            health_config(request).start_interval = Some(duration()?);
+            request.require_api_version("health-start-interval", 44..);
         }
-        "health-retries" => health(creation).retries = Some(number()?),
-        "hostname" => creation.body.hostname = text(),
-        "domainname" => creation.body.domainname = text(),
-        "user" => creation.body.user = text(),
-        "workdir" => creation.body.working_dir = text(),
+        "health-retries" => health_config(request).retries = Some(number()?),
+        "hostname" => request.body.hostname = owned_value(),
+        "domainname" => request.body.domainname = owned_value(),
+        "user" => request.body.user = owned_value(),
+        "workdir" => request.body.working_dir = owned_value(),
         // Empty, it takes the image's away.
-        "entrypoint" => creation.body.entrypoint = Some(vec![value.to_owned()]),
-        "stop-signal" => creation.body.stop_signal = text(),
-        "stop-timeout" => creation.body.stop_timeout = Some(number()?),
-        "tty" => creation.body.tty = Some(flag()?),
+        "entrypoint" => request.body.entrypoint = Some(vec![value.to_owned()]),
+        "stop-signal" => request.body.stop_signal = owned_value(),
+        "stop-timeout" => request.body.stop_timeout = Some(number()?),
+        "tty" => request.body.tty = Some(flag()?),
         "add-host" => {
             let (name, address) = value
                 .split_once(['=', ':'])
@@ -250,21 +250,21 @@ fn set(creation: &mut Creation, name: &str, value: &str, files: &Files<'_>) -> R
                 .ok_or("name:address")?;
             let address = address.trim_start_matches('[').trim_end_matches(']');
             push(
-                &mut creation.host().extra_hosts,
+                &mut request.host_config().extra_hosts,
                 &format!("{name}:{address}"),
             );
         }
         "gpus" => {
-            let request = values::gpus(value).ok_or("all, a number, or \"device=0,1\"")?;
+            let device_request = values::parse_gpus(value).ok_or("all, a number, or \"device=0,1\"")?;
             // It replaces what the task's gpus come to, and no device of a `device`.
-            creation.gpus = 0;
-            let requests = creation.host().device_requests.get_or_insert_default();
+            request.gpus = 0;
+            let requests = request.host_config().device_requests.get_or_insert_default();
             requests.retain(|it| it.driver.as_deref() == Some("cdi"));
-            requests.push(request);
+            requests.push(device_request);
         }
         // A name of the Container Device Interface: vendor.com/class=device.
         "device" if !value.starts_with('/') && value.contains('=') => {
-            let requests = creation.host().device_requests.get_or_insert_default();
+            let requests = request.host_config().device_requests.get_or_insert_default();
             requests.push(DeviceRequest {
                 driver: Some("cdi".to_owned()),
                 device_ids: Some(vec![value.to_owned()]),
@@ -272,14 +272,14 @@ fn set(creation: &mut Creation, name: &str, value: &str, files: &Files<'_>) -> R
             });
         }
         "device" => {
-            let device = values::device(value).ok_or("/dev/x[:/dev/y][:rwm]")?;
-            creation.host().devices.get_or_insert_default().push(device);
+            let device = values::parse_device(value).ok_or("/dev/x[:/dev/y][:rwm]")?;
+            request.host_config().devices.get_or_insert_default().push(device);
         }
         "blkio-weight-device" => {
             let (path, weight) = device()?;
             let weight = weight.parse().map_err(|_| "/dev/...:10 to 1000")?;
-            let all = creation.host().blkio_weight_device.get_or_insert_default();
-            all.push(ResourcesBlkioWeightDevice {
+            let entries = request.host_config().blkio_weight_device.get_or_insert_default();
+            entries.push(ResourcesBlkioWeightDevice {
                 path: Some(path.to_owned()),
                 weight: Some(weight),
             });
@@ -287,37 +287,37 @@ fn set(creation: &mut Creation, name: &str, value: &str, files: &Files<'_>) -> R
         "device-read-bps" | "device-write-bps" | "device-read-iops" | "device-write-iops" => {
             let (path, rate) = device()?;
             let rate = match name.ends_with("bps") {
-                true => values::size(rate).ok_or("/dev/...:size, such as 10mb")?,
+                true => values::parse_size(rate).ok_or("/dev/...:size, such as 10mb")?,
                 false => rate.parse().map_err(|_| "/dev/...:whole number")?,
             };
-            let host = creation.host();
-            let all = match name {
+            let host = request.host_config();
+            let entries = match name {
                 "device-read-bps" => &mut host.blkio_device_read_bps,
                 "device-write-bps" => &mut host.blkio_device_write_bps,
                 "device-read-iops" => &mut host.blkio_device_read_iops,
                 _ => &mut host.blkio_device_write_iops,
             };
-            all.get_or_insert_default().push(ThrottleDevice {
+            entries.get_or_insert_default().push(ThrottleDevice {
                 path: Some(path.to_owned()),
                 rate: Some(rate),
             });
         }
-        _ => host(creation, name, value)?,
+        _ => apply_host_config_option(request, name, value)?,
     }
     Ok(())
 }
 
 /// Options that are one field of the engine's `HostConfig`.
-fn host(creation: &mut Creation, name: &str, value: &str) -> Result<(), String> {
-    let host = creation.host();
+fn apply_host_config_option(request: &mut CreateRequest, name: &str, value: &str) -> Result<(), String> {
+    let host = request.host_config();
     let number = || value.parse::<i64>().map_err(|_| "a whole number");
-    let flag = || values::flag(value).ok_or("true or false");
-    let size = || values::size(value).ok_or("a size such as 64m");
-    let text = || Some(value.to_owned());
+    let flag = || values::parse_bool(value).ok_or("true or false");
+    let size = || values::parse_size(value).ok_or("a size such as 64m");
+    let owned_value = || Some(value.to_owned());
     let pair = || value.split_once('=').ok_or("name=value");
     match name {
         "volumes-from" => push(&mut host.volumes_from, value),
-        "volume-driver" => host.volume_driver = text(),
+        "volume-driver" => host.volume_driver = owned_value(),
         "dns" => {
             value
                 .parse::<std::net::IpAddr>()
@@ -335,17 +335,17 @@ fn host(creation: &mut Creation, name: &str, value: &str) -> Result<(), String> 
         "publish-all" => host.publish_all_ports = Some(flag()?),
         "read-only" => host.readonly_rootfs = Some(flag()?),
         "init" => host.init = Some(flag()?),
-        "ipc" => host.ipc_mode = text(),
-        "pid" => host.pid_mode = text(),
-        "uts" => host.uts_mode = text(),
-        "userns" => host.userns_mode = text(),
-        "cgroup-parent" => host.cgroup_parent = text(),
+        "ipc" => host.ipc_mode = owned_value(),
+        "pid" => host.pid_mode = owned_value(),
+        "uts" => host.uts_mode = owned_value(),
+        "userns" => host.userns_mode = owned_value(),
+        "cgroup-parent" => host.cgroup_parent = owned_value(),
         "cgroupns" => {
             let mode = HostConfigCgroupnsModeEnum::from_str(value);
             host.cgroupns_mode = Some(mode.map_err(|_| "host or private")?);
         }
-        "runtime" => host.runtime = text(),
-        "restart" => host.restart_policy = Some(restart(value)?),
+        "runtime" => host.runtime = owned_value(),
+        "restart" => host.restart_policy = Some(parse_restart_policy(value)?),
         "cpu-shares" => host.cpu_shares = Some(number()?),
         "cpu-quota" | "cpu-period" => {
             // The engine takes quota or whole processors, not both.
@@ -365,8 +365,8 @@ fn host(creation: &mut Creation, name: &str, value: &str) -> Result<(), String> 
             host.cpu_period = None;
             host.nano_cpus = Some((cpus * 1e9).round() as i64);
         }
-        "cpuset-cpus" => host.cpuset_cpus = text(),
-        "cpuset-mems" => host.cpuset_mems = text(),
+        "cpuset-cpus" => host.cpuset_cpus = owned_value(),
+        "cpuset-mems" => host.cpuset_mems = owned_value(),
         "memory" => host.memory = Some(size()?),
         "memory-swap" if value == "-1" => host.memory_swap = Some(-1),
         "memory-swap" => host.memory_swap = Some(size()?),
@@ -389,20 +389,20 @@ fn host(creation: &mut Creation, name: &str, value: &str) -> Result<(), String> 
         "shm-size" => host.shm_size = Some(size()?),
         "sysctl" | "storage-opt" => {
             let (key, content) = pair()?;
-            let all = match name {
+            let entries = match name {
                 "sysctl" => &mut host.sysctls,
                 _ => &mut host.storage_opt,
             };
-            let all = all.get_or_insert_default();
-            all.insert(key.to_owned(), content.to_owned());
+            let entries = entries.get_or_insert_default();
+            entries.insert(key.to_owned(), content.to_owned());
         }
         "ulimit" => {
             let limit =
-                values::ulimit(value).ok_or("name=soft[:hard], such as nofile=1024:2048")?;
-            let all = host.ulimits.get_or_insert_default();
+                values::parse_ulimit(value).ok_or("name=soft[:hard], such as nofile=1024:2048")?;
+            let entries = host.ulimits.get_or_insert_default();
             // A later one replaces an earlier one, and the task's own rlimits.
-            all.retain(|it| it.name != limit.name);
-            all.push(limit);
+            entries.retain(|it| it.name != limit.name);
+            entries.push(limit);
         }
         // A test applies every entry of the table, so this is never seen.
         other => return Err(format!("implemented, which {other} is not")),
@@ -410,70 +410,70 @@ fn host(creation: &mut Creation, name: &str, value: &str) -> Result<(), String> 
     Ok(())
 }
 
-fn few_ports(creation: &Creation) -> Result<(), String> {
-    let count = creation.body.exposed_ports.as_ref().map_or(0, Vec::len);
-    let host = creation.body.host_config.as_ref();
+fn check_port_limits(request: &CreateRequest) -> Result<(), String> {
+    let exposed = request.body.exposed_ports.as_ref().map_or(0, Vec::len);
+    let host = request.body.host_config.as_ref();
     let published = host.and_then(|it| it.port_bindings.as_ref());
     let published = published.map_or(0, |it| it.len());
-    match count > ports::MAX_PORTS {
-        true => Err(format!("one of at most {} ports in all", ports::MAX_PORTS)),
-        false if published > ports::MAX_PUBLISHED => Err(format!(
+    match exposed > ports::MAX_EXPOSED_PORTS {
+        true => Err(format!("one of at most {} ports in all", ports::MAX_EXPOSED_PORTS)),
+        false if published > ports::MAX_PUBLISHED_PORTS => Err(format!(
             "one of at most {} published ports in all",
-            ports::MAX_PUBLISHED
+            ports::MAX_PUBLISHED_PORTS
         )),
         false => Ok(()),
     }
 }
 
-fn health(creation: &mut Creation) -> &mut HealthConfig {
-    creation.body.healthcheck.get_or_insert_default()
+fn health_config(request: &mut CreateRequest) -> &mut HealthConfig {
+    request.body.healthcheck.get_or_insert_default()
 }
 
 /// `no`, `always`, `unless-stopped`, `on-failure[:times]`.
-fn restart(value: &str) -> Result<RestartPolicy, String> {
-    let right = "no, always, unless-stopped or on-failure[:times]";
-    let (name, times) = value.split_once(':').unwrap_or((value, ""));
+fn parse_restart_policy(value: &str) -> Result<RestartPolicy, String> {
+    let expected = "no, always, unless-stopped or on-failure[:times]";
+    let (name, max_retries) = value.split_once(':').unwrap_or((value, ""));
     let name = match name {
         "" => RestartPolicyNameEnum::NO,
-        other => RestartPolicyNameEnum::from_str(other).map_err(|_| right)?,
+        other => RestartPolicyNameEnum::from_str(other).map_err(|_| expected)?,
     };
-    let times = match times {
+    let max_retries = match max_retries {
         "" => None,
-        _ if name != RestartPolicyNameEnum::ON_FAILURE => return Err(right.into()),
-        times => Some(times.parse().map_err(|_| right)?),
+        _ if name != RestartPolicyNameEnum::ON_FAILURE => return Err(expected.into()),
+        max_retries => Some(max_retries.parse().map_err(|_| expected)?),
     };
     Ok(RestartPolicy {
         name: Some(name),
-        maximum_retry_count: times,
+        maximum_retry_count: max_retries,
     })
 }
 
 /// The command line reads profiles itself and knows one word that the engine does not.
-fn security(creation: &mut Creation, value: &str, files: &Files<'_>) -> Result<(), String> {
+fn apply_security_opt(request: &mut CreateRequest, value: &str, files: &ParameterFiles<'_>) -> Result<(), String> {
     let parts = value.split_once('=').or_else(|| value.split_once(':'));
     let option = match parts {
         None if value == "no-new-privileges" => value.to_owned(),
         None => return Err("name=value or no-new-privileges".into()),
         Some(("systempaths", "unconfined")) => {
-            let host = creation.host();
+            let host = request.host_config();
             host.masked_paths = Some(Vec::new());
             host.readonly_paths = Some(Vec::new());
             return Ok(());
         }
         Some(("seccomp", profile)) if !matches!(profile, "unconfined" | "builtin") => {
-            let text = files.text(profile)?;
-            let profile: serde_json::Value = serde_json::from_str(&text)
+            let content = files.read_file(profile)?;
+            let profile: serde_json::Value = serde_json::from_str(&content)
                 .map_err(|error| format!("a profile in JSON: {error}"))?;
             format!("seccomp={profile}")
         }
         Some((name, content)) => format!("{name}={content}"),
     };
-    push(&mut creation.host().security_opt, &option);
+    push(&mut request.host_config().security_opt, &option);
     Ok(())
 }
 
 fn set_label(
-    creation: &mut Creation,
+    request: &mut CreateRequest,
     name: &str,
     value: &str,
     replace: bool,
@@ -483,7 +483,7 @@ fn set_label(
     if name.is_empty() || rest.is_some_and(|it| it.starts_with('.')) {
         return Err(format!("a label that does not begin with {prefix}."));
     }
-    let labels = creation.body.labels.get_or_insert_default();
+    let labels = request.body.labels.get_or_insert_default();
     if replace || !labels.contains_key(name) {
         labels.insert(name.to_owned(), value.to_owned());
     }

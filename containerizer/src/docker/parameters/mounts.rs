@@ -1,6 +1,6 @@
 //! `mount` and `volume`.
 
-use super::{Creation, Files, values};
+use super::{CreateRequest, ParameterFiles, values};
 use crate::docker::volumes;
 use bollard::models::{
     Mount, MountBindOptions, MountBindOptionsPropagationEnum as Propagation, MountImageOptions,
@@ -12,8 +12,8 @@ use std::str::FromStr;
 ///
 /// # Errors
 /// The field that is wrong, and what would be right.
-pub(super) fn mount(creation: &mut Creation, value: &str, files: &Files<'_>) -> Result<(), String> {
-    let fields = values::fields(value).ok_or("fields between commas")?;
+pub(super) fn apply_mount(request: &mut CreateRequest, value: &str, files: &ParameterFiles<'_>) -> Result<(), String> {
+    let fields = values::split_csv_fields(value).ok_or("fields between commas")?;
     // As the command line: a volume unless it says otherwise.
     let mut mount = Mount {
         typ: Some(MountType::VOLUME),
@@ -23,16 +23,16 @@ pub(super) fn mount(creation: &mut Creation, value: &str, files: &Files<'_>) -> 
     for field in &fields {
         let (key, value) = field.split_once('=').unwrap_or((field, ""));
         let key = key.to_ascii_lowercase();
-        let right = |what: &str| format!("{key}={value:?} in it must be {what}");
+        let invalid_field = |expected: &str| format!("{key}={value:?} in it must be {expected}");
         match key.as_str() {
             "type" => {
                 let kind = MountType::from_str(&value.to_ascii_lowercase());
-                mount.typ = Some(kind.map_err(|_| right("bind, volume, tmpfs or image"))?);
+                mount.typ = Some(kind.map_err(|_| invalid_field("bind, volume, tmpfs or image"))?);
             }
             "source" | "src" => mount.source = Some(value.to_owned()),
             "target" | "dst" | "destination" => mount.target = Some(value.to_owned()),
             "readonly" | "ro" => {
-                mount.read_only = Some(values::flag(value).ok_or_else(|| right("true or false"))?);
+                mount.read_only = Some(values::parse_bool(value).ok_or_else(|| invalid_field("true or false"))?);
             }
             "consistency" => mount.consistency = Some(value.to_owned()),
             _ => options.push((key, value)),
@@ -43,26 +43,26 @@ pub(super) fn mount(creation: &mut Creation, value: &str, files: &Files<'_>) -> 
         return Err("a mount with an absolute target".into());
     }
     for (key, value) in options {
-        let right = |what: &str| format!("{key}={value:?} in it must be {what}");
-        let known = match key.split_once('-').map(|it| it.0) {
+        let invalid_field = |expected: &str| format!("{key}={value:?} in it must be {expected}");
+        let matches_type = match key.split_once('-').map(|it| it.0) {
             Some("bind") => mount.typ == Some(MountType::BIND),
             Some("volume") => mount.typ == Some(MountType::VOLUME),
             Some("tmpfs") => mount.typ == Some(MountType::TMPFS),
             Some("image") => mount.typ == Some(MountType::IMAGE),
             _ => false,
         };
-        if !known {
+        if !matches_type {
             return Err(format!("without {key}, which such a mount does not have"));
         }
-        let flag = || values::flag(value).ok_or_else(|| right("true or false"));
+        let flag = || values::parse_bool(value).ok_or_else(|| invalid_field("true or false"));
         let bind = &mut mount.bind_options;
         let volume = &mut mount.volume_options;
         let tmpfs = &mut mount.tmpfs_options;
         match key.as_str() {
             "bind-propagation" => {
                 bind.get_or_insert_default().propagation = Some(
-                    propagation(value)
-                        .ok_or_else(|| right("private, shared, slave or one of them with an r"))?,
+                    parse_propagation(value)
+                        .ok_or_else(|| invalid_field("private, shared, slave or one of them with an r"))?,
                 );
             }
             "bind-nonrecursive" => bind.get_or_insert_default().non_recursive = Some(flag()?),
@@ -73,15 +73,15 @@ pub(super) fn mount(creation: &mut Creation, value: &str, files: &Files<'_>) -> 
                     "disabled" => bind.non_recursive = Some(true),
                     "writable" => bind.read_only_non_recursive = Some(true),
                     "readonly" => bind.read_only_force_recursive = Some(true),
-                    _ => return Err(right("enabled, disabled, writable or readonly")),
+                    _ => return Err(invalid_field("enabled, disabled, writable or readonly")),
                 }
                 if matches!(value, "writable" | "readonly") {
-                    creation.needs("mount with bind-recursive", 44..);
+                    request.require_api_version("mount with bind-recursive", 44..);
                 }
             }
             "volume-nocopy" => volume.get_or_insert_default().no_copy = Some(flag()?),
             "volume-subpath" => {
-                creation.needs("mount with volume-subpath", 45..);
+                request.require_api_version("mount with volume-subpath", 45..);
                 volume.get_or_insert_default().subpath = Some(value.to_owned());
             }
             "volume-label" => {
@@ -90,18 +90,18 @@ pub(super) fn mount(creation: &mut Creation, value: &str, files: &Files<'_>) -> 
                 let labels = labels.get_or_insert_default();
                 labels.insert(name.to_owned(), content.to_owned());
             }
-            "volume-driver" => driver(volume).name = Some(value.to_owned()),
+            "volume-driver" => driver_config(volume).name = Some(value.to_owned()),
             "volume-opt" => {
                 let (name, content) = value.split_once('=').unwrap_or((value, ""));
-                let options = driver(volume).options.get_or_insert_default();
+                let options = driver_config(volume).options.get_or_insert_default();
                 options.insert(name.to_owned(), content.to_owned());
             }
             "tmpfs-size" => {
-                let size = values::size(value).ok_or_else(|| right("a size such as 64m"))?;
+                let size = values::parse_size(value).ok_or_else(|| invalid_field("a size such as 64m"))?;
                 tmpfs.get_or_insert_default().size_bytes = Some(size);
             }
             "tmpfs-mode" => {
-                let mode = i64::from_str_radix(value, 8).map_err(|_| right("octal digits"))?;
+                let mode = i64::from_str_radix(value, 8).map_err(|_| invalid_field("octal digits"))?;
                 tmpfs.get_or_insert_default().mode = Some(mode);
             }
             "image-subpath" => {
@@ -113,25 +113,25 @@ pub(super) fn mount(creation: &mut Creation, value: &str, files: &Files<'_>) -> 
         }
     }
     if mount.typ == Some(MountType::IMAGE) {
-        creation.needs("mount of an image", 48..);
+        request.require_api_version("mount of an image", 48..);
     }
     let source = mount.source.clone().unwrap_or_default();
     if mount.typ == Some(MountType::BIND) && source.is_empty() {
         return Err("a bind mount with a source".into());
     }
     if mount.typ == Some(MountType::BIND) && !source.starts_with('/') {
-        return volumes::through_sandbox(creation, files.view, &source, mount);
+        return volumes::mount_sandbox_path(request, files.resolver, &source, mount);
     }
-    creation.mounts().push(mount);
+    request.mounts().push(mount);
     Ok(())
 }
 
-fn driver(volume: &mut Option<MountVolumeOptions>) -> &mut MountVolumeOptionsDriverConfig {
+fn driver_config(volume: &mut Option<MountVolumeOptions>) -> &mut MountVolumeOptionsDriverConfig {
     let volume = volume.get_or_insert_default();
     volume.driver_config.get_or_insert_default()
 }
 
-fn propagation(text: &str) -> Option<Propagation> {
+fn parse_propagation(text: &str) -> Option<Propagation> {
     Propagation::from_str(text)
         .ok()
         .filter(|_| !text.is_empty())
@@ -141,22 +141,22 @@ fn propagation(text: &str) -> Option<Propagation> {
 ///
 /// # Errors
 /// What would be right.
-pub(super) fn volume(
-    creation: &mut Creation,
+pub(super) fn apply_volume(
+    request: &mut CreateRequest,
     value: &str,
-    files: &Files<'_>,
+    files: &ParameterFiles<'_>,
 ) -> Result<(), String> {
     let Some((source, rest)) = value.split_once(':') else {
         if !value.starts_with('/') {
             return Err("[source:]/path[:options]".into());
         }
-        let volumes = creation.body.volumes.get_or_insert_default();
+        let volumes = request.body.volumes.get_or_insert_default();
         volumes.push(value.to_owned());
         return Ok(());
     };
     if !source.starts_with('.') {
         // The engine reads this text itself, with options that structures do not have.
-        let host = creation.body.host_config.get_or_insert_default();
+        let host = request.body.host_config.get_or_insert_default();
         host.binds.get_or_insert_default().push(value.to_owned());
         return Ok(());
     }
@@ -171,7 +171,7 @@ pub(super) fn volume(
         ..Mount::default()
     };
     for option in options.split(',').filter(|it| !it.is_empty()) {
-        match (option, propagation(option)) {
+        match (option, parse_propagation(option)) {
             ("ro", _) => mount.read_only = Some(true),
             ("rw", _) => {}
             (_, Some(it)) => mount.bind_options.get_or_insert_default().propagation = Some(it),
@@ -182,17 +182,17 @@ pub(super) fn volume(
             }
         }
     }
-    volumes::through_sandbox(creation, files.view, source, mount)
+    volumes::mount_sandbox_path(request, files.resolver, source, mount)
 }
 
 /// `/run`, `/run:size=64m,mode=1777`.
-pub(super) fn tmpfs(creation: &mut Creation, value: &str) -> Result<(), String> {
+pub(super) fn apply_tmpfs(request: &mut CreateRequest, value: &str) -> Result<(), String> {
     let (path, options) = value.split_once(':').unwrap_or((value, ""));
     if !path.starts_with('/') {
         return Err("/path[:options]".into());
     }
-    let host = creation.body.host_config.get_or_insert_default();
-    let all = host.tmpfs.get_or_insert_default();
-    all.insert(path.to_owned(), options.to_owned());
+    let host = request.body.host_config.get_or_insert_default();
+    let mounts = host.tmpfs.get_or_insert_default();
+    mounts.insert(path.to_owned(), options.to_owned());
     Ok(())
 }

@@ -1,19 +1,19 @@
 //! `network` and what belongs to the container's end of it.
 
-use super::{Creation, values};
+use super::{CreateRequest, values};
 use std::net::IpAddr;
 
 /// `host`, `overlay`, `container:other`, or `name=overlay,alias=web,ip=172.30.0.5`.
 ///
 /// # Errors
 /// What would be right.
-pub(super) fn network(creation: &mut Creation, value: &str) -> Result<(), String> {
+pub(super) fn apply_network(request: &mut CreateRequest, value: &str) -> Result<(), String> {
     let fields = match value.contains('=') {
-        true => values::fields(value).ok_or("fields between commas")?,
+        true => values::split_csv_fields(value).ok_or("fields between commas")?,
         false => vec![format!("name={value}")],
     };
     // What other parameters say of the container's end is about the first network.
-    let first = creation.has_network.then(|| creation.endpoint.take());
+    let first_endpoint = request.has_network.then(|| request.endpoint.take());
     let mut name = None;
     for field in &fields {
         let (key, value) = field.split_once('=').ok_or("fields name=value")?;
@@ -21,28 +21,28 @@ pub(super) fn network(creation: &mut Creation, value: &str) -> Result<(), String
             "name" => name = Some(value.to_owned()),
             "driver-opt" => {
                 let (option, content) = value.split_once('=').ok_or("driver-opt=name=value")?;
-                let options = creation.endpoint().driver_opts.get_or_insert_default();
+                let options = request.endpoint().driver_opts.get_or_insert_default();
                 options.insert(option.to_owned(), content.to_owned());
             }
             "gw-priority" => {
                 let priority = value.parse().map_err(|_| "a whole number as gw-priority")?;
-                creation.endpoint().gw_priority = Some(priority);
-                creation.needs("network with gw-priority", 48..);
+                request.endpoint().gw_priority = Some(priority);
+                request.require_api_version("network with gw-priority", 48..);
             }
-            "alias" => endpoint(creation, "network-alias", value)?,
-            key => endpoint(creation, key, value)?,
+            "alias" => apply_endpoint_option(request, "network-alias", value)?,
+            key => apply_endpoint_option(request, key, value)?,
         }
     }
     let name = name.filter(|it| !it.is_empty()).ok_or("a network's name")?;
-    match first {
+    match first_endpoint {
         None => {
-            creation.has_network = true;
-            creation.host().network_mode = Some(name);
+            request.has_network = true;
+            request.host_config().network_mode = Some(name);
         }
-        Some(first) => {
-            let further = std::mem::replace(&mut creation.endpoint, first);
-            creation.further.push((name, further.unwrap_or_default()));
-            creation.needs("a second network", 44..);
+        Some(first_endpoint) => {
+            let extra_endpoint = std::mem::replace(&mut request.endpoint, first_endpoint);
+            request.extra_networks.push((name, extra_endpoint.unwrap_or_default()));
+            request.require_api_version("a second network", 44..);
         }
     }
     Ok(())
@@ -52,7 +52,7 @@ pub(super) fn network(creation: &mut Creation, value: &str) -> Result<(), String
 ///
 /// # Errors
 /// What would be right.
-pub(super) fn endpoint(creation: &mut Creation, key: &str, value: &str) -> Result<(), String> {
+pub(super) fn apply_endpoint_option(request: &mut CreateRequest, key: &str, value: &str) -> Result<(), String> {
     let address = |v6: bool| {
         let address = value.parse::<IpAddr>().ok().filter(|it| it.is_ipv6() == v6);
         let version = if v6 { "IPv6" } else { "IPv4" };
@@ -62,31 +62,31 @@ pub(super) fn endpoint(creation: &mut Creation, key: &str, value: &str) -> Resul
     match key {
         "ip" => {
             let address = address(false)?;
-            let ipam = creation.endpoint().ipam_config.get_or_insert_default();
+            let ipam = request.endpoint().ipam_config.get_or_insert_default();
             ipam.ipv4_address = address;
         }
         "ip6" => {
             let address = address(true)?;
-            let ipam = creation.endpoint().ipam_config.get_or_insert_default();
+            let ipam = request.endpoint().ipam_config.get_or_insert_default();
             ipam.ipv6_address = address;
         }
         "link-local-ip" => {
             value.parse::<IpAddr>().map_err(|_| "an address")?;
-            let ipam = creation.endpoint().ipam_config.get_or_insert_default();
-            let all = ipam.link_local_ips.get_or_insert_default();
-            all.push(value.to_owned());
+            let ipam = request.endpoint().ipam_config.get_or_insert_default();
+            let addresses = ipam.link_local_ips.get_or_insert_default();
+            addresses.push(value.to_owned());
         }
         "network-alias" => {
-            let aliases = creation.endpoint().aliases.get_or_insert_default();
+            let aliases = request.endpoint().aliases.get_or_insert_default();
             aliases.push(value.to_owned());
         }
         "mac-address" => {
             let bytes: Vec<&str> = value.split([':', '-']).collect();
-            let good = |it: &&str| it.len() == 2 && u8::from_str_radix(it, 16).is_ok();
-            if bytes.len() != 6 || !bytes.iter().all(good) {
+            let is_hex_byte = |it: &&str| it.len() == 2 && u8::from_str_radix(it, 16).is_ok();
+            if bytes.len() != 6 || !bytes.iter().all(is_hex_byte) {
                 return Err("six bytes such as 92:d0:c6:0a:29:33".into());
             }
-            creation.mac_address = Some(value.to_owned());
+            request.mac_address = Some(value.to_owned());
         }
         other => return Err(format!("a network without {other}, which is not known")),
     }
@@ -99,20 +99,20 @@ pub(super) fn is_user_defined(mode: &str) -> bool {
 }
 
 /// Puts the container's ends where the engine looks for them, once the network is known.
-pub(in crate::docker) fn connect(creation: &mut Creation) {
-    let host = creation.host();
+pub(in crate::docker) fn finish_endpoints(request: &mut CreateRequest) {
+    let host = request.host_config();
     let mode = host.network_mode.clone().unwrap_or_default();
     let links = host.links.clone();
     if is_user_defined(&mode) && links.is_some() {
-        creation.endpoint().links = links;
+        request.endpoint().links = links;
     }
-    let endpoint = creation.endpoint.take();
+    let endpoint = request.endpoint.take();
     let endpoint = endpoint.filter(|it| is_user_defined(&mode) || *it != Default::default());
-    let mut ends = std::mem::take(&mut creation.further);
-    ends.extend(endpoint.map(|it| (mode, it)));
-    if !ends.is_empty() {
-        let networks = creation.body.networking_config.get_or_insert_default();
-        let all = networks.endpoints_config.get_or_insert_default();
-        all.extend(ends);
+    let mut endpoints = std::mem::take(&mut request.extra_networks);
+    endpoints.extend(endpoint.map(|it| (mode, it)));
+    if !endpoints.is_empty() {
+        let networks = request.body.networking_config.get_or_insert_default();
+        let endpoints_config = networks.endpoints_config.get_or_insert_default();
+        endpoints_config.extend(endpoints);
     }
 }

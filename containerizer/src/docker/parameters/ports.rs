@@ -4,21 +4,21 @@ use bollard::models::{ContainerCreateBody, PortBinding};
 use std::net::IpAddr;
 
 /// Ports that all options of a container expose together: all that there are, by each protocol, and some twice.
-pub const MAX_PORTS: usize = 200_000;
+pub const MAX_EXPOSED_PORTS: usize = 200_000;
 
 /// Ports that all options publish together: for each the engine may run a process, which is in nobody's limits.
-pub const MAX_PUBLISHED: usize = 1000;
+pub const MAX_PUBLISHED_PORTS: usize = 1000;
 
 /// First and last port.
-type Range = (u16, u16);
+type PortRange = (u16, u16);
 
-fn range(text: &str) -> Option<Range> {
+fn parse_range(text: &str) -> Option<PortRange> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
-    let (first, last): Range = (first.parse().ok()?, last.parse().ok()?);
+    let (first, last): PortRange = (first.parse().ok()?, last.parse().ok()?);
     (first > 0 && first <= last).then_some((first, last))
 }
 
-fn with_protocol(text: &str) -> Option<(&str, String)> {
+fn split_protocol(text: &str) -> Option<(&str, String)> {
     let (port, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
     let protocol = protocol.to_ascii_lowercase();
     matches!(protocol.as_str(), "tcp" | "udp" | "sctp").then_some((port, protocol))
@@ -26,8 +26,8 @@ fn with_protocol(text: &str) -> Option<(&str, String)> {
 
 /// `80`, `8080-8090/udp`.
 pub fn expose(body: &mut ContainerCreateBody, value: &str) -> Option<()> {
-    let (ports, protocol) = with_protocol(value)?;
-    let (first, last) = range(ports)?;
+    let (ports, protocol) = split_protocol(value)?;
+    let (first, last) = parse_range(ports)?;
     let exposed = body.exposed_ports.get_or_insert_default();
     // Some may be there already: `Creation::finish` sees to that once, for all.
     exposed.extend((first..=last).map(|port| format!("{port}/{protocol}")));
@@ -40,14 +40,14 @@ pub fn publish(body: &mut ContainerCreateBody, value: &str) -> Option<()> {
     let short;
     let value = match value.contains('=') {
         true => {
-            short = shortened(value)?;
+            short = to_short_syntax(value)?;
             &short
         }
         false => value,
     };
-    let (value, protocol) = with_protocol(value)?;
-    let (outside, inside) = value.rsplit_once(':').unwrap_or(("", value));
-    let (address, outside) = outside.rsplit_once(':').unwrap_or(("", outside));
+    let (value, protocol) = split_protocol(value)?;
+    let (host_ports, container_ports) = value.rsplit_once(':').unwrap_or(("", value));
+    let (address, host_ports) = host_ports.rsplit_once(':').unwrap_or(("", host_ports));
     let address = address
         .strip_prefix('[')
         .map_or(Some(address), |it| it.strip_suffix(']'))?;
@@ -55,22 +55,22 @@ pub fn publish(body: &mut ContainerCreateBody, value: &str) -> Option<()> {
         "" => None,
         other => Some(other.parse::<IpAddr>().ok()?.to_string()),
     };
-    let (first, last) = range(inside)?;
-    let outer = match outside {
+    let (first, last) = parse_range(container_ports)?;
+    let host_range = match host_ports {
         // Any that is free.
         "" | "0" => None,
-        other => Some(range(other)?),
+        other => Some(parse_range(other)?),
     };
     let count = last - first;
-    let host_port = |at: u16| match outer {
+    let host_port = |offset: u16| match host_range {
         None => Some(String::new()),
-        Some((first, last)) if last - first == count => Some((first + at).to_string()),
+        Some((first, last)) if last - first == count => Some((first + offset).to_string()),
         // The engine takes a free one of them.
-        Some(_) if count == 0 => Some(outside.to_owned()),
+        Some(_) if count == 0 => Some(host_ports.to_owned()),
         Some(_) => None,
     };
-    for at in 0..=count {
-        let port = format!("{}/{protocol}", first + at);
+    for offset in 0..=count {
+        let port = format!("{}/{protocol}", first + offset);
         expose(body, &port)?;
         let host = body.host_config.get_or_insert_default();
         host.port_bindings
@@ -80,13 +80,13 @@ pub fn publish(body: &mut ContainerCreateBody, value: &str) -> Option<()> {
             .get_or_insert_default()
             .push(PortBinding {
                 host_ip: address.clone(),
-                host_port: Some(host_port(at)?),
+                host_port: Some(host_port(offset)?),
             });
     }
     Some(())
 }
 
-fn shortened(value: &str) -> Option<String> {
+fn to_short_syntax(value: &str) -> Option<String> {
     let (mut target, mut published, mut protocol) = (None, "", "tcp");
     for field in value.split(',') {
         match field.split_once('=')? {
@@ -126,7 +126,7 @@ mod tests {
 
     #[test]
     fn published_ports() {
-        for (value, wanted) in [
+        for (value, expected) in [
             ("80", &["  80/tcp"][..]),
             ("8080:80", &[" 8080 80/tcp"]),
             ("8080:80/UDP", &[" 8080 80/udp"]),
@@ -138,7 +138,7 @@ mod tests {
             ("8000-8010:80", &[" 8000-8010 80/tcp"]),
             ("published=8080,target=80,protocol=udp", &[" 8080 80/udp"]),
         ] {
-            assert_eq!(published(value).expect(value), wanted, "{value}");
+            assert_eq!(published(value).expect(value), expected, "{value}");
         }
         for value in [
             "",

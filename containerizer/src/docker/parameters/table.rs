@@ -2,209 +2,209 @@
 
 /// What is done with an option.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Effect {
+pub enum ParameterSupport {
     /// It goes to the engine, or the agent does what it asks for.
-    Works,
+    Supported,
     /// These values are taken (all, when there are none), and there is nothing to do.
-    Idle(&'static [&'static str], &'static str),
+    Ignored(&'static [&'static str], &'static str),
     /// It fails the task, for this reason.
-    Refused(&'static str),
+    Rejected(&'static str),
 }
 
 /// An option of `docker run`.
 #[derive(Clone, Copy, Debug)]
-pub struct Parameter {
+pub struct ParameterSpec {
     /// Its name, then others for the same.
     pub names: &'static [&'static str],
     /// A value that it takes.
     pub example: &'static str,
     /// What is done.
-    pub effect: Effect,
+    pub support: ParameterSupport,
 }
 
-const fn works(names: &'static [&'static str], example: &'static str) -> Parameter {
-    Parameter {
+const fn supported(names: &'static [&'static str], example: &'static str) -> ParameterSpec {
+    ParameterSpec {
         names,
         example,
-        effect: Effect::Works,
+        support: ParameterSupport::Supported,
     }
 }
 
-const fn idle(
+const fn ignored(
     name: &'static [&'static str],
     example: &'static str,
     values: &'static [&'static str],
     reason: &'static str,
-) -> Parameter {
-    Parameter {
+) -> ParameterSpec {
+    ParameterSpec {
         names: name,
         example,
-        effect: Effect::Idle(values, reason),
+        support: ParameterSupport::Ignored(values, reason),
     }
 }
 
-const fn refused(name: &'static [&'static str], reason: &'static str) -> Parameter {
-    Parameter {
+const fn rejected(name: &'static [&'static str], reason: &'static str) -> ParameterSpec {
+    ParameterSpec {
         names: name,
         example: "x",
-        effect: Effect::Refused(reason),
+        support: ParameterSupport::Rejected(reason),
     }
 }
 
 /// All of them, by name.
-pub const TABLE: &[Parameter] = &[
-    works(&["add-host"], "db:10.0.0.1"),
-    works(&["annotation"], "key=value"),
-    works(&["attach", "a"], "stdout"),
-    works(&["blkio-weight"], "500"),
-    works(&["blkio-weight-device"], "/dev/sda:500"),
-    works(&["cap-add"], "SYS_ADMIN"),
-    works(&["cap-drop"], "ALL"),
-    works(&["cgroup-parent"], "batch"),
-    works(&["cgroupns"], "private"),
-    refused(
+pub const TABLE: &[ParameterSpec] = &[
+    supported(&["add-host"], "db:10.0.0.1"),
+    supported(&["annotation"], "key=value"),
+    supported(&["attach", "a"], "stdout"),
+    supported(&["blkio-weight"], "500"),
+    supported(&["blkio-weight-device"], "/dev/sda:500"),
+    supported(&["cap-add"], "SYS_ADMIN"),
+    supported(&["cap-drop"], "ALL"),
+    supported(&["cgroup-parent"], "batch"),
+    supported(&["cgroupns"], "private"),
+    rejected(
         &["cidfile"],
         "it would write to the agent's machine; TASK_RUNNING brings the id in `data`",
     ),
-    works(&["cpu-period"], "50000"),
-    works(&["cpu-quota"], "25000"),
-    works(&["cpu-rt-period"], "1000000"),
-    works(&["cpu-rt-runtime"], "950000"),
-    works(&["cpu-shares", "c"], "512"),
-    works(&["cpus"], "1.5"),
-    works(&["cpuset-cpus"], "0-3"),
-    works(&["cpuset-mems"], "0,1"),
-    idle(
+    supported(&["cpu-period"], "50000"),
+    supported(&["cpu-quota"], "25000"),
+    supported(&["cpu-rt-period"], "1000000"),
+    supported(&["cpu-rt-runtime"], "950000"),
+    supported(&["cpu-shares", "c"], "512"),
+    supported(&["cpus"], "1.5"),
+    supported(&["cpuset-cpus"], "0-3"),
+    supported(&["cpuset-mems"], "0,1"),
+    ignored(
         &["detach", "d"],
         "false",
         &["false"],
         "a task lasts as long as its container, so true is refused",
     ),
-    idle(&["detach-keys"], "ctrl-x", &[], "nobody types into a task"),
-    works(&["device"], "/dev/fuse:/dev/fuse:rw"),
-    works(&["device-cgroup-rule"], "c 1:3 rwm"),
-    works(&["device-read-bps"], "/dev/sda:10mb"),
-    works(&["device-read-iops"], "/dev/sda:1000"),
-    works(&["device-write-bps"], "/dev/sda:10mb"),
-    works(&["device-write-iops"], "/dev/sda:1000"),
-    idle(
+    ignored(&["detach-keys"], "ctrl-x", &[], "nobody types into a task"),
+    supported(&["device"], "/dev/fuse:/dev/fuse:rw"),
+    supported(&["device-cgroup-rule"], "c 1:3 rwm"),
+    supported(&["device-read-bps"], "/dev/sda:10mb"),
+    supported(&["device-read-iops"], "/dev/sda:1000"),
+    supported(&["device-write-bps"], "/dev/sda:10mb"),
+    supported(&["device-write-iops"], "/dev/sda:1000"),
+    ignored(
         &["disable-content-trust"],
         "true",
         &["true"],
         "signatures are not checked, so false is refused",
     ),
-    works(&["dns"], "10.0.0.2"),
-    works(&["dns-option", "dns-opt"], "ndots:2"),
-    works(&["dns-search"], "example.org"),
-    works(&["domainname"], "example.org"),
-    works(&["entrypoint"], "/entry"),
-    works(&["env", "e"], "NAME=value"),
-    works(&["env-file"], "vars.env"),
-    works(&["expose"], "8080-8081/tcp"),
-    works(&["gpus"], "all"),
-    works(&["group-add"], "audio"),
-    works(&["health-cmd"], "curl localhost"),
-    works(&["health-interval"], "30s"),
-    works(&["health-retries"], "3"),
-    works(&["health-start-interval"], "5s"),
-    works(&["health-start-period"], "1m"),
-    works(&["health-timeout"], "10s"),
-    works(&["hostname", "h"], "web"),
-    works(&["init"], "true"),
-    idle(
+    supported(&["dns"], "10.0.0.2"),
+    supported(&["dns-option", "dns-opt"], "ndots:2"),
+    supported(&["dns-search"], "example.org"),
+    supported(&["domainname"], "example.org"),
+    supported(&["entrypoint"], "/entry"),
+    supported(&["env", "e"], "NAME=value"),
+    supported(&["env-file"], "vars.env"),
+    supported(&["expose"], "8080-8081/tcp"),
+    supported(&["gpus"], "all"),
+    supported(&["group-add"], "audio"),
+    supported(&["health-cmd"], "curl localhost"),
+    supported(&["health-interval"], "30s"),
+    supported(&["health-retries"], "3"),
+    supported(&["health-start-interval"], "5s"),
+    supported(&["health-start-period"], "1m"),
+    supported(&["health-timeout"], "10s"),
+    supported(&["hostname", "h"], "web"),
+    supported(&["init"], "true"),
+    ignored(
         &["interactive", "i"],
         "true",
         &["true", "false"],
         "a task's standard input is empty either way",
     ),
-    works(&["ip"], "172.30.0.5"),
-    works(&["ip6"], "2001:db8::33"),
-    works(&["ipc"], "host"),
-    idle(
+    supported(&["ip"], "172.30.0.5"),
+    supported(&["ip6"], "2001:db8::33"),
+    supported(&["ipc"], "host"),
+    ignored(
         &["isolation"],
         "default",
         &["default"],
         "Linux has no other",
     ),
-    works(&["kernel-memory"], "64m"),
-    works(&["label", "l"], "key=value"),
-    works(&["label-file"], "labels"),
-    works(&["link"], "db:db"),
-    works(&["link-local-ip"], "169.254.34.68"),
-    works(&["log-driver"], "syslog"),
-    works(&["log-opt"], "max-size=50m"),
-    works(&["mac-address"], "92:d0:c6:0a:29:33"),
-    works(&["memory", "m"], "1g"),
-    works(&["memory-reservation"], "512m"),
-    works(&["memory-swap"], "-1"),
-    works(&["memory-swappiness"], "10"),
-    works(&["mount"], "type=tmpfs,target=/run"),
-    refused(&["name"], "the agent finds its containers by their names"),
-    works(&["network", "net"], "backend"),
-    works(&["network-alias", "net-alias"], "web"),
-    works(&["no-healthcheck"], "true"),
-    works(&["oom-kill-disable"], "true"),
-    works(&["oom-score-adj"], "500"),
-    works(&["pid"], "host"),
-    works(&["pids-limit"], "100"),
-    works(&["platform"], "linux/amd64"),
-    works(&["privileged"], "true"),
-    works(&["publish", "p"], "127.0.0.1:8080:80/tcp"),
-    works(&["publish-all", "P"], "true"),
-    works(&["pull"], "always"),
-    idle(
+    supported(&["kernel-memory"], "64m"),
+    supported(&["label", "l"], "key=value"),
+    supported(&["label-file"], "labels"),
+    supported(&["link"], "db:db"),
+    supported(&["link-local-ip"], "169.254.34.68"),
+    supported(&["log-driver"], "syslog"),
+    supported(&["log-opt"], "max-size=50m"),
+    supported(&["mac-address"], "92:d0:c6:0a:29:33"),
+    supported(&["memory", "m"], "1g"),
+    supported(&["memory-reservation"], "512m"),
+    supported(&["memory-swap"], "-1"),
+    supported(&["memory-swappiness"], "10"),
+    supported(&["mount"], "type=tmpfs,target=/run"),
+    rejected(&["name"], "the agent finds its containers by their names"),
+    supported(&["network", "net"], "backend"),
+    supported(&["network-alias", "net-alias"], "web"),
+    supported(&["no-healthcheck"], "true"),
+    supported(&["oom-kill-disable"], "true"),
+    supported(&["oom-score-adj"], "500"),
+    supported(&["pid"], "host"),
+    supported(&["pids-limit"], "100"),
+    supported(&["platform"], "linux/amd64"),
+    supported(&["privileged"], "true"),
+    supported(&["publish", "p"], "127.0.0.1:8080:80/tcp"),
+    supported(&["publish-all", "P"], "true"),
+    supported(&["pull"], "always"),
+    ignored(
         &["quiet", "q"],
         "true",
         &["true", "false"],
         "the progress of a pull is not shown",
     ),
-    works(&["read-only"], "true"),
-    works(&["restart"], "on-failure:3"),
-    works(&["rm"], "true"),
-    works(&["runtime"], "runc"),
-    works(&["security-opt"], "no-new-privileges"),
-    works(&["shm-size"], "128m"),
-    idle(
+    supported(&["read-only"], "true"),
+    supported(&["restart"], "on-failure:3"),
+    supported(&["rm"], "true"),
+    supported(&["runtime"], "runc"),
+    supported(&["security-opt"], "no-new-privileges"),
+    supported(&["shm-size"], "128m"),
+    ignored(
         &["sig-proxy"],
         "true",
         &["true", "false"],
         "signals come by KILL alone",
     ),
-    works(&["stop-signal"], "SIGINT"),
-    works(&["stop-timeout"], "20"),
-    works(&["storage-opt"], "size=10G"),
-    works(&["sysctl"], "net.core.somaxconn=1024"),
-    works(&["tmpfs"], "/run:size=64m"),
-    works(&["tty", "t"], "true"),
-    works(&["ulimit"], "nofile=1024:2048"),
-    refused(
+    supported(&["stop-signal"], "SIGINT"),
+    supported(&["stop-timeout"], "20"),
+    supported(&["storage-opt"], "size=10G"),
+    supported(&["sysctl"], "net.core.somaxconn=1024"),
+    supported(&["tmpfs"], "/run:size=64m"),
+    supported(&["tty", "t"], "true"),
+    supported(&["ulimit"], "nofile=1024:2048"),
+    rejected(
         &["use-api-socket"],
         "it gives the credentials of the agent to the task; a volume can bring the socket",
     ),
-    works(&["user", "u"], "1000:1000"),
-    works(&["userns"], "host"),
-    works(&["uts"], "host"),
-    works(&["volume", "v"], "/srv:/data:ro"),
-    works(&["volume-driver"], "nfs"),
-    works(&["volumes-from"], "other:ro"),
-    works(&["workdir", "w"], "/app"),
+    supported(&["user", "u"], "1000:1000"),
+    supported(&["userns"], "host"),
+    supported(&["uts"], "host"),
+    supported(&["volume", "v"], "/srv:/data:ro"),
+    supported(&["volume-driver"], "nfs"),
+    supported(&["volumes-from"], "other:ro"),
+    supported(&["workdir", "w"], "/app"),
 ];
 
 /// The entry of an option.
-pub fn find(name: &str) -> Option<&'static Parameter> {
+pub fn find(name: &str) -> Option<&'static ParameterSpec> {
     TABLE.iter().find(|it| it.names.contains(&name))
 }
 
 /// The page of the documentation, which a test compares.
-pub fn page() -> String {
-    let long = |it: &Parameter| {
+pub fn render_docs_page() -> String {
+    let long_names = |it: &ParameterSpec| {
         let names = it.names.iter().filter(|it| it.len() > 1);
         names
             .map(|it| format!("`{it}`"))
             .collect::<Vec<_>>()
             .join(", ")
     };
-    let mut text = String::from(
+    let mut page = String::from(
         "# Docker parameters\n\n\
          `container.docker.parameters` of a task are options of `docker run` without their dashes: \
          `{\"key\": \"ulimit\", \"value\": \"nofile=1024:2048\"}`. Values are written as on the \
@@ -219,20 +219,20 @@ pub fn page() -> String {
          `--docker_remove_delay` says.\n\n\
          ## These work\n\n| parameter | example |\n|---|---|\n",
     );
-    for it in TABLE.iter().filter(|it| it.effect == Effect::Works) {
-        text += &format!("| {} | `{}` |\n", long(it), it.example);
+    for it in TABLE.iter().filter(|it| it.support == ParameterSupport::Supported) {
+        page += &format!("| {} | `{}` |\n", long_names(it), it.example);
     }
-    text += "\n## These are taken, and change nothing\n\n| parameter | why |\n|---|---|\n";
+    page += "\n## These are taken, and change nothing\n\n| parameter | why |\n|---|---|\n";
     for it in TABLE {
-        if let Effect::Idle(_, reason) = it.effect {
-            text += &format!("| {} | {reason} |\n", long(it));
+        if let ParameterSupport::Ignored(_, reason) = it.support {
+            page += &format!("| {} | {reason} |\n", long_names(it));
         }
     }
-    text += "\n## These are refused\n\n| parameter | why |\n|---|---|\n";
+    page += "\n## These are refused\n\n| parameter | why |\n|---|---|\n";
     for it in TABLE {
-        if let Effect::Refused(reason) = it.effect {
-            text += &format!("| {} | {reason} |\n", long(it));
+        if let ParameterSupport::Rejected(reason) = it.support {
+            page += &format!("| {} | {reason} |\n", long_names(it));
         }
     }
-    text
+    page
 }

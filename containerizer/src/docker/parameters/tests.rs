@@ -4,8 +4,8 @@ use super::*;
 use bollard::models::{ContainerCreateBody, HostConfig};
 use std::{path::Path, process::Command};
 
-fn read(place: &Place) -> Result<String, String> {
-    match place.path().to_str().unwrap_or_default() {
+fn read_fake_file(location: &ResolvedPath) -> Result<String, String> {
+    match location.path().to_str().unwrap_or_default() {
         "/sandbox/vars.env" | "/volumes/v/vars.env" => {
             Ok("# of the file\nFROM_FILE=1\nOWN=file\nALONE\n".to_owned())
         }
@@ -17,11 +17,11 @@ fn read(place: &Place) -> Result<String, String> {
 }
 
 /// The create call after these parameters, for an engine of that version.
-fn call(parameters: &[(&str, &str)], minor: usize) -> Result<serde_json::Value, String> {
+fn build_body(parameters: &[(&str, &str)], minor: usize) -> Result<serde_json::Value, String> {
     let volumes = [("/volumes/v".into(), "data".to_owned(), false)];
-    let view = View::new(Path::new("/sandbox"), &volumes)?;
-    let files = Files::new(&view, &read);
-    let mut creation = Creation {
+    let resolver = SandboxView::new(Path::new("/sandbox"), &volumes)?;
+    let files = ParameterFiles::new(&resolver, &read_fake_file);
+    let mut request = CreateRequest {
         body: ContainerCreateBody {
             host_config: Some(HostConfig {
                 network_mode: Some("overlay".to_owned()),
@@ -30,53 +30,53 @@ fn call(parameters: &[(&str, &str)], minor: usize) -> Result<serde_json::Value, 
             }),
             ..ContainerCreateBody::default()
         },
-        ..Creation::default()
+        ..CreateRequest::default()
     };
-    creation.environment.set("OWN".into(), "task".into());
+    request.environment.set("OWN".into(), "task".into());
     for (key, value) in parameters {
-        apply(&mut creation, key, value, &files)?;
+        apply(&mut request, key, value, &files)?;
     }
-    creation.finish();
-    creation.suits(minor)?;
-    creation.json(minor)
+    request.finish();
+    request.check_api_version(minor)?;
+    request.to_json(minor)
 }
 
 #[track_caller]
-fn value(key: &str, value: &str, pointer: &str) -> serde_json::Value {
-    let call = call(&[(key, value)], 50).expect(key);
-    call.pointer(pointer).cloned().unwrap_or_default()
+fn field_after(key: &str, value: &str, pointer: &str) -> serde_json::Value {
+    let body = build_body(&[(key, value)], 50).expect(key);
+    body.pointer(pointer).cloned().unwrap_or_default()
 }
 
 #[track_caller]
-fn refused(key: &str, value: &str, text: &str) {
-    let error = call(&[(key, value)], 50).expect_err(key);
+fn assert_rejected(key: &str, value: &str, expected: &str) {
+    let error = build_body(&[(key, value)], 50).expect_err(key);
     assert!(
-        error.contains(&format!("parameter {key}")) && error.contains(text),
+        error.contains(&format!("parameter {key}")) && error.contains(expected),
         "{error}"
     );
 }
 
 #[test]
-fn every_option_of_the_table_works_as_it_says() {
-    let plain = call(&[], 50).expect("a call");
+fn every_table_entry_behaves_as_declared() {
+    let baseline = build_body(&[], 50).expect("a call");
     for parameter in table::TABLE {
         for name in parameter.names {
             let minor = if *name == "kernel-memory" { 41 } else { 50 };
-            let call = call(&[(name, parameter.example)], minor);
-            match parameter.effect {
-                Effect::Works => {
-                    let call = call.expect(name);
+            let body = build_body(&[(name, parameter.example)], minor);
+            match parameter.support {
+                ParameterSupport::Supported => {
+                    let body = body.expect(name);
                     // The agent does what these ask for.
-                    let ours = ["attach", "platform", "pull", "rm"];
+                    let agent_side = ["attach", "platform", "pull", "rm"];
                     assert_eq!(
-                        call == plain,
-                        ours.contains(&parameter.names[0]),
-                        "{name}: {call}"
+                        body == baseline,
+                        agent_side.contains(&parameter.names[0]),
+                        "{name}: {body}"
                     );
                 }
-                Effect::Idle(..) => assert_eq!(call.as_ref(), Ok(&plain), "{name}"),
-                Effect::Refused(reason) => {
-                    let error = call.expect_err(name);
+                ParameterSupport::Ignored(..) => assert_eq!(body.as_ref(), Ok(&baseline), "{name}"),
+                ParameterSupport::Rejected(reason) => {
+                    let error = body.expect_err(name);
                     assert!(error.contains(name) && error.contains(reason), "{error}");
                 }
             }
@@ -85,7 +85,7 @@ fn every_option_of_the_table_works_as_it_says() {
 }
 
 #[test]
-fn every_option_of_this_machines_docker_is_in_the_table() {
+fn table_covers_every_option_of_the_installed_docker() {
     let help = Command::new("docker").args(["run", "--help"]).output();
     let help = help.expect("these tests need Docker").stdout;
     let help = String::from_utf8(help).expect("text");
@@ -104,70 +104,70 @@ fn every_option_of_this_machines_docker_is_in_the_table() {
 }
 
 #[test]
-fn the_documentation_has_the_table() {
+fn docs_page_matches_the_table() {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/docker-parameters.md");
     if std::env::var_os("UPDATE").is_some() {
-        std::fs::write(&file, table::page()).expect("write");
+        std::fs::write(&file, table::render_docs_page()).expect("write");
     }
     let written = std::fs::read_to_string(&file).expect("the page");
     assert!(
-        written == table::page(),
+        written == table::render_docs_page(),
         "docs/docker-parameters.md is old: run this test with UPDATE=1"
     );
 }
 
 #[test]
-fn unknown_and_malformed_options_are_named_with_what_is_right() {
-    refused("colour", "red", "option of docker run");
-    refused("--rm", "true", "without dashes");
-    refused("name", "x", "not allowed");
-    refused("detach", "true", "false");
-    refused("disable-content-trust", "false", "signatures");
-    refused("isolation", "hyperv", "default");
-    refused("memory", "much", "64m");
-    refused("read-only", "maybe", "true or false");
-    refused("label", "tepui.owner=x", "tepui.");
-    refused("label-file", "nowhere", "a file that is there");
-    refused("env-file", "../vars.env", "inside the sandbox");
-    refused("ulimit", "nofile=2:1", "nofile=1024:2048");
-    refused("publish", "h:1:2", "container port");
-    refused("device", "fuse", "/dev/x");
-    refused("restart", "always:3", "on-failure");
-    refused("ip", "::1", "IPv4");
-    refused("mac-address", "12:34", "six bytes");
-    refused("mount", "type=bind,source=/a", "target");
-    refused("mount", "type=bind,target=/b", "source");
-    refused(
+fn errors_name_the_parameter_and_expected_value() {
+    assert_rejected("colour", "red", "option of docker run");
+    assert_rejected("--rm", "true", "without dashes");
+    assert_rejected("name", "x", "not allowed");
+    assert_rejected("detach", "true", "false");
+    assert_rejected("disable-content-trust", "false", "signatures");
+    assert_rejected("isolation", "hyperv", "default");
+    assert_rejected("memory", "much", "64m");
+    assert_rejected("read-only", "maybe", "true or false");
+    assert_rejected("label", "tepui.owner=x", "tepui.");
+    assert_rejected("label-file", "nowhere", "a file that is there");
+    assert_rejected("env-file", "../vars.env", "inside the sandbox");
+    assert_rejected("ulimit", "nofile=2:1", "nofile=1024:2048");
+    assert_rejected("publish", "h:1:2", "container port");
+    assert_rejected("device", "fuse", "/dev/x");
+    assert_rejected("restart", "always:3", "on-failure");
+    assert_rejected("ip", "::1", "IPv4");
+    assert_rejected("mac-address", "12:34", "six bytes");
+    assert_rejected("mount", "type=bind,source=/a", "target");
+    assert_rejected("mount", "type=bind,target=/b", "source");
+    assert_rejected(
         "mount",
         "type=bind,source=/a,target=/b,colour=red",
         "colour",
     );
-    refused(
+    assert_rejected(
         "mount",
         "type=tmpfs,target=/b,volume-nocopy",
         "volume-nocopy",
     );
-    refused("volume", "./x:/y:z", "option z");
-    refused("volume", "./../x:/y", "inside the sandbox");
-    refused("cpus", "inf", "1.5");
-    refused("dns", "example.org", "address");
+    assert_rejected("volume", "./x:/y:z", "option z");
+    assert_rejected("volume", "./../x:/y", "inside the sandbox");
+    assert_rejected("cpus", "inf", "1.5");
+    assert_rejected("dns", "example.org", "address");
 }
 
 #[test]
-fn switches_take_nothing_and_words() {
-    for (text, wanted) in [("", true), ("true", true), ("1", true), ("false", false)] {
+fn boolean_options_accept_empty_and_literal_values() {
+    for (text, expected) in [("", true), ("true", true), ("1", true), ("false", false)] {
         assert_eq!(
-            value("init", text, "/HostConfig/Init"),
-            serde_json::json!(wanted)
+            field_after("init", text, "/HostConfig/Init"),
+            serde_json::json!(expected)
         );
     }
 }
 
 #[test]
-fn the_log_stays_bounded_unless_the_task_says_otherwise() {
+fn log_size_is_limited_unless_overridden() {
     let log = |parameters: &[(&str, &str)]| {
-        let call = call(parameters, 50).expect("a call");
-        let log = &call["HostConfig"]["LogConfig"];
+        let body = build_body(parameters, 50).expect("a call");
+        let log = &body["HostConfig"]["LogConfig"];
         let size = log["Config"]["max-size"].as_str().unwrap_or("-");
         format!("{} {size}", log["Type"].as_str().unwrap_or_default())
     };
@@ -182,8 +182,8 @@ fn the_log_stays_bounded_unless_the_task_says_otherwise() {
 }
 
 #[test]
-fn variables_and_labels_of_files_yield() {
-    let all = call(
+fn env_and_label_files_have_lowest_precedence() {
+    let body = build_body(
         &[
             ("env", "LAST=1"),
             ("env", "ALONE"),
@@ -197,33 +197,33 @@ fn variables_and_labels_of_files_yield() {
     )
     .expect("a call");
     assert_eq!(
-        all["Env"],
+        body["Env"],
         serde_json::json!(["OWN=task", "LAST=2", "ALONE", "FROM_FILE=1"])
     );
-    assert_eq!(all["Labels"], serde_json::json!({"team": "b", "empty": ""}));
+    assert_eq!(body["Labels"], serde_json::json!({"team": "b", "empty": ""}));
 }
 
 #[test]
-fn what_files_say_has_a_bound() {
-    assert!(call(&[("env-file", "long"); 3], 50).is_ok());
-    let error = call(&[("env-file", "long"); 4], 50).expect_err("too long");
+fn total_file_size_is_limited() {
+    assert!(build_body(&[("env-file", "long"); 3], 50).is_ok());
+    let error = build_body(&[("env-file", "long"); 4], 50).expect_err("too long");
     assert!(error.contains("4194304 bytes in all"), "{error}");
 }
 
 #[test]
-fn there_are_no_more_ports_than_there_are() {
-    let every = call(&[("expose", "1-65535"), ("publish", "1-1000")], 50).expect("a call");
-    let exposed = every["ExposedPorts"].as_object().map(serde_json::Map::len);
+fn exposed_and_published_ports_are_limited() {
+    let body = build_body(&[("expose", "1-65535"), ("publish", "1-1000")], 50).expect("a call");
+    let exposed = body["ExposedPorts"].as_object().map(serde_json::Map::len);
     assert_eq!(exposed, Some(65_535));
-    let error = call(&[("expose", "1-65535"); 4], 50).expect_err("too many");
+    let error = build_body(&[("expose", "1-65535"); 4], 50).expect_err("too many");
     assert!(error.contains("200000 ports"), "{error}");
-    let error = call(&[("publish", "1-1001")], 50).expect_err("too many");
+    let error = build_body(&[("publish", "1-1001")], 50).expect_err("too many");
     assert!(error.contains("1000 published ports"), "{error}");
 }
 
 #[test]
-fn networks_and_what_belongs_to_them() {
-    let all = call(
+fn endpoint_options_apply_to_the_network() {
+    let body = build_body(
         &[
             ("net-alias", "web"),
             ("ip", "172.30.0.5"),
@@ -234,90 +234,90 @@ fn networks_and_what_belongs_to_them() {
         50,
     )
     .expect("a call");
-    let end = &all["NetworkingConfig"]["EndpointsConfig"]["mine"];
-    assert_eq!(all["HostConfig"]["NetworkMode"], "mine");
-    assert_eq!(end["Aliases"], serde_json::json!(["web", "www"]));
-    assert_eq!(end["IPAMConfig"]["IPv4Address"], "172.30.0.5");
-    assert_eq!(end["MacAddress"], "92:d0:c6:0a:29:33");
-    assert_eq!(end["Links"], serde_json::json!(["db:db"]));
-    let older = call(&[("mac-address", "92:d0:c6:0a:29:33"), ("net", "host")], 41);
+    let endpoint = &body["NetworkingConfig"]["EndpointsConfig"]["mine"];
+    assert_eq!(body["HostConfig"]["NetworkMode"], "mine");
+    assert_eq!(endpoint["Aliases"], serde_json::json!(["web", "www"]));
+    assert_eq!(endpoint["IPAMConfig"]["IPv4Address"], "172.30.0.5");
+    assert_eq!(endpoint["MacAddress"], "92:d0:c6:0a:29:33");
+    assert_eq!(endpoint["Links"], serde_json::json!(["db:db"]));
+    let older = build_body(&[("mac-address", "92:d0:c6:0a:29:33"), ("net", "host")], 41);
     let older = older.expect("a call");
     assert_eq!(older["MacAddress"], "92:d0:c6:0a:29:33");
     assert!(older.get("NetworkingConfig").is_none_or(|it| it.is_null()));
 }
 
 #[test]
-fn a_second_network_is_a_further_one() {
-    let all = [
+fn second_network_gets_its_own_endpoint() {
+    let parameters = [
         ("network", "mine"),
         ("network", "Name=other,Alias=web"),
         ("ip", "172.30.0.5"),
     ];
-    let call = call(&all, 44).expect("a call");
-    let ends = &call["NetworkingConfig"]["EndpointsConfig"];
-    assert_eq!(call["HostConfig"]["NetworkMode"], "mine");
-    assert_eq!(ends["mine"]["IPAMConfig"]["IPv4Address"], "172.30.0.5");
-    assert_eq!(ends["other"]["Aliases"], serde_json::json!(["web"]));
+    let body = build_body(&parameters, 44).expect("a call");
+    let endpoints = &body["NetworkingConfig"]["EndpointsConfig"];
+    assert_eq!(body["HostConfig"]["NetworkMode"], "mine");
+    assert_eq!(endpoints["mine"]["IPAMConfig"]["IPv4Address"], "172.30.0.5");
+    assert_eq!(endpoints["other"]["Aliases"], serde_json::json!(["web"]));
 }
 
 #[test]
 fn mounts_reach_persistent_volumes_through_the_sandbox() {
-    let mounts = |key: &str, text: &str| value(key, text, "/HostConfig/Mounts").to_string();
+    let mounts = |key: &str, text: &str| field_after(key, text, "/HostConfig/Mounts").to_string();
     for (key, text) in [
         ("mount", "type=bind,src=./data/db,dst=/db,readonly"),
         ("volume", "./data/db:/db:ro"),
     ] {
-        let all = mounts(key, text);
+        let json = mounts(key, text);
         assert!(
-            all.contains(r#""Source":"/volumes/v/db""#) && all.contains(r#""ReadOnly":true"#),
-            "{all}"
+            json.contains(r#""Source":"/volumes/v/db""#) && json.contains(r#""ReadOnly":true"#),
+            "{json}"
         );
     }
-    let all = mounts("volume", ".:/all");
-    assert!(all.contains(r#""Target":"/all/data""#), "{all}");
+    let json = mounts("volume", ".:/all");
+    assert!(json.contains(r#""Target":"/all/data""#), "{json}");
     assert_eq!(
-        value("volume", "/srv:/data:ro,z", "/HostConfig/Binds/0"),
+        field_after("volume", "/srv:/data:ro,z", "/HostConfig/Binds/0"),
         "/srv:/data:ro,z"
     );
-    let all = mounts(
+    let json = mounts(
         "mount",
         r#"source=v,target=/v,volume-driver=local,"volume-opt=o=addr=1,rw""#,
     );
-    assert!(all.contains(r#""o":"addr=1,rw""#), "{all}");
+    assert!(json.contains(r#""o":"addr=1,rw""#), "{json}");
 }
 
 #[test]
-fn older_engines_get_what_they_make_folders_for() {
+fn older_engines_get_binds_so_that_they_create_directories() {
     let host = |path: &str| {
-        let call = call(&[("volume", path)], 41).expect("a call");
-        call["HostConfig"].clone()
+        let body = build_body(&[("volume", path)], 41).expect("a call");
+        body["HostConfig"].clone()
     };
-    let text = host("./new:/new:ro,rslave");
+    let host_config = host("./new:/new:ro,rslave");
     assert_eq!(
-        text["Binds"],
+        host_config["Binds"],
         serde_json::json!(["/sandbox/new:/new:ro,rslave"])
     );
-    assert_eq!(text["Mounts"], serde_json::json!([]));
+    assert_eq!(host_config["Mounts"], serde_json::json!([]));
 }
 
 #[test]
-fn what_an_engine_would_leave_out_is_refused() {
-    for (key, text, from) in [
+fn options_unsupported_by_the_api_version_are_rejected() {
+    for (key, text, min_minor) in [
         ("annotation", "a", 43),
         ("health-start-interval", "5s", 44),
         ("mount", "source=v,target=/v,volume-subpath=a", 45),
     ] {
-        let error = call(&[(key, text)], from - 1).expect_err(key);
+        let error = build_body(&[(key, text)], min_minor - 1).expect_err(key);
         assert!(error.contains("not known to this engine"), "{error}");
-        assert!(call(&[(key, text)], from).is_ok(), "{key}");
+        assert!(build_body(&[(key, text)], min_minor).is_ok(), "{key}");
     }
-    assert!(call(&[("kernel-memory", "64m")], 42).is_err());
+    assert!(build_body(&[("kernel-memory", "64m")], 42).is_err());
 }
 
 #[test]
-fn profiles_are_read_and_system_paths_opened() {
+fn security_opt_reads_seccomp_profiles_and_unmasks_system_paths() {
     assert_eq!(
-        value(
+        field_after(
             "security-opt",
             "seccomp=profile.json",
             "/HostConfig/SecurityOpt/0"
@@ -325,23 +325,23 @@ fn profiles_are_read_and_system_paths_opened() {
         r#"seccomp={"defaultAction":"SCMP_ACT_ALLOW"}"#
     );
     assert_eq!(
-        value("security-opt", "label:disable", "/HostConfig/SecurityOpt/0"),
+        field_after("security-opt", "label:disable", "/HostConfig/SecurityOpt/0"),
         "label=disable"
     );
     assert_eq!(
-        value(
+        field_after(
             "security-opt",
             "systempaths=unconfined",
             "/HostConfig/MaskedPaths"
         ),
         serde_json::json!([])
     );
-    refused("security-opt", "seccomp=nowhere", "a file that is there");
+    assert_rejected("security-opt", "seccomp=nowhere", "a file that is there");
 }
 
 #[test]
-fn the_last_word_about_removal_counts() {
-    let asks = |values: &[&str]| {
+fn last_rm_parameter_wins() {
+    let removes = |values: &[&str]| {
         let parameters = values.iter().map(|it| wire::Parameter {
             key: "rm".into(),
             value: (*it).into(),
@@ -350,11 +350,11 @@ fn the_last_word_about_removal_counts() {
             parameters: parameters.collect(),
             ..Default::default()
         };
-        removes_at_end(Some(&wire::ContainerInfo {
+        removes_on_exit(Some(&wire::ContainerInfo {
             docker: Some(docker),
             ..Default::default()
         }))
     };
-    assert!(asks(&["true"]) && asks(&["false", ""]));
-    assert!(!asks(&[]) && !asks(&["true", "false"]));
+    assert!(removes(&["true"]) && removes(&["false", ""]));
+    assert!(!removes(&[]) && !removes(&["true", "false"]));
 }

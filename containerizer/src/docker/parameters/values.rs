@@ -4,7 +4,7 @@ use bollard::models::{DeviceMapping, DeviceRequest, ResourcesUlimits};
 use std::collections::HashMap;
 
 /// `64m`, `1.5g`, `1024`, `512 KiB`: powers of 1024.
-pub fn size(text: &str) -> Option<i64> {
+pub fn parse_size(text: &str) -> Option<i64> {
     let lower = text.to_ascii_lowercase();
     let rest = lower.trim_start_matches(|it: char| it.is_ascii_digit() || it == '.');
     let number = &lower[..lower.len() - rest.len()];
@@ -29,7 +29,7 @@ pub fn size(text: &str) -> Option<i64> {
 }
 
 /// A switch: nothing means on.
-pub fn flag(text: &str) -> Option<bool> {
+pub fn parse_bool(text: &str) -> Option<bool> {
     match text {
         "" | "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),
         "0" | "f" | "F" | "false" | "FALSE" | "False" => Some(false),
@@ -38,7 +38,7 @@ pub fn flag(text: &str) -> Option<bool> {
 }
 
 /// `1m30s`, `1.5s`, `300ms`: nanoseconds.
-pub fn duration(text: &str) -> Option<i64> {
+pub fn parse_duration(text: &str) -> Option<i64> {
     if text == "0" {
         return Some(0);
     }
@@ -65,12 +65,12 @@ pub fn duration(text: &str) -> Option<i64> {
 
 /// Fields between commas; one that holds a comma stands in double quotes, and a quote in it is
 /// doubled.
-pub fn fields(text: &str) -> Option<Vec<String>> {
-    let mut all = vec![String::new()];
+pub fn split_csv_fields(text: &str) -> Option<Vec<String>> {
+    let mut fields = vec![String::new()];
     let mut quoted = false;
     let mut characters = text.chars().peekable();
     while let Some(it) = characters.next() {
-        let field = all.last_mut()?;
+        let field = fields.last_mut()?;
         match it {
             '"' if quoted && characters.next_if_eq(&'"').is_some() => field.push('"'),
             '"' if quoted => {
@@ -80,15 +80,15 @@ pub fn fields(text: &str) -> Option<Vec<String>> {
                 }
             }
             '"' if field.is_empty() => quoted = true,
-            ',' if !quoted => all.push(String::new()),
+            ',' if !quoted => fields.push(String::new()),
             other => field.push(other),
         }
     }
-    (!quoted).then_some(all)
+    (!quoted).then_some(fields)
 }
 
 /// `nofile=1024:2048`.
-pub fn ulimit(text: &str) -> Option<ResourcesUlimits> {
+pub fn parse_ulimit(text: &str) -> Option<ResourcesUlimits> {
     const NAMES: [&str; 15] = [
         "core",
         "cpu",
@@ -109,8 +109,8 @@ pub fn ulimit(text: &str) -> Option<ResourcesUlimits> {
     let (name, limits) = text.split_once('=')?;
     let (soft, hard) = limits.split_once(':').unwrap_or((limits, limits));
     let (soft, hard): (i64, i64) = (soft.parse().ok()?, hard.parse().ok()?);
-    let fits = hard == -1 || (soft != -1 && soft <= hard);
-    (NAMES.contains(&name) && fits).then(|| ResourcesUlimits {
+    let is_ordered = hard == -1 || (soft != -1 && soft <= hard);
+    (NAMES.contains(&name) && is_ordered).then(|| ResourcesUlimits {
         name: Some(name.to_owned()),
         soft: Some(soft),
         hard: Some(hard),
@@ -118,27 +118,27 @@ pub fn ulimit(text: &str) -> Option<ResourcesUlimits> {
 }
 
 /// `/dev/x`, `/dev/x:rw`, `/dev/x:/dev/y`, `/dev/x:/dev/y:rwm`.
-pub fn device(text: &str) -> Option<DeviceMapping> {
+pub fn parse_device(text: &str) -> Option<DeviceMapping> {
     let is_mode = |it: &str| {
         !it.is_empty() && it.len() <= 3 && it.chars().all(|it| matches!(it, 'r' | 'w' | 'm'))
     };
     let parts: Vec<&str> = text.split(':').collect();
-    let (outside, inside, mode) = match parts[..] {
+    let (host_path, container_path, mode) = match parts[..] {
         [one] => (one, one, "rwm"),
         [one, mode] if is_mode(mode) => (one, one, mode),
         [one, other] => (one, other, "rwm"),
         [one, other, mode] if is_mode(mode) => (one, other, mode),
         _ => return None,
     };
-    (outside.starts_with('/') && inside.starts_with('/')).then(|| DeviceMapping {
-        path_on_host: Some(outside.to_owned()),
-        path_in_container: Some(inside.to_owned()),
+    (host_path.starts_with('/') && container_path.starts_with('/')).then(|| DeviceMapping {
+        path_on_host: Some(host_path.to_owned()),
+        path_in_container: Some(container_path.to_owned()),
         cgroup_permissions: Some(mode.to_owned()),
     })
 }
 
 /// `all`, `2`, `"device=0,1"`, `driver=nvidia,count=2,"capabilities=utility,compute"`.
-pub fn gpus(text: &str) -> Option<DeviceRequest> {
+pub fn parse_gpus(text: &str) -> Option<DeviceRequest> {
     let count = |text: &str| match text {
         "all" => Some(-1),
         other => other.parse().ok(),
@@ -149,19 +149,19 @@ pub fn gpus(text: &str) -> Option<DeviceRequest> {
         options: Some(HashMap::new()),
         ..DeviceRequest::default()
     };
-    for field in fields(text)? {
+    for field in split_csv_fields(text)? {
         match field.split_once('=') {
             None => request.count = Some(count(&field)?),
             Some(("count", value)) => request.count = Some(count(value)?),
             Some(("driver", value)) => request.driver = Some(value.to_owned()),
             Some(("device", value)) => request.device_ids = Some(list(value)),
             Some(("capabilities", value)) => {
-                let mut all = list(value);
-                all.push("gpu".to_owned());
-                request.capabilities = Some(vec![all]);
+                let mut capabilities = list(value);
+                capabilities.push("gpu".to_owned());
+                request.capabilities = Some(vec![capabilities]);
             }
             Some(("options", value)) => {
-                let pairs = fields(value)?;
+                let pairs = split_csv_fields(value)?;
                 let pairs = pairs
                     .iter()
                     .map(|it| it.split_once('=').unwrap_or((it, "")));
@@ -182,7 +182,7 @@ pub fn gpus(text: &str) -> Option<DeviceRequest> {
 ///
 /// # Errors
 /// The first line that is neither.
-pub fn lines(text: &str) -> Result<Vec<(String, Option<String>)>, String> {
+pub fn parse_env_file(text: &str) -> Result<Vec<(String, Option<String>)>, String> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let lines = text.lines().map(str::trim_start);
     let lines = lines.filter(|it| !it.is_empty() && !it.starts_with('#'));
@@ -205,7 +205,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes() {
+    fn parses_sizes() {
         for (text, bytes) in [
             ("1024", Some(1024)),
             ("64m", Some(64 << 20)),
@@ -220,12 +220,12 @@ mod tests {
             ("1x", None),
             ("99999999999g", None),
         ] {
-            assert_eq!(size(text), bytes, "{text:?}");
+            assert_eq!(parse_size(text), bytes, "{text:?}");
         }
     }
 
     #[test]
-    fn durations() {
+    fn parses_durations() {
         for (text, nanoseconds) in [
             ("1m30s", Some(90_000_000_000)),
             ("1.5s", Some(1_500_000_000)),
@@ -236,46 +236,46 @@ mod tests {
             ("s", None),
             ("1d", None),
         ] {
-            assert_eq!(duration(text), nanoseconds, "{text:?}");
+            assert_eq!(parse_duration(text), nanoseconds, "{text:?}");
         }
     }
 
     #[test]
-    fn quoted_fields() {
-        let of = |text: &str| fields(text).map(|it| it.join("|"));
-        assert_eq!(of(r#"a,"b=1,2",c"#).as_deref(), Some("a|b=1,2|c"));
-        assert_eq!(of(r#""say ""hi""""#).as_deref(), Some(r#"say "hi""#));
-        assert_eq!(of(r#""open"#), None);
-        assert_eq!(of(r#""a"b"#), None);
+    fn splits_quoted_fields() {
+        let parse = |text: &str| split_csv_fields(text).map(|it| it.join("|"));
+        assert_eq!(parse(r#"a,"b=1,2",c"#).as_deref(), Some("a|b=1,2|c"));
+        assert_eq!(parse(r#""say ""hi""""#).as_deref(), Some(r#"say "hi""#));
+        assert_eq!(parse(r#""open"#), None);
+        assert_eq!(parse(r#""a"b"#), None);
     }
 
     #[test]
-    fn devices_and_their_modes() {
-        let of = |text: &str| {
-            let it = device(text)?;
+    fn parses_devices_and_modes() {
+        let parse = |text: &str| {
+            let it = parse_device(text)?;
             Some([
                 it.path_on_host?,
                 it.path_in_container?,
                 it.cgroup_permissions?,
             ])
         };
-        for (text, wanted) in [
+        for (text, expected) in [
             ("/dev/x", ["/dev/x", "/dev/x", "rwm"]),
             ("/dev/x:rw", ["/dev/x", "/dev/x", "rw"]),
             ("/dev/x:/dev/y", ["/dev/x", "/dev/y", "rwm"]),
             ("/dev/x:/dev/y:r", ["/dev/x", "/dev/y", "r"]),
         ] {
-            assert_eq!(of(text), Some(wanted.map(str::to_owned)), "{text}");
+            assert_eq!(parse(text), Some(expected.map(str::to_owned)), "{text}");
         }
         for text in ["", "x", "/dev/x:/dev/y:q", "/dev/x:y:rw", "/a:/b:r:w"] {
-            assert_eq!(of(text), None, "{text}");
+            assert_eq!(parse(text), None, "{text}");
         }
     }
 
     #[test]
-    fn ulimits_are_ordered_and_known() {
-        assert!(ulimit("nofile=10").is_some_and(|it| it.hard == Some(10)));
-        assert!(ulimit("core=0:-1").is_some());
+    fn ulimit_needs_known_name_and_soft_at_most_hard() {
+        assert!(parse_ulimit("nofile=10").is_some_and(|it| it.hard == Some(10)));
+        assert!(parse_ulimit("core=0:-1").is_some());
         for text in [
             "nofile",
             "nofile=2:1",
@@ -283,35 +283,35 @@ mod tests {
             "colour=1",
             "nofile=a",
         ] {
-            assert_eq!(ulimit(text), None, "{text}");
+            assert_eq!(parse_ulimit(text), None, "{text}");
         }
     }
 
     #[test]
-    fn graphics_processors() {
-        let of = |text: &str| gpus(text).map(|it| (it.count, it.device_ids));
-        assert_eq!(of("all"), Some((Some(-1), None)));
-        assert_eq!(of("2"), Some((Some(2), None)));
+    fn parses_gpu_requests() {
+        let parse = |text: &str| parse_gpus(text).map(|it| (it.count, it.device_ids));
+        assert_eq!(parse("all"), Some((Some(-1), None)));
+        assert_eq!(parse("2"), Some((Some(2), None)));
         let two = Some(vec!["0".to_owned(), "1".to_owned()]);
-        assert_eq!(of(r#""device=0,1""#), Some((None, two)));
-        assert_eq!(of("driver=nvidia"), Some((Some(1), None)));
-        assert_eq!(of("many"), None);
-        assert_eq!(of("colour=red"), None);
+        assert_eq!(parse(r#""device=0,1""#), Some((None, two)));
+        assert_eq!(parse("driver=nvidia"), Some((Some(1), None)));
+        assert_eq!(parse("many"), None);
+        assert_eq!(parse("colour=red"), None);
     }
 
     #[test]
-    fn files_of_variables() {
+    fn parses_env_files() {
         let text = "\u{feff}# a comment\n\n  A=1 \nB=x=y\nC\n";
-        let all = lines(text).expect("good lines");
+        let variables = parse_env_file(text).expect("good lines");
         let value = |text: &str| Some(text.to_owned());
         assert_eq!(
-            all,
+            variables,
             [
                 ("A".to_owned(), value("1 ")),
                 ("B".to_owned(), value("x=y")),
                 ("C".to_owned(), None)
             ]
         );
-        assert!(lines("A B=1").is_err() && lines("=1").is_err());
+        assert!(parse_env_file("A B=1").is_err() && parse_env_file("=1").is_err());
     }
 }

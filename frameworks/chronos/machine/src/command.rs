@@ -5,9 +5,9 @@
 
 use crate::{
     graph::JobName,
-    job::{Dialect, Door},
-    runs::{Given, RunId},
-    schedule::Days,
+    job::{ChronosApiVersion, JobEndpoint},
+    runs::{RunId, RunOverrides},
+    schedule::ExcludedDays,
     state::VersionId,
 };
 use serde_json::Value;
@@ -16,106 +16,106 @@ use tepui_driver_machine::Timestamp;
 
 /// A change that a client asks for.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Ask {
+pub enum ChronosCommand {
     /// A job is to be this from now on. The body travels as JSON: what it means depends on what there is when
     /// its turn comes.
-    Define(Post, Value),
+    DefineJob(DefineOptions, Value),
     /// A job is to be what it was from this time on, until somebody defined it anew.
-    Restore(VersionId),
+    RestoreVersion(VersionId),
     /// A job is to go.
-    Delete(JobName, Orphans),
+    DeleteJob(JobName, OrphanPolicy),
     /// A job is not to run by itself any more (`true`), or is again.
-    Disable(JobName, bool),
+    SetDisabled(JobName, bool),
     /// A job is to run now, perhaps with other arguments than its own.
-    Start(JobName, Given),
+    StartRun(JobName, RunOverrides),
     /// A run that did not end well is to be tried again, in its workflow run.
-    Repeat(RunId),
+    RetryRun(RunId),
     /// A run is to end, or not to begin.
-    Stop(RunId),
+    StopRun(RunId),
     /// A job counts as if it had run and succeeded.
-    Succeed(JobName),
+    MarkSuccessful(JobName),
     /// The tasks of a job are to end.
-    Kill(JobName),
+    KillTasks(JobName),
     /// No run that waits is to begin.
-    Cancel,
+    CancelQueuedRuns,
     /// What came of an `async` run is known.
-    Report {
+    ReportAsyncResult {
         /// Names its task.
         task_id: String,
         /// Whether it was good.
         is_success: bool,
     },
     /// A calendar has these days from now on; without any there is none.
-    Close(Arc<str>, Option<Days>),
+    SetCalendar(Arc<str>, Option<ExcludedDays>),
     /// Owners have been told all news up to this one.
-    Told(Timestamp),
+    AcknowledgeNotifications(Timestamp),
     /// A task has processed so many more elements.
-    Progress {
+    ReportProgress {
         /// Of this job.
         job: JobName,
         /// Names it.
         task_id: String,
         /// How many.
-        more: u64,
+        additional_elements: u64,
     },
 }
 
 /// How a job was sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Post {
+pub struct DefineOptions {
     /// Where to.
-    pub door: Door,
+    pub endpoint: JobEndpoint,
     /// In whose words.
-    pub dialect: Dialect,
+    pub api_version: ChronosApiVersion,
     /// What is to be there already.
-    pub place: Place,
+    pub mode: WriteMode,
 }
 
 /// What a job that is sent may take the place of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum WriteMode {
     /// Of a job of its name, if there is one.
-    Any,
+    CreateOrReplace,
     /// There has to be one.
-    Taken,
+    Replace,
     /// There has to be one, and what it has done stays, whatever the body says.
-    Kept,
+    ReplaceKeepingCounters,
     /// There must be none.
-    Free,
+    Create,
 }
 
 /// What becomes of jobs whose parent goes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Orphans {
+pub enum OrphanPolicy {
     /// They take over what it ran after: its schedule, or its parents. As in Chronos.
     #[default]
     Inherit,
     /// They run after their other parents. Those that have none only run when they are started.
     Detach,
     /// Nothing, and the parent stays as well.
-    Refuse,
+    Reject,
 }
 
 /// What came of an ask.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Reply {
+pub enum ChronosReply {
     /// Done, or there was nothing to do.
     Done,
     /// This run waits from now on, or does already.
-    Waits(RunId),
+    Queued(RunId),
     /// There is no such job, and that is no mistake.
-    Nothing,
+    NotFound,
     /// Nothing was done.
-    Refused(Refusal),
+    Rejected(ChronosRejection),
 }
 
 /// Why nothing was done.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Refusal {
+pub enum ChronosRejection {
     /// The request makes no sense, or names what is not there: both are 400 in Chronos.
     Invalid(String),
     /// 507: no more can be kept.
-    Full(String),
+    QuotaExceeded(String),
     /// 409: others are in its way.
     Conflict(String),
 }

@@ -2,8 +2,8 @@
 
 use crate::{
     Job, Schedule,
-    job::{self, Defaults, Dialect, Door, Shown, Terms, Uris},
-    schedule::{Calendars, Misfire},
+    job::{self, ChronosApiVersion, JobDefaults, JobEndpoint, JobJson, JobParseContext, UriFormat},
+    schedule::{Calendars, MisfireConfig},
 };
 use tepui_driver_machine::Timestamp;
 
@@ -13,43 +13,46 @@ const NOW: Timestamp = Timestamp(1_767_225_600_000);
 /// Reads the body of a request as a job, at each door. One that is taken reads back from its row, and from what
 /// clients are shown.
 pub fn jobs(data: &[u8]) {
-    let Ok(body) = job::parse(data) else { return };
-    let (defaults, calendars) = (Defaults::default(), Calendars::default());
-    for door in [Door::Iso8601, Door::Dependency] {
-        for dialect in [Dialect::V2, Dialect::V3] {
-            let terms = Terms {
-                door,
-                dialect,
-                old: None,
+    let Ok(body) = job::parse_json(data) else {
+        return;
+    };
+    let (defaults, calendars) = (JobDefaults::default(), Calendars::default());
+    for endpoint in [JobEndpoint::Iso8601, JobEndpoint::Dependency] {
+        for api_version in [ChronosApiVersion::V2, ChronosApiVersion::V3] {
+            let context = JobParseContext {
+                endpoint,
+                api_version,
+                existing: None,
                 defaults: &defaults,
                 calendars: &calendars,
                 now: NOW,
             };
-            let Ok(reading) = job::read(&body, &terms) else {
+            let Ok(parsed) = job::parse_job(&body, &context) else {
                 continue;
             };
-            let job = reading.job;
-            let row = serde_json::to_vec(&job).expect("plain data with texts as keys");
-            let again: Job = serde_json::from_slice(&row).expect("what was written is read");
-            assert_eq!(again, job);
-            let uris = Uris::Stored;
-            let shown = Shown {
+            let job = parsed.job;
+            let record = serde_json::to_vec(&job).expect("plain data with texts as keys");
+            let decoded: Job = serde_json::from_slice(&record).expect("what was written is read");
+            assert_eq!(decoded, job);
+            let uri_format = UriFormat::Stored;
+            let json = JobJson {
                 job: &job,
-                dialect,
-                uris,
+                api_version,
+                uri_format,
             };
-            let shown = serde_json::to_value(shown).expect("the same");
-            let terms = Terms {
-                old: Some(&job),
-                ..terms
+            let json = serde_json::to_value(json).expect("the same");
+            let context = JobParseContext {
+                existing: Some(&job),
+                ..context
             };
-            let sent = job::read(&shown, &terms).expect("what clients are shown can be sent back");
-            let sent = Job {
+            let resubmitted =
+                job::parse_job(&json, &context).expect("what clients are shown can be sent back");
+            let resubmitted = Job {
                 // Clients of version 2 are always shown one.
                 epsilon: job.epsilon.clone(),
-                ..sent.job.replacing(&job)
+                ..resubmitted.job.replacing(&job)
             };
-            assert_eq!(sent, job);
+            assert_eq!(resubmitted, job);
         }
     }
 }
@@ -58,22 +61,28 @@ pub fn jobs(data: &[u8]) {
 pub fn schedules(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     let (text, zone) = text.split_once('\n').unwrap_or((&text, ""));
-    let Ok(mut schedule) = Schedule::read(text, zone, NOW) else {
+    let Ok(mut schedule) = Schedule::parse(text, zone, NOW) else {
         return;
     };
-    let coming: Vec<Timestamp> = schedule.coming(NOW).take(5).collect();
-    assert!(coming.is_sorted_by(|one, next| one < next), "{coming:?}");
-    let row = serde_json::to_vec(&schedule).expect("plain data with texts as keys");
-    let again: Schedule = serde_json::from_slice(&row).expect("what was written is read");
-    assert_eq!(again, schedule);
-    let year = Timestamp(NOW.0 + 365 * 24 * 3_600_000);
-    let turn = schedule.turn(year, &Misfire::default());
-    assert!(turn.run.is_none_or(|it| it <= year), "{turn:?}");
-    assert!(schedule.due().is_none_or(|it| it > year), "{schedule:?}");
+    let upcoming: Vec<Timestamp> = schedule.upcoming_runs(NOW).take(5).collect();
+    assert!(
+        upcoming.is_sorted_by(|earlier, later| earlier < later),
+        "{upcoming:?}"
+    );
+    let record = serde_json::to_vec(&schedule).expect("plain data with texts as keys");
+    let decoded: Schedule = serde_json::from_slice(&record).expect("what was written is read");
+    assert_eq!(decoded, schedule);
+    let in_one_year = Timestamp(NOW.0 + 365 * 24 * 3_600_000);
+    let turn = schedule.take_due_times(in_one_year, &MisfireConfig::default());
+    assert!(turn.run.is_none_or(|it| it <= in_one_year), "{turn:?}");
+    assert!(
+        schedule.next_due().is_none_or(|it| it > in_one_year),
+        "{schedule:?}"
+    );
 }
 
 #[test]
-fn corpus() {
+fn replay_corpus() {
     tepui_model::fuzzing::replay("jobs", jobs);
     tepui_model::fuzzing::replay("schedules", schedules);
 }

@@ -5,27 +5,27 @@
 
 use crate::{
     Job,
-    job::{Fetch, ParentRule, Parents, Tally, Trigger},
-    runs::{Given, Run},
+    job::{FetchUri, JobCounters, JobTrigger, ParentJobs, ParentRule},
+    runs::{Run, RunOverrides},
 };
 use serde::{Deserialize, Serialize};
-use tepui_model::truncate::cut;
+use tepui_model::truncate::truncate_str;
 
 /// So many may wait. When nobody takes them, the oldest go.
-pub const MOST: usize = 1_000;
+pub const MAX_PENDING: usize = 1_000;
 
 /// Of each text about the job, and of each of its lists: mail is for people.
-const TEXT: usize = 4 << 10;
-const LIST: usize = 20;
+const MAX_STRING_BYTES: usize = 4 << 10;
+const MAX_LIST_ITEMS: usize = 20;
 /// Bytes of a mail address. None is longer.
-const ADDRESS: usize = 320;
+const MAX_ADDRESS_BYTES: usize = 320;
 
 /// Something that has happened to a job.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct News {
+pub struct OwnerNotification {
     /// What.
-    pub event: Event,
+    pub event: NotificationEvent,
     /// The job as it was then, without what runs need, and the beginning of what is long: a thousand of these are
     /// kept.
     pub job: Job,
@@ -34,11 +34,11 @@ pub struct News {
 /// What owners are told of.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub enum Event {
+pub enum NotificationEvent {
     /// It is gone.
     Removed,
     /// It was disabled, and nobody had asked for that.
-    Disabled(Cause),
+    Disabled(DisableReason),
     /// A run has used up its attempts.
     Failed(Box<Run>),
 }
@@ -46,42 +46,50 @@ pub enum Event {
 /// Why a job was disabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub enum Cause {
+pub enum DisableReason {
     /// Its schedule has ended.
     Completed,
     /// So many runs in a row have failed (`--disable_after_failures`).
     Failures(i64),
 }
 
-impl News {
+impl OwnerNotification {
     /// Something about a job.
-    pub fn new(event: Event, job: &Job) -> News {
-        let start = |text: &str| cut(text, TEXT).into_owned();
-        let fetch = job.fetch.iter().take(LIST).map(|it| Fetch {
-            uri: start(&it.uri),
+    pub fn new(event: NotificationEvent, job: &Job) -> OwnerNotification {
+        let truncate = |text: &str| truncate_str(text, MAX_STRING_BYTES).into_owned();
+        let fetch = job.fetch.iter().take(MAX_LIST_ITEMS).map(|it| FetchUri {
+            uri: truncate(&it.uri),
             output_file: String::new(),
             ..it.clone()
         });
-        let owners = job.owner.split(',').filter(|it| it.len() <= ADDRESS);
-        let owners = owners.take(LIST);
+        let owners = job
+            .owner
+            .split(',')
+            .filter(|it| it.len() <= MAX_ADDRESS_BYTES);
+        let owners = owners.take(MAX_LIST_ITEMS);
         let job = Job {
-            command: start(&job.command),
-            description: start(&job.description),
-            executor: start(&job.executor),
-            executor_flags: start(&job.executor_flags),
-            uris: job.uris.iter().take(LIST).map(|it| start(it)).collect(),
+            command: truncate(&job.command),
+            description: truncate(&job.description),
+            executor: truncate(&job.executor),
+            executor_flags: truncate(&job.executor_flags),
+            uris: job
+                .uris
+                .iter()
+                .take(MAX_LIST_ITEMS)
+                .map(|it| truncate(it))
+                .collect(),
             fetch: fetch.collect(),
             owner: owners.collect::<Vec<_>>().join(","),
-            owner_name: start(&job.owner_name),
+            owner_name: truncate(&job.owner_name),
             run_as_user: String::new(),
             epsilon: None,
             role: None,
-            tally: Tally {
-                last_success: start(&job.tally.last_success),
-                last_error: start(&job.tally.last_error),
+            tally: JobCounters {
+                last_success: truncate(&job.tally.last_success),
+                last_error: truncate(&job.tally.last_error),
                 ..job.tally
             },
-            trigger: Trigger::Parents(Parents {
+            trigger: JobTrigger::Parents(ParentJobs {
                 names: Vec::new(),
                 rule: ParentRule::default(),
             }),
@@ -92,15 +100,15 @@ impl News {
             container: None,
             ..job.clone()
         };
-        News { event, job }
+        OwnerNotification { event, job }
     }
 
     /// A run of it has failed.
-    pub fn failed(job: &Job, run: &Run) -> News {
+    pub fn run_failed(job: &Job, run: &Run) -> OwnerNotification {
         let run = Run {
-            given: Given::default(),
+            given: RunOverrides::default(),
             ..run.clone()
         };
-        News::new(Event::Failed(Box::new(run)), job)
+        OwnerNotification::new(NotificationEvent::Failed(Box::new(run)), job)
     }
 }

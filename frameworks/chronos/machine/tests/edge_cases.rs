@@ -5,127 +5,132 @@ mod support;
 
 use serde_json::{Value, json};
 use std::time::Duration;
-use support::World;
-use tepui_chronos_machine::runs::{End, Reason, State};
+use support::ChronosHarness;
+use tepui_chronos_machine::runs::{RunOutcome, RunState, SkipReason};
 use tepui_model::wire::{CommandInfo, TaskInfo, TaskState::*};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-fn job(name: &str, more: Value) -> Value {
+fn job(name: &str, extra_fields: Value) -> Value {
     let mut job = json!({ "name": name, "command": "true" });
-    let fields = more.as_object().expect("an object");
+    let fields = extra_fields.as_object().expect("an object");
     fields.iter().for_each(|(key, it)| job[key] = it.clone());
     job
 }
 
-fn each_minute(name: &str, more: Value) -> Value {
-    let mut job = job(name, more);
+fn each_minute(name: &str, extra_fields: Value) -> Value {
+    let mut job = job(name, extra_fields);
     job["schedule"] = "R/2026-01-01T00:01:00Z/PT1M".into();
     job
 }
 
-fn ends(world: &World, job: &str) -> Vec<Option<End>> {
-    world.runs(job).iter().map(|it| it.end()).collect()
+fn run_results(harness: &ChronosHarness, job: &str) -> Vec<Option<RunOutcome>> {
+    harness.runs(job).iter().map(|it| it.outcome()).collect()
 }
 
 /// The only task that there is.
-fn task(world: &World) -> TaskInfo {
-    let tasks: Vec<_> = world.cluster.tasks.values().collect();
+fn only_task(harness: &ChronosHarness) -> TaskInfo {
+    let tasks: Vec<_> = harness.cluster.tasks.values().collect();
     assert_eq!(tasks.len(), 1);
     (*tasks[0].info).clone()
 }
 
-fn command(world: &World) -> CommandInfo {
-    task(world).command.expect("a command")
+fn only_command(harness: &ChronosHarness) -> CommandInfo {
+    only_task(harness).command.expect("a command")
 }
 
 #[test]
-fn a_slow_child_does_not_run_once_for_each_success() {
-    let mut world = World::new();
-    world.post(each_minute("a", json!({})));
-    world.post(job("b", json!({ "parents": ["a"] })));
+fn slow_child_merges_pending_triggers() {
+    let mut harness = ChronosHarness::new();
+    harness.post_job(each_minute("a", json!({})));
+    harness.post_job(job("b", json!({ "parents": ["a"] })));
     for _ in 0..10 {
-        world.advance(MINUTE);
-        world.run();
-        assert_eq!(world.end("a", TaskFinished), 1);
+        harness.advance(MINUTE);
+        harness.launch_pending();
+        assert_eq!(harness.end_tasks("a", TaskFinished), 1);
     }
-    world.run();
+    harness.launch_pending();
     for _ in 0..2 {
-        assert_eq!(world.end("b", TaskFinished), 1);
-        world.run();
+        assert_eq!(harness.end_tasks("b", TaskFinished), 1);
+        harness.launch_pending();
     }
-    assert!(world.tasks().is_empty());
-    let merged = Some(End::Skipped(Reason::Merged));
+    assert!(harness.tasks().is_empty());
+    let merged = Some(RunOutcome::Skipped(SkipReason::Merged));
     assert_eq!(
-        ends(&world, "b").iter().filter(|it| **it == merged).count(),
+        run_results(&harness, "b")
+            .iter()
+            .filter(|it| **it == merged)
+            .count(),
         8
     );
 }
 
 #[test]
-fn who_starts_a_job_that_waits_gets_his_run() {
-    let mut world = World::new();
-    world.post(each_minute("a", json!({ "cpus": 100 })));
-    world.advance(MINUTE);
-    assert_eq!(world.request("PUT /v1/scheduler/job/a", None).0, 204);
-    assert_eq!(world.request("PUT /tepui/v1/disabled/a", None).0, 204);
-    world
+fn manual_start_of_queued_job_survives_disabling() {
+    let mut harness = ChronosHarness::new();
+    harness.post_job(each_minute("a", json!({ "cpus": 100 })));
+    harness.advance(MINUTE);
+    assert_eq!(harness.request("PUT /v1/scheduler/job/a", None).0, 204);
+    assert_eq!(harness.request("PUT /tepui/v1/disabled/a", None).0, 204);
+    harness
         .cluster
-        .add("large", "cpus:100;mem:1024;disk:1024", "");
-    world.run();
-    assert_eq!(world.end("a", TaskFinished), 1);
+        .add_agent("large", "cpus:100;mem:1024;disk:1024", "");
+    harness.launch_pending();
+    assert_eq!(harness.end_tasks("a", TaskFinished), 1);
 }
 
 #[test]
-fn a_job_that_is_sent_twice_runs_once() {
-    let mut world = World::bare(Default::default());
-    world.post(job("now", json!({})));
-    world.advance(MINUTE);
-    world.post(job("now", json!({})));
-    world.subscribe();
-    world.cluster.add("one", "cpus:1;mem:1024;disk:1024", "");
-    world.run();
-    assert_eq!(world.end("now", TaskFinished), 1);
-    world.run();
-    assert!(world.tasks().is_empty());
-    assert_eq!(world.get("job/now")["disabled"], true);
+fn job_submitted_twice_runs_once() {
+    let mut harness = ChronosHarness::unsubscribed(Default::default());
+    harness.post_job(job("now", json!({})));
+    harness.advance(MINUTE);
+    harness.post_job(job("now", json!({})));
+    harness.subscribe();
+    harness
+        .cluster
+        .add_agent("one", "cpus:1;mem:1024;disk:1024", "");
+    harness.launch_pending();
+    assert_eq!(harness.end_tasks("now", TaskFinished), 1);
+    harness.launch_pending();
+    assert!(harness.tasks().is_empty());
+    assert_eq!(harness.get_json("job/now")["disabled"], true);
 }
 
 #[test]
-fn an_async_run_ends_when_its_job_is_ordinary() {
-    let mut world = World::new();
-    let line = "POST /scheduler/iso8601";
-    let mut it = job("a", json!({ "async": true }));
-    assert_eq!(world.request(line, Some(&it)).0, 204);
-    world.run();
-    world.end("a", TaskFinished);
-    assert_eq!(world.runs("a")[0].state, State::Reporting);
-    it["async"] = false.into();
-    it["schedule"] = "R0//PT1H".into();
-    assert_eq!(world.request(line, Some(&it)).0, 204);
-    assert_eq!(ends(&world, "a"), [Some(End::Succeeded)]);
+fn async_run_ends_when_job_stops_being_async() {
+    let mut harness = ChronosHarness::new();
+    let request_line = "POST /scheduler/iso8601";
+    let mut definition = job("a", json!({ "async": true }));
+    assert_eq!(harness.request(request_line, Some(&definition)).0, 204);
+    harness.launch_pending();
+    harness.end_tasks("a", TaskFinished);
+    assert_eq!(harness.runs("a")[0].state, RunState::Reporting);
+    definition["async"] = false.into();
+    definition["schedule"] = "R0//PT1H".into();
+    assert_eq!(harness.request(request_line, Some(&definition)).0, 204);
+    assert_eq!(run_results(&harness, "a"), [Some(RunOutcome::Succeeded)]);
 }
 
 #[test]
-fn a_quick_last_run_leaves_the_others_their_attempts() {
-    let mut world = World::new();
+fn early_finish_of_last_run_does_not_cancel_other_retries() {
+    let mut harness = ChronosHarness::new();
     let schedule = "R2/2026-01-01T00:01:00Z/PT1M";
-    world.post(job(
+    harness.post_job(job(
         "a",
         json!({ "schedule": schedule, "concurrent": true, "retries": 1 }),
     ));
     for _ in 0..2 {
-        world.advance(MINUTE);
-        world.run();
+        harness.advance(MINUTE);
+        harness.launch_pending();
     }
-    let (first, last) = (world.tasks().remove(0), world.tasks().remove(1));
-    world.set(&last, TaskFinished);
-    world.set(&first, TaskFailed);
-    world.advance(MINUTE);
-    world.run();
-    assert_eq!(world.get("job/a")["disabled"], false);
-    assert_eq!(world.end("a", TaskFinished), 1);
-    let job = world.get("job/a");
+    let (first, last) = (harness.tasks().remove(0), harness.tasks().remove(1));
+    harness.set_task_state(&last, TaskFinished);
+    harness.set_task_state(&first, TaskFailed);
+    harness.advance(MINUTE);
+    harness.launch_pending();
+    assert_eq!(harness.get_json("job/a")["disabled"], false);
+    assert_eq!(harness.end_tasks("a", TaskFinished), 1);
+    let job = harness.get_json("job/a");
     assert_eq!(
         (&job["disabled"], &job["errorCount"]),
         (&json!(true), &json!(0))
@@ -133,47 +138,57 @@ fn a_quick_last_run_leaves_the_others_their_attempts() {
 }
 
 #[test]
-fn the_task_of_a_removed_job_counts_for_nobody() {
-    let mut world = World::new();
-    world.post(each_minute("a", json!({})));
-    world.advance(MINUTE);
-    world.run();
-    assert_eq!(world.request("DELETE /v1/scheduler/job/a", None).0, 204);
-    world.post(job("a", json!({ "schedule": "R0//PT1H" })));
-    world.post(job("b", json!({ "parents": ["a"] })));
-    world.succeed();
-    world.end("a", TaskFinished);
-    assert_eq!(world.get("job/a")["successCount"], 0);
-    assert!(world.runs("a").is_empty() && world.runs("b").is_empty());
+fn task_of_removed_job_does_not_affect_recreated_job() {
+    let mut harness = ChronosHarness::new();
+    harness.post_job(each_minute("a", json!({})));
+    harness.advance(MINUTE);
+    harness.launch_pending();
+    assert_eq!(harness.request("DELETE /v1/scheduler/job/a", None).0, 204);
+    harness.post_job(job("a", json!({ "schedule": "R0//PT1H" })));
+    harness.post_job(job("b", json!({ "parents": ["a"] })));
+    harness.fail_over();
+    harness.end_tasks("a", TaskFinished);
+    assert_eq!(harness.get_json("job/a")["successCount"], 0);
+    assert!(harness.runs("a").is_empty() && harness.runs("b").is_empty());
 }
 
 #[test]
-fn an_agent_that_came_back_unseen_is_not_given_up() {
-    let mut world = World::new();
-    world.post(each_minute("a", json!({ "retries": 0 })));
-    world.advance(MINUTE);
-    world.run();
-    let task = world.tasks_of("a").remove(0);
-    world.cluster.agents.get_mut("one").expect("it").is_reached = false;
-    world.cluster.tell_of(&task, None);
-    world.deliver();
+fn task_survives_if_agent_returns_during_failover() {
+    let mut harness = ChronosHarness::new();
+    harness.post_job(each_minute("a", json!({ "retries": 0 })));
+    harness.advance(MINUTE);
+    harness.launch_pending();
+    let task = harness.tasks_of("a").remove(0);
+    harness
+        .cluster
+        .agents
+        .get_mut("one")
+        .expect("it")
+        .is_reachable = false;
+    harness.cluster.report_task(&task, None);
+    harness.deliver_updates();
     // Nobody leads while it comes back.
-    world.now.wall = world.now.wall.after(10 * MINUTE);
-    world.cluster.agents.get_mut("one").expect("it").is_reached = true;
-    world.succeed();
-    world.deliver();
-    assert!(!world.cluster.tasks[&task].is_killed);
-    world.set(&task, TaskFinished);
-    assert_eq!(ends(&world, "a")[0], Some(End::Succeeded));
+    harness.now.wall = harness.now.wall.after(10 * MINUTE);
+    harness
+        .cluster
+        .agents
+        .get_mut("one")
+        .expect("it")
+        .is_reachable = true;
+    harness.fail_over();
+    harness.deliver_updates();
+    assert!(!harness.cluster.tasks[&task].is_killed);
+    harness.set_task_state(&task, TaskFinished);
+    assert_eq!(run_results(&harness, "a")[0], Some(RunOutcome::Succeeded));
 }
 
 #[test]
-fn the_latest_run_is_remembered_and_not_one_that_others_need() {
-    let mut world = World::new();
-    world.settings.kept_runs = 3;
-    world.succeed();
-    world.post(each_minute("a", json!({ "retries": 0 })));
-    world.post(job("b", json!({ "parents": ["a"], "cpus": 100 })));
+fn latest_run_is_retained_besides_runs_that_workflows_need() {
+    let mut harness = ChronosHarness::new();
+    harness.settings.retained_runs = 3;
+    harness.fail_over();
+    harness.post_job(each_minute("a", json!({ "retries": 0 })));
+    harness.post_job(job("b", json!({ "parents": ["a"], "cpus": 100 })));
     for end in [
         TaskFinished,
         TaskFinished,
@@ -181,50 +196,57 @@ fn the_latest_run_is_remembered_and_not_one_that_others_need() {
         TaskFinished,
         TaskFailed,
     ] {
-        world.advance(MINUTE);
-        world.run();
-        world.end("a", end);
+        harness.advance(MINUTE);
+        harness.launch_pending();
+        harness.end_tasks("a", end);
     }
-    assert_eq!(ends(&world, "a").last(), Some(&Some(End::Failed)));
+    assert_eq!(
+        run_results(&harness, "a").last(),
+        Some(&Some(RunOutcome::Failed))
+    );
 }
 
 #[test]
-fn a_role_is_one_and_goes_with_its_last_job() {
-    let mut world = World::new();
-    let (status, text) = world.request(
+fn role_is_validated_and_dropped_with_its_last_job() {
+    let mut harness = ChronosHarness::new();
+    let (status, text) = harness.request(
         "POST /v1/scheduler/iso8601",
         Some(&job("x", json!({ "role": "a b" }))),
     );
     assert!(status == 400 && text.contains("role"), "{text}");
-    world.post(job("x", json!({ "role": "ads", "schedule": "R0//PT1H" })));
-    assert!(world.cluster.roles.is_empty(), "nothing is due");
-    let roles = |world: &World| tepui_driver_machine::Scheduler::framework(&world.jobs).roles;
-    assert_eq!(roles(&world), ["*", "ads"]);
-    world.request("DELETE /v1/scheduler/job/x", None);
-    assert_eq!(roles(&world), ["*"]);
+    harness.post_job(job("x", json!({ "role": "ads", "schedule": "R0//PT1H" })));
+    assert!(harness.cluster.roles.is_empty(), "nothing is due");
+    let roles = |harness: &ChronosHarness| {
+        tepui_driver_machine::Scheduler::framework_info(&harness.scheduler).roles
+    };
+    assert_eq!(roles(&harness), ["*", "ads"]);
+    harness.request("DELETE /v1/scheduler/job/x", None);
+    assert_eq!(roles(&harness), ["*"]);
 }
 
 #[test]
-fn empty_values_of_constraints_are_values() {
-    let mut world = World::new();
-    world.cluster.add("two", "cpus:8;mem:8192;disk:8192", "");
+fn empty_constraint_values_are_matched_literally() {
+    let mut harness = ChronosHarness::new();
+    harness
+        .cluster
+        .add_agent("two", "cpus:8;mem:8192;disk:8192", "");
     for (constraint, fits) in [
         (json!(["rack", "EQUALS", ""]), false),
         (json!(["rack", "UNLIKE", ""]), true),
         (json!(["rack", "LIKE", ""]), false),
     ] {
-        world.post(job("a", json!({ "constraints": [constraint] })));
-        world.run();
+        harness.post_job(job("a", json!({ "constraints": [constraint] })));
+        harness.launch_pending();
         assert_eq!(
-            world.end("a", TaskFinished),
+            harness.end_tasks("a", TaskFinished),
             usize::from(fits),
             "{constraint}"
         );
-        world.request("DELETE /v1/scheduler/job/a", None);
+        harness.request("DELETE /v1/scheduler/job/a", None);
     }
     let nameless = job("a", json!({ "constraints": [["", "EQUALS", "x"]] }));
     assert_eq!(
-        world
+        harness
             .request("POST /v1/scheduler/iso8601", Some(&nameless))
             .0,
         400
@@ -232,43 +254,43 @@ fn empty_values_of_constraints_are_values() {
 }
 
 #[test]
-fn what_stands_behind_an_address_is_for_the_program() {
-    let mut world = World::new();
-    world.post(job(
+fn words_after_command_url_become_arguments() {
+    let mut harness = ChronosHarness::new();
+    harness.post_job(job(
         "a",
         json!({ "command": "http://files/run.sh --full /data/x", "arguments": ["y"] }),
     ));
-    world.run();
-    let command = command(&world);
+    harness.launch_pending();
+    let command = only_command(&harness);
     assert_eq!(command.value(), "./run.sh --full /data/x y");
     assert_eq!(command.uris[0].value, "http://files/run.sh");
-    world.end("a", TaskFinished);
-    world.post(job(
+    harness.end_tasks("a", TaskFinished);
+    harness.post_job(job(
         "b",
         json!({ "command": "", "executor": "/opt/run", "taskInfoData": "{}" }),
     ));
-    world.run();
-    assert_eq!(task(&world).data.as_deref(), Some(&b"{}"[..]));
+    harness.launch_pending();
+    assert_eq!(only_task(&harness).data.as_deref(), Some(&b"{}"[..]));
 }
 
 #[test]
-fn a_file_without_an_address_is_not_fetched() {
-    let mut world = World::new();
+fn fetch_entry_without_uri_is_skipped() {
+    let mut harness = ChronosHarness::new();
     let fetch = json!([{}, { "uri": "http://files/a" }, { "extract": false }]);
-    world.post(job("a", json!({ "fetch": fetch })));
-    world.run();
-    let uris = command(&world).uris;
+    harness.post_job(job("a", json!({ "fetch": fetch })));
+    harness.launch_pending();
+    let uris = only_command(&harness).uris;
     let uris: Vec<&str> = uris.iter().map(|it| it.value.as_str()).collect();
     assert_eq!(uris, ["http://files/a"]);
 }
 
 #[test]
-fn a_timeline_that_is_far_away_is_short() {
-    let mut world = World::new();
-    world.post(each_minute("a", json!({})));
+fn far_future_timeline_lists_only_requested_range() {
+    let mut harness = ChronosHarness::new();
+    harness.post_job(each_minute("a", json!({})));
     let far = "GET /tepui/v1/timeline?job=a&from=253370764800&to=253370768400";
-    let (status, text) = world.request(far, None);
+    let (status, text) = harness.request(far, None);
     let lanes: Value = serde_json::from_str(&text).expect("JSON");
-    let coming = lanes["jobs"][0]["coming"].as_array().map(Vec::len);
-    assert_eq!((status, coming), (200, Some(61)));
+    let upcoming = lanes["jobs"][0]["coming"].as_array().map(Vec::len);
+    assert_eq!((status, upcoming), (200, Some(61)));
 }

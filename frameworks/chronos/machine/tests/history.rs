@@ -4,7 +4,7 @@ mod support;
 
 use serde_json::{Value, json};
 use std::time::Duration;
-use support::World;
+use support::ChronosHarness;
 use tepui_model::wire::TaskState::*;
 
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -13,161 +13,177 @@ fn hourly(command: &str) -> Value {
     json!({ "name": "a", "command": command, "schedule": "R/2026-01-01T01:00:00Z/PT1H" })
 }
 
-fn versions(world: &mut World) -> Vec<Value> {
-    let versions = world.get("job/a/versions");
+fn versions(harness: &mut ChronosHarness) -> Vec<Value> {
+    let versions = harness.get_json("job/a/versions");
     versions.as_array().expect("a list").clone()
 }
 
 #[test]
-fn a_job_can_be_again_what_it_was() {
-    let mut world = World::new();
-    world.post(hourly("one"));
-    world.advance(HOUR);
-    world.run();
-    world.end("a", TaskFinished);
+fn previous_version_can_be_restored() {
+    let mut harness = ChronosHarness::new();
+    harness.post_job(hourly("one"));
+    harness.advance(HOUR);
+    harness.launch_pending();
+    harness.end_tasks("a", TaskFinished);
     // Sent again as it is shown, it is the same.
-    let job = world.get("job/a");
-    world.post(job.clone());
-    assert_eq!(versions(&mut world).len(), 1);
+    let job = harness.get_json("job/a");
+    harness.post_job(job.clone());
+    assert_eq!(versions(&mut harness).len(), 1);
     let mut daily = hourly("two");
     daily["schedule"] = "R/2026-01-02T00:00:00Z/P1D".into();
     daily["successCount"] = 1.into();
-    world.post(daily);
-    world.advance(5 * HOUR);
-    world.succeed();
-    let known = versions(&mut world);
+    harness.post_job(daily);
+    harness.advance(5 * HOUR);
+    harness.fail_over();
+    let history = versions(&mut harness);
     let changed = json!([
         { "field": "command", "from": "one", "to": "two" },
         { "field": "schedule", "from": "R/2026-01-01T01:00:00Z/PT1H", "to": "R/2026-01-02T00:00:00Z/P1D" },
     ]);
-    assert_eq!(known[0]["changed"], changed);
-    assert_eq!((known.len(), &known[1]["changed"]), (2, &Value::Null));
+    assert_eq!(history[0]["changed"], changed);
+    assert_eq!((history.len(), &history[1]["changed"]), (2, &Value::Null));
 
-    let first = format!("/v1/scheduler/job/a/versions/{}", known[1]["version"]);
-    let (status, text) = world.request(&format!("GET {first}"), None);
+    let first = format!("/v1/scheduler/job/a/versions/{}", history[1]["version"]);
+    let (status, text) = harness.request(&format!("GET {first}"), None);
     assert!(status == 200 && text.contains("one"), "{text}");
-    assert_eq!(world.request(&format!("PUT {first}"), None).0, 204);
-    let job = world.get("job/a");
+    assert_eq!(harness.request(&format!("PUT {first}"), None).0, 204);
+    let job = harness.get_json("job/a");
     assert_eq!(
         (&job["command"], &job["successCount"]),
         (&json!("one"), &json!(1))
     );
-    world.run();
+    harness.launch_pending();
     assert!(
-        world.tasks().is_empty(),
+        harness.tasks().is_empty(),
         "what it was not due for is not made up for"
     );
-    world.advance(HOUR);
-    world.run();
-    assert_eq!(world.tasks_of("a").len(), 1);
-    for wrong in [
+    harness.advance(HOUR);
+    harness.launch_pending();
+    assert_eq!(harness.tasks_of("a").len(), 1);
+    for invalid_request in [
         "PUT /v1/scheduler/job/a/versions/1",
         "GET /v1/scheduler/job/a/versions/x",
     ] {
-        assert_eq!(world.request(wrong, None).0, 400, "{wrong}");
+        assert_eq!(
+            harness.request(invalid_request, None).0,
+            400,
+            "{invalid_request}"
+        );
     }
 }
 
 #[test]
-fn a_job_that_is_again_what_it_was_keeps_the_calendars_of_today() {
-    let mut world = World::new();
+fn restored_version_uses_current_calendars() {
+    let mut harness = ChronosHarness::new();
     let calendar = "PUT /v1/scheduler/calendars/x";
     let before = json!(["2026-01-02", "2026-01-03"]);
-    assert_eq!(world.request(calendar, Some(&before)).0, 204);
+    assert_eq!(harness.request(calendar, Some(&before)).0, 204);
     let daily = json!({
         "name": "a", "command": "one", "schedule": "R/2026-01-02T00:00:00Z/P1D", "excludedCalendars": ["x"],
     });
-    world.post(daily);
-    world.post(hourly("two"));
-    assert_eq!(world.request(calendar, Some(&json!(["2026-01-04"]))).0, 204);
-    let first = versions(&mut world)[1]["version"].clone();
-    let restore = format!("PUT /v1/scheduler/job/a/versions/{first}");
-    assert_eq!(world.request(&restore, None).0, 204);
-    let (_, coming) = world.request("GET /tepui/v1/coming/a?count=3", None);
-    let days = ["2026-01-02", "2026-01-03", "2026-01-05"];
-    assert!(days.iter().all(|it| coming.contains(it)), "{coming}");
-
-    world.post(hourly("two"));
+    harness.post_job(daily);
+    harness.post_job(hourly("two"));
     assert_eq!(
-        world.request("DELETE /v1/scheduler/calendars/x", None).0,
+        harness.request(calendar, Some(&json!(["2026-01-04"]))).0,
         204
     );
-    let (status, text) = world.request(&restore, None);
+    let first = versions(&mut harness)[1]["version"].clone();
+    let restore = format!("PUT /v1/scheduler/job/a/versions/{first}");
+    assert_eq!(harness.request(&restore, None).0, 204);
+    let (_, upcoming) = harness.request("GET /tepui/v1/coming/a?count=3", None);
+    let days = ["2026-01-02", "2026-01-03", "2026-01-05"];
+    assert!(days.iter().all(|it| upcoming.contains(it)), "{upcoming}");
+
+    harness.post_job(hourly("two"));
+    assert_eq!(
+        harness.request("DELETE /v1/scheduler/calendars/x", None).0,
+        204
+    );
+    let (status, text) = harness.request(&restore, None);
     assert!(status == 400 && text.contains("'x'"), "{status} {text}");
 }
 
 #[test]
-fn only_some_definitions_are_remembered_and_none_of_a_removed_job() {
-    let mut world = World::new();
-    (0..20).for_each(|it| world.post(hourly(&it.to_string())));
-    assert_eq!(versions(&mut world).len(), 1 + world.settings.kept_versions);
-    let rows = |world: &World| {
-        let rows = world.rows.keys().filter(|it| it.starts_with("versions/"));
-        rows.count()
+fn versions_are_capped_and_deleted_with_job() {
+    let mut harness = ChronosHarness::new();
+    (0..20).for_each(|it| harness.post_job(hourly(&it.to_string())));
+    assert_eq!(
+        versions(&mut harness).len(),
+        1 + harness.settings.retained_versions
+    );
+    let version_records = |harness: &ChronosHarness| {
+        let version_records = harness
+            .records
+            .keys()
+            .filter(|it| it.starts_with("versions/"));
+        version_records.count()
     };
-    assert_eq!(rows(&world), world.settings.kept_versions);
-    assert_eq!(world.request("DELETE /v1/scheduler/job/a", None).0, 204);
-    assert_eq!(rows(&world), 0);
+    assert_eq!(
+        version_records(&harness),
+        harness.settings.retained_versions
+    );
+    assert_eq!(harness.request("DELETE /v1/scheduler/job/a", None).0, 204);
+    assert_eq!(version_records(&harness), 0);
 }
 
 #[test]
-fn no_job_takes_the_room_that_others_need_to_run() {
-    let mut world = World::new();
-    world.settings.state_quota = 100_000;
-    world.succeed();
-    world.post(hourly("true"));
-    let (mut refused, mut taken) = (String::new(), 0);
-    while refused.is_empty() {
-        let job = json!({ "name": format!("b{taken}"), "command": "x".repeat(1000), "schedule": "R0//PT1H" });
-        let (status, text) = world.request("POST /v1/scheduler/iso8601", Some(&job));
+fn new_jobs_cannot_use_quota_reserved_for_runs() {
+    let mut harness = ChronosHarness::new();
+    harness.settings.state_quota = 100_000;
+    harness.fail_over();
+    harness.post_job(hourly("true"));
+    let (mut rejection, mut accepted) = (String::new(), 0);
+    while rejection.is_empty() {
+        let job = json!({ "name": format!("b{accepted}"), "command": "x".repeat(1000), "schedule": "R0//PT1H" });
+        let (status, text) = harness.request("POST /v1/scheduler/iso8601", Some(&job));
         match status {
-            204 => taken += 1,
-            status => refused = format!("{status} {text}"),
+            204 => accepted += 1,
+            status => rejection = format!("{status} {text}"),
         }
     }
     assert!(
-        taken > 30 && refused.starts_with("507") && refused.contains("--state_quota"),
-        "{refused}"
+        accepted > 30 && rejection.starts_with("507") && rejection.contains("--state_quota"),
+        "{rejection}"
     );
     // The others go on, whoever leads.
     for _ in 0..30 {
-        world.succeed();
-        world.advance(HOUR);
-        world.run();
-        assert_eq!(world.end("a", TaskFinished), 1);
+        harness.fail_over();
+        harness.advance(HOUR);
+        harness.launch_pending();
+        assert_eq!(harness.end_tasks("a", TaskFinished), 1);
     }
-    let bytes = world
-        .rows
+    let bytes = harness
+        .records
         .iter()
         .map(|(name, it)| name.len() + 128 + it.value.len());
     assert!(bytes.sum::<usize>() < 100_000);
-    world.post(hourly("what is there can be changed"));
+    harness.post_job(hourly("what is there can be changed"));
 }
 
 #[test]
-fn one_run_can_have_arguments_and_variables_of_its_own() {
-    let mut world = World::new();
+fn run_can_override_arguments_and_environment() {
+    let mut harness = ChronosHarness::new();
     let mut job = hourly("echo");
     job["environmentVariables"] =
         json!([{ "name": "DAY", "value": "today" }, { "name": "A", "value": "1" }]);
     job["retries"] = 1.into();
-    world.post(job);
-    let line = "POST /v1/scheduler/job/a/runs";
-    let given = json!({
+    harness.post_job(job);
+    let request_line = "POST /v1/scheduler/job/a/runs";
+    let overrides = json!({
         "arguments": ["x", "y z"],
         "environmentVariables": [{ "name": "DAY", "value": "2025-12-24" }],
     });
-    let (status, first) = world.request(line, Some(&given));
+    let (status, first) = harness.request(request_line, Some(&overrides));
     assert_eq!(status, 201, "{first}");
     assert_eq!(
-        world.request(line, Some(&given)),
+        harness.request(request_line, Some(&overrides)),
         (201, first),
         "it waits already"
     );
-    assert_eq!(world.request(line, None).0, 201);
-    let check = |world: &World| {
-        let task = world.tasks_of("a").remove(0);
-        let command = world.cluster.tasks[&task]
+    assert_eq!(harness.request(request_line, None).0, 201);
+    let assert_overrides_applied = |harness: &ChronosHarness| {
+        let task = harness.tasks_of("a").remove(0);
+        let command = harness.cluster.tasks[&task]
             .info
             .command
             .clone()
@@ -178,132 +194,144 @@ fn one_run_can_have_arguments_and_variables_of_its_own() {
         assert_eq!(day.and_then(|it| it.value.as_deref()), Some("2025-12-24"));
         assert!(variables.iter().any(|it| it.name == "A"));
     };
-    world.run();
-    check(&world);
+    harness.launch_pending();
+    assert_overrides_applied(&harness);
     // Whoever leads, and however often it is tried.
-    world.succeed();
-    world.end("a", TaskFailed);
-    world.advance(Duration::from_secs(60));
-    world.run();
-    check(&world);
-    let shown = &world.get("job/a/runs")[1];
-    assert_eq!(shown["arguments"], "x y z");
-    world.end("a", TaskFinished);
-    world.run();
-    let task = world.tasks_of("a").remove(0);
-    let command = world.cluster.tasks[&task].info.command.clone();
+    harness.fail_over();
+    harness.end_tasks("a", TaskFailed);
+    harness.advance(Duration::from_secs(60));
+    harness.launch_pending();
+    assert_overrides_applied(&harness);
+    let run_json = &harness.get_json("job/a/runs")[1];
+    assert_eq!(run_json["arguments"], "x y z");
+    harness.end_tasks("a", TaskFinished);
+    harness.launch_pending();
+    let task = harness.tasks_of("a").remove(0);
+    let command = harness.cluster.tasks[&task].info.command.clone();
     assert_eq!(command.expect("a command").value(), "echo");
 
-    let much = json!({ "arguments": ["x".repeat(200_000)] });
-    for wrong in [json!({ "argument": "x" }), json!("x"), much] {
-        let (status, text) = world.request(line, Some(&wrong));
+    let oversized = json!({ "arguments": ["x".repeat(200_000)] });
+    for invalid_body in [json!({ "argument": "x" }), json!("x"), oversized] {
+        let (status, text) = harness.request(request_line, Some(&invalid_body));
         assert_eq!(status, 400, "{text}");
     }
 }
 
 #[test]
-fn a_step_that_failed_long_ago_goes_on_from_there() {
-    let mut world = World::new();
-    world.settings.kept_runs = 3;
-    world.succeed();
-    world.post(hourly("true"));
+fn retrying_old_failed_run_resumes_its_workflow() {
+    let mut harness = ChronosHarness::new();
+    harness.settings.retained_runs = 3;
+    harness.fail_over();
+    harness.post_job(hourly("true"));
     for (name, parent) in [("b", "a"), ("c", "b")] {
-        world.post(json!({ "name": name, "command": "true", "parents": [parent], "retries": 0 }));
+        harness.post_job(
+            json!({ "name": name, "command": "true", "parents": [parent], "retries": 0 }),
+        );
     }
-    world.post(json!({ "name": "d", "command": "true", "parents": ["a", "c"] }));
+    harness.post_job(json!({ "name": "d", "command": "true", "parents": ["a", "c"] }));
     for hour in 0..10 {
-        world.advance(HOUR);
+        harness.advance(HOUR);
         for (job, end) in [
             ("a", TaskFinished),
             // From the second hour on it never comes to `c`.
             ("b", if hour == 0 { TaskFinished } else { TaskFailed }),
             ("c", TaskFailed),
         ] {
-            world.run();
-            world.end(job, end);
+            harness.launch_pending();
+            harness.end_tasks(job, end);
         }
     }
-    let failed = world.runs("c").remove(0).id;
+    let failed = harness.runs("c").remove(0).id;
     // As the list of runs calls it.
-    let again = format!("PUT /v1/scheduler/job/c/runs/{failed}");
-    assert_eq!(world.request(&again, None).0, 204);
+    let retry_request = format!("PUT /v1/scheduler/job/c/runs/{failed}");
+    assert_eq!(harness.request(&retry_request, None).0, 204);
     for job in ["c", "d"] {
-        world.run();
-        assert_eq!(world.end(job, TaskFinished), 1, "{job}");
+        harness.launch_pending();
+        assert_eq!(harness.end_tasks(job, TaskFinished), 1, "{job}");
     }
 }
 
 #[test]
-fn jobs_share_the_days_on_which_they_do_not_run() {
-    let mut world = World::new();
+fn calendars_exclude_days_for_jobs_that_use_them() {
+    let mut harness = ChronosHarness::new();
     let mut job = hourly("true");
     job["schedule"] = "R/2026-01-01T12:00:00Z/P1D".into();
     job["excludedCalendars"] = json!(["closed"]);
-    let (status, text) = world.request("POST /v1/scheduler/iso8601", Some(&job));
+    let (status, text) = harness.request("POST /v1/scheduler/iso8601", Some(&job));
     assert!(
         status == 400 && text.contains("no calendar 'closed'"),
         "{text}"
     );
-    let line = "PUT /v1/scheduler/calendars/closed";
-    let (status, text) = world.request(line, Some(&json!(["SATURN"])));
+    let request_line = "PUT /v1/scheduler/calendars/closed";
+    let (status, text) = harness.request(request_line, Some(&json!(["SATURN"])));
     assert_eq!(status, 400);
     assert!(text.contains("'SATURN' is no day like SAT"), "{text}");
-    assert_eq!(world.request(line, Some(&json!(["2026-01-01"]))).0, 204);
-    world.post(job);
-    let next = |world: &mut World| world.get("job/a/runs").as_array().map_or(0, Vec::len);
-    let coming = |world: &mut World| {
-        let (_, text) = world.request("GET /tepui/v1/coming/a?count=1", None);
-        text
-    };
-    assert!(coming(&mut world).contains("2026-01-02T12"));
-    // All that use it follow, whoever leads.
     assert_eq!(
-        world
-            .request(line, Some(&json!(["2026-01-01/2026-01-03", "SUN"])))
+        harness
+            .request(request_line, Some(&json!(["2026-01-01"])))
             .0,
         204
     );
-    world.succeed();
-    assert!(coming(&mut world).contains("2026-01-05T12"));
+    harness.post_job(job);
+    let run_count = |harness: &mut ChronosHarness| {
+        harness
+            .get_json("job/a/runs")
+            .as_array()
+            .map_or(0, Vec::len)
+    };
+    let upcoming = |harness: &mut ChronosHarness| {
+        let (_, text) = harness.request("GET /tepui/v1/coming/a?count=1", None);
+        text
+    };
+    assert!(upcoming(&mut harness).contains("2026-01-02T12"));
+    // All that use it follow, whoever leads.
     assert_eq!(
-        world.get("calendars/closed"),
+        harness
+            .request(request_line, Some(&json!(["2026-01-01/2026-01-03", "SUN"])))
+            .0,
+        204
+    );
+    harness.fail_over();
+    assert!(upcoming(&mut harness).contains("2026-01-05T12"));
+    assert_eq!(
+        harness.get_json("calendars/closed"),
         json!(["2026-01-01/2026-01-03", "SUN"])
     );
-    world.advance(24 * 4 * HOUR);
-    assert_eq!(next(&mut world), 0);
-    for (line, body, status) in [
-        (line, Some(json!(["2000-01-01/2999-12-31"])), 400),
-        (line, Some(json!(["someday"])), 400),
+    harness.advance(24 * 4 * HOUR);
+    assert_eq!(run_count(&mut harness), 0);
+    for (request_line, body, status) in [
+        (request_line, Some(json!(["2000-01-01/2999-12-31"])), 400),
+        (request_line, Some(json!(["someday"])), 400),
         ("DELETE /v1/scheduler/calendars/closed", None, 409),
         ("DELETE /v1/scheduler/job/a", None, 204),
         ("DELETE /v1/scheduler/calendars/closed", None, 204),
         ("GET /v1/scheduler/calendars/closed", None, 400),
     ] {
-        let (given, text) = world.request(line, body.as_ref());
-        assert_eq!(given, status, "{line}: {text}");
+        let (actual, text) = harness.request(request_line, body.as_ref());
+        assert_eq!(actual, status, "{request_line}: {text}");
     }
 }
 
 #[test]
-fn what_an_older_release_has_stored_of_a_job_stays() {
-    let mut world = World::new();
-    world.post(hourly("one"));
-    world.advance(HOUR);
-    world.run();
-    world.end("a", TaskFinished);
-    let before = world.get("job/a");
+fn counters_in_legacy_record_format_are_read() {
+    let mut harness = ChronosHarness::new();
+    harness.post_job(hourly("one"));
+    harness.advance(HOUR);
+    harness.launch_pending();
+    harness.end_tasks("a", TaskFinished);
+    let before = harness.get_json("job/a");
     assert_eq!(before["successCount"], 1);
-    for row in world.rows.values_mut() {
-        if row.name != "jobs/a" {
+    for record in harness.records.values_mut() {
+        if record.name != "jobs/a" {
             continue;
         }
         // Its counters were among its fields.
-        let mut job: Value = serde_json::from_slice(&row.value).expect("a row");
+        let mut job: Value = serde_json::from_slice(&record.value).expect("a row");
         let job = job.as_object_mut().expect("fields");
-        let tally = job.remove("tally").expect("its counters");
-        job.extend(tally.as_object().expect("counters").clone());
-        row.value = serde_json::to_vec(job).expect("a row").into();
+        let counters = job.remove("tally").expect("its counters");
+        job.extend(counters.as_object().expect("counters").clone());
+        record.value = serde_json::to_vec(job).expect("a row").into();
     }
-    world.succeed();
-    assert_eq!(world.get("job/a"), before);
+    harness.fail_over();
+    assert_eq!(harness.get_json("job/a"), before);
 }

@@ -4,120 +4,124 @@
 mod support;
 
 use serde_json::json;
-use support::World;
-use tepui_chronos_machine::runs::{End, Reason};
-use tepui_driver_machine::{Row, Scheduler};
+use support::ChronosHarness;
+use tepui_chronos_machine::runs::{RunOutcome, SkipReason};
+use tepui_driver_machine::{Scheduler, StoredRecord};
 
 const MANY: usize = 10_000;
 
 /// A world in which time is not spent on looking whether all is well after each step.
-fn world() -> World {
-    let mut world = World::new();
-    world.is_checked = false;
-    world
+fn unchecked_harness() -> ChronosHarness {
+    let mut harness = ChronosHarness::new();
+    harness.checks_invariants = false;
+    harness
 }
 
 /// Stores rows like those with such a text in their names again, with others in its place. The next leader finds them.
-fn copy(world: &mut World, texts: &[&str], others: impl Iterator<Item = Vec<String>>) {
-    let rows = world.rows.values();
-    let like: Vec<Row> = rows
-        .filter(|it| it.name.contains(texts[0]))
+fn clone_records(
+    harness: &mut ChronosHarness,
+    placeholders: &[&str],
+    replacements: impl Iterator<Item = Vec<String>>,
+) {
+    let records = harness.records.values();
+    let templates: Vec<StoredRecord> = records
+        .filter(|it| it.name.contains(placeholders[0]))
         .cloned()
         .collect();
-    for others in others {
-        for row in &like {
-            let changed = |text: &str| {
-                let pairs = texts.iter().zip(&others);
+    for replacements in replacements {
+        for record in &templates {
+            let substitute = |text: &str| {
+                let pairs = placeholders.iter().zip(&replacements);
                 pairs.fold(text.to_owned(), |text, (from, to)| text.replace(from, to))
             };
-            let value = std::str::from_utf8(&row.value).expect("JSON");
-            let copy = Row {
-                name: changed(&row.name),
-                value: changed(value).into(),
+            let value = std::str::from_utf8(&record.value).expect("JSON");
+            let copy = StoredRecord {
+                name: substitute(&record.name),
+                value: substitute(value).into(),
             };
-            world.rows.insert(copy.name.clone(), copy);
+            harness.records.insert(copy.name.clone(), copy);
         }
     }
 }
 
 #[test]
-fn a_job_with_many_before_and_after_it_goes() {
-    let mut world = world();
+fn deleting_job_with_many_ancestors_and_children_is_fast() {
+    let mut harness = unchecked_harness();
     let job =
         |name: &str, parent: &str| json!({ "name": name, "command": "true", "parents": [parent] });
-    world.post(json!({ "name": "a0", "command": "true", "schedule": "R0//PT1H" }));
-    world.post(job("NAME", "PARENT"));
-    world.post(job("middle", &format!("a{MANY}")));
-    let before = (1..=MANY).map(|it| vec![format!("a{it}"), format!("a{}", it - 1)]);
-    copy(&mut world, &["NAME", "PARENT"], before);
-    let after = (0..MANY).map(|it| vec![format!("z{it}"), "middle".to_owned()]);
-    copy(&mut world, &["NAME", "PARENT"], after);
-    world.succeed();
+    harness.post_job(json!({ "name": "a0", "command": "true", "schedule": "R0//PT1H" }));
+    harness.post_job(job("NAME", "PARENT"));
+    harness.post_job(job("middle", &format!("a{MANY}")));
+    let ancestors = (1..=MANY).map(|it| vec![format!("a{it}"), format!("a{}", it - 1)]);
+    clone_records(&mut harness, &["NAME", "PARENT"], ancestors);
+    let children = (0..MANY).map(|it| vec![format!("z{it}"), "middle".to_owned()]);
+    clone_records(&mut harness, &["NAME", "PARENT"], children);
+    harness.fail_over();
     assert_eq!(
-        world.request("DELETE /v1/scheduler/job/middle", None).0,
+        harness.request("DELETE /v1/scheduler/job/middle", None).0,
         204
     );
     let last = format!("a{MANY}");
-    assert_eq!(world.get("job/z7")["parents"], json!([last]));
-    let state = world.jobs.view().state;
+    assert_eq!(harness.get_json("job/z7")["parents"], json!([last]));
+    let state = harness.scheduler.view().state;
     assert_eq!(state.graph.children(&last).count(), MANY);
 }
 
 #[test]
-fn children_cannot_take_over_more_than_there_is_room_for() {
-    let mut world = world();
+fn delete_is_rejected_if_inherited_parents_do_not_fit() {
+    let mut harness = unchecked_harness();
     let parents: Vec<String> = (0..1_000).map(|it| format!("p{it}")).collect();
-    world.post(json!({ "name": "middle", "command": "true", "parents": parents }));
-    world.post(json!({ "name": "CHILD", "command": "true", "parents": ["middle"] }));
-    copy(
-        &mut world,
+    harness.post_job(json!({ "name": "middle", "command": "true", "parents": parents }));
+    harness.post_job(json!({ "name": "CHILD", "command": "true", "parents": ["middle"] }));
+    clone_records(
+        &mut harness,
         &["CHILD"],
         (0..MANY).map(|it| vec![format!("z{it}")]),
     );
-    world.succeed();
-    let (status, text) = world.request("DELETE /v1/scheduler/job/middle", None);
+    harness.fail_over();
+    let (status, text) = harness.request("DELETE /v1/scheduler/job/middle", None);
     assert_eq!(status, 409, "{text}");
     assert!(text.contains("children=detach"), "{text}");
-    let line = "DELETE /v1/scheduler/job/middle?children=detach";
-    assert_eq!(world.request(line, None).0, 204);
+    let request_line = "DELETE /v1/scheduler/job/middle?children=detach";
+    assert_eq!(harness.request(request_line, None).0, 204);
 }
 
 #[test]
-fn a_calendar_of_many_jobs_has_to_fit_into_each() {
-    let mut world = world();
+fn calendar_update_is_charged_to_quota_for_each_job() {
+    let mut harness = unchecked_harness();
     let calendar = "PUT /v1/scheduler/calendars/closed";
-    assert_eq!(world.request(calendar, Some(&json!(["SAT"]))).0, 204);
-    world.post(json!({
+    assert_eq!(harness.request(calendar, Some(&json!(["SAT"]))).0, 204);
+    harness.post_job(json!({
         "name": "NAME", "command": "true", "schedule": "R0//PT1H", "excludedCalendars": ["closed"],
     }));
-    copy(
-        &mut world,
+    clone_records(
+        &mut harness,
         &["NAME"],
         (0..MANY).map(|it| vec![format!("a{it}")]),
     );
-    world.settings.state_quota = 24 << 20;
-    world.succeed();
+    harness.settings.state_quota = 24 << 20;
+    harness.fail_over();
     let days = vec!["2026-12-24/2026-12-31"; 1_000];
-    let (status, text) = world.request(calendar, Some(&json!(days)));
+    let (status, text) = harness.request(calendar, Some(&json!(days)));
     assert_eq!(status, 507, "{text}");
-    let (status, text) = world.request(calendar, Some(&json!(["SUN"])));
+    let (status, text) = harness.request(calendar, Some(&json!(["SUN"])));
     assert_eq!(status, 204, "{text}");
 }
 
 #[test]
-fn all_that_waits_is_cancelled() {
-    let mut world = world();
-    world.post(json!({ "name": "a", "command": "true", "schedule": "R0//PT1H" }));
-    assert_eq!(world.request("PUT /v1/scheduler/job/a", None).0, 204);
-    let at = world.runs("a")[0].id.at.0;
-    let others = (1..5 * MANY as i64).map(|it| vec![(at + it).to_string()]);
-    copy(&mut world, &[&at.to_string()], others);
-    world.succeed();
-    assert_eq!(world.request("DELETE /scheduler/task/all", None).0, 204);
-    let ends = world.runs("a").into_iter().map(|it| it.end());
-    let cancelled = Some(End::Skipped(Reason::Cancelled));
+fn all_queued_runs_are_canceled() {
+    let mut harness = unchecked_harness();
+    harness.post_job(json!({ "name": "a", "command": "true", "schedule": "R0//PT1H" }));
+    assert_eq!(harness.request("PUT /v1/scheduler/job/a", None).0, 204);
+    let at = harness.runs("a")[0].id.at.0;
+    let timestamps = (1..5 * MANY as i64).map(|it| vec![(at + it).to_string()]);
+    clone_records(&mut harness, &[&at.to_string()], timestamps);
+    harness.fail_over();
+    assert_eq!(harness.request("DELETE /scheduler/task/all", None).0, 204);
+    let ends = harness.runs("a").into_iter().map(|it| it.outcome());
+    let cancelled = Some(RunOutcome::Skipped(SkipReason::Cancelled));
     assert_eq!(
         ends.collect::<Vec<_>>(),
-        vec![cancelled; world.settings.kept_runs]
+        vec![cancelled; harness.settings.retained_runs]
     );
 }

@@ -4,7 +4,7 @@ mod support;
 
 use serde_json::json;
 use std::{collections::BTreeMap, time::Duration};
-use support::{START, World};
+use support::{ChronosHarness, START};
 use tepui_chronos_machine::Schedule;
 use tepui_driver_machine::Timestamp;
 use tepui_model::wire::TaskState;
@@ -23,33 +23,33 @@ fn schedule(number: usize) -> String {
     }
 }
 
-fn live(jobs: usize, days: u32) {
+fn simulate(jobs: usize, days: u32) {
     let end = START.after(DAY * days);
-    let mut world = World::new();
-    world.is_checked = false;
-    world.settings.kept_runs = 1;
-    world.succeed();
+    let mut harness = ChronosHarness::new();
+    harness.checks_invariants = false;
+    harness.settings.retained_runs = 1;
+    harness.fail_over();
     let mut expected = BTreeMap::new();
     for number in 0..jobs {
         let (name, schedule) = (format!("job-{number}"), schedule(number));
         let zone = ZONES[number % ZONES.len()];
         let job = json!({ "name": name, "command": "true", "schedule": schedule, "scheduleTimeZone": zone });
-        world.post(job);
+        harness.post_job(job);
         // Of a start that has passed the last due time counts.
-        let schedule = Schedule::read(&schedule, zone, START).expect("a schedule");
-        let coming = schedule.coming(START).take_while(|it| *it < end);
-        expected.insert(name, coming.count());
+        let schedule = Schedule::parse(&schedule, zone, START).expect("a schedule");
+        let due_times = schedule.upcoming_runs(START).take_while(|it| *it < end);
+        expected.insert(name, due_times.count());
     }
-    while world.now.wall < end {
-        world.wake();
-        world.offer();
-        for id in world.tasks() {
-            world.set(&id, TaskState::TaskRunning);
-            world.set(&id, TaskState::TaskFinished);
+    while harness.now.wall < end {
+        harness.advance_to_next_deadline();
+        harness.send_offers();
+        for id in harness.tasks() {
+            harness.set_task_state(&id, TaskState::TaskRunning);
+            harness.set_task_state(&id, TaskState::TaskFinished);
         }
     }
     for (name, expected) in expected {
-        let job = &world.jobs_by_name()[name.as_str()];
+        let job = &harness.jobs_by_name()[name.as_str()];
         let last = job.tally.last_success.parse::<Timestamp>();
         let is_later = last.is_ok_and(|it| it >= end);
         let count = job.tally.success_count - i64::from(is_later);
@@ -58,13 +58,13 @@ fn live(jobs: usize, days: u32) {
 }
 
 #[test]
-fn each_job_runs_as_often_as_it_should() {
-    live(100, 20);
+fn run_counts_match_schedules() {
+    simulate(100, 20);
 }
 
 /// `cargo test --release -p tepui-chronos-machine --test year -- --ignored`
 #[test]
 #[ignore = "a minute of work for a release build"]
-fn each_of_a_thousand_jobs_does_so_for_a_year() {
-    live(1_000, 365);
+fn run_counts_match_schedules_for_1000_jobs_over_a_year() {
+    simulate(1_000, 365);
 }

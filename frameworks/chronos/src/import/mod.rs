@@ -10,32 +10,32 @@
 //! - What is here already is not replaced unasked: to repeat it does no harm.
 //! - A job that cannot be taken keeps no other back.
 
-mod source;
 mod plan;
+mod source;
 
 use anyhow::{Result, bail, ensure};
 use clap::Parser;
-use source::{Body, Found};
-use plan::{Fate, Plan, Wishes};
+use plan::{JobImportAction, JobImportPlan, JobImportPolicy};
 use serde_json::Value;
+use source::{JobBody, JobInventory};
 use std::{
     collections::BTreeMap,
     process::ExitCode,
     time::{Duration, Instant},
 };
 use tepui_driver::{
-    import::{Accounts, Refused, Side, agreed, say},
+    import::{ImportAuthArgs, ImportClient, RequestRejected, confirm, print_stdout},
     machine::Timestamp,
 };
 use tepui_operator_api::text;
 use tepui_server::system;
 
 /// A job that is due so soon may be under way to its run: it is handed over after that.
-const NEAR: Duration = Duration::from_secs(3);
+const HANDOVER_MARGIN: Duration = Duration::from_secs(3);
 /// How long that may take.
-const PATIENCE: Duration = Duration::from_secs(60);
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(60);
 /// Between two looks.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Takes jobs over from a Chronos that runs.
 ///
@@ -43,7 +43,7 @@ const LOOK: Duration = Duration::from_millis(500);
 /// then disables each there and enables it here.
 #[derive(Debug, Parser)]
 #[command(name = "tepui-chronos import", bin_name = "tepui-chronos import")]
-struct Options {
+struct JobImportArgs {
     /// The Chronos to take from: http://[USER:PASSWORD@]HOST:PORT
     #[arg(value_name = "URL")]
     from: String,
@@ -66,7 +66,7 @@ struct Options {
     #[arg(long, short)]
     yes: bool,
     #[command(flatten)]
-    accounts: Accounts,
+    accounts: ImportAuthArgs,
 }
 
 /// Runs it with what follows `import` on the command line. It fails when something could not be taken.
@@ -75,155 +75,187 @@ pub(crate) async fn run(arguments: impl Iterator<Item = String>) -> ExitCode {
 }
 
 /// Whether everything could be taken.
-async fn import(options: Options) -> Result<bool> {
-    let (old, new) = options.accounts.sides(&options.from, &options.to)?;
-    let way = Way::find(old, new).await?;
-    let (old, new) = (&way.old.url, &way.new.url);
-    let there = Found::new(&way.jobs(&way.old).await?, &options.only);
-    say(&format!("{old} (Chronos {}) -> {new}\n\n", way.version()));
-    ensure!(!there.jobs.is_empty(), "there is nothing to take");
-    let here = Found::new(&way.jobs(&way.new).await?, &[]);
-    let wishes = Wishes {
-        runs_here: options.enabled || options.hand_over,
-        replace: options.replace,
+async fn import(args: JobImportArgs) -> Result<bool> {
+    let (source, target) = args.accounts.create_clients(&args.from, &args.to)?;
+    let session = ImportSession::connect(source, target).await?;
+    let (source, target) = (&session.source.url, &session.target.url);
+    let source_jobs = JobInventory::new(&session.list_jobs(&session.source).await?, &args.only);
+    print_stdout(&format!(
+        "{source} (Chronos {}) -> {target}\n\n",
+        session.source_version()
+    ));
+    ensure!(!source_jobs.jobs.is_empty(), "there is nothing to take");
+    let target_jobs = JobInventory::new(&session.list_jobs(&session.target).await?, &[]);
+    let policy = JobImportPolicy {
+        enable_on_target: args.enabled || args.hand_over,
+        replace: args.replace,
     };
-    let mut fates = BTreeMap::new();
-    for (name, body) in &there.jobs {
-        let refusal = way.refusal(body).await;
-        let fate = wishes.fate(body, here.jobs.get(name), refusal);
-        fates.insert(name.clone(), fate);
+    let mut actions = BTreeMap::new();
+    for (name, body) in &source_jobs.jobs {
+        let rejection = session.validate_on_target(body).await;
+        let action = policy.choose_action(body, target_jobs.jobs.get(name), rejection);
+        actions.insert(name.clone(), action);
     }
-    let plan = Plan(fates);
-    say(&plan.to_string());
-    let mut is_whole = plan.is_whole();
-    if plan.is_done() {
-        say("\nnothing is left to be done\n");
-    } else if agreed(options.yes)? {
+    let plan = JobImportPlan(actions);
+    print_stdout(&plan.to_string());
+    let mut is_complete = plan.is_complete();
+    if plan.is_up_to_date() {
+        print_stdout("\nnothing is left to be done\n");
+    } else if confirm(args.yes)? {
         // Parents first: older ones want them to be there.
-        let order = there.order();
-        let changed = order.iter().filter(|it| plan.0[**it].changes());
+        let order = source_jobs.dependency_order();
+        let changed = order.iter().filter(|it| plan.0[**it].is_change());
         let mut count = 0;
         for name in changed {
-            match take(&way, &options, &there.jobs[*name], &plan.0[*name]).await {
+            match import_job(&session, &args, &source_jobs.jobs[*name], &plan.0[*name]).await {
                 Ok(()) => count += 1,
                 Err(error) => {
-                    say(&format!("  cannot  {name}  {error:#}\n"));
-                    is_whole = false;
+                    print_stdout(&format!("  cannot  {name}  {error:#}\n"));
+                    is_complete = false;
                     // Without an answer from there nothing more is taken away here.
-                    way.jobs(&way.new).await?;
+                    session.list_jobs(&session.target).await?;
                 }
             }
         }
-        say(&format!("\n{count} taken; `tepui job list` shows them\n"));
+        print_stdout(&format!("\n{count} taken; `tepui job list` shows them\n"));
     }
-    Ok(is_whole)
+    Ok(is_complete)
 }
 
 /// Takes one.
-async fn take(way: &Way, options: &Options, body: &Body, fate: &Fate) -> Result<()> {
-    let runs = matches!(fate, Fate::Start | Fate::Replace { runs: true });
-    if !(runs && options.hand_over && !body.is_disabled()) {
-        return way.put(&way.new, &body.with_disabled(!runs)).await;
+async fn import_job(
+    session: &ImportSession,
+    args: &JobImportArgs,
+    body: &JobBody,
+    action: &JobImportAction,
+) -> Result<()> {
+    let should_enable = matches!(
+        action,
+        JobImportAction::Start | JobImportAction::Replace { enabled: true }
+    );
+    if !(should_enable && args.hand_over && !body.is_disabled()) {
+        return session
+            .put_job(&session.target, &body.with_disabled(!should_enable))
+            .await;
     }
-    let body = way.settled(body).await?;
-    way.put(&way.old, &body.with_disabled(true)).await?;
-    let Err(error) = way.put(&way.new, &body.with_disabled(false)).await else {
+    let body = session.wait_for_safe_handover(body).await?;
+    session
+        .put_job(&session.source, &body.with_disabled(true))
+        .await?;
+    let Err(error) = session
+        .put_job(&session.target, &body.with_disabled(false))
+        .await
+    else {
         return Ok(());
     };
-    if error.downcast_ref::<Refused>().is_none() {
+    if error.downcast_ref::<RequestRejected>().is_none() {
         // The answer may be all that was lost, and it must not run on both sides.
-        let stops = way.put(&way.new, &body.with_disabled(true)).await;
-        if let Err(error) = stops
-            && error.downcast_ref::<Refused>().is_none()
+        let disable_result = session
+            .put_job(&session.target, &body.with_disabled(true))
+            .await;
+        if let Err(error) = disable_result
+            && error.downcast_ref::<RequestRejected>().is_none()
         {
-            let text = "nobody knows whether it runs there, so it stays disabled at the old one";
-            return Err(error.context(text));
+            let message = "nobody knows whether it runs there, so it stays disabled at the old one";
+            return Err(error.context(message));
         }
     }
     // It goes on where it was.
-    way.put(&way.old, &body.with_disabled(false)).await?;
+    session
+        .put_job(&session.source, &body.with_disabled(false))
+        .await?;
     Err(error)
 }
 
 /// Both sides, and the words that both understand.
-struct Way {
-    old: Side,
-    new: Side,
+struct ImportSession {
+    source: ImportClient,
+    target: ImportClient,
     /// `/v1/scheduler`, or `/scheduler` as before Chronos 3.
     prefix: &'static str,
 }
 
-impl Way {
+impl ImportSession {
     /// Looks whether these two are what they should be.
-    async fn find(old: Side, new: Side) -> Result<Way> {
-        let ours = new.get("/tepui/v1/timeline?from=0&to=1").await;
-        if let Err(error) = ours {
-            bail!("--to: {} is no tepui-chronos: {error:#}", new.url);
+    async fn connect(source: ImportClient, target: ImportClient) -> Result<ImportSession> {
+        let probe = target.get("/tepui/v1/timeline?from=0&to=1").await;
+        if let Err(error) = probe {
+            bail!("--to: {} is no tepui-chronos: {error:#}", target.url);
         }
         let mut prefix = "/v1/scheduler";
-        if old.get("/v1/scheduler/jobs/summary").await.is_err() {
+        if source.get("/v1/scheduler/jobs/summary").await.is_err() {
             prefix = "/scheduler";
         }
-        let way = Way { old, new, prefix };
-        let leader = async |side: &Side| {
-            let answer = side.get("/v1/scheduler/leader").await.unwrap_or_default();
-            text(&answer, "leader").to_owned()
+        let session = ImportSession {
+            source,
+            target,
+            prefix,
         };
-        let (there, here) = (leader(&way.old).await, leader(&way.new).await);
+        let leader = async |client: &ImportClient| {
+            let response = client.get("/v1/scheduler/leader").await.unwrap_or_default();
+            text(&response, "leader").to_owned()
+        };
+        let (source_leader, target_leader) =
+            (leader(&session.source).await, leader(&session.target).await);
         ensure!(
-            there.is_empty() || there != here,
+            source_leader.is_empty() || source_leader != target_leader,
             "{} and {} are the same",
-            way.old.url,
-            way.new.url
+            session.source.url,
+            session.target.url
         );
-        Ok(way)
+        Ok(session)
     }
 
-    fn version(&self) -> &'static str {
+    fn source_version(&self) -> &'static str {
         match self.prefix {
             "/scheduler" => "2",
             _ => "3",
         }
     }
 
-    async fn jobs(&self, side: &Side) -> Result<Value> {
-        side.get(&format!("{}/jobs", self.prefix)).await
+    async fn list_jobs(&self, client: &ImportClient) -> Result<Value> {
+        client.get(&format!("{}/jobs", self.prefix)).await
     }
 
     /// Why a job cannot be here; `None`: it can.
-    async fn refusal(&self, body: &Body) -> Option<String> {
+    async fn validate_on_target(&self, body: &JobBody) -> Option<String> {
         let path = format!("{}/preview?count=1", self.prefix);
-        let answer = self.new.ask("POST", &path, &body.with_disabled(true)).await;
-        answer.err().map(|it| format!("{it:#}"))
+        let response = self
+            .target
+            .request("POST", &path, &body.with_disabled(true))
+            .await;
+        response.err().map(|it| format!("{it:#}"))
     }
 
-    async fn put(&self, side: &Side, body: &Value) -> Result<()> {
-        let door = match body.get("parents") {
+    async fn put_job(&self, client: &ImportClient, body: &Value) -> Result<()> {
+        let endpoint = match body.get("parents") {
             Some(_) => "dependency",
             None => "iso8601",
         };
-        let path = format!("{}/{door}", self.prefix);
-        side.ask("POST", &path, body).await.map(drop)
+        let path = format!("{}/{endpoint}", self.prefix);
+        client.request("POST", &path, body).await.map(drop)
     }
 
     /// A job as it is there now, with its next run some time ahead.
     ///
     /// Chronos moves a schedule when it starts a run: whoever writes it back just before would have that run once more.
-    async fn settled(&self, body: &Body) -> Result<Body> {
+    async fn wait_for_safe_handover(&self, body: &JobBody) -> Result<JobBody> {
         let started = Instant::now();
         loop {
-            let jobs = self.jobs(&self.old).await?;
+            let jobs = self.list_jobs(&self.source).await?;
             let mut jobs = jobs.as_array().into_iter().flatten();
-            let found = jobs.find(|it| text(it, "name") == body.name());
-            let Some(found) = found.map(Body::new) else {
+            let current = jobs.find(|it| text(it, "name") == body.name());
+            let Some(current) = current.map(JobBody::new) else {
                 bail!("it is gone there");
             };
             let now = Timestamp((system::now() * 1000.0) as i64);
-            let is_near = found.start().is_some_and(|it| it < now.after(NEAR));
-            if !is_near || started.elapsed() > PATIENCE {
-                return Ok(found);
+            let is_due_soon = current
+                .next_start()
+                .is_some_and(|it| it < now.after(HANDOVER_MARGIN));
+            if !is_due_soon || started.elapsed() > HANDOVER_TIMEOUT {
+                return Ok(current);
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }

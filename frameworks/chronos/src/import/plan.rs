@@ -1,11 +1,11 @@
 //! What becomes of each job that is found, and the plan as people read it.
 
-use super::source::Body;
+use super::source::JobBody;
 use std::{collections::BTreeMap, fmt};
 
 /// What is done with a job.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Fate {
+pub(super) enum JobImportAction {
     /// It runs here from now on.
     Start,
     /// It is here from now on, and does not run, for this reason.
@@ -13,97 +13,124 @@ pub(super) enum Fate {
     /// It takes the place of the one that is here.
     Replace {
         /// And runs.
-        runs: bool,
+        enabled: bool,
     },
     /// It is here already.
-    Same,
+    Unchanged,
     /// Nothing, for this reason.
-    Leave(&'static str),
+    Skip(&'static str),
     /// It cannot be taken, for this reason.
-    Refuse(String),
+    Reject(String),
 }
 
 /// What somebody wants of all jobs.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Wishes {
+pub(super) struct JobImportPolicy {
     /// Those that run there run here.
-    pub runs_here: bool,
+    pub enable_on_target: bool,
     /// Jobs that are different here are replaced.
     pub replace: bool,
 }
 
-impl Wishes {
+impl JobImportPolicy {
     /// Decides about a job. `refusal`: why it cannot be here.
-    pub fn fate(self, there: &Body, here: Option<&Body>, refusal: Option<String>) -> Fate {
-        if let Some(reason) = refusal {
-            return Fate::Refuse(reason);
+    pub fn choose_action(
+        self,
+        source: &JobBody,
+        target: Option<&JobBody>,
+        rejection: Option<String>,
+    ) -> JobImportAction {
+        if let Some(reason) = rejection {
+            return JobImportAction::Reject(reason);
         }
-        let runs = self.runs_here && !there.is_disabled();
-        match here {
-            None if runs => Fate::Start,
-            None if there.is_disabled() => Fate::Define("disabled there, too"),
-            None => Fate::Define("disabled here until it is handed over"),
-            Some(here) if there.is_like(here) => match here.is_disabled() && runs {
-                true => Fate::Start,
-                false => Fate::Same,
-            },
+        let enabled = self.enable_on_target && !source.is_disabled();
+        match target {
+            None if enabled => JobImportAction::Start,
+            None if source.is_disabled() => JobImportAction::Define("disabled there, too"),
+            None => JobImportAction::Define("disabled here until it is handed over"),
+            Some(target) if source.has_same_definition(target) => {
+                match target.is_disabled() && enabled {
+                    true => JobImportAction::Start,
+                    false => JobImportAction::Unchanged,
+                }
+            }
             // One that runs here goes on.
-            Some(here) if self.replace => Fate::Replace {
-                runs: runs || !here.is_disabled(),
+            Some(target) if self.replace => JobImportAction::Replace {
+                enabled: enabled || !target.is_disabled(),
             },
-            Some(_) => Fate::Leave("it is another one here; --replace takes that of there"),
+            Some(_) => {
+                JobImportAction::Skip("it is another one here; --replace takes that of there")
+            }
         }
     }
 }
 
-impl Fate {
+impl JobImportAction {
     /// Whether something is done.
-    pub fn changes(&self) -> bool {
-        matches!(self, Fate::Start | Fate::Define(_) | Fate::Replace { .. })
+    pub fn is_change(&self) -> bool {
+        matches!(
+            self,
+            JobImportAction::Start | JobImportAction::Define(_) | JobImportAction::Replace { .. }
+        )
     }
 
     /// A word, and the rest.
-    fn words(&self) -> (&'static str, &str) {
+    fn columns(&self) -> (&'static str, &str) {
         match self {
-            Fate::Start => ("start", ""),
-            Fate::Define(why) => ("define", why),
-            Fate::Replace { runs: true } => ("replace", ""),
-            Fate::Replace { runs: false } => ("replace", "disabled"),
-            Fate::Same => ("same", ""),
-            Fate::Leave(why) => ("leave", why),
-            Fate::Refuse(why) => ("cannot", why),
+            JobImportAction::Start => ("start", ""),
+            JobImportAction::Define(reason) => ("define", reason),
+            JobImportAction::Replace { enabled: true } => ("replace", ""),
+            JobImportAction::Replace { enabled: false } => ("replace", "disabled"),
+            JobImportAction::Unchanged => ("same", ""),
+            JobImportAction::Skip(reason) => ("leave", reason),
+            JobImportAction::Reject(reason) => ("cannot", reason),
         }
     }
 }
 
 /// What becomes of all of them, by name.
-pub(super) struct Plan(pub BTreeMap<String, Fate>);
+pub(super) struct JobImportPlan(pub BTreeMap<String, JobImportAction>);
 
-impl Plan {
+impl JobImportPlan {
     /// Whether everything can be taken.
-    pub fn is_whole(&self) -> bool {
-        !self.0.values().any(|it| matches!(it, Fate::Refuse(_)))
+    pub fn is_complete(&self) -> bool {
+        !self
+            .0
+            .values()
+            .any(|it| matches!(it, JobImportAction::Reject(_)))
     }
 
     /// Whether nothing is to be done.
-    pub fn is_done(&self) -> bool {
-        !self.0.values().any(Fate::changes)
+    pub fn is_up_to_date(&self) -> bool {
+        !self.0.values().any(JobImportAction::is_change)
     }
 }
 
-impl fmt::Display for Plan {
+impl fmt::Display for JobImportPlan {
     /// A line for each job with which something is done or cannot be.
-    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let told = self.0.iter().filter(|(_, it)| **it != Fate::Same);
-        let width = told.clone().map(|(name, _)| name.len()).max().unwrap_or(0);
-        for (name, fate) in told {
-            let (word, rest) = fate.words();
-            let line = format!("  {word:8}{name:width$}  {rest}");
-            writeln!(to, "{}", line.trim_end())?;
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let listed = self
+            .0
+            .iter()
+            .filter(|(_, it)| **it != JobImportAction::Unchanged);
+        let width = listed
+            .clone()
+            .map(|(name, _)| name.len())
+            .max()
+            .unwrap_or(0);
+        for (name, action) in listed {
+            let (word, detail) = action.columns();
+            let line = format!("  {word:8}{name:width$}  {detail}");
+            writeln!(f, "{}", line.trim_end())?;
         }
-        match self.0.values().filter(|it| **it == Fate::Same).count() {
+        match self
+            .0
+            .values()
+            .filter(|it| **it == JobImportAction::Unchanged)
+            .count()
+        {
             0 => Ok(()),
-            same => writeln!(to, "  {same} already here"),
+            unchanged => writeln!(f, "  {unchanged} already here"),
         }
     }
 }
@@ -114,29 +141,32 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn nothing_runs_twice_unasked() {
+    fn jobs_are_enabled_or_replaced_only_on_request() {
         let job = |command: &str, is_disabled: bool| {
-            Body::new(&json!({ "name": "a", "command": command, "disabled": is_disabled }))
+            JobBody::new(&json!({ "name": "a", "command": command, "disabled": is_disabled }))
         };
         let (on, off, other) = (job("x", false), job("x", true), job("y", false));
-        let wishes = |runs_here, replace| Wishes { runs_here, replace };
-        for (wishes, there, here, expected) in [
-            (wishes(false, false), &on, None, "define"),
-            (wishes(true, false), &on, None, "start"),
-            (wishes(true, false), &off, None, "define"),
-            (wishes(false, false), &on, Some(&off), "same"),
-            (wishes(true, false), &on, Some(&off), "start"),
-            (wishes(true, false), &on, Some(&on), "same"),
-            (wishes(true, false), &on, Some(&other), "leave"),
-            (wishes(false, true), &off, Some(&other), "replace"),
+        let policy = |enable_on_target, replace| JobImportPolicy {
+            enable_on_target,
+            replace,
+        };
+        for (policy, source, target, expected) in [
+            (policy(false, false), &on, None, "define"),
+            (policy(true, false), &on, None, "start"),
+            (policy(true, false), &off, None, "define"),
+            (policy(false, false), &on, Some(&off), "same"),
+            (policy(true, false), &on, Some(&off), "start"),
+            (policy(true, false), &on, Some(&on), "same"),
+            (policy(true, false), &on, Some(&other), "leave"),
+            (policy(false, true), &off, Some(&other), "replace"),
         ] {
-            let fate = wishes.fate(there, here, None);
-            let (word, _) = fate.words();
-            assert_eq!(word, expected, "{wishes:?} {there:?} {here:?}");
+            let action = policy.choose_action(source, target, None);
+            let (word, _) = action.columns();
+            assert_eq!(word, expected, "{policy:?} {source:?} {target:?}");
         }
-        let refused = wishes(true, true).fate(&on, None, Some("cpus: too few".into()));
-        let plan = Plan([("a".to_owned(), refused)].into());
+        let rejected = policy(true, true).choose_action(&on, None, Some("cpus: too few".into()));
+        let plan = JobImportPlan([("a".to_owned(), rejected)].into());
         assert_eq!(plan.to_string(), "  cannot  a  cpus: too few\n");
-        assert!(plan.is_done() && !plan.is_whole());
+        assert!(plan.is_up_to_date() && !plan.is_complete());
     }
 }

@@ -7,60 +7,74 @@ use std::{
     ops::Bound,
     sync::Arc,
 };
-use tepui_chronos_machine::notification::News;
+use tepui_chronos_machine::notification::OwnerNotification;
 use tepui_driver::machine::Timestamp;
 
 /// Jobs whose owners are told something at a time.
-const AT_ONCE: usize = 32;
+const MAX_CONCURRENT_JOBS: usize = 32;
 
 /// How far one way to owners has come.
 #[derive(Debug)]
-pub(super) struct Turns {
+pub(super) struct NotificationQueue {
     /// All up to this are told.
-    told: Timestamp,
+    delivered_until: Timestamp,
     /// Later ones that are told already.
-    done: BTreeSet<Timestamp>,
+    delivered_ahead: BTreeSet<Timestamp>,
     /// What is being told, by job.
-    busy: BTreeMap<String, Timestamp>,
+    in_flight: BTreeMap<String, Timestamp>,
 }
 
-impl Turns {
-    pub fn new() -> Turns {
-        Turns {
-            told: Timestamp(i64::MIN),
-            done: BTreeSet::new(),
-            busy: BTreeMap::new(),
+impl NotificationQueue {
+    pub fn new() -> NotificationQueue {
+        NotificationQueue {
+            delivered_until: Timestamp(i64::MIN),
+            delivered_ahead: BTreeSet::new(),
+            in_flight: BTreeMap::new(),
         }
     }
 
     /// What can be told from now on beside that which is under way.
-    pub fn begin(&mut self, news: &OrdMap<Timestamp, Arc<News>>) -> Vec<(Timestamp, Arc<News>)> {
-        let mut begun = Vec::new();
-        for (at, it) in news.range((Bound::Excluded(self.told), Bound::Unbounded)) {
-            if self.busy.len() == AT_ONCE {
+    pub fn start_ready(
+        &mut self,
+        pending: &OrdMap<Timestamp, Arc<OwnerNotification>>,
+    ) -> Vec<(Timestamp, Arc<OwnerNotification>)> {
+        let mut started = Vec::new();
+        for (at, notification) in
+            pending.range((Bound::Excluded(self.delivered_until), Bound::Unbounded))
+        {
+            if self.in_flight.len() == MAX_CONCURRENT_JOBS {
                 break;
             }
-            if !self.done.contains(at) && !self.busy.contains_key(&it.job.name) {
-                self.busy.insert(it.job.name.clone(), *at);
-                begun.push((*at, it.clone()));
+            if !self.delivered_ahead.contains(at)
+                && !self.in_flight.contains_key(&notification.job.name)
+            {
+                self.in_flight.insert(notification.job.name.clone(), *at);
+                started.push((*at, notification.clone()));
             }
         }
-        begun
+        started
     }
 
     /// This is told. Answers up to where all are, if that is further than before.
-    pub fn end(&mut self, at: Timestamp, news: &OrdMap<Timestamp, Arc<News>>) -> Option<Timestamp> {
-        self.busy.retain(|_, it| *it != at);
-        self.done.insert(at);
-        let before = self.told;
-        let later = news.range((Bound::Excluded(before), Bound::Unbounded));
-        let told = later.map(|(at, _)| *at);
-        if let Some(last) = told.take_while(|it| self.done.contains(it)).last() {
-            self.told = last;
+    pub fn complete(
+        &mut self,
+        at: Timestamp,
+        pending: &OrdMap<Timestamp, Arc<OwnerNotification>>,
+    ) -> Option<Timestamp> {
+        self.in_flight.retain(|_, it| *it != at);
+        self.delivered_ahead.insert(at);
+        let before = self.delivered_until;
+        let later = pending.range((Bound::Excluded(before), Bound::Unbounded));
+        let timestamps = later.map(|(at, _)| *at);
+        if let Some(last) = timestamps
+            .take_while(|it| self.delivered_ahead.contains(it))
+            .last()
+        {
+            self.delivered_until = last;
             // Those that nobody waited for are gone from the news, and from here.
-            self.done.retain(|it| *it > last);
+            self.delivered_ahead.retain(|it| *it > last);
         }
-        (self.told > before).then_some(self.told)
+        (self.delivered_until > before).then_some(self.delivered_until)
     }
 }
 
@@ -69,43 +83,51 @@ mod tests {
     use super::*;
     use serde_json::json;
     use tepui_chronos_machine::{
-        Settings,
-        job::{self, Dialect, Door, Terms},
-        notification::Event,
+        ChronosSettings,
+        job::{self, ChronosApiVersion, JobEndpoint, JobParseContext},
+        notification::NotificationEvent,
         schedule::Calendars,
     };
 
-    fn news(name: &str) -> Arc<News> {
+    fn notification_for(name: &str) -> Arc<OwnerNotification> {
         let body = json!({ "name": name, "command": "true", "schedule": "R1//PT1H" });
-        let terms = Terms {
-            door: Door::Iso8601,
-            dialect: Dialect::V3,
-            old: None,
-            defaults: &Settings::default().defaults,
+        let context = JobParseContext {
+            endpoint: JobEndpoint::Iso8601,
+            api_version: ChronosApiVersion::V3,
+            existing: None,
+            defaults: &ChronosSettings::default().defaults,
             calendars: &Calendars::default(),
             now: Timestamp(1_800_000_000_000),
         };
-        let job = job::read(&body, &terms).unwrap().job;
-        Arc::new(News::new(Event::Removed, &job))
+        let job = job::parse_job(&body, &context).unwrap().job;
+        Arc::new(OwnerNotification::new(NotificationEvent::Removed, &job))
     }
 
     #[test]
-    fn an_owner_who_is_not_reached_keeps_nobody_else_waiting() {
+    fn stalled_job_does_not_block_other_jobs() {
         let names = ["slow", "slow", "a", "slow", "a", "b"];
-        let all = (1..).map(Timestamp).zip(names.map(news)).collect();
-        let mut turns = Turns::new();
-        let begin =
-            |turns: &mut Turns| -> Vec<i64> { turns.begin(&all).iter().map(|it| it.0.0).collect() };
-        assert_eq!(begin(&mut turns), [1, 3, 6]);
-        assert_eq!(turns.end(Timestamp(3), &all), None);
-        assert_eq!(turns.end(Timestamp(6), &all), None);
-        assert_eq!(begin(&mut turns), [5]);
-        assert_eq!(turns.end(Timestamp(5), &all), None);
-        assert!(begin(&mut turns).is_empty());
-        assert_eq!(turns.end(Timestamp(1), &all), Some(Timestamp(1)));
-        assert_eq!(begin(&mut turns), [2]);
-        assert_eq!(turns.end(Timestamp(2), &all), Some(Timestamp(3)));
-        assert_eq!(begin(&mut turns), [4]);
-        assert_eq!(turns.end(Timestamp(4), &all), Some(Timestamp(6)));
+        let pending = (1..)
+            .map(Timestamp)
+            .zip(names.map(notification_for))
+            .collect();
+        let mut queue = NotificationQueue::new();
+        let start_ready = |queue: &mut NotificationQueue| -> Vec<i64> {
+            queue
+                .start_ready(&pending)
+                .iter()
+                .map(|it| it.0.0)
+                .collect()
+        };
+        assert_eq!(start_ready(&mut queue), [1, 3, 6]);
+        assert_eq!(queue.complete(Timestamp(3), &pending), None);
+        assert_eq!(queue.complete(Timestamp(6), &pending), None);
+        assert_eq!(start_ready(&mut queue), [5]);
+        assert_eq!(queue.complete(Timestamp(5), &pending), None);
+        assert!(start_ready(&mut queue).is_empty());
+        assert_eq!(queue.complete(Timestamp(1), &pending), Some(Timestamp(1)));
+        assert_eq!(start_ready(&mut queue), [2]);
+        assert_eq!(queue.complete(Timestamp(2), &pending), Some(Timestamp(3)));
+        assert_eq!(start_ready(&mut queue), [4]);
+        assert_eq!(queue.complete(Timestamp(4), &pending), Some(Timestamp(6)));
     }
 }

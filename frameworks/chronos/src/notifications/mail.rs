@@ -1,6 +1,6 @@
 //! Mail to owners.
 
-use super::{Letter, Refusal};
+use super::{DeliveryError, Envelope};
 use crate::flags::Flags;
 use anyhow::{Context as _, Result, bail};
 use lettre::{
@@ -14,20 +14,20 @@ use lettre::{
 use std::{net::IpAddr, time::Duration};
 
 /// For each answer of the mail server.
-const PATIENCE: Duration = Duration::from_secs(10);
+const SMTP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The way to a mail server.
-pub(super) struct Mail {
-    server: SmtpTransport,
+pub(super) struct Mailer {
+    transport: SmtpTransport,
     from: Mailbox,
 }
 
-impl Mail {
+impl Mailer {
     /// As flags say it; `None`: they name no server.
     ///
     /// # Errors
     /// The one that cannot be used.
-    pub fn read(flags: &Flags) -> Result<Option<Mail>> {
+    pub fn from_flags(flags: &Flags) -> Result<Option<Mailer>> {
         let Some(server) = flags.mail_server.as_deref() else {
             return Ok(None);
         };
@@ -41,7 +41,7 @@ impl Mail {
         let from: Mailbox = from
             .parse()
             .with_context(|| format!("--mail_from: {from:?} is no address"))?;
-        let account = match (&flags.mail_user, &flags.mail_password) {
+        let credentials = match (&flags.mail_user, &flags.mail_password) {
             (Some(user), Some(password)) => {
                 Some(Credentials::new(user.clone(), password.0.clone()))
             }
@@ -49,15 +49,15 @@ impl Mail {
             // As in Chronos, where both make an account.
             (_, None) => None,
         };
-        let tls = tls(host, flags.mail_ssl, account.is_some())?;
+        let tls = tls_config(host, flags.mail_ssl, credentials.is_some())?;
         let builder = SmtpTransport::builder_dangerous(host);
-        let builder = builder.port(port).timeout(Some(PATIENCE)).tls(tls);
-        let builder = match account {
-            Some(account) => builder.credentials(account),
+        let builder = builder.port(port).timeout(Some(SMTP_TIMEOUT)).tls(tls);
+        let builder = match credentials {
+            Some(credentials) => builder.credentials(credentials),
             None => builder,
         };
-        Ok(Some(Mail {
-            server: builder.build(),
+        Ok(Some(Mailer {
+            transport: builder.build(),
             from,
         }))
     }
@@ -66,23 +66,26 @@ impl Mail {
     ///
     /// # Errors
     /// It was not taken.
-    pub fn send(&self, letter: &Letter) -> Result<(), Refusal> {
-        let refused = |reason, is_final| Refusal { reason, is_final };
-        let to = letter.to.as_deref().unwrap_or_default();
+    pub fn send(&self, envelope: &Envelope) -> Result<(), DeliveryError> {
+        let failure = |reason, is_permanent| DeliveryError {
+            reason,
+            is_permanent,
+        };
+        let to = envelope.to.as_deref().unwrap_or_default();
         let to = to
             .parse::<Mailbox>()
-            .map_err(|error| refused(format!("{to:?} is no address: {error}"), true))?;
-        let message = &letter.message;
+            .map_err(|error| failure(format!("{to:?} is no address: {error}"), true))?;
+        let message = &envelope.message;
         let mail = lettre::Message::builder()
             .from(self.from.clone())
             .to(to)
             .subject(&message.subject)
             .header(ContentType::TEXT_PLAIN)
             .body(message.body.clone())
-            .map_err(|error| refused(tepui_errors::chain(&error), true))?;
-        match self.server.send(&mail) {
+            .map_err(|error| failure(tepui_errors::chain(&error), true))?;
+        match self.transport.send(&mail) {
             Ok(_) => Ok(()),
-            Err(error) => Err(refused(tepui_errors::chain(&error), error.is_permanent())),
+            Err(error) => Err(failure(tepui_errors::chain(&error), error.is_permanent())),
         }
     }
 }
@@ -91,15 +94,15 @@ impl Mail {
 ///
 /// A password leaves this machine over TLS alone, to a server whose certificate is good. Where there is none, any TLS is
 /// better than clear text: many servers within a network have signed their certificates themselves.
-fn tls(host: &str, is_wrapped: bool, has_password: bool) -> Result<Tls> {
+fn tls_config(host: &str, is_implicit_tls: bool, has_password: bool) -> Result<Tls> {
     let address = host.parse::<IpAddr>();
-    let is_near = host == "localhost" || address.is_ok_and(|it| it.is_loopback());
-    let is_checked = is_wrapped || has_password && !is_near;
+    let is_loopback = host == "localhost" || address.is_ok_and(|it| it.is_loopback());
+    let verifies_certificate = is_implicit_tls || has_password && !is_loopback;
     let parameters = TlsParameters::builder(host.to_owned())
-        .dangerous_accept_invalid_certs(!is_checked)
+        .dangerous_accept_invalid_certs(!verifies_certificate)
         .build()
         .context("--mail_server: TLS cannot be spoken")?;
-    Ok(match (is_wrapped, is_checked) {
+    Ok(match (is_implicit_tls, verifies_certificate) {
         (true, _) => Tls::Wrapper(parameters),
         (false, true) => Tls::Required(parameters),
         (false, false) => Tls::Opportunistic(parameters),

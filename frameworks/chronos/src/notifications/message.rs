@@ -5,15 +5,16 @@
 use serde_json::{Value, json};
 use std::fmt::Write as _;
 use tepui_chronos_machine::{
-    Job, urls,
-    notification::{Cause, Event, News},
-    runs::{Cause as Why, Run, Stop},
+    Job,
+    notification::{DisableReason, NotificationEvent, OwnerNotification},
+    runs::{Run, RunCause as Why, StopReason},
+    urls,
 };
 use tepui_driver::machine::Timestamp;
 
 /// Something that owners are told.
 #[derive(Clone, Debug)]
-pub(super) struct Message {
+pub(super) struct NotificationMessage {
     /// A line.
     pub subject: String,
     /// The rest of it.
@@ -22,34 +23,39 @@ pub(super) struct Message {
     pub job: Job,
 }
 
-impl Message {
+impl NotificationMessage {
     /// What owners are told of news. `cluster` stands before the subject; `url` is where people find this scheduler.
-    pub fn of(at: Timestamp, news: &News, cluster: Option<&str>, url: &str) -> Message {
-        let job = &news.job;
-        let (what, body) = match &news.event {
-            Event::Removed => {
+    pub fn new(
+        at: Timestamp,
+        notification: &OwnerNotification,
+        cluster: Option<&str>,
+        url: &str,
+    ) -> NotificationMessage {
+        let job = &notification.job;
+        let (summary, body) = match &notification.event {
+            NotificationEvent::Removed => {
                 let body = "It runs no more, and a task that it had is ended.\n".to_owned();
                 (format!("Your job '{}' was deleted!", job.name), body)
             }
-            Event::Disabled(cause) => {
-                let what = format!("job '{}' disabled", job.name);
-                (what, disabled(job, *cause))
+            NotificationEvent::Disabled(cause) => {
+                let summary = format!("job '{}' disabled", job.name);
+                (summary, disabled_body(job, *cause))
             }
-            Event::Failed(run) => {
-                let what = format!("job '{}' failed!", job.name);
-                (what, failed(job, run, url))
+            NotificationEvent::Failed(run) => {
+                let summary = format!("job '{}' failed!", job.name);
+                (summary, failed_body(job, run, url))
             }
         };
         let cluster = cluster.map(|it| format!("[{it}] ")).unwrap_or_default();
-        Message {
-            subject: format!("{cluster}[Chronos] {what}"),
+        NotificationMessage {
+            subject: format!("{cluster}[Chronos] {summary}"),
             body: format!("{body}\n{at} {url}\n"),
             job: job.clone(),
         }
     }
 
     /// With a field for everything, as Chronos has it: all of them texts.
-    pub fn fields(&self, to: Option<&str>) -> Value {
+    pub fn to_chronos_json(&self, to: Option<&str>) -> Value {
         let job = &self.job;
         let fetched = job.fetch.iter().map(|it| it.uri.as_str());
         let uris: Vec<&str> = fetched.chain(job.uris.iter().map(String::as_str)).collect();
@@ -79,22 +85,24 @@ impl Message {
     }
 
     /// As chats take it.
-    pub fn text(&self) -> Value {
+    pub fn to_chat_json(&self) -> Value {
         json!({ "text": format!("{}\n{}", self.subject, self.body) })
     }
 }
 
-fn disabled(job: &Job, cause: Cause) -> String {
+fn disabled_body(job: &Job, cause: DisableReason) -> String {
     match cause {
-        Cause::Completed => "Its schedule has ended, and the last run has succeeded.\n".to_owned(),
-        Cause::Failures(count) => format!(
+        DisableReason::Completed => {
+            "Its schedule has ended, and the last run has succeeded.\n".to_owned()
+        }
+        DisableReason::Failures(count) => format!(
             "{count} of its runs in a row have failed. When it is mended, `tepui job enable {}` lets it run again.\n",
             job.name
         ),
     }
 }
 
-fn failed(job: &Job, run: &Run, url: &str) -> String {
+fn failed_body(job: &Job, run: &Run, url: &str) -> String {
     let mut text = match &run.cause {
         Why::Schedule(due) | Why::Early(due) => format!("The run that was due at {}", due.last),
         Why::Parent(parent) => format!("The run after '{}'", parent.job),
@@ -102,19 +110,19 @@ fn failed(job: &Job, run: &Run, url: &str) -> String {
     };
     // Nothing fails that writes into a text.
     let _ = match (run.stop, job.max_completion_time) {
-        (Some(Stop::TimedOut), Some(limit)) => {
+        (Some(StopReason::TimedOut), Some(limit)) => {
             writeln!(text, " took longer than {limit} s (maxCompletionTime).")
         }
         _ if run.failures == 1 => writeln!(text, " has failed."),
         _ => writeln!(text, " has failed {} times.", run.failures),
     };
-    if let Some(attempt) = run.attempt() {
+    if let Some(attempt) = run.last_attempt() {
         let last = attempt.last.as_ref();
-        let said = last.map_or("nothing was heard of it", |it| it.message.as_str());
+        let reason = last.map_or("nothing was heard of it", |it| it.message.as_str());
         let _ = writeln!(text, "\nLast task: {}", attempt.task_id);
         let _ = writeln!(text, "Agent: {}", attempt.hostname);
-        if !said.is_empty() {
-            let _ = writeln!(text, "Reason: {said}");
+        if !reason.is_empty() {
+            let _ = writeln!(text, "Reason: {reason}");
         }
         if !attempt.last_lines.is_empty() {
             let _ = writeln!(text, "\nIt wrote last:\n\n{}", attempt.last_lines);
@@ -124,7 +132,7 @@ fn failed(job: &Job, run: &Run, url: &str) -> String {
         text,
         "\n`tepui job logs {}` prints all of it, and {} shows it.",
         job.name,
-        urls::page(url, &run.id)
+        urls::run_page(url, &run.id)
     );
     text
 }

@@ -9,144 +9,166 @@
 //! Each way goes through the news at its own pace, and those of each job have their own turn ([`Turns`]), so that one which
 //! stands still delays no other. What all of them have told is forgotten; the rest is told by whoever leads next.
 
-mod webhook;
+mod fair_queue;
 mod mail;
 mod message;
-mod fair_queue;
+mod webhook;
 
 use crate::flags::Flags;
+use fair_queue::NotificationQueue;
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
-use webhook::{Form, Hook};
-use mail::Mail;
-use message::Message;
+use mail::Mailer;
+use message::NotificationMessage;
 use std::{
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
-use tepui_chronos_machine::{Job, Jobs, command::Ask, notification::News};
-use tepui_driver::{Handle, Place, machine::Timestamp};
-use tepui_server::startup_errors::Problems;
+use tepui_chronos_machine::{
+    ChronosScheduler, Job, command::ChronosCommand, notification::OwnerNotification,
+};
+use tepui_driver::{LeaderLocation, SchedulerHandle, machine::Timestamp};
+use tepui_server::startup_errors::StartupErrors;
 use tokio::task::JoinSet;
-use fair_queue::Turns;
+use webhook::{PayloadFormat, Webhook};
 
 /// Before a letter is sent again.
-const PAUSES: [Duration; 3] = [
+const RETRY_DELAYS: [Duration; 3] = [
     Duration::from_secs(1),
     Duration::from_secs(10),
     Duration::from_secs(60),
 ];
 
 /// Owners of a job who are told something. Whoever names more has a list at his mail server.
-const OWNERS: usize = 20;
+const MAX_RECIPIENTS: usize = 20;
 
 /// A message for somebody.
 #[derive(Clone, Debug)]
-struct Letter {
-    message: Arc<Message>,
+struct Envelope {
+    message: Arc<NotificationMessage>,
     /// One of the job's owners; nobody in particular without.
     to: Option<String>,
 }
 
 /// Why a letter was not taken.
 #[derive(Debug)]
-struct Refusal {
+struct DeliveryError {
     reason: String,
     /// The same letter will never be taken.
-    is_final: bool,
+    is_permanent: bool,
 }
 
 /// A way to owners.
-enum Way {
-    Mail(Arc<Mail>),
-    Hook(Hook),
+enum NotificationChannel {
+    Mail(Arc<Mailer>),
+    Webhook(Webhook),
 }
 
 /// All ways that there are, and how messages are put.
-pub(crate) struct Notices {
-    ways: Vec<Way>,
-    cluster: Option<String>,
+pub(crate) struct Notifier {
+    channels: Vec<NotificationChannel>,
+    cluster_name: Option<String>,
 }
 
-impl Notices {
+impl Notifier {
     /// What cannot be used is written down.
-    pub(crate) fn read(flags: &Flags, wrong: &mut Problems) -> Notices {
-        let mail = wrong.or(Mail::read(flags), None);
-        let account = flags.http_notification_credentials.as_ref();
-        let hooks = [
-            (&flags.http_notification_url, Form::Fields, account),
-            (&flags.slack_url, Form::Text, None),
-            (&flags.mattermost_url, Form::Text, None),
+    pub(crate) fn from_flags(flags: &Flags, errors: &mut StartupErrors) -> Notifier {
+        let mail = errors.unwrap_or(Mailer::from_flags(flags), None);
+        let credentials = flags.http_notification_credentials.as_ref();
+        let webhooks = [
+            (
+                &flags.http_notification_url,
+                PayloadFormat::Chronos,
+                credentials,
+            ),
+            (&flags.slack_url, PayloadFormat::Chat, None),
+            (&flags.mattermost_url, PayloadFormat::Chat, None),
         ];
-        let hooks = hooks.into_iter().filter_map(|(hook, form, account)| {
-            let url = hook.as_ref()?.0.clone();
-            Some(Way::Hook(Hook::new(url, form, account.cloned())))
-        });
-        let mail = mail.map(|it| Way::Mail(Arc::new(it)));
-        Notices {
-            ways: mail.into_iter().chain(hooks).collect(),
-            cluster: flags.cluster_name.clone(),
+        let webhooks = webhooks
+            .into_iter()
+            .filter_map(|(webhook, format, credentials)| {
+                let url = webhook.as_ref()?.0.clone();
+                Some(NotificationChannel::Webhook(Webhook::new(
+                    url,
+                    format,
+                    credentials.cloned(),
+                )))
+            });
+        let mail = mail.map(|it| NotificationChannel::Mail(Arc::new(it)));
+        Notifier {
+            channels: mail.into_iter().chain(webhooks).collect(),
+            cluster_name: flags.cluster_name.clone(),
         }
     }
 
     /// Whether owners hear of anything.
-    pub(crate) fn has_ways(&self) -> bool {
-        !self.ways.is_empty()
+    pub(crate) fn has_channels(&self) -> bool {
+        !self.channels.is_empty()
     }
 
     /// Whether owners get mail.
     pub(crate) fn has_mail(&self) -> bool {
-        self.ways.iter().any(|it| matches!(it, Way::Mail(_)))
+        self.channels
+            .iter()
+            .any(|it| matches!(it, NotificationChannel::Mail(_)))
     }
 
     /// Tells owners what happens while this process leads. Never ends.
     ///
     /// `url` is where people find this scheduler.
-    pub(crate) async fn follow(self, jobs: Handle<Jobs>, url: String) {
-        if self.ways.is_empty() {
+    pub(crate) async fn run(self, scheduler: SchedulerHandle<ChronosScheduler>, url: String) {
+        if self.channels.is_empty() {
             return std::future::pending().await;
         }
-        let ways: Vec<Arc<Way>> = self.ways.into_iter().map(Arc::new).collect();
+        let channels: Vec<Arc<NotificationChannel>> =
+            self.channels.into_iter().map(Arc::new).collect();
         loop {
-            let place = jobs.place();
-            let round = Arc::new(Round {
-                jobs: jobs.clone(),
-                cluster: self.cluster.clone(),
+            let leader = scheduler.leader_location();
+            let dispatcher = Arc::new(TermDispatcher {
+                scheduler: scheduler.clone(),
+                cluster_name: self.cluster_name.clone(),
                 url: url.clone(),
-                told: Mutex::new(vec![Timestamp(i64::MIN); ways.len()]),
+                delivered_until: Mutex::new(vec![Timestamp(i64::MIN); channels.len()]),
             });
             let mut tasks = JoinSet::new();
-            let here = ways.iter().enumerate().filter(|_| place == Place::Here);
-            for (number, way) in here {
-                tasks.spawn(round.clone().go(number, way.clone()));
+            let active_channels = channels
+                .iter()
+                .enumerate()
+                .filter(|_| leader == LeaderLocation::Local);
+            for (channel_index, channel) in active_channels {
+                tasks.spawn(
+                    dispatcher
+                        .clone()
+                        .run_channel(channel_index, channel.clone()),
+                );
             }
             // They end with the leadership.
-            jobs.changed(&place).await;
+            scheduler.wait_for_leader_change(&leader).await;
         }
     }
 }
 
 /// What is told in one leadership.
-struct Round {
-    jobs: Handle<Jobs>,
-    cluster: Option<String>,
+struct TermDispatcher {
+    scheduler: SchedulerHandle<ChronosScheduler>,
+    cluster_name: Option<String>,
     url: String,
     /// Up to where each way has come.
-    told: Mutex<Vec<Timestamp>>,
+    delivered_until: Mutex<Vec<Timestamp>>,
 }
 
-impl Round {
+impl TermDispatcher {
     /// Tells everything that there is, and then what comes, by one way.
-    async fn go(self: Arc<Self>, number: usize, way: Arc<Way>) {
-        let mut views = self.jobs.views();
-        let (mut turns, mut under_way) = (Turns::new(), FuturesUnordered::new());
+    async fn run_channel(self: Arc<Self>, channel_index: usize, channel: Arc<NotificationChannel>) {
+        let mut views = self.scheduler.watch_view();
+        let (mut queue, mut in_flight) = (NotificationQueue::new(), FuturesUnordered::new());
         loop {
             let view = views.borrow_and_update().clone();
-            let news = view.map(|it| it.state.news).unwrap_or_default();
-            let begun = turns.begin(&news).into_iter();
-            under_way.extend(begun.map(|(at, it)| self.tell(&way, at, it)));
+            let pending = view.map(|it| it.state.notifications).unwrap_or_default();
+            let started = queue.start_ready(&pending).into_iter();
+            in_flight.extend(started.map(|(at, it)| self.notify(&channel, at, it)));
             tokio::select! {
-                Some(at) = under_way.next() => if let Some(told) = turns.end(at, &news) {
-                    self.forget(number, told).await;
+                Some(at) = in_flight.next() => if let Some(delivered_until) = queue.complete(at, &pending) {
+                    self.acknowledge(channel_index, delivered_until).await;
                 },
                 changed = views.changed() => if changed.is_err() {
                     return;
@@ -156,82 +178,103 @@ impl Round {
     }
 
     /// Tells all owners of a job by one way. Answers which news it was.
-    async fn tell(&self, way: &Arc<Way>, at: Timestamp, news: Arc<News>) -> Timestamp {
-        let message = Message::of(at, &news, self.cluster.as_deref(), &self.url);
+    async fn notify(
+        &self,
+        channel: &Arc<NotificationChannel>,
+        at: Timestamp,
+        notification: Arc<OwnerNotification>,
+    ) -> Timestamp {
+        let message =
+            NotificationMessage::new(at, &notification, self.cluster_name.as_deref(), &self.url);
         let message = Arc::new(message);
-        for to in way.readers(&news.job) {
+        for to in channel.recipients(&notification.job) {
             let message = message.clone();
-            deliver(way, Letter { message, to }).await;
+            deliver(channel, Envelope { message, to }).await;
         }
         at
     }
 
     /// One way has told everything up to this. What all have told need not be kept.
-    async fn forget(&self, number: usize, at: Timestamp) {
-        let all = {
-            let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
-            let all = |told: &[Timestamp]| told.iter().min().copied();
-            let before = all(&told);
-            told[number] = at;
-            all(&told).filter(|it| Some(*it) != before)
+    async fn acknowledge(&self, channel_index: usize, at: Timestamp) {
+        let low_watermark = {
+            let mut delivered_until = self
+                .delivered_until
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner);
+            let low_watermark =
+                |delivered_until: &[Timestamp]| delivered_until.iter().min().copied();
+            let before = low_watermark(&delivered_until);
+            delivered_until[channel_index] = at;
+            low_watermark(&delivered_until).filter(|it| Some(*it) != before)
         };
-        if let Some(all) = all {
+        if let Some(low_watermark) = low_watermark {
             // Whoever leads next tells it again, should this get lost.
-            let _ = self.jobs.ask(Ask::Told(all)).await;
+            let _ = self
+                .scheduler
+                .execute(ChronosCommand::AcknowledgeNotifications(low_watermark))
+                .await;
         }
     }
 }
 
 /// Sends a letter, some times if need be.
-async fn deliver(way: &Arc<Way>, letter: Letter) {
-    let (name, subject) = (way.name(), &letter.message.subject);
-    let mut pauses = PAUSES.iter();
+async fn deliver(channel: &Arc<NotificationChannel>, envelope: Envelope) {
+    let (name, subject) = (channel.name(), &envelope.message.subject);
+    let mut delays = RETRY_DELAYS.iter();
     loop {
-        let Err(Refusal { reason, is_final }) = way.send(&letter).await else {
+        let Err(DeliveryError {
+            reason,
+            is_permanent,
+        }) = channel.send(&envelope).await
+        else {
             tracing::debug!(way = name, subject, "told");
             return;
         };
-        let pause = pauses.next().filter(|_| !is_final);
-        let Some(pause) = pause else {
-            let to = letter.to.as_deref();
+        let delay = delays.next().filter(|_| !is_permanent);
+        let Some(delay) = delay else {
+            let to = envelope.to.as_deref();
             tracing::error!(way = name, subject, to, reason, "nobody was told");
             return;
         };
         tracing::warn!(way = name, subject, reason, "not taken, and sent again");
-        tokio::time::sleep(*pause).await;
+        tokio::time::sleep(*delay).await;
     }
 }
 
-impl Way {
+impl NotificationChannel {
     fn name(&self) -> &'static str {
         match self {
-            Way::Mail(_) => "mail",
-            Way::Hook(hook) => hook.name(),
+            NotificationChannel::Mail(_) => "mail",
+            NotificationChannel::Webhook(webhook) => webhook.name(),
         }
     }
 
     /// For whom there is a letter each.
-    fn readers(&self, job: &Job) -> Vec<Option<String>> {
+    fn recipients(&self, job: &Job) -> Vec<Option<String>> {
         let owners = job.owner.split(',').map(str::trim);
-        let owners = owners.filter(|it| !it.is_empty()).take(OWNERS);
+        let owners = owners.filter(|it| !it.is_empty()).take(MAX_RECIPIENTS);
         let owners: Vec<_> = owners.map(|it| Some(it.to_owned())).collect();
         match self {
-            Way::Mail(_) => owners,
-            Way::Hook(hook) if hook.is_for_each() && !owners.is_empty() => owners,
-            Way::Hook(_) => vec![None],
+            NotificationChannel::Mail(_) => owners,
+            NotificationChannel::Webhook(webhook)
+                if webhook.is_per_recipient() && !owners.is_empty() =>
+            {
+                owners
+            }
+            NotificationChannel::Webhook(_) => vec![None],
         }
     }
 
-    async fn send(&self, letter: &Letter) -> Result<(), Refusal> {
+    async fn send(&self, envelope: &Envelope) -> Result<(), DeliveryError> {
         match self {
-            Way::Hook(hook) => hook.send(letter).await,
-            Way::Mail(mail) => {
-                let (mail, letter) = (mail.clone(), letter.clone());
-                let sent = tokio::task::spawn_blocking(move || mail.send(&letter));
+            NotificationChannel::Webhook(webhook) => webhook.send(envelope).await,
+            NotificationChannel::Mail(mail) => {
+                let (mail, envelope) = (mail.clone(), envelope.clone());
+                let sent = tokio::task::spawn_blocking(move || mail.send(&envelope));
                 sent.await.unwrap_or_else(|error| {
-                    Err(Refusal {
+                    Err(DeliveryError {
                         reason: error.to_string(),
-                        is_final: true,
+                        is_permanent: true,
                     })
                 })
             }

@@ -1,17 +1,21 @@
 //! Messages to addresses of the web.
 
-use super::{Letter, Refusal};
+use super::{DeliveryError, Envelope};
 use reqwest::{Client, StatusCode, redirect::Policy};
 use std::{sync::LazyLock, time::Duration};
-use tepui_driver::process::flag_values::Account;
+use tepui_driver::process::flag_values::BasicCredentials;
 use url::Url;
 
 /// For an answer.
-const PATIENCE: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The client of all messages.
 static CLIENT: LazyLock<Result<Client, String>> = LazyLock::new(|| {
-    let builder = || Client::builder().redirect(Policy::none()).timeout(PATIENCE);
+    let builder = || {
+        Client::builder()
+            .redirect(Policy::none())
+            .timeout(REQUEST_TIMEOUT)
+    };
     // A machine without certificates cannot make the first one, and still has plain HTTP.
     let client = builder().build();
     let client = client.or_else(|_| builder().tls_certs_only([]).build());
@@ -20,64 +24,76 @@ static CLIENT: LazyLock<Result<Client, String>> = LazyLock::new(|| {
 
 /// How a message is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Form {
+pub(super) enum PayloadFormat {
     /// With a field for everything, to each owner.
-    Fields,
+    Chronos,
     /// As chats take it: once, for all who read there.
-    Text,
+    Chat,
 }
 
 /// An address that is told.
-pub(super) struct Hook {
+pub(super) struct Webhook {
     url: Url,
-    form: Form,
-    account: Option<Account>,
+    format: PayloadFormat,
+    credentials: Option<BasicCredentials>,
 }
 
-impl Hook {
-    pub fn new(url: Url, form: Form, account: Option<Account>) -> Hook {
-        Hook { url, form, account }
+impl Webhook {
+    pub fn new(url: Url, format: PayloadFormat, credentials: Option<BasicCredentials>) -> Webhook {
+        Webhook {
+            url,
+            format,
+            credentials,
+        }
     }
 
     /// As the log calls it.
     pub fn name(&self) -> &'static str {
-        match self.form {
-            Form::Fields => "http",
-            Form::Text => "chat",
+        match self.format {
+            PayloadFormat::Chronos => "http",
+            PayloadFormat::Chat => "chat",
         }
     }
 
     /// Whether each owner has a message of his own.
-    pub fn is_for_each(&self) -> bool {
-        self.form == Form::Fields
+    pub fn is_per_recipient(&self) -> bool {
+        self.format == PayloadFormat::Chronos
     }
 
     /// # Errors
     /// It was not taken.
-    pub async fn send(&self, letter: &Letter) -> Result<(), Refusal> {
-        let refused = |reason, is_final| Err(Refusal { reason, is_final });
+    pub async fn send(&self, envelope: &Envelope) -> Result<(), DeliveryError> {
+        let failure = |reason, is_permanent| {
+            Err(DeliveryError {
+                reason,
+                is_permanent,
+            })
+        };
         let client = match &*CLIENT {
             Ok(client) => client,
-            Err(reason) => return refused(reason.clone(), true),
+            Err(reason) => return failure(reason.clone(), true),
         };
-        let body = match self.form {
-            Form::Fields => letter.message.fields(letter.to.as_deref()),
-            Form::Text => letter.message.text(),
+        let body = match self.format {
+            PayloadFormat::Chronos => envelope.message.to_chronos_json(envelope.to.as_deref()),
+            PayloadFormat::Chat => envelope.message.to_chat_json(),
         };
         let request = client.post(self.url.clone());
-        let request = match &self.account {
-            Some(it) => request.basic_auth(&it.principal, Some(&it.secret.0)),
+        let request = match &self.credentials {
+            Some(credentials) => {
+                request.basic_auth(&credentials.principal, Some(&credentials.secret.0))
+            }
             None => request,
         };
         let request = request.header("content-type", "application/json");
         match request.body(body.to_string()).send().await {
             // The address may be a secret.
-            Err(error) => refused(tepui_errors::chain(&error.without_url()), false),
-            Ok(answer) if answer.status().is_success() => Ok(()),
-            Ok(answer) => {
-                let status = answer.status();
-                let is_busy = status == StatusCode::TOO_MANY_REQUESTS || status.is_server_error();
-                refused(format!("the answer was {status}"), !is_busy)
+            Err(error) => failure(tepui_errors::chain(&error.without_url()), false),
+            Ok(response) if response.status().is_success() => Ok(()),
+            Ok(response) => {
+                let status = response.status();
+                let is_retryable =
+                    status == StatusCode::TOO_MANY_REQUESTS || status.is_server_error();
+                failure(format!("the answer was {status}"), !is_retryable)
             }
         }
     }

@@ -4,7 +4,7 @@
 //! because release 343276d refuses to lead if it finds an unknown row there.
 
 /// The version of records that have no format marker.
-const UNMARKED: u32 = 1;
+const DEFAULT_VERSION: u32 = 1;
 
 /// Why a binary must not use the stored records.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -41,7 +41,7 @@ pub enum FormatError {
 /// The marker names a newer version, or is not a version number.
 pub fn check(marker: Option<&[u8]>, supported: u32) -> Result<(), FormatError> {
     let found = match marker.map(String::from_utf8_lossy) {
-        None => UNMARKED,
+        None => DEFAULT_VERSION,
         Some(text) => match text.trim().parse() {
             Ok(version @ 1..) => version,
             _ => {
@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_newer_and_invalid_markers() {
+    fn rejects_newer_and_invalid_markers() {
         let (found, supported) = (10, 2);
         let newer = FormatError::Newer { found, supported };
         assert_eq!(check(Some(b"10"), supported), Err(newer));

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 /// What one check says of an instance.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Health {
+pub struct HealthCheckState {
     /// Whether the last counted one was a success; `None` before the first.
     pub alive: Option<bool>,
     /// Failures since the last success.
-    pub failures: u32,
+    pub consecutive_failures: u32,
     /// The first success.
     pub first_success: Option<Timestamp>,
     /// The last success.
@@ -17,42 +17,42 @@ pub struct Health {
     /// The last failure.
     pub last_failure: Option<Timestamp>,
     /// And why.
-    pub cause: Option<String>,
+    pub last_failure_cause: Option<String>,
 }
 
-impl Health {
+impl HealthCheckState {
     /// The check succeeded.
-    pub fn succeeded(&mut self, now: Timestamp) {
+    pub fn record_success(&mut self, now: Timestamp) {
         self.alive = Some(true);
-        self.failures = 0;
+        self.consecutive_failures = 0;
         self.first_success.get_or_insert(now);
         self.last_success = Some(now);
     }
 
     /// The check failed for the `failures`th time since its last success.
-    pub fn failed(&mut self, now: Timestamp, failures: u32, cause: impl Into<String>) {
+    pub fn record_failure(&mut self, now: Timestamp, failures: u32, cause: impl Into<String>) {
         self.alive = Some(false);
-        self.failures = failures;
+        self.consecutive_failures = failures;
         self.last_failure = Some(now);
-        self.cause = Some(cause.into());
+        self.last_failure_cause = Some(cause.into());
     }
 
     /// Whether a failure does not count yet: there was no success, and the task is younger than the
     /// grace period. `started_at` is `None` for a task that does not run yet.
-    pub fn has_grace(
+    pub fn is_in_grace_period(
         &self,
         now: Timestamp,
         started_at: Option<Timestamp>,
         grace: Duration,
     ) -> bool {
-        let is_young = started_at.is_none_or(|it| it.after(grace) > now);
-        self.first_success.is_none() && is_young
+        let is_within_grace = started_at.is_none_or(|it| it.after(grace) > now);
+        self.first_success.is_none() && is_within_grace
     }
 }
 
 /// Whether an instance is healthy by all of its checks: nobody knows before each of them has said
 /// something. Without checks nobody knows, either.
-pub fn sum<'a>(checks: impl IntoIterator<Item = &'a Health>) -> Option<bool> {
+pub fn aggregate<'a>(checks: impl IntoIterator<Item = &'a HealthCheckState>) -> Option<bool> {
     let mut checks = checks.into_iter().peekable();
     checks.peek()?;
     checks.try_fold(true, |all, it| Some(all & it.alive?))
@@ -63,10 +63,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_instance_is_healthy_by_all_checks() {
-        let health = |alive| Health {
+    fn instance_is_healthy_only_if_all_checks_pass() {
+        let health = |alive| HealthCheckState {
             alive,
-            ..Health::default()
+            ..HealthCheckState::default()
         };
         for (checks, expected) in [
             (&[][..], None),
@@ -75,25 +75,25 @@ mod tests {
             (&[Some(false), None], None),
             (&[Some(true), Some(false)], Some(false)),
         ] {
-            let checks: Vec<Health> = checks.iter().copied().map(health).collect();
-            assert_eq!(sum(&checks), expected, "{checks:?}");
+            let checks: Vec<HealthCheckState> = checks.iter().copied().map(health).collect();
+            assert_eq!(aggregate(&checks), expected, "{checks:?}");
         }
     }
 
     #[test]
-    fn grace_ends_with_the_first_success() {
-        let mut health = Health::default();
+    fn grace_period_ends_with_the_first_success() {
+        let mut health = HealthCheckState::default();
         let grace = Duration::from_millis(100);
         let started_at = Some(Timestamp(1000));
-        assert!(health.has_grace(Timestamp(9000), None, grace));
-        assert!(health.has_grace(Timestamp(1099), started_at, grace));
-        assert!(!health.has_grace(Timestamp(1100), started_at, grace));
-        health.succeeded(Timestamp(1010));
-        assert!(!health.has_grace(Timestamp(1020), started_at, grace));
-        health.failed(Timestamp(1030), 1, "timeout");
-        health.succeeded(Timestamp(1040));
+        assert!(health.is_in_grace_period(Timestamp(9000), None, grace));
+        assert!(health.is_in_grace_period(Timestamp(1099), started_at, grace));
+        assert!(!health.is_in_grace_period(Timestamp(1100), started_at, grace));
+        health.record_success(Timestamp(1010));
+        assert!(!health.is_in_grace_period(Timestamp(1020), started_at, grace));
+        health.record_failure(Timestamp(1030), 1, "timeout");
+        health.record_success(Timestamp(1040));
         assert_eq!(
-            (health.first_success, health.failures),
+            (health.first_success, health.consecutive_failures),
             (Some(Timestamp(1010)), 0)
         );
     }

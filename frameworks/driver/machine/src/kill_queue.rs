@@ -14,36 +14,36 @@ use tepui_scheduler_machine::call;
 ///
 /// What is here is not stored: a new leader finds out from its instances who is to end.
 #[derive(Clone, Debug)]
-pub struct Kills {
-    most: usize,
-    retry: Duration,
-    tasks: BTreeMap<String, Kill>,
+pub struct KillQueue {
+    max_in_flight: usize,
+    retry_interval: Duration,
+    tasks: BTreeMap<String, PendingKill>,
     /// Those that were not told yet, in order.
-    waiting: VecDeque<String>,
+    unsent: VecDeque<String>,
     /// When those that were told are told again.
-    told: BTreeSet<(Instant, String)>,
+    retries: BTreeSet<(Instant, String)>,
     /// So many of them were told once. Who does not end for long keeps nobody else from it.
-    fresh: usize,
+    first_attempts: usize,
 }
 
 #[derive(Clone, Debug)]
-struct Kill {
+struct PendingKill {
     agent_id: Option<AgentId>,
     policy: Option<KillPolicy>,
-    again: Option<Instant>,
-    is_fresh: bool,
+    retry_at: Option<Instant>,
+    is_first_attempt: bool,
 }
 
-impl Kills {
+impl KillQueue {
     /// At most so many are on their way at a time, and are repeated after this time.
-    pub fn new(most: usize, retry: Duration) -> Kills {
-        Kills {
-            most: most.max(1),
-            retry,
+    pub fn new(max_in_flight: usize, retry_interval: Duration) -> KillQueue {
+        KillQueue {
+            max_in_flight: max_in_flight.max(1),
+            retry_interval,
             tasks: BTreeMap::new(),
-            waiting: VecDeque::new(),
-            told: BTreeSet::new(),
-            fresh: 0,
+            unsent: VecDeque::new(),
+            retries: BTreeSet::new(),
+            first_attempts: 0,
         }
     }
 
@@ -52,16 +52,16 @@ impl Kills {
         if self.contains(task_id) {
             return;
         }
-        let kill = Kill {
+        let kill = PendingKill {
             agent_id: agent_id.map(|it| AgentId {
                 value: it.to_owned(),
             }),
             policy,
-            again: None,
-            is_fresh: false,
+            retry_at: None,
+            is_first_attempt: false,
         };
         self.tasks.insert(task_id.to_owned(), kill);
-        self.waiting.push_back(task_id.to_owned());
+        self.unsent.push_back(task_id.to_owned());
     }
 
     /// Whether a task is to end.
@@ -70,69 +70,69 @@ impl Kills {
     }
 
     /// A task has ended, or is not to end any more.
-    pub fn forget(&mut self, task_id: &str) {
+    pub fn remove(&mut self, task_id: &str) {
         let Some(kill) = self.tasks.remove(task_id) else {
             return;
         };
-        self.fresh -= usize::from(kill.is_fresh);
-        if let Some(again) = kill.again {
-            self.told.remove(&(again, task_id.to_owned()));
+        self.first_attempts -= usize::from(kill.is_first_attempt);
+        if let Some(retry_at) = kill.retry_at {
+            self.retries.remove(&(retry_at, task_id.to_owned()));
         }
     }
 
     /// The masters are reached again: what was said lately may not have arrived.
-    pub fn subscribed(&mut self) {
-        for (_, task_id) in std::mem::take(&mut self.told) {
+    pub fn handle_subscribed(&mut self) {
+        for (_, task_id) in std::mem::take(&mut self.retries) {
             if let Some(kill) = self.tasks.get_mut(&task_id) {
-                kill.again = None;
-                kill.is_fresh = false;
-                self.waiting.push_back(task_id);
+                kill.retry_at = None;
+                kill.is_first_attempt = false;
+                self.unsent.push_back(task_id);
             }
         }
-        self.fresh = 0;
+        self.first_attempts = 0;
     }
 
     /// What is to be said now. To be asked while the masters are reached.
-    pub fn due(&mut self, now: Instant) -> Vec<Call> {
+    pub fn take_due_calls(&mut self, now: Instant) -> Vec<Call> {
         let mut due = Vec::new();
-        while let Some((again, task_id)) = self.told.pop_first() {
-            if again > now {
-                self.told.insert((again, task_id));
+        while let Some((retry_at, task_id)) = self.retries.pop_first() {
+            if retry_at > now {
+                self.retries.insert((retry_at, task_id));
                 break;
             }
             due.push(task_id);
         }
         for task_id in &due {
             if let Some(kill) = self.tasks.get_mut(task_id) {
-                self.fresh -= usize::from(std::mem::take(&mut kill.is_fresh));
+                self.first_attempts -= usize::from(std::mem::take(&mut kill.is_first_attempt));
             }
         }
-        let repeated = due.len();
-        while self.fresh + due.len() - repeated < self.most
-            && let Some(task_id) = self.waiting.pop_front()
+        let retry_count = due.len();
+        while self.first_attempts + due.len() - retry_count < self.max_in_flight
+            && let Some(task_id) = self.unsent.pop_front()
         {
             // It may have ended meanwhile.
             if self
                 .tasks
                 .get(&task_id)
-                .is_some_and(|it| it.again.is_none())
+                .is_some_and(|it| it.retry_at.is_none())
             {
                 due.push(task_id);
             }
         }
-        let again = now + self.retry;
+        let retry_at = now + self.retry_interval;
         let mut calls = Vec::with_capacity(due.len());
-        for (at, task_id) in due.into_iter().enumerate() {
+        for (index, task_id) in due.into_iter().enumerate() {
             // One that was forgotten and named again waits twice.
             let kill = self.tasks.get_mut(&task_id);
-            let Some(kill) = kill.filter(|it| it.again != Some(again)) else {
+            let Some(kill) = kill.filter(|it| it.retry_at != Some(retry_at)) else {
                 continue;
             };
-            kill.again = Some(again);
-            kill.is_fresh = at >= repeated;
-            self.fresh += usize::from(kill.is_fresh);
+            kill.retry_at = Some(retry_at);
+            kill.is_first_attempt = index >= retry_count;
+            self.first_attempts += usize::from(kill.is_first_attempt);
             let value = task_id.clone();
-            self.told.insert((again, task_id));
+            self.retries.insert((retry_at, task_id));
             calls.push(call::kill(
                 TaskId { value },
                 kill.agent_id.clone(),
@@ -144,7 +144,7 @@ impl Kills {
 
     /// When something is due, if nothing ends before.
     pub fn next_deadline(&self) -> Option<Instant> {
-        self.told.first().map(|(again, _)| *again)
+        self.retries.first().map(|(retry_at, _)| *retry_at)
     }
 }
 
@@ -153,11 +153,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn everybody_is_told_until_the_end() {
+    fn kills_are_retried_until_the_task_terminates() {
         let at = |seconds| Instant::ZERO + Duration::from_secs(seconds);
-        let mut kills = Kills::new(2, Duration::from_secs(30));
-        let told = |kills: &mut Kills, seconds| -> Vec<String> {
-            let calls = kills.due(at(seconds)).into_iter();
+        let mut kills = KillQueue::new(2, Duration::from_secs(30));
+        let killed_ids = |kills: &mut KillQueue, seconds| -> Vec<String> {
+            let calls = kills.take_due_calls(at(seconds)).into_iter();
             calls
                 .filter_map(|it| Some(it.kill?.task_id.value))
                 .collect()
@@ -165,33 +165,37 @@ mod tests {
         for task in ["a", "b", "c", "a"] {
             kills.kill(task, Some("agent"), None);
         }
-        assert_eq!(told(&mut kills, 0), ["a", "b"]);
-        assert_eq!(told(&mut kills, 1), [""; 0]);
-        kills.forget("a");
-        assert_eq!(told(&mut kills, 2), ["c"], "there is room for it");
+        assert_eq!(killed_ids(&mut kills, 0), ["a", "b"]);
+        assert_eq!(killed_ids(&mut kills, 1), [""; 0]);
+        kills.remove("a");
+        assert_eq!(killed_ids(&mut kills, 2), ["c"], "there is room for it");
         assert_eq!(kills.next_deadline(), Some(at(30)));
-        assert_eq!(told(&mut kills, 31), ["b"]);
-        kills.subscribed();
-        assert_eq!(told(&mut kills, 31), ["c", "b"]);
-        kills.forget("b");
-        kills.forget("c");
+        assert_eq!(killed_ids(&mut kills, 31), ["b"]);
+        kills.handle_subscribed();
+        assert_eq!(killed_ids(&mut kills, 31), ["c", "b"]);
+        kills.remove("b");
+        kills.remove("c");
         assert_eq!((kills.next_deadline(), kills.contains("c")), (None, false));
-        assert_eq!(told(&mut kills, 99), [""; 0]);
+        assert_eq!(killed_ids(&mut kills, 99), [""; 0]);
     }
 
     #[test]
-    fn who_does_not_end_keeps_nobody_else_from_it() {
+    fn stuck_task_does_not_block_other_kills() {
         let at = |seconds| Instant::ZERO + Duration::from_secs(seconds);
-        let mut kills = Kills::new(2, Duration::from_secs(30));
+        let mut kills = KillQueue::new(2, Duration::from_secs(30));
         for task in ["a", "b", "c", "d", "e"] {
             kills.kill(task, None, None);
         }
-        assert_eq!(kills.due(at(0)).len(), 2);
-        assert_eq!(kills.due(at(30)).len(), 4, "two again, and two others");
-        assert_eq!(kills.due(at(60)).len(), 5);
+        assert_eq!(kills.take_due_calls(at(0)).len(), 2);
+        assert_eq!(
+            kills.take_due_calls(at(30)).len(),
+            4,
+            "two again, and two others"
+        );
+        assert_eq!(kills.take_due_calls(at(60)).len(), 5);
         for task in ["a", "b", "c", "d", "e"] {
-            kills.forget(task);
+            kills.remove(task);
         }
-        assert_eq!((kills.fresh, kills.told.len()), (0, 0));
+        assert_eq!((kills.first_attempts, kills.retries.len()), (0, 0));
     }
 }

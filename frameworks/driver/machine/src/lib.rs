@@ -15,22 +15,24 @@
 //! - One commit is under way at a time, and carries the token of the leadership that decided it.
 //! - No clock, no randomness, no I/O: time and seeds are arguments.
 
-pub mod offer_demand;
 pub mod constraint;
-pub mod task_outcome;
 pub mod format;
 pub mod health;
 pub mod journal;
 pub mod kill_queue;
-pub mod offer_matching;
 pub mod now;
-pub mod storage_quota;
+pub mod offer_demand;
+pub mod offer_matching;
 pub mod scheduler;
+pub mod storage_quota;
+pub mod task_outcome;
 
-pub use journal::{Journal, Outcome, Said, Spoilt};
-pub use now::{Moment, Timestamp};
-pub use storage_quota::{Room, Unfit};
-pub use scheduler::{BadRow, Input, Output, Row, Scheduler, Ticket, Write};
+pub use journal::{Journal, JournalEffects, JournalOutput, Poisoned};
+pub use now::{Now, Timestamp};
+pub use scheduler::{
+    InvalidRecord, RecordWrite, RequestId, Scheduler, SchedulerInput, SchedulerOutput, StoredRecord,
+};
+pub use storage_quota::{StorageLimitError, StorageQuota};
 /// What is said to the masters and heard from them, ids, and the time that timers go by.
 pub use tepui_model::{Uuid, time::Instant, wire};
 /// The calls of the scheduler API as messages.

@@ -5,9 +5,9 @@ use tepui_model::time::Instant;
 
 /// One moment by both clocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Moment {
+pub struct Now {
     /// Of the process' monotone clock: what timers go by.
-    pub at: Instant,
+    pub monotonic: Instant,
     /// Of the calendar: what is stored and shown. It may jump, also back.
     pub wall: Timestamp,
 }
@@ -21,9 +21,9 @@ pub struct Timestamp(pub i64);
 impl Timestamp {
     /// So much later; saturating.
     #[must_use]
-    pub fn after(self, by: Duration) -> Timestamp {
-        let by = i64::try_from(by.as_millis()).unwrap_or(i64::MAX);
-        Timestamp(self.0.saturating_add(by))
+    pub fn after(self, duration: Duration) -> Timestamp {
+        let duration = i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
+        Timestamp(self.0.saturating_add(duration))
     }
 
     /// The time since an earlier one; zero when that one is later.
@@ -33,9 +33,9 @@ impl Timestamp {
 }
 
 impl fmt::Display for Timestamp {
-    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let time = jiff::Timestamp::from_millisecond(self.0).unwrap_or(jiff::Timestamp::MAX);
-        write!(to, "{time:.3}")
+        write!(f, "{time:.3}")
     }
 }
 
@@ -57,14 +57,14 @@ impl FromStr for Timestamp {
 }
 
 impl serde::Serialize for Timestamp {
-    fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        to.collect_str(self)
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
     }
 }
 
 impl<'de> serde::Deserialize<'de> for Timestamp {
-    fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Timestamp, D::Error> {
-        let text = String::deserialize(from)?;
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Timestamp, D::Error> {
+        let text = String::deserialize(deserializer)?;
         text.parse().map_err(serde::de::Error::custom)
     }
 }
@@ -74,13 +74,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_time_is_written_as_marathon_writes_it() {
-        for (text, again) in [
+    fn timestamps_are_formatted_like_marathon() {
+        for (text, expected) in [
             ("2026-12-17T17:28:48.518Z", "2026-12-17T17:28:48.518Z"),
             ("2026-12-17T17:28:48Z", "2026-12-17T17:28:48.000Z"),
             ("2026-12-17T18:28:48.5189+01:00", "2026-12-17T17:28:48.518Z"),
         ] {
-            assert_eq!(text.parse::<Timestamp>().unwrap().to_string(), again);
+            assert_eq!(text.parse::<Timestamp>().unwrap().to_string(), expected);
         }
         assert!("yesterday".parse::<Timestamp>().is_err());
     }

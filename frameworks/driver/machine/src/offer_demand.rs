@@ -17,75 +17,75 @@ use tepui_model::{
 use tepui_scheduler_machine::call;
 
 /// Between two REVIVEs, however much is newly wanted.
-const GAP: Duration = Duration::from_millis(50);
+const MIN_REVIVE_INTERVAL: Duration = Duration::from_millis(50);
 /// Nothing is wanted for so long before SUPPRESS says so: something new may come at once. Until then whatever a task
 /// leaves behind is offered, for nothing.
-const LINGER: Duration = Duration::from_millis(100);
+const SUPPRESS_DELAY: Duration = Duration::from_millis(100);
 
 /// Roles that were refused are named again after this time: rules of masters change.
-const REFUSED: Duration = Duration::from_secs(60);
+const REJECTED_ROLE_RETRY_DELAY: Duration = Duration::from_secs(60);
 
 /// Roles that the masters do not take, and why.
-pub type Refused = Arc<BTreeMap<String, String>>;
+pub type RejectedRoles = Arc<BTreeMap<String, String>>;
 
 /// Whether the reason of a refusal names a role.
-pub fn is_named(role: &str, reason: &str) -> bool {
+pub fn mentions_role(role: &str, reason: &str) -> bool {
     reason.contains(&format!("'{role}'"))
 }
 
 /// What the roles of a framework want.
 #[derive(Clone, Debug)]
-pub struct Appetite {
-    repeat: Duration,
-    refusal: Duration,
-    roles: BTreeMap<String, Hunger>,
-    refused: Refused,
+pub struct OfferDemand {
+    revive_repeat_delay: Duration,
+    decline_duration: Duration,
+    roles: BTreeMap<String, RoleDemand>,
+    rejected: RejectedRoles,
     /// When these are told again.
-    retry: Option<Instant>,
+    retry_rejected_at: Option<Instant>,
     /// How many the others are, and the levels of their names together: masters take so many of one framework.
-    size: (usize, usize),
+    subscribed_size: (usize, usize),
     /// The masters are to be told which roles there are.
     roles_changed: bool,
     /// When REVIVE was last said.
-    revived: Option<Instant>,
+    last_revive_at: Option<Instant>,
     /// Nothing is due before: so that nobody looks at every role each time.
-    next: Option<Instant>,
+    next_due_at: Option<Instant>,
 }
 
 #[derive(Clone, Debug, Default)]
-struct Hunger {
+struct RoleDemand {
     /// Something waits for offers.
-    wants: bool,
+    wants_offers: bool,
     /// What the masters believe, if they were told.
-    known: Option<bool>,
+    master_sends_offers: Option<bool>,
     /// REVIVE is due then.
-    revive: Option<Instant>,
+    revive_at: Option<Instant>,
     /// SUPPRESS is due then.
-    suppress: Option<Instant>,
+    suppress_at: Option<Instant>,
     /// The next REVIVE is the last one until something new is wanted.
-    is_repetition: bool,
+    is_repeat_revive: bool,
 }
 
-impl Appetite {
+impl OfferDemand {
     /// REVIVE is repeated after `repeat`; offers are refused for `refusal`.
-    pub fn new(repeat: Duration, refusal: Duration) -> Appetite {
-        Appetite {
-            repeat,
-            refusal,
+    pub fn new(revive_repeat_delay: Duration, decline_duration: Duration) -> OfferDemand {
+        OfferDemand {
+            revive_repeat_delay,
+            decline_duration,
             roles: BTreeMap::new(),
-            refused: Refused::default(),
-            retry: None,
-            size: (0, 0),
+            rejected: RejectedRoles::default(),
+            retry_rejected_at: None,
+            subscribed_size: (0, 0),
             roles_changed: false,
-            revived: None,
-            next: None,
+            last_revive_at: None,
+            next_due_at: None,
         }
     }
 
     /// How long not to be offered the same again, for DECLINE and for what an ACCEPT leaves.
     pub fn filters(&self) -> Filters {
         Filters {
-            refuse_seconds: Some(self.refusal.as_secs_f64()),
+            refuse_seconds: Some(self.decline_duration.as_secs_f64()),
         }
     }
 
@@ -95,164 +95,181 @@ impl Appetite {
     }
 
     /// Those of them that the masters are told.
-    pub fn told(&self) -> impl Iterator<Item = &String> {
-        self.roles.keys().filter(|it| !self.is_refused(it))
+    pub fn subscribed_roles(&self) -> impl Iterator<Item = &String> {
+        self.roles.keys().filter(|it| !self.is_rejected(it))
     }
 
     /// The others, and why.
-    pub fn refused(&self) -> &Refused {
-        &self.refused
+    pub fn rejected_roles(&self) -> &RejectedRoles {
+        &self.rejected
     }
 
-    fn is_refused(&self, role: &str) -> bool {
-        self.refused.contains_key(role)
+    fn is_rejected(&self, role: &str) -> bool {
+        self.rejected.contains_key(role)
     }
 
     /// The framework has this role. New ones want nothing.
-    pub fn join(&mut self, role: &str) {
+    pub fn add_role(&mut self, role: &str) {
         if !self.roles.contains_key(role) {
-            self.roles.insert(role.to_owned(), Hunger::default());
-            self.admit(role);
+            self.roles.insert(role.to_owned(), RoleDemand::default());
+            self.subscribe_role(role);
         }
     }
 
     /// Nothing of the framework is of this role any more.
-    pub fn leave(&mut self, role: &str) {
+    pub fn remove_role(&mut self, role: &str) {
         if self.roles.remove(role).is_none() {
             return;
         }
-        match self.is_refused(role) {
-            true => drop(Arc::make_mut(&mut self.refused).remove(role)),
-            false => self.withdraw(role),
+        match self.is_rejected(role) {
+            true => drop(Arc::make_mut(&mut self.rejected).remove(role)),
+            false => self.unsubscribe_role(role),
         }
     }
 
     /// The masters are to be told a role, if there is room for it.
-    fn admit(&mut self, role: &str) {
-        let size = (self.size.0 + 1, self.size.1 + levels(role));
+    fn subscribe_role(&mut self, role: &str) {
+        let size = (
+            self.subscribed_size.0 + 1,
+            self.subscribed_size.1 + role_depth(role),
+        );
         if size.0 > MAX_ROLES || size.1 > MAX_LEVELS {
             let reason = format!(
                 "the masters take {MAX_ROLES} roles of one framework, and others were there before '{role}'"
             );
-            Arc::make_mut(&mut self.refused).insert(role.to_owned(), reason);
+            Arc::make_mut(&mut self.rejected).insert(role.to_owned(), reason);
             return;
         }
-        self.size = size;
+        self.subscribed_size = size;
         self.roles_changed = true;
     }
 
     /// They are not to be told it any more.
-    fn withdraw(&mut self, role: &str) {
-        self.size = (self.size.0 - 1, self.size.1 - levels(role));
+    fn unsubscribe_role(&mut self, role: &str) {
+        self.subscribed_size = (
+            self.subscribed_size.0 - 1,
+            self.subscribed_size.1 - role_depth(role),
+        );
         self.roles_changed = true;
     }
 
     /// The masters refuse the framework, or another description of it. They are not told the roles any more that the
     /// reason names.
-    pub fn refuse(&mut self, reason: &str, now: Instant) {
-        let named = self.told().filter(|it| is_named(it, reason));
-        let named: Vec<String> = named.cloned().collect();
-        if named.is_empty() {
+    pub fn handle_rejection(&mut self, reason: &str, now: Instant) {
+        let mentioned = self
+            .subscribed_roles()
+            .filter(|it| mentions_role(it, reason));
+        let mentioned: Vec<String> = mentioned.cloned().collect();
+        if mentioned.is_empty() {
             return;
         }
-        for role in named {
-            self.withdraw(&role);
-            Arc::make_mut(&mut self.refused).insert(role, reason.to_owned());
+        for role in mentioned {
+            self.unsubscribe_role(&role);
+            Arc::make_mut(&mut self.rejected).insert(role, reason.to_owned());
         }
         // Whatever was said since with such a role in it was void.
-        self.subscribed(now);
+        self.handle_subscribed(now);
     }
 
     /// Tells refused roles again when their time has come.
-    fn try_again(&mut self, now: Instant) {
-        if self.retry.is_some_and(|it| it <= now) {
-            self.retry = None;
-            for role in std::mem::take(&mut self.refused).keys() {
-                self.admit(role);
+    fn retry_rejected_roles(&mut self, now: Instant) {
+        if self.retry_rejected_at.is_some_and(|it| it <= now) {
+            self.retry_rejected_at = None;
+            for role in std::mem::take(&mut self.rejected).keys() {
+                self.subscribe_role(role);
             }
-            self.wake(now);
+            self.schedule_wakeup(now);
         }
-        if self.retry.is_none() && !self.refused.is_empty() {
-            self.retry = Some(now + REFUSED);
+        if self.retry_rejected_at.is_none() && !self.rejected.is_empty() {
+            self.retry_rejected_at = Some(now + REJECTED_ROLE_RETRY_DELAY);
         }
     }
 
     /// Something new waits for offers: what was refused before may do now.
-    pub fn want(&mut self, role: &str, now: Instant) {
-        self.join(role);
-        let due = self.revived.map_or(now, |it| now.max(it + GAP));
-        if let Some(hunger) = self.roles.get_mut(role) {
-            hunger.wants = true;
-            hunger.suppress = None;
-            hunger.is_repetition = false;
-            let before = hunger.revive.filter(|it| *it <= due);
-            hunger.revive = before.or(Some(due));
-            self.wake(due);
+    pub fn request_offers(&mut self, role: &str, now: Instant) {
+        self.add_role(role);
+        let due = self
+            .last_revive_at
+            .map_or(now, |it| now.max(it + MIN_REVIVE_INTERVAL));
+        if let Some(demand) = self.roles.get_mut(role) {
+            demand.wants_offers = true;
+            demand.suppress_at = None;
+            demand.is_repeat_revive = false;
+            let before = demand.revive_at.filter(|it| *it <= due);
+            demand.revive_at = before.or(Some(due));
+            self.schedule_wakeup(due);
         }
     }
 
     /// Nothing waits for offers any more.
-    pub fn enough(&mut self, role: &str, now: Instant) {
-        if let Some(hunger) = self.roles.get_mut(role)
-            && hunger.wants
+    pub fn stop_requesting_offers(&mut self, role: &str, now: Instant) {
+        if let Some(demand) = self.roles.get_mut(role)
+            && demand.wants_offers
         {
-            hunger.wants = false;
-            hunger.revive = None;
-            hunger.suppress = Some(now + LINGER);
-            self.wake(now + LINGER);
+            demand.wants_offers = false;
+            demand.revive_at = None;
+            demand.suppress_at = Some(now + SUPPRESS_DELAY);
+            self.schedule_wakeup(now + SUPPRESS_DELAY);
         }
     }
 
-    fn wake(&mut self, at: Instant) {
-        self.next = Some(self.next.map_or(at, |it| it.min(at)));
+    fn schedule_wakeup(&mut self, at: Instant) {
+        self.next_due_at = Some(self.next_due_at.map_or(at, |it| it.min(at)));
     }
 
     /// The masters are reached, and may know of nothing.
-    pub fn subscribed(&mut self, now: Instant) {
+    pub fn handle_subscribed(&mut self, now: Instant) {
         self.roles_changed = true;
-        self.revived = None;
-        for hunger in self.roles.values_mut() {
-            hunger.known = None;
-            match hunger.wants {
-                true => hunger.revive = Some(now),
-                false => hunger.suppress = Some(now),
+        self.last_revive_at = None;
+        for demand in self.roles.values_mut() {
+            demand.master_sends_offers = None;
+            match demand.wants_offers {
+                true => demand.revive_at = Some(now),
+                false => demand.suppress_at = Some(now),
             }
         }
-        self.wake(now);
+        self.schedule_wakeup(now);
     }
 
     /// What is to be said now. To be asked while the masters are reached. `info` is who the framework is;
     /// its roles are filled in.
-    pub fn due(&mut self, now: Instant, info: impl FnOnce() -> FrameworkInfo) -> Vec<Call> {
-        self.try_again(now);
+    pub fn take_due_calls(
+        &mut self,
+        now: Instant,
+        info: impl FnOnce() -> FrameworkInfo,
+    ) -> Vec<Call> {
+        self.retry_rejected_roles(now);
         let mut calls = Vec::new();
         if std::mem::take(&mut self.roles_changed) {
             let mut info = info();
-            info.roles = self.told().cloned().collect();
-            let suppressed = self.told().filter(|it| !self.roles[*it].wants).cloned();
+            info.roles = self.subscribed_roles().cloned().collect();
+            let suppressed = self
+                .subscribed_roles()
+                .filter(|it| !self.roles[*it].wants_offers)
+                .cloned();
             calls.push(call::update_framework(info, suppressed.collect()));
-            for hunger in self.roles.values_mut() {
-                hunger.known = Some(hunger.wants);
+            for demand in self.roles.values_mut() {
+                demand.master_sends_offers = Some(demand.wants_offers);
             }
         }
         let is_due = |it: Option<Instant>| it.is_some_and(|it| it <= now);
-        if !is_due(self.next) {
+        if !is_due(self.next_due_at) {
             return calls;
         }
         let (mut suppress, mut revive) = (Vec::new(), Vec::new());
-        let refused = &self.refused;
-        let told = self.roles.iter_mut();
-        for (role, hunger) in told.filter(|(role, _)| !refused.contains_key(*role)) {
-            if is_due(hunger.suppress) {
-                hunger.suppress = None;
-                if hunger.known.replace(false) != Some(false) {
+        let rejected = &self.rejected;
+        let subscribed = self.roles.iter_mut();
+        for (role, demand) in subscribed.filter(|(role, _)| !rejected.contains_key(*role)) {
+            if is_due(demand.suppress_at) {
+                demand.suppress_at = None;
+                if demand.master_sends_offers.replace(false) != Some(false) {
                     suppress.push(role.clone());
                 }
             }
-            if is_due(hunger.revive) {
-                let is_last = std::mem::replace(&mut hunger.is_repetition, true);
-                hunger.revive = (!is_last).then(|| now + self.repeat);
-                hunger.known = Some(true);
+            if is_due(demand.revive_at) {
+                let is_last = std::mem::replace(&mut demand.is_repeat_revive, true);
+                demand.revive_at = (!is_last).then(|| now + self.revive_repeat_delay);
+                demand.master_sends_offers = Some(true);
                 revive.push(role.clone());
             }
         }
@@ -260,22 +277,25 @@ impl Appetite {
             calls.push(call::suppress(suppress));
         }
         if !revive.is_empty() {
-            self.revived = Some(now);
+            self.last_revive_at = Some(now);
             calls.push(call::revive(revive));
         }
-        let told = self.told().filter_map(|it| self.roles.get(it));
-        let due = told.flat_map(|it| [it.suppress, it.revive]);
-        self.next = due.flatten().min();
+        let subscribed = self.subscribed_roles().filter_map(|it| self.roles.get(it));
+        let due = subscribed.flat_map(|it| [it.suppress_at, it.revive_at]);
+        self.next_due_at = due.flatten().min();
         calls
     }
 
     /// When something is due, or a little before.
     pub fn next_deadline(&self) -> Option<Instant> {
-        self.next.into_iter().chain(self.retry).min()
+        self.next_due_at
+            .into_iter()
+            .chain(self.retry_rejected_at)
+            .min()
     }
 }
 
-fn levels(role: &str) -> usize {
+fn role_depth(role: &str) -> usize {
     role.split('/').count()
 }
 
@@ -285,9 +305,9 @@ mod tests {
     use std::fmt::Write as _;
 
     /// What is said at a time, in milliseconds.
-    fn said(appetite: &mut Appetite, ms: u64) -> String {
+    fn due_calls(demand: &mut OfferDemand, ms: u64) -> String {
         let mut text = String::new();
-        for it in appetite.due(at(ms), FrameworkInfo::default) {
+        for it in demand.take_due_calls(at(ms), FrameworkInfo::default) {
             if let Some(it) = it.update_framework {
                 let _ = write!(
                     text,
@@ -310,81 +330,86 @@ mod tests {
     }
 
     #[test]
-    fn what_is_new_is_wanted_at_once_but_not_too_often() {
-        let mut it = Appetite::new(Duration::from_secs(5), Duration::from_secs(120));
-        it.join("a");
-        it.subscribed(at(0));
-        assert_eq!(said(&mut it, 0), "update[a][a]");
-        it.want("a", at(10));
-        assert_eq!(said(&mut it, 10), "revive[a]");
-        it.want("a", at(11));
-        it.want("b", at(12));
-        assert_eq!(said(&mut it, 12), "update[a, b][]");
-        assert_eq!(it.next_deadline(), Some(at(60)));
-        assert_eq!(said(&mut it, 60), "revive[a, b]");
-        it.enough("b", at(61));
-        assert_eq!(said(&mut it, 160), "");
-        assert_eq!(said(&mut it, 161), "suppress[b]");
+    fn revive_is_immediate_but_rate_limited() {
+        let mut demand = OfferDemand::new(Duration::from_secs(5), Duration::from_secs(120));
+        demand.add_role("a");
+        demand.handle_subscribed(at(0));
+        assert_eq!(due_calls(&mut demand, 0), "update[a][a]");
+        demand.request_offers("a", at(10));
+        assert_eq!(due_calls(&mut demand, 10), "revive[a]");
+        demand.request_offers("a", at(11));
+        demand.request_offers("b", at(12));
+        assert_eq!(due_calls(&mut demand, 12), "update[a, b][]");
+        assert_eq!(demand.next_deadline(), Some(at(60)));
+        assert_eq!(due_calls(&mut demand, 60), "revive[a, b]");
+        demand.stop_requesting_offers("b", at(61));
+        assert_eq!(due_calls(&mut demand, 160), "");
+        assert_eq!(due_calls(&mut demand, 161), "suppress[b]");
         // Once more, and then the masters are left alone.
-        assert_eq!(said(&mut it, 5060), "revive[a]");
-        assert_eq!(it.next_deadline(), None);
-        it.leave("b");
-        it.subscribed(at(9000));
-        assert_eq!(said(&mut it, 9000), "update[a][] revive[a]");
+        assert_eq!(due_calls(&mut demand, 5060), "revive[a]");
+        assert_eq!(demand.next_deadline(), None);
+        demand.remove_role("b");
+        demand.handle_subscribed(at(9000));
+        assert_eq!(due_calls(&mut demand, 9000), "update[a][] revive[a]");
     }
 
     #[test]
-    fn a_role_that_is_refused_keeps_nobody_else_out() {
-        let mut it = Appetite::new(Duration::from_secs(500), Duration::from_secs(120));
-        ["a", "b", "c"].iter().for_each(|role| it.join(role));
-        it.refuse(
+    fn rejected_role_does_not_block_other_roles() {
+        let mut demand = OfferDemand::new(Duration::from_secs(500), Duration::from_secs(120));
+        ["a", "b", "c"]
+            .iter()
+            .for_each(|role| demand.add_role(role));
+        demand.handle_rejection(
             "framework_info.roles: 'b' is not in the master's --roles",
             at(0),
         );
-        assert_eq!(it.told().collect::<Vec<_>>(), ["a", "c"]);
-        it.subscribed(at(0));
-        it.want("a", at(0));
-        it.want("b", at(0));
-        assert_eq!(said(&mut it, 0), "update[a, c][c] revive[a]");
-        assert!(it.refused()["b"].contains("--roles"));
-        it.refuse("something else is wrong", at(10));
-        assert_eq!(it.refused().len(), 1);
+        assert_eq!(demand.subscribed_roles().collect::<Vec<_>>(), ["a", "c"]);
+        demand.handle_subscribed(at(0));
+        demand.request_offers("a", at(0));
+        demand.request_offers("b", at(0));
+        assert_eq!(due_calls(&mut demand, 0), "update[a, c][c] revive[a]");
+        assert!(demand.rejected_roles()["b"].contains("--roles"));
+        demand.handle_rejection("something else is wrong", at(10));
+        assert_eq!(demand.rejected_roles().len(), 1);
         // Somebody may have changed the rules.
-        assert_eq!(it.next_deadline(), Some(at(60_000)));
-        assert_eq!(said(&mut it, 60_000), "update[a, b, c][c] revive[b]");
-        it.refuse("'b' is still not permitted", at(60_001));
-        assert_eq!(said(&mut it, 60_001), "update[a, c][c] revive[a]");
-        it.leave("b");
-        assert!(it.refused().is_empty());
+        assert_eq!(demand.next_deadline(), Some(at(60_000)));
+        assert_eq!(
+            due_calls(&mut demand, 60_000),
+            "update[a, b, c][c] revive[b]"
+        );
+        demand.handle_rejection("'b' is still not permitted", at(60_001));
+        assert_eq!(due_calls(&mut demand, 60_001), "update[a, c][c] revive[a]");
+        demand.remove_role("b");
+        assert!(demand.rejected_roles().is_empty());
     }
 
     #[test]
-    fn more_roles_than_masters_take_wait_for_a_place() {
-        let mut it = Appetite::new(Duration::from_secs(500), Duration::from_secs(120));
+    fn roles_over_the_limit_wait_for_a_free_slot() {
+        let mut demand = OfferDemand::new(Duration::from_secs(500), Duration::from_secs(120));
         let role = |number: usize| format!("r{number:04}");
-        (0..MAX_ROLES + 2).for_each(|number| it.join(&role(number)));
-        assert_eq!(it.told().count(), MAX_ROLES);
+        (0..MAX_ROLES + 2).for_each(|number| demand.add_role(&role(number)));
+        assert_eq!(demand.subscribed_roles().count(), MAX_ROLES);
         let last = [role(MAX_ROLES), role(MAX_ROLES + 1)];
-        assert!(it.refused().keys().eq(&last));
-        it.subscribed(at(0));
-        said(&mut it, 0);
-        it.leave(&role(7));
-        said(&mut it, 60_000);
-        assert!(it.refused().keys().eq(&last[1..]));
-        assert_eq!(it.told().count(), MAX_ROLES);
+        assert!(demand.rejected_roles().keys().eq(&last));
+        demand.handle_subscribed(at(0));
+        due_calls(&mut demand, 0);
+        demand.remove_role(&role(7));
+        due_calls(&mut demand, 60_000);
+        assert!(demand.rejected_roles().keys().eq(&last[1..]));
+        assert_eq!(demand.subscribed_roles().count(), MAX_ROLES);
     }
 
     #[test]
-    fn who_wants_something_again_soon_never_stopped() {
-        let mut it = Appetite::new(Duration::from_secs(5), Duration::from_secs(120));
-        it.join("a");
-        it.subscribed(at(0));
-        said(&mut it, 0);
-        it.want("a", at(100));
-        assert_eq!(said(&mut it, 100), "revive[a]");
-        it.enough("a", at(200));
-        it.want("a", at(290));
-        assert_eq!(said(&mut it, 310), "revive[a]");
-        assert_eq!(it.next_deadline(), Some(at(5310)));
+    fn new_demand_cancels_pending_suppress() {
+        let mut demand = OfferDemand::new(Duration::from_secs(5), Duration::from_secs(120));
+        demand.add_role("a");
+        demand.handle_subscribed(at(0));
+        due_calls(&mut demand, 0);
+        demand.request_offers("a", at(100));
+        assert_eq!(due_calls(&mut demand, 100), "revive[a]");
+        demand.stop_requesting_offers("a", at(200));
+        demand.request_offers("a", at(290));
+        assert_eq!(due_calls(&mut demand, 310), "revive[a]");
+        assert_eq!(demand.next_deadline(), Some(at(5310)));
     }
 }

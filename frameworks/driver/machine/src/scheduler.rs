@@ -1,6 +1,6 @@
 //! What a scheduler of ours is: a machine whose state is rows of the masters' state service.
 
-use crate::{Moment, Room};
+use crate::{Now, StorageQuota};
 use bytes::Bytes;
 use std::fmt;
 use tepui_model::{time::Instant, wire};
@@ -14,11 +14,11 @@ pub trait Scheduler: Sized {
     /// What it is started with: flags, in their final form.
     type Settings: Clone;
     /// A change that a client asks for.
-    type Ask: fmt::Debug;
+    type Command: fmt::Debug;
     /// What the client is answered.
     type Reply: fmt::Debug;
     /// What happened, for those who follow the events.
-    type Note: fmt::Debug;
+    type Event: fmt::Debug;
     /// What readers see: a copy that costs next to nothing and never changes.
     type View: Clone + fmt::Debug;
 
@@ -35,86 +35,90 @@ pub trait Scheduler: Sized {
     /// # Errors
     /// A row that this version cannot read: it names the row and what is wrong. Nothing is decided
     /// from half of a state.
-    fn birth(
+    fn recover(
         settings: Self::Settings,
-        rows: Vec<Row>,
-        now: Moment,
+        records: Vec<StoredRecord>,
+        now: Now,
         seed: u64,
-    ) -> Result<Self, BadRow>;
+    ) -> Result<Self, InvalidRecord>;
 
     /// Takes what happened. Total: a refusal is a reply, and nothing here panics.
-    fn step(&mut self, now: Moment, input: Input<Self::Ask>) -> Output<Self::Reply, Self::Note>;
+    fn step(
+        &mut self,
+        now: Now,
+        input: SchedulerInput<Self::Command>,
+    ) -> SchedulerOutput<Self::Reply, Self::Event>;
 
     /// When it wants an [`Input::Tick`], if nothing happens before.
     fn next_deadline(&self) -> Option<Instant>;
 
     /// Who the framework is. Asked when a leadership subscribes; later changes are told by
     /// UPDATE_FRAMEWORK. The id is filled in from outside.
-    fn framework(&self) -> wire::FrameworkInfo;
+    fn framework_info(&self) -> wire::FrameworkInfo;
 
     /// As it is now.
     fn view(&self) -> Self::View;
 
     /// What is stored, in bytes: made at the birth, and kept by the [`Journal`](crate::Journal). By this it refuses
     /// what clients want and nobody can store.
-    fn room(&mut self) -> &mut Room;
+    fn storage_quota(&mut self) -> &mut StorageQuota;
 }
 
 /// Something that is stored under a name.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Row {
+pub struct StoredRecord {
     /// Unique within the scheduler: `apps/shop/web/2026-12-17T17:28:48.518Z`.
     pub name: String,
     /// At most 1 MiB.
     pub value: Bytes,
 }
 
-impl fmt::Debug for Row {
-    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(to, "{} = {}", self.name, self.value.escape_ascii())
+impl fmt::Debug for StoredRecord {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} = {}", self.name, self.value.escape_ascii())
     }
 }
 
 /// A row that cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the stored row '{name}' cannot be read: {problem}")]
-pub struct BadRow {
+#[error("the stored row '{name}' cannot be read: {reason}")]
+pub struct InvalidRecord {
     /// Which one.
     pub name: String,
     /// What is wrong.
-    pub problem: String,
+    pub reason: String,
 }
 
 /// One change of what is stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Write {
+pub enum RecordWrite {
     /// The row is this from now on.
-    Put(Row),
+    Put(StoredRecord),
     /// There is none of this name any more.
     Remove(String),
 }
 
 /// Names a client that waits for a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Ticket(pub u64);
+pub struct RequestId(pub u64);
 
 /// What happens to a scheduler.
 #[derive(Debug)]
-pub enum Input<Ask> {
+pub enum SchedulerInput<Command> {
     /// Time has passed.
     Tick,
     /// The masters know the framework. Offers of before are void: what was to be launched on them and
     /// is not heard of never will be. Tasks that are not heard of are to be reconciled.
     Subscribed {
         /// As they named it.
-        framework: wire::FrameworkId,
+        framework_id: wire::FrameworkId,
         /// Where the leading master is, if it says so.
         region: Option<String>,
     },
     /// The masters are not reached. What was said lately may or may not have arrived.
     Disconnected,
     /// The masters refuse who the framework is, or a change of it, for this reason.
-    Refused(String),
+    FrameworkRejected(String),
     /// Resources that may be used.
     Offers(Vec<wire::Offer>),
     /// An offer that is void from now on.
@@ -122,42 +126,42 @@ pub enum Input<Ask> {
     /// An agent is gone, or is not reached; which of them is not said. It may be back.
     AgentLost(wire::AgentId),
     /// What became of a task. It is acknowledged when the step is stored.
-    Status(Box<wire::TaskStatus>),
+    StatusUpdate(Box<wire::TaskStatus>),
     /// A client wants something.
-    Ask(Ticket, Ask),
+    Command(RequestId, Command),
 }
 
 /// What follows from a step. All of it waits until the rows are stored.
 #[derive(Debug)]
 #[must_use]
-pub struct Output<Reply, Note> {
+pub struct SchedulerOutput<Reply, Event> {
     /// To be stored, in this order, whole or not at all.
-    pub write: Vec<Write>,
+    pub writes: Vec<RecordWrite>,
     /// Calls to the masters, in this order. The framework's id is filled in from outside.
-    pub call: Vec<wire::scheduler::Call>,
+    pub calls: Vec<wire::scheduler::Call>,
     /// Answers to clients.
-    pub reply: Vec<(Ticket, Reply)>,
+    pub replies: Vec<(RequestId, Reply)>,
     /// For those who follow the events, in this order.
-    pub tell: Vec<Note>,
+    pub events: Vec<Event>,
 }
 
-impl<Reply, Note> Default for Output<Reply, Note> {
+impl<Reply, Event> Default for SchedulerOutput<Reply, Event> {
     fn default() -> Self {
-        Output {
-            write: Vec::new(),
-            call: Vec::new(),
-            reply: Vec::new(),
-            tell: Vec::new(),
+        SchedulerOutput {
+            writes: Vec::new(),
+            calls: Vec::new(),
+            replies: Vec::new(),
+            events: Vec::new(),
         }
     }
 }
 
-impl<Reply, Note> Output<Reply, Note> {
+impl<Reply, Event> SchedulerOutput<Reply, Event> {
     /// Appends what a later step wants.
     pub fn append(&mut self, mut later: Self) {
-        self.write.append(&mut later.write);
-        self.call.append(&mut later.call);
-        self.reply.append(&mut later.reply);
-        self.tell.append(&mut later.tell);
+        self.writes.append(&mut later.writes);
+        self.calls.append(&mut later.calls);
+        self.replies.append(&mut later.replies);
+        self.events.append(&mut later.events);
     }
 }

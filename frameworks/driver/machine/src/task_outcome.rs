@@ -5,7 +5,7 @@ use tepui_model::wire::{self, TaskState, task_status::Reason};
 
 /// What became of a task, as far as its last status tells. Answers of reconciliation mean the same.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Fate {
+pub enum TaskOutcome {
     /// It is being prepared.
     Staging,
     /// Its executor starts it.
@@ -33,69 +33,69 @@ pub enum Fate {
 }
 
 /// Mesos says so in the message, and not in the reason, to frameworks of before 1.3.
-const UNKNOWN: &str = "Reconciliation: Task is unknown to the";
+const UNKNOWN_TASK_MESSAGE_PREFIX: &str = "Reconciliation: Task is unknown to the";
 
-impl Fate {
+impl TaskOutcome {
     /// What a status says.
-    pub fn of(status: &wire::TaskStatus) -> Fate {
+    pub fn from_status(status: &wire::TaskStatus) -> TaskOutcome {
         match status.state() {
-            TaskState::TaskStaging => Fate::Staging,
-            TaskState::TaskStarting => Fate::Starting,
-            TaskState::TaskRunning => Fate::Running,
-            TaskState::TaskKilling => Fate::Killing,
-            TaskState::TaskUnreachable => Fate::Unreachable,
-            TaskState::TaskFinished => Fate::Finished,
-            TaskState::TaskFailed => Fate::Failed,
-            TaskState::TaskKilled => Fate::Killed,
-            TaskState::TaskError => Fate::Error,
-            TaskState::TaskGone | TaskState::TaskGoneByOperator => Fate::Gone,
-            TaskState::TaskDropped => Fate::Dropped,
-            TaskState::TaskUnknown => Fate::Unknown,
-            TaskState::TaskLost => Fate::lost(status),
+            TaskState::TaskStaging => TaskOutcome::Staging,
+            TaskState::TaskStarting => TaskOutcome::Starting,
+            TaskState::TaskRunning => TaskOutcome::Running,
+            TaskState::TaskKilling => TaskOutcome::Killing,
+            TaskState::TaskUnreachable => TaskOutcome::Unreachable,
+            TaskState::TaskFinished => TaskOutcome::Finished,
+            TaskState::TaskFailed => TaskOutcome::Failed,
+            TaskState::TaskKilled => TaskOutcome::Killed,
+            TaskState::TaskError => TaskOutcome::Error,
+            TaskState::TaskGone | TaskState::TaskGoneByOperator => TaskOutcome::Gone,
+            TaskState::TaskDropped => TaskOutcome::Dropped,
+            TaskState::TaskUnknown => TaskOutcome::Unknown,
+            TaskState::TaskLost => TaskOutcome::from_task_lost(status),
         }
     }
 
     /// TASK_LOST is what frameworks hear that do not know partitions; the reason tells them apart.
-    fn lost(status: &wire::TaskStatus) -> Fate {
-        if status.message().starts_with(UNKNOWN) {
-            return Fate::Unknown;
+    fn from_task_lost(status: &wire::TaskStatus) -> TaskOutcome {
+        if status.message().starts_with(UNKNOWN_TASK_MESSAGE_PREFIX) {
+            return TaskOutcome::Unknown;
         }
         match status.reason() {
-            Reason::TaskUnknown => Fate::Unknown,
+            Reason::TaskUnknown => TaskOutcome::Unknown,
             // Whatever happened while nobody listened: the task may come back.
             Reason::Reconciliation | Reason::AgentDisconnected | Reason::AgentRemoved => {
-                Fate::Unreachable
+                TaskOutcome::Unreachable
             }
-            _ => Fate::Gone,
+            _ => TaskOutcome::Gone,
         }
     }
 
     /// Whether there is no task any more, and never will be.
-    pub fn is_over(self) -> bool {
-        self >= Fate::Finished
+    pub fn is_terminal(self) -> bool {
+        self >= TaskOutcome::Finished
     }
 
     /// Whether there is a task on an agent that is reached, which can be told to end.
     pub fn is_alive(self) -> bool {
-        self < Fate::Unreachable
+        self < TaskOutcome::Unreachable
     }
 }
 
 /// Addresses of a task: more than its networks have.
-const ADDRESSES: usize = 16;
+const MAX_IP_ADDRESSES: usize = 16;
 
 /// The addresses of a task, in the order in which its agent names them. What is none is left out.
-pub fn addresses(status: &wire::TaskStatus) -> Vec<String> {
+pub fn ip_addresses(status: &wire::TaskStatus) -> Vec<String> {
     let networks = status
         .container_status
         .iter()
         .flat_map(|it| &it.network_infos);
     let addresses = networks.flat_map(|it| &it.ip_addresses);
-    let mut known = BTreeSet::new();
+    let mut seen = BTreeSet::new();
     let addresses = addresses.filter_map(|it| it.ip_address.as_deref());
     let addresses = addresses
-        .filter(|it| it.parse::<IpAddr>().is_ok() && known.insert(*it))
-        .take(ADDRESSES);
+        .filter(|it| it.parse::<IpAddr>().is_ok() && seen.insert(*it))
+        .take(MAX_IP_ADDRESSES);
     addresses.map(str::to_owned).collect()
 }
 
@@ -104,17 +104,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_lost_may_come_back_or_not() {
+    fn task_lost_is_classified_by_reason() {
         for (reason, message, expected) in [
-            (Reason::AgentDisconnected, "", Fate::Unreachable),
-            (Reason::Reconciliation, "", Fate::Unreachable),
+            (Reason::AgentDisconnected, "", TaskOutcome::Unreachable),
+            (Reason::Reconciliation, "", TaskOutcome::Unreachable),
             (
                 Reason::Reconciliation,
                 "Reconciliation: Task is unknown to the agent",
-                Fate::Unknown,
+                TaskOutcome::Unknown,
             ),
-            (Reason::TaskUnknown, "", Fate::Unknown),
-            (Reason::InvalidOffers, "", Fate::Gone),
+            (Reason::TaskUnknown, "", TaskOutcome::Unknown),
+            (Reason::InvalidOffers, "", TaskOutcome::Gone),
         ] {
             let status = wire::TaskStatus {
                 state: TaskState::TaskLost as i32,
@@ -122,10 +122,10 @@ mod tests {
                 message: Some(message.to_owned()),
                 ..wire::TaskStatus::default()
             };
-            let fate = Fate::of(&status);
-            assert_eq!(fate, expected, "{reason:?} {message}");
-            assert_eq!(fate.is_over(), expected != Fate::Unreachable);
-            assert!(!fate.is_alive());
+            let outcome = TaskOutcome::from_status(&status);
+            assert_eq!(outcome, expected, "{reason:?} {message}");
+            assert_eq!(outcome.is_terminal(), expected != TaskOutcome::Unreachable);
+            assert!(!outcome.is_alive());
         }
     }
 }

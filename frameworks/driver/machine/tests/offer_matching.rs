@@ -4,8 +4,11 @@ use proptest::prelude::*;
 use std::{collections::BTreeSet, time::Duration};
 use tepui_driver_machine::{
     Timestamp,
-    constraint::{Constraint, Spread},
-    offer_matching::{Claim, Demand, Disk, Owner, Placement, Port, Reason, Room, Terms, Volume},
+    constraint::{Constraint, ConstraintTracker},
+    offer_matching::{
+        DiskType, InstanceReservation, MatchContext, MismatchReason, OfferMatch, OfferRemainder,
+        PortRequest, ReservationOwner, ResourceRequirements, VolumeRequest,
+    },
 };
 use tepui_model::{
     Resources, Role, Scalar,
@@ -16,10 +19,10 @@ use tepui_model::{
 
 fn offer(resources: &str) -> wire::Offer {
     let role = Role::from("web");
-    offered(Resources::parse(resources, "*").unwrap().allocate(&role))
+    offer_with(Resources::parse(resources, "*").unwrap().allocate(&role))
 }
 
-fn offered(resources: Resources) -> wire::Offer {
+fn offer_with(resources: Resources) -> wire::Offer {
     let id = |value: &str| value.to_owned();
     wire::Offer {
         id: wire::OfferId { value: id("o") },
@@ -35,77 +38,86 @@ fn offered(resources: Resources) -> wire::Offer {
     }
 }
 
-fn room(offer: &wire::Offer) -> Room {
-    Room::new(offer, &Terms::default()).unwrap()
+fn remainder(offer: &wire::Offer) -> OfferRemainder {
+    OfferRemainder::new(offer, &MatchContext::default()).unwrap()
 }
 
-fn demand(cpus: i64, mem: i64, ports: &[Port]) -> Demand {
-    Demand {
+fn requirements(cpus: i64, mem: i64, ports: &[PortRequest]) -> ResourceRequirements {
+    ResourceRequirements {
         cpus: Scalar::from_units(cpus),
         mem: Scalar::from_units(mem),
         ports: ports.to_vec(),
-        ..Demand::new(Role::from("web"))
+        ..ResourceRequirements::new(Role::from("web"))
     }
 }
 
-fn anywhere() -> Spread {
-    Spread::default()
+fn no_constraints() -> ConstraintTracker {
+    ConstraintTracker::default()
 }
 
-fn resources(placement: &Placement) -> Resources {
+fn resources(placement: &OfferMatch) -> Resources {
     Resources::from_wire(&placement.resources).unwrap()
 }
 
 #[test]
-fn what_is_reserved_to_the_role_goes_first() {
-    let mut room = room(&offer("cpus:4;cpus(web):1;mem:100;ports:[1-2]"));
-    let placement = room.place(&demand(2, 10, &[]), &anywhere()).unwrap();
+fn reserved_resources_are_used_first() {
+    let mut remaining_offer = remainder(&offer("cpus:4;cpus(web):1;mem:100;ports:[1-2]"));
+    let placement = remaining_offer
+        .place(&requirements(2, 10, &[]), &no_constraints())
+        .unwrap();
     let expected = Resources::parse("cpus(web):1;cpus:1;mem:10", "*").unwrap();
     assert!(resources(&placement).unallocate().is_equivalent(&expected));
-    assert_eq!(room.left("cpus"), Scalar::from_units(3));
+    assert_eq!(remaining_offer.remaining("cpus"), Scalar::from_units(3));
     // Only what is nobody's, or only what is theirs.
-    let mut picky = demand(1, 0, &[]);
-    picky.accepted = [Role::from("web")].into();
+    let mut restricted = requirements(1, 0, &[]);
+    restricted.accepted_roles = [Role::from("web")].into();
     assert_eq!(
-        room.place(&picky, &anywhere()),
-        Err(Reason::InsufficientCpus)
+        remaining_offer.place(&restricted, &no_constraints()),
+        Err(MismatchReason::InsufficientCpus)
     );
-    picky.accepted = [Role::from("db")].into();
+    restricted.accepted_roles = [Role::from("db")].into();
     assert_eq!(
-        room.place(&picky, &anywhere()),
-        Err(Reason::UnfulfilledRole)
+        remaining_offer.place(&restricted, &no_constraints()),
+        Err(MismatchReason::UnfulfilledRole)
     );
 }
 
 #[test]
-fn ports_are_any_or_those_that_are_asked_for() {
-    let mut room = room(&offer("cpus:9;ports:[7-9,20-21]"));
-    let ask = |ports: &[Port]| demand(1, 0, ports);
-    let first = ask(&[Port::None, Port::Exactly(8), Port::Any, Port::Exactly(8)]);
-    let first = room.place(&first, &anywhere()).unwrap();
+fn assigns_dynamic_and_fixed_ports() {
+    let mut remaining_offer = remainder(&offer("cpus:9;ports:[7-9,20-21]"));
+    let with_ports = |ports: &[PortRequest]| requirements(1, 0, ports);
+    let first = with_ports(&[
+        PortRequest::None,
+        PortRequest::Exactly(8),
+        PortRequest::Any,
+        PortRequest::Exactly(8),
+    ]);
+    let first = remaining_offer.place(&first, &no_constraints()).unwrap();
     let [None, Some(8), Some(any), Some(8)] = first.ports[..] else {
         panic!("{first:?}");
     };
     assert_eq!(resources(&first).ports().count(), 2);
-    let taken = ask(&[Port::Exactly(any)]);
+    let taken = with_ports(&[PortRequest::Exactly(any)]);
     assert_eq!(
-        room.place(&taken, &anywhere()),
-        Err(Reason::InsufficientPorts)
+        remaining_offer.place(&taken, &no_constraints()),
+        Err(MismatchReason::InsufficientPorts)
     );
-    let four = ask(&[Port::Any; 4]);
+    let four = with_ports(&[PortRequest::Any; 4]);
     assert_eq!(
-        room.place(&four, &anywhere()),
-        Err(Reason::InsufficientPorts)
+        remaining_offer.place(&four, &no_constraints()),
+        Err(MismatchReason::InsufficientPorts)
     );
-    let rest = room.place(&ask(&[Port::Any; 3]), &anywhere()).unwrap();
+    let rest = remaining_offer
+        .place(&with_ports(&[PortRequest::Any; 3]), &no_constraints())
+        .unwrap();
     let rest: BTreeSet<u16> = rest.ports.into_iter().flatten().chain([8, any]).collect();
     assert_eq!(rest, [7, 8, 9, 20, 21].into());
-    let none = ask(&[Port::None]);
-    assert!(room.place(&none, &anywhere()).is_ok());
+    let none = with_ports(&[PortRequest::None]);
+    assert!(remaining_offer.place(&none, &no_constraints()).is_ok());
 }
 
 #[test]
-fn the_first_reason_counts() {
+fn first_mismatch_reason_is_reported() {
     let hour = |hour: i64| Timestamp(hour * 3_600_000);
     let mut offer = offer("cpus:1;mem:100;disk:100;gpus:1;ports:[1-2]");
     offer.unavailability = Some(wire::Unavailability {
@@ -116,49 +128,72 @@ fn the_first_reason_counts() {
             nanoseconds: hour(1).0 * 1_000_000,
         }),
     });
-    let mut terms = Terms {
+    let mut context = MatchContext {
         now: hour(9),
-        draining: Some(Duration::from_secs(3600)),
-        ..Terms::default()
+        draining_window: Some(Duration::from_secs(3600)),
+        ..MatchContext::default()
     };
-    let like = |value: &str| Constraint::read(&["rack", "LIKE", value]).unwrap();
-    let (here, elsewhere) = (like("a"), like("b"));
-    let here = Spread::new(&[here]).unwrap();
-    let mut wanted = Demand {
+    let like = |value: &str| Constraint::parse(&["rack", "LIKE", value]).unwrap();
+    let (satisfied, violated) = (like("a"), like("b"));
+    let satisfied = ConstraintTracker::new(&[satisfied]).unwrap();
+    let mut required = ResourceRequirements {
         disk: Scalar::from_units(200),
         gpus: Scalar::from_units(2),
-        ..demand(2, 200, &[Port::Exactly(3)])
+        ..requirements(2, 200, &[PortRequest::Exactly(3)])
     };
-    let reason = |terms: &Terms, wanted: &Demand, others: &Spread| {
-        let mut room = Room::new(&offer, terms).unwrap();
-        let placed = room.place(wanted, others);
-        assert_eq!(room.left("cpus"), Scalar::from_units(1), "nothing is taken");
-        placed.unwrap_err()
-    };
-    let elsewhere = Spread::new(&[elsewhere]).unwrap();
+    let reason =
+        |context: &MatchContext, required: &ResourceRequirements, tracker: &ConstraintTracker| {
+            let mut remaining_offer = OfferRemainder::new(&offer, context).unwrap();
+            let placed = remaining_offer.place(required, tracker);
+            assert_eq!(
+                remaining_offer.remaining("cpus"),
+                Scalar::from_units(1),
+                "nothing is taken"
+            );
+            placed.unwrap_err()
+        };
+    let violated = ConstraintTracker::new(&[violated]).unwrap();
     assert_eq!(
-        reason(&terms, &wanted, &elsewhere),
-        Reason::UnfulfilledConstraint
+        reason(&context, &required, &violated),
+        MismatchReason::UnfulfilledConstraint
     );
-    assert_eq!(reason(&terms, &wanted, &here), Reason::AgentMaintenance);
-    terms.now = hour(12);
-    assert_eq!(reason(&terms, &wanted, &here), Reason::InsufficientCpus);
-    wanted.cpus = Scalar::from_units(1);
-    assert_eq!(reason(&terms, &wanted, &here), Reason::InsufficientMemory);
-    wanted.mem = Scalar::from_units(1);
-    assert_eq!(reason(&terms, &wanted, &here), Reason::InsufficientDisk);
-    wanted.disk = Scalar::ZERO;
-    assert_eq!(reason(&terms, &wanted, &here), Reason::InsufficientGpus);
-    wanted.gpus = Scalar::ZERO;
-    assert_eq!(reason(&terms, &wanted, &here), Reason::InsufficientPorts);
-    wanted.ports.clear();
     assert_eq!(
-        reason(&terms, &wanted, &here),
-        Reason::DeclinedScarceResources
+        reason(&context, &required, &satisfied),
+        MismatchReason::AgentMaintenance
     );
-    wanted.may_waste_gpus = true;
-    let mut room = Room::new(&offer, &terms).unwrap();
-    assert!(room.place(&wanted, &here).is_ok());
+    context.now = hour(12);
+    assert_eq!(
+        reason(&context, &required, &satisfied),
+        MismatchReason::InsufficientCpus
+    );
+    required.cpus = Scalar::from_units(1);
+    assert_eq!(
+        reason(&context, &required, &satisfied),
+        MismatchReason::InsufficientMemory
+    );
+    required.mem = Scalar::from_units(1);
+    assert_eq!(
+        reason(&context, &required, &satisfied),
+        MismatchReason::InsufficientDisk
+    );
+    required.disk = Scalar::ZERO;
+    assert_eq!(
+        reason(&context, &required, &satisfied),
+        MismatchReason::InsufficientGpus
+    );
+    required.gpus = Scalar::ZERO;
+    assert_eq!(
+        reason(&context, &required, &satisfied),
+        MismatchReason::InsufficientPorts
+    );
+    required.ports.clear();
+    assert_eq!(
+        reason(&context, &required, &satisfied),
+        MismatchReason::DeclinedScarceResources
+    );
+    required.may_waste_gpus = true;
+    let mut remaining_offer = OfferRemainder::new(&offer, &context).unwrap();
+    assert!(remaining_offer.place(&required, &satisfied).is_ok());
 }
 
 fn region(name: &str) -> wire::DomainInfo {
@@ -167,24 +202,24 @@ fn region(name: &str) -> wire::DomainInfo {
 }
 
 #[test]
-fn other_regions_are_for_those_who_name_regions() {
+fn remote_region_requires_a_region_constraint() {
     let mut offer = offer("cpus:9");
     offer.domain = Some(region("far"));
-    let terms = Terms {
+    let context = MatchContext {
         region: Some("near".to_owned()),
-        ..Terms::default()
+        ..MatchContext::default()
     };
-    let mut room = Room::new(&offer, &terms).unwrap();
-    let wanted = demand(1, 0, &[]);
-    let refused = room.place(&wanted, &anywhere());
-    assert_eq!(refused, Err(Reason::UnfulfilledConstraint));
-    let there = Constraint::read(&["@region", "IS", "far"]).unwrap();
-    let there = Spread::new(&[there]).unwrap();
-    assert!(room.place(&wanted, &there).is_ok());
+    let mut remaining_offer = OfferRemainder::new(&offer, &context).unwrap();
+    let required = requirements(1, 0, &[]);
+    let result = remaining_offer.place(&required, &no_constraints());
+    assert_eq!(result, Err(MismatchReason::UnfulfilledConstraint));
+    let in_far_region = Constraint::parse(&["@region", "IS", "far"]).unwrap();
+    let in_far_region = ConstraintTracker::new(&[in_far_region]).unwrap();
+    assert!(remaining_offer.place(&required, &in_far_region).is_ok());
 }
 
 /// What an agent has after the operations, by the masters' own rules.
-fn after(mut resources: Resources, operations: &[wire::offer::Operation]) -> Resources {
+fn apply_operations(mut resources: Resources, operations: &[wire::offer::Operation]) -> Resources {
     for operation in operations {
         let operation = OfferOperation::from_wire(operation.clone(), None);
         assert!(!matches!(operation.kind, OperationKind::Invalid { .. }));
@@ -194,7 +229,7 @@ fn after(mut resources: Resources, operations: &[wire::offer::Operation]) -> Res
 }
 
 #[test]
-fn a_claim_is_made_used_again_and_given_back() {
+fn reservation_is_created_reused_and_released() {
     let role = Role::from("web");
     let disk = |kind: &str, root: &str, size: f64| {
         let text = format!(
@@ -213,118 +248,127 @@ fn a_claim_is_made_used_again_and_given_back() {
     all += Resources::from_wire(&disks).unwrap();
     let all = all.allocate(&role);
 
-    let volume = |id: &str, disk, size| Volume {
+    let volume = |id: &str, disk, size| VolumeRequest {
         id: id.into(),
         container_path: "data".to_owned(),
         disk,
         size: Scalar::from_units(size),
         max_size: None,
         profile: None,
-        constraints: Spread::default(),
+        constraints: ConstraintTracker::default(),
     };
-    let owner = Owner {
-        framework: "f".to_owned(),
-        instance: "i".to_owned(),
+    let owner = ReservationOwner {
+        framework_id: "f".to_owned(),
+        instance_id: "i".to_owned(),
     };
-    let fast = Constraint::read(&["path", "LIKE", "/fast.*"]).unwrap();
-    let whole = Volume {
-        constraints: Spread::new(&[fast]).unwrap(),
-        ..volume("w", Disk::Mount, 150)
+    let fast = Constraint::parse(&["path", "LIKE", "/fast.*"]).unwrap();
+    let mount_volume = VolumeRequest {
+        constraints: ConstraintTracker::new(&[fast]).unwrap(),
+        ..volume("w", DiskType::Mount, 150)
     };
-    let mut wanted = Demand {
+    let mut required = ResourceRequirements {
         disk: Scalar::from_units(10),
-        claim: Some(Claim {
+        reservation: Some(InstanceReservation {
             owner: owner.clone(),
             principal: Some("ops".into()),
             volumes: vec![
-                volume("r", Disk::Root, 50),
-                whole,
-                volume("p", Disk::Path, 60),
+                volume("r", DiskType::Root, 50),
+                mount_volume,
+                volume("p", DiskType::Path, 60),
             ],
             is_new: true,
         }),
-        ..demand(1, 10, &[Port::Any])
+        ..requirements(1, 10, &[PortRequest::Any])
     };
-    let placement = room(&offered(all.clone()));
-    let placement = { placement }.place(&wanted, &anywhere()).unwrap();
-    let kept = after(all.clone(), &placement.before);
-    assert!(kept.contains(&resources(&placement)));
+    let placement = remainder(&offer_with(all.clone()));
+    let placement = { placement }.place(&required, &no_constraints()).unwrap();
+    let reserved = apply_operations(all.clone(), &placement.operations);
+    assert!(reserved.contains(&resources(&placement)));
     let volumes = resources(&placement).persistent_volumes();
     // The smallest whole disk that is large enough.
     assert_eq!(volumes.disk(), Some(Scalar::from_units(50 + 200 + 60)));
 
     // The task has ended. Others find less, the instance finds what is its own.
-    let mut again = room(&offered(kept.clone()));
-    let greedy = demand(2, 0, &[]);
+    let mut reoffered = remainder(&offer_with(reserved.clone()));
+    let greedy = requirements(2, 0, &[]);
     assert_eq!(
-        again.place(&greedy, &anywhere()),
-        Err(Reason::InsufficientCpus)
+        reoffered.place(&greedy, &no_constraints()),
+        Err(MismatchReason::InsufficientCpus)
     );
-    if let Some(claim) = &mut wanted.claim {
-        claim.is_new = false;
+    if let Some(reservation) = &mut required.reservation {
+        reservation.is_new = false;
     }
-    let bound = again.place(&wanted, &anywhere()).unwrap();
-    assert!(bound.before.is_empty());
+    let bound = reoffered.place(&required, &no_constraints()).unwrap();
+    assert!(bound.operations.is_empty());
     assert!(resources(&bound).is_equivalent(&resources(&placement)));
-    let elsewhere = room(&offered(all.clone())).place(&wanted, &anywhere());
-    assert_eq!(elsewhere, Err(Reason::NoCorrespondingReservationFound));
+    let elsewhere = remainder(&offer_with(all.clone())).place(&required, &no_constraints());
+    assert_eq!(
+        elsewhere,
+        Err(MismatchReason::NoCorrespondingReservationFound)
+    );
 
-    let mut end = room(&offered(kept.clone()));
-    assert_eq!(end.owners(), std::slice::from_ref(&owner));
-    let released = after(kept, &end.release(&owner));
+    let mut to_release = remainder(&offer_with(reserved.clone()));
+    assert_eq!(
+        to_release.reservation_owners(),
+        std::slice::from_ref(&owner)
+    );
+    let released = apply_operations(reserved, &to_release.release_reservation(&owner));
     assert!(released.is_equivalent(&all), "{released}");
-    assert!(end.owners().is_empty() && end.release(&owner).is_empty());
+    assert!(
+        to_release.reservation_owners().is_empty()
+            && to_release.release_reservation(&owner).is_empty()
+    );
 }
 
 proptest! {
     /// Whatever is placed was there, and nothing of it twice.
     #[test]
-    fn nothing_is_given_twice(
+    fn no_resource_is_assigned_twice(
         seed in any::<u64>(),
-        wanted in prop::collection::vec((0..3i64, 0..40i64, prop::collection::vec(0..12u16, 0..4)), 1..30),
+        required in prop::collection::vec((0..3i64, 0..40i64, prop::collection::vec(0..12u16, 0..4)), 1..30),
     ) {
         let offer = offer("cpus:8;cpus(web):2;mem:300;ports:[2-4,6-30];ports(web):[40-45]");
-        let mut left = Resources::from_wire(&offer.resources).unwrap();
-        let mut room = Room::new(&offer, &Terms { seed, ..Terms::default() }).unwrap();
-        for (cpus, mem, ports) in wanted {
+        let mut remaining = Resources::from_wire(&offer.resources).unwrap();
+        let mut remaining_offer = OfferRemainder::new(&offer, &MatchContext { seed, ..MatchContext::default() }).unwrap();
+        for (cpus, mem, ports) in required {
             let port = |it: u16| match it {
-                0 => Port::None,
-                1..=6 => Port::Any,
-                it => Port::Exactly(it),
+                0 => PortRequest::None,
+                1..=6 => PortRequest::Any,
+                it => PortRequest::Exactly(it),
             };
-            let ports: Vec<Port> = ports.into_iter().map(port).collect();
-            let demand = demand(cpus, mem, &ports);
-            let Ok(placement) = room.place(&demand, &anywhere()) else { continue };
-            let given = resources(&placement);
-            prop_assert!(left.try_sub(&given), "{given} of {left}");
-            prop_assert_eq!(given.cpus().unwrap_or_default(), demand.cpus);
+            let ports: Vec<PortRequest> = ports.into_iter().map(port).collect();
+            let demand = requirements(cpus, mem, &ports);
+            let Ok(placement) = remaining_offer.place(&demand, &no_constraints()) else { continue };
+            let assigned = resources(&placement);
+            prop_assert!(remaining.try_sub(&assigned), "{assigned} of {remaining}");
+            prop_assert_eq!(assigned.cpus().unwrap_or_default(), demand.cpus);
             let mut numbers = BTreeSet::new();
-            for (asked, got) in ports.iter().zip(&placement.ports) {
-                match asked {
-                    Port::None => prop_assert_eq!(*got, None),
-                    Port::Exactly(it) => prop_assert_eq!(*got, Some(*it)),
-                    Port::Any => prop_assert!(got.is_some_and(|it| numbers.insert(it))),
+            for (requested, actual) in ports.iter().zip(&placement.ports) {
+                match requested {
+                    PortRequest::None => prop_assert_eq!(*actual, None),
+                    PortRequest::Exactly(it) => prop_assert_eq!(*actual, Some(*it)),
+                    PortRequest::Any => prop_assert!(actual.is_some_and(|it| numbers.insert(it))),
                 }
-                numbers.extend(*got);
+                numbers.extend(*actual);
             }
-            prop_assert_eq!(given.ports().count(), numbers.len() as u64);
+            prop_assert_eq!(assigned.ports().count(), numbers.len() as u64);
         }
-        prop_assert_eq!(left.cpus().unwrap_or_default(), room.left("cpus"));
+        prop_assert_eq!(remaining.cpus().unwrap_or_default(), remaining_offer.remaining("cpus"));
     }
 }
 
 #[test]
-fn thousands_of_instances_find_their_places() {
-    let unique = Constraint::read(&["hostname", "MAX_PER", "10"]).unwrap();
-    let mut others = Spread::new(&[unique]).unwrap();
-    let wanted = demand(1, 10, &[Port::Any, Port::Any]);
+fn places_ten_thousand_instances() {
+    let unique = Constraint::parse(&["hostname", "MAX_PER", "10"]).unwrap();
+    let mut tracker = ConstraintTracker::new(&[unique]).unwrap();
+    let required = requirements(1, 10, &[PortRequest::Any, PortRequest::Any]);
     let mut placed = 0;
     for agent in 0..1000 {
         let mut offer = offer("cpus:32;mem:1000;disk:1000;ports:[31000-32000]");
         offer.hostname = format!("agent-{agent}");
-        let mut room = room(&offer);
-        while room.place(&wanted, &others).is_ok() {
-            others.add(&room.agent);
+        let mut remaining_offer = remainder(&offer);
+        while remaining_offer.place(&required, &tracker).is_ok() {
+            tracker.add(&remaining_offer.agent);
             placed += 1;
         }
     }

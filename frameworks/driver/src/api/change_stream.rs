@@ -3,66 +3,74 @@
 //! One reader costs as much as has changed, and not more often than [`EVERY`]. Who takes nothing is not told
 //! more: the next frame is made when there is room for it, out of what there is then.
 
-use crate::{Handle, Place, Service};
+use crate::{LeaderLocation, SchedulerHandle, SendScheduler};
 use axum::{body::Body, response::Response};
 use bytes::Bytes;
 use futures_util::{Stream, stream};
 use http::{HeaderValue, header, request::Parts};
 use serde_json::json;
 use std::{convert::Infallible, time::Duration};
-use tepui_server::{listener::Stop, respond::Shape, common_endpoints::disk, system};
+use tepui_server::{
+    common_endpoints::run_blocking, listener::ShutdownSignal, respond::ResponseOptions, system,
+};
 use tokio::{
     sync::watch,
     time::{Instant, sleep_until},
 };
 
 /// Between two changes.
-const EVERY: Duration = Duration::from_millis(500);
+const MIN_CHANGE_INTERVAL: Duration = Duration::from_millis(500);
 /// A sign of life after so long without one: pages say after five seconds how old they are.
-const BEAT: Duration = Duration::from_secs(2);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
 
-const STREAM: &str = "text/event-stream";
+const EVENT_STREAM_TYPE: &str = "text/event-stream";
 
 /// What is told of a scheduler, as JSON. May take long.
-pub trait Told<V>: Clone + Send + 'static {
+pub trait ViewRenderer<V>: Clone + Send + 'static {
     /// Everything. `is_past`: nobody leads here, and this is what was seen last.
-    fn page(&self, view: &V, is_past: bool) -> Vec<u8>;
+    fn snapshot(&self, view: &V, is_stale: bool) -> Vec<u8>;
 
     /// What is different from `before`; `None` when nothing is.
-    fn change(&self, before: &V, view: &V) -> Option<Vec<u8>>;
+    fn delta(&self, previous: &V, view: &V) -> Option<Vec<u8>>;
 }
 
 /// A stream for who wants one, while this process leads; one answer for all others.
-pub async fn answer<S, T>(handle: &Handle<S>, stop: &Stop, parts: &Parts, told: T) -> Response
+pub async fn serve_change_stream<S, T>(
+    handle: &SchedulerHandle<S>,
+    stop: &ShutdownSignal,
+    parts: &Parts,
+    renderer: T,
+) -> Response
 where
-    S: Service,
+    S: SendScheduler,
     S::View: Default,
-    T: Told<S::View>,
+    T: ViewRenderer<S::View>,
 {
     let accept = parts.headers.get(header::ACCEPT);
-    let is_live = accept.is_some_and(|it| it.as_bytes().starts_with(STREAM.as_bytes()));
-    let leads = handle.place() == Place::Here;
-    let mut views = handle.views();
+    let wants_stream =
+        accept.is_some_and(|it| it.as_bytes().starts_with(EVENT_STREAM_TYPE.as_bytes()));
+    let is_leader = handle.leader_location() == LeaderLocation::Local;
+    let mut views = handle.watch_view();
     let view = views.borrow_and_update().clone().unwrap_or_default();
-    let (seen, teller) = (view.clone(), told.clone());
-    let page = disk(move || teller.page(&view, !leads)).await;
-    if !is_live || !leads {
-        return Shape::of(parts).body("application/json", page.into());
+    let (last_view, snapshot_renderer) = (view.clone(), renderer.clone());
+    let snapshot = run_blocking(move || snapshot_renderer.snapshot(&view, !is_leader)).await;
+    if !wants_stream || !is_leader {
+        return ResponseOptions::from_request(parts).body("application/json", snapshot.into());
     }
-    let reader = Reader {
+    let subscriber = ChangeSubscriber {
         handle: handle.clone(),
         stop: stop.clone(),
-        told,
+        renderer,
         views,
-        seen,
-        heard: Instant::now(),
-        looked: Instant::now(),
+        last_view,
+        last_sent_at: Instant::now(),
+        last_diffed_at: Instant::now(),
     };
-    let frames = follow(reader, frame("page", &page));
+    let frames = frame_stream(subscriber, frame("page", &snapshot));
     let mut response = Response::new(Body::from_stream(frames));
-    let kind = HeaderValue::from_static(STREAM);
+    let content_type = HeaderValue::from_static(EVENT_STREAM_TYPE);
     let headers = response.headers_mut();
-    headers.insert(header::CONTENT_TYPE, kind);
+    headers.insert(header::CONTENT_TYPE, content_type);
     // Proxies would otherwise wait for more.
     headers.insert("x-accel-buffering", HeaderValue::from_static("no"));
     response
@@ -74,61 +82,64 @@ fn frame(event: &str, data: &[u8]) -> Bytes {
 }
 
 /// Somebody who looks at a page.
-struct Reader<S: Service, T> {
-    handle: Handle<S>,
-    stop: Stop,
-    told: T,
+struct ChangeSubscriber<S: SendScheduler, T> {
+    handle: SchedulerHandle<S>,
+    stop: ShutdownSignal,
+    renderer: T,
     views: watch::Receiver<Option<S::View>>,
     /// What it knows.
-    seen: S::View,
+    last_view: S::View,
     /// When it was told something last.
-    heard: Instant,
+    last_sent_at: Instant,
     /// When what has changed was looked for last.
-    looked: Instant,
+    last_diffed_at: Instant,
 }
 
-fn follow<S: Service, T: Told<S::View>>(
-    reader: Reader<S, T>,
+fn frame_stream<S: SendScheduler, T: ViewRenderer<S::View>>(
+    subscriber: ChangeSubscriber<S, T>,
     first: Bytes,
 ) -> impl Stream<Item = Result<Bytes, Infallible>> + Send + 'static {
-    stream::unfold((reader, Some(first)), |(mut reader, first)| async move {
-        let frame = match first {
-            Some(first) => first,
-            None => reader.next().await?,
-        };
-        reader.heard = Instant::now();
-        Some((Ok(frame), (reader, None)))
-    })
+    stream::unfold(
+        (subscriber, Some(first)),
+        |(mut subscriber, first)| async move {
+            let frame = match first {
+                Some(first) => first,
+                None => subscriber.next_frame().await?,
+            };
+            subscriber.last_sent_at = Instant::now();
+            Some((Ok(frame), (subscriber, None)))
+        },
+    )
 }
 
-impl<S: Service, T: Told<S::View>> Reader<S, T> {
+impl<S: SendScheduler, T: ViewRenderer<S::View>> ChangeSubscriber<S, T> {
     /// What is different, or a sign of life; nothing when the leadership or the process ends.
-    async fn next(&mut self) -> Option<Bytes> {
+    async fn next_frame(&mut self) -> Option<Bytes> {
         let stop = self.stop.clone();
         loop {
             let is_changed = tokio::select! {
                 changed = self.views.changed() => changed.is_ok(),
-                () = sleep_until(self.heard + BEAT) => false,
+                () = sleep_until(self.last_sent_at + HEARTBEAT_INTERVAL) => false,
                 () = stop.stopped() => return None,
             };
-            if self.handle.place() != Place::Here {
+            if self.handle.leader_location() != LeaderLocation::Local {
                 return None;
             }
             if is_changed {
                 // More may come at once.
-                sleep_until(self.looked + EVERY).await;
-                self.looked = Instant::now();
+                sleep_until(self.last_diffed_at + MIN_CHANGE_INTERVAL).await;
+                self.last_diffed_at = Instant::now();
                 let view = self.views.borrow_and_update().clone()?;
-                let before = std::mem::replace(&mut self.seen, view.clone());
-                let told = self.told.clone();
-                let change = disk(move || told.change(&before, &view)).await;
-                if let Some(change) = change {
-                    return Some(frame("change", &change));
+                let previous = std::mem::replace(&mut self.last_view, view.clone());
+                let renderer = self.renderer.clone();
+                let delta = run_blocking(move || renderer.delta(&previous, &view)).await;
+                if let Some(delta) = delta {
+                    return Some(frame("change", &delta));
                 }
             }
-            if self.heard.elapsed() >= BEAT {
-                let beat = json!({ "at": system::now() }).to_string();
-                return Some(frame("beat", beat.as_bytes()));
+            if self.last_sent_at.elapsed() >= HEARTBEAT_INTERVAL {
+                let heartbeat = json!({ "at": system::now() }).to_string();
+                return Some(frame("beat", heartbeat.as_bytes()));
             }
         }
     }

@@ -3,18 +3,18 @@
 //! It is asked as who this scheduler is to the masters. So that a reader learns no more than what the scheduler is about, files
 //! and output are those of its own tasks, and of agents there is their list alone.
 
-use crate::{Handle, Service};
+use crate::{SchedulerHandle, SendScheduler};
 use axum::{body::Body, response::Response};
 use http::{HeaderName, StatusCode, header, request::Parts};
 use std::time::Duration;
 use tepui_operator_api::Api;
 use tepui_server::{
     respond::{check_method, text},
-    routing::pairs,
+    routing::parse_urlencoded,
 };
 
 /// What is read of an agent.
-const SHOWN: [&str; 7] = [
+const ALLOWED_AGENT_PATHS: [&str; 7] = [
     "files/browse",
     "files/download",
     "files/read",
@@ -24,34 +24,34 @@ const SHOWN: [&str; 7] = [
     "tepui/v1/runs",
 ];
 /// The masters' list of them.
-const AGENTS: &str = "list/agents";
+const AGENT_LIST_PATH: &str = "list/agents";
 /// What the reader gets to see of an answer; all that begin with `tepui-` besides.
-const ANSWERED: [HeaderName; 3] = [
+const RELAYED_HEADERS: [HeaderName; 3] = [
     header::CONTENT_TYPE,
     header::CONTENT_LENGTH,
     header::CONTENT_DISPOSITION,
 ];
 /// A large file may take so long.
-const PATIENCE: Duration = Duration::from_secs(3600);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// Whether a path below `/tepui/v1/` is answered by others.
-pub fn is_told(path: &str) -> bool {
-    path == AGENTS || path.starts_with("agents/")
+pub fn is_proxied_path(path: &str) -> bool {
+    path == AGENT_LIST_PATH || path.starts_with("agents/")
 }
 
 /// Their answer, to a reader who was let in. `framework` is this scheduler's id.
-pub async fn answer<S: Service>(
+pub async fn proxy_request<S: SendScheduler>(
     cluster: &Api,
-    handle: &Handle<S>,
-    framework: Option<&str>,
+    handle: &SchedulerHandle<S>,
+    framework_id: Option<&str>,
     path: &str,
     parts: &Parts,
 ) -> Response {
-    if let Err(refusal) = check_method(&parts.method, "GET") {
-        return *refusal;
+    if let Err(rejection) = check_method(&parts.method, "GET") {
+        return *rejection;
     }
-    let query: Vec<_> = pairs(parts.uri.query().unwrap_or_default()).collect();
-    if !is_readable(path, &query, framework.unwrap_or_default()) {
+    let query: Vec<_> = parse_urlencoded(parts.uri.query().unwrap_or_default()).collect();
+    if !is_allowed(path, &query, framework_id.unwrap_or_default()) {
         let reason = "expected /tepui/v1/agents/ID/PATH, where PATH shows files or output of a task of this \
                       scheduler";
         return text(StatusCode::NOT_FOUND, reason);
@@ -64,16 +64,16 @@ pub async fn answer<S: Service>(
     let leader = handle.master();
     let leader = leader.and_then(|it| Some(format!("{}:{}", it.hostname?, it.port)));
     let cluster = leader.map_or_else(|| cluster.clone(), |it| cluster.first(it));
-    match cluster.read(&path, &query, accept, PATIENCE).await {
-        Ok(answer) => told(answer),
+    match cluster.read(&path, &query, accept, REQUEST_TIMEOUT).await {
+        Ok(upstream) => relay_response(upstream),
         // That this scheduler is not admitted is nothing that its reader could log in for.
         Err(error) => text(StatusCode::BAD_GATEWAY, error.to_string()),
     }
 }
 
 /// Whether it is the list of agents, or something of a task of this framework.
-fn is_readable(path: &str, query: &[(String, String)], framework: &str) -> bool {
-    if path == AGENTS {
+fn is_allowed(path: &str, query: &[(String, String)], framework_id: &str) -> bool {
+    if path == AGENT_LIST_PATH {
         return true;
     }
     let rest = path.strip_prefix("agents/").unwrap_or_default();
@@ -82,30 +82,35 @@ fn is_readable(path: &str, query: &[(String, String)], framework: &str) -> bool 
         it.bytes()
             .all(|it| it.is_ascii_alphanumeric() || it == b'-')
     };
-    if framework.is_empty() || agent.is_empty() || !is_id(agent) || !SHOWN.contains(&path) {
+    if framework_id.is_empty()
+        || agent.is_empty()
+        || !is_id(agent)
+        || !ALLOWED_AGENT_PATHS.contains(&path)
+    {
         return false;
     }
     // Whoever reads it may take the first or the last of several.
-    let all = |name: &str, fits: &dyn Fn(&str) -> bool| {
-        let mut given = query.iter().filter(|(it, _)| it == name).peekable();
-        given.peek().is_some() && given.all(|(_, value)| fits(value))
+    let all_values_match = |name: &str, is_valid: &dyn Fn(&str) -> bool| {
+        let mut values = query.iter().filter(|(it, _)| it == name).peekable();
+        values.peek().is_some() && values.all(|(_, value)| is_valid(value))
     };
     if !path.starts_with("files/") {
-        return all("framework", &|it| it == framework);
+        return all_values_match("framework", &|it| it == framework_id);
     }
-    let folder = format!("/frameworks/{framework}/executors/");
-    all("path", &|it| {
-        it.starts_with(&folder) && !it.split('/').any(|part| part == "..")
+    let directory = format!("/frameworks/{framework_id}/executors/");
+    all_values_match("path", &|it| {
+        it.starts_with(&directory) && !it.split('/').any(|part| part == "..")
     })
 }
 
-fn told(answer: tepui_operator_api::Response) -> Response {
-    let (from, body) = http::Response::from(answer).into_parts();
+fn relay_response(upstream: tepui_operator_api::Response) -> Response {
+    let (parts, body) = http::Response::from(upstream).into_parts();
     let mut response = Response::new(Body::new(body));
-    *response.status_mut() = from.status;
-    let kept = from.headers.iter();
-    let kept = kept.filter(|(it, _)| ANSWERED.contains(it) || it.as_str().starts_with("tepui-"));
-    for (name, value) in kept {
+    *response.status_mut() = parts.status;
+    let relayed = parts.headers.iter();
+    let relayed =
+        relayed.filter(|(it, _)| RELAYED_HEADERS.contains(it) || it.as_str().starts_with("tepui-"));
+    for (name, value) in relayed {
         response.headers_mut().insert(name.clone(), value.clone());
     }
     response
@@ -116,32 +121,32 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_tasks_of_this_scheduler_are_read() {
-        let folder = "/frameworks/F/executors/t/runs/latest";
-        let up = format!("{folder}/../../../../G/executors/t/runs/latest/stdout");
+    fn only_own_tasks_are_accessible() {
+        let directory = "/frameworks/F/executors/t/runs/latest";
+        let traversal = format!("{directory}/../../../../G/executors/t/runs/latest/stdout");
         let output = "agents/a1-S0/tepui/v1/output";
         let files = "agents/a1-S0/files/browse";
         for (path, query, expected) in [
-            (AGENTS, &[][..], true),
+            (AGENT_LIST_PATH, &[][..], true),
             (output, &[("framework", "F"), ("executor", "t")], true),
             (output, &[("framework", "G"), ("executor", "t")], false),
             (output, &[("framework", "F"), ("framework", "G")], false),
             (output, &[("executor", "t")], false),
-            (files, &[("path", folder)], true),
-            (files, &[("path", &*up)], false),
+            (files, &[("path", directory)], true),
+            (files, &[("path", &*traversal)], false),
             (files, &[("path", "/slave/log")], false),
             (files, &[("path", "/frameworks/FG/executors/t")], false),
             ("agents/a1-S0/flags", &[("framework", "F")], false),
             ("agents/../tepui/v1/output", &[("framework", "F")], false),
-            ("agents/%2e%2e/files/read", &[("path", folder)], false),
+            ("agents/%2e%2e/files/read", &[("path", directory)], false),
             ("agents", &[("framework", "F")], false),
         ] {
             let query = query
                 .iter()
                 .map(|(it, value)| (it.to_string(), value.to_string()));
             let query: Vec<_> = query.collect();
-            assert_eq!(is_readable(path, &query, "F"), expected, "{path} {query:?}");
+            assert_eq!(is_allowed(path, &query, "F"), expected, "{path} {query:?}");
         }
-        assert!(!is_readable(output, &[("framework".into(), "".into())], ""));
+        assert!(!is_allowed(output, &[("framework".into(), "".into())], ""));
     }
 }

@@ -7,51 +7,58 @@
 //! The connection between the two proves who the follower is, and says nothing of the client: a certificate that
 //! is shown on it counts for nobody.
 
-use crate::leader_record::Leader;
+use crate::leader_record::LeaderRecord;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
-use tepui_server::{access::Client, accounts::CERTIFIED};
+use tepui_server::{access::ClientIdentity, accounts::VERIFIED_PRINCIPAL};
 
 /// `WORD ADDRESS` of a client without an account, `WORD ADDRESS ACCOUNT` of others.
-const PASSED: HeaderName = HeaderName::from_static("tepui-passed");
+const FORWARDED_AUTH_HEADER: HeaderName = HeaderName::from_static("tepui-passed");
 
 /// Says to the leader who was let in.
-pub(super) fn vouch(leader: &Leader, client: &Client, headers: &mut HeaderMap) {
+pub(super) fn set_forwarded_client(
+    leader: &LeaderRecord,
+    client: &ClientIdentity,
+    headers: &mut HeaderMap,
+) {
     let address = client.address.map(|it| it.to_string()).unwrap_or_default();
-    let mut said = format!("{} {address}", leader.word());
+    let mut value = format!("{} {address}", leader.secret());
     if let Some(principal) = &client.principal {
-        said.push(' ');
-        said.extend(utf8_percent_encode(principal.as_str(), NON_ALPHANUMERIC));
+        value.push(' ');
+        value.extend(utf8_percent_encode(principal.as_str(), NON_ALPHANUMERIC));
     }
     // Letters, digits and a few marks.
-    if let Ok(mut said) = HeaderValue::try_from(said) {
-        said.set_sensitive(true);
-        headers.insert(PASSED, said);
+    if let Ok(mut value) = HeaderValue::try_from(value) {
+        value.set_sensitive(true);
+        headers.insert(FORWARDED_AUTH_HEADER, value);
     }
 }
 
 /// Who did not send a request itself, and is none of this scheduler.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Stranger;
+pub(super) struct WrongLeaderSecret;
 
 /// Whom another process of `own`'s scheduler has let in, if it has passed this on.
 ///
 /// # Errors
 /// Somebody says so who does not know the word.
-pub(super) fn vouched(own: &Leader, headers: &mut HeaderMap) -> Result<Option<Client>, Stranger> {
-    let Some(said) = headers.remove(PASSED) else {
+pub(super) fn take_forwarded_client(
+    own_record: &LeaderRecord,
+    headers: &mut HeaderMap,
+) -> Result<Option<ClientIdentity>, WrongLeaderSecret> {
+    let Some(value) = headers.remove(FORWARDED_AUTH_HEADER) else {
         return Ok(None);
     };
-    headers.remove(CERTIFIED);
-    let mut said = said.to_str().unwrap_or_default().split(' ');
-    if !said.next().is_some_and(|it| own.knows(it)) {
-        return Err(Stranger);
+    headers.remove(VERIFIED_PRINCIPAL);
+    let mut value = value.to_str().unwrap_or_default().split(' ');
+    if !value.next().is_some_and(|it| own_record.matches_secret(it)) {
+        return Err(WrongLeaderSecret);
     }
-    let address = said.next().and_then(|it| it.parse().ok());
-    let principal = said
+    let address = value.next().and_then(|it| it.parse().ok());
+    let principal = value
         .next()
         .map(|it| percent_decode_str(it).decode_utf8_lossy());
-    Ok(Some(Client {
+    Ok(Some(ClientIdentity {
         principal: principal.map(|it| (&*it).into()),
         address,
     }))
@@ -62,24 +69,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_client_arrives_as_it_was_let_in() {
-        let leader = Leader::new("http://a:1");
-        let read = Leader::read(leader.row().as_bytes()).unwrap();
+    fn forwarded_client_identity_round_trips() {
+        let leader = LeaderRecord::new("http://a:1");
+        let parsed = LeaderRecord::decode(leader.encode().as_bytes()).unwrap();
         for principal in [None, Some(""), Some("ops"), Some("Zoë \n%20 x")] {
-            let client = Client {
+            let client = ClientIdentity {
                 principal: principal.map(Into::into),
                 address: "[::1]:5".parse().ok(),
             };
             let mut headers = HeaderMap::new();
-            headers.insert(CERTIFIED, HeaderValue::from_static("follower"));
-            vouch(&read, &client, &mut headers);
-            assert!(!format!("{headers:?}").contains(leader.word()));
-            let other = Leader::new("http://a:1");
-            assert_eq!(vouched(&other, &mut headers.clone()), Err(Stranger));
-            assert_eq!(vouched(&leader, &mut headers), Ok(Some(client)));
+            headers.insert(VERIFIED_PRINCIPAL, HeaderValue::from_static("follower"));
+            set_forwarded_client(&parsed, &client, &mut headers);
+            assert!(!format!("{headers:?}").contains(leader.secret()));
+            let other = LeaderRecord::new("http://a:1");
+            assert_eq!(
+                take_forwarded_client(&other, &mut headers.clone()),
+                Err(WrongLeaderSecret)
+            );
+            assert_eq!(
+                take_forwarded_client(&leader, &mut headers),
+                Ok(Some(client))
+            );
             assert!(headers.is_empty(), "{headers:?}");
         }
-        let mut none = HeaderMap::new();
-        assert_eq!(vouched(&leader, &mut none), Ok(None));
+        let mut no_headers = HeaderMap::new();
+        assert_eq!(take_forwarded_client(&leader, &mut no_headers), Ok(None));
     }
 }

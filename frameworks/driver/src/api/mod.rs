@@ -15,13 +15,13 @@
 //! What pages need beside that is here, too: they themselves ([`face`]), what changes ([`live`]), and what masters
 //! and agents tell of a scheduler's tasks ([`afar`]).
 
+pub mod change_stream;
 pub mod cluster_proxy;
+mod forwarded_auth;
 pub mod response;
 pub mod web_ui;
-pub mod change_stream;
-mod forwarded_auth;
 
-use crate::{Handle, Leader, Place, Service};
+use crate::{LeaderLocation, LeaderRecord, SchedulerHandle, SendScheduler};
 use axum::{body::Body, extract::Request, response::Response};
 use bytes::Bytes;
 use http::{HeaderName, HeaderValue, Method, StatusCode, header, request::Parts};
@@ -30,26 +30,26 @@ use std::{
     time::Duration,
 };
 use tepui_server::{
-    access::Client,
-    accounts::{self, CERTIFIED},
+    access::ClientIdentity,
+    accounts::{self, VERIFIED_PRINCIPAL},
     audit,
-    auth::{Authority, Realm},
-    body::{self, Refusal},
-    reload::Live,
+    auth::{BasicAuthenticator, Realm},
+    body::{self, HttpRejection},
+    reload::Reloadable,
     respond,
 };
 use tepui_tls::Client as Tls;
 
 /// A client waits so long for a leader: more than a change of it takes.
-const PATIENCE: Duration = Duration::from_millis(2500);
+const LEADER_WAIT_TIMEOUT: Duration = Duration::from_millis(2500);
 /// The last words of a leader that is none any more have this long.
-const LAST_WORDS: Duration = Duration::from_millis(500);
+const OLD_LEADER_GRACE_PERIOD: Duration = Duration::from_millis(500);
 /// For a connection to the leader.
-const CONNECT: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What is said of a connection, and of the page that a request came from: checked here, and not the
 /// leader's concern.
-const LEFT_OUT: [HeaderName; 12] = [
+const UNFORWARDED_HEADERS: [HeaderName; 12] = [
     header::CONNECTION,
     header::CONTENT_LENGTH,
     header::EXPECT,
@@ -61,18 +61,18 @@ const LEFT_OUT: [HeaderName; 12] = [
     header::UPGRADE,
     HeaderName::from_static("keep-alive"),
     HeaderName::from_static("sec-fetch-site"),
-    CERTIFIED,
+    VERIFIED_PRINCIPAL,
 ];
 
 /// How doors are made.
 #[derive(Debug, Clone)]
-pub struct Settings {
+pub struct ApiSettings {
     /// The header in which those who pass a request on name themselves, so that none goes in circles.
-    pub via: HeaderName,
+    pub via_header: HeaderName,
     /// Who this process is among them: its `host:port`.
     pub node: String,
     /// Who is admitted; everybody, where no realm asks.
-    pub authority: Live<Authority>,
+    pub authority: Reloadable<BasicAuthenticator>,
     /// What a browser calls the place, when it asks for a password.
     pub realm: String,
     /// How to know a leader that speaks TLS.
@@ -81,23 +81,23 @@ pub struct Settings {
 
 /// The doors of one process.
 #[derive(Debug)]
-pub struct Doors<S: Service> {
-    handle: Handle<S>,
-    settings: Settings,
+pub struct SchedulerApi<S: SendScheduler> {
+    handle: SchedulerHandle<S>,
+    settings: ApiSettings,
     http: reqwest::Client,
-    patience: Duration,
+    leader_wait_timeout: Duration,
 }
 
 /// A request of a client that was let in. Nothing else is answered, or passed on.
 #[derive(Debug)]
-pub struct Admitted {
-    client: Client,
+pub struct AuthenticatedRequest {
+    client: ClientIdentity,
     request: Request,
 }
 
 /// Why there are no doors.
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
+pub enum ApiSetupError {
     /// Files of certificates.
     #[error("the leader's certificate cannot be checked")]
     Tls(#[source] tepui_tls::Error),
@@ -107,22 +107,25 @@ pub enum Error {
 }
 
 /// Where to listen: without accounts this machine alone comes in, unless somebody means it otherwise.
-pub fn address(asked: Option<IpAddr>, authority: &Authority) -> IpAddr {
-    asked.unwrap_or(match authority.has_accounts() {
+pub fn listen_address(configured: Option<IpAddr>, authority: &BasicAuthenticator) -> IpAddr {
+    configured.unwrap_or(match authority.is_enabled() {
         true => Ipv4Addr::UNSPECIFIED.into(),
         false => Ipv4Addr::LOCALHOST.into(),
     })
 }
 
-impl<S: Service> Doors<S> {
+impl<S: SendScheduler> SchedulerApi<S> {
     /// Doors to a scheduler.
     ///
     /// # Errors
     /// No connection to a leader could ever be made.
-    pub fn new(handle: Handle<S>, settings: Settings) -> Result<Doors<S>, Error> {
+    pub fn new(
+        handle: SchedulerHandle<S>,
+        settings: ApiSettings,
+    ) -> Result<SchedulerApi<S>, ApiSetupError> {
         tepui_tls::install_crypto();
         let http = reqwest::Client::builder()
-            .connect_timeout(CONNECT)
+            .connect_timeout(CONNECT_TIMEOUT)
             .tcp_nodelay(true)
             // Requests of others, with their passwords, are for the leader alone.
             .no_proxy()
@@ -131,22 +134,22 @@ impl<S: Service> Doors<S> {
             .pool_max_idle_per_host(0)
             .redirect(reqwest::redirect::Policy::none());
         let http = match &settings.tls {
-            Some(tls) => {
-                http.tls_backend_preconfigured(tls.settings(&["http/1.1"]).map_err(Error::Tls)?)
-            }
+            Some(tls) => http.tls_backend_preconfigured(
+                tls.settings(&["http/1.1"]).map_err(ApiSetupError::Tls)?,
+            ),
             // A bare machine has no certificates that could be read.
             None => http.tls_certs_only([]),
         };
-        Ok(Doors {
+        Ok(SchedulerApi {
             handle,
             settings,
-            http: http.build().map_err(Error::Http)?,
-            patience: PATIENCE,
+            http: http.build().map_err(ApiSetupError::Http)?,
+            leader_wait_timeout: LEADER_WAIT_TIMEOUT,
         })
     }
 
     /// Who leads, and what there is.
-    pub fn handle(&self) -> &Handle<S> {
+    pub fn handle(&self) -> &SchedulerHandle<S> {
         &self.handle
     }
 
@@ -154,57 +157,64 @@ impl<S: Service> Doors<S> {
     ///
     /// # Errors
     /// 401 for strangers.
-    pub fn admit(&self, mut request: Request) -> Result<Admitted, Refusal> {
-        let vouched = forwarded_auth::vouched(self.handle.own(), request.headers_mut());
-        let vouched = vouched.map_err(|forwarded_auth::Stranger| {
+    pub fn authenticate(
+        &self,
+        mut request: Request,
+    ) -> Result<AuthenticatedRequest, HttpRejection> {
+        let forwarded_client =
+            forwarded_auth::take_forwarded_client(self.handle.own_record(), request.headers_mut());
+        let forwarded_client = forwarded_client.map_err(|forwarded_auth::WrongLeaderSecret| {
             let reason = "who passes this on means another process of this address\n";
             Box::new(respond::text(StatusCode::MISDIRECTED_REQUEST, reason))
         })?;
-        if let Some(client) = vouched.clone().filter(|it| it.principal.is_some()) {
-            return Ok(Admitted { client, request });
+        if let Some(client) = forwarded_client.clone().filter(|it| it.principal.is_some()) {
+            return Ok(AuthenticatedRequest { client, request });
         }
-        let authority = self.settings.authority.now();
-        let admitted = accounts::admit(&authority, Realm::ReadWrite, request.headers());
-        let principal = admitted.map_err(|refused| {
-            Box::new(respond::unauthorized(refused.reason, &self.settings.realm))
+        let authority = self.settings.authority.current();
+        let result = accounts::authenticate(&authority, Realm::ReadWrite, request.headers());
+        let principal = result.map_err(|rejection| {
+            Box::new(respond::unauthorized(
+                rejection.reason,
+                &self.settings.realm,
+            ))
         })?;
-        let own = || Client::new(None, request.extensions());
-        let client = Client {
+        let direct_client = || ClientIdentity::new(None, request.extensions());
+        let client = ClientIdentity {
             principal,
-            ..vouched.unwrap_or_else(own)
+            ..forwarded_client.unwrap_or_else(direct_client)
         };
-        Ok(Admitted { client, request })
+        Ok(AuthenticatedRequest { client, request })
     }
 
     /// Has the leader answer; `here` answers in this process.
-    pub async fn answer<F>(
+    pub async fn dispatch<F>(
         &self,
-        admitted: Admitted,
-        here: impl FnOnce(Client, Request) -> F,
+        authenticated: AuthenticatedRequest,
+        local_handler: impl FnOnce(ClientIdentity, Request) -> F,
     ) -> Response
     where
         F: Future<Output = Response>,
     {
-        let Admitted { client, request } = admitted;
-        let request = match self.handle.place() {
-            Place::Here => request,
-            _ => match self.elsewhere(&client, request).await {
+        let AuthenticatedRequest { client, request } = authenticated;
+        let request = match self.handle.leader_location() {
+            LeaderLocation::Local => request,
+            _ => match self.forward_to_leader(&client, request).await {
                 Ok(request) => request,
-                Err(answer) => return *answer,
+                Err(response) => return *response,
             },
         };
-        let change = match *request.method() {
+        let audit_record = match *request.method() {
             Method::GET | Method::HEAD | Method::OPTIONS => None,
             ref method => {
-                let what = format!("{method} {}", request.uri().path());
-                Some(audit::Act::new(&client, what))
+                let action = format!("{method} {}", request.uri().path());
+                Some(audit::PendingAuditRecord::new(&client, action))
             }
         };
-        let response = here(client, request).await;
-        if let Some(change) = change {
+        let response = local_handler(client, request).await;
+        if let Some(audit_record) = audit_record {
             let status = response.status();
             let failed = status.is_client_error() || status.is_server_error();
-            change.end((!failed).then_some(()).ok_or(status.as_str()));
+            audit_record.finish((!failed).then_some(()).ok_or(status.as_str()));
         }
         response
     }
@@ -213,7 +223,11 @@ impl<S: Service> Doors<S> {
     ///
     /// # Errors
     /// The answer of another one, or why there is none.
-    async fn elsewhere(&self, client: &Client, request: Request) -> Result<Request, Refusal> {
+    async fn forward_to_leader(
+        &self,
+        client: &ClientIdentity,
+        request: Request,
+    ) -> Result<Request, HttpRejection> {
         let (mut parts, body) = request.into_parts();
         let body = body::read(&parts.headers, body).await?;
         // It is unpacked and whole now, for whoever reads it.
@@ -221,37 +235,40 @@ impl<S: Service> Doors<S> {
         parts.headers.remove(header::TRANSFER_ENCODING);
         let length = HeaderValue::from(body.len());
         parts.headers.insert(header::CONTENT_LENGTH, length);
-        let reads = matches!(parts.method, Method::GET | Method::HEAD | Method::OPTIONS);
+        let is_read = matches!(parts.method, Method::GET | Method::HEAD | Method::OPTIONS);
         loop {
-            let place = self.handle.find(self.patience).await;
-            let leader = match &place {
-                Place::There(leader) => leader,
-                Place::Nowhere if !reads || self.handle.view().is_none() => {
+            let location = self.handle.wait_for_leader(self.leader_wait_timeout).await;
+            let leader = match &location {
+                LeaderLocation::Remote(leader) => leader,
+                LeaderLocation::NoLeader if !is_read || self.handle.view().is_none() => {
                     return Err(bad_gateway("nobody leads at the moment"));
                 }
                 _ => return Ok(Request::from_parts(parts, Body::from(body))),
             };
-            let passed = self.pass(leader, client, &parts, &body)?;
-            let problem = tokio::select! {
-                answer = passed.send() => match answer {
+            let forwarded = self.build_forwarded_request(leader, client, &parts, &body)?;
+            let failure = tokio::select! {
+                response = forwarded.send() => match response {
                     // Another process is there by now, and has not looked at it.
-                    Ok(answer) if answer.status() == StatusCode::MISDIRECTED_REQUEST => None,
-                    Ok(answer) => return Err(Box::new(response(answer))),
+                    Ok(response) if response.status() == StatusCode::MISDIRECTED_REQUEST => None,
+                    Ok(response) => return Err(Box::new(relay_response(response))),
                     // It has not arrived.
                     Err(error) if error.is_connect() => None,
                     Err(error) => Some(error.without_url().to_string()),
                 },
-                () = self.abandoned(&place) => Some("another process leads".to_owned()),
+                () = self.wait_until_deposed(&location) => Some("another process leads".to_owned()),
             };
-            match problem {
-                Some(problem) if !reads => {
+            match failure {
+                Some(failure) if !is_read => {
                     let reason = "the leader did not answer, and may have done it or not";
-                    return Err(bad_gateway(&format!("{reason}: {problem}")));
+                    return Err(bad_gateway(&format!("{reason}: {failure}")));
                 }
                 _ => {
                     // Its end is known soon, or it was only slow.
-                    let changed = self.handle.changed(&place);
-                    if tokio::time::timeout(self.patience, changed).await.is_err() {
+                    let changed = self.handle.wait_for_leader_change(&location);
+                    if tokio::time::timeout(self.leader_wait_timeout, changed)
+                        .await
+                        .is_err()
+                    {
                         return Err(bad_gateway("the leader is not reached"));
                     }
                 }
@@ -259,28 +276,30 @@ impl<S: Service> Doors<S> {
         }
     }
 
-    async fn abandoned(&self, place: &Place) {
-        self.handle.changed(place).await;
-        tokio::time::sleep(LAST_WORDS).await;
+    async fn wait_until_deposed(&self, location: &LeaderLocation) {
+        self.handle.wait_for_leader_change(location).await;
+        tokio::time::sleep(OLD_LEADER_GRACE_PERIOD).await;
     }
 
     /// The request as the leader gets it.
-    fn pass(
+    fn build_forwarded_request(
         &self,
-        leader: &Leader,
-        client: &Client,
+        leader: &LeaderRecord,
+        client: &ClientIdentity,
         parts: &Parts,
         body: &Bytes,
-    ) -> Result<reqwest::RequestBuilder, Refusal> {
-        let (via, node) = (&self.settings.via, &self.settings.node);
+    ) -> Result<reqwest::RequestBuilder, HttpRejection> {
+        let (via, node) = (&self.settings.via_header, &self.settings.node);
         let mut headers = parts.headers.clone();
-        LEFT_OUT.iter().for_each(|it| drop(headers.remove(it)));
-        let before = headers
+        UNFORWARDED_HEADERS
+            .iter()
+            .for_each(|it| drop(headers.remove(it)));
+        let hops = headers
             .get_all(via)
             .iter()
             .filter_map(|it| it.to_str().ok());
-        let mut before = before.flat_map(|it| it.split(',')).map(str::trim);
-        if before.any(|it| it == node) {
+        let mut hops = hops.flat_map(|it| it.split(',')).map(str::trim);
+        if hops.any(|it| it == node) {
             return Err(bad_gateway(
                 "the request goes in circles: nobody knows who leads",
             ));
@@ -288,7 +307,7 @@ impl<S: Service> Doors<S> {
         if let Ok(node) = HeaderValue::from_str(node) {
             headers.append(via, node);
         }
-        forwarded_auth::vouch(leader, client, &mut headers);
+        forwarded_auth::set_forwarded_client(leader, client, &mut headers);
         let path = parts.uri.path_and_query().map_or("/", |it| it.as_str());
         let url = format!("{}{path}", leader.url.trim_end_matches('/'));
         let request = self.http.request(parts.method.clone(), url);
@@ -296,7 +315,7 @@ impl<S: Service> Doors<S> {
     }
 }
 
-fn bad_gateway(reason: &str) -> Refusal {
+fn bad_gateway(reason: &str) -> HttpRejection {
     Box::new(respond::text(
         StatusCode::BAD_GATEWAY,
         format!("{reason}\n"),
@@ -304,9 +323,9 @@ fn bad_gateway(reason: &str) -> Refusal {
 }
 
 /// What the leader said, as it comes.
-fn response(answer: reqwest::Response) -> Response {
-    let answer: http::Response<reqwest::Body> = answer.into();
-    let (mut parts, body) = answer.into_parts();
+fn relay_response(response: reqwest::Response) -> Response {
+    let response: http::Response<reqwest::Body> = response.into();
+    let (mut parts, body) = response.into_parts();
     parts.headers.remove(header::CONNECTION);
     parts.headers.remove(header::TRANSFER_ENCODING);
     Response::from_parts(parts, Body::new(body))

@@ -7,14 +7,14 @@ use axum::{
 use bytes::Bytes;
 use http::{HeaderValue, StatusCode, header};
 use serde_json::Value;
-use tepui_server::respond::Shape;
+use tepui_server::respond::ResponseOptions;
 
 /// Refusals of a door are a sentence; more is not read of them.
-const LONGEST: usize = 64 << 10;
+const MAX_ERROR_BODY_BYTES: usize = 64 << 10;
 
 /// An answer of a machine's API as it travels: compressed where that is wanted, without its body for HEAD.
-pub fn pack(shape: &Shape, answer: http::Response<Bytes>) -> Response {
-    let (parts, body) = answer.into_parts();
+pub fn encode_response(shape: &ResponseOptions, api_response: http::Response<Bytes>) -> Response {
+    let (parts, body) = api_response.into_parts();
     let mut response = match body.is_empty() {
         true => Response::new(Body::empty()),
         false => shape.body("application/json", body),
@@ -34,24 +34,27 @@ pub fn json(status: StatusCode, value: &Value) -> Response {
 }
 
 /// Bytes of a body, where that is known before.
-pub fn size(body: &Body) -> u64 {
+pub fn body_size(body: &Body) -> u64 {
     body.size_hint().exact().unwrap_or_default()
 }
 
 /// Puts a refusal that is a text into the JSON that clients of an API read. Others stay as they are.
-pub async fn reword(response: Response, word: impl FnOnce(StatusCode, &str) -> Value) -> Response {
+pub async fn text_error_to_json(
+    response: Response,
+    to_json: impl FnOnce(StatusCode, &str) -> Value,
+) -> Response {
     let status = response.status();
-    let kind = response.headers().get(header::CONTENT_TYPE);
-    let is_text = kind.is_some_and(|it| it.as_bytes().starts_with(b"text/plain"));
+    let content_type = response.headers().get(header::CONTENT_TYPE);
+    let is_text = content_type.is_some_and(|it| it.as_bytes().starts_with(b"text/plain"));
     if !status.is_client_error() && !status.is_server_error() || !is_text {
         return response;
     }
     let (mut parts, body) = response.into_parts();
-    let Ok(text) = axum::body::to_bytes(body, LONGEST).await else {
+    let Ok(text) = axum::body::to_bytes(body, MAX_ERROR_BODY_BYTES).await else {
         return Response::from_parts(parts, Body::empty());
     };
     let text = String::from_utf8_lossy(&text);
-    let body = word(status, text.trim_end()).to_string();
+    let body = to_json(status, text.trim_end()).to_string();
     let json = HeaderValue::from_static("application/json");
     parts.headers.insert(header::CONTENT_TYPE, json);
     parts.headers.remove(header::CONTENT_LENGTH);

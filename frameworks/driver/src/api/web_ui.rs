@@ -1,70 +1,73 @@
 //! The web interface of a scheduler: its pages, and who looks at them. Every process serves them, also while another one
 //! leads.
 
-use crate::process::Surroundings;
+use crate::process::ProcessConfig;
 use axum::{Router, extract::Request, response::Response};
 use http::HeaderMap;
 use serde_json::{Map, Value};
 use std::{net::SocketAddr, sync::Arc};
 use tepui_server::{
-    access::Doorkeeper,
+    access::Authenticator,
     accounts,
-    auth::{Authority, Principal, Realm, acls::Rules},
-    body::Refusal,
-    web_ui::{self, About, Cookies, Interface, Pages},
-    reload::Live,
+    auth::{BasicAuthenticator, Principal, Realm, acls::Authorizer},
+    body::HttpRejection,
+    reload::Reloadable,
     respond,
-    routing::Routes,
+    routing::RouteTable,
+    web_ui::{self, EmbeddedAssets, SessionCookies, WebUiInfo, WebUiService},
 };
 
 /// How a process looks to people.
 #[derive(Debug)]
-pub struct Face {
-    pages: &'static Pages,
-    authority: Live<Authority>,
+pub struct WebUi {
+    pages: &'static EmbeddedAssets,
+    authority: Reloadable<BasicAuthenticator>,
     /// What a browser calls the place, when it asks for a password.
     realm: String,
-    cookies: Cookies,
+    cookies: SessionCookies,
     /// What cookies are good for: this scheduler, whichever process gave them.
-    id: String,
+    cookie_scope: String,
     is_loopback: bool,
     is_tls: bool,
 }
 
-impl Face {
+impl WebUi {
     /// Of a process that listens at `address`, and whose scheduler has this name among frameworks.
     pub fn new(
-        pages: &'static Pages,
-        around: &Surroundings,
+        pages: &'static EmbeddedAssets,
+        config: &ProcessConfig,
         address: SocketAddr,
         name: &str,
-    ) -> Face {
-        Face {
+    ) -> WebUi {
+        WebUi {
             pages,
-            authority: around.authority.clone(),
-            realm: around.realm.clone(),
-            cookies: Cookies::default(),
-            id: id(name),
+            authority: config.authority.clone(),
+            realm: config.realm.clone(),
+            cookies: SessionCookies::default(),
+            cookie_scope: cookie_scope_id(name),
             is_loopback: address.ip().is_loopback(),
-            is_tls: around.tls.is_some(),
+            is_tls: config.tls.is_some(),
         }
     }
 
     /// The router of its port. What is not of its pages is answered by `then`, where a cookie counts as much as a
     /// password.
-    pub fn router<F>(self, then: impl Fn(Request) -> F + Clone + Send + Sync + 'static) -> Router
+    pub fn router<F>(
+        self,
+        fallback: impl Fn(Request) -> F + Clone + Send + Sync + 'static,
+    ) -> Router
     where
         F: Future<Output = Response> + Send + 'static,
     {
-        let (face, pages) = (Arc::new(self), Arc::new(routes()));
+        let (ui, ui_routes) = (Arc::new(self), Arc::new(routes()));
         Router::new().fallback(move |request: Request| {
-            let (face, pages, then) = (face.clone(), pages.clone(), then.clone());
+            let (ui, ui_routes, fallback) = (ui.clone(), ui_routes.clone(), fallback.clone());
             async move {
-                let known = async |request: Request| match is_of_pages(request.uri().path()) {
-                    true => pages.answer(face.clone(), request).await,
-                    false => then(request).await,
+                let handler = async |request: Request| match is_ui_path(request.uri().path()) {
+                    true => ui_routes.dispatch(ui.clone(), request).await,
+                    false => fallback(request).await,
                 };
-                web_ui::answer(&*face, request, known).await
+                web_ui::handle_with_session(&*ui, request, handler).await
             }
         })
     }
@@ -72,7 +75,7 @@ impl Face {
 
 /// Cookies are called by the first letters of this, and browsers keep them by host: schedulers with other names need
 /// other letters. This is FNV-1a, the same in every release.
-fn id(name: &str) -> String {
+fn cookie_scope_id(name: &str) -> String {
     let hash = name.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
     });
@@ -80,52 +83,52 @@ fn id(name: &str) -> String {
 }
 
 /// What answers to paths [of pages](is_of_pages).
-fn routes() -> Routes<Face> {
-    Routes::new(&[], web_ui::routes())
+fn routes() -> RouteTable<WebUi> {
+    RouteTable::new(&[], web_ui::routes())
 }
 
 /// Whether something is answered here, whoever leads. `/` belongs to the scheduler's API.
-fn is_of_pages(path: &str) -> bool {
+fn is_ui_path(path: &str) -> bool {
     matches!(path, "/ui" | "/tepui/v1/whoami" | "/tepui/v1/session") || path.starts_with("/ui/")
 }
 
-impl Doorkeeper for Face {
-    fn admit(&self, realm: Realm, headers: &HeaderMap) -> Result<Option<Principal>, Refusal> {
-        let admitted = accounts::admit(&self.authority.now(), realm, headers);
+impl Authenticator for WebUi {
+    fn admit(&self, realm: Realm, headers: &HeaderMap) -> Result<Option<Principal>, HttpRejection> {
+        let result = accounts::authenticate(&self.authority.current(), realm, headers);
         let unauthorized = |reason| respond::unauthorized(reason, &self.realm);
-        admitted.map_err(|refused| Box::new(unauthorized(refused.reason)))
+        result.map_err(|rejection| Box::new(unauthorized(rejection.reason)))
     }
 
     /// Who has an account may do everything, as in Marathon and Chronos.
-    fn rules(&self) -> Arc<Rules> {
+    fn rules(&self) -> Arc<Authorizer> {
         Arc::default()
     }
 }
 
-impl Interface for Face {
-    fn pages(&self) -> &'static Pages {
+impl WebUiService for WebUi {
+    fn assets(&self) -> &'static EmbeddedAssets {
         self.pages
     }
 
-    fn about(&self) -> About<'_> {
-        About {
+    fn ui_info(&self) -> WebUiInfo<'_> {
+        WebUiInfo {
             cluster: None,
-            id: Some(&self.id),
+            session_scope: Some(&self.cookie_scope),
             is_readonly: false,
-            is_open: !self.is_loopback && !self.authority.now().has_accounts(),
+            is_unauthenticated: !self.is_loopback && !self.authority.current().is_enabled(),
             is_tls: self.is_tls,
         }
     }
 
-    fn authority(&self) -> Arc<Authority> {
-        self.authority.now()
+    fn authority(&self) -> Arc<BasicAuthenticator> {
+        self.authority.current()
     }
 
-    fn cookies(&self) -> &Cookies {
+    fn cookies(&self) -> &SessionCookies {
         &self.cookies
     }
 
-    fn permitted(&self, _: &HeaderMap) -> Map<String, Value> {
+    fn permitted_actions(&self, _: &HeaderMap) -> Map<String, Value> {
         Map::new()
     }
 }
@@ -135,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pages_are_served_by_every_process() {
+    fn ui_paths_are_served_by_every_process() {
         for (path, expected) in [
             ("/ui", true),
             ("/ui/apps/shop/web", true),
@@ -145,9 +148,12 @@ mod tests {
             ("/v2/apps/ui", false),
             ("/tepui/v1/services", false),
         ] {
-            assert_eq!(is_of_pages(path), expected, "{path}");
+            assert_eq!(is_ui_path(path), expected, "{path}");
         }
         // Cookies of both are kept by browsers side by side.
-        assert_ne!(id("marathon")[..8], id("marathon-user")[..8]);
+        assert_ne!(
+            cookie_scope_id("marathon")[..8],
+            cookie_scope_id("marathon-user")[..8]
+        );
     }
 }

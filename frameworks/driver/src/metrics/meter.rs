@@ -9,21 +9,21 @@ use std::{
 };
 
 /// Between two calls of [`Meter::tick`].
-pub const TICK: Duration = Duration::from_secs(5);
+pub const TICK_INTERVAL: Duration = Duration::from_secs(5);
 /// Seconds over which rates are smoothed.
-const SPANS: [f64; 3] = [60.0, 300.0, 900.0];
+const WINDOW_SECONDS: [f64; 3] = [60.0, 300.0, 900.0];
 
 /// One of them.
 #[derive(Debug, Default)]
 pub struct Meter {
     count: AtomicU64,
-    recent: Mutex<Recent>,
+    recent: Mutex<MovingAverages>,
 }
 
 #[derive(Debug, Default)]
-struct Recent {
+struct MovingAverages {
     /// The count at the last tick.
-    seen: u64,
+    last_count: u64,
     /// Per second, for each of [`SPANS`]; `None` before the first tick.
     rates: Option<[f64; 3]>,
 }
@@ -49,12 +49,12 @@ impl Meter {
     pub fn tick(&self) {
         let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
         let count = self.count();
-        let tick = TICK.as_secs_f64();
-        let now = (count - recent.seen) as f64 / tick;
-        recent.seen = count;
-        let mut rates = recent.rates.unwrap_or([now; 3]);
-        for (rate, span) in rates.iter_mut().zip(SPANS) {
-            *rate += (1.0 - (-tick / span).exp()) * (now - *rate);
+        let tick = TICK_INTERVAL.as_secs_f64();
+        let current_rate = (count - recent.last_count) as f64 / tick;
+        recent.last_count = count;
+        let mut rates = recent.rates.unwrap_or([current_rate; 3]);
+        for (rate, window) in rates.iter_mut().zip(WINDOW_SECONDS) {
+            *rate += (1.0 - (-tick / window).exp()) * (current_rate - *rate);
         }
         recent.rates = Some(rates);
     }
@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_over_fades() {
+    fn rates_decay_when_events_stop() {
         let meter = Meter::default();
         (0..100).for_each(|_| meter.mark());
         meter.tick();

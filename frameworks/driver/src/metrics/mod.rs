@@ -3,7 +3,7 @@
 
 mod meter;
 
-pub use meter::{Meter, TICK};
+pub use meter::{Meter, TICK_INTERVAL};
 
 use http::StatusCode;
 use serde_json::{Map, Value, json};
@@ -19,7 +19,7 @@ pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// Everything there is, by names that a prefix is put before.
 #[derive(Debug)]
-pub struct Metrics<'a> {
+pub struct MetricsSnapshot<'a> {
     /// What is as it is now.
     pub gauges: Vec<(&'static str, f64)>,
     /// What only rises.
@@ -34,19 +34,19 @@ pub struct Metrics<'a> {
 
 /// What passes at a port.
 #[derive(Debug)]
-pub struct Traffic {
+pub struct HttpMetrics {
     started: Instant,
     /// Answers by the first digit of their status.
-    answers: [Meter; 5],
+    responses: [Meter; 5],
     /// Requests that have no answer yet.
     active: AtomicU64,
     /// Bytes that came in bodies.
-    received: AtomicU64,
+    received_bytes: AtomicU64,
     /// Bytes that left in bodies.
-    sent: AtomicU64,
+    sent_bytes: AtomicU64,
 }
 
-const ANSWERS: [&str; 5] = [
+const RESPONSE_METER_NAMES: [&str; 5] = [
     "http.responses.1xx.rate.meter",
     "http.responses.2xx.rate.meter",
     "http.responses.3xx.rate.meter",
@@ -56,88 +56,91 @@ const ANSWERS: [&str; 5] = [
 
 /// A request that has no answer yet, or never will: clients go away.
 #[derive(Debug)]
-pub struct Asked<'a>(&'a Traffic);
+pub struct ActiveRequest<'a>(&'a HttpMetrics);
 
-impl Asked<'_> {
+impl ActiveRequest<'_> {
     /// It has one, of so many bytes.
-    pub fn answered(self, status: StatusCode, bytes: u64) {
+    pub fn record_response(self, status: StatusCode, bytes: u64) {
         let class = usize::from(status.as_u16() / 100).clamp(1, 5) - 1;
-        self.0.answers[class].mark();
-        self.0.sent.fetch_add(bytes, Ordering::Relaxed);
+        self.0.responses[class].mark();
+        self.0.sent_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 }
 
-impl Drop for Asked<'_> {
+impl Drop for ActiveRequest<'_> {
     fn drop(&mut self) {
         self.0.active.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
-impl Default for Traffic {
-    fn default() -> Traffic {
-        Traffic {
+impl Default for HttpMetrics {
+    fn default() -> HttpMetrics {
+        HttpMetrics {
             started: Instant::now(),
-            answers: Default::default(),
+            responses: Default::default(),
             active: AtomicU64::new(0),
-            received: AtomicU64::new(0),
-            sent: AtomicU64::new(0),
+            received_bytes: AtomicU64::new(0),
+            sent_bytes: AtomicU64::new(0),
         }
     }
 }
 
-impl Traffic {
+impl HttpMetrics {
     /// A request came, with so many bytes.
-    pub fn asked(&self, bytes: u64) -> Asked<'_> {
+    pub fn start_request(&self, bytes: u64) -> ActiveRequest<'_> {
         self.active.fetch_add(1, Ordering::Relaxed);
-        self.received.fetch_add(bytes, Ordering::Relaxed);
-        Asked(self)
+        self.received_bytes.fetch_add(bytes, Ordering::Relaxed);
+        ActiveRequest(self)
     }
 
     /// Keeps rates up to date; never ends.
-    pub async fn follow(&self) {
-        let mut ticks = tokio::time::interval(TICK);
+    pub async fn run_ticker(&self) {
+        let mut ticks = tokio::time::interval(TICK_INTERVAL);
         loop {
             ticks.tick().await;
-            self.answers.iter().for_each(Meter::tick);
+            self.responses.iter().for_each(Meter::tick);
         }
     }
 
     /// What was seen so far.
-    pub fn metrics(&self) -> Metrics<'_> {
+    pub fn snapshot(&self) -> MetricsSnapshot<'_> {
         let load = |it: &AtomicU64| it.load(Ordering::Relaxed);
         let uptime = self.started.elapsed().as_secs_f64();
         let sizes = [
-            ("http.requests.size.counter.bytes", &self.received),
-            ("http.responses.size.counter.bytes", &self.sent),
+            ("http.requests.size.counter.bytes", &self.received_bytes),
+            ("http.responses.size.counter.bytes", &self.sent_bytes),
         ];
-        Metrics {
+        MetricsSnapshot {
             gauges: vec![
                 ("http.requests.active.gauge", load(&self.active) as f64),
                 ("uptime.gauge.seconds", uptime),
             ],
             counters: sizes.map(|(it, size)| (it.to_owned(), load(size))).into(),
             histograms: Map::new(),
-            meters: ANSWERS.into_iter().zip(&self.answers).collect(),
+            meters: RESPONSE_METER_NAMES
+                .into_iter()
+                .zip(&self.responses)
+                .collect(),
             uptime,
         }
     }
 }
 
-impl Metrics<'_> {
+impl MetricsSnapshot<'_> {
     /// Per second since the start.
-    fn mean(&self, meter: &Meter) -> f64 {
+    fn mean_rate(&self, meter: &Meter) -> f64 {
         meter.count() as f64 / self.uptime.max(1.0)
     }
 
     /// In the layout of Dropwizard's metrics, with this before each name.
-    pub fn json(&self, prefix: &str) -> Value {
-        let named = |name: &str| format!("{prefix}{name}");
+    pub fn to_json(&self, prefix: &str) -> Value {
+        let prefixed = |name: &str| format!("{prefix}{name}");
         let gauges = self.gauges.iter();
-        let gauges = gauges.map(|(name, value)| (named(name), json!({ "value": value })));
+        let gauges = gauges.map(|(name, value)| (prefixed(name), json!({ "value": value })));
         let counters = self.counters.iter();
-        let counters = counters.map(|(name, count)| (named(name), json!({ "count": count })));
+        let counters = counters.map(|(name, count)| (prefixed(name), json!({ "count": count })));
         let histograms = self.histograms.iter();
-        let histograms = histograms.map(|(name, it)| (named(name), it.clone()));
+        let histograms = histograms.map(|(name, it)| (prefixed(name), it.clone()));
         let meters = self.meters.iter().map(|(name, meter)| {
             let [one, five, fifteen] = meter.rates();
             let value = json!({
@@ -145,10 +148,10 @@ impl Metrics<'_> {
                 "m1_rate": one,
                 "m5_rate": five,
                 "m15_rate": fifteen,
-                "mean_rate": self.mean(meter),
+                "mean_rate": self.mean_rate(meter),
                 "units": "events/second",
             });
-            (named(name), value)
+            (prefixed(name), value)
         });
         json!({
             "version": "4.0.0",
@@ -161,7 +164,7 @@ impl Metrics<'_> {
     }
 
     /// For Prometheus, in whose names dots and dashes are `_`.
-    pub fn text(&self, prefix: &str) -> String {
+    pub fn to_prometheus(&self, prefix: &str) -> String {
         let mut text = String::new();
         let mut line = |name: &str, kind: &str, value: f64| {
             let name = format!("{prefix}{name}").replace(['.', '-'], "_");
@@ -181,7 +184,7 @@ impl Metrics<'_> {
                 ("m1_rate", one),
                 ("m5_rate", five),
                 ("m15_rate", fifteen),
-                ("mean_rate", self.mean(meter)),
+                ("mean_rate", self.mean_rate(meter)),
             ] {
                 line(&format!("{name}.{part}"), "gauge", value);
             }

@@ -1,6 +1,6 @@
 //! Where a process listens, whom it lets in, and how it meets the masters.
 
-use super::flag_values::{Account, Masters, Password, secret};
+use super::flag_values::{BasicCredentials, MasterSource, Password, read_secret};
 use crate::api;
 use anyhow::{Context as _, Result};
 use serde_json::json;
@@ -12,25 +12,25 @@ use std::{
 use tepui_operator_api::Api;
 use tepui_scheduler_api::Credentials;
 use tepui_server::{
-    accounts::Accounts,
-    auth::{self, Authority, Realm},
-    flags::Start,
-    startup_errors::Problems,
-    reload::{Live, Reload},
-    system::{own_hostname, own_ip},
-    tls::{self, Tls},
-    zookeeper::Detector,
+    accounts::AuthConfig,
+    auth::{self, BasicAuthenticator, Realm},
+    flags::StartupInfo,
+    reload::{Reloadable, Reloader},
+    startup_errors::StartupErrors,
+    system::{default_hostname, detect_own_ip},
+    tls::{self, ListenerTls},
+    zookeeper::LeaderDetector,
 };
 use tepui_tls::Client;
 
 /// How long ZooKeeper may take to name a leader; then it is asked on.
-const PUBLISHED: Duration = Duration::from_secs(10);
+const ZOOKEEPER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What flags say of it, by their names.
 #[derive(Debug, Clone)]
-pub struct Asked {
+pub struct ProcessFlags {
     /// `--master`
-    pub master: Masters,
+    pub master: MasterSource,
     /// `--hostname`
     pub hostname: Option<String>,
     /// `--http_address`
@@ -38,7 +38,7 @@ pub struct Asked {
     /// `--http_port`
     pub http_port: u16,
     /// `--http_credentials`
-    pub http_credentials: Option<Account>,
+    pub http_credentials: Option<BasicCredentials>,
     /// `--http_realm`
     pub http_realm: String,
     /// `--credentials`
@@ -55,54 +55,59 @@ pub struct Asked {
 
 /// What follows from these flags, checked once at the start.
 #[derive(Debug, Clone)]
-pub struct Surroundings {
+pub struct ProcessConfig {
     /// Where to listen.
     pub listen: SocketAddr,
     /// Who this scheduler is to the masters.
     pub credentials: Option<Credentials>,
     /// How clients are spoken to; in clear text without.
-    pub tls: Option<Tls>,
+    pub tls: Option<ListenerTls>,
     /// How masters, and other processes of this scheduler, are spoken to.
-    pub client: Option<Client>,
+    pub client_tls: Option<Client>,
     /// Who is admitted.
-    pub authority: Live<Authority>,
+    pub authority: Reloadable<BasicAuthenticator>,
     /// What is read again when its files change.
-    pub reload: Reload,
+    pub reload: Reloader,
     /// What browsers call this place when they ask for a password.
     pub realm: String,
-    master: Masters,
+    master: MasterSource,
     hostname: Option<String>,
 }
 
-impl Surroundings {
+impl ProcessConfig {
     /// What cannot be used is written down, and replaced.
-    pub fn read(asked: Asked, start: &Start, wrong: &mut Problems) -> Surroundings {
-        let reload = Reload::default();
-        let tls = tls::port(&start.common, &reload);
-        let client = tls::client(&start.common);
-        let authority = authority(&asked, start, &reload);
-        let authority = wrong.or(authority, Live::fixed(Authority::open()));
-        let address = api::address(asked.http_address, &authority.now());
-        Surroundings {
-            listen: SocketAddr::new(address, asked.http_port),
-            credentials: wrong.or(credentials(&asked), None),
-            tls: wrong.or(tls, None),
-            client: wrong.or(client, None),
+    pub fn from_flags(
+        flags: ProcessFlags,
+        start: &StartupInfo,
+        errors: &mut StartupErrors,
+    ) -> ProcessConfig {
+        let reload = Reloader::default();
+        let tls = tls::listener_config(&start.common, &reload);
+        let client_tls = tls::client_config(&start.common);
+        let authority = build_authority(&flags, start, &reload);
+        let authority =
+            errors.unwrap_or(authority, Reloadable::fixed(BasicAuthenticator::disabled()));
+        let address = api::listen_address(flags.http_address, &authority.current());
+        ProcessConfig {
+            listen: SocketAddr::new(address, flags.http_port),
+            credentials: errors.unwrap_or(mesos_credentials(&flags), None),
+            tls: errors.unwrap_or(tls, None),
+            client_tls: errors.unwrap_or(client_tls, None),
             authority,
             reload,
-            realm: asked.http_realm,
-            master: asked.master,
-            hostname: asked.hostname,
+            realm: flags.http_realm,
+            master: flags.master,
+            hostname: flags.hostname,
         }
     }
 
     /// `host:port` of masters; ZooKeeper is asked until it names one.
-    pub async fn masters(&self) -> Vec<String> {
+    pub async fn resolve_masters(&self) -> Vec<String> {
         let url = match &self.master {
-            Masters::Named(masters) => return masters.clone(),
-            Masters::Published(url) => url,
+            MasterSource::Addresses(masters) => return masters.clone(),
+            MasterSource::ZooKeeper(url) => url,
         };
-        let mut detector = Detector::start(url.clone(), PUBLISHED);
+        let mut detector = LeaderDetector::start(url.clone(), ZOOKEEPER_TIMEOUT);
         loop {
             if let Some(leader) = detector.leader() {
                 return vec![leader];
@@ -116,9 +121,9 @@ impl Surroundings {
     ///
     /// # Errors
     /// No connection could ever be made.
-    pub fn cluster(&self, masters: &[String]) -> Result<Api> {
+    pub fn operator_client(&self, masters: &[String]) -> Result<Api> {
         let mut cluster = Api::new(masters)?;
-        if let Some(tls) = &self.client {
+        if let Some(tls) = &self.client_tls {
             cluster = cluster.tls(tls)?;
         }
         Ok(match &self.credentials {
@@ -128,17 +133,17 @@ impl Surroundings {
     }
 
     /// `host:port` at which others reach this process, that is bound to `bound`.
-    pub fn node(&self, bound: SocketAddr) -> String {
+    pub fn advertised_address(&self, bound: SocketAddr) -> String {
         let host = match (&self.hostname, bound.ip().is_unspecified()) {
             (Some(name), _) => name.clone(),
             (None, false) => bound.ip().to_string(),
             (None, true) => {
                 let masters = match &self.master {
-                    Masters::Named(masters) => masters.clone(),
-                    Masters::Published(url) => url.servers().to_vec(),
+                    MasterSource::Addresses(masters) => masters.clone(),
+                    MasterSource::ZooKeeper(url) => url.servers().to_vec(),
                 };
-                let told = own_ip(&masters).unwrap_or(IpAddr::from([127, 0, 0, 1]));
-                own_hostname(told, false)
+                let ip = detect_own_ip(&masters).unwrap_or(IpAddr::from([127, 0, 0, 1]));
+                default_hostname(ip, false)
             }
         };
         match host.contains(':') {
@@ -149,42 +154,48 @@ impl Surroundings {
 }
 
 /// Who may use this scheduler. With any account nobody else may.
-fn authority(asked: &Asked, start: &Start, reload: &Reload) -> Result<Live<Authority>> {
-    match (&asked.http_credentials, &asked.credentials) {
+fn build_authority(
+    flags: &ProcessFlags,
+    start: &StartupInfo,
+    reload: &Reloader,
+) -> Result<Reloadable<BasicAuthenticator>> {
+    match (&flags.http_credentials, &flags.credentials) {
         (Some(_), Some(_)) => {
             anyhow::bail!("--http_credentials and --credentials: give one of them")
         }
-        (Some(Account { principal, secret }), None) => {
-            let one = json!({"credentials": [{"principal": principal, "secret": secret.0}]});
-            let one = auth::Credentials::parse(&one.to_string()).context("--http_credentials")?;
-            let authority = Authority::with(one)
+        (Some(BasicCredentials { principal, secret }), None) => {
+            let single_account =
+                json!({"credentials": [{"principal": principal, "secret": secret.0}]});
+            let single_account = auth::Credentials::parse(&single_account.to_string())
+                .context("--http_credentials")?;
+            let authority = BasicAuthenticator::new(single_account)
                 .require(Realm::ReadOnly, true)
                 .require(Realm::ReadWrite, true);
-            Ok(Live::fixed(authority))
+            Ok(Reloadable::fixed(authority))
         }
         (None, path) => {
             let realms = [Realm::ReadOnly, Realm::ReadWrite].map(|it| (("credentials", &None), it));
-            let accounts = Accounts::new(("credentials", path), &realms);
-            let accounts = accounts.certified(tls::asked(&start.common));
-            Ok(accounts.live(reload)?)
+            let accounts = AuthConfig::new(("credentials", path), &realms);
+            let accounts = accounts.with_client_certs(tls::client_cert_mode(&start.common));
+            Ok(accounts.load_live(reload)?)
         }
     }
 }
 
 /// What masters are shown.
-fn credentials(asked: &Asked) -> Result<Option<Credentials>> {
-    if asked.mesos_authentication == Some(false) {
+fn mesos_credentials(flags: &ProcessFlags) -> Result<Option<Credentials>> {
+    if flags.mesos_authentication == Some(false) {
         return Ok(None);
     }
-    let given = asked.mesos_authentication_secret.as_ref();
-    let file = asked.mesos_authentication_secret_file.as_ref();
-    let secret = secret(given, file).map_err(anyhow::Error::from_boxed)?;
-    match (asked.mesos_authentication_principal.clone(), secret) {
+    let inline_secret = flags.mesos_authentication_secret.as_ref();
+    let file = flags.mesos_authentication_secret_file.as_ref();
+    let secret = read_secret(inline_secret, file).map_err(anyhow::Error::from_boxed)?;
+    match (flags.mesos_authentication_principal.clone(), secret) {
         (Some(principal), Some(secret)) => Ok(Some(Credentials { principal, secret })),
         (None, Some(_)) => {
             anyhow::bail!("the secret is of nobody: --mesos_authentication_principal says of whom")
         }
-        (_, None) if asked.mesos_authentication == Some(true) => {
+        (_, None) if flags.mesos_authentication == Some(true) => {
             anyhow::bail!("--mesos_authentication needs --mesos_authentication_secret_file")
         }
         (_, None) => Ok(None),

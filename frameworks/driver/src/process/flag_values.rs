@@ -2,16 +2,16 @@
 
 use std::{path::PathBuf, time::Duration};
 use tepui_server::{
-    flags::value::{Problem, Value, list},
-    zookeeper::Url,
+    flags::value::{FlagValue, FlagValueError, split_list},
+    zookeeper::ZkUrl,
 };
 
 /// Milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Millis(pub Duration);
 
-impl Value for Millis {
-    fn parse(text: &str) -> Result<Self, Problem> {
+impl FlagValue for Millis {
+    fn parse(text: &str) -> Result<Self, FlagValueError> {
         u64::parse(text).map(|it| Millis(Duration::from_millis(it)))
     }
 }
@@ -20,35 +20,35 @@ impl Value for Millis {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Seconds(pub Duration);
 
-impl Value for Seconds {
-    fn parse(text: &str) -> Result<Self, Problem> {
+impl FlagValue for Seconds {
+    fn parse(text: &str) -> Result<Self, FlagValueError> {
         u64::parse(text).map(|it| Seconds(Duration::from_secs(it)))
     }
 }
 
 /// Where the masters are.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Masters {
+pub enum MasterSource {
     /// `host:port` each; those that are not named are learned of.
-    Named(Vec<String>),
+    Addresses(Vec<String>),
     /// The leader publishes itself there.
-    Published(Url),
+    ZooKeeper(ZkUrl),
 }
 
-impl Value for Masters {
-    fn parse(text: &str) -> Result<Self, Problem> {
+impl FlagValue for MasterSource {
+    fn parse(text: &str) -> Result<Self, FlagValueError> {
         if text.starts_with("zk://") {
-            return Ok(Masters::Published(Url::parse(text)?));
+            return Ok(MasterSource::ZooKeeper(ZkUrl::parse(text)?));
         }
-        let plain = |it: &str| {
+        let strip_url = |it: &str| {
             let it = it.strip_prefix("http://").unwrap_or(it);
             it.trim_end_matches('/').to_owned()
         };
-        let masters: Vec<String> = list(text).map(plain).collect();
+        let masters: Vec<String> = split_list(text).map(strip_url).collect();
         match masters.iter().find(|it| !it.contains(':')) {
             _ if masters.is_empty() => Err("expected HOST:PORT of a master".into()),
             Some(other) => Err(format!("{other:?} has no port: expected HOST:PORT").into()),
-            None => Ok(Masters::Named(masters)),
+            None => Ok(MasterSource::Addresses(masters)),
         }
     }
 }
@@ -63,29 +63,29 @@ impl std::fmt::Debug for Password {
     }
 }
 
-impl Value for Password {
-    fn parse(text: &str) -> Result<Self, Problem> {
+impl FlagValue for Password {
+    fn parse(text: &str) -> Result<Self, FlagValueError> {
         Ok(Password(text.to_owned()))
     }
 
-    fn shown(_: &str) -> String {
+    fn display(_: &str) -> String {
         "***".to_owned()
     }
 }
 
 /// `user:password`
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Account {
+pub struct BasicCredentials {
     /// Who it is.
     pub principal: String,
     /// What proves it.
     pub secret: Password,
 }
 
-impl Value for Account {
-    fn parse(text: &str) -> Result<Self, Problem> {
+impl FlagValue for BasicCredentials {
+    fn parse(text: &str) -> Result<Self, FlagValueError> {
         match text.split_once(':') {
-            Some((principal, secret)) if !principal.is_empty() => Ok(Account {
+            Some((principal, secret)) if !principal.is_empty() => Ok(BasicCredentials {
                 principal: principal.to_owned(),
                 secret: Password(secret.to_owned()),
             }),
@@ -93,24 +93,26 @@ impl Value for Account {
         }
     }
 
-    fn shown(text: &str) -> String {
+    fn display(text: &str) -> String {
         let user = text.split(':').next().unwrap_or_default();
         format!("{user}:***")
     }
 }
 
 /// The secret that masters are shown, itself or in a file.
-pub(super) fn secret(
-    given: Option<&Password>,
+pub(super) fn read_secret(
+    inline_secret: Option<&Password>,
     file: Option<&PathBuf>,
-) -> Result<Option<String>, Problem> {
-    match (given, file) {
+) -> Result<Option<String>, FlagValueError> {
+    match (inline_secret, file) {
         (Some(Password(secret)), _) => Ok(Some(secret.clone())),
         (None, Some(path)) => {
-            let shown = path.display();
+            let display_path = path.display();
             let text = std::fs::read_to_string(path);
             let text = text.map_err(|error| {
-                format!("--mesos_authentication_secret_file: {shown} cannot be read: {error}")
+                format!(
+                    "--mesos_authentication_secret_file: {display_path} cannot be read: {error}"
+                )
             })?;
             Ok(Some(text.trim_end_matches(['\r', '\n']).to_owned()))
         }
@@ -123,27 +125,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn masters_are_named_as_marathon_names_them() {
-        let named = |text| match Masters::parse(text) {
-            Ok(Masters::Named(masters)) => masters.join(" "),
-            Ok(Masters::Published(url)) => url.to_string(),
-            Err(problem) => problem.to_string(),
+    fn master_flag_is_parsed_like_marathon() {
+        let parse = |text| match MasterSource::parse(text) {
+            Ok(MasterSource::Addresses(masters)) => masters.join(" "),
+            Ok(MasterSource::ZooKeeper(url)) => url.to_string(),
+            Err(error) => error.to_string(),
         };
-        for (text, meant) in [
+        for (text, expected) in [
             ("a:5050", "a:5050"),
             ("http://a:5050/, b:5050", "a:5050 b:5050"),
             ("zk://a:2181,b:2181/mesos", "zk://a:2181,b:2181/mesos"),
             ("", "expected HOST:PORT of a master"),
             ("a", "\"a\" has no port: expected HOST:PORT"),
         ] {
-            assert_eq!(named(text), meant, "{text}");
+            assert_eq!(parse(text), expected, "{text}");
         }
     }
 
     #[test]
-    fn passwords_are_not_shown() {
-        assert_eq!(Account::shown("ann:secret"), "ann:***");
-        let account = Account::parse("ann:hu:sh").unwrap();
+    fn passwords_are_redacted() {
+        assert_eq!(BasicCredentials::display("ann:secret"), "ann:***");
+        let account = BasicCredentials::parse("ann:hu:sh").unwrap();
         assert_eq!(account.secret.0, "hu:sh");
         assert!(!format!("{account:?}").contains("sh\""));
     }

@@ -5,11 +5,11 @@
 mod config;
 pub mod flag_values;
 
-pub use config::{Asked, Surroundings};
+pub use config::{ProcessConfig, ProcessFlags};
 
 use crate::{
-    Options, Service,
-    api::{self, Doors},
+    RuntimeOptions, SendScheduler,
+    api::{self, SchedulerApi},
 };
 use anyhow::{Context as _, Result};
 use axum::Router;
@@ -18,10 +18,11 @@ use std::{ffi::OsString, io::Write as _, net::SocketAddr, path::Path, process::E
 use tepui_driver_machine::Scheduler;
 use tepui_operator_api::Api;
 use tepui_server::{
-    flags::{Parsed, Start, Table},
-    listener::{Listener, Stop},
-    startup_errors::Problems,
-    startup, system, tls,
+    flags::{FlagTable, ParsedFlags, StartupInfo},
+    listener::{Listener, ShutdownSignal},
+    startup,
+    startup_errors::StartupErrors,
+    system, tls,
 };
 use tokio::{
     signal::unix::{SignalKind, signal},
@@ -29,30 +30,30 @@ use tokio::{
 };
 
 /// One that is set up, and not started yet.
-pub trait Program: Sized {
+pub trait SchedulerProgram: Sized {
     /// Its own flags.
     type Flags;
     /// What decides in it.
-    type Scheduler: Service;
+    type Scheduler: SendScheduler;
 
     /// All of its flags.
-    const TABLE: Table<Self::Flags>;
+    const FLAG_TABLE: FlagTable<Self::Flags>;
     /// Where operators put a file for each.
-    const FOLDER: &'static str;
+    const CONFIG_DIR: &'static str;
     /// The header in which those who pass a request on name themselves.
-    const VIA: HeaderName;
+    const VIA_HEADER: HeaderName;
 
     /// What its flags mean. What cannot be used is written down, and replaced.
-    fn read(parsed: Parsed<Self::Flags>, wrong: &mut Problems) -> Self;
+    fn from_flags(parsed: ParsedFlags<Self::Flags>, errors: &mut StartupErrors) -> Self;
 
     /// How it was started, beside its own flags.
-    fn start(&self) -> &Start;
+    fn startup_info(&self) -> &StartupInfo;
 
     /// Where it is.
-    fn surroundings(&self) -> &Surroundings;
+    fn process_config(&self) -> &ProcessConfig;
 
     /// What it is called among frameworks. All of a name are one scheduler.
-    fn name(&self) -> &str;
+    fn framework_name(&self) -> &str;
 
     /// What the machine is told, when others reach this process at `url`.
     fn settings(&self, url: &str) -> <Self::Scheduler as Scheduler>::Settings;
@@ -61,11 +62,11 @@ pub trait Program: Sized {
     ///
     /// # Errors
     /// A part of it cannot be made.
-    fn open(self, port: Port<Self::Scheduler>) -> Result<Router>;
+    fn build_router(self, context: ServerContext<Self::Scheduler>) -> Result<Router>;
 }
 
 /// A port that is open, and the way to who answers there.
-pub struct Port<S: Service> {
+pub struct ServerContext<S: SendScheduler> {
     /// Where this process listens.
     pub address: SocketAddr,
     /// `host:port` at which others reach it.
@@ -73,22 +74,22 @@ pub struct Port<S: Service> {
     /// The same as a URL.
     pub url: String,
     /// Finds the leader.
-    pub doors: Doors<S>,
+    pub api: SchedulerApi<S>,
     /// The masters, for what is not a scheduler's business.
     pub cluster: Api,
     /// The end of the process.
-    pub stop: Stop,
+    pub stop: ShutdownSignal,
 }
 
 /// A scheduler that runs in this process, with its port.
-pub struct Running<S: Service> {
+pub struct RunningScheduler<S: SendScheduler> {
     address: SocketAddr,
-    scheduler: crate::Handle<S>,
-    stop: Stop,
+    scheduler: crate::SchedulerHandle<S>,
+    stop: ShutdownSignal,
     server: JoinHandle<()>,
 }
 
-impl<S: Service> Running<S> {
+impl<S: SendScheduler> RunningScheduler<S> {
     /// Where it listens.
     pub fn address(&self) -> SocketAddr {
         self.address
@@ -108,57 +109,59 @@ impl<S: Service> Running<S> {
 ///
 /// # Errors
 /// Flags that cannot be used, an address that is taken.
-pub async fn start<P: Program>(flags: &[String]) -> Result<Running<P::Scheduler>> {
-    let parsed = P::TABLE.parse(flags.iter().cloned(), [], None)?;
-    let mut wrong = Problems::default();
-    let program = P::read(parsed, &mut wrong);
-    wrong.finish()?;
-    open(program).await
+pub async fn start<P: SchedulerProgram>(
+    flags: &[String],
+) -> Result<RunningScheduler<P::Scheduler>> {
+    let parsed = P::FLAG_TABLE.parse(flags.iter().cloned(), [], None)?;
+    let mut errors = StartupErrors::default();
+    let program = P::from_flags(parsed, &mut errors);
+    errors.finish()?;
+    start_program(program).await
 }
 
-async fn open<P: Program>(program: P) -> Result<Running<P::Scheduler>> {
-    let around = program.surroundings().clone();
-    let listener = Listener::bind(around.listen).await?;
+async fn start_program<P: SchedulerProgram>(program: P) -> Result<RunningScheduler<P::Scheduler>> {
+    let config = program.process_config().clone();
+    let listener = Listener::bind(config.listen).await?;
     let address = listener.address();
-    let node = around.node(address);
-    let url = format!("{}://{node}", tls::scheme(around.tls.as_ref()));
-    let masters = around.masters().await;
-    let cluster = around.cluster(&masters)?;
-    let scheduler = crate::start::<P::Scheduler>(Options {
+    let node = config.advertised_address(address);
+    let url = format!("{}://{node}", tls::scheme(config.tls.as_ref()));
+    let masters = config.resolve_masters().await;
+    let cluster = config.operator_client(&masters)?;
+    let scheduler = crate::start::<P::Scheduler>(RuntimeOptions {
         masters,
-        credentials: around.credentials,
-        tls: around.client.clone(),
-        folder: program.name().to_owned(),
+        credentials: config.credentials,
+        tls: config.client_tls.clone(),
+        key_prefix: program.framework_name().to_owned(),
         settings: program.settings(&url),
         url: url.clone(),
     })?;
-    let doors = Doors::new(
+    let scheduler_api = SchedulerApi::new(
         scheduler.clone(),
-        api::Settings {
-            via: P::VIA,
+        api::ApiSettings {
+            via_header: P::VIA_HEADER,
             node: node.clone(),
-            authority: around.authority.clone(),
-            realm: around.realm,
-            tls: around.client,
+            authority: config.authority.clone(),
+            realm: config.realm,
+            tls: config.client_tls,
         },
     )?;
-    let stop = Stop::new();
-    let name = node.rsplit_once(':').map_or(&*node, |it| it.0);
+    let stop = ShutdownSignal::new();
+    let hostname = node.rsplit_once(':').map_or(&*node, |it| it.0);
     let listener = listener
-        .named(name)
-        .over(around.tls)
-        .knowing(around.authority);
-    let router = program.open(Port {
+        .with_host_name(hostname)
+        .with_tls(config.tls)
+        .with_authority(config.authority);
+    let router = program.build_router(ServerContext {
         address,
         node,
         url,
-        doors,
+        api: scheduler_api,
         cluster,
         stop: stop.clone(),
     })?;
-    tokio::spawn(around.reload.run(stop.clone()));
+    tokio::spawn(config.reload.run(stop.clone()));
     let server = tokio::spawn(listener.serve(router, stop.clone()));
-    Ok(Running {
+    Ok(RunningScheduler {
         address,
         scheduler,
         stop,
@@ -168,78 +171,79 @@ async fn open<P: Program>(program: P) -> Result<Running<P::Scheduler>> {
 
 /// The words of the command line, without the program's name.
 pub fn arguments() -> impl Iterator<Item = String> {
-    std::env::args_os().skip(1).map(text)
+    std::env::args_os().skip(1).map(to_lossy_string)
 }
 
-fn text(word: OsString) -> String {
-    word.to_string_lossy().into_owned()
+fn to_lossy_string(argument: OsString) -> String {
+    argument.to_string_lossy().into_owned()
 }
 
 /// The binary: with the flags of the command line and the environment, until a signal.
-pub async fn run<P: Program>(arguments: impl Iterator<Item = String>) -> ExitCode {
-    tepui_server::system::do_without_large_pages();
-    let environment = std::env::vars_os().map(|(name, value)| (text(name), text(value)));
-    let folder = Some(Path::new(P::FOLDER));
-    let parsed = match P::TABLE.parse(arguments, environment, folder) {
+pub async fn run<P: SchedulerProgram>(arguments: impl Iterator<Item = String>) -> ExitCode {
+    tepui_server::system::disable_transparent_huge_pages();
+    let environment =
+        std::env::vars_os().map(|(name, value)| (to_lossy_string(name), to_lossy_string(value)));
+    let config_dir = Some(Path::new(P::CONFIG_DIR));
+    let parsed = match P::FLAG_TABLE.parse(arguments, environment, config_dir) {
         Ok(parsed) => parsed,
         Err(text) => {
-            startup::say(&text.to_string());
+            startup::print_line(&text.to_string());
             return ExitCode::SUCCESS;
         }
     };
-    let mut wrong = Problems::default();
-    let program = P::read(parsed, &mut wrong);
-    if program.start().common.check {
-        startup::port("http_port", program.surroundings().listen, &mut wrong);
-        return startup::report(P::TABLE.binary, program.start(), &wrong);
+    let mut errors = StartupErrors::default();
+    let program = P::from_flags(parsed, &mut errors);
+    if program.startup_info().common.check {
+        startup::check_port("http_port", program.process_config().listen, &mut errors);
+        return startup::print_check_report(P::FLAG_TABLE.binary, program.startup_info(), &errors);
     }
-    let outcome = match wrong.finish() {
+    let result = match errors.finish() {
         Ok(()) => serve(program).await,
-        Err(wrong) => Err(wrong.into()),
+        Err(errors) => Err(errors.into()),
     };
-    match outcome {
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            let _ = writeln!(std::io::stderr(), "{}: {error:#}", P::TABLE.binary);
+            let _ = writeln!(std::io::stderr(), "{}: {error:#}", P::FLAG_TABLE.binary);
             ExitCode::FAILURE
         }
     }
 }
 
-async fn serve<P: Program>(program: P) -> Result<()> {
-    let binary = P::TABLE.binary;
-    startup::log(binary, program.start())?;
-    system::raise_open_files();
-    let around = program.surroundings();
-    around.reload.at_hangup()?;
-    let scheme = tls::scheme(around.tls.as_ref());
-    let is_open = !around.authority.now().has_accounts();
+async fn serve<P: SchedulerProgram>(program: P) -> Result<()> {
+    let binary = P::FLAG_TABLE.binary;
+    startup::init_logging(binary, program.startup_info())?;
+    system::raise_open_file_limit();
+    let config = program.process_config();
+    config.reload.reload_on_sighup()?;
+    let scheme = tls::scheme(config.tls.as_ref());
+    let is_unauthenticated = !config.authority.current().is_enabled();
     let running = tokio::select! {
-        running = open(program) => running?,
-        signalled = end() => return signalled,
+        running = start_program(program) => running?,
+        signal_result = wait_for_shutdown_signal() => return signal_result,
     };
     let address = running.address();
-    if is_open && !address.ip().is_loopback() {
+    if is_unauthenticated && !address.ip().is_loopback() {
         tracing::warn!(
             %address,
             "without an account everybody may run commands here: --credentials closes this"
         );
     }
-    startup::say(&match address.ip().is_loopback() {
+    startup::print_line(&match address.ip().is_loopback() {
         true => format!(
             "{binary} listens on {scheme}://{address}, for this machine alone (to open it to the \
              network: --credentials, or --http_address=0.0.0.0)"
         ),
         false => format!("{binary} listens on {scheme}://{address}"),
     });
-    let signalled = end().await;
+    let signal_result = wait_for_shutdown_signal().await;
     tracing::info!("stopping");
     running.shutdown().await;
-    signalled
+    signal_result
 }
 
 /// Waits for SIGINT or SIGTERM.
-async fn end() -> Result<()> {
+async fn wait_for_shutdown_signal() -> Result<()> {
     let mut terminate = signal(SignalKind::terminate()).context("SIGTERM")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("SIGINT")?;
     tokio::select! {

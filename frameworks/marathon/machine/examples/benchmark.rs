@@ -4,10 +4,13 @@
 
 use serde_json::json;
 use std::collections::BTreeMap;
-use tepui_driver_machine::{Input, Moment, Output, Row, Scheduler, Ticket, Timestamp, Write};
+use tepui_driver_machine::{
+    Now, RecordWrite, RequestId, Scheduler, SchedulerInput, SchedulerOutput, StoredRecord,
+    Timestamp,
+};
 use tepui_marathon_machine::{
-    Ask, Note, PathId, Reply, Services, Settings,
-    command::{Change, Origin},
+    CommandReply, MarathonCommand, MarathonScheduler, PathId, Settings, TimestampedEvent,
+    command::{RequestOrigin, RequestedChange},
 };
 use tepui_model::{
     Resources,
@@ -16,69 +19,75 @@ use tepui_model::{
 };
 
 /// Time on a processor: other work on the machine does not count.
-fn clock() -> u64 {
-    let text = std::fs::read_to_string("/proc/self/schedstat").expect("Linux");
-    let first = text.split(' ').next().and_then(|it| it.parse().ok());
+fn cpu_time_nanos() -> u64 {
+    let schedstat = std::fs::read_to_string("/proc/self/schedstat").expect("Linux");
+    let first = schedstat.split(' ').next().and_then(|it| it.parse().ok());
     first.expect("nanoseconds")
 }
 
-struct World {
-    services: Services,
-    rows: BTreeMap<String, Row>,
-    now: Moment,
+struct Harness {
+    services: MarathonScheduler,
+    records: BTreeMap<String, StoredRecord>,
+    now: Now,
     steps: u32,
-    spent: u64,
+    cpu_nanos: u64,
 }
 
-impl World {
-    fn step(&mut self, input: Input<Ask>) -> Output<Reply, Note> {
-        let began = clock();
+impl Harness {
+    fn step(
+        &mut self,
+        input: SchedulerInput<MarathonCommand>,
+    ) -> SchedulerOutput<CommandReply, TimestampedEvent> {
+        let started_at = cpu_time_nanos();
         let mut output = self.services.step(self.now, input);
-        self.spent += clock() - began;
+        self.cpu_nanos += cpu_time_nanos() - started_at;
         self.steps += 1;
-        self.services.room().note(&output.write);
-        for write in output.write.drain(..) {
+        self.services.storage_quota().apply_writes(&output.writes);
+        for write in output.writes.drain(..) {
             match write {
-                Write::Put(row) => drop(self.rows.insert(row.name.clone(), row)),
-                Write::Remove(name) => drop(self.rows.remove(&name)),
+                RecordWrite::Put(record) => drop(self.records.insert(record.name.clone(), record)),
+                RecordWrite::Remove(name) => drop(self.records.remove(&name)),
             }
         }
         output
     }
 
-    fn ask(&mut self, change: Change) {
-        let ask = Ask {
+    fn submit(&mut self, change: RequestedChange) {
+        let command = MarathonCommand {
             change,
             force: false,
             dry_run: false,
             queue: false,
-            origin: Origin::default(),
+            origin: RequestOrigin::default(),
         };
-        let output = self.step(Input::Ask(Ticket(1), ask));
-        let reply = output.reply.first().map(|(_, it)| it);
-        assert!(matches!(reply, Some(Reply::Deploys { .. })), "{reply:?}");
+        let output = self.step(SchedulerInput::Command(RequestId(1), command));
+        let reply = output.replies.first().map(|(_, it)| it);
+        assert!(
+            matches!(reply, Some(CommandReply::DeploymentStarted { .. })),
+            "{reply:?}"
+        );
     }
 
     /// What the last steps took.
-    fn report(&mut self, what: &str) {
-        let (spent, steps) = (self.spent as f64 / 1e6, self.steps);
-        println!("{what:<44} {spent:>9.2} ms in {steps} steps");
-        (self.spent, self.steps) = (0, 0);
+    fn report(&mut self, phase: &str) {
+        let (spent, steps) = (self.cpu_nanos as f64 / 1e6, self.steps);
+        println!("{phase:<44} {spent:>9.2} ms in {steps} steps");
+        (self.cpu_nanos, self.steps) = (0, 0);
     }
 }
 
 /// One after the other, each with room for a hundred tasks.
-fn offer(number: usize) -> wire::Offer {
+fn make_offer(index: usize) -> wire::Offer {
     let resources = Resources::parse("cpus:10;mem:10000;disk:10000;ports:[31000-31999]", "*");
     let resources = resources.expect("resources").allocate(&"*".into());
     wire::Offer {
         id: wire::OfferId {
-            value: format!("O{number}"),
+            value: format!("O{index}"),
         },
         agent_id: wire::AgentId {
-            value: format!("8d2f4a0e-5c1b-4f0a-9d53-0e2b7c9a1f64-S{number}"),
+            value: format!("8d2f4a0e-5c1b-4f0a-9d53-0e2b7c9a1f64-S{index}"),
         },
-        hostname: format!("host-{number}.example.org"),
+        hostname: format!("host-{index}.example.org"),
         resources: resources.to_wire(),
         allocation_info: Some(wire::resource::AllocationInfo {
             role: Some("*".into()),
@@ -87,8 +96,8 @@ fn offer(number: usize) -> wire::Offer {
     }
 }
 
-fn running(task: &TaskInfo) -> Input<Ask> {
-    Input::Status(Box::new(TaskStatus {
+fn running_update(task: &TaskInfo) -> SchedulerInput<MarathonCommand> {
+    SchedulerInput::StatusUpdate(Box::new(TaskStatus {
         task_id: task.task_id.clone(),
         agent_id: Some(task.agent_id.clone()),
         state: TaskState::TaskRunning as i32,
@@ -97,31 +106,32 @@ fn running(task: &TaskInfo) -> Input<Ask> {
 }
 
 fn main() {
-    let mut arguments = std::env::args().skip(1).filter_map(|it| it.parse().ok());
-    let apps: usize = arguments.next().unwrap_or(1000);
-    let instances: usize = arguments.next().unwrap_or(10);
+    let mut args = std::env::args().skip(1).filter_map(|it| it.parse().ok());
+    let apps: usize = args.next().unwrap_or(1000);
+    let instances: usize = args.next().unwrap_or(10);
     let settings = Settings {
         max_instances_per_offer: Some(100),
         ..Settings::default()
     };
-    let now = Moment {
-        at: Instant::ZERO,
+    let now = Now {
+        monotonic: Instant::ZERO,
         wall: Timestamp(1_767_225_600_000),
     };
-    let mut world = World {
-        services: Services::birth(settings.clone(), Vec::new(), now, 1).expect("a birth"),
-        rows: BTreeMap::new(),
+    let mut world = Harness {
+        services: MarathonScheduler::recover(settings.clone(), Vec::new(), now, 1)
+            .expect("a birth"),
+        records: BTreeMap::new(),
         now,
         steps: 0,
-        spent: 0,
+        cpu_nanos: 0,
     };
-    let _ = world.step(Input::Subscribed {
-        framework: wire::FrameworkId {
+    let _ = world.step(SchedulerInput::Subscribed {
+        framework_id: wire::FrameworkId {
             value: "framework".into(),
         },
         region: None,
     });
-    let update = |id: String, body: serde_json::Value| Change::Update {
+    let update = |id: String, body: serde_json::Value| RequestedChange::UpdateApp {
         app: PathId::new(&id),
         body: body.into(),
         partial: true,
@@ -129,14 +139,14 @@ fn main() {
     };
     let body = json!({"cmd": "sleep 1000", "cpus": 0.01, "mem": 8, "instances": instances});
     for app in 0..apps {
-        world.ask(update(format!("/group{}/app{app}", app % 10), body.clone()));
+        world.submit(update(format!("/group{}/app{app}", app % 10), body.clone()));
     }
     world.report("apps are made");
     let (mut launched, mut offers) = (Vec::new(), 0);
     while launched.len() < apps * instances {
-        let some = (offers..offers + 100).map(offer).collect();
+        let batch = (offers..offers + 100).map(make_offer).collect();
         offers += 100;
-        let calls = world.step(Input::Offers(some)).call;
+        let calls = world.step(SchedulerInput::Offers(batch)).calls;
         let accepts = calls.into_iter().filter_map(|it| it.accept);
         let launches = accepts.flat_map(|it| it.operations);
         let launches = launches.filter_map(|it| it.launch);
@@ -144,21 +154,28 @@ fn main() {
     }
     world.report("instances are launched");
     for task in &launched {
-        let _ = world.step(running(task));
+        let _ = world.step(running_update(task));
     }
     world.report("they run");
     for app in 0..apps.min(100) {
         let body = json!({"instances": instances + 1});
-        world.ask(update(format!("/group{}/app{app}", app % 10), body));
+        world.submit(update(format!("/group{}/app{app}", app % 10), body));
     }
     world.report("apps are scaled");
-    let rows: Vec<Row> = world.rows.into_values().collect();
-    let bytes: usize = rows.iter().map(|it| it.name.len() + it.value.len()).sum();
-    println!("{} rows with {bytes} bytes", rows.len());
+    let records: Vec<StoredRecord> = world.records.into_values().collect();
+    let bytes: usize = records
+        .iter()
+        .map(|it| it.name.len() + it.value.len())
+        .sum();
+    println!("{} rows with {bytes} bytes", records.len());
     for _ in 0..3 {
-        let (rows, began) = (rows.clone(), clock());
-        let services = Services::birth(settings.clone(), rows, now, 2).expect("a birth");
-        println!("a birth: {:.1} ms", (clock() - began) as f64 / 1e6);
+        let (records, started_at) = (records.clone(), cpu_time_nanos());
+        let services =
+            MarathonScheduler::recover(settings.clone(), records, now, 2).expect("a birth");
+        println!(
+            "a birth: {:.1} ms",
+            (cpu_time_nanos() - started_at) as f64 / 1e6
+        );
         drop(services);
     }
 }

@@ -12,7 +12,7 @@ use std::fmt;
 
 /// Any JSON. Of several equal keys in an object the last counts.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Json {
+pub enum OrderedJson {
     /// `null`
     Null,
     /// `true` or `false`
@@ -22,16 +22,16 @@ pub enum Json {
     /// `"a"`
     String(String),
     /// `[1, 2]`
-    Array(Vec<Json>),
+    Array(Vec<OrderedJson>),
     /// `{"b": 1, "a": 2}`
-    Object(IndexMap<String, Json>),
+    Object(IndexMap<String, OrderedJson>),
 }
 
-impl Json {
+impl OrderedJson {
     /// What an object has under this name.
-    pub fn get(&self, name: &str) -> Option<&Json> {
+    pub fn get(&self, name: &str) -> Option<&OrderedJson> {
         match self {
-            Json::Object(fields) => fields.get(name),
+            OrderedJson::Object(fields) => fields.get(name),
             _ => None,
         }
     }
@@ -39,104 +39,106 @@ impl Json {
     /// The text, if it is one.
     pub fn as_str(&self) -> Option<&str> {
         match self {
-            Json::String(text) => Some(text),
+            OrderedJson::String(string) => Some(string),
             _ => None,
         }
     }
 }
 
-impl From<Value> for Json {
-    fn from(value: Value) -> Json {
+impl From<Value> for OrderedJson {
+    fn from(value: Value) -> OrderedJson {
         match value {
-            Value::Null => Json::Null,
-            Value::Bool(flag) => Json::Bool(flag),
-            Value::Number(number) => Json::Number(number),
-            Value::String(text) => Json::String(text),
-            Value::Array(items) => Json::Array(items.into_iter().map(Json::from).collect()),
+            Value::Null => OrderedJson::Null,
+            Value::Bool(flag) => OrderedJson::Bool(flag),
+            Value::Number(number) => OrderedJson::Number(number),
+            Value::String(string) => OrderedJson::String(string),
+            Value::Array(items) => {
+                OrderedJson::Array(items.into_iter().map(OrderedJson::from).collect())
+            }
             Value::Object(fields) => {
                 let fields = fields.into_iter();
-                Json::Object(fields.map(|(key, it)| (key, it.into())).collect())
+                OrderedJson::Object(fields.map(|(key, it)| (key, it.into())).collect())
             }
         }
     }
 }
 
-impl fmt::Display for Json {
-    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
-        to.write_str(&serde_json::to_string(self).map_err(|_| fmt::Error)?)
+impl fmt::Display for OrderedJson {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&serde_json::to_string(self).map_err(|_| fmt::Error)?)
     }
 }
 
-impl Serialize for Json {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+impl Serialize for OrderedJson {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self {
-            Json::Null => to.serialize_unit(),
-            Json::Bool(flag) => to.serialize_bool(*flag),
-            Json::Number(number) => number.serialize(to),
-            Json::String(text) => to.serialize_str(text),
-            Json::Array(items) => to.collect_seq(items),
-            Json::Object(fields) => to.collect_map(fields),
+            OrderedJson::Null => serializer.serialize_unit(),
+            OrderedJson::Bool(flag) => serializer.serialize_bool(*flag),
+            OrderedJson::Number(number) => number.serialize(serializer),
+            OrderedJson::String(string) => serializer.serialize_str(string),
+            OrderedJson::Array(items) => serializer.collect_seq(items),
+            OrderedJson::Object(fields) => serializer.collect_map(fields),
         }
     }
 }
 
-impl<'de> Deserialize<'de> for Json {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Json, D::Error> {
-        from.deserialize_any(Reader)
+impl<'de> Deserialize<'de> for OrderedJson {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<OrderedJson, D::Error> {
+        deserializer.deserialize_any(OrderedJsonVisitor)
     }
 }
 
-struct Reader;
+struct OrderedJsonVisitor;
 
-impl<'de> Visitor<'de> for Reader {
-    type Value = Json;
+impl<'de> Visitor<'de> for OrderedJsonVisitor {
+    type Value = OrderedJson;
 
-    fn expecting(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
-        to.write_str("JSON")
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("JSON")
     }
 
-    fn visit_unit<E>(self) -> Result<Json, E> {
-        Ok(Json::Null)
+    fn visit_unit<E>(self) -> Result<OrderedJson, E> {
+        Ok(OrderedJson::Null)
     }
 
-    fn visit_bool<E>(self, flag: bool) -> Result<Json, E> {
-        Ok(Json::Bool(flag))
+    fn visit_bool<E>(self, flag: bool) -> Result<OrderedJson, E> {
+        Ok(OrderedJson::Bool(flag))
     }
 
-    fn visit_i64<E>(self, number: i64) -> Result<Json, E> {
-        Ok(Json::Number(number.into()))
+    fn visit_i64<E>(self, number: i64) -> Result<OrderedJson, E> {
+        Ok(OrderedJson::Number(number.into()))
     }
 
-    fn visit_u64<E>(self, number: u64) -> Result<Json, E> {
-        Ok(Json::Number(number.into()))
+    fn visit_u64<E>(self, number: u64) -> Result<OrderedJson, E> {
+        Ok(OrderedJson::Number(number.into()))
     }
 
-    fn visit_f64<E>(self, number: f64) -> Result<Json, E> {
-        Ok(Number::from_f64(number).map_or(Json::Null, Json::Number))
+    fn visit_f64<E>(self, number: f64) -> Result<OrderedJson, E> {
+        Ok(Number::from_f64(number).map_or(OrderedJson::Null, OrderedJson::Number))
     }
 
-    fn visit_str<E>(self, text: &str) -> Result<Json, E> {
-        Ok(Json::String(text.to_owned()))
+    fn visit_str<E>(self, string: &str) -> Result<OrderedJson, E> {
+        Ok(OrderedJson::String(string.to_owned()))
     }
 
-    fn visit_string<E>(self, text: String) -> Result<Json, E> {
-        Ok(Json::String(text))
+    fn visit_string<E>(self, string: String) -> Result<OrderedJson, E> {
+        Ok(OrderedJson::String(string))
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut from: A) -> Result<Json, A::Error> {
+    fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<OrderedJson, A::Error> {
         let mut items = Vec::new();
-        while let Some(item) = from.next_element()? {
+        while let Some(item) = seq.next_element()? {
             items.push(item);
         }
-        Ok(Json::Array(items))
+        Ok(OrderedJson::Array(items))
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut from: A) -> Result<Json, A::Error> {
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<OrderedJson, A::Error> {
         let mut fields = IndexMap::new();
-        while let Some((key, value)) = from.next_entry()? {
+        while let Some((key, value)) = map.next_entry()? {
             fields.insert(key, value);
         }
-        Ok(Json::Object(fields))
+        Ok(OrderedJson::Object(fields))
     }
 }
 
@@ -145,10 +147,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn objects_keep_their_order_and_the_last_of_equal_keys() {
-        let text = r#"{"b":[1,-2,0.5,1e400],"a":{"z":null,"y":true},"b":"x"}"#;
-        assert!(serde_json::from_str::<Json>(text).is_err(), "1e400");
-        let read: Json = serde_json::from_str(&text.replace(",1e400", "")).unwrap();
-        assert_eq!(read.to_string(), r#"{"b":"x","a":{"z":null,"y":true}}"#);
+    fn preserves_key_order_and_keeps_last_duplicate() {
+        let input = r#"{"b":[1,-2,0.5,1e400],"a":{"z":null,"y":true},"b":"x"}"#;
+        assert!(serde_json::from_str::<OrderedJson>(input).is_err(), "1e400");
+        let parsed: OrderedJson = serde_json::from_str(&input.replace(",1e400", "")).unwrap();
+        assert_eq!(parsed.to_string(), r#"{"b":"x","a":{"z":null,"y":true}}"#);
     }
 }

@@ -3,16 +3,19 @@
 //! Whatever needs no more than the request is checked before (`api`, `definition`); what rests on
 //! other apps, on deployments or on instances is decided here, in the order in which it arrives.
 
-use crate::{App, DeploymentId, Json, PathId, Version, deployment::Step, instance::InstanceId};
+use crate::{
+    App, DeploymentId, OrderedJson, PathId, Version, deployment::DeploymentStep,
+    instance::InstanceId,
+};
 use bytes::Bytes;
 use std::{fmt, sync::Arc};
-use tepui_driver_machine::Unfit;
+use tepui_driver_machine::StorageLimitError;
 
 /// A change that a client asks for.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Ask {
+pub struct MarathonCommand {
     /// What.
-    pub change: Change,
+    pub change: RequestedChange,
     /// Deployments in its way are cancelled.
     pub force: bool,
     /// Nothing is done; the answer is the plan.
@@ -20,12 +23,12 @@ pub struct Ask {
     /// It waits for deployments in its way instead of being refused.
     pub queue: bool,
     /// Who asks, for the events: address, and path of the request.
-    pub origin: Origin,
+    pub origin: RequestOrigin,
 }
 
 /// Who asks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Origin {
+pub struct RequestOrigin {
     /// The client's address.
     pub address: String,
     /// The path of the request.
@@ -38,39 +41,39 @@ pub struct Origin {
 ///
 /// Bodies travel as JSON: what an update means depends on what is there when its turn comes.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Change {
+pub enum RequestedChange {
     /// `POST /v2/apps`: a new app.
-    Create(Json),
+    CreateApp(OrderedJson),
     /// `PUT` and `PATCH` of one app.
-    Update {
+    UpdateApp {
         /// The one that the request names.
         app: PathId,
         /// What is said of it.
-        body: Json,
+        body: OrderedJson,
         /// What is left out stays as it is; otherwise it takes its default.
         partial: bool,
         /// It is made if it is not there.
         create: bool,
     },
     /// `PUT` and `PATCH` of several apps in one step.
-    UpdateAll {
+    UpdateApps {
         /// What is said of each, with its id.
-        apps: Vec<Json>,
+        apps: Vec<OrderedJson>,
         /// What is left out stays as it is; otherwise it takes its default.
         partial: bool,
         /// Apps that are not there are made.
         create: bool,
     },
     /// `DELETE /v2/apps/ID`
-    Delete(PathId),
+    DeleteApp(PathId),
     /// `POST /v2/apps/ID/restart`
-    Restart(PathId),
+    RestartApp(PathId),
     /// `POST` of a group.
-    CreateGroup(PathId, Json),
+    CreateGroup(PathId, OrderedJson),
     /// `PUT` of a group: its new content, `version` or `scaleBy`.
-    UpdateGroup(PathId, Json),
+    UpdateGroup(PathId, OrderedJson),
     /// `PATCH` of a group: `enforceRole`.
-    PatchGroup(PathId, Json),
+    PatchGroup(PathId, OrderedJson),
     /// `DELETE` of a group; of the root: everything.
     DeleteGroup(PathId),
     /// Ends instances.
@@ -83,29 +86,29 @@ pub enum Change {
         wipe: bool,
     },
     /// `DELETE /v2/deployments/ID`: goes back, or with `force` stays where it is.
-    Cancel(DeploymentId),
+    CancelDeployment(DeploymentId),
     /// `DELETE /v2/queue/ID/delay`: the pause after failures ends now.
-    EndDelay(PathId),
+    ResetDelay(PathId),
     /// What a secret is from now on; `None`: there is none of this name. Tasks get what it is when they
     /// are launched.
-    Secret(String, Option<Confidential>),
+    SetSecret(String, Option<SecretValue>),
 }
 
 /// What no log may have.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Confidential(pub Bytes);
+pub struct SecretValue(pub Bytes);
 
-impl fmt::Debug for Confidential {
-    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(to, "({} bytes)", self.0.len())
+impl fmt::Debug for SecretValue {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "({} bytes)", self.0.len())
     }
 }
 
 /// What came of an ask.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Reply {
+pub enum CommandReply {
     /// It is accepted: this deployment leads there.
-    Deploys {
+    DeploymentStarted {
         /// Its name.
         id: DeploymentId,
         /// The new version.
@@ -116,74 +119,81 @@ pub enum Reply {
         created: bool,
     },
     /// These end; they are shown as they were.
-    Kills(Vec<Arc<crate::Instance>>),
+    Killed(Vec<Arc<crate::Instance>>),
     /// The plan of a dry run.
-    Plan(Vec<Step>),
+    Plan(Vec<DeploymentStep>),
     /// Done, with nothing to say.
     Done,
     /// Nothing was done.
-    Refused(Refusal),
+    Rejected(CommandRejection),
 }
 
 /// Why nothing was done.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Refusal {
+pub enum CommandRejection {
     /// 400: the request makes no sense.
     Malformed(String),
     /// 403: too many deployments, or not allowed.
     Forbidden(String),
     /// 404: it is not there; the text names it.
-    Absent(String),
+    NotFound(String),
     /// 409: the name is taken.
-    Taken(String),
+    AlreadyExists(String),
     /// 409: these deployments are in its way.
     Locked(Vec<DeploymentId>),
     /// 507: no more can be kept.
-    Full(String),
+    QuotaExceeded(String),
     /// 422: something is named that is not known, and no field is to blame.
-    Unclear(String),
+    Unprocessable(String),
     /// 422: fields that cannot be read, and why.
-    Unread(Vec<Problem>),
+    UnparsableFields(Vec<FieldError>),
     /// 422: fields that can be read, and what is wrong with each.
-    Invalid(Vec<Problem>),
+    InvalidFields(Vec<FieldError>),
 }
 
 /// What clients are told of a body that cannot be read.
-pub(crate) const UNREAD: &str = "Invalid JSON";
+pub(crate) const INVALID_JSON_MESSAGE: &str = "Invalid JSON";
 
 /// What clients are told of a body whose fields do not go together.
-pub(crate) const INVALID: &str = "Object is not valid";
+pub(crate) const INVALID_OBJECT_MESSAGE: &str = "Object is not valid";
 
 /// What clients are told of deployments in their way: Marathon's words, which scripts compare.
-pub(crate) const LOCKED: &str = "App is locked by one or more deployments. Override with the option \
+pub(crate) const LOCKED_MESSAGE: &str = "App is locked by one or more deployments. Override with the option \
      '?force=true'. View details at '/v2/deployments/<DEPLOYMENT_ID>'.";
 
-impl From<Unfit> for Refusal {
-    fn from(unfit: Unfit) -> Refusal {
-        match unfit {
-            Unfit::Full { .. } => Refusal::Full(unfit.to_string()),
-            _ => Refusal::Malformed(unfit.to_string()),
+impl From<StorageLimitError> for CommandRejection {
+    fn from(error: StorageLimitError) -> CommandRejection {
+        match error {
+            StorageLimitError::QuotaExceeded { .. } => {
+                CommandRejection::QuotaExceeded(error.to_string())
+            }
+            _ => CommandRejection::Malformed(error.to_string()),
         }
     }
 }
 
-impl fmt::Display for Refusal {
-    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+impl fmt::Display for CommandRejection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Refusal::Malformed(why)
-            | Refusal::Forbidden(why)
-            | Refusal::Absent(why)
-            | Refusal::Taken(why)
-            | Refusal::Full(why)
-            | Refusal::Unclear(why) => to.write_str(why),
-            Refusal::Locked(_) => to.write_str(LOCKED),
-            Refusal::Unread(problems) | Refusal::Invalid(problems) => {
-                let is_read = matches!(self, Refusal::Invalid(_));
-                to.write_str(if is_read { INVALID } else { UNREAD })?;
-                let mut mark = ':';
-                for Problem { path, errors } in problems {
-                    write!(to, "{mark} {path}: {}", errors.join(", "))?;
-                    mark = ';';
+            CommandRejection::Malformed(message)
+            | CommandRejection::Forbidden(message)
+            | CommandRejection::NotFound(message)
+            | CommandRejection::AlreadyExists(message)
+            | CommandRejection::QuotaExceeded(message)
+            | CommandRejection::Unprocessable(message) => f.write_str(message),
+            CommandRejection::Locked(_) => f.write_str(LOCKED_MESSAGE),
+            CommandRejection::UnparsableFields(field_errors)
+            | CommandRejection::InvalidFields(field_errors) => {
+                let was_parsed = matches!(self, CommandRejection::InvalidFields(_));
+                f.write_str(if was_parsed {
+                    INVALID_OBJECT_MESSAGE
+                } else {
+                    INVALID_JSON_MESSAGE
+                })?;
+                let mut separator = ':';
+                for FieldError { path, errors } in field_errors {
+                    write!(f, "{separator} {path}: {}", errors.join(", "))?;
+                    separator = ';';
                 }
                 Ok(())
             }
@@ -193,7 +203,7 @@ impl fmt::Display for Refusal {
 
 /// What is wrong with a field.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Problem {
+pub struct FieldError {
     /// As Marathon writes paths: `/healthChecks(0)/portIndex`; `/` for the whole.
     pub path: String,
     /// What is wrong, and what would be right.

@@ -1,6 +1,6 @@
 //! A deployment: steps that lead from what was wanted to what is wanted.
 
-use crate::{PathId, Version, state::Changes};
+use crate::{PathId, Version, state::RootGroupChanges};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,8 +16,8 @@ use tepui_model::id::Uuid;
 pub struct DeploymentId(pub u128);
 
 impl fmt::Display for DeploymentId {
-    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(&Uuid(self.0.to_be_bytes()), to)
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(&Uuid(self.0.to_be_bytes()), f)
     }
 }
 
@@ -36,21 +36,21 @@ impl FromStr for DeploymentId {
 }
 
 impl Serialize for DeploymentId {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        to.collect_str(self)
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
     }
 }
 
 impl<'de> Deserialize<'de> for DeploymentId {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<DeploymentId, D::Error> {
-        let text = String::deserialize(from)?;
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<DeploymentId, D::Error> {
+        let text = String::deserialize(deserializer)?;
         text.parse().map_err(D::Error::custom)
     }
 }
 
 impl fmt::Debug for DeploymentId {
-    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, to)
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
     }
 }
 
@@ -62,28 +62,28 @@ pub struct Deployment {
     /// The version of the root group that it leads to.
     pub version: Version,
     /// One after the other. They stay as they are, and each step that is done makes another deployment of this one.
-    pub steps: Arc<[Step]>,
+    pub steps: Arc<[DeploymentStep]>,
     /// The one under way, from 0.
-    pub current: usize,
+    pub current_step: usize,
     /// Since when that one is under way.
-    pub since: Timestamp,
+    pub step_started_at: Timestamp,
     /// What it changes, as it was before and as it will be.
-    pub changes: Arc<Changes>,
+    pub changes: Arc<RootGroupChanges>,
     /// Deployments that it waits for, since somebody asked to wait; it has not begun while there are any.
     pub waits_for: BTreeSet<DeploymentId>,
     /// When it gives up and goes back, if it may not last forever.
     pub deadline: Option<Timestamp>,
     /// It takes back another one. Nothing leads back from there.
-    pub returns: bool,
+    pub is_rollback: bool,
     /// Apps that go back further than to what it found, since that has failed meanwhile: to which version, or to none.
-    pub back: BTreeMap<PathId, Option<Version>>,
+    pub rollback_versions: BTreeMap<PathId, Option<Version>>,
     /// Agents whose instance has given way in this step, where each is to have one, and on which no new one works yet.
-    pub emptied: BTreeMap<PathId, BTreeSet<String>>,
+    pub vacated_agents: BTreeMap<PathId, BTreeSet<String>>,
 }
 
 impl Deployment {
     /// The apps that its steps touch, each once: no other deployment touches them meanwhile.
-    pub fn affected(&self) -> BTreeSet<&PathId> {
+    pub fn affected_apps(&self) -> BTreeSet<&PathId> {
         let actions = self.steps.iter().flat_map(|it| &it.actions);
         actions.map(|it| &it.app).collect()
     }
@@ -91,14 +91,14 @@ impl Deployment {
 
 /// Things that are done side by side.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Step {
+pub struct DeploymentStep {
     /// They touch different apps.
-    pub actions: Vec<Action>,
+    pub actions: Vec<DeploymentAction>,
 }
 
 /// One thing that is done to an app.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Action {
+pub struct DeploymentAction {
     /// What.
     pub kind: ActionKind,
     /// To which app.

@@ -2,9 +2,9 @@
 
 use crate::{
     App, Deployment, DeploymentId, PathId, Version,
-    command::Origin,
+    command::RequestOrigin,
     definition::HealthCheck,
-    deployment::Step,
+    deployment::DeploymentStep,
     instance::{Condition, Instance, InstanceId},
 };
 use std::sync::Arc;
@@ -12,50 +12,50 @@ use tepui_driver_machine::Timestamp;
 
 /// An event, with its time. `api::events` writes it as Marathon does.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Note {
+pub struct TimestampedEvent {
     /// When it happened.
-    pub at: Timestamp,
+    pub timestamp: Timestamp,
     /// What happened.
-    pub event: Event,
+    pub event: MarathonEvent,
 }
 
 /// Kinds of events, by Marathon's names.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Event {
+pub enum MarathonEvent {
     /// `api_post_event`: a client defined this app.
-    Defined(Origin, Arc<App>),
+    ApiPost(RequestOrigin, Arc<App>),
     /// `group_change_success`
     GroupChanged(PathId, Version),
     /// `group_change_failed`
-    GroupRefused(PathId, Version, String),
+    GroupChangeFailed(PathId, Version, String),
     /// `deployment_info`: this step begins.
-    StepBegins(Arc<Deployment>, Step),
+    DeploymentStepStarted(Arc<Deployment>, DeploymentStep),
     /// `deployment_step_success`
-    StepDone(Arc<Deployment>, Step),
+    DeploymentStepSucceeded(Arc<Deployment>, DeploymentStep),
     /// `deployment_success`
-    Deployed(Arc<Deployment>),
+    DeploymentSucceeded(Arc<Deployment>),
     /// `deployment_failed`
     DeploymentFailed(Arc<Deployment>, String),
     /// `app_terminated_event`
-    Terminated(PathId),
+    AppTerminated(PathId),
     /// `status_update_event`: of the instance as it is now, with the task's state and message.
-    Status(Arc<Instance>, &'static str, String),
+    StatusUpdate(Arc<Instance>, &'static str, String),
     /// `instance_changed_event`: with the condition to show.
     InstanceChanged(Arc<Instance>, Condition),
     /// `instance_health_changed_event`
-    HealthChanged(Arc<Instance>, Option<bool>),
+    InstanceHealthChanged(Arc<Instance>, Option<bool>),
     /// `failed_health_check_event`
-    CheckFailed(Arc<Instance>, HealthCheck),
+    HealthCheckFailed(Arc<Instance>, HealthCheck),
     /// `health_status_changed_event`
-    Alive(Arc<Instance>, bool),
+    HealthStatusChanged(Arc<Instance>, bool),
     /// `add_health_check_event`
-    CheckAdded(PathId, Version, HealthCheck),
+    HealthCheckAdded(PathId, Version, HealthCheck),
     /// `remove_health_check_event`
-    CheckRemoved(PathId),
+    HealthCheckRemoved(PathId),
     /// `unhealthy_instance_kill_event`
-    UnhealthyKilled(Arc<Instance>, String),
+    UnhealthyInstanceKilled(Arc<Instance>, String),
     /// `unknown_instance_terminated_event`
-    UnknownTerminated(InstanceId, Condition),
+    UnknownInstanceTerminated(InstanceId, Condition),
     /// Ours, `deployment_waits`: somebody asked to wait for these.
-    Queued(DeploymentId, Vec<DeploymentId>),
+    DeploymentQueued(DeploymentId, Vec<DeploymentId>),
 }

@@ -3,11 +3,11 @@
 use crate::{App, PathId, Version};
 use serde::{Deserialize, Serialize};
 use std::{fmt, sync::Arc};
-use tepui_driver_machine::{Timestamp, constraint::Agent};
+use tepui_driver_machine::{Timestamp, constraint::AgentFields};
 use tepui_model::id::Uuid;
 
 /// What one health check says of an instance.
-pub use tepui_driver_machine::health::Health;
+pub use tepui_driver_machine::health::HealthCheckState;
 
 /// Names an instance for its whole life, over restarts of its task: `shop_web.instance-<uuid>`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -20,13 +20,13 @@ pub struct InstanceId {
 
 impl InstanceId {
     /// The id of its task in this incarnation (1 is the first): `shop_web.instance-<uuid>._app.1`.
-    pub fn task(&self, incarnation: u32) -> String {
+    pub fn task_id(&self, incarnation: u32) -> String {
         format!("{self}._app.{incarnation}")
     }
 
     /// Whose a task is, and in which incarnation: [`InstanceId::task`] backwards. An instance's own id
     /// has incarnation 0. `None` for ids that are not ours.
-    pub fn of_task(id: &str) -> Option<(InstanceId, u32)> {
+    pub fn from_task_id(id: &str) -> Option<(InstanceId, u32)> {
         let (app, rest) = id.rsplit_once(".instance-")?;
         let (uuid, rest) = rest.split_at_checked(36)?;
         let incarnation = match rest.strip_prefix("._app.") {
@@ -43,15 +43,15 @@ impl InstanceId {
 }
 
 impl fmt::Display for InstanceId {
-    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let uuid = Uuid(self.uuid.to_be_bytes());
-        write!(to, "{}.instance-{uuid}", self.app.flat())
+        write!(f, "{}.instance-{uuid}", self.app.to_task_id_prefix())
     }
 }
 
 impl fmt::Debug for InstanceId {
-    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, to)
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
     }
 }
 
@@ -71,7 +71,7 @@ pub struct Instance {
     /// How many tasks it had; 0 before the first.
     pub incarnation: u32,
     /// Where its task runs, or ran. `None` before it was launched.
-    pub place: Option<Arc<Place>>,
+    pub location: Option<Arc<TaskLocation>>,
     /// When its task was launched.
     pub staged_at: Option<Timestamp>,
     /// When its task was first seen running.
@@ -79,15 +79,15 @@ pub struct Instance {
     /// Addresses of its task, as its agent reports them.
     pub addresses: Vec<String>,
     /// What its health checks say, in the order of the definition; empty without.
-    pub health: Vec<Health>,
+    pub health: Vec<HealthCheckState>,
     /// What its readiness check said last; `None` before the first answer, or without a check.
-    pub readiness: Option<Readiness>,
+    pub readiness: Option<ReadinessResult>,
     /// What its check, which is only reported, found last.
-    pub check: Option<Found>,
+    pub check: Option<TaskCheckResult>,
     /// What is reserved for it, if it stays where its volumes are.
     pub reservation: Option<Arc<Reservation>>,
     /// Its task is to end, also when another one is to follow.
-    pub is_ending: bool,
+    pub is_restarting: bool,
 }
 
 /// What is wanted of an instance.
@@ -139,7 +139,7 @@ pub enum Condition {
 
 impl Condition {
     /// Whether its task has ended for good.
-    pub fn is_over(self) -> bool {
+    pub fn is_terminal(self) -> bool {
         use Condition::*;
         matches!(
             self,
@@ -149,33 +149,33 @@ impl Condition {
 
     /// Whether there is, or may be, a task of it.
     pub fn has_task(self) -> bool {
-        !self.is_over() && self != Condition::Scheduled
+        !self.is_terminal() && self != Condition::Scheduled
     }
 }
 
 /// Where a task runs, and with what.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Place {
+pub struct TaskLocation {
     /// The agent's id.
     pub agent_id: String,
     /// The agent's name, region, zone and attributes.
-    pub agent: Agent,
+    pub agent: AgentFields,
     /// Ports on the host, in the order of the definition; a port that is not mapped is left out.
     pub ports: Vec<u16>,
 }
 
 /// What a readiness check said.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Readiness {
+pub struct ReadinessResult {
     /// Whether it was one of the answers that say yes.
     pub is_ready: bool,
     /// The answer, where the definition asks for it.
-    pub response: Option<Response>,
+    pub response: Option<ReadinessResponse>,
 }
 
 /// An answer by HTTP.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Response {
+pub struct ReadinessResponse {
     /// Its status.
     pub status: u16,
     /// The type of its body.
@@ -186,7 +186,7 @@ pub struct Response {
 
 /// What a check found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Found {
+pub enum TaskCheckResult {
     /// The status of an answer; `None`: there was none.
     Http(Option<u16>),
     /// Whether there was a connection.
@@ -217,13 +217,13 @@ impl LocalVolume {
     /// Its name, by which agents know it: `shop_db#data#<uuid>`.
     pub fn persistence_id(&self, app: &PathId) -> String {
         let uuid = Uuid(self.uuid.to_be_bytes());
-        format!("{}#{}#{uuid}", app.flat(), self.container_path)
+        format!("{}#{}#{uuid}", app.to_task_id_prefix(), self.container_path)
     }
 }
 
 /// How the last task of an app that failed has ended: `lastTaskFailure`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Failure {
+pub struct TaskFailure {
     /// The id of the task.
     pub task_id: String,
     /// Its state: `TASK_FAILED`.
@@ -235,7 +235,7 @@ pub struct Failure {
     /// The agent's id.
     pub agent_id: Option<String>,
     /// When it was heard.
-    pub at: Timestamp,
+    pub failed_at: Timestamp,
     /// What it ran.
     pub version: Version,
 }
@@ -245,16 +245,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_of_tasks_lead_back_to_their_instances() {
+    fn task_id_round_trips_to_instance_id() {
         let id = InstanceId {
             app: PathId::new("/shop/dots.and-dashes"),
             uuid: 0x5211_6080_fa3f_11f1_88e3_0242_756f_ca6a,
         };
-        let task = id.task(3);
+        let task = id.task_id(3);
         let uuid = "52116080-fa3f-11f1-88e3-0242756fca6a";
         assert_eq!(task, format!("shop_dots.and-dashes.instance-{uuid}._app.3"));
-        assert_eq!(InstanceId::of_task(&task), Some((id.clone(), 3)));
-        assert_eq!(InstanceId::of_task(&id.to_string()), Some((id, 0)));
+        assert_eq!(InstanceId::from_task_id(&task), Some((id.clone(), 3)));
+        assert_eq!(InstanceId::from_task_id(&id.to_string()), Some((id, 0)));
         for other in [
             "none",
             "web.1234",
@@ -262,7 +262,7 @@ mod tests {
             &format!("{task}x"),
             "a.instance-é",
         ] {
-            assert_eq!(InstanceId::of_task(other), None, "{other}");
+            assert_eq!(InstanceId::from_task_id(other), None, "{other}");
         }
     }
 }

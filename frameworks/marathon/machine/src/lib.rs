@@ -19,30 +19,30 @@
 //! - A version of a definition never changes.
 
 pub mod api;
-pub mod command;
 pub mod body;
-pub mod update;
+pub mod command;
 pub mod definition;
 pub mod deployment;
+pub mod event;
 #[doc(hidden)]
 pub mod fuzzing;
 pub mod instance;
 mod launch;
-pub mod event;
-pub mod path;
 pub mod offer_rejections;
+pub mod path;
 pub mod scheduler;
 pub mod settings;
 pub mod state;
+pub mod update;
 
-pub use command::{Ask, Refusal, Reply};
-pub use body::Json;
+pub use body::OrderedJson;
+pub use command::{CommandRejection, CommandReply, MarathonCommand};
 pub use definition::App;
 pub use deployment::{Deployment, DeploymentId};
+pub use event::TimestampedEvent;
 pub use instance::{Instance, InstanceId};
-pub use event::Note;
 pub use path::PathId;
-pub use scheduler::Services;
+pub use scheduler::MarathonScheduler;
 pub use settings::Settings;
 pub use state::State;
 /// When a definition was accepted: its version.

@@ -2,86 +2,98 @@
 
 use crate::{
     App, Instance,
-    state::{Queued, View},
+    state::{LaunchQueueEntry, SchedulerView},
 };
 use prost::Message;
 use std::collections::BTreeMap;
 use tepui_driver_machine::{
     Timestamp,
-    constraint::Spread,
-    offer_matching::{Demand, Reason, Room, Terms},
+    constraint::ConstraintTracker,
+    offer_matching::{MatchContext, MismatchReason, OfferRemainder, ResourceRequirements},
 };
 use tepui_model::wire;
 
 /// What agents offered last, ready to be asked about: by role.
-pub struct Rooms(BTreeMap<String, Vec<Offered>>);
+pub struct LastOffers(BTreeMap<String, Vec<DecodedOffer>>);
 
 /// An offer of which something is wanted.
 #[derive(Clone, Debug)]
-pub struct Offered {
+pub struct DecodedOffer {
     /// As it came.
     pub offer: wire::Offer,
     /// When.
-    pub at: Timestamp,
-    room: Room,
+    pub received_at: Timestamp,
+    remainder: OfferRemainder,
 }
 
-impl Rooms {
+impl LastOffers {
     /// The last offer of each agent. All other things that decide are as they were `now`.
-    pub fn new(view: &View, now: Timestamp) -> Rooms {
-        let terms = Terms {
+    pub fn new(view: &SchedulerView, now: Timestamp) -> LastOffers {
+        let context = MatchContext {
             now,
-            ..view.terms.clone()
+            ..view.match_context.clone()
         };
-        let mut rooms: BTreeMap<String, Vec<Offered>> = BTreeMap::new();
-        for ((role, _), it) in &view.offers {
-            let offer = wire::Offer::decode(it.offer.clone()).ok();
+        let mut by_role: BTreeMap<String, Vec<DecodedOffer>> = BTreeMap::new();
+        for ((role, _), last_offer) in &view.offers {
+            let offer = wire::Offer::decode(last_offer.offer.clone()).ok();
             // One that makes no sense was declined.
-            let room = offer.as_ref().and_then(|it| Room::new(it, &terms).ok());
-            if let (Some(offer), Some(room)) = (offer, room) {
-                let at = it.at;
-                let offered = Offered { offer, at, room };
-                rooms.entry(role.clone()).or_default().push(offered);
+            let remainder = offer
+                .as_ref()
+                .and_then(|it| OfferRemainder::new(it, &context).ok());
+            if let (Some(offer), Some(remainder)) = (offer, remainder) {
+                let received_at = last_offer.received_at;
+                let decoded = DecodedOffer {
+                    offer,
+                    received_at,
+                    remainder,
+                };
+                by_role.entry(role.clone()).or_default().push(decoded);
             }
         }
-        Rooms(rooms)
+        LastOffers(by_role)
     }
 
     /// The agents that something cannot be launched on, each with the first reason. No more than `most`
     /// are asked.
-    pub fn refusals<'a>(
+    pub fn rejections<'a>(
         &'a self,
-        view: &View,
-        queued: &Queued,
-        most: usize,
-    ) -> impl Iterator<Item = (&'a Offered, Reason)> + use<'a> {
+        view: &SchedulerView,
+        queued: &LaunchQueueEntry,
+        limit: usize,
+    ) -> impl Iterator<Item = (&'a DecodedOffer, MismatchReason)> + use<'a> {
         let instances = view.state.instances.get(&queued.app.id);
         let instances = instances.into_iter().flat_map(|it| it.values());
         let instances: Vec<&Instance> = instances.map(|it| &**it).collect();
-        let (demand, others) = (demand(queued, &instances), spread(&queued.app, &instances));
-        let rooms = self.0.get(&queued.app.role).into_iter().flatten();
-        let refusal = move |it: &Offered| it.room.refusal(&demand, &others);
-        rooms
-            .take(most)
-            .filter_map(move |it| Some((it, refusal(it)?)))
+        let (requirements, tracker) = (
+            next_requirements(queued, &instances),
+            constraint_tracker(&queued.app, &instances),
+        );
+        let offers = self.0.get(&queued.app.role).into_iter().flatten();
+        let mismatch =
+            move |it: &DecodedOffer| it.remainder.mismatch_reason(&requirements, &tracker);
+        offers
+            .take(limit)
+            .filter_map(move |it| Some((it, mismatch(it)?)))
     }
 }
 
 /// What the next one needs. Where all that wait have volumes somewhere, it is these.
-fn demand(queued: &Queued, instances: &[&Instance]) -> Demand {
-    let mut demand = (*queued.demand).clone();
+fn next_requirements(queued: &LaunchQueueEntry, instances: &[&Instance]) -> ResourceRequirements {
+    let mut requirements = (*queued.requirements).clone();
     let mut waiting = instances.iter().filter(|it| it.is_waiting());
-    if let Some(claim) = &mut demand.claim {
-        claim.is_new = waiting.any(|it| it.reservation.is_none());
+    if let Some(reservation) = &mut requirements.reservation {
+        reservation.is_new = waiting.any(|it| it.reservation.is_none());
     }
-    demand
+    requirements
 }
 
-fn spread(app: &App, instances: &[&Instance]) -> Spread {
+fn constraint_tracker(app: &App, instances: &[&Instance]) -> ConstraintTracker {
     // Definitions are checked: their constraints can be used.
-    let mut spread = Spread::new(&app.constraints).unwrap_or_default();
-    let others = instances.iter().filter(|it| it.is_spread_with(Some(app)));
-    let places = others.filter_map(|it| it.place.as_ref());
-    places.for_each(|it| spread.add(&it.agent));
-    spread
+    let mut tracker = ConstraintTracker::new(&app.constraints).unwrap_or_default();
+    let others = instances
+        .iter()
+        .filter(|it| it.counts_for_constraints(Some(app)));
+    let locations = others.filter_map(|it| it.location.as_ref());
+    locations.for_each(|it| tracker.add(&it.agent));
+    tracker
 }

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use std::{borrow::Borrow, fmt, sync::Arc};
 
 /// Bytes of a path: rows are named by it, and each of its groups has one of its own.
-pub(crate) const LONGEST: usize = 350;
+pub(crate) const MAX_PATH_BYTES: usize = 350;
 
 /// An absolute path without `.` and `..`: `/` for the root, otherwise `/` before each segment.
 ///
@@ -21,10 +21,10 @@ impl PathId {
     /// From a text as people write it: without a slash in front it is relative to a group, `..` leads
     /// up from anywhere, slashes too many do nothing. Of one that is too long so much is left that it still is, which
     /// nothing can be made of, and nothing is called.
-    pub fn resolve(text: &str, group: &PathId) -> PathId {
-        let base = (!text.starts_with('/')).then_some(group);
+    pub fn resolve(input: &str, group: &PathId) -> PathId {
+        let base = (!input.starts_with('/')).then_some(group);
         let mut segments: Vec<&str> = base.iter().flat_map(|it| it.segments()).collect();
-        for segment in start(text).split('/') {
+        for segment in truncate_overlong(input).split('/') {
             match segment {
                 "" | "." => {}
                 ".." => drop(segments.pop()),
@@ -32,7 +32,7 @@ impl PathId {
             }
         }
         let path = format!("/{}", segments.join("/"));
-        PathId(start(&path).into())
+        PathId(truncate_overlong(&path).into())
     }
 
     /// From a text that is a path already.
@@ -58,19 +58,19 @@ impl PathId {
 
     /// The group that it is in; `None` for the root.
     pub fn parent(&self) -> Option<PathId> {
-        let (above, _) = self.0.rsplit_once('/').filter(|_| !self.is_root())?;
-        Some(match above {
+        let (parent, _) = self.0.rsplit_once('/').filter(|_| !self.is_root())?;
+        Some(match parent {
             "" => PathId::root(),
-            above => PathId(above.into()),
+            parent => PathId(parent.into()),
         })
     }
 
     /// One segment, or several, below it.
     #[must_use]
-    pub fn join(&self, below: &str) -> PathId {
+    pub fn join(&self, relative: &str) -> PathId {
         match self.is_root() {
-            true => PathId(format!("/{below}").into()),
-            false => PathId(format!("{}/{below}", self.0).into()),
+            true => PathId(format!("/{relative}").into()),
+            false => PathId(format!("{}/{relative}", self.0).into()),
         }
     }
 
@@ -81,7 +81,7 @@ impl PathId {
     }
 
     /// As ids of tasks begin: `shop_web`. A segment has no `_`, so that leads back.
-    pub fn flat(&self) -> String {
+    pub fn to_task_id_prefix(&self) -> String {
         self.0.trim_start_matches('/').replace('/', "_")
     }
 
@@ -92,33 +92,34 @@ impl PathId {
 }
 
 /// As much of a text as shows that it is too long for a path.
-fn start(text: &str) -> &str {
-    &text[..text.floor_char_boundary(2 * LONGEST)]
+fn truncate_overlong(input: &str) -> &str {
+    &input[..input.floor_char_boundary(2 * MAX_PATH_BYTES)]
 }
 
 /// Whether a text can be resolved to a path.
-pub(crate) fn is_path(text: &str) -> bool {
-    let mut segments = text.split('/').filter(|it| !it.is_empty());
-    (1..=LONGEST).contains(&text.len()) && segments.all(|it| it == ".." || is_segment(it))
+pub(crate) fn is_valid_path(path: &str) -> bool {
+    let mut segments = path.split('/').filter(|it| !it.is_empty());
+    (1..=MAX_PATH_BYTES).contains(&path.len())
+        && segments.all(|it| it == ".." || is_valid_segment(it))
 }
 
 /// Segments that the API has its own use for at the end of a path.
-pub(crate) const RESERVED: [&str; 3] = ["restart", "tasks", "versions"];
+pub(crate) const RESERVED_SEGMENTS: [&str; 3] = ["restart", "tasks", "versions"];
 
 /// Whether a group can be there. Paths of requests may be anything.
-pub(crate) fn is_group(id: &PathId) -> bool {
+pub(crate) fn is_valid_group_id(id: &PathId) -> bool {
     let last = id.segments().next_back();
-    id.segments().all(is_segment) && !last.is_some_and(|it| RESERVED.contains(&it))
+    id.segments().all(is_valid_segment) && !last.is_some_and(|it| RESERVED_SEGMENTS.contains(&it))
 }
 
 /// Whether a text is the name of an app or a group: parts of lower case letters, digits, and dashes
 /// inside, joined by dots.
-pub(crate) fn is_segment(text: &str) -> bool {
-    let plain = |it: u8| it.is_ascii_lowercase() || it.is_ascii_digit();
-    text.split('.').map(str::as_bytes).all(|part| {
+pub(crate) fn is_valid_segment(segment: &str) -> bool {
+    let is_alphanumeric = |it: u8| it.is_ascii_lowercase() || it.is_ascii_digit();
+    segment.split('.').map(str::as_bytes).all(|part| {
         let ends = part.first().zip(part.last());
-        ends.is_some_and(|(first, last)| plain(*first) && plain(*last))
-            && part.iter().all(|it| plain(*it) || *it == b'-')
+        ends.is_some_and(|(first, last)| is_alphanumeric(*first) && is_alphanumeric(*last))
+            && part.iter().all(|it| is_alphanumeric(*it) || *it == b'-')
     })
 }
 
@@ -129,14 +130,14 @@ impl Borrow<str> for PathId {
 }
 
 impl fmt::Display for PathId {
-    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
-        to.write_str(&self.0)
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
     }
 }
 
 impl fmt::Debug for PathId {
-    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
-        to.write_str(&self.0)
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
     }
 }
 
@@ -145,9 +146,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_are_resolved_in_their_group() {
+    fn resolves_paths_relative_to_a_group() {
         let shop = PathId::new("/shop");
-        for (text, path) in [
+        for (input, path) in [
             ("web", "/shop/web"),
             ("/web", "/web"),
             ("../web/", "/web"),
@@ -155,24 +156,24 @@ mod tests {
             ("//a//b/../c", "/a/c"),
             ("..", "/"),
         ] {
-            assert!(is_path(text), "{text}");
-            assert_eq!(PathId::resolve(text, &shop).as_str(), path);
+            assert!(is_valid_path(input), "{input}");
+            assert_eq!(PathId::resolve(input, &shop).as_str(), path);
         }
-        for text in ["", "Web", "a_b", "-a", "a.", "a..b", "..."] {
-            assert!(!is_path(text), "{text}");
+        for input in ["", "Web", "a_b", "-a", "a.", "a..b", "..."] {
+            assert!(!is_valid_path(input), "{input}");
         }
-        assert!(is_path("api.example.com/v2-1"));
+        assert!(is_valid_path("api.example.com/v2-1"));
         let long = "/a".repeat(200_000);
-        assert!(!is_path(&long));
+        assert!(!is_valid_path(&long));
         let mut path = PathId::root();
         for _ in 0..3 {
             path = PathId::resolve(&long[1..], &path);
-            assert!((LONGEST + 1..=2 * LONGEST).contains(&path.as_str().len()));
+            assert!((MAX_PATH_BYTES + 1..=2 * MAX_PATH_BYTES).contains(&path.as_str().len()));
         }
     }
 
     #[test]
-    fn paths_know_their_groups() {
+    fn parent_join_and_is_within_follow_the_hierarchy() {
         let (root, shop, web) = (
             PathId::root(),
             PathId::new("/shop"),
@@ -189,7 +190,7 @@ mod tests {
         assert!(web.is_within(&shop) && web.is_within(&root) && shop.is_within(&shop));
         assert!(!PathId::new("/shopping").is_within(&shop) && !shop.is_within(&web));
         assert_eq!(
-            (web.flat(), web.task_name()),
+            (web.to_task_id_prefix(), web.task_name()),
             ("shop_web".into(), "web.shop".into())
         );
     }

@@ -39,9 +39,9 @@ pub struct Settings {
     pub max_versions: usize,
     /// `--draining_seconds`: machines that are taken down within this time get nothing new; `None`
     /// with `--disable_maintenance_mode`.
-    pub draining: Option<Duration>,
+    pub draining_window: Option<Duration>,
     /// `--gpu_scheduling_behavior unrestricted`: agents with graphics processors run anything.
-    pub gpus_for_all: bool,
+    pub unrestricted_gpus: bool,
     /// `--decline_offer_duration`
     pub decline_duration: Duration,
     /// `--min_revive_offers_interval`
@@ -49,7 +49,7 @@ pub struct Settings {
     /// `--task_launch_confirm_timeout` and `--task_launch_timeout`
     pub launch_timeouts: (Duration, Duration),
     /// `--kill_retry_timeout`
-    pub kill_retry: Duration,
+    pub kill_retry_timeout: Duration,
     /// `--reconciliation_interval`
     pub reconcile_interval: Duration,
     /// `--task_lost_expunge_interval`
@@ -84,12 +84,12 @@ impl Default for Settings {
             state_quota: 64 << 20,
             max_instances_per_offer: None,
             max_versions: 50,
-            draining: Some(Duration::ZERO),
-            gpus_for_all: false,
+            draining_window: Some(Duration::ZERO),
+            unrestricted_gpus: false,
             decline_duration: seconds(120),
             revive_interval: seconds(5),
             launch_timeouts: (seconds(300), seconds(300)),
-            kill_retry: seconds(30),
+            kill_retry_timeout: seconds(30),
             reconcile_interval: seconds(600),
             expunge_interval: seconds(30),
             new_groups_enforce_role: false,

@@ -4,9 +4,9 @@
 
 use crate::{
     App, Deployment, DeploymentId, PathId, Version,
-    command::Confidential,
+    command::SecretValue,
+    instance::{Instance, TaskFailure},
     update::ServicePorts,
-    instance::{Failure, Instance},
 };
 use bytes::Bytes;
 use imbl::OrdMap;
@@ -17,8 +17,8 @@ use std::{
 };
 use tepui_driver_machine::{
     Timestamp,
-    offer_demand::Refused,
-    offer_matching::{Demand, Reason, Terms},
+    offer_demand::RejectedRoles,
+    offer_matching::{MatchContext, MismatchReason, ResourceRequirements},
 };
 
 /// What is stored.
@@ -38,9 +38,9 @@ pub struct State {
     /// Deployments under way.
     pub deployments: OrdMap<DeploymentId, Arc<Deployment>>,
     /// How the last failed task of each app has ended.
-    pub failures: OrdMap<PathId, Arc<Failure>>,
+    pub failures: OrdMap<PathId, Arc<TaskFailure>>,
     /// Former versions of apps, and what changed in each version of the root group.
-    pub history: History,
+    pub history: VersionHistory,
 }
 
 /// A group, without what is in it.
@@ -54,25 +54,25 @@ pub struct Group {
 
 /// What was.
 #[derive(Clone, Debug, Default)]
-pub struct History {
+pub struct VersionHistory {
     /// Definitions by app and version, the present one and those of removed apps included.
     pub apps: OrdMap<PathId, OrdMap<Version, Arc<App>>>,
     /// What each version of the root group changed.
-    pub changes: OrdMap<Version, Arc<Changes>>,
+    pub changes: OrdMap<Version, Arc<RootGroupChanges>>,
 }
 
 /// What one version of the root group changed.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Changes {
+pub struct RootGroupChanges {
     /// Apps that were made, changed or removed.
-    pub apps: BTreeMap<PathId, Change<App>>,
+    pub apps: BTreeMap<PathId, ValueChange<App>>,
     /// Groups that were.
-    pub groups: BTreeMap<PathId, Change<Group>>,
+    pub groups: BTreeMap<PathId, ValueChange<Group>>,
 }
 
 /// Something before and after.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Change<T> {
+pub struct ValueChange<T> {
     /// `None`: there was none.
     pub from: Option<Arc<T>>,
     /// `None`: it is removed.
@@ -81,37 +81,37 @@ pub struct Change<T> {
 
 /// All that people define, at one time.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Tree {
+pub struct RootGroup {
     /// As [`State::groups`].
     pub groups: OrdMap<PathId, Arc<Group>>,
     /// As [`State::apps`].
     pub apps: OrdMap<PathId, Arc<App>>,
 }
 
-impl Tree {
+impl RootGroup {
     /// The apps in a group and in all groups below it, by path.
     pub fn apps_within(&self, group: &PathId) -> impl Iterator<Item = &Arc<App>> {
         // `/shop-x` stands between `/shop` and `/shop/web`.
-        let first = match group.as_str() {
+        let prefix = match group.as_str() {
             "/" => "/".to_owned(),
             path => format!("{path}/"),
         };
         let apps = self
             .apps
-            .range::<_, str>((Included(first.as_str()), Unbounded));
-        let apps = apps.take_while(move |(id, _)| id.as_str().starts_with(&first));
+            .range::<_, str>((Included(prefix.as_str()), Unbounded));
+        let apps = apps.take_while(move |(id, _)| id.as_str().starts_with(&prefix));
         apps.map(|(_, app)| app)
     }
 }
 
 impl State {
     /// Everything as it was in a version of the root group; `None` when that is not known (any more).
-    pub fn at(&self, version: Version) -> Option<Tree> {
+    pub fn root_group_at(&self, version: Version) -> Option<RootGroup> {
         let changes = &self.history.changes;
         if version != self.version && !changes.contains_key(&version) {
             return None;
         }
-        let mut tree = Tree {
+        let mut root_group = RootGroup {
             groups: self.groups.clone(),
             apps: self.apps.clone(),
         };
@@ -121,18 +121,22 @@ impl State {
             change
                 .apps
                 .iter()
-                .for_each(|(id, it)| put(&mut tree.apps, id, &it.from));
+                .for_each(|(id, it)| set_or_remove(&mut root_group.apps, id, &it.from));
             change
                 .groups
                 .iter()
-                .for_each(|(id, it)| put(&mut tree.groups, id, &it.from));
+                .for_each(|(id, it)| set_or_remove(&mut root_group.groups, id, &it.from));
         }
-        Some(tree)
+        Some(root_group)
     }
 }
 
 /// Makes an entry what it is to be.
-pub(crate) fn put<T>(map: &mut OrdMap<PathId, Arc<T>>, id: &PathId, value: &Option<Arc<T>>) {
+pub(crate) fn set_or_remove<T>(
+    map: &mut OrdMap<PathId, Arc<T>>,
+    id: &PathId,
+    value: &Option<Arc<T>>,
+) {
     match value {
         Some(value) => drop(map.insert(id.clone(), value.clone())),
         None => drop(map.remove(id)),
@@ -141,32 +145,32 @@ pub(crate) fn put<T>(map: &mut OrdMap<PathId, Arc<T>>, id: &PathId, value: &Opti
 
 /// What readers see: what is stored, and the launch queue of this leadership.
 #[derive(Clone, Debug, Default)]
-pub struct View {
+pub struct SchedulerView {
     /// What is stored.
     pub state: State,
     /// What waits for offers or for the end of a pause.
-    pub queue: OrdMap<PathId, Arc<Queued>>,
+    pub queue: OrdMap<PathId, Arc<LaunchQueueEntry>>,
     /// The last offer to each role of each agent, while something waits: by role, and the agent's id.
-    pub offers: OrdMap<(String, String), Arc<Offered>>,
+    pub offers: OrdMap<(String, String), Arc<ReceivedOffer>>,
     /// What else decides whether an offer is of use. Its time is that of the reader.
-    pub terms: Terms,
+    pub match_context: MatchContext,
     /// Roles of apps that the masters do not take, and why.
-    pub refused: Refused,
+    pub rejected_roles: RejectedRoles,
     /// Why nothing at all is launched.
-    pub obstacle: Option<&'static str>,
+    pub launch_blocker: Option<&'static str>,
     /// By name. Their values are for tasks alone, and in no answer.
-    pub secrets: OrdMap<String, Confidential>,
+    pub secrets: OrdMap<String, SecretValue>,
     /// As the masters named it.
     pub framework_id: Option<String>,
 }
 
 /// Instances of an app that are to be launched.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Queued {
+pub struct LaunchQueueEntry {
     /// What they will run.
     pub app: Arc<App>,
     /// What one of them needs of an agent.
-    pub demand: Arc<Demand>,
+    pub requirements: Arc<ResourceRequirements>,
     /// How many.
     pub count: u32,
     /// Since when.
@@ -174,31 +178,31 @@ pub struct Queued {
     /// Until when failures keep them from being launched, or have kept them.
     pub delayed_until: Option<Timestamp>,
     /// Why they cannot be launched whatever is offered: a secret that is not there.
-    pub obstacle: Option<String>,
+    pub launch_blocker: Option<String>,
     /// What became of offers since the app is configured as it is.
-    pub offers: Statistics,
+    pub offers: OfferStatistics,
 }
 
 /// What became of offers, for one app that waits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Statistics {
+pub struct OfferStatistics {
     /// So many were looked at.
     pub processed: u32,
     /// So many of them were of no use.
     pub unused: u32,
     /// When the last one was used.
-    pub used_at: Option<Timestamp>,
+    pub last_used_at: Option<Timestamp>,
     /// When the last one was of no use.
-    pub unused_at: Option<Timestamp>,
+    pub last_unused_at: Option<Timestamp>,
     /// Why they were of no use, in the order of [`Reason::ALL`].
-    pub refusals: [u32; Reason::ALL.len()],
+    pub mismatches: [u32; MismatchReason::ALL.len()],
 }
 
 /// An offer, and when it came.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Offered {
+pub struct ReceivedOffer {
     /// As it came, a `mesos.v1.Offer`: ready for use it would take twenty times as much.
     pub offer: Bytes,
     /// When.
-    pub at: Timestamp,
+    pub received_at: Timestamp,
 }

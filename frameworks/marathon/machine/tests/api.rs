@@ -8,17 +8,17 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use tepui_driver_machine::constraint::Agent;
+use tepui_driver_machine::constraint::AgentFields;
 use tepui_marathon_machine::{
-    Ask, Deployment, DeploymentId, Instance, InstanceId, Note, PathId, Refusal, Reply, Settings,
-    State, Version,
-    api::{self, Client, Handled, Present, Server, events},
-    command::{Change, Origin},
+    CommandRejection, CommandReply, Deployment, DeploymentId, Instance, InstanceId,
+    MarathonCommand, PathId, Settings, State, TimestampedEvent, Version,
+    api::{self, ApiAction, ApiSnapshot, ClientInfo, ServerInfo, events},
+    command::{RequestOrigin, RequestedChange},
+    deployment::{ActionKind, DeploymentAction, DeploymentStep},
+    event::MarathonEvent,
+    instance::{Condition, Goal, HealthCheckState, TaskLocation},
+    state::SchedulerView,
     update,
-    deployment::{Action, ActionKind, Step},
-    instance::{Condition, Goal, Health, Place},
-    event::Event,
-    state::View,
 };
 
 const NOW: i64 = 1_797_442_148_518;
@@ -45,12 +45,12 @@ fn settings() -> Settings {
         state_quota: 64 << 20,
         max_instances_per_offer: None,
         max_versions: 50,
-        draining: None,
-        gpus_for_all: false,
+        draining_window: None,
+        unrestricted_gpus: false,
         decline_duration: second,
         revive_interval: second,
         launch_timeouts: (second, second),
-        kill_retry: second,
+        kill_retry_timeout: second,
         reconcile_interval: second,
         expunge_interval: second,
         new_groups_enforce_role: false,
@@ -59,17 +59,17 @@ fn settings() -> Settings {
 }
 
 /// With one app, `/web`, as a request defines it.
-fn state(app: Value) -> State {
+fn state_with_app(app: Value) -> State {
     let mut state = State::default();
     state.groups.insert(PathId::root(), Arc::default());
-    let ask = Ask {
-        change: Change::Create(app.into()),
+    let command = MarathonCommand {
+        change: RequestedChange::CreateApp(app.into()),
         force: false,
         dry_run: false,
         queue: false,
-        origin: Origin::default(),
+        origin: RequestOrigin::default(),
     };
-    let next = update::next(&state, &settings(), &ask, Version(NOW)).unwrap();
+    let next = update::compute_update(&state, &settings(), &command, Version(NOW)).unwrap();
     state.apps = next.tree.apps;
     state.groups = next.tree.groups;
     state.version = next.version;
@@ -88,9 +88,9 @@ fn instance(state: &State, condition: Condition) -> Instance {
         condition,
         since: Version(NOW),
         incarnation: 1,
-        place: Some(Arc::new(Place {
+        location: Some(Arc::new(TaskLocation {
             agent_id: "bafab466-4e4e-451c-8920-2df6c313a3f9-S1".into(),
-            agent: Agent::new("127.0.0.1", None, &[]),
+            agent: AgentFields::new("127.0.0.1", None, &[]),
             ports: vec![24542],
         })),
         staged_at: Some(Version(NOW + 1000)),
@@ -100,60 +100,65 @@ fn instance(state: &State, condition: Condition) -> Instance {
         readiness: None,
         check: None,
         reservation: None,
-        is_ending: false,
+        is_restarting: false,
     }
 }
 
-fn put(state: &mut State, instance: Instance) {
+fn insert_instance(state: &mut State, instance: Instance) {
     let (app, uuid) = (instance.id.app.clone(), instance.id.uuid);
     let instances = state.instances.entry(app).or_default();
     instances.insert(uuid, Arc::new(instance));
 }
 
-fn ask(state: State, request: &str, headers: &[(&str, &str)], body: Option<&str>) -> Handled {
-    let present = Present {
-        view: View {
+fn send_request(
+    state: State,
+    request: &str,
+    headers: &[(&str, &str)],
+    body: Option<&str>,
+) -> ApiAction {
+    let snapshot = ApiSnapshot {
+        view: SchedulerView {
             state,
-            ..View::default()
+            ..SchedulerView::default()
         },
         leader: Some("127.0.0.1:8080".into()),
         now: Version(NOW + 3000),
     };
-    let client = Client {
+    let client = ClientInfo {
         address: "127.0.0.1".into(),
         principal: None,
         scheme: "http",
     };
     let (method, uri) = request.split_once(' ').unwrap();
-    let mut built = http::Request::builder().method(method).uri(uri);
+    let mut builder = http::Request::builder().method(method).uri(uri);
     for (name, value) in headers {
-        built = built.header(*name, *value);
+        builder = builder.header(*name, *value);
     }
     let body = Bytes::from(body.unwrap_or_default().to_owned());
-    let request = built.body(body).unwrap();
-    api::handle(&Server::default(), &present, &client, &request)
+    let request = builder.body(body).unwrap();
+    api::handle(&ServerInfo::default(), &snapshot, &client, &request)
 }
 
 fn get(state: State, path: &str) -> (StatusCode, Value) {
-    match ask(state, &format!("GET {path}"), &[], None) {
-        Handled::Answer(answer) => {
-            let body = serde_json::from_slice(answer.body()).unwrap();
-            (answer.status(), body)
+    match send_request(state, &format!("GET {path}"), &[], None) {
+        ApiAction::Respond(response) => {
+            let body = serde_json::from_slice(response.body()).unwrap();
+            (response.status(), body)
         }
         _ => panic!("{path} has no answer"),
     }
 }
 
-fn web() -> Value {
+fn web_app() -> Value {
     json!({"id": "/web", "cmd": "sleep 1000", "cpus": 0.1, "mem": 16})
 }
 
 #[test]
-fn a_task_is_shown_as_marathon_shows_it() {
-    let mut state = state(web());
+fn task_json_matches_marathon() {
+    let mut state = state_with_app(web_app());
     let running = instance(&state, Condition::Running);
-    put(&mut state, running);
-    let (status, answer) = get(state.clone(), "/v2/apps//web");
+    insert_instance(&mut state, running);
+    let (status, response) = get(state.clone(), "/v2/apps//web");
     let expected = json!({
         "appId": "/web", "healthCheckResults": [], "host": "127.0.0.1", "id": TASK,
         "ipAddresses": [{"ipAddress": "127.0.0.1", "protocol": "IPv4"}], "ports": [24542],
@@ -163,7 +168,7 @@ fn a_task_is_shown_as_marathon_shows_it() {
         "localVolumes": [], "role": "*"
     });
     assert_eq!(
-        (status, &answer["app"]["tasks"]),
+        (status, &response["app"]["tasks"]),
         (StatusCode::OK, &json!([expected]))
     );
     let counts = [
@@ -173,7 +178,7 @@ fn a_task_is_shown_as_marathon_shows_it() {
         "tasksUnhealthy",
     ];
     assert_eq!(
-        counts.map(|it| answer["app"][it].as_u64()),
+        counts.map(|it| response["app"][it].as_u64()),
         [0, 1, 0, 0].map(Some)
     );
     assert_eq!(
@@ -185,7 +190,7 @@ fn a_task_is_shown_as_marathon_shows_it() {
         json!({"tasks": []})
     );
 
-    let (_, answer) = get(state, "/v2/apps?embed=apps.taskStats");
+    let (_, response) = get(state, "/v2/apps?embed=apps.taskStats");
     let summary = json!({"stats": {
         "counts": {"staged": 0, "running": 1, "healthy": 0, "unhealthy": 0},
         "lifeTime": {"averageSeconds": 1.0, "medianSeconds": 1.0}
@@ -193,65 +198,65 @@ fn a_task_is_shown_as_marathon_shows_it() {
     let stats = json!({
         "startedAfterLastScaling": summary, "withLatestConfig": summary, "totalSummary": summary
     });
-    assert_eq!(answer["apps"][0]["tasksStats"], stats);
-    assert_eq!(answer["apps"][0].get("tasks"), None);
+    assert_eq!(response["apps"][0]["tasksStats"], stats);
+    assert_eq!(response["apps"][0].get("tasks"), None);
 }
 
 #[test]
-fn tasks_that_have_started_are_not_staging() {
+fn staging_filter_excludes_starting_tasks() {
     for (condition, count) in [(Condition::Staging, 1), (Condition::Starting, 0)] {
-        let mut state = state(web());
+        let mut state = state_with_app(web_app());
         let staging = instance(&state, condition);
-        put(&mut state, staging);
-        let (_, answer) = get(state, "/v2/tasks?status=staging");
-        assert_eq!(answer["tasks"].as_array().unwrap().len(), count);
+        insert_instance(&mut state, staging);
+        let (_, response) = get(state, "/v2/tasks?status=staging");
+        assert_eq!(response["tasks"].as_array().unwrap().len(), count);
     }
 }
 
 #[test]
-fn of_a_task_that_has_ended_little_is_left() {
-    let mut state = state(web());
+fn terminated_task_omits_ports_and_timestamps() {
+    let mut state = state_with_app(web_app());
     let failed = instance(&state, Condition::Failed);
-    put(&mut state, failed);
-    let (_, answer) = get(state, "/v2/apps/web/tasks");
-    let task = &answer["tasks"][0];
+    insert_instance(&mut state, failed);
+    let (_, response) = get(state, "/v2/apps/web/tasks");
+    let task = &response["tasks"][0];
     assert_eq!(
         (&task["state"], &task["ports"]),
         (&json!("TASK_FAILED"), &json!([]))
     );
-    for gone in ["stagedAt", "startedAt", "version"] {
-        assert_eq!(task.get(gone), None, "{gone}");
+    for omitted in ["stagedAt", "startedAt", "version"] {
+        assert_eq!(task.get(omitted), None, "{omitted}");
     }
 }
 
 /// What a check has not said yet counts neither way.
 #[test]
-fn health_is_what_all_checks_say() {
-    for (said, healthy, unhealthy) in [
+fn health_counts_combine_all_health_checks() {
+    for (results, healthy, unhealthy) in [
         (&[Some(true), Some(true)][..], 1, 0),
         (&[Some(true), Some(false)], 0, 1),
         (&[Some(true), None], 1, 0),
         (&[None], 0, 0),
     ] {
-        let mut state = state(web());
+        let mut state = state_with_app(web_app());
         let mut running = instance(&state, Condition::Running);
-        let health = said.iter().map(|alive| Health {
+        let health = results.iter().map(|alive| HealthCheckState {
             alive: *alive,
-            ..Health::default()
+            ..HealthCheckState::default()
         });
         running.health = health.collect();
-        put(&mut state, running);
-        let (_, answer) = get(state, "/v2/apps");
-        let counts = ["tasksHealthy", "tasksUnhealthy"].map(|it| answer["apps"][0][it].clone());
-        assert_eq!(counts, [json!(healthy), json!(unhealthy)], "{said:?}");
+        insert_instance(&mut state, running);
+        let (_, response) = get(state, "/v2/apps");
+        let counts = ["tasksHealthy", "tasksUnhealthy"].map(|it| response["apps"][0][it].clone());
+        assert_eq!(counts, [json!(healthy), json!(unhealthy)], "{results:?}");
     }
 }
 
 #[test]
-fn a_deployment_is_shown_with_its_step() {
-    let mut state = state(web());
-    let action = |kind| Step {
-        actions: vec![Action {
+fn deployment_json_includes_current_step() {
+    let mut state = state_with_app(web_app());
+    let action = |kind| DeploymentStep {
+        actions: vec![DeploymentAction {
             kind,
             app: PathId::new("/web"),
         }],
@@ -261,17 +266,17 @@ fn a_deployment_is_shown_with_its_step() {
         id,
         version: Version(NOW),
         steps: [action(ActionKind::Start), action(ActionKind::Scale)].into(),
-        current: 1,
-        since: Version(NOW),
+        current_step: 1,
+        step_started_at: Version(NOW),
         changes: Arc::default(),
         waits_for: BTreeSet::new(),
         deadline: None,
-        returns: false,
-        back: BTreeMap::new(),
-        emptied: BTreeMap::new(),
+        is_rollback: false,
+        rollback_versions: BTreeMap::new(),
+        vacated_agents: BTreeMap::new(),
     };
     state.deployments.insert(id, Arc::new(deployment));
-    let (_, answer) = get(state.clone(), "/v2/deployments");
+    let (_, response) = get(state.clone(), "/v2/deployments");
     let expected = json!([{
         "id": "00000000-0000-0000-0000-000000000007",
         "steps": [
@@ -284,35 +289,36 @@ fn a_deployment_is_shown_with_its_step() {
             [{"action": "ScaleApplication", "app": "/web", "readinessCheckResults": []}],
         "currentStep": 2, "totalSteps": 2
     }]);
-    assert_eq!(answer, expected);
-    let (_, answer) = get(state, "/v2/apps");
+    assert_eq!(response, expected);
+    let (_, response) = get(state, "/v2/apps");
     assert_eq!(
-        answer["apps"][0]["deployments"],
+        response["apps"][0]["deployments"],
         json!([{"id": id.to_string()}])
     );
 }
 
 /// What the machine is asked for, and how its replies are answered.
 #[test]
-fn tasks_are_killed_by_name() {
-    let mut state = state(web());
+fn tasks_are_killed_by_id() {
+    let mut state = state_with_app(web_app());
     let running = instance(&state, Condition::Running);
-    put(&mut state, running.clone());
+    insert_instance(&mut state, running.clone());
     let request = format!("DELETE /v2/apps/web/tasks/{TASK}?wipe=true");
-    let Handled::Ask(asked, then) = ask(state.clone(), &request, &[], None) else {
+    let ApiAction::Submit(command, render_reply) = send_request(state.clone(), &request, &[], None)
+    else {
         panic!("nothing is asked");
     };
-    let change = Change::Kill {
+    let change = RequestedChange::Kill {
         instances: vec![running.id.clone()],
         scale: false,
         wipe: true,
     };
     assert_eq!(
-        (asked.change, asked.origin.address.as_str()),
+        (command.change, command.origin.address.as_str()),
         (change, "127.0.0.1")
     );
-    let answer = then(Reply::Kills(vec![Arc::new(running)]));
-    let body: Value = serde_json::from_slice(answer.body()).unwrap();
+    let response = render_reply(CommandReply::Killed(vec![Arc::new(running)]));
+    let body: Value = serde_json::from_slice(response.body()).unwrap();
     assert_eq!(body["task"]["id"], TASK);
     // An answer at once, since there is nothing to be done.
     for (request, status) in [
@@ -323,8 +329,8 @@ fn tasks_are_killed_by_name() {
         ("POST /v2/tasks/delete?scale=true&wipe=true", 400),
         ("POST /v2/tasks/delete", 422),
     ] {
-        match ask(state.clone(), request, &[], Some("{}")) {
-            Handled::Answer(answer) => assert_eq!(answer.status(), status, "{request}"),
+        match send_request(state.clone(), request, &[], Some("{}")) {
+            ApiAction::Respond(response) => assert_eq!(response.status(), status, "{request}"),
             _ => panic!("{request} is not answered"),
         }
     }
@@ -332,7 +338,7 @@ fn tasks_are_killed_by_name() {
 
 /// Clients are told whether a body could be read.
 #[test]
-fn what_cannot_be_read_is_told_apart_from_what_does_not_fit() {
+fn parse_errors_and_validation_errors_have_different_messages() {
     for (request, body, message) in [
         (
             "POST /v2/apps",
@@ -346,45 +352,49 @@ fn what_cannot_be_read_is_told_apart_from_what_does_not_fit() {
         ("PUT /v2/groups", json!({"apps": [{}]}), "Invalid JSON"),
         ("POST /v2/tasks/delete", json!({"ids": [1]}), "Invalid JSON"),
     ] {
-        let state = state(web());
-        let answer = match ask(state.clone(), request, &[], Some(&body.to_string())) {
-            Handled::Answer(answer) => answer,
-            Handled::Ask(asked, then) => {
-                let refused = update::next(&state, &settings(), &asked, Version(NOW + 1));
-                then(Reply::Refused(refused.unwrap_err().why))
+        let state = state_with_app(web_app());
+        let response = match send_request(state.clone(), request, &[], Some(&body.to_string())) {
+            ApiAction::Respond(response) => response,
+            ApiAction::Submit(command, render_reply) => {
+                let result =
+                    update::compute_update(&state, &settings(), &command, Version(NOW + 1));
+                render_reply(CommandReply::Rejected(result.unwrap_err().rejection))
             }
             _ => panic!("{request} is not answered"),
         };
-        let told: Value = serde_json::from_slice(answer.body()).unwrap();
-        assert_eq!(answer.status(), 422, "{request} {body}");
-        assert_eq!(told["message"], message, "{request} {body}");
-        assert!(told["details"][0]["path"].is_string(), "{told}");
+        let error: Value = serde_json::from_slice(response.body()).unwrap();
+        assert_eq!(response.status(), 422, "{request} {body}");
+        assert_eq!(error["message"], message, "{request} {body}");
+        assert!(error["details"][0]["path"].is_string(), "{error}");
     }
 }
 
 #[test]
-fn a_lock_names_the_deployments_that_hold_it() {
-    let state = state(web());
+fn lock_conflict_lists_the_blocking_deployments() {
+    let state = state_with_app(web_app());
     let body = Some("{\"instances\": 2}");
-    let Handled::Ask(_, then) = ask(state, "PUT /v2/apps/web", &[], body) else {
+    let ApiAction::Submit(_, render_reply) = send_request(state, "PUT /v2/apps/web", &[], body)
+    else {
         panic!("nothing is asked");
     };
-    let answer = then(Reply::Refused(Refusal::Locked(vec![DeploymentId(7)])));
-    let body: Value = serde_json::from_slice(answer.body()).unwrap();
+    let response = render_reply(CommandReply::Rejected(CommandRejection::Locked(vec![
+        DeploymentId(7),
+    ])));
+    let body: Value = serde_json::from_slice(response.body()).unwrap();
     let ids = json!([{"id": "00000000-0000-0000-0000-000000000007"}]);
     assert_eq!(
-        (answer.status(), &body["deployments"]),
+        (response.status(), &body["deployments"]),
         (StatusCode::CONFLICT, &ids)
     );
 }
 
 /// What an event is on the wire, and as JSON.
-fn event(event: Event, heavy: Option<&State>) -> (String, Value) {
-    let note = Note {
-        at: Version(NOW),
+fn encode_and_parse(event: MarathonEvent, heavy: Option<&State>) -> (String, Value) {
+    let note = TimestampedEvent {
+        timestamp: Version(NOW),
         event,
     };
-    let frame = String::from_utf8(events::frame(&"7-42", &note, heavy)).unwrap();
+    let frame = String::from_utf8(events::encode_event(&"7-42", &note, heavy)).unwrap();
     let lines: Vec<&str> = frame.split("\r\n").collect();
     let [id, kind, data, "", ""] = lines[..] else {
         panic!("{frame:?}")
@@ -397,10 +407,10 @@ fn event(event: Event, heavy: Option<&State>) -> (String, Value) {
 }
 
 #[test]
-fn events_are_told_as_marathon_tells_them() {
-    let state = state(web());
+fn event_json_matches_marathon() {
+    let state = state_with_app(web_app());
     let running = Arc::new(instance(&state, Condition::Running));
-    let status = Event::Status(running.clone(), "TASK_RUNNING", String::new());
+    let status = MarathonEvent::StatusUpdate(running.clone(), "TASK_RUNNING", String::new());
     let at = "2026-12-16T17:29:08.518Z";
     let expected = json!({
         "slaveId": "bafab466-4e4e-451c-8920-2df6c313a3f9-S1", "taskId": TASK,
@@ -409,50 +419,50 @@ fn events_are_told_as_marathon_tells_them() {
         "version": at, "eventType": "status_update_event", "timestamp": at
     });
     assert_eq!(
-        event(status, None),
+        encode_and_parse(status, None),
         ("status_update_event".into(), expected)
     );
 
     let mut scheduled = Instance::clone(&running);
-    (scheduled.place, scheduled.incarnation) = (None, 0);
-    let changed = Event::InstanceChanged(Arc::new(scheduled), Condition::Scheduled);
+    (scheduled.location, scheduled.incarnation) = (None, 0);
+    let changed = MarathonEvent::InstanceChanged(Arc::new(scheduled), Condition::Scheduled);
     let expected = json!({
         "instanceId": "web.instance-52116080-fa3f-11f1-88e3-0242756fca6a",
         "condition": "Scheduled", "runSpecId": "/web", "agentId": null, "host": null,
         "runSpecVersion": at, "timestamp": at, "eventType": "instance_changed_event"
     });
-    assert_eq!(event(changed, None).1, expected);
+    assert_eq!(encode_and_parse(changed, None).1, expected);
 }
 
 /// Clients from before Marathon 1.7 look for apps in the plan.
 #[test]
-fn plans_are_heavy_for_those_who_ask() {
-    let state = state(web());
+fn only_heavy_plans_include_the_target_group() {
+    let state = state_with_app(web_app());
     let deployment = Arc::new(Deployment {
         id: DeploymentId(7),
         version: state.version,
         steps: Arc::default(),
-        current: 0,
-        since: Version(NOW),
+        current_step: 0,
+        step_started_at: Version(NOW),
         changes: Arc::default(),
         waits_for: BTreeSet::new(),
         deadline: None,
-        returns: false,
-        back: BTreeMap::new(),
-        emptied: BTreeMap::new(),
+        is_rollback: false,
+        rollback_versions: BTreeMap::new(),
+        vacated_agents: BTreeMap::new(),
     });
-    let done = Event::Deployed(deployment);
-    let (_, light) = event(done.clone(), None);
+    let done = MarathonEvent::DeploymentSucceeded(deployment);
+    let (_, light) = encode_and_parse(done.clone(), None);
     assert_eq!(
         (light["plan"].get("target"), &light["plan"]["steps"]),
         (None, &json!([]))
     );
-    let (_, heavy) = event(done, Some(&state));
+    let (_, heavy) = encode_and_parse(done, Some(&state));
     assert_eq!(heavy["plan"]["target"]["apps"][0]["id"], "/web");
 }
 
 #[test]
-fn plans_have_the_form_that_a_client_names() {
+fn plan_format_parameter_selects_heavy_plans() {
     for (query, is_heavy) in [
         ("", false),
         ("?plan-format=light", false),
@@ -461,8 +471,8 @@ fn plans_have_the_form_that_a_client_names() {
     ] {
         let stream = [("accept", "text/event-stream")];
         let request = format!("GET /v2/events{query}");
-        match ask(state(web()), &request, &stream, None) {
-            Handled::Events(filter) => assert_eq!(filter.is_heavy, is_heavy, "{query}"),
+        match send_request(state_with_app(web_app()), &request, &stream, None) {
+            ApiAction::StreamEvents(filter) => assert_eq!(filter.is_heavy, is_heavy, "{query}"),
             _ => panic!("{query} is no stream"),
         }
     }
@@ -470,42 +480,48 @@ fn plans_have_the_form_that_a_client_names() {
 
 /// Pages hold a row for each app, and hear of those alone that have changed.
 #[test]
-fn pages_are_told_what_is_different() {
-    let read = |told: Vec<u8>| serde_json::from_slice::<Value>(&told).unwrap();
-    let mut view = View {
-        state: state(json!({"id": "/web", "cmd": "true", "instances": 2})),
-        ..View::default()
+fn ui_delta_contains_only_changed_apps() {
+    let read = |delta: Vec<u8>| serde_json::from_slice::<Value>(&delta).unwrap();
+    let mut view = SchedulerView {
+        state: state_with_app(json!({"id": "/web", "cmd": "true", "instances": 2})),
+        ..SchedulerView::default()
     };
-    let still = view.state.apps.get("/web").unwrap().clone();
-    view.state.apps.insert(PathId::new("/still"), still);
-    let all = read(api::ui_stream::page(&view, Version(1500), false));
-    assert_eq!(all["apps"].as_array().unwrap().len(), 2);
-    assert_eq!((&all["at"], &all["groups"]), (&json!(1.5), &json!(["/"])));
-    assert_eq!(api::ui_stream::change(&view, &view.clone(), Version(0)), None);
+    let unchanged = view.state.apps.get("/web").unwrap().clone();
+    view.state.apps.insert(PathId::new("/still"), unchanged);
+    let snapshot = read(api::ui_stream::full_snapshot(&view, Version(1500), false));
+    assert_eq!(snapshot["apps"].as_array().unwrap().len(), 2);
+    assert_eq!(
+        (&snapshot["at"], &snapshot["groups"]),
+        (&json!(1.5), &json!(["/"]))
+    );
+    assert_eq!(
+        api::ui_stream::delta(&view, &view.clone(), Version(0)),
+        None
+    );
 
     let before = view.clone();
     let running = instance(&view.state, Condition::Running);
-    put(&mut view.state, running);
+    insert_instance(&mut view.state, running);
     view.state.apps.remove(&PathId::new("/still"));
-    let told = read(api::ui_stream::change(&before, &view, Version(2000)).unwrap());
-    let row = &told["apps"][0];
+    let delta = read(api::ui_stream::delta(&before, &view, Version(2000)).unwrap());
+    let row = &delta["apps"][0];
     assert_eq!((&row["id"], &row["running"]), (&json!("/web"), &json!(1)));
-    assert_eq!(told["apps"].as_array().unwrap().len(), 1);
-    assert_eq!(told["gone"], json!(["/still"]));
-    assert_eq!(told.get("groups"), None);
+    assert_eq!(delta["apps"].as_array().unwrap().len(), 1);
+    assert_eq!(delta["gone"], json!(["/still"]));
+    assert_eq!(delta.get("groups"), None);
 }
 
 /// What there was once is answered with what to do instead; what only the process can do is left to it.
 #[test]
-fn what_is_about_the_process_has_its_answers() {
-    let send = |request: &str, headers: &[(&str, &str)], body: Option<&str>| match ask(
-        state(web()),
+fn system_and_removed_endpoints_return_expected_responses() {
+    let send = |request: &str, headers: &[(&str, &str)], body: Option<&str>| match send_request(
+        state_with_app(web_app()),
         request,
         headers,
         body,
     ) {
-        Handled::Answer(answer) => (answer.status().as_u16(), answer.into_body()),
-        Handled::Process(process) => (0, format!("{process:?}").into()),
+        ApiAction::Respond(response) => (response.status().as_u16(), response.into_body()),
+        ApiAction::RunInShell(action) => (0, format!("{action:?}").into()),
         _ => panic!("{request} is no question"),
     };
     for (request, status) in [
@@ -553,34 +569,34 @@ fn what_is_about_the_process_has_its_answers() {
         send("GET /", &[("accept", "application/json")], None).0,
         204
     );
-    for (accepted, pong) in [
+    for (accept, pong) in [
         ("*/*", "pong"),
         ("text/html, */*", "pong"),
         ("application/json, text/plain, */*", "\"pong\""),
         ("image/png", ""),
     ] {
-        let (_, said) = send("GET /ping", &[("accept", accepted)], None);
-        assert_eq!(said, pong, "{accepted}");
+        let (_, ping_body) = send("GET /ping", &[("accept", accept)], None);
+        assert_eq!(ping_body, pong, "{accept}");
     }
-    let (status, process) = send("DELETE /v2/leader", &[], None);
-    assert!(status == 0 && process.starts_with(b"Abdicate"));
+    let (status, action) = send("DELETE /v2/leader", &[], None);
+    assert!(status == 0 && action.starts_with(b"Abdicate"));
     let body = r#"{"logger": "ROOT", "level": "debug", "durationSeconds": 60}"#;
-    let (_, process) = send("POST /logging", &[], Some(body));
-    assert!(process.starts_with(b"Log"), "{process:?}");
-    for (selected, count) in [
+    let (_, action) = send("POST /logging", &[], Some(body));
+    assert!(action.starts_with(b"Log"), "{action:?}");
+    for (filter, count) in [
         ("cmd=SLEEP", 1),
         ("cmd=wake", 0),
         ("id=WE", 1),
         ("id=b.", 0),
     ] {
-        let (_, apps) = get(state(web()), &format!("/v2/apps?{selected}"));
-        assert_eq!(apps["apps"].as_array().unwrap().len(), count, "{selected}");
+        let (_, apps) = get(state_with_app(web_app()), &format!("/v2/apps?{filter}"));
+        assert_eq!(apps["apps"].as_array().unwrap().len(), count, "{filter}");
     }
 }
 
 #[test]
-fn what_is_logged_is_answered_as_it_was_understood() {
-    for (body, understood) in [
+fn logging_endpoint_echoes_the_normalized_request() {
+    for (body, expected) in [
         (
             json!({"logger": "ROOT", "level": "DEBUG", "durationSeconds": 60, "a": 1}),
             Ok(json!({"logger": "ROOT", "level": "debug", "durationSeconds": 60})),
@@ -593,12 +609,20 @@ fn what_is_logged_is_answered_as_it_was_understood() {
         (json!({"logger": "x", "level": "loud"}), Err("/level")),
         (json!({"level": "info"}), Err("/logger")),
     ] {
-        let read = |answer: api::Answer| serde_json::from_slice::<Value>(answer.body()).unwrap();
-        let found = match ask(state(web()), "POST /logging", &[], Some(&body.to_string())) {
-            Handled::Process(api::Process::Log { answer, .. }) => Ok(read(answer)),
-            Handled::Answer(answer) => Err(read(answer)["details"][0]["path"].clone()),
+        let read =
+            |response: api::ApiResponse| serde_json::from_slice::<Value>(response.body()).unwrap();
+        let actual = match send_request(
+            state_with_app(web_app()),
+            "POST /logging",
+            &[],
+            Some(&body.to_string()),
+        ) {
+            ApiAction::RunInShell(api::ShellAction::SetLogLevel { response, .. }) => {
+                Ok(read(response))
+            }
+            ApiAction::Respond(response) => Err(read(response)["details"][0]["path"].clone()),
             _ => panic!("{body} is no question"),
         };
-        assert_eq!(found, understood.map_err(Value::from), "{body}");
+        assert_eq!(actual, expected.map_err(Value::from), "{body}");
     }
 }

@@ -5,131 +5,141 @@ mod support;
 
 use serde_json::{Value, json};
 use std::{collections::BTreeSet, env, panic, time::Duration};
-use support::{Crash, World};
-use tepui_driver_machine::{Input, Scheduler};
+use support::{CrashPoint, SchedulerHarness};
+use tepui_driver_machine::{Scheduler, SchedulerInput};
 use tepui_marathon_machine::{
-    PathId, command::Change, instance::Goal, scheduler::upgrade_invariants, state::View,
+    PathId, command::RequestedChange, instance::Goal, scheduler::upgrade_invariants,
+    state::SchedulerView,
 };
 use tepui_model::{Resources, hash, wire::TaskState};
 
 const APPS: [&str; 5] = ["/web", "/shop/front", "/shop/back", "/dev/db", "/log"];
 const AGENTS: [&str; 3] = ["a", "b", "c"];
 
-struct Dice(u64, u64);
+struct SeededRng(u64, u64);
 
-impl Dice {
+impl SeededRng {
     /// Less than this.
-    fn roll(&mut self, sides: usize) -> usize {
+    fn below(&mut self, limit: usize) -> usize {
         self.1 += 1;
         let number = hash::bytes(self.0, &self.1.to_le_bytes());
-        usize::try_from(number >> 8).expect("56 bits") % sides
+        usize::try_from(number >> 8).expect("56 bits") % limit
     }
 
-    fn pick<T: Clone>(&mut self, all: &[T]) -> Option<T> {
-        (!all.is_empty()).then(|| all[self.roll(all.len())].clone())
+    fn pick<T: Clone>(&mut self, items: &[T]) -> Option<T> {
+        (!items.is_empty()).then(|| items[self.below(items.len())].clone())
     }
 
-    fn is(&mut self, one_in: usize) -> bool {
-        self.roll(one_in) == 0
+    fn one_in(&mut self, n: usize) -> bool {
+        self.below(n) == 0
     }
 }
 
 #[test]
-fn whatever_happens_it_comes_to_rest() {
-    let number = |name| env::var(name).ok().and_then(|it| it.parse::<u64>().ok());
-    let (first, count) = (number("SEED").unwrap_or(1), number("SEEDS").unwrap_or(20));
+fn random_operations_keep_invariants_and_converge() {
+    let env_number = |name| env::var(name).ok().and_then(|it| it.parse::<u64>().ok());
+    let (first, count) = (
+        env_number("SEED").unwrap_or(1),
+        env_number("SEEDS").unwrap_or(20),
+    );
     for seed in first..first + count {
         let run = panic::catch_unwind(|| run(seed, 150, count == 1));
         assert!(run.is_ok(), "SEED={seed} SEEDS=1 shows the last steps");
     }
 }
 
-fn run(seed: u64, steps: usize, is_shown: bool) {
-    let mut dice = Dice(seed, 0);
-    let mut world = World::new(support::settings());
-    world.history.is_kept = is_shown;
-    world.judge = Some(upgrade_invariants::check);
+fn run(seed: u64, steps: usize, show_steps: bool) {
+    let mut rng = SeededRng(seed, 0);
+    let mut world = SchedulerHarness::new(support::settings());
+    world.step_log.is_enabled = show_steps;
+    world.step_check = Some(upgrade_invariants::check);
     for agent in AGENTS {
         let resources = "cpus:40;mem:40960;disk:40960;ports:[31000-31199]";
         world
             .cluster
-            .add(agent, resources, &format!("rack:{agent}"));
+            .add_agent(agent, resources, &format!("rack:{agent}"));
     }
     world.subscribe();
     for _ in 0..steps {
-        if dice.is(15) {
-            let crash = dice.pick(&[Crash::BeforeStoring, Crash::BeforeSpeaking]);
+        if rng.one_in(15) {
+            let crash = rng.pick(&[CrashPoint::BeforeStoring, CrashPoint::BeforeSending]);
             world.crash = crash;
         }
-        act(&mut world, &mut dice);
+        random_action(&mut world, &mut rng);
     }
-    rest(&mut world);
+    assert_converges(&mut world);
 }
 
 /// Something happens.
-fn act(world: &mut World, dice: &mut Dice) {
-    let view = world.services.view();
-    match dice.roll(20) {
+fn random_action(world: &mut SchedulerHarness, rng: &mut SeededRng) {
+    let view = world.scheduler.view();
+    match rng.below(20) {
         0..=3 => {
-            let id = dice.pick(&APPS).expect("an app");
-            let options = dice.pick(&["", "force", "queue", ""]).expect("options");
-            world.put(id, definition(id, dice), options);
+            let id = rng.pick(&APPS).expect("an app");
+            let options = rng.pick(&["", "force", "queue", ""]).expect("options");
+            world.put_app(id, random_definition(id, rng), options);
         }
         4 => {
-            let id = PathId::new(dice.pick(&APPS).expect("an app"));
-            let change = dice.pick(&[Change::Restart(id.clone()), Change::Delete(id)]);
-            world.ask(change.expect("a change"), "force");
+            let id = PathId::new(rng.pick(&APPS).expect("an app"));
+            let change = rng.pick(&[
+                RequestedChange::RestartApp(id.clone()),
+                RequestedChange::DeleteApp(id),
+            ]);
+            world.send_command(change.expect("a change"), "force");
         }
         5 => {
             let instances = view.state.instances.values().flat_map(|it| it.values());
             let ids: Vec<_> = instances.map(|it| it.id.clone()).collect();
-            if let Some(id) = dice.pick(&ids) {
-                let change = Change::Kill {
+            if let Some(id) = rng.pick(&ids) {
+                let change = RequestedChange::Kill {
                     instances: vec![id],
-                    scale: dice.is(3),
-                    wipe: dice.is(4),
+                    scale: rng.one_in(3),
+                    wipe: rng.one_in(4),
                 };
-                world.ask(change, "");
+                world.send_command(change, "");
             }
         }
         6 => {
             let ids: Vec<_> = view.state.deployments.keys().copied().collect();
-            if let Some(id) = dice.pick(&ids) {
-                world.ask(Change::Cancel(id), if dice.is(2) { "force" } else { "" });
+            if let Some(id) = rng.pick(&ids) {
+                world.send_command(
+                    RequestedChange::CancelDeployment(id),
+                    if rng.one_in(2) { "force" } else { "" },
+                );
             }
         }
-        7..=9 => drop(world.offer()),
-        10..=15 => task(world, dice),
+        7..=9 => drop(world.send_offers()),
+        10..=15 => random_task_transition(world, rng),
         16 => {
-            let agent = dice.pick(&AGENTS).expect("an agent");
+            let agent = rng.pick(&AGENTS).expect("an agent");
             let is_reached = &mut world
                 .cluster
                 .agents
                 .get_mut(agent)
                 .expect("an agent")
-                .is_reached;
+                .is_reachable;
             *is_reached = !*is_reached;
-            for task in world.cluster.tasks_of(agent) {
-                world.cluster.tell_of(&task, None);
+            for task in world.cluster.tasks_on_agent(agent) {
+                world.cluster.report_task(&task, None);
             }
-            world.deliver();
+            world.deliver_status_updates();
         }
         17 => {
-            world.step(Input::Disconnected);
+            world.step(SchedulerInput::Disconnected);
             world.subscribe();
         }
         18 => drop(world.pass_checks()),
-        _ => world.advance(Duration::from_millis(dice.roll(40_000) as u64)),
+        _ => world.advance(Duration::from_millis(rng.below(40_000) as u64)),
     }
 }
 
-fn definition(id: &str, dice: &mut Dice) -> Value {
+fn random_definition(id: &str, rng: &mut SeededRng) -> Value {
     let capacities = [(1.0, 1.0), (0.5, 0.0), (0.0, 0.0), (1.0, 0.0), (0.3, 0.4)];
-    let (minimum, maximum) = dice.pick(&capacities).expect("a strategy");
+    let (minimum, maximum) = rng.pick(&capacities).expect("a strategy");
     let mut body = json!({
         "cmd": "sleep 1000", "cpus": 0.1, "mem": 16,
-        "instances": dice.roll(5),
-        "env": {"A": dice.roll(3).to_string()},
+        "instances": rng.below(5),
+        "env": {"A": rng.below(3).to_string()},
         "backoffSeconds": 1, "maxLaunchDelaySeconds": 3,
         "upgradeStrategy": {"minimumHealthCapacity": minimum, "maximumOverCapacity": maximum},
     });
@@ -154,14 +164,14 @@ fn definition(id: &str, dice: &mut Dice) -> Value {
 }
 
 /// Something happens to a task.
-fn task(world: &mut World, dice: &mut Dice) {
+fn random_task_transition(world: &mut SchedulerHarness, rng: &mut SeededRng) {
     let tasks: Vec<String> = world.cluster.tasks.keys().cloned().collect();
-    let Some(task) = dice.pick(&tasks).filter(|it| world.is_reached(it)) else {
+    let Some(task) = rng.pick(&tasks).filter(|it| world.is_reachable(it)) else {
         return;
     };
     let state = match world.cluster.tasks[&task].is_killed {
         true => TaskState::TaskKilled,
-        false => match dice.roll(8) {
+        false => match rng.below(8) {
             0 => TaskState::TaskStarting,
             1 => TaskState::TaskFailed,
             2 => TaskState::TaskFinished,
@@ -169,40 +179,40 @@ fn task(world: &mut World, dice: &mut Dice) {
             _ => TaskState::TaskRunning,
         },
     };
-    world.cluster.set(&task, state, "");
+    world.cluster.set_task_state(&task, state, "");
     // A status may be lost with a leader; the next one asks.
-    if !dice.is(20) {
-        world.deliver();
+    if !rng.one_in(20) {
+        world.deliver_status_updates();
     }
 }
 
 /// From now on all goes well: every deployment ends, and there is exactly what is wanted.
-fn rest(world: &mut World) {
-    (world.crash, world.judge) = (None, None);
+fn assert_converges(world: &mut SchedulerHarness) {
+    (world.crash, world.step_check) = (None, None);
     for agent in AGENTS {
         world
             .cluster
             .agents
             .get_mut(agent)
             .expect("an agent")
-            .is_reached = true;
+            .is_reachable = true;
     }
     // The masters tell what changed while nobody listened.
     world.subscribe();
-    let (mut rounds, mut calm) = (0, 0);
-    while calm < 10 && rounds < 100 {
-        world.output.write.clear();
-        world.deliver();
-        world.settle();
+    let (mut rounds, mut idle_rounds) = (0, 0);
+    while idle_rounds < 10 && rounds < 100 {
+        world.output.writes.clear();
+        world.deliver_status_updates();
+        world.run_until_idle();
         world.advance(Duration::from_secs(10));
-        calm = if world.output.write.is_empty() {
-            calm + 1
+        idle_rounds = if world.output.writes.is_empty() {
+            idle_rounds + 1
         } else {
             0
         };
         rounds += 1;
     }
-    let view = world.services.view();
+    let view = world.scheduler.view();
     assert!(
         view.state.deployments.is_empty(),
         "still under way: {:?}",
@@ -216,11 +226,11 @@ fn rest(world: &mut World) {
         let up: Vec<_> = instances
             .filter(|it| it.goal == Goal::Running && it.is_up())
             .collect();
-        let wanted = match app.daemon && app.instances > 0 {
+        let expected = match app.daemon && app.instances > 0 {
             true => AGENTS.len(),
             false => app.instances as usize,
         };
-        assert_eq!(up.len(), wanted, "of {}: {up:#?}", app.id);
+        assert_eq!(up.len(), expected, "of {}: {up:#?}", app.id);
         tasks.extend(up.iter().map(|it| it.task_id()));
     }
     let running: BTreeSet<String> = world.cluster.tasks.keys().cloned().collect();
@@ -229,41 +239,41 @@ fn rest(world: &mut World) {
         "tasks that nobody wants, or that are not there"
     );
     check_reservations(world, &view);
-    check_rows(world, &view);
+    check_recovery(world, &view);
 }
 
 /// Agents keep something for those instances alone that there are.
-fn check_reservations(world: &World, view: &View) {
+fn check_reservations(world: &SchedulerHarness, view: &SchedulerView) {
     let instances = view.state.instances.values().flat_map(|it| it.values());
     let reserved = instances.filter(|it| it.reservation.is_some());
     let known: BTreeSet<String> = reserved.map(|it| it.id.to_string()).collect();
     let used = world.cluster.tasks.values().map(|it| &it.resources);
     let all = world.cluster.agents.values().map(|it| &it.free).chain(used);
-    let kept = all.flat_map(Resources::iter).filter_map(|it| {
+    let reserved_on_agents = all.flat_map(Resources::iter).filter_map(|it| {
         let labels = it.reservations.last()?.labels.as_ref()?;
         let mut labels = labels.iter().filter(|(key, _)| *key == "instance_id");
         labels.find_map(|(_, value)| value).map(str::to_owned)
     });
     assert_eq!(
-        kept.collect::<BTreeSet<String>>(),
+        reserved_on_agents.collect::<BTreeSet<String>>(),
         known,
         "what is reserved"
     );
 }
 
 /// A new leader knows the same.
-fn check_rows(world: &mut World, view: &View) {
-    world.succeed();
-    world.deliver();
-    let again = world.services.view();
-    assert_eq!(again.state.apps, view.state.apps);
-    assert_eq!(again.state.groups, view.state.groups);
-    assert_eq!(again.state.version, view.state.version);
-    assert_eq!(again.state.history.changes, view.state.history.changes);
-    assert_eq!(again.state.history.apps, view.state.history.apps);
-    let tasks = |view: &View| -> BTreeSet<String> {
+fn check_recovery(world: &mut SchedulerHarness, view: &SchedulerView) {
+    world.fail_over();
+    world.deliver_status_updates();
+    let recovered = world.scheduler.view();
+    assert_eq!(recovered.state.apps, view.state.apps);
+    assert_eq!(recovered.state.groups, view.state.groups);
+    assert_eq!(recovered.state.version, view.state.version);
+    assert_eq!(recovered.state.history.changes, view.state.history.changes);
+    assert_eq!(recovered.state.history.apps, view.state.history.apps);
+    let tasks = |view: &SchedulerView| -> BTreeSet<String> {
         let instances = view.state.instances.values().flat_map(|it| it.values());
         instances.map(|it| it.task_id()).collect()
     };
-    assert_eq!(tasks(&again), tasks(view));
+    assert_eq!(tasks(&recovered), tasks(view));
 }

@@ -5,46 +5,51 @@ mod support;
 
 use serde_json::{Value, json};
 use std::sync::Arc;
-use support::{World, settings};
+use support::{SchedulerHarness, settings};
 use tepui_driver_machine::Scheduler;
-use tepui_marathon_machine::{PathId, Reply, command::Change, event::Event};
+use tepui_marathon_machine::{
+    CommandReply, PathId, command::RequestedChange, event::MarathonEvent,
+};
 
-const MANY: usize = 5_000;
+const APP_COUNT: usize = 5_000;
 
 /// A group with all these apps, none of which has an instance.
-fn deploy(apps: impl Iterator<Item = Value>) -> World {
-    let mut world = World::new(settings());
+fn deploy(apps: impl Iterator<Item = Value>) -> SchedulerHarness {
+    let mut world = SchedulerHarness::new(settings());
     world.subscribe();
     let apps: Vec<Value> = apps.collect();
     let body = json!({ "apps": apps }).into();
-    world.ask(Change::UpdateGroup(PathId::new("/g"), body), "");
+    world.send_command(RequestedChange::UpdateGroup(PathId::new("/g"), body), "");
     world
 }
 
 #[test]
-fn each_app_may_wait_for_another_one() {
+fn long_dependency_chain_deploys() {
     let app = |it: usize| {
-        let before = (it > 0).then(|| format!("a{}", it - 1));
-        let before = Vec::from_iter(before);
-        json!({ "id": format!("a{it}"), "cmd": "true", "instances": 0, "dependencies": before })
+        let previous = (it > 0).then(|| format!("a{}", it - 1));
+        let previous = Vec::from_iter(previous);
+        json!({ "id": format!("a{it}"), "cmd": "true", "instances": 0, "dependencies": previous })
     };
-    let world = deploy((0..MANY).map(app));
-    let reply = world.output.reply.last().map(|(_, it)| it);
-    assert!(matches!(reply, Some(Reply::Deploys { .. })), "{reply:?}");
-    let state = world.services.view().state;
-    assert_eq!((state.apps.len(), state.deployments.len()), (MANY, 0));
+    let world = deploy((0..APP_COUNT).map(app));
+    let reply = world.output.replies.last().map(|(_, it)| it);
+    assert!(
+        matches!(reply, Some(CommandReply::DeploymentStarted { .. })),
+        "{reply:?}"
+    );
+    let state = world.scheduler.view().state;
+    assert_eq!((state.apps.len(), state.deployments.len()), (APP_COUNT, 0));
     // Each step is told with the whole plan, of which there is one.
-    let plans = world.output.tell.iter().filter_map(|it| match &it.event {
-        Event::StepBegins(deployment, _) => Some(&deployment.steps),
+    let plans = world.output.events.iter().filter_map(|it| match &it.event {
+        MarathonEvent::DeploymentStepStarted(deployment, _) => Some(&deployment.steps),
         _ => None,
     });
     let plans: Vec<_> = plans.collect();
-    assert_eq!(plans.len(), MANY + 1);
+    assert_eq!(plans.len(), APP_COUNT + 1);
     assert!(plans.iter().all(|it| Arc::ptr_eq(it, plans[0])));
 }
 
 #[test]
-fn one_volume_may_be_wanted_by_all() {
+fn external_volume_conflict_among_all_apps_is_rejected() {
     let volume = json!({
         "containerPath": "data", "mode": "RW",
         "external": { "name": "v", "provider": "dvdi", "options": { "dvdi/driver": "rexray" } },
@@ -55,7 +60,10 @@ fn one_volume_may_be_wanted_by_all() {
             "container": { "type": "MESOS", "volumes": [volume] },
         })
     };
-    let world = deploy((0..MANY).map(app));
-    let reply = world.output.reply.last().map(|(_, it)| it);
-    assert!(matches!(reply, Some(Reply::Refused(_))), "{reply:?}");
+    let world = deploy((0..APP_COUNT).map(app));
+    let reply = world.output.replies.last().map(|(_, it)| it);
+    assert!(
+        matches!(reply, Some(CommandReply::Rejected(_))),
+        "{reply:?}"
+    );
 }

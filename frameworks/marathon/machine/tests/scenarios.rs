@@ -23,14 +23,14 @@ mod support;
 use serde_json::Value;
 use std::{env, fmt::Write as _, fs, path::Path, sync::Arc, time::Duration};
 use support::{
-    World,
-    trace::{self, Names},
+    SchedulerHarness,
+    trace::{self, IdShortener},
 };
-use tepui_driver_machine::{Output, Scheduler};
+use tepui_driver_machine::{Scheduler, SchedulerOutput};
 use tepui_marathon_machine::{
     Instance, PathId,
-    command::{Change, Confidential},
-    offer_rejections::Rooms,
+    command::{RequestedChange, SecretValue},
+    offer_rejections::LastOffers,
 };
 use tepui_model::{
     probes::ProbeStatus,
@@ -39,66 +39,66 @@ use tepui_model::{
 
 #[test]
 fn scenarios() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scenarios");
-    let files = fs::read_dir(&folder).expect("the folder of scenarios");
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scenarios");
+    let files = fs::read_dir(&dir).expect("the folder of scenarios");
     let files = files.map(|it| it.expect("an entry").path());
     let mut files: Vec<_> = files
         .filter(|it| it.extension().is_some_and(|it| it == "txt"))
         .collect();
     files.sort();
-    assert!(!files.is_empty(), "no scenarios in {}", folder.display());
+    assert!(!files.is_empty(), "no scenarios in {}", dir.display());
     let (update, only) = (
         env::var_os("UPDATE").is_some(),
         env::var("ONLY").unwrap_or_default(),
     );
-    let mut different = Vec::new();
+    let mut failures = Vec::new();
     for path in files
         .iter()
         .filter(|it| it.to_string_lossy().contains(&only))
     {
         let before = fs::read_to_string(path).expect("a scenario");
-        let after = run(&path.display().to_string(), &before);
-        let is_broken = after.contains("\npanicked\n");
-        if before != after || is_broken {
+        let after = run_scenario(&path.display().to_string(), &before);
+        let has_panicked = after.contains("\npanicked\n");
+        if before != after || has_panicked {
             match update {
                 true => fs::write(path, after).expect("a scenario can be written"),
-                false => different.push(difference(path, &before, &after)),
+                false => failures.push(describe_first_difference(path, &before, &after)),
             }
         }
     }
-    assert!(different.is_empty(), "{}", different.join("\n"));
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
-fn difference(path: &Path, before: &str, after: &str) -> String {
+fn describe_first_difference(path: &Path, before: &str, after: &str) -> String {
     let mut lines = before.lines().zip(after.lines()).enumerate();
-    let found = lines.find(|(_, (before, after))| before != after);
-    let found = found.map_or_else(
+    let first_match = lines.find(|(_, (before, after))| before != after);
+    let first_match = first_match.map_or_else(
         || "the number of lines".to_owned(),
         |(number, (before, after))| format!("line {}\n  - {before}\n  + {after}", number + 1),
     );
-    format!("{}: {found}", path.display())
+    format!("{}: {first_match}", path.display())
 }
 
 /// Repeats the commands of a file, and puts what came of each below it.
-fn run(name: &str, text: &str) -> String {
-    let mut stage = Stage {
-        world: World::new(support::settings()),
-        names: Names::new(),
+fn run_scenario(name: &str, text: &str) -> String {
+    let mut stage = ScenarioRunner {
+        world: SchedulerHarness::new(support::settings()),
+        names: IdShortener::new(),
     };
     stage.world.subscribe();
-    stage.world.output = Output::default();
-    let (mut out, mut is_broken) = (String::new(), false);
+    stage.world.output = SchedulerOutput::default();
+    let (mut out, mut has_panicked) = (String::new(), false);
     for (number, line) in text.lines().enumerate() {
         if line.starts_with('#') || line.is_empty() {
             let _ = writeln!(out, "{line}");
         } else if let Some(command) = line.strip_prefix("> ") {
             let _ = writeln!(out, "{line}");
-            if is_broken {
+            if has_panicked {
                 continue;
             }
-            let work = std::panic::AssertUnwindSafe(|| stage.perform(command));
+            let work = std::panic::AssertUnwindSafe(|| stage.execute(command));
             out += &std::panic::catch_unwind(work).unwrap_or_else(|_| {
-                is_broken = true;
+                has_panicked = true;
                 eprintln!("{name}:{}: {command}", number + 1);
                 "panicked\n".to_owned()
             });
@@ -107,66 +107,74 @@ fn run(name: &str, text: &str) -> String {
     out
 }
 
-struct Stage {
-    world: World,
-    names: Names,
+struct ScenarioRunner {
+    world: SchedulerHarness,
+    names: IdShortener,
 }
 
-impl Stage {
-    fn perform(&mut self, text: &str) -> String {
+impl ScenarioRunner {
+    fn execute(&mut self, text: &str) -> String {
         let (command, rest) = text.split_once(' ').unwrap_or((text, ""));
         let words: Vec<&str> = rest.split_whitespace().collect();
-        let word = |at: usize| words.get(at).copied().unwrap_or_default();
+        let word = |index: usize| words.get(index).copied().unwrap_or_default();
         let world = &mut self.world;
         match command {
-            "agent" => world.cluster.add(word(0), word(1), word(2)),
+            "agent" => world.cluster.add_agent(word(0), word(1), word(2)),
             "put" | "group" | "patch" => {
                 let (id, rest) = rest.split_once(' ').expect("an id and a body");
                 let end = rest.rfind('}').expect("a body") + 1;
                 let body: Value = serde_json::from_str(&rest[..end]).expect("JSON");
                 match command {
-                    "put" => drop(world.put(id, body, &rest[end..])),
+                    "put" => drop(world.put_app(id, body, &rest[end..])),
                     _ => {
                         let (id, body) = (PathId::new(id), body.into());
                         let change = match command {
-                            "patch" => Change::PatchGroup(id, body),
-                            _ => Change::UpdateGroup(id, body),
+                            "patch" => RequestedChange::PatchGroup(id, body),
+                            _ => RequestedChange::UpdateGroup(id, body),
                         };
-                        world.ask(change, &rest[end..]);
+                        world.send_command(change, &rest[end..]);
                     }
                 }
             }
-            "delete" => drop(world.ask(Change::Delete(PathId::new(word(0))), rest)),
-            "restart" => drop(world.ask(Change::Restart(PathId::new(word(0))), rest)),
-            "undelay" => drop(world.ask(Change::EndDelay(PathId::new(word(0))), rest)),
+            "delete" => {
+                drop(world.send_command(RequestedChange::DeleteApp(PathId::new(word(0))), rest))
+            }
+            "restart" => {
+                drop(world.send_command(RequestedChange::RestartApp(PathId::new(word(0))), rest))
+            }
+            "undelay" => {
+                drop(world.send_command(RequestedChange::ResetDelay(PathId::new(word(0))), rest))
+            }
             "secret" => {
-                let value = Confidential(word(1).as_bytes().to_vec().into());
-                world.ask(Change::Secret(word(0).into(), Some(value)), "");
+                let value = SecretValue(word(1).as_bytes().to_vec().into());
+                world.send_command(RequestedChange::SetSecret(word(0).into(), Some(value)), "");
             }
             "kill" => {
-                let change = Change::Kill {
+                let change = RequestedChange::Kill {
                     instances: vec![self.instance(word(0)).id.clone()],
                     scale: words.contains(&"scale"),
                     wipe: words.contains(&"wipe"),
                 };
-                self.world.ask(change, rest);
+                self.world.send_command(change, rest);
             }
             "cancel" => {
-                let view = world.services.view();
-                let id = *pick(view.state.deployments.keys(), word(0));
-                world.ask(Change::Cancel(id), rest);
+                let view = world.scheduler.view();
+                let id = *pick_by_position(view.state.deployments.keys(), word(0));
+                world.send_command(RequestedChange::CancelDeployment(id), rest);
             }
             "offers" => {
                 // The masters may have to be asked first.
                 world.advance(Duration::from_millis(100));
-                world.offer();
+                world.send_offers();
             }
             "task" => {
                 let task = self.instance(word(0)).task_id();
                 let state = format!("TASK_{}", word(1));
                 let state = TaskState::from_str_name(&state).expect("a state");
-                self.world.cluster.set(&task, state, &words[2..].join(" "));
-                self.world.deliver();
+                self.world
+                    .cluster
+                    .set_task_state(&task, state, &words[2..].join(" "));
+                self.world.deliver_status_updates();
             }
             "probe" => {
                 let task = self.instance(word(0)).task_id();
@@ -181,84 +189,88 @@ impl Stage {
                 let probes = &mut cluster.tasks.get_mut(&task).expect("a task").probes;
                 probes.retain(|it| it.name != status.name);
                 probes.push(status);
-                cluster.tell_of(&task, None);
-                self.world.deliver();
+                cluster.report_task(&task, None);
+                self.world.deliver_status_updates();
             }
             "lose" | "return" => {
                 let agent = word(0);
                 let cluster = &mut world.cluster;
-                cluster.agents.get_mut(agent).expect("an agent").is_reached = command == "return";
-                for task in cluster.tasks_of(agent) {
-                    cluster.tell_of(&task, None);
+                cluster
+                    .agents
+                    .get_mut(agent)
+                    .expect("an agent")
+                    .is_reachable = command == "return";
+                for task in cluster.tasks_on_agent(agent) {
+                    cluster.report_task(&task, None);
                 }
                 let now = world.now.wall.0;
-                let ahead: Option<i64> = word(1).parse().ok();
-                let told = ahead.map(|it| TimeInfo {
+                let clock_skew: Option<i64> = word(1).parse().ok();
+                let unreachable_time = clock_skew.map(|it| TimeInfo {
                     nanoseconds: (now + it * 1000) * 1_000_000,
                 });
-                let statuses = &mut world.cluster.statuses;
+                let statuses = &mut world.cluster.pending_updates;
                 statuses
                     .iter_mut()
-                    .for_each(|it| it.unreachable_time = told);
-                world.deliver();
+                    .for_each(|it| it.unreachable_time = unreachable_time);
+                world.deliver_status_updates();
             }
             "tick" => {
                 let seconds: f64 = word(0).trim_end_matches('s').parse().expect("seconds");
                 world.advance(Duration::from_secs_f64(seconds));
             }
             "settle" => {
-                world.settle();
-                world.output.write.clear();
-                world.output.call.clear();
+                world.run_until_idle();
+                world.output.writes.clear();
+                world.output.calls.clear();
             }
-            "successor" => world.succeed(),
+            "successor" => world.fail_over(),
             "show" => return self.show(),
             "info" => {
                 let task = self.instance(word(0)).task_id();
-                let info = info(&self.world.cluster.tasks[&task].info);
+                let info = format_task_info(&self.world.cluster.tasks[&task].info);
                 return self.names.shorten(&info);
             }
             other => panic!("there is no command '{other}'"),
         }
         let output = std::mem::take(&mut self.world.output);
-        trace::output(&mut self.names, &output)
+        trace::format_output(&mut self.names, &output)
     }
 
     /// `/web.1`: the oldest instance of an app that is there; `/web.-1`: the newest.
     fn instance(&self, name: &str) -> Arc<Instance> {
-        let (app, place) = name.rsplit_once('.').expect("an app and a place");
-        let view = self.world.services.view();
+        let (app, position) = name.rsplit_once('.').expect("an app and a place");
+        let view = self.world.scheduler.view();
         let instances = view.state.instances.get(app).expect("instances").values();
-        pick(instances, place).clone()
+        pick_by_position(instances, position).clone()
     }
 
     fn show(&mut self) -> String {
-        let view = self.world.services.view();
+        let view = self.world.scheduler.view();
         let mut out = String::new();
         for it in view.state.instances.values().flat_map(|it| it.values()) {
-            let place = it.place.as_ref();
-            let place = place.map_or_else(String::new, |it| {
+            let placement = it.location.as_ref();
+            let placement = placement.map_or_else(String::new, |it| {
                 format!(" on {} {:?}", it.agent_id, it.ports)
             });
             let text = format!(
-                "{} {:?} {:?} {}{place}",
+                "{} {:?} {:?} {}{placement}",
                 it.id, it.goal, it.condition, it.app.version
             );
             let _ = writeln!(out, "{}", self.names.shorten(&text));
         }
         for (id, it) in &view.queue {
-            let pause = it
+            let backoff = it
                 .delayed_until
                 .map_or_else(String::new, |it| format!(" until {it}"));
-            let (offers, obstacle) = (&it.offers, it.obstacle.as_deref().unwrap_or_default());
+            let (offers, blocker) = (&it.offers, it.launch_blocker.as_deref().unwrap_or_default());
             let text = format!(
-                "queue {id} {}{pause} {}/{} offers unused {obstacle}",
+                "queue {id} {}{backoff} {}/{} offers unused {blocker}",
                 it.count, offers.unused, offers.processed
             );
             let _ = writeln!(out, "{}", self.names.shorten(text.trim_end()));
-            let rooms = Rooms::new(&view, self.world.now.wall);
-            let refusals = rooms.refusals(&view, it, usize::MAX);
-            for (offered, reason) in refusals {
+            let remainders = LastOffers::new(&view, self.world.now.wall);
+            let mismatches = remainders.rejections(&view, it, usize::MAX);
+            for (offered, reason) in mismatches {
                 let _ = writeln!(out, "  {}: {reason}", offered.offer.agent_id.value);
             }
         }
@@ -271,7 +283,7 @@ impl Stage {
             let text = format!(
                 "deployment {} {}/{}{waits}",
                 it.id,
-                it.current + 1,
+                it.current_step + 1,
                 it.steps.len()
             );
             let _ = writeln!(out, "{}", self.names.shorten(&text));
@@ -281,23 +293,23 @@ impl Stage {
 }
 
 /// The first by 1, the last by -1.
-fn pick<T>(mut all: impl DoubleEndedIterator<Item = T>, place: &str) -> T {
-    let place: isize = place.parse().expect("a place");
-    let found = match place > 0 {
-        true => all.nth(place.unsigned_abs() - 1),
-        false => all.nth_back(place.unsigned_abs() - 1),
+fn pick_by_position<T>(mut items: impl DoubleEndedIterator<Item = T>, position: &str) -> T {
+    let position: isize = position.parse().expect("a place");
+    let first_match = match position > 0 {
+        true => items.nth(position.unsigned_abs() - 1),
+        false => items.nth_back(position.unsigned_abs() - 1),
     };
-    found.expect("there are not so many")
+    first_match.expect("there are not so many")
 }
 
 /// A task, one line for each part. Its variables are shown as shells write them.
-fn info(task: &TaskInfo) -> String {
-    let mut all = tepui_proto::json::to_value(task);
-    let variables = all
+fn format_task_info(task: &TaskInfo) -> String {
+    let mut json = tepui_proto::json::to_value(task);
+    let variables = json
         .pointer_mut("/command/environment/variables")
         .map(Value::take);
     let mut out = String::new();
-    for (name, value) in all.as_object().expect("an object") {
+    for (name, value) in json.as_object().expect("an object") {
         let _ = writeln!(out, "{name} {value}");
     }
     for it in variables.iter().filter_map(Value::as_array).flatten() {

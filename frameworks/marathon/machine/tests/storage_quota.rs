@@ -5,196 +5,220 @@ mod support;
 use bytes::Bytes;
 use serde_json::{Value, json};
 use std::time::Duration;
-use support::{World, settings};
-use tepui_driver_machine::{Row, Scheduler, Write};
+use support::{SchedulerHarness, settings};
+use tepui_driver_machine::{RecordWrite, Scheduler, StoredRecord};
 use tepui_marathon_machine::{
-    PathId, Reply, Settings,
-    api::{self, Client, Handled, Present, Server},
-    command::{Change, Confidential, Refusal},
+    CommandReply, PathId, Settings,
+    api::{self, ApiAction, ApiSnapshot, ClientInfo, ServerInfo},
+    command::{CommandRejection, RequestedChange, SecretValue},
 };
 use tepui_model::wire::TaskState;
 
 /// Why the last request was refused.
-fn refusal(world: &mut World) -> Refusal {
-    let replies = std::mem::take(&mut world.output.reply);
+fn last_rejection(world: &mut SchedulerHarness) -> CommandRejection {
+    let replies = std::mem::take(&mut world.output.replies);
     match replies.into_iter().last() {
-        Some((_, Reply::Refused(why))) => why,
+        Some((_, CommandReply::Rejected(rejection))) => rejection,
         other => panic!("{other:?}"),
     }
 }
 
 #[test]
-fn the_plan_of_a_large_group_is_looked_at_too() {
-    let mut world = World::new(settings());
+fn oversized_deployment_record_is_rejected() {
+    let mut world = SchedulerHarness::new(settings());
     world.subscribe();
     let name = "x".repeat(330);
     let app = |it: usize| json!({ "id": format!("{name}{it}"), "cmd": "true" });
     let apps: Vec<_> = (0..2_000).map(app).collect();
     let body = json!({ "apps": apps }).into();
-    world.ask(Change::UpdateGroup(PathId::new("/g"), body), "");
-    let Refusal::Malformed(why) = refusal(&mut world) else {
+    world.send_command(RequestedChange::UpdateGroup(PathId::new("/g"), body), "");
+    let CommandRejection::Malformed(reason) = last_rejection(&mut world) else {
         panic!("another refusal");
     };
     assert!(
-        why.starts_with("deployments/") && why.contains("expected at most 1048576"),
-        "{why}"
+        reason.starts_with("deployments/") && reason.contains("expected at most 1048576"),
+        "{reason}"
     );
-    assert!(world.rows.is_empty() && world.services.view().state.apps.is_empty());
+    assert!(world.records.is_empty() && world.scheduler.view().state.apps.is_empty());
 }
 
 #[test]
-fn secrets_leave_room_for_instances() {
-    let mut world = World::new(Settings {
+fn secrets_leave_quota_for_instances() {
+    let mut world = SchedulerHarness::new(Settings {
         state_quota: 1_000_000,
         ..settings()
     });
     world.subscribe();
     world
         .cluster
-        .add("a", "cpus:4;mem:4096;disk:4096;ports:[31000-31099]", "");
+        .add_agent("a", "cpus:4;mem:4096;disk:4096;ports:[31000-31099]", "");
     let count = (0..100).find(|it| {
-        let value = Confidential(vec![b'x'; 50_000].into());
-        world.ask(Change::Secret(it.to_string(), Some(value)), "");
-        matches!(world.output.reply.last(), Some((_, Reply::Refused(_))))
+        let value = SecretValue(vec![b'x'; 50_000].into());
+        world.send_command(RequestedChange::SetSecret(it.to_string(), Some(value)), "");
+        matches!(
+            world.output.replies.last(),
+            Some((_, CommandReply::Rejected(_)))
+        )
     });
     assert_eq!(count, Some(15));
-    let Refusal::Full(why) = refusal(&mut world) else {
+    let CommandRejection::QuotaExceeded(reason) = last_rejection(&mut world) else {
         panic!("another refusal");
     };
-    assert!(why.contains("--state_quota"), "{why}");
-    world.put("/web", json!({ "cmd": "true", "instances": 3 }), "");
-    world.settle();
+    assert!(reason.contains("--state_quota"), "{reason}");
+    world.put_app("/web", json!({ "cmd": "true", "instances": 3 }), "");
+    world.run_until_idle();
     assert_eq!(world.cluster.tasks.len(), 3);
 }
 
 #[test]
-fn a_full_store_can_be_emptied() {
-    let mut world = World::new(Settings {
+fn apps_can_be_deleted_when_the_quota_is_full() {
+    let mut world = SchedulerHarness::new(Settings {
         state_quota: 200_000,
         ..settings()
     });
     world.subscribe();
-    let is_refused =
-        |world: &World| matches!(world.output.reply.last(), Some((_, Reply::Refused(_))));
+    let is_rejected = |world: &SchedulerHarness| {
+        matches!(
+            world.output.replies.last(),
+            Some((_, CommandReply::Rejected(_)))
+        )
+    };
     let mut count = 0;
-    while !is_refused(&world) {
+    while !is_rejected(&world) {
         let app = json!({ "cmd": "x".repeat(1_000), "instances": 0 });
-        world.put(&format!("/a{count}"), app, "");
-        world.settle();
+        world.put_app(&format!("/a{count}"), app, "");
+        world.run_until_idle();
         count += 1;
     }
     assert!(count > 20, "{count}");
     // Up to the last byte that clients have.
-    let small = |world: &mut World, name: usize| {
-        let value = Confidential(vec![b'x'].into());
-        world.ask(Change::Secret(name.to_string(), Some(value)), "");
-        !is_refused(world)
-    };
-    assert!((0..1_000).any(|it| !small(&mut world, it)));
-    for app in 0..count - 1 {
-        world.ask(Change::Delete(PathId::new(&format!("/a{app}"))), "");
-        assert!(
-            !is_refused(&world),
-            "{app}: {:?}",
-            world.output.reply.last()
+    let set_small_secret = |world: &mut SchedulerHarness, name: usize| {
+        let value = SecretValue(vec![b'x'].into());
+        world.send_command(
+            RequestedChange::SetSecret(name.to_string(), Some(value)),
+            "",
         );
-        world.settle();
+        !is_rejected(world)
+    };
+    assert!((0..1_000).any(|it| !set_small_secret(&mut world, it)));
+    for app in 0..count - 1 {
+        world.send_command(
+            RequestedChange::DeleteApp(PathId::new(&format!("/a{app}"))),
+            "",
+        );
+        assert!(
+            !is_rejected(&world),
+            "{app}: {:?}",
+            world.output.replies.last()
+        );
+        world.run_until_idle();
     }
-    world.put("/again", json!({ "cmd": "true" }), "");
-    assert!(!is_refused(&world));
+    world.put_app("/again", json!({ "cmd": "true" }), "");
+    assert!(!is_rejected(&world));
 }
 
 /// What waits, as clients read it.
-fn queue(world: &World) -> Value {
-    let present = Present {
-        view: world.services.view(),
+fn get_launch_queue(world: &SchedulerHarness) -> Value {
+    let snapshot = ApiSnapshot {
+        view: world.scheduler.view(),
         leader: None,
         now: world.now.wall,
     };
-    let client = Client {
+    let client = ClientInfo {
         address: "127.0.0.1".into(),
         principal: None,
         scheme: "http",
     };
     let request = http::Request::get("/v2/queue").body(Bytes::new());
     let request = request.expect("a request");
-    match api::handle(&Server::default(), &present, &client, &request) {
-        Handled::Answer(answer) => serde_json::from_slice(answer.body()).expect("JSON"),
+    match api::handle(&ServerInfo::default(), &snapshot, &client, &request) {
+        ApiAction::Respond(response) => serde_json::from_slice(response.body()).expect("JSON"),
         _ => panic!("no answer"),
     }
 }
 
 #[test]
-fn nothing_new_is_launched_without_room_and_all_when_there_is_some() {
-    let mut world = World::new(settings());
+fn new_launches_wait_until_quota_is_available() {
+    let mut world = SchedulerHarness::new(settings());
     world.subscribe();
     let resources = "cpus:8;mem:4096;disk:4096;ports:[31000-31099]";
-    world.cluster.add("a", resources, "rack:a");
-    world.put("/old", json!({ "cmd": "true" }), "");
-    let elsewhere = json!([["rack", "CLUSTER", "b"]]);
-    let new = json!({ "cmd": "true", "instances": 3, "constraints": elsewhere });
-    world.put("/new", new, "");
-    world.settle();
-    let others = Row {
+    world.cluster.add_agent("a", resources, "rack:a");
+    world.put_app("/old", json!({ "cmd": "true" }), "");
+    let on_rack_b = json!([["rack", "CLUSTER", "b"]]);
+    let new = json!({ "cmd": "true", "instances": 3, "constraints": on_rack_b });
+    world.put_app("/new", new, "");
+    world.run_until_idle();
+    let filler = StoredRecord {
         name: "others".to_owned(),
         value: vec![0; (64 << 20) / 100 * 96].into(),
     };
-    world.services.room().note(&[Write::Put(others)]);
-    world.cluster.add("b", resources, "rack:b");
+    world
+        .scheduler
+        .storage_quota()
+        .apply_writes(&[RecordWrite::Put(filler)]);
+    world.cluster.add_agent("b", resources, "rack:b");
     // Who has a row runs again.
     let task = world.cluster.tasks.keys().next().cloned();
     let task = task.expect("a task");
-    world.cluster.set(&task, TaskState::TaskFailed, "");
-    world.deliver();
+    world
+        .cluster
+        .set_task_state(&task, TaskState::TaskFailed, "");
+    world.deliver_status_updates();
     world.advance(Duration::from_secs(600));
-    world.settle();
+    world.run_until_idle();
     let tasks: Vec<&String> = world.cluster.tasks.keys().collect();
     assert!(tasks.len() == 1 && *tasks[0] != task, "{tasks:?}");
-    let waiting = &queue(&world)["queue"];
-    let obstacle = waiting[0]["obstacle"].to_string();
-    assert!(obstacle.contains("--state_quota"), "{waiting}");
+    let waiting = &get_launch_queue(&world)["queue"];
+    let blocker = waiting[0]["obstacle"].to_string();
+    assert!(blocker.contains("--state_quota"), "{waiting}");
     // What is in the way can go.
-    world.ask(Change::Delete(PathId::new("/old")), "");
-    let reply = world.output.reply.last();
+    world.send_command(RequestedChange::DeleteApp(PathId::new("/old")), "");
+    let reply = world.output.replies.last();
     assert!(
-        matches!(reply, Some((_, Reply::Deploys { .. }))),
+        matches!(reply, Some((_, CommandReply::DeploymentStarted { .. }))),
         "{reply:?}"
     );
-    world.settle();
+    world.run_until_idle();
     assert!(world.cluster.tasks.is_empty());
 
-    let others = Write::Remove("others".to_owned());
-    world.services.room().note(std::slice::from_ref(&others));
-    world.settle();
+    let filler = RecordWrite::Remove("others".to_owned());
+    world
+        .scheduler
+        .storage_quota()
+        .apply_writes(std::slice::from_ref(&filler));
+    world.run_until_idle();
     assert_eq!(world.cluster.tasks.len(), 3);
 }
 
 #[test]
-fn what_is_lost_is_replaced_also_without_room_for_anything_new() {
-    let mut world = World::new(settings());
+fn lost_instances_are_replaced_while_new_launches_are_blocked() {
+    let mut world = SchedulerHarness::new(settings());
     world.subscribe();
     let resources = "cpus:8;mem:4096;disk:4096;ports:[31000-31099]";
-    world.cluster.add("a", resources, "");
-    world.put("/web", json!({ "cmd": "true" }), "");
-    world.put("/log", json!({ "cmd": "true", "daemon": true }), "");
-    world.settle();
-    let others = Row {
+    world.cluster.add_agent("a", resources, "");
+    world.put_app("/web", json!({ "cmd": "true" }), "");
+    world.put_app("/log", json!({ "cmd": "true", "daemon": true }), "");
+    world.run_until_idle();
+    let filler = StoredRecord {
         name: "others".to_owned(),
         value: vec![0; (64 << 20) / 100 * 96].into(),
     };
-    world.services.room().note(&[Write::Put(others)]);
-    let before = world.cluster.tasks_of("a");
+    world
+        .scheduler
+        .storage_quota()
+        .apply_writes(&[RecordWrite::Put(filler)]);
+    let before = world.cluster.tasks_on_agent("a");
     for task in &before {
         let state = match task.starts_with("web.") {
             true => TaskState::TaskUnreachable,
             false => TaskState::TaskFailed,
         };
-        world.cluster.set(task, state, "");
+        world.cluster.set_task_state(task, state, "");
     }
-    world.deliver();
+    world.deliver_status_updates();
     world.advance(Duration::from_secs(600));
-    world.settle();
-    let after = world.cluster.tasks_of("a");
+    world.run_until_idle();
+    let after = world.cluster.tasks_on_agent("a");
     let new = |app: &str| {
         let is_new = |it: &&String| it.starts_with(app) && !before.contains(it);
         after.iter().filter(is_new).count()
@@ -203,24 +227,24 @@ fn what_is_lost_is_replaced_also_without_room_for_anything_new() {
 }
 
 #[test]
-fn launches_leave_room_for_what_becomes_of_them() {
+fn launches_leave_quota_for_later_updates() {
     let quota = 200_000;
-    let mut world = World::new(Settings {
+    let mut world = SchedulerHarness::new(Settings {
         state_quota: quota,
         ..settings()
     });
     world.subscribe();
-    world.cluster.add(
+    world.cluster.add_agent(
         "a",
         "cpus:4096;mem:4096000;disk:4096;ports:[1000-60000]",
         "",
     );
     let ports = vec![json!({ "port": 0 }); 100];
     let app = json!({ "cmd": "true", "instances": 1_000, "cpus": 0.1, "mem": 1, "portDefinitions": ports });
-    world.put("/a", app, "");
-    world.settle();
-    let rows = world.rows.iter();
-    let used: usize = rows
+    world.put_app("/a", app, "");
+    world.run_until_idle();
+    let records = world.records.iter();
+    let used: usize = records
         .map(|(name, it)| 160 + name.len() + it.value.len())
         .sum();
     let count = world.cluster.tasks.len();
@@ -228,37 +252,42 @@ fn launches_leave_room_for_what_becomes_of_them() {
         (50..500).contains(&count) && used < quota as usize,
         "{count} tasks, {used} bytes"
     );
-    world.put("/b", json!({ "cmd": "true" }), "");
-    let reply = world.output.reply.last();
-    assert!(matches!(reply, Some((_, Reply::Refused(_)))), "{reply:?}");
-    world.ask(Change::Delete(PathId::new("/a")), "force");
-    world.settle();
+    world.put_app("/b", json!({ "cmd": "true" }), "");
+    let reply = world.output.replies.last();
+    assert!(
+        matches!(reply, Some((_, CommandReply::Rejected(_)))),
+        "{reply:?}"
+    );
+    world.send_command(RequestedChange::DeleteApp(PathId::new("/a")), "force");
+    world.run_until_idle();
     assert!(world.cluster.tasks.is_empty());
-    world.put("/b", json!({ "cmd": "true" }), "");
-    world.settle();
+    world.put_app("/b", json!({ "cmd": "true" }), "");
+    world.run_until_idle();
     assert_eq!(world.cluster.tasks.len(), 1);
 }
 
 #[test]
-fn what_started_while_nobody_led_is_not_started_again() {
-    let mut world = World::new(settings());
+fn task_started_during_failover_is_not_relaunched() {
+    let mut world = SchedulerHarness::new(settings());
     world.subscribe();
     let resources = "cpus:4;mem:4096;disk:4096;ports:[31000-31099]";
-    world.cluster.add("a", resources, "");
-    world.put("/web", json!({ "cmd": "true", "instances": 1 }), "");
+    world.cluster.add_agent("a", resources, "");
+    world.put_app("/web", json!({ "cmd": "true", "instances": 1 }), "");
     world.advance(Duration::from_millis(100));
-    assert!(world.offer());
+    assert!(world.send_offers());
     let tasks: Vec<String> = world.cluster.tasks.keys().cloned().collect();
     let [task] = &tasks[..] else {
         panic!("{tasks:?}")
     };
-    world.cluster.set(task, TaskState::TaskRunning, "");
-    world.cluster.statuses.clear();
+    world
+        .cluster
+        .set_task_state(task, TaskState::TaskRunning, "");
+    world.cluster.pending_updates.clear();
     let day = Duration::from_secs(86_400);
-    world.now.at = world.now.at + day;
+    world.now.monotonic = world.now.monotonic + day;
     world.now.wall = world.now.wall.after(day);
-    world.succeed();
-    world.settle();
+    world.fail_over();
+    world.run_until_idle();
     assert!(world.cluster.tasks.keys().eq(&tasks));
     assert!(!world.cluster.tasks[task].is_killed);
 }

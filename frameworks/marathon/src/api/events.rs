@@ -1,6 +1,6 @@
 //! `/v2/events`: what happens, for as long as the client stays.
 
-use super::{App, now};
+use super::{ApiState, now};
 use axum::{body::Body, response::Response};
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, stream};
@@ -10,28 +10,28 @@ use std::{
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
-use tepui_driver::{NoteId, Notes};
+use tepui_driver::{EventId, EventSubscriber};
 use tepui_marathon_machine::{
-    Note,
-    api::events::{self, Filter},
+    TimestampedEvent,
+    api::events::{self, EventFilter},
 };
-use tepui_server::common_endpoints::disk;
+use tepui_server::common_endpoints::run_blocking;
 use tokio::{
     sync::broadcast::{self, error::RecvError},
     time::timeout,
 };
 
 /// A sign of life after so long without an event.
-const SILENCE: Duration = Duration::from_secs(10);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 /// Comings and goings that a stream may have to catch up with.
-const GUESTS: usize = 64;
+const SUBSCRIBER_EVENT_CAPACITY: usize = 64;
 
 /// Tells everybody who follows the events of others who do.
-pub(crate) struct Streams(broadcast::Sender<(&'static str, Bytes)>);
+pub(crate) struct EventStreams(broadcast::Sender<(&'static str, Bytes)>);
 
-impl Streams {
-    pub(crate) fn new() -> Streams {
-        Streams(broadcast::channel(GUESTS).0)
+impl EventStreams {
+    pub(crate) fn new() -> EventStreams {
+        EventStreams(broadcast::channel(SUBSCRIBER_EVENT_CAPACITY).0)
     }
 
     /// How many there are.
@@ -39,102 +39,118 @@ impl Streams {
         self.0.receiver_count()
     }
 
-    fn tell(&self, name: &'static str, frame: Vec<u8>) {
+    fn broadcast(&self, name: &'static str, frame: Vec<u8>) {
         // Nobody may be there.
         let _ = self.0.send((name, frame.into()));
     }
 }
 
 /// One who follows; others hear when it goes.
-struct Guest {
-    app: Arc<App>,
+struct EventStreamClient {
+    state: Arc<ApiState>,
     address: String,
-    filter: Filter,
-    notes: Notes<Note>,
-    others: broadcast::Receiver<(&'static str, Bytes)>,
+    filter: EventFilter,
+    scheduler_events: EventSubscriber<TimestampedEvent>,
+    subscriber_events: broadcast::Receiver<(&'static str, Bytes)>,
 }
 
-impl Drop for Guest {
+impl Drop for EventStreamClient {
     fn drop(&mut self) {
-        let frame = events::detached(&self.address, now());
-        self.app.streams.tell(events::DETACHED, frame);
+        let frame = events::encode_detached(&self.address, now());
+        self.state.event_streams.broadcast(events::DETACHED, frame);
     }
 }
 
 /// The answer to who wants to follow.
-pub(super) fn answer(app: &Arc<App>, address: String, filter: Filter) -> Response {
-    let after = filter.after.as_deref().and_then(|it| it.parse().ok());
-    let Some(notes) = app.handle().notes(after) else {
+pub(super) fn serve_event_stream(
+    state: &Arc<ApiState>,
+    address: String,
+    filter: EventFilter,
+) -> Response {
+    let after = filter
+        .last_event_id
+        .as_deref()
+        .and_then(|it| it.parse().ok());
+    let Some(scheduler_events) = state.handle().subscribe_events(after) else {
         let reason = "this process does not lead any more: come again";
-        return super::refusal(StatusCode::SERVICE_UNAVAILABLE, reason);
+        return super::error_response(StatusCode::SERVICE_UNAVAILABLE, reason);
     };
-    let attached = events::attached(&address, now());
-    app.streams.tell(events::ATTACHED, attached.clone());
+    let attached = events::encode_attached(&address, now());
+    state
+        .event_streams
+        .broadcast(events::ATTACHED, attached.clone());
     // It hears of itself first.
-    let first = filter.takes(events::ATTACHED);
+    let first = filter.matches(events::ATTACHED);
     let first = first.then(|| Bytes::from(attached));
-    let guest = Guest {
-        app: app.clone(),
+    let subscriber = EventStreamClient {
+        state: state.clone(),
         address,
         filter,
-        notes,
-        others: app.streams.0.subscribe(),
+        scheduler_events,
+        subscriber_events: state.event_streams.0.subscribe(),
     };
     let frames = stream::iter(first)
-        .chain(follow(guest))
+        .chain(frame_stream(subscriber))
         .map(Ok::<_, Infallible>);
     let mut response = Response::new(Body::from_stream(frames));
-    let kind = HeaderValue::from_static("text/event-stream;charset=utf-8");
-    response.headers_mut().insert(header::CONTENT_TYPE, kind);
+    let content_type = HeaderValue::from_static("text/event-stream;charset=utf-8");
+    response
+        .headers_mut()
+        .insert(header::CONTENT_TYPE, content_type);
     response
 }
 
 /// What it wants to hear, until the leadership ends or it was too slow.
-fn follow(guest: Guest) -> impl Stream<Item = Bytes> + Send {
-    stream::unfold(guest, |mut guest| async move {
-        let frame = match timeout(SILENCE, guest.next()).await {
-            Ok(Heard::Frame(frame)) => frame,
+fn frame_stream(subscriber: EventSubscriber) -> impl Stream<Item = Bytes> + Send {
+    stream::unfold(subscriber, |mut subscriber| async move {
+        let frame = match timeout(HEARTBEAT_INTERVAL, subscriber.next()).await {
+            Ok(StreamItem::Frame(frame)) => frame,
             // It shows all groups.
-            Ok(Heard::Note(id, note)) if guest.filter.is_heavy => {
-                let view = guest.app.view();
-                disk(move || events::frame(&id, &note, Some(&view.state)).into()).await
+            Ok(StreamItem::Event(id, event)) if subscriber.filter.is_heavy => {
+                let view = subscriber.state.view();
+                run_blocking(move || events::encode_event(&id, &event, Some(&view.state)).into())
+                    .await
             }
-            Ok(Heard::Note(id, note)) => events::frame(&id, &note, None).into(),
-            Ok(Heard::End) => return None,
-            Err(_) => Bytes::from_static(events::ALIVE),
+            Ok(StreamItem::Event(id, event)) => events::encode_event(&id, &event, None).into(),
+            Ok(StreamItem::End) => return None,
+            Err(_) => Bytes::from_static(events::HEARTBEAT),
         };
         let bytes = frame.len() as u64;
-        guest.app.tally.streamed.fetch_add(bytes, Ordering::Relaxed);
-        Some((frame, guest))
+        subscriber
+            .state
+            .metrics
+            .event_stream_bytes
+            .fetch_add(bytes, Ordering::Relaxed);
+        Some((frame, subscriber))
     })
 }
 
 /// What there is for one who follows.
-enum Heard {
+enum StreamItem {
     /// Something that is written already.
     Frame(Bytes),
-    Note(NoteId, Arc<Note>),
+    Event(EventId, Arc<TimestampedEvent>),
     End,
 }
 
-impl Guest {
+impl EventStreamClient {
     /// Cancel safe: nothing is taken that is not returned.
-    async fn next(&mut self) -> Heard {
+    async fn next(&mut self) -> StreamItem {
         loop {
-            let (id, note) = tokio::select! {
-                note = self.notes.next() => match note {
-                    Some(note) => note,
-                    None => return Heard::End,
+            let (id, event) = tokio::select! {
+                event = self.scheduler_events.next() => match event {
+                    Some(event) => event,
+                    None => return StreamItem::End,
                 },
-                other = self.others.recv() => match other {
-                    Ok((name, frame)) if self.filter.takes(name) => return Heard::Frame(frame),
+                received = self.subscriber_events.recv() => match received {
+                    Ok((name, frame)) if self.filter.matches(name) => return StreamItem::Frame(frame),
                     Ok(_) | Err(RecvError::Lagged(_)) => continue,
-                    Err(RecvError::Closed) => return Heard::End,
+                    Err(RecvError::Closed) => return StreamItem::End,
                 },
-                () = self.app.stop.stopped() => return Heard::End,
+                () = self.state.shutdown.stopped() => return StreamItem::End,
             };
-            if self.filter.takes(events::name(&note.event)) {
-                return Heard::Note(id, note);
+            if self.filter.matches(events::event_type(&event.event)) {
+                return StreamItem::Event(id, event);
             }
         }
     }

@@ -11,74 +11,78 @@ use std::{
     time::Instant,
 };
 use tepui_driver::{
-    Handle, Place,
-    metrics::{Metrics, Traffic},
+    LeaderLocation, SchedulerHandle,
+    metrics::{HttpMetrics, MetricsSnapshot},
 };
-use tepui_marathon_machine::{Services, instance::Condition, event::Event, state::View};
+use tepui_marathon_machine::{
+    MarathonScheduler, event::MarathonEvent, instance::Condition, state::SchedulerView,
+};
 
 /// What the process has counted.
 #[derive(Default)]
-pub(super) struct Tally {
-    pub(super) traffic: Traffic,
+pub(super) struct MarathonMetrics {
+    pub(super) http: HttpMetrics,
     /// Bytes of events.
-    pub(super) streamed: AtomicU64,
-    reign: Mutex<Reign>,
+    pub(super) event_stream_bytes: AtomicU64,
+    term: Mutex<TermCounters>,
 }
 
 /// What has happened since this process leads.
 #[derive(Default)]
-struct Reign {
-    since: Option<Instant>,
+struct TermCounters {
+    leader_since: Option<Instant>,
     counts: BTreeMap<String, u64>,
 }
 
-impl Tally {
-    fn reign(&self) -> MutexGuard<'_, Reign> {
-        self.reign.lock().unwrap_or_else(PoisonError::into_inner)
+impl MarathonMetrics {
+    fn lock_term(&self) -> MutexGuard<'_, TermCounters> {
+        self.term.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Counts what happens; never ends.
-    pub(super) async fn follow(&self, handle: &Handle<Services>) {
-        let reigns = async {
+    pub(super) async fn collect(&self, handle: &SchedulerHandle<MarathonScheduler>) {
+        let count_events = async {
             loop {
                 // Looked at first: what changes after it ends the wait below.
-                let place = handle.place();
-                let Some(mut notes) = handle.notes(None) else {
-                    *self.reign() = Reign::default();
-                    handle.changed(&place).await;
+                let location = handle.leader_location();
+                let Some(mut events) = handle.subscribe_events(None) else {
+                    *self.lock_term() = TermCounters::default();
+                    handle.wait_for_leader_change(&location).await;
                     continue;
                 };
-                self.reign().since.get_or_insert_with(Instant::now);
-                while let Some((_, note)) = notes.next().await {
-                    self.happened(&note.event);
+                self.lock_term()
+                    .leader_since
+                    .get_or_insert_with(Instant::now);
+                while let Some((_, note)) = events.next().await {
+                    self.record_event(&note.event);
                 }
-                if handle.place() != Place::Here {
-                    *self.reign() = Reign::default();
+                if handle.leader_location() != LeaderLocation::Local {
+                    *self.lock_term() = TermCounters::default();
                 }
             }
         };
-        tokio::join!(self.traffic.follow(), reigns);
+        tokio::join!(self.http.run_ticker(), count_events);
     }
 
-    fn happened(&self, event: &Event) {
+    fn record_event(&self, event: &MarathonEvent) {
         let name = match event {
-            Event::GroupChanged(..) => "deployments.counter".to_owned(),
-            Event::InstanceChanged(_, Condition::Provisioned) => {
+            MarathonEvent::GroupChanged(..) => "deployments.counter".to_owned(),
+            MarathonEvent::InstanceChanged(_, Condition::Provisioned) => {
                 "tasks.launched.counter".to_owned()
             }
-            Event::Status(_, state, _) => {
+            MarathonEvent::StatusUpdate(_, state, _) => {
                 let state = state.to_ascii_lowercase().replace('_', "-");
                 format!("mesos.task-updates.{state}.counter")
             }
             _ => return,
         };
-        *self.reign().counts.entry(name).or_default() += 1;
+        *self.lock_term().counts.entry(name).or_default() += 1;
     }
 
     /// Everything that is known now.
-    pub(super) fn metrics(&self, view: &View, streams: usize) -> Metrics<'_> {
+    pub(super) fn snapshot(&self, view: &SchedulerView, streams: usize) -> MetricsSnapshot<'_> {
         let state = &view.state;
-        let (mut running, mut staged, mut ending) = (0.0, 0.0, 0.0);
+        let (mut running, mut staged, mut killing) = (0.0, 0.0, 0.0);
         let instances = state.instances.values().flat_map(|it| it.values());
         for instance in instances {
             match instance.condition {
@@ -86,29 +90,31 @@ impl Tally {
                 Condition::Provisioned | Condition::Staging | Condition::Starting => staged += 1.0,
                 _ => {}
             }
-            ending += f64::from(instance.is_ending);
+            killing += f64::from(instance.is_restarting);
         }
-        let reign = self.reign();
-        let leads = reign.since.map_or(0.0, |it| it.elapsed().as_secs_f64());
-        let mut metrics = self.traffic.metrics();
+        let term = self.lock_term();
+        let leader_seconds = term
+            .leader_since
+            .map_or(0.0, |it| it.elapsed().as_secs_f64());
+        let mut metrics = self.http.snapshot();
         metrics.gauges.extend([
             ("apps.active.gauge", state.apps.len() as f64),
             ("deployments.active.gauge", state.deployments.len() as f64),
             ("groups.active.gauge", state.groups.len() as f64),
             ("http.event-streams.active.gauge", streams as f64),
-            ("instances.inflight-kills.gauge", ending),
+            ("instances.inflight-kills.gauge", killing),
             ("instances.running.gauge", running),
             ("instances.staged.gauge", staged),
-            ("leadership.duration.gauge.seconds", leads),
+            ("leadership.duration.gauge.seconds", leader_seconds),
             ("pods.active.gauge", 0.0),
         ]);
         let counters = &mut metrics.counters;
-        counters.extend(reign.counts.clone());
+        counters.extend(term.counts.clone());
         counters.entry("deployments.counter".into()).or_default();
         counters.entry("tasks.launched.counter".into()).or_default();
-        let streamed = self.streamed.load(Ordering::Relaxed);
+        let event_stream_bytes = self.event_stream_bytes.load(Ordering::Relaxed);
         let name = "http.responses.event-stream.size.counter.bytes";
-        counters.insert(name.to_owned(), streamed);
+        counters.insert(name.to_owned(), event_stream_bytes);
         metrics
     }
 }
@@ -120,16 +126,19 @@ mod tests {
 
     /// Dashboards of Marathon look for these.
     #[test]
-    fn metrics_have_marathons_names() {
-        let tally = Tally::default();
-        tally.traffic.asked(3).answered(StatusCode::NOT_FOUND, 5);
-        let view = View::default();
-        let json = tally.metrics(&view, 2).json("marathon.");
+    fn metric_names_match_marathon() {
+        let metrics = MarathonMetrics::default();
+        metrics
+            .http
+            .start_request(3)
+            .record_response(StatusCode::NOT_FOUND, 5);
+        let view = SchedulerView::default();
+        let json = metrics.snapshot(&view, 2).to_json("marathon.");
         let streams = &json["gauges"]["marathon.http.event-streams.active.gauge"];
         assert_eq!(streams["value"], 2.0);
-        let refused = &json["meters"]["marathon.http.responses.4xx.rate.meter"];
-        assert_eq!(refused["count"], 1);
-        let text = tally.metrics(&view, 0).text("marathon.");
+        let client_errors = &json["meters"]["marathon.http.responses.4xx.rate.meter"];
+        assert_eq!(client_errors["count"], 1);
+        let text = metrics.snapshot(&view, 0).to_prometheus("marathon.");
         for line in [
             "# TYPE marathon_apps_active_gauge gauge\nmarathon_apps_active_gauge 0\n",
             "# TYPE marathon_deployments_counter counter\nmarathon_deployments_counter 0\n",

@@ -7,124 +7,125 @@
 mod events;
 mod metrics;
 
-use crate::config::Config;
+use crate::config::MarathonConfig;
 use axum::{Router, body::HttpBody as _, extract::Request, response::Response};
 use bytes::Bytes;
-use events::Streams;
+use events::EventStreams;
 use http::{HeaderName, HeaderValue, StatusCode, header, request::Parts};
 use include_dir::{Dir, include_dir};
-use metrics::Tally;
+use metrics::MarathonMetrics;
 use serde_json::{Value, json};
 use std::{
     sync::{Arc, LazyLock},
     time::Duration,
 };
 use tepui_driver::{
-    Handle,
+    SchedulerHandle,
     api::{
-        Admitted, Doors, cluster_proxy,
-        response::{self, pack, size},
-        web_ui::Face,
-        change_stream::{self, Told},
+        AuthenticatedRequest, SchedulerApi,
+        change_stream::{self, ViewRenderer},
+        cluster_proxy,
+        response::{self, body_size, encode_response},
+        web_ui::WebUi,
     },
     metrics::CONTENT_TYPE,
-    process::{Port, Program as _},
+    process::{SchedulerProgram as _, ServerContext},
 };
 use tepui_marathon_machine::{
-    Services, Version,
-    api::{self, Client, Handled, Present, Process, Server, ui_stream},
-    state::View,
+    MarathonScheduler, Version,
+    api::{self, ApiAction, ApiSnapshot, ClientInfo, ServerInfo, ShellAction, ui_stream},
+    state::SchedulerView,
 };
 use tepui_operator_api::Api;
 use tepui_server::{
-    access, body, web_ui::Pages, listener::Stop, logging, respond::Shape, common_endpoints::disk, system,
-    tls,
+    access, body, common_endpoints::run_blocking, listener::ShutdownSignal, logging,
+    respond::ResponseOptions, system, tls, web_ui::EmbeddedAssets,
 };
 use tokio::sync::Semaphore;
 
-static BUILT: Dir = include_dir!("$CARGO_MANIFEST_DIR/../../web/dist/services");
-static PAGES: LazyLock<Pages> = LazyLock::new(|| {
+static WEB_UI_DIR: Dir = include_dir!("$CARGO_MANIFEST_DIR/../../web/dist/services");
+static WEB_UI_ASSETS: LazyLock<EmbeddedAssets> = LazyLock::new(|| {
     let page = include_str!("../../../../web/dist/services/index.html");
-    Pages::new(&BUILT, page)
+    EmbeddedAssets::new(&WEB_UI_DIR, page)
 });
 
 /// Says who leads.
-const LEADER: HeaderName = HeaderName::from_static("x-marathon-leader");
+const LEADER_HEADER: HeaderName = HeaderName::from_static("x-marathon-leader");
 /// What answers of the API say to browsers and caches in between: everything changes at any time.
-const FRESH: [(HeaderName, &str); 4] = [
+const DEFAULT_HEADERS: [(HeaderName, &str); 4] = [
     (header::CACHE_CONTROL, "no-cache, no-store, must-revalidate"),
     (header::PRAGMA, "no-cache"),
     (header::EXPIRES, "0"),
     (HeaderName::from_static("x-xss-protection"), "1; mode=block"),
 ];
 /// A leader that is asked to make way first lets its answer leave.
-const ABDICATION: Duration = Duration::from_millis(200);
+const ABDICATION_DELAY: Duration = Duration::from_millis(200);
 /// For who changes what is logged and does not say for how long: until the next start.
-const FOR_GOOD: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
+const UNTIL_RESTART: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
 /// Parts of the process that all requests share.
-struct App {
-    doors: Doors<Services>,
-    server: Server,
+struct ApiState {
+    scheduler_api: SchedulerApi<MarathonScheduler>,
+    server: ServerInfo,
     /// How clients are spoken to.
     scheme: &'static str,
     /// The masters, for what is not a scheduler's business.
-    cluster: Api,
+    operator_client: Api,
     /// `--http_max_concurrent_requests`
-    turns: Option<Semaphore>,
+    request_permits: Option<Semaphore>,
     /// `--metrics_name_prefix`
-    prefix: String,
+    metrics_prefix: String,
     /// `--metrics_prometheus`
     has_prometheus: bool,
-    tally: Tally,
-    streams: Streams,
-    stop: Stop,
+    metrics: MarathonMetrics,
+    event_streams: EventStreams,
+    shutdown: ShutdownSignal,
 }
 
 /// The router of the port.
-pub(crate) fn router(config: &Config, port: Port<Services>) -> Router {
+pub(crate) fn router(config: &MarathonConfig, context: ServerContext<MarathonScheduler>) -> Router {
     let flags = &config.flags;
     let name = &flags.framework_name;
-    let face = Face::new(&PAGES, &config.around, port.address, name);
-    let turns = flags.http_max_concurrent_requests;
-    let turns = turns.map(|it| usize::try_from(it).unwrap_or(usize::MAX));
-    let app = Arc::new(App {
-        server: config.server(&config.settings(&port.url), &port.node),
-        doors: port.doors,
-        scheme: tls::scheme(config.around.tls.as_ref()),
-        cluster: port.cluster,
-        turns: turns.map(|it| Semaphore::new(it.min(Semaphore::MAX_PERMITS))),
-        prefix: format!("{}.", flags.metrics_name_prefix),
+    let web_ui = WebUi::new(&WEB_UI_ASSETS, &config.process, context.address, name);
+    let max_requests = flags.http_max_concurrent_requests;
+    let max_requests = max_requests.map(|it| usize::try_from(it).unwrap_or(usize::MAX));
+    let state = Arc::new(ApiState {
+        server: config.server_info(&config.settings(&context.url), &context.node),
+        scheduler_api: context.api,
+        scheme: tls::scheme(config.process.tls.as_ref()),
+        operator_client: context.cluster,
+        request_permits: max_requests.map(|it| Semaphore::new(it.min(Semaphore::MAX_PERMITS))),
+        metrics_prefix: format!("{}.", flags.metrics_name_prefix),
         has_prometheus: flags.metrics_prometheus,
-        tally: Tally::default(),
-        streams: Streams::new(),
-        stop: port.stop,
+        metrics: MarathonMetrics::default(),
+        event_streams: EventStreams::new(),
+        shutdown: context.stop,
     });
-    let counting = app.clone();
-    tokio::spawn(async move { counting.count().await });
-    face.router(move |request| answer(app.clone(), request))
+    let metrics_state = state.clone();
+    tokio::spawn(async move { metrics_state.collect_metrics().await });
+    web_ui.router(move |request| handle_request(state.clone(), request))
 }
 
-impl App {
+impl ApiState {
     /// Counts what happens, until the end.
-    async fn count(&self) {
+    async fn collect_metrics(&self) {
         tokio::select! {
-            () = self.tally.follow(self.handle()) => {}
-            () = self.stop.stopped() => {}
+            () = self.metrics.collect(self.handle()) => {}
+            () = self.shutdown.stopped() => {}
         }
     }
 
-    fn handle(&self) -> &Handle<Services> {
-        self.doors.handle()
+    fn handle(&self) -> &SchedulerHandle<MarathonScheduler> {
+        self.scheduler_api.handle()
     }
 
     /// `host:port` of who leads.
     fn leader(&self) -> Option<String> {
-        let url = self.handle().leader()?;
+        let url = self.handle().leader_url()?;
         Some(url.split_once("://").map_or(&*url, |it| it.1).to_owned())
     }
 
-    fn view(&self) -> View {
+    fn view(&self) -> SchedulerView {
         self.handle().view().unwrap_or_default()
     }
 }
@@ -136,64 +137,70 @@ fn now() -> Version {
 
 /// What pages are told of services.
 #[derive(Clone, Copy)]
-struct Browsed;
+struct ServicesRenderer;
 
-impl Told<View> for Browsed {
-    fn page(&self, view: &View, is_past: bool) -> Vec<u8> {
-        ui_stream::page(view, now(), is_past)
+impl ViewRenderer<SchedulerView> for ServicesRenderer {
+    fn snapshot(&self, view: &SchedulerView, is_stale: bool) -> Vec<u8> {
+        ui_stream::full_snapshot(view, now(), is_stale)
     }
 
-    fn change(&self, before: &View, view: &View) -> Option<Vec<u8>> {
-        ui_stream::change(before, view, now())
+    fn delta(&self, before: &SchedulerView, view: &SchedulerView) -> Option<Vec<u8>> {
+        ui_stream::delta(before, view, now())
     }
 }
 
-async fn answer(app: Arc<App>, request: Request) -> Response {
-    let asked = app.tally.traffic.asked(size(request.body()));
-    let response = match app.doors.admit(request) {
-        Ok(admitted) => app.clone().take_turn(admitted).await,
-        Err(refusal) => *refusal,
+async fn handle_request(state: Arc<ApiState>, request: Request) -> Response {
+    let request_metrics = state.metrics.http.start_request(body_size(request.body()));
+    let response = match state.scheduler_api.authenticate(request) {
+        Ok(authenticated) => state.clone().dispatch_with_limit(authenticated).await,
+        Err(rejection) => *rejection,
     };
-    let mut response = response::reword(response, |_, reason| said(reason)).await;
-    asked.answered(response.status(), size(response.body()));
+    let mut response = response::text_error_to_json(response, |_, reason| error_json(reason)).await;
+    request_metrics.record_response(response.status(), body_size(response.body()));
     let headers = response.headers_mut();
-    for (name, value) in FRESH {
+    for (name, value) in DEFAULT_HEADERS {
         let value = HeaderValue::from_static(value);
         headers.entry(name).or_insert(value);
     }
-    let leader = app.handle().leader();
+    let leader = state.handle().leader_url();
     if let Some(leader) = leader.and_then(|it| HeaderValue::try_from(it).ok()) {
-        headers.entry(LEADER).or_insert(leader);
+        headers.entry(LEADER_HEADER).or_insert(leader);
     }
     response
 }
 
 /// A reason as clients of Marathon read it.
-fn said(reason: &str) -> Value {
+fn error_json(reason: &str) -> Value {
     json!({ "message": reason })
 }
 
-fn refusal(status: StatusCode, reason: &str) -> Response {
-    response::json(status, &said(reason))
+fn error_response(status: StatusCode, reason: &str) -> Response {
+    response::json(status, &error_json(reason))
 }
 
-impl App {
+impl ApiState {
     /// Has the leader answer, unless too many others wait for that.
-    async fn take_turn(self: Arc<Self>, admitted: Admitted) -> Response {
-        let turn = self.turns.as_ref().map(Semaphore::try_acquire);
-        if let Some(Err(_)) = turn {
+    async fn dispatch_with_limit(self: Arc<Self>, authenticated: AuthenticatedRequest) -> Response {
+        let permit = self.request_permits.as_ref().map(Semaphore::try_acquire);
+        if let Some(Err(_)) = permit {
             let reason = "too many requests at a time: --http_max_concurrent_requests";
-            return refusal(StatusCode::SERVICE_UNAVAILABLE, reason);
+            return error_response(StatusCode::SERVICE_UNAVAILABLE, reason);
         }
-        let own = self.clone();
-        let here = |client, request| own.answer(client, request);
-        self.doors.answer(admitted, here).await
+        let state = self.clone();
+        let handle_locally = |client, request| state.handle_on_leader(client, request);
+        self.scheduler_api
+            .dispatch(authenticated, handle_locally)
+            .await
     }
 
     /// Answers a client that was let in, in the process that leads.
-    async fn answer(self: Arc<Self>, client: access::Client, request: Request) -> Response {
+    async fn handle_on_leader(
+        self: Arc<Self>,
+        client: access::ClientIdentity,
+        request: Request,
+    ) -> Response {
         let (parts, body) = request.into_parts();
-        if let Some(response) = self.own(&parts).await {
+        if let Some(response) = self.handle_ui_request(&parts).await {
             return response;
         }
         // Most have none, and nothing to be waited for.
@@ -201,53 +208,71 @@ impl App {
             true => Bytes::new(),
             false => match body::read(&parts.headers, body).await {
                 Ok(bytes) => bytes,
-                Err(refusal) => return *refusal,
+                Err(rejection) => return *rejection,
             },
         };
-        let shape = Shape::of(&parts);
-        let client = Client {
+        let options = ResponseOptions::from_request(&parts);
+        let client = ClientInfo {
             address: client
                 .address
                 .map_or_else(String::new, |it| it.ip().to_string()),
             principal: client.principal.map(|it| it.to_string()),
             scheme: self.scheme,
         };
-        let own = self.clone();
+        let state = self.clone();
         let address = client.address.clone();
         // The state may be large, and an answer shows all of it.
-        let handled = disk(move || {
+        let handled = run_blocking(move || {
             let request = http::Request::from_parts(parts, bytes);
-            let present = Present {
-                view: own.view(),
-                leader: own.leader(),
+            let snapshot = ApiSnapshot {
+                view: state.view(),
+                leader: state.leader(),
                 now: now(),
             };
-            match api::handle(&own.server, &present, &client, &request) {
-                Handled::Answer(answer) => Done::Response(pack(&shape, answer)),
-                handled => Done::Not(handled, shape),
+            match api::handle(&state.server, &snapshot, &client, &request) {
+                ApiAction::Respond(api_response) => {
+                    HandlerOutcome::Response(encode_response(&options, api_response))
+                }
+                handled => HandlerOutcome::Deferred(handled, options),
             }
         });
         match handled.await {
-            Done::Response(response) => response,
-            Done::Not(Handled::Answer(answer), shape) => pack(&shape, answer),
-            Done::Not(Handled::Ask(ask, then), shape) => match self.handle().ask(*ask).await {
-                Ok(reply) => pack(&shape, then(reply)),
-                Err(error) => refusal(error.status(), &error.to_string()),
-            },
-            Done::Not(Handled::Events(filter), _) => events::answer(&self, address, filter),
-            Done::Not(Handled::Process(process), shape) => self.process(process, &shape),
+            HandlerOutcome::Response(response) => response,
+            HandlerOutcome::Deferred(ApiAction::Respond(api_response), options) => {
+                encode_response(&options, api_response)
+            }
+            HandlerOutcome::Deferred(ApiAction::Submit(command, render_reply), options) => {
+                match self.handle().execute(*command).await {
+                    Ok(reply) => encode_response(&options, render_reply(reply)),
+                    Err(error) => error_response(error.status(), &error.to_string()),
+                }
+            }
+            HandlerOutcome::Deferred(ApiAction::StreamEvents(filter), _) => {
+                events::serve_event_stream(&self, address, filter)
+            }
+            HandlerOutcome::Deferred(ApiAction::RunInShell(action), options) => {
+                self.run_shell_action(action, &options)
+            }
         }
     }
 
     /// What pages ask beside Marathon's API, if that is it.
-    async fn own(self: &Arc<Self>, parts: &Parts) -> Option<Response> {
+    async fn handle_ui_request(self: &Arc<Self>, parts: &Parts) -> Option<Response> {
         let path = parts.uri.path().strip_prefix("/tepui/v1/")?;
         let response = match path {
-            "services" => change_stream::answer(self.handle(), &self.stop, parts, Browsed).await,
-            _ if cluster_proxy::is_told(path) => {
+            "services" => {
+                change_stream::serve_change_stream(
+                    self.handle(),
+                    &self.shutdown,
+                    parts,
+                    ServicesRenderer,
+                )
+                .await
+            }
+            _ if cluster_proxy::is_proxied_path(path) => {
                 let framework = self.view().framework_id;
-                cluster_proxy::answer(
-                    &self.cluster,
+                cluster_proxy::proxy_request(
+                    &self.operator_client,
                     self.handle(),
                     framework.as_deref(),
                     path,
@@ -261,20 +286,20 @@ impl App {
     }
 
     /// What only the process can do.
-    fn process(&self, process: Process, shape: &Shape) -> Response {
-        match process {
-            Process::Loggers => {
+    fn run_shell_action(&self, action: ShellAction, options: &ResponseOptions) -> Response {
+        match action {
+            ShellAction::ListLoggers => {
                 let level = match logging::level() {
                     0 => self.server.flags.get("logging_level").cloned(),
                     1 => Some("DEBUG".to_owned()),
                     _ => Some("TRACE".to_owned()),
                 };
-                json_of(shape, &json!({ "ROOT": level }))
+                json_response(options, &json!({ "ROOT": level }))
             }
-            Process::Log {
+            ShellAction::SetLogLevel {
                 level,
-                period,
-                answer,
+                duration,
+                response: api_response,
             } => {
                 // What is logged always is not to be had less of.
                 let level = match &*level {
@@ -282,41 +307,46 @@ impl App {
                     "debug" => 1,
                     _ => 0,
                 };
-                logging::raise(level, period.unwrap_or(FOR_GOOD));
-                pack(shape, answer)
+                logging::raise_level(level, duration.unwrap_or(UNTIL_RESTART));
+                encode_response(options, api_response)
             }
-            Process::Metrics => {
+            ShellAction::Metrics => {
                 let view = self.view();
-                let metrics = self.tally.metrics(&view, self.streams.count());
-                json_of(shape, &metrics.json(&self.prefix))
+                let metrics = self.metrics.snapshot(&view, self.event_streams.count());
+                json_response(options, &metrics.to_json(&self.metrics_prefix))
             }
-            Process::Prometheus if !self.has_prometheus => {
-                refusal(StatusCode::NOT_FOUND, "--disable_metrics_prometheus")
+            ShellAction::Prometheus if !self.has_prometheus => {
+                error_response(StatusCode::NOT_FOUND, "--disable_metrics_prometheus")
             }
-            Process::Prometheus => {
+            ShellAction::Prometheus => {
                 let view = self.view();
-                let metrics = self.tally.metrics(&view, self.streams.count());
-                shape.body(CONTENT_TYPE, metrics.text(&self.prefix).into())
+                let metrics = self.metrics.snapshot(&view, self.event_streams.count());
+                options.body(
+                    CONTENT_TYPE,
+                    metrics.to_prometheus(&self.metrics_prefix).into(),
+                )
             }
-            Process::Abdicate { answer } => {
+            ShellAction::Abdicate {
+                response: api_response,
+            } => {
                 let handle = self.handle().clone();
                 tokio::spawn(async move {
-                    tokio::time::sleep(ABDICATION).await;
+                    tokio::time::sleep(ABDICATION_DELAY).await;
                     handle.resign();
                 });
-                pack(shape, answer)
+                encode_response(options, api_response)
             }
         }
     }
 }
 
 /// What became of a request.
-enum Done {
+enum HandlerOutcome {
     Response(Response),
     /// Something is still to be waited for.
-    Not(Handled, Shape),
+    Deferred(ApiAction, ResponseOptions),
 }
 
-fn json_of(shape: &Shape, value: &serde_json::Value) -> Response {
-    shape.body("application/json", value.to_string().into())
+fn json_response(options: &ResponseOptions, value: &serde_json::Value) -> Response {
+    options.body("application/json", value.to_string().into())
 }

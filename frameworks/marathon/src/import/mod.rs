@@ -11,19 +11,21 @@
 //! - What runs here is never ended, scaled or replaced unasked: to repeat it does no harm.
 //! - Something that cannot be taken keeps nothing else back.
 
-mod source;
 mod plan;
+mod source;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Parser;
-use source::{Found, Group, Part, bundles, list, text};
-use plan::{Fate, Wishes};
+use plan::{ImportAction, ImportPolicy};
 use serde_json::{Value, json};
+use source::{
+    MarathonInventory, PathSelection, SourceGroup, dependency_batches, json_array, json_str,
+};
 use std::{
     collections::{BTreeMap, BTreeSet},
     process::ExitCode,
 };
-use tepui_driver::import::{Accounts, Side, agreed, say};
+use tepui_driver::import::{ImportAuthArgs, ImportClient, confirm, print_stdout};
 
 /// Takes groups and apps over from a Marathon that runs, with as many instances as they have there.
 ///
@@ -31,7 +33,7 @@ use tepui_driver::import::{Accounts, Side, agreed, say};
 /// it is: it may be repeated at any time.
 #[derive(Debug, Parser)]
 #[command(name = "tepui-marathon import", bin_name = "tepui-marathon import")]
-struct Options {
+struct ImportArgs {
     /// The Marathon to take from: http://[USER:PASSWORD@]HOST:PORT
     #[arg(value_name = "URL")]
     from: String,
@@ -51,7 +53,7 @@ struct Options {
     #[arg(long, short)]
     yes: bool,
     #[command(flatten)]
-    accounts: Accounts,
+    accounts: ImportAuthArgs,
 }
 
 /// Runs it with what follows `import` on the command line. It fails when something could not be taken.
@@ -60,153 +62,184 @@ pub(crate) async fn run(arguments: impl Iterator<Item = String>) -> ExitCode {
 }
 
 /// Whether everything could be taken.
-async fn import(options: Options) -> Result<bool> {
-    let (old, new) = options.accounts.sides(&options.from, &options.to)?;
-    let version = check(&old, &new).await?;
-    say(&format!(
+async fn import(args: ImportArgs) -> Result<bool> {
+    let (source_client, target_client) = args.accounts.create_clients(&args.from, &args.to)?;
+    let version = verify_endpoints(&source_client, &target_client).await?;
+    print_stdout(&format!(
         "{} (Marathon {version}) -> {}\n\n",
-        old.url, new.url
+        source_client.url, target_client.url
     ));
 
-    let part = Part::new(&options.only);
-    let there = Found::new(&old.get("/v2/groups").await?, &part);
-    let here = Found::new(&new.get("/v2/groups").await?, &Part::default());
-    let wishes = Wishes {
-        suspended: options.suspended,
-        replace: options.replace,
+    let selection = PathSelection::new(&args.only);
+    let source = MarathonInventory::new(&source_client.get("/v2/groups").await?, &selection);
+    let target = MarathonInventory::new(
+        &target_client.get("/v2/groups").await?,
+        &PathSelection::default(),
+    );
+    let policy = ImportPolicy {
+        suspended: args.suspended,
+        replace: args.replace,
     };
-    let mut plan = Plan {
-        groups: groups(&there, &here, options.replace),
-        fates: fates(wishes, &there, &here, &new).await?,
+    let mut plan = ImportPlan {
+        groups: groups_to_write(&source, &target, args.replace),
+        actions: plan_app_actions(policy, &source, &target, &target_client).await?,
     };
     // Versions before 1.4 have none, and no such path.
-    let pods = old.get("/v2/pods").await.unwrap_or_default();
+    let pods = source_client.get("/v2/pods").await.unwrap_or_default();
     for pod in pods.as_array().into_iter().flatten() {
-        let id = text(pod, "id");
-        if part.has(id) {
-            let why = "a pod: give each of its containers an app of its own, in one group";
-            plan.fates
-                .insert(id.to_owned(), Fate::Refuse(why.to_owned()));
+        let id = json_str(pod, "id");
+        if selection.contains(id) {
+            let reason = "a pod: give each of its containers an app of its own, in one group";
+            plan.actions
+                .insert(id.to_owned(), ImportAction::Reject(reason.to_owned()));
         }
     }
     ensure!(
-        !plan.fates.is_empty() || !plan.groups.is_empty(),
+        !plan.actions.is_empty() || !plan.groups.is_empty(),
         "there is nothing to take"
     );
-    say(&plan.to_string());
-    say(&secrets(&plan, &there, &new).await?);
+    print_stdout(&plan.to_string());
+    print_stdout(&describe_missing_secrets(&plan, &source, &target_client).await?);
 
-    let mut is_whole = !plan.fates.values().any(|it| matches!(it, Fate::Refuse(_)));
-    if plan.is_done() {
-        say("\nnothing is left to be done\n");
-    } else if agreed(options.yes)? {
-        is_whole &= plan.apply(wishes, &there, &new).await;
+    let mut is_complete = !plan
+        .actions
+        .values()
+        .any(|it| matches!(it, ImportAction::Reject(_)));
+    if plan.is_up_to_date() {
+        print_stdout("\nnothing is left to be done\n");
+    } else if confirm(args.yes)? {
+        is_complete &= plan.apply(policy, &source, &target_client).await;
     }
-    Ok(is_whole)
+    Ok(is_complete)
 }
 
 /// Looks whether these two are what they should be; the old one's version.
-async fn check(old: &Side, new: &Side) -> Result<String> {
-    let there = old.get("/v2/info").await?;
-    let here = new.get("/v2/info").await.context("--to")?;
+async fn verify_endpoints(
+    source_client: &ImportClient,
+    target_client: &ImportClient,
+) -> Result<String> {
+    let source_info = source_client.get("/v2/info").await?;
+    let target_info = target_client.get("/v2/info").await.context("--to")?;
     // It would do what it is only asked about.
-    if !text(&here, "buildref").starts_with("tepui-") {
-        bail!("--to: {} is no tepui-marathon", new.url);
+    if !json_str(&target_info, "buildref").starts_with("tepui-") {
+        bail!("--to: {} is no tepui-marathon", target_client.url);
     }
-    let id = text(&here, "frameworkId");
-    if !id.is_empty() && id == text(&there, "frameworkId") {
-        bail!("{} and {} are the same", old.url, new.url);
+    let id = json_str(&target_info, "frameworkId");
+    if !id.is_empty() && id == json_str(&source_info, "frameworkId") {
+        bail!(
+            "{} and {} are the same",
+            source_client.url,
+            target_client.url
+        );
     }
-    Ok(text(&there, "version").to_owned())
+    Ok(json_str(&source_info, "version").to_owned())
 }
 
 /// Groups that have to be made or changed before their apps come.
-fn groups(there: &Found, here: &Found, replace: bool) -> BTreeMap<String, Group> {
-    let is_needed = |id: &str, group: &Group| match here.groups.get(id) {
-        None => !group.is_used || !group.dependencies.is_empty() || group.enforces_role,
+fn groups_to_write(
+    source: &MarathonInventory,
+    target: &MarathonInventory,
+    replace: bool,
+) -> BTreeMap<String, SourceGroup> {
+    let is_needed = |id: &str, group: &SourceGroup| match target.groups.get(id) {
+        None => !group.has_members || !group.dependencies.is_empty() || group.enforces_role,
         Some(other) => {
-            let says = |it: &Group| (it.dependencies.clone(), it.enforces_role);
-            replace && says(group) != says(other)
+            let settings = |it: &SourceGroup| (it.dependencies.clone(), it.enforces_role);
+            replace && settings(group) != settings(other)
         }
     };
-    let groups = there.groups.iter().filter(|(id, it)| is_needed(id, it));
+    let groups = source.groups.iter().filter(|(id, it)| is_needed(id, it));
     groups.map(|(id, it)| (id.clone(), it.clone())).collect()
 }
 
 /// Asks the new one about each app.
-async fn fates(
-    wishes: Wishes,
-    there: &Found,
-    here: &Found,
-    new: &Side,
-) -> Result<BTreeMap<String, Fate>> {
-    let mut fates = BTreeMap::new();
-    for (id, app) in &there.apps {
-        let instances = here.apps.get(id).map(|it| it.instances);
+async fn plan_app_actions(
+    policy: ImportPolicy,
+    source: &MarathonInventory,
+    target: &MarathonInventory,
+    target_client: &ImportClient,
+) -> Result<BTreeMap<String, ImportAction>> {
+    let mut actions = BTreeMap::new();
+    for (id, app) in &source.apps {
+        let instances = target.apps.get(id).map(|it| it.instances);
         let path = format!("/v2/apps{id}?dryRun=true&partialUpdate=false");
-        let answer = new.ask("PUT", &path, &wishes.body(app, instances)).await;
-        let answer = answer.as_ref().map_err(|it| format!("{it:#}"));
-        fates.insert(id.clone(), wishes.fate(app, instances, answer));
+        let response = target_client
+            .request("PUT", &path, &policy.request_body(app, instances))
+            .await;
+        let response = response.as_ref().map_err(|it| format!("{it:#}"));
+        actions.insert(id.clone(), policy.choose_action(app, instances, response));
     }
-    Ok(fates)
+    Ok(actions)
 }
 
 /// Names the secrets that are still to be set: nobody can read those of Marathon.
-async fn secrets(plan: &Plan, there: &Found, new: &Side) -> Result<String> {
-    let taken = plan
-        .fates
+async fn describe_missing_secrets(
+    plan: &ImportPlan,
+    source: &MarathonInventory,
+    target_client: &ImportClient,
+) -> Result<String> {
+    let imported = plan
+        .actions
         .iter()
-        .filter(|(_, it)| !matches!(it, Fate::Refuse(_)));
-    let apps = taken.filter_map(|(id, _)| there.apps.get(id));
+        .filter(|(_, it)| !matches!(it, ImportAction::Reject(_)));
+    let apps = imported.filter_map(|(id, _)| source.apps.get(id));
     let mut missing: BTreeSet<&str> = apps.flat_map(|it| it.secrets()).collect();
     if missing.is_empty() {
         return Ok(String::new());
     }
-    let known = new.get("/v2/secrets").await?;
-    for name in list(&known, "secrets").iter().filter_map(Value::as_str) {
+    let existing = target_client.get("/v2/secrets").await?;
+    for name in json_array(&existing, "secrets")
+        .iter()
+        .filter_map(Value::as_str)
+    {
         missing.remove(name);
     }
     let lines = missing.iter().map(|it| {
         format!(
             "  secret  {it}  is missing here: curl -T FILE {}/v2/secrets/{it}\n",
-            new.url
+            target_client.url
         )
     });
     Ok(lines.collect())
 }
 
 /// All that is to be done.
-struct Plan {
-    groups: BTreeMap<String, Group>,
-    fates: BTreeMap<String, Fate>,
+struct ImportPlan {
+    groups: BTreeMap<String, SourceGroup>,
+    actions: BTreeMap<String, ImportAction>,
 }
 
-impl std::fmt::Display for Plan {
-    fn fmt(&self, to: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+impl std::fmt::Display for ImportPlan {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         for (id, group) in &self.groups {
-            write!(to, "  group   {id}")?;
+            write!(f, "  group   {id}")?;
             if !group.dependencies.is_empty() {
-                write!(to, "  after {}", group.dependencies.join(", "))?;
+                write!(f, "  after {}", group.dependencies.join(", "))?;
             }
             if group.enforces_role {
-                write!(to, "  with its name as role")?;
+                write!(f, "  with its name as role")?;
             }
-            writeln!(to)?;
+            writeln!(f)?;
         }
-        to.write_str(&plan::show(&self.fates))
+        f.write_str(&plan::format_actions(&self.actions))
     }
 }
 
-impl Plan {
-    fn is_done(&self) -> bool {
-        self.groups.is_empty() && self.fates.values().all(|it| it.instances().is_none())
+impl ImportPlan {
+    fn is_up_to_date(&self) -> bool {
+        self.groups.is_empty() && self.actions.values().all(|it| it.instances().is_none())
     }
 
     /// Whether all of it was taken; what was not is said.
-    async fn apply(&self, wishes: Wishes, there: &Found, new: &Side) -> bool {
+    async fn apply(
+        &self,
+        policy: ImportPolicy,
+        source: &MarathonInventory,
+        target_client: &ImportClient,
+    ) -> bool {
         let mut failed = 0;
-        let mut refused = |what: &str, error| {
-            say(&format!("  cannot  {what}  {error:#}\n"));
+        let mut report_failure = |ids: &str, error| {
+            print_stdout(&format!("  cannot  {ids}  {error:#}\n"));
             failed += 1;
         };
         for (id, group) in &self.groups {
@@ -215,26 +248,29 @@ impl Plan {
                 body["enforceRole"] = group.enforces_role.into();
             }
             let path = format!("/v2/groups{id}?queue=true");
-            if let Err(error) = new.ask("PUT", &path, &body).await {
-                refused(id, error);
+            if let Err(error) = target_client.request("PUT", &path, &body).await {
+                report_failure(id, error);
             }
         }
-        let changed = self.fates.iter().filter(|(_, it)| it.instances().is_some());
+        let changed = self
+            .actions
+            .iter()
+            .filter(|(_, it)| it.instances().is_some());
         let changed: Vec<String> = changed.map(|(id, _)| id.clone()).collect();
         let mut count = 0;
-        for bundle in bundles(&changed, there) {
-            let apps = bundle.iter().filter_map(|id| {
-                let instances = self.fates.get(id)?.instances();
-                Some(wishes.body(there.apps.get(id)?, instances))
+        for batch in dependency_batches(&changed, source) {
+            let apps = batch.iter().filter_map(|id| {
+                let instances = self.actions.get(id)?.instances();
+                Some(policy.request_body(source.apps.get(id)?, instances))
             });
             let body = Value::Array(apps.collect());
             let path = "/v2/apps?partialUpdate=false&queue=true";
-            match new.ask("PUT", path, &body).await {
-                Ok(_) => count += bundle.len(),
-                Err(error) => refused(&bundle.join(", "), error),
+            match target_client.request("PUT", path, &body).await {
+                Ok(_) => count += batch.len(),
+                Err(error) => report_failure(&batch.join(", "), error),
             }
         }
-        say(&format!(
+        print_stdout(&format!(
             "\n{count} taken; `tepui service list` shows how they do\n"
         ));
         failed == 0

@@ -4,7 +4,7 @@ use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 
 /// What answers add to a definition.
-const TOLD: [&str; 14] = [
+const RESPONSE_ONLY_FIELDS: [&str; 14] = [
     "deployments",
     "lastTaskFailure",
     "readinessCheckResults",
@@ -22,7 +22,7 @@ const TOLD: [&str; 14] = [
 ];
 
 /// Old and new words for the same, as Marathon has both of them up to 1.4; the first counts.
-const TWICE: [(&str, &str); 5] = [
+const DUPLICATE_FIELDS: [(&str, &str); 5] = [
     ("fetch", "uris"),
     ("portDefinitions", "ports"),
     ("networks", "ipAddress"),
@@ -32,27 +32,27 @@ const TWICE: [(&str, &str); 5] = [
 
 /// A part of a Marathon.
 #[derive(Debug, Default)]
-pub(super) struct Found {
+pub(super) struct MarathonInventory {
     /// By path, without the root.
-    pub groups: BTreeMap<String, Group>,
+    pub groups: BTreeMap<String, SourceGroup>,
     /// By path.
-    pub apps: BTreeMap<String, App>,
+    pub apps: BTreeMap<String, SourceApp>,
 }
 
 /// A group, without what is in it.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(super) struct Group {
+pub(super) struct SourceGroup {
     /// Paths of what runs before it.
     pub dependencies: Vec<String>,
     /// Its name is the role of all that is in it.
     pub enforces_role: bool,
     /// It would be there without being made.
-    pub is_used: bool,
+    pub has_members: bool,
 }
 
 /// An app.
 #[derive(Debug, Clone, Default)]
-pub(super) struct App {
+pub(super) struct SourceApp {
     /// Its definition, without what only answers have.
     pub body: Map<String, Value>,
     /// How many instances it is to have.
@@ -61,94 +61,99 @@ pub(super) struct App {
 
 /// Which part is meant: all, or groups and apps with what is in them.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Part(Vec<String>);
+pub(super) struct PathSelection(Vec<String>);
 
-impl Part {
-    pub fn new(paths: &[String]) -> Part {
+impl PathSelection {
+    pub fn new(paths: &[String]) -> PathSelection {
         let absolute = |it: &String| format!("/{}", it.trim_matches('/'));
         let mut paths: Vec<String> = paths.iter().map(absolute).collect();
         // The root is all.
         if paths.iter().any(|it| it == "/") {
             paths.clear();
         }
-        Part(paths)
+        PathSelection(paths)
     }
 
     /// Whether an app or a group is in it.
-    pub fn has(&self, id: &str) -> bool {
+    pub fn contains(&self, id: &str) -> bool {
         self.0.is_empty() || self.0.iter().any(|it| is_within(id, it))
     }
 
     /// Whether something that it names is in a group.
-    fn is_in(&self, group: &str) -> bool {
+    fn has_path_within(&self, group: &str) -> bool {
         self.0.iter().any(|it| is_within(it, group))
     }
 }
 
 /// Whether a path is another one, or below it.
-fn is_within(id: &str, other: &str) -> bool {
-    let below = id.strip_prefix(other);
-    below.is_some_and(|it| it.is_empty() || it.starts_with('/'))
+fn is_within(id: &str, ancestor: &str) -> bool {
+    let suffix = id.strip_prefix(ancestor);
+    suffix.is_some_and(|it| it.is_empty() || it.starts_with('/'))
 }
 
-impl Found {
+impl MarathonInventory {
     /// Out of the answer to `GET /v2/groups`.
-    pub fn new(root: &Value, part: &Part) -> Found {
-        let mut found = Found::default();
+    pub fn new(root: &Value, selection: &PathSelection) -> MarathonInventory {
+        let mut inventory = MarathonInventory::default();
         let mut groups = vec![root];
         while let Some(group) = groups.pop() {
-            let inner = list(group, "groups");
-            let apps = list(group, "apps");
-            let id = text(group, "id");
-            if id != "/" && (part.has(id) || part.is_in(id)) {
-                let dependencies = list(group, "dependencies").iter();
-                let it = Group {
+            let subgroups = json_array(group, "groups");
+            let apps = json_array(group, "apps");
+            let id = json_str(group, "id");
+            if id != "/" && (selection.contains(id) || selection.has_path_within(id)) {
+                let dependencies = json_array(group, "dependencies").iter();
+                let it = SourceGroup {
                     dependencies: dependencies
                         .filter_map(Value::as_str)
                         .map(str::to_owned)
                         .collect(),
                     enforces_role: group["enforceRole"] == true,
-                    is_used: !apps.is_empty() || !inner.is_empty(),
+                    has_members: !apps.is_empty() || !subgroups.is_empty(),
                 };
-                found.groups.insert(id.to_owned(), it);
+                inventory.groups.insert(id.to_owned(), it);
             }
-            for app in apps.iter().filter(|it| part.has(text(it, "id"))) {
-                found.apps.insert(text(app, "id").to_owned(), App::new(app));
+            for app in apps
+                .iter()
+                .filter(|it| selection.contains(json_str(it, "id")))
+            {
+                inventory
+                    .apps
+                    .insert(json_str(app, "id").to_owned(), SourceApp::new(app));
             }
-            groups.extend(inner);
+            groups.extend(subgroups);
         }
-        found
+        inventory
     }
 }
 
-impl App {
-    fn new(shown: &Value) -> App {
-        let mut body = shown.as_object().cloned().unwrap_or_default();
-        body.retain(|key, value| !value.is_null() && !TOLD.contains(&key.as_str()));
-        for (counts, other) in TWICE {
-            if body.contains_key(counts) {
-                body.remove(other);
+impl SourceApp {
+    fn new(json: &Value) -> SourceApp {
+        let mut body = json.as_object().cloned().unwrap_or_default();
+        body.retain(|key, value| !value.is_null() && !RESPONSE_ONLY_FIELDS.contains(&key.as_str()));
+        for (preferred, duplicate) in DUPLICATE_FIELDS {
+            if body.contains_key(preferred) {
+                body.remove(duplicate);
             }
         }
-        App {
-            instances: shown["instances"].as_u64().unwrap_or(1),
+        SourceApp {
+            instances: json["instances"].as_u64().unwrap_or(1),
             body,
         }
     }
 
     /// Whether it has data that stay where they are.
-    pub fn keeps_data(&self) -> bool {
+    pub fn has_stateful_volumes(&self) -> bool {
         let container = self.body.get("container");
-        let volumes = container.map_or(&[][..], |it| list(it, "volumes"));
-        let is_kept = |it: &Value| it.get("persistent").or(it.get("external")).is_some();
-        volumes.iter().any(is_kept)
+        let volumes = container.map_or(&[][..], |it| json_array(it, "volumes"));
+        let is_stateful = |it: &Value| it.get("persistent").or(it.get("external")).is_some();
+        volumes.iter().any(is_stateful)
     }
 
     /// The names of its secrets.
     pub fn secrets(&self) -> impl Iterator<Item = &str> {
         let secrets = self.body.get("secrets").and_then(Value::as_object);
         let secrets = secrets.into_iter().flat_map(Map::values);
-        secrets.map(|it| text(it, "source").trim_start_matches('/'))
+        secrets.map(|it| json_str(it, "source").trim_start_matches('/'))
     }
 
     /// Paths of what runs before it.
@@ -160,42 +165,48 @@ impl App {
 
 /// Apps in bundles: those that wait for one another are in one, so that one which never runs
 /// holds up no others.
-pub(super) fn bundles(apps: &[String], of: &Found) -> Vec<Vec<String>> {
+pub(super) fn dependency_batches(
+    apps: &[String],
+    inventory: &MarathonInventory,
+) -> Vec<Vec<String>> {
     // Each app and group leads to another one of its bundle, or to itself.
-    let mut next: BTreeMap<&str, &str> = BTreeMap::new();
-    fn first<'a>(next: &BTreeMap<&'a str, &'a str>, mut id: &'a str) -> &'a str {
-        while let Some(other) = next.get(id).filter(|it| **it != id) {
+    let mut parents: BTreeMap<&str, &str> = BTreeMap::new();
+    fn find_root<'a>(parents: &BTreeMap<&'a str, &'a str>, mut id: &'a str) -> &'a str {
+        while let Some(other) = parents.get(id).filter(|it| **it != id) {
             id = other;
         }
         id
     }
     for id in apps {
-        let app = of.apps.get(id);
-        let own = app.into_iter().flat_map(App::dependencies);
-        let groups = of.groups.iter().filter(|(group, _)| is_within(id, group));
+        let app = inventory.apps.get(id);
+        let app_dependencies = app.into_iter().flat_map(SourceApp::dependencies);
+        let groups = inventory
+            .groups
+            .iter()
+            .filter(|(group, _)| is_within(id, group));
         let groups = groups.flat_map(|(_, it)| it.dependencies.iter().map(String::as_str));
-        for needed in own.chain(groups) {
-            for other in apps.iter().filter(|it| is_within(it, needed)) {
-                let (one, other) = (first(&next, id), first(&next, other));
-                next.insert(one, other);
+        for dependency in app_dependencies.chain(groups) {
+            for other in apps.iter().filter(|it| is_within(it, dependency)) {
+                let (one, other) = (find_root(&parents, id), find_root(&parents, other));
+                parents.insert(one, other);
             }
         }
     }
-    let mut bundles: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    let mut batches: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for id in apps {
-        bundles
-            .entry(first(&next, id))
+        batches
+            .entry(find_root(&parents, id))
             .or_default()
             .push(id.clone());
     }
-    bundles.into_values().collect()
+    batches.into_values().collect()
 }
 
-pub(super) fn list<'a>(value: &'a Value, key: &str) -> &'a [Value] {
+pub(super) fn json_array<'a>(value: &'a Value, key: &str) -> &'a [Value] {
     value[key].as_array().map_or(&[], Vec::as_slice)
 }
 
-pub(super) fn text<'a>(value: &'a Value, key: &str) -> &'a str {
+pub(super) fn json_str<'a>(value: &'a Value, key: &str) -> &'a str {
     value[key].as_str().unwrap_or_default()
 }
 
@@ -204,7 +215,7 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    fn root() -> Value {
+    fn sample_root_group() -> Value {
         let app =
             |id: &str| json!({"id": id, "instances": 2, "version": "2026-01-01T00:00:00.000Z"});
         json!({"id": "/", "apps": [app("/alone")], "groups": [
@@ -217,12 +228,13 @@ mod tests {
     }
 
     #[test]
-    fn a_part_has_what_is_in_it_and_the_groups_around() {
+    fn selection_includes_descendants_and_ancestor_groups() {
         let ids = |paths: &[&str]| {
             let paths: Vec<String> = paths.iter().map(|it| (*it).to_owned()).collect();
-            let found = Found::new(&root(), &Part::new(&paths));
-            let apps: Vec<String> = found.apps.into_keys().collect();
-            let groups: Vec<String> = found.groups.into_keys().collect();
+            let inventory =
+                MarathonInventory::new(&sample_root_group(), &PathSelection::new(&paths));
+            let apps: Vec<String> = inventory.apps.into_keys().collect();
+            let groups: Vec<String> = inventory.groups.into_keys().collect();
             (apps.join(" "), groups.join(" "))
         };
         let (apps, groups) = ids(&["shop"]);
@@ -236,22 +248,22 @@ mod tests {
     }
 
     #[test]
-    fn apps_that_wait_for_one_another_come_together() {
-        let found = Found::new(&root(), &Part::default());
-        let apps: Vec<String> = found.apps.keys().cloned().collect();
-        let bundles = bundles(&apps, &found);
-        let mut bundles: Vec<String> = bundles.iter().map(|it| it.join(" ")).collect();
-        bundles.sort();
+    fn dependent_apps_are_in_one_batch() {
+        let inventory = MarathonInventory::new(&sample_root_group(), &PathSelection::default());
+        let apps: Vec<String> = inventory.apps.keys().cloned().collect();
+        let batches = dependency_batches(&apps, &inventory);
+        let mut batches: Vec<String> = batches.iter().map(|it| it.join(" ")).collect();
+        batches.sort();
         assert_eq!(
-            bundles,
+            batches,
             ["/alone", "/base/db /shop/api /shop/in/web", "/shop-x/a"]
         );
     }
 
     /// As Marathon 1.4 shows an app: everything in old and new words.
     #[test]
-    fn definitions_lose_what_only_answers_have() {
-        let app = App::new(&json!({
+    fn response_only_and_duplicate_fields_are_removed() {
+        let app = SourceApp::new(&json!({
             "id": "/a", "instances": 3, "cmd": null, "fetch": [{"uri": "x"}], "uris": ["x"],
             "ports": [10000], "portDefinitions": [{"port": 10000}], "storeUrls": [], "tasksRunning": 3,
             "container": {"volumes": [{"persistent": {"size": 1}}]},
@@ -269,7 +281,7 @@ mod tests {
                 "secrets"
             ]
         );
-        assert!(app.keeps_data());
+        assert!(app.has_stateful_volumes());
         assert_eq!(app.secrets().collect::<Vec<_>>(), ["db/password"]);
         assert_eq!(app.instances, 3);
     }

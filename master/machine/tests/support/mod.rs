@@ -10,10 +10,12 @@ use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use tepui_master_machine::input::{ConnectionId, Input, RequestId, Transport};
-use tepui_master_machine::output::{Destination, Message, Outgoing, Output, ViewChange};
-use tepui_master_machine::panic_recovery::{Adopted, AdoptedScheduler};
-use tepui_master_machine::{Config, Machine};
+use tepui_master_machine::input::{ConnectionId, MasterInput, RequestId, SchedulerTransport};
+use tepui_master_machine::output::{
+    Destination, MasterOutput, MessageBody, OutboxMessage, ViewChange,
+};
+use tepui_master_machine::panic_recovery::{SchedulerSubscription, VolatileState};
+use tepui_master_machine::{Machine, MachineConfig};
 use tepui_model::event::Event;
 use tepui_model::id::{AgentId, OfferId};
 use tepui_model::offer::Offer;
@@ -21,11 +23,11 @@ use tepui_model::time::{Instant, WallTime};
 use tepui_model::{link, log};
 use tepui_state::ClusterState;
 
-pub struct World {
+pub struct MasterHarness {
     pub machine: Option<Machine>,
     /// What a follower holds: moved by the logged operations alone.
     pub replica: ClusterState,
-    pub config: Config,
+    pub config: MachineConfig,
     pub now: Instant,
     pub seed: u64,
     term: u64,
@@ -34,19 +36,19 @@ pub struct World {
     /// Outstanding offers, as readers see them.
     pub offers: BTreeMap<OfferId, Arc<Offer>>,
     /// What a shell keeps for a machine that panics.
-    pub survivors: Adopted,
+    pub volatile: VolatileState,
     /// Agents that answer pings.
-    pub pongs: BTreeSet<ConnectionId>,
+    pub responsive_agents: BTreeSet<ConnectionId>,
 }
 
-impl World {
-    pub fn new() -> World {
-        World {
+impl MasterHarness {
+    pub fn new() -> MasterHarness {
+        MasterHarness {
             machine: None,
             replica: ClusterState::new(),
-            config: Config {
+            config: MachineConfig {
                 cluster_id: "cluster".to_owned(),
-                ..Config::default()
+                ..MachineConfig::default()
             },
             now: Instant(1_000_000_000),
             seed: 7,
@@ -54,8 +56,8 @@ impl World {
             requests: 0,
             connections: BTreeMap::new(),
             offers: BTreeMap::new(),
-            survivors: Adopted::default(),
-            pongs: BTreeSet::new(),
+            volatile: VolatileState::default(),
+            responsive_agents: BTreeSet::new(),
         }
     }
 
@@ -79,112 +81,112 @@ impl World {
             .map_or_else(|| format!("{connection:?}"), |(name, _)| name.clone())
     }
 
-    pub fn request(&mut self) -> RequestId {
+    pub fn next_request_id(&mut self) -> RequestId {
         self.requests += 1;
         RequestId(self.requests)
     }
 
     /// The newest offer to a framework of an agent.
-    pub fn offer_of(&self, framework: &str, agent: &str) -> Option<OfferId> {
-        let of = |offer: &&Arc<Offer>| {
+    pub fn latest_offer(&self, framework: &str, agent: &str) -> Option<OfferId> {
+        let is_match = |offer: &&Arc<Offer>| {
             offer.framework_id.as_str() == framework && offer.agent_id.as_str() == agent
         };
         // Younger ids are longer or greater.
         let newest = self
             .offers
             .values()
-            .filter(of)
+            .filter(is_match)
             .max_by_key(|offer| (offer.id.as_str().len(), offer.id.clone()));
         newest.map(|offer| offer.id.clone())
     }
 
     /// The machine is thrown away, and born in place with what outlived it.
-    pub fn rebirth(&mut self) -> Vec<Output> {
-        let mut adopted = std::mem::take(&mut self.survivors);
-        adopted.offers = self.offers.values().cloned().collect();
-        adopted.counters = Some(self.machine().counters().clone());
-        let counted: Vec<_> = self.machine().counters().iter().collect();
+    pub fn recover_from_panic(&mut self) -> Vec<MasterOutput> {
+        let mut volatile = std::mem::take(&mut self.volatile);
+        volatile.offers = self.offers.values().cloned().collect();
+        volatile.counters = Some(self.machine().counters().clone());
+        let counters_before: Vec<_> = self.machine().counters().iter().collect();
         let master_id = self.machine().master_id().to_owned();
-        let legacy = self.machine().legacy();
-        let (machine, born) = Machine::rebirth(
+        let id_state = self.machine().id_generator_state();
+        let (machine, recovered) = Machine::recover_after_panic(
             self.replica.clone(),
             self.term,
             self.now,
             self.wall(),
-            legacy,
+            id_state,
             self.config.clone(),
         );
         assert_eq!(machine.master_id(), master_id, "one term, one master id");
-        self.begin(machine, &born);
-        self.survivors = Adopted {
+        self.install_machine(machine, &recovered);
+        self.volatile = VolatileState {
             offers: Vec::new(),
-            ..adopted.clone()
+            ..volatile.clone()
         };
         let (now, wall) = (self.now, self.wall());
-        let restored = self.machine().adopt_connections(now, wall, adopted);
-        for (before, now) in counted.iter().zip(self.machine().counters().iter()) {
+        let restored = self.machine().restore_volatile_state(now, wall, volatile);
+        for (before, now) in counters_before.iter().zip(self.machine().counters().iter()) {
             assert!(now.1 >= before.1, "{now:?} was {before:?}");
         }
         self.replicate(&restored);
-        vec![born, restored]
+        vec![recovered, restored]
     }
 
-    fn keep(&mut self, output: &Output) {
-        for change in &output.view {
+    fn track_volatile_state(&mut self, output: &MasterOutput) {
+        for change in &output.view_changes {
             if let ViewChange::Oversubscribed {
                 agent_id,
                 resources,
             } = change
             {
-                let known = &mut self.survivors.oversubscribed;
+                let known = &mut self.volatile.oversubscribed;
                 known.retain(|(id, _)| id != agent_id);
                 known.push((agent_id.clone(), resources.clone()));
             }
         }
-        for outgoing in &output.send {
+        for outgoing in &output.messages {
             match (&outgoing.to, &outgoing.message) {
-                (Destination::Scheduler(connection), Message::Event { event, .. }) => {
+                (Destination::Scheduler(connection), MessageBody::Event { event, .. }) => {
                     if let Event::Subscribed { framework_id, .. } = &**event {
                         let name = self.connection_name(*connection);
-                        self.survivors
+                        self.volatile
                             .schedulers
                             .retain(|it| it.framework_id != *framework_id);
-                        self.survivors.schedulers.push(AdoptedScheduler {
+                        self.volatile.schedulers.push(SchedulerSubscription {
                             connection: *connection,
                             stream_id: format!("stream-{name}").into(),
-                            transport: Transport::V1Json,
+                            transport: SchedulerTransport::V1Json,
                             principal: None,
                             framework_id: framework_id.clone(),
                         });
                     }
                 }
-                (Destination::Agent(connection), Message::ToAgent(message)) => {
+                (Destination::Agent(connection), MessageBody::ToAgent(message)) => {
                     if let Some(link::master_message::Kind::Registered(it)) = &message.kind {
                         let id = AgentId::from(it.agent_id.as_str());
-                        self.survivors.agents.retain(|(_, known)| *known != id);
-                        self.survivors.agents.push((*connection, id));
+                        self.volatile.agents.retain(|(_, known)| *known != id);
+                        self.volatile.agents.push((*connection, id));
                     }
                 }
                 (
                     Destination::Scheduler(connection) | Destination::Agent(connection),
-                    Message::Close { .. },
-                ) => self.forget(*connection),
+                    MessageBody::Close { .. },
+                ) => self.forget_connection(*connection),
                 _ => {}
             }
         }
     }
 
-    fn forget(&mut self, connection: ConnectionId) {
-        self.survivors
+    fn forget_connection(&mut self, connection: ConnectionId) {
+        self.volatile
             .schedulers
             .retain(|it| it.connection != connection);
-        self.survivors.agents.retain(|(it, _)| *it != connection);
+        self.volatile.agents.retain(|(it, _)| *it != connection);
     }
 
     /// A new term over what the replica holds; the machine before is thrown away.
-    pub fn birth(&mut self) -> Output {
+    pub fn start_term(&mut self) -> MasterOutput {
         self.term += 1;
-        let (machine, output) = Machine::birth(
+        let (machine, output) = Machine::recover(
             self.replica.clone(),
             self.term,
             self.now,
@@ -193,12 +195,12 @@ impl World {
             &format!("m{}", self.term),
             self.config.clone(),
         );
-        self.begin(machine, &output);
+        self.install_machine(machine, &output);
         output
     }
 
-    fn begin(&mut self, machine: Machine, output: &Output) {
-        self.survivors = Adopted::default();
+    fn install_machine(&mut self, machine: Machine, output: &MasterOutput) {
+        self.volatile = VolatileState::default();
         self.machine = Some(machine);
         self.offers.clear();
         self.replicate(output);
@@ -208,33 +210,33 @@ impl World {
         self.machine.as_mut().expect("a scenario begins with birth")
     }
 
-    pub fn step(&mut self, input: Input) -> Output {
+    pub fn step(&mut self, input: MasterInput) -> MasterOutput {
         let (now, wall) = (self.now, self.wall());
-        if let Input::SchedulerDisconnected { connection }
-        | Input::AgentDisconnected { connection } = &input
+        if let MasterInput::SchedulerDisconnected { connection }
+        | MasterInput::AgentDisconnected { connection } = &input
         {
-            self.forget(*connection);
+            self.forget_connection(*connection);
         }
         let output = self.machine().step(now, wall, input);
         self.replicate(&output);
-        self.keep(&output);
+        self.track_volatile_state(&output);
         output
     }
 
     /// Time goes on, from deadline to deadline. Says what every step did that did anything.
-    pub fn advance(&mut self, by: Duration) -> Vec<(Instant, Output)> {
-        let end = self.now + by;
+    pub fn advance(&mut self, duration: Duration) -> Vec<(Instant, MasterOutput)> {
+        let end = self.now + duration;
         let mut outputs = Vec::new();
         let mut steps = 0;
         while let Some(next) = self.machine().next_deadline().filter(|next| *next <= end) {
             self.now = self.now.max(next);
-            let output = self.step(Input::Tick);
-            let answers = self.pongs_to(&output);
+            let output = self.step(MasterInput::Tick);
+            let pongs = self.pongs_for(&output);
             if !output.is_empty() {
                 outputs.push((self.now, output));
             }
-            for answer in answers {
-                let output = self.step(answer);
+            for pong in pongs {
+                let output = self.step(pong);
                 assert!(output.is_empty(), "a pong does something: {output:?}");
             }
             steps += 1;
@@ -247,16 +249,16 @@ impl World {
         outputs
     }
 
-    fn pongs_to(&self, output: &Output) -> Vec<Input> {
-        let pinged = |outgoing: &Outgoing| match (&outgoing.to, &outgoing.message) {
-            (Destination::Agent(connection), Message::ToAgent(message)) => {
+    fn pongs_for(&self, output: &MasterOutput) -> Vec<MasterInput> {
+        let pinged = |outgoing: &OutboxMessage| match (&outgoing.to, &outgoing.message) {
+            (Destination::Agent(connection), MessageBody::ToAgent(message)) => {
                 matches!(message.kind, Some(link::master_message::Kind::Ping(_)))
                     .then_some(*connection)
-                    .filter(|connection| self.pongs.contains(connection))
+                    .filter(|connection| self.responsive_agents.contains(connection))
             }
             _ => None,
         };
-        let answer = |connection| Input::AgentMessage {
+        let pong = |connection| MasterInput::AgentMessage {
             connection,
             principal: None,
             message: Box::new(link::AgentMessage {
@@ -265,21 +267,26 @@ impl World {
                 })),
             }),
         };
-        output.send.iter().filter_map(pinged).map(answer).collect()
+        output
+            .messages
+            .iter()
+            .filter_map(pinged)
+            .map(pong)
+            .collect()
     }
 
     /// One entry for each step that decided something, as shells make them: the replica must be
     /// what the machine's state is.
-    fn replicate(&mut self, output: &Output) {
+    fn replicate(&mut self, output: &MasterOutput) {
         let now = self.now;
         let machine = self.machine.as_mut().expect("born");
-        if !output.log.is_empty() || output.stamp {
+        if !output.operations.is_empty() || output.needs_timestamp {
             let stamp = machine.cluster_time(now);
-            machine.advance(stamp);
+            machine.advance_cluster_time(stamp);
             let entry = log::Entry {
                 decided_term: self.term,
                 cluster_time_ns: stamp.as_nanos(),
-                operations: output.log.clone(),
+                operations: output.operations.clone(),
                 ..log::Entry::default()
             };
             self.replica.apply_entry(&entry).expect("known operations");
@@ -290,7 +297,7 @@ impl World {
             "the machine changed its state past the log"
         );
         machine.check_invariants();
-        for change in &output.view {
+        for change in &output.view_changes {
             match change {
                 ViewChange::OfferAdded(offer) => {
                     self.offers.insert(offer.id.clone(), offer.clone());

@@ -2,7 +2,9 @@
 
 use prost::Message as _;
 use std::fmt::Write as _;
-use tepui_master_machine::output::{Denied, Destination, Message, Needs, Output, ViewChange};
+use tepui_master_machine::output::{
+    AuditDenial, Destination, MasterOutput, MessageBody, SendCondition, ViewChange,
+};
 use tepui_model::event::Event;
 use tepui_model::link::master_message::Kind as ToAgent;
 use tepui_model::log;
@@ -12,49 +14,53 @@ use tepui_model::resources::Resources;
 use tepui_model::wire::task_status::{Reason, Source};
 use tepui_model::wire::{self, OperationState, TaskState};
 
-use super::World;
+use super::MasterHarness;
 
-pub fn output(world: &World, output: &Output) -> String {
+pub fn format_output(harness: &MasterHarness, output: &MasterOutput) -> String {
     let mut text = String::new();
-    for operation in &output.log {
+    for operation in &output.operations {
         if let Some(kind) = &operation.kind {
-            let _ = writeln!(text, "log {}", fact(kind));
+            let _ = writeln!(text, "log {}", format_operation(kind));
         }
     }
-    if output.log.is_empty() && output.stamp {
+    if output.operations.is_empty() && output.needs_timestamp {
         text.push_str("log nothing\n");
     }
-    for outgoing in &output.send {
+    for outgoing in &output.messages {
         let to = match outgoing.to {
             Destination::Scheduler(connection) | Destination::Agent(connection) => {
-                world.connection_name(connection)
+                harness.connection_name(connection)
             }
             Destination::Reply(request) => format!("reply {}", request.0),
             Destination::Watch(connection) => format!("watch {}", connection.0),
         };
-        let needs = match outgoing.needs {
-            Needs::Committed => "",
-            Needs::Nothing => " (at once)",
-            Needs::Leadership => " (leadership)",
+        let needs = match outgoing.condition {
+            SendCondition::Committed => "",
+            SendCondition::Immediate => " (at once)",
+            SendCondition::LeadershipConfirmed => " (leadership)",
         };
-        let _ = writeln!(text, "-> {to}: {}{needs}", message(&outgoing.message));
+        let _ = writeln!(
+            text,
+            "-> {to}: {}{needs}",
+            format_message(&outgoing.message)
+        );
     }
-    for change in &output.view {
-        let _ = writeln!(text, "view {}", view(change));
+    for change in &output.view_changes {
+        let _ = writeln!(text, "view {}", format_view_change(change));
     }
-    for Denied {
+    for AuditDenial {
         principal,
-        what,
-        why,
-    } in &output.denied
+        action,
+        reason,
+    } in &output.denials
     {
         let principal = principal.as_ref().map_or("nobody", |it| it.as_str());
-        let _ = writeln!(text, "denied {principal}: {what}: {why}");
+        let _ = writeln!(text, "denied {principal}: {action}: {reason}");
     }
     text
 }
 
-fn fact(kind: &Kind) -> String {
+fn format_operation(kind: &Kind) -> String {
     match kind {
         Kind::FormCluster(it) => format!(
             "FormCluster {} incarnation={}",
@@ -64,13 +70,13 @@ fn fact(kind: &Kind) -> String {
         Kind::Synthetic(_) => "Synthetic".to_owned(),
         Kind::BeginTerm(it) => format!("BeginTerm {} {}", it.term, it.master_id),
         Kind::PutAgent(it) => {
-            let row = it.agent.clone().unwrap_or_default();
+            let record = it.agent.clone().unwrap_or_default();
             format!(
                 "PutAgent {} at {} boot={} total={}",
-                row.agent_id,
-                row.address,
-                row.boot_id,
-                resources(&row.total)
+                record.agent_id,
+                record.address,
+                record.boot_id,
+                format_resources(&record.total)
             )
         }
         Kind::AgentConnected(it) => format!("AgentConnected {}", it.agent_id),
@@ -79,7 +85,11 @@ fn fact(kind: &Kind) -> String {
         Kind::MarkGone(it) => format!("MarkGone {}", it.agent_id),
         Kind::RemoveAgent(it) => format!("RemoveAgent {}", it.agent_id),
         Kind::SetAgentResources(it) => {
-            format!("SetAgentResources {} {}", it.agent_id, resources(&it.total))
+            format!(
+                "SetAgentResources {} {}",
+                it.agent_id,
+                format_resources(&it.total)
+            )
         }
         Kind::ConfirmCommands(it) => format!("ConfirmCommands {} up_to={}", it.agent_id, it.up_to),
         Kind::SetAgentActivation(it) => format!(
@@ -91,13 +101,13 @@ fn fact(kind: &Kind) -> String {
         Kind::AddCommand(it) => format!(
             "AddCommand {} {}",
             it.agent_id,
-            it.command.as_ref().map(command).unwrap_or_default()
+            it.command.as_ref().map(format_command).unwrap_or_default()
         ),
         Kind::PutFramework(it) => {
-            let row = it.framework.clone().unwrap_or_default();
+            let record = it.framework.clone().unwrap_or_default();
             format!(
                 "PutFramework {} suppressed={:?}",
-                row.framework_id, row.suppressed_roles
+                record.framework_id, record.suppressed_roles
             )
         }
         Kind::FrameworkConnected(it) => format!("FrameworkConnected {}", it.framework_id),
@@ -116,7 +126,7 @@ fn fact(kind: &Kind) -> String {
                     task.framework_id,
                     task.task_id,
                     task.agent_id,
-                    resources(&task.resources)
+                    format_resources(&task.resources)
                 );
             }
             if let Some(executor) = &it.executor {
@@ -124,7 +134,7 @@ fn fact(kind: &Kind) -> String {
                     text,
                     " executor={} {}",
                     executor.executor_id,
-                    resources(&executor.resources)
+                    format_resources(&executor.resources)
                 );
             }
             if let Some(it) = &it.command {
@@ -150,24 +160,24 @@ fn fact(kind: &Kind) -> String {
             "AcknowledgeTask {}/{} {}",
             it.framework_id,
             it.task_id,
-            uuid(&it.uuid)
+            format_uuid(&it.uuid)
         ),
         Kind::RemoveTask(it) => format!("RemoveTask {}/{}", it.framework_id, it.task_id),
         Kind::KillTask(it) => format!(
             "KillTask {}/{} {}",
             it.framework_id,
             it.task_id,
-            it.command.as_ref().map(command).unwrap_or_default()
+            it.command.as_ref().map(format_command).unwrap_or_default()
         ),
         Kind::RemoveExecutor(it) => format!(
             "RemoveExecutor {}/{} on {}",
             it.framework_id, it.executor_id, it.agent_id
         ),
         Kind::PutOperation(it) => {
-            let row = it.operation.clone().unwrap_or_default();
+            let record = it.operation.clone().unwrap_or_default();
             format!(
                 "PutOperation {} of {} on {}",
-                row.operation_id, row.framework_id, row.agent_id
+                record.operation_id, record.framework_id, record.agent_id
             )
         }
         Kind::UpdateOperation(it) => format!("UpdateOperation {}", operation_state(it.state)),
@@ -200,7 +210,7 @@ fn fact(kind: &Kind) -> String {
     }
 }
 
-fn command(command: &log::Command) -> String {
+fn format_command(command: &log::Command) -> String {
     use log::command::Kind;
     let text = match &command.kind {
         Some(Kind::RunTask(it)) => {
@@ -230,8 +240,10 @@ fn command(command: &log::Command) -> String {
         Some(Kind::ShutdownExecutor(it)) => {
             format!("ShutdownExecutor {}/{}", it.framework_id, it.executor_id)
         }
-        Some(Kind::ApplyOperation(it)) => format!("ApplyOperation total={}", resources(&it.total)),
-        Some(Kind::SetResources(it)) => format!("SetResources {}", resources(&it.total)),
+        Some(Kind::ApplyOperation(it)) => {
+            format!("ApplyOperation total={}", format_resources(&it.total))
+        }
+        Some(Kind::SetResources(it)) => format!("SetResources {}", format_resources(&it.total)),
         Some(Kind::Drain(it)) => format!(
             "Drain grace={:?} gone={} cancel={}",
             it.max_grace_period_ns, it.mark_gone, it.cancel
@@ -242,7 +254,7 @@ fn command(command: &log::Command) -> String {
 }
 
 /// Agents looked at of all; then each client with its place, what it gets and why not more.
-fn explanation(it: &operator::Explanation) -> String {
+fn format_explanation(it: &operator::Explanation) -> String {
     let mut text = format!(
         "explained by {} of {} agents",
         it.agents_looked_at, it.agents
@@ -267,7 +279,7 @@ fn explanation(it: &operator::Explanation) -> String {
                 text,
                 " gets {} {}",
                 it.agent_id.value,
-                resources(&it.resources)
+                format_resources(&it.resources)
             );
         }
         for it in &client.reasons {
@@ -282,43 +294,43 @@ fn explanation(it: &operator::Explanation) -> String {
     text
 }
 
-fn message(message: &Message) -> String {
+fn format_message(message: &MessageBody) -> String {
     match message {
-        Message::Event { event: it, .. } => event(it),
-        Message::Turn => "TURN".to_owned(),
-        Message::Close { status, reason } => format!("CLOSE {status:?}: {reason}"),
-        Message::Answer { status, message } if message.is_empty() => {
+        MessageBody::Event { event: it, .. } => format_event(it),
+        MessageBody::CatchUpMarker => "TURN".to_owned(),
+        MessageBody::Close { status, reason } => format!("CLOSE {status:?}: {reason}"),
+        MessageBody::Response { status, message } if message.is_empty() => {
             format!("{}", status.http_code())
         }
-        Message::Answer { status, message } => format!("{}: {message}", status.http_code()),
-        Message::Explanation(it) => explanation(it),
-        Message::State(answer) => format!("{answer:?}"),
-        Message::StateEvent(event) => format!("{event:?}"),
-        Message::ToAgent(it) => match &it.kind {
+        MessageBody::Response { status, message } => format!("{}: {message}", status.http_code()),
+        MessageBody::Explanation(it) => format_explanation(it),
+        MessageBody::State(answer) => format!("{answer:?}"),
+        MessageBody::StateEvent(event) => format!("{event:?}"),
+        MessageBody::ToAgent(it) => match &it.kind {
             Some(ToAgent::Registered(it)) => format!(
                 "Registered {} again={} total={}",
                 it.agent_id,
                 it.reregistered,
-                resources(&it.total)
+                format_resources(&it.total)
             ),
             Some(ToAgent::Refused(it)) => {
                 format!("Refused shutdown={}: {}", it.shutdown, it.message)
             }
             Some(ToAgent::Ping(it)) => format!("Ping connected={}", it.connected),
-            Some(ToAgent::Command(it)) => command(it),
+            Some(ToAgent::Command(it)) => format_command(it),
             Some(ToAgent::AcknowledgeUpdate(it)) => {
                 let next = match it.next.is_empty() {
                     true => String::new(),
-                    false => format!(", next {}", uuid(&it.next)),
+                    false => format!(", next {}", format_uuid(&it.next)),
                 };
-                let uuid = uuid(&it.uuid);
+                let uuid = format_uuid(&it.uuid);
                 format!(
                     "AcknowledgeUpdate {}/{} {uuid}{next}",
                     it.framework_id, it.task_id
                 )
             }
             Some(ToAgent::AcknowledgeOperation(it)) => {
-                format!("AcknowledgeOperation {}", uuid(&it.uuid))
+                format!("AcknowledgeOperation {}", format_uuid(&it.uuid))
             }
             Some(ToAgent::UpdateFramework(it)) => format!("UpdateFramework {}", it.framework_id),
             Some(ToAgent::SchedulerMessage(it)) => format!(
@@ -339,7 +351,7 @@ fn message(message: &Message) -> String {
     }
 }
 
-fn event(event: &Event) -> String {
+fn format_event(event: &Event) -> String {
     match event {
         Event::Subscribed {
             framework_id,
@@ -381,7 +393,7 @@ fn event(event: &Event) -> String {
         }
         Event::Rescind(id) => format!("RESCIND {id}"),
         Event::RescindInverseOffer(id) => format!("RESCIND_INVERSE_OFFER {id}"),
-        Event::Update(status) => update(status),
+        Event::Update(status) => format_status(status),
         Event::UpdateOperationStatus(status) => format!(
             "UPDATE_OPERATION_STATUS {} {} '{}' {}",
             status
@@ -394,7 +406,7 @@ fn event(event: &Event) -> String {
             status
                 .uuid
                 .as_ref()
-                .map(|it| uuid(&it.value))
+                .map(|it| format_uuid(&it.value))
                 .unwrap_or_default(),
         ),
         Event::Message {
@@ -412,7 +424,7 @@ fn event(event: &Event) -> String {
     }
 }
 
-fn update(status: &wire::TaskStatus) -> String {
+fn format_status(status: &wire::TaskStatus) -> String {
     let source = status
         .source
         .and_then(|it| Source::try_from(it).ok())
@@ -439,7 +451,7 @@ fn update(status: &wire::TaskStatus) -> String {
         text.push_str(" unreachable_time");
     }
     if let Some(it) = &status.uuid {
-        let _ = write!(text, " {}", uuid(it));
+        let _ = write!(text, " {}", format_uuid(it));
     }
     if let Some(message) = &status.message {
         let _ = write!(text, " '{message}'");
@@ -447,7 +459,7 @@ fn update(status: &wire::TaskStatus) -> String {
     text
 }
 
-fn view(change: &ViewChange) -> String {
+fn format_view_change(change: &ViewChange) -> String {
     match change {
         ViewChange::OfferAdded(offer) => format!("+offer {}", offer.id),
         ViewChange::OfferRemoved(id) => format!("-offer {id}"),
@@ -484,7 +496,7 @@ fn view(change: &ViewChange) -> String {
     }
 }
 
-fn resources(all: &[wire::Resource]) -> String {
+fn format_resources(all: &[wire::Resource]) -> String {
     Resources::from_wire(all)
         .map(|it| it.to_string())
         .unwrap_or_else(|error| error.to_string())
@@ -499,7 +511,7 @@ fn operation_state(state: i32) -> &'static str {
 }
 
 /// Test uuids are one number sixteen times.
-fn uuid(bytes: &[u8]) -> String {
+fn format_uuid(bytes: &[u8]) -> String {
     match bytes.first() {
         Some(first) if bytes.len() == 16 => format!("u{first}"),
         _ => format!("u?{}", bytes.len()),

@@ -7,13 +7,13 @@
 //! and under an id that nobody had before.
 
 use super::{
-    Offer, Offered, Peers,
-    channel::Security,
-    encode_note, snapshot_transfer,
-    links::{MAX_FRAME, founded},
-    note,
+    BootstrapCommand, BootstrapRequest, PeerContext,
+    channel::PeerSecurity,
+    encode_member_metadata,
+    links::{MAX_FRAME_BYTES, initial_membership},
+    member_metadata, snapshot_transfer,
 };
-use crate::{config::ZooKeeper, shell::zookeeper::claim};
+use crate::{config::ZooKeeperSettings, shell::zookeeper::claim_zookeeper_path};
 use anyhow::{Context as _, Result, bail, ensure};
 use futures_util::future::join_all;
 use std::{
@@ -22,48 +22,49 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use tepui_replication::{Identity, Members, NodeId, Salvage, Store};
+use tepui_replication::{NodeId, RaftMembership, RaftStore, SalvagedStore, StoreIdentity};
 use tepui_server::{
     proto::tepui::raft::v1::{
         Admission, Candidate, Ends, Founding, Greeting, Member, peer_client::PeerClient,
     },
-    zookeeper::Claimed,
+    zookeeper::PathClaimedError,
 };
 use tokio::sync::mpsc;
 
 /// Between two looks at the others.
-const PAUSE: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Attempts between two lines of the log about the same.
-const QUIET: u32 = 50;
+const ATTEMPTS_PER_REPEATED_LOG: u32 = 50;
 /// Leaders that are followed for one attempt to join.
-const HOPS: usize = 5;
+const MAX_LEADER_REDIRECTS: usize = 5;
 /// Where the id of the store to be is written down.
-const STORE_ID: &str = "STORE_ID";
+const STORE_ID_FILE: &str = "STORE_ID";
 
 /// The id of the store to be, drawn once: a founder that restarts before the cluster is formed is
 /// still the same. It lies in the folder that becomes the store, so that it goes when that does.
 ///
 /// # Errors
 /// The disk refuses.
-pub(crate) fn draw_store_id(store: &Path) -> Result<String> {
-    if let Some(drawn) = drawn_store_id(store) {
-        return Ok(drawn);
+pub(crate) fn reserve_store_id(store_dir: &Path) -> Result<String> {
+    if let Some(store_id) = read_reserved_store_id(store_dir) {
+        return Ok(store_id);
     }
-    let nursery = Store::nursery(store);
-    let path = nursery.join(STORE_ID);
-    let drawn = uuid::Uuid::new_v4().to_string();
-    std::fs::create_dir_all(&nursery)
-        .and_then(|()| std::fs::write(&path, format!("{drawn}\n")))
+    let staging_dir = RaftStore::staging_dir(store_dir);
+    let path = staging_dir.join(STORE_ID_FILE);
+    let store_id = uuid::Uuid::new_v4().to_string();
+    std::fs::create_dir_all(&staging_dir)
+        .and_then(|()| std::fs::write(&path, format!("{store_id}\n")))
         .and_then(|()| std::fs::File::open(&path)?.sync_all())
-        .and_then(|()| std::fs::File::open(&nursery)?.sync_all())
+        .and_then(|()| std::fs::File::open(&staging_dir)?.sync_all())
         .with_context(|| format!("{} cannot be written", path.display()))?;
-    Ok(drawn)
+    Ok(store_id)
 }
 
 /// The id that was drawn before.
-pub(crate) fn drawn_store_id(store: &Path) -> Option<String> {
-    let text = std::fs::read_to_string(Store::nursery(store).join(STORE_ID)).ok()?;
-    Some(text.trim().to_owned()).filter(|it| !it.is_empty())
+pub(crate) fn read_reserved_store_id(store_dir: &Path) -> Option<String> {
+    let contents =
+        std::fs::read_to_string(RaftStore::staging_dir(store_dir).join(STORE_ID_FILE)).ok()?;
+    Some(contents.trim().to_owned()).filter(|it| !it.is_empty())
 }
 
 /// Which of `--peers` this master is, that listens at `bound`: the one with its port on its
@@ -72,14 +73,14 @@ pub(crate) fn drawn_store_id(store: &Path) -> Option<String> {
 ///
 /// # Errors
 /// None of them is, or several are.
-pub(crate) async fn find_own(peers: &[String], bound: SocketAddr) -> Result<String> {
+pub(crate) async fn find_own_address(peers: &[String], bound: SocketAddr) -> Result<String> {
     let port = bound.port();
-    let (mut own, mut exact) = (Vec::new(), Vec::new());
+    let (mut local_matches, mut exact_matches) = (Vec::new(), Vec::new());
     for peer in peers {
-        let Some((_, its_port)) = peer.rsplit_once(':') else {
+        let Some((_, peer_port)) = peer.rsplit_once(':') else {
             bail!("--peers: {peer:?} is not of the form HOST:RAFT_PORT");
         };
-        if its_port != port.to_string() {
+        if peer_port != port.to_string() {
             continue;
         }
         // Names of machines that do not run yet may not resolve yet; the own one does.
@@ -88,7 +89,7 @@ pub(crate) async fn find_own(peers: &[String], bound: SocketAddr) -> Result<Stri
         };
         let addresses: Vec<IpAddr> = addresses.map(|it| it.ip()).collect();
         if addresses.contains(&bound.ip()) {
-            exact.push(peer.clone());
+            exact_matches.push(peer.clone());
         }
         let addresses: Vec<IpAddr> = addresses.into_iter().filter(|it| is_local(*it)).collect();
         let reachable = !bound.ip().is_loopback() || addresses.iter().any(IpAddr::is_loopback);
@@ -99,15 +100,15 @@ pub(crate) async fn find_own(peers: &[String], bound: SocketAddr) -> Result<Stri
                  it at {peer}: give it --ip=ADDRESS or --ip=0.0.0.0, and a --cluster_key_file that \
                  keeps strangers away"
             );
-            own.push(peer.clone());
+            local_matches.push(peer.clone());
         }
     }
     // Others may listen on other addresses of the same machine, with the same port.
-    let own = match exact.is_empty() {
-        true => own,
-        false => exact,
+    let local_matches = match exact_matches.is_empty() {
+        true => local_matches,
+        false => exact_matches,
     };
-    match own.as_slice() {
+    match local_matches.as_slice() {
         [one] => Ok(one.clone()),
         [] => bail!(
             "--peers={}: none of them is this master, which has --raft_port={port}; name every \
@@ -117,7 +118,7 @@ pub(crate) async fn find_own(peers: &[String], bound: SocketAddr) -> Result<Stri
         _ => bail!(
             "--peers: {} are all this master, which listens on {bound}; name every master once (or \
              say which one it is with --raft_advertise)",
-            own.join(" and ")
+            local_matches.join(" and ")
         ),
     }
 }
@@ -131,49 +132,51 @@ fn is_local(ip: IpAddr) -> bool {
 ///
 /// # Errors
 /// There will be none: what the flags say cannot be.
-pub(crate) async fn form(
-    peers: &Arc<Peers>,
+pub(crate) async fn bootstrap_or_join(
+    peers: &Arc<PeerContext>,
     join: Option<&str>,
-    zookeeper: Option<&ZooKeeper>,
-    mut offers: mpsc::Receiver<Offered>,
+    zookeeper: Option<&ZooKeeperSettings>,
+    mut requests: mpsc::Receiver<BootstrapRequest>,
 ) -> Result<()> {
-    let mut rounds = 0_u32;
-    let mut told = String::new();
+    let mut attempts = 0_u32;
+    let mut last_error = String::new();
     loop {
         let outcome = match join {
             Some("wait") => Err(anyhow::anyhow!(
                 "waiting to be invited: `tepui master add {}`",
-                peers.own().raft_address
+                peers.local_info().raft_address
             )),
-            Some(address) => join_through(peers, address).await.map(|()| true),
-            None => look_around(peers, zookeeper).await,
+            Some(address) => join_via(peers, address).await.map(|()| true),
+            None => try_bootstrap(peers, zookeeper).await,
         };
         match outcome {
             Ok(true) => return Ok(()),
             Ok(false) => {}
-            Err(error) if error.is::<Claimed>() => return Err(error),
+            Err(error) if error.is::<PathClaimedError>() => return Err(error),
             Err(error) => {
                 let error = format!("{error:#}");
-                if error != told || rounds.is_multiple_of(QUIET) {
+                if error != last_error || attempts.is_multiple_of(ATTEMPTS_PER_REPEATED_LOG) {
                     tracing::info!("no store yet: {error}");
-                    told = error;
+                    last_error = error;
                 }
             }
         }
-        rounds += 1;
-        let offered = tokio::select! {
-            offered = offers.recv() => offered,
-            () = tokio::time::sleep(PAUSE) => None,
+        attempts += 1;
+        let request = tokio::select! {
+            request = requests.recv() => request,
+            () = tokio::time::sleep(POLL_INTERVAL) => None,
         };
-        if let Some((offer, answer)) = offered {
-            let outcome = match offer {
-                Offer::Found(founding) => accept_founding(peers, founding).await,
-                Offer::Invite(address) => join_through(peers, &address).await,
+        if let Some((command, reply)) = request {
+            let outcome = match command {
+                BootstrapCommand::Bootstrap(founding) => {
+                    create_initial_store(peers, founding).await
+                }
+                BootstrapCommand::JoinVia(address) => join_via(peers, &address).await,
             };
-            let taken = outcome.is_ok();
+            let succeeded = outcome.is_ok();
             // Whoever asked may be gone.
-            let _ = answer.send(outcome.map_err(|error| format!("{error:#}")));
-            if taken {
+            let _ = reply.send(outcome.map_err(|error| format!("{error:#}")));
+            if succeeded {
                 return Ok(());
             }
         }
@@ -181,33 +184,39 @@ pub(crate) async fn form(
 }
 
 /// A founder looks at the others; true when there is a store.
-async fn look_around(peers: &Arc<Peers>, zookeeper: Option<&ZooKeeper>) -> Result<bool> {
-    let own = peers.own();
-    let others = peers.founders.iter().filter(|it| **it != own.raft_address);
+async fn try_bootstrap(
+    peers: &Arc<PeerContext>,
+    zookeeper: Option<&ZooKeeperSettings>,
+) -> Result<bool> {
+    let local_info = peers.local_info();
+    let others = peers
+        .initial_peers
+        .iter()
+        .filter(|it| **it != local_info.raft_address);
     let others: Vec<&String> = others.collect();
     let greetings = others.iter().map(|address| greet(peers, address));
     let greetings = join_all(greetings).await;
-    let found = greetings
+    let existing = greetings
         .iter()
         .flatten()
         .find(|it| !it.cluster_id.is_empty());
-    if let Some(found) = found {
-        let member = found.member.clone().unwrap_or_default();
+    if let Some(existing) = existing {
+        let member = existing.member.clone().unwrap_or_default();
         // One of its members tells founders; others join.
-        join_through(peers, &member.raft_address).await?;
+        join_via(peers, &member.raft_address).await?;
         return Ok(true);
     }
-    let mut founders = vec![own.clone()];
+    let mut initial_members = vec![local_info.clone()];
     for (address, greeting) in others.iter().zip(greetings) {
         let greeting = greeting.with_context(|| {
             format!("all of --peers must answer before the cluster is founded; {address} does not")
         })?;
         ensure!(
-            greeting.founders == peers.founders,
+            greeting.founders == peers.initial_peers,
             "master {address} was started with --peers={}, this one with --peers={}: they must \
              name the same masters",
             greeting.founders.join(","),
-            peers.founders.join(",")
+            peers.initial_peers.join(",")
         );
         let member = greeting.member.unwrap_or_default();
         ensure!(
@@ -215,107 +224,116 @@ async fn look_around(peers: &Arc<Peers>, zookeeper: Option<&ZooKeeper>) -> Resul
             "at {address} answers a master that calls itself {}",
             member.raft_address
         );
-        founders.push(member);
+        initial_members.push(member);
     }
     // A master alone names nobody.
-    if let Some(first) = peers.founders.first().filter(|it| **it != own.raft_address) {
+    if let Some(first) = peers
+        .initial_peers
+        .first()
+        .filter(|it| **it != local_info.raft_address)
+    {
         bail!("waiting for {first} to found the cluster");
     }
     if let Some(zookeeper) = zookeeper {
-        claim(zookeeper, &own, &peers.founders).await?;
+        claim_zookeeper_path(zookeeper, &local_info, &peers.initial_peers).await?;
     }
-    founders.sort_by(|one, other| one.raft_address.cmp(&other.raft_address));
+    initial_members.sort_by(|one, other| one.raft_address.cmp(&other.raft_address));
     let founding = Founding {
         // Drawn and written down before: a claim is known again after a crash.
-        cluster_id: own.store_id,
-        founders: (1..).zip(founders).collect(),
+        cluster_id: local_info.store_id,
+        founders: (1..).zip(initial_members).collect(),
     };
-    accept_founding(peers, founding).await?;
+    create_initial_store(peers, founding).await?;
     Ok(true)
 }
 
-pub(super) async fn greet(peers: &Peers, address: &str) -> Result<Greeting> {
-    let ask = async {
+pub(super) async fn greet(peers: &PeerContext, address: &str) -> Result<Greeting> {
+    let request = async {
         let channel = peers.security.connect(address).await?;
         let mut client = PeerClient::new(channel);
-        let answer = client.greet(peers.greeting()).await;
-        let answer = answer.map_err(|status| refusal(peers, address, &status))?;
-        Ok(answer.into_inner())
+        let response = client.greet(peers.greeting()).await;
+        let response = response.map_err(|status| describe_rpc_error(peers, address, &status))?;
+        Ok(response.into_inner())
     };
-    tokio::time::timeout(super::PATIENCE, ask)
+    tokio::time::timeout(super::PEER_REQUEST_TIMEOUT, request)
         .await
         .with_context(|| format!("master {address} does not answer"))?
 }
 
-async fn accept_founding(peers: &Arc<Peers>, founding: Founding) -> Result<()> {
-    let own = peers.own();
-    let mine = founding
+async fn create_initial_store(peers: &Arc<PeerContext>, founding: Founding) -> Result<()> {
+    let local_info = peers.local_info();
+    let own_entry = founding
         .founders
         .iter()
-        .find(|(_, it)| it.store_id == own.store_id);
-    let Some((node_id, _)) = mine else {
+        .find(|(_, it)| it.store_id == local_info.store_id);
+    let Some((node_id, _)) = own_entry else {
         bail!(
             "cluster {} was founded with another store of master {}: this one has to join",
             founding.cluster_id,
-            own.raft_address
+            local_info.raft_address
         );
     };
-    let identity = Identity {
-        store_id: own.store_id.clone(),
+    let identity = StoreIdentity {
+        store_id: local_info.store_id.clone(),
         cluster_id: founding.cluster_id.clone(),
         node_id: *node_id,
         incarnation: 1,
     };
-    let members = founded(&founding);
+    let members = initial_membership(&founding);
     tracing::info!(
         cluster_id = identity.cluster_id,
         node_id,
         "this master is a founder"
     );
-    make(peers, identity, members, None).await
+    create_store(peers, identity, members, None).await
 }
 
-async fn make(
-    peers: &Peers,
-    identity: Identity,
-    members: Members,
-    rows: Option<tepui_replication::FetchedRows>,
+async fn create_store(
+    peers: &PeerContext,
+    identity: StoreIdentity,
+    members: RaftMembership,
+    snapshot: Option<tepui_replication::FetchedSnapshot>,
 ) -> Result<()> {
-    let store = peers.store.clone();
-    crate::shell::replica::check_room(&store)?;
-    let made =
-        tokio::task::spawn_blocking(move || Store::create(&store, &identity, &members, rows));
-    Ok(made.await??)
+    let store_dir = peers.store_dir.clone();
+    crate::shell::replica::check_free_disk_space(&store_dir)?;
+    let create_task = tokio::task::spawn_blocking(move || {
+        RaftStore::create(&store_dir, &identity, &members, snapshot)
+    });
+    Ok(create_task.await??)
 }
 
 /// Asks a member, and the leader that it names, to be admitted; fetches the leader's rows and
 /// makes a store of them.
-async fn join_through(peers: &Arc<Peers>, address: &str) -> Result<()> {
+async fn join_via(peers: &Arc<PeerContext>, address: &str) -> Result<()> {
     let mut address = address.to_owned();
-    for _ in 0..HOPS {
+    for _ in 0..MAX_LEADER_REDIRECTS {
         let channel = peers.security.connect(&address).await?;
-        let mut client = PeerClient::new(channel).max_decoding_message_size(MAX_FRAME);
+        let mut client = PeerClient::new(channel).max_decoding_message_size(MAX_FRAME_BYTES);
         let candidate = Candidate {
-            member: Some(peers.own()),
+            member: Some(peers.local_info()),
         };
-        let asked = tokio::time::timeout(Duration::from_secs(30), client.join(candidate)).await;
-        let admission = asked
+        let response = tokio::time::timeout(Duration::from_secs(30), client.join(candidate)).await;
+        let admission = response
             .with_context(|| format!("master {address} does not answer"))?
-            .map_err(|status| refusal(peers, &address, &status))?
+            .map_err(|status| describe_rpc_error(peers, &address, &status))?
             .into_inner();
         if !admission.leader.is_empty() {
             address = admission.leader;
             continue;
         }
-        return take_part(peers, &address, admission).await;
+        return create_store_from_leader(peers, &address, admission).await;
     }
     bail!("master {address} does not lead: nobody does at the moment")
 }
 
-async fn take_part(peers: &Arc<Peers>, leader: &str, admission: Admission) -> Result<()> {
-    let own = peers.own();
-    let identity = Identity {
-        store_id: own.store_id.clone(),
+async fn create_store_from_leader(
+    peers: &Arc<PeerContext>,
+    leader: &str,
+    admission: Admission,
+) -> Result<()> {
+    let local_info = peers.local_info();
+    let identity = StoreIdentity {
+        store_id: local_info.store_id.clone(),
         cluster_id: admission.cluster_id,
         node_id: admission.node_id,
         incarnation: admission.incarnation,
@@ -326,43 +344,43 @@ async fn take_part(peers: &Arc<Peers>, leader: &str, admission: Admission) -> Re
         leader,
         "admitted as a learner; fetching the rows"
     );
-    let ends = Ends {
+    let header = Ends {
         cluster_id: identity.cluster_id.clone(),
         incarnation: identity.incarnation,
         from: identity.node_id,
         // The leader is asked whoever it is by now.
         to: greet(peers, leader).await?.node_id,
-        member: Some(own),
+        member: Some(local_info),
     };
-    let nursery = Store::nursery(&peers.store);
-    let transfer = snapshot_transfer::copy(
+    let staging_dir = RaftStore::staging_dir(&peers.store_dir);
+    let transfer = snapshot_transfer::download_snapshot(
         &peers.security,
         leader,
-        ends,
+        header,
         admission.min_index,
-        nursery,
+        staging_dir,
         identity.clone(),
     )
     .await?;
-    let rows = transfer.rows;
-    let members = rows.origin.members.clone();
+    let snapshot = transfer.snapshot;
+    let members = snapshot.origin.members.clone();
     ensure!(
         members.ids().contains(&identity.node_id),
         "master {leader} sent rows of before this one was admitted"
     );
-    make(peers, identity, members, Some(rows)).await
+    create_store(peers, identity, members, Some(snapshot)).await
 }
 
 /// Why a question was not answered. A server that asks for a proof closes the connection of a
 /// client that has none, without a word that the client could read.
-fn refusal(peers: &Peers, address: &str, status: &tonic::Status) -> anyhow::Error {
-    let silent = std::error::Error::source(status).is_some();
+fn describe_rpc_error(peers: &PeerContext, address: &str, status: &tonic::Status) -> anyhow::Error {
+    let is_transport_error = std::error::Error::source(status).is_some();
     match &peers.security {
-        Security::Open if silent => anyhow::anyhow!(
+        PeerSecurity::Open if is_transport_error => anyhow::anyhow!(
             "master {address} closed the connection: does it ask for a --cluster_key_file or for \
              certificates, which this one lacks?"
         ),
-        Security::Tls { .. } if silent => anyhow::anyhow!(
+        PeerSecurity::Tls { .. } if is_transport_error => anyhow::anyhow!(
             "master {address} closed the connection: is this one's certificate of its authority?"
         ),
         _ => anyhow::anyhow!("master {address}: {}", status.message()),
@@ -375,63 +393,66 @@ fn refusal(peers: &Peers, address: &str, status: &tonic::Status) -> anyhow::Erro
 ///
 /// # Errors
 /// The disk refuses: nobody else's rows will help.
-pub(crate) async fn fetch_again(
-    peers: &Arc<Peers>,
-    salvage: &Salvage,
+pub(crate) async fn restore_state_from_peers(
+    peers: &Arc<PeerContext>,
+    salvaged_store: &SalvagedStore,
     min_index: u64,
 ) -> Result<()> {
-    let identity = &salvage.identity;
-    let own = Member {
+    let identity = &salvaged_store.identity;
+    let local_info = Member {
         store_id: identity.store_id.clone(),
-        ..peers.own()
+        ..peers.local_info()
     };
-    let mut told = String::new();
+    let mut last_error = String::new();
     tokio::time::sleep(peers.divergence.backoff()).await;
     loop {
-        for (id, member) in snapshot_sources(peers, salvage).await {
-            let ends = Ends {
+        for (id, member) in snapshot_sources(peers, salvaged_store).await {
+            let header = Ends {
                 cluster_id: identity.cluster_id.clone(),
                 incarnation: identity.incarnation,
                 from: identity.node_id,
                 to: id,
-                member: Some(own.clone()),
+                member: Some(local_info.clone()),
             };
-            let rows = snapshot_transfer::copy(
+            let snapshot = snapshot_transfer::download_snapshot(
                 &peers.security,
                 &member.raft_address,
-                ends,
-                min_index.max(salvage.cut_index),
-                peers.store.clone(),
+                header,
+                min_index.max(salvaged_store.compacted_index),
+                peers.store_dir.clone(),
                 identity.clone(),
             );
-            match rows.await {
-                Ok(snapshot_transfer::Transfer { rows, .. }) => {
+            match snapshot.await {
+                Ok(snapshot_transfer::SnapshotDownload { snapshot, .. }) => {
                     tracing::info!(
                         from = member.raft_address,
-                        index = rows.origin.index,
+                        index = snapshot.origin.index,
                         "the rows of another master take the place of those that were lost"
                     );
-                    return Ok(tokio::task::spawn_blocking(|| rows.replace()).await??);
+                    return Ok(tokio::task::spawn_blocking(|| snapshot.replace_state_db()).await??);
                 }
                 Err(error) => {
                     let error = format!("{error:#}");
-                    if error != told {
+                    if error != last_error {
                         tracing::warn!("no rows yet: {error}");
-                        told = error;
+                        last_error = error;
                     }
                 }
             }
         }
-        tokio::time::sleep(10 * PAUSE).await;
+        tokio::time::sleep(10 * POLL_INTERVAL).await;
     }
 }
 
 /// Returns the other members, the leader first.
-async fn snapshot_sources(peers: &Peers, salvage: &Salvage) -> Vec<(NodeId, Member)> {
-    let others = salvage.members.ids().into_iter();
-    let others = others.filter(|id| *id != salvage.identity.node_id);
+async fn snapshot_sources(
+    peers: &PeerContext,
+    salvaged_store: &SalvagedStore,
+) -> Vec<(NodeId, Member)> {
+    let others = salvaged_store.members.ids().into_iter();
+    let others = others.filter(|id| *id != salvaged_store.identity.node_id);
     let mut members: Vec<_> = others
-        .filter_map(|id| Some((id, note(&salvage.members, id)?)))
+        .filter_map(|id| Some((id, member_metadata(&salvaged_store.members, id)?)))
         .collect();
     let greetings = members.iter().map(|(_, it)| greet(peers, &it.raft_address));
     let greetings = join_all(greetings).await.into_iter().flatten();
@@ -441,9 +462,11 @@ async fn snapshot_sources(peers: &Peers, salvage: &Salvage) -> Vec<(NodeId, Memb
 }
 
 /// The members of a cluster with one master.
-pub(crate) fn alone(own: &Member) -> Members {
-    let mut members = Members::voters([1]);
-    members.notes.insert(1, encode_note(own));
+pub(crate) fn single_member_cluster(local_info: &Member) -> RaftMembership {
+    let mut members = RaftMembership::from_voters([1]);
+    members
+        .metadata
+        .insert(1, encode_member_metadata(local_info));
     members
 }
 
@@ -452,45 +475,57 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_master_finds_itself_by_port_and_address() {
+    async fn own_address_is_found_by_port_and_ip() {
         let peers = |text: &str| -> Vec<String> { text.split(',').map(str::to_owned).collect() };
         let several = peers("127.0.0.1:7,127.0.0.1:8,127.0.0.2:9");
-        let own = async |peers: &[String], bound: &str| {
-            let own = find_own(peers, bound.parse().unwrap()).await;
-            own.map_err(|error| error.to_string())
+        let own_address = async |peers: &[String], bound: &str| {
+            let own_address = find_own_address(peers, bound.parse().unwrap()).await;
+            own_address.map_err(|error| error.to_string())
         };
-        assert_eq!(own(&several, "127.0.0.1:8").await.unwrap(), "127.0.0.1:8");
+        assert_eq!(
+            own_address(&several, "127.0.0.1:8").await.unwrap(),
+            "127.0.0.1:8"
+        );
         // Documentation addresses are nobody's.
-        let elsewhere = peers("203.0.113.1:7,203.0.113.2:7");
-        let error = own(&elsewhere, "127.0.0.1:7").await.unwrap_err();
+        let remote = peers("203.0.113.1:7,203.0.113.2:7");
+        let error = own_address(&remote, "127.0.0.1:7").await.unwrap_err();
         assert!(error.contains("none of them"), "{error}");
         let twice = peers("127.0.0.1:7,localhost:7");
-        let error = own(&twice, "127.0.0.1:7").await.unwrap_err();
+        let error = own_address(&twice, "127.0.0.1:7").await.unwrap_err();
         assert!(error.contains("once"), "{error}");
 
         // One port on several addresses of this machine: several masters.
         let loopback = peers("127.0.0.1:7,127.0.0.2:7,127.0.0.3:7");
         for bound in &loopback {
-            assert_eq!(own(&loopback, bound).await.as_ref(), Ok(bound));
+            assert_eq!(own_address(&loopback, bound).await.as_ref(), Ok(bound));
         }
         // Who listens everywhere takes the port on all of them.
-        let error = own(&loopback, "0.0.0.0:7").await.unwrap_err();
+        let error = own_address(&loopback, "0.0.0.0:7").await.unwrap_err();
         assert!(error.contains("0.0.0.0:7"), "{error}");
         // Reached by another address than it listens on.
-        let behind = peers("127.0.0.9:7,203.0.113.2:7");
-        assert_eq!(own(&behind, "127.0.0.1:7").await.unwrap(), "127.0.0.9:7");
+        let behind_nat = peers("127.0.0.9:7,203.0.113.2:7");
+        assert_eq!(
+            own_address(&behind_nat, "127.0.0.1:7").await.unwrap(),
+            "127.0.0.9:7"
+        );
     }
 
     #[test]
-    fn the_store_to_be_keeps_its_id_until_the_store_goes() {
-        let folder = tempfile::tempdir().unwrap();
-        let store = folder.path().join("replica");
-        let first = draw_store_id(&store).unwrap();
-        assert_eq!(draw_store_id(&store).unwrap(), first);
-        let identity = Identity::first(first.as_str(), "cluster");
-        Store::create(&store, &identity, &Members::voters([1]), None).unwrap();
-        assert!(Store::exists(&store));
-        std::fs::remove_dir_all(&store).unwrap();
-        assert_ne!(draw_store_id(&store).unwrap(), first);
+    fn reserved_store_id_is_stable_until_the_store_is_deleted() {
+        let dir = tempfile::tempdir().unwrap();
+        let store_dir = dir.path().join("replica");
+        let first = reserve_store_id(&store_dir).unwrap();
+        assert_eq!(reserve_store_id(&store_dir).unwrap(), first);
+        let identity = StoreIdentity::for_first_member(first.as_str(), "cluster");
+        RaftStore::create(
+            &store_dir,
+            &identity,
+            &RaftMembership::from_voters([1]),
+            None,
+        )
+        .unwrap();
+        assert!(RaftStore::exists(&store_dir));
+        std::fs::remove_dir_all(&store_dir).unwrap();
+        assert_ne!(reserve_store_id(&store_dir).unwrap(), first);
     }
 }

@@ -5,7 +5,7 @@
 //! they know it over fresh random numbers; what follows is in clear text, so a key keeps
 //! strangers and other clusters away, and TLS is for networks that others can write to.
 
-use super::PATIENCE;
+use super::PEER_REQUEST_TIMEOUT;
 use anyhow::{Context as _, Result, bail, ensure};
 use bytes::Buf as _;
 use hyper_util::rt::TokioIo;
@@ -24,9 +24,9 @@ use std::{
     time::Duration,
 };
 use tepui_server::{
-    listener::Stop,
-    protocol_detect::{Begun, beginning},
-    reload::{Live, Reload},
+    listener::ShutdownSignal,
+    protocol_detect::{PrefixedStream, read_prefix},
+    reload::{Reloadable, Reloader},
 };
 use tepui_tls as tls;
 use tokio::{
@@ -43,70 +43,70 @@ use tonic::transport::{Channel, Endpoint, server::Connected};
 
 /// What a connection is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Purpose {
+pub(crate) enum ConnectionPurpose {
     /// What masters say to each other.
-    Members,
+    Raft,
     /// What clients ask a master that does not lead: [`crate::doors::forward`]. Apart from the others, so
     /// that it has threads and bounds of its own.
-    Clients,
+    Forwarding,
 }
 
 /// How a connection for clients goes on, once both ends have proved what they must; others go on with
 /// HTTP/2 at once.
-const CLIENTS: &[u8; 8] = b"TEPUICLI";
+const FORWARDING_PREAMBLE: &[u8; 8] = b"TEPUICLI";
 /// Requests of clients at a time on one connection, and bytes of each answer that may wait: together they
 /// fit into the connection's window, so that one who reads slowly holds up nobody else.
-pub(crate) const REQUESTS: u32 = 1024;
-const ANSWER: u32 = 64 << 10;
+pub(crate) const MAX_FORWARDED_REQUESTS: u32 = 1024;
+const FORWARDED_STREAM_WINDOW: u32 = 64 << 10;
 
 /// How a connection with a key begins.
-const GREETING: &[u8; 8] = b"TEPUIKEY";
+const KEY_AUTH_MAGIC: &[u8; 8] = b"TEPUIKEY";
 /// Bytes of random numbers and of proofs.
-const NONCE: usize = 32;
+const NONCE_LEN: usize = 32;
 /// Sent by a server that does not accept the proof, before it closes.
-const REFUSED: &[u8; 8] = b"WRONGKEY";
-const ACCEPTED: &[u8; 8] = b"WELCOME!";
+const KEY_REJECTED: &[u8; 8] = b"WRONGKEY";
+const KEY_ACCEPTED: &[u8; 8] = b"WELCOME!";
 /// Connections that have not proved anything yet; a cluster has a few masters. The oldest gives way to
 /// the next one, so that nobody keeps a master out by saying nothing.
-const STRANGERS: usize = 64;
+const MAX_PENDING_HANDSHAKES: usize = 64;
 /// A peer that takes nothing for this long is cut off: a connection that lived through a partition
 /// waits for its next retransmission, which may be seconds after the end; a new one does not.
-const STALLED: Duration = Duration::from_secs(2);
+const TCP_USER_TIMEOUT: Duration = Duration::from_secs(2);
 /// A connection takes a round trip or two; one whose first packets were lost is better begun anew.
-const DIAL: Duration = Duration::from_millis(1500);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// Who may connect.
 #[derive(Clone)]
-pub(crate) enum Security {
+pub(crate) enum PeerSecurity {
     /// Everybody who reaches the port.
     Open,
     /// Who knows the key.
-    Key(Live<hmac::Key>),
+    Key(Reloadable<hmac::Key>),
     /// Who has a certificate of the authority.
-    Tls(Live<Ends>),
+    Tls(Reloadable<TlsConfigs>),
 }
 
 /// What both ends of a connection over TLS do.
-pub(crate) type Ends = (Arc<ServerConfig>, Arc<ClientConfig>);
+pub(crate) type TlsConfigs = (Arc<ServerConfig>, Arc<ClientConfig>);
 
-impl fmt::Debug for Security {
+impl fmt::Debug for PeerSecurity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Security::Open => "Open",
-            Security::Key(_) => "Key",
-            Security::Tls(_) => "Tls",
+            PeerSecurity::Open => "Open",
+            PeerSecurity::Key(_) => "Key",
+            PeerSecurity::Tls(_) => "Tls",
         })
     }
 }
 
 /// Bytes both ways.
-trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
+trait AsyncIo: AsyncRead + AsyncWrite + Send + Unpin {}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> AsyncIo for T {}
 
 /// A connection that has proved what it must.
-pub(crate) struct Connection(Box<dyn Io>);
+pub(crate) struct PeerConnection(Box<dyn AsyncIo>);
 
-impl AsyncRead for Connection {
+impl AsyncRead for PeerConnection {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -116,7 +116,7 @@ impl AsyncRead for Connection {
     }
 }
 
-impl AsyncWrite for Connection {
+impl AsyncWrite for PeerConnection {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -146,25 +146,25 @@ impl AsyncWrite for Connection {
     }
 }
 
-impl Connected for Connection {
+impl Connected for PeerConnection {
     type ConnectInfo = ();
 
     fn connect_info(&self) {}
 }
 
-impl Security {
+impl PeerSecurity {
     /// The key in a file: its content without white space at the ends. A file that changes is read again
     /// for connections to come; those that are there stay.
     ///
     /// # Errors
     /// It cannot be read, or is too short to be a secret.
-    pub(crate) fn key(path: &Path, reload: &Reload) -> Result<Security> {
+    pub(crate) fn from_key_file(path: &Path, reload: &Reloader) -> Result<PeerSecurity> {
         let file = path.to_owned();
         let read = move || -> Result<hmac::Key> {
-            let text = std::fs::read(&file).with_context(|| {
+            let contents = std::fs::read(&file).with_context(|| {
                 format!("--cluster_key_file: {} cannot be read", file.display())
             })?;
-            let key = text.trim_ascii();
+            let key = contents.trim_ascii();
             ensure!(
                 key.len() >= 16,
                 "--cluster_key_file: the key in {} is shorter than 16 bytes; \
@@ -173,8 +173,8 @@ impl Security {
             );
             Ok(hmac::Key::new(hmac::HMAC_SHA256, key))
         };
-        let key = reload.live("--cluster_key_file", vec![path.to_owned()], read)?;
-        Ok(Security::Key(key))
+        let key = reload.watch("--cluster_key_file", vec![path.to_owned()], read)?;
+        Ok(PeerSecurity::Key(key))
     }
 
     /// Certificate, key and authority in PEM files; both ends show theirs. Files that change are read
@@ -182,22 +182,22 @@ impl Security {
     ///
     /// # Errors
     /// The file that cannot be used.
-    pub(crate) fn tls(files: [&Path; 3], reload: &Reload) -> Result<Security> {
+    pub(crate) fn from_tls_files(files: [&Path; 3], reload: &Reloader) -> Result<PeerSecurity> {
         let files = files.map(Path::to_owned);
         let [certificate, key, authority] = files.clone();
-        let read = move || -> Result<Ends> {
-            let own = tls::certificates(&certificate).context("--peer_tls_cert_file")?;
-            let own_key = tls::key(&key).context("--peer_tls_key_file")?;
+        let read = move || -> Result<TlsConfigs> {
+            let certificates = tls::certificates(&certificate).context("--peer_tls_cert_file")?;
+            let private_key = tls::key(&key).context("--peer_tls_key_file")?;
             let authorities = tls::authorities(&authority).context("--peer_tls_ca_file")?;
-            tls::mutual(own, own_key, authorities).context("--peer_tls_key_file")
+            tls::mutual(certificates, private_key, authorities).context("--peer_tls_key_file")
         };
-        let ends = reload.live("--peer_tls_cert_file", files.into(), read)?;
-        Ok(Security::Tls(ends))
+        let configs = reload.watch("--peer_tls_cert_file", files.into(), read)?;
+        Ok(PeerSecurity::Tls(configs))
     }
 
     /// Whether anybody who reaches the port may connect.
     pub(crate) fn is_open(&self) -> bool {
-        matches!(self, Security::Open)
+        matches!(self, PeerSecurity::Open)
     }
 
     /// A connection to the master at `address`, for one purpose: what one stream waits for does
@@ -206,19 +206,24 @@ impl Security {
     /// # Errors
     /// It cannot be reached, or one end does not accept the other.
     pub(crate) async fn connect(&self, address: &str) -> Result<Channel> {
-        self.connect_for(Purpose::Members, address).await
+        self.connect_for(ConnectionPurpose::Raft, address).await
     }
 
     /// The same for what is not between masters.
     ///
     /// # Errors
     /// As above.
-    pub(crate) async fn connect_for(&self, purpose: Purpose, address: &str) -> Result<Channel> {
+    pub(crate) async fn connect_for(
+        &self,
+        purpose: ConnectionPurpose,
+        address: &str,
+    ) -> Result<Channel> {
         let (security, to) = (self.clone(), address.to_owned());
         let connector = tower::service_fn(move |_| {
             let (security, to) = (security.clone(), to.clone());
             async move {
-                let connected = tokio::time::timeout(DIAL, security.dial(purpose, &to)).await;
+                let connected =
+                    tokio::time::timeout(CONNECT_TIMEOUT, security.dial(purpose, &to)).await;
                 match connected {
                     Ok(Ok(connection)) => Ok(TokioIo::new(connection)),
                     Ok(Err(error)) => Err(io::Error::other(format!("{error:#}"))),
@@ -226,14 +231,17 @@ impl Security {
                 }
             }
         });
-        let (stream, connection) = match purpose {
-            Purpose::Members => (4 << 20, 8 << 20),
-            Purpose::Clients => (ANSWER, ANSWER * REQUESTS),
+        let (stream_window, connection) = match purpose {
+            ConnectionPurpose::Raft => (4 << 20, 8 << 20),
+            ConnectionPurpose::Forwarding => (
+                FORWARDED_STREAM_WINDOW,
+                FORWARDED_STREAM_WINDOW * MAX_FORWARDED_REQUESTS,
+            ),
         };
         // The scheme is not looked at: the connection is made above.
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
             .with_context(|| format!("{address:?} is not of the form host:port"))?
-            .initial_stream_window_size(stream)
+            .initial_stream_window_size(stream_window)
             .initial_connection_window_size(connection)
             .http2_keep_alive_interval(Duration::from_secs(2))
             .keep_alive_timeout(Duration::from_secs(5));
@@ -244,68 +252,74 @@ impl Security {
         })
     }
 
-    async fn dial(&self, purpose: Purpose, address: &str) -> Result<Connection> {
-        let mut connection = self.reach(address).await?;
-        if purpose == Purpose::Clients {
-            connection.write_all(CLIENTS).await?;
+    async fn dial(&self, purpose: ConnectionPurpose, address: &str) -> Result<PeerConnection> {
+        let mut connection = self.connect_and_authenticate(address).await?;
+        if purpose == ConnectionPurpose::Forwarding {
+            connection.write_all(FORWARDING_PREAMBLE).await?;
         }
         Ok(connection)
     }
 
-    async fn reach(&self, address: &str) -> Result<Connection> {
+    async fn connect_and_authenticate(&self, address: &str) -> Result<PeerConnection> {
         let mut socket = TcpStream::connect(address).await?;
-        prepare(&socket);
+        configure_socket(&socket);
         match self {
-            Security::Open => Ok(Connection(Box::new(socket))),
-            Security::Key(key) => {
-                prove(&mut socket, &key.now()).await?;
-                Ok(Connection(Box::new(socket)))
+            PeerSecurity::Open => Ok(PeerConnection(Box::new(socket))),
+            PeerSecurity::Key(key) => {
+                client_key_handshake(&mut socket, &key.current()).await?;
+                Ok(PeerConnection(Box::new(socket)))
             }
-            Security::Tls(ends) => {
+            PeerSecurity::Tls(configs) => {
                 let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
                 let host = host.trim_matches(['[', ']']).to_owned();
                 let name = ServerName::try_from(host).context("no name for a certificate")?;
-                let stream = TlsConnector::from(ends.now().1.clone())
+                let stream = TlsConnector::from(configs.current().1.clone())
                     .connect(name, socket)
                     .await
                     .context("its certificate was not accepted, or ours was not")?;
-                Ok(Connection(Box::new(stream)))
+                Ok(PeerConnection(Box::new(stream)))
             }
         }
     }
 
-    async fn welcome(&self, socket: TcpStream) -> Result<(Purpose, Connection)> {
-        let mut connection = self.check(socket).await?;
-        let start = beginning(&mut connection, CLIENTS).await?;
-        let mut start = start.context("it said nothing")?;
-        let purpose = match start.starts_with(CLIENTS) {
-            true => Purpose::Clients,
-            false => Purpose::Members,
+    async fn accept_connection(
+        &self,
+        socket: TcpStream,
+    ) -> Result<(ConnectionPurpose, PeerConnection)> {
+        let mut connection = self.authenticate_incoming(socket).await?;
+        let prefix = read_prefix(&mut connection, FORWARDING_PREAMBLE).await?;
+        let mut prefix = prefix.context("it said nothing")?;
+        let purpose = match prefix.starts_with(FORWARDING_PREAMBLE) {
+            true => ConnectionPurpose::Forwarding,
+            false => ConnectionPurpose::Raft,
         };
-        if purpose == Purpose::Clients {
-            start.advance(CLIENTS.len());
+        if purpose == ConnectionPurpose::Forwarding {
+            prefix.advance(FORWARDING_PREAMBLE.len());
         }
-        let rest = connection;
-        Ok((purpose, Connection(Box::new(Begun { start, rest }))))
+        let inner = connection;
+        Ok((
+            purpose,
+            PeerConnection(Box::new(PrefixedStream { prefix, inner })),
+        ))
     }
 
-    async fn check(&self, mut socket: TcpStream) -> Result<Connection> {
-        prepare(&socket);
+    async fn authenticate_incoming(&self, mut socket: TcpStream) -> Result<PeerConnection> {
+        configure_socket(&socket);
         match self {
-            Security::Open => {
+            PeerSecurity::Open => {
                 // Who says nothing is a stranger here, too.
                 socket.readable().await?;
-                Ok(Connection(Box::new(socket)))
+                Ok(PeerConnection(Box::new(socket)))
             }
-            Security::Key(key) => {
-                demand(&mut socket, &key.now()).await?;
-                Ok(Connection(Box::new(socket)))
+            PeerSecurity::Key(key) => {
+                server_key_handshake(&mut socket, &key.current()).await?;
+                Ok(PeerConnection(Box::new(socket)))
             }
-            Security::Tls(ends) => {
-                let stream = TlsAcceptor::from(ends.now().0.clone())
+            PeerSecurity::Tls(configs) => {
+                let stream = TlsAcceptor::from(configs.current().0.clone())
                     .accept(socket)
                     .await?;
-                Ok(Connection(Box::new(stream)))
+                Ok(PeerConnection(Box::new(stream)))
             }
         }
     }
@@ -315,14 +329,14 @@ impl Security {
     pub(crate) fn accept(
         &self,
         listener: TcpListener,
-        clients: mpsc::Sender<Connection>,
-        stop: Stop,
-    ) -> mpsc::Receiver<io::Result<Connection>> {
+        clients: mpsc::Sender<PeerConnection>,
+        stop: ShutdownSignal,
+    ) -> mpsc::Receiver<io::Result<PeerConnection>> {
         // Each waits for nobody but the server's loop.
         let (accepted, connections) = mpsc::channel(16);
         let security = self.clone();
         tokio::spawn(async move {
-            let mut strangers = Strangers::default();
+            let mut pending_handshakes = PendingHandshakes::default();
             loop {
                 let next = tokio::select! {
                     next = listener.accept() => next,
@@ -339,12 +353,21 @@ impl Security {
                 let (security, accepted) = (security.clone(), accepted.clone());
                 let clients = clients.clone();
                 let task = tokio::spawn(async move {
-                    match tokio::time::timeout(PATIENCE, security.welcome(socket)).await {
+                    match tokio::time::timeout(
+                        PEER_REQUEST_TIMEOUT,
+                        security.accept_connection(socket),
+                    )
+                    .await
+                    {
                         // No stranger any more. Nobody takes it when the server has stopped.
                         Ok(Ok((purpose, connection))) => drop(tokio::spawn(async move {
                             let _ = match purpose {
-                                Purpose::Members => accepted.send(Ok(connection)).await.is_ok(),
-                                Purpose::Clients => clients.send(connection).await.is_ok(),
+                                ConnectionPurpose::Raft => {
+                                    accepted.send(Ok(connection)).await.is_ok()
+                                }
+                                ConnectionPurpose::Forwarding => {
+                                    clients.send(connection).await.is_ok()
+                                }
                             };
                         })),
                         Ok(Err(error)) => {
@@ -356,7 +379,7 @@ impl Security {
                         }
                     }
                 });
-                strangers.add(peer.ip(), task.abort_handle());
+                pending_handshakes.add(peer.ip(), task.abort_handle());
             }
         });
         connections
@@ -365,99 +388,112 @@ impl Security {
 
 /// Connections that have to prove something, oldest first.
 #[derive(Default)]
-struct Strangers(VecDeque<(IpAddr, AbortHandle)>);
+struct PendingHandshakes(VecDeque<(IpAddr, AbortHandle)>);
 
-impl Strangers {
+impl PendingHandshakes {
     /// Takes one more in. When there are too many, the oldest goes of the address that has most: a
     /// member is alone at its own.
     fn add(&mut self, address: IpAddr, task: AbortHandle) {
         self.0.retain(|(_, task)| !task.is_finished());
         self.0.push_back((address, task));
-        if self.0.len() <= STRANGERS {
+        if self.0.len() <= MAX_PENDING_HANDSHAKES {
             return;
         }
         let count = |address| self.0.iter().filter(|(it, _)| *it == address).count();
-        let most = self.0.iter().map(|(it, _)| count(*it)).max();
-        let first = self.0.iter().position(|(it, _)| Some(count(*it)) == most);
-        if let Some((peer, task)) = first.and_then(|it| self.0.remove(it)) {
+        let max_count = self.0.iter().map(|(it, _)| count(*it)).max();
+        let oldest = self
+            .0
+            .iter()
+            .position(|(it, _)| Some(count(*it)) == max_count);
+        if let Some((peer, task)) = oldest.and_then(|it| self.0.remove(it)) {
             tracing::warn!(%peer, "too many silent connections to the masters' port: the oldest is closed");
             task.abort();
         }
     }
 }
 
-fn prepare(socket: &TcpStream) {
+fn configure_socket(socket: &TcpStream) {
     // A kernel without these is slower to notice, no more.
     let _ = socket.set_nodelay(true);
-    let stalled = STALLED.as_millis() as u32;
-    let _ = rustix::net::sockopt::set_tcp_user_timeout(socket, stalled);
+    let timeout_ms = TCP_USER_TIMEOUT.as_millis() as u32;
+    let _ = rustix::net::sockopt::set_tcp_user_timeout(socket, timeout_ms);
 }
 
-fn proof(key: &hmac::Key, who: &[u8], client: &[u8], server: &[u8]) -> hmac::Tag {
+fn sign_challenge(key: &hmac::Key, role: &[u8], client: &[u8], server: &[u8]) -> hmac::Tag {
     let mut context = hmac::Context::with_key(key);
-    for part in [b"tepui masters 1 ".as_slice(), who, client, server] {
+    for part in [b"tepui masters 1 ".as_slice(), role, client, server] {
         context.update(part);
     }
     context.sign()
 }
 
-fn is_proof(key: &hmac::Key, who: &[u8], client: &[u8], server: &[u8], tag: &[u8]) -> bool {
+fn verify_challenge(
+    key: &hmac::Key,
+    role: &[u8],
+    client: &[u8],
+    server: &[u8],
+    tag: &[u8],
+) -> bool {
     let mut message = b"tepui masters 1 ".to_vec();
-    for part in [who, client, server] {
+    for part in [role, client, server] {
         message.extend_from_slice(part);
     }
     // In constant time.
     hmac::verify(key, &message, tag).is_ok()
 }
 
-fn nonce() -> Result<[u8; NONCE]> {
-    let mut bytes = [0; NONCE];
+fn generate_nonce() -> Result<[u8; NONCE_LEN]> {
+    let mut bytes = [0; NONCE_LEN];
     let filled = SystemRandom::new().fill(&mut bytes);
     filled.map_err(|_| anyhow::anyhow!("the system has no random numbers"))?;
     Ok(bytes)
 }
 
 /// The client's part: proves that it knows the key, and that the server does.
-async fn prove(socket: &mut TcpStream, key: &hmac::Key) -> Result<()> {
-    let silent = "it does not ask for the cluster's key: does it have --cluster_key_file?";
-    let own = nonce()?;
-    socket.write_all(GREETING).await?;
-    socket.write_all(&own).await?;
-    let mut answer = [0; 2 * NONCE];
-    socket.read_exact(&mut answer).await.context(silent)?;
-    let (theirs, tag) = answer.split_at(NONCE);
-    let server_knows = is_proof(key, b"server", &own, theirs, tag);
+async fn client_key_handshake(socket: &mut TcpStream, key: &hmac::Key) -> Result<()> {
+    let no_challenge_error =
+        "it does not ask for the cluster's key: does it have --cluster_key_file?";
+    let own_nonce = generate_nonce()?;
+    socket.write_all(KEY_AUTH_MAGIC).await?;
+    socket.write_all(&own_nonce).await?;
+    let mut response = [0; 2 * NONCE_LEN];
     socket
-        .write_all(proof(key, b"client", &own, theirs).as_ref())
+        .read_exact(&mut response)
+        .await
+        .context(no_challenge_error)?;
+    let (peer_nonce, tag) = response.split_at(NONCE_LEN);
+    let server_verified = verify_challenge(key, b"server", &own_nonce, peer_nonce, tag);
+    socket
+        .write_all(sign_challenge(key, b"client", &own_nonce, peer_nonce).as_ref())
         .await?;
-    let mut end = [0; ACCEPTED.len()];
-    let ended = socket.read_exact(&mut end).await;
-    if !server_knows || ended.is_err() || &end != ACCEPTED {
+    let mut verdict = [0; KEY_ACCEPTED.len()];
+    let read_result = socket.read_exact(&mut verdict).await;
+    if !server_verified || read_result.is_err() || &verdict != KEY_ACCEPTED {
         bail!("its cluster key is another one: is it a master of this cluster?");
     }
     Ok(())
 }
 
 /// The server's part.
-async fn demand(socket: &mut TcpStream, key: &hmac::Key) -> Result<()> {
-    let mut begin = [0; GREETING.len() + NONCE];
-    socket.read_exact(&mut begin).await?;
-    let (greeting, theirs) = begin.split_at(GREETING.len());
+async fn server_key_handshake(socket: &mut TcpStream, key: &hmac::Key) -> Result<()> {
+    let mut request = [0; KEY_AUTH_MAGIC.len() + NONCE_LEN];
+    socket.read_exact(&mut request).await?;
+    let (magic, peer_nonce) = request.split_at(KEY_AUTH_MAGIC.len());
     ensure!(
-        greeting == GREETING,
+        magic == KEY_AUTH_MAGIC,
         "it did not offer a cluster key; every master needs the same --cluster_key_file"
     );
-    let own = nonce()?;
-    let mut answer = own.to_vec();
-    answer.extend_from_slice(proof(key, b"server", theirs, &own).as_ref());
-    socket.write_all(&answer).await?;
-    let mut tag = [0; NONCE];
+    let own_nonce = generate_nonce()?;
+    let mut response = own_nonce.to_vec();
+    response.extend_from_slice(sign_challenge(key, b"server", peer_nonce, &own_nonce).as_ref());
+    socket.write_all(&response).await?;
+    let mut tag = [0; NONCE_LEN];
     socket.read_exact(&mut tag).await?;
-    if !is_proof(key, b"client", theirs, &own, &tag) {
-        let _ = socket.write_all(REFUSED).await;
+    if !verify_challenge(key, b"client", peer_nonce, &own_nonce, &tag) {
+        let _ = socket.write_all(KEY_REJECTED).await;
         bail!("its cluster key is another one");
     }
-    socket.write_all(ACCEPTED).await?;
+    socket.write_all(KEY_ACCEPTED).await?;
     Ok(())
 }
 
@@ -465,80 +501,87 @@ async fn demand(socket: &mut TcpStream, key: &hmac::Key) -> Result<()> {
 mod tests {
     use super::*;
 
-    fn keyed(text: &str) -> Security {
-        Security::Key(Live::fixed(hmac::Key::new(
+    fn with_key(key: &str) -> PeerSecurity {
+        PeerSecurity::Key(Reloadable::fixed(hmac::Key::new(
             hmac::HMAC_SHA256,
-            text.as_bytes(),
+            key.as_bytes(),
         )))
     }
 
     /// Whether each end accepts the other.
-    async fn meet(client: Security, server: Security) -> (Result<(), String>, bool) {
+    async fn handshake(client: PeerSecurity, server: PeerSecurity) -> (Result<(), String>, bool) {
         let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let welcome = async {
+        let accept = async {
             let (socket, _) = listener.accept().await.unwrap();
-            let welcomed = server.welcome(socket).await;
-            welcomed.is_ok_and(|(purpose, _)| purpose == Purpose::Clients)
+            let accepted_connection = server.accept_connection(socket).await;
+            accepted_connection.is_ok_and(|(purpose, _)| purpose == ConnectionPurpose::Forwarding)
         };
         let dial = async {
-            let dialled = client.dial(Purpose::Clients, &address).await;
+            let dialled = client.dial(ConnectionPurpose::Forwarding, &address).await;
             dialled.map(|_| ()).map_err(|error| format!("{error:#}"))
         };
-        tokio::join!(dial, welcome)
+        tokio::join!(dial, accept)
     }
 
     #[tokio::test]
-    async fn the_same_key_opens() {
-        let (client, server) =
-            meet(keyed("one and the same key"), keyed("one and the same key")).await;
+    async fn matching_keys_are_accepted() {
+        let (client, server) = handshake(
+            with_key("one and the same key"),
+            with_key("one and the same key"),
+        )
+        .await;
         assert!(server && client.is_ok(), "{client:?}");
     }
 
     #[tokio::test]
-    async fn another_key_is_told() {
-        let (client, server) = meet(keyed("the first cluster"), keyed("the second cluster")).await;
+    async fn mismatched_key_is_rejected_with_a_reason() {
+        let (client, server) = handshake(
+            with_key("the first cluster"),
+            with_key("the second cluster"),
+        )
+        .await;
         assert!(!server);
         assert!(client.unwrap_err().contains("another one"));
     }
 
     #[tokio::test]
-    async fn silent_strangers_keep_no_member_out() {
-        for security in [Security::Open, keyed("one and the same key")] {
+    async fn idle_unauthenticated_connections_do_not_lock_out_members() {
+        for security in [PeerSecurity::Open, with_key("one and the same key")] {
             let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
             let address = listener.local_addr().unwrap();
-            let stop = Stop::new();
+            let stop = ShutdownSignal::new();
             let (clients, _none) = mpsc::channel(1);
             let mut members = security.accept(listener, clients, stop.clone());
-            let mut silent = Vec::new();
-            for _ in 0..STRANGERS + 26 {
-                silent.push(TcpStream::connect(address).await.unwrap());
+            let mut idle_connections = Vec::new();
+            for _ in 0..MAX_PENDING_HANDSHAKES + 26 {
+                idle_connections.push(TcpStream::connect(address).await.unwrap());
             }
             let address = address.to_string();
-            let dialled = security.dial(Purpose::Members, &address).await;
+            let dialled = security.dial(ConnectionPurpose::Raft, &address).await;
             let mut member = dialled.unwrap();
             member.write_all(b"hello").await.unwrap();
-            let mut welcomed = members.recv().await.unwrap().unwrap();
-            let mut said = [0; 5];
-            welcomed.read_exact(&mut said).await.unwrap();
-            assert_eq!(&said, b"hello");
+            let mut accepted_connection = members.recv().await.unwrap().unwrap();
+            let mut received = [0; 5];
+            accepted_connection.read_exact(&mut received).await.unwrap();
+            assert_eq!(&received, b"hello");
             stop.stop();
         }
     }
 
     #[tokio::test]
-    async fn a_client_without_a_key_says_nothing_of_use() {
+    async fn client_without_a_key_is_rejected() {
         let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
         let mut client = TcpStream::connect(listener.local_addr().unwrap())
             .await
             .unwrap();
         let (socket, _) = listener.accept().await.unwrap();
         client
-            .write_all(&[b'P'; GREETING.len() + NONCE])
+            .write_all(&[b'P'; KEY_AUTH_MAGIC.len() + NONCE_LEN])
             .await
             .unwrap();
-        let error = keyed("some key or other")
-            .welcome(socket)
+        let error = with_key("some key or other")
+            .accept_connection(socket)
             .await
             .err()
             .unwrap();
@@ -546,14 +589,14 @@ mod tests {
     }
 
     /// A certificate for loopback with its key and its authority, as files.
-    struct Certificates {
-        folder: tempfile::TempDir,
+    struct TestCertificates {
+        dir: tempfile::TempDir,
     }
 
-    impl Certificates {
-        fn new() -> Certificates {
+    impl TestCertificates {
+        fn new() -> TestCertificates {
             use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
-            let folder = tempfile::tempdir().unwrap();
+            let dir = tempfile::tempdir().unwrap();
             let authority_key = KeyPair::generate().unwrap();
             let mut authority = CertificateParams::new(Vec::new()).unwrap();
             authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -567,41 +610,42 @@ mod tests {
                 ("cert", own.pem()),
                 ("key", key.serialize_pem()),
             ] {
-                std::fs::write(folder.path().join(name), text).unwrap();
+                std::fs::write(dir.path().join(name), text).unwrap();
             }
-            Certificates { folder }
+            TestCertificates { dir }
         }
 
-        fn security(&self) -> Security {
-            let file = |name: &str| self.folder.path().join(name);
+        fn security(&self) -> PeerSecurity {
+            let file = |name: &str| self.dir.path().join(name);
             let [certificate, key, authority] = ["cert", "key", "ca"].map(file);
-            Security::tls([&certificate, &key, &authority], &Reload::default()).unwrap()
+            PeerSecurity::from_tls_files([&certificate, &key, &authority], &Reloader::default())
+                .unwrap()
         }
     }
 
     #[tokio::test]
-    async fn certificates_of_the_same_authority_open_and_others_do_not() {
-        let (own, other) = (Certificates::new(), Certificates::new());
-        let (client, server) = meet(own.security(), own.security()).await;
+    async fn only_certificates_from_the_same_ca_are_accepted() {
+        let (own, other) = (TestCertificates::new(), TestCertificates::new());
+        let (client, server) = handshake(own.security(), own.security()).await;
         assert!(server && client.is_ok(), "{client:?}");
-        let (client, server) = meet(other.security(), own.security()).await;
+        let (client, server) = handshake(other.security(), own.security()).await;
         assert!(!server && client.is_err());
-        let (_, server) = meet(keyed("a key is no certificate"), own.security()).await;
+        let (_, server) = handshake(with_key("a key is no certificate"), own.security()).await;
         assert!(!server);
     }
 
     #[test]
-    fn files_of_certificates_are_checked() {
-        let own = Certificates::new();
-        let file = |name: &str| own.folder.path().join(name);
-        let refused = |files: [&str; 3]| {
+    fn invalid_tls_files_name_their_flag() {
+        let own = TestCertificates::new();
+        let file = |name: &str| own.dir.path().join(name);
+        let load_error = |files: [&str; 3]| {
             let [certificate, key, authority] = files.map(file);
             let files = [&*certificate, &*key, &*authority];
-            Security::tls(files, &Reload::default()).unwrap_err()
+            PeerSecurity::from_tls_files(files, &Reloader::default()).unwrap_err()
         };
-        let error = refused(["cert", "ca", "ca"]);
+        let error = load_error(["cert", "ca", "ca"]);
         assert!(error.to_string().contains("--peer_tls_key_file"), "{error}");
-        let error = refused(["key", "key", "ca"]);
+        let error = load_error(["key", "key", "ca"]);
         assert!(
             error.to_string().contains("--peer_tls_cert_file"),
             "{error}"
@@ -609,15 +653,15 @@ mod tests {
     }
 
     #[test]
-    fn short_keys_are_refused() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("key");
+    fn short_keys_are_rejected() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("key");
         std::fs::write(&path, "  short \n").unwrap();
-        let key = |path: &Path| Security::key(path, &Reload::default());
+        let key = |path: &Path| PeerSecurity::from_key_file(path, &Reloader::default());
         let error = key(&path).unwrap_err().to_string();
         assert!(error.contains("shorter than 16 bytes"), "{error}");
         std::fs::write(&path, "0123456789abcdef\n").unwrap();
         assert!(!key(&path).unwrap().is_open());
-        assert!(key(&folder.path().join("none")).is_err());
+        assert!(key(&dir.path().join("none")).is_err());
     }
 }

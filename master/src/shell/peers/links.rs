@@ -1,6 +1,9 @@
 //! One stream to each peer, made again whenever it ends.
 
-use super::{Membership, Peers, encode_note, bootstrap::greet, lock, note, queue::Item};
+use super::{
+    LocalMember, PeerContext, bootstrap::greet, encode_member_metadata, lock, member_metadata,
+    queue::PeerMessage,
+};
 use anyhow::{Result, bail};
 use futures_util::stream;
 use std::{
@@ -16,37 +19,37 @@ use tokio::task::JoinHandle;
 use tonic::{Code, Status};
 
 /// Between two attempts to reach a peer, at first and at most.
-const RETRY_MIN: Duration = Duration::from_millis(20);
-const RETRY_MAX: Duration = Duration::from_secs(1);
+const MIN_RECONNECT_BACKOFF: Duration = Duration::from_millis(20);
+const MAX_RECONNECT_BACKOFF: Duration = Duration::from_secs(1);
 /// The largest frame taken: an entry is whole, however large.
-pub(crate) const MAX_FRAME: usize = 1 << 30;
+pub(crate) const MAX_FRAME_BYTES: usize = 1 << 30;
 /// A refusal's metadata for a member that has been removed.
-pub(crate) const REMOVED: &str = "tepui-removed";
+pub(crate) const REMOVED_METADATA_KEY: &str = "tepui-removed";
 /// A refusal's metadata for a receiver without a store: the id of the store that it will make.
-pub(crate) const NO_STORE: &str = "tepui-no-store";
+pub(crate) const NO_STORE_METADATA_KEY: &str = "tepui-no-store";
 
 /// A task per peer, as long as it is a member.
-pub(crate) async fn run(peers: Arc<Peers>) {
-    let Some(membership) = peers.membership.get() else {
+pub(crate) async fn run(peers: Arc<PeerContext>) {
+    let Some(local_member) = peers.local_member.get() else {
         return;
     };
-    let own = membership.identity.node_id;
+    let own_id = local_member.identity.node_id;
     let mut members = peers.members.subscribe();
     let mut tasks: BTreeMap<NodeId, JoinHandle<()>> = BTreeMap::new();
     loop {
         let ids = members.borrow_and_update().ids();
         tasks.retain(|id, task| {
-            let stays = ids.contains(id);
-            if !stays {
+            let is_member = ids.contains(id);
+            if !is_member {
                 task.abort();
                 peers.queue(*id).close();
-                peers.queues.forget(*id);
+                peers.queues.remove(*id);
             }
-            stays
+            is_member
         });
-        for id in ids.into_iter().filter(|id| *id != own) {
-            let begin = || tokio::spawn(keep(peers.clone(), id));
-            tasks.entry(id).or_insert_with(begin);
+        for id in ids.into_iter().filter(|id| *id != own_id) {
+            let spawn_link = || tokio::spawn(maintain_link(peers.clone(), id));
+            tasks.entry(id).or_insert_with(spawn_link);
         }
         let changed = tokio::select! {
             changed = members.changed() => changed.is_ok(),
@@ -62,67 +65,73 @@ pub(crate) async fn run(peers: Arc<Peers>) {
 }
 
 /// Keeps a link to one peer.
-async fn keep(peers: Arc<Peers>, peer: NodeId) {
-    let Some(membership) = peers.membership.get() else {
+async fn maintain_link(peers: Arc<PeerContext>, peer: NodeId) {
+    let Some(local_member) = peers.local_member.get() else {
         return;
     };
-    let mut pause = RETRY_MIN;
-    let mut told = String::new();
+    let mut backoff = MIN_RECONNECT_BACKOFF;
+    let mut last_error = String::new();
     loop {
-        let began = Instant::now();
-        if let Err(error) = hold(&peers, membership, peer).await {
+        let started_at = Instant::now();
+        if let Err(error) = run_link(&peers, local_member, peer).await {
             let error = format!("{error:#}");
             // Once each, and not for every attempt.
-            if error != told {
+            if error != last_error {
                 tracing::warn!(peer, error, "no link to a master");
-                told = error;
+                last_error = error;
             }
         }
         if peers.queue(peer).close() {
-            peers.report_rows(peer, false).await;
+            peers.report_snapshot_status(peer, false).await;
         }
         // Lost in a full queue, it is reported again with the next end of the link.
-        let _ = membership.handle.report_unreachable(peer);
-        if began.elapsed() > RETRY_MAX {
-            (pause, told) = (RETRY_MIN, String::new());
+        let _ = local_member.handle.report_unreachable(peer);
+        if started_at.elapsed() > MAX_RECONNECT_BACKOFF {
+            (backoff, last_error) = (MIN_RECONNECT_BACKOFF, String::new());
         }
         let queue = peers.queue(peer);
         let wait = async {
-            if pause == RETRY_MAX {
-                seek(&peers, membership, peer).await;
+            if backoff == MAX_RECONNECT_BACKOFF {
+                discover_moved_peer(&peers, local_member, peer).await;
             }
-            tokio::time::sleep(pause).await;
+            tokio::time::sleep(backoff).await;
         };
         tokio::select! {
             () = wait => {}
             // It came back: without it there may be no majority. Should it break off at once,
             // the pause is what it is.
-            () = queue.heard() => {}
+            () = queue.wait_for_peer_connected() => {}
         }
-        pause = RETRY_MAX.min(pause * 2);
+        backoff = MAX_RECONNECT_BACKOFF.min(backoff * 2);
     }
 }
 
 /// Looks for a member that has moved, where the flags say that masters are.
-async fn seek(peers: &Peers, membership: &Membership, peer: NodeId) {
+async fn discover_moved_peer(peers: &PeerContext, local_member: &LocalMember, peer: NodeId) {
     let members = peers.members.borrow().ids();
-    let known = members.into_iter().filter_map(|it| peers.whereabouts(it));
-    let mut known: Vec<String> = known.map(|it| it.raft_address).collect();
-    known.push(peers.own().raft_address);
-    for address in peers.founders.iter().filter(|it| !known.contains(it)) {
-        let Ok(there) = greet(peers, address).await else {
+    let known_addresses = members
+        .into_iter()
+        .filter_map(|it| peers.resolve_member(it));
+    let mut known_addresses: Vec<String> = known_addresses.map(|it| it.raft_address).collect();
+    known_addresses.push(peers.local_info().raft_address);
+    for address in peers
+        .initial_peers
+        .iter()
+        .filter(|it| !known_addresses.contains(it))
+    {
+        let Ok(greeting) = greet(peers, address).await else {
             continue;
         };
-        let identity = &membership.identity;
-        let is_it = there.node_id == peer
-            && there.cluster_id == identity.cluster_id
-            && there.incarnation == identity.incarnation;
-        let noted = peers.note(peer);
-        let member = there.member.filter(|it| {
-            is_it
-                && noted
+        let identity = &local_member.identity;
+        let is_peer = greeting.node_id == peer
+            && greeting.cluster_id == identity.cluster_id
+            && greeting.incarnation == identity.incarnation;
+        let stored = peers.stored_member(peer);
+        let member = greeting.member.filter(|it| {
+            is_peer
+                && stored
                     .as_ref()
-                    .is_none_or(|noted| noted.store_id == it.store_id)
+                    .is_none_or(|stored| stored.store_id == it.store_id)
         });
         if let Some(member) = member {
             tracing::info!(
@@ -130,35 +139,41 @@ async fn seek(peers: &Peers, membership: &Membership, peer: NodeId) {
                 address = member.raft_address,
                 "found a master that has moved"
             );
-            lock(&peers.heard).insert(peer, member);
+            lock(&peers.advertised_members).insert(peer, member);
             return;
         }
     }
 }
 
 /// One link, until it ends.
-async fn hold(peers: &Arc<Peers>, membership: &Membership, peer: NodeId) -> Result<()> {
-    let Some(member) = peers.whereabouts(peer) else {
+async fn run_link(
+    peers: &Arc<PeerContext>,
+    local_member: &LocalMember,
+    peer: NodeId,
+) -> Result<()> {
+    let Some(member) = peers.resolve_member(peer) else {
         bail!("its address is not known");
     };
     let channel = peers.security.connect(&member.raft_address).await?;
     let mut client = PeerClient::new(channel)
-        .max_decoding_message_size(MAX_FRAME)
-        .max_encoding_message_size(MAX_FRAME);
+        .max_decoding_message_size(MAX_FRAME_BYTES)
+        .max_encoding_message_size(MAX_FRAME_BYTES);
     let first = Frame {
-        kind: Some(Kind::Ends(peers.ends(membership, peer))),
+        kind: Some(Kind::Ends(peers.link_header(local_member, peer))),
     };
     let queue = peers.queue(peer);
     let frames = stream::unfold((Some(first), queue.clone()), |(first, queue)| async move {
         let frame = match first {
             Some(first) => first,
-            None => frame(queue.take().await),
+            None => build_frame(queue.take().await),
         };
         Some((frame, (None, queue)))
     });
     let mut replies = match client.link(frames).await {
         Ok(replies) => replies.into_inner(),
-        Err(status) => return refused(peers, membership, peer, &mut client, status).await,
+        Err(status) => {
+            return handle_link_rejection(peers, local_member, peer, &mut client, status).await;
+        }
     };
     if replies.message().await?.is_none() {
         bail!("it closed the link at once");
@@ -170,10 +185,10 @@ async fn hold(peers: &Arc<Peers>, membership: &Membership, peer: NodeId) -> Resu
     bail!("the link to {} has ended", member.raft_address)
 }
 
-fn frame(items: Vec<Item>) -> Frame {
+fn build_frame(items: Vec<PeerMessage>) -> Frame {
     let mut messages = Messages::default();
     for item in items {
-        match item.is_ticket {
+        match item.is_snapshot_notice {
             true => messages.tickets.push(item.bytes),
             false => messages.messages.push(item.bytes),
         }
@@ -183,23 +198,23 @@ fn frame(items: Vec<Item>) -> Frame {
     }
 }
 
-async fn refused(
-    peers: &Arc<Peers>,
-    membership: &Membership,
+async fn handle_link_rejection(
+    peers: &Arc<PeerContext>,
+    local_member: &LocalMember,
     peer: NodeId,
     client: &mut PeerClient<tonic::transport::Channel>,
     status: Status,
 ) -> Result<()> {
-    let about = |key: &str| status.metadata().get(key).and_then(|it| it.to_str().ok());
-    if status.code() == Code::PermissionDenied && about(REMOVED).is_some() {
-        peers.give_up(status.message().to_owned());
+    let metadata_value = |key: &str| status.metadata().get(key).and_then(|it| it.to_str().ok());
+    if status.code() == Code::PermissionDenied && metadata_value(REMOVED_METADATA_KEY).is_some() {
+        peers.stop_with_error(status.message().to_owned());
     }
     // A founder that was not told yet, or was down when it was to be told.
-    if let Some(store_id) = about(NO_STORE) {
-        let founding = founding(peers, membership);
-        let known = founding.as_ref().and_then(|it| it.founders.get(&peer));
+    if let Some(store_id) = metadata_value(NO_STORE_METADATA_KEY) {
+        let founding = bootstrap_config(peers, local_member);
+        let initial_member = founding.as_ref().and_then(|it| it.founders.get(&peer));
         if let Some(founding) = &founding
-            && known.is_some_and(|it| it.store_id == store_id)
+            && initial_member.is_some_and(|it| it.store_id == store_id)
         {
             match client.found(founding.clone()).await {
                 Ok(_) => bail!("it has just been told that it is a founder"),
@@ -212,25 +227,26 @@ async fn refused(
 
 /// What founders are told, as long as the members are those that founded the cluster: later, who
 /// has no store joins.
-fn founding(peers: &Peers, membership: &Membership) -> Option<Founding> {
+fn bootstrap_config(peers: &PeerContext, local_member: &LocalMember) -> Option<Founding> {
     let members = peers.members.borrow();
-    let count = members.voters.len() as u64;
-    if members.last_id != count || membership.identity.incarnation != 1 {
+    let voter_count = members.voters.len() as u64;
+    if members.max_assigned_id != voter_count || local_member.identity.incarnation != 1 {
         return None;
     }
     let founders = members.voters.iter();
-    let founders = founders.map(|id| Some((*id, note(&members, *id)?)));
+    let founders = founders.map(|id| Some((*id, member_metadata(&members, *id)?)));
     Some(Founding {
-        cluster_id: membership.identity.cluster_id.clone(),
+        cluster_id: local_member.identity.cluster_id.clone(),
         founders: founders.collect::<Option<_>>()?,
     })
 }
 
 /// The members that a founding makes.
-pub(crate) fn founded(founding: &Founding) -> tepui_replication::Members {
-    let mut members = tepui_replication::Members::voters(founding.founders.keys().copied());
+pub(crate) fn initial_membership(founding: &Founding) -> tepui_replication::RaftMembership {
+    let mut members =
+        tepui_replication::RaftMembership::from_voters(founding.founders.keys().copied());
     for (id, member) in &founding.founders {
-        members.notes.insert(*id, encode_note(member));
+        members.metadata.insert(*id, encode_member_metadata(member));
     }
     members
 }

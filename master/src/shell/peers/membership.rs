@@ -1,132 +1,141 @@
 //! What a leader does for its members: admits learners, lets them vote when they have caught up,
 //! keeps what is noted of everybody as they say it, and changes the members for operators.
 
-use super::{Peers, encode_note, lock, note};
+use super::{PeerContext, encode_member_metadata, lock, member_metadata};
 use std::{
     collections::BTreeMap,
     sync::Arc,
     time::{Duration, Instant},
 };
-use tepui_replication::{Handle, MemberChange, NodeId, Proposed, Role, Status};
+use tepui_replication::{
+    MemberChange, NodeId, ProposedMemberChange, RaftHandle, RaftRole, ReplicaStatus,
+};
 use tepui_server::proto::tepui::raft::v1::{Admission, Member};
 use tokio::sync::oneshot;
 
 /// Between two looks at the members.
-const INTERVAL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// A learner this close to the leader's log may vote: it catches up before it is asked to.
-const CLOSE: u64 = 1000;
+const MAX_LAG_FOR_PROMOTION: u64 = 1000;
 /// A ticket that nobody has asked rows for by then was lost.
-const TICKET_PATIENCE: Duration = Duration::from_secs(2);
+const SNAPSHOT_NOTICE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a change of the members may take.
-const CHANGE_PATIENCE: Duration = Duration::from_secs(10);
+const MEMBERSHIP_CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Until told to stop.
-pub(crate) async fn run(peers: Arc<Peers>) {
-    let Some(membership) = peers.membership.get() else {
+pub(crate) async fn run(peers: Arc<PeerContext>) {
+    let Some(local_member) = peers.local_member.get() else {
         return;
     };
     loop {
         tokio::select! {
-            () = tokio::time::sleep(INTERVAL) => {}
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
             () = peers.stop.stopped() => return,
         }
-        for peer in expired(&peers) {
-            peers.report_rows(peer, false).await;
+        for peer in take_expired_notices(&peers) {
+            peers.report_snapshot_status(peer, false).await;
         }
-        if membership.handle.leading_term().is_none() {
+        if local_member.handle.leader_term().is_none() {
             continue;
         }
-        let Some(status) = status(&membership.handle).await else {
+        let Some(status) = replica_status(&local_member.handle).await else {
             continue;
         };
-        let last = status.last_index;
-        let behind = status.peers.iter();
-        let behind = behind.map(|it| (it.id, last.saturating_sub(it.matched)));
-        peers.behind.send_replace(behind.collect());
-        if let Some((changes, notes)) = due(&peers, membership.identity.node_id, &status) {
+        let last_index = status.last_index;
+        let lag = status.peers.iter();
+        let lag = lag.map(|it| (it.id, last_index.saturating_sub(it.matched)));
+        peers.replication_lag.send_replace(lag.collect());
+        if let Some((changes, metadata)) =
+            next_automatic_change(&peers, local_member.identity.node_id, &status)
+        {
             tracing::info!(?changes, "the members change");
-            if let Err(error) = change(&peers, changes, notes).await {
+            if let Err(error) = change_membership(&peers, changes, metadata).await {
                 tracing::warn!(error, "the members could not be changed");
             }
         }
     }
 }
 
-fn expired(peers: &Peers) -> Vec<NodeId> {
-    let mut tickets = lock(&peers.tickets);
-    let old = tickets
+fn take_expired_notices(peers: &PeerContext) -> Vec<NodeId> {
+    let mut pending = lock(&peers.pending_snapshots);
+    let expired = pending
         .iter()
-        .filter(|(_, sent)| sent.elapsed() > TICKET_PATIENCE);
-    let old: Vec<NodeId> = old.map(|(peer, _)| *peer).collect();
-    tickets.retain(|peer, _| !old.contains(peer));
-    old
+        .filter(|(_, sent_at)| sent_at.elapsed() > SNAPSHOT_NOTICE_TIMEOUT);
+    let expired: Vec<NodeId> = expired.map(|(peer, _)| *peer).collect();
+    pending.retain(|peer, _| !expired.contains(peer));
+    expired
 }
 
 /// How the replica stands; nothing when it has stopped.
-pub(crate) async fn status(handle: &Handle) -> Option<Status> {
+pub(crate) async fn replica_status(handle: &RaftHandle) -> Option<ReplicaStatus> {
     let (sender, status) = oneshot::channel();
     // Nobody waits for the answer any more: as good as given.
     handle.status(move |it| drop(sender.send(it))).ok()?;
     status.await.ok()
 }
 
-type Change = (Vec<MemberChange>, BTreeMap<NodeId, bytes::Bytes>);
+type MembershipUpdate = (Vec<MemberChange>, BTreeMap<NodeId, bytes::Bytes>);
 
 /// The next change that the leader makes by itself.
-fn due(peers: &Peers, own: NodeId, status: &Status) -> Option<Change> {
-    if !matches!(status.role, Role::Leader { .. }) || !status.members.voters_outgoing.is_empty() {
+fn next_automatic_change(
+    peers: &PeerContext,
+    own_id: NodeId,
+    status: &ReplicaStatus,
+) -> Option<MembershipUpdate> {
+    if !matches!(status.role, RaftRole::Leader { .. }) || !status.members.voters_outgoing.is_empty()
+    {
         return None;
     }
     let members = &status.members;
-    let as_it_is = |id: NodeId| match members.voters.contains(&id) {
+    let keep_current_role = |id: NodeId| match members.voters.contains(&id) {
         true => MemberChange::AddVoter(id),
         false => MemberChange::AddLearner(id),
     };
-    let mut said = lock(&peers.heard).clone();
-    said.insert(own, peers.own());
-    for (id, member) in said {
-        let known = note(members, id);
+    let mut advertised = lock(&peers.advertised_members).clone();
+    advertised.insert(own_id, peers.local_info());
+    for (id, member) in advertised {
+        let stored = member_metadata(members, id);
         // A store is never exchanged for another.
-        let same = known
+        let is_same_store = stored
             .as_ref()
             .is_none_or(|it| it.store_id == member.store_id);
-        if members.ids().contains(&id) && same && known.as_ref() != Some(&member) {
-            let notes = [(id, encode_note(&member))].into();
-            return Some((vec![as_it_is(id)], notes));
+        if members.ids().contains(&id) && is_same_store && stored.as_ref() != Some(&member) {
+            let metadata = [(id, encode_member_metadata(&member))].into();
+            return Some((vec![keep_current_role(id)], metadata));
         }
     }
-    let linked = lock(&peers.linked);
-    let ready = status.peers.iter().find(|peer| {
+    let inbound_links = lock(&peers.inbound_links);
+    let caught_up = status.peers.iter().find(|peer| {
         members.learners.contains(&peer.id)
-            && linked.contains_key(&peer.id)
-            && !peer.needs_rows
+            && inbound_links.contains_key(&peer.id)
+            && !peer.needs_snapshot
             && peer.matched > 0
-            && peer.matched + CLOSE >= status.applied
+            && peer.matched + MAX_LAG_FOR_PROMOTION >= status.applied
     });
-    let ready = ready?;
-    Some((vec![MemberChange::AddVoter(ready.id)], BTreeMap::new()))
+    let caught_up = caught_up?;
+    Some((vec![MemberChange::AddVoter(caught_up.id)], BTreeMap::new()))
 }
 
 /// What became of a change of the members.
 #[derive(Debug, PartialEq, Eq)]
-enum Verdict {
+enum ChangeOutcome {
     /// Not known yet.
-    Open,
+    Pending,
     /// The members are as asked, as of this entry, which is committed.
-    Done(u64),
+    Applied(u64),
     /// The entry is committed and changed nothing: another change was under way.
-    Void,
+    Ignored,
     /// Another master leads, or nobody: its entry may have taken the place of ours.
     Unknown,
 }
 
 /// What the members say about a change that stands where `proposed` says.
-fn verdict(
-    proposed: Proposed,
+fn change_outcome(
+    proposed: ProposedMemberChange,
     changes: &[MemberChange],
-    notes: &BTreeMap<NodeId, bytes::Bytes>,
-    status: &Status,
-) -> Verdict {
+    metadata: &BTreeMap<NodeId, bytes::Bytes>,
+    status: &ReplicaStatus,
+) -> ChangeOutcome {
     let members = &status.members;
     let is_joint = !members.voters_outgoing.is_empty();
     let changed = changes.iter().all(|change| match change {
@@ -135,19 +144,19 @@ fn verdict(
         MemberChange::AddLearner(id) => members.ids().contains(id),
         MemberChange::Remove(id) => !members.ids().contains(id),
     });
-    let noted = notes
+    let metadata_applied = metadata
         .iter()
-        .all(|(id, note)| members.notes.get(id) == Some(note));
-    if changed && noted && !is_joint {
+        .all(|(id, encoded)| members.metadata.get(id) == Some(encoded));
+    if changed && metadata_applied && !is_joint {
         // Whoever did it.
-        return Verdict::Done(status.applied);
+        return ChangeOutcome::Applied(status.applied);
     }
     // An entry stays where its leader put it as long as that leads.
     let term = proposed.term;
-    match status.role == (Role::Leader { term }) {
-        false => Verdict::Unknown,
-        true if status.applied >= proposed.index && !is_joint => Verdict::Void,
-        true => Verdict::Open,
+    match status.role == (RaftRole::Leader { term }) {
+        false => ChangeOutcome::Unknown,
+        true if status.applied >= proposed.index && !is_joint => ChangeOutcome::Ignored,
+        true => ChangeOutcome::Pending,
     }
 }
 
@@ -156,22 +165,24 @@ fn verdict(
 ///
 /// # Errors
 /// Why it is not done, or not known to be.
-pub(crate) async fn change(
-    peers: &Peers,
+pub(crate) async fn change_membership(
+    peers: &PeerContext,
     changes: Vec<MemberChange>,
-    notes: BTreeMap<NodeId, bytes::Bytes>,
+    metadata: BTreeMap<NodeId, bytes::Bytes>,
 ) -> Result<u64, String> {
-    let membership = peers.membership.get().ok_or("this master has no store")?;
-    let handle = &membership.handle;
-    let began = Instant::now();
+    let local_member = peers.local_member.get().ok_or("this master has no store")?;
+    let handle = &local_member.handle;
+    let started_at = Instant::now();
     loop {
-        let proposed = propose(handle, &changes, &notes, began).await?;
+        let proposed = propose_change(handle, &changes, &metadata, started_at).await?;
         loop {
-            let status = status(handle).await.ok_or("the replica has stopped")?;
-            match verdict(proposed, &changes, &notes, &status) {
-                Verdict::Done(index) => return Ok(index),
-                Verdict::Void => break,
-                Verdict::Unknown => {
+            let status = replica_status(handle)
+                .await
+                .ok_or("the replica has stopped")?;
+            match change_outcome(proposed, &changes, &metadata, &status) {
+                ChangeOutcome::Applied(index) => return Ok(index),
+                ChangeOutcome::Ignored => break,
+                ChangeOutcome::Unknown => {
                     return Err(
                         "this master stopped leading before the change was known to be \
                                 done: it is not known whether it took place, ask `tepui master \
@@ -179,9 +190,9 @@ pub(crate) async fn change(
                             .to_owned(),
                     );
                 }
-                Verdict::Open => {}
+                ChangeOutcome::Pending => {}
             }
-            if began.elapsed() > CHANGE_PATIENCE {
+            if started_at.elapsed() > MEMBERSHIP_CHANGE_TIMEOUT {
                 return Err(
                     "the change is proposed but not committed yet, and may still be: too few \
                      masters answer; ask `tepui master list`"
@@ -190,32 +201,32 @@ pub(crate) async fn change(
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
-        if began.elapsed() > CHANGE_PATIENCE {
+        if started_at.elapsed() > MEMBERSHIP_CHANGE_TIMEOUT {
             return Err("other changes of the masters came first; try again".to_owned());
         }
     }
 }
 
 /// Waits until no other change is under way.
-async fn propose(
-    handle: &Handle,
+async fn propose_change(
+    handle: &RaftHandle,
     changes: &[MemberChange],
-    notes: &BTreeMap<NodeId, bytes::Bytes>,
-    began: Instant,
-) -> Result<Proposed, String> {
+    metadata: &BTreeMap<NodeId, bytes::Bytes>,
+    started_at: Instant,
+) -> Result<ProposedMemberChange, String> {
     loop {
         let (sender, proposed) = oneshot::channel();
         let answer = move |it| drop(sender.send(it));
-        let taken = handle.change_members(changes.to_vec(), notes.clone(), answer);
-        let answer = match taken {
+        let submitted = handle.change_members(changes.to_vec(), metadata.clone(), answer);
+        let answer = match submitted {
             Ok(()) => proposed.await.map_err(|_| "the replica has stopped")?,
             Err(error) => Err(error.to_string()),
         };
         match answer {
             Ok(proposed) => return Ok(proposed),
             // Another one is under way, or this master does not lead: the text says which.
-            Err(text) if began.elapsed() > CHANGE_PATIENCE => return Err(text),
-            Err(text) if handle.leading_term().is_none() => return Err(text),
+            Err(error) if started_at.elapsed() > MEMBERSHIP_CHANGE_TIMEOUT => return Err(error),
+            Err(error) if handle.leader_term().is_none() => return Err(error),
             Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
         }
     }
@@ -227,15 +238,18 @@ async fn propose(
 ///
 /// # Errors
 /// Why not now.
-pub(crate) async fn admit(peers: &Arc<Peers>, candidate: Member) -> Result<Admission, String> {
-    let membership = peers
-        .membership
+pub(crate) async fn admit_learner(
+    peers: &Arc<PeerContext>,
+    candidate: Member,
+) -> Result<Admission, String> {
+    let local_member = peers
+        .local_member
         .get()
         .ok_or("it has no store itself and cannot admit anybody")?;
-    let identity = &membership.identity;
-    if membership.handle.leading_term().is_none() {
+    let identity = &local_member.identity;
+    if local_member.handle.leader_term().is_none() {
         return match peers.leader_raft_address() {
-            Some(leader) if leader != peers.own().raft_address => Ok(Admission {
+            Some(leader) if leader != peers.local_info().raft_address => Ok(Admission {
                 leader,
                 ..Admission::default()
             }),
@@ -245,15 +259,15 @@ pub(crate) async fn admit(peers: &Arc<Peers>, candidate: Member) -> Result<Admis
     if candidate.store_id.is_empty() || !candidate.raft_address.contains(':') {
         return Err("who joins says which store it will have, and where it listens".to_owned());
     }
-    let _alone = peers.admitting.lock().await;
-    let status = status(&membership.handle)
+    let _admission_guard = peers.admission_lock.lock().await;
+    let status = replica_status(&local_member.handle)
         .await
         .ok_or("the replica has stopped")?;
     let members = status.members;
-    let all: Vec<(NodeId, Member)> = members
+    let stored_members: Vec<(NodeId, Member)> = members
         .ids()
         .into_iter()
-        .filter_map(|id| Some((id, note(&members, id)?)))
+        .filter_map(|id| Some((id, member_metadata(&members, id)?)))
         .collect();
     let admission = |node_id, min_index| Admission {
         cluster_id: identity.cluster_id.clone(),
@@ -262,21 +276,23 @@ pub(crate) async fn admit(peers: &Arc<Peers>, candidate: Member) -> Result<Admis
         min_index,
         leader: String::new(),
     };
-    let known = all.iter().find(|(_, it)| it.store_id == candidate.store_id);
-    if let Some((id, _)) = known {
+    let existing = stored_members
+        .iter()
+        .find(|(_, it)| it.store_id == candidate.store_id);
+    if let Some((id, _)) = existing {
         // Asked before, and did not get the answer or the rows.
         return Ok(admission(*id, status.applied));
     }
-    let id = members.last_id + 1;
+    let id = members.max_assigned_id + 1;
     let mut changes = vec![MemberChange::AddLearner(id)];
-    let lost = all
+    let lost = stored_members
         .iter()
         .find(|(_, it)| it.raft_address == candidate.raft_address);
     if let Some((lost, _)) = lost {
         if *lost == identity.node_id {
             return Err("it has the address of the leader itself".to_owned());
         }
-        if lock(&peers.linked).contains_key(lost) {
+        if lock(&peers.inbound_links).contains_key(lost) {
             return Err(format!(
                 "member {lost} runs at {}: give the new master an address of its own (--raft_advertise)",
                 candidate.raft_address
@@ -290,79 +306,86 @@ pub(crate) async fn admit(peers: &Arc<Peers>, candidate: Member) -> Result<Admis
             "a member comes back without its disk: a new one takes its place"
         );
     }
-    let notes = [(id, encode_note(&candidate))].into();
-    let index = change(peers, changes, notes).await?;
+    let metadata = [(id, encode_member_metadata(&candidate))].into();
+    let index = change_membership(peers, changes, metadata).await?;
     Ok(admission(id, index))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tepui_replication::Members;
+    use tepui_replication::RaftMembership;
 
-    fn status(role: Role, applied: u64, members: Members) -> Status {
-        Status {
+    fn status(role: RaftRole, applied: u64, members: RaftMembership) -> ReplicaStatus {
+        ReplicaStatus {
             role,
             term: 2,
             applied,
             last_index: applied,
-            cut_index: 0,
+            compacted_index: 0,
             members,
             peers: Vec::new(),
-            is_transferring: false,
+            is_transferring_leadership: false,
         }
     }
 
     #[test]
-    fn a_change_is_acknowledged_when_it_is_seen() {
-        let proposed = Proposed { index: 9, term: 2 };
-        let leads = Role::Leader { term: 2 };
+    fn change_outcome_follows_the_applied_membership() {
+        let proposed = ProposedMemberChange { index: 9, term: 2 };
+        let leader = RaftRole::Leader { term: 2 };
         let remove = [MemberChange::Remove(3)];
-        let all = Members::voters([1, 2, 3]);
-        let seen = |role, applied, members: &Members| {
+        let all = RaftMembership::from_voters([1, 2, 3]);
+        let outcome = |role, applied, members: &RaftMembership| {
             let status = status(role, applied, members.clone());
-            verdict(proposed, &remove, &BTreeMap::new(), &status)
+            change_outcome(proposed, &remove, &BTreeMap::new(), &status)
         };
-        assert_eq!(seen(leads, 8, &all), Verdict::Open);
-        assert_eq!(seen(leads, 9, &Members::voters([1, 2])), Verdict::Done(9));
+        assert_eq!(outcome(leader, 8, &all), ChangeOutcome::Pending);
+        assert_eq!(
+            outcome(leader, 9, &RaftMembership::from_voters([1, 2])),
+            ChangeOutcome::Applied(9)
+        );
         // What met another change is void.
-        assert_eq!(seen(leads, 9, &all), Verdict::Void);
+        assert_eq!(outcome(leader, 9, &all), ChangeOutcome::Ignored);
         // Another leader's entry has the index, and perhaps this master leads again.
-        let follows = Role::Follower {
+        let follower = RaftRole::Follower {
             term: 3,
             leader: Some(2),
         };
-        for role in [follows, Role::Leader { term: 4 }] {
-            assert_eq!(seen(role, 12, &all), Verdict::Unknown);
-            assert_eq!(seen(role, 12, &Members::voters([1, 2])), Verdict::Done(12));
+        for role in [follower, RaftRole::Leader { term: 4 }] {
+            assert_eq!(outcome(role, 12, &all), ChangeOutcome::Unknown);
+            assert_eq!(
+                outcome(role, 12, &RaftMembership::from_voters([1, 2])),
+                ChangeOutcome::Applied(12)
+            );
         }
-        let mut joint = Members::voters([1, 2]);
+        let mut joint = RaftMembership::from_voters([1, 2]);
         joint.voters_outgoing = [1, 2, 3].into();
-        assert_eq!(seen(leads, 9, &joint), Verdict::Open);
+        assert_eq!(outcome(leader, 9, &joint), ChangeOutcome::Pending);
     }
 
     #[test]
-    fn an_id_that_another_leader_gave_to_somebody_else_is_not_taken() {
-        let proposed = Proposed { index: 9, term: 2 };
+    fn node_id_assigned_to_another_store_is_not_reported_as_applied() {
+        let proposed = ProposedMemberChange { index: 9, term: 2 };
         let admit = [MemberChange::AddLearner(4)];
-        let note = |store: &str| {
+        let metadata_for = |store: &str| {
             let member = Member {
                 store_id: store.to_owned(),
                 ..Member::default()
             };
-            BTreeMap::from([(4, encode_note(&member))])
+            BTreeMap::from([(4, encode_member_metadata(&member))])
         };
-        let mut members = Members::voters([1, 2, 3]);
+        let mut members = RaftMembership::from_voters([1, 2, 3]);
         members.learners = [4].into();
-        members.notes = note("theirs");
-        let follows = Role::Follower {
+        members.metadata = metadata_for("theirs");
+        let follower = RaftRole::Follower {
             term: 3,
             leader: Some(2),
         };
-        let now = status(follows, 12, members.clone());
-        let ours = verdict(proposed, &admit, &note("ours"), &now);
-        assert_eq!(ours, Verdict::Unknown);
-        let theirs = verdict(proposed, &admit, &note("theirs"), &now);
-        assert_eq!(theirs, Verdict::Done(12));
+        let current_status = status(follower, 12, members.clone());
+        let own_outcome = change_outcome(proposed, &admit, &metadata_for("ours"), &current_status);
+        assert_eq!(own_outcome, ChangeOutcome::Unknown);
+        let other_outcome =
+            change_outcome(proposed, &admit, &metadata_for("theirs"), &current_status);
+        assert_eq!(other_outcome, ChangeOutcome::Applied(12));
     }
 }

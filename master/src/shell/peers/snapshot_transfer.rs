@@ -4,8 +4,11 @@
 //! receiver writes into a new folder and makes a state of it there, before its raft thread
 //! hears of it. Neither holds more of the bytes than a few groups.
 
-use super::{BUSY, Membership, PATIENCE, Peers, channel::Security, links::MAX_FRAME, lock};
-use crate::config::supported_version;
+use super::{
+    LocalMember, PEER_REQUEST_TIMEOUT, PeerContext, RAFT_QUEUE_RETRY_DELAY, channel::PeerSecurity,
+    links::MAX_FRAME_BYTES, lock,
+};
+use crate::config::supported_cluster_version;
 use anyhow::{Context as _, Result, bail};
 use bytes::Bytes;
 use futures_util::{Stream, stream};
@@ -15,7 +18,8 @@ use std::{
     time::Duration,
 };
 use tepui_replication::{
-    DiskFailure, FetchedRows, Handle, Identity, NodeId, OpenError, Origin, RowsPart, RowsWriter,
+    FetchedSnapshot, NodeId, RaftHandle, RocksDbError, SnapshotChunk, SnapshotOrigin,
+    SnapshotWriter, StoreIdentity, StoreOpenError,
 };
 use tepui_server::proto::tepui::raft::v1::{
     Ends, Row, Rows, RowsEnd, RowsFrame, RowsRequest, peer_client::PeerClient, rows_frame::Kind,
@@ -25,112 +29,124 @@ use tokio::sync::{mpsc, oneshot};
 use tonic::{Status, Streaming};
 
 /// Groups of rows between the thread that reads them and the stream: of 256 KiB each.
-const GROUPS: usize = 4;
+const CHUNK_QUEUE_CAPACITY: usize = 4;
 
 /// A sender that says nothing for so long has a disk that hangs: another one may have none.
-const STALLED: Duration = Duration::from_secs(15);
+const FRAME_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The parts of all rows, read on a thread of their own.
 ///
 /// # Errors
 /// The replica is too busy; ask again.
-pub(crate) fn parts(handle: &Handle, min_index: u64) -> Result<mpsc::Receiver<RowsPart>, String> {
-    let (sender, parts) = mpsc::channel(GROUPS);
+pub(crate) fn read_snapshot_chunks(
+    handle: &RaftHandle,
+    min_index: u64,
+) -> Result<mpsc::Receiver<SnapshotChunk>, String> {
+    let (sender, chunks) = mpsc::channel(CHUNK_QUEUE_CAPACITY);
     // Its first call may be on the raft thread, which must not wait; there is room then.
-    let sink = Box::new(move |part| match sender.try_send(part) {
+    let sink = Box::new(move |chunk| match sender.try_send(chunk) {
         Ok(()) => true,
-        Err(mpsc::error::TrySendError::Full(part)) => sender.blocking_send(part).is_ok(),
+        Err(mpsc::error::TrySendError::Full(chunk)) => sender.blocking_send(chunk).is_ok(),
         Err(mpsc::error::TrySendError::Closed(_)) => false,
     });
     handle
-        .send_rows(min_index, sink)
+        .send_snapshot(min_index, sink)
         .map_err(|_| "this master is too busy; ask again".to_owned())?;
-    Ok(parts)
+    Ok(chunks)
 }
 
 /// Says how a transfer ended, however it does.
-pub(crate) struct Report<F: FnOnce(bool)> {
-    arrived: bool,
-    tell: Option<F>,
+pub(crate) struct TransferOutcomeGuard<F: FnOnce(bool)> {
+    completed: bool,
+    callback: Option<F>,
 }
 
-impl<F: FnOnce(bool)> Report<F> {
+impl<F: FnOnce(bool)> TransferOutcomeGuard<F> {
     /// `tell` is called once, with whether all rows were sent.
-    pub(crate) fn new(tell: F) -> Report<F> {
-        Report {
-            arrived: false,
-            tell: Some(tell),
+    pub(crate) fn new(callback: F) -> TransferOutcomeGuard<F> {
+        TransferOutcomeGuard {
+            completed: false,
+            callback: Some(callback),
         }
     }
 }
 
-impl<F: FnOnce(bool)> Drop for Report<F> {
+impl<F: FnOnce(bool)> Drop for TransferOutcomeGuard<F> {
     fn drop(&mut self) {
-        if let Some(tell) = self.tell.take() {
-            tell(self.arrived);
+        if let Some(callback) = self.callback.take() {
+            callback(self.completed);
         }
     }
 }
 
 /// Tells the raft thread what became of the rows for a peer.
-pub(crate) fn report(peers: Arc<Peers>, to: NodeId) -> Report<impl FnOnce(bool) + Send> {
-    Report::new(move |arrived| {
+pub(crate) fn report_outcome_to_raft(
+    peers: Arc<PeerContext>,
+    to: NodeId,
+) -> TransferOutcomeGuard<impl FnOnce(bool) + Send> {
+    TransferOutcomeGuard::new(move |completed| {
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            runtime.spawn(async move { peers.report_rows(to, arrived).await });
+            runtime.spawn(async move { peers.report_snapshot_status(to, completed).await });
         }
     })
 }
 
 /// The parts as the wire has them. With `stays` the stream goes on without a word behind the last
 /// one, until its reader ends it.
-pub(crate) fn frames<F: FnOnce(bool) + Send>(
-    parts: mpsc::Receiver<RowsPart>,
-    report: Option<Report<F>>,
-    stays: bool,
+pub(crate) fn encode_frames<F: FnOnce(bool) + Send>(
+    chunks: mpsc::Receiver<SnapshotChunk>,
+    outcome_guard: Option<TransferOutcomeGuard<F>>,
+    keep_open: bool,
 ) -> impl Stream<Item = Result<RowsFrame, Status>> + Send {
     let ended = false;
-    stream::unfold((parts, report, ended), move |state| async move {
-        let (mut parts, mut report, mut ended) = state;
-        if ended && stays {
+    stream::unfold((chunks, outcome_guard, ended), move |state| async move {
+        let (mut chunks, mut outcome_guard, mut ended) = state;
+        if ended && keep_open {
             // Dropped here, with the report, by who drops the stream.
             std::future::pending::<()>().await;
         }
-        let part = parts.recv().await?;
-        let kind = match part {
-            RowsPart::Begin(origin) => Kind::Origin(origin.encode()),
-            RowsPart::Rows(rows) => Kind::Rows(Rows {
-                rows: rows
+        let chunk = chunks.recv().await?;
+        let kind = match chunk {
+            SnapshotChunk::Begin(origin) => Kind::Origin(origin.encode()),
+            SnapshotChunk::Records(records) => Kind::Rows(Rows {
+                rows: records
                     .into_iter()
                     .map(|(key, value)| Row { key, value })
                     .collect(),
             }),
-            RowsPart::End { count, checksum } => {
+            SnapshotChunk::End { count, checksum } => {
                 ended = true;
-                if let Some(report) = &mut report {
-                    report.arrived = true;
+                if let Some(outcome_guard) = &mut outcome_guard {
+                    outcome_guard.completed = true;
                 }
                 Kind::End(RowsEnd {
                     count,
                     checksum: checksum.into(),
                 })
             }
-            RowsPart::Failed(text) => {
-                parts.close();
-                return Some((Err(Status::unavailable(text)), (parts, report, ended)));
+            SnapshotChunk::Failed(message) => {
+                chunks.close();
+                return Some((
+                    Err(Status::unavailable(message)),
+                    (chunks, outcome_guard, ended),
+                ));
             }
         };
-        Some((Ok(RowsFrame { kind: Some(kind) }), (parts, report, ended)))
+        Some((
+            Ok(RowsFrame { kind: Some(kind) }),
+            (chunks, outcome_guard, ended),
+        ))
     })
 }
 
 /// A transfer that has brought all rows. As long as it lives, its sender takes it for under way.
-pub(crate) struct Transfer {
-    pub(crate) rows: FetchedRows,
+pub(crate) struct SnapshotDownload {
+    pub(crate) snapshot: FetchedSnapshot,
     stream: Streaming<RowsFrame>,
 }
 
-async fn next(frames: &mut Streaming<RowsFrame>) -> Result<Option<RowsFrame>, Status> {
-    let frame = tokio::time::timeout(STALLED, frames.message()).await;
+async fn next_frame(frames: &mut Streaming<RowsFrame>) -> Result<Option<RowsFrame>, Status> {
+    let frame = tokio::time::timeout(FRAME_TIMEOUT, frames.message()).await;
     frame.unwrap_or_else(|_| Err(Status::deadline_exceeded("it stopped sending rows")))
 }
 
@@ -138,18 +154,18 @@ async fn next(frames: &mut Streaming<RowsFrame>) -> Result<Option<RowsFrame>, St
 ///
 /// # Errors
 /// It cannot be reached, has no such rows, or what came is not what it sent.
-pub(crate) async fn copy(
-    security: &Security,
+pub(crate) async fn download_snapshot(
+    security: &PeerSecurity,
     address: &str,
-    ends: Ends,
+    header: Ends,
     min_index: u64,
-    store: PathBuf,
-    identity: Identity,
-) -> Result<Transfer> {
+    store_dir: PathBuf,
+    identity: StoreIdentity,
+) -> Result<SnapshotDownload> {
     let channel = security.connect(address).await?;
-    let mut client = PeerClient::new(channel).max_decoding_message_size(MAX_FRAME);
+    let mut client = PeerClient::new(channel).max_decoding_message_size(MAX_FRAME_BYTES);
     let request = RowsRequest {
-        ends: Some(ends),
+        ends: Some(header),
         min_index,
         ends_stream: true,
         declined: false,
@@ -157,19 +173,23 @@ pub(crate) async fn copy(
     let mut frames = client.rows(request).await?.into_inner();
     let Some(RowsFrame {
         kind: Some(Kind::Origin(origin)),
-    }) = next(&mut frames).await?
+    }) = next_frame(&mut frames).await?
     else {
         bail!("master {address} sent rows without saying of when they are");
     };
-    let origin = Origin::decode(&origin)?;
-    let (sender, mut groups) = mpsc::channel::<Kind>(GROUPS);
-    let writer = tokio::task::spawn_blocking(move || -> Result<FetchedRows> {
-        let mut writer = RowsWriter::begin(&store, origin)?;
-        while let Some(kind) = groups.blocking_recv() {
+    let origin = SnapshotOrigin::decode(&origin)?;
+    let (sender, mut pending_frames) = mpsc::channel::<Kind>(CHUNK_QUEUE_CAPACITY);
+    let writer = tokio::task::spawn_blocking(move || -> Result<FetchedSnapshot> {
+        let mut writer = SnapshotWriter::begin(&store_dir, origin)?;
+        while let Some(kind) = pending_frames.blocking_recv() {
             match kind {
-                Kind::Rows(rows) => {
-                    let rows: Vec<_> = rows.rows.into_iter().map(|it| (it.key, it.value)).collect();
-                    writer.put(&rows)?;
+                Kind::Rows(snapshot) => {
+                    let snapshot: Vec<_> = snapshot
+                        .rows
+                        .into_iter()
+                        .map(|it| (it.key, it.value))
+                        .collect();
+                    writer.put(&snapshot)?;
                 }
                 Kind::End(end) => return Ok(writer.finish(&identity, end.count, &end.checksum)?),
                 Kind::Origin(_) => bail!("two beginnings"),
@@ -178,7 +198,7 @@ pub(crate) async fn copy(
         bail!("the transfer was cut off")
     });
     let receive = async {
-        while let Some(frame) = next(&mut frames).await? {
+        while let Some(frame) = next_frame(&mut frames).await? {
             let Some(kind) = frame.kind else { continue };
             let is_last = matches!(kind, Kind::End(_));
             // Closed when the writer has failed, which says why.
@@ -191,79 +211,79 @@ pub(crate) async fn copy(
     };
     let (received, written) = tokio::join!(receive, writer);
     received.with_context(|| format!("rows of master {address}"))?;
-    let rows = written?.with_context(|| format!("rows of master {address}"))?;
-    Ok(Transfer {
-        rows,
+    let snapshot = written?.with_context(|| format!("rows of master {address}"))?;
+    Ok(SnapshotDownload {
+        snapshot,
         stream: frames,
     })
 }
 
 /// A ticket, and whose it is.
-type Held = (NodeId, Bytes);
+type SnapshotNotice = (NodeId, Bytes);
 
 /// One transfer at a time. A ticket that arrives meanwhile, from a new leader or from one whose
 /// link broke, is held until it is clear whether it is needed any more; of several the last, which
 /// is the one that its sender waits for.
 #[derive(Debug, Default)]
-pub(crate) struct Desk {
+pub(crate) struct TransferSlot {
     is_busy: bool,
-    held: Option<Held>,
+    queued: Option<SnapshotNotice>,
 }
 
-impl Desk {
+impl TransferSlot {
     /// The ticket, when its rows are to be fetched now; otherwise it is held.
-    fn arrive(&mut self, ticket: Held) -> Option<Held> {
+    fn begin_or_queue(&mut self, notice: SnapshotNotice) -> Option<SnapshotNotice> {
         if self.is_busy {
-            self.held = Some(ticket);
+            self.queued = Some(notice);
             return None;
         }
         self.is_busy = true;
-        Some(ticket)
+        Some(notice)
     }
 
     /// The rows are here: the ticket that they go with. A held one is of a later leader than the
     /// one that they were fetched for, which consensus would not listen to any more; rows of
     /// committed state are anybody's.
-    fn newest(&mut self, fetched_for: Held) -> Held {
-        self.held.take().unwrap_or(fetched_for)
+    fn take_newest(&mut self, fetched_for: SnapshotNotice) -> SnapshotNotice {
+        self.queued.take().unwrap_or(fetched_for)
     }
 
     /// A transfer is over: the ticket that came meanwhile is next, or nobody is busy any more.
-    fn through(&mut self) -> Option<Held> {
-        self.is_busy = self.held.is_some();
-        self.held.take()
+    fn finish_transfer(&mut self) -> Option<SnapshotNotice> {
+        self.is_busy = self.queued.is_some();
+        self.queued.take()
     }
 }
 
 /// Fetches what a ticket promises and hands both to the raft thread, and goes on with what came
 /// meanwhile.
-pub(crate) async fn redeem(peers: Arc<Peers>, from: NodeId, ticket: Bytes) {
-    let Some(membership) = peers.membership.get() else {
+pub(crate) async fn handle_snapshot_notice(peers: Arc<PeerContext>, from: NodeId, notice: Bytes) {
+    let Some(local_member) = peers.local_member.get() else {
         return;
     };
-    let mut next = lock(&peers.desk).arrive((from, ticket));
-    while let Some((from, ticket)) = next {
+    let mut next = lock(&peers.transfer_slot).begin_or_queue((from, notice));
+    while let Some((from, notice)) = next {
         tracing::info!(
             from,
             "this master is behind: it fetches the rows of another"
         );
-        let redeemed = try_redeem(&peers, membership, from, ticket).await;
-        next = lock(&peers.desk).through();
-        match redeemed {
+        let result = fetch_and_install(&peers, local_member, from, notice).await;
+        next = lock(&peers.transfer_slot).finish_transfer();
+        match result {
             Ok(false) => {}
             // Whoever else sent a ticket is told to go on behind the rows that are here now. Should
             // its log begin later, it sends another.
             Ok(true) => {
                 while let Some((from, _)) = next {
-                    decline(&peers, membership, from).await;
-                    next = lock(&peers.desk).through();
+                    decline_snapshot(&peers, local_member, from).await;
+                    next = lock(&peers.transfer_slot).finish_transfer();
                 }
             }
             // The sender sees its stream's end and sends another ticket.
             Err(error) => {
-                if let Some(RowsError::Newer(newer)) = error.downcast_ref() {
+                if let Some(StateLoadError::NewerVersion(newer)) = error.downcast_ref() {
                     // No other rows will do.
-                    peers.give_up(newer.to_string());
+                    peers.stop_with_error(newer.to_string());
                 }
                 tracing::warn!(from, error = format!("{error:#}"), "rows were not fetched");
             }
@@ -272,73 +292,76 @@ pub(crate) async fn redeem(peers: Arc<Peers>, from: NodeId, ticket: Bytes) {
 }
 
 /// True when the rows are in place.
-async fn try_redeem(
-    peers: &Arc<Peers>,
-    membership: &Membership,
+async fn fetch_and_install(
+    peers: &Arc<PeerContext>,
+    local_member: &LocalMember,
     from: NodeId,
-    ticket: Bytes,
+    notice: Bytes,
 ) -> Result<bool> {
     let member = peers
-        .whereabouts(from)
+        .resolve_member(from)
         .context("its address is not known")?;
-    let Transfer { rows, stream } = copy(
+    let SnapshotDownload { snapshot, stream } = download_snapshot(
         &peers.security,
         &member.raft_address,
-        peers.ends(membership, from),
+        peers.link_header(local_member, from),
         0,
-        peers.store.clone(),
-        membership.identity.clone(),
+        peers.store_dir.clone(),
+        local_member.identity.clone(),
     )
     .await?;
     // On a thread that may take its time: the raft thread only takes it over.
-    let (rows, state) = tokio::task::spawn_blocking(move || -> Result<_> {
-        let state = load(rows.rows())?;
-        Ok((rows, state))
+    let (snapshot, state) = tokio::task::spawn_blocking(move || -> Result<_> {
+        let state = load_state(snapshot.records())?;
+        Ok((snapshot, state))
     })
     .await??;
-    let mut rows = rows;
-    rows.prepared = Some(Box::new(state));
-    let (for_whom, ticket) = lock(&peers.desk).newest((from, ticket));
-    let mut both = (ticket, rows);
-    let in_place = loop {
-        let (sender, in_place) = oneshot::channel();
-        let answer = move |it| {
+    let mut snapshot = snapshot;
+    snapshot.prepared = Some(Box::new(state));
+    let (notice_sender, notice) = lock(&peers.transfer_slot).take_newest((from, notice));
+    let mut install_args = (notice, snapshot);
+    let installed = loop {
+        let (sender, installed) = oneshot::channel();
+        let reply = move |it| {
             // Nobody waits for it any more.
             let _ = sender.send(it);
         };
-        match membership.handle.restore(both.0, both.1, answer) {
-            Ok(()) => break in_place.await.context("the replica has stopped")?,
-            Err(Some(refused)) => both = *refused,
+        match local_member
+            .handle
+            .install_snapshot(install_args.0, install_args.1, reply)
+        {
+            Ok(()) => break installed.await.context("the replica has stopped")?,
+            Err(Some(returned_args)) => install_args = *returned_args,
             Err(None) => bail!("the replica has stopped"),
         }
-        tokio::time::sleep(BUSY).await;
+        tokio::time::sleep(RAFT_QUEUE_RETRY_DELAY).await;
     };
     // Now its sender may send another ticket.
     drop(stream);
-    if for_whom != from {
-        decline(peers, membership, for_whom).await;
+    if notice_sender != from {
+        decline_snapshot(peers, local_member, notice_sender).await;
     }
-    Ok(in_place)
+    Ok(installed)
 }
 
 /// Tells the sender of a ticket that nobody will ask for its rows: it goes on behind what was
 /// acknowledged. Should it not be reached, it sends another when it has waited for long enough.
-async fn decline(peers: &Arc<Peers>, membership: &Membership, from: NodeId) {
-    let told = async {
+async fn decline_snapshot(peers: &Arc<PeerContext>, local_member: &LocalMember, from: NodeId) {
+    let send_decline = async {
         let member = peers
-            .whereabouts(from)
+            .resolve_member(from)
             .context("its address is not known")?;
         let channel = peers.security.connect(&member.raft_address).await?;
         let request = RowsRequest {
-            ends: Some(peers.ends(membership, from)),
+            ends: Some(peers.link_header(local_member, from)),
             declined: true,
             ..RowsRequest::default()
         };
         PeerClient::new(channel).rows(request).await?;
         Ok::<_, anyhow::Error>(())
     };
-    let told = tokio::time::timeout(PATIENCE, told).await;
-    match told.context("it does not answer").and_then(|it| it) {
+    let send_decline = tokio::time::timeout(PEER_REQUEST_TIMEOUT, send_decline).await;
+    match send_decline.context("it does not answer").and_then(|it| it) {
         Ok(()) => tracing::info!(from, "a second ticket was not needed"),
         Err(error) => {
             tracing::info!(
@@ -352,28 +375,28 @@ async fn decline(peers: &Arc<Peers>, membership: &Membership, from: NodeId) {
 
 /// Why rows are not a state.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum RowsError {
+pub(crate) enum StateLoadError {
     /// The disk does not give them back.
     #[error("the rows cannot be read")]
-    Unreadable(#[source] DiskFailure),
+    Unreadable(#[source] RocksDbError),
     /// They are not what a master wrote.
     #[error("the rows make no state")]
-    Damaged(#[source] LoadError),
+    Corrupted(#[source] LoadError),
     /// They are whole, and this release is too old for them.
     #[error(transparent)]
-    Newer(LoadError),
+    NewerVersion(LoadError),
 }
 
-impl RowsError {
+impl StateLoadError {
     /// As a failure to open the store in `dir`, which rows of other masters can mend, unless the
     /// rows are newer than this release.
-    pub(crate) fn of_store(self, dir: &Path) -> anyhow::Error {
+    pub(crate) fn into_store_error(self, dir: &Path) -> anyhow::Error {
         match self {
-            RowsError::Newer(error) => error.into(),
-            damage => {
+            StateLoadError::NewerVersion(error) => error.into(),
+            corruption => {
                 let dir = dir.to_owned();
-                let text = format!("{:#}", anyhow::Error::from(damage));
-                OpenError::RowsDamaged { dir, text }.into()
+                let reason = format!("{:#}", anyhow::Error::from(corruption));
+                StoreOpenError::StateDbCorrupted { dir, reason }.into()
             }
         }
     }
@@ -383,22 +406,24 @@ impl RowsError {
 ///
 /// # Errors
 /// A row cannot be read, or they make no state.
-pub(crate) fn load(
-    rows: impl Iterator<Item = Result<tepui_replication::Row, DiskFailure>>,
-) -> Result<ClusterState, RowsError> {
-    let mut failed = None;
-    let readable = rows.map_while(|row| match row {
-        Ok(row) => Some(row),
+pub(crate) fn load_state(
+    records: impl Iterator<Item = Result<tepui_replication::RawRecord, RocksDbError>>,
+) -> Result<ClusterState, StateLoadError> {
+    let mut read_error = None;
+    let readable = records.map_while(|record| match record {
+        Ok(record) => Some(record),
         Err(failure) => {
-            failed = Some(failure);
+            read_error = Some(failure);
             None
         }
     });
-    let loaded = ClusterState::load_supporting(supported_version(), readable);
-    match (loaded, failed) {
-        (Err(error @ LoadError::NewerVersion { .. }), _) => Err(RowsError::Newer(error)),
-        (_, Some(failure)) => Err(RowsError::Unreadable(failure)),
-        (Err(error), None) => Err(RowsError::Damaged(error)),
+    let loaded = ClusterState::load_supporting(supported_cluster_version(), readable);
+    match (loaded, read_error) {
+        (Err(error @ LoadError::NewerVersion { .. }), _) => {
+            Err(StateLoadError::NewerVersion(error))
+        }
+        (_, Some(failure)) => Err(StateLoadError::Unreadable(failure)),
+        (Err(error), None) => Err(StateLoadError::Corrupted(error)),
         (Ok(state), None) => Ok(state),
     }
 }
@@ -408,119 +433,141 @@ mod tests {
     use super::*;
     use futures_util::{FutureExt, StreamExt};
     use std::sync::Mutex;
-    use tepui_replication::Members;
+    use tepui_replication::RaftMembership;
 
-    fn ticket(from: NodeId) -> Held {
+    fn notice(from: NodeId) -> SnapshotNotice {
         (from, Bytes::from(vec![7; 3]))
     }
 
     #[test]
-    fn a_ticket_that_comes_amid_a_transfer_is_held_until_it_is_over() {
-        let mut desk = Desk::default();
-        assert_eq!(desk.arrive(ticket(1)), Some(ticket(1)));
-        assert_eq!(desk.arrive(ticket(2)), None);
-        assert_eq!(desk.arrive(ticket(3)), None);
+    fn notice_received_during_a_transfer_is_queued() {
+        let mut slot = TransferSlot::default();
+        assert_eq!(slot.begin_or_queue(notice(1)), Some(notice(1)));
+        assert_eq!(slot.begin_or_queue(notice(2)), None);
+        assert_eq!(slot.begin_or_queue(notice(3)), None);
         // The transfer failed: the last one's rows are fetched next, and it is still busy.
-        assert_eq!(desk.through(), Some(ticket(3)));
-        assert_eq!(desk.arrive(ticket(1)), None);
-        assert_eq!(desk.through(), Some(ticket(1)));
-        assert_eq!(desk.through(), None);
-        assert_eq!(desk.arrive(ticket(2)), Some(ticket(2)));
+        assert_eq!(slot.finish_transfer(), Some(notice(3)));
+        assert_eq!(slot.begin_or_queue(notice(1)), None);
+        assert_eq!(slot.finish_transfer(), Some(notice(1)));
+        assert_eq!(slot.finish_transfer(), None);
+        assert_eq!(slot.begin_or_queue(notice(2)), Some(notice(2)));
     }
 
     #[test]
-    fn rows_go_with_the_newest_ticket() {
-        let mut desk = Desk::default();
-        desk.arrive(ticket(1));
-        assert_eq!(desk.newest(ticket(1)), ticket(1));
-        desk.arrive(ticket(2));
-        assert_eq!(desk.newest(ticket(1)), ticket(2));
-        assert_eq!(desk.through(), None);
+    fn snapshot_is_installed_with_the_newest_notice() {
+        let mut slot = TransferSlot::default();
+        slot.begin_or_queue(notice(1));
+        assert_eq!(slot.take_newest(notice(1)), notice(1));
+        slot.begin_or_queue(notice(2));
+        assert_eq!(slot.take_newest(notice(1)), notice(2));
+        assert_eq!(slot.finish_transfer(), None);
     }
 
-    type Told = Arc<Mutex<Vec<bool>>>;
+    type ReportedOutcomes = Arc<Mutex<Vec<bool>>>;
 
     /// A stream of no rows, and what is said when it ends.
-    async fn sent(stays: bool) -> (impl Stream<Item = Result<RowsFrame, Status>>, Told) {
-        let (sender, parts) = mpsc::channel(GROUPS);
-        let origin = Origin {
+    async fn empty_snapshot_stream(
+        keep_open: bool,
+    ) -> (
+        impl Stream<Item = Result<RowsFrame, Status>>,
+        ReportedOutcomes,
+    ) {
+        let (sender, chunks) = mpsc::channel(CHUNK_QUEUE_CAPACITY);
+        let origin = SnapshotOrigin {
             index: 7,
             term: 2,
-            members: Members::voters([1]),
+            members: RaftMembership::from_voters([1]),
         };
-        let end = RowsPart::End {
+        let end = SnapshotChunk::End {
             count: 0,
             checksum: Vec::new(),
         };
-        for part in [RowsPart::Begin(origin), end] {
-            sender.send(part).await.unwrap();
+        for chunk in [SnapshotChunk::Begin(origin), end] {
+            sender.send(chunk).await.unwrap();
         }
-        let told = Told::default();
-        let to = told.clone();
-        let report = Report::new(move |arrived| lock(&to).push(arrived));
-        (frames(parts, Some(report), stays), told)
+        let outcomes = ReportedOutcomes::default();
+        let recorder = outcomes.clone();
+        let outcome_guard =
+            TransferOutcomeGuard::new(move |completed| lock(&recorder).push(completed));
+        (
+            encode_frames(chunks, Some(outcome_guard), keep_open),
+            outcomes,
+        )
     }
 
     #[tokio::test]
-    async fn rows_have_arrived_when_their_receiver_says_so() {
-        let (stream, told) = sent(true).await;
+    async fn success_is_reported_only_when_receiver_closes_the_stream() {
+        let (stream, outcomes) = empty_snapshot_stream(true).await;
         let mut stream = Box::pin(stream);
         for _ in 0..2 {
             assert!(stream.next().await.unwrap().is_ok());
         }
         // All is sent; the receiver makes a state of it.
         assert!(stream.next().now_or_never().is_none());
-        assert!(lock(&told).is_empty(), "told before the rows are in place");
+        assert!(
+            lock(&outcomes).is_empty(),
+            "told before the rows are in place"
+        );
         drop(stream);
-        assert_eq!(*lock(&told), [true]);
+        assert_eq!(*lock(&outcomes), [true]);
     }
 
     #[tokio::test]
-    async fn a_transfer_that_was_cut_off_has_not_arrived() {
-        let (stream, told) = sent(true).await;
+    async fn interrupted_transfer_is_reported_as_failed() {
+        let (stream, outcomes) = empty_snapshot_stream(true).await;
         let mut stream = Box::pin(stream);
         assert!(stream.next().await.unwrap().is_ok());
         drop(stream);
-        assert_eq!(*lock(&told), [false]);
+        assert_eq!(*lock(&outcomes), [false]);
     }
 
     #[tokio::test]
-    async fn a_receiver_that_reads_to_the_end_finds_it() {
-        let (stream, told) = sent(false).await;
+    async fn stream_ends_after_last_frame_unless_kept_open() {
+        let (stream, outcomes) = empty_snapshot_stream(false).await;
         assert_eq!(stream.count().await, 2);
-        assert_eq!(*lock(&told), [true]);
+        assert_eq!(*lock(&outcomes), [true]);
     }
 
     #[test]
-    fn damage_is_told_apart_from_a_newer_release() {
-        let row = |key: Vec<u8>, value: Vec<u8>| Ok((Bytes::from(key), Bytes::from(value)));
+    fn corruption_is_distinguished_from_a_newer_version() {
+        let record = |key: Vec<u8>, value: Vec<u8>| Ok((Bytes::from(key), Bytes::from(value)));
         let cluster = |version| {
-            let row = tepui_master_machine::model::log::Cluster {
+            let record = tepui_master_machine::model::log::Cluster {
                 cluster_version: version,
                 ..Default::default()
             };
-            prost::Message::encode_to_vec(&row)
+            prost::Message::encode_to_vec(&record)
         };
-        let key = tepui_state::RowKey::Cluster.to_bytes();
-        let store = Path::new("/store");
-        let of = |rows: Vec<_>| load(rows.into_iter()).unwrap_err().of_store(store);
-        let mends = |error: &anyhow::Error| {
-            let error = error.downcast_ref::<OpenError>();
-            matches!(error, Some(OpenError::RowsDamaged { .. }))
+        let key = tepui_state::RecordKey::Cluster.to_bytes();
+        let store_dir = Path::new("/store");
+        let load_error = |records: Vec<_>| {
+            load_state(records.into_iter())
+                .unwrap_err()
+                .into_store_error(store_dir)
+        };
+        let is_recoverable = |error: &anyhow::Error| {
+            let error = error.downcast_ref::<StoreOpenError>();
+            matches!(error, Some(StoreOpenError::StateDbCorrupted { .. }))
         };
         // Bytes that are no row, and a table that no release has had, under a version that we know.
-        for rows in [
-            vec![row(key.clone(), vec![0xff; 9])],
-            vec![row(key.clone(), cluster(1)), row(vec![0xee; 5], vec![])],
+        for records in [
+            vec![record(key.clone(), vec![0xff; 9])],
+            vec![
+                record(key.clone(), cluster(1)),
+                record(vec![0xee; 5], vec![]),
+            ],
         ] {
-            let error = of(rows);
-            assert!(mends(&error), "{error:#}");
+            let error = load_error(records);
+            assert!(is_recoverable(&error), "{error:#}");
             assert!(error.to_string().contains("/store are damaged"), "{error}");
         }
-        let newer = supported_version() + 1;
-        let rows = vec![row(key.clone(), cluster(newer)), row(vec![0xee; 5], vec![])];
-        let error = of(rows);
-        assert!(!mends(&error), "{error:#}");
+        let newer = supported_cluster_version() + 1;
+        let records = vec![
+            record(key.clone(), cluster(newer)),
+            record(vec![0xee; 5], vec![]),
+        ];
+        let error = load_error(records);
+        assert!(!is_recoverable(&error), "{error:#}");
         assert!(error.to_string().contains("newer release"), "{error}");
     }
 }

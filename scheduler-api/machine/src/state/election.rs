@@ -7,7 +7,7 @@ use crate::{Error, Result};
 /// What a candidate does next.
 #[derive(Debug)]
 #[must_use]
-pub enum Act<L> {
+pub enum ElectionAction<L> {
     /// It waits until the variable is absent. Whoever waits needs no lease.
     Watch,
     /// It asks for a lease.
@@ -25,7 +25,7 @@ pub enum Act<L> {
 
 /// What came of it.
 #[derive(Debug)]
-pub enum Happened<L> {
+pub enum ElectionEvent<L> {
     /// The variable is absent.
     Absent(Result<()>),
     /// There is a lease.
@@ -44,27 +44,27 @@ pub enum Happened<L> {
 }
 
 /// What a candidate does after that.
-pub fn after<L>(happened: Happened<L>) -> Act<L> {
-    let result = match happened {
-        Happened::Absent(result) => result.map(|()| Act::Grant),
-        Happened::Granted(result) => result.map(Act::Propose),
-        Happened::Proposed {
+pub fn next_election_action<L>(event: ElectionEvent<L>) -> ElectionAction<L> {
+    let result = match event {
+        ElectionEvent::Absent(result) => result.map(|()| ElectionAction::Grant),
+        ElectionEvent::Granted(result) => result.map(ElectionAction::Propose),
+        ElectionEvent::Proposed {
             lease,
             is_held,
             version,
         } => match version {
-            Ok(Some(token)) if is_held => return Act::Lead(lease, token),
-            Ok(None) => return Act::Withdraw(lease),
+            Ok(Some(token)) if is_held => return ElectionAction::Lead(lease, token),
+            Ok(None) => return ElectionAction::Withdraw(lease),
             // It took too long, or the lease is gone: what there is of it ends with the lease.
-            Ok(Some(_)) | Err(Error::Rejected { status: 404, .. }) => return Act::Watch,
+            Ok(Some(_)) | Err(Error::Rejected { status: 404, .. }) => return ElectionAction::Watch,
             Err(error) => Err(error),
         },
-        Happened::Withdrawn(result) => result.map(|()| Act::Watch),
+        ElectionEvent::Withdrawn(result) => result.map(|()| ElectionAction::Watch),
     };
     match result {
-        Ok(act) => act,
+        Ok(action) => action,
         // Nobody knows; a lease that there may be ends by itself.
-        Err(Error::Disconnected(_) | Error::Unknown(_)) => Act::Watch,
-        Err(error) => Act::Fail(error),
+        Err(Error::Disconnected(_) | Error::Unknown(_)) => ElectionAction::Watch,
+        Err(error) => ElectionAction::Fail(error),
     }
 }

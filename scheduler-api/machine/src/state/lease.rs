@@ -18,12 +18,12 @@ pub struct Lease {
 
 impl Lease {
     /// One that was granted to who asked for it then.
-    pub fn granted(id: u64, ttl: Duration, asked: Instant) -> Lease {
+    pub fn granted(id: u64, ttl: Duration, requested_at: Instant) -> Lease {
         Lease {
             id,
             ttl,
-            held_until: asked + ttl,
-            renew_at: Some(asked + ttl / 3),
+            held_until: requested_at + ttl,
+            renew_at: Some(requested_at + ttl / 3),
         }
     }
 
@@ -48,9 +48,9 @@ impl Lease {
     }
 
     /// What came of a renewal that was asked for then.
-    pub fn renewed(&mut self, now: Instant, asked: Instant, result: &Result<()>) {
+    pub fn handle_renewal(&mut self, now: Instant, requested_at: Instant, result: &Result<()>) {
         match result {
-            Ok(()) => self.held_until = asked + self.ttl,
+            Ok(()) => self.held_until = requested_at + self.ttl,
             // It is gone for good.
             Err(Error::Rejected { status: 404, .. }) => self.held_until = self.held_until.min(now),
             Err(_) => {}
@@ -70,24 +70,24 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_is_held_from_the_question_and_not_from_the_answer() {
+    fn ttl_counts_from_request_not_response() {
         let mut lease = Lease::granted(1, TTL, at(10));
         assert_eq!(lease.renew_at(), Some(at(13)));
-        lease.renewed(at(17), at(13), &Ok(()));
+        lease.handle_renewal(at(17), at(13), &Ok(()));
         assert!(lease.is_held(at(21)) && !lease.is_held(at(22)));
         assert_eq!(lease.renew_at(), Some(at(20)));
-        let lost = Err(Error::Disconnected(String::new()));
-        lease.renewed(at(21), at(20), &lost);
+        let disconnected = Err(Error::Disconnected(String::new()));
+        lease.handle_renewal(at(21), at(20), &disconnected);
         assert!(lease.is_held(at(21)), "it may still be renewed");
-        lease.renewed(at(22), at(21), &lost);
+        lease.handle_renewal(at(22), at(21), &disconnected);
         assert_eq!((lease.is_held(at(22)), lease.renew_at()), (false, None));
     }
 
     #[test]
-    fn a_lease_that_the_masters_do_not_know_is_lost_at_once() {
+    fn unknown_lease_is_lost_immediately() {
         let mut lease = Lease::granted(1, TTL, at(0));
         let (status, message) = (404, String::new());
-        lease.renewed(at(4), at(3), &Err(Error::Rejected { status, message }));
+        lease.handle_renewal(at(4), at(3), &Err(Error::Rejected { status, message }));
         assert_eq!((lease.is_held(at(4)), lease.renew_at()), (false, None));
     }
 }

@@ -8,13 +8,13 @@
 mod election;
 mod lease;
 
-pub use election::{Act, Happened, after};
+pub use election::{ElectionAction, ElectionEvent, next_election_action};
 pub use lease::Lease;
 
 use crate::{
     Error, Instant, Result,
     backoff::Backoff,
-    leader::{self, Masters},
+    leader::{self, MasterSelector},
 };
 use bytes::Bytes;
 use std::time::Duration;
@@ -22,47 +22,47 @@ use tepui_model::hash;
 use tepui_proto::tepui::state::v1::WriteMark;
 
 /// One try: a master that does not lead waits [`leader::WAIT`] for one that does.
-const TRY_TIME: Duration = leader::WAIT.saturating_mul(3);
+const ATTEMPT_TIMEOUT: Duration = leader::LEADER_WAIT.saturating_mul(3);
 
 /// See the module's documentation.
 #[derive(Debug)]
-pub struct Client {
-    masters: Masters,
+pub struct RequestRouter {
+    masters: MasterSelector,
     /// Rises whenever another master is asked: of several requests that failed on the same way,
     /// one moves on.
-    way: u64,
-    learnt: Vec<String>,
+    generation: u64,
+    reported_masters: Vec<String>,
     /// The newest revision that any answer had.
-    seen: u64,
+    seen_revision: u64,
     seed: u64,
     requests: u64,
 }
 
 /// A request until it is answered.
 #[derive(Debug)]
-pub struct Request {
+pub struct RoutedRequest {
     mark: Option<WriteMark>,
-    until: Instant,
+    deadline: Instant,
     backoff: Backoff,
-    problem: String,
+    last_error: String,
 }
 
 /// What happened to a request.
 #[derive(Debug)]
-pub enum Input {
+pub enum RequestInput {
     /// It is new, or its pause is over.
     Due,
     /// The master on this way does not lead, and names the one that does. Nothing was done.
     NotLeader(u64, String),
     /// The master on this way could not be asked, or broke before it answered.
-    Lost(u64, Lost),
+    Lost(u64, AttemptFailure),
     /// It was answered for good.
     Refused(Error),
 }
 
 /// A try that came to nothing.
 #[derive(Debug)]
-pub struct Lost {
+pub struct AttemptFailure {
     /// Why.
     pub problem: String,
     /// The master had the request, and may have done it.
@@ -74,9 +74,9 @@ pub struct Lost {
 /// What is to be done for a request.
 #[derive(Debug)]
 #[must_use]
-pub enum Output {
+pub enum RequestAction {
     /// It is sent.
-    Send(Try),
+    Send(RequestAttempt),
     /// It is due again then.
     Wait(Instant),
     /// There will be no answer but this.
@@ -85,7 +85,7 @@ pub enum Output {
 
 /// How a request is sent.
 #[derive(Debug)]
-pub struct Try {
+pub struct RequestAttempt {
     /// `host:port` of the master.
     pub master: String,
     /// Requests on the same way may share a connection.
@@ -98,122 +98,127 @@ pub struct Try {
     pub until: Instant,
 }
 
-impl Client {
+impl RequestRouter {
     /// A client of these masters. `seed` must be one that no other client of the same principal
     /// has: marks are made of it.
     ///
     /// # Errors
     /// [`Error::InvalidMaster`] when the list is empty or malformed.
-    pub fn new(masters: &[String], seed: u64) -> Result<Client> {
-        Ok(Client {
-            masters: Masters::new(masters)?,
-            way: 0,
-            learnt: Vec::new(),
-            seen: 0,
+    pub fn new(masters: &[String], seed: u64) -> Result<RequestRouter> {
+        Ok(RequestRouter {
+            masters: MasterSelector::new(masters)?,
+            generation: 0,
+            reported_masters: Vec::new(),
+            seen_revision: 0,
             seed,
             requests: 0,
         })
     }
 
     /// A request that does not change anything, or may be done twice.
-    pub fn read(&mut self, until: Instant) -> Request {
+    pub fn new_read(&mut self, deadline: Instant) -> RoutedRequest {
         self.requests += 1;
-        Request {
+        RoutedRequest {
             mark: None,
-            until,
+            deadline,
             backoff: Backoff::new(hash::bytes(self.seed, &self.requests.to_be_bytes())),
-            problem: "no master answered in time".to_owned(),
+            last_error: "no master answered in time".to_owned(),
         }
     }
 
     /// A request that must not be done twice.
-    pub fn write(&mut self, until: Instant) -> Request {
-        let request = self.read(until);
+    pub fn new_write(&mut self, deadline: Instant) -> RoutedRequest {
+        let request = self.new_read(deadline);
         let id = [self.seed, self.requests].map(u64::to_be_bytes).concat();
         let mark = WriteMark {
             id: Bytes::from(id),
             repeated: false,
-            seen_revision: self.seen,
+            seen_revision: self.seen_revision,
         };
-        Request {
+        RoutedRequest {
             mark: Some(mark),
             ..request
         }
     }
 
     /// Whether this way still leads to the master that is asked.
-    pub fn is_current(&self, way: u64) -> bool {
-        self.way == way
+    pub fn is_current(&self, generation: u64) -> bool {
+        self.generation == generation
     }
 
     /// A revision was seen.
-    pub fn saw(&mut self, revision: u64) {
-        self.seen = self.seen.max(revision);
+    pub fn observe_revision(&mut self, revision: u64) {
+        self.seen_revision = self.seen_revision.max(revision);
     }
 
     /// The leader answered on this way and named every master.
-    pub fn learn(&mut self, way: u64, masters: &[String]) {
-        if self.way == way && self.learnt != masters {
-            self.masters.learn(masters);
-            masters.clone_into(&mut self.learnt);
+    pub fn update_masters(&mut self, generation: u64, masters: &[String]) {
+        if self.generation == generation && self.reported_masters != masters {
+            self.masters.update_masters(masters);
+            masters.clone_into(&mut self.reported_masters);
         }
     }
 
     /// Takes what happened to a request.
-    pub fn step(&mut self, now: Instant, request: &mut Request, input: Input) -> Output {
+    pub fn step(
+        &mut self,
+        now: Instant,
+        request: &mut RoutedRequest,
+        input: RequestInput,
+    ) -> RequestAction {
         match input {
-            Input::Due => {}
-            Input::Refused(error) => return Output::Over(error),
-            Input::NotLeader(way, leader) => {
-                if self.way == way {
-                    self.leave();
-                    if !self.masters.follow(&leader) {
-                        self.masters.next(false);
-                        "the masters do not agree on who leads".clone_into(&mut request.problem);
-                        return request.pause(now);
+            RequestInput::Due => {}
+            RequestInput::Refused(error) => return RequestAction::Over(error),
+            RequestInput::NotLeader(generation, leader) => {
+                if self.generation == generation {
+                    self.start_new_generation();
+                    if !self.masters.follow_redirect(&leader) {
+                        self.masters.advance(false);
+                        "the masters do not agree on who leads".clone_into(&mut request.last_error);
+                        return request.back_off(now);
                     }
                 }
             }
-            Input::Lost(way, lost) => {
-                request.problem = lost.problem;
-                if let Some(mark) = request.mark.as_mut().filter(|_| lost.asked) {
+            RequestInput::Lost(generation, failure) => {
+                request.last_error = failure.problem;
+                if let Some(mark) = request.mark.as_mut().filter(|_| failure.asked) {
                     mark.repeated = true;
                 }
-                if self.way == way {
-                    self.leave();
-                    self.masters.next(lost.dead);
+                if self.generation == generation {
+                    self.start_new_generation();
+                    self.masters.advance(failure.dead);
                 }
-                return request.pause(now);
+                return request.back_off(now);
             }
         }
-        if now >= request.until {
+        if now >= request.deadline {
             return request.give_up();
         }
-        Output::Send(Try {
+        RequestAction::Send(RequestAttempt {
             master: self.masters.current().to_owned(),
-            way: self.way,
-            dead: self.masters.dead().map(str::to_owned),
+            way: self.generation,
+            dead: self.masters.dead_leader().map(str::to_owned),
             mark: request.mark.clone(),
-            until: request.until.min(now + TRY_TIME),
+            until: request.deadline.min(now + ATTEMPT_TIMEOUT),
         })
     }
 
-    fn leave(&mut self) {
-        self.way += 1;
-        self.learnt.clear();
+    fn start_new_generation(&mut self) {
+        self.generation += 1;
+        self.reported_masters.clear();
     }
 }
 
-impl Request {
-    fn pause(&mut self, now: Instant) -> Output {
+impl RoutedRequest {
+    fn back_off(&mut self, now: Instant) -> RequestAction {
         let due = now + self.backoff.next();
-        match due < self.until {
-            true => Output::Wait(due),
+        match due < self.deadline {
+            true => RequestAction::Wait(due),
             false => self.give_up(),
         }
     }
 
-    fn give_up(&mut self) -> Output {
-        Output::Over(Error::Disconnected(std::mem::take(&mut self.problem)))
+    fn give_up(&mut self) -> RequestAction {
+        RequestAction::Over(Error::Disconnected(std::mem::take(&mut self.last_error)))
     }
 }

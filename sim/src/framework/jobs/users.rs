@@ -1,123 +1,128 @@
 //! Those who define jobs, start and end them, and change their minds.
 
 use crate::{
-    checkers::jobs::{CLOCKED, FOLLOWERS},
-    random::Random,
+    checkers::jobs::{DEPENDENT_JOBS, SCHEDULED_JOBS},
+    random::SimRng,
 };
 use serde_json::{Value, json};
 use std::sync::Arc;
 use tepui_chronos_machine::{
     Job,
-    command::{Ask, Orphans, Place, Post},
+    command::{ChronosCommand, DefineOptions, OrphanPolicy, WriteMode},
     graph::JobName,
-    job::{Dialect, Door, Shown, Uris},
-    runs::{End, Given, Run},
-    state::View,
+    job::{ChronosApiVersion, JobEndpoint, JobJson, UriFormat},
+    runs::{Run, RunOutcome, RunOverrides},
+    state::ChronosView,
 };
 
 /// These come and go.
-const FLEETING: [&str; 3] = ["x", "y", "z"];
+const TRANSIENT_JOBS: [&str; 3] = ["x", "y", "z"];
 /// Its tasks are often under way when something fails, and never end by themselves.
-const LONG: &str = "long";
+const LONG_RUNNING_JOB: &str = "long";
 /// What tasks do that only end when somebody ends them.
-pub(in super::super) const STAYS: &str = "stay";
+pub(in super::super) const ENDLESS_COMMAND: &str = "stay";
 /// Before every simulation begins.
-const START: &str = "2023-11-14T00:00:00Z";
+const SCHEDULE_START: &str = "2023-11-14T00:00:00Z";
 
 /// What somebody asks for next.
-pub(super) fn ask(random: &mut Random, view: &View) -> Option<Ask> {
+pub(super) fn next_command(random: &mut SimRng, view: &ChronosView) -> Option<ChronosCommand> {
     let jobs = &view.state.jobs;
-    let followers = FOLLOWERS.iter().map(|(name, parents, is_any)| {
+    let dependent = DEPENDENT_JOBS.iter().map(|(name, parents, is_any)| {
         let rule = if *is_any { "ANY" } else { "ALL" };
         let job = json!({
             "name": name, "command": "work", "parents": parents, "parentRule": rule, "retries": 1,
         });
         (*name, job)
     });
-    let clocked = CLOCKED.iter().map(|(name, period)| {
-        let schedule = format!("R/{START}/PT{}S", period / 1000);
+    let scheduled = SCHEDULED_JOBS.iter().map(|(name, period)| {
+        let schedule = format!("R/{SCHEDULE_START}/PT{}S", period / 1000);
         let job = json!({"name": name, "command": "work", "schedule": schedule, "retries": 1});
         (*name, job)
     });
     // Children first: the first run of a parent is to have them all.
-    for (name, mut job) in followers.chain(clocked) {
+    for (name, mut job) in dependent.chain(scheduled) {
         if !jobs.contains_key(name) {
-            if name == CLOCKED[1].0 {
+            if name == SCHEDULED_JOBS[1].0 {
                 job["misfirePolicy"] = "ALL".into();
                 job["concurrent"] = true.into();
             }
-            return Some(define(job));
+            return Some(define_job(job));
         }
     }
-    if !jobs.contains_key(LONG) {
-        return Some(define(json!({
-            "name": LONG, "command": STAYS, "schedule": "R7//PT5S", "maxCompletionTime": 3, "retries": 0,
+    if !jobs.contains_key(LONG_RUNNING_JOB) {
+        return Some(define_job(json!({
+            "name": LONG_RUNNING_JOB, "command": ENDLESS_COMMAND, "schedule": "R7//PT5S", "maxCompletionTime": 3, "retries": 0,
         })));
     }
     let names: Vec<&JobName> = jobs.keys().collect();
     let job = (*random.pick(&names)).clone();
-    let run = |random: &mut Random, fits: fn(&Run) -> bool| {
-        let runs = view.state.runs.values().filter(|it| fits(it));
+    let pick_run = |random: &mut SimRng, filter: fn(&Run) -> bool| {
+        let runs = view.state.runs.values().filter(|it| filter(it));
         let runs: Vec<&Arc<Run>> = runs.collect();
         (!runs.is_empty()).then(|| random.pick(&runs).id.clone())
     };
-    let fleeting = *random.pick(&FLEETING);
+    let transient = *random.pick(&TRANSIENT_JOBS);
     Some(match random.below(20) {
         0 => {
-            let orphans = [Orphans::Inherit, Orphans::Detach, Orphans::Refuse];
-            Ask::Delete(fleeting.into(), *random.pick(&orphans))
+            let orphans = [
+                OrphanPolicy::Inherit,
+                OrphanPolicy::Detach,
+                OrphanPolicy::Reject,
+            ];
+            ChronosCommand::DeleteJob(transient.into(), *random.pick(&orphans))
         }
         1..=3 => {
             let arguments = ["one", "two/3"];
             let arguments = random.chance(500).then(|| *random.pick(&arguments));
-            let given = Given {
+            let overrides = RunOverrides {
                 arguments: arguments.map(|it| vec![it.to_owned()]),
-                ..Given::default()
+                ..RunOverrides::default()
             };
-            Ask::Start(job, given)
+            ChronosCommand::StartRun(job, overrides)
         }
-        4 => Ask::Kill(job),
-        5 => Ask::Stop(run(random, |it| !it.is_over())?),
+        4 => ChronosCommand::KillTasks(job),
+        5 => ChronosCommand::StopRun(pick_run(random, |it| !it.is_finished())?),
         6 => {
-            let has_failed = |it: &Run| matches!(it.end(), Some(End::Failed | End::Killed));
-            Ask::Repeat(run(random, has_failed)?)
+            let has_failed =
+                |it: &Run| matches!(it.outcome(), Some(RunOutcome::Failed | RunOutcome::Killed));
+            ChronosCommand::RetryRun(pick_run(random, has_failed)?)
         }
-        7 => Ask::Succeed(job),
-        8 => Ask::Disable(job, true),
+        7 => ChronosCommand::MarkSuccessful(job),
+        8 => ChronosCommand::SetDisabled(job, true),
         // Not for long.
-        9..=12 => Ask::Disable(job, false),
-        13 if random.chance(300) => Ask::Cancel,
-        13 => Ask::Restore(view.state.versions.keys().next()?.clone()),
-        14..=16 => define(as_shown(jobs.get(&job)?)),
-        _ => define(definition(random, fleeting)),
+        9..=12 => ChronosCommand::SetDisabled(job, false),
+        13 if random.chance(300) => ChronosCommand::CancelQueuedRuns,
+        13 => ChronosCommand::RestoreVersion(view.state.versions.keys().next()?.clone()),
+        14..=16 => define_job(to_api_json(jobs.get(&job)?)),
+        _ => define_job(random_definition(random, transient)),
     })
 }
 
-fn define(body: Value) -> Ask {
-    let door = match body.get("parents") {
-        Some(_) => Door::Dependency,
-        None => Door::Iso8601,
+fn define_job(body: Value) -> ChronosCommand {
+    let endpoint = match body.get("parents") {
+        Some(_) => JobEndpoint::Dependency,
+        None => JobEndpoint::Iso8601,
     };
-    let post = Post {
-        door,
-        dialect: Dialect::V3,
-        place: Place::Any,
+    let options = DefineOptions {
+        endpoint,
+        api_version: ChronosApiVersion::V3,
+        mode: WriteMode::CreateOrReplace,
     };
-    Ask::Define(post, body)
+    ChronosCommand::DefineJob(options, body)
 }
 
 /// A job as somebody has read it, to be sent back.
-fn as_shown(job: &Job) -> Value {
-    let shown = Shown {
+fn to_api_json(job: &Job) -> Value {
+    let json = JobJson {
         job,
-        dialect: Dialect::V3,
-        uris: Uris::Stored,
+        api_version: ChronosApiVersion::V3,
+        uri_format: UriFormat::Stored,
     };
     // Plain data with texts as keys cannot fail.
-    serde_json::to_value(shown).unwrap_or_default()
+    serde_json::to_value(json).unwrap_or_default()
 }
 
-fn definition(random: &mut Random, name: &str) -> Value {
+fn random_definition(random: &mut SimRng, name: &str) -> Value {
     let mut job = json!({
         "name": name,
         "command": "work",
@@ -138,13 +143,13 @@ fn definition(random: &mut Random, name: &str) -> Value {
             job["misfireWindow"] = 2.into();
         }
         4 => {
-            job["parents"] = json!([CLOCKED[1].0]);
+            job["parents"] = json!([SCHEDULED_JOBS[1].0]);
             // It would run for ever.
-            job["command"] = STAYS.into();
+            job["command"] = ENDLESS_COMMAND.into();
             job["maxCompletionTime"] = 1.into();
         }
         _ => {
-            job["parents"] = json!([CLOCKED[0].0, FLEETING[0]]);
+            job["parents"] = json!([SCHEDULED_JOBS[0].0, TRANSIENT_JOBS[0]]);
             job["parentRule"] = "ANY".into();
         }
     }

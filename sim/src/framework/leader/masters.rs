@@ -1,23 +1,26 @@
 //! Its way to the masters: what they hear of it, and what the checkers are told before.
 
 use super::{
-    super::{About, Client, Event as FrameworkEvent, Framework, Known, RESTART, Wants, jobs},
-    CALLS, Event,
+    super::{
+        CallContext, FrameworkEvent, RESTART_DELAY, RoleDemand, SchedulerClient, SimFramework,
+        TaskEntry, jobs,
+    },
+    LeaderEvent, MAX_OPEN_CALLS,
 };
 use crate::{
     clock::SECOND,
-    core::Core,
+    core::SimContext,
     trace::note,
-    workload::{Kind, TaskPlan},
+    workload::{TaskPlan, WorkloadKind},
 };
-use tepui_driver_machine::Input;
+use tepui_driver_machine::SchedulerInput;
 use tepui_model::wire::{self, TaskInfo, offer::Operation, scheduler::Call};
 
-impl Framework {
+impl SimFramework {
     /// The framework subscribes as who the machine says that it is.
-    pub(super) fn open_session(&mut self, core: &mut Core) {
-        let mind = self.reign.as_ref().and_then(|it| it.mind());
-        let Some(info) = mind.map(|it| it.info()) else {
+    pub(super) fn open_session(&mut self, core: &mut SimContext) {
+        let scheduler = self.leader.as_ref().and_then(|it| it.scheduler());
+        let Some(info) = scheduler.map(|it| it.info()) else {
             return;
         };
         let target = self.random.index(core.shape.masters);
@@ -26,45 +29,48 @@ impl Framework {
             id: id.map(|value| wire::FrameworkId { value }),
             ..info
         };
-        let wants = Wants {
+        let demand = RoleDemand {
             roles: info.roles.clone(),
             suppressed: false,
         };
-        match self.session(core, target, info, &wants) {
-            Some(client) => self.begin(core, Client::Ours(client), wants),
-            None => core.violate("frameworks", "no session can be made".to_owned()),
+        match self.new_native_client(core, target, info, &demand) {
+            Some(client) => self.start_process(core, SchedulerClient::Native(client), demand),
+            None => core.report_violation("frameworks", "no session can be made".to_owned()),
         }
     }
 
     /// The masters want no more of this session: the machine goes on with another one.
-    pub(in super::super) fn session_over(&mut self, core: &mut Core) {
+    pub(in super::super) fn handle_session_ended(&mut self, core: &mut SimContext) {
         self.process = None;
-        self.disconnected(core);
-        let event = FrameworkEvent::Reign(Event::Subscribe);
-        self.later(core, RESTART, event);
+        self.handle_disconnected(core);
+        let event = FrameworkEvent::Leader(LeaderEvent::Resubscribe);
+        self.schedule(core, RESTART_DELAY, event);
     }
 
     /// What was to be said may be void by the time when somebody listens again.
-    pub(in super::super) fn disconnected(&mut self, core: &mut Core) {
-        if let Some(reign) = &mut self.reign {
-            reign.calls.clear();
+    pub(in super::super) fn handle_disconnected(&mut self, core: &mut SimContext) {
+        if let Some(leader) = &mut self.leader {
+            leader.pending_calls.clear();
         }
-        self.serve(core, Input::Disconnected);
+        self.step_scheduler(core, SchedulerInput::Disconnected);
     }
 
     /// Says to the masters what waits, as long as there is room for it.
-    pub(in super::super) fn say(&mut self, core: &mut Core) {
+    pub(in super::super) fn send_pending_calls(&mut self, core: &mut SimContext) {
         while self.is_subscribed()
-            && self.open_calls() < CALLS
-            && let Some(call) = self.reign.as_mut().and_then(|it| it.calls.pop_front())
+            && self.pending_calls() < MAX_OPEN_CALLS
+            && let Some(call) = self
+                .leader
+                .as_mut()
+                .and_then(|it| it.pending_calls.pop_front())
         {
-            let about = self.about(core, &call);
-            self.call(core, call, about);
+            let context = self.record_call(core, &call);
+            self.send_call(core, call, context);
         }
     }
 
     /// The checkers know of everything before it is asked for.
-    fn about(&mut self, core: &mut Core, call: &Call) -> About {
+    fn record_call(&mut self, core: &mut SimContext, call: &Call) -> CallContext {
         let offers = match (&call.accept, &call.decline) {
             (Some(it), _) => &it.offer_ids[..],
             (_, Some(it)) => &it.offer_ids[..],
@@ -73,45 +79,47 @@ impl Framework {
         if let Some(kill) = &call.kill {
             let task = kill.task_id.value.clone();
             note!(core, self.host(), "kills {task}");
-            core.checkers.tasks.kill(&task);
-            return About::Kill(task);
+            core.checkers.tasks.on_kill_requested(&task);
+            return CallContext::Kill(task);
         }
         if let Some(update) = &call.update_framework {
-            self.join(&update.framework_info.roles);
+            self.add_roles(&update.framework_info.roles);
         }
         if offers.is_empty() {
-            return About::Nothing;
+            return CallContext::Untracked;
         }
-        core.checkers.offers.answered(offers);
+        core.checkers.offers.on_answer_sent(offers);
         let offers = offers.iter().map(|it| it.value.clone()).collect();
         let operations = call.accept.iter().flat_map(|it| &it.operations);
-        let tasks = operations.flat_map(|it| self.order(core, it)).collect();
-        About::Answer { tasks, offers }
+        let tasks = operations
+            .flat_map(|it| self.record_operation(core, it))
+            .collect();
+        CallContext::OfferResponse { tasks, offers }
     }
 
     /// Something is done with an offer. Answers the tasks that are launched.
-    fn order(&mut self, core: &mut Core, operation: &Operation) -> Vec<String> {
+    fn record_operation(&mut self, core: &mut SimContext, operation: &Operation) -> Vec<String> {
         let volumes = operation.create.iter().flat_map(|it| &it.volumes);
-        for volume in volumes.filter_map(persistence) {
-            core.checkers.volumes.create(volume, false);
+        for volume in volumes.filter_map(persistence_id) {
+            core.checkers.volumes.on_create_requested(volume, false);
         }
         let volumes = operation.destroy.iter().flat_map(|it| &it.volumes);
-        for volume in volumes.filter_map(persistence) {
-            core.checkers.volumes.destroy(volume);
+        for volume in volumes.filter_map(persistence_id) {
+            core.checkers.volumes.on_destroy_requested(volume);
         }
         let launch = operation.launch.iter().flat_map(|it| &it.task_infos);
         let mut tasks = Vec::new();
         for task in launch {
-            let agents = self.reign.as_ref().map(|it| &it.agents);
+            let agents = self.leader.as_ref().map(|it| &it.agents);
             let agent = agents.and_then(|it| it.get(&task.agent_id.value));
             let agent = agent.copied().unwrap_or(usize::MAX);
             let id = &task.task_id.value;
             note!(core, self.host(), "launches {id} on agent {agent}");
-            let mind = self.reign.as_ref().and_then(|it| it.mind());
-            if let Some(work) = mind.and_then(|it| it.work(id)) {
-                core.checkers.works.begin(id, work);
+            let scheduler = self.leader.as_ref().and_then(|it| it.scheduler());
+            if let Some(owner) = scheduler.and_then(|it| it.task_owner(id)) {
+                core.checkers.single_task.on_launch(id, owner);
             }
-            self.expect(core, task, agent);
+            self.plan_task(core, task, agent);
             tasks.push(id.clone());
         }
         tasks
@@ -119,7 +127,7 @@ impl Framework {
 
     /// What becomes of a task when it is left alone: those of services run for ever, most of them, and those of jobs
     /// have something to do.
-    pub(super) fn expect(&mut self, core: &mut Core, task: &TaskInfo, agent: usize) {
+    pub(super) fn plan_task(&mut self, core: &mut SimContext, task: &TaskInfo, agent: usize) {
         let amount = |name: &str| {
             let named = task.resources.iter().filter(|it| it.name == name);
             let values = named.filter_map(|it| it.scalar);
@@ -128,16 +136,16 @@ impl Framework {
         let ranges = task.resources.iter().flat_map(|it| &it.ranges);
         let port = ranges.flat_map(|it| &it.range).map(|it| it.begin).next();
         let random = &mut self.random;
-        let (runs_for, success) = match self.style.kind {
-            Kind::Jobs => {
-                let is_long = !core.quiet && random.chance(100);
-                let most = if is_long { 10 * SECOND } else { SECOND };
+        let (runs_for, success_per_mille) = match self.style.kind {
+            WorkloadKind::Jobs => {
+                let is_long = !core.workload_stopped && random.chance(100);
+                let max_duration = if is_long { 10 * SECOND } else { SECOND };
                 let command = task.command.as_ref().and_then(|it| it.value.as_deref());
-                let ends = command != Some(jobs::STAYS);
-                (ends.then(|| random.between(SECOND / 20, most)), 850)
+                let ends = command != Some(jobs::ENDLESS_COMMAND);
+                (ends.then(|| random.between(SECOND / 20, max_duration)), 850)
             }
             _ => {
-                let ends = !core.quiet && random.chance(150);
+                let ends = !core.workload_stopped && random.chance(150);
                 (ends.then(|| random.between(SECOND / 10, 10 * SECOND)), 300)
             }
         };
@@ -151,28 +159,30 @@ impl Framework {
             volume: task
                 .resources
                 .iter()
-                .find_map(persistence)
+                .find_map(persistence_id)
                 .map(str::to_owned),
             executor: None,
             runs_for,
-            succeeds: random.chance(success),
-            fails_to_launch: !core.quiet && random.chance(30),
-            checks: None,
+            succeeds: random.chance(success_per_mille),
+            fails_to_launch: !core.workload_stopped && random.chance(30),
+            first_health_result: None,
         };
-        let known = Known {
-            agent: task.agent_id.value.clone(),
+        let known = TaskEntry {
+            agent_id: task.agent_id.value.clone(),
             state: None,
-            kill: false,
-            kill_taken: false,
+            kill_requested: false,
+            kill_acknowledged: false,
         };
         self.store.tasks.insert(plan.id.clone(), known);
         let framework_id = self.store.id.clone().unwrap_or_default();
-        core.checkers.tasks.ask(core.now, &framework_id, plan);
+        core.checkers
+            .tasks
+            .on_launch_requested(core.now, &framework_id, plan);
     }
 }
 
 /// The name of a persistent volume.
-fn persistence(resource: &wire::Resource) -> Option<&str> {
+fn persistence_id(resource: &wire::Resource) -> Option<&str> {
     let persistence = resource.disk.as_ref()?.persistence.as_ref()?;
     Some(&persistence.id)
 }

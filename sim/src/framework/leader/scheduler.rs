@@ -1,174 +1,218 @@
 //! What a scheduler of ours decides about, be it services or jobs.
 
-use crate::{core::Core, network::Host, random::Random, trace::note, workload::Style};
+use crate::{
+    core::SimContext, network::SimHost, random::SimRng, trace::note, workload::FrameworkSpec,
+};
 use std::convert::Infallible;
 use tepui_driver_machine::{
-    BadRow, Input, Instant, Journal, Moment, Outcome, Row, Said, Scheduler, Ticket, Write,
+    Instant, InvalidRecord, Journal, JournalEffects, JournalOutput, Now, RecordWrite, RequestId,
+    Scheduler, SchedulerInput, StoredRecord,
 };
 use tepui_model::wire::{self, scheduler::Call};
 use tepui_state::ClusterState;
 
 /// What happens to a scheduler, but for what people want of it.
-pub(in super::super) type Happening = Input<Infallible>;
+pub(in super::super) type ClusterInput = SchedulerInput<Infallible>;
 
 /// A machine of production, and all that has to be known of it here.
-pub(in super::super) trait Trade: Scheduler<Ask: Clone> + 'static {
+pub(in super::super) trait SimulatedScheduler:
+    Scheduler<Command: Clone> + 'static
+{
     /// The checker that judges it.
     const CHECKER: &'static str;
 
     /// Flags, divided by about as much as the masters' are.
-    fn settings(style: &Style, principal: String) -> Self::Settings;
+    fn settings(spec: &FrameworkSpec, principal: String) -> Self::Settings;
 
     /// What somebody wants next, if anything.
-    fn wish(random: &mut Random, style: &Style, view: &Self::View) -> Option<Self::Ask>;
+    fn draw_command(
+        random: &mut SimRng,
+        spec: &FrameworkSpec,
+        view: &Self::View,
+    ) -> Option<Self::Command>;
 
     /// A client is told this.
-    fn answered(core: &mut Core, framework: usize, reply: &Self::Reply);
+    fn on_reply(core: &mut SimContext, framework: usize, reply: &Self::Reply);
 
     /// Readers see this from now on.
-    fn shown(core: &mut Core, framework: usize, view: &Self::View);
+    fn observe_view(core: &mut SimContext, framework: usize, view: &Self::View);
 
     /// A new leader knows this.
     ///
     /// # Errors
     /// Something is forgotten.
-    fn born(core: &Core, framework: usize, view: &Self::View) -> Result<(), String>;
+    fn validate_recovery(
+        core: &SimContext,
+        framework: usize,
+        view: &Self::View,
+    ) -> Result<(), String>;
 
     /// A step has made the second of the first, perhaps because somebody wanted it.
     ///
     /// # Errors
     /// It may not.
-    fn moved(ask: Option<&Self::Ask>, from: &Self::View, to: &Self::View) -> Result<(), String>;
+    fn check_transition(
+        command: Option<&Self::Command>,
+        from: &Self::View,
+        to: &Self::View,
+    ) -> Result<(), String>;
 
     /// Tables agree, or it panics.
-    fn check(&self);
+    fn assert_invariants(&self);
 
     /// What there are tasks for.
-    fn works(view: &Self::View) -> Vec<Work>;
+    fn tracked_tasks(view: &Self::View) -> Vec<TrackedTask>;
 
     /// What a task is for; `None`: nothing that is known any more.
-    fn work(view: &Self::View, task_id: &str) -> Option<String>;
+    fn task_owner(view: &Self::View, task_id: &str) -> Option<String>;
 
     /// What it still waits for, when nothing keeps it from what it has to do. `next` is what the next leader would
     /// know.
-    fn unsettled(scene: &Scene<'_>, view: &Self::View, next: &Self::View) -> Option<String>;
+    fn unconverged(
+        context: &ConvergenceContext<'_>,
+        view: &Self::View,
+        next: &Self::View,
+    ) -> Option<String>;
 }
 
 /// Something that has a task.
 #[derive(Debug)]
-pub(in super::super) struct Work {
+pub(in super::super) struct TrackedTask {
     /// Names it; it has one task at a time.
     pub name: String,
     pub task_id: String,
     pub agent_id: String,
     pub hostname: String,
     /// Its agent is not reached.
-    pub is_lost: bool,
+    pub is_unreachable: bool,
 }
 
 /// Where something is looked at.
-pub(in super::super) struct Scene<'a> {
-    pub core: &'a Core,
+pub(in super::super) struct ConvergenceContext<'a> {
+    pub core: &'a SimContext,
     pub state: &'a ClusterState,
     /// Agents that can be used.
-    pub agents: usize,
-    pub now: Moment,
+    pub usable_agents: usize,
+    pub now: Now,
 }
 
 /// What a step has led to.
 #[derive(Debug)]
-pub(super) struct Decided {
-    pub store: Option<Vec<Write>>,
+pub(super) struct StepOutput {
+    pub writes: Option<Vec<RecordWrite>>,
     pub calls: Vec<Call>,
 }
 
 /// A machine with its journal, whatever it decides about.
-pub(super) trait Mind {
+pub(super) trait DynScheduler {
     fn next_deadline(&self) -> Option<Instant>;
     fn is_full(&self) -> bool;
     fn info(&self) -> wire::FrameworkInfo;
     /// Something happens.
-    fn hear(&mut self, core: &mut Core, now: Moment, happening: Happening) -> Decided;
-    /// What it wanted to be stored is.
-    fn stored(&mut self, core: &mut Core, now: Moment) -> Decided;
-    /// Somebody wants something; `None`: nobody does.
-    fn wish(
+    fn handle_input(
         &mut self,
-        core: &mut Core,
-        now: Moment,
-        random: &mut Random,
-        style: &Style,
-    ) -> Option<Decided>;
-    fn works(&self) -> Vec<Work>;
-    fn work(&self, task_id: &str) -> Option<String>;
+        core: &mut SimContext,
+        now: Now,
+        cluster_input: ClusterInput,
+    ) -> StepOutput;
+    /// What it wanted to be stored is.
+    fn handle_committed(&mut self, core: &mut SimContext, now: Now) -> StepOutput;
+    /// Somebody wants something; `None`: nobody does.
+    fn step_random_command(
+        &mut self,
+        core: &mut SimContext,
+        now: Now,
+        random: &mut SimRng,
+        spec: &FrameworkSpec,
+    ) -> Option<StepOutput>;
+    fn tracked_tasks(&self) -> Vec<TrackedTask>;
+    fn task_owner(&self, task_id: &str) -> Option<String>;
     /// What it still waits for. `rows` is what is stored.
-    fn unsettled(&self, scene: &Scene<'_>, style: &Style, rows: Vec<Row>) -> Option<String>;
+    fn unconverged(
+        &self,
+        context: &ConvergenceContext<'_>,
+        spec: &FrameworkSpec,
+        records: Vec<StoredRecord>,
+    ) -> Option<String>;
 }
 
 /// The machine of one leadership.
-struct Leading<S: Trade> {
+struct JournaledScheduler<S: SimulatedScheduler> {
     framework: usize,
     journal: Journal<S>,
-    tickets: u64,
+    last_request_id: u64,
 }
 
 /// A new leader, from what is stored, and what it does first.
-pub(super) fn born<S: Trade>(
-    core: &mut Core,
+pub(super) fn recover<S: SimulatedScheduler>(
+    core: &mut SimContext,
     framework: usize,
     settings: S::Settings,
-    rows: Vec<Row>,
-    now: Moment,
+    records: Vec<StoredRecord>,
+    now: Now,
     seed: u64,
-) -> Result<(Box<dyn Mind>, Decided), BadRow> {
-    let (journal, outcome) = Journal::<S>::birth(settings, rows, now, seed)?;
-    let verdict = S::born(core, framework, &journal.machine().view());
-    core.judge(S::CHECKER, verdict);
-    let leading = Leading {
+) -> Result<(Box<dyn DynScheduler>, StepOutput), InvalidRecord> {
+    let (journal, output) = Journal::<S>::recover(settings, records, now, seed)?;
+    let verdict = S::validate_recovery(core, framework, &journal.machine().view());
+    core.report_if_err(S::CHECKER, verdict);
+    let scheduler = JournaledScheduler {
         framework,
         journal,
-        tickets: 0,
+        last_request_id: 0,
     };
-    let decided = leading.said(core, outcome);
-    Ok((Box::new(leading), decided))
+    let step_output = scheduler.publish_effects(core, output);
+    Ok((Box::new(scheduler), step_output))
 }
 
-impl<S: Trade> Leading<S> {
+impl<S: SimulatedScheduler> JournaledScheduler<S> {
     /// Readers and clients hear of it; the rest is left to whoever runs this.
-    fn said(&self, core: &mut Core, outcome: Outcome<S>) -> Decided {
-        let Said {
-            call, reply, view, ..
-        } = outcome.say;
-        for (_, reply) in reply {
-            note!(core, Host::Framework(self.framework), "answers {reply:?}");
-            S::answered(core, self.framework, &reply);
+    fn publish_effects(&self, core: &mut SimContext, output: JournalOutput<S>) -> StepOutput {
+        let JournalEffects {
+            calls,
+            replies,
+            view,
+            ..
+        } = output.effects;
+        for (_, replies) in replies {
+            note!(
+                core,
+                SimHost::Framework(self.framework),
+                "answers {replies:?}"
+            );
+            S::on_reply(core, self.framework, &replies);
         }
         if let Some(view) = view {
-            S::shown(core, self.framework, &view);
+            S::observe_view(core, self.framework, &view);
         }
-        Decided {
-            store: outcome.store,
-            calls: call,
+        StepOutput {
+            writes: output.commit,
+            calls,
         }
     }
 
-    fn step(&mut self, core: &mut Core, now: Moment, input: Input<S::Ask>) -> Decided {
-        let ask = match &input {
-            Input::Ask(_, ask) => Some(ask.clone()),
+    fn step(
+        &mut self,
+        core: &mut SimContext,
+        now: Now,
+        input: SchedulerInput<S::Command>,
+    ) -> StepOutput {
+        let command = match &input {
+            SchedulerInput::Command(_, command) => Some(command.clone()),
             _ => None,
         };
         let before = self.journal.machine().view();
-        let outcome = self.journal.step(now, input);
-        let verdict = S::moved(ask.as_ref(), &before, &self.journal.machine().view());
-        core.judge(S::CHECKER, verdict);
-        if core.is_sample() {
-            self.journal.machine().check();
+        let output = self.journal.step(now, input);
+        let verdict =
+            S::check_transition(command.as_ref(), &before, &self.journal.machine().view());
+        core.report_if_err(S::CHECKER, verdict);
+        if core.should_check_invariants() {
+            self.journal.machine().assert_invariants();
         }
-        self.said(core, outcome)
+        self.publish_effects(core, output)
     }
 }
 
-impl<S: Trade> Mind for Leading<S> {
+impl<S: SimulatedScheduler> DynScheduler for JournaledScheduler<S> {
     fn next_deadline(&self) -> Option<Instant> {
         self.journal.next_deadline()
     }
@@ -178,61 +222,81 @@ impl<S: Trade> Mind for Leading<S> {
     }
 
     fn info(&self) -> wire::FrameworkInfo {
-        self.journal.machine().framework()
+        self.journal.machine().framework_info()
     }
 
-    fn hear(&mut self, core: &mut Core, now: Moment, happening: Happening) -> Decided {
-        let input = match happening {
-            Input::Tick => Input::Tick,
-            Input::Subscribed { framework, region } => Input::Subscribed { framework, region },
-            Input::Disconnected => Input::Disconnected,
-            Input::Refused(reason) => Input::Refused(reason),
-            Input::Offers(offers) => Input::Offers(offers),
-            Input::Rescind(offer) => Input::Rescind(offer),
-            Input::AgentLost(agent) => Input::AgentLost(agent),
-            Input::Status(status) => Input::Status(status),
-            Input::Ask(_, never) => match never {},
+    fn handle_input(
+        &mut self,
+        core: &mut SimContext,
+        now: Now,
+        cluster_input: ClusterInput,
+    ) -> StepOutput {
+        let input = match cluster_input {
+            SchedulerInput::Tick => SchedulerInput::Tick,
+            SchedulerInput::Subscribed {
+                framework_id,
+                region,
+            } => SchedulerInput::Subscribed {
+                framework_id,
+                region,
+            },
+            SchedulerInput::Disconnected => SchedulerInput::Disconnected,
+            SchedulerInput::FrameworkRejected(reason) => SchedulerInput::FrameworkRejected(reason),
+            SchedulerInput::Offers(offers) => SchedulerInput::Offers(offers),
+            SchedulerInput::Rescind(offer) => SchedulerInput::Rescind(offer),
+            SchedulerInput::AgentLost(agent) => SchedulerInput::AgentLost(agent),
+            SchedulerInput::StatusUpdate(status) => SchedulerInput::StatusUpdate(status),
+            SchedulerInput::Command(_, never) => match never {},
         };
         self.step(core, now, input)
     }
 
-    fn stored(&mut self, core: &mut Core, now: Moment) -> Decided {
-        let outcome = self.journal.stored(now.at);
-        self.said(core, outcome)
+    fn handle_committed(&mut self, core: &mut SimContext, now: Now) -> StepOutput {
+        let output = self.journal.handle_committed(now.monotonic);
+        self.publish_effects(core, output)
     }
 
-    fn wish(
+    fn step_random_command(
         &mut self,
-        core: &mut Core,
-        now: Moment,
-        random: &mut Random,
-        style: &Style,
-    ) -> Option<Decided> {
+        core: &mut SimContext,
+        now: Now,
+        random: &mut SimRng,
+        spec: &FrameworkSpec,
+    ) -> Option<StepOutput> {
         if self.journal.is_full() {
             return None;
         }
-        let ask = S::wish(random, style, &self.journal.machine().view())?;
-        let host = Host::Framework(self.framework);
-        note!(core, host, "is asked for {ask:?}");
-        self.tickets += 1;
-        Some(self.step(core, now, Input::Ask(Ticket(self.tickets), ask)))
+        let command = S::draw_command(random, spec, &self.journal.machine().view())?;
+        let host = SimHost::Framework(self.framework);
+        note!(core, host, "is asked for {command:?}");
+        self.last_request_id += 1;
+        Some(self.step(
+            core,
+            now,
+            SchedulerInput::Command(RequestId(self.last_request_id), command),
+        ))
     }
 
-    fn works(&self) -> Vec<Work> {
-        S::works(&self.journal.machine().view())
+    fn tracked_tasks(&self) -> Vec<TrackedTask> {
+        S::tracked_tasks(&self.journal.machine().view())
     }
 
-    fn work(&self, task_id: &str) -> Option<String> {
-        S::work(&self.journal.machine().view(), task_id)
+    fn task_owner(&self, task_id: &str) -> Option<String> {
+        S::task_owner(&self.journal.machine().view(), task_id)
     }
 
-    fn unsettled(&self, scene: &Scene<'_>, style: &Style, rows: Vec<Row>) -> Option<String> {
-        let settings = S::settings(style, String::new());
-        let next = match Journal::<S>::birth(settings, rows, scene.now, 0) {
+    fn unconverged(
+        &self,
+        context: &ConvergenceContext<'_>,
+        spec: &FrameworkSpec,
+        records: Vec<StoredRecord>,
+    ) -> Option<String> {
+        let settings = S::settings(spec, String::new());
+        let next = match Journal::<S>::recover(settings, records, context.now, 0) {
             Ok((journal, _)) => journal.machine().view(),
-            Err(bad) => return Some(bad.to_string()),
+            Err(error) => return Some(error.to_string()),
         };
         let view = self.journal.machine().view();
-        S::unsettled(scene, &view, &next)
+        S::unconverged(context, &view, &next)
     }
 }

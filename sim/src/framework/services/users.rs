@@ -1,54 +1,58 @@
 //! Those who want something of services, and change their minds.
 
-use crate::random::Random;
+use crate::random::SimRng;
 use serde_json::{Value, json};
 use tepui_marathon_machine::{
-    Ask, PathId,
-    command::{Change, Origin},
-    state::View,
+    MarathonCommand, PathId,
+    command::{RequestOrigin, RequestedChange},
+    state::SchedulerView,
 };
 
 /// What they define. The last one has data.
 const APPS: [&str; 5] = ["/web", "/shop/front", "/shop/back", "/log", "/dev/db"];
 
 /// What somebody asks for next.
-pub(super) fn ask(random: &mut Random, has_data: bool, view: &View) -> Option<Ask> {
-    let apps = &APPS[..APPS.len() - usize::from(!has_data)];
+pub(super) fn draw_command(
+    random: &mut SimRng,
+    has_volumes: bool,
+    view: &SchedulerView,
+) -> Option<MarathonCommand> {
+    let apps = &APPS[..APPS.len() - usize::from(!has_volumes)];
     let id = *random.pick(apps);
     let change = match random.below(12) {
-        0 => Change::Restart(PathId::new(id)),
-        1 => Change::Delete(PathId::new(id)),
+        0 => RequestedChange::RestartApp(PathId::new(id)),
+        1 => RequestedChange::DeleteApp(PathId::new(id)),
         2..=4 => {
             let instances = view.state.instances.values().flat_map(|it| it.values());
             let ids: Vec<_> = instances.map(|it| it.id.clone()).collect();
             if ids.is_empty() {
                 return None;
             }
-            Change::Kill {
+            RequestedChange::Kill {
                 instances: vec![random.pick(&ids).clone()],
                 scale: random.chance(300),
                 wipe: random.chance(200),
             }
         }
-        5 => Change::Cancel(*view.state.deployments.keys().next()?),
-        _ => Change::Update {
+        5 => RequestedChange::CancelDeployment(*view.state.deployments.keys().next()?),
+        _ => RequestedChange::UpdateApp {
             app: PathId::new(id),
-            body: definition(random, id).into(),
+            body: draw_app_definition(random, id).into(),
             partial: true,
             create: true,
         },
     };
-    Some(Ask {
+    Some(MarathonCommand {
         change,
         force: random.chance(600),
         dry_run: false,
         queue: false,
-        origin: Origin::default(),
+        origin: RequestOrigin::default(),
     })
 }
 
 /// Small enough that there is room for all of them on any agent.
-fn definition(random: &mut Random, id: &str) -> Value {
+fn draw_app_definition(random: &mut SimRng, id: &str) -> Value {
     let capacities = [(1.0, 1.0), (0.5, 0.0), (0.0, 0.0), (1.0, 0.0), (0.3, 0.4)];
     let (minimum, maximum) = *random.pick(&capacities);
     let mut body = json!({

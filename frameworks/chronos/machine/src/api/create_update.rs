@@ -1,93 +1,100 @@
 //! `iso8601` and `dependency`: a job is to be this from now on. `preview`: when it would run.
 
 use super::{
+    error::ChronosApiError,
+    request::{ApiRequest, HandlerResult},
     response,
-    request::{Call, Outcome},
-    error::Error,
 };
 use crate::{
-    command::{Ask, Place, Post},
-    job::{self, Door, Invalid, Reading, Terms},
+    command::{ChronosCommand, DefineOptions, WriteMode},
+    job::{self, JobEndpoint, JobParseContext, JobValidationError, ParsedJob},
 };
 use serde_json::{Value, json};
 use tepui_driver_machine::Timestamp;
 
 /// So many coming runs are shown, at most.
-const MOST_SHOWN: i32 = 1000;
+const MAX_PREVIEW_RUNS: i32 = 1000;
 
-fn define(call: &Call<'_>, door: Door, place: Place) -> Outcome {
-    let post = Post {
-        door,
-        dialect: call.dialect(),
-        place,
+fn submit_definition(
+    request: &ApiRequest<'_>,
+    endpoint: JobEndpoint,
+    mode: WriteMode,
+) -> HandlerResult {
+    let options = DefineOptions {
+        endpoint,
+        api_version: request.api_version(),
+        mode,
     };
-    call.order(Ask::Define(post, body(call)?))
+    request.submit_no_content(ChronosCommand::DefineJob(options, parse_body(request)?))
 }
 
-pub(super) fn body(call: &Call<'_>) -> Result<Value, Error> {
-    let body = job::parse(call.request.body());
-    body.map_err(|it| Error::invalid(it.to_string()))
+pub(super) fn parse_body(request: &ApiRequest<'_>) -> Result<Value, ChronosApiError> {
+    let body = job::parse_json(request.http.body());
+    body.map_err(|it| ChronosApiError::bad_request(it.to_string()))
 }
 
 /// `POST iso8601`, in 2.4 also `PUT`
-pub(super) fn scheduled(call: &Call<'_>) -> Outcome {
-    define(call, Door::Iso8601, Place::Any)
+pub(super) fn define_scheduled(request: &ApiRequest<'_>) -> HandlerResult {
+    submit_definition(request, JobEndpoint::Iso8601, WriteMode::CreateOrReplace)
 }
 
 /// `POST dependency`
-pub(super) fn dependent(call: &Call<'_>) -> Outcome {
-    define(call, Door::Dependency, Place::Any)
+pub(super) fn define_dependent(request: &ApiRequest<'_>) -> HandlerResult {
+    submit_definition(request, JobEndpoint::Dependency, WriteMode::CreateOrReplace)
 }
 
 /// `PUT dependency`
-pub(super) fn replaced(call: &Call<'_>) -> Outcome {
-    define(call, Door::Dependency, Place::Taken)
+pub(super) fn replace_dependent(request: &ApiRequest<'_>) -> HandlerResult {
+    submit_definition(request, JobEndpoint::Dependency, WriteMode::Replace)
 }
 
 /// Where a body belongs that does not say it.
-pub(super) fn door(body: &Value) -> Door {
+pub(super) fn infer_endpoint(body: &Value) -> JobEndpoint {
     match body.get("parents") {
-        Some(_) => Door::Dependency,
-        None => Door::Iso8601,
+        Some(_) => JobEndpoint::Dependency,
+        None => JobEndpoint::Iso8601,
     }
 }
 
 /// What a body would be as a job, in the place of the one that is there.
-pub(super) fn read(call: &Call<'_>, body: &Value) -> Result<Reading, Invalid> {
-    let name = job::name(body).unwrap_or_default();
-    let terms = Terms {
-        door: door(body),
-        dialect: call.dialect(),
-        old: call.view().state.jobs.get(&*name).map(|it| &**it),
-        defaults: &call.present.settings.defaults,
-        calendars: &call.view().state.calendars,
-        now: call.present.now,
+pub(super) fn parse_job(
+    request: &ApiRequest<'_>,
+    body: &Value,
+) -> Result<ParsedJob, JobValidationError> {
+    let name = job::job_name(body).unwrap_or_default();
+    let context = JobParseContext {
+        endpoint: infer_endpoint(body),
+        api_version: request.api_version(),
+        existing: request.view().state.jobs.get(&*name).map(|it| &**it),
+        defaults: &request.snapshot.settings.defaults,
+        calendars: &request.view().state.calendars,
+        now: request.snapshot.now,
     };
-    let read = job::read(body, &terms)?;
-    Ok(match terms.old {
-        Some(old) => Reading {
-            job: read.job.replacing(old),
-            ..read
+    let parsed = job::parse_job(body, &context)?;
+    Ok(match context.existing {
+        Some(old) => ParsedJob {
+            job: parsed.job.replacing(old),
+            ..parsed
         },
-        None => read,
+        None => parsed,
     })
 }
 
 /// How many coming runs are wanted: 10, unless `count` says otherwise.
-pub(super) fn count(call: &Call<'_>) -> Result<usize, Error> {
-    let count = call.number("count", 10)?.clamp(0, MOST_SHOWN);
+pub(super) fn preview_count(request: &ApiRequest<'_>) -> Result<usize, ChronosApiError> {
+    let count = request.query_int("count", 10)?.clamp(0, MAX_PREVIEW_RUNS);
     Ok(count.unsigned_abs() as usize)
 }
 
 /// `POST preview`: the next runs (`count`, 10) of the job in the body, which is not stored, and what of it would
 /// be left out.
-pub(super) fn preview(call: &Call<'_>) -> Outcome {
-    let read = read(call, &body(call)?);
-    let read = read.map_err(|it| Error::invalid(it.to_string()))?;
-    let schedule = read.job.schedule().into_iter();
-    let coming = schedule.flat_map(|it| it.coming(call.present.now));
-    let coming: Vec<Timestamp> = coming.take(count(call)?).collect();
-    let notices = read.notices.iter().map(ToString::to_string);
+pub(super) fn preview(request: &ApiRequest<'_>) -> HandlerResult {
+    let parsed = parse_job(request, &parse_body(request)?);
+    let parsed = parsed.map_err(|it| ChronosApiError::bad_request(it.to_string()))?;
+    let schedule = parsed.job.schedule().into_iter();
+    let upcoming = schedule.flat_map(|it| it.upcoming_runs(request.snapshot.now));
+    let upcoming: Vec<Timestamp> = upcoming.take(preview_count(request)?).collect();
+    let notices = parsed.warnings.iter().map(ToString::to_string);
     let notices: Vec<String> = notices.collect();
-    Ok(response::ok(&json!({ "runs": coming, "notices": notices })).into())
+    Ok(response::ok(&json!({ "runs": upcoming, "notices": notices })).into())
 }

@@ -1,46 +1,54 @@
 //! Refusals as Chronos writes them: `{"message", "status"}`, in 2.4 the message alone.
 
-use super::response::{self, Answer};
-use crate::command::Refusal;
+use super::response::{self, ChronosResponse};
+use crate::command::ChronosRejection;
 use http::StatusCode;
 use serde_json::json;
 
 /// Why there is no other answer.
 #[derive(Debug)]
-pub(super) enum Error {
+pub(super) enum ChronosApiError {
     /// With a sentence that says what is wrong.
-    Said(StatusCode, String),
+    WithMessage(StatusCode, String),
     /// Without a body.
-    Bare(StatusCode),
+    StatusOnly(StatusCode),
     /// 405; these methods are allowed.
-    NotAllowed(String),
+    MethodNotAllowed(String),
 }
 
-impl Error {
+impl ChronosApiError {
     /// 400: the request makes no sense, or names what is not there.
-    pub(super) fn invalid(message: impl Into<String>) -> Error {
-        Error::Said(StatusCode::BAD_REQUEST, message.into())
+    pub(super) fn bad_request(message: impl Into<String>) -> ChronosApiError {
+        ChronosApiError::WithMessage(StatusCode::BAD_REQUEST, message.into())
     }
 
-    pub(super) fn answer(self, is_old: bool) -> Answer {
+    pub(super) fn into_response(self, is_v2: bool) -> ChronosResponse {
         match self {
-            Error::Said(status, message) if is_old => response::text(status, message),
-            Error::Said(status, message) => {
+            ChronosApiError::WithMessage(status, message) if is_v2 => {
+                response::plain_text(status, message)
+            }
+            ChronosApiError::WithMessage(status, message) => {
                 let reason = status.canonical_reason().unwrap_or_default();
                 response::json(status, &json!({ "message": message, "status": reason }))
             }
-            Error::Bare(status) => response::empty(status),
-            Error::NotAllowed(methods) => response::allow(StatusCode::METHOD_NOT_ALLOWED, &methods),
+            ChronosApiError::StatusOnly(status) => response::empty(status),
+            ChronosApiError::MethodNotAllowed(methods) => {
+                response::with_allow_header(StatusCode::METHOD_NOT_ALLOWED, &methods)
+            }
         }
     }
 }
 
-impl From<Refusal> for Error {
-    fn from(refusal: Refusal) -> Error {
-        match refusal {
-            Refusal::Invalid(text) => Error::invalid(text),
-            Refusal::Full(text) => Error::Said(StatusCode::INSUFFICIENT_STORAGE, text),
-            Refusal::Conflict(text) => Error::Said(StatusCode::CONFLICT, text),
+impl From<ChronosRejection> for ChronosApiError {
+    fn from(rejection: ChronosRejection) -> ChronosApiError {
+        match rejection {
+            ChronosRejection::Invalid(message) => ChronosApiError::bad_request(message),
+            ChronosRejection::QuotaExceeded(message) => {
+                ChronosApiError::WithMessage(StatusCode::INSUFFICIENT_STORAGE, message)
+            }
+            ChronosRejection::Conflict(message) => {
+                ChronosApiError::WithMessage(StatusCode::CONFLICT, message)
+            }
         }
     }
 }

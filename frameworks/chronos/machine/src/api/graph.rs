@@ -1,31 +1,31 @@
 //! `graph`: who runs after whom.
 
 use super::{
+    jobs::{activity, last_run_status},
+    request::{ApiRequest, HandlerResult},
     response,
-    request::{Call, Outcome},
-    jobs::{activity, status},
 };
-use crate::graph::{self, Node};
+use crate::graph::{self, GraphNode};
 use http::StatusCode;
 
-fn nodes(call: &Call<'_>) -> Vec<Node> {
-    let jobs = call.view().state.jobs.iter();
-    let nodes = jobs.map(|(name, job)| Node {
+fn nodes(request: &ApiRequest<'_>) -> Vec<GraphNode> {
+    let jobs = request.view().state.jobs.iter();
+    let nodes = jobs.map(|(name, job)| GraphNode {
         name: name.clone(),
-        status: status(job),
-        activity: activity(call.view(), name),
+        status: last_run_status(job),
+        activity: activity(request.view(), name),
     });
     nodes.collect()
 }
 
 /// `GET graph/csv`
-pub(super) fn csv(call: &Call<'_>) -> Outcome {
-    let text = graph::csv(&call.view().state.graph, nodes(call));
-    Ok(response::text(StatusCode::OK, text).into())
+pub(super) fn csv(request: &ApiRequest<'_>) -> HandlerResult {
+    let body = graph::to_csv(&request.view().state.graph, nodes(request));
+    Ok(response::plain_text(StatusCode::OK, body).into())
 }
 
 /// `GET graph/dot`
-pub(super) fn dot(call: &Call<'_>) -> Outcome {
-    let text = graph::dot(&call.view().state.graph, nodes(call));
-    Ok(response::text(StatusCode::OK, text).into())
+pub(super) fn dot(request: &ApiRequest<'_>) -> HandlerResult {
+    let body = graph::to_dot(&request.view().state.graph, nodes(request));
+    Ok(response::plain_text(StatusCode::OK, body).into())
 }

@@ -1,30 +1,33 @@
 //! `jobs` and `job`: what is defined, and how it goes.
 
 use super::{
+    error::ChronosApiError,
+    request::{ApiRequest, HandlerResult},
     response,
-    request::{Call, Outcome},
-    error::Error,
 };
 use crate::{
     Job,
-    command::{Ask, Orphans, Reply},
+    command::{ChronosCommand, ChronosReply, OrphanPolicy},
     graph::JobName,
-    job::{Shown, Uris},
-    runs::Given,
-    state::View,
+    job::{JobJson, UriFormat},
+    runs::RunOverrides,
+    state::ChronosView,
 };
 use serde_json::{Value, json};
 use std::sync::Arc;
 use tepui_driver_machine::Timestamp;
 
 /// How the last run of a job has ended.
-pub(super) fn status(job: &Job) -> &'static str {
+pub(super) fn last_run_status(job: &Job) -> &'static str {
     // Clients can send any text for a time; one that is none is older than all others.
-    let time = |text: &str| match text {
+    let parse_time = |text: &str| match text {
         "" => None,
         text => Some(text.parse::<Timestamp>().unwrap_or_default()),
     };
-    match (time(&job.tally.last_success), time(&job.tally.last_error)) {
+    match (
+        parse_time(&job.tally.last_success),
+        parse_time(&job.tally.last_error),
+    ) {
         (None, None) => "fresh",
         (success, error) if success > error => "success",
         _ => "failure",
@@ -32,61 +35,72 @@ pub(super) fn status(job: &Job) -> &'static str {
 }
 
 /// What a job does right now.
-pub(super) fn activity(view: &View, job: &JobName) -> String {
+pub(super) fn activity(view: &ChronosView, job: &JobName) -> String {
     let activity = view.activity.get(job).copied();
     activity.unwrap_or_default().to_string()
 }
 
-fn shown<'a>(call: &Call<'_>, job: &'a Job, uris: Uris) -> Shown<'a> {
-    Shown {
+fn to_json<'a>(request: &ApiRequest<'_>, job: &'a Job, uri_format: UriFormat) -> JobJson<'a> {
+    JobJson {
         job,
-        dialect: call.dialect(),
-        uris,
+        api_version: request.api_version(),
+        uri_format,
     }
 }
 
 /// `GET jobs`
-pub(super) fn list(call: &Call<'_>) -> Outcome {
-    let jobs = call.view().state.jobs.values();
-    let jobs: Vec<Shown<'_>> = jobs.map(|it| shown(call, it, Uris::Filled)).collect();
+pub(super) fn list(request: &ApiRequest<'_>) -> HandlerResult {
+    let jobs = request.view().state.jobs.values();
+    let jobs: Vec<JobJson<'_>> = jobs
+        .map(|it| to_json(request, it, UriFormat::Filled))
+        .collect();
     Ok(response::ok(&jobs).into())
 }
 
 /// `GET jobs/search`: by parts of names and commands, whatever their letter case.
-pub(super) fn search(call: &Call<'_>) -> Outcome {
-    let wanted = |name: &str| {
-        let value = call.value(name).filter(|it| !it.is_empty());
+pub(super) fn search(request: &ApiRequest<'_>) -> HandlerResult {
+    let search_term = |name: &str| {
+        let value = request.query_value(name).filter(|it| !it.is_empty());
         value.map(str::to_lowercase)
     };
-    let (name, command, any) = (wanted("name"), wanted("command"), wanted("any"));
-    let (limit, offset) = (call.number("limit", 10)?, call.number("offset", 0)?);
-    let has = |text: &str, part: &Option<String>| {
-        part.as_ref()
+    let (name, command, any) = (
+        search_term("name"),
+        search_term("command"),
+        search_term("any"),
+    );
+    let (limit, offset) = (
+        request.query_int("limit", 10)?,
+        request.query_int("offset", 0)?,
+    );
+    let contains_term = |text: &str, term: &Option<String>| {
+        term.as_ref()
             .is_some_and(|it| text.to_lowercase().contains(it))
     };
-    let fits = |job: &&Arc<Job>| {
-        let fits_both = (name.is_none() || has(&job.name, &name))
-            && (command.is_none() || has(&job.command, &command));
+    let is_match = |job: &&Arc<Job>| {
+        let matches_both = (name.is_none() || contains_term(&job.name, &name))
+            && (command.is_none() || contains_term(&job.command, &command));
         // It adds to the others; alone it keeps nothing away.
-        fits_both || has(&job.name, &any) || has(&job.command, &any)
+        matches_both || contains_term(&job.name, &any) || contains_term(&job.command, &any)
     };
     // An offset below zero takes from the limit.
     let end = usize::try_from(offset.saturating_add(limit)).unwrap_or(0);
     let start = usize::try_from(offset).unwrap_or(0);
-    let jobs = call.view().state.jobs.values().filter(fits);
-    let found = jobs.take(end).skip(start);
-    let found: Vec<Shown<'_>> = found.map(|it| shown(call, it, Uris::Stored)).collect();
-    Ok(response::ok(&found).into())
+    let jobs = request.view().state.jobs.values().filter(is_match);
+    let page = jobs.take(end).skip(start);
+    let page: Vec<JobJson<'_>> = page
+        .map(|it| to_json(request, it, UriFormat::Stored))
+        .collect();
+    Ok(response::ok(&page).into())
 }
 
 /// `GET jobs/summary`
-pub(super) fn summary(call: &Call<'_>) -> Outcome {
-    let jobs = call.view().state.jobs.iter().map(|(name, job)| {
-        let schedule = job.schedule().map(|it| it.text());
+pub(super) fn summary(request: &ApiRequest<'_>) -> HandlerResult {
+    let jobs = request.view().state.jobs.iter().map(|(name, job)| {
+        let schedule = job.schedule().map(|it| it.current_expression());
         json!({
             "name": job.name,
-            "status": status(job),
-            "state": activity(call.view(), name),
+            "status": last_run_status(job),
+            "state": activity(request.view(), name),
             "schedule": schedule.unwrap_or_default(),
             "parents": job.parents(),
             "disabled": job.disabled,
@@ -97,47 +111,51 @@ pub(super) fn summary(call: &Call<'_>) -> Outcome {
 }
 
 /// `GET job/{name}`
-pub(super) fn show(call: &Call<'_>) -> Outcome {
-    Ok(response::ok(&shown(call, call.job()?, Uris::Stored)).into())
+pub(super) fn get(request: &ApiRequest<'_>) -> HandlerResult {
+    Ok(response::ok(&to_json(request, request.job()?, UriFormat::Stored)).into())
 }
 
 /// `DELETE job/{name}`. With `children=refuse` nothing is done when there are some, with `children=detach`
 /// they only lose this parent.
-pub(super) fn delete(call: &Call<'_>) -> Outcome {
-    let orphans = match call.value("children") {
-        None | Some("inherit") => Orphans::Inherit,
-        Some("detach") => Orphans::Detach,
-        Some("refuse") => Orphans::Refuse,
+pub(super) fn delete(request: &ApiRequest<'_>) -> HandlerResult {
+    let orphan_policy = match request.query_value("children") {
+        None | Some("inherit") => OrphanPolicy::Inherit,
+        Some("detach") => OrphanPolicy::Detach,
+        Some("refuse") => OrphanPolicy::Reject,
         Some(other) => {
-            let text = format!("children: expected inherit, detach or refuse, and not '{other}'");
-            return Err(Error::invalid(text));
+            let message =
+                format!("children: expected inherit, detach or refuse, and not '{other}'");
+            return Err(ChronosApiError::bad_request(message));
         }
     };
-    call.order(Ask::Delete(call.name(), orphans))
+    request.submit_no_content(ChronosCommand::DeleteJob(
+        request.path_name(),
+        orphan_policy,
+    ))
 }
 
 /// `PUT job/{name}`: runs it now.
-pub(super) fn start(call: &Call<'_>) -> Outcome {
-    let arguments = call.value("arguments");
+pub(super) fn start(request: &ApiRequest<'_>) -> HandlerResult {
+    let arguments = request.query_value("arguments");
     let arguments = arguments.filter(|it| !it.trim().is_empty());
-    let given = Given {
+    let overrides = RunOverrides {
         arguments: arguments.map(|it| vec![it.to_owned()]),
-        ..Given::default()
+        ..RunOverrides::default()
     };
-    call.order(Ask::Start(call.name(), given))
+    request.submit_no_content(ChronosCommand::StartRun(request.path_name(), overrides))
 }
 
 /// `PUT job/success/{name}`
-pub(super) fn succeed(call: &Call<'_>) -> Outcome {
-    let name = call.name();
-    call.ask(Ask::Succeed(name.clone()), move |reply| {
-        let is_done = reply == Reply::Done;
-        response::bare_text(format!("marked job {name} as successful: {is_done}"))
+pub(super) fn mark_successful(request: &ApiRequest<'_>) -> HandlerResult {
+    let name = request.path_name();
+    request.submit(ChronosCommand::MarkSuccessful(name.clone()), move |reply| {
+        let is_done = reply == ChronosReply::Done;
+        response::text_as_json(format!("marked job {name} as successful: {is_done}"))
     })
 }
 
 /// `GET leader`
-pub(super) fn leader(call: &Call<'_>) -> Outcome {
-    let leader = call.present.leader.as_deref().unwrap_or_default();
+pub(super) fn leader(request: &ApiRequest<'_>) -> HandlerResult {
+    let leader = request.snapshot.leader.as_deref().unwrap_or_default();
     Ok(response::ok(&json!({ "leader": leader })).into())
 }

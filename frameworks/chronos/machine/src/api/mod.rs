@@ -4,37 +4,37 @@
 //! and below `/scheduler` as in 2.4, and hands the request to the file of that noun. What pages ask beside that
 //! is below `/tepui/v1` (`pages`, [`browse`]).
 
-mod response;
-pub mod ui_stream;
 mod calendars;
-mod request;
 mod create_update;
 mod error;
 mod graph;
 mod jobs;
-mod ui_handlers;
+mod request;
+mod response;
 mod routes;
 mod runs;
 mod stats;
+mod ui_handlers;
+pub mod ui_stream;
 mod versions;
 
-pub use response::Answer;
+pub use response::ChronosResponse;
 
-use crate::{Settings, command::Ask, command::Reply, state::View};
+use crate::{ChronosSettings, command::ChronosCommand, command::ChronosReply, state::ChronosView};
 use bytes::Bytes;
-use request::{Call, takes};
-use error::Error;
+use error::ChronosApiError;
 use http::{Method, StatusCode, header};
+use request::{ApiRequest, matches_media_type};
 use routes::Route;
 use tepui_driver_machine::Timestamp;
 
 /// What there is, at one moment.
 #[derive(Clone, Debug)]
-pub struct Present {
+pub struct ChronosSnapshot {
     /// What is stored, and what waits.
-    pub view: View,
+    pub view: ChronosView,
     /// The flags.
-    pub settings: Settings,
+    pub settings: ChronosSettings,
     /// `host:port` of the leader; `None` while there is none.
     pub leader: Option<String>,
     /// The time.
@@ -42,87 +42,89 @@ pub struct Present {
 }
 
 /// What is to be done with a request.
-pub enum Handled {
+pub enum ChronosApiAction {
     /// This is its answer.
-    Answer(Answer),
+    Respond(ChronosResponse),
     /// The machine decides.
-    Ask(Ask, Then),
+    Submit(ChronosCommand, ReplyToResponse),
 }
 
 /// Makes the answer of a reply.
-pub type Then = Box<dyn FnOnce(Reply) -> Answer + Send>;
+pub type ReplyToResponse = Box<dyn FnOnce(ChronosReply) -> ChronosResponse + Send>;
 
-impl From<Answer> for Handled {
-    fn from(answer: Answer) -> Handled {
-        Handled::Answer(answer)
+impl From<ChronosResponse> for ChronosApiAction {
+    fn from(response: ChronosResponse) -> ChronosApiAction {
+        ChronosApiAction::Respond(response)
     }
 }
 
 /// Decides what is to be done with a request. A body for HEAD is left to whoever sends the answer.
-pub fn handle(present: &Present, request: &http::Request<Bytes>) -> Handled {
-    let path = request.uri().path();
+pub fn handle(snapshot: &ChronosSnapshot, http: &http::Request<Bytes>) -> ChronosApiAction {
+    let path = http.uri().path();
     let decoded: Vec<_> = path
         .split('/')
         .filter(|it| !it.is_empty())
         .map(|it| percent_encoding::percent_decode_str(it).decode_utf8_lossy())
         .collect();
     let segments: Vec<&str> = decoded.iter().map(|it| &**it).collect();
-    let (routes, is_old, below) = match &segments[..] {
+    let (routes, is_v2, subpath) = match &segments[..] {
         // People are led to the pages for them.
-        [] if takes(request.headers(), header::ACCEPT, "text/html") => {
-            return response::found("/ui/").into();
+        [] if matches_media_type(http.headers(), header::ACCEPT, "text/html") => {
+            return response::redirect("/ui/").into();
         }
         ["ping"] => return response::pong().into(),
-        ["scheduler", below @ ..] => (routes::CHRONOS, true, below),
-        ["v1", "scheduler", below @ ..] => (routes::CHRONOS, false, below),
-        ["tepui", "v1", below @ ..] => (routes::PAGES, false, below),
+        ["scheduler", subpath @ ..] => (routes::CHRONOS_ROUTES, true, subpath),
+        ["v1", "scheduler", subpath @ ..] => (routes::CHRONOS_ROUTES, false, subpath),
+        ["tepui", "v1", subpath @ ..] => (routes::UI_ROUTES, false, subpath),
         _ => return response::empty(StatusCode::NOT_FOUND).into(),
     };
-    let Some((route, names)) = routes::find(routes, below, is_old) else {
+    let Some((route, path_params)) = routes::find(routes, subpath, is_v2) else {
         return response::empty(StatusCode::NOT_FOUND).into();
     };
-    if request.method() == Method::OPTIONS {
-        return response::allow(StatusCode::OK, &route.allowed(is_old)).into();
+    if http.method() == Method::OPTIONS {
+        return response::with_allow_header(StatusCode::OK, &route.allow_header(is_v2)).into();
     }
-    let query = request.uri().query().unwrap_or_default();
-    let call = Call {
-        present,
-        is_old,
-        request,
-        names,
+    let query = http.uri().query().unwrap_or_default();
+    let api_request = ApiRequest {
+        snapshot,
+        is_v2,
+        http,
+        path_params,
         query: form_urlencoded::parse(query.as_bytes())
             .into_owned()
             .collect(),
     };
-    let handled = fit(route, is_old, request).and_then(|handler| handler(&call));
-    handled.unwrap_or_else(|error| Handled::Answer(error.answer(is_old)))
+    let result = select_handler(route, is_v2, http).and_then(|handler| handler(&api_request));
+    result.unwrap_or_else(|error| ChronosApiAction::Respond(error.into_response(is_v2)))
 }
 
 /// Who answers.
 ///
 /// # Errors
 /// 405, 415 and 406: nobody does so, of this, or in a way that the client understands.
-fn fit(
+fn select_handler(
     route: &Route,
-    is_old: bool,
+    is_v2: bool,
     request: &http::Request<Bytes>,
-) -> Result<routes::Handler, Error> {
+) -> Result<routes::Handler, ChronosApiError> {
     let (method, headers) = (request.method().as_str(), request.headers());
-    let Some(handler) = route.handler(method, is_old) else {
-        return Err(Error::NotAllowed(route.allowed(is_old)));
+    let Some(handler) = route.handler(method, is_v2) else {
+        return Err(ChronosApiError::MethodNotAllowed(route.allow_header(is_v2)));
     };
     // A body has to say what it is; what says something else is refused even without one.
     let content_type = headers.get(header::CONTENT_TYPE);
-    let is_nothing = route.takes_nothing() && request.body().is_empty();
+    let may_omit_type = route.is_body_optional() && request.body().is_empty();
     let is_json = match content_type.and_then(|it| it.to_str().ok()) {
-        Some(given) => route.takes(given),
-        None => content_type.is_none() && (method != "POST" || is_nothing),
+        Some(media_type) => route.accepts_content_type(media_type),
+        None => content_type.is_none() && (method != "POST" || may_omit_type),
     };
     if !is_json {
-        return Err(Error::Bare(StatusCode::UNSUPPORTED_MEDIA_TYPE));
+        return Err(ChronosApiError::StatusOnly(
+            StatusCode::UNSUPPORTED_MEDIA_TYPE,
+        ));
     }
-    match takes(headers, header::ACCEPT, route.makes()) {
+    match matches_media_type(headers, header::ACCEPT, route.response_content_type()) {
         true => Ok(handler),
-        false => Err(Error::Bare(StatusCode::NOT_ACCEPTABLE)),
+        false => Err(ChronosApiError::StatusOnly(StatusCode::NOT_ACCEPTABLE)),
     }
 }

@@ -1,13 +1,13 @@
 //! One request on its way to its answer.
 
-use super::{Handled, Present, response::Answer, error::Error};
+use super::{ChronosApiAction, ChronosSnapshot, error::ChronosApiError, response::ChronosResponse};
 use crate::{
     Job,
-    command::{Ask, Reply},
+    command::{ChronosCommand, ChronosReply},
     graph::JobName,
-    job::Dialect,
+    job::ChronosApiVersion,
     runs::RunId,
-    state::View,
+    state::ChronosView,
 };
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, StatusCode};
@@ -16,71 +16,75 @@ use std::sync::Arc;
 use tepui_driver_machine::Timestamp;
 
 /// What a handler has: the request, what its path says, and what there is.
-pub(super) struct Call<'a> {
-    pub(super) present: &'a Present,
+pub(super) struct ApiRequest<'a> {
+    pub(super) snapshot: &'a ChronosSnapshot,
     /// Below `/scheduler`, as 2.4 had it.
-    pub(super) is_old: bool,
-    pub(super) request: &'a http::Request<Bytes>,
+    pub(super) is_v2: bool,
+    pub(super) http: &'a http::Request<Bytes>,
     /// What the path has for each name in braces.
-    pub(super) names: Vec<String>,
+    pub(super) path_params: Vec<String>,
     /// Decoded.
     pub(super) query: Vec<(String, String)>,
 }
 
 /// What a handler says.
-pub(super) type Outcome = Result<Handled, Error>;
+pub(super) type HandlerResult = Result<ChronosApiAction, ChronosApiError>;
 
-impl Call<'_> {
+impl ApiRequest<'_> {
     /// Whose words it is in.
-    pub(super) fn dialect(&self) -> Dialect {
-        if self.is_old {
-            Dialect::V2
+    pub(super) fn api_version(&self) -> ChronosApiVersion {
+        if self.is_v2 {
+            ChronosApiVersion::V2
         } else {
-            Dialect::V3
+            ChronosApiVersion::V3
         }
     }
 
-    pub(super) fn view(&self) -> &View {
-        &self.present.view
+    pub(super) fn view(&self) -> &ChronosView {
+        &self.snapshot.view
     }
 
     /// The first value of a parameter.
-    pub(super) fn value(&self, name: &str) -> Option<&str> {
-        let mut found = self.query.iter().filter(|(key, _)| key == name);
-        found.next().map(|(_, value)| value.as_str())
+    pub(super) fn query_value(&self, name: &str) -> Option<&str> {
+        let mut matching = self.query.iter().filter(|(key, _)| key == name);
+        matching.next().map(|(_, value)| value.as_str())
     }
 
     /// A parameter that is a number. An empty one is none.
     ///
     /// # Errors
     /// 404 without a body, as in the original, whose numbers have 32 bits.
-    pub(super) fn number(&self, name: &str, default: i32) -> Result<i32, Error> {
-        match self.value(name).filter(|it| !it.is_empty()) {
+    pub(super) fn query_int(&self, name: &str, default: i32) -> Result<i32, ChronosApiError> {
+        match self.query_value(name).filter(|it| !it.is_empty()) {
             None => Ok(default),
-            Some(text) => text.parse().map_err(|_| Error::Bare(StatusCode::NOT_FOUND)),
+            Some(text) => text
+                .parse()
+                .map_err(|_| ChronosApiError::StatusOnly(StatusCode::NOT_FOUND)),
         }
     }
 
     /// What the path has for its first name in braces.
-    pub(super) fn name(&self) -> JobName {
-        self.names.first().map_or("", |it| it).into()
+    pub(super) fn path_name(&self) -> JobName {
+        self.path_params.first().map_or("", |it| it).into()
     }
 
     /// The run or the version of that job whose time, or whole id, is the second name: `what` says which.
     ///
     /// # Errors
     /// 400: it is no such time.
-    pub(super) fn stamped(&self, what: &str) -> Result<RunId, Error> {
-        let text = self.names.get(1).map_or("", |it| it);
+    pub(super) fn path_id(&self, kind: &str) -> Result<RunId, ChronosApiError> {
+        let text = self.path_params.get(1).map_or("", |it| it);
         // Lists call a run `backup@1797000000123`.
-        let of_job = text.strip_prefix(&*self.name());
-        let time = of_job.and_then(|it| it.strip_prefix('@')).unwrap_or(text);
+        let after_job_name = text.strip_prefix(&*self.path_name());
+        let time = after_job_name
+            .and_then(|it| it.strip_prefix('@'))
+            .unwrap_or(text);
         let at = time.parse().map_err(|_| {
-            let text = format!("'{text}' is no {what}: expected a number like 1797000000123");
-            Error::invalid(text)
+            let text = format!("'{text}' is no {kind}: expected a number like 1797000000123");
+            ChronosApiError::bad_request(text)
         })?;
         Ok(RunId {
-            job: self.name(),
+            job: self.path_name(),
             at: Timestamp(at),
         })
     }
@@ -89,59 +93,61 @@ impl Call<'_> {
     ///
     /// # Errors
     /// 400: there is none.
-    pub(super) fn job(&self) -> Result<&Arc<Job>, Error> {
-        let name = self.name();
+    pub(super) fn job(&self) -> Result<&Arc<Job>, ChronosApiError> {
+        let name = self.path_name();
         let job = self.view().state.jobs.get(&name);
-        job.ok_or_else(|| Error::invalid(format!("Job '{name}' not found")))
+        job.ok_or_else(|| ChronosApiError::bad_request(format!("Job '{name}' not found")))
     }
 
     /// The body as JSON.
     ///
     /// # Errors
     /// 400: it is none.
-    pub(super) fn json<T: DeserializeOwned>(&self) -> Result<T, Error> {
-        let body = self.request.body();
+    pub(super) fn parse_body<T: DeserializeOwned>(&self) -> Result<T, ChronosApiError> {
+        let body = self.http.body();
         serde_json::from_slice(body).map_err(|error| match body.is_empty() {
-            true => Error::invalid("the request has no body"),
-            false => Error::invalid(format!("the body cannot be read: {error}")),
+            true => ChronosApiError::bad_request("the request has no body"),
+            false => ChronosApiError::bad_request(format!("the body cannot be read: {error}")),
         })
     }
 
     /// Has the machine decide. `then` makes the answer when it agrees.
-    pub(super) fn ask(
+    pub(super) fn submit(
         &self,
-        ask: Ask,
-        then: impl FnOnce(Reply) -> Answer + Send + 'static,
-    ) -> Outcome {
-        let is_old = self.is_old;
-        let then = move |reply| match reply {
-            Reply::Refused(refusal) => Error::from(refusal).answer(is_old),
-            reply => then(reply),
+        command: ChronosCommand,
+        to_response: impl FnOnce(ChronosReply) -> ChronosResponse + Send + 'static,
+    ) -> HandlerResult {
+        let is_v2 = self.is_v2;
+        let to_response = move |reply| match reply {
+            ChronosReply::Rejected(rejection) => {
+                ChronosApiError::from(rejection).into_response(is_v2)
+            }
+            reply => to_response(reply),
         };
-        Ok(Handled::Ask(ask, Box::new(then)))
+        Ok(ChronosApiAction::Submit(command, Box::new(to_response)))
     }
 
     /// The same where there is nothing to say about what was done.
-    pub(super) fn order(&self, ask: Ask) -> Outcome {
-        self.ask(ask, |_| super::response::done())
+    pub(super) fn submit_no_content(&self, command: ChronosCommand) -> HandlerResult {
+        self.submit(command, |_| super::response::no_content())
     }
 }
 
 /// Whether a list of media types has one, also by `*`. No list has all.
-pub(super) fn takes(headers: &HeaderMap, name: HeaderName, media: &str) -> bool {
-    let (kind, _) = media.split_once('/').unwrap_or((media, ""));
-    let mut given = headers.get_all(name).iter().peekable();
-    if given.peek().is_none() {
+pub(super) fn matches_media_type(headers: &HeaderMap, name: HeaderName, media_type: &str) -> bool {
+    let (main_type, _) = media_type.split_once('/').unwrap_or((media_type, ""));
+    let mut values = headers.get_all(name).iter().peekable();
+    if values.peek().is_none() {
         return true;
     }
-    let ranges = given.filter_map(|it| it.to_str().ok());
+    let ranges = values.filter_map(|it| it.to_str().ok());
     ranges.flat_map(|it| it.split(',')).any(|range| {
         let mut parts = range.split(';').map(str::trim);
         let name = parts.next().unwrap_or_default();
-        let is_refused = parts.any(|it| matches!(it, "q=0" | "q=0.0"));
-        let fits = name.eq_ignore_ascii_case(media)
+        let is_excluded = parts.any(|it| matches!(it, "q=0" | "q=0.0"));
+        let is_match = name.eq_ignore_ascii_case(media_type)
             || matches!(name, "*/*" | "*" | "")
-            || name.strip_suffix("/*") == Some(kind);
-        fits && !is_refused
+            || name.strip_suffix("/*") == Some(main_type);
+        is_match && !is_excluded
     })
 }

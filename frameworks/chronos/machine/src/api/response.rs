@@ -5,72 +5,76 @@ use http::{HeaderValue, Response, StatusCode, header};
 use serde::Serialize;
 
 /// What a client gets.
-pub type Answer = Response<Bytes>;
+pub type ChronosResponse = Response<Bytes>;
 
 const JSON: &str = "application/json";
 
 /// 200 with JSON.
-pub(super) fn ok(body: &(impl Serialize + ?Sized)) -> Answer {
+pub(super) fn ok(body: &(impl Serialize + ?Sized)) -> ChronosResponse {
     json(StatusCode::OK, body)
 }
 
 /// A body of JSON.
-pub(super) fn json(status: StatusCode, body: &(impl Serialize + ?Sized)) -> Answer {
+pub(super) fn json(status: StatusCode, body: &(impl Serialize + ?Sized)) -> ChronosResponse {
     // Plain data with texts as keys cannot fail.
-    typed(status, JSON, serde_json::to_vec(body).unwrap_or_default())
+    with_content_type(status, JSON, serde_json::to_vec(body).unwrap_or_default())
 }
 
 /// 204. Chronos names a type also for nothing.
-pub(super) fn done() -> Answer {
-    typed(StatusCode::NO_CONTENT, JSON, Vec::new())
+pub(super) fn no_content() -> ChronosResponse {
+    with_content_type(StatusCode::NO_CONTENT, JSON, Vec::new())
 }
 
 /// 200 with a text that is called JSON, as Chronos does.
-pub(super) fn bare_text(text: String) -> Answer {
-    typed(StatusCode::OK, JSON, text.into())
+pub(super) fn text_as_json(text: String) -> ChronosResponse {
+    with_content_type(StatusCode::OK, JSON, text.into())
 }
 
 /// A body of text.
-pub(super) fn text(status: StatusCode, text: String) -> Answer {
-    typed(status, "text/plain", text.into())
+pub(super) fn plain_text(status: StatusCode, text: String) -> ChronosResponse {
+    with_content_type(status, "text/plain", text.into())
 }
 
 /// The answer to `/ping`.
-pub(super) fn pong() -> Answer {
+pub(super) fn pong() -> ChronosResponse {
     let content_type = "text/plain;charset=iso-8859-1";
-    typed(StatusCode::OK, content_type, b"pong\n".to_vec())
+    with_content_type(StatusCode::OK, content_type, b"pong\n".to_vec())
 }
 
 /// A status and nothing else.
-pub(super) fn empty(status: StatusCode) -> Answer {
-    let mut answer = Response::new(Bytes::new());
-    *answer.status_mut() = status;
-    answer
+pub(super) fn empty(status: StatusCode) -> ChronosResponse {
+    let mut response = Response::new(Bytes::new());
+    *response.status_mut() = status;
+    response
 }
 
 /// 302: what is asked for is there.
-pub(super) fn found(place: &'static str) -> Answer {
-    let mut answer = empty(StatusCode::FOUND);
-    let place = HeaderValue::from_static(place);
-    answer.headers_mut().insert(header::LOCATION, place);
-    answer
+pub(super) fn redirect(location: &'static str) -> ChronosResponse {
+    let mut response = empty(StatusCode::FOUND);
+    let location = HeaderValue::from_static(location);
+    response.headers_mut().insert(header::LOCATION, location);
+    response
 }
 
 /// A status with what may be done there.
-pub(super) fn allow(status: StatusCode, methods: &str) -> Answer {
-    let mut answer = empty(status);
+pub(super) fn with_allow_header(status: StatusCode, methods: &str) -> ChronosResponse {
+    let mut response = empty(status);
     if let Ok(methods) = HeaderValue::from_str(methods) {
-        answer.headers_mut().insert(header::ALLOW, methods);
+        response.headers_mut().insert(header::ALLOW, methods);
     }
-    answer
+    response
 }
 
-fn typed(status: StatusCode, content_type: &'static str, body: Vec<u8>) -> Answer {
-    let mut answer = Response::new(Bytes::from(body));
-    *answer.status_mut() = status;
+fn with_content_type(
+    status: StatusCode,
+    content_type: &'static str,
+    body: Vec<u8>,
+) -> ChronosResponse {
+    let mut response = Response::new(Bytes::from(body));
+    *response.status_mut() = status;
     let content_type = HeaderValue::from_static(content_type);
-    answer
+    response
         .headers_mut()
         .insert(header::CONTENT_TYPE, content_type);
-    answer
+    response
 }

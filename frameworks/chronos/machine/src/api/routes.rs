@@ -1,212 +1,223 @@
 //! Paths below the prefix, what may be done there, and who answers.
 
 use super::{
-    calendars,
-    request::{Call, Outcome},
-    create_update, graph, jobs, ui_handlers, runs, stats, versions,
+    calendars, create_update, graph, jobs,
+    request::{ApiRequest, HandlerResult},
+    runs, stats, ui_handlers, versions,
 };
 
 /// Answers a request.
-pub(super) type Handler = fn(&Call<'_>) -> Outcome;
+pub(super) type Handler = fn(&ApiRequest<'_>) -> HandlerResult;
 
 /// A path and what may be done there.
 pub(super) struct Route {
     /// Segments in braces stand for any one.
     path: &'static str,
     /// Who reads has HEAD, too.
-    methods: &'static [Way],
-    kind: Kind,
+    methods: &'static [MethodHandler],
+    content_policy: ContentPolicy,
 }
 
 /// Who answers to a method, and whether only 2.4 had it.
-struct Way(&'static str, Handler, bool);
+struct MethodHandler(&'static str, Handler, bool);
 
 #[derive(Clone, Copy, PartialEq)]
-enum Kind {
+enum ContentPolicy {
     /// JSON in, JSON out.
-    Plain,
+    Json,
     /// The same, and other names for JSON are taken as well.
-    Lenient,
+    LenientJson,
     /// Text out.
-    Text,
+    TextResponse,
     /// A body may be left out, and its type with it.
-    Free,
+    OptionalBody,
     /// Nobody looks at a body, whatever its type.
-    Deaf,
+    IgnoreBody,
 }
 
-const fn way(method: &'static str, handler: Handler) -> Way {
-    Way(method, handler, false)
+const fn on(method: &'static str, handler: Handler) -> MethodHandler {
+    MethodHandler(method, handler, false)
 }
 
-const fn old(method: &'static str, handler: Handler) -> Way {
-    Way(method, handler, true)
+const fn on_v2(method: &'static str, handler: Handler) -> MethodHandler {
+    MethodHandler(method, handler, true)
 }
 
-const fn route(path: &'static str, methods: &'static [Way]) -> Route {
+const fn route(path: &'static str, methods: &'static [MethodHandler]) -> Route {
     Route {
         path,
         methods,
-        kind: Kind::Plain,
+        content_policy: ContentPolicy::Json,
     }
 }
 
-const fn deaf(path: &'static str, methods: &'static [Way]) -> Route {
+const fn bodyless_route(path: &'static str, methods: &'static [MethodHandler]) -> Route {
     Route {
-        kind: Kind::Deaf,
+        content_policy: ContentPolicy::IgnoreBody,
         ..route(path, methods)
     }
 }
 
 /// Below `/tepui/v1`.
-pub(super) const PAGES: &[Route] = &[
-    route("coming/{name}", &[way("GET", ui_handlers::coming)]),
-    route("timeline", &[way("GET", ui_handlers::timeline)]),
-    route("preview", &[way("POST", ui_handlers::preview)]),
-    route("job", &[way("POST", ui_handlers::create)]),
-    route("job/{name}", &[way("PUT", ui_handlers::replace)]),
+pub(super) const UI_ROUTES: &[Route] = &[
+    route("coming/{name}", &[on("GET", ui_handlers::next_runs)]),
+    route("timeline", &[on("GET", ui_handlers::timeline)]),
+    route("preview", &[on("POST", ui_handlers::preview)]),
+    route("job", &[on("POST", ui_handlers::create)]),
+    route("job/{name}", &[on("PUT", ui_handlers::replace)]),
     route(
         "disabled/{name}",
-        &[way("PUT", ui_handlers::disable), way("DELETE", ui_handlers::enable)],
+        &[
+            on("PUT", ui_handlers::disable),
+            on("DELETE", ui_handlers::enable),
+        ],
     ),
 ];
 
 /// Chronos' own. The first that fits counts.
-pub(super) const CHRONOS: &[Route] = &[
+pub(super) const CHRONOS_ROUTES: &[Route] = &[
     route("", &[]),
     route(
         "iso8601",
         &[
-            way("POST", create_update::scheduled),
-            old("PUT", create_update::scheduled),
+            on("POST", create_update::define_scheduled),
+            on_v2("PUT", create_update::define_scheduled),
         ],
     ),
     Route {
-        kind: Kind::Lenient,
+        content_policy: ContentPolicy::LenientJson,
         ..route(
             "dependency",
-            &[way("POST", create_update::dependent), old("PUT", create_update::replaced)],
+            &[
+                on("POST", create_update::define_dependent),
+                on_v2("PUT", create_update::replace_dependent),
+            ],
         )
     },
-    route("preview", &[way("POST", create_update::preview)]),
-    route("calendars", &[way("GET", calendars::list)]),
+    route("preview", &[on("POST", create_update::preview)]),
+    route("calendars", &[on("GET", calendars::list)]),
     route(
         "calendars/{name}",
         &[
-            way("GET", calendars::show),
-            way("PUT", calendars::close),
-            way("DELETE", calendars::open),
+            on("GET", calendars::get),
+            on("PUT", calendars::put),
+            on("DELETE", calendars::delete),
         ],
     ),
-    route("jobs", &[way("GET", jobs::list)]),
-    route("jobs/search", &[way("GET", jobs::search)]),
-    route("jobs/summary", &[way("GET", jobs::summary)]),
+    route("jobs", &[on("GET", jobs::list)]),
+    route("jobs/search", &[on("GET", jobs::search)]),
+    route("jobs/summary", &[on("GET", jobs::summary)]),
     route(
         "job/{name}",
         &[
-            way("GET", jobs::show),
-            way("DELETE", jobs::delete),
-            way("PUT", jobs::start),
+            on("GET", jobs::get),
+            on("DELETE", jobs::delete),
+            on("PUT", jobs::start),
         ],
     ),
-    route("job/success/{name}", &[way("PUT", jobs::succeed)]),
-    route("job/stat/{name}", &[way("GET", stats::of_job)]),
+    route("job/success/{name}", &[on("PUT", jobs::mark_successful)]),
+    route("job/stat/{name}", &[on("GET", stats::job_stats)]),
     Route {
-        kind: Kind::Free,
+        content_policy: ContentPolicy::OptionalBody,
         ..route(
             "job/{name}/runs",
-            &[way("GET", runs::list), way("POST", runs::create)],
+            &[on("GET", runs::list), on("POST", runs::create)],
         )
     },
     route(
         "job/{name}/runs/{run}",
-        &[way("PUT", runs::repeat), way("DELETE", runs::stop)],
+        &[on("PUT", runs::retry), on("DELETE", runs::stop)],
     ),
-    route("job/{name}/versions", &[way("GET", versions::list)]),
+    route("job/{name}/versions", &[on("GET", versions::list)]),
     route(
         "job/{name}/versions/{version}",
-        &[way("GET", versions::show), way("PUT", versions::restore)],
+        &[on("GET", versions::get), on("PUT", versions::restore)],
     ),
     route(
         "job/{name}/task/{task}/progress",
-        &[way("POST", runs::progress)],
+        &[on("POST", runs::report_progress)],
     ),
-    deaf("task/all", &[old("DELETE", runs::cancel)]),
-    deaf("task/kill/{name}", &[way("DELETE", runs::kill)]),
-    route("task/{task}", &[old("PUT", runs::report)]),
+    bodyless_route("task/all", &[on_v2("DELETE", runs::cancel_queued)]),
+    bodyless_route("task/kill/{name}", &[on("DELETE", runs::kill_tasks)]),
+    route("task/{task}", &[on_v2("PUT", runs::report_async_result)]),
     Route {
-        kind: Kind::Text,
-        ..route("graph/dot", &[way("GET", graph::dot)])
+        content_policy: ContentPolicy::TextResponse,
+        ..route("graph/dot", &[on("GET", graph::dot)])
     },
     Route {
-        kind: Kind::Text,
-        ..route("graph/csv", &[way("GET", graph::csv)])
+        content_policy: ContentPolicy::TextResponse,
+        ..route("graph/csv", &[on("GET", graph::csv)])
     },
-    deaf("stats/{percentile}", &[way("GET", stats::of_all)]),
-    deaf("leader", &[way("GET", jobs::leader)]),
+    bodyless_route("stats/{percentile}", &[on("GET", stats::rank_jobs)]),
+    bodyless_route("leader", &[on("GET", jobs::leader)]),
 ];
 
 /// In the order in which the original names them.
-const METHODS: [&str; 6] = ["HEAD", "DELETE", "POST", "GET", "OPTIONS", "PUT"];
+const ALLOW_HEADER_ORDER: [&str; 6] = ["HEAD", "DELETE", "POST", "GET", "OPTIONS", "PUT"];
 
 impl Route {
     /// What answers to a method.
-    pub(super) fn handler(&self, method: &str, is_old: bool) -> Option<Handler> {
+    pub(super) fn handler(&self, method: &str, is_v2: bool) -> Option<Handler> {
         let method = if method == "HEAD" { "GET" } else { method };
-        let mut ways = self.methods.iter();
-        let found = ways.find(|Way(name, _, only_old)| *name == method && (is_old || !only_old));
-        found.map(|Way(_, handler, _)| *handler)
+        let mut handlers = self.methods.iter();
+        let found = handlers
+            .find(|MethodHandler(name, _, is_v2_only)| *name == method && (is_v2 || !is_v2_only));
+        found.map(|MethodHandler(_, handler, _)| *handler)
     }
 
     /// What may be done there, as in the header `Allow`.
-    pub(super) fn allowed(&self, is_old: bool) -> String {
-        let is_allowed = |it: &&&str| **it == "OPTIONS" || self.handler(it, is_old).is_some();
-        let allowed: Vec<&str> = METHODS.iter().filter(is_allowed).copied().collect();
+    pub(super) fn allow_header(&self, is_v2: bool) -> String {
+        let is_allowed = |it: &&&str| **it == "OPTIONS" || self.handler(it, is_v2).is_some();
+        let allowed: Vec<&str> = ALLOW_HEADER_ORDER
+            .iter()
+            .filter(is_allowed)
+            .copied()
+            .collect();
         allowed.join(",")
     }
 
     /// Whether bodies may be of this type.
-    pub(super) fn takes(&self, content_type: &str) -> bool {
+    pub(super) fn accepts_content_type(&self, content_type: &str) -> bool {
         let name = content_type.split(';').next().unwrap_or_default().trim();
         let name = name.to_ascii_lowercase();
         let is_json = name == "application/json";
-        let is_nearly = name.ends_with("/json") || name.ends_with("+json");
-        match self.kind {
-            Kind::Deaf => true,
-            Kind::Lenient => is_json || is_nearly || name == "text/javascript",
+        let is_json_like = name.ends_with("/json") || name.ends_with("+json");
+        match self.content_policy {
+            ContentPolicy::IgnoreBody => true,
+            ContentPolicy::LenientJson => is_json || is_json_like || name == "text/javascript",
             _ => is_json,
         }
     }
 
     /// Whether who sends nothing need not say of what type that is.
-    pub(super) fn takes_nothing(&self) -> bool {
-        self.kind == Kind::Free
+    pub(super) fn is_body_optional(&self) -> bool {
+        self.content_policy == ContentPolicy::OptionalBody
     }
 
     /// The type of its answers.
-    pub(super) fn makes(&self) -> &'static str {
-        match self.kind {
-            Kind::Text => "text/plain",
+    pub(super) fn response_content_type(&self) -> &'static str {
+        match self.content_policy {
+            ContentPolicy::TextResponse => "text/plain",
             _ => "application/json",
         }
     }
 
     /// What the path has for each name in braces, if it is one of this route.
-    fn find(&self, path: &[&str]) -> Option<Vec<String>> {
+    fn match_path(&self, path: &[&str]) -> Option<Vec<String>> {
         let parts = self.path.split('/').filter(|it| !it.is_empty());
         let parts: Vec<&str> = parts.collect();
         if parts.len() != path.len() {
             return None;
         }
-        let mut names = Vec::new();
-        for (wanted, given) in parts.iter().zip(path) {
-            match wanted.starts_with('{') {
-                true => names.push((*given).to_owned()),
-                false if wanted != given => return None,
+        let mut path_params = Vec::new();
+        for (pattern, segment) in parts.iter().zip(path) {
+            match pattern.starts_with('{') {
+                true => path_params.push((*segment).to_owned()),
+                false if pattern != segment => return None,
                 false => {}
             }
         }
-        Some(names)
+        Some(path_params)
     }
 }
 
@@ -214,13 +225,13 @@ impl Route {
 pub(super) fn find(
     routes: &'static [Route],
     path: &[&str],
-    is_old: bool,
+    is_v2: bool,
 ) -> Option<(&'static Route, Vec<String>)> {
     routes.iter().find_map(|route| {
-        let names = route.find(path)?;
+        let path_params = route.match_path(path)?;
         // What only 2.4 had is not there at all in 3.0.
-        let mut ways = route.methods.iter();
-        let is_there = is_old || route.methods.is_empty() || ways.any(|it| !it.2);
-        is_there.then_some((route, names))
+        let mut handlers = route.methods.iter();
+        let is_available = is_v2 || route.methods.is_empty() || handlers.any(|it| !it.2);
+        is_available.then_some((route, path_params))
     })
 }

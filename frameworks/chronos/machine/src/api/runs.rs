@@ -1,17 +1,18 @@
 //! What was run, what runs and what waits; and what can be done about it.
 
 use super::{
-    Present, response,
-    ui_stream::word,
-    request::{Call, Outcome},
-    error::Error,
+    ChronosSnapshot,
+    error::ChronosApiError,
+    request::{ApiRequest, HandlerResult},
+    response,
+    ui_stream::run_status,
 };
 use crate::{
-    command::{Ask, Reply},
+    command::{ChronosCommand, ChronosReply},
     graph::JobName,
+    runs::{DueTimes, Run, RunCause, RunId, RunOverrides, RunState},
+    state::ChronosView,
     urls,
-    runs::{Cause, Due, Given, Run, RunId, State},
-    state::View,
 };
 use http::StatusCode;
 use serde_json::{Map, Value, json};
@@ -19,89 +20,93 @@ use tepui_driver_machine::{Timestamp, storage_quota};
 
 /// `GET job/{name}/runs`: those that are remembered, the latest first, and why each one waits. One for which there is no
 /// room yet is shown, too; it gets its id when there is.
-pub(super) fn list(call: &Call<'_>) -> Outcome {
-    let job = call.job()?;
-    let (view, name) = (call.view(), call.name());
-    let shown = |run: &Run| {
-        let mut value = shown(view, &name, run);
-        link(&mut value, run, call.present);
+pub(super) fn list(request: &ApiRequest<'_>) -> HandlerResult {
+    let job = request.job()?;
+    let (view, name) = (request.view(), request.path_name());
+    let to_json = |run: &Run| {
+        let mut value = run_to_json(view, &name, run);
+        add_links(&mut value, run, request.snapshot);
         value
     };
-    let due = job.schedule().and_then(|it| it.due());
-    let held = due.filter(|_| view.held.contains(&name)).map(|at| {
-        let id = RunId {
-            job: name.clone(),
-            at,
-        };
-        let run = Run::new(id, Cause::Schedule(Due::at(at)), None);
-        let mut value = shown(&run);
-        value["waitsFor"] = json!({ "kind": "role", "reason": storage_quota::FULL });
-        value
-    });
+    let due = job.schedule().and_then(|it| it.next_due());
+    let deferred = due
+        .filter(|_| view.quota_blocked_jobs.contains(&name))
+        .map(|at| {
+            let id = RunId {
+                job: name.clone(),
+                at,
+            };
+            let run = Run::new(id, RunCause::Schedule(DueTimes::at(at)), None);
+            let mut value = to_json(&run);
+            value["waitsFor"] =
+                json!({ "kind": "role", "reason": storage_quota::QUOTA_FULL_MESSAGE });
+            value
+        });
     let runs = view.state.runs_of(&name).rev();
-    let runs = runs.map(|it| shown(it));
-    let runs: Vec<Value> = held.into_iter().chain(runs).collect();
+    let runs = runs.map(|it| to_json(it));
+    let runs: Vec<Value> = deferred.into_iter().chain(runs).collect();
     Ok(response::ok(&runs).into())
 }
 
-fn shown(view: &View, job: &JobName, run: &Run) -> Value {
+fn run_to_json(view: &ChronosView, job: &JobName, run: &Run) -> Value {
     // Plain data with texts as keys cannot fail.
     let mut value = serde_json::to_value(run).unwrap_or_default();
-    value["status"] = word(run).into();
-    if let (Some(run_of), false) = (value.as_object_mut(), run.given.is_nothing()) {
-        run_of.remove("given");
-        let Given {
+    value["status"] = run_status(run).into();
+    if let (Some(object), false) = (value.as_object_mut(), run.given.is_empty()) {
+        object.remove("given");
+        let RunOverrides {
             arguments,
             environment_variables,
         } = &run.given;
         if let Some(arguments) = arguments {
-            run_of.insert("arguments".into(), arguments.join(" ").into());
+            object.insert("arguments".into(), arguments.join(" ").into());
         }
         if !environment_variables.is_empty() {
             let variables = json!(environment_variables);
-            run_of.insert("environmentVariables".into(), variables);
+            object.insert("environmentVariables".into(), variables);
         }
     }
-    let exit_status = run.attempt().and_then(|it| it.exit_status());
+    let exit_status = run.last_attempt().and_then(|it| it.exit_status());
     if let Some(status) = exit_status {
         value["exitStatus"] = status.into();
     }
-    if let State::Waiting { until } = run.state {
-        value["waitsFor"] = reason(view, job, run, until);
+    if let RunState::Waiting { until } = run.state {
+        value["waitsFor"] = wait_reason(view, job, run, until);
     }
     value
 }
 
 /// Adds where people see the run, and where the output of each attempt is.
-fn link(value: &mut Value, run: &Run, present: &Present) {
-    let url = &present.settings.webui_url;
-    let framework = present.view.framework_id.as_deref();
-    let Some(framework) = framework.filter(|_| run.has_begun()) else {
+fn add_links(value: &mut Value, run: &Run, snapshot: &ChronosSnapshot) {
+    let url = &snapshot.settings.webui_url;
+    let framework = snapshot.view.framework_id.as_deref();
+    let Some(framework) = framework.filter(|_| run.has_started()) else {
         return;
     };
-    value["page"] = urls::page(url, &run.id).into();
+    value["page"] = urls::run_page(url, &run.id).into();
     for (number, attempt) in run.attempts.iter().enumerate() {
         for name in ["stdout", "stderr"] {
-            value["attempts"][number][name] = urls::file(url, framework, attempt, name).into();
+            value["attempts"][number][name] =
+                urls::sandbox_file(url, framework, attempt, name).into();
         }
     }
 }
 
 /// Why a run waits: `attempt`, `run`, `role` or `offers`, with what is known about it.
-fn reason(view: &View, job: &JobName, run: &Run, until: Option<Timestamp>) -> Value {
+fn wait_reason(view: &ChronosView, job: &JobName, run: &Run, until: Option<Timestamp>) -> Value {
     if let Some(until) = until {
         return json!({ "kind": "attempt", "until": until });
     }
-    let is_alone = view.state.jobs.get(job).is_none_or(|it| !it.concurrent);
+    let is_exclusive = view.state.jobs.get(job).is_none_or(|it| !it.concurrent);
     let mut others = view.state.runs_of(job).filter(|it| it.id != run.id);
-    let other = others.find(|it| !it.is_over() && (it.has_begun() || it.id < run.id));
-    if let Some(other) = other.filter(|_| is_alone && !run.has_begun()) {
-        return json!({ "kind": "run", "run": other.id });
+    let blocking_run = others.find(|it| !it.is_finished() && (it.has_started() || it.id < run.id));
+    if let Some(blocking_run) = blocking_run.filter(|_| is_exclusive && !run.has_started()) {
+        return json!({ "kind": "run", "run": blocking_run.id });
     }
-    if let Some(reason) = view.refused(job) {
+    if let Some(reason) = view.blocked_reason(job) {
         return json!({ "kind": "role", "reason": reason });
     }
-    match view.needs.refusal(job) {
+    match view.demand.last_mismatch(job) {
         None => json!({ "kind": "offers" }),
         Some(it) => json!({
             "kind": "offers",
@@ -114,29 +119,34 @@ fn reason(view: &View, job: &JobName, run: &Run, until: Option<Timestamp>) -> Va
 
 /// `POST job/{name}/runs`: runs a job now, with other `arguments` than its own, and with `environmentVariables` beside
 /// its own. Answers which run that is.
-pub(super) fn create(call: &Call<'_>) -> Outcome {
-    let given = match call.request.body().is_empty() {
-        true => Given::default(),
-        false => call.json()?,
+pub(super) fn create(request: &ApiRequest<'_>) -> HandlerResult {
+    let overrides = match request.http.body().is_empty() {
+        true => RunOverrides::default(),
+        false => request.parse_body()?,
     };
-    call.ask(Ask::Start(call.name(), given), |reply| match reply {
-        Reply::Waits(run) => response::json(StatusCode::CREATED, &json!({ "run": run })),
-        _ => response::done(),
-    })
+    request.submit(
+        ChronosCommand::StartRun(request.path_name(), overrides),
+        |reply| match reply {
+            ChronosReply::Queued(run) => {
+                response::json(StatusCode::CREATED, &json!({ "run": run }))
+            }
+            _ => response::no_content(),
+        },
+    )
 }
 
 /// `PUT job/{name}/runs/{run}`: tries one again that did not end well. Its name is the time in its id.
-pub(super) fn repeat(call: &Call<'_>) -> Outcome {
-    call.order(Ask::Repeat(call.stamped("run")?))
+pub(super) fn retry(request: &ApiRequest<'_>) -> HandlerResult {
+    request.submit_no_content(ChronosCommand::RetryRun(request.path_id("run")?))
 }
 
 /// `DELETE job/{name}/runs/{run}`: ends one, or keeps it from beginning.
-pub(super) fn stop(call: &Call<'_>) -> Outcome {
-    call.order(Ask::Stop(call.stamped("run")?))
+pub(super) fn stop(request: &ApiRequest<'_>) -> HandlerResult {
+    request.submit_no_content(ChronosCommand::StopRun(request.path_id("run")?))
 }
 
 /// What else reports of progress may say of a task. Nothing comes of it.
-const TOLD: [&str; 8] = [
+const IGNORED_PROGRESS_FIELDS: [&str; 8] = [
     "taskId",
     "jobName",
     "taskSlaveId",
@@ -148,48 +158,48 @@ const TOLD: [&str; 8] = [
 ];
 
 /// `POST job/{name}/task/{task}/progress`
-pub(super) fn progress(call: &Call<'_>) -> Outcome {
+pub(super) fn report_progress(request: &ApiRequest<'_>) -> HandlerResult {
     const FIELD: &str = "numAdditionalElementsProcessed";
-    let body: Map<String, Value> = call.json()?;
-    let is_known = |it: &String| it == FIELD || TOLD.contains(&it.as_str());
+    let body: Map<String, Value> = request.parse_body()?;
+    let is_known = |it: &String| it == FIELD || IGNORED_PROGRESS_FIELDS.contains(&it.as_str());
     if let Some(other) = body.keys().find(|it| !is_known(it)) {
-        let text = format!("{other}: is not known; expected {FIELD}");
-        return Err(Error::invalid(text));
+        let message = format!("{other}: is not known; expected {FIELD}");
+        return Err(ChronosApiError::bad_request(message));
     }
-    let more = match body.get(FIELD) {
+    let additional = match body.get(FIELD) {
         None | Some(Value::Null) => 0,
-        Some(more) => more.as_u64().ok_or_else(|| {
-            Error::invalid(format!(
-                "{FIELD}: expected a whole number from 0 on, and not {more}"
+        Some(additional) => additional.as_u64().ok_or_else(|| {
+            ChronosApiError::bad_request(format!(
+                "{FIELD}: expected a whole number from 0 on, and not {additional}"
             ))
         })?,
     };
-    call.order(Ask::Progress {
-        job: call.name(),
-        task_id: call.names.get(1).cloned().unwrap_or_default(),
-        more,
+    request.submit_no_content(ChronosCommand::ReportProgress {
+        job: request.path_name(),
+        task_id: request.path_params.get(1).cloned().unwrap_or_default(),
+        additional_elements: additional,
     })
 }
 
 /// `DELETE task/all`
-pub(super) fn cancel(call: &Call<'_>) -> Outcome {
-    call.order(Ask::Cancel)
+pub(super) fn cancel_queued(request: &ApiRequest<'_>) -> HandlerResult {
+    request.submit_no_content(ChronosCommand::CancelQueuedRuns)
 }
 
 /// `DELETE task/kill/{name}`
-pub(super) fn kill(call: &Call<'_>) -> Outcome {
-    call.order(Ask::Kill(call.name()))
+pub(super) fn kill_tasks(request: &ApiRequest<'_>) -> HandlerResult {
+    request.submit_no_content(ChronosCommand::KillTasks(request.path_name()))
 }
 
 /// `PUT task/{id}`: what came of an `async` run.
-pub(super) fn report(call: &Call<'_>) -> Outcome {
-    let body: Value = call.json()?;
+pub(super) fn report_async_result(request: &ApiRequest<'_>) -> HandlerResult {
+    let body: Value = request.parse_body()?;
     let Some(status) = body.get("statusCode").and_then(Value::as_i64) else {
-        let text = "statusCode: expected a whole number, 0 for a success";
-        return Err(Error::invalid(text));
+        let message = "statusCode: expected a whole number, 0 for a success";
+        return Err(ChronosApiError::bad_request(message));
     };
-    call.order(Ask::Report {
-        task_id: call.name().to_string(),
+    request.submit_no_content(ChronosCommand::ReportAsyncResult {
+        task_id: request.path_name().to_string(),
         is_success: status == 0,
     })
 }

@@ -1,20 +1,20 @@
 //! `job/stat` and `stats`: how long runs take. A time is from when a run was due to its end.
 
 use super::{
+    request::{ApiRequest, HandlerResult},
     response,
-    request::{Call, Outcome},
 };
 use crate::{
     graph::JobName,
-    runs::{Attempt, End, Run, Times},
-    state::View,
+    runs::{Attempt, DurationStats, Run, RunOutcome},
+    state::ChronosView,
 };
 use serde_json::{Map, Value, json};
 use std::cmp::Ordering;
 use tepui_driver_machine::{Timestamp, wire::TaskState};
 
 /// What is said of a list of times, by its names in answers.
-const MEASURES: [(&str, f64); 5] = [
+const QUANTILES: [(&str, f64); 5] = [
     ("75thPercentile", 0.75),
     ("95thPercentile", 0.95),
     ("98thPercentile", 0.98),
@@ -23,47 +23,52 @@ const MEASURES: [(&str, f64); 5] = [
 ];
 
 /// What a name stands for, in milliseconds.
-fn measure(times: &Times, name: &str) -> Option<f64> {
-    let part = MEASURES.iter().find(|(known, _)| *known == name);
-    match part {
-        Some((_, part)) => Some(times.quantile(*part)),
-        None => (name == "mean").then(|| times.mean()),
+fn statistic(durations: &DurationStats, name: &str) -> Option<f64> {
+    let quantile = QUANTILES.iter().find(|(known, _)| *known == name);
+    match quantile {
+        Some((_, quantile)) => Some(durations.quantile(*quantile)),
+        None => (name == "mean").then(|| durations.mean()),
     }
 }
 
 /// `GET job/stat/{name}`
-pub(super) fn of_job(call: &Call<'_>) -> Outcome {
-    let job = call.job()?;
-    let (view, name) = (call.view(), call.name());
-    let times = Times::of(&view.state, &name);
-    let measures = MEASURES.iter();
-    let mut histogram: Map<String, Value> = measures
-        .map(|(name, part)| ((*name).to_owned(), times.quantile(*part).into()))
+pub(super) fn job_stats(request: &ApiRequest<'_>) -> HandlerResult {
+    let job = request.job()?;
+    let (view, name) = (request.view(), request.path_name());
+    let durations = DurationStats::for_job(&view.state, &name);
+    let quantiles = QUANTILES.iter();
+    let mut histogram: Map<String, Value> = quantiles
+        .map(|(name, quantile)| ((*name).to_owned(), durations.quantile(*quantile).into()))
         .collect();
-    histogram.insert("mean".into(), times.mean().into());
-    histogram.insert("count".into(), times.count().into());
-    let history = history(view, &name).take(call.present.settings.history_limit);
-    let history = history.map(|(run, attempt)| task(run, attempt, job.data_processing));
+    histogram.insert("mean".into(), durations.mean().into());
+    histogram.insert("count".into(), durations.count().into());
+    let history = attempt_history(view, &name).take(request.snapshot.settings.history_limit);
+    let history = history.map(|(run, attempt)| task_stat(run, attempt, job.data_processing));
     let history: Vec<Value> = history.collect();
     let stat = json!({ "histogram": histogram, "taskStatHistory": history });
     Ok(response::ok(&stat).into())
 }
 
 /// Every task, the latest first.
-fn history<'a>(view: &'a View, job: &'a JobName) -> impl Iterator<Item = (&'a Run, &'a Attempt)> {
+fn attempt_history<'a>(
+    view: &'a ChronosView,
+    job: &'a JobName,
+) -> impl Iterator<Item = (&'a Run, &'a Attempt)> {
     let runs = view.state.runs_of(job).rev();
     runs.flat_map(|run| run.attempts.iter().rev().map(|it| (&**run, it)))
 }
 
-fn task(run: &Run, attempt: &Attempt, counts: bool) -> Value {
-    let is_last = run.attempt() == Some(attempt);
-    let last = attempt.last.as_ref();
-    let is_under_way = is_last && !run.is_over() && run.has_task();
-    let end = last.filter(|_| !is_under_way).map(|it| it.since);
-    let status = match last.map(|it| it.state) {
-        _ if is_under_way && attempt.started_at.is_none() => "Idle",
-        _ if is_under_way => "Running",
-        Some(TaskState::TaskFinished) if !is_last || run.end() != Some(End::Failed) => "Success",
+fn task_stat(run: &Run, attempt: &Attempt, counts_elements: bool) -> Value {
+    let is_last = run.last_attempt() == Some(attempt);
+    let last_status = attempt.last.as_ref();
+    let is_active = is_last && !run.is_finished() && run.has_task();
+    let end = last_status.filter(|_| !is_active).map(|it| it.since);
+    let status = match last_status.map(|it| it.state) {
+        _ if is_active && attempt.started_at.is_none() => "Idle",
+        _ if is_active => "Running",
+        Some(TaskState::TaskFinished) if !is_last || run.outcome() != Some(RunOutcome::Failed) => {
+            "Success"
+        }
         _ => "Fail",
     };
     let start = attempt.started_at.unwrap_or(attempt.launched_at);
@@ -71,21 +76,21 @@ fn task(run: &Run, attempt: &Attempt, counts: bool) -> Value {
         "taskId": attempt.task_id,
         "jobName": run.id.job,
         "slaveId": attempt.agent_id,
-        "startTime": time(Some(start)),
-        "endTime": time(end),
+        "startTime": format_time(Some(start)),
+        "endTime": format_time(end),
         "status": status,
     });
     if let Some(end) = end {
-        task["duration"] = duration(end.since(start).as_secs()).into();
+        task["duration"] = format_duration(end.since(start).as_secs()).into();
     }
-    if counts {
+    if counts_elements {
         task["numElementsProcessed"] = attempt.processed.into();
     }
     task
 }
 
 /// `12/17/26 17:28:48`, in UTC.
-fn time(at: Option<Timestamp>) -> String {
+fn format_time(at: Option<Timestamp>) -> String {
     let time = at.and_then(|it| jiff::Timestamp::from_millisecond(it.0).ok());
     time.map_or_else(
         || "N/A".to_owned(),
@@ -94,7 +99,7 @@ fn time(at: Option<Timestamp>) -> String {
 }
 
 /// `1h2m3s`, without what is zero but for the seconds.
-fn duration(seconds: u64) -> String {
+fn format_duration(seconds: u64) -> String {
     let (hours, minutes) = (seconds / 3600, seconds / 60 % 60);
     let part = |number: u64, unit: &str| match number {
         0 => String::new(),
@@ -109,17 +114,17 @@ fn duration(seconds: u64) -> String {
 }
 
 /// `GET stats/{percentile}`: all jobs by how long they take, in seconds.
-pub(super) fn of_all(call: &Call<'_>) -> Outcome {
-    let (state, wanted) = (&call.view().state, call.name());
-    let times = state.jobs.keys().filter_map(|name| {
-        let time = measure(&Times::of(state, name), &wanted)?;
+pub(super) fn rank_jobs(request: &ApiRequest<'_>) -> HandlerResult {
+    let (state, statistic_name) = (&request.view().state, request.path_name());
+    let durations = state.jobs.keys().filter_map(|name| {
+        let time = statistic(&DurationStats::for_job(state, name), &statistic_name)?;
         Some((name, time / 1000.0))
     });
-    let mut times: Vec<(&JobName, f64)> = times.collect();
-    times.sort_by(|(_, a), (_, b)| b.partial_cmp(a).unwrap_or(Ordering::Equal));
-    let times = times.into_iter();
-    let times = times.map(|(name, time)| json!({ "jobNameLabel": name, "time": time }));
-    Ok(response::ok(&times.collect::<Vec<Value>>()).into())
+    let mut durations: Vec<(&JobName, f64)> = durations.collect();
+    durations.sort_by(|(_, a), (_, b)| b.partial_cmp(a).unwrap_or(Ordering::Equal));
+    let durations = durations.into_iter();
+    let durations = durations.map(|(name, time)| json!({ "jobNameLabel": name, "time": time }));
+    Ok(response::ok(&durations.collect::<Vec<Value>>()).into())
 }
 
 #[cfg(test)]
@@ -127,9 +132,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_have_no_empty_parts() {
+    fn format_duration_omits_zero_hours_and_minutes() {
         assert_eq!(
-            (duration(7), duration(90_061)),
+            (format_duration(7), format_duration(90_061)),
             ("7s".into(), "25h1m1s".into())
         );
     }

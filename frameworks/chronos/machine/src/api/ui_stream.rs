@@ -7,9 +7,9 @@
 use crate::{
     Job,
     graph::JobName,
-    job::{ParentRule, Trigger},
-    runs::{End, Run, State as Stage},
-    state::View,
+    job::{JobTrigger, ParentRule},
+    runs::{Run, RunOutcome, RunState},
+    state::ChronosView,
 };
 use imbl::{OrdMap, ordmap::DiffItem};
 use serde::Serialize;
@@ -18,19 +18,19 @@ use tepui_driver_machine::Timestamp;
 
 /// What a process knows beside the jobs.
 #[derive(Clone, Copy, Debug)]
-pub struct Scene {
+pub struct StreamContext {
     /// The time.
     pub now: Timestamp,
     /// Nobody leads: this is what was seen last.
-    pub is_past: bool,
+    pub is_stale: bool,
     /// Owners get mail when a run has failed.
-    pub has_mail: bool,
+    pub is_mail_enabled: bool,
 }
 
 /// What there is, or what of it is different now.
 #[derive(Serialize)]
-struct Told<'a> {
-    jobs: Vec<Row<'a>>,
+struct JobListUpdate<'a> {
+    jobs: Vec<JobRow<'a>>,
     /// Jobs that are no more.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     gone: BTreeSet<&'a JobName>,
@@ -39,14 +39,14 @@ struct Told<'a> {
     /// Only at first.
     #[serde(skip_serializing_if = "Option::is_none")]
     mail: Option<bool>,
-    #[serde(skip_serializing_if = "is_no")]
+    #[serde(skip_serializing_if = "is_false")]
     past: bool,
     at: f64,
 }
 
 /// A job, without what is zero, empty or false.
 #[derive(Serialize)]
-struct Row<'a> {
+struct JobRow<'a> {
     name: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
     schedule: Option<String>,
@@ -56,19 +56,19 @@ struct Row<'a> {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     parents: Vec<&'a JobName>,
     /// It runs after the first of them.
-    #[serde(skip_serializing_if = "is_no")]
+    #[serde(skip_serializing_if = "is_false")]
     any: bool,
     /// On their days it does not run.
     #[serde(skip_serializing_if = "<[String]>::is_empty")]
     calendars: &'a [String],
     #[serde(skip_serializing_if = "str::is_empty")]
     owner: &'a str,
-    #[serde(skip_serializing_if = "is_no")]
+    #[serde(skip_serializing_if = "is_false")]
     disabled: bool,
     /// Runs that wait.
-    #[serde(skip_serializing_if = "is_none")]
+    #[serde(skip_serializing_if = "is_zero")]
     queued: u32,
-    #[serde(skip_serializing_if = "is_none")]
+    #[serde(skip_serializing_if = "is_zero")]
     running: u32,
     /// When it is due next.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -84,91 +84,98 @@ struct Row<'a> {
 }
 
 /// Runs that a row says something of.
-const RECENT: usize = 10;
+const MAX_RECENT_RUNS: usize = 10;
 
-fn is_none(count: &u32) -> bool {
+fn is_zero(count: &u32) -> bool {
     *count == 0
 }
 
-fn is_no(flag: &bool) -> bool {
+fn is_false(flag: &bool) -> bool {
     !flag
 }
 
 /// Seconds since the epoch.
-pub(super) fn seconds(at: Timestamp) -> f64 {
+pub(super) fn epoch_seconds(at: Timestamp) -> f64 {
     // Exact for some hundred thousand years.
     at.0 as f64 / 1000.0
 }
 
 /// How far a run is, or how it has ended.
-pub(super) fn word(run: &Run) -> &'static str {
+pub(super) fn run_status(run: &Run) -> &'static str {
     match run.state {
-        Stage::Waiting { .. } => "waiting",
-        Stage::Active => "running",
-        Stage::Reporting => "reporting",
-        Stage::Over { end, .. } => match end {
-            End::Succeeded => "succeeded",
-            End::Failed => "failed",
-            End::Excused => "excused",
-            End::Killed => "killed",
-            End::Skipped(_) => "skipped",
+        RunState::Waiting { .. } => "waiting",
+        RunState::Active => "running",
+        RunState::Reporting => "reporting",
+        RunState::Over { end, .. } => match end {
+            RunOutcome::Succeeded => "succeeded",
+            RunOutcome::Failed => "failed",
+            RunOutcome::Excused => "excused",
+            RunOutcome::Killed => "killed",
+            RunOutcome::Skipped(_) => "skipped",
         },
     }
 }
 
-fn letter(end: End) -> char {
+fn outcome_letter(end: RunOutcome) -> char {
     match end {
-        End::Succeeded => 's',
-        End::Failed => 'f',
-        End::Excused => 'e',
-        End::Killed => 'k',
-        End::Skipped(_) => '-',
+        RunOutcome::Succeeded => 's',
+        RunOutcome::Failed => 'f',
+        RunOutcome::Excused => 'e',
+        RunOutcome::Killed => 'k',
+        RunOutcome::Skipped(_) => '-',
     }
 }
 
 /// Everything.
-pub fn page(view: &View, scene: Scene) -> Vec<u8> {
+pub fn full_snapshot(view: &ChronosView, context: StreamContext) -> Vec<u8> {
     let jobs = view.state.jobs.iter();
-    written(&Told {
-        jobs: jobs.map(|(name, job)| Row::new(view, name, job)).collect(),
+    encode(&JobListUpdate {
+        jobs: jobs
+            .map(|(name, job)| JobRow::new(view, name, job))
+            .collect(),
         gone: BTreeSet::new(),
         framework: view.framework_id.as_deref(),
-        mail: Some(scene.has_mail),
-        past: scene.is_past,
-        at: seconds(scene.now),
+        mail: Some(context.is_mail_enabled),
+        past: context.is_stale,
+        at: epoch_seconds(context.now),
     })
 }
 
 /// What is different from `before`; `None` when nothing is.
-pub fn change(before: &View, view: &View, now: Timestamp) -> Option<Vec<u8>> {
+pub fn delta(before: &ChronosView, view: &ChronosView, now: Timestamp) -> Option<Vec<u8>> {
     let (old, new) = (&before.state, &view.state);
     // Whatever changes who runs after whom changes the jobs, too.
-    let mut touched: BTreeSet<&JobName> = differing(&old.jobs, &new.jobs).collect();
-    touched.extend(differing(&old.runs, &new.runs).map(|it| &it.job));
-    let is_renamed = before.framework_id != view.framework_id;
-    if touched.is_empty() && !is_renamed {
+    let mut changed: BTreeSet<&JobName> = changed_keys(&old.jobs, &new.jobs).collect();
+    changed.extend(changed_keys(&old.runs, &new.runs).map(|it| &it.job));
+    let has_new_framework_id = before.framework_id != view.framework_id;
+    if changed.is_empty() && !has_new_framework_id {
         return None;
     }
-    let there = touched.iter().filter_map(|it| new.jobs.get_key_value(*it));
-    let jobs = there.map(|(name, job)| Row::new(view, name, job)).collect();
-    touched.retain(|it| !new.jobs.contains_key(*it));
-    Some(written(&Told {
+    let existing = changed.iter().filter_map(|it| new.jobs.get_key_value(*it));
+    let jobs = existing
+        .map(|(name, job)| JobRow::new(view, name, job))
+        .collect();
+    changed.retain(|it| !new.jobs.contains_key(*it));
+    Some(encode(&JobListUpdate {
         jobs,
-        gone: touched,
-        framework: view.framework_id.as_deref().filter(|_| is_renamed),
+        gone: changed,
+        framework: view
+            .framework_id
+            .as_deref()
+            .filter(|_| has_new_framework_id),
         mail: None,
         past: false,
-        at: seconds(now),
+        at: epoch_seconds(now),
     }))
 }
 
-fn written(told: &Told<'_>) -> Vec<u8> {
+fn encode(update: &JobListUpdate<'_>) -> Vec<u8> {
     // Into memory, with texts as keys: nothing can fail.
-    serde_json::to_vec(told).unwrap_or_default()
+    serde_json::to_vec(update).unwrap_or_default()
 }
 
 /// Keys of what is different.
-fn differing<'a, K: Ord, V: PartialEq>(
+fn changed_keys<'a, K: Ord, V: PartialEq>(
     old: &'a OrdMap<K, V>,
     new: &'a OrdMap<K, V>,
 ) -> impl Iterator<Item = &'a K> {
@@ -178,39 +185,41 @@ fn differing<'a, K: Ord, V: PartialEq>(
     })
 }
 
-impl<'a> Row<'a> {
-    fn new(view: &'a View, name: &'a JobName, job: &'a Job) -> Row<'a> {
+impl<'a> JobRow<'a> {
+    fn new(view: &'a ChronosView, name: &'a JobName, job: &'a Job) -> JobRow<'a> {
         let state = &view.state;
         let edges = state.graph.parents(name).iter();
         let activity = view.activity.get(name).copied().unwrap_or_default();
         let schedule = job.schedule();
-        let due = schedule.filter(|_| !job.disabled).and_then(|it| it.due());
-        let mut row = Row {
+        let due = schedule
+            .filter(|_| !job.disabled)
+            .and_then(|it| it.next_due());
+        let mut row = JobRow {
             name,
-            schedule: schedule.map(|it| it.text()),
+            schedule: schedule.map(|it| it.current_expression()),
             zone: schedule.map_or("", |it| it.zone_name()),
             parents: edges.map(|it| &it.parent).collect(),
-            any: matches!(&job.trigger, Trigger::Parents(it) if it.rule == ParentRule::Any),
+            any: matches!(&job.trigger, JobTrigger::Parents(it) if it.rule == ParentRule::Any),
             calendars: schedule.map_or(&[], |it| it.calendars()),
             owner: &job.owner,
             disabled: job.disabled,
             queued: activity.queued,
             running: activity.running,
-            next: due.map(seconds),
+            next: due.map(epoch_seconds),
             last: None,
             ended: None,
             recent: String::new(),
         };
         let mut letters = Vec::new();
         for run in state.runs_of(name).rev() {
-            let Stage::Over { at, end } = run.state else {
+            let RunState::Over { at, end } = run.state else {
                 continue;
             };
-            if row.last.is_none() && !matches!(end, End::Skipped(_)) {
-                (row.last, row.ended) = (Some(word(run)), Some(seconds(at)));
+            if row.last.is_none() && !matches!(end, RunOutcome::Skipped(_)) {
+                (row.last, row.ended) = (Some(run_status(run)), Some(epoch_seconds(at)));
             }
-            letters.push(letter(end));
-            if letters.len() == RECENT {
+            letters.push(outcome_letter(end));
+            if letters.len() == MAX_RECENT_RUNS {
                 break;
             }
         }

@@ -1,20 +1,20 @@
 //! What a job was before somebody changed it, what is different, and the way back.
 
 use super::{
+    error::ChronosApiError,
+    request::{ApiRequest, HandlerResult},
     response,
-    request::{Call, Outcome},
-    error::Error,
 };
 use crate::{
     Job,
-    command::Ask,
-    job::{Dialect, Shown, Uris},
+    command::ChronosCommand,
+    job::{ChronosApiVersion, JobJson, UriFormat},
 };
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
 
 /// What a job does changes these, and nobody has to.
-const COUNTERS: [&str; 6] = [
+const STATUS_FIELDS: [&str; 6] = [
     "successCount",
     "errorCount",
     "lastSuccess",
@@ -24,19 +24,19 @@ const COUNTERS: [&str; 6] = [
 ];
 
 /// `GET job/{name}/versions`: the definitions that are remembered, the present one first, each with what it has `changed`.
-pub(super) fn list(call: &Call<'_>) -> Outcome {
-    let (present, name) = (call.job()?, call.name());
-    let former = call.view().state.versions_of(&name).rev();
-    let all: Vec<&Job> = [present]
+pub(super) fn list(request: &ApiRequest<'_>) -> HandlerResult {
+    let (current, name) = (request.job()?, request.path_name());
+    let previous = request.view().state.versions_of(&name).rev();
+    let definitions: Vec<&Job> = [current]
         .into_iter()
-        .chain(former)
+        .chain(previous)
         .map(|it| &**it)
         .collect();
-    let versions = all.iter().enumerate().map(|(at, job)| {
+    let versions = definitions.iter().enumerate().map(|(index, job)| {
         let mut version = json!({ "version": job.version.0, "at": job.version });
         // Of the oldest one nobody knows what was before.
-        if let Some(before) = all.get(at + 1) {
-            version["changed"] = changed(before, job).into();
+        if let Some(before) = definitions.get(index + 1) {
+            version["changed"] = diff_fields(before, job).into();
         }
         version
     });
@@ -45,29 +45,29 @@ pub(super) fn list(call: &Call<'_>) -> Outcome {
 }
 
 /// Fields that are not the same, with what they were and are; `null`: the field is not there.
-fn changed(before: &Job, job: &Job) -> Vec<Value> {
-    let (before, job) = (fields(before), fields(job));
+fn diff_fields(before: &Job, job: &Job) -> Vec<Value> {
+    let (before, job) = (definition_fields(before), definition_fields(job));
     let names: BTreeSet<&String> = before.keys().chain(job.keys()).collect();
-    let differing = names
+    let changed_names = names
         .into_iter()
         .filter(|it| before.get(*it) != job.get(*it));
-    let one = |it: &String| json!({ "field": it, "from": before.get(it), "to": job.get(it) });
-    differing.map(one).collect()
+    let to_change = |it: &String| json!({ "field": it, "from": before.get(it), "to": job.get(it) });
+    changed_names.map(to_change).collect()
 }
 
 /// As clients read them, but for what nobody has defined.
-fn fields(job: &Job) -> Map<String, Value> {
-    let shown = Shown {
+fn definition_fields(job: &Job) -> Map<String, Value> {
+    let json = JobJson {
         job,
-        dialect: Dialect::V3,
-        uris: Uris::Stored,
+        api_version: ChronosApiVersion::V3,
+        uri_format: UriFormat::Stored,
     };
-    match serde_json::to_value(shown) {
+    match serde_json::to_value(json) {
         Ok(Value::Object(mut fields)) => {
-            COUNTERS.iter().for_each(|it| drop(fields.remove(*it)));
+            STATUS_FIELDS.iter().for_each(|it| drop(fields.remove(*it)));
             if let Some(schedule) = job.schedule() {
                 // It says how far it has come, too.
-                fields.insert("schedule".into(), schedule.written().into());
+                fields.insert("schedule".into(), schedule.original_expression().into());
             }
             fields
         }
@@ -76,20 +76,20 @@ fn fields(job: &Job) -> Map<String, Value> {
 }
 
 /// `GET job/{name}/versions/{version}`: the job as it was defined then.
-pub(super) fn show(call: &Call<'_>) -> Outcome {
-    let (present, id) = (call.job()?, call.stamped("version")?);
-    let former = call.view().state.versions.get(&id);
-    let job = former.or(Some(present).filter(|it| it.version == id.at));
+pub(super) fn get(request: &ApiRequest<'_>) -> HandlerResult {
+    let (current, id) = (request.job()?, request.path_id("version")?);
+    let previous = request.view().state.versions.get(&id);
+    let job = previous.or(Some(current).filter(|it| it.version == id.at));
     let job = job.ok_or_else(|| {
-        Error::invalid(format!(
+        ChronosApiError::bad_request(format!(
             "'{}' has no version {} (any more)",
             id.job, id.at.0
         ))
     })?;
-    Ok(response::ok(&fields(job)).into())
+    Ok(response::ok(&definition_fields(job)).into())
 }
 
 /// `PUT job/{name}/versions/{version}`: the job is that again from now on.
-pub(super) fn restore(call: &Call<'_>) -> Outcome {
-    call.order(Ask::Restore(call.stamped("version")?))
+pub(super) fn restore(request: &ApiRequest<'_>) -> HandlerResult {
+    request.submit_no_content(ChronosCommand::RestoreVersion(request.path_id("version")?))
 }

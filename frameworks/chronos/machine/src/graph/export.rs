@@ -1,11 +1,11 @@
 //! The graph as text: lines for scripts (`graph/csv`), and for Graphviz (`graph/dot`).
 
-use super::{Graph, JobName};
+use super::{DependencyGraph, JobName};
 use std::{cmp::Reverse, collections::BTreeMap, fmt::Write as _};
 
 /// What the lines say of a job.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Node {
+pub struct GraphNode {
     /// Its name.
     pub name: JobName,
     /// How its last run has ended: `success`, `failure` or `fresh`.
@@ -15,101 +15,112 @@ pub struct Node {
 }
 
 /// `node,NAME,STATUS,ACTIVITY` for each job, then `link,PARENT,CHILD` for each edge between them.
-pub fn csv(graph: &Graph, mut nodes: Vec<Node>) -> String {
-    order(&mut nodes);
-    let mut text = String::new();
-    for it in &nodes {
+pub fn to_csv(graph: &DependencyGraph, mut nodes: Vec<GraphNode>) -> String {
+    sort_like_chronos(&mut nodes);
+    let mut output = String::new();
+    for node in &nodes {
         // A string takes everything.
-        let _ = writeln!(text, "node,{},{},{}", it.name, it.status, it.activity);
+        let _ = writeln!(
+            output,
+            "node,{},{},{}",
+            node.name, node.status, node.activity
+        );
     }
-    for (parent, child) in links(graph, &nodes) {
-        let _ = writeln!(text, "link,{parent},{child}");
+    for (parent, child) in existing_edges(graph, &nodes) {
+        let _ = writeln!(output, "link,{parent},{child}");
     }
-    text
+    output
 }
 
 /// A `digraph` with the jobs as numbered nodes.
-pub fn dot(graph: &Graph, mut nodes: Vec<Node>) -> String {
-    order(&mut nodes);
-    let mut text = String::from("digraph G {\n");
+pub fn to_dot(graph: &DependencyGraph, mut nodes: Vec<GraphNode>) -> String {
+    sort_like_chronos(&mut nodes);
+    let mut output = String::from("digraph G {\n");
     let mut numbers = BTreeMap::new();
-    for (index, it) in nodes.iter().enumerate() {
+    for (index, node) in nodes.iter().enumerate() {
         let number = index + 1;
-        numbers.insert(it.name.clone(), number);
-        let _ = writeln!(text, "  {number} [ label=\"{}\" ];", escaped(&it.name));
+        numbers.insert(node.name.clone(), number);
+        let _ = writeln!(
+            output,
+            "  {number} [ label=\"{}\" ];",
+            escape_label(&node.name)
+        );
     }
-    for (parent, child) in links(graph, &nodes) {
-        let _ = writeln!(text, "  {} -> {};", numbers[parent], numbers[child]);
+    for (parent, child) in existing_edges(graph, &nodes) {
+        let _ = writeln!(output, "  {} -> {};", numbers[parent], numbers[child]);
     }
-    text.push_str("}\n");
-    text
+    output.push_str("}\n");
+    output
 }
 
-fn escaped(name: &str) -> String {
+fn escape_label(name: &str) -> String {
     name.replace('\\', "\\\\").replace('"', "\\\"")
 }
 
 /// Edges whose both ends are there.
-fn links<'a>(graph: &'a Graph, nodes: &'a [Node]) -> Vec<(&'a JobName, &'a JobName)> {
-    let named: BTreeMap<&str, &JobName> = nodes.iter().map(|it| (&*it.name, &it.name)).collect();
+fn existing_edges<'a>(
+    graph: &'a DependencyGraph,
+    nodes: &'a [GraphNode],
+) -> Vec<(&'a JobName, &'a JobName)> {
+    let by_name: BTreeMap<&str, &JobName> = nodes.iter().map(|it| (&*it.name, &it.name)).collect();
     let children = nodes.iter().flat_map(|it| {
         let edges = graph.parents(&it.name).iter();
         edges.map(|edge| (&edge.parent, &it.name))
     });
     children
-        .filter(|(parent, _)| named.contains_key(&***parent))
+        .filter(|(parent, _)| by_name.contains_key(&***parent))
         .collect()
 }
 
 /// As the original names jobs: in the order of a Scala hash table, from its end. Scripts that compare these
 /// texts with older ones find the same.
-fn order(nodes: &mut [Node]) {
+fn sort_like_chronos(nodes: &mut [GraphNode]) {
     // It doubles when it is three quarters full.
     let mut bits = 4;
     while nodes.len() > (3 << bits) / 4 {
         bits += 1;
     }
-    nodes.sort_by_cached_key(|it| (Reverse(bucket(&it.name, bits)), it.name.clone()));
+    nodes.sort_by_cached_key(|it| (Reverse(scala_hash_bucket(&it.name, bits)), it.name.clone()));
 }
 
 /// Where Scala 2.11's mutable `HashMap` of `1 << bits` places keeps a string.
-fn bucket(name: &str, bits: u32) -> u32 {
-    const SPREAD: u32 = 0x9e37_75cd;
+fn scala_hash_bucket(name: &str, bits: u32) -> u32 {
+    const HASH_MULTIPLIER: u32 = 0x9e37_75cd;
     let units = name.encode_utf16();
     let hash = units.fold(0_u32, |hash, it| {
         hash.wrapping_mul(31).wrapping_add(it.into())
     });
-    let swapped = hash.wrapping_mul(SPREAD).swap_bytes();
-    swapped.wrapping_mul(SPREAD).rotate_right(bits) >> (32 - bits)
+    let swapped = hash.wrapping_mul(HASH_MULTIPLIER).swap_bytes();
+    swapped.wrapping_mul(HASH_MULTIPLIER).rotate_right(bits) >> (32 - bits)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn texts(edges: &[(&str, &[&str])]) -> (String, String) {
-        let mut graph = Graph::default();
+    fn export(edges: &[(&str, &[&str])]) -> (String, String) {
+        let mut graph = DependencyGraph::default();
         for (child, parents) in edges {
             let parents: Vec<JobName> = parents.iter().map(|it| JobName::from(*it)).collect();
-            graph.link(&(*child).into(), &parents).unwrap();
+            graph.set_parents(&(*child).into(), &parents).unwrap();
         }
-        let nodes = edges.iter().map(|(name, _)| Node {
+        let nodes = edges.iter().map(|(name, _)| GraphNode {
             name: (*name).into(),
             status: "fresh",
             activity: "idle".into(),
         });
-        let nodes: Vec<Node> = nodes.collect();
-        (csv(&graph, nodes.clone()), dot(&graph, nodes))
+        let nodes: Vec<GraphNode> = nodes.collect();
+        (to_csv(&graph, nodes.clone()), to_dot(&graph, nodes))
     }
 
     #[test]
-    fn lines_are_those_of_the_original() {
-        let (csv, dot) = texts(&[("a", &[]), ("b", &["a", "gone"])]);
+    fn output_matches_chronos() {
+        let (csv, dot) = export(&[("a", &[]), ("b", &["a", "gone"])]);
         assert_eq!(csv, "node,b,fresh,idle\nnode,a,fresh,idle\nlink,a,b\n");
         let expected = "digraph G {\n  1 [ label=\"b\" ];\n  2 [ label=\"a\" ];\n  2 -> 1;\n}\n";
         assert_eq!(dot, expected);
-        let (csv, _) = texts(&[("b", &[]), ("c", &["b"])]);
+        let (csv, _) = export(&[("b", &[]), ("c", &["b"])]);
         assert_eq!(csv, "node,b,fresh,idle\nnode,c,fresh,idle\nlink,b,c\n");
-        assert_eq!(texts(&[]), (String::new(), "digraph G {\n}\n".into()));
+        assert_eq!(export(&[]), (String::new(), "digraph G {\n}\n".into()));
     }
 }

@@ -6,14 +6,14 @@ use tepui_driver_machine::constraint;
 /// A rule about an attribute of agents.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(
-    from = "(String, Operator, String)",
-    into = "(String, Operator, String)"
+    from = "(String, JobConstraintOperator, String)",
+    into = "(String, JobConstraintOperator, String)"
 )]
-pub struct Constraint {
+pub struct JobConstraint {
     /// The name of an attribute, or `hostname`.
     pub attribute: String,
     /// What is demanded of it.
-    pub operator: Operator,
+    pub operator: JobConstraintOperator,
     /// With what.
     pub value: String,
 }
@@ -21,7 +21,7 @@ pub struct Constraint {
 /// What a constraint demands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
-pub enum Operator {
+pub enum JobConstraintOperator {
     /// It is exactly this.
     Equals,
     /// All of it matches this regular expression.
@@ -30,24 +30,24 @@ pub enum Operator {
     Unlike,
 }
 
-impl Operator {
+impl JobConstraintOperator {
     /// All of them, by name.
-    pub const ALL: [(&'static str, Operator); 3] = [
-        ("EQUALS", Operator::Equals),
-        ("LIKE", Operator::Like),
-        ("UNLIKE", Operator::Unlike),
+    pub const ALL: [(&'static str, JobConstraintOperator); 3] = [
+        ("EQUALS", JobConstraintOperator::Equals),
+        ("LIKE", JobConstraintOperator::Like),
+        ("UNLIKE", JobConstraintOperator::Unlike),
     ];
 }
 
-impl Constraint {
+impl JobConstraint {
     /// The same as rules of Marathon, which all must hold.
-    pub fn rules(&self) -> impl Iterator<Item = constraint::Constraint> {
+    pub fn to_marathon_constraints(&self) -> impl Iterator<Item = constraint::Constraint> {
         let rule = |operator, value: &str| constraint::Constraint {
             field: self.attribute.clone(),
             operator,
             value: Some(value.to_owned()),
         };
-        use constraint::Operator as Rule;
+        use constraint::ConstraintOperator as Rule;
         // Marathon takes nothing for no value; here it is a text like others.
         let pattern = if self.value.is_empty() {
             "()"
@@ -55,22 +55,26 @@ impl Constraint {
             &self.value
         };
         let (first, second) = match self.operator {
-            Operator::Equals if self.value.is_empty() => (rule(Rule::Like, pattern), None),
-            Operator::Equals => (rule(Rule::Cluster, &self.value), None),
-            Operator::Like => (rule(Rule::Like, pattern), None),
+            JobConstraintOperator::Equals if self.value.is_empty() => {
+                (rule(Rule::Like, pattern), None)
+            }
+            JobConstraintOperator::Equals => (rule(Rule::Cluster, &self.value), None),
+            JobConstraintOperator::Like => (rule(Rule::Like, pattern), None),
             // For Marathon an agent without the attribute is unlike anything.
-            Operator::Unlike => {
-                let is_there = rule(Rule::Like, "(?s).*");
-                (rule(Rule::Unlike, pattern), Some(is_there))
+            JobConstraintOperator::Unlike => {
+                let has_attribute = rule(Rule::Like, "(?s).*");
+                (rule(Rule::Unlike, pattern), Some(has_attribute))
             }
         };
         [first].into_iter().chain(second)
     }
 }
 
-impl From<(String, Operator, String)> for Constraint {
-    fn from((attribute, operator, value): (String, Operator, String)) -> Constraint {
-        Constraint {
+impl From<(String, JobConstraintOperator, String)> for JobConstraint {
+    fn from(
+        (attribute, operator, value): (String, JobConstraintOperator, String),
+    ) -> JobConstraint {
+        JobConstraint {
             attribute,
             operator,
             value,
@@ -78,8 +82,8 @@ impl From<(String, Operator, String)> for Constraint {
     }
 }
 
-impl From<Constraint> for (String, Operator, String) {
-    fn from(it: Constraint) -> (String, Operator, String) {
-        (it.attribute, it.operator, it.value)
+impl From<JobConstraint> for (String, JobConstraintOperator, String) {
+    fn from(constraint: JobConstraint) -> (String, JobConstraintOperator, String) {
+        (constraint.attribute, constraint.operator, constraint.value)
     }
 }

@@ -5,31 +5,31 @@ use serde::{Deserialize, Serialize};
 /// A container.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Container {
+pub struct JobContainer {
     /// Who runs it.
     #[serde(rename = "type")]
-    pub engine: Engine,
+    pub engine: ContainerEngine,
     /// The name of its image.
     pub image: String,
     /// Its network.
-    pub network: Network,
+    pub network: JobNetworkMode,
     /// The name of a network of the user, as before `network_infos`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub network_name: Option<String>,
     /// The networks that it joins.
-    pub network_infos: Vec<NetworkInfo>,
+    pub network_infos: Vec<JobNetwork>,
     /// What is mounted.
-    pub volumes: Vec<Volume>,
+    pub volumes: Vec<JobVolume>,
     /// The image is fetched each time.
     pub force_pull_image: bool,
     /// Options of `docker run`.
-    pub parameters: Vec<Pair>,
+    pub parameters: Vec<KeyValuePair>,
 }
 
 /// Who runs a container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
-pub enum Engine {
+pub enum ContainerEngine {
     /// Docker.
     Docker,
     /// The agent itself.
@@ -39,7 +39,7 @@ pub enum Engine {
 /// The network of a container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
-pub enum Network {
+pub enum JobNetworkMode {
     /// A bridge of its machine.
     Bridge,
     /// That of its machine.
@@ -51,21 +51,21 @@ pub enum Network {
 /// A network that a container joins.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct NetworkInfo {
+pub struct JobNetwork {
     /// Its name.
     pub name: String,
     /// The kind of address that is wanted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub protocol: Option<Protocol>,
+    pub protocol: Option<IpVersion>,
     /// For whoever gives out addresses.
-    pub labels: Vec<Pair>,
+    pub labels: Vec<KeyValuePair>,
     /// Ports of the machine that lead into the container.
-    pub port_mappings: Vec<PortMapping>,
+    pub port_mappings: Vec<JobPortMapping>,
 }
 
 /// A kind of addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Protocol {
+pub enum IpVersion {
     /// `IPv4`
     IPv4,
     /// `IPv6`
@@ -75,7 +75,7 @@ pub enum Protocol {
 /// A port of the machine that leads into a container.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct PortMapping {
+pub struct JobPortMapping {
     /// On the machine.
     #[serde(with = "port")]
     pub host_port: u16,
@@ -90,7 +90,7 @@ pub struct PortMapping {
 /// Something that is mounted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Volume {
+pub struct JobVolume {
     /// Where it is in the container.
     pub container_path: String,
     /// Where it is on the machine.
@@ -98,16 +98,16 @@ pub struct Volume {
     pub host_path: Option<String>,
     /// Whether it may be written to; without it the engine decides.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub mode: Option<VolumeMode>,
+    pub mode: Option<JobVolumeMode>,
     /// It is of a volume driver.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub external: Option<External>,
+    pub external: Option<JobExternalVolume>,
 }
 
 /// Whether a volume may be written to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
-pub enum VolumeMode {
+pub enum JobVolumeMode {
     /// It may only be read.
     Ro,
     /// It may be written to.
@@ -116,18 +116,18 @@ pub enum VolumeMode {
 
 /// A volume of a volume driver.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct External {
+pub struct JobExternalVolume {
     /// Its name.
     pub name: String,
     /// The kind of driver: `dvdi`.
     pub provider: String,
     /// For the driver.
-    pub options: Vec<Pair>,
+    pub options: Vec<KeyValuePair>,
 }
 
 /// A key and what it stands for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Pair {
+pub struct KeyValuePair {
     /// The key.
     pub key: String,
     /// What it stands for.
@@ -140,11 +140,13 @@ mod port {
 
     // Serde calls it with a reference.
     #[allow(clippy::trivially_copy_pass_by_ref)]
-    pub fn serialize<S: Serializer>(port: &u16, to: S) -> Result<S::Ok, S::Error> {
-        to.collect_str(port)
+    pub fn serialize<S: Serializer>(port: &u16, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(port)
     }
 
-    pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<u16, D::Error> {
-        String::deserialize(from)?.parse().map_err(D::Error::custom)
+    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u16, D::Error> {
+        String::deserialize(deserializer)?
+            .parse()
+            .map_err(D::Error::custom)
     }
 }

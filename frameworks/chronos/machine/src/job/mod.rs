@@ -11,22 +11,25 @@
 
 mod constraint;
 mod container;
-mod validation_error;
 mod parse;
 mod serialize;
+mod validation_error;
 
-pub use constraint::{Constraint, Operator};
+pub use constraint::{JobConstraint, JobConstraintOperator};
 pub use container::{
-    Container, Engine, External, Network, NetworkInfo, Pair, PortMapping, Protocol, Volume,
-    VolumeMode,
+    ContainerEngine, IpVersion, JobContainer, JobExternalVolume, JobNetwork, JobNetworkMode,
+    JobPortMapping, JobVolume, JobVolumeMode, KeyValuePair,
 };
-pub use validation_error::{Invalid, Problem};
-pub use parse::{Defaults, Dialect, Door, Reading, Terms, is_name, name, parse, read};
-pub use serialize::{Shown, Uris};
+pub use parse::{
+    ChronosApiVersion, JobDefaults, JobEndpoint, JobParseContext, ParsedJob, is_valid_name,
+    job_name, parse_job, parse_json,
+};
+pub use serialize::{JobJson, UriFormat};
+pub use validation_error::{FieldIssue, JobValidationError};
 
 use crate::{
     Schedule,
-    schedule::{self, Calendars, Misfire},
+    schedule::{self, Calendars, MisfireConfig},
 };
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -43,7 +46,7 @@ pub struct Job {
     #[serde(default)]
     pub version: Timestamp,
     /// What starts it.
-    pub trigger: Trigger,
+    pub trigger: JobTrigger,
     /// A line for the shell, or a program when `shell` is off. One that starts with `http` or `ftp` is
     /// fetched and run.
     pub command: String,
@@ -66,7 +69,7 @@ pub struct Job {
     pub retries: i32,
     /// When it is tried again.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub retry: Retry,
+    pub retry: RetryPolicy,
     /// Mail addresses, with commas between them.
     #[serde(default, skip_serializing_if = "is_default")]
     pub owner: String,
@@ -78,7 +81,7 @@ pub struct Job {
     pub description: String,
     /// What it has done. Always stored: a full store has room for it from the beginning.
     #[serde(default)]
-    pub tally: Tally,
+    pub tally: JobCounters,
     /// Cores. Less than nothing is shown as it was sent; see [`Job::demand`].
     pub cpus: f64,
     /// Megabytes of memory, in the same way.
@@ -117,19 +120,19 @@ pub struct Job {
     pub uris: Vec<String>,
     /// Files for the sandbox.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub fetch: Vec<Fetch>,
+    pub fetch: Vec<FetchUri>,
     /// Variables of its environment, in order.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub environment: Vec<Variable>,
+    pub environment: Vec<EnvironmentVariable>,
     /// Where it may run. All must hold.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub constraints: Vec<Constraint>,
+    pub constraints: Vec<JobConstraint>,
     /// What it runs in.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub container: Option<Container>,
+    pub container: Option<JobContainer>,
     /// What happens to due times that passed.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub misfire: Misfire,
+    pub misfire: MisfireConfig,
     /// The role whose resources it uses; `None`: that of the scheduler.
     #[serde(default, skip_serializing_if = "is_default")]
     pub role: Option<String>,
@@ -146,16 +149,16 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 /// What starts a job.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub enum Trigger {
+pub enum JobTrigger {
     /// The calendar.
     Schedule(Box<Schedule>),
     /// Other jobs.
-    Parents(Parents),
+    Parents(ParentJobs),
 }
 
 /// The jobs after which a job runs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Parents {
+pub struct ParentJobs {
     /// Their names: at least one, each once, in the order in which they were sent.
     pub names: Vec<String>,
     /// How many it waits for.
@@ -176,7 +179,7 @@ pub enum ParentRule {
 /// What a job has done, as its clients read it and send it back.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Tally {
+pub struct JobCounters {
     /// Runs that succeeded.
     pub success_count: i64,
     /// Runs that failed with all their retries.
@@ -191,7 +194,7 @@ pub struct Tally {
 
 /// The pause before a failed run is tried again.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Retry {
+pub struct RetryPolicy {
     /// The first one; `None`: the scheduler's flag `--failure_retry`.
     pub delay: Option<Duration>,
     /// By what it is multiplied from one time to the next; at least 1.
@@ -201,11 +204,11 @@ pub struct Retry {
 }
 
 /// A pause does not grow beyond an hour unless a job says so.
-const LONGEST_PAUSE: Duration = Duration::from_secs(3_600);
+const DEFAULT_MAX_RETRY_DELAY: Duration = Duration::from_secs(3_600);
 
 /// A file or an archive for the sandbox.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Fetch {
+pub struct FetchUri {
     /// From where.
     pub uri: String,
     /// It may be run.
@@ -221,7 +224,7 @@ pub struct Fetch {
 
 /// A variable of the environment.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Variable {
+pub struct EnvironmentVariable {
     /// Its name.
     pub name: String,
     /// What it is.
@@ -230,7 +233,7 @@ pub struct Variable {
 
 /// What a run needs of an offer.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Demand {
+pub struct JobResources {
     /// Cores.
     pub cpus: f64,
     /// Megabytes of memory.
@@ -241,27 +244,27 @@ pub struct Demand {
     pub gpus: u32,
 }
 
-impl Default for Retry {
-    fn default() -> Retry {
-        Retry {
+impl Default for RetryPolicy {
+    fn default() -> RetryPolicy {
+        RetryPolicy {
             delay: None,
             backoff: 1.0,
-            most: LONGEST_PAUSE,
+            most: DEFAULT_MAX_RETRY_DELAY,
         }
     }
 }
 
-impl Retry {
+impl RetryPolicy {
     /// The pause after an attempt, counted from 0, where the first one is `flag` unless the job says
     /// otherwise.
-    pub fn pause(&self, attempt: u32, flag: Duration) -> Duration {
-        let first = self.delay.unwrap_or(flag);
+    pub fn delay_after(&self, attempt: u32, default_delay: Duration) -> Duration {
+        let first = self.delay.unwrap_or(default_delay);
         let factor = self
             .backoff
             .powi(i32::try_from(attempt).unwrap_or(i32::MAX));
-        let pause = Duration::try_from_secs_f64(first.as_secs_f64() * factor);
+        let delay = Duration::try_from_secs_f64(first.as_secs_f64() * factor);
         // The first pause is what was asked for, however long.
-        pause.unwrap_or(Duration::MAX).min(self.most.max(first))
+        delay.unwrap_or(Duration::MAX).min(self.most.max(first))
     }
 }
 
@@ -269,47 +272,47 @@ impl Job {
     /// The schedule, if it has one.
     pub fn schedule(&self) -> Option<&Schedule> {
         match &self.trigger {
-            Trigger::Schedule(schedule) => Some(schedule),
-            Trigger::Parents(_) => None,
+            JobTrigger::Schedule(schedule) => Some(schedule),
+            JobTrigger::Parents(_) => None,
         }
     }
 
     /// The schedule, to take its turn.
     pub fn schedule_mut(&mut self) -> Option<&mut Schedule> {
         match &mut self.trigger {
-            Trigger::Schedule(schedule) => Some(schedule),
-            Trigger::Parents(_) => None,
+            JobTrigger::Schedule(schedule) => Some(schedule),
+            JobTrigger::Parents(_) => None,
         }
     }
 
     /// The names of its parents; none for a scheduled job.
     pub fn parents(&self) -> &[String] {
         match &self.trigger {
-            Trigger::Schedule(_) => &[],
-            Trigger::Parents(parents) => &parents.names,
+            JobTrigger::Schedule(_) => &[],
+            JobTrigger::Parents(parents) => &parents.names,
         }
     }
 
     /// What a run needs. What makes no sense as an amount is the default, as zero is for Chronos.
-    pub fn demand(&self, defaults: &Defaults) -> Demand {
-        let or = |amount: f64, default| if amount > 0.0 { amount } else { default };
-        Demand {
-            cpus: or(self.cpus, defaults.cpus),
-            mem: or(self.mem, defaults.mem),
-            disk: or(self.disk, defaults.disk),
+    pub fn resources(&self, defaults: &JobDefaults) -> JobResources {
+        let or_default = |amount: f64, default| if amount > 0.0 { amount } else { default };
+        JobResources {
+            cpus: or_default(self.cpus, defaults.cpus),
+            mem: or_default(self.mem, defaults.mem),
+            disk: or_default(self.disk, defaults.disk),
             gpus: u32::try_from(self.gpus).unwrap_or(0),
         }
     }
 
     /// Whether two jobs are defined alike, whatever they have done since, and whether they may run.
-    pub fn is_defined_as(&self, other: &Job) -> bool {
-        let plain = |job: &Job| Job {
+    pub fn has_same_definition(&self, other: &Job) -> bool {
+        let definition_of = |job: &Job| Job {
             version: Timestamp::default(),
-            tally: Tally::default(),
+            tally: JobCounters::default(),
             disabled: false,
             ..job.clone()
         };
-        plain(self) == plain(other)
+        definition_of(self) == definition_of(other)
     }
 
     /// This definition, which was given up, once more: with what the job has done since, and from now on.
@@ -318,17 +321,17 @@ impl Job {
     /// A calendar of it is gone, or leaves it no day.
     pub fn restored(
         &self,
-        present: &Job,
+        current: &Job,
         calendars: &Calendars,
         now: Timestamp,
-    ) -> Result<Job, schedule::Invalid> {
+    ) -> Result<Job, schedule::ScheduleError> {
         let mut job = Job {
-            tally: present.tally.clone(),
-            disabled: present.disabled,
+            tally: current.tally.clone(),
+            disabled: current.disabled,
             ..self.clone()
         };
         if let Some(schedule) = job.schedule_mut() {
-            *schedule = schedule.restored(present.schedule(), calendars, now)?;
+            *schedule = schedule.restored(current.schedule(), calendars, now)?;
         }
         Ok(job)
     }
@@ -339,7 +342,8 @@ impl Job {
     /// what the old one says goes on where that one is.
     #[must_use]
     pub fn replacing(mut self, old: &Job) -> Job {
-        if let (Trigger::Schedule(new), Trigger::Schedule(old)) = (&mut self.trigger, &old.trigger)
+        if let (JobTrigger::Schedule(new), JobTrigger::Schedule(old)) =
+            (&mut self.trigger, &old.trigger)
         {
             **new = (**new).clone().replacing(old);
         }

@@ -1,55 +1,55 @@
 //! What is wrong with a definition, by field.
 
 use std::fmt;
-use tepui_model::truncate::cut;
+use tepui_model::truncate::truncate_str;
 
 /// Bytes of a sentence: it may repeat what was sent.
-const LONGEST: usize = 1_000;
+const MAX_MESSAGE_BYTES: usize = 1_000;
 
 /// Something about a field: what is wrong and what would be right, or what is left out.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Problem {
+pub struct FieldIssue {
     /// `container.volumes[0].mode`; empty for the whole.
     pub field: String,
     /// As a predicate: `is missing`.
-    pub text: String,
+    pub message: String,
 }
 
-impl Problem {
+impl FieldIssue {
     /// Something about a field.
-    pub fn new(field: impl Into<String>, text: impl Into<String>) -> Problem {
-        Problem {
+    pub fn new(field: impl Into<String>, message: impl Into<String>) -> FieldIssue {
+        FieldIssue {
             field: field.into(),
-            text: cut(&text.into(), LONGEST).into_owned(),
+            message: truncate_str(&message.into(), MAX_MESSAGE_BYTES).into_owned(),
         }
     }
 }
 
-impl fmt::Display for Problem {
-    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+impl fmt::Display for FieldIssue {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.field.as_str() {
-            "" => to.write_str(&self.text),
-            field => write!(to, "{field}: {}", self.text),
+            "" => f.write_str(&self.message),
+            field => write!(f, "{field}: {}", self.message),
         }
     }
 }
 
 /// Why a body is no job: everything that is wrong with it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub struct Invalid(pub Vec<Problem>);
+pub struct JobValidationError(pub Vec<FieldIssue>);
 
-impl fmt::Display for Invalid {
-    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (index, problem) in self.0.iter().enumerate() {
+impl fmt::Display for JobValidationError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (index, issue) in self.0.iter().enumerate() {
             let separator = if index == 0 { "" } else { "; " };
-            write!(to, "{separator}{problem}")?;
+            write!(f, "{separator}{issue}")?;
         }
         Ok(())
     }
 }
 
-impl From<Problem> for Invalid {
-    fn from(problem: Problem) -> Invalid {
-        Invalid(vec![problem])
+impl From<FieldIssue> for JobValidationError {
+    fn from(issue: FieldIssue) -> JobValidationError {
+        JobValidationError(vec![issue])
     }
 }

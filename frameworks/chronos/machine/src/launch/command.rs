@@ -1,19 +1,19 @@
 //! What a task executes, and in which surroundings.
 
-use super::Launch;
-use crate::job::Engine;
+use super::RunLaunch;
+use crate::job::ContainerEngine;
 use std::{collections::BTreeMap, iter};
 use tepui_model::wire::{CommandInfo, Environment, command_info::Uri, environment::Variable};
 
 /// The command of a task.
-pub(super) fn of(launch: &Launch<'_>) -> CommandInfo {
+pub(super) fn build_command_info(launch: &RunLaunch<'_>) -> CommandInfo {
     let job = launch.job;
-    let mut command = surroundings(launch);
-    let arguments = launch.given.arguments.as_ref();
+    let mut command = base_command_info(launch);
+    let arguments = launch.overrides.arguments.as_ref();
     let arguments = arguments.unwrap_or(&job.arguments).clone();
     let is_fetched = job.command.starts_with("http") || job.command.starts_with("ftp");
     let program = match is_fetched {
-        true => fetched(&job.command, &mut command.uris),
+        true => fetch_program(&job.command, &mut command.uris),
         false => job.command.clone(),
     };
     let engine = job.container.as_ref().map(|it| it.engine);
@@ -25,8 +25,8 @@ pub(super) fn of(launch: &Launch<'_>) -> CommandInfo {
     }
     command.shell = Some(job.shell);
     if job.shell {
-        let plain = arguments.iter().map(|it| it.replace(';', ""));
-        let line: Vec<String> = iter::once(program).chain(plain).collect();
+        let sanitized = arguments.iter().map(|it| it.replace(';', ""));
+        let line: Vec<String> = iter::once(program).chain(sanitized).collect();
         command.value = Some(line.join(" "));
         command.arguments = arguments;
         return command;
@@ -39,26 +39,26 @@ pub(super) fn of(launch: &Launch<'_>) -> CommandInfo {
     };
     let arguments = words.filter(|_| is_fetched).chain(arguments);
     // Docker gets a list; whoever executes a file itself wants its name beside that.
-    command.value = (engine != Some(Engine::Docker)).then(|| program.clone());
+    command.value = (engine != Some(ContainerEngine::Docker)).then(|| program.clone());
     command.arguments = iter::once(program).chain(arguments).collect();
     command
 }
 
 /// A program that is somewhere else: the file that it becomes in the sandbox, with what stands behind its address.
-fn fetched(command: &str, uris: &mut Vec<Uri>) -> String {
+fn fetch_program(command: &str, uris: &mut Vec<Uri>) -> String {
     let end = command.find(char::is_whitespace).unwrap_or(command.len());
-    let (address, rest) = command.split_at(end);
-    let path = address.split(['?', '#']).next().unwrap_or_default();
+    let (uri, rest) = command.split_at(end);
+    let path = uri.split(['?', '#']).next().unwrap_or_default();
     let name = path.rsplit('/').next().unwrap_or_default();
-    let is_plain = |it: char| it.is_ascii_alphanumeric() || "._-".contains(it);
+    let is_safe = |it: char| it.is_ascii_alphanumeric() || "._-".contains(it);
     // It goes through a shell, and has to be a name of its own.
-    let name: String = name.chars().filter(|it| is_plain(*it)).collect();
+    let name: String = name.chars().filter(|it| is_safe(*it)).collect();
     let name = match name.trim_matches('.') {
         "" => "command".to_owned(),
         _ => name,
     };
     uris.push(Uri {
-        value: address.to_owned(),
+        value: uri.to_owned(),
         executable: Some(true),
         output_file: Some(name.clone()),
         ..Uri::default()
@@ -67,13 +67,13 @@ fn fetched(command: &str, uris: &mut Vec<Uri>) -> String {
 }
 
 /// A command with everything but what it executes: files, variables, and the user.
-pub(super) fn surroundings(launch: &Launch<'_>) -> CommandInfo {
+pub(super) fn base_command_info(launch: &RunLaunch<'_>) -> CommandInfo {
     let job = launch.job;
-    let plain = job.uris.iter().map(|it| Uri {
+    let from_uris = job.uris.iter().map(|it| Uri {
         value: it.clone(),
         ..Uri::default()
     });
-    let fetched = job.fetch.iter().map(|it| Uri {
+    let from_fetch = job.fetch.iter().map(|it| Uri {
         value: it.uri.clone(),
         executable: Some(it.executable),
         extract: Some(it.extract),
@@ -81,8 +81,10 @@ pub(super) fn surroundings(launch: &Launch<'_>) -> CommandInfo {
         output_file: Some(it.output_file.clone()).filter(|it| !it.is_empty()),
     });
     // Chronos takes files without an address. There is nothing to fetch.
-    let uris = plain.chain(fetched).filter(|it| !it.value.is_empty());
-    let variables = variables(launch).into_iter();
+    let uris = from_uris
+        .chain(from_fetch)
+        .filter(|it| !it.value.is_empty());
+    let variables = environment_variables(launch).into_iter();
     let variables = variables.map(|(name, value)| Variable {
         name,
         value: Some(value),
@@ -99,27 +101,27 @@ pub(super) fn surroundings(launch: &Launch<'_>) -> CommandInfo {
 }
 
 /// The job's variables, those that this run was given, and those that say which run it is. The latter win.
-fn variables(launch: &Launch<'_>) -> BTreeMap<String, String> {
+fn environment_variables(launch: &RunLaunch<'_>) -> BTreeMap<String, String> {
     let job = launch.job;
-    let needed = job.demand(&launch.settings.defaults);
-    let given = &launch.given.environment_variables;
-    let own = job.environment.iter().chain(given);
-    let own = own.map(|it| (it.name.clone(), it.value.clone()));
-    let mut all: BTreeMap<String, String> = own.collect();
+    let resources = job.resources(&launch.settings.defaults);
+    let overrides = &launch.overrides.environment_variables;
+    let user_defined = job.environment.iter().chain(overrides);
+    let user_defined = user_defined.map(|it| (it.name.clone(), it.value.clone()));
+    let mut variables: BTreeMap<String, String> = user_defined.collect();
     for (name, value) in [
         ("mesos_task_id", launch.task_id.to_owned()),
         ("MESOS_TASK_ID", launch.task_id.to_owned()),
         ("CHRONOS_JOB_OWNER", job.owner.clone()),
         ("CHRONOS_JOB_NAME", job.name.clone()),
-        ("HOST", launch.room.agent.hostname.to_string()),
+        ("HOST", launch.offer.agent.hostname.to_string()),
         // As Java writes them: `128.0`.
-        ("CHRONOS_RESOURCE_MEM", format!("{:?}", needed.mem)),
-        ("CHRONOS_RESOURCE_CPU", format!("{:?}", needed.cpus)),
-        ("CHRONOS_RESOURCE_DISK", format!("{:?}", needed.disk)),
-        ("CHRONOS_JOB_RUN_TIME", launch.stamp.0.to_string()),
-        ("CHRONOS_JOB_RUN_ATTEMPT", launch.number.to_string()),
+        ("CHRONOS_RESOURCE_MEM", format!("{:?}", resources.mem)),
+        ("CHRONOS_RESOURCE_CPU", format!("{:?}", resources.cpus)),
+        ("CHRONOS_RESOURCE_DISK", format!("{:?}", resources.disk)),
+        ("CHRONOS_JOB_RUN_TIME", launch.task_timestamp.0.to_string()),
+        ("CHRONOS_JOB_RUN_ATTEMPT", launch.attempt_number.to_string()),
     ] {
-        all.insert(name.to_owned(), value);
+        variables.insert(name.to_owned(), value);
     }
-    all
+    variables
 }

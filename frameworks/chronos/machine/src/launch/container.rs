@@ -1,7 +1,8 @@
 //! What a task runs in: engine, image, volumes, networks.
 
 use crate::job::{
-    Container, Engine, Network, NetworkInfo, Pair, PortMapping, Protocol, Volume, VolumeMode,
+    ContainerEngine, IpVersion, JobContainer, JobNetwork, JobNetworkMode, JobPortMapping,
+    JobVolume, JobVolumeMode, KeyValuePair,
 };
 use tepui_model::wire::{
     self, ContainerInfo, Image, Parameter, Parameters,
@@ -11,26 +12,29 @@ use tepui_model::wire::{
 };
 
 /// Its ports, on all of its networks.
-pub(super) fn mappings(container: &Container) -> impl Iterator<Item = &PortMapping> {
+pub(super) fn all_port_mappings(container: &JobContainer) -> impl Iterator<Item = &JobPortMapping> {
     let networks = container.network_infos.iter();
     networks.flat_map(|it| &it.port_mappings)
 }
 
 /// What the agent is told of a container that was given these ports of the machine.
-pub(super) fn of(mut container: Container, ports: &[Option<u16>]) -> ContainerInfo {
+pub(super) fn build_container_info(
+    mut container: JobContainer,
+    ports: &[Option<u16>],
+) -> ContainerInfo {
     let networks = container.network_infos.iter_mut();
     let mappings = networks.flat_map(|it| &mut it.port_mappings);
     for (mapping, port) in mappings.zip(ports) {
         mapping.host_port = port.unwrap_or(mapping.host_port);
     }
-    described(&container)
+    to_container_info(&container)
 }
 
-fn described(container: &Container) -> ContainerInfo {
-    let volumes = container.volumes.iter().map(volume).collect();
+fn to_container_info(container: &JobContainer) -> ContainerInfo {
+    let volumes = container.volumes.iter().map(to_volume).collect();
     let (r#type, docker, mesos) = match container.engine {
-        Engine::Docker => (Type::Docker, Some(docker(container)), None),
-        Engine::Mesos => {
+        ContainerEngine::Docker => (Type::Docker, Some(to_docker_info(container)), None),
+        ContainerEngine::Mesos => {
             let image = Image {
                 r#type: wire::image::Type::Docker as i32,
                 docker: Some(wire::image::Docker {
@@ -48,18 +52,18 @@ fn described(container: &Container) -> ContainerInfo {
         volumes,
         docker,
         mesos,
-        network_infos: networks(container),
+        network_infos: to_network_infos(container),
         ..ContainerInfo::default()
     }
 }
 
-fn docker(container: &Container) -> DockerInfo {
+fn to_docker_info(container: &JobContainer) -> DockerInfo {
     let network = match container.network {
-        Network::Host => docker_info::Network::Host,
-        Network::Bridge => docker_info::Network::Bridge,
-        Network::User => docker_info::Network::User,
+        JobNetworkMode::Host => docker_info::Network::Host,
+        JobNetworkMode::Bridge => docker_info::Network::Bridge,
+        JobNetworkMode::User => docker_info::Network::User,
     };
-    let port_mappings = mappings(container).map(|it| docker_info::PortMapping {
+    let port_mappings = all_port_mappings(container).map(|it| docker_info::PortMapping {
         host_port: it.host_port.into(),
         container_port: it.container_port.into(),
         protocol: it.protocol.clone(),
@@ -68,13 +72,13 @@ fn docker(container: &Container) -> DockerInfo {
         image: container.image.clone(),
         network: Some(network as i32),
         port_mappings: port_mappings.collect(),
-        parameters: parameters(&container.parameters),
+        parameters: to_parameters(&container.parameters),
         force_pull_image: Some(container.force_pull_image),
         ..DockerInfo::default()
     }
 }
 
-fn parameters(pairs: &[Pair]) -> Vec<Parameter> {
+fn to_parameters(pairs: &[KeyValuePair]) -> Vec<Parameter> {
     let parameters = pairs.iter().map(|it| Parameter {
         key: it.key.clone(),
         value: it.value.clone(),
@@ -83,40 +87,44 @@ fn parameters(pairs: &[Pair]) -> Vec<Parameter> {
 }
 
 /// Networks that have a name. Before `networkInfos` there was one, and only its name.
-fn networks(container: &Container) -> Vec<wire::NetworkInfo> {
-    let plain = |name: &String| wire::NetworkInfo {
+fn to_network_infos(container: &JobContainer) -> Vec<wire::NetworkInfo> {
+    let named_network = |name: &String| wire::NetworkInfo {
         name: Some(name.clone()),
         ip_addresses: vec![IpAddress::default()],
         ..wire::NetworkInfo::default()
     };
     match &container.network_name {
-        Some(name) if container.network_infos.is_empty() => vec![plain(name)],
-        _ => container.network_infos.iter().map(network).collect(),
+        Some(name) if container.network_infos.is_empty() => vec![named_network(name)],
+        _ => container
+            .network_infos
+            .iter()
+            .map(to_network_info)
+            .collect(),
     }
 }
 
-fn network(it: &NetworkInfo) -> wire::NetworkInfo {
-    let protocol = it.protocol.map(|it| match it {
-        Protocol::IPv4 => network_info::Protocol::IPv4,
-        Protocol::IPv6 => network_info::Protocol::IPv6,
+fn to_network_info(network: &JobNetwork) -> wire::NetworkInfo {
+    let protocol = network.protocol.map(|network| match network {
+        IpVersion::IPv4 => network_info::Protocol::IPv4,
+        IpVersion::IPv6 => network_info::Protocol::IPv6,
     });
-    let labels = it.labels.iter().map(|it| wire::Label {
-        key: it.key.clone(),
-        value: Some(it.value.clone()),
+    let labels = network.labels.iter().map(|network| wire::Label {
+        key: network.key.clone(),
+        value: Some(network.value.clone()),
     });
-    let ports = it.port_mappings.iter();
-    let ports = ports.map(|it| network_info::PortMapping {
-        host_port: it.host_port.into(),
-        container_port: it.container_port.into(),
-        protocol: it.protocol.clone(),
+    let ports = network.port_mappings.iter();
+    let ports = ports.map(|network| network_info::PortMapping {
+        host_port: network.host_port.into(),
+        container_port: network.container_port.into(),
+        protocol: network.protocol.clone(),
     });
     wire::NetworkInfo {
-        name: Some(it.name.clone()),
+        name: Some(network.name.clone()),
         ip_addresses: vec![IpAddress {
             protocol: protocol.map(|it| it as i32),
             ..IpAddress::default()
         }],
-        labels: (!it.labels.is_empty()).then(|| wire::Labels {
+        labels: (!network.labels.is_empty()).then(|| wire::Labels {
             labels: labels.collect(),
         }),
         port_mappings: ports.collect(),
@@ -124,25 +132,25 @@ fn network(it: &NetworkInfo) -> wire::NetworkInfo {
     }
 }
 
-fn volume(it: &Volume) -> wire::Volume {
-    let mode = match it.mode {
-        Some(VolumeMode::Ro) => Mode::Ro,
+fn to_volume(volume: &JobVolume) -> wire::Volume {
+    let mode = match volume.mode {
+        Some(JobVolumeMode::Ro) => Mode::Ro,
         _ => Mode::Rw,
     };
-    let source = it.external.as_ref().map(|it| Source {
+    let source = volume.external.as_ref().map(|volume| Source {
         r#type: Some(source::Type::DockerVolume as i32),
         docker_volume: Some(source::DockerVolume {
-            driver: Some(it.provider.clone()),
-            name: it.name.clone(),
-            driver_options: (!it.options.is_empty()).then(|| Parameters {
-                parameter: parameters(&it.options),
+            driver: Some(volume.provider.clone()),
+            name: volume.name.clone(),
+            driver_options: (!volume.options.is_empty()).then(|| Parameters {
+                parameter: to_parameters(&volume.options),
             }),
         }),
         ..Source::default()
     });
     wire::Volume {
-        container_path: it.container_path.clone(),
-        host_path: it.host_path.clone(),
+        container_path: volume.container_path.clone(),
+        host_path: volume.host_path.clone(),
         mode: mode as i32,
         source,
         ..wire::Volume::default()

@@ -2,11 +2,11 @@
 
 use super::output;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
-use tepui_driver_machine::{Timestamp, task_outcome::Fate};
+use tepui_driver_machine::{Timestamp, task_outcome::TaskOutcome};
 use tepui_model::wire::{TaskState, TaskStatus};
 
 /// Characters of a message that are remembered.
-const MESSAGE: usize = 500;
+const MAX_MESSAGE_CHARS: usize = 500;
 
 /// A task of a run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -27,7 +27,7 @@ pub struct Attempt {
     pub started_at: Option<Timestamp>,
     /// What its last status said.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub last: Option<Heard>,
+    pub last: Option<AttemptStatus>,
     /// What it wrote last.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub last_lines: String,
@@ -42,7 +42,7 @@ pub struct Attempt {
 /// A status of a task.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Heard {
+pub struct AttemptStatus {
     /// `TASK_RUNNING`
     #[serde(with = "state_name")]
     pub state: TaskState,
@@ -59,19 +59,19 @@ fn is_zero(number: &u64) -> bool {
 
 impl Attempt {
     /// Takes a status in. Answers whether it is news.
-    pub fn hear(&mut self, status: &TaskStatus, now: Timestamp) -> bool {
+    pub fn apply_status(&mut self, status: &TaskStatus, now: Timestamp) -> bool {
         let state = status.state();
         if self.last.as_ref().is_some_and(|it| it.state == state) {
             return false;
         }
-        if Fate::of(status) == Fate::Running {
+        if TaskOutcome::from_status(status) == TaskOutcome::Running {
             self.started_at.get_or_insert(now);
         }
-        if Fate::of(status).is_over() {
-            self.last_lines = output::text(status.data());
+        if TaskOutcome::from_status(status).is_terminal() {
+            self.last_lines = output::sanitize_tail(status.data());
         }
-        let message = status.message().chars().take(MESSAGE);
-        self.last = Some(Heard {
+        let message = status.message().chars().take(MAX_MESSAGE_CHARS);
+        self.last = Some(AttemptStatus {
             state,
             since: now,
             message: message.collect(),
@@ -104,12 +104,12 @@ impl Attempt {
 mod state_name {
     use super::*;
 
-    pub fn serialize<S: Serializer>(state: &TaskState, to: S) -> Result<S::Ok, S::Error> {
-        to.serialize_str(state.as_str_name())
+    pub fn serialize<S: Serializer>(state: &TaskState, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(state.as_str_name())
     }
 
-    pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<TaskState, D::Error> {
-        let name = String::deserialize(from)?;
+    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<TaskState, D::Error> {
+        let name = String::deserialize(deserializer)?;
         let state = TaskState::from_str_name(&name);
         state.ok_or_else(|| D::Error::custom(format!("there is no task state '{name}'")))
     }

@@ -17,25 +17,25 @@
 //! one is over, or has been out of reach for too long.
 
 mod attempt;
-mod overrides;
-mod id;
-mod retry;
-mod output;
 mod duration_stats;
+mod id;
+mod output;
+mod overrides;
+mod retry;
 
 pub use attempt::Attempt;
-pub use overrides::Given;
+pub use duration_stats::DurationStats;
 pub use id::RunId;
-pub use retry::Rules;
-pub use output::LAST_LINES;
-pub use duration_stats::Times;
+pub use output::MAX_OUTPUT_TAIL_BYTES;
+pub use overrides::RunOverrides;
+pub use retry::CompletionPolicy;
 
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tepui_driver_machine::Timestamp;
 
 /// A run can be tried very often; so many of its attempts are remembered, the last ones.
-const ATTEMPTS: usize = 10;
+const MAX_RETAINED_ATTEMPTS: usize = 10;
 
 /// Everything that is known of a run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -44,20 +44,20 @@ pub struct Run {
     /// Its name.
     pub id: RunId,
     /// Why it is there.
-    pub cause: Cause,
+    pub cause: RunCause,
     /// The workflow run that it is a part of, called by the run that began it: itself, when no parent did.
     pub flow: RunId,
     /// What it was given beside what its job says.
-    #[serde(default, skip_serializing_if = "Given::is_nothing")]
-    pub given: Given,
+    #[serde(default, skip_serializing_if = "RunOverrides::is_empty")]
+    pub given: RunOverrides,
     /// Somebody wants it, too: it runs also when its job is disabled, and however late.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_wanted: bool,
     /// How far it is.
-    pub state: State,
+    pub state: RunState,
     /// Its task is to end, and why.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub stop: Option<Stop>,
+    pub stop: Option<StopReason>,
     /// The time in the id of its last task. No two tasks of a job have the same, so that no word about one
     /// is ever taken for a word about another.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -77,11 +77,11 @@ fn is_zero(number: &u32) -> bool {
 /// Why a run is there.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub enum Cause {
+pub enum RunCause {
     /// Its time came.
-    Schedule(Due),
+    Schedule(DueTimes),
     /// The same by a clock that was far ahead. These times are due again when they really come.
-    Early(Due),
+    Early(DueTimes),
     /// This run of a parent has ended well.
     Parent(RunId),
     /// Somebody started it.
@@ -95,7 +95,7 @@ pub enum Cause {
 /// The due times that a run, or an entry about skipped ones, stands for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Due {
+pub struct DueTimes {
     /// The first one.
     pub first: Timestamp,
     /// The last one.
@@ -110,7 +110,7 @@ pub struct Due {
 /// How far a run is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub enum State {
+pub enum RunState {
     /// For resources, for another run of its job, or for the time of its next attempt.
     Waiting {
         /// Not before this time.
@@ -126,14 +126,14 @@ pub enum State {
         /// Since when.
         at: Timestamp,
         /// How it has ended.
-        end: End,
+        end: RunOutcome,
     },
 }
 
 /// How a run has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub enum End {
+pub enum RunOutcome {
     /// Well.
     Succeeded,
     /// All its attempts have failed.
@@ -143,13 +143,13 @@ pub enum End {
     /// Somebody ended it.
     Killed,
     /// It never began.
-    Skipped(Reason),
+    Skipped(SkipReason),
 }
 
 /// Why a due time, or a run that waited, came to nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub enum Reason {
+pub enum SkipReason {
     /// A later one was due as well, and its run is for both.
     Merged,
     /// It could not start within the time that its job allows.
@@ -169,7 +169,7 @@ pub enum Reason {
 /// Why a task is to end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub enum Stop {
+pub enum StopReason {
     /// Somebody wants it to.
     Killed,
     /// Its job is gone.
@@ -178,10 +178,10 @@ pub enum Stop {
     TimedOut,
 }
 
-impl Due {
+impl DueTimes {
     /// One time.
-    pub fn at(time: Timestamp) -> Due {
-        Due {
+    pub fn at(time: Timestamp) -> DueTimes {
+        DueTimes {
             first: time,
             last: time,
             count: 1,
@@ -192,14 +192,14 @@ impl Due {
 
 impl Run {
     /// One that waits from now on.
-    pub fn new(id: RunId, cause: Cause, flow: Option<RunId>) -> Run {
+    pub fn new(id: RunId, cause: RunCause, workflow: Option<RunId>) -> Run {
         Run {
-            flow: flow.unwrap_or_else(|| id.clone()),
+            flow: workflow.unwrap_or_else(|| id.clone()),
             id,
             cause,
-            given: Given::default(),
+            given: RunOverrides::default(),
             is_wanted: false,
-            state: State::Waiting { until: None },
+            state: RunState::Waiting { until: None },
             stop: None,
             stamp: None,
             failures: 0,
@@ -209,39 +209,39 @@ impl Run {
 
     /// The same as an entry of what has already ended.
     #[must_use]
-    pub fn over(self, at: Timestamp, end: End) -> Run {
+    pub fn into_finished(self, at: Timestamp, outcome: RunOutcome) -> Run {
         Run {
-            state: State::Over { at, end },
+            state: RunState::Over { at, end: outcome },
             ..self
         }
     }
 
     /// How it has ended, if it has.
-    pub fn end(&self) -> Option<End> {
+    pub fn outcome(&self) -> Option<RunOutcome> {
         match self.state {
-            State::Over { end, .. } => Some(end),
+            RunState::Over { end: outcome, .. } => Some(outcome),
             _ => None,
         }
     }
 
     /// Whether nothing more happens.
-    pub fn is_over(&self) -> bool {
-        self.end().is_some()
+    pub fn is_finished(&self) -> bool {
+        self.outcome().is_some()
     }
 
     /// Whether there may be a task of it.
     pub fn has_task(&self) -> bool {
-        self.state == State::Active
+        self.state == RunState::Active
     }
 
     /// Whether it has had a task. From then on it keeps others of its job waiting, also between attempts.
-    pub fn has_begun(&self) -> bool {
+    pub fn has_started(&self) -> bool {
         // Those that failed may be forgotten.
         !self.attempts.is_empty() || self.failures > 0
     }
 
     /// The last attempt.
-    pub fn attempt(&self) -> Option<&Attempt> {
+    pub fn last_attempt(&self) -> Option<&Attempt> {
         self.attempts.last()
     }
 
@@ -249,28 +249,28 @@ impl Run {
     /// for what never ran.
     pub fn duration(&self) -> Option<Duration> {
         match self.state {
-            State::Over { at, .. } if self.has_begun() => Some(at.since(self.made_at())),
+            RunState::Over { at, .. } if self.has_started() => Some(at.since(self.created_at())),
             _ => None,
         }
     }
 
     /// When it was made. Ids only grow: after a clock was ahead they are, too, until their time comes.
-    pub fn made_at(&self) -> Timestamp {
+    pub fn created_at(&self) -> Timestamp {
         let first = self.attempts.first();
         first.map_or(self.id.at, |it| it.launched_at.min(self.id.at))
     }
 
     /// An attempt begins, with this time in the id of its task.
-    pub fn begin(&mut self, stamp: Timestamp, attempt: Attempt) {
-        self.stamp = Some(stamp);
-        self.state = State::Active;
+    pub fn start_attempt(&mut self, task_timestamp: Timestamp, attempt: Attempt) {
+        self.stamp = Some(task_timestamp);
+        self.state = RunState::Active;
         self.attempts.push(attempt);
-        self.forget_attempts(ATTEMPTS);
+        self.prune_attempts(MAX_RETAINED_ATTEMPTS);
     }
 
     /// Only so many attempts are remembered, the last ones.
-    pub fn forget_attempts(&mut self, kept: usize) {
-        let surplus = self.attempts.len().saturating_sub(kept);
-        self.attempts.drain(..surplus);
+    pub fn prune_attempts(&mut self, max_attempts: usize) {
+        let excess = self.attempts.len().saturating_sub(max_attempts);
+        self.attempts.drain(..excess);
     }
 }

@@ -3,20 +3,20 @@
 use anstream::adapter::strip_str;
 
 /// Bytes of it that are remembered: some ten lines.
-pub const LAST_LINES: usize = 1000;
+pub const MAX_OUTPUT_TAIL_BYTES: usize = 1000;
 
 /// As text for people: without colours, and of a line that was written over and over what was seen last.
-pub(super) fn text(output: &[u8]) -> String {
-    let start = output.len().saturating_sub(LAST_LINES);
+pub(super) fn sanitize_tail(output: &[u8]) -> String {
+    let start = output.len().saturating_sub(MAX_OUTPUT_TAIL_BYTES);
     let text = String::from_utf8_lossy(&output[start..]);
     // A character that was cut in two.
     let text = text.trim_start_matches(char::REPLACEMENT_CHARACTER);
     let text = strip_str(text).to_string();
-    let seen = |line: &str| {
+    let visible_part = |line: &str| {
         let line = line.trim_end();
         line.rsplit('\r').next().unwrap_or_default().to_owned()
     };
-    let lines: Vec<String> = text.lines().map(seen).collect();
+    let lines: Vec<String> = text.lines().map(visible_part).collect();
     lines.join("\n").trim_matches('\n').to_owned()
 }
 
@@ -25,7 +25,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn people_can_read_it() {
+    fn output_tail_is_sanitized_and_truncated() {
         for (output, expected) in [
             (&b""[..], ""),
             (b"one\n\ntwo\r\n\n", "one\n\ntwo"),
@@ -33,9 +33,9 @@ mod tests {
             (b" 10 %\r 20 %\r100 %\ndone", "100 %\ndone"),
             (b"\x9f\x98\x80 caf\xc3\xa9 \xff", " caf\u{e9} \u{fffd}"),
         ] {
-            assert_eq!(text(output), expected, "{output:?}");
+            assert_eq!(sanitize_tail(output), expected, "{output:?}");
         }
         let long = [b'a'; 3000];
-        assert_eq!(text(&long).len(), LAST_LINES);
+        assert_eq!(sanitize_tail(&long).len(), MAX_OUTPUT_TAIL_BYTES);
     }
 }

@@ -1,26 +1,26 @@
 //! Days on which nothing is due: weekends, holidays, a pause.
 
-use super::Invalid;
+use super::ScheduleError;
 use imbl::OrdMap;
 use jiff::civil::{Date, Weekday};
 use serde::{Deserialize, Serialize};
 use std::{fmt, str::FromStr, sync::Arc};
 
 /// So many belong to one calendar, and to all of a job's.
-pub const MOST: usize = 1_000;
+pub const MAX_EXCLUSIONS: usize = 1_000;
 
 /// Days that several jobs share, by name.
-pub type Calendars = OrdMap<Arc<str>, Arc<Days>>;
+pub type Calendars = OrdMap<Arc<str>, Arc<ExcludedDays>>;
 
 /// Excluded days, in the order in which they were given. A copy costs next to nothing.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(try_from = "Vec<String>", into = "Vec<String>")]
-pub struct Days(Arc<Table>);
+pub struct ExcludedDays(Arc<ExclusionIndex>);
 
 /// The same, ready for use: schedules ask about day after day.
 #[derive(Debug, Default, PartialEq)]
-struct Table {
-    given: Vec<Day>,
+struct ExclusionIndex {
+    entries: Vec<Exclusion>,
     /// From Monday on.
     weekdays: [bool; 7],
     /// In order, as are the ranges.
@@ -31,7 +31,7 @@ struct Table {
 
 /// Some days.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Day {
+enum Exclusion {
     /// `SAT`
     Weekday(Weekday),
     /// `2026-12-25`
@@ -52,148 +52,155 @@ const WEEKDAYS: [(&str, Weekday); 7] = [
     ("SUN", Weekday::Sunday),
 ];
 
-impl Days {
+impl ExcludedDays {
     /// Reads `["SAT", "SUN", "12-25", "2026-12-24/2027-01-06"]`.
     ///
     /// # Errors
     /// A text that is no day, or more than [`MOST`] of them.
-    pub fn read<T: AsRef<str>>(texts: &[T]) -> Result<Days, Invalid> {
-        match texts.len() > MOST {
-            true => Err(Invalid::TooManyDays),
-            false => Days::stored(texts),
+    pub fn parse<T: AsRef<str>>(texts: &[T]) -> Result<ExcludedDays, ScheduleError> {
+        match texts.len() > MAX_EXCLUSIONS {
+            true => Err(ScheduleError::TooManyDays),
+            false => ExcludedDays::parse_unlimited(texts),
         }
     }
 
     /// Days that were taken once are read, however many are taken now.
-    fn stored<T: AsRef<str>>(texts: &[T]) -> Result<Days, Invalid> {
+    fn parse_unlimited<T: AsRef<str>>(texts: &[T]) -> Result<ExcludedDays, ScheduleError> {
         let days = texts.iter().map(|it| it.as_ref().parse());
-        Ok(Days::new(days.collect::<Result<_, _>>()?))
+        Ok(ExcludedDays::new(days.collect::<Result<_, _>>()?))
     }
 
-    fn new(given: Vec<Day>) -> Days {
-        let mut table = Table::default();
+    fn new(entries: Vec<Exclusion>) -> ExcludedDays {
+        let mut index = ExclusionIndex::default();
         let mut ranges = Vec::new();
-        for day in &given {
+        for day in &entries {
             match *day {
-                Day::Weekday(day) => table.weekdays[place(day)] = true,
-                Day::Yearly(month, day) => table.yearly.push((month, day)),
-                Day::Date(date) => ranges.push((date, date)),
-                Day::Range(first, last) => ranges.push((first, last)),
+                Exclusion::Weekday(day) => index.weekdays[weekday_index(day)] = true,
+                Exclusion::Yearly(month, day) => index.yearly.push((month, day)),
+                Exclusion::Date(date) => ranges.push((date, date)),
+                Exclusion::Range(first, last) => ranges.push((first, last)),
             }
         }
-        table.yearly.sort_unstable();
+        index.yearly.sort_unstable();
         ranges.sort_unstable();
         for (first, last) in ranges {
-            match table.ranges.last_mut() {
+            match index.ranges.last_mut() {
                 Some((_, end)) if first <= *end => *end = last.max(*end),
-                _ => table.ranges.push((first, last)),
+                _ => index.ranges.push((first, last)),
             }
         }
-        table.given = given;
-        Days(Arc::new(table))
+        index.entries = entries;
+        ExcludedDays(Arc::new(index))
     }
 
     /// The first and the last day of the longest pause with this day in it, if it is excluded.
-    pub fn pause(&self, date: Date) -> Option<(Date, Date)> {
-        let Table {
+    pub fn range_containing(&self, date: Date) -> Option<(Date, Date)> {
+        let ExclusionIndex {
             weekdays,
             yearly,
             ranges,
             ..
         } = &*self.0;
-        let begun = ranges.partition_point(|(first, _)| *first <= date);
-        let range = ranges[..begun].last().filter(|(_, last)| date <= *last);
+        let started_count = ranges.partition_point(|(first, _)| *first <= date);
+        let range = ranges[..started_count]
+            .last()
+            .filter(|(_, last)| date <= *last);
         let is_yearly = || yearly.binary_search(&(date.month(), date.day())).is_ok();
-        let is_off = || weekdays[place(date.weekday())] || is_yearly();
-        range.copied().or_else(|| is_off().then_some((date, date)))
+        let is_excluded = || weekdays[weekday_index(date.weekday())] || is_yearly();
+        range
+            .copied()
+            .or_else(|| is_excluded().then_some((date, date)))
     }
 
     /// All days of some calendars.
     ///
     /// # Errors
     /// There is no calendar of a name, or together they have more than [`MOST`].
-    pub(super) fn of(names: &[String], calendars: &Calendars) -> Result<Days, Invalid> {
+    pub(super) fn from_calendars(
+        names: &[String],
+        calendars: &Calendars,
+    ) -> Result<ExcludedDays, ScheduleError> {
         let find = |name: &String| {
             let found = calendars.get(name.as_str());
-            found.ok_or_else(|| Invalid::Calendar(name.clone()))
+            found.ok_or_else(|| ScheduleError::UnknownCalendar(name.clone()))
         };
         if let [name] = names {
-            return find(name).map(|it| Days::clone(it));
+            return find(name).map(|it| ExcludedDays::clone(it));
         }
         let mut days = Vec::new();
         for name in names {
-            let calendar = &find(name)?.0.given;
-            if days.len() + calendar.len() > MOST {
-                return Err(Invalid::TooManyDays);
+            let calendar = &find(name)?.0.entries;
+            if days.len() + calendar.len() > MAX_EXCLUSIONS {
+                return Err(ScheduleError::TooManyDays);
             }
             days.extend(calendar);
         }
-        Ok(Days::new(days))
+        Ok(ExcludedDays::new(days))
     }
 
     /// Whether none is.
     pub fn is_empty(&self) -> bool {
-        self.0.given.is_empty()
+        self.0.entries.is_empty()
     }
 
     /// As they are written.
-    pub fn texts(&self) -> impl Iterator<Item = String> {
-        self.0.given.iter().map(Day::to_string)
+    pub fn to_strings(&self) -> impl Iterator<Item = String> {
+        self.0.entries.iter().map(Exclusion::to_string)
     }
 }
 
 /// From 0 for Monday on.
-fn place(day: Weekday) -> usize {
+fn weekday_index(day: Weekday) -> usize {
     day.to_monday_zero_offset().unsigned_abs().into()
 }
 
-impl FromStr for Day {
-    type Err = Invalid;
+impl FromStr for Exclusion {
+    type Err = ScheduleError;
 
-    fn from_str(text: &str) -> Result<Day, Invalid> {
+    fn from_str(text: &str) -> Result<Exclusion, ScheduleError> {
         let weekday = WEEKDAYS.iter().find(|it| it.0.eq_ignore_ascii_case(text));
         let date = |it: &str| it.parse::<Date>().ok().filter(|_| it.len() == 10);
         let day = if let Some((_, weekday)) = weekday {
-            Some(Day::Weekday(*weekday))
+            Some(Exclusion::Weekday(*weekday))
         } else if let Some((first, last)) = text.split_once('/') {
             let range = date(first).zip(date(last)).filter(|it| it.0 <= it.1);
-            range.map(|(first, last)| Day::Range(first, last))
+            range.map(|(first, last)| Exclusion::Range(first, last))
         } else if text.len() == 5 {
             // Of a leap year: it has every day that some year has.
             let date = date(&format!("2000-{text}"));
-            date.map(|it| Day::Yearly(it.month(), it.day()))
+            date.map(|it| Exclusion::Yearly(it.month(), it.day()))
         } else {
-            date(text).map(Day::Date)
+            date(text).map(Exclusion::Date)
         };
-        day.ok_or_else(|| Invalid::Day(text.to_owned()))
+        day.ok_or_else(|| ScheduleError::InvalidDay(text.to_owned()))
     }
 }
 
-impl fmt::Display for Day {
-    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+impl fmt::Display for Exclusion {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Day::Weekday(weekday) => {
+            Exclusion::Weekday(weekday) => {
                 let name = WEEKDAYS.iter().find(|it| it.1 == *weekday);
-                to.write_str(name.map_or("", |it| it.0))
+                f.write_str(name.map_or("", |it| it.0))
             }
-            Day::Date(date) => write!(to, "{date}"),
-            Day::Yearly(month, day) => write!(to, "{month:02}-{day:02}"),
-            Day::Range(first, last) => write!(to, "{first}/{last}"),
+            Exclusion::Date(date) => write!(f, "{date}"),
+            Exclusion::Yearly(month, day) => write!(f, "{month:02}-{day:02}"),
+            Exclusion::Range(first, last) => write!(f, "{first}/{last}"),
         }
     }
 }
 
-impl TryFrom<Vec<String>> for Days {
-    type Error = Invalid;
+impl TryFrom<Vec<String>> for ExcludedDays {
+    type Error = ScheduleError;
 
-    fn try_from(texts: Vec<String>) -> Result<Days, Invalid> {
-        Days::stored(&texts)
+    fn try_from(texts: Vec<String>) -> Result<ExcludedDays, ScheduleError> {
+        ExcludedDays::parse_unlimited(&texts)
     }
 }
 
-impl From<Days> for Vec<String> {
-    fn from(days: Days) -> Vec<String> {
-        days.texts().collect()
+impl From<ExcludedDays> for Vec<String> {
+    fn from(days: ExcludedDays) -> Vec<String> {
+        days.to_strings().collect()
     }
 }
 
@@ -202,7 +209,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn days_are_written_as_they_are_read() {
+    fn exclusions_parse_match_and_round_trip() {
         let texts = [
             "SAT",
             "2026-12-25",
@@ -210,8 +217,8 @@ mod tests {
             "2026-12-24/2027-01-06",
             "2026-12-20/2026-12-24",
         ];
-        let days = Days::read(&texts).unwrap();
-        assert_eq!(days.texts().collect::<Vec<_>>(), texts);
+        let days = ExcludedDays::parse(&texts).unwrap();
+        assert_eq!(days.to_strings().collect::<Vec<_>>(), texts);
         for (date, is_excluded) in [
             ("2026-12-19", true),
             ("2026-12-18", false),
@@ -222,7 +229,7 @@ mod tests {
             ("2028-02-29", true),
         ] {
             assert_eq!(
-                days.pause(date.parse().unwrap()).is_some(),
+                days.range_containing(date.parse().unwrap()).is_some(),
                 is_excluded,
                 "{date}"
             );
@@ -235,12 +242,12 @@ mod tests {
             "2026-02-29",
             "2027-01-06/2026-12-24",
         ] {
-            assert!(Days::read(&[text]).is_err(), "{text}");
+            assert!(ExcludedDays::parse(&[text]).is_err(), "{text}");
         }
-        assert!(Days::read(&["SAT"; MOST]).is_ok());
-        let many = ["SAT"; MOST + 1];
-        assert!(Days::read(&many).is_err());
-        let row = serde_json::to_string(&many[..]).unwrap();
-        assert!(serde_json::from_str::<Days>(&row).is_ok());
+        assert!(ExcludedDays::parse(&["SAT"; MAX_EXCLUSIONS]).is_ok());
+        let too_many = ["SAT"; MAX_EXCLUSIONS + 1];
+        assert!(ExcludedDays::parse(&too_many).is_err());
+        let record = serde_json::to_string(&too_many[..]).unwrap();
+        assert!(serde_json::from_str::<ExcludedDays>(&record).is_ok());
     }
 }

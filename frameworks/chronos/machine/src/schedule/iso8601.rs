@@ -1,6 +1,6 @@
 //! Moments as people write them in ISO 8601, with as much left out as Chronos lets them.
 
-use super::zone::offset;
+use super::zone::parse_offset;
 use jiff::{
     SignedDuration,
     civil::{Date, ISOWeekDate, Time, Weekday},
@@ -9,7 +9,7 @@ use jiff::{
 
 /// A text like `2026-12-17T07:30:00+01:00`.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) struct Written {
+pub(super) struct PartialDateTime {
     /// `2026-12-17`, `2026-12`, `2026`, `2026-351` or `2026-W51-4`.
     pub day: Option<Date>,
     /// `07:30:00.5`, `07:30`, `07`; also `07.5`, half past seven.
@@ -18,9 +18,9 @@ pub(super) struct Written {
     pub offset: Option<Offset>,
 }
 
-impl Written {
+impl PartialDateTime {
     /// What a text means, if it is of this form, in letters of any case. A day or a time is there.
-    pub fn read(text: &str) -> Option<Written> {
+    pub fn parse(text: &str) -> Option<PartialDateTime> {
         let text = text.to_ascii_uppercase();
         let (day, rest) = match text.split_once('T') {
             Some((day, rest)) => (day, Some(rest)),
@@ -28,33 +28,36 @@ impl Written {
         };
         let day = match day.is_empty() {
             true => None,
-            false => Some(date(day)?),
+            false => Some(parse_date(day)?),
         };
         let rest = rest.unwrap_or_default();
-        let (clock, distance) = rest.split_at(rest.find(['Z', '+', '-']).unwrap_or(rest.len()));
-        let time = match clock.is_empty() {
+        let (time_text, offset_text) =
+            rest.split_at(rest.find(['Z', '+', '-']).unwrap_or(rest.len()));
+        let time = match time_text.is_empty() {
             true => None,
-            false => Some(time(clock)?),
+            false => Some(parse_time(time_text)?),
         };
-        let offset = match distance {
+        let offset = match offset_text {
             "" => None,
             "Z" => Some(Offset::UTC),
-            distance => Some(offset(distance).filter(|_| is_whole(distance))?),
+            offset_text => {
+                Some(parse_offset(offset_text).filter(|_| has_two_digit_fields(offset_text))?)
+            }
         };
-        let is_something = day.is_some() || time.is_some();
-        is_something.then_some(Written { day, time, offset })
+        let has_date_or_time = day.is_some() || time.is_some();
+        has_date_or_time.then_some(PartialDateTime { day, time, offset })
     }
 }
 
 /// Whether hours and minutes of an offset have two digits each, which names of zones need not have.
-fn is_whole(offset: &str) -> bool {
+fn has_two_digit_fields(offset: &str) -> bool {
     match offset.split_once(':') {
         Some((hours, minutes)) => (hours.len(), minutes.len()) == (3, 2),
         None => matches!(offset.len(), 3 | 5),
     }
 }
 
-fn date(text: &str) -> Option<Date> {
+fn parse_date(text: &str) -> Option<Date> {
     let (year, rest) = match text.split_once('-') {
         Some((year, rest)) => (year, Some(rest)),
         None => (text, None),
@@ -62,43 +65,49 @@ fn date(text: &str) -> Option<Date> {
     if year.len() != 4 {
         return None;
     }
-    let year = number(year)?;
+    let year = parse_digits(year)?;
     let Some(rest) = rest else {
         return Date::new(year, 1, 1).ok();
     };
     if let Some(week) = rest.strip_prefix('W') {
         let (week, day) = week.split_once('-').unwrap_or((week, "1"));
-        let day = Weekday::from_monday_one_offset(small(day)?).ok()?;
-        return Some(ISOWeekDate::new(year, small(week)?, day).ok()?.date());
+        let day = Weekday::from_monday_one_offset(parse_two_digits(day)?).ok()?;
+        return Some(
+            ISOWeekDate::new(year, parse_two_digits(week)?, day)
+                .ok()?
+                .date(),
+        );
     }
     match rest.split_once('-') {
-        Some((month, day)) => Date::new(year, small(month)?, small(day)?).ok(),
+        Some((month, day)) => {
+            Date::new(year, parse_two_digits(month)?, parse_two_digits(day)?).ok()
+        }
         None if rest.len() == 3 => {
             let first = Date::new(year, 1, 1).ok()?;
-            first.with().day_of_year(number(rest)?).build().ok()
+            first.with().day_of_year(parse_digits(rest)?).build().ok()
         }
-        None => Date::new(year, small(rest)?, 1).ok(),
+        None => Date::new(year, parse_two_digits(rest)?, 1).ok(),
     }
 }
 
-fn time(text: &str) -> Option<Time> {
+fn parse_time(text: &str) -> Option<Time> {
     let (whole, fraction) = match text.split_once(['.', ',']) {
         Some((whole, fraction)) => (whole, Some(fraction)),
         None => (text, None),
     };
     let mut units = [(24, 3_600_000), (60, 60_000), (60, 1_000)].into_iter();
-    let (mut millis, mut last) = (0, 0);
+    let (mut millis, mut last_unit) = (0, 0);
     for part in whole.split(':') {
         let (limit, unit) = units.next()?;
-        let part = i64::from(small(part)?);
+        let part = i64::from(parse_two_digits(part)?);
         if part >= limit {
             return None;
         }
         millis += part * unit;
-        last = unit;
+        last_unit = unit;
     }
     if let Some(fraction) = fraction {
-        millis += thousandths(fraction, last)?;
+        millis += parse_fraction(fraction, last_unit)?;
     }
     let midnight = Time::midnight();
     midnight
@@ -107,7 +116,7 @@ fn time(text: &str) -> Option<Time> {
 }
 
 /// How many thousandths a fraction of a unit of so many is: `5` of 1,000 is 500. Finer is cut off.
-pub(super) fn thousandths(fraction: &str, unit: i64) -> Option<i64> {
+pub(super) fn parse_fraction(fraction: &str, unit: i64) -> Option<i64> {
     if fraction.is_empty() || !fraction.bytes().all(|it| it.is_ascii_digit()) {
         return None;
     }
@@ -118,13 +127,13 @@ pub(super) fn thousandths(fraction: &str, unit: i64) -> Option<i64> {
 }
 
 /// A number of one or two digits.
-fn small(text: &str) -> Option<i8> {
+fn parse_two_digits(text: &str) -> Option<i8> {
     (text.len() <= 2).then_some(())?;
-    i8::try_from(number(text)?).ok()
+    i8::try_from(parse_digits(text)?).ok()
 }
 
 /// A number of digits alone.
-fn number(text: &str) -> Option<i16> {
+fn parse_digits(text: &str) -> Option<i16> {
     let is_number = !text.is_empty() && text.bytes().all(|it| it.is_ascii_digit());
     text.parse().ok().filter(|_| is_number)
 }
@@ -134,8 +143,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_may_be_left_out_is_as_in_chronos() {
-        for (text, meaning) in [
+    fn optional_components_match_chronos() {
+        for (text, expected) in [
             ("2040-01-01T00:00:00Z", "2040-01-01 00:00:00 +00"),
             (
                 "2040-02-03T04:05:06.789+02:00",
@@ -153,12 +162,12 @@ mod tests {
             ("2040-w02t04+02", "2040-01-09 04:00:00 +02"),
             ("T05:50Z", "- 05:50:00 +00"),
         ] {
-            let read = Written::read(text).expect(text);
-            let or = |it: Option<String>| it.unwrap_or("-".to_owned());
-            let day = or(read.day.map(|it| it.to_string()));
-            let time = or(read.time.map(|it| it.to_string()));
-            let offset = or(read.offset.map(|it| it.to_string()));
-            assert_eq!(format!("{day} {time} {offset}"), meaning, "{text}");
+            let parsed = PartialDateTime::parse(text).expect(text);
+            let or_dash = |it: Option<String>| it.unwrap_or("-".to_owned());
+            let day = or_dash(parsed.day.map(|it| it.to_string()));
+            let time = or_dash(parsed.time.map(|it| it.to_string()));
+            let offset = or_dash(parsed.offset.map(|it| it.to_string()));
+            assert_eq!(format!("{day} {time} {offset}"), expected, "{text}");
         }
         for text in [
             "",
@@ -183,7 +192,7 @@ mod tests {
             "2040-01-01T0é",
             "+2040-01-01",
         ] {
-            assert_eq!(Written::read(text), None, "{text}");
+            assert_eq!(PartialDateTime::parse(text), None, "{text}");
         }
     }
 }

@@ -1,15 +1,15 @@
 //! What becomes of due times that passed: nobody led, no resources came, or the run before took long.
 
-use super::{Schedule, Timing, before};
+use super::{Recurrence, Schedule, millisecond_before};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tepui_driver_machine::Timestamp;
 
 /// What a job wants to happen with runs that could not start in time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Misfire {
+pub struct MisfireConfig {
     /// Which of them start later.
-    pub policy: Policy,
+    pub policy: MisfirePolicy,
     /// How late a run may start. Without it a minute for [`Policy::Skip`], and else any time.
     pub window: Option<Duration>,
 }
@@ -17,7 +17,7 @@ pub struct Misfire {
 /// Which of several due times that have passed get their run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
-pub enum Policy {
+pub enum MisfirePolicy {
     /// The last, for all of them: as in Chronos 3.
     #[default]
     Once,
@@ -28,11 +28,11 @@ pub enum Policy {
 }
 
 /// How late "hardly" is: what Chronos 2 allowed by itself.
-const HARDLY: Duration = Duration::from_secs(60);
+const DEFAULT_SKIP_WINDOW: Duration = Duration::from_secs(60);
 
 /// Due times that get no run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Skipped {
+pub struct SkippedDueTimes {
     /// The first of them.
     pub first: Timestamp,
     /// The last.
@@ -40,13 +40,13 @@ pub struct Skipped {
     /// How many they are; of a cron text or with excluded days [`MOST_COUNTED`] can be more.
     pub count: u64,
     /// Why.
-    pub reason: Reason,
+    pub reason: MisfireReason,
 }
 
 /// Why a due time gets no run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
-pub enum Reason {
+pub enum MisfireReason {
     /// It could not start within its window.
     TooLate,
     /// A later one was due as well, and its run is for both.
@@ -56,27 +56,28 @@ pub enum Reason {
 /// What is to be done about due times.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[must_use]
-pub struct Turn {
+pub struct DueTimeOutcome {
     /// A run starts for this one. There may be more: take turns until there is none.
     pub run: Option<Timestamp>,
     /// These have none.
-    pub skipped: Vec<Skipped>,
+    pub skipped: Vec<SkippedDueTimes>,
 }
 
 /// Where due times must be walked through to be counted, more than these are not counted.
-pub const MOST_COUNTED: u64 = 1_000;
+pub const MAX_COUNTED_DUE_TIMES: u64 = 1_000;
 
-impl Misfire {
+impl MisfireConfig {
     /// How late a run may start; `None`: any time.
-    pub fn patience(&self) -> Option<Duration> {
-        let own = (self.policy == Policy::Skip).then_some(HARDLY);
-        self.window.or(own)
+    pub fn effective_window(&self) -> Option<Duration> {
+        let default_window = (self.policy == MisfirePolicy::Skip).then_some(DEFAULT_SKIP_WINDOW);
+        self.window.or(default_window)
     }
 
     /// Whether a run that was due then may not start any more.
     pub fn is_too_late(&self, due: Timestamp, now: Timestamp) -> bool {
-        let late = now.since(due);
-        self.patience().is_some_and(|patience| late > patience)
+        let lateness = now.since(due);
+        self.effective_window()
+            .is_some_and(|window| lateness > window)
     }
 }
 
@@ -85,78 +86,90 @@ impl Schedule {
     ///
     /// With [`Policy::All`] it takes the first alone. A job that may not run twice at once takes its turn
     /// when the run before has ended; until then its due times wait here, however many they are.
-    pub fn turn(&mut self, now: Timestamp, misfire: &Misfire) -> Turn {
-        let mut turn = Turn::default();
+    pub fn take_due_times(&mut self, now: Timestamp, misfire: &MisfireConfig) -> DueTimeOutcome {
+        let mut outcome = DueTimeOutcome::default();
         let Some(mut first) = self.due_by(now) else {
-            return turn;
+            return outcome;
         };
         if misfire.is_too_late(first, now) {
-            let patience = misfire.patience().unwrap_or_default().as_millis();
-            let patience = i64::try_from(patience).unwrap_or(i64::MAX);
-            let oldest = Timestamp(now.0.saturating_sub(patience));
-            turn.skipped
-                .push(self.skip(first, before(oldest), Reason::TooLate));
+            let window = misfire.effective_window().unwrap_or_default().as_millis();
+            let window = i64::try_from(window).unwrap_or(i64::MAX);
+            let oldest = Timestamp(now.0.saturating_sub(window));
+            outcome.skipped.push(self.skip(
+                first,
+                millisecond_before(oldest),
+                MisfireReason::TooLate,
+            ));
             match self.due_by(now) {
                 Some(next) => first = next,
-                None => return turn,
+                None => return outcome,
             }
         }
         let run = match misfire.policy {
-            Policy::All => first,
-            Policy::Once | Policy::Skip => self.last(now).unwrap_or(first).max(first),
+            MisfirePolicy::All => first,
+            MisfirePolicy::Once | MisfirePolicy::Skip => {
+                self.last_at_or_before(now).unwrap_or(first).max(first)
+            }
         };
         if run > first {
-            let left = self.left;
-            turn.skipped
-                .push(self.skip(first, before(run), Reason::Merged));
+            let remaining_runs = self.remaining_runs;
+            outcome
+                .skipped
+                .push(self.skip(first, millisecond_before(run), MisfireReason::Merged));
             // One run for all of them is one repetition, as in Chronos.
-            self.left = left;
+            self.remaining_runs = remaining_runs;
         }
-        self.pass(run, 1);
-        turn.run = Some(run);
-        turn
+        self.consume(run, 1);
+        outcome.run = Some(run);
+        outcome
     }
 
     /// Takes the due times up to `now` for a run that was made for an earlier one and still waits: they are no more
     /// repetitions than that one, unless that was made before the schedule was written.
-    pub fn join(&mut self, now: Timestamp) -> Turn {
-        let counted = self.left.filter(|_| self.has_moved);
-        let turn = self.turn(now, &Misfire::default());
-        self.left = counted.or(self.left);
-        turn
+    pub fn merge_due_times(&mut self, now: Timestamp) -> DueTimeOutcome {
+        let remaining_before = self.remaining_runs.filter(|_| self.has_advanced);
+        let outcome = self.take_due_times(now, &MisfireConfig::default());
+        self.remaining_runs = remaining_before.or(self.remaining_runs);
+        outcome
     }
 
     /// Leaves out what was due while nobody wanted it to run, but for the last.
-    pub fn resume(&mut self, now: Timestamp) -> Option<Skipped> {
+    pub fn resume(&mut self, now: Timestamp) -> Option<SkippedDueTimes> {
         let first = self.due_by(now)?;
-        let last = self.last(now).filter(|it| *it > first)?;
-        let skipped = self.skip(first, before(last), Reason::Merged);
-        self.pass(skipped.last, 0);
+        let last = self.last_at_or_before(now).filter(|it| *it > first)?;
+        let skipped = self.skip(first, millisecond_before(last), MisfireReason::Merged);
+        self.consume(skipped.last, 0);
         Some(skipped)
     }
 
     fn due_by(&self, now: Timestamp) -> Option<Timestamp> {
-        self.due().filter(|it| *it <= now)
+        self.next_due().filter(|it| *it <= now)
     }
 
-    fn pass(&mut self, until: Timestamp, count: u64) {
-        self.passed = until;
-        self.left = self.left.map(|it| it.saturating_sub(count));
-        self.has_moved = true;
+    fn consume(&mut self, until: Timestamp, count: u64) {
+        self.consumed_until = until;
+        self.remaining_runs = self.remaining_runs.map(|it| it.saturating_sub(count));
+        self.has_advanced = true;
     }
 
     /// Leaves out what is due from `first`, a due time, to `until`.
-    fn skip(&mut self, first: Timestamp, until: Timestamp, reason: Reason) -> Skipped {
+    fn skip(
+        &mut self,
+        first: Timestamp,
+        until: Timestamp,
+        reason: MisfireReason,
+    ) -> SkippedDueTimes {
         let (last, count) = match reason {
-            Reason::TooLate => {
-                let (last, count) = self.stretch(first, until, self.left.unwrap_or(u64::MAX));
-                self.pass(last, count);
+            MisfireReason::TooLate => {
+                let (last, count) =
+                    self.count_due_times(first, until, self.remaining_runs.unwrap_or(u64::MAX));
+                self.consume(last, count);
                 (last, count)
             }
             // One run for all of them is one repetition, as in Chronos.
-            Reason::Merged => self.stretch(first, until, u64::MAX),
+            MisfireReason::Merged => self.count_due_times(first, until, u64::MAX),
         };
-        Skipped {
+        SkippedDueTimes {
             first,
             last,
             count,
@@ -165,23 +178,23 @@ impl Schedule {
     }
 
     /// The last due time from `first` to `until`, and how many they are: `most` at most.
-    fn stretch(&self, first: Timestamp, until: Timestamp, most: u64) -> (Timestamp, u64) {
-        let until = self.end.map_or(until, |end| until.min(end));
-        if let Timing::Repetition(repetition) = &self.timing
-            && !self.has_days_off()
+    fn count_due_times(&self, first: Timestamp, until: Timestamp, limit: u64) -> (Timestamp, u64) {
+        let until = self.end_time.map_or(until, |end| until.min(end));
+        if let Recurrence::Repetition(repetition) = &self.recurrence
+            && !self.has_exclusions()
         {
-            let behind = repetition.count(first, &self.zone) - 1;
-            let count = repetition.count(until, &self.zone) - behind;
-            let count = count.clamp(1, i64::try_from(most).unwrap_or(i64::MAX));
-            let last = repetition.nth(behind + count - 1, &self.zone);
+            let earlier_count = repetition.count_until(first, &self.zone) - 1;
+            let count = repetition.count_until(until, &self.zone) - earlier_count;
+            let count = count.clamp(1, i64::try_from(limit).unwrap_or(i64::MAX));
+            let last = repetition.nth(earlier_count + count - 1, &self.zone);
             return (last.unwrap_or(first), count.unsigned_abs());
         }
         let (mut last, mut count) = (first, 1);
-        while count < most
-            && let Some(next) = self.next(last).filter(|it| *it <= until)
+        while count < limit
+            && let Some(next) = self.next_after(last).filter(|it| *it <= until)
         {
-            if count == MOST_COUNTED {
-                return (self.last(until).unwrap_or(last), count);
+            if count == MAX_COUNTED_DUE_TIMES {
+                return (self.last_at_or_before(until).unwrap_or(last), count);
             }
             (last, count) = (next, count + 1);
         }

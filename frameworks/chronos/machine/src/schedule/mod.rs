@@ -9,30 +9,30 @@
 //! ```
 
 mod clock_skew;
-mod iso8601;
 mod cron;
-mod exclusions;
 mod error;
+mod exclusions;
+mod iso8601;
 mod misfire;
 mod period;
 mod repeating_interval;
 mod stored;
 mod zone;
 
-pub use clock_skew::SKEW;
-pub use exclusions::{Calendars, Days};
-pub use error::Invalid;
-pub use misfire::{Misfire, Policy, Reason, Skipped, Turn};
-pub use zone::Zone;
+pub use clock_skew::MAX_CLOCK_SKEW;
+pub use error::ScheduleError;
+pub use exclusions::{Calendars, ExcludedDays};
+pub use misfire::{DueTimeOutcome, MisfireConfig, MisfirePolicy, MisfireReason, SkippedDueTimes};
+pub use zone::ScheduleZone;
 
-use iso8601::Written;
-use cron::Cron;
+use cron::CronExpression;
+use iso8601::PartialDateTime;
 use jiff::{
     civil::{Date, DateTime, Time},
     tz::Offset,
 };
 use period::Period;
-use repeating_interval::Repetition;
+use repeating_interval::RepeatingInterval;
 use std::{iter, time::Duration};
 use tepui_driver_machine::Timestamp;
 
@@ -40,67 +40,67 @@ use tepui_driver_machine::Timestamp;
 #[derive(Clone, Debug, PartialEq)]
 pub struct Schedule {
     /// As a client wrote it.
-    text: String,
+    expression: String,
     /// As a client wrote it; empty: the offset of the start counts.
     zone_name: String,
-    zone: Zone,
-    timing: Timing,
+    zone: ScheduleZone,
+    recurrence: Recurrence,
     /// Nothing is due after it.
-    end: Option<Timestamp>,
-    except: Days,
+    end_time: Option<Timestamp>,
+    excluded_days: ExcludedDays,
     /// Their days are excluded, too.
     calendars: Vec<String>,
     /// What these days are.
-    closed: Days,
+    calendar_days: ExcludedDays,
     /// Due times up to here are behind it.
-    passed: Timestamp,
+    consumed_until: Timestamp,
     /// How many runs there still are; `None`: no limit.
-    left: Option<u64>,
+    remaining_runs: Option<u64>,
     /// A run was started by it, or skipped.
-    has_moved: bool,
+    has_advanced: bool,
 }
 
 /// What a search may still look at: excluded days, and due times, each of which is as much work as [`DUE`] days.
 #[derive(Clone, Copy, Debug)]
-pub struct Steps(u32);
+pub struct SearchBudget(u32);
 
 /// To find a due time takes so much longer than to look at a day.
-const DUE: u32 = 10;
+const DUE_TIME_COST: u32 = 10;
 
-impl Default for Steps {
+impl Default for SearchBudget {
     /// As many as anything takes.
-    fn default() -> Steps {
-        Steps(u32::MAX)
+    fn default() -> SearchBudget {
+        SearchBudget(u32::MAX)
     }
 }
 
-impl Steps {
+impl SearchBudget {
     /// As many as one answer may take: enough for a thousand runs with only leap days left to them.
-    pub const MOMENT: Steps = Steps(2_000_000);
+    pub const PER_REQUEST: SearchBudget = SearchBudget(2_000_000);
 
     /// The share of one of so many.
     #[must_use]
-    pub fn among(self, count: usize) -> Steps {
+    pub fn split_among(self, count: usize) -> SearchBudget {
         let count = u32::try_from(count).unwrap_or(u32::MAX);
-        Steps(self.0 / count.max(1))
+        SearchBudget(self.0 / count.max(1))
     }
 
-    fn take(&mut self, count: u32) -> Option<()> {
+    fn spend(&mut self, count: u32) -> Option<()> {
         self.0 = self.0.checked_sub(count)?;
         Some(())
     }
 }
 
 #[derive(Clone, Debug, PartialEq)]
-enum Timing {
-    Repetition(Repetition),
-    Cron(Cron),
+enum Recurrence {
+    Repetition(RepeatingInterval),
+    Cron(CronExpression),
 }
 
 /// So many excluded days in a row are a mistake: thirteen years. A range counts as one. So are so many pauses.
-const MOST_DAYS_OFF: u32 = 5_000;
+const MAX_EXCLUSION_STEPS: u32 = 5_000;
 /// So is what is left of a range that goes on for a century.
-const LONGEST_PAUSE: Duration = Duration::from_secs(100 * 366 * 24 * 3_600);
+const MAX_EXCLUSION_LENGTH: Duration = Duration::from_secs(100 * 366 * 24 * 3_600);
 /// A day that ends before time does, in each zone.
 const LAST_DAY: Date = jiff::civil::date(9999, 12, 1);
 
@@ -114,18 +114,18 @@ impl Schedule {
     ///
     /// # Errors
     /// What is wrong, and what would be right.
-    pub fn read(text: &str, zone: &str, now: Timestamp) -> Result<Schedule, Invalid> {
+    pub fn parse(text: &str, zone: &str, now: Timestamp) -> Result<Schedule, ScheduleError> {
         match text.strip_prefix('R') {
-            Some(rest) => Schedule::repetition(text, rest, zone, now),
-            None => Schedule::cron(text, zone, now),
+            Some(rest) => Schedule::parse_repetition(text, rest, zone, now),
+            None => Schedule::parse_cron(text, zone, now),
         }
     }
 
     /// What Chronos makes of a job without a schedule: it runs once, now.
     pub fn once(now: Timestamp) -> Schedule {
-        let zone = Zone::fixed(Offset::UTC);
-        let repetition = Repetition {
-            clock: zone.clock(now).unwrap_or_default(),
+        let zone = ScheduleZone::fixed(Offset::UTC);
+        let repetition = RepeatingInterval {
+            first_wall_time: zone.wall_time(now).unwrap_or_default(),
             first: now,
             period: Period {
                 millis: 24 * 3_600_000,
@@ -137,85 +137,97 @@ impl Schedule {
     }
 
     /// One that starts nothing: the job runs when somebody starts it.
-    pub fn by_hand(now: Timestamp) -> Schedule {
+    pub fn manual_only(now: Timestamp) -> Schedule {
         Schedule {
-            text: format!("R0/{now}/PT24H"),
-            left: Some(0),
+            expression: format!("R0/{now}/PT24H"),
+            remaining_runs: Some(0),
             ..Schedule::once(now)
         }
     }
 
     fn new(
-        text: String,
+        expression: String,
         zone_name: &str,
-        zone: Zone,
-        repetition: Repetition,
-        left: Option<u64>,
+        zone: ScheduleZone,
+        repetition: RepeatingInterval,
+        remaining_runs: Option<u64>,
         now: Timestamp,
     ) -> Schedule {
-        let next = repetition.until(now, &zone).unwrap_or(repetition.first);
+        let next = repetition
+            .last_at_or_before(now, &zone)
+            .unwrap_or(repetition.first);
         Schedule {
-            text,
+            expression,
             zone_name: zone_name.to_owned(),
             zone,
-            timing: Timing::Repetition(repetition),
-            end: None,
-            except: Days::default(),
+            recurrence: Recurrence::Repetition(repetition),
+            end_time: None,
+            excluded_days: ExcludedDays::default(),
             calendars: Vec::new(),
-            closed: Days::default(),
-            passed: before(next),
-            left,
-            has_moved: false,
+            calendar_days: ExcludedDays::default(),
+            consumed_until: millisecond_before(next),
+            remaining_runs,
+            has_advanced: false,
         }
     }
 
-    fn repetition(
+    fn parse_repetition(
         text: &str,
         rest: &str,
         zone_name: &str,
         now: Timestamp,
-    ) -> Result<Schedule, Invalid> {
-        let form = || Invalid::Form(text.to_owned());
-        let (count, rest) = rest.split_once('/').ok_or_else(form)?;
-        let (start, period) = rest.rsplit_once('/').ok_or_else(form)?;
-        let period = Period::read(period)?;
-        let left = match count {
+    ) -> Result<Schedule, ScheduleError> {
+        let format_error = || ScheduleError::UnknownFormat(text.to_owned());
+        let (count, rest) = rest.split_once('/').ok_or_else(format_error)?;
+        let (start, period) = rest.rsplit_once('/').ok_or_else(format_error)?;
+        let period = Period::parse(period)?;
+        let remaining_runs = match count {
             "" => None,
-            count => Some(times(count).ok_or_else(|| Invalid::Count(format!("R{count}")))?),
+            count => Some(
+                parse_repeat_count(count)
+                    .ok_or_else(|| ScheduleError::InvalidCount(format!("R{count}")))?,
+            ),
         };
-        let named = (!zone_name.is_empty()).then(|| Zone::named(zone_name));
-        let (zone, clock, first) =
-            self::start(start, named, now).ok_or_else(|| Invalid::Start(start.to_owned()))?;
-        let repetition = Repetition {
-            clock,
+        let named_zone = (!zone_name.is_empty()).then(|| ScheduleZone::from_name(zone_name));
+        let (zone, wall_time, first) = self::parse_start(start, named_zone, now)
+            .ok_or_else(|| ScheduleError::InvalidStart(start.to_owned()))?;
+        let repetition = RepeatingInterval {
+            first_wall_time: wall_time,
             first,
             period,
         };
         let text = text.to_owned();
-        Ok(Schedule::new(text, zone_name, zone, repetition, left, now))
+        Ok(Schedule::new(
+            text,
+            zone_name,
+            zone,
+            repetition,
+            remaining_runs,
+            now,
+        ))
     }
 
-    fn cron(text: &str, zone_name: &str, now: Timestamp) -> Result<Schedule, Invalid> {
+    fn parse_cron(text: &str, zone_name: &str, now: Timestamp) -> Result<Schedule, ScheduleError> {
         if !text.starts_with('@') && text.split_whitespace().count() < 5 {
-            return Err(Invalid::Form(text.to_owned()));
+            return Err(ScheduleError::UnknownFormat(text.to_owned()));
         }
-        let cron = Cron::read(text)?;
+        let cron = CronExpression::parse(text)?;
         let zone = match zone_name {
-            "" => Zone::fixed(Offset::UTC),
-            name => Zone::named(name),
+            "" => ScheduleZone::fixed(Offset::UTC),
+            name => ScheduleZone::from_name(name),
         };
         Ok(Schedule {
-            text: text.to_owned(),
+            expression: text.to_owned(),
             zone_name: zone_name.to_owned(),
             zone,
-            timing: Timing::Cron(cron),
-            end: None,
-            except: Days::default(),
+            recurrence: Recurrence::Cron(cron),
+            end_time: None,
+            excluded_days: ExcludedDays::default(),
             calendars: Vec::new(),
-            closed: Days::default(),
-            passed: now,
-            left: None,
-            has_moved: false,
+            calendar_days: ExcludedDays::default(),
+            consumed_until: now,
+            remaining_runs: None,
+            has_advanced: false,
         })
     }
 
@@ -223,24 +235,31 @@ impl Schedule {
     ///
     /// # Errors
     /// No day is left.
-    pub fn except(self, days: Days) -> Result<Schedule, Invalid> {
-        self.without(|it| it.except = days)
+    pub fn with_excluded_days(self, days: ExcludedDays) -> Result<Schedule, ScheduleError> {
+        self.update_exclusions(|it| it.excluded_days = days)
     }
 
     /// The same for the days of some calendars, as they are now.
     ///
     /// # Errors
     /// There is no calendar of a name, or no day is left.
-    pub fn closed_by(self, names: Vec<String>, calendars: &Calendars) -> Result<Schedule, Invalid> {
-        let days = Days::of(&names, calendars)?;
-        self.without(|it| (it.calendars, it.closed) = (names, days))
+    pub fn with_calendars(
+        self,
+        names: Vec<String>,
+        calendars: &Calendars,
+    ) -> Result<Schedule, ScheduleError> {
+        let days = ExcludedDays::from_calendars(&names, calendars)?;
+        self.update_exclusions(|it| (it.calendars, it.calendar_days) = (names, days))
     }
 
-    fn without(mut self, change: impl FnOnce(&mut Schedule)) -> Result<Schedule, Invalid> {
-        let was_due = self.due().is_some();
+    fn update_exclusions(
+        mut self,
+        change: impl FnOnce(&mut Schedule),
+    ) -> Result<Schedule, ScheduleError> {
+        let was_due = self.next_due().is_some();
         change(&mut self);
-        match was_due && self.due().is_none() {
-            true => Err(Invalid::NoDays),
+        match was_due && self.next_due().is_none() {
+            true => Err(ScheduleError::AllDaysExcluded),
             false => Ok(self),
         }
     }
@@ -250,16 +269,16 @@ impl Schedule {
     ///
     /// # Errors
     /// The text is neither.
-    pub fn until(mut self, text: &str) -> Result<Schedule, Invalid> {
+    pub fn with_end(mut self, text: &str) -> Result<Schedule, ScheduleError> {
         let end = || {
-            let Written { day, time, offset } = Written::read(text)?;
-            let zone = offset.map_or_else(|| self.zone.clone(), Zone::fixed);
+            let PartialDateTime { day, time, offset } = PartialDateTime::parse(text)?;
+            let zone = offset.map_or_else(|| self.zone.clone(), ScheduleZone::fixed);
             match time {
-                Some(time) => zone.moment(day?.to_datetime(time)),
-                None => Some(zone.day(day?)?.1),
+                Some(time) => zone.resolve(day?.to_datetime(time)),
+                None => Some(zone.day_bounds(day?)?.1),
             }
         };
-        self.end = Some(end().ok_or_else(|| Invalid::End(text.to_owned()))?);
+        self.end_time = Some(end().ok_or_else(|| ScheduleError::InvalidEnd(text.to_owned()))?);
         Ok(self)
     }
 
@@ -270,12 +289,12 @@ impl Schedule {
     /// start.
     #[must_use]
     pub fn replacing(self, old: &Schedule) -> Schedule {
-        match self.zone_name == old.zone_name && self.is_said_by(old) {
+        match self.zone_name == old.zone_name && self.is_restatement_of(old) {
             true => Schedule {
-                end: self.end,
-                except: self.except,
+                end_time: self.end_time,
+                excluded_days: self.excluded_days,
                 calendars: self.calendars,
-                closed: self.closed,
+                calendar_days: self.calendar_days,
                 ..old.clone()
             },
             false => self,
@@ -289,70 +308,78 @@ impl Schedule {
     /// As for [`Schedule::closed_by`].
     pub fn restored(
         &self,
-        present: Option<&Schedule>,
+        current: Option<&Schedule>,
         calendars: &Calendars,
         now: Timestamp,
-    ) -> Result<Schedule, Invalid> {
-        let restored =
-            match present.filter(|it| self.zone_name == it.zone_name && self.is_said_by(it)) {
-                Some(present) => self.clone().replacing(present),
-                None => Schedule {
-                    passed: self.passed.max(now),
-                    ..self.clone()
-                },
-            };
-        restored.closed_by(self.calendars.clone(), calendars)
+    ) -> Result<Schedule, ScheduleError> {
+        let restored = match current
+            .filter(|it| self.zone_name == it.zone_name && self.is_restatement_of(it))
+        {
+            Some(current) => self.clone().replacing(current),
+            None => Schedule {
+                consumed_until: self.consumed_until.max(now),
+                ..self.clone()
+            },
+        };
+        restored.with_calendars(self.calendars.clone(), calendars)
     }
 
-    fn is_said_by(&self, old: &Schedule) -> bool {
-        if self.text == old.text() {
+    fn is_restatement_of(&self, old: &Schedule) -> bool {
+        if self.expression == old.current_expression() {
             return true;
         }
-        let (Timing::Repetition(new), Timing::Repetition(known)) = (&self.timing, &old.timing)
+        let (Recurrence::Repetition(new), Recurrence::Repetition(old_repetition)) =
+            (&self.recurrence, &old.recurrence)
         else {
             return false;
         };
         // Read before the last run and sent after it, or the text with which it began.
-        let is_behind = match (self.left, old.left) {
-            (None, None) => self.text == old.text || new.first <= old.passed,
-            (Some(new_left), Some(left)) => new.first == old.passed && new_left == left + 1,
+        let is_earlier_state = match (self.remaining_runs, old.remaining_runs) {
+            (None, None) => self.expression == old.expression || new.first <= old.consumed_until,
+            (Some(new_remaining), Some(old_remaining)) => {
+                new.first == old.consumed_until && new_remaining == old_remaining + 1
+            }
             _ => false,
         };
-        is_behind
-            && new.period == known.period
-            && !self.text.contains("//")
-            && known.until(new.first, &old.zone) == Some(new.first)
+        is_earlier_state
+            && new.period == old_repetition.period
+            && !self.expression.contains("//")
+            && old_repetition.last_at_or_before(new.first, &old.zone) == Some(new.first)
     }
 
     /// The next due time. It may have passed: then it waits for its [turn](Schedule::turn).
-    pub fn due(&self) -> Option<Timestamp> {
-        self.due_within(&mut Steps::default())
+    pub fn next_due(&self) -> Option<Timestamp> {
+        self.next_due_within(&mut SearchBudget::default())
     }
 
     /// The same, unless it takes too long to find.
-    pub fn due_within(&self, steps: &mut Steps) -> Option<Timestamp> {
-        match self.left {
+    pub fn next_due_within(&self, budget: &mut SearchBudget) -> Option<Timestamp> {
+        match self.remaining_runs {
             Some(0) => None,
-            _ => self.next_within(self.passed, steps),
+            _ => self.next_after_within(self.consumed_until, budget),
         }
     }
 
     /// The first due time after any moment, however many runs are left.
-    pub fn next(&self, after: Timestamp) -> Option<Timestamp> {
-        self.next_within(after, &mut Steps::default())
+    pub fn next_after(&self, after: Timestamp) -> Option<Timestamp> {
+        self.next_after_within(after, &mut SearchBudget::default())
     }
 
     /// The same, unless it takes too long to find.
-    pub fn next_within(&self, after: Timestamp, steps: &mut Steps) -> Option<Timestamp> {
+    pub fn next_after_within(
+        &self,
+        after: Timestamp,
+        budget: &mut SearchBudget,
+    ) -> Option<Timestamp> {
         let mut after = after;
-        for _ in 0..MOST_DAYS_OFF {
-            steps.take(DUE)?;
-            let next = self.timing.after(after, &self.zone)?;
-            if self.end.is_some_and(|end| next > end) {
+        for _ in 0..MAX_EXCLUSION_STEPS {
+            budget.spend(DUE_TIME_COST)?;
+            let next = self.recurrence.next_after(after, &self.zone)?;
+            if self.end_time.is_some_and(|end| next > end) {
                 return None;
             }
-            match self.day_off(next, steps) {
-                Some((_, last)) if last.since(next) > LONGEST_PAUSE => return None,
+            match self.excluded_interval(next, budget) {
+                Some((_, last)) if last.since(next) > MAX_EXCLUSION_LENGTH => return None,
                 Some((_, last)) => after = last.max(next),
                 None => return Some(next),
             }
@@ -361,13 +388,13 @@ impl Schedule {
     }
 
     /// The last due time that is not after this moment, however many runs are left.
-    fn last(&self, until: Timestamp) -> Option<Timestamp> {
-        let mut until = self.end.map_or(until, |end| until.min(end));
-        for _ in 0..MOST_DAYS_OFF {
-            let last = self.timing.until(until, &self.zone)?;
-            match self.day_off(last, &mut Steps::default()) {
-                Some((first, _)) if last.since(first) > LONGEST_PAUSE => return None,
-                Some((first, _)) => until = before(first.min(last)),
+    fn last_at_or_before(&self, until: Timestamp) -> Option<Timestamp> {
+        let mut until = self.end_time.map_or(until, |end| until.min(end));
+        for _ in 0..MAX_EXCLUSION_STEPS {
+            let last = self.recurrence.last_at_or_before(until, &self.zone)?;
+            match self.excluded_interval(last, &mut SearchBudget::default()) {
+                Some((first, _)) if last.since(first) > MAX_EXCLUSION_LENGTH => return None,
+                Some((first, _)) => until = millisecond_before(first.min(last)),
                 None => return Some(last),
             }
         }
@@ -376,69 +403,85 @@ impl Schedule {
 
     /// The first and the last moment of all excluded days around this one, if its day is excluded. To look from day to
     /// day costs less than to look for what is due on each.
-    fn day_off(&self, at: Timestamp, steps: &mut Steps) -> Option<(Timestamp, Timestamp)> {
-        if !self.has_days_off() {
+    fn excluded_interval(
+        &self,
+        at: Timestamp,
+        budget: &mut SearchBudget,
+    ) -> Option<(Timestamp, Timestamp)> {
+        if !self.has_exclusions() {
             return None;
         }
-        let day = self.zone.clock(at)?.date();
-        let (mut first, mut last) = self.pause(day)?;
-        let mut left = MOST_DAYS_OFF;
-        while let Some((_, end)) = last.tomorrow().ok().and_then(|it| self.pause(it)) {
-            left -= 1;
-            last = if left == 0 { LAST_DAY } else { end };
+        let day = self.zone.wall_time(at)?.date();
+        let (mut first, mut last) = self.excluded_range(day)?;
+        let mut remaining_steps = MAX_EXCLUSION_STEPS;
+        while let Some((_, end)) = last.tomorrow().ok().and_then(|it| self.excluded_range(it)) {
+            remaining_steps -= 1;
+            last = if remaining_steps == 0 { LAST_DAY } else { end };
             if last >= LAST_DAY {
                 break;
             }
         }
-        while left > 0
-            && let Some((start, _)) = first.yesterday().ok().and_then(|it| self.pause(it))
+        while remaining_steps > 0
+            && let Some((start, _)) = first
+                .yesterday()
+                .ok()
+                .and_then(|it| self.excluded_range(it))
         {
-            left -= 1;
+            remaining_steps -= 1;
             first = start;
         }
         // Whoever has none left does not go on from here.
-        steps.0 = steps.0.saturating_sub(MOST_DAYS_OFF - left);
-        let (start, _) = self.zone.day(first)?;
-        let (_, end) = self.zone.day(last.min(LAST_DAY).max(day))?;
+        budget.0 = budget
+            .0
+            .saturating_sub(MAX_EXCLUSION_STEPS - remaining_steps);
+        let (start, _) = self.zone.day_bounds(first)?;
+        let (_, end) = self.zone.day_bounds(last.min(LAST_DAY).max(day))?;
         Some((start, end))
     }
 
     /// The first and the last of the excluded days that were given together with this one, if it is among them.
-    fn pause(&self, day: Date) -> Option<(Date, Date)> {
-        let pauses = [self.except.pause(day), self.closed.pause(day)];
-        let pauses = pauses.into_iter().flatten();
-        pauses.reduce(|one, other| (one.0.min(other.0), one.1.max(other.1)))
+    fn excluded_range(&self, day: Date) -> Option<(Date, Date)> {
+        let ranges = [
+            self.excluded_days.range_containing(day),
+            self.calendar_days.range_containing(day),
+        ];
+        let ranges = ranges.into_iter().flatten();
+        ranges.reduce(|one, other| (one.0.min(other.0), one.1.max(other.1)))
     }
 
-    fn has_days_off(&self) -> bool {
-        !self.except.is_empty() || !self.closed.is_empty()
+    fn has_exclusions(&self) -> bool {
+        !self.excluded_days.is_empty() || !self.calendar_days.is_empty()
     }
 
     /// The runs that come, as far as is known `now`, and found in a moment. One that is due already comes now.
-    pub fn coming(&self, now: Timestamp) -> impl Iterator<Item = Timestamp> {
-        let mut steps = Steps::MOMENT;
-        let first = self.due_within(&mut steps).map(|it| it.max(now));
-        let left = self.left.and_then(|it| usize::try_from(it).ok());
-        let next = move |last: &Timestamp| self.next_within(*last, &mut steps);
-        iter::successors(first, next).take(left.unwrap_or(usize::MAX))
+    pub fn upcoming_runs(&self, now: Timestamp) -> impl Iterator<Item = Timestamp> {
+        let mut budget = SearchBudget::PER_REQUEST;
+        let first = self.next_due_within(&mut budget).map(|it| it.max(now));
+        let remaining = self.remaining_runs.and_then(|it| usize::try_from(it).ok());
+        let next = move |last: &Timestamp| self.next_after_within(*last, &mut budget);
+        iter::successors(first, next).take(remaining.unwrap_or(usize::MAX))
     }
 
     /// As clients read it: what was written, and once it has moved the next start with the runs that are
     /// left, as in Chronos.
-    pub fn text(&self) -> String {
-        let (Timing::Repetition(repetition), true) = (&self.timing, self.has_moved) else {
-            return self.text.clone();
+    pub fn current_expression(&self) -> String {
+        let (Recurrence::Repetition(repetition), true) = (&self.recurrence, self.has_advanced)
+        else {
+            return self.expression.clone();
         };
-        let next = repetition.after(self.passed, &self.zone);
-        let start = self.zone.text(next.unwrap_or(self.passed));
-        let left = self.left.map(|it| it.to_string()).unwrap_or_default();
-        let period = self.text.rsplit('/').next().unwrap_or_default();
-        format!("R{left}/{start}/{period}")
+        let next = repetition.next_after(self.consumed_until, &self.zone);
+        let start = self.zone.format(next.unwrap_or(self.consumed_until));
+        let remaining = self
+            .remaining_runs
+            .map(|it| it.to_string())
+            .unwrap_or_default();
+        let period = self.expression.rsplit('/').next().unwrap_or_default();
+        format!("R{remaining}/{start}/{period}")
     }
 
     /// As a client wrote it, however far it has come since.
-    pub fn written(&self) -> &str {
-        &self.text
+    pub fn original_expression(&self) -> &str {
+        &self.expression
     }
 
     /// The zone as a client named it; empty when the start's offset counts.
@@ -447,26 +490,26 @@ impl Schedule {
     }
 
     /// The zone that counts.
-    pub fn zone(&self) -> &Zone {
+    pub fn zone(&self) -> &ScheduleZone {
         &self.zone
     }
 
     /// The moment from which a repetition is counted.
     pub fn start(&self) -> Option<Timestamp> {
-        match &self.timing {
-            Timing::Repetition(repetition) => Some(repetition.first),
-            Timing::Cron(_) => None,
+        match &self.recurrence {
+            Recurrence::Repetition(repetition) => Some(repetition.first),
+            Recurrence::Cron(_) => None,
         }
     }
 
     /// The last moment at which something may be due, as clients read it.
-    pub fn end(&self) -> Option<String> {
-        self.end.map(|end| self.zone.text(end))
+    pub fn formatted_end(&self) -> Option<String> {
+        self.end_time.map(|end| self.zone.format(end))
     }
 
     /// The days on which nothing is due, beside those of its calendars.
-    pub fn days_off(&self) -> &Days {
-        &self.except
+    pub fn excluded_days(&self) -> &ExcludedDays {
+        &self.excluded_days
     }
 
     /// The calendars on whose days nothing is due.
@@ -475,60 +518,64 @@ impl Schedule {
     }
 
     /// How many runs it still starts; `None`: no limit.
-    pub fn left(&self) -> Option<u64> {
-        self.left
+    pub fn remaining_runs(&self) -> Option<u64> {
+        self.remaining_runs
     }
 }
 
-impl Timing {
-    fn after(&self, after: Timestamp, zone: &Zone) -> Option<Timestamp> {
+impl Recurrence {
+    fn next_after(&self, after: Timestamp, zone: &ScheduleZone) -> Option<Timestamp> {
         match self {
-            Timing::Repetition(repetition) => repetition.after(after, zone),
-            Timing::Cron(cron) => cron.after(after, zone),
+            Recurrence::Repetition(repetition) => repetition.next_after(after, zone),
+            Recurrence::Cron(cron) => cron.next_after(after, zone),
         }
     }
 
-    fn until(&self, until: Timestamp, zone: &Zone) -> Option<Timestamp> {
+    fn last_at_or_before(&self, until: Timestamp, zone: &ScheduleZone) -> Option<Timestamp> {
         match self {
-            Timing::Repetition(repetition) => repetition.until(until, zone),
-            Timing::Cron(cron) => cron.until(until, zone),
+            Recurrence::Repetition(repetition) => repetition.last_at_or_before(until, zone),
+            Recurrence::Cron(cron) => cron.last_at_or_before(until, zone),
         }
     }
 }
 
 /// The millisecond before.
-fn before(at: Timestamp) -> Timestamp {
+fn millisecond_before(at: Timestamp) -> Timestamp {
     Timestamp(at.0.saturating_sub(1))
 }
 
 /// How often, as Chronos counts: up to 2^63 - 1.
-fn times(text: &str) -> Option<u64> {
+fn parse_repeat_count(text: &str) -> Option<u64> {
     let is_number = text.bytes().all(|it| it.is_ascii_digit());
     u64::try_from(text.parse::<i64>().ok().filter(|_| is_number)?).ok()
 }
 
 /// The zone of a start, what its wall clock shows then, and the moment.
-fn start(text: &str, named: Option<Zone>, now: Timestamp) -> Option<(Zone, DateTime, Timestamp)> {
+fn parse_start(
+    text: &str,
+    named_zone: Option<ScheduleZone>,
+    now: Timestamp,
+) -> Option<(ScheduleZone, DateTime, Timestamp)> {
     if text.is_empty() {
-        let zone = named.unwrap_or_else(|| Zone::fixed(Offset::UTC));
+        let zone = named_zone.unwrap_or_else(|| ScheduleZone::fixed(Offset::UTC));
         // Chronos' second, so that it is due at once.
         let first = Timestamp(now.0.saturating_sub(1_000));
-        let clock = zone.clock(first)?;
-        return Some((zone, clock, first));
+        let wall_time = zone.wall_time(first)?;
+        return Some((zone, wall_time, first));
     }
-    let Written { day, time, offset } = Written::read(text)?;
-    let zone = named.unwrap_or_else(|| Zone::fixed(offset.unwrap_or(Offset::UTC)));
+    let PartialDateTime { day, time, offset } = PartialDateTime::parse(text)?;
+    let zone = named_zone.unwrap_or_else(|| ScheduleZone::fixed(offset.unwrap_or(Offset::UTC)));
     let time = time.unwrap_or(Time::midnight());
-    let clock = match day {
+    let wall_time = match day {
         Some(day) => day.to_datetime(time),
         None => {
-            let today = zone.clock(now)?.date();
-            match zone.moment(today.to_datetime(time))? > now {
+            let today = zone.wall_time(now)?.date();
+            match zone.resolve(today.to_datetime(time))? > now {
                 true => today.to_datetime(time),
                 false => today.tomorrow().ok()?.to_datetime(time),
             }
         }
     };
-    let first = zone.moment_written(clock, offset)?;
-    Some((zone, clock, first))
+    let first = zone.resolve_with_offset(wall_time, offset)?;
+    Some((zone, wall_time, first))
 }

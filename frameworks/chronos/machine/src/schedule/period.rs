@@ -1,6 +1,6 @@
 //! Periods in ISO 8601: calendar steps, and hours that are hours.
 
-use super::{Invalid, iso8601::thousandths};
+use super::{ScheduleError, iso8601::parse_fraction};
 
 /// From one repetition to the next.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -13,21 +13,21 @@ pub(super) struct Period {
     pub millis: i64,
 }
 
-const DAY: i64 = 24 * 3_600_000;
+const DAY_MILLIS: i64 = 24 * 3_600_000;
 
 impl Period {
     /// `P1D`, `PT1H30M`, `P1Y2M3W4DT5H6M7.5S`. `P` alone is no time at all, as in Chronos.
     ///
     /// # Errors
     /// What is wrong with it.
-    pub fn read(text: &str) -> Result<Period, Invalid> {
-        let invalid = |hint| Invalid::Period {
+    pub fn parse(text: &str) -> Result<Period, ScheduleError> {
+        let invalid = |hint| ScheduleError::InvalidPeriod {
             text: text.to_owned(),
             hint,
         };
-        let period = Period::parts(text).ok_or_else(|| {
-            let is_clock = text.ends_with(['H', 'S']) && !text.contains('T');
-            invalid(match is_clock {
+        let period = Period::parse_components(text).ok_or_else(|| {
+            let lacks_time_designator = text.ends_with(['H', 'S']) && !text.contains('T');
+            invalid(match lacks_time_designator {
                 true => "; hours, minutes and seconds stand behind a T",
                 false => "",
             })
@@ -39,15 +39,15 @@ impl Period {
         }
     }
 
-    fn parts(text: &str) -> Option<Period> {
+    fn parse_components(text: &str) -> Option<Period> {
         let text = text.strip_prefix('P')?;
         let (date, time) = match text.split_once(['T', 't']) {
             Some((_, "")) => return None,
             Some(parts) => parts,
             None => (text, ""),
         };
-        let [years, months, weeks, days] = amounts(date, ['Y', 'M', 'W', 'D'])?;
-        let [hours, minutes, millis] = amounts(time, ['H', 'M', 'S'])?;
+        let [years, months, weeks, days] = parse_amounts(date, ['Y', 'M', 'W', 'D'])?;
+        let [hours, minutes, millis] = parse_amounts(time, ['H', 'M', 'S'])?;
         Some(Period {
             months: years * 12 + months,
             days: weeks * 7 + days,
@@ -56,25 +56,32 @@ impl Period {
     }
 
     /// Whether it leads to a later moment.
-    pub fn is_forward(self) -> bool {
+    pub fn is_positive(self) -> bool {
         self.months > 0 || self.days > 0 || self.millis > 0
     }
 
     /// Whether it is the same time everywhere and always.
-    pub fn is_exact(self) -> bool {
+    pub fn is_fixed_length(self) -> bool {
         self.months == 0 && self.days == 0
     }
 
     /// The shortest and the longest time that it may take on a clock that is never set, in milliseconds.
-    pub fn bounds(self) -> (i64, i64) {
-        let rest = self.days.saturating_mul(DAY).saturating_add(self.millis);
-        let with_months = |days| self.months.saturating_mul(days * DAY).saturating_add(rest);
+    pub fn length_range(self) -> (i64, i64) {
+        let rest = self
+            .days
+            .saturating_mul(DAY_MILLIS)
+            .saturating_add(self.millis);
+        let with_months = |days| {
+            self.months
+                .saturating_mul(days * DAY_MILLIS)
+                .saturating_add(rest)
+        };
         (with_months(28), with_months(31))
     }
 }
 
 /// Numbers with their units, in the order of the units and each at most once. Of `S` in thousandths.
-fn amounts<const N: usize>(mut text: &str, units: [char; N]) -> Option<[i64; N]> {
+fn parse_amounts<const N: usize>(mut text: &str, units: [char; N]) -> Option<[i64; N]> {
     let mut amounts = [0; N];
     let mut next = 0;
     while !text.is_empty() {
@@ -83,8 +90,8 @@ fn amounts<const N: usize>(mut text: &str, units: [char; N]) -> Option<[i64; N]>
         let unit = rest.chars().next()?.to_ascii_uppercase();
         let index = next + units[next..].iter().position(|it| *it == unit)?;
         amounts[index] = match unit {
-            'S' => seconds(amount)?,
-            _ => whole(amount)?,
+            'S' => parse_seconds_as_millis(amount)?,
+            _ => parse_integer(amount)?,
         };
         next = index + 1;
         text = &rest[1..];
@@ -92,17 +99,17 @@ fn amounts<const N: usize>(mut text: &str, units: [char; N]) -> Option<[i64; N]>
     Some(amounts)
 }
 
-fn whole(text: &str) -> Option<i64> {
+fn parse_integer(text: &str) -> Option<i64> {
     text.parse::<i32>().ok().map(i64::from)
 }
 
-fn seconds(text: &str) -> Option<i64> {
+fn parse_seconds_as_millis(text: &str) -> Option<i64> {
     let Some((seconds, fraction)) = text.split_once(['.', ',']) else {
-        return Some(whole(text)? * 1_000);
+        return Some(parse_integer(text)? * 1_000);
     };
-    let fraction = thousandths(fraction, 1_000)?;
+    let fraction = parse_fraction(fraction, 1_000)?;
     let sign = if seconds.starts_with('-') { -1 } else { 1 };
-    Some(whole(seconds)? * 1_000 + sign * fraction)
+    Some(parse_integer(seconds)? * 1_000 + sign * fraction)
 }
 
 #[cfg(test)]
@@ -110,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn periods_are_read_as_chronos_reads_them() {
+    fn periods_parse_as_in_chronos() {
         for (text, months, days, millis) in [
             ("P", 0, 0, 0),
             ("P1Y2M3W4DT5H6M7.5S", 14, 25, 18_367_500),
@@ -128,9 +135,9 @@ mod tests {
                 days,
                 millis,
             };
-            assert_eq!(Period::read(text), Ok(period), "{text}");
-            let forward = months > 0 || days > 0 || millis > 0;
-            assert_eq!(period.is_forward(), forward, "{text}");
+            assert_eq!(Period::parse(text), Ok(period), "{text}");
+            let is_positive = months > 0 || days > 0 || millis > 0;
+            assert_eq!(period.is_positive(), is_positive, "{text}");
         }
         for text in [
             "",
@@ -150,9 +157,9 @@ mod tests {
             "PT1é",
             "P1X",
         ] {
-            assert!(Period::read(text).is_err(), "{text}");
+            assert!(Period::parse(text).is_err(), "{text}");
         }
-        let hours = Period::read("P1H").unwrap_err().to_string();
-        assert!(hours.contains("behind a T"), "{hours}");
+        let message = Period::parse("P1H").unwrap_err().to_string();
+        assert!(message.contains("behind a T"), "{message}");
     }
 }

@@ -1,7 +1,8 @@
 //! A schedule as it is stored.
 
 use super::{
-    Days, Invalid, Schedule, Timing, cron::Cron, period::Period, repeating_interval::Repetition, zone::Zone,
+    ExcludedDays, Recurrence, Schedule, ScheduleError, cron::CronExpression, period::Period,
+    repeating_interval::RepeatingInterval, zone::ScheduleZone,
 };
 use jiff::tz::Offset;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
@@ -10,7 +11,7 @@ use tepui_driver_machine::Timestamp;
 /// Everything that is not made again from it.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Stored {
+struct StoredSchedule {
     text: String,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     zone: String,
@@ -18,15 +19,15 @@ struct Stored {
     #[serde(default, skip_serializing_if = "is_zero")]
     offset: i32,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    start: Option<Start>,
+    start: Option<StoredStart>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     end: Option<Timestamp>,
-    #[serde(default, skip_serializing_if = "Days::is_empty")]
-    except: Days,
+    #[serde(default, skip_serializing_if = "ExcludedDays::is_empty")]
+    except: ExcludedDays,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     calendars: Vec<String>,
-    #[serde(default, skip_serializing_if = "Days::is_empty")]
-    closed: Days,
+    #[serde(default, skip_serializing_if = "ExcludedDays::is_empty")]
+    closed: ExcludedDays,
     passed: Timestamp,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     left: Option<u64>,
@@ -35,7 +36,7 @@ struct Stored {
 
 /// The first start of a repetition. It need not be in the text: `R//PT1H` starts when it is sent.
 #[derive(Serialize, Deserialize)]
-struct Start {
+struct StoredStart {
     clock: String,
     at: Timestamp,
 }
@@ -47,66 +48,68 @@ fn is_zero(number: &i32) -> bool {
 }
 
 impl Serialize for Schedule {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let offset = self.zone.rules().to_fixed_offset();
-        let start = match &self.timing {
-            Timing::Repetition(it) => Some(Start {
-                clock: it.clock.to_string(),
+        let start = match &self.recurrence {
+            Recurrence::Repetition(it) => Some(StoredStart {
+                clock: it.first_wall_time.to_string(),
                 at: it.first,
             }),
-            Timing::Cron(_) => None,
+            Recurrence::Cron(_) => None,
         };
-        let stored = Stored {
-            text: self.text.clone(),
+        let stored = StoredSchedule {
+            text: self.expression.clone(),
             zone: self.zone_name.clone(),
             offset: offset.map_or(0, Offset::seconds),
             start,
-            end: self.end,
-            except: self.except.clone(),
+            end: self.end_time,
+            except: self.excluded_days.clone(),
             calendars: self.calendars.clone(),
-            closed: self.closed.clone(),
-            passed: self.passed,
-            left: self.left,
-            has_moved: self.has_moved,
+            closed: self.calendar_days.clone(),
+            passed: self.consumed_until,
+            left: self.remaining_runs,
+            has_moved: self.has_advanced,
         };
-        stored.serialize(to)
+        stored.serialize(serializer)
     }
 }
 
 impl<'de> Deserialize<'de> for Schedule {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Schedule, D::Error> {
-        let stored = Stored::deserialize(from)?;
-        let timing = stored.timing().map_err(D::Error::custom)?;
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Schedule, D::Error> {
+        let stored = StoredSchedule::deserialize(deserializer)?;
+        let recurrence = stored.parse_recurrence().map_err(D::Error::custom)?;
         let zone = match stored.zone.as_str() {
-            "" => Zone::fixed(Offset::from_seconds(stored.offset).map_err(D::Error::custom)?),
-            name => Zone::named(name),
+            "" => {
+                ScheduleZone::fixed(Offset::from_seconds(stored.offset).map_err(D::Error::custom)?)
+            }
+            name => ScheduleZone::from_name(name),
         };
         Ok(Schedule {
-            text: stored.text,
+            expression: stored.text,
             zone_name: stored.zone,
             zone,
-            timing,
-            end: stored.end,
-            except: stored.except,
+            recurrence,
+            end_time: stored.end,
+            excluded_days: stored.except,
             calendars: stored.calendars,
-            closed: stored.closed,
-            passed: stored.passed,
-            left: stored.left,
-            has_moved: stored.has_moved,
+            calendar_days: stored.closed,
+            consumed_until: stored.passed,
+            remaining_runs: stored.left,
+            has_advanced: stored.has_moved,
         })
     }
 }
 
-impl Stored {
-    fn timing(&self) -> Result<Timing, Invalid> {
+impl StoredSchedule {
+    fn parse_recurrence(&self) -> Result<Recurrence, ScheduleError> {
         let Some(start) = &self.start else {
-            return Cron::read(&self.text).map(Timing::Cron);
+            return CronExpression::parse(&self.text).map(Recurrence::Cron);
         };
         let clock = start.clock.parse();
-        Ok(Timing::Repetition(Repetition {
-            clock: clock.map_err(|_| Invalid::Start(start.clock.clone()))?,
+        Ok(Recurrence::Repetition(RepeatingInterval {
+            first_wall_time: clock.map_err(|_| ScheduleError::InvalidStart(start.clock.clone()))?,
             first: start.at,
-            period: Period::read(self.text.rsplit('/').next().unwrap_or_default())?,
+            period: Period::parse(self.text.rsplit('/').next().unwrap_or_default())?,
         }))
     }
 }

@@ -1,93 +1,105 @@
 //! What follows from the end of a run: the job's counters, its children, and what is kept.
 
-use super::{Jobs, workflows::lets_children_run, reconcile::OPEN};
+use super::{ChronosScheduler, reconcile::MAX_UNFINISHED_RUNS, workflows::triggers_children};
 use crate::{
     Job,
     graph::JobName,
-    job::{ParentRule, Trigger},
-    notification::{Cause, Event, News},
-    runs::{self, Due, End, Given, Reason, Run, RunId, State, Stop},
+    job::{JobTrigger, ParentRule},
+    notification::{DisableReason, NotificationEvent, OwnerNotification},
+    runs::{
+        self, DueTimes, Run, RunId, RunOutcome, RunOverrides, RunState, SkipReason, StopReason,
+    },
 };
 use std::{collections::BTreeSet, mem, sync::Arc};
 
 /// So many times more runs of a job than usual are kept for others that failed after them.
-const ROOM: usize = 10;
+const RETRY_RETENTION_FACTOR: usize = 10;
 
 /// From so many of a hundred bytes of the quota on only the last run of a job is kept, and the last attempt of a run: others
 /// need the room to run.
-pub(super) const TIGHT: u64 = 70;
+pub(super) const SHRINK_HISTORY_QUOTA_PERCENT: u64 = 70;
 /// From here on a run that has succeeded and has children does not end: they need room to wait for their turn.
-const FULL: u64 = 92;
+const DELAY_CHILDREN_QUOTA_PERCENT: u64 = 92;
 /// From here on it is not even written down that there was no place for a child.
-const FULLER: u64 = 98;
+const DROP_SKIPS_QUOTA_PERCENT: u64 = 98;
 
-impl Jobs {
+impl ChronosScheduler {
     /// Does everything that a run's end is the reason for. It is done in the step that stores the end: once.
-    pub(super) fn follow(&mut self, run: &Arc<Run>) {
+    pub(super) fn handle_run_finished(&mut self, run: &Arc<Run>) {
         let name = &run.id.job;
         let job = self.state.jobs.get(name).cloned();
-        let Some(job) = job.filter(|_| run.stop != Some(Stop::Removed)) else {
+        let Some(job) = job.filter(|_| run.stop != Some(StopReason::Removed)) else {
             // Its job was removed, and one that has its name now has nothing to do with it.
-            return self.forget_run(&run.id);
+            return self.remove_run(&run.id);
         };
-        match run.end() {
-            Some(End::Succeeded) => self.count_success(&job, run),
-            Some(End::Failed | End::Excused) => self.count_failure(&job, run),
+        match run.outcome() {
+            Some(RunOutcome::Succeeded) => self.record_success(&job, run),
+            Some(RunOutcome::Failed | RunOutcome::Excused) => self.record_failure(&job, run),
             _ => {}
         }
-        if lets_children_run(run) {
+        if triggers_children(run) {
             self.start_children(run);
         }
-        self.ended.insert(name.clone());
+        self.jobs_to_prune.insert(name.clone());
     }
 
-    fn count_success(&mut self, job: &Job, run: &Run) {
+    fn record_success(&mut self, job: &Job, run: &Run) {
         let mut job = job.clone();
         job.tally.success_count = job.tally.success_count.saturating_add(1);
         job.tally.errors_since_last_success = 0;
         job.tally.last_success = self.now.wall.to_string();
-        let has_ended = job.schedule().is_some_and(|it| it.due().is_none());
-        let is_done = has_ended && !job.disabled && self.was_last(run);
-        job.disabled |= is_done;
+        let is_exhausted = job.schedule().is_some_and(|it| it.next_due().is_none());
+        let is_complete = is_exhausted && !job.disabled && self.is_schedule_complete(run);
+        job.disabled |= is_complete;
         let job = self.put_job(job);
-        if is_done {
-            self.tell(News::new(Event::Disabled(Cause::Completed), &job));
+        if is_complete {
+            self.queue_notification(OwnerNotification::new(
+                NotificationEvent::Disabled(DisableReason::Completed),
+                &job,
+            ));
         }
     }
 
     /// Whether the schedule has started nothing else that is under way, and its last run has succeeded: this one, or one
     /// that was quicker.
-    fn was_last(&self, run: &Run) -> bool {
-        let ends = |it: &Run| matches!(it.cause, runs::Cause::Schedule(Due { ends: true, .. }));
-        let is_good = |it: &Run| it.end() == Some(End::Succeeded);
+    fn is_schedule_complete(&self, run: &Run) -> bool {
+        let is_final = |it: &Run| {
+            matches!(
+                it.cause,
+                runs::RunCause::Schedule(DueTimes { ends: true, .. })
+            )
+        };
+        let is_success = |it: &Run| it.outcome() == Some(RunOutcome::Succeeded);
         let mut runs = self.state.runs_of(&run.id.job);
         let mut later = runs.clone().filter(|it| it.id >= run.id);
-        let is_scheduled = |it: &Run| matches!(it.cause, runs::Cause::Schedule(_));
+        let is_scheduled = |it: &Run| matches!(it.cause, runs::RunCause::Schedule(_));
         is_scheduled(run)
-            && later.any(|it| ends(it) && is_good(it))
-            && runs.all(|it| it.is_over() || !is_scheduled(it))
+            && later.any(|it| is_final(it) && is_success(it))
+            && runs.all(|it| it.is_finished() || !is_scheduled(it))
     }
 
-    fn count_failure(&mut self, job: &Job, run: &Arc<Run>) {
+    fn record_failure(&mut self, job: &Job, run: &Arc<Run>) {
         let mut job = job.clone();
         let failures = job.tally.errors_since_last_success.saturating_add(1);
         job.tally.error_count = job.tally.error_count.saturating_add(1);
         job.tally.errors_since_last_success = failures;
         job.tally.last_error = self.now.wall.to_string();
-        let most = self.settings.disable_after_failures;
-        let is_hopeless = most > 0 && failures >= most && !job.disabled;
-        job.disabled |= is_hopeless;
+        let max_failures = self.settings.disable_after_failures;
+        let should_disable = max_failures > 0 && failures >= max_failures && !job.disabled;
+        job.disabled |= should_disable;
         let job = self.put_job(job);
-        self.tell(News::failed(&job, run));
-        if is_hopeless {
-            let event = Event::Disabled(Cause::Failures(failures));
-            self.tell(News::new(event, &job));
+        self.queue_notification(OwnerNotification::run_failed(&job, run));
+        if should_disable {
+            let event = NotificationEvent::Disabled(DisableReason::Failures(failures));
+            self.queue_notification(OwnerNotification::new(event, &job));
         }
     }
 
     /// Whether the children of a job had better start later.
-    pub(super) fn lacks_room_for_children(&self, job: &JobName) -> bool {
-        let is_full = self.room.would_be_beyond(FULL, self.promised());
+    pub(super) fn should_delay_children(&self, job: &JobName) -> bool {
+        let is_full = self
+            .quota
+            .would_exceed_percent(DELAY_CHILDREN_QUOTA_PERCENT, self.pending_bytes());
         is_full && self.state.graph.children(job).next().is_some()
     }
 
@@ -97,39 +109,47 @@ impl Jobs {
         let graph = &self.state.graph;
         let children: Vec<JobName> = graph.children(parent).cloned().collect();
         let parents = children.iter().flat_map(|it| graph.parents(it));
-        let after = graph.after(&run.flow.job, parents.map(|it| &it.parent));
+        let reachable = graph.reachable_from(&run.flow.job, parents.map(|it| &it.parent));
         for child in children {
-            let has_caught_up = self.state.graph.count(parent, &child);
-            self.touched.links(&child);
-            if self.is_turn(run, &child, &after, has_caught_up) {
-                let cause = runs::Cause::Parent(run.id.clone());
-                let next = self.start(&child, cause, Some(run.flow.clone()), Given::default());
-                self.thin_out(&next);
+            let has_caught_up = self.state.graph.record_success(parent, &child);
+            self.changes.mark_links(&child);
+            if self.should_start_child(run, &child, &reachable, has_caught_up) {
+                let cause = runs::RunCause::Parent(run.id.clone());
+                let child_run = self.create_run(
+                    &child,
+                    cause,
+                    Some(run.flow.clone()),
+                    RunOverrides::default(),
+                );
+                self.skip_if_redundant_or_over_limit(&child_run);
             }
         }
     }
 
     /// One run that waits to begin is enough for a job: a later one that would do the same is only written down. So is one
     /// for which there is no place.
-    fn thin_out(&mut self, id: &RunId) {
-        let mut others = self.open_runs(&id.job);
+    fn skip_if_redundant_or_over_limit(&mut self, id: &RunId) {
+        let mut others = self.unfinished_runs(&id.job);
         others.retain(|it| it.id != *id);
-        let does_the_same = |it: &Arc<Run>| it.waits_to_begin() && it.given.is_nothing();
-        let reason = if others.iter().any(does_the_same) {
-            Reason::Merged
-        } else if others.len() >= OPEN {
-            Reason::TooMany
-        } else if self.room.obstacle(self.promised()).is_some() {
+        let is_equivalent = |it: &Arc<Run>| it.awaits_first_attempt() && it.given.is_empty();
+        let reason = if others.iter().any(is_equivalent) {
+            SkipReason::Merged
+        } else if others.len() >= MAX_UNFINISHED_RUNS {
+            SkipReason::TooMany
+        } else if self.quota.launch_blocker(self.pending_bytes()).is_some() {
             // It could wait, but in the end all would, and nobody could be launched.
-            Reason::NoRoom
+            SkipReason::NoRoom
         } else {
             return;
         };
-        if self.room.would_be_beyond(FULLER, self.touched.bytes()) {
-            self.forget_run(id);
+        if self
+            .quota
+            .would_exceed_percent(DROP_SKIPS_QUOTA_PERCENT, self.changes.estimated_bytes())
+        {
+            self.remove_run(id);
         } else if let Some(run) = self.state.runs.get(id) {
             let run = (**run).clone();
-            self.put_run(run.over(self.now.wall, End::Skipped(reason)));
+            self.put_run(run.into_finished(self.now.wall, RunOutcome::Skipped(reason)));
         }
     }
 
@@ -139,131 +159,146 @@ impl Jobs {
     /// succeeded in it, or after all have, as its job says. Parents that run on their own are counted, as in
     /// Chronos: it starts when the last one has caught up with the others. So are those whose run in it became one
     /// with that of another workflow run.
-    fn is_turn(
+    fn should_start_child(
         &self,
         run: &Run,
         child: &JobName,
-        after: &BTreeSet<JobName>,
+        reachable: &BTreeSet<JobName>,
         has_caught_up: bool,
     ) -> bool {
-        let (graph, flow) = (&self.state.graph, &run.flow);
-        let waits_for_one = self.state.jobs.get(child).is_some_and(
-            |it| matches!(&it.trigger, Trigger::Parents(it) if it.rule == ParentRule::Any),
+        let (graph, workflow) = (&self.state.graph, &run.flow);
+        let needs_any_parent = self.state.jobs.get(child).is_some_and(
+            |it| matches!(&it.trigger, JobTrigger::Parents(it) if it.rule == ParentRule::Any),
         );
         let mut parents = graph.parents(child).iter().map(|it| &it.parent);
-        let comes_by_all = parents.clone().all(|it| after.contains(it));
-        match (comes_by_all, waits_for_one) {
-            (true, _) if self.flows.has(flow, child) => false,
+        let reaches_all_parents = parents.clone().all(|it| reachable.contains(it));
+        match (reaches_all_parents, needs_any_parent) {
+            (true, _) if self.workflows.contains_job(workflow, child) => false,
             (_, true) => true,
             (true, false) => {
-                let has_merged = parents.clone().any(|it| self.flows.has_merged(flow, it));
-                let is_done = |it: &JobName| {
-                    self.flows.has_success(flow, it) || self.flows.has_merged(flow, it)
+                let has_merged = parents
+                    .clone()
+                    .any(|it| self.workflows.has_merged(workflow, it));
+                let is_satisfied = |it: &JobName| {
+                    self.workflows.has_success(workflow, it)
+                        || self.workflows.has_merged(workflow, it)
                 };
-                parents.all(is_done) && (!has_merged || has_caught_up)
+                parents.all(is_satisfied) && (!has_merged || has_caught_up)
             }
             (false, false) => has_caught_up,
         }
     }
 
     /// Makes a run that waits from now on.
-    pub(super) fn start(
+    pub(super) fn create_run(
         &mut self,
         job: &JobName,
-        cause: runs::Cause,
-        flow: Option<RunId>,
-        given: Given,
+        cause: runs::RunCause,
+        workflow: Option<RunId>,
+        overrides: RunOverrides,
     ) -> RunId {
         let id = RunId {
             job: job.clone(),
-            at: self.fresh(job),
+            at: self.next_unique_timestamp(job),
         };
         self.put_run(Run {
-            given,
-            ..Run::new(id.clone(), cause, flow)
+            given: overrides,
+            ..Run::new(id.clone(), cause, workflow)
         });
         id
     }
 
     /// Writes down that due times have no run. When the last entry of the job says the same of those right before,
     /// it says it of these, too.
-    pub(super) fn skip(&mut self, job: &JobName, due: Due, reason: Reason) {
-        let end = End::Skipped(reason);
+    pub(super) fn record_skip(&mut self, job: &JobName, due: DueTimes, reason: SkipReason) {
+        let outcome = RunOutcome::Skipped(reason);
         let last = self.state.runs_of(job).next_back().cloned();
         // A run that somebody wanted, and that waited already, may be for one in between.
-        let has_between = |before: Due| {
-            let is_between = |it: Due| before.last < it.first && it.first < due.first;
+        let has_between = |previous: DueTimes| {
+            let is_between = |it: DueTimes| previous.last < it.first && it.first < due.first;
             let mut runs = self.state.runs_of(job);
-            runs.any(|it| matches!(it.cause, runs::Cause::Schedule(it) if is_between(it)))
+            runs.any(|it| matches!(it.cause, runs::RunCause::Schedule(it) if is_between(it)))
         };
-        if let Some(last) = last.filter(|it| it.end() == Some(end) && !it.has_begun())
-            && let runs::Cause::Schedule(before) = last.cause
-            && !has_between(before)
+        if let Some(last) = last.filter(|it| it.outcome() == Some(outcome) && !it.has_started())
+            && let runs::RunCause::Schedule(previous) = last.cause
+            && !has_between(previous)
         {
-            let due = Due {
-                first: before.first,
-                count: before.count.saturating_add(due.count),
+            let due = DueTimes {
+                first: previous.first,
+                count: previous.count.saturating_add(due.count),
                 ..due
             };
             let merged = Run {
-                cause: runs::Cause::Schedule(due),
+                cause: runs::RunCause::Schedule(due),
                 ..(*last).clone()
             };
-            return self.put_run(merged.over(self.now.wall, end));
+            return self.put_run(merged.into_finished(self.now.wall, outcome));
         }
         let id = RunId {
             job: job.clone(),
-            at: self.fresh(job),
+            at: self.next_unique_timestamp(job),
         };
-        let entry = Run::new(id, runs::Cause::Schedule(due), None);
-        self.put_run(entry.over(self.now.wall, end));
+        let entry = Run::new(id, runs::RunCause::Schedule(due), None);
+        self.put_run(entry.into_finished(self.now.wall, outcome));
     }
 
     /// Forgets the oldest runs that are over of jobs that have one more, but none of a workflow run that goes on: what
     /// has happened in it decides what still will. Successes before a failure are kept longer, as far as there is room.
     ///
     /// Where something waits for room, it is made by all jobs: those whose runs took it may never run again.
-    pub(super) fn trim(&mut self) {
-        if !self.ended.is_empty() && (self.is_held || !self.held.is_empty()) {
-            let over = self.state.runs.values().filter(|it| it.is_over());
-            self.ended.extend(over.map(|it| it.id.job.clone()));
+    pub(super) fn prune_history(&mut self) {
+        if !self.jobs_to_prune.is_empty()
+            && (self.is_launch_blocked || !self.deferred_jobs.is_empty())
+        {
+            let finished = self.state.runs.values().filter(|it| it.is_finished());
+            self.jobs_to_prune
+                .extend(finished.map(|it| it.id.job.clone()));
         }
-        for job in mem::take(&mut self.ended) {
-            self.trim_job(&job);
+        for job in mem::take(&mut self.jobs_to_prune) {
+            self.prune_job_history(&job);
         }
     }
 
-    fn trim_job(&mut self, job: &JobName) {
-        let kept = match self.room.is_beyond(TIGHT) {
-            true => usize::from(!self.is_crowded()),
-            false => self.settings.kept_runs,
+    fn prune_job_history(&mut self, job: &JobName) {
+        let max_retained = match self.quota.exceeds_percent(SHRINK_HISTORY_QUOTA_PERCENT) {
+            true => usize::from(!self.is_quota_nearly_full()),
+            false => self.settings.retained_runs,
         };
-        if self.is_crowded() {
-            self.forget_versions(job, usize::MAX);
+        if self.is_quota_nearly_full() {
+            self.remove_oldest_versions(job, usize::MAX);
         }
         let runs = self.state.runs_of(job);
-        let over: Vec<&Arc<Run>> = runs.filter(|it| it.is_over()).collect();
-        let surplus = over.len().saturating_sub(kept);
-        let has_room = over.len() <= ROOM * self.settings.kept_runs;
+        let finished: Vec<&Arc<Run>> = runs.filter(|it| it.is_finished()).collect();
+        let excess = finished.len().saturating_sub(max_retained);
+        let is_within_limit =
+            finished.len() <= RETRY_RETENTION_FACTOR * self.settings.retained_runs;
         // Where nothing comes after a job, and it comes after one alone, nothing is decided by it.
         let graph = &self.state.graph;
-        let decides = graph.children(job).next().is_some() || graph.parents(job).len() > 1;
-        let may_decide = |it: &Run| self.flows.needs(it) || has_room && self.flows.may_need(it);
-        let is_needed = |it: &Run| decides && may_decide(it);
-        let old = over.iter().take(surplus).filter(|it| !is_needed(it));
-        let old: Vec<RunId> = old.map(|it| it.id.clone()).collect();
-        old.iter().for_each(|it| self.forget_run(it));
+        let affects_dependents =
+            graph.children(job).next().is_some() || graph.parents(job).len() > 1;
+        let is_needed_by_workflow = |it: &Run| {
+            self.workflows.is_needed(it)
+                || is_within_limit && self.workflows.is_needed_for_retry(it)
+        };
+        let is_needed = |it: &Run| affects_dependents && is_needed_by_workflow(it);
+        let expired = finished.iter().take(excess).filter(|it| !is_needed(it));
+        let expired: Vec<RunId> = expired.map(|it| it.id.clone()).collect();
+        expired.iter().for_each(|it| self.remove_run(it));
     }
 }
 
 impl Run {
     /// Whether somebody started it by hand: then it runs also when its job is disabled.
-    pub(super) fn is_wanted_by_hand(&self) -> bool {
-        self.is_wanted || matches!(self.cause, runs::Cause::Manual | runs::Cause::Repeat(_))
+    pub(super) fn is_manually_requested(&self) -> bool {
+        self.is_wanted
+            || matches!(
+                self.cause,
+                runs::RunCause::Manual | runs::RunCause::Repeat(_)
+            )
     }
 
     /// Whether it has never had a task, and could.
-    pub(super) fn waits_to_begin(&self) -> bool {
-        matches!(self.state, State::Waiting { .. }) && !self.has_begun()
+    pub(super) fn awaits_first_attempt(&self) -> bool {
+        matches!(self.state, RunState::Waiting { .. }) && !self.has_started()
     }
 }

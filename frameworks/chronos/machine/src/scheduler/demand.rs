@@ -1,38 +1,38 @@
 //! What runs need of an agent, and why offers were of no use to them.
 
-use crate::{Job, Settings, graph::JobName, launch};
+use crate::{ChronosSettings, Job, graph::JobName, launch};
 use imbl::OrdMap;
 use std::{collections::BTreeMap, sync::Arc};
 use tepui_driver_machine::{
     Timestamp,
-    constraint::{Constraint, Spread},
-    offer_matching::{Demand, Port, Reason},
+    constraint::{Constraint, ConstraintTracker},
+    offer_matching::{MismatchReason, PortRequest, ResourceRequirements},
 };
 use tepui_model::Scalar;
 
 /// What a run of some jobs needs.
 #[derive(Debug)]
-pub(super) struct Need {
-    pub kind: Kind,
-    pub demand: Demand,
-    pub spread: Spread,
+pub(super) struct RunDemand {
+    pub key: DemandKey,
+    pub resources: ResourceRequirements,
+    pub constraint_tracker: ConstraintTracker,
 }
 
 /// What tells needs apart.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Kind {
+pub(super) struct DemandKey {
     pub role: String,
     /// cpus, mem, disk and gpus.
     amounts: [Scalar; 4],
-    ports: Vec<Port>,
+    ports: Vec<PortRequest>,
     constraints: Vec<Constraint>,
 }
 
 /// Why offers were of no use, when they were looked at last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Refusal {
+pub struct OfferMismatch {
     /// The most frequent reason.
-    pub reason: Reason,
+    pub reason: MismatchReason,
     /// Of so many offers.
     pub offers: u32,
     /// When.
@@ -41,91 +41,101 @@ pub struct Refusal {
 
 /// The needs of all jobs that had something to launch. Jobs that need the same share it.
 #[derive(Clone, Debug, Default)]
-pub struct AllNeeds {
-    jobs: OrdMap<JobName, Arc<Need>>,
-    kinds: OrdMap<Kind, Arc<Need>>,
-    refusals: OrdMap<Kind, Refusal>,
+pub struct DemandCache {
+    by_job: OrdMap<JobName, Arc<RunDemand>>,
+    by_key: OrdMap<DemandKey, Arc<RunDemand>>,
+    mismatches: OrdMap<DemandKey, OfferMismatch>,
     /// So many kinds there may be before those are forgotten that nobody needs any more.
-    most: usize,
+    eviction_threshold: usize,
 }
 
 /// Kinds are not looked at before there are so many.
-const KINDS: usize = 1000;
+const MIN_EVICTION_THRESHOLD: usize = 1000;
 
-impl AllNeeds {
+impl DemandCache {
     /// Why the last offers were of no use to a job; `None`: there were none since, or it got its place.
-    pub fn refusal(&self, job: &str) -> Option<&Refusal> {
-        self.refusals.get(&self.jobs.get(job)?.kind)
+    pub fn last_mismatch(&self, job: &str) -> Option<&OfferMismatch> {
+        self.mismatches.get(&self.by_job.get(job)?.key)
     }
 
     /// The role under which a job runs that has had something to launch.
     pub fn role(&self, job: &str) -> Option<&str> {
-        Some(&self.jobs.get(job)?.kind.role)
+        Some(&self.by_job.get(job)?.key.role)
     }
 
     /// What a run of a job needs, if somebody asked before.
-    pub(super) fn get(&self, job: &JobName) -> Option<&Arc<Need>> {
-        self.jobs.get(job)
+    pub(super) fn get(&self, job: &JobName) -> Option<&Arc<RunDemand>> {
+        self.by_job.get(job)
     }
 
     /// What a job needs, and whether that was not known.
-    pub(super) fn learn(
+    pub(super) fn get_or_compute(
         &mut self,
         name: &JobName,
         job: &Job,
-        settings: &Settings,
-    ) -> (Arc<Need>, bool) {
-        if let Some(need) = self.jobs.get(name) {
-            return (need.clone(), false);
+        settings: &ChronosSettings,
+    ) -> (Arc<RunDemand>, bool) {
+        if let Some(run_demand) = self.by_job.get(name) {
+            return (run_demand.clone(), false);
         }
-        let (demand, constraints) = launch::demand(job, settings);
-        let kind = Kind {
-            role: demand.role.to_string(),
-            amounts: [demand.cpus, demand.mem, demand.disk, demand.gpus],
-            ports: demand.ports.clone(),
+        let (resources, constraints) = launch::requirements(job, settings);
+        let key = DemandKey {
+            role: resources.role.to_string(),
+            amounts: [
+                resources.cpus,
+                resources.mem,
+                resources.disk,
+                resources.gpus,
+            ],
+            ports: resources.ports.clone(),
             constraints,
         };
-        let need = self.kinds.get(&kind).cloned().unwrap_or_else(|| {
-            Arc::new(Need {
+        let run_demand = self.by_key.get(&key).cloned().unwrap_or_else(|| {
+            Arc::new(RunDemand {
                 // Definitions are checked: their constraints can be used.
-                spread: Spread::new(&kind.constraints).unwrap_or_default(),
-                kind: kind.clone(),
-                demand,
+                constraint_tracker: ConstraintTracker::new(&key.constraints).unwrap_or_default(),
+                key: key.clone(),
+                resources,
             })
         });
-        if self.kinds.len() >= self.most.max(KINDS) {
-            self.kinds = self
-                .jobs
+        if self.by_key.len() >= self.eviction_threshold.max(MIN_EVICTION_THRESHOLD) {
+            self.by_key = self
+                .by_job
                 .values()
-                .map(|it| (it.kind.clone(), it.clone()))
+                .map(|it| (it.key.clone(), it.clone()))
                 .collect();
-            self.refusals = OrdMap::new();
-            self.most = 2 * self.kinds.len();
+            self.mismatches = OrdMap::new();
+            self.eviction_threshold = 2 * self.by_key.len();
         }
-        self.kinds.insert(kind, need.clone());
-        self.jobs.insert(name.clone(), need.clone());
-        (need, true)
+        self.by_key.insert(key, run_demand.clone());
+        self.by_job.insert(name.clone(), run_demand.clone());
+        (run_demand, true)
     }
 
     /// A job needs something else from now on, or nothing.
     pub(super) fn remove(&mut self, job: &JobName) {
-        self.jobs.remove(job);
+        self.by_job.remove(job);
     }
 
     /// What came of the last offers for those who need this: why some were of no use, if there was no place
     /// for all.
-    pub(super) fn judge(&mut self, kind: &Kind, reasons: &BTreeMap<Reason, u32>, at: Timestamp) {
-        let most = reasons.iter().max_by_key(|(_, count)| **count);
-        match most {
+    pub(super) fn record_mismatches(
+        &mut self,
+        key: &DemandKey,
+        reasons: &BTreeMap<MismatchReason, u32>,
+        at: Timestamp,
+    ) {
+        let most_frequent = reasons.iter().max_by_key(|(_, count)| **count);
+        match most_frequent {
             Some((reason, offers)) => {
-                let refusal = Refusal {
+                let mismatch = OfferMismatch {
                     reason: *reason,
                     offers: *offers,
                     at,
                 };
-                self.refusals.insert(kind.clone(), refusal);
+                self.mismatches.insert(key.clone(), mismatch);
             }
-            None => drop(self.refusals.remove(kind)),
+            None => drop(self.mismatches.remove(key)),
         }
     }
 }

@@ -1,53 +1,62 @@
 //! What is always true between two steps. Tests look after each.
 
-use super::{Jobs, workflows::Flows};
+use super::{ChronosScheduler, workflows::WorkflowIndex};
 use crate::{
-    runs::{Run, State},
-    state::Activity,
+    runs::{Run, RunState},
+    state::JobActivity,
 };
 use imbl::OrdMap;
 
-impl Jobs {
+impl ChronosScheduler {
     /// Panics when tables do not agree, or when a run is left that nobody looks after.
     pub fn check_invariants(&self) {
-        let mut flows = Flows::default();
-        let mut activity: OrdMap<_, Activity> = OrdMap::new();
+        let mut workflows = WorkflowIndex::default();
+        let mut activity: OrdMap<_, JobActivity> = OrdMap::new();
         let mut tasks = 0;
         for (id, run) in &self.state.runs {
             assert_eq!(*id, run.id);
-            flows.add(run);
-            let counted = activity.entry(id.job.clone()).or_default();
+            workflows.add(run);
+            let job_activity = activity.entry(id.job.clone()).or_default();
             match run.state {
-                State::Waiting { .. } => counted.queued += 1,
-                State::Active | State::Reporting => {
-                    counted.running += 1;
+                RunState::Waiting { .. } => job_activity.queued += 1,
+                RunState::Active | RunState::Reporting => {
+                    job_activity.running += 1;
                     tasks += 1;
                     self.check_task(run);
                 }
-                State::Over { .. } => {}
+                RunState::Over { .. } => {}
             }
-            let is_looked_after = self.state.jobs.contains_key(&id.job) || run.has_task();
-            assert!(is_looked_after, "{id} has no job any more, and no task");
+            let is_tracked = self.state.jobs.contains_key(&id.job) || run.has_task();
+            assert!(is_tracked, "{id} has no job any more, and no task");
         }
         let busy = activity.into_iter();
-        let activity: OrdMap<_, _> = busy.filter(|(_, it)| *it != Activity::default()).collect();
+        let activity: OrdMap<_, _> = busy
+            .filter(|(_, it)| *it != JobActivity::default())
+            .collect();
         assert_eq!(self.activity, activity, "what jobs do is counted wrongly");
-        assert_eq!(self.flows, flows, "workflow runs are counted wrongly");
-        assert_eq!(self.tasks.len(), tasks, "a task is known of no run");
-        for id in self.queue.iter() {
+        assert_eq!(
+            self.workflows, workflows,
+            "workflow runs are counted wrongly"
+        );
+        assert_eq!(self.runs_by_task.len(), tasks, "a task is known of no run");
+        for id in self.launch_queue.iter() {
             let run = self.state.runs.get(id);
-            let waits = run.is_some_and(|it| matches!(it.state, State::Waiting { .. }));
-            assert!(waits, "{id} waits for offers, and not for its turn");
+            let is_waiting = run.is_some_and(|it| matches!(it.state, RunState::Waiting { .. }));
+            assert!(is_waiting, "{id} waits for offers, and not for its turn");
             // One whose job has just changed is still to be looked at.
-            let is_due = self.due.contains(&id.job) || self.late.contains(&id.job);
-            let is_known = self.needs.get(&id.job).is_some() || is_due;
-            assert!(is_known, "nobody knows what {id} needs");
+            let is_dirty = self.dirty_jobs.contains(&id.job) || self.backlog.contains(&id.job);
+            let has_demand = self.demands.get(&id.job).is_some() || is_dirty;
+            assert!(has_demand, "nobody knows what {id} needs");
         }
     }
 
     fn check_task(&self, run: &Run) {
-        let task = run.attempt().map(|it| it.task_id.as_str());
+        let task = run.last_attempt().map(|it| it.task_id.as_str());
         let task = task.unwrap_or_else(|| panic!("{} is under way without a task", run.id));
-        assert_eq!(self.tasks.get(task), Some(&run.id), "nobody knows {task}");
+        assert_eq!(
+            self.runs_by_task.get(task),
+            Some(&run.id),
+            "nobody knows {task}"
+        );
     }
 }

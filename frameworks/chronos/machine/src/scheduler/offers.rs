@@ -1,9 +1,12 @@
 //! Offers: runs that can start get a place where there is one.
 
-use super::{EFFORT, Jobs, completion::TIGHT, store::effort, demand::Need, queue::Place};
+use super::{
+    ChronosScheduler, STEP_WORK_BUDGET, completion::SHRINK_HISTORY_QUOTA_PERCENT,
+    demand::RunDemand, queue::RunQueueKey, store::work_units,
+};
 use crate::{
     graph::JobName,
-    launch::{self, Launch},
+    launch::{self, RunLaunch},
     runs::{Attempt, RunId},
 };
 use std::{
@@ -12,7 +15,7 @@ use std::{
 };
 use tepui_driver_machine::{
     Timestamp, call,
-    offer_matching::{Placement, Reason, Room, Terms},
+    offer_matching::{MatchContext, MismatchReason, OfferMatch, OfferRemainder},
 };
 use tepui_model::{
     hash,
@@ -20,30 +23,33 @@ use tepui_model::{
 };
 
 /// An offer in hand.
-struct Hand {
-    room: Room,
+struct PendingAccept {
+    remainder: OfferRemainder,
     tasks: Vec<TaskInfo>,
 }
 
 /// Those who need the same look for a place. What is left of an offer only shrinks: who is refused once need not ask
 /// again, and neither need those behind him.
-struct Search<'a> {
-    need: &'a Need,
-    runs: btree_set::Iter<'a, Place>,
+struct PlacementSearch<'a> {
+    demand: &'a RunDemand,
+    runs: btree_set::Iter<'a, RunQueueKey>,
     /// Offers that may still have room, the next one first: tasks are spread over all of them.
-    open: VecDeque<usize>,
-    refusals: BTreeMap<Reason, u32>,
+    candidates: VecDeque<usize>,
+    mismatches: BTreeMap<MismatchReason, u32>,
 }
 
-impl Search<'_> {
-    fn place(&mut self, hands: &mut [Hand]) -> Option<(usize, Placement)> {
-        while let Some(at) = self.open.pop_front() {
-            match hands[at].room.place(&self.need.demand, &self.need.spread) {
+impl PlacementSearch<'_> {
+    fn place_next(&mut self, accepts: &mut [PendingAccept]) -> Option<(usize, OfferMatch)> {
+        while let Some(index) = self.candidates.pop_front() {
+            match accepts[index]
+                .remainder
+                .place(&self.demand.resources, &self.demand.constraint_tracker)
+            {
                 Ok(placement) => {
-                    self.open.push_back(at);
-                    return Some((at, placement));
+                    self.candidates.push_back(index);
+                    return Some((index, placement));
                 }
-                Err(reason) => *self.refusals.entry(reason).or_default() += 1,
+                Err(reason) => *self.mismatches.entry(reason).or_default() += 1,
             }
         }
         None
@@ -51,131 +57,145 @@ impl Search<'_> {
 }
 
 /// What was found: who gets a place, at which offer, and what is given there.
-type Placed = Vec<(RunId, usize, Placement)>;
+type RunPlacements = Vec<(RunId, usize, OfferMatch)>;
 
-impl Jobs {
+impl ChronosScheduler {
     /// Fills offers with what waits, and gives the rest back.
-    pub(super) fn serve(&mut self, offers: Vec<wire::Offer>) {
-        let terms = Terms {
+    pub(super) fn match_offers(&mut self, offers: Vec<wire::Offer>) {
+        let context = MatchContext {
             now: self.now.wall,
             // Machines that are being taken down are left alone.
-            draining: Some(Duration::ZERO),
+            draining_window: Some(Duration::ZERO),
             region: self.session.region.clone(),
-            seed: hash::bytes(self.seed, &self.now.at.as_nanos().to_le_bytes()),
+            seed: hash::bytes(self.seed, &self.now.monotonic.as_nanos().to_le_bytes()),
         };
-        let (mut hands, mut useless) = (Vec::with_capacity(offers.len()), Vec::new());
+        let (mut accepts, mut to_decline) = (Vec::with_capacity(offers.len()), Vec::new());
         for offer in offers {
-            match Room::new(&offer, &terms) {
-                Ok(room) => hands.push(Hand {
-                    room,
+            match OfferRemainder::new(&offer, &context) {
+                Ok(remainder) => accepts.push(PendingAccept {
+                    remainder,
                     tasks: Vec::new(),
                 }),
-                Err(_) => useless.push(offer.id),
+                Err(_) => to_decline.push(offer.id),
             }
         }
-        let (placed, has_more) = self.seat(&mut hands);
-        for (run, at, placement) in placed {
-            if self.room.obstacle(self.touched.bytes()).is_some() {
-                self.is_held = true;
-                self.ended.insert(run.job);
+        let (placed, has_more) = self.place_queued_runs(&mut accepts);
+        for (run, index, placement) in placed {
+            if self
+                .quota
+                .launch_blocker(self.changes.estimated_bytes())
+                .is_some()
+            {
+                self.is_launch_blocked = true;
+                self.jobs_to_prune.insert(run.job);
                 break;
             }
-            let task = self.launch(&run, &hands[at].room, placement);
-            hands[at].tasks.extend(task);
+            let task = self.launch_run(&run, &accepts[index].remainder, placement);
+            accepts[index].tasks.extend(task);
         }
         // When there was no time for all who wait, the rest is to come back at once.
         let filters = match has_more {
             true => Filters {
                 refuse_seconds: Some(0.0),
             },
-            false => self.appetite.filters(),
+            false => self.offer_demand.filters(),
         };
-        for hand in hands {
-            match hand.tasks.is_empty() {
-                true => useless.push(hand.room.id),
+        for pending in accepts {
+            match pending.tasks.is_empty() {
+                true => to_decline.push(pending.remainder.id),
                 false => {
-                    let launch = vec![call::launch(hand.tasks)];
-                    let accept = call::accept(vec![hand.room.id], launch, Some(filters));
-                    self.out.call.push(accept);
+                    let launch = vec![call::launch(pending.tasks)];
+                    let accept = call::accept(vec![pending.remainder.id], launch, Some(filters));
+                    self.output.calls.push(accept);
                 }
             }
         }
-        self.decline(useless, filters);
+        self.decline(to_decline, filters);
     }
 
     fn decline(&mut self, offers: Vec<OfferId>, filters: Filters) {
         if !offers.is_empty() {
-            self.out.call.push(call::decline(offers, Some(filters)));
+            self.output.calls.push(call::decline(offers, Some(filters)));
         }
     }
 
     /// Finds places. Answers also whether some could not even look for one.
-    fn seat(&mut self, hands: &mut [Hand]) -> (Placed, bool) {
-        let lines = self.queue.lines().map(|line| Search {
-            need: &line.need,
-            runs: line.runs.iter(),
-            open: (0..hands.len()).collect(),
-            refusals: BTreeMap::new(),
+    fn place_queued_runs(&mut self, accepts: &mut [PendingAccept]) -> (RunPlacements, bool) {
+        let groups = self.launch_queue.groups().map(|group| PlacementSearch {
+            demand: &group.demand,
+            runs: group.runs.iter(),
+            candidates: (0..accepts.len()).collect(),
+            mismatches: BTreeMap::new(),
         });
-        let mut searches: Vec<Search<'_>> = lines.collect();
+        let mut searches: Vec<PlacementSearch<'_>> = groups.collect();
         // The first one of each line.
-        let first = searches.iter_mut().enumerate();
-        let first = first.filter_map(|(line, search)| Some((search.runs.next()?, line)));
-        let mut next: BTreeSet<(&Place, usize)> = first.collect();
-        let (mut placed, mut left) = (Vec::new(), EFFORT);
-        while left > 0
-            && let Some((run, line)) = next.pop_first()
+        let heads = searches.iter_mut().enumerate();
+        let heads = heads.filter_map(|(group, search)| Some((search.runs.next()?, group)));
+        let mut next: BTreeSet<(&RunQueueKey, usize)> = heads.collect();
+        let (mut placed, mut budget) = (Vec::new(), STEP_WORK_BUDGET);
+        while budget > 0
+            && let Some((entry, group)) = next.pop_first()
         {
-            let search = &mut searches[line];
-            if let Some((at, placement)) = search.place(hands) {
-                let given = self.state.runs.get(&run.2).map_or(0, |it| it.given.bytes());
-                let effort = 1 + effort(given) + self.job_effort(&run.2.job);
-                left = left.saturating_sub(effort);
-                placed.push((run.2.clone(), at, placement));
-                next.extend(search.runs.next().map(|it| (it, line)));
+            let search = &mut searches[group];
+            if let Some((index, placement)) = search.place_next(accepts) {
+                let override_bytes = self
+                    .state
+                    .runs
+                    .get(&entry.2)
+                    .map_or(0, |it| it.given.encoded_len());
+                let cost = 1 + work_units(override_bytes) + self.job_work_units(&entry.2.job);
+                budget = budget.saturating_sub(cost);
+                placed.push((entry.2.clone(), index, placement));
+                next.extend(search.runs.next().map(|it| (it, group)));
             }
         }
         let has_more = !next.is_empty();
-        let verdicts = searches.into_iter().map(|search| {
+        let results = searches.into_iter().map(|search| {
             // As long as there is a place, nothing is in the way.
-            let refusals = match search.open.is_empty() {
-                true => search.refusals,
+            let mismatches = match search.candidates.is_empty() {
+                true => search.mismatches,
                 false => BTreeMap::new(),
             };
-            (search.need.kind.clone(), refusals)
+            (search.demand.key.clone(), mismatches)
         });
-        for (kind, refusals) in verdicts.collect::<Vec<_>>() {
-            self.needs.judge(&kind, &refusals, self.now.wall);
+        for (key, mismatches) in results.collect::<Vec<_>>() {
+            self.demands
+                .record_mismatches(&key, &mismatches, self.now.wall);
         }
         (placed, has_more)
     }
 
     /// Makes the task of a run that has its place.
-    fn launch(&mut self, id: &RunId, room: &Room, placement: Placement) -> Option<TaskInfo> {
+    fn launch_run(
+        &mut self,
+        id: &RunId,
+        remainder: &OfferRemainder,
+        placement: OfferMatch,
+    ) -> Option<TaskInfo> {
         let job = self.state.jobs.get(&id.job)?.clone();
         let mut run = (**self.state.runs.get(id)?).clone();
-        let stamp = match run.stamp {
+        let task_timestamp = match run.stamp {
             None => id.at,
-            Some(_) => self.fresh(&id.job),
+            Some(_) => self.next_unique_timestamp(&id.job),
         };
-        let number = run.failures;
-        let task_id = launch::task_id(stamp, number, &job, &run.given);
-        let task = launch::task(Launch {
+        let attempt_number = run.failures;
+        let task_id = launch::format_task_id(task_timestamp, attempt_number, &job, &run.given);
+        let task = launch::build_task_info(RunLaunch {
             job: &job,
-            given: &run.given,
+            overrides: &run.given,
             task_id: &task_id,
-            stamp,
-            number,
-            room,
+            task_timestamp,
+            attempt_number,
+            offer: remainder,
             resources: placement.resources,
             ports: placement.ports,
             settings: &self.settings,
         });
         let attempt = Attempt {
             task_id,
-            number,
-            agent_id: room.agent_id.value.clone(),
-            hostname: room.agent.hostname.to_string(),
+            number: attempt_number,
+            agent_id: remainder.agent_id.value.clone(),
+            hostname: remainder.agent.hostname.to_string(),
             launched_at: self.now.wall,
             started_at: None,
             last: None,
@@ -183,18 +203,21 @@ impl Jobs {
             report: None,
             processed: 0,
         };
-        run.begin(stamp, attempt);
-        if self.room.is_beyond(TIGHT) {
-            run.forget_attempts(1);
+        run.start_attempt(task_timestamp, attempt);
+        if self.quota.exceeds_percent(SHRINK_HISTORY_QUOTA_PERCENT) {
+            run.prune_attempts(1);
         }
         self.put_run(run);
         Some(task)
     }
 
     /// A time that no run and no task of a job has in its name: now, or a little later.
-    pub(super) fn fresh(&self, job: &JobName) -> Timestamp {
+    pub(super) fn next_unique_timestamp(&self, job: &JobName) -> Timestamp {
         let runs = self.state.runs_of(job);
-        let last = runs.map(|it| it.stamp.map_or(it.id.at, |stamp| stamp.max(it.id.at)));
+        let last = runs.map(|it| {
+            it.stamp
+                .map_or(it.id.at, |task_timestamp| task_timestamp.max(it.id.at))
+        });
         let after_last = last.max().map(|it| it.after(Duration::from_millis(1)));
         after_last.map_or(self.now.wall, |it| it.max(self.now.wall))
     }

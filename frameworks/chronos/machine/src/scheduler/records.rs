@@ -11,87 +11,90 @@
 
 use crate::{
     Job,
-    graph::{Edge, JobName},
-    job::Tally,
-    notification::News,
+    graph::{JobName, ParentEdge},
+    job::JobCounters,
+    notification::OwnerNotification,
     runs::{Run, RunId},
-    schedule::Days,
+    schedule::ExcludedDays,
     state::VersionId,
 };
 use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
-use tepui_driver_machine::{BadRow, Row, Timestamp, Write};
+use tepui_driver_machine::{InvalidRecord, RecordWrite, StoredRecord, Timestamp};
 
 /// Kinds of rows, by how their names begin.
-pub(super) const JOBS: &str = "jobs/";
-pub(super) const LINKS: &str = "links/";
-pub(super) const RUNS: &str = "runs/";
-pub(super) const CALENDARS: &str = "calendars/";
-pub(super) const NEWS: &str = "news/";
-pub(super) const VERSIONS: &str = "versions/";
+pub(super) const JOBS_PREFIX: &str = "jobs/";
+pub(super) const LINKS_PREFIX: &str = "links/";
+pub(super) const RUNS_PREFIX: &str = "runs/";
+pub(super) const CALENDARS_PREFIX: &str = "calendars/";
+pub(super) const NOTIFICATIONS_PREFIX: &str = "news/";
+pub(super) const VERSIONS_PREFIX: &str = "versions/";
 
 /// A job as it is now; `None`: there is none.
-pub(super) fn job(name: &JobName, job: Option<&Job>) -> Write {
-    row(format!("{JOBS}{name}"), job)
+pub(super) fn write_job(name: &JobName, job: Option<&Job>) -> RecordWrite {
+    put_or_remove(format!("{JOBS_PREFIX}{name}"), job)
 }
 
 /// The edges to a job.
-pub(super) fn links(child: &JobName, edges: &[Edge]) -> Write {
+pub(super) fn write_links(child: &JobName, edges: &[ParentEdge]) -> RecordWrite {
     let edges = Some(edges).filter(|it| !it.is_empty());
-    row(format!("{LINKS}{child}"), edges)
+    put_or_remove(format!("{LINKS_PREFIX}{child}"), edges)
 }
 
 /// A run as it is now; `None`: it is forgotten.
-pub(super) fn run(id: &RunId, run: Option<&Run>) -> Write {
-    row(format!("{RUNS}{id}"), run)
+pub(super) fn write_run(id: &RunId, run: Option<&Run>) -> RecordWrite {
+    put_or_remove(format!("{RUNS_PREFIX}{id}"), run)
 }
 
 /// A former definition; `None`: it is forgotten.
-pub(super) fn version(id: &VersionId, job: Option<&Job>) -> Write {
-    row(format!("{VERSIONS}{id}"), job)
+pub(super) fn write_version(id: &VersionId, job: Option<&Job>) -> RecordWrite {
+    put_or_remove(format!("{VERSIONS_PREFIX}{id}"), job)
 }
 
 /// The days of a calendar; `None`: there is none.
-pub(super) fn calendar(name: &str, days: Option<&Days>) -> Write {
-    row(format!("{CALENDARS}{name}"), days)
+pub(super) fn write_calendar(name: &str, days: Option<&ExcludedDays>) -> RecordWrite {
+    put_or_remove(format!("{CALENDARS_PREFIX}{name}"), days)
 }
 
 /// What owners are to be told; `None`: they know.
-pub(super) fn news(at: Timestamp, news: Option<&News>) -> Write {
-    row(format!("{NEWS}{}", at.0), news)
+pub(super) fn write_notification(
+    at: Timestamp,
+    notification: Option<&OwnerNotification>,
+) -> RecordWrite {
+    put_or_remove(format!("{NOTIFICATIONS_PREFIX}{}", at.0), notification)
 }
 
-fn row(name: String, value: Option<&(impl Serialize + ?Sized)>) -> Write {
+fn put_or_remove(name: String, value: Option<&(impl Serialize + ?Sized)>) -> RecordWrite {
     match value {
-        Some(value) => Write::Put(Row {
+        Some(value) => RecordWrite::Put(StoredRecord {
             name,
             // Plain data with texts as keys cannot fail.
             value: Bytes::from(serde_json::to_vec(value).unwrap_or_default()),
         }),
-        None => Write::Remove(name),
+        None => RecordWrite::Remove(name),
     }
 }
 
 /// Reads the value of a row.
-pub(super) fn read<T: DeserializeOwned>(row: &Row) -> Result<T, BadRow> {
-    serde_json::from_slice(&row.value).map_err(|it| bad(row, it))
+pub(super) fn decode<T: DeserializeOwned>(record: &StoredRecord) -> Result<T, InvalidRecord> {
+    serde_json::from_slice(&record.value).map_err(|it| invalid_record(record, it))
 }
 
 /// Reads a job. Rows of older releases have its counters among its fields.
-pub(super) fn read_job(row: &Row) -> Result<Job, BadRow> {
-    let mut job: Job = read(row)?;
+pub(super) fn decode_job(record: &StoredRecord) -> Result<Job, InvalidRecord> {
+    let mut job: Job = decode(record)?;
     // Within a text the quotes would have backslashes before them.
-    let is_new = || row.value.windows(8).any(|it| it == b"\"tally\":");
-    if job.tally == Tally::default() && !is_new() {
-        job.tally = read(row)?;
+    let has_tally_key = || record.value.windows(8).any(|it| it == b"\"tally\":");
+    if job.tally == JobCounters::default() && !has_tally_key() {
+        job.tally = decode(record)?;
     }
     Ok(job)
 }
 
 /// A row that makes no sense.
-pub(super) fn bad(row: &Row, problem: impl ToString) -> BadRow {
-    BadRow {
-        name: row.name.clone(),
-        problem: problem.to_string(),
+pub(super) fn invalid_record(record: &StoredRecord, reason: impl ToString) -> InvalidRecord {
+    InvalidRecord {
+        name: record.name.clone(),
+        reason: reason.to_string(),
     }
 }

@@ -1,14 +1,15 @@
 //! A new leadership: everything is made from the rows again.
 
 use super::{
-    Jobs, KILLS, due_queue::Calendar, workflows::Flows, store::Touched, demand::AllNeeds, queue::Queue,
-    records, session::Session, timers::Timers,
+    ChronosScheduler, MAX_CONCURRENT_KILLS, demand::DemandCache, due_queue::DueQueue,
+    queue::RunQueue, records, session::SubscriptionState, store::ChangedKeys,
+    timers::ChronosTimerQueue, workflows::WorkflowIndex,
 };
 use crate::{
-    Job, Settings,
-    graph::{Edge, JobName},
+    ChronosSettings, Job,
+    graph::{JobName, ParentEdge},
     runs::Run,
-    state::{State, VersionId},
+    state::{ChronosState, VersionId},
 };
 use imbl::{OrdMap, OrdSet};
 use std::{
@@ -16,97 +17,111 @@ use std::{
     sync::Arc,
 };
 use tepui_driver_machine::{
-    BadRow, Moment, Output, Room, Row, Timestamp, offer_demand::Appetite, kill_queue::Kills,
+    InvalidRecord, Now, SchedulerOutput, StorageQuota, StoredRecord, Timestamp,
+    kill_queue::KillQueue, offer_demand::OfferDemand,
 };
 
-pub(super) fn jobs(
-    settings: Settings,
-    rows: Vec<Row>,
-    now: Moment,
+pub(super) fn recover(
+    settings: ChronosSettings,
+    records: Vec<StoredRecord>,
+    now: Now,
     seed: u64,
-) -> Result<Jobs, BadRow> {
-    let mut appetite = Appetite::new(settings.revive_interval, settings.decline_duration);
-    appetite.join(&settings.role);
-    let room = Room::new(settings.state_quota, &rows);
-    let mut jobs = Jobs {
-        kills: Kills::new(KILLS, settings.kill_retry),
-        appetite,
-        roles: BTreeMap::new(),
+) -> Result<ChronosScheduler, InvalidRecord> {
+    let mut offer_demand = OfferDemand::new(settings.revive_interval, settings.decline_duration);
+    offer_demand.add_role(&settings.role);
+    let quota = StorageQuota::new(settings.state_quota, &records);
+    let mut scheduler = ChronosScheduler {
+        kills: KillQueue::new(MAX_CONCURRENT_KILLS, settings.kill_retry_interval),
+        offer_demand,
+        role_ref_counts: BTreeMap::new(),
         settings,
-        state: state(&rows)?,
-        calendar: Calendar::default(),
-        due: BTreeSet::new(),
-        late: BTreeSet::new(),
-        held: OrdSet::new(),
-        is_held: false,
-        ended: BTreeSet::new(),
+        state: load_state(&records)?,
+        due_queue: DueQueue::default(),
+        dirty_jobs: BTreeSet::new(),
+        backlog: BTreeSet::new(),
+        deferred_jobs: OrdSet::new(),
+        is_launch_blocked: false,
+        jobs_to_prune: BTreeSet::new(),
         activity: OrdMap::new(),
-        unbegun: 0,
-        flows: Flows::default(),
-        queue: Queue::default(),
-        needs: AllNeeds::default(),
-        tasks: BTreeMap::new(),
+        unstarted_runs: 0,
+        workflows: WorkflowIndex::default(),
+        launch_queue: RunQueue::default(),
+        demands: DemandCache::default(),
+        runs_by_task: BTreeMap::new(),
         deadlines: BTreeMap::new(),
-        session: Session::default(),
-        last_news: None,
-        timers: Timers::default(),
+        session: SubscriptionState::default(),
+        last_notification_at: None,
+        timers: ChronosTimerQueue::default(),
         seed,
         now,
-        effort: 0,
-        room,
-        touched: Touched::default(),
-        out: Output::default(),
+        work_budget: 0,
+        quota,
+        changes: ChangedKeys::default(),
+        output: SchedulerOutput::default(),
     };
-    let runs: Vec<Arc<Run>> = jobs.state.runs.values().cloned().collect();
-    runs.iter().for_each(|it| jobs.count(it));
-    let defined: Vec<Arc<Job>> = jobs.state.jobs.values().cloned().collect();
-    defined.iter().for_each(|it| jobs.join(it));
-    if !jobs.settings.has_news {
+    let runs: Vec<Arc<Run>> = scheduler.state.runs.values().cloned().collect();
+    runs.iter().for_each(|it| scheduler.index_run(it));
+    let jobs: Vec<Arc<Job>> = scheduler.state.jobs.values().cloned().collect();
+    jobs.iter().for_each(|it| scheduler.retain_role(it));
+    if !scheduler.settings.notifications_enabled {
         // Of a time when there was a way to owners.
-        jobs.told(Timestamp(i64::MAX));
+        scheduler.acknowledge_notifications(Timestamp(i64::MAX));
     }
     // What was due meanwhile and what was under way is looked at. The others wait for their time: there may be a
     // hundred thousand of them.
-    let open = runs.iter().filter(|it| !it.is_over());
-    jobs.due = open.map(|it| it.id.job.clone()).collect();
-    let mut coming = Vec::new();
-    for (name, job) in &jobs.state.jobs {
+    let unfinished = runs.iter().filter(|it| !it.is_finished());
+    scheduler.dirty_jobs = unfinished.map(|it| it.id.job.clone()).collect();
+    let mut upcoming = Vec::new();
+    for (name, job) in &scheduler.state.jobs {
         let schedule = job.schedule();
-        let due = schedule.and_then(|it| it.due()).filter(|_| !job.disabled);
+        let due = schedule
+            .and_then(|it| it.next_due())
+            .filter(|_| !job.disabled);
         if schedule.is_some_and(|it| it.is_ahead(now.wall)) || due.is_some_and(|it| it <= now.wall)
         {
-            jobs.due.insert(name.clone());
+            scheduler.dirty_jobs.insert(name.clone());
         } else {
-            coming.extend(due.map(|it| (name.clone(), it)));
+            upcoming.extend(due.map(|it| (name.clone(), it)));
         }
     }
-    jobs.calendar = Calendar::of(coming);
-    Ok(jobs)
+    scheduler.due_queue = DueQueue::from_due_times(upcoming);
+    Ok(scheduler)
 }
 
-fn state(rows: &[Row]) -> Result<State, BadRow> {
-    let mut state = State::default();
-    for row in rows {
-        if let Some(name) = row.name.strip_prefix(records::JOBS) {
-            let job = records::read_job(row)?;
+fn load_state(records: &[StoredRecord]) -> Result<ChronosState, InvalidRecord> {
+    let mut state = ChronosState::default();
+    for record in records {
+        if let Some(name) = record.name.strip_prefix(records::JOBS_PREFIX) {
+            let job = records::decode_job(record)?;
             state.jobs.insert(JobName::from(name), Arc::new(job));
-        } else if let Some(child) = row.name.strip_prefix(records::LINKS) {
-            let edges: Vec<Edge> = records::read(row)?;
-            state.graph.set(&JobName::from(child), edges);
-        } else if row.name.starts_with(records::RUNS) {
-            let run: Run = records::read(row)?;
+        } else if let Some(child) = record.name.strip_prefix(records::LINKS_PREFIX) {
+            let edges: Vec<ParentEdge> = records::decode(record)?;
+            state.graph.set_edges(&JobName::from(child), edges);
+        } else if record.name.starts_with(records::RUNS_PREFIX) {
+            let run: Run = records::decode(record)?;
             state.runs.insert(run.id.clone(), Arc::new(run));
-        } else if let Some(id) = row.name.strip_prefix(records::VERSIONS) {
-            let id: VersionId = id.parse().map_err(|it| records::bad(row, it))?;
-            state.versions.insert(id, Arc::new(records::read_job(row)?));
-        } else if let Some(name) = row.name.strip_prefix(records::CALENDARS) {
-            let days = Arc::new(records::read(row)?);
+        } else if let Some(id) = record.name.strip_prefix(records::VERSIONS_PREFIX) {
+            let id: VersionId = id
+                .parse()
+                .map_err(|it| records::invalid_record(record, it))?;
+            state
+                .versions
+                .insert(id, Arc::new(records::decode_job(record)?));
+        } else if let Some(name) = record.name.strip_prefix(records::CALENDARS_PREFIX) {
+            let days = Arc::new(records::decode(record)?);
             state.calendars.insert(name.into(), days);
-        } else if let Some(at) = row.name.strip_prefix(records::NEWS) {
-            let at = at.parse().map_err(|it| records::bad(row, it))?;
-            state.news.insert(Timestamp(at), Arc::new(records::read(row)?));
+        } else if let Some(at) = record.name.strip_prefix(records::NOTIFICATIONS_PREFIX) {
+            let at = at
+                .parse()
+                .map_err(|it| records::invalid_record(record, it))?;
+            state
+                .notifications
+                .insert(Timestamp(at), Arc::new(records::decode(record)?));
         } else {
-            return Err(records::bad(row, "this version knows no such rows"));
+            return Err(records::invalid_record(
+                record,
+                "this version knows no such rows",
+            ));
         }
     }
     Ok(state)

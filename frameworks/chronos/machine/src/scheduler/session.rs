@@ -1,7 +1,7 @@
 //! The masters: who we are for them, and what they know of our tasks.
 
-use super::{Jobs, timers::Timer};
-use crate::{Settings, runs::Run};
+use super::{ChronosScheduler, timers::ChronosTimer};
+use crate::{ChronosSettings, runs::Run};
 use std::collections::BTreeSet;
 use tepui_driver_machine::call;
 use tepui_model::wire::{
@@ -9,66 +9,74 @@ use tepui_model::wire::{
 };
 
 /// So many tasks are asked about in one call.
-const TASKS_PER_CALL: usize = 1000;
+const RECONCILE_BATCH_SIZE: usize = 1000;
 
 /// What is known of the masters.
 #[derive(Debug, Default)]
-pub(super) struct Session {
+pub(super) struct SubscriptionState {
     /// As they named us.
-    pub framework: Option<String>,
+    pub framework_id: Option<String>,
     /// Where they are.
     pub region: Option<String>,
     /// Whether they are reached.
-    pub is_open: bool,
+    pub is_subscribed: bool,
     /// Tasks of which they have said, since they know us, that their agents are not reached.
-    lost: BTreeSet<String>,
+    unreachable_tasks: BTreeSet<String>,
 }
 
-impl Session {
+impl SubscriptionState {
     /// The masters have spoken of a task.
-    pub fn hear(&mut self, task_id: &str, is_lost: bool) {
-        match is_lost {
-            true => drop(self.lost.insert(task_id.to_owned())),
-            false => drop(self.lost.remove(task_id)),
+    pub fn record_status(&mut self, task_id: &str, is_unreachable: bool) {
+        match is_unreachable {
+            true => drop(self.unreachable_tasks.insert(task_id.to_owned())),
+            false => drop(self.unreachable_tasks.remove(task_id)),
         }
     }
 
     /// Whether a task is lost as far as the masters know. Without them nobody can tell: it may be back.
-    pub fn knows_lost(&self, task_id: &str) -> bool {
-        self.lost.contains(task_id)
+    pub fn is_confirmed_unreachable(&self, task_id: &str) -> bool {
+        self.unreachable_tasks.contains(task_id)
     }
 }
 
-impl Jobs {
+impl ChronosScheduler {
     /// The masters know us: they hear again what they may not have heard.
-    pub(super) fn subscribed(&mut self, framework: wire::FrameworkId, region: Option<String>) {
-        self.session = Session {
-            framework: Some(framework.value),
+    pub(super) fn handle_subscribed(
+        &mut self,
+        framework_id: wire::FrameworkId,
+        region: Option<String>,
+    ) {
+        self.session = SubscriptionState {
+            framework_id: Some(framework_id.value),
             region,
-            is_open: true,
-            lost: BTreeSet::new(),
+            is_subscribed: true,
+            unreachable_tasks: BTreeSet::new(),
         };
-        self.kills.subscribed();
-        self.appetite.subscribed(self.now.at);
-        self.reconcile();
+        self.kills.handle_subscribed();
+        self.offer_demand.handle_subscribed(self.now.monotonic);
+        self.reconcile_tasks();
     }
 
-    pub(super) fn disconnected(&mut self) {
-        self.session.is_open = false;
-        self.session.lost.clear();
+    pub(super) fn handle_disconnected(&mut self) {
+        self.session.is_subscribed = false;
+        self.session.unreachable_tasks.clear();
     }
 
     /// Asks about every task that there should be, and then about all others.
-    pub(super) fn reconcile(&mut self) {
+    pub(super) fn reconcile_tasks(&mut self) {
         let interval = self.settings.reconcile_interval;
-        self.timers.set_after(self.now, interval, Timer::Reconcile);
-        if !self.session.is_open {
+        self.timers
+            .set_after(self.now, interval, ChronosTimer::ReconcileTasks);
+        if !self.session.is_subscribed {
             return;
         }
-        let runs = self.tasks.values().filter_map(|it| self.state.runs.get(it));
+        let runs = self
+            .runs_by_task
+            .values()
+            .filter_map(|it| self.state.runs.get(it));
         let attempts = runs
             .filter(|it| it.has_task())
-            .filter_map(|it| it.attempt());
+            .filter_map(|it| it.last_attempt());
         let tasks = attempts.map(|it| reconcile::Task {
             task_id: wire::TaskId {
                 value: it.task_id.clone(),
@@ -78,38 +86,38 @@ impl Jobs {
             }),
         });
         let tasks: Vec<reconcile::Task> = tasks.collect();
-        let some = tasks.chunks(TASKS_PER_CALL);
-        let some = some.map(|it| call::reconcile(it.to_vec()));
-        self.out.call.extend(some);
-        self.out.call.push(call::reconcile(Vec::new()));
+        let batches = tasks.chunks(RECONCILE_BATCH_SIZE);
+        let batches = batches.map(|it| call::reconcile(it.to_vec()));
+        self.output.calls.extend(batches);
+        self.output.calls.push(call::reconcile(Vec::new()));
     }
 
     /// Has the task of a run end.
-    pub(super) fn end_task(&mut self, run: &Run) {
-        if let Some(attempt) = run.attempt().filter(|_| run.has_task()) {
+    pub(super) fn kill_task(&mut self, run: &Run) {
+        if let Some(attempt) = run.last_attempt().filter(|_| run.has_task()) {
             let agent = Some(attempt.agent_id.as_str());
             self.kills.kill(&attempt.task_id, agent, None);
         }
     }
 
     /// What is due to be said to the masters.
-    pub(super) fn speak(&mut self) {
-        if !self.session.is_open {
+    pub(super) fn emit_due_calls(&mut self) {
+        if !self.session.is_subscribed {
             return;
         }
-        let (now, settings) = (self.now.at, &self.settings);
-        self.out.call.extend(self.kills.due(now));
-        let id = &self.session.framework;
-        let calls = self.appetite.due(now, || FrameworkInfo {
+        let (now, settings) = (self.now.monotonic, &self.settings);
+        self.output.calls.extend(self.kills.take_due_calls(now));
+        let id = &self.session.framework_id;
+        let calls = self.offer_demand.take_due_calls(now, || FrameworkInfo {
             id: id.clone().map(|value| wire::FrameworkId { value }),
             ..framework_info(settings)
         });
-        self.out.call.extend(calls);
+        self.output.calls.extend(calls);
     }
 }
 
 /// Who we are, without id and roles.
-pub(super) fn framework_info(settings: &Settings) -> FrameworkInfo {
+pub(super) fn framework_info(settings: &ChronosSettings) -> FrameworkInfo {
     use wire::framework_info::capability::Type;
     let capabilities = [
         Type::PartitionAware,

@@ -1,122 +1,125 @@
 //! The only way to change what is stored: the row, all that is counted, and what readers see change
 //! together.
 
-use super::{Jobs, completion::TIGHT, records};
+use super::{ChronosScheduler, completion::SHRINK_HISTORY_QUOTA_PERCENT, records};
 use crate::{
     Job,
     graph::JobName,
-    notification::{self, News},
-    runs::{Run, RunId, State},
-    state::{Activity, VersionId},
+    notification::{self, OwnerNotification},
+    runs::{Run, RunId, RunState},
+    state::{JobActivity, VersionId},
 };
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tepui_driver_machine::Timestamp;
 
 /// What a step has changed.
 #[derive(Debug, Default)]
-pub(super) struct Touched {
+pub(super) struct ChangedKeys {
     jobs: BTreeSet<JobName>,
     links: BTreeSet<JobName>,
     runs: BTreeSet<RunId>,
     versions: BTreeSet<VersionId>,
-    news: BTreeSet<Timestamp>,
+    notifications: BTreeSet<Timestamp>,
     calendars: BTreeSet<Arc<str>>,
 }
 
 /// What a run may take more than before, as far as is known before it is written.
-pub(super) const RUN: u64 = 512;
+pub(super) const ESTIMATED_RUN_BYTES: u64 = 512;
 
-impl Touched {
+impl ChangedKeys {
     /// About so many bytes are still to be stored.
-    pub fn bytes(&self) -> u64 {
-        self.runs.len() as u64 * RUN
+    pub fn estimated_bytes(&self) -> u64 {
+        self.runs.len() as u64 * ESTIMATED_RUN_BYTES
     }
 
     /// The days of a calendar are not as before.
-    pub fn calendar(&mut self, name: &Arc<str>) {
+    pub fn mark_calendar(&mut self, name: &Arc<str>) {
         self.calendars.insert(name.clone());
     }
 
     /// The parents of a job, or how they are counted, are not as before.
-    pub fn links(&mut self, child: &JobName) {
+    pub fn mark_links(&mut self, child: &JobName) {
         self.links.insert(child.clone());
     }
 }
 
 /// So many bytes are as much work as a run: a step of such writes is stored at once.
-const BYTES: usize = 2 << 10;
+const BYTES_PER_WORK_UNIT: usize = 2 << 10;
 
 /// What bytes cost that are written.
-pub(super) fn effort(bytes: usize) -> usize {
-    bytes / BYTES
+pub(super) fn work_units(bytes: usize) -> usize {
+    bytes / BYTES_PER_WORK_UNIT
 }
 
-impl Jobs {
+impl ChronosScheduler {
     /// A job is made, or is not as before.
     pub(super) fn put_job(&mut self, job: Job) -> Arc<Job> {
         let (name, job) = (JobName::from(job.name.as_str()), Arc::new(job));
         // First what comes, so that no role is left that is still wanted.
-        self.join(&job);
-        let before = self.state.jobs.insert(name.clone(), job.clone());
-        if let Some(before) = before {
-            self.leave(&before);
+        self.retain_role(&job);
+        let previous = self.state.jobs.insert(name.clone(), job.clone());
+        if let Some(previous) = previous {
+            self.release_role(&previous);
         }
-        self.due.insert(name.clone());
-        self.effort = self.effort.saturating_sub(self.job_effort(&name));
-        self.touched.jobs.insert(name);
+        self.dirty_jobs.insert(name.clone());
+        self.work_budget = self.work_budget.saturating_sub(self.job_work_units(&name));
+        self.changes.jobs.insert(name);
         job
     }
 
     /// What it costs to write a job, or to launch it, as far as that is not little.
-    pub(super) fn job_effort(&self, name: &JobName) -> usize {
-        effort(self.room.cost(&format!("{}{name}", records::JOBS)) as usize)
+    pub(super) fn job_work_units(&self, name: &JobName) -> usize {
+        work_units(
+            self.quota
+                .stored_size(&format!("{}{name}", records::JOBS_PREFIX)) as usize,
+        )
     }
 
     /// A job is there, and offers to its role are of use.
-    pub(super) fn join(&mut self, job: &Job) {
+    pub(super) fn retain_role(&mut self, job: &Job) {
         if let Some(role) = job.role.as_ref().filter(|it| **it != self.settings.role) {
-            let count = self.roles.entry(role.clone()).or_default();
+            let count = self.role_ref_counts.entry(role.clone()).or_default();
             *count += 1;
             if *count == 1 {
-                self.appetite.join(role);
+                self.offer_demand.add_role(role);
             }
         }
     }
 
     /// It is not any more. Nothing is offered to a role of which no job is left.
-    fn leave(&mut self, job: &Job) {
+    fn release_role(&mut self, job: &Job) {
         let role = job.role.as_ref();
         if let Some(role) = role
-            && let Some(count) = self.roles.get_mut(role)
+            && let Some(count) = self.role_ref_counts.get_mut(role)
         {
             *count -= 1;
             if *count == 0 {
-                self.roles.remove(role);
-                self.appetite.leave(role);
+                self.role_ref_counts.remove(role);
+                self.offer_demand.remove_role(role);
             }
         }
     }
 
     /// A job is not defined like this any more.
-    pub(super) fn keep_version(&mut self, job: Arc<Job>) {
+    pub(super) fn archive_version(&mut self, job: Arc<Job>) {
         let name = JobName::from(job.name.as_str());
         let id = VersionId {
             job: name.clone(),
             at: job.version,
         };
-        let kept = match self.room.is_beyond(TIGHT) {
+        let max_versions = match self.quota.exceeds_percent(SHRINK_HISTORY_QUOTA_PERCENT) {
             // Others need the room to run.
             true => 0,
-            false => self.settings.kept_versions,
+            false => self.settings.retained_versions,
         };
         self.state.versions.insert(id.clone(), job);
-        self.touched.versions.insert(id);
+        self.changes.versions.insert(id);
         let count = self.state.versions_of(&name).count();
-        self.forget_versions(&name, count.saturating_sub(kept));
+        self.remove_oldest_versions(&name, count.saturating_sub(max_versions));
     }
 
     /// The oldest definitions of a job are not remembered any more.
-    pub(super) fn forget_versions(&mut self, job: &JobName, count: usize) {
+    pub(super) fn remove_oldest_versions(&mut self, job: &JobName, count: usize) {
         let versions = self.state.versions_of(job).take(count);
         let ids = versions.map(|it| VersionId {
             job: job.clone(),
@@ -124,150 +127,159 @@ impl Jobs {
         });
         for id in ids.collect::<Vec<_>>() {
             self.state.versions.remove(&id);
-            self.touched.versions.insert(id);
+            self.changes.versions.insert(id);
         }
     }
 
     /// A job is gone, with all that is over.
-    pub(super) fn forget_job(&mut self, name: &JobName) {
-        self.forget_versions(name, usize::MAX);
-        if let Some(before) = self.state.jobs.remove(name) {
-            self.leave(&before);
+    pub(super) fn remove_job(&mut self, name: &JobName) {
+        self.remove_oldest_versions(name, usize::MAX);
+        if let Some(previous) = self.state.jobs.remove(name) {
+            self.release_role(&previous);
         }
-        self.state.graph.set(name, Vec::new());
-        self.touched.links(name);
-        self.needs.remove(name);
-        self.due.insert(name.clone());
-        self.touched.jobs.insert(name.clone());
+        self.state.graph.set_edges(name, Vec::new());
+        self.changes.mark_links(name);
+        self.demands.remove(name);
+        self.dirty_jobs.insert(name.clone());
+        self.changes.jobs.insert(name.clone());
     }
 
     /// A run is made, or is not as before. What follows from its end is done, too.
     pub(super) fn put_run(&mut self, run: Run) {
         let (id, run) = (run.id.clone(), Arc::new(run));
-        let before = self.state.runs.insert(id.clone(), run.clone());
-        if let Some(before) = &before {
-            self.discount(before);
+        let previous = self.state.runs.insert(id.clone(), run.clone());
+        if let Some(previous) = &previous {
+            self.unindex_run(previous);
         }
-        self.count(&run);
-        self.due.insert(id.job.clone());
-        if run.is_over() {
+        self.index_run(&run);
+        self.dirty_jobs.insert(id.job.clone());
+        if run.is_finished() {
             self.deadlines.remove(&id);
         }
-        self.touched.runs.insert(id);
-        let effort = 1 + effort(run.given.bytes());
-        self.effort = self.effort.saturating_sub(effort);
-        if run.is_over() && before.is_none_or(|it| !it.is_over()) {
-            self.follow(&run);
+        self.changes.runs.insert(id);
+        let cost = 1 + work_units(run.given.encoded_len());
+        self.work_budget = self.work_budget.saturating_sub(cost);
+        if run.is_finished() && previous.is_none_or(|it| !it.is_finished()) {
+            self.handle_run_finished(&run);
         }
     }
 
     /// A run is not remembered any more.
-    pub(super) fn forget_run(&mut self, id: &RunId) {
-        if let Some(before) = self.state.runs.remove(id) {
-            self.discount(&before);
+    pub(super) fn remove_run(&mut self, id: &RunId) {
+        if let Some(previous) = self.state.runs.remove(id) {
+            self.unindex_run(&previous);
             self.deadlines.remove(id);
-            self.touched.runs.insert(id.clone());
+            self.changes.runs.insert(id.clone());
         }
     }
 
     /// A run is as it is now.
-    pub(super) fn count(&mut self, run: &Run) {
-        self.flows.add(run);
-        self.unbegun += u64::from(run.waits_to_begin());
-        if let State::Active | State::Reporting = run.state
-            && let Some(attempt) = run.attempt()
+    pub(super) fn index_run(&mut self, run: &Run) {
+        self.workflows.add(run);
+        self.unstarted_runs += u64::from(run.awaits_first_attempt());
+        if let RunState::Active | RunState::Reporting = run.state
+            && let Some(attempt) = run.last_attempt()
         {
             let id = (attempt.task_id.clone(), run.id.clone());
-            self.tasks.insert(id.0, id.1);
+            self.runs_by_task.insert(id.0, id.1);
         }
-        self.change_activity(run, |it| it + 1);
+        self.update_activity(run, |it| it + 1);
     }
 
     /// A run is not any more what it was when it was counted.
-    fn discount(&mut self, run: &Run) {
-        self.flows.remove(run);
-        self.unbegun -= u64::from(run.waits_to_begin());
-        self.queue.remove(&run.id);
-        if let Some(attempt) = run.attempt() {
-            self.tasks.remove(&attempt.task_id);
+    fn unindex_run(&mut self, run: &Run) {
+        self.workflows.remove(run);
+        self.unstarted_runs -= u64::from(run.awaits_first_attempt());
+        self.launch_queue.remove(&run.id);
+        if let Some(attempt) = run.last_attempt() {
+            self.runs_by_task.remove(&attempt.task_id);
         }
-        self.change_activity(run, |it| it - 1);
+        self.update_activity(run, |it| it - 1);
     }
 
-    fn change_activity(&mut self, run: &Run, change: fn(u32) -> u32) {
+    fn update_activity(&mut self, run: &Run, change: fn(u32) -> u32) {
         let job = &run.id.job;
         let mut activity = self.activity.get(job).copied().unwrap_or_default();
         match run.state {
-            State::Waiting { .. } => activity.queued = change(activity.queued),
-            State::Active | State::Reporting => activity.running = change(activity.running),
-            State::Over { .. } => return,
+            RunState::Waiting { .. } => activity.queued = change(activity.queued),
+            RunState::Active | RunState::Reporting => activity.running = change(activity.running),
+            RunState::Over { .. } => return,
         }
-        match activity == Activity::default() {
+        match activity == JobActivity::default() {
             true => drop(self.activity.remove(job)),
             false => drop(self.activity.insert(job.clone(), activity)),
         }
     }
 
     /// Owners are to be told something.
-    pub(super) fn tell(&mut self, news: News) {
-        if !self.settings.has_news {
+    pub(super) fn queue_notification(&mut self, notification: OwnerNotification) {
+        if !self.settings.notifications_enabled {
             return;
         }
         // Who tells them goes by their times, and clocks are set back.
-        let last = self.state.news.get_max().map(|it| it.0);
-        let last = last.max(self.last_news);
+        let last = self.state.notifications.get_max().map(|it| it.0);
+        let last = last.max(self.last_notification_at);
         let after_last = last.map(|it| it.after(Duration::from_millis(1)));
         let at = after_last.map_or(self.now.wall, |it| it.max(self.now.wall));
-        self.last_news = Some(at);
-        self.state.news.insert(at, Arc::new(news));
-        self.touched.news.insert(at);
-        let most = match self.is_crowded() {
-            true => notification::MOST / 10,
-            false => notification::MOST,
+        self.last_notification_at = Some(at);
+        self.state.notifications.insert(at, Arc::new(notification));
+        self.changes.notifications.insert(at);
+        let limit = match self.is_quota_nearly_full() {
+            true => notification::MAX_PENDING / 10,
+            false => notification::MAX_PENDING,
         };
-        while self.state.news.len() > most
-            && let Some((oldest, _)) = self.state.news.get_min().cloned()
+        while self.state.notifications.len() > limit
+            && let Some((oldest, _)) = self.state.notifications.get_min().cloned()
         {
-            self.told(oldest);
+            self.acknowledge_notifications(oldest);
         }
     }
 
     /// Owners know everything up to this.
-    pub(super) fn told(&mut self, until: Timestamp) {
+    pub(super) fn acknowledge_notifications(&mut self, until: Timestamp) {
         while let Some((at, _)) = self
             .state
-            .news
+            .notifications
             .get_min()
             .cloned()
             .filter(|it| it.0 <= until)
         {
-            self.state.news.remove(&at);
-            self.touched.news.insert(at);
+            self.state.notifications.remove(&at);
+            self.changes.notifications.insert(at);
         }
     }
 
     /// One row for each thing that the step has changed.
-    pub(super) fn store(&mut self) {
-        let touched = std::mem::take(&mut self.touched);
-        let (state, write) = (&self.state, &mut self.out.write);
-        for name in touched.jobs {
-            write.push(records::job(&name, state.jobs.get(&name).map(|it| &**it)));
+    pub(super) fn persist_changes(&mut self) {
+        let changes = std::mem::take(&mut self.changes);
+        let (state, writes) = (&self.state, &mut self.output.writes);
+        for name in changes.jobs {
+            writes.push(records::write_job(
+                &name,
+                state.jobs.get(&name).map(|it| &**it),
+            ));
         }
-        for name in touched.links {
-            write.push(records::links(&name, state.graph.parents(&name)));
+        for name in changes.links {
+            writes.push(records::write_links(&name, state.graph.parents(&name)));
         }
-        for name in touched.calendars {
+        for name in changes.calendars {
             let days = state.calendars.get(&name).map(|it| &**it);
-            write.push(records::calendar(&name, days));
+            writes.push(records::write_calendar(&name, days));
         }
-        for at in touched.news {
-            write.push(records::news(at, state.news.get(&at).map(|it| &**it)));
+        for at in changes.notifications {
+            writes.push(records::write_notification(
+                at,
+                state.notifications.get(&at).map(|it| &**it),
+            ));
         }
-        for id in touched.versions {
-            write.push(records::version(&id, state.versions.get(&id).map(|it| &**it)));
+        for id in changes.versions {
+            writes.push(records::write_version(
+                &id,
+                state.versions.get(&id).map(|it| &**it),
+            ));
         }
-        for id in touched.runs {
-            write.push(records::run(&id, state.runs.get(&id).map(|it| &**it)));
+        for id in changes.runs {
+            writes.push(records::write_run(&id, state.runs.get(&id).map(|it| &**it)));
         }
     }
 }

@@ -1,9 +1,12 @@
 //! The stored format of jobs, links, runs, calendars and notifications, including row names.
 
-use super::{recovery, records};
-use crate::{Job, Settings, graph::Edge, notification::News, runs::Run, schedule::Days};
+use super::{records, recovery};
+use crate::{
+    ChronosSettings, Job, graph::ParentEdge, notification::OwnerNotification, runs::Run,
+    schedule::ExcludedDays,
+};
 use std::collections::BTreeMap;
-use tepui_driver_machine::{Instant, Moment, Row, Timestamp, Write};
+use tepui_driver_machine::{Instant, Now, RecordWrite, StoredRecord, Timestamp};
 use tepui_format_test::{Coverage, Sample, samples};
 
 const SAMPLES: &str = include_str!("../../tests/golden/stored_format.jsonl");
@@ -14,10 +17,10 @@ fn samples_cover_every_field_and_variant() {
     for Sample { name, value, .. } in &samples(SAMPLES) {
         match name.split('/').next() {
             Some("jobs" | "versions") => _ = coverage.read::<Job>(value),
-            Some("links") => _ = coverage.read::<Vec<Edge>>(value),
+            Some("links") => _ = coverage.read::<Vec<ParentEdge>>(value),
             Some("runs") => _ = coverage.read::<Run>(value),
-            Some("calendars") => _ = coverage.read::<Days>(value),
-            Some("news") => _ = coverage.read::<News>(value),
+            Some("calendars") => _ = coverage.read::<ExcludedDays>(value),
+            Some("news") => _ = coverage.read::<OwnerNotification>(value),
             _ => panic!("{name}: add the type of this row here"),
         }
     }
@@ -25,51 +28,51 @@ fn samples_cover_every_field_and_variant() {
 }
 
 #[test]
-fn stored_rows_are_loaded_and_written_back_unchanged() {
+fn stored_records_round_trip_unchanged() {
     let samples = samples(SAMPLES);
-    let stored = samples.iter().map(|sample| Row {
+    let stored = samples.iter().map(|sample| StoredRecord {
         name: sample.name.clone(),
         value: sample.bytes().into(),
     });
-    let settings = Settings {
-        has_news: true,
-        ..Settings::default()
+    let settings = ChronosSettings {
+        notifications_enabled: true,
+        ..ChronosSettings::default()
     };
-    let now = Moment {
-        at: Instant::ZERO,
+    let now = Now {
+        monotonic: Instant::ZERO,
         wall: Timestamp(1_797_000_000_000),
     };
-    let jobs = recovery::jobs(settings, stored.collect(), now, 1).unwrap();
+    let jobs = recovery::recover(settings, stored.collect(), now, 1).unwrap();
     // No `..`: a new kind of row must be added to this test.
-    let crate::State {
+    let crate::ChronosState {
         jobs,
         graph,
         calendars,
         versions,
-        news,
+        notifications,
         runs,
     } = &jobs.state;
 
     let mut writes = Vec::new();
     for (name, job) in jobs {
-        writes.push(records::job(name, Some(job)));
-        writes.push(records::links(name, graph.parents(name)));
+        writes.push(records::write_job(name, Some(job)));
+        writes.push(records::write_links(name, graph.parents(name)));
     }
     for (name, days) in calendars {
-        writes.push(records::calendar(name, Some(days)));
+        writes.push(records::write_calendar(name, Some(days)));
     }
     for (id, job) in versions {
-        writes.push(records::version(id, Some(job)));
+        writes.push(records::write_version(id, Some(job)));
     }
-    for (at, news) in news {
-        writes.push(records::news(*at, Some(news)));
+    for (at, notifications) in notifications {
+        writes.push(records::write_notification(*at, Some(notifications)));
     }
     for (id, run) in runs {
-        writes.push(records::run(id, Some(run)));
+        writes.push(records::write_run(id, Some(run)));
     }
     let puts = writes.into_iter().filter_map(|write| match write {
-        Write::Put(row) => Some((row.name, row.value)),
-        Write::Remove(_) => None,
+        RecordWrite::Put(record) => Some((record.name, record.value)),
+        RecordWrite::Remove(_) => None,
     });
     let mut written: BTreeMap<_, _> = puts.collect();
     for sample in &samples {

@@ -1,19 +1,19 @@
 //! Both edges of daylight saving in four zones, leap days, ends of months, and zones that changed.
 
-use crate::{at, coming, schedule};
-use tepui_chronos_machine::{Schedule, schedule::Days};
+use crate::{at, schedule, upcoming};
+use tepui_chronos_machine::{Schedule, schedule::ExcludedDays};
 use tepui_driver_machine::Timestamp;
 
 /// The next three due times of a schedule that is sent `now`.
-fn check(zone: &str, now: &str, cases: &[(&str, [&str; 3])]) {
+fn assert_due_times(zone: &str, now: &str, cases: &[(&str, [&str; 3])]) {
     for (text, expected) in cases {
         let schedule = schedule(text, zone, now);
-        assert_eq!(coming(&schedule, now, 3), expected, "{text} in {zone}");
+        assert_eq!(upcoming(&schedule, now, 3), expected, "{text} in {zone}");
     }
 }
 
 #[test]
-fn the_night_that_lacks_an_hour() {
+fn dst_start_skips_an_hour() {
     let rome = [
         // A day is a step of the calendar: it returns to its hour.
         (
@@ -43,7 +43,7 @@ fn the_night_that_lacks_an_hour() {
             ],
         ),
     ];
-    check("Europe/Rome", "2026-03-27T12:00:00Z", &rome);
+    assert_due_times("Europe/Rome", "2026-03-27T12:00:00Z", &rome);
     let rome = [
         (
             "R/2026-03-29T01:30:00+01:00/PT30M",
@@ -62,7 +62,7 @@ fn the_night_that_lacks_an_hour() {
             ],
         ),
     ];
-    check("Europe/Rome", "2026-03-29T00:10:00Z", &rome);
+    assert_due_times("Europe/Rome", "2026-03-29T00:10:00Z", &rome);
     let new_york = [
         (
             "R/2026-03-07T02:30/P1D",
@@ -81,7 +81,7 @@ fn the_night_that_lacks_an_hour() {
             ],
         ),
     ];
-    check("America/New_York", "2026-03-06T12:00:00Z", &new_york);
+    assert_due_times("America/New_York", "2026-03-06T12:00:00Z", &new_york);
     // Half an hour, in October.
     let lord_howe = [
         (
@@ -101,7 +101,7 @@ fn the_night_that_lacks_an_hour() {
             ],
         ),
     ];
-    check("Australia/Lord_Howe", "2026-10-02T00:00:00Z", &lord_howe);
+    assert_due_times("Australia/Lord_Howe", "2026-10-02T00:00:00Z", &lord_howe);
     // Midnight itself.
     let havana = [
         (
@@ -121,11 +121,11 @@ fn the_night_that_lacks_an_hour() {
             ],
         ),
     ];
-    check("America/Havana", "2026-03-06T12:00:00Z", &havana);
+    assert_due_times("America/Havana", "2026-03-06T12:00:00Z", &havana);
 }
 
 #[test]
-fn the_night_that_has_an_hour_twice() {
+fn dst_end_repeats_an_hour() {
     let rome = [
         (
             "R/2026-10-24T02:30:00+02:00/P1D",
@@ -144,7 +144,7 @@ fn the_night_that_has_an_hour_twice() {
             ],
         ),
     ];
-    check("Europe/Rome", "2026-10-23T12:00:00Z", &rome);
+    assert_due_times("Europe/Rome", "2026-10-23T12:00:00Z", &rome);
     let rome = [
         (
             "R/2026-10-25T02:00:00+02:00/PT1H",
@@ -172,7 +172,7 @@ fn the_night_that_has_an_hour_twice() {
             ],
         ),
     ];
-    check("Europe/Rome", "2026-10-24T23:10:00Z", &rome);
+    assert_due_times("Europe/Rome", "2026-10-24T23:10:00Z", &rome);
     let new_york = [(
         "R/2026-10-31T01:30/P1D",
         [
@@ -181,7 +181,7 @@ fn the_night_that_has_an_hour_twice() {
             "2026-11-02T01:30-05:00",
         ],
     )];
-    check("America/New_York", "2026-10-30T12:00:00Z", &new_york);
+    assert_due_times("America/New_York", "2026-10-30T12:00:00Z", &new_york);
     let lord_howe = [(
         "45 1 * * *",
         [
@@ -190,7 +190,7 @@ fn the_night_that_has_an_hour_twice() {
             "2026-04-06T01:45+10:30",
         ],
     )];
-    check("Australia/Lord_Howe", "2026-04-03T00:00:00Z", &lord_howe);
+    assert_due_times("Australia/Lord_Howe", "2026-04-03T00:00:00Z", &lord_howe);
     let havana = [(
         "R/2024-11-02T00:30/P1D",
         [
@@ -199,7 +199,7 @@ fn the_night_that_has_an_hour_twice() {
             "2024-11-04T00:30-05:00",
         ],
     )];
-    check("America/Havana", "2024-11-01T12:00:00Z", &havana);
+    assert_due_times("America/Havana", "2024-11-01T12:00:00Z", &havana);
 }
 
 #[test]
@@ -262,20 +262,20 @@ fn months_and_years_keep_the_day_of_the_first_start() {
             ],
         ),
     ];
-    check("UTC", "2026-01-02T00:00:00Z", &cases);
+    assert_due_times("UTC", "2026-01-02T00:00:00Z", &cases);
     // The last one is due at once; it was on the 28th, and will be on the 29th again.
     let leap_day = schedule("R/2024-02-29T06:00:00Z/P1Y", "", "2026-12-17T00:00:00Z");
-    assert_eq!(leap_day.due(), Some(at("2026-02-28T06:00:00Z")));
+    assert_eq!(leap_day.next_due(), Some(at("2026-02-28T06:00:00Z")));
     let expected = [
         "2026-12-17T00:00Z",
         "2027-02-28T06:00Z",
         "2028-02-29T06:00Z",
     ];
-    assert_eq!(coming(&leap_day, "2026-12-17T00:00:00Z", 3), expected);
+    assert_eq!(upcoming(&leap_day, "2026-12-17T00:00:00Z", 3), expected);
 }
 
 #[test]
-fn zones_are_what_they_were_at_the_time() {
+fn historical_zone_rules_apply() {
     // No 30 December 2011 in Samoa: one run less, and none twice.
     let apia = [(
         "R/2011-12-29T10:00/P1D",
@@ -285,7 +285,7 @@ fn zones_are_what_they_were_at_the_time() {
             "2012-01-01T10:00+14:00",
         ],
     )];
-    check("Pacific/Apia", "2011-12-29T00:00:00Z", &apia);
+    assert_due_times("Pacific/Apia", "2011-12-29T00:00:00Z", &apia);
     // Brazil had its last summer time in 2018.
     for (year, second) in [("2018", "-02:00"), ("2019", "-03:00")] {
         let now = format!("{year}-11-02T00:00:00Z");
@@ -298,46 +298,50 @@ fn zones_are_what_they_were_at_the_time() {
             format!("{year}-11-03T10:00-03:00"),
             format!("{year}-11-04T10:00{second}"),
         ];
-        assert_eq!(coming(&daily, &now, 2), expected);
+        assert_eq!(upcoming(&daily, &now, 2), expected);
     }
 }
 
 #[test]
-fn excluded_days_and_the_end_are_those_of_the_zone() {
+fn exclusions_and_end_use_schedule_zone() {
     let now = "2026-12-23T00:00:00Z";
     let holidays = ["SAT", "SUN", "12-25", "2026-12-28/2027-01-01"];
-    let days = Days::read(&holidays).unwrap();
+    let days = ExcludedDays::parse(&holidays).unwrap();
     let daily = schedule("R4/2026-12-23T07:30/P1D", "Europe/Rome", now);
-    let daily = daily.except(days).unwrap();
+    let daily = daily.with_excluded_days(days).unwrap();
     let expected = [
         "2026-12-23T07:30+01:00",
         "2026-12-24T07:30+01:00",
         "2027-01-04T07:30+01:00",
         "2027-01-05T07:30+01:00",
     ];
-    assert_eq!(coming(&daily, now, 9), expected);
-    let until_monday = daily.until("2027-01-04").unwrap();
-    assert_eq!(coming(&until_monday, now, 9), expected[..3]);
-    let until_then = until_monday.until("2027-01-04T07:29:59").unwrap();
-    assert_eq!(coming(&until_then, now, 9), expected[..2]);
+    assert_eq!(upcoming(&daily, now, 9), expected);
+    let until_monday = daily.with_end("2027-01-04").unwrap();
+    assert_eq!(upcoming(&until_monday, now, 9), expected[..3]);
+    let until_then = until_monday.with_end("2027-01-04T07:29:59").unwrap();
+    assert_eq!(upcoming(&until_then, now, 9), expected[..2]);
 }
 
 #[test]
-fn a_long_pause_is_one() {
+fn long_excluded_range_is_skipped_in_one_step() {
     let now = "2026-12-23T00:00:00Z";
     let daily = schedule("R/2026-12-23T07:30/P1D", "", now);
-    let pause = |text: &str| daily.clone().except(Days::read(&[text]).unwrap());
+    let exclude = |text: &str| {
+        daily
+            .clone()
+            .with_excluded_days(ExcludedDays::parse(&[text]).unwrap())
+    };
     // More days than are looked at one by one, and all that were.
-    let late = pause("2026-12-01/2086-12-31").unwrap();
-    assert_eq!(coming(&late, now, 1), ["2087-01-01T07:30Z"]);
-    let soon = pause("0000-01-01/2026-12-31").unwrap();
-    assert_eq!(coming(&soon, now, 1), ["2027-01-01T07:30Z"]);
-    assert!(pause("2026-12-01/9999-12-31").is_err());
+    let late = exclude("2026-12-01/2086-12-31").unwrap();
+    assert_eq!(upcoming(&late, now, 1), ["2087-01-01T07:30Z"]);
+    let soon = exclude("0000-01-01/2026-12-31").unwrap();
+    assert_eq!(upcoming(&soon, now, 1), ["2027-01-01T07:30Z"]);
+    assert!(exclude("2026-12-01/9999-12-31").is_err());
 }
 
 /// One by one, these would be 700,000 days of which each is compared with a thousand.
 #[test]
-fn many_excluded_days_cost_little() {
+fn many_excluded_days_stay_within_search_budget() {
     let now = "2026-12-23T00:00:00Z";
     let day = |it: i64| Timestamp(it * 86_400_000).to_string();
     let year = (0..366).map(|it| day(it + 10_957)[5..10].to_owned());
@@ -345,13 +349,15 @@ fn many_excluded_days_cost_little() {
     let dates = (0..600).map(|it| day(it + 20_000)[..10].to_owned());
     let days: Vec<String> = year.chain(dates).collect();
     let daily = schedule("R/2026-12-23T07:30/P1D", "", now);
-    let leap_days = daily.except(Days::read(&days).unwrap()).unwrap();
-    assert_eq!(coming(&leap_days, now, 1), ["2028-02-29T07:30Z"]);
-    assert!(leap_days.coming(at(now)).nth(500).is_some());
+    let leap_days = daily
+        .with_excluded_days(ExcludedDays::parse(&days).unwrap())
+        .unwrap();
+    assert_eq!(upcoming(&leap_days, now, 1), ["2028-02-29T07:30Z"]);
+    assert!(leap_days.upcoming_runs(at(now)).nth(500).is_some());
 }
 
 #[test]
-fn starts_may_be_left_out_in_part() {
+fn start_may_be_partial_or_omitted() {
     let now = "2026-12-17T12:00:00.500Z";
     // Now; tomorrow at ten to six; what never advances comes once.
     for (text, expected) in [
@@ -369,12 +375,16 @@ fn starts_may_be_left_out_in_part() {
             &["2026-12-17T12:00:00.500Z"],
         ),
     ] {
-        assert_eq!(coming(&schedule(text, "", now), now, 2), expected, "{text}");
+        assert_eq!(
+            upcoming(&schedule(text, "", now), now, 2),
+            expected,
+            "{text}"
+        );
     }
 }
 
 #[test]
-fn a_schedule_that_never_comes_is_refused() {
+fn invalid_or_unsatisfiable_cron_is_rejected() {
     for text in [
         "0 0 30 2 *",
         "* * * 31 2,4,6,9,11 *",
@@ -382,9 +392,9 @@ fn a_schedule_that_never_comes_is_refused() {
         "0 0 * *",
         "0 0 0 * * * 2027",
     ] {
-        let read = Schedule::read(text, "Europe/Rome", at("2026-12-17T12:00:00Z"));
-        assert!(read.is_err(), "{text}");
+        let parsed = Schedule::parse(text, "Europe/Rome", at("2026-12-17T12:00:00Z"));
+        assert!(parsed.is_err(), "{text}");
     }
-    let read = Schedule::read("0 0 29 2 +MON", "", at("2026-12-17T12:00:00Z")).unwrap();
-    assert_eq!(read.due(), Some(at("2044-02-29T00:00:00Z")));
+    let parsed = Schedule::parse("0 0 29 2 +MON", "", at("2026-12-17T12:00:00Z")).unwrap();
+    assert_eq!(parsed.next_due(), Some(at("2044-02-29T00:00:00Z")));
 }

@@ -8,7 +8,7 @@ use tepui_driver_machine::Timestamp;
 
 /// A schedule as somebody sends it at this time.
 fn schedule(text: &str, zone: &str, now: &str) -> Schedule {
-    Schedule::read(text, zone, at(now)).unwrap_or_else(|error| panic!("{text}: {error}"))
+    Schedule::parse(text, zone, at(now)).unwrap_or_else(|error| panic!("{text}: {error}"))
 }
 
 fn at(text: &str) -> Timestamp {
@@ -16,8 +16,8 @@ fn at(text: &str) -> Timestamp {
 }
 
 /// The next due times, by the wall clock of the zone: `2026-03-29T03:30+02:00`.
-fn coming(schedule: &Schedule, now: &str, count: usize) -> Vec<String> {
-    let coming = schedule.coming(at(now)).take(count);
-    let texts = coming.map(|it| schedule.zone().text(it));
-    texts.map(|it| it.replace(":00.000", "")).collect()
+fn upcoming(schedule: &Schedule, now: &str, count: usize) -> Vec<String> {
+    let due_times = schedule.upcoming_runs(at(now)).take(count);
+    let formatted = due_times.map(|it| schedule.zone().format(it));
+    formatted.map(|it| it.replace(":00.000", "")).collect()
 }

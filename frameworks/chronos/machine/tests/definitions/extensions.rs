@@ -1,20 +1,20 @@
 //! What ours takes beside the fields of Chronos, and what it says about a body.
 
-use crate::harness::{World, shown};
+use crate::harness::{JobDefinitionHarness, job_to_json};
 use serde_json::{Value, json};
-use tepui_chronos_machine::job::{Door, Uris};
+use tepui_chronos_machine::job::{JobEndpoint, UriFormat};
 
-fn told(door: Door, fields: &Value) -> Result<Vec<String>, Vec<String>> {
+fn validation_messages(endpoint: JobEndpoint, fields: &Value) -> Result<Vec<String>, Vec<String>> {
     let mut body = json!({"name": "a", "command": "true"});
     let body_fields = body.as_object_mut().unwrap();
     body_fields.extend(fields.as_object().unwrap().clone());
-    let texts = |it: Vec<_>| it.iter().map(ToString::to_string).collect();
-    let answer = World::default().put(door, &body.to_string());
-    answer.map(texts).map_err(|it| texts(it.0))
+    let to_strings = |it: Vec<_>| it.iter().map(ToString::to_string).collect();
+    let result = JobDefinitionHarness::default().put_job(endpoint, &body.to_string());
+    result.map(to_strings).map_err(|it| to_strings(it.0))
 }
 
 #[test]
-fn fields_of_ours_are_checked_and_shown_again() {
+fn extension_fields_are_validated_and_round_trip() {
     let fields = json!({
         "schedule": "30 7 * * MON-FRI",
         "scheduleTimeZone": "Europe/Rome",
@@ -27,13 +27,16 @@ fn fields_of_ours_are_checked_and_shown_again() {
         "retryMaxDelay": 60,
         "role": "batch",
     });
-    let mut world = World::default();
+    let mut harness = JobDefinitionHarness::default();
     let mut body = fields.clone();
     body["name"] = json!("a");
-    assert_eq!(world.put(Door::Iso8601, &body.to_string()), Ok(Vec::new()));
-    let shown = shown(&world.jobs["a"], Uris::Stored);
+    assert_eq!(
+        harness.put_job(JobEndpoint::Iso8601, &body.to_string()),
+        Ok(Vec::new())
+    );
+    let job_json = job_to_json(&harness.jobs["a"], UriFormat::Stored);
     for (name, value) in fields.as_object().unwrap() {
-        assert_eq!(shown[name], *value, "{name}");
+        assert_eq!(job_json[name], *value, "{name}");
     }
     for (name, value) in [
         ("scheduleEnd", json!("soon")),
@@ -48,17 +51,20 @@ fn fields_of_ours_are_checked_and_shown_again() {
         ("role", json!("")),
     ] {
         body[name] = value.clone();
-        let problems = world.put(Door::Iso8601, &body.to_string()).unwrap_err().0;
-        assert_eq!(problems.len(), 1, "{name} {value}: {problems:?}");
-        assert_eq!(problems[0].field, name, "{value}: {problems:?}");
+        let errors = harness
+            .put_job(JobEndpoint::Iso8601, &body.to_string())
+            .unwrap_err()
+            .0;
+        assert_eq!(errors.len(), 1, "{name} {value}: {errors:?}");
+        assert_eq!(errors[0].field, name, "{value}: {errors:?}");
         body[name] = fields[name].clone();
     }
 }
 
 #[test]
-fn every_problem_is_told_with_its_field_and_what_would_be_right() {
-    let problems = told(
-        Door::Iso8601,
+fn each_error_names_field_and_expected_value() {
+    let errors = validation_messages(
+        JobEndpoint::Iso8601,
         &json!({
             "name": "a b",
             "schedule": "R/2026-12-17T07:30:00Z/P1H",
@@ -75,14 +81,14 @@ fn every_problem_is_told_with_its_field_and_what_would_be_right() {
         "container.network: \"bridge\" is not one of BRIDGE, HOST, USER",
         "container.volumes[0].containerPath: is missing",
     ];
-    assert_eq!(problems.unwrap_err(), expected);
+    assert_eq!(errors.unwrap_err(), expected);
 }
 
 #[test]
-fn what_chronos_takes_is_taken_for_the_same() {
-    let address = "http://files.example/a";
-    let both = json!({ "uris": [address], "fetch": [{ "uri": address }] });
-    let child = json!({ "parents": ["b"], "uris": [address], "fetch": [{ "uri": address }] });
+fn lenient_input_is_interpreted_as_in_chronos() {
+    let uri = "http://files.example/a";
+    let both = json!({ "uris": [uri], "fetch": [{ "uri": uri }] });
+    let child = json!({ "parents": ["b"], "uris": [uri], "fetch": [{ "uri": uri }] });
     let pull = |it: Value| json!({ "container": { "image": "i", "forcePullImage": it } });
     let racks = json!([["rack", "like", "a.*"], ["rack", "LIKE", "b"]]);
     let variable = json!([{ "name": "a", "value": 0.0001 }]);
@@ -109,34 +115,34 @@ fn what_chronos_takes_is_taken_for_the_same() {
             "/fetch/0/uri",
             Some(json!("")),
         ),
-        (child, "/uris/0", Some(json!(address))),
+        (child, "/uris/0", Some(json!(uri))),
         (
             json!({ "environmentVariables": variable }),
             "/environmentVariables/0/value",
             Some(json!("1.0E-4")),
         ),
     ] {
-        let door = match fields.get("parents") {
-            Some(_) => Door::Dependency,
-            None => Door::Iso8601,
+        let endpoint = match fields.get("parents") {
+            Some(_) => JobEndpoint::Dependency,
+            None => JobEndpoint::Iso8601,
         };
         let mut body = fields.clone();
         body["name"] = json!("a");
-        let mut world = World::default();
+        let mut harness = JobDefinitionHarness::default();
         // Some editors put a mark before all that they write.
-        let taken = world.put(door, &format!("\u{feff}{body}"));
-        assert!(taken.is_ok(), "{fields}: {taken:?}");
-        let shown = shown(&world.jobs["a"], Uris::Stored);
-        assert_eq!(shown.pointer(path), expected.as_ref(), "{fields}");
+        let result = harness.put_job(endpoint, &format!("\u{feff}{body}"));
+        assert!(result.is_ok(), "{fields}: {result:?}");
+        let job_json = job_to_json(&harness.jobs["a"], UriFormat::Stored);
+        assert_eq!(job_json.pointer(path), expected.as_ref(), "{fields}");
     }
-    let problems = told(Door::Iso8601, &both).unwrap_err();
-    assert!(problems[0].starts_with("uris: "), "{problems:?}");
+    let errors = validation_messages(JobEndpoint::Iso8601, &both).unwrap_err();
+    assert!(errors[0].starts_with("uris: "), "{errors:?}");
 }
 
 #[test]
-fn what_chronos_leaves_out_in_silence_is_told() {
-    let notices = told(
-        Door::Iso8601,
+fn input_that_chronos_silently_ignores_causes_warnings() {
+    let warnings = validation_messages(
+        JobEndpoint::Iso8601,
         &json!({
             "schedule": "R/2040-01-01T00:00:00Z/P1D",
             "scheduleTimeZone": "Europe/Roma",
@@ -147,8 +153,8 @@ fn what_chronos_leaves_out_in_silence_is_told() {
             "tags": [],
         }),
     );
-    let mut notices = notices.unwrap();
-    notices.sort();
+    let mut warnings = warnings.unwrap();
+    warnings.sort();
     let expected = [
         "constraints[0]: [\"rack\",\"UNIQUE\"] has no operator of EQUALS, LIKE and UNLIKE, and is left out",
         "container: is left out, since it has no image",
@@ -157,12 +163,13 @@ fn what_chronos_leaves_out_in_silence_is_told() {
         "tags: is not known, and left out",
         "uris: \"http://files.example/a\" is no list, and left out",
     ];
-    assert_eq!(notices, expected);
+    assert_eq!(warnings, expected);
 }
 
 #[test]
-fn lists_and_answers_have_an_end() {
-    let refused = |fields: Value| told(Door::Iso8601, &fields).unwrap_err();
+fn lists_and_error_responses_are_limited() {
+    let errors_for =
+        |fields: Value| validation_messages(JobEndpoint::Iso8601, &fields).unwrap_err();
     let days = vec!["SAT"; 367];
     let long = "x".repeat(1 << 20);
     for (fields, expected) in [
@@ -176,13 +183,13 @@ fn lists_and_answers_have_an_end() {
         ),
         (json!({ "schedule": long }), "schedule: 'xxx"),
     ] {
-        let problems = refused(fields);
-        let is_short = problems.iter().all(|it| it.len() < 1_100);
+        let errors = errors_for(fields);
+        let is_short = errors.iter().all(|it| it.len() < 1_100);
         assert!(
-            is_short && problems[0].starts_with(expected),
-            "{problems:.200?}"
+            is_short && errors[0].starts_with(expected),
+            "{errors:.200?}"
         );
     }
-    let mistakes = refused(json!({ "environmentVariables": vec![1; 1_000] }));
-    assert_eq!(mistakes.len(), 100);
+    let many_errors = errors_for(json!({ "environmentVariables": vec![1; 1_000] }));
+    assert_eq!(many_errors.len(), 100);
 }

@@ -4,7 +4,10 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use tepui_chronos_machine::{
     Job,
-    job::{self, Defaults, Dialect, Door, Invalid, Problem, Shown, Terms, Uris},
+    job::{
+        self, ChronosApiVersion, FieldIssue, JobDefaults, JobEndpoint, JobJson, JobParseContext,
+        JobValidationError, UriFormat,
+    },
     schedule::Calendars,
 };
 
@@ -13,29 +16,34 @@ pub const NOW: &str = "2026-12-17T17:34:31.283Z";
 
 /// The jobs that are there.
 #[derive(Default)]
-pub struct World {
+pub struct JobDefinitionHarness {
     pub jobs: BTreeMap<String, Job>,
 }
 
-impl World {
+impl JobDefinitionHarness {
     /// The answer to `POST /v1/scheduler/iso8601` and the like: status and JSON.
     pub fn send(&mut self, request: &str, body: &str) -> (u16, Value) {
         let (method, path) = request.split_once(' ').expect("a method and a path");
         let path = path.strip_prefix("/v1/scheduler/").expect("of version 3");
-        let refused = |error: Invalid| (400, json!({"message": error.to_string()}));
+        let bad_request = |error: JobValidationError| (400, json!({"message": error.to_string()}));
         match (method, path) {
-            ("POST", "iso8601") => self.put(Door::Iso8601, body).map_or_else(refused, done),
-            ("POST", "dependency") => self.put(Door::Dependency, body).map_or_else(refused, done),
+            ("POST", "iso8601") => self
+                .put_job(JobEndpoint::Iso8601, body)
+                .map_or_else(bad_request, no_content),
+            ("POST", "dependency") => self
+                .put_job(JobEndpoint::Dependency, body)
+                .map_or_else(bad_request, no_content),
             ("GET", "jobs") => {
                 let jobs = self.jobs.values();
-                let shown: Vec<Value> = jobs.map(|it| shown(it, Uris::Filled)).collect();
-                (200, Value::Array(shown))
+                let jobs_json: Vec<Value> =
+                    jobs.map(|it| job_to_json(it, UriFormat::Filled)).collect();
+                (200, Value::Array(jobs_json))
             }
             ("GET", path) => {
                 let name = path.strip_prefix("job/").expect("a request for a job");
                 match self.jobs.get(name) {
-                    Some(job) => (200, shown(job, Uris::Stored)),
-                    None => refused(Problem::new("", "unknown job").into()),
+                    Some(job) => (200, job_to_json(job, UriFormat::Stored)),
+                    None => bad_request(FieldIssue::new("", "unknown job").into()),
                 }
             }
             _ => panic!("{request} defines nothing"),
@@ -43,33 +51,42 @@ impl World {
     }
 
     /// Defines a job, and returns what was left out.
-    pub fn put(&mut self, door: Door, body: &str) -> Result<Vec<Problem>, Invalid> {
-        let body = job::parse(body.as_bytes())?;
-        let old = job::name(&body).and_then(|it| self.jobs.get(&it));
-        let terms = Terms {
-            door,
-            dialect: Dialect::V3,
-            old,
-            defaults: &Defaults::default(),
+    pub fn put_job(
+        &mut self,
+        endpoint: JobEndpoint,
+        body: &str,
+    ) -> Result<Vec<FieldIssue>, JobValidationError> {
+        let body = job::parse_json(body.as_bytes())?;
+        let existing = job::job_name(&body).and_then(|it| self.jobs.get(&it));
+        let context = JobParseContext {
+            endpoint,
+            api_version: ChronosApiVersion::V3,
+            existing,
+            defaults: &JobDefaults::default(),
             calendars: &Calendars::default(),
             now: NOW.parse().expect("a time"),
         };
-        let reading = job::read(&body, &terms)?;
-        let job = match old {
-            Some(old) => reading.job.replacing(old),
-            None => reading.job,
+        let parsed = job::parse_job(&body, &context)?;
+        let job = match existing {
+            Some(existing) => parsed.job.replacing(existing),
+            None => parsed.job,
         };
         self.jobs.insert(job.name.clone(), job);
-        Ok(reading.notices)
+        Ok(parsed.warnings)
     }
 }
 
-fn done(_: Vec<Problem>) -> (u16, Value) {
+fn no_content(_: Vec<FieldIssue>) -> (u16, Value) {
     (204, Value::Null)
 }
 
 /// A job as clients of version 3 read it.
-pub fn shown(job: &Job, uris: Uris) -> Value {
-    let dialect = Dialect::V3;
-    serde_json::to_value(Shown { job, dialect, uris }).expect("a job has a JSON")
+pub fn job_to_json(job: &Job, uri_format: UriFormat) -> Value {
+    let api_version = ChronosApiVersion::V3;
+    serde_json::to_value(JobJson {
+        job,
+        api_version,
+        uri_format,
+    })
+    .expect("a job has a JSON")
 }

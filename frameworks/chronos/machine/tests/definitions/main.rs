@@ -1,5 +1,5 @@
 //! Definitions from a client's request to what clients read.
 
 mod extensions;
-mod recorded;
 mod harness;
+mod recorded;

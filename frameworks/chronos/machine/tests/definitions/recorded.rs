@@ -3,18 +3,18 @@
 //! `golden/*.jsonl` are recordings: a line names a scenario, and the lines below it are its requests in
 //! order, each with its body as it was sent, the status, and what was answered.
 
-use crate::harness::{World, shown};
+use crate::harness::{JobDefinitionHarness, job_to_json};
 use serde::Deserialize;
 use serde_json::Value;
 use std::fmt::Write as _;
 use tepui_chronos_machine::{
     Job,
-    job::{Door, Uris},
+    job::{JobEndpoint, UriFormat},
 };
 
 #[derive(Deserialize)]
 #[serde(untagged)]
-enum Line {
+enum RecordedLine {
     Scenario {
         scenario: String,
     },
@@ -47,47 +47,51 @@ const DEVIATIONS: &[(&str, &str, &str)] = &[
 ];
 
 /// Replays a recording, and returns the jobs that there are at its end.
-fn replay(recording: &str) -> World {
-    let (mut scenario, mut world) = (String::new(), World::default());
-    let (mut same, mut judged, mut report) = (0, 0, String::new());
+fn replay(recording: &str) -> JobDefinitionHarness {
+    let (mut scenario, mut harness) = (String::new(), JobDefinitionHarness::default());
+    let (mut matching, mut compared, mut report) = (0, 0, String::new());
     for line in recording.lines() {
         let (request, raw, status, json) = match serde_json::from_str(line).expect("a line") {
-            Line::Scenario { scenario: name } => {
+            RecordedLine::Scenario { scenario: name } => {
                 scenario = name;
                 continue;
             }
-            Line::Step {
+            RecordedLine::Step {
                 r#do,
                 raw,
                 status,
                 json,
             } => (r#do, raw, status, json),
         };
-        let (answered, mut answer) = world.send(&request, &raw);
+        let (actual_status, mut response) = harness.send(&request, &raw);
         let Some(status) = status else { continue };
-        judged += 1;
-        if let (Value::Array(all), Some(Value::Array(expected))) = (&mut answer, &json) {
+        compared += 1;
+        if let (Value::Array(all), Some(Value::Array(expected))) = (&mut response, &json) {
             // The recorded list has the jobs of its scenario alone.
             all.retain(|it| expected.iter().any(|other| it["name"] == other["name"]));
         }
         // Where the original stumbled, a refusal is right.
-        let is_status_same = answered == status || status == 500 && answered == 400;
-        let is_same = is_status_same && json.is_none_or(|it| sorted(it) == sorted(answer.clone()));
+        let is_status_same = actual_status == status || status == 500 && actual_status == 400;
+        let is_same =
+            is_status_same && json.is_none_or(|it| sorted(it) == sorted(response.clone()));
         let mut deviations = DEVIATIONS.iter();
-        let is_known = deviations.any(|it| (it.0, it.1) == (&scenario, &request));
-        if is_same != is_known {
-            same += 1;
+        let is_known_deviation = deviations.any(|it| (it.0, it.1) == (&scenario, &request));
+        if is_same != is_known_deviation {
+            matching += 1;
             continue;
         }
         let _ = writeln!(report, "{scenario}: {request} {raw:.300}");
-        let _ = writeln!(report, "    {answered} instead of {status}: {answer:.900}");
+        let _ = writeln!(
+            report,
+            "    {actual_status} instead of {status}: {response:.900}"
+        );
     }
-    assert!(judged > 30, "a recording");
+    assert!(compared > 30, "a recording");
     assert!(
         report.is_empty(),
-        "{same} of {judged} are the same\n{report}"
+        "{matching} of {compared} are the same\n{report}"
     );
-    world
+    harness
 }
 
 /// Lists of jobs have no order.
@@ -99,28 +103,28 @@ fn sorted(mut value: Value) -> Value {
 }
 
 #[test]
-fn definitions_are_taken_and_shown_as_chronos_does() {
+fn definition_responses_match_chronos() {
     replay(include_str!("../golden/definitions.jsonl"));
 }
 
 #[test]
-fn jobs_of_all_kinds_are_stored_and_sent_back_without_loss() {
-    let mut world = replay(include_str!("../golden/corpus.jsonl"));
-    let before = world.jobs.clone();
+fn corpus_jobs_round_trip_through_storage_and_api() {
+    let mut harness = replay(include_str!("../golden/corpus.jsonl"));
+    let before = harness.jobs.clone();
     assert!(before.len() > 20);
     for job in before.values() {
-        let row = serde_json::to_vec(job).unwrap();
-        assert_eq!(serde_json::from_slice::<Job>(&row).unwrap(), *job);
+        let record = serde_json::to_vec(job).unwrap();
+        assert_eq!(serde_json::from_slice::<Job>(&record).unwrap(), *job);
 
-        let door = match job.schedule() {
-            Some(_) => Door::Iso8601,
-            None => Door::Dependency,
+        let endpoint = match job.schedule() {
+            Some(_) => JobEndpoint::Iso8601,
+            None => JobEndpoint::Dependency,
         };
-        let body = shown(job, Uris::Stored).to_string();
-        let notices = world.put(door, &body).unwrap();
+        let body = job_to_json(job, UriFormat::Stored).to_string();
+        let warnings = harness.put_job(endpoint, &body).unwrap();
         // A zone that nobody knows is as strange as the first time.
-        let is_complete = notices.iter().all(|it| it.field == "scheduleTimeZone");
-        assert!(is_complete, "{notices:?} of {body}");
-        assert_eq!(world.jobs[&job.name], *job, "{body}");
+        let has_only_zone_warnings = warnings.iter().all(|it| it.field == "scheduleTimeZone");
+        assert!(has_only_zone_warnings, "{warnings:?} of {body}");
+        assert_eq!(harness.jobs[&job.name], *job, "{body}");
     }
 }

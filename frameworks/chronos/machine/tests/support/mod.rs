@@ -7,109 +7,114 @@
 pub mod cluster;
 
 use bytes::Bytes;
-use cluster::{Cluster, framework};
+use cluster::{FakeCluster, framework_id};
 use imbl::OrdMap;
 use serde_json::Value;
 use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
 use tepui_chronos_machine::{
-    Job, Jobs, Settings,
-    api::{self, Handled, Present},
-    command::{Ask, Reply},
+    ChronosScheduler, ChronosSettings, Job,
+    api::{self, ChronosApiAction, ChronosSnapshot},
+    command::{ChronosCommand, ChronosReply},
     graph::JobName,
     runs::Run,
 };
 use tepui_driver_machine::{
-    Input, Moment, Output, Row, Scheduler, Ticket, Timestamp, Write, task_outcome::Fate,
+    Now, RecordWrite, RequestId, Scheduler, SchedulerInput, SchedulerOutput, StoredRecord,
+    Timestamp, task_outcome::TaskOutcome,
 };
 use tepui_model::{
     time::Instant,
     wire::{TaskState, TaskStatus},
 };
 
-pub struct World {
-    pub jobs: Jobs,
-    pub settings: Settings,
-    pub rows: BTreeMap<String, Row>,
-    pub cluster: Cluster,
-    pub now: Moment,
+pub struct ChronosHarness {
+    pub scheduler: ChronosScheduler,
+    pub settings: ChronosSettings,
+    pub records: BTreeMap<String, StoredRecord>,
+    pub cluster: FakeCluster,
+    pub now: Now,
     pub seed: u64,
     /// What readers and clients heard since somebody looked.
-    pub output: Output<Reply, Infallible>,
+    pub output: SchedulerOutput<ChronosReply, Infallible>,
     /// After each step its tables have to agree. That takes the longer the more there is.
-    pub is_checked: bool,
+    pub checks_invariants: bool,
     /// After so many steps, how far the next one comes before another leader takes over.
-    pub crash: Option<(u32, Crash)>,
+    pub crash: Option<(u32, CrashPoint)>,
     /// Last words of tasks: agents repeat them until they are acknowledged.
-    last_words: BTreeMap<String, TaskStatus>,
-    tickets: u64,
+    unacked_terminal_updates: BTreeMap<String, TaskStatus>,
+    last_request_id: u64,
 }
 
 /// When a leader dies.
 #[derive(Clone, Copy, Debug)]
-pub enum Crash {
+pub enum CrashPoint {
     BeforeStoring,
-    BeforeSpeaking,
+    BeforeSending,
 }
 
 /// 2026-01-01T00:00:00Z
 pub const START: Timestamp = Timestamp(1_767_225_600_000);
 
-impl World {
+impl ChronosHarness {
     /// Masters with one agent, and a leader that they know.
-    pub fn new() -> World {
-        let mut world = World::bare(Settings {
-            has_news: true,
-            ..Settings::default()
+    pub fn new() -> ChronosHarness {
+        let mut harness = ChronosHarness::unsubscribed(ChronosSettings {
+            notifications_enabled: true,
+            ..ChronosSettings::default()
         });
-        world
+        harness
             .cluster
-            .add("one", "cpus:8;mem:8192;disk:8192", "rack:a");
-        world.subscribe();
-        world
+            .add_agent("one", "cpus:8;mem:8192;disk:8192", "rack:a");
+        harness.subscribe();
+        harness
     }
 
     /// Nobody is reached yet.
-    pub fn bare(settings: Settings) -> World {
-        let now = Moment {
-            at: Instant::ZERO + Duration::from_secs(1000),
+    pub fn unsubscribed(settings: ChronosSettings) -> ChronosHarness {
+        let now = Now {
+            monotonic: Instant::ZERO + Duration::from_secs(1000),
             wall: START,
         };
-        World {
-            jobs: Jobs::birth(settings.clone(), Vec::new(), now, 1).expect("a birth"),
+        ChronosHarness {
+            scheduler: ChronosScheduler::recover(settings.clone(), Vec::new(), now, 1)
+                .expect("a birth"),
             settings,
-            rows: BTreeMap::new(),
-            cluster: Cluster::default(),
+            records: BTreeMap::new(),
+            cluster: FakeCluster::default(),
             now,
             seed: 1,
-            output: Output::default(),
-            is_checked: true,
+            output: SchedulerOutput::default(),
+            checks_invariants: true,
             crash: None,
-            last_words: BTreeMap::new(),
-            tickets: 0,
+            unacked_terminal_updates: BTreeMap::new(),
+            last_request_id: 0,
         }
     }
 
     /// One step, stored at once; the masters hear what it says.
-    pub fn step(&mut self, input: Input<Ask>) {
-        let output = self.jobs.step(self.now, input);
-        if self.is_checked {
-            self.jobs.check_invariants();
+    pub fn step(&mut self, input: SchedulerInput<ChronosCommand>) {
+        let output = self.scheduler.step(self.now, input);
+        if self.checks_invariants {
+            self.scheduler.check_invariants();
         }
-        match self.crash_now() {
+        match self.take_due_crash() {
             None => {
-                self.store(&output.write);
-                output.call.iter().for_each(|it| self.cluster.hear(it));
+                self.store(&output.writes);
+                output
+                    .calls
+                    .iter()
+                    .for_each(|it| self.cluster.handle_call(it));
                 self.output.append(output);
             }
-            Some(Crash::BeforeStoring) => self.succeed(),
-            Some(Crash::BeforeSpeaking) => {
-                self.store(&output.write);
-                self.succeed();
+            Some(CrashPoint::BeforeStoring) => self.fail_over(),
+            Some(CrashPoint::BeforeSending) => {
+                self.store(&output.writes);
+                self.fail_over();
             }
         }
     }
 
-    fn crash_now(&mut self) -> Option<Crash> {
+    fn take_due_crash(&mut self) -> Option<CrashPoint> {
         let (steps, crash) = self.crash.as_mut()?;
         if *steps > 0 {
             *steps -= 1;
@@ -120,178 +125,186 @@ impl World {
         Some(crash)
     }
 
-    fn store(&mut self, writes: &[Write]) {
-        self.jobs.room().note(writes);
+    fn store(&mut self, writes: &[RecordWrite]) {
+        self.scheduler.storage_quota().apply_writes(writes);
         for write in writes {
             match write {
-                Write::Put(row) => drop(self.rows.insert(row.name.clone(), row.clone())),
-                Write::Remove(name) => drop(self.rows.remove(name)),
+                RecordWrite::Put(record) => {
+                    drop(self.records.insert(record.name.clone(), record.clone()))
+                }
+                RecordWrite::Remove(name) => drop(self.records.remove(name)),
             }
         }
     }
 
     /// The masters know the framework.
     pub fn subscribe(&mut self) {
-        self.cluster.forget_framework();
-        self.cluster.roles = self.jobs.framework().roles.into_iter().collect();
-        self.step(Input::Subscribed {
-            framework: framework(),
+        self.cluster.reset_framework();
+        self.cluster.roles = self.scheduler.framework_id().roles.into_iter().collect();
+        self.step(SchedulerInput::Subscribed {
+            framework_id: framework_id(),
             region: None,
         });
     }
 
     /// Another leader, from what is stored.
-    pub fn succeed(&mut self) {
+    pub fn fail_over(&mut self) {
         self.seed += 1;
-        let rows = self.rows.values().cloned().collect();
-        let jobs = Jobs::birth(self.settings.clone(), rows, self.now, self.seed);
-        self.jobs = jobs.expect("a birth");
-        self.jobs.check_invariants();
+        let records = self.records.values().cloned().collect();
+        let scheduler =
+            ChronosScheduler::recover(self.settings.clone(), records, self.now, self.seed);
+        self.scheduler = scheduler.expect("a birth");
+        self.scheduler.check_invariants();
         self.subscribe();
     }
 
     /// What a client is answered: status and body.
-    pub fn request(&mut self, line: &str, body: Option<&Value>) -> (u16, String) {
+    pub fn request(&mut self, request_line: &str, body: Option<&Value>) -> (u16, String) {
         let content_type = body.map(|_| "application/json");
         let body = body.map(ToString::to_string).unwrap_or_default();
-        self.request_of(line, content_type, body)
+        self.request_with_content_type(request_line, content_type, body)
     }
 
     /// The same for a body of any type.
-    pub fn request_of(
+    pub fn request_with_content_type(
         &mut self,
-        line: &str,
+        request_line: &str,
         content_type: Option<&str>,
         body: String,
     ) -> (u16, String) {
-        let (method, path) = line.split_once(' ').expect("a method and a path");
+        let (method, path) = request_line.split_once(' ').expect("a method and a path");
         let request = http::Request::builder().method(method).uri(path);
         let request = match content_type {
             Some(content_type) => request.header("Content-Type", content_type),
             None => request,
         };
         let request = request.body(Bytes::from(body)).expect("a request");
-        let present = Present {
-            view: self.jobs.view(),
+        let context = ChronosSnapshot {
+            view: self.scheduler.view(),
             settings: self.settings.clone(),
             leader: Some("127.0.0.1:4400".into()),
             now: self.now.wall,
         };
-        let answer = match api::handle(&present, &request) {
-            Handled::Answer(answer) => answer,
-            Handled::Ask(ask, then) => {
-                self.tickets += 1;
-                let ticket = Ticket(self.tickets);
-                self.step(Input::Ask(ticket, ask));
-                let replies = std::mem::take(&mut self.output.reply);
-                let reply = replies.into_iter().find(|(it, _)| *it == ticket);
-                then(reply.expect("a reply").1)
+        let response = match api::handle(&context, &request) {
+            ChronosApiAction::Respond(response) => response,
+            ChronosApiAction::Submit(command, respond) => {
+                self.last_request_id += 1;
+                let request_id = RequestId(self.last_request_id);
+                self.step(SchedulerInput::Command(request_id, command));
+                let replies = std::mem::take(&mut self.output.replies);
+                let reply = replies.into_iter().find(|(it, _)| *it == request_id);
+                respond(reply.expect("a reply").1)
             }
         };
-        let text = String::from_utf8(answer.body().to_vec()).expect("a text");
-        (answer.status().as_u16(), text)
+        let text = String::from_utf8(response.body().to_vec()).expect("a text");
+        (response.status().as_u16(), text)
     }
 
     /// A job that has to be taken.
-    pub fn post(&mut self, job: Value) {
-        let door = match job.get("parents") {
+    pub fn post_job(&mut self, job: Value) {
+        let endpoint = match job.get("parents") {
             Some(_) => "dependency",
             None => "iso8601",
         };
-        let line = format!("POST /v1/scheduler/{door}");
-        let (status, text) = self.request(&line, Some(&job));
+        let request_line = format!("POST /v1/scheduler/{endpoint}");
+        let (status, text) = self.request(&request_line, Some(&job));
         assert_eq!(status, 204, "{job}: {text}");
     }
 
     /// JSON that has to be there.
-    pub fn get(&mut self, path: &str) -> Value {
+    pub fn get_json(&mut self, path: &str) -> Value {
         let (status, text) = self.request(&format!("GET /v1/scheduler/{path}"), None);
         assert_eq!(status, 200, "{path}: {text}");
         serde_json::from_str(&text).expect("JSON")
     }
 
     /// Time passes; the machine is woken whenever it wants to be.
-    pub fn advance(&mut self, by: Duration) {
-        let end = self.now.at + by;
-        while let Some(next) = self.jobs.next_deadline().filter(|it| *it <= end) {
-            self.set_clock(next.max(self.now.at));
-            self.step(Input::Tick);
+    pub fn advance(&mut self, duration: Duration) {
+        let end = self.now.monotonic + duration;
+        while let Some(next) = self.scheduler.next_deadline().filter(|it| *it <= end) {
+            self.set_clock(next.max(self.now.monotonic));
+            self.step(SchedulerInput::Tick);
         }
         self.set_clock(end);
     }
 
     /// Time passes until the machine wants to be woken, which it is.
-    pub fn wake(&mut self) {
-        if let Some(next) = self.jobs.next_deadline() {
-            self.set_clock(next.max(self.now.at));
-            self.step(Input::Tick);
+    pub fn advance_to_next_deadline(&mut self) {
+        if let Some(next) = self.scheduler.next_deadline() {
+            self.set_clock(next.max(self.now.monotonic));
+            self.step(SchedulerInput::Tick);
         }
     }
 
-    fn set_clock(&mut self, at: Instant) {
+    fn set_clock(&mut self, monotonic: Instant) {
         // Nobody sees less than a millisecond: what passed is counted from the start.
-        let origin = self.now.at.as_nanos() / 1_000_000;
-        let passed = at.as_nanos() / 1_000_000 - origin;
-        self.now = Moment {
-            at,
-            wall: self.now.wall.after(Duration::from_millis(passed)),
+        let origin = self.now.monotonic.as_nanos() / 1_000_000;
+        let elapsed_millis = monotonic.as_nanos() / 1_000_000 - origin;
+        self.now = Now {
+            monotonic,
+            wall: self.now.wall.after(Duration::from_millis(elapsed_millis)),
         };
     }
 
     /// The machine hears what its tasks did.
-    pub fn deliver(&mut self) {
-        while !self.cluster.statuses.is_empty() {
-            for status in std::mem::take(&mut self.cluster.statuses) {
+    pub fn deliver_updates(&mut self) {
+        while !self.cluster.pending_updates.is_empty() {
+            for status in std::mem::take(&mut self.cluster.pending_updates) {
                 let id = status.task_id.value.clone();
-                if Fate::of(&status).is_over() && status.reason.is_none() {
-                    self.last_words.insert(id.clone(), status.clone());
+                if TaskOutcome::from_status(&status).is_terminal() && status.reason.is_none() {
+                    self.unacked_terminal_updates
+                        .insert(id.clone(), status.clone());
                 }
                 // Masters know how a task has ended until somebody has heard it.
-                let status = self.last_words.get(&id).cloned().unwrap_or(status);
+                let status = self
+                    .unacked_terminal_updates
+                    .get(&id)
+                    .cloned()
+                    .unwrap_or(status);
                 let leader = self.seed;
-                self.step(Input::Status(Box::new(status)));
+                self.step(SchedulerInput::StatusUpdate(Box::new(status)));
                 if self.seed != leader {
                     // Whoever comes next hears of everything anew.
-                    let again = self.last_words.values().cloned();
-                    self.cluster.statuses.extend(again);
+                    let unacked = self.unacked_terminal_updates.values().cloned();
+                    self.cluster.pending_updates.extend(unacked);
                     break;
                 }
-                self.last_words.remove(&id);
+                self.unacked_terminal_updates.remove(&id);
             }
         }
     }
 
     /// The masters offer what they have.
-    pub fn offer(&mut self) {
-        let offers = self.cluster.offer();
+    pub fn send_offers(&mut self) {
+        let offers = self.cluster.make_offers();
         if !offers.is_empty() {
-            self.step(Input::Offers(offers));
+            self.step(SchedulerInput::Offers(offers));
         }
     }
 
     /// Offers are made, and what was launched runs.
-    pub fn run(&mut self) {
+    pub fn launch_pending(&mut self) {
         for _ in 0..3 {
             self.advance(Duration::from_millis(100));
-            self.offer();
+            self.send_offers();
             for id in self.tasks() {
                 if self.cluster.tasks[&id].state == TaskState::TaskStaging {
-                    self.set(&id, TaskState::TaskRunning);
+                    self.set_task_state(&id, TaskState::TaskRunning);
                 }
             }
         }
     }
 
     /// A task becomes something else, and the machine hears of it.
-    pub fn set(&mut self, task: &str, state: TaskState) {
-        self.cluster.set(task, state, "");
-        self.deliver();
+    pub fn set_task_state(&mut self, task: &str, state: TaskState) {
+        self.cluster.set_task_state(task, state, "");
+        self.deliver_updates();
     }
 
     /// All tasks of one job end so. Answers how many they were.
-    pub fn end(&mut self, job: &str, state: TaskState) -> usize {
+    pub fn end_tasks(&mut self, job: &str, state: TaskState) -> usize {
         let tasks = self.tasks_of(job);
-        tasks.iter().for_each(|it| self.set(it, state));
+        tasks.iter().for_each(|it| self.set_task_state(it, state));
         tasks.len()
     }
 
@@ -303,18 +316,18 @@ impl World {
     pub fn tasks_of(&self, job: &str) -> Vec<String> {
         let name = format!("ChronosTask:{job}");
         let tasks = self.cluster.tasks.iter();
-        let theirs = tasks.filter(|(_, it)| it.info.name == name);
-        theirs.map(|(id, _)| id.clone()).collect()
+        let job_tasks = tasks.filter(|(_, it)| it.info.name == name);
+        job_tasks.map(|(id, _)| id.clone()).collect()
     }
 
     /// All jobs.
     pub fn jobs_by_name(&self) -> OrdMap<JobName, Arc<Job>> {
-        self.jobs.view().state.jobs
+        self.scheduler.view().state.jobs
     }
 
     /// The runs of a job, the oldest first.
     pub fn runs(&self, job: &str) -> Vec<Run> {
-        let state = self.jobs.view().state;
+        let state = self.scheduler.view().state;
         let job = job.into();
         let runs = state.runs_of(&job).map(|it| (**it).clone());
         runs.collect()

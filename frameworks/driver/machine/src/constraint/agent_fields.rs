@@ -5,7 +5,7 @@ use tepui_model::{Scalar, agent::FaultDomain, wire};
 
 /// What constraints can be about.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Agent {
+pub struct AgentFields {
     /// The name of its machine.
     pub hostname: Arc<str>,
     /// Of its fault domain.
@@ -17,23 +17,25 @@ pub struct Agent {
     pub attributes: BTreeMap<String, String>,
 }
 
-impl Agent {
+impl AgentFields {
     /// An agent with what it says of itself.
     pub fn new(
         hostname: &str,
         domain: Option<&wire::DomainInfo>,
         attributes: &[wire::Attribute],
-    ) -> Agent {
+    ) -> AgentFields {
         let domain = domain.and_then(FaultDomain::from_wire);
-        let mut texts = BTreeMap::new();
+        let mut values = BTreeMap::new();
         for it in attributes {
-            texts.entry(it.name.clone()).or_insert_with(|| text(it));
+            values
+                .entry(it.name.clone())
+                .or_insert_with(|| format_attribute(it));
         }
-        Agent {
+        AgentFields {
             hostname: hostname.into(),
             region: domain.as_ref().map(|it| it.region.clone()),
             zone: domain.map(|it| it.zone),
-            attributes: texts,
+            attributes: values,
         }
     }
 
@@ -48,17 +50,17 @@ impl Agent {
     }
 }
 
-impl From<&wire::Offer> for Agent {
-    fn from(offer: &wire::Offer) -> Agent {
-        Agent::new(&offer.hostname, offer.domain.as_ref(), &offer.attributes)
+impl From<&wire::Offer> for AgentFields {
+    fn from(offer: &wire::Offer) -> AgentFields {
+        AgentFields::new(&offer.hostname, offer.domain.as_ref(), &offer.attributes)
     }
 }
 
 /// The value of an attribute as Marathon writes it.
-fn text(attribute: &wire::Attribute) -> String {
+fn format_attribute(attribute: &wire::Attribute) -> String {
     use wire::value::Type;
     match attribute.r#type() {
-        Type::Scalar => number(attribute.scalar.map_or(0.0, |it| it.value)),
+        Type::Scalar => format_scalar(attribute.scalar.map_or(0.0, |it| it.value)),
         Type::Text => {
             let text = attribute.text.as_ref();
             text.map(|it| it.value.clone()).unwrap_or_default()
@@ -67,7 +69,7 @@ fn text(attribute: &wire::Attribute) -> String {
             let ranges = attribute.ranges.iter().flat_map(|it| &it.range);
             let mut ranges: Vec<_> = ranges.map(|it| (it.begin, it.end)).collect();
             ranges.sort_unstable();
-            list(
+            format_list(
                 '[',
                 ranges.iter().map(|(begin, end)| format!("{begin}-{end}")),
                 ']',
@@ -76,18 +78,18 @@ fn text(attribute: &wire::Attribute) -> String {
         Type::Set => {
             let mut items: Vec<_> = attribute.set.iter().flat_map(|it| &it.item).collect();
             items.sort_unstable();
-            list('{', items.into_iter().cloned(), '}')
+            format_list('{', items.into_iter().cloned(), '}')
         }
     }
 }
 
 /// A number with at most three decimals, and no more than it needs.
-pub(super) fn number(value: f64) -> String {
+pub(super) fn format_scalar(value: f64) -> String {
     let scalar = Scalar::from_f64_signed("attribute", value);
     scalar.map_or_else(|_| value.to_string(), |it| it.to_string())
 }
 
-fn list(open: char, items: impl Iterator<Item = String>, close: char) -> String {
+fn format_list(open: char, items: impl Iterator<Item = String>, close: char) -> String {
     let mut text = String::from(open);
     for (index, item) in items.enumerate() {
         let comma = if index == 0 { "" } else { "," };
@@ -104,10 +106,10 @@ mod tests {
     use tepui_model::attribute::Attributes;
 
     #[test]
-    fn attributes_are_texts_as_marathon_has_them() {
+    fn attributes_are_formatted_like_marathon() {
         let attributes = "cores:8.0;speed:1.5;ports:[5-9,1-2];disks:{ssd,hdd};rack:a;rack:b";
         let attributes = Attributes::parse(attributes).unwrap().to_wire();
-        let agent = Agent::new("one", None, &attributes);
+        let agent = AgentFields::new("one", None, &attributes);
         for (field, expected) in [
             ("hostname", Some("one")),
             ("@hostname", Some("one")),

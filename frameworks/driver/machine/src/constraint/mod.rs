@@ -4,14 +4,14 @@
 //! says where the next one may be.
 
 mod agent_fields;
-mod rebalance;
 mod pattern;
+mod rebalance;
 mod tracker;
 
-pub use agent_fields::Agent;
-pub use rebalance::most_crowded;
-pub use pattern::{Pattern, Unreadable};
-pub use tracker::Spread;
+pub use agent_fields::AgentFields;
+pub use pattern::{ConstraintPattern, PatternError};
+pub use rebalance::select_instances_to_kill;
+pub use tracker::ConstraintTracker;
 
 use std::{fmt, str::FromStr};
 
@@ -21,14 +21,14 @@ pub struct Constraint {
     /// `hostname` (or `@hostname`), `@region`, `@zone`, or the name of an attribute.
     pub field: String,
     /// What is demanded of it.
-    pub operator: Operator,
+    pub operator: ConstraintOperator,
     /// With what, where the operator takes something.
     pub value: Option<String>,
 }
 
 /// What a constraint demands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Operator {
+pub enum ConstraintOperator {
     /// No other instance has the same value.
     Unique,
     /// All have this value, or that of the first one.
@@ -47,31 +47,31 @@ pub enum Operator {
 
 /// Why a constraint cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Invalid {
+pub enum InvalidConstraint {
     /// It has too few or too many parts.
     #[error("a constraint has two or three parts: a field, an operator, and perhaps a value")]
-    Parts,
+    WrongPartCount,
     /// It is about nothing.
     #[error("the field is empty; expected hostname, @region, @zone, or the name of an attribute")]
-    Field,
+    EmptyField,
     /// The operator is not known.
-    #[error("there is no operator '{0}'; expected one of {names}", names = Operator::names())]
-    Operator(String),
+    #[error("there is no operator '{0}'; expected one of {names}", names = ConstraintOperator::names())]
+    UnknownOperator(String),
     /// The value does not fit the operator.
     #[error("{operator} {rule}")]
-    Value {
+    InvalidValue {
         /// The operator.
-        operator: Operator,
+        operator: ConstraintOperator,
         /// What it takes, as a predicate.
         rule: &'static str,
     },
     /// The regular expression cannot be used.
     #[error("{operator}: {source}")]
-    Pattern {
+    InvalidPattern {
         /// The operator.
-        operator: Operator,
+        operator: ConstraintOperator,
         /// What is wrong.
-        source: Unreadable,
+        source: PatternError,
     },
 }
 
@@ -80,17 +80,17 @@ impl Constraint {
     ///
     /// # Errors
     /// What is wrong, and what would be right.
-    pub fn read<T: AsRef<str>>(parts: &[T]) -> Result<Constraint, Invalid> {
-        let text = |at: usize| parts.get(at).map(AsRef::as_ref);
-        let (Some(field), Some(operator), 2..=3) = (text(0), text(1), parts.len()) else {
-            return Err(Invalid::Parts);
+    pub fn parse<T: AsRef<str>>(parts: &[T]) -> Result<Constraint, InvalidConstraint> {
+        let part = |index: usize| parts.get(index).map(AsRef::as_ref);
+        let (Some(field), Some(operator), 2..=3) = (part(0), part(1), parts.len()) else {
+            return Err(InvalidConstraint::WrongPartCount);
         };
         let constraint = Constraint {
             field: field.to_owned(),
             operator: operator.parse()?,
-            value: text(2).map(str::to_owned),
+            value: part(2).map(str::to_owned),
         };
-        constraint.check()?;
+        constraint.validate()?;
         Ok(constraint)
     }
 
@@ -98,51 +98,59 @@ impl Constraint {
     ///
     /// # Errors
     /// What is wrong, and what would be right.
-    pub fn receive<T: AsRef<str>>(parts: &[T]) -> Result<Constraint, Invalid> {
-        let text = |at: usize| parts.get(at).map(AsRef::as_ref);
-        if let (Some(operator), Some(value)) = (text(1), text(2))
-            && let Ok(operator @ (Operator::Like | Operator::Unlike)) = operator.parse()
+    pub fn parse_untrusted<T: AsRef<str>>(parts: &[T]) -> Result<Constraint, InvalidConstraint> {
+        let part = |index: usize| parts.get(index).map(AsRef::as_ref);
+        if let (Some(operator), Some(value)) = (part(1), part(2))
+            && let Ok(operator @ (ConstraintOperator::Like | ConstraintOperator::Unlike)) =
+                operator.parse()
         {
-            let admitted = Pattern::admit(value);
-            admitted.map_err(|source| Invalid::Pattern { operator, source })?;
+            let checked = ConstraintPattern::check_complexity(value);
+            checked.map_err(|source| InvalidConstraint::InvalidPattern { operator, source })?;
         }
-        Constraint::read(parts)
+        Constraint::parse(parts)
     }
 
     /// Whether its parts go together. What passes can be used.
     ///
     /// # Errors
     /// What is wrong, and what would be right.
-    pub fn check(&self) -> Result<(), Invalid> {
+    pub fn validate(&self) -> Result<(), InvalidConstraint> {
         if self.field.is_empty() {
-            return Err(Invalid::Field);
+            return Err(InvalidConstraint::EmptyField);
         }
         let operator = self.operator;
         let value = self.value.as_deref();
         let is_number = |it: &str| it.parse::<i32>().is_ok();
-        let (fits, rule) = match operator {
-            Operator::Cluster => (true, ""),
-            Operator::Unique => (value.is_none(), "takes no value"),
-            Operator::GroupBy => (
+        let (is_valid, rule) = match operator {
+            ConstraintOperator::Cluster => (true, ""),
+            ConstraintOperator::Unique => (value.is_none(), "takes no value"),
+            ConstraintOperator::GroupBy => (
                 value.is_none_or(is_number),
                 "takes a whole number, the least number of groups, or no value",
             ),
-            Operator::MaxPer => (
+            ConstraintOperator::MaxPer => (
                 value.is_some_and(is_number),
                 "needs a whole number: how many instances may share a value",
             ),
-            Operator::Is => (
-                value.unwrap_or_default().chars().all(is_plain),
+            ConstraintOperator::Is => (
+                value
+                    .unwrap_or_default()
+                    .chars()
+                    .all(is_allowed_in_is_value),
                 "takes a text of letters, digits and _ / . -",
             ),
-            Operator::Like | Operator::Unlike => (value.is_some(), "needs a regular expression"),
+            ConstraintOperator::Like | ConstraintOperator::Unlike => {
+                (value.is_some(), "needs a regular expression")
+            }
         };
-        if !fits {
-            return Err(Invalid::Value { operator, rule });
+        if !is_valid {
+            return Err(InvalidConstraint::InvalidValue { operator, rule });
         }
-        if let (Operator::Like | Operator::Unlike, Some(value)) = (operator, value) {
-            let compiled = Pattern::new(value);
-            compiled.map_err(|source| Invalid::Pattern { operator, source })?;
+        if let (ConstraintOperator::Like | ConstraintOperator::Unlike, Some(value)) =
+            (operator, value)
+        {
+            let compiled = ConstraintPattern::new(value);
+            compiled.map_err(|source| InvalidConstraint::InvalidPattern { operator, source })?;
         }
         Ok(())
     }
@@ -155,64 +163,66 @@ impl Constraint {
     }
 }
 
-fn is_plain(character: char) -> bool {
+fn is_allowed_in_is_value(character: char) -> bool {
     character.is_ascii_alphanumeric() || "_/.-".contains(character)
 }
 
 impl fmt::Display for Constraint {
     /// `rack GROUP_BY 3`
-    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(to, "{} {}", self.field, self.operator)?;
-        self.value.iter().try_for_each(|it| write!(to, " {it}"))
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.field, self.operator)?;
+        self.value.iter().try_for_each(|it| write!(f, " {it}"))
     }
 }
 
-impl Operator {
+impl ConstraintOperator {
     /// All of them.
-    pub const ALL: [Operator; 7] = [
-        Operator::Unique,
-        Operator::Cluster,
-        Operator::GroupBy,
-        Operator::Like,
-        Operator::Unlike,
-        Operator::MaxPer,
-        Operator::Is,
+    pub const ALL: [ConstraintOperator; 7] = [
+        ConstraintOperator::Unique,
+        ConstraintOperator::Cluster,
+        ConstraintOperator::GroupBy,
+        ConstraintOperator::Like,
+        ConstraintOperator::Unlike,
+        ConstraintOperator::MaxPer,
+        ConstraintOperator::Is,
     ];
 
     /// Its name: `GROUP_BY`.
     pub fn as_str(self) -> &'static str {
         match self {
-            Operator::Unique => "UNIQUE",
-            Operator::Cluster => "CLUSTER",
-            Operator::GroupBy => "GROUP_BY",
-            Operator::Like => "LIKE",
-            Operator::Unlike => "UNLIKE",
-            Operator::MaxPer => "MAX_PER",
-            Operator::Is => "IS",
+            ConstraintOperator::Unique => "UNIQUE",
+            ConstraintOperator::Cluster => "CLUSTER",
+            ConstraintOperator::GroupBy => "GROUP_BY",
+            ConstraintOperator::Like => "LIKE",
+            ConstraintOperator::Unlike => "UNLIKE",
+            ConstraintOperator::MaxPer => "MAX_PER",
+            ConstraintOperator::Is => "IS",
         }
     }
 
     fn names() -> String {
-        Operator::ALL.map(Operator::as_str).join(", ")
+        ConstraintOperator::ALL
+            .map(ConstraintOperator::as_str)
+            .join(", ")
     }
 }
 
-impl fmt::Display for Operator {
-    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
-        to.write_str(self.as_str())
+impl fmt::Display for ConstraintOperator {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.as_str())
     }
 }
 
-impl FromStr for Operator {
-    type Err = Invalid;
+impl FromStr for ConstraintOperator {
+    type Err = InvalidConstraint;
 
     /// In any case.
-    fn from_str(text: &str) -> Result<Operator, Invalid> {
-        let known = Operator::ALL.into_iter();
+    fn from_str(text: &str) -> Result<ConstraintOperator, InvalidConstraint> {
+        let known = ConstraintOperator::ALL.into_iter();
         let mut found = known.filter(|it| it.as_str().eq_ignore_ascii_case(text));
         found
             .next()
-            .ok_or_else(|| Invalid::Operator(text.to_owned()))
+            .ok_or_else(|| InvalidConstraint::UnknownOperator(text.to_owned()))
     }
 }
 
@@ -221,8 +231,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn operators_take_what_marathon_lets_them_take() {
-        for (parts, fits) in [
+    fn operator_values_are_validated_like_marathon() {
+        for (parts, is_valid) in [
             (&["hostname", "UNIQUE"][..], true),
             (&["hostname", "unique"], true),
             (&["hostname", "UNIQUE", ""], false),
@@ -246,14 +256,14 @@ mod tests {
             (&["rack"], false),
             (&["rack", "LIKE", "a", "b"], false),
         ] {
-            let read = Constraint::read(parts);
-            assert_eq!(read.is_ok(), fits, "{parts:?}: {read:?}");
-            if let Ok(constraint) = read {
-                let again: Vec<&str> = constraint.parts().collect();
-                assert_eq!(Constraint::read(&again), Ok(constraint));
+            let parsed = Constraint::parse(parts);
+            assert_eq!(parsed.is_ok(), is_valid, "{parts:?}: {parsed:?}");
+            if let Ok(constraint) = parsed {
+                let reparsed_parts: Vec<&str> = constraint.parts().collect();
+                assert_eq!(Constraint::parse(&reparsed_parts), Ok(constraint));
             }
         }
-        let unknown = Constraint::read(&["rack", "IN"]).unwrap_err().to_string();
+        let unknown = Constraint::parse(&["rack", "IN"]).unwrap_err().to_string();
         assert!(
             unknown.contains("GROUP_BY") && unknown.contains("'IN'"),
             "{unknown}"

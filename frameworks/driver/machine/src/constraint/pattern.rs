@@ -10,71 +10,74 @@ use std::{
 };
 use tepui_model::{
     bounded_regex,
-    truncate::{MAX_NAME, cut},
+    truncate::{MAX_NAME, truncate_str},
 };
 
 /// Bytes that one compiled expression may take.
-const MAX_BYTES: usize = 256 << 10;
+const MAX_COMPILED_BYTES: usize = 256 << 10;
 
 /// Compiled expressions that are kept.
-const MOST: usize = 1_000;
+const MAX_CACHED_PATTERNS: usize = 1_000;
 
 /// An expression that a text matches as a whole.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Pattern(Arc<str>);
+pub struct ConstraintPattern(Arc<str>);
 
 /// Compiled, an expression takes from 20 KB to 500 KB, however short it is. So those have it that are in use, and not each
 /// definition that has one: many have the same.
-static COMPILED: Mutex<BTreeMap<Arc<str>, Arc<Regex>>> = Mutex::new(BTreeMap::new());
+static REGEX_CACHE: Mutex<BTreeMap<Arc<str>, Arc<Regex>>> = Mutex::new(BTreeMap::new());
 
 /// An expression as it was compiled before, or is now.
-fn compiled(
+fn get_or_compile(
     expression: &Arc<str>,
     compile: impl FnOnce() -> Result<Regex, regex::Error>,
 ) -> Result<Arc<Regex>, regex::Error> {
-    let known = || COMPILED.lock().unwrap_or_else(PoisonError::into_inner);
-    if let Some(found) = known().get(expression) {
-        return Ok(found.clone());
+    let cache = || REGEX_CACHE.lock().unwrap_or_else(PoisonError::into_inner);
+    if let Some(cached) = cache().get(expression) {
+        return Ok(cached.clone());
     }
-    let new = Arc::new(compile()?);
-    let mut known = known();
-    if known.len() >= MOST {
-        known.clear();
+    let regex = Arc::new(compile()?);
+    let mut cache = cache();
+    if cache.len() >= MAX_CACHED_PATTERNS {
+        cache.clear();
     }
-    known.insert(expression.clone(), new.clone());
-    Ok(new)
+    cache.insert(expression.clone(), regex.clone());
+    Ok(regex)
 }
 
 /// With Unicode a class would hold more than Java's.
 fn compile(expression: &str) -> Result<Regex, regex::Error> {
     let mut builder = RegexBuilder::new(expression);
-    builder.unicode(false).size_limit(MAX_BYTES).build()
+    builder
+        .unicode(false)
+        .size_limit(MAX_COMPILED_BYTES)
+        .build()
 }
 
-fn compile_whole(expression: &str) -> Result<Regex, regex::Error> {
+fn compile_anchored(expression: &str) -> Result<Regex, regex::Error> {
     compile(&format!(r"\A(?:{expression})\z"))
 }
 
 /// An expression that cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the regular expression '{expression}' {fault}")]
-pub struct Unreadable {
+#[error("the regular expression '{expression}' {reason}")]
+pub struct PatternError {
     /// The expression.
     pub expression: String,
     /// What is wrong about it, as a predicate.
-    pub fault: String,
+    pub reason: String,
 }
 
-impl Pattern {
+impl ConstraintPattern {
     /// Whether a client may send an expression: nothing that is short may take long. What cannot be read is for
     /// [`Pattern::new`] to tell.
     ///
     /// # Errors
     /// It is too long, or repeats too much.
-    pub fn admit(expression: &str) -> Result<(), Unreadable> {
-        bounded_regex::admit(expression).map_err(|fault| Unreadable {
-            expression: cut(expression, MAX_NAME).into_owned(),
-            fault,
+    pub fn check_complexity(expression: &str) -> Result<(), PatternError> {
+        bounded_regex::check_complexity(expression).map_err(|reason| PatternError {
+            expression: truncate_str(expression, MAX_NAME).into_owned(),
+            reason,
         })
     }
 
@@ -82,18 +85,18 @@ impl Pattern {
     ///
     /// # Errors
     /// It is none, asks for what takes more than linear time, or is too long.
-    pub fn new(expression: &str) -> Result<Pattern, Unreadable> {
-        let fault = |fault: String| Unreadable {
+    pub fn new(expression: &str) -> Result<ConstraintPattern, PatternError> {
+        let fault = |fault: String| PatternError {
             expression: expression.to_owned(),
-            fault,
+            reason: fault,
         };
-        if let Some(unsupported) = unsupported(expression) {
+        if let Some(unsupported) = find_unsupported_syntax(expression) {
             return Err(fault(format!("has {unsupported}, which is not supported")));
         }
-        let pattern = Pattern(expression.into());
+        let pattern = ConstraintPattern(expression.into());
         // Alone first: `a)(b` would be well-formed inside the brackets.
-        let checked = || compile(expression).and_then(|_| compile_whole(expression));
-        let compiled = compiled(&pattern.0, checked);
+        let checked = || compile(expression).and_then(|_| compile_anchored(expression));
+        let compiled = get_or_compile(&pattern.0, checked);
         compiled.map(|_| pattern).map_err(|error| match error {
             regex::Error::CompiledTooBig(_) => fault("is too long".to_owned()),
             // The last line says what is wrong, those before show where.
@@ -110,22 +113,22 @@ impl Pattern {
 
     /// Whether it matches the whole of a text.
     pub fn is_match(&self, text: &str) -> bool {
-        let compiled = compiled(&self.0, || compile_whole(&self.0));
+        let compiled = get_or_compile(&self.0, || compile_anchored(&self.0));
         // It was compiled when it was read.
         compiled.is_ok_and(|it| it.is_match(text.as_bytes()))
     }
 }
 
 /// What Java has and this has not, where its absence would not be noticed or badly explained.
-fn unsupported(expression: &str) -> Option<&'static str> {
+fn find_unsupported_syntax(expression: &str) -> Option<&'static str> {
     let bytes = expression.as_bytes();
-    let (mut at, mut in_class) = (0, false);
-    while at < bytes.len() {
-        let rest = &bytes[at..];
+    let (mut offset, mut in_class) = (0, false);
+    while offset < bytes.len() {
+        let rest = &bytes[offset..];
         match (rest, in_class) {
             ([b'\\', b'1'..=b'9', ..], false) => return Some("a back-reference"),
             ([b'\\', b'Q', ..], _) => return Some("\\Q"),
-            ([b'\\', ..], _) => at += 1,
+            ([b'\\', ..], _) => offset += 1,
             ([b'[', ..], _) => in_class = true,
             ([b']', ..], _) => in_class = false,
             (_, true) => {}
@@ -135,7 +138,7 @@ fn unsupported(expression: &str) -> Option<&'static str> {
             ([b'*' | b'+' | b'?' | b'}', b'+', ..], _) => return Some("a possessive quantifier"),
             _ => {}
         }
-        at += 1;
+        offset += 1;
     }
     None
 }
@@ -145,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whole_texts_match_as_in_java() {
+    fn matches_whole_string_like_java() {
         for (expression, text, expected) in [
             ("node-[0-9]+", "node-12", true),
             ("node-[0-9]+", "my-node-12", false),
@@ -157,23 +160,23 @@ mod tests {
             (".*", "\u{fc}ber", true),
             ("", "", true),
         ] {
-            let pattern = Pattern::new(expression).unwrap();
+            let pattern = ConstraintPattern::new(expression).unwrap();
             assert_eq!(pattern.is_match(text), expected, "{expression} {text}");
         }
     }
 
     #[test]
-    fn some_are_kept_and_all_can_be_used() {
-        let new = |number: usize| Pattern::new(&format!("node-{number}")).unwrap();
-        let all: Vec<Pattern> = (0..MOST + 10).map(new).collect();
+    fn cache_is_bounded_and_evicted_patterns_still_match() {
+        let new = |number: usize| ConstraintPattern::new(&format!("node-{number}")).unwrap();
+        let all: Vec<ConstraintPattern> = (0..MAX_CACHED_PATTERNS + 10).map(new).collect();
         for (number, pattern) in all.iter().enumerate() {
             assert!(pattern.is_match(&format!("node-{number}")) && !pattern.is_match("node"));
         }
-        assert!(COMPILED.lock().unwrap().len() <= MOST);
+        assert!(REGEX_CACHE.lock().unwrap().len() <= MAX_CACHED_PATTERNS);
     }
 
     #[test]
-    fn what_cannot_be_done_is_named() {
+    fn errors_name_the_unsupported_syntax() {
         for (expression, reason) in [
             ("(?!prod).*", "look-around"),
             ("(?<=a)b", "look-around"),
@@ -185,12 +188,12 @@ mod tests {
             ("a)(b", "unopened"),
             ("(a{999}){999}", "too long"),
         ] {
-            let error = Pattern::new(expression).unwrap_err().to_string();
+            let error = ConstraintPattern::new(expression).unwrap_err().to_string();
             assert!(error.contains(reason), "{error}");
         }
         // Escaped, and inside classes, the same characters are harmless.
-        for fine in [r"\(\?=", "[(?=]", r"a\++", "(?<name>a)"] {
-            assert!(Pattern::new(fine).is_ok(), "{fine}");
+        for valid in [r"\(\?=", "[(?=]", r"a\++", "(?<name>a)"] {
+            assert!(ConstraintPattern::new(valid).is_ok(), "{valid}");
         }
     }
 }

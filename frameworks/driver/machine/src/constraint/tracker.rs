@@ -1,173 +1,186 @@
 //! Where the instances of one definition are, and where the next one may be.
 
-use super::{Agent, Constraint, Invalid, Operator, Pattern, agent_fields::number};
+use super::{
+    AgentFields, Constraint, ConstraintOperator, ConstraintPattern, InvalidConstraint,
+    agent_fields::format_scalar,
+};
 use std::collections::BTreeMap;
 
 /// The constraints of a definition, and how many of its instances have which values.
 ///
 /// A question and a change take the same short time however many instances there are.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Spread {
-    rules: Vec<Rule>,
+pub struct ConstraintTracker {
+    rules: Vec<TrackedConstraint>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-struct Rule {
+struct TrackedConstraint {
     constraint: Constraint,
-    demand: Demand,
-    groups: Groups,
+    condition: Condition,
+    groups: GroupCounts,
 }
 
 /// A constraint, ready for use.
 #[derive(Clone, Debug, PartialEq)]
-enum Demand {
+enum Condition {
     /// As the first one.
-    Same,
-    Exactly(String),
-    Matches(Pattern),
-    MatchesNot(Pattern),
+    SameAsFirst,
+    Equals(String),
+    Matches(ConstraintPattern),
+    DoesNotMatch(ConstraintPattern),
     /// An empty expression is none, which nothing fulfils.
     Never,
     /// Less than so many others have the value.
     FewerThan(u32),
     /// No value has fewer, of at least so many values.
-    Even(usize),
+    EvenlySpread(usize),
 }
 
 /// How many instances have which value. Those without one are a group, too.
 #[derive(Clone, Debug, Default, PartialEq)]
-struct Groups {
+struct GroupCounts {
     sizes: BTreeMap<Box<str>, u32>,
-    without: u32,
+    missing_field: u32,
     /// How many groups have which size.
-    counts: BTreeMap<u32, u32>,
+    size_histogram: BTreeMap<u32, u32>,
 }
 
-impl Spread {
+impl ConstraintTracker {
     /// Without any instance.
     ///
     /// # Errors
     /// As [`Constraint::check`].
-    pub fn new(constraints: &[Constraint]) -> Result<Spread, Invalid> {
-        let rules = constraints.iter().map(Rule::new);
-        Ok(Spread {
+    pub fn new(constraints: &[Constraint]) -> Result<ConstraintTracker, InvalidConstraint> {
+        let rules = constraints.iter().map(TrackedConstraint::new);
+        Ok(ConstraintTracker {
             rules: rules.collect::<Result<_, _>>()?,
         })
     }
 
     /// An instance is there.
-    pub fn add(&mut self, agent: &Agent) {
-        for rule in self.rules.iter_mut().filter(|it| it.counts()) {
+    pub fn add(&mut self, agent: &AgentFields) {
+        for rule in self
+            .rules
+            .iter_mut()
+            .filter(|it| it.depends_on_other_instances())
+        {
             rule.groups
-                .change(agent.get(&rule.constraint.field), |it| it + 1);
+                .update_size(agent.get(&rule.constraint.field), |it| it + 1);
         }
     }
 
     /// An instance that was [added](Spread::add) is not there any more.
-    pub fn remove(&mut self, agent: &Agent) {
-        for rule in self.rules.iter_mut().filter(|it| it.counts()) {
+    pub fn remove(&mut self, agent: &AgentFields) {
+        for rule in self
+            .rules
+            .iter_mut()
+            .filter(|it| it.depends_on_other_instances())
+        {
             let field = &rule.constraint.field;
             rule.groups
-                .change(agent.get(field), |it| it.saturating_sub(1));
+                .update_size(agent.get(field), |it| it.saturating_sub(1));
         }
     }
 
     /// The first constraint that keeps another instance from an agent.
-    pub fn obstacle(&self, agent: &Agent) -> Option<&Constraint> {
-        let obstacle = self.rules.iter().find(|it| !it.admits(agent));
-        obstacle.map(|it| &it.constraint)
+    pub fn first_violated(&self, agent: &AgentFields) -> Option<&Constraint> {
+        let violated = self.rules.iter().find(|it| !it.is_satisfied_by(agent));
+        violated.map(|it| &it.constraint)
     }
 
     /// Whether any of them is about regions or zones.
-    pub fn names_domains(&self) -> bool {
+    pub fn has_fault_domain_constraint(&self) -> bool {
         let mut fields = self.rules.iter().map(|it| it.constraint.field.as_str());
         fields.any(|it| matches!(it, "@region" | "@zone"))
     }
 }
 
-impl Rule {
-    fn new(constraint: &Constraint) -> Result<Rule, Invalid> {
-        constraint.check()?;
+impl TrackedConstraint {
+    fn new(constraint: &Constraint) -> Result<TrackedConstraint, InvalidConstraint> {
+        constraint.validate()?;
         let value = constraint.value.as_deref().unwrap_or_default();
         let count = || {
             value
                 .parse::<i32>()
                 .map_or(0, |it| it.max(0).unsigned_abs())
         };
-        let pattern = |wrap: fn(Pattern) -> Demand| match value {
-            "" => Ok(Demand::Never),
-            _ => Pattern::new(value).map(wrap).map_err(|source| {
+        let pattern = |wrap: fn(ConstraintPattern) -> Condition| match value {
+            "" => Ok(Condition::Never),
+            _ => ConstraintPattern::new(value).map(wrap).map_err(|source| {
                 let operator = constraint.operator;
-                Invalid::Pattern { operator, source }
+                InvalidConstraint::InvalidPattern { operator, source }
             }),
         };
-        Ok(Rule {
-            demand: match constraint.operator {
-                Operator::Unique => Demand::FewerThan(1),
+        Ok(TrackedConstraint {
+            condition: match constraint.operator {
+                ConstraintOperator::Unique => Condition::FewerThan(1),
                 // Marathon lets the first one in whatever the number is.
-                Operator::MaxPer => Demand::FewerThan(count().max(1)),
-                Operator::Cluster if value.is_empty() => Demand::Same,
-                Operator::Cluster => Demand::Exactly(value.to_owned()),
+                ConstraintOperator::MaxPer => Condition::FewerThan(count().max(1)),
+                ConstraintOperator::Cluster if value.is_empty() => Condition::SameAsFirst,
+                ConstraintOperator::Cluster => Condition::Equals(value.to_owned()),
                 // `1.50` is what an agent calls `1.5`.
-                Operator::Is => Demand::Exactly(match value.parse() {
-                    Ok(it) if is_number(value) => number(it),
+                ConstraintOperator::Is => Condition::Equals(match value.parse() {
+                    Ok(it) if is_number(value) => format_scalar(it),
                     _ => value.to_owned(),
                 }),
-                Operator::GroupBy => Demand::Even(count() as usize),
-                Operator::Like => pattern(Demand::Matches)?,
-                Operator::Unlike => pattern(Demand::MatchesNot)?,
+                ConstraintOperator::GroupBy => Condition::EvenlySpread(count() as usize),
+                ConstraintOperator::Like => pattern(Condition::Matches)?,
+                ConstraintOperator::Unlike => pattern(Condition::DoesNotMatch)?,
             },
             constraint: constraint.clone(),
-            groups: Groups::default(),
+            groups: GroupCounts::default(),
         })
     }
 
     /// Whether it depends on other instances.
-    fn counts(&self) -> bool {
+    fn depends_on_other_instances(&self) -> bool {
         matches!(
-            self.demand,
-            Demand::Same | Demand::FewerThan(_) | Demand::Even(_)
+            self.condition,
+            Condition::SameAsFirst | Condition::FewerThan(_) | Condition::EvenlySpread(_)
         )
     }
 
-    fn admits(&self, agent: &Agent) -> bool {
+    fn is_satisfied_by(&self, agent: &AgentFields) -> bool {
         let Some(value) = agent.get(&self.constraint.field) else {
-            return self.constraint.operator == Operator::Unlike;
+            return self.constraint.operator == ConstraintOperator::Unlike;
         };
         let groups = &self.groups;
-        match &self.demand {
-            Demand::Same => groups.len() == 0 || groups.size(value) > 0,
-            Demand::Exactly(wanted) => wanted == value,
-            Demand::Matches(pattern) => pattern.is_match(value),
-            Demand::MatchesNot(pattern) => !pattern.is_match(value),
-            Demand::Never => false,
-            Demand::FewerThan(most) => groups.size(value) < *most,
-            Demand::Even(least) => match groups.size(value) {
+        match &self.condition {
+            Condition::SameAsFirst => groups.len() == 0 || groups.size(value) > 0,
+            Condition::Equals(expected) => expected == value,
+            Condition::Matches(pattern) => pattern.is_match(value),
+            Condition::DoesNotMatch(pattern) => !pattern.is_match(value),
+            Condition::Never => false,
+            Condition::FewerThan(limit) => groups.size(value) < *limit,
+            Condition::EvenlySpread(min_groups) => match groups.size(value) {
                 0 => true,
-                size => groups.len() >= *least && size == groups.smallest(),
+                size => groups.len() >= *min_groups && size == groups.smallest(),
             },
         }
     }
 }
 
-impl Groups {
+impl GroupCounts {
     fn size(&self, value: &str) -> u32 {
         self.sizes.get(value).copied().unwrap_or(0)
     }
 
     fn len(&self) -> usize {
-        self.sizes.len() + usize::from(self.without > 0)
+        self.sizes.len() + usize::from(self.missing_field > 0)
     }
 
     fn smallest(&self) -> u32 {
-        self.counts.first_key_value().map_or(0, |(size, _)| *size)
+        self.size_histogram
+            .first_key_value()
+            .map_or(0, |(size, _)| *size)
     }
 
-    fn change(&mut self, value: Option<&str>, change: impl Fn(u32) -> u32) {
-        let before = value.map_or(self.without, |it| self.size(it));
+    fn update_size(&mut self, value: Option<&str>, change: impl Fn(u32) -> u32) {
+        let before = value.map_or(self.missing_field, |it| self.size(it));
         let after = change(before);
         match value {
-            None => self.without = after,
+            None => self.missing_field = after,
             Some(value) if after == 0 => drop(self.sizes.remove(value)),
             Some(value) => match self.sizes.get_mut(value) {
                 Some(size) => *size = after,
@@ -175,25 +188,25 @@ impl Groups {
             },
         }
         if before > 0
-            && let Some(count) = self.counts.get_mut(&before)
+            && let Some(count) = self.size_histogram.get_mut(&before)
         {
             *count -= 1;
             if *count == 0 {
-                self.counts.remove(&before);
+                self.size_histogram.remove(&before);
             }
         }
         if after > 0 {
-            *self.counts.entry(after).or_default() += 1;
+            *self.size_histogram.entry(after).or_default() += 1;
         }
     }
 }
 
 /// Whether Mesos would have read an attribute of this text as a number.
 fn is_number(text: &str) -> bool {
-    let is_whole = |it: &str| !it.is_empty() && it.bytes().all(|it| it.is_ascii_digit());
+    let is_digits = |it: &str| !it.is_empty() && it.bytes().all(|it| it.is_ascii_digit());
     match text.split_once('.') {
-        Some((whole, decimals)) => is_whole(whole) && is_whole(decimals),
-        None => is_whole(text),
+        Some((whole, decimals)) => is_digits(whole) && is_digits(decimals),
+        None => is_digits(text),
     }
 }
 
@@ -202,19 +215,19 @@ mod tests {
     use super::*;
 
     /// An agent of a rack; `-` has none.
-    fn agent(name: &str) -> Agent {
+    fn agent(name: &str) -> AgentFields {
         let (host, rack) = name.split_once('@').unwrap();
         let rack = (rack != "-").then(|| ("rack".to_owned(), rack.to_owned()));
-        Agent {
+        AgentFields {
             hostname: host.into(),
             attributes: rack.into_iter().collect(),
-            ..Agent::default()
+            ..AgentFields::default()
         }
     }
 
     #[test]
-    fn operators_mean_what_marathons_mean() {
-        for (constraint, placed, admitted, refused) in [
+    fn operators_behave_like_marathon() {
+        for (constraint, placed, allowed, rejected) in [
             (&["hostname", "UNIQUE"][..], "1@a 2@a", "3@a", "1@a 2@b"),
             (&["rack", "UNIQUE"], "1@a", "2@b", "2@a 3@-"),
             (&["rack", "CLUSTER"], "", "1@a 1@b", "1@-"),
@@ -240,17 +253,21 @@ mod tests {
             // Instances without a rack are a group, too.
             (&["rack", "GROUP_BY", "2"], "1@a 1@-", "1@a 1@b", ""),
         ] {
-            let mut spread = Spread::new(&[Constraint::read(constraint).unwrap()]).unwrap();
+            let mut tracker =
+                ConstraintTracker::new(&[Constraint::parse(constraint).unwrap()]).unwrap();
             let agents = |names: &str| names.split_whitespace().map(agent).collect::<Vec<_>>();
-            agents(placed).iter().for_each(|it| spread.add(it));
+            agents(placed).iter().for_each(|it| tracker.add(it));
             // Who comes and goes leaves no trace.
-            spread.add(&agent("9@z"));
-            spread.remove(&agent("9@z"));
-            for it in agents(admitted) {
-                assert_eq!(spread.obstacle(&it), None, "{constraint:?} {it:?}");
+            tracker.add(&agent("9@z"));
+            tracker.remove(&agent("9@z"));
+            for it in agents(allowed) {
+                assert_eq!(tracker.first_violated(&it), None, "{constraint:?} {it:?}");
             }
-            for it in agents(refused) {
-                assert!(spread.obstacle(&it).is_some(), "{constraint:?} {it:?}");
+            for it in agents(rejected) {
+                assert!(
+                    tracker.first_violated(&it).is_some(),
+                    "{constraint:?} {it:?}"
+                );
             }
         }
     }

@@ -1,43 +1,49 @@
 //! Steps that are stored together.
 
-use super::{Said, redo};
-use crate::{Output, Row, Scheduler, Write, storage_quota::COMMIT};
+use super::{JournalEffects, redo};
+use crate::{
+    RecordWrite, Scheduler, SchedulerOutput, StoredRecord, storage_quota::MAX_COMMIT_BYTES,
+};
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 
 /// What each row costs beside its name and its value: 128 bytes, and the folder that it is stored in.
-const ROW: usize = 256;
+const RECORD_OVERHEAD_BYTES: usize = 256;
 
 /// One or several steps.
 #[derive(Debug)]
-pub(super) struct Batch<S: Scheduler> {
+pub(super) struct CommitBatch<S: Scheduler> {
     /// The last value of each name; `None`: there is none any more.
-    rows: BTreeMap<String, Option<Bytes>>,
+    records: BTreeMap<String, Option<Bytes>>,
     bytes: usize,
-    pub said: Said<S>,
+    pub effects: JournalEffects<S>,
     pub steps: usize,
     /// Somebody waits for one of them.
     pub is_awaited: bool,
 }
 
-impl<S: Scheduler> Batch<S> {
-    pub fn new(step: Output<S::Reply, S::Note>, view: S::View, is_awaited: bool) -> Batch<S> {
-        let mut batch = Batch {
-            rows: BTreeMap::new(),
+impl<S: Scheduler> CommitBatch<S> {
+    pub fn new(
+        step: SchedulerOutput<S::Reply, S::Event>,
+        view: S::View,
+        is_awaited: bool,
+    ) -> CommitBatch<S> {
+        let mut batch = CommitBatch {
+            records: BTreeMap::new(),
             bytes: 0,
-            said: Said {
-                call: step.call,
-                reply: step.reply,
-                tell: step.tell,
+            effects: JournalEffects {
+                calls: step.calls,
+                replies: step.replies,
+                events: step.events,
                 view: Some(view),
             },
             steps: 1,
             is_awaited,
         };
-        for write in step.write {
+        for write in step.writes {
             let (name, value) = match write {
-                Write::Put(row) => (row.name, Some(row.value)),
-                Write::Remove(name) => (name, None),
+                RecordWrite::Put(record) => (record.name, Some(record.value)),
+                RecordWrite::Remove(name) => (name, None),
             };
             batch.put(name, value);
         }
@@ -45,83 +51,85 @@ impl<S: Scheduler> Batch<S> {
     }
 
     fn put(&mut self, name: String, value: Option<Bytes>) {
-        self.bytes += cost(&name, value.as_ref());
-        if let Some(before) = self.rows.get(&name) {
-            self.bytes -= cost(&name, before.as_ref());
+        self.bytes += record_size(&name, value.as_ref());
+        if let Some(previous) = self.records.get(&name) {
+            self.bytes -= record_size(&name, previous.as_ref());
         }
-        self.rows.insert(name, value);
+        self.records.insert(name, value);
     }
 
     /// Whether there is anything to store.
-    pub fn has_rows(&self) -> bool {
-        !self.rows.is_empty()
+    pub fn has_writes(&self) -> bool {
+        !self.records.is_empty()
     }
 
     /// Takes a later step in, or gives it back when it has to come after this. Steps that write
     /// nothing always fit.
-    pub fn take_in(&mut self, later: Batch<S>) -> Option<Batch<S>> {
-        let both = later.rows.keys();
-        let replaced = both.filter_map(|it| Some(cost(it, self.rows.get(it)?.as_ref())));
+    pub fn try_merge(&mut self, later: CommitBatch<S>) -> Option<CommitBatch<S>> {
+        let names = later.records.keys();
+        let replaced = names.filter_map(|it| Some(record_size(it, self.records.get(it)?.as_ref())));
         let bytes = self.bytes + later.bytes - replaced.sum::<usize>();
-        if !later.rows.is_empty() && bytes > COMMIT {
+        if !later.records.is_empty() && bytes > MAX_COMMIT_BYTES {
             return Some(later);
         }
-        for (name, value) in later.rows {
+        for (name, value) in later.records {
             self.put(name, value);
         }
-        self.said.append(later.said);
+        self.effects.append(later.effects);
         self.steps += later.steps;
         self.is_awaited |= later.is_awaited;
         None
     }
 
     /// The commits that store it, and how many of them are left when it may be spoken of.
-    pub fn finish(self) -> (VecDeque<Vec<Write>>, usize, Said<S>) {
-        let writes = self.rows.into_iter().map(|(name, value)| match value {
-            Some(value) => Write::Put(Row { name, value }),
-            None => Write::Remove(name),
+    pub fn into_commits(self) -> (VecDeque<Vec<RecordWrite>>, usize, JournalEffects<S>) {
+        let writes = self.records.into_iter().map(|(name, value)| match value {
+            Some(value) => RecordWrite::Put(StoredRecord { name, value }),
+            None => RecordWrite::Remove(name),
         });
-        let writes: Vec<Write> = writes.collect();
-        let (commits, left) = match (writes.is_empty(), self.bytes > COMMIT) {
+        let writes: Vec<RecordWrite> = writes.collect();
+        let (commits, remaining) = match (writes.is_empty(), self.bytes > MAX_COMMIT_BYTES) {
             (true, _) => (VecDeque::new(), 0),
             (false, false) => ([writes].into(), 0),
-            (false, true) => redo::commits(writes),
+            (false, true) => redo::plan_commits(writes),
         };
-        (commits, left, self.said)
+        (commits, remaining, self.effects)
     }
 }
 
 /// The commits of a step that no single one can hold.
-pub(crate) fn parts(writes: &[Write]) -> Option<VecDeque<Vec<Write>>> {
-    let bytes: usize = writes.iter().map(cost_of).sum();
-    (bytes > COMMIT).then(|| redo::commits(writes.to_vec()).0)
+pub(crate) fn redo_commits_if_oversized(
+    writes: &[RecordWrite],
+) -> Option<VecDeque<Vec<RecordWrite>>> {
+    let bytes: usize = writes.iter().map(write_size).sum();
+    (bytes > MAX_COMMIT_BYTES).then(|| redo::plan_commits(writes.to_vec()).0)
 }
 
-fn cost_of(write: &Write) -> usize {
+fn write_size(write: &RecordWrite) -> usize {
     match write {
-        Write::Put(row) => cost(&row.name, Some(&row.value)),
-        Write::Remove(name) => cost(name, None),
+        RecordWrite::Put(record) => record_size(&record.name, Some(&record.value)),
+        RecordWrite::Remove(name) => record_size(name, None),
     }
 }
 
-fn cost(name: &str, value: Option<&Bytes>) -> usize {
-    ROW + name.len() + value.map_or(0, Bytes::len)
+fn record_size(name: &str, value: Option<&Bytes>) -> usize {
+    RECORD_OVERHEAD_BYTES + name.len() + value.map_or(0, Bytes::len)
 }
 
 /// Writes in as many commits as they need, in order.
-pub(super) fn divide(writes: Vec<Write>) -> VecDeque<Vec<Write>> {
-    let mut commits: VecDeque<Vec<Write>> = VecDeque::new();
-    let mut left = 0;
+pub(super) fn split_into_commits(writes: Vec<RecordWrite>) -> VecDeque<Vec<RecordWrite>> {
+    let mut commits: VecDeque<Vec<RecordWrite>> = VecDeque::new();
+    let mut remaining = 0;
     for write in writes {
-        let cost = cost_of(&write);
+        let size = write_size(&write);
         match commits.back_mut() {
-            Some(commit) if cost <= left => {
+            Some(commit) if size <= remaining => {
                 commit.push(write);
-                left -= cost;
+                remaining -= size;
             }
             _ => {
                 commits.push_back(vec![write]);
-                left = COMMIT.saturating_sub(cost);
+                remaining = MAX_COMMIT_BYTES.saturating_sub(size);
             }
         }
     }

@@ -20,78 +20,81 @@
 mod batch;
 mod redo;
 
-use crate::{BadRow, Input, Moment, Output, Row, Scheduler, Ticket, Unfit, Write, storage_quota::fit};
-use batch::Batch;
-pub(crate) use batch::parts;
+use crate::{
+    InvalidRecord, Now, RecordWrite, RequestId, Scheduler, SchedulerInput, SchedulerOutput,
+    StorageLimitError, StoredRecord, storage_quota::validate_write,
+};
+use batch::CommitBatch;
+pub(crate) use batch::redo_commits_if_oversized;
 use std::{collections::VecDeque, time::Duration};
 use tepui_model::{
-    truncate::{MAX_MESSAGE, cut},
     time::Instant,
+    truncate::{MAX_MESSAGE, truncate_str},
     wire::{TaskState, scheduler::Call},
 };
 use tepui_scheduler_machine::call;
 
 /// Steps that may wait for their rows to be stored before others are better not begun.
-const STEPS: usize = 1024;
+const MAX_PENDING_STEPS: usize = 1024;
 /// From the beginning of one commit to that of the next, when nobody waits for it.
-const COMPANY: Duration = Duration::from_millis(10);
+const GROUP_COMMIT_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A scheduler's machine, and what it has decided and not said yet.
 #[derive(Debug)]
 pub struct Journal<S: Scheduler> {
     machine: S,
-    storing: Storing<S>,
+    in_flight: InFlightCommits<S>,
     /// Steps that are not being stored yet: as many together as a commit holds.
-    waiting: VecDeque<Batch<S>>,
-    steps: usize,
+    pending: VecDeque<CommitBatch<S>>,
+    pending_steps: usize,
     /// What nobody waits for is not stored before.
-    rests_until: Instant,
-    spoilt: Option<Spoilt>,
+    delay_until: Instant,
+    poisoned: Option<Poisoned>,
 }
 
 /// A client has asked for something that cannot be stored: the machine believes what never was, and another one has
 /// to be born.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Spoilt {
+pub struct Poisoned {
     /// Who has asked.
-    pub ticket: Ticket,
+    pub request_id: RequestId,
     /// What he is to hear.
-    pub unfit: Unfit,
+    pub error: StorageLimitError,
 }
 
 /// Commits that are made one after the other.
 #[derive(Debug)]
-struct Storing<S: Scheduler> {
+struct InFlightCommits<S: Scheduler> {
     /// The first one is under way, and was handed out.
-    commits: VecDeque<Vec<Write>>,
+    commits: VecDeque<Vec<RecordWrite>>,
     /// What may be said when so many of them are left.
-    said: Option<(usize, Said<S>)>,
+    held_effects: Option<(usize, JournalEffects<S>)>,
 }
 
 /// What is to be done now.
 #[derive(Debug)]
 #[must_use]
-pub struct Outcome<S: Scheduler> {
+pub struct JournalOutput<S: Scheduler> {
     /// To be stored in one commit, on the condition that this leadership is still the last one. The next
     /// one comes after [`Journal::stored`].
-    pub store: Option<Vec<Write>>,
+    pub commit: Option<Vec<RecordWrite>>,
     /// It rests on nothing that is not stored.
-    pub say: Said<S>,
+    pub effects: JournalEffects<S>,
     /// Nothing comes after this: nothing is under way, and the journal is to be dropped.
-    pub spoilt: Option<Spoilt>,
+    pub poisoned: Option<Poisoned>,
     /// Rows of what nobody has asked for, and could not refuse: they are not stored.
-    pub left_out: Vec<Unfit>,
+    pub dropped_writes: Vec<StorageLimitError>,
 }
 
 /// What others may hear, in the order in which it was decided.
 #[derive(Debug)]
-pub struct Said<S: Scheduler> {
+pub struct JournalEffects<S: Scheduler> {
     /// For the masters.
-    pub call: Vec<Call>,
+    pub calls: Vec<Call>,
     /// For clients.
-    pub reply: Vec<(Ticket, S::Reply)>,
+    pub replies: Vec<(RequestId, S::Reply)>,
     /// For those who follow the events.
-    pub tell: Vec<S::Note>,
+    pub events: Vec<S::Event>,
     /// What readers see from now on, if it may have changed.
     pub view: Option<S::View>,
 }
@@ -101,35 +104,35 @@ impl<S: Scheduler> Journal<S> {
     ///
     /// # Errors
     /// As [`Scheduler::birth`].
-    pub fn birth(
+    pub fn recover(
         settings: S::Settings,
-        rows: Vec<Row>,
-        now: Moment,
+        records: Vec<StoredRecord>,
+        now: Now,
         seed: u64,
-    ) -> Result<(Journal<S>, Outcome<S>), BadRow> {
-        let (rows, commits) = redo::recover(rows)?;
-        let machine = S::birth(settings, rows, now, seed)?;
+    ) -> Result<(Journal<S>, JournalOutput<S>), InvalidRecord> {
+        let (records, commits) = redo::recover(records)?;
+        let machine = S::recover(settings, records, now, seed)?;
         let view = machine.view();
         let mut journal = Journal {
             machine,
-            storing: Storing {
+            in_flight: InFlightCommits {
                 commits,
-                said: None,
+                held_effects: None,
             },
-            waiting: VecDeque::new(),
-            steps: 0,
-            rests_until: now.at,
-            spoilt: None,
+            pending: VecDeque::new(),
+            pending_steps: 0,
+            delay_until: now.monotonic,
+            poisoned: None,
         };
-        let outcome = Outcome {
-            store: journal.storing.next(),
-            say: Said {
+        let output = JournalOutput {
+            commit: journal.in_flight.take_next_commit(),
+            effects: JournalEffects {
                 view: Some(view),
-                ..Said::default()
+                ..JournalEffects::default()
             },
-            ..Outcome::default()
+            ..JournalOutput::default()
         };
-        Ok((journal, outcome))
+        Ok((journal, output))
     }
 
     /// The machine, for what it can be asked.
@@ -139,208 +142,219 @@ impl<S: Scheduler> Journal<S> {
 
     /// When it or its machine wants an [`Input::Tick`], if nothing happens before.
     pub fn next_deadline(&self) -> Option<Instant> {
-        match self.spoilt {
+        match self.poisoned {
             Some(_) => None,
             None => {
-                let rests = self.storing.commits.is_empty() && !self.waiting.is_empty();
-                let rested = rests.then_some(self.rests_until);
-                rested.into_iter().chain(self.machine.next_deadline()).min()
+                let is_delayed = self.in_flight.commits.is_empty() && !self.pending.is_empty();
+                let flush_at = is_delayed.then_some(self.delay_until);
+                flush_at
+                    .into_iter()
+                    .chain(self.machine.next_deadline())
+                    .min()
             }
         }
     }
 
     /// Whether so much waits that inputs had better wait, too. Ticks may come.
     pub fn is_full(&self) -> bool {
-        self.steps >= STEPS || self.waiting.len() > 1 || self.spoilt.is_some()
+        self.pending_steps >= MAX_PENDING_STEPS || self.pending.len() > 1 || self.poisoned.is_some()
     }
 
     /// Hands the machine what happened. A status is acknowledged with what its step says; that a task is starting, of
     /// which nothing is stored, at once: until then the masters tell nobody that it runs.
-    pub fn step(&mut self, now: Moment, mut input: Input<S::Ask>) -> Outcome<S> {
-        if self.spoilt.is_some() {
-            return Outcome::default();
+    pub fn step(&mut self, now: Now, mut input: SchedulerInput<S::Command>) -> JournalOutput<S> {
+        if self.poisoned.is_some() {
+            return JournalOutput::default();
         }
         // It goes into rows, and agents may say anything.
-        if let Input::Status(status) = &mut input
+        if let SchedulerInput::StatusUpdate(status) = &mut input
             && let Some(message) = &mut status.message
             && message.len() > MAX_MESSAGE
         {
-            *message = cut(message, MAX_MESSAGE).into_owned();
+            *message = truncate_str(message, MAX_MESSAGE).into_owned();
         }
-        let (heard, client) = match &input {
-            Input::Status(status) => (call::acknowledgement(status), None),
-            Input::Ask(ticket, _) => (None, Some(*ticket)),
+        let (acknowledgement, client) = match &input {
+            SchedulerInput::StatusUpdate(status) => (call::acknowledgement(status), None),
+            SchedulerInput::Command(request_id, _) => (None, Some(*request_id)),
             _ => (None, None),
         };
-        let is_news = matches!(input, Input::Status(_) | Input::Tick);
-        let is_start = matches!(&input, Input::Status(it) if it.state() == TaskState::TaskStarting);
-        let mut output: Output<S::Reply, S::Note> = self.machine.step(now, input);
-        let mut say = Said::default();
-        let is_wish = !output.call.is_empty() && output.call.iter().all(is_wish);
-        if is_wish && self.unsaid().all(|it| it.acknowledge.is_some()) {
-            say.call.append(&mut output.call);
+        let is_background = matches!(
+            input,
+            SchedulerInput::StatusUpdate(_) | SchedulerInput::Tick
+        );
+        let is_task_starting = matches!(&input, SchedulerInput::StatusUpdate(it) if it.state() == TaskState::TaskStarting);
+        let mut output: SchedulerOutput<S::Reply, S::Event> = self.machine.step(now, input);
+        let mut effects = JournalEffects::default();
+        let is_demand_only =
+            !output.calls.is_empty() && output.calls.iter().all(is_revive_or_suppress);
+        if is_demand_only && self.held_calls().all(|it| it.acknowledge.is_some()) {
+            effects.calls.append(&mut output.calls);
         }
-        let mut is_awaited = !is_news || !output.call.is_empty() || !output.reply.is_empty();
-        if let Some(heard) = heard {
+        let mut is_awaited =
+            !is_background || !output.calls.is_empty() || !output.replies.is_empty();
+        if let Some(acknowledgement) = acknowledgement {
             // It may have come before, and what was stored of it then may be on its way.
-            if is_start && output.write.is_empty() && !self.unsaid().any(|it| *it == heard) {
-                say.call.push(heard);
+            if is_task_starting
+                && output.writes.is_empty()
+                && !self.held_calls().any(|it| *it == acknowledgement)
+            {
+                effects.calls.push(acknowledgement);
             } else {
-                output.call.push(heard);
-                is_awaited |= is_start;
+                output.calls.push(acknowledgement);
+                is_awaited |= is_task_starting;
             }
         }
-        let mut left_out = Vec::new();
-        if let Some(ticket) = client {
-            if let Err(unfit) = self.machine.room().admit_step(&output.write) {
-                self.spoilt = Some(Spoilt { ticket, unfit });
-                return self.begin(now.at, Said::default());
+        let mut dropped_writes = Vec::new();
+        if let Some(request_id) = client {
+            if let Err(error) = self.machine.storage_quota().check_step(&output.writes) {
+                self.poisoned = Some(Poisoned { request_id, error });
+                return self.flush_if_idle(now.monotonic, JournalEffects::default());
             }
         } else {
-            output.write.retain(|it| {
-                let unfit = fit(it).err();
-                let fits = unfit.is_none();
-                left_out.extend(unfit);
+            output.writes.retain(|it| {
+                let error = validate_write(it).err();
+                let fits = error.is_none();
+                dropped_writes.extend(error);
                 fits
             });
         }
-        self.machine.room().note(&output.write);
-        let step = Batch::new(output, self.machine.view(), is_awaited);
-        self.steps += 1;
-        let step = match self.waiting.back_mut() {
-            Some(last) => last.take_in(step),
+        self.machine.storage_quota().apply_writes(&output.writes);
+        let step = CommitBatch::new(output, self.machine.view(), is_awaited);
+        self.pending_steps += 1;
+        let step = match self.pending.back_mut() {
+            Some(last) => last.try_merge(step),
             None => Some(step),
         };
-        self.waiting.extend(step);
-        Outcome {
-            left_out,
-            ..self.begin(now.at, say)
+        self.pending.extend(step);
+        JournalOutput {
+            dropped_writes,
+            ..self.flush_if_idle(now.monotonic, effects)
         }
     }
 
     /// Calls that wait for something to be stored.
-    fn unsaid(&self) -> impl Iterator<Item = &Call> {
-        let storing = self.storing.said.iter().map(|(_, it)| it);
-        let waiting = self.waiting.iter().map(|it| &it.said);
-        storing.chain(waiting).flat_map(|it| &it.call)
+    fn held_calls(&self) -> impl Iterator<Item = &Call> {
+        let in_flight = self.in_flight.held_effects.iter().map(|(_, it)| it);
+        let pending = self.pending.iter().map(|it| &it.effects);
+        in_flight.chain(pending).flat_map(|it| &it.calls)
     }
 
     /// Begins with what waits, unless a commit is under way.
-    fn begin(&mut self, now: Instant, say: Said<S>) -> Outcome<S> {
-        match self.storing.commits.is_empty() {
-            true => self.go_on(now, say),
-            false => Outcome {
-                say,
-                ..Outcome::default()
+    fn flush_if_idle(&mut self, now: Instant, effects: JournalEffects<S>) -> JournalOutput<S> {
+        match self.in_flight.commits.is_empty() {
+            true => self.flush(now, effects),
+            false => JournalOutput {
+                effects,
+                ..JournalOutput::default()
             },
         }
     }
 
     /// The last [`Outcome::store`] is durable.
-    pub fn stored(&mut self, now: Instant) -> Outcome<S> {
-        let storing = &mut self.storing;
-        storing.commits.pop_front();
-        let left = storing.commits.len();
-        let due = storing.said.take_if(|(at, _)| *at == left);
-        let say = due.map(|(_, it)| it).unwrap_or_default();
-        match storing.next() {
-            None => self.go_on(now, say),
-            store => Outcome {
-                store,
-                say,
-                ..Outcome::default()
+    pub fn handle_committed(&mut self, now: Instant) -> JournalOutput<S> {
+        let in_flight = &mut self.in_flight;
+        in_flight.commits.pop_front();
+        let remaining = in_flight.commits.len();
+        let due = in_flight.held_effects.take_if(|(at, _)| *at == remaining);
+        let effects = due.map(|(_, it)| it).unwrap_or_default();
+        match in_flight.take_next_commit() {
+            None => self.flush(now, effects),
+            commit => JournalOutput {
+                commit,
+                effects,
+                ..JournalOutput::default()
             },
         }
     }
 
     /// Whether what waits has time for others to come.
-    fn rests(&self, now: Instant) -> bool {
-        let first = self.waiting.front();
-        let has_time = first.is_some_and(|it| it.has_rows() && !it.is_awaited);
-        has_time && now < self.rests_until && !self.is_full()
+    fn can_delay_flush(&self, now: Instant) -> bool {
+        let first = self.pending.front();
+        let is_deferrable = first.is_some_and(|it| it.has_writes() && !it.is_awaited);
+        is_deferrable && now < self.delay_until && !self.is_full()
     }
 
     /// Begins with what waits, unless it has time. Steps that write nothing have nothing to wait for.
-    fn go_on(&mut self, now: Instant, mut say: Said<S>) -> Outcome<S> {
-        while !self.rests(now)
-            && let Some(batch) = self.waiting.pop_front()
+    fn flush(&mut self, now: Instant, mut effects: JournalEffects<S>) -> JournalOutput<S> {
+        while !self.can_delay_flush(now)
+            && let Some(batch) = self.pending.pop_front()
         {
-            self.steps -= batch.steps;
-            let (commits, spoken_of, said) = batch.finish();
+            self.pending_steps -= batch.steps;
+            let (commits, release_at_remaining, batch_effects) = batch.into_commits();
             if commits.is_empty() {
-                say.append(said);
+                effects.append(batch_effects);
                 continue;
             }
-            self.storing = Storing {
+            self.in_flight = InFlightCommits {
                 commits,
-                said: Some((spoken_of, said)),
+                held_effects: Some((release_at_remaining, batch_effects)),
             };
-            let store = self.storing.next();
-            self.rests_until = now + COMPANY;
-            return Outcome {
-                store,
-                say,
-                ..Outcome::default()
+            let commit = self.in_flight.take_next_commit();
+            self.delay_until = now + GROUP_COMMIT_INTERVAL;
+            return JournalOutput {
+                commit,
+                effects,
+                ..JournalOutput::default()
             };
         }
-        Outcome {
-            say,
-            spoilt: self.spoilt.clone(),
-            ..Outcome::default()
+        JournalOutput {
+            effects,
+            poisoned: self.poisoned.clone(),
+            ..JournalOutput::default()
         }
     }
 }
 
 /// Whether a call says no more than whether offers are wanted. That rests on nothing that is stored: it leaves at once,
 /// unless others wait that come before it. What is declined after a REVIVE is not offered again.
-fn is_wish(call: &Call) -> bool {
+fn is_revive_or_suppress(call: &Call) -> bool {
     call.revive.is_some() || call.suppress.is_some()
 }
 
-impl<S: Scheduler> Storing<S> {
-    fn next(&mut self) -> Option<Vec<Write>> {
+impl<S: Scheduler> InFlightCommits<S> {
+    fn take_next_commit(&mut self) -> Option<Vec<RecordWrite>> {
         self.commits.front_mut().map(std::mem::take)
     }
 }
 
-impl<S: Scheduler> Said<S> {
+impl<S: Scheduler> JournalEffects<S> {
     /// Whether there is nothing.
     pub fn is_empty(&self) -> bool {
-        let Said {
-            call,
-            reply,
-            tell,
+        let JournalEffects {
+            calls,
+            replies,
+            events,
             view,
         } = self;
-        call.is_empty() && reply.is_empty() && tell.is_empty() && view.is_none()
+        calls.is_empty() && replies.is_empty() && events.is_empty() && view.is_none()
     }
 
-    fn append(&mut self, mut later: Said<S>) {
-        self.call.append(&mut later.call);
-        self.reply.append(&mut later.reply);
-        self.tell.append(&mut later.tell);
+    fn append(&mut self, mut later: JournalEffects<S>) {
+        self.calls.append(&mut later.calls);
+        self.replies.append(&mut later.replies);
+        self.events.append(&mut later.events);
         self.view = later.view.or(self.view.take());
     }
 }
 
-impl<S: Scheduler> Default for Said<S> {
+impl<S: Scheduler> Default for JournalEffects<S> {
     fn default() -> Self {
-        Said {
-            call: Vec::new(),
-            reply: Vec::new(),
-            tell: Vec::new(),
+        JournalEffects {
+            calls: Vec::new(),
+            replies: Vec::new(),
+            events: Vec::new(),
             view: None,
         }
     }
 }
 
-impl<S: Scheduler> Default for Outcome<S> {
+impl<S: Scheduler> Default for JournalOutput<S> {
     fn default() -> Self {
-        Outcome {
-            store: None,
-            say: Said::default(),
-            spoilt: None,
-            left_out: Vec::new(),
+        JournalOutput {
+            commit: None,
+            effects: JournalEffects::default(),
+            poisoned: None,
+            dropped_writes: Vec::new(),
         }
     }
 }

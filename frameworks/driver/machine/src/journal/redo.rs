@@ -5,128 +5,147 @@
 //! themselves are written, and parts and seal removed. Rows that go do so first, from the commit of the seal on: a step
 //! that makes room has to be possible when there is none.
 
-use super::batch::divide;
-use crate::{BadRow, Row, Write};
+use super::batch::split_into_commits;
+use crate::{InvalidRecord, RecordWrite, StoredRecord};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use std::collections::{BTreeMap, VecDeque};
 
 /// Rows of a step that is under way. Nothing else may begin so.
-const PARTS: &str = "~redo/";
+const PART_PREFIX: &str = "~redo/";
 /// Comes before its parts, and is written behind them.
-const SEAL: &str = "~redo";
+const SEAL_NAME: &str = "~redo";
 /// Of one part: a row has at most 1 MiB.
-const PART: usize = 1_000_000;
+const MAX_PART_BYTES: usize = 1_000_000;
 /// In the place of a length: the row is removed.
-const REMOVED: u32 = u32::MAX;
+const REMOVED_MARKER: u32 = u32::MAX;
 
 /// The commits of a large step, and how many of them are left when it is sealed.
-pub(super) fn commits(writes: Vec<Write>) -> (VecDeque<Vec<Write>>, usize) {
-    let text = encode(&writes);
-    let parts = text.chunks(PART).enumerate().map(|(number, part)| Row {
-        name: format!("{PARTS}{number:08}"),
-        value: text.slice_ref(part),
-    });
-    let parts: Vec<Row> = parts.collect();
+pub(super) fn plan_commits(writes: Vec<RecordWrite>) -> (VecDeque<Vec<RecordWrite>>, usize) {
+    let log = encode(&writes);
+    let parts = log
+        .chunks(MAX_PART_BYTES)
+        .enumerate()
+        .map(|(number, part)| StoredRecord {
+            name: format!("{PART_PREFIX}{number:08}"),
+            value: log.slice_ref(part),
+        });
+    let parts: Vec<StoredRecord> = parts.collect();
     let names: Vec<String> = parts.iter().map(|it| it.name.clone()).collect();
-    let mut all: Vec<Write> = parts.into_iter().map(Write::Put).collect();
-    all.push(Write::Put(Row {
-        name: SEAL.to_owned(),
+    let mut all: Vec<RecordWrite> = parts.into_iter().map(RecordWrite::Put).collect();
+    all.push(RecordWrite::Put(StoredRecord {
+        name: SEAL_NAME.to_owned(),
         value: names.len().to_string().into(),
     }));
-    let until_sealed = divide(all.clone()).len();
-    all.extend(rest(writes, names));
-    let commits = divide(all);
-    let left = commits.len() - until_sealed;
-    (commits, left)
+    let commits_until_sealed = split_into_commits(all.clone()).len();
+    all.extend(apply_and_clean_up(writes, names));
+    let commits = split_into_commits(all);
+    let remaining = commits.len() - commits_until_sealed;
+    (commits, remaining)
 }
 
 /// What does that which is sealed, and forgets it.
-fn rest(writes: Vec<Write>, parts: Vec<String>) -> impl Iterator<Item = Write> {
-    let is_removal = |it: &Write| matches!(it, Write::Remove(_));
-    let (removals, puts): (Vec<Write>, Vec<Write>) = writes.into_iter().partition(is_removal);
+fn apply_and_clean_up(
+    writes: Vec<RecordWrite>,
+    parts: Vec<String>,
+) -> impl Iterator<Item = RecordWrite> {
+    let is_removal = |it: &RecordWrite| matches!(it, RecordWrite::Remove(_));
+    let (removals, puts): (Vec<RecordWrite>, Vec<RecordWrite>) =
+        writes.into_iter().partition(is_removal);
     // The seal goes first: parts without one mean nothing.
-    let forget = [SEAL.to_owned()].into_iter().chain(parts);
-    let forget = forget.map(Write::Remove);
-    removals.into_iter().chain(puts).chain(forget)
+    let cleanup = [SEAL_NAME.to_owned()].into_iter().chain(parts);
+    let cleanup = cleanup.map(RecordWrite::Remove);
+    removals.into_iter().chain(puts).chain(cleanup)
 }
 
 /// The rows as they are with everything that is sealed, and the commits that are left to do.
-pub(super) fn recover(rows: Vec<Row>) -> Result<(Vec<Row>, VecDeque<Vec<Write>>), BadRow> {
-    let is_part = |it: &Row| it.name.starts_with(PARTS);
-    let (mut parts, rows): (Vec<Row>, Vec<Row>) = rows.into_iter().partition(is_part);
-    parts.sort_by(|one, other| one.name.cmp(&other.name));
+pub(super) fn recover(
+    records: Vec<StoredRecord>,
+) -> Result<(Vec<StoredRecord>, VecDeque<Vec<RecordWrite>>), InvalidRecord> {
+    let is_part = |it: &StoredRecord| it.name.starts_with(PART_PREFIX);
+    let (mut parts, records): (Vec<StoredRecord>, Vec<StoredRecord>) =
+        records.into_iter().partition(is_part);
+    parts.sort_by(|a, b| a.name.cmp(&b.name));
     let names: Vec<String> = parts.iter().map(|it| it.name.clone()).collect();
-    let (seal, mut rows): (Vec<Row>, Vec<Row>) = rows.into_iter().partition(|it| it.name == SEAL);
+    let (seal, mut records): (Vec<StoredRecord>, Vec<StoredRecord>) =
+        records.into_iter().partition(|it| it.name == SEAL_NAME);
     if seal.is_empty() {
-        let forget = names.into_iter().map(Write::Remove);
-        return Ok((rows, divide(forget.collect())));
+        let cleanup = names.into_iter().map(RecordWrite::Remove);
+        return Ok((records, split_into_commits(cleanup.collect())));
     }
     let parts: Vec<Bytes> = parts.into_iter().map(|it| it.value).collect();
-    let text = parts.concat();
-    let writes = decode(text.into()).ok_or_else(|| BadRow {
-        name: SEAL.to_owned(),
-        problem: "its parts are not whole".to_owned(),
+    let log = parts.concat();
+    let writes = decode(log.into()).ok_or_else(|| InvalidRecord {
+        name: SEAL_NAME.to_owned(),
+        reason: "its parts are not whole".to_owned(),
     })?;
-    let mut known: BTreeMap<String, Bytes> = rows.drain(..).map(|it| (it.name, it.value)).collect();
+    let mut merged: BTreeMap<String, Bytes> =
+        records.drain(..).map(|it| (it.name, it.value)).collect();
     for write in &writes {
         match write {
-            Write::Put(row) => drop(known.insert(row.name.clone(), row.value.clone())),
-            Write::Remove(name) => drop(known.remove(name)),
+            RecordWrite::Put(record) => {
+                drop(merged.insert(record.name.clone(), record.value.clone()))
+            }
+            RecordWrite::Remove(name) => drop(merged.remove(name)),
         }
     }
-    let rows = known.into_iter().map(|(name, value)| Row { name, value });
-    Ok((rows.collect(), divide(rest(writes, names).collect())))
+    let records = merged
+        .into_iter()
+        .map(|(name, value)| StoredRecord { name, value });
+    Ok((
+        records.collect(),
+        split_into_commits(apply_and_clean_up(writes, names).collect()),
+    ))
 }
 
-fn encode(writes: &[Write]) -> Bytes {
-    let mut text = BytesMut::new();
-    let put = |text: &mut BytesMut, bytes: &[u8]| {
+fn encode(writes: &[RecordWrite]) -> Bytes {
+    let mut log = BytesMut::new();
+    let put = |log: &mut BytesMut, bytes: &[u8]| {
         // Names and values are far below.
-        text.put_u32(bytes.len() as u32);
-        text.put_slice(bytes);
+        log.put_u32(bytes.len() as u32);
+        log.put_slice(bytes);
     };
     for write in writes {
         match write {
-            Write::Put(row) => {
-                put(&mut text, row.name.as_bytes());
-                put(&mut text, &row.value);
+            RecordWrite::Put(record) => {
+                put(&mut log, record.name.as_bytes());
+                put(&mut log, &record.value);
             }
-            Write::Remove(name) => {
-                put(&mut text, name.as_bytes());
-                text.put_u32(REMOVED);
+            RecordWrite::Remove(name) => {
+                put(&mut log, name.as_bytes());
+                log.put_u32(REMOVED_MARKER);
             }
         }
     }
-    text.freeze()
+    log.freeze()
 }
 
-fn decode(mut text: Bytes) -> Option<Vec<Write>> {
+fn decode(mut log: Bytes) -> Option<Vec<RecordWrite>> {
     let mut writes = Vec::new();
-    while !text.is_empty() {
-        let name = match field(&mut text)? {
-            Field::Bytes(name) => String::from_utf8(name.into()).ok()?,
-            Field::Removed => return None,
+    while !log.is_empty() {
+        let name = match read_field(&mut log)? {
+            RedoField::Bytes(name) => String::from_utf8(name.into()).ok()?,
+            RedoField::Removed => return None,
         };
-        writes.push(match field(&mut text)? {
-            Field::Bytes(value) => Write::Put(Row { name, value }),
-            Field::Removed => Write::Remove(name),
+        writes.push(match read_field(&mut log)? {
+            RedoField::Bytes(value) => RecordWrite::Put(StoredRecord { name, value }),
+            RedoField::Removed => RecordWrite::Remove(name),
         });
     }
     Some(writes)
 }
 
-enum Field {
+enum RedoField {
     Bytes(Bytes),
     Removed,
 }
 
-fn field(text: &mut Bytes) -> Option<Field> {
-    let length = text.try_get_u32().ok()?;
-    if length == REMOVED {
-        return Some(Field::Removed);
+fn read_field(log: &mut Bytes) -> Option<RedoField> {
+    let length = log.try_get_u32().ok()?;
+    if length == REMOVED_MARKER {
+        return Some(RedoField::Removed);
     }
     let length = length as usize;
-    (length <= text.len()).then(|| Field::Bytes(text.split_to(length)))
+    (length <= log.len()).then(|| RedoField::Bytes(log.split_to(length)))
 }
 
 #[cfg(test)]
@@ -135,15 +154,21 @@ mod tests {
 
     #[test]
     fn stored_format_is_unchanged() {
-        let row = |name: &str, value: &'static [u8]| Row {
+        let record = |name: &str, value: &'static [u8]| StoredRecord {
             name: name.to_owned(),
             value: value.into(),
         };
         let part = b"\0\0\0\x03new\0\0\0\x02{}\0\0\0\x03old\xff\xff\xff\xff";
-        let log = [row("~redo/00000000", part), row("~redo", b"1")];
-        let step = vec![Write::Put(row("new", b"{}")), Write::Remove("old".into())];
-        assert_eq!(commits(step).0[0][..2], log.clone().map(Write::Put));
-        let stored = [&log[..], &[row("old", b"{}")]].concat();
-        assert_eq!(recover(stored).unwrap().0, [row("new", b"{}")]);
+        let log = [record("~redo/00000000", part), record("~redo", b"1")];
+        let step = vec![
+            RecordWrite::Put(record("new", b"{}")),
+            RecordWrite::Remove("old".into()),
+        ];
+        assert_eq!(
+            plan_commits(step).0[0][..2],
+            log.clone().map(RecordWrite::Put)
+        );
+        let stored = [&log[..], &[record("old", b"{}")]].concat();
+        assert_eq!(recover(stored).unwrap().0, [record("new", b"{}")]);
     }
 }

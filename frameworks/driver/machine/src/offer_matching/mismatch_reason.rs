@@ -5,7 +5,7 @@ use std::fmt;
 /// Reasons in the order in which they are looked for, which is that of Marathon's `/v2/queue`; the first
 /// one counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Reason {
+pub enum MismatchReason {
     /// Nothing of it may be used: it is reserved to others.
     UnfulfilledRole,
     /// A constraint, or the region.
@@ -28,25 +28,25 @@ pub enum Reason {
     DeclinedScarceResources,
 }
 
-impl Reason {
+impl MismatchReason {
     /// All of them, in order.
-    pub const ALL: [Reason; 10] = [
-        Reason::UnfulfilledRole,
-        Reason::UnfulfilledConstraint,
-        Reason::NoCorrespondingReservationFound,
-        Reason::AgentMaintenance,
-        Reason::InsufficientCpus,
-        Reason::InsufficientMemory,
-        Reason::InsufficientDisk,
-        Reason::InsufficientGpus,
-        Reason::InsufficientPorts,
-        Reason::DeclinedScarceResources,
+    pub const ALL: [MismatchReason; 10] = [
+        MismatchReason::UnfulfilledRole,
+        MismatchReason::UnfulfilledConstraint,
+        MismatchReason::NoCorrespondingReservationFound,
+        MismatchReason::AgentMaintenance,
+        MismatchReason::InsufficientCpus,
+        MismatchReason::InsufficientMemory,
+        MismatchReason::InsufficientDisk,
+        MismatchReason::InsufficientGpus,
+        MismatchReason::InsufficientPorts,
+        MismatchReason::DeclinedScarceResources,
     ];
 }
 
-impl fmt::Display for Reason {
+impl fmt::Display for MismatchReason {
     /// Its name.
-    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(self, to)
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(self, f)
     }
 }

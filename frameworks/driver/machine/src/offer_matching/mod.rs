@@ -6,18 +6,21 @@
 //! An instance can have a [`Claim`]: resources and volumes that are reserved for it alone. It is made with
 //! the first launch, in the same ACCEPT, and later launches are bound to it.
 
-mod requirements;
-mod plan;
 mod mismatch_reason;
+mod plan;
+mod requirements;
 
-pub use requirements::{Claim, Demand, Disk, Owner, Port, Volume};
-pub use mismatch_reason::Reason;
+pub use mismatch_reason::MismatchReason;
+pub use requirements::{
+    DiskType, InstanceReservation, PortRequest, ReservationOwner, ResourceRequirements,
+    VolumeRequest,
+};
 
 use crate::{
     Timestamp,
-    constraint::{Agent, Spread},
+    constraint::{AgentFields, ConstraintTracker},
 };
-use plan::Plan;
+use plan::MatchPlan;
 use std::time::Duration;
 use tepui_model::{
     Resource, Resources, Role, Scalar, hash,
@@ -27,11 +30,11 @@ use tepui_model::{
 
 /// What is known beside the offer.
 #[derive(Clone, Debug, Default)]
-pub struct Terms {
+pub struct MatchContext {
     /// The time.
     pub now: Timestamp,
     /// Machines that are taken down within this time are left alone; `None`: they are used to the end.
-    pub draining: Option<Duration>,
+    pub draining_window: Option<Duration>,
     /// The masters' region: others are for those with a constraint about regions or zones.
     pub region: Option<String>,
     /// Ports are chosen by it.
@@ -40,67 +43,73 @@ pub struct Terms {
 
 /// An offer, and what is left of it.
 #[derive(Clone, Debug)]
-pub struct Room {
+pub struct OfferRemainder {
     /// The offer.
     pub id: wire::OfferId,
     /// The agent's id.
     pub agent_id: wire::AgentId,
     /// Where it is.
-    pub agent: Agent,
+    pub agent: AgentFields,
     /// The role that it is offered to.
     pub role: Role,
-    is_far: bool,
-    is_leaving: bool,
+    is_remote_region: bool,
+    is_draining: bool,
     has_gpus: bool,
-    pools: Vec<Pool>,
+    pools: Vec<ResourcePool>,
     /// Where the search for a free port begins.
     next_port: u64,
 }
 
 /// So much of one kind.
 #[derive(Clone, Debug)]
-struct Pool {
-    left: Resource,
-    owner: Option<Owner>,
+struct ResourcePool {
+    remaining: Resource,
+    owner: Option<ReservationOwner>,
 }
 
 /// What a task is given.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Placement {
+pub struct OfferMatch {
     /// For `TaskInfo.resources`.
     pub resources: Vec<wire::Resource>,
     /// For each port that was asked for.
     pub ports: Vec<Option<u16>>,
     /// What is to be done in the same ACCEPT, before LAUNCH: the claim is made.
-    pub before: Vec<wire::offer::Operation>,
+    pub operations: Vec<wire::offer::Operation>,
 }
 
-impl Room {
+impl OfferRemainder {
     /// All of an offer.
     ///
     /// # Errors
     /// Its resources make no sense.
-    pub fn new(offer: &wire::Offer, terms: &Terms) -> Result<Room, Error> {
+    pub fn new(offer: &wire::Offer, context: &MatchContext) -> Result<OfferRemainder, Error> {
         let resources = Resources::from_wire(&offer.resources)?;
-        let pools = resources.iter().map(|it| Pool {
-            owner: it.reservations.last().and_then(Owner::of),
-            left: it.clone(),
+        let pools = resources.iter().map(|it| ResourcePool {
+            owner: it
+                .reservations
+                .last()
+                .and_then(ReservationOwner::from_reservation),
+            remaining: it.clone(),
         });
-        let mut pools: Vec<Pool> = pools.collect();
+        let mut pools: Vec<ResourcePool> = pools.collect();
         // What others cannot use goes first.
-        pools.sort_by_key(|it| it.left.is_unreserved());
+        pools.sort_by_key(|it| it.remaining.is_unreserved());
         let allocation = offer.allocation_info.as_ref();
         let role = allocation.and_then(|it| it.role.as_deref());
-        let agent = Agent::from(offer);
-        let is_far = match (&terms.region, &agent.region) {
-            (Some(near), Some(region)) => **region != **near,
+        let agent = AgentFields::from(offer);
+        let is_remote_region = match (&context.region, &agent.region) {
+            (Some(local_region), Some(region)) => **region != **local_region,
             _ => false,
         };
-        Ok(Room {
-            is_far,
-            is_leaving: is_leaving(offer, terms),
+        Ok(OfferRemainder {
+            is_remote_region,
+            is_draining: is_draining(offer, context),
             has_gpus: resources.gpus().is_some_and(|it| !it.is_zero()),
-            next_port: first_port(&resources.ports(), hash_of(terms.seed, &offer.id)),
+            next_port: random_start_port(
+                &resources.ports(),
+                hash_offer_id(context.seed, &offer.id),
+            ),
             id: offer.id.clone(),
             agent_id: offer.agent_id.clone(),
             agent,
@@ -114,77 +123,97 @@ impl Room {
     ///
     /// # Errors
     /// Why there is no place. Nothing is taken then.
-    pub fn place(&mut self, demand: &Demand, others: &Spread) -> Result<Placement, Reason> {
-        let Plan {
-            takes,
+    pub fn place(
+        &mut self,
+        requirements: &ResourceRequirements,
+        tracker: &ConstraintTracker,
+    ) -> Result<OfferMatch, MismatchReason> {
+        let MatchPlan {
+            allocations,
             ports,
             last_port,
             ..
-        } = self.plan(demand, others)?;
+        } = self.plan(requirements, tracker)?;
         if let Some(last) = last_port {
             self.next_port = last + 1;
         }
-        let mut given = Vec::with_capacity(takes.len());
-        for take in takes {
-            let left = &mut self.pools[take.pool].left;
-            left.value.subtract(&take.value);
-            let value = take.value;
+        let mut allocated = Vec::with_capacity(allocations.len());
+        for allocation in allocations {
+            let remaining = &mut self.pools[allocation.pool].remaining;
+            remaining.value.subtract(&allocation.value);
+            let value = allocation.value;
             let part = Resource {
                 value,
-                ..left.clone()
+                ..remaining.clone()
             };
-            given.push((part, take.volume));
+            allocated.push((part, allocation.volume));
         }
-        let claim = demand.claim.as_ref().filter(|it| it.is_new);
-        let Some(claim) = claim else {
-            let resources = given.iter().map(|(it, _)| it.to_wire());
-            return Ok(Placement {
+        let reservation = requirements.reservation.as_ref().filter(|it| it.is_new);
+        let Some(reservation) = reservation else {
+            let resources = allocated.iter().map(|(it, _)| it.to_wire());
+            return Ok(OfferMatch {
                 resources: resources.collect(),
                 ports,
-                before: Vec::new(),
+                operations: Vec::new(),
             });
         };
-        Ok(plan::claimed(claim, &demand.role, given, ports))
+        Ok(plan::match_with_new_reservation(
+            reservation,
+            &requirements.role,
+            allocated,
+            ports,
+        ))
     }
 
     /// Why there is no place for an instance, if there is none.
-    pub fn refusal(&self, demand: &Demand, others: &Spread) -> Option<Reason> {
-        self.plan(demand, others).err()
+    pub fn mismatch_reason(
+        &self,
+        requirements: &ResourceRequirements,
+        tracker: &ConstraintTracker,
+    ) -> Option<MismatchReason> {
+        self.plan(requirements, tracker).err()
     }
 
-    fn plan<'a>(&'a self, demand: &'a Demand, others: &Spread) -> Result<Plan<'a>, Reason> {
-        let mut plan = Plan::new(self, demand);
-        let held = demand.claim.as_ref().filter(|it| !it.is_new);
-        match held {
-            Some(claim) if !plan.hold(claim) => {
-                return Err(Reason::NoCorrespondingReservationFound);
+    fn plan<'a>(
+        &'a self,
+        requirements: &'a ResourceRequirements,
+        tracker: &ConstraintTracker,
+    ) -> Result<MatchPlan<'a>, MismatchReason> {
+        let mut plan = MatchPlan::new(self, requirements);
+        let existing = requirements.reservation.as_ref().filter(|it| !it.is_new);
+        match existing {
+            Some(reservation) if !plan.match_existing_reservation(reservation) => {
+                return Err(MismatchReason::NoCorrespondingReservationFound);
             }
-            None if self.role != demand.role || !plan.finds_anything() => {
-                return Err(Reason::UnfulfilledRole);
+            None if self.role != requirements.role || !plan.has_usable_pool() => {
+                return Err(MismatchReason::UnfulfilledRole);
             }
             _ => {}
         }
-        if self.is_far && !others.names_domains() || others.obstacle(&self.agent).is_some() {
-            return Err(Reason::UnfulfilledConstraint);
+        if self.is_remote_region && !tracker.has_fault_domain_constraint()
+            || tracker.first_violated(&self.agent).is_some()
+        {
+            return Err(MismatchReason::UnfulfilledConstraint);
         }
-        if self.is_leaving {
-            return Err(Reason::AgentMaintenance);
+        if self.is_draining {
+            return Err(MismatchReason::AgentMaintenance);
         }
-        plan.amount("cpus", demand.cpus, Reason::InsufficientCpus)?;
-        plan.amount("mem", demand.mem, Reason::InsufficientMemory)?;
-        plan.disks()?;
-        plan.amount("gpus", demand.gpus, Reason::InsufficientGpus)?;
-        plan.ports()?;
-        let wastes_gpus = self.has_gpus && demand.gpus.is_zero() && !demand.may_waste_gpus;
-        if wastes_gpus && held.is_none() {
-            return Err(Reason::DeclinedScarceResources);
+        plan.match_scalar("cpus", requirements.cpus, MismatchReason::InsufficientCpus)?;
+        plan.match_scalar("mem", requirements.mem, MismatchReason::InsufficientMemory)?;
+        plan.match_disks()?;
+        plan.match_scalar("gpus", requirements.gpus, MismatchReason::InsufficientGpus)?;
+        plan.match_ports()?;
+        let wastes_gpus =
+            self.has_gpus && requirements.gpus.is_zero() && !requirements.may_waste_gpus;
+        if wastes_gpus && existing.is_none() {
+            return Err(MismatchReason::DeclinedScarceResources);
         }
         Ok(plan)
     }
 
     /// Whose claims are here, unused.
-    pub fn owners(&self) -> Vec<Owner> {
-        let mut owners: Vec<Owner> = self
+    pub fn reservation_owners(&self) -> Vec<ReservationOwner> {
+        let mut owners: Vec<ReservationOwner> = self
             .pools
             .iter()
             .filter_map(|it| it.owner.clone())
@@ -196,10 +225,10 @@ impl Room {
 
     /// Gives back what is claimed here by one who does not need it any more, volumes and their data
     /// included: the operations for an ACCEPT, none when nothing is left.
-    pub fn release(&mut self, owner: &Owner) -> Vec<wire::offer::Operation> {
-        let is_theirs = |it: &mut Pool| it.owner.as_ref() == Some(owner);
-        let released = self.pools.extract_if(.., is_theirs);
-        let all: Resources = released.map(|it| it.left).collect();
+    pub fn release_reservation(&mut self, owner: &ReservationOwner) -> Vec<wire::offer::Operation> {
+        let is_owned = |it: &mut ResourcePool| it.owner.as_ref() == Some(owner);
+        let released = self.pools.extract_if(.., is_owned);
+        let all: Resources = released.map(|it| it.remaining).collect();
         let volumes = all.persistent_volumes().to_wire();
         let resources = all.without_volumes().to_wire();
         let mut operations = Vec::new();
@@ -221,32 +250,34 @@ impl Room {
     }
 
     /// What is left, whoever may use it: `cpus`, `mem`, `disk` or `gpus`.
-    pub fn left(&self, name: &str) -> Scalar {
-        let pools = self.pools.iter().filter(|it| &*it.left.name == name);
-        let amounts = pools.filter_map(|it| it.left.amount());
+    pub fn remaining(&self, name: &str) -> Scalar {
+        let pools = self.pools.iter().filter(|it| &*it.remaining.name == name);
+        let amounts = pools.filter_map(|it| it.remaining.amount());
         amounts.fold(Scalar::ZERO, Scalar::saturating_add)
     }
 }
 
 /// Whether the machine is, or will soon be, taken down.
-fn is_leaving(offer: &wire::Offer, terms: &Terms) -> bool {
-    let (Some(draining), Some(unavailability)) = (terms.draining, &offer.unavailability) else {
+fn is_draining(offer: &wire::Offer, context: &MatchContext) -> bool {
+    let (Some(draining_window), Some(unavailability)) =
+        (context.draining_window, &offer.unavailability)
+    else {
         return false;
     };
     let start = Timestamp(unavailability.start.nanoseconds / 1_000_000);
     let duration = unavailability.duration.map(|it| it.nanoseconds / 1_000_000);
-    let is_over = duration.is_some_and(|it| start.0.saturating_add(it) < terms.now.0);
-    terms.now.after(draining) >= start && !is_over
+    let is_over = duration.is_some_and(|it| start.0.saturating_add(it) < context.now.0);
+    context.now.after(draining_window) >= start && !is_over
 }
 
-fn hash_of(seed: u64, id: &wire::OfferId) -> u64 {
+fn hash_offer_id(seed: u64, id: &wire::OfferId) -> u64 {
     hash::bytes(seed, id.value.as_bytes())
 }
 
 /// One of the ports by chance, so that a port is not used again as soon as its task has ended: load
 /// balancers may not know yet.
-fn first_port(ports: &Ranges, draw: u64) -> u64 {
-    let mut nth = draw % ports.count().max(1);
+fn random_start_port(ports: &Ranges, random: u64) -> u64 {
+    let mut nth = random % ports.count().max(1);
     for range in ports.iter() {
         if nth < range.len() {
             return range.begin + nth;

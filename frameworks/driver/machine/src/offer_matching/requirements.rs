@@ -1,6 +1,6 @@
 //! What an instance needs of an agent.
 
-use crate::constraint::Spread;
+use crate::constraint::ConstraintTracker;
 use std::collections::BTreeSet;
 use tepui_model::{
     PersistenceId, Principal, Role, Scalar,
@@ -11,11 +11,11 @@ use tepui_model::{
 
 /// What an instance needs: the same for all of one definition, but for the claim.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Demand {
+pub struct ResourceRequirements {
     /// The role that it runs under: offers to others are not for it.
     pub role: Role,
     /// Whose resources it may use: those reserved to these roles, and with `*` what is nobody's.
-    pub accepted: BTreeSet<Role>,
+    pub accepted_roles: BTreeSet<Role>,
     /// Cores.
     pub cpus: Scalar,
     /// Megabytes of memory.
@@ -25,16 +25,16 @@ pub struct Demand {
     /// Graphics processors.
     pub gpus: Scalar,
     /// Ports of the machine, in order.
-    pub ports: Vec<Port>,
+    pub ports: Vec<PortRequest>,
     /// It may be placed where there are graphics processors that it does not need.
     pub may_waste_gpus: bool,
     /// What is kept for it alone. Without a claim it leaves alone what others have claimed.
-    pub claim: Option<Claim>,
+    pub reservation: Option<InstanceReservation>,
 }
 
 /// A port of the machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Port {
+pub enum PortRequest {
     /// None; it only has its place in the list.
     None,
     /// Any that is free.
@@ -45,35 +45,35 @@ pub enum Port {
 
 /// A reservation for one instance, which outlives its tasks.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Claim {
+pub struct InstanceReservation {
     /// Whose it is.
-    pub owner: Owner,
+    pub owner: ReservationOwner,
     /// Who reserves, where the masters know principals.
     pub principal: Option<Principal>,
     /// Its volumes.
-    pub volumes: Vec<Volume>,
+    pub volumes: Vec<VolumeRequest>,
     /// Whether it is to be made, or is there.
     pub is_new: bool,
 }
 
 /// Whose a claim is, as the labels of the reservation say.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Owner {
+pub struct ReservationOwner {
     /// The framework's id: what others of the same role have claimed is left alone.
-    pub framework: String,
+    pub framework_id: String,
     /// Names the instance.
-    pub instance: String,
+    pub instance_id: String,
 }
 
 /// A persistent volume.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Volume {
+pub struct VolumeRequest {
     /// Never used twice on an agent.
     pub id: PersistenceId,
     /// Where the task finds it.
     pub container_path: String,
     /// On which kind of disk.
-    pub disk: Disk,
+    pub disk: DiskType,
     /// Megabytes.
     pub size: Scalar,
     /// For whole disks: they may not be larger.
@@ -81,12 +81,12 @@ pub struct Volume {
     /// The disk's profile. Disks with one are for those that ask for it.
     pub profile: Option<String>,
     /// LIKE and UNLIKE about `path`, the folder of the disk, ready for use: each offer is asked.
-    pub constraints: Spread,
+    pub constraints: ConstraintTracker,
 }
 
 /// Kinds of disks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Disk {
+pub enum DiskType {
     /// The agent's own.
     #[default]
     Root,
@@ -96,11 +96,11 @@ pub enum Disk {
     Mount,
 }
 
-impl Demand {
+impl ResourceRequirements {
     /// One that needs nothing, and may use what is its role's and what is nobody's.
-    pub fn new(role: Role) -> Demand {
-        Demand {
-            accepted: [Role::star(), role.clone()].into(),
+    pub fn new(role: Role) -> ResourceRequirements {
+        ResourceRequirements {
+            accepted_roles: [Role::star(), role.clone()].into(),
             role,
             cpus: Scalar::ZERO,
             mem: Scalar::ZERO,
@@ -108,25 +108,25 @@ impl Demand {
             gpus: Scalar::ZERO,
             ports: Vec::new(),
             may_waste_gpus: false,
-            claim: None,
+            reservation: None,
         }
     }
 }
 
 /// Labels of a claim.
-const FRAMEWORK: &str = "framework_id";
-const INSTANCE: &str = "instance_id";
+const FRAMEWORK_ID_LABEL: &str = "framework_id";
+const INSTANCE_ID_LABEL: &str = "instance_id";
 
-impl Claim {
+impl InstanceReservation {
     /// As agents keep it.
-    pub(super) fn reservation(&self, role: &Role) -> Reservation {
+    pub(super) fn to_mesos_reservation(&self, role: &Role) -> Reservation {
         let label = |key: &str, value: &str| wire::Label {
             key: key.to_owned(),
             value: Some(value.to_owned()),
         };
         let labels = vec![
-            label(FRAMEWORK, &self.owner.framework),
-            label(INSTANCE, &self.owner.instance),
+            label(FRAMEWORK_ID_LABEL, &self.owner.framework_id),
+            label(INSTANCE_ID_LABEL, &self.owner.instance_id),
         ];
         Reservation {
             kind: ReservationKind::Dynamic,
@@ -137,17 +137,17 @@ impl Claim {
     }
 }
 
-impl Owner {
+impl ReservationOwner {
     /// Who has claimed what is reserved so, if anybody.
-    pub(super) fn of(reservation: &Reservation) -> Option<Owner> {
+    pub(super) fn from_reservation(reservation: &Reservation) -> Option<ReservationOwner> {
         let labels = reservation.labels.as_ref()?;
         let find = |name: &str| {
             let mut labels = labels.iter().filter(|(key, _)| *key == name);
             labels.find_map(|(_, value)| value).map(str::to_owned)
         };
-        Some(Owner {
-            framework: find(FRAMEWORK)?,
-            instance: find(INSTANCE)?,
+        Some(ReservationOwner {
+            framework_id: find(FRAMEWORK_ID_LABEL)?,
+            instance_id: find(INSTANCE_ID_LABEL)?,
         })
     }
 }

@@ -1,145 +1,162 @@
 //! `/v2/apps`: definitions, with what runs of them.
 
 use super::{
-    response::{self, Answer, Each, Under},
-    request::{Call, Outcome, deployed},
-    embed::Embed,
-    error::Error,
-    groups::now,
-    selector::Selection,
-    serialize::{self, Apps},
+    embed::EmbedOptions,
+    error::ErrorResponse,
+    groups::current_tree,
+    request::{HandlerResult, RequestContext, render_deployment},
+    response::{self, ApiResponse, LazySeq, SingleKey},
+    selector::AppFilter,
+    serialize::{self, AppRenderer},
 };
 use crate::{
-    Json, PathId,
-    command::{Change, Reply},
+    OrderedJson, PathId,
+    command::{CommandReply, RequestedChange},
 };
 use http::{StatusCode, header};
 
-pub(super) fn list(call: &Call<'_>) -> Outcome {
-    let selection = Selection::of(call)?;
-    let state = &call.view.state;
-    let shown = Apps::new(state, Embed::of_list(call), call.now);
+pub(super) fn list(ctx: &RequestContext<'_>) -> HandlerResult {
+    let filter = AppFilter::from_query(ctx)?;
+    let state = &ctx.view.state;
+    let renderer = AppRenderer::new(state, EmbedOptions::for_app_list(ctx), ctx.now);
     let apps = || {
-        let selected = state.apps.values().filter(|it| selection.takes(it));
-        selected.map(|it| shown.info(it))
+        let selected = state.apps.values().filter(|it| filter.matches(it));
+        selected.map(|it| renderer.render(it))
     };
-    Ok(response::ok(&Under("apps", Each(apps))).into())
+    Ok(response::ok(&SingleKey("apps", LazySeq(apps))).into())
 }
 
 /// One app; with `*` at the end all that are in a group, at any depth.
-pub(super) fn show(call: &Call<'_>) -> Outcome {
-    let state = &call.view.state;
-    let shown = Apps::new(state, Embed::of_one(call), call.now);
-    if let Some(group) = all_below(&call.id) {
-        known_group(call, &group)?;
-        let tree = now(state);
-        let apps = || tree.apps_within(&group).map(|it| shown.info(it));
-        return Ok(response::ok(&Under("*", Each(apps))).into());
+pub(super) fn get(ctx: &RequestContext<'_>) -> HandlerResult {
+    let state = &ctx.view.state;
+    let renderer = AppRenderer::new(state, EmbedOptions::for_single_app(ctx), ctx.now);
+    if let Some(group) = wildcard_group(&ctx.id) {
+        require_group(ctx, &group)?;
+        let tree = current_tree(state);
+        let apps = || tree.apps_within(&group).map(|it| renderer.render(it));
+        return Ok(response::ok(&SingleKey("*", LazySeq(apps))).into());
     }
-    let app = call.app()?;
-    Ok(response::ok(&Under("app", shown.info(app))).into())
+    let app = ctx.app()?;
+    Ok(response::ok(&SingleKey("app", renderer.render(app))).into())
 }
 
 /// The group of a path like `/shop/*`.
-pub(super) fn all_below(id: &PathId) -> Option<PathId> {
+pub(super) fn wildcard_group(id: &PathId) -> Option<PathId> {
     let last = id.segments().next_back();
     id.parent().filter(|_| last == Some("*"))
 }
 
 /// # Errors
 /// 404: there is no such group.
-pub(super) fn known_group(call: &Call<'_>, group: &PathId) -> Result<(), Error> {
-    match group.is_root() || call.view.state.groups.contains_key(group) {
+pub(super) fn require_group(ctx: &RequestContext<'_>, group: &PathId) -> Result<(), ErrorResponse> {
+    match group.is_root() || ctx.view.state.groups.contains_key(group) {
         true => Ok(()),
-        false => Err(Error::absent(format!("Group '{group}' does not exist"))),
+        false => Err(ErrorResponse::not_found(format!(
+            "Group '{group}' does not exist"
+        ))),
     }
 }
 
-pub(super) fn create(call: &Call<'_>) -> Outcome {
-    let base = call.location(&PathId::root());
-    call.ask(Change::Create(call.json()?), move |reply| {
-        let Reply::Deploys {
-            id, app: Some(app), ..
-        } = reply
-        else {
-            return deployed(reply);
-        };
-        let created = response::json(StatusCode::CREATED, &serialize::created(&app, id));
-        at(response::named(created, id), &base, &app.id)
-    })
+pub(super) fn create(ctx: &RequestContext<'_>) -> HandlerResult {
+    let base = ctx.location(&PathId::root());
+    ctx.submit(
+        RequestedChange::CreateApp(ctx.parse_body()?),
+        move |reply| {
+            let CommandReply::DeploymentStarted {
+                id, app: Some(app), ..
+            } = reply
+            else {
+                return render_deployment(reply);
+            };
+            let created =
+                response::json(StatusCode::CREATED, &serialize::created_app_json(&app, id));
+            with_location(response::with_deployment_id(created, id), &base, &app.id)
+        },
+    )
 }
 
 /// With the place of what was made. `base` is the place of the root.
-pub(super) fn at(answer: Answer, base: &str, id: &PathId) -> Answer {
-    let place = format!("{}{id}", base.trim_end_matches('/'));
-    response::with(answer, header::LOCATION, &place)
+pub(super) fn with_location(response: ApiResponse, base: &str, id: &PathId) -> ApiResponse {
+    let location = format!("{}{id}", base.trim_end_matches('/'));
+    response::with_header(response, header::LOCATION, &location)
 }
 
-pub(super) fn update(call: &Call<'_>) -> Outcome {
-    change_one(call, call.switch_or("partialUpdate", true), true)
+pub(super) fn update(ctx: &RequestContext<'_>) -> HandlerResult {
+    update_app(ctx, ctx.query_flag_or("partialUpdate", true), true)
 }
 
-pub(super) fn patch(call: &Call<'_>) -> Outcome {
-    change_one(call, true, false)
+pub(super) fn patch(ctx: &RequestContext<'_>) -> HandlerResult {
+    update_app(ctx, true, false)
 }
 
-fn change_one(call: &Call<'_>, partial: bool, create: bool) -> Outcome {
-    let change = Change::Update {
-        app: call.id.clone(),
-        body: call.json()?,
+fn update_app(ctx: &RequestContext<'_>, partial: bool, create: bool) -> HandlerResult {
+    let change = RequestedChange::UpdateApp {
+        app: ctx.id.clone(),
+        body: ctx.parse_body()?,
         partial,
         create,
     };
-    let (base, path) = (call.location(&PathId::root()), call.id.clone());
-    call.ask(change, move |reply| match reply {
-        Reply::Deploys {
+    let (base, path) = (ctx.location(&PathId::root()), ctx.id.clone());
+    ctx.submit(change, move |reply| match reply {
+        CommandReply::DeploymentStarted {
             id,
             version,
             created: true,
             ..
         } => {
-            let answer = response::deployment(StatusCode::CREATED, id, version);
-            at(answer, &base, &path)
+            let response = response::deployment_result(StatusCode::CREATED, id, version);
+            with_location(response, &base, &path)
         }
-        reply => deployed(reply),
+        reply => render_deployment(reply),
     })
 }
 
-pub(super) fn update_all(call: &Call<'_>) -> Outcome {
-    change_all(call, call.switch_or("partialUpdate", true), true)
+pub(super) fn update_all(ctx: &RequestContext<'_>) -> HandlerResult {
+    update_apps(ctx, ctx.query_flag_or("partialUpdate", true), true)
 }
 
-pub(super) fn patch_all(call: &Call<'_>) -> Outcome {
-    change_all(call, true, false)
+pub(super) fn patch_all(ctx: &RequestContext<'_>) -> HandlerResult {
+    update_apps(ctx, true, false)
 }
 
-fn change_all(call: &Call<'_>, partial: bool, create: bool) -> Outcome {
-    let Json::Array(apps) = call.json()? else {
-        return Err(Error::unread_field(
+fn update_apps(ctx: &RequestContext<'_>, partial: bool, create: bool) -> HandlerResult {
+    let OrderedJson::Array(apps) = ctx.parse_body()? else {
+        return Err(ErrorResponse::unparsable_field(
             "",
             "expected a list of apps: [{\"id\": ...}]",
         ));
     };
-    let change = Change::UpdateAll {
+    let change = RequestedChange::UpdateApps {
         apps,
         partial,
         create,
     };
-    call.ask(change, deployed)
+    ctx.submit(change, render_deployment)
 }
 
 /// Deployments in its way are cancelled unless the client says otherwise.
-pub(super) fn delete(call: &Call<'_>) -> Outcome {
-    let force = call.switch_or("force", true);
-    call.ask_with(force, Change::Delete(call.id.clone()), deployed)
+pub(super) fn delete(ctx: &RequestContext<'_>) -> HandlerResult {
+    let force = ctx.query_flag_or("force", true);
+    ctx.submit_with_force(
+        force,
+        RequestedChange::DeleteApp(ctx.id.clone()),
+        render_deployment,
+    )
 }
 
 /// `restart` is the name of an app here, which no app can have.
-pub(super) fn delete_restart(call: &Call<'_>) -> Outcome {
-    let force = call.switch_or("force", true);
-    call.ask_with(force, Change::Delete(call.id.join("restart")), deployed)
+pub(super) fn delete_restart(ctx: &RequestContext<'_>) -> HandlerResult {
+    let force = ctx.query_flag_or("force", true);
+    ctx.submit_with_force(
+        force,
+        RequestedChange::DeleteApp(ctx.id.join("restart")),
+        render_deployment,
+    )
 }
 
-pub(super) fn restart(call: &Call<'_>) -> Outcome {
-    call.ask(Change::Restart(call.id.clone()), deployed)
+pub(super) fn restart(ctx: &RequestContext<'_>) -> HandlerResult {
+    ctx.submit(
+        RequestedChange::RestartApp(ctx.id.clone()),
+        render_deployment,
+    )
 }

@@ -1,55 +1,63 @@
 //! `/v2/deployments`: changes on their way.
 
 use super::{
-    response::{self, Answer, Each, Text, Under},
-    request::{Call, Outcome, deployed},
-    error::Error,
-    serialize::{Readiness, instances, readiness},
+    error::ErrorResponse,
+    request::{HandlerResult, RequestContext, render_deployment},
+    response::{self, ApiResponse, AsString, LazySeq, SingleKey},
+    serialize::{ReadinessResultJson, app_instances, readiness_results},
 };
 use crate::{
     Deployment, DeploymentId, PathId, State, Version,
-    command::{Change, Reply},
-    deployment::{Action, ActionKind, Step},
+    command::{CommandReply, RequestedChange},
+    deployment::{ActionKind, DeploymentAction, DeploymentStep},
 };
 use http::StatusCode;
 use serde::{Serialize, Serializer};
 use std::collections::BTreeSet;
 
-pub(super) fn list(call: &Call<'_>) -> Outcome {
-    let state = &call.view.state;
-    let deployments = || state.deployments.values().map(|it| Info::new(state, it));
-    Ok(response::ok(&Each(deployments)).into())
+pub(super) fn list(ctx: &RequestContext<'_>) -> HandlerResult {
+    let state = &ctx.view.state;
+    let deployments = || {
+        state
+            .deployments
+            .values()
+            .map(|it| DeploymentJson::new(state, it))
+    };
+    Ok(response::ok(&LazySeq(deployments)).into())
 }
 
 /// Goes back to what was before; with `force` it only stops where it is.
-pub(super) fn cancel(call: &Call<'_>) -> Outcome {
-    let wanted = call.id.as_str().trim_start_matches('/');
-    let mut ids = call.view.state.deployments.keys();
-    let Some(id) = ids.find(|it| it.to_string().eq_ignore_ascii_case(wanted)) else {
-        let what = format!("DeploymentPlan {wanted} does not exist");
-        return Err(Error::absent(what));
+pub(super) fn cancel(ctx: &RequestContext<'_>) -> HandlerResult {
+    let requested_id = ctx.id.as_str().trim_start_matches('/');
+    let mut ids = ctx.view.state.deployments.keys();
+    let Some(id) = ids.find(|it| it.to_string().eq_ignore_ascii_case(requested_id)) else {
+        let message = format!("DeploymentPlan {requested_id} does not exist");
+        return Err(ErrorResponse::not_found(message));
     };
-    call.ask(Change::Cancel(*id), |reply| match reply {
-        Reply::Deploys { .. } => deployed(reply),
-        _ => response::empty(StatusCode::ACCEPTED),
-    })
+    ctx.submit(
+        RequestedChange::CancelDeployment(*id),
+        |reply| match reply {
+            CommandReply::DeploymentStarted { .. } => render_deployment(reply),
+            _ => response::empty(StatusCode::ACCEPTED),
+        },
+    )
 }
 
 /// What a dry run answers.
-pub(super) fn plan(steps: &[Step]) -> Answer {
-    response::ok(&Under("steps", steps))
+pub(super) fn render_plan(steps: &[DeploymentStep]) -> ApiResponse {
+    response::ok(&SingleKey("steps", steps))
 }
 
 /// A deployment as lists show it.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Info<'a> {
-    id: Text<DeploymentId>,
+struct DeploymentJson<'a> {
+    id: AsString<DeploymentId>,
     version: Version,
     affected_apps: BTreeSet<&'a PathId>,
     affected_pods: [(); 0],
-    steps: &'a [Step],
-    current_actions: Vec<Current<'a>>,
+    steps: &'a [DeploymentStep],
+    current_actions: Vec<CurrentActionJson<'a>>,
     /// From 1.
     current_step: usize,
     total_steps: usize,
@@ -57,49 +65,52 @@ struct Info<'a> {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Current<'a> {
+struct CurrentActionJson<'a> {
     #[serde(flatten)]
-    action: &'a Action,
-    readiness_check_results: Vec<Readiness<'a>>,
+    action: &'a DeploymentAction,
+    readiness_check_results: Vec<ReadinessResultJson<'a>>,
 }
 
-impl<'a> Info<'a> {
-    fn new(state: &'a State, deployment: &'a Deployment) -> Info<'a> {
-        let current = deployment.steps.get(deployment.current);
+impl<'a> DeploymentJson<'a> {
+    fn new(state: &'a State, deployment: &'a Deployment) -> DeploymentJson<'a> {
+        let current = deployment.steps.get(deployment.current_step);
         let actions = current.into_iter().flat_map(|it| &it.actions);
-        Info {
-            id: Text(deployment.id),
+        DeploymentJson {
+            id: AsString(deployment.id),
             version: deployment.version,
-            affected_apps: deployment.affected(),
+            affected_apps: deployment.affected_apps(),
             affected_pods: [],
             steps: &deployment.steps,
-            current_actions: actions.map(|it| Current::new(state, it)).collect(),
-            current_step: (deployment.current + 1).min(deployment.steps.len()),
+            current_actions: actions
+                .map(|it| CurrentActionJson::new(state, it))
+                .collect(),
+            current_step: (deployment.current_step + 1).min(deployment.steps.len()),
             total_steps: deployment.steps.len(),
         }
     }
 }
 
-impl<'a> Current<'a> {
-    fn new(state: &'a State, action: &'a Action) -> Current<'a> {
+impl<'a> CurrentActionJson<'a> {
+    fn new(state: &'a State, action: &'a DeploymentAction) -> CurrentActionJson<'a> {
         let app = state.apps.get(&action.app);
-        let results = app.map(|app| readiness(app, instances(state, &app.id)).collect());
-        Current {
+        let results =
+            app.map(|app| readiness_results(app, app_instances(state, &app.id)).collect());
+        CurrentActionJson {
             action,
             readiness_check_results: results.unwrap_or_default(),
         }
     }
 }
 
-impl Serialize for Step {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        Under("actions", &self.actions).serialize(to)
+impl Serialize for DeploymentStep {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        SingleKey("actions", &self.actions).serialize(serializer)
     }
 }
 
-impl Serialize for Action {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        to.collect_map([("action", self.kind.name()), ("app", self.app.as_str())])
+impl Serialize for DeploymentAction {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_map([("action", self.kind.name()), ("app", self.app.as_str())])
     }
 }
 

@@ -1,10 +1,10 @@
 //! What a list shows beside definitions: `embed` of the query.
 
-use super::request::Call;
+use super::request::RequestContext;
 
 /// What is added to each app.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Embed {
+pub(super) struct EmbedOptions {
     pub(super) counts: bool,
     pub(super) deployments: bool,
     pub(super) last_task_failure: bool,
@@ -13,27 +13,27 @@ pub(super) struct Embed {
     pub(super) tasks: bool,
 }
 
-impl Embed {
+impl EmbedOptions {
     /// What the query asks for, with whatever prefix or none. Unknown words mean nothing.
-    pub(super) fn of(call: &Call<'_>) -> Embed {
-        Embed::read(call.values("embed"))
+    pub(super) fn from_query(ctx: &RequestContext<'_>) -> EmbedOptions {
+        EmbedOptions::parse(ctx.query_values("embed"))
     }
 
     /// What the query of a group asks for; without any word there are groups and apps alone.
-    pub(super) fn of_group(call: &Call<'_>) -> Embed {
-        Embed::read(
-            call.values("embed")
+    pub(super) fn for_group(ctx: &RequestContext<'_>) -> EmbedOptions {
+        EmbedOptions::parse(
+            ctx.query_values("embed")
                 .filter(|it| it.starts_with("group.apps.")),
         )
     }
 
-    fn read<'a>(words: impl Iterator<Item = &'a str>) -> Embed {
-        let mut embed = Embed::default();
-        for word in words {
-            let prefix = ["group.apps.", "apps.", "app."]
+    fn parse<'a>(values: impl Iterator<Item = &'a str>) -> EmbedOptions {
+        let mut embed = EmbedOptions::default();
+        for value in values {
+            let unprefixed = ["group.apps.", "apps.", "app."]
                 .into_iter()
-                .find_map(|it| word.strip_prefix(it));
-            match prefix.unwrap_or(word) {
+                .find_map(|it| value.strip_prefix(it));
+            match unprefixed.unwrap_or(value) {
                 "counts" => embed.counts = true,
                 "deployments" => embed.deployments = true,
                 "lastTaskFailure" => embed.last_task_failure = true,
@@ -51,20 +51,20 @@ impl Embed {
     }
 
     /// What a list of apps always shows.
-    pub(super) fn of_list(call: &Call<'_>) -> Embed {
-        Embed {
+    pub(super) fn for_app_list(ctx: &RequestContext<'_>) -> EmbedOptions {
+        EmbedOptions {
             counts: true,
             deployments: true,
-            ..Embed::of(call)
+            ..EmbedOptions::from_query(ctx)
         }
     }
 
     /// What one app, or all apps below a group, always show.
-    pub(super) fn of_one(call: &Call<'_>) -> Embed {
-        Embed {
+    pub(super) fn for_single_app(ctx: &RequestContext<'_>) -> EmbedOptions {
+        EmbedOptions {
             tasks: true,
             last_task_failure: true,
-            ..Embed::of_list(call)
+            ..EmbedOptions::for_app_list(ctx)
         }
     }
 }
@@ -74,15 +74,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_have_any_prefix() {
-        let tasks = Embed {
+    fn parses_values_with_any_known_prefix() {
+        let tasks = EmbedOptions {
             tasks: true,
             deployments: true,
-            ..Embed::default()
+            ..EmbedOptions::default()
         };
-        for word in ["apps.tasks", "app.tasks", "group.apps.tasks", "tasks"] {
-            assert_eq!(Embed::read([word].into_iter()), tasks, "{word}");
+        for value in ["apps.tasks", "app.tasks", "group.apps.tasks", "tasks"] {
+            assert_eq!(EmbedOptions::parse([value].into_iter()), tasks, "{value}");
         }
-        assert_eq!(Embed::read(["apps.nothing"].into_iter()), Embed::default());
+        assert_eq!(
+            EmbedOptions::parse(["apps.nothing"].into_iter()),
+            EmbedOptions::default()
+        );
     }
 }

@@ -3,68 +3,70 @@
 //! Clients read the status and the paths of fields. Whether there are `details` follows the
 //! original: what is looked up and is not there has empty ones, what a change fails for has none.
 
-use super::response::{self, Answer};
-use crate::command::{INVALID, LOCKED, Problem, Refusal, UNREAD};
+use super::response::{self, ApiResponse};
+use crate::command::{
+    CommandRejection, FieldError, INVALID_JSON_MESSAGE, INVALID_OBJECT_MESSAGE, LOCKED_MESSAGE,
+};
 use http::StatusCode;
 use serde_json::{Value, json};
 
 /// Why there is no other answer.
 #[derive(Debug)]
-pub(super) struct Error {
+pub(super) struct ErrorResponse {
     status: StatusCode,
     body: Value,
 }
 
-impl Error {
-    pub(super) fn new(status: StatusCode, message: impl Into<String>) -> Error {
-        Error {
+impl ErrorResponse {
+    pub(super) fn new(status: StatusCode, message: impl Into<String>) -> ErrorResponse {
+        ErrorResponse {
             status,
             body: json!({ "message": message.into() }),
         }
     }
 
     /// 400: the request makes no sense.
-    pub(super) fn malformed(message: impl Into<String>) -> Error {
-        Error::new(StatusCode::BAD_REQUEST, message)
+    pub(super) fn bad_request(message: impl Into<String>) -> ErrorResponse {
+        ErrorResponse::new(StatusCode::BAD_REQUEST, message)
     }
 
     /// 404 for something that was looked up.
-    pub(super) fn absent(message: impl Into<String>) -> Error {
-        let mut error = Error::new(StatusCode::NOT_FOUND, message);
+    pub(super) fn not_found(message: impl Into<String>) -> ErrorResponse {
+        let mut error = ErrorResponse::new(StatusCode::NOT_FOUND, message);
         error.body["details"] = json!([]);
         error
     }
 
     /// 422: a text that is not what it should be.
-    pub(super) fn unclear(message: impl Into<String>) -> Error {
-        Error::new(StatusCode::UNPROCESSABLE_ENTITY, message)
+    pub(super) fn unprocessable(message: impl Into<String>) -> ErrorResponse {
+        ErrorResponse::new(StatusCode::UNPROCESSABLE_ENTITY, message)
     }
 
     /// 410: Marathon had it once.
-    pub(super) fn gone(message: impl Into<String>) -> Error {
-        Error::new(StatusCode::GONE, message)
+    pub(super) fn gone(message: impl Into<String>) -> ErrorResponse {
+        ErrorResponse::new(StatusCode::GONE, message)
     }
 
     /// 400 for a body that is no JSON.
-    pub(super) fn no_json(problem: impl Into<String>) -> Error {
-        let mut error = Error::malformed(UNREAD);
-        error.body["details"] = json!(problem.into());
+    pub(super) fn invalid_json(details: impl Into<String>) -> ErrorResponse {
+        let mut error = ErrorResponse::bad_request(INVALID_JSON_MESSAGE);
+        error.body["details"] = json!(details.into());
         error
     }
 
     /// 422 with the fields whose values do not go together.
-    pub(super) fn invalid(problems: &[Problem]) -> Error {
-        Error::fields(INVALID, problems)
+    pub(super) fn invalid_fields(field_errors: &[FieldError]) -> ErrorResponse {
+        ErrorResponse::with_field_errors(INVALID_OBJECT_MESSAGE, field_errors)
     }
 
     /// 422 with the fields that cannot be read.
-    pub(super) fn unread(problems: &[Problem]) -> Error {
-        Error::fields(UNREAD, problems)
+    pub(super) fn unparsable_fields(field_errors: &[FieldError]) -> ErrorResponse {
+        ErrorResponse::with_field_errors(INVALID_JSON_MESSAGE, field_errors)
     }
 
-    fn fields(message: &str, problems: &[Problem]) -> Error {
-        let mut error = Error::unclear(message);
-        let details = problems
+    fn with_field_errors(message: &str, field_errors: &[FieldError]) -> ErrorResponse {
+        let mut error = ErrorResponse::unprocessable(message);
+        let details = field_errors
             .iter()
             .map(|it| json!({ "path": it.path, "errors": it.errors }));
         error.body["details"] = details.collect();
@@ -72,46 +74,56 @@ impl Error {
     }
 
     /// [`Error::invalid`] for one field.
-    pub(super) fn field(path: &str, problem: impl Into<String>) -> Error {
-        Error::invalid(&[one(path, problem.into())])
+    pub(super) fn invalid_field(path: &str, message: impl Into<String>) -> ErrorResponse {
+        ErrorResponse::invalid_fields(&[field_error(path, message.into())])
     }
 
     /// [`Error::unread`] for one field.
-    pub(super) fn unread_field(path: &str, problem: impl Into<String>) -> Error {
-        Error::unread(&[one(path, problem.into())])
+    pub(super) fn unparsable_field(path: &str, message: impl Into<String>) -> ErrorResponse {
+        ErrorResponse::unparsable_fields(&[field_error(path, message.into())])
     }
 }
 
-fn one(path: &str, problem: String) -> Problem {
-    Problem {
+fn field_error(path: &str, message: String) -> FieldError {
+    FieldError {
         path: path.to_owned(),
-        errors: vec![problem],
+        errors: vec![message],
     }
 }
 
-impl From<Refusal> for Error {
-    fn from(refusal: Refusal) -> Error {
-        match refusal {
-            Refusal::Malformed(why) => Error::malformed(why),
-            Refusal::Forbidden(why) => Error::new(StatusCode::FORBIDDEN, why),
-            Refusal::Absent(what) => Error::new(StatusCode::NOT_FOUND, what),
-            Refusal::Taken(what) => Error::new(StatusCode::CONFLICT, what),
-            Refusal::Locked(deployments) => {
-                let mut error = Error::new(StatusCode::CONFLICT, LOCKED);
+impl From<CommandRejection> for ErrorResponse {
+    fn from(rejection: CommandRejection) -> ErrorResponse {
+        match rejection {
+            CommandRejection::Malformed(message) => ErrorResponse::bad_request(message),
+            CommandRejection::Forbidden(message) => {
+                ErrorResponse::new(StatusCode::FORBIDDEN, message)
+            }
+            CommandRejection::NotFound(reason) => ErrorResponse::new(StatusCode::NOT_FOUND, reason),
+            CommandRejection::AlreadyExists(reason) => {
+                ErrorResponse::new(StatusCode::CONFLICT, reason)
+            }
+            CommandRejection::Locked(deployments) => {
+                let mut error = ErrorResponse::new(StatusCode::CONFLICT, LOCKED_MESSAGE);
                 let ids = deployments.iter().map(|id| json!({ "id": id.to_string() }));
                 error.body["deployments"] = ids.collect();
                 error
             }
-            Refusal::Full(why) => Error::new(StatusCode::INSUFFICIENT_STORAGE, why),
-            Refusal::Unclear(why) => Error::unclear(why),
-            Refusal::Unread(problems) => Error::unread(&problems),
-            Refusal::Invalid(problems) => Error::invalid(&problems),
+            CommandRejection::QuotaExceeded(message) => {
+                ErrorResponse::new(StatusCode::INSUFFICIENT_STORAGE, message)
+            }
+            CommandRejection::Unprocessable(message) => ErrorResponse::unprocessable(message),
+            CommandRejection::UnparsableFields(field_errors) => {
+                ErrorResponse::unparsable_fields(&field_errors)
+            }
+            CommandRejection::InvalidFields(field_errors) => {
+                ErrorResponse::invalid_fields(&field_errors)
+            }
         }
     }
 }
 
-impl From<Error> for Answer {
-    fn from(error: Error) -> Answer {
+impl From<ErrorResponse> for ApiResponse {
+    fn from(error: ErrorResponse) -> ApiResponse {
         response::json(error.status, &error.body)
     }
 }

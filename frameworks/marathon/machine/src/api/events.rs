@@ -5,14 +5,14 @@
 //! one that it has seen (`Last-Event-ID`).
 
 use super::{
-    response::{Text, Under},
-    request::Call,
-    groups::{self, Branches, GroupInfo, Parts},
-    serialize::{Address, TaskId},
+    groups::{self, GroupEmbed, GroupIndex, GroupJson},
+    request::RequestContext,
+    response::{AsString, SingleKey},
+    serialize::{InstanceTaskId, IpAddressJson},
 };
 use crate::{
-    Deployment, DeploymentId, Instance, InstanceId, Note, PathId, State, Version,
-    definition::HealthCheck, deployment::Step, instance::Condition, event::Event,
+    Deployment, DeploymentId, Instance, InstanceId, PathId, State, TimestampedEvent, Version,
+    definition::HealthCheck, deployment::DeploymentStep, event::MarathonEvent, instance::Condition,
 };
 use serde::Serialize;
 use serde_json::Value;
@@ -20,59 +20,63 @@ use std::{collections::BTreeSet, fmt};
 use tepui_driver_machine::Timestamp;
 
 /// A sign of life, for whenever nothing else was said.
-pub const ALIVE: &[u8] = b"\r\n";
+pub const HEARTBEAT: &[u8] = b"\r\n";
 
 /// What a client wants to hear.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Filter {
+pub struct EventFilter {
     /// By name; all when empty.
     types: BTreeSet<String>,
     /// Deployments come with everything that there was and will be, as they did until Marathon 1.7.
     pub is_heavy: bool,
     /// The id of the last one that it has seen.
-    pub after: Option<String>,
+    pub last_event_id: Option<String>,
 }
 
-impl Filter {
-    pub(super) fn of(call: &Call<'_>) -> Filter {
-        let last = call.request.headers().get("last-event-id");
-        Filter {
-            types: call.values("event_type").map(str::to_owned).collect(),
-            is_heavy: match call.value("plan-format") {
+impl EventFilter {
+    pub(super) fn from_request(ctx: &RequestContext<'_>) -> EventFilter {
+        let last_event_id = ctx.request.headers().get("last-event-id");
+        EventFilter {
+            types: ctx.query_values("event_type").map(str::to_owned).collect(),
+            is_heavy: match ctx.query_value("plan-format") {
                 Some("heavy") => true,
                 Some("light") => false,
-                _ => call.server.has_heavy_events,
+                _ => ctx.server.heavy_events,
             },
-            after: last.and_then(|it| Some(it.to_str().ok()?.to_owned())),
+            last_event_id: last_event_id.and_then(|it| Some(it.to_str().ok()?.to_owned())),
         }
     }
 
     /// Whether events of this name are wanted.
-    pub fn takes(&self, name: &str) -> bool {
+    pub fn matches(&self, name: &str) -> bool {
         self.types.is_empty() || self.types.contains(name)
     }
 }
 
 /// What is written for a note. With a state, plans are heavy and that is their target; without one
 /// they are light.
-pub fn frame(id: &dyn fmt::Display, note: &Note, target: Option<&State>) -> Vec<u8> {
-    let writer = Writer {
+pub fn encode_event(
+    id: &dyn fmt::Display,
+    notification: &TimestampedEvent,
+    target: Option<&State>,
+) -> Vec<u8> {
+    let writer = FrameWriter {
         id: Some(id),
-        name: name(&note.event),
-        at: note.at,
+        name: event_type(&notification.event),
+        at: notification.timestamp,
     };
-    writer.event(&note.event, target)
+    writer.write_event(&notification.event, target)
 }
 
 /// Somebody follows from now on: the first event of its stream, and told to all others, as far as they want to
 /// hear it.
-pub fn attached(address: &str, at: Timestamp) -> Vec<u8> {
-    guest(ATTACHED, address, at)
+pub fn encode_attached(address: &str, at: Timestamp) -> Vec<u8> {
+    encode_subscriber_event(ATTACHED, address, at)
 }
 
 /// Somebody has gone.
-pub fn detached(address: &str, at: Timestamp) -> Vec<u8> {
-    guest(DETACHED, address, at)
+pub fn encode_detached(address: &str, at: Timestamp) -> Vec<u8> {
+    encode_subscriber_event(DETACHED, address, at)
 }
 
 /// The name of [`attached`].
@@ -80,37 +84,37 @@ pub const ATTACHED: &str = "event_stream_attached";
 /// The name of [`detached`].
 pub const DETACHED: &str = "event_stream_detached";
 
-fn guest(name: &'static str, remote_address: &str, at: Timestamp) -> Vec<u8> {
-    let writer = Writer { id: None, name, at };
-    writer.write(Under("remoteAddress", remote_address))
+fn encode_subscriber_event(name: &'static str, remote_address: &str, at: Timestamp) -> Vec<u8> {
+    let writer = FrameWriter { id: None, name, at };
+    writer.write(SingleKey("remoteAddress", remote_address))
 }
 
 /// The name of an event: its `eventType`.
-pub fn name(event: &Event) -> &'static str {
+pub fn event_type(event: &MarathonEvent) -> &'static str {
     match event {
-        Event::Defined(..) => "api_post_event",
-        Event::GroupChanged(..) => "group_change_success",
-        Event::GroupRefused(..) => "group_change_failed",
-        Event::StepBegins(..) => "deployment_info",
-        Event::StepDone(..) => "deployment_step_success",
-        Event::Deployed(..) => "deployment_success",
-        Event::DeploymentFailed(..) => "deployment_failed",
-        Event::Terminated(..) => "app_terminated_event",
-        Event::Status(..) => "status_update_event",
-        Event::InstanceChanged(..) => "instance_changed_event",
-        Event::HealthChanged(..) => "instance_health_changed_event",
-        Event::CheckFailed(..) => "failed_health_check_event",
-        Event::Alive(..) => "health_status_changed_event",
-        Event::CheckAdded(..) => "add_health_check_event",
-        Event::CheckRemoved(..) => "remove_health_check_event",
-        Event::UnhealthyKilled(..) => "unhealthy_instance_kill_event",
-        Event::UnknownTerminated(..) => "unknown_instance_terminated_event",
-        Event::Queued(..) => "deployment_waits",
+        MarathonEvent::ApiPost(..) => "api_post_event",
+        MarathonEvent::GroupChanged(..) => "group_change_success",
+        MarathonEvent::GroupChangeFailed(..) => "group_change_failed",
+        MarathonEvent::DeploymentStepStarted(..) => "deployment_info",
+        MarathonEvent::DeploymentStepSucceeded(..) => "deployment_step_success",
+        MarathonEvent::DeploymentSucceeded(..) => "deployment_success",
+        MarathonEvent::DeploymentFailed(..) => "deployment_failed",
+        MarathonEvent::AppTerminated(..) => "app_terminated_event",
+        MarathonEvent::StatusUpdate(..) => "status_update_event",
+        MarathonEvent::InstanceChanged(..) => "instance_changed_event",
+        MarathonEvent::InstanceHealthChanged(..) => "instance_health_changed_event",
+        MarathonEvent::HealthCheckFailed(..) => "failed_health_check_event",
+        MarathonEvent::HealthStatusChanged(..) => "health_status_changed_event",
+        MarathonEvent::HealthCheckAdded(..) => "add_health_check_event",
+        MarathonEvent::HealthCheckRemoved(..) => "remove_health_check_event",
+        MarathonEvent::UnhealthyInstanceKilled(..) => "unhealthy_instance_kill_event",
+        MarathonEvent::UnknownInstanceTerminated(..) => "unknown_instance_terminated_event",
+        MarathonEvent::DeploymentQueued(..) => "deployment_waits",
     }
 }
 
 /// Writes one event.
-struct Writer<'a> {
+struct FrameWriter<'a> {
     id: Option<&'a dyn fmt::Display>,
     name: &'static str,
     at: Timestamp,
@@ -119,99 +123,110 @@ struct Writer<'a> {
 /// An event with what all have.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Data<T> {
+struct EventEnvelope<T> {
     #[serde(flatten)]
     about: T,
     event_type: &'static str,
     timestamp: Timestamp,
 }
 
-impl Writer<'_> {
-    fn write(self, about: impl Serialize) -> Vec<u8> {
+impl FrameWriter<'_> {
+    fn write(self, payload: impl Serialize) -> Vec<u8> {
         let mut frame = Vec::with_capacity(512);
         if let Some(id) = self.id {
             frame.extend_from_slice(format!("id: {id}\r\n").as_bytes());
         }
         frame.extend_from_slice(format!("event: {}\r\ndata: ", self.name).as_bytes());
-        let data = Data {
-            about,
+        let data = EventEnvelope {
+            about: payload,
             event_type: self.name,
             timestamp: self.at,
         };
         // Into memory, with texts as keys: nothing can fail.
-        let written = serde_json::to_writer(&mut frame, &data);
-        debug_assert!(written.is_ok(), "{written:?}");
+        let result = serde_json::to_writer(&mut frame, &data);
+        debug_assert!(result.is_ok(), "{result:?}");
         frame.extend_from_slice(b"\r\n\r\n");
         frame
     }
 
-    fn event(self, event: &Event, target: Option<&State>) -> Vec<u8> {
+    fn write_event(self, event: &MarathonEvent, target: Option<&State>) -> Vec<u8> {
         match event {
-            Event::Defined(origin, app) => self.write(Defined {
+            MarathonEvent::ApiPost(origin, app) => self.write(ApiPostJson {
                 client_ip: &origin.address,
                 uri: &origin.uri,
-                app_definition: whole(app),
+                app_definition: to_json_with_integers(app),
             }),
-            Event::GroupChanged(group_id, version) => self.write(GroupChange {
+            MarathonEvent::GroupChanged(group_id, version) => self.write(GroupChangeJson {
                 group_id,
                 version: *version,
                 reason: None,
             }),
-            Event::GroupRefused(group_id, version, reason) => self.write(GroupChange {
-                group_id,
-                version: *version,
-                reason: Some(reason),
-            }),
-            Event::StepBegins(deployment, step) | Event::StepDone(deployment, step) => {
-                self.write(Progress {
-                    plan: Plan::new(deployment, target),
+            MarathonEvent::GroupChangeFailed(group_id, version, reason) => {
+                self.write(GroupChangeJson {
+                    group_id,
+                    version: *version,
+                    reason: Some(reason),
+                })
+            }
+            MarathonEvent::DeploymentStepStarted(deployment, step)
+            | MarathonEvent::DeploymentStepSucceeded(deployment, step) => {
+                self.write(DeploymentStepJson {
+                    plan: PlanJson::new(deployment, target),
                     current_step: step,
                 })
             }
-            Event::Deployed(deployment) => self.write(End {
-                id: Text(deployment.id),
-                plan: Plan::new(deployment, target),
+            MarathonEvent::DeploymentSucceeded(deployment) => self.write(DeploymentEndJson {
+                id: AsString(deployment.id),
+                plan: PlanJson::new(deployment, target),
                 reason: None,
             }),
-            Event::DeploymentFailed(deployment, reason) => self.write(End {
-                id: Text(deployment.id),
-                plan: Plan::new(deployment, target),
+            MarathonEvent::DeploymentFailed(deployment, reason) => self.write(DeploymentEndJson {
+                id: AsString(deployment.id),
+                plan: PlanJson::new(deployment, target),
                 reason: Some(reason),
             }),
-            Event::Terminated(app) | Event::CheckRemoved(app) => self.write(Under("appId", app)),
-            Event::CheckAdded(app, version, check) => self.write(Check {
-                app_id: app,
-                task_id: None,
-                version: Some(*version),
-                health_check: check,
+            MarathonEvent::AppTerminated(app) | MarathonEvent::HealthCheckRemoved(app) => {
+                self.write(SingleKey("appId", app))
+            }
+            MarathonEvent::HealthCheckAdded(app, version, check) => {
+                self.write(HealthCheckEventJson {
+                    app_id: app,
+                    task_id: None,
+                    version: Some(*version),
+                    health_check: check,
+                })
+            }
+            MarathonEvent::UnknownInstanceTerminated(id, condition) => {
+                self.write(UnknownInstanceTerminatedJson {
+                    instance_id: AsString(id),
+                    run_spec_id: &id.app,
+                    condition: condition_name(*condition),
+                })
+            }
+            MarathonEvent::DeploymentQueued(id, blockers) => self.write(DeploymentWaitsJson {
+                id: AsString(*id),
+                deployments: blockers.iter().map(|it| AsString(*it)).collect(),
             }),
-            Event::UnknownTerminated(id, condition) => self.write(Unknown {
-                instance_id: Text(id),
-                run_spec_id: &id.app,
-                condition: word(*condition),
-            }),
-            Event::Queued(id, blockers) => self.write(Waits {
-                id: Text(*id),
-                deployments: blockers.iter().map(|it| Text(*it)).collect(),
-            }),
-            Event::Status(instance, ..)
-            | Event::InstanceChanged(instance, ..)
-            | Event::HealthChanged(instance, ..)
-            | Event::CheckFailed(instance, ..)
-            | Event::Alive(instance, ..)
-            | Event::UnhealthyKilled(instance, ..) => self.of_instance(event, instance),
+            MarathonEvent::StatusUpdate(instance, ..)
+            | MarathonEvent::InstanceChanged(instance, ..)
+            | MarathonEvent::InstanceHealthChanged(instance, ..)
+            | MarathonEvent::HealthCheckFailed(instance, ..)
+            | MarathonEvent::HealthStatusChanged(instance, ..)
+            | MarathonEvent::UnhealthyInstanceKilled(instance, ..) => {
+                self.write_instance_event(event, instance)
+            }
         }
     }
 
-    fn of_instance(self, event: &Event, instance: &Instance) -> Vec<u8> {
-        let place = instance.place.as_deref();
-        let host = place.map(|it| &*it.agent.hostname);
-        let agent = place.map(|it| it.agent_id.as_str());
-        let id = Text(&instance.id);
+    fn write_instance_event(self, event: &MarathonEvent, instance: &Instance) -> Vec<u8> {
+        let placement = instance.location.as_deref();
+        let host = placement.map(|it| &*it.agent.hostname);
+        let agent = placement.map(|it| it.agent_id.as_str());
+        let id = AsString(&instance.id);
         let (app, version) = (&instance.id.app, instance.app.version);
-        let task_id = Text(TaskId(&instance.id, instance.incarnation));
+        let task_id = AsString(InstanceTaskId(&instance.id, instance.incarnation));
         match event {
-            Event::Status(_, state, message) => self.write(Status {
+            MarathonEvent::StatusUpdate(_, state, message) => self.write(StatusUpdateJson {
                 slave_id: agent,
                 task_id,
                 task_status: state,
@@ -221,32 +236,34 @@ impl Writer<'_> {
                 ip_addresses: instance
                     .addresses
                     .iter()
-                    .map(|it| Address::new(it))
+                    .map(|it| IpAddressJson::new(it))
                     .collect(),
-                ports: place.map_or(&[], |it| &it.ports),
+                ports: placement.map_or(&[], |it| &it.ports),
                 version,
             }),
-            Event::InstanceChanged(_, condition) => self.write(Changed {
+            MarathonEvent::InstanceChanged(_, condition) => self.write(InstanceChangedJson {
                 instance_id: id,
-                condition: word(*condition),
+                condition: condition_name(*condition),
                 run_spec_id: app,
                 agent_id: agent,
                 host,
                 run_spec_version: version,
             }),
-            Event::HealthChanged(_, healthy) => self.write(Healthy {
-                instance_id: id,
-                run_spec_id: app,
-                healthy: *healthy,
-                run_spec_version: version,
-            }),
-            Event::CheckFailed(_, check) => self.write(Check {
+            MarathonEvent::InstanceHealthChanged(_, healthy) => {
+                self.write(InstanceHealthChangedJson {
+                    instance_id: id,
+                    run_spec_id: app,
+                    healthy: *healthy,
+                    run_spec_version: version,
+                })
+            }
+            MarathonEvent::HealthCheckFailed(_, check) => self.write(HealthCheckEventJson {
                 app_id: app,
                 task_id: Some(id),
                 version: None,
                 health_check: check,
             }),
-            Event::UnhealthyKilled(_, reason) => self.write(Killed {
+            MarathonEvent::UnhealthyInstanceKilled(_, reason) => self.write(UnhealthyKillJson {
                 app_id: app,
                 task_id,
                 instance_id: id,
@@ -255,20 +272,20 @@ impl Writer<'_> {
                 host,
                 slave_id: agent,
             }),
-            Event::Alive(_, alive) => self.write(Alive {
+            MarathonEvent::HealthStatusChanged(_, alive) => self.write(HealthStatusChangedJson {
                 app_id: app,
                 instance_id: id,
                 version,
                 alive: *alive,
             }),
-            _ => self.write(Under("instanceId", id)),
+            _ => self.write(SingleKey("instanceId", id)),
         }
     }
 }
 
 /// Definitions in events have `16` where answers have `16.0`.
-fn whole(definition: impl Serialize) -> Value {
-    fn shorten(value: &mut Value) {
+fn to_json_with_integers(definition: impl Serialize) -> Value {
+    fn convert_to_integers(value: &mut Value) {
         match value {
             Value::Number(number) => {
                 let number = number.as_f64().filter(|it| it.fract() == 0.0);
@@ -277,25 +294,25 @@ fn whole(definition: impl Serialize) -> Value {
                     *value = (number as i64).into();
                 }
             }
-            Value::Array(items) => items.iter_mut().for_each(shorten),
-            Value::Object(fields) => fields.values_mut().for_each(shorten),
+            Value::Array(items) => items.iter_mut().for_each(convert_to_integers),
+            Value::Object(fields) => fields.values_mut().for_each(convert_to_integers),
             _ => {}
         }
     }
     // Its keys are texts: nothing can fail.
     let mut value = serde_json::to_value(definition).unwrap_or_default();
-    shorten(&mut value);
+    convert_to_integers(&mut value);
     value
 }
 
 /// As Marathon calls it, which is as we do.
-fn word(condition: Condition) -> String {
+fn condition_name(condition: Condition) -> String {
     format!("{condition:?}")
 }
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Defined<'a> {
+struct ApiPostJson<'a> {
     client_ip: &'a str,
     uri: &'a str,
     app_definition: Value,
@@ -303,7 +320,7 @@ struct Defined<'a> {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct GroupChange<'a> {
+struct GroupChangeJson<'a> {
     group_id: &'a PathId,
     version: Version,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -312,55 +329,57 @@ struct GroupChange<'a> {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Progress<'a> {
-    plan: Plan<'a>,
-    current_step: &'a Step,
+struct DeploymentStepJson<'a> {
+    plan: PlanJson<'a>,
+    current_step: &'a DeploymentStep,
 }
 
 #[derive(Serialize)]
-struct End<'a> {
-    id: Text<DeploymentId>,
-    plan: Plan<'a>,
+struct DeploymentEndJson<'a> {
+    id: AsString<DeploymentId>,
+    plan: PlanJson<'a>,
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<&'a str>,
 }
 
 #[derive(Serialize)]
-struct Waits {
-    id: Text<DeploymentId>,
-    deployments: Vec<Text<DeploymentId>>,
+struct DeploymentWaitsJson {
+    id: AsString<DeploymentId>,
+    deployments: Vec<AsString<DeploymentId>>,
 }
 
 /// A deployment, light or heavy.
 #[derive(Serialize)]
-struct Plan<'a> {
-    id: Text<DeploymentId>,
+struct PlanJson<'a> {
+    id: AsString<DeploymentId>,
     #[serde(skip_serializing_if = "Option::is_none")]
     original: Option<Value>,
     #[serde(skip_serializing_if = "Option::is_none")]
     target: Option<Value>,
-    steps: &'a [Step],
+    steps: &'a [DeploymentStep],
     version: Version,
 }
 
-impl<'a> Plan<'a> {
-    fn new(deployment: &'a Deployment, target: Option<&State>) -> Plan<'a> {
+impl<'a> PlanJson<'a> {
+    fn new(deployment: &'a Deployment, target: Option<&State>) -> PlanJson<'a> {
         // What is not known any more is the same as it is now.
-        let root = |state: &State, version| {
-            let tree = state.at(version).unwrap_or_else(|| groups::now(state));
-            let branches = Branches::new(&tree, version, Parts::ALL);
-            let root: GroupInfo<'_, _> = branches.group(&PathId::root(), &|app| app);
-            whole(root)
+        let root_group = |state: &State, version| {
+            let tree = state
+                .root_group_at(version)
+                .unwrap_or_else(|| groups::current_tree(state));
+            let index = GroupIndex::new(&tree, version, GroupEmbed::ALL);
+            let root_group: GroupJson<'_, _> = index.to_json(&PathId::root(), &|app| app);
+            to_json_with_integers(root_group)
         };
-        let before = |state: &State| {
+        let previous_version = |state: &State| {
             let changes = state.history.changes.keys();
             let earlier = changes.rev().find(|it| **it < deployment.version);
             earlier.copied().unwrap_or(deployment.version)
         };
-        Plan {
-            id: Text(deployment.id),
-            original: target.map(|it| root(it, before(it))),
-            target: target.map(|it| root(it, deployment.version)),
+        PlanJson {
+            id: AsString(deployment.id),
+            original: target.map(|it| root_group(it, previous_version(it))),
+            target: target.map(|it| root_group(it, deployment.version)),
             steps: &deployment.steps,
             version: deployment.version,
         }
@@ -369,22 +388,22 @@ impl<'a> Plan<'a> {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Status<'a> {
+struct StatusUpdateJson<'a> {
     slave_id: Option<&'a str>,
-    task_id: Text<TaskId<'a>>,
+    task_id: AsString<InstanceTaskId<'a>>,
     task_status: &'a str,
     message: &'a str,
     app_id: &'a PathId,
     host: Option<&'a str>,
-    ip_addresses: Vec<Address<'a>>,
+    ip_addresses: Vec<IpAddressJson<'a>>,
     ports: &'a [u16],
     version: Version,
 }
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Changed<'a> {
-    instance_id: Text<&'a InstanceId>,
+struct InstanceChangedJson<'a> {
+    instance_id: AsString<&'a InstanceId>,
     condition: String,
     run_spec_id: &'a PathId,
     agent_id: Option<&'a str>,
@@ -394,8 +413,8 @@ struct Changed<'a> {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Healthy<'a> {
-    instance_id: Text<&'a InstanceId>,
+struct InstanceHealthChangedJson<'a> {
+    instance_id: AsString<&'a InstanceId>,
     run_spec_id: &'a PathId,
     healthy: Option<bool>,
     run_spec_version: Version,
@@ -403,8 +422,8 @@ struct Healthy<'a> {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Unknown<'a> {
-    instance_id: Text<&'a InstanceId>,
+struct UnknownInstanceTerminatedJson<'a> {
+    instance_id: AsString<&'a InstanceId>,
     run_spec_id: &'a PathId,
     condition: String,
 }
@@ -412,10 +431,10 @@ struct Unknown<'a> {
 /// Since Marathon 1.5 `taskId` is the instance's id.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Check<'a> {
+struct HealthCheckEventJson<'a> {
     app_id: &'a PathId,
     #[serde(skip_serializing_if = "Option::is_none")]
-    task_id: Option<Text<&'a InstanceId>>,
+    task_id: Option<AsString<&'a InstanceId>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     version: Option<Version>,
     health_check: &'a HealthCheck,
@@ -423,10 +442,10 @@ struct Check<'a> {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Killed<'a> {
+struct UnhealthyKillJson<'a> {
     app_id: &'a PathId,
-    task_id: Text<TaskId<'a>>,
-    instance_id: Text<&'a InstanceId>,
+    task_id: AsString<InstanceTaskId<'a>>,
+    instance_id: AsString<&'a InstanceId>,
     version: Version,
     reason: &'a str,
     host: Option<&'a str>,
@@ -435,9 +454,9 @@ struct Killed<'a> {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Alive<'a> {
+struct HealthStatusChangedJson<'a> {
     app_id: &'a PathId,
-    instance_id: Text<&'a InstanceId>,
+    instance_id: AsString<&'a InstanceId>,
     version: Version,
     alive: bool,
 }

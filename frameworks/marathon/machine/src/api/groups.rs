@@ -1,116 +1,120 @@
 //! `/v2/groups`: the tree of apps.
 
 use super::{
-    response::{self, Each},
-    apps::{at, known_group},
-    request::{Call, Outcome, deployed},
-    embed::Embed,
-    error::Error,
-    serialize::Apps,
+    apps::{require_group, with_location},
+    embed::EmbedOptions,
+    error::ErrorResponse,
+    request::{HandlerResult, RequestContext, render_deployment},
+    response::{self, LazySeq},
+    serialize::AppRenderer,
 };
 use crate::{
-    App, Json, PathId, State, Version,
-    command::{Change, Reply},
+    App, OrderedJson, PathId, State, Version,
+    command::{CommandReply, RequestedChange},
     path,
-    state::Tree,
+    state::RootGroup,
 };
 use http::StatusCode;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
 /// All that is defined now.
-pub(super) fn now(state: &State) -> Tree {
-    Tree {
+pub(super) fn current_tree(state: &State) -> RootGroup {
+    RootGroup {
         groups: state.groups.clone(),
         apps: state.apps.clone(),
     }
 }
 
 /// A group; or what the end of its path names: `apps`, `versions`, `versions/VERSION`.
-pub(super) fn show(call: &Call<'_>) -> Outcome {
-    let segments: Vec<&str> = call.id.segments().collect();
+pub(super) fn get(ctx: &RequestContext<'_>) -> HandlerResult {
+    let segments: Vec<&str> = ctx.id.segments().collect();
     match segments.as_slice() {
-        [group @ .., "apps"] => apps(call, &path_of(group)),
-        [group @ .., "versions"] => versions(call, &path_of(group)),
-        [group @ .., "versions", version] => former(call, &path_of(group), version),
-        _ => group(call),
+        [group @ .., "apps"] => list_apps(ctx, &path_from_segments(group)),
+        [group @ .., "versions"] => list_versions(ctx, &path_from_segments(group)),
+        [group @ .., "versions", version] => get_version(ctx, &path_from_segments(group), version),
+        _ => get_group(ctx),
     }
 }
 
-fn path_of(segments: &[&str]) -> PathId {
+fn path_from_segments(segments: &[&str]) -> PathId {
     PathId::resolve(&segments.join("/"), &PathId::root())
 }
 
-fn group(call: &Call<'_>) -> Outcome {
-    known_group(call, &call.id)?;
-    let state = &call.view.state;
-    let shown = Apps::new(state, Embed::of_group(call), call.now);
-    let tree = now(state);
-    let branches = Branches::new(&tree, state.version, Parts::of(call));
-    Ok(response::ok(&branches.group(&call.id, &|app| shown.info(app))).into())
+fn get_group(ctx: &RequestContext<'_>) -> HandlerResult {
+    require_group(ctx, &ctx.id)?;
+    let state = &ctx.view.state;
+    let renderer = AppRenderer::new(state, EmbedOptions::for_group(ctx), ctx.now);
+    let tree = current_tree(state);
+    let index = GroupIndex::new(&tree, state.version, GroupEmbed::from_query(ctx));
+    Ok(response::ok(&index.to_json(&ctx.id, &|app| renderer.render(app))).into())
 }
 
 /// All apps in a group; none where there is no group.
-fn apps(call: &Call<'_>, group: &PathId) -> Outcome {
-    let state = &call.view.state;
-    let shown = Apps::new(state, Embed::of_group(call), call.now);
-    let tree = now(state);
-    let apps = || tree.apps_within(group).map(|it| shown.info(it));
-    Ok(response::ok(&Each(apps)).into())
+fn list_apps(ctx: &RequestContext<'_>, group: &PathId) -> HandlerResult {
+    let state = &ctx.view.state;
+    let renderer = AppRenderer::new(state, EmbedOptions::for_group(ctx), ctx.now);
+    let tree = current_tree(state);
+    let apps = || tree.apps_within(group).map(|it| renderer.render(it));
+    Ok(response::ok(&LazySeq(apps)).into())
 }
 
 /// Versions of the root in which there was this group.
-fn versions(call: &Call<'_>, group: &PathId) -> Outcome {
-    known_group(call, group)?;
-    let mut was_there = true;
-    let versions = call.view.state.history.changes.iter().rev();
+fn list_versions(ctx: &RequestContext<'_>, group: &PathId) -> HandlerResult {
+    require_group(ctx, group)?;
+    let mut existed = true;
+    let versions = ctx.view.state.history.changes.iter().rev();
     let versions = versions.filter_map(|(version, changes)| {
-        let is_there = was_there;
+        let exists = existed;
         if let Some(change) = changes.groups.get(group).filter(|_| !group.is_root()) {
-            was_there = change.from.is_some();
+            existed = change.from.is_some();
         }
-        is_there.then_some(version)
+        exists.then_some(version)
     });
     Ok(response::ok(&versions.collect::<Vec<_>>()).into())
 }
 
 /// A group as it was.
-fn former(call: &Call<'_>, group: &PathId, version: &str) -> Outcome {
+fn get_version(ctx: &RequestContext<'_>, group: &PathId, version: &str) -> HandlerResult {
     let version = version.parse::<Version>();
-    let version = version.map_err(|error| Error::unclear(error.to_string()))?;
-    let absent = || {
-        Error::absent(format!(
+    let version = version.map_err(|error| ErrorResponse::unprocessable(error.to_string()))?;
+    let not_found = || {
+        ErrorResponse::not_found(format!(
             "Group '{group}' does not exist in version {version}"
         ))
     };
-    let tree = call.view.state.at(version).ok_or_else(absent)?;
+    let tree = ctx
+        .view
+        .state
+        .root_group_at(version)
+        .ok_or_else(not_found)?;
     if !group.is_root() && !tree.groups.contains_key(group) {
-        return Err(absent());
+        return Err(not_found());
     }
-    let branches = Branches::new(&tree, version, Parts::of(call));
-    Ok(response::ok(&branches.group(group, &|app| app)).into())
+    let index = GroupIndex::new(&tree, version, GroupEmbed::from_query(ctx));
+    Ok(response::ok(&index.to_json(group, &|app| app)).into())
 }
 
 /// What `embed` wants of groups.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Parts {
+pub(super) struct GroupEmbed {
     apps: bool,
     groups: bool,
 }
 
-impl Parts {
+impl GroupEmbed {
     /// Everything.
-    pub(super) const ALL: Parts = Parts {
+    pub(super) const ALL: GroupEmbed = GroupEmbed {
         apps: true,
         groups: true,
     };
 
     /// All without a word.
-    fn of(call: &Call<'_>) -> Parts {
-        let has = |word| call.values("embed").any(|it| it == word);
-        match call.value("embed") {
-            None => Parts::ALL,
-            Some(_) => Parts {
+    fn from_query(ctx: &RequestContext<'_>) -> GroupEmbed {
+        let has = |value| ctx.query_values("embed").any(|it| it == value);
+        match ctx.query_value("embed") {
+            None => GroupEmbed::ALL,
+            Some(_) => GroupEmbed {
                 apps: has("group.apps"),
                 groups: has("group.groups"),
             },
@@ -119,8 +123,8 @@ impl Parts {
 }
 
 /// Groups and apps by the group that they are in.
-pub(super) struct Branches<'a> {
-    tree: &'a Tree,
+pub(super) struct GroupIndex<'a> {
+    tree: &'a RootGroup,
     version: Version,
     groups: BTreeMap<PathId, Vec<&'a PathId>>,
     apps: BTreeMap<PathId, Vec<&'a App>>,
@@ -129,50 +133,54 @@ pub(super) struct Branches<'a> {
 /// A group with what is in it.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct GroupInfo<'a, A> {
+pub(super) struct GroupJson<'a, A> {
     id: PathId,
     apps: Vec<A>,
     pods: [(); 0],
-    groups: Vec<GroupInfo<'a, A>>,
+    groups: Vec<GroupJson<'a, A>>,
     dependencies: Vec<&'a PathId>,
     version: Version,
     #[serde(skip_serializing_if = "Option::is_none")]
     enforce_role: Option<bool>,
 }
 
-impl<'a> Branches<'a> {
+impl<'a> GroupIndex<'a> {
     /// `version` is that of the tree, and so of every group in it.
-    pub(super) fn new(tree: &'a Tree, version: Version, parts: Parts) -> Branches<'a> {
-        let mut branches = Branches {
+    pub(super) fn new(tree: &'a RootGroup, version: Version, embed: GroupEmbed) -> GroupIndex<'a> {
+        let mut index = GroupIndex {
             tree,
             version,
             groups: BTreeMap::new(),
             apps: BTreeMap::new(),
         };
-        for id in tree.groups.keys().filter(|_| parts.groups) {
+        for id in tree.groups.keys().filter(|_| embed.groups) {
             if let Some(parent) = id.parent() {
-                branches.groups.entry(parent).or_default().push(id);
+                index.groups.entry(parent).or_default().push(id);
             }
         }
-        for (id, app) in tree.apps.iter().filter(|_| parts.apps) {
+        for (id, app) in tree.apps.iter().filter(|_| embed.apps) {
             if let Some(parent) = id.parent() {
-                branches.apps.entry(parent).or_default().push(app);
+                index.apps.entry(parent).or_default().push(app);
             }
         }
-        branches
+        index
     }
 
     /// One of the groups.
-    pub(super) fn group<A>(&self, id: &PathId, show: &dyn Fn(&'a App) -> A) -> GroupInfo<'a, A> {
+    pub(super) fn to_json<A>(
+        &self,
+        id: &PathId,
+        render_app: &dyn Fn(&'a App) -> A,
+    ) -> GroupJson<'a, A> {
         let group = self.tree.groups.get(id);
         let apps = self.apps.get(id).into_iter().flatten();
         let groups = self.groups.get(id).into_iter().flatten();
         let dependencies = group.into_iter().flat_map(|it| &it.dependencies);
-        GroupInfo {
+        GroupJson {
             id: id.clone(),
-            apps: apps.map(|it| show(it)).collect(),
+            apps: apps.map(|it| render_app(it)).collect(),
             pods: [],
-            groups: groups.map(|it| self.group(it, show)).collect(),
+            groups: groups.map(|it| self.to_json(it, render_app)).collect(),
             dependencies: dependencies.collect(),
             version: self.version,
             enforce_role: group.and_then(|it| it.enforce_role),
@@ -184,57 +192,66 @@ impl<'a> Branches<'a> {
 ///
 /// # Errors
 /// It cannot.
-fn check_path(call: &Call<'_>) -> Result<(), Error> {
-    match path::is_group(&call.id) {
+fn validate_path(ctx: &RequestContext<'_>) -> Result<(), ErrorResponse> {
+    match path::is_valid_group_id(&ctx.id) {
         true => Ok(()),
-        false => Err(Error::field(
+        false => Err(ErrorResponse::invalid_field(
             "/",
-            format!("'{}' cannot be the path of a group", call.id),
+            format!("'{}' cannot be the path of a group", ctx.id),
         )),
     }
 }
 
-pub(super) fn create(call: &Call<'_>) -> Outcome {
-    check_path(call)?;
-    let body = call.json()?;
-    let path = named(&call.id, &body);
-    let base = call.location(&PathId::root());
-    call.ask(
-        Change::CreateGroup(call.id.clone(), body),
+pub(super) fn create(ctx: &RequestContext<'_>) -> HandlerResult {
+    validate_path(ctx)?;
+    let body = ctx.parse_body()?;
+    let path = resolve_body_id(&ctx.id, &body);
+    let base = ctx.location(&PathId::root());
+    ctx.submit(
+        RequestedChange::CreateGroup(ctx.id.clone(), body),
         move |reply| match reply {
-            Reply::Deploys { id, version, .. } => {
-                let answer = response::deployment(StatusCode::CREATED, id, version);
-                at(answer, &base, &path)
+            CommandReply::DeploymentStarted { id, version, .. } => {
+                let response = response::deployment_result(StatusCode::CREATED, id, version);
+                with_location(response, &base, &path)
             }
-            reply => deployed(reply),
+            reply => render_deployment(reply),
         },
     )
 }
 
 /// The group that a body means when it is sent to another one.
-fn named(to: &PathId, body: &Json) -> PathId {
-    let id = body.get("id").and_then(Json::as_str);
-    id.map_or_else(|| to.clone(), |id| PathId::resolve(id, to))
+fn resolve_body_id(base: &PathId, body: &OrderedJson) -> PathId {
+    let id = body.get("id").and_then(OrderedJson::as_str);
+    id.map_or_else(|| base.clone(), |id| PathId::resolve(id, base))
 }
 
-pub(super) fn update(call: &Call<'_>) -> Outcome {
-    check_path(call)?;
-    call.ask(Change::UpdateGroup(call.id.clone(), call.json()?), deployed)
+pub(super) fn update(ctx: &RequestContext<'_>) -> HandlerResult {
+    validate_path(ctx)?;
+    ctx.submit(
+        RequestedChange::UpdateGroup(ctx.id.clone(), ctx.parse_body()?),
+        render_deployment,
+    )
 }
 
-pub(super) fn patch(call: &Call<'_>) -> Outcome {
-    let body: Json = call.json()?;
-    let enforces = body.get("enforceRole");
-    let is_clear = matches!(enforces, None | Some(Json::Null | Json::Bool(_)));
+pub(super) fn patch(ctx: &RequestContext<'_>) -> HandlerResult {
+    let body: OrderedJson = ctx.parse_body()?;
+    let enforce_role = body.get("enforceRole");
+    let is_well_formed = matches!(
+        enforce_role,
+        None | Some(OrderedJson::Null | OrderedJson::Bool(_))
+    );
     // Of other groups it is refused, whether they are there or not.
-    if is_clear && call.id.segments().count() == 1 {
-        known_group(call, &call.id)?;
+    if is_well_formed && ctx.id.segments().count() == 1 {
+        require_group(ctx, &ctx.id)?;
     }
-    call.ask(Change::PatchGroup(call.id.clone(), body), |_| {
+    ctx.submit(RequestedChange::PatchGroup(ctx.id.clone(), body), |_| {
         response::empty(StatusCode::OK)
     })
 }
 
-pub(super) fn delete(call: &Call<'_>) -> Outcome {
-    call.ask(Change::DeleteGroup(call.id.clone()), deployed)
+pub(super) fn delete(ctx: &RequestContext<'_>) -> HandlerResult {
+    ctx.submit(
+        RequestedChange::DeleteGroup(ctx.id.clone()),
+        render_deployment,
+    )
 }

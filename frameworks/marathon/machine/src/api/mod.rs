@@ -7,10 +7,7 @@
 //! `apps`, `tasks`, `groups`, `deployments`, `queue` ... `shown` writes apps and tasks the same way
 //! in all of them.
 
-mod response;
 mod apps;
-pub mod ui_stream;
-mod request;
 mod deployments;
 mod embed;
 mod error;
@@ -19,21 +16,24 @@ mod groups;
 mod offers;
 mod pods;
 mod queue;
+mod request;
+mod response;
 mod routes;
 mod secrets;
 mod selector;
-mod server;
 mod serialize;
+mod server;
 mod tasks;
+pub mod ui_stream;
 mod versions;
 
-pub use response::Answer;
+pub use response::ApiResponse;
 
-use crate::{Ask, Reply, state::View};
+use crate::{CommandReply, MarathonCommand, state::SchedulerView};
 use bytes::Bytes;
-use request::{Call, takes};
-use error::Error;
+use error::ErrorResponse;
 use http::{Method, StatusCode, header};
+use request::{RequestContext, matches_media_type};
 use serde_json::Value;
 use std::{collections::BTreeMap, time::Duration};
 use tepui_driver_machine::Timestamp;
@@ -43,7 +43,7 @@ pub const VERSION: &str = "1.11.26";
 
 /// What answers say of the process that the machine does not know: how it was started.
 #[derive(Clone, Debug, Default)]
-pub struct Server {
+pub struct ServerInfo {
     /// Which version of ours it is.
     pub build: String,
     /// Every flag that has a value, without secrets.
@@ -51,16 +51,16 @@ pub struct Server {
     /// `marathon_config`, `zookeeper_config` and `http_config` of `/v2/info`.
     pub config: Value,
     /// `--deprecated_features=text_plain_tasks`
-    pub has_text_tasks: bool,
+    pub plain_text_tasks: bool,
     /// `--deprecated_features=api_heavy_events`: plans are heavy unless a client says otherwise.
-    pub has_heavy_events: bool,
+    pub heavy_events: bool,
 }
 
 /// What there is, at one moment.
 #[derive(Clone, Debug, Default)]
-pub struct Present {
+pub struct ApiSnapshot {
     /// What is stored, and what waits.
-    pub view: View,
+    pub view: SchedulerView,
     /// `host:port` of the leader; `None` while there is none.
     pub leader: Option<String>,
     /// The time.
@@ -69,7 +69,7 @@ pub struct Present {
 
 /// Who sends a request, and over what.
 #[derive(Clone, Debug, Default)]
-pub struct Client {
+pub struct ClientInfo {
     /// Its address, without a port.
     pub address: String,
     /// Who it is, where accounts are needed.
@@ -79,33 +79,33 @@ pub struct Client {
 }
 
 /// What is to be done with a request.
-pub enum Handled {
+pub enum ApiAction {
     /// This is its answer.
-    Answer(Answer),
+    Respond(ApiResponse),
     /// The machine decides.
-    Ask(Box<Ask>, Then),
+    Submit(Box<MarathonCommand>, ReplyRenderer),
     /// What happens is told until the client goes away.
-    Events(events::Filter),
+    StreamEvents(events::EventFilter),
     /// Only the process can do it.
-    Process(Process),
+    RunInShell(ShellAction),
 }
 
 /// Makes the answer of a reply.
-pub type Then = Box<dyn FnOnce(Reply) -> Answer + Send>;
+pub type ReplyRenderer = Box<dyn FnOnce(CommandReply) -> ApiResponse + Send>;
 
 /// What only the process can do.
 #[derive(Debug)]
-pub enum Process {
+pub enum ShellAction {
     /// Says what is logged.
-    Loggers,
+    ListLoggers,
     /// Logs from this level on.
-    Log {
+    SetLogLevel {
         /// `trace`, `debug`, `info`, `warn` or `error`.
         level: String,
         /// Then it is again as it was.
-        period: Option<Duration>,
+        duration: Option<Duration>,
         /// When that is done.
-        answer: Answer,
+        response: ApiResponse,
     },
     /// Shows metrics as JSON.
     Metrics,
@@ -114,23 +114,23 @@ pub enum Process {
     /// Has somebody else lead, once the answer has left.
     Abdicate {
         /// For who asked for that.
-        answer: Answer,
+        response: ApiResponse,
     },
 }
 
-impl From<Answer> for Handled {
-    fn from(answer: Answer) -> Handled {
-        Handled::Answer(answer)
+impl From<ApiResponse> for ApiAction {
+    fn from(response: ApiResponse) -> ApiAction {
+        ApiAction::Respond(response)
     }
 }
 
 /// Decides what is to be done with a request. A body for HEAD is left to whoever sends the answer.
 pub fn handle(
-    server: &Server,
-    present: &Present,
-    client: &Client,
+    server: &ServerInfo,
+    snapshot: &ApiSnapshot,
+    client: &ClientInfo,
     request: &http::Request<Bytes>,
-) -> Handled {
+) -> ApiAction {
     let path = request.uri().path();
     let decoded: Vec<_> = path
         .split('/')
@@ -138,55 +138,61 @@ pub fn handle(
         .map(|it| percent_encoding::percent_decode_str(it).decode_utf8_lossy())
         .collect();
     let segments: Vec<&str> = decoded.iter().map(|it| &**it).collect();
-    let Some((route, id, last)) = routes::find(&segments) else {
-        let error = Error::new(StatusCode::NOT_FOUND, format!("URI not found: {path}"));
-        return Handled::Answer(error.into());
+    let Some((route, id, path_param)) = routes::find(&segments) else {
+        let error = ErrorResponse::new(StatusCode::NOT_FOUND, format!("URI not found: {path}"));
+        return ApiAction::Respond(error.into());
     };
     if request.method() == Method::OPTIONS {
-        let answer = response::with(
+        let response = response::with_header(
             response::empty(StatusCode::OK),
             header::ALLOW,
-            &route.allowed(),
+            &route.allow_header(),
         );
-        return response::with(answer, header::CONTENT_TYPE, "application/json").into();
+        return response::with_header(response, header::CONTENT_TYPE, "application/json").into();
     }
     let query = request.uri().query().unwrap_or_default();
-    let call = Call {
-        view: &present.view,
+    let ctx = RequestContext {
+        view: &snapshot.view,
         server,
-        leader: present.leader.as_deref(),
-        now: present.now,
+        leader: snapshot.leader.as_deref(),
+        now: snapshot.now,
         client,
         request,
         id,
-        last,
+        path_param,
         query: form_urlencoded::parse(query.as_bytes())
             .into_owned()
             .collect(),
     };
-    let handled = fit(route, request).and_then(|handler| handler(&call));
-    handled.unwrap_or_else(|error| Handled::Answer(error.into()))
+    let result = select_handler(route, request).and_then(|handler| handler(&ctx));
+    result.unwrap_or_else(|error| ApiAction::Respond(error.into()))
 }
 
 /// Who answers.
 ///
 /// # Errors
 /// 405, 415 and 406: nobody does so, of this, or in a way that the client understands.
-fn fit(route: &routes::Route, request: &http::Request<Bytes>) -> Result<routes::Handler, Error> {
+fn select_handler(
+    route: &routes::Route,
+    request: &http::Request<Bytes>,
+) -> Result<routes::Handler, ErrorResponse> {
     let (method, headers) = (request.method().as_str(), request.headers());
     let Some(handler) = route.handler(method) else {
-        let message = format!("expected one of {}, and not {method}", route.allowed());
-        return Err(Error::new(StatusCode::METHOD_NOT_ALLOWED, message));
+        let message = format!("expected one of {}, and not {method}", route.allow_header());
+        return Err(ErrorResponse::new(StatusCode::METHOD_NOT_ALLOWED, message));
     };
     let json = "application/json";
     // Also of a GET, which has no body.
-    if route.only_json && !takes(headers, header::CONTENT_TYPE, json) {
+    if route.consumes_json && !matches_media_type(headers, header::CONTENT_TYPE, json) {
         let message = "expected a body of Content-Type application/json";
-        return Err(Error::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, message));
+        return Err(ErrorResponse::new(
+            StatusCode::UNSUPPORTED_MEDIA_TYPE,
+            message,
+        ));
     }
-    if route.makes_json && !takes(headers, header::ACCEPT, json) {
+    if route.produces_json && !matches_media_type(headers, header::ACCEPT, json) {
         let message = "the answer is application/json";
-        return Err(Error::new(StatusCode::NOT_ACCEPTABLE, message));
+        return Err(ErrorResponse::new(StatusCode::NOT_ACCEPTABLE, message));
     }
     Ok(handler)
 }

@@ -1,31 +1,31 @@
 //! `/v2/pods`: there are none, since agents do not know groups of tasks yet.
 
 use super::{
+    error::ErrorResponse,
+    request::{HandlerResult, RequestContext},
     response,
-    request::{Call, Outcome},
-    error::Error,
 };
 
 /// Also what is at `/v2/pods::status`.
-pub(super) fn list(_: &Call<'_>) -> Outcome {
+pub(super) fn list(_: &RequestContext<'_>) -> HandlerResult {
     Ok(response::ok(&[(); 0]).into())
 }
 
-pub(super) fn show(call: &Call<'_>) -> Outcome {
-    let id = call.id.as_str();
+pub(super) fn get(ctx: &RequestContext<'_>) -> HandlerResult {
+    let id = ctx.id.as_str();
     match id.split_once("::") {
-        Some(("/", _)) => list(call),
-        Some((id, _)) => Err(absent(id)),
-        None => Err(absent(id)),
+        Some(("/", _)) => list(ctx),
+        Some((id, _)) => Err(pod_not_found(id)),
+        None => Err(pod_not_found(id)),
     }
 }
 
-fn absent(id: &str) -> Error {
-    Error::absent(format!("Pod '{id}' does not exist"))
+fn pod_not_found(id: &str) -> ErrorResponse {
+    ErrorResponse::not_found(format!("Pod '{id}' does not exist"))
 }
 
-pub(super) fn refuse(_: &Call<'_>) -> Outcome {
-    Err(Error::field(
+pub(super) fn reject_unsupported(_: &RequestContext<'_>) -> HandlerResult {
+    Err(ErrorResponse::invalid_field(
         "/",
         "pods are not supported yet: give each container an app of its own, in one group",
     ))

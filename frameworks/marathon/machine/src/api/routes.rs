@@ -1,13 +1,13 @@
 //! Paths, what may be done there, and who answers.
 
 use super::{
-    apps, request::Call, request::Outcome, deployments, groups, pods, queue, secrets, server, tasks,
-    versions,
+    apps, deployments, groups, pods, queue, request::HandlerResult, request::RequestContext,
+    secrets, server, tasks, versions,
 };
 use crate::PathId;
 
 /// Answers a request.
-pub(super) type Handler = fn(&Call<'_>) -> Outcome;
+pub(super) type Handler = fn(&RequestContext<'_>) -> HandlerResult;
 
 /// A path and what may be done there.
 pub(super) struct Route {
@@ -17,48 +17,51 @@ pub(super) struct Route {
     /// Who reads has HEAD, too.
     pub(super) methods: &'static [(&'static str, Handler)],
     /// Whether requests must say that they are JSON, if they say anything, whatever they want.
-    pub(super) only_json: bool,
+    pub(super) consumes_json: bool,
     /// Whether answers are JSON; otherwise the handler looks at what the client takes.
-    pub(super) makes_json: bool,
+    pub(super) produces_json: bool,
 }
 
-const fn route(path: &'static str, methods: &'static [(&'static str, Handler)]) -> Route {
+const fn json_route(path: &'static str, methods: &'static [(&'static str, Handler)]) -> Route {
     Route {
         path,
         methods,
-        only_json: true,
-        makes_json: true,
+        consumes_json: true,
+        produces_json: true,
     }
 }
 
 /// For requests of any type: people send groups with `curl --data`.
-const fn lenient(path: &'static str, methods: &'static [(&'static str, Handler)]) -> Route {
+const fn lenient_route(path: &'static str, methods: &'static [(&'static str, Handler)]) -> Route {
     Route {
-        only_json: false,
-        ..route(path, methods)
+        consumes_json: false,
+        ..json_route(path, methods)
     }
 }
 
 /// The same, with answers of several types.
-const fn many(path: &'static str, methods: &'static [(&'static str, Handler)]) -> Route {
+const fn negotiated_route(
+    path: &'static str,
+    methods: &'static [(&'static str, Handler)],
+) -> Route {
     Route {
-        makes_json: false,
-        ..lenient(path, methods)
+        produces_json: false,
+        ..lenient_route(path, methods)
     }
 }
 
 /// The first that fits counts.
 pub(super) const ROUTES: &[Route] = &[
-    many("/", &[("GET", server::front)]),
-    many("/ping", &[("GET", server::ping)]),
-    lenient("/config", &[("GET", server::config)]),
-    lenient(
+    negotiated_route("/", &[("GET", server::root)]),
+    negotiated_route("/ping", &[("GET", server::ping)]),
+    lenient_route("/config", &[("GET", server::config)]),
+    lenient_route(
         "/logging",
         &[("GET", server::loggers), ("POST", server::set_logger)],
     ),
-    lenient("/metrics", &[("GET", server::metrics)]),
-    many("/metrics/prometheus", &[("GET", server::prometheus)]),
-    route(
+    lenient_route("/metrics", &[("GET", server::metrics)]),
+    negotiated_route("/metrics/prometheus", &[("GET", server::prometheus)]),
+    json_route(
         "/v2/apps",
         &[
             ("GET", apps::list),
@@ -67,34 +70,34 @@ pub(super) const ROUTES: &[Route] = &[
             ("PATCH", apps::patch_all),
         ],
     ),
-    route(
+    json_route(
         "/v2/apps/{id}/restart",
         &[("POST", apps::restart), ("DELETE", apps::delete_restart)],
     ),
     Route {
-        only_json: true,
-        ..many(
+        consumes_json: true,
+        ..negotiated_route(
             "/v2/apps/{id}/tasks",
-            &[("GET", tasks::of_app), ("DELETE", tasks::kill_all)],
+            &[("GET", tasks::list_for_app), ("DELETE", tasks::kill_all)],
         )
     },
-    route("/v2/apps/{id}/tasks/{task}", &[("DELETE", tasks::kill_one)]),
-    route("/v2/apps/{id}/versions", &[("GET", versions::of_app)]),
-    route(
+    json_route("/v2/apps/{id}/tasks/{task}", &[("DELETE", tasks::kill_one)]),
+    json_route("/v2/apps/{id}/versions", &[("GET", versions::list)]),
+    json_route(
         "/v2/apps/{id}/versions/{version}",
-        &[("GET", versions::app)],
+        &[("GET", versions::get)],
     ),
-    route(
+    json_route(
         "/v2/apps/{id}",
         &[
-            ("GET", apps::show),
+            ("GET", apps::get),
             ("PUT", apps::update),
             ("PATCH", apps::patch),
             ("DELETE", apps::delete),
         ],
     ),
-    lenient("/v2/artifacts", &[("POST", server::artifacts)]),
-    lenient(
+    lenient_route("/v2/artifacts", &[("POST", server::artifacts)]),
+    lenient_route(
         "/v2/artifacts/{id}",
         &[
             ("GET", server::artifacts),
@@ -103,10 +106,10 @@ pub(super) const ROUTES: &[Route] = &[
             ("DELETE", server::artifacts),
         ],
     ),
-    route("/v2/deployments", &[("GET", deployments::list)]),
-    route("/v2/deployments/{id}", &[("DELETE", deployments::cancel)]),
-    many("/v2/events", &[("GET", server::events)]),
-    lenient(
+    json_route("/v2/deployments", &[("GET", deployments::list)]),
+    json_route("/v2/deployments/{id}", &[("DELETE", deployments::cancel)]),
+    negotiated_route("/v2/events", &[("GET", server::events)]),
+    lenient_route(
         "/v2/eventSubscriptions",
         &[
             ("GET", server::subscriptions),
@@ -114,51 +117,54 @@ pub(super) const ROUTES: &[Route] = &[
             ("DELETE", server::subscriptions),
         ],
     ),
-    lenient(
+    lenient_route(
         "/v2/groups",
         &[
-            ("GET", groups::show),
+            ("GET", groups::get),
             ("POST", groups::create),
             ("PUT", groups::update),
             ("DELETE", groups::delete),
         ],
     ),
-    lenient(
+    lenient_route(
         "/v2/groups/{id}",
         &[
-            ("GET", groups::show),
+            ("GET", groups::get),
             ("POST", groups::create),
             ("PUT", groups::update),
             ("PATCH", groups::patch),
             ("DELETE", groups::delete),
         ],
     ),
-    route("/v2/info", &[("GET", server::info)]),
-    lenient(
+    json_route("/v2/info", &[("GET", server::info)]),
+    lenient_route(
         "/v2/leader",
         &[("GET", server::leader), ("DELETE", server::abdicate)],
     ),
-    lenient("/v2/plugins", &[("GET", server::plugins)]),
-    route("/v2/pods", &[("GET", pods::list), ("POST", pods::refuse)]),
-    route(
+    lenient_route("/v2/plugins", &[("GET", server::plugins)]),
+    json_route(
+        "/v2/pods",
+        &[("GET", pods::list), ("POST", pods::reject_unsupported)],
+    ),
+    json_route(
         "/v2/pods/{id}",
         &[
-            ("GET", pods::show),
-            ("PUT", pods::refuse),
-            ("DELETE", pods::show),
+            ("GET", pods::get),
+            ("PUT", pods::reject_unsupported),
+            ("DELETE", pods::get),
         ],
     ),
-    route("/v2/queue", &[("GET", queue::list)]),
-    route("/v2/queue/{id}/delay", &[("DELETE", queue::end_delay)]),
-    lenient("/v2/secrets", &[("GET", secrets::list)]),
-    lenient(
+    json_route("/v2/queue", &[("GET", queue::list)]),
+    json_route("/v2/queue/{id}/delay", &[("DELETE", queue::reset_delay)]),
+    lenient_route("/v2/secrets", &[("GET", secrets::list)]),
+    lenient_route(
         "/v2/secrets/{id}",
         &[("PUT", secrets::put), ("DELETE", secrets::delete)],
     ),
-    route("/v2/schemas/app", &[("GET", server::schema)]),
-    many("/v2/tasks", &[("GET", tasks::list)]),
-    route("/v2/tasks/delete", &[("POST", tasks::kill_these)]),
-    route("/tepui/v1/queue/{id}", &[("GET", queue::show)]),
+    json_route("/v2/schemas/app", &[("GET", server::schema)]),
+    negotiated_route("/v2/tasks", &[("GET", tasks::list)]),
+    json_route("/v2/tasks/delete", &[("POST", tasks::kill_by_ids)]),
+    json_route("/tepui/v1/queue/{id}", &[("GET", queue::get)]),
 ];
 
 /// In the order in which the original names them.
@@ -173,7 +179,7 @@ impl Route {
     }
 
     /// What may be done there, as in the header `Allow`.
-    pub(super) fn allowed(&self) -> String {
+    pub(super) fn allow_header(&self) -> String {
         let allowed = METHODS
             .iter()
             .filter(|it| **it == "OPTIONS" || self.handler(it).is_some());
@@ -181,37 +187,37 @@ impl Route {
     }
 
     /// `{id}` and the last name in braces, if the path is one of this route.
-    fn find(&self, path: &[&str]) -> Option<(PathId, String)> {
-        let parts: Vec<&str> = self.path.split('/').filter(|it| !it.is_empty()).collect();
-        let wide = parts.iter().position(|it| *it == "{id}");
-        let (before, after) = match wide {
-            Some(at) => (&parts[..at], &parts[at + 1..]),
-            None => (&parts[..], &[][..]),
+    fn match_path(&self, path: &[&str]) -> Option<(PathId, String)> {
+        let pattern: Vec<&str> = self.path.split('/').filter(|it| !it.is_empty()).collect();
+        let id_position = pattern.iter().position(|it| *it == "{id}");
+        let (before, after) = match id_position {
+            Some(at) => (&pattern[..at], &pattern[at + 1..]),
+            None => (&pattern[..], &[][..]),
         };
-        let rest = path.len().checked_sub(before.len() + after.len())?;
-        if (rest > 0) != wide.is_some() {
+        let id_len = path.len().checked_sub(before.len() + after.len())?;
+        if (id_len > 0) != id_position.is_some() {
             return None;
         }
-        let (given_before, given) = path.split_at(before.len());
-        let (id, given_after) = given.split_at(rest);
-        let mut last = String::new();
-        let pairs = before.iter().zip(given_before);
-        for (wanted, given) in pairs.chain(after.iter().zip(given_after)) {
-            if wanted.starts_with('{') {
-                last = (*given).to_owned();
-            } else if wanted != given {
+        let (actual_before, actual) = path.split_at(before.len());
+        let (id, actual_after) = actual.split_at(id_len);
+        let mut path_param = String::new();
+        let pairs = before.iter().zip(actual_before);
+        for (expected, actual) in pairs.chain(after.iter().zip(actual_after)) {
+            if expected.starts_with('{') {
+                path_param = (*actual).to_owned();
+            } else if expected != actual {
                 return None;
             }
         }
-        Some((PathId::resolve(&id.join("/"), &PathId::root()), last))
+        Some((PathId::resolve(&id.join("/"), &PathId::root()), path_param))
     }
 }
 
 /// The route of a path, split into decoded segments without empty ones, and what the path says.
 pub(super) fn find(path: &[&str]) -> Option<(&'static Route, PathId, String)> {
     ROUTES.iter().find_map(|route| {
-        let (id, last) = route.find(path)?;
-        Some((route, id, last))
+        let (id, path_param) = route.match_path(path)?;
+        Some((route, id, path_param))
     })
 }
 
@@ -219,38 +225,39 @@ pub(super) fn find(path: &[&str]) -> Option<(&'static Route, PathId, String)> {
 mod tests {
     use super::*;
 
-    fn check(path: &str, expected: Option<(&str, &str, &str)>) {
+    fn assert_route(path: &str, expected: Option<(&str, &str, &str)>) {
         let segments: Vec<&str> = path.split('/').filter(|it| !it.is_empty()).collect();
         let found = find(&segments);
         let found = found.as_ref();
-        let found = found.map(|(route, id, last)| (route.path, id.as_str(), last.as_str()));
+        let found =
+            found.map(|(route, id, path_param)| (route.path, id.as_str(), path_param.as_str()));
         assert_eq!(found, expected, "{path}");
     }
 
     #[test]
-    fn paths_of_apps_are_long() {
-        check("/v2/apps/", Some(("/v2/apps", "/", "")));
-        check("/v2/apps//a/b", Some(("/v2/apps/{id}", "/a/b", "")));
-        check("/v2/apps/a/../b", Some(("/v2/apps/{id}", "/b", "")));
-        check(
+    fn app_ids_span_multiple_segments() {
+        assert_route("/v2/apps/", Some(("/v2/apps", "/", "")));
+        assert_route("/v2/apps//a/b", Some(("/v2/apps/{id}", "/a/b", "")));
+        assert_route("/v2/apps/a/../b", Some(("/v2/apps/{id}", "/b", "")));
+        assert_route(
             "/v2/apps/a/b/tasks",
             Some(("/v2/apps/{id}/tasks", "/a/b", "")),
         );
         let task = "/v2/apps/{id}/tasks/{task}";
-        check("/v2/apps/a/b/tasks/t.1", Some((task, "/a/b", "t.1")));
-        check(
+        assert_route("/v2/apps/a/b/tasks/t.1", Some((task, "/a/b", "t.1")));
+        assert_route(
             "/v2/queue//a/b/delay",
             Some(("/v2/queue/{id}/delay", "/a/b", "")),
         );
-        check("/", Some(("/", "/", "")));
-        for nothing in ["/v2", "/v2/queue/a", "/v3/apps", "/v2/info/x"] {
-            check(nothing, None);
+        assert_route("/", Some(("/", "/", "")));
+        for unknown_path in ["/v2", "/v2/queue/a", "/v3/apps", "/v2/info/x"] {
+            assert_route(unknown_path, None);
         }
     }
 
     #[test]
-    fn what_may_be_done_is_named_as_the_original_names_it() {
+    fn allow_header_uses_marathon_method_order() {
         let (apps, ..) = find(&["v2", "apps"]).unwrap();
-        assert_eq!(apps.allowed(), "HEAD,POST,GET,OPTIONS,PUT,PATCH");
+        assert_eq!(apps.allow_header(), "HEAD,POST,GET,OPTIONS,PUT,PATCH");
     }
 }

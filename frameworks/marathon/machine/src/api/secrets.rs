@@ -3,49 +3,50 @@
 //! Their values go to tasks alone: nobody reads them here.
 
 use super::{
-    response::{self, Each, Under},
-    request::{Call, Outcome},
-    error::Error,
+    error::ErrorResponse,
+    request::{HandlerResult, RequestContext},
+    response::{self, LazySeq, SingleKey},
 };
-use crate::command::{Change, Confidential};
+use crate::command::{RequestedChange, SecretValue};
 use bytes::Bytes;
 use http::StatusCode;
 
 /// Their names.
-pub(super) fn list(call: &Call<'_>) -> Outcome {
-    let names = || call.view.secrets.keys();
-    Ok(response::ok(&Under("secrets", Each(names))).into())
+pub(super) fn list(ctx: &RequestContext<'_>) -> HandlerResult {
+    let names = || ctx.view.secrets.keys();
+    Ok(response::ok(&SingleKey("secrets", LazySeq(names))).into())
 }
 
 /// The whole body is the value, whatever it is.
-pub(super) fn put(call: &Call<'_>) -> Outcome {
-    if call.request.body().is_empty() {
-        return Err(Error::malformed(
+pub(super) fn put(ctx: &RequestContext<'_>) -> HandlerResult {
+    if ctx.request.body().is_empty() {
+        return Err(ErrorResponse::bad_request(
             "the request has no body: that is the secret's value",
         ));
     }
     // It stays, and what it came in does not.
-    let value = Confidential(Bytes::copy_from_slice(call.request.body()));
-    set(call, Some(value))
+    let value = SecretValue(Bytes::copy_from_slice(ctx.request.body()));
+    submit_secret(ctx, Some(value))
 }
 
 /// Tasks that run keep what they were given.
-pub(super) fn delete(call: &Call<'_>) -> Outcome {
-    match call.view.secrets.contains_key(name(call)) {
-        true => set(call, None),
-        false => Err(Error::absent(format!(
+pub(super) fn delete(ctx: &RequestContext<'_>) -> HandlerResult {
+    match ctx.view.secrets.contains_key(secret_name(ctx)) {
+        true => submit_secret(ctx, None),
+        false => Err(ErrorResponse::not_found(format!(
             "Secret '{}' does not exist",
-            name(call)
+            secret_name(ctx)
         ))),
     }
 }
 
-fn name<'a>(call: &'a Call<'_>) -> &'a str {
-    call.id.as_str().trim_start_matches('/')
+fn secret_name<'a>(ctx: &'a RequestContext<'_>) -> &'a str {
+    ctx.id.as_str().trim_start_matches('/')
 }
 
-fn set(call: &Call<'_>, value: Option<Confidential>) -> Outcome {
-    call.ask(Change::Secret(name(call).to_owned(), value), |_| {
-        response::empty(StatusCode::NO_CONTENT)
-    })
+fn submit_secret(ctx: &RequestContext<'_>, value: Option<SecretValue>) -> HandlerResult {
+    ctx.submit(
+        RequestedChange::SetSecret(secret_name(ctx).to_owned(), value),
+        |_| response::empty(StatusCode::NO_CONTENT),
+    )
 }

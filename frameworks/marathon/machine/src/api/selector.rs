@@ -1,166 +1,169 @@
 //! Which apps a list shows: `id`, `cmd` and `label` of the query.
 
-use super::{request::Call, error::Error};
+use super::{error::ErrorResponse, request::RequestContext};
 use crate::App;
 
 /// Labels of a selector, and values of a set: each is looked at for each app.
-const MOST: usize = 100;
+const MAX_SELECTOR_ITEMS: usize = 100;
 
 /// What an app must have to be shown.
 #[derive(Debug, Default)]
-pub(super) struct Selection {
+pub(super) struct AppFilter {
     /// Lower case, as what is compared.
     id: Option<String>,
     cmd: Option<String>,
-    labels: Vec<Selector>,
+    labels: Vec<LabelSelector>,
 }
 
-impl Selection {
+impl AppFilter {
     /// # Errors
     /// 422 for a selector of labels that cannot be read.
-    pub(super) fn of(call: &Call<'_>) -> Result<Selection, Error> {
-        let lower = |name| call.value(name).map(str::to_lowercase);
-        Ok(Selection {
+    pub(super) fn from_query(ctx: &RequestContext<'_>) -> Result<AppFilter, ErrorResponse> {
+        let lower = |name| ctx.query_value(name).map(str::to_lowercase);
+        Ok(AppFilter {
             id: lower("id"),
             cmd: lower("cmd"),
-            labels: match call.value("label") {
-                Some(text) => parse(text).map_err(Error::unclear)?,
+            labels: match ctx.query_value("label") {
+                Some(selector) => {
+                    parse_selectors(selector).map_err(ErrorResponse::unprocessable)?
+                }
                 None => Vec::new(),
             },
         })
     }
 
-    pub(super) fn takes(&self, app: &App) -> bool {
-        let has = |wanted: &Option<String>, text: Option<&str>| {
-            let has = |wanted: &String| text.is_some_and(|it| it.to_lowercase().contains(wanted));
-            wanted.as_ref().is_none_or(has)
+    pub(super) fn matches(&self, app: &App) -> bool {
+        let contains = |needle: &Option<String>, haystack: Option<&str>| {
+            let contains =
+                |needle: &String| haystack.is_some_and(|it| it.to_lowercase().contains(needle));
+            needle.as_ref().is_none_or(contains)
         };
-        has(&self.id, Some(app.id.as_str()))
-            && has(&self.cmd, app.cmd.as_deref())
-            && self.labels.iter().all(|it| it.takes(app))
+        contains(&self.id, Some(app.id.as_str()))
+            && contains(&self.cmd, app.cmd.as_deref())
+            && self.labels.iter().all(|it| it.matches(app))
     }
 }
 
 /// What one label must be.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Selector {
+struct LabelSelector {
     label: String,
     /// `None`: it only has to be there.
-    value: Option<Values>,
+    value: Option<ValueCondition>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Values {
+enum ValueCondition {
     In(Vec<String>),
     NotIn(Vec<String>),
 }
 
-impl Selector {
+impl LabelSelector {
     /// An app without the label is never taken, also not by `!=` and `notin`.
-    fn takes(&self, app: &App) -> bool {
-        let has = |found: &String| match &self.value {
+    fn matches(&self, app: &App) -> bool {
+        let satisfies = |value: &String| match &self.value {
             None => true,
-            Some(Values::In(values)) => values.contains(found),
-            Some(Values::NotIn(values)) => !values.contains(found),
+            Some(ValueCondition::In(values)) => values.contains(value),
+            Some(ValueCondition::NotIn(values)) => !values.contains(value),
         };
-        app.labels.get(&self.label).is_some_and(has)
+        app.labels.get(&self.label).is_some_and(satisfies)
     }
 }
 
 /// Reads `a, b == c, d != e, f in (g, h), i notin (j)`; commas mean and. What is neither a letter, a
 /// digit nor one of `-_.` needs a backslash.
-fn parse(text: &str) -> Result<Vec<Selector>, String> {
-    let mut rest = Reader(text);
+fn parse_selectors(input: &str) -> Result<Vec<LabelSelector>, String> {
+    let mut parser = SelectorParser(input);
     let mut selectors = Vec::new();
-    while !rest.is_at_end() {
+    while !parser.is_at_end() {
         if !selectors.is_empty() {
-            rest.expect(",")?;
+            parser.expect(",")?;
         }
         check_length(&selectors)?;
-        let label = rest.term()?;
-        let value = if rest.takes("==") {
-            Some(Values::In(vec![rest.term()?]))
-        } else if rest.takes("!=") {
-            Some(Values::NotIn(vec![rest.term()?]))
-        } else if rest.takes_word("in") {
-            Some(Values::In(rest.set()?))
-        } else if rest.takes_word("notin") {
-            Some(Values::NotIn(rest.set()?))
+        let label = parser.parse_term()?;
+        let value = if parser.eat("==") {
+            Some(ValueCondition::In(vec![parser.parse_term()?]))
+        } else if parser.eat("!=") {
+            Some(ValueCondition::NotIn(vec![parser.parse_term()?]))
+        } else if parser.eat_keyword("in") {
+            Some(ValueCondition::In(parser.parse_set()?))
+        } else if parser.eat_keyword("notin") {
+            Some(ValueCondition::NotIn(parser.parse_set()?))
         } else {
             None
         };
-        selectors.push(Selector { label, value });
+        selectors.push(LabelSelector { label, value });
     }
     Ok(selectors)
 }
 
 /// Whether there may be one more.
-fn check_length<T>(found: &[T]) -> Result<(), String> {
-    match found.len() < MOST {
+fn check_length<T>(items: &[T]) -> Result<(), String> {
+    match items.len() < MAX_SELECTOR_ITEMS {
         true => Ok(()),
         false => Err(format!(
-            "the label selector can have {MOST} labels at most, and as many values of each"
+            "the label selector can have {MAX_SELECTOR_ITEMS} labels at most, and as many values of each"
         )),
     }
 }
 
 /// What is left of a text.
-struct Reader<'a>(&'a str);
+struct SelectorParser<'a>(&'a str);
 
-impl Reader<'_> {
-    fn skip_blanks(&mut self) {
+impl SelectorParser<'_> {
+    fn skip_whitespace(&mut self) {
         self.0 = self.0.trim_start();
     }
 
     fn is_at_end(&mut self) -> bool {
-        self.skip_blanks();
+        self.skip_whitespace();
         self.0.is_empty()
     }
 
-    fn takes(&mut self, sign: &str) -> bool {
-        self.skip_blanks();
-        let rest = self.0.strip_prefix(sign);
+    fn eat(&mut self, token: &str) -> bool {
+        self.skip_whitespace();
+        let rest = self.0.strip_prefix(token);
         self.0 = rest.unwrap_or(self.0);
         rest.is_some()
     }
 
     /// As a word for itself, before a set.
-    fn takes_word(&mut self, word: &str) -> bool {
-        self.skip_blanks();
-        let after = self.0.strip_prefix(word).map(str::trim_start);
+    fn eat_keyword(&mut self, keyword: &str) -> bool {
+        self.skip_whitespace();
+        let after = self.0.strip_prefix(keyword).map(str::trim_start);
         let found = after.filter(|it| it.starts_with('('));
         self.0 = found.unwrap_or(self.0);
         found.is_some()
     }
 
-    fn expect(&mut self, sign: &str) -> Result<(), String> {
-        match self.takes(sign) {
+    fn expect(&mut self, token: &str) -> Result<(), String> {
+        match self.eat(token) {
             true => Ok(()),
-            false => Err(self.unexpected(&format!("'{sign}'"))),
+            false => Err(self.unexpected(&format!("'{token}'"))),
         }
     }
 
-    fn unexpected(&self, wanted: &str) -> String {
+    fn unexpected(&self, expected: &str) -> String {
         let found = match self.0 {
             "" => "the end",
             rest => rest,
         };
-        format!("the label selector should have {wanted} where {found} is")
+        format!("the label selector should have {expected} where {found} is")
     }
 
-    fn term(&mut self) -> Result<String, String> {
-        self.skip_blanks();
+    fn parse_term(&mut self) -> Result<String, String> {
+        self.skip_whitespace();
         let mut term = String::new();
-        let mut signs = self.0.char_indices();
+        let mut chars = self.0.char_indices();
         let end = loop {
-            let Some((at, sign)) = signs.next() else {
+            let Some((offset, ch)) = chars.next() else {
                 break self.0.len();
             };
-            match sign {
-                '\\' => term.extend(signs.next().map(|it| it.1)),
-                '-' | '_' | '.' => term.push(sign),
-                _ if sign.is_ascii_alphanumeric() => term.push(sign),
-                _ => break at,
+            match ch {
+                '\\' => term.extend(chars.next().map(|it| it.1)),
+                '-' | '_' | '.' => term.push(ch),
+                _ if ch.is_ascii_alphanumeric() => term.push(ch),
+                _ => break offset,
             }
         };
         if term.is_empty() {
@@ -170,15 +173,15 @@ impl Reader<'_> {
         Ok(term)
     }
 
-    fn set(&mut self) -> Result<Vec<String>, String> {
+    fn parse_set(&mut self) -> Result<Vec<String>, String> {
         self.expect("(")?;
         let mut values = Vec::new();
-        while !self.takes(")") {
+        while !self.eat(")") {
             if !values.is_empty() {
                 self.expect(",")?;
             }
             check_length(&values)?;
-            values.push(self.term()?);
+            values.push(self.parse_term()?);
         }
         Ok(values)
     }
@@ -188,36 +191,36 @@ impl Reader<'_> {
 mod tests {
     use super::*;
 
-    fn check(text: &str, expected: &[(&str, &str, &[&str])]) {
-        let found = parse(text).unwrap();
-        let found: Vec<_> = found
+    fn assert_parses(input: &str, expected: &[(&str, &str, &[&str])]) {
+        let actual = parse_selectors(input).unwrap();
+        let actual: Vec<_> = actual
             .iter()
             .map(|it| {
-                let (word, values) = match &it.value {
+                let (operator, values) = match &it.value {
                     None => ("", &[][..]),
-                    Some(Values::In(values)) => ("in", &values[..]),
-                    Some(Values::NotIn(values)) => ("notin", &values[..]),
+                    Some(ValueCondition::In(values)) => ("in", &values[..]),
+                    Some(ValueCondition::NotIn(values)) => ("notin", &values[..]),
                 };
                 let values: Vec<&str> = values.iter().map(String::as_str).collect();
-                (it.label.as_str(), word, values)
+                (it.label.as_str(), operator, values)
             })
             .collect();
         let expected: Vec<_> = expected
             .iter()
-            .map(|(label, word, values)| (*label, *word, values.to_vec()))
+            .map(|(label, operator, values)| (*label, *operator, values.to_vec()))
             .collect();
-        assert_eq!(found, expected, "{text}");
+        assert_eq!(actual, expected, "{input}");
     }
 
     #[test]
-    fn selectors_are_read_as_marathon_reads_them() {
-        check("", &[]);
-        check("a", &[("a", "", &[])]);
-        check(
+    fn parses_marathon_label_selector_syntax() {
+        assert_parses("", &[]);
+        assert_parses("a", &[("a", "", &[])]);
+        assert_parses(
             "a==b,c != d",
             &[("a", "in", &["b"]), ("c", "notin", &["d"])],
         );
-        check(
+        assert_parses(
             "env in (qa, prod), tier notin(x), in",
             &[
                 ("env", "in", &["qa", "prod"]),
@@ -225,14 +228,20 @@ mod tests {
                 ("in", "", &[]),
             ],
         );
-        check(r"a\/b==1\,2", &[("a/b", "in", &["1,2"])]);
-        check("HAPROXY_0_VHOST", &[("HAPROXY_0_VHOST", "", &[])]);
+        assert_parses(r"a\/b==1\,2", &[("a/b", "in", &["1,2"])]);
+        assert_parses("HAPROXY_0_VHOST", &[("HAPROXY_0_VHOST", "", &[])]);
         for bad in ["a b", "a=b", "a ==", "a in (b", "a in b", ",a", "a/b"] {
-            assert!(parse(bad).is_err(), "{bad}");
+            assert!(parse_selectors(bad).is_err(), "{bad}");
         }
         let list = |count| vec!["a"; count].join(",");
-        assert!(parse(&list(MOST)).is_ok() && parse(&list(MOST + 1)).is_err());
+        assert!(
+            parse_selectors(&list(MAX_SELECTOR_ITEMS)).is_ok()
+                && parse_selectors(&list(MAX_SELECTOR_ITEMS + 1)).is_err()
+        );
         let set = |count| format!("a in ({})", list(count));
-        assert!(parse(&set(MOST)).is_ok() && parse(&set(MOST + 1)).is_err());
+        assert!(
+            parse_selectors(&set(MAX_SELECTOR_ITEMS)).is_ok()
+                && parse_selectors(&set(MAX_SELECTOR_ITEMS + 1)).is_err()
+        );
     }
 }

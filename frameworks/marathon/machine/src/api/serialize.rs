@@ -1,12 +1,12 @@
 //! Apps and tasks as clients see them, written from the view without a copy.
 
 use super::{
-    response::{Text, Under},
-    embed::Embed,
+    embed::EmbedOptions,
+    response::{AsString, SingleKey},
 };
 use crate::{
     App, DeploymentId, Instance, InstanceId, PathId, State, Version,
-    instance::{Condition, Failure, Found, LocalVolume, Response},
+    instance::{Condition, LocalVolume, ReadinessResponse, TaskCheckResult, TaskFailure},
 };
 use serde::Serialize;
 use std::{collections::BTreeMap, sync::Arc};
@@ -16,41 +16,41 @@ use tepui_model::id::Uuid;
 /// An app with what was asked for.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct AppInfo<'a> {
+pub(super) struct AppJson<'a> {
     #[serde(flatten)]
     app: &'a App,
     #[serde(flatten)]
-    counts: Option<Totals>,
+    counts: Option<AppCountsJson>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    deployments: Option<Vec<Under<Text<DeploymentId>>>>,
+    deployments: Option<Vec<SingleKey<AsString<DeploymentId>>>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    readiness_check_results: Option<Vec<Readiness<'a>>>,
+    readiness_check_results: Option<Vec<ReadinessResultJson<'a>>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    tasks: Option<Vec<Task<'a>>>,
+    tasks: Option<Vec<TaskJson<'a>>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    last_task_failure: Option<LastFailure<'a>>,
+    last_task_failure: Option<LastFailureJson<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    tasks_stats: Option<Stats>,
+    tasks_stats: Option<StatsByVersionJson>,
 }
 
 /// Writes the apps of one answer.
-pub(super) struct Apps<'a> {
+pub(super) struct AppRenderer<'a> {
     state: &'a State,
-    embed: Embed,
+    embed: EmbedOptions,
     now: Timestamp,
     /// Deployments that touch each app.
     deployments: BTreeMap<&'a PathId, Vec<DeploymentId>>,
 }
 
-impl<'a> Apps<'a> {
-    pub(super) fn new(state: &'a State, embed: Embed, now: Timestamp) -> Apps<'a> {
+impl<'a> AppRenderer<'a> {
+    pub(super) fn new(state: &'a State, embed: EmbedOptions, now: Timestamp) -> AppRenderer<'a> {
         let mut deployments = BTreeMap::<_, Vec<_>>::new();
         for (id, deployment) in state.deployments.iter().filter(|_| embed.deployments) {
-            for app in deployment.affected() {
+            for app in deployment.affected_apps() {
                 deployments.entry(app).or_default().push(*id);
             }
         }
-        Apps {
+        AppRenderer {
             state,
             embed,
             now,
@@ -59,41 +59,47 @@ impl<'a> Apps<'a> {
     }
 
     /// One of them.
-    pub(super) fn info(&self, app: &'a App) -> AppInfo<'a> {
+    pub(super) fn render(&self, app: &'a App) -> AppJson<'a> {
         let embed = self.embed;
-        let instances = || instances(self.state, &app.id);
+        let instances = || app_instances(self.state, &app.id);
         let deployments = || {
             let ids = self.deployments.get(&app.id);
-            ids.into_iter().flatten().map(|id| Under("id", Text(*id)))
+            ids.into_iter()
+                .flatten()
+                .map(|id| SingleKey("id", AsString(*id)))
         };
         let failure = self.state.failures.get(&app.id);
-        AppInfo {
+        AppJson {
             app,
-            counts: embed.counts.then(|| Counts::of(instances()).into()),
+            counts: embed
+                .counts
+                .then(|| TaskCounts::from_instances(instances()).into()),
             deployments: embed.deployments.then(|| deployments().collect()),
             readiness_check_results: embed
                 .readiness
-                .then(|| readiness(app, instances()).collect()),
+                .then(|| readiness_results(app, instances()).collect()),
             tasks: embed.tasks.then(|| {
                 let ports = service_ports(app);
-                instances().filter_map(|it| Task::new(it, &ports)).collect()
+                instances()
+                    .filter_map(|it| TaskJson::new(it, &ports))
+                    .collect()
             }),
             last_task_failure: failure
                 .filter(|_| embed.last_task_failure)
-                .map(|it| LastFailure::new(&app.id, it)),
+                .map(|it| LastFailureJson::new(&app.id, it)),
             tasks_stats: embed
                 .task_stats
-                .then(|| Stats::of(app, instances(), self.now)),
+                .then(|| StatsByVersionJson::new(app, instances(), self.now)),
         }
     }
 }
 
 /// A new app, before anything of it runs.
-pub(super) fn created(app: &App, deployment: DeploymentId) -> impl Serialize {
-    AppInfo {
+pub(super) fn created_app_json(app: &App, deployment: DeploymentId) -> impl Serialize {
+    AppJson {
         app,
-        counts: Some(Counts::default().into()),
-        deployments: Some(vec![Under("id", Text(deployment))]),
+        counts: Some(TaskCounts::default().into()),
+        deployments: Some(vec![SingleKey("id", AsString(deployment))]),
         readiness_check_results: None,
         tasks: None,
         last_task_failure: None,
@@ -102,12 +108,15 @@ pub(super) fn created(app: &App, deployment: DeploymentId) -> impl Serialize {
 }
 
 /// All instances of an app.
-pub(super) fn instances<'a>(
+pub(super) fn app_instances<'a>(
     state: &'a State,
     app: &PathId,
 ) -> impl Iterator<Item = &'a Instance> + use<'a> {
-    let found = state.instances.get(app);
-    found.into_iter().flat_map(|it| it.values()).map(|it| &**it)
+    let instances = state.instances.get(app);
+    instances
+        .into_iter()
+        .flat_map(|it| it.values())
+        .map(|it| &**it)
 }
 
 /// Ports for load balancers, in the order of the definition.
@@ -125,14 +134,14 @@ pub(super) fn service_ports(app: &App) -> Arc<[u32]> {
 /// A task.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Task<'a> {
+pub(super) struct TaskJson<'a> {
     app_id: &'a PathId,
-    health_check_results: Vec<Checked<'a>>,
+    health_check_results: Vec<HealthCheckResultJson<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    check_result: Option<CheckResult>,
+    check_result: Option<CheckResultJson>,
     host: &'a str,
-    id: Text<TaskId<'a>>,
-    ip_addresses: Vec<Address<'a>>,
+    id: AsString<InstanceTaskId<'a>>,
+    ip_addresses: Vec<IpAddressJson<'a>>,
     ports: &'a [u16],
     service_ports: Arc<[u32]>,
     slave_id: &'a str,
@@ -143,7 +152,7 @@ pub(super) struct Task<'a> {
     started_at: Option<Timestamp>,
     #[serde(skip_serializing_if = "Option::is_none")]
     version: Option<Version>,
-    local_volumes: Vec<VolumeId<'a>>,
+    local_volumes: Vec<LocalVolumeJson<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     region: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -151,38 +160,38 @@ pub(super) struct Task<'a> {
     role: &'a str,
 }
 
-impl<'a> Task<'a> {
+impl<'a> TaskJson<'a> {
     /// The task that an instance has or had last, if there was one.
-    pub(super) fn new(instance: &'a Instance, service_ports: &Arc<[u32]>) -> Option<Task<'a>> {
-        let place = instance.place.as_deref();
-        let place = place.filter(|_| instance.incarnation > 0)?;
+    pub(super) fn new(instance: &'a Instance, service_ports: &Arc<[u32]>) -> Option<TaskJson<'a>> {
+        let placement = instance.location.as_deref();
+        let placement = placement.filter(|_| instance.incarnation > 0)?;
         // Of one that has ended there is no more to say than how.
         let is_active = is_active(instance.condition);
-        let active = |it: Option<Timestamp>| it.filter(|_| is_active);
-        let reserved = instance.reservation.iter().flat_map(|it| &it.volumes);
-        Some(Task {
+        let if_active = |it: Option<Timestamp>| it.filter(|_| is_active);
+        let volumes = instance.reservation.iter().flat_map(|it| &it.volumes);
+        Some(TaskJson {
             app_id: &instance.id.app,
-            health_check_results: health(instance).collect(),
-            check_result: instance.check.and_then(CheckResult::new),
-            host: &place.agent.hostname,
-            id: Text(TaskId(&instance.id, instance.incarnation)),
+            health_check_results: health_check_results(instance).collect(),
+            check_result: instance.check.and_then(CheckResultJson::new),
+            host: &placement.agent.hostname,
+            id: AsString(InstanceTaskId(&instance.id, instance.incarnation)),
             ip_addresses: instance
                 .addresses
                 .iter()
-                .map(|it| Address::new(it))
+                .map(|it| IpAddressJson::new(it))
                 .collect(),
-            ports: if is_active { &place.ports } else { &[] },
+            ports: if is_active { &placement.ports } else { &[] },
             service_ports: service_ports.clone(),
-            slave_id: &place.agent_id,
+            slave_id: &placement.agent_id,
             state: task_state(instance.condition),
-            staged_at: active(instance.staged_at),
-            started_at: active(instance.started_at),
-            version: active(Some(instance.app.version)),
-            local_volumes: reserved
-                .map(|it| VolumeId::new(&instance.id.app, it))
+            staged_at: if_active(instance.staged_at),
+            started_at: if_active(instance.started_at),
+            version: if_active(Some(instance.app.version)),
+            local_volumes: volumes
+                .map(|it| LocalVolumeJson::new(&instance.id.app, it))
                 .collect(),
-            region: place.agent.region.as_deref(),
-            zone: place.agent.zone.as_deref(),
+            region: placement.agent.region.as_deref(),
+            zone: placement.agent.zone.as_deref(),
             role: &instance.app.role,
         })
     }
@@ -190,25 +199,25 @@ impl<'a> Task<'a> {
 
 /// The id of an instance's nth task.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct TaskId<'a>(pub(super) &'a InstanceId, pub(super) u32);
+pub(super) struct InstanceTaskId<'a>(pub(super) &'a InstanceId, pub(super) u32);
 
-impl std::fmt::Display for TaskId<'_> {
-    fn fmt(&self, to: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(to, "{}._app.{}", self.0, self.1)
+impl std::fmt::Display for InstanceTaskId<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}._app.{}", self.0, self.1)
     }
 }
 
 /// An address of a task.
 #[derive(Clone, Copy, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Address<'a> {
+pub(super) struct IpAddressJson<'a> {
     ip_address: &'a str,
     protocol: &'static str,
 }
 
-impl Address<'_> {
-    pub(super) fn new(address: &str) -> Address<'_> {
-        Address {
+impl IpAddressJson<'_> {
+    pub(super) fn new(address: &str) -> IpAddressJson<'_> {
+        IpAddressJson {
             ip_address: address,
             protocol: if address.contains(':') {
                 "IPv6"
@@ -222,7 +231,7 @@ impl Address<'_> {
 /// What the check that is only reported has found.
 #[derive(Serialize)]
 #[serde(rename_all = "lowercase")]
-enum CheckResult {
+enum CheckResultJson {
     #[serde(rename_all = "camelCase")]
     Http {
         status_code: u16,
@@ -236,15 +245,15 @@ enum CheckResult {
     },
 }
 
-impl CheckResult {
+impl CheckResultJson {
     /// Nothing of one that had no answer.
-    fn new(found: Found) -> Option<CheckResult> {
-        Some(match found {
-            Found::Http(status) => CheckResult::Http {
+    fn new(result: TaskCheckResult) -> Option<CheckResultJson> {
+        Some(match result {
+            TaskCheckResult::Http(status) => CheckResultJson::Http {
                 status_code: status?,
             },
-            Found::Tcp(succeeded) => CheckResult::Tcp { succeeded },
-            Found::Command(status) => CheckResult::Command { exit_code: status? },
+            TaskCheckResult::Tcp(succeeded) => CheckResultJson::Tcp { succeeded },
+            TaskCheckResult::Command(status) => CheckResultJson::Command { exit_code: status? },
         })
     }
 }
@@ -252,19 +261,19 @@ impl CheckResult {
 /// A persistent volume of an instance.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct VolumeId<'a> {
+struct LocalVolumeJson<'a> {
     run_spec_id: &'a PathId,
     container_path: &'a str,
-    uuid: Text<Uuid>,
+    uuid: AsString<Uuid>,
     persistence_id: String,
 }
 
-impl<'a> VolumeId<'a> {
-    fn new(app: &'a PathId, volume: &'a LocalVolume) -> VolumeId<'a> {
-        VolumeId {
+impl<'a> LocalVolumeJson<'a> {
+    fn new(app: &'a PathId, volume: &'a LocalVolume) -> LocalVolumeJson<'a> {
+        LocalVolumeJson {
             run_spec_id: app,
             container_path: &volume.container_path,
-            uuid: Text(Uuid(volume.uuid.to_be_bytes())),
+            uuid: AsString(Uuid(volume.uuid.to_be_bytes())),
             persistence_id: volume.persistence_id(app),
         }
     }
@@ -273,7 +282,7 @@ impl<'a> VolumeId<'a> {
 /// What a health check says.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Checked<'a> {
+struct HealthCheckResultJson<'a> {
     alive: bool,
     consecutive_failures: u32,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -284,50 +293,50 @@ struct Checked<'a> {
     last_success: Option<Timestamp>,
     #[serde(skip_serializing_if = "Option::is_none")]
     last_failure_cause: Option<&'a str>,
-    instance_id: Text<&'a InstanceId>,
+    instance_id: AsString<&'a InstanceId>,
 }
 
 /// Checks that have said something, and those of which Marathon would know that they have failed before they may: load
 /// balancers send nobody to a task with such a one.
-fn health(instance: &Instance) -> impl Iterator<Item = Checked<'_>> {
+fn health_check_results(instance: &Instance) -> impl Iterator<Item = HealthCheckResultJson<'_>> {
     let is_running = instance.condition == Condition::Running;
     let checks = instance.app.health_checks.iter().zip(&instance.health);
     checks
-        .filter(move |(check, it)| it.alive.is_some() || is_running && !check.is_of_mesos())
-        .map(|(_, it)| Checked {
+        .filter(move |(check, it)| it.alive.is_some() || is_running && !check.is_mesos_check())
+        .map(|(_, it)| HealthCheckResultJson {
             alive: it.alive == Some(true),
-            consecutive_failures: it.failures,
+            consecutive_failures: it.consecutive_failures,
             first_success: it.first_success,
             last_failure: it.last_failure,
             last_success: it.last_success,
-            last_failure_cause: it.cause.as_deref(),
-            instance_id: Text(&instance.id),
+            last_failure_cause: it.last_failure_cause.as_deref(),
+            instance_id: AsString(&instance.id),
         })
 }
 
 /// What the readiness check of an instance says.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Readiness<'a> {
+pub(super) struct ReadinessResultJson<'a> {
     name: &'a str,
-    task_id: Text<TaskId<'a>>,
+    task_id: AsString<InstanceTaskId<'a>>,
     ready: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
-    last_response: Option<Answered<'a>>,
+    last_response: Option<ReadinessResponseJson<'a>>,
 }
 
 /// The last answer to it.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Answered<'a> {
+struct ReadinessResponseJson<'a> {
     status: u16,
     content_type: &'a str,
     body: &'a str,
 }
 
-impl<'a> From<&'a Response> for Answered<'a> {
-    fn from(response: &'a Response) -> Answered<'a> {
-        Answered {
+impl<'a> From<&'a ReadinessResponse> for ReadinessResponseJson<'a> {
+    fn from(response: &'a ReadinessResponse) -> ReadinessResponseJson<'a> {
+        ReadinessResponseJson {
             status: response.status,
             content_type: &response.content_type,
             body: &response.body,
@@ -336,18 +345,18 @@ impl<'a> From<&'a Response> for Answered<'a> {
 }
 
 /// Of those that have been asked.
-pub(super) fn readiness<'a>(
+pub(super) fn readiness_results<'a>(
     app: &'a App,
     instances: impl Iterator<Item = &'a Instance>,
-) -> impl Iterator<Item = Readiness<'a>> {
+) -> impl Iterator<Item = ReadinessResultJson<'a>> {
     let check = app.readiness_checks.first();
     instances.filter_map(move |it| {
-        let said = it.readiness.as_ref()?;
-        Some(Readiness {
+        let result = it.readiness.as_ref()?;
+        Some(ReadinessResultJson {
             name: &check?.name,
-            task_id: Text(TaskId(&it.id, it.incarnation)),
-            ready: said.is_ready,
-            last_response: said.response.as_ref().map(Answered::from),
+            task_id: AsString(InstanceTaskId(&it.id, it.incarnation)),
+            ready: result.is_ready,
+            last_response: result.response.as_ref().map(ReadinessResponseJson::from),
         })
     })
 }
@@ -355,7 +364,7 @@ pub(super) fn readiness<'a>(
 /// How the last failed task of an app has ended.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct LastFailure<'a> {
+struct LastFailureJson<'a> {
     app_id: &'a PathId,
     host: &'a str,
     message: &'a str,
@@ -367,15 +376,15 @@ struct LastFailure<'a> {
     slave_id: Option<&'a str>,
 }
 
-impl<'a> LastFailure<'a> {
-    fn new(app: &'a PathId, failure: &'a Failure) -> LastFailure<'a> {
-        LastFailure {
+impl<'a> LastFailureJson<'a> {
+    fn new(app: &'a PathId, failure: &'a TaskFailure) -> LastFailureJson<'a> {
+        LastFailureJson {
             app_id: app,
             host: &failure.host,
             message: &failure.message,
             state: &failure.state,
             task_id: &failure.task_id,
-            timestamp: failure.at,
+            timestamp: failure.failed_at,
             version: failure.version,
             slave_id: failure.agent_id.as_deref(),
         }
@@ -384,26 +393,26 @@ impl<'a> LastFailure<'a> {
 
 /// How many tasks are what.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
-pub(super) struct Counts {
+pub(super) struct TaskCounts {
     pub(super) staged: u32,
     pub(super) running: u32,
     pub(super) healthy: u32,
     pub(super) unhealthy: u32,
 }
 
-impl Counts {
+impl TaskCounts {
     /// A task without health checks, or whose checks have said nothing yet, is neither healthy nor
     /// unhealthy.
-    pub(super) fn of<'a>(instances: impl Iterator<Item = &'a Instance>) -> Counts {
+    pub(super) fn from_instances<'a>(instances: impl Iterator<Item = &'a Instance>) -> TaskCounts {
         use Condition::{Provisioned, Running, Staging, Starting};
-        let mut counts = Counts::default();
+        let mut counts = TaskCounts::default();
         for instance in instances.filter(|it| it.condition.has_task()) {
             let condition = instance.condition;
             counts.running += u32::from(condition == Running);
             counts.staged += u32::from(matches!(condition, Provisioned | Staging | Starting));
-            let mut said = instance.health.iter().filter_map(|it| it.alive).peekable();
-            if said.peek().is_some() {
-                match said.all(|alive| alive) {
+            let mut results = instance.health.iter().filter_map(|it| it.alive).peekable();
+            if results.peek().is_some() {
+                match results.all(|alive| alive) {
                     true => counts.healthy += 1,
                     false => counts.unhealthy += 1,
                 }
@@ -416,16 +425,16 @@ impl Counts {
 /// The same as fields of an app.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Totals {
+struct AppCountsJson {
     tasks_staged: u32,
     tasks_running: u32,
     tasks_healthy: u32,
     tasks_unhealthy: u32,
 }
 
-impl From<Counts> for Totals {
-    fn from(counts: Counts) -> Totals {
-        Totals {
+impl From<TaskCounts> for AppCountsJson {
+    fn from(counts: TaskCounts) -> AppCountsJson {
+        AppCountsJson {
             tasks_staged: counts.staged,
             tasks_running: counts.running,
             tasks_healthy: counts.healthy,
@@ -437,71 +446,75 @@ impl From<Counts> for Totals {
 /// Counts and ages of tasks by their version. What has none is left out.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Stats {
+struct StatsByVersionJson {
     #[serde(skip_serializing_if = "Option::is_none")]
-    started_after_last_scaling: Option<StatsOf>,
+    started_after_last_scaling: Option<StatsWrapperJson>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    with_latest_config: Option<StatsOf>,
+    with_latest_config: Option<StatsWrapperJson>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    with_outdated_config: Option<StatsOf>,
+    with_outdated_config: Option<StatsWrapperJson>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    total_summary: Option<StatsOf>,
+    total_summary: Option<StatsWrapperJson>,
 }
 
 #[derive(Serialize)]
-struct StatsOf {
-    stats: Summary,
+struct StatsWrapperJson {
+    stats: TaskStatsJson,
 }
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Summary {
-    counts: Counts,
+struct TaskStatsJson {
+    counts: TaskCounts,
     #[serde(skip_serializing_if = "Option::is_none")]
-    life_time: Option<LifeTime>,
+    life_time: Option<LifeTimeJson>,
 }
 
 #[derive(Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct LifeTime {
+struct LifeTimeJson {
     average_seconds: f64,
     median_seconds: f64,
 }
 
-impl Stats {
-    fn of<'a>(app: &App, instances: impl Iterator<Item = &'a Instance>, now: Timestamp) -> Stats {
+impl StatsByVersionJson {
+    fn new<'a>(
+        app: &App,
+        instances: impl Iterator<Item = &'a Instance>,
+        now: Timestamp,
+    ) -> StatsByVersionJson {
         let instances: Vec<_> = instances.filter(|it| it.condition.has_task()).collect();
-        let among = |takes: &dyn Fn(Version) -> bool| {
-            let some: Vec<_> = instances
+        let stats_for = |includes: &dyn Fn(Version) -> bool| {
+            let selected: Vec<_> = instances
                 .iter()
                 .copied()
-                .filter(|it| takes(it.app.version))
+                .filter(|it| includes(it.app.version))
                 .collect();
-            let summary = Summary {
-                counts: Counts::of(some.iter().copied()),
-                life_time: LifeTime::of(&some, now),
+            let summary = TaskStatsJson {
+                counts: TaskCounts::from_instances(selected.iter().copied()),
+                life_time: LifeTimeJson::from_instances(&selected, now),
             };
-            (!some.is_empty()).then_some(StatsOf { stats: summary })
+            (!selected.is_empty()).then_some(StatsWrapperJson { stats: summary })
         };
         let info = app.version_info;
-        Stats {
-            started_after_last_scaling: among(&|it| it >= info.scaled_at),
-            with_latest_config: among(&|it| it >= info.configured_at),
-            with_outdated_config: among(&|it| it < info.configured_at),
-            total_summary: among(&|_| true),
+        StatsByVersionJson {
+            started_after_last_scaling: stats_for(&|it| it >= info.scaled_at),
+            with_latest_config: stats_for(&|it| it >= info.configured_at),
+            with_outdated_config: stats_for(&|it| it < info.configured_at),
+            total_summary: stats_for(&|_| true),
         }
     }
 }
 
-impl LifeTime {
+impl LifeTimeJson {
     /// Of those that have started.
-    fn of(instances: &[&Instance], now: Timestamp) -> Option<LifeTime> {
+    fn from_instances(instances: &[&Instance], now: Timestamp) -> Option<LifeTimeJson> {
         let started = instances.iter().filter_map(|it| it.started_at);
         let mut ages: Vec<f64> = started.map(|it| now.since(it).as_secs_f64()).collect();
         ages.sort_by(f64::total_cmp);
         let (count, middle) = (ages.len(), ages.len() / 2);
         let upper = *ages.get(middle)?;
-        Some(LifeTime {
+        Some(LifeTimeJson {
             average_seconds: ages.iter().sum::<f64>() / count as f64,
             median_seconds: match count % 2 {
                 0 => f64::midpoint(ages[middle - 1], upper),

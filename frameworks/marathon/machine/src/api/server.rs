@@ -1,14 +1,15 @@
 //! What is about the process: who leads, how it was started, how it does. And what there was once.
 
 use super::{
-    Handled, Process, response,
-    request::{Call, Outcome},
-    error::Error,
-    events::Filter,
+    ApiAction, ShellAction,
+    error::ErrorResponse,
+    events::EventFilter,
+    request::{HandlerResult, RequestContext},
+    response,
 };
 use crate::{
-    Json,
-    definition::json::{Fields, choice, count, problems, text_that},
+    OrderedJson,
+    definition::json::{ObjectParser, group_by_field, non_negative_int, one_of, string_matching},
 };
 use http::{StatusCode, header};
 use serde::Serialize;
@@ -16,38 +17,39 @@ use serde_json::{Value, json};
 use std::time::Duration;
 
 /// People are led to the pages for them.
-pub(super) fn front(call: &Call<'_>) -> Outcome {
-    Ok(match call.takes("text/html") {
-        true => response::with(response::empty(StatusCode::FOUND), header::LOCATION, "/ui/").into(),
+pub(super) fn root(ctx: &RequestContext<'_>) -> HandlerResult {
+    Ok(match ctx.accepts("text/html") {
+        true => response::with_header(response::empty(StatusCode::FOUND), header::LOCATION, "/ui/")
+            .into(),
         false => response::empty(StatusCode::NO_CONTENT).into(),
     })
 }
 
 /// What the client names first of the types that there are; a text for who names none.
-pub(super) fn ping(call: &Call<'_>) -> Outcome {
-    let named = call.accepted().find_map(|it| match it {
+pub(super) fn ping(ctx: &RequestContext<'_>) -> HandlerResult {
+    let media_type = ctx.accepted_media_types().find_map(|it| match it {
         "application/json" | "application/*" => Some("application/json"),
         "text/html" => Some("text/html"),
         "text/plain" | "text/*" | "*/*" | "*" => Some("text/plain"),
         _ => None,
     });
-    let is_silent = call.accepted().next().is_none();
-    Ok(match named.or(is_silent.then_some("text/plain")) {
+    let has_no_accept = ctx.accepted_media_types().next().is_none();
+    Ok(match media_type.or(has_no_accept.then_some("text/plain")) {
         Some("application/json") => response::ok("pong").into(),
-        Some(kind) => {
-            let text = response::text(StatusCode::OK, "pong");
-            response::with(text, header::CONTENT_TYPE, kind).into()
+        Some(content_type) => {
+            let response = response::plain_text(StatusCode::OK, "pong");
+            response::with_header(response, header::CONTENT_TYPE, content_type).into()
         }
         None => response::empty(StatusCode::NO_CONTENT).into(),
     })
 }
 
-pub(super) fn config(call: &Call<'_>) -> Outcome {
-    Ok(response::ok(&call.server.flags).into())
+pub(super) fn config(ctx: &RequestContext<'_>) -> HandlerResult {
+    Ok(response::ok(&ctx.server.flags).into())
 }
 
-pub(super) fn loggers(_: &Call<'_>) -> Outcome {
-    Ok(Handled::Process(Process::Loggers))
+pub(super) fn loggers(_: &RequestContext<'_>) -> HandlerResult {
+    Ok(ApiAction::RunInShell(ShellAction::ListLoggers))
 }
 
 const LEVELS: &[(&str, &str)] = &[
@@ -59,47 +61,52 @@ const LEVELS: &[(&str, &str)] = &[
 ];
 
 /// What is to be logged from now on, or for a while.
-pub(super) fn set_logger(call: &Call<'_>) -> Outcome {
+pub(super) fn set_logger(ctx: &RequestContext<'_>) -> HandlerResult {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
-    struct Change {
+    struct LoggerChangeJson {
         logger: String,
         level: &'static str,
         #[serde(skip_serializing_if = "Option::is_none")]
         duration_seconds: Option<u32>,
     }
-    let body: Json = call.json()?;
-    let mut it = Fields::of(&body);
-    let change = Change {
+    let body: OrderedJson = ctx.parse_body()?;
+    let mut it = ObjectParser::new(&body);
+    let change = LoggerChangeJson {
         logger: it.required(
             "logger",
-            text_that(|it| !it.is_empty(), "a name: ROOT is all"),
+            string_matching(|it| !it.is_empty(), "a name: ROOT is all"),
         ),
-        level: it.required("level", choice(LEVELS)),
-        duration_seconds: it.optional("durationSeconds", count),
+        level: it.required("level", one_of(LEVELS)),
+        duration_seconds: it.optional("durationSeconds", non_negative_int),
     };
-    let change = it.end(change).map_err(|it| Error::unread(&problems(it)))?;
-    let period = change.duration_seconds;
-    Ok(Handled::Process(Process::Log {
+    let change = it
+        .finish(change)
+        .map_err(|it| ErrorResponse::unparsable_fields(&group_by_field(it)))?;
+    let duration = change.duration_seconds;
+    Ok(ApiAction::RunInShell(ShellAction::SetLogLevel {
         level: change.level.to_owned(),
-        period: period.map(|it| Duration::from_secs(it.into())),
-        answer: response::ok(&change),
+        duration: duration.map(|it| Duration::from_secs(it.into())),
+        response: response::ok(&change),
     }))
 }
 
-pub(super) fn metrics(_: &Call<'_>) -> Outcome {
-    Ok(Handled::Process(Process::Metrics))
+pub(super) fn metrics(_: &RequestContext<'_>) -> HandlerResult {
+    Ok(ApiAction::RunInShell(ShellAction::Metrics))
 }
 
-pub(super) fn prometheus(_: &Call<'_>) -> Outcome {
-    Ok(Handled::Process(Process::Prometheus))
+pub(super) fn prometheus(_: &RequestContext<'_>) -> HandlerResult {
+    Ok(ApiAction::RunInShell(ShellAction::Prometheus))
 }
 
-pub(super) fn events(call: &Call<'_>) -> Outcome {
+pub(super) fn events(ctx: &RequestContext<'_>) -> HandlerResult {
     // Who takes anything does not know that this answer never ends.
-    match call.accepted().any(|it| it == "text/event-stream") {
-        true => Ok(Handled::Events(Filter::of(call))),
-        false => Err(Error::new(
+    match ctx
+        .accepted_media_types()
+        .any(|it| it == "text/event-stream")
+    {
+        true => Ok(ApiAction::StreamEvents(EventFilter::from_request(ctx))),
+        false => Err(ErrorResponse::new(
             StatusCode::METHOD_NOT_ALLOWED,
             "events are for who says Accept: text/event-stream",
         )),
@@ -107,10 +114,10 @@ pub(super) fn events(call: &Call<'_>) -> Outcome {
 }
 
 /// `/v2/info`
-pub(super) fn info(call: &Call<'_>) -> Outcome {
+pub(super) fn info(ctx: &RequestContext<'_>) -> HandlerResult {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
-    struct Info<'a> {
+    struct InfoJson<'a> {
         name: &'static str,
         version: &'static str,
         buildref: &'a str,
@@ -122,59 +129,59 @@ pub(super) fn info(call: &Call<'_>) -> Outcome {
         #[serde(flatten)]
         config: &'a Value,
     }
-    let server = call.server;
-    Ok(response::ok(&Info {
+    let server = ctx.server;
+    Ok(response::ok(&InfoJson {
         name: "marathon",
         version: super::VERSION,
         buildref: &server.build,
-        elected: call.leader.is_some(),
-        leader: call.leader,
-        framework_id: call.view.framework_id.as_deref(),
+        elected: ctx.leader.is_some(),
+        leader: ctx.leader,
+        framework_id: ctx.view.framework_id.as_deref(),
         config: &server.config,
     })
     .into())
 }
 
-pub(super) fn leader(call: &Call<'_>) -> Outcome {
-    match call.leader {
+pub(super) fn leader(ctx: &RequestContext<'_>) -> HandlerResult {
+    match ctx.leader {
         Some(leader) => Ok(response::ok(&json!({ "leader": leader })).into()),
-        None => Err(Error::absent("There is no leader")),
+        None => Err(ErrorResponse::not_found("There is no leader")),
     }
 }
 
 /// The answer leaves first.
-pub(super) fn abdicate(call: &Call<'_>) -> Outcome {
+pub(super) fn abdicate(ctx: &RequestContext<'_>) -> HandlerResult {
     if ["backup", "restore"]
         .iter()
-        .any(|it| call.value(it).is_some())
+        .any(|it| ctx.query_value(it).is_some())
     {
-        return Err(Error::unclear(
+        return Err(ErrorResponse::unprocessable(
             "what is stored is part of the masters' state: `tepui master backup` saves it",
         ));
     }
-    let answer = response::ok(&json!({ "message": "Leadership abdicated" }));
-    Ok(Handled::Process(Process::Abdicate { answer }))
+    let response = response::ok(&json!({ "message": "Leadership abdicated" }));
+    Ok(ApiAction::RunInShell(ShellAction::Abdicate { response }))
 }
 
 /// There are none.
-pub(super) fn plugins(_: &Call<'_>) -> Outcome {
+pub(super) fn plugins(_: &RequestContext<'_>) -> HandlerResult {
     Ok(response::ok(&json!({ "plugins": [] })).into())
 }
 
-pub(super) fn artifacts(_: &Call<'_>) -> Outcome {
-    Err(Error::gone(
+pub(super) fn artifacts(_: &RequestContext<'_>) -> HandlerResult {
+    Err(ErrorResponse::gone(
         "artifacts are not kept here, as since Marathon 1.5: name files of any web server in `fetch`",
     ))
 }
 
-pub(super) fn subscriptions(_: &Call<'_>) -> Outcome {
-    Err(Error::gone(
+pub(super) fn subscriptions(_: &RequestContext<'_>) -> HandlerResult {
+    Err(ErrorResponse::gone(
         "nobody is called back, as since Marathon 1.5: follow /v2/events",
     ))
 }
 
-pub(super) fn schema(_: &Call<'_>) -> Outcome {
-    Err(Error::gone(
+pub(super) fn schema(_: &RequestContext<'_>) -> HandlerResult {
+    Err(ErrorResponse::gone(
         "there is no schema, as since Marathon 1.7: POST /v2/apps?dryRun=true checks a definition",
     ))
 }

@@ -1,82 +1,88 @@
 //! Tasks: lists of them, and their end.
 
 use super::{
-    response::{self, Each, Under},
-    apps::{all_below, known_group},
-    request::{Call, Outcome, deployed},
-    error::Error,
-    groups::now,
-    serialize::{Task, instances, service_ports},
+    apps::{require_group, wildcard_group},
+    error::ErrorResponse,
+    groups::current_tree,
+    request::{HandlerResult, RequestContext, render_deployment},
+    response::{self, LazySeq, SingleKey},
+    serialize::{TaskJson, app_instances, service_ports},
 };
 use crate::{
-    App, Instance, InstanceId, Json, State,
-    command::{Change, Reply},
+    App, Instance, InstanceId, OrderedJson, State,
+    command::{CommandReply, RequestedChange},
     instance::Condition,
 };
 use http::StatusCode;
 use std::{collections::BTreeSet, fmt::Write};
 
 /// `/v2/tasks`
-pub(super) fn list(call: &Call<'_>) -> Outcome {
-    let state = &call.view.state;
-    if wants_text(call)? {
-        return Ok(text(state, state.apps.values().map(|it| &**it)).into());
+pub(super) fn list(ctx: &RequestContext<'_>) -> HandlerResult {
+    let state = &ctx.view.state;
+    if wants_plain_text(ctx)? {
+        return Ok(render_plain_text(state, state.apps.values().map(|it| &**it)).into());
     }
-    let wanted = Wanted::of(call);
+    let filter = StatusFilter::from_query(ctx);
     let tasks = || {
         state.apps.values().flat_map(move |app| {
             let ports = service_ports(app);
-            instances(state, &app.id)
-                .filter(move |it| wanted.takes(it.condition))
-                .filter_map(move |it| Task::new(it, &ports))
+            app_instances(state, &app.id)
+                .filter(move |it| filter.matches(it.condition))
+                .filter_map(move |it| TaskJson::new(it, &ports))
         })
     };
-    Ok(response::ok(&Under("tasks", Each(tasks))).into())
+    Ok(response::ok(&SingleKey("tasks", LazySeq(tasks))).into())
 }
 
 /// Tasks of one app, or of all in a group (`/shop/*`).
-pub(super) fn of_app(call: &Call<'_>) -> Outcome {
-    let state = &call.view.state;
-    let is_text = wants_text(call)?;
-    let tree = now(state);
-    let apps: Vec<&App> = match all_below(&call.id) {
+pub(super) fn list_for_app(ctx: &RequestContext<'_>) -> HandlerResult {
+    let state = &ctx.view.state;
+    let is_plain_text = wants_plain_text(ctx)?;
+    let tree = current_tree(state);
+    let apps: Vec<&App> = match wildcard_group(&ctx.id) {
         Some(group) => {
-            known_group(call, &group)?;
+            require_group(ctx, &group)?;
             tree.apps_within(&group).map(|it| &**it).collect()
         }
-        None => vec![call.app()?],
+        None => vec![ctx.app()?],
     };
-    if is_text {
-        return Ok(text(state, apps).into());
+    if is_plain_text {
+        return Ok(render_plain_text(state, apps).into());
     }
-    let tasks: Vec<Task<'_>> = apps.into_iter().flat_map(|it| tasks(state, it)).collect();
-    Ok(response::ok(&Under("tasks", tasks)).into())
+    let tasks: Vec<TaskJson<'_>> = apps
+        .into_iter()
+        .flat_map(|it| app_tasks(state, it))
+        .collect();
+    Ok(response::ok(&SingleKey("tasks", tasks)).into())
 }
 
-fn tasks<'a>(state: &'a State, app: &'a App) -> Vec<Task<'a>> {
+fn app_tasks<'a>(state: &'a State, app: &'a App) -> Vec<TaskJson<'a>> {
     let ports = service_ports(app);
-    let tasks = instances(state, &app.id).filter_map(|it| Task::new(it, &ports));
+    let tasks = app_instances(state, &app.id).filter_map(|it| TaskJson::new(it, &ports));
     tasks.collect()
 }
 
 /// Which tasks `status` and `status[]` ask for. Unknown words do not count.
 #[derive(Clone, Copy, Debug, Default)]
-struct Wanted {
+struct StatusFilter {
     running: bool,
     staging: bool,
 }
 
-impl Wanted {
-    fn of(call: &Call<'_>) -> Wanted {
-        let mut wanted = Wanted::default();
-        for word in call.values("status").chain(call.values("status[]")) {
-            wanted.running |= word.eq_ignore_ascii_case("running");
-            wanted.staging |= word.eq_ignore_ascii_case("staging");
+impl StatusFilter {
+    fn from_query(ctx: &RequestContext<'_>) -> StatusFilter {
+        let mut filter = StatusFilter::default();
+        for status in ctx
+            .query_values("status")
+            .chain(ctx.query_values("status[]"))
+        {
+            filter.running |= status.eq_ignore_ascii_case("running");
+            filter.staging |= status.eq_ignore_ascii_case("staging");
         }
-        wanted
+        filter
     }
 
-    fn takes(self, condition: Condition) -> bool {
+    fn matches(self, condition: Condition) -> bool {
         match condition {
             _ if !self.running && !self.staging => true,
             Condition::Running => self.running,
@@ -91,54 +97,57 @@ impl Wanted {
 ///
 /// # Errors
 /// 406: it does, and that is not switched on.
-fn wants_text(call: &Call<'_>) -> Result<bool, Error> {
-    if call.takes("application/json") {
+fn wants_plain_text(ctx: &RequestContext<'_>) -> Result<bool, ErrorResponse> {
+    if ctx.accepts("application/json") {
         return Ok(false);
     }
-    let message = match call.takes("text/plain") {
-        true if call.server.has_text_tasks => return Ok(true),
+    let message = match ctx.accepts("text/plain") {
+        true if ctx.server.plain_text_tasks => return Ok(true),
         true => "tasks are told as JSON; --deprecated_features=text_plain_tasks tells them as text",
         false => "the answer is application/json",
     };
-    Err(Error::new(StatusCode::NOT_ACCEPTABLE, message))
+    Err(ErrorResponse::new(StatusCode::NOT_ACCEPTABLE, message))
 }
 
 /// A line for each service port: the app's id with `_` for `/`, the port, and `host:port` of each
 /// running task, with tabs between them.
-fn text<'a>(state: &State, apps: impl IntoIterator<Item = &'a App>) -> response::Answer {
-    let mut text = String::new();
+fn render_plain_text<'a>(
+    state: &State,
+    apps: impl IntoIterator<Item = &'a App>,
+) -> response::ApiResponse {
+    let mut body = String::new();
     for app in apps {
         let running = || {
-            instances(state, &app.id)
+            app_instances(state, &app.id)
                 .filter(|it| it.condition == Condition::Running)
-                .filter_map(|it| it.place.as_deref())
+                .filter_map(|it| it.location.as_deref())
         };
         let ports = service_ports(app);
-        let id = app.id.flat();
-        let mut line = |port: &dyn std::fmt::Display, mut places: Vec<String>| {
-            places.sort();
+        let id = app.id.to_task_id_prefix();
+        let mut write_line = |port: &dyn std::fmt::Display, mut endpoints: Vec<String>| {
+            endpoints.sort();
             // Writing to a text does not fail.
-            let _ = write!(text, "{id}\t{port}\t");
-            for place in places {
-                let _ = write!(text, "{place}\t");
+            let _ = write!(body, "{id}\t{port}\t");
+            for endpoint in endpoints {
+                let _ = write!(body, "{endpoint}\t");
             }
-            text.push('\n');
+            body.push('\n');
         };
         if ports.is_empty() {
-            line(
+            write_line(
                 &' ',
                 running().map(|it| it.agent.hostname.to_string()).collect(),
             );
         }
-        for (at, port) in ports.iter().enumerate() {
-            let place = |it: &crate::instance::Place| {
-                let port = it.ports.get(at).copied().unwrap_or(0);
+        for (index, port) in ports.iter().enumerate() {
+            let endpoint = |it: &crate::instance::TaskLocation| {
+                let port = it.ports.get(index).copied().unwrap_or(0);
                 format!("{}:{port}", it.agent.hostname)
             };
-            line(port, running().map(place).collect());
+            write_line(port, running().map(endpoint).collect());
         }
     }
-    response::text(StatusCode::OK, text)
+    response::plain_text(StatusCode::OK, body)
 }
 
 /// The app whose tasks are to end.
@@ -146,117 +155,122 @@ fn text<'a>(state: &State, apps: impl IntoIterator<Item = &'a App>) -> response:
 /// # Errors
 /// Words that do not go together, which count before anything else. 404: there is no such app, or it is to
 /// have fewer instances and has none.
-fn concerned<'a>(call: &'a Call<'_>) -> Result<&'a App, Error> {
-    let (scale, _) = manner(call)?;
-    let has_some = instances(&call.view.state, &call.id).next().is_some();
-    match scale && !has_some {
+fn app_to_kill<'a>(ctx: &'a RequestContext<'_>) -> Result<&'a App, ErrorResponse> {
+    let (scale, _) = parse_kill_flags(ctx)?;
+    let has_instances = app_instances(&ctx.view.state, &ctx.id).next().is_some();
+    match scale && !has_instances {
         true => {
-            let what = format!("Path '{}' does not exist", call.id);
-            Err(Error::new(StatusCode::NOT_FOUND, what))
+            let message = format!("Path '{}' does not exist", ctx.id);
+            Err(ErrorResponse::new(StatusCode::NOT_FOUND, message))
         }
-        false => call.app().map(|it| &**it),
+        false => ctx.app().map(|it| &**it),
     }
 }
 
 /// Tasks of an app, all or those on one agent.
-pub(super) fn kill_all(call: &Call<'_>) -> Outcome {
-    let app = concerned(call)?.id.clone();
-    let host = call.value("host").filter(|it| *it != "*");
-    let found = instances(&call.view.state, &app).filter(|it| {
-        let place = it.place.as_deref();
-        host.is_none_or(|host| place.is_some_and(|it| &*it.agent.hostname == host))
+pub(super) fn kill_all(ctx: &RequestContext<'_>) -> HandlerResult {
+    let app = app_to_kill(ctx)?.id.clone();
+    let host = ctx.query_value("host").filter(|it| *it != "*");
+    let instances = app_instances(&ctx.view.state, &app).filter(|it| {
+        let placement = it.location.as_deref();
+        host.is_none_or(|host| placement.is_some_and(|it| &*it.agent.hostname == host))
     });
-    kill(call, found.collect(), |tasks| {
-        response::ok(&Under("tasks", tasks))
+    kill(ctx, instances.collect(), |tasks| {
+        response::ok(&SingleKey("tasks", tasks))
     })
 }
 
 /// One task of an app.
-pub(super) fn kill_one(call: &Call<'_>) -> Outcome {
-    let app = concerned(call)?;
-    let wanted = InstanceId::of_task(&call.last).map(|it| it.0);
-    let wanted = wanted.filter(|it| it.app == app.id);
-    let found = wanted.and_then(|it| instance(&call.view.state, &it));
-    if found.is_none() && !call.switch("scale") {
-        let what = format!("Task '{}' does not exist", call.last);
-        return Err(Error::absent(what));
+pub(super) fn kill_one(ctx: &RequestContext<'_>) -> HandlerResult {
+    let app = app_to_kill(ctx)?;
+    let instance_id = InstanceId::from_task_id(&ctx.path_param).map(|it| it.0);
+    let instance_id = instance_id.filter(|it| it.app == app.id);
+    let instance = instance_id.and_then(|it| find_instance(&ctx.view.state, &it));
+    if instance.is_none() && !ctx.query_flag("scale") {
+        let message = format!("Task '{}' does not exist", ctx.path_param);
+        return Err(ErrorResponse::not_found(message));
     }
-    kill(call, found.into_iter().collect(), |tasks| {
-        response::ok(&Under("task", tasks.first()))
+    kill(ctx, instance.into_iter().collect(), |tasks| {
+        response::ok(&SingleKey("task", tasks.first()))
     })
 }
 
 /// Tasks by their ids, of any apps. Those that are not there are passed over.
-pub(super) fn kill_these(call: &Call<'_>) -> Outcome {
-    manner(call)?;
-    let body: Json = call.json()?;
-    let Some(Json::Array(ids)) = body.get("ids") else {
-        return Err(Error::unread_field(
+pub(super) fn kill_by_ids(ctx: &RequestContext<'_>) -> HandlerResult {
+    parse_kill_flags(ctx)?;
+    let body: OrderedJson = ctx.parse_body()?;
+    let Some(OrderedJson::Array(ids)) = body.get("ids") else {
+        return Err(ErrorResponse::unparsable_field(
             "",
             "expected {\"ids\": [\"<id of a task>\"]}",
         ));
     };
-    let mut wanted = BTreeSet::new();
-    for (at, id) in ids.iter().enumerate() {
+    let mut instance_ids = BTreeSet::new();
+    for (index, id) in ids.iter().enumerate() {
         let Some(id) = id.as_str() else {
-            let problem = format!("expected the id of a task, a text, and not {id}");
-            return Err(Error::unread_field(&format!("({at})"), problem));
+            let message = format!("expected the id of a task, a text, and not {id}");
+            return Err(ErrorResponse::unparsable_field(
+                &format!("({index})"),
+                message,
+            ));
         };
         if !id.contains(['.', '_']) {
-            return Err(Error::malformed(format!("'{id}' is no id of a task")));
+            return Err(ErrorResponse::bad_request(format!(
+                "'{id}' is no id of a task"
+            )));
         }
-        wanted.extend(InstanceId::of_task(id).map(|it| it.0));
+        instance_ids.extend(InstanceId::from_task_id(id).map(|it| it.0));
     }
-    let found = wanted
+    let instances = instance_ids
         .iter()
-        .filter_map(|it| instance(&call.view.state, it));
-    kill(call, found.collect(), |tasks| {
-        response::ok(&Under("tasks", tasks))
+        .filter_map(|it| find_instance(&ctx.view.state, it));
+    kill(ctx, instances.collect(), |tasks| {
+        response::ok(&SingleKey("tasks", tasks))
     })
 }
 
-fn instance<'a>(state: &'a State, id: &InstanceId) -> Option<&'a Instance> {
+fn find_instance<'a>(state: &'a State, id: &InstanceId) -> Option<&'a Instance> {
     Some(state.instances.get(&id.app)?.get(&id.uuid)?)
 }
 
 /// Whether an app gets fewer instances by it, and whether what they keep is given back.
-fn manner(call: &Call<'_>) -> Result<(bool, bool), Error> {
-    match (call.switch("scale"), call.switch("wipe")) {
-        (true, true) => Err(Error::malformed(
+fn parse_kill_flags(ctx: &RequestContext<'_>) -> Result<(bool, bool), ErrorResponse> {
+    match (ctx.query_flag("scale"), ctx.query_flag("wipe")) {
+        (true, true) => Err(ErrorResponse::bad_request(
             "You cannot use scale and wipe at the same time.",
         )),
-        manner => Ok(manner),
+        flags => Ok(flags),
     }
 }
 
 /// Ends instances. The answer shows them as they were.
 fn kill(
-    call: &Call<'_>,
+    ctx: &RequestContext<'_>,
     instances: Vec<&Instance>,
-    show: fn(&[Task<'_>]) -> response::Answer,
-) -> Outcome {
-    let (scale, wipe) = manner(call)?;
+    render: fn(&[TaskJson<'_>]) -> response::ApiResponse,
+) -> HandlerResult {
+    let (scale, wipe) = parse_kill_flags(ctx)?;
     // What waits for an offer has nothing to be ended, but may have something to be given back.
-    let takes = |it: &&Instance| wipe || it.condition.has_task();
+    let is_killable = |it: &&Instance| wipe || it.condition.has_task();
     let instances: Vec<InstanceId> = instances
         .into_iter()
-        .filter(takes)
+        .filter(is_killable)
         .map(|it| it.id.clone())
         .collect();
     if instances.is_empty() && !scale {
-        return Ok(show(&[]).into());
+        return Ok(render(&[]).into());
     }
-    let change = Change::Kill {
+    let change = RequestedChange::Kill {
         instances,
         scale,
         wipe,
     };
-    call.ask(change, move |reply| {
-        let Reply::Kills(killed) = reply else {
-            return deployed(reply);
+    ctx.submit(change, move |reply| {
+        let CommandReply::Killed(killed) = reply else {
+            return render_deployment(reply);
         };
-        let task = |it| Task::new(it, &service_ports(&it.app));
-        let tasks: Vec<Task<'_>> = killed.iter().map(|it| &**it).filter_map(task).collect();
-        show(&tasks)
+        let task = |it| TaskJson::new(it, &service_ports(&it.app));
+        let tasks: Vec<TaskJson<'_>> = killed.iter().map(|it| &**it).filter_map(task).collect();
+        render(&tasks)
     })
 }

@@ -5,12 +5,12 @@
 //! however many apps there are.
 
 use super::{
-    response::Text,
-    serialize::{Counts, instances},
+    response::AsString,
+    serialize::{TaskCounts, app_instances},
 };
 use crate::{
     App, Deployment, DeploymentId, PathId, State,
-    state::{Queued, View},
+    state::{LaunchQueueEntry, SchedulerView},
 };
 use imbl::{OrdMap, ordmap::DiffItem};
 use serde::Serialize;
@@ -19,8 +19,8 @@ use tepui_driver_machine::Timestamp;
 
 /// What there is, or what of it is different now.
 #[derive(Serialize)]
-struct Told<'a> {
-    apps: Vec<Row<'a>>,
+struct UiUpdate<'a> {
+    apps: Vec<AppRow<'a>>,
     /// Apps that are no more.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     gone: BTreeSet<&'a PathId>,
@@ -29,34 +29,34 @@ struct Told<'a> {
     groups: Option<Vec<&'a PathId>>,
     /// All that are under way.
     #[serde(skip_serializing_if = "Option::is_none")]
-    deployments: Option<Vec<Underway>>,
+    deployments: Option<Vec<DeploymentProgress>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     framework: Option<&'a str>,
     /// Nobody leads: this is what was seen last.
-    #[serde(skip_serializing_if = "is_no")]
+    #[serde(skip_serializing_if = "is_false")]
     past: bool,
     at: f64,
 }
 
 /// An app, without what is zero, empty or false.
 #[derive(Serialize)]
-struct Row<'a> {
+struct AppRow<'a> {
     id: &'a PathId,
     /// That are wanted.
     instances: u32,
-    #[serde(skip_serializing_if = "is_none")]
+    #[serde(skip_serializing_if = "is_zero")]
     staged: u32,
-    #[serde(skip_serializing_if = "is_none")]
+    #[serde(skip_serializing_if = "is_zero")]
     running: u32,
-    #[serde(skip_serializing_if = "is_none")]
+    #[serde(skip_serializing_if = "is_zero")]
     healthy: u32,
-    #[serde(skip_serializing_if = "is_none")]
+    #[serde(skip_serializing_if = "is_zero")]
     unhealthy: u32,
     /// Instances that are still to be replaced.
-    #[serde(skip_serializing_if = "is_none")]
+    #[serde(skip_serializing_if = "is_zero")]
     old: u32,
     /// Instances that wait to be launched.
-    #[serde(skip_serializing_if = "is_none")]
+    #[serde(skip_serializing_if = "is_zero")]
     waiting: u32,
     /// Until when failures keep them from that.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -65,15 +65,15 @@ struct Row<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     failed_at: Option<f64>,
     /// A deployment touches it.
-    #[serde(skip_serializing_if = "is_no")]
+    #[serde(skip_serializing_if = "is_false")]
     deploying: bool,
     /// It has health checks.
-    #[serde(skip_serializing_if = "is_no")]
+    #[serde(skip_serializing_if = "is_false")]
     checked: bool,
-    #[serde(skip_serializing_if = "is_no")]
+    #[serde(skip_serializing_if = "is_false")]
     daemon: bool,
     /// It keeps data on its agents.
-    #[serde(skip_serializing_if = "is_no")]
+    #[serde(skip_serializing_if = "is_false")]
     resident: bool,
     cpus: f64,
     mem: f64,
@@ -84,90 +84,95 @@ struct Row<'a> {
 
 /// A deployment, as far as `/v2/deployments` does not say it.
 #[derive(Serialize)]
-struct Underway {
-    id: Text<DeploymentId>,
+struct DeploymentProgress {
+    id: AsString<DeploymentId>,
     /// Since when its present step is under way.
     since: f64,
     /// From 1.
     step: usize,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    waits_for: Vec<Text<DeploymentId>>,
+    waits_for: Vec<AsString<DeploymentId>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     deadline: Option<f64>,
 }
 
-fn is_none(count: &u32) -> bool {
+fn is_zero(count: &u32) -> bool {
     *count == 0
 }
 
-fn is_no(flag: &bool) -> bool {
+fn is_false(flag: &bool) -> bool {
     !flag
 }
 
 /// Seconds since the epoch.
-fn seconds(at: Timestamp) -> f64 {
+fn epoch_seconds(at: Timestamp) -> f64 {
     // Exact for some hundred thousand years.
     at.0 as f64 / 1000.0
 }
 
 /// Everything. `past` says that nobody leads.
-pub fn page(view: &View, now: Timestamp, past: bool) -> Vec<u8> {
+pub fn full_snapshot(view: &SchedulerView, now: Timestamp, is_stale: bool) -> Vec<u8> {
     let state = &view.state;
-    let deploying = deploying(state);
-    let rows = state.apps.values();
-    written(&Told {
-        apps: rows.map(|it| Row::new(view, it, &deploying)).collect(),
+    let deploying = deploying_apps(state);
+    let apps = state.apps.values();
+    encode(&UiUpdate {
+        apps: apps.map(|it| AppRow::new(view, it, &deploying)).collect(),
         gone: BTreeSet::new(),
         groups: Some(state.groups.keys().collect()),
-        deployments: Some(underway(state)),
+        deployments: Some(deployment_progress(state)),
         framework: view.framework_id.as_deref(),
-        past,
-        at: seconds(now),
+        past: is_stale,
+        at: epoch_seconds(now),
     })
 }
 
 /// What is different from `before`; `None` when nothing is.
-pub fn change(before: &View, view: &View, now: Timestamp) -> Option<Vec<u8>> {
+pub fn delta(before: &SchedulerView, view: &SchedulerView, now: Timestamp) -> Option<Vec<u8>> {
     let (old, new) = (&before.state, &view.state);
-    let mut touched = BTreeSet::new();
-    touched.extend(differing(&old.apps, &new.apps));
-    touched.extend(differing(&old.instances, &new.instances));
-    touched.extend(differing(&old.failures, &new.failures));
-    touched.extend(differing(&before.queue, &view.queue));
-    let mut has_deployed = false;
+    let mut changed_apps = BTreeSet::new();
+    changed_apps.extend(changed_keys(&old.apps, &new.apps));
+    changed_apps.extend(changed_keys(&old.instances, &new.instances));
+    changed_apps.extend(changed_keys(&old.failures, &new.failures));
+    changed_apps.extend(changed_keys(&before.queue, &view.queue));
+    let mut deployments_changed = false;
     for it in old.deployments.diff(&new.deployments) {
-        has_deployed = true;
+        deployments_changed = true;
         if let DiffItem::Add(_, it) | DiffItem::Remove(_, it) = it {
-            touched.extend(it.affected());
+            changed_apps.extend(it.affected_apps());
         }
     }
-    let has_grouped = old.groups.diff(&new.groups).next().is_some();
-    let is_renamed = before.framework_id != view.framework_id;
-    if touched.is_empty() && !has_deployed && !has_grouped && !is_renamed {
+    let groups_changed = old.groups.diff(&new.groups).next().is_some();
+    let framework_id_changed = before.framework_id != view.framework_id;
+    if changed_apps.is_empty() && !deployments_changed && !groups_changed && !framework_id_changed {
         return None;
     }
-    let deploying = deploying(new);
-    let there = touched.iter().filter_map(|it| new.apps.get(*it));
-    let apps = there.map(|it| Row::new(view, it, &deploying)).collect();
-    touched.retain(|it| !new.apps.contains_key(*it));
-    Some(written(&Told {
+    let deploying = deploying_apps(new);
+    let existing = changed_apps.iter().filter_map(|it| new.apps.get(*it));
+    let apps = existing
+        .map(|it| AppRow::new(view, it, &deploying))
+        .collect();
+    changed_apps.retain(|it| !new.apps.contains_key(*it));
+    Some(encode(&UiUpdate {
         apps,
-        gone: touched,
-        groups: has_grouped.then(|| new.groups.keys().collect()),
-        deployments: has_deployed.then(|| underway(new)),
-        framework: view.framework_id.as_deref().filter(|_| is_renamed),
+        gone: changed_apps,
+        groups: groups_changed.then(|| new.groups.keys().collect()),
+        deployments: deployments_changed.then(|| deployment_progress(new)),
+        framework: view
+            .framework_id
+            .as_deref()
+            .filter(|_| framework_id_changed),
         past: false,
-        at: seconds(now),
+        at: epoch_seconds(now),
     }))
 }
 
-fn written(told: &Told<'_>) -> Vec<u8> {
+fn encode(update: &UiUpdate<'_>) -> Vec<u8> {
     // Into memory, with texts as keys: nothing can fail.
-    serde_json::to_vec(told).unwrap_or_default()
+    serde_json::to_vec(update).unwrap_or_default()
 }
 
 /// Apps of which something is different.
-fn differing<'a, V: PartialEq>(
+fn changed_keys<'a, V: PartialEq>(
     old: &'a OrdMap<PathId, V>,
     new: &'a OrdMap<PathId, V>,
 ) -> impl Iterator<Item = &'a PathId> {
@@ -178,33 +183,37 @@ fn differing<'a, V: PartialEq>(
 }
 
 /// Apps that deployments touch.
-fn deploying(state: &State) -> BTreeSet<&PathId> {
-    let all = state.deployments.values();
-    all.flat_map(|it| it.affected()).collect()
+fn deploying_apps(state: &State) -> BTreeSet<&PathId> {
+    let deployments = state.deployments.values();
+    deployments.flat_map(|it| it.affected_apps()).collect()
 }
 
-fn underway(state: &State) -> Vec<Underway> {
-    let one = |it: &Deployment| Underway {
-        id: Text(it.id),
-        since: seconds(it.since),
-        step: (it.current + 1).min(it.steps.len()),
-        waits_for: it.waits_for.iter().map(|id| Text(*id)).collect(),
-        deadline: it.deadline.map(seconds),
+fn deployment_progress(state: &State) -> Vec<DeploymentProgress> {
+    let to_progress = |it: &Deployment| DeploymentProgress {
+        id: AsString(it.id),
+        since: epoch_seconds(it.step_started_at),
+        step: (it.current_step + 1).min(it.steps.len()),
+        waits_for: it.waits_for.iter().map(|id| AsString(*id)).collect(),
+        deadline: it.deadline.map(epoch_seconds),
     };
-    state.deployments.values().map(|it| one(it)).collect()
+    state
+        .deployments
+        .values()
+        .map(|it| to_progress(it))
+        .collect()
 }
 
-impl<'a> Row<'a> {
-    fn new(view: &'a View, app: &'a App, deploying: &BTreeSet<&PathId>) -> Row<'a> {
+impl<'a> AppRow<'a> {
+    fn new(view: &'a SchedulerView, app: &'a App, deploying: &BTreeSet<&PathId>) -> AppRow<'a> {
         let state = &view.state;
-        let counts = Counts::of(instances(state, &app.id));
+        let counts = TaskCounts::from_instances(app_instances(state, &app.id));
         let renewed_at = app.version_info.renewed_at;
-        let old = instances(state, &app.id)
+        let old = app_instances(state, &app.id)
             .filter(|it| it.condition.has_task())
             .filter(|it| it.app.version_info.renewed_at != renewed_at);
         let queued = view.queue.get(&app.id).map(|it| &**it);
-        let delayed_until = |it: &Queued| it.delayed_until.map(seconds);
-        Row {
+        let delayed_until = |it: &LaunchQueueEntry| it.delayed_until.map(epoch_seconds);
+        AppRow {
             id: &app.id,
             instances: app.instances,
             staged: counts.staged,
@@ -214,7 +223,10 @@ impl<'a> Row<'a> {
             old: u32::try_from(old.count()).unwrap_or(u32::MAX),
             waiting: queued.map_or(0, |it| it.count),
             delayed_until: queued.and_then(delayed_until),
-            failed_at: state.failures.get(&app.id).map(|it| seconds(it.at)),
+            failed_at: state
+                .failures
+                .get(&app.id)
+                .map(|it| epoch_seconds(it.failed_at)),
             deploying: deploying.contains(&app.id),
             checked: !app.health_checks.is_empty(),
             daemon: app.daemon,
@@ -222,7 +234,7 @@ impl<'a> Row<'a> {
             cpus: app.cpus,
             mem: app.mem,
             labels: &app.labels,
-            changed: seconds(app.version),
+            changed: epoch_seconds(app.version),
         }
     }
 }

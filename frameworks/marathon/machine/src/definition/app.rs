@@ -2,7 +2,7 @@
 
 use super::{
     Check, Container, HealthCheck, HealthProtocol, KillSelection, Network, PortDefinition,
-    ReadinessCheck, Unhealthy, Unreachable, Upgrade, VolumeKind,
+    ReadinessCheck, UnhealthyStrategy, UnreachableStrategy, UpgradeStrategy, VolumeKind,
 };
 use crate::{PathId, Version};
 use std::collections::BTreeMap;
@@ -47,7 +47,7 @@ pub struct App {
     /// The role that it runs under.
     pub role: String,
     /// What is brought into its sandbox before it starts.
-    pub fetch: Vec<Fetch>,
+    pub fetch: Vec<FetchUri>,
     /// Its networks; never empty.
     pub networks: Vec<Network>,
     /// Ports on the host's network; `None` on others, where the container maps them.
@@ -57,7 +57,7 @@ pub struct App {
     /// What it runs in.
     pub container: Option<Container>,
     /// How long to wait after failures.
-    pub backoff: Backoff,
+    pub backoff: LaunchBackoffConfig,
     /// How it is known to work.
     pub health_checks: Vec<HealthCheck>,
     /// When a new instance counts in a deployment; at most one.
@@ -69,11 +69,11 @@ pub struct App {
     /// Apps and groups that must run before.
     pub dependencies: Vec<PathId>,
     /// How instances are replaced.
-    pub upgrade: Upgrade,
+    pub upgrade: UpgradeStrategy,
     /// What happens when its agent is not reached.
-    pub unreachable: Unreachable,
+    pub unreachable: UnreachableStrategy,
     /// What happens when its health checks have failed.
-    pub unhealthy: Unhealthy,
+    pub unhealthy: UnhealthyStrategy,
     /// Who goes first when there are too many.
     pub kill_selection: KillSelection,
     /// Of people and other programs.
@@ -97,7 +97,7 @@ impl App {
     }
 
     /// Health checks that say nothing of a port are about the first one: writes that into them.
-    pub(crate) fn name_ports(&mut self) {
+    pub(crate) fn default_health_check_ports(&mut self) {
         for check in &mut self.health_checks {
             if let HealthProtocol::Http { port, .. } | HealthProtocol::Tcp { port, .. } =
                 &mut check.protocol
@@ -106,25 +106,25 @@ impl App {
                 port.index.get_or_insert(0);
             }
         }
-        self.health_checks = HealthCheck::set(std::mem::take(&mut self.health_checks));
+        self.health_checks = HealthCheck::deduplicate(std::mem::take(&mut self.health_checks));
     }
 
     /// Whether it may never have two instances, not even for a moment.
-    pub fn is_single(&self) -> bool {
+    pub fn is_single_instance(&self) -> bool {
         self.labels
-            .get(SINGLE_INSTANCE)
+            .get(SINGLE_INSTANCE_LABEL)
             .is_some_and(|it| it == "true")
     }
 }
 
 /// The label that makes an app [single](App::is_single).
-pub const SINGLE_INSTANCE: &str = "MARATHON_SINGLE_INSTANCE_APP";
+pub const SINGLE_INSTANCE_LABEL: &str = "MARATHON_SINGLE_INSTANCE_APP";
 
 /// A variable of the environment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EnvValue {
     /// This text.
-    Text(String),
+    Literal(String),
     /// What the secret of this name (in [`App::secrets`]) holds.
     Secret(String),
 }
@@ -143,7 +143,7 @@ pub struct VersionInfo {
 
 /// How the pause grows from one failure to the next.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Backoff {
+pub struct LaunchBackoffConfig {
     /// The first one, in seconds.
     pub seconds: u32,
     /// By what it is multiplied each time; at least 1.
@@ -154,7 +154,7 @@ pub struct Backoff {
 
 /// A file or an archive for the sandbox.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Fetch {
+pub struct FetchUri {
     /// From where.
     pub uri: String,
     /// It is unpacked.
@@ -182,14 +182,14 @@ pub struct ExecutorResources {
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct ResourceLimits {
     /// Cores.
-    pub cpus: Option<Limit>,
+    pub cpus: Option<ResourceLimit>,
     /// Megabytes of memory.
-    pub mem: Option<Limit>,
+    pub mem: Option<ResourceLimit>,
 }
 
 /// How much more than it asked for an instance may take.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Limit {
+pub enum ResourceLimit {
     /// Up to this.
     Amount(f64),
     /// Whatever is there.

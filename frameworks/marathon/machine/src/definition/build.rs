@@ -1,58 +1,62 @@
 //! A draft that was looked at becomes an app: defaults are filled in.
 
 use super::{
-    App, Backoff, Check, CheckKind, Container, Docker, Engine, External, HealthCheck,
-    HealthProtocol, Network, NetworkMode, Persistent, ResourceLimits, Scheme, Unreachable, Upgrade,
-    VersionInfo, Volume, VolumeKind,
+    App, Check, CheckKind, Container, ContainerEngine, DockerSpec, ExternalVolume, HealthCheck,
+    HealthProtocol, HttpScheme, LaunchBackoffConfig, Network, NetworkMode, PersistentVolume,
+    ResourceLimits, UnreachableStrategy, UpgradeStrategy, VersionInfo, Volume, VolumeKind,
     draft::{
-        CheckDraft, ContainerDraft, DockerDraft, Draft, HealthDraft, HealthWord, VolumeDraft,
-        VolumeKindDraft,
+        AppDraft, CheckDraft, ContainerDraft, DockerDraft, HealthCheckDraft, HealthProtocolName,
+        VolumeDraft, VolumeKindDraft,
     },
-    legacy::default_mapping,
+    legacy::default_port_mapping,
     scala_hash_order,
-    validation_errors::refuse,
+    validation_errors::reject_field,
 };
-use crate::{PathId, Version, command::Refusal};
+use crate::{PathId, Version, command::CommandRejection};
 use std::time::Duration;
 use tepui_driver_machine::constraint::Constraint;
 
 /// Cores of an app that does not say.
-pub(super) const CPUS: f64 = 1.0;
+pub(super) const DEFAULT_CPUS: f64 = 1.0;
 
 /// Megabytes of memory of an app that does not say.
-pub(super) const MEM: f64 = 128.0;
+pub(super) const DEFAULT_MEM: f64 = 128.0;
 
 /// Seconds before the first of Marathon's own checks, which is not for people to choose.
-const PLAIN_DELAY: u32 = 15;
+const PLAIN_CHECK_DELAY_SECONDS: u32 = 15;
 
 /// Makes the app, whose version is to be filled in. `network` is for those who name none.
 ///
 /// # Errors
 /// Checks that are of no kind, or of several.
-pub(crate) fn app(mut draft: Draft, network: Option<&str>) -> Result<App, Refusal> {
-    let networks = networks(draft.networks.take(), network);
-    let on_host = networks.iter().all(|it| it.mode == NetworkMode::Host);
+pub(crate) fn build_app(
+    mut draft: AppDraft,
+    default_network: Option<&str>,
+) -> Result<App, CommandRejection> {
+    let networks = build_networks(draft.networks.take(), default_network);
+    let uses_host_network = networks.iter().all(|it| it.mode == NetworkMode::Host);
     let container = match draft.container.take() {
-        None if !on_host => Some(ContainerDraft {
-            port_mappings: Some(vec![default_mapping()]),
-            ..ContainerDraft::plain()
+        None if !uses_host_network => Some(ContainerDraft {
+            port_mappings: Some(vec![default_port_mapping()]),
+            ..ContainerDraft::without_image()
         }),
         container => container,
     };
     let container = container
-        .map(|it| self::container(it, &networks))
+        .map(|it| self::build_container(it, &networks))
         .transpose()?;
     let volumes = container.iter().flat_map(|it: &Container| &it.volumes);
     let kinds = || volumes.clone().map(|it| &it.kind);
     let is_resident = kinds().any(|it| matches!(it, VolumeKind::Persistent(_)));
-    let is_bound = is_resident || kinds().any(|it| matches!(it, VolumeKind::External(_)));
+    let has_stateful_volumes =
+        is_resident || kinds().any(|it| matches!(it, VolumeKind::External(_)));
 
     let health_checks = draft
         .health_checks
         .unwrap_or_default()
         .into_iter()
         .enumerate();
-    let health_checks = health_checks.map(|(index, it)| health(index, it));
+    let health_checks = health_checks.map(|(index, it)| build_health_check(index, it));
     let health_checks = health_checks.collect::<Result<Vec<_>, _>>()?;
     Ok(App {
         id: PathId::new(draft.id.as_deref().unwrap_or("/")),
@@ -62,8 +66,8 @@ pub(crate) fn app(mut draft: Draft, network: Option<&str>) -> Result<App, Refusa
         env: draft.env.unwrap_or_default(),
         instances: draft.instances.unwrap_or(1),
         daemon: draft.daemon.unwrap_or_default(),
-        cpus: draft.cpus.unwrap_or(CPUS),
-        mem: draft.mem.unwrap_or(MEM),
+        cpus: draft.cpus.unwrap_or(DEFAULT_CPUS),
+        mem: draft.mem.unwrap_or(DEFAULT_MEM),
         disk: draft.disk.unwrap_or_default(),
         gpus: draft.gpus.unwrap_or_default(),
         resource_limits: draft.resource_limits.map(|it| ResourceLimits {
@@ -72,31 +76,31 @@ pub(crate) fn app(mut draft: Draft, network: Option<&str>) -> Result<App, Refusa
         }),
         executor: draft.executor.unwrap_or_default(),
         executor_resources: draft.executor_resources,
-        constraints: constraints(draft.constraints)?,
+        constraints: build_constraints(draft.constraints)?,
         accepted_resource_roles: draft.accepted_resource_roles,
         role: draft.role.unwrap_or_default(),
         fetch: draft.fetch.unwrap_or_default(),
-        require_ports: on_host && draft.require_ports.unwrap_or_default(),
-        port_definitions: draft.port_definitions.filter(|_| on_host),
+        require_ports: uses_host_network && draft.require_ports.unwrap_or_default(),
+        port_definitions: draft.port_definitions.filter(|_| uses_host_network),
         networks,
         container,
-        backoff: Backoff {
+        backoff: LaunchBackoffConfig {
             seconds: draft.backoff_seconds.unwrap_or(1),
             factor: draft.backoff_factor.unwrap_or(1.15),
             max_seconds: draft.max_launch_delay_seconds.unwrap_or(300),
         },
-        health_checks: HealthCheck::set(health_checks),
+        health_checks: HealthCheck::deduplicate(health_checks),
         readiness_checks: draft.readiness_checks.unwrap_or_default(),
-        check: draft.check.map(check).transpose()?,
+        check: draft.check.map(build_check).transpose()?,
         kill_grace_seconds: draft.kill_grace_seconds,
-        dependencies: dependencies(draft.dependencies),
-        upgrade: draft.upgrade.unwrap_or(match is_bound {
-            true => Upgrade::bound(),
-            false => Upgrade::default(),
+        dependencies: build_dependencies(draft.dependencies),
+        upgrade: draft.upgrade.unwrap_or(match has_stateful_volumes {
+            true => UpgradeStrategy::resident_default(),
+            false => UpgradeStrategy::default(),
         }),
         unreachable: draft.unreachable.unwrap_or(match is_resident {
-            true => Unreachable::Disabled,
-            false => Unreachable::Replace {
+            true => UnreachableStrategy::Disabled,
+            false => UnreachableStrategy::Replace {
                 inactive_after: Duration::ZERO,
                 expunge_after: Duration::ZERO,
             },
@@ -111,8 +115,8 @@ pub(crate) fn app(mut draft: Draft, network: Option<&str>) -> Result<App, Refusa
     })
 }
 
-fn networks(given: Option<Vec<Network>>, default: Option<&str>) -> Vec<Network> {
-    let mut networks = given.unwrap_or_default();
+fn build_networks(specified: Option<Vec<Network>>, default: Option<&str>) -> Vec<Network> {
+    let mut networks = specified.unwrap_or_default();
     if networks.is_empty() {
         networks.push(Network {
             mode: NetworkMode::Host,
@@ -129,63 +133,73 @@ fn networks(given: Option<Vec<Network>>, default: Option<&str>) -> Vec<Network> 
     networks
 }
 
-fn dependencies(given: Option<Vec<String>>) -> Vec<PathId> {
-    let paths = given.into_iter().flatten().map(|it| PathId::new(&it));
-    scala_hash_order::set(paths.collect(), |it: &PathId| scala_hash_order::text(it.as_str()))
+fn build_dependencies(specified: Option<Vec<String>>) -> Vec<PathId> {
+    let paths = specified.into_iter().flatten().map(|it| PathId::new(&it));
+    scala_hash_order::set_order(paths.collect(), |it: &PathId| {
+        scala_hash_order::string_hash(it.as_str())
+    })
 }
 
-fn constraints(given: Option<Vec<Vec<String>>>) -> Result<Vec<Constraint>, Refusal> {
+fn build_constraints(
+    specified: Option<Vec<Vec<String>>>,
+) -> Result<Vec<Constraint>, CommandRejection> {
     let hash = |it: &Vec<String>| {
-        let codes = it.iter().map(|it| scala_hash_order::text(it));
-        scala_hash_order::sequence(&codes.collect::<Vec<_>>())
+        let hashes = it.iter().map(|it| scala_hash_order::string_hash(it));
+        scala_hash_order::seq_hash(&hashes.collect::<Vec<_>>())
     };
-    let constraints = scala_hash_order::set(given.unwrap_or_default(), hash);
-    let read = constraints.iter().map(|it| Constraint::read(it));
-    read.collect::<Result<_, _>>()
-        .or_else(|it| refuse("/constraints", it.to_string()))
+    let constraints = scala_hash_order::set_order(specified.unwrap_or_default(), hash);
+    let parsed = constraints.iter().map(|it| Constraint::parse(it));
+    parsed
+        .collect::<Result<_, _>>()
+        .or_else(|it| reject_field("/constraints", it.to_string()))
 }
 
-fn container(draft: ContainerDraft, networks: &[Network]) -> Result<Container, Refusal> {
+fn build_container(
+    draft: ContainerDraft,
+    networks: &[Network],
+) -> Result<Container, CommandRejection> {
     let is_bridged = networks.iter().any(|it| it.mode == NetworkMode::Bridge);
     let mut port_mappings = draft.port_mappings;
     for mapping in port_mappings.iter_mut().flatten().filter(|_| is_bridged) {
         mapping.host_port.get_or_insert(0);
     }
     let volumes = draft.volumes.into_iter().enumerate();
-    let volumes = volumes.map(|(index, it)| volume(index, it));
-    let on_host = networks.iter().any(|it| it.mode == NetworkMode::Host);
+    let volumes = volumes.map(|(index, it)| build_volume(index, it));
+    let uses_host_network = networks.iter().any(|it| it.mode == NetworkMode::Host);
     Ok(Container {
         engine: draft.engine,
-        docker: draft.docker.map(|it| docker(it, draft.engine)),
+        docker: draft.docker.map(|it| build_docker(it, draft.engine)),
         volumes: volumes.collect::<Result<_, _>>()?,
-        port_mappings: (!on_host).then(|| port_mappings.unwrap_or_default()),
+        port_mappings: (!uses_host_network).then(|| port_mappings.unwrap_or_default()),
         // Docker has parameters for that; Marathon leaves it out, too.
-        linux_info: draft.linux_info.filter(|_| draft.engine == Engine::Mesos),
+        linux_info: draft
+            .linux_info
+            .filter(|_| draft.engine == ContainerEngine::Mesos),
     })
 }
 
-fn docker(draft: DockerDraft, engine: Engine) -> Docker {
-    Docker {
+fn build_docker(draft: DockerDraft, engine: ContainerEngine) -> DockerSpec {
+    DockerSpec {
         image: draft.image,
         force_pull: draft.force_pull,
-        privileged: draft.privileged && engine == Engine::Docker,
+        privileged: draft.privileged && engine == ContainerEngine::Docker,
         parameters: draft.parameters,
         pull_secret: draft.pull_secret,
     }
 }
 
-fn volume(index: usize, draft: VolumeDraft) -> Result<Volume, Refusal> {
+fn build_volume(index: usize, draft: VolumeDraft) -> Result<Volume, CommandRejection> {
     let kind = match draft.kind {
         VolumeKindDraft::Host(path) => VolumeKind::Host(path),
         VolumeKindDraft::Secret(name) => VolumeKind::Secret(name),
-        VolumeKindDraft::Csi(csi) => VolumeKind::External(External::Csi(csi)),
+        VolumeKindDraft::Csi(csi) => VolumeKind::External(ExternalVolume::Csi(csi)),
         VolumeKindDraft::Driver {
             size,
             name,
             options,
             shared,
             ..
-        } => VolumeKind::External(External::Driver {
+        } => VolumeKind::External(ExternalVolume::Driver {
             size,
             name: name.unwrap_or_default(),
             options,
@@ -198,16 +212,16 @@ fn volume(index: usize, draft: VolumeDraft) -> Result<Volume, Refusal> {
             profile,
             constraints,
         } => {
-            let constraints = constraints.iter().map(|it| Constraint::read(it));
+            let constraints = constraints.iter().map(|it| Constraint::parse(it));
             let path = format!("/container/volumes({index})/persistent/constraints");
-            VolumeKind::Persistent(Persistent {
+            VolumeKind::Persistent(PersistentVolume {
                 kind: kind.unwrap_or_default(),
                 size,
                 max_size,
                 profile,
                 constraints: constraints
                     .collect::<Result<_, _>>()
-                    .or_else(|it| refuse(&path, it.to_string()))?,
+                    .or_else(|it| reject_field(&path, it.to_string()))?,
             })
         }
     };
@@ -218,9 +232,12 @@ fn volume(index: usize, draft: VolumeDraft) -> Result<Volume, Refusal> {
     })
 }
 
-fn health(index: usize, draft: HealthDraft) -> Result<HealthCheck, Refusal> {
+fn build_health_check(
+    index: usize,
+    draft: HealthCheckDraft,
+) -> Result<HealthCheck, CommandRejection> {
     let path = |field: &str| format!("/healthChecks({index})/{field}");
-    let HealthDraft { port, ipv6, .. } = draft;
+    let HealthCheckDraft { port, ipv6, .. } = draft;
     let mesos = draft.protocol.is_mesos();
     let http = |scheme, path| HealthProtocol::Http {
         mesos,
@@ -230,22 +247,28 @@ fn health(index: usize, draft: HealthDraft) -> Result<HealthCheck, Refusal> {
         ipv6,
     };
     let protocol = match (draft.protocol, draft.command) {
-        (HealthWord::Command, Some(line)) => {
+        (HealthProtocolName::Command, Some(command)) => {
             if draft.path.is_some() || port.number.is_some() {
                 let error = "a COMMAND check has neither path nor port";
-                return refuse(&path("command"), error);
+                return reject_field(&path("command"), error);
             }
-            HealthProtocol::Command(line)
+            HealthProtocol::Command(command)
         }
-        (HealthWord::Command, None) => {
-            return refuse(&path("command"), "a COMMAND check needs a command");
+        (HealthProtocolName::Command, None) => {
+            return reject_field(&path("command"), "a COMMAND check needs a command");
         }
         (_, Some(_)) => {
-            return refuse(&path("protocol"), "a check with a command has COMMAND here");
+            return reject_field(&path("protocol"), "a check with a command has COMMAND here");
         }
-        (HealthWord::Http | HealthWord::MesosHttp, None) => http(Scheme::Http, draft.path),
-        (HealthWord::Https | HealthWord::MesosHttps, None) => http(Scheme::Https, draft.path),
-        (HealthWord::Tcp | HealthWord::MesosTcp, None) => HealthProtocol::Tcp { mesos, port, ipv6 },
+        (HealthProtocolName::Http | HealthProtocolName::MesosHttp, None) => {
+            http(HttpScheme::Http, draft.path)
+        }
+        (HealthProtocolName::Https | HealthProtocolName::MesosHttps, None) => {
+            http(HttpScheme::Https, draft.path)
+        }
+        (HealthProtocolName::Tcp | HealthProtocolName::MesosTcp, None) => {
+            HealthProtocol::Tcp { mesos, port, ipv6 }
+        }
     };
     Ok(HealthCheck {
         protocol,
@@ -254,18 +277,18 @@ fn health(index: usize, draft: HealthDraft) -> Result<HealthCheck, Refusal> {
         timeout_seconds: draft.timeout_seconds,
         delay_seconds: match mesos {
             true => draft.delay_seconds,
-            false => PLAIN_DELAY,
+            false => PLAIN_CHECK_DELAY_SECONDS,
         },
         max_failures: draft.max_failures,
     })
 }
 
-fn check(draft: CheckDraft) -> Result<Check, Refusal> {
+fn build_check(draft: CheckDraft) -> Result<Check, CommandRejection> {
     let kind = match (draft.http, draft.tcp, draft.command) {
         (Some((port, path)), None, None) => CheckKind::Http { port, path },
         (None, Some(port), None) => CheckKind::Tcp { port },
         (None, None, Some(command)) => CheckKind::Command(command),
-        _ => return refuse("/check", "needs one of http, tcp and exec"),
+        _ => return reject_field("/check", "needs one of http, tcp and exec"),
     };
     Ok(Check {
         kind,

@@ -21,13 +21,13 @@ pub struct HealthCheck {
 
 impl HealthCheck {
     /// Each once, as they came: what is said twice is one check.
-    pub(crate) fn set(checks: Vec<HealthCheck>) -> Vec<HealthCheck> {
+    pub(crate) fn deduplicate(checks: Vec<HealthCheck>) -> Vec<HealthCheck> {
         let unique: IndexSet<HealthCheck> = checks.into_iter().collect();
         unique.into_iter().collect()
     }
 
     /// Whether agents ran it in Marathon's time, too. The others it made itself.
-    pub(crate) fn is_of_mesos(&self) -> bool {
+    pub(crate) fn is_mesos_check(&self) -> bool {
         match self.protocol {
             HealthProtocol::Http { mesos, .. } | HealthProtocol::Tcp { mesos, .. } => mesos,
             HealthProtocol::Command(_) => true,
@@ -44,7 +44,7 @@ pub enum HealthProtocol {
         /// Whether it is one of the `MESOS_` protocols.
         mesos: bool,
         /// With TLS, without a look at the certificate.
-        scheme: Scheme,
+        scheme: HttpScheme,
         /// `/` without.
         path: Option<String>,
         /// Where.
@@ -67,7 +67,7 @@ pub enum HealthProtocol {
 
 /// With or without TLS.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub enum Scheme {
+pub enum HttpScheme {
     /// `HTTP`
     #[default]
     Http,
@@ -90,7 +90,7 @@ pub struct ReadinessCheck {
     /// For results.
     pub name: String,
     /// With TLS.
-    pub scheme: Scheme,
+    pub scheme: HttpScheme,
     /// Of the request.
     pub path: String,
     /// A port by its name.
@@ -102,7 +102,7 @@ pub struct ReadinessCheck {
     /// Answers that say yes. Marathon takes numbers that no answer has.
     pub ready_statuses: Vec<i32>,
     /// The last answer is shown with the deployment.
-    pub keeps_response: bool,
+    pub preserve_last_response: bool,
 }
 
 /// A check that is only reported.
@@ -134,12 +134,12 @@ pub enum CheckKind {
         port: PortRef,
     },
     /// Reports the exit status.
-    Command(Command),
+    Command(CheckCommand),
 }
 
 /// Something that is run.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Command {
+pub enum CheckCommand {
     /// A line for the shell.
     Shell(String),
     /// A program and its arguments.

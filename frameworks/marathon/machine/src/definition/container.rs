@@ -8,9 +8,9 @@ use tepui_driver_machine::constraint::Constraint;
 #[derive(Clone, Debug, PartialEq)]
 pub struct Container {
     /// Who runs it.
-    pub engine: Engine,
+    pub engine: ContainerEngine,
     /// Its image and what Docker is told. `None` for a process without an image.
-    pub docker: Option<Docker>,
+    pub docker: Option<DockerSpec>,
     /// What is mounted.
     pub volumes: Vec<Volume>,
     /// Ports that are mapped, on networks of mode bridge or container. `None` on the host's.
@@ -21,7 +21,7 @@ pub struct Container {
 
 /// Who runs a container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Engine {
+pub enum ContainerEngine {
     /// `MESOS`: the agent itself.
     Mesos,
     /// `DOCKER`: the Docker engine.
@@ -30,7 +30,7 @@ pub enum Engine {
 
 /// An image and how it is run.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Docker {
+pub struct DockerSpec {
     /// Its name.
     pub image: String,
     /// It is pulled also when it is there.
@@ -79,18 +79,18 @@ pub enum VolumeKind {
     /// A path of the machine, or one below the sandbox when it is relative.
     Host(String),
     /// Reserved disk that outlives its instance.
-    Persistent(Persistent),
+    Persistent(PersistentVolume),
     /// One of Docker's volume drivers.
-    External(External),
+    External(ExternalVolume),
     /// The text of a secret as a file.
     Secret(String),
 }
 
 /// Reserved disk.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Persistent {
+pub struct PersistentVolume {
     /// On which kind of disk.
-    pub kind: PersistentKind,
+    pub kind: PersistentDiskType,
     /// Megabytes.
     pub size: u64,
     /// At most so many, for whole disks.
@@ -103,7 +103,7 @@ pub struct Persistent {
 
 /// Kinds of disks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum PersistentKind {
+pub enum PersistentDiskType {
     /// The agent's own.
     #[default]
     Root,
@@ -115,7 +115,7 @@ pub enum PersistentKind {
 
 /// A volume that somebody else provides.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum External {
+pub enum ExternalVolume {
     /// `dvdi`: one of Docker's volume drivers.
     Driver {
         /// Gigabytes, where it is made on demand; never with [`Engine::Docker`].
@@ -128,12 +128,12 @@ pub enum External {
         shared: bool,
     },
     /// `csi`: a plugin for the Container Storage Interface.
-    Csi(Csi),
+    Csi(CsiVolumeSpec),
 }
 
 /// A volume of a CSI plugin.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Csi {
+pub struct CsiVolumeSpec {
     /// Its name: the volume's id.
     pub name: String,
     /// Which plugin has it.
@@ -154,16 +154,16 @@ pub struct Csi {
     pub context: BTreeMap<String, String>,
 }
 
-impl Csi {
+impl CsiVolumeSpec {
     /// Whether many read what one writes.
-    pub(crate) fn has_one_writer(&self) -> bool {
+    pub(crate) fn is_single_writer(&self) -> bool {
         self.access_mode == "MULTI_NODE_SINGLE_WRITER"
     }
 
     /// Whether one instance alone can have it.
     pub(crate) fn is_exclusive(&self, read_only: bool) -> bool {
         let is_shared = self.access_mode.starts_with("MULTI_NODE");
-        !is_shared || self.has_one_writer() && !read_only
+        !is_shared || self.is_single_writer() && !read_only
     }
 }
 

@@ -4,9 +4,9 @@
 //! `build` makes apps of them.
 
 use super::{
-    Command, Engine, EnvValue, ExecutorResources, Fetch, KillSelection, Limit, LinuxInfo, Network,
-    PersistentKind, PortDefinition, PortMapping, PortRef, ReadinessCheck, Unhealthy, Unreachable,
-    Upgrade, VersionInfo,
+    CheckCommand, ContainerEngine, EnvValue, ExecutorResources, FetchUri, KillSelection, LinuxInfo,
+    Network, PersistentDiskType, PortDefinition, PortMapping, PortRef, ReadinessCheck,
+    ResourceLimit, UnhealthyStrategy, UnreachableStrategy, UpgradeStrategy, VersionInfo,
 };
 use crate::Version;
 use std::collections::BTreeMap;
@@ -16,14 +16,14 @@ macro_rules! draft {
     ($($(#[$about:meta])* $field:ident: $type:ty,)*) => {
         /// What is said of an app. See [`App`](super::App) for what is not explained here.
         #[derive(Clone, Debug, Default, PartialEq)]
-        pub(crate) struct Draft {
+        pub(crate) struct AppDraft {
             $($(#[$about])* pub $field: Option<$type>,)*
         }
 
-        impl Draft {
+        impl AppDraft {
             /// What this one says, and where it is silent, what the other says.
-            pub fn over(self, other: Draft) -> Draft {
-                Draft { $($field: self.$field.or(other.$field),)* }
+            pub fn with_fallback(self, other: AppDraft) -> AppDraft {
+                AppDraft { $($field: self.$field.or(other.$field),)* }
             }
         }
     };
@@ -47,12 +47,12 @@ draft! {
     constraints: Vec<Vec<String>>,
     accepted_resource_roles: Vec<String>,
     role: String,
-    fetch: Vec<Fetch>,
+    fetch: Vec<FetchUri>,
     /// Old: what to fetch, with what to do with it in its name.
     uris: Vec<String>,
     networks: Vec<Network>,
     /// Old: an address for each instance.
-    ip_address: IpAddress,
+    ip_address: LegacyIpAddress,
     /// Old: service ports without names.
     ports: Vec<i32>,
     port_definitions: Vec<PortDefinition>,
@@ -61,14 +61,14 @@ draft! {
     backoff_seconds: u32,
     backoff_factor: f64,
     max_launch_delay_seconds: u32,
-    health_checks: Vec<HealthDraft>,
+    health_checks: Vec<HealthCheckDraft>,
     readiness_checks: Vec<ReadinessCheck>,
     check: CheckDraft,
     kill_grace_seconds: u32,
     dependencies: Vec<String>,
-    upgrade: Upgrade,
-    unreachable: Unreachable,
-    unhealthy: Unhealthy,
+    upgrade: UpgradeStrategy,
+    unreachable: UnreachableStrategy,
+    unhealthy: UnhealthyStrategy,
     kill_selection: KillSelection,
     labels: BTreeMap<String, String>,
     secrets: BTreeMap<String, String>,
@@ -84,13 +84,13 @@ draft! {
 /// Limits as they were sent. Marathon takes any text for one until it looks whether fields go together.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct LimitsDraft {
-    pub cpus: Option<Result<Limit, String>>,
-    pub mem: Option<Result<Limit, String>>,
+    pub cpus: Option<Result<ResourceLimit, String>>,
+    pub mem: Option<Result<ResourceLimit, String>>,
 }
 
 /// An address for each instance, as people asked for it until 1.4.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct IpAddress {
+pub(crate) struct LegacyIpAddress {
     /// Which network gives it.
     pub network: Option<String>,
     /// For whoever runs the network.
@@ -102,7 +102,7 @@ pub(crate) struct IpAddress {
 /// A container as it was sent.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct ContainerDraft {
-    pub engine: Engine,
+    pub engine: ContainerEngine,
     pub docker: Option<DockerDraft>,
     pub volumes: Vec<VolumeDraft>,
     pub port_mappings: Option<Vec<PortMapping>>,
@@ -111,9 +111,9 @@ pub(crate) struct ContainerDraft {
 
 impl ContainerDraft {
     /// The agent itself runs it, without an image.
-    pub fn plain() -> ContainerDraft {
+    pub fn without_image() -> ContainerDraft {
         ContainerDraft {
-            engine: Engine::Mesos,
+            engine: ContainerEngine::Mesos,
             docker: None,
             volumes: Vec::new(),
             port_mappings: None,
@@ -133,14 +133,14 @@ pub(crate) struct DockerDraft {
     /// Old: the registry's account in clear. It is refused.
     pub credential: bool,
     /// Old.
-    pub network: Option<DockerNetwork>,
+    pub network: Option<LegacyDockerNetwork>,
     /// Old: they belong to the container.
     pub port_mappings: Option<Vec<PortMapping>>,
 }
 
 /// What Docker's network was called until 1.4.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum DockerNetwork {
+pub(crate) enum LegacyDockerNetwork {
     Bridge,
     Host,
     None,
@@ -160,7 +160,7 @@ pub(crate) struct VolumeDraft {
 pub(crate) enum VolumeKindDraft {
     Host(String),
     Persistent {
-        kind: Option<PersistentKind>,
+        kind: Option<PersistentDiskType>,
         size: u64,
         max_size: Option<u64>,
         profile: Option<String>,
@@ -173,7 +173,7 @@ pub(crate) enum VolumeKindDraft {
         options: BTreeMap<String, String>,
         shared: bool,
     },
-    Csi(super::Csi),
+    Csi(super::CsiVolumeSpec),
     Secret(String),
 }
 
@@ -190,8 +190,8 @@ impl VolumeKindDraft {
 
 /// A health check as it was sent.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct HealthDraft {
-    pub protocol: HealthWord,
+pub(crate) struct HealthCheckDraft {
+    pub protocol: HealthProtocolName,
     pub command: Option<String>,
     pub path: Option<String>,
     pub port: PortRef,
@@ -205,7 +205,7 @@ pub(crate) struct HealthDraft {
 
 /// What health checks call their protocols.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum HealthWord {
+pub(crate) enum HealthProtocolName {
     Http,
     Https,
     Tcp,
@@ -215,10 +215,13 @@ pub(crate) enum HealthWord {
     MesosHttps,
 }
 
-impl HealthWord {
+impl HealthProtocolName {
     /// Whether Mesos asked, and not Marathon.
     pub fn is_mesos(self) -> bool {
-        !matches!(self, HealthWord::Http | HealthWord::Https | HealthWord::Tcp)
+        !matches!(
+            self,
+            HealthProtocolName::Http | HealthProtocolName::Https | HealthProtocolName::Tcp
+        )
     }
 }
 
@@ -227,7 +230,7 @@ impl HealthWord {
 pub(crate) struct CheckDraft {
     pub http: Option<(PortRef, Option<String>)>,
     pub tcp: Option<PortRef>,
-    pub command: Option<Command>,
+    pub command: Option<CheckCommand>,
     pub interval_seconds: u32,
     pub timeout_seconds: u32,
     pub delay_seconds: u32,

@@ -3,142 +3,167 @@
 //! A reader is a function from a value to what it means. [`Fields`] puts readers together for an object.
 //! What is `null` was not said, and keys that nobody asks for are ignored, as Marathon does.
 
-use super::{scala_hash_order, validation_errors::MOST_TOLD};
-use crate::{Json, command::Problem};
+use super::{scala_hash_order, validation_errors::MAX_REPORTED_ERRORS};
+use crate::{OrderedJson, command::FieldError};
 use std::{collections::BTreeMap, fmt::Write as _};
 
 /// What a value means, or everything that is wrong in it.
-pub(crate) type Read<T> = Result<T, Vec<Fault>>;
+pub(crate) type ParseResult<T> = Result<T, Vec<JsonFieldError>>;
 
 /// Something that is wrong.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Fault {
+pub(crate) struct JsonFieldError {
     /// Where, from the value that was read; the innermost step first.
-    place: Vec<Step>,
+    reversed_path: Vec<JsonPathSegment>,
     /// What, and what would be right.
-    text: String,
+    message: String,
 }
 
 /// One step into a value.
 #[derive(Clone, Debug, PartialEq)]
-enum Step {
+enum JsonPathSegment {
     Key(String),
     Index(usize),
 }
 
 /// A value that is not what it should be.
-pub(crate) fn wrong<T>(text: impl Into<String>) -> Read<T> {
-    let text = text.into();
-    let place = Vec::new();
-    Err(vec![Fault { place, text }])
+pub(crate) fn parse_error<T>(message: impl Into<String>) -> ParseResult<T> {
+    let message = message.into();
+    let reversed_path = Vec::new();
+    Err(vec![JsonFieldError {
+        reversed_path,
+        message,
+    }])
 }
 
-impl Fault {
-    fn within(mut self, step: Step) -> Fault {
-        self.place.push(step);
+impl JsonFieldError {
+    fn nested_in(mut self, segment: JsonPathSegment) -> JsonFieldError {
+        self.reversed_path.push(segment);
         self
     }
 
     /// `/healthChecks(0)/portIndex`; empty for the whole.
     fn path(&self) -> String {
         let mut path = String::new();
-        for step in self.place.iter().rev() {
+        for segment in self.reversed_path.iter().rev() {
             // A string takes everything.
-            let _ = match step {
-                Step::Key(key) => write!(path, "/{key}"),
-                Step::Index(index) => write!(path, "({index})"),
+            let _ = match segment {
+                JsonPathSegment::Key(key) => write!(path, "/{key}"),
+                JsonPathSegment::Index(index) => write!(path, "({index})"),
             };
         }
         path
     }
 
     /// The hash code of its place, as Marathon's JSON library has it.
-    fn code(&self) -> u32 {
-        let steps = self.place.iter().rev().map(|it| match it {
-            Step::Key(key) => scala_hash_order::product("KeyPathNode", &[scala_hash_order::text(key)]),
-            Step::Index(index) => {
-                scala_hash_order::product("IdxPathNode", &[u32::try_from(*index).unwrap_or(u32::MAX)])
-            }
+    fn scala_hash(&self) -> u32 {
+        let segments = self.reversed_path.iter().rev().map(|it| match it {
+            JsonPathSegment::Key(key) => scala_hash_order::case_class_hash(
+                "KeyPathNode",
+                &[scala_hash_order::string_hash(key)],
+            ),
+            JsonPathSegment::Index(index) => scala_hash_order::case_class_hash(
+                "IdxPathNode",
+                &[u32::try_from(*index).unwrap_or(u32::MAX)],
+            ),
         });
-        scala_hash_order::product("JsPath", &[scala_hash_order::sequence(&steps.collect::<Vec<_>>())])
+        scala_hash_order::case_class_hash(
+            "JsPath",
+            &[scala_hash_order::seq_hash(&segments.collect::<Vec<_>>())],
+        )
     }
 }
 
 /// Faults as clients are told them: by field.
-pub(crate) fn problems(faults: Vec<Fault>) -> Vec<Problem> {
-    let mut problems: Vec<Problem> = Vec::new();
-    for fault in faults {
-        let path = fault.path();
-        match problems.iter_mut().find(|it| it.path == path) {
-            Some(problem) => problem.errors.push(fault.text),
-            None => problems.push(Problem {
+pub(crate) fn group_by_field(errors: Vec<JsonFieldError>) -> Vec<FieldError> {
+    let mut grouped: Vec<FieldError> = Vec::new();
+    for error in errors {
+        let path = error.path();
+        match grouped.iter_mut().find(|it| it.path == path) {
+            Some(field_error) => field_error.errors.push(error.message),
+            None => grouped.push(FieldError {
                 path,
-                errors: vec![fault.text],
+                errors: vec![error.message],
             }),
         }
     }
-    problems
+    grouped
 }
 
 /// An object that is being read.
-pub(crate) struct Fields<'a> {
-    object: &'a Json,
+pub(crate) struct ObjectParser<'a> {
+    object: &'a OrderedJson,
     /// For each field that is wrong, what is.
-    faulty: Vec<Vec<Fault>>,
+    field_errors: Vec<Vec<JsonFieldError>>,
 }
 
-impl<'a> Fields<'a> {
+impl<'a> ObjectParser<'a> {
     /// Those of an object. Anything else has none.
-    pub fn of(value: &'a Json) -> Fields<'a> {
-        Fields {
+    pub fn new(value: &'a OrderedJson) -> ObjectParser<'a> {
+        ObjectParser {
             object: value,
-            faulty: Vec::new(),
+            field_errors: Vec::new(),
         }
     }
 
     /// Whether something is said under this name.
     pub fn has(&self, name: &str) -> bool {
-        self.get(name).is_some_and(|it| *it != Json::Null)
+        self.get(name).is_some_and(|it| *it != OrderedJson::Null)
     }
 
-    fn get(&self, name: &str) -> Option<&'a Json> {
+    fn get(&self, name: &str) -> Option<&'a OrderedJson> {
         self.object.get(name)
     }
 
     /// A field that may be left out.
-    pub fn optional<T>(&mut self, name: &str, read: impl FnOnce(&'a Json) -> Read<T>) -> Option<T> {
-        let value = self.get(name).filter(|it| **it != Json::Null)?;
-        self.take(name, read(value))
+    pub fn optional<T>(
+        &mut self,
+        name: &str,
+        parse: impl FnOnce(&'a OrderedJson) -> ParseResult<T>,
+    ) -> Option<T> {
+        let value = self.get(name).filter(|it| **it != OrderedJson::Null)?;
+        self.record(name, parse(value))
     }
 
     /// A field with a default.
-    pub fn or<T>(&mut self, name: &str, other: T, read: impl FnOnce(&'a Json) -> Read<T>) -> T {
-        self.optional(name, read).unwrap_or(other)
+    pub fn with_default<T>(
+        &mut self,
+        name: &str,
+        default: T,
+        parse: impl FnOnce(&'a OrderedJson) -> ParseResult<T>,
+    ) -> T {
+        self.optional(name, parse).unwrap_or(default)
     }
 
     /// A field that must be there. Without it `end` refuses.
-    pub fn must<T>(&mut self, name: &str, read: impl FnOnce(&'a Json) -> Read<T>) -> Option<T> {
-        let read = self.get(name).map_or_else(|| wrong("is missing"), read);
-        self.take(name, read)
+    pub fn required_opt<T>(
+        &mut self,
+        name: &str,
+        parse: impl FnOnce(&'a OrderedJson) -> ParseResult<T>,
+    ) -> Option<T> {
+        let parse = self
+            .get(name)
+            .map_or_else(|| parse_error("is missing"), parse);
+        self.record(name, parse)
     }
 
     /// A field that must be there. Until `end` refuses, the default of its type stands in for it.
     pub fn required<T: Default>(
         &mut self,
         name: &str,
-        read: impl FnOnce(&'a Json) -> Read<T>,
+        parse: impl FnOnce(&'a OrderedJson) -> ParseResult<T>,
     ) -> T {
-        self.must(name, read).unwrap_or_default()
+        self.required_opt(name, parse).unwrap_or_default()
     }
 
-    fn take<T>(&mut self, name: &str, read: Read<T>) -> Option<T> {
-        let faults = match read {
+    fn record<T>(&mut self, name: &str, result: ParseResult<T>) -> Option<T> {
+        let errors = match result {
             Ok(value) => return Some(value),
-            Err(faults) => faults,
+            Err(errors) => errors,
         };
-        let step = || Step::Key(name.to_owned());
-        let faults = faults.into_iter().map(|it| it.within(step()));
-        self.faulty.push(faults.collect());
+        let segment = || JsonPathSegment::Key(name.to_owned());
+        let errors = errors.into_iter().map(|it| it.nested_in(segment()));
+        self.field_errors.push(errors.collect());
         None
     }
 
@@ -146,182 +171,197 @@ impl<'a> Fields<'a> {
     ///
     /// # Errors
     /// Everything that was.
-    pub fn end<T>(self, value: T) -> Read<T> {
-        let several = self.faulty.len() > 1;
-        let faults: Vec<Fault> = self.faulty.into_iter().flatten().collect();
-        match faults.is_empty() {
+    pub fn finish<T>(self, value: T) -> ParseResult<T> {
+        let has_multiple_fields = self.field_errors.len() > 1;
+        let errors: Vec<JsonFieldError> = self.field_errors.into_iter().flatten().collect();
+        match errors.is_empty() {
             true => Ok(value),
             // Marathon puts faults of several fields into a table, those of one stay as they are.
-            false if several => Err(scala_hash_order::table(faults, Fault::code)),
-            false => Err(faults),
+            false if has_multiple_fields => Err(scala_hash_order::hash_table_order(
+                errors,
+                JsonFieldError::scala_hash,
+            )),
+            false => Err(errors),
         }
     }
 }
 
 /// An object, and nothing else.
-pub(crate) fn object(value: &Json) -> Read<Fields<'_>> {
+pub(crate) fn object(value: &OrderedJson) -> ParseResult<ObjectParser<'_>> {
     match value {
-        Json::Object(_) => Ok(Fields::of(value)),
-        other => wrong(format!("expected an object, not {}", kind(other))),
+        OrderedJson::Object(_) => Ok(ObjectParser::new(value)),
+        other => parse_error(format!("expected an object, not {}", type_name(other))),
     }
 }
 
 /// A text.
-pub(crate) fn text(value: &Json) -> Read<String> {
+pub(crate) fn string(value: &OrderedJson) -> ParseResult<String> {
     match value {
-        Json::String(text) => Ok(text.clone()),
-        other => wrong(format!("expected a text, not {}", kind(other))),
+        OrderedJson::String(value_str) => Ok(value_str.clone()),
+        other => parse_error(format!("expected a text, not {}", type_name(other))),
     }
 }
 
 /// A text with at least one character.
-pub(crate) fn filled(value: &Json) -> Read<String> {
-    let text = text(value)?;
-    match text.is_empty() {
-        true => wrong("must not be empty"),
-        false => Ok(text),
+pub(crate) fn non_empty_string(value: &OrderedJson) -> ParseResult<String> {
+    let parsed = string(value)?;
+    match parsed.is_empty() {
+        true => parse_error("must not be empty"),
+        false => Ok(parsed),
     }
 }
 
 /// A text that passes a test; otherwise it is told what it should be.
-pub(crate) fn text_that(
-    test: impl Fn(&str) -> bool,
-    should: &'static str,
-) -> impl Fn(&Json) -> Read<String> {
+pub(crate) fn string_matching(
+    predicate: impl Fn(&str) -> bool,
+    expected: &'static str,
+) -> impl Fn(&OrderedJson) -> ParseResult<String> {
     move |value| {
-        let text = text(value)?;
-        match test(&text) {
-            true => Ok(text),
-            false => wrong(format!("'{text}' should be {should}")),
+        let parsed = string(value)?;
+        match predicate(&parsed) {
+            true => Ok(parsed),
+            false => parse_error(format!("'{parsed}' should be {expected}")),
         }
     }
 }
 
 /// Whether.
-pub(crate) fn flag(value: &Json) -> Read<bool> {
+pub(crate) fn boolean(value: &OrderedJson) -> ParseResult<bool> {
     match value {
-        Json::Bool(flag) => Ok(*flag),
-        other => wrong(format!("expected true or false, not {}", kind(other))),
+        OrderedJson::Bool(parsed) => Ok(*parsed),
+        other => parse_error(format!("expected true or false, not {}", type_name(other))),
     }
 }
 
 /// A number that is not less than this.
-pub(crate) fn number(least: f64) -> impl Fn(&Json) -> Read<f64> {
+pub(crate) fn number(min: f64) -> impl Fn(&OrderedJson) -> ParseResult<f64> {
     move |value| match value {
-        Json::Number(number) => match number.as_f64().unwrap_or_default() {
-            number if number >= least => Ok(number),
-            number => wrong(format!("{number} is less than {least}")),
+        OrderedJson::Number(number) => match number.as_f64().unwrap_or_default() {
+            number if number >= min => Ok(number),
+            number => parse_error(format!("{number} is less than {min}")),
         },
-        other => wrong(format!("expected a number, not {}", kind(other))),
+        other => parse_error(format!("expected a number, not {}", type_name(other))),
     }
 }
 
 /// A whole number in these bounds; also one that is written with a fraction of zero, or as `1e2`.
-pub(crate) fn whole<T: TryFrom<i64>>(least: i64, most: i64) -> impl Fn(&Json) -> Read<T> {
+pub(crate) fn integer<T: TryFrom<i64>>(
+    min: i64,
+    max: i64,
+) -> impl Fn(&OrderedJson) -> ParseResult<T> {
     move |value| {
-        let Json::Number(number) = value else {
-            let kind = kind(value);
-            return wrong(format!("expected a whole number, not {kind}"));
+        let OrderedJson::Number(number) = value else {
+            let actual_type = type_name(value);
+            return parse_error(format!("expected a whole number, not {actual_type}"));
         };
         let float = number.as_f64().filter(|it| it.fract() == 0.0);
         // Beyond 2^53 a float is whole anyway, and far out of any bounds of ours.
         #[allow(clippy::cast_possible_truncation)]
-        let whole = number.as_i64().or(float.map(|it| it as i64));
-        let fitting = whole.filter(|it| (least..=most).contains(it));
-        match fitting.and_then(|it| T::try_from(it).ok()) {
-            Some(fitting) => Ok(fitting),
-            None => wrong(format!(
-                "expected a whole number from {least} to {most}, not {number}"
+        let integer = number.as_i64().or(float.map(|it| it as i64));
+        let in_range = integer.filter(|it| (min..=max).contains(it));
+        match in_range.and_then(|it| T::try_from(it).ok()) {
+            Some(in_range) => Ok(in_range),
+            None => parse_error(format!(
+                "expected a whole number from {min} to {max}, not {number}"
             )),
         }
     }
 }
 
 /// A whole number that is not negative, as most fields take.
-pub(crate) fn count(value: &Json) -> Read<u32> {
-    whole(0, i32::MAX.into())(value)
+pub(crate) fn non_negative_int(value: &OrderedJson) -> ParseResult<u32> {
+    integer(0, i32::MAX.into())(value)
 }
 
 /// One of these words, in any letter case.
-pub(crate) fn choice<T: Copy>(choices: &'static [(&'static str, T)]) -> impl Fn(&Json) -> Read<T> {
+pub(crate) fn one_of<T: Copy>(
+    choices: &'static [(&'static str, T)],
+) -> impl Fn(&OrderedJson) -> ParseResult<T> {
     move |value| {
-        let text = value.as_str().unwrap_or_default();
+        let input = value.as_str().unwrap_or_default();
         let mut choices = choices.iter();
         let names = choices.clone().map(|(name, _)| *name).collect::<Vec<_>>();
-        match choices.find(|(name, _)| name.eq_ignore_ascii_case(text)) {
+        match choices.find(|(name, _)| name.eq_ignore_ascii_case(input)) {
             Some((_, choice)) => Ok(*choice),
-            None => wrong(format!("{value} is not one of {}", names.join(", "))),
+            None => parse_error(format!("{value} is not one of {}", names.join(", "))),
         }
     }
 }
 
 /// A list of so many items at most.
-pub(crate) fn short_list<'a, T>(
-    most: usize,
-    item: impl Fn(&'a Json) -> Read<T>,
-) -> impl Fn(&'a Json) -> Read<Vec<T>> {
-    let list = list(item);
+pub(crate) fn bounded_list<'a, T>(
+    max: usize,
+    parse_item: impl Fn(&'a OrderedJson) -> ParseResult<T>,
+) -> impl Fn(&'a OrderedJson) -> ParseResult<Vec<T>> {
+    let parse_list = list(parse_item);
     move |value| match value {
-        Json::Array(items) if items.len() > most => wrong(format!(
-            "has {} items: expected at most {most}",
-            items.len()
-        )),
-        _ => list(value),
+        OrderedJson::Array(items) if items.len() > max => {
+            parse_error(format!("has {} items: expected at most {max}", items.len()))
+        }
+        _ => parse_list(value),
     }
 }
 
 /// A list.
-pub(crate) fn list<'a, T>(item: impl Fn(&'a Json) -> Read<T>) -> impl Fn(&'a Json) -> Read<Vec<T>> {
+pub(crate) fn list<'a, T>(
+    parse_item: impl Fn(&'a OrderedJson) -> ParseResult<T>,
+) -> impl Fn(&'a OrderedJson) -> ParseResult<Vec<T>> {
     move |value| {
-        let Json::Array(items) = value else {
-            return wrong(format!("expected a list, not {}", kind(value)));
+        let OrderedJson::Array(items) = value else {
+            return parse_error(format!("expected a list, not {}", type_name(value)));
         };
         let items = items.iter().enumerate();
-        gather(items.map(|(index, it)| (Step::Index(index), item(it))))
+        collect_results(items.map(|(index, it)| (JsonPathSegment::Index(index), parse_item(it))))
     }
 }
 
 /// Names and what they stand for.
-pub(crate) fn table<'a, T>(
-    item: impl Fn(&'a Json) -> Read<T>,
-) -> impl Fn(&'a Json) -> Read<BTreeMap<String, T>> {
+pub(crate) fn map_of<'a, T>(
+    parse_item: impl Fn(&'a OrderedJson) -> ParseResult<T>,
+) -> impl Fn(&'a OrderedJson) -> ParseResult<BTreeMap<String, T>> {
     move |value| {
-        let Json::Object(items) = value else {
-            return wrong(format!("expected an object, not {}", kind(value)));
+        let OrderedJson::Object(items) = value else {
+            return parse_error(format!("expected an object, not {}", type_name(value)));
         };
-        let entry = |(key, it): (&String, &'a Json)| {
-            let read = item(it).map(|it| (key.clone(), it));
-            (Step::Key(key.clone()), read)
+        let entry = |(key, it): (&String, &'a OrderedJson)| {
+            let result = parse_item(it).map(|it| (key.clone(), it));
+            (JsonPathSegment::Key(key.clone()), result)
         };
-        gather(items.iter().map(entry)).map(|it: Vec<_>| it.into_iter().collect())
+        collect_results(items.iter().map(entry)).map(|it: Vec<_>| it.into_iter().collect())
     }
 }
 
-fn gather<T>(items: impl Iterator<Item = (Step, Read<T>)>) -> Read<Vec<T>> {
-    let (mut read, mut faults) = (Vec::new(), Vec::new());
-    for (step, item) in items {
+fn collect_results<T>(
+    items: impl Iterator<Item = (JsonPathSegment, ParseResult<T>)>,
+) -> ParseResult<Vec<T>> {
+    let (mut values, mut errors) = (Vec::new(), Vec::new());
+    for (segment, item) in items {
         match item {
-            Ok(item) => read.push(item),
-            Err(found) => faults.extend(found.into_iter().map(|it| it.within(step.clone()))),
+            Ok(item) => values.push(item),
+            Err(item_errors) => errors.extend(
+                item_errors
+                    .into_iter()
+                    .map(|it| it.nested_in(segment.clone())),
+            ),
         }
-        if faults.len() >= MOST_TOLD {
+        if errors.len() >= MAX_REPORTED_ERRORS {
             break;
         }
     }
-    match faults.is_empty() {
-        true => Ok(read),
-        false => Err(faults),
+    match errors.is_empty() {
+        true => Ok(values),
+        false => Err(errors),
     }
 }
 
-fn kind(value: &Json) -> &'static str {
+fn type_name(value: &OrderedJson) -> &'static str {
     match value {
-        Json::Null => "null",
-        Json::Bool(_) => "a boolean",
-        Json::Number(_) => "a number",
-        Json::String(_) => "a text",
-        Json::Array(_) => "a list",
-        Json::Object(_) => "an object",
+        OrderedJson::Null => "null",
+        OrderedJson::Bool(_) => "a boolean",
+        OrderedJson::Number(_) => "a number",
+        OrderedJson::String(_) => "a text",
+        OrderedJson::Array(_) => "a list",
+        OrderedJson::Object(_) => "an object",
     }
 }
 
@@ -331,18 +371,19 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn every_fault_is_told_with_its_place() {
-        let value = Json::from(json!({"a": [{"b": 70000}, {}, {"b": 1e2}], "c": "x", "d": null}));
+    fn reports_every_error_with_its_path() {
+        let value =
+            OrderedJson::from(json!({"a": [{"b": 70000}, {}, {"b": 1e2}], "c": "x", "d": null}));
         let inner = |value| {
-            let mut it = Fields::of(value);
-            let b = it.required("b", whole::<u16>(0, 65535));
-            it.end(b)
+            let mut it = ObjectParser::new(value);
+            let b = it.required("b", integer::<u16>(0, 65535));
+            it.finish(b)
         };
-        let mut it = Fields::of(&value);
+        let mut it = ObjectParser::new(&value);
         let _ = it.optional("a", list(inner));
-        let _ = it.or("c", 1.0, number(0.0));
-        let _ = it.optional("d", flag);
-        let found = problems(it.end(()).unwrap_err());
+        let _ = it.with_default("c", 1.0, number(0.0));
+        let _ = it.optional("d", boolean);
+        let found = group_by_field(it.finish(()).unwrap_err());
         let mut paths: Vec<_> = found.iter().map(|it| it.path.as_str()).collect();
         paths.sort_unstable();
         assert_eq!(paths, ["/a(0)/b", "/a(1)/b", "/c"]);

@@ -4,16 +4,19 @@
 //! `container.docker`. They are taken as ever, but never together with what has replaced them.
 
 use super::{
-    Engine, Fetch, Network, NetworkMode, PortDefinition, PortMapping, Protocol,
-    draft::{ContainerDraft, DockerNetwork, Draft, HealthWord, IpAddress, VolumeKindDraft},
-    validation_errors::{Problems, refuse},
+    ContainerEngine, FetchUri, Network, NetworkMode, PortDefinition, PortMapping, Protocol,
+    draft::{
+        AppDraft, ContainerDraft, HealthProtocolName, LegacyDockerNetwork, LegacyIpAddress,
+        VolumeKindDraft,
+    },
     uri,
+    validation_errors::{ValidationErrors, reject_field},
 };
-use crate::command::Refusal;
+use crate::command::CommandRejection;
 use std::collections::BTreeSet;
 
 /// Archives that the fetcher unpacks.
-const ARCHIVES: [&str; 9] = [
+const ARCHIVE_EXTENSIONS: [&str; 9] = [
     ".tgz", ".tar.gz", ".tbz2", ".tar.bz2", ".txz", ".tar.xz", ".zip", ".gz", ".tar",
 ];
 
@@ -21,86 +24,90 @@ const ARCHIVES: [&str; 9] = [
 ///
 /// # Errors
 /// Everything that does not.
-pub(crate) fn check(draft: &Draft) -> Result<(), Refusal> {
-    let mut problems = Problems::default();
+pub(crate) fn validate(draft: &AppDraft) -> Result<(), CommandRejection> {
+    let mut errors = ValidationErrors::default();
     if let Some(container) = &draft.container {
-        check_docker(container, &mut problems);
+        validate_docker(container, &mut errors);
     }
-    let is_docker = |it: &ContainerDraft| it.engine == Engine::Docker;
-    let has_discovery = |it: &IpAddress| it.discovery.is_some();
+    let is_docker = |it: &ContainerDraft| it.engine == ContainerEngine::Docker;
+    let has_discovery = |it: &LegacyIpAddress| it.discovery.is_some();
     if draft.container.as_ref().is_some_and(is_docker)
         && draft.ip_address.as_ref().is_some_and(has_discovery)
     {
-        problems.add("/ipAddress", "Docker's containers have no discovery here");
+        errors.add("/ipAddress", "Docker's containers have no discovery here");
     }
     for (index, it) in draft.uris.iter().flatten().enumerate() {
-        if let Err(error) = uri::check(it) {
-            problems.add(format!("/uris({index})"), error);
+        if let Err(error) = uri::validate(it) {
+            errors.add(format!("/uris({index})"), error);
         }
     }
-    let both = is_filled(&draft.uris) && is_filled(&draft.fetch);
-    problems.expect(!both, "/uris", "use either this or fetch");
-    check_ports(draft, &mut problems);
-    let has_networks = is_filled(&draft.networks);
+    let has_both = is_non_empty(&draft.uris) && is_non_empty(&draft.fetch);
+    errors.ensure(!has_both, "/uris", "use either this or fetch");
+    validate_ports(draft, &mut errors);
+    let has_networks = is_non_empty(&draft.networks);
     let docker_network = draft.container.as_ref().and_then(docker_network);
-    problems.expect(
+    errors.ensure(
         !(has_networks && docker_network.is_some()),
         "/",
         "use either networks or container.docker.network",
     );
-    problems.expect(
+    errors.ensure(
         !(has_networks && draft.ip_address.is_some()),
         "/",
         "use either networks or ipAddress",
     );
-    problems.end()
+    errors.into_result()
 }
 
-fn check_docker(container: &ContainerDraft, problems: &mut Problems) {
+fn validate_docker(container: &ContainerDraft, errors: &mut ValidationErrors) {
     let Some(docker) = &container.docker else {
         return;
     };
-    let mut refuse = |is_there: bool, field: &str, error: &str| {
-        problems.expect(!is_there, &format!("/container/docker/{field}"), error);
+    let mut reject_if = |is_set: bool, field: &str, error: &str| {
+        errors.ensure(!is_set, &format!("/container/docker/{field}"), error);
     };
     let error = "accounts of registries are secrets now; see pullConfig";
-    refuse(docker.credential, "credential", error);
-    if container.engine == Engine::Mesos {
+    reject_if(docker.credential, "credential", error);
+    if container.engine == ContainerEngine::Mesos {
         let error = "is for containers of type DOCKER only";
-        refuse(docker.network.is_some(), "network", error);
-        refuse(!docker.parameters.is_empty(), "parameters", error);
-        refuse(docker.port_mappings.is_some(), "portMappings", error);
+        reject_if(docker.network.is_some(), "network", error);
+        reject_if(!docker.parameters.is_empty(), "parameters", error);
+        reject_if(docker.port_mappings.is_some(), "portMappings", error);
     }
     let mut names = BTreeSet::new();
     let mappings = docker.port_mappings.iter().flatten();
-    let twice = !mappings.flat_map(|it| &it.name).all(|it| names.insert(it));
-    refuse(twice, "portMappings", "names of ports must be unique");
+    let has_duplicate_names = !mappings.flat_map(|it| &it.name).all(|it| names.insert(it));
+    reject_if(
+        has_duplicate_names,
+        "portMappings",
+        "names of ports must be unique",
+    );
 }
 
-fn check_ports(draft: &Draft, problems: &mut Problems) {
+fn validate_ports(draft: &AppDraft, errors: &mut ValidationErrors) {
     let ports = draft.ports.iter().flatten();
     let mut seen = BTreeSet::new();
     let unique = ports.filter(|it| **it != 0).all(|it| seen.insert(*it));
-    problems.expect(unique, "/", "ports must be unique");
+    errors.ensure(unique, "/", "ports must be unique");
 
-    let has_ports = is_filled(&draft.ports) || is_filled(&draft.port_definitions);
-    problems.expect(
+    let has_ports = is_non_empty(&draft.ports) || is_non_empty(&draft.port_definitions);
+    errors.ensure(
         draft.ip_address.is_none() || !has_ports,
         "/",
         "an app with ipAddress has no ports on its agent",
     );
     if let (Some(ports), Some(definitions)) = (&draft.ports, &draft.port_definitions) {
         let defined = definitions.iter().map(|it| i64::from(it.port));
-        let same = defined.eq(ports.iter().map(|it| i64::from(*it)));
-        problems.expect(same, "/", "use either ports or portDefinitions");
+        let is_consistent = defined.eq(ports.iter().map(|it| i64::from(*it)));
+        errors.ensure(is_consistent, "/", "use either ports or portDefinitions");
     }
 }
 
-fn is_filled<T>(list: &Option<Vec<T>>) -> bool {
+fn is_non_empty<T>(list: &Option<Vec<T>>) -> bool {
     list.as_ref().is_some_and(|it| !it.is_empty())
 }
 
-fn docker_network(container: &ContainerDraft) -> Option<DockerNetwork> {
+fn docker_network(container: &ContainerDraft) -> Option<LegacyDockerNetwork> {
     container.docker.as_ref().and_then(|it| it.network)
 }
 
@@ -108,39 +115,45 @@ fn docker_network(container: &ContainerDraft) -> Option<DockerNetwork> {
 ///
 /// # Errors
 /// What has no new form, or both. `check` finds most of it before, for apps that are sent as a whole.
-pub(crate) fn renew(draft: &mut Draft, bridge: &str) -> Result<(), Refusal> {
+pub(crate) fn migrate(draft: &mut AppDraft, bridge_name: &str) -> Result<(), CommandRejection> {
     if let Some(uris) = draft.uris.take().filter(|it| !it.is_empty()) {
-        if is_filled(&draft.fetch) {
-            return refuse("/uris", "use either this or fetch");
+        if is_non_empty(&draft.fetch) {
+            return reject_field("/uris", "use either this or fetch");
         }
-        draft.fetch = Some(uris.into_iter().map(artifact).collect());
+        draft.fetch = Some(uris.into_iter().map(fetch_from_uri).collect());
     }
     if let Some(ports) = draft.ports.take() {
-        let definitions = ports.into_iter().map(definition).collect();
+        let definitions = ports.into_iter().map(port_definition_from_number).collect();
         draft.port_definitions.get_or_insert(definitions);
     }
     let address = draft.ip_address.take();
     let docker = draft.container.as_ref().and_then(docker_network);
     if address.is_some() || docker.is_some() {
         if draft.networks.is_some() {
-            return refuse("/networks", "use either this or the old fields for it");
+            return reject_field("/networks", "use either this or the old fields for it");
         }
-        draft.networks = Some(vec![network(address.as_ref(), docker, bridge)?]);
+        draft.networks = Some(vec![migrate_network(
+            address.as_ref(),
+            docker,
+            bridge_name,
+        )?]);
     }
     if address.is_some() {
-        draft.container.get_or_insert_with(ContainerDraft::plain);
+        draft
+            .container
+            .get_or_insert_with(ContainerDraft::without_image);
     }
     match &mut draft.container {
-        Some(container) => renew_container(container, address),
+        Some(container) => migrate_container(container, address),
         None => Ok(()),
     }
 }
 
 /// A file by its name: archives are unpacked.
-fn artifact(uri: String) -> Fetch {
+fn fetch_from_uri(uri: String) -> FetchUri {
     let name = uri.split(['?', '#']).next().unwrap_or_default();
-    Fetch {
-        extract: ARCHIVES.iter().any(|it| name.ends_with(it)),
+    FetchUri {
+        extract: ARCHIVE_EXTENSIONS.iter().any(|it| name.ends_with(it)),
         executable: false,
         cache: false,
         dest_path: None,
@@ -150,7 +163,7 @@ fn artifact(uri: String) -> Fetch {
 
 /// A port by its number. A negative one becomes more than any port may be, and is refused where ports
 /// count.
-fn definition(port: i32) -> PortDefinition {
+fn port_definition_from_number(port: i32) -> PortDefinition {
     PortDefinition {
         port: u32::try_from(port).unwrap_or(u32::MAX),
         name: None,
@@ -159,22 +172,22 @@ fn definition(port: i32) -> PortDefinition {
     }
 }
 
-fn network(
-    address: Option<&IpAddress>,
-    docker: Option<DockerNetwork>,
-    bridge: &str,
-) -> Result<Network, Refusal> {
+fn migrate_network(
+    address: Option<&LegacyIpAddress>,
+    docker: Option<LegacyDockerNetwork>,
+    bridge_name: &str,
+) -> Result<Network, CommandRejection> {
     let name = address.and_then(|it| it.network.clone());
     let labels = address.map(|it| it.labels.clone()).unwrap_or_default();
     let mode = match docker {
-        Some(DockerNetwork::None) => {
+        Some(LegacyDockerNetwork::None) => {
             let error = "NONE has no meaning here; expected BRIDGE, HOST or USER";
-            return refuse("/container/docker/network", error);
+            return reject_field("/container/docker/network", error);
         }
-        Some(DockerNetwork::Host) => NetworkMode::Host,
-        Some(DockerNetwork::Bridge) => NetworkMode::Bridge,
-        None if name.as_deref() == Some(bridge) => NetworkMode::Bridge,
-        Some(DockerNetwork::User) | None => NetworkMode::Container,
+        Some(LegacyDockerNetwork::Host) => NetworkMode::Host,
+        Some(LegacyDockerNetwork::Bridge) => NetworkMode::Bridge,
+        None if name.as_deref() == Some(bridge_name) => NetworkMode::Bridge,
+        Some(LegacyDockerNetwork::User) | None => NetworkMode::Container,
     };
     Ok(Network {
         name: name.filter(|_| mode == NetworkMode::Container),
@@ -186,16 +199,16 @@ fn network(
     })
 }
 
-fn renew_container(
+fn migrate_container(
     container: &mut ContainerDraft,
-    address: Option<IpAddress>,
-) -> Result<(), Refusal> {
+    address: Option<LegacyIpAddress>,
+) -> Result<(), CommandRejection> {
     if let Some(docker) = &mut container.docker {
         docker.network = None;
         match (docker.port_mappings.take(), &container.port_mappings) {
             (Some(old), Some(_)) if !old.is_empty() => {
                 let error = "use either this or container.portMappings";
-                return refuse("/container/docker/portMappings", error);
+                return reject_field("/container/docker/portMappings", error);
             }
             (Some(old), None) => container.port_mappings = Some(old),
             _ => {}
@@ -205,56 +218,56 @@ fn renew_container(
     if discovery.is_empty() {
         return Ok(());
     }
-    if container.engine == Engine::Docker || container.port_mappings.is_some() {
+    if container.engine == ContainerEngine::Docker || container.port_mappings.is_some() {
         let error = "ports for discovery go together with neither type DOCKER nor portMappings";
-        return refuse("/ipAddress", error);
+        return reject_field("/ipAddress", error);
     }
     container.port_mappings = Some(discovery);
     Ok(())
 }
 
 /// The port that an app has if none is mentioned.
-pub(crate) fn default_mapping() -> PortMapping {
+pub(crate) fn default_port_mapping() -> PortMapping {
     PortMapping {
         name: Some("default".into()),
         ..PortMapping::default()
     }
 }
 
-fn default_definition() -> PortDefinition {
+fn default_port_definition() -> PortDefinition {
     PortDefinition {
         name: Some("default".into()),
-        ..definition(0)
+        ..port_definition_from_number(0)
     }
 }
 
 /// Gives a whole app the ports that its networks ask for, once it has its new form. `has_definitions`:
 /// whether it was sent with port definitions.
-pub(crate) fn settle(draft: &mut Draft, has_definitions: bool) {
+pub(crate) fn apply_network_defaults(draft: &mut AppDraft, has_definitions: bool) {
     let networks = draft.networks.get_or_insert_default();
     let on_host = networks.is_empty() || networks.iter().any(|it| it.mode == NetworkMode::Host);
-    let elsewhere = networks.iter().any(|it| it.mode != NetworkMode::Host);
+    let has_non_host_network = networks.iter().any(|it| it.mode != NetworkMode::Host);
     let definitions = draft.port_definitions.take();
     if let Some(container) = &mut draft.container {
         if on_host {
             container.port_mappings = None;
         } else if container.port_mappings.is_none() {
-            container.port_mappings = Some(vec![default_mapping()]);
+            container.port_mappings = Some(vec![default_port_mapping()]);
         }
-        let wanted = definitions.as_ref().map_or(0, Vec::len);
-        let mapped = container.port_mappings.as_ref().map_or(0, Vec::len);
-        if elsewhere && wanted > mapped {
+        let definition_count = definitions.as_ref().map_or(0, Vec::len);
+        let mapping_count = container.port_mappings.as_ref().map_or(0, Vec::len);
+        if has_non_host_network && definition_count > mapping_count {
             let mappings = container.port_mappings.get_or_insert_default();
-            mappings.resize_with(wanted, PortMapping::default);
+            mappings.resize_with(definition_count, PortMapping::default);
         }
     }
-    if !elsewhere {
-        let definitions = definitions.unwrap_or_else(|| vec![default_definition()]);
+    if !has_non_host_network {
+        let definitions = definitions.unwrap_or_else(|| vec![default_port_definition()]);
         draft.port_definitions = Some(definitions);
     }
     let container = draft.container.as_ref();
     if has_definitions || container.is_some_and(|it| it.port_mappings.is_some()) {
-        name_ports(draft);
+        default_health_check_ports(draft);
     }
     let volumes = draft.container.iter().flat_map(|it| &it.volumes);
     let mut kinds = volumes.map(|it| &it.kind);
@@ -264,9 +277,9 @@ pub(crate) fn settle(draft: &mut Draft, has_definitions: bool) {
 }
 
 /// Health checks that say nothing of a port are about the first one.
-pub(crate) fn name_ports(draft: &mut Draft) {
+pub(crate) fn default_health_check_ports(draft: &mut AppDraft) {
     let checks = draft.health_checks.iter_mut().flatten();
-    for check in checks.filter(|it| it.protocol != HealthWord::Command) {
+    for check in checks.filter(|it| it.protocol != HealthProtocolName::Command) {
         if check.port.number.is_none() {
             check.port.index.get_or_insert(0);
         }

@@ -3,7 +3,7 @@
 //! A definition here is in its newest form (Marathon 1.11), with every default filled in, and valid.
 //!
 //! ```text
-//! JSON ──read──▶ Draft ──old──▶ Draft ──check──▶ Draft ──build──▶ App ──write──▶ JSON, rows
+//! JSON ──read──▶ AppDraft ──old──▶ AppDraft ──check──▶ AppDraft ──build──▶ App ──write──▶ JSON, rows
 //!       types            new form       refuses          defaults
 //! ```
 //!
@@ -12,34 +12,35 @@
 
 mod app;
 mod build;
-mod validate;
 mod checks;
 mod container;
 mod draft;
 pub(crate) mod json;
-pub(crate) mod pipeline;
-mod network;
 mod legacy;
-pub(crate) mod scala_hash_order;
-pub(crate) mod validation_errors;
+mod network;
 pub(crate) mod parse;
+pub(crate) mod pipeline;
 pub(crate) mod roles;
+pub(crate) mod scala_hash_order;
+mod serialize;
 mod strategy;
 mod uri;
-mod serialize;
+mod validate;
+pub(crate) mod validation_errors;
 
 pub use app::{
-    App, Backoff, EnvValue, ExecutorResources, Fetch, Limit, ResourceLimits, SINGLE_INSTANCE,
-    VersionInfo,
+    App, EnvValue, ExecutorResources, FetchUri, LaunchBackoffConfig, ResourceLimit, ResourceLimits,
+    SINGLE_INSTANCE_LABEL, VersionInfo,
 };
 pub use checks::{
-    Check, CheckKind, Command, HealthCheck, HealthProtocol, PortRef, ReadinessCheck, Scheme,
+    Check, CheckCommand, CheckKind, HealthCheck, HealthProtocol, HttpScheme, PortRef,
+    ReadinessCheck,
 };
 pub use container::{
-    Container, Csi, Docker, Engine, External, LinuxInfo, Persistent, PersistentKind, PortMapping,
-    Volume, VolumeKind,
+    Container, ContainerEngine, CsiVolumeSpec, DockerSpec, ExternalVolume, LinuxInfo,
+    PersistentDiskType, PersistentVolume, PortMapping, Volume, VolumeKind,
 };
-pub(crate) use draft::Draft;
+pub(crate) use draft::AppDraft;
 pub use network::{Network, NetworkMode, PortDefinition, Protocol};
-pub use strategy::{KillSelection, Unhealthy, Unreachable, Upgrade};
-pub use serialize::{from_row, to_row};
+pub use serialize::{from_record, to_record};
+pub use strategy::{KillSelection, UnhealthyStrategy, UnreachableStrategy, UpgradeStrategy};

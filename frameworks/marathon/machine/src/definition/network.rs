@@ -47,5 +47,5 @@ pub enum Protocol {
     /// `udp`
     Udp,
     /// `udp,tcp`
-    Both,
+    UdpAndTcp,
 }

@@ -1,83 +1,93 @@
 //! From a client's JSON to an app that can be part of the root group, or to everything that is wrong.
 
 use super::{
-    App, NetworkMode, build, validate,
-    draft::{ContainerDraft, Draft},
-    json, legacy, scala_hash_order, parse,
-    roles::Roles,
-    serialize::{from_row, to_row},
+    App, NetworkMode, build,
+    draft::{AppDraft, ContainerDraft},
+    json, legacy, parse,
+    roles::RoleSettings,
+    scala_hash_order,
+    serialize::{from_record, to_record},
+    validate,
 };
-use crate::{Json, PathId, command::Refusal, settings::Settings};
+use crate::{OrderedJson, PathId, command::CommandRejection, settings::Settings};
 
 /// What is said of a whole app.
 ///
 /// # Errors
 /// Every field that cannot be read.
-pub(crate) fn whole(body: &Json) -> Result<Draft, Refusal> {
-    parse::app(body).map_err(unread)
+pub(crate) fn parse_app(body: &OrderedJson) -> Result<AppDraft, CommandRejection> {
+    parse::app(body).map_err(parse_rejection)
 }
 
 /// What is said of an app that may be there already.
 ///
 /// # Errors
 /// Every field that cannot be read.
-pub(crate) fn some(body: &Json) -> Result<Draft, Refusal> {
-    parse::part(body).map_err(unread)
+pub(crate) fn parse_partial_app(body: &OrderedJson) -> Result<AppDraft, CommandRejection> {
+    parse::partial_app(body).map_err(parse_rejection)
 }
 
 /// What is said of a whole app whose id is known otherwise.
 ///
 /// # Errors
 /// Every field that cannot be read.
-pub(crate) fn named(body: &Json, id: &PathId) -> Result<Draft, Refusal> {
-    let Json::Object(fields) = body else {
-        let fault = json::object(body).map(|_| ());
-        return fault.map(|()| Draft::default()).map_err(unread);
+pub(crate) fn parse_app_with_id(
+    body: &OrderedJson,
+    id: &PathId,
+) -> Result<AppDraft, CommandRejection> {
+    let OrderedJson::Object(fields) = body else {
+        let result = json::object(body).map(|_| ());
+        return result
+            .map(|()| AppDraft::default())
+            .map_err(parse_rejection);
     };
     let mut fields = fields.clone();
-    fields.insert("id".into(), Json::String(id.to_string()));
-    whole(&Json::Object(fields))
+    fields.insert("id".into(), OrderedJson::String(id.to_string()));
+    parse_app(&OrderedJson::Object(fields))
 }
 
 /// What is to be changed of an app, in its newest form.
 ///
 /// # Errors
 /// Every field that cannot be read, or has no new form.
-pub(crate) fn part(body: &Json, settings: &Settings) -> Result<Draft, Refusal> {
-    let mut draft = some(body)?;
-    legacy::renew(&mut draft, &settings.bridge_name)?;
-    legacy::name_ports(&mut draft);
+pub(crate) fn parse_app_update(
+    body: &OrderedJson,
+    settings: &Settings,
+) -> Result<AppDraft, CommandRejection> {
+    let mut draft = parse_partial_app(body)?;
+    legacy::migrate(&mut draft, &settings.bridge_name)?;
+    legacy::default_health_check_ports(&mut draft);
     let mut networks = draft.networks.iter().flatten();
     if draft.container.is_none() && networks.any(|it| it.mode != NetworkMode::Host) {
         // As with Marathon, who leaves the host's network without a word of a container gets a plain one.
         draft.container = Some(ContainerDraft {
-            port_mappings: Some(vec![legacy::default_mapping()]),
-            ..ContainerDraft::plain()
+            port_mappings: Some(vec![legacy::default_port_mapping()]),
+            ..ContainerDraft::without_image()
         });
     }
     Ok(draft)
 }
 
-pub(crate) fn unread(faults: Vec<json::Fault>) -> Refusal {
-    Refusal::Unread(json::problems(faults))
+pub(crate) fn parse_rejection(errors: Vec<json::JsonFieldError>) -> CommandRejection {
+    CommandRejection::UnparsableFields(json::group_by_field(errors))
 }
 
 /// An app with some of its fields replaced, before the second round of looking at it.
 ///
 /// # Errors
 /// Everything that does not go together.
-pub(crate) fn changed(
+pub(crate) fn apply_update(
     app: &App,
-    part: Draft,
+    update: AppDraft,
     settings: &Settings,
-    roles: &Roles,
-) -> Result<App, Refusal> {
+    roles: &RoleSettings,
+) -> Result<App, CommandRejection> {
     // The only field that Marathon forgets unless it is said again.
-    let executor_resources = part.executor_resources;
-    let mut draft = part.over(said(app)?);
+    let executor_resources = update.executor_resources;
+    let mut draft = update.with_fallback(to_draft(app)?);
     draft.id = Some(app.id.to_string());
     draft.executor_resources = executor_resources;
-    built(draft, &PathId::root(), settings, roles)
+    build_app(draft, &PathId::root(), settings, roles)
 }
 
 /// An app that is sent as a whole to its own path, before the second round of looking at it.
@@ -87,33 +97,38 @@ pub(crate) fn changed(
 ///
 /// # Errors
 /// Everything that does not go together.
-pub(crate) fn replaced(draft: Draft, settings: &Settings, roles: &Roles) -> Result<App, Refusal> {
-    let mut app = built(draft, &PathId::root(), settings, roles)?;
+pub(crate) fn build_replacement(
+    draft: AppDraft,
+    settings: &Settings,
+    roles: &RoleSettings,
+) -> Result<App, CommandRejection> {
+    let mut app = build_app(draft, &PathId::root(), settings, roles)?;
     app.executor_resources = None;
     if app.service_ports().next().is_some() {
-        app.name_ports();
+        app.default_health_check_ports();
     }
     Ok(app)
 }
 
 /// What would have to be said for an app.
-fn said(app: &App) -> Result<Draft, Refusal> {
-    let json = serde_json::to_value(app).map_err(|it| Refusal::Malformed(it.to_string()))?;
-    parse::stored(&json.into()).map_err(unread)
+fn to_draft(app: &App) -> Result<AppDraft, CommandRejection> {
+    let json =
+        serde_json::to_value(app).map_err(|it| CommandRejection::Malformed(it.to_string()))?;
+    parse::stored_app(&json.into()).map_err(parse_rejection)
 }
 
 /// The app that a draft stands for, in a group.
 ///
 /// # Errors
 /// Everything that does not go together.
-pub(crate) fn finished(
-    draft: Draft,
+pub(crate) fn build_and_validate(
+    draft: AppDraft,
     group: &PathId,
     settings: &Settings,
-    roles: &Roles,
-) -> Result<App, Refusal> {
-    let app = built(draft, group, settings, roles)?;
-    second(&app, roles)?;
+    roles: &RoleSettings,
+) -> Result<App, CommandRejection> {
+    let app = build_app(draft, group, settings, roles)?;
+    validate_built_app(&app, roles)?;
     Ok(app)
 }
 
@@ -121,46 +136,53 @@ pub(crate) fn finished(
 ///
 /// # Errors
 /// Everything that does not go together.
-pub(crate) fn second(app: &App, roles: &Roles) -> Result<(), Refusal> {
-    validate::app(app, roles)?;
+pub(crate) fn validate_built_app(app: &App, roles: &RoleSettings) -> Result<(), CommandRejection> {
+    validate::validate_app(app, roles)?;
     // Whoever leads next has to read it.
-    let read = from_row(&to_row(app));
-    read.map(drop)
-        .map_err(|why| Refusal::Malformed(format!("it cannot be kept: {why}")))
+    let round_trip = from_record(&to_record(app));
+    round_trip
+        .map(drop)
+        .map_err(|error| CommandRejection::Malformed(format!("it cannot be kept: {error}")))
 }
 
 /// Like [`finished`], without the second round of looking at it.
 ///
 /// # Errors
 /// Everything that does not go together.
-pub(crate) fn built(
-    mut draft: Draft,
+pub(crate) fn build_app(
+    mut draft: AppDraft,
     group: &PathId,
     settings: &Settings,
-    roles: &Roles,
-) -> Result<App, Refusal> {
-    let absolute = |it: &mut String| *it = PathId::resolve(it, group).to_string();
-    draft.id.iter_mut().for_each(absolute);
-    draft.dependencies.iter_mut().flatten().for_each(absolute);
-    legacy::check(&draft)?;
+    roles: &RoleSettings,
+) -> Result<App, CommandRejection> {
+    let make_absolute = |it: &mut String| *it = PathId::resolve(it, group).to_string();
+    draft.id.iter_mut().for_each(make_absolute);
+    draft
+        .dependencies
+        .iter_mut()
+        .flatten()
+        .for_each(make_absolute);
+    legacy::validate(&draft)?;
     // An empty list says as little as none.
     draft.networks = draft.networks.take().filter(|it| !it.is_empty());
     let has_definitions = draft
         .port_definitions
         .as_ref()
         .is_some_and(|it| !it.is_empty());
-    legacy::renew(&mut draft, &settings.bridge_name)?;
-    legacy::settle(&mut draft, has_definitions);
+    legacy::migrate(&mut draft, &settings.bridge_name)?;
+    legacy::apply_network_defaults(&mut draft, has_definitions);
 
-    let given = draft.role.take().filter(|_| !roles.lenient);
-    let role = given.unwrap_or_else(|| roles.default.clone());
+    let requested_role = draft.role.take().filter(|_| !roles.lenient);
+    let role = requested_role.unwrap_or_else(|| roles.default.clone());
     if let Some(accepted) = &mut draft.accepted_resource_roles {
-        *accepted = scala_hash_order::set(std::mem::take(accepted), |it| scala_hash_order::text(it));
+        *accepted = scala_hash_order::set_order(std::mem::take(accepted), |it| {
+            scala_hash_order::string_hash(it)
+        });
         if roles.lenient {
-            roles.cut(accepted, &role);
+            roles.sanitize_accepted_roles(accepted, &role);
         }
     }
     draft.role = Some(role);
-    validate::draft(&draft, settings, roles)?;
-    build::app(draft, settings.default_network.as_deref())
+    validate::validate_draft(&draft, settings, roles)?;
+    build::build_app(draft, settings.default_network.as_deref())
 }

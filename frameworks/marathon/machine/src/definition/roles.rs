@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 /// Which roles an app can have where it is.
 #[derive(Clone, Debug)]
-pub(crate) struct Roles {
+pub(crate) struct RoleSettings {
     /// The one that it has if it says nothing.
     pub default: String,
     /// Those that it may have.
@@ -17,9 +17,9 @@ pub(crate) struct Roles {
     pub lenient: bool,
 }
 
-impl Roles {
+impl RoleSettings {
     /// What is wrong with a role, if anything is.
-    pub fn refuse(&self, role: &str) -> Option<String> {
+    pub fn validation_error(&self, role: &str) -> Option<String> {
         let valid = self.valid.iter().map(|it| format!("'{it}'"));
         (!self.valid.contains(role)).then(|| {
             let valid: Vec<_> = valid.collect();
@@ -31,7 +31,7 @@ impl Roles {
     }
 
     /// The roles whose resources an app accepts, in the old way: those that mean something.
-    pub fn cut(&self, accepted: &mut Vec<String>, role: &str) {
+    pub fn sanitize_accepted_roles(&self, accepted: &mut Vec<String>, role: &str) {
         accepted.retain(|it| it == "*" || it == role);
         if accepted.is_empty() {
             accepted.push("*".into());

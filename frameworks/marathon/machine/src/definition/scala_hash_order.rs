@@ -9,24 +9,24 @@ use indexmap::IndexSet;
 use std::hash::Hash;
 
 /// Things of a set as Marathon shows them: each once, up to four of them as they came.
-pub(crate) fn set<T: Eq + Hash>(items: Vec<T>, hash: impl Fn(&T) -> u32) -> Vec<T> {
+pub(crate) fn set_order<T: Eq + Hash>(items: Vec<T>, hash: impl Fn(&T) -> u32) -> Vec<T> {
     let unique: IndexSet<T> = items.into_iter().collect();
     let unique: Vec<T> = unique.into_iter().collect();
     match unique.len() {
         0..=4 => unique,
-        _ => table(unique, hash),
+        _ => hash_table_order(unique, hash),
     }
 }
 
 /// Things as a hash table shows them.
-pub(crate) fn table<T>(items: Vec<T>, hash: impl Fn(&T) -> u32) -> Vec<T> {
-    let keyed = items.into_iter().map(|it| (spread(hash(&it)), it));
+pub(crate) fn hash_table_order<T>(items: Vec<T>, hash: impl Fn(&T) -> u32) -> Vec<T> {
+    let keyed = items.into_iter().map(|it| (improve_hash(hash(&it)), it));
     let mut sorted = Vec::new();
-    branch(keyed.collect(), 0, &mut sorted);
+    flatten_trie_node(keyed.collect(), 0, &mut sorted);
     sorted
 }
 
-fn branch<T>(items: Vec<(u32, T)>, shift: u32, sorted: &mut Vec<T>) {
+fn flatten_trie_node<T>(items: Vec<(u32, T)>, shift: u32, sorted: &mut Vec<T>) {
     let Some(slot) = (shift < u32::BITS).then_some(|hash: u32| (hash >> shift) & 31) else {
         return sorted.extend(items.into_iter().map(|(_, it)| it));
     };
@@ -34,15 +34,15 @@ fn branch<T>(items: Vec<(u32, T)>, shift: u32, sorted: &mut Vec<T>) {
     for item in items {
         slots[slot(item.0) as usize].push(item);
     }
-    let (alone, shared): (Vec<_>, Vec<_>) = slots.into_iter().partition(|it| it.len() < 2);
-    sorted.extend(alone.into_iter().flatten().map(|(_, it)| it));
-    for items in shared {
-        branch(items, shift + 5, sorted);
+    let (singletons, collisions): (Vec<_>, Vec<_>) = slots.into_iter().partition(|it| it.len() < 2);
+    sorted.extend(singletons.into_iter().flatten().map(|(_, it)| it));
+    for items in collisions {
+        flatten_trie_node(items, shift + 5, sorted);
     }
 }
 
 /// Spreads a hash code over all bits, as the tables do.
-fn spread(code: u32) -> u32 {
+fn improve_hash(code: u32) -> u32 {
     let mut hash = code.wrapping_add(!(code << 9));
     hash ^= hash >> 14;
     hash = hash.wrapping_add(hash << 4);
@@ -50,41 +50,41 @@ fn spread(code: u32) -> u32 {
 }
 
 /// The hash code of a text, as Java has it.
-pub(crate) fn text(text: &str) -> u32 {
-    let units = text.encode_utf16();
+pub(crate) fn string_hash(string: &str) -> u32 {
+    let units = string.encode_utf16();
     units.fold(0, |hash, it| {
         hash.wrapping_mul(31).wrapping_add(u32::from(it))
     })
 }
 
 /// The hash code of a sequence of things with these codes.
-pub(crate) fn sequence(codes: &[u32]) -> u32 {
-    let seed = text("Seq");
+pub(crate) fn seq_hash(codes: &[u32]) -> u32 {
+    let seed = string_hash("Seq");
     match codes {
         // What could be a range of numbers has the code of that range.
-        [first, second, rest @ ..] if is_even(*first, *second, rest) => {
+        [first, second, rest @ ..] if is_arithmetic_progression(*first, *second, rest) => {
             let last = *rest.last().unwrap_or(second);
             let step = second.wrapping_sub(*first);
             let range = [*first, step, last].into_iter().fold(seed, mix);
-            scramble(range)
+            avalanche(range)
         }
-        codes => finish(codes.iter().copied().fold(seed, mix), codes.len()),
+        codes => finalize_hash(codes.iter().copied().fold(seed, mix), codes.len()),
     }
 }
 
 /// The hash code of a Scala case class with these fields.
-pub(crate) fn product(name: &str, fields: &[u32]) -> u32 {
-    let named = mix(0xcafe_babe, text(name));
-    finish(fields.iter().copied().fold(named, mix), fields.len())
+pub(crate) fn case_class_hash(name: &str, fields: &[u32]) -> u32 {
+    let named = mix(0xcafe_babe, string_hash(name));
+    finalize_hash(fields.iter().copied().fold(named, mix), fields.len())
 }
 
-fn is_even(first: u32, second: u32, rest: &[u32]) -> bool {
+fn is_arithmetic_progression(first: u32, second: u32, rest: &[u32]) -> bool {
     let step = second.wrapping_sub(first);
     let mut last = second;
     rest.iter().all(|it| {
-        let even = it.wrapping_sub(last) == step;
+        let has_same_step = it.wrapping_sub(last) == step;
         last = *it;
-        even
+        has_same_step
     })
 }
 
@@ -96,11 +96,11 @@ fn mix(hash: u32, data: u32) -> u32 {
     hash.wrapping_mul(5).wrapping_add(0xe654_6b64)
 }
 
-fn finish(hash: u32, length: usize) -> u32 {
-    scramble(hash ^ u32::try_from(length).unwrap_or(u32::MAX))
+fn finalize_hash(hash: u32, length: usize) -> u32 {
+    avalanche(hash ^ u32::try_from(length).unwrap_or(u32::MAX))
 }
 
-fn scramble(mut hash: u32) -> u32 {
+fn avalanche(mut hash: u32) -> u32 {
     hash = (hash ^ (hash >> 16)).wrapping_mul(0x85eb_ca6b);
     hash = (hash ^ (hash >> 13)).wrapping_mul(0xc2b2_ae35);
     hash ^ (hash >> 16)
@@ -112,8 +112,8 @@ mod tests {
 
     /// Seen in answers of Marathon 1.11.
     #[test]
-    fn things_come_as_marathon_shows_them() {
-        let shown = [
+    fn order_matches_marathon() {
+        let expected = [
             "type IS large-1.5",
             "zone GROUP_BY",
             "hostname UNIQUE",
@@ -123,24 +123,28 @@ mod tests {
             "rack CLUSTER rack-2",
             r"hostname LIKE node-[0-9]+\.example\.com",
         ];
-        let mut sent = shown.to_vec();
-        sent.sort_unstable();
-        sent.push(shown[0]);
-        let parts = |it: &&str| sequence(&it.split(' ').map(text).collect::<Vec<_>>());
-        assert_eq!(set(sent, parts), shown);
+        let mut input = expected.to_vec();
+        input.sort_unstable();
+        input.push(expected[0]);
+        let constraint_hash =
+            |it: &&str| seq_hash(&it.split(' ').map(string_hash).collect::<Vec<_>>());
+        assert_eq!(set_order(input, constraint_hash), expected);
 
-        let problems = ["/container/docker", "/"];
+        let error_paths = ["/container/docker", "/"];
         assert_eq!(
-            table(vec!["/", "/container/docker"], |it| text(it)),
-            problems
+            hash_table_order(vec!["/", "/container/docker"], |it| string_hash(it)),
+            error_paths
         );
-        assert_eq!(set(vec!["b", "a", "b"], |it| text(it)), ["b", "a"]);
+        assert_eq!(
+            set_order(vec!["b", "a", "b"], |it| string_hash(it)),
+            ["b", "a"]
+        );
     }
 
     /// Compared with each other, they would take hours.
     #[test]
-    fn a_set_may_be_large() {
+    fn large_set_is_deduplicated_quickly() {
         let items = (0..1_000_000_u32).chain(0..1_000_000);
-        assert_eq!(set(items.collect(), |it| *it).len(), 1_000_000);
+        assert_eq!(set_order(items.collect(), |it| *it).len(), 1_000_000);
     }
 }

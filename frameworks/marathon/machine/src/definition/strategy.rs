@@ -4,11 +4,11 @@ use std::time::Duration;
 
 /// How many instances there are while they are replaced.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Upgrade {
+pub struct UpgradeStrategy {
     /// Of those wanted, so many stay healthy: 0 to 1.
-    pub minimum_health: f64,
+    pub minimum_health_capacity: f64,
     /// So many more than wanted there may be: 0 to 1.
-    pub maximum_over: f64,
+    pub maximum_over_capacity: f64,
     /// Ours: changes that a running instance need not notice (labels, checks, back-off, strategies,
     /// dependencies) replace nothing.
     pub in_place: bool,
@@ -19,23 +19,23 @@ pub struct Upgrade {
     pub max_failures: Option<u32>,
 }
 
-impl Upgrade {
+impl UpgradeStrategy {
     /// For an app that others cannot stand in for, since its volumes are with it.
-    pub(super) fn bound() -> Upgrade {
-        Upgrade {
-            minimum_health: 0.5,
-            maximum_over: 0.0,
-            ..Upgrade::default()
+    pub(super) fn resident_default() -> UpgradeStrategy {
+        UpgradeStrategy {
+            minimum_health_capacity: 0.5,
+            maximum_over_capacity: 0.0,
+            ..UpgradeStrategy::default()
         }
     }
 }
 
-impl Default for Upgrade {
+impl Default for UpgradeStrategy {
     /// A whole new set beside the old one.
-    fn default() -> Upgrade {
-        Upgrade {
-            minimum_health: 1.0,
-            maximum_over: 1.0,
+    fn default() -> UpgradeStrategy {
+        UpgradeStrategy {
+            minimum_health_capacity: 1.0,
+            maximum_over_capacity: 1.0,
             in_place: false,
             deadline_seconds: None,
             max_failures: None,
@@ -45,7 +45,7 @@ impl Default for Upgrade {
 
 /// What happens to instances whose agent is not reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Unreachable {
+pub enum UnreachableStrategy {
     /// `"disabled"`: they are waited for.
     Disabled,
     /// They are replaced, and then forgotten.
@@ -59,12 +59,12 @@ pub enum Unreachable {
 
 /// What happens to instances whose health checks have failed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Unhealthy {
+pub enum UnhealthyStrategy {
     /// `KILL_FIRST`: they end, and are replaced then.
     #[default]
-    Kill,
+    KillFirst,
     /// Ours, `REPLACE_FIRST`: they end when their replacements are healthy.
-    Replace,
+    ReplaceFirst,
 }
 
 /// Who goes first when there are too many.
@@ -72,7 +72,7 @@ pub enum Unhealthy {
 pub enum KillSelection {
     /// `YOUNGEST_FIRST`
     #[default]
-    Youngest,
+    YoungestFirst,
     /// `OLDEST_FIRST`
-    Oldest,
+    OldestFirst,
 }

@@ -1,8 +1,9 @@
 //! What a task runs in: engine, image, volumes, networks.
 
-use super::{Launch, MissingSecret, ports::Port, secret};
+use super::{LaunchContext, MissingSecret, ports::AssignedPort, resolve_secret};
 use crate::definition::{
-    Container, Csi, Docker, Engine, External, NetworkMode, Volume, VolumeKind,
+    Container, ContainerEngine, CsiVolumeSpec, DockerSpec, ExternalVolume, NetworkMode, Volume,
+    VolumeKind,
 };
 use std::collections::BTreeMap;
 use tepui_model::wire::{
@@ -12,27 +13,27 @@ use tepui_model::wire::{
 };
 
 /// What the agent is told of the container; `None` for a plain process.
-pub(super) fn of(
-    launch: &Launch<'_>,
-    ports: &[Port<'_>],
+pub(super) fn build_container_info(
+    launch: &LaunchContext<'_>,
+    ports: &[AssignedPort<'_>],
 ) -> Result<Option<ContainerInfo>, MissingSecret> {
-    let mode = super::ports::mode(launch.app);
+    let mode = super::ports::network_mode(launch.app);
     let container = launch.app.container.as_ref();
     if container.is_none() && mode == NetworkMode::Host && launch.app.tty.is_none() {
         return Ok(None);
     }
-    let engine = container.map_or(Engine::Mesos, |it| it.engine);
+    let engine = container.map_or(ContainerEngine::Mesos, |it| it.engine);
     let volumes = container.iter().flat_map(|it| &it.volumes);
-    let volumes = volumes.map(|it| volume(launch, engine, it));
+    let volumes = volumes.map(|it| build_volume(launch, engine, it));
     let volumes: Vec<Option<wire::Volume>> = volumes.collect::<Result<_, _>>()?;
     let docker = container.and_then(|it| it.docker.as_ref());
     let (r#type, docker, mesos) = match (engine, docker) {
-        (Engine::Docker, Some(docker)) => {
-            let docker = docker_info(launch, mode, ports, docker);
+        (ContainerEngine::Docker, Some(docker)) => {
+            let docker = build_docker_info(launch, mode, ports, docker);
             (Type::Docker, Some(docker), None)
         }
         (_, image) => {
-            let image = image.map(|it| image_of(launch, it)).transpose()?;
+            let image = image.map(|it| build_image(launch, it)).transpose()?;
             (
                 Type::Mesos,
                 None,
@@ -46,18 +47,18 @@ pub(super) fn of(
         volumes: volumes.into_iter().flatten().collect(),
         docker,
         mesos,
-        network_infos: networks(launch, mode, engine, ports),
-        linux_info: container.and_then(linux_info),
+        network_infos: build_network_infos(launch, mode, engine, ports),
+        linux_info: container.and_then(build_linux_info),
         tty_info: tty_info.map(|_| wire::TtyInfo::default()),
         ..ContainerInfo::default()
     }))
 }
 
-fn docker_info(
-    launch: &Launch<'_>,
+fn build_docker_info(
+    launch: &LaunchContext<'_>,
     mode: NetworkMode,
-    ports: &[Port<'_>],
-    docker: &Docker,
+    ports: &[AssignedPort<'_>],
+    docker: &DockerSpec,
 ) -> DockerInfo {
     let network = match mode {
         NetworkMode::Host => docker_info::Network::Host,
@@ -81,10 +82,13 @@ fn docker_info(
     );
     let mapped = ports.iter().filter(|_| mode != NetworkMode::Host);
     let port_mappings = mapped.flat_map(|port| {
-        let protocols = port.host.iter().flat_map(|_| port.protocol.each());
+        let protocols = port
+            .host_port
+            .iter()
+            .flat_map(|_| port.protocol.wire_names());
         protocols.map(|protocol| docker_info::PortMapping {
-            host_port: port.outside().into(),
-            container_port: port.inside.into(),
+            host_port: port.advertised_port().into(),
+            container_port: port.container_port.into(),
             protocol: Some((*protocol).to_owned()),
         })
     });
@@ -99,9 +103,9 @@ fn docker_info(
     }
 }
 
-fn image_of(launch: &Launch<'_>, docker: &Docker) -> Result<Image, MissingSecret> {
+fn build_image(launch: &LaunchContext<'_>, docker: &DockerSpec) -> Result<Image, MissingSecret> {
     let config = docker.pull_secret.as_ref();
-    let config = config.map(|it| secret(launch, it)).transpose()?;
+    let config = config.map(|it| resolve_secret(launch, it)).transpose()?;
     Ok(Image {
         r#type: wire::image::Type::Docker as i32,
         docker: Some(wire::image::Docker {
@@ -115,29 +119,33 @@ fn image_of(launch: &Launch<'_>, docker: &Docker) -> Result<Image, MissingSecret
 }
 
 /// Networks beside the machine's own. Docker's bridge is said in its own words.
-fn networks(
-    launch: &Launch<'_>,
+fn build_network_infos(
+    launch: &LaunchContext<'_>,
     mode: NetworkMode,
-    engine: Engine,
-    ports: &[Port<'_>],
+    engine: ContainerEngine,
+    ports: &[AssignedPort<'_>],
 ) -> Vec<NetworkInfo> {
-    if mode == NetworkMode::Host || mode == NetworkMode::Bridge && engine == Engine::Docker {
+    if mode == NetworkMode::Host || mode == NetworkMode::Bridge && engine == ContainerEngine::Docker
+    {
         return Vec::new();
     }
     let networks = launch.app.networks.iter().map(|network| {
         let name = network.name.as_deref();
-        let reaches = |port: &&Port<'_>| {
+        let is_on_network = |port: &&AssignedPort<'_>| {
             port.networks.is_empty() || port.networks.iter().any(|it| Some(it.as_str()) == name)
         };
         let mapped = ports
             .iter()
-            .filter(|_| engine == Engine::Mesos)
-            .filter(reaches);
+            .filter(|_| engine == ContainerEngine::Mesos)
+            .filter(is_on_network);
         let port_mappings = mapped.flat_map(|port| {
-            let protocols = port.host.iter().flat_map(|_| port.protocol.each());
+            let protocols = port
+                .host_port
+                .iter()
+                .flat_map(|_| port.protocol.wire_names());
             protocols.map(|protocol| wire::network_info::PortMapping {
-                host_port: port.outside().into(),
-                container_port: port.inside.into(),
+                host_port: port.advertised_port().into(),
+                container_port: port.container_port.into(),
                 protocol: Some((*protocol).to_owned()),
             })
         });
@@ -147,7 +155,7 @@ fn networks(
                 NetworkMode::Bridge => Some(launch.settings.bridge_name.clone()),
                 _ => network.name.clone(),
             },
-            labels: super::labels(&network.labels),
+            labels: super::to_wire_labels(&network.labels),
             port_mappings: port_mappings.collect(),
             ..NetworkInfo::default()
         }
@@ -155,7 +163,7 @@ fn networks(
     networks.collect()
 }
 
-fn linux_info(container: &Container) -> Option<wire::LinuxInfo> {
+fn build_linux_info(container: &Container) -> Option<wire::LinuxInfo> {
     use wire::linux_info::IpcMode;
     let info = container.linux_info.as_ref()?;
     let seccomp = info.seccomp.as_ref();
@@ -174,16 +182,16 @@ fn linux_info(container: &Container) -> Option<wire::LinuxInfo> {
 }
 
 /// What is mounted; `None` for persistent volumes, which come with the task's resources.
-fn volume(
-    launch: &Launch<'_>,
-    engine: Engine,
+fn build_volume(
+    launch: &LaunchContext<'_>,
+    engine: ContainerEngine,
     volume: &Volume,
 ) -> Result<Option<wire::Volume>, MissingSecret> {
     let mode = match volume.read_only {
         true => Mode::Ro,
         false => Mode::Rw,
     };
-    let plain = wire::Volume {
+    let base = wire::Volume {
         mode: mode as i32,
         container_path: volume.container_path.clone(),
         ..wire::Volume::default()
@@ -192,47 +200,48 @@ fn volume(
         VolumeKind::Persistent(_) => return Ok(None),
         VolumeKind::Host(path) => {
             let host_path = Some(path.clone());
-            return Ok(Some(wire::Volume { host_path, ..plain }));
+            return Ok(Some(wire::Volume { host_path, ..base }));
         }
         VolumeKind::Secret(name) => Source {
             r#type: Some(source::Type::Secret as i32),
-            secret: Some(secret(launch, name)?),
+            secret: Some(resolve_secret(launch, name)?),
             ..Source::default()
         },
-        VolumeKind::External(External::Driver {
+        VolumeKind::External(ExternalVolume::Driver {
             size,
             name,
             options,
             ..
         }) => Source {
             r#type: Some(source::Type::DockerVolume as i32),
-            docker_volume: Some(driver_volume(engine, *size, name, options)),
+            docker_volume: Some(build_dvdi_volume(engine, *size, name, options)),
             ..Source::default()
         },
-        VolumeKind::External(External::Csi(csi)) => Source {
+        VolumeKind::External(ExternalVolume::Csi(csi)) => Source {
             r#type: Some(source::Type::CsiVolume as i32),
-            csi_volume: Some(csi_volume(launch, csi)?),
+            csi_volume: Some(build_csi_volume(launch, csi)?),
             ..Source::default()
         },
     };
     Ok(Some(wire::Volume {
         source: Some(source),
-        ..plain
+        ..base
     }))
 }
 
 /// `dvdi/driver` names the driver, `dvdi/size` is its option `size`.
-fn driver_volume(
-    engine: Engine,
+fn build_dvdi_volume(
+    engine: ContainerEngine,
     size: Option<u64>,
     name: &str,
     options: &BTreeMap<String, String>,
 ) -> source::DockerVolume {
     const DRIVER: &str = "dvdi/driver";
-    let own = options.iter().filter(|(key, _)| *key != DRIVER);
-    let own = own.filter_map(|(key, value)| Some((key.strip_prefix("dvdi/")?, value.clone())));
-    let size = size.filter(|_| engine == Engine::Mesos);
-    let all = own.chain(size.map(|it| ("size", it.to_string())));
+    let driver_options = options.iter().filter(|(key, _)| *key != DRIVER);
+    let driver_options =
+        driver_options.filter_map(|(key, value)| Some((key.strip_prefix("dvdi/")?, value.clone())));
+    let size = size.filter(|_| engine == ContainerEngine::Mesos);
+    let all = driver_options.chain(size.map(|it| ("size", it.to_string())));
     let parameter: Vec<Parameter> = all
         .map(|(key, value)| Parameter {
             key: key.to_owned(),
@@ -246,14 +255,17 @@ fn driver_volume(
     }
 }
 
-fn csi_volume(launch: &Launch<'_>, csi: &Csi) -> Result<source::CsiVolume, MissingSecret> {
+fn build_csi_volume(
+    launch: &LaunchContext<'_>,
+    csi: &CsiVolumeSpec,
+) -> Result<source::CsiVolume, MissingSecret> {
     use source::csi_volume::{
         StaticProvisioning, VolumeCapability,
         volume_capability::{AccessMode, AccessType, BlockVolume, MountVolume, access_mode},
     };
-    let secrets = |named: &BTreeMap<String, String>| {
-        let secrets = named.iter();
-        let secrets = secrets.map(|(key, name)| Ok((key.clone(), secret(launch, name)?)));
+    let secrets = |references: &BTreeMap<String, String>| {
+        let secrets = references.iter();
+        let secrets = secrets.map(|(key, name)| Ok((key.clone(), resolve_secret(launch, name)?)));
         secrets.collect::<Result<_, MissingSecret>>()
     };
     let access_type = match csi.block {

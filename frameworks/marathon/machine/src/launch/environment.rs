@@ -1,29 +1,32 @@
 //! The environment of a task: what its definition says, and what every task is told.
 
-use super::{Launch, MissingSecret, ports::Port, secret};
+use super::{LaunchContext, MissingSecret, ports::AssignedPort, resolve_secret};
 use crate::definition::EnvValue;
 use std::collections::BTreeMap;
 use tepui_model::wire::{Environment, environment::Variable};
 
 /// Longer labels, and their names with the prefix, are left out.
-const MAX_LENGTH: usize = 512;
-const LABEL: &str = "MARATHON_APP_LABEL_";
+const MAX_LABEL_LENGTH: usize = 512;
+const LABEL_PREFIX: &str = "MARATHON_APP_LABEL_";
 
 /// All variables. Those of the definition win over what is generated.
-pub(super) fn of(launch: &Launch<'_>, ports: &[Port<'_>]) -> Result<Environment, MissingSecret> {
+pub(super) fn build_environment(
+    launch: &LaunchContext<'_>,
+    ports: &[AssignedPort<'_>],
+) -> Result<Environment, MissingSecret> {
     let prefix = launch.settings.env_prefix.as_deref().unwrap_or_default();
-    let generated = generated(launch, ports).into_iter();
+    let generated = generated_variables(launch, ports).into_iter();
     let generated = generated.map(|(name, value)| (format!("{prefix}{name}"), value));
     let mut variables: BTreeMap<String, Variable> = generated
-        .map(|(name, value)| (name.clone(), plain(name, value)))
+        .map(|(name, value)| (name.clone(), value_variable(name, value)))
         .collect();
     for (name, value) in &launch.app.env {
         let variable = match value {
-            EnvValue::Text(text) => plain(name.clone(), text.clone()),
+            EnvValue::Literal(text) => value_variable(name.clone(), text.clone()),
             EnvValue::Secret(secret_name) => Variable {
                 name: name.clone(),
                 r#type: Some(tepui_model::wire::environment::variable::Type::Secret as i32),
-                secret: Some(secret(launch, secret_name)?),
+                secret: Some(resolve_secret(launch, secret_name)?),
                 value: None,
             },
         };
@@ -34,7 +37,7 @@ pub(super) fn of(launch: &Launch<'_>, ports: &[Port<'_>]) -> Result<Environment,
     })
 }
 
-fn plain(name: String, value: String) -> Variable {
+fn value_variable(name: String, value: String) -> Variable {
     Variable {
         name,
         value: Some(value),
@@ -42,10 +45,13 @@ fn plain(name: String, value: String) -> Variable {
     }
 }
 
-fn generated(launch: &Launch<'_>, ports: &[Port<'_>]) -> BTreeMap<String, String> {
+fn generated_variables(
+    launch: &LaunchContext<'_>,
+    ports: &[AssignedPort<'_>],
+) -> BTreeMap<String, String> {
     let app = launch.app;
-    let mut all = BTreeMap::new();
-    let mut set = |name: &str, value: String| drop(all.insert(name.to_owned(), value));
+    let mut variables = BTreeMap::new();
+    let mut set = |name: &str, value: String| drop(variables.insert(name.to_owned(), value));
     set("HOST", launch.hostname.to_owned());
     set("MESOS_TASK_ID", launch.task_id.clone());
     set("MARATHON_APP_ID", app.id.to_string());
@@ -62,60 +68,66 @@ fn generated(launch: &Launch<'_>, ports: &[Port<'_>]) -> BTreeMap<String, String
     if let Some(enforces) = launch.enforces_role {
         set("MARATHON_APP_ENFORCE_GROUP_ROLE", enforces.to_string());
     }
-    all.extend(labels(&app.labels));
-    all.extend(of_ports(ports));
-    all
+    variables.extend(label_variables(&app.labels));
+    variables.extend(port_variables(ports));
+    variables
 }
 
 /// `PORT0`, `PORT_8080`, `PORT_WEB` and their kin.
-fn of_ports(ports: &[Port<'_>]) -> BTreeMap<String, String> {
-    let mut all = BTreeMap::new();
+fn port_variables(ports: &[AssignedPort<'_>]) -> BTreeMap<String, String> {
+    let mut variables = BTreeMap::new();
     for (index, port) in ports.iter().enumerate() {
-        let number = port.outside().to_string();
-        let declared = match port.declared {
+        let number = port.advertised_port().to_string();
+        let declared = match port.declared_port {
             0 => number.clone(),
             declared => declared.to_string(),
         };
-        all.insert(format!("PORT{index}"), number.clone());
-        all.insert(format!("PORT_{declared}"), number.clone());
+        variables.insert(format!("PORT{index}"), number.clone());
+        variables.insert(format!("PORT_{declared}"), number.clone());
         if let Some(name) = port.name {
-            all.insert(format!("PORT_{}", name.to_uppercase()), number);
+            variables.insert(format!("PORT_{}", name.to_uppercase()), number);
         }
     }
-    let numbers: Vec<String> = ports.iter().map(|it| it.outside().to_string()).collect();
+    let numbers: Vec<String> = ports
+        .iter()
+        .map(|it| it.advertised_port().to_string())
+        .collect();
     if let Some(first) = numbers.first() {
-        all.insert("PORT".to_owned(), first.clone());
-        all.insert("PORTS".to_owned(), numbers.join(","));
+        variables.insert("PORT".to_owned(), first.clone());
+        variables.insert("PORTS".to_owned(), numbers.join(","));
     }
-    all
+    variables
 }
 
-fn labels(labels: &BTreeMap<String, String>) -> BTreeMap<String, String> {
-    let fitting = labels
-        .iter()
-        .filter(|(name, value)| name.len() + LABEL.len() < MAX_LENGTH && value.len() < MAX_LENGTH);
-    let fitting = fitting.map(|(name, value)| (escaped(name), value.clone()));
-    let fitting: BTreeMap<String, String> = fitting.filter(|(name, _)| !name.is_empty()).collect();
-    let names: Vec<&str> = fitting.keys().map(String::as_str).collect();
+fn label_variables(labels: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+    let exported = labels.iter().filter(|(name, value)| {
+        name.len() + LABEL_PREFIX.len() < MAX_LABEL_LENGTH && value.len() < MAX_LABEL_LENGTH
+    });
+    let exported = exported.map(|(name, value)| (sanitize_variable_name(name), value.clone()));
+    let exported: BTreeMap<String, String> =
+        exported.filter(|(name, _)| !name.is_empty()).collect();
+    let names: Vec<&str> = exported.keys().map(String::as_str).collect();
     let names = names.join(" ");
-    let values = fitting
+    let values = exported
         .iter()
-        .map(|(name, it)| (format!("{LABEL}{name}"), it.clone()));
-    let mut all: BTreeMap<String, String> = values.collect();
-    all.insert("MARATHON_APP_LABELS".to_owned(), names);
-    all
+        .map(|(name, it)| (format!("{LABEL_PREFIX}{name}"), it.clone()));
+    let mut variables: BTreeMap<String, String> = values.collect();
+    variables.insert("MARATHON_APP_LABELS".to_owned(), names);
+    variables
 }
 
 /// A name that shells accept: whatever they do not is one `_`.
-fn escaped(name: &str) -> String {
-    let mut escaped = String::with_capacity(name.len());
+fn sanitize_variable_name(name: &str) -> String {
+    let mut sanitized = String::with_capacity(name.len());
     for character in name.chars() {
         match character {
-            'a'..='z' | 'A'..='Z' | '0'..='9' | '_' => escaped.push(character.to_ascii_uppercase()),
+            'a'..='z' | 'A'..='Z' | '0'..='9' | '_' => {
+                sanitized.push(character.to_ascii_uppercase())
+            }
             // One for each run of them, beside those that were there.
-            _ if escaped.ends_with('\0') => {}
-            _ => escaped.push('\0'),
+            _ if sanitized.ends_with('\0') => {}
+            _ => sanitized.push('\0'),
         }
     }
-    escaped.replace('\0', "_")
+    sanitized.replace('\0', "_")
 }

@@ -5,24 +5,24 @@ mod environment;
 mod ports;
 mod probes;
 
-pub(crate) use probes::{READINESS, health_index};
+pub(crate) use probes::{READINESS_PROBE_NAME, health_check_index};
 
 use crate::{
     App, Settings,
-    command::Confidential,
-    definition::{self, Container, Limit, NetworkMode},
+    command::SecretValue,
+    definition::{self, Container, NetworkMode, ResourceLimit},
 };
 use imbl::OrdMap;
-use ports::Port;
+use ports::AssignedPort;
 use std::{collections::BTreeMap, time::Duration};
-use tepui_driver_machine::{call, offer_matching::Demand};
+use tepui_driver_machine::{call, offer_matching::ResourceRequirements};
 use tepui_model::{
     Role, Scalar, hash, time,
     wire::{self, CommandInfo, DiscoveryInfo, TaskInfo, command_info::Uri},
 };
 
 /// An instance that has found its place.
-pub(crate) struct Launch<'a> {
+pub(crate) struct LaunchContext<'a> {
     /// What it runs.
     pub app: &'a App,
     /// Names its task.
@@ -38,7 +38,7 @@ pub(crate) struct Launch<'a> {
     /// Whether its group makes its name the role of all that is in it, if that was said.
     pub enforces_role: Option<bool>,
     /// All secrets, by name.
-    pub secrets: &'a OrdMap<String, Confidential>,
+    pub secrets: &'a OrdMap<String, SecretValue>,
     /// Flags.
     pub settings: &'a Settings,
 }
@@ -49,24 +49,26 @@ pub(crate) struct Launch<'a> {
 pub(crate) struct MissingSecret(pub String);
 
 /// What an instance needs of an agent.
-pub(crate) fn demand(app: &App, settings: &Settings) -> Demand {
+pub(crate) fn resource_requirements(app: &App, settings: &Settings) -> ResourceRequirements {
     // Definitions are checked; what an agent could never have is more than any has.
     let amount = |name, value| Scalar::from_f64(name, value).unwrap_or(Scalar::MAX);
-    let demand = Demand::new(Role::from(app.role.as_str()));
+    let defaults = ResourceRequirements::new(Role::from(app.role.as_str()));
     let role = |it: &String| Role::from(it.as_str());
-    let own = app.accepted_resource_roles.as_ref();
-    let own = own.map(|it| it.iter().map(role).collect());
-    let default = settings.default_accepted_roles.as_ref();
-    let default = default.map(|it| it.iter().map(role).collect());
-    Demand {
-        accepted: own.or(default).unwrap_or_else(|| demand.accepted.clone()),
-        may_waste_gpus: settings.gpus_for_all,
+    let app_roles = app.accepted_resource_roles.as_ref();
+    let app_roles = app_roles.map(|it| it.iter().map(role).collect());
+    let default_roles = settings.default_accepted_roles.as_ref();
+    let default_roles = default_roles.map(|it| it.iter().map(role).collect());
+    ResourceRequirements {
+        accepted_roles: app_roles
+            .or(default_roles)
+            .unwrap_or_else(|| defaults.accepted_roles.clone()),
+        may_waste_gpus: settings.unrestricted_gpus,
         cpus: amount("cpus", app.cpus),
         mem: amount("mem", app.mem),
         disk: amount("disk", app.disk),
         gpus: Scalar::from_units(app.gpus.into()),
-        ports: ports::demanded(app),
-        ..demand
+        ports: ports::port_requests(app),
+        ..defaults
     }
 }
 
@@ -74,16 +76,19 @@ pub(crate) fn demand(app: &App, settings: &Settings) -> Demand {
 ///
 /// # Errors
 /// It needs a secret that is not there.
-pub(crate) fn task(launch: Launch<'_>) -> Result<TaskInfo, MissingSecret> {
+pub(crate) fn build_task_info(launch: LaunchContext<'_>) -> Result<TaskInfo, MissingSecret> {
     let app = launch.app;
-    let draw = hash::bytes(hash::SEED, launch.task_id.as_bytes());
-    let ports = ports::placed(app, launch.ports, draw);
-    let grace = app.kill_grace_seconds;
-    let (command, container) = (command(&launch, &ports)?, container::of(&launch, &ports)?);
-    let (command, container, executor) = match executor_of(app) {
+    let seed = hash::bytes(hash::SEED, launch.task_id.as_bytes());
+    let ports = ports::assign_ports(app, launch.ports, seed);
+    let grace_seconds = app.kill_grace_seconds;
+    let (command, container) = (
+        build_command_info(&launch, &ports)?,
+        container::build_container_info(&launch, &ports)?,
+    );
+    let (command, container, executor) = match custom_executor(app) {
         None => (Some(command), container, None),
         Some(path) => {
-            let executor = executor(path, &launch, command, container);
+            let executor = build_executor_info(path, &launch, command, container);
             (None, None, Some(executor))
         }
     };
@@ -94,16 +99,18 @@ pub(crate) fn task(launch: Launch<'_>) -> Result<TaskInfo, MissingSecret> {
         },
         command,
         container,
-        data: executor.is_some().then(|| definition::to_row(app).into()),
+        data: executor
+            .is_some()
+            .then(|| definition::to_record(app).into()),
         executor,
-        check: probes::plain(app, &ports),
-        kill_policy: grace.map(|it| wire::KillPolicy {
+        check: probes::build_check_info(app, &ports),
+        kill_policy: grace_seconds.map(|it| wire::KillPolicy {
             grace_period: Some(time::duration_to_wire(Duration::from_secs(it.into()))),
         }),
-        labels: labels(&app.labels),
-        discovery: Some(discovery(app, &ports)),
-        limits: limits(app),
-        probes: probes::of(app, &ports),
+        labels: to_wire_labels(&app.labels),
+        discovery: Some(build_discovery_info(app, &ports)),
+        limits: resource_limits(app),
+        probes: probes::build_probes(app, &ports),
         agent_id: launch.agent_id,
         resources: launch.resources,
         ..TaskInfo::default()
@@ -111,9 +118,9 @@ pub(crate) fn task(launch: Launch<'_>) -> Result<TaskInfo, MissingSecret> {
 }
 
 /// The executor that an app brings along, if it does.
-fn executor_of(app: &App) -> Option<&str> {
-    let named = app.executor.as_str();
-    (!matches!(named, "" | "//cmd")).then_some(named)
+fn custom_executor(app: &App) -> Option<&str> {
+    let path = app.executor.as_str();
+    (!matches!(path, "" | "//cmd")).then_some(path)
 }
 
 /// Names the executor of a task: each has its own, for what one is started with is its app's.
@@ -124,8 +131,12 @@ fn executor_id(task_id: &str) -> wire::ExecutorId {
 }
 
 /// Ends the executor that an app has brought along for a task, which has ended.
-pub(crate) fn dismiss(app: &App, task_id: &str, agent: &str) -> Option<wire::scheduler::Call> {
-    executor_of(app)?;
+pub(crate) fn executor_shutdown_call(
+    app: &App,
+    task_id: &str,
+    agent: &str,
+) -> Option<wire::scheduler::Call> {
+    custom_executor(app)?;
     let agent_id = wire::AgentId {
         value: agent.to_owned(),
     };
@@ -133,9 +144,9 @@ pub(crate) fn dismiss(app: &App, task_id: &str, agent: &str) -> Option<wire::sch
 }
 
 /// The program that an app brings along, with its command as arguments. The definition comes as the task's data.
-fn executor(
+fn build_executor_info(
     path: &str,
-    launch: &Launch<'_>,
+    launch: &LaunchContext<'_>,
     command: CommandInfo,
     container: Option<wire::ContainerInfo>,
 ) -> wire::ExecutorInfo {
@@ -157,7 +168,10 @@ fn executor(
     }
 }
 
-fn command(launch: &Launch<'_>, ports: &[Port<'_>]) -> Result<CommandInfo, MissingSecret> {
+fn build_command_info(
+    launch: &LaunchContext<'_>,
+    ports: &[AssignedPort<'_>],
+) -> Result<CommandInfo, MissingSecret> {
     let app = launch.app;
     let has_image = app.container.as_ref().is_some_and(Container::has_image);
     let uris = app.fetch.iter().map(|it| Uri {
@@ -175,7 +189,7 @@ fn command(launch: &Launch<'_>, ports: &[Port<'_>]) -> Result<CommandInfo, Missi
     };
     Ok(CommandInfo {
         uris: uris.collect(),
-        environment: Some(environment::of(launch, ports)?),
+        environment: Some(environment::build_environment(launch, ports)?),
         shell: Some(shell),
         value,
         arguments: app.args.clone(),
@@ -184,13 +198,13 @@ fn command(launch: &Launch<'_>, ports: &[Port<'_>]) -> Result<CommandInfo, Missi
 }
 
 /// How other programs find it, through the masters.
-fn discovery(app: &App, ports: &[Port<'_>]) -> DiscoveryInfo {
-    let is_host = ports::mode(app) == NetworkMode::Host;
+fn build_discovery_info(app: &App, ports: &[AssignedPort<'_>]) -> DiscoveryInfo {
+    let is_host = ports::network_mode(app) == NetworkMode::Host;
     let ports = ports.iter().flat_map(|port| {
-        let scopes = match port.host {
+        let scopes = match port.host_port {
             _ if is_host => vec![Vec::new()],
             Some(_) => vec![vec![("network-scope", "host".to_owned())]],
-            None => networks_of(app, port),
+            None => network_scope_labels(app, port),
         };
         scopes.into_iter().flat_map(move |scope| {
             let mut labels = port.labels.clone();
@@ -199,13 +213,16 @@ fn discovery(app: &App, ports: &[Port<'_>]) -> DiscoveryInfo {
                     .into_iter()
                     .map(|(key, value)| (key.to_owned(), value)),
             );
-            port.protocol.each().iter().map(move |protocol| wire::Port {
-                number: port.outside().into(),
-                name: port.name.map(str::to_owned),
-                protocol: Some((*protocol).to_owned()),
-                labels: self::labels(&labels),
-                ..wire::Port::default()
-            })
+            port.protocol
+                .wire_names()
+                .iter()
+                .map(move |protocol| wire::Port {
+                    number: port.advertised_port().into(),
+                    name: port.name.map(str::to_owned),
+                    protocol: Some((*protocol).to_owned()),
+                    labels: self::to_wire_labels(&labels),
+                    ..wire::Port::default()
+                })
         })
     });
     DiscoveryInfo {
@@ -219,10 +236,10 @@ fn discovery(app: &App, ports: &[Port<'_>]) -> DiscoveryInfo {
 }
 
 /// The labels for each network through which a port is reached that the machine does not have.
-fn networks_of(app: &App, port: &Port<'_>) -> Vec<Vec<(&'static str, String)>> {
-    let all = app.networks.iter().filter_map(|it| it.name.as_ref());
-    let named = all.filter(|it| port.networks.is_empty() || port.networks.contains(it));
-    let labels = named.map(|it| {
+fn network_scope_labels(app: &App, port: &AssignedPort<'_>) -> Vec<Vec<(&'static str, String)>> {
+    let names = app.networks.iter().filter_map(|it| it.name.as_ref());
+    let reachable = names.filter(|it| port.networks.is_empty() || port.networks.contains(it));
+    let labels = reachable.map(|it| {
         let scope = ("network-scope", "container".to_owned());
         vec![scope, ("network-name", it.clone())]
     });
@@ -230,20 +247,20 @@ fn networks_of(app: &App, port: &Port<'_>) -> Vec<Vec<(&'static str, String)>> {
 }
 
 /// So much more than its share it may use.
-fn limits(app: &App) -> BTreeMap<String, wire::value::Scalar> {
+fn resource_limits(app: &App) -> BTreeMap<String, wire::value::Scalar> {
     let limits = app.resource_limits.unwrap_or_default();
-    let named = [("cpus", limits.cpus), ("mem", limits.mem)];
-    let given = named.into_iter().filter_map(|(name, limit)| {
+    let by_name = [("cpus", limits.cpus), ("mem", limits.mem)];
+    let configured = by_name.into_iter().filter_map(|(name, limit)| {
         let value = match limit? {
-            Limit::Amount(amount) => amount,
-            Limit::Unlimited => f64::INFINITY,
+            ResourceLimit::Amount(amount) => amount,
+            ResourceLimit::Unlimited => f64::INFINITY,
         };
         Some((name.to_owned(), wire::value::Scalar { value }))
     });
-    given.collect()
+    configured.collect()
 }
 
-fn labels(labels: &BTreeMap<String, String>) -> Option<wire::Labels> {
+fn to_wire_labels(labels: &BTreeMap<String, String>) -> Option<wire::Labels> {
     let labels = labels.iter().map(|(key, value)| wire::Label {
         key: key.clone(),
         value: Some(value.clone()),
@@ -253,12 +270,12 @@ fn labels(labels: &BTreeMap<String, String>) -> Option<wire::Labels> {
 }
 
 /// What an app calls by a name of its own, as agents take it.
-fn secret(launch: &Launch<'_>, name: &str) -> Result<wire::Secret, MissingSecret> {
+fn resolve_secret(launch: &LaunchContext<'_>, name: &str) -> Result<wire::Secret, MissingSecret> {
     // Definitions name the source; what is not declared is a source itself.
     let source = launch.app.secrets.get(name).map_or(name, String::as_str);
     let source = source.trim_start_matches('/');
     let value = launch.secrets.get(source);
-    let Confidential(data) = value.ok_or_else(|| MissingSecret(source.to_owned()))?;
+    let SecretValue(data) = value.ok_or_else(|| MissingSecret(source.to_owned()))?;
     Ok(wire::Secret {
         r#type: Some(wire::secret::Type::Value as i32),
         value: Some(wire::secret::Value { data: data.clone() }),

@@ -10,15 +10,15 @@ use tepui_model::hash;
 
 /// A port of an instance that has its place.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Port<'a> {
+pub(super) struct AssignedPort<'a> {
     /// What the definition calls it.
     pub name: Option<&'a str>,
     /// The number in the definition, inside where ports are mapped; 0: any.
-    pub declared: u32,
+    pub declared_port: u32,
     /// On the machine.
-    pub host: Option<u16>,
+    pub host_port: Option<u16>,
     /// As the task itself knows it.
-    pub inside: u16,
+    pub container_port: u16,
     /// What is spoken there.
     pub protocol: Protocol,
     /// For load balancers.
@@ -27,23 +27,23 @@ pub(super) struct Port<'a> {
     pub networks: &'a [String],
 }
 
-impl Port<'_> {
+impl AssignedPort<'_> {
     /// By which others find it: the machine's, or inside the container's own network.
-    pub fn outside(&self) -> u16 {
-        self.host.unwrap_or(self.inside)
+    pub fn advertised_port(&self) -> u16 {
+        self.host_port.unwrap_or(self.container_port)
     }
 }
 
 /// Of which kind the networks of an app are. They are all of one.
-pub(super) fn mode(app: &App) -> NetworkMode {
+pub(super) fn network_mode(app: &App) -> NetworkMode {
     let first: Option<&Network> = app.networks.first();
     first.map_or(NetworkMode::Host, |it| it.mode)
 }
 
 /// Which ports of a machine an instance needs.
-pub(super) fn demanded(app: &App) -> Vec<offer_matching::Port> {
-    use offer_matching::Port::{Any, Exactly, None as Nothing};
-    let mode = mode(app);
+pub(super) fn port_requests(app: &App) -> Vec<offer_matching::PortRequest> {
+    use offer_matching::PortRequest::{Any, Exactly, None as Nothing};
+    let mode = network_mode(app);
     if mode == NetworkMode::Host {
         let definitions = app.port_definitions.iter().flatten();
         // No machine has port 0, which is what a number beyond all ports becomes.
@@ -54,7 +54,7 @@ pub(super) fn demanded(app: &App) -> Vec<offer_matching::Port> {
         });
         return ports.collect();
     }
-    let mappings = mappings(app).iter();
+    let mappings = port_mappings(app).iter();
     let ports = mappings.map(|it| match it.host_port {
         None if mode == NetworkMode::Container => Nothing,
         None | Some(0) => Any,
@@ -63,42 +63,48 @@ pub(super) fn demanded(app: &App) -> Vec<offer_matching::Port> {
     ports.collect()
 }
 
-fn mappings(app: &App) -> &[crate::definition::PortMapping] {
+fn port_mappings(app: &App) -> &[crate::definition::PortMapping] {
     let container = app.container.as_ref();
     let mappings = container.and_then(|it| it.port_mappings.as_deref());
     mappings.unwrap_or_default()
 }
 
 /// The ports of an instance that was given these of its machine. `draw` makes random choices.
-pub(super) fn placed<'a>(app: &'a App, given: &[Option<u16>], draw: u64) -> Vec<Port<'a>> {
-    let given = given.iter().copied().chain(std::iter::repeat(None));
-    if mode(app) == NetworkMode::Host {
+pub(super) fn assign_ports<'a>(
+    app: &'a App,
+    host_ports: &[Option<u16>],
+    seed: u64,
+) -> Vec<AssignedPort<'a>> {
+    let host_ports = host_ports.iter().copied().chain(std::iter::repeat(None));
+    if network_mode(app) == NetworkMode::Host {
         let definitions = app.port_definitions.iter().flatten();
-        let ports = definitions.zip(given).map(|(it, host)| Port {
-            name: it.name.as_deref(),
-            declared: it.port,
-            host,
-            inside: host.unwrap_or(0),
-            protocol: it.protocol,
-            labels: &it.labels,
-            networks: &[],
-        });
+        let ports = definitions
+            .zip(host_ports)
+            .map(|(it, host_port)| AssignedPort {
+                name: it.name.as_deref(),
+                declared_port: it.port,
+                host_port,
+                container_port: host_port.unwrap_or(0),
+                protocol: it.protocol,
+                labels: &it.labels,
+                networks: &[],
+            });
         return ports.collect();
     }
-    let mappings = mappings(app);
-    let mut taken: BTreeSet<u16> = mappings.iter().map(|it| it.container_port).collect();
-    let ports = mappings.iter().zip(given).map(|(it, host)| {
-        let inside = match (it.container_port, host) {
-            (0, Some(host)) => host,
-            (0, None) => free(&taken, draw),
+    let mappings = port_mappings(app);
+    let mut used: BTreeSet<u16> = mappings.iter().map(|it| it.container_port).collect();
+    let ports = mappings.iter().zip(host_ports).map(|(it, host_port)| {
+        let container_port = match (it.container_port, host_port) {
+            (0, Some(host_port)) => host_port,
+            (0, None) => pick_free_port(&used, seed),
             (port, _) => port,
         };
-        taken.insert(inside);
-        Port {
+        used.insert(container_port);
+        AssignedPort {
             name: it.name.as_deref(),
-            declared: it.container_port.into(),
-            host,
-            inside,
+            declared_port: it.container_port.into(),
+            host_port,
+            container_port,
             protocol: it.protocol,
             labels: &it.labels,
             networks: &it.network_names,
@@ -108,35 +114,35 @@ pub(super) fn placed<'a>(app: &'a App, given: &[Option<u16>], draw: u64) -> Vec<
 }
 
 /// A port above the reserved ones that nothing else of the container has.
-fn free(taken: &BTreeSet<u16>, draw: u64) -> u16 {
-    const FIRST: u64 = 1025;
-    let count = u64::from(u16::MAX) - FIRST + 1;
+fn pick_free_port(used: &BTreeSet<u16>, seed: u64) -> u16 {
+    const MIN_PORT: u64 = 1025;
+    let count = u64::from(u16::MAX) - MIN_PORT + 1;
     let mut candidates = (0..count).filter_map(|step| {
-        let port = FIRST + hash::bytes(draw, &step.to_le_bytes()) % count;
-        u16::try_from(port).ok().filter(|it| !taken.contains(it))
+        let port = MIN_PORT + hash::bytes(seed, &step.to_le_bytes()) % count;
+        u16::try_from(port).ok().filter(|it| !used.contains(it))
     });
     candidates.next().unwrap_or(u16::MAX)
 }
 
 /// The port that a check means, as the task itself knows it.
-pub(super) fn checked(ports: &[Port<'_>], port: PortRef) -> u32 {
+pub(super) fn resolve_check_port(ports: &[AssignedPort<'_>], port: PortRef) -> u32 {
     match port.number {
         Some(number) => number.into(),
         // Definitions are checked: there is one.
         None => {
             let index = usize::from(port.index.unwrap_or(0));
-            ports.get(index).map_or(0, |it| it.inside.into())
+            ports.get(index).map_or(0, |it| it.container_port.into())
         }
     }
 }
 
 impl Protocol {
     /// Each protocol by itself, as Mesos wants them.
-    pub(super) fn each(self) -> &'static [&'static str] {
+    pub(super) fn wire_names(self) -> &'static [&'static str] {
         match self {
             Protocol::Tcp => &["tcp"],
             Protocol::Udp => &["udp"],
-            Protocol::Both => &["udp", "tcp"],
+            Protocol::UdpAndTcp => &["udp", "tcp"],
         }
     }
 }

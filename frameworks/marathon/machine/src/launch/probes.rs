@@ -1,9 +1,11 @@
 //! Checks of a task, all of them run by its agent, and what their results mean.
 
-use super::ports::{self, Port};
+use super::ports::{self, AssignedPort};
 use crate::{
     App,
-    definition::{self, CheckKind, HealthCheck, HealthProtocol, ReadinessCheck, Scheme, Unhealthy},
+    definition::{
+        self, CheckKind, HealthCheck, HealthProtocol, HttpScheme, ReadinessCheck, UnhealthyStrategy,
+    },
 };
 use tepui_model::{
     probes::{Probe, probe},
@@ -11,52 +13,57 @@ use tepui_model::{
 };
 
 /// The name of the readiness check's probe.
-pub(crate) const READINESS: &str = "ready";
-const HEALTH: &str = "health-";
+pub(crate) const READINESS_PROBE_NAME: &str = "ready";
+const HEALTH_PROBE_PREFIX: &str = "health-";
 
 /// Answers of a readiness check that are kept are cut to this length.
-const RESPONSE_BYTES: u32 = 4096;
+const MAX_RESPONSE_BYTES: u32 = 4096;
 
 /// A server gets this long before somebody looks at it, if its definition does not say otherwise.
-const FIRST_LOOK_SECONDS: u32 = 5;
+const MAX_INITIAL_DELAY_SECONDS: u32 = 5;
 
 /// Which health check of the definition a probe is.
-pub(crate) fn health_index(name: &str) -> Option<usize> {
-    name.strip_prefix(HEALTH)?.parse().ok()
+pub(crate) fn health_check_index(name: &str) -> Option<usize> {
+    name.strip_prefix(HEALTH_PROBE_PREFIX)?.parse().ok()
 }
 
 /// All probes of a task.
-pub(super) fn of(app: &App, ports: &[Port<'_>]) -> Vec<Probe> {
+pub(super) fn build_probes(app: &App, ports: &[AssignedPort<'_>]) -> Vec<Probe> {
     let health = app.health_checks.iter().enumerate();
-    let health = health.map(|(index, it)| health_probe(app, ports, index, it));
+    let health = health.map(|(index, it)| build_health_probe(app, ports, index, it));
     let readiness = app.readiness_checks.iter();
     health
-        .chain(readiness.map(|it| readiness_probe(ports, it)))
+        .chain(readiness.map(|it| build_readiness_probe(ports, it)))
         .collect()
 }
 
-fn health_probe(app: &App, ports: &[Port<'_>], index: usize, check: &HealthCheck) -> Probe {
-    let by_marathon = match &check.protocol {
+fn build_health_probe(
+    app: &App,
+    ports: &[AssignedPort<'_>],
+    index: usize,
+    check: &HealthCheck,
+) -> Probe {
+    let is_marathon_check = match &check.protocol {
         HealthProtocol::Http { mesos, .. } | HealthProtocol::Tcp { mesos, .. } => !mesos,
         HealthProtocol::Command(_) => false,
     };
     // Where Marathon itself looked, it began soon, and ended an instance with the failure after the
     // last that was allowed.
-    let (delay, failures) = match by_marathon {
+    let (delay, failures) = match is_marathon_check {
         true => (
-            check.interval_seconds.min(FIRST_LOOK_SECONDS),
+            check.interval_seconds.min(MAX_INITIAL_DELAY_SECONDS),
             check.max_failures.saturating_add(1),
         ),
         false => (check.delay_seconds, check.max_failures),
     };
     let mut probe = Probe {
-        name: format!("{HEALTH}{index}"),
+        name: format!("{HEALTH_PROBE_PREFIX}{index}"),
         delay_seconds: Some(delay.into()),
         interval_seconds: Some(check.interval_seconds.into()),
         timeout_seconds: Some(check.timeout_seconds.max(0).into()),
         grace_period_seconds: Some(check.grace_seconds.into()),
         consecutive_failures: Some(failures),
-        kill: Some(check.max_failures > 0 && app.unhealthy == Unhealthy::Kill),
+        kill: Some(check.max_failures > 0 && app.unhealthy == UnhealthyStrategy::KillFirst),
         health: Some(true),
         ..Probe::default()
     };
@@ -69,9 +76,9 @@ fn health_probe(app: &App, ports: &[Port<'_>], index: usize, check: &HealthCheck
             mesos,
         } => {
             probe.http = Some(probe::Http {
-                port: ports::checked(ports, *port),
+                port: ports::resolve_check_port(ports, *port),
                 path: path.clone(),
-                tls: Some(*scheme == Scheme::Https),
+                tls: Some(*scheme == HttpScheme::Https),
                 ipv6: Some(*ipv6),
                 follow_redirects: Some(*mesos),
                 ..probe::Http::default()
@@ -79,7 +86,7 @@ fn health_probe(app: &App, ports: &[Port<'_>], index: usize, check: &HealthCheck
         }
         HealthProtocol::Tcp { port, ipv6, .. } => {
             probe.tcp = Some(probe::Tcp {
-                port: ports::checked(ports, *port),
+                port: ports::resolve_check_port(ports, *port),
                 ipv6: Some(*ipv6),
             });
         }
@@ -93,19 +100,19 @@ fn health_probe(app: &App, ports: &[Port<'_>], index: usize, check: &HealthCheck
     probe
 }
 
-fn readiness_probe(ports: &[Port<'_>], check: &ReadinessCheck) -> Probe {
+fn build_readiness_probe(ports: &[AssignedPort<'_>], check: &ReadinessCheck) -> Probe {
     let port = ports.iter().find(|it| it.name == Some(&check.port_name));
     let statuses = check.ready_statuses.iter();
     Probe {
-        name: READINESS.to_owned(),
+        name: READINESS_PROBE_NAME.to_owned(),
         http: Some(probe::Http {
             // Definitions are checked: there is one of this name.
-            port: port.map_or(0, |it| it.inside.into()),
+            port: port.map_or(0, |it| it.container_port.into()),
             path: Some(check.path.clone()),
-            tls: Some(check.scheme == Scheme::Https),
+            tls: Some(check.scheme == HttpScheme::Https),
             success_statuses: statuses.filter_map(|it| (*it).try_into().ok()).collect(),
-            body_bytes: Some(if check.keeps_response {
-                RESPONSE_BYTES
+            body_bytes: Some(if check.preserve_last_response {
+                MAX_RESPONSE_BYTES
             } else {
                 0
             }),
@@ -122,7 +129,7 @@ fn readiness_probe(ports: &[Port<'_>], check: &ReadinessCheck) -> Probe {
 }
 
 /// The check that is only reported.
-pub(super) fn plain(app: &App, ports: &[Port<'_>]) -> Option<CheckInfo> {
+pub(super) fn build_check_info(app: &App, ports: &[AssignedPort<'_>]) -> Option<CheckInfo> {
     use check_info::Type;
     let check = app.check.as_ref()?;
     let mut info = CheckInfo {
@@ -134,24 +141,24 @@ pub(super) fn plain(app: &App, ports: &[Port<'_>]) -> Option<CheckInfo> {
     let r#type = match &check.kind {
         CheckKind::Http { port, path, .. } => {
             info.http = Some(check_info::Http {
-                port: ports::checked(ports, *port),
+                port: ports::resolve_check_port(ports, *port),
                 path: path.clone(),
             });
             Type::Http
         }
         CheckKind::Tcp { port } => {
             info.tcp = Some(check_info::Tcp {
-                port: ports::checked(ports, *port),
+                port: ports::resolve_check_port(ports, *port),
             });
             Type::Tcp
         }
         CheckKind::Command(command) => {
             let command = match command {
-                definition::Command::Shell(line) => CommandInfo {
+                definition::CheckCommand::Shell(line) => CommandInfo {
                     value: Some(line.clone()),
                     ..CommandInfo::default()
                 },
-                definition::Command::Argv(argv) => CommandInfo {
+                definition::CheckCommand::Argv(argv) => CommandInfo {
                     shell: Some(false),
                     value: argv.first().cloned(),
                     arguments: argv.clone(),

@@ -1,71 +1,71 @@
 //! Going back: a deployment is given up, and what it has changed becomes as it was before.
 
-use super::{Services, commands::Manner};
+use super::{MarathonScheduler, commands::DeployOptions};
 use crate::{
-    App, Deployment, DeploymentId, PathId, Refusal, Reply,
-    update::{self, Next},
+    App, CommandRejection, CommandReply, Deployment, DeploymentId, PathId,
     definition::VersionInfo,
-    state::Changes,
+    state::RootGroupChanges,
+    update::{self, RootGroupUpdate},
 };
 use std::{collections::BTreeSet, sync::Arc};
 
 /// Why a deployment has failed that somebody wanted no more: Marathon's word for it, which clients compare.
-pub(super) const CANCELLED: &str = "The upgrade has been cancelled";
+pub(super) const CANCELED_REASON: &str = "The upgrade has been cancelled";
 
-impl Services {
+impl MarathonScheduler {
     /// `DELETE /v2/deployments/ID`
-    pub(super) fn cancel(&mut self, id: DeploymentId, force: bool) -> Reply {
+    pub(super) fn cancel_deployment(&mut self, id: DeploymentId, force: bool) -> CommandReply {
         if !self.state.deployments.contains_key(&id) {
-            let text = format!("DeploymentPlan {id} does not exist");
-            return Reply::Refused(Refusal::Absent(text));
+            let message = format!("DeploymentPlan {id} does not exist");
+            return CommandReply::Rejected(CommandRejection::NotFound(message));
         }
         match force {
             true => {
-                self.abandon(id, CANCELLED);
-                Reply::Done
+                self.abort_deployment(id, CANCELED_REASON);
+                CommandReply::Done
             }
-            false => self.give_back(id, CANCELLED),
+            false => self.roll_back_deployment(id, CANCELED_REASON),
         }
     }
 
     /// Leads back to what was before a deployment. Instances of then that are still there are kept.
-    pub(super) fn give_back(&mut self, id: DeploymentId, reason: &str) -> Reply {
+    pub(super) fn roll_back_deployment(&mut self, id: DeploymentId, reason: &str) -> CommandReply {
         let Some(deployment) = self.state.deployments.get(&id).cloned() else {
-            return Reply::Done;
+            return CommandReply::Done;
         };
-        let changes = &self.last_word(&deployment);
-        self.lead_others_past(&deployment);
+        let changes = &self.changes_to_roll_back(&deployment);
+        self.update_rollback_versions(&deployment);
         let version = self.next_version();
-        match update::back(&self.state, &self.settings, changes, version) {
+        match update::compute_rollback(&self.state, &self.settings, changes, version) {
             Ok(mut next) => {
-                keep_configurations(&mut next, changes);
-                let has_begun = deployment.waits_for.is_empty();
-                let manner = Manner {
-                    force: has_begun,
-                    queue: !has_begun,
-                    instead_of: Some((id, reason)),
-                    ..Manner::default()
+                restore_renewal_times(&mut next, changes);
+                let has_started = deployment.waits_for.is_empty();
+                let options = DeployOptions {
+                    force: has_started,
+                    queue: !has_started,
+                    rollback_of: Some((id, reason)),
+                    ..DeployOptions::default()
                 };
-                self.accept(next, manner)
+                self.accept_deployment(next, options)
             }
-            Err(refusal) => Reply::Refused(refusal),
+            Err(rejection) => CommandReply::Rejected(rejection),
         }
     }
 }
 
-impl Services {
+impl MarathonScheduler {
     /// What a deployment has changed, without the apps that somebody has changed again since and whose next
     /// deployment waits for this one: nobody wants back what was before that.
-    fn last_word(&self, deployment: &Deployment) -> Changes {
+    fn changes_to_roll_back(&self, deployment: &Deployment) -> RootGroupChanges {
         let others = self.state.deployments.values();
         let later = others.filter(|it| it.waits_for.contains(&deployment.id));
-        let later: BTreeSet<&PathId> = later.flat_map(|it| it.affected()).collect();
-        let mut changes = Changes::clone(&deployment.changes);
+        let later: BTreeSet<&PathId> = later.flat_map(|it| it.affected_apps()).collect();
+        let mut changes = RootGroupChanges::clone(&deployment.changes);
         changes.apps.retain(|id, _| !later.contains(id));
         for (id, change) in &mut changes.apps {
-            if let Some(back) = deployment.back.get(id) {
-                let known = self.state.history.apps.get(id);
-                change.from = back.and_then(|it| known?.get(&it).cloned());
+            if let Some(rollback_version) = deployment.rollback_versions.get(id) {
+                let versions = self.state.history.apps.get(id);
+                change.from = rollback_version.and_then(|it| versions?.get(&it).cloned());
             }
         }
         changes
@@ -73,22 +73,22 @@ impl Services {
 
     /// Deployments that wait for one that is taken back would go back to what it has made. They go back to what was there
     /// before.
-    fn lead_others_past(&mut self, failed: &Deployment) {
+    fn update_rollback_versions(&mut self, failed: &Deployment) {
         let version = |app: &Option<Arc<App>>| app.as_ref().map(|it| it.version);
         let others = self.state.deployments.values();
         let others = others.filter(|it| it.waits_for.contains(&failed.id));
         for other in others.cloned().collect::<Vec<_>>() {
-            let mut back = other.back.clone();
+            let mut rollback_versions = other.rollback_versions.clone();
             for (id, change) in &failed.changes.apps {
                 let next = other.changes.apps.get(id);
                 if next.is_some_and(|it| version(&it.from) == version(&change.to)) {
-                    let before = failed.back.get(id).copied();
-                    back.insert(id.clone(), before.unwrap_or(version(&change.from)));
+                    let before = failed.rollback_versions.get(id).copied();
+                    rollback_versions.insert(id.clone(), before.unwrap_or(version(&change.from)));
                 }
             }
-            if back != other.back {
+            if rollback_versions != other.rollback_versions {
                 self.put_deployment(Deployment {
-                    back,
+                    rollback_versions,
                     ..(*other).clone()
                 });
             }
@@ -97,9 +97,9 @@ impl Services {
 }
 
 /// Instances of the definitions that come back are up to date: they need not be replaced.
-fn keep_configurations(next: &mut Next, taken_back: &Changes) {
+fn restore_renewal_times(next: &mut RootGroupUpdate, rolled_back: &RootGroupChanges) {
     for (id, change) in &mut next.changes.apps {
-        let before = taken_back.apps.get(id).and_then(|it| it.from.as_ref());
+        let before = rolled_back.apps.get(id).and_then(|it| it.from.as_ref());
         let (Some(before), Some(app)) = (before, &change.to) else {
             continue;
         };

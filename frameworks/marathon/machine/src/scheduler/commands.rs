@@ -1,28 +1,28 @@
 //! What clients want: the next definitions, and the deployment that leads there.
 
 use super::{
-    Services,
-    cancel::CANCELLED,
-    app_state::{Desk, Duty},
+    MarathonScheduler,
+    app_state::{AppState, AppTarget},
+    cancel::CANCELED_REASON,
     plan, records,
 };
 use crate::{
-    Ask, Deployment, DeploymentId, PathId, Refusal, Reply, Version,
-    command::{Change, Confidential},
-    update::{self, Next, Refused},
-    event::Event,
-    state::{self, Changes},
+    CommandRejection, CommandReply, Deployment, DeploymentId, MarathonCommand, PathId, Version,
+    command::{RequestedChange, SecretValue},
+    event::MarathonEvent,
+    state::{self, RootGroupChanges},
+    update::{self, RejectedUpdate, RootGroupUpdate},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
     time::Duration,
 };
-use tepui_driver_machine::{Row, Timestamp, Write};
+use tepui_driver_machine::{RecordWrite, StoredRecord, Timestamp};
 
 /// How a change is made.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Manner<'a> {
+pub(super) struct DeployOptions<'a> {
     /// Deployments in its way are cancelled.
     pub force: bool,
     /// It waits for deployments in its way.
@@ -30,36 +30,36 @@ pub(super) struct Manner<'a> {
     /// Only the plan is wanted.
     pub dry_run: bool,
     /// It takes back a deployment, for this reason.
-    pub instead_of: Option<(DeploymentId, &'a str)>,
+    pub rollback_of: Option<(DeploymentId, &'a str)>,
 }
 
-impl Services {
-    pub(super) fn answer(&mut self, ask: &Ask) -> Reply {
-        let manner = Manner {
-            force: ask.force,
-            queue: ask.queue,
-            dry_run: ask.dry_run,
-            instead_of: None,
+impl MarathonScheduler {
+    pub(super) fn handle_command(&mut self, command: &MarathonCommand) -> CommandReply {
+        let options = DeployOptions {
+            force: command.force,
+            queue: command.queue,
+            dry_run: command.dry_run,
+            rollback_of: None,
         };
-        match &ask.change {
-            Change::Kill {
+        match &command.change {
+            RequestedChange::Kill {
                 instances,
                 scale: true,
                 ..
-            } => self.end_and_scale(instances, ask, manner),
-            Change::Kill {
+            } => self.kill_and_scale(instances, command, options),
+            RequestedChange::Kill {
                 instances, wipe, ..
-            } => self.end_by_name(instances, *wipe),
-            Change::Cancel(id) => self.cancel(*id, ask.force),
-            Change::EndDelay(id) => match self.end_pause(id) {
-                true => Reply::Done,
+            } => self.kill_instances(instances, *wipe),
+            RequestedChange::CancelDeployment(id) => self.cancel_deployment(*id, command.force),
+            RequestedChange::ResetDelay(id) => match self.reset_launch_backoff(id) {
+                true => CommandReply::Done,
                 false => {
-                    let text = format!("Application {id} not found in tasks queue.");
-                    Reply::Refused(Refusal::Absent(text))
+                    let message = format!("Application {id} not found in tasks queue.");
+                    CommandReply::Rejected(CommandRejection::NotFound(message))
                 }
             },
-            Change::Secret(name, value) => self.set_secret(name, value.clone()),
-            _ => self.define(ask, manner),
+            RequestedChange::SetSecret(name, value) => self.set_secret(name, value.clone()),
+            _ => self.apply_definition_change(command, options),
         }
     }
 
@@ -69,179 +69,206 @@ impl Services {
         self.now.wall.max(after_last)
     }
 
-    pub(super) fn define(&mut self, ask: &Ask, manner: Manner<'_>) -> Reply {
+    pub(super) fn apply_definition_change(
+        &mut self,
+        command: &MarathonCommand,
+        options: DeployOptions<'_>,
+    ) -> CommandReply {
         let version = self.next_version();
-        let next = match update::next(&self.state, &self.settings, ask, version) {
+        let next = match update::compute_update(&self.state, &self.settings, command, version) {
             Ok(next) => next,
-            Err(Refused { why, about }) => {
-                if let Some(group) = about.filter(|_| !manner.dry_run) {
-                    self.tell(Event::GroupRefused(group, version, why.to_string()));
+            Err(RejectedUpdate {
+                rejection,
+                group: group_id,
+            }) => {
+                if let Some(group) = group_id.filter(|_| !options.dry_run) {
+                    self.emit_event(MarathonEvent::GroupChangeFailed(
+                        group,
+                        version,
+                        rejection.to_string(),
+                    ));
                 }
-                return Reply::Refused(why);
+                return CommandReply::Rejected(rejection);
             }
         };
-        if matches!(ask.change, Change::PatchGroup(..)) && !manner.dry_run {
-            return self.amend(next);
+        if matches!(command.change, RequestedChange::PatchGroup(..)) && !options.dry_run {
+            return self.patch_groups(next);
         }
-        let defined = match &ask.change {
-            Change::Create(_) => next.answer.clone(),
-            Change::Update { app, .. } => next.tree.apps.get(app).cloned(),
+        let defined = match &command.change {
+            RequestedChange::CreateApp(_) => next.created_app.clone(),
+            RequestedChange::UpdateApp { app, .. } => next.tree.apps.get(app).cloned(),
             _ => None,
         };
-        let reply = self.accept(next, manner);
-        if let (Reply::Deploys { .. }, Some(app)) = (&reply, defined) {
-            self.tell(Event::Defined(ask.origin.clone(), app));
+        let reply = self.accept_deployment(next, options);
+        if let (CommandReply::DeploymentStarted { .. }, Some(app)) = (&reply, defined) {
+            self.emit_event(MarathonEvent::ApiPost(command.origin.clone(), app));
         }
         reply
     }
 
     /// Groups say something else of themselves, in the version that there is: nothing is deployed.
-    fn amend(&mut self, next: Next) -> Reply {
-        let known = self.state.history.changes.get(&next.version);
-        let mut all = known.map_or_else(Changes::default, |it| Changes::clone(it));
+    fn patch_groups(&mut self, next: RootGroupUpdate) -> CommandReply {
+        let existing = self.state.history.changes.get(&next.version);
+        let mut merged =
+            existing.map_or_else(RootGroupChanges::default, |it| RootGroupChanges::clone(it));
         for (id, change) in next.changes.groups {
-            let from = match all.groups.remove(&id) {
+            let from = match merged.groups.remove(&id) {
                 Some(earlier) => earlier.from,
                 None => change.from,
             };
             let to = change.to;
-            all.groups.insert(id, state::Change { from, to });
+            merged.groups.insert(id, state::ValueChange { from, to });
         }
-        let writes = records::changes(next.version, &all);
-        if let Err(unfit) = self.room.admit(&writes) {
-            return Reply::Refused(unfit.into());
+        let writes = records::writes_for_changes(next.version, &merged);
+        if let Err(error) = self.storage_quota.check_writes(&writes) {
+            return CommandReply::Rejected(error.into());
         }
-        self.out.write.extend(writes);
+        self.out.writes.extend(writes);
         self.state.groups = next.tree.groups;
         let changes = &mut self.state.history.changes;
-        changes.insert(next.version, Arc::new(all));
-        Reply::Done
+        changes.insert(next.version, Arc::new(merged));
+        CommandReply::Done
     }
 
     /// Something else is wanted from now on, and a deployment leads there.
-    pub(super) fn accept(&mut self, next: Next, manner: Manner<'_>) -> Reply {
-        let steps = plan::steps(&next.tree, &next.changes);
-        if manner.dry_run {
-            return Reply::Plan(steps);
+    pub(super) fn accept_deployment(
+        &mut self,
+        next: RootGroupUpdate,
+        options: DeployOptions<'_>,
+    ) -> CommandReply {
+        let steps = plan::plan_steps(&next.tree, &next.changes);
+        if options.dry_run {
+            return CommandReply::Plan(steps);
         }
         let mut deployment = Deployment {
-            id: DeploymentId(self.ids.next(self.now.wall)),
+            id: DeploymentId(self.ids.next_uuid(self.now.wall)),
             version: next.version,
             steps: steps.into(),
-            current: 0,
-            since: self.now.wall,
+            current_step: 0,
+            step_started_at: self.now.wall,
             changes: Arc::new(next.changes.clone()),
             waits_for: BTreeSet::new(),
             deadline: None,
-            returns: manner.instead_of.is_some(),
-            back: BTreeMap::new(),
-            emptied: BTreeMap::new(),
+            is_rollback: options.rollback_of.is_some(),
+            rollback_versions: BTreeMap::new(),
+            vacated_agents: BTreeMap::new(),
         };
-        let in_its_way = self.in_the_way(&deployment, manner.instead_of.map(|(id, _)| id));
-        if !in_its_way.is_empty() && !manner.force && !manner.queue {
-            let refusal = Refusal::Locked(in_its_way);
-            let event = Event::GroupRefused(next.about, next.version, refusal.to_string());
-            self.tell(event);
-            return Reply::Refused(refusal);
+        let conflicts =
+            self.conflicting_deployments(&deployment, options.rollback_of.map(|(id, _)| id));
+        if !conflicts.is_empty() && !options.force && !options.queue {
+            let rejection = CommandRejection::Locked(conflicts);
+            let event =
+                MarathonEvent::GroupChangeFailed(next.group, next.version, rejection.to_string());
+            self.emit_event(event);
+            return CommandReply::Rejected(rejection);
         }
-        let writes = records::changes(next.version, &next.changes);
-        let plan = records::deployment_change(deployment.id, None, Some(&deployment));
-        let all: Vec<Write> = writes.iter().cloned().chain(plan).collect();
+        let writes = records::writes_for_changes(next.version, &next.changes);
+        let deployment_writes =
+            records::writes_for_deployment(deployment.id, None, Some(&deployment));
+        let all_writes: Vec<RecordWrite> =
+            writes.iter().cloned().chain(deployment_writes).collect();
         let changes = &next.changes;
-        let removes = changes.apps.values().all(|it| it.to.is_none())
+        let is_removal = changes.apps.values().all(|it| it.to.is_none())
             && changes.groups.values().all(|it| it.to.is_none());
-        let admitted = match removes {
-            true => self.room.admit_removal(&all),
-            false => self.room.admit(&all),
+        let admitted = match is_removal {
+            true => self.storage_quota.check_removal(&all_writes),
+            false => self.storage_quota.check_writes(&all_writes),
         };
-        if let Err(unfit) = admitted {
-            return Reply::Refused(unfit.into());
+        if let Err(error) = admitted {
+            return CommandReply::Rejected(error.into());
         }
-        if !deployment.returns {
-            deployment.deadline = self.deadline(&deployment);
+        if !deployment.is_rollback {
+            deployment.deadline = self.deployment_deadline(&deployment);
         }
-        self.out.write.extend(writes);
+        self.out.writes.extend(writes);
         self.state.ports = next.ports;
         self.state.groups = next.tree.groups;
         self.state.apps = next.tree.apps;
         self.state.version = next.version;
-        self.remember(next.version, &deployment.changes);
-        self.register(&deployment);
-        if manner.force {
+        self.record_version(next.version, &deployment.changes);
+        self.register_deployment(&deployment);
+        if options.force {
             // The newest first, so that none begins since another one ends.
-            for id in in_its_way.into_iter().rev() {
-                let reason = manner.instead_of.filter(|(it, _)| *it == id);
-                let reason = reason.map_or(CANCELLED, |(_, it)| it);
-                self.abandon(id, reason);
+            for id in conflicts.into_iter().rev() {
+                let reason = options.rollback_of.filter(|(it, _)| *it == id);
+                let reason = reason.map_or(CANCELED_REASON, |(_, it)| it);
+                self.abort_deployment(id, reason);
             }
         } else {
             // One that is taken back before it has begun is not waited for, but what it waited for is.
-            let taken_back = manner.instead_of.map(|(id, _)| id);
-            let others = in_its_way.into_iter().filter(|it| Some(*it) != taken_back);
+            let rolled_back = options.rollback_of.map(|(id, _)| id);
+            let others = conflicts.into_iter().filter(|it| Some(*it) != rolled_back);
             let others: Vec<DeploymentId> = others.collect();
-            if let Some((id, reason)) = manner.instead_of {
-                self.abandon(id, reason);
+            if let Some((id, reason)) = options.rollback_of {
+                self.abort_deployment(id, reason);
             }
             if !others.is_empty() {
                 deployment.waits_for = others.iter().copied().collect();
-                self.tell(Event::Queued(deployment.id, others));
+                self.emit_event(MarathonEvent::DeploymentQueued(deployment.id, others));
             }
         }
         let id = deployment.id;
-        self.deploy(deployment);
-        self.tell(Event::GroupChanged(next.about, next.version));
-        Reply::Deploys {
+        self.submit_deployment(deployment);
+        self.emit_event(MarathonEvent::GroupChanged(next.group, next.version));
+        CommandReply::DeploymentStarted {
             id,
             version: next.version,
-            app: next.answer,
+            app: next.created_app,
             created: next.created,
         }
     }
 
     /// Apps know who is about to touch them.
-    fn register(&mut self, deployment: &Deployment) {
+    fn register_deployment(&mut self, deployment: &Deployment) {
         let key = (deployment.version, deployment.id);
-        for app in deployment.affected() {
-            let desk = self.desks.entry(app.clone()).or_insert_with(|| {
+        for app in deployment.affected_apps() {
+            let app_state = self.app_states.entry(app.clone()).or_insert_with(|| {
                 // New ones have nothing yet.
-                Desk::new(None, Duty::Keep(0), &self.settings)
+                AppState::new(None, AppTarget::Maintain(0), &self.settings)
             });
-            desk.deployments.insert(key);
+            app_state.deployments.insert(key);
         }
     }
 
-    fn deploy(&mut self, deployment: Deployment) {
+    fn submit_deployment(&mut self, deployment: Deployment) {
         // Without a step that touches them, definitions count at once.
-        let quiet = deployment.changes.apps.keys();
-        let affected = deployment.affected();
-        let quiet: Vec<PathId> = quiet.filter(|it| !affected.contains(it)).cloned().collect();
-        for app in quiet {
-            let is_free = self
-                .desks
+        let unaffected = deployment.changes.apps.keys();
+        let affected = deployment.affected_apps();
+        let unaffected: Vec<PathId> = unaffected
+            .filter(|it| !affected.contains(it))
+            .cloned()
+            .collect();
+        for app in unaffected {
+            let has_no_deployments = self
+                .app_states
                 .get(&app)
                 .is_none_or(|it| it.deployments.is_empty());
-            if is_free {
-                let (wanted, duty) = self.present(&app);
-                self.set_duty(&app, wanted, duty, None);
+            if has_no_deployments {
+                let (definition, target) = self.default_target(&app);
+                self.set_app_target(&app, definition, target, None);
             }
         }
         let deployment = self.put_deployment(deployment);
-        self.begin(&deployment);
+        self.start_deployment(&deployment);
     }
 
     /// Deployments that touch the same apps, and this one, in the order in which they were accepted.
-    fn in_the_way(&self, deployment: &Deployment, also: Option<DeploymentId>) -> Vec<DeploymentId> {
-        let affected = deployment.affected().into_iter();
-        let desks = affected.filter_map(|it| self.desks.get(it));
-        let deployments = desks.flat_map(|it| &it.deployments).copied();
-        let also = also.and_then(|it| Some((self.state.deployments.get(&it)?.version, it)));
-        let all: BTreeSet<(Version, DeploymentId)> = deployments.chain(also).collect();
+    fn conflicting_deployments(
+        &self,
+        deployment: &Deployment,
+        extra: Option<DeploymentId>,
+    ) -> Vec<DeploymentId> {
+        let affected = deployment.affected_apps().into_iter();
+        let app_states = affected.filter_map(|it| self.app_states.get(it));
+        let deployments = app_states.flat_map(|it| &it.deployments).copied();
+        let extra = extra.and_then(|it| Some((self.state.deployments.get(&it)?.version, it)));
+        let all: BTreeSet<(Version, DeploymentId)> = deployments.chain(extra).collect();
         all.into_iter().map(|(_, id)| id).collect()
     }
 
     /// When it gives up: as soon as one of its apps says so.
-    fn deadline(&self, deployment: &Deployment) -> Option<Timestamp> {
-        let affected = deployment.affected();
+    fn deployment_deadline(&self, deployment: &Deployment) -> Option<Timestamp> {
+        let affected = deployment.affected_apps();
         let changes = deployment.changes.apps.iter();
         let changes = changes.filter(|(id, _)| affected.contains(id));
         let apps = changes.filter_map(|(_, change)| change.to.as_ref());
@@ -249,32 +276,35 @@ impl Services {
         Some(self.now.wall.after(Duration::from_secs(seconds.into())))
     }
 
-    fn set_secret(&mut self, name: &str, value: Option<Confidential>) -> Reply {
-        let row = records::secret_name(name);
+    fn set_secret(&mut self, name: &str, value: Option<SecretValue>) -> CommandReply {
+        let record_name = records::secret_record_name(name);
         let write = match &value {
-            Some(value) => Write::Put(Row {
-                name: row,
+            Some(value) => RecordWrite::Put(StoredRecord {
+                name: record_name,
                 value: value.0.clone(),
             }),
-            None => Write::Remove(row),
+            None => RecordWrite::Remove(record_name),
         };
-        if let Err(unfit) = self.room.admit(std::slice::from_ref(&write)) {
-            return Reply::Refused(unfit.into());
+        if let Err(error) = self
+            .storage_quota
+            .check_writes(std::slice::from_ref(&write))
+        {
+            return CommandReply::Rejected(error.into());
         }
         match value {
             Some(value) => drop(self.secrets.insert(name.to_owned(), value)),
             None => drop(self.secrets.remove(name)),
         }
-        self.out.write.push(write);
+        self.out.writes.push(write);
         // Who waited for it may be launched now.
-        let obstructed = self
-            .desks
+        let blocked = self
+            .app_states
             .iter_mut()
-            .filter(|(_, desk)| desk.obstacle.is_some());
-        for (id, desk) in obstructed {
-            desk.obstacle = None;
-            self.due.insert(id.clone());
+            .filter(|(_, app_state)| app_state.launch_blocker.is_some());
+        for (id, app_state) in blocked {
+            app_state.launch_blocker = None;
+            self.dirty_apps.insert(id.clone());
         }
-        Reply::Done
+        CommandReply::Done
     }
 }

@@ -1,12 +1,14 @@
 //! What the checks of an instance say, as its agent reports them.
 
-use super::{Services, statuses::moment};
+use super::{MarathonScheduler, statuses::timestamp_from_seconds};
 use crate::{
     Instance,
-    definition::Unhealthy,
-    instance::{Condition, Found, Goal, Health, Readiness, Response},
+    definition::UnhealthyStrategy,
+    event::MarathonEvent,
+    instance::{
+        Condition, Goal, HealthCheckState, ReadinessResponse, ReadinessResult, TaskCheckResult,
+    },
     launch,
-    event::Event,
 };
 use http::StatusCode;
 use std::sync::Arc;
@@ -17,50 +19,50 @@ use tepui_model::{
 
 /// What is new in a status.
 #[derive(Debug, Default)]
-pub(super) struct News {
+pub(super) struct HealthChanges {
     /// Places of health checks that have failed again.
-    failed: Vec<usize>,
+    failed_checks: Vec<usize>,
     /// Whether a health check says something else than before.
-    turned: Vec<bool>,
+    transitions: Vec<bool>,
     /// What all of them say together, if that is new.
-    health: Option<bool>,
+    overall_health: Option<bool>,
     /// Whether one of them is told of by the status itself, as those are that agents ran in Marathon's
     /// time, too.
-    pub is_told_by_status: bool,
+    pub emits_status_event: bool,
 }
 
 /// Takes over what a status says of an instance's checks.
-pub(super) fn hear(instance: &mut Instance, status: &TaskStatus) -> News {
-    let mut news = News::default();
+pub(super) fn apply_check_results(instance: &mut Instance, status: &TaskStatus) -> HealthChanges {
+    let mut changes = HealthChanges::default();
     let before = instance.is_healthy();
     for probe in &status.probe_statuses {
-        if probe.name == launch::READINESS {
-            instance.readiness = Some(readiness(probe));
-        } else if let Some(index) = launch::health_index(&probe.name)
+        if probe.name == launch::READINESS_PROBE_NAME {
+            instance.readiness = Some(readiness_result(probe));
+        } else if let Some(index) = launch::health_check_index(&probe.name)
             && let Some(check) = instance.app.health_checks.get(index)
             && let Some(health) = instance.health.get_mut(index)
         {
-            let (was_alive, failures) = (health.alive == Some(true), health.failures);
-            *health = self::health(probe, health);
-            let has_turned = was_alive != probe.success;
-            let has_failed = health.failures > failures;
+            let (was_alive, failures) = (health.alive == Some(true), health.consecutive_failures);
+            *health = self::health_check_state(probe, health);
+            let has_changed = was_alive != probe.success;
+            let has_failed = health.consecutive_failures > failures;
             if has_failed {
-                news.failed.push(index);
+                changes.failed_checks.push(index);
             }
-            if has_turned {
-                news.turned.push(probe.success);
+            if has_changed {
+                changes.transitions.push(probe.success);
             }
-            news.is_told_by_status |= (has_turned || has_failed) && check.is_of_mesos();
+            changes.emits_status_event |= (has_changed || has_failed) && check.is_mesos_check();
         }
     }
-    news.health = instance.is_healthy().filter(|it| before != Some(*it));
-    if let Some(found) = status.check_status.as_ref().and_then(found) {
-        instance.check = Some(found);
+    changes.overall_health = instance.is_healthy().filter(|it| before != Some(*it));
+    if let Some(result) = status.check_status.as_ref().and_then(task_check_result) {
+        instance.check = Some(result);
     }
-    news
+    changes
 }
 
-fn health(probe: &ProbeStatus, before: &Health) -> Health {
+fn health_check_state(probe: &ProbeStatus, before: &HealthCheckState) -> HealthCheckState {
     let code = probe.http.as_ref().filter(|_| !probe.success);
     let code = code.and_then(|it| u16::try_from(it.status_code).ok());
     let code = code.and_then(|it| StatusCode::from_u16(it).ok());
@@ -68,60 +70,79 @@ fn health(probe: &ProbeStatus, before: &Health) -> Health {
         Some(code) => Some(code.to_string()),
         None => probe.message.clone().filter(|it| !it.is_empty()),
     };
-    Health {
+    HealthCheckState {
         alive: Some(probe.success),
-        failures: probe.consecutive_failures.unwrap_or(0),
-        first_success: probe.first_success.map(moment).or(before.first_success),
-        last_success: probe.last_success.map(moment).or(before.last_success),
-        last_failure: probe.last_failure.map(moment).or(before.last_failure),
-        cause: cause.or_else(|| before.cause.clone()),
+        consecutive_failures: probe.consecutive_failures.unwrap_or(0),
+        first_success: probe
+            .first_success
+            .map(timestamp_from_seconds)
+            .or(before.first_success),
+        last_success: probe
+            .last_success
+            .map(timestamp_from_seconds)
+            .or(before.last_success),
+        last_failure: probe
+            .last_failure
+            .map(timestamp_from_seconds)
+            .or(before.last_failure),
+        last_failure_cause: cause.or_else(|| before.last_failure_cause.clone()),
     }
 }
 
-fn readiness(probe: &ProbeStatus) -> Readiness {
+fn readiness_result(probe: &ProbeStatus) -> ReadinessResult {
     let response = probe.http.as_ref().and_then(|it| {
-        Some(Response {
+        Some(ReadinessResponse {
             status: u16::try_from(it.status_code).unwrap_or(0),
             content_type: it.content_type.clone().unwrap_or_default(),
             body: String::from_utf8_lossy(it.body.as_deref()?).into_owned(),
         })
     });
-    Readiness {
+    ReadinessResult {
         is_ready: probe.success,
         response,
     }
 }
 
-fn found(status: &CheckStatusInfo) -> Option<Found> {
+fn task_check_result(status: &CheckStatusInfo) -> Option<TaskCheckResult> {
     use check_info::Type;
     match status.r#type() {
         Type::Http => {
             let code = status.http.and_then(|it| it.status_code);
-            Some(Found::Http(code.and_then(|it| u16::try_from(it).ok())))
+            Some(TaskCheckResult::Http(
+                code.and_then(|it| u16::try_from(it).ok()),
+            ))
         }
         Type::Tcp => {
             let succeeded = status.tcp.and_then(|it| it.succeeded);
-            Some(Found::Tcp(succeeded.unwrap_or(false)))
+            Some(TaskCheckResult::Tcp(succeeded.unwrap_or(false)))
         }
         Type::Command => {
             let command = status.command;
-            Some(Found::Command(command.and_then(|it| it.exit_code)))
+            Some(TaskCheckResult::Command(
+                command.and_then(|it| it.exit_code),
+            ))
         }
         Type::Unknown => None,
     }
 }
 
-impl Services {
-    pub(super) fn tell_of_health(&mut self, instance: &Arc<Instance>, news: News) {
-        for index in news.failed {
+impl MarathonScheduler {
+    pub(super) fn emit_health_events(&mut self, instance: &Arc<Instance>, changes: HealthChanges) {
+        for index in changes.failed_checks {
             let check = instance.app.health_checks[index].clone();
-            self.tell(Event::CheckFailed(instance.clone(), check));
+            self.emit_event(MarathonEvent::HealthCheckFailed(instance.clone(), check));
         }
-        for is_alive in news.turned {
-            self.tell(Event::Alive(instance.clone(), is_alive));
+        for is_alive in changes.transitions {
+            self.emit_event(MarathonEvent::HealthStatusChanged(
+                instance.clone(),
+                is_alive,
+            ));
         }
-        if news.health.is_some() {
-            self.tell(Event::HealthChanged(instance.clone(), news.health));
+        if changes.overall_health.is_some() {
+            self.emit_event(MarathonEvent::InstanceHealthChanged(
+                instance.clone(),
+                changes.overall_health,
+            ));
         }
     }
 }
@@ -129,11 +150,11 @@ impl Services {
 impl Instance {
     /// What its health checks say together: all of them well, one of them not, or nothing yet.
     pub fn is_healthy(&self) -> Option<bool> {
-        let mut all = self.health.iter().map(|it| it.alive);
-        match all.clone().any(|it| it == Some(false)) {
+        let mut results = self.health.iter().map(|it| it.alive);
+        match results.clone().any(|it| it == Some(false)) {
             true => Some(false),
             false if self.health.is_empty() => None,
-            false => all.all(|it| it == Some(true)).then_some(true),
+            false => results.all(|it| it == Some(true)).then_some(true),
         }
     }
 
@@ -142,17 +163,17 @@ impl Instance {
         let is_healthy = self.app.health_checks.is_empty() || self.is_healthy() == Some(true);
         let is_ready = self.app.readiness_checks.is_empty()
             || self.readiness.as_ref().is_some_and(|it| it.is_ready);
-        self.condition == Condition::Running && !self.is_ending && is_healthy && is_ready
+        self.condition == Condition::Running && !self.is_restarting && is_healthy && is_ready
     }
 
     /// Whether it is to end as soon as there is another one in its place.
-    pub(super) fn is_sick(&self) -> bool {
+    pub(super) fn needs_replacement(&self) -> bool {
         let checks = self.app.health_checks.iter().zip(&self.health);
         let mut failed = checks.filter(|(check, health)| {
             let is_dead = health.alive == Some(false);
-            is_dead && check.max_failures > 0 && health.failures >= check.max_failures
+            is_dead && check.max_failures > 0 && health.consecutive_failures >= check.max_failures
         });
-        self.app.unhealthy == Unhealthy::Replace && failed.next().is_some()
+        self.app.unhealthy == UnhealthyStrategy::ReplaceFirst && failed.next().is_some()
     }
 
     /// Whether it is to run, and has no task.
@@ -162,6 +183,6 @@ impl Instance {
 
     /// The id of its task.
     pub fn task_id(&self) -> String {
-        self.id.task(self.incarnation)
+        self.id.task_id(self.incarnation)
     }
 }

@@ -1,56 +1,58 @@
 //! Former versions: what is remembered, and for how long.
 
-use super::{Services, records};
-use crate::{PathId, Version, state::Changes};
+use super::{MarathonScheduler, records};
+use crate::{PathId, Version, state::RootGroupChanges};
 use std::{collections::BTreeSet, sync::Arc};
-use tepui_driver_machine::Write;
+use tepui_driver_machine::RecordWrite;
 
-impl Services {
+impl MarathonScheduler {
     /// Takes a change into the history, and forgets what is too old for it.
-    pub(super) fn remember(&mut self, version: Version, changes: &Arc<Changes>) {
+    pub(super) fn record_version(&mut self, version: Version, changes: &Arc<RootGroupChanges>) {
         let history = &mut self.state.history;
         history.changes.insert(version, changes.clone());
         for app in changes.apps.values().filter_map(|it| it.to.as_ref()) {
             let versions = history.apps.entry(app.id.clone()).or_default();
             versions.insert(app.version, app.clone());
         }
-        let mut outdated: BTreeSet<PathId> = changes.apps.keys().cloned().collect();
+        let mut apps_to_prune: BTreeSet<PathId> = changes.apps.keys().cloned().collect();
         // One that a deployment needs is forgotten with a later change.
         while self.state.history.changes.len() > self.settings.max_versions.max(1)
-            && let Some(oldest) = self.settled.pop_first()
+            && let Some(oldest) = self.prunable_versions.pop_first()
         {
             if let Some(changes) = self.state.history.changes.remove(&oldest) {
-                outdated.extend(changes.apps.keys().cloned());
+                apps_to_prune.extend(changes.apps.keys().cloned());
             }
             self.out
-                .write
-                .push(Write::Remove(records::changes_name(oldest)));
+                .writes
+                .push(RecordWrite::Remove(records::changes_record_name(oldest)));
         }
-        outdated.iter().for_each(|it| self.forget_versions(it));
+        apps_to_prune
+            .iter()
+            .for_each(|it| self.prune_app_versions(it));
     }
 
     /// Forgets definitions of an app: of one that is there all but the newest, of one that is not all to
     /// which nothing leads back.
-    fn forget_versions(&mut self, id: &PathId) {
-        let most = match self.state.apps.contains_key(id) {
+    fn prune_app_versions(&mut self, id: &PathId) {
+        let max_versions = match self.state.apps.contains_key(id) {
             true => self.settings.max_versions.max(1),
             false => 0,
         };
-        let known = self.state.history.apps.get(id);
-        let surplus = known.map_or(0, |it| it.len().saturating_sub(most));
+        let stored = self.state.history.apps.get(id);
+        let surplus = stored.map_or(0, |it| it.len().saturating_sub(max_versions));
         if surplus == 0 {
             return;
         }
-        let needed = self.needed_versions(id);
+        let referenced = self.referenced_versions(id);
         let Some(versions) = self.state.history.apps.get_mut(id) else {
             return;
         };
         let oldest = versions.keys().take(surplus).copied();
-        let oldest: Vec<Version> = oldest.filter(|it| !needed.contains(it)).collect();
+        let oldest: Vec<Version> = oldest.filter(|it| !referenced.contains(it)).collect();
         for version in oldest {
             versions.remove(&version);
-            let name = records::definition_name(id, version);
-            self.out.write.push(Write::Remove(name));
+            let name = records::definition_record_name(id, version);
+            self.out.writes.push(RecordWrite::Remove(name));
         }
         if versions.is_empty() {
             self.state.history.apps.remove(id);
@@ -58,16 +60,16 @@ impl Services {
     }
 
     /// Definitions that instances run, that changes lead to or from, or to which a deployment may go back.
-    fn needed_versions(&self, id: &PathId) -> BTreeSet<Version> {
+    fn referenced_versions(&self, id: &PathId) -> BTreeSet<Version> {
         let instances = self.state.instances.get(id);
         let instances = instances.into_iter().flat_map(|it| it.values());
-        let run = instances.map(|it| it.app.version);
+        let running = instances.map(|it| it.app.version);
         let changes = self.state.history.changes.values();
         let changes = changes.filter_map(|it| it.apps.get(id));
         let definitions = changes.flat_map(|it| [&it.from, &it.to]);
-        let mentioned = definitions.flatten().map(|it| it.version);
+        let in_changes = definitions.flatten().map(|it| it.version);
         let deployments = self.state.deployments.values();
-        let back = deployments.filter_map(|it| *it.back.get(id)?);
-        run.chain(mentioned).chain(back).collect()
+        let rollback_versions = deployments.filter_map(|it| *it.rollback_versions.get(id)?);
+        running.chain(in_changes).chain(rollback_versions).collect()
     }
 }

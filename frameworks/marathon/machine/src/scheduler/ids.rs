@@ -5,43 +5,43 @@ use tepui_model::hash;
 
 /// Makes ids that no other leadership makes.
 #[derive(Debug)]
-pub(super) struct Ids {
+pub(super) struct UuidGenerator {
     seed: u64,
     count: u64,
 }
 
-impl Ids {
-    pub fn new(seed: u64) -> Ids {
-        Ids { seed, count: 0 }
+impl UuidGenerator {
+    pub fn new(seed: u64) -> UuidGenerator {
+        UuidGenerator { seed, count: 0 }
     }
 
     /// A new one. Those of one millisecond are in the order in which they were made, as long as they are
     /// less than 4,096.
-    pub fn next(&mut self, now: Timestamp) -> u128 {
+    pub fn next_uuid(&mut self, now: Timestamp) -> u128 {
         self.count += 1;
         let random = hash::bytes(self.seed, &self.count.to_le_bytes());
         let time = u128::from(now.0.unsigned_abs() & 0xffff_ffff_ffff);
-        let order = u128::from(self.count & 0xfff);
+        let sequence = u128::from(self.count & 0xfff);
         let version = 0x7_u128 << 76;
         let variant = 0x2_u128 << 62;
-        time << 80 | version | order << 64 | variant | u128::from(random >> 2)
+        time << 80 | version | sequence << 64 | variant | u128::from(random >> 2)
     }
 
     /// Something to make choices by.
-    pub fn draw(&mut self) -> u64 {
+    pub fn next_random(&mut self) -> u64 {
         self.count += 1;
         hash::bytes(self.seed, &self.count.to_le_bytes())
     }
 
     /// A place in a list of this length.
-    pub fn draw_below(&mut self, length: usize) -> usize {
+    pub fn random_index(&mut self, length: usize) -> usize {
         // Spread evenly enough over so few; what is left is less than the length.
-        (self.draw() % length.max(1) as u64) as usize
+        (self.next_random() % length.max(1) as u64) as usize
     }
 }
 
 /// When one of these was made.
-pub(super) fn made_at(id: u128) -> Timestamp {
+pub(super) fn created_at(id: u128) -> Timestamp {
     // 48 bits are positive.
     Timestamp(i64::try_from(id >> 80).unwrap_or(i64::MAX))
 }
@@ -51,12 +51,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_know_when_they_were_made() {
-        let mut ids = Ids::new(1);
+    fn uuids_are_ordered_and_encode_creation_time() {
+        let mut ids = UuidGenerator::new(1);
         let now = Timestamp(1_797_000_000_123);
-        let (first, second) = (ids.next(now), ids.next(now));
-        assert!(first < second && made_at(first) == now);
+        let (first, second) = (ids.next_uuid(now), ids.next_uuid(now));
+        assert!(first < second && created_at(first) == now);
         assert_eq!((first >> 76 & 0xf, first >> 62 & 0x3), (7, 2));
-        assert_ne!(Ids::new(2).next(now), first);
+        assert_ne!(UuidGenerator::new(2).next_uuid(now), first);
     }
 }

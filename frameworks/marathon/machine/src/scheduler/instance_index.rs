@@ -1,6 +1,6 @@
 //! The instances of one app, counted and in order, so that a step need not look at each of them.
 
-use super::rollout::Census;
+use super::rollout::InstanceCounts;
 use crate::{
     App, Version,
     definition::KillSelection,
@@ -11,15 +11,15 @@ use tepui_driver_machine::Timestamp;
 
 /// How far an instance has come. Those that would be missed least come first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Stage {
+enum InstanceStage {
     /// It has no task.
     Waiting,
     /// Its task is to end, and another one is to follow.
-    Ending,
+    Restarting,
     /// Its agent is not reached, and has what is reserved for it.
-    Bound,
+    UnreachableResident,
     /// Its agent is not reached.
-    Lost,
+    Unreachable,
     /// Its task was launched.
     Launched,
     /// Its task gets ready.
@@ -30,245 +30,281 @@ enum Stage {
     Up,
 }
 
-const STAGES: usize = 8;
+const STAGE_COUNT: usize = 8;
 
 /// Who goes first: by stage, then by age as the app's definition says.
-type Rank = (Stage, i64, u128);
+type KillOrderKey = (InstanceStage, i64, u128);
 
 /// Instances in order.
 #[derive(Debug, Default)]
-struct Lane {
-    members: BTreeSet<Rank>,
-    counts: [u32; STAGES],
+struct RankedInstances {
+    members: BTreeSet<KillOrderKey>,
+    counts: [u32; STAGE_COUNT],
 }
 
 /// The instances of one app.
 #[derive(Debug)]
-pub(super) struct Roster {
+pub(super) struct InstanceIndex {
     renewed_at: Option<Version>,
-    selection: KillSelection,
+    kill_selection: KillSelection,
     /// They are to run on, and are not of the app's configuration.
-    old: Lane,
+    old: RankedInstances,
     /// They are to run on, and are of the app's configuration.
-    new: Lane,
+    new: RankedInstances,
     /// They are to run until others work in their place.
-    sick: Lane,
+    unhealthy: RankedInstances,
     /// Not reached for so long that they were replaced.
-    given_up: BTreeSet<u128>,
+    inactive: BTreeSet<u128>,
     /// They are to end, and what is reserved for them stays.
     stopping: BTreeSet<u128>,
     /// They are to end, and are not reached: they may have.
-    absent: BTreeSet<u128>,
+    stopping_unreachable: BTreeSet<u128>,
     /// They have ended, and what is reserved for them stays.
-    parked: BTreeSet<u128>,
+    stopped: BTreeSet<u128>,
     /// They are to end for good.
-    leaving: BTreeSet<u128>,
+    decommissioned: BTreeSet<u128>,
 }
 
 /// Where an instance belongs.
-enum Spot {
+enum InstanceCategory {
     Old,
     New,
-    Sick,
-    GivenUp,
+    Unhealthy,
+    Inactive,
     Stopping,
-    Absent,
-    Parked,
-    Leaving,
+    StoppingUnreachable,
+    Stopped,
+    Decommissioned,
 }
 
-impl Roster {
+impl InstanceIndex {
     /// Without instances. Those of this definition's configuration are new; without one all are old.
-    pub fn new(app: Option<&App>) -> Roster {
-        Roster {
+    pub fn new(app: Option<&App>) -> InstanceIndex {
+        InstanceIndex {
             renewed_at: app.map(|it| it.version_info.renewed_at),
-            selection: app.map_or_else(KillSelection::default, |it| it.kill_selection),
-            old: Lane::default(),
-            new: Lane::default(),
-            sick: Lane::default(),
-            given_up: BTreeSet::new(),
+            kill_selection: app.map_or_else(KillSelection::default, |it| it.kill_selection),
+            old: RankedInstances::default(),
+            new: RankedInstances::default(),
+            unhealthy: RankedInstances::default(),
+            inactive: BTreeSet::new(),
             stopping: BTreeSet::new(),
-            absent: BTreeSet::new(),
-            parked: BTreeSet::new(),
-            leaving: BTreeSet::new(),
+            stopping_unreachable: BTreeSet::new(),
+            stopped: BTreeSet::new(),
+            decommissioned: BTreeSet::new(),
         }
     }
 
-    fn spot(&self, instance: &Instance) -> Spot {
+    fn category(&self, instance: &Instance) -> InstanceCategory {
         match instance.goal {
-            Goal::Running if instance.condition == Condition::UnreachableInactive => Spot::GivenUp,
-            Goal::Running if instance.is_sick() => Spot::Sick,
+            Goal::Running if instance.condition == Condition::UnreachableInactive => {
+                InstanceCategory::Inactive
+            }
+            Goal::Running if instance.needs_replacement() => InstanceCategory::Unhealthy,
             Goal::Running => match self.renewed_at == Some(instance.app.version_info.renewed_at) {
-                true => Spot::New,
-                false => Spot::Old,
+                true => InstanceCategory::New,
+                false => InstanceCategory::Old,
             },
-            Goal::Stopped if instance.condition.is_lost() => Spot::Absent,
-            Goal::Stopped if instance.condition.has_task() => Spot::Stopping,
-            Goal::Stopped => Spot::Parked,
-            Goal::Decommissioned => Spot::Leaving,
+            Goal::Stopped if instance.condition.is_unreachable() => {
+                InstanceCategory::StoppingUnreachable
+            }
+            Goal::Stopped if instance.condition.has_task() => InstanceCategory::Stopping,
+            Goal::Stopped => InstanceCategory::Stopped,
+            Goal::Decommissioned => InstanceCategory::Decommissioned,
         }
     }
 
-    fn rank(&self, instance: &Instance) -> Rank {
-        let begun = instance.started_at.or(instance.staged_at);
-        let Timestamp(begun) = begun.unwrap_or(instance.since);
-        let age = match self.selection {
-            KillSelection::Youngest => begun.saturating_neg(),
-            KillSelection::Oldest => begun,
+    fn kill_order_key(&self, instance: &Instance) -> KillOrderKey {
+        let start_time = instance.started_at.or(instance.staged_at);
+        let Timestamp(start_time) = start_time.unwrap_or(instance.since);
+        let age = match self.kill_selection {
+            KillSelection::YoungestFirst => start_time.saturating_neg(),
+            KillSelection::OldestFirst => start_time,
         };
-        (Stage::of(instance), age, instance.id.uuid)
+        (
+            InstanceStage::from_instance(instance),
+            age,
+            instance.id.uuid,
+        )
     }
 
     /// An instance is as it is now.
     pub fn add(&mut self, instance: &Instance) {
-        let (uuid, rank) = (instance.id.uuid, self.rank(instance));
-        let is_new = match self.spot(instance) {
-            Spot::Old => self.old.enter(rank),
-            Spot::New => self.new.enter(rank),
-            Spot::Sick => self.sick.enter(rank),
-            Spot::GivenUp => self.given_up.insert(uuid),
-            Spot::Stopping => self.stopping.insert(uuid),
-            Spot::Absent => self.absent.insert(uuid),
-            Spot::Parked => self.parked.insert(uuid),
-            Spot::Leaving => self.leaving.insert(uuid),
+        let (uuid, key) = (instance.id.uuid, self.kill_order_key(instance));
+        let is_new = match self.category(instance) {
+            InstanceCategory::Old => self.old.insert(key),
+            InstanceCategory::New => self.new.insert(key),
+            InstanceCategory::Unhealthy => self.unhealthy.insert(key),
+            InstanceCategory::Inactive => self.inactive.insert(uuid),
+            InstanceCategory::Stopping => self.stopping.insert(uuid),
+            InstanceCategory::StoppingUnreachable => self.stopping_unreachable.insert(uuid),
+            InstanceCategory::Stopped => self.stopped.insert(uuid),
+            InstanceCategory::Decommissioned => self.decommissioned.insert(uuid),
         };
         debug_assert!(is_new, "{} is counted twice", instance.id);
     }
 
     /// An instance is not any more what it was when it was added.
     pub fn remove(&mut self, instance: &Instance) {
-        let (uuid, rank) = (&instance.id.uuid, self.rank(instance));
-        let was_there = match self.spot(instance) {
-            Spot::Old => self.old.leave(&rank),
-            Spot::New => self.new.leave(&rank),
-            Spot::Sick => self.sick.leave(&rank),
-            Spot::GivenUp => self.given_up.remove(uuid),
-            Spot::Stopping => self.stopping.remove(uuid),
-            Spot::Absent => self.absent.remove(uuid),
-            Spot::Parked => self.parked.remove(uuid),
-            Spot::Leaving => self.leaving.remove(uuid),
+        let (uuid, key) = (&instance.id.uuid, self.kill_order_key(instance));
+        let was_present = match self.category(instance) {
+            InstanceCategory::Old => self.old.remove(&key),
+            InstanceCategory::New => self.new.remove(&key),
+            InstanceCategory::Unhealthy => self.unhealthy.remove(&key),
+            InstanceCategory::Inactive => self.inactive.remove(uuid),
+            InstanceCategory::Stopping => self.stopping.remove(uuid),
+            InstanceCategory::StoppingUnreachable => self.stopping_unreachable.remove(uuid),
+            InstanceCategory::Stopped => self.stopped.remove(uuid),
+            InstanceCategory::Decommissioned => self.decommissioned.remove(uuid),
         };
-        debug_assert!(was_there, "{} was not counted", instance.id);
+        debug_assert!(was_present, "{} was not counted", instance.id);
     }
 
     /// Counted for a replacement: those that are sick are as good as old.
-    pub fn census(&self) -> Census {
-        use Stage::*;
-        Census {
+    pub fn instance_counts(&self) -> InstanceCounts {
+        use InstanceStage::*;
+        InstanceCounts {
             old_up: self.old.count(&[Up]),
-            old_down: self.old.count(&[Running]) + self.sick.len() - self.sick.count(&[Bound]),
-            old_idle: self.old.count(&[Waiting, Ending, Lost, Launched, Starting]),
-            old_bound: self.old.count(&[Bound]) + self.sick.count(&[Bound]),
+            old_unhealthy: self.old.count(&[Running]) + self.unhealthy.len()
+                - self.unhealthy.count(&[UnreachableResident]),
+            old_not_running: self.old.count(&[
+                Waiting,
+                Restarting,
+                Unreachable,
+                Launched,
+                Starting,
+            ]),
+            old_unreachable_resident: self.old.count(&[UnreachableResident])
+                + self.unhealthy.count(&[UnreachableResident]),
             new: self.new.len(),
             new_up: self.new.count(&[Up]),
-            leaving: self.leaving(),
+            terminating: self.terminating_count(),
         }
     }
 
     /// How many are to run on, whatever their configuration.
-    pub fn staying(&self) -> u32 {
+    pub fn active_count(&self) -> u32 {
         self.old.len() + self.new.len()
     }
 
     /// How many of them work.
-    pub fn up(&self) -> u32 {
-        self.old.count(&[Stage::Up]) + self.new.count(&[Stage::Up])
+    pub fn up_count(&self) -> u32 {
+        self.old.count(&[InstanceStage::Up]) + self.new.count(&[InstanceStage::Up])
     }
 
     /// How many have to end and have not.
-    pub fn leaving(&self) -> u32 {
-        count(self.leaving.len() + self.stopping.len())
+    pub fn terminating_count(&self) -> u32 {
+        saturating_u32(self.decommissioned.len() + self.stopping.len())
     }
 
     /// How many wait for an offer.
-    pub fn waiting(&self) -> u32 {
-        self.old.count(&[Stage::Waiting]) + self.new.count(&[Stage::Waiting])
+    pub fn waiting_count(&self) -> u32 {
+        self.old.count(&[InstanceStage::Waiting]) + self.new.count(&[InstanceStage::Waiting])
     }
 
     /// Whether there is none of any kind.
     pub fn is_empty(&self) -> bool {
-        self.leaving.is_empty() && self.remaining().next().is_none()
+        self.decommissioned.is_empty() && self.not_decommissioned().next().is_none()
     }
 
     /// Those that do not work, and are to end when others do.
-    pub fn sick(&self) -> Vec<u128> {
-        self.sick.members.iter().map(|(.., uuid)| *uuid).collect()
+    pub fn unhealthy_instances(&self) -> Vec<u128> {
+        self.unhealthy
+            .members
+            .iter()
+            .map(|(.., uuid)| *uuid)
+            .collect()
     }
 
     /// Those of an old configuration that go first, and the sick among them. Who comes back to its volume is waited for:
     /// another one would begin without it.
-    pub fn old_victims(&self, count: u32) -> Vec<u128> {
-        let all = merged(&self.old, &self.sick).filter(|(stage, ..)| *stage != Stage::Bound);
-        all.take(count as usize).map(|(.., uuid)| uuid).collect()
+    pub fn old_instances_to_kill(&self, count: u32) -> Vec<u128> {
+        let candidates = merge_sorted(&self.old, &self.unhealthy)
+            .filter(|(stage, ..)| *stage != InstanceStage::UnreachableResident);
+        candidates
+            .take(count as usize)
+            .map(|(.., uuid)| uuid)
+            .collect()
     }
 
     /// All that are to run on, with those first that go first.
-    pub fn by_preference(&self) -> impl Iterator<Item = u128> {
-        merged(&self.old, &self.new).map(|(.., uuid)| uuid)
+    pub fn in_kill_order(&self) -> impl Iterator<Item = u128> {
+        merge_sorted(&self.old, &self.new).map(|(.., uuid)| uuid)
     }
 
     /// Those that were replaced since nobody reached them.
-    pub fn given_up(&self) -> impl Iterator<Item = u128> {
-        self.given_up.iter().copied()
+    pub fn inactive_instances(&self) -> impl Iterator<Item = u128> {
+        self.inactive.iter().copied()
     }
 
     /// Those that wait for an offer: new ones first, and of equals the one that was made first.
-    pub fn waiting_members(&self) -> impl Iterator<Item = u128> {
-        let all = self.waiting_in(&self.new).chain(self.waiting_in(&self.old));
-        all.map(|(.., uuid)| *uuid)
+    pub fn waiting_instances(&self) -> impl Iterator<Item = u128> {
+        let waiting = self.waiting_in(&self.new).chain(self.waiting_in(&self.old));
+        waiting.map(|(.., uuid)| *uuid)
     }
 
-    fn waiting_in<'a>(&'a self, lane: &'a Lane) -> impl Iterator<Item = &'a Rank> {
-        let mut ranks = lane.members.range(..(Stage::Ending, i64::MIN, 0));
-        iter::from_fn(move || match self.selection {
-            KillSelection::Youngest => ranks.next_back(),
-            KillSelection::Oldest => ranks.next(),
+    fn waiting_in<'a>(
+        &'a self,
+        instances: &'a RankedInstances,
+    ) -> impl Iterator<Item = &'a KillOrderKey> {
+        let mut keys = instances
+            .members
+            .range(..(InstanceStage::Restarting, i64::MIN, 0));
+        iter::from_fn(move || match self.kill_selection {
+            KillSelection::YoungestFirst => keys.next_back(),
+            KillSelection::OldestFirst => keys.next(),
         })
     }
 
     /// Those that have ended, and for which something is still reserved.
-    pub fn parked(&self) -> impl Iterator<Item = u128> {
-        self.parked.iter().copied()
+    pub fn stopped_instances(&self) -> impl Iterator<Item = u128> {
+        self.stopped.iter().copied()
     }
 
     /// All that were not told to end for good.
-    pub fn remaining(&self) -> impl Iterator<Item = u128> {
-        let lanes = [&self.old, &self.new, &self.sick].into_iter();
-        let members = lanes.flat_map(|it| &it.members).map(|(.., uuid)| uuid);
-        let others = [&self.given_up, &self.stopping, &self.absent, &self.parked];
+    pub fn not_decommissioned(&self) -> impl Iterator<Item = u128> {
+        let sets = [&self.old, &self.new, &self.unhealthy].into_iter();
+        let members = sets.flat_map(|it| &it.members).map(|(.., uuid)| uuid);
+        let others = [
+            &self.inactive,
+            &self.stopping,
+            &self.stopping_unreachable,
+            &self.stopped,
+        ];
         members.chain(others.into_iter().flatten()).copied()
     }
 }
 
-impl Stage {
-    fn of(instance: &Instance) -> Stage {
+impl InstanceStage {
+    fn from_instance(instance: &Instance) -> InstanceStage {
         match instance.condition {
-            it if !it.has_task() => Stage::Waiting,
-            it if it.is_lost() && instance.reservation.is_some() => Stage::Bound,
-            it if it.is_lost() => Stage::Lost,
-            Condition::Killing => Stage::Ending,
-            _ if instance.is_ending => Stage::Ending,
-            Condition::Starting => Stage::Starting,
-            Condition::Running if instance.is_up() => Stage::Up,
-            Condition::Running => Stage::Running,
-            _ => Stage::Launched,
+            condition if !condition.has_task() => InstanceStage::Waiting,
+            condition if condition.is_unreachable() && instance.reservation.is_some() => {
+                InstanceStage::UnreachableResident
+            }
+            condition if condition.is_unreachable() => InstanceStage::Unreachable,
+            Condition::Killing => InstanceStage::Restarting,
+            _ if instance.is_restarting => InstanceStage::Restarting,
+            Condition::Starting => InstanceStage::Starting,
+            Condition::Running if instance.is_up() => InstanceStage::Up,
+            Condition::Running => InstanceStage::Running,
+            _ => InstanceStage::Launched,
         }
     }
 }
 
-impl Lane {
-    fn enter(&mut self, rank: Rank) -> bool {
-        self.counts[rank.0 as usize] += 1;
-        self.members.insert(rank)
+impl RankedInstances {
+    fn insert(&mut self, key: KillOrderKey) -> bool {
+        self.counts[key.0 as usize] += 1;
+        self.members.insert(key)
     }
 
-    fn leave(&mut self, rank: &Rank) -> bool {
-        let count = &mut self.counts[rank.0 as usize];
+    fn remove(&mut self, key: &KillOrderKey) -> bool {
+        let count = &mut self.counts[key.0 as usize];
         *count = count.saturating_sub(1);
-        self.members.remove(rank)
+        self.members.remove(key)
     }
 
-    fn count(&self, stages: &[Stage]) -> u32 {
+    fn count(&self, stages: &[InstanceStage]) -> u32 {
         stages.iter().map(|it| self.counts[*it as usize]).sum()
     }
 
@@ -278,7 +314,10 @@ impl Lane {
 }
 
 /// The members of both in one order.
-fn merged<'a>(a: &'a Lane, b: &'a Lane) -> impl Iterator<Item = Rank> + 'a {
+fn merge_sorted<'a>(
+    a: &'a RankedInstances,
+    b: &'a RankedInstances,
+) -> impl Iterator<Item = KillOrderKey> + 'a {
     let (mut a, mut b) = (a.members.iter().peekable(), b.members.iter().peekable());
     iter::from_fn(move || {
         let from_a = match (a.peek(), b.peek()) {
@@ -289,6 +328,6 @@ fn merged<'a>(a: &'a Lane, b: &'a Lane) -> impl Iterator<Item = Rank> + 'a {
     })
 }
 
-fn count(length: usize) -> u32 {
+fn saturating_u32(length: usize) -> u32 {
     u32::try_from(length).unwrap_or(u32::MAX)
 }

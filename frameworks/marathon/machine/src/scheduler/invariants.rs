@@ -1,35 +1,41 @@
 //! What is always true between two steps. Tests look after each.
 
 use super::{
-    Services,
-    app_state::{Desk, Duty},
-    roles::Roles,
+    MarathonScheduler,
+    app_state::{AppState, AppTarget},
+    roles::RoleRefCounts,
 };
 use crate::instance::Goal;
 use std::collections::BTreeSet;
 
-impl Services {
+impl MarathonScheduler {
     /// Panics when tables do not agree, or when something is left that nobody looks after.
     pub fn check_invariants(&self) {
         self.check_instances();
-        self.check_desks();
+        self.check_app_states();
         self.check_deployments();
         self.check_roles();
     }
 
     fn check_roles(&self) {
-        let mut roles = Roles::default();
+        let mut roles = RoleRefCounts::default();
         let instances = self.state.instances.values().flat_map(|it| it.values());
         let instances = instances.flat_map(|it| it.roles()).flatten();
-        let apps = self.desks.values().filter_map(|it| it.app.as_ref());
+        let apps = self.app_states.values().filter_map(|it| it.app.as_ref());
         let apps = apps.map(|it| it.role.as_str());
-        let others = self.leftovers.roles().chain([self.settings.role.as_str()]);
+        let others = self
+            .orphaned_reservations
+            .roles()
+            .chain([self.settings.role.as_str()]);
         for role in instances.chain(apps).chain(others) {
             roles.add(role);
         }
         assert_eq!(self.roles, roles, "what is of a role is counted wrongly");
-        let (known, told) = (self.roles.names(), self.appetite.roles());
-        assert!(known.eq(told), "the masters are told of other roles");
+        let (counted, subscribed) = (self.roles.names(), self.offer_demand.roles());
+        assert!(
+            counted.eq(subscribed),
+            "the masters are told of other roles"
+        );
     }
 
     fn check_instances(&self) {
@@ -39,70 +45,72 @@ impl Services {
                 "{app} has an empty list of instances"
             );
             assert!(
-                self.desks.contains_key(app),
+                self.app_states.contains_key(app),
                 "nobody looks after instances of {app}"
             );
-            for (uuid, it) in instances {
-                assert_eq!((&it.id.app, it.id.uuid), (app, *uuid));
+            for (uuid, instance) in instances {
+                assert_eq!((&instance.id.app, instance.id.uuid), (app, *uuid));
                 assert!(
-                    it.goal != Goal::Decommissioned || it.condition.has_task(),
+                    instance.goal != Goal::Decommissioned || instance.condition.has_task(),
                     "{} is still known, and has nothing any more",
-                    it.id
+                    instance.id
                 );
-                let is_to_end = it.goal != Goal::Running || it.is_ending;
-                let can_end = it.condition.has_task() && !it.condition.is_lost();
+                let should_stop = instance.goal != Goal::Running || instance.is_restarting;
+                let is_killable =
+                    instance.condition.has_task() && !instance.condition.is_unreachable();
                 assert_eq!(
-                    self.kills.contains(&it.task_id()),
-                    is_to_end && can_end,
-                    "{it:?} and what is killed do not agree"
+                    self.kills.contains(&instance.task_id()),
+                    should_stop && is_killable,
+                    "{instance:?} and what is killed do not agree"
                 );
                 assert!(
-                    !it.condition.has_task() || it.place.is_some() && it.incarnation > 0,
-                    "{it:?} has a task that was never launched"
+                    !instance.condition.has_task()
+                        || instance.location.is_some() && instance.incarnation > 0,
+                    "{instance:?} has a task that was never launched"
                 );
             }
         }
     }
 
-    fn check_desks(&self) {
-        for (id, desk) in &self.desks {
+    fn check_app_states(&self) {
+        for (id, app_state) in &self.app_states {
             let instances = self.state.instances.get(id);
             let instances = instances.into_iter().flat_map(|it| it.values());
-            let mut counted = Desk::new(None, Duty::Stop, &self.settings);
-            let (app, duty) = (desk.app.clone(), desk.duty);
-            counted.set(app, duty, &self.settings, instances.map(|it| &**it));
+            let mut rebuilt = AppState::new(None, AppTarget::Stop, &self.settings);
+            let (app, target) = (app_state.app.clone(), app_state.target);
+            rebuilt.set_target(app, target, &self.settings, instances.map(|it| &**it));
             assert_eq!(
-                format!("{:?}", desk.roster),
-                format!("{:?}", counted.roster),
+                format!("{:?}", app_state.instance_index),
+                format!("{:?}", rebuilt.instance_index),
                 "instances of {id} are counted wrongly"
             );
-            let is_wanted = self.state.apps.contains_key(id);
+            let is_defined = self.state.apps.contains_key(id);
             assert!(
-                is_wanted || !desk.is_idle() || self.due.contains(id),
+                is_defined || !app_state.is_idle() || self.dirty_apps.contains(id),
                 "{id} is still looked after, and nothing is left of it"
             );
-            let count = self.queue.get(id).map_or(0, |it| it.count);
-            if !self.due.contains(id) {
+            let count = self.queued_apps.get(id).map_or(0, |it| it.count);
+            if !self.dirty_apps.contains(id) {
                 assert_eq!(
                     count,
-                    desk.roster.waiting(),
+                    app_state.instance_index.waiting_count(),
                     "what {id} waits for is shown wrongly"
                 );
             }
         }
         for id in self.state.apps.keys() {
-            assert!(self.desks.contains_key(id), "nobody looks after {id}");
+            assert!(self.app_states.contains_key(id), "nobody looks after {id}");
         }
     }
 
     /// Each deployment does something, or waits for something that can be named.
     fn check_deployments(&self) {
         for (id, deployment) in &self.state.deployments {
-            for app in deployment.affected() {
-                let desk = self.desks.get(app);
+            for app in deployment.affected_apps() {
+                let app_state = self.app_states.get(app);
                 let key = (deployment.version, *id);
                 assert!(
-                    desk.is_some_and(|it| it.deployments.contains(&key)),
+                    app_state.is_some_and(|it| it.deployments.contains(&key)),
                     "{app} does not know of {id}"
                 );
             }
@@ -114,28 +122,33 @@ impl Services {
                 );
                 continue;
             }
-            let Some(pending) = self.pending.get(id) else {
+            let Some(progress) = self.deployment_progress.get(id) else {
                 panic!("nobody goes on with {id}");
             };
             assert!(
-                !pending.apps.is_empty() || self.ready.contains(id),
+                !progress.remaining_apps.is_empty() || self.completed_steps.contains(id),
                 "{id} waits for nothing"
             );
-            for app in &pending.apps {
-                let errand = self.desks.get(app).and_then(|it| it.errand.as_ref());
+            for app in &progress.remaining_apps {
+                let active_action = self
+                    .app_states
+                    .get(app)
+                    .and_then(|it| it.active_action.as_ref());
                 assert!(
-                    errand.is_some_and(|it| it.deployment == *id),
+                    active_action.is_some_and(|it| it.deployment == *id),
                     "{app} does nothing for {id}"
                 );
             }
         }
-        let under_way = self.state.deployments.values().map(|it| it.version);
-        let all: BTreeSet<_> = under_way.chain(self.settled.iter().copied()).collect();
+        let active_versions = self.state.deployments.values().map(|it| it.version);
+        let all: BTreeSet<_> = active_versions
+            .chain(self.prunable_versions.iter().copied())
+            .collect();
         let changes = self.state.history.changes.keys().copied();
         assert!(all.into_iter().eq(changes), "changes are not looked after");
         let known: BTreeSet<_> = self.state.deployments.keys().collect();
         assert!(
-            self.pending.keys().all(|it| known.contains(it)),
+            self.deployment_progress.keys().all(|it| known.contains(it)),
             "a deployment is over and pending"
         );
     }

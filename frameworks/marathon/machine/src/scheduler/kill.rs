@@ -1,42 +1,42 @@
 //! Instances that somebody ends by name.
 
-use super::{Services, commands::Manner};
+use super::{MarathonScheduler, commands::DeployOptions};
 use crate::{
-    Ask, Instance, Reply,
+    CommandReply, Instance, MarathonCommand,
     instance::{Goal, InstanceId},
 };
 use std::sync::Arc;
 
-impl Services {
+impl MarathonScheduler {
     /// Ends instances; others follow, with the same volumes unless these are given back.
-    pub(super) fn end_by_name(&mut self, ids: &[InstanceId], wipe: bool) -> Reply {
-        let known = self.known(ids);
-        for instance in &known {
+    pub(super) fn kill_instances(&mut self, ids: &[InstanceId], wipe: bool) -> CommandReply {
+        let instances = self.find_instances(ids);
+        for instance in &instances {
             match wipe {
                 true => self.set_goal(&instance.id, Goal::Decommissioned),
-                false => self.restart(&instance.id),
+                false => self.restart_instance(&instance.id),
             }
         }
-        Reply::Kills(known)
+        CommandReply::Killed(instances)
     }
 
     /// Ends instances, and there are fewer afterwards, which is a deployment.
-    pub(super) fn end_and_scale(
+    pub(super) fn kill_and_scale(
         &mut self,
         ids: &[InstanceId],
-        ask: &Ask,
-        manner: Manner<'_>,
-    ) -> Reply {
-        let known = self.known(ids);
-        let reply = self.define(ask, manner);
-        if let Reply::Deploys { .. } = reply {
-            known.iter().for_each(|it| self.retire(&it.id));
+        command: &MarathonCommand,
+        options: DeployOptions<'_>,
+    ) -> CommandReply {
+        let instances = self.find_instances(ids);
+        let reply = self.apply_definition_change(command, options);
+        if let CommandReply::DeploymentStarted { .. } = reply {
+            instances.iter().for_each(|it| self.retire_instance(&it.id));
         }
         reply
     }
 
-    fn known(&self, ids: &[InstanceId]) -> Vec<Arc<Instance>> {
-        let known = ids.iter().filter_map(|it| self.instance(it));
-        known.cloned().collect()
+    fn find_instances(&self, ids: &[InstanceId]) -> Vec<Arc<Instance>> {
+        let instances = ids.iter().filter_map(|it| self.instance(it));
+        instances.cloned().collect()
     }
 }

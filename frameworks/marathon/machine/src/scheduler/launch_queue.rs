@@ -1,22 +1,22 @@
 //! Who wants offers: roles, as long as something of theirs waits for one.
 
-use super::Services;
+use super::MarathonScheduler;
 use crate::{Instance, InstanceId, PathId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What waits for offers, by role.
 #[derive(Debug, Default)]
-pub(super) struct Hunger(BTreeMap<String, BTreeSet<Want>>);
+pub(super) struct LaunchQueue(BTreeMap<String, BTreeSet<OfferWaiter>>);
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Want {
+pub(super) enum OfferWaiter {
     /// Instances of an app are to be launched.
     Launch(PathId),
     /// What was reserved for an instance is to be given back.
     Release(InstanceId),
 }
 
-impl Hunger {
+impl LaunchQueue {
     /// Those of which something waits.
     pub fn roles(&self) -> impl Iterator<Item = &String> {
         self.0.keys()
@@ -24,24 +24,24 @@ impl Hunger {
 
     /// Apps of a role with instances that could be launched.
     pub fn apps(&self, role: &str) -> Vec<PathId> {
-        let wants = self.0.get(role).into_iter().flatten();
-        let apps = wants.filter_map(|it| match it {
-            Want::Launch(app) => Some(app.clone()),
-            Want::Release(_) => None,
+        let waiters = self.0.get(role).into_iter().flatten();
+        let apps = waiters.filter_map(|it| match it {
+            OfferWaiter::Launch(app) => Some(app.clone()),
+            OfferWaiter::Release(_) => None,
         });
         apps.collect()
     }
 
-    pub fn insert(&mut self, role: &str, want: Want) {
-        self.0.entry(role.to_owned()).or_default().insert(want);
+    pub fn insert(&mut self, role: &str, waiter: OfferWaiter) {
+        self.0.entry(role.to_owned()).or_default().insert(waiter);
     }
 
     /// Answers whether nobody of this role wants anything any more.
-    pub fn remove(&mut self, role: &str, want: &Want) -> bool {
-        let Some(wants) = self.0.get_mut(role) else {
+    pub fn remove(&mut self, role: &str, waiter: &OfferWaiter) -> bool {
+        let Some(waiters) = self.0.get_mut(role) else {
             return false;
         };
-        let was_last = wants.remove(want) && wants.is_empty();
+        let was_last = waiters.remove(waiter) && waiters.is_empty();
         if was_last {
             self.0.remove(role);
         }
@@ -49,47 +49,48 @@ impl Hunger {
     }
 }
 
-impl Services {
+impl MarathonScheduler {
     /// Offers are wanted for an app as long as one of its instances could be launched.
-    pub(super) fn crave(&mut self, id: &PathId) {
-        let now = self.now.at;
-        let Some(desk) = self.desks.get_mut(id) else {
+    pub(super) fn update_offer_demand(&mut self, id: &PathId) {
+        let now = self.now.monotonic;
+        let Some(app_state) = self.app_states.get_mut(id) else {
             return;
         };
-        let waits = desk.roster.waiting() > 0 || desk.is_daemon();
-        let role = desk.app.as_ref().map(|it| it.role.clone());
-        let role = role.filter(|_| waits && desk.can_launch(now));
-        let craving = role.map(|it| (it, desk.arrivals));
-        let before = std::mem::replace(&mut desk.craving, craving.clone());
-        if before == craving {
+        let is_waiting = app_state.instance_index.waiting_count() > 0 || app_state.is_daemon();
+        let role = app_state.app.as_ref().map(|it| it.role.clone());
+        let role = role.filter(|_| is_waiting && app_state.can_launch(now));
+        let request = role.map(|it| (it, app_state.waiting_generation));
+        let previous = std::mem::replace(&mut app_state.offer_request, request.clone());
+        if previous == request {
             return;
         }
-        let want = Want::Launch(id.clone());
-        if let Some((role, _)) = &craving {
-            self.hunger.insert(role, want.clone());
-            self.appetite.want(role, now);
+        let waiter = OfferWaiter::Launch(id.clone());
+        if let Some((role, _)) = &request {
+            self.launch_queue.insert(role, waiter.clone());
+            self.offer_demand.request_offers(role, now);
         }
-        let role = craving.map(|(role, _)| role);
-        let former = before
+        let role = request.map(|(role, _)| role);
+        let previous_role = previous
             .map(|(role, _)| role)
             .filter(|it| role.as_ref() != Some(it));
-        if let Some(former) = former
-            && self.hunger.remove(&former, &want)
+        if let Some(previous_role) = previous_role
+            && self.launch_queue.remove(&previous_role, &waiter)
         {
-            self.appetite.enough(&former, now);
+            self.offer_demand
+                .stop_requesting_offers(&previous_role, now);
         }
     }
 
     /// What an instance leaves may be what others of its app wait for.
-    pub(super) fn make_room(&mut self, instance: &Instance) {
-        let Some(desk) = self.desks.get(&instance.id.app) else {
+    pub(super) fn revive_for_constrained_app(&mut self, instance: &Instance) {
+        let Some(app_state) = self.app_states.get(&instance.id.app) else {
             return;
         };
-        if let Some((role, _)) = &desk.craving
-            && desk.app.as_ref().is_some_and(|it| it.role == *role)
+        if let Some((role, _)) = &app_state.offer_request
+            && app_state.app.as_ref().is_some_and(|it| it.role == *role)
             && !instance.app.constraints.is_empty()
         {
-            self.appetite.want(role, self.now.at);
+            self.offer_demand.request_offers(role, self.now.monotonic);
         }
     }
 }

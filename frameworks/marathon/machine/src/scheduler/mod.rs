@@ -20,204 +20,220 @@
 //! | `check`, `capacity` | what must always hold |
 //! | `ledger`, `rows`, `birth` | the only ways to change what is stored |
 
-mod commands;
-mod recovery;
-mod cancel;
-pub mod upgrade_invariants;
-mod invariants;
-mod reservations;
-mod deploy;
 mod app_state;
+mod cancel;
+mod commands;
+mod deploy;
 mod health;
 mod history;
-mod launch_queue;
 mod ids;
+mod instance_index;
+mod invariants;
 mod kill;
-mod store;
-mod orphaned_reservations;
-mod unreachable;
-mod offers;
 mod launch_backoff;
+mod launch_queue;
+mod offers;
+mod orphaned_reservations;
+mod placement;
 mod plan;
-mod task_reconciliation;
+mod reconcile_instances;
+mod records;
+mod recovery;
+mod reservations;
 mod roles;
 mod rollout;
-mod instance_index;
-mod records;
-mod placement;
 mod statuses;
-mod reconcile_instances;
+mod store;
+mod task_reconciliation;
 mod timers;
+mod unreachable;
+pub mod upgrade_invariants;
 
 use crate::{
-    Ask, DeploymentId, Instance, Note, PathId, Reply, Settings, State, Version,
-    command::Confidential,
-    event::Event,
-    state::{Queued, View},
+    CommandReply, DeploymentId, Instance, MarathonCommand, PathId, Settings, State,
+    TimestampedEvent, Version,
+    command::SecretValue,
+    event::MarathonEvent,
+    state::{LaunchQueueEntry, SchedulerView},
 };
-use app_state::Desk;
-use ids::Ids;
+use app_state::AppState;
+use ids::UuidGenerator;
 use imbl::OrdMap;
-use store::Touched;
 use std::{
     collections::{BTreeMap, BTreeSet},
     mem,
     sync::Arc,
 };
+use store::PendingChanges;
 use tepui_driver_machine::{
-    Input, Moment, Output, Room, Row, Scheduler, offer_demand::Appetite, kill_queue::Kills,
-    scheduler::BadRow,
+    Now, Scheduler, SchedulerInput, SchedulerOutput, StorageQuota, StoredRecord,
+    kill_queue::KillQueue, offer_demand::OfferDemand, scheduler::InvalidRecord,
 };
 use tepui_model::{time::Instant, wire};
-use timers::Timers;
+use timers::TimerQueue;
 
 /// So many instances are made, ended or launched in one step. What is left follows at once, in the next
 /// one: steps are stored as a whole, and have to fit.
-const EFFORT: u32 = 1000;
+const MAX_OPERATIONS_PER_STEP: u32 = 1000;
 
 /// From so many of a hundred bytes of the quota on nobody gets another task.
-const AGAIN: u64 = 98;
+const RELAUNCH_QUOTA_PERCENT: u64 = 98;
 
 /// So many tasks are being ended at a time.
-const KILLS: usize = 1000;
+const MAX_CONCURRENT_KILLS: usize = 1000;
 
 /// Decides for all services. See the module.
-pub struct Services {
+pub struct MarathonScheduler {
     settings: Settings,
     state: State,
     /// For each app that is there, or has instances or a deployment.
-    desks: BTreeMap<PathId, Desk>,
+    app_states: BTreeMap<PathId, AppState>,
     /// Where something may have to be done: looked at before the step ends.
-    due: BTreeSet<PathId>,
+    dirty_apps: BTreeSet<PathId>,
     /// Apps that a deployment's present step still waits for.
-    pending: BTreeMap<DeploymentId, deploy::Pending>,
+    deployment_progress: BTreeMap<DeploymentId, deploy::RunningDeployment>,
     /// Deployments whose present step is done.
-    ready: BTreeSet<DeploymentId>,
-    queue: OrdMap<PathId, Arc<Queued>>,
-    secrets: OrdMap<String, Confidential>,
+    completed_steps: BTreeSet<DeploymentId>,
+    queued_apps: OrdMap<PathId, Arc<LaunchQueueEntry>>,
+    secrets: OrdMap<String, SecretValue>,
     /// Instances that are gone, and what is reserved for them is still to be given back.
-    leftovers: orphaned_reservations::Leftovers,
-    session: task_reconciliation::Session,
-    kills: Kills,
-    appetite: Appetite,
-    hunger: launch_queue::Hunger,
-    roles: roles::Roles,
+    orphaned_reservations: orphaned_reservations::OrphanedReservations,
+    session: task_reconciliation::MasterSubscription,
+    kills: KillQueue,
+    offer_demand: OfferDemand,
+    launch_queue: launch_queue::LaunchQueue,
+    roles: roles::RoleRefCounts,
     /// Versions of the root group that no deployment leads to any more: they may be forgotten.
-    settled: BTreeSet<Version>,
-    timers: Timers,
-    ids: Ids,
-    room: Room,
+    prunable_versions: BTreeSet<Version>,
+    timers: TimerQueue,
+    ids: UuidGenerator,
+    storage_quota: StorageQuota,
     /// There was no room for what comes of a launch: offers are asked for again when there is.
-    is_held: bool,
+    is_blocked_by_quota: bool,
     /// The time of the step under way.
-    now: Moment,
-    effort: u32,
-    touched: Touched,
-    out: Output<Reply, Note>,
+    now: Now,
+    work_budget: u32,
+    pending_changes: PendingChanges,
+    out: SchedulerOutput<CommandReply, TimestampedEvent>,
 }
 
-impl Scheduler for Services {
+impl Scheduler for MarathonScheduler {
     type Settings = Settings;
-    type Ask = Ask;
-    type Reply = Reply;
-    type Note = Note;
-    type View = View;
+    type Command = MarathonCommand;
+    type Reply = CommandReply;
+    type Event = TimestampedEvent;
+    type View = SchedulerView;
 
     const FORMAT_VERSION: u32 = 1;
 
-    fn birth(
+    fn recover(
         settings: Settings,
-        rows: Vec<Row>,
-        now: Moment,
+        records: Vec<StoredRecord>,
+        now: Now,
         seed: u64,
-    ) -> Result<Services, BadRow> {
-        recovery::services(settings, rows, now, seed)
+    ) -> Result<MarathonScheduler, InvalidRecord> {
+        recovery::recover(settings, records, now, seed)
     }
 
-    fn step(&mut self, now: Moment, input: Input<Ask>) -> Output<Reply, Note> {
+    fn step(
+        &mut self,
+        now: Now,
+        input: SchedulerInput<MarathonCommand>,
+    ) -> SchedulerOutput<CommandReply, TimestampedEvent> {
         self.now = now;
-        self.effort = EFFORT;
-        if self.has_room_again() {
-            self.is_held = false;
-            for role in self.hunger.roles() {
-                self.appetite.want(role, now.at);
+        self.work_budget = MAX_OPERATIONS_PER_STEP;
+        if self.is_quota_available_again() {
+            self.is_blocked_by_quota = false;
+            for role in self.launch_queue.roles() {
+                self.offer_demand.request_offers(role, now.monotonic);
             }
         }
-        let mut hands = Vec::new();
+        let mut open_offers = Vec::new();
         match input {
-            Input::Tick => {}
-            Input::Subscribed { framework, region } => self.subscribed(framework, region),
-            Input::Disconnected => self.disconnected(),
-            Input::Refused(reason) => self.appetite.refuse(&reason, now.at),
-            Input::Offers(offers) => hands = self.hands(offers),
+            SchedulerInput::Tick => {}
+            SchedulerInput::Subscribed {
+                framework_id,
+                region,
+            } => self.handle_subscribed(framework_id, region),
+            SchedulerInput::Disconnected => self.handle_disconnected(),
+            SchedulerInput::FrameworkRejected(reason) => {
+                self.offer_demand.handle_rejection(&reason, now.monotonic)
+            }
+            SchedulerInput::Offers(offers) => open_offers = self.open_offers(offers),
             // Offers are used or declined in the step in which they come.
-            Input::Rescind(_) => {}
-            Input::AgentLost(agent) => self.homes_lost(&agent.value),
-            Input::Status(status) => self.hear(&status),
-            Input::Ask(ticket, ask) => {
-                let reply = self.answer(&ask);
-                self.out.reply.push((ticket, reply));
+            SchedulerInput::Rescind(_) => {}
+            SchedulerInput::AgentLost(agent) => self.forget_vacated_agent(&agent.value),
+            SchedulerInput::StatusUpdate(status) => self.handle_status_update(&status),
+            SchedulerInput::Command(request_id, command) => {
+                let reply = self.handle_command(&command);
+                self.out.replies.push((request_id, reply));
             }
         }
-        self.ring();
-        self.settle();
-        if !hands.is_empty() {
-            self.serve(hands);
-            self.settle();
+        self.fire_timers();
+        self.reconcile_dirty_apps();
+        if !open_offers.is_empty() {
+            self.match_offers(open_offers);
+            self.reconcile_dirty_apps();
         }
-        self.speak();
-        self.store();
+        self.emit_due_calls();
+        self.persist_changes();
         mem::take(&mut self.out)
     }
 
     fn next_deadline(&self) -> Option<Instant> {
-        if !self.due.is_empty() || !self.ready.is_empty() || self.has_room_again() {
-            return Some(self.now.at);
+        if !self.dirty_apps.is_empty()
+            || !self.completed_steps.is_empty()
+            || self.is_quota_available_again()
+        {
+            return Some(self.now.monotonic);
         }
-        let spoken = match self.session.is_open {
-            true => [self.kills.next_deadline(), self.appetite.next_deadline()],
+        let call_deadlines = match self.session.is_connected {
+            true => [
+                self.kills.next_deadline(),
+                self.offer_demand.next_deadline(),
+            ],
             false => [None, None],
         };
-        spoken
+        call_deadlines
             .into_iter()
-            .chain([self.timers.next()])
+            .chain([self.timers.next_deadline()])
             .flatten()
             .min()
     }
 
-    fn framework(&self) -> wire::FrameworkInfo {
+    fn framework_info(&self) -> wire::FrameworkInfo {
         let mut info = task_reconciliation::framework_info(&self.settings);
-        info.roles = self.appetite.told().cloned().collect();
+        info.roles = self.offer_demand.subscribed_roles().cloned().collect();
         info
     }
 
-    fn view(&self) -> View {
-        View {
+    fn view(&self) -> SchedulerView {
+        SchedulerView {
             state: self.state.clone(),
-            queue: self.queue.clone(),
-            offers: self.session.offers.clone(),
-            terms: self.terms(),
-            refused: self.appetite.refused().clone(),
-            obstacle: self.room.obstacle(0),
+            queue: self.queued_apps.clone(),
+            offers: self.session.last_offers.clone(),
+            match_context: self.match_context(),
+            rejected_roles: self.offer_demand.rejected_roles().clone(),
+            launch_blocker: self.storage_quota.launch_blocker(0),
             secrets: self.secrets.clone(),
-            framework_id: self.session.framework.clone(),
+            framework_id: self.session.framework_id.clone(),
         }
     }
 
-    fn room(&mut self) -> &mut Room {
-        &mut self.room
+    fn storage_quota(&mut self) -> &mut StorageQuota {
+        &mut self.storage_quota
     }
 }
 
-impl Services {
+impl MarathonScheduler {
     /// Looks at every app whose instances may not be as wanted, until all are, or enough is done for one
     /// step.
-    fn settle(&mut self) {
-        while self.effort > 0 {
-            if let Some(id) = self.ready.pop_first() {
-                self.advance(id);
-            } else if let Some(id) = self.due.pop_first() {
-                self.tend(&id);
+    fn reconcile_dirty_apps(&mut self) {
+        while self.work_budget > 0 {
+            if let Some(id) = self.completed_steps.pop_first() {
+                self.advance_deployment(id);
+            } else if let Some(id) = self.dirty_apps.pop_first() {
+                self.reconcile_app(&id);
             } else {
                 break;
             }
@@ -226,23 +242,29 @@ impl Services {
 
     /// Whether there is room for what comes of a launch. What ran before is to run again also when there is none for others:
     /// who had a task, and who replaces one of an app that no deployment works on.
-    fn has_room(&self, app: &PathId, instance: Option<&Instance>) -> bool {
-        let bytes = self.touched.bytes();
+    fn has_quota_for_launch(&self, app: &PathId, instance: Option<&Instance>) -> bool {
+        let bytes = self.pending_changes.bytes();
         let had_task = instance.is_some_and(|it| it.incarnation > 0);
-        let is_settled = || self.desks.get(app).is_some_and(|it| it.errand.is_none());
-        match had_task || is_settled() {
-            true => !self.room.would_be_beyond(AGAIN, bytes),
-            false => self.room.obstacle(bytes).is_none(),
+        let has_no_active_action = || {
+            self.app_states
+                .get(app)
+                .is_some_and(|it| it.active_action.is_none())
+        };
+        match had_task || has_no_active_action() {
+            true => !self
+                .storage_quota
+                .would_exceed_percent(RELAUNCH_QUOTA_PERCENT, bytes),
+            false => self.storage_quota.launch_blocker(bytes).is_none(),
         }
     }
 
-    fn has_room_again(&self) -> bool {
-        self.is_held && self.room.obstacle(0).is_none()
+    fn is_quota_available_again(&self) -> bool {
+        self.is_blocked_by_quota && self.storage_quota.launch_blocker(0).is_none()
     }
 
-    fn tell(&mut self, event: Event) {
-        self.out.tell.push(Note {
-            at: self.now.wall,
+    fn emit_event(&mut self, event: MarathonEvent) {
+        self.out.events.push(TimestampedEvent {
+            timestamp: self.now.wall,
             event,
         });
     }

@@ -1,261 +1,280 @@
 //! Offers: instances that wait are launched where there is room for them.
 
-use super::{Services, reservations};
+use super::{MarathonScheduler, reservations};
 use crate::{
     App, Instance, PathId, Version,
     definition::VersionInfo,
-    instance::{Condition, Health, Place, Reservation},
-    launch::{self, Launch},
+    instance::{Condition, HealthCheckState, Reservation, TaskLocation},
+    launch::{self, LaunchContext},
 };
 use prost::Message;
 use std::{sync::Arc, time::Duration};
 use tepui_driver_machine::{
     call,
-    offer_matching::{Claim, Demand, Placement, Room, Terms},
+    offer_matching::{
+        InstanceReservation, MatchContext, OfferMatch, OfferRemainder, ResourceRequirements,
+    },
 };
 use tepui_model::wire::{self, Filters, OfferId, offer::Operation};
 
 /// An offer in hand.
-pub(super) struct Hand {
-    pub room: Room,
+pub(super) struct OfferInUse {
+    pub remainder: OfferRemainder,
     /// What is to be done with it before the launches, in this order.
     pub operations: Vec<Operation>,
     /// Something that was reserved is given back.
-    pub gives_back: bool,
+    pub releases_reservation: bool,
     pub tasks: Vec<wire::TaskInfo>,
     /// Bytes of them.
-    pub length: usize,
+    pub task_bytes: usize,
 }
 
 /// Bytes of tasks that are launched with one offer, beyond the last one: masters take 64 MB, and less of what is made of many
 /// small parts.
-const LENGTH: usize = 4 << 20;
+const MAX_TASK_BYTES_PER_OFFER: usize = 4 << 20;
 
-impl Hand {
+impl OfferInUse {
     /// Whether it has as many tasks as it may have.
-    pub fn is_full(&self, most: usize) -> bool {
-        self.tasks.len() >= most || self.length >= LENGTH
+    pub fn is_full(&self, max_tasks: usize) -> bool {
+        self.tasks.len() >= max_tasks || self.task_bytes >= MAX_TASK_BYTES_PER_OFFER
     }
 }
 
-impl Services {
+impl MarathonScheduler {
     /// Offers that came, ready to be filled. Those of which nothing can be made are declined.
-    pub(super) fn hands(&mut self, offers: Vec<wire::Offer>) -> Vec<Hand> {
-        let terms = Terms {
-            seed: self.ids.draw(),
-            ..self.terms()
+    pub(super) fn open_offers(&mut self, offers: Vec<wire::Offer>) -> Vec<OfferInUse> {
+        let context = MatchContext {
+            seed: self.ids.next_random(),
+            ..self.match_context()
         };
-        let (mut hands, mut useless) = (Vec::with_capacity(offers.len()), Vec::new());
+        let (mut open, mut unusable) = (Vec::with_capacity(offers.len()), Vec::new());
         for offer in offers {
-            match Room::new(&offer, &terms) {
-                Ok(room) => hands.push(Hand {
-                    room,
+            match OfferRemainder::new(&offer, &context) {
+                Ok(remainder) => open.push(OfferInUse {
+                    remainder,
                     operations: Vec::new(),
-                    gives_back: false,
+                    releases_reservation: false,
                     tasks: Vec::new(),
-                    length: 0,
+                    task_bytes: 0,
                 }),
-                Err(_) => useless.push(offer.id.clone()),
+                Err(_) => unusable.push(offer.id.clone()),
             }
             let agent = &offer.agent_id.value;
-            if !self.session.agents.contains(agent) {
-                self.session.agents.insert(agent.clone());
+            if !self.session.offering_agents.contains(agent) {
+                self.session.offering_agents.insert(agent.clone());
             }
             // Readers are told why something waits.
-            if !self.queue.is_empty() {
-                self.session.see(&offer, self.now.wall);
+            if !self.queued_apps.is_empty() {
+                self.session.record_offer(&offer, self.now.wall);
             }
         }
-        self.decline(useless, self.appetite.filters());
-        hands
+        self.decline_offers(unusable, self.offer_demand.filters());
+        open
     }
 
     /// What decides about offers beside them.
-    pub(super) fn terms(&self) -> Terms {
-        Terms {
+    pub(super) fn match_context(&self) -> MatchContext {
+        MatchContext {
             now: self.now.wall,
-            draining: self.settings.draining,
+            draining_window: self.settings.draining_window,
             region: self.session.region.clone(),
             seed: 0,
         }
     }
 
-    fn decline(&mut self, offers: Vec<OfferId>, filters: Filters) {
+    fn decline_offers(&mut self, offers: Vec<OfferId>, filters: Filters) {
         if !offers.is_empty() {
-            self.out.call.push(call::decline(offers, Some(filters)));
+            self.out.calls.push(call::decline(offers, Some(filters)));
         }
     }
 
     /// Fills offers with what waits, and gives the rest back.
-    pub(super) fn serve(&mut self, mut hands: Vec<Hand>) {
-        for hand in &mut hands {
-            self.clear_out(hand);
-            self.return_home(hand);
+    pub(super) fn match_offers(&mut self, mut offers: Vec<OfferInUse>) {
+        for offer in &mut offers {
+            self.release_orphaned_reservations(offer);
+            self.launch_on_reservations(offer);
         }
         // When there was no time for all who wait, the rest is to come back at once. So is what was given
         // back by an agent: that it was is seen by what is offered then.
-        let has_more = self.seat(&mut hands);
-        let at_once = Filters {
+        let has_more = self.place_waiting_instances(&mut offers);
+        let no_filter = Filters {
             refuse_seconds: Some(Duration::ZERO.as_secs_f64()),
         };
-        let mut useless = Vec::new();
-        for mut hand in hands {
-            let filters = match has_more || hand.gives_back {
-                true => at_once,
-                false => self.appetite.filters(),
+        let mut unused = Vec::new();
+        for mut offer in offers {
+            let filters = match has_more || offer.releases_reservation {
+                true => no_filter,
+                false => self.offer_demand.filters(),
             };
-            if !hand.tasks.is_empty() {
-                hand.operations.push(call::launch(hand.tasks));
+            if !offer.tasks.is_empty() {
+                offer.operations.push(call::launch(offer.tasks));
             }
-            match hand.operations.is_empty() {
-                true => useless.push(hand.room.id),
+            match offer.operations.is_empty() {
+                true => unused.push(offer.remainder.id),
                 false => {
-                    let offers = vec![hand.room.id];
-                    let call = call::accept(offers, hand.operations, Some(filters));
-                    self.out.call.push(call);
+                    let offers = vec![offer.remainder.id];
+                    let call = call::accept(offers, offer.operations, Some(filters));
+                    self.out.calls.push(call);
                 }
             }
         }
-        self.decline(
-            useless,
+        self.decline_offers(
+            unused,
             if has_more {
-                at_once
+                no_filter
             } else {
-                self.appetite.filters()
+                self.offer_demand.filters()
             },
         );
-        if self.queue.is_empty() {
-            self.session.offers.clear();
+        if self.queued_apps.is_empty() {
+            self.session.last_offers.clear();
         }
-        self.is_held |= self.room.obstacle(self.touched.bytes()).is_some();
+        self.is_blocked_by_quota |= self
+            .storage_quota
+            .launch_blocker(self.pending_changes.bytes())
+            .is_some();
     }
 
     /// Launches instances where their volumes are.
-    fn return_home(&mut self, hand: &mut Hand) {
-        for owner in hand.room.owners() {
-            let instance = reservations::instance(&owner).and_then(|it| self.instance(&it));
-            let waits = |it: &&Arc<Instance>| {
-                it.is_waiting() && it.reservation.is_some() && self.has_room(&it.id.app, Some(it))
+    fn launch_on_reservations(&mut self, offer: &mut OfferInUse) {
+        for owner in offer.remainder.reservation_owners() {
+            let instance = reservations::owning_instance(&owner).and_then(|it| self.instance(&it));
+            let is_launchable = |it: &&Arc<Instance>| {
+                it.is_waiting()
+                    && it.reservation.is_some()
+                    && self.has_quota_for_launch(&it.id.app, Some(it))
             };
-            if hand.is_full(usize::MAX) {
+            if offer.is_full(usize::MAX) {
                 return;
             }
-            let Some(instance) = instance.filter(waits).cloned() else {
+            let Some(instance) = instance.filter(is_launchable).cloned() else {
                 continue;
             };
-            let Some((app, demand)) = self.demand(&instance.id.app) else {
+            let Some((app, requirements)) = self.launch_requirements(&instance.id.app) else {
                 continue;
             };
-            let claim = reservations::held(&self.settings, &app, &instance, owner);
-            let demand = with_claim(&demand, claim);
-            let Some(desk) = self.desks.get_mut(&instance.id.app) else {
+            let reservation =
+                reservations::existing_reservation(&self.settings, &app, &instance, owner);
+            let requirements = with_reservation(&requirements, reservation);
+            let Some(app_state) = self.app_states.get_mut(&instance.id.app) else {
                 continue;
             };
             // Its own place does not speak against it.
-            desk.remove(&instance);
-            let placed = hand.room.place(&demand, &desk.spread);
-            desk.add(&instance);
-            if let Ok(placement) = placed {
-                self.launch(hand, &app, &instance, placement, None);
+            app_state.remove_instance(&instance);
+            let matched = offer
+                .remainder
+                .place(&requirements, &app_state.constraint_tracker);
+            app_state.add_instance(&instance);
+            if let Ok(offer_match) = matched {
+                self.launch_instance(offer, &app, &instance, offer_match, None);
             }
         }
     }
 
     /// What an app needs, if it can launch something.
-    pub(super) fn demand(&self, id: &PathId) -> Option<(Arc<App>, Arc<Demand>)> {
-        let desk = self.desks.get(id).filter(|it| it.can_launch(self.now.at))?;
-        Some((desk.app.clone()?, desk.demand.clone()?))
+    pub(super) fn launch_requirements(
+        &self,
+        id: &PathId,
+    ) -> Option<(Arc<App>, Arc<ResourceRequirements>)> {
+        let app_state = self
+            .app_states
+            .get(id)
+            .filter(|it| it.can_launch(self.now.monotonic))?;
+        Some((app_state.app.clone()?, app_state.requirements.clone()?))
     }
 
     /// Makes the task of an instance that has its place. Answers whether it could be made.
-    pub(super) fn launch(
+    pub(super) fn launch_instance(
         &mut self,
-        hand: &mut Hand,
-        wanted: &Arc<App>,
+        offer: &mut OfferInUse,
+        target_app: &Arc<App>,
         instance: &Instance,
-        placement: Placement,
+        offer_match: OfferMatch,
         reservation: Option<Reservation>,
     ) -> bool {
         // One that was only scaled since runs what it ran.
-        let app = match is_same_task(&instance.app, wanted) {
+        let app = match is_same_task(&instance.app, target_app) {
             true => instance.app.clone(),
-            false => wanted.clone(),
+            false => target_app.clone(),
         };
-        let (incarnation, room) = (instance.incarnation + 1, &hand.room);
-        let task = launch::task(Launch {
+        let (incarnation, remainder) = (instance.incarnation + 1, &offer.remainder);
+        let task = launch::build_task_info(LaunchContext {
             app: &app,
-            task_id: instance.id.task(incarnation),
-            agent_id: room.agent_id.clone(),
-            hostname: &room.agent.hostname,
-            ports: &placement.ports,
-            resources: placement.resources,
-            enforces_role: self.enforced_role(&app.id),
+            task_id: instance.id.task_id(incarnation),
+            agent_id: remainder.agent_id.clone(),
+            hostname: &remainder.agent.hostname,
+            ports: &offer_match.ports,
+            resources: offer_match.resources,
+            enforces_role: self.enforces_group_role(&app.id),
             secrets: &self.secrets,
             settings: &self.settings,
         });
-        self.due.insert(app.id.clone());
+        self.dirty_apps.insert(app.id.clone());
         let task = match task {
             Ok(task) => task,
             Err(missing) => {
-                if let Some(desk) = self.desks.get_mut(&app.id) {
-                    desk.obstacle = Some(missing.to_string());
+                if let Some(app_state) = self.app_states.get_mut(&app.id) {
+                    app_state.launch_blocker = Some(missing.to_string());
                 }
                 return false;
             }
         };
-        let place = Place {
-            agent_id: room.agent_id.value.clone(),
-            agent: room.agent.clone(),
-            ports: launch::host_ports(&placement.ports),
+        let location = TaskLocation {
+            agent_id: remainder.agent_id.value.clone(),
+            agent: remainder.agent.clone(),
+            ports: launch::host_ports(&offer_match.ports),
         };
-        hand.operations.extend(placement.before);
-        hand.length += task.encoded_len();
-        hand.tasks.push(task);
+        offer.operations.extend(offer_match.operations);
+        offer.task_bytes += task.encoded_len();
+        offer.tasks.push(task);
         let now = self.now.wall;
         let reservation = reservation.map(Arc::new);
-        let launched = self.put(Instance {
+        let launched = self.put_instance(Instance {
             condition: Condition::Provisioned,
             since: now,
             incarnation,
-            place: Some(Arc::new(place)),
+            location: Some(Arc::new(location)),
             staged_at: Some(now),
             started_at: None,
             addresses: Vec::new(),
-            health: vec![Health::default(); app.health_checks.len()],
+            health: vec![HealthCheckState::default(); app.health_checks.len()],
             readiness: None,
             check: None,
             reservation: reservation.or_else(|| instance.reservation.clone()),
-            is_ending: false,
+            is_restarting: false,
             app,
             ..instance.clone()
         });
-        self.tell_of(&launched);
-        self.watch_launch(&launched.id, incarnation, now);
+        self.emit_instance_changed(&launched);
+        self.set_launch_timer(&launched.id, incarnation, now);
         true
     }
 
     /// Whether the group of the top level makes its name the role of all that is in it.
-    fn enforced_role(&self, id: &PathId) -> Option<bool> {
-        let top = id.segments().next()?;
-        let group = self.state.groups.get(&PathId::root().join(top))?;
+    fn enforces_group_role(&self, id: &PathId) -> Option<bool> {
+        let top_level = id.segments().next()?;
+        let group = self.state.groups.get(&PathId::root().join(top_level))?;
         group.enforce_role
     }
 }
 
-pub(super) fn with_claim(demand: &Demand, claim: Claim) -> Demand {
-    Demand {
-        claim: Some(claim),
-        ..demand.clone()
+pub(super) fn with_reservation(
+    requirements: &ResourceRequirements,
+    reservation: InstanceReservation,
+) -> ResourceRequirements {
+    ResourceRequirements {
+        reservation: Some(reservation),
+        ..requirements.clone()
     }
 }
 
 /// Whether nothing differs that a task would notice.
 fn is_same_task(a: &App, b: &App) -> bool {
-    let plain = |app: &App| App {
+    let normalize = |app: &App| App {
         instances: 0,
         version: Version::default(),
         version_info: VersionInfo::default(),
         ..app.clone()
     };
-    a.version == b.version || plain(a) == plain(b)
+    a.version == b.version || normalize(a) == normalize(b)
 }

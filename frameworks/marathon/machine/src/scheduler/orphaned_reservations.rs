@@ -1,6 +1,9 @@
 //! What was reserved for instances that are gone, until their agents have it back.
 
-use super::{Services, reservations, launch_queue::Want, offers::Hand, records::Released};
+use super::{
+    MarathonScheduler, launch_queue::OfferWaiter, offers::OfferInUse,
+    records::OrphanedReservationRecord, reservations,
+};
 use crate::{
     Instance,
     instance::{InstanceId, Reservation},
@@ -9,143 +12,162 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
-use tepui_driver_machine::{Timestamp, Write};
+use tepui_driver_machine::{RecordWrite, Timestamp};
 
 /// For so long offers are wanted for nothing else. Should it be seen later, it is given back, too.
-const PATIENCE: Duration = Duration::from_secs(7 * 86_400);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(7 * 86_400);
 
 /// What was never offered for so long, while nothing was heard of a task that has it, is not there: the
 /// call that was to make it was never heard.
-const DOUBT: Duration = Duration::from_secs(600);
+const MISSING_RESERVATION_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// By agent and role, as it is offered.
 #[derive(Debug, Default)]
-pub(super) struct Leftovers(BTreeMap<(String, String), BTreeMap<InstanceId, Leftover>>);
+pub(super) struct OrphanedReservations(
+    BTreeMap<(String, String), BTreeMap<InstanceId, OrphanedReservation>>,
+);
 
 #[derive(Debug)]
-struct Leftover {
-    released: Released,
+struct OrphanedReservation {
+    record: OrphanedReservationRecord,
     /// Since when nothing was heard of it.
-    quiet_since: Timestamp,
+    last_activity: Timestamp,
     /// It was offered, and given back. If it is not offered again, that was done.
-    was_seen: bool,
+    was_offered: bool,
 }
 
-impl Leftovers {
+impl OrphanedReservations {
     /// The role of each.
     pub fn roles(&self) -> impl Iterator<Item = &str> {
         let all = self.0.values().flat_map(|it| it.values());
-        all.map(|it| it.released.role.as_str())
+        all.map(|it| it.record.role.as_str())
     }
 }
 
-impl Services {
+impl MarathonScheduler {
     /// Nobody needs what was reserved for an instance: it is given back when its agent offers it.
-    pub(super) fn release(&mut self, instance: &Instance, reservation: &Reservation) {
-        let Some(place) = &instance.place else {
+    pub(super) fn schedule_release(&mut self, instance: &Instance, reservation: &Reservation) {
+        let Some(location) = &instance.location else {
             return;
         };
-        let released = Released {
-            agent: place.agent_id.clone(),
+        let record = OrphanedReservationRecord {
+            agent: location.agent_id.clone(),
             role: reservation.role.clone(),
             since: self.now.wall,
         };
-        self.out.write.push(Write::Put(released.row(&instance.id)));
-        self.want_back(instance.id.clone(), released);
+        self.out
+            .writes
+            .push(RecordWrite::Put(record.to_record(&instance.id)));
+        self.track_orphaned_reservation(instance.id.clone(), record);
     }
 
     /// Offers are wanted until something was given back.
-    pub(super) fn want_back(&mut self, id: InstanceId, released: Released) {
-        let role = &released.role;
-        self.join(role);
-        self.hunger.insert(role, Want::Release(id.clone()));
-        self.appetite.want(role, self.now.at);
-        let key = (released.agent.clone(), role.clone());
-        let leftover = Leftover {
-            released,
-            quiet_since: self.now.wall,
-            was_seen: false,
+    pub(super) fn track_orphaned_reservation(
+        &mut self,
+        id: InstanceId,
+        record: OrphanedReservationRecord,
+    ) {
+        let role = &record.role;
+        self.acquire_role(role);
+        self.launch_queue
+            .insert(role, OfferWaiter::Release(id.clone()));
+        self.offer_demand.request_offers(role, self.now.monotonic);
+        let key = (record.agent.clone(), role.clone());
+        let orphan = OrphanedReservation {
+            record,
+            last_activity: self.now.wall,
+            was_offered: false,
         };
-        self.leftovers
+        self.orphaned_reservations
             .0
             .entry(key)
             .or_default()
-            .insert(id, leftover);
+            .insert(id, orphan);
     }
 
     /// Gives back what an agent keeps for instances that are gone.
-    pub(super) fn clear_out(&mut self, hand: &mut Hand) {
-        let Some(framework) = self.session.framework.clone() else {
+    pub(super) fn release_orphaned_reservations(&mut self, offer: &mut OfferInUse) {
+        let Some(framework_id) = self.session.framework_id.clone() else {
             return;
         };
-        let mut here = BTreeSet::new();
-        let owners = hand.room.owners().into_iter();
-        for owner in owners.filter(|it| it.framework == framework) {
-            let id = reservations::instance(&owner);
-            let known = id.as_ref().and_then(|it| self.instance(it));
-            if known.is_none_or(|it| it.reservation.is_none()) {
-                hand.operations.extend(hand.room.release(&owner));
-                hand.gives_back = true;
-                here.extend(id);
+        let mut offered = BTreeSet::new();
+        let owners = offer.remainder.reservation_owners().into_iter();
+        for owner in owners.filter(|it| it.framework_id == framework_id) {
+            let id = reservations::owning_instance(&owner);
+            let instance = id.as_ref().and_then(|it| self.instance(it));
+            if instance.is_none_or(|it| it.reservation.is_none()) {
+                offer
+                    .operations
+                    .extend(offer.remainder.release_reservation(&owner));
+                offer.releases_reservation = true;
+                offered.extend(id);
             }
         }
-        let room = &hand.room;
-        let key = (room.agent_id.value.clone(), room.role.to_string());
-        let Some(leftovers) = self.leftovers.0.get_mut(&key) else {
+        let remainder = &offer.remainder;
+        let key = (remainder.agent_id.value.clone(), remainder.role.to_string());
+        let Some(orphans) = self.orphaned_reservations.0.get_mut(&key) else {
             return;
         };
-        let mut gone = Vec::new();
-        for (id, it) in leftovers {
-            it.was_seen |= here.contains(id);
-            let is_quiet = self.now.wall.since(it.quiet_since) > DOUBT;
-            if !here.contains(id) && (it.was_seen || is_quiet) {
-                gone.push(id.clone());
+        let mut finished = Vec::new();
+        for (id, entry) in orphans {
+            entry.was_offered |= offered.contains(id);
+            let has_timed_out =
+                self.now.wall.since(entry.last_activity) > MISSING_RESERVATION_TIMEOUT;
+            if !offered.contains(id) && (entry.was_offered || has_timed_out) {
+                finished.push(id.clone());
             }
         }
-        self.are_given_back(&key, gone);
+        self.remove_orphaned_reservations(&key, finished);
     }
 
     /// A task of an instance that is gone still has what was reserved for it.
-    pub(super) fn is_in_use(&mut self, id: &InstanceId, agent: &str) {
+    pub(super) fn mark_reservation_in_use(&mut self, id: &InstanceId, agent: &str) {
         let first = (agent.to_owned(), String::new());
-        let here = self.leftovers.0.range_mut(first..);
-        let here = here.take_while(|((it, _), _)| it == agent);
-        for leftover in here.filter_map(|(_, it)| it.get_mut(id)) {
-            leftover.quiet_since = self.now.wall;
+        let on_agent = self.orphaned_reservations.0.range_mut(first..);
+        let on_agent = on_agent.take_while(|((it, _), _)| it == agent);
+        for orphan in on_agent.filter_map(|(_, it)| it.get_mut(id)) {
+            orphan.last_activity = self.now.wall;
         }
     }
 
     /// Waits no more for agents that did not come back.
-    pub(super) fn give_up_leftovers(&mut self) {
+    pub(super) fn expire_orphaned_reservations(&mut self) {
         let now = self.now.wall;
-        let mut old = Vec::new();
-        for (key, leftovers) in &self.leftovers.0 {
-            let here = leftovers.iter();
-            let here = here.filter(|(_, it)| now.since(it.released.since) > PATIENCE);
-            let here: Vec<InstanceId> = here.map(|(id, _)| id.clone()).collect();
-            old.push((key.clone(), here));
+        let mut expired = Vec::new();
+        for (key, orphans) in &self.orphaned_reservations.0 {
+            let ids_on_agent = orphans.iter();
+            let ids_on_agent =
+                ids_on_agent.filter(|(_, it)| now.since(it.record.since) > RELEASE_TIMEOUT);
+            let ids_on_agent: Vec<InstanceId> = ids_on_agent.map(|(id, _)| id.clone()).collect();
+            expired.push((key.clone(), ids_on_agent));
         }
-        old.into_iter()
-            .for_each(|(key, ids)| self.are_given_back(&key, ids));
+        expired
+            .into_iter()
+            .for_each(|(key, ids)| self.remove_orphaned_reservations(&key, ids));
     }
 
     /// What was reserved for instances is not there any more.
-    fn are_given_back(&mut self, key: &(String, String), ids: Vec<InstanceId>) {
-        let Some(here) = self.leftovers.0.get_mut(key) else {
+    fn remove_orphaned_reservations(&mut self, key: &(String, String), ids: Vec<InstanceId>) {
+        let Some(orphans) = self.orphaned_reservations.0.get_mut(key) else {
             return;
         };
         for id in &ids {
-            here.remove(id);
+            orphans.remove(id);
         }
-        if here.is_empty() {
-            self.leftovers.0.remove(key);
+        if orphans.is_empty() {
+            self.orphaned_reservations.0.remove(key);
         }
         for id in ids {
-            self.out.write.push(Write::Remove(Released::name(&id)));
-            if self.hunger.remove(&key.1, &Want::Release(id)) {
-                self.appetite.enough(&key.1, self.now.at);
+            self.out
+                .writes
+                .push(RecordWrite::Remove(OrphanedReservationRecord::record_name(
+                    &id,
+                )));
+            if self.launch_queue.remove(&key.1, &OfferWaiter::Release(id)) {
+                self.offer_demand
+                    .stop_requesting_offers(&key.1, self.now.monotonic);
             }
-            self.leave(&key.1);
+            self.release_role(&key.1);
         }
     }
 }

@@ -6,8 +6,8 @@
 
 use crate::{
     App, PathId,
-    deployment::{Action, ActionKind, Step},
-    state::{Change, Changes, Tree},
+    deployment::{ActionKind, DeploymentAction, DeploymentStep},
+    state::{RootGroup, RootGroupChanges, ValueChange},
 };
 use std::{
     collections::{BTreeMap, HashMap},
@@ -15,31 +15,34 @@ use std::{
 };
 
 /// The steps that lead from what was to what is wanted; none where no instance notices.
-pub(super) fn steps(wanted: &Tree, changes: &Changes) -> Vec<Step> {
-    let (mut removed, mut made) = (Vec::new(), Vec::new());
-    let mut layers: BTreeMap<usize, Vec<Action>> = BTreeMap::new();
-    let mut depths = Depths::new(wanted);
+pub(super) fn plan_steps(target: &RootGroup, changes: &RootGroupChanges) -> Vec<DeploymentStep> {
+    let (mut removed, mut created) = (Vec::new(), Vec::new());
+    let mut layers: BTreeMap<usize, Vec<DeploymentAction>> = BTreeMap::new();
+    let mut depths = DependencyDepths::new(target);
     for (id, change) in &changes.apps {
-        let action = |kind| Action {
+        let action = |kind| DeploymentAction {
             kind,
             app: id.clone(),
         };
         match (&change.from, &change.to) {
             (Some(_), None) => removed.push(action(ActionKind::Stop)),
-            (None, Some(_)) => made.push(action(ActionKind::Start)),
+            (None, Some(_)) => created.push(action(ActionKind::Start)),
             _ => {}
         }
-        if let Some(kind) = lasting(change) {
-            layers.entry(depths.of(id)).or_default().push(action(kind));
+        if let Some(kind) = instance_action(change) {
+            layers
+                .entry(depths.depth_of(id))
+                .or_default()
+                .push(action(kind));
         }
     }
-    let steps = [removed, made].into_iter().chain(layers.into_values());
+    let steps = [removed, created].into_iter().chain(layers.into_values());
     let steps = steps.filter(|it| !it.is_empty());
-    steps.map(|actions| Step { actions }).collect()
+    steps.map(|actions| DeploymentStep { actions }).collect()
 }
 
 /// What is done to the instances of an app that is there afterwards.
-fn lasting(change: &Change<App>) -> Option<ActionKind> {
+fn instance_action(change: &ValueChange<App>) -> Option<ActionKind> {
     let to = change.to.as_ref()?;
     match &change.from {
         None => Some(ActionKind::Scale),
@@ -54,122 +57,129 @@ fn lasting(change: &Change<App>) -> Option<ActionKind> {
 }
 
 /// How long the longest chain of dependencies below each app and group is.
-struct Depths<'a> {
-    tree: &'a Tree,
+struct DependencyDepths<'a> {
+    tree: &'a RootGroup,
     /// `None`: its dependencies are being looked at.
-    known: HashMap<PathId, Option<usize>>,
+    depths: HashMap<PathId, Option<usize>>,
     /// What groups depend on is for all apps in them, and looked at once.
-    shared: HashMap<PathId, Shared<'a>>,
+    group_dependencies: HashMap<PathId, GroupDependencies<'a>>,
     /// Groups that depend on something whose depth was not known when its turn came.
-    waiting: HashMap<PathId, Vec<PathId>>,
+    waiting_groups: HashMap<PathId, Vec<PathId>>,
 }
 
 /// What a group depends on.
-struct Shared<'a> {
+struct GroupDependencies<'a> {
     /// Which of it no app has come to.
-    ahead: slice::Iter<'a, PathId>,
+    unvisited: slice::Iter<'a, PathId>,
     /// Of the rest, as far as that is known.
-    deepest: Option<usize>,
+    max_depth: Option<usize>,
 }
 
 /// An app or a group whose dependencies are being looked at.
-struct Open {
+struct SearchFrame {
     id: PathId,
-    below: vec::IntoIter<PathId>,
+    dependencies: vec::IntoIter<PathId>,
     /// The group above an app whose dependencies come after its own.
     group: Option<PathId>,
-    deepest: Option<usize>,
+    max_depth: Option<usize>,
 }
 
-impl<'a> Depths<'a> {
-    fn new(tree: &'a Tree) -> Depths<'a> {
-        Depths {
+impl<'a> DependencyDepths<'a> {
+    fn new(tree: &'a RootGroup) -> DependencyDepths<'a> {
+        DependencyDepths {
             tree,
-            known: HashMap::new(),
-            shared: HashMap::new(),
-            waiting: HashMap::new(),
+            depths: HashMap::new(),
+            group_dependencies: HashMap::new(),
+            waiting_groups: HashMap::new(),
         }
     }
 
     /// 0 for an app that depends on nothing.
-    fn of(&mut self, id: &PathId) -> usize {
-        if let Some(Some(known)) = self.known.get(id) {
-            return *known;
+    fn depth_of(&mut self, id: &PathId) -> usize {
+        if let Some(Some(depth)) = self.depths.get(id) {
+            return *depth;
         }
         // Without recursion: a chain may be as long as there are apps.
-        let mut open = vec![self.open(id)];
+        let mut stack = vec![self.enter(id)];
         let mut last = 0;
-        while let Some(it) = open.last_mut() {
-            if let Some(next) = it.below.next().or_else(|| self.next_of_groups(it)) {
-                match self.known.get(&next) {
-                    Some(Some(depth)) => it.deepest = it.deepest.max(Some(*depth)),
+        while let Some(frame) = stack.last_mut() {
+            if let Some(next) = frame
+                .dependencies
+                .next()
+                .or_else(|| self.next_group_dependency(frame))
+            {
+                match self.depths.get(&next) {
+                    Some(Some(depth)) => frame.max_depth = frame.max_depth.max(Some(*depth)),
                     // A cycle. Definitions have none; it is cut here.
                     Some(None) => {}
-                    None => open.push(self.open(&next)),
+                    None => stack.push(self.enter(&next)),
                 }
                 continue;
             }
-            let is_app = self.tree.apps.contains_key(&it.id);
-            last = it
-                .deepest
-                .map_or(0, |deepest| deepest + usize::from(is_app));
-            self.learn(&it.id, last);
-            open.pop();
-            if let Some(above) = open.last_mut() {
-                above.deepest = above.deepest.max(Some(last));
+            let is_app = self.tree.apps.contains_key(&frame.id);
+            last = frame
+                .max_depth
+                .map_or(0, |max_depth| max_depth + usize::from(is_app));
+            self.set_depth(&frame.id, last);
+            stack.pop();
+            if let Some(parent) = stack.last_mut() {
+                parent.max_depth = parent.max_depth.max(Some(last));
             }
         }
         last
     }
 
-    fn open(&mut self, id: &PathId) -> Open {
-        self.known.insert(id.clone(), None);
-        let (below, group) = match self.tree.apps.get(id) {
+    fn enter(&mut self, id: &PathId) -> SearchFrame {
+        self.depths.insert(id.clone(), None);
+        let (dependencies, group) = match self.tree.apps.get(id) {
             Some(app) => (app.dependencies.to_vec(), id.parent()),
             None => {
                 let apps = self.tree.apps_within(id);
                 (apps.map(|it| it.id.clone()).collect(), None)
             }
         };
-        Open {
+        SearchFrame {
             id: id.clone(),
-            below: below.into_iter(),
+            dependencies: dependencies.into_iter(),
             group,
-            deepest: None,
+            max_depth: None,
         }
     }
 
     /// What an app depends on since its groups do, if no app has come to it yet. What others have come to is in the
     /// depth of the group.
-    fn next_of_groups(&mut self, app: &mut Open) -> Option<PathId> {
-        while let Some(id) = &app.group {
+    fn next_group_dependency(&mut self, frame: &mut SearchFrame) -> Option<PathId> {
+        while let Some(id) = &frame.group {
             let group = self.tree.groups.get(id);
             if let Some(group) = group.filter(|it| !it.dependencies.is_empty()) {
-                let shared = self.shared.entry(id.clone()).or_insert_with(|| Shared {
-                    ahead: group.dependencies.iter(),
-                    deepest: None,
-                });
-                for next in shared.ahead.by_ref() {
-                    if let Some(Some(depth)) = self.known.get(next) {
-                        shared.deepest = shared.deepest.max(Some(*depth));
+                let inherited = self
+                    .group_dependencies
+                    .entry(id.clone())
+                    .or_insert_with(|| GroupDependencies {
+                        unvisited: group.dependencies.iter(),
+                        max_depth: None,
+                    });
+                for next in inherited.unvisited.by_ref() {
+                    if let Some(Some(depth)) = self.depths.get(next) {
+                        inherited.max_depth = inherited.max_depth.max(Some(*depth));
                         continue;
                     }
-                    let waiting = self.waiting.entry(next.clone()).or_default();
+                    let waiting = self.waiting_groups.entry(next.clone()).or_default();
                     waiting.push(id.clone());
                     return Some(next.clone());
                 }
-                app.deepest = app.deepest.max(shared.deepest);
+                frame.max_depth = frame.max_depth.max(inherited.max_depth);
             }
-            app.group = id.parent();
+            frame.group = id.parent();
         }
         None
     }
 
-    fn learn(&mut self, id: &PathId, depth: usize) {
-        self.known.insert(id.clone(), Some(depth));
-        for group in self.waiting.remove(id).into_iter().flatten() {
-            if let Some(shared) = self.shared.get_mut(&group) {
-                shared.deepest = shared.deepest.max(Some(depth));
+    fn set_depth(&mut self, id: &PathId, depth: usize) {
+        self.depths.insert(id.clone(), Some(depth));
+        for group in self.waiting_groups.remove(id).into_iter().flatten() {
+            if let Some(inherited) = self.group_dependencies.get_mut(&group) {
+                inherited.max_depth = inherited.max_depth.max(Some(depth));
             }
         }
     }
@@ -178,14 +188,16 @@ impl<'a> Depths<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{definition::from_row, state::Group};
+    use crate::{definition::from_record, state::Group};
     use std::sync::Arc;
 
     /// Groups, or apps where `is_app` says so, and what each depends on.
-    fn tree<'a>(places: impl IntoIterator<Item = (&'a str, bool, Vec<PathId>)>) -> Tree {
-        let app = from_row(br#"{"id": "/app", "cmd": "sleep 1"}"#).expect("an app");
-        let mut tree = Tree::default();
-        for (id, is_app, dependencies) in places {
+    fn build_tree<'a>(
+        entries: impl IntoIterator<Item = (&'a str, bool, Vec<PathId>)>,
+    ) -> RootGroup {
+        let app = from_record(br#"{"id": "/app", "cmd": "sleep 1"}"#).expect("an app");
+        let mut tree = RootGroup::default();
+        for (id, is_app, dependencies) in entries {
             let id = PathId::new(id);
             if is_app {
                 let app = App {
@@ -206,25 +218,25 @@ mod tests {
     }
 
     /// The apps of each step but the first, which makes them all.
-    fn layers(tree: &Tree) -> Vec<Vec<PathId>> {
-        let new = |app: &Arc<App>| Change {
+    fn step_layers(tree: &RootGroup) -> Vec<Vec<PathId>> {
+        let new = |app: &Arc<App>| ValueChange {
             from: None,
             to: Some(app.clone()),
         };
         let apps = tree.apps.iter().map(|(id, app)| (id.clone(), new(app)));
-        let changes = Changes {
+        let changes = RootGroupChanges {
             apps: apps.collect(),
-            ..Changes::default()
+            ..RootGroupChanges::default()
         };
-        let steps = steps(tree, &changes).into_iter().skip(1);
+        let steps = plan_steps(tree, &changes).into_iter().skip(1);
         let apps = steps.map(|it| it.actions.into_iter().map(|it| it.app).collect());
         apps.collect()
     }
 
     #[test]
-    fn apps_come_after_all_that_their_groups_depend_on() {
+    fn apps_deploy_after_their_groups_dependencies() {
         let paths = |paths: &[&str]| paths.iter().map(|it| PathId::new(it)).collect();
-        let tree = tree([
+        let tree = build_tree([
             ("/", false, vec![]),
             ("/db", false, vec![]),
             ("/db/one", true, vec![]),
@@ -243,21 +255,21 @@ mod tests {
             paths(&["/shop/cache"]),
             paths(&["/shop/web/front"]),
         ];
-        assert_eq!(layers(&tree), expected);
+        assert_eq!(step_layers(&tree), expected);
     }
 
     /// One by one, these would be ten thousand million dependencies.
     #[test]
-    fn a_large_group_may_depend_on_many() {
+    fn large_group_with_many_dependencies_is_planned_quickly() {
         let names = |group: &str| -> Vec<String> {
             let names = (0..100_000).map(|it| format!("{group}/{it}"));
             names.collect()
         };
-        let (first, then) = (names("/a"), names("/b"));
-        let apps = first.iter().chain(&then).map(|it| (&**it, true, vec![]));
+        let (first, second) = (names("/a"), names("/b"));
+        let apps = first.iter().chain(&second).map(|it| (&**it, true, vec![]));
         let dependencies = first.iter().map(|it| PathId::new(it)).collect();
-        let tree = tree(apps.chain([("/b", false, dependencies)]));
-        let layers: Vec<usize> = layers(&tree).iter().map(Vec::len).collect();
+        let tree = build_tree(apps.chain([("/b", false, dependencies)]));
+        let layers: Vec<usize> = step_layers(&tree).iter().map(Vec::len).collect();
         assert_eq!(layers, [100_000, 100_000]);
     }
 }

@@ -1,174 +1,193 @@
 //! A new leadership: everything is made from the rows again.
 
 use super::{
-    Services,
-    app_state::{Desk, Duty},
-    ids::Ids,
-    store::Touched,
-    records::{self, bad, read},
-    timers::{Timer, Timers},
+    MarathonScheduler,
+    app_state::{AppState, AppTarget},
+    ids::UuidGenerator,
+    records::{self, invalid_record, parse_record},
+    store::PendingChanges,
+    timers::{SchedulerTimer, TimerQueue},
 };
 use crate::{
     App, Deployment, DeploymentId, Instance, PathId, Settings, State, Version,
-    command::Confidential,
+    command::SecretValue,
+    instance::{Goal, InstanceId, TaskFailure},
+    state::{Group, RootGroupChanges, ValueChange},
     update::ServicePorts,
-    instance::{Failure, Goal, InstanceId},
-    state::{Change, Changes, Group},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
-use tepui_driver_machine::{BadRow, Moment, Output, Room, Row, offer_demand::Appetite, kill_queue::Kills};
+use tepui_driver_machine::{
+    InvalidRecord, Now, SchedulerOutput, StorageQuota, StoredRecord, kill_queue::KillQueue,
+    offer_demand::OfferDemand,
+};
 
 /// Rows by their kind.
 #[derive(Default)]
-struct Sorted {
-    definitions: Vec<Row>,
-    apps: Vec<Row>,
-    groups: Vec<Row>,
-    changes: Vec<Row>,
-    instances: Vec<Row>,
-    deployments: Vec<Row>,
-    progress: BTreeMap<String, Row>,
-    failures: Vec<Row>,
-    released: Vec<Row>,
-    secrets: Vec<Row>,
+struct RecordsByKind {
+    definitions: Vec<StoredRecord>,
+    apps: Vec<StoredRecord>,
+    groups: Vec<StoredRecord>,
+    changes: Vec<StoredRecord>,
+    instances: Vec<StoredRecord>,
+    deployments: Vec<StoredRecord>,
+    progress: BTreeMap<String, StoredRecord>,
+    failures: Vec<StoredRecord>,
+    released: Vec<StoredRecord>,
+    secrets: Vec<StoredRecord>,
 }
 
-impl Sorted {
-    fn new(rows: Vec<Row>) -> Result<Sorted, BadRow> {
-        let mut sorted = Sorted::default();
-        for row in rows {
-            let kind = row.name.split_once('/').map_or("", |(kind, _)| kind);
+impl RecordsByKind {
+    fn new(records: Vec<StoredRecord>) -> Result<RecordsByKind, InvalidRecord> {
+        let mut by_kind = RecordsByKind::default();
+        for record in records {
+            let kind = record.name.split_once('/').map_or("", |(kind, _)| kind);
             match kind {
-                "definitions" => sorted.definitions.push(row),
-                "apps" => sorted.apps.push(row),
-                "groups" => sorted.groups.push(row),
-                "changes" => sorted.changes.push(row),
-                "instances" => sorted.instances.push(row),
-                "deployments" => sorted.deployments.push(row),
-                "progress" => drop(sorted.progress.insert(after(&row, records::PROGRESS), row)),
-                "failures" => sorted.failures.push(row),
-                "released" => sorted.released.push(row),
-                "secrets" => sorted.secrets.push(row),
-                _ => return Err(bad(&row, "this version knows no such rows")),
+                "definitions" => by_kind.definitions.push(record),
+                "apps" => by_kind.apps.push(record),
+                "groups" => by_kind.groups.push(record),
+                "changes" => by_kind.changes.push(record),
+                "instances" => by_kind.instances.push(record),
+                "deployments" => by_kind.deployments.push(record),
+                "progress" => drop(
+                    by_kind
+                        .progress
+                        .insert(name_suffix(&record, records::PROGRESS), record),
+                ),
+                "failures" => by_kind.failures.push(record),
+                "released" => by_kind.released.push(record),
+                "secrets" => by_kind.secrets.push(record),
+                _ => return Err(invalid_record(&record, "this version knows no such rows")),
             }
         }
-        Ok(sorted)
+        Ok(by_kind)
     }
 }
 
-fn after(row: &Row, kind: &str) -> String {
-    row.name[kind.len()..].to_owned()
+fn name_suffix(record: &StoredRecord, prefix: &str) -> String {
+    record.name[prefix.len()..].to_owned()
 }
 
-pub(super) fn services(
+pub(super) fn recover(
     settings: Settings,
-    rows: Vec<Row>,
-    now: Moment,
+    records: Vec<StoredRecord>,
+    now: Now,
     seed: u64,
-) -> Result<Services, BadRow> {
-    let room = Room::new(settings.state_quota, &rows);
-    let sorted = Sorted::new(rows)?;
+) -> Result<MarathonScheduler, InvalidRecord> {
+    let storage_quota = StorageQuota::new(settings.state_quota, &records);
+    let by_kind = RecordsByKind::new(records)?;
     let mut state = State::default();
-    definitions(&mut state, &sorted)?;
-    changes(&mut state, &sorted.changes)?;
-    groups(&mut state, &sorted.groups)?;
-    state.ports = ServicePorts::of(state.apps.values());
-    instances(&mut state, &sorted.instances)?;
-    deployments(&mut state, &sorted)?;
-    for row in &sorted.failures {
-        let failure: Failure = read::<records::FailureRow>(row)?.into();
-        let id = PathId::new(&after(row, records::FAILURES));
+    load_definitions(&mut state, &by_kind)?;
+    load_changes(&mut state, &by_kind.changes)?;
+    load_groups(&mut state, &by_kind.groups)?;
+    state.ports = ServicePorts::from_apps(state.apps.values());
+    load_instances(&mut state, &by_kind.instances)?;
+    load_deployments(&mut state, &by_kind)?;
+    for record in &by_kind.failures {
+        let failure: TaskFailure = parse_record::<records::FailureRecord>(record)?.into();
+        let id = PathId::new(&name_suffix(record, records::FAILURES));
         state.failures.insert(id, Arc::new(failure));
     }
-    let under_way: BTreeSet<Version> = state.deployments.values().map(|it| it.version).collect();
+    let active_versions: BTreeSet<Version> =
+        state.deployments.values().map(|it| it.version).collect();
     let changes = state.history.changes.keys().copied();
-    let settled = changes.filter(|it| !under_way.contains(it)).collect();
-    let secrets = sorted.secrets.iter();
-    let secrets = secrets.map(|it| (after(it, records::SECRETS), Confidential(it.value.clone())));
-    let (repeat, refusal) = (settings.revive_interval, settings.decline_duration);
-    let mut services = Services {
-        appetite: Appetite::new(repeat, refusal),
-        kills: Kills::new(super::KILLS, settings.kill_retry),
+    let prunable_versions = changes.filter(|it| !active_versions.contains(it)).collect();
+    let secrets = by_kind.secrets.iter();
+    let secrets = secrets.map(|it| {
+        (
+            name_suffix(it, records::SECRETS),
+            SecretValue(it.value.clone()),
+        )
+    });
+    let (revive_interval, decline_duration) = (settings.revive_interval, settings.decline_duration);
+    let mut scheduler = MarathonScheduler {
+        offer_demand: OfferDemand::new(revive_interval, decline_duration),
+        kills: KillQueue::new(super::MAX_CONCURRENT_KILLS, settings.kill_retry_timeout),
         secrets: secrets.collect(),
         settings,
         state,
-        desks: BTreeMap::new(),
-        due: BTreeSet::new(),
-        pending: BTreeMap::new(),
-        ready: BTreeSet::new(),
-        queue: imbl::OrdMap::new(),
-        leftovers: super::orphaned_reservations::Leftovers::default(),
-        session: super::task_reconciliation::Session::default(),
-        hunger: super::launch_queue::Hunger::default(),
-        roles: super::roles::Roles::default(),
-        settled,
-        timers: Timers::default(),
-        ids: Ids::new(seed),
-        room,
-        is_held: false,
+        app_states: BTreeMap::new(),
+        dirty_apps: BTreeSet::new(),
+        deployment_progress: BTreeMap::new(),
+        completed_steps: BTreeSet::new(),
+        queued_apps: imbl::OrdMap::new(),
+        orphaned_reservations: super::orphaned_reservations::OrphanedReservations::default(),
+        session: super::task_reconciliation::MasterSubscription::default(),
+        launch_queue: super::launch_queue::LaunchQueue::default(),
+        roles: super::roles::RoleRefCounts::default(),
+        prunable_versions,
+        timers: TimerQueue::default(),
+        ids: UuidGenerator::new(seed),
+        storage_quota,
+        is_blocked_by_quota: false,
         now,
-        effort: 0,
-        touched: Touched::default(),
-        out: Output::default(),
+        work_budget: 0,
+        pending_changes: PendingChanges::default(),
+        out: SchedulerOutput::default(),
     };
-    for row in &sorted.released {
-        let id = after(row, records::RELEASED);
-        let (id, _) =
-            InstanceId::of_task(&id).ok_or_else(|| bad(row, "its name is no instance"))?;
-        services.want_back(id, read(row)?);
+    for record in &by_kind.released {
+        let id = name_suffix(record, records::RELEASED);
+        let (id, _) = InstanceId::from_task_id(&id)
+            .ok_or_else(|| invalid_record(record, "its name is no instance"))?;
+        scheduler.track_orphaned_reservation(id, parse_record(record)?);
     }
-    services.resume();
-    Ok(services)
+    scheduler.resume();
+    Ok(scheduler)
 }
 
 /// Versions of apps, and which are wanted.
-fn definitions(state: &mut State, sorted: &Sorted) -> Result<(), BadRow> {
-    for row in &sorted.definitions {
-        let app = crate::definition::from_row(&row.value).map_err(|it| bad(row, it))?;
+fn load_definitions(state: &mut State, by_kind: &RecordsByKind) -> Result<(), InvalidRecord> {
+    for record in &by_kind.definitions {
+        let app = crate::definition::from_record(&record.value)
+            .map_err(|it| invalid_record(record, it))?;
         let versions = state.history.apps.entry(app.id.clone()).or_default();
         versions.insert(app.version, Arc::new(app));
     }
-    for row in &sorted.apps {
-        let id = PathId::new(&after(row, records::APPS));
-        let records::WantedRow { version } = read(row)?;
-        let app = definition(state, row, &id, version)?;
+    for record in &by_kind.apps {
+        let id = PathId::new(&name_suffix(record, records::APPS));
+        let records::CurrentVersionRecord { version } = parse_record(record)?;
+        let app = find_definition(state, record, &id, version)?;
         state.apps.insert(id, app);
     }
     Ok(())
 }
 
-fn definition(state: &State, row: &Row, id: &PathId, version: Version) -> Result<Arc<App>, BadRow> {
+fn find_definition(
+    state: &State,
+    record: &StoredRecord,
+    id: &PathId,
+    version: Version,
+) -> Result<Arc<App>, InvalidRecord> {
     let known = state.history.apps.get(id).and_then(|it| it.get(&version));
     known
         .cloned()
-        .ok_or_else(|| bad(row, format!("there is no version {version} of {id}")))
+        .ok_or_else(|| invalid_record(record, format!("there is no version {version} of {id}")))
 }
 
-fn changes(state: &mut State, rows: &[Row]) -> Result<(), BadRow> {
-    for row in rows {
-        let version = after(row, records::CHANGES)
+fn load_changes(state: &mut State, records: &[StoredRecord]) -> Result<(), InvalidRecord> {
+    for record in records {
+        let version = name_suffix(record, records::CHANGES)
             .parse()
-            .map_err(|it| bad(row, it))?;
-        let found: records::ChangesRow = read(row)?;
-        let mut changes = Changes::default();
-        for (id, (from, to)) in found.apps {
+            .map_err(|it| invalid_record(record, it))?;
+        let stored: records::ChangesRecord = parse_record(record)?;
+        let mut changes = RootGroupChanges::default();
+        for (id, (from, to)) in stored.apps {
             let app = |version: Option<Version>| {
                 version
-                    .map(|it| definition(state, row, &id, it))
+                    .map(|it| find_definition(state, record, &id, it))
                     .transpose()
             };
-            let change = Change {
+            let change = ValueChange {
                 from: app(from)?,
                 to: app(to)?,
             };
             changes.apps.insert(id, change);
         }
-        for (id, (from, to)) in found.groups {
-            let group = |it: Option<records::GroupRow>| it.map(|it| Arc::new(Group::from(it)));
-            let change = Change {
+        for (id, (from, to)) in stored.groups {
+            let group = |it: Option<records::GroupRecord>| it.map(|it| Arc::new(Group::from(it)));
+            let change = ValueChange {
                 from: group(from),
                 to: group(to),
             };
@@ -180,69 +199,73 @@ fn changes(state: &mut State, rows: &[Row]) -> Result<(), BadRow> {
     Ok(())
 }
 
-fn groups(state: &mut State, rows: &[Row]) -> Result<(), BadRow> {
+fn load_groups(state: &mut State, records: &[StoredRecord]) -> Result<(), InvalidRecord> {
     // The root is always there.
     state
         .groups
         .insert(PathId::root(), Arc::new(Group::default()));
-    for row in rows {
-        let group: records::GroupRow = read(row)?;
-        let id = PathId::new(&after(row, records::GROUPS));
+    for record in records {
+        let group: records::GroupRecord = parse_record(record)?;
+        let id = PathId::new(&name_suffix(record, records::GROUPS));
         state.groups.insert(id, Arc::new(group.into()));
     }
     Ok(())
 }
 
-fn instances(state: &mut State, rows: &[Row]) -> Result<(), BadRow> {
-    for row in rows {
-        let id = after(row, records::INSTANCES);
-        let (id, _) =
-            InstanceId::of_task(&id).ok_or_else(|| bad(row, "its name is no instance"))?;
-        let found: records::InstanceRow = read(row)?;
-        let app = definition(state, row, &id.app, found.version())?;
-        let instance = Arc::new(found.instance(id.clone(), app));
-        let all = state.instances.entry(id.app).or_default();
-        all.insert(id.uuid, instance);
+fn load_instances(state: &mut State, records: &[StoredRecord]) -> Result<(), InvalidRecord> {
+    for record in records {
+        let id = name_suffix(record, records::INSTANCES);
+        let (id, _) = InstanceId::from_task_id(&id)
+            .ok_or_else(|| invalid_record(record, "its name is no instance"))?;
+        let stored: records::InstanceRecord = parse_record(record)?;
+        let app = find_definition(state, record, &id.app, stored.version())?;
+        let instance = Arc::new(stored.into_instance(id.clone(), app));
+        let app_instances = state.instances.entry(id.app).or_default();
+        app_instances.insert(id.uuid, instance);
     }
     Ok(())
 }
 
-fn deployments(state: &mut State, sorted: &Sorted) -> Result<(), BadRow> {
-    for row in &sorted.deployments {
-        let name = after(row, records::DEPLOYMENTS);
-        let id: DeploymentId = name.parse().map_err(|it| bad(row, it))?;
-        let found: records::DeploymentRow = read(row)?;
-        let changes = state.history.changes.get(&found.version);
-        let changes = changes.ok_or_else(|| bad(row, "what it changes is not known"))?;
-        let progress = sorted.progress.get(&name).map(read).transpose()?;
-        let deployment = found.deployment(id, changes.clone(), progress);
+fn load_deployments(state: &mut State, by_kind: &RecordsByKind) -> Result<(), InvalidRecord> {
+    for record in &by_kind.deployments {
+        let name = name_suffix(record, records::DEPLOYMENTS);
+        let id: DeploymentId = name.parse().map_err(|it| invalid_record(record, it))?;
+        let stored: records::DeploymentRecord = parse_record(record)?;
+        let changes = state.history.changes.get(&stored.version);
+        let changes =
+            changes.ok_or_else(|| invalid_record(record, "what it changes is not known"))?;
+        let progress = by_kind.progress.get(&name).map(parse_record).transpose()?;
+        let deployment = stored.into_deployment(id, changes.clone(), progress);
         state.deployments.insert(id, Arc::new(deployment));
     }
     Ok(())
 }
 
-impl Services {
+impl MarathonScheduler {
     /// Finds out what is to become of each app, and goes on with it.
     fn resume(&mut self) {
-        let default = self.settings.role.clone();
-        self.join(&default);
+        let default_role = self.settings.role.clone();
+        self.acquire_role(&default_role);
         let apps = self.state.apps.keys().chain(self.state.instances.keys());
         let apps: BTreeSet<PathId> = apps.cloned().collect();
         for id in apps {
-            let (wanted, duty) = self.present(&id);
-            self.set_duty(&id, wanted, duty, None);
-            if let Some(desk) = self.desks.get_mut(&id) {
-                desk.checked.extend(desk.app.as_ref().map(|it| it.version));
+            let (definition, target) = self.default_target(&id);
+            self.set_app_target(&id, definition, target, None);
+            if let Some(app_state) = self.app_states.get_mut(&id) {
+                app_state
+                    .announced_check_versions
+                    .extend(app_state.app.as_ref().map(|it| it.version));
             }
         }
         let deployments = self.state.deployments.values().cloned();
         let mut deployments: Vec<Arc<Deployment>> = deployments.collect();
         deployments.sort_unstable_by_key(|it| it.version);
         for it in &deployments {
-            for app in it.affected() {
-                let desk = self.desks.entry(app.clone());
-                let desk = desk.or_insert_with(|| Desk::new(None, Duty::Stop, &self.settings));
-                desk.deployments.insert((it.version, it.id));
+            for app in it.affected_apps() {
+                let app_state = self.app_states.entry(app.clone());
+                let app_state = app_state
+                    .or_insert_with(|| AppState::new(None, AppTarget::Stop, &self.settings));
+                app_state.deployments.insert((it.version, it.id));
             }
         }
         // The oldest last: where others wait for it, it decides.
@@ -252,56 +275,57 @@ impl Services {
         let instances = self.state.instances.values().flat_map(|it| it.values());
         let instances: Vec<Arc<Instance>> = instances.cloned().collect();
         for instance in &instances {
-            self.change_roles(None, Some(instance));
+            self.update_role_refs(None, Some(instance));
             self.resume_instance(instance);
         }
     }
 
     fn resume_deployment(&mut self, deployment: &Arc<Deployment>) {
-        let is_under_way = deployment.waits_for.is_empty();
+        let has_started = deployment.waits_for.is_empty();
         for (index, step) in deployment.steps.iter().enumerate().rev() {
             for action in &step.actions {
                 let change = deployment.changes.apps.get(&action.app);
                 let Some(change) = change else { continue };
-                if is_under_way && index == deployment.current {
-                    let errand = self.resumed(deployment, action);
-                    self.assign(deployment, action, errand);
-                } else if !is_under_way || index > deployment.current {
+                if has_started && index == deployment.current_step {
+                    let active_action = self.recover_active_action(deployment, action);
+                    self.assign_action(deployment, action, active_action);
+                } else if !has_started || index > deployment.current_step {
                     // Not its turn yet: it is kept as it was.
                     let before = change.from.clone();
-                    let duty = before.as_ref().map_or(0, |it| it.instances);
-                    self.set_duty(&action.app, before, Duty::Keep(duty), None);
-                    if let Some(desk) = self.desks.get_mut(&action.app) {
+                    let count = before.as_ref().map_or(0, |it| it.instances);
+                    self.set_app_target(&action.app, before, AppTarget::Maintain(count), None);
+                    if let Some(app_state) = self.app_states.get_mut(&action.app) {
                         // What it was to be before may not have been reached either.
-                        desk.duty = Duty::Keep(duty.max(desk.roster.staying()));
+                        app_state.target =
+                            AppTarget::Maintain(count.max(app_state.instance_index.active_count()));
                     }
                 }
             }
         }
-        if is_under_way {
+        if has_started {
             if let Some(deadline) = deployment.deadline {
-                let timer = Timer::Deployment(deployment.id);
-                self.timers.set_wall(self.now, deadline, timer);
+                let timer = SchedulerTimer::DeploymentDeadline(deployment.id);
+                self.timers.set_at_wall_time(self.now, deadline, timer);
             }
-            self.wait_for_step(deployment);
+            self.track_step(deployment);
         }
     }
 
     fn resume_instance(&mut self, instance: &Instance) {
-        if instance.condition.is_lost() {
-            return self.watch(instance);
+        if instance.condition.is_unreachable() {
+            return self.set_unreachable_timer(instance);
         }
         if !instance.condition.has_task() {
             return;
         }
-        if instance.is_ending || instance.goal != Goal::Running {
-            self.kill(instance);
+        if instance.is_restarting || instance.goal != Goal::Running {
+            self.kill_task(instance);
         }
         if instance.started_at.is_none() {
             // It may run since nobody led, and the masters have to say so first.
-            let (confirmed, _) = self.settings.launch_timeouts;
-            let timer = Timer::Launch(instance.id.clone(), instance.incarnation);
-            self.timers.set_after(self.now, confirmed, timer);
+            let (confirm_timeout, _) = self.settings.launch_timeouts;
+            let timer = SchedulerTimer::LaunchTimeout(instance.id.clone(), instance.incarnation);
+            self.timers.set_after(self.now, confirm_timeout, timer);
         }
     }
 }

@@ -1,14 +1,14 @@
 //! Under which roles the framework is offered something.
 
-use super::Services;
+use super::MarathonScheduler;
 use crate::Instance;
 use std::collections::BTreeMap;
 
 /// How many apps, instances, reservations and leftovers there are of each role.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Roles(BTreeMap<String, usize>);
+pub(super) struct RoleRefCounts(BTreeMap<String, usize>);
 
-impl Roles {
+impl RoleRefCounts {
     /// All of them.
     pub fn names(&self) -> impl Iterator<Item = &String> {
         self.0.keys()
@@ -39,33 +39,33 @@ impl Roles {
     }
 }
 
-impl Services {
+impl MarathonScheduler {
     /// Something is of this role.
-    pub(super) fn join(&mut self, role: &str) {
+    pub(super) fn acquire_role(&mut self, role: &str) {
         if self.roles.add(role) {
-            self.appetite.join(role);
+            self.offer_demand.add_role(role);
         }
     }
 
     /// It is not any more. Nothing is offered to a role of which nothing is left.
-    pub(super) fn leave(&mut self, role: &str) {
+    pub(super) fn release_role(&mut self, role: &str) {
         if self.roles.remove(role) {
-            self.appetite.leave(role);
+            self.offer_demand.remove_role(role);
         }
     }
 
     /// An instance has changed, was made (without `before`), or is gone (without `after`).
-    pub(super) fn change_roles(&mut self, before: Option<&Instance>, after: Option<&Instance>) {
+    pub(super) fn update_role_refs(&mut self, before: Option<&Instance>, after: Option<&Instance>) {
         let (old, new) = (before.map(Instance::roles), after.map(Instance::roles));
         if old == new {
             return;
         }
         // First those that come, so that nobody leaves who is still here.
         for role in new.into_iter().flatten().flatten() {
-            self.join(role);
+            self.acquire_role(role);
         }
         for role in old.into_iter().flatten().flatten() {
-            self.leave(role);
+            self.release_role(role);
         }
     }
 }
@@ -73,7 +73,10 @@ impl Services {
 impl Instance {
     /// Of what it uses, and of what is reserved for it.
     pub(super) fn roles(&self) -> [Option<&str>; 2] {
-        let reserved = self.reservation.as_ref().map(|it| it.role.as_str());
+        let reserved = self
+            .reservation
+            .as_ref()
+            .map(|reservation| reservation.role.as_str());
         [Some(&self.app.role), reserved]
     }
 }

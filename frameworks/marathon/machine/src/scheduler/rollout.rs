@@ -1,79 +1,87 @@
 //! How many instances may start and end while old ones are replaced by new ones.
 
-use crate::definition::Upgrade;
+use crate::definition::UpgradeStrategy;
 
 /// The instances of an app, counted. What is to run on is old or new; the rest is leaving.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Census {
+pub(super) struct InstanceCounts {
     /// Old ones that work.
     pub old_up: u32,
     /// Old ones that run, but do not work by what their checks say.
-    pub old_down: u32,
+    pub old_unhealthy: u32,
     /// Old ones that do not run: not yet, not any more, or nobody knows.
-    pub old_idle: u32,
+    pub old_not_running: u32,
     /// Old ones that nobody reaches, and that come back to what is reserved for them.
-    pub old_bound: u32,
+    pub old_unreachable_resident: u32,
     /// New ones, however far they have come.
     pub new: u32,
     /// Those of them that work.
     pub new_up: u32,
     /// Instances that were told to end and have not yet.
-    pub leaving: u32,
+    pub terminating: u32,
 }
 
 /// What may be done now.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Moves {
+pub(super) struct RolloutStep {
     /// So many new ones may be made.
     pub start: u32,
     /// So many old ones may end: those first that do not run, then those that do not work.
-    pub end: u32,
+    pub stop: u32,
 }
 
 /// The fewest that work and the most that exist meanwhile, of so many that are wanted.
 ///
 /// Were they equal, nothing could ever move: then there may be one more. Where each can only be replaced in
 /// its place there are never more, and it has to be one less.
-pub(super) fn bounds(wanted: u32, upgrade: &Upgrade, in_place: bool) -> (u32, u32) {
-    let over = if in_place { 0.0 } else { upgrade.maximum_over };
+pub(super) fn capacity_limits(
+    target: u32,
+    upgrade: &UpgradeStrategy,
+    in_place: bool,
+) -> (u32, u32) {
+    let max_over_capacity = if in_place {
+        0.0
+    } else {
+        upgrade.maximum_over_capacity
+    };
     // Floats saturate when they become integers.
-    let least = (f64::from(wanted) * upgrade.minimum_health).ceil() as u32;
-    let most = (f64::from(wanted) * (1.0 + over)).floor() as u32;
-    match least < most {
-        true => (least, most),
-        false if in_place => (most.saturating_sub(1), most),
-        false => (least, least.saturating_add(1)),
+    let min_up = (f64::from(target) * upgrade.minimum_health_capacity).ceil() as u32;
+    let max_total = (f64::from(target) * (1.0 + max_over_capacity)).floor() as u32;
+    match min_up < max_total {
+        true => (min_up, max_total),
+        false if in_place => (max_total.saturating_sub(1), max_total),
+        false => (min_up, min_up.saturating_add(1)),
     }
 }
 
-impl Census {
+impl InstanceCounts {
     /// All that are of another configuration.
     pub fn old(&self) -> u32 {
-        self.old_up + self.old_down + self.old_idle + self.old_bound
+        self.old_up + self.old_unhealthy + self.old_not_running + self.old_unreachable_resident
     }
 
     /// What may be done without leaving the bounds, and such that it comes to an end: whatever is there,
     /// either something may be done, or somebody starts, ends, is not healthy yet or has to come back.
-    pub fn moves(&self, wanted: u32, (least, most): (u32, u32)) -> Moves {
+    pub fn next_step(&self, target: u32, (min_up, max_total): (u32, u32)) -> RolloutStep {
         let old = self.old();
-        let missing = wanted.saturating_sub(self.new);
-        let start = missing.min(most.saturating_sub(old + self.new + self.leaving));
+        let missing = target.saturating_sub(self.new);
+        let start = missing.min(max_total.saturating_sub(old + self.new + self.terminating));
         // Who runs without working may be better than nothing: it goes when there are enough without it.
-        let running = self.old_up + self.old_down + self.new_up;
-        let down = self.old_down.min(running.saturating_sub(least));
-        let up = match down == self.old_down {
+        let running = self.old_up + self.old_unhealthy + self.new_up;
+        let unhealthy_to_stop = self.old_unhealthy.min(running.saturating_sub(min_up));
+        let healthy_to_stop = match unhealthy_to_stop == self.old_unhealthy {
             true => self
                 .old_up
-                .min((self.old_up + self.new_up).saturating_sub(least)),
+                .min((self.old_up + self.new_up).saturating_sub(min_up)),
             false => 0,
         };
-        let end = self.old_idle + down + up;
-        Moves { start, end }
+        let stop = self.old_not_running + unhealthy_to_stop + healthy_to_stop;
+        RolloutStep { start, stop }
     }
 
     /// Whether all that are wanted are new and work, and nothing else is left.
-    pub fn is_done(&self, wanted: u32) -> bool {
-        self.old() + self.leaving == 0 && self.new == wanted && self.new_up == wanted
+    pub fn is_done(&self, target: u32) -> bool {
+        self.old() + self.terminating == 0 && self.new == target && self.new_up == target
     }
 }
 
@@ -81,10 +89,10 @@ impl Census {
 mod tests {
     use super::*;
 
-    fn upgrade(minimum_health: f64, maximum_over: f64) -> Upgrade {
-        Upgrade {
-            minimum_health,
-            maximum_over,
+    fn upgrade(minimum_health_capacity: f64, maximum_over_capacity: f64) -> UpgradeStrategy {
+        UpgradeStrategy {
+            minimum_health_capacity,
+            maximum_over_capacity,
             in_place: false,
             deadline_seconds: None,
             max_failures: None,
@@ -92,35 +100,39 @@ mod tests {
     }
 
     /// Replaces all, with everybody working at once: what was done in each round, as `+started -ended`.
-    fn replace(before: u32, wanted: u32, strategy: (f64, f64), in_place: bool) -> String {
-        let bounds = bounds(wanted, &upgrade(strategy.0, strategy.1), in_place);
-        let mut census = Census {
-            old_up: before,
-            ..Census::default()
+    fn simulate_rollout(initial: u32, target: u32, strategy: (f64, f64), in_place: bool) -> String {
+        let limits = capacity_limits(target, &upgrade(strategy.0, strategy.1), in_place);
+        let mut instance_counts = InstanceCounts {
+            old_up: initial,
+            ..InstanceCounts::default()
         };
         let mut rounds = Vec::new();
-        while !census.is_done(wanted) {
-            let Moves { start, end } = census.moves(wanted, bounds);
-            assert!(start + end > 0, "nothing moves: {census:?} {bounds:?}");
-            rounds.push(format!("+{start}-{end}"));
-            census.old_up -= end;
-            census.new += start;
+        while !instance_counts.is_done(target) {
+            let RolloutStep { start, stop } = instance_counts.next_step(target, limits);
             assert!(
-                census.old_up + census.new_up >= bounds.0.min(before + census.new_up),
-                "too few: {census:?} {bounds:?}"
+                start + stop > 0,
+                "nothing moves: {instance_counts:?} {limits:?}"
+            );
+            rounds.push(format!("+{start}-{stop}"));
+            instance_counts.old_up -= stop;
+            instance_counts.new += start;
+            assert!(
+                instance_counts.old_up + instance_counts.new_up
+                    >= limits.0.min(initial + instance_counts.new_up),
+                "too few: {instance_counts:?} {limits:?}"
             );
             assert!(
-                census.old_up + end + census.new <= bounds.1.max(before),
-                "too many: {census:?} {bounds:?}"
+                instance_counts.old_up + stop + instance_counts.new <= limits.1.max(initial),
+                "too many: {instance_counts:?} {limits:?}"
             );
-            census.new_up = census.new;
+            instance_counts.new_up = instance_counts.new;
         }
         rounds.join(" ")
     }
 
     #[test]
-    fn strategies_move_as_marathons_do() {
-        for (before, wanted, strategy, expected) in [
+    fn upgrade_strategies_match_marathon() {
+        for (initial, target, strategy, expected) in [
             (4, 4, (1.0, 1.0), "+4-0 +0-4"),
             (4, 4, (0.5, 0.0), "+0-2 +2-0 +0-2 +2-0"),
             (4, 4, (0.0, 0.0), "+0-4 +4-0"),
@@ -132,37 +144,44 @@ mod tests {
             (0, 3, (1.0, 0.0), "+3-0"),
             (3, 0, (1.0, 1.0), "+0-3"),
         ] {
-            let moves = replace(before, wanted, strategy, false);
-            assert_eq!(moves, expected, "{before} to {wanted} with {strategy:?}");
+            let steps = simulate_rollout(initial, target, strategy, false);
+            assert_eq!(steps, expected, "{initial} to {target} with {strategy:?}");
         }
-        assert_eq!(replace(2, 2, (1.0, 0.0), true), "+0-1 +1-0 +0-1 +1-0");
-        assert_eq!(replace(4, 4, (0.5, 0.0), true), "+0-2 +2-0 +0-2 +2-0");
+        assert_eq!(
+            simulate_rollout(2, 2, (1.0, 0.0), true),
+            "+0-1 +1-0 +0-1 +1-0"
+        );
+        assert_eq!(
+            simulate_rollout(4, 4, (0.5, 0.0), true),
+            "+0-2 +2-0 +0-2 +2-0"
+        );
     }
 
     #[test]
-    fn there_is_always_a_way_on() {
+    fn rollout_always_makes_progress() {
         let counts = 0..4_u32;
         let strategies = [(0.0, 0.0), (0.5, 0.0), (1.0, 0.0), (0.3, 0.3), (1.0, 1.0)];
-        for (old_up, old_down) in counts
+        for (old_up, old_unhealthy) in counts
             .clone()
             .flat_map(|it| counts.clone().map(move |up| (it, up)))
         {
-            for (new, wanted) in counts.clone().flat_map(|it| (it..5).map(move |n| (it, n))) {
+            for (new, target) in counts.clone().flat_map(|it| (it..5).map(move |n| (it, n))) {
                 for (strategy, in_place) in
                     strategies.iter().flat_map(|it| [(it, false), (it, true)])
                 {
-                    let census = Census {
+                    let instance_counts = InstanceCounts {
                         old_up,
-                        old_down,
+                        old_unhealthy,
                         new,
                         new_up: new,
-                        ..Census::default()
+                        ..InstanceCounts::default()
                     };
-                    let bounds = bounds(wanted, &upgrade(strategy.0, strategy.1), in_place);
-                    let Moves { start, end } = census.moves(wanted, bounds);
+                    let limits =
+                        capacity_limits(target, &upgrade(strategy.0, strategy.1), in_place);
+                    let RolloutStep { start, stop } = instance_counts.next_step(target, limits);
                     assert!(
-                        census.is_done(wanted) || start + end > 0,
-                        "{census:?} to {wanted} within {bounds:?}"
+                        instance_counts.is_done(target) || start + stop > 0,
+                        "{instance_counts:?} to {target} within {limits:?}"
                     );
                 }
             }
@@ -170,16 +189,19 @@ mod tests {
     }
 
     #[test]
-    fn those_that_do_not_work_go_first_and_only_when_there_are_enough() {
-        let census = Census {
+    fn unhealthy_instances_stop_first_and_only_above_the_minimum() {
+        let instance_counts = InstanceCounts {
             old_up: 2,
-            old_down: 2,
-            old_idle: 1,
-            ..Census::default()
+            old_unhealthy: 2,
+            old_not_running: 1,
+            ..InstanceCounts::default()
         };
-        let moves = |least, most| census.moves(4, (least, most)).end;
+        let stop_count = |min_up, max_total| instance_counts.next_step(4, (min_up, max_total)).stop;
         // The idle one always goes; four run, two of them work.
-        assert_eq!((moves(4, 5), moves(3, 5), moves(2, 5)), (1, 2, 3));
-        assert_eq!((moves(1, 5), moves(0, 5)), (4, 5));
+        assert_eq!(
+            (stop_count(4, 5), stop_count(3, 5), stop_count(2, 5)),
+            (1, 2, 3)
+        );
+        assert_eq!((stop_count(1, 5), stop_count(0, 5)), (4, 5));
     }
 }

@@ -1,69 +1,78 @@
 //! What became of a task, and what follows for its instance.
 
-use super::Services;
+use super::MarathonScheduler;
 use crate::{
     Instance,
-    instance::{Condition, Failure, Goal, InstanceId},
+    event::MarathonEvent,
+    instance::{Condition, Goal, InstanceId, TaskFailure},
     launch,
-    event::Event,
 };
 use std::sync::Arc;
 use tepui_driver_machine::{
     Timestamp,
-    task_outcome::{self, Fate},
+    task_outcome::{self, TaskOutcome},
 };
 use tepui_model::{
-    truncate::{MAX_MESSAGE, cut},
+    truncate::{MAX_MESSAGE, truncate_str},
     wire::{TaskState, TaskStatus, task_status::Reason},
 };
 
 /// From so many of a hundred bytes of the quota on only [`FEW`] bytes of a failure's message are kept.
-const TIGHT: u64 = 70;
-const FEW: usize = 500;
+const TRUNCATE_AT_QUOTA_PERCENT: u64 = 70;
+const TRUNCATED_MESSAGE_BYTES: usize = 500;
 
-impl Services {
+impl MarathonScheduler {
     /// A status, of a change or as an answer to a question.
-    pub(super) fn hear(&mut self, status: &TaskStatus) {
-        let named = InstanceId::of_task(&status.task_id.value);
-        let condition = Condition::from(Fate::of(status));
-        let Some((id, incarnation)) = named else {
-            return self.hear_of_stranger(status, condition, None);
+    pub(super) fn handle_status_update(&mut self, status: &TaskStatus) {
+        let parsed_id = InstanceId::from_task_id(&status.task_id.value);
+        let condition = Condition::from(TaskOutcome::from_status(status));
+        let Some((id, incarnation)) = parsed_id else {
+            return self.handle_unknown_task_status(status, condition, None);
         };
         match self.instance(&id).cloned() {
-            Some(it) if it.incarnation == incarnation && it.condition.has_task() => {
-                self.update(&it, condition, status);
+            Some(instance)
+                if instance.incarnation == incarnation && instance.condition.has_task() =>
+            {
+                self.apply_status_update(&instance, condition, status);
             }
-            known => self.hear_of_stranger(status, condition, known.is_none().then_some(id)),
+            known => {
+                self.handle_unknown_task_status(status, condition, known.is_none().then_some(id))
+            }
         }
     }
 
     /// A task that nobody wants: it was given up, or its end was heard of before.
-    fn hear_of_stranger(
+    fn handle_unknown_task_status(
         &mut self,
         status: &TaskStatus,
         condition: Condition,
-        unknown: Option<InstanceId>,
+        unknown_instance: Option<InstanceId>,
     ) {
-        if condition.is_lost() {
+        if condition.is_unreachable() {
             return;
         }
         if condition.has_task() {
             let agent = status.agent_id.as_ref().map(|it| it.value.as_str());
-            if let (Some(id), Some(agent)) = (&unknown, agent) {
-                self.is_in_use(id, agent);
+            if let (Some(id), Some(agent)) = (&unknown_instance, agent) {
+                self.mark_reservation_in_use(id, agent);
             }
             return self.kills.kill(&status.task_id.value, agent, None);
         }
         let was_killed = self.kills.contains(&status.task_id.value);
-        self.kills.forget(&status.task_id.value);
-        if let Some(id) = unknown.filter(|_| was_killed) {
-            self.tell(Event::UnknownTerminated(id, condition));
+        self.kills.remove(&status.task_id.value);
+        if let Some(id) = unknown_instance.filter(|_| was_killed) {
+            self.emit_event(MarathonEvent::UnknownInstanceTerminated(id, condition));
         }
     }
 
-    fn update(&mut self, before: &Arc<Instance>, condition: Condition, status: &TaskStatus) {
-        if condition.is_lost() {
-            return self.lose(before, status);
+    fn apply_status_update(
+        &mut self,
+        before: &Arc<Instance>,
+        condition: Condition,
+        status: &TaskStatus,
+    ) {
+        if condition.is_unreachable() {
+            return self.handle_unreachable(before, status);
         }
         let mut after = (**before).clone();
         let has_changed = condition != before.condition;
@@ -71,123 +80,134 @@ impl Services {
             after.condition = condition;
             after.since = self.now.wall;
         }
-        let is_over = condition.is_over();
-        if is_over {
-            after.is_ending = false;
+        let is_terminal = condition.is_terminal();
+        if is_terminal {
+            after.is_restarting = false;
             after.readiness = None;
             after.check = None;
         }
         if condition == Condition::Running {
             after.started_at = before.started_at.or(Some(self.now.wall));
         }
-        let addresses = task_outcome::addresses(status);
+        let addresses = task_outcome::ip_addresses(status);
         if !addresses.is_empty() {
             after.addresses = addresses;
         }
-        let found = super::health::hear(&mut after, status);
-        if is_over {
+        let health_changes = super::health::apply_check_results(&mut after, status);
+        if is_terminal {
             after.health.clear();
         }
         if !has_changed && after == **before {
             return;
         }
-        let after = self.put(after);
-        if has_changed || found.is_told_by_status {
+        let after = self.put_instance(after);
+        if has_changed || health_changes.emits_status_event {
             let message = status.message.clone().unwrap_or_default();
-            self.tell(Event::Status(
+            self.emit_event(MarathonEvent::StatusUpdate(
                 after.clone(),
                 state_name(status, condition),
                 message,
             ));
         }
         if has_changed {
-            self.tell_of(&after);
+            self.emit_instance_changed(&after);
         }
-        self.tell_of_health(&after, found);
+        self.emit_health_events(&after, health_changes);
         match condition {
-            _ if is_over => self.bury(before, &after, status),
+            _ if is_terminal => self.handle_task_terminated(before, &after, status),
             // It is back, and was to end.
-            _ if before.condition.is_lost() && after.goal != Goal::Running => self.kill(&after),
-            Condition::Running if has_changed => self.runs_well(&after.id.app),
+            _ if before.condition.is_unreachable() && after.goal != Goal::Running => {
+                self.kill_task(&after)
+            }
+            Condition::Running if has_changed => self.touch_launch_backoff(&after.id.app),
             _ => {}
         }
     }
 
     /// The task of an instance has ended.
-    fn bury(&mut self, before: &Instance, after: &Arc<Instance>, status: &TaskStatus) {
-        self.kills.forget(&before.task_id());
-        if let Some(place) = &before.place {
-            let ends = launch::dismiss(&before.app, &before.task_id(), &place.agent_id);
-            self.out.call.extend(ends);
+    fn handle_task_terminated(
+        &mut self,
+        before: &Instance,
+        after: &Arc<Instance>,
+        status: &TaskStatus,
+    ) {
+        self.kills.remove(&before.task_id());
+        if let Some(placement) = &before.location {
+            let cleanup_calls =
+                launch::executor_shutdown_call(&before.app, &before.task_id(), &placement.agent_id);
+            self.out.calls.extend(cleanup_calls);
             if after.condition == Condition::Unknown {
                 // The masters do not know its agent, which is somebody else by now if it is there at all.
-                self.homes_lost(&place.agent_id);
+                self.forget_vacated_agent(&placement.agent_id);
             }
         }
-        let was_wanted = before.goal == Goal::Running && !before.is_ending;
+        let should_be_running = before.goal == Goal::Running && !before.is_restarting;
         let (id, condition) = (&after.id, after.condition);
-        if was_wanted && status.healthy == Some(false) && condition != Condition::Finished {
+        if should_be_running && status.healthy == Some(false) && condition != Condition::Finished {
             let causes = before.health.iter().filter(|it| it.alive == Some(false));
-            let cause = causes.filter_map(|it| it.cause.clone()).next();
+            let cause = causes.filter_map(|it| it.last_failure_cause.clone()).next();
             let cause = cause.unwrap_or_else(|| "unknown".to_owned());
-            let text = format!("Task was killed since health check failed. Reason: {cause}");
-            self.note_failure(after, "TASK_KILLED", &text);
-            self.tell(Event::UnhealthyKilled(after.clone(), cause));
+            let message = format!("Task was killed since health check failed. Reason: {cause}");
+            self.record_task_failure(after, "TASK_KILLED", &message);
+            self.emit_event(MarathonEvent::UnhealthyInstanceKilled(after.clone(), cause));
         } else if condition.is_failure() {
             let state = state_name(status, condition);
-            self.note_failure(after, state, status.message());
+            self.record_task_failure(after, state, status.message());
         }
         // A machine that is taken down, and an offer that was void, are nobody's fault.
-        let is_blameless = matches!(
+        let is_external_cause = matches!(
             status.reason(),
             Reason::AgentDraining | Reason::InvalidOffers
         ) && status.reason.is_some();
-        let is_worth_a_pause = condition.is_failure() || condition == Condition::Finished;
-        if was_wanted && is_worth_a_pause && !is_blameless {
-            self.pause(&id.app);
-            self.count_failure(after);
+        let needs_backoff = condition.is_failure() || condition == Condition::Finished;
+        if should_be_running && needs_backoff && !is_external_cause {
+            self.increase_launch_backoff(&id.app);
+            self.count_deployment_failure(after);
         }
         if after.goal == Goal::Decommissioned {
-            self.forget(id);
+            self.expunge_instance(id);
         } else if after.reservation.is_some() && status.reason() == Reason::AgentRemovedByOperator {
-            self.put(Instance {
+            self.put_instance(Instance {
                 reservation: None,
                 ..(**after).clone()
             });
             self.set_goal(id, Goal::Decommissioned);
-        } else if has_no_home(before, after) {
+        } else if is_reservation_unconfirmed(before, after) {
             self.set_goal(id, Goal::Decommissioned);
         } else if after.goal == Goal::Running && after.app.daemon {
             // The next one is made where there is none.
-            self.retire(id);
+            self.retire_instance(id);
         }
     }
 
     /// `lastTaskFailure`
-    pub(super) fn note_failure(&mut self, instance: &Instance, state: &str, message: &str) {
-        let place = instance.place.as_ref();
+    pub(super) fn record_task_failure(&mut self, instance: &Instance, state: &str, message: &str) {
+        let placement = instance.location.as_ref();
         // There is one for each app, and tasks may say anything.
-        let most = match self.room.is_beyond(TIGHT) {
-            true => FEW,
+        let max_len = match self
+            .storage_quota
+            .exceeds_percent(TRUNCATE_AT_QUOTA_PERCENT)
+        {
+            true => TRUNCATED_MESSAGE_BYTES,
             false => MAX_MESSAGE,
         };
-        let message = cut(message, most).into_owned();
-        let failure = Failure {
+        let message = truncate_str(message, max_len).into_owned();
+        let failure = TaskFailure {
             task_id: instance.task_id(),
             state: state.to_owned(),
             message,
-            host: place.map_or_else(String::new, |it| it.agent.hostname.to_string()),
-            agent_id: place.map(|it| it.agent_id.clone()),
-            at: self.now.wall,
+            host: placement.map_or_else(String::new, |it| it.agent.hostname.to_string()),
+            agent_id: placement.map(|it| it.agent_id.clone()),
+            failed_at: self.now.wall,
             version: instance.app.version,
         };
-        self.put_failure(&instance.id.app, Some(failure));
+        self.set_last_task_failure(&instance.id.app, Some(failure));
     }
 }
 
 /// Whether what was to be reserved for an instance may never have been: that nobody knows its first task
 /// means that nobody heard of it, or that it has left nothing behind.
-fn has_no_home(before: &Instance, after: &Instance) -> bool {
+fn is_reservation_unconfirmed(before: &Instance, after: &Instance) -> bool {
     use Condition::*;
     let never_ran = after.incarnation == 1 && before.started_at.is_none();
     let is_unknown = matches!(after.condition, Gone | Dropped | Unknown | Error);
@@ -196,7 +216,7 @@ fn has_no_home(before: &Instance, after: &Instance) -> bool {
 
 impl Condition {
     /// Whether its agent is not reached, so that nobody knows.
-    pub fn is_lost(self) -> bool {
+    pub fn is_unreachable(self) -> bool {
         matches!(
             self,
             Condition::Unreachable | Condition::UnreachableInactive
@@ -210,21 +230,21 @@ impl Condition {
     }
 }
 
-impl From<Fate> for Condition {
-    fn from(fate: Fate) -> Condition {
-        match fate {
-            Fate::Staging => Condition::Staging,
-            Fate::Starting => Condition::Starting,
-            Fate::Running => Condition::Running,
-            Fate::Killing => Condition::Killing,
-            Fate::Unreachable => Condition::Unreachable,
-            Fate::Finished => Condition::Finished,
-            Fate::Failed => Condition::Failed,
-            Fate::Killed => Condition::Killed,
-            Fate::Error => Condition::Error,
-            Fate::Gone => Condition::Gone,
-            Fate::Dropped => Condition::Dropped,
-            Fate::Unknown => Condition::Unknown,
+impl From<TaskOutcome> for Condition {
+    fn from(outcome: TaskOutcome) -> Condition {
+        match outcome {
+            TaskOutcome::Staging => Condition::Staging,
+            TaskOutcome::Starting => Condition::Starting,
+            TaskOutcome::Running => Condition::Running,
+            TaskOutcome::Killing => Condition::Killing,
+            TaskOutcome::Unreachable => Condition::Unreachable,
+            TaskOutcome::Finished => Condition::Finished,
+            TaskOutcome::Failed => Condition::Failed,
+            TaskOutcome::Killed => Condition::Killed,
+            TaskOutcome::Error => Condition::Error,
+            TaskOutcome::Gone => Condition::Gone,
+            TaskOutcome::Dropped => Condition::Dropped,
+            TaskOutcome::Unknown => Condition::Unknown,
         }
     }
 }
@@ -261,7 +281,7 @@ impl Condition {
 }
 
 /// Seconds since the epoch, as statuses say times.
-pub(super) fn moment(seconds: f64) -> Timestamp {
+pub(super) fn timestamp_from_seconds(seconds: f64) -> Timestamp {
     // Floats saturate when they become integers.
     Timestamp((seconds * 1000.0) as i64)
 }

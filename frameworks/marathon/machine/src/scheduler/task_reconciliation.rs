@@ -1,7 +1,7 @@
 //! The masters: who we are for them, and what they know of our tasks.
 
-use super::{Services, timers::Timer};
-use crate::{Instance, Settings, instance::Condition, state::Offered};
+use super::{MarathonScheduler, timers::SchedulerTimer};
+use crate::{Instance, Settings, instance::Condition, state::ReceivedOffer};
 use imbl::OrdMap;
 use prost::Message;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -12,36 +12,36 @@ use tepui_model::wire::{
 };
 
 /// So many tasks are asked about in one call.
-const TASKS_PER_CALL: usize = 1000;
+const MAX_TASKS_PER_RECONCILE: usize = 1000;
 
 /// New masters say nothing of a task on an agent that has not come back to them yet, and a launch may have
 /// died with the old ones. So who is not heard of is asked about again, first after this time and then after
 /// twice as long each time.
-const UNHEARD: Duration = Duration::from_secs(1);
+const INITIAL_RECONCILE_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Time for every agent to come back to new masters, and to offer something.
-pub(super) const SILENCE: Duration = Duration::from_secs(15 * 60);
+pub(super) const AGENT_REREGISTER_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
 /// What is known of the masters.
 #[derive(Debug, Default)]
-pub(super) struct Session {
+pub(super) struct MasterSubscription {
     /// As they named us.
-    pub framework: Option<String>,
+    pub framework_id: Option<String>,
     /// Where they are.
     pub region: Option<String>,
     /// Whether they are reached.
-    pub is_open: bool,
+    pub is_connected: bool,
     /// The last offer to each role of each agent, while something waits.
-    pub offers: OrdMap<(String, String), Arc<Offered>>,
+    pub last_offers: OrdMap<(String, String), Arc<ReceivedOffer>>,
     /// Since when.
-    pub since: Instant,
+    pub subscribed_at: Instant,
     /// Agents that have offered something since then.
-    pub agents: BTreeSet<String>,
+    pub offering_agents: BTreeSet<String>,
 }
 
-impl Session {
+impl MasterSubscription {
     /// An offer came.
-    pub fn see(&mut self, offer: &wire::Offer, at: Timestamp) {
+    pub fn record_offer(&mut self, offer: &wire::Offer, received_at: Timestamp) {
         let allocation = offer.allocation_info.as_ref();
         let role = allocation.and_then(|it| it.role.clone());
         let key = (
@@ -49,109 +49,124 @@ impl Session {
             offer.agent_id.value.clone(),
         );
         let offer = offer.encode_to_vec().into();
-        self.offers.insert(key, Arc::new(Offered { offer, at }));
+        self.last_offers
+            .insert(key, Arc::new(ReceivedOffer { offer, received_at }));
     }
 }
 
-impl Services {
+impl MarathonScheduler {
     /// The masters know us: they hear again what they may not have heard.
-    pub(super) fn subscribed(&mut self, framework: wire::FrameworkId, region: Option<String>) {
-        self.session = Session {
-            framework: Some(framework.value),
+    pub(super) fn handle_subscribed(
+        &mut self,
+        framework_id: wire::FrameworkId,
+        region: Option<String>,
+    ) {
+        self.session = MasterSubscription {
+            framework_id: Some(framework_id.value),
             region,
-            is_open: true,
-            since: self.now.at,
-            ..Session::default()
+            is_connected: true,
+            subscribed_at: self.now.monotonic,
+            ..MasterSubscription::default()
         };
-        self.kills.subscribed();
-        self.appetite.subscribed(self.now.at);
-        self.reconcile();
-        self.timers
-            .set_after(self.now, UNHEARD, Timer::Unheard(UNHEARD));
-        self.timers.set_after(self.now, SILENCE, Timer::Homes);
+        self.kills.handle_subscribed();
+        self.offer_demand.handle_subscribed(self.now.monotonic);
+        self.reconcile_tasks();
+        self.timers.set_after(
+            self.now,
+            INITIAL_RECONCILE_RETRY_DELAY,
+            SchedulerTimer::ReconcileUnconfirmed(INITIAL_RECONCILE_RETRY_DELAY),
+        );
+        self.timers.set_after(
+            self.now,
+            AGENT_REREGISTER_TIMEOUT,
+            SchedulerTimer::SilentAgents,
+        );
     }
 
-    pub(super) fn disconnected(&mut self) {
-        self.session.is_open = false;
-        self.session.offers = OrdMap::new();
+    pub(super) fn handle_disconnected(&mut self) {
+        self.session.is_connected = false;
+        self.session.last_offers = OrdMap::new();
     }
 
     /// Asks about every task that there should be, and then about all others.
-    pub(super) fn reconcile(&mut self) {
+    pub(super) fn reconcile_tasks(&mut self) {
         let interval = self.settings.reconcile_interval;
-        self.timers.set_after(self.now, interval, Timer::Reconcile);
-        self.give_up_leftovers();
-        if !self.session.is_open {
+        self.timers
+            .set_after(self.now, interval, SchedulerTimer::Reconcile);
+        self.expire_orphaned_reservations();
+        if !self.session.is_connected {
             return;
         }
         let instances = self.state.instances.values().flat_map(|it| it.values());
         let with_task = instances.filter(|it| it.condition.has_task());
-        let tasks: Vec<reconcile::Task> = with_task.map(|it| question(it)).collect();
-        self.out.call.extend(questions(&tasks));
-        self.out.call.push(call::reconcile(Vec::new()));
+        let tasks: Vec<reconcile::Task> = with_task.map(|it| to_reconcile_task(it)).collect();
+        self.out.calls.extend(reconcile_calls(&tasks));
+        self.out.calls.push(call::reconcile(Vec::new()));
     }
 
     /// Asks about tasks of which nothing was heard since their launch, until there are none.
-    pub(super) fn ask_again(&mut self, pause: Duration) {
+    pub(super) fn reconcile_unconfirmed_tasks(&mut self, delay: Duration) {
         let instances = self.state.instances.values().flat_map(|it| it.values());
-        let unheard = instances
+        let unconfirmed = instances
             .filter(|it| matches!(it.condition, Condition::Provisioned | Condition::Staging));
-        let tasks: Vec<reconcile::Task> = unheard.map(|it| question(it)).collect();
-        if tasks.is_empty() || !self.session.is_open {
+        let tasks: Vec<reconcile::Task> = unconfirmed.map(|it| to_reconcile_task(it)).collect();
+        if tasks.is_empty() || !self.session.is_connected {
             return;
         }
-        self.out.call.extend(questions(&tasks));
-        let pause = (pause * 2).min(self.settings.reconcile_interval);
+        self.out.calls.extend(reconcile_calls(&tasks));
+        let delay = (delay * 2).min(self.settings.reconcile_interval);
         self.timers
-            .set_after(self.now, pause, Timer::Unheard(pause));
+            .set_after(self.now, delay, SchedulerTimer::ReconcileUnconfirmed(delay));
     }
 
     /// What is due to be said to the masters.
-    pub(super) fn speak(&mut self) {
-        if !self.session.is_open {
+    pub(super) fn emit_due_calls(&mut self) {
+        if !self.session.is_connected {
             return;
         }
-        let (now, settings) = (self.now.at, &self.settings);
-        self.out.call.extend(self.kills.due(now));
-        let id = &self.session.framework;
-        let calls = self.appetite.due(now, || FrameworkInfo {
+        let (now, settings) = (self.now.monotonic, &self.settings);
+        self.out.calls.extend(self.kills.take_due_calls(now));
+        let id = &self.session.framework_id;
+        let calls = self.offer_demand.take_due_calls(now, || FrameworkInfo {
             id: id.clone().map(|value| wire::FrameworkId { value }),
             ..framework_info(settings)
         });
-        self.out.call.extend(calls);
+        self.out.calls.extend(calls);
     }
 }
 
 /// What has become of the task of an instance?
-fn question(instance: &Instance) -> reconcile::Task {
+fn to_reconcile_task(instance: &Instance) -> reconcile::Task {
     reconcile::Task {
         task_id: wire::TaskId {
             value: instance.task_id(),
         },
-        agent_id: instance.place.as_ref().map(|it| wire::AgentId {
+        agent_id: instance.location.as_ref().map(|it| wire::AgentId {
             value: it.agent_id.clone(),
         }),
     }
 }
 
-fn questions(tasks: &[reconcile::Task]) -> impl Iterator<Item = wire::scheduler::Call> {
-    let calls = tasks.chunks(TASKS_PER_CALL);
+fn reconcile_calls(tasks: &[reconcile::Task]) -> impl Iterator<Item = wire::scheduler::Call> {
+    let calls = tasks.chunks(MAX_TASKS_PER_RECONCILE);
     calls.map(|it| call::reconcile(it.to_vec()))
 }
 
 /// Who we are, without id and roles.
 pub(super) fn framework_info(settings: &Settings) -> FrameworkInfo {
     use wire::framework_info::capability::Type;
-    let has = |name: &str| settings.features.contains(name);
+    let is_enabled = |name: &str| settings.features.contains(name);
     let capabilities = [
         (Type::PartitionAware, true),
         (Type::RegionAware, true),
         (Type::MultiRole, true),
         (Type::ReservationRefinement, true),
-        (Type::GpuResources, has("gpu_resources")),
-        (Type::TaskKillingState, has("task_killing")),
+        (Type::GpuResources, is_enabled("gpu_resources")),
+        (Type::TaskKillingState, is_enabled("task_killing")),
     ];
-    let capabilities = capabilities.into_iter().filter(|(_, has)| *has);
+    let capabilities = capabilities
+        .into_iter()
+        .filter(|(_, is_enabled)| *is_enabled);
     FrameworkInfo {
         user: settings.user.clone(),
         name: settings.framework_name.clone(),

@@ -2,10 +2,10 @@
 
 use crate::{
     Instance,
-    definition::Upgrade,
+    definition::UpgradeStrategy,
     deployment::ActionKind,
     instance::{Goal, InstanceId},
-    state::View,
+    state::SchedulerView,
 };
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -16,66 +16,73 @@ use std::{collections::BTreeMap, sync::Arc};
 ///
 /// # Errors
 /// The app, and how many it has.
-pub fn check(before: &View, after: &View) -> Result<(), String> {
+pub fn check(before: &SchedulerView, after: &SchedulerView) -> Result<(), String> {
     let deployments = after.state.deployments.values();
     for deployment in deployments.filter(|it| it.waits_for.is_empty()) {
-        let step = deployment.steps.get(deployment.current);
+        let step = deployment.steps.get(deployment.current_step);
         let actions = step.into_iter().flat_map(|it| &it.actions);
         for action in actions.filter(|it| it.kind == ActionKind::Restart) {
             let change = deployment.changes.apps.get(&action.app);
-            let wanted = change.and_then(|it| it.to.as_ref());
+            let new_app = change.and_then(|it| it.to.as_ref());
             // There are as many of a daemon as there are agents.
-            let Some(app) = wanted.filter(|it| !it.daemon) else {
+            let Some(app) = new_app.filter(|it| !it.daemon) else {
                 continue;
             };
-            let bounds = bounds(app.instances, &app.upgrade, app.is_resident());
-            let (was, is) = (instances(before, &app.id), instances(after, &app.id));
-            judge(&was, &is, bounds).map_err(|it| format!("{} has {it}", app.id))?;
+            let limits = capacity_limits(app.instances, &app.upgrade, app.is_resident());
+            let (old, new) = (
+                app_instances(before, &app.id),
+                app_instances(after, &app.id),
+            );
+            check_step(&old, &new, limits).map_err(|it| format!("{} has {it}", app.id))?;
         }
     }
     Ok(())
 }
 
-type Instances<'a> = BTreeMap<&'a InstanceId, &'a Arc<Instance>>;
+type InstancesById<'a> = BTreeMap<&'a InstanceId, &'a Arc<Instance>>;
 
-fn instances<'a>(view: &'a View, app: &crate::PathId) -> Instances<'a> {
+fn app_instances<'a>(view: &'a SchedulerView, app: &crate::PathId) -> InstancesById<'a> {
     let all = view.state.instances.get(app);
     let all = all.into_iter().flat_map(|it| it.values());
     all.map(|it| (&it.id, it)).collect()
 }
 
-fn judge(was: &Instances, is: &Instances, (least, most): (u32, u32)) -> Result<(), String> {
-    let works = |it: &Instance| it.goal == Goal::Running && it.is_up();
-    let is_ended = |id: &InstanceId| {
-        let now = is.get(id);
-        now.is_some_and(|now| now.goal != Goal::Running && now.is_up())
+fn check_step(
+    before: &InstancesById,
+    after: &InstancesById,
+    (min_healthy, max_total): (u32, u32),
+) -> Result<(), String> {
+    let is_up = |it: &Instance| it.goal == Goal::Running && it.is_up();
+    let was_stopped = |id: &InstanceId| {
+        let current = after.get(id);
+        current.is_some_and(|current| current.goal != Goal::Running && current.is_up())
     };
-    let mut working = was.values().filter(|it| works(it));
-    let up = is.values().filter(|it| works(it)).count();
-    if working.any(|it| is_ended(&it.id)) && up < least as usize {
-        return Err(format!("{up} that work, and at least {least} are to"));
+    let mut previously_up = before.values().filter(|it| is_up(it));
+    let up = after.values().filter(|it| is_up(it)).count();
+    if previously_up.any(|it| was_stopped(&it.id)) && up < min_healthy as usize {
+        return Err(format!("{up} that work, and at least {min_healthy} are to"));
     }
     let exists = |it: &Instance| {
-        let is_there = it.goal == Goal::Running || it.condition.has_task();
-        is_there && !it.condition.is_lost()
+        let is_live = it.goal == Goal::Running || it.condition.has_task();
+        is_live && !it.condition.is_unreachable()
     };
-    let there = is.values().filter(|it| exists(it)).count();
-    let is_one_made = is.keys().any(|it| !was.contains_key(it));
-    match is_one_made && there > most as usize {
-        true => Err(format!("{there}, and at most {most} are to be")),
+    let total = after.values().filter(|it| exists(it)).count();
+    let has_new_instance = after.keys().any(|it| !before.contains_key(it));
+    match has_new_instance && total > max_total as usize {
+        true => Err(format!("{total}, and at most {max_total} are to be")),
         false => Ok(()),
     }
 }
 
 /// The fewest that work and the most that exist, in Marathon's words: where both are the same there may be
 /// one more, or, where each is replaced in its place, one less works.
-fn bounds(wanted: u32, upgrade: &Upgrade, is_resident: bool) -> (u32, u32) {
-    let wanted = f64::from(wanted);
-    let least = (wanted * upgrade.minimum_health).ceil() as u32;
-    let most = (wanted * (1.0 + upgrade.maximum_over)).floor() as u32;
-    match (least == most, is_resident) {
-        (true, true) => (least.saturating_sub(1), most),
-        (true, false) => (least, most + 1),
-        _ => (least, most),
+fn capacity_limits(target: u32, upgrade: &UpgradeStrategy, is_resident: bool) -> (u32, u32) {
+    let target = f64::from(target);
+    let min_healthy = (target * upgrade.minimum_health_capacity).ceil() as u32;
+    let max_total = (target * (1.0 + upgrade.maximum_over_capacity)).floor() as u32;
+    match (min_healthy == max_total, is_resident) {
+        (true, true) => (min_healthy.saturating_sub(1), max_total),
+        (true, false) => (min_healthy, max_total + 1),
+        _ => (min_healthy, max_total),
     }
 }

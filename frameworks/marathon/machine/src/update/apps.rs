@@ -1,13 +1,13 @@
 //! Changes of single apps.
 
-use super::{transaction::Edit, group_roles};
+use super::{group_roles, transaction::TreeTransaction};
 use crate::{
-    App, InstanceId, Json, PathId, Settings, Version,
-    command::{Problem, Refusal},
+    App, InstanceId, OrderedJson, PathId, Settings, Version,
+    command::{CommandRejection, FieldError},
     definition::{
-        Draft, pipeline,
-        validation_errors::{MOST_TOLD, refuse},
-        roles::Roles,
+        AppDraft, pipeline,
+        roles::RoleSettings,
+        validation_errors::{MAX_REPORTED_ERRORS, reject_field},
     },
     instance::Condition,
 };
@@ -18,54 +18,60 @@ use std::{
 };
 
 /// So often an app may be in one list of changes: each time all of it is made anew, however little is said.
-const TIMES: usize = 10;
+const MAX_UPDATES_PER_APP: usize = 10;
 
-pub(super) fn create(edit: &mut Edit, body: &Json) -> Result<(), Refusal> {
-    let draft = pipeline::whole(body)?;
+pub(super) fn create(
+    txn: &mut TreeTransaction,
+    body: &OrderedJson,
+) -> Result<(), CommandRejection> {
+    let draft = pipeline::parse_app(body)?;
     let root = PathId::root();
     let id = PathId::resolve(draft.id.as_deref().unwrap_or_default(), &root);
-    let roles = group_roles::roles(edit, &id);
-    let app = pipeline::finished(draft, &root, edit.settings, &roles)?;
-    edit.begin(id.parent());
-    if edit.tree.apps.contains_key(&id) {
+    let roles = group_roles::roles_for_app(txn, &id);
+    let app = pipeline::build_and_validate(draft, &root, txn.settings, &roles)?;
+    txn.set_event_group(id.parent());
+    if txn.tree.apps.contains_key(&id) {
         let error = format!("An app with id [{id}] already exists.");
-        return Err(Refusal::Taken(error));
+        return Err(CommandRejection::AlreadyExists(error));
     }
-    edit.answer = Some(Arc::new(App {
-        version: edit.version,
+    txn.created_app = Some(Arc::new(App {
+        version: txn.version,
         ..app.clone()
     }));
-    edit.created = true;
-    edit.put_app(app);
+    txn.created = true;
+    txn.put_app(app);
     Ok(())
 }
 
 /// What is said of an app that may be there.
-enum Said {
+enum AppUpdate {
     /// All of it.
-    Whole(Draft),
+    Replace(AppDraft),
     /// What is to be different.
-    Part(Draft),
+    Partial(AppDraft),
     /// It is to be again as it was.
-    Back(Version),
+    Rollback(Version),
 }
 
-impl Said {
+impl AppUpdate {
     /// # Errors
     /// A version together with something else: that is no way back, and changes nothing either.
-    fn part(body: &Json, settings: &Settings) -> Result<Said, Refusal> {
-        let part = pipeline::part(body, settings)?;
-        let Some(version) = part.version else {
-            return Ok(Said::Part(part));
+    fn parse_partial(
+        body: &OrderedJson,
+        settings: &Settings,
+    ) -> Result<AppUpdate, CommandRejection> {
+        let partial_draft = pipeline::parse_app_update(body, settings)?;
+        let Some(version) = partial_draft.version else {
+            return Ok(AppUpdate::Partial(partial_draft));
         };
-        let only = Draft {
-            id: part.id.clone(),
-            version: part.version,
-            ..Draft::default()
+        let id_and_version = AppDraft {
+            id: partial_draft.id.clone(),
+            version: partial_draft.version,
+            ..AppDraft::default()
         };
-        match part == only {
-            true => Ok(Said::Back(version)),
-            false => refuse(
+        match partial_draft == id_and_version {
+            true => Ok(AppUpdate::Rollback(version)),
+            false => reject_field(
                 "/",
                 "a version to go back to goes together with nothing but the id",
             ),
@@ -76,166 +82,193 @@ impl Said {
 /// Changes the app that a request names. What is not said of it stays as it is if the change is `partial`;
 /// it is made if it is not there and `create` allows that.
 pub(super) fn update(
-    edit: &mut Edit,
+    txn: &mut TreeTransaction,
     id: &PathId,
-    body: &Json,
+    body: &OrderedJson,
     partial: bool,
     create: bool,
-) -> Result<(), Refusal> {
-    let roles = group_roles::roles(edit, id);
-    edit.created = !edit.tree.apps.contains_key(id);
-    let said = match partial && !edit.created {
-        true => Said::part(body, edit.settings)?,
-        false => Said::Whole(pipeline::named(body, id)?),
+) -> Result<(), CommandRejection> {
+    let roles = group_roles::roles_for_app(txn, id);
+    txn.created = !txn.tree.apps.contains_key(id);
+    let update = match partial && !txn.created {
+        true => AppUpdate::parse_partial(body, txn.settings)?,
+        false => AppUpdate::Replace(pipeline::parse_app_with_id(body, id)?),
     };
-    if let Said::Back(version) = said {
-        edit.begin(id.parent());
-        let app = former(edit, id, version)?;
-        edit.put_app(app);
+    if let AppUpdate::Rollback(version) = update {
+        txn.set_event_group(id.parent());
+        let app = app_at_version(txn, id, version)?;
+        txn.put_app(app);
         return Ok(());
     }
-    let app = made(edit, id, said, &roles)?;
-    edit.begin(id.parent());
-    if edit.created && !create {
-        return Err(absent(id));
+    let app = build_updated_app(txn, id, update, &roles)?;
+    txn.set_event_group(id.parent());
+    if txn.created && !create {
+        return Err(app_not_found(id));
     }
-    pipeline::second(&app, &roles)?;
-    edit.put_app(app);
+    pipeline::validate_built_app(&app, &roles)?;
+    txn.put_app(app);
     Ok(())
 }
 
 /// Changes several apps at once, in the same way.
 pub(super) fn update_all(
-    edit: &mut Edit,
-    apps: &[Json],
+    txn: &mut TreeTransaction,
+    apps: &[OrderedJson],
     partial: bool,
     create: bool,
-) -> Result<(), Refusal> {
-    let read = match partial {
-        true => pipeline::some,
-        false => pipeline::whole,
+) -> Result<(), CommandRejection> {
+    let parse = match partial {
+        true => pipeline::parse_partial_app,
+        false => pipeline::parse_app,
     };
-    let listed = apps.iter().enumerate();
-    let problems = listed.filter_map(|(index, body)| match read(body) {
-        Err(Refusal::Unread(problems)) => Some(within(index, problems)),
+    let indexed = apps.iter().enumerate();
+    let field_errors = indexed.filter_map(|(index, body)| match parse(body) {
+        Err(CommandRejection::UnparsableFields(field_errors)) => {
+            Some(prefix_with_index(index, field_errors))
+        }
         _ => None,
     });
-    let problems: Vec<Problem> = problems.flatten().take(MOST_TOLD).collect();
-    if !problems.is_empty() {
-        return Err(Refusal::Unread(problems));
+    let field_errors: Vec<FieldError> = field_errors.flatten().take(MAX_REPORTED_ERRORS).collect();
+    if !field_errors.is_empty() {
+        return Err(CommandRejection::UnparsableFields(field_errors));
     }
     let mut changes = Vec::with_capacity(apps.len());
-    let mut named: HashMap<PathId, usize> = HashMap::new();
+    let mut occurrences: HashMap<PathId, usize> = HashMap::new();
     for body in apps {
-        let Some(id) = body.get("id").and_then(Json::as_str) else {
+        let Some(id) = body.get("id").and_then(OrderedJson::as_str) else {
             let error = "each app of a list needs an id, such as {\"id\": \"/shop/web\"}";
-            return Err(Refusal::Unclear(error.into()));
+            return Err(CommandRejection::Unprocessable(error.into()));
         };
-        let said = match partial {
-            true => Said::part(body, edit.settings)?,
-            false => Said::Whole(pipeline::whole(body)?),
+        let update = match partial {
+            true => AppUpdate::parse_partial(body, txn.settings)?,
+            false => AppUpdate::Replace(pipeline::parse_app(body)?),
         };
         let id = PathId::resolve(id, &PathId::root());
-        let times = named.entry(id.clone()).or_default();
-        *times += 1;
-        if *times > TIMES {
-            let error = format!("'{id}' is in the list more than {TIMES} times");
-            return Err(Refusal::Unclear(error));
+        let count = occurrences.entry(id.clone()).or_default();
+        *count += 1;
+        if *count > MAX_UPDATES_PER_APP {
+            let error = format!("'{id}' is in the list more than {MAX_UPDATES_PER_APP} times");
+            return Err(CommandRejection::Unprocessable(error));
         }
-        changes.push((id, said));
+        changes.push((id, update));
     }
-    edit.begin(None);
-    for (id, said) in changes {
-        if !create && !edit.tree.apps.contains_key(&id) {
-            return Err(absent(&id));
+    txn.set_event_group(None);
+    for (id, update) in changes {
+        if !create && !txn.tree.apps.contains_key(&id) {
+            return Err(app_not_found(&id));
         }
-        let roles = group_roles::roles(edit, &id);
-        let app = made(edit, &id, said, &roles)?;
-        pipeline::second(&app, &roles)?;
-        edit.put_app(app);
+        let roles = group_roles::roles_for_app(txn, &id);
+        let app = build_updated_app(txn, &id, update, &roles)?;
+        pipeline::validate_built_app(&app, &roles)?;
+        txn.put_app(app);
     }
     Ok(())
 }
 
 /// What comes of what was said, and of what is there.
-fn made(edit: &Edit, id: &PathId, said: Said, roles: &Roles) -> Result<App, Refusal> {
-    let settings = edit.settings;
-    match (said, edit.tree.apps.get(id)) {
-        (Said::Whole(draft), _) => pipeline::replaced(draft, settings, roles),
-        (Said::Part(part), Some(app)) => pipeline::changed(app, part, settings, roles),
-        (Said::Part(part), None) => {
+fn build_updated_app(
+    txn: &TreeTransaction,
+    id: &PathId,
+    update: AppUpdate,
+    roles: &RoleSettings,
+) -> Result<App, CommandRejection> {
+    let settings = txn.settings;
+    match (update, txn.tree.apps.get(id)) {
+        (AppUpdate::Replace(draft), _) => pipeline::build_replacement(draft, settings, roles),
+        (AppUpdate::Partial(partial_draft), Some(app)) => {
+            pipeline::apply_update(app, partial_draft, settings, roles)
+        }
+        (AppUpdate::Partial(partial_draft), None) => {
             // An app that is made by a list of changes has no port but those that it names.
-            let silent = Draft {
+            let defaults = AppDraft {
                 id: Some(id.to_string()),
                 port_definitions: Some(Vec::new()),
-                ..Draft::default()
+                ..AppDraft::default()
             };
-            pipeline::built(part.over(silent), &PathId::root(), settings, roles)
+            pipeline::build_app(
+                partial_draft.with_fallback(defaults),
+                &PathId::root(),
+                settings,
+                roles,
+            )
         }
-        (Said::Back(version), _) => former(edit, id, version),
+        (AppUpdate::Rollback(version), _) => app_at_version(txn, id, version),
     }
 }
 
 /// An app as it was.
-fn former(edit: &Edit, id: &PathId, version: Version) -> Result<App, Refusal> {
-    let known = edit.state.history.apps.get(id);
-    let former = known.and_then(|it| it.get(&version));
-    let absent = || Refusal::Absent(format!("App '{id}' does not exist in version {version}"));
-    former.map(|it| App::clone(it)).ok_or_else(absent)
+fn app_at_version(
+    txn: &TreeTransaction,
+    id: &PathId,
+    version: Version,
+) -> Result<App, CommandRejection> {
+    let history = txn.state.history.apps.get(id);
+    let app = history.and_then(|it| it.get(&version));
+    let not_found =
+        || CommandRejection::NotFound(format!("App '{id}' does not exist in version {version}"));
+    app.map(|it| App::clone(it)).ok_or_else(not_found)
 }
 
 /// Problems of a list's element have its place in front.
-fn within(index: usize, problems: Vec<Problem>) -> impl Iterator<Item = Problem> {
-    problems.into_iter().map(move |it| Problem {
+fn prefix_with_index(
+    index: usize,
+    field_errors: Vec<FieldError>,
+) -> impl Iterator<Item = FieldError> {
+    field_errors.into_iter().map(move |it| FieldError {
         path: format!("({index}){}", it.path),
         ..it
     })
 }
 
-fn absent(id: &PathId) -> Refusal {
-    Refusal::Absent(format!("App '{id}' does not exist"))
+fn app_not_found(id: &PathId) -> CommandRejection {
+    CommandRejection::NotFound(format!("App '{id}' does not exist"))
 }
 
-pub(super) fn delete(edit: &mut Edit, id: &PathId) -> Result<(), Refusal> {
-    edit.begin(id.parent());
-    if !edit.tree.apps.contains_key(id) {
-        return Err(absent(id));
+pub(super) fn delete(txn: &mut TreeTransaction, id: &PathId) -> Result<(), CommandRejection> {
+    txn.set_event_group(id.parent());
+    if !txn.tree.apps.contains_key(id) {
+        return Err(app_not_found(id));
     }
-    edit.remove_app(id);
+    txn.remove_app(id);
     Ok(())
 }
 
-pub(super) fn restart(edit: &mut Edit, id: &PathId) -> Result<(), Refusal> {
-    edit.begin(id.parent());
-    let app = edit.tree.apps.get(id).ok_or_else(|| absent(id))?;
+pub(super) fn restart(txn: &mut TreeTransaction, id: &PathId) -> Result<(), CommandRejection> {
+    txn.set_event_group(id.parent());
+    let app = txn.tree.apps.get(id).ok_or_else(|| app_not_found(id))?;
     let app = App::clone(app);
-    edit.restarted.insert(id.clone());
-    edit.put_app(app);
+    txn.restarted.insert(id.clone());
+    txn.put_app(app);
     Ok(())
 }
 
 /// So many fewer as are named. Those that end already, or were replaced, do not count.
-pub(super) fn shrink(edit: &mut Edit, instances: &[InstanceId]) -> Result<(), Refusal> {
-    edit.begin(None);
-    let mut fewer: BTreeMap<&PathId, u32> = BTreeMap::new();
+pub(super) fn scale_down(
+    txn: &mut TreeTransaction,
+    instances: &[InstanceId],
+) -> Result<(), CommandRejection> {
+    txn.set_event_group(None);
+    let mut decrements: BTreeMap<&PathId, u32> = BTreeMap::new();
     for id in instances {
-        let known = edit.state.instances.get(&id.app);
-        let gone = known.and_then(|it| it.get(&id.uuid)).is_some_and(|it| {
-            matches!(
-                it.condition,
-                Condition::Killing | Condition::UnreachableInactive
-            )
-        });
-        *fewer.entry(&id.app).or_default() += u32::from(!gone);
+        let app_instances = txn.state.instances.get(&id.app);
+        let is_gone = app_instances
+            .and_then(|it| it.get(&id.uuid))
+            .is_some_and(|it| {
+                matches!(
+                    it.condition,
+                    Condition::Killing | Condition::UnreachableInactive
+                )
+            });
+        *decrements.entry(&id.app).or_default() += u32::from(!is_gone);
     }
-    for (id, count) in fewer {
-        let mut app = App::clone(edit.tree.apps.get(id).ok_or_else(|| absent(id))?);
+    for (id, count) in decrements {
+        let mut app = App::clone(txn.tree.apps.get(id).ok_or_else(|| app_not_found(id))?);
         if app.daemon {
             // Each agent has one: none would be one fewer on all of them.
             continue;
         }
         app.instances = app.instances.saturating_sub(count);
-        edit.put_app(app);
+        txn.put_app(app);
     }
     Ok(())
 }

@@ -1,86 +1,97 @@
 //! What depends on what.
 
-use crate::{PathId, state::Tree};
+use crate::{PathId, state::RootGroup};
 use indexmap::IndexMap;
 use std::collections::HashSet;
 
 /// An app that waits for itself, if some of these do.
-pub(super) fn circle<'a>(
-    tree: &Tree,
+pub(super) fn find_cycle<'a>(
+    tree: &RootGroup,
     mut apps: impl Iterator<Item = &'a PathId>,
 ) -> Option<PathId> {
-    let mut done = HashSet::new();
-    apps.find_map(|it| follow(tree, Place::App(it.clone()), &mut done))
+    let mut acyclic = HashSet::new();
+    apps.find_map(|it| find_cycle_from(tree, DependencyNode::App(it.clone()), &mut acyclic))
 }
 
 /// Where the search for circles comes by. Groups are places of their own: so what they name, and what is in
 /// them, is looked at once, and not for each app that waits for it.
 #[derive(Clone, PartialEq, Eq, Hash)]
-enum Place {
+enum DependencyNode {
     App(PathId),
     /// All apps in a group and below it.
-    In(PathId),
+    GroupMembers(PathId),
     /// What the apps in a group wait for since it does, or one above it.
-    Above(PathId),
+    InheritedDependencies(PathId),
 }
 
-impl Place {
+impl DependencyNode {
     fn app(&self) -> Option<&PathId> {
         match self {
-            Place::App(id) => Some(id),
-            Place::In(_) | Place::Above(_) => None,
+            DependencyNode::App(id) => Some(id),
+            DependencyNode::GroupMembers(_) | DependencyNode::InheritedDependencies(_) => None,
         }
     }
 
     /// What must run before it.
-    fn before(&self, tree: &Tree) -> Vec<Place> {
-        let above = |id: &PathId| id.parent().map(Place::Above);
+    fn dependencies(&self, tree: &RootGroup) -> Vec<DependencyNode> {
+        let inherited = |id: &PathId| id.parent().map(DependencyNode::InheritedDependencies);
         match self {
-            Place::App(id) => {
+            DependencyNode::App(id) => {
                 let Some(app) = tree.apps.get(id) else {
                     return Vec::new();
                 };
-                let named = app.dependencies.iter().cloned();
-                let named = named.map(|it| match tree.apps.contains_key(&it) {
-                    true => Place::App(it),
-                    false => Place::In(it),
+                let declared = app.dependencies.iter().cloned();
+                let declared = declared.map(|it| match tree.apps.contains_key(&it) {
+                    true => DependencyNode::App(it),
+                    false => DependencyNode::GroupMembers(it),
                 });
-                named.chain(above(id)).collect()
+                declared.chain(inherited(id)).collect()
             }
-            Place::In(group) if tree.groups.contains_key(group) => {
+            DependencyNode::GroupMembers(group) if tree.groups.contains_key(group) => {
                 let apps = tree.apps_within(group);
-                apps.map(|it| Place::App(it.id.clone())).collect()
+                apps.map(|it| DependencyNode::App(it.id.clone())).collect()
             }
-            Place::In(_) => Vec::new(),
-            Place::Above(group) => {
-                let found = tree.groups.get(group).into_iter();
-                let named = found.flat_map(|it| it.dependencies.iter().cloned());
-                named.map(Place::In).chain(above(group)).collect()
+            DependencyNode::GroupMembers(_) => Vec::new(),
+            DependencyNode::InheritedDependencies(group) => {
+                let entry = tree.groups.get(group).into_iter();
+                let declared = entry.flat_map(|it| it.dependencies.iter().cloned());
+                declared
+                    .map(DependencyNode::GroupMembers)
+                    .chain(inherited(group))
+                    .collect()
             }
         }
     }
 }
 
 /// Follows the dependencies of an app, the deepest first. `done`: what leads into no circle.
-fn follow(tree: &Tree, first: Place, done: &mut HashSet<Place>) -> Option<PathId> {
-    if done.contains(&first) {
+fn find_cycle_from(
+    tree: &RootGroup,
+    root: DependencyNode,
+    acyclic: &mut HashSet<DependencyNode>,
+) -> Option<PathId> {
+    if acyclic.contains(&root) {
         return None;
     }
     // The way to where we are, with what is still to be looked at from each place on it.
-    let ahead = first.before(tree);
-    let mut way = IndexMap::from([(first, ahead)]);
-    while let Some((_, ahead)) = way.last_mut() {
-        let Some(next) = ahead.pop() else {
-            done.extend(way.pop().map(|(it, _)| it));
+    let pending = root.dependencies(tree);
+    let mut path = IndexMap::from([(root, pending)]);
+    while let Some((_, pending)) = path.last_mut() {
+        let Some(next) = pending.pop() else {
+            acyclic.extend(path.pop().map(|(it, _)| it));
             continue;
         };
-        if let Some(start) = way.get_index_of(&next) {
+        if let Some(start) = path.get_index_of(&next) {
             // There is an app on every circle.
-            return way.keys().skip(start).find_map(Place::app).cloned();
+            return path
+                .keys()
+                .skip(start)
+                .find_map(DependencyNode::app)
+                .cloned();
         }
-        if !done.contains(&next) {
-            let ahead = next.before(tree);
-            way.insert(next, ahead);
+        if !acyclic.contains(&next) {
+            let pending = next.dependencies(tree);
+            path.insert(next, pending);
         }
     }
     None
@@ -89,15 +100,15 @@ fn follow(tree: &Tree, first: Place, done: &mut HashSet<Place>) -> Option<PathId
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{App, definition::from_row, state::Group};
+    use crate::{App, definition::from_record, state::Group};
     use std::sync::Arc;
 
     /// One by one, these would be ten thousand million dependencies.
     #[test]
-    fn groups_of_many_apps_wait_for_each_other() {
-        let app = from_row(br#"{"id": "/app", "cmd": "sleep 1"}"#).expect("an app");
+    fn detects_cycle_between_large_groups() {
+        let app = from_record(br#"{"id": "/app", "cmd": "sleep 1"}"#).expect("an app");
         let [a, b] = ["/a", "/b"].map(PathId::new);
-        let mut tree = Tree::default();
+        let mut tree = RootGroup::default();
         for group in [&a, &b] {
             tree.groups.insert(group.clone(), Arc::default());
             for index in 0..100_000 {
@@ -109,15 +120,15 @@ mod tests {
                 tree.apps.insert(id, Arc::new(app));
             }
         }
-        let mut wait = |group: &PathId, other: &PathId| {
-            let waits = Group {
+        let mut add_dependency = |group: &PathId, other: &PathId| {
+            let dependent = Group {
                 dependencies: vec![other.clone()],
                 enforce_role: None,
             };
-            tree.groups.insert(group.clone(), Arc::new(waits));
-            circle(&tree, tree.apps.keys())
+            tree.groups.insert(group.clone(), Arc::new(dependent));
+            find_cycle(&tree, tree.apps.keys())
         };
-        assert_eq!(wait(&a, &b), None);
-        assert!(wait(&b, &a).is_some());
+        assert_eq!(add_dependency(&a, &b), None);
+        assert!(add_dependency(&b, &a).is_some());
     }
 }

@@ -1,24 +1,24 @@
 //! What is said of a group, and of what is in it.
 
 use crate::{
-    Json, PathId, Version,
-    command::Refusal,
+    OrderedJson, PathId, Version,
+    command::CommandRejection,
     definition::{
-        Draft,
-        json::{Fields, Read, flag, list, number, short_list, text},
-        pipeline::unread,
+        AppDraft,
+        json::{ObjectParser, ParseResult, boolean, bounded_list, list, number, string},
         parse,
+        pipeline::parse_rejection,
     },
 };
 
 /// What a group depends on: far more than anybody needs.
-const DEPENDENCIES: usize = 1_000;
+const MAX_DEPENDENCIES: usize = 1_000;
 
 /// A group as somebody sent it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct GroupBody {
     pub id: Option<String>,
-    pub apps: Option<Vec<Draft>>,
+    pub apps: Option<Vec<AppDraft>>,
     pub groups: Option<Vec<GroupBody>>,
     pub dependencies: Option<Vec<String>>,
     pub scale_by: Option<f64>,
@@ -29,12 +29,12 @@ pub(super) struct GroupBody {
 impl GroupBody {
     /// # Errors
     /// Every field that cannot be read.
-    pub fn read(value: &Json) -> Result<GroupBody, Refusal> {
-        group(value).map_err(unread)
+    pub fn parse(value: &OrderedJson) -> Result<GroupBody, CommandRejection> {
+        parse_group(value).map_err(parse_rejection)
     }
 
     /// Where it is, sent to this path.
-    pub fn path(&self, base: &PathId) -> PathId {
+    pub fn resolve_id(&self, base: &PathId) -> PathId {
         let id = self.id.as_deref();
         id.map_or_else(|| base.clone(), |it| PathId::resolve(it, base))
     }
@@ -48,7 +48,7 @@ impl GroupBody {
     }
 
     /// How many things are said.
-    pub fn fields(&self) -> usize {
+    pub fn field_count(&self) -> usize {
         let fields = [
             self.id.is_some(),
             self.apps.is_some(),
@@ -66,22 +66,22 @@ impl GroupBody {
 ///
 /// # Errors
 /// It cannot be read.
-pub(super) fn enforce_role(body: &Json) -> Result<Option<bool>, Refusal> {
-    let mut it = Fields::of(body);
-    let enforces = it.optional("enforceRole", flag);
-    it.end(enforces).map_err(unread)
+pub(super) fn parse_enforce_role(body: &OrderedJson) -> Result<Option<bool>, CommandRejection> {
+    let mut fields = ObjectParser::new(body);
+    let enforce_role = fields.optional("enforceRole", boolean);
+    fields.finish(enforce_role).map_err(parse_rejection)
 }
 
-fn group(value: &Json) -> Read<GroupBody> {
-    let mut it = Fields::of(value);
+fn parse_group(value: &OrderedJson) -> ParseResult<GroupBody> {
+    let mut fields = ObjectParser::new(value);
     let group = GroupBody {
-        id: it.optional("id", parse::path),
-        apps: it.optional("apps", list(parse::app)),
-        groups: it.optional("groups", list(group)),
-        dependencies: it.optional("dependencies", short_list(DEPENDENCIES, text)),
-        scale_by: it.optional("scaleBy", number(0.0)),
-        version: it.optional("version", parse::version),
-        enforce_role: it.optional("enforceRole", flag),
+        id: fields.optional("id", parse::parse_path),
+        apps: fields.optional("apps", list(parse::app)),
+        groups: fields.optional("groups", list(parse_group)),
+        dependencies: fields.optional("dependencies", bounded_list(MAX_DEPENDENCIES, string)),
+        scale_by: fields.optional("scaleBy", number(0.0)),
+        version: fields.optional("version", parse::parse_version),
+        enforce_role: fields.optional("enforceRole", boolean),
     };
-    it.end(group)
+    fields.finish(group)
 }

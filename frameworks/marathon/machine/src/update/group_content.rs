@@ -1,12 +1,12 @@
 //! What a group is to have in it, with every app looked at.
 
-use super::{transaction::Edit, group_body::GroupBody, group_roles};
+use super::{group_body::GroupBody, group_roles, transaction::TreeTransaction};
 use crate::{
     App, PathId,
-    command::Refusal,
+    command::CommandRejection,
     definition::{
-        Draft, pipeline,
-        validation_errors::{Problems, refuse},
+        AppDraft, pipeline,
+        validation_errors::{ValidationErrors, reject_field},
     },
     state::Group,
 };
@@ -14,67 +14,79 @@ use indexmap::IndexSet;
 use std::{collections::BTreeSet, sync::Arc};
 
 /// New content of a group. What is `None` stays as it is.
-pub(super) struct Content {
+pub(super) struct GroupContent {
     id: PathId,
     dependencies: Option<Vec<PathId>>,
     enforce_role: Option<bool>,
     apps: Option<Vec<App>>,
-    groups: Option<Vec<Content>>,
+    groups: Option<Vec<GroupContent>>,
 }
 
-impl Content {
+impl GroupContent {
     /// Makes the apps that are sent with a group.
     ///
     /// # Errors
     /// What is wrong with the first one that cannot be made.
-    pub fn new(edit: &Edit, body: &GroupBody, id: PathId) -> Result<Content, Refusal> {
-        let settings = edit.settings;
-        let is_top = id.segments().count() == 1;
-        let enforces = match is_top {
+    pub fn new(
+        txn: &TreeTransaction,
+        body: &GroupBody,
+        id: PathId,
+    ) -> Result<GroupContent, CommandRejection> {
+        let settings = txn.settings;
+        let is_top_level = id.segments().count() == 1;
+        let enforce_role = match is_top_level {
             true => body
                 .enforce_role
                 .unwrap_or(settings.new_groups_enforce_role),
             false => {
-                let top = group_roles::top(&id).and_then(|it| edit.tree.groups.get(&it));
-                top.and_then(|it| it.enforce_role).unwrap_or_default()
+                let top_level =
+                    group_roles::top_level_group(&id).and_then(|it| txn.tree.groups.get(&it));
+                top_level.and_then(|it| it.enforce_role).unwrap_or_default()
             }
         };
-        let name = id.segments().next().filter(|_| enforces);
+        let name = id.segments().next().filter(|_| enforce_role);
         let role = name.unwrap_or(&settings.role).to_owned();
-        Content::below(edit, body, id, &role)
+        GroupContent::with_default_role(txn, body, id, &role)
     }
 
     /// `role`: of apps that name none.
-    fn below(edit: &Edit, body: &GroupBody, id: PathId, role: &str) -> Result<Content, Refusal> {
-        let is_top = id.segments().count() == 1;
+    fn with_default_role(
+        txn: &TreeTransaction,
+        body: &GroupBody,
+        id: PathId,
+        role: &str,
+    ) -> Result<GroupContent, CommandRejection> {
+        let is_top_level = id.segments().count() == 1;
         let groups = body.groups.as_ref().map(|groups| {
             let groups = groups.iter().enumerate().map(|(index, group)| {
                 let Some(child) = &group.id else {
-                    return refuse(&format!("/groups({index})/id"), "is missing");
+                    return reject_field(&format!("/groups({index})/id"), "is missing");
                 };
                 let child = PathId::resolve(child, &id);
                 match id.is_root() {
-                    true => Content::new(edit, group, child),
-                    false => Content::below(edit, group, child, role),
+                    true => GroupContent::new(txn, group, child),
+                    false => GroupContent::with_default_role(txn, group, child, role),
                 }
             });
             groups.collect::<Result<Vec<_>, _>>()
         });
         let groups = groups.transpose()?;
         // A group that is called as the framework's own role makes no difference.
-        let only_this = is_top && role != edit.settings.role;
+        let is_enforced = is_top_level && role != txn.settings.role;
         let apps = body.apps.as_ref().map(|apps| {
-            let apps = apps.iter().map(|it| app(edit, it, &id, role, only_this));
+            let apps = apps
+                .iter()
+                .map(|it| build_app(txn, it, &id, role, is_enforced));
             apps.collect::<Result<Vec<_>, _>>()
         });
         let dependencies = body.dependencies.as_ref().map(|it| {
             let paths = it.iter().map(|it| PathId::resolve(it, &id));
             paths.collect::<IndexSet<_>>().into_iter().collect()
         });
-        let silent = edit.settings.new_groups_enforce_role;
-        Ok(Content {
+        let default_enforce_role = txn.settings.new_groups_enforce_role;
+        Ok(GroupContent {
             dependencies,
-            enforce_role: is_top.then(|| body.enforce_role.unwrap_or(silent)),
+            enforce_role: is_top_level.then(|| body.enforce_role.unwrap_or(default_enforce_role)),
             apps: apps.transpose()?,
             groups,
             id,
@@ -85,63 +97,73 @@ impl Content {
     ///
     /// # Errors
     /// Apps with defaults that do not go together.
-    pub fn place(self, edit: &mut Edit) -> Result<(), Refusal> {
-        let current = edit.tree.groups.get(&self.id);
-        let kept = || current.map(|it| it.dependencies.clone());
+    pub fn apply(self, txn: &mut TreeTransaction) -> Result<(), CommandRejection> {
+        let current = txn.tree.groups.get(&self.id);
+        let current_dependencies = || current.map(|it| it.dependencies.clone());
         let group = Group {
-            dependencies: self.dependencies.or_else(kept).unwrap_or_default(),
+            dependencies: self
+                .dependencies
+                .or_else(current_dependencies)
+                .unwrap_or_default(),
             enforce_role: self.enforce_role,
         };
-        edit.put_group(&self.id, Arc::new(group));
-        let in_it = |it: &PathId| it.parent().as_ref() == Some(&self.id);
+        txn.put_group(&self.id, Arc::new(group));
+        let is_child = |it: &PathId| it.parent().as_ref() == Some(&self.id);
         if let Some(apps) = self.apps {
             let listed: BTreeSet<&PathId> = apps.iter().map(|it| &it.id).collect();
-            let present = edit.tree.apps_within(&self.id).map(|it| &it.id);
-            let gone = present.filter(|it| in_it(it) && !listed.contains(it));
-            let gone: Vec<PathId> = gone.cloned().collect();
-            gone.iter().for_each(|it| edit.remove_app(it));
-            for app in group_roles::as_shown(apps, |it| &it.id) {
-                let roles = group_roles::roles(edit, &app.id);
-                pipeline::second(&app, &roles).map_err(|it| about(&app.id, it))?;
-                edit.put_app(app);
+            let existing = txn.tree.apps_within(&self.id).map(|it| &it.id);
+            let removed = existing.filter(|it| is_child(it) && !listed.contains(it));
+            let removed: Vec<PathId> = removed.cloned().collect();
+            removed.iter().for_each(|it| txn.remove_app(it));
+            for app in group_roles::in_marathon_order(apps, |it| &it.id) {
+                let roles = group_roles::roles_for_app(txn, &app.id);
+                pipeline::validate_built_app(&app, &roles)
+                    .map_err(|it| attribute_to_app(&app.id, it))?;
+                txn.put_app(app);
             }
         }
         let Some(groups) = self.groups else {
             return Ok(());
         };
         let listed: BTreeSet<&PathId> = groups.iter().map(|it| &it.id).collect();
-        let present = edit.groups_within(&self.id).into_iter();
-        let gone: Vec<PathId> = present
-            .filter(|it| in_it(it) && !listed.contains(it))
+        let existing = txn.groups_within(&self.id).into_iter();
+        let removed: Vec<PathId> = existing
+            .filter(|it| is_child(it) && !listed.contains(it))
             .collect();
-        gone.iter().for_each(|it| edit.remove_group(it));
-        let mut groups = group_roles::as_shown(groups, |it| &it.id).into_iter();
-        groups.try_for_each(|it| it.place(edit))
+        removed.iter().for_each(|it| txn.remove_group(it));
+        let mut groups = group_roles::in_marathon_order(groups, |it| &it.id).into_iter();
+        groups.try_for_each(|it| it.apply(txn))
     }
 }
 
-fn app(
-    edit: &Edit,
-    draft: &Draft,
+fn build_app(
+    txn: &TreeTransaction,
+    draft: &AppDraft,
     group: &PathId,
     role: &str,
-    only_this: bool,
-) -> Result<App, Refusal> {
+    is_enforced: bool,
+) -> Result<App, CommandRejection> {
     let id = PathId::resolve(draft.id.as_deref().unwrap_or_default(), group);
-    let roles = group_roles::roles_in_group(edit, &id, role, only_this);
-    pipeline::built(draft.clone(), group, edit.settings, &roles)
+    let roles = group_roles::roles_in_group(txn, &id, role, is_enforced);
+    pipeline::build_app(draft.clone(), group, txn.settings, &roles)
 }
 
 /// What Marathon finds when the whole is made it tells of the app, and not of its fields.
-fn about(app: &PathId, refusal: Refusal) -> Refusal {
-    let Refusal::Invalid(found) = refusal else {
-        return refusal;
+fn attribute_to_app(app: &PathId, rejection: CommandRejection) -> CommandRejection {
+    let CommandRejection::InvalidFields(field_errors) = rejection else {
+        return rejection;
     };
-    let mut problems = Problems::default();
-    for problem in found {
-        for error in problem.errors {
-            problems.add(format!("/apps/{app}"), format!("{}: {error}", problem.path));
+    let mut errors = ValidationErrors::default();
+    for field_error in field_errors {
+        for error in field_error.errors {
+            errors.add(
+                format!("/apps/{app}"),
+                format!("{}: {error}", field_error.path),
+            );
         }
     }
-    problems.end().err().unwrap_or(Refusal::Invalid(Vec::new()))
+    errors
+        .into_result()
+        .err()
+        .unwrap_or(CommandRejection::InvalidFields(Vec::new()))
 }

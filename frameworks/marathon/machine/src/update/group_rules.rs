@@ -1,127 +1,133 @@
 //! Whether what is said of a group goes together.
 
-use super::{transaction::Edit, group_body::GroupBody};
+use super::{group_body::GroupBody, transaction::TreeTransaction};
 use crate::{
     PathId,
-    command::Refusal,
-    definition::validation_errors::{Problems, refuse},
-    path::RESERVED,
+    command::CommandRejection,
+    definition::validation_errors::{ValidationErrors, reject_field},
+    path::RESERVED_SEGMENTS,
 };
 
 /// Looks at the id of the group that a body is about, before anything else.
 ///
 /// # Errors
 /// It means something to the API.
-pub(super) fn check_id(id: Option<&str>) -> Result<(), Refusal> {
+pub(super) fn validate_id(id: Option<&str>) -> Result<(), CommandRejection> {
     match id.is_some_and(is_reserved) {
-        true => refuse("/", "the last segment of its id means something to the API"),
+        true => reject_field("/", "the last segment of its id means something to the API"),
         false => Ok(()),
     }
 }
 
 fn is_reserved(id: &str) -> bool {
     let last = id.split('/').next_back();
-    last.is_some_and(|it| it == ".." || RESERVED.contains(&it))
+    last.is_some_and(|it| it == ".." || RESERVED_SEGMENTS.contains(&it))
 }
 
 /// Where a group is.
-struct Place<'a> {
+struct GroupLocation<'a> {
     /// Where it will be.
-    at: &'a PathId,
+    id: &'a PathId,
     /// Where Marathon looks for it, which is the same but for one case: the id in the body of a `PUT` is
     /// taken to be relative to the group that it names already. So it must be absolute.
-    told: &'a PathId,
+    marathon_id: &'a PathId,
     /// In the body.
-    path: &'a str,
+    field_path: &'a str,
 }
 
 /// Looks at a group's body and everything below it.
 ///
 /// # Errors
 /// Everything that does not go together.
-pub(super) fn check(
-    edit: &Edit,
+pub(super) fn validate(
+    txn: &TreeTransaction,
     body: &GroupBody,
-    at: &PathId,
+    id: &PathId,
     base: &PathId,
-) -> Result<(), Refusal> {
-    let mut problems = Problems::default();
-    let rules = Rules {
-        edit,
+) -> Result<(), CommandRejection> {
+    let mut errors = ValidationErrors::default();
+    let validator = GroupValidator {
+        txn,
         changes_apps: body.changes_apps(),
         has_content: body.version.is_none() && body.scale_by.is_none(),
     };
-    let place = Place {
-        at,
-        told: &body.path(base),
-        path: "",
+    let location = GroupLocation {
+        id,
+        marathon_id: &body.resolve_id(base),
+        field_path: "",
     };
-    rules.check(body, &place, &mut problems);
-    problems.end()
+    validator.validate(body, &location, &mut errors);
+    errors.into_result()
 }
 
-struct Rules<'a, 'b> {
-    edit: &'a Edit<'b>,
+struct GroupValidator<'a, 'b> {
+    txn: &'a TreeTransaction<'b>,
     changes_apps: bool,
     /// New content is sent, and Marathon fills in what is not said of roles.
     has_content: bool,
 }
 
-impl Rules<'_, '_> {
-    fn check(&self, body: &GroupBody, place: &Place, to: &mut Problems) {
-        let path = |field: &str| format!("{}/{field}", place.path);
+impl GroupValidator<'_, '_> {
+    fn validate(&self, body: &GroupBody, location: &GroupLocation, errors: &mut ValidationErrors) {
+        let path = |field: &str| format!("{}/{field}", location.field_path);
         if body.id.as_deref().is_some_and(is_reserved) {
-            to.add(path("id"), "its last segment means something to the API");
+            errors.add(path("id"), "its last segment means something to the API");
         }
-        let is_top = place.told.segments().count() == 1;
-        if body.enforce_role == Some(true) && !is_top {
+        let is_top_level = location.marathon_id.segments().count() == 1;
+        if body.enforce_role == Some(true) && !is_top_level {
             let error = format!(
                 "only groups of the top level can have it, not '{}'",
-                place.told
+                location.marathon_id
             );
-            to.add(path("enforceRole"), error);
+            errors.add(path("enforceRole"), error);
         }
-        let is_alone = body.fields() == 1;
-        let alone = "goes together with nothing else";
-        let version = body.version.is_none() || is_alone;
-        to.expect(version, &path("version"), alone);
-        let scale_by = body.scale_by.is_none() || is_alone;
-        to.expect(scale_by, &path("scaleBy"), alone);
-        if body.id.is_some() && self.changes_apps && !self.edit.settings.lenient_roles {
-            self.check_role(body, place.told, &path("enforceRole"), to);
+        let is_only_field = body.field_count() == 1;
+        let exclusive_message = "goes together with nothing else";
+        let version = body.version.is_none() || is_only_field;
+        errors.ensure(version, &path("version"), exclusive_message);
+        let scale_by = body.scale_by.is_none() || is_only_field;
+        errors.ensure(scale_by, &path("scaleBy"), exclusive_message);
+        if body.id.is_some() && self.changes_apps && !self.txn.settings.lenient_roles {
+            self.validate_enforce_role(body, location.marathon_id, &path("enforceRole"), errors);
         }
         for (index, app) in body.apps.iter().flatten().enumerate() {
-            let app = PathId::resolve(app.id.as_deref().unwrap_or_default(), place.at);
-            to.expect(
-                app.parent().as_ref() == Some(place.told),
+            let app = PathId::resolve(app.id.as_deref().unwrap_or_default(), location.id);
+            errors.ensure(
+                app.parent().as_ref() == Some(location.marathon_id),
                 &path(&format!("apps({index})/id")),
-                &format!("'{app}' is not in '{}'", place.told),
+                &format!("'{app}' is not in '{}'", location.marathon_id),
             );
         }
         for (index, group) in body.groups.iter().flatten().enumerate() {
-            let below = Place {
-                at: &group.path(place.at),
-                told: &group.path(place.told),
-                path: &path(&format!("groups({index})")),
+            let child_location = GroupLocation {
+                id: &group.resolve_id(location.id),
+                marathon_id: &group.resolve_id(location.marathon_id),
+                field_path: &path(&format!("groups({index})")),
             };
-            self.check(group, &below, to);
+            self.validate(group, &child_location, errors);
         }
     }
 
     /// A group that is there keeps what it says of roles while its apps change. Marathon takes silence
     /// for `false`, which no group but those of the top level can have: others are sent without their id.
-    fn check_role(&self, body: &GroupBody, id: &PathId, path: &str, to: &mut Problems) {
-        let Some(group) = self.edit.tree.groups.get(id) else {
+    fn validate_enforce_role(
+        &self,
+        body: &GroupBody,
+        id: &PathId,
+        path: &str,
+        errors: &mut ValidationErrors,
+    ) {
+        let Some(group) = self.txn.tree.groups.get(id) else {
             return;
         };
-        let is_top = id.segments().count() == 1;
-        let silent = is_top && self.edit.settings.new_groups_enforce_role;
-        let says = match self.has_content {
-            true => Some(body.enforce_role.unwrap_or(silent)),
+        let is_top_level = id.segments().count() == 1;
+        let default_enforce_role = is_top_level && self.txn.settings.new_groups_enforce_role;
+        let requested = match self.has_content {
+            true => Some(body.enforce_role.unwrap_or(default_enforce_role)),
             false => body.enforce_role,
         };
-        to.expect(
-            says == group.enforce_role,
+        errors.ensure(
+            requested == group.enforce_role,
             path,
             "cannot change together with apps; name a group that is there already in the request's \
              path, and leave out its id",

@@ -1,155 +1,179 @@
 //! Changes of groups.
 
 use super::{
-    Next, ServicePorts,
-    transaction::Edit,
+    RootGroupUpdate, ServicePorts,
     group_body::{self, GroupBody},
-    group_content::Content,
+    group_content::GroupContent,
     group_rules,
+    transaction::TreeTransaction,
 };
 use crate::{
-    App, Json, PathId, Version,
-    command::Refusal,
-    definition::validation_errors::refuse,
-    state::{self, Changes, Group, Tree},
+    App, OrderedJson, PathId, Version,
+    command::CommandRejection,
+    definition::validation_errors::reject_field,
+    state::{self, Group, RootGroup, RootGroupChanges},
 };
 
 use std::sync::Arc;
 
-pub(super) fn create(edit: &mut Edit, path: &PathId, body: &Json) -> Result<(), Refusal> {
-    let body = GroupBody::read(body)?;
-    group_rules::check_id(body.id.as_deref())?;
-    let id = body.path(path);
-    let change = Change::new(edit, &body, &id)?;
-    group_rules::check(edit, &body, &id, path)?;
-    let taken = match () {
-        () if edit.tree.groups.contains_key(&id) => {
+pub(super) fn create(
+    txn: &mut TreeTransaction,
+    path: &PathId,
+    body: &OrderedJson,
+) -> Result<(), CommandRejection> {
+    let body = GroupBody::parse(body)?;
+    group_rules::validate_id(body.id.as_deref())?;
+    let id = body.resolve_id(path);
+    let operation = GroupOperation::new(txn, &body, &id)?;
+    group_rules::validate(txn, &body, &id, path)?;
+    let conflict = match () {
+        () if txn.tree.groups.contains_key(&id) => {
             format!("Group {id} is already created. Use PUT to change this group.")
         }
-        () if edit.tree.apps.contains_key(&id) => {
+        () if txn.tree.apps.contains_key(&id) => {
             format!("An app with the path {id} already exists.")
         }
         () => {
-            edit.created = true;
-            return change.apply(edit, path, &id);
+            txn.created = true;
+            return operation.apply(txn, path, &id);
         }
     };
-    Err(Refusal::Taken(taken))
+    Err(CommandRejection::AlreadyExists(conflict))
 }
 
-pub(super) fn update(edit: &mut Edit, path: &PathId, body: &Json) -> Result<(), Refusal> {
-    let body = GroupBody::read(body)?;
-    group_rules::check_id(body.id.as_deref())?;
-    let id = body.path(path);
-    let change = Change::new(edit, &body, &id)?;
-    group_rules::check(edit, &body, &id, &id)?;
-    change.apply(edit, path, &id)
+pub(super) fn update(
+    txn: &mut TreeTransaction,
+    path: &PathId,
+    body: &OrderedJson,
+) -> Result<(), CommandRejection> {
+    let body = GroupBody::parse(body)?;
+    group_rules::validate_id(body.id.as_deref())?;
+    let id = body.resolve_id(path);
+    let operation = GroupOperation::new(txn, &body, &id)?;
+    group_rules::validate(txn, &body, &id, &id)?;
+    operation.apply(txn, path, &id)
 }
 
 /// What is asked of a group.
-enum Change {
+enum GroupOperation {
     /// Back to what it was then.
-    Back(Version),
+    Rollback(Version),
     /// So many times as many instances of each app.
     Scale(f64),
     /// This content.
-    Replace(Content),
+    Replace(GroupContent),
 }
 
-impl Change {
-    fn new(edit: &Edit, body: &GroupBody, id: &PathId) -> Result<Change, Refusal> {
+impl GroupOperation {
+    fn new(
+        txn: &TreeTransaction,
+        body: &GroupBody,
+        id: &PathId,
+    ) -> Result<GroupOperation, CommandRejection> {
         Ok(match (body.version, body.scale_by) {
-            (Some(version), _) => Change::Back(version),
-            (None, Some(factor)) => Change::Scale(factor),
-            (None, None) => Change::Replace(Content::new(edit, body, id.clone())?),
+            (Some(version), _) => GroupOperation::Rollback(version),
+            (None, Some(factor)) => GroupOperation::Scale(factor),
+            (None, None) => GroupOperation::Replace(GroupContent::new(txn, body, id.clone())?),
         })
     }
 
-    fn apply(self, edit: &mut Edit, path: &PathId, id: &PathId) -> Result<(), Refusal> {
-        edit.begin(path.parent());
+    fn apply(
+        self,
+        txn: &mut TreeTransaction,
+        path: &PathId,
+        id: &PathId,
+    ) -> Result<(), CommandRejection> {
+        txn.set_event_group(path.parent());
         match self {
-            Change::Back(version) => {
-                let tree = edit.state.at(version);
+            GroupOperation::Rollback(version) => {
+                let tree = txn.state.root_group_at(version);
                 let Some(tree) = tree.filter(|it| it.groups.contains_key(id)) else {
                     let error = format!("Group {id} not available in version {version}");
-                    return Err(Refusal::Unclear(error));
+                    return Err(CommandRejection::Unprocessable(error));
                 };
-                restore(edit, id, &tree);
+                restore_group(txn, id, &tree);
             }
-            Change::Scale(factor) => {
-                let apps: Vec<Arc<App>> = edit.tree.apps_within(id).cloned().collect();
-                apps.iter().for_each(|it| scale(edit, it, factor));
+            GroupOperation::Scale(factor) => {
+                let apps: Vec<Arc<App>> = txn.tree.apps_within(id).cloned().collect();
+                apps.iter().for_each(|it| scale_app(txn, it, factor));
             }
-            Change::Replace(content) => content.place(edit)?,
+            GroupOperation::Replace(content) => content.apply(txn)?,
         }
         Ok(())
     }
 }
 
-fn scale(edit: &mut Edit, app: &App, factor: f64) {
+fn scale_app(txn: &mut TreeTransaction, app: &App, factor: f64) {
     let instances = (f64::from(app.instances) * factor).ceil();
     // Beyond the largest number it stays there.
     #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)]
     let instances = instances.min(i32::MAX.into()) as u32;
-    edit.put_app(App {
+    txn.put_app(App {
         instances,
         ..app.clone()
     });
 }
 
 /// Puts a group back as it was.
-fn restore(edit: &mut Edit, id: &PathId, tree: &Tree) {
-    edit.remove_group(id);
+fn restore_group(txn: &mut TreeTransaction, id: &PathId, tree: &RootGroup) {
+    txn.remove_group(id);
     let groups = tree.groups.iter().filter(|(it, _)| it.is_within(id));
-    groups.for_each(|(id, group)| edit.put_group(id, group.clone()));
+    groups.for_each(|(id, group)| txn.put_group(id, group.clone()));
     let apps = tree.apps_within(id);
-    apps.for_each(|it| edit.put_app(App::clone(it)));
+    apps.for_each(|it| txn.put_app(App::clone(it)));
 }
 
 /// `PATCH`: only what a group says of roles. Nothing is deployed, and no version changes.
-pub(super) fn patch(edit: Edit, id: &PathId, body: &Json) -> Result<Next, Refusal> {
-    let enforces = group_body::enforce_role(body)?;
+pub(super) fn patch(
+    txn: TreeTransaction,
+    id: &PathId,
+    body: &OrderedJson,
+) -> Result<RootGroupUpdate, CommandRejection> {
+    let enforce_role = group_body::parse_enforce_role(body)?;
     if id.segments().count() != 1 {
-        return refuse("/", "only groups of the top level have enforceRole");
+        return reject_field("/", "only groups of the top level have enforceRole");
     }
-    let Some(group) = edit.tree.groups.get(id) else {
-        return Err(absent(id));
+    let Some(group) = txn.tree.groups.get(id) else {
+        return Err(group_not_found(id));
     };
-    let silent = edit.settings.new_groups_enforce_role;
+    let default_enforce_role = txn.settings.new_groups_enforce_role;
     let patched = Arc::new(Group {
-        enforce_role: Some(enforces.unwrap_or(silent)),
+        enforce_role: Some(enforce_role.unwrap_or(default_enforce_role)),
         ..Group::clone(group)
     });
-    let change = state::Change {
+    let change = state::ValueChange {
         from: Some(group.clone()),
         to: Some(patched.clone()),
     };
-    let mut tree = edit.tree.clone();
+    let mut tree = txn.tree.clone();
     tree.groups.insert(id.clone(), patched);
-    let is_new = change.from != change.to;
-    Ok(Next {
+    let is_changed = change.from != change.to;
+    Ok(RootGroupUpdate {
         tree,
-        ports: ServicePorts::clone(&edit.state.ports),
-        version: edit.state.version,
-        changes: Changes {
-            groups: is_new.then_some((id.clone(), change)).into_iter().collect(),
-            ..Changes::default()
+        ports: ServicePorts::clone(&txn.state.ports),
+        version: txn.state.version,
+        changes: RootGroupChanges {
+            groups: is_changed
+                .then_some((id.clone(), change))
+                .into_iter()
+                .collect(),
+            ..RootGroupChanges::default()
         },
-        about: PathId::root(),
-        answer: None,
+        group: PathId::root(),
+        created_app: None,
         created: false,
     })
 }
 
-pub(super) fn delete(edit: &mut Edit, id: &PathId) -> Result<(), Refusal> {
-    edit.begin(id.parent());
-    if !id.is_root() && !edit.tree.groups.contains_key(id) {
-        return Err(absent(id));
+pub(super) fn delete(txn: &mut TreeTransaction, id: &PathId) -> Result<(), CommandRejection> {
+    txn.set_event_group(id.parent());
+    if !id.is_root() && !txn.tree.groups.contains_key(id) {
+        return Err(group_not_found(id));
     }
-    edit.remove_group(id);
+    txn.remove_group(id);
     Ok(())
 }
 
-fn absent(id: &PathId) -> Refusal {
-    Refusal::Absent(format!("Group '{id}' does not exist"))
+fn group_not_found(id: &PathId) -> CommandRejection {
+    CommandRejection::NotFound(format!("Group '{id}' does not exist"))
 }

@@ -8,54 +8,54 @@
 
 mod apps;
 mod diff;
-mod transaction;
 pub mod graph;
 mod group_body;
 mod group_content;
+mod group_roles;
 mod group_rules;
 mod groups;
-mod group_roles;
 mod ports;
+mod transaction;
 mod validate_root;
 
 pub use ports::ServicePorts;
 
 use crate::{
     App, PathId, Settings, State, Version,
-    command::{Ask, Change, Refusal},
-    state::{Changes, Tree},
+    command::{CommandRejection, MarathonCommand, RequestedChange},
+    state::{RootGroup, RootGroupChanges},
 };
-use transaction::Edit;
 use std::sync::Arc;
+use transaction::TreeTransaction;
 
 /// What is wanted after a change.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Next {
+pub struct RootGroupUpdate {
     /// All groups and apps, with service ports and versions.
-    pub tree: Tree,
+    pub tree: RootGroup,
     /// The service ports of all apps.
     pub ports: ServicePorts,
     /// Of all groups, and of every app that has changed.
     pub version: Version,
     /// What differs from before. Whether instances of an app are to be replaced, or only started or
     /// ended, is in its [`VersionInfo`](crate::definition::VersionInfo).
-    pub changes: Changes,
+    pub changes: RootGroupChanges,
     /// The group that the change was about, for the events.
-    pub about: PathId,
+    pub group: PathId,
     /// The new app of a `POST`, as that is answered: without the service ports that it got.
-    pub answer: Option<Arc<App>>,
+    pub created_app: Option<Arc<App>>,
     /// Whether something was made by a `PUT`, which usually changes what is there.
     pub created: bool,
 }
 
 /// Why a change is not made.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refused {
+pub struct RejectedUpdate {
     /// What is wrong.
-    pub why: Refusal,
+    pub rejection: CommandRejection,
     /// The group that it would have changed, if what was sent makes sense by itself: those who follow events
     /// are told then, as Marathon does.
-    pub about: Option<PathId>,
+    pub group: Option<PathId>,
 }
 
 /// What is wanted when a client's change is done. `version` is the time, and later than any before.
@@ -63,53 +63,58 @@ pub struct Refused {
 /// # Errors
 /// Why it cannot be done. Changes that are not about definitions are refused, too: killing without
 /// scaling, cancelling ([`back`] finds what is wanted then), ending delays, secrets.
-pub fn next(
+pub fn compute_update(
     state: &State,
     settings: &Settings,
-    ask: &Ask,
+    command: &MarathonCommand,
     version: Version,
-) -> Result<Next, Refused> {
-    let mut edit = Edit::new(state, settings, version, ask.force);
-    let refused = |why, about| Refused { why, about };
-    if let Change::PatchGroup(path, body) = &ask.change {
-        return groups::patch(edit, path, body).map_err(|it| refused(it, None));
+) -> Result<RootGroupUpdate, RejectedUpdate> {
+    let mut txn = TreeTransaction::new(state, settings, version, command.force);
+    let reject = |rejection, group| RejectedUpdate { rejection, group };
+    if let RequestedChange::PatchGroup(path, body) = &command.change {
+        return groups::patch(txn, path, body).map_err(|it| reject(it, None));
     }
-    if let Err(why) = make(&mut edit, &ask.change) {
-        return Err(refused(why, edit.about));
+    if let Err(rejection) = apply_change(&mut txn, &command.change) {
+        return Err(reject(rejection, txn.event_group));
     }
-    let about = edit.about.clone();
-    edit.finish().map_err(|it| refused(it, about))
+    let group = txn.event_group.clone();
+    txn.finish().map_err(|it| reject(it, group))
 }
 
-fn make(edit: &mut Edit, change: &Change) -> Result<(), Refusal> {
+fn apply_change(
+    txn: &mut TreeTransaction,
+    change: &RequestedChange,
+) -> Result<(), CommandRejection> {
     match change {
-        Change::Create(body) => apps::create(edit, body),
-        Change::Update {
+        RequestedChange::CreateApp(body) => apps::create(txn, body),
+        RequestedChange::UpdateApp {
             app,
             body,
             partial,
             create,
-        } => apps::update(edit, app, body, *partial, *create),
-        Change::UpdateAll {
+        } => apps::update(txn, app, body, *partial, *create),
+        RequestedChange::UpdateApps {
             apps,
             partial,
             create,
-        } => apps::update_all(edit, apps, *partial, *create),
-        Change::Delete(id) => apps::delete(edit, id),
-        Change::Restart(id) => apps::restart(edit, id),
-        Change::Kill {
+        } => apps::update_all(txn, apps, *partial, *create),
+        RequestedChange::DeleteApp(id) => apps::delete(txn, id),
+        RequestedChange::RestartApp(id) => apps::restart(txn, id),
+        RequestedChange::Kill {
             instances,
             scale: true,
             ..
-        } => apps::shrink(edit, instances),
-        Change::CreateGroup(path, body) => groups::create(edit, path, body),
-        Change::UpdateGroup(path, body) => groups::update(edit, path, body),
-        Change::DeleteGroup(path) => groups::delete(edit, path),
-        Change::PatchGroup(..)
-        | Change::Kill { .. }
-        | Change::Cancel(_)
-        | Change::EndDelay(_)
-        | Change::Secret(..) => Err(Refusal::Malformed("this changes no definitions".into())),
+        } => apps::scale_down(txn, instances),
+        RequestedChange::CreateGroup(path, body) => groups::create(txn, path, body),
+        RequestedChange::UpdateGroup(path, body) => groups::update(txn, path, body),
+        RequestedChange::DeleteGroup(path) => groups::delete(txn, path),
+        RequestedChange::PatchGroup(..)
+        | RequestedChange::Kill { .. }
+        | RequestedChange::CancelDeployment(_)
+        | RequestedChange::ResetDelay(_)
+        | RequestedChange::SetSecret(..) => Err(CommandRejection::Malformed(
+            "this changes no definitions".into(),
+        )),
     }
 }
 
@@ -118,25 +123,25 @@ fn make(edit: &mut Edit, change: &Change) -> Result<(), Refusal> {
 ///
 /// # Errors
 /// What was cannot be any more.
-pub fn back(
+pub fn compute_rollback(
     state: &State,
     settings: &Settings,
-    changes: &Changes,
+    changes: &RootGroupChanges,
     version: Version,
-) -> Result<Next, Refusal> {
-    let mut edit = Edit::new(state, settings, version, true);
+) -> Result<RootGroupUpdate, CommandRejection> {
+    let mut txn = TreeTransaction::new(state, settings, version, true);
     for (id, change) in &changes.apps {
         match &change.from {
-            Some(app) => edit.put_app(App::clone(app)),
-            None => edit.remove_app(id),
+            Some(app) => txn.put_app(App::clone(app)),
+            None => txn.remove_app(id),
         }
     }
     for (id, change) in &changes.groups {
         match &change.from {
-            Some(group) => edit.put_group(id, group.clone()),
-            None if edit.is_empty(id) => edit.remove_group(id),
+            Some(group) => txn.put_group(id, group.clone()),
+            None if txn.has_no_apps(id) => txn.remove_group(id),
             None => {}
         }
     }
-    edit.finish()
+    txn.finish()
 }

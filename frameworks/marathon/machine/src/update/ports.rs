@@ -8,46 +8,47 @@ use std::{ops::RangeInclusive, sync::Arc};
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ServicePorts {
     /// How many apps have each.
-    taken: OrdMap<u32, u32>,
+    ref_counts: OrdMap<u32, u32>,
     /// Below it no port is free that may be given.
-    lowest: u32,
+    search_start: u32,
 }
 
 impl ServicePorts {
     /// Those of some apps.
-    pub fn of<'a>(apps: impl IntoIterator<Item = &'a Arc<App>>) -> ServicePorts {
+    pub fn from_apps<'a>(apps: impl IntoIterator<Item = &'a Arc<App>>) -> ServicePorts {
         let mut ports = ServicePorts::default();
-        apps.into_iter().for_each(|it| ports.take(it));
+        apps.into_iter().for_each(|it| ports.reserve(it));
         ports
     }
 
     /// An app has its ports from now on, as far as it names them.
-    pub(super) fn take(&mut self, app: &App) {
+    pub(super) fn reserve(&mut self, app: &App) {
         for port in app.service_ports().filter(|it| *it != 0) {
-            *self.taken.entry(port).or_default() += 1;
+            *self.ref_counts.entry(port).or_default() += 1;
         }
     }
 
     /// An app has its ports no more.
     pub(super) fn release(&mut self, app: &App) {
         for port in app.service_ports() {
-            match self.taken.get_mut(&port) {
+            match self.ref_counts.get_mut(&port) {
                 Some(apps) if *apps > 1 => *apps -= 1,
-                _ => drop(self.taken.remove(&port)),
+                _ => drop(self.ref_counts.remove(&port)),
             }
-            self.lowest = self.lowest.min(port);
+            self.search_start = self.search_start.min(port);
         }
     }
 
     /// The lowest free port of a range.
-    fn free(&mut self, range: &RangeInclusive<u16>) -> Option<u32> {
-        let first = u32::from(*range.start()).max(self.lowest);
-        let taken = self.taken.range(first..).map(|(port, _)| *port);
+    fn lowest_free(&mut self, range: &RangeInclusive<u16>) -> Option<u32> {
+        let first = u32::from(*range.start()).max(self.search_start);
+        let taken = self.ref_counts.range(first..).map(|(port, _)| *port);
         let gap = taken.zip(first..).find(|(taken, port)| taken != port);
         // Without a gap the free one is behind them all.
-        let behind = || first + u32::try_from(self.taken.range(first..).count()).unwrap_or(0);
-        let free = gap.map_or_else(behind, |(_, port)| port);
-        self.lowest = free;
+        let after_last =
+            || first + u32::try_from(self.ref_counts.range(first..).count()).unwrap_or(0);
+        let free = gap.map_or_else(after_last, |(_, port)| port);
+        self.search_start = free;
         (free <= u32::from(*range.end())).then_some(free)
     }
 
@@ -62,14 +63,14 @@ impl ServicePorts {
         let mut ports: Vec<u32> = app.service_ports().collect();
         let was_assigned = |it: &u32| u16::try_from(*it).is_ok_and(|it| range.contains(&it));
         let before = before.into_iter().flat_map(App::service_ports);
-        let own = before.filter(|it| was_assigned(it) && !ports.contains(it));
-        let mut own = own.collect::<Vec<_>>().into_iter();
+        let reusable = before.filter(|it| was_assigned(it) && !ports.contains(it));
+        let mut reusable = reusable.collect::<Vec<_>>().into_iter();
         for port in ports.iter_mut().filter(|it| **it == 0) {
-            let Some(given) = own.next().or_else(|| self.free(range)) else {
+            let Some(assigned) = reusable.next().or_else(|| self.lowest_free(range)) else {
                 return false;
             };
-            *self.taken.entry(given).or_default() += 1;
-            *port = given;
+            *self.ref_counts.entry(assigned).or_default() += 1;
+            *port = assigned;
         }
         app.set_service_ports(&ports);
         true
@@ -104,21 +105,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_lowest_port_that_nobody_has_is_free() {
+    fn allocates_lowest_free_port() {
         let mut ports = ServicePorts::default();
         let range = 10..=13;
-        let take = |ports: &mut ServicePorts| {
-            let port = ports.free(&range)?;
-            ports.taken.insert(port, 1);
+        let allocate = |ports: &mut ServicePorts| {
+            let port = ports.lowest_free(&range)?;
+            ports.ref_counts.insert(port, 1);
             Some(port)
         };
-        ports.taken.insert(11, 1);
-        ports.taken.insert(9, 1);
-        let first = [take(&mut ports), take(&mut ports), take(&mut ports)];
+        ports.ref_counts.insert(11, 1);
+        ports.ref_counts.insert(9, 1);
+        let first = [
+            allocate(&mut ports),
+            allocate(&mut ports),
+            allocate(&mut ports),
+        ];
         assert_eq!(first, [Some(10), Some(12), Some(13)]);
-        assert_eq!(take(&mut ports), None);
-        ports.taken.remove(&12);
-        ports.lowest = 12;
-        assert_eq!((take(&mut ports), take(&mut ports)), (Some(12), None));
+        assert_eq!(allocate(&mut ports), None);
+        ports.ref_counts.remove(&12);
+        ports.search_start = 12;
+        assert_eq!(
+            (allocate(&mut ports), allocate(&mut ports)),
+            (Some(12), None)
+        );
     }
 }

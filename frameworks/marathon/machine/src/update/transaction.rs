@@ -1,11 +1,11 @@
 //! A copy of all groups and apps, in which things are changed.
 
-use super::{Next, ServicePorts, diff, validate_root};
+use super::{RootGroupUpdate, ServicePorts, diff, validate_root};
 use crate::{
     App, PathId, Settings, State, Version,
-    command::Refusal,
-    definition::{VersionInfo, validation_errors::refuse},
-    state::{Change, Changes, Group, Tree},
+    command::CommandRejection,
+    definition::{VersionInfo, validation_errors::reject_field},
+    state::{Group, RootGroup, RootGroupChanges, ValueChange},
 };
 use std::{
     collections::{BTreeSet, HashSet},
@@ -13,77 +13,78 @@ use std::{
 };
 
 /// What becomes of the tree.
-pub(super) struct Edit<'a> {
+pub(super) struct TreeTransaction<'a> {
     pub state: &'a State,
     pub settings: &'a Settings,
     pub version: Version,
     /// The client insists.
     pub force: bool,
-    pub tree: Tree,
+    pub tree: RootGroup,
     /// Apps that may have changed, in the order in which they get their ports. Of one that is named more
     /// than once the last place counts.
-    apps: Vec<PathId>,
+    touched_apps: Vec<PathId>,
     /// Groups that may have changed.
-    groups: BTreeSet<PathId>,
+    touched_groups: BTreeSet<PathId>,
     /// Apps that are to be started anew although nothing has changed.
     pub restarted: BTreeSet<PathId>,
     /// The group that the change is about, once it is looked at beside what is there.
-    pub about: Option<PathId>,
-    pub answer: Option<Arc<App>>,
+    pub event_group: Option<PathId>,
+    pub created_app: Option<Arc<App>>,
     pub created: bool,
 }
 
-impl<'a> Edit<'a> {
+impl<'a> TreeTransaction<'a> {
     pub fn new(state: &'a State, settings: &'a Settings, version: Version, force: bool) -> Self {
-        Edit {
+        TreeTransaction {
             state,
             settings,
             version,
             force,
-            tree: Tree {
+            tree: RootGroup {
                 groups: state.groups.clone(),
                 apps: state.apps.clone(),
             },
-            apps: Vec::new(),
-            groups: BTreeSet::new(),
+            touched_apps: Vec::new(),
+            touched_groups: BTreeSet::new(),
             restarted: BTreeSet::new(),
-            about: None,
-            answer: None,
+            event_group: None,
+            created_app: None,
             created: false,
         }
     }
 
     /// What was sent makes sense by itself. From here on a failure is told to those who follow events, as
     /// one of this group.
-    pub fn begin(&mut self, about: Option<PathId>) {
-        self.about = Some(about.unwrap_or_else(PathId::root));
+    pub fn set_event_group(&mut self, group: Option<PathId>) {
+        self.event_group = Some(group.unwrap_or_else(PathId::root));
     }
 
     /// Makes a group and those above it, if they are not there.
-    pub fn make_groups(&mut self, path: &PathId) {
+    pub fn ensure_groups(&mut self, path: &PathId) {
         let mut path = Some(path.clone());
         while let Some(group) = path.filter(|it| !self.tree.groups.contains_key(it)) {
-            let is_top = group.segments().count() == 1;
-            let enforces = self.settings.new_groups_enforce_role && !self.settings.lenient_roles;
-            let made = Group {
+            let is_top_level = group.segments().count() == 1;
+            let enforce_role =
+                self.settings.new_groups_enforce_role && !self.settings.lenient_roles;
+            let new_group = Group {
                 dependencies: Vec::new(),
-                enforce_role: is_top.then_some(enforces),
+                enforce_role: is_top_level.then_some(enforce_role),
             };
             path = group.parent();
-            self.put(group, Arc::new(made));
+            self.insert_group(group, Arc::new(new_group));
         }
     }
 
-    fn put(&mut self, path: PathId, group: Arc<Group>) {
-        self.groups.insert(path.clone());
+    fn insert_group(&mut self, path: PathId, group: Arc<Group>) {
+        self.touched_groups.insert(path.clone());
         self.tree.groups.insert(path, group);
     }
 
     pub fn put_group(&mut self, path: &PathId, group: Arc<Group>) {
         if let Some(parent) = path.parent() {
-            self.make_groups(&parent);
+            self.ensure_groups(&parent);
         }
-        self.put(path.clone(), group);
+        self.insert_group(path.clone(), group);
     }
 
     /// Removes a group with everything in it. Of the root only what is in it.
@@ -99,7 +100,7 @@ impl<'a> Edit<'a> {
         for group in self.groups_within(path) {
             if !group.is_root() {
                 self.tree.groups.remove(&group);
-                self.groups.insert(group);
+                self.touched_groups.insert(group);
             }
         }
     }
@@ -108,22 +109,25 @@ impl<'a> Edit<'a> {
     pub fn groups_within(&self, path: &PathId) -> Vec<PathId> {
         let groups = self.tree.groups.range(path.clone()..).map(|(id, _)| id);
         // `/shop-x` may stand between `/shop` and `/shop/web`.
-        let near = groups.take_while(|it| it.as_str().starts_with(path.as_str()));
-        near.filter(|it| it.is_within(path)).cloned().collect()
+        let candidates = groups.take_while(|it| it.as_str().starts_with(path.as_str()));
+        candidates
+            .filter(|it| it.is_within(path))
+            .cloned()
+            .collect()
     }
 
     /// Whether there is no app in a group, or below it.
-    pub fn is_empty(&self, path: &PathId) -> bool {
+    pub fn has_no_apps(&self, path: &PathId) -> bool {
         self.tree.apps_within(path).next().is_none()
     }
 
     pub fn put_app(&mut self, app: App) {
-        if self.tree.groups.contains_key(&app.id) && self.is_empty(&app.id) {
+        if self.tree.groups.contains_key(&app.id) && self.has_no_apps(&app.id) {
             // Groups that nobody uses make room.
             self.remove_group(&app.id);
         }
         if let Some(parent) = app.id.parent() {
-            self.make_groups(&parent);
+            self.ensure_groups(&parent);
         }
         self.touch(&app.id);
         self.tree.apps.insert(app.id.clone(), Arc::new(app));
@@ -135,42 +139,42 @@ impl<'a> Edit<'a> {
     }
 
     fn touch(&mut self, id: &PathId) {
-        self.apps.push(id.clone());
+        self.touched_apps.push(id.clone());
     }
 
     /// Gives ports and versions, and looks at the whole.
-    pub fn finish(mut self) -> Result<Next, Refusal> {
-        let touched = last_of_each(std::mem::take(&mut self.apps));
+    pub fn finish(mut self) -> Result<RootGroupUpdate, CommandRejection> {
+        let touched = dedup_keep_last(std::mem::take(&mut self.touched_apps));
         let ports = self.assign_ports(&touched)?;
-        touched.iter().for_each(|it| self.stamp(it));
-        let groups = std::mem::take(&mut self.groups).into_iter();
+        touched.iter().for_each(|it| self.assign_version(it));
+        let groups = std::mem::take(&mut self.touched_groups).into_iter();
         let apps = touched.into_iter();
-        let changes = Changes {
+        let changes = RootGroupChanges {
             apps: apps
-                .filter_map(|id| change(&self.state.apps, &self.tree.apps, id))
+                .filter_map(|id| diff_entry(&self.state.apps, &self.tree.apps, id))
                 .collect(),
             groups: groups
-                .filter_map(|id| change(&self.state.groups, &self.tree.groups, id))
+                .filter_map(|id| diff_entry(&self.state.groups, &self.tree.groups, id))
                 .collect(),
         };
-        validate_root::check(&self, &changes)?;
-        Ok(Next {
+        validate_root::validate(&self, &changes)?;
+        Ok(RootGroupUpdate {
             tree: self.tree,
             ports,
             version: self.version,
             changes,
-            about: self.about.unwrap_or_else(PathId::root),
-            answer: self.answer,
+            group: self.event_group.unwrap_or_else(PathId::root),
+            created_app: self.created_app,
             created: self.created,
         })
     }
 
     /// Gives apps the service ports that they leave to us. Nobody gets one that was taken before the
     /// change, or is named in it.
-    fn assign_ports(&mut self, touched: &[PathId]) -> Result<ServicePorts, Refusal> {
+    fn assign_ports(&mut self, touched: &[PathId]) -> Result<ServicePorts, CommandRejection> {
         let mut ports = self.state.ports.clone();
-        let named = touched.iter().filter_map(|it| self.tree.apps.get(it));
-        named.for_each(|it| ports.take(it));
+        let touched_apps = touched.iter().filter_map(|it| self.tree.apps.get(it));
+        touched_apps.for_each(|it| ports.reserve(it));
         let range = &self.settings.service_ports;
         for id in touched {
             let before = self.state.apps.get(id).map(|it| &**it);
@@ -181,7 +185,7 @@ impl<'a> Edit<'a> {
                 && !ports.assign(Arc::make_mut(app), before, range)
             {
                 let (first, last) = (range.start(), range.end());
-                return refuse(
+                return reject_field(
                     "/",
                     format!("no service port from {first} to {last} is free"),
                 );
@@ -193,18 +197,18 @@ impl<'a> Edit<'a> {
     }
 
     /// Gives an app its version, if it has changed.
-    fn stamp(&mut self, id: &PathId) {
+    fn assign_version(&mut self, id: &PathId) {
         let before = self.state.apps.get(id);
-        let restarts = self.restarted.contains(id);
+        let is_restart = self.restarted.contains(id);
         let Some(app) = self.tree.apps.get_mut(id) else {
             return;
         };
         match before {
-            Some(before) if !restarts && is_unchanged(before, app) => *app = before.clone(),
+            Some(before) if !is_restart && is_unchanged(before, app) => *app = before.clone(),
             before => {
                 let app = Arc::make_mut(app);
                 let before = before.map(|it| &**it);
-                app.version_info = version_info(before, app, self.version, restarts);
+                app.version_info = next_version_info(before, app, self.version, is_restart);
                 app.version = self.version;
             }
         }
@@ -212,7 +216,7 @@ impl<'a> Edit<'a> {
 }
 
 /// Each of them once, where it comes last.
-fn last_of_each(mut apps: Vec<PathId>) -> Vec<PathId> {
+fn dedup_keep_last(mut apps: Vec<PathId>) -> Vec<PathId> {
     let mut seen = HashSet::new();
     apps.reverse();
     apps.retain(|it| seen.insert(it.clone()));
@@ -221,10 +225,15 @@ fn last_of_each(mut apps: Vec<PathId>) -> Vec<PathId> {
 }
 
 fn is_unchanged(before: &App, app: &App) -> bool {
-    diff::difference(before, app) == diff::Difference::None
+    diff::classify_change(before, app) == diff::AppChangeKind::None
 }
 
-fn version_info(before: Option<&App>, app: &App, now: Version, restarts: bool) -> VersionInfo {
+fn next_version_info(
+    before: Option<&App>,
+    app: &App,
+    now: Version,
+    is_restart: bool,
+) -> VersionInfo {
     let new = VersionInfo {
         scaled_at: now,
         configured_at: now,
@@ -234,18 +243,18 @@ fn version_info(before: Option<&App>, app: &App, now: Version, restarts: bool) -
         return new;
     };
     let old = before.version_info;
-    let info = match diff::difference(before, app) {
-        diff::Difference::Whole => new,
-        diff::Difference::InPlace => VersionInfo {
+    let info = match diff::classify_change(before, app) {
+        diff::AppChangeKind::Replace => new,
+        diff::AppChangeKind::InPlace => VersionInfo {
             renewed_at: old.renewed_at,
             ..new
         },
-        diff::Difference::Scale | diff::Difference::None => VersionInfo {
+        diff::AppChangeKind::Scale | diff::AppChangeKind::None => VersionInfo {
             scaled_at: now,
             ..old
         },
     };
-    match restarts {
+    match is_restart {
         true => VersionInfo {
             renewed_at: now,
             ..info
@@ -255,13 +264,13 @@ fn version_info(before: Option<&App>, app: &App, now: Version, restarts: bool) -
 }
 
 /// What has become of one thing; `None` if nothing has.
-fn change<T: PartialEq>(
+fn diff_entry<T: PartialEq>(
     before: &imbl::OrdMap<PathId, Arc<T>>,
     after: &imbl::OrdMap<PathId, Arc<T>>,
     id: PathId,
-) -> Option<(PathId, Change<T>)> {
+) -> Option<(PathId, ValueChange<T>)> {
     let (from, to) = (before.get(&id).cloned(), after.get(&id).cloned());
-    (from != to).then_some((id, Change { from, to }))
+    (from != to).then_some((id, ValueChange { from, to }))
 }
 
 #[cfg(test)]
@@ -269,10 +278,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_place_of_an_app_counts() {
+    fn dedup_keeps_last_occurrence() {
         let apps = ["/a", "/b", "/a", "/c", "/b"].map(PathId::new);
         assert_eq!(
-            last_of_each(apps.to_vec()),
+            dedup_keep_last(apps.to_vec()),
             ["/a", "/c", "/b"].map(PathId::new)
         );
     }

@@ -1,14 +1,14 @@
 //! What is valid only in the whole.
 
-use super::{transaction::Edit, graph, group_roles};
+use super::{graph, group_roles, transaction::TreeTransaction};
 use crate::{
     App, PathId,
-    command::Refusal,
+    command::CommandRejection,
     definition::{
-        External, VolumeKind,
-        validation_errors::{MOST_TOLD, Problems},
+        ExternalVolume, VolumeKind,
+        validation_errors::{MAX_REPORTED_ERRORS, ValidationErrors},
     },
-    state::{Changes, Tree},
+    state::{RootGroup, RootGroupChanges},
 };
 use imbl::OrdMap;
 use std::{
@@ -20,29 +20,32 @@ use std::{
 ///
 /// # Errors
 /// All of it.
-pub(super) fn check(edit: &Edit, changes: &Changes) -> Result<(), Refusal> {
-    let mut problems = Problems::default();
-    let to = &mut problems;
-    check_names(&edit.tree, changes, to);
-    if let Some(most) = edit.settings.max_apps
-        && edit.tree.apps.len() > most.max(edit.state.apps.len())
+pub(super) fn validate(
+    txn: &TreeTransaction,
+    changes: &RootGroupChanges,
+) -> Result<(), CommandRejection> {
+    let mut collector = ValidationErrors::default();
+    let errors = &mut collector;
+    check_path_conflicts(&txn.tree, changes, errors);
+    if let Some(limit) = txn.settings.max_apps
+        && txn.tree.apps.len() > limit.max(txn.state.apps.len())
     {
-        to.add(
+        errors.add(
             "/",
-            format!("there can be {most} apps at most (--max_apps)"),
+            format!("there can be {limit} apps at most (--max_apps)"),
         );
     }
-    let wanted = |apps: &OrdMap<PathId, Arc<App>>| -> u64 {
+    let total_instances = |apps: &OrdMap<PathId, Arc<App>>| -> u64 {
         apps.values().map(|it| u64::from(it.instances)).sum()
     };
-    let (count, most) = (wanted(&edit.tree.apps), edit.settings.max_instances);
-    if count > most.max(wanted(&edit.state.apps)) {
-        let text = format!(
-            "instances: all apps together would have {count}, and there can be {most} (--max_instances)"
+    let (count, limit) = (total_instances(&txn.tree.apps), txn.settings.max_instances);
+    if count > limit.max(total_instances(&txn.state.apps)) {
+        let message = format!(
+            "instances: all apps together would have {count}, and there can be {limit} (--max_instances)"
         );
-        to.add("/", text);
+        errors.add("/", message);
     }
-    let made = changes
+    let changed_apps = changes
         .apps
         .iter()
         .filter_map(|(id, it)| it.to.as_ref().map(|_| id));
@@ -51,20 +54,24 @@ pub(super) fn check(edit: &Edit, changes: &Changes) -> Result<(), Refusal> {
         let dependencies = it.to.as_ref().map(|it| &it.dependencies);
         dependencies.is_some_and(|it| !it.is_empty())
     });
-    let members = groups.flat_map(|(id, _)| edit.tree.apps_within(id));
-    if let Some(id) = graph::circle(&edit.tree, made.chain(members.map(|it| &it.id))) {
-        to.add("/", format!("'{id}' would have to run before itself"));
+    let members = groups.flat_map(|(id, _)| txn.tree.apps_within(id));
+    if let Some(id) = graph::find_cycle(&txn.tree, changed_apps.chain(members.map(|it| &it.id))) {
+        errors.add("/", format!("'{id}' would have to run before itself"));
     }
-    problems.end()?;
+    collector.into_result()?;
 
-    let mut problems = Problems::default();
-    check_volumes(changes, &mut problems);
-    check_shares(edit, changes, &mut problems);
-    problems.end()
+    let mut collector = ValidationErrors::default();
+    check_resident_updates(changes, &mut collector);
+    check_external_volume_conflicts(txn, changes, &mut collector);
+    collector.into_result()
 }
 
 /// An app and a group cannot have the same path.
-fn check_names(tree: &Tree, changes: &Changes, to: &mut Problems) {
+fn check_path_conflicts(
+    tree: &RootGroup,
+    changes: &RootGroupChanges,
+    errors: &mut ValidationErrors,
+) {
     let apps = changes
         .apps
         .keys()
@@ -73,45 +80,45 @@ fn check_names(tree: &Tree, changes: &Changes, to: &mut Problems) {
         .groups
         .keys()
         .filter(|it| tree.groups.contains_key(*it));
-    let clashes = apps.chain(groups).filter(|it| tree.apps.contains_key(*it));
-    let mut clashes = clashes.peekable();
-    if clashes.peek().is_none() {
+    let conflicts = apps.chain(groups).filter(|it| tree.apps.contains_key(*it));
+    let mut conflicts = conflicts.peekable();
+    if conflicts.peek().is_none() {
         return;
     }
-    let places = places(tree);
-    for id in clashes {
+    let indexes = group_indexes(tree);
+    for id in conflicts {
         let group = id.parent().unwrap_or_else(PathId::root);
-        let path = match places.get(&group) {
+        let path = match indexes.get(&group) {
             Some(index) => format!("/groups({index})"),
             None => "/".to_owned(),
         };
-        to.add(path, format!("'{id}' cannot be both an app and a group"));
+        errors.add(path, format!("'{id}' cannot be both an app and a group"));
     }
 }
 
 /// Where each group is among all: first those of the top level, then what is in the first of them, and so on.
-fn places(tree: &Tree) -> BTreeMap<PathId, usize> {
+fn group_indexes(tree: &RootGroup) -> BTreeMap<PathId, usize> {
     let mut children: BTreeMap<PathId, Vec<&PathId>> = BTreeMap::new();
     for group in tree.groups.keys() {
         if let Some(parent) = group.parent() {
             children.entry(parent).or_default().push(group);
         }
     }
-    let mut places = BTreeMap::new();
+    let mut indexes = BTreeMap::new();
     // Groups whose children are to be counted, the next one last.
-    let mut left = vec![PathId::root()];
-    while let Some(group) = left.pop() {
-        let within = children.remove(&group).unwrap_or_default();
-        for child in &within {
-            places.insert((*child).clone(), places.len());
+    let mut stack = vec![PathId::root()];
+    while let Some(group) = stack.pop() {
+        let subgroups = children.remove(&group).unwrap_or_default();
+        for child in &subgroups {
+            indexes.insert((*child).clone(), indexes.len());
         }
-        left.extend(within.into_iter().rev().cloned());
+        stack.extend(subgroups.into_iter().rev().cloned());
     }
-    places
+    indexes
 }
 
 /// What apps with volumes may not change.
-fn check_volumes(changes: &Changes, to: &mut Problems) {
+fn check_resident_updates(changes: &RootGroupChanges, to: &mut ValidationErrors) {
     let changed = changes
         .apps
         .values()
@@ -122,13 +129,13 @@ fn check_volumes(changes: &Changes, to: &mut Problems) {
             .filter(|it| it.is_resident() || app.is_resident())
         {
             let path = format!("/app({index})");
-            to.expect(
-                persistent(from) == persistent(app),
+            to.ensure(
+                persistent_volumes(from) == persistent_volumes(app),
                 &path,
                 "persistent volumes cannot be changed; make another app",
             );
-            to.expect(
-                resources(from) == resources(app),
+            to.ensure(
+                reserved_resources(from) == reserved_resources(app),
                 &path,
                 "an app that stays where its volumes are keeps its resources and ports",
             );
@@ -137,35 +144,44 @@ fn check_volumes(changes: &Changes, to: &mut Problems) {
 }
 
 /// An external volume belongs to one app, unless it can be shared. All that want one of another are named.
-fn check_shares(edit: &Edit, changes: &Changes, to: &mut Problems) {
+fn check_external_volume_conflicts(
+    txn: &TreeTransaction,
+    changes: &RootGroupChanges,
+    errors: &mut ValidationErrors,
+) {
     let changed = changes.apps.values().filter_map(|it| it.to.as_ref());
-    let wanted: BTreeSet<_> = changed.flat_map(external).map(|(name, _)| name).collect();
-    if wanted.is_empty() {
+    let requested: BTreeSet<_> = changed
+        .flat_map(external_volumes)
+        .map(|(name, _)| name)
+        .collect();
+    if requested.is_empty() {
         return;
     }
     let mut users: BTreeMap<_, BTreeMap<&PathId, bool>> = BTreeMap::new();
-    for app in edit.tree.apps.values() {
-        for (name, is_owner) in external(app).filter(|(name, _)| wanted.contains(name)) {
-            *users.entry(name).or_default().entry(&app.id).or_default() |= is_owner;
+    for app in txn.tree.apps.values() {
+        for (name, is_exclusive) in
+            external_volumes(app).filter(|(name, _)| requested.contains(name))
+        {
+            *users.entry(name).or_default().entry(&app.id).or_default() |= is_exclusive;
         }
     }
     let contested = users.iter().flat_map(|((_, name), users)| {
         let owners = users.values().filter(|it| **it).count();
-        let others = move |is_owner: bool| owners - usize::from(is_owner);
-        let some = users.iter().filter(move |(_, it)| others(**it) > 0);
-        some.map(move |(id, _)| (id, name))
+        let other_owners = move |is_exclusive: bool| owners - usize::from(is_exclusive);
+        let conflicting = users.iter().filter(move |(_, it)| other_owners(**it) > 0);
+        conflicting.map(move |(id, _)| (id, name))
     });
     // All groups are looked at to say where one is.
-    for (id, name) in contested.take(MOST_TOLD) {
-        let path = format!("{}/container", group_roles::of_app(edit, id));
-        to.add(
+    for (id, name) in contested.take(MAX_REPORTED_ERRORS) {
+        let path = format!("{}/container", group_roles::app_field_path(txn, id));
+        errors.add(
             path,
             format!("'{id}' is not the only one with the volume '{name}'"),
         );
     }
 }
 
-fn persistent(app: &App) -> Vec<(&str, &VolumeKind)> {
+fn persistent_volumes(app: &App) -> Vec<(&str, &VolumeKind)> {
     let volumes = app.container.iter().flat_map(|it| &it.volumes);
     let volumes = volumes.filter(|it| matches!(it.kind, VolumeKind::Persistent(_)));
     let mut volumes: Vec<_> = volumes
@@ -176,7 +192,7 @@ fn persistent(app: &App) -> Vec<(&str, &VolumeKind)> {
 }
 
 /// What is reserved for each instance.
-fn resources(app: &App) -> ([f64; 3], u32, bool, Vec<Option<u16>>) {
+fn reserved_resources(app: &App) -> ([f64; 3], u32, bool, Vec<Option<u16>>) {
     let mappings = app
         .container
         .iter()
@@ -195,13 +211,15 @@ fn resources(app: &App) -> ([f64; 3], u32, bool, Vec<Option<u16>>) {
 
 /// External volumes, by provider and name, and whether one instance alone can have them. Who only reads what
 /// one other writes is in nobody's way.
-fn external(app: &Arc<App>) -> impl Iterator<Item = ((&str, &str), bool)> {
+fn external_volumes(app: &Arc<App>) -> impl Iterator<Item = ((&str, &str), bool)> {
     let volumes = app.container.iter().flat_map(|it| &it.volumes);
     volumes.filter_map(|it| match &it.kind {
-        VolumeKind::External(External::Driver { name, shared, .. }) => {
+        VolumeKind::External(ExternalVolume::Driver { name, shared, .. }) => {
             Some((("dvdi", name.as_str()), !shared))
         }
-        VolumeKind::External(External::Csi(csi)) if !(it.read_only && csi.has_one_writer()) => {
+        VolumeKind::External(ExternalVolume::Csi(csi))
+            if !(it.read_only && csi.is_single_writer()) =>
+        {
             Some((("csi", csi.name.as_str()), csi.is_exclusive(it.read_only)))
         }
         _ => None,

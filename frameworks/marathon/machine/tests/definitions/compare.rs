@@ -5,26 +5,31 @@ use tepui_marathon_machine::Version;
 
 /// Says where an answer is not what was wanted. `**.port` in `ignore` leaves out a key anywhere. Times
 /// are compared as such, and lists of things with an id in any order.
-pub fn differences(want: &Value, got: &Value, ignore: &[String], found: &mut Vec<String>) {
+pub fn collect_differences(want: &Value, got: &Value, ignore: &[String], diffs: &mut Vec<String>) {
     let ignored: Vec<&str> = ignore
         .iter()
         .filter_map(|it| it.strip_prefix("**."))
         .collect();
-    below(&plain(want, &ignored), &plain(got, &ignored), "", found);
+    compare_at(
+        &normalize(want, &ignored),
+        &normalize(got, &ignored),
+        "",
+        diffs,
+    );
 }
 
 /// A value without what changes from run to run.
-fn plain(value: &Value, ignored: &[&str]) -> Value {
+fn normalize(value: &Value, ignored: &[&str]) -> Value {
     match value {
         Value::Object(fields) => {
             let fields = fields
                 .iter()
                 .filter(|(key, _)| !ignored.contains(&key.as_str()));
-            let fields = fields.map(|(key, value)| (key.clone(), plain(value, ignored)));
+            let fields = fields.map(|(key, value)| (key.clone(), normalize(value, ignored)));
             Value::Object(fields.collect())
         }
         Value::Array(items) => {
-            let mut items: Vec<Value> = items.iter().map(|it| plain(it, ignored)).collect();
+            let mut items: Vec<Value> = items.iter().map(|it| normalize(it, ignored)).collect();
             let is_named = |it: &Value| it.get("id").or(it.get("name")).is_some();
             if items.iter().all(is_named) {
                 items.sort_by_cached_key(Value::to_string);
@@ -32,28 +37,28 @@ fn plain(value: &Value, ignored: &[&str]) -> Value {
             Value::Array(items)
         }
         Value::String(text) if text.parse::<Version>().is_ok() => "<time>".into(),
-        Value::String(text) => without_uuids(text).into(),
+        Value::String(text) => mask_uuids(text).into(),
         Value::Number(number) => number.as_f64().into(),
         other => other.clone(),
     }
 }
 
 /// Also those that are a part of another id.
-fn without_uuids(text: &str) -> String {
-    let (mut left, mut plain) = (text, String::new());
-    while let Some(first) = left.chars().next() {
-        match left.get(..36).filter(|it| is_uuid(it)) {
+fn mask_uuids(text: &str) -> String {
+    let (mut rest, mut masked) = (text, String::new());
+    while let Some(first) = rest.chars().next() {
+        match rest.get(..36).filter(|it| is_uuid(it)) {
             Some(_) => {
-                plain.push_str("<uuid>");
-                left = &left[36..];
+                masked.push_str("<uuid>");
+                rest = &rest[36..];
             }
             None => {
-                plain.push(first);
-                left = &left[first.len_utf8()..];
+                masked.push(first);
+                rest = &rest[first.len_utf8()..];
             }
         }
     }
-    plain
+    masked
 }
 
 fn is_uuid(text: &str) -> bool {
@@ -61,24 +66,24 @@ fn is_uuid(text: &str) -> bool {
     lengths.eq([8, 4, 4, 4, 12]) && text.chars().all(|it| it.is_ascii_hexdigit() || it == '-')
 }
 
-fn below(want: &Value, got: &Value, path: &str, found: &mut Vec<String>) {
+fn compare_at(want: &Value, got: &Value, path: &str, diffs: &mut Vec<String>) {
     match (want, got) {
         (Value::Object(want), Value::Object(got)) => {
             for (key, value) in want {
                 let nothing = Value::from("nothing");
                 let got = got.get(key).unwrap_or(&nothing);
-                below(value, got, &format!("{path}.{key}"), found);
+                compare_at(value, got, &format!("{path}.{key}"), diffs);
             }
             for (key, value) in got.iter().filter(|(key, _)| !want.contains_key(*key)) {
-                found.push(format!("{path}.{key}: {value} instead of nothing"));
+                diffs.push(format!("{path}.{key}: {value} instead of nothing"));
             }
         }
         (Value::Array(want), Value::Array(got)) if want.len() == got.len() => {
             for (index, (want, got)) in want.iter().zip(got).enumerate() {
-                below(want, got, &format!("{path}.{index}"), found);
+                compare_at(want, got, &format!("{path}.{index}"), diffs);
             }
         }
-        (want, got) if want != got => found.push(format!("{path}: {got} instead of {want}")),
+        (want, got) if want != got => diffs.push(format!("{path}: {got} instead of {want}")),
         _ => {}
     }
 }

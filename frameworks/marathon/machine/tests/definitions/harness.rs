@@ -3,15 +3,15 @@
 use serde_json::{Value, json};
 use std::{collections::BTreeMap, fmt::Display, sync::Arc};
 use tepui_marathon_machine::{
-    App, Json, PathId, Settings, State, Version,
-    command::{Ask, Change, Origin, Refusal},
+    App, OrderedJson, PathId, Settings, State, Version,
+    command::{CommandRejection, MarathonCommand, RequestOrigin, RequestedChange},
     update,
 };
 
 /// Any will do.
-const UUID: &str = "00000000-0000-0000-0000-000000000000";
+const DEPLOYMENT_ID: &str = "00000000-0000-0000-0000-000000000000";
 
-pub struct World {
+pub struct DefinitionHarness {
     pub state: State,
     pub settings: Settings,
     /// What later requests may name.
@@ -21,7 +21,7 @@ pub struct World {
 
 /// What came of a request.
 #[derive(Debug, Default)]
-pub struct Answer {
+pub struct TestResponse {
     pub status: u16,
     pub json: Value,
     /// Of the fields that were refused.
@@ -29,25 +29,25 @@ pub struct Answer {
     pub location: Option<String>,
 }
 
-impl Answer {
-    fn of(status: u16, json: Value) -> Answer {
-        Answer {
+impl TestResponse {
+    fn new(status: u16, json: Value) -> TestResponse {
+        TestResponse {
             status,
             json,
-            ..Answer::default()
+            ..TestResponse::default()
         }
     }
 }
 
-impl World {
-    pub fn new(flags: &[&str]) -> World {
+impl DefinitionHarness {
+    pub fn new(flags: &[&str]) -> DefinitionHarness {
         let role = flags.iter().find_map(|it| it.strip_prefix("role="));
         let settings = Settings {
             role: role.unwrap_or("*").into(),
             features: flags.iter().map(|it| (*it).into()).collect(),
             ..Settings::default()
         };
-        let mut world = World {
+        let mut world = DefinitionHarness {
             state: State::default(),
             settings,
             saved: BTreeMap::new(),
@@ -71,101 +71,109 @@ impl World {
         self.saved.insert(format!("{{{name}}}"), value.to_owned());
     }
 
-    fn fill(&self, text: &str) -> String {
+    fn substitute_saved(&self, text: &str) -> String {
         let fill = |text: String, (name, value): (&String, &String)| text.replace(name, value);
         self.saved.iter().fold(text.to_owned(), fill)
     }
 
-    pub fn send(&mut self, request: &str, body: Option<&dyn Display>, raw: Option<&str>) -> Answer {
-        let request = self.fill(request);
+    pub fn send(
+        &mut self,
+        request: &str,
+        body: Option<&dyn Display>,
+        raw: Option<&str>,
+    ) -> TestResponse {
+        let request = self.substitute_saved(request);
         let (method, uri) = request.split_once(' ').expect("a method and a path");
         let (path, query) = uri.split_once('?').unwrap_or((uri, ""));
         let body = match (body, raw) {
-            (Some(body), _) => serde_json::from_str(&self.fill(&body.to_string())),
+            (Some(body), _) => serde_json::from_str(&self.substitute_saved(&body.to_string())),
             (None, Some(raw)) => {
                 let mut values = serde_json::Deserializer::from_str(raw).into_iter();
                 values.next().unwrap_or_else(|| serde_json::from_str(""))
             }
-            (None, None) => Ok(Json::Null),
+            (None, None) => Ok(OrderedJson::Null),
         };
         let Ok(body) = body else {
-            return Answer::of(400, Value::Null);
+            return TestResponse::new(400, Value::Null);
         };
         if method == "GET" {
-            return self.read(path);
+            return self.handle_get(path);
         }
-        let (kind, id) = self.split(path);
+        let (kind, id) = self.split_path(path);
         let change = match (method, kind, id.is_root()) {
-            ("POST", "apps", true) => Change::Create(body),
+            ("POST", "apps", true) => RequestedChange::CreateApp(body),
             ("PUT" | "PATCH", "apps", true) => match body {
-                Json::Array(apps) => Change::UpdateAll {
+                OrderedJson::Array(apps) => RequestedChange::UpdateApps {
                     apps,
                     partial: !query.contains("partialUpdate=false"),
                     create: method == "PUT",
                 },
                 _ => {
-                    let mut answer = Answer::of(422, Value::Null);
-                    answer.paths.push(String::new());
-                    return answer;
+                    let mut response = TestResponse::new(422, Value::Null);
+                    response.paths.push(String::new());
+                    return response;
                 }
             },
             ("POST", "apps", false) => {
                 let app = path.strip_suffix("/restart").expect("a restart");
-                Change::Restart(self.split(app).1)
+                RequestedChange::RestartApp(self.split_path(app).1)
             }
-            ("PUT" | "PATCH", "apps", _) => Change::Update {
+            ("PUT" | "PATCH", "apps", _) => RequestedChange::UpdateApp {
                 app: id,
                 body,
                 partial: !query.contains("partialUpdate=false"),
                 create: method == "PUT",
             },
-            ("DELETE", "apps", _) => Change::Delete(id),
-            ("POST", "groups", _) => Change::CreateGroup(id, body),
-            ("PUT", "groups", _) => Change::UpdateGroup(id, body),
-            ("DELETE", "groups", _) => Change::DeleteGroup(id),
+            ("DELETE", "apps", _) => RequestedChange::DeleteApp(id),
+            ("POST", "groups", _) => RequestedChange::CreateGroup(id, body),
+            ("PUT", "groups", _) => RequestedChange::UpdateGroup(id, body),
+            ("DELETE", "groups", _) => RequestedChange::DeleteGroup(id),
             other => panic!("{other:?}"),
         };
-        self.ask(change, query)
+        self.apply_change(change, query)
     }
 
-    fn split<'a>(&self, path: &'a str) -> (&'a str, PathId) {
+    fn split_path<'a>(&self, path: &'a str) -> (&'a str, PathId) {
         let path = path.strip_prefix("/v2/").expect("a path of the API");
         let (kind, id) = path.split_once('/').unwrap_or((path, ""));
         (kind, PathId::resolve(id, &PathId::root()))
     }
 
-    fn ask(&mut self, change: Change, query: &str) -> Answer {
+    fn apply_change(&mut self, change: RequestedChange, query: &str) -> TestResponse {
         self.clock += 1000;
         let version = Version(self.clock);
-        let ask = Ask {
+        let command = MarathonCommand {
             change,
             force: query.contains("force=true"),
             dry_run: query.contains("dryRun=true"),
             queue: false,
-            origin: Origin::default(),
+            origin: RequestOrigin::default(),
         };
-        let next = match update::next(&self.state, &self.settings, &ask, version) {
+        let next = match update::compute_update(&self.state, &self.settings, &command, version) {
             Ok(next) => next,
-            Err(refused) => return self::refused(refused.why),
+            Err(rejected) => return self::rejection_response(rejected.rejection),
         };
-        if ask.dry_run {
-            return Answer::of(200, Value::Null);
+        if command.dry_run {
+            return TestResponse::new(200, Value::Null);
         }
-        let made = match &ask.change {
-            Change::CreateGroup(path, body) => {
-                let id = body.get("id").and_then(Json::as_str).unwrap_or_default();
+        let created_id = match &command.change {
+            RequestedChange::CreateGroup(path, body) => {
+                let id = body
+                    .get("id")
+                    .and_then(OrderedJson::as_str)
+                    .unwrap_or_default();
                 Some(PathId::resolve(id, path))
             }
             _ => next.changes.apps.keys().next().cloned(),
         };
-        let mut answer = match &next.answer {
-            Some(app) => Answer::of(201, json!(app)),
+        let mut response = match &next.created_app {
+            Some(app) => TestResponse::new(201, json!(app)),
             None => {
-                let json = json!({"deploymentId": UUID, "version": next.version});
-                Answer::of(if next.created { 201 } else { 200 }, json)
+                let json = json!({"deploymentId": DEPLOYMENT_ID, "version": next.version});
+                TestResponse::new(if next.created { 201 } else { 200 }, json)
             }
         };
-        answer.location = made.filter(|_| next.created).map(|it| it.to_string());
+        response.location = created_id.filter(|_| next.created).map(|it| it.to_string());
         for (id, change) in &next.changes.apps {
             for app in change.to.iter().cloned() {
                 let versions = self.state.history.apps.entry(id.clone()).or_default();
@@ -178,18 +186,18 @@ impl World {
         self.state.version = next.version;
         let changes = Arc::new(next.changes);
         self.state.history.changes.insert(next.version, changes);
-        answer
+        response
     }
 
-    fn read(&self, path: &str) -> Answer {
+    fn handle_get(&self, path: &str) -> TestResponse {
         if let Some((app, version)) = path.split_once("/versions") {
-            return self.versions(&self.split(app).1, version);
+            return self.get_versions(&self.split_path(app).1, version);
         }
-        let (kind, id) = self.split(path);
+        let (kind, id) = self.split_path(path);
         let json = match (kind, path.strip_suffix("/apps")) {
             ("apps", _) => self.state.apps.get(&id).map(|it| json!({"app": it})),
             (_, Some(group)) => {
-                let group = self.split(group).1;
+                let group = self.split_path(group).1;
                 let apps = self
                     .state
                     .apps
@@ -197,34 +205,34 @@ impl World {
                     .filter(|it| it.id.is_within(&group));
                 Some(json!(apps.collect::<Vec<_>>()))
             }
-            _ => self.group(&id),
+            _ => self.group_json(&id),
         };
         match json {
-            Some(json) => Answer::of(200, json),
-            None => Answer::of(404, Value::Null),
+            Some(json) => TestResponse::new(200, json),
+            None => TestResponse::new(404, Value::Null),
         }
     }
 
-    fn versions(&self, id: &PathId, version: &str) -> Answer {
-        let known = self.state.history.apps.get(id);
+    fn get_versions(&self, id: &PathId, version: &str) -> TestResponse {
+        let history = self.state.history.apps.get(id);
         let Some(version) = version.strip_prefix('/') else {
-            let versions = known.into_iter().flatten().map(|(version, _)| version);
+            let versions = history.into_iter().flatten().map(|(version, _)| version);
             let versions: Vec<&Version> = versions.collect();
-            return match known {
-                Some(_) => Answer::of(200, json!({"versions": versions})),
-                None => Answer::of(200, json!([self.state.version])),
+            return match history {
+                Some(_) => TestResponse::new(200, json!({"versions": versions})),
+                None => TestResponse::new(200, json!([self.state.version])),
             };
         };
         let Ok(version) = version.parse::<Version>() else {
-            return Answer::of(422, Value::Null);
+            return TestResponse::new(422, Value::Null);
         };
-        match known.and_then(|it| it.get(&version)) {
-            Some(app) => Answer::of(200, json!(app)),
-            None => Answer::of(404, Value::Null),
+        match history.and_then(|it| it.get(&version)) {
+            Some(app) => TestResponse::new(200, json!(app)),
+            None => TestResponse::new(404, Value::Null),
         }
     }
 
-    fn group(&self, id: &PathId) -> Option<Value> {
+    fn group_json(&self, id: &PathId) -> Option<Value> {
         let group = self.state.groups.get(id)?;
         let within = |it: &PathId| it.parent().as_ref() == Some(id);
         let apps = self.state.apps.values().filter(|it| within(&it.id));
@@ -233,7 +241,7 @@ impl World {
             "id": id,
             "apps": apps.collect::<Vec<&Arc<App>>>(),
             "pods": [],
-            "groups": groups.map(|it| self.group(it)).collect::<Vec<_>>(),
+            "groups": groups.map(|it| self.group_json(it)).collect::<Vec<_>>(),
             "dependencies": group.dependencies,
             "version": self.state.version,
         });
@@ -244,19 +252,23 @@ impl World {
     }
 }
 
-fn refused(refusal: Refusal) -> Answer {
-    let json = Value::from(format!("{refusal:?}"));
-    let status = match &refusal {
-        Refusal::Malformed(_) => 400,
-        Refusal::Forbidden(_) => 403,
-        Refusal::Absent(_) => 404,
-        Refusal::Taken(_) | Refusal::Locked(_) => 409,
-        Refusal::Full(_) => 507,
-        Refusal::Unclear(_) | Refusal::Unread(_) | Refusal::Invalid(_) => 422,
+fn rejection_response(rejection: CommandRejection) -> TestResponse {
+    let json = Value::from(format!("{rejection:?}"));
+    let status = match &rejection {
+        CommandRejection::Malformed(_) => 400,
+        CommandRejection::Forbidden(_) => 403,
+        CommandRejection::NotFound(_) => 404,
+        CommandRejection::AlreadyExists(_) | CommandRejection::Locked(_) => 409,
+        CommandRejection::QuotaExceeded(_) => 507,
+        CommandRejection::Unprocessable(_)
+        | CommandRejection::UnparsableFields(_)
+        | CommandRejection::InvalidFields(_) => 422,
     };
-    let mut answer = Answer::of(status, json);
-    if let Refusal::Unread(problems) | Refusal::Invalid(problems) = refusal {
-        answer.paths = problems.into_iter().map(|it| it.path).collect();
+    let mut response = TestResponse::new(status, json);
+    if let CommandRejection::UnparsableFields(errors) | CommandRejection::InvalidFields(errors) =
+        rejection
+    {
+        response.paths = errors.into_iter().map(|it| it.path).collect();
     }
-    answer
+    response
 }

@@ -1,15 +1,15 @@
 //! What holds for any definition that is accepted.
 
-use crate::harness::World;
+use crate::harness::DefinitionHarness;
 use proptest::prelude::*;
 use serde_json::{Map, Value, json};
 use tepui_marathon_machine::{
     App,
-    definition::{from_row, to_row},
+    definition::{from_record, to_record},
 };
 
 /// Fields, and values that they may have: most of them go together.
-fn fields() -> Vec<(&'static str, Vec<Value>)> {
+fn field_choices() -> Vec<(&'static str, Vec<Value>)> {
     let mapping =
         json!({"containerPort": 80, "name": "default", "labels": {"a": "b"}, "servicePort": 10005});
     let image =
@@ -150,7 +150,7 @@ fn body(choices: &[u8]) -> Value {
     body.insert("id".into(), "/some/app".into());
     body.insert("cmd".into(), "sleep 1".into());
     body.insert("secrets".into(), json!({"pw": {"source": "/pw"}}));
-    for ((name, values), choice) in fields().into_iter().zip(choices) {
+    for ((name, values), choice) in field_choices().into_iter().zip(choices) {
         // Few fields at a time, so that many bodies are accepted.
         let choice = usize::from(*choice).checked_sub(200);
         if let Some(choice) = choice {
@@ -160,26 +160,26 @@ fn body(choices: &[u8]) -> Value {
     body.into()
 }
 
-fn stored(world: &World) -> Option<&App> {
-    world.state.apps.values().next().map(|it| &**it)
+fn stored_app(harness: &DefinitionHarness) -> Option<&App> {
+    harness.state.apps.values().next().map(|it| &**it)
 }
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(500))]
 
     #[test]
-    fn what_is_accepted_can_be_stored_and_sent_again(
+    fn accepted_apps_round_trip_through_storage_and_the_api(
         choices in proptest::collection::vec(any::<u8>(), 39)
     ) {
         let flags = ["role=ops", "secrets", "gpu_resources", "external_volumes"];
-        let mut world = World::new(&flags);
+        let mut harness = DefinitionHarness::new(&flags);
         let body = body(&choices);
-        let answer = world.send("POST /v2/apps", Some(&body), None);
-        prop_assert!([201, 422].contains(&answer.status), "{answer:?}");
-        let Some(app) = stored(&world).cloned() else {
+        let response = harness.send("POST /v2/apps", Some(&body), None);
+        prop_assert!([201, 422].contains(&response.status), "{response:?}");
+        let Some(app) = stored_app(&harness).cloned() else {
             return Ok(());
         };
-        let again = from_row(&to_row(&app));
+        let again = from_record(&to_record(&app));
         prop_assert_eq!(again.as_ref(), Ok(&app), "{}", body);
 
         let sent = json!(app);
@@ -190,14 +190,14 @@ proptest! {
         {
             return Ok(());
         }
-        let answer = world.send("PUT /v2/apps/some/app?partialUpdate=false", Some(&sent), None);
-        prop_assert_eq!(answer.status, 200, "{}: {}", sent, answer.json);
-        let now = stored(&world).unwrap();
+        let response = harness.send("PUT /v2/apps/some/app?partialUpdate=false", Some(&sent), None);
+        prop_assert_eq!(response.status, 200, "{}: {}", sent, response.json);
+        let now = stored_app(&harness).unwrap();
         prop_assert_eq!(now.version_info.renewed_at, app.version_info.renewed_at, "{}", sent);
 
-        let answer = world.send("PUT /v2/apps/some/app", Some(&json!({"instances": 1})), None);
-        prop_assert_eq!(answer.status, 200, "{}: {}", sent, answer.json);
-        let now = stored(&world).unwrap();
+        let response = harness.send("PUT /v2/apps/some/app", Some(&json!({"instances": 1})), None);
+        prop_assert_eq!(response.status, 200, "{}: {}", sent, response.json);
+        let now = stored_app(&harness).unwrap();
         prop_assert_eq!(now.version_info.renewed_at, app.version_info.renewed_at, "{}", sent);
     }
 }

@@ -6,7 +6,7 @@
 
 use crate::{
     compare,
-    harness::{Answer, World},
+    harness::{DefinitionHarness, TestResponse},
 };
 use serde::Deserialize;
 use serde_json::Value;
@@ -14,22 +14,22 @@ use std::{
     collections::BTreeMap,
     fmt::{Display, Write as _},
 };
-use tepui_marathon_machine::Json;
+use tepui_marathon_machine::OrderedJson;
 
 #[derive(Deserialize)]
 #[serde(untagged)]
-enum Line {
+enum RecordingLine {
     Scenario {
         scenario: String,
         ignore: Vec<String>,
     },
-    Step(Box<Step>),
+    Step(Box<RecordedRequest>),
 }
 
 #[derive(Deserialize)]
-struct Step {
+struct RecordedRequest {
     r#do: String,
-    body: Option<Json>,
+    body: Option<OrderedJson>,
     raw: Option<String>,
     #[serde(default)]
     save: BTreeMap<String, String>,
@@ -40,7 +40,7 @@ struct Step {
 }
 
 /// Requests that are answered otherwise on purpose, by scenario and request.
-const DEVIATIONS: &[(&str, &str, &str)] = &[
+const KNOWN_DEVIATIONS: &[(&str, &str, &str)] = &[
     (
         "24-enum-lower-case",
         "POST /v2/apps",
@@ -55,34 +55,36 @@ const DEVIATIONS: &[(&str, &str, &str)] = &[
 
 fn replay(recording: &str, flags: &[&str]) {
     let mut scenario = (String::new(), Vec::new());
-    let mut world = World::new(flags);
-    let (mut same, mut judged, mut report) = (0, 0, String::new());
+    let mut harness = DefinitionHarness::new(flags);
+    let (mut matching, mut compared, mut report) = (0, 0, String::new());
     for line in recording.lines() {
         let step = match serde_json::from_str(line).expect("a line of a recording") {
-            Line::Scenario {
+            RecordingLine::Scenario {
                 scenario: name,
                 ignore,
             } => {
                 scenario = (name, ignore);
-                world.clear();
+                harness.clear();
                 continue;
             }
-            Line::Step(step) => step,
+            RecordingLine::Step(step) => step,
         };
         let body = step.body.as_ref().map(|it| it as &dyn Display);
-        let answer = world.send(&step.r#do, body, step.raw.as_deref());
+        let response = harness.send(&step.r#do, body, step.raw.as_deref());
         for (name, field) in &step.save {
-            world.save(name, answer.json.get(field));
+            harness.save(name, response.json.get(field));
         }
         let Some(status) = step.status else {
             continue;
         };
-        judged += 1;
-        let differences = judge(&step, status, &answer, &scenario.1);
+        compared += 1;
+        let differences = compare_with_recording(&step, status, &response, &scenario.1);
         let (name, request) = (scenario.0.as_str(), step.r#do.as_str());
-        let known = DEVIATIONS.iter().any(|it| (it.0, it.1) == (name, request));
-        if differences.is_empty() != known {
-            same += 1;
+        let is_known_deviation = KNOWN_DEVIATIONS
+            .iter()
+            .any(|it| (it.0, it.1) == (name, request));
+        if differences.is_empty() != is_known_deviation {
+            matching += 1;
             continue;
         }
         let body = step.body.map(|it| it.to_string()).unwrap_or_default();
@@ -93,36 +95,41 @@ fn replay(recording: &str, flags: &[&str]) {
     }
     assert!(
         report.is_empty(),
-        "{same} of {judged} are the same\n{report}"
+        "{matching} of {compared} are the same\n{report}"
     );
 }
 
-fn judge(step: &Step, status: u16, answer: &Answer, ignore: &[String]) -> Vec<String> {
+fn compare_with_recording(
+    step: &RecordedRequest,
+    status: u16,
+    response: &TestResponse,
+    ignore: &[String],
+) -> Vec<String> {
     // Where the original stumbled, a refusal is right.
-    if status == 500 && (400..500).contains(&answer.status) {
+    if status == 500 && (400..500).contains(&response.status) {
         return Vec::new();
     }
-    if status != answer.status {
+    if status != response.status {
         return vec![format!(
             "status {} instead of {status}: {}",
-            answer.status, answer.json
+            response.status, response.json
         )];
     }
     if let Some(paths) = &step.paths {
-        return match *paths == answer.paths {
+        return match *paths == response.paths {
             true => Vec::new(),
-            false => vec![format!("{:?} instead of {paths:?}", answer.paths)],
+            false => vec![format!("{:?} instead of {paths:?}", response.paths)],
         };
     }
     let mut differences = Vec::new();
     // Plans are made of what is wanted, elsewhere.
     let json = step.json.as_ref().filter(|_| !step.r#do.contains("dryRun"));
     if let Some(json) = json {
-        compare::differences(json, &answer.json, ignore, &mut differences);
+        compare::collect_differences(json, &response.json, ignore, &mut differences);
     }
-    if step.location.is_some() && step.location != answer.location {
-        let (got, wanted) = (&answer.location, &step.location);
-        differences.push(format!("location {got:?} instead of {wanted:?}"));
+    if step.location.is_some() && step.location != response.location {
+        let (got, expected) = (&response.location, &step.location);
+        differences.push(format!("location {got:?} instead of {expected:?}"));
     }
     differences
 }
@@ -130,12 +137,12 @@ fn judge(step: &Step, status: u16, answer: &Answer, ignore: &[String]) -> Vec<St
 const FEATURES: [&str; 3] = ["gpu_resources", "external_volumes", "secrets"];
 
 #[test]
-fn definitions_of_all_kinds() {
+fn definition_corpus_matches_marathon() {
     replay(include_str!("../golden/corpus.jsonl"), &FEATURES);
 }
 
 #[test]
-fn definitions_under_a_role() {
+fn definitions_with_a_role_match_marathon() {
     replay(
         include_str!("../golden/corpus-role.jsonl"),
         &["role=storage"],
@@ -143,16 +150,16 @@ fn definitions_under_a_role() {
 }
 
 #[test]
-fn definitions_and_changes_at_random() {
+fn random_definitions_and_updates_match_marathon() {
     replay(include_str!("../golden/random.jsonl"), &FEATURES);
 }
 
 #[test]
-fn apps_and_their_versions() {
+fn apps_and_versions_match_marathon() {
     replay(include_str!("../golden/apps.jsonl"), &[]);
 }
 
 #[test]
-fn groups() {
+fn groups_match_marathon() {
     replay(include_str!("../golden/groups.jsonl"), &[]);
 }

@@ -16,15 +16,15 @@ use tepui_model::{
 };
 
 /// A machine.
-pub struct Agent {
+pub struct FakeAgent {
     pub attributes: Vec<wire::Attribute>,
     /// All that is not in use, with what was reserved and made of it.
     pub free: Resources,
-    pub is_reached: bool,
+    pub is_reachable: bool,
 }
 
 /// A task that an agent has.
-pub struct Task {
+pub struct FakeTask {
     pub info: Arc<TaskInfo>,
     pub resources: Resources,
     pub state: TaskState,
@@ -35,96 +35,97 @@ pub struct Task {
 
 /// Masters with agents.
 #[derive(Default)]
-pub struct Cluster {
-    pub agents: BTreeMap<String, Agent>,
-    pub tasks: BTreeMap<String, Task>,
+pub struct FakeCluster {
+    pub agents: BTreeMap<String, FakeAgent>,
+    pub tasks: BTreeMap<String, FakeTask>,
     /// Offers that the framework has, with what is in them.
     offers: BTreeMap<String, (String, String, Resources)>,
     /// Roles that want offers.
     pub roles: BTreeSet<String>,
     /// By role and agent what was declined.
-    refused: BTreeMap<(String, String), Resources>,
-    count: u64,
+    declined: BTreeMap<(String, String), Resources>,
+    offer_count: u64,
     /// What the framework is to hear.
-    pub statuses: Vec<TaskStatus>,
+    pub pending_updates: Vec<TaskStatus>,
 }
 
-impl Cluster {
+impl FakeCluster {
     /// An agent with these resources and attributes, as flags write them.
-    pub fn add(&mut self, name: &str, resources: &str, attributes: &str) {
+    pub fn add_agent(&mut self, name: &str, resources: &str, attributes: &str) {
         let resources = Resources::parse(resources, "*").expect("resources");
         let attributes = tepui_model::attribute::Attributes::parse(attributes);
-        let agent = Agent {
+        let agent = FakeAgent {
             attributes: attributes.expect("attributes").to_wire(),
             free: resources,
-            is_reached: true,
+            is_reachable: true,
         };
         self.agents.insert(name.to_owned(), agent);
     }
 
     /// Everything that is free and wanted, one offer for each agent and role.
-    pub fn offer(&mut self) -> Vec<wire::Offer> {
+    pub fn make_offers(&mut self) -> Vec<wire::Offer> {
         let mut offers = Vec::new();
         for role in &self.roles {
-            for (name, agent) in self.agents.iter_mut().filter(|(_, it)| it.is_reached) {
-                let part = agent.free.allocatable_to(&Role::from(role.as_str()));
-                let refused = self.refused.get(&(role.clone(), name.clone()));
-                if part.is_empty() || refused.is_some_and(|it| it.contains(&part)) {
+            for (name, agent) in self.agents.iter_mut().filter(|(_, it)| it.is_reachable) {
+                let offered = agent.free.allocatable_to(&Role::from(role.as_str()));
+                let declined = self.declined.get(&(role.clone(), name.clone()));
+                if offered.is_empty() || declined.is_some_and(|it| it.contains(&offered)) {
                     continue;
                 }
-                assert!(agent.free.try_sub(&part), "{name} has what it offers");
-                self.count += 1;
-                let id = format!("O{}", self.count);
+                assert!(agent.free.try_sub(&offered), "{name} has what it offers");
+                self.offer_count += 1;
+                let id = format!("O{}", self.offer_count);
                 offers.push(wire::Offer {
                     id: wire::OfferId { value: id.clone() },
-                    framework_id: framework(),
+                    framework_id: framework_id(),
                     agent_id: wire::AgentId {
                         value: name.clone(),
                     },
                     hostname: format!("{name}.host"),
-                    resources: part.allocate(&Role::from(role.as_str())).to_wire(),
+                    resources: offered.allocate(&Role::from(role.as_str())).to_wire(),
                     attributes: agent.attributes.clone(),
                     allocation_info: Some(wire::resource::AllocationInfo {
                         role: Some(role.clone()),
                     }),
                     ..wire::Offer::default()
                 });
-                self.offers.insert(id, (name.clone(), role.clone(), part));
+                self.offers
+                    .insert(id, (name.clone(), role.clone(), offered));
             }
         }
         offers
     }
 
     /// The framework is gone, or was: its offers are void, and it has to ask anew.
-    pub fn forget_framework(&mut self) {
-        for (agent, _, part) in std::mem::take(&mut self.offers).into_values() {
-            self.give_back(&agent, &part);
+    pub fn reset_framework(&mut self) {
+        for (agent, _, offered) in std::mem::take(&mut self.offers).into_values() {
+            self.return_resources(&agent, &offered);
         }
-        self.refused.clear();
-        self.statuses.clear();
+        self.declined.clear();
+        self.pending_updates.clear();
     }
 
-    fn give_back(&mut self, agent: &str, part: &Resources) {
+    fn return_resources(&mut self, agent: &str, offered: &Resources) {
         if let Some(agent) = self.agents.get_mut(agent) {
-            agent.free.add(part);
+            agent.free.add(offered);
         }
     }
 
     /// Does what the framework says. What it may not say is a fault of the test.
-    pub fn hear(&mut self, call: &Call) {
+    pub fn handle_call(&mut self, call: &Call) {
         match call.r#type() {
-            call::Type::Accept => self.accept(call.accept.as_ref().expect("an ACCEPT")),
+            call::Type::Accept => self.handle_accept(call.accept.as_ref().expect("an ACCEPT")),
             call::Type::Decline => {
                 let decline = call.decline.as_ref().expect("a DECLINE");
                 let filters = decline.filters.as_ref();
                 for offer in &decline.offer_ids {
-                    self.close(&offer.value, filters);
+                    self.decline_offer(&offer.value, filters);
                 }
             }
             call::Type::Revive => {
                 let roles = &call.revive.as_ref().expect("a REVIVE").roles;
                 self.roles.extend(roles.iter().cloned());
-                self.refused.retain(|(role, _), _| !roles.contains(role));
+                self.declined.retain(|(role, _), _| !roles.contains(role));
             }
             call::Type::Suppress => {
                 let roles = &call.suppress.as_ref().expect("a SUPPRESS").roles;
@@ -133,49 +134,57 @@ impl Cluster {
             call::Type::UpdateFramework => {
                 let update = call.update_framework.as_ref().expect("an update");
                 // Masters take no other.
-                assert_eq!(update.framework_info.id, Some(framework()));
+                assert_eq!(update.framework_info.id, Some(framework_id()));
                 let roles = update.framework_info.roles.iter();
-                let wanted = roles.filter(|it| !update.suppressed_roles.contains(it));
-                self.roles = wanted.cloned().collect();
+                let unsuppressed = roles.filter(|it| !update.suppressed_roles.contains(it));
+                self.roles = unsuppressed.cloned().collect();
             }
             call::Type::Kill => {
                 let id = &call.kill.as_ref().expect("a KILL").task_id.value;
                 match self.tasks.get_mut(id) {
                     Some(task) => task.is_killed = true,
-                    None => self.say(id, None, TaskState::TaskLost, Some(Reason::Reconciliation)),
+                    None => self.queue_status_update(
+                        id,
+                        None,
+                        TaskState::TaskLost,
+                        Some(Reason::Reconciliation),
+                    ),
                 }
             }
             call::Type::Reconcile => {
-                let asked = &call.reconcile.as_ref().expect("a question").tasks;
-                let all: Vec<String> = self.tasks.keys().cloned().collect();
-                let asked: Vec<String> = match asked.is_empty() {
-                    true => all,
-                    false => asked.iter().map(|it| it.task_id.value.clone()).collect(),
+                let requested = &call.reconcile.as_ref().expect("a question").tasks;
+                let all_tasks: Vec<String> = self.tasks.keys().cloned().collect();
+                let requested: Vec<String> = match requested.is_empty() {
+                    true => all_tasks,
+                    false => requested
+                        .iter()
+                        .map(|it| it.task_id.value.clone())
+                        .collect(),
                 };
-                asked
+                requested
                     .iter()
-                    .for_each(|it| self.tell_of(it, Some(Reason::Reconciliation)));
+                    .for_each(|it| self.report_task(it, Some(Reason::Reconciliation)));
             }
             call::Type::Acknowledge => {}
             other => panic!("nobody expects {other:?}"),
         }
     }
 
-    fn close(&mut self, offer: &str, filters: Option<&wire::Filters>) {
+    fn decline_offer(&mut self, offer: &str, filters: Option<&wire::Filters>) {
         // It may have been void already.
-        let Some((agent, role, part)) = self.offers.remove(offer) else {
+        let Some((agent, role, offered)) = self.offers.remove(offer) else {
             return;
         };
-        let is_refused = filters
+        let has_filter = filters
             .and_then(|it| it.refuse_seconds)
             .is_some_and(|it| it > 0.0);
-        if is_refused {
-            self.refused.insert((role, agent.clone()), part.clone());
+        if has_filter {
+            self.declined.insert((role, agent.clone()), offered.clone());
         }
-        self.give_back(&agent, &part);
+        self.return_resources(&agent, &offered);
     }
 
-    fn accept(&mut self, accept: &call::Accept) {
+    fn handle_accept(&mut self, accept: &call::Accept) {
         let offer = &accept.offer_ids[0].value;
         let Some((agent, role, mut pool)) = self.offers.remove(offer) else {
             let tasks = accept.operations.iter().filter_map(|it| it.launch.as_ref());
@@ -184,7 +193,7 @@ impl Cluster {
                 .map(|it| it.task_id.value.clone())
                 .collect();
             for id in tasks {
-                self.say(
+                self.queue_status_update(
                     &id,
                     None,
                     TaskState::TaskDropped,
@@ -200,15 +209,19 @@ impl Cluster {
                     let used = used.unallocate();
                     assert!(pool.try_sub(&used), "{} takes {used} of {pool}", info.name);
                     assert_eq!(info.agent_id.value, agent);
-                    let task = Task {
+                    let task = FakeTask {
                         info: Arc::new(info.clone()),
                         resources: used,
                         state: TaskState::TaskStaging,
                         probes: Vec::new(),
                         is_killed: false,
                     };
-                    let before = self.tasks.insert(info.task_id.value.clone(), task);
-                    assert!(before.is_none(), "{} is launched twice", info.task_id.value);
+                    let previous = self.tasks.insert(info.task_id.value.clone(), task);
+                    assert!(
+                        previous.is_none(),
+                        "{} is launched twice",
+                        info.task_id.value
+                    );
                 }
                 continue;
             }
@@ -223,53 +236,57 @@ impl Cluster {
             pool.apply(&conversion)
                 .expect("an operation on what was offered");
         }
-        let is_refused = accept.filters.as_ref().and_then(|it| it.refuse_seconds);
-        if is_refused.is_some_and(|it| it > 0.0) {
-            self.refused.insert((role, agent.clone()), pool.clone());
+        let refuse_seconds = accept.filters.as_ref().and_then(|it| it.refuse_seconds);
+        if refuse_seconds.is_some_and(|it| it > 0.0) {
+            self.declined.insert((role, agent.clone()), pool.clone());
         }
-        self.give_back(&agent, &pool);
+        self.return_resources(&agent, &pool);
     }
 
     /// A task becomes something else, and the framework hears of it.
-    pub fn set(&mut self, id: &str, state: TaskState, message: &str) {
+    pub fn set_task_state(&mut self, id: &str, state: TaskState, message: &str) {
         let task = self
             .tasks
             .get_mut(id)
             .unwrap_or_else(|| panic!("there is no task {id}"));
         task.state = state;
-        self.tell_of(id, None);
-        if let Some(status) = self.statuses.last_mut().filter(|_| !message.is_empty()) {
+        self.report_task(id, None);
+        if let Some(status) = self
+            .pending_updates
+            .last_mut()
+            .filter(|_| !message.is_empty())
+        {
             status.message = Some(message.to_owned());
         }
-        if is_over(state) {
-            self.end(id);
+        if is_terminal(state) {
+            self.remove_task(id);
         }
     }
 
     /// Without a word.
-    pub fn end(&mut self, id: &str) {
+    pub fn remove_task(&mut self, id: &str) {
         if let Some(task) = self.tasks.remove(id) {
             let agent = task.info.agent_id.value.clone();
-            self.give_back(&agent, &task.resources);
+            self.return_resources(&agent, &task.resources);
             // What is freed is more than what was refused.
-            self.refused.retain(|(_, it), _| *it != agent);
+            self.declined.retain(|(_, it), _| *it != agent);
         }
     }
 
     /// Says what a task is; of one that is not there that it is lost.
-    pub fn tell_of(&mut self, id: &str, reason: Option<Reason>) {
+    pub fn report_task(&mut self, id: &str, reason: Option<Reason>) {
         let Some(task) = self.tasks.get(id) else {
-            return self.say(id, None, TaskState::TaskGone, reason);
+            return self.queue_status_update(id, None, TaskState::TaskGone, reason);
         };
         let agent = task.info.agent_id.value.clone();
-        let state = match self.agents[&agent].is_reached {
+        let state = match self.agents[&agent].is_reachable {
             true => task.state,
             false => TaskState::TaskUnreachable,
         };
         let probes = task.probes.clone();
         let healthy = (!probes.is_empty()).then(|| probes.iter().all(|it| it.success));
-        self.say(id, Some(agent), state, reason);
-        if let Some(status) = self.statuses.last_mut() {
+        self.queue_status_update(id, Some(agent), state, reason);
+        if let Some(status) = self.pending_updates.last_mut() {
             status.probe_statuses = probes;
             status.healthy = healthy;
             // As agents do from TASK_STARTING on.
@@ -287,8 +304,14 @@ impl Cluster {
         }
     }
 
-    fn say(&mut self, id: &str, agent: Option<String>, state: TaskState, reason: Option<Reason>) {
-        self.statuses.push(TaskStatus {
+    fn queue_status_update(
+        &mut self,
+        id: &str,
+        agent: Option<String>,
+        state: TaskState,
+        reason: Option<Reason>,
+    ) {
+        self.pending_updates.push(TaskStatus {
             task_id: wire::TaskId {
                 value: id.to_owned(),
             },
@@ -300,20 +323,20 @@ impl Cluster {
     }
 
     /// Tasks of an agent.
-    pub fn tasks_of(&self, agent: &str) -> Vec<String> {
+    pub fn tasks_on_agent(&self, agent: &str) -> Vec<String> {
         let tasks = self.tasks.iter();
         let tasks = tasks.filter(|(_, it)| it.info.agent_id.value == agent);
         tasks.map(|(id, _)| id.clone()).collect()
     }
 }
 
-pub fn framework() -> wire::FrameworkId {
+pub fn framework_id() -> wire::FrameworkId {
     wire::FrameworkId {
         value: "framework".into(),
     }
 }
 
-fn is_over(state: TaskState) -> bool {
+fn is_terminal(state: TaskState) -> bool {
     !matches!(
         state,
         TaskState::TaskStaging

@@ -6,53 +6,57 @@
 pub mod cluster;
 pub mod trace;
 
-use cluster::{Cluster, framework};
+use cluster::{FakeCluster, framework_id};
 use serde_json::Value;
 use std::{
     collections::{BTreeMap, VecDeque},
     time::Duration,
 };
-use tepui_driver_machine::{Input, Moment, Output, Row, Scheduler, Ticket, Timestamp, Write};
+use tepui_driver_machine::{
+    Now, RecordWrite, RequestId, Scheduler, SchedulerInput, SchedulerOutput, StoredRecord,
+    Timestamp,
+};
 use tepui_marathon_machine::{
-    Ask, Note, PathId, Reply, Services, Settings,
-    command::{Change, Origin},
-    state::View,
+    CommandReply, MarathonCommand, MarathonScheduler, PathId, Settings, TimestampedEvent,
+    command::{RequestOrigin, RequestedChange},
+    state::SchedulerView,
 };
 use tepui_model::{probes::ProbeStatus, time::Instant, wire::TaskState};
 
 /// Compares what readers saw before a step and after it.
-pub type Judge = fn(&View, &View) -> Result<(), String>;
+pub type StepCheck = fn(&SchedulerView, &SchedulerView) -> Result<(), String>;
 
-pub struct World {
-    pub services: Services,
+pub struct SchedulerHarness {
+    pub scheduler: MarathonScheduler,
     pub settings: Settings,
-    pub rows: BTreeMap<String, Row>,
-    pub cluster: Cluster,
-    pub now: Moment,
+    pub records: BTreeMap<String, StoredRecord>,
+    pub cluster: FakeCluster,
+    pub now: Now,
     pub seed: u64,
     /// What readers and clients heard since somebody looked.
-    pub output: Output<Reply, Note>,
+    pub output: SchedulerOutput<CommandReply, TimestampedEvent>,
     /// How far the next step comes, before another leader takes over.
-    pub crash: Option<Crash>,
+    pub crash: Option<CrashPoint>,
     /// Looks at what readers saw before and after each step that nobody asked to end something.
-    pub judge: Option<Judge>,
+    pub step_check: Option<StepCheck>,
     /// The last steps, shown when a test fails.
-    pub history: History,
-    tickets: u64,
+    pub step_log: StepLog,
+    last_request_id: u64,
 }
 
-pub struct History {
+pub struct StepLog {
     /// Whether steps are remembered at all.
-    pub is_kept: bool,
-    names: trace::Names,
+    pub is_enabled: bool,
+    names: trace::IdShortener,
     steps: VecDeque<String>,
 }
 
-impl History {
-    fn add(&mut self, input: String, output: &Output<Reply, Note>) {
+impl StepLog {
+    fn add(&mut self, input: String, output: &SchedulerOutput<CommandReply, TimestampedEvent>) {
         let mut step = input;
         step.truncate(step.floor_char_boundary(400));
-        let step = self.names.shorten(&step) + "\n" + &trace::output(&mut self.names, output);
+        let step =
+            self.names.shorten(&step) + "\n" + &trace::format_output(&mut self.names, output);
         self.steps.push_back(step);
         if self.steps.len() > 12 {
             self.steps.pop_front();
@@ -60,7 +64,7 @@ impl History {
     }
 }
 
-impl Drop for History {
+impl Drop for StepLog {
     fn drop(&mut self) {
         if std::thread::panicking() {
             self.steps.iter().for_each(|it| eprintln!("{it}"));
@@ -70,180 +74,188 @@ impl Drop for History {
 
 /// When a leader dies.
 #[derive(Clone, Copy, Debug)]
-pub enum Crash {
+pub enum CrashPoint {
     BeforeStoring,
-    BeforeSpeaking,
+    BeforeSending,
 }
 
 /// 2026-01-01T00:00:00Z
 pub const START: Timestamp = Timestamp(1_767_225_600_000);
 
-impl World {
-    pub fn new(settings: Settings) -> World {
-        let now = Moment {
-            at: Instant::ZERO + Duration::from_secs(1000),
+impl SchedulerHarness {
+    pub fn new(settings: Settings) -> SchedulerHarness {
+        let now = Now {
+            monotonic: Instant::ZERO + Duration::from_secs(1000),
             wall: START,
         };
-        World {
-            services: Services::birth(settings.clone(), Vec::new(), now, 1).expect("a birth"),
+        SchedulerHarness {
+            scheduler: MarathonScheduler::recover(settings.clone(), Vec::new(), now, 1)
+                .expect("a birth"),
             settings,
-            rows: BTreeMap::new(),
-            cluster: Cluster::default(),
+            records: BTreeMap::new(),
+            cluster: FakeCluster::default(),
             now,
             seed: 1,
-            output: Output::default(),
+            output: SchedulerOutput::default(),
             crash: None,
-            judge: None,
-            history: History {
-                is_kept: false,
-                names: trace::Names::new(),
+            step_check: None,
+            step_log: StepLog {
+                is_enabled: false,
+                names: trace::IdShortener::new(),
                 steps: VecDeque::new(),
             },
-            tickets: 0,
+            last_request_id: 0,
         }
     }
 
     /// One step, stored at once; the masters hear what it says.
-    pub fn step(&mut self, input: Input<Ask>) {
-        let text = self.history.is_kept.then(|| format!("> {input:?}"));
-        let judge = self.judge.filter(|_| !ends_something(&input));
-        let before = judge.map(|it| (it, self.services.view()));
-        let output = self.services.step(self.now, input);
+    pub fn step(&mut self, input: SchedulerInput<MarathonCommand>) {
+        let text = self.step_log.is_enabled.then(|| format!("> {input:?}"));
+        let step_check = self.step_check.filter(|_| !is_kill_or_cancel(&input));
+        let before = step_check.map(|it| (it, self.scheduler.view()));
+        let output = self.scheduler.step(self.now, input);
         if let Some(text) = text {
-            self.history.add(text, &output);
+            self.step_log.add(text, &output);
         }
-        self.services.check_invariants();
-        if let Some((judge, before)) = before {
-            let verdict = judge(&before, &self.services.view());
-            verdict.unwrap_or_else(|it| panic!("{it}"));
+        self.scheduler.check_invariants();
+        if let Some((step_check, before)) = before {
+            let result = step_check(&before, &self.scheduler.view());
+            result.unwrap_or_else(|it| panic!("{it}"));
         }
         match self.crash.take() {
             None => {
-                self.store(&output.write);
-                output.call.iter().for_each(|it| self.cluster.hear(it));
+                self.store(&output.writes);
+                output
+                    .calls
+                    .iter()
+                    .for_each(|it| self.cluster.handle_call(it));
                 self.output.append(output);
             }
-            Some(Crash::BeforeStoring) => self.succeed(),
-            Some(Crash::BeforeSpeaking) => {
-                self.store(&output.write);
-                self.succeed();
+            Some(CrashPoint::BeforeStoring) => self.fail_over(),
+            Some(CrashPoint::BeforeSending) => {
+                self.store(&output.writes);
+                self.fail_over();
             }
         }
     }
 
-    pub fn store(&mut self, writes: &[Write]) {
-        self.services.room().note(writes);
+    pub fn store(&mut self, writes: &[RecordWrite]) {
+        self.scheduler.storage_quota().apply_writes(writes);
         for write in writes {
             match write {
-                Write::Put(row) => drop(self.rows.insert(row.name.clone(), row.clone())),
-                Write::Remove(name) => drop(self.rows.remove(name)),
+                RecordWrite::Put(record) => {
+                    drop(self.records.insert(record.name.clone(), record.clone()))
+                }
+                RecordWrite::Remove(name) => drop(self.records.remove(name)),
             }
         }
     }
 
     /// The masters know the framework.
     pub fn subscribe(&mut self) {
-        self.cluster.forget_framework();
-        self.cluster.roles = self.services.framework().roles.into_iter().collect();
-        self.step(Input::Subscribed {
-            framework: framework(),
+        self.cluster.reset_framework();
+        self.cluster.roles = self.scheduler.framework_info().roles.into_iter().collect();
+        self.step(SchedulerInput::Subscribed {
+            framework_id: framework_id(),
             region: None,
         });
     }
 
     /// Another leader, from what is stored.
-    pub fn succeed(&mut self) {
-        self.history.steps.push_back("> successor".to_owned());
+    pub fn fail_over(&mut self) {
+        self.step_log.steps.push_back("> successor".to_owned());
         self.seed += 1;
-        let rows = self.rows.values().cloned().collect();
-        let services = Services::birth(self.settings.clone(), rows, self.now, self.seed);
-        self.services = services.expect("a birth");
-        self.services.check_invariants();
+        let records = self.records.values().cloned().collect();
+        let scheduler =
+            MarathonScheduler::recover(self.settings.clone(), records, self.now, self.seed);
+        self.scheduler = scheduler.expect("a birth");
+        self.scheduler.check_invariants();
         self.subscribe();
     }
 
-    pub fn ask(&mut self, change: Change, options: &str) -> Ticket {
-        self.tickets += 1;
-        let ticket = Ticket(self.tickets);
+    pub fn send_command(&mut self, change: RequestedChange, options: &str) -> RequestId {
+        self.last_request_id += 1;
+        let request_id = RequestId(self.last_request_id);
         let has = |it: &str| options.split_whitespace().any(|option| option == it);
-        let ask = Ask {
+        let command = MarathonCommand {
             change,
             force: has("force"),
             dry_run: has("dry-run"),
             queue: has("queue"),
-            origin: Origin::default(),
+            origin: RequestOrigin::default(),
         };
-        self.step(Input::Ask(ticket, ask));
-        ticket
+        self.step(SchedulerInput::Command(request_id, command));
+        request_id
     }
 
-    pub fn put(&mut self, id: &str, body: Value, options: &str) -> Ticket {
-        let change = Change::Update {
+    pub fn put_app(&mut self, id: &str, body: Value, options: &str) -> RequestId {
+        let change = RequestedChange::UpdateApp {
             app: PathId::new(id),
             body: body.into(),
             partial: true,
             create: true,
         };
-        self.ask(change, options)
+        self.send_command(change, options)
     }
 
     /// Time passes; the machine is woken whenever it wants to be.
-    pub fn advance(&mut self, by: Duration) {
-        let end = self.now.at + by;
-        while let Some(next) = self.services.next_deadline().filter(|it| *it <= end) {
-            self.set_clock(next.max(self.now.at));
-            self.step(Input::Tick);
+    pub fn advance(&mut self, duration: Duration) {
+        let end = self.now.monotonic + duration;
+        while let Some(next) = self.scheduler.next_deadline().filter(|it| *it <= end) {
+            self.set_clock(next.max(self.now.monotonic));
+            self.step(SchedulerInput::Tick);
         }
         self.set_clock(end);
     }
 
-    fn set_clock(&mut self, at: Instant) {
-        let passed = at.saturating_since(self.now.at);
-        self.now = Moment {
-            at,
-            wall: self.now.wall.after(passed),
+    fn set_clock(&mut self, monotonic: Instant) {
+        let elapsed = monotonic.saturating_since(self.now.monotonic);
+        self.now = Now {
+            monotonic,
+            wall: self.now.wall.after(elapsed),
         };
     }
 
     /// The machine hears what its tasks did.
-    pub fn deliver(&mut self) {
-        while !self.cluster.statuses.is_empty() {
-            for status in std::mem::take(&mut self.cluster.statuses) {
-                self.step(Input::Status(Box::new(status)));
+    pub fn deliver_status_updates(&mut self) {
+        while !self.cluster.pending_updates.is_empty() {
+            for status in std::mem::take(&mut self.cluster.pending_updates) {
+                self.step(SchedulerInput::StatusUpdate(Box::new(status)));
             }
         }
     }
 
     /// The masters offer what they have. Answers whether that was anything.
-    pub fn offer(&mut self) -> bool {
-        let offers = self.cluster.offer();
-        let is_something = !offers.is_empty();
-        if is_something {
-            self.step(Input::Offers(offers));
+    pub fn send_offers(&mut self) -> bool {
+        let offers = self.cluster.make_offers();
+        let has_offers = !offers.is_empty();
+        if has_offers {
+            self.step(SchedulerInput::Offers(offers));
         }
-        is_something
+        has_offers
     }
 
     /// Until nothing more happens: offers are made, tasks run, those that are to end do.
-    pub fn settle(&mut self) {
+    pub fn run_until_idle(&mut self) {
         for _ in 0..1000 {
             self.advance(Duration::from_millis(100));
-            let mut is_busy = self.offer();
+            let mut is_busy = self.send_offers();
             let tasks = self.cluster.tasks.iter();
-            let moving = tasks.filter(|(_, it)| it.is_killed || it.state != TaskState::TaskRunning);
-            let moving: Vec<(String, bool)> = moving
+            let in_transition =
+                tasks.filter(|(_, it)| it.is_killed || it.state != TaskState::TaskRunning);
+            let in_transition: Vec<(String, bool)> = in_transition
                 .map(|(id, it)| (id.clone(), it.is_killed))
-                .filter(|(id, _)| self.is_reached(id))
+                .filter(|(id, _)| self.is_reachable(id))
                 .collect();
             is_busy |= self.pass_checks();
-            for (id, is_killed) in moving {
+            for (id, is_killed) in in_transition {
                 is_busy = true;
                 let state = match is_killed {
                     true => TaskState::TaskKilled,
                     false => TaskState::TaskRunning,
                 };
-                self.cluster.set(&id, state, "");
-                self.deliver();
+                self.cluster.set_task_state(&id, state, "");
+                self.deliver_status_updates();
             }
             if !is_busy {
                 return;
@@ -256,7 +268,7 @@ impl World {
     pub fn pass_checks(&mut self) -> bool {
         let tasks = self.cluster.tasks.iter_mut();
         let running = tasks.filter(|(_, it)| it.state == TaskState::TaskRunning && !it.is_killed);
-        let mut passed = Vec::new();
+        let mut updated_tasks = Vec::new();
         for (id, task) in running {
             let probes = task.info.probes.iter().map(|it| ProbeStatus {
                 name: it.name.clone(),
@@ -266,24 +278,29 @@ impl World {
             let probes: Vec<ProbeStatus> = probes.collect();
             if task.probes != probes {
                 task.probes = probes;
-                passed.push(id.clone());
+                updated_tasks.push(id.clone());
             }
         }
-        passed.iter().for_each(|it| self.cluster.tell_of(it, None));
-        self.deliver();
-        !passed.is_empty()
+        updated_tasks
+            .iter()
+            .for_each(|it| self.cluster.report_task(it, None));
+        self.deliver_status_updates();
+        !updated_tasks.is_empty()
     }
 
-    pub fn is_reached(&self, task: &str) -> bool {
+    pub fn is_reachable(&self, task: &str) -> bool {
         let agent = &self.cluster.tasks[task].info.agent_id.value;
-        self.cluster.agents[agent].is_reached
+        self.cluster.agents[agent].is_reachable
     }
 }
 
 /// Whether a client ends instances by name, or goes back to fewer.
-fn ends_something(input: &Input<Ask>) -> bool {
+fn is_kill_or_cancel(input: &SchedulerInput<MarathonCommand>) -> bool {
     match input {
-        Input::Ask(_, ask) => matches!(ask.change, Change::Kill { .. } | Change::Cancel(_)),
+        SchedulerInput::Command(_, command) => matches!(
+            command.change,
+            RequestedChange::Kill { .. } | RequestedChange::CancelDeployment(_)
+        ),
         _ => false,
     }
 }
@@ -310,12 +327,12 @@ pub fn settings() -> Settings {
         state_quota: 64 << 20,
         max_instances_per_offer: Some(100),
         max_versions: 5,
-        draining: Some(Duration::ZERO),
-        gpus_for_all: false,
+        draining_window: Some(Duration::ZERO),
+        unrestricted_gpus: false,
         decline_duration: Duration::from_secs(120),
         revive_interval: Duration::from_secs(5),
         launch_timeouts: (Duration::from_secs(300), Duration::from_secs(300)),
-        kill_retry: Duration::from_secs(30),
+        kill_retry_timeout: Duration::from_secs(30),
         reconcile_interval: Duration::from_secs(600),
         expunge_interval: Duration::from_secs(30),
         new_groups_enforce_role: false,

@@ -3,9 +3,10 @@
 use super::START;
 use regex::{Captures, Regex};
 use std::{collections::BTreeMap, fmt::Write as _};
-use tepui_driver_machine::{Output, Timestamp, Write};
+use tepui_driver_machine::{RecordWrite, SchedulerOutput, Timestamp};
 use tepui_marathon_machine::{
-    Deployment, Note, Reply, command::Refusal, deployment::Step, event::Event,
+    CommandReply, Deployment, TimestampedEvent, command::CommandRejection,
+    deployment::DeploymentStep, event::MarathonEvent,
 };
 use tepui_model::{
     Resources,
@@ -16,76 +17,81 @@ use tepui_model::{
 };
 
 /// Names for ids, in the order in which they appear.
-pub struct Names {
+pub struct IdShortener {
     uuid: Regex,
     time: Regex,
-    claim: Regex,
-    known: BTreeMap<String, usize>,
+    reservation: Regex,
+    numbers: BTreeMap<String, usize>,
 }
 
-impl Names {
-    pub fn new() -> Names {
+impl IdShortener {
+    pub fn new() -> IdShortener {
         let uuid = r"(instance-)?([0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12})(\._app\.)?";
-        Names {
+        IdShortener {
             uuid: Regex::new(uuid).expect("an expression"),
             time: Regex::new(r"\d{4}-\d\d-\d\dT[0-9:.]+Z").expect("an expression"),
-            claim: Regex::new(concat!(
+            reservation: Regex::new(concat!(
                 r"\(reservations: \[\(DYNAMIC,([^,]*),",
                 r"\{framework_id: framework, instance_id: ([^}]*)\}\)\]\)"
             ))
             .expect("an expression"),
-            known: BTreeMap::new(),
+            numbers: BTreeMap::new(),
         }
     }
 
     /// `web.instance-<uuid>._app.2` becomes `web.#1.2`, a time `@12.5`.
     pub fn shorten(&mut self, text: &str) -> String {
-        let known = &mut self.known;
-        let text = self.uuid.replace_all(text, |found: &Captures<'_>| {
-            let next = known.len() + 1;
-            let number = known.entry(found[2].to_owned()).or_insert(next);
-            let task = if found.get(3).is_some() { "." } else { "" };
+        let numbers = &mut self.numbers;
+        let text = self.uuid.replace_all(text, |captures: &Captures<'_>| {
+            let next = numbers.len() + 1;
+            let number = numbers.entry(captures[2].to_owned()).or_insert(next);
+            let task = if captures.get(3).is_some() { "." } else { "" };
             format!("#{number}{task}")
         });
-        let text = self.time.replace_all(&text, |found: &Captures<'_>| {
-            let time: Timestamp = found[0].parse().expect("a time");
+        let text = self.time.replace_all(&text, |captures: &Captures<'_>| {
+            let time: Timestamp = captures[0].parse().expect("a time");
             format!("@{}", time.since(START).as_secs_f64())
         });
-        self.claim.replace_all(&text, "($1 for $2)").into_owned()
+        self.reservation
+            .replace_all(&text, "($1 for $2)")
+            .into_owned()
     }
 }
 
-pub fn output(names: &mut Names, output: &Output<Reply, Note>) -> String {
+pub fn format_output(
+    names: &mut IdShortener,
+    output: &SchedulerOutput<CommandReply, TimestampedEvent>,
+) -> String {
     let mut text = String::new();
     let mut line = |it: String| {
         let _ = writeln!(text, "{}", names.shorten(&it));
     };
-    for write in &output.write {
+    for write in &output.writes {
         line(match write {
-            Write::Put(row) => format!("store {}", row.name),
-            Write::Remove(name) => format!("remove {name}"),
+            RecordWrite::Put(row) => format!("store {}", row.name),
+            RecordWrite::Remove(name) => format!("remove {name}"),
         });
     }
     output
-        .call
+        .calls
         .iter()
-        .for_each(|it| line(format!("call {}", call_text(it))));
+        .for_each(|it| line(format!("call {}", format_call(it))));
     output
-        .reply
+        .replies
         .iter()
-        .for_each(|(_, it)| line(format!("reply {}", reply(it))));
+        .for_each(|(_, it)| line(format!("reply {}", format_reply(it))));
     output
-        .tell
+        .events
         .iter()
-        .for_each(|it| line(format!("tell {}", event(&it.event))));
+        .for_each(|it| line(format!("tell {}", format_event(&it.event))));
     text
 }
 
-fn call_text(call: &Call) -> String {
+fn format_call(call: &Call) -> String {
     match call.r#type() {
         call::Type::Accept => {
             let accept = call.accept.as_ref().expect("an ACCEPT");
-            let operations: Vec<String> = accept.operations.iter().map(operation).collect();
+            let operations: Vec<String> = accept.operations.iter().map(format_operation).collect();
             let offer = &accept.offer_ids[0].value;
             format!("ACCEPT {offer} {}", operations.join(" "))
         }
@@ -120,14 +126,15 @@ fn call_text(call: &Call) -> String {
     }
 }
 
-fn operation(operation: &Operation) -> String {
-    let text = |it: &[tepui_model::wire::Resource]| {
+fn format_operation(operation: &Operation) -> String {
+    let format_resources = |it: &[tepui_model::wire::Resource]| {
         let resources = Resources::from_wire(it).expect("resources");
         resources.unallocate().to_string()
     };
     if let Some(launch) = &operation.launch {
         let tasks = launch.task_infos.iter();
-        let tasks = tasks.map(|it| format!("{}({})", it.task_id.value, text(&it.resources)));
+        let tasks =
+            tasks.map(|it| format!("{}({})", it.task_id.value, format_resources(&it.resources)));
         return format!("launch[{}]", tasks.collect::<Vec<_>>().join(" "));
     }
     let parts = [
@@ -143,29 +150,35 @@ fn operation(operation: &Operation) -> String {
         ("destroy", operation.destroy.as_ref().map(|it| &it.volumes)),
     ];
     let part = parts.into_iter().find_map(|(name, it)| Some((name, it?)));
-    part.map_or_else(String::new, |(name, it)| format!("{name}[{}]", text(it)))
+    part.map_or_else(String::new, |(name, it)| {
+        format!("{name}[{}]", format_resources(it))
+    })
 }
 
-fn reply(reply: &Reply) -> String {
+fn format_reply(reply: &CommandReply) -> String {
     match reply {
-        Reply::Deploys { id, version, .. } => format!("deploys {id} {version}"),
-        Reply::Kills(instances) => {
+        CommandReply::DeploymentStarted { id, version, .. } => format!("deploys {id} {version}"),
+        CommandReply::Killed(instances) => {
             let ids: Vec<String> = instances.iter().map(|it| it.id.to_string()).collect();
             format!("kills {}", ids.join(" "))
         }
-        Reply::Plan(steps) => format!("plan {}", steps.iter().map(step).collect::<String>()),
-        Reply::Done => "done".into(),
-        Reply::Refused(Refusal::Unread(problems) | Refusal::Invalid(problems)) => {
-            let problems = problems
+        CommandReply::Plan(steps) => {
+            format!("plan {}", steps.iter().map(format_step).collect::<String>())
+        }
+        CommandReply::Done => "done".into(),
+        CommandReply::Rejected(
+            CommandRejection::UnparsableFields(errors) | CommandRejection::InvalidFields(errors),
+        ) => {
+            let errors = errors
                 .iter()
                 .map(|it| format!("{}: {}", it.path, it.errors.join("; ")));
-            format!("invalid {}", problems.collect::<Vec<_>>().join(", "))
+            format!("invalid {}", errors.collect::<Vec<_>>().join(", "))
         }
-        Reply::Refused(refusal) => format!("refused {refusal:?}"),
+        CommandReply::Rejected(rejection) => format!("refused {rejection:?}"),
     }
 }
 
-fn step(step: &Step) -> String {
+fn format_step(step: &DeploymentStep) -> String {
     let actions = step
         .actions
         .iter()
@@ -173,45 +186,63 @@ fn step(step: &Step) -> String {
     format!("({})", actions.collect::<Vec<_>>().join(", "))
 }
 
-fn plan(deployment: &Deployment) -> String {
+fn format_progress(deployment: &Deployment) -> String {
     format!(
         "{} {}/{}",
         deployment.id,
-        deployment.current + 1,
+        deployment.current_step + 1,
         deployment.steps.len()
     )
 }
 
-fn event(event: &Event) -> String {
+fn format_event(event: &MarathonEvent) -> String {
     match event {
-        Event::Defined(_, app) => format!("api_post_event {} {}", app.id, app.version),
-        Event::GroupChanged(id, version) => format!("group_change_success {id} {version}"),
-        Event::GroupRefused(id, version, _) => format!("group_change_failed {id} {version}"),
-        Event::StepBegins(it, now) => format!("deployment_info {} {}", plan(it), step(now)),
-        Event::StepDone(it, _) => format!("deployment_step_success {}", plan(it)),
-        Event::Deployed(it) => format!("deployment_success {}", it.id),
-        Event::DeploymentFailed(it, why) => format!("deployment_failed {}: {why}", it.id),
-        Event::Terminated(id) => format!("app_terminated_event {id}"),
-        Event::Status(it, state, _) => format!("status_update_event {} {state}", it.task_id()),
-        Event::InstanceChanged(it, condition) => {
+        MarathonEvent::ApiPost(_, app) => format!("api_post_event {} {}", app.id, app.version),
+        MarathonEvent::GroupChanged(id, version) => format!("group_change_success {id} {version}"),
+        MarathonEvent::GroupChangeFailed(id, version, _) => {
+            format!("group_change_failed {id} {version}")
+        }
+        MarathonEvent::DeploymentStepStarted(it, now) => format!(
+            "deployment_info {} {}",
+            format_progress(it),
+            format_step(now)
+        ),
+        MarathonEvent::DeploymentStepSucceeded(it, _) => {
+            format!("deployment_step_success {}", format_progress(it))
+        }
+        MarathonEvent::DeploymentSucceeded(it) => format!("deployment_success {}", it.id),
+        MarathonEvent::DeploymentFailed(it, reason) => {
+            format!("deployment_failed {}: {reason}", it.id)
+        }
+        MarathonEvent::AppTerminated(id) => format!("app_terminated_event {id}"),
+        MarathonEvent::StatusUpdate(it, state, _) => {
+            format!("status_update_event {} {state}", it.task_id())
+        }
+        MarathonEvent::InstanceChanged(it, condition) => {
             format!(
                 "instance_changed_event {} {condition:?} {}",
                 it.id, it.app.version
             )
         }
-        Event::HealthChanged(it, is_healthy) => {
+        MarathonEvent::InstanceHealthChanged(it, is_healthy) => {
             format!("instance_health_changed_event {} {is_healthy:?}", it.id)
         }
-        Event::CheckFailed(it, _) => format!("failed_health_check_event {}", it.id),
-        Event::Alive(it, is_alive) => format!("health_status_changed_event {} {is_alive}", it.id),
-        Event::CheckAdded(id, version, _) => format!("add_health_check_event {id} {version}"),
-        Event::CheckRemoved(id) => format!("remove_health_check_event {id}"),
-        Event::UnhealthyKilled(it, why) => {
-            format!("unhealthy_instance_kill_event {}: {why}", it.id)
+        MarathonEvent::HealthCheckFailed(it, _) => format!("failed_health_check_event {}", it.id),
+        MarathonEvent::HealthStatusChanged(it, is_alive) => {
+            format!("health_status_changed_event {} {is_alive}", it.id)
         }
-        Event::UnknownTerminated(id, condition) => {
+        MarathonEvent::HealthCheckAdded(id, version, _) => {
+            format!("add_health_check_event {id} {version}")
+        }
+        MarathonEvent::HealthCheckRemoved(id) => format!("remove_health_check_event {id}"),
+        MarathonEvent::UnhealthyInstanceKilled(it, reason) => {
+            format!("unhealthy_instance_kill_event {}: {reason}", it.id)
+        }
+        MarathonEvent::UnknownInstanceTerminated(id, condition) => {
             format!("unknown_instance_terminated_event {id} {condition:?}")
         }
-        Event::Queued(id, others) => format!("deployment_waits {id} for {others:?}"),
+        MarathonEvent::DeploymentQueued(id, others) => {
+            format!("deployment_waits {id} for {others:?}")
+        }
     }
 }

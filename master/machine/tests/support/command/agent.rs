@@ -1,41 +1,45 @@
 //! What agents say.
 
 use prost::Message as _;
-use tepui_master_machine::input::Input;
-use tepui_model::digest::{Digest, Head};
+use tepui_master_machine::input::MasterInput;
+use tepui_model::digest::{Digest, DigestHeader};
 use tepui_model::id::Principal;
 use tepui_model::link;
 use tepui_model::resources::Resources;
 use tepui_model::wire;
 
-use super::{Words, World, operations::revocable, uuid};
+use super::{CommandArgs, MasterHarness, operations::revocable, uuid};
 
 /// `words` begin with a verb and the link, and may say `auth=`.
-fn agent_message(world: &mut World, words: &Words<'_>, kind: link::agent_message::Kind) -> Input {
-    Input::AgentMessage {
-        connection: world.connection(words.plain(1)),
-        principal: words.get("auth").map(Principal::from),
+fn agent_message(
+    harness: &mut MasterHarness,
+    args: &CommandArgs<'_>,
+    kind: link::agent_message::Kind,
+) -> MasterInput {
+    MasterInput::AgentMessage {
+        connection: harness.connection(args.arg(1)),
+        principal: args.get("auth").map(Principal::from),
         message: Box::new(link::AgentMessage { kind: Some(kind) }),
     }
 }
 
-pub fn register(world: &mut World, words: &Words<'_>) -> Input {
-    let register = registration(words, world.replica.cluster().term);
+pub fn register(harness: &mut MasterHarness, args: &CommandArgs<'_>) -> MasterInput {
+    let register = build_registration(args, harness.replica.cluster().term);
     agent_message(
-        world,
-        words,
+        harness,
+        args,
         link::agent_message::Kind::Register(Box::new(register)),
     )
 }
 
 /// The small frame of an agent that would register like this. Containers are those that the
 /// log names.
-pub(super) fn reattach(world: &mut World, words: &Words<'_>) -> Input {
-    let register = registration(words, world.replica.cluster().term);
-    let cluster = world.replica.cluster();
-    let mut digest = Digest::new(Head {
-        cluster_id: words.get("cluster").unwrap_or("cluster"),
-        incarnation: words.number("incarnation").unwrap_or(1),
+pub(super) fn fast_reregister(harness: &mut MasterHarness, args: &CommandArgs<'_>) -> MasterInput {
+    let register = build_registration(args, harness.replica.cluster().term);
+    let cluster = harness.replica.cluster();
+    let mut digest = Digest::new(DigestHeader {
+        cluster_id: args.get("cluster").unwrap_or("cluster"),
+        incarnation: args.number("incarnation").unwrap_or(1),
         info_payload: &register.info_payload,
         address: &register.address,
         version: &register.version,
@@ -48,8 +52,8 @@ pub(super) fn reattach(world: &mut World, words: &Words<'_>) -> Input {
             task.framework_id.as_str().into(),
             task.task_id.as_str().into(),
         );
-        let row = world.replica.task(&id.0, &id.1);
-        let container = row.map_or("c", |row| row.container_id());
+        let record = harness.replica.task(&id.0, &id.1);
+        let container = record.map_or("c", |record| record.container_id());
         let ended = tepui_state::is_terminal(task.state);
         digest.task(&task.framework_id, &task.task_id, container, ended);
     }
@@ -57,26 +61,26 @@ pub(super) fn reattach(world: &mut World, words: &Words<'_>) -> Input {
         agent_id: register.agent_id,
         digest: digest.finish(),
         commands_done: register.commands_done,
-        term: words.number("term").unwrap_or(cluster.term),
+        term: args.number("term").unwrap_or(cluster.term),
     };
-    agent_message(world, words, link::agent_message::Kind::Attach(attach))
+    agent_message(harness, args, link::agent_message::Kind::Attach(attach))
 }
 
-fn registration(words: &Words<'_>, term: u64) -> link::Register {
+fn build_registration(args: &CommandArgs<'_>, term: u64) -> link::Register {
     let resources =
-        Resources::parse(words.get("res").unwrap_or("cpus:4;mem:512"), "*").expect("res");
+        Resources::parse(args.get("res").unwrap_or("cpus:4;mem:512"), "*").expect("res");
     let info = wire::AgentInfo {
-        hostname: words.get("host").unwrap_or("h1").to_owned(),
+        hostname: args.get("host").unwrap_or("h1").to_owned(),
         port: Some(5051),
         resources: resources.to_wire(),
         ..wire::AgentInfo::default()
     };
-    let total = match words.get("total") {
+    let total = match args.get("total") {
         Some(text) => Resources::parse(text, "*").expect("total"),
         None => resources,
     };
-    let tasks = words
-        .all("task")
+    let tasks = args
+        .get_all("task")
         .into_iter()
         .map(|text| {
             let mut parts = text.split(':');
@@ -105,7 +109,7 @@ fn registration(words: &Words<'_>, term: u64) -> link::Register {
             }
         })
         .collect();
-    let executors = words.all("executor").into_iter().map(|text| {
+    let executors = args.get_all("executor").into_iter().map(|text| {
         let (framework, id) = text.split_once('/').expect("executor=fw/id");
         let info = wire::ExecutorInfo {
             executor_id: wire::ExecutorId { value: id.into() },
@@ -119,15 +123,15 @@ fn registration(words: &Words<'_>, term: u64) -> link::Register {
             ..link::AgentExecutor::default()
         }
     });
-    let fence = words.get("fence").map(|text| {
+    let fence = args.get("fence").map(|text| {
         let (incarnation, term) = text.split_once('.').expect("incarnation.term");
         link::Fence {
-            cluster_id: words.get("cluster").unwrap_or("cluster").to_owned(),
+            cluster_id: args.get("cluster").unwrap_or("cluster").to_owned(),
             incarnation: incarnation.parse().expect("a number"),
             term: term.parse().expect("a number"),
         }
     });
-    let frameworks = words.all("framework").into_iter().map(|id| {
+    let frameworks = args.get_all("framework").into_iter().map(|id| {
         let info = wire::FrameworkInfo {
             id: Some(wire::FrameworkId {
                 value: id.to_owned(),
@@ -138,43 +142,46 @@ fn registration(words: &Words<'_>, term: u64) -> link::Register {
         info.encode_to_vec().into()
     });
     link::Register {
-        agent_id: words.get("id").unwrap_or_default().to_owned(),
-        info_payload: match words.get("garbage") {
+        agent_id: args.get("id").unwrap_or_default().to_owned(),
+        info_payload: match args.get("garbage") {
             Some(text) => text.as_bytes().to_vec().into(),
             None => info.encode_to_vec().into(),
         },
-        address: words.get("addr").unwrap_or("127.0.0.1:5051").to_owned(),
-        version: words.get("version").unwrap_or("0.1.0").to_owned(),
-        capabilities: match words.get("caps") {
-            Some(_) => words.list("caps"),
+        address: args.get("addr").unwrap_or("127.0.0.1:5051").to_owned(),
+        version: args.get("version").unwrap_or("0.1.0").to_owned(),
+        capabilities: match args.get("caps") {
+            Some(_) => args.list("caps"),
             None => vec![
                 "MULTI_ROLE".into(),
                 "HIERARCHICAL_ROLE".into(),
                 "RESERVATION_REFINEMENT".into(),
             ],
         },
-        boot_id: words.get("boot").unwrap_or("b1").to_owned(),
+        boot_id: args.get("boot").unwrap_or("b1").to_owned(),
         total: total.to_wire(),
-        commands_done: words.number("done").unwrap_or_default(),
+        commands_done: args.number("done").unwrap_or_default(),
         fence,
         tasks,
         executors: executors.collect(),
         framework_info_payloads: frameworks.collect(),
         // The answer to an invitation, unless said otherwise.
-        term: words.number("term").unwrap_or(term),
+        term: args.number("term").unwrap_or(term),
         ..link::Register::default()
     }
 }
 
-pub(super) fn from_agent(world: &mut World, words: &Words<'_>) -> Input {
+pub(super) fn parse_agent_message(
+    harness: &mut MasterHarness,
+    args: &CommandArgs<'_>,
+) -> MasterInput {
     use link::agent_message::Kind;
-    let kind = match words.plain(0) {
+    let kind = match args.arg(0) {
         "pong" => Kind::Pong(link::Pong { connected: true }),
         "unregister" => Kind::Unregister(link::Unregister {}),
         // All of it is made revocable, but for what is said with `plain=`.
         "oversubscribe" => {
-            let mut resources = revocable(words.maybe(2).unwrap_or_default());
-            if let Some(plain) = words.get("plain") {
+            let mut resources = revocable(args.optional_arg(2).unwrap_or_default());
+            if let Some(plain) = args.get("plain") {
                 resources.add(&Resources::parse(plain, "*").expect("resources"));
             }
             Kind::Oversubscribed(link::Oversubscribed {
@@ -183,35 +190,35 @@ pub(super) fn from_agent(world: &mut World, words: &Words<'_>) -> Input {
         }
         "refused" => Kind::FenceRefused(link::FenceRefused { seen: None }),
         "hello" => Kind::ExecutorMessage(link::ExecutorMessage {
-            framework_id: words.plain(2).to_owned(),
-            executor_id: words.plain(3).to_owned(),
+            framework_id: args.arg(2).to_owned(),
+            executor_id: args.arg(3).to_owned(),
             data: b"hello".as_slice().into(),
         }),
         "exited" => Kind::ExecutorExited(link::ExecutorExited {
-            framework_id: words.plain(2).to_owned(),
-            executor_id: words.plain(3).to_owned(),
+            framework_id: args.arg(2).to_owned(),
+            executor_id: args.arg(3).to_owned(),
             status: 9,
             ..Default::default()
         }),
         "done" => Kind::CommandsDone(link::CommandsDone {
-            up_to: words.plain(2).parse().expect("a number"),
+            up_to: args.arg(2).parse().expect("a number"),
         }),
         "opupdate" => {
             let status = wire::OperationStatus {
-                state: wire::OperationState::from_str_name(words.plain(3)).expect("a state") as i32,
+                state: wire::OperationState::from_str_name(args.arg(3)).expect("a state") as i32,
                 uuid: Some(wire::Uuid {
-                    value: uuid(words.get("uuid").expect("uuid")),
+                    value: uuid(args.get("uuid").expect("uuid")),
                 }),
                 ..wire::OperationStatus::default()
             };
-            let of_id = world.replica.operations();
-            let mut of_id = of_id.filter(|row| row.operation_id == words.plain(2));
-            let row = match words.get("which") {
-                Some("last") => of_id.last(),
-                _ => of_id.next(),
+            let matching = harness.replica.operations();
+            let mut matching = matching.filter(|record| record.operation_id == args.arg(2));
+            let record = match args.get("which") {
+                Some("last") => matching.last(),
+                _ => matching.next(),
             };
-            let row = row.map(|row| (row.uuid.clone(), row.framework_id.clone()));
-            let (operation_uuid, framework_id) = row.unwrap_or_default();
+            let record = record.map(|record| (record.uuid.clone(), record.framework_id.clone()));
+            let (operation_uuid, framework_id) = record.unwrap_or_default();
             Kind::OperationUpdate(link::OperationUpdate {
                 framework_id,
                 operation_uuid,
@@ -221,27 +228,27 @@ pub(super) fn from_agent(world: &mut World, words: &Words<'_>) -> Input {
         }
         _ => {
             let state = |text: &str| wire::TaskState::from_str_name(text).expect("a state") as i32;
-            let (framework, task) = words.plain(2).split_once('/').expect("framework/task");
+            let (framework, task) = args.arg(2).split_once('/').expect("framework/task");
             let status = wire::TaskStatus {
                 task_id: wire::TaskId {
                     value: task.to_owned(),
                 },
-                state: state(words.plain(3)),
+                state: state(args.arg(3)),
                 source: Some(wire::task_status::Source::Executor as i32),
-                uuid: words.get("uuid").map(uuid),
+                uuid: args.get("uuid").map(uuid),
                 executor_id: Some(wire::ExecutorId {
                     value: task.to_owned(),
                 }),
-                timestamp: Some(world.wall().as_secs()),
+                timestamp: Some(harness.wall().as_secs()),
                 ..wire::TaskStatus::default()
             };
             let update = link::TaskUpdate {
                 framework_id: framework.to_owned(),
-                latest_state: words.get("latest").map_or(status.state, state),
+                latest_state: args.get("latest").map_or(status.state, state),
                 status_payload: status.encode_to_vec().into(),
             };
             // Before its turn.
-            match words.get("after") {
+            match args.get("after") {
                 Some(after) => Kind::NextUpdate(link::NextUpdate {
                     update: Some(update),
                     after: uuid(after),
@@ -250,5 +257,5 @@ pub(super) fn from_agent(world: &mut World, words: &Words<'_>) -> Input {
             }
         }
     };
-    agent_message(world, words, kind)
+    agent_message(harness, args, kind)
 }

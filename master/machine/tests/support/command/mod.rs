@@ -18,49 +18,49 @@ use core::time::Duration;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use tepui_master_machine::auth::acls::{Acls, Operators, Rules};
+use tepui_master_machine::auth::acls::{Acls, Authorizer, OperatorSet};
 use tepui_master_machine::config::RolePriority;
-use tepui_master_machine::input::Input;
+use tepui_master_machine::input::MasterInput;
 
-use super::World;
+use super::MasterHarness;
 
 /// Words and options of one command.
-pub struct Words<'a> {
-    plain: Vec<&'a str>,
+pub struct CommandArgs<'a> {
+    positional: Vec<&'a str>,
     options: BTreeMap<&'a str, Vec<&'a str>>,
 }
 
-impl<'a> Words<'a> {
-    pub fn parse(text: &'a str) -> Words<'a> {
-        let mut words = Words {
-            plain: Vec::new(),
+impl<'a> CommandArgs<'a> {
+    pub fn parse(text: &'a str) -> CommandArgs<'a> {
+        let mut args = CommandArgs {
+            positional: Vec::new(),
             options: BTreeMap::new(),
         };
         for word in text.split_whitespace() {
             match word.split_once('=') {
-                Some((key, value)) => words.options.entry(key).or_default().push(value),
-                None => words.plain.push(word),
+                Some((key, value)) => args.options.entry(key).or_default().push(value),
+                None => args.positional.push(word),
             }
         }
-        words
+        args
     }
 
-    pub fn plain(&self, index: usize) -> &'a str {
-        self.plain
+    pub fn arg(&self, index: usize) -> &'a str {
+        self.positional
             .get(index)
             .copied()
-            .unwrap_or_else(|| panic!("word {index} is missing: {:?}", self.plain))
+            .unwrap_or_else(|| panic!("word {index} is missing: {:?}", self.positional))
     }
 
-    pub fn maybe(&self, index: usize) -> Option<&'a str> {
-        self.plain.get(index).copied()
+    pub fn optional_arg(&self, index: usize) -> Option<&'a str> {
+        self.positional.get(index).copied()
     }
 
     pub fn get(&self, key: &str) -> Option<&'a str> {
         self.options.get(key).and_then(|all| all.last().copied())
     }
 
-    pub fn all(&self, key: &str) -> Vec<&'a str> {
+    pub fn get_all(&self, key: &str) -> Vec<&'a str> {
         self.options.get(key).cloned().unwrap_or_default()
     }
 
@@ -81,7 +81,7 @@ impl<'a> Words<'a> {
     }
 }
 
-pub fn duration(text: &str) -> Duration {
+pub fn parse_duration(text: &str) -> Duration {
     let digits = text
         .find(|it: char| !it.is_ascii_digit())
         .unwrap_or(text.len());
@@ -101,85 +101,85 @@ pub fn uuid(number: &str) -> bytes::Bytes {
     vec![number.parse::<u8>().expect("a small number"); 16].into()
 }
 
-pub fn configure(world: &mut World, words: &Words<'_>) {
+pub fn configure(harness: &mut MasterHarness, args: &CommandArgs<'_>) {
     // The newest cluster version that the leader's release knows.
-    if let Some(version) = words.number("supports") {
-        world.replica = world.replica.clone().supporting(version);
+    if let Some(version) = args.number("supports") {
+        harness.replica = harness.replica.clone().with_supported_version(version);
     }
-    let config = &mut world.config;
-    if let Some(seconds) = words.number("offer_timeout") {
+    let config = &mut harness.config;
+    if let Some(seconds) = args.number("offer_timeout") {
         config.offer_timeout = Some(Duration::from_secs(seconds));
     }
     // preempt=role:priority:preempts, role:priority:preemptible, or role:priority:both
-    for text in words.all("preempt") {
+    for text in args.get_all("preempt") {
         let parts: Vec<&str> = text.split(':').collect();
-        let is = |what: &str| parts[2] == what || parts[2] == "both";
+        let has_mode = |mode: &str| parts[2] == mode || parts[2] == "both";
         let priority = RolePriority {
             priority: parts[1].parse().expect("a priority"),
-            preempts: is("preempts"),
-            preemptible: is("preemptible"),
+            preempts: has_mode("preempts"),
+            preemptible: has_mode("preemptible"),
         };
         let roles = &mut config.preemption.roles;
         roles.insert(parts[0].to_owned(), priority);
     }
-    if words.get("roles").is_some() {
-        config.roles = Some(words.list("roles").into_iter().collect());
+    if args.get("roles").is_some() {
+        config.roles = Some(args.list("roles").into_iter().collect());
     }
-    if let Some(tasks) = words.number("removal_budget") {
-        config.removal_budget = tasks;
+    if let Some(tasks) = args.number("removal_budget") {
+        config.task_removals_per_step = tasks;
     }
-    if let Some(root) = words.number("root_submissions") {
+    if let Some(root) = args.number("root_submissions") {
         config.root_submissions = root;
     }
-    if let Some(seconds) = words.number("interval") {
+    if let Some(seconds) = args.number("interval") {
         config.allocator.allocation_interval = Duration::from_secs(seconds);
     }
 }
 
 /// The input of a command; `None` when it is not one of these.
-pub fn input(world: &mut World, text: &str) -> Option<Input> {
+pub fn parse_input(harness: &mut MasterHarness, text: &str) -> Option<MasterInput> {
     if let Some(text) = text.strip_prefix("rules") {
-        world.config.rules = rules(text);
-        return Some(Input::Rules(world.config.rules.clone()));
+        harness.config.authorizer = parse_acls(text);
+        return Some(MasterInput::UpdateAcls(harness.config.authorizer.clone()));
     }
     let (head, operations) = match text.split_once(" | ") {
         Some((head, rest)) => (head, rest.split(" | ").collect()),
         None => (text, Vec::new()),
     };
-    let words = Words::parse(head);
-    Some(match words.plain(0) {
-        "agent" => agent::register(world, &words),
-        "reattach" => agent::reattach(world, &words),
-        "subscribe" => scheduler::subscribe(world, &words),
-        "disconnect" => Input::SchedulerDisconnected {
-            connection: world.connection(words.plain(1)),
+    let args = CommandArgs::parse(head);
+    Some(match args.arg(0) {
+        "agent" => agent::register(harness, &args),
+        "reattach" => agent::fast_reregister(harness, &args),
+        "subscribe" => scheduler::subscribe(harness, &args),
+        "disconnect" => MasterInput::SchedulerDisconnected {
+            connection: harness.connection(args.arg(1)),
         },
-        "behind" | "caught-up" => Input::SchedulerPace {
-            connection: world.connection(words.plain(1)),
-            behind: words.plain(0) == "behind",
+        "behind" | "caught-up" => MasterInput::SchedulerBackpressure {
+            connection: harness.connection(args.arg(1)),
+            is_behind: args.arg(0) == "behind",
         },
-        "turn" => Input::SchedulerTurn {
-            connection: world.connection(words.plain(1)),
+        "turn" => MasterInput::SchedulerCaughtUp {
+            connection: harness.connection(args.arg(1)),
         },
-        "detach" => Input::AgentDisconnected {
-            connection: world.connection(words.plain(1)),
+        "detach" => MasterInput::AgentDisconnected {
+            connection: harness.connection(args.arg(1)),
         },
         "pong" | "done" | "update" | "unregister" | "exited" | "opupdate" | "refused" | "hello"
-        | "oversubscribe" => agent::from_agent(world, &words),
-        "whitelist" => Input::Whitelist(words.get("hosts").map(|_| words.list("hosts"))),
-        "operator" => operator::operator(world, &words),
-        _ => scheduler::scheduler_call(world, &words, &operations)?,
+        | "oversubscribe" => agent::parse_agent_message(harness, &args),
+        "whitelist" => MasterInput::UpdateWhitelist(args.get("hosts").map(|_| args.list("hosts"))),
+        "operator" => operator::operator_request(harness, &args),
+        _ => scheduler::scheduler_call(harness, &args, &operations)?,
     })
 }
 
 /// `rules operators=a,b {"run_tasks": [...]}`; both parts may be missing.
-fn rules(text: &str) -> Arc<Rules> {
+fn parse_acls(text: &str) -> Arc<Authorizer> {
     let (head, acls) = text.split_at(text.find('{').unwrap_or(text.len()));
     let acls = (!acls.is_empty()).then(|| Acls::parse(acls).expect("rules").0);
-    let words = Words::parse(head);
-    let operators = match words.get("operators") {
-        Some(_) => Operators::Named(words.list("operators").into_iter().collect()),
-        None => Operators::Everybody,
+    let args = CommandArgs::parse(head);
+    let operators = match args.get("operators") {
+        Some(_) => OperatorSet::Named(args.list("operators").into_iter().collect()),
+        None => OperatorSet::All,
     };
-    Arc::new(Rules::new(acls, operators))
+    Arc::new(Authorizer::new(acls, operators))
 }

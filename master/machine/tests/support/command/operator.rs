@@ -1,36 +1,36 @@
 //! What operators ask for.
 
-use tepui_master_machine::input::{Input, OperatorInput, OperatorRequest};
+use tepui_master_machine::input::{MasterInput, OperatorInput, OperatorRequest};
 use tepui_model::id::Principal;
 use tepui_model::wire;
 
-use super::{Words, World, operations::offer_operation};
+use super::{CommandArgs, MasterHarness, operations::offer_operation};
 
-pub(super) fn operator(world: &mut World, words: &Words<'_>) -> Input {
-    let agent_id = || words.plain(2).into();
+pub(super) fn operator_request(harness: &mut MasterHarness, args: &CommandArgs<'_>) -> MasterInput {
+    let agent_id = || args.arg(2).into();
     let machines = || {
         vec![wire::MachineId {
-            hostname: words.get("host").map(str::to_owned),
-            ip: words.get("ip").map(str::to_owned),
+            hostname: args.get("host").map(str::to_owned),
+            ip: args.get("ip").map(str::to_owned),
         }]
     };
-    let request = match words.plain(1) {
+    let request = match args.arg(1) {
         "teardown" => OperatorRequest::Teardown {
-            framework_id: words.plain(2).into(),
+            framework_id: args.arg(2).into(),
         },
         "kill" => {
-            let (framework, task) = words.plain(2).split_once('/').expect("framework/task");
+            let (framework, task) = args.arg(2).split_once('/').expect("framework/task");
             OperatorRequest::KillTask {
                 framework_id: framework.into(),
                 task_id: task.into(),
             }
         }
         "explain" => OperatorRequest::Explain {
-            framework_id: words.get("framework").map(Into::into),
-            role: words.get("role").map(Into::into),
+            framework_id: args.get("framework").map(Into::into),
+            role: args.get("role").map(Into::into),
         },
         "upgrade" => OperatorRequest::RaiseClusterVersion {
-            version: words.plain(2).parse().expect("a version"),
+            version: args.arg(2).parse().expect("a version"),
         },
         "gone" => OperatorRequest::MarkAgentGone {
             agent_id: agent_id(),
@@ -43,12 +43,12 @@ pub(super) fn operator(world: &mut World, words: &Words<'_>) -> Input {
         },
         "drain" => OperatorRequest::DrainAgent {
             agent_id: agent_id(),
-            max_grace_period_ns: words.number("grace"),
-            mark_gone: words.get("mark_gone").is_some(),
+            max_grace_period_ns: args.number("grace"),
+            mark_gone: args.get("mark_gone").is_some(),
         },
         "weights" => OperatorRequest::UpdateWeights {
-            weights: words
-                .all("weight")
+            weights: args
+                .get_all("weight")
                 .into_iter()
                 .map(|text| {
                     let (role, micro) = text.split_once(':').expect("role:micro");
@@ -58,8 +58,7 @@ pub(super) fn operator(world: &mut World, words: &Words<'_>) -> Input {
         },
         "quota" => {
             let map = |key: &str| {
-                words
-                    .list(key)
+                args.list(key)
                     .iter()
                     .map(|text| {
                         let (name, value) = text.split_once(':').expect("name:value");
@@ -73,9 +72,9 @@ pub(super) fn operator(world: &mut World, words: &Words<'_>) -> Input {
                     .collect()
             };
             OperatorRequest::UpdateQuota {
-                force: words.get("force").is_some(),
+                force: args.get("force").is_some(),
                 configs: vec![wire::quota::QuotaConfig {
-                    role: words.plain(2).to_owned(),
+                    role: args.arg(2).to_owned(),
                     guarantees: map("guarantees"),
                     limits: map("limits"),
                 }],
@@ -83,7 +82,7 @@ pub(super) fn operator(world: &mut World, words: &Words<'_>) -> Input {
         }
         "schedule" => OperatorRequest::UpdateMaintenanceSchedule {
             schedule: wire::maintenance::Schedule {
-                windows: if words.get("empty").is_some() {
+                windows: if args.get("empty").is_some() {
                     Vec::new()
                 } else {
                     vec![wire::maintenance::Window {
@@ -100,15 +99,18 @@ pub(super) fn operator(world: &mut World, words: &Words<'_>) -> Input {
             machines: machines(),
         },
         _ => {
-            let rest = ["reserve", "unreserve", "create", "destroy"];
-            let kind = words.plain(1);
-            assert!(rest.contains(&kind), "no operator request {kind}");
+            let resource_operations = ["reserve", "unreserve", "create", "destroy"];
+            let kind = args.arg(1);
+            assert!(
+                resource_operations.contains(&kind),
+                "no operator request {kind}"
+            );
             let mut text = kind.to_owned();
-            if let Some(resources) = words.maybe(3) {
+            if let Some(resources) = args.optional_arg(3) {
                 text.push_str(&format!(" {resources}"));
             }
             for key in ["role", "principal", "volume", "size"] {
-                if let Some(value) = words.get(key) {
+                if let Some(value) = args.get(key) {
                     text.push_str(&format!(" {key}={value}"));
                 }
             }
@@ -118,10 +120,10 @@ pub(super) fn operator(world: &mut World, words: &Words<'_>) -> Input {
             }
         }
     };
-    Input::Operator(OperatorInput {
-        reply: world.request(),
-        principal: words.get("auth").map(Principal::from),
-        is_own: words.get("own").is_some(),
+    MasterInput::Operator(OperatorInput {
+        reply: harness.next_request_id(),
+        principal: args.get("auth").map(Principal::from),
+        is_internal: args.get("own").is_some(),
         request,
     })
 }

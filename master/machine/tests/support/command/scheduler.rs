@@ -1,19 +1,19 @@
 //! What schedulers say.
 
 use tepui_master_machine::input::{
-    Input, SchedulerCall, Slice, StreamRef, SubscribeInput, Transport,
+    AcceptBatch, MasterInput, SchedulerCall, SchedulerTransport, StreamRef, SubscribeInput,
 };
 use tepui_model::call::Call;
 use tepui_model::id::Principal;
 use tepui_model::resources::Resources;
 use tepui_model::wire::{self, scheduler, scheduler::call};
 
-use super::{Words, World, operations::offer_operation, uuid};
+use super::{CommandArgs, MasterHarness, operations::offer_operation, uuid};
 
 #[allow(deprecated)] // `role` is how frameworks without MULTI_ROLE say it
-fn framework_info(words: &Words<'_>) -> wire::FrameworkInfo {
-    let mut capabilities = words.list("caps");
-    if words.get("roles").is_some() && words.get("single").is_none() {
+fn framework_info(args: &CommandArgs<'_>) -> wire::FrameworkInfo {
+    let mut capabilities = args.list("caps");
+    if args.get("roles").is_some() && args.get("single").is_none() {
         capabilities.push("MULTI_ROLE".to_owned());
     }
     let capabilities = capabilities
@@ -25,18 +25,18 @@ fn framework_info(words: &Words<'_>) -> wire::FrameworkInfo {
             ),
         });
     wire::FrameworkInfo {
-        user: words.get("user").unwrap_or("u").to_owned(),
-        name: words.get("name").unwrap_or("fw").to_owned(),
-        id: words.get("id").map(|it| wire::FrameworkId {
+        user: args.get("user").unwrap_or("u").to_owned(),
+        name: args.get("name").unwrap_or("fw").to_owned(),
+        id: args.get("id").map(|it| wire::FrameworkId {
             value: it.to_owned(),
         }),
-        failover_timeout: words.number("failover"),
-        role: words.get("role").map(str::to_owned),
-        roles: words.list("roles"),
-        principal: words.get("principal").map(str::to_owned),
-        checkpoint: words.number("checkpoint"),
+        failover_timeout: args.number("failover"),
+        role: args.get("role").map(str::to_owned),
+        roles: args.list("roles"),
+        principal: args.get("principal").map(str::to_owned),
+        checkpoint: args.number("checkpoint"),
         capabilities: capabilities.collect(),
-        labels: words.get("label").map(|it| wire::Labels {
+        labels: args.get("label").map(|it| wire::Labels {
             labels: vec![wire::Label {
                 key: it.to_owned(),
                 value: None,
@@ -46,14 +46,14 @@ fn framework_info(words: &Words<'_>) -> wire::FrameworkInfo {
     }
 }
 
-pub fn subscribe(world: &mut World, words: &Words<'_>) -> Input {
-    let info = framework_info(words);
+pub fn subscribe(harness: &mut MasterHarness, args: &CommandArgs<'_>) -> MasterInput {
+    let info = framework_info(args);
     let call = scheduler::Call {
         framework_id: info.id.clone(),
         r#type: Some(call::Type::Subscribe as i32),
         subscribe: Some(call::Subscribe {
             framework_info: info,
-            suppressed_roles: words.list("suppressed"),
+            suppressed_roles: args.list("suppressed"),
             ..call::Subscribe::default()
         }),
         ..scheduler::Call::default()
@@ -61,43 +61,43 @@ pub fn subscribe(world: &mut World, words: &Words<'_>) -> Input {
     let Ok((_, Call::Subscribe(subscribe))) = Call::from_wire(call, None) else {
         panic!("no subscription");
     };
-    let name = words.plain(1);
-    Input::Subscribe(SubscribeInput {
-        connection: world.connection(name),
+    let name = args.arg(1);
+    MasterInput::Subscribe(SubscribeInput {
+        connection: harness.connection(name),
         stream_id: format!("stream-{name}").into(),
-        transport: Transport::V1Json,
-        principal: words.get("auth").map(Principal::from),
+        transport: SchedulerTransport::V1Json,
+        principal: args.get("auth").map(Principal::from),
         subscribe,
     })
 }
 
 pub(super) fn scheduler_call(
-    world: &mut World,
-    words: &Words<'_>,
+    harness: &mut MasterHarness,
+    args: &CommandArgs<'_>,
     operations: &[&str],
-) -> Option<Input> {
+) -> Option<MasterInput> {
     let mut call = scheduler::Call::default();
     // The framework of the first connection, unless said otherwise.
-    let id = words.get("fw").or(words.get("id")).unwrap_or("m1-0000");
+    let id = args.get("fw").or(args.get("id")).unwrap_or("m1-0000");
     // `@m1-S0`: the newest offer of that agent.
-    let offers = &*world;
+    let offers = &*harness;
     let ids = |text: &str| -> Vec<wire::OfferId> {
         text.split(',')
             .filter(|it| *it != "-")
             .map(|it| match it.strip_prefix('@') {
                 Some(agent) => offers
-                    .offer_of(id, agent)
+                    .latest_offer(id, agent)
                     .map_or_else(|| "no-offer".to_owned(), |it| it.to_string()),
                 None => it.to_owned(),
             })
             .map(|value| wire::OfferId { value })
             .collect()
     };
-    let filters = words.number("refuse").map(|seconds| wire::Filters {
+    let filters = args.number("refuse").map(|seconds| wire::Filters {
         refuse_seconds: Some(seconds),
     });
     let agent = |key: &str| {
-        words.get(key).map(|it| wire::AgentId {
+        args.get(key).map(|it| wire::AgentId {
             value: it.to_owned(),
         })
     };
@@ -107,11 +107,11 @@ pub(super) fn scheduler_call(
     let executor = |text: &str| wire::ExecutorId {
         value: text.to_owned(),
     };
-    let kind = match words.plain(0) {
+    let kind = match args.arg(0) {
         "teardown" => call::Type::Teardown,
         "accept" => {
             call.accept = Some(call::Accept {
-                offer_ids: ids(words.plain(2)),
+                offer_ids: ids(args.arg(2)),
                 operations: operations
                     .iter()
                     .map(|text| offer_operation(text))
@@ -122,28 +122,28 @@ pub(super) fn scheduler_call(
         }
         "decline" => {
             call.decline = Some(call::Decline {
-                offer_ids: ids(words.plain(2)),
+                offer_ids: ids(args.arg(2)),
                 filters,
             });
             call::Type::Decline
         }
         "accept-inverse" => {
             call.accept_inverse_offers = Some(call::AcceptInverseOffers {
-                inverse_offer_ids: ids(words.plain(2)),
+                inverse_offer_ids: ids(args.arg(2)),
                 filters,
             });
             call::Type::AcceptInverseOffers
         }
         "decline-inverse" => {
             call.decline_inverse_offers = Some(call::DeclineInverseOffers {
-                inverse_offer_ids: ids(words.plain(2)),
+                inverse_offer_ids: ids(args.arg(2)),
                 filters,
             });
             call::Type::DeclineInverseOffers
         }
         "revive" => {
             call.revive = Some(call::Revive {
-                roles: words.list("roles"),
+                roles: args.list("roles"),
             });
             call::Type::Revive
         }
@@ -153,21 +153,21 @@ pub(super) fn scheduler_call(
                 resources: Resources::parse(&text, "*").expect("resources").to_wire(),
             };
             call.request = Some(call::Request {
-                requests: words.list("res").into_iter().map(request).collect(),
+                requests: args.list("res").into_iter().map(request).collect(),
             });
             call::Type::Request
         }
         "suppress" => {
             call.suppress = Some(call::Suppress {
-                roles: words.list("roles"),
+                roles: args.list("roles"),
             });
             call::Type::Suppress
         }
         "kill" => {
             call.kill = Some(call::Kill {
-                task_id: task(words.plain(2)),
+                task_id: task(args.arg(2)),
                 agent_id: agent("agent"),
-                kill_policy: words.number("grace").map(|nanoseconds| wire::KillPolicy {
+                kill_policy: args.number("grace").map(|nanoseconds| wire::KillPolicy {
                     grace_period: Some(wire::DurationInfo { nanoseconds }),
                 }),
             });
@@ -175,7 +175,7 @@ pub(super) fn scheduler_call(
         }
         "shutdown" => {
             call.shutdown = Some(call::Shutdown {
-                executor_id: executor(words.plain(2)),
+                executor_id: executor(args.arg(2)),
                 agent_id: agent("agent").expect("agent"),
             });
             call::Type::Shutdown
@@ -183,8 +183,8 @@ pub(super) fn scheduler_call(
         "acknowledge" => {
             call.acknowledge = Some(call::Acknowledge {
                 agent_id: agent("agent").expect("agent"),
-                task_id: task(words.plain(2)),
-                uuid: uuid(words.get("uuid").expect("uuid")),
+                task_id: task(args.arg(2)),
+                uuid: uuid(args.get("uuid").expect("uuid")),
             });
             call::Type::Acknowledge
         }
@@ -192,45 +192,49 @@ pub(super) fn scheduler_call(
             call.acknowledge_operation_status = Some(call::AcknowledgeOperationStatus {
                 agent_id: agent("agent"),
                 resource_provider_id: None,
-                uuid: uuid(words.get("uuid").expect("uuid")),
+                uuid: uuid(args.get("uuid").expect("uuid")),
                 operation_id: wire::OperationId {
-                    value: words.plain(2).to_owned(),
+                    value: args.arg(2).to_owned(),
                 },
             });
             call::Type::AcknowledgeOperationStatus
         }
         "reconcile" => {
-            let tasks = (2..).map_while(|index| words.maybe(index)).map(|text| {
-                let (id, agent) = text
-                    .split_once('@')
-                    .map_or((text, None), |(id, agent)| (id, Some(agent)));
-                call::reconcile::Task {
-                    task_id: task(id),
-                    agent_id: agent.map(|it| wire::AgentId {
-                        value: it.to_owned(),
-                    }),
-                }
-            });
+            let tasks = (2..)
+                .map_while(|index| args.optional_arg(index))
+                .map(|text| {
+                    let (id, agent) = text
+                        .split_once('@')
+                        .map_or((text, None), |(id, agent)| (id, Some(agent)));
+                    call::reconcile::Task {
+                        task_id: task(id),
+                        agent_id: agent.map(|it| wire::AgentId {
+                            value: it.to_owned(),
+                        }),
+                    }
+                });
             call.reconcile = Some(call::Reconcile {
                 tasks: tasks.collect(),
             });
             call::Type::Reconcile
         }
         "reconcile-operations" => {
-            let operations = (2..).map_while(|index| words.maybe(index)).map(|text| {
-                let (id, agent) = text
-                    .split_once('@')
-                    .map_or((text, None), |(id, agent)| (id, Some(agent)));
-                call::reconcile_operations::Operation {
-                    operation_id: wire::OperationId {
-                        value: id.to_owned(),
-                    },
-                    agent_id: agent.map(|it| wire::AgentId {
-                        value: it.to_owned(),
-                    }),
-                    resource_provider_id: None,
-                }
-            });
+            let operations = (2..)
+                .map_while(|index| args.optional_arg(index))
+                .map(|text| {
+                    let (id, agent) = text
+                        .split_once('@')
+                        .map_or((text, None), |(id, agent)| (id, Some(agent)));
+                    call::reconcile_operations::Operation {
+                        operation_id: wire::OperationId {
+                            value: id.to_owned(),
+                        },
+                        agent_id: agent.map(|it| wire::AgentId {
+                            value: it.to_owned(),
+                        }),
+                        resource_provider_id: None,
+                    }
+                });
             call.reconcile_operations = Some(call::ReconcileOperations {
                 operations: operations.collect(),
             });
@@ -239,15 +243,15 @@ pub(super) fn scheduler_call(
         "message" => {
             call.message = Some(call::Message {
                 agent_id: agent("agent").expect("agent"),
-                executor_id: executor(words.plain(2)),
+                executor_id: executor(args.arg(2)),
                 data: b"hello".as_slice().into(),
             });
             call::Type::Message
         }
         "update-framework" => {
             call.update_framework = Some(call::UpdateFramework {
-                framework_info: framework_info(words),
-                suppressed_roles: words.list("suppressed"),
+                framework_info: framework_info(args),
+                suppressed_roles: args.list("suppressed"),
                 ..call::UpdateFramework::default()
             });
             call::Type::UpdateFramework
@@ -255,27 +259,27 @@ pub(super) fn scheduler_call(
         _ => return None,
     };
     call.r#type = Some(kind as i32);
-    let name = words.plain(1);
+    let name = args.arg(1);
     call.framework_id = Some(wire::FrameworkId {
         value: id.to_owned(),
     });
     let (framework_id, call) = Call::from_wire(call, None).expect("a valid call");
-    let stream = match words.get("stream") {
+    let stream = match args.get("stream") {
         None => StreamRef::Header(Some(format!("stream-{name}").into())),
         Some("none") => StreamRef::Header(None),
-        Some("inside") => StreamRef::Connection(world.connection(name)),
+        Some("inside") => StreamRef::Connection(harness.connection(name)),
         Some(other) => StreamRef::Header(Some(other.into())),
     };
     let reply = match &stream {
-        StreamRef::Header(_) => Some(world.request()),
+        StreamRef::Header(_) => Some(harness.next_request_id()),
         StreamRef::Connection(_) => None,
     };
-    Some(Input::SchedulerCall(SchedulerCall {
+    Some(MasterInput::SchedulerCall(SchedulerCall {
         reply,
         framework_id: framework_id.expect("given"),
         stream,
-        principal: words.get("auth").map(Principal::from),
+        principal: args.get("auth").map(Principal::from),
         call,
-        slice: Slice::default(),
+        batch: AcceptBatch::default(),
     }))
 }

@@ -5,19 +5,20 @@
 use serde_json::Value;
 
 /// `5` is "5", `null` "null"; lists and objects are empty.
-pub(super) fn text(value: &Value) -> (String, bool) {
+pub(super) fn to_string(value: &Value) -> (String, bool) {
     match value {
         Value::String(text) => (text.clone(), true),
         Value::Array(_) | Value::Object(_) => (String::new(), false),
-        Value::Number(number) if number.is_f64() => {
-            (fraction(number.as_f64().unwrap_or_default()), true)
-        }
+        Value::Number(number) if number.is_f64() => (
+            format_java_double(number.as_f64().unwrap_or_default()),
+            true,
+        ),
         other => (other.to_string(), true),
     }
 }
 
 /// As Java writes it: `0.001` and `9999999.0`, but `1.0E-4` and `1.0E7`.
-fn fraction(number: f64) -> String {
+fn format_java_double(number: f64) -> String {
     if number == 0.0 || (1e-3..1e7).contains(&number.abs()) {
         return format!("{number:?}");
     }
@@ -29,9 +30,9 @@ fn fraction(number: f64) -> String {
 }
 
 /// `"true"` is `true`, and so are numbers but zero; anything else is `false`.
-pub(super) fn switch(value: &Value) -> (bool, bool) {
+pub(super) fn to_bool(value: &Value) -> (bool, bool) {
     match value {
-        Value::Bool(switch) => (*switch, true),
+        Value::Bool(flag) => (*flag, true),
         Value::Number(number) => (number.as_f64() != Some(0.0), true),
         Value::String(text) => {
             let text = text.trim();
@@ -43,21 +44,21 @@ pub(super) fn switch(value: &Value) -> (bool, bool) {
 }
 
 /// Where the text alone counts `"True"` is `true`, and 1 is not.
-pub(super) fn spelled_switch(value: &Value) -> (bool, bool) {
-    let text = text(value).0.to_ascii_lowercase();
-    let is_meant = matches!(text.as_str(), "true" | "false" | "null");
-    (text == "true", is_meant)
+pub(super) fn string_to_bool(value: &Value) -> (bool, bool) {
+    let text = to_string(value).0.to_ascii_lowercase();
+    let is_faithful = matches!(text.as_str(), "true" | "false" | "null");
+    (text == "true", is_faithful)
 }
 
 /// `"1e3"` is 1000, `true` is 1; what is no number is 0.
-pub(super) fn number(value: &Value) -> (f64, bool) {
+pub(super) fn to_f64(value: &Value) -> (f64, bool) {
     match value {
         Value::Number(number) => (number.as_f64().unwrap_or_default(), true),
         Value::String(text) => {
             let number = text.trim().parse().ok().filter(|it: &f64| it.is_finite());
             (number.unwrap_or_default(), number.is_some())
         }
-        Value::Bool(switch) => (f64::from(u8::from(*switch)), true),
+        Value::Bool(flag) => (f64::from(u8::from(*flag)), true),
         Value::Null => (0.0, true),
         _ => (0.0, false),
     }
@@ -66,15 +67,15 @@ pub(super) fn number(value: &Value) -> (f64, bool) {
 /// Fractions are cut off; what is no number is 0.
 // A float beyond the bounds is the nearest number within, as in Java.
 #[allow(clippy::cast_possible_truncation)]
-pub(super) fn long(value: &Value) -> (i64, bool) {
+pub(super) fn to_i64(value: &Value) -> (i64, bool) {
     match value {
         Value::Number(it) if it.is_i64() => (it.as_i64().unwrap_or_default(), true),
         Value::String(text) if text.trim().parse::<i64>().is_ok() => {
             (text.trim().parse().unwrap_or_default(), true)
         }
         other => {
-            let (number, is_meant) = number(other);
-            (number as i64, is_meant)
+            let (number, is_faithful) = to_f64(other);
+            (number as i64, is_faithful)
         }
     }
 }
@@ -82,13 +83,16 @@ pub(super) fn long(value: &Value) -> (i64, bool) {
 /// The same in 32 bits. Of larger whole numbers the low ones remain, of texts with them nothing.
 // That is what these casts do in Java, too.
 #[allow(clippy::cast_possible_truncation)]
-pub(super) fn int(value: &Value) -> (i32, bool) {
-    let (long, is_meant) = long(value);
-    let fits = i32::try_from(long);
+pub(super) fn to_i32(value: &Value) -> (i32, bool) {
+    let (long, is_faithful) = to_i64(value);
+    let narrowed = i32::try_from(long);
     match value {
-        Value::String(_) => (fits.unwrap_or_default(), is_meant && fits.is_ok()),
+        Value::String(_) => (
+            narrowed.unwrap_or_default(),
+            is_faithful && narrowed.is_ok(),
+        ),
         Value::Number(it) if it.is_f64() => (it.as_f64().unwrap_or_default() as i32, true),
-        _ => (long as i32, is_meant && fits.is_ok()),
+        _ => (long as i32, is_faithful && narrowed.is_ok()),
     }
 }
 
@@ -98,7 +102,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn values_of_other_kinds_are_taken_as_jackson_takes_them() {
+    fn coercion_matches_jackson() {
         let values = [
             (json!(null), "null", false, 0.0, 0),
             (json!(true), "true", true, 1.0, 1),
@@ -133,11 +137,11 @@ mod tests {
             (json!("inf"), "inf", false, 0.0, 0),
             (json!(["a"]), "", false, 0.0, 0),
         ];
-        for (value, as_text, as_switch, as_number, as_int) in values {
-            assert_eq!(text(&value).0, as_text, "{value}");
-            assert_eq!(switch(&value).0, as_switch, "{value}");
-            assert_eq!(number(&value).0, as_number, "{value}");
-            assert_eq!(int(&value).0, as_int, "{value}");
+        for (value, as_string, as_bool, as_number, as_int) in values {
+            assert_eq!(to_string(&value).0, as_string, "{value}");
+            assert_eq!(to_bool(&value).0, as_bool, "{value}");
+            assert_eq!(to_f64(&value).0, as_number, "{value}");
+            assert_eq!(to_i32(&value).0, as_int, "{value}");
         }
         for (value, expected) in [
             (json!("True"), (true, true)),
@@ -145,7 +149,7 @@ mod tests {
             (json!(1), (false, false)),
             (json!(null), (false, true)),
         ] {
-            assert_eq!(spelled_switch(&value), expected, "{value}");
+            assert_eq!(string_to_bool(&value), expected, "{value}");
         }
     }
 }

@@ -1,16 +1,16 @@
 //! Reads constraints: `[["rack", "LIKE", "a.*"]]`.
 
-use super::{MAX_CONSTRAINTS, fields::Fields, coerce};
-use crate::job::{Constraint, Operator};
+use super::{MAX_CONSTRAINTS, coerce, fields::FieldReader};
+use crate::job::{JobConstraint, JobConstraintOperator};
 use serde_json::Value;
-use tepui_driver_machine::constraint::Pattern;
+use tepui_driver_machine::constraint::ConstraintPattern;
 
 /// The constraints of a job. Operators that Chronos does not have are left out, as there.
-pub(super) fn constraints(it: &mut Fields<'_, '_>) -> Vec<Constraint> {
+pub(super) fn parse_constraints(fields: &mut FieldReader<'_, '_>) -> Vec<JobConstraint> {
     let mut constraints = Vec::new();
-    let items = it.items("constraints");
+    let items = fields.items("constraints");
     if items.len() > MAX_CONSTRAINTS {
-        it.refuse(
+        fields.reject(
             "constraints",
             format!("has more than {MAX_CONSTRAINTS} entries"),
         );
@@ -18,38 +18,39 @@ pub(super) fn constraints(it: &mut Fields<'_, '_>) -> Vec<Constraint> {
     }
     for (index, item) in items.into_iter().enumerate() {
         let name = format!("constraints[{index}]");
-        match constraint(item) {
+        match parse_constraint(item) {
             Ok(Some(constraint)) => constraints.push(constraint),
-            Ok(None) => it.notice(
+            Ok(None) => fields.warn(
                 &name,
                 format!("{item} has no operator of EQUALS, LIKE and UNLIKE, and is left out"),
             ),
-            Err(problem) => it.refuse(&name, problem),
+            Err(message) => fields.reject(&name, message),
         }
     }
     constraints
 }
 
-fn constraint(item: &Value) -> Result<Option<Constraint>, String> {
-    let expected = || format!("{item} is no list like [\"rack\", \"LIKE\", \"a.*\"]");
-    let parts = item.as_array().ok_or_else(expected)?;
-    let text = |at: usize| parts.get(at).map(|it| coerce::text(it).0);
-    let (Some(attribute), Some(operator)) = (text(0), text(1)) else {
-        return Err(expected());
+fn parse_constraint(item: &Value) -> Result<Option<JobConstraint>, String> {
+    let shape_error = || format!("{item} is no list like [\"rack\", \"LIKE\", \"a.*\"]");
+    let parts = item.as_array().ok_or_else(shape_error)?;
+    let string_at = |index: usize| parts.get(index).map(|it| coerce::to_string(it).0);
+    let (Some(attribute), Some(operator)) = (string_at(0), string_at(1)) else {
+        return Err(shape_error());
     };
     if attribute.is_empty() {
         return Err(format!("{item} names no attribute"));
     }
-    let mut operators = Operator::ALL.iter();
+    let mut operators = JobConstraintOperator::ALL.iter();
     let Some((_, operator)) = operators.find(|it| it.0 == operator) else {
         return Ok(None);
     };
-    let value = text(2).ok_or_else(expected)?;
-    if *operator != Operator::Equals {
-        let admitted = Pattern::admit(&value).and_then(|()| Pattern::new(&value));
-        admitted.map_err(|error| error.to_string())?;
+    let value = string_at(2).ok_or_else(shape_error)?;
+    if *operator != JobConstraintOperator::Equals {
+        let compiled = ConstraintPattern::check_complexity(&value)
+            .and_then(|()| ConstraintPattern::new(&value));
+        compiled.map_err(|error| error.to_string())?;
     }
-    Ok(Some(Constraint {
+    Ok(Some(JobConstraint {
         attribute,
         operator: *operator,
         value,

@@ -1,85 +1,94 @@
 //! Reads the container of a job.
 
-use super::fields::Fields;
+use super::fields::FieldReader;
 use crate::job::{
-    Container, Engine, External, Network, NetworkInfo, Pair, PortMapping, Protocol, Volume,
-    VolumeMode,
+    ContainerEngine, IpVersion, JobContainer, JobExternalVolume, JobNetwork, JobNetworkMode,
+    JobPortMapping, JobVolume, JobVolumeMode, KeyValuePair,
 };
 
 /// The container, if there is one. One without an image is left out, as in Chronos.
-pub(super) fn container(it: &mut Fields<'_, '_>) -> Option<Container> {
-    if it.lacks("container", "image") {
-        it.notice("container", "is left out, since it has no image");
+pub(super) fn parse_container(fields: &mut FieldReader<'_, '_>) -> Option<JobContainer> {
+    if fields.lacks_subfield("container", "image") {
+        fields.warn("container", "is left out, since it has no image");
         return None;
     }
-    it.object("container", read)
+    fields.object("container", parse_container_fields)
 }
 
-fn read(it: &mut Fields<'_, '_>) -> Container {
-    let engines = [("DOCKER", Engine::Docker), ("MESOS", Engine::Mesos)];
-    let networks = [
-        ("BRIDGE", Network::Bridge),
-        ("HOST", Network::Host),
-        ("USER", Network::User),
+fn parse_container_fields(fields: &mut FieldReader<'_, '_>) -> JobContainer {
+    let engines = [
+        ("DOCKER", ContainerEngine::Docker),
+        ("MESOS", ContainerEngine::Mesos),
     ];
-    Container {
-        engine: it
-            .word("type", &engines, str::eq_ignore_ascii_case)
-            .unwrap_or(Engine::Docker),
-        image: it.text("image", ""),
-        network: it
-            .word("network", &networks, str::eq)
-            .unwrap_or(Network::Host),
-        network_name: it.has("networkName").then(|| it.text("networkName", "")),
-        network_infos: it.objects("networkInfos", network),
-        volumes: it.objects("volumes", volume),
-        force_pull_image: it.spelled_switch("forcePullImage"),
-        parameters: it.objects("parameters", pair),
+    let networks = [
+        ("BRIDGE", JobNetworkMode::Bridge),
+        ("HOST", JobNetworkMode::Host),
+        ("USER", JobNetworkMode::User),
+    ];
+    JobContainer {
+        engine: fields
+            .keyword("type", &engines, str::eq_ignore_ascii_case)
+            .unwrap_or(ContainerEngine::Docker),
+        image: fields.string("image", ""),
+        network: fields
+            .keyword("network", &networks, str::eq)
+            .unwrap_or(JobNetworkMode::Host),
+        network_name: fields
+            .has("networkName")
+            .then(|| fields.string("networkName", "")),
+        network_infos: fields.objects("networkInfos", parse_network),
+        volumes: fields.objects("volumes", parse_volume),
+        force_pull_image: fields.boolean_from_string("forcePullImage"),
+        parameters: fields.objects("parameters", parse_key_value),
     }
 }
 
-fn network(it: &mut Fields<'_, '_>) -> NetworkInfo {
-    let protocols = [("IPv4", Protocol::IPv4), ("IPv6", Protocol::IPv6)];
-    NetworkInfo {
-        name: it.needed_text("name"),
-        protocol: it.word("protocol", &protocols, str::eq),
-        labels: it.objects("labels", pair),
-        port_mappings: it.objects("portMappings", |it| PortMapping {
-            host_port: port(it, "hostPort"),
-            container_port: port(it, "containerPort"),
-            protocol: it.has("protocol").then(|| it.text("protocol", "")),
+fn parse_network(fields: &mut FieldReader<'_, '_>) -> JobNetwork {
+    let protocols = [("IPv4", IpVersion::IPv4), ("IPv6", IpVersion::IPv6)];
+    JobNetwork {
+        name: fields.required_string("name"),
+        protocol: fields.keyword("protocol", &protocols, str::eq),
+        labels: fields.objects("labels", parse_key_value),
+        port_mappings: fields.objects("portMappings", |fields| JobPortMapping {
+            host_port: parse_port(fields, "hostPort"),
+            container_port: parse_port(fields, "containerPort"),
+            protocol: fields
+                .has("protocol")
+                .then(|| fields.string("protocol", "")),
         }),
     }
 }
 
-fn port(it: &mut Fields<'_, '_>, name: &'static str) -> u16 {
-    if !it.has(name) {
-        it.refuse(name, "is missing");
+fn parse_port(fields: &mut FieldReader<'_, '_>, name: &'static str) -> u16 {
+    if !fields.has(name) {
+        fields.reject(name, "is missing");
     }
-    let number = it.int(name, 0);
+    let number = fields.int(name, 0);
     u16::try_from(number).unwrap_or_else(|_| {
-        it.refuse(name, format!("{number} is no port from 0 to 65535"));
+        fields.reject(name, format!("{number} is no port from 0 to 65535"));
         0
     })
 }
 
-fn volume(it: &mut Fields<'_, '_>) -> Volume {
-    let modes = [("RO", VolumeMode::Ro), ("RW", VolumeMode::Rw)];
-    Volume {
-        container_path: it.needed_text("containerPath"),
-        host_path: it.has("hostPath").then(|| it.text("hostPath", "")),
-        mode: it.word("mode", &modes, str::eq_ignore_ascii_case),
-        external: it.object("external", |it| External {
-            name: it.needed_text("name"),
-            provider: it.needed_text("provider"),
-            options: it.objects("options", pair),
+fn parse_volume(fields: &mut FieldReader<'_, '_>) -> JobVolume {
+    let modes = [("RO", JobVolumeMode::Ro), ("RW", JobVolumeMode::Rw)];
+    JobVolume {
+        container_path: fields.required_string("containerPath"),
+        host_path: fields
+            .has("hostPath")
+            .then(|| fields.string("hostPath", "")),
+        mode: fields.keyword("mode", &modes, str::eq_ignore_ascii_case),
+        external: fields.object("external", |fields| JobExternalVolume {
+            name: fields.required_string("name"),
+            provider: fields.required_string("provider"),
+            options: fields.objects("options", parse_key_value),
         }),
     }
 }
 
-fn pair(it: &mut Fields<'_, '_>) -> Pair {
-    Pair {
-        key: it.needed_text("key"),
-        value: it.needed_text("value"),
+fn parse_key_value(fields: &mut FieldReader<'_, '_>) -> KeyValuePair {
+    KeyValuePair {
+        key: fields.required_string("key"),
+        value: fields.required_string("value"),
     }
 }

@@ -1,31 +1,34 @@
 //! From a client's JSON to a job.
 
+mod coerce;
+mod constraints;
 mod container;
 mod fields;
-mod constraints;
-mod coerce;
 
-use super::{Fetch, Invalid, Job, ParentRule, Parents, Problem, Retry, Tally, Trigger, Variable};
+use super::{
+    EnvironmentVariable, FetchUri, FieldIssue, Job, JobCounters, JobTrigger, JobValidationError,
+    ParentJobs, ParentRule, RetryPolicy,
+};
 use crate::{
     Schedule,
-    schedule::{Calendars, Days, Misfire, Policy},
+    schedule::{Calendars, ExcludedDays, MisfireConfig, MisfirePolicy},
 };
-use fields::{Fields, Report};
+use fields::{FieldReader, ValidationReport};
 use serde_json::Value;
 use std::{collections::BTreeSet, time::Duration};
 use tepui_driver_machine::Timestamp;
 
 /// What a body is read with.
 #[derive(Clone, Copy, Debug)]
-pub struct Terms<'a> {
+pub struct JobParseContext<'a> {
     /// Where it was sent.
-    pub door: Door,
+    pub endpoint: JobEndpoint,
     /// Whose words it is in.
-    pub dialect: Dialect,
+    pub api_version: ChronosApiVersion,
     /// The job of this name that is there already. Less is checked then, as in Chronos.
-    pub old: Option<&'a Job>,
+    pub existing: Option<&'a Job>,
     /// What fields are when they are left out.
-    pub defaults: &'a Defaults,
+    pub defaults: &'a JobDefaults,
     /// Days that jobs share.
     pub calendars: &'a Calendars,
     /// The time.
@@ -34,7 +37,7 @@ pub struct Terms<'a> {
 
 /// Where jobs are sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Door {
+pub enum JobEndpoint {
     /// `/iso8601`: jobs with a schedule.
     Iso8601,
     /// `/dependency`: jobs with parents.
@@ -43,7 +46,7 @@ pub enum Door {
 
 /// The version whose API is spoken: it goes by the prefix of the path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Dialect {
+pub enum ChronosApiVersion {
     /// Chronos 2, below `/scheduler`.
     V2,
     /// Chronos 3, below `/v1/scheduler`.
@@ -52,7 +55,7 @@ pub enum Dialect {
 
 /// What the scheduler's flags say of jobs that do not say themselves.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Defaults {
+pub struct JobDefaults {
     /// `--mesos_task_cpu`
     pub cpus: f64,
     /// `--mesos_task_mem`, megabytes
@@ -63,9 +66,9 @@ pub struct Defaults {
     pub user: String,
 }
 
-impl Default for Defaults {
-    fn default() -> Defaults {
-        Defaults {
+impl Default for JobDefaults {
+    fn default() -> JobDefaults {
+        JobDefaults {
             cpus: 0.1,
             mem: 128.0,
             disk: 256.0,
@@ -76,18 +79,18 @@ impl Default for Defaults {
 
 /// A job, and what of the body is not in it.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Reading {
+pub struct ParsedJob {
     /// The job.
     pub job: Job,
     /// What was left out or taken for something else, for people to see.
-    pub notices: Vec<Problem>,
+    pub warnings: Vec<FieldIssue>,
 }
 
 /// The longest name: task ids contain it, and a task's folder can be named by 255 bytes.
-const MAX_NAME: usize = 200;
+const MAX_NAME_LEN: usize = 200;
 
 /// Days off: all days of a year. One may be a range.
-const MAX_DAYS_OFF: usize = 366;
+const MAX_EXCLUDED_DAYS: usize = 366;
 
 /// Constraints, each of which is tried on each offer.
 const MAX_CONSTRAINTS: usize = 100;
@@ -96,213 +99,232 @@ const MAX_CONSTRAINTS: usize = 100;
 const MAX_PARENTS: usize = 1_000;
 
 /// 1970-01-01T00:00:01Z, the earliest start of a new job.
-const EARLIEST: Timestamp = Timestamp(1_000);
+const EARLIEST_START: Timestamp = Timestamp(1_000);
 
 /// The JSON of a body. A byte order mark before it and what stands behind it are ignored, as in Chronos.
 ///
 /// # Errors
 /// It is none.
-pub fn parse(body: &[u8]) -> Result<Value, Invalid> {
+pub fn parse_json(body: &[u8]) -> Result<Value, JobValidationError> {
     let body = body.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(body);
     let mut values = serde_json::Deserializer::from_slice(body).into_iter();
     let value = values.next().unwrap_or(Ok(Value::Null));
-    value.map_err(|error| Problem::new("", format!("the body is no JSON: {error}")).into())
+    value.map_err(|error| FieldIssue::new("", format!("the body is no JSON: {error}")).into())
 }
 
 /// The name of the job that a body defines, to look for the one that is there.
-pub fn name(body: &Value) -> Option<String> {
-    Some(coerce::text(body.get("name")?).0)
+pub fn job_name(body: &Value) -> Option<String> {
+    Some(coerce::to_string(body.get("name")?).0)
 }
 
 /// Reads a job. `replacing` has still to be called for one that is there already.
 ///
 /// # Errors
 /// Everything that is wrong, by field.
-pub fn read(body: &Value, terms: &Terms<'_>) -> Result<Reading, Invalid> {
+pub fn parse_job(
+    body: &Value,
+    context: &JobParseContext<'_>,
+) -> Result<ParsedJob, JobValidationError> {
     let Value::Object(object) = body else {
-        return Err(Problem::new("", "a job is an object like {\"name\": \"a\"}").into());
+        return Err(FieldIssue::new("", "a job is an object like {\"name\": \"a\"}").into());
     };
-    let mut report = Report::default();
-    let mut fields = Fields::new(object, &mut report);
-    let job = job(&mut fields, terms);
-    fields.end();
-    match (job, report.problems.is_empty()) {
-        (Some(job), true) => Ok(Reading {
+    let mut report = ValidationReport::default();
+    let mut fields = FieldReader::new(object, &mut report);
+    let job = parse_job_fields(&mut fields, context);
+    fields.finish();
+    match (job, report.errors.is_empty()) {
+        (Some(job), true) => Ok(ParsedJob {
             job,
-            notices: report.notices,
+            warnings: report.warnings,
         }),
-        _ => Err(Invalid(report.problems)),
+        _ => Err(JobValidationError(report.errors)),
     }
 }
 
 /// Without a trigger there is no job, and the report says why.
-fn job(it: &mut Fields<'_, '_>, terms: &Terms<'_>) -> Option<Job> {
-    let name = it.needed_text("name");
-    if terms.old.is_none() && it.has("name") {
-        check_name(it, &name, terms.dialect);
+fn parse_job_fields(
+    fields: &mut FieldReader<'_, '_>,
+    context: &JobParseContext<'_>,
+) -> Option<Job> {
+    let name = fields.required_string("name");
+    if context.existing.is_none() && fields.has("name") {
+        validate_name(fields, &name, context.api_version);
     }
-    let trigger = match terms.door {
-        Door::Iso8601 => schedule(it, terms).map(|it| Trigger::Schedule(Box::new(it))),
-        Door::Dependency => parents(it).map(Trigger::Parents),
+    let trigger = match context.endpoint {
+        JobEndpoint::Iso8601 => {
+            parse_schedule(fields, context).map(|it| JobTrigger::Schedule(Box::new(it)))
+        }
+        JobEndpoint::Dependency => parse_parents(fields).map(JobTrigger::Parents),
     };
-    let (uris, fetch) = files(it, terms);
-    let old_words = words_of_v2(it, terms);
-    let defaults = terms.defaults;
+    let (uris, fetch) = parse_uris_and_fetch(fields, context);
+    let v2_fields = parse_v2_fields(fields, context);
+    let defaults = context.defaults;
     // Zero is the same as nothing.
-    let or = |amount: f64, default| if amount == 0.0 { default } else { amount };
+    let or_default = |amount: f64, default| if amount == 0.0 { default } else { amount };
     let job = Job {
         name,
-        command: it.text("command", ""),
-        shell: it.switch("shell", true),
-        arguments: it.texts("arguments"),
-        executor: it.text("executor", ""),
-        executor_flags: it.text("executorFlags", ""),
-        task_info_data: it.text("taskInfoData", ""),
-        retries: it.int("retries", 2),
-        retry: retry(it),
-        owner: it.text("owner", ""),
-        owner_name: it.text("ownerName", ""),
-        description: it.text("description", ""),
-        tally: Tally {
-            success_count: it.long("successCount"),
-            error_count: it.long("errorCount"),
-            last_success: it.text("lastSuccess", ""),
-            last_error: it.text("lastError", ""),
-            errors_since_last_success: it.long("errorsSinceLastSuccess"),
+        command: fields.string("command", ""),
+        shell: fields.boolean("shell", true),
+        arguments: fields.strings("arguments"),
+        executor: fields.string("executor", ""),
+        executor_flags: fields.string("executorFlags", ""),
+        task_info_data: fields.string("taskInfoData", ""),
+        retries: fields.int("retries", 2),
+        retry: parse_retry_policy(fields),
+        owner: fields.string("owner", ""),
+        owner_name: fields.string("ownerName", ""),
+        description: fields.string("description", ""),
+        tally: JobCounters {
+            success_count: fields.long("successCount"),
+            error_count: fields.long("errorCount"),
+            last_success: fields.string("lastSuccess", ""),
+            last_error: fields.string("lastError", ""),
+            errors_since_last_success: fields.long("errorsSinceLastSuccess"),
         },
-        cpus: or(it.amount("cpus"), defaults.cpus),
-        mem: or(it.amount("mem"), defaults.mem),
-        disk: or(it.amount("disk"), defaults.disk),
-        gpus: it.int("gpus", 0),
-        disabled: it.switch("disabled", false),
-        soft_error: it.switch("softError", false),
-        data_processing: it.switch("dataProcessingJobType", false),
-        reported: old_words.0,
-        concurrent: it.switch("concurrent", false),
-        max_completion_time: u32::try_from(it.int("maxCompletionTime", 0))
+        cpus: or_default(fields.float("cpus"), defaults.cpus),
+        mem: or_default(fields.float("mem"), defaults.mem),
+        disk: or_default(fields.float("disk"), defaults.disk),
+        gpus: fields.int("gpus", 0),
+        disabled: fields.boolean("disabled", false),
+        soft_error: fields.boolean("softError", false),
+        data_processing: fields.boolean("dataProcessingJobType", false),
+        reported: v2_fields.0,
+        concurrent: fields.boolean("concurrent", false),
+        max_completion_time: u32::try_from(fields.int("maxCompletionTime", 0))
             .ok()
             .filter(|seconds| *seconds > 0),
-        high_priority: it.switch("highPriority", false),
-        run_as_user: it.text("runAsUser", &defaults.user),
+        high_priority: fields.boolean("highPriority", false),
+        run_as_user: fields.string("runAsUser", &defaults.user),
         uris,
         fetch,
-        environment: it.objects("environmentVariables", |it| Variable {
-            name: it.needed_text("name"),
-            value: it.needed_text("value"),
+        environment: fields.objects("environmentVariables", |fields| EnvironmentVariable {
+            name: fields.required_string("name"),
+            value: fields.required_string("value"),
         }),
-        constraints: constraints::constraints(it),
-        container: container::container(it),
-        misfire: misfire(it),
-        role: role(it),
-        epsilon: old_words.1,
-        version: terms.now,
+        constraints: constraints::parse_constraints(fields),
+        container: container::parse_container(fields),
+        misfire: parse_misfire(fields),
+        role: parse_role(fields),
+        epsilon: v2_fields.1,
+        version: context.now,
         trigger: trigger?,
     };
     Some(job)
 }
 
 /// `async` and `epsilon`. Clients of version 3 send them out of habit, and cannot change them.
-fn words_of_v2(it: &mut Fields<'_, '_>, terms: &Terms<'_>) -> (bool, Option<String>) {
-    let is_reported = it.switch("async", false);
-    let epsilon = it.has("epsilon").then(|| it.text("epsilon", ""));
-    match (terms.dialect, terms.old) {
-        (Dialect::V2, _) => (is_reported, epsilon),
-        (Dialect::V3, Some(old)) => (old.reported, old.epsilon.clone()),
-        (Dialect::V3, None) => (false, None),
+fn parse_v2_fields(
+    fields: &mut FieldReader<'_, '_>,
+    context: &JobParseContext<'_>,
+) -> (bool, Option<String>) {
+    let is_async = fields.boolean("async", false);
+    let epsilon = fields.has("epsilon").then(|| fields.string("epsilon", ""));
+    match (context.api_version, context.existing) {
+        (ChronosApiVersion::V2, _) => (is_async, epsilon),
+        (ChronosApiVersion::V3, Some(old)) => (old.reported, old.epsilon.clone()),
+        (ChronosApiVersion::V3, None) => (false, None),
     }
 }
 
 /// Whether a text may name something. In version 2 names had blanks and `#`, too.
-pub fn is_name(name: &str, dialect: Dialect) -> bool {
-    let is_old = dialect == Dialect::V2;
-    let fits =
-        |it: char| it.is_ascii_alphanumeric() || "_.-".contains(it) || is_old && " #".contains(it);
-    !name.is_empty() && name.len() <= MAX_NAME && name.chars().all(fits)
+pub fn is_valid_name(name: &str, api_version: ChronosApiVersion) -> bool {
+    let is_v2 = api_version == ChronosApiVersion::V2;
+    let is_valid_char =
+        |it: char| it.is_ascii_alphanumeric() || "_.-".contains(it) || is_v2 && " #".contains(it);
+    !name.is_empty() && name.len() <= MAX_NAME_LEN && name.chars().all(is_valid_char)
 }
 
-fn check_name(it: &mut Fields<'_, '_>, name: &str, dialect: Dialect) {
-    if name.len() > MAX_NAME {
-        it.refuse("name", format!("is longer than {MAX_NAME} characters"));
-    } else if !is_name(name, dialect) {
-        let text = format!("'{name}' is not made of letters, digits and _ . - alone");
-        it.refuse("name", text);
+fn validate_name(fields: &mut FieldReader<'_, '_>, name: &str, api_version: ChronosApiVersion) {
+    if name.len() > MAX_NAME_LEN {
+        fields.reject("name", format!("is longer than {MAX_NAME_LEN} characters"));
+    } else if !is_valid_name(name, api_version) {
+        let message = format!("'{name}' is not made of letters, digits and _ . - alone");
+        fields.reject("name", message);
     }
 }
 
-fn schedule(it: &mut Fields<'_, '_>, terms: &Terms<'_>) -> Option<Schedule> {
-    if it.has("parents") {
-        it.refuse("parents", "jobs with parents are sent to /dependency");
+fn parse_schedule(
+    fields: &mut FieldReader<'_, '_>,
+    context: &JobParseContext<'_>,
+) -> Option<Schedule> {
+    if fields.has("parents") {
+        fields.reject("parents", "jobs with parents are sent to /dependency");
         return None;
     }
-    let zone = it.text("scheduleTimeZone", "");
-    let schedule = match it.has("schedule") {
-        true => Schedule::read(&it.text("schedule", ""), &zone, terms.now),
-        false => Ok(Schedule::once(terms.now)),
+    let zone = fields.string("scheduleTimeZone", "");
+    let schedule = match fields.has("schedule") {
+        true => Schedule::parse(&fields.string("schedule", ""), &zone, context.now),
+        false => Ok(Schedule::once(context.now)),
     };
-    let schedule = it.accept("schedule", schedule)?;
-    if terms.old.is_none() && schedule.start().is_some_and(|start| start < EARLIEST) {
-        it.refuse("schedule", "starts before 1970-01-01T00:00:01Z");
+    let schedule = fields.ok_or_reject("schedule", schedule)?;
+    if context.existing.is_none() && schedule.start().is_some_and(|start| start < EARLIEST_START) {
+        fields.reject("schedule", "starts before 1970-01-01T00:00:01Z");
     }
     if !schedule.zone().is_known() {
-        let text = format!("'{zone}' is no known zone like Europe/Rome; UTC is taken");
-        it.notice("scheduleTimeZone", text);
+        let message = format!("'{zone}' is no known zone like Europe/Rome; UTC is taken");
+        fields.warn("scheduleTimeZone", message);
     }
-    let days = it.own_texts("excludedDays");
-    if days.len() > MAX_DAYS_OFF {
-        it.refuse(
+    let days = fields.strict_strings("excludedDays");
+    if days.len() > MAX_EXCLUDED_DAYS {
+        fields.reject(
             "excludedDays",
-            format!("has more than {MAX_DAYS_OFF} entries; one may be a range"),
+            format!("has more than {MAX_EXCLUDED_DAYS} entries; one may be a range"),
         );
         return None;
     }
-    let days = it.accept("excludedDays", Days::read(&days))?;
-    let schedule = it.accept("excludedDays", schedule.except(days))?;
-    let calendars = it.own_texts("excludedCalendars");
-    let schedule = schedule.closed_by(calendars, terms.calendars);
-    let schedule = it.accept("excludedCalendars", schedule)?;
-    match it.own_text("scheduleEnd") {
-        Some(end) => it.accept("scheduleEnd", schedule.until(&end)),
+    let days = fields.ok_or_reject("excludedDays", ExcludedDays::parse(&days))?;
+    let schedule = fields.ok_or_reject("excludedDays", schedule.with_excluded_days(days))?;
+    let calendars = fields.strict_strings("excludedCalendars");
+    let schedule = schedule.with_calendars(calendars, context.calendars);
+    let schedule = fields.ok_or_reject("excludedCalendars", schedule)?;
+    match fields.strict_string("scheduleEnd") {
+        Some(end) => fields.ok_or_reject("scheduleEnd", schedule.with_end(&end)),
         None => Some(schedule),
     }
 }
 
-fn parents(it: &mut Fields<'_, '_>) -> Option<Parents> {
-    if it.has("schedule") {
-        it.notice(
+fn parse_parents(fields: &mut FieldReader<'_, '_>) -> Option<ParentJobs> {
+    if fields.has("schedule") {
+        fields.warn(
             "schedule",
             "jobs with parents have none, and it is left out",
         );
     }
     let rules = [("ALL", ParentRule::All), ("ANY", ParentRule::Any)];
-    let rule = it.own_word("parentRule", &rules).unwrap_or_default();
-    let mut known = BTreeSet::new();
-    let mut names = it.texts("parents");
-    names.retain(|it| known.insert(it.clone()));
+    let rule = fields
+        .strict_keyword("parentRule", &rules)
+        .unwrap_or_default();
+    let mut seen = BTreeSet::new();
+    let mut names = fields.strings("parents");
+    names.retain(|it| seen.insert(it.clone()));
     if names.is_empty() {
-        it.refuse("parents", "must name at least one job");
+        fields.reject("parents", "must name at least one job");
         return None;
     }
     if names.len() > MAX_PARENTS {
-        let text = format!("names {} jobs: expected at most {MAX_PARENTS}", names.len());
-        it.refuse("parents", text);
+        let message = format!("names {} jobs: expected at most {MAX_PARENTS}", names.len());
+        fields.reject("parents", message);
         return None;
     }
-    Some(Parents { names, rule })
+    Some(ParentJobs { names, rule })
 }
 
-fn files(it: &mut Fields<'_, '_>, terms: &Terms<'_>) -> (Vec<String>, Vec<Fetch>) {
-    let uris = it.texts("uris");
-    let fetch = it.objects("fetch", |it| Fetch {
-        uri: it.text("uri", ""),
-        executable: it.switch("executable", false),
-        cache: it.switch("cache", false),
-        extract: it.switch("extract", true),
-        output_file: it.text("output_file", ""),
+fn parse_uris_and_fetch(
+    fields: &mut FieldReader<'_, '_>,
+    context: &JobParseContext<'_>,
+) -> (Vec<String>, Vec<FetchUri>) {
+    let uris = fields.strings("uris");
+    let fetch = fields.objects("fetch", |fields| FetchUri {
+        uri: fields.string("uri", ""),
+        executable: fields.boolean("executable", false),
+        cache: fields.boolean("cache", false),
+        extract: fields.boolean("extract", true),
+        output_file: fields.string("output_file", ""),
     });
     // Lists of jobs have both, and are sent back. Chronos takes that from jobs with parents alone.
-    let is_checked = terms.old.is_none() && terms.door == Door::Iso8601;
-    if is_checked && !uris.is_empty() && !fetch.is_empty() {
-        it.refuse(
+    let is_exclusive = context.existing.is_none() && context.endpoint == JobEndpoint::Iso8601;
+    if is_exclusive && !uris.is_empty() && !fetch.is_empty() {
+        fields.reject(
             "uris",
             "cannot be used together with fetch, which can do the same",
         );
@@ -310,33 +332,37 @@ fn files(it: &mut Fields<'_, '_>, terms: &Terms<'_>) -> (Vec<String>, Vec<Fetch>
     (uris, fetch)
 }
 
-fn retry(it: &mut Fields<'_, '_>) -> Retry {
-    let default = Retry::default();
-    Retry {
-        delay: it.own_seconds("retryDelay"),
-        backoff: it
-            .own_number("retryBackoff", 1.0)
+fn parse_retry_policy(fields: &mut FieldReader<'_, '_>) -> RetryPolicy {
+    let default = RetryPolicy::default();
+    RetryPolicy {
+        delay: fields.strict_seconds("retryDelay"),
+        backoff: fields
+            .strict_number("retryBackoff", 1.0)
             .unwrap_or(default.backoff),
-        most: it.own_seconds("retryMaxDelay").unwrap_or(default.most),
+        most: fields
+            .strict_seconds("retryMaxDelay")
+            .unwrap_or(default.most),
     }
 }
 
-fn role(it: &mut Fields<'_, '_>) -> Option<String> {
-    let role = it.own_text("role")?;
+fn parse_role(fields: &mut FieldReader<'_, '_>) -> Option<String> {
+    let role = fields.strict_string("role")?;
     // Masters would not know the whole framework with such a one.
-    it.accept("role", tepui_model::role::validate(&role))?;
+    fields.ok_or_reject("role", tepui_model::role::validate(&role))?;
     Some(role)
 }
 
-fn misfire(it: &mut Fields<'_, '_>) -> Misfire {
+fn parse_misfire(fields: &mut FieldReader<'_, '_>) -> MisfireConfig {
     let policies = [
-        ("ONCE", Policy::Once),
-        ("ALL", Policy::All),
-        ("SKIP", Policy::Skip),
+        ("ONCE", MisfirePolicy::Once),
+        ("ALL", MisfirePolicy::All),
+        ("SKIP", MisfirePolicy::Skip),
     ];
-    let window: Option<Duration> = it.own_seconds("misfireWindow");
-    Misfire {
-        policy: it.own_word("misfirePolicy", &policies).unwrap_or_default(),
+    let window: Option<Duration> = fields.strict_seconds("misfireWindow");
+    MisfireConfig {
+        policy: fields
+            .strict_keyword("misfirePolicy", &policies)
+            .unwrap_or_default(),
         window,
     }
 }

@@ -1,120 +1,131 @@
 //! JSON of checks to drafts.
 
-use super::{port, port_name};
-use crate::Json;
+use super::{parse_port, parse_port_name};
+use crate::OrderedJson;
 use crate::definition::{
-    Command, PortRef, ReadinessCheck, Scheme,
-    draft::{CheckDraft, HealthDraft, HealthWord},
-    json::{Fields, Read, choice, count, filled, flag, list, object, text, whole, wrong},
+    CheckCommand, HttpScheme, PortRef, ReadinessCheck,
+    draft::{CheckDraft, HealthCheckDraft, HealthProtocolName},
+    json::{
+        ObjectParser, ParseResult, boolean, integer, list, non_empty_string, non_negative_int,
+        object, one_of, parse_error, string,
+    },
     scala_hash_order,
 };
 
-const HEALTH_PROTOCOLS: &[(&str, HealthWord)] = &[
-    ("HTTP", HealthWord::Http),
-    ("HTTPS", HealthWord::Https),
-    ("TCP", HealthWord::Tcp),
-    ("COMMAND", HealthWord::Command),
-    ("MESOS_TCP", HealthWord::MesosTcp),
-    ("MESOS_HTTP", HealthWord::MesosHttp),
-    ("MESOS_HTTPS", HealthWord::MesosHttps),
+const HEALTH_PROTOCOLS: &[(&str, HealthProtocolName)] = &[
+    ("HTTP", HealthProtocolName::Http),
+    ("HTTPS", HealthProtocolName::Https),
+    ("TCP", HealthProtocolName::Tcp),
+    ("COMMAND", HealthProtocolName::Command),
+    ("MESOS_TCP", HealthProtocolName::MesosTcp),
+    ("MESOS_HTTP", HealthProtocolName::MesosHttp),
+    ("MESOS_HTTPS", HealthProtocolName::MesosHttps),
 ];
 
-pub(crate) const SCHEMES: &[(&str, Scheme)] = &[("HTTP", Scheme::Http), ("HTTPS", Scheme::Https)];
+pub(crate) const SCHEMES: &[(&str, HttpScheme)] =
+    &[("HTTP", HttpScheme::Http), ("HTTPS", HttpScheme::Https)];
 
 /// Whether it is version 6.
 const IP_PROTOCOLS: &[(&str, bool)] = &[("IPv4", false), ("IPv6", true)];
 
-pub(super) fn health(value: &Json) -> Read<HealthDraft> {
-    let mut it = Fields::of(value);
-    let _ = it.optional("ignoreHttp1xx", flag);
-    let check = HealthDraft {
-        protocol: it.or("protocol", HealthWord::Http, choice(HEALTH_PROTOCOLS)),
-        command: it.optional("command", |value| {
-            let mut it = object(value)?;
-            let line = it.required("value", text);
-            it.end(line)
+pub(super) fn parse_health_check(value: &OrderedJson) -> ParseResult<HealthCheckDraft> {
+    let mut fields = ObjectParser::new(value);
+    let _ = fields.optional("ignoreHttp1xx", boolean);
+    let check = HealthCheckDraft {
+        protocol: fields.with_default(
+            "protocol",
+            HealthProtocolName::Http,
+            one_of(HEALTH_PROTOCOLS),
+        ),
+        command: fields.optional("command", |value| {
+            let mut fields = object(value)?;
+            let command = fields.required("value", string);
+            fields.finish(command)
         }),
-        path: it.optional("path", text),
-        port: port_ref(&mut it),
-        ipv6: it.or("ipProtocol", false, choice(IP_PROTOCOLS)),
-        grace_seconds: it.or("gracePeriodSeconds", 300, count),
-        interval_seconds: it.or("intervalSeconds", 60, count),
-        timeout_seconds: it.or(
+        path: fields.optional("path", string),
+        port: parse_port_ref(&mut fields),
+        ipv6: fields.with_default("ipProtocol", false, one_of(IP_PROTOCOLS)),
+        grace_seconds: fields.with_default("gracePeriodSeconds", 300, non_negative_int),
+        interval_seconds: fields.with_default("intervalSeconds", 60, non_negative_int),
+        timeout_seconds: fields.with_default(
             "timeoutSeconds",
             20,
-            whole(i32::MIN.into(), i32::MAX.into()),
+            integer(i32::MIN.into(), i32::MAX.into()),
         ),
-        delay_seconds: it.or("delaySeconds", 15, count),
-        max_failures: it.or("maxConsecutiveFailures", 3, count),
+        delay_seconds: fields.with_default("delaySeconds", 15, non_negative_int),
+        max_failures: fields.with_default("maxConsecutiveFailures", 3, non_negative_int),
     };
-    it.end(check)
+    fields.finish(check)
 }
 
-fn port_ref(it: &mut Fields) -> PortRef {
+fn parse_port_ref(fields: &mut ObjectParser) -> PortRef {
     PortRef {
-        number: it.optional("port", port),
-        index: it.optional("portIndex", port),
+        number: fields.optional("port", parse_port),
+        index: fields.optional("portIndex", parse_port),
     }
 }
 
-pub(super) fn readiness(value: &Json) -> Read<ReadinessCheck> {
-    let statuses = |value: &Json| match list(whole(i32::MIN.into(), i32::MAX.into()))(value)? {
-        statuses if statuses.is_empty() => wrong("must name at least one status"),
-        statuses => Ok(scala_hash_order::set(statuses, |it: &i32| it.cast_unsigned())),
-    };
-    let mut it = Fields::of(value);
+pub(super) fn parse_readiness_check(value: &OrderedJson) -> ParseResult<ReadinessCheck> {
+    let statuses =
+        |value: &OrderedJson| match list(integer(i32::MIN.into(), i32::MAX.into()))(value)? {
+            statuses if statuses.is_empty() => parse_error("must name at least one status"),
+            statuses => Ok(scala_hash_order::set_order(statuses, |fields: &i32| {
+                fields.cast_unsigned()
+            })),
+        };
+    let mut fields = ObjectParser::new(value);
     let check = ReadinessCheck {
-        name: it.or("name", "readinessCheck".into(), filled),
-        scheme: it.or("protocol", Scheme::Http, choice(SCHEMES)),
-        path: it.or("path", "/".into(), filled),
-        port_name: it.or("portName", "http-api".into(), port_name),
-        interval_seconds: it.or("intervalSeconds", 30, count),
-        timeout_seconds: it.or("timeoutSeconds", 10, whole(1, i32::MAX.into())),
-        ready_statuses: it.or("httpStatusCodesForReady", vec![200], statuses),
-        keeps_response: it.or("preserveLastResponse", false, flag),
+        name: fields.with_default("name", "readinessCheck".into(), non_empty_string),
+        scheme: fields.with_default("protocol", HttpScheme::Http, one_of(SCHEMES)),
+        path: fields.with_default("path", "/".into(), non_empty_string),
+        port_name: fields.with_default("portName", "http-api".into(), parse_port_name),
+        interval_seconds: fields.with_default("intervalSeconds", 30, non_negative_int),
+        timeout_seconds: fields.with_default("timeoutSeconds", 10, integer(1, i32::MAX.into())),
+        ready_statuses: fields.with_default("httpStatusCodesForReady", vec![200], statuses),
+        preserve_last_response: fields.with_default("preserveLastResponse", false, boolean),
     };
-    it.end(check)
+    fields.finish(check)
 }
 
-pub(super) fn check(value: &Json) -> Read<CheckDraft> {
-    let mut it = Fields::of(value);
+pub(super) fn parse_check(value: &OrderedJson) -> ParseResult<CheckDraft> {
+    let mut fields = ObjectParser::new(value);
     let check = CheckDraft {
-        http: it.optional("http", |value| {
-            let mut it = Fields::of(value);
-            let port = port_ref(&mut it);
-            let path = it.optional("path", filled);
+        http: fields.optional("http", |value| {
+            let mut fields = ObjectParser::new(value);
+            let port = parse_port_ref(&mut fields);
+            let path = fields.optional("path", non_empty_string);
             // Mesos knows no other for checks that are only reported.
-            it.or("scheme", (), choice(&[("HTTP", ())]));
-            it.end((port, path))
+            fields.with_default("scheme", (), one_of(&[("HTTP", ())]));
+            fields.finish((port, path))
         }),
-        tcp: it.optional("tcp", |value| {
-            let mut it = Fields::of(value);
-            let port = port_ref(&mut it);
-            it.end(port)
+        tcp: fields.optional("tcp", |value| {
+            let mut fields = ObjectParser::new(value);
+            let port = parse_port_ref(&mut fields);
+            fields.finish(port)
         }),
-        command: it.optional("exec", exec).flatten(),
-        interval_seconds: it.or("intervalSeconds", 60, count),
-        timeout_seconds: it.or("timeoutSeconds", 20, count),
-        delay_seconds: it.or("delaySeconds", 15, count),
+        command: fields.optional("exec", parse_exec).flatten(),
+        interval_seconds: fields.with_default("intervalSeconds", 60, non_negative_int),
+        timeout_seconds: fields.with_default("timeoutSeconds", 20, non_negative_int),
+        delay_seconds: fields.with_default("delaySeconds", 15, non_negative_int),
     };
-    it.end(check)
+    fields.finish(check)
 }
 
-fn exec(value: &Json) -> Read<Option<Command>> {
-    let mut it = object(value)?;
-    let command = it.must("command", command);
-    it.end(command)
+fn parse_exec(value: &OrderedJson) -> ParseResult<Option<CheckCommand>> {
+    let mut fields = object(value)?;
+    let command = fields.required_opt("command", parse_command);
+    fields.finish(command)
 }
 
-fn command(value: &Json) -> Read<Command> {
-    let mut it = Fields::of(value);
-    if it.has("shell") {
-        let line = it.required("shell", filled);
-        return it.end(Command::Shell(line));
+fn parse_command(value: &OrderedJson) -> ParseResult<CheckCommand> {
+    let mut fields = ObjectParser::new(value);
+    if fields.has("shell") {
+        let line = fields.required("shell", non_empty_string);
+        return fields.finish(CheckCommand::Shell(line));
     }
-    let argv = it.required("argv", |value| match list(text)(value)? {
-        argv if argv.is_empty() => wrong("must name a program"),
+    let argv = fields.required("argv", |value| match list(string)(value)? {
+        argv if argv.is_empty() => parse_error("must name a program"),
         argv => Ok(argv),
     });
-    it.end(Command::Argv(argv))
+    fields.finish(CheckCommand::Argv(argv))
 }

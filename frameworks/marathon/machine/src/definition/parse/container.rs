@@ -1,33 +1,38 @@
 //! JSON of containers to drafts.
 
-use super::{Bounds, PROTOCOLS, port, port_name};
-use crate::Json;
+use super::{PROTOCOLS, ParseLimits, parse_port, parse_port_name};
+use crate::OrderedJson;
 use crate::definition::{
-    Csi, Engine, LinuxInfo, PersistentKind, PortMapping, Protocol,
-    draft::{ContainerDraft, DockerDraft, DockerNetwork, VolumeDraft, VolumeKindDraft},
-    json::{Fields, Read, choice, filled, flag, list, object, short_list, table, text, whole},
+    ContainerEngine, CsiVolumeSpec, LinuxInfo, PersistentDiskType, PortMapping, Protocol,
+    draft::{ContainerDraft, DockerDraft, LegacyDockerNetwork, VolumeDraft, VolumeKindDraft},
+    json::{
+        ObjectParser, ParseResult, boolean, bounded_list, integer, list, map_of, non_empty_string,
+        object, one_of, string,
+    },
 };
 
-pub(crate) const ENGINES: &[(&str, Engine)] =
-    &[("MESOS", Engine::Mesos), ("DOCKER", Engine::Docker)];
+pub(crate) const ENGINES: &[(&str, ContainerEngine)] = &[
+    ("MESOS", ContainerEngine::Mesos),
+    ("DOCKER", ContainerEngine::Docker),
+];
 
-const DOCKER_NETWORKS: &[(&str, DockerNetwork)] = &[
-    ("BRIDGE", DockerNetwork::Bridge),
-    ("HOST", DockerNetwork::Host),
-    ("NONE", DockerNetwork::None),
-    ("USER", DockerNetwork::User),
+const DOCKER_NETWORKS: &[(&str, LegacyDockerNetwork)] = &[
+    ("BRIDGE", LegacyDockerNetwork::Bridge),
+    ("HOST", LegacyDockerNetwork::Host),
+    ("NONE", LegacyDockerNetwork::None),
+    ("USER", LegacyDockerNetwork::User),
 ];
 
 /// Whether it is read only.
-pub(crate) const READ_MODES: &[(&str, bool)] = &[("RO", true), ("RW", false)];
+pub(crate) const VOLUME_MODES: &[(&str, bool)] = &[("RO", true), ("RW", false)];
 
 /// Whether it is private.
 pub(crate) const IPC_MODES: &[(&str, bool)] = &[("PRIVATE", true), ("SHARE_PARENT", false)];
 
-pub(crate) const DISKS: &[(&str, PersistentKind)] = &[
-    ("root", PersistentKind::Root),
-    ("path", PersistentKind::Path),
-    ("mount", PersistentKind::Mount),
+pub(crate) const DISK_TYPES: &[(&str, PersistentDiskType)] = &[
+    ("root", PersistentDiskType::Root),
+    ("path", PersistentDiskType::Path),
+    ("mount", PersistentDiskType::Mount),
 ];
 
 const ACCESS_MODES: &[(&str, &str)] = &[
@@ -38,187 +43,218 @@ const ACCESS_MODES: &[(&str, &str)] = &[
     ("MULTI_NODE_MULTI_WRITER", "MULTI_NODE_MULTI_WRITER"),
 ];
 
-pub(super) fn container(most: &Bounds) -> impl Fn(&Json) -> Read<ContainerDraft> {
+pub(super) fn container_parser(
+    limits: &ParseLimits,
+) -> impl Fn(&OrderedJson) -> ParseResult<ContainerDraft> {
     |value| {
-        let mut it = Fields::of(value);
+        let mut fields = ObjectParser::new(value);
         let container = ContainerDraft {
-            engine: it.or("type", Engine::Docker, choice(ENGINES)),
-            docker: it.optional("docker", |value| docker(value, most)),
-            volumes: it.or("volumes", Vec::new(), short_list(most.volumes, volume)),
-            port_mappings: it.optional("portMappings", short_list(most.ports, port_mapping)),
-            linux_info: it.optional("linuxInfo", linux_info),
+            engine: fields.with_default("type", ContainerEngine::Docker, one_of(ENGINES)),
+            docker: fields.optional("docker", |value| parse_docker(value, limits)),
+            volumes: fields.with_default(
+                "volumes",
+                Vec::new(),
+                bounded_list(limits.max_volumes, parse_volume),
+            ),
+            port_mappings: fields.optional(
+                "portMappings",
+                bounded_list(limits.max_ports, parse_port_mapping),
+            ),
+            linux_info: fields.optional("linuxInfo", parse_linux_info),
         };
-        it.end(container)
+        fields.finish(container)
     }
 }
 
-fn docker(value: &Json, most: &Bounds) -> Read<DockerDraft> {
-    let mut it = Fields::of(value);
+fn parse_docker(value: &OrderedJson, limits: &ParseLimits) -> ParseResult<DockerDraft> {
+    let mut fields = ObjectParser::new(value);
     let docker = DockerDraft {
-        image: it.required("image", filled),
-        force_pull: it.or("forcePullImage", false, flag),
-        privileged: it.or("privileged", false, flag),
-        parameters: it.or("parameters", Vec::new(), list(parameter)),
-        pull_secret: it.optional("pullConfig", |value| {
-            let mut it = Fields::of(value);
-            let secret = it.required("secret", filled);
-            it.end(secret)
+        image: fields.required("image", non_empty_string),
+        force_pull: fields.with_default("forcePullImage", false, boolean),
+        privileged: fields.with_default("privileged", false, boolean),
+        parameters: fields.with_default("parameters", Vec::new(), list(parse_parameter)),
+        pull_secret: fields.optional("pullConfig", |value| {
+            let mut fields = ObjectParser::new(value);
+            let secret = fields.required("secret", non_empty_string);
+            fields.finish(secret)
         }),
-        credential: it.optional("credential", credential).is_some(),
-        network: it.optional("network", choice(DOCKER_NETWORKS)),
-        port_mappings: it.optional("portMappings", short_list(most.ports, port_mapping)),
+        credential: fields.optional("credential", parse_credential).is_some(),
+        network: fields.optional("network", one_of(DOCKER_NETWORKS)),
+        port_mappings: fields.optional(
+            "portMappings",
+            bounded_list(limits.max_ports, parse_port_mapping),
+        ),
     };
-    it.end(docker)
+    fields.finish(docker)
 }
 
-fn parameter(value: &Json) -> Read<(String, String)> {
-    let mut it = Fields::of(value);
-    let parameter = (it.required("key", filled), it.required("value", text));
-    it.end(parameter)
+fn parse_parameter(value: &OrderedJson) -> ParseResult<(String, String)> {
+    let mut fields = ObjectParser::new(value);
+    let parameter = (
+        fields.required("key", non_empty_string),
+        fields.required("value", string),
+    );
+    fields.finish(parameter)
 }
 
-fn credential(value: &Json) -> Read<()> {
-    let mut it = object(value)?;
-    it.required("principal", text);
-    let _ = it.optional("secret", text);
-    it.end(())
+fn parse_credential(value: &OrderedJson) -> ParseResult<()> {
+    let mut fields = object(value)?;
+    fields.required("principal", string);
+    let _ = fields.optional("secret", string);
+    fields.finish(())
 }
 
-fn port_mapping(value: &Json) -> Read<PortMapping> {
-    let mut it = Fields::of(value);
+fn parse_port_mapping(value: &OrderedJson) -> ParseResult<PortMapping> {
+    let mut fields = ObjectParser::new(value);
     let mapping = PortMapping {
-        container_port: it.or("containerPort", 0, port),
-        host_port: it.optional("hostPort", port),
-        service_port: it.or("servicePort", 0, port),
-        protocol: it.or("protocol", Protocol::Tcp, choice(PROTOCOLS)),
-        name: it.optional("name", port_name),
-        labels: it.or("labels", Default::default(), table(text)),
-        network_names: it.or("networkNames", Vec::new(), list(text)),
+        container_port: fields.with_default("containerPort", 0, parse_port),
+        host_port: fields.optional("hostPort", parse_port),
+        service_port: fields.with_default("servicePort", 0, parse_port),
+        protocol: fields.with_default("protocol", Protocol::Tcp, one_of(PROTOCOLS)),
+        name: fields.optional("name", parse_port_name),
+        labels: fields.with_default("labels", Default::default(), map_of(string)),
+        network_names: fields.with_default("networkNames", Vec::new(), list(string)),
     };
-    it.end(mapping)
+    fields.finish(mapping)
 }
 
-fn linux_info(value: &Json) -> Read<LinuxInfo> {
-    let mut it = object(value)?;
+fn parse_linux_info(value: &OrderedJson) -> ParseResult<LinuxInfo> {
+    let mut fields = object(value)?;
     let info = LinuxInfo {
-        seccomp: it.optional("seccomp", |value| {
-            let mut it = object(value)?;
-            let profile = it.optional("profileName", text);
-            let unconfined = it.or("unconfined", false, flag);
-            it.end((profile, unconfined))
+        seccomp: fields.optional("seccomp", |value| {
+            let mut fields = object(value)?;
+            let profile = fields.optional("profileName", string);
+            let unconfined = fields.with_default("unconfined", false, boolean);
+            fields.finish((profile, unconfined))
         }),
-        ipc: it.optional("ipcInfo", |value| {
-            let mut it = object(value)?;
-            let is_private = it.required("mode", choice(IPC_MODES));
-            let size = it.optional("shmSize", whole(0, i32::MAX.into()));
-            it.end((is_private, size))
+        ipc: fields.optional("ipcInfo", |value| {
+            let mut fields = object(value)?;
+            let is_private = fields.required("mode", one_of(IPC_MODES));
+            let size = fields.optional("shmSize", integer(0, i32::MAX.into()));
+            fields.finish((is_private, size))
         }),
     };
-    it.end(info)
+    fields.finish(info)
 }
 
 /// A volume is what it has the fields for; without any of them it should have been one of the host.
-fn volume(value: &Json) -> Read<VolumeDraft> {
-    let kinds = [persistent_volume, external_volume, secret_volume];
-    let read = kinds.iter().find_map(|read| read(value).ok());
-    read.map_or_else(|| host_volume(value), Ok)
+fn parse_volume(value: &OrderedJson) -> ParseResult<VolumeDraft> {
+    let parsers = [
+        parse_persistent_volume,
+        parse_external_volume,
+        parse_secret_volume,
+    ];
+    let read = parsers.iter().find_map(|read| read(value).ok());
+    read.map_or_else(|| parse_host_volume(value), Ok)
 }
 
-fn mounted(
-    value: &Json,
-    kind: impl FnOnce(&mut Fields) -> Option<VolumeKindDraft>,
-) -> Read<VolumeDraft> {
-    let mut it = Fields::of(value);
-    let container_path = it.required("containerPath", filled);
-    let kind = kind(&mut it);
+fn parse_volume_with(
+    value: &OrderedJson,
+    kind: impl FnOnce(&mut ObjectParser) -> Option<VolumeKindDraft>,
+) -> ParseResult<VolumeDraft> {
+    let mut fields = ObjectParser::new(value);
+    let container_path = fields.required("containerPath", non_empty_string);
+    let kind = kind(&mut fields);
     let read_only = match kind {
         Some(VolumeKindDraft::Secret(_)) => true,
-        _ => it.required("mode", choice(READ_MODES)),
+        _ => fields.required("mode", one_of(VOLUME_MODES)),
     };
     let kind = kind.unwrap_or(VolumeKindDraft::Host(String::new()));
-    it.end(VolumeDraft {
+    fields.finish(VolumeDraft {
         container_path,
         read_only,
         kind,
     })
 }
 
-fn host_volume(value: &Json) -> Read<VolumeDraft> {
-    mounted(value, |it| {
-        Some(VolumeKindDraft::Host(it.required("hostPath", filled)))
+fn parse_host_volume(value: &OrderedJson) -> ParseResult<VolumeDraft> {
+    parse_volume_with(value, |fields| {
+        Some(VolumeKindDraft::Host(
+            fields.required("hostPath", non_empty_string),
+        ))
     })
 }
 
-fn secret_volume(value: &Json) -> Read<VolumeDraft> {
-    mounted(value, |it| {
-        Some(VolumeKindDraft::Secret(it.required("secret", filled)))
+fn parse_secret_volume(value: &OrderedJson) -> ParseResult<VolumeDraft> {
+    parse_volume_with(value, |fields| {
+        Some(VolumeKindDraft::Secret(
+            fields.required("secret", non_empty_string),
+        ))
     })
 }
 
-fn persistent_volume(value: &Json) -> Read<VolumeDraft> {
-    mounted(value, |it| it.must("persistent", persistent))
-}
-
-fn external_volume(value: &Json) -> Read<VolumeDraft> {
-    mounted(value, |it| {
-        it.must("external", |value| driver(value).or_else(|_| csi(value)))
+fn parse_persistent_volume(value: &OrderedJson) -> ParseResult<VolumeDraft> {
+    parse_volume_with(value, |fields| {
+        fields.required_opt("persistent", parse_persistent)
     })
 }
 
-fn persistent(value: &Json) -> Read<VolumeKindDraft> {
-    let size = || whole(0, i64::MAX);
-    let mut it = Fields::of(value);
+fn parse_external_volume(value: &OrderedJson) -> ParseResult<VolumeDraft> {
+    parse_volume_with(value, |fields| {
+        fields.required_opt("external", |value| {
+            parse_dvdi_volume(value).or_else(|_| parse_csi_volume(value))
+        })
+    })
+}
+
+fn parse_persistent(value: &OrderedJson) -> ParseResult<VolumeKindDraft> {
+    let size = || integer(0, i64::MAX);
+    let mut fields = ObjectParser::new(value);
     let persistent = VolumeKindDraft::Persistent {
-        kind: it.optional("type", choice(DISKS)),
-        size: it.required("size", size()),
-        max_size: it.optional("maxSize", size()),
-        profile: it.optional("profileName", text),
-        constraints: it.or("constraints", Vec::new(), list(list(text))),
+        kind: fields.optional("type", one_of(DISK_TYPES)),
+        size: fields.required("size", size()),
+        max_size: fields.optional("maxSize", size()),
+        profile: fields.optional("profileName", string),
+        constraints: fields.with_default("constraints", Vec::new(), list(list(string))),
     };
-    it.end(persistent)
+    fields.finish(persistent)
 }
 
-fn driver(value: &Json) -> Read<VolumeKindDraft> {
-    let mut it = Fields::of(value);
+fn parse_dvdi_volume(value: &OrderedJson) -> ParseResult<VolumeKindDraft> {
+    let mut fields = ObjectParser::new(value);
     let driver = VolumeKindDraft::Driver {
-        size: it.optional("size", whole(0, i64::MAX)),
-        name: it.optional("name", text),
-        provider: it.optional("provider", text),
-        options: it.or("options", Default::default(), table(text)),
-        shared: it.or("shared", false, flag),
+        size: fields.optional("size", integer(0, i64::MAX)),
+        name: fields.optional("name", string),
+        provider: fields.optional("provider", string),
+        options: fields.with_default("options", Default::default(), map_of(string)),
+        shared: fields.with_default("shared", false, boolean),
     };
-    it.end(driver)
+    fields.finish(driver)
 }
 
-fn csi(value: &Json) -> Read<VolumeKindDraft> {
-    let mut it = object(value)?;
-    it.required("provider", choice(&[("csi", ())]));
-    let name = it.required("name", text);
-    let options = it.must("options", csi_options);
-    let csi = options.map(|options| Csi { name, ..options });
-    it.end(VolumeKindDraft::Csi(csi.unwrap_or_default()))
+fn parse_csi_volume(value: &OrderedJson) -> ParseResult<VolumeKindDraft> {
+    let mut fields = object(value)?;
+    fields.required("provider", one_of(&[("csi", ())]));
+    let name = fields.required("name", string);
+    let options = fields.required_opt("options", parse_csi_options);
+    let csi = options.map(|options| CsiVolumeSpec { name, ..options });
+    fields.finish(VolumeKindDraft::Csi(csi.unwrap_or_default()))
 }
 
-fn csi_options(value: &Json) -> Read<Csi> {
-    let mut it = Fields::of(value);
-    let plugin = it.required("pluginName", filled);
-    let capability = it.must("capability", |value| {
-        let mut it = Fields::of(value);
-        let csi = Csi {
-            access_mode: it.required("accessMode", choice(ACCESS_MODES)).into(),
-            block: it.required("accessType", choice(&[("block", true), ("mount", false)])),
-            fs_type: it.optional("fsType", text),
-            mount_flags: it.or("mountFlags", Vec::new(), list(text)),
-            ..Csi::default()
+fn parse_csi_options(value: &OrderedJson) -> ParseResult<CsiVolumeSpec> {
+    let mut fields = ObjectParser::new(value);
+    let plugin = fields.required("pluginName", non_empty_string);
+    let capability = fields.required_opt("capability", |value| {
+        let mut fields = ObjectParser::new(value);
+        let csi = CsiVolumeSpec {
+            access_mode: fields.required("accessMode", one_of(ACCESS_MODES)).into(),
+            block: fields.required("accessType", one_of(&[("block", true), ("mount", false)])),
+            fs_type: fields.optional("fsType", string),
+            mount_flags: fields.with_default("mountFlags", Vec::new(), list(string)),
+            ..CsiVolumeSpec::default()
         };
-        it.end(csi)
+        fields.finish(csi)
     });
-    let csi = Csi {
+    let csi = CsiVolumeSpec {
         plugin,
-        stage_secrets: it.or("nodeStageSecret", Default::default(), table(text)),
-        publish_secrets: it.or("nodePublishSecret", Default::default(), table(text)),
-        context: it.or("volumeContext", Default::default(), table(text)),
+        stage_secrets: fields.with_default("nodeStageSecret", Default::default(), map_of(string)),
+        publish_secrets: fields.with_default(
+            "nodePublishSecret",
+            Default::default(),
+            map_of(string),
+        ),
+        context: fields.with_default("volumeContext", Default::default(), map_of(string)),
         ..capability.unwrap_or_default()
     };
-    it.end(csi)
+    fields.finish(csi)
 }

@@ -6,18 +6,19 @@ mod checks;
 mod container;
 
 pub(super) use checks::SCHEMES;
-pub(super) use container::{DISKS, ENGINES, IPC_MODES, READ_MODES};
+pub(super) use container::{DISK_TYPES, ENGINES, IPC_MODES, VOLUME_MODES};
 
 use super::{
-    EnvValue, ExecutorResources, Fetch, KillSelection, Limit, Network, NetworkMode, PortDefinition,
-    PortMapping, Protocol, Unhealthy, Unreachable, Upgrade, VersionInfo,
-    draft::{Draft, IpAddress, LimitsDraft},
+    EnvValue, ExecutorResources, FetchUri, KillSelection, Network, NetworkMode, PortDefinition,
+    PortMapping, Protocol, ResourceLimit, UnhealthyStrategy, UnreachableStrategy, UpgradeStrategy,
+    VersionInfo,
+    draft::{AppDraft, LegacyIpAddress, LimitsDraft},
     json::{
-        Fields, Read, choice, count, filled, flag, list, number, object, short_list, table, text,
-        text_that, whole, wrong,
+        ObjectParser, ParseResult, boolean, bounded_list, integer, list, map_of, non_empty_string,
+        non_negative_int, number, object, one_of, parse_error, string, string_matching,
     },
 };
-use crate::{Json, Version, path};
+use crate::{OrderedJson, Version, path};
 
 use std::time::Duration;
 use tepui_driver_machine::now::InvalidTimestamp;
@@ -25,360 +26,379 @@ use tepui_driver_machine::now::InvalidTimestamp;
 pub(crate) const PROTOCOLS: &[(&str, Protocol)] = &[
     ("tcp", Protocol::Tcp),
     ("udp", Protocol::Udp),
-    ("udp,tcp", Protocol::Both),
+    ("udp,tcp", Protocol::UdpAndTcp),
 ];
 
 /// Reads what is said of a whole app, which has an id.
 ///
 /// # Errors
 /// Every field that cannot be read.
-pub(crate) fn app(value: &Json) -> Read<Draft> {
-    let mut it = Fields::of(value);
-    let id = it.required("id", path);
-    fields(it, Some(id), &ASKED)
+pub(crate) fn app(value: &OrderedJson) -> ParseResult<AppDraft> {
+    let mut fields = ObjectParser::new(value);
+    let id = fields.required("id", parse_path);
+    parse_app_fields(fields, Some(id), &REQUEST_LIMITS)
 }
 
 /// Reads an app that we have written. It was taken once, and whatever bounds there are now, whoever leads has to read it.
 ///
 /// # Errors
 /// Every field that cannot be read.
-pub(crate) fn stored(value: &Json) -> Read<Draft> {
-    let mut it = Fields::of(value);
-    let id = it.required("id", text);
-    fields(it, Some(id), &STORED)
+pub(crate) fn stored_app(value: &OrderedJson) -> ParseResult<AppDraft> {
+    let mut fields = ObjectParser::new(value);
+    let id = fields.required("id", string);
+    parse_app_fields(fields, Some(id), &STORED_LIMITS)
 }
 
 /// Reads what is said of an app that may be known.
 ///
 /// # Errors
 /// Every field that cannot be read.
-pub(crate) fn part(value: &Json) -> Read<Draft> {
-    let mut it = Fields::of(value);
-    let id = it.optional("id", path);
-    fields(it, id, &ASKED)
+pub(crate) fn partial_app(value: &OrderedJson) -> ParseResult<AppDraft> {
+    let mut fields = ObjectParser::new(value);
+    let id = fields.optional("id", parse_path);
+    parse_app_fields(fields, id, &REQUEST_LIMITS)
 }
 
 /// How much there may be in an app.
-struct Bounds {
+struct ParseLimits {
     /// Each is looked for on each offer.
-    ports: usize,
-    largest_port: i64,
-    constraints: usize,
+    max_ports: usize,
+    max_port_number: i64,
+    max_constraints: usize,
     /// For each one a place is looked for on each offer.
-    volumes: usize,
+    max_volumes: usize,
     /// What is known of each is in the row of each instance, and tasks have 64 probes at most, those for readiness among them.
-    health_checks: usize,
+    max_health_checks: usize,
     /// Files and networks may be called anything: old fields had no form for that.
-    any_name: bool,
+    allow_any_name: bool,
 }
 
 /// Of what clients send.
-const ASKED: Bounds = Bounds {
-    ports: 1_000,
-    largest_port: u16::MAX as i64,
-    constraints: 100,
-    volumes: 100,
-    health_checks: 50,
-    any_name: false,
+const REQUEST_LIMITS: ParseLimits = ParseLimits {
+    max_ports: 1_000,
+    max_port_number: u16::MAX as i64,
+    max_constraints: 100,
+    max_volumes: 100,
+    max_health_checks: 50,
+    allow_any_name: false,
 };
 
 /// Of what was taken before. Ports may be larger than there are any: Marathon takes such numbers in the old field `ports`.
-const STORED: Bounds = Bounds {
-    ports: usize::MAX,
-    largest_port: i32::MAX as i64,
-    constraints: usize::MAX,
-    volumes: usize::MAX,
-    health_checks: usize::MAX,
-    any_name: true,
+const STORED_LIMITS: ParseLimits = ParseLimits {
+    max_ports: usize::MAX,
+    max_port_number: i32::MAX as i64,
+    max_constraints: usize::MAX,
+    max_volumes: usize::MAX,
+    max_health_checks: usize::MAX,
+    allow_any_name: true,
 };
 
-fn fields(mut it: Fields, id: Option<String>, most: &Bounds) -> Read<Draft> {
-    let draft = Draft {
+fn parse_app_fields(
+    mut fields: ObjectParser,
+    id: Option<String>,
+    limits: &ParseLimits,
+) -> ParseResult<AppDraft> {
+    let draft = AppDraft {
         id,
-        cmd: it.optional("cmd", filled),
-        args: it.optional("args", list(text)),
-        user: it.optional("user", text),
-        env: it.optional("env", table(variable)),
-        instances: it.optional("instances", count),
-        daemon: it.optional("daemon", flag),
-        cpus: it.optional("cpus", number(0.0)),
-        mem: it.optional("mem", number(0.0)),
-        disk: it.optional("disk", number(0.0)),
-        gpus: it.optional("gpus", count),
-        resource_limits: it.optional("resourceLimits", limits),
-        executor: it.optional(
+        cmd: fields.optional("cmd", non_empty_string),
+        args: fields.optional("args", list(string)),
+        user: fields.optional("user", string),
+        env: fields.optional("env", map_of(parse_env_value)),
+        instances: fields.optional("instances", non_negative_int),
+        daemon: fields.optional("daemon", boolean),
+        cpus: fields.optional("cpus", number(0.0)),
+        mem: fields.optional("mem", number(0.0)),
+        disk: fields.optional("disk", number(0.0)),
+        gpus: fields.optional("gpus", non_negative_int),
+        resource_limits: fields.optional("resourceLimits", parse_resource_limits),
+        executor: fields.optional(
             "executor",
-            text_that(is_executor, "empty, //cmd, or a path"),
+            string_matching(is_valid_executor, "empty, //cmd, or a path"),
         ),
-        executor_resources: it.optional("executorResources", executor_resources),
-        constraints: it.optional("constraints", short_list(most.constraints, list(text))),
-        accepted_resource_roles: it.optional("acceptedResourceRoles", list(text)),
-        role: it.optional("role", filled),
-        fetch: it.optional("fetch", list(artifact(most.any_name))),
-        uris: it.optional("uris", list(text)),
-        networks: it.optional("networks", list(network(most.any_name))),
-        ip_address: it.optional("ipAddress", ip_address),
-        ports: it.optional(
+        executor_resources: fields.optional("executorResources", parse_executor_resources),
+        constraints: fields.optional(
+            "constraints",
+            bounded_list(limits.max_constraints, list(string)),
+        ),
+        accepted_resource_roles: fields.optional("acceptedResourceRoles", list(string)),
+        role: fields.optional("role", non_empty_string),
+        fetch: fields.optional("fetch", list(fetch_parser(limits.allow_any_name))),
+        uris: fields.optional("uris", list(string)),
+        networks: fields.optional("networks", list(network_parser(limits.allow_any_name))),
+        ip_address: fields.optional("ipAddress", parse_ip_address),
+        ports: fields.optional(
             "ports",
-            short_list(most.ports, whole(i32::MIN.into(), i32::MAX.into())),
+            bounded_list(limits.max_ports, integer(i32::MIN.into(), i32::MAX.into())),
         ),
-        port_definitions: it.optional(
+        port_definitions: fields.optional(
             "portDefinitions",
-            short_list(most.ports, port_definition(most.largest_port)),
+            bounded_list(
+                limits.max_ports,
+                port_definition_parser(limits.max_port_number),
+            ),
         ),
-        require_ports: it.optional("requirePorts", flag),
-        container: it.optional("container", container::container(most)),
-        backoff_seconds: it.optional("backoffSeconds", count),
-        backoff_factor: it.optional("backoffFactor", number(1.0)),
-        max_launch_delay_seconds: it.optional("maxLaunchDelaySeconds", count),
-        health_checks: it.optional(
+        require_ports: fields.optional("requirePorts", boolean),
+        container: fields.optional("container", container::container_parser(limits)),
+        backoff_seconds: fields.optional("backoffSeconds", non_negative_int),
+        backoff_factor: fields.optional("backoffFactor", number(1.0)),
+        max_launch_delay_seconds: fields.optional("maxLaunchDelaySeconds", non_negative_int),
+        health_checks: fields.optional(
             "healthChecks",
-            short_list(most.health_checks, checks::health),
+            bounded_list(limits.max_health_checks, checks::parse_health_check),
         ),
-        readiness_checks: it.optional("readinessChecks", list(checks::readiness)),
-        check: it.optional("check", checks::check),
-        kill_grace_seconds: it.optional("taskKillGracePeriodSeconds", count),
-        dependencies: it.optional("dependencies", list(text)),
-        upgrade: it.optional("upgradeStrategy", upgrade),
-        unreachable: it.optional("unreachableStrategy", unreachable),
-        unhealthy: it.optional("unhealthyStrategy", choice(UNHEALTHY)),
-        kill_selection: it.optional("killSelection", choice(KILL_SELECTIONS)),
-        labels: it.optional("labels", table(text)),
-        secrets: it.optional("secrets", table(secret)),
-        residency: it.optional("residency", residency),
-        tty: it.optional("tty", flag),
-        version: it.optional("version", version),
-        version_info: it.optional("versionInfo", version_info),
+        readiness_checks: fields.optional("readinessChecks", list(checks::parse_readiness_check)),
+        check: fields.optional("check", checks::parse_check),
+        kill_grace_seconds: fields.optional("taskKillGracePeriodSeconds", non_negative_int),
+        dependencies: fields.optional("dependencies", list(string)),
+        upgrade: fields.optional("upgradeStrategy", parse_upgrade_strategy),
+        unreachable: fields.optional("unreachableStrategy", parse_unreachable_strategy),
+        unhealthy: fields.optional("unhealthyStrategy", one_of(UNHEALTHY_STRATEGIES)),
+        kill_selection: fields.optional("killSelection", one_of(KILL_SELECTIONS)),
+        labels: fields.optional("labels", map_of(string)),
+        secrets: fields.optional("secrets", map_of(parse_secret)),
+        residency: fields.optional("residency", parse_residency),
+        tty: fields.optional("tty", boolean),
+        version: fields.optional("version", parse_version),
+        version_info: fields.optional("versionInfo", parse_version_info),
     };
-    it.end(draft)
+    fields.finish(draft)
 }
 
 /// A path of an app or a group, as it may be written: relative, with `..` and superfluous slashes.
-pub(crate) fn path(value: &Json) -> Read<String> {
-    if let Json::String(text) = value
-        && text.len() > path::LONGEST
+pub(crate) fn parse_path(value: &OrderedJson) -> ParseResult<String> {
+    if let OrderedJson::String(text) = value
+        && text.len() > path::MAX_PATH_BYTES
     {
-        let (length, most) = (text.len(), path::LONGEST);
-        return wrong(format!("has {length} bytes: expected at most {most}"));
+        let (length, max) = (text.len(), path::MAX_PATH_BYTES);
+        return parse_error(format!("has {length} bytes: expected at most {max}"));
     }
-    let should = "segments of lower case letters, digits, dots and dashes, joined by slashes";
-    text_that(path::is_path, should)(value)
+    let expected = "segments of lower case letters, digits, dots and dashes, joined by slashes";
+    string_matching(path::is_valid_path, expected)(value)
 }
 
-pub(crate) const UNHEALTHY: &[(&str, Unhealthy)] = &[
-    ("KILL_FIRST", Unhealthy::Kill),
-    ("REPLACE_FIRST", Unhealthy::Replace),
+pub(crate) const UNHEALTHY_STRATEGIES: &[(&str, UnhealthyStrategy)] = &[
+    ("KILL_FIRST", UnhealthyStrategy::KillFirst),
+    ("REPLACE_FIRST", UnhealthyStrategy::ReplaceFirst),
 ];
 
 pub(crate) const KILL_SELECTIONS: &[(&str, KillSelection)] = &[
-    ("YOUNGEST_FIRST", KillSelection::Youngest),
-    ("OLDEST_FIRST", KillSelection::Oldest),
+    ("YOUNGEST_FIRST", KillSelection::YoungestFirst),
+    ("OLDEST_FIRST", KillSelection::OldestFirst),
 ];
 
-pub(crate) const MODES: &[(&str, NetworkMode)] = &[
+pub(crate) const NETWORK_MODES: &[(&str, NetworkMode)] = &[
     ("container", NetworkMode::Container),
     ("container/bridge", NetworkMode::Bridge),
     ("host", NetworkMode::Host),
 ];
 
 /// `//cmd`, or a path without empty segments.
-fn is_executor(text: &str) -> bool {
-    let path = text.strip_prefix('/').unwrap_or(text);
-    text.is_empty() || text == "//cmd" || path.split('/').all(|it| !it.is_empty())
+fn is_valid_executor(executor: &str) -> bool {
+    let path = executor.strip_prefix('/').unwrap_or(executor);
+    executor.is_empty() || executor == "//cmd" || path.split('/').all(|it| !it.is_empty())
 }
 
 /// A label of a port or a network: lower case letters, digits and dashes inside.
-pub(super) fn is_name(text: &str) -> bool {
-    let plain = |it: u8| it.is_ascii_lowercase() || it.is_ascii_digit();
-    let bytes = text.as_bytes();
+pub(super) fn is_dns_label(name: &str) -> bool {
+    let is_alphanumeric = |it: u8| it.is_ascii_lowercase() || it.is_ascii_digit();
+    let bytes = name.as_bytes();
     let ends = bytes.first().zip(bytes.last());
-    ends.is_some_and(|(first, last)| plain(*first) && plain(*last))
-        && bytes.iter().all(|it| plain(*it) || *it == b'-')
+    ends.is_some_and(|(first, last)| is_alphanumeric(*first) && is_alphanumeric(*last))
+        && bytes.iter().all(|it| is_alphanumeric(*it) || *it == b'-')
 }
 
 /// A name as ports have it.
-pub(super) fn port_name(value: &Json) -> Read<String> {
-    text_that(is_name, "lower case letters, digits, and dashes inside")(value)
+pub(super) fn parse_port_name(value: &OrderedJson) -> ParseResult<String> {
+    string_matching(
+        is_dns_label,
+        "lower case letters, digits, and dashes inside",
+    )(value)
 }
 
 /// A name as networks have it: underscores may be inside, too.
-fn network_name(value: &Json) -> Read<String> {
-    let fits = |it: &str| it.len() <= 63 && is_name(&it.replace('_', "-"));
-    let should = "up to 63 lower case letters, digits, and dashes or underscores inside";
-    text_that(fits, should)(value)
+fn parse_network_name(value: &OrderedJson) -> ParseResult<String> {
+    let is_valid = |it: &str| it.len() <= 63 && is_dns_label(&it.replace('_', "-"));
+    let expected = "up to 63 lower case letters, digits, and dashes or underscores inside";
+    string_matching(is_valid, expected)(value)
 }
 
-pub(super) fn port(value: &Json) -> Read<u16> {
-    whole(0, u16::MAX.into())(value)
+pub(super) fn parse_port(value: &OrderedJson) -> ParseResult<u16> {
+    integer(0, u16::MAX.into())(value)
 }
 
-fn variable(value: &Json) -> Read<EnvValue> {
-    if let Json::String(text) = value {
-        return Ok(EnvValue::Text(text.clone()));
+fn parse_env_value(value: &OrderedJson) -> ParseResult<EnvValue> {
+    if let OrderedJson::String(text) = value {
+        return Ok(EnvValue::Literal(text.clone()));
     }
-    let mut it = match object(value) {
+    let mut reference = match object(value) {
         Ok(fields) => fields,
-        Err(_) => return wrong("expected a text, or {\"secret\": NAME}"),
+        Err(_) => return parse_error("expected a text, or {\"secret\": NAME}"),
     };
-    let name = it.required("secret", text);
-    it.end(EnvValue::Secret(name))
+    let name = reference.required("secret", string);
+    reference.finish(EnvValue::Secret(name))
 }
 
-fn secret(value: &Json) -> Read<String> {
-    let mut it = Fields::of(value);
-    let source = it.required("source", filled);
-    it.end(source)
+fn parse_secret(value: &OrderedJson) -> ParseResult<String> {
+    let mut fields = ObjectParser::new(value);
+    let source = fields.required("source", non_empty_string);
+    fields.finish(source)
 }
 
-fn limits(value: &Json) -> Read<LimitsDraft> {
-    let mut it = object(value)?;
+fn parse_resource_limits(value: &OrderedJson) -> ParseResult<LimitsDraft> {
+    let mut fields = object(value)?;
     let limits = LimitsDraft {
-        cpus: it.optional("cpus", limit),
-        mem: it.optional("mem", limit),
+        cpus: fields.optional("cpus", parse_limit),
+        mem: fields.optional("mem", parse_limit),
     };
-    it.end(limits)
+    fields.finish(limits)
 }
 
-fn limit(value: &Json) -> Read<Result<Limit, String>> {
+fn parse_limit(value: &OrderedJson) -> ParseResult<Result<ResourceLimit, String>> {
     match value {
-        Json::String(text) if text == "unlimited" => Ok(Ok(Limit::Unlimited)),
-        Json::String(text) => Ok(Err(text.clone())),
-        Json::Number(_) => number(0.0)(value).map(|it| Ok(Limit::Amount(it))),
-        _ => wrong("expected a number or \"unlimited\""),
+        OrderedJson::String(text) if text == "unlimited" => Ok(Ok(ResourceLimit::Unlimited)),
+        OrderedJson::String(text) => Ok(Err(text.clone())),
+        OrderedJson::Number(_) => number(0.0)(value).map(|it| Ok(ResourceLimit::Amount(it))),
+        _ => parse_error("expected a number or \"unlimited\""),
     }
 }
 
-fn executor_resources(value: &Json) -> Read<ExecutorResources> {
-    let mut it = Fields::of(value);
+fn parse_executor_resources(value: &OrderedJson) -> ParseResult<ExecutorResources> {
+    let mut fields = ObjectParser::new(value);
     let resources = ExecutorResources {
-        cpus: it.or("cpus", 0.1, number(0.0)),
-        mem: it.or("mem", 32.0, number(32.0)),
-        disk: it.or("disk", 10.0, number(10.0)),
+        cpus: fields.with_default("cpus", 0.1, number(0.0)),
+        mem: fields.with_default("mem", 32.0, number(32.0)),
+        disk: fields.with_default("disk", 10.0, number(10.0)),
     };
-    it.end(resources)
+    fields.finish(resources)
 }
 
-fn artifact(any_name: bool) -> impl Fn(&Json) -> Read<Fetch> {
-    let short = move |text: &str| any_name || (1..=1024).contains(&text.len());
+fn fetch_parser(allow_any_name: bool) -> impl Fn(&OrderedJson) -> ParseResult<FetchUri> {
+    let has_valid_length = move |text: &str| allow_any_name || (1..=1024).contains(&text.len());
     move |value| {
-        let mut it = Fields::of(value);
-        let fetch = Fetch {
-            uri: it.required("uri", text_that(short, "1 to 1024 characters long")),
-            extract: it.or("extract", true, flag),
-            executable: it.or("executable", false, flag),
-            cache: it.or("cache", false, flag),
-            dest_path: it.optional("destPath", text_that(short, "1 to 1024 characters long")),
+        let mut fields = ObjectParser::new(value);
+        let fetch = FetchUri {
+            uri: fields.required(
+                "uri",
+                string_matching(has_valid_length, "1 to 1024 characters long"),
+            ),
+            extract: fields.with_default("extract", true, boolean),
+            executable: fields.with_default("executable", false, boolean),
+            cache: fields.with_default("cache", false, boolean),
+            dest_path: fields.optional(
+                "destPath",
+                string_matching(has_valid_length, "1 to 1024 characters long"),
+            ),
         };
-        it.end(fetch)
+        fields.finish(fetch)
     }
 }
 
-fn network(any_name: bool) -> impl Fn(&Json) -> Read<Network> {
+fn network_parser(allow_any_name: bool) -> impl Fn(&OrderedJson) -> ParseResult<Network> {
     move |value| {
-        let mut it = Fields::of(value);
+        let mut fields = ObjectParser::new(value);
         let network = Network {
-            mode: it.or("mode", NetworkMode::Container, choice(MODES)),
-            name: match any_name {
-                true => it.optional("name", text),
-                false => it.optional("name", network_name),
+            mode: fields.with_default("mode", NetworkMode::Container, one_of(NETWORK_MODES)),
+            name: match allow_any_name {
+                true => fields.optional("name", string),
+                false => fields.optional("name", parse_network_name),
             },
-            labels: it.or("labels", Default::default(), table(text)),
+            labels: fields.with_default("labels", Default::default(), map_of(string)),
         };
-        it.end(network)
+        fields.finish(network)
     }
 }
 
-fn port_definition(largest: i64) -> impl Fn(&Json) -> Read<PortDefinition> {
+fn port_definition_parser(max_port: i64) -> impl Fn(&OrderedJson) -> ParseResult<PortDefinition> {
     move |value| {
-        let mut it = Fields::of(value);
+        let mut fields = ObjectParser::new(value);
         let definition = PortDefinition {
-            port: it.or("port", 0, whole(0, largest)),
-            name: it.optional("name", port_name),
-            protocol: it.or("protocol", Protocol::Tcp, choice(PROTOCOLS)),
-            labels: it.or("labels", Default::default(), table(text)),
+            port: fields.with_default("port", 0, integer(0, max_port)),
+            name: fields.optional("name", parse_port_name),
+            protocol: fields.with_default("protocol", Protocol::Tcp, one_of(PROTOCOLS)),
+            labels: fields.with_default("labels", Default::default(), map_of(string)),
         };
-        it.end(definition)
+        fields.finish(definition)
     }
 }
 
-fn ip_address(value: &Json) -> Read<IpAddress> {
-    let mut it = Fields::of(value);
-    let _ = it.optional("groups", list(text));
-    let address = IpAddress {
-        network: it.optional("networkName", filled),
-        labels: it.or("labels", Default::default(), table(text)),
-        discovery: it.optional("discovery", |value| {
-            let mut it = Fields::of(value);
-            let ports = it.or("ports", Vec::new(), list(discovery_port));
-            it.end(ports)
+fn parse_ip_address(value: &OrderedJson) -> ParseResult<LegacyIpAddress> {
+    let mut fields = ObjectParser::new(value);
+    let _ = fields.optional("groups", list(string));
+    let address = LegacyIpAddress {
+        network: fields.optional("networkName", non_empty_string),
+        labels: fields.with_default("labels", Default::default(), map_of(string)),
+        discovery: fields.optional("discovery", |value| {
+            let mut fields = ObjectParser::new(value);
+            let ports = fields.with_default("ports", Vec::new(), list(parse_discovery_port));
+            fields.finish(ports)
         }),
     };
-    it.end(address)
+    fields.finish(address)
 }
 
-fn discovery_port(value: &Json) -> Read<PortMapping> {
-    let mut it = Fields::of(value);
+fn parse_discovery_port(value: &OrderedJson) -> ParseResult<PortMapping> {
+    let mut fields = ObjectParser::new(value);
     // Marathon reads them, and forgets them on the way to a mapping.
-    let _ = it.optional("labels", table(text));
+    let _ = fields.optional("labels", map_of(string));
     let mapping = PortMapping {
-        container_port: it.or("number", 0, port),
-        name: Some(it.required("name", port_name)),
-        protocol: it.or("protocol", Protocol::Tcp, choice(PROTOCOLS)),
+        container_port: fields.with_default("number", 0, parse_port),
+        name: Some(fields.required("name", parse_port_name)),
+        protocol: fields.with_default("protocol", Protocol::Tcp, one_of(PROTOCOLS)),
         ..PortMapping::default()
     };
-    it.end(mapping)
+    fields.finish(mapping)
 }
 
-fn upgrade(value: &Json) -> Read<Upgrade> {
-    let share = |value: &Json| match number(0.0)(value)? {
-        share if share <= 1.0 => Ok(share),
-        share => wrong(format!("{share} is more than 1")),
+fn parse_upgrade_strategy(value: &OrderedJson) -> ParseResult<UpgradeStrategy> {
+    let fraction = |value: &OrderedJson| match number(0.0)(value)? {
+        fraction if fraction <= 1.0 => Ok(fraction),
+        fraction => parse_error(format!("{fraction} is more than 1")),
     };
-    let mut it = Fields::of(value);
-    let upgrade = Upgrade {
-        maximum_over: it.required("maximumOverCapacity", share),
-        minimum_health: it.required("minimumHealthCapacity", share),
-        in_place: it.or("inPlace", false, flag),
-        deadline_seconds: it.optional("deadlineSeconds", whole(1, i32::MAX.into())),
-        max_failures: it.optional("maxFailures", count),
+    let mut fields = ObjectParser::new(value);
+    let upgrade = UpgradeStrategy {
+        maximum_over_capacity: fields.required("maximumOverCapacity", fraction),
+        minimum_health_capacity: fields.required("minimumHealthCapacity", fraction),
+        in_place: fields.with_default("inPlace", false, boolean),
+        deadline_seconds: fields.optional("deadlineSeconds", integer(1, i32::MAX.into())),
+        max_failures: fields.optional("maxFailures", non_negative_int),
     };
-    it.end(upgrade)
+    fields.finish(upgrade)
 }
 
-fn unreachable(value: &Json) -> Read<Unreachable> {
+fn parse_unreachable_strategy(value: &OrderedJson) -> ParseResult<UnreachableStrategy> {
     // Marathon takes any text for `disabled`.
     if value.as_str().is_some() {
-        return Ok(Unreachable::Disabled);
+        return Ok(UnreachableStrategy::Disabled);
     }
-    let seconds = |value: &Json| whole(0, i64::MAX)(value).map(Duration::from_secs);
-    let mut it = Fields::of(value);
-    let unreachable = Unreachable::Replace {
-        inactive_after: it.or("inactiveAfterSeconds", Duration::ZERO, seconds),
-        expunge_after: it.or("expungeAfterSeconds", Duration::ZERO, seconds),
+    let seconds = |value: &OrderedJson| integer(0, i64::MAX)(value).map(Duration::from_secs);
+    let mut fields = ObjectParser::new(value);
+    let unreachable = UnreachableStrategy::Replace {
+        inactive_after: fields.with_default("inactiveAfterSeconds", Duration::ZERO, seconds),
+        expunge_after: fields.with_default("expungeAfterSeconds", Duration::ZERO, seconds),
     };
-    it.end(unreachable)
+    fields.finish(unreachable)
 }
 
-fn residency(value: &Json) -> Read<()> {
-    let words = &[("WAIT_FOREVER", ()), ("RELAUNCH_AFTER_TIMEOUT", ())];
-    let mut it = Fields::of(value);
-    let _: Option<i64> = it.optional("relaunchEscalationTimeoutSeconds", whole(0, i64::MAX));
-    let _ = it.optional("taskLostBehavior", choice(words));
-    it.end(())
+fn parse_residency(value: &OrderedJson) -> ParseResult<()> {
+    let behaviors = &[("WAIT_FOREVER", ()), ("RELAUNCH_AFTER_TIMEOUT", ())];
+    let mut fields = ObjectParser::new(value);
+    let _: Option<i64> = fields.optional("relaunchEscalationTimeoutSeconds", integer(0, i64::MAX));
+    let _ = fields.optional("taskLostBehavior", one_of(behaviors));
+    fields.finish(())
 }
 
-pub(crate) fn version(value: &Json) -> Read<Version> {
-    let text = text(value)?;
+pub(crate) fn parse_version(value: &OrderedJson) -> ParseResult<Version> {
+    let text = string(value)?;
     text.parse()
-        .or_else(|it: InvalidTimestamp| wrong(it.to_string()))
+        .or_else(|it: InvalidTimestamp| parse_error(it.to_string()))
 }
 
-fn version_info(value: &Json) -> Read<VersionInfo> {
-    let mut it = object(value)?;
+fn parse_version_info(value: &OrderedJson) -> ParseResult<VersionInfo> {
+    let mut fields = object(value)?;
     let info = VersionInfo {
-        scaled_at: it.required("lastScalingAt", version),
-        configured_at: it.required("lastConfigChangeAt", version),
+        scaled_at: fields.required("lastScalingAt", parse_version),
+        configured_at: fields.required("lastConfigChangeAt", parse_version),
         ..VersionInfo::default()
     };
-    it.end(info)
+    fields.finish(info)
 }

@@ -1,15 +1,15 @@
 //! Checks, as clients read them.
 
-use super::{some, word};
+use super::{enum_name, serialize_if_some};
 use crate::definition::{
-    Check, CheckKind, Command, HealthCheck, HealthProtocol, PortRef, ReadinessCheck, Scheme,
-    parse::SCHEMES,
+    Check, CheckCommand, CheckKind, HealthCheck, HealthProtocol, HttpScheme, PortRef,
+    ReadinessCheck, parse::SCHEMES,
 };
 use serde::{Serialize, Serializer, ser::SerializeMap};
 
 impl Serialize for HealthCheck {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        let mut map = to.serialize_map(None)?;
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut map = serializer.serialize_map(None)?;
         let (protocol, ipv6, port) = match &self.protocol {
             HealthProtocol::Http {
                 mesos,
@@ -18,14 +18,14 @@ impl Serialize for HealthCheck {
                 port,
                 ipv6,
             } => {
-                some(&mut map, "path", path)?;
+                serialize_if_some(&mut map, "path", path)?;
                 // Whatever was said: Marathon does not keep it, and clients skip such answers anyway.
-                some(&mut map, "ignoreHttp1xx", &(!mesos).then_some(false))?;
+                serialize_if_some(&mut map, "ignoreHttp1xx", &(!mesos).then_some(false))?;
                 let protocol = match (mesos, scheme) {
-                    (true, Scheme::Http) => "MESOS_HTTP",
-                    (true, Scheme::Https) => "MESOS_HTTPS",
-                    (false, Scheme::Http) => "HTTP",
-                    (false, Scheme::Https) => "HTTPS",
+                    (true, HttpScheme::Http) => "MESOS_HTTP",
+                    (true, HttpScheme::Https) => "MESOS_HTTPS",
+                    (false, HttpScheme::Http) => "HTTP",
+                    (false, HttpScheme::Https) => "HTTPS",
                 };
                 (protocol, *ipv6, *port)
             }
@@ -34,11 +34,11 @@ impl Serialize for HealthCheck {
                 (protocol, *ipv6, *port)
             }
             HealthProtocol::Command(line) => {
-                map.serialize_entry("command", &Line { value: line })?;
+                map.serialize_entry("command", &HealthCommandJson { value: line })?;
                 ("COMMAND", false, PortRef::default())
             }
         };
-        port.write(&mut map)?;
+        port.serialize_fields(&mut map)?;
         map.serialize_entry("protocol", protocol)?;
         map.serialize_entry("ipProtocol", if ipv6 { "IPv6" } else { "IPv4" })?;
         map.serialize_entry("gracePeriodSeconds", &self.grace_seconds)?;
@@ -51,45 +51,47 @@ impl Serialize for HealthCheck {
 }
 
 #[derive(Serialize)]
-struct Line<'a> {
+struct HealthCommandJson<'a> {
     value: &'a str,
 }
 
 impl PortRef {
-    fn write<M: SerializeMap>(self, to: &mut M) -> Result<(), M::Error> {
-        some(to, "port", &self.number)?;
-        some(to, "portIndex", &self.index)
+    fn serialize_fields<M: SerializeMap>(self, map: &mut M) -> Result<(), M::Error> {
+        serialize_if_some(map, "port", &self.number)?;
+        serialize_if_some(map, "portIndex", &self.index)
     }
 }
 
 impl Serialize for ReadinessCheck {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        let mut map = to.serialize_map(Some(8))?;
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut map = serializer.serialize_map(Some(8))?;
         map.serialize_entry("name", &self.name)?;
-        map.serialize_entry("protocol", word(SCHEMES, self.scheme))?;
+        map.serialize_entry("protocol", enum_name(SCHEMES, self.scheme))?;
         map.serialize_entry("path", &self.path)?;
         map.serialize_entry("portName", &self.port_name)?;
         map.serialize_entry("intervalSeconds", &self.interval_seconds)?;
         map.serialize_entry("timeoutSeconds", &self.timeout_seconds)?;
         map.serialize_entry("httpStatusCodesForReady", &self.ready_statuses)?;
-        map.serialize_entry("preserveLastResponse", &self.keeps_response)?;
+        map.serialize_entry("preserveLastResponse", &self.preserve_last_response)?;
         map.end()
     }
 }
 
 impl Serialize for Check {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        let mut map = to.serialize_map(None)?;
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut map = serializer.serialize_map(None)?;
         match &self.kind {
             CheckKind::Http { port, path } => {
-                let (port, path, scheme) = (*port, path.as_deref(), Some(Scheme::Http));
-                map.serialize_entry("http", &Asked { port, path, scheme })?;
+                let (port, path, scheme) = (*port, path.as_deref(), Some(HttpScheme::Http));
+                map.serialize_entry("http", &PortCheckJson { port, path, scheme })?;
             }
             CheckKind::Tcp { port } => {
                 let (port, path, scheme) = (*port, None, None);
-                map.serialize_entry("tcp", &Asked { port, path, scheme })?;
+                map.serialize_entry("tcp", &PortCheckJson { port, path, scheme })?;
             }
-            CheckKind::Command(command) => map.serialize_entry("exec", &Run { command })?,
+            CheckKind::Command(command) => {
+                map.serialize_entry("exec", &ExecCheckJson { command })?
+            }
         }
         map.serialize_entry("intervalSeconds", &self.interval_seconds)?;
         map.serialize_entry("timeoutSeconds", &self.timeout_seconds)?;
@@ -99,33 +101,37 @@ impl Serialize for Check {
 }
 
 /// What is asked of a port.
-struct Asked<'a> {
+struct PortCheckJson<'a> {
     port: PortRef,
     path: Option<&'a str>,
-    scheme: Option<Scheme>,
+    scheme: Option<HttpScheme>,
 }
 
-impl Serialize for Asked<'_> {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        let mut map = to.serialize_map(None)?;
-        self.port.write(&mut map)?;
-        some(&mut map, "path", &self.path)?;
-        some(&mut map, "scheme", &self.scheme.map(|it| word(SCHEMES, it)))?;
+impl Serialize for PortCheckJson<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut map = serializer.serialize_map(None)?;
+        self.port.serialize_fields(&mut map)?;
+        serialize_if_some(&mut map, "path", &self.path)?;
+        serialize_if_some(
+            &mut map,
+            "scheme",
+            &self.scheme.map(|it| enum_name(SCHEMES, it)),
+        )?;
         map.end()
     }
 }
 
 #[derive(Serialize)]
-struct Run<'a> {
-    command: &'a Command,
+struct ExecCheckJson<'a> {
+    command: &'a CheckCommand,
 }
 
-impl Serialize for Command {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        let mut map = to.serialize_map(Some(1))?;
+impl Serialize for CheckCommand {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut map = serializer.serialize_map(Some(1))?;
         match self {
-            Command::Shell(line) => map.serialize_entry("shell", line)?,
-            Command::Argv(argv) => map.serialize_entry("argv", argv)?,
+            CheckCommand::Shell(line) => map.serialize_entry("shell", line)?,
+            CheckCommand::Argv(argv) => map.serialize_entry("argv", argv)?,
         }
         map.end()
     }

@@ -1,112 +1,118 @@
 //! Containers, as clients read them.
 
-use super::{sequence, some, table, word};
+use super::{enum_name, serialize_if_some, serialize_iter, serialize_map_if_non_empty};
 use crate::definition::{
-    Container, Csi, Docker, External, LinuxInfo, Persistent, PortMapping, Volume, VolumeKind,
-    parse::{DISKS, ENGINES, IPC_MODES, PROTOCOLS, READ_MODES},
+    Container, CsiVolumeSpec, DockerSpec, ExternalVolume, LinuxInfo, PersistentVolume, PortMapping,
+    Volume, VolumeKind,
+    parse::{DISK_TYPES, ENGINES, IPC_MODES, PROTOCOLS, VOLUME_MODES},
 };
 use serde::{Serialize, Serializer, ser::SerializeMap};
 use std::collections::BTreeMap;
 
 impl Serialize for Container {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        let mut map = to.serialize_map(None)?;
-        map.serialize_entry("type", word(ENGINES, self.engine))?;
-        some(&mut map, "docker", &self.docker)?;
-        some(&mut map, "linuxInfo", &self.linux_info)?;
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut map = serializer.serialize_map(None)?;
+        map.serialize_entry("type", enum_name(ENGINES, self.engine))?;
+        serialize_if_some(&mut map, "docker", &self.docker)?;
+        serialize_if_some(&mut map, "linuxInfo", &self.linux_info)?;
         map.serialize_entry("volumes", &self.volumes)?;
-        some(&mut map, "portMappings", &self.port_mappings)?;
+        serialize_if_some(&mut map, "portMappings", &self.port_mappings)?;
         map.end()
     }
 }
 
-impl Serialize for Docker {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        let mut map = to.serialize_map(None)?;
+impl Serialize for DockerSpec {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut map = serializer.serialize_map(None)?;
         let secret = self.pull_secret.as_deref();
-        some(
+        serialize_if_some(
             &mut map,
             "pullConfig",
-            &secret.map(|secret| Pull { secret }),
+            &secret.map(|secret| PullConfigJson { secret }),
         )?;
         map.serialize_entry("forcePullImage", &self.force_pull)?;
         map.serialize_entry("image", &self.image)?;
-        map.serialize_entry("parameters", &Parameters(&self.parameters))?;
+        map.serialize_entry("parameters", &DockerParametersJson(&self.parameters))?;
         map.serialize_entry("privileged", &self.privileged)?;
         map.end()
     }
 }
 
 #[derive(Serialize)]
-struct Pull<'a> {
+struct PullConfigJson<'a> {
     secret: &'a str,
 }
 
-struct Parameters<'a>(&'a [(String, String)]);
+struct DockerParametersJson<'a>(&'a [(String, String)]);
 
 #[derive(Serialize)]
-struct Parameter<'a> {
+struct DockerParameterJson<'a> {
     key: &'a str,
     value: &'a str,
 }
 
-impl Serialize for Parameters<'_> {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        sequence(
-            to,
-            self.0.iter().map(|(key, value)| Parameter { key, value }),
+impl Serialize for DockerParametersJson<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serialize_iter(
+            serializer,
+            self.0
+                .iter()
+                .map(|(key, value)| DockerParameterJson { key, value }),
         )
     }
 }
 
 impl Serialize for PortMapping {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        let mut map = to.serialize_map(None)?;
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut map = serializer.serialize_map(None)?;
         map.serialize_entry("containerPort", &self.container_port)?;
-        some(&mut map, "hostPort", &self.host_port)?;
+        serialize_if_some(&mut map, "hostPort", &self.host_port)?;
         map.serialize_entry("labels", &self.labels)?;
-        some(&mut map, "name", &self.name)?;
-        map.serialize_entry("protocol", word(PROTOCOLS, self.protocol))?;
+        serialize_if_some(&mut map, "name", &self.name)?;
+        map.serialize_entry("protocol", enum_name(PROTOCOLS, self.protocol))?;
         map.serialize_entry("servicePort", &self.service_port)?;
-        super::filled(&mut map, "networkNames", &self.network_names)?;
+        super::serialize_list_if_non_empty(&mut map, "networkNames", &self.network_names)?;
         map.end()
     }
 }
 
 impl Serialize for LinuxInfo {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         #[derive(Serialize)]
         #[serde(rename_all = "camelCase")]
-        struct Seccomp<'a> {
+        struct SeccompJson<'a> {
             #[serde(skip_serializing_if = "Option::is_none")]
             profile_name: Option<&'a str>,
             unconfined: bool,
         }
         #[derive(Serialize)]
         #[serde(rename_all = "camelCase")]
-        struct Ipc {
+        struct IpcInfoJson {
             mode: &'static str,
             #[serde(skip_serializing_if = "Option::is_none")]
             shm_size: Option<u32>,
         }
-        let seccomp = self.seccomp.as_ref().map(|(profile, unconfined)| Seccomp {
-            profile_name: profile.as_deref(),
-            unconfined: *unconfined,
-        });
-        let ipc = self.ipc.map(|(is_private, shm_size)| Ipc {
-            mode: word(IPC_MODES, is_private),
+        let seccomp = self
+            .seccomp
+            .as_ref()
+            .map(|(profile, unconfined)| SeccompJson {
+                profile_name: profile.as_deref(),
+                unconfined: *unconfined,
+            });
+        let ipc = self.ipc.map(|(is_private, shm_size)| IpcInfoJson {
+            mode: enum_name(IPC_MODES, is_private),
             shm_size,
         });
-        let mut map = to.serialize_map(None)?;
-        some(&mut map, "seccomp", &seccomp)?;
-        some(&mut map, "ipcInfo", &ipc)?;
+        let mut map = serializer.serialize_map(None)?;
+        serialize_if_some(&mut map, "seccomp", &seccomp)?;
+        serialize_if_some(&mut map, "ipcInfo", &ipc)?;
         map.end()
     }
 }
 
 impl Serialize for Volume {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        let mut map = to.serialize_map(None)?;
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut map = serializer.serialize_map(None)?;
         map.serialize_entry("containerPath", &self.container_path)?;
         match &self.kind {
             VolumeKind::Host(path) => map.serialize_entry("hostPath", path)?,
@@ -115,45 +121,45 @@ impl Serialize for Volume {
             VolumeKind::Secret(secret) => map.serialize_entry("secret", secret)?,
         }
         if !matches!(self.kind, VolumeKind::Secret(_)) {
-            map.serialize_entry("mode", word(READ_MODES, self.read_only))?;
+            map.serialize_entry("mode", enum_name(VOLUME_MODES, self.read_only))?;
         }
         map.end()
     }
 }
 
-impl Serialize for Persistent {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+impl Serialize for PersistentVolume {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let constraints = self.constraints.iter().map(|it| it.parts().collect());
-        let mut map = to.serialize_map(None)?;
-        map.serialize_entry("type", word(DISKS, self.kind))?;
+        let mut map = serializer.serialize_map(None)?;
+        map.serialize_entry("type", enum_name(DISK_TYPES, self.kind))?;
         map.serialize_entry("size", &self.size)?;
-        some(&mut map, "maxSize", &self.max_size)?;
-        some(&mut map, "profileName", &self.profile)?;
+        serialize_if_some(&mut map, "maxSize", &self.max_size)?;
+        serialize_if_some(&mut map, "profileName", &self.profile)?;
         map.serialize_entry("constraints", &constraints.collect::<Vec<Vec<&str>>>())?;
         map.end()
     }
 }
 
-impl Serialize for External {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        let mut map = to.serialize_map(None)?;
+impl Serialize for ExternalVolume {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut map = serializer.serialize_map(None)?;
         match self {
-            External::Driver {
+            ExternalVolume::Driver {
                 size,
                 name,
                 options,
                 shared,
             } => {
-                some(&mut map, "size", size)?;
+                serialize_if_some(&mut map, "size", size)?;
                 map.serialize_entry("name", name)?;
                 map.serialize_entry("provider", "dvdi")?;
-                table(&mut map, "options", options)?;
+                serialize_map_if_non_empty(&mut map, "options", options)?;
                 map.serialize_entry("shared", shared)?;
             }
-            External::Csi(csi) => {
+            ExternalVolume::Csi(csi) => {
                 map.serialize_entry("name", &csi.name)?;
                 map.serialize_entry("provider", "csi")?;
-                map.serialize_entry("options", &CsiOptions::from(csi))?;
+                map.serialize_entry("options", &CsiOptionsJson::from(csi))?;
             }
         }
         map.end()
@@ -162,9 +168,9 @@ impl Serialize for External {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct CsiOptions<'a> {
+struct CsiOptionsJson<'a> {
     plugin_name: &'a str,
-    capability: Capability<'a>,
+    capability: CsiCapabilityJson<'a>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     node_stage_secret: &'a BTreeMap<String, String>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -175,7 +181,7 @@ struct CsiOptions<'a> {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Capability<'a> {
+struct CsiCapabilityJson<'a> {
     access_mode: &'a str,
     access_type: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -184,11 +190,11 @@ struct Capability<'a> {
     mount_flags: &'a [String],
 }
 
-impl<'a> From<&'a Csi> for CsiOptions<'a> {
-    fn from(csi: &'a Csi) -> Self {
-        CsiOptions {
+impl<'a> From<&'a CsiVolumeSpec> for CsiOptionsJson<'a> {
+    fn from(csi: &'a CsiVolumeSpec) -> Self {
+        CsiOptionsJson {
             plugin_name: &csi.plugin,
-            capability: Capability {
+            capability: CsiCapabilityJson {
                 access_mode: &csi.access_mode,
                 access_type: if csi.block { "block" } else { "mount" },
                 fs_type: csi.fs_type.as_deref(),

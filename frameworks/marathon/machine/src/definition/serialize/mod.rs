@@ -6,12 +6,12 @@ mod checks;
 mod container;
 mod record;
 
-pub use record::{from_row, to_row};
+pub use record::{from_record, to_record};
 
 use super::{
-    App, EnvValue, ExecutorResources, Fetch, Limit, Network, PortDefinition, ResourceLimits,
-    Unhealthy, Unreachable, Upgrade, VersionInfo,
-    parse::{KILL_SELECTIONS, MODES, PROTOCOLS, UNHEALTHY},
+    App, EnvValue, ExecutorResources, FetchUri, Network, PortDefinition, ResourceLimit,
+    ResourceLimits, UnhealthyStrategy, UnreachableStrategy, UpgradeStrategy, VersionInfo,
+    parse::{KILL_SELECTIONS, NETWORK_MODES, PROTOCOLS, UNHEALTHY_STRATEGIES},
 };
 use crate::Version;
 use serde::{
@@ -21,9 +21,9 @@ use serde::{
 use std::collections::BTreeMap;
 
 impl Serialize for App {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        let mut map = to.serialize_map(None)?;
-        self.write(&mut map)?;
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut map = serializer.serialize_map(None)?;
+        self.serialize_fields(&mut map)?;
         map.end()
     }
 }
@@ -33,142 +33,148 @@ impl App {
     ///
     /// # Errors
     /// Those of the writer.
-    pub fn write<M: SerializeMap>(&self, to: &mut M) -> Result<(), M::Error> {
-        to.serialize_entry("id", &self.id)?;
-        some(to, "acceptedResourceRoles", &self.accepted_resource_roles)?;
-        filled(to, "args", &self.args)?;
-        to.serialize_entry("backoffFactor", &self.backoff.factor)?;
-        to.serialize_entry("backoffSeconds", &self.backoff.seconds)?;
-        some(to, "cmd", &self.cmd)?;
+    pub fn serialize_fields<M: SerializeMap>(&self, map: &mut M) -> Result<(), M::Error> {
+        map.serialize_entry("id", &self.id)?;
+        serialize_if_some(map, "acceptedResourceRoles", &self.accepted_resource_roles)?;
+        serialize_list_if_non_empty(map, "args", &self.args)?;
+        map.serialize_entry("backoffFactor", &self.backoff.factor)?;
+        map.serialize_entry("backoffSeconds", &self.backoff.seconds)?;
+        serialize_if_some(map, "cmd", &self.cmd)?;
         if !self.constraints.is_empty() {
             let parts = self.constraints.iter().map(|it| it.parts().collect());
-            to.serialize_entry("constraints", &parts.collect::<Vec<Vec<&str>>>())?;
+            map.serialize_entry("constraints", &parts.collect::<Vec<Vec<&str>>>())?;
         }
-        some(to, "container", &self.container)?;
-        to.serialize_entry("cpus", &self.cpus)?;
-        filled(to, "dependencies", &self.dependencies)?;
-        to.serialize_entry("disk", &self.disk)?;
-        table(to, "env", &self.env)?;
-        to.serialize_entry("executor", &self.executor)?;
-        some(to, "executorResources", &self.executor_resources)?;
-        filled(to, "fetch", &self.fetch)?;
-        filled(to, "healthChecks", &self.health_checks)?;
-        some(to, "check", &self.check)?;
-        to.serialize_entry("instances", &self.instances)?;
-        to.serialize_entry("labels", &self.labels)?;
-        to.serialize_entry("maxLaunchDelaySeconds", &self.backoff.max_seconds)?;
-        to.serialize_entry("mem", &self.mem)?;
-        to.serialize_entry("gpus", &self.gpus)?;
-        to.serialize_entry("networks", &self.networks)?;
-        some(to, "portDefinitions", &self.port_definitions)?;
-        filled(to, "readinessChecks", &self.readiness_checks)?;
-        self.write_strategies(to)
+        serialize_if_some(map, "container", &self.container)?;
+        map.serialize_entry("cpus", &self.cpus)?;
+        serialize_list_if_non_empty(map, "dependencies", &self.dependencies)?;
+        map.serialize_entry("disk", &self.disk)?;
+        serialize_map_if_non_empty(map, "env", &self.env)?;
+        map.serialize_entry("executor", &self.executor)?;
+        serialize_if_some(map, "executorResources", &self.executor_resources)?;
+        serialize_list_if_non_empty(map, "fetch", &self.fetch)?;
+        serialize_list_if_non_empty(map, "healthChecks", &self.health_checks)?;
+        serialize_if_some(map, "check", &self.check)?;
+        map.serialize_entry("instances", &self.instances)?;
+        map.serialize_entry("labels", &self.labels)?;
+        map.serialize_entry("maxLaunchDelaySeconds", &self.backoff.max_seconds)?;
+        map.serialize_entry("mem", &self.mem)?;
+        map.serialize_entry("gpus", &self.gpus)?;
+        map.serialize_entry("networks", &self.networks)?;
+        serialize_if_some(map, "portDefinitions", &self.port_definitions)?;
+        serialize_list_if_non_empty(map, "readinessChecks", &self.readiness_checks)?;
+        self.serialize_remaining_fields(map)
     }
 
-    fn write_strategies<M: SerializeMap>(&self, to: &mut M) -> Result<(), M::Error> {
+    fn serialize_remaining_fields<M: SerializeMap>(&self, map: &mut M) -> Result<(), M::Error> {
         if self.is_resident() {
-            to.serialize_entry("residency", &Residency::ONLY)?;
+            map.serialize_entry("residency", &ResidencyJson::DEFAULT)?;
         }
-        some(to, "resourceLimits", &self.resource_limits)?;
-        to.serialize_entry("requirePorts", &self.require_ports)?;
+        serialize_if_some(map, "resourceLimits", &self.resource_limits)?;
+        map.serialize_entry("requirePorts", &self.require_ports)?;
         if !self.secrets.is_empty() {
             let sources = self
                 .secrets
                 .iter()
-                .map(|(name, source)| (name, Secret { source }));
-            to.serialize_entry("secrets", &sources.collect::<BTreeMap<_, _>>())?;
+                .map(|(name, source)| (name, SecretSourceJson { source }));
+            map.serialize_entry("secrets", &sources.collect::<BTreeMap<_, _>>())?;
         }
-        some(to, "taskKillGracePeriodSeconds", &self.kill_grace_seconds)?;
-        to.serialize_entry("upgradeStrategy", &self.upgrade)?;
-        some(to, "user", &self.user)?;
-        to.serialize_entry("version", &self.version)?;
+        serialize_if_some(map, "taskKillGracePeriodSeconds", &self.kill_grace_seconds)?;
+        map.serialize_entry("upgradeStrategy", &self.upgrade)?;
+        serialize_if_some(map, "user", &self.user)?;
+        map.serialize_entry("version", &self.version)?;
         if self.version_info != VersionInfo::default() {
-            to.serialize_entry("versionInfo", &self.version_info)?;
+            map.serialize_entry("versionInfo", &self.version_info)?;
         }
-        to.serialize_entry("killSelection", word(KILL_SELECTIONS, self.kill_selection))?;
-        to.serialize_entry("unreachableStrategy", &self.unreachable)?;
-        some(to, "tty", &self.tty)?;
-        to.serialize_entry("role", &self.role)?;
-        if self.unhealthy != Unhealthy::default() {
-            to.serialize_entry("unhealthyStrategy", word(UNHEALTHY, self.unhealthy))?;
+        map.serialize_entry(
+            "killSelection",
+            enum_name(KILL_SELECTIONS, self.kill_selection),
+        )?;
+        map.serialize_entry("unreachableStrategy", &self.unreachable)?;
+        serialize_if_some(map, "tty", &self.tty)?;
+        map.serialize_entry("role", &self.role)?;
+        if self.unhealthy != UnhealthyStrategy::default() {
+            map.serialize_entry(
+                "unhealthyStrategy",
+                enum_name(UNHEALTHY_STRATEGIES, self.unhealthy),
+            )?;
         }
         if self.daemon {
-            to.serialize_entry("daemon", &true)?;
+            map.serialize_entry("daemon", &true)?;
         }
         Ok(())
     }
 }
 
 /// A field that is left out when there is nothing in it.
-fn some<M: SerializeMap, T: Serialize>(
-    to: &mut M,
+fn serialize_if_some<M: SerializeMap, T: Serialize>(
+    map: &mut M,
     name: &'static str,
     value: &Option<T>,
 ) -> Result<(), M::Error> {
     match value {
-        Some(value) => to.serialize_entry(name, value),
+        Some(value) => map.serialize_entry(name, value),
         None => Ok(()),
     }
 }
 
 /// A list that is left out when it is empty.
-fn filled<M: SerializeMap, T: Serialize>(
-    to: &mut M,
+fn serialize_list_if_non_empty<M: SerializeMap, T: Serialize>(
+    map: &mut M,
     name: &'static str,
     list: &[T],
 ) -> Result<(), M::Error> {
     match list {
         [] => Ok(()),
-        list => to.serialize_entry(name, list),
+        list => map.serialize_entry(name, list),
     }
 }
 
 /// A table that is left out when it is empty.
-fn table<M: SerializeMap, T: Serialize>(
-    to: &mut M,
+fn serialize_map_if_non_empty<M: SerializeMap, T: Serialize>(
+    map: &mut M,
     name: &'static str,
-    table: &BTreeMap<String, T>,
+    entries: &BTreeMap<String, T>,
 ) -> Result<(), M::Error> {
-    match table.is_empty() {
+    match entries.is_empty() {
         true => Ok(()),
-        false => to.serialize_entry(name, table),
+        false => map.serialize_entry(name, entries),
     }
 }
 
 /// What one of these words is called.
-fn word<T: Copy + PartialEq>(words: &[(&'static str, T)], value: T) -> &'static str {
-    let mut words = words.iter();
-    words
+fn enum_name<T: Copy + PartialEq>(names: &[(&'static str, T)], value: T) -> &'static str {
+    let mut names = names.iter();
+    names
         .find(|(_, it)| *it == value)
-        .map_or("", |(word, _)| word)
+        .map_or("", |(name, _)| name)
 }
 
 /// What Marathon says of every app that stays where its volumes are.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Residency {
+struct ResidencyJson {
     relaunch_escalation_timeout_seconds: u32,
     task_lost_behavior: &'static str,
 }
 
-impl Residency {
-    const ONLY: Residency = Residency {
+impl ResidencyJson {
+    const DEFAULT: ResidencyJson = ResidencyJson {
         relaunch_escalation_timeout_seconds: 3600,
         task_lost_behavior: "WAIT_FOREVER",
     };
 }
 
 #[derive(Serialize)]
-struct Secret<'a> {
+struct SecretSourceJson<'a> {
     source: &'a str,
 }
 
 impl Serialize for EnvValue {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self {
-            EnvValue::Text(text) => to.serialize_str(text),
+            EnvValue::Literal(text) => serializer.serialize_str(text),
             EnvValue::Secret(secret) => {
-                let mut map = to.serialize_map(Some(1))?;
+                let mut map = serializer.serialize_map(Some(1))?;
                 map.serialize_entry("secret", secret)?;
                 map.end()
             }
@@ -177,8 +183,8 @@ impl Serialize for EnvValue {
 }
 
 impl Serialize for VersionInfo {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        let mut map = to.serialize_map(Some(2))?;
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut map = serializer.serialize_map(Some(2))?;
         map.serialize_entry::<_, Version>("lastScalingAt", &self.scaled_at)?;
         map.serialize_entry::<_, Version>("lastConfigChangeAt", &self.configured_at)?;
         map.end()
@@ -186,8 +192,8 @@ impl Serialize for VersionInfo {
 }
 
 impl Serialize for ExecutorResources {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        let mut map = to.serialize_map(Some(3))?;
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut map = serializer.serialize_map(Some(3))?;
         map.serialize_entry("cpus", &self.cpus)?;
         map.serialize_entry("mem", &self.mem)?;
         map.serialize_entry("disk", &self.disk)?;
@@ -196,78 +202,78 @@ impl Serialize for ExecutorResources {
 }
 
 impl Serialize for ResourceLimits {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        let mut map = to.serialize_map(None)?;
-        some(&mut map, "cpus", &self.cpus)?;
-        some(&mut map, "mem", &self.mem)?;
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut map = serializer.serialize_map(None)?;
+        serialize_if_some(&mut map, "cpus", &self.cpus)?;
+        serialize_if_some(&mut map, "mem", &self.mem)?;
         map.end()
     }
 }
 
-impl Serialize for Limit {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+impl Serialize for ResourceLimit {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self {
-            Limit::Amount(amount) => to.serialize_f64(*amount),
-            Limit::Unlimited => to.serialize_str("unlimited"),
+            ResourceLimit::Amount(amount) => serializer.serialize_f64(*amount),
+            ResourceLimit::Unlimited => serializer.serialize_str("unlimited"),
         }
     }
 }
 
-impl Serialize for Fetch {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        let mut map = to.serialize_map(None)?;
+impl Serialize for FetchUri {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut map = serializer.serialize_map(None)?;
         map.serialize_entry("uri", &self.uri)?;
         map.serialize_entry("extract", &self.extract)?;
         map.serialize_entry("executable", &self.executable)?;
         map.serialize_entry("cache", &self.cache)?;
-        some(&mut map, "destPath", &self.dest_path)?;
+        serialize_if_some(&mut map, "destPath", &self.dest_path)?;
         map.end()
     }
 }
 
 impl Serialize for Network {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        let mut map = to.serialize_map(None)?;
-        some(&mut map, "name", &self.name)?;
-        map.serialize_entry("mode", word(MODES, self.mode))?;
-        table(&mut map, "labels", &self.labels)?;
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut map = serializer.serialize_map(None)?;
+        serialize_if_some(&mut map, "name", &self.name)?;
+        map.serialize_entry("mode", enum_name(NETWORK_MODES, self.mode))?;
+        serialize_map_if_non_empty(&mut map, "labels", &self.labels)?;
         map.end()
     }
 }
 
 impl Serialize for PortDefinition {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        let mut map = to.serialize_map(None)?;
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut map = serializer.serialize_map(None)?;
         map.serialize_entry("port", &self.port)?;
-        table(&mut map, "labels", &self.labels)?;
-        some(&mut map, "name", &self.name)?;
-        map.serialize_entry("protocol", word(PROTOCOLS, self.protocol))?;
+        serialize_map_if_non_empty(&mut map, "labels", &self.labels)?;
+        serialize_if_some(&mut map, "name", &self.name)?;
+        map.serialize_entry("protocol", enum_name(PROTOCOLS, self.protocol))?;
         map.end()
     }
 }
 
-impl Serialize for Upgrade {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        let mut map = to.serialize_map(None)?;
-        map.serialize_entry("maximumOverCapacity", &self.maximum_over)?;
-        map.serialize_entry("minimumHealthCapacity", &self.minimum_health)?;
-        some(&mut map, "inPlace", &self.in_place.then_some(true))?;
-        some(&mut map, "deadlineSeconds", &self.deadline_seconds)?;
-        some(&mut map, "maxFailures", &self.max_failures)?;
+impl Serialize for UpgradeStrategy {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut map = serializer.serialize_map(None)?;
+        map.serialize_entry("maximumOverCapacity", &self.maximum_over_capacity)?;
+        map.serialize_entry("minimumHealthCapacity", &self.minimum_health_capacity)?;
+        serialize_if_some(&mut map, "inPlace", &self.in_place.then_some(true))?;
+        serialize_if_some(&mut map, "deadlineSeconds", &self.deadline_seconds)?;
+        serialize_if_some(&mut map, "maxFailures", &self.max_failures)?;
         map.end()
     }
 }
 
-impl Serialize for Unreachable {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        let Unreachable::Replace {
+impl Serialize for UnreachableStrategy {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let UnreachableStrategy::Replace {
             inactive_after,
             expunge_after,
         } = self
         else {
-            return to.serialize_str("disabled");
+            return serializer.serialize_str("disabled");
         };
-        let mut map = to.serialize_map(Some(2))?;
+        let mut map = serializer.serialize_map(Some(2))?;
         map.serialize_entry("inactiveAfterSeconds", &inactive_after.as_secs())?;
         map.serialize_entry("expungeAfterSeconds", &expunge_after.as_secs())?;
         map.end()
@@ -275,11 +281,11 @@ impl Serialize for Unreachable {
 }
 
 /// Things that are written one by one as something else.
-fn sequence<S: Serializer, T: Serialize>(
-    to: S,
+fn serialize_iter<S: Serializer, T: Serialize>(
+    serializer: S,
     items: impl ExactSizeIterator<Item = T>,
 ) -> Result<S::Ok, S::Error> {
-    let mut list = to.serialize_seq(Some(items.len()))?;
+    let mut list = serializer.serialize_seq(Some(items.len()))?;
     for item in items {
         list.serialize_element(&item)?;
     }

@@ -1,41 +1,42 @@
 //! Whether a container's fields go together: image, ports, volumes.
 
-use super::{external, needs};
+use super::{external, missing_feature_error};
 use crate::{
     definition::{
-        Engine, NetworkMode, PersistentKind, PortDefinition, PortMapping,
-        draft::{ContainerDraft, Draft, VolumeDraft, VolumeKindDraft},
-        validation_errors::Problems,
+        ContainerEngine, NetworkMode, PersistentDiskType, PortDefinition, PortMapping,
+        draft::{AppDraft, ContainerDraft, VolumeDraft, VolumeKindDraft},
+        validation_errors::ValidationErrors,
     },
     settings::Settings,
 };
 use std::collections::BTreeSet;
-use tepui_driver_machine::constraint::Pattern;
+use tepui_driver_machine::constraint::ConstraintPattern;
 
-pub(super) fn check(draft: &Draft, settings: &Settings, to: &mut Problems) {
+pub(super) fn validate(draft: &AppDraft, settings: &Settings, errors: &mut ValidationErrors) {
     if let Some(definitions) = &draft.port_definitions {
-        check_definitions(definitions, to);
+        check_port_definitions(definitions, errors);
     }
     let Some(container) = &draft.container else {
         return;
     };
-    check_image(draft, container, settings, to);
-    check_linux(container, to);
-    check_mappings(draft, container, to);
+    check_image(draft, container, settings, errors);
+    check_linux_info(container, errors);
+    check_port_mappings(draft, container, errors);
     for (index, volume) in container.volumes.iter().enumerate() {
         let path = format!("/container/volumes({index})");
-        let mut to = Field { path, to };
-        check_volume(draft, volume, settings, &mut to);
+        let mut errors = ScopedErrors { path, errors };
+        check_volume(draft, volume, settings, &mut errors);
     }
-    external::check(draft, container, settings, to);
+    external::validate(draft, container, settings, errors);
 }
 
-fn check_definitions(definitions: &[PortDefinition], to: &mut Problems) {
+fn check_port_definitions(definitions: &[PortDefinition], errors: &mut ValidationErrors) {
     let mut names = BTreeSet::new();
     let mut ports = BTreeSet::new();
     let named = definitions.iter().flat_map(|it| &it.name);
     let numbered = definitions.iter().map(|it| it.port).filter(|it| *it != 0);
-    let mut expect = |holds: bool, error: &str| to.expect(holds, "/portDefinitions", error);
+    let mut expect =
+        |condition: bool, error: &str| errors.ensure(condition, "/portDefinitions", error);
     expect(
         named.into_iter().all(|it| names.insert(it)),
         "names of ports must be unique",
@@ -46,10 +47,15 @@ fn check_definitions(definitions: &[PortDefinition], to: &mut Problems) {
     );
 }
 
-fn check_image(draft: &Draft, container: &ContainerDraft, settings: &Settings, to: &mut Problems) {
+fn check_image(
+    draft: &AppDraft,
+    container: &ContainerDraft,
+    settings: &Settings,
+    errors: &mut ValidationErrors,
+) {
     let Some(docker) = &container.docker else {
-        let is_complete = container.engine == Engine::Mesos;
-        return to.expect(
+        let is_complete = container.engine == ContainerEngine::Mesos;
+        return errors.ensure(
             is_complete,
             "/container/docker",
             "type DOCKER needs an image",
@@ -59,38 +65,38 @@ fn check_image(draft: &Draft, container: &ContainerDraft, settings: &Settings, t
         return;
     };
     let path = "/container/docker/pullConfig";
-    let declared = draft
+    let is_declared = draft
         .secrets
         .as_ref()
         .is_some_and(|it| it.contains_key(secret));
-    if container.engine == Engine::Docker {
-        return to.add(path, "is for containers of type MESOS only");
+    if container.engine == ContainerEngine::Docker {
+        return errors.add(path, "is for containers of type MESOS only");
     }
-    if let Some(error) = needs(settings, "secrets") {
-        to.add(path, error);
+    if let Some(error) = missing_feature_error(settings, "secrets") {
+        errors.add(path, error);
     }
-    to.expect(
-        declared,
+    errors.ensure(
+        is_declared,
         path,
         "its secret is not among the secrets of this app",
     );
 }
 
 /// What Linux is told. Docker has parameters for that.
-fn check_linux(container: &ContainerDraft, to: &mut Problems) {
+fn check_linux_info(container: &ContainerDraft, errors: &mut ValidationErrors) {
     let linux = container.linux_info.as_ref();
-    let Some(linux) = linux.filter(|_| container.engine == Engine::Mesos) else {
+    let Some(linux) = linux.filter(|_| container.engine == ContainerEngine::Mesos) else {
         return;
     };
     if let Some((profile, unconfined)) = &linux.seccomp {
-        to.expect(
+        errors.ensure(
             profile.is_some() != *unconfined,
             "/container/linuxInfo/seccomp",
             "use either profileName or \"unconfined\": true",
         );
     }
     if let Some((is_private, size)) = linux.ipc {
-        to.expect(
+        errors.ensure(
             is_private || size.is_none(),
             "/container/linuxInfo/ipcInfo",
             "shmSize is for mode PRIVATE: the parent's memory has a size already",
@@ -98,14 +104,18 @@ fn check_linux(container: &ContainerDraft, to: &mut Problems) {
     }
 }
 
-fn check_mappings(draft: &Draft, container: &ContainerDraft, to: &mut Problems) {
+fn check_port_mappings(
+    draft: &AppDraft,
+    container: &ContainerDraft,
+    errors: &mut ValidationErrors,
+) {
     let mappings: &[PortMapping] = container.port_mappings.as_deref().unwrap_or_default();
     let mut names = BTreeSet::new();
     let unique = mappings
         .iter()
         .flat_map(|it| &it.name)
         .all(|it| names.insert(it));
-    to.expect(
+    errors.ensure(
         unique,
         "/container/portMappings",
         "names of ports must be unique",
@@ -115,19 +125,21 @@ fn check_mappings(draft: &Draft, container: &ContainerDraft, to: &mut Problems) 
     let containers = networks
         .iter()
         .filter(|it| it.mode == NetworkMode::Container);
-    let several = containers.count() > 1;
-    let known: BTreeSet<&String> = networks.iter().flat_map(|it| &it.name).collect();
+    let has_multiple_networks = containers.count() > 1;
+    let network_names: BTreeSet<&String> = networks.iter().flat_map(|it| &it.name).collect();
     for (index, mapping) in mappings.iter().enumerate() {
         let path = format!("/container/portMappings({index})");
-        to.expect(
-            !several || mapping.host_port.is_none() || mapping.network_names.len() == 1,
+        errors.ensure(
+            !has_multiple_networks
+                || mapping.host_port.is_none()
+                || mapping.network_names.len() == 1,
             &path,
             "networkNames must say which of the networks hostPort leads to",
         );
-        for (at, name) in mapping.network_names.iter().enumerate() {
-            let path = format!("{path}/networkNames({at})");
-            to.expect(
-                known.contains(name),
+        for (name_index, name) in mapping.network_names.iter().enumerate() {
+            let path = format!("{path}/networkNames({name_index})");
+            errors.ensure(
+                network_names.contains(name),
                 &path,
                 "is not one of the app's networks",
             );
@@ -136,43 +148,48 @@ fn check_mappings(draft: &Draft, container: &ContainerDraft, to: &mut Problems) 
 }
 
 /// Problems of one field and what is in it.
-pub(super) struct Field<'a> {
+pub(super) struct ScopedErrors<'a> {
     pub path: String,
-    pub to: &'a mut Problems,
+    pub errors: &'a mut ValidationErrors,
 }
 
-impl Field<'_> {
-    pub fn expect(&mut self, holds: bool, below: &str, error: &str) {
-        self.to
-            .expect(holds, &format!("{}{below}", self.path), error);
+impl ScopedErrors<'_> {
+    pub fn expect(&mut self, condition: bool, subpath: &str, error: &str) {
+        self.errors
+            .ensure(condition, &format!("{}{subpath}", self.path), error);
     }
 }
 
-fn check_volume(draft: &Draft, volume: &VolumeDraft, settings: &Settings, to: &mut Field) {
-    let declared = |it: &String| {
+fn check_volume(
+    draft: &AppDraft,
+    volume: &VolumeDraft,
+    settings: &Settings,
+    errors: &mut ScopedErrors,
+) {
+    let is_declared = |it: &String| {
         draft
             .secrets
             .as_ref()
-            .is_some_and(|all| all.contains_key(it))
+            .is_some_and(|secrets| secrets.contains_key(it))
     };
     match &volume.kind {
         VolumeKindDraft::Host(_) => {}
-        VolumeKindDraft::Persistent { .. } => check_persistent(volume, to),
+        VolumeKindDraft::Persistent { .. } => check_persistent_volume(volume, errors),
         VolumeKindDraft::Driver { .. } | VolumeKindDraft::Csi(_) => {}
         VolumeKindDraft::Secret(secret) => {
-            to.expect(
-                declared(secret),
+            errors.expect(
+                is_declared(secret),
                 "",
                 "its secret is not among the secrets of this app",
             );
-            if let Some(error) = needs(settings, "secrets") {
-                to.expect(false, "", &error);
+            if let Some(error) = missing_feature_error(settings, "secrets") {
+                errors.expect(false, "", &error);
             }
         }
     }
 }
 
-fn check_persistent(volume: &VolumeDraft, to: &mut Field) {
+fn check_persistent_volume(volume: &VolumeDraft, errors: &mut ScopedErrors) {
     let VolumeKindDraft::Persistent {
         kind,
         size,
@@ -184,38 +201,43 @@ fn check_persistent(volume: &VolumeDraft, to: &mut Field) {
         return;
     };
     let path = volume.container_path.as_str();
-    let is_plain = !path.contains('/') && path != "." && path != "..";
-    to.expect(
-        is_plain,
+    let is_single_segment = !path.contains('/') && path != "." && path != "..";
+    errors.expect(
+        is_single_segment,
         "/containerPath",
         "must be one name, below the sandbox",
     );
-    to.expect(!volume.read_only, "/mode", "must be RW");
-    to.expect(*size > 0, "/persistent/size", "must be more than 0");
-    let is_mount = *kind == Some(PersistentKind::Mount);
-    to.expect(
+    errors.expect(!volume.read_only, "/mode", "must be RW");
+    errors.expect(*size > 0, "/persistent/size", "must be more than 0");
+    let is_mount = *kind == Some(PersistentDiskType::Mount);
+    errors.expect(
         max_size.is_none() || is_mount,
         "/persistent",
         "maxSize is for type mount",
     );
-    let is_more = max_size.is_none_or(|it| it > *size);
-    to.expect(is_more, "/persistent", "maxSize must be more than size");
-    let is_root = kind.is_none_or(|it| it == PersistentKind::Root);
-    to.expect(
+    let exceeds_size = max_size.is_none_or(|it| it > *size);
+    errors.expect(
+        exceeds_size,
+        "/persistent",
+        "maxSize must be more than size",
+    );
+    let is_root = kind.is_none_or(|it| it == PersistentDiskType::Root);
+    errors.expect(
         constraints.is_empty() || !is_root,
         "/persistent",
         "constraints are for the types path and mount",
     );
     for constraint in constraints {
         let parts: Vec<&str> = constraint.iter().map(String::as_str).collect();
-        let fits = match parts[..] {
+        let is_valid = match parts[..] {
             ["path", "LIKE" | "UNLIKE", pattern] => {
-                Pattern::admit(pattern).is_ok() && Pattern::new(pattern).is_ok()
+                ConstraintPattern::check_complexity(pattern).is_ok()
+                    && ConstraintPattern::new(pattern).is_ok()
             }
             _ => false,
         };
-        to.expect(
-            fits,
+        errors.expect(
+            is_valid,
             "/persistent/constraints",
             "expected [\"path\", \"LIKE\" or \"UNLIKE\", a regular expression]",
         );

@@ -1,71 +1,71 @@
 //! Volumes that somebody else provides: drivers of Docker (`dvdi`) and plugins of CSI.
 
-use super::{container::Field, needs};
+use super::{container::ScopedErrors, missing_feature_error};
 use crate::{
     definition::{
-        Engine,
-        draft::{ContainerDraft, Draft, VolumeDraft, VolumeKindDraft},
-        validation_errors::Problems,
-        parse::is_name,
+        ContainerEngine,
+        draft::{AppDraft, ContainerDraft, VolumeDraft, VolumeKindDraft},
+        parse::is_dns_label,
+        validation_errors::ValidationErrors,
     },
     settings::Settings,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The option that names Docker's driver.
-const DRIVER: &str = "dvdi/driver";
+const DRIVER_OPTION: &str = "dvdi/driver";
 
 /// An option, whether a value fits, and what it should be.
-type Rule = (&'static str, fn(&str) -> bool, &'static str);
+type OptionRule = (&'static str, fn(&str) -> bool, &'static str);
 
 /// A driver whose options Marathon knows.
 const REXRAY: &str = "rexray";
-const REXRAY_OPTIONS: [Rule; 4] = [
-    ("dvdi/volumetype", is_name, "a name in lower case"),
-    ("dvdi/newfstype", is_name, "a name in lower case"),
-    ("dvdi/iops", is_natural, "a whole number from 1"),
+const REXRAY_OPTIONS: [OptionRule; 4] = [
+    ("dvdi/volumetype", is_dns_label, "a name in lower case"),
+    ("dvdi/newfstype", is_dns_label, "a name in lower case"),
+    ("dvdi/iops", is_positive_integer, "a whole number from 1"),
     ("dvdi/overwritefs", is_true, "true, or left out"),
 ];
 
-fn is_natural(text: &str) -> bool {
-    text.parse::<u64>().is_ok_and(|it| it > 0)
+fn is_positive_integer(value: &str) -> bool {
+    value.parse::<u64>().is_ok_and(|it| it > 0)
 }
 
-fn is_true(text: &str) -> bool {
-    text == "true"
+fn is_true(value: &str) -> bool {
+    value == "true"
 }
 
-pub(super) fn check(
-    draft: &Draft,
+pub(super) fn validate(
+    draft: &AppDraft,
     container: &ContainerDraft,
     settings: &Settings,
-    to: &mut Problems,
+    errors: &mut ValidationErrors,
 ) {
     let names = container.volumes.iter();
     let names = names.filter_map(|it| it.kind.external_name());
     let mut seen = BTreeSet::new();
-    to.expect(
+    errors.ensure(
         names.into_iter().all(|it| seen.insert(it)),
         "/container/volumes",
         "external volumes need names of their own",
     );
     let volumes = container.volumes.iter().enumerate();
     let external = volumes.filter(|(_, it)| is_external(it));
-    for (place, (index, volume)) in external.enumerate() {
+    for (external_index, (index, volume)) in external.enumerate() {
         let path = format!("/container/volumes({index})");
-        if let Some(error) = needs(settings, "external_volumes") {
-            to.add(path.clone(), error);
+        if let Some(error) = missing_feature_error(settings, "external_volumes") {
+            errors.add(path.clone(), error);
         }
-        check_volume(volume, container.engine, &mut Field { path, to });
-        if place != index {
+        check_volume(volume, container.engine, &mut ScopedErrors { path, errors });
+        if external_index != index {
             // Marathon looks once more, and counts external volumes only.
-            let path = format!("/container/volumes({place})");
-            check_mount(volume, container.engine, &mut Field { path, to });
+            let path = format!("/container/volumes({external_index})");
+            check_mount(volume, container.engine, &mut ScopedErrors { path, errors });
         }
     }
     let exclusive = container.volumes.iter().filter(|it| is_exclusive(it));
     let mut names = BTreeSet::new();
-    to.expect(
+    errors.ensure(
         exclusive
             .filter_map(|it| it.kind.external_name())
             .all(|it| names.insert(it)),
@@ -73,13 +73,15 @@ pub(super) fn check(
         "the same external volume is there twice",
     );
     if container.volumes.iter().any(is_exclusive) {
-        to.expect(
+        errors.ensure(
             draft.instances.is_none_or(|it| it <= 1),
             "/",
             "another instance cannot have the external volume, too, unless it is shared",
         );
-        to.expect(
-            draft.upgrade.is_none_or(|it| it.maximum_over == 0.0),
+        errors.ensure(
+            draft
+                .upgrade
+                .is_none_or(|it| it.maximum_over_capacity == 0.0),
             "/upgradeStrategy/maximumOverCapacity",
             "must be 0 for an app with an external volume of its own",
         );
@@ -99,17 +101,17 @@ fn is_exclusive(volume: &VolumeDraft) -> bool {
     match &volume.kind {
         VolumeKindDraft::Driver {
             provider, shared, ..
-        } => is_known(provider) && !shared,
+        } => is_dvdi(provider) && !shared,
         _ => false,
     }
 }
 
 /// Of others nothing is known, so nothing is asked of them but to be another one.
-fn is_known(provider: &Option<String>) -> bool {
+fn is_dvdi(provider: &Option<String>) -> bool {
     provider.as_deref() == Some("dvdi")
 }
 
-fn check_volume(volume: &VolumeDraft, engine: Engine, to: &mut Field) {
+fn check_volume(volume: &VolumeDraft, engine: ContainerEngine, errors: &mut ScopedErrors) {
     let VolumeKindDraft::Driver {
         name,
         provider,
@@ -120,34 +122,38 @@ fn check_volume(volume: &VolumeDraft, engine: Engine, to: &mut Field) {
         return;
     };
     let has_name = name.as_ref().is_some_and(|it| !it.is_empty());
-    to.expect(has_name, "/external/name", "must name the volume");
-    let is_known = is_known(provider);
-    to.expect(is_known, "/external/provider", "expected dvdi or csi");
-    if is_known {
-        check_options(options, to);
-        check_mount(volume, engine, to);
+    errors.expect(has_name, "/external/name", "must name the volume");
+    let has_known_provider = is_dvdi(provider);
+    errors.expect(
+        has_known_provider,
+        "/external/provider",
+        "expected dvdi or csi",
+    );
+    if has_known_provider {
+        check_options(options, errors);
+        check_mount(volume, engine, errors);
     }
 }
 
-fn check_options(options: &BTreeMap<String, String>, to: &mut Field) {
-    let driver = options.get(DRIVER).map(String::as_str);
-    to.expect(
-        driver.is_some_and(is_name),
-        &format!("/external/options(\"{DRIVER}\")"),
+fn check_options(options: &BTreeMap<String, String>, errors: &mut ScopedErrors) {
+    let driver = options.get(DRIVER_OPTION).map(String::as_str);
+    errors.expect(
+        driver.is_some_and(is_dns_label),
+        &format!("/external/options(\"{DRIVER_OPTION}\")"),
         "must name the driver, in lower case",
     );
-    let known = REXRAY_OPTIONS.iter().filter(|_| driver == Some(REXRAY));
-    for (option, fits, should) in known {
-        to.expect(
-            options.get(*option).is_none_or(|it| fits(it)),
+    let rules = REXRAY_OPTIONS.iter().filter(|_| driver == Some(REXRAY));
+    for (option, is_valid, expected) in rules {
+        errors.expect(
+            options.get(*option).is_none_or(|it| is_valid(it)),
             &format!("/external/options/\"{option}\""),
-            &format!("must be {should}"),
+            &format!("must be {expected}"),
         );
     }
 }
 
 /// Whether the engine can mount it as it is wanted.
-fn check_mount(volume: &VolumeDraft, engine: Engine, to: &mut Field) {
+fn check_mount(volume: &VolumeDraft, engine: ContainerEngine, errors: &mut ScopedErrors) {
     let VolumeKindDraft::Driver {
         size,
         provider,
@@ -157,19 +163,21 @@ fn check_mount(volume: &VolumeDraft, engine: Engine, to: &mut Field) {
     else {
         return;
     };
-    if !is_known(provider) {
+    if !is_dvdi(provider) {
         return;
     }
-    let leads_somewhere = ![".", ".."].contains(&volume.container_path.as_str());
-    to.expect(leads_somewhere, "/containerPath", "must not be . or ..");
+    let is_valid_path = ![".", ".."].contains(&volume.container_path.as_str());
+    errors.expect(is_valid_path, "/containerPath", "must not be . or ..");
     match engine {
-        Engine::Mesos => to.expect(!volume.read_only, "/mode", "must be RW with type MESOS"),
+        ContainerEngine::Mesos => {
+            errors.expect(!volume.read_only, "/mode", "must be RW with type MESOS")
+        }
         // Docker gets a volume that is there already, by its name.
-        Engine::Docker => {
-            let only_driver = options.keys().all(|it| it == DRIVER);
+        ContainerEngine::Docker => {
+            let only_driver = options.keys().all(|it| it == DRIVER_OPTION);
             let error = "can have dvdi/driver only with type DOCKER";
-            to.expect(only_driver, "/external/options", error);
-            to.expect(size.is_none(), "/external/size", "is for type MESOS only");
+            errors.expect(only_driver, "/external/options", error);
+            errors.expect(size.is_none(), "/external/size", "is for type MESOS only");
         }
     }
 }

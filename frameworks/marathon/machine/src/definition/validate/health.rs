@@ -1,45 +1,46 @@
 //! Whether checks fit the app that they are of.
 
 use crate::definition::{
-    Engine, PortDefinition, PortMapping,
-    draft::{Draft, HealthDraft, HealthWord},
-    validation_errors::Problems,
+    ContainerEngine, PortDefinition, PortMapping,
+    draft::{AppDraft, HealthCheckDraft, HealthProtocolName},
+    validation_errors::ValidationErrors,
 };
 use std::collections::BTreeSet;
 
-pub(super) fn check(draft: &Draft, to: &mut Problems) {
+pub(super) fn validate(draft: &AppDraft, errors: &mut ValidationErrors) {
     let checks = draft.health_checks.as_deref().unwrap_or_default();
-    let ports = ports(draft);
+    let num_ports = port_count(draft);
     let is_docker = draft
         .container
         .as_ref()
-        .is_some_and(|it| it.engine == Engine::Docker);
+        .is_some_and(|it| it.engine == ContainerEngine::Docker);
     for (index, check) in checks.iter().enumerate() {
         let path = format!("/healthChecks({index})");
-        to.expect(
-            finds_port(check, ports),
+        errors.ensure(
+            has_valid_port(check, num_ports),
             &path,
-            &format!("its port is not one of the {ports} that the app has"),
+            &format!("its port is not one of the {num_ports} that the app has"),
         );
-        let can_be_6 =
-            is_docker && check.protocol.is_mesos() && check.protocol != HealthWord::Command;
-        to.expect(
-            !check.ipv6 || can_be_6,
+        let supports_ipv6 =
+            is_docker && check.protocol.is_mesos() && check.protocol != HealthProtocolName::Command;
+        errors.ensure(
+            !check.ipv6 || supports_ipv6,
             &path,
             "IPv6 is for MESOS_ protocols in containers of type DOCKER",
         );
     }
-    let by_mesos = |it: &&HealthDraft| it.command.is_none() && it.protocol.is_mesos();
-    to.expect(
-        checks.iter().filter(by_mesos).count() <= 1,
+    let is_mesos_network_check =
+        |it: &&HealthCheckDraft| it.command.is_none() && it.protocol.is_mesos();
+    errors.ensure(
+        checks.iter().filter(is_mesos_network_check).count() <= 1,
         "/",
         "one health check with a MESOS_ protocol is enough",
     );
-    check_readiness(draft, to);
+    check_readiness(draft, errors);
 }
 
 /// How many ports can be named by their place.
-fn ports(draft: &Draft) -> usize {
+fn port_count(draft: &AppDraft) -> usize {
     let mappings = draft
         .container
         .as_ref()
@@ -48,19 +49,19 @@ fn ports(draft: &Draft) -> usize {
     mappings.map_or(definitions, Vec::len)
 }
 
-fn finds_port(check: &HealthDraft, ports: usize) -> bool {
+fn has_valid_port(check: &HealthCheckDraft, num_ports: usize) -> bool {
     if check.command.is_some() || check.protocol.is_mesos() {
         return true;
     }
     match check.port.index {
-        Some(index) => usize::from(index) < ports,
-        None => check.port.number.is_some() || ports == 1,
+        Some(index) => usize::from(index) < num_ports,
+        None => check.port.number.is_some() || num_ports == 1,
     }
 }
 
-fn check_readiness(draft: &Draft, to: &mut Problems) {
+fn check_readiness(draft: &AppDraft, errors: &mut ValidationErrors) {
     let checks = draft.readiness_checks.as_deref().unwrap_or_default();
-    to.expect(
+    errors.ensure(
         checks.len() <= 1,
         "/readinessChecks/size",
         "there can be one at most",
@@ -82,9 +83,9 @@ fn check_readiness(draft: &Draft, to: &mut Problems) {
         let path = |field: &str| format!("/readinessChecks({index})/{field}");
         if !names.contains(check.port_name.as_str()) {
             let error = format!("no port has the name '{}'", check.port_name);
-            to.add(path("portName"), error);
+            errors.add(path("portName"), error);
         }
-        to.expect(
+        errors.ensure(
             check.timeout_seconds < check.interval_seconds,
             &path("timeoutSeconds"),
             "must be less than intervalSeconds",

@@ -1,24 +1,24 @@
 //! Rows of apps and groups, and of what changed them.
 
-use super::{APPS, CHANGES, DEFINITIONS, GROUPS, json};
+use super::{APPS, CHANGES, DEFINITIONS, GROUPS, to_json};
 use crate::{
     App, PathId, Version, definition,
-    state::{Change, Changes, Group},
+    state::{Group, RootGroupChanges, ValueChange},
 };
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, sync::Arc};
-use tepui_driver_machine::{Row, Write};
+use tepui_driver_machine::{RecordWrite, StoredRecord};
 
 /// Which version of an app is wanted.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct WantedRow {
+pub struct CurrentVersionRecord {
     pub version: Version,
 }
 
 /// A group.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct GroupRow {
+pub struct GroupRecord {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub dependencies: Vec<PathId>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -28,80 +28,80 @@ pub struct GroupRow {
 /// What a version of the root group changed: before and after. Apps are named by their versions.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct ChangesRow {
+pub struct ChangesRecord {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub apps: BTreeMap<PathId, (Option<Version>, Option<Version>)>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub groups: BTreeMap<PathId, (Option<GroupRow>, Option<GroupRow>)>,
+    pub groups: BTreeMap<PathId, (Option<GroupRecord>, Option<GroupRecord>)>,
 }
 
-impl From<&Group> for GroupRow {
-    fn from(group: &Group) -> GroupRow {
-        GroupRow {
+impl From<&Group> for GroupRecord {
+    fn from(group: &Group) -> GroupRecord {
+        GroupRecord {
             dependencies: group.dependencies.clone(),
             enforce_role: group.enforce_role,
         }
     }
 }
 
-impl From<GroupRow> for Group {
-    fn from(row: GroupRow) -> Group {
+impl From<GroupRecord> for Group {
+    fn from(record: GroupRecord) -> Group {
         Group {
-            dependencies: row.dependencies,
-            enforce_role: row.enforce_role,
+            dependencies: record.dependencies,
+            enforce_role: record.enforce_role,
         }
     }
 }
 
-pub fn definition_name(id: &PathId, version: Version) -> String {
+pub fn definition_record_name(id: &PathId, version: Version) -> String {
     format!("{DEFINITIONS}{id}@{version}")
 }
 
-pub fn changes_name(version: Version) -> String {
+pub fn changes_record_name(version: Version) -> String {
     format!("{CHANGES}{version}")
 }
 
 /// All rows of a change.
-pub fn changes(version: Version, changes: &Changes) -> Vec<Write> {
+pub fn writes_for_changes(version: Version, changes: &RootGroupChanges) -> Vec<RecordWrite> {
     let mut writes = Vec::with_capacity(changes.apps.len() * 2 + changes.groups.len() + 1);
-    let mut put = |name, value| writes.push(Write::Put(Row { name, value }));
+    let mut put = |name, value| writes.push(RecordWrite::Put(StoredRecord { name, value }));
     for app in changes.apps.values().filter_map(|it| it.to.as_ref()) {
-        let name = definition_name(&app.id, app.version);
-        put(name, definition::to_row(app).into());
+        let name = definition_record_name(&app.id, app.version);
+        put(name, definition::to_record(app).into());
     }
     let version_of = |it: &Option<Arc<App>>| it.as_ref().map(|it| it.version);
-    let group_of = |it: &Option<Arc<Group>>| it.as_deref().map(GroupRow::from);
-    let row = ChangesRow {
+    let group_of = |it: &Option<Arc<Group>>| it.as_deref().map(GroupRecord::from);
+    let record = ChangesRecord {
         apps: changes
             .apps
             .iter()
-            .map(|(id, Change { from, to })| (id.clone(), (version_of(from), version_of(to))))
+            .map(|(id, ValueChange { from, to })| (id.clone(), (version_of(from), version_of(to))))
             .collect(),
         groups: changes
             .groups
             .iter()
-            .map(|(id, Change { from, to })| (id.clone(), (group_of(from), group_of(to))))
+            .map(|(id, ValueChange { from, to })| (id.clone(), (group_of(from), group_of(to))))
             .collect(),
     };
-    put(changes_name(version), json(&row));
-    for (id, (_, to)) in row.apps {
+    put(changes_record_name(version), to_json(&record));
+    for (id, (_, to)) in record.apps {
         let name = format!("{APPS}{id}");
         writes.push(match to {
-            Some(version) => Write::Put(Row {
+            Some(version) => RecordWrite::Put(StoredRecord {
                 name,
-                value: json(&WantedRow { version }),
+                value: to_json(&CurrentVersionRecord { version }),
             }),
-            None => Write::Remove(name),
+            None => RecordWrite::Remove(name),
         });
     }
-    for (id, (_, to)) in row.groups {
+    for (id, (_, to)) in record.groups {
         let name = format!("{GROUPS}{id}");
         writes.push(match to {
-            Some(group) => Write::Put(Row {
+            Some(group) => RecordWrite::Put(StoredRecord {
                 name,
-                value: json(&group),
+                value: to_json(&group),
             }),
-            None => Write::Remove(name),
+            None => RecordWrite::Remove(name),
         });
     }
     writes

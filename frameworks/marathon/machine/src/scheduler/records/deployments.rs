@@ -1,32 +1,32 @@
 //! Rows of deployments.
 
-use super::{DEPLOYMENTS, PROGRESS, json};
+use super::{DEPLOYMENTS, PROGRESS, to_json};
 use crate::{
     Deployment, DeploymentId, PathId, Version,
-    deployment::{Action, ActionKind, Step},
-    state::Changes,
+    deployment::{ActionKind, DeploymentAction, DeploymentStep},
+    state::RootGroupChanges,
 };
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
-use tepui_driver_machine::{Row, Timestamp, Write};
+use tepui_driver_machine::{RecordWrite, StoredRecord, Timestamp};
 
 /// A deployment, without what it changes: that is in the history, by its version.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct DeploymentRow {
+pub struct DeploymentRecord {
     pub version: Version,
     steps: Vec<Vec<(ActionKind, PathId)>>,
     #[serde(flatten)]
-    progress: ProgressRow,
+    progress: ProgressRecord,
 }
 
 /// How far a deployment is.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct ProgressRow {
+pub struct ProgressRecord {
     current: usize,
     since: Timestamp,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -41,27 +41,27 @@ pub struct ProgressRow {
     emptied: BTreeMap<PathId, BTreeSet<String>>,
 }
 
-impl From<&Deployment> for ProgressRow {
-    fn from(it: &Deployment) -> ProgressRow {
-        ProgressRow {
-            current: it.current,
-            since: it.since,
-            waits_for: it.waits_for.iter().copied().collect(),
-            deadline: it.deadline,
-            returns: it.returns,
-            back: it.back.clone(),
-            emptied: it.emptied.clone(),
+impl From<&Deployment> for ProgressRecord {
+    fn from(deployment: &Deployment) -> ProgressRecord {
+        ProgressRecord {
+            current: deployment.current_step,
+            since: deployment.step_started_at,
+            waits_for: deployment.waits_for.iter().copied().collect(),
+            deadline: deployment.deadline,
+            returns: deployment.is_rollback,
+            back: deployment.rollback_versions.clone(),
+            emptied: deployment.vacated_agents.clone(),
         }
     }
 }
 
-impl From<&Deployment> for DeploymentRow {
-    fn from(it: &Deployment) -> DeploymentRow {
+impl From<&Deployment> for DeploymentRecord {
+    fn from(it: &Deployment) -> DeploymentRecord {
         let steps = it.steps.iter().map(|step| {
             let actions = step.actions.iter();
             actions.map(|it| (it.kind, it.app.clone())).collect()
         });
-        DeploymentRow {
+        DeploymentRecord {
             version: it.version,
             steps: steps.collect(),
             progress: it.into(),
@@ -69,17 +69,19 @@ impl From<&Deployment> for DeploymentRow {
     }
 }
 
-impl DeploymentRow {
+impl DeploymentRecord {
     /// The deployment of this name, with what it changes, and how far it got since.
-    pub fn deployment(
+    pub fn into_deployment(
         self,
         id: DeploymentId,
-        changes: Arc<Changes>,
-        progress: Option<ProgressRow>,
+        changes: Arc<RootGroupChanges>,
+        progress: Option<ProgressRecord>,
     ) -> Deployment {
         let steps = self.steps.into_iter().map(|actions| {
-            let actions = actions.into_iter().map(|(kind, app)| Action { kind, app });
-            Step {
+            let actions = actions
+                .into_iter()
+                .map(|(kind, app)| DeploymentAction { kind, app });
+            DeploymentStep {
                 actions: actions.collect(),
             }
         });
@@ -88,30 +90,33 @@ impl DeploymentRow {
             id,
             version: self.version,
             steps: steps.collect(),
-            current: progress.current,
-            since: progress.since,
+            current_step: progress.current,
+            step_started_at: progress.since,
             changes,
             waits_for: progress.waits_for.into_iter().collect(),
             deadline: progress.deadline,
-            returns: progress.returns,
-            back: progress.back,
-            emptied: progress.emptied,
+            is_rollback: progress.returns,
+            rollback_versions: progress.back,
+            vacated_agents: progress.emptied,
         }
     }
 }
 
 /// What is to be written when a deployment is made, has moved on, or has ended.
-pub fn deployment_change(
+pub fn writes_for_deployment(
     id: DeploymentId,
     before: Option<&Deployment>,
     after: Option<&Deployment>,
-) -> Vec<Write> {
-    let put = |name, value| Write::Put(Row { name, value });
+) -> Vec<RecordWrite> {
+    let put = |name, value| RecordWrite::Put(StoredRecord { name, value });
     let (name, progress_name) = (format!("{DEPLOYMENTS}{id}"), format!("{PROGRESS}{id}"));
     match (before, after) {
         (None, None) => Vec::new(),
-        (None, Some(after)) => vec![put(name, json(&DeploymentRow::from(after)))],
-        (Some(_), Some(after)) => vec![put(progress_name, json(&ProgressRow::from(after)))],
-        (Some(_), None) => vec![Write::Remove(name), Write::Remove(progress_name)],
+        (None, Some(after)) => vec![put(name, to_json(&DeploymentRecord::from(after)))],
+        (Some(_), Some(after)) => vec![put(progress_name, to_json(&ProgressRecord::from(after)))],
+        (Some(_), None) => vec![
+            RecordWrite::Remove(name),
+            RecordWrite::Remove(progress_name),
+        ],
     }
 }

@@ -1,22 +1,23 @@
 //! Rows of instances, and of what outlives them.
 
-use super::{FAILURES, INSTANCES, RELEASED, json};
+use super::{FAILURES, INSTANCES, RELEASED, to_json};
 use crate::{
     App, Instance, PathId, Version,
     instance::{
-        Condition, Failure, Goal, Health, InstanceId, LocalVolume, Place, Readiness, Reservation,
+        Condition, Goal, HealthCheckState, InstanceId, LocalVolume, ReadinessResult, Reservation,
+        TaskFailure, TaskLocation,
     },
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, sync::Arc};
-use tepui_driver_machine::{Row, Timestamp, Write, constraint::Agent};
+use tepui_driver_machine::{RecordWrite, StoredRecord, Timestamp, constraint::AgentFields};
 
 /// An instance, without what its next status says again. Times are numbers, which are read quickly:
 /// a new leader reads as many rows as there are instances.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct InstanceRow {
+pub struct InstanceRecord {
     version: i64,
     #[serde(default, skip_serializing_if = "is_running")]
     goal: Goal,
@@ -24,7 +25,7 @@ pub struct InstanceRow {
     since: i64,
     incarnation: u32,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    place: Option<PlaceRow>,
+    place: Option<PlacementRecord>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     staged_at: Option<i64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -37,13 +38,13 @@ pub struct InstanceRow {
     #[serde(default, skip_serializing_if = "is_false")]
     is_ready: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    reservation: Option<ReservationRow>,
+    reservation: Option<ReservationRecord>,
     #[serde(default, skip_serializing_if = "is_false")]
     is_ending: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-struct PlaceRow {
+struct PlacementRecord {
     agent: String,
     host: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -57,7 +58,7 @@ struct PlaceRow {
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-struct ReservationRow {
+struct ReservationRecord {
     role: String,
     /// By where they are, inside.
     volumes: Vec<(String, String)>,
@@ -71,8 +72,8 @@ fn is_false(value: &bool) -> bool {
     !*value
 }
 
-impl From<&Instance> for InstanceRow {
-    fn from(it: &Instance) -> InstanceRow {
+impl From<&Instance> for InstanceRecord {
+    fn from(it: &Instance) -> InstanceRecord {
         // On its way a task has several conditions, and comes by its addresses. Its next status tells them, so none
         // is stored.
         let (condition, since, addresses) = match it.condition {
@@ -82,7 +83,7 @@ impl From<&Instance> for InstanceRow {
             }
             condition => (condition, it.since, it.addresses.clone()),
         };
-        let place = it.place.as_deref().map(|it| PlaceRow {
+        let placement = it.location.as_deref().map(|it| PlacementRecord {
             agent: it.agent_id.clone(),
             host: it.agent.hostname.to_string(),
             region: it.agent.region.as_deref().map(str::to_owned),
@@ -90,7 +91,7 @@ impl From<&Instance> for InstanceRow {
             attributes: it.agent.attributes.clone(),
             ports: it.ports.clone(),
         });
-        let reservation = it.reservation.as_deref().map(|it| ReservationRow {
+        let reservation = it.reservation.as_deref().map(|it| ReservationRecord {
             role: it.role.clone(),
             volumes: it
                 .volumes
@@ -98,36 +99,36 @@ impl From<&Instance> for InstanceRow {
                 .map(|it| (it.container_path.clone(), format!("{:032x}", it.uuid)))
                 .collect(),
         });
-        InstanceRow {
+        InstanceRecord {
             version: it.app.version.0,
             goal: it.goal,
             condition,
             since: since.0,
             incarnation: it.incarnation,
-            place,
+            place: placement,
             staged_at: it.staged_at.map(|it| it.0),
             started_at: it.started_at.map(|it| it.0),
             addresses,
             health: it.health.iter().map(|it| it.alive).collect(),
             is_ready: it.readiness.as_ref().is_some_and(|it| it.is_ready),
             reservation,
-            is_ending: it.is_ending,
+            is_ending: it.is_restarting,
         }
     }
 }
 
-impl InstanceRow {
+impl InstanceRecord {
     /// Of the definition that it runs.
     pub fn version(&self) -> Version {
         Timestamp(self.version)
     }
 
     /// The instance of this name, which runs this app.
-    pub fn instance(self, id: InstanceId, app: Arc<App>) -> Instance {
-        let place = self.place.map(|it| {
-            Arc::new(Place {
+    pub fn into_instance(self, id: InstanceId, app: Arc<App>) -> Instance {
+        let placement = self.place.map(|it| {
+            Arc::new(TaskLocation {
                 agent_id: it.agent,
-                agent: Agent {
+                agent: AgentFields {
                     hostname: it.host.into(),
                     region: it.region.map(Into::into),
                     zone: it.zone.map(Into::into),
@@ -149,9 +150,9 @@ impl InstanceRow {
                 volumes: volumes.collect(),
             })
         });
-        let health = self.health.into_iter().map(|alive| Health {
+        let health = self.health.into_iter().map(|alive| HealthCheckState {
             alive,
-            ..Health::default()
+            ..HealthCheckState::default()
         });
         Instance {
             id,
@@ -160,52 +161,52 @@ impl InstanceRow {
             condition: self.condition,
             since: Timestamp(self.since),
             incarnation: self.incarnation,
-            place,
+            location: placement,
             staged_at: self.staged_at.map(Timestamp),
             started_at: self.started_at.map(Timestamp),
             addresses: self.addresses,
             health: health.collect(),
-            readiness: self.is_ready.then_some(Readiness {
+            readiness: self.is_ready.then_some(ReadinessResult {
                 is_ready: true,
                 response: None,
             }),
             check: None,
             reservation,
-            is_ending: self.is_ending,
+            is_restarting: self.is_ending,
         }
     }
 }
 
 /// The row of an instance; `None` for one that never had a task: a new leader makes another one.
-fn stored(instance: Option<&Instance>) -> Option<InstanceRow> {
+fn instance_record(instance: Option<&Instance>) -> Option<InstanceRecord> {
     let instance = instance.filter(|it| it.incarnation > 0 || it.reservation.is_some())?;
-    Some(InstanceRow::from(instance))
+    Some(InstanceRecord::from(instance))
 }
 
 /// What is to be written when an instance is not any more what it was.
-pub fn instance_change(
+pub fn write_for_instance(
     id: &InstanceId,
     before: Option<&Instance>,
     after: Option<&Instance>,
-) -> Option<Write> {
-    let (before, after) = (stored(before), stored(after));
+) -> Option<RecordWrite> {
+    let (before, after) = (instance_record(before), instance_record(after));
     if before == after {
         return None;
     }
     let name = format!("{INSTANCES}{id}");
     Some(match after {
-        Some(row) => Write::Put(Row {
+        Some(record) => RecordWrite::Put(StoredRecord {
             name,
-            value: json(&row),
+            value: to_json(&record),
         }),
-        None => Write::Remove(name),
+        None => RecordWrite::Remove(name),
     })
 }
 
 /// How the last failed task of an app has ended.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct FailureRow {
+pub struct FailureRecord {
     task: String,
     state: String,
     message: String,
@@ -215,39 +216,39 @@ pub struct FailureRow {
     version: Version,
 }
 
-pub fn failure_name(app: &PathId) -> String {
+pub fn failure_record_name(app: &PathId) -> String {
     format!("{FAILURES}{app}")
 }
 
-pub fn failure(it: &Failure) -> Bytes {
-    json(&FailureRow {
-        task: it.task_id.clone(),
-        state: it.state.clone(),
-        message: it.message.clone(),
-        host: it.host.clone(),
-        agent: it.agent_id.clone(),
-        at: it.at,
-        version: it.version,
+pub fn encode_failure(failure: &TaskFailure) -> Bytes {
+    to_json(&FailureRecord {
+        task: failure.task_id.clone(),
+        state: failure.state.clone(),
+        message: failure.message.clone(),
+        host: failure.host.clone(),
+        agent: failure.agent_id.clone(),
+        at: failure.failed_at,
+        version: failure.version,
     })
 }
 
-impl From<FailureRow> for Failure {
-    fn from(it: FailureRow) -> Failure {
-        Failure {
-            task_id: it.task,
-            state: it.state,
-            message: it.message,
-            host: it.host,
-            agent_id: it.agent,
-            at: it.at,
-            version: it.version,
+impl From<FailureRecord> for TaskFailure {
+    fn from(record: FailureRecord) -> TaskFailure {
+        TaskFailure {
+            task_id: record.task,
+            state: record.state,
+            message: record.message,
+            host: record.host,
+            agent_id: record.agent,
+            failed_at: record.at,
+            version: record.version,
         }
     }
 }
 
 /// What was reserved for an instance that is gone.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Released {
+pub struct OrphanedReservationRecord {
     /// Where it is.
     pub agent: String,
     /// The role that has it.
@@ -256,15 +257,15 @@ pub struct Released {
     pub since: Timestamp,
 }
 
-impl Released {
-    pub fn name(id: &InstanceId) -> String {
+impl OrphanedReservationRecord {
+    pub fn record_name(id: &InstanceId) -> String {
         format!("{RELEASED}{id}")
     }
 
-    pub fn row(&self, id: &InstanceId) -> Row {
-        Row {
-            name: Released::name(id),
-            value: json(self),
+    pub fn to_record(&self, id: &InstanceId) -> StoredRecord {
+        StoredRecord {
+            name: OrphanedReservationRecord::record_name(id),
+            value: to_json(self),
         }
     }
 }

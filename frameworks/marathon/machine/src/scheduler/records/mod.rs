@@ -17,16 +17,18 @@ mod deployments;
 mod instances;
 
 pub(super) use definitions::{
-    ChangesRow, GroupRow, WantedRow, changes, changes_name, definition_name,
+    ChangesRecord, CurrentVersionRecord, GroupRecord, changes_record_name, definition_record_name,
+    writes_for_changes,
 };
-pub(super) use deployments::{DeploymentRow, deployment_change};
+pub(super) use deployments::{DeploymentRecord, writes_for_deployment};
 pub(super) use instances::{
-    FailureRow, InstanceRow, Released, failure, failure_name, instance_change,
+    FailureRecord, InstanceRecord, OrphanedReservationRecord, encode_failure, failure_record_name,
+    write_for_instance,
 };
 
 use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
-use tepui_driver_machine::{BadRow, Row};
+use tepui_driver_machine::{InvalidRecord, StoredRecord};
 
 /// Kinds of rows, by how their names begin.
 pub(super) const DEFINITIONS: &str = "definitions";
@@ -40,26 +42,26 @@ pub(super) const FAILURES: &str = "failures";
 pub(super) const RELEASED: &str = "released/";
 pub(super) const SECRETS: &str = "secrets/";
 
-pub(super) fn secret_name(name: &str) -> String {
+pub(super) fn secret_record_name(name: &str) -> String {
     format!("{SECRETS}{name}")
 }
 
 /// JSON of something that is always JSON.
-fn json(value: &impl Serialize) -> Bytes {
+fn to_json(value: &impl Serialize) -> Bytes {
     // Plain data with texts as keys cannot fail.
     serde_json::to_vec(value).unwrap_or_default().into()
 }
 
 /// Reads the value of a row.
-pub(super) fn read<T: DeserializeOwned>(row: &Row) -> Result<T, BadRow> {
-    serde_json::from_slice(&row.value).map_err(|it| bad(row, it))
+pub(super) fn parse_record<T: DeserializeOwned>(record: &StoredRecord) -> Result<T, InvalidRecord> {
+    serde_json::from_slice(&record.value).map_err(|error| invalid_record(record, error))
 }
 
 /// A row that makes no sense.
-pub(super) fn bad(row: &Row, problem: impl ToString) -> BadRow {
-    BadRow {
-        name: row.name.clone(),
-        problem: problem.to_string(),
+pub(super) fn invalid_record(record: &StoredRecord, reason: impl ToString) -> InvalidRecord {
+    InvalidRecord {
+        name: record.name.clone(),
+        reason: reason.to_string(),
     }
 }
 

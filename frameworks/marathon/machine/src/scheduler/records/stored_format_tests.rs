@@ -1,48 +1,49 @@
 //! The stored format of apps, groups, instances and deployments, including row names.
 
-use super::{deployments::ProgressRow, *};
+use super::{deployments::ProgressRecord, *};
 use crate::{
     App, InstanceId, PathId, Settings, State,
     definition::{
-        self, CheckKind, Command, Engine, EnvValue, External, HealthProtocol, KillSelection, Limit,
-        NetworkMode, PersistentKind, Protocol, Scheme, Unhealthy, Unreachable, VolumeKind,
+        self, CheckCommand, CheckKind, ContainerEngine, EnvValue, ExternalVolume, HealthProtocol,
+        HttpScheme, KillSelection, NetworkMode, PersistentDiskType, Protocol, ResourceLimit,
+        UnhealthyStrategy, UnreachableStrategy, VolumeKind,
     },
     deployment::ActionKind,
     scheduler::recovery,
 };
 use std::collections::BTreeMap;
-use tepui_driver_machine::{Instant, Moment, Timestamp, Write, constraint::Operator};
+use tepui_driver_machine::{Instant, Now, RecordWrite, Timestamp, constraint::ConstraintOperator};
 use tepui_format_test::{Coverage, Sample, assert_fields_vary, assert_variants, samples};
 
 const SAMPLES: &str = include_str!("../../../tests/golden/stored_format.jsonl");
 
 /// Returns the row of a sample. Secrets are stored as raw bytes, everything else as JSON.
-fn stored_row(sample: &Sample) -> Row {
+fn stored_record(sample: &Sample) -> StoredRecord {
     let raw = sample.value.as_str().map(Vec::from);
-    Row {
+    StoredRecord {
         name: sample.name.clone(),
         value: raw.unwrap_or_else(|| sample.bytes()).into(),
     }
 }
 
-fn sample_rows(prefix: &str) -> Vec<Row> {
-    let mut rows: Vec<Row> = samples(SAMPLES).iter().map(stored_row).collect();
-    rows.retain(|row| row.name.starts_with(prefix));
-    rows
+fn sample_records(prefix: &str) -> Vec<StoredRecord> {
+    let mut records: Vec<StoredRecord> = samples(SAMPLES).iter().map(stored_record).collect();
+    records.retain(|record| record.name.starts_with(prefix));
+    records
 }
 
 fn sample_apps() -> Vec<App> {
-    let read = |row: &Row| definition::from_row(&row.value).unwrap();
-    sample_rows(DEFINITIONS).iter().map(read).collect()
+    let read = |record: &StoredRecord| definition::from_record(&record.value).unwrap();
+    sample_records(DEFINITIONS).iter().map(read).collect()
 }
 
 #[test]
-fn stored_rows_are_loaded_and_written_back_unchanged() {
-    let now = Moment {
-        at: Instant::ZERO,
+fn stored_records_are_loaded_and_written_back_unchanged() {
+    let now = Now {
+        monotonic: Instant::ZERO,
         wall: Timestamp(1_797_000_000_000),
     };
-    let services = recovery::services(Settings::default(), sample_rows(""), now, 1).unwrap();
+    let scheduler = recovery::recover(Settings::default(), sample_records(""), now, 1).unwrap();
     // No `..`: a new kind of row must be added to this test.
     let State {
         history,
@@ -55,38 +56,49 @@ fn stored_rows_are_loaded_and_written_back_unchanged() {
         // Not stored.
         ports: _,
         version: _,
-    } = &services.state;
+    } = &scheduler.state;
 
-    let put = |name, value| Write::Put(Row { name, value });
+    let put = |name, value| RecordWrite::Put(StoredRecord { name, value });
     let mut writes = Vec::new();
     for (version, change) in &history.changes {
-        writes.extend(changes(*version, change));
+        writes.extend(writes_for_changes(*version, change));
     }
-    for instance in instances.values().flat_map(|of_app| of_app.values()) {
-        writes.extend(instance_change(&instance.id, None, Some(instance)));
+    for instance in instances
+        .values()
+        .flat_map(|app_instances| app_instances.values())
+    {
+        writes.extend(write_for_instance(&instance.id, None, Some(instance)));
     }
     for (id, deployment) in deployments {
-        writes.extend(deployment_change(*id, None, Some(deployment)));
-        if deployment.current > 0 {
-            writes.extend(deployment_change(*id, Some(deployment), Some(deployment)));
+        writes.extend(writes_for_deployment(*id, None, Some(deployment)));
+        if deployment.current_step > 0 {
+            writes.extend(writes_for_deployment(
+                *id,
+                Some(deployment),
+                Some(deployment),
+            ));
         }
     }
     for (app, last) in failures {
-        writes.push(put(failure_name(app), failure(last)));
+        writes.push(put(failure_record_name(app), encode_failure(last)));
     }
-    for row in sample_rows(RELEASED) {
-        let (id, _) = InstanceId::of_task(&row.name[RELEASED.len()..]).unwrap();
-        writes.push(Write::Put(read::<Released>(&row).unwrap().row(&id)));
+    for record in sample_records(RELEASED) {
+        let (id, _) = InstanceId::from_task_id(&record.name[RELEASED.len()..]).unwrap();
+        writes.push(RecordWrite::Put(
+            parse_record::<OrphanedReservationRecord>(&record)
+                .unwrap()
+                .to_record(&id),
+        ));
     }
-    for (name, secret) in &services.secrets {
-        writes.push(put(secret_name(name), secret.0.clone()));
+    for (name, secret) in &scheduler.secrets {
+        writes.push(put(secret_record_name(name), secret.0.clone()));
     }
 
     let mut written = BTreeMap::new();
     for write in writes {
         match write {
-            Write::Put(row) => written.insert(row.name, row.value),
-            Write::Remove(name) => written.remove(&name),
+            RecordWrite::Put(record) => written.insert(record.name, record.value),
+            RecordWrite::Remove(name) => written.remove(&name),
         };
     }
     for sample in samples(SAMPLES) {
@@ -101,22 +113,22 @@ fn stored_rows_are_loaded_and_written_back_unchanged() {
 }
 
 #[test]
-fn samples_cover_every_field_and_variant_of_derived_rows() {
+fn samples_cover_every_field_and_variant_of_derived_records() {
     let coverage = Coverage::default();
-    let mut deployments: Vec<DeploymentRow> = Vec::new();
+    let mut deployments: Vec<DeploymentRecord> = Vec::new();
     for sample in &samples(SAMPLES) {
         let Sample { name, value, .. } = sample;
         match name.split('/').next() {
-            Some("apps") => _ = coverage.read::<WantedRow>(value),
-            Some("groups") => _ = coverage.read::<GroupRow>(value),
-            Some("changes") => _ = coverage.read::<ChangesRow>(value),
-            Some("instances") => _ = coverage.read::<InstanceRow>(value),
-            Some("progress") => _ = coverage.read::<ProgressRow>(value),
-            Some("failures") => _ = coverage.read::<FailureRow>(value),
-            Some("released") => _ = coverage.read::<Released>(value),
+            Some("apps") => _ = coverage.read::<CurrentVersionRecord>(value),
+            Some("groups") => _ = coverage.read::<GroupRecord>(value),
+            Some("changes") => _ = coverage.read::<ChangesRecord>(value),
+            Some("instances") => _ = coverage.read::<InstanceRecord>(value),
+            Some("progress") => _ = coverage.read::<ProgressRecord>(value),
+            Some("failures") => _ = coverage.read::<FailureRecord>(value),
+            Some("released") => _ = coverage.read::<OrphanedReservationRecord>(value),
             Some("deployments") => {
                 // `#[serde(flatten)]` hides the fields of this row from `Coverage`.
-                deployments.push(read(&stored_row(sample)).unwrap());
+                deployments.push(parse_record(&stored_record(sample)).unwrap());
                 coverage.read::<Vec<Vec<(ActionKind, PathId)>>>(&value["steps"]);
             }
             // Definitions have their own tests below, and secrets have no structure.
@@ -137,19 +149,19 @@ fn samples_cover_every_field_of_app_definitions() {
 fn samples_cover_every_variant_of_app_settings() {
     let apps = sample_apps();
     let env = apps.iter().flat_map(|app| app.env.values());
-    assert_variants!(env, EnvValue::Text(_), EnvValue::Secret(_));
+    assert_variants!(env, EnvValue::Literal(_), EnvValue::Secret(_));
     let limits = apps.iter().filter_map(|app| app.resource_limits?.cpus);
-    assert_variants!(limits, Limit::Amount(_), Limit::Unlimited);
+    assert_variants!(limits, ResourceLimit::Amount(_), ResourceLimit::Unlimited);
     let constraints = apps.iter().flat_map(|app| &app.constraints);
     assert_variants!(
         constraints.map(|constraint| constraint.operator),
-        Operator::Unique,
-        Operator::Cluster,
-        Operator::GroupBy,
-        Operator::Like,
-        Operator::Unlike,
-        Operator::MaxPer,
-        Operator::Is,
+        ConstraintOperator::Unique,
+        ConstraintOperator::Cluster,
+        ConstraintOperator::GroupBy,
+        ConstraintOperator::Like,
+        ConstraintOperator::Unlike,
+        ConstraintOperator::MaxPer,
+        ConstraintOperator::Is,
     );
     let networks = apps.iter().flat_map(|app| &app.networks);
     assert_variants!(
@@ -160,16 +172,24 @@ fn samples_cover_every_variant_of_app_settings() {
     );
     let ports = apps.iter().flat_map(|app| &app.port_definitions).flatten();
     let protocols = ports.map(|port| port.protocol);
-    assert_variants!(protocols, Protocol::Tcp, Protocol::Udp, Protocol::Both);
+    assert_variants!(protocols, Protocol::Tcp, Protocol::Udp, Protocol::UdpAndTcp);
     assert_variants!(
         apps.iter().map(|app| app.unreachable),
-        Unreachable::Disabled,
-        Unreachable::Replace { .. },
+        UnreachableStrategy::Disabled,
+        UnreachableStrategy::Replace { .. },
     );
     let unhealthy = apps.iter().map(|app| app.unhealthy);
-    assert_variants!(unhealthy, Unhealthy::Kill, Unhealthy::Replace);
+    assert_variants!(
+        unhealthy,
+        UnhealthyStrategy::KillFirst,
+        UnhealthyStrategy::ReplaceFirst
+    );
     let selections = apps.iter().map(|app| app.kill_selection);
-    assert_variants!(selections, KillSelection::Youngest, KillSelection::Oldest);
+    assert_variants!(
+        selections,
+        KillSelection::YoungestFirst,
+        KillSelection::OldestFirst
+    );
 }
 
 #[test]
@@ -181,22 +201,22 @@ fn samples_cover_every_variant_of_checks() {
         health_checks.map(|check| &check.protocol),
         Http {
             mesos: false,
-            scheme: Scheme::Http,
+            scheme: HttpScheme::Http,
             ..
         },
         Http {
             mesos: false,
-            scheme: Scheme::Https,
+            scheme: HttpScheme::Https,
             ..
         },
         Http {
             mesos: true,
-            scheme: Scheme::Http,
+            scheme: HttpScheme::Http,
             ..
         },
         Http {
             mesos: true,
-            scheme: Scheme::Https,
+            scheme: HttpScheme::Https,
             ..
         },
         Tcp { mesos: false, .. },
@@ -205,33 +225,33 @@ fn samples_cover_every_variant_of_checks() {
     );
     let readiness_checks = apps.iter().flat_map(|app| &app.readiness_checks);
     let schemes = readiness_checks.map(|check| check.scheme);
-    assert_variants!(schemes, Scheme::Http, Scheme::Https);
+    assert_variants!(schemes, HttpScheme::Http, HttpScheme::Https);
     let checks = apps.iter().flat_map(|app| &app.check);
     assert_variants!(
         checks.map(|check| &check.kind),
         CheckKind::Http { .. },
         CheckKind::Tcp { .. },
-        CheckKind::Command(Command::Shell(_)),
-        CheckKind::Command(Command::Argv(_)),
+        CheckKind::Command(CheckCommand::Shell(_)),
+        CheckKind::Command(CheckCommand::Argv(_)),
     );
 }
 
 #[test]
 fn samples_cover_every_variant_of_containers() {
-    use {PersistentKind::*, definition::Persistent};
+    use {PersistentDiskType::*, definition::PersistentVolume};
     let apps = sample_apps();
     let containers = || apps.iter().flat_map(|app| &app.container);
     let engines = containers().map(|container| container.engine);
-    assert_variants!(engines, Engine::Mesos, Engine::Docker);
+    assert_variants!(engines, ContainerEngine::Mesos, ContainerEngine::Docker);
     let volumes = containers().flat_map(|container| &container.volumes);
     assert_variants!(
         volumes.map(|volume| &volume.kind),
         VolumeKind::Host(_),
         VolumeKind::Secret(_),
-        VolumeKind::Persistent(Persistent { kind: Root, .. }),
-        VolumeKind::Persistent(Persistent { kind: Path, .. }),
-        VolumeKind::Persistent(Persistent { kind: Mount, .. }),
-        VolumeKind::External(External::Driver { .. }),
-        VolumeKind::External(External::Csi(_)),
+        VolumeKind::Persistent(PersistentVolume { kind: Root, .. }),
+        VolumeKind::Persistent(PersistentVolume { kind: Path, .. }),
+        VolumeKind::Persistent(PersistentVolume { kind: Mount, .. }),
+        VolumeKind::External(ExternalVolume::Driver { .. }),
+        VolumeKind::External(ExternalVolume::Csi(_)),
     );
 }
